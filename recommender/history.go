@@ -29,14 +29,28 @@ type History struct {
 	Signals []Signal  // oldest first
 	Advice  *Advice   // the newest of an outside recommender, if there is one
 
+	Limits    size.Limits // beside Current
+	NearLimit []Signal    // when memory usage was about to reach the limit, oldest first
+
 	memoryPeakInWindow int64 // what MemoryPeak returns for the Window, once Decide has asked
 }
 
 // Change is a size that the service got.
 type Change struct {
-	Time time.Time
-	Size size.Size // no replicas: the service was stopped
+	Time   time.Time
+	Size   size.Size // no replicas: the service was stopped
+	Limits size.Limits
+	Origin Origin
 }
+
+// Origin says where a size came from, if the source can tell. It is empty otherwise, and for sizes that an agent applied.
+type Origin string
+
+// The origins.
+const (
+	OriginOwner    Origin = "owner"    // a person or their tools set the size
+	OriginTemplate Origin = "template" // new pods fell back to an unchanged template; nobody chose the size
+)
 
 // Slot is how much a service used in ten minutes. CPU and memory are those of the busiest replica, as all replicas get the
 // same size.
@@ -55,7 +69,7 @@ type Slot struct {
 type Signal struct {
 	Time        time.Time
 	Kill        bool
-	MemoryBytes int64 // what the replica had
+	MemoryBytes int64 // what the replica had: its limit, if that is known
 }
 
 // Advice is what an outside recommender said. Amounts of 0 say nothing.

@@ -23,7 +23,10 @@ import (
 const retries = `{"methodConfig": [{
 	"name": [{"service": "tidemark.v1.RecommendationService", "method": "WatchRecommendations"}]
 }, {
-	"name": [{"service": "tidemark.v1.RecommendationService"}, {"service": "tidemark.v1.QueueService"}, {"service": "tidemark.v1.RunService"}],
+	"name": [
+		{"service": "tidemark.v1.RecommendationService"}, {"service": "tidemark.v1.QueueService"},
+		{"service": "tidemark.v1.RunService"}, {"service": "tidemark.v1.IngestService"}
+	],
 	"retryPolicy": {
 		"maxAttempts": 5, "initialBackoff": "0.2s", "maxBackoff": "2s", "backoffMultiplier": 2,
 		"retryableStatusCodes": ["UNAVAILABLE"]
@@ -35,6 +38,7 @@ type Client struct {
 	tidemarkv1.RecommendationServiceClient
 	tidemarkv1.QueueServiceClient
 	tidemarkv1.RunServiceClient
+	tidemarkv1.IngestServiceClient
 
 	conn *grpc.ClientConn
 }
@@ -65,6 +69,7 @@ func FromConn(conn *grpc.ClientConn) *Client {
 		RecommendationServiceClient: tidemarkv1.NewRecommendationServiceClient(conn),
 		QueueServiceClient:          tidemarkv1.NewQueueServiceClient(conn),
 		RunServiceClient:            tidemarkv1.NewRunServiceClient(conn),
+		IngestServiceClient:         tidemarkv1.NewIngestServiceClient(conn),
 		conn:                        conn,
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/ClickHouse/ch-go/proto"
 	"golang.org/x/sync/errgroup"
 
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
@@ -26,9 +27,11 @@ const (
 // History is what is known of a service.
 type History struct {
 	recommender.History
-	Labels        map[string]string // of its newest size
-	SizeArrival   time.Time         // of its newest size
-	SignalArrival time.Time         // of its newest signal of any kind; zero without any
+	Labels        map[string]string    // of its newest size
+	SizeArrival   time.Time            // of its newest size
+	SignalArrival time.Time            // of its newest signal of any kind; zero without any
+	Workload      *tidemarkv1.Workload // nil if no source has reported it
+	Conflict      string               // names the workloads if several map to this service
 }
 
 // Histories returns what is known of up to 200 services. One that is in no table is missing. Services whose names follow

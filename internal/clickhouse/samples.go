@@ -27,6 +27,8 @@ const (
 	MetricMemoryQueryPeak = "memory_query_peak_bytes" // highest since the last sample
 	MetricMemoryKill      = "memory_kill_bytes"       // what the replica had when it was killed for lack of memory
 	MetricMemoryRefusal   = "memory_refusal_bytes"    // what the replica had when it refused requests for lack of memory
+	MetricMemoryNearLimit = "memory_near_limit_bytes" // the limit that the replica's rising usage is about to reach
+	MetricMemoryEviction  = "memory_eviction"         // 1 when the replica was evicted because its node ran out of memory
 )
 
 // SaveSamples stores measurements.

@@ -14,6 +14,8 @@ import (
 
 	"github.com/ClickHouse/ch-go/proto"
 
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
@@ -33,6 +35,12 @@ type Service struct {
 	Labels map[string]string
 	// Time is when the service got the size; now, if it is zero. Services sets it to when that became known.
 	Time time.Time
+
+	Limits   size.Limits
+	Workload *tidemarkv1.Workload // nil if no source has reported it
+	Origin   recommender.Origin
+	Source   string // the component that reports the service's sizes
+	Conflict string // names the workloads if several map to this service
 }
 
 // Services returns the newest size of each service, if it became known after the given time; of all, if that is zero. To

@@ -142,7 +142,11 @@ type GetStatusResponse struct {
 	// Services evaluated per second, over the last minute.
 	EvaluationsPerSecond float64 `protobuf:"fixed64,13,opt,name=evaluations_per_second,json=evaluationsPerSecond,proto3" json:"evaluations_per_second,omitempty"`
 	// How many services have a change held back, by the code of the reason, such as "BRAKE" or "HOLD".
-	Held          map[string]int32 `protobuf:"bytes,14,rep,name=held,proto3" json:"held,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	Held map[string]int32 `protobuf:"bytes,14,rep,name=held,proto3" json:"held,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	// What deserves a look, although answers can be trusted.
+	Warnings []string `protobuf:"bytes,15,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	// The sources and agents that have reported within the last hour. Their problems and warnings are also in the lists above.
+	Components    []*Component `protobuf:"bytes,16,rep,name=components,proto3" json:"components,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -271,6 +275,20 @@ func (x *GetStatusResponse) GetEvaluationsPerSecond() float64 {
 func (x *GetStatusResponse) GetHeld() map[string]int32 {
 	if x != nil {
 		return x.Held
+	}
+	return nil
+}
+
+func (x *GetStatusResponse) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
+}
+
+func (x *GetStatusResponse) GetComponents() []*Component {
+	if x != nil {
+		return x.Components
 	}
 	return nil
 }
@@ -537,8 +555,8 @@ var File_tidemark_v1_queue_service_proto protoreflect.FileDescriptor
 
 const file_tidemark_v1_queue_service_proto_rawDesc = "" +
 	"\n" +
-	"\x1ftidemark/v1/queue_service.proto\x12\vtidemark.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a tidemark/v1/recommendation.proto\"\x12\n" +
-	"\x10GetStatusRequest\"\xf1\x04\n" +
+	"\x1ftidemark/v1/queue_service.proto\x12\vtidemark.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a tidemark/v1/ingest_service.proto\x1a tidemark/v1/recommendation.proto\"\x12\n" +
+	"\x10GetStatusRequest\"\xc5\x05\n" +
 	"\x11GetStatusResponse\x12\x1a\n" +
 	"\bproblems\x18\x01 \x03(\tR\bproblems\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12\x16\n" +
@@ -557,7 +575,11 @@ const file_tidemark_v1_queue_service_proto_rawDesc = "" +
 	"backingOff\x12\x16\n" +
 	"\x06failed\x18\f \x01(\x05R\x06failed\x124\n" +
 	"\x16evaluations_per_second\x18\r \x01(\x01R\x14evaluationsPerSecond\x12<\n" +
-	"\x04held\x18\x0e \x03(\v2(.tidemark.v1.GetStatusResponse.HeldEntryR\x04held\x1a7\n" +
+	"\x04held\x18\x0e \x03(\v2(.tidemark.v1.GetStatusResponse.HeldEntryR\x04held\x12\x1a\n" +
+	"\bwarnings\x18\x0f \x03(\tR\bwarnings\x126\n" +
+	"\n" +
+	"components\x18\x10 \x03(\v2\x16.tidemark.v1.ComponentR\n" +
+	"components\x1a7\n" +
 	"\tHeldEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x05R\x05value:\x028\x01\"b\n" +
@@ -615,7 +637,8 @@ var file_tidemark_v1_queue_service_proto_goTypes = []any{
 	(*ListQueueItemsResponse)(nil), // 6: tidemark.v1.ListQueueItemsResponse
 	nil,                            // 7: tidemark.v1.GetStatusResponse.HeldEntry
 	(*timestamppb.Timestamp)(nil),  // 8: google.protobuf.Timestamp
-	(Trigger)(0),                   // 9: tidemark.v1.Trigger
+	(*Component)(nil),              // 9: tidemark.v1.Component
+	(Trigger)(0),                   // 10: tidemark.v1.Trigger
 }
 var file_tidemark_v1_queue_service_proto_depIdxs = []int32{
 	8,  // 0: tidemark.v1.GetStatusResponse.start_time:type_name -> google.protobuf.Timestamp
@@ -623,21 +646,22 @@ var file_tidemark_v1_queue_service_proto_depIdxs = []int32{
 	3,  // 2: tidemark.v1.GetStatusResponse.urgent:type_name -> tidemark.v1.QueueLane
 	3,  // 3: tidemark.v1.GetStatusResponse.routine:type_name -> tidemark.v1.QueueLane
 	7,  // 4: tidemark.v1.GetStatusResponse.held:type_name -> tidemark.v1.GetStatusResponse.HeldEntry
-	8,  // 5: tidemark.v1.QueueLane.oldest_time:type_name -> google.protobuf.Timestamp
-	0,  // 6: tidemark.v1.QueueItem.state:type_name -> tidemark.v1.ItemState
-	9,  // 7: tidemark.v1.QueueItem.triggers:type_name -> tidemark.v1.Trigger
-	8,  // 8: tidemark.v1.QueueItem.enqueue_time:type_name -> google.protobuf.Timestamp
-	0,  // 9: tidemark.v1.ListQueueItemsRequest.states:type_name -> tidemark.v1.ItemState
-	4,  // 10: tidemark.v1.ListQueueItemsResponse.items:type_name -> tidemark.v1.QueueItem
-	1,  // 11: tidemark.v1.QueueService.GetStatus:input_type -> tidemark.v1.GetStatusRequest
-	5,  // 12: tidemark.v1.QueueService.ListQueueItems:input_type -> tidemark.v1.ListQueueItemsRequest
-	2,  // 13: tidemark.v1.QueueService.GetStatus:output_type -> tidemark.v1.GetStatusResponse
-	6,  // 14: tidemark.v1.QueueService.ListQueueItems:output_type -> tidemark.v1.ListQueueItemsResponse
-	13, // [13:15] is the sub-list for method output_type
-	11, // [11:13] is the sub-list for method input_type
-	11, // [11:11] is the sub-list for extension type_name
-	11, // [11:11] is the sub-list for extension extendee
-	0,  // [0:11] is the sub-list for field type_name
+	9,  // 5: tidemark.v1.GetStatusResponse.components:type_name -> tidemark.v1.Component
+	8,  // 6: tidemark.v1.QueueLane.oldest_time:type_name -> google.protobuf.Timestamp
+	0,  // 7: tidemark.v1.QueueItem.state:type_name -> tidemark.v1.ItemState
+	10, // 8: tidemark.v1.QueueItem.triggers:type_name -> tidemark.v1.Trigger
+	8,  // 9: tidemark.v1.QueueItem.enqueue_time:type_name -> google.protobuf.Timestamp
+	0,  // 10: tidemark.v1.ListQueueItemsRequest.states:type_name -> tidemark.v1.ItemState
+	4,  // 11: tidemark.v1.ListQueueItemsResponse.items:type_name -> tidemark.v1.QueueItem
+	1,  // 12: tidemark.v1.QueueService.GetStatus:input_type -> tidemark.v1.GetStatusRequest
+	5,  // 13: tidemark.v1.QueueService.ListQueueItems:input_type -> tidemark.v1.ListQueueItemsRequest
+	2,  // 14: tidemark.v1.QueueService.GetStatus:output_type -> tidemark.v1.GetStatusResponse
+	6,  // 15: tidemark.v1.QueueService.ListQueueItems:output_type -> tidemark.v1.ListQueueItemsResponse
+	14, // [14:16] is the sub-list for method output_type
+	12, // [12:14] is the sub-list for method input_type
+	12, // [12:12] is the sub-list for extension type_name
+	12, // [12:12] is the sub-list for extension extendee
+	0,  // [0:12] is the sub-list for field type_name
 }
 
 func init() { file_tidemark_v1_queue_service_proto_init() }
@@ -645,6 +669,7 @@ func file_tidemark_v1_queue_service_proto_init() {
 	if File_tidemark_v1_queue_service_proto != nil {
 		return
 	}
+	file_tidemark_v1_ingest_service_proto_init()
 	file_tidemark_v1_recommendation_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{

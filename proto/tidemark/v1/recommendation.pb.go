@@ -263,7 +263,7 @@ func (ScalingOutcome) EnumDescriptor() ([]byte, []int) {
 	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{3}
 }
 
-// Size is how big a service is or should be. CPU and memory are per replica. 0 means unknown.
+// Size is how big a service is or should be. CPU and memory are the requests of each replica. 0 means unknown.
 type Size struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	CpuMillis     int32                  `protobuf:"varint,1,opt,name=cpu_millis,json=cpuMillis,proto3" json:"cpu_millis,omitempty"`
@@ -324,6 +324,149 @@ func (x *Size) GetReplicas() int32 {
 	return 0
 }
 
+// Limits are the most CPU and memory that each replica may use. 0 means that there is no limit. Where the whole message is
+// absent, the limits are unknown.
+type Limits struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	CpuMillis     int32                  `protobuf:"varint,1,opt,name=cpu_millis,json=cpuMillis,proto3" json:"cpu_millis,omitempty"`
+	MemoryBytes   int64                  `protobuf:"varint,2,opt,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Limits) Reset() {
+	*x = Limits{}
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Limits) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Limits) ProtoMessage() {}
+
+func (x *Limits) ProtoReflect() protoreflect.Message {
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Limits.ProtoReflect.Descriptor instead.
+func (*Limits) Descriptor() ([]byte, []int) {
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *Limits) GetCpuMillis() int32 {
+	if x != nil {
+		return x.CpuMillis
+	}
+	return 0
+}
+
+func (x *Limits) GetMemoryBytes() int64 {
+	if x != nil {
+		return x.MemoryBytes
+	}
+	return 0
+}
+
+// Workload identifies the container in Kubernetes that a service is. A workload's main container is the service
+// "namespace/name" by default. Every other one is a sidecar, and has that name with ":container" appended.
+type Workload struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Empty if the cluster has not been given a name.
+	Cluster   string `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	Namespace string `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	// As Kubernetes spells it, such as "StatefulSet".
+	Kind      string `protobuf:"bytes,3,opt,name=kind,proto3" json:"kind,omitempty"`
+	Name      string `protobuf:"bytes,4,opt,name=name,proto3" json:"name,omitempty"`
+	Container string `protobuf:"bytes,5,opt,name=container,proto3" json:"container,omitempty"`
+	// The workload's metadata.uid, if the source knows it. It tells clusters without a name apart.
+	Uid           string `protobuf:"bytes,6,opt,name=uid,proto3" json:"uid,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Workload) Reset() {
+	*x = Workload{}
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Workload) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Workload) ProtoMessage() {}
+
+func (x *Workload) ProtoReflect() protoreflect.Message {
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Workload.ProtoReflect.Descriptor instead.
+func (*Workload) Descriptor() ([]byte, []int) {
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *Workload) GetCluster() string {
+	if x != nil {
+		return x.Cluster
+	}
+	return ""
+}
+
+func (x *Workload) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *Workload) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *Workload) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Workload) GetContainer() string {
+	if x != nil {
+		return x.Container
+	}
+	return ""
+}
+
+func (x *Workload) GetUid() string {
+	if x != nil {
+		return x.Uid
+	}
+	return ""
+}
+
 // Recommendation is how big one service should be, and why. A client that scales applies `target` and needs to know
 // nothing else. Services are named by their key "tenant/name".
 type Recommendation struct {
@@ -353,13 +496,20 @@ type Recommendation struct {
 	DataTime *timestamppb.Timestamp `protobuf:"bytes,14,opt,name=data_time,json=dataTime,proto3" json:"data_time,omitempty"`
 	// The latest report of an agent. It may be about an earlier revision.
 	ScalingReport *ScalingReport `protobuf:"bytes,15,opt,name=scaling_report,json=scalingReport,proto3" json:"scaling_report,omitempty"`
+	// Absent unless a source has reported it.
+	Workload *Workload `protobuf:"bytes,16,opt,name=workload,proto3" json:"workload,omitempty"`
+	// The limits beside `current`. Absent if they are unknown.
+	CurrentLimits *Limits `protobuf:"bytes,17,opt,name=current_limits,json=currentLimits,proto3" json:"current_limits,omitempty"`
+	// The limits to apply with `target`. A limit changes only together with its request. If this is absent, limits keep their
+	// ratio to the requests.
+	TargetLimits  *Limits `protobuf:"bytes,18,opt,name=target_limits,json=targetLimits,proto3" json:"target_limits,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Recommendation) Reset() {
 	*x = Recommendation{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[1]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -371,7 +521,7 @@ func (x *Recommendation) String() string {
 func (*Recommendation) ProtoMessage() {}
 
 func (x *Recommendation) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[1]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -384,7 +534,7 @@ func (x *Recommendation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Recommendation.ProtoReflect.Descriptor instead.
 func (*Recommendation) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{1}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Recommendation) GetService() string {
@@ -492,6 +642,27 @@ func (x *Recommendation) GetScalingReport() *ScalingReport {
 	return nil
 }
 
+func (x *Recommendation) GetWorkload() *Workload {
+	if x != nil {
+		return x.Workload
+	}
+	return nil
+}
+
+func (x *Recommendation) GetCurrentLimits() *Limits {
+	if x != nil {
+		return x.CurrentLimits
+	}
+	return nil
+}
+
+func (x *Recommendation) GetTargetLimits() *Limits {
+	if x != nil {
+		return x.TargetLimits
+	}
+	return nil
+}
+
 // Reason is one reason for a recommendation.
 type Reason struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -505,7 +676,7 @@ type Reason struct {
 
 func (x *Reason) Reset() {
 	*x = Reason{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[2]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -517,7 +688,7 @@ func (x *Reason) String() string {
 func (*Reason) ProtoMessage() {}
 
 func (x *Reason) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[2]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -530,7 +701,7 @@ func (x *Reason) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reason.ProtoReflect.Descriptor instead.
 func (*Reason) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{2}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Reason) GetCode() string {
@@ -561,7 +732,7 @@ type ScalingReport struct {
 
 func (x *ScalingReport) Reset() {
 	*x = ScalingReport{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[3]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -573,7 +744,7 @@ func (x *ScalingReport) String() string {
 func (*ScalingReport) ProtoMessage() {}
 
 func (x *ScalingReport) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[3]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -586,7 +757,7 @@ func (x *ScalingReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScalingReport.ProtoReflect.Descriptor instead.
 func (*ScalingReport) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{3}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ScalingReport) GetRevision() int64 {
@@ -636,7 +807,7 @@ type Step struct {
 
 func (x *Step) Reset() {
 	*x = Step{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[4]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -648,7 +819,7 @@ func (x *Step) String() string {
 func (*Step) ProtoMessage() {}
 
 func (x *Step) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[4]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -661,7 +832,7 @@ func (x *Step) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Step.ProtoReflect.Descriptor instead.
 func (*Step) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{4}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Step) GetName() string {
@@ -696,7 +867,7 @@ type Value struct {
 
 func (x *Value) Reset() {
 	*x = Value{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[5]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -708,7 +879,7 @@ func (x *Value) String() string {
 func (*Value) ProtoMessage() {}
 
 func (x *Value) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[5]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -721,7 +892,7 @@ func (x *Value) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Value.ProtoReflect.Descriptor instead.
 func (*Value) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{5}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Value) GetName() string {
@@ -747,7 +918,18 @@ const file_tidemark_v1_recommendation_proto_rawDesc = "" +
 	"\n" +
 	"cpu_millis\x18\x01 \x01(\x05R\tcpuMillis\x12!\n" +
 	"\fmemory_bytes\x18\x02 \x01(\x03R\vmemoryBytes\x12\x1a\n" +
-	"\breplicas\x18\x03 \x01(\x05R\breplicas\"\x9d\x06\n" +
+	"\breplicas\x18\x03 \x01(\x05R\breplicas\"J\n" +
+	"\x06Limits\x12\x1d\n" +
+	"\n" +
+	"cpu_millis\x18\x01 \x01(\x05R\tcpuMillis\x12!\n" +
+	"\fmemory_bytes\x18\x02 \x01(\x03R\vmemoryBytes\"\x9a\x01\n" +
+	"\bWorkload\x12\x18\n" +
+	"\acluster\x18\x01 \x01(\tR\acluster\x12\x1c\n" +
+	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x12\n" +
+	"\x04kind\x18\x03 \x01(\tR\x04kind\x12\x12\n" +
+	"\x04name\x18\x04 \x01(\tR\x04name\x12\x1c\n" +
+	"\tcontainer\x18\x05 \x01(\tR\tcontainer\x12\x10\n" +
+	"\x03uid\x18\x06 \x01(\tR\x03uid\"\xc6\a\n" +
 	"\x0eRecommendation\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x03R\brevision\x12+\n" +
@@ -766,7 +948,10 @@ const file_tidemark_v1_recommendation_proto_rawDesc = "" +
 	"\btriggers\x18\f \x03(\x0e2\x14.tidemark.v1.TriggerR\btriggers\x12?\n" +
 	"\revaluate_time\x18\r \x01(\v2\x1a.google.protobuf.TimestampR\fevaluateTime\x127\n" +
 	"\tdata_time\x18\x0e \x01(\v2\x1a.google.protobuf.TimestampR\bdataTime\x12A\n" +
-	"\x0escaling_report\x18\x0f \x01(\v2\x1a.tidemark.v1.ScalingReportR\rscalingReport\x1a9\n" +
+	"\x0escaling_report\x18\x0f \x01(\v2\x1a.tidemark.v1.ScalingReportR\rscalingReport\x121\n" +
+	"\bworkload\x18\x10 \x01(\v2\x15.tidemark.v1.WorkloadR\bworkload\x12:\n" +
+	"\x0ecurrent_limits\x18\x11 \x01(\v2\x13.tidemark.v1.LimitsR\rcurrentLimits\x128\n" +
+	"\rtarget_limits\x18\x12 \x01(\v2\x13.tidemark.v1.LimitsR\ftargetLimits\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"6\n" +
@@ -827,20 +1012,22 @@ func file_tidemark_v1_recommendation_proto_rawDescGZIP() []byte {
 }
 
 var file_tidemark_v1_recommendation_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_tidemark_v1_recommendation_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
+var file_tidemark_v1_recommendation_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
 var file_tidemark_v1_recommendation_proto_goTypes = []any{
 	(RecommendationState)(0),      // 0: tidemark.v1.RecommendationState
 	(Disruption)(0),               // 1: tidemark.v1.Disruption
 	(Trigger)(0),                  // 2: tidemark.v1.Trigger
 	(ScalingOutcome)(0),           // 3: tidemark.v1.ScalingOutcome
 	(*Size)(nil),                  // 4: tidemark.v1.Size
-	(*Recommendation)(nil),        // 5: tidemark.v1.Recommendation
-	(*Reason)(nil),                // 6: tidemark.v1.Reason
-	(*ScalingReport)(nil),         // 7: tidemark.v1.ScalingReport
-	(*Step)(nil),                  // 8: tidemark.v1.Step
-	(*Value)(nil),                 // 9: tidemark.v1.Value
-	nil,                           // 10: tidemark.v1.Recommendation.LabelsEntry
-	(*timestamppb.Timestamp)(nil), // 11: google.protobuf.Timestamp
+	(*Limits)(nil),                // 5: tidemark.v1.Limits
+	(*Workload)(nil),              // 6: tidemark.v1.Workload
+	(*Recommendation)(nil),        // 7: tidemark.v1.Recommendation
+	(*Reason)(nil),                // 8: tidemark.v1.Reason
+	(*ScalingReport)(nil),         // 9: tidemark.v1.ScalingReport
+	(*Step)(nil),                  // 10: tidemark.v1.Step
+	(*Value)(nil),                 // 11: tidemark.v1.Value
+	nil,                           // 12: tidemark.v1.Recommendation.LabelsEntry
+	(*timestamppb.Timestamp)(nil), // 13: google.protobuf.Timestamp
 }
 var file_tidemark_v1_recommendation_proto_depIdxs = []int32{
 	4,  // 0: tidemark.v1.Recommendation.current:type_name -> tidemark.v1.Size
@@ -848,21 +1035,24 @@ var file_tidemark_v1_recommendation_proto_depIdxs = []int32{
 	4,  // 2: tidemark.v1.Recommendation.recommended:type_name -> tidemark.v1.Size
 	4,  // 3: tidemark.v1.Recommendation.target:type_name -> tidemark.v1.Size
 	0,  // 4: tidemark.v1.Recommendation.state:type_name -> tidemark.v1.RecommendationState
-	6,  // 5: tidemark.v1.Recommendation.reasons:type_name -> tidemark.v1.Reason
+	8,  // 5: tidemark.v1.Recommendation.reasons:type_name -> tidemark.v1.Reason
 	1,  // 6: tidemark.v1.Recommendation.disruption:type_name -> tidemark.v1.Disruption
-	10, // 7: tidemark.v1.Recommendation.labels:type_name -> tidemark.v1.Recommendation.LabelsEntry
+	12, // 7: tidemark.v1.Recommendation.labels:type_name -> tidemark.v1.Recommendation.LabelsEntry
 	2,  // 8: tidemark.v1.Recommendation.triggers:type_name -> tidemark.v1.Trigger
-	11, // 9: tidemark.v1.Recommendation.evaluate_time:type_name -> google.protobuf.Timestamp
-	11, // 10: tidemark.v1.Recommendation.data_time:type_name -> google.protobuf.Timestamp
-	7,  // 11: tidemark.v1.Recommendation.scaling_report:type_name -> tidemark.v1.ScalingReport
-	3,  // 12: tidemark.v1.ScalingReport.outcome:type_name -> tidemark.v1.ScalingOutcome
-	11, // 13: tidemark.v1.ScalingReport.report_time:type_name -> google.protobuf.Timestamp
-	9,  // 14: tidemark.v1.Step.values:type_name -> tidemark.v1.Value
-	15, // [15:15] is the sub-list for method output_type
-	15, // [15:15] is the sub-list for method input_type
-	15, // [15:15] is the sub-list for extension type_name
-	15, // [15:15] is the sub-list for extension extendee
-	0,  // [0:15] is the sub-list for field type_name
+	13, // 9: tidemark.v1.Recommendation.evaluate_time:type_name -> google.protobuf.Timestamp
+	13, // 10: tidemark.v1.Recommendation.data_time:type_name -> google.protobuf.Timestamp
+	9,  // 11: tidemark.v1.Recommendation.scaling_report:type_name -> tidemark.v1.ScalingReport
+	6,  // 12: tidemark.v1.Recommendation.workload:type_name -> tidemark.v1.Workload
+	5,  // 13: tidemark.v1.Recommendation.current_limits:type_name -> tidemark.v1.Limits
+	5,  // 14: tidemark.v1.Recommendation.target_limits:type_name -> tidemark.v1.Limits
+	3,  // 15: tidemark.v1.ScalingReport.outcome:type_name -> tidemark.v1.ScalingOutcome
+	13, // 16: tidemark.v1.ScalingReport.report_time:type_name -> google.protobuf.Timestamp
+	11, // 17: tidemark.v1.Step.values:type_name -> tidemark.v1.Value
+	18, // [18:18] is the sub-list for method output_type
+	18, // [18:18] is the sub-list for method input_type
+	18, // [18:18] is the sub-list for extension type_name
+	18, // [18:18] is the sub-list for extension extendee
+	0,  // [0:18] is the sub-list for field type_name
 }
 
 func init() { file_tidemark_v1_recommendation_proto_init() }
@@ -876,7 +1066,7 @@ func file_tidemark_v1_recommendation_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tidemark_v1_recommendation_proto_rawDesc), len(file_tidemark_v1_recommendation_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   7,
+			NumMessages:   9,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -580,8 +580,11 @@ type Filter struct {
 	States        []RecommendationState `protobuf:"varint,3,rep,packed,name=states,proto3,enum=tidemark.v1.RecommendationState" json:"states,omitempty"`
 	// Only services for which `target` differs from `current` by at least this many percent in some resource.
 	MinChangePercent float64 `protobuf:"fixed64,4,opt,name=min_change_percent,json=minChangePercent,proto3" json:"min_change_percent,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// Also select the sidecars ("tenant/name:container") of the services that match. Without it, a watch gets only the sidecars
+	// that `services` names with a colon, and other calls treat sidecars like any service.
+	AllContainers bool `protobuf:"varint,5,opt,name=all_containers,json=allContainers,proto3" json:"all_containers,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Filter) Reset() {
@@ -640,6 +643,13 @@ func (x *Filter) GetMinChangePercent() float64 {
 		return x.MinChangePercent
 	}
 	return 0
+}
+
+func (x *Filter) GetAllContainers() bool {
+	if x != nil {
+		return x.AllContainers
+	}
+	return false
 }
 
 // ListRecommendationsRequest asks for a page of services.
@@ -1435,7 +1445,9 @@ type ReportScalingRequest struct {
 	// Why, for people.
 	Message string `protobuf:"bytes,5,opt,name=message,proto3" json:"message,omitempty"`
 	// The agent's name.
-	Agent         string `protobuf:"bytes,6,opt,name=agent,proto3" json:"agent,omitempty"`
+	Agent string `protobuf:"bytes,6,opt,name=agent,proto3" json:"agent,omitempty"`
+	// The limits that the service has now. Default: they have kept their ratio to the requests.
+	Limits        *Limits `protobuf:"bytes,7,opt,name=limits,proto3" json:"limits,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1510,6 +1522,13 @@ func (x *ReportScalingRequest) GetAgent() string {
 		return x.Agent
 	}
 	return ""
+}
+
+func (x *ReportScalingRequest) GetLimits() *Limits {
+	if x != nil {
+		return x.Limits
+	}
+	return nil
 }
 
 // ReportScalingResponse says that the report was taken.
@@ -1665,12 +1684,13 @@ const file_tidemark_v1_recommendation_service_proto_rawDesc = "" +
 	"\aservice\x18\x01 \x01(\tB\n" +
 	"\xbaH\ar\x05\x10\x01\x18\xfd\x01R\aservice\"`\n" +
 	"\x19GetRecommendationResponse\x12C\n" +
-	"\x0erecommendation\x18\x01 \x01(\v2\x1b.tidemark.v1.RecommendationR\x0erecommendation\"\xf6\x01\n" +
+	"\x0erecommendation\x18\x01 \x01(\v2\x1b.tidemark.v1.RecommendationR\x0erecommendation\"\x9d\x02\n" +
 	"\x06Filter\x12.\n" +
 	"\bservices\x18\x01 \x03(\tB\x12\xbaH\x0f\x92\x01\f\x10\x90N\"\ar\x05\x10\x01\x18\xfd\x01R\bservices\x12/\n" +
 	"\x0elabel_selector\x18\x02 \x01(\tB\b\xbaH\x05r\x03\x18\x80 R\rlabelSelector\x12K\n" +
 	"\x06states\x18\x03 \x03(\x0e2 .tidemark.v1.RecommendationStateB\x11\xbaH\x0e\x92\x01\v\x10\x10\"\a\x82\x01\x04\x10\x01 \x00R\x06states\x12>\n" +
-	"\x12min_change_percent\x18\x04 \x01(\x01B\x10\xbaH\r\x12\v@\x01)\x00\x00\x00\x00\x00\x00\x00\x00R\x10minChangePercent\"\x98\x01\n" +
+	"\x12min_change_percent\x18\x04 \x01(\x01B\x10\xbaH\r\x12\v@\x01)\x00\x00\x00\x00\x00\x00\x00\x00R\x10minChangePercent\x12%\n" +
+	"\x0eall_containers\x18\x05 \x01(\bR\rallContainers\"\x98\x01\n" +
 	"\x1aListRecommendationsRequest\x12+\n" +
 	"\x06filter\x18\x01 \x01(\v2\x13.tidemark.v1.FilterR\x06filter\x12$\n" +
 	"\tpage_size\x18\x02 \x01(\x05B\a\xbaH\x04\x1a\x02(\x00R\bpageSize\x12'\n" +
@@ -1720,7 +1740,7 @@ const file_tidemark_v1_recommendation_service_proto_rawDesc = "" +
 	"\tResources\x12\x1b\n" +
 	"\tcpu_cores\x18\x01 \x01(\x01R\bcpuCores\x12\x1d\n" +
 	"\n" +
-	"memory_gib\x18\x02 \x01(\x01R\tmemoryGib\"\x8f\x02\n" +
+	"memory_gib\x18\x02 \x01(\x01R\tmemoryGib\"\xbc\x02\n" +
 	"\x14ReportScalingRequest\x12$\n" +
 	"\aservice\x18\x01 \x01(\tB\n" +
 	"\xbaH\ar\x05\x10\x01\x18\xfd\x01R\aservice\x12#\n" +
@@ -1729,7 +1749,8 @@ const file_tidemark_v1_recommendation_service_proto_rawDesc = "" +
 	"\xbaH\a\x82\x01\x04\x10\x01 \x00R\aoutcome\x12%\n" +
 	"\x04size\x18\x04 \x01(\v2\x11.tidemark.v1.SizeR\x04size\x12\"\n" +
 	"\amessage\x18\x05 \x01(\tB\b\xbaH\x05r\x03\x18\x80\bR\amessage\x12\x1e\n" +
-	"\x05agent\x18\x06 \x01(\tB\b\xbaH\x05r\x03\x18\xfd\x01R\x05agent\"\x17\n" +
+	"\x05agent\x18\x06 \x01(\tB\b\xbaH\x05r\x03\x18\xfd\x01R\x05agent\x12+\n" +
+	"\x06limits\x18\a \x01(\v2\x13.tidemark.v1.LimitsR\x06limits\"\x17\n" +
 	"\x15ReportScalingResponse\"<\n" +
 	"\x14DeleteServiceRequest\x12$\n" +
 	"\aservice\x18\x01 \x01(\tB\n" +
@@ -1804,6 +1825,7 @@ var file_tidemark_v1_recommendation_service_proto_goTypes = []any{
 	(*durationpb.Duration)(nil),          // 33: google.protobuf.Duration
 	(*Size)(nil),                         // 34: tidemark.v1.Size
 	(ScalingOutcome)(0),                  // 35: tidemark.v1.ScalingOutcome
+	(*Limits)(nil),                       // 36: tidemark.v1.Limits
 }
 var file_tidemark_v1_recommendation_service_proto_depIdxs = []int32{
 	27, // 0: tidemark.v1.EnqueueRequest.trigger:type_name -> tidemark.v1.Trigger
@@ -1842,29 +1864,30 @@ var file_tidemark_v1_recommendation_service_proto_depIdxs = []int32{
 	33, // 33: tidemark.v1.PastSavings.delay:type_name -> google.protobuf.Duration
 	35, // 34: tidemark.v1.ReportScalingRequest.outcome:type_name -> tidemark.v1.ScalingOutcome
 	34, // 35: tidemark.v1.ReportScalingRequest.size:type_name -> tidemark.v1.Size
-	1,  // 36: tidemark.v1.RecommendationService.Enqueue:input_type -> tidemark.v1.EnqueueRequest
-	3,  // 37: tidemark.v1.RecommendationService.BatchEnqueue:input_type -> tidemark.v1.BatchEnqueueRequest
-	6,  // 38: tidemark.v1.RecommendationService.Evaluate:input_type -> tidemark.v1.EvaluateRequest
-	8,  // 39: tidemark.v1.RecommendationService.GetRecommendation:input_type -> tidemark.v1.GetRecommendationRequest
-	11, // 40: tidemark.v1.RecommendationService.ListRecommendations:input_type -> tidemark.v1.ListRecommendationsRequest
-	13, // 41: tidemark.v1.RecommendationService.WatchRecommendations:input_type -> tidemark.v1.WatchRecommendationsRequest
-	17, // 42: tidemark.v1.RecommendationService.GetSavings:input_type -> tidemark.v1.GetSavingsRequest
-	23, // 43: tidemark.v1.RecommendationService.ReportScaling:input_type -> tidemark.v1.ReportScalingRequest
-	25, // 44: tidemark.v1.RecommendationService.DeleteService:input_type -> tidemark.v1.DeleteServiceRequest
-	2,  // 45: tidemark.v1.RecommendationService.Enqueue:output_type -> tidemark.v1.EnqueueResponse
-	4,  // 46: tidemark.v1.RecommendationService.BatchEnqueue:output_type -> tidemark.v1.BatchEnqueueResponse
-	7,  // 47: tidemark.v1.RecommendationService.Evaluate:output_type -> tidemark.v1.EvaluateResponse
-	9,  // 48: tidemark.v1.RecommendationService.GetRecommendation:output_type -> tidemark.v1.GetRecommendationResponse
-	12, // 49: tidemark.v1.RecommendationService.ListRecommendations:output_type -> tidemark.v1.ListRecommendationsResponse
-	14, // 50: tidemark.v1.RecommendationService.WatchRecommendations:output_type -> tidemark.v1.WatchRecommendationsResponse
-	18, // 51: tidemark.v1.RecommendationService.GetSavings:output_type -> tidemark.v1.GetSavingsResponse
-	24, // 52: tidemark.v1.RecommendationService.ReportScaling:output_type -> tidemark.v1.ReportScalingResponse
-	26, // 53: tidemark.v1.RecommendationService.DeleteService:output_type -> tidemark.v1.DeleteServiceResponse
-	45, // [45:54] is the sub-list for method output_type
-	36, // [36:45] is the sub-list for method input_type
-	36, // [36:36] is the sub-list for extension type_name
-	36, // [36:36] is the sub-list for extension extendee
-	0,  // [0:36] is the sub-list for field type_name
+	36, // 36: tidemark.v1.ReportScalingRequest.limits:type_name -> tidemark.v1.Limits
+	1,  // 37: tidemark.v1.RecommendationService.Enqueue:input_type -> tidemark.v1.EnqueueRequest
+	3,  // 38: tidemark.v1.RecommendationService.BatchEnqueue:input_type -> tidemark.v1.BatchEnqueueRequest
+	6,  // 39: tidemark.v1.RecommendationService.Evaluate:input_type -> tidemark.v1.EvaluateRequest
+	8,  // 40: tidemark.v1.RecommendationService.GetRecommendation:input_type -> tidemark.v1.GetRecommendationRequest
+	11, // 41: tidemark.v1.RecommendationService.ListRecommendations:input_type -> tidemark.v1.ListRecommendationsRequest
+	13, // 42: tidemark.v1.RecommendationService.WatchRecommendations:input_type -> tidemark.v1.WatchRecommendationsRequest
+	17, // 43: tidemark.v1.RecommendationService.GetSavings:input_type -> tidemark.v1.GetSavingsRequest
+	23, // 44: tidemark.v1.RecommendationService.ReportScaling:input_type -> tidemark.v1.ReportScalingRequest
+	25, // 45: tidemark.v1.RecommendationService.DeleteService:input_type -> tidemark.v1.DeleteServiceRequest
+	2,  // 46: tidemark.v1.RecommendationService.Enqueue:output_type -> tidemark.v1.EnqueueResponse
+	4,  // 47: tidemark.v1.RecommendationService.BatchEnqueue:output_type -> tidemark.v1.BatchEnqueueResponse
+	7,  // 48: tidemark.v1.RecommendationService.Evaluate:output_type -> tidemark.v1.EvaluateResponse
+	9,  // 49: tidemark.v1.RecommendationService.GetRecommendation:output_type -> tidemark.v1.GetRecommendationResponse
+	12, // 50: tidemark.v1.RecommendationService.ListRecommendations:output_type -> tidemark.v1.ListRecommendationsResponse
+	14, // 51: tidemark.v1.RecommendationService.WatchRecommendations:output_type -> tidemark.v1.WatchRecommendationsResponse
+	18, // 52: tidemark.v1.RecommendationService.GetSavings:output_type -> tidemark.v1.GetSavingsResponse
+	24, // 53: tidemark.v1.RecommendationService.ReportScaling:output_type -> tidemark.v1.ReportScalingResponse
+	26, // 54: tidemark.v1.RecommendationService.DeleteService:output_type -> tidemark.v1.DeleteServiceResponse
+	46, // [46:55] is the sub-list for method output_type
+	37, // [37:46] is the sub-list for method input_type
+	37, // [37:37] is the sub-list for extension type_name
+	37, // [37:37] is the sub-list for extension extendee
+	0,  // [0:37] is the sub-list for field type_name
 }
 
 func init() { file_tidemark_v1_recommendation_service_proto_init() }

@@ -1,0 +1,189 @@
+// Package monitor makes the state of a source or an agent visible: its problems in `tidemark status`, and its metrics and probes
+// over HTTP.
+package monitor
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/collectors"
+	"github.com/prometheus/client_golang/prometheus/promauto"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+)
+
+const (
+	heartbeat     = 30 * time.Second
+	minPause      = time.Second // between two reports
+	retryPause    = 3 * time.Second
+	reportTimeout = 10 * time.Second
+	stopTimeout   = time.Second
+
+	// The limits of the API.
+	maxTexts      = 20
+	maxTextLength = 1024
+	maxNameLength = 253
+)
+
+// Monitor holds the state of one component. It is safe for concurrent use. A nil Monitor discards problems and metrics.
+type Monitor struct {
+	name     string
+	registry *prometheus.Registry
+	ready    atomic.Bool
+	changed  chan struct{}
+
+	mu                 sync.Mutex
+	problems, warnings map[string]string // by subject
+}
+
+// New returns the monitor of a component. The name should stay the same after a restart, such as "source kubernetes prod".
+func New(name string) *Monitor {
+	m := &Monitor{
+		name: truncate(name, maxNameLength), registry: prometheus.NewRegistry(), changed: make(chan struct{}, 1),
+		problems: map[string]string{}, warnings: map[string]string{},
+	}
+	m.registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	m.Metrics().NewGaugeFunc(prometheus.GaugeOpts{Name: "tidemark_component_problems", Help: "Problems that this source or agent has."},
+		func() float64 { return float64(len(m.State().GetProblems())) })
+	return m
+}
+
+// Name returns the name under which the component reports.
+func (m *Monitor) Name() string {
+	if m == nil {
+		return ""
+	}
+	return m.name
+}
+
+// Metrics returns a factory of metrics that Handler serves.
+func (m *Monitor) Metrics() promauto.Factory {
+	if m == nil {
+		return promauto.With(nil)
+	}
+	return promauto.With(m.registry)
+}
+
+// SetReady makes /readyz succeed from now on. Problems do not undo that: a restart would not solve them.
+func (m *Monitor) SetReady() {
+	if m != nil {
+		m.ready.Store(true)
+	}
+}
+
+// SetProblem records what keeps the component from doing its job, which makes `tidemark status` fail. A nil error clears the
+// subject's problem.
+func (m *Monitor) SetProblem(subject string, err error) {
+	if m != nil {
+		m.set(m.problems, subject, err)
+	}
+}
+
+// SetWarning is like SetProblem, for what does not make `tidemark status` fail.
+func (m *Monitor) SetWarning(subject string, err error) {
+	if m != nil {
+		m.set(m.warnings, subject, err)
+	}
+}
+
+func (m *Monitor) set(texts map[string]string, subject string, err error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	before := texts[subject]
+	if err == nil {
+		delete(texts, subject)
+	} else {
+		texts[subject] = truncate(err.Error(), maxTextLength)
+	}
+	if texts[subject] != before {
+		select {
+		case m.changed <- struct{}{}:
+		default:
+		}
+	}
+}
+
+// State returns what the monitor would report now.
+func (m *Monitor) State() *tidemarkv1.Component {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return &tidemarkv1.Component{Name: m.name, Problems: list(m.problems), Warnings: list(m.warnings)}
+}
+
+func list(bySubject map[string]string) []string {
+	texts := slices.Compact(slices.Sorted(maps.Values(bySubject)))
+	if len(texts) > maxTexts {
+		return append(texts[:maxTexts-1], fmt.Sprintf("and %d more", len(texts)-maxTexts+1))
+	}
+	return texts
+}
+
+func truncate(text string, length int) string {
+	return strings.ToValidUTF8(text[:min(len(text), length)], "?")
+}
+
+// Handler serves /metrics, /healthz and /readyz.
+func (m *Monitor) Handler() http.Handler {
+	mux := http.NewServeMux()
+	mux.Handle("GET /metrics", promhttp.HandlerFor(m.registry, promhttp.HandlerOpts{}))
+	mux.HandleFunc("GET /healthz", func(http.ResponseWriter, *http.Request) {})
+	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) {
+		if !m.ready.Load() {
+			http.Error(w, strings.Join(append([]string{"not ready"}, m.State().GetProblems()...), "\n"), http.StatusServiceUnavailable)
+		}
+	})
+	return mux
+}
+
+// Reporter stores the state of a component where `tidemark status` finds it.
+type Reporter func(context.Context, *tidemarkv1.Component) error
+
+// ToServer returns a Reporter that calls a server.
+func ToServer(server tidemarkv1.IngestServiceClient) Reporter {
+	return func(ctx context.Context, component *tidemarkv1.Component) error {
+		_, err := server.ReportComponent(ctx, &tidemarkv1.ReportComponentRequest{Component: component})
+		return err
+	}
+}
+
+// Run reports the state whenever it changes, and every 30 seconds. When the context ends, it reports that the component has
+// stopped. Failed reports are retried and never stop the component.
+func (m *Monitor) Run(ctx context.Context, report Reporter, logger *slog.Logger) {
+	for ctx.Err() == nil {
+		reporting, cancel := context.WithTimeout(ctx, reportTimeout)
+		err := report(reporting, m.State())
+		cancel()
+		pause := heartbeat
+		if err != nil {
+			logger.DebugContext(ctx, "cannot report to the status", "component", m.name, "error", err)
+			pause = retryPause
+		}
+		m.wait(ctx, pause)
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopTimeout)
+	defer cancel()
+	_ = report(ctx, &tidemarkv1.Component{Name: m.name, Stopped: true}) // the server may be stopping too
+}
+
+// wait returns after the pause, or earlier if the state changes.
+func (m *Monitor) wait(ctx context.Context, pause time.Duration) {
+	select {
+	case <-time.After(minPause):
+	case <-ctx.Done():
+	}
+	select {
+	case <-m.changed:
+	case <-time.After(pause - minPause):
+	case <-ctx.Done():
+	}
+}

@@ -1,0 +1,41 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/http"
+	"sync"
+	"time"
+
+	"github.com/tidemark-project/tidemark/clients/monitor"
+)
+
+// monitorFlags are the flags of every source and agent. The name differs from the server's --http-listen, which may be set in a
+// config file or an environment that they share.
+type monitorFlags struct {
+	MetricsListen string `placeholder:"HOST:PORT" help:"Address to listen on for /metrics, /healthz and /readyz. Off by default."`
+}
+
+// withMonitor runs a source or an agent, and meanwhile reports its problems and serves its metrics and probes.
+func (f *monitorFlags) withMonitor(
+	ctx context.Context, name string, report monitor.Reporter, logger *slog.Logger, run func(*monitor.Monitor) error,
+) error {
+	m := monitor.New(name)
+	var background sync.WaitGroup
+	defer background.Wait()
+	if f.MetricsListen != "" {
+		listener, err := net.Listen("tcp", f.MetricsListen)
+		if err != nil {
+			return fmt.Errorf("--metrics-listen: %w", err)
+		}
+		server := &http.Server{Handler: m.Handler(), ReadHeaderTimeout: 10 * time.Second}
+		defer server.Close()
+		background.Go(func() { _ = server.Serve(listener) }) // if it fails, so does the liveness probe
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	background.Go(func() { m.Run(ctx, report, logger) })
+	return run(m)
+}

@@ -1,0 +1,43 @@
+package clickhouse
+
+import (
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/tidemark-project/tidemark/internal/apiconv"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender"
+)
+
+var origins = map[tidemarkv1.SizeOrigin]recommender.Origin{
+	tidemarkv1.SizeOrigin_SIZE_ORIGIN_OWNER:    recommender.OriginOwner,
+	tidemarkv1.SizeOrigin_SIZE_ORIGIN_TEMPLATE: recommender.OriginTemplate,
+}
+
+// ServiceFromAPI returns the row for an allocation.
+func ServiceFromAPI(a *tidemarkv1.Allocation) Service {
+	service := Service{
+		Name: a.GetService(), Size: apiconv.SizeFromAPI(a.GetSize()), Limits: apiconv.LimitsFromAPI(a.GetLimits()),
+		Labels: a.GetLabels(), Workload: a.GetWorkload(), Origin: origins[a.GetOrigin()], Source: a.GetSource(), Conflict: a.GetConflict(),
+	}
+	if a.GetChangeTime() != nil {
+		service.Time = a.GetChangeTime().AsTime()
+	}
+	return service
+}
+
+// ServiceToAPI returns the allocation for a row.
+func ServiceToAPI(s Service) *tidemarkv1.Allocation {
+	allocation := &tidemarkv1.Allocation{
+		Service: s.Name, Size: apiconv.SizeToAPI(s.Size), Limits: apiconv.LimitsToAPI(s.Limits),
+		Labels: s.Labels, Workload: s.Workload, Source: s.Source, Conflict: s.Conflict,
+	}
+	if !s.Time.IsZero() {
+		allocation.ChangeTime = timestamppb.New(s.Time)
+	}
+	for converted, origin := range origins {
+		if origin == s.Origin {
+			allocation.Origin = converted
+		}
+	}
+	return allocation
+}

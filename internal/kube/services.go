@@ -1,0 +1,135 @@
+package kube
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"github.com/tidemark-project/tidemark/internal/apiconv"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+// injected are containers that tools add to the pods of others. One is the main container only if it is alone, as in a gateway.
+var injected = []string{"cloud-sql-proxy", "consul-dataplane", "daprd", "istio-proxy", "kuma-sidecar", "linkerd-proxy", "vault-agent"}
+
+// Resolve returns which of the workloads with the same service name is the service, or nil if none has replicas. If several
+// compete, conflict names them, and the one in the service's previous allocation, which may be nil, keeps the name.
+func Resolve(workloads []*Workload, previous *tidemarkv1.Allocation) (chosen *Workload, conflict string) {
+	const maxNamed = 4
+	workloads = slices.DeleteFunc(slices.Clone(workloads), func(w *Workload) bool { return w.Replicas == 0 })
+	if slices.ContainsFunc(workloads, func(w *Workload) bool { return !w.OptedOut }) {
+		workloads = slices.DeleteFunc(workloads, func(w *Workload) bool { return w.OptedOut })
+	}
+	switch len(workloads) {
+	case 0:
+		return nil, ""
+	case 1:
+		return workloads[0], ""
+	}
+	slices.SortFunc(workloads, func(a, b *Workload) int {
+		return cmp.Or(cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Cluster, b.Cluster), cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
+	})
+	chosen = workloads[0]
+	var names []string
+	for _, w := range workloads {
+		names = append(names, apiconv.DescribeWorkload(w.ToAPI("")))
+		if apiconv.SameWorkload(w.ToAPI(""), previous.GetWorkload()) {
+			chosen = w
+		}
+	}
+	if len(names) > maxNamed {
+		names = append(names[:maxNamed], "others")
+	}
+	return chosen, strings.Join(names, " and ")
+}
+
+// ToAPI returns the message that identifies one of the workload's containers.
+func (w *Workload) ToAPI(container string) *tidemarkv1.Workload {
+	return &tidemarkv1.Workload{Cluster: w.Cluster, Namespace: w.Namespace, Kind: w.Kind, Name: w.Name, Container: container, Uid: w.UID}
+}
+
+// Allocations returns a service for each container of the workload's pods. The first is the main container, under the given name.
+// previous returns what was last reported or stored for a service, or nil.
+//
+// While the pods differ in size, a service keeps its previous size as long as a pod has it, or else an agent would take its
+// change for complete after the first pod. Otherwise the newest pod counts.
+func (w *Workload) Allocations(name string, previous func(service string) *tidemarkv1.Allocation) []*tidemarkv1.Allocation {
+	var containers []Container // those of the newest pod first
+	for _, pod := range slices.SortedStableFunc(slices.Values(w.Pods), func(a, b Pod) int { return b.Created.Compare(a.Created) }) {
+		for _, c := range pod.Containers {
+			c.MemoryRequest, c.MemoryLimit = WithoutNudges(c.MemoryRequest), WithoutNudges(c.MemoryLimit)
+			containers = append(containers, c)
+		}
+	}
+	if len(containers) == 0 {
+		return nil
+	}
+	names := []string{mainContainer(containers, previous(name))}
+	for _, c := range containers {
+		if !slices.Contains(names, c.Name) {
+			names = append(names, c.Name)
+		}
+	}
+	allocations := make([]*tidemarkv1.Allocation, len(names))
+	for i, container := range names {
+		service := name
+		if i > 0 {
+			service += ":" + container
+		}
+		r := currentResources(containers, container, previous(service))
+		allocations[i] = &tidemarkv1.Allocation{
+			Service: service, Workload: w.ToAPI(container), Labels: w.Labels,
+			Size:   &tidemarkv1.Size{CpuMillis: int32(min(r.CPURequest, size.MaxCPUMillis)), MemoryBytes: r.MemoryRequest, Replicas: w.Replicas},
+			Limits: &tidemarkv1.Limits{CpuMillis: int32(min(r.CPULimit, size.MaxCPUMillis)), MemoryBytes: r.MemoryLimit},
+		}
+	}
+	return allocations
+}
+
+// mainContainer returns the container that the service has been so far, or else the one that requests or uses the most memory.
+func mainContainer(containers []Container, previous *tidemarkv1.Allocation) string {
+	remembered := previous.GetWorkload().GetContainer()
+	if slices.ContainsFunc(containers, func(c Container) bool { return c.Name == remembered }) {
+		return remembered
+	}
+	if remembered == "" { // only the size tells whose history the service has
+		matching := slices.DeleteFunc(slices.Clone(containers), func(c Container) bool { return c.weight() < 0 || !c.Matches(previous) })
+		if len(matching) > 0 {
+			containers = matching
+		}
+	}
+	return slices.MaxFunc(containers, func(a, b Container) int {
+		if a.weight() == 0 && b.weight() == 0 {
+			return 0 // the first in the spec
+		}
+		return cmp.Or(cmp.Compare(a.weight(), b.weight()), cmp.Compare(b.Name, a.Name))
+	}).Name
+}
+
+// weight ranks the candidates for the main container.
+func (c Container) weight() int64 {
+	switch {
+	case c.NativeSidecar:
+		return -2
+	case slices.Contains(injected, c.Name):
+		return -1
+	default:
+		return max(c.MemoryRequest, c.MemoryUsage)
+	}
+}
+
+func currentResources(containers []Container, name string, previous *tidemarkv1.Allocation) Resources {
+	i := slices.IndexFunc(containers, func(c Container) bool { return c.Name == name && c.Matches(previous) })
+	if i < 0 {
+		i = slices.IndexFunc(containers, func(c Container) bool { return c.Name == name })
+	}
+	return containers[i].Resources
+}
+
+// Matches reports whether a service that is not deleted has these requests and, if its limits are known, these limits.
+func (r Resources) Matches(a *tidemarkv1.Allocation) bool {
+	requests, limits := apiconv.SizeFromAPI(a.GetSize()), apiconv.LimitsFromAPI(a.GetLimits())
+	return requests.Replicas > 0 && requests.CPUMillis == r.CPURequest && requests.MemoryBytes == WithoutNudges(r.MemoryRequest) &&
+		(!limits.Known || limits.CPUMillis == r.CPULimit && limits.MemoryBytes == WithoutNudges(r.MemoryLimit))
+}

@@ -1,0 +1,112 @@
+// Package kube maps the workloads of Kubernetes to services. It works on plain data, so that sources agree on names, containers
+// and sizes whether they read the API server or Prometheus.
+package kube
+
+import (
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+	"text/template"
+	"time"
+)
+
+// Ref identifies a controller of pods.
+type Ref struct {
+	Cluster   string
+	Namespace string
+	Kind      string // as Kubernetes spells it, such as StatefulSet
+	Name      string
+}
+
+// Workload is the topmost controller that makes a set of pods.
+type Workload struct {
+	Ref
+	UID      string            // empty if unknown
+	Labels   map[string]string // see Labels
+	Replicas int32             // desired, or else the number of live pods
+	OptedOut bool              // it gives way to another workload with the same service name
+	Pods     []Pod             // neither finished nor being deleted
+}
+
+// Pod is a replica of a workload.
+type Pod struct {
+	Created    time.Time
+	Containers []Container // without init containers that run once
+}
+
+// Container is a long-running container of a pod.
+type Container struct {
+	Name string
+	Resources
+	NativeSidecar bool  // an init container that keeps running
+	MemoryUsage   int64 // 0 if unknown
+}
+
+// Resources are in millicores and bytes. 0 means that the container has no such request or limit.
+type Resources struct {
+	CPURequest, MemoryRequest, CPULimit, MemoryLimit int64
+}
+
+// WorkloadOf returns the workload of the pods that have a controller, and false if they are not a service: nobody would replace
+// them, or they end by themselves. Only a ReplicaSet is followed to its own controller, so a StatefulSet or a Deployment stays
+// the workload if an operator owns it.
+func WorkloadOf(controller Ref, controllerOfReplicaSet func(Ref) (Ref, bool)) (Ref, bool) {
+	if controller.Kind == "ReplicaSet" {
+		if owner, ok := controllerOfReplicaSet(controller); ok {
+			controller = owner
+		}
+	}
+	switch controller.Kind {
+	case "", "<none>", "Node", "Job":
+		return Ref{}, false
+	default:
+		return controller, true
+	}
+}
+
+var (
+	notInPrometheusNames = regexp.MustCompile(`[^a-zA-Z0-9_]`)
+	wordBoundary         = regexp.MustCompile(`([a-z0-9])([A-Z])`)
+)
+
+// Labels returns the labels of a workload's services: "kind", and the workload's own. Each is also there under the name that
+// kube-state-metrics gives it, so that a policy or a template for app_kubernetes_io_name works with every source.
+func Labels(kind string, own map[string]string) map[string]string {
+	labels := map[string]string{"kind": strings.ToLower(kind)}
+	for _, name := range slices.Sorted(maps.Keys(own)) {
+		if !strings.HasPrefix(name, "tidemark.dev/") {
+			sanitized := wordBoundary.ReplaceAllString(notInPrometheusNames.ReplaceAllString(name, "_"), "${1}_${2}")
+			labels[strings.ToLower(sanitized)] = own[name]
+		}
+	}
+	maps.Copy(labels, own)
+	return labels
+}
+
+// nameFields are what a template of service names can use.
+type nameFields struct {
+	Cluster, Namespace, Kind, Name string
+	Labels                         map[string]string
+}
+
+// ParseServiceName parses a template of service names. It may use .Cluster, .Namespace, .Kind (in lower case), .Name and .Labels.
+func ParseServiceName(text string) (*template.Template, error) {
+	name, err := template.New("service").Parse(text)
+	if err != nil {
+		return nil, err
+	}
+	if err := name.Execute(&strings.Builder{}, nameFields{}); err != nil {
+		return nil, err
+	}
+	return name.Option("missingkey=error"), nil
+}
+
+// ServiceName returns the name of the main container's service. It fails if the template uses a label that the workload lacks.
+func (w *Workload) ServiceName(name *template.Template) (string, error) {
+	var text strings.Builder
+	if err := name.Execute(&text, nameFields{w.Cluster, w.Namespace, strings.ToLower(w.Kind), w.Name, w.Labels}); err != nil {
+		return "", err
+	}
+	return text.String(), nil
+}

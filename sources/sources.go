@@ -1,118 +1,77 @@
-// Package sources contains the sources, which request evaluations from the server or collect data for it. A source may start
+// Package sources gathers the sources, which request evaluations from the server or collect data for it. A source may start
 // before the server and ClickHouse, and recovers by itself from outages of either.
+//
+// Each source has a package of its own below this one. Import that package to avoid the dependencies of the others.
 package sources
 
 import (
 	"context"
-	"fmt"
 	"log/slog"
-	"slices"
+	"net/url"
+	"text/template"
 	"time"
 
-	"github.com/cenkalti/backoff/v5"
-	"google.golang.org/grpc/codes"
+	promapi "github.com/prometheus/client_golang/api/prometheus/v1"
 
-	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/sources/clickhouse"
+	"github.com/tidemark-project/tidemark/sources/cron"
+	"github.com/tidemark-project/tidemark/sources/external"
+	"github.com/tidemark-project/tidemark/sources/internal/poll"
+	"github.com/tidemark-project/tidemark/sources/prometheus"
 )
 
-const (
-	// callTimeout bounds each call, so that a server that hangs is treated like one that is down.
-	callTimeout = 30 * time.Second
-	// maxBatch is the maximum number of requests in one call.
-	maxBatch = 10_000
+type (
+	// ClickHouse is [clickhouse.ClickHouse].
+	ClickHouse = clickhouse.ClickHouse
+	// Cron is [cron.Cron].
+	Cron = cron.Cron
+	// Schedule is [cron.Schedule].
+	Schedule = cron.Schedule
+	// Schedules is [cron.Schedules].
+	Schedules = cron.Schedules
+	// Timing is [cron.Timing].
+	Timing = cron.Timing
+	// External is [external.External].
+	External = external.External
+	// Prometheus is [prometheus.Prometheus].
+	Prometheus = prometheus.Prometheus
+	// Workload is [prometheus.Workload].
+	Workload = prometheus.Workload
 )
 
 // Repeat calls work at every interval until the context ends. Work that fails is tried again after a
 // growing pause of up to 5 seconds. Only the first of equal errors is logged.
 func Repeat(ctx context.Context, interval time.Duration, logger *slog.Logger, work func(context.Context) error) {
-	pauses := backoff.NewExponentialBackOff()
-	pauses.MaxInterval = 5 * time.Second
-	failure := ""
-	for {
-		begin := time.Now()
-		err := work(ctx)
-		pause := interval - time.Since(begin)
-		switch {
-		case ctx.Err() != nil:
-			return
-		case err != nil:
-			pause = pauses.NextBackOff()
-			if err.Error() != failure {
-				logger.WarnContext(ctx, "interrupted, trying again", "error", err)
-			}
-			failure = err.Error()
-		case failure != "":
-			logger.InfoContext(ctx, "working again")
-			pauses.Reset()
-			failure = ""
-		}
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
-			return
-		}
-	}
+	poll.Repeat(ctx, interval, logger, work)
 }
 
-// retry repeats work until it succeeds or the context ends.
-func retry(ctx context.Context, logger *slog.Logger, work func(context.Context) error) {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	Repeat(ctx, 0, logger, func(ctx context.Context) error {
-		err := work(ctx)
-		if err == nil {
-			cancel()
-		}
-		return err
-	})
+// ReadSchedules calls [cron.ReadSchedules].
+func ReadSchedules(file string, data []byte) ([]*Schedule, error) {
+	return cron.ReadSchedules(file, data)
 }
 
-// enqueue requests evaluations and returns the services that were not in the queue already. Requests that the server refuses are
-// logged and dropped, as they would be refused again.
-func enqueue(
-	ctx context.Context, server tidemarkv1.RecommendationServiceClient, logger *slog.Logger, requests []*tidemarkv1.EnqueueRequest,
-) (queued []string, err error) {
-	for batch := range slices.Chunk(requests, maxBatch) {
-		calling, cancel := context.WithTimeout(ctx, callTimeout)
-		response, err := server.BatchEnqueue(calling, &tidemarkv1.BatchEnqueueRequest{Requests: batch})
-		cancel()
-		if err != nil {
-			return nil, fmt.Errorf("enqueue services: %w", err)
-		}
-		for i, result := range response.GetResults() {
-			service, refusal := batch[i].GetService(), result.GetError()
-			switch {
-			case codes.Code(refusal.GetCode()) == codes.Unavailable:
-				return nil, fmt.Errorf("enqueue %s: %s", service, refusal.GetMessage())
-			case refusal != nil:
-				logger.DebugContext(ctx, "refused", "service", service, "reason", refusal.GetMessage())
-			case result.GetOutcome() == tidemarkv1.EnqueueOutcome_ENQUEUE_OUTCOME_QUEUED:
-				queued = append(queued, service)
-			}
-		}
-	}
-	return queued, nil
+// NewCalendar calls [cron.NewCalendar].
+func NewCalendar(text string, zone *time.Location) (Timing, error) {
+	return cron.NewCalendar(text, zone)
 }
 
-// list calls visit with the latest recommendation of each service that the filter selects. Callers keep only what they need:
-// all recommendations of a large fleet take hundreds of megabytes.
-func list(
-	ctx context.Context, server tidemarkv1.RecommendationServiceClient, filter *tidemarkv1.Filter, visit func(*tidemarkv1.Recommendation),
-) error {
-	request := &tidemarkv1.ListRecommendationsRequest{Filter: filter}
-	for {
-		calling, cancel := context.WithTimeout(ctx, callTimeout)
-		page, err := server.ListRecommendations(calling, request)
-		cancel()
-		if err != nil {
-			return fmt.Errorf("list services: %w", err)
-		}
-		for _, recommendation := range page.GetRecommendations() {
-			visit(recommendation)
-		}
-		request.PageToken = page.GetNextPageToken()
-		if request.PageToken == "" {
-			return nil
-		}
-	}
+// AskJSON calls [external.AskJSON].
+func AskJSON(address *url.URL) func(context.Context, string) (recommender.Advice, error) {
+	return external.AskJSON(address)
+}
+
+// AskTiDB calls [external.AskTiDB].
+func AskTiDB(address *url.URL) func(context.Context, string) (recommender.Advice, error) {
+	return external.AskTiDB(address)
+}
+
+// NewPrometheusAPI calls [prometheus.NewAPI].
+func NewPrometheusAPI(address *url.URL, configFile string) (promapi.API, error) {
+	return prometheus.NewAPI(address, configFile)
+}
+
+// ParseServiceName calls [prometheus.ParseServiceName].
+func ParseServiceName(text string) (*template.Template, error) {
+	return prometheus.ParseServiceName(text)
 }

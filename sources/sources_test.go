@@ -266,7 +266,11 @@ func TestOutages(t *testing.T) {
 			return &sources.Cron{Server: h.client, Period: time.Minute, Logger: h.logger()}
 		},
 		"schedules": func(h *harness) interface{ Run(context.Context) } {
-			return &sources.Schedules{Server: newClients(h), File: schedules, Logger: h.logger()}
+			client := struct {
+				tidemarkv1.RecommendationServiceClient
+				tidemarkv1.RunServiceClient
+			}{h.client, tidemarkv1.NewRunServiceClient(h)}
+			return &sources.Schedules{Server: client, File: schedules, Logger: h.logger()}
 		},
 		"clickhouse": func(h *harness) interface{ Run(context.Context) } {
 			return &sources.ClickHouse{Server: h.client, Tables: h.Tables, Interval: 2 * time.Second, Logger: h.logger()}

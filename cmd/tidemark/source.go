@@ -9,7 +9,9 @@ import (
 
 	"github.com/tidemark-project/tidemark/clients/tidemark"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
-	"github.com/tidemark-project/tidemark/sources"
+	clickhousesource "github.com/tidemark-project/tidemark/sources/clickhouse"
+	"github.com/tidemark-project/tidemark/sources/cron"
+	"github.com/tidemark-project/tidemark/sources/external"
 )
 
 // sourceCmd is one of the sources.
@@ -34,19 +36,19 @@ func (c *sourceCronCmd) Run(ctx context.Context, logger *slog.Logger) error {
 		if err != nil {
 			return err
 		}
-		if _, err := sources.ReadSchedules(c.Schedules, content); err != nil {
+		if _, err := cron.ReadSchedules(c.Schedules, content); err != nil {
 			return err
 		}
 	}
 	return c.withClient(ctx, func(client *tidemark.Client) error {
 		if c.Schedules != "" {
 			logger.InfoContext(ctx, "source is running", "source", "cron", "server", c.Server, "schedules", c.Schedules)
-			source := sources.Schedules{Server: client, File: c.Schedules, Logger: logger}
+			source := cron.Schedules{Server: client, File: c.Schedules, Logger: logger}
 			source.Run(ctx)
 			return nil
 		}
 		logger.InfoContext(ctx, "source is running", "source", "cron", "server", c.Server, "period", c.Period)
-		source := sources.Cron{Server: client, Period: c.Period, Logger: logger}
+		source := cron.Cron{Server: client, Period: c.Period, Logger: logger}
 		source.Run(ctx)
 		return nil
 	})
@@ -69,7 +71,7 @@ func (c *sourceClickhouseCmd) Run(ctx context.Context, logger *slog.Logger) erro
 	defer tables.Close()
 	return c.withClient(ctx, func(client *tidemark.Client) error {
 		logger.InfoContext(ctx, "source is running", "source", "clickhouse", "server", c.Server, "poll_interval", c.PollInterval)
-		source := sources.ClickHouse{
+		source := clickhousesource.ClickHouse{
 			Server: client, Tables: tables, Interval: c.PollInterval, ObserveOnly: c.ObserveOnly, Logger: logger,
 		}
 		source.Run(ctx)
@@ -94,13 +96,13 @@ func (c *sourceExternalCmd) Run(ctx context.Context, logger *slog.Logger) error 
 		return err
 	}
 	defer tables.Close()
-	ask := sources.AskJSON(c.URL)
+	ask := external.AskJSON(c.URL)
 	if c.TiDB {
-		ask = sources.AskTiDB(c.URL)
+		ask = external.AskTiDB(c.URL)
 	}
 	return c.withClient(ctx, func(client *tidemark.Client) error {
 		logger.InfoContext(ctx, "source is running", "source", "external", "server", c.Server, "url", c.URL.Redacted())
-		source := sources.External{
+		source := external.External{
 			Server: client, Tables: tables, Ask: ask, Services: c.filter(), Interval: c.Interval, Logger: logger,
 		}
 		source.Run(ctx)

@@ -12,7 +12,7 @@ import (
 	"github.com/schollz/progressbar/v3"
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
-	"github.com/tidemark-project/tidemark/sources"
+	"github.com/tidemark-project/tidemark/sources/prometheus"
 )
 
 // prometheusFlags say which Prometheus is asked, and what for.
@@ -25,16 +25,16 @@ type prometheusFlags struct {
 
 // run copies from Prometheus to ClickHouse until the context ends.
 func (f *prometheusFlags) run(ctx context.Context, tables *clickhouse.DB, stdout io.Writer, logger *slog.Logger) error {
-	api, err := sources.NewPrometheusAPI(f.URL, f.HTTPConfig)
+	api, err := prometheus.NewAPI(f.URL, f.HTTPConfig)
 	if err != nil {
 		return err
 	}
-	name, err := sources.ParseServiceName(f.ServiceName)
+	name, err := prometheus.ParseServiceName(f.ServiceName)
 	if err != nil {
 		return err
 	}
 	logger.InfoContext(ctx, "source is running", "source", "prometheus", "url", f.URL.Redacted())
-	source := sources.Prometheus{
+	source := prometheus.Prometheus{
 		API: api, Tables: tables, ServiceName: name, Interval: 30 * time.Second, Backfill: time.Duration(f.Backfill),
 		Progress: showProgress(stdout), Logger: logger,
 	}

@@ -1,4 +1,4 @@
-package sources_test
+package cron_test
 
 import (
 	"archive/zip"
@@ -10,7 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/tidemark-project/tidemark/sources"
+	"github.com/tidemark-project/tidemark/sources/cron"
 )
 
 // clockChanges calls check with every change of clocks from 2020 to 2035, and by how much clocks are set forward. Of zones
@@ -50,7 +50,7 @@ func clockChanges(t *testing.T, check func(zone *time.Location, change time.Time
 }
 
 // between returns the slots after one time up to another one.
-func between(timing sources.Timing, after, until time.Time) []time.Time {
+func between(timing cron.Timing, after, until time.Time) []time.Time {
 	var slots []time.Time
 	for slot := timing.Next(after); !slot.After(until); slot = timing.Next(slot) {
 		slots = append(slots, slot)
@@ -65,7 +65,7 @@ func TestDailyRunsHappenOnceADayWhateverClocksDo(t *testing.T) {
 		for expression, clock := range map[string]string{
 			"30 2 * * *": "02:30", "@daily": "00:00", "59 1 * * *": "01:59", "15 3 * * *": "03:15", "30 23 * * *": "23:30",
 		} {
-			daily, err := sources.NewCalendar(expression, zone)
+			daily, err := cron.NewCalendar(expression, zone)
 			require.NoError(t, err)
 			slots := between(daily, noon, noon.AddDate(0, 0, 5))
 			require.Len(t, slots, 5, "%s in %s around %s: %s", expression, zone, change, slots)
@@ -84,7 +84,7 @@ func TestFrequentRunsFollowTimeNotClocks(t *testing.T) {
 		for expression, interval := range map[string]time.Duration{
 			"*/30 * * * *": 30 * time.Minute, "0 * * * *": time.Hour, "7 0-23 * * *": time.Hour, "30 */2 * * *": 2 * time.Hour,
 		} {
-			frequent, err := sources.NewCalendar(expression, zone)
+			frequent, err := cron.NewCalendar(expression, zone)
 			require.NoError(t, err)
 			slots := between(frequent, change.Add(-7*time.Hour), change.Add(7*time.Hour))
 			longest := interval + max(0, -forward)%interval // clocks that are set back by a part of the interval lengthen one
@@ -100,7 +100,7 @@ func TestFrequentRunsFollowTimeNotClocks(t *testing.T) {
 func TestSlotsAreTheSameFromEverywhere(t *testing.T) {
 	zone, err := time.LoadLocation("Australia/Lord_Howe") // half an hour
 	require.NoError(t, err)
-	timing, err := sources.NewCalendar("15,40 * * * *", zone)
+	timing, err := cron.NewCalendar("15,40 * * * *", zone)
 	require.NoError(t, err)
 	for _, change := range []time.Time{time.Date(2026, 4, 4, 15, 0, 0, 0, time.UTC), time.Date(2026, 10, 3, 15, 30, 0, 0, time.UTC)} {
 		slots := between(timing, change.Add(-5*time.Hour), change.Add(5*time.Hour))

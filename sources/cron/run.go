@@ -1,4 +1,4 @@
-package sources
+package cron
 
 import (
 	"context"
@@ -13,13 +13,14 @@ import (
 	"google.golang.org/grpc/status"
 
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/sources/internal/poll"
 )
 
 const (
 	reportInterval = 5 * time.Second
 	// maxSilence is how long a run starts evaluations without a successful report. The server considers it lost after a minute, and
 	// the last evaluation may take half of that.
-	maxSilence = time.Minute - callTimeout
+	maxSilence = time.Minute - poll.CallTimeout
 	// A service that failed is tried again after a pause that doubles each time.
 	firstRetry, lastRetry = 10 * time.Second, 5 * time.Minute
 	// awayPause is the delay before retrying a service after an error of the server.
@@ -57,7 +58,7 @@ type item struct {
 // execute works until the run is complete, the server ends it, or the context ends.
 func (r *run) execute(ctx context.Context) {
 	r.logger.InfoContext(ctx, "run starts", "schedule", r.Name, "slot", r.report.GetSlotTime().AsTime())
-	retry(ctx, r.logger, r.findServices)
+	poll.Retry(ctx, r.logger, r.findServices)
 	_ = r.sendReport(ctx) // says how many services there are
 	r.evaluateAll(ctx)
 	r.sendLastReport(ctx)
@@ -67,7 +68,7 @@ func (r *run) execute(ctx context.Context) {
 // once, those with the oldest evaluation first.
 func (r *run) findServices(ctx context.Context) error {
 	var services []listedService
-	err := list(ctx, r.server, &tidemarkv1.Filter{Services: r.Services}, func(s *tidemarkv1.Recommendation) {
+	err := poll.List(ctx, r.server, &tidemarkv1.Filter{Services: r.Services}, func(s *tidemarkv1.Recommendation) {
 		if r.matches(s.GetLabels()) {
 			services = append(services, listedService{s.GetService(), s.GetEvaluateTime().AsTime()})
 		}
@@ -159,7 +160,7 @@ func (r *run) startDue(ctx context.Context) <-chan time.Time {
 }
 
 func (r *run) evaluate(ctx context.Context, i item) item {
-	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	ctx, cancel := context.WithTimeout(ctx, poll.CallTimeout)
 	defer cancel()
 	_, i.err = r.server.Evaluate(ctx, &tidemarkv1.EvaluateRequest{Service: i.service, Trigger: tidemarkv1.Trigger_TRIGGER_PERIODIC})
 	return i
@@ -219,7 +220,7 @@ func (r *run) end(state tidemarkv1.RunState, message string) {
 
 // sendReport reports how the run gets on. The answer may be that it is over.
 func (r *run) sendReport(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	ctx, cancel := context.WithTimeout(ctx, poll.CallTimeout)
 	defer cancel()
 	sent := time.Now()
 	response, err := r.server.ReportRun(ctx, &tidemarkv1.ReportRunRequest{Run: r.report})
@@ -238,7 +239,7 @@ func (r *run) sendReport(ctx context.Context) error {
 
 // sendLastReport reports the end of the run, however long that takes, or quickly if the source stops.
 func (r *run) sendLastReport(ctx context.Context) {
-	retry(ctx, r.logger, r.sendReport)
+	poll.Retry(ctx, r.logger, r.sendReport)
 	if ctx.Err() != nil {
 		stopping, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopGrace)
 		defer cancel()

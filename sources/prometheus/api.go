@@ -1,4 +1,4 @@
-package sources
+package prometheus
 
 import (
 	"context"
@@ -19,9 +19,9 @@ import (
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 )
 
-// NewPrometheusAPI returns a client of a Prometheus, a Thanos or a VictoriaMetrics. The file says how to log in and whom to trust,
+// NewAPI returns a client of a Prometheus, a Thanos or a VictoriaMetrics. The file says how to log in and whom to trust,
 // as for promtool --http.config.file; it may be left out.
-func NewPrometheusAPI(address *url.URL, configFile string) (promapi.API, error) {
+func NewAPI(address *url.URL, configFile string) (promapi.API, error) {
 	settings := &config.DefaultHTTPClientConfig
 	if configFile != "" {
 		var err error

@@ -1,4 +1,4 @@
-package sources
+package cron
 
 import (
 	"bytes"
@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/sources/internal/poll"
 )
 
 // Schedules evaluates services when the schedules in a file are due. Each time at which a schedule is due is a slot. Several
@@ -50,7 +51,7 @@ func (s *Schedules) Run(ctx context.Context) {
 		s.source = host + "/" + s.source[:8]
 	}
 	s.schedules = map[string]*scheduled{}
-	Repeat(ctx, time.Second, s.Logger, s.advanceAll)
+	poll.Repeat(ctx, time.Second, s.Logger, s.advanceAll)
 	s.runs.Wait()
 }
 
@@ -114,7 +115,7 @@ func (s *Schedules) advance(ctx context.Context, schedule *scheduled) error {
 			return nil
 		}
 		report.Source = s.source
-		calling, cancel := context.WithTimeout(ctx, callTimeout)
+		calling, cancel := context.WithTimeout(ctx, poll.CallTimeout)
 		response, err := s.Server.ReportRun(calling, &tidemarkv1.ReportRunRequest{
 			Run: report, ConcurrencyPolicy: tidemarkv1.ConcurrencyPolicy(schedule.Concurrency),
 		})
@@ -146,7 +147,7 @@ func isRunning(run *tidemarkv1.Run) bool {
 
 // sync asks the server for the newest run of a schedule.
 func (s *Schedules) sync(ctx context.Context, schedule *scheduled) error {
-	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	ctx, cancel := context.WithTimeout(ctx, poll.CallTimeout)
 	defer cancel()
 	response, err := s.Server.ListRuns(ctx, &tidemarkv1.ListRunsRequest{Schedules: []string{schedule.Name}})
 	for _, run := range response.GetRuns() {

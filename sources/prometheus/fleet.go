@@ -1,4 +1,4 @@
-package sources
+package prometheus
 
 import (
 	"cmp"

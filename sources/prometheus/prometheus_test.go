@@ -1,4 +1,4 @@
-package sources_test
+package prometheus_test
 
 import (
 	"bytes"
@@ -27,7 +27,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/prometheustest"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
-	"github.com/tidemark-project/tidemark/sources"
+	"github.com/tidemark-project/tidemark/sources/prometheus"
 )
 
 const gib = 1 << 30
@@ -126,13 +126,13 @@ func (t *tables) samplesOf(service string) map[string][]clickhouse.Sample {
 	return samples
 }
 
-func newPrometheus(t *testing.T, address *url.URL, tables *tables, log *slog.Logger) *sources.Prometheus {
+func newPrometheus(t *testing.T, address *url.URL, tables *tables, log *slog.Logger) *prometheus.Prometheus {
 	t.Helper()
-	api, err := sources.NewPrometheusAPI(address, "")
+	api, err := prometheus.NewAPI(address, "")
 	require.NoError(t, err)
-	name, err := sources.ParseServiceName(`{{.Namespace}}/{{.Name}}{{if eq .Name "unnamed"}}{{.Labels.nickname}}{{end}}`)
+	name, err := prometheus.ParseServiceName(`{{.Namespace}}/{{.Name}}{{if eq .Name "unnamed"}}{{.Labels.nickname}}{{end}}`)
 	require.NoError(t, err)
-	return &sources.Prometheus{API: api, Tables: tables, ServiceName: name, Interval: 3 * time.Second, Backfill: 48 * time.Hour, Logger: log}
+	return &prometheus.Prometheus{API: api, Tables: tables, ServiceName: name, Interval: 3 * time.Second, Backfill: 48 * time.Hour, Logger: log}
 }
 
 func eventually(t *testing.T, what string, condition func() bool) {
@@ -340,7 +340,7 @@ func TestIncompleteAnswersOfPrometheusAreErrors(t *testing.T) {
 			require.NoError(t, err)
 			var log output
 			source := newPrometheus(t, address, &tables{}, slog.New(slog.NewTextHandler(&log, nil)))
-			source.API, err = sources.NewPrometheusAPI(address, password)
+			source.API, err = prometheus.NewAPI(address, password)
 			require.NoError(t, err)
 			defer run(t, source)()
 			eventually(t, "the log", func() bool { return strings.Contains(log.String(), "store-3 is away") })
@@ -368,5 +368,22 @@ func TestOtherAnswersThanThoseOfPrometheusAreOneOutage(t *testing.T) {
 			require.Equal(t, 1, strings.Count(log.String(), "\n"), "%s", &log)
 			require.Contains(t, log.String(), "check --prometheus-url and --prometheus-http-config")
 		})
+	}
+}
+
+// run runs a source until the returned function is called, which checks that it stops at once.
+func run(t *testing.T, source interface{ Run(ctx context.Context) }) (stop func()) {
+	t.Helper()
+	ctx, cancel := context.WithCancel(t.Context())
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		source.Run(ctx)
+	}()
+	return func() {
+		cancel()
+		began := time.Now()
+		<-done
+		require.Less(t, time.Since(began), time.Second)
 	}
 }

@@ -1,4 +1,4 @@
-package sources_test
+package external_test
 
 import (
 	"context"
@@ -12,7 +12,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
-	"github.com/tidemark-project/tidemark/sources"
+	"github.com/tidemark-project/tidemark/sources/external"
 )
 
 // answering returns the address of an outside recommender that gives one answer and expects one question.
@@ -57,7 +57,7 @@ func TestAnswersOfOutsideRecommenders(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			ask := map[string]func(*url.URL) func(context.Context, string) (recommender.Advice, error){
-				plain: sources.AskJSON, tidb: sources.AskTiDB,
+				plain: external.AskJSON, tidb: external.AskTiDB,
 			}[test.question]
 			advice, err := ask(answering(t, test.question, test.answer))(t.Context(), "prod/orders-tikv")
 			if test.wrong != "" {
@@ -72,6 +72,6 @@ func TestAnswersOfOutsideRecommenders(t *testing.T) {
 }
 
 func TestTiDBNeedsAComponent(t *testing.T) {
-	_, err := sources.AskTiDB(&url.URL{})(t.Context(), "prod/orders")
+	_, err := external.AskTiDB(&url.URL{})(t.Context(), "prod/orders")
 	require.ErrorContains(t, err, "component")
 }

@@ -1,4 +1,5 @@
-package sources
+// Package cron requests evaluations at regular times: of every service once per period, or on the schedules in a file.
+package cron
 
 import (
 	"context"
@@ -6,6 +7,7 @@ import (
 	"time"
 
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/sources/internal/poll"
 )
 
 // Cron requests an evaluation of every service once per period. The requests are spread evenly over the period, in alphabetical
@@ -27,7 +29,7 @@ type listedService struct {
 
 // Run works until the context ends.
 func (c *Cron) Run(ctx context.Context) {
-	Repeat(ctx, time.Second, c.Logger, c.sweep)
+	poll.Repeat(ctx, time.Second, c.Logger, c.sweep)
 }
 
 // sweep requests an evaluation of each service that has had none since it was last due. The server knows when services were
@@ -50,7 +52,7 @@ func (c *Cron) sweep(ctx context.Context) error {
 			requests = append(requests, &tidemarkv1.EnqueueRequest{Service: service.name, Trigger: tidemarkv1.Trigger_TRIGGER_PERIODIC})
 		}
 	}
-	queued, err := enqueue(ctx, c.Server, c.Logger, requests)
+	queued, err := poll.Enqueue(ctx, c.Server, c.Logger, requests)
 	if err != nil {
 		return err
 	}
@@ -65,7 +67,7 @@ func (c *Cron) sweep(ctx context.Context) error {
 
 func (c *Cron) listServices(ctx context.Context, now time.Time) error {
 	var services []listedService
-	err := list(ctx, c.Server, nil, func(r *tidemarkv1.Recommendation) {
+	err := poll.List(ctx, c.Server, nil, func(r *tidemarkv1.Recommendation) {
 		service := listedService{r.GetService(), now}
 		if r.GetEvaluateTime() != nil { // otherwise it is new, and the server is about to evaluate it
 			service.evaluated = r.GetEvaluateTime().AsTime()

@@ -1,4 +1,5 @@
-package sources
+// Package clickhouse requests an evaluation as soon as ClickHouse has a signal, such as an OOM kill.
+package clickhouse
 
 import (
 	"context"
@@ -14,6 +15,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
+	"github.com/tidemark-project/tidemark/sources/internal/poll"
 )
 
 // signalLookback is the maximum age of signals. Older ones, missed in a long outage, are not lost: the server evaluates every
@@ -37,11 +39,11 @@ type ClickHouse struct {
 
 // Run works until the context ends.
 func (c *ClickHouse) Run(ctx context.Context) {
-	Repeat(ctx, c.Interval, c.Logger, c.poll)
+	poll.Repeat(ctx, c.Interval, c.Logger, c.poll)
 }
 
 func (c *ClickHouse) poll(ctx context.Context) error {
-	reading, cancel := context.WithTimeout(ctx, callTimeout)
+	reading, cancel := context.WithTimeout(ctx, poll.CallTimeout)
 	defer cancel()
 	signals, err := c.Tables.Signals(reading, signalLookback)
 	if err != nil {
@@ -56,7 +58,7 @@ func (c *ClickHouse) poll(ctx context.Context) error {
 			Service: signal.Service, Trigger: tidemarkv1.Trigger_TRIGGER_SIGNAL, SignalTime: timestamppb.New(signal.Time),
 		}
 	}
-	queued, err := enqueue(ctx, c.Server, c.Logger, requests)
+	queued, err := poll.Enqueue(ctx, c.Server, c.Logger, requests)
 	if len(queued) > 0 {
 		c.Logger.InfoContext(ctx, "signals", "services", len(queued), "first", queued[0])
 	}
@@ -82,7 +84,7 @@ func (c *ClickHouse) observe(ctx context.Context, signals []clickhouse.Arrival) 
 }
 
 func (c *ClickHouse) preview(ctx context.Context, service string) error {
-	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	ctx, cancel := context.WithTimeout(ctx, poll.CallTimeout)
 	defer cancel()
 	response, err := c.Server.Evaluate(ctx, &tidemarkv1.EvaluateRequest{
 		Service: service, Trigger: tidemarkv1.Trigger_TRIGGER_SIGNAL, Preview: true,

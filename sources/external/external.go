@@ -1,4 +1,5 @@
-package sources
+// Package external fetches advice from an outside recommender.
+package external
 
 import (
 	"context"
@@ -12,6 +13,7 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
+	"github.com/tidemark-project/tidemark/sources/internal/poll"
 )
 
 // External asks an outside recommender about each service and saves its advice to ClickHouse, where the rule `external` reads it.
@@ -33,13 +35,13 @@ type External struct {
 // Run works until the context ends.
 func (e *External) Run(ctx context.Context) {
 	e.advised = map[string]size.Size{}
-	Repeat(ctx, e.Interval, e.Logger, e.askAll)
+	poll.Repeat(ctx, e.Interval, e.Logger, e.askAll)
 }
 
 // askAll asks about every service once. Slow or invalid answers do not delay other services.
 func (e *External) askAll(ctx context.Context) error {
 	var services []string
-	err := list(ctx, e.Server, e.Services, func(r *tidemarkv1.Recommendation) { services = append(services, r.GetService()) })
+	err := poll.List(ctx, e.Server, e.Services, func(r *tidemarkv1.Recommendation) { services = append(services, r.GetService()) })
 	if err != nil {
 		return err
 	}
@@ -94,7 +96,7 @@ func (e *External) save(ctx context.Context, batch []clickhouse.Advice) error {
 	if len(batch) == 0 {
 		return nil
 	}
-	saving, cancel := context.WithTimeout(ctx, callTimeout)
+	saving, cancel := context.WithTimeout(ctx, poll.CallTimeout)
 	defer cancel()
 	if err := e.Tables.SaveAdvice(saving, batch); err != nil {
 		return err
@@ -107,7 +109,7 @@ func (e *External) save(ctx context.Context, batch []clickhouse.Advice) error {
 			})
 		}
 	}
-	if _, err := enqueue(ctx, e.Server, e.Logger, changed); err != nil {
+	if _, err := poll.Enqueue(ctx, e.Server, e.Logger, changed); err != nil {
 		return err
 	}
 	for _, advice := range batch {

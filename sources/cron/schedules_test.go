@@ -1,4 +1,4 @@
-package sources_test
+package cron_test
 
 import (
 	"context"
@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"go.uber.org/goleak"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -22,8 +23,15 @@ import (
 	"github.com/tidemark-project/tidemark/internal/synctest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/server/servertest"
-	"github.com/tidemark-project/tidemark/sources"
+	"github.com/tidemark-project/tidemark/sources/cron"
 )
+
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+
+func wait(d time.Duration) {
+	time.Sleep(d)
+	synctest.Wait()
+}
 
 // fleet is a server whose evaluations take as long as a test wants, and the processes that run its schedules.
 type fleet struct {
@@ -79,7 +87,7 @@ func (f *fleet) start(t *testing.T) *process {
 	ctx, kill := context.WithCancel(context.Background())
 	p := &process{fleet: f, ctx: ctx}
 	done := make(chan struct{})
-	source := sources.Schedules{Server: newClients(p), File: f.file, Logger: slog.New(slog.DiscardHandler)}
+	source := cron.Schedules{Server: newClients(p), File: f.file, Logger: slog.New(slog.DiscardHandler)}
 	go func() {
 		defer close(done)
 		source.Run(ctx)

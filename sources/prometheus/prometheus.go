@@ -1,4 +1,5 @@
-package sources
+// Package prometheus copies usage, sizes and OOM kills of Kubernetes workloads from Prometheus.
+package prometheus
 
 import (
 	"context"
@@ -16,6 +17,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
+	"github.com/tidemark-project/tidemark/sources/internal/poll"
 )
 
 const (
@@ -37,7 +39,7 @@ const (
 //
 // It reads forward in time from where ClickHouse's data end, so an outage of anything leaves no gap.
 type Prometheus struct {
-	API    promapi.API // see NewPrometheusAPI
+	API    promapi.API // see NewAPI
 	Tables interface {
 		Histories(ctx context.Context, services []string, now time.Time) (map[string]*clickhouse.History, error)
 		Services(ctx context.Context, since time.Time) ([]clickhouse.Service, error)
@@ -68,7 +70,7 @@ func (p *Prometheus) Run(ctx context.Context) {
 	p.atOnce = historyAtOnce
 	p.kills, p.leftOut = map[container]model.SampleValue{}, map[workload]bool{}
 	p.sizes, p.observed = map[string]clickhouse.Service{}, map[string]size.Size{}
-	Repeat(ctx, min(killInterval, p.Interval), p.Logger, p.poll)
+	poll.Repeat(ctx, min(killInterval, p.Interval), p.Logger, p.poll)
 }
 
 func (p *Prometheus) poll(ctx context.Context) error {

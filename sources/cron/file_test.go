@@ -1,4 +1,4 @@
-package sources_test
+package cron_test
 
 import (
 	"os"
@@ -8,11 +8,11 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/tidemark-project/tidemark/sources"
+	"github.com/tidemark-project/tidemark/sources/cron"
 )
 
 func TestWrongSchedulesAreAllNamed(t *testing.T) {
-	_, err := sources.ReadSchedules("s.yaml", []byte(`schedules:
+	_, err := cron.ReadSchedules("s.yaml", []byte(`schedules:
   - name: a
     every: 10x
     parallelism: many
@@ -55,21 +55,21 @@ func TestWrongSchedulesAreAllNamed(t *testing.T) {
 		"schedules: [\n":                                             "s.yaml:2:1: ",
 		"schedules: {a: b}":                                          "s.yaml:1:12: ",
 	} {
-		_, err := sources.ReadSchedules("s.yaml", []byte(text))
+		_, err := cron.ReadSchedules("s.yaml", []byte(text))
 		require.ErrorContains(t, err, want, text)
 	}
 }
 
 func TestExampleOfSchedules(t *testing.T) {
-	const file = "../examples/schedules/schedules.yaml"
+	const file = "../../examples/schedules/schedules.yaml"
 	content, err := os.ReadFile(file)
 	require.NoError(t, err)
-	schedules, err := sources.ReadSchedules(file, content)
+	schedules, err := cron.ReadSchedules(file, content)
 	require.NoError(t, err)
 	require.Len(t, schedules, 3)
 	require.Equal(t, "0 3 * * * Europe/Berlin", schedules[1].Timing.String())
 
-	_, err = sources.ReadSchedules(file, []byte("timezone: UTC"))
+	_, err = cron.ReadSchedules(file, []byte("timezone: UTC"))
 	for _, field := range regexp.MustCompile(`(?m)^[ -]*(\w+):`).FindAllSubmatch(content, -1) {
 		require.ErrorContains(t, err, string(field[1]), "the message lists all fields")
 	}
@@ -79,6 +79,6 @@ func FuzzSchedules(f *testing.F) {
 	f.Add([]byte("schedules: [{name: a, cron: '*/5 1-3 * * mon', time_zone: UTC, services: [a/b], labels: {a: b}}]"))
 	f.Add([]byte("schedules: [{name: a, every: 1h, backoff_limit: 3, completions: 4}]"))
 	f.Fuzz(func(_ *testing.T, content []byte) {
-		_, _ = sources.ReadSchedules("s.yaml", content) // and does not panic
+		_, _ = cron.ReadSchedules("s.yaml", content) // and does not panic
 	})
 }

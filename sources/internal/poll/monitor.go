@@ -1,0 +1,53 @@
+package poll
+
+import (
+	"context"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/tidemark-project/tidemark/clients/monitor"
+)
+
+// gracePeriod is how long a task may fail before that is a problem. A lost connection or a quick restart is none.
+const gracePeriod = 10 * time.Second
+
+// Monitored returns work that records its outcomes: as metrics, as a problem while it keeps failing, and as readiness once it has
+// succeeded. Each task of a monitor needs its own name. The monitor may be nil.
+func Monitored(m *monitor.Monitor, task string, work func(context.Context) error) func(context.Context) error {
+	labels := prometheus.Labels{"task": task}
+	durations := m.Metrics().NewHistogram(prometheus.HistogramOpts{
+		Name: "tidemark_source_poll_duration_seconds", Help: "Duration of polls.", ConstLabels: labels,
+		Buckets: prometheus.ExponentialBuckets(0.01, 4, 8),
+	})
+	failures := m.Metrics().NewCounter(prometheus.CounterOpts{
+		Name: "tidemark_source_poll_failures_total", Help: "Polls that failed.", ConstLabels: labels,
+	})
+	lastSuccess := m.Metrics().NewGauge(prometheus.GaugeOpts{
+		Name: "tidemark_source_poll_last_success_timestamp_seconds", Help: "When a poll last succeeded.", ConstLabels: labels,
+	})
+	var failingSince time.Time
+	return func(ctx context.Context) error {
+		begin := time.Now()
+		err := work(ctx)
+		if ctx.Err() != nil {
+			return err
+		}
+		durations.Observe(time.Since(begin).Seconds())
+		if err == nil {
+			failingSince = time.Time{}
+			lastSuccess.SetToCurrentTime()
+			m.SetProblem(task, nil)
+			m.SetReady()
+			return nil
+		}
+		failures.Inc()
+		if failingSince.IsZero() {
+			failingSince = begin
+		}
+		if time.Since(failingSince) >= gracePeriod {
+			m.SetProblem(task, err)
+		}
+		return err
+	}
+}

@@ -7,11 +7,22 @@ const (
 	MaxNudges  = 16
 )
 
-// WithoutNudges returns a memory request or limit as it was before the agent nudged it.
+// WithoutNudges returns a memory request or limit as it was before the agent nudged it. It recognizes nudges of whole mebibytes
+// and megabytes.
 func WithoutNudges(bytes int64) int64 {
-	extra := bytes % (1 << 20)
-	if extra%NudgeBytes != 0 || extra > MaxNudges*NudgeBytes {
-		return bytes
+	for extra := int64(0); extra <= MaxNudges*NudgeBytes && extra < bytes; extra += NudgeBytes {
+		if base := bytes - extra; base%(1<<20) == 0 || base%1e6 == 0 {
+			return base
+		}
 	}
-	return bytes - extra
+	return bytes
+}
+
+// Nudge returns a slightly different amount of memory. After MaxNudges at most it starts over, so nudges do not add up.
+func Nudge(bytes int64) int64 {
+	base := WithoutNudges(bytes)
+	if bytes != base && WithoutNudges(bytes+NudgeBytes) != base {
+		return base
+	}
+	return bytes + NudgeBytes
 }

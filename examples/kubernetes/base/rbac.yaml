@@ -10,17 +10,25 @@ kind: ClusterRole
 metadata:
   name: tidemark-agent
 rules:
-  # Finds a workload, sets its replicas, and changes its pod template where pods cannot be resized in place.
+  # Notes sizes on workloads, sets their replicas, and changes their pod templates where pods cannot be resized in place.
   - apiGroups: [apps]
     resources: [statefulsets, deployments]
-    verbs: [get, patch]
+    verbs: [get, list, watch, patch]
   # Resizes pods in place.
   - apiGroups: [""]
     resources: [pods]
-    verbs: [list]
+    verbs: [list, watch]
   - apiGroups: [""]
     resources: [pods/resize]
     verbs: [patch]
+  # Replaces a pod that is down because a resize did not take.
+  - apiGroups: [""]
+    resources: [pods/eviction]
+    verbs: [create]
+  # Checks that new pods will be admitted before it replaces any.
+  - apiGroups: [""]
+    resources: [limitranges, resourcequotas]
+    verbs: [list]
   # Avoids conflicts with autoscalers, and respects disruption budgets.
   - apiGroups: [autoscaling]
     resources: [horizontalpodautoscalers]

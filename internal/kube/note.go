@@ -1,0 +1,63 @@
+package kube
+
+import (
+	"encoding/json"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+)
+
+// NotePrefix, followed by the name of a container, is the annotation of a workload that holds the container's Note.
+const NotePrefix = "size.tidemark.dev/"
+
+// Note records the size that the agent has applied to a container, so that new pods get it too.
+type Note struct {
+	Size corev1.ResourceRequirements `json:"size"`
+	// Template is what the pod template had at the time. The note is void once the template has something else.
+	Template corev1.ResourceRequirements `json:"template"`
+	Time     metav1.Time                 `json:"time"`
+	// Previous is the last size that ran before Size.
+	Previous *corev1.ResourceRequirements `json:"previous,omitempty"`
+	Rollback *Rollback                    `json:"rollback,omitempty"`
+	Failure  *Failure                     `json:"failure,omitempty"`
+}
+
+// Rollback is what the pod template had before a rollout of the agent that has not finished.
+type Rollback struct {
+	Resources corev1.ResourceRequirements `json:"resources"`
+	Revision  string                      `json:"revision,omitempty"`
+}
+
+// Failure is a size that the agent had to take back, and does not try again for a while.
+type Failure struct {
+	Size   corev1.ResourceRequirements `json:"size"`
+	Reason string                      `json:"reason"`
+	Until  metav1.Time                 `json:"until"`
+}
+
+// ReadNote returns the note of a container from its workload's annotations, or nil if there is no well-formed one.
+func ReadNote(annotations map[string]string, container string) *Note {
+	text, ok := annotations[NotePrefix+container]
+	if !ok {
+		return nil
+	}
+	var note Note
+	if err := json.Unmarshal([]byte(text), &note); err != nil {
+		return nil
+	}
+	return &note
+}
+
+// FromTemplate reports whether a pod's container has the resources of the noted template. What the template leaves out does not
+// count, as the API server or a LimitRange may have filled it in.
+func (n *Note) FromTemplate(has corev1.ResourceRequirements) bool {
+	contains := func(all, part corev1.ResourceList) bool {
+		for name, amount := range part {
+			if !amount.Equal(all[name]) {
+				return false
+			}
+		}
+		return true
+	}
+	return contains(has.Requests, n.Template.Requests) && contains(has.Limits, n.Template.Limits)
+}

@@ -13,7 +13,7 @@ import (
 // schemaCmd is about the tables in ClickHouse.
 type schemaCmd struct {
 	Print schemaPrintCmd `cmd:"" help:"Print the SQL that creates the tables."`
-	Apply schemaApplyCmd `cmd:"" help:"Create the tables. Existing ones keep their rows."`
+	Apply schemaApplyCmd `cmd:"" help:"Create or upgrade the tables. Existing ones keep their rows."`
 	Check schemaCheckCmd `cmd:"" help:"Check the tables. Exits with 1 if there are problems."`
 }
 

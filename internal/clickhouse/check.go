@@ -9,14 +9,13 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ClickHouse/ch-go"
 	"github.com/ClickHouse/ch-go/proto"
 )
 
 // StaleAfter is how old the newest usage may be: a slot of ten minutes, and some time for samples to arrive.
 const StaleAfter = 25 * time.Minute
 
-// column finds a column in the text of schema.sql: its name and its type.
+// column finds a column in the text of a migration: its name and its type.
 var column = regexp.MustCompile(`(?m)^    ([a-z_]+) +(\w+(?:\((?:[^()]|\(.*?\))*\))?)`)
 
 // Check returns everything that is wrong with the tables, each problem in a sentence with its remedy. It fails if ClickHouse
@@ -26,9 +25,17 @@ func (db *DB) Check(ctx context.Context, schema Schema) (problems []string, err 
 	if err := db.checkServer(ctx, schema, note); err != nil {
 		return nil, err
 	}
+	if err := db.CheckVersion(ctx); errors.Is(err, ErrSetup) {
+		return append(problems, strings.TrimPrefix(err.Error(), ErrSetup.Error()+": ")), nil
+	} else if err != nil {
+		return problems, err
+	}
 	complete := true
-	for _, statement := range schema.Statements()[1:] {
-		table := definition.FindStringSubmatch(statement)[1]
+	for _, statement := range schema.Statements() {
+		table := createdTable(statement)
+		if table == "" {
+			continue
+		}
 		err := db.checkTable(ctx, table, statement, note)
 		if errors.Is(err, ErrSetup) {
 			complete = false
@@ -40,12 +47,15 @@ func (db *DB) Check(ctx context.Context, schema Schema) (problems []string, err 
 	if !complete {
 		return slices.Compact(problems), nil // one database may be missing, or a right on all tables
 	}
-	outdated, err := db.outdated(ctx, schema)
-	for _, change := range outdated {
-		note("%s: run `tidemark schema apply` with the same flags", change.problem)
-	}
+	found, err := db.inspect(ctx)
 	if err != nil {
 		return problems, err
+	}
+	if found.hasRevertedSignals() {
+		note("recommendation_signals_view ignores %s: run `tidemark schema apply`", MetricMemoryNearLimit)
+	}
+	for _, change := range found.changes(schema) {
+		note("%s: run `tidemark schema apply` with the same flags", change.problem)
 	}
 	return problems, db.checkUsage(ctx, note)
 }
@@ -93,8 +103,9 @@ func (db *DB) checkTable(ctx context.Context, table, statement string, note func
 		}
 	}
 	switch table {
-	case "service_allocations", "service_recommendations", "service_runs":
-		return db.do(ctx, ch.Query{Body: fmt.Sprintf("INSERT INTO %s SELECT * FROM %[1]s LIMIT 0", db.table(table))})
+	case "service_allocations", "service_allocation_details", "service_recommendations", "service_recommendation_limits", "service_runs",
+		"component_reports", "prometheus_metrics", "service_usage":
+		return db.exec(ctx, fmt.Sprintf("INSERT INTO %s SELECT * FROM %[1]s LIMIT 0", db.table(table)))
 	default:
 		return nil
 	}

@@ -16,6 +16,8 @@ import (
 
 	"github.com/ClickHouse/ch-go"
 	"github.com/ClickHouse/ch-go/proto"
+	"github.com/ClickHouse/clickhouse-go/v2/lib/driver"
+	"golang.org/x/sync/semaphore"
 )
 
 const (
@@ -23,6 +25,7 @@ const (
 	dialTimeout    = 5 * time.Second
 	queryTimeout   = time.Minute // of a query whose context has no deadline
 	pingAfter      = time.Second // an idle connection may have been closed by the server
+	loginDatabase  = "system"    // exists before ours does
 )
 
 // Config says where ClickHouse is and who logs in. Embed it in a command to get its flags.
@@ -38,12 +41,15 @@ type Config struct {
 
 // DB is a set of connections to ClickHouse. It may be used by several goroutines.
 //
-// No query changes a setting, as users who may only read are not allowed to.
+// Queries go through clickhouse-go (scan, insertRows, exec) or, column by column, through its low-level client ch-go (query,
+// insert). No query changes a setting, as users who may only read are not allowed to.
 type DB struct {
 	config    Config
 	tls       *tls.Config
 	idle      chan connection // always maxConnections of them, less those in use; some are not open
 	preferred atomic.Int32    // index of the address that answered last
+	pool      driver.Conn
+	killLock  *semaphore.Weighted // held from looking up an OOM kill until it is stored
 }
 
 type connection struct {
@@ -53,7 +59,7 @@ type connection struct {
 
 // Open prepares connections. It makes none, so ClickHouse may start later.
 func Open(config Config) (*DB, error) {
-	db := &DB{config: config, idle: make(chan connection, maxConnections)}
+	db := &DB{config: config, idle: make(chan connection, maxConnections), killLock: semaphore.NewWeighted(1)}
 	if len(config.Addr) == 0 {
 		return nil, errors.New("--clickhouse-addr: name at least one server")
 	}
@@ -81,10 +87,12 @@ func Open(config Config) (*DB, error) {
 	for range maxConnections {
 		db.idle <- connection{}
 	}
-	return db, nil
+	var err error
+	db.pool, err = db.openPool()
+	return db, err
 }
 
-// Close waits for the queries under way and closes all connections.
+// Close closes all connections. Queries under way run to their end.
 func (db *DB) Close() error {
 	for range maxConnections {
 		c, open := <-db.idle
@@ -96,17 +104,22 @@ func (db *DB) Close() error {
 		}
 	}
 	close(db.idle)
-	return nil
+	return db.pool.Close()
 }
 
 // do runs a query. Its errors say what to do.
 func (db *DB) do(ctx context.Context, query ch.Query) error {
+	return db.call(ctx, func(ctx context.Context) error { return db.run(ctx, query) })
+}
+
+// call gives a query a deadline if it has none, and explains its error.
+func (db *DB) call(ctx context.Context, query func(context.Context) error) error {
 	if _, ok := ctx.Deadline(); !ok {
 		limited, cancel := context.WithTimeout(ctx, queryTimeout)
 		defer cancel()
 		ctx = limited
 	}
-	err := db.run(ctx, query)
+	err := query(ctx)
 	if deadline, _ := ctx.Deadline(); err != nil && (ctx.Err() != nil || time.Now().After(deadline)) {
 		err = cmp.Or(ctx.Err(), context.DeadlineExceeded) // the connection may notice it first
 	}
@@ -148,7 +161,7 @@ func (db *DB) acquire(ctx context.Context) (c connection, err error) {
 		c.client = nil
 	}
 	if c.client == nil {
-		c.client, err = db.connect(ctx)
+		c.client, err = db.newClient(ctx)
 	}
 	if err != nil {
 		db.idle <- connection{}
@@ -162,31 +175,55 @@ func answers(ctx context.Context, client *ch.Client) bool {
 	return client.Ping(ctx) == nil
 }
 
+func (db *DB) newClient(ctx context.Context) (client *ch.Client, err error) {
+	err = db.connect(ctx, func(ctx context.Context, conn net.Conn, password string) (err error) {
+		options := ch.Options{
+			Database: loginDatabase, User: db.config.User, Password: password, ClientName: "tidemark",
+			ReadTimeout: ch.NoTimeout, // contexts end what takes too long
+		}
+		if worthCompressing(conn) {
+			options.Compression = ch.CompressionLZ4
+		}
+		client, err = ch.Connect(ctx, conn, options)
+		return err
+	})
+	return client, err
+}
+
+// worthCompressing reports whether the server is on another machine. On the same one, compression costs more than it saves.
+func worthCompressing(conn net.Conn) bool {
+	address, ok := conn.RemoteAddr().(*net.TCPAddr)
+	return !ok || !address.IP.IsLoopback()
+}
+
+// loginFunc does the handshake on a new connection.
+type loginFunc func(ctx context.Context, conn net.Conn, password string) error
+
 // connect tries one server after the other, beginning with the one that answered last.
-func (db *DB) connect(ctx context.Context) (*ch.Client, error) {
+func (db *DB) connect(ctx context.Context, login loginFunc) error {
 	var failures error
 	preferred := int(db.preferred.Load())
 	for i := range db.config.Addr {
 		i = (preferred + i) % len(db.config.Addr)
-		client, err := db.connectTo(ctx, db.config.Addr[i])
+		err := db.connectTo(ctx, db.config.Addr[i], login)
 		if err == nil {
 			db.preferred.Store(int32(i))
-			return client, nil
+			return nil
 		}
 		if failures != nil {
 			err = fmt.Errorf("%w; %w", failures, err)
 		}
 		failures = err
 	}
-	return nil, failures
+	return failures
 }
 
-func (db *DB) connectTo(ctx context.Context, address string) (*ch.Client, error) {
+func (db *DB) connectTo(ctx context.Context, address string, login loginFunc) error {
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
 	password, err := db.password()
 	if err != nil {
-		return nil, err
+		return err
 	}
 	var conn net.Conn
 	if db.tls != nil {
@@ -195,22 +232,13 @@ func (db *DB) connectTo(ctx context.Context, address string) (*ch.Client, error)
 		conn, err = new(net.Dialer).DialContext(ctx, "tcp", address)
 	}
 	if err != nil {
-		return nil, err
+		return err
 	}
-	options := ch.Options{ // "system" is there before ours is
-		Database: "system", User: db.config.User, Password: password, ClientName: "tidemark",
-		ReadTimeout: ch.NoTimeout, // contexts end what takes too long
-		Compression: ch.CompressionLZ4,
-	}
-	if ip, ok := conn.RemoteAddr().(*net.TCPAddr); ok && ip.IP.IsLoopback() {
-		options.Compression = ch.CompressionDisabled // on one machine it costs more than it saves
-	}
-	client, err := ch.Connect(ctx, conn, options)
-	if err != nil {
+	if err := login(ctx, conn, password); err != nil {
 		_ = conn.Close()
-		return nil, fmt.Errorf("%s: %w", address, err)
+		return fmt.Errorf("%s: %w", address, err)
 	}
-	return client, nil
+	return nil
 }
 
 func (db *DB) password() (string, error) {

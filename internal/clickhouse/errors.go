@@ -11,6 +11,7 @@ import (
 
 	"github.com/ClickHouse/ch-go"
 	"github.com/ClickHouse/ch-go/proto"
+	chgo "github.com/ClickHouse/clickhouse-go/v2"
 )
 
 var (
@@ -29,11 +30,12 @@ func IsOutage(err error) bool {
 // explain says what an error means and what to do.
 func (db *DB) explain(err error) error {
 	var network net.Error
-	exception, ok := ch.AsException(err)
+	exception, ok := asException(err)
 	switch {
 	case err == nil, errors.Is(err, context.Canceled):
 		return err
-	case errors.As(err, &network), errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
+	case errors.As(err, &network), errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF),
+		errors.Is(err, chgo.ErrAcquireConnTimeout), errors.Is(err, chgo.ErrConnectionClosed):
 		return fmt.Errorf("%w: %w", ErrAway, err)
 	case !ok: // it was answered, but not as expected
 		return fmt.Errorf("%w: %w: `tidemark schema check` may say more", ErrSetup, err)
@@ -58,6 +60,14 @@ func (db *DB) explain(err error) error {
 	}
 }
 
+// asException returns the server's answer in an error of either client.
+func asException(err error) (*ch.Exception, bool) {
+	if exception, ok := errors.AsType[*chgo.Exception](err); ok {
+		return &ch.Exception{Code: proto.Error(exception.Code), Message: exception.Message}, true
+	}
+	return ch.AsException(err)
+}
+
 // noise is what a message has before and after its first sentence, such as the whole query.
 var noise = regexp.MustCompile(`(?is)^(code: \d+\. )?DB::Exception: |[:.,]? (while processing query|in scope|stack trace) .*`)
 
@@ -69,11 +79,14 @@ func plain(message string) string {
 // systemTable finds the table of ClickHouse's own that a message is about.
 var systemTable = regexp.MustCompile(` ON (system\.\w+)`)
 
+// missingRight finds the right that a message asks for, such as INSERT or CREATE TABLE.
+var missingRight = regexp.MustCompile(`grant ([A-Z ]+?)(?:\(| ON )`)
+
 // grant returns the statement that gives the right that ClickHouse says is missing.
 func (db *DB) grant(message string) string {
 	right, object := "SELECT", quoteName(db.config.Database)+".*"
-	if strings.Contains(message, "grant INSERT") {
-		right = "INSERT"
+	if found := missingRight.FindStringSubmatch(message); found != nil {
+		right = found[1]
 	}
 	if found := systemTable.FindStringSubmatch(message); found != nil {
 		object = found[1]

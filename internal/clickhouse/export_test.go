@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/ClickHouse/ch-go"
+	chgo "github.com/ClickHouse/clickhouse-go/v2"
 )
 
 // ExecOnEveryConnection opens all connections and runs a statement on each.
@@ -18,8 +19,22 @@ func (db *DB) ExecOnEveryConnection(ctx context.Context, sql string) error {
 			return err
 		}
 	}
-	return nil
+	// clickhouse-go has no way to address a connection, so it gets only one.
+	if err := db.pool.Close(); err != nil {
+		return err
+	}
+	var err error
+	if db.pool, err = chgo.Open(&chgo.Options{Addr: db.config.Addr, MaxOpenConns: 1, MaxIdleConns: 1, DialStrategy: db.dialPool}); err != nil {
+		return err
+	}
+	return db.pool.Exec(ctx, sql)
 }
+
+// Exec runs a statement as a migration does.
+func (db *DB) Exec(ctx context.Context, sql string) error { return db.exec(ctx, sql) }
+
+// Migration returns the statements of one migration.
+func (s Schema) Migration(version int) []string { return s.migration(version) }
 
 // Explain says what an error of the driver means.
 func (db *DB) Explain(err error) error { return db.explain(err) }

@@ -22,6 +22,8 @@ const (
 	signalWindow = 90 * 24 * time.Hour
 	// maxChanges is a week of changes every minute. With all there are, a decision may take minutes.
 	maxChanges = 10_000
+	// maxLimitsPerBucket is how many signals at different limits are read of one minute or slot. The highest are kept.
+	maxLimitsPerBucket = 8
 )
 
 // History is what is known of a service.
@@ -50,6 +52,7 @@ func (db *DB) Histories(ctx context.Context, services []string, now time.Time) (
 		return nil, err
 	}
 	h.forgetOldChanges()
+	h.sortSignals()
 	return h.found, nil
 }
 
@@ -126,23 +129,62 @@ func (db *DB) readUsage(ctx context.Context, h *histories, names string) error {
 
 // readSizes reads all sizes that the services ever had.
 func (db *DB) readSizes(ctx context.Context, h *histories, names string) error {
-	rows := newSizeRows()
-	sql := fmt.Sprintf("SELECT %s FROM %s WHERE service IN (%s) ORDER BY service, since, arrived_at",
-		sizeColumns, db.table("service_allocations"), names)
-	return db.query(ctx, sql, func(i int) {
-		h.mu.Lock()
-		defer h.mu.Unlock()
-		history := h.history(rows.service.RowBytes(i))
-		got := rows.size(i)
-		if len(history.Changes) == 0 || got != history.Current { // else only the labels are new
-			history.Changes = append(history.Changes, recommender.Change{Time: h.clamp(time.UnixMilli(rows.since[i])), Size: got})
-			history.Current = got
-		}
-		if i+1 == rows.service.Rows() || !bytes.Equal(rows.service.RowBytes(i), rows.service.RowBytes(i+1)) {
-			newest, _ := rows.read(i)
+	allocations, err := db.readAllocations(ctx, names)
+	if err != nil {
+		return err
+	}
+	found, err := db.readDetails(ctx, "service IN ("+names+")", "")
+	if err != nil {
+		return err
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for i, a := range allocations {
+		history := h.history([]byte(a.service))
+		d := detailsOf(&a, found[a.service])
+		history.addChange(recommender.Change{Time: h.clamp(time.UnixMilli(a.since)), Size: a.size(), Limits: d.limits, Origin: recommender.Origin(d.origin)})
+		if i+1 == len(allocations) || allocations[i+1].service != a.service {
+			newest, _ := a.toService(d)
 			history.Labels, history.SizeArrival = newest.Labels, newest.Time
+			history.Workload, history.Conflict = newest.Workload, newest.Conflict
 		}
-	}, rows.columns()...)
+	}
+	return nil
+}
+
+// readAllocations returns the rows of each service, oldest first. Only the newest is sure to have its labels.
+func (db *DB) readAllocations(ctx context.Context, names string) ([]allocation, error) {
+	var (
+		allocations             []allocation
+		service                 proto.ColStr
+		cpu, replicas           proto.ColUInt32
+		memory                  proto.ColUInt64
+		updated, since, arrived proto.ColInt64
+	)
+	labels := proto.NewMap(new(proto.ColStr), new(proto.ColStr))
+	sql := fmt.Sprintf("SELECT %s FROM %s WHERE service IN (%s) ORDER BY service, since, arrived_at, updated_at",
+		allocationColumns, db.table("service_allocations"), names)
+	err := db.query(ctx, sql, func(i int) {
+		a := allocation{
+			service: service.Row(i), cpu: cpu[i], memory: memory[i], replicas: replicas[i], updated: updated[i], since: since[i], arrived: arrived[i],
+		}
+		if i+1 == service.Rows() || !bytes.Equal(service.RowBytes(i), service.RowBytes(i+1)) {
+			a.labels = labels.Row(i)
+		}
+		allocations = append(allocations, a)
+	}, &service, &cpu, &memory, &replicas, labels, &updated, &since, &arrived)
+	return allocations, err
+}
+
+// addChange adds the next size. If it only says more about the last one, it completes that instead.
+func (h *History) addChange(next recommender.Change) {
+	if len(h.Changes) == 0 || next.Size != h.Current || h.Limits.Known && next.Limits != h.Limits {
+		h.Changes = append(h.Changes, next)
+	} else {
+		last := &h.Changes[len(h.Changes)-1]
+		last.Limits, last.Origin = next.Limits, cmp.Or(last.Origin, next.Origin)
+	}
+	h.Current, h.Limits = next.Size, next.Limits
 }
 
 // forgetOldChanges keeps the sizes that signals count by, and the one before.
@@ -157,31 +199,54 @@ func (h *histories) forgetOldChanges() {
 }
 
 // readSignals reads one signal for each minute of the last day, and one for each slot before, as some services refuse requests
-// all the time for months.
+// all the time for months. OOM kills and signals near the limit stay apart if their limits differ.
 func (db *DB) readSignals(ctx context.Context, h *histories, names string) error {
+	// The inner query picks the first report of each signal that knows the limit.
+	sql := fmt.Sprintf(`SELECT service, metric_name, max(millis), toUnixTimestamp64Milli(max(arrived)),
+			arraySlice((maxMap([bytes], [millis]) AS by_limit).1, -%[1]d), arraySlice(by_limit.2, -%[1]d)
+		FROM (
+			SELECT service, metric_name, toUnixTimestamp64Milli(ts) AS millis, max(arrived_at) AS arrived,
+				argMin(memory_bytes, (memory_bytes <= %d, arrived_at)) AS bytes
+			FROM %s WHERE service IN (%s) AND ts >= toDateTime(%d) GROUP BY service, ts, replica, metric_name)
+		GROUP BY service, metric_name, intDiv(millis, if(millis < %d, 600000, 60000))`,
+		maxLimitsPerBucket, unknownLimit, db.table("recommendation_signals"), names, h.now.Add(-signalWindow).Unix(), h.now.Add(-24*time.Hour).UnixMilli())
 	var (
-		service     proto.ColStr
-		at, arrived proto.ColInt64
-		memory      proto.ColUInt64
+		service, metric string
+		latest, arrived int64
+		limits          []uint64 // ascending
+		times           []int64  // the latest at each limit
 	)
-	metric := new(proto.ColStr).LowCardinality()
-	sql := fmt.Sprintf(`SELECT service, toUnixTimestamp64Milli(max(ts) AS latest), metric_name, max(memory_bytes), toUnixTimestamp64Milli(max(arrived_at))
-		FROM %s WHERE service IN (%s) AND ts >= toDateTime(%d)
-		GROUP BY service, metric_name, if(ts < toDateTime(%d), toStartOfTenMinutes(ts), toStartOfMinute(ts)) ORDER BY service, latest`,
-		db.table("recommendation_signals"), names, h.now.Add(-signalWindow).Unix(), h.now.Add(-24*time.Hour).Unix())
-	return db.query(ctx, sql, func(i int) {
+	return db.scan(ctx, sql, func() {
 		h.mu.Lock()
 		defer h.mu.Unlock()
-		history := h.history(service.RowBytes(i))
-		if arrived := time.UnixMilli(arrived[i]); arrived.After(history.SignalArrival) {
+		history := h.history([]byte(service))
+		if arrived := time.UnixMilli(arrived); arrived.After(history.SignalArrival) {
 			history.SignalArrival = arrived
 		}
-		if memory[i] > 0 { // else it only calls for an evaluation
-			history.Signals = append(history.Signals, recommender.Signal{
-				Time: h.clamp(time.UnixMilli(at[i])), Kill: metric.Row(i) == MetricMemoryKill, MemoryBytes: int64(memory[i]),
-			})
+		for i, limit := range limits {
+			signal := recommender.Signal{Time: h.clamp(time.UnixMilli(times[i])), Kill: metric == MetricMemoryKill, MemoryBytes: int64(limit)}
+			switch {
+			case limit == 0 || metric == MetricMemoryEviction: // only calls for an evaluation
+			case metric == MetricMemoryNearLimit:
+				history.NearLimit = append(history.NearLimit, signal)
+			case signal.Kill:
+				history.Signals = append(history.Signals, signal)
+			case i == len(limits)-1: // of refusals, the highest stands for all
+				signal.Time = h.clamp(time.UnixMilli(latest))
+				history.Signals = append(history.Signals, signal)
+			}
 		}
-	}, &service, &at, metric, &memory, &arrived)
+	}, &service, &metric, &latest, &arrived, &limits, &times)
+}
+
+func (h *histories) sortSignals() {
+	byTime := func(a, b recommender.Signal) int {
+		return cmp.Or(a.Time.Compare(b.Time), cmp.Compare(a.MemoryBytes, b.MemoryBytes))
+	}
+	for _, history := range h.found {
+		slices.SortFunc(history.Signals, byTime)
+		slices.SortFunc(history.NearLimit, byTime)
+	}
 }
 
 func (db *DB) readAdvice(ctx context.Context, h *histories, names string) error {

@@ -61,6 +61,9 @@ type Change struct {
 
 // SaveRecommendations stores changes, all or none.
 func (db *DB) SaveRecommendations(ctx context.Context, changes []Change) error {
+	if err := db.saveLimits(ctx, changes); err != nil {
+		return err
+	}
 	var (
 		service, record proto.ColStr
 		revision        proto.ColInt64
@@ -117,4 +120,26 @@ func (db *DB) SaveRecommendations(ctx context.Context, changes []Change) error {
 		}...)
 	}
 	return db.insert(ctx, "service_recommendations", input)
+}
+
+// saveLimits stores the known limits of recommendations for queries in SQL. The server reads them from the encoded record.
+func (db *DB) saveLimits(ctx context.Context, changes []Change) error {
+	var rows [][]any
+	for _, change := range changes {
+		r := change.Recommendation
+		if change.Deleted || r.GetCurrentLimits() == nil && r.GetTargetLimits() == nil {
+			continue
+		}
+		row := []any{r.GetService(), r.GetRevision()}
+		for _, limits := range []*tidemarkv1.Limits{r.GetCurrentLimits(), r.GetTargetLimits()} {
+			if limits == nil {
+				row = append(row, nil, nil)
+			} else {
+				row = append(row, uint32(limits.GetCpuMillis()), uint64(limits.GetMemoryBytes()))
+			}
+		}
+		rows = append(rows, row)
+	}
+	const columns = "service, revision, current_cpu_limit_millis, current_memory_limit_bytes, target_cpu_limit_millis, target_memory_limit_bytes"
+	return db.insertRows(ctx, "service_recommendation_limits", columns, rows)
 }

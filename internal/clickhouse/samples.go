@@ -3,6 +3,7 @@ package clickhouse
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/ClickHouse/ch-go/proto"
@@ -31,8 +32,23 @@ const (
 	MetricMemoryEviction  = "memory_eviction"         // 1 when the replica was evicted because its node ran out of memory
 )
 
-// SaveSamples stores measurements.
+// SaveSamples stores measurements. An OOM kill is stored once, however often it is reported.
 func (db *DB) SaveSamples(ctx context.Context, samples []Sample) error {
+	if !slices.ContainsFunc(samples, isKill) {
+		return db.insertSamples(ctx, samples)
+	}
+	if err := db.killLock.Acquire(ctx, 1); err != nil {
+		return db.explain(err)
+	}
+	defer db.killLock.Release(1)
+	samples, err := db.withoutRepeatedKills(ctx, samples)
+	if err != nil {
+		return err
+	}
+	return db.insertSamples(ctx, samples)
+}
+
+func (db *DB) insertSamples(ctx context.Context, samples []Sample) error {
 	var (
 		service         proto.ColStr
 		replica, metric = new(proto.ColStr).LowCardinality(), new(proto.ColStr).LowCardinality()

@@ -3,6 +3,7 @@ package clickhouse
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/ClickHouse/ch-go/proto"
@@ -31,7 +32,7 @@ func (db *DB) Peaks(ctx context.Context, services []string, since time.Time) (ma
 	err := db.query(ctx, sql, func(i int) {
 		peaks[service.Row(i)] = validSize(cpu[i], memory[i], 0)
 	}, &service, &cpu, &memory)
-	return peaks, err
+	return only(services, peaks), err
 }
 
 // PastRecommendations returns the recommendations of each service since the given time and the one before, oldest first.
@@ -57,13 +58,34 @@ func (db *DB) PastRecommendations(ctx context.Context, services []string, since 
 			Recommended: validSize(recommendedCPU[i], recommendedMemory[i], recommendedReplicas[i]),
 		})
 	}, &service, &revision, &cpu, &memory, &replicas, &recommendedCPU, &recommendedMemory, &recommendedReplicas)
-	return past, err
+	return only(services, past), err
 }
 
-// oneOf is the condition that a row is about one of the services, or about any if none is named.
+// maxListBytes lets a list of names fit twice into ClickHouse's default max_query_size of 256 KiB.
+const maxListBytes = 120 << 10
+
+// oneOf is the condition that a row is about one of the services, or about any if none is named. If the names do not fit into a
+// query, it also selects the services between them.
 func oneOf(services []string) string {
 	if len(services) == 0 {
 		return "true"
 	}
-	return "service IN (" + quoteTexts(services) + ")"
+	if list := quoteTexts(services); len(list) <= maxListBytes {
+		return "service IN (" + list + ")"
+	}
+	return "service BETWEEN " + quoteText(slices.Min(services)) + " AND " + quoteText(slices.Max(services))
+}
+
+// only drops what oneOf has selected beyond the services.
+func only[V any](services []string, found map[string]V) map[string]V {
+	if len(services) == 0 {
+		return found
+	}
+	kept := make(map[string]V, len(services))
+	for _, service := range services {
+		if value, ok := found[service]; ok {
+			kept[service] = value
+		}
+	}
+	return kept
 }

@@ -2,48 +2,78 @@ package clickhouse
 
 import (
 	"cmp"
-	"context"
-	_ "embed"
-	"fmt"
+	"embed"
+	"errors"
+	"io/fs"
+	"path"
 	"regexp"
+	"slices"
 	"strings"
 	"text/template"
-
-	"github.com/ClickHouse/ch-go"
-	"github.com/ClickHouse/ch-go/proto"
 )
 
-// Schema says which tables to make. Fields that are 0 or empty have their defaults.
+// Schema says which tables to make. Where a field is 0 or empty, existing tables keep what they have and new ones get the default.
 type Schema struct {
 	Database    string   `kong:"-"`
 	Cluster     string   `placeholder:"NAME" help:"Create replicated tables on all servers of this cluster, which must have one shard."`
-	SignalKinds []string `name:"signal" placeholder:"METRIC" help:"Metric whose samples above 0 are signals, too."`
-	SampleDays  int      `default:"3" help:"Days to keep samples."`
-	HistoryDays int      `default:"90" help:"Days to keep usage, signals, old recommendations and advice."`
+	SignalKinds []string `name:"signal" placeholder:"METRIC" help:"Metric whose samples above 0 are signals, too. Without it, existing tables keep theirs; none removes them."`
+	SampleDays  int      `placeholder:"3" help:"Days to keep samples. Without it, existing tables keep their setting."`
+	HistoryDays int      `placeholder:"90" help:"Days to keep usage, signals, old recommendations and advice. Without it, existing tables keep their setting."`
+
+	storedSignals string // the list in the existing view, which a migration keeps
 }
 
-//go:embed schema.sql
-var schemaText string
+// Validate refuses a retention that would delete every row.
+func (s Schema) Validate() error {
+	if s.SampleDays < 0 || s.HistoryDays < 0 {
+		return errors.New("--sample-days and --history-days must be at least 1")
+	}
+	return nil
+}
 
-var schemaTemplate = template.Must(template.New("schema").Parse(schemaText))
+// A migration only adds to the tables, may run any number of times, and ends by recording its version. It is never edited after a
+// release. Statements are separated by a semicolon and an empty line.
+//
+//go:embed migrations/*.sql
+var migrationFiles embed.FS
+
+var (
+	migrations, _ = fs.Glob(migrationFiles, "migrations/*.sql") // sorted, so the first is version 1
+	templates     = template.Must(template.ParseFS(migrationFiles, migrations...))
+)
 
 // usageViews compute usage: one of them from samples that come late.
 var usageViews = map[string]bool{"service_usage_view": false, "service_usage_late_view": true}
 
-// Statements returns the SQL that makes the tables. They may exist already.
+// Statements returns the SQL of all migrations. The tables may exist already.
 func (s Schema) Statements() []string {
+	var statements []string
+	for i := range migrations {
+		statements = append(statements, s.migration(i+1)...)
+	}
+	return statements
+}
+
+// migration returns the statements that lead to a version from the one before.
+func (s Schema) migration(version int) []string {
+	text := s.render(path.Base(migrations[version-1]))
+	return strings.Split(strings.TrimSuffix(text, ";\n"), ";\n\n")
+}
+
+func (s Schema) render(name string) string {
 	values := map[string]any{
 		"Database": quoteName(s.Database), "DatabaseText": quoteText(s.Database), "OnCluster": s.onCluster(), "Replicated": "",
-		"SampleDays": cmp.Or(s.SampleDays, 3), "HistoryDays": cmp.Or(s.HistoryDays, 90), "SignalKinds": s.signalKinds(), "UsageViews": usageViews,
+		"SampleDays": cmp.Or(s.SampleDays, 3), "HistoryDays": cmp.Or(s.HistoryDays, 90),
+		"SignalKinds": cmp.Or(s.storedSignals, s.signalKinds()), "UsageViews": usageViews,
 	}
 	if s.Cluster != "" {
 		values["Replicated"] = "Replicated"
 	}
 	var text strings.Builder
-	if err := schemaTemplate.Execute(&text, values); err != nil {
-		panic(err) // a fault in schema.sql
+	if err := templates.ExecuteTemplate(&text, name, values); err != nil {
+		panic(err) // a fault in a migration
 	}
-	return strings.Split(strings.TrimSuffix(text.String(), ";\n"), ";\n\n")
+	return text.String()
 }
 
 func (s Schema) onCluster() string {
@@ -54,66 +84,19 @@ func (s Schema) onCluster() string {
 }
 
 func (s Schema) signalKinds() string {
-	return quoteTexts(append([]string{MetricMemoryKill, MetricMemoryRefusal}, s.SignalKinds...))
+	kinds := append([]string{MetricMemoryKill, MetricMemoryRefusal}, s.SignalKinds...)
+	return quoteTexts(slices.DeleteFunc(kinds, func(kind string) bool { return kind == "none" }))
 }
 
-// Create makes the tables that are missing.
-func (db *DB) Create(ctx context.Context, schema Schema) error {
-	for _, statement := range schema.Statements() {
-		if err := db.do(ctx, ch.Query{Body: statement}); err != nil {
-			return err
-		}
+var createStatement = regexp.MustCompile(`(?m)^CREATE (?:TABLE|MATERIALIZED VIEW) IF NOT EXISTS (?:\w+|\x60.+?\x60)\.(\w+)`)
+
+// createdTable returns the table or view that a statement of a migration creates, if any.
+func createdTable(statement string) string {
+	match := createStatement.FindStringSubmatch(statement)
+	if match == nil {
+		return ""
 	}
-	return nil
-}
-
-// Apply makes the tables that are missing. In the others it changes how long rows are kept, and which metrics are signals.
-func (db *DB) Apply(ctx context.Context, schema Schema) error {
-	if err := db.Create(ctx, schema); err != nil {
-		return err
-	}
-	outdated, err := db.outdated(ctx, schema)
-	for _, change := range outdated {
-		if err := db.do(ctx, ch.Query{Body: change.sql}); err != nil {
-			return err
-		}
-	}
-	return err
-}
-
-// change makes a table what it should be.
-type change struct{ problem, sql string }
-
-var (
-	definition = regexp.MustCompile(`^(?:--.*\n)*CREATE (?:TABLE|MATERIALIZED VIEW) IF NOT EXISTS \S+\.(\w+)`)
-	retention  = regexp.MustCompile(`\nTTL (.+ INTERVAL (\d+) DAY)`)
-	selection  = regexp.MustCompile(`(?s)\bAS\n(SELECT.*)`)
-)
-
-// outdated returns the changes that tables need which were made with other flags.
-func (db *DB) outdated(ctx context.Context, schema Schema) ([]change, error) {
-	definitions := map[string]string{}
-	var name, sql proto.ColStr
-	query := "SELECT name, create_table_query FROM system.tables WHERE database = " + quoteText(schema.Database)
-	err := db.query(ctx, query, func(i int) {
-		definitions[name.Row(i)] = sql.Row(i)
-	}, &name, &sql)
-
-	var changes []change
-	for _, statement := range schema.Statements()[1:] {
-		table := definition.FindStringSubmatch(statement)[1]
-		current, exists := definitions[table]
-		alter := fmt.Sprintf("ALTER TABLE %s.%s%s MODIFY ", quoteName(schema.Database), table, schema.onCluster())
-		kept := retention.FindStringSubmatch(statement)
-		switch {
-		case !exists:
-		case kept != nil && !strings.Contains(current, "toIntervalDay("+kept[2]+")"):
-			changes = append(changes, change{table + " does not keep its rows for " + kept[2] + " days", alter + "TTL " + kept[1]})
-		case table == "recommendation_signals_view" && !strings.Contains(current, "(metric_name IN ("+schema.signalKinds()+")) AND "):
-			changes = append(changes, change{"the signals are others than " + schema.signalKinds(), alter + "QUERY " + selection.FindStringSubmatch(statement)[1]})
-		}
-	}
-	return changes, err
+	return match[1]
 }
 
 var (

@@ -32,6 +32,7 @@ func TestSchemaCanBeAppliedAgainWithOtherFlags(t *testing.T) {
 		"service_usage does not keep its rows for 200 days" + remedy,
 		"recommendation_signals does not keep its rows for 200 days" + remedy,
 		"service_recommendation_history does not keep its rows for 200 days" + remedy,
+		"service_recommendation_limits does not keep its rows for 200 days" + remedy,
 		"service_advice does not keep its rows for 200 days" + remedy,
 		"the signals are others than 'memory_kill_bytes', 'memory_refusal_bytes', 'disk_full'" + remedy,
 		noSamples,
@@ -75,7 +76,9 @@ func TestSchemaOfACluster(t *testing.T) {
 	sql := clickhousetest.Start(t).Open(t)
 	statements := clickhouse.Schema{Database: "my-data", Cluster: "main"}.Statements()
 	for _, statement := range statements {
-		require.Contains(t, statement, " ON CLUSTER main")
+		if !strings.HasPrefix(statement, "INSERT") {
+			require.Contains(t, statement, " ON CLUSTER main")
+		}
 		require.NoError(t, sql.Exec(t.Context(), "EXPLAIN AST "+statement), "it is not valid SQL")
 		if strings.Contains(statement, "ENGINE") {
 			require.Contains(t, statement, "ENGINE = Replicated")

@@ -24,8 +24,10 @@ const replacement = "\uFFFD"
 
 // The longest texts that are read. The API carries 1,000 services in an answer of 4 MiB.
 const (
-	maxLabelBytes   = 2000 // all labels of a service together
-	maxMessageBytes = 300
+	maxLabelBytes    = 2000 // all labels of a service together
+	maxMessageBytes  = 300
+	maxNameLength    = 253  // characters
+	maxProblemLength = 1024 // characters
 )
 
 // Service is a service and the size that it has.
@@ -46,64 +48,118 @@ type Service struct {
 // Services returns the newest size of each service, if it became known after the given time; of all, if that is zero. To
 // follow changes, call it again with the latest Time that it returned. A service may then come twice.
 func (db *DB) Services(ctx context.Context, since time.Time) ([]Service, error) {
-	table := db.table("service_allocations")
-	isNew, hasNew := "true", "true" // conditions on a row and on its service
-	if !since.IsZero() {
-		isNew = fmt.Sprintf("arrived_at > fromUnixTimestamp64Milli(%d)", since.UnixMilli())
-		hasNew = fmt.Sprintf("service IN (SELECT service FROM %s WHERE %s)", table, isNew)
+	return db.newestSizes(ctx, "true", since, "")
+}
+
+// NewestSizes returns the newest size of each of the named services that has one, deleted services included.
+func (db *DB) NewestSizes(ctx context.Context, names []string) (map[string]Service, error) {
+	found := make(map[string]Service, len(names))
+	if len(names) == 0 {
+		return found, nil
 	}
-	var services []Service
-	problems, example := 0, ""
-	rows := newSizeRows()
+	services, err := db.newestSizes(ctx, oneOf(names), time.Time{}, "")
+	for _, service := range services {
+		found[service.Name] = service
+	}
+	return only(names, found), err
+}
+
+// ListSizes returns a page of Services, ordered by name and starting after the given one. Only the last page is short.
+func (db *DB) ListSizes(ctx context.Context, after string, since time.Time, limit int) ([]Service, error) {
+	// This is validName in SQL, so that invalid names take no place on the page.
+	where := fmt.Sprintf(`service > %s AND isValidUTF8(service) AND lengthUTF8(service) <= %d AND NOT match(service, '\\p{Cc}')`,
+		quoteText(after), maxNameLength)
+	return db.newestSizes(ctx, where, since, fmt.Sprint("ORDER BY service LIMIT ", limit))
+}
+
+// newestSizes returns the newest size of the services that match a condition, if it arrived after since. page ends the query.
+func (db *DB) newestSizes(ctx context.Context, where string, since time.Time, page string) ([]Service, error) {
+	table := db.table("service_allocations")
+	isNew := "true"
+	if !since.IsZero() {
+		isNew = fmt.Sprintf("arrived_at > fromUnixTimestamp64Milli(toInt64(%d))", since.UnixMilli())
+		where += fmt.Sprintf(" AND service IN (SELECT service FROM %s WHERE %s)", table, isNew)
+	}
 	sql := fmt.Sprintf(`SELECT %s FROM
-			(SELECT *, since, arrived_at FROM %s WHERE %s ORDER BY service DESC, since DESC, arrived_at DESC LIMIT 1 BY service)
-		WHERE %s`, sizeColumns, table, hasNew, isNew)
-	err := db.query(ctx, sql, func(i int) {
-		service, problem := rows.read(i)
+			(SELECT *, since, arrived_at FROM %s WHERE %s ORDER BY service, since DESC, arrived_at DESC, updated_at DESC LIMIT 1 BY service)
+		WHERE %s %s`, allocationColumns, table, where, isNew, page)
+	var (
+		allocations []allocation
+		a           allocation
+	)
+	err := db.scan(ctx, sql, func() { allocations = append(allocations, a) },
+		&a.service, &a.cpu, &a.memory, &a.replicas, &a.labels, &a.updated, &a.since, &a.arrived)
+	if err != nil || len(allocations) == 0 {
+		return nil, err
+	}
+	found, err := db.readNewestDetails(ctx, allocations)
+	if err != nil {
+		return nil, err
+	}
+	services := make([]Service, 0, len(allocations))
+	problems, example := 0, ""
+	for _, a := range allocations {
+		service, problem := a.toService(detailsOf(&a, found[a.service]))
 		if problem != "" {
 			problems, example = problems+1, fmt.Sprintf("%q: %s", service.Name, problem)
 		}
 		if validName(service.Name) {
 			services = append(services, service)
 		}
-	}, rows.columns()...)
+	}
 	if problems > 0 {
 		slog.WarnContext(ctx, "service_allocations has rows that cannot be taken as they are", "rows", problems, "one", example)
 	}
-	return services, err
+	return services, nil
 }
 
-// SaveSizes stores sizes that services got. Either all have a Time or none: then they got them now, by ClickHouse's clock.
+// SaveSizes stores sizes that services got. A Time that is zero or in the future means now, by ClickHouse's clock. Of several sizes
+// of a service with the same time, the last one counts.
+//
+// A Service without any of Limits, Workload, Origin, Source and Conflict inherits them as a plain INSERT does. Otherwise all five
+// are stored as they are.
 func (db *DB) SaveSizes(ctx context.Context, services []Service) error {
 	if len(services) == 0 {
 		return nil
 	}
-	var (
-		name          proto.ColStr
-		cpu, replicas proto.ColUInt32
-		memory        proto.ColUInt64
-		labels        = proto.NewMap(new(proto.ColStr), new(proto.ColStr))
-		updated       = new(proto.ColDateTime64).WithPrecision(proto.PrecisionMilli)
-	)
-	for _, service := range services {
-		name.Append(service.Name)
-		cpu.Append(uint32(service.Size.CPUMillis))
-		memory.Append(uint64(service.Size.MemoryBytes))
-		replicas.Append(uint32(service.Size.Replicas))
-		labels.Append(service.Labels)
-		updated.Append(service.Time)
+	var now time.Time
+	if err := db.scanOne(ctx, "SELECT now64(3, 'UTC')", &now); err != nil {
+		return err
 	}
-	rows := proto.Input{
-		{Name: "service", Data: name},
-		{Name: "cpu_millis", Data: cpu},
-		{Name: "memory_bytes", Data: memory},
-		{Name: "replicas", Data: replicas},
-		{Name: "labels", Data: labels},
+	var allocationRows, detailRows [][]any
+	for i, updated := range updateTimes(services, now) {
+		s := &services[i]
+		allocationRows = append(allocationRows, []any{s.Name, uint32(s.Size.CPUMillis), uint64(s.Size.MemoryBytes), uint32(s.Size.Replicas), s.Labels, updated})
+		if s.hasDetails() {
+			detailRows = append(detailRows, s.detailRow(updated))
+		}
 	}
-	if !services[0].Time.IsZero() {
-		rows = append(rows, proto.InputColumn{Name: "updated_at", Data: updated})
+	if err := db.insertRows(ctx, "service_allocation_details", detailColumns, detailRows); err != nil {
+		return err
 	}
-	return db.insert(ctx, "service_allocations", rows)
+	return db.insertRows(ctx, "service_allocations", "service, cpu_millis, memory_bytes, replicas, labels, updated_at", allocationRows)
+}
+
+// updateTimes returns updated_at for each size. Those of one service all differ, as the time ties a row to its details.
+func updateTimes(services []Service, now time.Time) []time.Time {
+	type key struct {
+		service string
+		millis  int64
+	}
+	taken := make(map[key]bool, len(services))
+	times := make([]time.Time, len(services))
+	for i, service := range services {
+		row := key{service.Name, service.Time.UnixMilli()}
+		if service.Time.UTC().Year() < 2000 || service.Time.After(now) { // as the column since does
+			row.millis = now.UnixMilli()
+		}
+		for taken[row] {
+			row.millis++
+		}
+		taken[row] = true
+		times[i] = time.UnixMilli(row.millis)
+	}
+	return times
 }
 
 // ActiveSince returns the services that used anything since the given time.
@@ -119,38 +175,30 @@ func (db *DB) ActiveSince(ctx context.Context, since time.Time) (map[string]bool
 
 // validName reports whether the API can carry the name of a service, and a terminal can show it.
 func validName(name string) bool {
-	return utf8.ValidString(name) && name != "" && utf8.RuneCountInString(name) <= 253 && !strings.ContainsFunc(name, unicode.IsControl)
+	return utf8.ValidString(name) && name != "" && utf8.RuneCountInString(name) <= maxNameLength && !strings.ContainsFunc(name, unicode.IsControl)
 }
 
-// sizeRows receives rows of service_allocations.
-type sizeRows struct {
-	service        proto.ColStr
-	cpu, replicas  proto.ColUInt32
-	memory         proto.ColUInt64
-	labels         *proto.ColMap[string, string]
-	since, arrived proto.ColInt64 // milliseconds
-	early          proto.ColUInt8 // dated in the future
+// allocation is a row of service_allocations.
+type allocation struct {
+	service                 string
+	cpu, replicas           uint32
+	memory                  uint64
+	labels                  map[string]string
+	updated, since, arrived int64 // milliseconds
 }
 
-// sizeColumns are what sizeRows receives. A row may be seen a little later than it says that it arrived.
-const sizeColumns = `service, cpu_millis, memory_bytes, replicas, labels, toUnixTimestamp64Milli(since),
-	toUnixTimestamp64Milli(least(arrived_at, now64(3) - INTERVAL 1 SECOND)), updated_at > arrived_at + INTERVAL 1 MINUTE`
+// allocationColumns are what an allocation holds. A row may be seen a little later than it says that it arrived.
+const allocationColumns = `service, cpu_millis, memory_bytes, replicas, labels, toUnixTimestamp64Milli(updated_at), toUnixTimestamp64Milli(since),
+	toUnixTimestamp64Milli(least(arrived_at, now64(3) - INTERVAL 1 SECOND))`
 
-func newSizeRows() *sizeRows {
-	return &sizeRows{labels: proto.NewMap(new(proto.ColStr), new(proto.ColStr))}
-}
-
-func (r *sizeRows) columns() []proto.ColResult {
-	return []proto.ColResult{&r.service, &r.cpu, &r.memory, &r.replicas, r.labels, &r.since, &r.arrived, &r.early}
-}
-
-// read returns a row, and what is odd about it.
-func (r *sizeRows) read(i int) (service Service, problem string) {
-	service = Service{Name: r.service.Row(i), Size: r.size(i), Labels: r.labels.Row(i), Time: time.UnixMilli(r.arrived[i])}
-	if r.early[i] == 1 {
+// toService returns the row with its details, and what is odd about it.
+func (a *allocation) toService(d details) (service Service, problem string) {
+	service = Service{Name: a.service, Size: a.size(), Labels: a.labels, Time: time.UnixMilli(a.arrived)}
+	d.addTo(&service)
+	if a.updated > a.since+time.Minute.Milliseconds() {
 		problem = "its time lies in the future, and counts as now"
 	}
-	if r.memory[i] > 0 && service.Size.MemoryBytes == 0 {
+	if a.memory > 0 && service.Size.MemoryBytes == 0 {
 		problem = "its memory cannot be, and counts as unknown; it has to be in bytes"
 	}
 	length := 0
@@ -186,8 +234,13 @@ func dropLongest(labels map[string]string) {
 	}
 }
 
-func (r *sizeRows) size(i int) size.Size {
-	s := validSize(r.cpu[i], r.memory[i], r.replicas[i])
+func (a *allocation) size() size.Size {
+	return allocatedSize(a.cpu, a.memory, a.replicas)
+}
+
+// allocatedSize is validSize for what a service has, as opposed to what it uses.
+func allocatedSize(cpuMillis uint32, memoryBytes uint64, replicas uint32) size.Size {
+	s := validSize(cpuMillis, memoryBytes, replicas)
 	if s.MemoryBytes < 1<<20 { // no service has so little: who tells that means another unit
 		s.MemoryBytes = 0
 	}

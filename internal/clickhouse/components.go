@@ -1,0 +1,50 @@
+package clickhouse
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+)
+
+const componentColumns = "name, problems, warnings, stopped, reported_at"
+
+// SaveComponent replaces the report of a source or an agent. Its time defaults to now.
+func (db *DB) SaveComponent(ctx context.Context, c *tidemarkv1.Component) error {
+	reported := time.Now()
+	if c.GetReportTime() != nil {
+		reported = c.GetReportTime().AsTime()
+	}
+	return db.insertRows(ctx, "component_reports", componentColumns, [][]any{{c.GetName(), c.GetProblems(), c.GetWarnings(), c.GetStopped(), reported}})
+}
+
+// Components returns the newest report of each source and agent that has reported within the last hour, ordered by name.
+func (db *DB) Components(ctx context.Context) ([]*tidemarkv1.Component, error) {
+	var (
+		components         []*tidemarkv1.Component
+		name               string
+		problems, warnings []string
+		stopped            bool
+		reported           time.Time
+	)
+	sql := fmt.Sprintf("SELECT %s FROM %s FINAL WHERE reported_at >= toDateTime(%d) ORDER BY name",
+		componentColumns, db.table("component_reports"), time.Now().Add(-time.Hour).Unix())
+	err := db.scan(ctx, sql, func() {
+		components = append(components, &tidemarkv1.Component{
+			Name: validText(name, maxNameLength), Problems: validProblems(problems), Warnings: validProblems(warnings),
+			Stopped: stopped, ReportTime: timestamppb.New(reported),
+		})
+	}, &name, &problems, &warnings, &stopped, &reported)
+	return components, err
+}
+
+func validProblems(texts []string) []string {
+	var valid []string
+	for _, text := range texts {
+		valid = append(valid, validText(text, maxProblemLength))
+	}
+	return valid
+}

@@ -1,0 +1,146 @@
+package clickhouse
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"reflect"
+	"time"
+
+	chgo "github.com/ClickHouse/clickhouse-go/v2"
+	"github.com/ClickHouse/clickhouse-go/v2/lib/driver"
+)
+
+// ddlTimeout is longer than the 180 s that ClickHouse waits for the servers of a cluster, so that its error names the late ones.
+const ddlTimeout = 200 * time.Second
+
+// openPool prepares the connections of clickhouse-go.
+func (db *DB) openPool() (driver.Conn, error) {
+	return chgo.Open(&chgo.Options{
+		Addr:         db.config.Addr,
+		ClientInfo:   chgo.ClientInfo{Products: []struct{ Name, Version string }{{Name: "tidemark"}}},
+		MaxOpenConns: maxConnections,
+		MaxIdleConns: maxConnections,
+		DialTimeout:  queryTimeout, // includes the wait for a free connection; connect limits the time for each address
+		DialStrategy: db.dialPool,
+	})
+}
+
+func (db *DB) dialPool(ctx context.Context, _ int, shared *chgo.Options, dial chgo.Dial) (result chgo.DialResult, err error) {
+	err = db.connect(ctx, func(ctx context.Context, conn net.Conn, password string) (err error) {
+		options := *shared
+		options.Auth = chgo.Auth{Database: loginDatabase, Username: db.config.User, Password: password}
+		options.DialContext = func(context.Context, string) (net.Conn, error) { return conn, nil }
+		if worthCompressing(conn) {
+			options.Compression = &chgo.Compression{Method: chgo.CompressionLZ4}
+		}
+		stop := context.AfterFunc(ctx, func() { _ = conn.Close() }) // the handshake ignores the context
+		result, err = dial(ctx, conn.RemoteAddr().String(), &options)
+		if !stop() {
+			return ctx.Err()
+		}
+		return err
+	})
+	return result, err
+}
+
+// hiddenDeadline is a context that ends on time but does not say when. clickhouse-go turns a deadline into the setting
+// max_execution_time, which users with readonly = 1 may not change.
+type hiddenDeadline struct{ context.Context }
+
+func (hiddenDeadline) Deadline() (time.Time, bool) { return time.Time{}, false }
+
+// scan runs a SELECT. For each row it fills the destinations and calls read.
+func (db *DB) scan(ctx context.Context, sql string, read func(), destinations ...any) error {
+	return db.call(ctx, func(ctx context.Context) error {
+		rows, err := db.pool.Query(hiddenDeadline{ctx}, sql)
+		if err != nil {
+			return err
+		}
+		defer rows.Close()
+		for rows.Next() {
+			if err := rows.Scan(destinations...); err != nil {
+				return err
+			}
+			read()
+		}
+		return rows.Err()
+	})
+}
+
+// scanOne runs a SELECT that returns one row.
+func (db *DB) scanOne(ctx context.Context, sql string, destinations ...any) error {
+	return db.scan(ctx, sql, func() {}, destinations...)
+}
+
+// insertRows writes rows into the given columns of a table, all or none.
+func (db *DB) insertRows(ctx context.Context, table, columns string, rows [][]any) error {
+	if len(rows) == 0 {
+		return nil
+	}
+	return db.call(ctx, func(ctx context.Context) error {
+		batch, err := db.pool.PrepareBatch(hiddenDeadline{ctx}, fmt.Sprintf("INSERT INTO %s (%s)", db.table(table), columns))
+		if err != nil {
+			return err
+		}
+		defer batch.Close()
+		for _, row := range rows {
+			if err := batch.Append(row...); err != nil {
+				return err
+			}
+		}
+		return batch.Send()
+	})
+}
+
+// exec runs a statement. One with ON CLUSTER fails unless it succeeds on every server.
+func (db *DB) exec(ctx context.Context, sql string) error {
+	ctx, cancel := context.WithTimeout(ctx, ddlTimeout)
+	defer cancel()
+	return db.call(ctx, func(ctx context.Context) error {
+		rows, err := db.pool.Query(hiddenDeadline{ctx}, sql)
+		if errors.Is(err, io.EOF) && errors.Unwrap(err) == nil { // success without a result; a lost connection wraps its EOF
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		defer rows.Close()
+		return checkHosts(rows)
+	})
+}
+
+// checkHosts reads the result of a statement with ON CLUSTER, which has a row for each server. Depending on the setting
+// distributed_ddl_output_mode, only those rows show a failure.
+func checkHosts(rows driver.Rows) error {
+	for rows.Next() {
+		var (
+			host, message string
+			status        = new(int64) // NULL after a timeout
+			destinations  []any
+		)
+		for _, column := range rows.ColumnTypes() {
+			destination := reflect.New(column.ScanType()).Interface()
+			switch name, kind := column.Name(), column.DatabaseTypeName(); {
+			case name == "host":
+				destination = &host
+			case name == "error":
+				destination = &message
+			case name == "status" && (kind == "Int64" || kind == "Nullable(Int64)"): // Replicated databases answer with an enum
+				destination = &status
+			}
+			destinations = append(destinations, destination)
+		}
+		switch err := rows.Scan(destinations...); {
+		case err != nil:
+			return err
+		case status == nil:
+			return fmt.Errorf("the server %s did not finish in time", host)
+		case *status != 0:
+			return fmt.Errorf("the server %s failed: %s", host, plain(message))
+		}
+	}
+	return rows.Err()
+}

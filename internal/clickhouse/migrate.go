@@ -1,0 +1,183 @@
+package clickhouse
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// Create creates the tables, or migrates them to this build's version. Existing tables keep their retention and signals. Tables
+// that are up to date need no right to change them, and those of a newer version are left alone.
+func (db *DB) Create(ctx context.Context, schema Schema) error {
+	found, err := db.inspect(ctx)
+	if err != nil {
+		return err
+	}
+	first := found.firstPending(schema)
+	if first > len(migrations) {
+		return nil
+	}
+	if schema.Cluster == "" && strings.Contains(found.definitions["service_allocations"], "ENGINE = Replicated") {
+		return fmt.Errorf("%w: the tables are replicated and need a migration: run `tidemark schema apply --cluster NAME`", ErrSetup)
+	}
+	schema.SampleDays = cmp.Or(found.days("prometheus_metrics"), schema.SampleDays)
+	schema.HistoryDays = cmp.Or(found.days("service_recommendation_history"), found.days("service_usage"), schema.HistoryDays)
+	schema.storedSignals = found.signalKinds()
+	for version := first; version <= len(migrations); version++ {
+		for _, statement := range schema.migration(version) {
+			if err := db.exec(ctx, statement); err != nil {
+				return fmt.Errorf("migration %d: %w", version, err)
+			}
+		}
+	}
+	return nil
+}
+
+// Apply is Create, and then changes the retention and the signals where the schema sets them.
+func (db *DB) Apply(ctx context.Context, schema Schema) error {
+	if err := db.Create(ctx, schema); err != nil {
+		return err
+	}
+	found, err := db.inspect(ctx)
+	if err != nil {
+		return err
+	}
+	changes := found.changes(schema)
+	if len(changes) > 0 && found.version > len(migrations) {
+		return fmt.Errorf("the tables have version %d, and this build knows only %d: change them with the newer release", found.version, len(migrations))
+	}
+	for _, change := range changes {
+		if err := db.exec(ctx, change.sql); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// CheckVersion returns an ErrSetup that names the command to run if the tables are older than this build. Newer ones are fine.
+func (db *DB) CheckVersion(ctx context.Context) error {
+	found, err := db.inspect(ctx)
+	switch {
+	case err != nil:
+		return err
+	case found.version == 0:
+		return fmt.Errorf("%w: the database %s has no tables that the user %s can see: run `tidemark schema apply`", ErrSetup, db.config.Database, db.config.User)
+	case found.version < len(migrations):
+		return fmt.Errorf("%w: the tables have version %d, and this build needs %d: run `tidemark schema apply`, and let the user %s read schema_migrations",
+			ErrSetup, found.version, len(migrations), db.config.User)
+	}
+	return nil
+}
+
+// storedSchema is what exists in the database.
+type storedSchema struct {
+	version     int               // 0 without tables
+	definitions map[string]string // the CREATE statement of each table and view, as ClickHouse prints it
+}
+
+func (db *DB) inspect(ctx context.Context) (storedSchema, error) {
+	found := storedSchema{definitions: map[string]string{}}
+	var name, definition string
+	sql := "SELECT name, create_table_query FROM system.tables WHERE database = " + quoteText(db.config.Database)
+	if err := db.scan(ctx, sql, func() { found.definitions[name] = definition }, &name, &definition); err != nil {
+		return found, err
+	}
+	if len(found.definitions) > 0 {
+		found.version = 1 // which had no version table
+	}
+	if _, ok := found.definitions["schema_migrations"]; !ok {
+		return found, nil
+	}
+	var version uint32
+	err := db.scanOne(ctx, "SELECT max(version) FROM "+db.table("schema_migrations"), &version)
+	found.version = max(found.version, int(version))
+	return found, err
+}
+
+// firstPending returns the version from which migrations have to run. Completed ones are repeated to restore what is missing.
+func (s storedSchema) firstPending(schema Schema) int {
+	if s.version > len(migrations) {
+		return s.version + 1
+	}
+	if schema.Cluster != "" { // another server may be new
+		return 1
+	}
+	isMissing := func(statement string) bool {
+		table := createdTable(statement)
+		_, exists := s.definitions[table]
+		return table != "" && !exists
+	}
+	for version := 1; version <= s.version; version++ {
+		if slices.ContainsFunc(schema.migration(version), isMissing) {
+			return version
+		}
+	}
+	if s.hasRevertedSignals() {
+		return 2
+	}
+	return s.version + 1
+}
+
+// hasRevertedSignals reports whether `schema apply` of the first release has put its own view back.
+func (s storedSchema) hasRevertedSignals() bool {
+	return s.version >= 2 && !strings.Contains(s.definitions["recommendation_signals_view"], MetricMemoryNearLimit)
+}
+
+// Retention and signals are stored nowhere but in the definitions of the tables.
+var (
+	storedDays    = regexp.MustCompile(` TTL \S+ \+ toIntervalDay\((\d+)\)`)
+	storedSignals = regexp.MustCompile(` WHERE \(+metric_name IN \(((?:'(?:[^'\\]|\\.)*'(?:, )?)+)\)`)
+)
+
+// days returns how long a table keeps its rows, or 0 if that is unknown.
+func (s storedSchema) days(table string) int {
+	match := storedDays.FindStringSubmatch(s.definitions[table])
+	if match == nil {
+		return 0
+	}
+	days, _ := strconv.Atoi(match[1]) // only digits match
+	return days
+}
+
+// signalKinds returns the metrics that are signals as a list in SQL, or "" without the view.
+func (s storedSchema) signalKinds() string {
+	match := storedSignals.FindStringSubmatch(s.definitions["recommendation_signals_view"])
+	if match == nil {
+		return ""
+	}
+	return match[1]
+}
+
+// change makes a table what it should be.
+type change struct{ problem, sql string }
+
+// changes returns where retention and signals differ from what the schema sets.
+func (s storedSchema) changes(schema Schema) []change {
+	var changes []change
+	for _, ttl := range []struct {
+		table, from string
+		days        int
+	}{
+		{"prometheus_metrics", "arrived_at", schema.SampleDays},
+		{"service_usage", "slot", schema.HistoryDays},
+		{"recommendation_signals", "toDateTime(arrived_at)", schema.HistoryDays},
+		{"service_recommendation_history", "written_at", schema.HistoryDays},
+		{"service_recommendation_limits", "written_at", schema.HistoryDays},
+		{"service_advice", "toDateTime(arrived_at)", schema.HistoryDays},
+	} {
+		if ttl.days > 0 && ttl.days != s.days(ttl.table) {
+			changes = append(changes, change{
+				fmt.Sprintf("%s does not keep its rows for %d days", ttl.table, ttl.days),
+				fmt.Sprintf("ALTER TABLE %s.%s%s MODIFY TTL %s + INTERVAL %d DAY", quoteName(schema.Database), ttl.table, schema.onCluster(), ttl.from, ttl.days),
+			})
+		}
+	}
+	if len(schema.SignalKinds) > 0 && schema.signalKinds() != s.signalKinds() {
+		changes = append(changes, change{"the signals are others than " + schema.signalKinds(), schema.render("signals view")})
+	}
+	return changes
+}

@@ -28,6 +28,9 @@ export CHDB_LIB_PATH := $(CHDB)
 
 # What `make breaking` compares the API with: the last commit of main that everybody has.
 AGAINST ?= $(shell git rev-parse -q --verify origin/main | grep -vx "$$(git rev-parse HEAD)" || git rev-parse -q --verify HEAD~1)
+# The release that every build stays compatible with.
+RELEASE := 41cfa5b
+RELEASED := $(TOOLS)/released
 # Which packages `make test`, `make lint` and `make bench` look at.
 PKG ?= ./...
 # What `make demo` is given.
@@ -125,6 +128,9 @@ vendor-uplot: ## Update the chart library of the backtest report from its pinned
 .PHONY: engine
 engine: $(CHDB) ## Download the embedded ClickHouse for the demo and the tests.
 
+.PHONY: released
+released: $(RELEASED)/.$(RELEASE) ## Unpack the last release into .tools/released and build it there.
+
 .PHONY: clean
 clean: ## Remove everything that was built, but keep the tools.
 	@rm -rf build
@@ -138,6 +144,13 @@ $(KUBE_APISERVER): $(wildcard internal/kubedev/*.go internal/kubedev/go.*)
 	@echo "building kube-apiserver (once, a few minutes)" >&2
 	@version=$(KUBERNETES_VERSION); minor=$${version#v1.}; package=k8s.io/component-base/version; \
 	  cd internal/kubedev && CGO_ENABLED=0 nice go build -o $@ -ldflags "-s -w -X $$package.gitVersion=$$version -X $$package.gitMajor=1 -X $$package.gitMinor=$${minor%%.*}" .
+
+$(RELEASED)/.$(RELEASE):
+	@git cat-file -e $(RELEASE) || { echo "the commit $(RELEASE) is missing: run git fetch --unshallow" >&2; exit 1; }
+	@rm -rf $(RELEASED) && mkdir -p $(RELEASED)
+	@git archive $(RELEASE) | tar -x -C $(RELEASED)
+	@cd $(RELEASED) && go build -buildvcs=false -ldflags "-X main.version=$(RELEASE)" -o tidemark ./cmd/tidemark
+	@touch $@
 
 $(BUF):
 	@npm install --silent --no-audit --no-fund --prefix $(TOOLS)/buf/$(BUF_VERSION) @bufbuild/buf@$(BUF_VERSION) >&2

@@ -18,14 +18,14 @@ const (
 // cpuAtLimit doubles the CPU of a service that used all it had for half an hour: what it would have used cannot be seen. It
 // lowers none that is at its limit now, whatever it used before.
 func cpuAtLimit(d *draft) {
-	if d.step(size.CPU) == nil { // the rule does not size CPU
+	if d.step(size.CPU) == nil || d.history.unlimited(size.CPU) { // the rule does not size CPU, or nothing hides the need
 		return
 	}
 	if d.Need.CPUMillis < d.Current.CPUMillis && d.history.isBusy() {
 		d.keep(size.CPU, "CPU_AT_LIMIT", "it used all it had for most of the last hour")
 	}
 	had := d.history.busyCPU()
-	d.raise(size.CPU, atLimitFactor*had, "CPU_AT_LIMIT", fmt.Sprintf("it was held back by its limit of %s for half an hour", Amount(size.CPU, had)))
+	d.raiseCapacity(size.CPU, atLimitFactor*had, "CPU_AT_LIMIT", fmt.Sprintf("it was held back by its limit of %s for half an hour", Amount(size.CPU, had)))
 }
 
 // isBusy reports whether the service was at its limit for at least half of the last hour.
@@ -33,7 +33,7 @@ func (h *History) isBusy() bool {
 	busy := 0
 	for past, slots := range h.stretches(complete(h.Since(h.Now.Add(-time.Hour-SlotLength)), h.Now)) {
 		for i := range slots {
-			if slots[i].atLimit(past.size.CPUMillis) {
+			if slots[i].atLimit(past.cpuLimit) {
 				busy++
 			}
 		}
@@ -52,7 +52,7 @@ func (h *History) busyCPU() int64 {
 		return 0
 	}
 	for past, slots := range h.stretches(slots) {
-		had := past.size.CPUMillis
+		had := past.cpuLimit
 		for i := range slots {
 			slot := &slots[i]
 			noLimit := slot.CPUMillis > past.mostCPU && slot.ThrottledSeconds < atLimitThrottled // or a wrong value

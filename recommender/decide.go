@@ -58,6 +58,10 @@ type Decision struct {
 	Reasons     []Reason // the weightiest first
 	Steps       []Step
 	DataTime    time.Time // the end of the newest usage; zero without any
+
+	CurrentLimits size.Limits
+	TargetLimits  size.Limits // a limit changes only together with its request
+	Disruption    Disruption  // what the change may do: that of the policy, or less
 }
 
 // State says how a decision ended.
@@ -80,25 +84,27 @@ type Reason struct {
 // Hold keeps the size as it is, whatever is recommended.
 func (d *Decision) Hold(reason Reason) {
 	if d.Target != d.Current {
-		d.Target = d.Current
+		d.Target, d.TargetLimits = d.Current, d.CurrentLimits
 		d.State = StateHeld
 		d.Reasons = slices.Insert(d.Reasons, 0, reason)
 	}
 }
 
 // Decide says how big the service should be. It asks the rule, raises the answer to what the evidence demands, and fits it
-// into what the policy allows: that is the recommended size. The target is what the limits let pass of the change.
+// into what the policy allows: that is the recommended size. The target is what the guardrails let pass of the change.
 func Decide(p *Policy, h *History) Decision {
 	copied := *h
 	copied.memoryPeakInWindow = h.MemoryPeak(h.Now.Add(-Window))
 	d := draft{policy: p, history: &copied}
+	d.CurrentLimits, d.Disruption = h.Limits, p.Disruption
 	d.askRule()
 	for _, raise := range evidence {
 		raise(&d)
 	}
 	d.explainSilence()
 	d.recommend()
-	d.applyLimits()
+	d.applyGuardrails()
+	d.TargetLimits = d.targetLimits()
 	if len(h.Usage) > 0 {
 		end := time.Unix(h.Usage[len(h.Usage)-1].Start+slotSeconds, 0)
 		d.DataTime = slices.MinFunc([]time.Time{end, h.Now}, time.Time.Compare)
@@ -119,6 +125,10 @@ type draft struct {
 	rescue      bool     // the service has too little memory to wait for
 	explained   [3]bool  // by resource: a reason says why it needs what it does
 	held        []Reason // why something does not change, or not yet
+	limited     []Reason // why it gets less than the evidence asks for
+
+	neededLimits size.Limits // of resources whose limit is above the request and has to rise
+	cachedBudget *budget
 }
 
 // askRule sets the need to what the rule says. What it does not know stays as it is.
@@ -160,7 +170,11 @@ func (d *draft) raise(r size.Resource, least int64, code, message string) {
 
 // keep makes the need for a resource what the service has, as too little is known to lower it.
 func (d *draft) keep(r size.Resource, code, message string) {
+	fitted := d.policy.fit(d.Need, d.Current, d.policy.bounds())
 	d.Need.Set(r, d.Current.Get(r))
+	if fitted.Get(r) == d.Current.Get(r) && d.explained[r] { // such as just after a rescue: nothing is held back
+		return
+	}
 	d.held = append(d.held, Reason{code, fmt.Sprintf("%s is not lowered: %s", r, message)})
 	d.note(r, "not lowered: "+message)
 }
@@ -212,6 +226,9 @@ func (d *draft) recommend() {
 	}
 	if d.State == StateNoData && d.Recommended != d.Current {
 		d.State = StateOK
+	}
+	if len(d.limited) > 0 {
+		d.State, d.Reasons = StateLimited, append(d.limited, d.Reasons...)
 	}
 }
 
@@ -269,15 +286,15 @@ func (d *draft) rescues(r size.Resource) bool {
 	return d.rescue && (r == size.Memory || r == size.CPU && d.policy.coupled())
 }
 
-// applyLimits sets the target: what the limits let pass of the recommended change.
-func (d *draft) applyLimits() {
+// applyGuardrails sets the target: what the guardrails let pass of the recommended change.
+func (d *draft) applyGuardrails() {
 	target := d.Recommended
 	for _, r := range size.Resources {
-		for _, limit := range limits {
-			if d.Recommended.Get(r) == d.Current.Get(r) || limit.passesRescues && d.rescues(r) {
+		for _, guardrail := range guardrails {
+			if d.Recommended.Get(r) == d.Current.Get(r) || guardrail.passesRescues && d.rescues(r) {
 				continue
 			}
-			if reason := limit.holds(d, r); reason.Code != "" {
+			if reason := guardrail.holds(d, r); reason.Code != "" {
 				d.held = append(d.held, reason)
 				target.Set(r, d.Current.Get(r))
 				if d.policy.coupled() && r != size.Replicas {

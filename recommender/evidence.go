@@ -7,9 +7,11 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// evidence raises what the rule asks for to what is known to be needed, whatever the rule. The functions are in memory.go,
-// cpu.go and here.
-var evidence = []func(*draft){killed, changeNotApplied, enoughMemory, memoryUsed, memoryFollows, cpuAtLimit, missingData, newService}
+// evidence raises what the rule asks for to what is known to be needed, whatever the rule. The functions are in oom.go,
+// memory.go, cpu.go and here.
+var evidence = []func(*draft){
+	killed, nearLimit, changeNotApplied, crashLoop, enoughMemory, memoryUsed, capMemory, memoryFollows, cpuAtLimit, missingData, newService,
+}
 
 const (
 	minCoverage = 0.9   // of the slots of all replicas

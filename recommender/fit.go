@@ -122,6 +122,21 @@ func (p *Policy) neighbours(r size.Resource, amount int64) (lower, higher int64)
 	return (amount - 1) / step * step, (amount/step + 1) * step
 }
 
+// roundUp returns the smallest amount of a resource that the policy gives and that covers the given one, maximum aside.
+func (p *Policy) roundUp(r size.Resource, amount int64) int64 {
+	_, higher := p.neighbours(r, max(amount, p.Min.Get(r))-1)
+	if higher == math.MaxInt64 { // beyond the catalogue
+		return amount
+	}
+	return higher
+}
+
+// roundDown returns the largest step or catalogue entry up to the given amount, or 0.
+func (p *Policy) roundDown(r size.Resource, amount int64) int64 {
+	lower, _ := p.neighbours(r, amount+1)
+	return lower
+}
+
 func covers(have, need size.Size) bool {
 	return have.CPUMillis >= need.CPUMillis && have.MemoryBytes >= need.MemoryBytes
 }

@@ -149,7 +149,7 @@ func (h *History) CPU(since time.Time) []int64 {
 	return use
 }
 
-// MemoryPeak returns the highest memory use of any replica since the given time. Values above what the service had count
+// MemoryPeak returns the highest memory use of any replica since the given time. Values above the capacity count
 // from the second one on, or if a replica was killed then, which confirms them.
 func (h *History) MemoryPeak(since time.Time) int64 {
 	if h.memoryPeakInWindow > 0 && since.Equal(h.Now.Add(-Window)) {
@@ -177,43 +177,6 @@ func (h *History) memoryPeak(slots []Slot) int64 {
 		}
 	}
 	return max(peak, second)
-}
-
-// resize is a change of one resource.
-type resize struct {
-	time     time.Time
-	from, to int64
-}
-
-// resizes returns the changes of a resource, oldest first. A service that is stopped and started again has not changed.
-func (h *History) resizes(r size.Resource) []resize {
-	var resizes []resize
-	var before int64
-	for _, change := range h.Changes {
-		amount := change.Size.Get(r)
-		if amount == 0 || amount == before {
-			continue
-		}
-		if before > 0 {
-			resizes = append(resizes, resize{change.Time, before, amount})
-		}
-		before = amount
-	}
-	return resizes
-}
-
-// ResizedSince reports whether CPU or memory has changed since the given time.
-func (h *History) ResizedSince(since time.Time) bool {
-	return h.lastResize(size.CPU).After(since) || h.lastResize(size.Memory).After(since)
-}
-
-// lastResize returns when the resource changed for the last time, or the zero time.
-func (h *History) lastResize(r size.Resource) time.Time {
-	resizes := h.resizes(r)
-	if len(resizes) == 0 {
-		return time.Time{}
-	}
-	return resizes[len(resizes)-1].time
 }
 
 // WithHeadroom returns the amount and a share of it more, rounded up.

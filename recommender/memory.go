@@ -10,72 +10,10 @@ import (
 )
 
 const (
-	killedFactor = 1.2                // of what a replica had that was killed or refused requests
-	fullMemory   = 0.95               // of its size; a service that uses less has some memory free
-	fillTime     = 3 * 24 * time.Hour // after which a service uses what it will use of another size
+	fullMemory        = 0.95                // of its size; a service that uses less has some memory free
+	fillTime          = 3 * 24 * time.Hour  // after which a service uses what it will use of another size
+	givenBackLifetime = 90 * 24 * time.Hour // how long a scale-down that had to be undone keeps the next one from being tried
 )
-
-// killed gives a service more memory than a replica had that was killed or refused requests.
-func killed(d *draft) {
-	var most int64
-	var latest Signal
-	for _, signal := range d.history.Signals {
-		if had := d.history.MemoryAt(signal); had >= most {
-			most, latest = had, signal
-		}
-	}
-	if most == 0 {
-		return
-	}
-	code, what := "REFUSED_FOR_MEMORY", "refused requests"
-	if latest.Kill {
-		code, what = "KILLED_FOR_MEMORY", "was killed"
-	}
-	need := int64(math.Ceil(killedFactor * float64(most)))
-	d.rescue = need > d.Current.MemoryBytes
-	d.raise(size.Memory, need, code, fmt.Sprintf("it %s for lack of memory with %s on %s", what, Amount(size.Memory, most), Date(latest.Time)))
-}
-
-// changeNotApplied says that a replica was killed with less memory than the service is said to have had for an hour. It gets no
-// more for that, as it has enough, so a person has to see it.
-func changeNotApplied(d *draft) {
-	last := d.history.lastResize(size.Memory)
-	for _, signal := range slices.Backward(d.history.Signals) {
-		if signal.Time.Before(last.Add(time.Hour)) || d.history.Now.Sub(signal.Time) > 24*time.Hour {
-			return
-		}
-		if had := d.history.MemoryAt(signal); float64(had) < 0.99*float64(d.Current.MemoryBytes) {
-			d.held = append(d.held, Reason{"CHANGE_NOT_APPLIED", fmt.Sprintf("a replica ran out of memory with %s on %s, though the service is said to have %s since %s",
-				Amount(size.Memory, had), Date(signal.Time), Amount(size.Memory, d.Current.MemoryBytes), Date(last))})
-			return
-		}
-	}
-}
-
-// MemoryAt returns the memory that the replica had when it sent the signal. That is what the signal says, if the service has
-// ever had that, or up to twice as much as we know of. Some exporters send something else, such as what was used. Then it is
-// the smallest size of the last 15 minutes, as not all replicas get a new size at once.
-func (h *History) MemoryAt(signal Signal) int64 {
-	smallest := int64(math.MaxInt64)
-	for i, change := range h.Changes {
-		had := change.Size.MemoryBytes
-		if math.Abs(float64(signal.MemoryBytes-had)) < 0.01*float64(had) {
-			return signal.MemoryBytes
-		}
-		later := i > 0 && change.Time.After(signal.Time)
-		replaced := i+1 < len(h.Changes) && h.Changes[i+1].Time.Before(signal.Time.Add(-15*time.Minute))
-		if had > 0 && !later && !replaced {
-			smallest = min(smallest, had)
-		}
-	}
-	if smallest == math.MaxInt64 { // its size then is not known
-		smallest = h.Current.MemoryBytes
-	}
-	if smallest == 0 || signal.MemoryBytes > smallest && signal.MemoryBytes <= 2*smallest {
-		return signal.MemoryBytes
-	}
-	return smallest
-}
 
 // enoughMemory keeps a service at what it has, if the rule wants more because of its use although some is free. Many databases
 // fill a share of whatever they get: if that were a reason to raise, they would grow without end.
@@ -89,8 +27,15 @@ func enoughMemory(d *draft) {
 		d.Need.MemoryBytes = current
 		d.note(size.Memory, "it has "+Amount(size.Memory, current)+", which leaves some free")
 	case d.history.fillsMemory():
-		d.Need.MemoryBytes = current
-		d.note(size.Memory, "it has "+Amount(size.Memory, current)+", and fills whatever it gets")
+		capacity := d.history.capacity(size.Memory)
+		d.Need.MemoryBytes = min(d.Need.MemoryBytes, d.largestRequest(size.Memory, capacity))
+		d.note(size.Memory, "it has "+Amount(size.Memory, capacity)+", and fills whatever it gets")
+	case d.keepsLimit(size.Memory):
+		below := d.largestRequest(size.Memory, d.history.Limits.MemoryBytes)
+		if below < d.Need.MemoryBytes && d.history.memoryPeakInWindow <= times(fullMemory, below) {
+			d.Need.MemoryBytes = below
+			d.note(size.Memory, Amount(size.Memory, below)+" leaves some free too, and is below its limit")
+		}
 	}
 }
 
@@ -98,16 +43,19 @@ func enoughMemory(d *draft) {
 func memoryUsed(d *draft) {
 	peak, current := d.history.memoryPeakInWindow, d.Current.MemoryBytes
 	if peak > current && d.history.fillsMemory() {
-		peak = current
+		peak = min(peak, d.largestRequest(size.Memory, d.history.capacity(size.Memory)))
 	}
 	need := max(peak, min(current, int64(math.Ceil(float64(peak)/fullMemory))))
 	d.raise(size.Memory, need, "MEMORY_USED", fmt.Sprintf("it used %s in the last 8 days", GiB(peak)))
 }
 
 // fillsMemory reports whether a service filled within days what it got when it last got more memory: its use rose at least
-// half as much as its size.
+// half as much as its capacity. A container without a limit has nothing to fill.
 func (h *History) fillsMemory() bool {
-	resizes := h.resizes(size.Memory)
+	if h.unlimited(size.Memory) {
+		return false
+	}
+	resizes := capacityChanges(h.Changes)
 	for i := len(resizes) - 1; i >= 0; i-- {
 		raise := resizes[i]
 		if raise.to < raise.from {
@@ -127,16 +75,30 @@ func (h *History) fillsMemory() bool {
 	return false
 }
 
+// filledLastRaise reports whether memory was full within days of the last change of its capacity.
+func (h *History) filledLastRaise() bool {
+	last := h.lastCapacityChange()
+	after := h.Since(last.Truncate(SlotLength))
+	peak := h.memoryPeak(after[:min(len(after), int(fillTime/SlotLength))])
+	return !last.IsZero() && peak > times(fullMemory, h.Current.MemoryBytes)
+}
+
 // memoryFollows gives back what was taken from a service that uses less because it has less, and takes nothing from it again.
 // Many databases size their caches by the memory they have: they would shrink without end.
 func memoryFollows(d *draft) {
 	const code = "MEMORY_FOLLOWS"
+	if d.keepsLimit(size.Memory) || d.history.unlimited(size.Memory) { // a lower request takes nothing from it
+		return
+	}
 	if had := d.history.followedFrom(); had > 0 {
 		d.rescue = true // a part of it would soon be taken away again
 		d.raise(size.Memory, had, code, "it used less as soon as it had less")
 	}
-	if d.Need.MemoryBytes < d.Current.MemoryBytes && d.wasGivenBack() {
-		d.keep(size.Memory, code, "it was lowered before, and needed that again")
+	if d.Need.MemoryBytes >= d.Current.MemoryBytes {
+		return
+	}
+	if until := d.lastGivenBack().Add(givenBackLifetime); d.history.Now.Before(until) {
+		d.keep(size.Memory, code, "it was lowered before, and needed that again; the next attempt is on "+Date(until))
 	}
 }
 
@@ -163,17 +125,18 @@ func (h *History) followedFrom() int64 {
 	return had
 }
 
-// wasGivenBack reports whether the service ever got back, within the window, at least half of the memory that it had lost.
-func (d *draft) wasGivenBack() bool {
+// lastGivenBack returns when the service last got back, within the window, at least half of the memory that it had lost, or the
+// zero time.
+func (d *draft) lastGivenBack() time.Time {
 	most := d.policy.bounds().high.MemoryBytes
-	resizes := d.history.resizes(size.Memory)
-	for i, raise := range resizes {
+	resizes := capacityChanges(d.history.chosenChanges())
+	for i, raise := range slices.Backward(resizes) {
 		for _, left := range resizes[:i] {
 			lost, gained := min(left.from, most)-raise.from, raise.to-raise.from
 			if lost > 0 && gained >= lost/2 && raise.time.Sub(left.time) < Window {
-				return true
+				return raise.time
 			}
 		}
 	}
-	return false
+	return time.Time{}
 }

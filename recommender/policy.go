@@ -22,7 +22,19 @@ type Policy struct {
 	LowerHours []Hours                   // when a service may be lowered
 	Modes      Modes
 	Disruption Disruption
+
+	Limits             LimitsMode
+	SetMissingRequests bool // give a container a request that it does not have, which may change its pod's QoS class
 }
+
+// LimitsMode says what becomes of a limit that is above its request.
+type LimitsMode string
+
+// The modes of limits. An empty one is LimitsKeep.
+const (
+	LimitsKeep  LimitsMode = "keep"  // it only rises: for lack of memory, under throttling, or to stay above the request
+	LimitsRatio LimitsMode = "ratio" // it keeps its ratio to the request
+)
 
 // coupled reports whether CPU and memory move together.
 func (p *Policy) coupled() bool {

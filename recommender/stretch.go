@@ -16,13 +16,13 @@ const (
 
 // stretch describes a service during some slots in a row.
 type stretch struct {
-	size           size.Size // at the end
-	mostCPU        int64     // that a replica of this size can use
-	mostMemory     int64     // that the service had
-	fewestReplicas int64     // that it had
-	killed         bool      // a replica was killed
-	settled        bool      // it began long enough after the latest start
-	starting       bool      // the service has been busy with nothing else since then
+	cpuLimit       int64 // at the end: the request if limits are unknown, and 0 if there is none
+	mostCPU        int64 // that a replica of this size can use
+	mostMemory     int64 // the highest capacity that the service had
+	fewestReplicas int64 // that it had
+	killed         bool  // a replica was killed
+	settled        bool  // it began long enough after the latest start
+	starting       bool  // the service has been busy with nothing else since then
 }
 
 // stretches yields the slots in groups, oldest first. Slots without a change or a kill form one group, as nearly all do.
@@ -30,9 +30,9 @@ func (h *History) stretches(slots []Slot) iter.Seq2[*stretch, []Slot] {
 	return func(yield func(*stretch, []Slot) bool) {
 		t := timeline{history: h}
 		t.starting = true // as the first slot may be in the middle of a start
-		t.size = h.Current
+		t.current = Change{Size: h.Current, Limits: h.Limits}
 		if len(h.Changes) > 0 { // before the first change we know of, the service had what it got then
-			t.size = h.Changes[0].Size
+			t.current = h.Changes[0]
 		}
 		for slots := slots; len(slots) > 0; {
 			same := t.enter(slots)
@@ -49,23 +49,28 @@ type timeline struct {
 	stretch
 
 	history          *History
-	changes, signals int   // that had happened by the end of the slot
-	next             int64 // Unix time of the first one after that
-	started          int64 // Unix time of the latest start by then
-	above            int   // settled slots with more CPU than it had, while starting; two of them say that it has no limit
+	current          Change // at the end of the slot
+	changes, signals int    // that had happened by the end of the slot
+	next             int64  // Unix time of the first one after that
+	started          int64  // Unix time of the latest start by then
+	above            int    // settled slots with more CPU than it had, while starting; two of them say that it has no limit
 }
 
 // enter goes on to the first of the slots, and returns how many of them are like it.
 func (t *timeline) enter(slots []Slot) int {
 	slot := &slots[0]
 	end := slot.Start + slotSeconds
-	t.mostMemory, t.fewestReplicas, t.killed = t.size.MemoryBytes, t.size.Replicas, false
+	t.mostMemory, t.fewestReplicas, t.killed = t.current.capacity(size.Memory), t.current.Size.Replicas, false
 	happened := t.next < end
 	if happened {
 		t.pass(end)
 	}
+	t.cpuLimit = t.current.Size.CPUMillis
+	if t.current.Limits.Known {
+		t.cpuLimit = t.current.Limits.CPUMillis
+	}
 	t.mostCPU = math.MaxInt64
-	if had := t.size.CPUMillis; had > 0 {
+	if had := t.current.capacity(size.CPU); had > 0 {
 		t.mostCPU = int64(atLimitTo * float64(had))
 	}
 	t.settled = slot.Start >= t.started+settleTime
@@ -73,7 +78,7 @@ func (t *timeline) enter(slots []Slot) int {
 		t.above++
 	}
 	isLongAgo := slot.Start >= t.started+maxStartTime
-	t.starting = !t.settled || t.starting && !isLongAgo && t.above < 2 && slot.atLimit(t.size.CPUMillis)
+	t.starting = !t.settled || t.starting && !isLongAgo && t.above < 2 && slot.atLimit(t.cpuLimit)
 	if happened || t.starting {
 		return 1
 	}
@@ -90,12 +95,12 @@ func (t *timeline) pass(end int64) {
 			t.next = at
 			break
 		}
-		if t.changes == 0 || restarts(t.size, change.Size) {
+		if t.changes == 0 || restarts(t.current.Size, change.Size) {
 			t.started = at
 		}
-		t.size = change.Size
-		t.mostMemory = max(t.mostMemory, t.size.MemoryBytes)
-		t.fewestReplicas = min(t.fewestReplicas, t.size.Replicas)
+		t.current = *change
+		t.mostMemory = max(t.mostMemory, change.capacity(size.Memory))
+		t.fewestReplicas = min(t.fewestReplicas, change.Size.Replicas)
 	}
 	for ; t.signals < len(t.history.Signals); t.signals++ {
 		signal := &t.history.Signals[t.signals]

@@ -188,8 +188,8 @@ func (r *reader) checkMatch(n node, e *entry, earlier []*entry) {
 	if _, named := r.places[n.path+".name"]; !named {
 		r.fail(n, "has no name: write name: gold, or any other that says what it is for")
 	}
-	wrongMatch := r.places[n.path+".services"].wrong || r.places[n.path+".labels"].wrong
-	if len(e.services)+len(e.labels) == 0 && !wrongMatch {
+	wrongMatch := r.places[n.path+".services"].wrong || r.places[n.path+".labels"].wrong || r.places[n.path+".containers"].wrong
+	if len(e.services)+len(e.labels)+len(e.containers) == 0 && !wrongMatch {
 		r.fail(n, `is for no service: write services: ["prod/orders-*"], labels: {tier: gold}, or both; what is for all belongs into defaults`)
 	}
 	c := checker{r, e.path, &e.policy}

@@ -36,6 +36,7 @@ var builtIn = recommender.Policy{
 	CoolDown:   recommender.Directions[time.Duration]{Down: 12 * time.Hour},
 	Modes:      recommender.Modes{CPU: recommender.ModeEnforce, Memory: recommender.ModeEnforce, Replicas: recommender.ModeEnforce},
 	Disruption: recommender.DisruptionRolling,
+	Limits:     recommender.LimitsKeep,
 }
 
 // Example is a policy file to begin with. It spells out the defaults and explains every field.

@@ -3,6 +3,8 @@ package policy
 import (
 	"fmt"
 	"strings"
+
+	"github.com/tidemark-project/tidemark/recommender"
 )
 
 // Value is a value of a policy, as the file spells it, and who gives it: the policy, the defaults, or nothing in the file.
@@ -15,11 +17,15 @@ type Value struct {
 // Explain returns every value of the policy of a service that has an effect.
 func (s *Set) Explain(service string, labels map[string]string) []Value {
 	entry := s.find(service, labels)
+	return explain(&entry.policy, func(field string) string { return source(s.places, entry.path, field) })
+}
+
+func explain(policy *recommender.Policy, sourceOf func(field string) string) []Value {
 	var values []Value
-	unused := unused(&entry.policy)
-	for field, value := range policyFields(&entry.policy).leaves {
+	unused := unused(policy)
+	for field, value := range policyFields(policy).leaves {
 		if unused[field] == "" {
-			values = append(values, Value{field, fmt.Sprint(value), source(s.places, entry.path, field)})
+			values = append(values, Value{field, fmt.Sprint(value), sourceOf(field)})
 		}
 	}
 	return values

@@ -28,6 +28,8 @@ func policyFields(p *recommender.Policy) fields {
 		{"disruption", choice[recommender.Disruption]{&p.Disruption, []recommender.Disruption{
 			recommender.DisruptionNone, recommender.DisruptionRolling, recommender.DisruptionRestart,
 		}}},
+		{"limits", choice[recommender.LimitsMode]{&p.Limits, []recommender.LimitsMode{recommender.LimitsKeep, recommender.LimitsRatio}}},
+		{"set_missing_requests", (*toggle)(&p.SetMissingRequests)},
 	}
 }
 

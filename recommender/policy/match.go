@@ -98,6 +98,9 @@ func (e *entry) match(service string, labels map[string]string) bool {
 
 // covers reports whether the policy matches every service that the other one matches. Rare cases are missed.
 func (e *entry) covers(other *entry) bool {
+	if !e.coversContainers(other) {
+		return false
+	}
 	for _, label := range e.labels {
 		if !slices.ContainsFunc(other.labels, func(l labelGlob) bool { return l.name == label.name && label.covers(l.text) }) {
 			return false

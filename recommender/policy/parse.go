@@ -131,6 +131,7 @@ func (r *reader) entry(n node, defaults recommender.Policy) *entry {
 		{"name", (*name)(&e.policy.Name)},
 		{"services", list[serviceGlob]{to: &e.services, value: func(g *serviceGlob) any { return g }}},
 		{"labels", &e.labels},
+		{"containers", list[containerGlob]{to: &e.containers, value: func(g *containerGlob) any { return g }}},
 	}, policyFields(&e.policy)...))
 	r.check(e.path, &e.policy)
 	return e

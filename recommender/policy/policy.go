@@ -18,10 +18,11 @@ type Set struct {
 
 // entry is a policy and the services that it is for.
 type entry struct {
-	path     string        // policies[0]
-	services []serviceGlob // any of them must match
-	labels   labelGlobs    // all of them must match
-	policy   recommender.Policy
+	path       string          // policies[0]
+	services   []serviceGlob   // any of them must match
+	labels     labelGlobs      // all of them must match
+	containers []containerGlob // if there are any, the policy is only for those sidecars of the services
+	policy     recommender.Policy
 }
 
 // Load reads a policy file. Its error lists every problem as "file:line:column: field: what is wrong: remedy".
@@ -47,7 +48,7 @@ func (s *Set) For(service string, labels map[string]string) *recommender.Policy 
 func (s *Set) find(service string, labels map[string]string) *entry {
 	last := len(s.entries) - 1
 	for _, entry := range s.entries[:last] {
-		if entry.match(service, labels) {
+		if len(entry.containers) == 0 && entry.match(service, labels) {
 			return entry
 		}
 	}

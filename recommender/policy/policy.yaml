@@ -47,6 +47,13 @@ defaults:
   # What a change may do: none (in place only), rolling (one replica after the other), restart (also the only replica).
   #disruption: rolling
 
+  # Sizes are requests. A limit that equals its request moves with it. For one above its request: keep (it only rises, after an OOM
+  # kill, under throttling or to stay above the request) or ratio (it keeps its ratio to the request).
+  #limits: keep
+
+  # Whether a container without a request gets one. That may change the QoS class, which takes new pods.
+  #set_missing_requests: false
+
 # The first policy that matches a service holds for it. services are globs of names, of which one has to match, and * does not
 # match the slash; labels are globs of values, which all have to match.
 #policies:
@@ -66,3 +73,10 @@ defaults:
   #- name: fixed-ratio
     #services: "cache/*"
     #memory_per_core: 8Gi
+
+  # A policy with containers is only for these sidecars, in the workloads that its services and labels match. Sidecars that no policy
+  # names have the built-in rule and bounds, and are never scaled down. Mode, hours and disruption follow the workload's policy
+  # unless they are given here.
+  #- name: proxies
+    #containers: [istio-proxy, "log-*"]
+    #max: {cpu: 2, memory: 1Gi}

@@ -11,8 +11,8 @@ policies:
 # Problems:
 # 1:1: default: there is no such field: did you mean defaults?
 # 2:1: rules: there is no such field: write hold, defaults or policies
-# 3:12: defaults.services: there is no such field: write rule, min, max, step, catalogue, memory_per_core, min_change, max_change, cool_down, lower_hours, mode or disruption
+# 3:12: defaults.services: there is no such field: write rule, min, max, step, catalogue, memory_per_core, min_change, max_change, cool_down, lower_hours, mode, disruption, limits or set_missing_requests
 # 7:11: policies[0].min.cpus: there is no such field: did you mean cpu?
 # 8:5: policies[0].cooldown: there is no such field: did you mean cool_down?
 # 9:18: policies[0].max_change.upwards: there is no such field: write up or down
-# 10:5: policies[0].something: there is no such field: write name, services, labels, rule, min, max, step, catalogue, memory_per_core, min_change, max_change, cool_down, lower_hours, mode or disruption
+# 10:5: policies[0].something: there is no such field: write name, services, labels, containers, rule, min, max, step, catalogue, memory_per_core, min_change, max_change, cool_down, lower_hours, mode, disruption, limits or set_missing_requests

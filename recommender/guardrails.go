@@ -9,13 +9,13 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// limit says why a resource must stay as it is for now, or nothing. It is asked about resources that would change.
-type limit struct {
+// guardrail says why a resource must stay as it is for now, or nothing. It is asked about resources that would change.
+type guardrail struct {
 	holds         func(d *draft, r size.Resource) Reason
 	passesRescues bool // it does not hold back what saves a service from being killed again
 }
 
-var limits = []limit{
+var guardrails = []guardrail{
 	{holds: unknownSize},
 	{holds: neededMemory},
 	{holds: mode},
@@ -36,10 +36,16 @@ const (
 )
 
 func unknownSize(d *draft, r size.Resource) Reason {
-	if d.Current.Get(r) > 0 {
+	switch {
+	case d.Current.Get(r) > 0:
 		return Reason{}
+	case !d.history.Limits.Known || r == size.Replicas:
+		return Reason{"SIZE_UNKNOWN", fmt.Sprintf("no source has reported how much %s it has", r)}
+	case d.policy.SetMissingRequests:
+		return Reason{}
+	default:
+		return Reason{"NO_REQUEST", fmt.Sprintf("its container has no %s request: add one, or write set_missing_requests: true in its policy", r)}
 	}
-	return Reason{"SIZE_UNKNOWN", fmt.Sprintf("nobody has told how much %s it has", r)}
 }
 
 // neededMemory lets no maximum take away what a service needs.
@@ -65,7 +71,7 @@ func mode(d *draft, r size.Resource) Reason {
 
 // unlikelyUse keeps a fleet from growing to its maximum when its use is suddenly reported in another unit, such as millicores.
 func unlikelyUse(d *draft, r size.Resource) Reason {
-	has, need := d.Current.Get(r), d.Need.Get(r)
+	has, need := d.history.capacity(r), d.Need.Get(r)
 	cpu := r == size.CPU && need >= max(16_000, 10*has)
 	memory := r == size.Memory && need >= max(64<<30, 100*has)
 	if !cpu && !memory || has == 0 || d.advised {
@@ -75,19 +81,15 @@ func unlikelyUse(d *draft, r size.Resource) Reason {
 }
 
 // unlikelyKills ends the loop of a service that is said to be killed all the time, whatever it gets, although it uses little.
-// Some exporters repeat an old kill in every sample.
+// Some exporters repeat an old kill in every sample. Sources that report limits do not, and the budget bounds their services.
 func unlikelyKills(d *draft, r size.Resource) Reason {
 	peak := d.history.memoryPeakInWindow
-	if r != size.Memory || !d.raises(r) || !d.rescue || peak == 0 || 4*peak > d.Current.MemoryBytes {
+	if r != size.Memory || !d.raises(r) || !d.rescue || d.history.Limits.Known || peak == 0 || 4*peak > d.Current.MemoryBytes {
 		return Reason{}
 	}
 	begin := d.history.Now.Add(-10 * time.Minute)
-	kills, raises := 0, 0
-	for _, signal := range d.history.Signals { // at most one a minute
-		if signal.Kill && signal.Time.After(begin) {
-			kills++
-		}
-	}
+	sameMinute := func(a, b Signal) bool { return a.Time.Unix()/60 == b.Time.Unix()/60 }
+	kills, raises := len(slices.CompactFunc(d.history.killsSince(begin), sameMinute)), 0
 	for _, change := range d.history.resizes(r) {
 		if change.to > change.from && change.time.After(begin) {
 			raises++
@@ -181,7 +183,7 @@ func (d *draft) largestChange(target size.Size) size.Size {
 		current, wanted := d.Current.Get(r), target.Get(r)
 		lower, higher := d.policy.neighbours(r, current)
 		switch share := byDirection(d, r, d.policy.MaxChange); {
-		case share == 0 || d.rescues(r):
+		case share == 0 || current == 0 || d.rescues(r):
 		case wanted > current:
 			goal.Set(r, min(wanted, max(higher, int64(float64(current)*(1+share)))))
 		case wanted < current:

@@ -1,0 +1,96 @@
+package recommender
+
+import (
+	"time"
+
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+// resize is a change of one resource.
+type resize struct {
+	time     time.Time
+	from, to int64
+}
+
+// resizes returns the changes of a resource, oldest first. A service that is stopped and started again has not changed.
+func (h *History) resizes(r size.Resource) []resize {
+	return resizesOf(h.Changes, func(c Change) int64 { return c.Size.Get(r) })
+}
+
+// capacityChanges is like resizes, for the capacity of memory.
+func capacityChanges(changes []Change) []resize {
+	return resizesOf(changes, func(c Change) int64 { return c.capacity(size.Memory) })
+}
+
+func resizesOf(changes []Change, amountOf func(Change) int64) []resize {
+	var resizes []resize
+	var before int64
+	for _, change := range changes {
+		amount := amountOf(change)
+		if amount == 0 || amount == before {
+			continue
+		}
+		if before > 0 {
+			resizes = append(resizes, resize{change.Time, before, amount})
+		}
+		before = amount
+	}
+	return resizes
+}
+
+// ResizedSince reports whether CPU or memory has changed since the given time.
+func (h *History) ResizedSince(since time.Time) bool {
+	return h.lastResize(size.CPU).After(since) || h.lastResize(size.Memory).After(since)
+}
+
+// lastResize returns when the resource changed for the last time, or the zero time.
+func (h *History) lastResize(r size.Resource) time.Time {
+	return lastOf(h.resizes(r))
+}
+
+// lastCapacityChange returns when the capacity of memory changed for the last time, or the zero time.
+func (h *History) lastCapacityChange() time.Time {
+	return lastOf(capacityChanges(h.Changes))
+}
+
+func lastOf(resizes []resize) time.Time {
+	if len(resizes) == 0 {
+		return time.Time{}
+	}
+	return resizes[len(resizes)-1].time
+}
+
+// chosenChanges returns the memory sizes that somebody chose. A resize in place leaves the pod template as it is, so a new pod may
+// fall back to an old size; that is left out. If the source does not say so, it shows as the return to an earlier size that
+// lasted less than an hour or had already caused an OOM kill.
+func (h *History) chosenChanges() []Change {
+	var chosen []Change
+	seen := map[int64]bool{}
+	signals, killedAt := h.Signals, int64(0)
+	for i, change := range h.Changes {
+		for ; len(signals) > 0 && signals[0].Time.Before(change.Time); signals = signals[1:] {
+			killedAt = max(killedAt, h.MemoryAt(signals[0]))
+		}
+		capacity := change.capacity(size.Memory)
+		fellBack := change.Origin == OriginTemplate
+		if change.Origin == "" && seen[capacity] {
+			before := chosen[len(chosen)-1].capacity(size.Memory)
+			fellBack = h.isUndone(i, before) || capacity < before && capacity <= killedAt
+		}
+		isRepeat := i > 0 && capacity == h.Changes[i-1].capacity(size.Memory)
+		if capacity > 0 && (len(chosen) == 0 || !fellBack && !isRepeat) {
+			chosen = append(chosen, change)
+			seen[capacity] = true
+		}
+	}
+	return chosen
+}
+
+// isUndone reports whether the change after the i-th one went back to a capacity within an hour.
+func (h *History) isUndone(i int, capacity int64) bool {
+	if i+1 == len(h.Changes) {
+		return false
+	}
+	next := h.Changes[i+1]
+	return next.capacity(size.Memory) == capacity && next.Time.Sub(h.Changes[i].Time) < time.Hour
+}

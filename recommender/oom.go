@@ -1,0 +1,224 @@
+package recommender
+
+import (
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+// The codes of reasons that need a person. The status of a server names the services that have one.
+const (
+	ReasonCrashLoop        = "CRASH_LOOP"         // OOM kills go on, and no raise has followed the latest one
+	ReasonOOMCap           = "OOM_CAP"            // raises for OOM kills have reached eight times the size before the first
+	ReasonChangeNotApplied = "CHANGE_NOT_APPLIED" // a replica was killed with less memory than the service should have by now
+)
+
+const (
+	oomBumpRatio       = 1.2  // of what a replica had that was killed or refused requests
+	nearLimitBumpRatio = 1.25 // of a limit that usage is about to reach
+
+	nearLimitLifetime = time.Hour        // after that, the usage shows what is needed
+	crashLoopWindow   = 30 * time.Minute // in which kills belong to one loop
+	crashLoopKills    = 3                // in that window, until the loop is named
+	restartTime       = 10 * time.Minute // twice the kubelet's longest backoff: without a kill for so long, a loop is over
+	resizeTime        = 2 * time.Minute  // for an agent to get a new limit into force
+)
+
+// killed gives a service more memory than a replica had that was killed or refused requests.
+func killed(d *draft) {
+	h := d.history
+	var most int64
+	var worst Signal
+	for _, signal := range h.Signals {
+		if had := h.MemoryAt(signal); had >= most {
+			most, worst = had, signal
+		}
+	}
+	if most == 0 {
+		return
+	}
+	code, what := "REFUSED_FOR_MEMORY", "refused requests for lack of memory"
+	if worst.Kill {
+		code, what = "KILLED_FOR_MEMORY", "was OOM-killed"
+	}
+	at := Amount(size.Memory, most)
+	if h.Limits.MemoryBytes > 0 {
+		at = "a limit of " + at
+	}
+	message := fmt.Sprintf("it %s at %s on %s", what, at, Date(worst.Time))
+
+	need, capacity := times(oomBumpRatio, most), h.capacity(size.Memory)
+	if h.Limits.Known { // otherwise it is a guess which size a kill belongs to, and doubling would multiply the error
+		budget := d.budget()
+		need = budget.floor
+		if need > capacity && budget.doubled > need {
+			need = budget.doubled
+			message += ", within 30 minutes of the last raise"
+		}
+	}
+	d.rescue = need > capacity
+	d.raiseCapacity(size.Memory, need, code, message)
+	if h.Limits.Known && h.Now.Sub(worst.Time) < 24*time.Hour {
+		d.keepRescue(code, message)
+	}
+}
+
+// keepRescue makes the memory that a service has just got what it needs: its usage does not show yet what would be enough.
+func (d *draft) keepRescue(code, message string) {
+	d.State = StateOK
+	if !d.explained[size.Memory] {
+		d.because(size.Memory, code, message)
+	}
+	if d.Need.MemoryBytes < d.Current.MemoryBytes {
+		d.Need.MemoryBytes = d.Current.MemoryBytes
+		d.note(size.Memory, "it keeps what it has for a day after running out of memory")
+	}
+}
+
+// nearLimit raises memory before the kill. It may be a cache that fills whatever it gets, so nothing is restarted for that.
+func nearLimit(d *draft) {
+	h := d.history
+	if d.rescue || h.unlimited(size.Memory) {
+		return
+	}
+	capacity := h.capacity(size.Memory)
+	for _, signal := range slices.Backward(h.NearLimit) {
+		if h.Now.Sub(signal.Time) > nearLimitLifetime {
+			return
+		}
+		if !nearly(h.MemoryAt(signal), capacity) {
+			continue
+		}
+		message := fmt.Sprintf("its memory usage was rising towards the limit of %s on %s", Amount(size.Memory, capacity), Date(signal.Time))
+		need := min(times(nearLimitBumpRatio, capacity), d.budget().capWithoutKill())
+		if need <= capacity {
+			d.because(size.Memory, "NEAR_LIMIT_CAP", message+"; it may be a cache, so only an OOM kill raises it further")
+			return
+		}
+		d.rescue, d.Disruption = true, DisruptionNone
+		d.raiseCapacity(size.Memory, need, "NEAR_MEMORY_LIMIT", message)
+		return
+	}
+}
+
+// capMemory keeps what usage asks for within the budget too. A leak or a cache would otherwise get around it, as both use all
+// that they have.
+func capMemory(d *draft) {
+	h := d.history
+	if !h.Limits.Known || len(h.Signals) == 0 && d.Need.MemoryBytes <= d.Current.MemoryBytes {
+		return
+	}
+	budget, capacity := d.budget(), h.capacity(size.Memory)
+	most := budget.cap()
+	if capacity >= most && times(oomBumpRatio, budget.killedAt) > capacity {
+		d.limited = append(d.limited, Reason{ReasonOOMCap, fmt.Sprintf(
+			"it ran out of memory at %s after raises from %s, and gets no more: look for a leak, or set a larger size yourself",
+			Amount(size.Memory, budget.killedAt), Amount(size.Memory, budget.base))})
+	}
+	if d.advised || h.unlimited(size.Memory) {
+		return
+	}
+	if budget.floor <= capacity && (d.rescue || h.filledLastRaise()) {
+		most = budget.capWithoutKill()
+	}
+	request := max(d.largestRequest(size.Memory, most), d.requestFor(size.Memory, d.neededLimits.MemoryBytes))
+	if d.Need.MemoryBytes > request {
+		d.Need.MemoryBytes = request
+		d.note(size.Memory, "it fills whatever it gets, so it gets at most "+Amount(size.Memory, request))
+	}
+}
+
+// changeNotApplied says that a replica was killed with less memory than the service is said to have had for a while. It gets no
+// more for that, as it has enough, so a person has to see it.
+func changeNotApplied(d *draft) {
+	h := d.history
+	grace, lifetime := time.Hour, 24*time.Hour
+	if h.Limits.Known {
+		grace, lifetime = resizeTime, restartTime
+	}
+	last, capacity := h.lastCapacityChange(), h.capacity(size.Memory)
+	for _, signal := range slices.Backward(h.Signals) {
+		if signal.Time.Before(last.Add(grace)) || h.Now.Sub(signal.Time) > lifetime {
+			return
+		}
+		isGuess := signal.MemoryBytes < leastLimit && signal.Time.Before(last.Add(rolloutTime))
+		if had := h.MemoryAt(signal); had < capacity && !nearly(had, capacity) && !isGuess {
+			d.held = append(d.held, Reason{ReasonChangeNotApplied, fmt.Sprintf("a replica ran out of memory with %s on %s, though the service is said to have %s",
+				Amount(size.Memory, had), Date(signal.Time), Amount(size.Memory, capacity))})
+			return
+		}
+	}
+}
+
+// crashLoop names a service that is killed again and again at the size that it still has, whatever keeps it from getting more.
+func crashLoop(d *draft) {
+	h := d.history
+	kills := h.killsSince(h.Now.Add(-crashLoopWindow))
+	if len(kills) < crashLoopKills {
+		return
+	}
+	latest, capacity := kills[len(kills)-1], h.capacity(size.Memory)
+	isRaised := capacity > 0 && capacity >= times(oomBumpRatio, h.MemoryAt(latest))
+	if h.Now.Sub(latest.Time) < restartTime && !isRaised {
+		d.Reasons = append(d.Reasons, Reason{ReasonCrashLoop, fmt.Sprintf("it was OOM-killed at least %d times in the 30 minutes before %s",
+			len(kills), Date(h.Now))})
+	}
+}
+
+func (h *History) killsSince(since time.Time) []Signal {
+	var kills []Signal
+	for _, signal := range h.Signals {
+		if signal.Kill && signal.Time.After(since) {
+			kills = append(kills, signal)
+		}
+	}
+	return kills
+}
+
+const (
+	leastLimit  = 1 << 20          // a signal with less does not tell the limit
+	rolloutTime = 15 * time.Minute // in which some replicas may still have the size before
+)
+
+// MemoryAt returns the memory that the replica could use when it sent the signal: its limit if that is known, and otherwise its
+// request. That is what the signal says, if the service has had that, or up to twice as much as we know of. Some exporters send
+// something else, such as what was used. Then it is the smallest size of the last 15 minutes, as not all replicas get a new size
+// at once. A signal never counts at a limit that the service only got later.
+func (h *History) MemoryAt(signal Signal) int64 {
+	smallest, inForce := int64(math.MaxInt64), int64(0)
+	for i, change := range h.Changes {
+		had := change.capacity(size.Memory)
+		if nearly(signal.MemoryBytes, had) {
+			if change.Limits.Known && inForce > 0 && change.Time.Unix() > signal.Time.Unix() { // kills are dated in seconds
+				return min(signal.MemoryBytes, inForce)
+			}
+			return signal.MemoryBytes
+		}
+		later := i > 0 && change.Time.After(signal.Time)
+		replaced := i+1 < len(h.Changes) && h.Changes[i+1].Time.Before(signal.Time.Add(-rolloutTime))
+		if had > 0 && !later && !replaced {
+			smallest = min(smallest, had)
+		}
+		if !later {
+			inForce = change.Limits.MemoryBytes
+		}
+	}
+	if smallest == math.MaxInt64 { // its size then is not known
+		smallest = h.capacity(size.Memory)
+	}
+	if h.Limits.Known && signal.MemoryBytes < leastLimit {
+		return smallest
+	}
+	if smallest == 0 || (signal.MemoryBytes > smallest || h.Limits.Known) && signal.MemoryBytes <= 2*smallest {
+		return signal.MemoryBytes
+	}
+	return smallest
+}
+
+// nearly reports whether an amount is within 1 % of another.
+func nearly(amount, other int64) bool { return math.Abs(float64(amount-other)) < 0.01*float64(other) }
+
+func times(factor float64, amount int64) int64 { return int64(math.Ceil(factor * float64(amount))) }

@@ -1,0 +1,98 @@
+package policy
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/tidemark-project/tidemark/recommender"
+)
+
+// ForSidecar returns the policy of a container beside the main one. Service and labels are those of the main container.
+//
+// What may be changed, and when, follows the policy of that service. Rule and bounds do not, as they were written for another
+// program: they come from the first policy that names the container, or else they are built in and the sidecar is only scaled up.
+// A sidecar never changes the number of replicas.
+func (s *Set) ForSidecar(service, container string, labels map[string]string) *recommender.Policy {
+	main, named := s.For(service, labels), s.findSidecar(service, container, labels)
+	p := builtIn
+	p.Name = main.Name
+	if named != nil {
+		p = named.policy
+	}
+	for field, inherit := range inherited {
+		if !s.gives(named, field) {
+			inherit(&p, main)
+		}
+	}
+	for _, mode := range []*recommender.Mode{&p.Modes.CPU, &p.Modes.Memory} {
+		if named == nil && *mode == recommender.ModeEnforce {
+			*mode = recommender.ModeUpOnly
+		}
+	}
+	p.Modes.Replicas, p.Min.Replicas, p.Max.Replicas = recommender.ModeOff, 0, 0
+	return &p
+}
+
+// inherited are the fields that a sidecar takes from the main container's policy, unless its own gives them.
+var inherited = map[string]func(sidecar, main *recommender.Policy){
+	"mode.cpu":    func(sidecar, main *recommender.Policy) { sidecar.Modes.CPU = main.Modes.CPU },
+	"mode.memory": func(sidecar, main *recommender.Policy) { sidecar.Modes.Memory = main.Modes.Memory },
+	"lower_hours": func(sidecar, main *recommender.Policy) { sidecar.LowerHours = main.LowerHours },
+	"disruption":  func(sidecar, main *recommender.Policy) { sidecar.Disruption = main.Disruption },
+}
+
+// ExplainSidecar is like Explain, for the policy that ForSidecar returns.
+func (s *Set) ExplainSidecar(service, container string, labels map[string]string) []Value {
+	named := s.findSidecar(service, container, labels)
+	return explain(s.ForSidecar(service, container, labels), func(field string) string {
+		switch {
+		case inherited[field] != nil && !s.gives(named, field):
+			return "workload: " + source(s.places, s.find(service, labels).path, field)
+		case named == nil || strings.HasSuffix(field, ".replicas"):
+			return "built in"
+		default:
+			return source(s.places, named.path, field)
+		}
+	})
+}
+
+// findSidecar returns the first policy that names a container, or nil.
+func (s *Set) findSidecar(service, container string, labels map[string]string) *entry {
+	for _, entry := range s.entries {
+		isNamed := slices.ContainsFunc(entry.containers, func(g containerGlob) bool { return g.match(container) })
+		if isNamed && entry.match(service, labels) {
+			return entry
+		}
+	}
+	return nil
+}
+
+// gives reports whether there is a policy, and it sets the field itself.
+func (s *Set) gives(e *entry, field string) bool {
+	if e == nil {
+		return false
+	}
+	_, ok := findPlace(s.places, e.path, field)
+	return ok
+}
+
+// containerGlob is a glob for names of containers.
+type containerGlob struct{ glob }
+
+func (g *containerGlob) Set(text string) error {
+	if text == "" || strings.ContainsAny(text, "/:{, ") {
+		return fmt.Errorf(`%.40q matches no container: write a list of names or globs, such as [istio-proxy, "log-*"]`, text)
+	}
+	return g.glob.Set(text)
+}
+
+// coversContainers reports whether the policy is for every container that the other one is for.
+func (e *entry) coversContainers(other *entry) bool {
+	for _, container := range other.containers {
+		if !slices.ContainsFunc(e.containers, func(g containerGlob) bool { return g.covers(container.text) }) {
+			return false
+		}
+	}
+	return len(other.containers) > 0 || len(e.containers) == 0
+}

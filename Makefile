@@ -12,6 +12,10 @@ CHDB_VERSION               := 26.5.3
 PROTOVALIDATE_VERSION      := v1.2.2
 GOOGLE_GAX_VERSION         := 5.0.8
 UPLOT_VERSION              := 1.6.32
+KUBE_STATE_METRICS_VERSION := v2.20.0
+# What the node of `make test-node` runs.
+NODE_KUBERNETES_VERSION    := 1.34.3
+NODE_DEBIAN_SUITE          := trixie
 # As required by the module internal/kubedev.
 KUBERNETES_VERSION         := $(shell sed -n 's|^\tk8s.io/kubernetes ||p' internal/kubedev/go.mod)
 
@@ -22,6 +26,8 @@ PLUGINS        := $(TOOLS)/protoc-gen/$(PROTOC_GEN_GO_VERSION)-$(PROTOC_GEN_GO_G
 BUF            := $(TOOLS)/buf/$(BUF_VERSION)/node_modules/.bin/buf
 CHDB           := $(TOOLS)/chdb/$(CHDB_VERSION)/node_modules/@chdb/lib-linux-x64-gnu/libchdb.so
 KUBE_APISERVER := $(TOOLS)/kube-apiserver/$(KUBERNETES_VERSION)/kubedev
+NODE_TOOLS     := $(TOOLS)/node/$(NODE_KUBERNETES_VERSION)-$(NODE_DEBIAN_SUITE)
+STATE_METRICS  := $(TOOLS)/kube-state-metrics/$(KUBE_STATE_METRICS_VERSION)/kube-state-metrics
 
 # The embedded ClickHouse engine; any process of ours that needs it looks here first.
 export CHDB_LIB_PATH := $(CHDB)
@@ -33,7 +39,7 @@ RELEASE := 41cfa5b
 RELEASED := $(TOOLS)/released
 # Which packages `make test`, `make lint` and `make bench` look at.
 PKG ?= ./...
-# What `make demo` is given.
+# What `make demo` and `make test-node` are given.
 ARGS ?=
 # Recorded usage of real services, for `make bench-quality`.
 TRACES ?= ../shared/traces
@@ -71,6 +77,16 @@ test-kube: $(KUBE_APISERVER) ## Run the tests that need Kubernetes against a rea
 	@cd internal/kubedev && CGO_ENABLED=0 go vet ./...
 	@export TIDEMARK_REQUIRE_KUBE=1 TIDEMARK_KUBE_APISERVER=$(KUBE_APISERVER); \
 	  go test -race -count=1 ./internal/kubetest ./clients/agent/kubernetes ./server/leader
+
+TEST_NODE = go test -C internal/nodetest -v -timeout 25m -tools $(NODE_TOOLS) -tidemark $(CURDIR)/build/tidemark -logs $(CURDIR)/build/node
+
+.PHONY: test-node
+test-node: $(NODE_TOOLS)/disk.img build engine released $(STATE_METRICS) ## Run all scenarios against a real kubelet in QEMU. ARGS="-run /leak" runs one.
+	@$(TEST_NODE) -released $(RELEASED) -kube-state-metrics $(STATE_METRICS) $(ARGS)
+
+.PHONY: test-node-smoke
+test-node-smoke: $(NODE_TOOLS)/disk.img build engine ## Run only the first of them, which needs fewer tools.
+	@$(TEST_NODE) -run /redis-killed-twice $(ARGS)
 
 .PHONY: bench-quality
 bench-quality: ## Compare our sizes with those of others on the recorded usage in TRACES.
@@ -151,6 +167,15 @@ $(RELEASED)/.$(RELEASE):
 	@git archive $(RELEASE) | tar -x -C $(RELEASED)
 	@cd $(RELEASED) && go build -buildvcs=false -ldflags "-X main.version=$(RELEASE)" -o tidemark ./cmd/tidemark
 	@touch $@
+
+$(NODE_TOOLS)/disk.img: $(addprefix internal/nodetest/testdata/,build.sh guest-init.sh hog.c)
+	@echo "building the test node (once, 1.4 GB on disk)" >&2
+	@$< $(NODE_TOOLS) $(NODE_KUBERNETES_VERSION) $(NODE_DEBIAN_SUITE) >&2
+
+# Without optimization, which compiles faster.
+$(STATE_METRICS):
+	@echo "building kube-state-metrics (once, a few minutes)" >&2
+	@GOBIN=$(@D) CGO_ENABLED=0 nice go install -gcflags='all=-N -l -dwarf=false' -ldflags='-s -w' k8s.io/kube-state-metrics/v2@$(KUBE_STATE_METRICS_VERSION)
 
 $(BUF):
 	@npm install --silent --no-audit --no-fund --prefix $(TOOLS)/buf/$(BUF_VERSION) @bufbuild/buf@$(BUF_VERSION) >&2

@@ -1,0 +1,9 @@
+apiVersion: kubelet.config.k8s.io/v1beta1
+kind: KubeletConfiguration
+tlsCertFile: /etc/tls.crt
+tlsPrivateKeyFile: /etc/tls.key
+cgroupDriver: cgroupfs
+containerLogMonitorInterval: 10m
+makeIPTablesUtilChains: false
+runtimeRequestTimeout: 10m
+singleProcessOOMKill: false

@@ -18,6 +18,7 @@ import (
 type sourceCmd struct {
 	Cron       sourceCronCmd       `cmd:"" help:"Request an evaluation of every service once per period, or on schedules."`
 	Clickhouse sourceClickhouseCmd `cmd:"" help:"Request an evaluation as soon as ClickHouse has a signal, such as a kill for lack of memory."`
+	Kubernetes sourceKubernetesCmd `cmd:"" help:"Read sizes, OOM kills and usage directly from a Kubernetes cluster."`
 	Prometheus sourcePrometheusCmd `cmd:"" help:"Copy usage and sizes of Kubernetes workloads from Prometheus to ClickHouse."`
 	External   sourceExternalCmd   `cmd:"" help:"Fetch advice from an outside recommender, for policies with the rule external."`
 }

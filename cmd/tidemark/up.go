@@ -33,13 +33,16 @@ type upCmd struct {
 	Brake            server.Share  `default:"5%" help:"Maximum share of services that may shrink within an hour, or off."`
 	Period           time.Duration `default:"10m" help:"How often to evaluate each service."`
 	PollInterval     time.Duration `default:"2s" help:"How often to check ClickHouse for signals."`
+	Kubernetes       bool          `group:"Kubernetes" help:"Read sizes, OOM kills and usage directly from a Kubernetes cluster."`
+	kubernetesFlags
 	prometheusFlags
 	clickhouse.Config
 }
 
 // Help implements kong.HelpProvider.
 func (*upCmd) Help() string {
-	return `This is the quickest way to get recommendations. With --prometheus-url it reads usage and sizes from Prometheus. After a
+	return `This is the quickest way to get recommendations. With --kubernetes it reads a cluster directly, and with --prometheus-url it
+reads usage and sizes from Prometheus. With both, Prometheus gives usage and history, and the cluster everything else. After a
 restart it continues where it left off. With --clickhouse-addr it uses that ClickHouse instead of an embedded one. To run the
 components on several machines, see the commands server and source.`
 }
@@ -87,6 +90,10 @@ func (c *upCmd) Run(ctx context.Context, stdout io.Writer, logger *slog.Logger) 
 	if c.URL != nil {
 		parts.Go(func() error { return c.run(ctx, tables, stdout, logger) })
 	}
+	if c.Kubernetes {
+		source := sourceKubernetesCmd{ServiceName: c.ServiceName, SkipUsage: c.URL != nil, kubernetesFlags: c.kubernetesFlags, clientFlags: client}
+		parts.Go(func() error { return source.Run(ctx, logger) })
+	}
 	return parts.Wait()
 }
 
@@ -126,8 +133,8 @@ func (c *upCmd) greet(ctx context.Context, flags clientFlags, stdout io.Writer) 
 			flag = " --server " + c.Listen
 		}
 		fmt.Fprintf(stdout, "\nTidemark listens on %s, its ClickHouse on %s.\n", c.Listen, c.Addr[0])
-		if c.URL == nil {
-			fmt.Fprintln(stdout, "It needs data: start it with --prometheus-url, or write samples to ClickHouse as described in the README.")
+		if c.URL == nil && !c.Kubernetes {
+			fmt.Fprintln(stdout, "It needs data: start it with --kubernetes or --prometheus-url, or write samples to ClickHouse as described in the README.")
 		}
 		fmt.Fprintf(stdout, "Try in another terminal:\n  %s savings%s\n  %[1]s list%[2]s --min-change 20\n  %[1]s explain%[2]s SERVICE\n\n", os.Args[0], flag)
 		return nil

@@ -5,3 +5,5 @@ resources:
   - server.yaml
   - agent.yaml
   - rbac.yaml
+  - source.yaml
+  - source-rbac.yaml

@@ -1,0 +1,81 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/validation"
+	"k8s.io/client-go/tools/clientcmd"
+
+	"github.com/tidemark-project/tidemark/clients/monitor"
+	"github.com/tidemark-project/tidemark/clients/tidemark"
+	"github.com/tidemark-project/tidemark/sources/kubernetes"
+)
+
+// kubernetesFlags say which cluster is read, and how its kubelets are reached.
+type kubernetesFlags struct {
+	Kubeconfig     string        `type:"path" placeholder:"FILE" group:"Kubernetes" help:"Kubeconfig file. By default the same as kubectl's, or the pod's service account."`
+	Context        string        `placeholder:"NAME" group:"Kubernetes" help:"Context in the kubeconfig."`
+	Namespace      []string      `placeholder:"NAME" group:"Kubernetes" help:"Namespace to watch. Can be repeated. By default all."`
+	ClusterName    string        `placeholder:"NAME" group:"Kubernetes" help:"Name of the cluster, if one server has several. Give its agent the same."`
+	ScrapeInterval time.Duration `default:"15s" group:"Kubernetes" help:"How often to scrape each kubelet."`
+
+	KubeletAddressTypes []corev1.NodeAddressType `default:"InternalIP,ExternalIP,Hostname" enum:"InternalIP,ExternalIP,Hostname,InternalDNS,ExternalDNS" placeholder:"TYPE" group:"Kubernetes" help:"Types of node address to reach kubelets at, by preference."`
+
+	KubeletCA          string `name:"kubelet-ca" type:"existingfile" xor:"kubelet-tls" placeholder:"FILE" group:"Kubernetes" help:"CA certificates to verify kubelets with. By default the API server's."`
+	KubeletInsecureTLS bool   `name:"kubelet-insecure-tls" xor:"kubelet-tls" group:"Kubernetes" help:"Do not verify the certificates of kubelets."`
+}
+
+// sourceKubernetesCmd reads a cluster directly.
+type sourceKubernetesCmd struct {
+	ServiceName string `default:"{{.Namespace}}/{{.Name}}" placeholder:"TEMPLATE" help:"Template for service names, which may also use .Cluster, .Kind and .Labels.NAME."`
+	SkipUsage   bool   `help:"Write sizes and signals only, because source prometheus writes the usage."`
+	kubernetesFlags
+	monitorFlags
+	clientFlags
+}
+
+// Help implements kong.HelpProvider.
+func (*sourceKubernetesCmd) Help() string {
+	return `It watches pods and their owners, and scrapes /metrics/cadvisor of the kubelets, so it must be able to reach the nodes. It needs
+neither Prometheus nor access to ClickHouse. See examples/kubernetes for manifests with the permissions that it needs.`
+}
+
+// Run works until it is stopped.
+func (c *sourceKubernetesCmd) Run(ctx context.Context, logger *slog.Logger) error {
+	if c.ScrapeInterval < time.Second || c.ScrapeInterval > 2*time.Minute {
+		return fmt.Errorf("--scrape-interval: %s is not between 1s and 2m", c.ScrapeInterval)
+	}
+	for _, namespace := range c.Namespace {
+		if problems := validation.IsDNS1123Label(namespace); len(problems) > 0 {
+			return fmt.Errorf("--namespace: %q is not the name of a namespace: %s", namespace, strings.Join(problems, "; "))
+		}
+	}
+	rules := clientcmd.NewDefaultClientConfigLoadingRules()
+	rules.ExplicitPath = c.Kubeconfig
+	cluster, err := clientcmd.NewNonInteractiveDeferredLoadingClientConfig(rules, &clientcmd.ConfigOverrides{CurrentContext: c.Context}).ClientConfig()
+	if err != nil {
+		return fmt.Errorf("find the Kubernetes API server: %w", err)
+	}
+	cluster.UserAgent = "tidemark-source/" + version
+	config := kubernetes.Config{
+		Cluster: cluster, ClusterName: c.ClusterName, Namespaces: c.Namespace, ServiceName: c.ServiceName,
+		ScrapeInterval: c.ScrapeInterval, SkipUsage: c.SkipUsage, KubeletAddressTypes: c.KubeletAddressTypes,
+		KubeletCAFile: c.KubeletCA, KubeletInsecureTLS: c.KubeletInsecureTLS, Logger: logger,
+	}
+	name, err := config.Name()
+	if err != nil {
+		return err
+	}
+	return c.withClient(ctx, func(client *tidemark.Client) error {
+		return c.withMonitor(ctx, name, monitor.ToServer(client), logger, func(m *monitor.Monitor) error {
+			logger.InfoContext(ctx, "source is running", "source", "kubernetes", "server", c.Server, "cluster", cluster.Host)
+			config.Server, config.Monitor = client, m
+			return kubernetes.Run(ctx, config)
+		})
+	})
+}

@@ -1,0 +1,62 @@
+# The permissions of `tidemark source kubernetes`. It only reads.
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: tidemark-source
+  namespace: tidemark
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: tidemark-source
+rules:
+  - apiGroups: [""]
+    resources: [pods]
+    verbs: [list, watch]
+  - apiGroups: [apps]
+    resources: [deployments, replicasets, statefulsets, daemonsets]
+    verbs: [list, watch]
+  # Optional: for the label tidemark.dev/autoscaler.
+  - apiGroups: [autoscaling]
+    resources: [horizontalpodautoscalers]
+    verbs: [list, watch]
+---
+# With --namespace, a RoleBinding in each of those namespaces is enough.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: tidemark-source
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
+  name: tidemark-source
+subjects:
+  - kind: ServiceAccount
+    name: tidemark-source
+    namespace: tidemark
+---
+# To find the kubelets and scrape them.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: tidemark-source-kubelets
+rules:
+  - apiGroups: [""]
+    resources: [nodes]
+    verbs: [list, watch]
+  - apiGroups: [""]
+    resources: [nodes/metrics]
+    verbs: [get]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: tidemark-source-kubelets
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
+  name: tidemark-source-kubelets
+subjects:
+  - kind: ServiceAccount
+    name: tidemark-source
+    namespace: tidemark

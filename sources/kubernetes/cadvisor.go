@@ -1,0 +1,123 @@
+package kubernetes
+
+import (
+	"bufio"
+	"bytes"
+	"io"
+	"path"
+	"strings"
+	"time"
+
+	"github.com/prometheus/common/expfmt"
+	"github.com/prometheus/common/model"
+
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+const workingSetSeries = "container_memory_working_set_bytes"
+
+// measurement is what cAdvisor says about a cgroup.
+type measurement struct {
+	time time.Time
+
+	rss, workingSet, activeFile, memoryLimit float64
+	hasActiveFile, hasMemoryLimit            bool
+
+	// Counters.
+	cpuSeconds, waitingSeconds, periods, throttledPeriods, oomEvents float64
+}
+
+var series = map[string]func(*measurement, float64){
+	workingSetSeries:                               func(m *measurement, v float64) { m.workingSet = v },
+	"container_memory_rss":                         func(m *measurement, v float64) { m.rss = v },
+	"container_memory_total_active_file_bytes":     func(m *measurement, v float64) { m.activeFile, m.hasActiveFile = v, true },
+	"container_spec_memory_limit_bytes":            func(m *measurement, v float64) { m.memoryLimit, m.hasMemoryLimit = v, true },
+	"container_cpu_usage_seconds_total":            func(m *measurement, v float64) { m.cpuSeconds += v }, // may be per CPU
+	"container_pressure_cpu_waiting_seconds_total": func(m *measurement, v float64) { m.waitingSeconds = v },
+	"container_cpu_cfs_periods_total":              func(m *measurement, v float64) { m.periods = v },
+	"container_cpu_cfs_throttled_periods_total":    func(m *measurement, v float64) { m.throttledPeriods = v },
+	"container_oom_events_total":                   func(m *measurement, v float64) { m.oomEvents = v },
+}
+
+// memory returns what the kernel cannot take back: anonymous memory, and what else is in use besides the page cache, such as
+// shared memory. The active page cache counts too if the kubelet does not report it.
+func (m *measurement) memory() int64 {
+	return int64(max(m.rss, m.workingSet-m.activeFile))
+}
+
+// unreclaimable is like memory, but never counts the page cache, which fills any limit without harm.
+func (m *measurement) unreclaimable() int64 {
+	if !m.hasActiveFile {
+		return int64(m.rss)
+	}
+	return m.memory()
+}
+
+// scrape holds the measurements of a node, by the ID of a container or the UID of a pod. Names would not do: for a while,
+// cAdvisor still lists the previous run of a container and the previous pod of a StatefulSet.
+type scrape map[string]*measurement
+
+// container returns the measurement for an ID in a pod's status, such as containerd://1f3a, or nil.
+func (s scrape) container(id string) *measurement {
+	_, id, _ = strings.Cut(id, "://")
+	return s[id]
+}
+
+// parseScrape reads the response of /metrics/cadvisor. A measurement without a timestamp is from now.
+func parseScrape(body io.Reader, now time.Time) (scrape, error) {
+	// Most of a response is other series, and the parser would keep them all in memory.
+	var wanted bytes.Buffer
+	lines := bufio.NewScanner(body)
+	for lines.Scan() {
+		if name, _, _ := bytes.Cut(lines.Bytes(), []byte("{")); series[string(name)] != nil {
+			wanted.Write(lines.Bytes())
+			wanted.WriteByte('\n')
+		}
+	}
+	if err := lines.Err(); err != nil {
+		return nil, err
+	}
+	parser := expfmt.NewTextParser(model.UTF8Validation)
+	families, err := parser.TextToMetricFamilies(&wanted)
+	if err != nil {
+		return nil, err
+	}
+
+	result := scrape{}
+	for name, set := range series {
+		for _, metric := range families[name].GetMetric() {
+			id, value := "", metric.GetUntyped().GetValue()
+			for _, label := range metric.GetLabel() {
+				if label.GetName() == "id" {
+					id = cgroupOwner(label.GetValue())
+				}
+			}
+			isValid := value >= 0 && value < float64(size.MaxMemoryBytes) // NaN is not
+			if id == "" || !isValid {
+				continue
+			}
+			if result[id] == nil {
+				result[id] = &measurement{time: now}
+			}
+			set(result[id], value)
+			if name == workingSetSeries && metric.GetTimestampMs() > 0 {
+				result[id].time = time.UnixMilli(metric.GetTimestampMs())
+			}
+		}
+	}
+	return result, nil
+}
+
+// cgroupOwner returns the ID of the container or the UID of the pod that a cgroup belongs to. With the cgroupfs driver, their
+// paths end in ID and podUID; with systemd, in cri-containerd-ID.scope and kubepods-burstable-podUID.slice.
+func cgroupOwner(cgroup string) string {
+	name := path.Base(cgroup)
+	if strings.Contains(name, "conmon") { // CRI-O's monitor has the ID of its container
+		return ""
+	}
+	if !strings.HasPrefix(name, "pod") {
+		name = strings.TrimSuffix(strings.TrimSuffix(name, ".scope"), ".slice")
+		name = name[strings.LastIndexAny(name, "-:")+1:]
+	}
+	return strings.ReplaceAll(strings.TrimPrefix(name, "pod"), "_", "-")
+}

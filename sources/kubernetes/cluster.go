@@ -1,0 +1,208 @@
+package kubernetes
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tidemark-project/tidemark/internal/kube"
+)
+
+const (
+	// autoscalerLabel names the HorizontalPodAutoscaler of a service's workload.
+	autoscalerLabel = ownLabelPrefix + "autoscaler"
+	// maxLabelBytes is what the server keeps of a service's labels.
+	maxLabelBytes = 2000
+)
+
+// index holds a set of values for each key.
+type index[K, V comparable] map[K]map[V]bool
+
+func (x index[K, V]) add(key K, value V) {
+	if x[key] == nil {
+		x[key] = map[V]bool{}
+	}
+	x[key][value] = true
+}
+
+func (x index[K, V]) remove(key K, value V) {
+	delete(x[key], value)
+	if len(x[key]) == 0 {
+		delete(x, key)
+	}
+}
+
+// cluster links the objects of all informers.
+type cluster struct {
+	replicas    map[string]*replica // by the pod's UID
+	controllers map[kube.Ref]*controller
+	kubelets    map[string]*kubelet // by node
+
+	replicasOf    index[kube.Ref, *replica] // by direct controller
+	replicasOn    index[string, *replica]   // by node
+	replicaSetsOf index[kube.Ref, kube.Ref]
+	autoscalersOf index[kube.Ref, string]
+
+	changed map[kube.Ref]time.Time // workloads whose services are not up to date, and their last change
+}
+
+func newCluster() *cluster {
+	return &cluster{
+		replicas: map[string]*replica{}, controllers: map[kube.Ref]*controller{}, kubelets: map[string]*kubelet{},
+		replicasOf: index[kube.Ref, *replica]{}, replicasOn: index[string, *replica]{}, replicaSetsOf: index[kube.Ref, kube.Ref]{},
+		autoscalersOf: index[kube.Ref, string]{}, changed: map[kube.Ref]time.Time{},
+	}
+}
+
+// handle takes an event of an informer. Either version of the object may be nil.
+func (s *source) handle(before, after any) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	c := s.cluster
+	switch o := before.(type) {
+	case *pod:
+		if next, ok := after.(*pod); !ok || next.uid != o.uid {
+			c.removePod(o.uid)
+		}
+	case *controller:
+		c.touch(o.ref)
+		delete(c.controllers, o.ref)
+		c.replicaSetsOf.remove(o.owner.Ref, o.ref)
+	case *autoscaler:
+		c.touch(o.target)
+		c.autoscalersOf.remove(o.target, o.name)
+	case *node:
+		if after == nil {
+			delete(c.kubelets, o.name)
+		}
+	}
+	switch o := after.(type) {
+	case *pod:
+		s.addSignalsLocked(c.setPod(o))
+	case *controller:
+		c.controllers[o.ref] = o
+		if o.owner.Kind != "" {
+			c.replicaSetsOf.add(o.owner.Ref, o.ref)
+		}
+		c.touch(o.ref)
+	case *autoscaler:
+		c.autoscalersOf.add(o.target, o.name)
+		c.touch(o.target)
+	case *node:
+		if c.kubelets[o.name] == nil {
+			c.kubelets[o.name] = &kubelet{}
+		}
+		c.kubelets[o.name].node = o
+	}
+	s.metrics.pods.Set(float64(len(c.replicas)))
+}
+
+func (c *cluster) setPod(p *pod) []*signal {
+	r := c.replicas[p.uid]
+	if r == nil {
+		r = newReplica(p)
+	}
+	c.removePod(p.uid) // its node or controller may have changed
+	c.replicas[p.uid] = r
+	c.replicasOf.add(p.controller.Ref, r)
+	c.replicasOn.add(p.node, r)
+	c.touch(p.controller.Ref)
+	signals := r.update(p, time.Now())
+	c.attend(r)
+	return signals
+}
+
+func (c *cluster) removePod(uid string) {
+	if r := c.replicas[uid]; r != nil {
+		delete(c.replicas, uid)
+		c.replicasOf.remove(r.controller.Ref, r)
+		c.replicasOn.remove(r.node, r)
+		c.touch(r.controller.Ref)
+	}
+}
+
+// touch marks the workload of a controller as changed.
+func (c *cluster) touch(controller kube.Ref) {
+	if ref, ok := c.workloadOf(controller); ok {
+		c.changed[ref] = time.Now()
+	}
+}
+
+func (c *cluster) workloadOf(controller kube.Ref) (kube.Ref, bool) {
+	return kube.WorkloadOf(controller, func(ref kube.Ref) (kube.Ref, bool) {
+		if set := c.controllers[ref]; set != nil && set.owner.Kind != "" {
+			return set.owner.Ref, true
+		}
+		return kube.Ref{}, false
+	})
+}
+
+// liveReplicas returns the live pods of a workload, oldest first.
+func (c *cluster) liveReplicas(ref kube.Ref) []*replica {
+	replicas := slices.Collect(maps.Keys(c.replicasOf[ref]))
+	for set := range c.replicaSetsOf[ref] {
+		replicas = slices.AppendSeq(replicas, maps.Keys(c.replicasOf[set]))
+	}
+	replicas = slices.DeleteFunc(replicas, func(r *replica) bool { return !r.live })
+	slices.SortFunc(replicas, func(a, b *replica) int { return cmp.Or(a.created.Compare(b.created), cmp.Compare(a.name, b.name)) })
+	return replicas
+}
+
+// workload returns a workload without its pods, or nil if it does not exist.
+func (c *cluster) workload(ref kube.Ref) *kube.Workload {
+	top := c.controllers[ref]
+	if top == nil {
+		top = c.customController(ref)
+	}
+	if top == nil || top.owner.Kind != "" {
+		return nil
+	}
+	w := &kube.Workload{Ref: ref, UID: top.uid, Labels: kube.Labels(ref.Kind, top.labels), Replicas: top.replicas, OptedOut: top.optedOut}
+	if names := slices.Collect(maps.Keys(c.autoscalersOf[ref])); len(names) > 0 {
+		w.Labels[autoscalerLabel] = slices.Min(names)
+	}
+	return w
+}
+
+// customController describes a custom resource by the ReplicaSets or pods that it owns, which takes no right to read it.
+func (c *cluster) customController(ref kube.Ref) *controller {
+	top := &controller{ref: ref}
+	for name := range c.replicaSetsOf[ref] {
+		if set := c.controllers[name]; !set.owner.watched {
+			top.uid = max(top.uid, set.owner.uid)
+			top.replicas += set.replicas
+		}
+	}
+	for _, r := range c.liveReplicas(ref) {
+		top.labels = r.labels
+		if !r.controller.watched {
+			top.uid = r.controller.uid
+			top.replicas++
+		}
+	}
+	if top.uid == "" {
+		return nil
+	}
+	return top
+}
+
+// trimLabels removes the longest labels until the rest fits, and returns their names. Tidemark's own go last.
+func trimLabels(labels map[string]string) (removed []string) {
+	cost := func(name string) int {
+		if strings.HasPrefix(name, ownLabelPrefix) {
+			return 0
+		}
+		return len(name) + len(labels[name])
+	}
+	total := 0
+	for _, name := range slices.SortedFunc(maps.Keys(labels), func(a, b string) int { return cmp.Or(cost(a)-cost(b), cmp.Compare(a, b)) }) {
+		total += len(name) + len(labels[name])
+		if total > maxLabelBytes {
+			delete(labels, name)
+			removed = append(removed, name)
+		}
+	}
+	return removed
+}

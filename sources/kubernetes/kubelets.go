@@ -1,0 +1,224 @@
+package kubernetes
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+
+	utilnet "k8s.io/apimachinery/pkg/util/net"
+	"k8s.io/client-go/rest"
+)
+
+const (
+	// maxScrapes bounds the scrapes at once. Failing kubelets get half of them at most, so that their timeouts delay no others.
+	maxScrapes     = 16
+	maxScrapeBytes = 64 << 20
+	scrapeTimeout  = 40 * time.Second
+	// attentiveInterval is how often a node is scraped while one of its pods needs attention.
+	attentiveInterval = 5 * time.Second
+)
+
+// kubelet is the state of the scrapes of a node.
+type kubelet struct {
+	*node
+
+	busy      bool
+	urgent    bool // an OOM kill waits for the next scrape
+	began     time.Time
+	took      time.Duration
+	succeeded time.Time
+	err       error
+
+	attentiveUntil time.Time
+}
+
+// newKubeletClient returns a client with the credentials for the API server. It connects to kubelets directly, because the API
+// server's proxy takes the right nodes/proxy, which also allows running commands in any pod.
+func (c *Config) newKubeletClient() (*http.Client, error) {
+	config := rest.CopyConfig(c.Cluster)
+	config.ServerName = ""
+	if c.KubeletInsecureTLS || c.KubeletCAFile != "" {
+		config.Insecure, config.CAFile, config.CAData = c.KubeletInsecureTLS, c.KubeletCAFile, nil
+	}
+	transport, err := rest.TransportFor(config)
+	if err != nil {
+		return nil, fmt.Errorf("set up TLS for the kubelets: %w", err)
+	}
+	return &http.Client{
+		Transport: transport, Timeout: scrapeTimeout,
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }, // the token would follow
+	}, nil
+}
+
+// scrapeKubelets scrapes the nodes that run watched pods until the context ends.
+func (s *source) scrapeKubelets(ctx context.Context, client *http.Client) {
+	defer utilnet.CloseIdleConnectionsFor(client.Transport)
+	var scrapes sync.WaitGroup
+	defer scrapes.Wait()
+	ticks := time.Tick(200 * time.Millisecond)
+	for {
+		s.mu.Lock()
+		s.reportKubeletsLocked()
+		for _, k := range s.dueKubeletsLocked() {
+			k.busy, k.urgent, k.began = true, false, time.Now()
+			address := k.address
+			scrapes.Go(func() {
+				result, err := fetchScrape(ctx, client, address)
+				if ctx.Err() == nil {
+					s.takeScrape(k, result, err)
+				}
+			})
+		}
+		s.mu.Unlock()
+		select {
+		case <-ticks:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// dueKubeletsLocked returns the kubelets to scrape now, the most overdue first.
+func (s *source) dueKubeletsLocked() []*kubelet {
+	free, freeForFailing := maxScrapes, maxScrapes/2
+	take := func(k *kubelet) {
+		free--
+		if k.err != nil {
+			freeForFailing--
+		}
+	}
+	due := map[*kubelet]time.Time{}
+	for _, k := range s.cluster.kubelets {
+		if k.busy {
+			take(k)
+		} else if next := s.nextScrape(k); len(s.cluster.replicasOn[k.name]) > 0 && next.Before(time.Now()) {
+			due[k] = next
+		}
+	}
+	var chosen []*kubelet
+	for _, k := range slices.SortedFunc(maps.Keys(due), func(a, b *kubelet) int { return due[a].Compare(due[b]) }) {
+		if free > 0 && (k.err == nil || freeForFailing > 0) {
+			take(k)
+			chosen = append(chosen, k)
+		}
+	}
+	return chosen
+}
+
+func (s *source) nextScrape(k *kubelet) time.Time {
+	switch {
+	case k.urgent:
+		return k.began
+	case k.began.Before(k.attentiveUntil): // a slow kubelet gets time for its resizes
+		return k.began.Add(min(s.ScrapeInterval, max(attentiveInterval, 2*k.took)))
+	default:
+		return k.began.Add(s.ScrapeInterval)
+	}
+}
+
+// attend has a pod's node scraped more often for as long as the pod needs that.
+func (c *cluster) attend(r *replica) {
+	if k := c.kubelets[r.node]; k != nil && r.attentiveUntil.After(k.attentiveUntil) {
+		k.attentiveUntil = r.attentiveUntil
+	}
+}
+
+func fetchScrape(ctx context.Context, client *http.Client, address string) (scrape, error) {
+	if address == "" {
+		return nil, errors.New("the node has no address of a type in --kubelet-address-types")
+	}
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "https://"+address+"/metrics/cadvisor", http.NoBody)
+	if err != nil {
+		return nil, err
+	}
+	response, err := client.Do(request)
+	if untrusted, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
+		return nil, fmt.Errorf("%w: pass the kubelets' CA with --kubelet-ca, choose an address in their certificates with "+
+			"--kubelet-address-types, or skip the verification with --kubelet-insecure-tls", untrusted)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%w: run the source where it can reach the nodes, or choose another address with --kubelet-address-types", err)
+	}
+	defer response.Body.Close()
+	switch response.StatusCode {
+	case http.StatusOK:
+	case http.StatusUnauthorized:
+		return nil, errors.New("it does not accept the credentials for the API server: enable authentication.webhook in its configuration")
+	case http.StatusForbidden:
+		return nil, errors.New("the source may not get nodes/metrics: grant that as in examples/kubernetes/base/source-rbac.yaml")
+	default:
+		return nil, fmt.Errorf("%s answers %s", request.URL, response.Status)
+	}
+	result, err := parseScrape(http.MaxBytesReader(nil, response.Body, maxScrapeBytes), time.Now())
+	if err != nil {
+		return nil, fmt.Errorf("read %s: %w", request.URL, err)
+	}
+	if len(result) == 0 {
+		return nil, fmt.Errorf("%s has no %s", request.URL, workingSetSeries)
+	}
+	return result, nil
+}
+
+// takeScrape turns the result of a scrape into usage and signals.
+func (s *source) takeScrape(k *kubelet, result scrape, err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	defer s.wakeSignals() // OOM kills may have waited for it
+	if err != nil && k.err == nil {
+		s.Logger.Warn("cannot scrape a kubelet, retrying", "node", k.name, "error", err)
+	}
+	k.busy, k.took, k.err = false, time.Since(k.began), err
+	s.metrics.scrapeSeconds.Observe(k.took.Seconds())
+	if err != nil {
+		return
+	}
+	k.succeeded = time.Now()
+	for r := range s.cluster.replicasOn[k.name] {
+		if m := result[r.uid]; m != nil && m.hasMemoryLimit {
+			r.limits.check(int64(m.memoryLimit), k.began)
+		}
+		for i, c := range r.containers {
+			if m := result.container(c.running.id); m != nil && m.workingSet > 0 {
+				usage, signals := r.measure(i, *m, s.started)
+				s.addUsageLocked(r, i, m.time, usage)
+				s.addSignalsLocked(signals)
+			}
+		}
+		s.cluster.attend(r)
+	}
+}
+
+// reportKubeletsLocked tells the monitor about kubelets that have not answered for a minute. Nodes come and go, so that is a
+// problem only if it leaves the server without any usage.
+func (s *source) reportKubeletsLocked() {
+	var example *kubelet
+	all, failing := 0, 0
+	for _, k := range s.cluster.kubelets {
+		if len(s.cluster.replicasOn[k.name]) == 0 {
+			continue
+		}
+		all++
+		if k.err != nil && time.Since(k.succeeded) > time.Minute {
+			failing++
+			if example == nil || k.name < example.name {
+				example = k
+			}
+		}
+	}
+	s.metrics.failingKubelets.Set(float64(failing))
+	var problem, warning error
+	if example != nil {
+		warning = fmt.Errorf("cannot scrape %d of %d kubelets, such as that of %s: %w", failing, all, example.name, example.err)
+	}
+	if failing == all && !s.SkipUsage {
+		problem, warning = warning, nil
+	}
+	s.Monitor.SetProblem("kubelets", problem)
+	s.Monitor.SetWarning("kubelets", warning)
+}

@@ -1,0 +1,272 @@
+package kubernetes
+
+import (
+	"bytes"
+	"net"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	appsv1 "k8s.io/api/apps/v1"
+	autoscalingv2 "k8s.io/api/autoscaling/v2"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	resourcehelper "k8s.io/component-helpers/resource"
+
+	"github.com/tidemark-project/tidemark/internal/kube"
+)
+
+const (
+	agentFieldManager = "tidemark-agent"
+	optOutAnnotation  = "tidemark.dev/opt-out"
+	ownLabelPrefix    = "tidemark.dev/"
+)
+
+// pod is what the source needs of one version of a Pod.
+type pod struct {
+	uid, name, node string
+	controller      ownerRef
+	labels          map[string]string // only Tidemark's
+	created         time.Time
+	containers      []container
+	memoryLimit     int64 // what the pod's cgroup should have
+
+	live     bool      // neither finished nor being deleted
+	evicted  time.Time // for lack of memory on its node
+	resizing bool      // the kubelet may not have applied the spec
+	resized  time.Time // the last resize in place, in whole seconds
+	resizer  string    // its field manager
+}
+
+// container is a long-running container of a pod.
+type container struct {
+	kube.Container // from the spec
+
+	reported    kube.Resources // from the status, or the spec if that has none
+	memoryLimit int64          // from the spec, unless the kubelet has deferred or refused it
+	isActuating bool           // the kubelet has allocated the memory in the spec, and applies it in this very sync
+	running     run            // zero while it is down
+	kills       []run          // oldest first
+}
+
+// run is one start of a container. Its times are whole seconds of the node's clock.
+type run struct {
+	id                string
+	started, finished time.Time
+	exitCode          int32
+}
+
+// controller is a Deployment, ReplicaSet, StatefulSet or DaemonSet.
+type controller struct {
+	ref             kube.Ref
+	owner           ownerRef // only of a ReplicaSet
+	uid             string
+	labels          map[string]string
+	replicas        int32
+	optedOut        bool
+	template        []kube.Container
+	templateByAgent bool
+	notes           map[string]note // by container
+}
+
+// note is the size that the agent gives to new pods, as long as they come from a template.
+type note struct{ template, size kube.Resources }
+
+// ownerRef refers to the controller of a pod or a ReplicaSet.
+type ownerRef struct {
+	kube.Ref
+
+	uid     string
+	watched bool // false for a custom resource, whose kind may also be StatefulSet
+}
+
+type autoscaler struct {
+	name   string
+	target kube.Ref
+}
+
+type node struct {
+	name    string
+	address string // of the kubelet; empty if the node has none of the wanted types
+}
+
+// strip returns a *pod, *controller, *autoscaler or *node, or nil if the object does not matter.
+func (c *Config) strip(object any) any {
+	switch o := object.(type) {
+	case *corev1.Pod:
+		owner := c.controllerOf(o)
+		if _, ok := kube.WorkloadOf(owner.Ref, func(kube.Ref) (kube.Ref, bool) { return kube.Ref{}, false }); ok {
+			return stripPod(o, owner)
+		}
+	case *appsv1.ReplicaSet:
+		if owner := c.controllerOf(o); owner.Kind != "" {
+			return &controller{ref: c.ref(o, "ReplicaSet", o.Name), owner: owner, replicas: *o.Spec.Replicas}
+		}
+		return c.stripController(o, "ReplicaSet", *o.Spec.Replicas, &o.Spec.Template.Spec)
+	case *appsv1.Deployment:
+		return c.stripController(o, "Deployment", *o.Spec.Replicas, &o.Spec.Template.Spec)
+	case *appsv1.StatefulSet:
+		return c.stripController(o, "StatefulSet", *o.Spec.Replicas, &o.Spec.Template.Spec)
+	case *appsv1.DaemonSet:
+		return c.stripController(o, "DaemonSet", o.Status.DesiredNumberScheduled, &o.Spec.Template.Spec)
+	case *autoscalingv2.HorizontalPodAutoscaler:
+		return &autoscaler{name: o.Name, target: c.ref(o, o.Spec.ScaleTargetRef.Kind, o.Spec.ScaleTargetRef.Name)}
+	case *corev1.Node:
+		return &node{name: o.Name, address: c.kubeletAddress(o)}
+	}
+	return nil
+}
+
+// ref refers to an object in the same namespace as another.
+func (c *Config) ref(from metav1.Object, kind, name string) kube.Ref {
+	return kube.Ref{Cluster: c.ClusterName, Namespace: from.GetNamespace(), Kind: kind, Name: name}
+}
+
+func (c *Config) controllerOf(object metav1.Object) ownerRef {
+	owner := metav1.GetControllerOfNoCopy(object)
+	if owner == nil {
+		return ownerRef{}
+	}
+	return ownerRef{Ref: c.ref(object, owner.Kind, owner.Name), uid: string(owner.UID), watched: strings.HasPrefix(owner.APIVersion, "apps/")}
+}
+
+func (c *Config) stripController(object metav1.Object, kind string, replicas int32, template *corev1.PodSpec) *controller {
+	if object.GetDeletionTimestamp() != nil {
+		replicas = 0
+	}
+	optOut, hasOptOut := object.GetAnnotations()[optOutAnnotation]
+	manager, _ := lastChangeOfResources(object, "")
+	stripped := &controller{
+		ref: c.ref(object, kind, object.GetName()), uid: string(object.GetUID()), labels: object.GetLabels(), replicas: replicas,
+		optedOut: hasOptOut && optOut != "false", template: longRunning(template), templateByAgent: manager == agentFieldManager,
+		notes: map[string]note{},
+	}
+	for _, container := range stripped.template {
+		if n := kube.ReadNote(object.GetAnnotations(), container.Name); n != nil {
+			stripped.notes[container.Name] = note{template: toResources(&n.Template), size: toResources(&n.Size)}
+		}
+	}
+	return stripped
+}
+
+// lastChangeOfResources returns the manager of requests or limits that has last written to a subresource, and when.
+func lastChangeOfResources(object metav1.Object, subresource string) (manager string, at time.Time) {
+	for _, entry := range object.GetManagedFields() {
+		if entry.Subresource != subresource || entry.Time == nil || entry.FieldsV1 == nil {
+			continue
+		}
+		isLater := entry.Time.After(at) || entry.Time.Time.Equal(at) && entry.Manager == agentFieldManager
+		if isLater && bytes.Contains(entry.FieldsV1.GetRawBytes(), []byte(`"f:resources"`)) {
+			manager, at = entry.Manager, entry.Time.Time
+		}
+	}
+	return manager, at
+}
+
+func (c *Config) kubeletAddress(n *corev1.Node) string {
+	for _, wanted := range c.KubeletAddressTypes {
+		for _, address := range n.Status.Addresses {
+			if address.Type == wanted {
+				return net.JoinHostPort(address.Address, strconv.Itoa(int(n.Status.DaemonEndpoints.KubeletEndpoint.Port)))
+			}
+		}
+	}
+	return ""
+}
+
+func longRunning(spec *corev1.PodSpec) []kube.Container {
+	var containers []kube.Container
+	for _, c := range spec.Containers {
+		containers = append(containers, kube.Container{Name: c.Name, Resources: toResources(&c.Resources)})
+	}
+	for _, c := range spec.InitContainers {
+		if c.RestartPolicy != nil && *c.RestartPolicy == corev1.ContainerRestartPolicyAlways {
+			containers = append(containers, kube.Container{Name: c.Name, Resources: toResources(&c.Resources), NativeSidecar: true})
+		}
+	}
+	return containers
+}
+
+// toResources defaults a missing request to the limit, which the API server does for pods but not for templates.
+func toResources(r *corev1.ResourceRequirements) kube.Resources {
+	resources := kube.Resources{CPULimit: r.Limits.Cpu().MilliValue(), MemoryLimit: r.Limits.Memory().Value()}
+	resources.CPURequest, resources.MemoryRequest = resources.CPULimit, resources.MemoryLimit
+	if cpu, ok := r.Requests[corev1.ResourceCPU]; ok {
+		resources.CPURequest = cpu.MilliValue()
+	}
+	if memory, ok := r.Requests[corev1.ResourceMemory]; ok {
+		resources.MemoryRequest = memory.Value()
+	}
+	return resources
+}
+
+func stripPod(o *corev1.Pod, owner ownerRef) *pod {
+	limits := resourcehelper.PodLimits(o, resourcehelper.PodResourcesOptions{})
+	isPending := condition(o, corev1.PodResizePending) != nil
+	p := &pod{
+		uid: string(o.UID), name: o.Name, node: o.Spec.NodeName, controller: owner, created: o.CreationTimestamp.Time,
+		labels: map[string]string{}, memoryLimit: limits.Memory().Value(), evicted: memoryEviction(o),
+		live:     o.DeletionTimestamp == nil && o.Status.Phase != corev1.PodSucceeded && o.Status.Phase != corev1.PodFailed,
+		resizing: isPending || condition(o, corev1.PodResizeInProgress) != nil || o.Status.ObservedGeneration < o.Generation,
+	}
+	p.resizer, p.resized = lastChangeOfResources(o, "resize")
+	for name, value := range o.Labels {
+		if strings.HasPrefix(name, ownLabelPrefix) {
+			p.labels[name] = value
+		}
+	}
+	statuses := slices.Concat(o.Status.ContainerStatuses, o.Status.InitContainerStatuses)
+	for _, spec := range longRunning(&o.Spec) {
+		c := container{Container: spec, reported: spec.Resources, memoryLimit: spec.MemoryLimit}
+		if i := slices.IndexFunc(statuses, func(s corev1.ContainerStatus) bool { return s.Name == spec.Name }); i >= 0 {
+			c.setStatus(&statuses[i])
+		}
+		if isPending {
+			c.memoryLimit = c.reported.MemoryLimit
+			p.memoryLimit += c.memoryLimit - c.MemoryLimit
+		}
+		p.containers = append(p.containers, c)
+	}
+	return p
+}
+
+func (c *container) setStatus(status *corev1.ContainerStatus) {
+	if status.Resources != nil && len(status.Resources.Requests) > 0 {
+		c.reported = toResources(status.Resources)
+	}
+	c.isActuating = status.AllocatedResources.Memory().Value() == c.MemoryRequest && c.reported.MemoryRequest != c.MemoryRequest
+	if running := status.State.Running; running != nil {
+		c.running = run{id: status.ContainerID, started: running.StartedAt.Time}
+	}
+	// The state shows a kill seconds before the last state does, and that is at times empty after a restart.
+	for _, end := range []*corev1.ContainerStateTerminated{status.LastTerminationState.Terminated, status.State.Terminated} {
+		switch {
+		case end == nil || end.FinishedAt.Unix() <= 0:
+		case end.Reason == "OOMKilled":
+			c.kills = append(c.kills, run{end.ContainerID, end.StartedAt.Time, end.FinishedAt.Time, end.ExitCode})
+		case end.Reason == "StartError" && strings.Contains(end.Message, "OOM-killed"): // the runtime's init; it has no start time
+			c.kills = append(c.kills, run{end.ContainerID, end.FinishedAt.Time, end.FinishedAt.Time, end.ExitCode})
+		}
+	}
+}
+
+// memoryEviction returns when the kubelet evicted a pod to free memory. Only the message names the resource.
+func memoryEviction(o *corev1.Pod) time.Time {
+	if o.Status.Reason != "Evicted" || !strings.Contains(o.Status.Message, "low on resource: memory") {
+		return time.Time{}
+	}
+	if disruption := condition(o, corev1.DisruptionTarget); disruption != nil && !disruption.LastTransitionTime.IsZero() {
+		return disruption.LastTransitionTime.Time
+	}
+	return time.Now()
+}
+
+func condition(o *corev1.Pod, kind corev1.PodConditionType) *corev1.PodCondition {
+	for i, c := range o.Status.Conditions {
+		if c.Type == kind && c.Status == corev1.ConditionTrue {
+			return &o.Status.Conditions[i]
+		}
+	}
+	return nil
+}

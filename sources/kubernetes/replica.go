@@ -1,0 +1,135 @@
+package kubernetes
+
+import (
+	"time"
+
+	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/kube"
+)
+
+const (
+	// exitKilled is the exit code of a process that got SIGKILL.
+	exitKilled = 137
+	// The kubelet needs between these times to resize a running container.
+	fastResize, slowResize = time.Second, 5 * time.Second
+)
+
+// replica is a pod over time.
+type replica struct {
+	*pod // the latest version
+
+	states         []containerState // in the order of the pod's containers, which never changes
+	limits         limitHistory
+	sawEviction    bool
+	attentiveUntil time.Time // its node is scraped more often until then
+}
+
+type containerState struct {
+	resources  kube.Resources // after the last complete resize
+	lastKill   time.Time
+	childKills string // the last run in which a child process was killed
+	meter      meter
+}
+
+// signal is a sample that calls for an evaluation at once.
+type signal struct {
+	replica   *replica
+	container int
+	metric    string
+	time      time.Time
+	value     int64
+	killed    *run // set while the limit of an OOM kill is not decided
+	seen      time.Time
+}
+
+func newReplica(p *pod) *replica {
+	r := &replica{pod: p, states: make([]containerState, len(p.containers))}
+	for i, c := range p.containers {
+		r.states[i].resources = c.reported
+		if limit := c.reported.MemoryLimit; limit > 0 { // during a resize, the status may show the new request beside the old limit
+			r.states[i].resources.MemoryRequest = min(c.reported.MemoryRequest, limit)
+		}
+	}
+	return r
+}
+
+// update takes a new version of the pod, and returns the OOM kills and the eviction that it shows for the first time.
+func (r *replica) update(p *pod, now time.Time) []*signal {
+	previous := r.pod
+	r.pod = p
+	r.limits.record(p, now)
+	if p.memoryLimit != previous.memoryLimit { // to see soon whether the resize takes
+		r.attentiveUntil = now.Add(2 * slowResize)
+	}
+	r.confirmResizes(previous, now)
+	var signals []*signal
+	for i, c := range p.containers {
+		before, state := &previous.containers[i], &r.states[i]
+		if !p.resizing || p.resized.IsZero() || c.reported == c.Resources {
+			state.resources = c.Resources
+		}
+		for _, killed := range c.kills {
+			// A container that has lost a child process is marked as OOMKilled however it ends later.
+			isEcho := killed.id != "" && killed.id == state.childKills && killed.exitCode != exitKilled
+			if killed.finished.After(state.lastKill) && !isEcho {
+				state.lastKill = killed.finished
+				signals = append(signals, r.kill(i, killed, before))
+			}
+		}
+		if !p.evicted.IsZero() && !r.sawEviction {
+			signals = append(signals, &signal{replica: r, container: i, metric: clickhouse.MetricMemoryEviction, time: p.evicted, value: 1})
+		}
+	}
+	r.sawEviction = !p.evicted.IsZero()
+	return signals
+}
+
+// confirmResizes looks for a resize of the memory of any running container, with which the pod's cgroup takes all limits.
+func (r *replica) confirmResizes(previous *pod, now time.Time) {
+	for i, c := range r.containers {
+		before := previous.containers[i]
+		hasChanged := c.reported.MemoryLimit != before.reported.MemoryLimit || c.reported.MemoryRequest != before.reported.MemoryRequest
+		switch {
+		case c.running == run{}:
+		case c.running == before.running && hasChanged:
+			r.limits.confirmReported(r.pod, now)
+		case c.isActuating && !before.isActuating: // it may not live to show the result
+			r.limits.latest().confirmed = now
+		}
+	}
+}
+
+// kill returns the signal for the end of a run. before is the container in the version of the pod that did not show it yet.
+func (r *replica) kill(container int, killed run, before *container) *signal {
+	kill := &signal{replica: r, container: container, metric: clickhouse.MetricMemoryKill, time: killed.finished}
+	// If the run was seen with the latest limit, there is no need to compare the node's clock with ours.
+	wasSeen := before.running.id == killed.id && before.running.started.Equal(killed.started)
+	if latest := r.limits.latest(); wasSeen && !latest.confirmed.IsZero() && latest.containers[container] == before.reported.MemoryLimit {
+		kill.value = kube.WithoutNudges(before.reported.MemoryLimit)
+		return kill
+	}
+	r.limits.assume(killed, slowResize)
+	limit, certain := r.limits.at(container, killed.finished)
+	kill.value = limit
+	if !certain {
+		kill.killed = &killed
+	}
+	return kill
+}
+
+// decide settles the limit of an OOM kill with what is known by now.
+func (s *signal) decide() {
+	s.replica.limits.assume(*s.killed, fastResize)
+	s.value, _ = s.replica.limits.at(s.container, s.time)
+	s.killed = nil
+}
+
+// toPod returns the sizes that the pod has. A resize counts when the kubelet has applied it.
+func (r *replica) toPod() kube.Pod {
+	p := kube.Pod{Created: r.created}
+	for i, c := range r.containers {
+		c.Resources, c.MemoryUsage = r.states[i].resources, r.states[i].meter.last.memory()
+		p.Containers = append(p.Containers, c.Container)
+	}
+	return p
+}

@@ -1,0 +1,319 @@
+package kubernetes
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/tidemark-project/tidemark/internal/apiconv"
+	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/sources/internal/poll"
+)
+
+const (
+	sizesInterval  = 250 * time.Millisecond
+	repeatInterval = time.Minute
+	usageInterval  = 5 * time.Second
+
+	sizesPerCall   = 200
+	samplesPerCall = 5000
+
+	// What is kept while the server is away. The oldest go first.
+	maxSignals = 20_000
+	maxUsage   = 200_000
+
+	// cgroupTimeout is how long an OOM kill at an uncertain limit waits for a scrape. Little is lost: at the earlier limit it
+	// would raise nothing, and the server keeps the first report.
+	cgroupTimeout = 20 * time.Second
+	// ownerTimeout is how long a signal waits for its pod's owners to appear in their informers.
+	ownerTimeout = time.Minute
+)
+
+// sample is usage that waits to be sent.
+type sample struct {
+	replica   *replica
+	container int
+	metric    string
+	unixMilli int64
+	value     float64
+}
+
+// send writes to the server until the context ends.
+func (s *source) send(ctx context.Context) {
+	poll.Retry(ctx, s.Logger, poll.Monitored(s.Monitor, "start", s.loadSizes))
+	if ctx.Err() != nil {
+		return
+	}
+	var loops sync.WaitGroup
+	defer loops.Wait()
+	loops.Go(func() { poll.Repeat(ctx, sizesInterval, s.Logger, poll.Monitored(s.Monitor, "sizes", s.sendSizes)) })
+	loops.Go(func() {
+		poll.Repeat(ctx, min(usageInterval, s.ScrapeInterval), s.Logger, poll.Monitored(s.Monitor, "usage", s.sendUsage))
+	})
+	sendSignals := poll.Monitored(s.Monitor, "signals", s.sendSignals)
+	for {
+		poll.Retry(ctx, s.Logger, sendSignals)
+		select {
+		case <-s.signaled:
+		case <-time.After(sizesInterval):
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+func (s *source) loadSizes(ctx context.Context) error {
+	request := &tidemarkv1.ListSizesRequest{}
+	for {
+		calling, cancel := context.WithTimeout(ctx, poll.CallTimeout)
+		page, err := s.Server.ListSizes(calling, request)
+		cancel()
+		if err != nil {
+			return fmt.Errorf("list the server's sizes: %w", err)
+		}
+		s.remember(page.GetAllocations())
+		request.PageToken = page.GetNextPageToken()
+		if request.PageToken == "" {
+			return nil
+		}
+	}
+}
+
+func (s *source) sendSizes(ctx context.Context) error {
+	for {
+		batch := s.nextSizes()
+		if err := s.writeSizes(ctx, batch); err != nil || len(batch) < sizesPerCall {
+			return err
+		}
+	}
+}
+
+func (s *source) nextSizes() []*tidemarkv1.Allocation {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.refreshLocked()
+	if len(s.unsent) < sizesPerCall && time.Since(s.repeated) >= repeatInterval {
+		s.repeatSizesLocked()
+		s.repeated = time.Now()
+	}
+	var batch []*tidemarkv1.Allocation
+	for _, a := range s.unsent {
+		batch = append(batch, a)
+		if len(batch) == sizesPerCall {
+			break
+		}
+	}
+	return batch
+}
+
+func (s *source) writeSizes(ctx context.Context, batch []*tidemarkv1.Allocation) error {
+	if len(batch) == 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, poll.CallTimeout)
+	defer cancel()
+	response, err := s.Server.WriteSizes(ctx, &tidemarkv1.WriteSizesRequest{Allocations: batch})
+	if err != nil {
+		return fmt.Errorf("write sizes: %w", err)
+	}
+	rejections := map[int]string{}
+	for _, rejection := range response.GetRejections() {
+		rejections[int(rejection.GetIndex())] = rejection.GetMessage()
+	}
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for i, a := range batch {
+		name := a.GetService()
+		var problem error
+		if message, ok := rejections[i]; ok && a.GetSize().GetReplicas() > 0 {
+			problem = fmt.Errorf("the server rejects the service %q: %s", name, message)
+		}
+		s.Monitor.SetProblem("service "+name, problem)
+		switch s.unsent[name] {
+		case a:
+			delete(s.unsent, name)
+		case nil: // a signal has overtaken this call, which may have replaced a newer size
+			main, _ := apiconv.MainService(name, a.GetWorkload())
+			if g := s.groups[main]; g != nil && g.previous(name) != nil {
+				s.unsent[name] = g.previous(name)
+			}
+		}
+	}
+	return nil
+}
+
+func (s *source) addSignalsLocked(signals []*signal) {
+	for _, signal := range signals {
+		signal.seen = time.Now()
+		if k := s.cluster.kubelets[signal.replica.node]; k != nil && signal.killed != nil {
+			k.urgent = true
+		}
+		s.signals = append(s.signals, signal)
+		s.wakeSignals()
+	}
+	if excess := len(s.signals) - maxSignals; excess > 0 {
+		s.signals = s.signals[excess:]
+		s.metrics.dropped.Add(float64(excess))
+	}
+}
+
+func (s *source) wakeSignals() {
+	select {
+	case s.signaled <- struct{}{}:
+	default:
+	}
+}
+
+// sendSignals writes signals, after the sizes that the server needs to evaluate them.
+func (s *source) sendSignals(ctx context.Context) error {
+	samples, sizes := s.nextSignals()
+	if err := s.writeSizes(ctx, slices.Collect(maps.Values(sizes))); err != nil {
+		return err
+	}
+	if err := s.writeSamples(ctx, slices.Collect(maps.Values(samples))); err != nil {
+		return err
+	}
+	for signal, sent := range samples {
+		s.Logger.InfoContext(ctx, "sent a signal", "service", sent.GetService(), "pod", sent.GetReplica(), "metric", sent.GetMetric(),
+			"value", int64(sent.GetValue()), "delay", time.Since(signal.seen).Round(time.Millisecond))
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.signals = slices.DeleteFunc(s.signals, func(signal *signal) bool { return samples[signal] != nil })
+	return nil
+}
+
+// nextSignals returns the newest signals that are ready, and the unsent sizes of their services.
+func (s *source) nextSignals() (map[*signal]*tidemarkv1.Sample, map[string]*tidemarkv1.Allocation) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if len(s.signals) == 0 {
+		return nil, nil
+	}
+	s.refreshLocked()
+	s.signals = slices.DeleteFunc(s.signals, s.isUselessLocked)
+	samples, sizes := map[*signal]*tidemarkv1.Sample{}, map[string]*tidemarkv1.Allocation{}
+	for _, signal := range slices.Backward(s.signals) {
+		known := s.serviceOfLocked(signal.replica, signal.container)
+		if known == nil || s.awaitsCgroupLocked(signal) {
+			continue
+		}
+		if signal.killed != nil {
+			signal.decide()
+		}
+		name := known.allocation.GetService()
+		samples[signal] = &tidemarkv1.Sample{
+			Service: name, Replica: signal.replica.name, Metric: signal.metric, SampleTime: timestamppb.New(signal.time),
+			Value: float64(max(signal.value, 1)),
+		}
+		if a := s.unsent[name]; a != nil {
+			sizes[name] = a
+		}
+		if len(samples) == sizesPerCall {
+			s.wakeSignals()
+			break
+		}
+	}
+	return samples, sizes
+}
+
+// isUselessLocked reports whether a signal has no service, or is an OOM kill from before the first size that anybody knows. The
+// server would count that at a later limit.
+func (s *source) isUselessLocked(signal *signal) bool {
+	r := signal.replica
+	known := s.serviceOfLocked(r, signal.container)
+	if known == nil {
+		ref, _ := s.cluster.workloadOf(r.controller.Ref)
+		_, isChanging := s.cluster.changed[ref]
+		return !isChanging && time.Since(signal.seen) > ownerTimeout
+	}
+	return signal.metric == clickhouse.MetricMemoryKill && signal.value == 0 && !known.wasStored && signal.time.Before(r.limits.revisions[0].since)
+}
+
+func (s *source) awaitsCgroupLocked(signal *signal) bool {
+	if signal.killed == nil || signal.replica.limits.checked.After(signal.seen) || time.Since(signal.seen) > cgroupTimeout {
+		return false
+	}
+	if _, certain := signal.replica.limits.at(signal.container, signal.time); certain {
+		return false
+	}
+	if k := s.cluster.kubelets[signal.replica.node]; k != nil {
+		return k.err == nil
+	}
+	return time.Since(s.started) < firstScrapeGrace
+}
+
+func (s *source) addUsageLocked(r *replica, container int, at time.Time, usage map[string]float64) {
+	if s.SkipUsage {
+		return
+	}
+	for metric, value := range usage {
+		s.usage = append(s.usage, sample{r, container, metric, at.UnixMilli(), value})
+	}
+	if excess := len(s.usage) - maxUsage; excess > 0 {
+		s.usage = s.usage[excess:]
+		s.metrics.dropped.Add(float64(excess))
+	}
+}
+
+func (s *source) sendUsage(ctx context.Context) error {
+	for {
+		taken, batch := s.nextUsage()
+		if err := s.writeSamples(ctx, batch); err != nil {
+			s.mu.Lock()
+			s.usage = slices.Concat(taken, s.usage)
+			s.mu.Unlock()
+			return err
+		}
+		if len(taken) < samplesPerCall {
+			return nil
+		}
+	}
+}
+
+// nextUsage takes the oldest usage out of the buffer, and returns it with the messages for what belongs to a service.
+func (s *source) nextUsage() (taken []sample, batch []*tidemarkv1.Sample) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.refreshLocked()
+	n := min(len(s.usage), samplesPerCall)
+	taken, s.usage = s.usage[:n], s.usage[n:]
+	for _, u := range taken {
+		if known := s.serviceOfLocked(u.replica, u.container); known != nil {
+			batch = append(batch, &tidemarkv1.Sample{
+				Service: known.allocation.GetService(), Replica: u.replica.name, Metric: u.metric,
+				SampleTime: timestamppb.New(time.UnixMilli(u.unixMilli)), Value: u.value,
+			})
+		}
+	}
+	return taken, batch
+}
+
+func (s *source) writeSamples(ctx context.Context, batch []*tidemarkv1.Sample) error {
+	if len(batch) == 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, poll.CallTimeout)
+	defer cancel()
+	response, err := s.Server.WriteSamples(ctx, &tidemarkv1.WriteSamplesRequest{Samples: batch})
+	if err != nil {
+		return fmt.Errorf("write samples: %w", err)
+	}
+	for _, sent := range batch {
+		s.metrics.samples.WithLabelValues(sent.GetMetric()).Inc()
+	}
+	var warning error
+	if rejections := response.GetRejections(); len(rejections) > 0 {
+		s.metrics.dropped.Add(float64(len(rejections)))
+		warning = fmt.Errorf("the server rejects samples: %s", rejections[0].GetMessage())
+	}
+	s.Monitor.SetWarning("samples", warning)
+	return nil
+}

@@ -1,0 +1,170 @@
+// Package kubernetes is a source that reads a cluster directly: sizes and OOM kills from the API server, and usage from the
+// kubelets. It writes to the server's IngestService, and needs neither Prometheus nor access to ClickHouse.
+package kubernetes
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"sync"
+	"text/template"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/client-go/rest"
+
+	"github.com/tidemark-project/tidemark/clients/monitor"
+	"github.com/tidemark-project/tidemark/internal/kube"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+)
+
+// namespacesSeparator stands between the cluster and the namespaces in the name of a source.
+const namespacesSeparator = " in "
+
+// Config says what a source reads and where it writes. Cluster, Server and Logger are required.
+type Config struct {
+	Cluster     *rest.Config
+	ClusterName string
+	Namespaces  []string // default: all
+	ServiceName string   // a template; default: {{.Namespace}}/{{.Name}}
+
+	ScrapeInterval      time.Duration            // default: 15 seconds
+	SkipUsage           bool                     // another source writes usage; kubelets are still read for signals
+	KubeletAddressTypes []corev1.NodeAddressType // by preference; default: InternalIP, ExternalIP, Hostname
+	KubeletCAFile       string                   // default: the CA of the API server
+	KubeletInsecureTLS  bool
+
+	Server  tidemarkv1.IngestServiceClient
+	Monitor *monitor.Monitor // named by Name
+	Logger  *slog.Logger
+}
+
+// Name returns the name under which the source reports. It has a fingerprint of the cluster's CA, because the address of the
+// API server is the same inside most clusters.
+func (c *Config) Name() (string, error) {
+	const longestList = 100
+	cluster := rest.CopyConfig(c.Cluster)
+	if err := rest.LoadTLSFiles(cluster); err != nil {
+		return "", fmt.Errorf("read the certificates of the cluster: %w", err)
+	}
+	name := strings.TrimSpace("source kubernetes "+c.ClusterName) + " " + fingerprint(cmp.Or(string(cluster.CAData), cluster.Host))
+	switch list := strings.Join(c.scopes(), ","); {
+	case list == "":
+		return name, nil
+	case len(list) > longestList:
+		return name + namespacesSeparator + "namespaces " + fingerprint(list), nil
+	default:
+		return name + namespacesSeparator + list, nil
+	}
+}
+
+func fingerprint(text string) string {
+	return fmt.Sprintf("%.4x", sha256.Sum256([]byte(strings.TrimSpace(text))))
+}
+
+// scopes returns the namespaces to start informers for.
+func (c *Config) scopes() []string {
+	if len(c.Namespaces) == 0 || slices.Contains(c.Namespaces, corev1.NamespaceAll) {
+		return []string{corev1.NamespaceAll}
+	}
+	return slices.Compact(slices.Sorted(slices.Values(c.Namespaces)))
+}
+
+// source is a running source. Informers and scrapes change its state, and three loops send it: signals, sizes and usage each
+// have their own, so that an OOM kill never waits for bulk data.
+type source struct {
+	Config
+
+	name        string
+	serviceName *template.Template
+	started     time.Time
+	metrics     metrics
+	signaled    chan struct{}
+
+	mu        sync.Mutex             // guards everything below, and is never held during a call
+	informers map[string][]*informer // by scope
+	cluster   *cluster
+	groups    map[string]*group // by the name of the main service
+	names     map[kube.Ref]naming
+	stale     map[string]bool // groups to compute again
+	unsent    map[string]*tidemarkv1.Allocation
+	repeated  time.Time // when all sizes were last queued
+	signals   []*signal
+	usage     []sample
+}
+
+// Run reads the cluster until the context ends. It fails only for a bad configuration; outages and missing rights are reported
+// to the monitor and retried.
+func Run(ctx context.Context, config Config) error {
+	s, err := newSource(config)
+	if err != nil {
+		return err
+	}
+	kubelets, err := s.newKubeletClient()
+	if err != nil {
+		return err
+	}
+	nodes, err := s.newInformers()
+	if err != nil {
+		return err
+	}
+
+	var running sync.WaitGroup
+	defer running.Wait()
+	running.Go(func() { nodes.run(ctx) })
+	for _, informers := range s.informers {
+		for _, informer := range informers {
+			running.Go(func() { informer.run(ctx) })
+		}
+	}
+	running.Go(func() { s.scrapeKubelets(ctx, kubelets) })
+	s.send(ctx)
+	return nil
+}
+
+func newSource(config Config) (*source, error) {
+	config.ScrapeInterval = cmp.Or(config.ScrapeInterval, 15*time.Second)
+	if len(config.KubeletAddressTypes) == 0 {
+		config.KubeletAddressTypes = []corev1.NodeAddressType{corev1.NodeInternalIP, corev1.NodeExternalIP, corev1.NodeHostName}
+	}
+	name, err := config.Name()
+	if err != nil {
+		return nil, err
+	}
+	serviceName, err := kube.ParseServiceName(cmp.Or(config.ServiceName, "{{.Namespace}}/{{.Name}}"))
+	if err != nil {
+		return nil, fmt.Errorf("--service-name: %w", err)
+	}
+	return &source{
+		Config: config, name: name, serviceName: serviceName, started: time.Now(), metrics: newMetrics(config.Monitor),
+		signaled: make(chan struct{}, 1), informers: map[string][]*informer{}, cluster: newCluster(), groups: map[string]*group{},
+		names: map[kube.Ref]naming{}, stale: map[string]bool{}, unsent: map[string]*tidemarkv1.Allocation{},
+	}, nil
+}
+
+type metrics struct {
+	pods, failingKubelets prometheus.Gauge
+	samples               *prometheus.CounterVec
+	dropped               prometheus.Counter
+	scrapeSeconds         prometheus.Histogram
+}
+
+func newMetrics(m *monitor.Monitor) metrics {
+	const prefix = "tidemark_source_kubernetes_"
+	factory := m.Metrics()
+	return metrics{
+		pods:            factory.NewGauge(prometheus.GaugeOpts{Name: prefix + "pods", Help: "Pods that belong to a workload."}),
+		failingKubelets: factory.NewGauge(prometheus.GaugeOpts{Name: prefix + "failing_kubelets", Help: "Kubelets that cannot be scraped."}),
+		samples: factory.NewCounterVec(
+			prometheus.CounterOpts{Name: prefix + "samples_total", Help: "Samples that the server has received."}, []string{"metric"}),
+		dropped: factory.NewCounter(
+			prometheus.CounterOpts{Name: prefix + "dropped_samples_total", Help: "Samples that were rejected or did not fit the buffer."}),
+		scrapeSeconds: factory.NewHistogram(
+			prometheus.HistogramOpts{Name: prefix + "scrape_duration_seconds", Help: "Duration of scrapes of kubelets."}),
+	}
+}

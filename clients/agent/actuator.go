@@ -17,6 +17,21 @@ type Actuator interface {
 	Apply(ctx context.Context, r *tidemarkv1.Recommendation) (*tidemarkv1.Size, error)
 }
 
+// Controller is an Actuator that also looks after services between changes.
+//
+// A source may report the new size before a change has taken effect. The agent still calls ApplyWithLimits until the change
+// has an outcome, unless a newer recommendation has another target.
+type Controller interface {
+	Actuator
+	// ApplyWithLimits is called instead of Apply. It also returns the resulting limits, or nil if it does not know them.
+	ApplyWithLimits(ctx context.Context, r *tidemarkv1.Recommendation) (*tidemarkv1.Size, *tidemarkv1.Limits, error)
+	// Run works until ctx ends, whether or not the server can be reached.
+	Run(ctx context.Context, paused func() Pause) error
+	// Observe is called with every recommendation before it is applied, and with nil when a service is gone. It must not block.
+	// If it returns false, the agent ignores the service.
+	Observe(service string, r *tidemarkv1.Recommendation) bool
+}
+
 // Error is an error of an Actuator that says when to try again. After any other error the attempt is repeated with exponential
 // backoff of up to a minute.
 type Error struct {

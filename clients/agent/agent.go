@@ -9,19 +9,22 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
 	"k8s.io/client-go/util/workqueue"
 
+	"github.com/tidemark-project/tidemark/clients/monitor"
 	"github.com/tidemark-project/tidemark/clients/tidemark"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
 const (
-	// workers is how many first attempts are made at once, and how many repeated ones.
+	// workers is how many attempts of each kind are made at once: rescues, other first attempts, and retries.
 	workers = 8
 	// A failed attempt is repeated after a second, then two, and so on up to a minute.
 	minRetry = time.Second
@@ -42,26 +45,33 @@ type Config struct {
 	// Name is the name of the agent in its reports.
 	Name string
 	// MaxChangesPerMinute is the maximum number of services that begin to change within a minute; 0 for no limit.
+	// Services that are running out of memory are counted separately, so that no other change delays them.
 	MaxChangesPerMinute int
 	// StopFile is the path of a file that pauses the agent while it exists.
 	StopFile string
 	// DryRun is true if the actuator changes nothing. Then nothing is reported to the server.
 	DryRun bool
 	Logger *slog.Logger
+	// CheckRole makes Run fail before any change if the client's token may not report changes. A dry run does not check.
+	CheckRole bool
+	// Monitor gets the agent's metrics and readiness. It may be nil.
+	Monitor *monitor.Monitor
 }
 
 // Agent follows recommendations and applies them.
 type Agent struct {
 	Config
 
-	first     *workqueue.Typed[string]                     // services whose newest recommendation has not been tried
-	retries   workqueue.TypedRateLimitingInterface[string] // services whose newest recommendation has to be tried again
-	limit     limit                                        // of first attempts
-	reports   *reports
-	sizes     *sizes
-	paused    atomic.Bool               // by TogglePause
-	awaySince atomic.Pointer[time.Time] // when the server was lost; nil while it is there
-	wasPaused atomic.Bool               // what isPaused returned last
+	first      *workqueue.Typed[string]                     // services whose newest recommendation has not been tried
+	rescues    *workqueue.Typed[string]                     // the same for services that are running out of memory
+	retries    workqueue.TypedRateLimitingInterface[string] // services whose newest recommendation has to be tried again
+	controller Controller                                   // nil if the actuator is not one
+	attempts   *prometheus.CounterVec
+	reports    *reports
+	sizes      *sizes
+	paused     atomic.Bool               // by TogglePause
+	awaySince  atomic.Pointer[time.Time] // when the server was lost; nil while it is there
+	wasPaused  atomic.Bool               // what isPaused returned last
 
 	mu       sync.Mutex
 	services map[string]*service // those that have to change, by name
@@ -69,9 +79,9 @@ type Agent struct {
 
 // service is a service that has to change.
 type service struct {
-	recommendation *tidemarkv1.Recommendation // the newest; nil when there is nothing left to do
-	tried          bool                       // true: it waits in Agent.retries; false: in Agent.first
-	busy           bool                       // an attempt is under way, perhaps with an older recommendation
+	recommendation *tidemarkv1.Recommendation       // the newest; nil when there is nothing left to do
+	queue          workqueue.TypedInterface[string] // where it waits; its entries in other queues are stale
+	busy           bool                             // an attempt is under way, perhaps with an older recommendation
 	reported       *tidemarkv1.ReportScalingRequest
 }
 
@@ -81,11 +91,13 @@ func New(config Config) *Agent {
 		Config: config,
 		retries: workqueue.NewTypedRateLimitingQueue(
 			workqueue.NewTypedItemExponentialFailureRateLimiter[string](minRetry, maxRetry)),
-		limit:    newLimit(config.MaxChangesPerMinute),
+		rescues:  workqueue.NewTyped[string](),
 		reports:  newReports(config.Client, config.Logger),
 		services: make(map[string]*service),
 	}
 	a.first = workqueue.NewTypedWithConfig(workqueue.TypedQueueConfig[string]{Queue: newGrowthFirst(a.grows)})
+	a.controller, _ = config.Actuator.(Controller)
+	a.registerMetrics()
 	sizer, _ := config.Actuator.(Sizer)
 	if config.DryRun {
 		sizer = nil
@@ -106,14 +118,20 @@ func (a *Agent) Run(ctx context.Context) error {
 	}()
 
 	group, ctx := errgroup.WithContext(ctx)
+	if a.controller != nil {
+		group.Go(func() error { return a.controller.Run(ctx, a.pauseReason) })
+	}
+	firstLimit, rescueLimit := newLimit(a.MaxChangesPerMinute), newLimit(a.MaxChangesPerMinute)
 	for range workers {
-		group.Go(func() error { return a.workFirst(ctx) })
+		group.Go(func() error { return a.workFirst(ctx, a.first, firstLimit) })
+		group.Go(func() error { return a.workFirst(ctx, a.rescues, rescueLimit) })
 		group.Go(func() error { return a.workRetries(ctx) })
 	}
 	group.Go(func() error { return a.sizes.run(ctx) })
 	group.Go(func() error {
 		<-ctx.Done()
 		a.first.ShutDown()
+		a.rescues.ShutDown()
 		a.retries.ShutDown()
 		a.sizes.queue.ShutDown()
 		return nil
@@ -130,6 +148,11 @@ func (a *Agent) Run(ctx context.Context) error {
 
 // follow keeps the newest recommendation of each service that has to change.
 func (a *Agent) follow(ctx context.Context) error {
+	if a.CheckRole && !a.DryRun {
+		if err := a.checkRole(ctx); err != nil {
+			return err
+		}
+	}
 	for event, err := range a.Client.Watch(ctx, a.Filter) {
 		switch {
 		case err != nil:
@@ -140,31 +163,44 @@ func (a *Agent) follow(ctx context.Context) error {
 			a.update(event.Removed, nil)
 		case event.Synced:
 			a.awaySince.Store(nil)
+			a.Monitor.SetReady()
 			a.Logger.InfoContext(ctx, "following the recommendations")
 		case event.Interrupted != nil:
-			now := time.Now()
-			a.awaySince.Store(&now)
-			a.Logger.WarnContext(ctx, "the server cannot be reached; trying again", "error", event.Interrupted)
+			a.setAway(ctx, event.Interrupted)
 		}
 	}
 	return nil
 }
 
+// setAway records that the server cannot be reached.
+func (a *Agent) setAway(ctx context.Context, err error) {
+	if a.awaySince.CompareAndSwap(nil, new(time.Now())) {
+		a.Logger.WarnContext(ctx, "the server cannot be reached; trying again", "error", err)
+	}
+}
+
 // update replaces the recommendation of a service; nil when the service is gone.
 func (a *Agent) update(name string, r *tidemarkv1.Recommendation) {
+	if a.controller != nil && !a.controller.Observe(name, r) {
+		r = nil
+	}
 	if wantsChange(r) {
 		a.sizes.watch(name, nil)
 	} else {
 		a.sizes.watch(name, r)
+		if a.confirmsChange(r) {
+			return
+		}
 		r = nil
 	}
+	queue := a.firstQueue(r)
 	a.mu.Lock()
 	s := a.services[name]
 	if s == nil {
 		s = &service{}
 		a.services[name] = s
 	}
-	s.recommendation, s.tried, s.reported = r, false, nil
+	s.recommendation, s.queue, s.reported = r, queue, nil
 	if r == nil && !s.busy {
 		delete(a.services, name)
 	}
@@ -172,8 +208,26 @@ func (a *Agent) update(name string, r *tidemarkv1.Recommendation) {
 
 	a.retries.Forget(name)
 	if r != nil {
-		a.first.Add(name)
+		queue.Add(name)
 	}
+}
+
+// confirmsChange reports whether a recommendation's current size is the target of a change that a Controller has begun.
+func (a *Agent) confirmsChange(r *tidemarkv1.Recommendation) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	s := a.services[r.GetService()]
+	return a.controller != nil && s != nil && s.queue == a.retries && !differs(r.GetCurrent(), s.recommendation.GetTarget())
+}
+
+// firstQueue returns where a recommendation waits for its first attempt.
+func (a *Agent) firstQueue(r *tidemarkv1.Recommendation) *workqueue.Typed[string] {
+	isUrgent := slices.Contains(r.GetTriggers(), tidemarkv1.Trigger_TRIGGER_SIGNAL) ||
+		slices.ContainsFunc(r.GetReasons(), func(reason *tidemarkv1.Reason) bool { return reason.GetCode() == "KILLED_FOR_MEMORY" })
+	if isUrgent && r.GetTarget().GetMemoryBytes() > r.GetCurrent().GetMemoryBytes() {
+		return a.rescues
+	}
+	return a.first
 }
 
 // wantsChange reports whether a service has to get another size, and has not got it already.
@@ -209,25 +263,25 @@ func growsBy(r *tidemarkv1.Recommendation) bool {
 // workFirst makes first attempts within the limit. It waits for the limit before it takes a service from the queue, so that it
 // gets the most urgent one. It pauses after each service that shrinks: if the whole limit was used at once, the next service to
 // grow would wait for a minute.
-func (a *Agent) workFirst(ctx context.Context) error {
+func (a *Agent) workFirst(ctx context.Context, queue *workqueue.Typed[string], limit limit) error {
 	for {
-		if err := a.limit.take(ctx); err != nil {
+		if err := limit.take(ctx); err != nil {
 			return err
 		}
-		name, err := a.next(ctx, a.first)
+		name, err := a.next(ctx, queue)
 		if err != nil {
 			return err
 		}
-		r := a.begin(name, false)
+		r := a.begin(name, queue)
 		if r != nil {
-			a.limit.use()
+			limit.use()
 			a.apply(ctx, r)
 		} else {
-			a.limit.giveBack()
+			limit.giveBack()
 		}
-		a.first.Done(name)
+		queue.Done(name)
 		if r != nil && !growsBy(r) {
-			a.limit.pause(ctx)
+			limit.pause(ctx)
 		}
 	}
 }
@@ -239,7 +293,7 @@ func (a *Agent) workRetries(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if r := a.begin(name, true); r != nil {
+		if r := a.begin(name, a.retries); r != nil {
 			a.apply(ctx, r)
 		}
 		a.retries.Done(name)
@@ -261,21 +315,21 @@ func (a *Agent) next(ctx context.Context, queue workqueue.TypedInterface[string]
 	}
 }
 
-// begin returns what to apply to a service, or nil if another worker changes it or it waits in the other queue.
-func (a *Agent) begin(name string, tried bool) *tidemarkv1.Recommendation {
+// begin returns what to apply to a service, or nil if another worker changes it or it waits in another queue.
+func (a *Agent) begin(name string, queue workqueue.TypedInterface[string]) *tidemarkv1.Recommendation {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	s := a.services[name]
-	if s == nil || s.busy || s.tried != tried {
+	if s == nil || s.busy || s.queue != queue {
 		return nil
 	}
-	s.busy, s.tried = true, true
+	s.busy, s.queue = true, a.retries
 	return s.recommendation
 }
 
 // apply makes one attempt, reports its outcome, and queues the next attempt if one is needed.
 func (a *Agent) apply(ctx context.Context, r *tidemarkv1.Recommendation) {
-	size, err := a.Actuator.Apply(ctx, r)
+	size, limits, err := a.callActuator(ctx, r)
 	if err != nil && ctx.Err() != nil {
 		return // the next agent tries again
 	}
@@ -283,10 +337,11 @@ func (a *Agent) apply(ctx context.Context, r *tidemarkv1.Recommendation) {
 		size = r.GetTarget()
 	}
 	outcome, message, retryAfter := explain(err)
+	a.attempts.WithLabelValues(outcomeLabel(outcome)).Inc()
 	final := outcome == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_APPLIED ||
 		outcome == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_REFUSED && retryAfter == 0
 	report := &tidemarkv1.ReportScalingRequest{
-		Service: r.GetService(), Revision: r.GetRevision(), Outcome: outcome, Size: size, Message: message, Agent: a.Name,
+		Service: r.GetService(), Revision: r.GetRevision(), Outcome: outcome, Size: size, Limits: limits, Message: message, Agent: a.Name,
 	}
 
 	isNews, isCurrent := a.finish(r, report, final)
@@ -307,6 +362,14 @@ func (a *Agent) apply(ctx context.Context, r *tidemarkv1.Recommendation) {
 	}
 }
 
+func (a *Agent) callActuator(ctx context.Context, r *tidemarkv1.Recommendation) (*tidemarkv1.Size, *tidemarkv1.Limits, error) {
+	if a.controller != nil {
+		return a.controller.ApplyWithLimits(ctx, r)
+	}
+	size, err := a.Actuator.Apply(ctx, r)
+	return size, nil, err
+}
+
 // finish ends an attempt. The outcome is news unless the previous attempt had the same one. The recommendation is current unless
 // there is a newer one, which is tried next.
 func (a *Agent) finish(r *tidemarkv1.Recommendation, report *tidemarkv1.ReportScalingRequest, final bool) (isNews, isCurrent bool) {
@@ -325,7 +388,7 @@ func (a *Agent) finish(r *tidemarkv1.Recommendation, report *tidemarkv1.ReportSc
 	a.mu.Unlock()
 
 	if newest != nil && !isCurrent {
-		a.first.Add(r.GetService())
+		a.firstQueue(newest).Add(r.GetService())
 	}
 	return isNews, isCurrent
 }

@@ -28,7 +28,8 @@ const (
 
 // Exec runs a program for each recommendation, which is one line of JSON on its standard input. The target is also in its
 // environment: TIDEMARK_TARGET_SERVICE, _CPU_MILLIS, _MEMORY_BYTES and _REPLICAS, without what is not known, and without replicas
-// that do not change.
+// that do not change. So are its limits, _CPU_LIMIT_MILLIS and _MEMORY_LIMIT_BYTES, if it has any, and its workload: _CLUSTER,
+// _NAMESPACE, _KIND, _WORKLOAD, _CONTAINER and _UID.
 //
 // Exit status 0 means that the service has its target, 75 that the program must run again later, and 77 that the recommendation
 // is refused for good. After any other status the program is run again. The end of its standard error is reported.
@@ -93,25 +94,40 @@ func targetVariables(r *tidemarkv1.Recommendation) []string {
 	if replicas := target.GetReplicas(); replicas > 0 && replicas != r.GetCurrent().GetReplicas() {
 		variables = append(variables, fmt.Sprintf("TIDEMARK_TARGET_REPLICAS=%d", replicas))
 	}
+	if cpu := r.GetTargetLimits().GetCpuMillis(); cpu > 0 {
+		variables = append(variables, fmt.Sprintf("TIDEMARK_TARGET_CPU_LIMIT_MILLIS=%d", cpu))
+	}
+	if memory := r.GetTargetLimits().GetMemoryBytes(); memory > 0 {
+		variables = append(variables, fmt.Sprintf("TIDEMARK_TARGET_MEMORY_LIMIT_BYTES=%d", memory))
+	}
+	w := r.GetWorkload()
+	for name, value := range map[string]string{
+		"CLUSTER": w.GetCluster(), "NAMESPACE": w.GetNamespace(), "KIND": w.GetKind(), "WORKLOAD": w.GetName(),
+		"CONTAINER": w.GetContainer(), "UID": w.GetUid(),
+	} {
+		if value != "" {
+			variables = append(variables, "TIDEMARK_TARGET_"+name+"="+value)
+		}
+	}
 	return variables
 }
 
 // tail keeps the end of what is written to it.
-type tail struct{ bytes.Buffer }
+type tail struct{ kept bytes.Buffer }
 
 // Write implements io.Writer.
 func (t *tail) Write(p []byte) (int, error) {
 	const most = 500
-	n, err := t.Buffer.Write(p)
-	if surplus := t.Len() - most; surplus > 0 {
-		t.Next(surplus)
+	n, err := t.kept.Write(p)
+	if surplus := t.kept.Len() - most; surplus > 0 {
+		t.kept.Next(surplus)
 	}
 	return n, err
 }
 
 // text returns what was kept, to be put behind an error.
 func (t *tail) text() string {
-	text := strings.TrimSpace(strings.ToValidUTF8(t.String(), ""))
+	text := strings.TrimSpace(strings.ToValidUTF8(t.kept.String(), ""))
 	if text == "" {
 		return ""
 	}

@@ -8,6 +8,17 @@ import (
 	"time"
 )
 
+// Pause is why an agent changes nothing.
+type Pause string
+
+// The reasons for a pause.
+const (
+	NotPaused        Pause = ""
+	PausedByToggle   Pause = "told to pause"
+	PausedByStopFile Pause = "there is a stop file"
+	PausedByOutage   Pause = "the server is away"
+)
+
 // TogglePause pauses the agent, or resumes it. Attempts in progress are finished. When it resumes, it applies the newest
 // recommendations.
 func (a *Agent) TogglePause() {
@@ -35,7 +46,7 @@ func (a *Agent) waitWhilePaused(ctx context.Context) error {
 // isPaused reports whether nothing may be changed, and logs when that changes.
 func (a *Agent) isPaused(ctx context.Context) bool {
 	reason := a.pauseReason()
-	isPaused := reason != ""
+	isPaused := reason != NotPaused
 	if a.wasPaused.Swap(isPaused) != isPaused {
 		if isPaused {
 			a.Logger.WarnContext(ctx, "paused: nothing is changed", "reason", reason)
@@ -47,15 +58,15 @@ func (a *Agent) isPaused(ctx context.Context) bool {
 }
 
 // pauseReason returns why nothing may be changed, or nothing. A stop file that cannot be checked pauses.
-func (a *Agent) pauseReason() string {
+func (a *Agent) pauseReason() Pause {
 	if a.paused.Load() {
-		return "told to pause"
+		return PausedByToggle
 	}
 	if _, err := os.Stat(a.StopFile); a.StopFile != "" && !errors.Is(err, fs.ErrNotExist) {
-		return "there is a stop file"
+		return PausedByStopFile
 	}
 	if since := a.awaySince.Load(); since != nil && time.Since(*since) > maxAbsence {
-		return "the server is away"
+		return PausedByOutage
 	}
-	return ""
+	return NotPaused
 }

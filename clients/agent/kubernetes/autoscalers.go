@@ -69,8 +69,8 @@ func (c *change) keepAutoscaled() (refusal error) {
 		var measure corev1.ResourceName
 		if metric.Resource != nil && metric.Resource.Target.AverageUtilization != nil {
 			measure = metric.Resource.Name
-		} else if metric.ContainerResource != nil && metric.ContainerResource.Target.AverageUtilization != nil {
-			measure = metric.ContainerResource.Name
+		} else if one := metric.ContainerResource; one != nil && one.Container == c.container && one.Target.AverageUtilization != nil {
+			measure = one.Name
 		}
 		kept := &tidemarkv1.Size{}
 		switch {

@@ -1,21 +1,22 @@
 // Package kubernetes resizes StatefulSets and Deployments.
 //
 // CPU and memory are changed in place. Pods that shrink or restart do so one at a time. Where resizing in place is not possible,
-// the pod template is changed, if the recommendation allows restarts. Limits keep their ratio to the requests. The number of
-// replicas is changed if the recommendation changes it.
+// the pod template is changed, if the recommendation allows restarts. The number of replicas is
+// changed if the recommendation changes it.
 //
 // Every call of Apply reads the state of the cluster, takes one step and returns; the agent calls again until the sizes match.
 // No state is kept between calls, so after a restart the agent continues where it left off.
 //
-// After pods were resized in place, the template keeps its old size, as changing it would restart them. A new pod has the size
-// of the template until the agent notices it and tells the server (Size).
+// After pods were resized in place, the template keeps its old size, as changing it would restart them. The size is noted on
+// the workload instead. A Controller gives it to new pods, and repairs resizes that did not take. With an Actuator alone, a new
+// pod has the size of the template until the agent notices it and tells the server (Size).
 package kubernetes
 
 import (
 	"context"
 	"fmt"
 	"log/slog"
-	"strings"
+	"slices"
 	"time"
 
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
@@ -24,6 +25,8 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/tidemark-project/tidemark/clients/agent"
+	"github.com/tidemark-project/tidemark/internal/apiconv"
+	"github.com/tidemark-project/tidemark/internal/kube"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -43,10 +46,10 @@ const (
 type Actuator struct {
 	Client kubernetes.Interface
 	// Workload is the namespace and name of a service's workload, with {tenant} and {name} for the parts of the service's
-	// key. By default it is "{tenant}/{name}".
+	// key. By default it is the recommendation's workload, or "{tenant}/{name}" if that is absent.
 	Workload string
 	// Container is resized where there are several and the pod template does not say which is the service, by the annotation
-	// kubectl.kubernetes.io/default-container.
+	// kubectl.kubernetes.io/default-container. The container of a recommendation's workload takes precedence.
 	Container string
 	// ForceConflicts changes a template or a number of replicas also where somebody else has set it, such as helm or an
 	// operator.
@@ -60,66 +63,106 @@ type Actuator struct {
 type change struct {
 	*Actuator
 
+	controller     *Controller     // nil if the Actuator is used alone
+	state          *containerState // likewise
 	recommendation *tidemarkv1.Recommendation
 	workload       *workload
 	container      string
-	pods           []corev1.Pod
+	note           *kube.Note                             // nil if there is none, or it is void
+	pods           []corev1.Pod                           // those that have the container and are not about to go
+	otherPods      int                                    // those that are terminating or lack the container
 	autoscaler     *autoscalingv2.HorizontalPodAutoscaler // nil if there is none
 }
 
 // Apply takes the next step towards the target of a recommendation. It succeeds when nothing is left to do.
 func (a *Actuator) Apply(ctx context.Context, r *tidemarkv1.Recommendation) (*tidemarkv1.Size, error) {
+	if err := a.checkCluster(r); err != nil {
+		return nil, err
+	}
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
-	c, err := a.inspect(ctx, r)
+	c, err := a.inspect(ctx, a, r)
 	if err != nil {
 		return nil, err
 	}
+	size, _, err := c.apply(ctx)
+	return size, err
+}
+
+// apply takes the next step. If none is left, it returns what the service has.
+func (c *change) apply(ctx context.Context) (*tidemarkv1.Size, *tidemarkv1.Limits, error) {
+	r := c.recommendation
 	if err := c.step(ctx); err != nil {
-		return nil, fmt.Errorf("%s: %w", c.workload, err)
+		return nil, nil, fmt.Errorf("%s: %w", c.workload, err)
 	}
-	return &tidemarkv1.Size{
-		CpuMillis: r.GetTarget().GetCpuMillis(), MemoryBytes: r.GetTarget().GetMemoryBytes(), Replicas: c.workload.replicas,
-	}, nil
+	size := &tidemarkv1.Size{CpuMillis: r.GetTarget().GetCpuMillis(), MemoryBytes: r.GetTarget().GetMemoryBytes(), Replicas: c.workload.replicas}
+	for i := range c.pods {
+		if has := c.resourcesOf(&c.pods[i]); hasSize(has, size) {
+			return size, limitsOf(has), nil
+		}
+	}
+	return size, nil, nil
 }
 
 // Size returns what a service has, or nil if it has no pods. If its pods differ, it has what the smallest one has.
 func (a *Actuator) Size(ctx context.Context, service string) (*tidemarkv1.Size, error) {
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
-	c, err := a.inspect(ctx, &tidemarkv1.Recommendation{Service: service})
+	c, err := a.inspect(ctx, a, &tidemarkv1.Recommendation{Service: service})
 	if err != nil {
 		return nil, err
 	}
+	return c.smallestSize(), nil
+}
+
+func (c *change) smallestSize() *tidemarkv1.Size {
 	if len(c.pods) == 0 {
-		return nil, nil
+		return nil
 	}
-	size := sizeOf(c.containerOf(&c.pods[0]).Resources)
+	size := sizeOf(c.resourcesOf(&c.pods[0]))
 	for i := range c.pods {
-		one := sizeOf(c.containerOf(&c.pods[i]).Resources)
+		one := sizeOf(c.resourcesOf(&c.pods[i]))
 		size.CpuMillis, size.MemoryBytes = min(size.CpuMillis, one.CpuMillis), min(size.MemoryBytes, one.MemoryBytes)
 	}
 	size.Replicas = c.workload.replicas
-	return size, nil
+	return size
 }
 
 // inspect reads the workload and the pods of a service. It returns an error if the agent must not change them.
-func (a *Actuator) inspect(ctx context.Context, r *tidemarkv1.Recommendation) (*change, error) {
-	w, err := a.findWorkload(ctx, r.GetService())
+func (a *Actuator) inspect(ctx context.Context, from reader, r *tidemarkv1.Recommendation) (*change, error) {
+	w, err := findWorkload(ctx, from, a.locate(r))
 	if err != nil {
 		return nil, err
 	}
-	c := &change{Actuator: a, recommendation: r, workload: w}
-	if err = w.checkOwnership(r.GetService()); err == nil {
-		c.container, err = w.chooseContainer(a.Container)
-	}
-	if err == nil {
-		c.pods, err = c.listPods(ctx)
-	}
+	container, err := a.containerFor(w, r)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", w, err)
 	}
+	pods, err := from.listPods(ctx, w)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", w, err)
+	}
+	c := a.newChange(w, container, pods, r)
+	if len(c.pods) == 0 && c.templateContainer() == nil {
+		return nil, refuse("%s: it has no container %q", w, container)
+	}
 	return c, nil
+}
+
+func (a *Actuator) newChange(w *workload, container string, pods []corev1.Pod, r *tidemarkv1.Recommendation) *change {
+	c := &change{Actuator: a, recommendation: r, workload: w, container: container, note: w.noteOf(container)}
+	for i := range pods {
+		switch pod := &pods[i]; {
+		case !w.owns(pod) || pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed:
+		case pod.DeletionTimestamp != nil || c.containerOf(pod) == nil:
+			c.otherPods++
+		default:
+			c.pods = append(c.pods, *pod)
+		}
+	}
+	// The pod that was killed last goes first.
+	slices.SortStableFunc(c.pods, func(x, y corev1.Pod) int { return killTime(c.statusOf(&y)).Compare(killTime(c.statusOf(&x))) })
+	return c
 }
 
 // step takes the next step. It never reduces the capacity below the lower one of the old and the new size.
@@ -127,12 +170,19 @@ func (c *change) step(ctx context.Context) error {
 	if err := c.findAutoscaler(ctx); err != nil {
 		return err
 	}
+	c.roundCPU()
 	refusal := c.keepAutoscaled()
 	grew, err := c.grow(ctx)
 	if err != nil {
 		return err
 	}
-	if err := c.workload.checkQuiet(); err != nil {
+	if err := c.restore(ctx); err != nil {
+		return err
+	}
+	if err := c.noteTarget(ctx); err != nil {
+		return err
+	}
+	if err := c.checkQuiet(); err != nil {
 		return err
 	}
 	replicas := c.replicas()
@@ -156,10 +206,15 @@ func (c *change) step(ctx context.Context) error {
 // replicas returns how many there should be. If the recommendation does not change them, that is the current number.
 func (c *change) replicas() int32 {
 	has, gets := c.recommendation.GetCurrent().GetReplicas(), c.recommendation.GetTarget().GetReplicas()
-	if gets == 0 || gets == has {
+	if gets == 0 || gets == has || isSidecar(c.recommendation) {
 		return c.workload.replicas
 	}
 	return gets
+}
+
+func isSidecar(r *tidemarkv1.Recommendation) bool {
+	_, ok := apiconv.MainService(r.GetService(), r.GetWorkload())
+	return ok
 }
 
 // addsReplicasFirst reports whether new replicas have to be there before the others change: because those get smaller, or
@@ -169,7 +224,7 @@ func (c *change) addsReplicasFirst() bool {
 		return true
 	}
 	for i := range c.pods {
-		if shrinks(c.containerOf(&c.pods[i]).Resources, c.recommendation.GetTarget()) {
+		if shrinks(c.resourcesOf(&c.pods[i]), c.targetOf(&c.pods[i])) {
 			return true
 		}
 	}
@@ -212,15 +267,4 @@ func refuse(format string, args ...any) error {
 	return &agent.Error{
 		Err: fmt.Errorf(format, args...), Outcome: tidemarkv1.ScalingOutcome_SCALING_OUTCOME_REFUSED, RetryAfter: refused,
 	}
-}
-
-// locate returns the namespace and the name of a service's workload.
-func (a *Actuator) locate(service string) (namespace, name string) {
-	pattern := a.Workload
-	if pattern == "" {
-		pattern = "{tenant}/{name}"
-	}
-	tenant, rest, _ := strings.Cut(service, "/")
-	namespace, name, _ = strings.Cut(strings.NewReplacer("{tenant}", tenant, "{name}", rest).Replace(pattern), "/")
-	return namespace, name
 }

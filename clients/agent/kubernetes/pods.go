@@ -1,9 +1,9 @@
 package kubernetes
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
-	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -17,54 +17,25 @@ import (
 // maxDeferral is how long a pod may wait for room on its node before it is replaced, if that is allowed.
 const maxDeferral = 5 * time.Minute
 
-// listPods returns the pods of the workload that are not about to go.
-func (c *change) listPods(ctx context.Context) ([]corev1.Pod, error) {
-	list, err := c.Client.CoreV1().Pods(c.workload.Namespace).List(ctx, metav1.ListOptions{
-		LabelSelector: metav1.FormatLabelSelector(c.workload.selector),
-	})
-	if err != nil {
-		return nil, err
-	}
-	return slices.DeleteFunc(list.Items, func(pod corev1.Pod) bool {
-		isOver := pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed
-		return pod.DeletionTimestamp != nil || isOver || !c.workload.owns(&pod) || c.containerOf(&pod) == nil
-	}), nil
-}
-
-// owns reports whether the workload makes a pod, which a Deployment does by way of a ReplicaSet.
-func (w *workload) owns(pod *corev1.Pod) bool {
-	owner := metav1.GetControllerOfNoCopy(pod)
-	if owner == nil {
-		return false
-	}
-	return owner.UID == w.UID || w.kind == "Deployment" && owner.Name == w.Name+"-"+pod.Labels["pod-template-hash"]
-}
-
-// containerOf returns the container of a pod that is the service.
-func (c *change) containerOf(pod *corev1.Pod) *corev1.Container {
-	for i := range pod.Spec.Containers {
-		if pod.Spec.Containers[i].Name == c.container {
-			return &pod.Spec.Containers[i]
-		}
-	}
-	return nil
-}
-
 // grow gives pods more in place, whatever the state of the others and of a rollout: that harms nobody, and may be what a rollout
 // waits for. It reports whether it did, without an error only in a dry run.
 func (c *change) grow(ctx context.Context) (bool, error) {
-	isQuiet := c.workload.checkQuiet() == nil
+	isQuiet := c.checkQuiet() == nil
+	mayShrink := isQuiet && c.checkScaleDown() == nil
 	var impossible error
 	for i := range c.pods {
-		pod, size := &c.pods[i], c.recommendation.GetTarget()
-		if isReady(pod) || !isQuiet { // otherwise it has nothing to lose
-			size = growth(c.containerOf(pod).Resources, size)
+		pod, size := &c.pods[i], c.targetOf(&c.pods[i])
+		if c.isDown(pod) && limitsOf(c.resourcesOf(pod)).GetCpuMillis() > 0 && c.recommendation.GetWorkload() != nil {
+			size.CpuMillis = 0 // the pod's cgroup would keep its CPU limit, and a nudge repairs only memory
 		}
-		if pod.Spec.NodeName == "" && !hasSize(c.containerOf(pod).Resources, growth(c.containerOf(pod).Resources, size)) {
+		if isReady(pod) || !mayShrink { // otherwise it has nothing to lose
+			size = growth(c.resourcesOf(pod), size)
+		}
+		if pod.Spec.NodeName == "" && !hasSize(c.resourcesOf(pod), growth(c.resourcesOf(pod), size)) {
 			continue // with more it would fit on fewer nodes
 		}
 		restarts := c.restartReason(pod, size) != ""
-		if hasSize(c.containerOf(pod).Resources, size) || restarts && (isReady(pod) || c.checkRestart("") != nil) {
+		if hasSize(c.resourcesOf(pod), size) || restarts && (isReady(pod) || c.checkRestart("") != nil) {
 			continue
 		}
 		err := c.resizePod(ctx, pod, size, atOnce)
@@ -84,27 +55,56 @@ func (c *change) resize(ctx context.Context) error {
 	if c.workload.rollingOut { // by the agent itself
 		return c.rollOut(ctx, "its template was changed before")
 	}
-	target := c.recommendation.GetTarget()
 	var next *corev1.Pod
 	for i := range c.pods {
 		if err := c.checkResize(ctx, &c.pods[i]); err != nil {
 			return err
 		}
-		if next == nil && !hasSize(c.containerOf(&c.pods[i]).Resources, target) {
+		if next == nil && !hasSize(c.resourcesOf(&c.pods[i]), c.targetOf(&c.pods[i])) {
 			next = &c.pods[i]
 		}
 	}
 	if next == nil {
-		return c.updateTemplate(ctx)
+		return c.finish(ctx)
 	}
-	if ready := c.countReady(); ready < int(c.workload.replicas) {
-		return wait(soon, "only %d of its %d replicas are ready: pods are not resized until all are", ready, c.workload.replicas)
+	if err := c.checkScaleDown(); err != nil {
+		return err
 	}
-	err := c.resizePod(ctx, next, target, soon)
+	if err := c.checkSteady(); err != nil {
+		return err
+	}
+	err := c.resizePod(ctx, next, c.targetOf(next), soon)
 	if isImpossibleInPlace(err) {
 		return c.rollOut(ctx, err.Error())
 	}
 	return err
+}
+
+// checkSteady returns an error unless all replicas are ready and no container of theirs is being resized.
+func (c *change) checkSteady() error {
+	if ready := c.countReady(); ready < int(c.workload.replicas) {
+		return wait(soon, "only %d of its %d replicas are ready: pods are not resized until all are", ready, c.workload.replicas)
+	}
+	for i := range c.pods {
+		if isResizing(&c.pods[i]) {
+			return wait(soon, "the pod %s is being resized", c.pods[i].Name)
+		}
+	}
+	return nil
+}
+
+// finish ends a change when the kubelets report the size for all pods.
+func (c *change) finish(ctx context.Context) error {
+	for i := range c.pods {
+		if state, ok := c.staleCgroup(&c.pods[i]); ok {
+			delay := min(later, max(soon, time.Since(state.since)/4))
+			return wait(delay, "the pod %s was resized while it was down, and the new memory limit is not in force yet", c.pods[i].Name)
+		}
+	}
+	if err := c.endRollout(ctx); err != nil {
+		return err
+	}
+	return c.updateTemplate(ctx)
 }
 
 // resizePod asks for another size of a pod in place, unless that is impossible (isImpossibleInPlace). The next step follows after
@@ -120,31 +120,41 @@ func (c *change) resizePod(ctx context.Context, pod *corev1.Pod, size *tidemarkv
 			}
 		}
 	}
-	from := c.containerOf(pod).Resources
-	to := resized(from, size)
-	now, err := c.patchPod(ctx, pod, to)
+	from := c.resourcesOf(pod)
+	to := resized(from, size, c.recommendation.GetTargetLimits())
+	err := c.patchPod(ctx, pod, c.container, to)
 	if apierrors.IsNotFound(err) {
 		return wait(soon, "resize the pod %s: it is gone, or the API server is older than Kubernetes 1.33: %w", pod.Name, err)
 	}
 	if err != nil {
 		return err
 	}
-	if !hasSize(c.containerOf(now).Resources, size) {
+	if !hasSize(c.resourcesOf(pod), size) {
 		return refuse("the pod %s did not get the requested size: a webhook changed it", pod.Name)
+	}
+	if err := c.noteResize(ctx, pod, from); err != nil {
+		return err
 	}
 	return c.changed(ctx, delay, "resized the pod %s in place: %s", pod.Name, describe(from, to))
 }
 
-func (c *change) patchPod(ctx context.Context, pod *corev1.Pod, to corev1.ResourceRequirements) (*corev1.Pod, error) {
+// patchPod resizes a container, and updates pod with the answer.
+func (c *change) patchPod(ctx context.Context, pod *corev1.Pod, container string, to corev1.ResourceRequirements) error {
+	field, _ := containerPath(&pod.Spec, container)
 	patch, err := json.Marshal(map[string]any{
 		"metadata": map[string]any{"uid": pod.UID},
-		"spec":     map[string]any{"containers": []any{map[string]any{"name": c.container, "resources": to}}},
+		"spec":     map[string]any{field: []any{map[string]any{"name": container, "resources": to}}},
 	})
 	if err != nil {
-		return nil, err
+		return err
 	}
 	options := metav1.PatchOptions{FieldManager: fieldManager, DryRun: c.dryRun()}
-	return c.Client.CoreV1().Pods(pod.Namespace).Patch(ctx, pod.Name, types.StrategicMergePatchType, patch, options, "resize")
+	patched, err := c.Client.CoreV1().Pods(pod.Namespace).Patch(ctx, pod.Name, types.StrategicMergePatchType, patch, options, "resize")
+	if err != nil {
+		return err
+	}
+	*pod = *patched
+	return nil
 }
 
 // isImpossibleInPlace reports whether the API server refuses a resize that a new pod could have.
@@ -154,7 +164,7 @@ func isImpossibleInPlace(err error) bool {
 
 // checkResize returns nil if the kubelet has given a pod what it asks for.
 func (c *change) checkResize(ctx context.Context, pod *corev1.Pod) error {
-	if err := c.checkRoom(ctx, pod); err != nil {
+	if err := checkScheduled(pod); err != nil {
 		return err
 	}
 	pending := conditionOf(pod, corev1.PodResizePending)
@@ -167,13 +177,15 @@ func (c *change) checkResize(ctx context.Context, pod *corev1.Pod) error {
 		}
 		return wait(later, "the node of the pod %s has no room at the moment: %s", pod.Name, pending.Message)
 	}
+	if c.cannotLowerLimit(pod) {
+		return c.keepLimit(ctx, pod)
+	}
 	has := c.statusOf(pod).Resources
 	progress := conditionOf(pod, corev1.PodResizeInProgress)
 	if progress != nil && progress.Reason == corev1.PodReasonError { // such as memory that is in use
 		return wait(later, "the node of the pod %s could not resize it yet: %s", pod.Name, progress.Message)
 	}
-	isSeen := pod.Status.ObservedGeneration >= pod.Generation && progress == nil
-	if isSeen && has != nil && sameSize(*has, c.containerOf(pod).Resources) {
+	if isSeen(pod) && progress == nil && has != nil && sameSize(*has, c.resourcesOf(pod)) {
 		return nil
 	}
 	return wait(soon, "the pod %s is being resized", pod.Name)
@@ -186,43 +198,15 @@ func (c *change) replacePod(ctx context.Context, pod *corev1.Pod, reason string)
 	if !isRefused(err) {
 		return err
 	}
-	for i := range c.pods {
-		has := c.statusOf(&c.pods[i]).Resources
-		if has == nil || sameSize(*has, c.containerOf(&c.pods[i]).Resources) {
-			continue
-		}
-		if _, patchErr := c.patchPod(ctx, &c.pods[i], *has); patchErr != nil {
-			return patchErr
-		}
-	}
-	return err
+	return cmp.Or(c.revertResizes(ctx), err)
 }
 
-// checkRoom returns an error while no node takes a pod. If that lasts, and the agent has had the pod replaced, the pod gets the size
-// back that the one before had.
-func (c *change) checkRoom(ctx context.Context, pod *corev1.Pod) error {
-	for _, condition := range pod.Status.Conditions {
-		if condition.Type != corev1.PodScheduled || condition.Status != corev1.ConditionFalse {
-			continue
-		}
-		before := c.recommendation.GetCurrent()
-		isLong := time.Since(condition.LastTransitionTime.Time) > maxDeferral
-		if isLong && c.workload.isOwnRollout() && shrinks(c.containerOf(pod).Resources, before) {
-			return c.resizePod(ctx, pod, before, later)
-		}
+// checkScheduled returns an error while no node takes a pod.
+func checkScheduled(pod *corev1.Pod) error {
+	if condition := unschedulable(pod); condition != nil {
 		return wait(later, "there is no node for the pod %s: %s", pod.Name, condition.Message)
 	}
 	return nil
-}
-
-// statusOf returns what the kubelet says of the container that is the service.
-func (c *change) statusOf(pod *corev1.Pod) corev1.ContainerStatus {
-	for _, status := range pod.Status.ContainerStatuses {
-		if status.Name == c.container {
-			return status
-		}
-	}
-	return corev1.ContainerStatus{}
 }
 
 // restartReason says why the container of a pod would restart when it is resized, or nothing if it would not.
@@ -249,16 +233,4 @@ func (c *change) countReady() int {
 		}
 	}
 	return ready
-}
-
-func isReady(pod *corev1.Pod) bool { return conditionOf(pod, corev1.PodReady) != nil }
-
-// conditionOf returns a condition of a pod if it is true.
-func conditionOf(pod *corev1.Pod, kind corev1.PodConditionType) *corev1.PodCondition {
-	for i := range pod.Status.Conditions {
-		if c := &pod.Status.Conditions[i]; c.Type == kind && c.Status == corev1.ConditionTrue {
-			return c
-		}
-	}
-	return nil
 }

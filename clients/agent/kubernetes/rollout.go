@@ -1,10 +1,11 @@
 package kubernetes
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -13,23 +14,26 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 	appsapply "k8s.io/client-go/applyconfigurations/apps/v1"
 	coreapply "k8s.io/client-go/applyconfigurations/core/v1"
-	podresource "k8s.io/component-helpers/resource"
-	scheduling "k8s.io/component-helpers/scheduling/corev1"
-	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
-	"k8s.io/klog/v2"
 
 	"github.com/tidemark-project/tidemark/clients/agent"
+	"github.com/tidemark-project/tidemark/internal/kube"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
 // rollOut gives the size to the template, whose controller replaces all pods. The reason says why that is necessary.
 func (c *change) rollOut(ctx context.Context, reason string) error {
 	w := c.workload
+	if c.templateContainer() == nil {
+		return refuse("its pods cannot be resized in place (%s), and the container %s is not in its template", reason, c.container)
+	}
 	gets := c.templateSize()
+	if err := c.checkFailure(gets); err != nil {
+		return err
+	}
 	isDone := sameSize(c.templateContainer().Resources, gets)
 	if isDone {
 		for i := range c.pods {
-			if err := c.checkRoom(ctx, &c.pods[i]); err != nil {
+			if err := checkScheduled(&c.pods[i]); err != nil {
 				return err
 			}
 		}
@@ -42,12 +46,17 @@ func (c *change) rollOut(ctx context.Context, reason string) error {
 		}
 	}
 
-	if gave := w.Annotations[sizeAnnotation]; gave != "" && gave != sizeText(c.templateContainer().Resources) {
+	gave := w.Annotations[sizeAnnotation]
+	hasIt := func(container *corev1.Container) bool { return sizeText(container.Resources) == gave }
+	if gave != "" && !slices.ContainsFunc(containersOf(&w.template.Spec), hasIt) {
 		if err := w.refuseUndone("template", sizeAnnotation); err != nil {
 			return err
 		}
 	}
-	if err := c.checkNodes(ctx, gets); err != nil {
+	if err := c.checkScaleDown(); err != nil {
+		return err
+	}
+	if err := c.checkSuccessor(ctx, gets, int64(w.replicas)); err != nil {
 		return err
 	}
 	if w.onDelete {
@@ -76,8 +85,11 @@ func (c *change) rollOut(ctx context.Context, reason string) error {
 
 // updateTemplate gives the size of the pods to the template if that restarts nothing.
 func (c *change) updateTemplate(ctx context.Context) error {
+	if !c.workload.onDelete || c.foreignController() != nil || c.templateContainer() == nil {
+		return nil
+	}
 	gets := c.templateSize()
-	if !c.workload.onDelete || c.foreignController() != nil || sameSize(c.templateContainer().Resources, gets) {
+	if sameSize(c.templateContainer().Resources, gets) {
 		return nil
 	}
 	if err := c.applyTemplate(ctx, gets); err != nil {
@@ -94,27 +106,71 @@ func (c *change) templateSize() corev1.ResourceRequirements {
 	if len(c.pods) > 0 {
 		has = c.containerOf(&c.pods[0]).Resources
 	}
-	return resized(has, c.recommendation.GetTarget())
+	return resized(overlay(has, has), c.recommendation.GetTarget(), c.recommendation.GetTargetLimits())
 }
 
+// templateContainer returns nil for a container that a webhook injects.
 func (c *change) templateContainer() *corev1.Container {
-	return c.containerOf(&corev1.Pod{Spec: c.workload.template.Spec})
+	return findContainer(&c.workload.template.Spec, c.container)
 }
 
 func (c *change) revision() string { return strconv.FormatInt(c.recommendation.GetRevision(), 10) }
 
-// applyTemplate writes the resources of the template's container by server-side apply.
+// applyTemplate gives the template's container a size, and notes how to take that back.
 func (c *change) applyTemplate(ctx context.Context, gets corev1.ResourceRequirements) error {
-	template := coreapply.PodTemplateSpec().
-		WithAnnotations(map[string]string{revisionAnnotation: c.revision()}).
-		WithSpec(coreapply.PodSpec().WithContainers(coreapply.Container().WithName(c.container).
-			WithResources(coreapply.ResourceRequirements().WithRequests(gets.Requests).WithLimits(gets.Limits))))
+	had := c.templateContainer().Resources
+	if err := c.writeTemplate(ctx, gets, c.revision(), map[string]string{sizeAnnotation: sizeText(gets)}); err != nil {
+		return err
+	}
+	note := kube.Note{
+		Size: cpuAndMemory(gets), Template: cpuAndMemory(gets),
+		Rollback: &kube.Rollback{Resources: had, Revision: c.workload.template.Annotations[revisionAnnotation]},
+	}
+	if len(c.pods) > 0 {
+		note.Previous = new(cpuAndMemory(*cmp.Or(c.statusOf(&c.pods[0]).Resources, &had)))
+	}
+	if c.note != nil && c.note.Rollback != nil { // the last rollout has not finished
+		note.Previous, note.Rollback = c.note.Previous, c.note.Rollback
+	}
+	return c.writeNote(ctx, &note)
+}
+
+// appliedSpec returns the agent's part of the template. It repeats the other containers that the agent has changed, as
+// server-side apply would otherwise remove their resources.
+func (c *change) appliedSpec(gets corev1.ResourceRequirements) *coreapply.PodSpecApplyConfiguration {
+	spec := coreapply.PodSpec()
+	for _, container := range containersOf(&c.workload.template.Spec) {
+		isOwn := func(entry metav1.ManagedFieldsEntry) bool {
+			return entry.Manager == fieldManager && manages(entry, container.Name)
+		}
+		resources := container.Resources
+		if container.Name == c.container {
+			resources = gets
+		} else if !slices.ContainsFunc(c.workload.ManagedFields, isOwn) {
+			continue
+		}
+		applied := coreapply.Container().WithName(container.Name).
+			WithResources(coreapply.ResourceRequirements().WithRequests(resources.Requests).WithLimits(resources.Limits))
+		if field, _ := containerPath(&c.workload.template.Spec, container.Name); field == "containers" {
+			spec.WithContainers(applied)
+		} else {
+			spec.WithInitContainers(applied)
+		}
+	}
+	return spec
+}
+
+// writeTemplate writes the resources of the template's container, and annotations of the workload, by server-side apply.
+func (c *change) writeTemplate(ctx context.Context, gets corev1.ResourceRequirements, revision string, annotations map[string]string) error {
+	template := coreapply.PodTemplateSpec().WithSpec(c.appliedSpec(gets))
+	if revision != "" {
+		template.WithAnnotations(map[string]string{revisionAnnotation: revision})
+	}
 	options := metav1.ApplyOptions{FieldManager: fieldManager, Force: c.ForceConflicts, DryRun: c.dryRun()}
 
 	w := c.workload
-	annotations := map[string]string{sizeAnnotation: sizeText(gets)}
 	var err error
-	if w.kind == "StatefulSet" {
+	if w.kind == statefulSetKind {
 		set := appsapply.StatefulSet(w.Name, w.Namespace).WithUID(w.UID).WithAnnotations(annotations).
 			WithSpec(appsapply.StatefulSetSpec().WithTemplate(template))
 		_, err = c.Client.AppsV1().StatefulSets(w.Namespace).Apply(ctx, set, options)
@@ -163,56 +219,6 @@ func (c *change) checkBudgets(ctx context.Context, reason string) error {
 		}
 	}
 	return nil
-}
-
-// checkNodes returns an error if no node that takes the pods is large enough for one with the resources.
-func (c *change) checkNodes(ctx context.Context, gets corev1.ResourceRequirements) error {
-	pod := &corev1.Pod{Spec: c.workload.template.Spec}
-	if len(c.pods) > 0 {
-		pod = c.pods[0].DeepCopy() // with side-cars that were injected
-	}
-	c.containerOf(pod).Resources = gets
-	needs := podresource.PodRequests(pod, podresource.PodResourcesOptions{})
-
-	nodes, err := c.Client.CoreV1().Nodes().List(ctx, metav1.ListOptions{
-		LabelSelector: labels.SelectorFromSet(pod.Spec.NodeSelector).String(), ResourceVersion: "0",
-	})
-	if apierrors.IsForbidden(err) {
-		c.Logger.WarnContext(ctx, "cannot check whether a node is large enough", "error", err)
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	affinity := nodeaffinity.GetRequiredNodeAffinity(pod)
-	isLasting := func(taint *corev1.Taint) bool { // others say that a node is not ready, or cordoned
-		return taint.Effect != corev1.TaintEffectPreferNoSchedule && !strings.HasPrefix(taint.Key, "node.kubernetes.io/")
-	}
-	var largest *corev1.Node
-	for i := range nodes.Items {
-		node := &nodes.Items[i]
-		_, isTainted := scheduling.FindMatchingUntoleratedTaint(klog.FromContext(ctx), node.Spec.Taints, pod.Spec.Tolerations, isLasting, true)
-		if isWanted, err := affinity.Match(node); isTainted || err == nil && !isWanted {
-			continue
-		}
-		if node.Status.Allocatable.Cpu().Cmp(*needs.Cpu()) >= 0 && node.Status.Allocatable.Memory().Cmp(*needs.Memory()) >= 0 {
-			return nil
-		}
-		if largest == nil || isLarger(node, largest) {
-			largest = node
-		}
-	}
-	if largest == nil {
-		return refuse("it needs %s CPU and %s memory, but there is no node for it", needs.Cpu(), needs.Memory())
-	}
-	return refuse("it needs %s CPU and %s memory, but no suitable node has that much: the largest, %s, has %s and %s", needs.Cpu(), needs.Memory(),
-		largest.Name, largest.Status.Allocatable.Cpu(), largest.Status.Allocatable.Memory())
-}
-
-// isLarger compares nodes by memory, and then by CPU.
-func isLarger(a, b *corev1.Node) bool {
-	order := a.Status.Allocatable.Memory().Cmp(*b.Status.Allocatable.Memory())
-	return order > 0 || order == 0 && a.Status.Allocatable.Cpu().Cmp(*b.Status.Allocatable.Cpu()) > 0
 }
 
 func isRefused(err error) bool {

@@ -2,12 +2,9 @@ package kubernetes
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
 )
 
 // scale changes the number of replicas.
@@ -32,19 +29,10 @@ func (c *change) scale(ctx context.Context, replicas int32) error {
 	}
 
 	// With the version that was read, so that a change by somebody else in between is noticed.
-	patch, err := json.Marshal(map[string]any{
+	err := c.patchWorkload(ctx, fieldManager, map[string]any{
 		"metadata": map[string]any{"resourceVersion": w.ResourceVersion, "annotations": map[string]string{replicasAnnotation: change}},
 		"spec":     map[string]any{"replicas": replicas},
 	})
-	if err != nil {
-		return err
-	}
-	options := metav1.PatchOptions{FieldManager: fieldManager, DryRun: c.dryRun()}
-	if w.kind == "StatefulSet" {
-		_, err = c.Client.AppsV1().StatefulSets(w.Namespace).Patch(ctx, w.Name, types.MergePatchType, patch, options)
-	} else {
-		_, err = c.Client.AppsV1().Deployments(w.Namespace).Patch(ctx, w.Name, types.MergePatchType, patch, options)
-	}
 	if apierrors.IsConflict(err) {
 		return wait(soon, "it has just been changed")
 	}

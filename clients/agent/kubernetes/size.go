@@ -2,11 +2,13 @@ package kubernetes
 
 import (
 	"fmt"
+	"maps"
 	"math"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 
+	"github.com/tidemark-project/tidemark/internal/kube"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -19,7 +21,7 @@ func requests(size *tidemarkv1.Size) corev1.ResourceList {
 		list[corev1.ResourceCPU] = *resource.NewMilliQuantity(int64(cpu), resource.DecimalSI)
 	}
 	if memory := size.GetMemoryBytes(); memory > 0 {
-		list[corev1.ResourceMemory] = *resource.NewQuantity(memory, resource.BinarySI)
+		list[corev1.ResourceMemory] = *resource.NewQuantity(kube.WithoutNudges(memory), resource.BinarySI)
 	}
 	return list
 }
@@ -30,10 +32,16 @@ func sizeOf(has corev1.ResourceRequirements) *tidemarkv1.Size {
 	return &tidemarkv1.Size{CpuMillis: int32(cpu.MilliValue()), MemoryBytes: memory.Value()}
 }
 
-// resized returns the resources of a container when it has got a size. Limits keep their ratio to the requests, by which a
-// pod stays in its QoS class.
-func resized(has corev1.ResourceRequirements, size *tidemarkv1.Size) corev1.ResourceRequirements {
+// limitsOf returns the limits of a container.
+func limitsOf(has corev1.ResourceRequirements) *tidemarkv1.Limits {
+	return &tidemarkv1.Limits{CpuMillis: int32(has.Limits.Cpu().MilliValue()), MemoryBytes: kube.WithoutNudges(has.Limits.Memory().Value())}
+}
+
+// resized returns the resources of a container when it has got a size. A limit changes only with its request, and falls only if
+// that falls. Limits that are not given keep their ratio to the requests. None is added or removed.
+func resized(has corev1.ResourceRequirements, size *tidemarkv1.Size, limits *tidemarkv1.Limits) corev1.ResourceRequirements {
 	gets := *has.DeepCopy()
+	given := requests(&tidemarkv1.Size{CpuMillis: limits.GetCpuMillis(), MemoryBytes: limits.GetMemoryBytes()})
 	for name, request := range requests(size) {
 		before := requestOf(has, name)
 		if before.Cmp(request) == 0 {
@@ -43,11 +51,50 @@ func resized(has corev1.ResourceRequirements, size *tidemarkv1.Size) corev1.Reso
 			gets.Requests = corev1.ResourceList{}
 		}
 		gets.Requests[name] = request
-		if limit, ok := has.Limits[name]; ok {
+		if _, ok := has.Limits[name]; !ok {
+			continue
+		}
+		switch limit, target := amountOf(has.Limits, name), given[name]; {
+		case target.Cmp(request) < 0:
 			gets.Limits[name] = scaled(limit, before, request)
+		case target.Cmp(limit) > 0, target.Cmp(limit) < 0 && request.Cmp(before) < 0:
+			gets.Limits[name] = target
 		}
 	}
 	return gets
+}
+
+// amountOf returns a request or a limit without nudges.
+func amountOf(list corev1.ResourceList, name corev1.ResourceName) resource.Quantity {
+	amount := list[name]
+	if bytes := kube.WithoutNudges(amount.Value()); name == corev1.ResourceMemory && bytes != amount.Value() {
+		return *resource.NewQuantity(bytes, resource.BinarySI)
+	}
+	return amount
+}
+
+// overlay returns resources with the CPU and memory of others, without nudges, as far as those have any.
+func overlay(has, others corev1.ResourceRequirements) corev1.ResourceRequirements {
+	gets := corev1.ResourceRequirements{Requests: corev1.ResourceList{}, Limits: corev1.ResourceList{}, Claims: has.Claims}
+	maps.Copy(gets.Requests, has.Requests)
+	maps.Copy(gets.Limits, has.Limits)
+	for _, name := range sizes {
+		if _, ok := others.Requests[name]; ok {
+			gets.Requests[name] = amountOf(others.Requests, name)
+		}
+		if _, ok := others.Limits[name]; ok {
+			gets.Limits[name] = amountOf(others.Limits, name)
+		}
+		if limit, ok := gets.Limits[name]; ok && limit.Cmp(gets.Requests[name]) < 0 {
+			gets.Limits[name] = gets.Requests[name]
+		}
+	}
+	return gets
+}
+
+// cpuAndMemory returns the part of a container's resources that the agent changes, without nudges.
+func cpuAndMemory(has corev1.ResourceRequirements) corev1.ResourceRequirements {
+	return overlay(corev1.ResourceRequirements{}, has)
 }
 
 // scaled returns the limit that belongs to a request, where there was another request before.
@@ -70,10 +117,10 @@ func scaled(limit, before, request resource.Quantity) resource.Quantity {
 
 // requestOf returns what a container asks for. In a template, that may be said by its limit alone.
 func requestOf(has corev1.ResourceRequirements, name corev1.ResourceName) resource.Quantity {
-	if request, ok := has.Requests[name]; ok {
-		return request
+	if _, ok := has.Requests[name]; ok {
+		return amountOf(has.Requests, name)
 	}
-	return has.Limits[name]
+	return amountOf(has.Limits, name)
 }
 
 // hasSize reports whether a container asks for a size.
@@ -127,6 +174,12 @@ func sameQuantity(a, b corev1.ResourceList, name corev1.ResourceName) bool {
 func sizeText(has corev1.ResourceRequirements) string {
 	cpu, memory := requestOf(has, corev1.ResourceCPU), requestOf(has, corev1.ResourceMemory)
 	return fmt.Sprintf("%dm CPU, %d bytes", cpu.MilliValue(), memory.Value())
+}
+
+// describeSize says what a container requests.
+func describeSize(has corev1.ResourceRequirements) string {
+	cpu, memory := requestOf(has, corev1.ResourceCPU), requestOf(has, corev1.ResourceMemory)
+	return fmt.Sprintf("%s CPU and %s memory", &cpu, &memory)
 }
 
 // describe says how the requests of a container change.

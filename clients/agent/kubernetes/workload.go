@@ -3,14 +3,17 @@ package kubernetes
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/intstr"
 )
 
@@ -29,6 +32,29 @@ const (
 	containerAnnotation = "kubectl.kubernetes.io/default-container"
 )
 
+const (
+	statefulSetKind = "StatefulSet"
+	deploymentKind  = "Deployment"
+)
+
+// workloadKey identifies a workload. The kind is empty if no source has reported it.
+type workloadKey struct{ namespace, kind, name string }
+
+func (k workloadKey) path() string { return k.namespace + "/" + k.name }
+
+// ownerOf returns the workload that makes a pod, which a Deployment does by way of a ReplicaSet.
+func ownerOf(pod *corev1.Pod) (workloadKey, bool) {
+	owner := metav1.GetControllerOfNoCopy(pod)
+	if owner == nil || owner.APIVersion != "apps/v1" {
+		return workloadKey{}, false
+	}
+	if owner.Kind == "ReplicaSet" {
+		name, ok := strings.CutSuffix(owner.Name, "-"+pod.Labels[appsv1.DefaultDeploymentUniqueLabelKey])
+		return workloadKey{pod.Namespace, deploymentKind, name}, ok
+	}
+	return workloadKey{pod.Namespace, owner.Kind, owner.Name}, owner.Kind == statefulSetKind
+}
+
 // workload is what a StatefulSet and a Deployment have in common.
 type workload struct {
 	metav1.ObjectMeta
@@ -38,20 +64,31 @@ type workload struct {
 	selector *metav1.LabelSelector
 	template corev1.PodTemplateSpec
 
-	paused     bool
-	seen       bool // its controller has seen its latest change
-	rollingOut bool // pods of an older template have yet to be replaced
-	updated    int32
-	onDelete   bool  // a change of the template reaches only pods that somebody deletes
-	partition  int32 // pods below are not updated
-	allAtOnce  bool  // a rollout may take away all pods before it has made new ones
+	paused          bool
+	seen            bool // its controller has seen its latest change
+	rollingOut      bool // pods of an older template have yet to be replaced
+	updated         int32
+	onDelete        bool  // a change of the template reaches only pods that somebody deletes
+	partition       int32 // pods below are not updated
+	allAtOnce       bool  // a rollout may take away all pods before it has made new ones
+	ordered         bool  // a pod is created only when those with lower ordinals are ready
+	firstOrdinal    int32
+	minReadySeconds int32  // how long they must have been ready
+	createError     string // why its controller cannot create pods; StatefulSets do not say
+}
+
+func (w *workload) key() workloadKey { return workloadKey{w.Namespace, w.kind, w.Name} }
+
+func (w *workload) owns(pod *corev1.Pod) bool {
+	key, ok := ownerOf(pod)
+	return ok && key == w.key() && (w.kind == deploymentKind || metav1.IsControlledBy(pod, w))
 }
 
 func (w *workload) String() string { return fmt.Sprintf("%s %s/%s", w.kind, w.Namespace, w.Name) }
 
 func fromStatefulSet(set *appsv1.StatefulSet) *workload {
 	w := &workload{
-		ObjectMeta: set.ObjectMeta, kind: "StatefulSet", replicas: *set.Spec.Replicas, selector: set.Spec.Selector,
+		ObjectMeta: set.ObjectMeta, kind: statefulSetKind, replicas: *set.Spec.Replicas, selector: set.Spec.Selector,
 		template: set.Spec.Template, seen: set.Status.ObservedGeneration >= set.Generation,
 		updated: set.Status.UpdatedReplicas, onDelete: set.Spec.UpdateStrategy.Type == appsv1.OnDeleteStatefulSetStrategyType,
 	}
@@ -61,6 +98,11 @@ func fromStatefulSet(set *appsv1.StatefulSet) *workload {
 		}
 		w.allAtOnce = isAll(rolling.MaxUnavailable, w.replicas)
 	}
+	w.ordered = set.Spec.PodManagementPolicy != appsv1.ParallelPodManagement
+	w.minReadySeconds = set.Spec.MinReadySeconds
+	if set.Spec.Ordinals != nil {
+		w.firstOrdinal = set.Spec.Ordinals.Start
+	}
 	w.rollingOut = !w.onDelete && set.Status.CurrentRevision != set.Status.UpdateRevision &&
 		w.updated < w.replicas-w.partition
 	return w
@@ -68,10 +110,15 @@ func fromStatefulSet(set *appsv1.StatefulSet) *workload {
 
 func fromDeployment(d *appsv1.Deployment) *workload {
 	w := &workload{
-		ObjectMeta: d.ObjectMeta, kind: "Deployment", replicas: *d.Spec.Replicas, selector: d.Spec.Selector,
+		ObjectMeta: d.ObjectMeta, kind: deploymentKind, replicas: *d.Spec.Replicas, selector: d.Spec.Selector,
 		template: d.Spec.Template, paused: d.Spec.Paused, seen: d.Status.ObservedGeneration >= d.Generation,
 		updated: d.Status.UpdatedReplicas, rollingOut: d.Status.Replicas > d.Status.UpdatedReplicas,
 		allAtOnce: d.Spec.Strategy.Type == appsv1.RecreateDeploymentStrategyType,
+	}
+	for _, condition := range d.Status.Conditions {
+		if condition.Type == appsv1.DeploymentReplicaFailure && condition.Reason == "FailedCreate" {
+			w.createError = condition.Message
+		}
 	}
 	if rolling := d.Spec.Strategy.RollingUpdate; rolling != nil {
 		w.allAtOnce = isAll(rolling.MaxUnavailable, w.replicas)
@@ -88,26 +135,73 @@ func isAll(most *intstr.IntOrString, replicas int32) bool {
 	return err != nil || count >= int(replicas)
 }
 
-// findWorkload returns the workload that a service is.
-func (a *Actuator) findWorkload(ctx context.Context, service string) (*workload, error) {
-	namespace, name := a.locate(service)
-	var found []*workload
-	set, err := a.Client.AppsV1().StatefulSets(namespace).Get(ctx, name, metav1.GetOptions{})
-	if err == nil {
-		found = append(found, fromStatefulSet(set))
-	} else if !apierrors.IsNotFound(err) {
+// reader reads the cluster, from the API server or from the caches of informers.
+type reader interface {
+	getWorkload(ctx context.Context, key workloadKey) (*workload, error)
+	listPods(ctx context.Context, w *workload) ([]corev1.Pod, error)
+}
+
+func (a *Actuator) getWorkload(ctx context.Context, key workloadKey) (*workload, error) {
+	if key.kind == statefulSetKind {
+		set, err := a.Client.AppsV1().StatefulSets(key.namespace).Get(ctx, key.name, metav1.GetOptions{})
+		if err != nil {
+			return nil, err
+		}
+		return fromStatefulSet(set), nil
+	}
+	deployment, err := a.Client.AppsV1().Deployments(key.namespace).Get(ctx, key.name, metav1.GetOptions{})
+	if err != nil {
 		return nil, err
 	}
-	deployment, err := a.Client.AppsV1().Deployments(namespace).Get(ctx, name, metav1.GetOptions{})
-	if err == nil {
-		found = append(found, fromDeployment(deployment))
-	} else if !apierrors.IsNotFound(err) {
+	return fromDeployment(deployment), nil
+}
+
+func (a *Actuator) listPods(ctx context.Context, w *workload) ([]corev1.Pod, error) {
+	list, err := a.Client.CoreV1().Pods(w.Namespace).List(ctx, metav1.ListOptions{LabelSelector: metav1.FormatLabelSelector(w.selector)})
+	if err != nil {
 		return nil, err
+	}
+	return list.Items, nil
+}
+
+// patchWorkload sends a merge patch.
+func (c *change) patchWorkload(ctx context.Context, manager string, fields map[string]any) error {
+	patch, err := json.Marshal(fields)
+	if err != nil {
+		return err
+	}
+	w, options := c.workload, metav1.PatchOptions{FieldManager: manager, DryRun: c.dryRun()}
+	if w.kind == statefulSetKind {
+		_, err = c.Client.AppsV1().StatefulSets(w.Namespace).Patch(ctx, w.Name, types.MergePatchType, patch, options)
+	} else {
+		_, err = c.Client.AppsV1().Deployments(w.Namespace).Patch(ctx, w.Name, types.MergePatchType, patch, options)
+	}
+	return err
+}
+
+// findWorkload returns the workload with a key, of whichever kind if the key has none.
+func findWorkload(ctx context.Context, from reader, key workloadKey) (*workload, error) {
+	namespace, name := key.namespace, key.name
+	kinds := []string{statefulSetKind, deploymentKind}
+	if key.kind != "" {
+		if !slices.Contains(kinds, key.kind) {
+			return nil, refuse("%s/%s is a %s: the agent resizes only StatefulSets and Deployments", namespace, name, key.kind)
+		}
+		kinds = []string{key.kind}
+	}
+	var found []*workload
+	for _, kind := range kinds {
+		w, err := from.getWorkload(ctx, workloadKey{namespace, kind, name})
+		if err == nil {
+			found = append(found, w)
+		} else if !apierrors.IsNotFound(err) {
+			return nil, err
+		}
 	}
 
 	switch {
 	case len(found) == 0:
-		return nil, refuse("there is no StatefulSet or Deployment %s/%s", namespace, name)
+		return nil, refuse("there is no %s %s/%s", strings.Join(kinds, " or "), namespace, name)
 	case len(found) == 1 || found[1].optedOut():
 		return found[0], nil
 	case found[0].optedOut():
@@ -124,12 +218,9 @@ func (w *workload) optedOut() bool {
 }
 
 // checkOwnership returns an error if the workload is not the agent's to change.
-func (w *workload) checkOwnership(service string) error {
+func (w *workload) checkOwnership() error {
 	if w.optedOut() {
 		return refuse("its annotation %s forbids changes", optOutAnnotation)
-	}
-	if owner := w.Annotations[serviceAnnotation]; owner != "" && owner != service {
-		return refuse("its annotation %s says that it is the service %s, not %s", serviceAnnotation, owner, service)
 	}
 	if w.DeletionTimestamp != nil {
 		return refuse("it is being deleted")
@@ -144,25 +235,25 @@ func (w *workload) checkOwnership(service string) error {
 }
 
 // checkQuiet returns an error while somebody else is changing the workload.
-func (w *workload) checkQuiet() error {
+func (c *change) checkQuiet() error {
+	w := c.workload
 	if w.paused {
 		return wait(later, "it is paused")
 	}
 	if !w.seen {
 		return wait(soon, "its controller has not seen its latest change")
 	}
-	if w.rollingOut && !w.isOwnRollout() {
+	if w.rollingOut && !c.isOwnRollout() {
 		return wait(later, "another rollout is in progress")
 	}
 	return nil
 }
 
-// isOwnRollout reports whether the agent was the last to change the template, which then has the size that it gave.
-func (w *workload) isOwnRollout() bool {
-	own, _, others := w.lastChanges("template", sizeAnnotation)
-	return !own.Before(others) && slices.ContainsFunc(w.template.Spec.Containers, func(container corev1.Container) bool {
-		return sizeText(container.Resources) == w.Annotations[sizeAnnotation]
-	})
+// isOwnRollout reports whether the last change of the template was the agent's, for this container.
+func (c *change) isOwnRollout() bool {
+	own, _, others := c.workload.lastChanges("template", sizeAnnotation)
+	container := c.templateContainer()
+	return !own.Before(others) && container != nil && sizeText(container.Resources) == c.workload.Annotations[sizeAnnotation]
 }
 
 // lastChanges returns when the agent last changed a field of the spec, which it notes in an annotation, and who else did, and when.

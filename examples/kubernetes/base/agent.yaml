@@ -9,7 +9,7 @@ metadata:
 spec:
   replicas: 1
   strategy:
-    type: Recreate
+    type: RollingUpdate # so that the webhook always answers
   selector:
     matchLabels:
       app.kubernetes.io/name: tidemark-agent
@@ -33,14 +33,30 @@ spec:
             - --name=kubernetes
             - --server=tidemark:8433
             - --token-file=/etc/tidemark/agent-token
-            - --service=prod/* # the namespaces in rbac.yaml
+            - --namespace=prod # the namespaces in rbac.yaml
+            - --admission-listen=:8443
+            - --metrics-listen=:8435
             - --dry-run
+          ports:
+            - name: admission
+              containerPort: 8443
+            - name: metrics
+              containerPort: 8435
+          readinessProbe:
+            httpGet:
+              path: /readyz
+              port: metrics
+            periodSeconds: 2
+          livenessProbe:
+            httpGet:
+              path: /healthz
+              port: metrics
           resources:
             requests:
               cpu: 50m
               memory: 64Mi
             limits:
-              memory: 256Mi
+              memory: 512Mi
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

@@ -7,3 +7,4 @@ resources:
   - rbac.yaml
   - source.yaml
   - source-rbac.yaml
+  - admission.yaml

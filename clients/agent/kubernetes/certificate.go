@@ -1,0 +1,139 @@
+package kubernetes
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"fmt"
+	"net/url"
+	"slices"
+	"sync"
+	"time"
+
+	registrationv1 "k8s.io/api/admissionregistration/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/fields"
+	"k8s.io/client-go/tools/cache"
+	"k8s.io/client-go/util/cert"
+)
+
+const (
+	// certificateAge outlasts any process. The key is never stored, so it ends with the process.
+	certificateAge = 10 * 365 * 24 * time.Hour
+	// otherAuthorities is how many certificates stay in the caBundle for other agents, such as the one that this one replaces.
+	otherAuthorities = 4
+)
+
+// certificate is what the webhook identifies itself with.
+type certificate struct {
+	host      string
+	keyPair   tls.Certificate
+	authority *x509.Certificate
+}
+
+func newCertificate(host string) (*certificate, error) {
+	chain, key, err := cert.GenerateSelfSignedCertKeyWithOptions(cert.SelfSignedCertKeyOptions{Host: host, MaxAge: certificateAge})
+	if err != nil {
+		return nil, err
+	}
+	keyPair, err := tls.X509KeyPair(chain, key)
+	if err != nil {
+		return nil, err
+	}
+	authority, err := x509.ParseCertificate(keyPair.Certificate[len(keyPair.Certificate)-1])
+	return &certificate{host: host, keyPair: keyPair, authority: authority}, err
+}
+
+// register keeps the certificate in the caBundle of the webhook's configuration until ctx ends.
+func (a *admission) register(ctx context.Context) error {
+	name := a.options.AdmissionConfig
+	subject := "the MutatingWebhookConfiguration " + name
+	changed := make(chan struct{}, 1)
+	notify := func(any) {
+		select {
+		case changed <- struct{}{}:
+		default:
+		}
+	}
+	source := cache.NewListWatchFromClient(a.actuator.Client.AdmissionregistrationV1().RESTClient(), "mutatingwebhookconfigurations",
+		metav1.NamespaceNone, fields.OneTermEqualSelector("metadata.name", name))
+	store, informer := cache.NewInformerWithOptions(cache.InformerOptions{
+		ListerWatcher: a.reportingErrors(subject, source), ObjectType: &registrationv1.MutatingWebhookConfiguration{},
+		Handler: cache.ResourceEventHandlerFuncs{AddFunc: notify, DeleteFunc: notify, UpdateFunc: func(_, object any) { notify(object) }},
+	})
+	var running sync.WaitGroup
+	defer running.Wait()
+	running.Go(func() { informer.RunWithContext(ctx) })
+	cache.WaitForCacheSync(ctx.Done(), informer.HasSynced)
+
+	for ctx.Err() == nil {
+		err := fmt.Errorf("%s does not exist: apply examples/kubernetes/base/admission.yaml", subject)
+		if object, ok, _ := store.GetByKey(name); ok {
+			err = a.publish(ctx, object.(*registrationv1.MutatingWebhookConfiguration).DeepCopy())
+		}
+		a.registered.Store(err == nil)
+		delay := later
+		if err == nil {
+			delay = never
+			a.options.Monitor.SetProblem("admission", nil)
+			a.options.Monitor.SetReady() // the Service must reach the webhook while the server is away, too
+		} else if !apierrors.IsConflict(err) {
+			a.actuator.Logger.WarnContext(ctx, "the admission webhook is off", "error", err)
+			a.options.Monitor.SetProblem("admission", fmt.Errorf("the admission webhook is off: %w", err))
+		}
+		select {
+		case <-time.After(time.Second): // in case something else keeps resetting the caBundle
+		case <-ctx.Done():
+		}
+		select {
+		case <-changed:
+		case <-time.After(delay):
+		case <-ctx.Done():
+		}
+	}
+	return ctx.Err()
+}
+
+// publish makes a certificate for the address in a configuration, and adds it to the caBundle, unless that has been done.
+func (a *admission) publish(ctx context.Context, config *registrationv1.MutatingWebhookConfiguration) error {
+	if len(config.Webhooks) != 1 {
+		return fmt.Errorf("the MutatingWebhookConfiguration %s has %d webhooks, and must have only the agent's", config.Name, len(config.Webhooks))
+	}
+	client := &config.Webhooks[0].ClientConfig
+	host, err := hostOf(client)
+	if err != nil {
+		return err
+	}
+	own := a.certificate.Load()
+	if own == nil || own.host != host {
+		if own, err = newCertificate(host); err != nil {
+			return err
+		}
+		a.certificate.Store(own)
+	}
+	trusted, _ := cert.ParseCertsPEM(client.CABundle) // an empty or broken bundle is replaced
+	if slices.ContainsFunc(trusted, own.authority.Equal) {
+		return nil
+	}
+	client.CABundle, err = cert.EncodeCertificates(append(trusted[max(0, len(trusted)-otherAuthorities):], own.authority)...)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
+	defer cancel()
+	_, err = a.actuator.Client.AdmissionregistrationV1().MutatingWebhookConfigurations().Update(ctx, config, metav1.UpdateOptions{FieldManager: fieldManager})
+	return err
+}
+
+// hostOf returns the name that the API server expects in the certificate.
+func hostOf(client *registrationv1.WebhookClientConfig) (string, error) {
+	if service := client.Service; service != nil {
+		return service.Name + "." + service.Namespace + ".svc", nil
+	}
+	address, err := url.Parse(*client.URL)
+	if err != nil {
+		return "", err
+	}
+	return address.Hostname(), nil
+}

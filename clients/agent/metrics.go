@@ -1,0 +1,38 @@
+package agent
+
+import (
+	"strings"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+)
+
+func (a *Agent) registerMetrics() {
+	metrics := a.Monitor.Metrics()
+	a.attempts = metrics.NewCounterVec(prometheus.CounterOpts{
+		Name: "tidemark_agent_attempts_total", Help: "Attempts to apply a recommendation.",
+	}, []string{"outcome"})
+	for outcome := range tidemarkv1.ScalingOutcome_name {
+		if outcome != 0 {
+			a.attempts.WithLabelValues(outcomeLabel(tidemarkv1.ScalingOutcome(outcome)))
+		}
+	}
+	metrics.NewGaugeFunc(prometheus.GaugeOpts{Name: "tidemark_agent_pending_services", Help: "Services that have yet to get their target."},
+		func() float64 {
+			a.mu.Lock()
+			defer a.mu.Unlock()
+			return float64(len(a.services))
+		})
+	metrics.NewGaugeFunc(prometheus.GaugeOpts{Name: "tidemark_agent_paused", Help: "1 while the agent is paused or the server has been away for a minute."},
+		func() float64 {
+			if a.pauseReason() == NotPaused {
+				return 0
+			}
+			return 1
+		})
+}
+
+func outcomeLabel(outcome tidemarkv1.ScalingOutcome) string {
+	return strings.ToLower(strings.TrimPrefix(outcome.String(), "SCALING_OUTCOME_"))
+}

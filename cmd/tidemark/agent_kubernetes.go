@@ -1,0 +1,78 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"net"
+	"strings"
+
+	kubernetesclient "k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/tools/clientcmd"
+
+	"github.com/tidemark-project/tidemark/clients/agent"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes"
+)
+
+// agentKubernetesCmd resizes workloads.
+type agentKubernetesCmd struct {
+	Workload        string   `default:"{tenant}/{name}" placeholder:"NAMESPACE/NAME" help:"StatefulSet or Deployment of a service, if it is not the one that the source reports. {tenant} and {name} are the parts of the service's name."`
+	Container       string   `placeholder:"NAME" help:"Container to resize in pods that have several and no annotation kubectl.kubernetes.io/default-container, unless the source reports one."`
+	ForceConflicts  bool     `help:"Also change templates and replicas that are managed by something else, such as Helm or an operator."`
+	DryRun          bool     `help:"Only log changes, after the API server has validated them."`
+	Kubeconfig      string   `type:"path" placeholder:"FILE" help:"Kubeconfig file. By default the same as kubectl's, or the pod's service account."`
+	Context         string   `placeholder:"NAME" help:"Context in the kubeconfig."`
+	Namespace       []string `placeholder:"NAME" help:"Only workloads in these namespaces. By default those that the recommendations name."`
+	ClusterName     string   `placeholder:"NAME" help:"Name of this cluster, as its source reports it. Services of other clusters are ignored."`
+	AdmissionListen string   `placeholder:"HOST:PORT" help:"Address to listen on for the admission webhook, which gives new pods their size. Off by default."`
+	AdmissionConfig string   `default:"tidemark-agent" placeholder:"NAME" help:"MutatingWebhookConfiguration that calls the webhook. The agent fills in its caBundle."`
+	agentFlags
+}
+
+// Help is shown after the flags.
+func (*agentKubernetesCmd) Help() string {
+	return `Pods are resized in place, one at a time. Where that is not possible, the pod template is changed if the policy allows
+restarts. The size is noted on the workload, and new pods get it from the admission webhook, or seconds after they start. The
+annotation tidemark.dev/opt-out excludes a workload. See examples/kubernetes for manifests with the permissions that the agent needs.`
+}
+
+// Validate is called by kong.
+func (c *agentKubernetesCmd) Validate() error {
+	if strings.Count(c.Workload, "/") != 1 {
+		return fmt.Errorf("--workload: write a namespace and a name, such as {tenant}/{name}-db, not %q", c.Workload)
+	}
+	return nil
+}
+
+// Run resizes until it is stopped.
+func (c *agentKubernetesCmd) Run(ctx context.Context, logger *slog.Logger) error {
+	rules := clientcmd.NewDefaultClientConfigLoadingRules()
+	rules.ExplicitPath = c.Kubeconfig
+	overrides := &clientcmd.ConfigOverrides{CurrentContext: c.Context}
+	config, err := clientcmd.NewNonInteractiveDeferredLoadingClientConfig(rules, overrides).ClientConfig()
+	if err != nil {
+		return fmt.Errorf("find the Kubernetes API server: %w", err)
+	}
+	config.QPS = -1 // the API server guards itself
+	config.UserAgent = "tidemark-agent/" + version
+	client, err := kubernetesclient.NewForConfig(config)
+	if err != nil {
+		return err
+	}
+	actuator := &kubernetes.Actuator{
+		Client: client, Workload: c.Workload, Container: c.Container, ForceConflicts: c.ForceConflicts, DryRun: c.DryRun, Logger: logger,
+	}
+	options := kubernetes.Options{Namespaces: c.Namespace, Cluster: c.ClusterName, AdmissionConfig: c.AdmissionConfig}
+	if c.AdmissionListen != "" && !c.DryRun {
+		options.Admission, err = net.Listen("tcp", c.AdmissionListen)
+		if err != nil {
+			return fmt.Errorf("--admission-listen: %w", err)
+		}
+		defer options.Admission.Close()
+	}
+	kind := strings.TrimSpace("kubernetes " + c.ClusterName)
+	return c.run(ctx, kind, logger, func(config *agent.Config) {
+		options.Monitor = config.Monitor
+		config.Actuator, config.DryRun, config.Filter.AllContainers = kubernetes.NewController(actuator, options), c.DryRun, true
+	})
+}

@@ -90,6 +90,9 @@ func (d *draft) targetLimits() size.Limits {
 		}
 		limits.Set(r, limit)
 	}
+	if d.history.bursts(size.Memory) && limits.MemoryBytes != d.CurrentLimits.MemoryBytes {
+		limits.Set(size.Memory, ceilDiv(limits.MemoryBytes, 1<<20)<<20) // a ratio gives odd numbers of bytes
+	}
 	return limits
 }
 

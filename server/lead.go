@@ -11,11 +11,14 @@ import (
 
 	"golang.org/x/sync/errgroup"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/protobuf/proto"
 
+	"github.com/tidemark-project/tidemark/internal/apiconv"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/policy"
 	"github.com/tidemark-project/tidemark/server/queue"
+	"github.com/tidemark-project/tidemark/server/state"
 	"github.com/tidemark-project/tidemark/server/worker"
 )
 
@@ -24,6 +27,9 @@ const (
 	reconcileAfter   = time.Hour        // how soon a forgotten service comes back when it is busy again
 	healthInterval   = 15 * time.Second // how often ClickHouse is asked how fresh its usage is
 	filesInterval    = 5 * time.Second  // how soon a changed file is read
+
+	componentsInterval = 5 * time.Second // how soon the status shows what a source has reported to ClickHouse
+	alertsInterval     = time.Minute     // how soon it shows that a crash loop is over
 )
 
 // lead loads the state, evaluates every service once, and then those that the queue gives out, until the context ends.
@@ -50,6 +56,10 @@ func (s *Server) lead(ctx context.Context) error {
 	})
 	group.Go(func() error { s.followServices(ctx, newest); return nil })
 	group.Go(func() error { every(ctx, healthInterval, s.checkHealth); return nil })
+	group.Go(func() error { every(ctx, alertsInterval, s.recheckAlerts); return nil })
+	if s.ingest != nil {
+		group.Go(func() error { every(ctx, componentsInterval, s.readComponents); return nil })
+	}
 	return group.Wait()
 }
 
@@ -61,6 +71,11 @@ func (s *Server) load(ctx context.Context) (newest time.Time, err error) {
 	var signals []clickhouse.Arrival
 	var lowered map[string]time.Time
 	err = s.worker.RetryOutages(ctx, func() error {
+		if s.ingest != nil {
+			if err := s.ingest.Load(ctx); err != nil {
+				return err
+			}
+		}
 		saved = nil
 		err := s.tables.Recommendations(ctx, func(r clickhouse.Record) {
 			r.Encoded = slices.Clone(r.Encoded)
@@ -124,8 +139,13 @@ func (s *Server) followServices(ctx context.Context, newest time.Time) {
 // isNews reports whether a service has changed since its latest answer. Some platforms repeat each size every minute.
 func (s *Server) isNews(service clickhouse.Service) bool {
 	latest, err := s.state.Get(service.Name)
-	return err == nil && (worker.SizeFromAPI(latest.GetCurrent()) != service.Size || !maps.Equal(latest.GetLabels(), service.Labels) ||
-		latest.GetState() == tidemarkv1.RecommendationState_RECOMMENDATION_STATE_PENDING)
+	if err != nil {
+		return false
+	}
+	collides := len(latest.GetReasons()) > 0 && latest.GetReasons()[0].GetCode() == state.ReasonNameCollision
+	return apiconv.SizeFromAPI(latest.GetCurrent()) != service.Size || apiconv.LimitsFromAPI(latest.GetCurrentLimits()) != service.Limits ||
+		!maps.Equal(latest.GetLabels(), service.Labels) || !proto.Equal(latest.GetWorkload(), service.Workload) ||
+		collides != (service.Conflict != "") || latest.GetState() == tidemarkv1.RecommendationState_RECOMMENDATION_STATE_PENDING
 }
 
 // noteServices makes services known, and forgets those without replicas. It returns the time of the newest size.

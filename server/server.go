@@ -26,6 +26,7 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/policy"
 	"github.com/tidemark-project/tidemark/server/api"
 	serverauth "github.com/tidemark-project/tidemark/server/auth"
+	"github.com/tidemark-project/tidemark/server/internal/ingest"
 	"github.com/tidemark-project/tidemark/server/leader"
 	"github.com/tidemark-project/tidemark/server/queue"
 	"github.com/tidemark-project/tidemark/server/state"
@@ -56,6 +57,8 @@ type Server struct {
 	elector    *leader.Elector     // nil if there is one server only
 	health     *health.Server
 	calls      *api.Recommendations
+	ingest     *ingest.Service // nil if the tables take no samples
+	components ingest.Components
 	ready      atomic.Bool // the state is loaded
 	start      time.Time
 	problems   problems
@@ -93,6 +96,10 @@ func New(config Config, tables Tables, log *slog.Logger) (*Server, error) {
 	}
 	s.calls = &api.Recommendations{
 		Queue: s.queue, State: s.state, Worker: s.worker, History: tables, SaveSizes: tables.SaveSizes, Log: log,
+	}
+	if tables, ok := tables.(ingest.Tables); ok {
+		s.ingest = ingest.New(tables, s.worker, &s.components)
+		s.calls.SaveReport = s.ingest.SaveReport
 	}
 	s.registerMetrics()
 	return s, nil
@@ -202,6 +209,11 @@ func (s *Server) grpcServer(stopping context.Context, forwarder *leader.Forwarde
 	tidemarkv1.RegisterRecommendationServiceServer(server, s.calls)
 	tidemarkv1.RegisterQueueServiceServer(server, &api.Queue{Queue: s.queue, State: s.state, Status: s.status})
 	tidemarkv1.RegisterRunServiceServer(server, &api.Runs{Table: s.tables})
+	if s.ingest != nil {
+		tidemarkv1.RegisterIngestServiceServer(server, s.ingest)
+	} else {
+		tidemarkv1.RegisterIngestServiceServer(server, tidemarkv1.UnimplementedIngestServiceServer{})
+	}
 	healthpb.RegisterHealthServer(server, s.health)
 	reflection.Register(server)
 	return server, nil

@@ -403,11 +403,16 @@ func TestWhoMayCallWhat(t *testing.T) {
 		"RecommendationService/BatchEnqueue":  {"source", "operator"},
 		"RecommendationService/ReportScaling": {"agent", "operator"},
 		"RecommendationService/DeleteService": {"operator"},
+		"IngestService/WriteSamples":          {"source", "operator"},
+		"IngestService/WriteUsage":            {"source", "operator"},
+		"IngestService/WriteSizes":            {"source", "operator"},
+		"IngestService/ReportComponent":       {"source", "agent", "operator"},
 		"RunService/ReportRun":                {"source", "operator"},
 	}
 	for _, service := range []protoreflect.ServiceDescriptor{
 		tidemarkv1.File_tidemark_v1_recommendation_service_proto.Services().Get(0),
 		tidemarkv1.File_tidemark_v1_queue_service_proto.Services().Get(0),
+		tidemarkv1.File_tidemark_v1_ingest_service_proto.Services().Get(0),
 		tidemarkv1.File_tidemark_v1_run_service_proto.Services().Get(0),
 	} {
 		for i := range service.Methods().Len() {

@@ -5,19 +5,17 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"net"
-	"net/http"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-	"github.com/prometheus/client_golang/prometheus/promhttp"
-	healthpb "google.golang.org/grpc/health/grpc_health_v1"
-
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/server/api"
 	"github.com/tidemark-project/tidemark/server/queue"
+	"github.com/tidemark-project/tidemark/server/state"
 )
 
 const (
@@ -25,6 +23,10 @@ const (
 	longWait = 30 * time.Second
 	// sweepWait is how long it may be until a source asks for the next regular evaluation.
 	sweepWait = time.Hour
+	// firstUsageWait is how long a source may take until its first samples have become usage.
+	firstUsageWait = 5 * time.Minute
+	// maxAlerts is how many services the status names for each kind of problem.
+	maxAlerts = 10
 )
 
 // problems are reasons not to trust answers, by subject.
@@ -100,13 +102,61 @@ func (s *Server) usageProblem(health clickhouse.Health) error {
 	switch {
 	case health.ViewError != "":
 		return fmt.Errorf("ClickHouse cannot compute usage: %s", health.ViewError)
+	case health.UsageTime.IsZero() && s.awaitsFirstUsage():
+		return nil
 	case health.UsageTime.IsZero():
-		return errors.New("there is no usage yet: samples belong into the table prometheus_metrics")
+		return errors.New("there is no usage yet: it comes from `tidemark source kubernetes`, `tidemark source prometheus`, or samples of your own")
 	case time.Since(health.UsageTime) > clickhouse.StaleAfter && len(s.state.Names()) > 0: // services come after their history
 		return fmt.Errorf("no usage has arrived since %s: `tidemark schema check` says why", health.UsageTime.UTC().Format("2 Jan 15:04 UTC"))
 	default:
 		return nil
 	}
+}
+
+// awaitsFirstUsage reports whether a source of usage has just been started with the server.
+func (s *Server) awaitsFirstUsage() bool {
+	return time.Since(s.start) < firstUsageWait && slices.ContainsFunc(s.components.List(), func(c *tidemarkv1.Component) bool {
+		return strings.HasPrefix(c.GetName(), "source kubernetes") || strings.HasPrefix(c.GetName(), "source prometheus")
+	})
+}
+
+func (s *Server) readComponents(ctx context.Context) {
+	if err := s.ingest.Refresh(ctx); err != nil {
+		s.log.Debug("the reports of sources could not be read", "error", err) // checkHealth reports outages
+	}
+}
+
+// recheckAlerts evaluates the services that are being killed. No signal says when that is over.
+func (s *Server) recheckAlerts(context.Context) {
+	for _, alert := range s.state.Alerts() {
+		if alert.Code == recommender.ReasonCrashLoop || alert.Code == recommender.ReasonChangeNotApplied {
+			s.enqueue(queue.Periodic, alert.Service)
+		}
+	}
+}
+
+var alertTitles = map[string]string{
+	state.ReasonNameCollision:          "name collision",
+	recommender.ReasonOOMCap:           "OOM kills despite eight times the memory",
+	recommender.ReasonChangeNotApplied: "resize did not take",
+	recommender.ReasonCrashLoop:        "crash loop",
+}
+
+// describeAlerts returns a line for each of the first alerts of each kind, and one for the rest.
+func describeAlerts(alerts []state.Alert) (lines []string) {
+	counts := map[string]int{}
+	for _, alert := range alerts {
+		counts[alert.Code]++
+		if counts[alert.Code] <= maxAlerts {
+			lines = append(lines, fmt.Sprintf("%s: %s: %s", alert.Service, alertTitles[alert.Code], alert.Message))
+		}
+	}
+	for _, code := range slices.Sorted(maps.Keys(counts)) {
+		if more := counts[code] - maxAlerts; more > 0 {
+			lines = append(lines, fmt.Sprintf("%s: %d more, with the reason %s in `tidemark list`", alertTitles[code], more, code))
+		}
+	}
+	return lines
 }
 
 // status returns what `tidemark status` says of this server.
@@ -130,81 +180,9 @@ func (s *Server) status() api.Status {
 	if oldest := stats.Urgent.Oldest; !oldest.IsZero() && time.Since(oldest) > longWait {
 		texts = append(texts, fmt.Sprintf("a signal has waited for %s", time.Since(oldest).Round(time.Second)))
 	}
+	reported, warnings := s.components.Status()
 	return api.Status{
-		Problems: texts, Version: s.config.Version, Leader: s.leader(), Start: s.start, UsageTime: usage, Rate: s.worker.Metrics.Rate(),
+		Problems: slices.Concat(texts, describeAlerts(s.state.Alerts()), reported), Warnings: warnings, Components: s.components.List(),
+		Version: s.config.Version, Leader: s.leader(), Start: s.start, UsageTime: usage, Rate: s.worker.Metrics.Rate(),
 	}
-}
-
-// registerMetrics registers the gauges whose values are read at each scrape.
-func (s *Server) registerMetrics() {
-	gauge := func(name, help string, labels prometheus.Labels, value func() float64) {
-		s.registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help, ConstLabels: labels}, value))
-	}
-	for lane, pick := range map[string]func(queue.Stats) queue.Lane{
-		"urgent":  func(stats queue.Stats) queue.Lane { return stats.Urgent },
-		"routine": func(stats queue.Stats) queue.Lane { return stats.Routine },
-	} {
-		labels := prometheus.Labels{"lane": lane}
-		gauge("tidemark_queue_waiting", "Services that wait for an evaluation.", labels, func() float64 {
-			return float64(pick(s.queue.Stats()).Waiting)
-		})
-		gauge("tidemark_queue_oldest_seconds", "How long the oldest of them has waited.", labels, func() float64 {
-			return secondsSince(pick(s.queue.Stats()).Oldest)
-		})
-	}
-	gauge("tidemark_queue_failed", "Services that were given up until the next trigger.", nil, func() float64 {
-		return float64(s.queue.Stats().Failed)
-	})
-	gauge("tidemark_problems", "Problems that the status names.", nil, func() float64 { return float64(len(s.status().Problems)) })
-	gauge("tidemark_services", "Known services.", nil, func() float64 { return float64(len(s.state.Names())) })
-	gauge("tidemark_watchers", "Open watch streams.", nil, func() float64 { return float64(s.state.Watchers()) })
-	gauge("tidemark_leader", "1 if this server evaluates.", nil, func() float64 { return oneIf(s.ready.Load()) })
-	gauge("tidemark_clickhouse_up", "1 if ClickHouse can be read and written.", nil, func() float64 {
-		return oneIf(s.worker.Outage() == nil)
-	})
-	gauge("tidemark_usage_age_seconds", "Age of the newest row of usage.", nil, func() float64 {
-		s.problems.mu.Lock()
-		defer s.problems.mu.Unlock()
-		return secondsSince(s.problems.usage)
-	})
-}
-
-func secondsSince(t time.Time) float64 {
-	if t.IsZero() {
-		return 0
-	}
-	return time.Since(t).Seconds()
-}
-
-func oneIf(is bool) float64 {
-	if is {
-		return 1
-	}
-	return 0
-}
-
-// serveHTTP serves metrics and health checks until the context ends.
-func (s *Server) serveHTTP(ctx context.Context) error {
-	if s.config.HTTPListen == "" {
-		return nil
-	}
-	mux := http.NewServeMux()
-	mux.Handle("GET /metrics", promhttp.HandlerFor(s.registry, promhttp.HandlerOpts{}))
-	mux.HandleFunc("GET /healthz", func(http.ResponseWriter, *http.Request) {})
-	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, r *http.Request) {
-		health, err := s.health.Check(r.Context(), &healthpb.HealthCheckRequest{})
-		if err != nil || health.GetStatus() != healthpb.HealthCheckResponse_SERVING {
-			http.Error(w, "not ready: see tidemark status", http.StatusServiceUnavailable)
-		}
-	})
-	listener, err := net.Listen("tcp", s.config.HTTPListen)
-	if err != nil {
-		return fmt.Errorf("--http-listen: %w", err)
-	}
-	server := &http.Server{Handler: mux, ReadHeaderTimeout: 10 * time.Second}
-	context.AfterFunc(ctx, func() { _ = server.Close() })
-	if err := server.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
-		return fmt.Errorf("HTTP port: %w", err)
-	}
-	return nil
 }

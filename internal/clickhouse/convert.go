@@ -1,6 +1,8 @@
 package clickhouse
 
 import (
+	"maps"
+
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidemark-project/tidemark/internal/apiconv"
@@ -13,12 +15,14 @@ var origins = map[tidemarkv1.SizeOrigin]recommender.Origin{
 	tidemarkv1.SizeOrigin_SIZE_ORIGIN_TEMPLATE: recommender.OriginTemplate,
 }
 
-// ServiceFromAPI returns the row for an allocation.
+// ServiceFromAPI returns the row for an allocation. Texts are cut as a read cuts them, so that it can be compared with a stored row.
 func ServiceFromAPI(a *tidemarkv1.Allocation) Service {
 	service := Service{
 		Name: a.GetService(), Size: apiconv.SizeFromAPI(a.GetSize()), Limits: apiconv.LimitsFromAPI(a.GetLimits()),
-		Labels: a.GetLabels(), Workload: a.GetWorkload(), Origin: origins[a.GetOrigin()], Source: a.GetSource(), Conflict: a.GetConflict(),
+		Labels: maps.Clone(a.GetLabels()), Workload: a.GetWorkload(), Origin: origins[a.GetOrigin()], Source: a.GetSource(),
+		Conflict: validText(a.GetConflict(), maxProblemLength),
 	}
+	dropLongest(service.Labels)
 	if a.GetChangeTime() != nil {
 		service.Time = a.GetChangeTime().AsTime()
 	}

@@ -37,6 +37,9 @@ type Status struct {
 	Start     time.Time
 	UsageTime time.Time // zero if it is not known
 	Rate      float64   // evaluations per second
+
+	Warnings   []string
+	Components []*tidemarkv1.Component
 }
 
 // GetStatus implements the call.
@@ -47,6 +50,7 @@ func (q *Queue) GetStatus(context.Context, *tidemarkv1.GetStatusRequest) (*tidem
 		Services: int32(len(q.State.Names())), Watchers: int32(q.State.Watchers()), EvaluationsPerSecond: status.Rate,
 		Urgent: laneToAPI(stats.Urgent), Routine: laneToAPI(stats.Routine), Held: q.State.Held(),
 		Running: int32(stats.Running), BackingOff: int32(stats.BackingOff), Failed: int32(stats.Failed),
+		Warnings: status.Warnings, Components: status.Components,
 	}
 	if !status.UsageTime.IsZero() {
 		response.UsageTime = timestamppb.New(status.UsageTime)

@@ -16,9 +16,11 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/tidemark-project/tidemark/internal/apiconv"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
+	"github.com/tidemark-project/tidemark/server/internal/ingest"
 	"github.com/tidemark-project/tidemark/server/queue"
 	"github.com/tidemark-project/tidemark/server/state"
 	"github.com/tidemark-project/tidemark/server/worker"
@@ -48,6 +50,9 @@ type Recommendations struct {
 	SaveSizes func(context.Context, []clickhouse.Service) error
 	Log       *slog.Logger
 	LastSweep atomic.Int64 // when somebody last asked for a regular evaluation, in seconds since 1970
+
+	// SaveReport, if set, stores the sizes that agents report in place of SaveSizes.
+	SaveReport func(context.Context, clickhouse.Service, tidemarkv1.ScalingOutcome) error
 }
 
 // Enqueue implements the call.
@@ -152,7 +157,7 @@ func (r *Recommendations) showBrake(preview *tidemarkv1.Recommendation) {
 	}
 	reasons := latest.GetReasons()
 	if len(reasons) > 0 && reasons[0].GetCode() == "BRAKE" && proto.Equal(latest.GetRecommended(), preview.GetRecommended()) {
-		preview.State, preview.Target = latest.GetState(), latest.GetTarget()
+		preview.State, preview.Target, preview.TargetLimits = latest.GetState(), latest.GetTarget(), latest.GetTargetLimits()
 		preview.Reasons = slices.Insert(preview.Reasons, 0, reasons[0])
 	}
 }
@@ -204,6 +209,9 @@ func (r *Recommendations) WatchRecommendations(
 func (r *Recommendations) ReportScaling(
 	ctx context.Context, request *tidemarkv1.ReportScalingRequest,
 ) (*tidemarkv1.ReportScalingResponse, error) {
+	if err := ingest.CheckSize(request.GetSize(), request.GetLimits()); err != nil {
+		return nil, FieldError("size", err.Error())
+	}
 	recommendation, err := r.State.Get(request.GetService())
 	if err != nil {
 		return nil, err
@@ -237,12 +245,16 @@ func (r *Recommendations) saveSize(
 			applied.Set(resource, had.Get(resource))
 		}
 	}
-	if applied == had {
+	if applied == had && (request.GetLimits() == nil || proto.Equal(request.GetLimits(), recommendation.GetCurrentLimits())) {
 		return nil
 	}
-	return r.SaveSizes(ctx, []clickhouse.Service{{
-		Name: request.GetService(), Size: applied, Labels: recommendation.GetLabels(),
-	}})
+	reported := clickhouse.Service{
+		Name: request.GetService(), Size: applied, Limits: apiconv.LimitsFromAPI(request.GetLimits()), Labels: recommendation.GetLabels(),
+	}
+	if r.SaveReport != nil {
+		return r.SaveReport(ctx, reported, request.GetOutcome())
+	}
+	return r.SaveSizes(ctx, []clickhouse.Service{reported})
 }
 
 // DeleteService implements the call. The service is marked as gone in service_allocations, so that it stays away.

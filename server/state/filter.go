@@ -9,6 +9,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/labels"
 
+	"github.com/tidemark-project/tidemark/internal/apiconv"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -27,11 +28,13 @@ type Filter struct {
 	selector  labels.Selector
 	states    []tidemarkv1.RecommendationState
 	minChange float64 // share of the present size
+
+	allContainers bool // the name of a service also selects its sidecars
 }
 
 // NewFilter reads a filter of the API.
 func NewFilter(f *tidemarkv1.Filter) (*Filter, error) {
-	filter := &Filter{states: f.GetStates(), minChange: f.GetMinChangePercent() / 100}
+	filter := &Filter{states: f.GetStates(), minChange: f.GetMinChangePercent() / 100, allContainers: f.GetAllContainers()}
 	if len(f.GetServices()) > 0 {
 		filter.names = map[string]bool{}
 	}
@@ -63,6 +66,11 @@ func NewFilter(f *tidemarkv1.Filter) (*Filter, error) {
 
 // MatchesName reports whether the filter may select a service with the name.
 func (f *Filter) MatchesName(service string) bool {
+	colon := strings.LastIndexByte(service, ':')
+	return f.selects(service) || f.allContainers && colon >= 0 && f.selects(service[:colon])
+}
+
+func (f *Filter) selects(service string) bool {
 	return f.names == nil || f.names[service] || slices.ContainsFunc(f.globs, func(glob string) bool {
 		matches, _ := path.Match(glob, service)
 		return matches
@@ -70,10 +78,21 @@ func (f *Filter) MatchesName(service string) bool {
 }
 
 func (f *Filter) matches(r *tidemarkv1.Recommendation) bool {
-	return f.MatchesName(r.GetService()) &&
+	main, _ := apiconv.MainService(r.GetService(), r.GetWorkload())
+	return (f.selects(r.GetService()) || f.allContainers && f.selects(main)) &&
 		(f.selector == nil || f.selector.Matches(labels.Set(r.GetLabels()))) &&
 		(len(f.states) == 0 || slices.Contains(f.states, r.GetState())) &&
 		(f.minChange == 0 || largestChange(r.GetCurrent(), r.GetTarget()) >= f.minChange)
+}
+
+// hidesFromWatch reports whether a service is a sidecar that the watcher has not asked for. An agent that knows nothing of
+// sidecars might give its size to the main container.
+func (f *Filter) hidesFromWatch(r *tidemarkv1.Recommendation) bool {
+	_, isSidecar := apiconv.MainService(r.GetService(), r.GetWorkload())
+	return isSidecar && !f.allContainers && !f.names[r.GetService()] && !slices.ContainsFunc(f.globs, func(glob string) bool {
+		matches, _ := path.Match(glob, r.GetService())
+		return matches && strings.Contains(glob, ":")
+	})
 }
 
 // byValue reports whether the filter looks at recommendations, and not only at names and labels.

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/tidemark-project/tidemark/internal/apiconv"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
@@ -51,6 +52,7 @@ type record struct {
 	pending    bool      // known, and not evaluated yet: watchers are not told
 	held       string    // the first reason why the service does not change, if something holds it
 	failure    string    // why an agent could not apply the latest answer; empty if it could, or has not tried
+	alert      *Alert    // nil if it needs nobody
 	signal     time.Time // arrival of the newest signal that the latest evaluation has seen
 
 	// Those of the latest evaluation, if there was one since the start. It may have confirmed an older answer.
@@ -101,11 +103,10 @@ func (s *State) Add(services []clickhouse.Service) {
 		if old != nil && !old.deleted {
 			continue
 		}
-		size := &tidemarkv1.Size{
-			CpuMillis: int32(service.Size.CPUMillis), MemoryBytes: service.Size.MemoryBytes, Replicas: int32(service.Size.Replicas),
-		}
+		size, limits := apiconv.SizeToAPI(service.Size), apiconv.LimitsToAPI(service.Limits)
 		encoded, err := proto.Marshal(&tidemarkv1.Recommendation{
 			Service: service.Name, Labels: service.Labels, Current: size, Target: size,
+			Workload: service.Workload, CurrentLimits: limits, TargetLimits: limits,
 			State: tidemarkv1.RecommendationState_RECOMMENDATION_STATE_PENDING,
 		})
 		if err != nil { // a name that is no text, which ClickHouse is asked to replace
@@ -241,7 +242,7 @@ func (s *State) show(c clickhouse.Change) {
 	}
 	r := &record{
 		encoded: c.Encoded, revision: revision, relabelled: revision, deleted: c.Deleted, held: heldBy(c.Recommendation), failure: failureOf(c.Recommendation),
-		evaluated: old.evaluated, dataTime: old.dataTime, signal: old.signal,
+		evaluated: old.evaluated, dataTime: old.dataTime, signal: old.signal, alert: alertOf(c.Recommendation),
 	}
 	if before, err := decode(old.encoded); err == nil && !old.pending && !old.deleted && maps.Equal(before.GetLabels(), c.Recommendation.GetLabels()) {
 		r.relabelled = old.relabelled
@@ -405,6 +406,8 @@ func sameAnswer(a, b *tidemarkv1.Recommendation) bool {
 	return proto.Equal(a.GetCurrent(), b.GetCurrent()) && proto.Equal(a.GetRecommended(), b.GetRecommended()) &&
 		proto.Equal(a.GetTarget(), b.GetTarget()) && a.GetState() == b.GetState() && a.GetPolicy() == b.GetPolicy() &&
 		a.GetDisruption() == b.GetDisruption() && maps.Equal(a.GetLabels(), b.GetLabels()) &&
+		proto.Equal(a.GetCurrentLimits(), b.GetCurrentLimits()) && proto.Equal(a.GetTargetLimits(), b.GetTargetLimits()) &&
+		proto.Equal(a.GetWorkload(), b.GetWorkload()) &&
 		slices.EqualFunc(a.GetReasons(), b.GetReasons(), func(a, b *tidemarkv1.Reason) bool { return a.GetCode() == b.GetCode() })
 }
 

@@ -82,6 +82,9 @@ func (r *namedRecord) event(filter *Filter, known int64) (*tidemarkv1.WatchRecom
 	if err != nil {
 		return nil, fmt.Errorf("recommendation of %s: %w", r.service, err)
 	}
+	if filter.hidesFromWatch(recommendation) {
+		return nil, nil
+	}
 	gone := r.deleted || r.pending
 	if !gone && filter.matches(recommendation) {
 		return &tidemarkv1.WatchRecommendationsResponse{

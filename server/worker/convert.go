@@ -3,6 +3,7 @@ package worker
 import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/tidemark-project/tidemark/internal/apiconv"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
@@ -32,8 +33,10 @@ var (
 
 func toAPI(service string, h *clickhouse.History, p *recommender.Policy, d *recommender.Decision) *tidemarkv1.Recommendation {
 	r := &tidemarkv1.Recommendation{
-		Service: service, Labels: h.Labels, Policy: p.Name, Disruption: disruptions[p.Disruption], State: states[d.State],
-		Current: sizeToAPI(d.Current), Need: sizeToAPI(d.Need), Recommended: sizeToAPI(d.Recommended), Target: sizeToAPI(d.Target),
+		Service: service, Labels: h.Labels, Policy: p.Name, Disruption: disruptions[d.Disruption], State: states[d.State],
+		Current: apiconv.SizeToAPI(d.Current), Need: apiconv.SizeToAPI(d.Need),
+		Recommended: apiconv.SizeToAPI(d.Recommended), Target: apiconv.SizeToAPI(d.Target),
+		Workload: h.Workload, CurrentLimits: apiconv.LimitsToAPI(d.CurrentLimits), TargetLimits: apiconv.LimitsToAPI(d.TargetLimits),
 		EvaluateTime: timestamppb.New(h.Now),
 	}
 	if !d.DataTime.IsZero() {
@@ -57,13 +60,9 @@ func stepsToAPI(steps []recommender.Step) []*tidemarkv1.Step {
 	return converted
 }
 
-func sizeToAPI(s size.Size) *tidemarkv1.Size {
-	return &tidemarkv1.Size{CpuMillis: int32(s.CPUMillis), MemoryBytes: s.MemoryBytes, Replicas: int32(s.Replicas)}
-}
-
 // SizeFromAPI returns the size of a message of the API.
 func SizeFromAPI(s *tidemarkv1.Size) size.Size {
-	return size.Size{CPUMillis: int64(s.GetCpuMillis()), MemoryBytes: s.GetMemoryBytes(), Replicas: int64(s.GetReplicas())}
+	return apiconv.SizeFromAPI(s)
 }
 
 // TriggersToAPI returns the triggers as the API has them.

@@ -9,26 +9,43 @@ import (
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/policy"
+	"github.com/tidemark-project/tidemark/server/state"
 )
 
 // HoldUntilLabel is the label that freezes a service until a day, such as "2026-12-24".
 const HoldUntilLabel = "tidemark.dev/hold-until"
 
-// hold keeps a service at its size if the policy file or a label says so.
+// hold keeps a service at its size if the policy file or a label says so, or if it is unclear which workload it is.
 func hold(h *clickhouse.History, policies *policy.Set, decision *recommender.Decision) {
-	if policies.Hold {
-		decision.Hold(recommender.Reason{Code: "HOLD", Message: "the policy file holds all changes back"})
+	if h.Conflict != "" {
+		decision.Recommended, decision.Target, decision.TargetLimits = decision.Current, decision.Current, decision.CurrentLimits
+		decision.State = recommender.StateHeld
+		decision.Reasons = []recommender.Reason{{Code: state.ReasonNameCollision, Message: h.Conflict}}
 		return
 	}
-	if day, ok := h.Labels[HoldUntilLabel]; ok {
-		until, err := time.Parse(time.DateOnly, day)
-		if err != nil {
-			decision.Hold(recommender.Reason{Code: "HOLD_UNTIL", Message: fmt.Sprintf(
-				"its label %s is %q, which is no day: write one such as 2026-12-24", HoldUntilLabel, day)})
-		} else if h.Now.Before(until) {
-			decision.Hold(recommender.Reason{Code: "HOLD_UNTIL", Message: "its label holds changes back until " + day})
-		}
+	reason, isHeld := holdReason(h, policies)
+	switch {
+	case isHeld && decision.Target != decision.Current:
+		decision.Hold(reason)
+	case isHeld && h.Workload != nil: // the Kubernetes agent also repairs resizes while the target is the current size
+		decision.Reasons = append(decision.Reasons, reason)
 	}
+}
+
+func holdReason(h *clickhouse.History, policies *policy.Set) (reason recommender.Reason, isHeld bool) {
+	if policies.Hold {
+		return recommender.Reason{Code: "HOLD", Message: "the policy file holds all changes back"}, true
+	}
+	day, ok := h.Labels[HoldUntilLabel]
+	if !ok {
+		return recommender.Reason{}, false
+	}
+	until, err := time.Parse(time.DateOnly, day)
+	if err != nil {
+		return recommender.Reason{Code: "HOLD_UNTIL", Message: fmt.Sprintf(
+			"its label %s is %q, which is no day: write one such as 2026-12-24", HoldUntilLabel, day)}, true
+	}
+	return recommender.Reason{Code: "HOLD_UNTIL", Message: "its label holds changes back until " + day}, h.Now.Before(until)
 }
 
 // brake keeps a service at its size if too many have been lowered within the hour, unless it also needs more of something.

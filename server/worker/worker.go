@@ -14,6 +14,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/tidemark-project/tidemark/internal/apiconv"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
@@ -177,7 +178,7 @@ func (w *Worker) Find(ctx context.Context, services ...string) error {
 	var found []clickhouse.Service
 	for _, service := range unknown {
 		if h := histories[service]; h != nil && !isGone(h) {
-			found = append(found, clickhouse.Service{Name: service, Size: h.Current, Labels: h.Labels})
+			found = append(found, clickhouse.Service{Name: service, Size: h.Current, Limits: h.Limits, Labels: h.Labels, Workload: h.Workload})
 		} else {
 			missing = notFound(service, h)
 		}
@@ -213,10 +214,22 @@ func (w *Worker) decide(service string, h *clickhouse.History) (p *recommender.P
 		}
 	}()
 	policies := w.Policies()
-	p = policies.For(service, h.Labels)
+	p = PolicyFor(policies, service, h.Workload, h.Labels)
 	d = recommender.Decide(p, &h.History)
 	hold(h, policies, &d)
+	observes := p.Modes.Memory == recommender.ModeObserveOnly || p.Modes.Memory == recommender.ModeOff
+	if observes && h.Workload != nil && d.Target == d.Current { // no pod is replaced to repair an earlier resize
+		d.Disruption = recommender.DisruptionNone
+	}
 	return p, d, nil
+}
+
+// PolicyFor returns the policy of a service, which may be a sidecar.
+func PolicyFor(policies *policy.Set, service string, workload *tidemarkv1.Workload, labels map[string]string) *recommender.Policy {
+	if main, isSidecar := apiconv.MainService(service, workload); isSidecar {
+		return policies.ForSidecar(main, workload.GetContainer(), labels)
+	}
+	return policies.For(service, labels)
 }
 
 // Preview says how big a service should be, and how that comes about. Nothing is stored or shown to others.

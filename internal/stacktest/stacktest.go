@@ -1,0 +1,90 @@
+// Package stacktest runs the real server on the real ClickHouse engine. A package whose tests use it needs clickhousetest.Main.
+package stacktest
+
+import (
+	"context"
+	"log/slog"
+	"net"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+
+	"github.com/tidemark-project/tidemark/clients/tidemark"
+	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/clickhousetest"
+	"github.com/tidemark-project/tidemark/server"
+)
+
+// Stack is a server with a database of its own. No source runs.
+type Stack struct {
+	Client     *tidemark.Client
+	DB         *clickhouse.DB
+	ClickHouse clickhousetest.Address
+	Addr       string // of the server, on loopback
+	Stop       func() // stops the server; the end of the test does that too
+
+	config server.Config
+	conn   *grpc.ClientConn
+}
+
+// Start returns a server that is ready, on empty tables.
+func Start(tb testing.TB, config server.Config) *Stack {
+	tb.Helper()
+	address := clickhousetest.Start(tb)
+	db, err := clickhouse.Open(clickhouse.Config{
+		Addr: []string{address.Addr}, Database: address.Database, User: address.Username, Password: address.Password,
+	})
+	require.NoError(tb, err)
+	tb.Cleanup(func() { _ = db.Close() })
+	require.NoError(tb, db.Create(tb.Context(), clickhouse.Schema{Database: address.Database}))
+
+	s := &Stack{DB: db, ClickHouse: address, Addr: "127.0.0.1:0", config: config}
+	s.serve(tb)
+	s.conn, err = grpc.NewClient(s.Addr, grpc.WithTransportCredentials(insecure.NewCredentials()))
+	require.NoError(tb, err)
+	s.Client = tidemark.FromConn(s.conn)
+	tb.Cleanup(func() { _ = s.Client.Close() })
+	s.awaitReady(tb)
+	return s
+}
+
+// Restart replaces the server by a new one, at the same address and on the same tables.
+func (s *Stack) Restart(tb testing.TB) {
+	tb.Helper()
+	s.Stop()
+	s.serve(tb)
+	s.conn.ResetConnectBackoff()
+	s.awaitReady(tb)
+}
+
+func (s *Stack) serve(tb testing.TB) {
+	tb.Helper()
+	listener, err := net.Listen("tcp", s.Addr)
+	require.NoError(tb, err)
+	s.Addr = listener.Addr().String()
+	s.config.Listen, s.config.Listener = s.Addr, listener
+	made, err := server.New(s.config, s.DB, slog.New(slog.DiscardHandler))
+	require.NoError(tb, err)
+
+	ctx, cancel := context.WithCancel(context.Background())
+	done := make(chan error, 1)
+	go func() { done <- made.Run(ctx) }()
+	s.Stop = sync.OnceFunc(func() {
+		cancel()
+		require.NoError(tb, <-done)
+	})
+	tb.Cleanup(s.Stop)
+}
+
+func (s *Stack) awaitReady(tb testing.TB) {
+	tb.Helper()
+	require.Eventually(tb, func() bool {
+		health, _ := healthpb.NewHealthClient(s.conn).Check(tb.Context(), &healthpb.HealthCheckRequest{})
+		return health.GetStatus() == healthpb.HealthCheckResponse_SERVING
+	}, time.Minute, 10*time.Millisecond)
+}

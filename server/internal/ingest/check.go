@@ -1,0 +1,125 @@
+package ingest
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"strings"
+	"time"
+	"unicode"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+const (
+	maxNameBytes     = 253
+	maxConflictBytes = 2000
+	maxSlotAge       = 600 * 24 * time.Hour // one insert may fill 100 weekly partitions
+)
+
+// split returns the items that pass a check, and a rejection for each of the others.
+func split[T any](items []T, check func(T) error) (valid []T, rejections []*tidemarkv1.Rejection) {
+	for i, item := range items {
+		if err := check(item); err != nil {
+			rejections = append(rejections, &tidemarkv1.Rejection{Index: int32(i), Message: err.Error()})
+		} else {
+			valid = append(valid, item)
+		}
+	}
+	return valid, rejections
+}
+
+func checkSample(s *tidemarkv1.Sample) error {
+	if s.GetMetric() == "" {
+		return fmt.Errorf("metric is missing: write one such as memory_resident_bytes")
+	}
+	return cmp.Or(
+		checkService(s.GetService()), checkText("replica", s.GetReplica(), maxNameBytes), checkText("metric", s.GetMetric(), maxNameBytes),
+		checkTime("sample_time", s.GetSampleTime()), checkRange("value", s.GetValue(), size.MaxMemoryBytes),
+	)
+}
+
+func checkSlot(s *tidemarkv1.UsageSlot) error {
+	start := s.GetStartTime().AsTime()
+	if age := time.Since(start); age > maxSlotAge || age < -recommender.SlotLength || !start.Truncate(recommender.SlotLength).Equal(start) {
+		return fmt.Errorf("start_time is %s: write a multiple of ten minutes within the last 600 days", start.Format(time.RFC3339))
+	}
+	return cmp.Or(
+		checkService(s.GetService()),
+		checkRange("cpu_millis", s.GetCpuMillis(), size.MaxCPUMillis),
+		checkRange("cpu_total_millis", s.GetCpuTotalMillis(), size.MaxCPUMillis*math.MaxUint16),
+		checkRange("cpu_replicas", s.GetCpuReplicas(), math.MaxUint16),
+		checkRange("cpu_throttled_seconds", s.GetCpuThrottledSeconds(), math.MaxUint16),
+		checkRange("memory_bytes", s.GetMemoryBytes(), size.MaxMemoryBytes),
+		checkRange("memory_replicas", s.GetMemoryReplicas(), math.MaxUint16),
+	)
+}
+
+func checkAllocation(a *tidemarkv1.Allocation) error {
+	w := a.GetWorkload()
+	return cmp.Or(
+		checkService(a.GetService()), CheckSize(a.GetSize(), a.GetLimits()), checkTime("change_time", a.GetChangeTime()),
+		checkBytes("size.memory_bytes", a.GetSize().GetMemoryBytes()), checkBytes("limits.memory_bytes", a.GetLimits().GetMemoryBytes()),
+		checkText("source", a.GetSource(), maxNameBytes), checkText("conflict", a.GetConflict(), maxConflictBytes),
+		checkText("workload.cluster", w.GetCluster(), maxNameBytes), checkText("workload.namespace", w.GetNamespace(), maxNameBytes),
+		checkText("workload.kind", w.GetKind(), maxNameBytes), checkText("workload.name", w.GetName(), maxNameBytes),
+		checkText("workload.container", w.GetContainer(), maxNameBytes), checkText("workload.uid", w.GetUid(), maxNameBytes),
+	)
+}
+
+// CheckSize returns an error if an amount is out of range, or a limit is below its request.
+func CheckSize(s *tidemarkv1.Size, l *tidemarkv1.Limits) error {
+	return cmp.Or(
+		checkRange("size.cpu_millis", s.GetCpuMillis(), size.MaxCPUMillis),
+		checkRange("size.memory_bytes", s.GetMemoryBytes(), size.MaxMemoryBytes),
+		checkRange("size.replicas", s.GetReplicas(), size.MaxReplicas),
+		checkLimit("limits.cpu_millis", int64(l.GetCpuMillis()), int64(s.GetCpuMillis()), size.MaxCPUMillis),
+		checkLimit("limits.memory_bytes", l.GetMemoryBytes(), s.GetMemoryBytes(), size.MaxMemoryBytes),
+	)
+}
+
+func checkLimit(field string, limit, request, most int64) error {
+	if limit > 0 && limit < request {
+		return fmt.Errorf("%s is %d, below the request of %d: write at least that, or 0 for no limit", field, limit, request)
+	}
+	return checkRange(field, limit, most)
+}
+
+func checkBytes(field string, bytes int64) error {
+	if bytes > 0 && bytes < 1<<20 {
+		return fmt.Errorf("%s is %d, below 1 MiB: write it in bytes", field, bytes)
+	}
+	return nil
+}
+
+func checkService(name string) error {
+	if name == "" {
+		return fmt.Errorf("service is missing: write tenant/name, such as prod/orders-db")
+	}
+	return checkText("service", name, maxNameBytes)
+}
+
+func checkText(field, text string, most int) error {
+	if len(text) > most || strings.ContainsFunc(text, unicode.IsControl) {
+		return fmt.Errorf("%s is %.40q: write at most %d bytes, without control characters", field, text, most)
+	}
+	return nil
+}
+
+func checkRange[N int32 | int64 | float64](field string, value N, most int64) error {
+	if value >= 0 && float64(value) <= float64(most) { // false for NaN
+		return nil
+	}
+	return fmt.Errorf("%s is %v: write a number from 0 to %d", field, value, most)
+}
+
+func checkTime(field string, t *timestamppb.Timestamp) error {
+	if year := t.AsTime().Year(); t != nil && (year < 2000 || year > 2100) {
+		return fmt.Errorf("%s is in the year %d: write the actual time, or leave it out for now", field, year)
+	}
+	return nil
+}

@@ -1,0 +1,114 @@
+package ingest
+
+import (
+	"fmt"
+	"maps"
+	"strings"
+	"sync"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/tidemark-project/tidemark/internal/apiconv"
+	"github.com/tidemark-project/tidemark/internal/clickhouse"
+)
+
+// twoSources begins the text of a collision that the server has found, as opposed to one that a source reports.
+const twoSources = "two sources report it: "
+
+// claims decides what to store when several sources report the same service. A service belongs to the source in its newest row
+// for as long as that source is alive. Another source that means another workload is a rival, and the service is in conflict
+// until one of the two gives up the name or falls silent.
+type claims struct {
+	components *Components
+
+	mu     sync.Mutex
+	rivals map[string]rival // by service
+}
+
+type rival struct {
+	source   string
+	conflict string // empty if it has given up the name
+	seen     time.Time
+}
+
+func newClaims(components *Components) *claims {
+	return &claims{components: components, rivals: map[string]rival{}}
+}
+
+// resolve returns the row that a service should have after a report.
+func (c *claims) resolve(stored, reported clickhouse.Service) clickhouse.Service {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if reported.Workload == nil && reported.Source == "" { // such as a script, which adds to what a source has said
+		reported.Workload, reported.Source, reported.Conflict = stored.Workload, stored.Source, stored.Conflict
+		if !reported.Limits.Known {
+			reported.Limits = stored.Limits.Scaled(stored.Size, reported.Size)
+		}
+	}
+	row := reported
+	if stored.Size.Replicas > 0 && stored.Source != reported.Source && c.components.mayBeAlive(stored.Source) {
+		row = c.resolveForeignLocked(stored, reported)
+	}
+	if row.Conflict == "" || strings.HasPrefix(row.Conflict, twoSources) {
+		row.Conflict = c.conflictLocked(stored, row.Source)
+	}
+	return row
+}
+
+// resolveForeignLocked handles a report about a service that belongs to another source. c.mu must be held.
+func (c *claims) resolveForeignLocked(stored, reported clickhouse.Service) clickhouse.Service {
+	ownerWatches, reporterWatches := stored.Workload.GetUid() != "", reported.Workload.GetUid() != ""
+	switch {
+	case reported.Size.Replicas == 0:
+		if c.rivals[stored.Name].source == reported.Source {
+			c.rivals[stored.Name] = rival{source: reported.Source, seen: time.Now()}
+		}
+		return rewritten(stored)
+	case stored.Workload != nil && reported.Workload != nil && !apiconv.SameWorkload(stored.Workload, reported.Workload):
+		c.rivals[stored.Name] = rival{source: reported.Source, seen: time.Now(), conflict: fmt.Sprintf(
+			"%s%s (%s) and %s (%s); give each cluster a --cluster-name, and use {{.Cluster}} in --service-name", twoSources,
+			apiconv.DescribeWorkload(stored.Workload), stored.Source, apiconv.DescribeWorkload(reported.Workload), reported.Source)}
+		return rewritten(stored)
+	case ownerWatches && !reporterWatches: // it knows sooner and better
+		return rewritten(stored)
+	case ownerWatches == reporterWatches && c.components.isRunning(stored.Source): // two of a kind would take turns
+		reported.Source, reported.Workload = stored.Source, stored.Workload
+	}
+	return reported
+}
+
+// conflictLocked returns the text of the collision between a service's owner and a rival, if there is one. c.mu must be held.
+func (c *claims) conflictLocked(stored clickhouse.Service, owner string) string {
+	other, ok := c.rivals[stored.Name]
+	switch {
+	case ok && other.source != owner:
+		return other.conflict
+	case !ok && c.components.inGrace() && strings.HasPrefix(stored.Conflict, twoSources): // the rival has yet to repeat its sizes
+		return stored.Conflict
+	default:
+		return ""
+	}
+}
+
+// expire forgets rivals that no longer report the service.
+func (c *claims) expire() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	maps.DeleteFunc(c.rivals, func(_ string, r rival) bool { return time.Since(r.seen) > apiconv.MaxSilence })
+}
+
+// rewritten returns a stored row as the base of a new one.
+func rewritten(stored clickhouse.Service) clickhouse.Service {
+	stored.Time, stored.Origin = time.Time{}, ""
+	return stored
+}
+
+// sameRow reports whether a row says nothing that the stored one does not.
+func sameRow(stored, row clickhouse.Service) bool {
+	if stored.Size.Replicas == 0 && row.Size.Replicas == 0 {
+		return true
+	}
+	return stored.Size == row.Size && stored.Limits == row.Limits && maps.Equal(stored.Labels, row.Labels) &&
+		proto.Equal(stored.Workload, row.Workload) && stored.Source == row.Source && stored.Conflict == row.Conflict
+}

@@ -1,0 +1,101 @@
+package ingest
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/tidemark-project/tidemark/internal/apiconv"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender"
+)
+
+const forgetAfter = time.Hour
+
+// Components holds the newest report of each source and agent. The zero value is ready for concurrent use.
+type Components struct {
+	mu      sync.Mutex
+	reports map[string]*tidemarkv1.Component // by name; never changed in place
+	since   time.Time                        // when reports last became possible; silence before that says nothing
+}
+
+func (c *Components) update(reports ...*tidemarkv1.Component) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.reports == nil {
+		c.reports = map[string]*tidemarkv1.Component{}
+	}
+	for _, report := range reports {
+		if !report.GetReportTime().AsTime().Before(c.reports[report.GetName()].GetReportTime().AsTime()) {
+			c.reports[report.GetName()] = report
+		}
+	}
+	maps.DeleteFunc(c.reports, func(_ string, report *tidemarkv1.Component) bool {
+		return time.Since(report.GetReportTime().AsTime()) > forgetAfter
+	})
+}
+
+func (c *Components) restartGrace() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.since = time.Now()
+}
+
+// inGrace reports whether components may not have had the time to report since the server or ClickHouse came back.
+func (c *Components) inGrace() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return time.Since(c.since) < apiconv.MaxSilence
+}
+
+func (c *Components) get(name string) *tidemarkv1.Component {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.reports[name]
+}
+
+// isRunning reports whether a component is known to be at work.
+func (c *Components) isRunning(name string) bool {
+	report := c.get(name)
+	return apiconv.IsAlive(report) && !report.GetStopped()
+}
+
+// mayBeAlive reports whether it is too early to take a component for gone.
+func (c *Components) mayBeAlive(name string) bool {
+	return name != "" && (c.inGrace() || apiconv.IsAlive(c.get(name)))
+}
+
+// List returns the reports by name. The caller must not change them.
+func (c *Components) List() []*tidemarkv1.Component {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return slices.SortedFunc(maps.Values(c.reports), func(a, b *tidemarkv1.Component) int { return cmp.Compare(a.GetName(), b.GetName()) })
+}
+
+// Status returns what the components say is wrong, and names those that have fallen silent. For an agent that is only a warning,
+// as its name changes with its pod.
+func (c *Components) Status() (problems, warnings []string) {
+	for _, report := range c.List() {
+		name := report.GetName()
+		silence := fmt.Sprintf("%s has not reported since %s: is it running?", name, recommender.Date(report.GetReportTime().AsTime()))
+		switch {
+		case report.GetStopped():
+		case apiconv.IsAlive(report):
+			for _, problem := range report.GetProblems() {
+				problems = append(problems, name+": "+problem)
+			}
+			for _, warning := range report.GetWarnings() {
+				warnings = append(warnings, name+": "+warning)
+			}
+		case strings.HasPrefix(name, "source ") && !c.inGrace():
+			problems = append(problems, silence)
+		default:
+			warnings = append(warnings, silence)
+		}
+	}
+	return problems, warnings
+}

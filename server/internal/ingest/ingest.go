@@ -1,0 +1,220 @@
+// Package ingest implements IngestService, by which sources write to ClickHouse through the server.
+package ingest
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/server/queue"
+	"github.com/tidemark-project/tidemark/server/state"
+	"github.com/tidemark-project/tidemark/server/worker"
+)
+
+const pageSize = 500
+
+// signals are the metrics that cause an evaluation at once. Kinds added by `schema apply --signal` wait for the ClickHouse source.
+var signals = []string{
+	clickhouse.MetricMemoryKill, clickhouse.MetricMemoryRefusal, clickhouse.MetricMemoryNearLimit, clickhouse.MetricMemoryEviction,
+}
+
+// Tables is what the service reads and writes. *clickhouse.DB implements it.
+type Tables interface {
+	CheckVersion(ctx context.Context) error
+	SaveSamples(ctx context.Context, samples []clickhouse.Sample) error
+	SaveUsage(ctx context.Context, usage map[string][]recommender.Slot) error
+	SaveSizes(ctx context.Context, services []clickhouse.Service) error
+	NewestSizes(ctx context.Context, names []string) (map[string]clickhouse.Service, error)
+	ListSizes(ctx context.Context, after string, since time.Time, limit int) ([]clickhouse.Service, error)
+	SaveComponent(ctx context.Context, component *tidemarkv1.Component) error
+	Components(ctx context.Context) ([]*tidemarkv1.Component, error)
+}
+
+var _ Tables = (*clickhouse.DB)(nil)
+
+// Service implements IngestService.
+type Service struct {
+	tidemarkv1.UnsafeIngestServiceServer
+
+	tables     Tables
+	worker     *worker.Worker
+	components *Components
+	claims     *claims
+}
+
+// New returns a service that has the worker evaluate what changes, and keeps the components up to date.
+func New(tables Tables, w *worker.Worker, components *Components) *Service {
+	return &Service{tables: tables, worker: w, components: components, claims: newClaims(components)}
+}
+
+// Load checks that the tables are those of this release, and reads which components there are.
+func (s *Service) Load(ctx context.Context) error {
+	if err := s.tables.CheckVersion(ctx); err != nil {
+		return err
+	}
+	s.components.restartGrace()
+	return s.Refresh(ctx)
+}
+
+// Refresh reads the reports of components, as some write them to ClickHouse directly.
+func (s *Service) Refresh(ctx context.Context) error {
+	reports, err := s.tables.Components(ctx)
+	if err != nil {
+		s.components.restartGrace() // nobody can report meanwhile
+		return err
+	}
+	s.components.update(reports...)
+	s.claims.expire()
+	return nil
+}
+
+// WriteSamples stores samples, and enqueues the services that have a signal among them.
+func (s *Service) WriteSamples(ctx context.Context, request *tidemarkv1.WriteSamplesRequest) (*tidemarkv1.WriteSamplesResponse, error) {
+	valid, rejections := split(request.GetSamples(), checkSample)
+	samples := make([]clickhouse.Sample, len(valid))
+	var urgent []string
+	now := time.Now()
+	for i, sample := range valid {
+		samples[i] = clickhouse.Sample{
+			Service: sample.GetService(), Replica: sample.GetReplica(), Metric: sample.GetMetric(), Time: now, Value: sample.GetValue(),
+		}
+		if sample.GetSampleTime() != nil {
+			samples[i].Time = sample.GetSampleTime().AsTime()
+		}
+		if sample.GetValue() > 0 && slices.Contains(signals, sample.GetMetric()) {
+			urgent = append(urgent, sample.GetService())
+		}
+	}
+	if err := s.tables.SaveSamples(ctx, samples); err != nil {
+		return nil, err
+	}
+	// A service without a size is evaluated when it gets one.
+	if err := s.worker.Find(ctx, urgent...); err != nil && !errors.Is(err, state.ErrNotFound) {
+		return nil, err
+	}
+	for _, service := range urgent {
+		s.enqueue(service, queue.Signal)
+	}
+	return &tidemarkv1.WriteSamplesResponse{Rejections: rejections}, nil
+}
+
+// WriteUsage stores slots. They count from the next evaluation on.
+func (s *Service) WriteUsage(ctx context.Context, request *tidemarkv1.WriteUsageRequest) (*tidemarkv1.WriteUsageResponse, error) {
+	valid, rejections := split(request.GetSlots(), checkSlot)
+	usage := map[string][]recommender.Slot{}
+	for _, slot := range valid {
+		usage[slot.GetService()] = append(usage[slot.GetService()], recommender.Slot{
+			Start:     slot.GetStartTime().GetSeconds(),
+			CPUMillis: int64(slot.GetCpuMillis()), CPUTotalMillis: slot.GetCpuTotalMillis(), CPUReplicas: slot.GetCpuReplicas(),
+			ThrottledSeconds: slot.GetCpuThrottledSeconds(), ThrottlingKnown: slot.CpuThrottledSeconds != nil,
+			MemoryBytes: slot.GetMemoryBytes(), MemoryReplicas: slot.GetMemoryReplicas(),
+		})
+	}
+	return &tidemarkv1.WriteUsageResponse{Rejections: rejections}, s.tables.SaveUsage(ctx, usage)
+}
+
+// WriteSizes stores the sizes that differ from the newest ones, and enqueues their services.
+func (s *Service) WriteSizes(ctx context.Context, request *tidemarkv1.WriteSizesRequest) (*tidemarkv1.WriteSizesResponse, error) {
+	valid, rejections := split(request.GetAllocations(), checkAllocation)
+	response := &tidemarkv1.WriteSizesResponse{Rejections: rejections}
+	if len(valid) == 0 {
+		return response, nil
+	}
+	names := make([]string, len(valid))
+	for i, allocation := range valid {
+		names[i] = allocation.GetService()
+	}
+	newest, err := s.tables.NewestSizes(ctx, names)
+	if err != nil {
+		return nil, err
+	}
+	var changes []clickhouse.Service
+	for _, allocation := range valid {
+		stored := newest[allocation.GetService()]
+		row := s.claims.resolve(stored, clickhouse.ServiceFromAPI(allocation))
+		isForgotten := row.Size.Replicas > 0 && !s.worker.State.Has(row.Name) // after a week without usage
+		if isForgotten || !sameRow(stored, row) {
+			changes = append(changes, row)
+			newest[row.Name] = row
+		}
+	}
+	return response, s.saveSizes(ctx, changes)
+}
+
+// SaveReport stores the size and limits that an agent reports. All else stays as its source last wrote it. A size that was
+// applied is left to a source that watches the pods: by the time that the report arrives, they may have the next one.
+func (s *Service) SaveReport(ctx context.Context, reported clickhouse.Service, outcome tidemarkv1.ScalingOutcome) error {
+	newest, err := s.tables.NewestSizes(ctx, []string{reported.Name})
+	if err != nil {
+		return err
+	}
+	stored := newest[reported.Name]
+	isWatched := stored.Workload.GetUid() != "" && s.components.isRunning(stored.Source)
+	if stored.Size.Replicas == 0 || isWatched && outcome == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_APPLIED {
+		return nil
+	}
+	row := rewritten(stored)
+	row.Size, row.Limits = reported.Size, stored.Limits.Scaled(stored.Size, reported.Size)
+	// Only a source makes limits known: one that does not know them does not report kills at the limit either.
+	if reported.Limits.Known && stored.Limits.Known {
+		row.Limits = reported.Limits
+	}
+	if sameRow(stored, row) {
+		return nil
+	}
+	return s.saveSizes(ctx, []clickhouse.Service{row})
+}
+
+// saveSizes stores rows and enqueues their services. The evaluation removes those that are gone.
+func (s *Service) saveSizes(ctx context.Context, rows []clickhouse.Service) error {
+	if err := s.tables.SaveSizes(ctx, rows); err != nil {
+		return err
+	}
+	s.worker.State.Add(slices.DeleteFunc(slices.Clone(rows), func(row clickhouse.Service) bool { return row.Size.Replicas == 0 }))
+	for _, row := range rows {
+		s.enqueue(row.Name, queue.Periodic)
+	}
+	return nil
+}
+
+func (s *Service) enqueue(service string, trigger queue.Trigger) {
+	if s.worker.State.Has(service) {
+		_, _, _ = s.worker.Queue.Enqueue(service, trigger) // refused only when the server stops; the next one evaluates everything
+	}
+}
+
+// ListSizes returns a page of sizes. The token of a page is the last service on the page before.
+func (s *Service) ListSizes(ctx context.Context, request *tidemarkv1.ListSizesRequest) (*tidemarkv1.ListSizesResponse, error) {
+	var since time.Time
+	if request.GetSinceTime() != nil {
+		since = request.GetSinceTime().AsTime()
+	}
+	rows, err := s.tables.ListSizes(ctx, request.GetPageToken(), since, pageSize)
+	if err != nil {
+		return nil, err
+	}
+	response := &tidemarkv1.ListSizesResponse{}
+	for _, row := range rows {
+		response.Allocations = append(response.Allocations, clickhouse.ServiceToAPI(row))
+	}
+	if len(rows) == pageSize {
+		response.NextPageToken = rows[len(rows)-1].Name
+	}
+	return response, nil
+}
+
+// ReportComponent stores the state of a source or an agent. The status shows it even while ClickHouse is away.
+func (s *Service) ReportComponent(
+	ctx context.Context, request *tidemarkv1.ReportComponentRequest,
+) (*tidemarkv1.ReportComponentResponse, error) {
+	component := request.GetComponent()
+	component.ReportTime = timestamppb.Now()
+	s.components.update(component)
+	return &tidemarkv1.ReportComponentResponse{}, s.tables.SaveComponent(ctx, component)
+}

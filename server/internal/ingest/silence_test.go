@@ -1,0 +1,42 @@
+package ingest
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/synctest"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+func TestSilentSourceIsAProblemAndLosesItsServices(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		from := func(source string) clickhouse.Service {
+			return clickhouse.Service{Name: "prod/db", Size: size.Size{Replicas: 1}, Source: source, Workload: &tidemarkv1.Workload{Uid: source}}
+		}
+		components := &Components{}
+		claims := newClaims(components)
+		components.update(
+			&tidemarkv1.Component{Name: "source eu", ReportTime: timestamppb.Now()},
+			&tidemarkv1.Component{Name: "source cron", ReportTime: timestamppb.Now(), Stopped: true},
+			&tidemarkv1.Component{Name: "agent exec", ReportTime: timestamppb.Now()},
+		)
+		stored := claims.resolve(from("source eu"), from("source us"))
+		require.NotEmpty(t, stored.Conflict)
+
+		time.Sleep(4 * time.Minute)
+		claims.expire()
+
+		problems, warnings := components.Status()
+		require.Len(t, problems, 1)
+		require.Contains(t, problems[0], "source eu has not reported")
+		require.Len(t, warnings, 1)
+		for _, survivor := range []string{"source eu", "source us"} {
+			require.True(t, sameRow(from(survivor), claims.resolve(stored, from(survivor))), survivor)
+		}
+	})
+}

@@ -1,0 +1,45 @@
+package state
+
+import (
+	"cmp"
+	"slices"
+
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender"
+)
+
+// ReasonNameCollision is the code of the reason that holds a service to which several workloads map.
+const ReasonNameCollision = "NAME_COLLISION"
+
+// alertCodes are the reasons that need a person. Of several, the first one is the cause of the others.
+var alertCodes = []string{ReasonNameCollision, recommender.ReasonOOMCap, recommender.ReasonChangeNotApplied, recommender.ReasonCrashLoop}
+
+// Alert is a reason of a service's latest recommendation that needs a person.
+type Alert struct {
+	Service, Code, Message string
+}
+
+// Alerts returns at most one alert for each service, ordered by service.
+func (s *State) Alerts() []Alert {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	var alerts []Alert
+	for _, r := range s.records {
+		if r.alert != nil && !r.deleted {
+			alerts = append(alerts, *r.alert)
+		}
+	}
+	slices.SortFunc(alerts, func(a, b Alert) int { return cmp.Compare(a.Service, b.Service) })
+	return alerts
+}
+
+func alertOf(r *tidemarkv1.Recommendation) *Alert {
+	for _, code := range alertCodes {
+		for _, reason := range r.GetReasons() {
+			if reason.GetCode() == code {
+				return &Alert{r.GetService(), code, reason.GetMessage()}
+			}
+		}
+	}
+	return nil
+}

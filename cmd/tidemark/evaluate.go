@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/tidemark-project/tidemark/clients/tidemark"
+	"github.com/tidemark-project/tidemark/internal/apiconv"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
@@ -69,8 +70,15 @@ func printExplanation(out io.Writer, response *tidemarkv1.EvaluateResponse) erro
 		}
 		sizes.add(cells...)
 	}
+	if r.GetCurrentLimits() != nil {
+		sizes.add("  current limits", formatLimit(size.CPU, r.GetCurrentLimits()), formatLimit(size.Memory, r.GetCurrentLimits()))
+		sizes.add("  target limits", formatLimit(size.CPU, r.GetTargetLimits()), formatLimit(size.Memory, r.GetTargetLimits()))
+	}
 
 	fmt.Fprintf(out, "%s  %s, policy %s\n", r.GetService(), enumName(r.GetState(), statePrefix), r.GetPolicy())
+	if w := r.GetWorkload(); w != nil {
+		fmt.Fprintln(out, printable("  container "+w.GetContainer()+" of "+apiconv.DescribeWorkload(w)))
+	}
 	if err := sizes.flush(out); err != nil {
 		return err
 	}

@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 	"time"
+	"unicode"
 	"unicode/utf8"
 
 	"github.com/schollz/progressbar/v3"
@@ -130,6 +131,16 @@ func printEncoded(out io.Writer, format string, message proto.Message) error {
 	}
 	_, err = fmt.Fprintln(out, line.String())
 	return err
+}
+
+// printable replaces the control characters in text from outside, which a terminal would obey.
+func printable(text string) string {
+	return strings.Map(func(r rune) rune {
+		if unicode.IsControl(r) {
+			return utf8.RuneError
+		}
+		return r
+	}, text)
 }
 
 // enumName returns an enum's value without the prefix that all its values have: "HELD". One that is not set is a dash.

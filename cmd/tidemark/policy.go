@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"io"
+	"strings"
 
 	"github.com/tidemark-project/tidemark/recommender/policy"
 )
@@ -52,7 +53,7 @@ func loadPolicies(file string) (*policy.Set, error) {
 
 // policyExplainCmd explains the policy of a service.
 type policyExplainCmd struct {
-	Service string            `arg:"" placeholder:"TENANT/NAME" help:"The service."`
+	Service string            `arg:"" placeholder:"TENANT/NAME" help:"The service, or SERVICE:CONTAINER for a sidecar."`
 	Label   map[string]string `placeholder:"NAME=VALUE" help:"Label of the service."`
 	policyFlag
 }
@@ -66,14 +67,19 @@ func (c *policyExplainCmd) Run(stdout io.Writer) error {
 	if set.Hold {
 		fmt.Fprintln(stdout, "No service is changed while the file has hold: true.")
 	}
+	found, values := set.For(c.Service, c.Label), set.Explain(c.Service, c.Label)
+	if main, container, isSidecar := strings.Cut(c.Service, ":"); isSidecar {
+		fmt.Fprintf(stdout, "This assumes that %s is a sidecar of %s. Any other service of that name has the policy %s.\n", container, main, found.Name)
+		found, values = set.ForSidecar(main, container, c.Label), set.ExplainSidecar(main, container, c.Label)
+	}
 	without := ""
 	if len(c.Label) == 0 {
 		without = ", without any --label,"
 	}
-	fmt.Fprintf(stdout, "%s%s has the policy %s.\n\n", c.Service, without, set.For(c.Service, c.Label).Name)
+	fmt.Fprintf(stdout, "%s%s has the policy %s.\n\n", c.Service, without, found.Name)
 	var rows table
 	rows.add("FIELD", "FROM", "VALUE")
-	for _, value := range set.Explain(c.Service, c.Label) {
+	for _, value := range values {
 		rows.add(value.Field, value.Source, value.Value)
 	}
 	return rows.flush(stdout)

@@ -18,6 +18,7 @@ import (
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/policy"
 	"github.com/tidemark-project/tidemark/recommender/size"
+	"github.com/tidemark-project/tidemark/server/worker"
 )
 
 // policyDiffCmd compares what services get under two policy files.
@@ -91,7 +92,8 @@ func comparePolicies(ctx context.Context, db *clickhouse.DB, before, after *poli
 	diff := &policyDiff{Services: len(services)}
 	var affected []string
 	for _, service := range services {
-		if before.Hold != after.Hold || !sameRules(before.For(service.Name, service.Labels), after.For(service.Name, service.Labels)) {
+		old := worker.PolicyFor(before, service.Name, service.Workload, service.Labels)
+		if before.Hold != after.Hold || !sameRules(old, worker.PolicyFor(after, service.Name, service.Workload, service.Labels)) {
 			affected = append(affected, service.Name)
 		}
 	}
@@ -140,7 +142,7 @@ func compareService(service string, history *clickhouse.History, before, after *
 	old, wasShort := lastingSize(before, service, history)
 	got, isShort := lastingSize(after, service, history)
 	return policyChange{
-		Service: service, Policy: after.For(service, history.Labels).Name,
+		Service: service, Policy: worker.PolicyFor(after, service, history.Workload, history.Labels).Name,
 		Before: amounts(old), After: amounts(got), Short: isShort && !wasShort,
 	}
 }
@@ -148,7 +150,7 @@ func compareService(service string, history *clickhouse.History, before, after *
 // lastingSize returns the size that a service ends up with: the recommended one, as far as the policy allows applying it.
 // Cool-downs, hours and the like only say when. It also reports whether the policy allows less than the service needs.
 func lastingSize(set *policy.Set, service string, history *clickhouse.History) (size.Size, bool) {
-	p := set.For(service, history.Labels)
+	p := worker.PolicyFor(set, service, history.Workload, history.Labels)
 	decision := recommender.Decide(p, &history.History)
 	lasting := decision.Recommended
 	for _, r := range size.Resources {

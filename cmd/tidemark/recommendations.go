@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/tidemark-project/tidemark/clients/tidemark"
+	"github.com/tidemark-project/tidemark/internal/apiconv"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
@@ -46,10 +47,12 @@ type filterFlags struct {
 	Selector  string     `short:"l" placeholder:"LABELS" help:"Only services with matching labels: tier=gold, 'tier in (gold, silver)', '!retired'."`
 	State     []enumWord `enum:"PENDING,OK,HELD,NO_DATA,LIMITED,FAILED" placeholder:"STATE" help:"Only services in these states: ${enum}."`
 	MinChange float64    `placeholder:"PERCENT" help:"Only services whose CPU, memory or replicas should change by at least this much."`
+
+	AllContainers bool `help:"Also the sidecars (SERVICE:CONTAINER) of these services. A watch leaves them out otherwise."`
 }
 
 func (f *filterFlags) filter() *tidemarkv1.Filter {
-	filter := &tidemarkv1.Filter{Services: f.Services, LabelSelector: f.Selector, MinChangePercent: f.MinChange}
+	filter := &tidemarkv1.Filter{Services: f.Services, LabelSelector: f.Selector, MinChangePercent: f.MinChange, AllContainers: f.AllContainers}
 	for _, state := range f.State {
 		value := tidemarkv1.RecommendationState_value[statePrefix+string(state)]
 		filter.States = append(filter.States, tidemarkv1.RecommendationState(value))
@@ -160,6 +163,10 @@ var wideRecommendationColumns = []column[*tidemarkv1.Recommendation]{
 		}
 		return orDash(strings.Join(labels, ","))
 	}},
+	{"LIMITS", func(r *tidemarkv1.Recommendation) string {
+		return formatLimitChange(r, size.CPU) + "/" + formatLimitChange(r, size.Memory)
+	}},
+	{"CONTAINER", func(r *tidemarkv1.Recommendation) string { return orDash(printable(r.GetWorkload().GetContainer())) }},
 }
 
 func reasonCodes(r *tidemarkv1.Recommendation) string {
@@ -179,6 +186,24 @@ func formatChange(r *tidemarkv1.Recommendation, resource size.Resource) string {
 		return formatAmount(resource, current)
 	}
 	return formatAmount(resource, current) + "→" + formatAmount(resource, target)
+}
+
+// formatLimitChange is like formatChange, for a limit.
+func formatLimitChange(r *tidemarkv1.Recommendation, resource size.Resource) string {
+	current, target := formatLimit(resource, r.GetCurrentLimits()), formatLimit(resource, r.GetTargetLimits())
+	if current == target {
+		return current
+	}
+	return current + "→" + target
+}
+
+// formatLimit prints a limit, "none" if there is none, or a dash if that is not known.
+func formatLimit(resource size.Resource, limits *tidemarkv1.Limits) string {
+	amount := apiconv.LimitsFromAPI(limits).Get(resource)
+	if limits != nil && amount == 0 {
+		return "none"
+	}
+	return formatAmount(resource, amount)
 }
 
 // formatAmount prints an amount for people: memory has at most two decimals, as in "6.5Gi".

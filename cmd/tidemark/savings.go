@@ -134,9 +134,17 @@ func printTotal(stdout io.Writer, total *tidemarkv1.TotalSavings) error {
 		if row.current > 0 {
 			change = fmt.Sprintf("%+.1f %%", 100*(row.recommended-row.current)/row.current)
 		}
-		rows.add(row.name, grouped(int64(row.current+0.5)), grouped(int64(row.peak+0.5)), grouped(int64(row.recommended+0.5)), change)
+		rows.add(row.name, formatTotal(row.current), formatTotal(row.peak), formatTotal(row.recommended), change)
 	}
 	return rows.flush(stdout)
+}
+
+// formatTotal prints cores or GiB, with decimals where they matter.
+func formatTotal(amount float64) string {
+	if amount < 100 {
+		return fmt.Sprintf("%.2f", amount)
+	}
+	return grouped(int64(amount + 0.5))
 }
 
 func printPast(stdout io.Writer, response *tidemarkv1.GetSavingsResponse) error {

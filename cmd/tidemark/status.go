@@ -35,7 +35,7 @@ func (c *statusCmd) Run(ctx context.Context, stdout io.Writer) error {
 			err = printStatus(stdout, status)
 		}
 		if err == nil && len(status.GetProblems()) > 0 {
-			return errors.New("the server has problems:\n  " + strings.Join(status.GetProblems(), "\n  "))
+			return errors.New("the server has problems:\n  " + indented(status.GetProblems()))
 		}
 		return err
 	})
@@ -60,7 +60,34 @@ func printStatus(out io.Writer, s *tidemarkv1.GetStatusResponse) error {
 	lines.add("  running", strconv.Itoa(int(s.GetRunning())))
 	lines.add("  retrying", strconv.Itoa(int(s.GetBackingOff())))
 	lines.add("  failed", strconv.Itoa(int(s.GetFailed())))
-	return lines.flush(out)
+	if err := lines.flush(out); err != nil {
+		return err
+	}
+	components := table{}
+	for _, component := range s.GetComponents() {
+		event := "reported "
+		if component.GetStopped() {
+			event = "stopped "
+		}
+		components.add("  "+printable(component.GetName()), event+ago(component.GetReportTime()))
+	}
+	if len(components.rows) > 0 {
+		fmt.Fprintln(out, "sources and agents")
+	}
+	err := components.flush(out)
+	if len(s.GetWarnings()) > 0 {
+		fmt.Fprintln(out, "warnings\n  "+indented(s.GetWarnings()))
+	}
+	return err
+}
+
+// indented puts each line of the texts below the first, which the caller indents.
+func indented(texts []string) string {
+	lines := strings.Split(strings.Join(texts, "\n"), "\n")
+	for i, line := range lines {
+		lines[i] = printable(line)
+	}
+	return strings.Join(lines, "\n  ")
 }
 
 func waiting(lane *tidemarkv1.QueueLane) string {

@@ -222,8 +222,10 @@ func (a *Agent) confirmsChange(r *tidemarkv1.Recommendation) bool {
 
 // firstQueue returns where a recommendation waits for its first attempt.
 func (a *Agent) firstQueue(r *tidemarkv1.Recommendation) *workqueue.Typed[string] {
-	isUrgent := slices.Contains(r.GetTriggers(), tidemarkv1.Trigger_TRIGGER_SIGNAL) ||
-		slices.ContainsFunc(r.GetReasons(), func(reason *tidemarkv1.Reason) bool { return reason.GetCode() == "KILLED_FOR_MEMORY" })
+	lacksMemory := func(reason *tidemarkv1.Reason) bool {
+		return slices.Contains([]string{"KILLED_FOR_MEMORY", "CRASH_LOOP", "NEAR_MEMORY_LIMIT"}, reason.GetCode())
+	}
+	isUrgent := slices.Contains(r.GetTriggers(), tidemarkv1.Trigger_TRIGGER_SIGNAL) || slices.ContainsFunc(r.GetReasons(), lacksMemory)
 	if isUrgent && r.GetTarget().GetMemoryBytes() > r.GetCurrent().GetMemoryBytes() {
 		return a.rescues
 	}

@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/equality"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/informers"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/cache"
@@ -22,15 +23,18 @@ type Kubelet struct {
 	client kubernetes.Interface
 
 	mu      sync.Mutex
-	refusal string          // the reason for which pods are not resized; empty if they are
-	unready map[string]bool // by name
-	room    int64           // the most memory that a new pod may ask for, in bytes; 0 for any
+	refusal string              // the reason for which pods are not resized; empty if they are
+	unready map[string]bool     // by name
+	room    int64               // the most memory that a new pod may ask for, in bytes; 0 for any
+	needs   map[string]need     // by container
+	cgroups map[types.UID]int64 // the memory limits of pods
+	isOld   bool
 }
 
 // RunPods starts a kubelet that runs until the test ends.
 func (c *Cluster) RunPods(tb testing.TB, namespace string) *Kubelet {
 	tb.Helper()
-	k := &Kubelet{tb: tb, client: c.Client, unready: map[string]bool{}}
+	k := &Kubelet{tb: tb, client: c.Client, unready: map[string]bool{}, needs: map[string]need{}, cgroups: map[types.UID]int64{}}
 	ctx, cancel := context.WithCancel(context.Background())
 	// Every pod is looked at each second, as the test may change its mind.
 	factory := informers.NewSharedInformerFactoryWithOptions(c.Client, time.Second, informers.WithNamespace(namespace))
@@ -50,7 +54,7 @@ func (c *Cluster) RunPods(tb testing.TB, namespace string) *Kubelet {
 }
 
 // RefuseResizes makes resizes pending for a reason, corev1.PodReasonDeferred or corev1.PodReasonInfeasible, or fail for
-// corev1.PodReasonError. Without a reason, they are done from now on.
+// corev1.PodReasonError. Without a reason, they are done from now on. A failure seems to have lasted for an hour.
 func (k *Kubelet) RefuseResizes(reason string) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -71,13 +75,20 @@ func (k *Kubelet) SetReady(pod string, ready bool) {
 	k.unready[pod] = !ready
 }
 
+// OmitObservedGeneration makes the kubelet one of Kubernetes 1.33.
+func (k *Kubelet) OmitObservedGeneration() {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.isOld = true
+}
+
 // run does what there is to do for a pod.
 func (k *Kubelet) run(ctx context.Context, pod *corev1.Pod) {
 	pods := k.client.CoreV1().Pods(pod.Namespace)
 	var err error
 	switch {
 	case pod.DeletionTimestamp != nil:
-		err = pods.Delete(ctx, pod.Name, metav1.DeleteOptions{GracePeriodSeconds: new(int64)})
+		err = pods.Delete(ctx, pod.Name, metav1.DeleteOptions{GracePeriodSeconds: new(int64), Preconditions: &metav1.Preconditions{UID: &pod.UID}})
 	case pod.Spec.NodeName == "" && !k.hasRoom(pod):
 		pod.Status.Conditions = []corev1.PodCondition{{
 			Type: corev1.PodScheduled, Status: corev1.ConditionFalse, Reason: corev1.PodReasonUnschedulable, Message: "Insufficient memory",
@@ -109,39 +120,63 @@ func (k *Kubelet) hasRoom(pod *corev1.Pod) bool {
 // setStatus reports that a pod runs, and how far its resize is.
 func (k *Kubelet) setStatus(pod *corev1.Pod) {
 	k.mu.Lock()
+	defer k.mu.Unlock()
 	refusal, isReady := k.refusal, !k.unready[pod.Name]
-	k.mu.Unlock()
 
 	pod.Status.Phase = corev1.PodRunning
-	pod.Status.ObservedGeneration = pod.Generation
+	if !k.isOld {
+		pod.Status.ObservedGeneration = pod.Generation
+	}
+	if len(pod.Status.ContainerStatuses) == 0 {
+		k.cgroups[pod.UID] = podLimit(pod)
+	}
 	isPending := false
-	for i, container := range pod.Spec.Containers {
-		if i == len(pod.Status.ContainerStatuses) {
-			pod.Status.ContainerStatuses = append(pod.Status.ContainerStatuses, corev1.ContainerStatus{
-				Name: container.Name, Image: container.Image, ImageID: container.Image, Started: new(true),
-				State:     corev1.ContainerState{Running: &corev1.ContainerStateRunning{StartedAt: metav1.Now()}},
-				Resources: container.Resources.DeepCopy(),
-			})
+	for statuses, containers := range map[*[]corev1.ContainerStatus][]corev1.Container{
+		&pod.Status.ContainerStatuses: pod.Spec.Containers, &pod.Status.InitContainerStatuses: pod.Spec.InitContainers,
+	} {
+		for i, container := range containers {
+			if i == len(*statuses) {
+				*statuses = append(*statuses, corev1.ContainerStatus{
+					Name: container.Name, Image: container.Image, ImageID: container.Image, Started: new(true),
+					State: justStarted(), Resources: container.Resources.DeepCopy(),
+				})
+			}
+			status := &(*statuses)[i]
+			switch {
+			case sameResources(&container.Resources, status.Resources):
+			case refusal != "":
+				isPending = true
+			default:
+				k.resizeLocked(pod, &container, status)
+			}
+			k.killIfShortLocked(pod, status)
+			status.Ready = !k.unready[pod.Name] && status.State.Running != nil
+			isReady = isReady && status.Ready
 		}
-		status := &pod.Status.ContainerStatuses[i]
-		status.Ready = isReady
-		if sameResources(&container.Resources, status.Resources) {
-			continue
-		}
-		if refusal != "" {
-			isPending = true
-			continue
-		}
-		if restarts(&container, status.Resources) {
-			status.RestartCount++
-		}
-		status.Resources = container.Resources.DeepCopy()
 	}
 	setCondition(pod, corev1.PodReady, isReady, "")
 	setCondition(pod, corev1.ContainersReady, isReady, "")
 	hasFailed := refusal == corev1.PodReasonError
 	setCondition(pod, corev1.PodResizePending, isPending && !hasFailed, refusal)
 	setCondition(pod, corev1.PodResizeInProgress, isPending && hasFailed, refusal)
+}
+
+func justStarted() corev1.ContainerState {
+	return corev1.ContainerState{Running: &corev1.ContainerStateRunning{StartedAt: metav1.Now()}}
+}
+
+// resizeLocked gives a container the resources of its spec. k.mu must be held.
+func (k *Kubelet) resizeLocked(pod *corev1.Pod, container *corev1.Container, status *corev1.ContainerStatus) {
+	if status.State.Running == nil {
+		status.LastTerminationState, status.State = status.State, justStarted()
+		status.RestartCount++
+	} else {
+		k.cgroups[pod.UID] = podLimit(pod)
+		if restarts(container, status.Resources) {
+			status.RestartCount++
+		}
+	}
+	status.Resources = container.Resources.DeepCopy()
 }
 
 func sameResources(a, b *corev1.ResourceRequirements) bool {
@@ -165,9 +200,13 @@ func setCondition(pod *corev1.Pod, kind corev1.PodConditionType, isTrue bool, re
 	if i >= 0 {
 		pod.Status.Conditions = slices.Delete(pod.Status.Conditions, i, i+1)
 	}
+	since := metav1.Now()
+	if reason == corev1.PodReasonError {
+		since.Time = since.Add(-time.Hour)
+	}
 	if isTrue {
 		pod.Status.Conditions = append(pod.Status.Conditions, corev1.PodCondition{
-			Type: kind, Status: corev1.ConditionTrue, Reason: reason, ObservedGeneration: pod.Generation, LastTransitionTime: metav1.Now(),
+			Type: kind, Status: corev1.ConditionTrue, Reason: reason, ObservedGeneration: pod.Generation, LastTransitionTime: since,
 		})
 	}
 }

@@ -199,10 +199,10 @@ func (k *Controller) recommendationsOf(key workloadKey) []*tidemarkv1.Recommenda
 	return found
 }
 
-// isHeld reports whether a person has stopped all changes of a service.
+// isHeld reports whether the server holds back all changes of a service.
 func isHeld(r *tidemarkv1.Recommendation) bool {
 	return slices.ContainsFunc(r.GetReasons(), func(reason *tidemarkv1.Reason) bool {
-		return reason.GetCode() == "HOLD" || reason.GetCode() == "HOLD_UNTIL"
+		return slices.Contains([]string{"HOLD", "HOLD_UNTIL", "NAME_COLLISION"}, reason.GetCode())
 	})
 }
 

@@ -13,6 +13,7 @@
 package kubernetes
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -173,10 +174,8 @@ func (c *change) step(ctx context.Context) error {
 	c.roundCPU()
 	refusal := c.keepAutoscaled()
 	grew, err := c.grow(ctx)
-	if err != nil {
-		return err
-	}
-	if err := c.restore(ctx); err != nil {
+	restoring := c.restore(ctx) // neither waits for the other
+	if err := cmp.Or(restoring, err); err != nil {
 		return err
 	}
 	if err := c.noteTarget(ctx); err != nil {

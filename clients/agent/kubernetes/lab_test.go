@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	registrationv1 "k8s.io/api/admissionregistration/v1"
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	rbacv1 "k8s.io/api/rbac/v1"
@@ -45,21 +46,30 @@ type lab struct {
 	agent     *rest.Config
 }
 
+const examples = "../../../examples/kubernetes/base/"
+
 func newLab(t *testing.T) *lab {
+	t.Helper()
+	return newLabWith(t, examples+"rbac.yaml")
+}
+
+func newLabWith(t *testing.T, rights string) *lab {
 	t.Helper()
 	cluster := kubetest.Start(t)
 	l := &lab{Cluster: cluster, t: t, namespace: cluster.Namespace(t), agent: rest.CopyConfig(cluster.Config)}
 	l.kubelet = cluster.RunPods(t, l.namespace)
-	l.agent.Impersonate.UserName = "system:serviceaccount:tidemark:tidemark-agent"
-	l.grantRights()
+	l.agent.Impersonate.UserName = "system:serviceaccount:tidemark:" + l.namespace
+	l.install(rights)
 	return l
 }
 
-// grantRights creates what the example says, with the lab's namespace in place of "prod".
-func (l *lab) grantRights() {
+// install creates the RBAC of a manifest, and returns its webhook configuration if it has one. The name of the lab's namespace
+// replaces "prod" and "tidemark-agent".
+func (l *lab) install(path string) (config *registrationv1.MutatingWebhookConfiguration) {
 	l.t.Helper()
-	manifest, err := os.ReadFile("../../../examples/kubernetes/base/rbac.yaml")
+	manifest, err := os.ReadFile(path)
 	require.NoError(l.t, err)
+	manifest = bytes.ReplaceAll(manifest, []byte("tidemark-agent"), []byte(l.namespace))
 	rbac := l.Client.RbacV1()
 	for document := range bytes.SplitSeq(manifest, []byte("\n---\n")) {
 		object, _, err := scheme.Codecs.UniversalDeserializer().Decode(document, nil, nil)
@@ -72,11 +82,12 @@ func (l *lab) grantRights() {
 		case *rbacv1.RoleBinding:
 			object.Namespace = l.namespace
 			_, err = rbac.RoleBindings(l.namespace).Create(l.t.Context(), object, metav1.CreateOptions{})
+		case *registrationv1.MutatingWebhookConfiguration:
+			config = object
 		}
-		if !apierrors.IsAlreadyExists(err) {
-			require.NoError(l.t, err)
-		}
+		require.NoError(l.t, err)
 	}
+	return config
 }
 
 // template is of pods with the service and a proxy beside it.

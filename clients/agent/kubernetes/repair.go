@@ -57,7 +57,10 @@ func (c *upkeep) repair(ctx context.Context, pod *corev1.Pod) error {
 	}
 	for _, other := range containersOf(&pod.Spec) {
 		if mayNudge && findStatus(pod, other.Name).State.Running != nil && !restartsForMemory(other) {
-			return c.nudge(ctx, pod, other)
+			if err := c.nudge(ctx, pod, other); err != nil {
+				return err
+			}
+			return c.nudge(ctx, pod, c.containerOf(pod)) // to end its backoff
 		}
 	}
 	err := c.replace(ctx, pod)

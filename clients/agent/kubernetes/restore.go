@@ -176,7 +176,7 @@ func (c *change) restore(ctx context.Context) error {
 			return err
 		}
 	}
-	return cmp.Or(c.revertResizes(ctx), c.failureError())
+	return cmp.Or(c.revertResizes(ctx), c.changed(ctx, soon, "%v", c.failureError()))
 }
 
 func (c *change) restoreNote(ctx context.Context, reason string) error {

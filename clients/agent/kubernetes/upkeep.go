@@ -137,6 +137,15 @@ func (c *upkeep) dueAction() func(context.Context) error {
 	if pod := c.findPod(c.cannotLowerLimit); pod != nil {
 		return func(ctx context.Context) error { return c.keepLimit(ctx, pod) }
 	}
+	// A note that somebody removes is not written again.
+	if pod := c.unnotedPod(); pod != nil && (c.note != nil || !c.state.wasNoted) {
+		note := c.draftNote(c.resourcesOf(pod))
+		note.Size, note.Previous, note.Failure = cpuAndMemory(c.resourcesOf(pod)), new(note.Size), nil
+		return func(ctx context.Context) error {
+			c.state.wasNoted = true
+			return c.writeNote(ctx, note)
+		}
+	}
 	if c.findPod(c.needsNotedSize) != nil || c.findPod(c.needsRepair) != nil {
 		return c.fixPods
 	}
@@ -152,15 +161,6 @@ func (c *upkeep) dueAction() func(context.Context) error {
 	}
 	if c.hasRolledOut() {
 		return c.endRollout
-	}
-	// A note that somebody removes is not written again.
-	if pod := c.unnotedPod(); pod != nil && (c.note != nil || !c.state.wasNoted) {
-		note := c.draftNote(c.resourcesOf(pod))
-		note.Size, note.Previous, note.Failure = cpuAndMemory(c.resourcesOf(pod)), new(note.Size), nil
-		return func(ctx context.Context) error {
-			c.state.wasNoted = true
-			return c.writeNote(ctx, note)
-		}
 	}
 	return nil
 }
@@ -297,8 +297,9 @@ func (c *upkeep) join(others, err error) error {
 // record logs and counts an action that no recommendation asked for.
 func (c *change) record(ctx context.Context, action, message string, args ...any) {
 	if c.DryRun {
-		message = "dry run: would have " + message
-	} else if c.controller != nil {
+		return
+	}
+	if c.controller != nil {
 		c.controller.actions.WithLabelValues(action).Inc()
 	}
 	c.Logger.With("workload", c.workload.String(), "container", c.container).InfoContext(ctx, message, args...)

@@ -1,0 +1,224 @@
+package kubernetes_test
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+)
+
+// quiet is how long a test waits for what must not happen.
+const quiet = 3 * time.Second
+
+func withNativeSidecar(set *appsv1.StatefulSet) {
+	set.Spec.Template.Spec.InitContainers = []corev1.Container{{
+		Name: "logs", Image: "logs", RestartPolicy: new(corev1.ContainerRestartPolicyAlways), Resources: resources("100m", "64Mi", "200m", "512Mi"),
+	}}
+}
+
+func TestSidecarGetsItsOwnRequestAndLimit(t *testing.T) {
+	t.Parallel()
+	s := newLab(t).newSite().withWebhook().start()
+	s.addStatefulSet(2, withNativeSidecar)
+	r := s.memoryAdvice("logs", 64, 128)
+	r.CurrentLimits.MemoryBytes, r.TargetLimits.MemoryBytes = 512<<20, 640<<20
+	r.Current.Replicas, r.Target.Replicas = 2, 5
+	s.resize(r)
+	require.EqualValues(t, 640<<20, s.awaitApplied().GetLimits().GetMemoryBytes())
+	s.requireSize(2, resources("1", "2Gi", "2", "2Gi"))
+	s.requireSuccessor("2Gi")
+	for _, pod := range s.pods() {
+		require.Equal(t, "100m 128Mi 200m 640Mi", describe(resourcesOf(pod, "logs")))
+	}
+}
+
+func TestOnlyTheReportedWorkloadIsChanged(t *testing.T) {
+	t.Parallel()
+	l := newLab(t)
+	l.addStatefulSet(1, nil)
+	for refusal, change := range map[string]func(*tidemarkv1.Recommendation){
+		"is for another cluster": func(r *tidemarkv1.Recommendation) { r.Workload.Uid = "other" },
+		"--cluster-name":         func(r *tidemarkv1.Recommendation) { r.Service, r.Workload.Cluster = "dev/db", "dev" },
+		"there is no Deployment": func(r *tidemarkv1.Recommendation) { r.Workload.Kind = "Deployment" },
+		"is a DaemonSet":         func(r *tidemarkv1.Recommendation) { r.Workload.Kind = "DaemonSet" },
+		"has no container":       func(r *tidemarkv1.Recommendation) { r.Workload.Container = "cache" },
+	} {
+		r := l.memoryAdvice("db", 2048, 3072)
+		change(r)
+		require.ErrorContains(t, l.apply(r, nil), refusal)
+	}
+
+	s := l.newSite()
+	s.options.Cluster = "eu"
+	s.start()
+	r := l.memoryAdvice("db", 2048, 3072)
+	r.Workload.Cluster = "dev"
+	s.events <- r
+	time.Sleep(quiet)
+	require.Empty(t, s.reported())
+	require.Equal(t, []int64{2048}, l.memory("db"))
+
+	r = l.memoryAdvice("db", 2048, 3072)
+	r.Service, r.Workload.Cluster = "eu/orders", "eu"
+	s.resize(r)
+	s.stop()
+
+	r = l.memoryAdvice("db", 3072, 4096)
+	r.Workload.Name = "other"
+	require.NoError(t, l.apply(r, func(a *kubernetes.Actuator) { a.Workload = "{tenant}/db" }))
+	require.Equal(t, []int64{4096}, l.memory("db"))
+}
+
+func TestScaleDownNeedsTheEvaluatedSize(t *testing.T) {
+	t.Parallel()
+	l := newLab(t)
+	l.kubelet.OmitObservedGeneration()
+	l.addStatefulSet(2, nil)
+	l.awaitError(l.memoryAdvice("db", 1536, 1024), "it is not scaled down")
+	require.NoError(t, l.apply(l.memoryAdvice("db", 512, 1024), nil))
+	require.Equal(t, []int64{2048, 2048}, l.memory("db"))
+
+	r := l.memoryAdvice("db", 2048, 1024)
+	r.Current.CpuMillis, r.Target.CpuMillis = 1001, 1001 // a source's rounding error
+	require.NoError(t, l.apply(r, nil))
+	l.requireSize(2, resources("1", "1Gi", "2", "1Gi"))
+}
+
+func TestOnlyScaleUpsPassAnotherContainersResize(t *testing.T) {
+	t.Parallel()
+	l := newLab(t)
+	l.addStatefulSet(2, nil)
+	l.kubelet.RefuseResizes(corev1.PodReasonDeferred)
+	l.awaitError(l.memoryAdvice("proxy", 64, 32), "has no room")
+	l.awaitError(l.memoryAdvice("db", 2048, 1024), "has no room")
+	require.Equal(t, []int64{2048, 2048}, l.memory("db"))
+	require.ErrorContains(t, l.step(l.memoryAdvice("db", 2048, 3072), nil), "resized the pod")
+}
+
+func TestWebhookSizesNewPodsWithoutTheServer(t *testing.T) {
+	for kind, add := range kinds {
+		t.Run(kind, func(t *testing.T) {
+			t.Parallel()
+			s := newLab(t).newSite().withWebhook().start()
+			add(s.lab, 1)
+			s.grow()
+			s.requireSuccessor("3Gi")
+
+			s.stop()
+			s.requireSuccessor("2Gi")
+
+			s.server.Stop()
+			old := s.caBundle()
+			s.start()
+			require.Contains(t, s.caBundle(), old, "the previous agent of a rolling update stays trusted")
+			s.requireSuccessor("3Gi")
+
+			_, err := s.Client.AdmissionregistrationV1().MutatingWebhookConfigurations().Patch(t.Context(), s.namespace, types.JSONPatchType,
+				[]byte(`[{"op": "remove", "path": "/webhooks/0/clientConfig/caBundle"}]`), metav1.PatchOptions{})
+			require.NoError(t, err)
+			s.awaitCertificate("")
+			s.requireSuccessor("3Gi")
+		})
+	}
+}
+
+func TestNewPodIsResizedWithoutTheWebhook(t *testing.T) {
+	for _, mebibytes := range []int64{1024, 3072} {
+		t.Run(fmt.Sprint(mebibytes), func(t *testing.T) {
+			t.Parallel()
+			s := newLab(t).newSite().start()
+			s.addDeployment(2)
+			s.resize(s.memoryAdvice("db", 2048, mebibytes))
+			s.awaitApplied()
+
+			s.running.TogglePause()
+			s.deletePod()
+			r := s.memoryAdvice("db", mebibytes, mebibytes)
+			r.Workload = nil // so the agent reports sizes
+			s.events <- r
+			time.Sleep(quiet)
+			require.ElementsMatch(t, []int64{2048, mebibytes}, s.memory("db"))
+			s.running.TogglePause()
+			s.awaitMemory("db", mebibytes)
+			for _, report := range s.reported() {
+				require.Equal(t, mebibytes<<20, report.GetSize().GetMemoryBytes(), "the template's size is not reported")
+			}
+		})
+	}
+}
+
+func TestPeopleWin(t *testing.T) {
+	for name, test := range map[string]struct {
+		act            func(*site)
+		pod, successor int64
+	}{
+		"template":    {func(s *site) { s.patchStatefulSet(`{"spec": {"template": ` + memoryPatch("1Gi") + `}}`) }, 1024, 1024},
+		"resize":      {func(s *site) { s.resizeByHand("db-0", "8Gi") }, 8192, 8192},
+		"resize back": {func(s *site) { s.resizeByHand("db-0", "2Gi") }, 2048, 2048},
+		"pause":       {func(s *site) { s.running.TogglePause() }, 3072, 2048},
+		"opt-out":     {func(s *site) { s.patchStatefulSet(`{"metadata": {"annotations": {"tidemark.dev/opt-out": "true"}}}`) }, 3072, 2048},
+		"no note":     {func(s *site) { s.patchStatefulSet(`{"metadata": {"annotations": {"size.tidemark.dev/db": null}}}`) }, 3072, 2048},
+		"broken note": {func(s *site) { s.patchStatefulSet(`{"metadata": {"annotations": {"size.tidemark.dev/db": "{"}}}`) }, 3072, 2048},
+		"new image": {func(s *site) {
+			s.patchStatefulSet(`{"spec": {"template": {"spec": {"containers": [{"name": "db", "image": "db:2"}]}}}}`)
+		}, 3072, 3072},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newLab(t).newSite().withWebhook().start()
+			s.addStatefulSet(1, nil)
+			s.grow()
+			test.act(s)
+			time.Sleep(quiet)
+			s.awaitMemory("db", test.pod)
+			s.deletePod()
+			time.Sleep(quiet)
+			require.Equal(t, []int64{test.successor}, s.memory("db"))
+		})
+	}
+}
+
+func TestIdleAgentOnlyWatches(t *testing.T) {
+	t.Parallel()
+	s := newLab(t).newSite().withWebhook().start()
+	s.addStatefulSet(3, nil)
+	s.grow()
+	time.Sleep(quiet)
+	require.Positive(t, s.calls.Swap(0))
+
+	s.kubelet.SetReady("db-1", false)
+	s.awaitPods(2)
+	s.events <- s.memoryAdvice("proxy", 64, 64)
+	r := s.memoryAdvice("db", 3072, 3072)
+	r.Workload = nil
+	s.events <- r
+	time.Sleep(2 * quiet)
+	require.Zero(t, s.calls.Load())
+	require.Empty(t, s.options.Monitor.State().GetProblems())
+	require.Empty(t, s.options.Monitor.State().GetWarnings())
+}
+
+func TestReleasedRBACIsEnoughToResize(t *testing.T) {
+	t.Parallel()
+	s := newLabWith(t, "testdata/released-rbac.yaml").newSite().start()
+	s.addStatefulSet(2, nil)
+	s.grow()
+	s.requireSize(2, resources("1", "3Gi", "2", "3Gi"))
+
+	s.deletePod()
+	s.events <- s.memoryAdvice("db", 3072, 3072)
+	require.Eventually(t, func() bool {
+		reports := s.reported()
+		return len(reports) > 0 && reports[len(reports)-1].GetSize().GetMemoryBytes() == 2<<30
+	}, patience, 50*time.Millisecond, "the server hears of the new pod")
+	require.Empty(t, s.options.Monitor.State().GetProblems())
+	require.Contains(t, fmt.Sprint(s.options.Monitor.State().GetWarnings()), "may not watch pods, list statefulsets")
+}

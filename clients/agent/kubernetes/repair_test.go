@@ -1,0 +1,153 @@
+package kubernetes_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	policyv1 "k8s.io/api/policy/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/intstr"
+
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+)
+
+// crash adds a StatefulSet whose only container needs 3 GiB and dies too quickly to be seen running.
+func (l *lab) crash(replicas int32, change func(*appsv1.StatefulSet)) {
+	l.addStatefulSet(replicas, func(set *appsv1.StatefulSet) {
+		spec := &set.Spec.Template.Spec
+		spec.Containers, spec.Volumes = spec.Containers[1:], []corev1.Volume{{Name: "data"}} // an emptyDir
+		if change != nil {
+			change(set)
+		}
+	})
+	l.kubelet.Need("db", 3<<30, 0)
+	l.awaitPods(0)
+}
+
+func mountEmptyDir(set *appsv1.StatefulSet) {
+	set.Spec.Template.Spec.Containers[0].VolumeMounts = []corev1.VolumeMount{{Name: "data", MountPath: "/data"}}
+}
+
+func TestContainerKilledTwiceIsNudgedEachTime(t *testing.T) {
+	t.Parallel()
+	s := newLab(t).newSite().start()
+	s.events <- &tidemarkv1.Recommendation{Service: s.namespace + "/db"}
+	s.crash(1, nil)
+	for _, mebibytes := range []int64{3072, 4096} {
+		s.kubelet.Need("db", mebibytes<<20, 0)
+		s.awaitPods(0)
+		s.kubelet.Need("db", mebibytes<<20, time.Hour)
+		s.resize(s.memoryAdvice("db", mebibytes-1024, mebibytes))
+		require.Equal(t, mebibytes<<20, s.awaitApplied().GetLimits().GetMemoryBytes())
+		s.kubelet.Need("db", mebibytes<<20, 0)
+		time.Sleep(quiet)
+		s.awaitPods(1)
+	}
+	require.EqualValues(t, 2, s.pods()[0].Status.ContainerStatuses[0].RestartCount)
+}
+
+func TestSidecarThatDiesAtOnceIsRescuedInPlace(t *testing.T) {
+	t.Parallel()
+	s := newLab(t).newSite().withWebhook().start()
+	s.addStatefulSet(1, nil)
+	before := s.pods()[0].UID
+	s.kubelet.Need("proxy", 100<<20, 0)
+	s.awaitPods(0)
+	s.resize(s.memoryAdvice("proxy", 64, 128))
+	s.awaitPods(1)
+	require.Equal(t, before, s.pods()[0].UID)
+	require.Equal(t, []int64{2048}, s.memory("db"))
+}
+
+func TestPodThatDiesAtOnceIsReplaced(t *testing.T) {
+	for name, test := range map[string]struct {
+		replicas   int32
+		set        func(*appsv1.StatefulSet)
+		disruption tidemarkv1.Disruption
+	}{
+		"single":   {1, nil, rolling},
+		"parallel": {3, nil, rolling},
+		"ordered":  {3, func(set *appsv1.StatefulSet) { set.Spec.PodManagementPolicy = appsv1.OrderedReadyPodManagement }, rolling},
+		"emptyDir": {1, mountEmptyDir, restart},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newLab(t).newSite().withWebhook().start()
+			s.crash(test.replicas, test.set)
+			r := s.memoryAdvice("db", 2048, 3072)
+			r.Disruption = test.disruption
+			s.events <- r
+			for deadline := time.Now().Add(quiet); time.Now().Before(deadline); time.Sleep(10 * time.Millisecond) {
+				require.GreaterOrEqual(t, len(s.pods()), int(test.replicas)-1, "one at a time")
+			}
+			s.awaitPods(int(test.replicas))
+			s.awaitApplied()
+		})
+	}
+}
+
+func TestRepairSurvivesARestartAndWaitsForAHold(t *testing.T) {
+	t.Parallel()
+	l := newLab(t)
+	l.crash(1, nil)
+	l.awaitError(l.memoryAdvice("db", 2048, 3072), "resized the pod")
+	l.patchStatefulSet(`{"metadata": {"annotations": {"size.tidemark.dev/db": null}}}`) // as the released agent leaves it
+
+	dry := l.newSite()
+	dry.actuator.DryRun = true
+	dry.start().events <- l.memoryAdvice("db", 3072, 3072)
+	s := l.newSite().withWebhook().start()
+	held := l.memoryAdvice("db", 3072, 3072)
+	held.Reasons = []*tidemarkv1.Reason{{Code: "HOLD"}}
+	s.events <- held
+	time.Sleep(quiet)
+	require.EqualValues(t, 2, l.pods()[0].Generation)
+
+	s.events <- l.memoryAdvice("db", 3072, 3072)
+	l.awaitPods(1)
+}
+
+func TestPodThatMustNotBeReplacedIsNamed(t *testing.T) {
+	t.Parallel()
+	var checks []func() // all wait for the same half minute
+	for problem, prepare := range map[string]func(*site){
+		"disruption: none":   func(s *site) { s.withWebhook().crash(1, nil) },
+		"emptyDir":           func(s *site) { s.withWebhook().crash(1, mountEmptyDir) },
+		"--admission-listen": func(s *site) { s.crash(1, nil) },
+		"does not call the admission webhook": func(s *site) {
+			s.withWebhook().crash(1, nil)
+			_, err := s.Client.AdmissionregistrationV1().MutatingWebhookConfigurations().Patch(t.Context(), s.namespace, types.JSONPatchType,
+				[]byte(`[{"op": "add", "path": "/webhooks/0/namespaceSelector/matchLabels/sized", "value": "true"}]`), metav1.PatchOptions{})
+			require.NoError(t, err)
+		},
+		"disruption budget": func(s *site) {
+			s.withWebhook().crash(1, nil)
+			_, err := s.Client.PolicyV1().PodDisruptionBudgets(s.namespace).Create(t.Context(), &policyv1.PodDisruptionBudget{
+				ObjectMeta: metav1.ObjectMeta{Name: "all"},
+				Spec:       policyv1.PodDisruptionBudgetSpec{MinAvailable: new(intstr.FromInt32(1)), Selector: &metav1.LabelSelector{}},
+			}, metav1.CreateOptions{})
+			require.NoError(t, err)
+		},
+	} {
+		s := newLab(t).newSite()
+		prepare(s)
+		before, r := s.pods()[0].UID, s.memoryAdvice("db", 2048, 3072)
+		if problem == "disruption: none" {
+			r.Disruption = none
+		}
+		s.start().resize(r)
+		checks = append(checks, func() {
+			s.awaitProblem("the resize of the pod db-0 did not take")
+			s.awaitProblem(problem)
+			require.Equal(t, before, s.pods()[0].UID)
+			require.Equal(t, []int64{3072}, s.memory("db"))
+		})
+	}
+	for _, check := range checks {
+		check()
+	}
+}

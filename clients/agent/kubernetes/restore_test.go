@@ -1,0 +1,122 @@
+package kubernetes_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+)
+
+// awaitError takes steps until one ends with a text.
+func (l *lab) awaitError(r *tidemarkv1.Recommendation, text string) {
+	l.t.Helper()
+	require.EventuallyWithT(l.t, func(t *assert.CollectT) { assert.ErrorContains(t, l.step(r, nil), text) }, patience, 50*time.Millisecond)
+}
+
+func (l *lab) limitMemory(most string) {
+	_, err := l.Client.CoreV1().LimitRanges(l.namespace).Create(l.t.Context(), &corev1.LimitRange{
+		ObjectMeta: metav1.ObjectMeta{Name: "small"},
+		Spec: corev1.LimitRangeSpec{Limits: []corev1.LimitRangeItem{
+			{Type: corev1.LimitTypeContainer, Max: corev1.ResourceList{"memory": resource.MustParse(most)}},
+		}},
+	}, metav1.CreateOptions{})
+	require.NoError(l.t, err)
+}
+
+// withoutRequests makes pods that cannot be resized in place, as their QoS class would change.
+func withoutRequests(set *appsv1.StatefulSet) {
+	for i := range set.Spec.Template.Spec.Containers {
+		set.Spec.Template.Spec.Containers[i].Resources = corev1.ResourceRequirements{}
+	}
+}
+
+func TestLastSizeThatRanIsRestored(t *testing.T) {
+	for problem, prevent := range map[string]func(*lab){
+		"new pods were refused": func(l *lab) { l.limitMemory("3Gi") },
+		"no node had room":      func(l *lab) { l.kubelet.SetRoom(3 << 30) },
+	} {
+		for kind, add := range kinds {
+			t.Run(kind+" "+problem, func(t *testing.T) {
+				t.Parallel()
+				s := newLab(t).newSite().withWebhook().start()
+				add(s.lab, 2)
+				s.grow()
+				s.resize(s.memoryAdvice("db", 3072, 4096))
+				s.awaitApplied()
+				s.server.Stop()
+				prevent(s.lab)
+				s.deletePod()
+				s.awaitPods(2)
+				require.ElementsMatch(t, []int64{3072, 4096}, s.memory("db"))
+				s.awaitProblem("restored 1 CPU and 3Gi memory, as " + problem)
+			})
+		}
+	}
+}
+
+func TestTemplateIsNotChangedIfItsPodsWouldBeRefused(t *testing.T) {
+	t.Parallel()
+	l := newLab(t)
+	l.addStatefulSet(3, withoutRequests)
+	_, err := l.Client.CoreV1().ResourceQuotas(l.namespace).Create(t.Context(), &corev1.ResourceQuota{
+		ObjectMeta: metav1.ObjectMeta{Name: "team"},
+		Spec:       corev1.ResourceQuotaSpec{Hard: corev1.ResourceList{"requests.memory": resource.MustParse("10Gi")}},
+	}, metav1.CreateOptions{})
+	require.NoError(t, err)
+	require.ErrorContains(t, l.apply(l.advice(rolling, 1000, 4, 3, 3), force), "the ResourceQuota team would refuse its new pods: requests.memory would be 12Gi of 10Gi")
+	l.limitMemory("2Gi")
+	require.ErrorContains(t, l.apply(l.advice(rolling, 1000, 3, 3, 3), force), "the LimitRange small would refuse")
+	require.Equal(t, []int64{0, 0, 0}, l.memory("db"))
+}
+
+func TestTemplateIsRestored(t *testing.T) {
+	for refusal, test := range map[string]struct {
+		rights  string
+		prevent func(*lab)
+	}{
+		"new pods were refused": {"testdata/released-rbac.yaml", func(l *lab) { l.limitMemory("2Gi") }},
+		"no node had room":      {examples + "rbac.yaml", func(l *lab) { l.kubelet.SetRoom(2 << 30) }},
+	} {
+		t.Run(refusal, func(t *testing.T) {
+			t.Parallel()
+			l := newLabWith(t, test.rights)
+			l.addStatefulSet(3, withoutRequests)
+			before := l.pods()[0].UID
+			test.prevent(l)
+			l.awaitError(l.advice(rolling, 1000, 4, 3, 3), refusal)
+			l.awaitPods(3)
+			require.Equal(t, before, l.pods()[0].UID)
+			require.NotContains(t, l.memory("db"), int64(4096))
+		})
+	}
+}
+
+func TestRolloutKeepsTheOtherContainersSize(t *testing.T) {
+	t.Parallel()
+	l := newLab(t)
+	l.addStatefulSet(2, nil)
+	l.kubelet.RefuseResizes(corev1.PodReasonInfeasible)
+	require.NoError(t, l.apply(l.memoryAdvice("db", 2048, 3072), force))
+	require.NoError(t, l.apply(l.memoryAdvice("proxy", 64, 128), force))
+	require.Equal(t, []int64{3072, 3072}, l.memory("db"))
+	require.Equal(t, []int64{128, 128}, l.memory("proxy"))
+}
+
+func TestLimitThatCannotFallIsKept(t *testing.T) {
+	t.Parallel()
+	l := newLab(t)
+	l.addStatefulSet(2, nil)
+	l.kubelet.RefuseResizes(corev1.PodReasonError)
+	for range 2 {
+		require.ErrorContains(t, l.apply(l.memoryAdvice("db", 2048, 1024), nil), "could not lower the memory limit")
+		l.requireSize(2, resources("1", "2Gi", "2", "2Gi"))
+	}
+	require.EqualValues(t, 3, l.pods()[0].Generation, "it was tried once")
+}

@@ -13,10 +13,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 	"google.golang.org/grpc"
 
+	"github.com/tidemark-project/tidemark/clients/monitor"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/synctest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -32,7 +34,8 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // harness is a server and what its source has asked for.
 type harness struct {
 	*servertest.Server
-	client tidemarkv1.RecommendationServiceClient
+	monitor *monitor.Monitor
+	client  tidemarkv1.RecommendationServiceClient
 
 	mu     sync.Mutex // guards the connection and all below
 	asked  []*tidemarkv1.EnqueueRequest
@@ -42,7 +45,7 @@ type harness struct {
 
 func newHarness(t *testing.T, services int) *harness {
 	t.Helper()
-	h := &harness{Server: servertest.Start(t)}
+	h := &harness{Server: servertest.Start(t), monitor: monitor.New("source")}
 	h.client = tidemarkv1.NewRecommendationServiceClient(h)
 	for i := range services {
 		h.AddService(t, fmt.Sprintf("prod/db-%d", i), nil)
@@ -263,17 +266,17 @@ func TestOutages(t *testing.T) {
 	require.NoError(t, os.WriteFile(schedules, []byte("schedules: [{name: sweep, every: 1m}]"), 0o600))
 	for name, newSource := range map[string]func(*harness) interface{ Run(context.Context) }{
 		"cron": func(h *harness) interface{ Run(context.Context) } {
-			return &sources.Cron{Server: h.client, Period: time.Minute, Logger: h.logger()}
+			return &sources.Cron{Server: h.client, Period: time.Minute, Logger: h.logger(), Monitor: h.monitor}
 		},
 		"schedules": func(h *harness) interface{ Run(context.Context) } {
 			client := struct {
 				tidemarkv1.RecommendationServiceClient
 				tidemarkv1.RunServiceClient
 			}{h.client, tidemarkv1.NewRunServiceClient(h)}
-			return &sources.Schedules{Server: client, File: schedules, Logger: h.logger()}
+			return &sources.Schedules{Server: client, File: schedules, Logger: h.logger(), Monitor: h.monitor}
 		},
 		"clickhouse": func(h *harness) interface{ Run(context.Context) } {
-			return &sources.ClickHouse{Server: h.client, Tables: h.Tables, Interval: 2 * time.Second, Logger: h.logger()}
+			return &sources.ClickHouse{Server: h.client, Tables: h.Tables, Interval: 2 * time.Second, Logger: h.logger(), Monitor: h.monitor}
 		},
 		"external": func(h *harness) interface{ Run(context.Context) } {
 			advice := int64(0)
@@ -281,7 +284,7 @@ func TestOutages(t *testing.T) {
 				advice++
 				return recommender.Advice{Size: size.Size{Replicas: advice}}, nil
 			}
-			return &sources.External{Server: h.client, Tables: h, Ask: ask, Interval: time.Minute, Logger: h.logger()}
+			return &sources.External{Server: h.client, Tables: h, Ask: ask, Interval: time.Minute, Logger: h.logger(), Monitor: h.monitor}
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -290,15 +293,22 @@ func TestOutages(t *testing.T) {
 				h.Stop(t)
 				h.Kill("prod/db-0")
 				stop := run(t, newSource(h))
+				wait(5 * time.Second)
+				require.Empty(t, h.monitor.State().GetProblems(), "the server may still be starting")
 				wait(10 * time.Minute)
 				require.Empty(t, h.takeAsked())
 				require.Equal(t, 1, h.logged("interrupted"))
+				require.Len(t, h.monitor.State().GetProblems(), 1)
+				require.HTTPError(t, h.monitor.Handler().ServeHTTP, "GET", "/readyz", nil)
 
 				h.restart(t)
 				h.Kill("prod/db-0")
 				wait(time.Minute + 10*time.Second)
 				require.NotEmpty(t, h.takeAsked())
 				require.NotZero(t, h.logged("working again"))
+				require.Empty(t, h.monitor.State().GetProblems())
+				require.HTTPSuccess(t, h.monitor.Handler().ServeHTTP, "GET", "/readyz", nil)
+				require.Regexp(t, `poll_failures_total\S+ [1-9]`, assert.HTTPBody(h.monitor.Handler().ServeHTTP, "GET", "/metrics", nil))
 				stop()
 			})
 		})

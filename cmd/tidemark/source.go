@@ -5,8 +5,11 @@ import (
 	"log/slog"
 	"net/url"
 	"os"
+	"path/filepath"
+	"strings"
 	"time"
 
+	"github.com/tidemark-project/tidemark/clients/monitor"
 	"github.com/tidemark-project/tidemark/clients/tidemark"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	clickhousesource "github.com/tidemark-project/tidemark/sources/clickhouse"
@@ -17,10 +20,24 @@ import (
 // sourceCmd is one of the sources.
 type sourceCmd struct {
 	Cron       sourceCronCmd       `cmd:"" help:"Request an evaluation of every service once per period, or on schedules."`
-	Clickhouse sourceClickhouseCmd `cmd:"" help:"Request an evaluation as soon as ClickHouse has a signal, such as a kill for lack of memory."`
+	Clickhouse sourceClickhouseCmd `cmd:"" help:"Request an evaluation as soon as ClickHouse has a signal, such as an OOM kill."`
 	Kubernetes sourceKubernetesCmd `cmd:"" help:"Read sizes, OOM kills and usage directly from a Kubernetes cluster."`
-	Prometheus sourcePrometheusCmd `cmd:"" help:"Copy usage and sizes of Kubernetes workloads from Prometheus to ClickHouse."`
+	Prometheus sourcePrometheusCmd `cmd:"" help:"Copy usage, sizes and OOM kills of Kubernetes workloads from Prometheus."`
 	External   sourceExternalCmd   `cmd:"" help:"Fetch advice from an outside recommender, for policies with the rule external."`
+}
+
+// runSource runs a source with a client, and with a monitor that reports to the same server.
+func (f *monitorFlags) runSource(
+	ctx context.Context, name string, server *clientFlags, logger *slog.Logger, run func(*tidemark.Client, *monitor.Monitor) error,
+) error {
+	return server.withClient(ctx, func(client *tidemark.Client) error {
+		return f.withMonitor(ctx, name, monitor.ToServer(client), logger, func(m *monitor.Monitor) error { return run(client, m) })
+	})
+}
+
+// publicURL returns a URL without the parts that may hold credentials.
+func publicURL(address *url.URL) string {
+	return address.Host + strings.TrimSuffix(address.Path, "/")
 }
 
 // sourceCronCmd runs the regular sweep, or schedules of one's own.
@@ -28,11 +45,14 @@ type sourceCronCmd struct {
 	Period    time.Duration `default:"10m" help:"How often to evaluate each service."`
 	Schedules string        `type:"path" placeholder:"FILE" help:"Follow the schedules in this file instead. It is reloaded when it changes."`
 	clientFlags
+	monitorFlags
 }
 
 // Run works until it is stopped.
 func (c *sourceCronCmd) Run(ctx context.Context, logger *slog.Logger) error {
+	name := "source cron"
 	if c.Schedules != "" {
+		name += " " + filepath.Base(c.Schedules)
 		content, err := os.ReadFile(c.Schedules)
 		if err != nil {
 			return err
@@ -41,15 +61,15 @@ func (c *sourceCronCmd) Run(ctx context.Context, logger *slog.Logger) error {
 			return err
 		}
 	}
-	return c.withClient(ctx, func(client *tidemark.Client) error {
+	return c.runSource(ctx, name, &c.clientFlags, logger, func(client *tidemark.Client, m *monitor.Monitor) error {
 		if c.Schedules != "" {
 			logger.InfoContext(ctx, "source is running", "source", "cron", "server", c.Server, "schedules", c.Schedules)
-			source := cron.Schedules{Server: client, File: c.Schedules, Logger: logger}
+			source := cron.Schedules{Server: client, File: c.Schedules, Logger: logger, Monitor: m}
 			source.Run(ctx)
 			return nil
 		}
 		logger.InfoContext(ctx, "source is running", "source", "cron", "server", c.Server, "period", c.Period)
-		source := cron.Cron{Server: client, Period: c.Period, Logger: logger}
+		source := cron.Cron{Server: client, Period: c.Period, Logger: logger, Monitor: m}
 		source.Run(ctx)
 		return nil
 	})
@@ -60,6 +80,7 @@ type sourceClickhouseCmd struct {
 	PollInterval time.Duration `default:"2s" help:"How often to check ClickHouse for signals."`
 	ObserveOnly  bool          `help:"Only log what each signal would change."`
 	clientFlags
+	monitorFlags
 	clickhouse.Config
 }
 
@@ -70,10 +91,14 @@ func (c *sourceClickhouseCmd) Run(ctx context.Context, logger *slog.Logger) erro
 		return err
 	}
 	defer tables.Close()
-	return c.withClient(ctx, func(client *tidemark.Client) error {
+	name := "source clickhouse"
+	if c.ObserveOnly {
+		name += " observe-only"
+	}
+	return c.runSource(ctx, name, &c.clientFlags, logger, func(client *tidemark.Client, m *monitor.Monitor) error {
 		logger.InfoContext(ctx, "source is running", "source", "clickhouse", "server", c.Server, "poll_interval", c.PollInterval)
 		source := clickhousesource.ClickHouse{
-			Server: client, Tables: tables, Interval: c.PollInterval, ObserveOnly: c.ObserveOnly, Logger: logger,
+			Server: client, Tables: tables, Interval: c.PollInterval, ObserveOnly: c.ObserveOnly, Logger: logger, Monitor: m,
 		}
 		source.Run(ctx)
 		return nil
@@ -87,6 +112,7 @@ type sourceExternalCmd struct {
 	TiDB     bool          `name:"tidb" help:"Use the TiDB operator's protocol: GET URL?name=orders&namespace=prod&type=tikv for the service prod/orders-tikv."`
 	Interval time.Duration `default:"1m" help:"How often to ask about each service."`
 	clientFlags
+	monitorFlags
 	clickhouse.Config
 }
 
@@ -101,10 +127,10 @@ func (c *sourceExternalCmd) Run(ctx context.Context, logger *slog.Logger) error 
 	if c.TiDB {
 		ask = external.AskTiDB(c.URL)
 	}
-	return c.withClient(ctx, func(client *tidemark.Client) error {
+	return c.runSource(ctx, "source external "+publicURL(c.URL), &c.clientFlags, logger, func(client *tidemark.Client, m *monitor.Monitor) error {
 		logger.InfoContext(ctx, "source is running", "source", "external", "server", c.Server, "url", c.URL.Redacted())
 		source := external.External{
-			Server: client, Tables: tables, Ask: ask, Services: c.filter(), Interval: c.Interval, Logger: logger,
+			Server: client, Tables: tables, Ask: ask, Services: c.filter(), Interval: c.Interval, Logger: logger, Monitor: m,
 		}
 		source.Run(ctx)
 		return nil

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/tidemark-project/tidemark/clients/monitor"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
@@ -33,13 +34,14 @@ type ClickHouse struct {
 	// ObserveOnly only logs what the server would recommend.
 	ObserveOnly bool
 	Logger      *slog.Logger
+	Monitor     *monitor.Monitor // optional
 
 	observed map[string]time.Time // the newest signal of each service that was logged
 }
 
 // Run works until the context ends.
 func (c *ClickHouse) Run(ctx context.Context) {
-	poll.Repeat(ctx, c.Interval, c.Logger, c.poll)
+	poll.Repeat(ctx, c.Interval, c.Logger, poll.Monitored(c.Monitor, "signals", c.poll))
 }
 
 func (c *ClickHouse) poll(ctx context.Context) error {

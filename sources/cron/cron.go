@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/tidemark-project/tidemark/clients/monitor"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/sources/internal/poll"
 )
@@ -13,9 +14,10 @@ import (
 // Cron requests an evaluation of every service once per period. The requests are spread evenly over the period, in alphabetical
 // order, as ClickHouse reads neighbours together several times faster.
 type Cron struct {
-	Server tidemarkv1.RecommendationServiceClient
-	Period time.Duration
-	Logger *slog.Logger
+	Server  tidemarkv1.RecommendationServiceClient
+	Period  time.Duration
+	Logger  *slog.Logger
+	Monitor *monitor.Monitor // optional
 
 	listed   time.Time
 	services []listedService // by name
@@ -29,7 +31,7 @@ type listedService struct {
 
 // Run works until the context ends.
 func (c *Cron) Run(ctx context.Context) {
-	poll.Repeat(ctx, time.Second, c.Logger, c.sweep)
+	poll.Repeat(ctx, time.Second, c.Logger, poll.Monitored(c.Monitor, "cron", c.sweep))
 }
 
 // sweep requests an evaluation of each service that has had none since it was last due. The server knows when services were

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/tidemark-project/tidemark/clients/monitor"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/sources/internal/poll"
 )
@@ -21,9 +22,10 @@ import (
 // Schedules evaluates services when the schedules in a file are due. Each time at which a schedule is due is a slot. Several
 // processes may follow the same file: the server gives each slot to one of them, and records what became of it.
 type Schedules struct {
-	Server runServer
-	File   string // read again when it changes
-	Logger *slog.Logger
+	Server  runServer
+	File    string // read again when it changes
+	Logger  *slog.Logger
+	Monitor *monitor.Monitor // optional
 
 	source    string // the name of this process
 	content   []byte // of the file
@@ -51,7 +53,7 @@ func (s *Schedules) Run(ctx context.Context) {
 		s.source = host + "/" + s.source[:8]
 	}
 	s.schedules = map[string]*scheduled{}
-	poll.Repeat(ctx, time.Second, s.Logger, s.advanceAll)
+	poll.Repeat(ctx, time.Second, s.Logger, poll.Monitored(s.Monitor, "schedules", s.advanceAll))
 	s.runs.Wait()
 }
 
@@ -83,9 +85,11 @@ func (s *Schedules) reload(ctx context.Context) {
 			s.Logger.ErrorContext(ctx, "the schedules stay as they were", "error", err)
 		}
 		s.problem = err.Error()
+		s.Monitor.SetProblem("file", fmt.Errorf("the schedules file is not in effect: %w", err))
 		return
 	}
 	s.problem = ""
+	s.Monitor.SetProblem("file", nil)
 	schedules := make(map[string]*scheduled, len(read))
 	for _, schedule := range read {
 		known := s.schedules[schedule.Name]

@@ -19,6 +19,7 @@ import (
 	"google.golang.org/grpc/status"
 	"pgregory.net/rapid"
 
+	"github.com/tidemark-project/tidemark/clients/monitor"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/synctest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -78,16 +79,17 @@ func newClients(conn grpc.ClientConnInterface) clients {
 // process runs the schedules until it is killed. What it still wants to say then is heard by nobody.
 type process struct {
 	*fleet
-	ctx  context.Context
-	kill func()
+	ctx     context.Context
+	kill    func()
+	monitor *monitor.Monitor
 }
 
 func (f *fleet) start(t *testing.T) *process {
 	t.Helper()
 	ctx, kill := context.WithCancel(context.Background())
-	p := &process{fleet: f, ctx: ctx}
+	p := &process{fleet: f, ctx: ctx, monitor: monitor.New("source cron")}
 	done := make(chan struct{})
-	source := cron.Schedules{Server: newClients(p), File: f.file, Logger: slog.New(slog.DiscardHandler)}
+	source := cron.Schedules{Server: newClients(p), File: f.file, Logger: slog.New(slog.DiscardHandler), Monitor: p.monitor}
 	go func() {
 		defer close(done)
 		source.Run(ctx)
@@ -233,7 +235,7 @@ func TestWhatHappensWhenARunIsLongerThanItsPeriod(t *testing.T) {
 func TestBadFileChangesNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFleet(t, 1, "every: 10s, starting_deadline: 2s")
-		f.start(t)
+		p := f.start(t)
 		wait(15 * time.Second)
 		for _, damage := range []func() error{
 			func() error { return os.WriteFile(f.file, []byte("schedules: [{name: test, evry: 10s}]"), 0o600) },
@@ -242,10 +244,12 @@ func TestBadFileChangesNothing(t *testing.T) {
 		} {
 			require.NoError(t, damage())
 			wait(time.Minute)
+			require.Contains(t, strings.Join(p.monitor.State().GetProblems(), ""), f.file)
 		}
 		f.write(t, "every: 10s, suspend: true")
 		wait(20 * time.Second)
 		require.Regexp(t, `^(COMPLETE 1/1, ){19}SKIPPED\*2$`, f.states(t))
+		require.Empty(t, p.monitor.State().GetProblems())
 	})
 }
 

@@ -92,6 +92,9 @@ func getJSON(ctx context.Context, address *url.URL, query url.Values, example st
 	}
 	client := http.Client{Timeout: 5 * time.Second}
 	response, err := client.Do(request)
+	if failure, ok := errors.AsType[*url.Error](err); ok {
+		return failure.Err // the URL may hold a key, and every viewer can read the status
+	}
 	if err != nil {
 		return err
 	}

@@ -5,10 +5,17 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"maps"
+	"path"
+	"slices"
+	"strings"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/tidemark-project/tidemark/clients/monitor"
+	"github.com/tidemark-project/tidemark/internal/apiconv"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
@@ -25,9 +32,10 @@ type External struct {
 	}
 	// Ask asks about one service; AskJSON and AskTiDB make such functions.
 	Ask      func(ctx context.Context, service string) (recommender.Advice, error)
-	Services *tidemarkv1.Filter // whom to ask about
+	Services *tidemarkv1.Filter // whom to ask about; a sidecar must be named with its colon, or by AllContainers
 	Interval time.Duration
 	Logger   *slog.Logger
+	Monitor  *monitor.Monitor // optional
 
 	advised map[string]size.Size
 }
@@ -35,26 +43,37 @@ type External struct {
 // Run works until the context ends.
 func (e *External) Run(ctx context.Context) {
 	e.advised = map[string]size.Size{}
-	poll.Repeat(ctx, e.Interval, e.Logger, e.askAll)
+	poll.Repeat(ctx, e.Interval, e.Logger, poll.Monitored(e.Monitor, "advice", e.askAll))
 }
 
 // askAll asks about every service once. Slow or invalid answers do not delay other services.
 func (e *External) askAll(ctx context.Context) error {
 	var services []string
-	err := poll.List(ctx, e.Server, e.Services, func(r *tidemarkv1.Recommendation) { services = append(services, r.GetService()) })
+	err := poll.List(ctx, e.Server, e.Services, func(r *tidemarkv1.Recommendation) {
+		if e.wants(r) {
+			services = append(services, r.GetService())
+		}
+	})
 	if err != nil {
 		return err
 	}
+	slices.Sort(services)
+	maps.DeleteFunc(e.advised, func(service string, _ size.Size) bool {
+		_, found := slices.BinarySearch(services, service)
+		return !found
+	})
 	answers := make(chan clickhouse.Advice)
 	work, ctx := errgroup.WithContext(ctx)
 	work.Go(func() error { return e.saveAll(ctx, answers) })
 
+	var failed atomic.Int64
 	var questions errgroup.Group
 	questions.SetLimit(32)
 	for _, service := range services {
 		questions.Go(func() error {
 			advice, err := e.Ask(ctx, service)
 			if err != nil {
+				failed.Add(1)
 				return fmt.Errorf("%s: %w", service, err)
 			}
 			select {
@@ -64,11 +83,37 @@ func (e *External) askAll(ctx context.Context) error {
 			return nil
 		})
 	}
-	if err := questions.Wait(); err != nil && ctx.Err() == nil {
-		e.Logger.WarnContext(ctx, "no advice for some services", "first", err)
+	if err := questions.Wait(); ctx.Err() == nil {
+		e.reportFailures(ctx, int(failed.Load()), len(services), err)
 	}
 	close(answers)
 	return work.Wait()
+}
+
+// wants leaves out sidecars that were not asked for: an outside recommender might answer with the main container's size.
+func (e *External) wants(r *tidemarkv1.Recommendation) bool {
+	_, isSidecar := apiconv.MainService(r.GetService(), r.GetWorkload())
+	return !isSidecar || e.Services.GetAllContainers() || slices.ContainsFunc(e.Services.GetServices(), func(glob string) bool {
+		if !strings.Contains(glob, "/") {
+			glob = "*/" + glob
+		}
+		matches, _ := path.Match(glob, r.GetService())
+		return matches && strings.Contains(glob, ":")
+	})
+}
+
+// reportFailures makes it a problem if no service got advice, and a warning if only some did.
+func (e *External) reportFailures(ctx context.Context, failed, asked int, first error) {
+	var problem, warning error
+	if failed > 0 {
+		e.Logger.WarnContext(ctx, "no advice for some services", "first", first)
+		warning = fmt.Errorf("no advice for %d of %d services, such as %w", failed, asked, first)
+	}
+	if failed == asked {
+		problem, warning = warning, nil
+	}
+	e.Monitor.SetProblem("answers", problem)
+	e.Monitor.SetWarning("answers", warning)
 }
 
 // saveAll saves answers once a second until the channel is closed.

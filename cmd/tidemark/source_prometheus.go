@@ -11,6 +11,8 @@ import (
 	"github.com/prometheus/common/model"
 	"github.com/schollz/progressbar/v3"
 
+	"github.com/tidemark-project/tidemark/clients/monitor"
+	"github.com/tidemark-project/tidemark/clients/tidemark"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/sources/prometheus"
 )
@@ -19,27 +21,8 @@ import (
 type prometheusFlags struct {
 	URL         *url.URL       `name:"prometheus-url" placeholder:"URL" group:"Prometheus" help:"Prometheus, Thanos or VictoriaMetrics that scrapes the kubelets and kube-state-metrics."`
 	HTTPConfig  string         `name:"prometheus-http-config" type:"existingfile" placeholder:"FILE" group:"Prometheus" help:"HTTP client settings as for promtool: basic_auth, authorization, tls_config and so on."`
-	Backfill    model.Duration `default:"8d" group:"Prometheus" help:"How much history to read for services that have none."`
+	Backfill    model.Duration `default:"8d" group:"Prometheus" help:"How far back to read history that is not stored yet."`
 	ServiceName string         `default:"{{.Namespace}}/{{.Name}}" placeholder:"TEMPLATE" group:"Prometheus" help:"Template for service names, which may also use .Cluster, .Kind and .Labels.NAME."`
-}
-
-// run copies from Prometheus to ClickHouse until the context ends.
-func (f *prometheusFlags) run(ctx context.Context, tables *clickhouse.DB, stdout io.Writer, logger *slog.Logger) error {
-	api, err := prometheus.NewAPI(f.URL, f.HTTPConfig)
-	if err != nil {
-		return err
-	}
-	name, err := prometheus.ParseServiceName(f.ServiceName)
-	if err != nil {
-		return err
-	}
-	logger.InfoContext(ctx, "source is running", "source", "prometheus", "url", f.URL.Redacted())
-	source := prometheus.Prometheus{
-		API: api, Tables: tables, ServiceName: name, Interval: 30 * time.Second, Backfill: time.Duration(f.Backfill),
-		Progress: showProgress(stdout), Logger: logger,
-	}
-	source.Run(ctx)
-	return nil
 }
 
 // showProgress returns a function that draws how much history has been read, if a person looks on.
@@ -61,6 +44,10 @@ func showProgress(out io.Writer) func(read, all time.Duration) {
 // sourcePrometheusCmd fills ClickHouse from a Prometheus.
 type sourcePrometheusCmd struct {
 	prometheusFlags
+	ClusterName string `placeholder:"NAME" group:"Prometheus" help:"Name of the cluster, for series without the label cluster."`
+	Ingest      bool   `help:"Write through the server instead of to ClickHouse. Needs a token of the role source."`
+	clientFlags
+	monitorFlags
 	clickhouse.Config
 }
 
@@ -69,10 +56,49 @@ func (c *sourcePrometheusCmd) Run(ctx context.Context, stdout io.Writer, logger 
 	if c.URL == nil {
 		return errors.New("--prometheus-url is missing")
 	}
+	api, err := prometheus.NewAPI(c.URL, c.HTTPConfig)
+	if err != nil {
+		return err
+	}
+	serviceName, err := prometheus.ParseServiceName(c.ServiceName)
+	if err != nil {
+		return err
+	}
+	source := prometheus.Prometheus{
+		API: api, ServiceName: serviceName, ClusterName: c.ClusterName, Interval: 30 * time.Second, Backfill: time.Duration(c.Backfill),
+		Progress: showProgress(stdout), Logger: logger,
+	}
+	run := func(m *monitor.Monitor) error {
+		logger.InfoContext(ctx, "source is running", "source", "prometheus", "url", c.URL.Redacted())
+		source.Monitor = m
+		source.Run(ctx)
+		return nil
+	}
+	if c.Ingest {
+		return c.runSource(ctx, c.name(), &c.clientFlags, logger, func(client *tidemark.Client, m *monitor.Monitor) error {
+			source.Server = client
+			return run(m)
+		})
+	}
 	tables, err := clickhouse.Open(c.Config)
 	if err != nil {
 		return err
 	}
 	defer tables.Close()
-	return c.run(ctx, tables, stdout, logger)
+	source.Tables = tables
+	return c.withMonitor(ctx, c.name(), tables.SaveComponent, logger, run)
+}
+
+// name returns the source's name in the status. Prometheus often has the same URL in every cluster, so the name also has
+// whatever else tells clusters apart.
+func (c *sourcePrometheusCmd) name() string {
+	name := "source prometheus " + publicURL(c.URL)
+	switch {
+	case c.ClusterName != "":
+		return name + " " + c.ClusterName
+	case c.ServiceName != "{{.Namespace}}/{{.Name}}":
+		return name + " " + c.ServiceName
+	default:
+		return name
+	}
 }

@@ -88,7 +88,8 @@ func (c *upCmd) Run(ctx context.Context, stdout io.Writer, logger *slog.Logger) 
 	})
 	parts.Go(func() error { return c.greet(ctx, client, stdout) })
 	if c.URL != nil {
-		parts.Go(func() error { return c.run(ctx, tables, stdout, logger) })
+		source := sourcePrometheusCmd{prometheusFlags: c.prometheusFlags, ClusterName: c.ClusterName, Config: c.Config}
+		parts.Go(func() error { return source.Run(ctx, stdout, logger) })
 	}
 	if c.Kubernetes {
 		source := sourceKubernetesCmd{ServiceName: c.ServiceName, SkipUsage: c.URL != nil, kubernetesFlags: c.kubernetesFlags, clientFlags: client}

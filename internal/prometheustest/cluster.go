@@ -20,7 +20,18 @@ type Workload struct {
 	Revision              int       // a new one has new pods
 	Started               time.Time // when the pods of the revision started
 	SideCar               bool      // the pods have other containers, which use more, and series of the pod as a whole
-	OldKubelet            bool      // nothing is told of the kinds of memory, and there is no page cache
+	MemoryLimit           float64   // 0 for none
+	Cluster               string    // the label cluster, if any
+	Deleted               time.Time // from then on it has no series
+	Down                  bool      // the container waits for its restart, and has no cAdvisor series
+	Restarts, ChildKills  int
+	NoCache               bool    // there is no page cache
+	PodLimit, PodPeak     float64 // memory of the pod's cgroup; 0 if the series is dropped
+	Evicted               bool
+	Undescribed           bool // its shard of kube-state-metrics is down
+	// At changes a copy of the workload to what it is at a time, also in the history.
+	At         func(w *Workload, t time.Time)
+	OldKubelet bool // nothing is told of the kinds of memory, and there is no page cache
 }
 
 // Cluster plays the kubelets and the kube-state-metrics of a cluster.
@@ -45,22 +56,28 @@ func (c *Cluster) ServeHTTP(response http.ResponseWriter, _ *http.Request) {
 	defer c.mu.Unlock()
 	families := families{}
 	for i := range c.workloads {
+		w := c.workloads[i].at(time.Now())
 		// Kubelets give the time, so Prometheus goes on for some minutes with containers that are gone.
-		c.workloads[i].measure(families, time.Now(), fmt.Sprintf(" %d", time.Now().UnixMilli()))
-		c.workloads[i].describe(families, "")
+		w.measure(families, time.Now(), fmt.Sprintf(" %d", time.Now().UnixMilli()))
+		w.describe(families, "")
 	}
 	families.write(response)
 }
 
-// WriteHistory writes what would have been scraped between two times, as OpenMetrics.
+// WriteHistory writes what would have been scraped between two times, as OpenMetrics. To keep it small, only workloads with At
+// are scraped every 30 seconds.
 func (c *Cluster) WriteHistory(out io.Writer, from, to time.Time) error {
-	const measureEvery, describeEvery = 5 * time.Minute, 3 * time.Hour
 	families := families{}
 	for i := range c.workloads {
+		measureEvery, describeEvery := 5*time.Minute, 3*time.Hour
+		if c.workloads[i].At != nil {
+			measureEvery, describeEvery = 30*time.Second, 30*time.Second
+		}
 		for at := from; at.Before(to); at = at.Add(measureEvery) {
-			c.workloads[i].measure(families, at, fmt.Sprintf(" %d", at.Unix()))
+			w := c.workloads[i].at(at)
+			w.measure(families, at, fmt.Sprintf(" %d", at.Unix()))
 			if at.Sub(from)%describeEvery == 0 {
-				c.workloads[i].describe(families, fmt.Sprintf(" %d", at.Unix()))
+				w.describe(families, fmt.Sprintf(" %d", at.Unix()))
 			}
 		}
 	}
@@ -92,6 +109,25 @@ func (f families) write(out io.Writer) {
 	}
 }
 
+func (w *Workload) at(t time.Time) *Workload {
+	then := *w
+	if w.At != nil {
+		w.At(&then, t)
+	}
+	if !w.Deleted.IsZero() && t.After(w.Deleted) {
+		then.Replicas, then.Undescribed = 0, true
+	}
+	return &then
+}
+
+// scope returns the labels that all series of the workload have.
+func (w *Workload) scope() string {
+	if w.Cluster == "" {
+		return fmt.Sprintf("namespace=%q", w.Namespace)
+	}
+	return fmt.Sprintf("cluster=%q,namespace=%q", w.Cluster, w.Namespace)
+}
+
 func (w *Workload) pods() []string {
 	pods := make([]string, w.Replicas)
 	for i := range pods {
@@ -106,9 +142,17 @@ func (w *Workload) pods() []string {
 
 // measure adds what a kubelet tells of the containers.
 func (w *Workload) measure(f families, now time.Time, timestamp string) {
-	const cache = 3 << 30
+	cache := float64(3 << 30)
+	if w.NoCache {
+		cache = 0
+	}
 	seconds := now.Sub(time.Unix(1_700_000_000, 0)).Seconds()
 	for _, pod := range w.pods() {
+		for metric, value := range map[string]float64{"container_spec_memory_limit_bytes": w.PodLimit, "container_memory_max_usage_bytes": w.PodPeak} {
+			if value > 0 {
+				f.add(metric, fmt.Sprintf("%s,pod=%q", w.scope(), pod), value, timestamp)
+			}
+		}
 		for _, container := range []struct {
 			name                string
 			isOther             bool
@@ -120,14 +164,17 @@ func (w *Workload) measure(f families, now time.Time, timestamp string) {
 			{"POD", true, 0, 1 << 20, 0},
 			{"", true, w.UsedCPU + 0.1, w.UsedMemory + 30<<30, cache},
 		} {
-			if container.isOther && !w.SideCar {
+			if container.isOther && !w.SideCar || !container.isOther && w.Down {
 				continue
 			}
-			labels := fmt.Sprintf(`namespace=%q,pod=%q,container=%q`, w.Namespace, pod, container.name)
+			labels := fmt.Sprintf(`%s,pod=%q,container=%q`, w.scope(), pod, container.name)
 			f.add("container_cpu_usage_seconds_total", labels, container.cpu*seconds, timestamp)
 			if w.OldKubelet {
 				f.add("container_memory_working_set_bytes", labels, container.memory, timestamp)
 				continue
+			}
+			if !container.isOther {
+				f.add("container_oom_events_total", labels, float64(w.ChildKills), timestamp)
 			}
 			f.add("container_memory_rss", labels, container.memory/2, timestamp) // the rest is shared
 			f.add("container_memory_working_set_bytes", labels, container.memory+container.inFile, timestamp)
@@ -138,6 +185,9 @@ func (w *Workload) measure(f families, now time.Time, timestamp string) {
 
 // describe adds what kube-state-metrics tells.
 func (w *Workload) describe(f families, timestamp string) {
+	if w.Undescribed {
+		return
+	}
 	kind := strings.ToLower(w.Kind)
 	owner := fmt.Sprintf("owner_kind=%q,owner_name=%q", w.Kind, w.Name)
 	spec := "kube_statefulset_replicas"
@@ -147,17 +197,19 @@ func (w *Workload) describe(f families, timestamp string) {
 	if w.Kind == "Deployment" {
 		spec = "kube_deployment_spec_replicas"
 		set := fmt.Sprintf("%s-rev%d", w.Name, w.Revision)
-		f.add("kube_replicaset_owner", fmt.Sprintf("namespace=%q,replicaset=%q,%s", w.Namespace, set, owner), 1, timestamp)
+		f.add("kube_replicaset_owner", fmt.Sprintf("%s,replicaset=%q,%s", w.scope(), set, owner), 1, timestamp)
 		owner = fmt.Sprintf(`owner_kind="ReplicaSet",owner_name=%q`, set)
 	}
-	f.add(spec, fmt.Sprintf("namespace=%q,%s=%q", w.Namespace, kind, w.Name), float64(w.Replicas), timestamp)
-	f.add("kube_"+kind+"_labels", fmt.Sprintf(`namespace=%q,%s=%q,label_tier="gold"`, w.Namespace, kind, w.Name), 1, timestamp)
+	f.add(spec, fmt.Sprintf("%s,%s=%q", w.scope(), kind, w.Name), float64(w.Replicas), timestamp)
+	f.add("kube_"+kind+"_labels", fmt.Sprintf(`%s,%s=%q,label_tier="gold"`, w.scope(), kind, w.Name), 1, timestamp)
 	for _, pod := range w.pods() {
-		labels := fmt.Sprintf("namespace=%q,pod=%q", w.Namespace, pod)
+		labels := fmt.Sprintf("%s,pod=%q", w.scope(), pod)
 		f.add("kube_pod_owner", labels+","+owner, 1, timestamp)
 		f.add("kube_pod_created", labels, float64(w.Started.Unix()), timestamp)
 		if w.SideCar {
 			f.add("kube_pod_init_container_info", labels+`,container="migrate"`, 1, timestamp)
+			f.add("kube_pod_init_container_info", labels+`,container="shipper",restart_policy="Always"`, 1, timestamp)
+			f.add("kube_pod_init_container_resource_requests", labels+`,container="shipper",resource="memory"`, 16<<30, timestamp)
 		}
 		for _, container := range []struct {
 			name        string
@@ -170,6 +222,18 @@ func (w *Workload) describe(f families, timestamp string) {
 			f.add("kube_pod_container_resource_requests", labels+`,resource="cpu",unit="core"`, container.cpu, timestamp)
 			f.add("kube_pod_container_resource_requests", labels+`,resource="memory",unit="byte"`, container.memory, timestamp)
 		}
+		if w.MemoryLimit > 0 {
+			f.add("kube_pod_container_resource_limits", labels+`,container="db",resource="memory",unit="byte"`, w.MemoryLimit, timestamp)
+		}
+		if w.Evicted {
+			f.add("kube_pod_status_reason", labels+`,reason="Evicted"`, 1, timestamp)
+		}
+		running := 1.0
+		if w.Down {
+			running = 0
+		}
+		f.add("kube_pod_container_status_running", labels+`,container="db"`, running, timestamp)
+		f.add("kube_pod_container_status_restarts_total", labels+`,container="db"`, float64(w.Restarts), timestamp)
 		if !w.Killed.IsZero() {
 			f.add("kube_pod_container_status_last_terminated_reason", labels+`,container="db",reason="OOMKilled"`, 1, timestamp)
 			f.add("kube_pod_container_status_last_terminated_timestamp", labels+`,container="db"`, float64(w.Killed.Unix()), timestamp)

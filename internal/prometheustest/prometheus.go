@@ -3,6 +3,7 @@ package prometheustest
 import (
 	"bufio"
 	"fmt"
+	"io"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -39,6 +40,12 @@ type Config struct {
 	Flags   []string      // of the program
 }
 
+// Exporter is what Prometheus scrapes, such as a Cluster.
+type Exporter interface {
+	http.Handler
+	WriteHistory(out io.Writer, from, to time.Time) error
+}
+
 // Server is a Prometheus.
 type Server struct {
 	URL *url.URL
@@ -50,7 +57,7 @@ type Server struct {
 }
 
 // Start runs a Prometheus until the test ends. The test is skipped if none is installed.
-func Start(tb testing.TB, cluster *Cluster, config Config) *Server {
+func Start(tb testing.TB, cluster Exporter, config Config) *Server {
 	tb.Helper()
 	for _, program := range []string{"prometheus", "promtool"} {
 		if _, err := exec.LookPath(program); err != nil {
@@ -93,7 +100,7 @@ func (s *Server) write(name, text string) {
 }
 
 // fill makes the blocks of the past.
-func (s *Server) fill(cluster *Cluster, history time.Duration) {
+func (s *Server) fill(cluster Exporter, history time.Duration) {
 	s.tb.Helper()
 	path := filepath.Join(s.directory, "history.txt")
 	file, err := os.Create(path)
@@ -103,7 +110,7 @@ func (s *Server) fill(cluster *Cluster, history time.Duration) {
 	defer file.Close()
 	out := bufio.NewWriter(file)
 	now := time.Now()
-	if err := cluster.WriteHistory(out, now.Add(-history), now); err != nil {
+	if err := cluster.WriteHistory(out, now.Add(-history).Truncate(time.Minute), now); err != nil {
 		s.tb.Fatal(err)
 	}
 	if err := out.Flush(); err != nil {
@@ -121,7 +128,7 @@ func (s *Server) Run() {
 	s.tb.Helper()
 	s.process = exec.Command("prometheus", append([]string{
 		"--config.file=" + filepath.Join(s.directory, "prometheus.yaml"), "--storage.tsdb.path=" + filepath.Join(s.directory, "data"),
-		"--web.listen-address=" + s.URL.Host, "--log.level=warn",
+		"--web.listen-address=" + s.URL.Host, "--log.level=error",
 	}, s.flags...)...)
 	s.process.Stderr = os.Stderr
 	if err := s.process.Start(); err != nil {

@@ -15,8 +15,6 @@ import (
 	"github.com/prometheus/common/config"
 	"github.com/prometheus/common/model"
 	"golang.org/x/sync/errgroup"
-
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
 )
 
 // NewAPI returns a client of a Prometheus, a Thanos or a VictoriaMetrics. The file says how to log in and whom to trust,
@@ -61,60 +59,6 @@ const (
 	queryTimeout = 2 * time.Minute // that of Prometheus
 )
 
-// usageQueries are about containers. Of two series of one container, such as those of two Prometheus, the larger one counts.
-var usageQueries = map[string]string{
-	clickhouse.MetricCPU: `max by ($container) (rate(container_cpu_usage_seconds_total{$real}[$window]))`,
-
-	// What the kernel cannot take back: the highest anonymous memory, and what else is in use besides the page cache, such as
-	// shared memory. A kubelet that does not tell the active part of the cache counts it.
-	clickhouse.MetricMemory: `
-		max by ($container) (max_over_time(container_memory_rss{$real}[$step]) or container_memory_rss{$real})
-			+ clamp_min(max by ($container) (container_memory_working_set_bytes{$real})
-				- max by ($container) (container_memory_total_active_file_bytes{$real})
-				- max by ($container) (container_memory_rss{$real}), 0)
-		or max by ($container) (container_memory_working_set_bytes{$real})`,
-
-	// Only the periods are there in every installation. Without a limit nothing is throttled.
-	clickhouse.MetricThrottled: `$seconds * max by ($container) (increase(container_cpu_cfs_throttled_periods_total{$real}[$window]))
-		/ (max by ($container) (increase(container_cpu_cfs_periods_total{$real}[$window])) > 0)
-		or 0 * max by ($container) (container_memory_working_set_bytes{$real})
-			unless max by ($container) (kube_pod_container_resource_limits{resource="cpu"})`,
-
-	metricPressure: `max by ($container) (rate(container_pressure_cpu_waiting_seconds_total{$real}[$window])) > 0.2`,
-}
-
-// killQuery returns when containers were killed, in Unix time.
-var killQuery = map[string]string{
-	clickhouse.MetricMemoryKill: `max by ($container) (kube_pod_container_status_last_terminated_timestamp)
-		and max by ($container) (kube_pod_container_status_last_terminated_reason{reason="OOMKilled"}) == 1`,
-}
-
-// The answers to fleetQueries.
-const (
-	podOwners = "owners of pods"
-	setOwners = "owners of replica sets"
-	podStarts = "starts of pods"
-	requests  = "requests"
-	inits     = "init containers"
-	replicas  = "replicas"
-	labels    = "labels"
-)
-
-// fleetQueries are about what kube-state-metrics tells.
-var fleetQueries = map[string]string{
-	// A pod is called exported_pod if Prometheus has put that of kube-state-metrics in its place.
-	podOwners: `max by (cluster, namespace, pod, owner_kind, owner_name) (
-		last_over_time(kube_pod_owner{pod!="", exported_pod="", owner_is_controller!="false"}[$window]))`,
-	setOwners: `max by (cluster, namespace, replicaset, owner_kind, owner_name) (last_over_time(kube_replicaset_owner{owner_name!~"|<none>"}[$window]))`,
-	podStarts: `max by (cluster, namespace, pod) (last_over_time(kube_pod_created[$window]))`,
-	requests:  `max by ($container, resource) (last_over_time(kube_pod_container_resource_requests{resource=~"cpu|memory"}[$window]))`,
-	inits:     `max by ($container) (last_over_time(kube_pod_init_container_info[$window]))`,
-	replicas: `max by (cluster, namespace, deployment, statefulset, daemonset) (
-		$chosen_over_time(kube_deployment_spec_replicas[$window]) or $chosen_over_time(kube_statefulset_replicas[$window])
-			or $chosen_over_time(kube_daemonset_status_desired_number_scheduled[$window]))`,
-	labels: `last_over_time({__name__=~"kube_(deployment|statefulset|daemonset)_labels"}[$window])`,
-}
-
 // errUnreachable is the same for all queries, so that an outage is logged once.
 var errUnreachable = errors.New("Prometheus cannot be reached")
 
@@ -122,14 +66,10 @@ var errUnreachable = errors.New("Prometheus cannot be reached")
 func (p *Prometheus) ask(ctx context.Context, queries map[string]string, span promapi.Range, window time.Duration) (map[string]model.Matrix, error) {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
-	chosen := "last"
-	if window > historyAfter+lookback { // more replicas than there were all the time would look like missing data
-		chosen = "min"
-	}
 	values := strings.NewReplacer(
 		"$container", "cluster, namespace, pod, container", "$real", `pod!="", container!="", container!="POD"`,
-		"$window", model.Duration(window).String(), "$step", model.Duration(span.Step).String(), "$seconds", fmt.Sprint(span.Step.Seconds()),
-		"$chosen", chosen,
+		"$window", model.Duration(window.Round(time.Second)).String(), "$step", model.Duration(span.Step).String(), "$seconds", fmt.Sprint(span.Step.Seconds()),
+		"$pod", "cluster, namespace, pod", "$workload", "cluster, namespace, deployment, statefulset, daemonset",
 	)
 	var mu sync.Mutex
 	answers := map[string]model.Matrix{}
@@ -160,6 +100,23 @@ func (p *Prometheus) ask(ctx context.Context, queries map[string]string, span pr
 	return answers, group.Wait()
 }
 
+// askOne runs one query for one moment. Errors call it by its name.
+func (p *Prometheus) askOne(ctx context.Context, name, query string, moment time.Time, window time.Duration) (model.Matrix, error) {
+	answers, err := p.ask(ctx, map[string]string{name: query}, at(moment), window)
+	return answers[name], err
+}
+
+// askCadvisor is askOne for what sizes and kills can do without. Near the present it gives up early.
+func (p *Prometheus) askCadvisor(ctx context.Context, name, query string, moment time.Time, window time.Duration) (model.Matrix, error) {
+	timeout := queryTimeout
+	if time.Since(moment) < time.Minute {
+		timeout = killInterval
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	return p.askOne(ctx, name, query, moment, window)
+}
+
 // isOwnError tells an error of Prometheus from that of a proxy, a login page or a Prometheus that is still starting.
 func isOwnError(err *promapi.Error) bool {
 	switch err.Type {
@@ -178,6 +135,9 @@ func (p *Prometheus) query(ctx context.Context, query string, span promapi.Range
 		return matrix, warnings, err
 	}
 	answer, warnings, _, err := p.API.Query(ctx, query, span.End)
+	if raw, ok := answer.(model.Matrix); ok {
+		return raw, warnings, err
+	}
 	vector, _ := answer.(model.Vector)
 	matrix := make(model.Matrix, len(vector))
 	for i, sample := range vector {
@@ -188,3 +148,7 @@ func (p *Prometheus) query(ctx context.Context, query string, span promapi.Range
 
 // at is a span of one moment.
 func at(t time.Time) promapi.Range { return promapi.Range{Start: t, End: t} }
+
+func last(series *model.SampleStream) float64 {
+	return float64(series.Values[len(series.Values)-1].Value)
+}

@@ -4,160 +4,209 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"math"
 	"slices"
 	"strings"
-	"text/template"
 	"time"
 
 	"github.com/prometheus/common/model"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
-	"github.com/tidemark-project/tidemark/recommender"
-	"github.com/tidemark-project/tidemark/recommender/size"
+	"github.com/tidemark-project/tidemark/internal/kube"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
-// Workload is what the name of a service is made of.
-type Workload struct {
-	Cluster   string // the label cluster, if there is one
-	Namespace string
-	Kind      string // such as statefulset
-	Name      string
-	Labels    map[string]string // those that kube-state-metrics is told to export
+// The answers to fleetQueries.
+const (
+	clusters   = "clusters"
+	podOwners  = "owners of pods"
+	setOwners  = "owners of replica sets"
+	livePods   = "live pods"
+	podStarts  = "starts of pods"
+	containers = "containers"
+	inits      = "init containers"
+	requests   = "requests"
+	limits     = "limits"
+	replicas   = "replicas"
+	labels     = "labels"
+)
+
+// fleetQueries read kube-state-metrics.
+var fleetQueries = map[string]string{
+	clusters: `count by (cluster) (kube_pod_owner{pod!="", exported_pod=""})
+		or (count by (cluster) (kube_node_info) unless count by (cluster) (kube_pod_owner))`,
+	// A pod is called exported_pod if Prometheus has put that of kube-state-metrics in its place.
+	podOwners: `max by ($pod, owner_kind, owner_name) (
+		last_over_time(kube_pod_owner{pod!="", exported_pod="", owner_is_controller!="false"}[$window]))`,
+	setOwners: `max by (cluster, namespace, replicaset, owner_kind, owner_name) (last_over_time(kube_replicaset_owner{owner_name!~"|<none>"}[$window]))`,
+	livePods: `max by ($pod) (kube_pod_owner
+		unless on ($pod, uid) (kube_pod_status_phase{phase=~"Failed|Succeeded"} == 1 or kube_pod_deletion_timestamp))`,
+	podStarts:  `max by ($pod) (last_over_time(kube_pod_created[$window]))`,
+	containers: latest("$container", `kube_pod_container_info`),
+	inits:      latest("$container, restart_policy", `kube_pod_init_container_info`),
+	requests:   latest("$container, resource", `{__name__=~"kube_pod_(init_)?container_resource_requests", resource=~"cpu|memory"}`),
+	limits:     latest("$container, resource", `{__name__=~"kube_pod_(init_)?container_resource_limits", resource=~"cpu|memory"}`),
+	replicas:   `max by ($workload) (kube_deployment_spec_replicas or kube_statefulset_replicas or kube_daemonset_status_desired_number_scheduled)`,
+	labels: `{__name__=~"kube_(deployment|statefulset|daemonset)_labels"}
+		or on ($workload) last_over_time({__name__=~"kube_(deployment|statefulset|daemonset)_labels"}[$window])`,
 }
 
-// ParseServiceName returns the template of services' names, such as {{.Namespace}}/{{.Name}}. It fails for a workload without a
-// label that it uses.
-func ParseServiceName(text string) (*template.Template, error) {
-	name, err := template.New("service").Parse(text)
-	if err != nil {
-		return nil, err
-	}
-	if err := name.Execute(&strings.Builder{}, Workload{}); err != nil {
-		return nil, err
-	}
-	return name.Option("missingkey=error"), nil
+// pastReplicasQuery returns the fewest replicas in the window: more than there were all the time would look like missing data.
+const pastReplicasQuery = `max by ($workload) (min_over_time(kube_deployment_spec_replicas[$window])
+	or min_over_time(kube_statefulset_replicas[$window]) or min_over_time(kube_daemonset_status_desired_number_scheduled[$window]))`
+
+// measuredQuery returns the memory of the containers that cAdvisor still measures. Its series may outlive them by five minutes.
+const measuredQuery = `max by ($container) ((container_memory_rss{$real} or container_memory_working_set_bytes{$real})
+	and count_over_time(container_memory_working_set_bytes{$real}[$window]))`
+
+// latest returns a query for the current values of pods that exist, and the last values of those that have ended in the window.
+// A StatefulSet's pod must not inherit anything from its predecessor of the same name.
+func latest(by, series string) string {
+	return fmt.Sprintf(`max by (%[1]s) (%[2]s) or (max by (%[1]s) (last_over_time(%[2]s[$window])) unless on ($pod) kube_pod_owner)`, by, series)
 }
 
-// workload identifies a workload, pod a pod, and container a container of a pod.
+var errNoPods = errors.New("Prometheus has no kube_pod_owner with the label pod: let it scrape kube-state-metrics, with honor_labels: true")
+
+// podID and containerID hold labels as Prometheus has them.
 type (
-	workload  struct{ cluster, namespace, kind, name string }
-	pod       struct{ cluster, namespace, name string }
-	container struct {
-		pod  pod
+	podID       struct{ cluster, namespace, name string }
+	containerID struct {
+		pod  podID
 		name string
 	}
 )
 
-func podOf(m model.Metric) pod {
-	return pod{string(m["cluster"]), string(m["namespace"]), string(m["pod"])}
+func podOf(m model.Metric) podID {
+	return podID{string(m["cluster"]), string(m["namespace"]), string(m["pod"])}
 }
 
-func containerOf(m model.Metric) container { return container{podOf(m), string(m["container"])} }
+func containerOf(m model.Metric) containerID { return containerID{podOf(m), string(m["container"])} }
 
-// fleet is the services that there are at one time.
+// fleet is the workloads that existed between two times, as they were at the end. It does not change after catalog.assign.
 type fleet struct {
-	services map[string]*service // by name
-	pods     map[pod]*service
-	starts   map[pod]float64 // Unix time
-	requests map[container]size.Size
-	inits    map[container]bool // that prepare a pod, or are side-cars
+	from, to    time.Time
+	isHistory   bool
+	clusterName string
+	clusters    map[string]bool // whose kube-state-metrics answers
+	limitsKnown map[string]bool // clusters that have the series of both requests and limits
+	workloads   map[kube.Ref]*workload
+	pods        map[podID]*pod
+	measured    map[containerID]bool // by cAdvisor
+
+	// Set by catalog.assign.
+	services    map[string]*service
+	byContainer map[containerID]*service // without services that have a conflict
+	unnamed     []string                 // workloads for which the template fails
 }
 
-// sideCars are containers that tools add to the pods of others. They are a service only where they are alone, as in a gateway.
-var sideCars = []string{"cloud-sql-proxy", "consul-dataplane", "daprd", "istio-proxy", "kuma-sidecar", "linkerd-proxy", "vault-agent"}
-
-// service is a workload.
-type service struct {
-	name      string
-	labels    map[string]string
-	replicas  int64  // that there are to be; -1 if nobody says
-	container string // the one that is the service; the others are side-cars
-	running   []pod
+type workload struct {
+	kube.Workload
+	name     string  // of its main service; set by catalog.assign
+	pods     []podID // also those that have ended
+	declared bool    // it has a series of desired replicas
+	stopped  bool    // that series says 0
+	exists   bool    // it has replicas
 }
 
-// readFleet returns the services that there were between two times.
+type pod struct {
+	created    time.Time
+	live       bool
+	listed     bool // kube_pod_container_info names its containers
+	containers map[string]*kube.Container
+}
+
+// readFleet returns the workloads that existed between two times.
 func (p *Prometheus) readFleet(ctx context.Context, from, to time.Time) (*fleet, error) {
-	answers, err := p.ask(ctx, fleetQueries, at(to), to.Sub(from)+lookback)
+	f := &fleet{
+		from: from, to: to, isHistory: time.Since(from) >= historyAfter, clusterName: p.ClusterName,
+		clusters: map[string]bool{}, limitsKnown: map[string]bool{}, workloads: map[kube.Ref]*workload{}, pods: map[podID]*pod{},
+	}
+	queries := maps.Clone(fleetQueries)
+	if f.isHistory {
+		queries[replicas] = pastReplicasQuery
+	}
+	answers, err := p.ask(ctx, queries, at(to), to.Sub(from)+lookback)
 	if err != nil {
 		return nil, err
 	}
-	if len(answers[podOwners]) == 0 && time.Since(to) < queryTimeout {
-		return nil, errors.New("Prometheus has no kube_pod_owner with the label pod: let it scrape kube-state-metrics, with honor_labels: true")
+	for _, series := range answers[clusters] {
+		f.clusters[f.clusterOf(series.Metric)] = true
 	}
-	f := &fleet{
-		services: map[string]*service{}, pods: map[pod]*service{}, starts: map[pod]float64{},
-		requests: map[container]size.Size{}, inits: map[container]bool{},
+	f.addWorkloads(answers)
+	f.addContainers(answers)
+
+	// Sizes and kills must not depend on cAdvisor. The usage reader reports its failures.
+	if memory, err := p.askCadvisor(ctx, "memory", measuredQuery, to, 3*p.Interval); err == nil {
+		f.addUsage(memory)
 	}
-	byWorkload := map[workload]*service{}
-	add := func(w workload) *service {
-		if byWorkload[w] == nil {
-			byWorkload[w] = &service{replicas: -1, labels: map[string]string{"kind": w.kind}}
-		}
-		return byWorkload[w]
+	f.markInitContainers(answers[inits])
+	for _, w := range f.workloads {
+		f.addPods(w)
 	}
-	owners := map[workload]workload{} // of replica sets
-	for _, series := range answers[setOwners] {
-		set := ownerOf(series.Metric)
-		set.kind, set.name = "replicaset", string(series.Metric["replicaset"])
-		owners[set] = ownerOf(series.Metric)
-	}
-	for _, series := range answers[podOwners] {
-		owner := ownerOf(series.Metric)
-		if above, ok := owners[owner]; ok {
-			owner = above
-		}
-		switch owner.kind {
-		case "", "<none>", "node", "job": // nobody makes it again, or it ends by itself
-		default:
-			f.pods[podOf(series.Metric)] = add(owner)
-		}
-	}
-	for _, series := range answers[replicas] {
-		add(scaledWorkload(series.Metric)).replicas = int64(last(series))
-	}
-	for _, series := range answers[labels] {
-		if service := byWorkload[scaledWorkload(series.Metric)]; service != nil {
-			addLabels(service.labels, series.Metric)
-		}
-	}
-	for _, series := range answers[podStarts] {
-		f.starts[podOf(series.Metric)] = last(series)
-	}
-	for _, series := range answers[requests] {
-		request := f.requests[containerOf(series.Metric)]
-		if series.Metric["resource"] == "cpu" {
-			request.CPUMillis = int64(math.Ceil(1000 * last(series)))
-		} else {
-			request.MemoryBytes = int64(last(series))
-		}
-		f.requests[containerOf(series.Metric)] = request
-	}
-	for _, series := range answers[inits] {
-		f.inits[containerOf(series.Metric)] = true
-	}
-	p.name(f, byWorkload)
 	return f, nil
 }
 
-func ownerOf(m model.Metric) workload {
-	return workload{string(m["cluster"]), string(m["namespace"]), strings.ToLower(string(m["owner_kind"])), string(m["owner_name"])}
+func (f *fleet) clusterOf(m model.Metric) string { return cmp.Or(string(m["cluster"]), f.clusterName) }
+
+func (f *fleet) ref(m model.Metric, kind string, nameLabel model.LabelName) kube.Ref {
+	return kube.Ref{Cluster: f.clusterOf(m), Namespace: string(m["namespace"]), Kind: kind, Name: string(m[nameLabel])}
 }
 
-// scaledWorkload returns the workload that a metric of a Deployment, a StatefulSet or a DaemonSet is about.
-func scaledWorkload(m model.Metric) workload {
-	w := workload{cluster: string(m["cluster"]), namespace: string(m["namespace"])}
-	for _, kind := range []string{"deployment", "statefulset", "daemonset"} {
-		if name := string(m[model.LabelName(kind)]); name != "" {
-			w.kind, w.name = kind, name
+func (f *fleet) ownerOf(m model.Metric) kube.Ref {
+	return f.ref(m, string(m["owner_kind"]), "owner_name")
+}
+
+// subjectOf returns the Deployment, StatefulSet or DaemonSet that a series describes.
+func (f *fleet) subjectOf(m model.Metric) kube.Ref {
+	switch {
+	case m["daemonset"] != "":
+		return f.ref(m, "DaemonSet", "daemonset")
+	case m["statefulset"] != "":
+		return f.ref(m, "StatefulSet", "statefulset")
+	default:
+		return f.ref(m, "Deployment", "deployment")
+	}
+}
+
+func (f *fleet) addWorkloads(answers map[string]model.Matrix) {
+	add := func(ref kube.Ref) *workload {
+		if f.workloads[ref] == nil {
+			f.workloads[ref] = &workload{Workload: kube.Workload{Ref: ref, Labels: kube.Labels(ref.Kind, nil)}}
+		}
+		return f.workloads[ref]
+	}
+	owners := map[kube.Ref]kube.Ref{}
+	for _, series := range answers[setOwners] {
+		owners[f.ref(series.Metric, "ReplicaSet", "replicaset")] = f.ownerOf(series.Metric)
+	}
+	ownerOfSet := func(set kube.Ref) (kube.Ref, bool) {
+		owner, ok := owners[set]
+		return owner, ok
+	}
+	for _, series := range answers[podOwners] {
+		if ref, ok := kube.WorkloadOf(f.ownerOf(series.Metric), ownerOfSet); ok {
+			w, id := add(ref), podOf(series.Metric)
+			w.pods = append(w.pods, id)
+			f.pods[id] = &pod{containers: map[string]*kube.Container{}}
 		}
 	}
-	return w
+	for _, series := range answers[replicas] {
+		w := add(f.subjectOf(series.Metric))
+		w.declared, w.stopped, w.Replicas = true, last(series) == 0, int32(last(series))
+	}
+	for _, series := range answers[labels] {
+		if w := f.workloads[f.subjectOf(series.Metric)]; w != nil {
+			maps.Copy(w.Labels, labelsOf(series.Metric))
+		}
+	}
+	f.eachPod(answers[podStarts], func(p *pod, series *model.SampleStream) { p.created = time.Unix(int64(last(series)), 0) })
+	f.eachPod(answers[livePods], func(p *pod, _ *model.SampleStream) { p.live = true })
 }
 
-// addLabels adds the labels of a workload. Prometheus has changed their names: those of ours are known.
-func addLabels(labels map[string]string, m model.Metric) {
+// labelsOf returns the labels of a workload. Prometheus has changed their names, which can be undone for our own.
+func labelsOf(m model.Metric) map[string]string {
+	labels := map[string]string{}
 	for name, value := range m {
 		label, ok := strings.CutPrefix(string(name), "label_")
 		if !ok {
@@ -168,158 +217,125 @@ func addLabels(labels map[string]string, m model.Metric) {
 		}
 		labels[label] = string(value)
 	}
+	return labels
 }
 
-// name gives the services their names. Of several workloads with the same name, always the same one is the service.
-func (p *Prometheus) name(f *fleet, services map[workload]*service) {
-	order := func(a, b workload) int {
-		return cmp.Or(cmp.Compare(a.kind, b.kind), cmp.Compare(a.cluster, b.cluster), cmp.Compare(a.namespace, b.namespace), cmp.Compare(a.name, b.name))
-	}
-	for _, w := range slices.SortedFunc(maps.Keys(services), order) {
-		service := services[w]
-		var name strings.Builder
-		problem := "two workloads make the same service, and one is left out: give --service-name a template that tells them apart"
-		err := p.ServiceName.Execute(&name, Workload{w.cluster, w.namespace, w.kind, w.name, service.labels})
-		if err != nil {
-			problem = "a workload is left out, as --service-name uses a label that it does not have"
+// eachPod visits the series of the pods that belong to a workload.
+func (f *fleet) eachPod(matrix model.Matrix, visit func(*pod, *model.SampleStream)) {
+	for _, series := range matrix {
+		if p := f.pods[podOf(series.Metric)]; p != nil {
+			visit(p, series)
 		}
-		if err != nil || f.services[name.String()] != nil {
-			if !p.leftOut[w] {
-				p.Logger.Warn(problem, "cluster", w.cluster, "namespace", w.namespace, "kind", w.kind, "name", w.name)
-			}
-			p.leftOut[w] = true
-			continue
-		}
-		service.name = name.String()
-		f.services[service.name] = service
 	}
 }
 
-// serviceOf returns the service that a container is, or nil for a side-car.
-func (f *fleet) serviceOf(c container) *service {
-	service := f.pods[c.pod]
-	if service == nil || service.name == "" || service.container != c.name {
-		return nil
+// container returns the container that a series describes, and adds it if it is new.
+func (p *pod) container(series *model.SampleStream) *kube.Container {
+	name := string(series.Metric["container"])
+	if name == "" { // the label was dropped
+		return &kube.Container{}
 	}
-	return service
+	if p.containers[name] == nil {
+		p.containers[name] = &kube.Container{Name: name}
+	}
+	return p.containers[name]
 }
 
-// chooseContainers finds the container of each service that has or uses the most memory, and the pods in which it runs.
-func (f *fleet) chooseContainers(memory model.Matrix, end time.Time) {
-	most := map[*service]float64{}
+func (f *fleet) addContainers(answers map[string]model.Matrix) {
+	f.eachPod(answers[containers], func(p *pod, series *model.SampleStream) {
+		p.listed = true
+		p.container(series)
+	})
+	requestsKnown := map[string]bool{}
+	f.eachPod(answers[requests], func(p *pod, series *model.SampleStream) {
+		c := p.container(series)
+		setAmount(series, &c.CPURequest, &c.MemoryRequest)
+		requestsKnown[f.clusterOf(series.Metric)] = true
+	})
+	f.eachPod(answers[limits], func(p *pod, series *model.SampleStream) {
+		c := p.container(series)
+		setAmount(series, &c.CPULimit, &c.MemoryLimit)
+	})
+	for _, series := range answers[limits] {
+		cluster := f.clusterOf(series.Metric)
+		f.limitsKnown[cluster] = requestsKnown[cluster]
+	}
+}
+
+func setAmount(series *model.SampleStream, millicores, bytes *int64) {
+	if series.Metric["resource"] == "cpu" {
+		*millicores = int64(math.Round(1000 * last(series)))
+	} else {
+		*bytes = int64(last(series))
+	}
+}
+
+func (f *fleet) addUsage(memory model.Matrix) {
+	f.measured = make(map[containerID]bool, len(memory))
 	for _, series := range memory {
-		c := containerOf(series.Metric)
-		service := f.pods[c.pod]
-		if service == nil || f.inits[c] {
-			continue
-		}
-		has := max(last(series), float64(f.requests[c].MemoryBytes))
-		if slices.Contains(sideCars, c.name) {
-			has = 1
-		}
-		if has > most[service] || has == most[service] && c.name < service.container {
-			most[service], service.container = has, c.name
-		}
-	}
-	for _, series := range memory {
-		c := containerOf(series.Metric)
-		newest := series.Values[len(series.Values)-1].Timestamp.Time()
-		if service := f.serviceOf(c); service != nil && end.Sub(newest) < time.Second {
-			service.running = append(service.running, c.pod)
+		id := containerOf(series.Metric)
+		f.measured[id] = true
+		// cAdvisor also measures debug containers, so the pod's own list is better.
+		if p := f.pods[id.pod]; p != nil && (!p.listed || p.containers[id.name] != nil) {
+			p.container(series).MemoryUsage = int64(last(series))
 		}
 	}
 }
 
-// sizes returns what the services have. During a rollout that is what their newest pods have.
-func (f *fleet) sizes() []clickhouse.Service {
-	var sizes []clickhouse.Service
-	for name, service := range f.services {
-		if service.replicas == 0 {
-			sizes = append(sizes, clickhouse.Service{Name: name, Labels: service.labels})
-			continue
+// markInitContainers keeps native sidecars, and removes the init containers that run once.
+func (f *fleet) markInitContainers(matrix model.Matrix) {
+	f.eachPod(matrix, func(p *pod, series *model.SampleStream) {
+		if series.Metric["restart_policy"] == "Always" {
+			p.container(series).NativeSidecar = true
+		} else {
+			delete(p.containers, string(series.Metric["container"]))
 		}
-		if len(service.running) == 0 { // nothing is known of it
-			continue
-		}
-		newest := slices.MaxFunc(service.running, func(a, b pod) int { return cmp.Compare(f.starts[a], f.starts[b]) })
-		has := f.requests[container{newest, service.container}]
-		has.Replicas = service.replicas
-		if service.replicas < 0 {
-			has.Replicas = int64(len(service.running))
-		}
-		sizes = append(sizes, clickhouse.Service{Name: name, Labels: service.labels, Size: has, Time: time.Unix(int64(f.starts[newest]), 0)})
-	}
-	return sizes
+	})
 }
 
-// samples returns what the services use as samples.
-func (f *fleet) samples(use map[string]model.Matrix) []clickhouse.Sample {
-	var samples []clickhouse.Sample
-	for metric, matrix := range use {
-		for _, series := range matrix {
-			c := containerOf(series.Metric)
-			service := f.serviceOf(c)
-			if service == nil {
-				continue
-			}
-			for _, point := range series.Values {
-				samples = append(samples, clickhouse.Sample{
-					Service: service.name, Replica: c.pod.name, Metric: metric, Time: point.Timestamp.Time(), Value: float64(point.Value),
-				})
-			}
-		}
+// addPods gives a workload its live pods. Without any, it gets those that have ended, whose usage and kills still need a service.
+func (f *fleet) addPods(w *workload) {
+	ids := slices.DeleteFunc(slices.Clone(w.pods), func(id podID) bool { return !f.pods[id].live })
+	if !w.declared {
+		w.Replicas = int32(len(ids))
 	}
-	return samples
-}
-
-// slots returns what the services used in each ten minutes. A value is that of the ten minutes before it.
-func (f *fleet) slots(use map[string]model.Matrix) map[string][]recommender.Slot {
-	slots := map[string]map[int64]*recommender.Slot{}
-	for metric, matrix := range use {
-		for _, series := range matrix {
-			service := f.serviceOf(containerOf(series.Metric))
-			if service == nil {
-				continue
-			}
-			if slots[service.name] == nil {
-				slots[service.name] = map[int64]*recommender.Slot{}
-			}
-			for _, point := range series.Values {
-				start := point.Timestamp.Time().Add(-recommender.SlotLength).Unix()
-				if slots[service.name][start] == nil {
-					slots[service.name][start] = &recommender.Slot{Start: start}
-				}
-				addUse(slots[service.name][start], metric, float64(point.Value))
-			}
-		}
+	w.exists = w.Replicas > 0
+	w.Replicas = max(w.Replicas, 1)
+	if len(ids) == 0 {
+		ids = w.pods
 	}
-	usage := map[string][]recommender.Slot{}
-	for name, slots := range slots {
-		for _, slot := range slots {
-			usage[name] = append(usage[name], *slot)
+	for _, id := range ids {
+		p := f.pods[id]
+		replica := kube.Pod{Created: p.created}
+		for _, name := range slices.Sorted(maps.Keys(p.containers)) {
+			replica.Containers = append(replica.Containers, *p.containers[name])
 		}
-	}
-	return usage
-}
-
-// addUse adds what one replica used. Values that cannot be are left out, as the view does it with samples.
-func addUse(slot *recommender.Slot, metric string, value float64) {
-	const mostCores = 10_000
-	switch {
-	case metric == clickhouse.MetricCPU && value >= 0 && value < mostCores:
-		millis := int64(math.Ceil(1000 * value))
-		slot.CPUReplicas++
-		slot.CPUTotalMillis += millis
-		slot.CPUMillis = max(slot.CPUMillis, millis)
-	case metric == clickhouse.MetricMemory && value >= 1 && value < float64(size.MaxMemoryBytes):
-		slot.MemoryReplicas++
-		slot.MemoryBytes = max(slot.MemoryBytes, int64(value))
-	case metric == clickhouse.MetricThrottled && value >= 0:
-		slot.ThrottlingKnown = true
-		slot.ThrottledSeconds = max(slot.ThrottledSeconds, int32(value))
+		w.Pods = append(w.Pods, replica)
 	}
 }
 
-func last(series *model.SampleStream) float64 {
-	return float64(series.Values[len(series.Values)-1].Value)
+// servicesOf returns the service of a container, if it has one. Without a container's name it returns all services of the pod.
+func (f *fleet) servicesOf(id containerID) []*service {
+	names := []string{id.name}
+	if p := f.pods[id.pod]; p != nil && id.name == "" {
+		names = slices.Collect(maps.Keys(p.containers))
+	}
+	var services []*service
+	for _, name := range names {
+		if s := f.byContainer[containerID{id.pod, name}]; s != nil {
+			services = append(services, s)
+		}
+	}
+	return services
+}
+
+// find returns a workload, or nil.
+func (f *fleet) find(id *tidemarkv1.Workload) *workload {
+	return f.workloads[kube.Ref{Cluster: cmp.Or(id.GetCluster(), f.clusterName), Namespace: id.GetNamespace(), Kind: id.GetKind(), Name: id.GetName()}]
+}
+
+// lacks reports whether a service is missing although the kube-state-metrics of its cluster answers.
+func (f *fleet) lacks(name, cluster string) bool {
+	s := f.services[name]
+	return f.clusters[cluster] && (s == nil || !s.workload.exists)
 }

@@ -1,43 +1,46 @@
 // Package prometheus copies usage, sizes and OOM kills of Kubernetes workloads from Prometheus.
+//
+// Two readers move forward in time, each at its own pace: one for usage, and one for sizes and signals. So a usage query that is
+// slow or fails does not delay an OOM kill. They share a catalog, which maps containers to services.
 package prometheus
 
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"maps"
 	"slices"
+	"sync"
 	"text/template"
 	"time"
 
 	promapi "github.com/prometheus/client_golang/api/prometheus/v1"
-	"github.com/prometheus/common/model"
+	metrics "github.com/prometheus/client_golang/prometheus"
 
+	"github.com/tidemark-project/tidemark/clients/monitor"
+	"github.com/tidemark-project/tidemark/internal/apiconv"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/recommender"
-	"github.com/tidemark-project/tidemark/recommender/size"
 	"github.com/tidemark-project/tidemark/sources/internal/poll"
 )
 
 const (
-	// metricPressure is the share of the time in which a container waited for CPU, if that is more than a fifth. No rule reads
-	// it: it is for people, or a signal for who wants it (tidemark schema apply --signal).
-	metricPressure = "cpu_pressure"
-
 	killInterval = 5 * time.Second
-	// samplesAtOnce is how much time one round of queries for samples covers at most; historyAtOnce, for history, at first.
-	samplesAtOnce = 5 * time.Minute
-	historyAtOnce = 6 * time.Hour
-	// historyAfter is how old data have to be that are read as history: one value for ten minutes.
+	// historyAfter is the age from which data are read as history: one value for ten minutes.
 	historyAfter = 20 * time.Minute
+	// historyAtOnce is how much history one round of queries covers at most.
+	historyAtOnce = 6 * time.Hour
+	// maxHistoryWait is how long the first sizes wait for the history of usage.
+	maxHistoryWait = 5 * time.Minute
+	// sampledServices is how many services stand for all when the source looks for the end of the stored usage.
+	sampledServices = 100
 )
 
-// Prometheus writes into ClickHouse what the workloads of Kubernetes use and have. It asks a Prometheus, or what answers like
-// one, and needs the metrics of the kubelets (cAdvisor) and of kube-state-metrics. The number of queries does not depend on the
-// number of workloads.
+// Prometheus stores what the containers of Kubernetes use and have. It queries a Prometheus, or what answers like one, and needs
+// the metrics of the kubelets (cAdvisor) and of kube-state-metrics.
 //
-// It reads forward in time from where ClickHouse's data end, so an outage of anything leaves no gap.
+// It reads forward in time from where the stored data end, so an outage of anything leaves no gap.
 type Prometheus struct {
 	API    promapi.API // see NewAPI
 	Tables interface {
@@ -47,226 +50,189 @@ type Prometheus struct {
 		SaveUsage(ctx context.Context, usage map[string][]recommender.Slot) error
 		SaveSizes(ctx context.Context, services []clickhouse.Service) error
 	}
+	Server      Server             // if set, it is used instead of Tables
 	ServiceName *template.Template // makes the name of a service from a Workload
-	Interval    time.Duration      // how often to ask for samples
-	Backfill    time.Duration      // how much history is read of services that have none
+	ClusterName string             // for series without the label cluster
+	Interval    time.Duration      // how often to read usage and sizes
+	Backfill    time.Duration      // how far back missing history is read
 	Progress    func(read, all time.Duration)
 	Logger      *slog.Logger
+	Monitor     *monitor.Monitor // optional; its name tells this source's services from those of others
 
-	atOnce      time.Duration // how much history the next queries cover
-	begin, read time.Time     // what was used before read is in ClickHouse
-	fleet       *fleet        // as it was then
-	kills       map[container]model.SampleValue
+	store   store
+	catalog *catalog
+	written *metrics.CounterVec
+}
 
-	sizes     map[string]clickhouse.Service // the newest of each service in ClickHouse
-	sizesTime time.Time
-	observed  map[string]size.Size // what Prometheus said the last time
-	resized   []clickhouse.Service // sizes that are not in ClickHouse yet
-	leftOut   map[workload]bool    // workloads without a name of their own, of which the log has told
+// Workload is what the name of a service is made of.
+type Workload struct {
+	Cluster   string // the label cluster, if there is one
+	Namespace string
+	Kind      string // such as statefulset
+	Name      string
+	Labels    map[string]string // those that kube-state-metrics is told to export
+}
+
+// ParseServiceName returns the template of services' names, such as {{.Namespace}}/{{.Name}}. It fails for a workload without a
+// label that it uses.
+func ParseServiceName(text string) (*template.Template, error) {
+	return kube.ParseServiceName(text)
 }
 
 // Run works until the context ends.
 func (p *Prometheus) Run(ctx context.Context) {
-	p.atOnce = historyAtOnce
-	p.kills, p.leftOut = map[container]model.SampleValue{}, map[workload]bool{}
-	p.sizes, p.observed = map[string]clickhouse.Service{}, map[string]size.Size{}
-	poll.Repeat(ctx, min(killInterval, p.Interval), p.Logger, p.poll)
+	p.store = directStore{p.Tables}
+	if p.Server != nil {
+		p.store = &ingestStore{server: p.Server, monitor: p.Monitor, logger: p.Logger}
+	}
+	p.catalog = newCatalog(p.Monitor.Name(), p.ServiceName)
+	p.written = p.Monitor.Metrics().NewCounterVec(metrics.CounterOpts{
+		Name: "tidemark_source_written_samples_total", Help: "Samples of usage and signals that were written.",
+	}, []string{"metric"})
+
+	usage := &usageReader{Prometheus: p, cursor: p.newCursor("usage")}
+	state := &stateReader{Prometheus: p, cursor: p.newCursor("sizes"), signals: &signalReader{Prometheus: p, handled: map[candidate]time.Time{}}}
+	poll.Retry(ctx, p.Logger, poll.Monitored(p.Monitor, "start", func(ctx context.Context) error { return p.resume(ctx, usage, state) }))
+	if ctx.Err() != nil {
+		return
+	}
+	// A service is evaluated as soon as it has a size, so its history should come first.
+	backfill, endBackfill := context.WithTimeout(ctx, maxHistoryWait)
+	defer endBackfill()
+	usage.endBackfill, state.backfill = endBackfill, backfill.Done()
+	if p.catalog.anyStored(func(s clickhouse.Service) bool { return s.Size.Replicas > 0 }) {
+		endBackfill()
+	}
+	interval := min(killInterval, p.Interval)
+	var readers sync.WaitGroup
+	readers.Go(func() {
+		poll.Repeat(ctx, interval, p.Logger.With("task", "usage"), poll.Monitored(p.Monitor, "usage", usage.poll))
+	})
+	readers.Go(func() {
+		poll.Repeat(ctx, interval, p.Logger.With("task", "sizes"), poll.Monitored(p.Monitor, "sizes", state.poll))
+	})
+	readers.Wait()
 }
 
-func (p *Prometheus) poll(ctx context.Context) error {
-	if p.read.IsZero() {
-		if err := p.resume(ctx); err != nil {
-			return err
-		}
-	}
-	for time.Since(p.read) >= historyAfter {
-		if err := p.readHistory(ctx); err != nil {
-			if !errors.Is(err, errUnreachable) { // it may be too much for Prometheus
-				p.atOnce = max((p.atOnce / 2).Truncate(recommender.SlotLength), recommender.SlotLength)
-			}
-			return err
-		}
-	}
-	for time.Since(p.read) >= samplesAtOnce {
-		if err := p.readSamples(ctx); err != nil {
-			return err
-		}
-	}
-	if time.Since(p.read) >= p.Interval {
-		if err := p.readSamples(ctx); err != nil {
-			return err
-		}
-	}
-	// A service is evaluated as soon as it has a size, so its history comes first.
-	if err := p.saveSizes(ctx); err != nil {
+// resume finds out which services exist, and where the readers have to begin.
+func (p *Prometheus) resume(ctx context.Context, usage *usageReader, state *stateReader) error {
+	now := time.Now()
+	f, err := p.readFleet(ctx, now, now)
+	if err != nil {
 		return err
 	}
-	if p.fleet == nil { // it has just started, and goes on from now
+	if len(f.clusters) == 0 {
+		return errNoPods
+	}
+	if err := p.store.check(ctx); err != nil {
+		return err
+	}
+	if err := p.catalog.refresh(ctx, p.store); err != nil {
+		return err
+	}
+	p.catalog.assign(f)
+	p.catalog.setPresent(f)
+
+	begin := now.Add(-p.Backfill).Truncate(recommender.SlotLength)
+	usage.stored, err = p.storedSlots(ctx, f, begin)
+	if err != nil {
+		return err
+	}
+	newest := begin
+	if len(usage.stored) > 0 {
+		newest = time.Unix(slices.Max(slices.Collect(maps.Keys(usage.stored))), 0)
+		delete(usage.stored, newest.Unix()) // it may be incomplete
+	}
+	usage.advance(earlier(begin, newest))
+	usage.skipStored()
+	usage.begin = usage.read
+
+	switch {
+	case p.catalog.anyStored(p.catalog.isOwn):
+		begin = newest.Add(-recommender.SlotLength)
+	case p.catalog.anyStored(func(s clickhouse.Service) bool { return s.Workload.GetUid() != "" }):
+		begin = usage.begin // only the history is ours
+	default:
+		begin = earlier(begin, newest)
+	}
+	state.start(f, begin)
+	return nil
+}
+
+// storedSlots returns the starts of the slots whose usage is stored. Each group of services must have some: earlier releases
+// stored none for sidecars, and a workload that was renamed has none under its new name.
+func (p *Prometheus) storedSlots(ctx context.Context, f *fleet, since time.Time) (map[int64]bool, error) {
+	type group struct{ isSidecar, isUnknown bool }
+	groups := map[group][]string{}
+	for _, name := range slices.Sorted(maps.Keys(f.services)) {
+		s, stored := f.services[name], p.catalog.size(name)
+		isNew := stored.Name == "" && slices.MinFunc(s.workload.Pods, byCreation).Created.After(p.catalog.sizesTime)
+		// A server only tells where usage ends. If another source has written that usage, the history may still be missing.
+		isUnreliable := p.Server != nil && stored.Name != "" && !p.catalog.isOwn(stored)
+		if s.Conflict != "" || !s.workload.exists || isUnreliable || isNew && !p.catalog.sizesTime.IsZero() {
+			continue
+		}
+		_, isSidecar := apiconv.MainService(name, s.Workload)
+		if g := (group{isSidecar, stored.Name == ""}); len(groups[g]) < sampledServices {
+			groups[g] = append(groups[g], name)
+		}
+	}
+	var common map[int64]bool
+	for _, names := range groups {
+		slots, err := p.store.usageSlots(ctx, names, since)
+		if err != nil {
+			return nil, err
+		}
+		if common != nil {
+			maps.DeleteFunc(slots, func(start int64, _ bool) bool { return !common[start] })
+		}
+		common = slots
+	}
+	return common, nil
+}
+
+func (p *Prometheus) saveSamples(ctx context.Context, samples []clickhouse.Sample) error {
+	if len(samples) == 0 {
 		return nil
 	}
-	return p.readKills(ctx, p.fleet, at(time.Now()))
-}
-
-// resume finds out where the data in ClickHouse end. A few services tell that of all.
-func (p *Prometheus) resume(ctx context.Context) error {
-	now := time.Now()
-	fleet, err := p.readFleet(ctx, now, now)
-	if err != nil {
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
+	defer cancel()
+	if err := p.store.SaveSamples(ctx, samples); err != nil {
 		return err
 	}
-	if err := p.followSizes(ctx); err != nil {
-		return err
-	}
-	names := slices.Sorted(maps.Keys(fleet.services))
-	histories, err := p.Tables.Histories(ctx, names[:min(len(names), 200)], now)
-	if err != nil {
-		return err
-	}
-	begin := time.Time{}
-	for _, history := range histories {
-		if n := len(history.Usage); n > 0 && history.Usage[n-1].Start > begin.Unix() {
-			begin = time.Unix(history.Usage[n-1].Start, 0)
-		}
-	}
-	if begin.IsZero() {
-		begin = now.Add(-p.Backfill)
-	}
-	p.begin = begin.Truncate(recommender.SlotLength)
-	p.read = p.begin
-	return nil
-}
-
-// readHistory reads usage of whole slots, up to the one that is not over.
-func (p *Prometheus) readHistory(ctx context.Context) error {
-	from := p.read.Truncate(recommender.SlotLength) // after an outage
-	to := earlier(from.Add(p.atOnce), time.Now().Truncate(recommender.SlotLength))
-	fleet, err := p.readFleet(ctx, from, to)
-	if err != nil {
-		return err
-	}
-	// A value is that of the ten minutes before it.
-	span := promapi.Range{Start: from.Add(recommender.SlotLength), End: to, Step: recommender.SlotLength}
-	use, err := p.ask(ctx, usageQueries, span, recommender.SlotLength)
-	if err != nil {
-		return err
-	}
-	fleet.chooseContainers(use[clickhouse.MetricMemory], to)
-	if err := p.Tables.SaveUsage(ctx, fleet.slots(use)); err != nil {
-		return err
-	}
-	if err := p.readKills(ctx, fleet, span); err != nil {
-		return err
-	}
-	p.noteSizes(fleet, from)
-	p.read, p.fleet = to, fleet
-	if p.Progress != nil {
-		p.Progress(to.Sub(p.begin), time.Since(p.begin).Truncate(recommender.SlotLength))
+	for _, sample := range samples {
+		p.written.WithLabelValues(sample.Metric).Inc()
 	}
 	return nil
 }
 
-// readSamples reads what was used since the last time, at multiples of the interval. So a source that restarts reads the same
-// samples again, not others that would be added to them, and Thanos' query frontend, which rounds times, leaves them as they are.
-func (p *Prometheus) readSamples(ctx context.Context) error {
-	now := time.Now().Truncate(p.Interval)
-	to := earlier(p.read.Add(samplesAtOnce), now)
-	fleet, err := p.readFleet(ctx, p.read, now)
-	if err != nil {
-		return err
-	}
-	span := promapi.Range{Start: p.read.Add(p.Interval), End: to, Step: p.Interval}
-	use, err := p.ask(ctx, usageQueries, span, lookback)
-	if err != nil {
-		return err
-	}
-	if len(use[clickhouse.MetricCPU]) == 0 && to.Equal(now) {
-		return errors.New("Prometheus has no container_cpu_usage_seconds_total with the labels namespace, pod and container: let it scrape /metrics/cadvisor of the kubelets")
-	}
-	fleet.chooseContainers(use[clickhouse.MetricMemory], to)
-	samples := fleet.samples(use)
-	if len(samples) == 0 && len(fleet.services) > 0 && to.Equal(now) {
-		return fmt.Errorf("Prometheus measures containers, such as %s, but in none of the pods that kube-state-metrics tells of: give both the same labels cluster, namespace and pod",
-			use[clickhouse.MetricCPU][0].Metric)
-	}
-	if err := p.Tables.SaveSamples(ctx, samples); err != nil {
-		return err
-	}
-	p.noteSizes(fleet, p.read)
-	p.read, p.fleet = to, fleet
-	return nil
+// cursor is a reader's position in time.
+type cursor struct {
+	read   time.Time     // everything before it has been read
+	atOnce time.Duration // how much history the next queries cover
+	gauge  metrics.Gauge
 }
 
-// readKills writes a sample for each new kill for lack of memory. Of each container, Prometheus knows the last one at any time.
-func (p *Prometheus) readKills(ctx context.Context, fleet *fleet, span promapi.Range) error {
-	answers, err := p.ask(ctx, killQuery, span, lookback)
-	if err != nil {
-		return err
-	}
-	seen := map[container]model.SampleValue{}
-	var samples []clickhouse.Sample
-	for _, series := range answers[clickhouse.MetricMemoryKill] {
-		killed := containerOf(series.Metric)
-		service := fleet.serviceOf(killed)
-		if service == nil { // its pod may be too new
-			continue
-		}
-		last := max(p.kills[killed], model.SampleValue(p.begin.Unix()))
-		for _, point := range series.Values {
-			if point.Value > last {
-				last = point.Value
-				samples = append(samples, clickhouse.Sample{
-					Service: service.name, Replica: killed.pod.name, Metric: clickhouse.MetricMemoryKill,
-					Time: time.Unix(int64(last), 0), Value: 1, // the sizes say what it had then
-				})
+func (p *Prometheus) newCursor(task string) cursor {
+	return cursor{atOnce: historyAtOnce, gauge: p.Monitor.Metrics().NewGauge(metrics.GaugeOpts{
+		Name: "tidemark_source_read_timestamp_seconds", Help: "The time up to which Prometheus has been read.", ConstLabels: metrics.Labels{"task": task},
+	})}
+}
+
+func (c *cursor) advance(to time.Time) {
+	c.read = to
+	c.gauge.Set(float64(to.Unix()))
+}
+
+// catchUp reads whole slots until the cursor is near the present. The function must advance the cursor.
+func (c *cursor) catchUp(ctx context.Context, read func(ctx context.Context, from, to time.Time) error) error {
+	for time.Since(c.read) >= historyAfter {
+		from := c.read.Truncate(recommender.SlotLength)
+		if err := read(ctx, from, earlier(from.Add(c.atOnce), time.Now().Truncate(recommender.SlotLength))); err != nil {
+			if !errors.Is(err, errUnreachable) { // it may be too much for Prometheus
+				c.atOnce = max((c.atOnce / 2).Truncate(recommender.SlotLength), recommender.SlotLength)
 			}
-		}
-		seen[killed] = last
-	}
-	if err := p.Tables.SaveSamples(ctx, samples); err != nil {
-		return err
-	}
-	maps.Copy(p.kills, seen)
-	return nil
-}
-
-// noteSizes notes which services have got another size since a time.
-func (p *Prometheus) noteSizes(fleet *fleet, from time.Time) {
-	for _, service := range fleet.sizes() {
-		known := p.sizes[service.Name]
-		before, wasObserved := p.observed[service.Name]
-		p.observed[service.Name] = service.Size
-		isSame := known.Size == service.Size && (service.Size.Replicas == 0 || maps.Equal(known.Labels, service.Labels))
-		// An agent may have said that it changed the size before Prometheus has seen the change.
-		isLate := (!wasObserved || before == service.Size) && time.Since(known.Time) < 2*time.Minute
-		if isSame || isLate {
-			continue
-		}
-		if service.Time.Before(from) {
-			service.Time = from
-		}
-		p.sizes[service.Name] = service
-		p.resized = append(p.resized, service)
-	}
-}
-
-// saveSizes writes the sizes that are new, and takes notice of those that others have written.
-func (p *Prometheus) saveSizes(ctx context.Context) error {
-	if err := p.Tables.SaveSizes(ctx, p.resized); err != nil {
-		return err
-	}
-	p.resized = nil
-	return p.followSizes(ctx)
-}
-
-func (p *Prometheus) followSizes(ctx context.Context) error {
-	services, err := p.Tables.Services(ctx, p.sizesTime)
-	if err != nil {
-		return err
-	}
-	for _, service := range services {
-		p.sizes[service.Name] = service
-		if service.Time.After(p.sizesTime) {
-			p.sizesTime = service.Time
+			return err
 		}
 	}
 	return nil
@@ -274,6 +240,13 @@ func (p *Prometheus) followSizes(ctx context.Context) error {
 
 func earlier(a, b time.Time) time.Time {
 	if a.Before(b) {
+		return a
+	}
+	return b
+}
+
+func later(a, b time.Time) time.Time {
+	if a.After(b) {
 		return a
 	}
 	return b

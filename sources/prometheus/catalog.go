@@ -1,0 +1,242 @@
+package prometheus
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"text/template"
+	"time"
+
+	"github.com/tidemark-project/tidemark/internal/apiconv"
+	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/kube"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+// maxOutage is how long a cluster may be silent before its workloads give up their names to those of other clusters.
+const maxOutage = time.Hour
+
+// service is a container of a workload.
+type service struct {
+	clickhouse.Service
+	workload *workload
+	yielded  bool // another source reports its sizes and kills
+}
+
+// catalog maps containers to services. It remembers what is stored, and which other sources are alive. It is safe for concurrent
+// use, but only one goroutine may call refresh.
+type catalog struct {
+	source    string // our own name
+	template  *template.Template
+	sizesTime time.Time // of the newest size that was read
+
+	mu          sync.Mutex
+	sizes       map[string]clickhouse.Service    // the newest of each service, stored or about to be
+	others      map[string]*tidemarkv1.Component // components that are alive
+	present     *fleet                           // the newest; history is named as it is
+	clusterSeen map[string]time.Time
+}
+
+func newCatalog(source string, name *template.Template) *catalog {
+	return &catalog{source: source, template: name, sizes: map[string]clickhouse.Service{}, present: &fleet{}, clusterSeen: map[string]time.Time{}}
+}
+
+// refresh reads what has been written since the last call.
+func (c *catalog) refresh(ctx context.Context, from store) error {
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
+	defer cancel()
+	sizes, err := from.Services(ctx, c.sizesTime)
+	if err != nil {
+		return err
+	}
+	components, err := from.components(ctx)
+	if err != nil {
+		return err
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	// Deleted services are kept while history may be read again that they appear in.
+	maps.DeleteFunc(c.sizes, func(_ string, s clickhouse.Service) bool {
+		return s.Size.Replicas == 0 && time.Since(s.Time) > recommender.Window
+	})
+	for _, s := range sizes {
+		c.sizes[s.Name], c.sizesTime = s, later(c.sizesTime, s.Time)
+	}
+	c.others = map[string]*tidemarkv1.Component{}
+	for _, component := range components {
+		if component.GetName() != c.source && apiconv.IsAlive(component) {
+			c.others[component.GetName()] = component
+		}
+	}
+	return nil
+}
+
+// size returns the newest size of a service, or the zero value.
+func (c *catalog) size(name string) clickhouse.Service {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.sizes[name]
+}
+
+func (c *catalog) setSize(s clickhouse.Service) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.sizes[s.Name] = s
+}
+
+// missingFrom returns the stored services that a fleet does not have, and that no other source looks after.
+func (c *catalog) missingFrom(f *fleet) []clickhouse.Service {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	var missing []clickhouse.Service
+	for name, s := range c.sizes {
+		if owner := c.others[s.Source]; s.Size.Replicas > 0 && f.services[name] == nil && (owner == nil || owner.GetStopped()) {
+			missing = append(missing, s)
+		}
+	}
+	return missing
+}
+
+func (c *catalog) isOwn(s clickhouse.Service) bool { return s.Workload != nil && s.Source == c.source }
+
+// isForeign reports whether a service belongs to another source.
+func (c *catalog) isForeign(s clickhouse.Service) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.isForeignLocked(s)
+}
+
+func (c *catalog) isForeignLocked(s clickhouse.Service) bool {
+	owner := c.others[s.Source]
+	switch {
+	case owner == nil:
+		return false
+	case s.Size.Replicas == 0: // Prometheus may still show it
+		return time.Since(s.Time) < 2*lookback
+	default: // a Prometheus source that has stopped is probably this one, under its earlier URL
+		return !owner.GetStopped() || s.Workload.GetUid() != "" || s.Conflict != ""
+	}
+}
+
+// anyStored reports whether the stored size of any present service meets a condition.
+func (c *catalog) anyStored(condition func(clickhouse.Service) bool) bool {
+	for name := range c.getPresent().services {
+		if condition(c.size(name)) {
+			return true
+		}
+	}
+	return false
+}
+
+func (c *catalog) getPresent() *fleet {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.present
+}
+
+func (c *catalog) setPresent(f *fleet) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.present = f
+	for cluster := range f.clusters {
+		c.clusterSeen[cluster] = f.to
+	}
+	maps.DeleteFunc(c.clusterSeen, func(_ string, seen time.Time) bool { return f.to.Sub(seen) > maxOutage })
+}
+
+// assign finds the services of a fleet.
+func (c *catalog) assign(f *fleet) {
+	f.services, f.byContainer = map[string]*service{}, map[containerID]*service{}
+	byName := map[string][]*kube.Workload{}
+	for _, w := range f.workloads {
+		name, err := w.ServiceName(c.template)
+		if err == nil {
+			w.name = name
+			byName[name] = append(byName[name], &w.Workload)
+		} else if w.exists {
+			f.unnamed = append(f.unnamed, apiconv.DescribeWorkload(w.ToAPI("")))
+		}
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for name, candidates := range byName {
+		if chosen, conflict := c.resolveLocked(f, name, candidates); chosen != nil {
+			c.addServicesLocked(f, name, f.workloads[chosen.Ref], conflict)
+		}
+	}
+}
+
+// resolveLocked returns the workload that gets a name, if any, and the conflict if others want it too.
+func (c *catalog) resolveLocked(f *fleet, name string, candidates []*kube.Workload) (chosen *kube.Workload, conflict string) {
+	only := func(keep func(*kube.Workload) bool) []*kube.Workload {
+		return slices.DeleteFunc(slices.Clone(candidates), func(w *kube.Workload) bool { return !keep(w) })
+	}
+	same := func(other *tidemarkv1.Workload) []*kube.Workload {
+		return only(func(w *kube.Workload) bool { return apiconv.SameWorkload(w.ToAPI(""), other) })
+	}
+	if present := c.present.services[name]; f.isHistory && present != nil {
+		chosen, _ = kube.Resolve(same(present.Workload), nil)
+		return chosen, present.Conflict
+	}
+	if existing := only(func(w *kube.Workload) bool { return f.workloads[w.Ref].exists }); len(existing) > 0 {
+		candidates = existing
+	}
+	stored := c.sizes[name]
+	if matching := same(stored.Workload); c.isForeignLocked(stored) && stored.Workload.GetUid() != "" && len(matching) == 1 {
+		return matching[0], stored.Conflict // the Kubernetes source knows better, as it sees which workloads opt out
+	}
+	cluster := stored.Workload.GetCluster()
+	if _, seen := c.clusterSeen[cluster]; seen && stored.Conflict != "" && !f.clusters[cluster] {
+		return nil, "" // an outage does not end the conflict
+	}
+	return kube.Resolve(candidates, c.previousLocked(name))
+}
+
+// previousLocked returns what a service has been so far. Its container is the present one, even if that is not stored yet.
+func (c *catalog) previousLocked(name string) *tidemarkv1.Allocation {
+	stored := c.sizes[name]
+	if present := c.present.services[name]; present != nil && !c.isForeignLocked(stored) {
+		stored.Workload = present.Workload
+	}
+	return clickhouse.ServiceToAPI(stored)
+}
+
+func (c *catalog) addServicesLocked(f *fleet, name string, w *workload, conflict string) {
+	stored := c.sizes[name]
+	yielded := c.isForeignLocked(stored) && (stored.Size.Replicas > 0 || isShared(stored, w))
+	if yielded && !isShared(stored, w) {
+		conflict = apiconv.DescribeWorkload(stored.Workload) + reportedBy(stored.Source) + " and " + apiconv.DescribeWorkload(w.ToAPI("")) + reportedBy(c.source)
+	}
+	for other := range c.others {
+		if stored.Conflict != "" && strings.HasSuffix(stored.Conflict, reportedBy(other)) {
+			conflict = stored.Conflict // only the source that found it can tell when it is over
+		}
+	}
+	for _, allocation := range w.Allocations(name, c.previousLocked) {
+		s := &service{Service: clickhouse.ServiceFromAPI(allocation), workload: w, yielded: yielded}
+		s.Source, s.Conflict = c.source, conflict
+		if !f.limitsKnown[w.Cluster] {
+			s.Limits = size.Limits{}
+		}
+		f.services[s.Name] = s
+		if conflict != "" { // whichever workload keeps the name must not inherit the usage of the other
+			continue
+		}
+		for _, id := range w.pods {
+			f.byContainer[containerID{id, s.Workload.GetContainer()}] = s
+		}
+	}
+}
+
+// isShared reports whether another source's service is this workload. Two Prometheus servers watch the same cluster only if they
+// agree on its name.
+func isShared(stored clickhouse.Service, w *workload) bool {
+	sameCluster := w.Cluster != "" && w.Cluster == stored.Workload.GetCluster()
+	return stored.Workload == nil || apiconv.SameWorkload(stored.Workload, w.ToAPI("")) && (sameCluster || stored.Workload.GetUid() != "")
+}
+
+func reportedBy(source string) string { return " (reported by " + source + ")" }

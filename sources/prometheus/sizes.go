@@ -1,0 +1,320 @@
+package prometheus
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	metrics "github.com/prometheus/client_golang/prometheus"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/tidemark-project/tidemark/internal/apiconv"
+	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/recommender"
+)
+
+const (
+	// maxScrapeDelay is how long Prometheus may still show the old size after an agent has reported a new one.
+	maxScrapeDelay = 2 * time.Minute
+	// repeatInterval is how often a server gets all sizes.
+	repeatInterval = time.Minute
+)
+
+// stateReader reads sizes, deletions and signals.
+type stateReader struct {
+	*Prometheus
+	cursor
+	signals  *signalReader
+	backfill <-chan struct{} // closed when sizes need not wait for the history of usage any more
+
+	seen           map[string]*sighting // by service
+	repeated       time.Time
+	unnamed        int // workloads, when last logged
+	pendingSizes   []clickhouse.Service
+	pendingSignals []clickhouse.Sample
+}
+
+// sighting is how Prometheus last showed a service. Only a service that was seen can be deleted.
+type sighting struct {
+	clickhouse.Service
+	pods         []podID
+	missingSince time.Time
+}
+
+// start sets where reading begins, and recalls the services that may have been deleted while the source was down.
+func (r *stateReader) start(present *fleet, begin time.Time) {
+	r.advance(begin)
+	r.signals.begin = begin
+	r.seen = map[string]*sighting{}
+	namespaces := map[string]bool{}
+	for ref := range present.workloads {
+		namespaces[ref.Namespace] = true
+	}
+	for _, stored := range r.catalog.missingFrom(present) {
+		// A source in another cluster may have the same URL, and therefore our name.
+		if r.catalog.isOwn(stored) && namespaces[stored.Workload.GetNamespace()] {
+			r.seen[stored.Name] = &sighting{Service: stored}
+		}
+	}
+	r.Monitor.Metrics().NewGaugeFunc(metrics.GaugeOpts{Name: "tidemark_source_services", Help: "Services that the source sees."},
+		func() float64 { return float64(len(r.catalog.getPresent().services)) })
+}
+
+func (r *stateReader) poll(ctx context.Context) error {
+	if err := r.catchUp(ctx, r.readSpan); err != nil {
+		return err
+	}
+	select {
+	case <-r.backfill:
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	if err := r.readSpan(ctx, r.read, time.Now()); err != nil {
+		return err
+	}
+	if err := r.flush(ctx); err != nil {
+		return err
+	}
+	if len(r.catalog.getPresent().clusters) == 0 {
+		return errNoPods
+	}
+	return nil
+}
+
+// readSpan notes the sizes and signals between two times. Sizes are read once per interval, and whenever there is a signal.
+func (r *stateReader) readSpan(ctx context.Context, from, to time.Time) error {
+	signals, commit, err := r.signals.read(ctx, from, to)
+	if err != nil {
+		return err
+	}
+	if len(signals) == 0 && len(r.pendingSizes) == 0 && len(r.seen) > 0 && to.Sub(from) < r.Interval {
+		commit()
+		return nil
+	}
+	f, err := r.readFleet(ctx, from, to)
+	if err != nil {
+		return err
+	}
+	if err := r.catalog.refresh(ctx, r.store); err != nil {
+		return err
+	}
+	r.catalog.assign(f)
+	kills := r.noteSignals(f, signals)
+	for name, s := range f.services {
+		if s.workload.exists {
+			r.noteSize(f, s, kills[name])
+		}
+		if s.workload.exists || r.seen[name] == nil {
+			r.seen[name] = &sighting{Service: s.Service, pods: s.workload.pods}
+		}
+	}
+	r.noteDeletions(f)
+	if !f.isHistory {
+		r.noteRenames(f)
+		r.catalog.setPresent(f)
+		r.reportUnnamed(ctx, f)
+	}
+	commit()
+	r.advance(to)
+	return nil
+}
+
+// kill is an OOM kill, and the memory that the container had.
+type kill struct {
+	time time.Time
+	memory
+}
+
+// noteSignals notes the signals of services, and returns the kills whose limit is known, by service and oldest first.
+func (r *stateReader) noteSignals(f *fleet, signals []signal) map[string][]kill {
+	kills := map[string][]kill{}
+	for _, signal := range signals {
+		for _, s := range f.servicesOf(signal.container) {
+			// Old kills are history, which the other source may not have. Storage drops those that it has.
+			if s.yielded && (signal.kind != containerKills || time.Since(signal.time) < historyAfter) {
+				continue
+			}
+			sample := clickhouse.Sample{Service: s.Name, Replica: signal.container.pod.name, Metric: clickhouse.MetricMemoryKill, Time: signal.time, Value: 1}
+			if signal.kind == evictions {
+				sample.Metric = clickhouse.MetricMemoryEviction
+			} else if had := signal.timeline.memoryAt(signal.time, r.catalog.size(s.Name)); had.limit > 0 {
+				sample.Value = float64(had.limit)
+				kills[s.Name] = append(kills[s.Name], kill{signal.time, had})
+			}
+			r.pendingSignals = append(r.pendingSignals, sample)
+		}
+	}
+	return kills
+}
+
+// noteSize notes the size of a service if it has changed.
+func (r *stateReader) noteSize(f *fleet, s *service, kills []kill) {
+	stored := r.catalog.size(s.Name)
+	if s.yielded {
+		if !f.isHistory && !r.serverSeesConflict(stored, s) {
+			r.noteConflict(stored, s.Conflict)
+		}
+		return
+	}
+	seen := r.seen[s.Name]
+	isNews := seen != nil && !sameSize(seen.Service, s.Service)
+	mayBeStale := !isNews && stored.Size.Replicas > 0 && !sameSize(stored, s.Service) && f.to.Sub(stored.Time) < maxScrapeDelay
+	// A cluster that has fallen silent may be gone, and nothing would delete its services.
+	if mayBeStale || f.isHistory && (f.to.Before(stored.Time) || !r.catalog.getPresent().clusters[s.workload.Cluster]) {
+		return
+	}
+	since := f.from
+	if stored.Size.Replicas == 0 {
+		since = later(since, slices.MinFunc(s.workload.Pods, byCreation).Created)
+	} else {
+		since = later(since, slices.MaxFunc(s.workload.Pods, byCreation).Created)
+	}
+	// The server counts a kill only at a limit that the service had by then. In history, sizes come and go between two reads.
+	for _, kill := range kills {
+		then := s.Service
+		then.Size.MemoryBytes, then.Limits.MemoryBytes = kill.request, kill.limit
+		switch {
+		case kill.limit == s.Limits.MemoryBytes:
+			r.note(s.Service, earlier(since, kill.time))
+		case (f.isHistory || stored.Size.Replicas == 0) && kill.request > 0 && kill.time.After(stored.Time):
+			r.note(then, earlier(since, kill.time))
+		}
+		since = later(since, kill.time.Add(time.Second))
+	}
+	r.note(s.Service, since)
+}
+
+func byCreation(a, b kube.Pod) int { return a.Created.Compare(b.Created) }
+
+// sameSize ignores limits that are unknown.
+func sameSize(a, b clickhouse.Service) bool {
+	return a.Size == b.Size && (a.Limits == b.Limits || !a.Limits.Known || !b.Limits.Known)
+}
+
+func sameRow(a, b clickhouse.Service) bool {
+	return a.Size == b.Size && a.Limits == b.Limits && a.Source == b.Source && a.Conflict == b.Conflict &&
+		maps.Equal(a.Labels, b.Labels) && proto.Equal(a.Workload, b.Workload)
+}
+
+// note makes a row the newest of its service, unless it says nothing new.
+func (r *stateReader) note(row clickhouse.Service, since time.Time) {
+	stored := r.catalog.size(row.Name)
+	if sameRow(stored, row) {
+		return
+	}
+	row.Time = later(since, stored.Time.Add(time.Millisecond))
+	r.catalog.setSize(row)
+	r.pendingSizes = append(r.pendingSizes, row)
+}
+
+// serverSeesConflict reports whether it is enough to send a service's size: the server then finds that another source has the name.
+func (r *stateReader) serverSeesConflict(stored clickhouse.Service, s *service) bool {
+	return r.Server != nil && s.yielded && s.workload.exists && stored.Workload != nil && !apiconv.SameWorkload(stored.Workload, s.Workload)
+}
+
+// noteConflict sets or clears our own conflict on a service that belongs to another source.
+func (r *stateReader) noteConflict(stored clickhouse.Service, conflict string) {
+	ours := reportedBy(r.catalog.source)
+	if stored.Size.Replicas > 0 && (strings.HasSuffix(stored.Conflict, ours) || stored.Conflict == "" && strings.HasSuffix(conflict, ours)) {
+		stored.Conflict = conflict
+		r.note(stored, time.Now())
+	}
+}
+
+// noteDeletions deletes the services that are gone.
+func (r *stateReader) noteDeletions(f *fleet) {
+	for name, seen := range r.seen {
+		if s := f.services[name]; s != nil && s.workload.exists {
+			continue
+		}
+		if seen.missingSince.IsZero() {
+			seen.missingSince = f.to
+		}
+		stored := r.catalog.size(name)
+		if !r.isGone(f, seen) || f.isHistory && f.to.Before(stored.Time) {
+			if f.to.Sub(seen.missingSince) > recommender.Window { // the server has dropped it by now
+				delete(r.seen, name)
+			}
+			continue
+		}
+		delete(r.seen, name)
+		switch {
+		case r.catalog.isForeign(stored):
+			r.noteConflict(stored, "")
+		case stored.Size.Replicas > 0 && (stored.Workload == nil || apiconv.SameWorkload(stored.Workload, seen.Workload)):
+			r.note(clickhouse.Service{Name: name, Labels: stored.Labels, Workload: seen.Workload, Source: r.catalog.source}, f.from)
+		}
+	}
+}
+
+// noteRenames deletes the old services of workloads that have another name now. That is how people end a conflict.
+func (r *stateReader) noteRenames(f *fleet) {
+	for _, stored := range r.catalog.missingFrom(f) {
+		main, _ := apiconv.MainService(stored.Name, stored.Workload)
+		if w := f.find(stored.Workload); w != nil && w.name != "" && w.name != main && (r.catalog.isOwn(stored) || stored.Conflict != "") {
+			r.note(clickhouse.Service{Name: stored.Name, Labels: stored.Labels, Workload: stored.Workload, Source: stored.Source}, f.to)
+		}
+	}
+}
+
+// isGone tells a service that was deleted from one that is missing because kube-state-metrics, or one of its shards, is down.
+func (r *stateReader) isGone(f *fleet, seen *sighting) bool {
+	id := seen.Workload
+	w := f.find(id)
+	switch {
+	case w != nil && w.stopped:
+		return true
+	case w != nil && w.exists && !slices.ContainsFunc(w.Pods, func(p kube.Pod) bool { return len(p.Containers) > 0 }):
+		return false // it waits for pods
+	case !f.clusters[id.GetCluster()]:
+		return false
+	case slices.ContainsFunc(seen.pods, func(pod podID) bool { return f.measured[containerID{pod, id.GetContainer()}] }):
+		return false
+	default:
+		// A kube-state-metrics that has just started gives an incomplete answer, so the present has to be seen twice.
+		return r.catalog.getPresent().lacks(seen.Name, id.GetCluster())
+	}
+}
+
+// flush writes the sizes, and then the signals that depend on them.
+func (r *stateReader) flush(ctx context.Context) error {
+	rows := slices.Clone(r.pendingSizes)
+	if r.Server != nil && r.read.Sub(r.repeated) >= repeatInterval {
+		r.repeated = r.read
+		for name, s := range r.catalog.getPresent().services {
+			if stored := r.catalog.size(name); sameRow(stored, s.Service) || r.serverSeesConflict(stored, s) {
+				rows = append(rows, s.Service)
+			}
+		}
+	}
+	// In the same batch as its deletion, a service of the past is never listed.
+	slices.SortStableFunc(rows, func(a, b clickhouse.Service) int { return cmp.Compare(a.Name, b.Name) })
+	saving, cancel := context.WithTimeout(ctx, queryTimeout)
+	defer cancel()
+	if err := r.store.SaveSizes(saving, rows); err != nil {
+		return err
+	}
+	r.pendingSizes = nil
+	if err := r.saveSamples(ctx, r.pendingSignals); err != nil {
+		return err
+	}
+	r.pendingSignals = nil
+	return nil
+}
+
+func (r *stateReader) reportUnnamed(ctx context.Context, f *fleet) {
+	var err error
+	if len(f.unnamed) > 0 {
+		err = fmt.Errorf("--service-name uses a label that %d workloads lack, such as %s: they are left out", len(f.unnamed), slices.Min(f.unnamed))
+		if len(f.unnamed) > r.unnamed {
+			r.Logger.WarnContext(ctx, "workloads have no service name", "error", err)
+		}
+	}
+	r.unnamed = len(f.unnamed)
+	r.Monitor.SetWarning("names", err)
+}

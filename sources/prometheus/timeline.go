@@ -1,0 +1,296 @@
+package prometheus
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/prometheus/common/model"
+
+	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/kube"
+)
+
+const (
+	// resizeTimeout is how long a resize counts as not in force if nothing shows whether it is. It is twice the kubelet's longest
+	// backoff, so an agent has had its chance to nudge or replace the pod.
+	resizeTimeout = 10 * time.Minute
+	// killDelay is how much later than the kernel's kill the container may be said to have finished.
+	killDelay = 2 * time.Second
+	// cadvisorDelay is how long cAdvisor may still show the old limit after a resize.
+	cadvisorDelay = 30 * time.Second
+)
+
+// timelineQuery returns the raw samples of some pods. Only those show in which order a resize and a kill were scraped.
+const (
+	timelineQuery  = `{__name__=~%q, namespace=~%q, pod=~%q, resource=~"|memory", reason=~"|OOMKilled"}[$window]`
+	stateSeries    = "kube_pod_created|kube_pod_(init_)?container_(resource_(limits|requests)|status_(running|restarts_total|last_terminated_(reason|timestamp)))"
+	cadvisorSeries = "container_(oom_events_total|memory_working_set_bytes|memory_max_usage_bytes|spec_memory_limit_bytes)"
+)
+
+// timeline is what was scraped of a container around its kills.
+type timeline struct {
+	from      time.Time
+	scrapes   []*scrape // of kube-state-metrics, oldest first
+	oomEvents model.Matrix
+	usage     []model.SamplePair
+	// Of the pod's cgroup, which outlives the container.
+	podLimit, podPeak []model.SamplePair
+	alone             bool // the pod has no other container
+}
+
+type memory struct{ request, limit int64 }
+
+// scrape is the state of a container at one time.
+type scrape struct {
+	time       time.Time
+	podCreated time.Time
+	memory     // in the pod's spec, with nudges
+	down       bool
+	restarts   int
+	terminated time.Time // the last time
+	oomKilled  bool      // that time
+}
+
+// exits returns how often the container has ended.
+func (s *scrape) exits() int {
+	if s.down {
+		return s.restarts + 1
+	}
+	return s.restarts
+}
+
+func (p *Prometheus) readTimelines(ctx context.Context, candidates []candidate, from, to time.Time) (map[containerID]*timeline, error) {
+	var namespaces, pods []string
+	for _, c := range candidates {
+		namespaces, pods = append(namespaces, regexp.QuoteMeta(c.container.pod.namespace)), append(pods, regexp.QuoteMeta(c.container.pod.name))
+	}
+	query := func(series string) string {
+		return fmt.Sprintf(timelineQuery, series, strings.Join(namespaces, "|"), strings.Join(pods, "|"))
+	}
+	matrix, err := p.askOne(ctx, "limits of OOM-killed containers", query(stateSeries), to, to.Sub(from))
+	if err != nil {
+		return nil, err
+	}
+	if measured, err := p.askCadvisor(ctx, "memory of OOM-killed containers", query(cadvisorSeries), to, to.Sub(from)); err == nil {
+		matrix = append(matrix, measured...)
+	}
+	timelines := map[containerID]*timeline{}
+	for _, c := range candidates {
+		timelines[c.container] = newTimeline(c.container, from, matrix)
+	}
+	return timelines, nil
+}
+
+func newTimeline(id containerID, from time.Time, matrix model.Matrix) *timeline {
+	t := &timeline{from: from, alone: true}
+	scrapes := map[model.Time]*scrape{}
+	for _, series := range matrix {
+		name, of := string(series.Metric[model.MetricNameLabel]), containerOf(series.Metric)
+		isPodCgroup := of.name == "" && series.Metric["image"] == "" && series.Metric["name"] == "" // the sandbox has both
+		switch {
+		case of.pod != id.pod:
+		case isPodCgroup && name == "container_spec_memory_limit_bytes":
+			t.podLimit = append(t.podLimit, series.Values...)
+		case isPodCgroup && name == "container_memory_max_usage_bytes":
+			t.podPeak = append(t.podPeak, series.Values...)
+		case of != id && name != "kube_pod_created":
+			t.alone = t.alone && !strings.HasPrefix(name, "kube_pod_")
+		case name == "container_oom_events_total":
+			t.oomEvents = append(t.oomEvents, series)
+		case name == "container_memory_working_set_bytes" || name == "container_memory_max_usage_bytes":
+			t.usage = append(t.usage, series.Values...)
+		case strings.HasPrefix(name, "kube_pod_"):
+			for _, point := range series.Values {
+				if scrapes[point.Timestamp] == nil {
+					scrapes[point.Timestamp] = &scrape{time: point.Timestamp.Time()}
+				}
+				scrapes[point.Timestamp].set(name, int64(point.Value))
+			}
+		}
+	}
+	t.scrapes = slices.SortedFunc(maps.Values(scrapes), func(a, b *scrape) int { return a.time.Compare(b.time) })
+	// Thanos may take the series of one container from different replicas, so that their times differ.
+	for i, s := range t.scrapes {
+		if i > 0 && s.podCreated.IsZero() {
+			s.podCreated = t.scrapes[i-1].podCreated
+		}
+	}
+	return t
+}
+
+func (s *scrape) set(metric string, value int64) {
+	switch strings.Replace(metric, "_init_", "_", 1) {
+	case "kube_pod_created":
+		s.podCreated = time.Unix(value, 0)
+	case "kube_pod_container_resource_requests":
+		s.request = value
+	case "kube_pod_container_resource_limits":
+		s.limit = value
+	case "kube_pod_container_status_running":
+		s.down = value == 0
+	case "kube_pod_container_status_restarts_total":
+		s.restarts = int(value)
+	case "kube_pod_container_status_last_terminated_timestamp":
+		s.terminated = time.Unix(value, 0)
+	case "kube_pod_container_status_last_terminated_reason":
+		s.oomKilled = value == 1
+	}
+}
+
+// kills returns when the container was OOM-killed, after one time and up to another.
+func (t *timeline) kills(after, until time.Time) []time.Time {
+	var times []time.Time
+	var terminated time.Time
+	for _, s := range t.scrapes {
+		terminated = later(terminated, s.terminated)
+		if s.oomKilled && terminated.After(after) && !terminated.After(until) {
+			times, after = append(times, terminated), terminated
+		}
+	}
+	return times
+}
+
+// childKills returns when a process was OOM-killed and the container lived on, as a scrape between the two times shows. Until the
+// next scrape, it could be a kill of the whole container, which would count twice.
+func (t *timeline) childKills(after, until time.Time) []time.Time {
+	var times []time.Time
+	for _, series := range t.oomEvents {
+		for i := range len(series.Values) - 1 {
+			counted, confirmed := series.Values[i].Timestamp.Time(), series.Values[i+1].Timestamp.Time()
+			before := model.SamplePair{Timestamp: series.Values[i].Timestamp.Add(-time.Second)}
+			if i > 0 {
+				before = series.Values[i-1]
+			} else if !t.startedBetween(later(t.from, counted.Add(-lookback)), counted) {
+				continue // the count may be old
+			}
+			// The kill happened after the scrape before. Dated then, it never counts at a later limit.
+			when := before.Timestamp.Time().Truncate(time.Second)
+			if series.Values[i].Value > before.Value && confirmed.After(after) && !confirmed.After(until) && len(t.kills(when.Add(-time.Second), confirmed)) == 0 {
+				times = append(times, when)
+			}
+		}
+	}
+	slices.SortFunc(times, time.Time.Compare)
+	return slices.Compact(times)
+}
+
+func (t *timeline) startedBetween(from, to time.Time) bool {
+	return slices.ContainsFunc(t.scrapes, func(s *scrape) bool {
+		started := later(s.podCreated, s.terminated)
+		return started.After(from) && started.Before(to)
+	})
+}
+
+// memoryAt returns the memory that was in force at a kill, given the newest stored size of the service. The limit is 0 if there
+// was none or it is unknown. In doubt it is the earlier one: the next kill corrects that, while a later limit would double the
+// container's memory for nothing.
+func (t *timeline) memoryAt(killed time.Time, stored clickhouse.Service) memory {
+	scrapes := t.scrapesOfPod(killed)
+	if len(scrapes) == 0 {
+		return memory{}
+	}
+	inForce := scrapes[0].memory
+	// Before the first scrape, only a new pod of a service that no agent knew is sure to have had the same size.
+	if first := scrapes[0]; first.time.After(killed) && (stored.Size.Replicas > 0 || first.time.Sub(first.podCreated) > maxScrapeDelay) {
+		return memory{}
+	}
+	for i, s := range scrapes[1:] {
+		before := scrapes[i]
+		if before.time.After(killed) {
+			break
+		}
+		if s.limit != before.limit && t.resizeTook(before, s, killed, stored) {
+			inForce = s.memory
+		}
+	}
+	if limit := t.cgroupLimit(scrapes, killed); t.alone && limit > 0 && float64(limit) < 0.99*float64(inForce.limit) {
+		inForce = memory{min(inForce.request, limit), limit}
+	}
+	return memory{kube.WithoutNudges(inForce.request), kube.WithoutNudges(inForce.limit)}
+}
+
+// scrapesOfPod returns the recent scrapes that show the limit of the killed pod, and not of another with the same name.
+func (t *timeline) scrapesOfPod(killed time.Time) []*scrape {
+	var created time.Time
+	for _, s := range t.scrapes {
+		if !s.podCreated.After(killed) {
+			created = later(created, s.podCreated)
+		}
+	}
+	return slices.DeleteFunc(slices.Clone(t.scrapes), func(s *scrape) bool {
+		return s.limit == 0 || !s.podCreated.Equal(created) || killed.Sub(s.time) > resizeTimeout
+	})
+}
+
+// resizeTook reports whether a resize between two scrapes was in force at a kill. One that is made while the container is down
+// may never reach the pod's cgroup (kubernetes/kubernetes#138760).
+func (t *timeline) resizeTook(before, after *scrape, killed time.Time, stored clickhouse.Service) bool {
+	switch {
+	case t.exceededOldLimit(before, after, killed):
+		return true
+	case after.time.After(killed): // the scrapes cannot tell which came first, but the agent's report can
+		reported := stored.Limits.MemoryBytes == kube.WithoutNudges(after.limit) && stored.Time.After(before.time) && stored.Time.Before(killed.Add(-killDelay))
+		return reported && !before.down && after.exits() <= before.exits()+1
+	case after.limit < before.limit, after.limit != kube.WithoutNudges(after.limit):
+		return true
+	default: // without a nudge, the container must have been running
+		return !before.down && after.exits() == before.exits() && after.terminated.Equal(before.terminated)
+	}
+}
+
+// exceededOldLimit reports whether cAdvisor shows that the container got more than its old limit before a kill.
+func (t *timeline) exceededOldLimit(before, after *scrape, killed time.Time) bool {
+	anyBetween := func(points []model.SamplePair, from time.Time, above, upTo int64) bool {
+		return slices.ContainsFunc(points, func(point model.SamplePair) bool {
+			when, bytes := point.Timestamp.Time(), int64(point.Value)
+			return when.After(from) && when.Before(killed) && bytes > above && bytes <= upTo
+		})
+	}
+	own := t.usage
+	if t.alone {
+		own = slices.Concat(t.usage, t.podPeak, t.podLimit)
+	}
+	if anyBetween(own, before.time, before.limit+before.limit/100, after.limit+after.limit/100) {
+		return after.limit > before.limit
+	}
+	// Beside other containers, the pod's peak must have risen by most of the raise since the last kill at the old limit.
+	raise := after.limit - before.limit
+	return raise > 0 && before.oomKilled && anyBetween(t.podPeak, before.terminated.Add(time.Second), 0, newestBetween(t.podPeak, before.time, killed)-raise*3/4)
+}
+
+// cgroupLimit returns the limit of the pod's cgroup if cAdvisor shows it, and otherwise 0. Soon after a resize it may be stale.
+func (t *timeline) cgroupLimit(scrapes []*scrape, killed time.Time) int64 {
+	var resized, firstKill time.Time
+	for i, s := range scrapes {
+		if i > 0 && s.limit != scrapes[i-1].limit && scrapes[i-1].time.Before(killed) {
+			resized, firstKill = s.time, time.Time{}
+		}
+		if firstKill.IsZero() && s.oomKilled && s.terminated.After(later(resized, scrapes[0].time)) {
+			firstKill = s.terminated
+		}
+	}
+	if limit := newestBetween(t.podLimit, later(resized, scrapes[0].time).Add(cadvisorDelay), killed); limit > 0 {
+		return limit
+	}
+	// After a kill, the pod's peak is the limit that it hit. An uneven peak means that the node ran out of memory instead.
+	if peak := kube.WithoutNudges(newestBetween(t.podPeak, firstKill.Add(time.Second), killed)); !firstKill.IsZero() && peak%(1<<20) == 0 {
+		return peak
+	}
+	return 0
+}
+
+// newestBetween returns the newest value between two times, or 0.
+func newestBetween(points []model.SamplePair, from, to time.Time) int64 {
+	var value int64
+	for _, point := range points {
+		if when := point.Timestamp.Time(); when.After(from) && when.Before(to) {
+			from, value = when, int64(point.Value)
+		}
+	}
+	return value
+}

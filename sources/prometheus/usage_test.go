@@ -1,0 +1,122 @@
+package prometheus_test
+
+import (
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/prometheustest"
+	"github.com/tidemark-project/tidemark/sources/prometheus"
+)
+
+func TestUsageHasNoGapsAfterOutagesAndRestarts(t *testing.T) {
+	t.Parallel()
+	cluster := prometheustest.NewCluster(database("orders", func(w *workload) {
+		w.Kind, w.Replicas, w.SideCar, w.NoCache, w.At = "Deployment", 2, true, false, nil
+	}))
+	prom := prometheustest.Start(t, cluster, prometheustest.Config{History: 17 * time.Hour, Twice: true})
+	bothWays(t, func(t *testing.T, s *site) {
+		var away atomic.Bool
+		var longQueries atomic.Int64
+		interrupt := sync.OnceFunc(func() {
+			away.Store(true)
+			time.AfterFunc(2*time.Second, func() { away.Store(false) })
+		})
+		address := proxy(t, prom.URL, func(response http.ResponseWriter, query url.Values) bool {
+			start, _ := strconv.ParseFloat(query.Get("start"), 64)
+			end, _ := strconv.ParseFloat(query.Get("end"), 64)
+			isLong := end-start > 5*3600
+			if isLong {
+				interrupt()
+			}
+			switch {
+			case away.Load():
+				panic(http.ErrAbortHandler)
+			case isLong:
+				longQueries.Add(1)
+			case query.Has("start") && start == end: // VictoriaMetrics answers like this if the newest scrape is older than the step
+				_, _ = response.Write([]byte(`{"status": "success", "data": {"resultType": "matrix", "result": []}}`))
+				return true
+			}
+			return false
+		})
+		twelveHours := func(p *prometheus.Prometheus) { p.Backfill = 12 * time.Hour }
+		stop := s.start(address, twelveHours)
+		s.awaitServices("shop/orders", "shop/orders:istio-proxy", "shop/orders:shipper")
+		require.NotZero(t, longQueries.Load(), "an outage does not make queries smaller")
+		usage := s.history("shop/orders").Usage
+		require.InDelta(t, 12*6, len(usage), 2, "the history comes before the size")
+		for _, slot := range usage[:70] {
+			require.InDelta(t, 500, slot.CPUMillis, 5)
+			require.InDelta(t, 1000, slot.CPUTotalMillis, 10)
+			require.EqualValues(t, 2, slot.MemoryReplicas)
+			require.EqualValues(t, 64*mib, slot.MemoryBytes, "neither page cache, nor sidecars, nor duplicate series count")
+		}
+		require.EqualValues(t, 10*gib, s.history("shop/orders:istio-proxy").Usage[0].MemoryBytes)
+
+		away.Store(true)
+		from := time.Now()
+		time.Sleep(6 * time.Second)
+		away.Store(false)
+		until := time.Now()
+		since := func(t time.Time) int { return len(s.samples("shop/orders", clickhouse.MetricMemory, t)) }
+		eventually(t, "the end of the outage", func() bool { return since(until) > 0 })
+		stop()
+		require.GreaterOrEqual(t, since(from)-since(until), 3*2, "moments and replicas")
+
+		s.evaluate("shop/orders")
+		s.evaluate("shop/orders:istio-proxy")
+		longQueries.Store(0)
+		stored := s.sizes()["shop/orders"].Time
+		s.start(address, twelveHours)
+		s.awaitRounds("shop/orders")
+		require.Zero(t, longQueries.Load(), "a restart reads no history again")
+		require.Equal(t, stored, s.sizes()["shop/orders"].Time, "sizes are written when they change")
+	})
+}
+
+func TestHistoryIsReadFromPrometheusThatAnswersLittleAtOnce(t *testing.T) {
+	t.Parallel()
+	cluster := prometheustest.NewCluster(database("users", func(w *workload) { w.Replicas, w.At = 30, nil }))
+	prom := prometheustest.Start(t, cluster, prometheustest.Config{History: 14 * time.Hour, Flags: []string{"--query.max-samples=4000"}})
+	s := newSite(t)
+	s.start(prom.URL, func(p *prometheus.Prometheus) { p.Interval, p.Backfill = 30*time.Second, 12*time.Hour })
+	s.awaitServices("shop/users")
+	require.Contains(t, s.log.String(), "too many samples")
+	require.InDelta(t, 12*6, len(s.history("shop/users").Usage), 2)
+}
+
+func TestOnlyMemoryThatRisesNearItsLimitNowIsASignal(t *testing.T) {
+	t.Parallel()
+	begin := time.Now()
+	using := func(name string, used func(seconds float64) float64) workload {
+		return database(name, func(w *workload) {
+			w.At = func(w *workload, t time.Time) { w.UsedMemory = used(t.Sub(begin).Seconds()) * mib }
+		})
+	}
+	cluster := prometheustest.NewCluster(
+		using("rising", func(seconds float64) float64 { return max(64, 117+seconds/20) }),
+		using("full", func(float64) float64 { return 125 }),
+		using("roomy", func(seconds float64) float64 { return max(64, 90+seconds/20) }),
+		using("earlier", func(seconds float64) float64 { return min(125, max(64, 130+seconds/20)) }),
+	)
+	prom := prometheustest.Start(t, cluster, prometheustest.Config{History: time.Hour})
+	s := newSite(t)
+	s.start(prom.URL)
+	signals := func(name string) []float64 {
+		return s.samples("shop/"+name, clickhouse.MetricMemoryNearLimit, time.Time{})
+	}
+	s.awaitServices("shop/rising", "shop/full", "shop/roomy", "shop/earlier")
+	eventually(t, "a signal", func() bool { return len(signals("rising")) > 0 })
+	require.EqualValues(t, 128*mib, signals("rising")[0])
+	require.GreaterOrEqual(t, s.evaluate("shop/rising").GetTargetLimits().GetMemoryBytes(), int64(160*mib))
+	require.Empty(t, slices.Concat(signals("full"), signals("roomy"), signals("earlier")))
+}

@@ -15,7 +15,6 @@ import (
 	"k8s.io/apimachinery/pkg/api/meta"
 	"k8s.io/apimachinery/pkg/apis/meta/internalversion"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/fields"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/watch"
 	clientset "k8s.io/client-go/kubernetes"
@@ -45,7 +44,7 @@ type informer struct {
 	cache.Controller
 
 	source              *source
-	api                 *cache.ListWatch
+	client              rest.Interface
 	resource, namespace string
 	synced              cache.DoneChecker // unlike HasSynced, it does not wait for a running handler
 	failing             atomic.Bool
@@ -75,7 +74,7 @@ func (s *source) newInformers() (*informer, error) {
 }
 
 func (s *source) newInformer(client rest.Interface, resource, namespace string, example runtime.Object) *informer {
-	i := &informer{source: s, api: cache.NewListWatchFromClient(client, resource, namespace, fields.Everything()), resource: resource, namespace: namespace}
+	i := &informer{source: s, client: client, resource: resource, namespace: namespace}
 	_, i.Controller = cache.NewInformerWithOptions(cache.InformerOptions{
 		ListerWatcher: &cache.ListWatch{ListWithContextFunc: i.list, WatchFuncWithContext: i.watch},
 		ObjectType:    example,
@@ -113,13 +112,17 @@ func (s *source) toCached(object any) *cached {
 	}
 }
 
+func (i *informer) request(options metav1.ListOptions) *rest.Request {
+	return i.client.Get().Namespace(i.namespace).Resource(i.resource).VersionedParams(&options, metav1.ParameterCodec)
+}
+
 // list strips each page as it arrives. An informer would hold all objects in full before it transforms the first, unless the
 // API server streams lists. The informer's resource version is left out, as "0" turns paging off.
 func (i *informer) list(ctx context.Context, _ metav1.ListOptions) (runtime.Object, error) {
 	all := &internalversion.List{}
 	options := metav1.ListOptions{Limit: pageSize}
 	for {
-		page, err := i.api.ListWithContext(ctx, options)
+		page, err := i.request(options).Do(ctx).Get()
 		if err != nil {
 			i.report(ctx, err)
 			return nil, err
@@ -140,9 +143,17 @@ func (i *informer) list(ctx context.Context, _ metav1.ListOptions) (runtime.Obje
 }
 
 func (i *informer) watch(ctx context.Context, options metav1.ListOptions) (watch.Interface, error) {
-	events, err := i.api.WatchWithContext(ctx, options)
-	// The informer falls back to a list if the API server cannot stream one, or the resource version is too old.
-	if !apierrors.IsInvalid(err) && !apierrors.IsResourceExpired(err) {
+	options.Watch = true
+	events, err := i.request(options).MaxRetries(0).Watch(ctx)
+	_, isStream := events.(*watch.StreamWatcher)
+	_, isAnswer := errors.AsType[*apierrors.StatusError](err)
+	switch {
+	case err == nil && !isStream: // client-go turns a timeout into an empty watch
+		err = &url.Error{Err: errors.New("the connection timed out or was closed")}
+		i.report(ctx, err)
+		return nil, err
+	case isAnswer && options.SendInitialEvents != nil, apierrors.IsResourceExpired(err): // the informer falls back to a list
+	default:
 		i.report(ctx, err)
 	}
 	return events, err

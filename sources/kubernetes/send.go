@@ -136,17 +136,24 @@ func (s *source) writeSizes(ctx context.Context, batch []*tidemarkv1.Allocation)
 			problem = fmt.Errorf("the server rejects the service %q: %s", name, message)
 		}
 		s.Monitor.SetProblem("service "+name, problem)
-		switch s.unsent[name] {
-		case a:
-			delete(s.unsent, name)
-		case nil: // a signal has overtaken this call, which may have replaced a newer size
-			main, _ := apiconv.MainService(name, a.GetWorkload())
-			if g := s.groups[main]; g != nil && g.previous(name) != nil {
-				s.unsent[name] = g.previous(name)
-			}
-		}
+		s.acknowledgeLocked(a)
 	}
 	return nil
+}
+
+// acknowledgeLocked takes a size off the queue. It queues the current one again if the server may take another for the newest:
+// this one was dated by another clock, or a signal has overtaken it.
+func (s *source) acknowledgeLocked(sent *tidemarkv1.Allocation) {
+	name := sent.GetService()
+	queued := s.unsent[name]
+	if queued != nil && queued != sent {
+		return
+	}
+	delete(s.unsent, name)
+	main, _ := apiconv.MainService(name, sent.GetWorkload())
+	if g := s.groups[main]; g != nil && g.previous(name) != nil && (queued == nil || sent.GetChangeTime() != nil) {
+		s.unsent[name] = g.previous(name)
+	}
 }
 
 func (s *source) addSignalsLocked(signals []*signal) {

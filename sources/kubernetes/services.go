@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidemark-project/tidemark/internal/apiconv"
 	"github.com/tidemark-project/tidemark/internal/kube"
@@ -32,6 +33,7 @@ type group struct {
 
 type service struct {
 	allocation *tidemarkv1.Allocation // replaced, never modified, as it may be on its way to the server
+	changed    time.Time              // when the allocation was last replaced by a different one
 	wasStored  bool                   // the server had it when the source started
 	isReported bool                   // the allocation is from the cluster, not from the server
 	template   kube.Resources         // what the template said when the pods last followed it, or when it was first seen
@@ -61,7 +63,7 @@ func (s *source) remember(stored []*tidemarkv1.Allocation) {
 		if a.GetWorkload() == nil || len(s.informersOf(a.GetWorkload().GetNamespace())) > 0 {
 			a.Labels = nil
 			main, _ := apiconv.MainService(a.GetService(), a.GetWorkload())
-			s.staleGroupLocked(main).services[a.GetService()] = &service{allocation: a, wasStored: true}
+			s.staleGroupLocked(main).services[a.GetService()] = &service{allocation: a, changed: a.GetChangeTime().AsTime(), wasStored: true}
 		}
 	}
 }
@@ -238,20 +240,30 @@ func (s *source) setAllocationLocked(g *group, a *tidemarkv1.Allocation, ref kub
 		g.services[a.GetService()] = known
 	}
 	if !known.isReported || !proto.Equal(known.allocation, a) {
-		origin := s.unsent[a.GetService()].GetOrigin()
+		report, waiting := proto.CloneOf(a), s.unsent[a.GetService()]
+		report.Origin, report.ChangeTime = waiting.GetOrigin(), waiting.GetChangeTime()
 		if known.allocation != nil && !resourcesOf(a).Matches(known.allocation) {
-			origin = s.originLocked(known, a, ref)
+			report.Origin, report.ChangeTime = s.originLocked(known, a, ref), s.changeTimeLocked(known, ref)
 		}
-		s.unsent[a.GetService()] = a
-		if origin != tidemarkv1.SizeOrigin_SIZE_ORIGIN_UNSPECIFIED {
-			s.unsent[a.GetService()] = proto.CloneOf(a)
-			s.unsent[a.GetService()].Origin = origin
-		}
+		s.unsent[a.GetService()], known.changed = report, time.Now()
 	}
 	if template, isFollowed := s.cluster.controllers[ref].templateOf(a); isFollowed || !known.isReported {
 		known.template = template
 	}
 	known.allocation, known.isReported = a, true
+}
+
+// changeTimeLocked returns when the last pod got a new size. The status may show that only together with the next OOM kill, and
+// the server counts no kill at a limit that is dated after it.
+func (s *source) changeTimeLocked(known *service, ref kube.Ref) *timestamppb.Timestamp {
+	var latest time.Time
+	for _, r := range s.cluster.liveReplicas(ref) {
+		latest = slices.MaxFunc([]time.Time{latest, r.created, r.resized}, time.Time.Compare)
+	}
+	if latest.Before(known.changed.Add(time.Second)) { // it must not come before the previous report
+		return timestamppb.Now()
+	}
+	return timestamppb.New(latest)
 }
 
 // originLocked tells who gave a service its new size.

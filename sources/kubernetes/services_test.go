@@ -1,0 +1,155 @@
+package kubernetes_test
+
+import (
+	"context"
+	"net"
+	"os"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+	appsv1 "k8s.io/api/apps/v1"
+	autoscalingv2 "k8s.io/api/autoscaling/v2"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/util/connrotation"
+
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+)
+
+func TestEachLongRunningContainerIsAService(t *testing.T) {
+	l := newLab(t)
+	web := &appsv1.Deployment{ObjectMeta: metav1.ObjectMeta{Name: "web", Labels: map[string]string{"app.kubernetes.io/name": "shop"}}}
+	web.Spec.Selector, web.Spec.Template = l.template("web", container("cache", 64*mib), container("app", 256*mib))
+	web.Spec.Template.Spec.InitContainers = []corev1.Container{container("migrate", 512*mib), container("log", 512*mib)}
+	web.Spec.Template.Spec.InitContainers[1].RestartPolicy = new(corev1.ContainerRestartPolicyAlways)
+	_, err := l.Client.AppsV1().Deployments(l.namespace).Create(t.Context(), web, metav1.CreateOptions{})
+	require.NoError(t, err)
+	hpa := &autoscalingv2.HorizontalPodAutoscaler{ObjectMeta: metav1.ObjectMeta{Name: "by-cpu"}}
+	hpa.Spec.MaxReplicas, hpa.Spec.ScaleTargetRef = 3, autoscalingv2.CrossVersionObjectReference{APIVersion: "apps/v1", Kind: "Deployment", Name: "web"}
+	_, err = l.Client.AutoscalingV2().HorizontalPodAutoscalers(l.namespace).Create(t.Context(), hpa, metav1.CreateOptions{})
+	require.NoError(t, err)
+	for name, kind := range map[string]string{"backup": "Job", "pg": "Cluster"} {
+		_, template := l.template(name, container(name, 128*mib))
+		pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: name + "-1"}, Spec: template.Spec}
+		pod.OwnerReferences = []metav1.OwnerReference{{APIVersion: "example.com/v1", Kind: kind, Name: name, UID: "1", Controller: new(true)}}
+		_, err = l.Client.CoreV1().Pods(l.namespace).Create(t.Context(), pod, metav1.CreateOptions{})
+		require.NoError(t, err)
+	}
+	l.start()
+
+	l.wantListed("prod/pg", "prod/web", "prod/web:cache", "prod/web:log")
+	app := l.wantMemory("prod/web", 256*mib)
+	assert.EqualValues(t, 8050, app.GetSize().GetCpuMillis())
+	assert.EqualValues(t, 256*mib, app.GetLimits().GetMemoryBytes())
+	assert.Equal(t, map[string]string{
+		"kind": "deployment", "app.kubernetes.io/name": "shop", "app_kubernetes_io_name": "shop", "tidemark.dev/autoscaler": "by-cpu",
+	}, app.GetLabels())
+	assert.Empty(t, l.config.Monitor.State().GetProblems())
+
+	l.addStatefulSet("web")
+	require.Eventually(t, func() bool { return l.lastSize("prod/web").GetConflict() != "" }, timeout, tick)
+	require.NoError(t, l.Client.AppsV1().Deployments(l.namespace).Delete(t.Context(), "web", metav1.DeleteOptions{}))
+	assert.Empty(t, l.wantMemory("prod/web", 128*mib).GetConflict())
+	l.wantListed("prod/pg", "prod/web")
+}
+
+func TestOnlyWorkloadsThatAreKnownToBeGoneAreDeleted(t *testing.T) {
+	l := newLab(t)
+	l.addStatefulSet("db")
+	l.addStatefulSet("old", container("log", 64*mib))
+	_, err := l.WriteSizes(t.Context(), &tidemarkv1.WriteSizesRequest{Allocations: []*tidemarkv1.Allocation{{
+		Service: "prod/elsewhere", Size: &tidemarkv1.Size{MemoryBytes: mib, Replicas: 1}, Source: "source kubernetes 12345678",
+		Workload: &tidemarkv1.Workload{Namespace: l.namespace, Kind: "StatefulSet", Name: "elsewhere", Container: "db", Uid: "1"},
+	}}})
+	require.NoError(t, err)
+	l.start()
+	l.wantListed("prod/db", "prod/elsewhere", "prod/old", "prod/old:log")
+	l.stop()
+
+	require.NoError(t, l.Client.RbacV1().RoleBindings(l.namespace).Delete(t.Context(), "tidemark-source", metav1.DeleteOptions{}))
+	require.NoError(t, l.Client.AppsV1().StatefulSets(l.namespace).Delete(t.Context(), "old", metav1.DeleteOptions{}))
+	l.start()
+	l.wantProblem("may not list and watch statefulsets")
+	assert.Never(t, func() bool { return l.lastSize("prod/db").GetSize().GetReplicas() == 0 }, time.Second, tick)
+
+	l.grantRights()
+	l.wantListed("prod/db", "prod/elsewhere")
+}
+
+func TestMainContainerSurvivesARestart(t *testing.T) {
+	l := newLab(t)
+	l.addStatefulSet("db", container("log", 64*mib))
+	l.start()
+	l.wantMemory("prod/db", 128*mib)
+	l.stop()
+	l.resize("tidemark-agent", 32*mib)
+	l.start()
+	assert.Equal(t, "db", l.wantMemory("prod/db", 32*mib).GetWorkload().GetContainer())
+}
+
+func TestOriginOfASize(t *testing.T) {
+	l := newLab(t)
+	l.addStatefulSet("db")
+	l.start()
+	l.wantMemory("prod/db", 128*mib)
+	replacePod := func() {
+		require.NoError(t, l.Client.CoreV1().Pods(l.namespace).Delete(t.Context(), "db-0", metav1.DeleteOptions{}))
+	}
+
+	l.resize("tidemark-agent", 192*mib)
+	l.wantOrigin(192*mib, tidemarkv1.SizeOrigin_SIZE_ORIGIN_UNSPECIFIED)
+	replacePod()
+	l.wantOrigin(128*mib, tidemarkv1.SizeOrigin_SIZE_ORIGIN_TEMPLATE)
+	l.resize("kubectl-patch", 256*mib)
+	l.wantOrigin(256*mib, tidemarkv1.SizeOrigin_SIZE_ORIGIN_OWNER)
+
+	patch := `{"spec": {"updateStrategy": {"type": "OnDelete", "rollingUpdate": null},
+		"template": {"spec": {"containers": [{"name": "db", "resources": {"requests": {"memory": "96Mi"}}}]}}}}`
+	_, err := l.Client.AppsV1().StatefulSets(l.namespace).Patch(t.Context(), "db", types.StrategicMergePatchType, []byte(patch), metav1.PatchOptions{})
+	require.NoError(t, err)
+	l.awaitScrapes()
+	replacePod()
+	l.wantOrigin(96*mib, tidemarkv1.SizeOrigin_SIZE_ORIGIN_OWNER)
+}
+
+func TestNewPodThatAwaitsTheAgentIsNoScaleDown(t *testing.T) {
+	l := newLab(t)
+	l.addStatefulSet("db")
+	l.resize("tidemark-agent", 192*mib)
+	patch := `{"metadata": {"annotations": {"size.tidemark.dev/db":
+		"{\"size\": {\"limits\": {\"memory\": \"192Mi\"}}, \"template\": {\"limits\": {\"memory\": \"128Mi\"}}}"}}}`
+	_, err := l.Client.AppsV1().StatefulSets(l.namespace).Patch(t.Context(), "db", types.MergePatchType, []byte(patch), metav1.PatchOptions{})
+	require.NoError(t, err)
+	l.start()
+	l.wantMemory("prod/db", 192*mib)
+	require.NoError(t, l.Client.CoreV1().Pods(l.namespace).Delete(t.Context(), "db-0", metav1.DeleteOptions{}))
+	l.awaitScrapes()
+	l.wantMemory("prod/db", 192*mib)
+}
+
+func TestUnreachableAPIServerIsAProblemUntilItIsBack(t *testing.T) {
+	l := newLab(t)
+	var isDown atomic.Bool
+	dialer := connrotation.NewDialer(func(ctx context.Context, network, address string) (net.Conn, error) {
+		if isDown.Load() {
+			return nil, os.ErrDeadlineExceeded
+		}
+		return new(net.Dialer).DialContext(ctx, network, address)
+	})
+	l.config.Cluster.Dial = dialer.DialContext
+	l.addStatefulSet("db")
+	l.start()
+	l.wantListed("prod/db")
+
+	isDown.Store(true)
+	dialer.CloseAll()
+	l.wantProblem("cannot reach the Kubernetes API server")
+	l.setStates(killed("a", hourAgo, in(0)))
+	isDown.Store(false)
+	l.wantSamples("prod/db", kills, 128*mib)
+	require.Eventually(t, func() bool { return len(l.config.Monitor.State().GetProblems()) == 0 }, timeout, tick)
+}

@@ -1,0 +1,170 @@
+package kubernetes_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/kube"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+)
+
+const kills = clickhouse.MetricMemoryKill
+
+var hourAgo = time.Now().Add(-time.Hour)
+
+func in(seconds time.Duration) time.Time { return time.Now().Add(seconds * time.Second) }
+
+// newRunningLab starts a source for the service prod/db, which has run for an hour with 128 MiB.
+func newRunningLab(t *testing.T, sidecars ...corev1.Container) *lab {
+	t.Helper()
+	l := newLab(t)
+	l.addStatefulSet("db", sidecars...)
+	l.setStates(running("a", hourAgo))
+	l.start()
+	l.wantMemory("prod/db", 128*mib)
+	return l
+}
+
+func TestKilledSidecarGetsMoreAfterAnOutageOfTheServer(t *testing.T) {
+	l := newRunningLab(t, container("log", 64*mib))
+	l.stack.Stop()
+	down, up := killed("b", hourAgo, in(0)), running("c", in(0))
+	up.LastTerminationState = down.State
+	l.setStates(running("a", hourAgo), down)
+	l.setStates(running("a", hourAgo), up)
+	l.awaitScrapes()
+	l.stack.Restart(t)
+
+	require.Eventually(t, func() bool {
+		r, _ := l.stack.Client.GetRecommendation(t.Context(), &tidemarkv1.GetRecommendationRequest{Service: "prod/db:log"})
+		return r.GetRecommendation().GetTarget().GetMemoryBytes() > 64*mib
+	}, timeout, tick)
+	l.wantSamples("prod/db:log", kills, 64*mib)
+	l.wantSamples("prod/db", kills)
+}
+
+func TestResizeWhileDownCountsOnlyIfThePodsCgroupHasIt(t *testing.T) {
+	for name, cgroup := range map[string]int64{"kubelet with the bug": 128 * mib, "kubelet without it": 192 * mib} {
+		t.Run(name, func(t *testing.T) {
+			l := newRunningLab(t)
+			l.setStates(killed("a", hourAgo, in(0)))
+			l.wantSamples("prod/db", kills, 128*mib)
+			l.resize("tidemark-agent", 192*mib)
+			l.setPodCgroup(cgroup)
+			l.setStates(killed("b", in(4), in(5)))
+			l.wantSamples("prod/db", kills, 128*mib, float64(cgroup))
+
+			l.stop()
+			l.start()
+			l.wantSamples("prod/db", kills, 128*mib, float64(cgroup), float64(cgroup))
+
+			started := in(6)
+			l.setStates(running("c", started))
+			l.resize("tidemark-agent", 192*mib+kube.NudgeBytes)
+			l.metrics.Store("") // the status is proof enough
+			l.setStates(running("c", started))
+			l.setStates(killed("c", started, in(7)))
+			l.wantSamples("prod/db", kills, 128*mib, float64(cgroup), float64(cgroup), 192*mib)
+			l.wantMemory("prod/db", 192*mib)
+		})
+	}
+}
+
+func TestKillNeverCountsAtALaterLimit(t *testing.T) {
+	l := newRunningLab(t)
+	late := killed("a", hourAgo, in(-3))
+	l.resize("tidemark-agent", 192*mib)
+	l.setPodCgroup(192 * mib)
+	l.awaitScrapes()
+	l.setStates(late)
+	l.wantSamples("prod/db", kills, 128*mib)
+
+	l.stop()
+	l.start()
+	l.wantSamples("prod/db", kills, 128*mib, 1)
+}
+
+func TestDeferredResizeChangesNeitherSizeNorLimit(t *testing.T) {
+	l := newRunningLab(t)
+	l.resize("tidemark-agent", 192*mib)
+	l.setStatus(func(pod *corev1.Pod) {
+		pod.Status.Conditions = []corev1.PodCondition{{Type: corev1.PodResizePending, Status: corev1.ConditionTrue, Reason: corev1.PodReasonDeferred}}
+	})
+	l.setStatus(func(pod *corev1.Pod) { pod.Status.ContainerStatuses[0].State = killed("a", hourAgo, in(10)).State })
+	l.wantSamples("prod/db", kills, 128*mib)
+	l.wantMemory("prod/db", 128*mib)
+}
+
+func TestStartErrorsAndEvictionsForMemory(t *testing.T) {
+	l := newRunningLab(t)
+	for i, message := range []string{"no such file", "container init was OOM-killed (memory limit too low?)"} {
+		failed := killed("b", time.Unix(0, 0), in(time.Duration(i)))
+		failed.State.Terminated.Reason, failed.State.Terminated.Message = "StartError", message
+		l.setStates(failed)
+	}
+	l.setStatus(func(pod *corev1.Pod) {
+		pod.Status.Phase, pod.Status.Reason, pod.Status.Message = corev1.PodFailed, "Evicted", "The node was low on resource: memory. "
+	})
+	l.wantSamples("prod/db", clickhouse.MetricMemoryEviction, 1)
+	l.wantSamples("prod/db", kills, 128*mib)
+}
+
+func TestKillsOfChildProcessesCountOnce(t *testing.T) {
+	l := newRunningLab(t)
+	for i, events := range []float64{3, 3, 4, 4, 5} { // three before the source started, a child, the container
+		l.measure(in(time.Duration(10*i-50)), map[string]float64{"memory_rss": mib, "memory_working_set_bytes": mib, "oom_events_total": events})
+	}
+	l.wantSamples("prod/db", kills, 128*mib)
+	l.setStates(killed("a", hourAgo, in(0)))
+	l.awaitScrapes()
+	l.wantSamples("prod/db", kills, 128*mib, 128*mib)
+}
+
+func TestUsageFollowsCAdvisorsClockAndSurvivesResets(t *testing.T) {
+	l := newRunningLab(t)
+	for i, counter := range []float64{100, 115, 5, 65} {
+		l.measure(hourAgo.Add(time.Duration(100+i)*30*time.Second), map[string]float64{
+			"memory_rss": 10 * mib, "memory_working_set_bytes": 100 * mib, "memory_total_active_file_bytes": 70 * mib,
+			"cpu_usage_seconds_total": counter, "cpu_cfs_periods_total": 10 * counter, "cpu_cfs_throttled_periods_total": counter,
+		})
+	}
+	l.wantSamples("prod/db", clickhouse.MetricMemory, 30*mib, 30*mib, 30*mib, 30*mib)
+	l.wantSamples("prod/db", clickhouse.MetricCPU, 0.5, 2)
+	l.wantSamples("prod/db", clickhouse.MetricThrottled, 3, 3)
+}
+
+func TestRisingMemorySignalsBesidePrometheus(t *testing.T) {
+	l := newRunningLab(t)
+	l.stop()
+	l.config.SkipUsage = true
+	l.start()
+	l.measure(in(-30), map[string]float64{"memory_rss": 110 * mib, "memory_working_set_bytes": 110 * mib})
+	l.measure(in(-20), map[string]float64{"memory_rss": 118 * mib, "memory_working_set_bytes": 118 * mib})
+	l.wantSamples("prod/db", clickhouse.MetricMemoryNearLimit, 128*mib)
+
+	l.resize("tidemark-agent", 136*mib)
+	l.setStates(running("a", hourAgo))
+	l.wantMemory("prod/db", 136*mib)
+	l.measure(in(-10), map[string]float64{"memory_rss": 126 * mib, "memory_working_set_bytes": 126 * mib}) // under the old limit
+	l.wantSamples("prod/db", clickhouse.MetricMemoryNearLimit, 128*mib)
+	l.wantSamples("prod/db", clickhouse.MetricMemory)
+}
+
+func TestUntrustedKubeletIsAProblemButKillsArrive(t *testing.T) {
+	l := newLab(t)
+	l.config.KubeletCAFile = ""
+	l.addStatefulSet("db")
+	l.setStates(killed("a", hourAgo, in(0)))
+	l.start()
+	l.wantProblem("--kubelet-insecure-tls")
+	l.wantSamples("prod/db", kills, 128*mib)
+
+	l.stop()
+	l.config.KubeletInsecureTLS = true
+	l.start()
+	l.awaitScrapes()
+}

@@ -73,10 +73,14 @@ test-typescript: $(BUF) ## Generate a TypeScript client and run it against a ser
 	@TIDEMARK_TYPESCRIPT_BUF=$(BUF) go test -count=1 -run TypeScript ./server
 
 .PHONY: test-kube
-test-kube: $(KUBE_APISERVER) ## Run the tests that need Kubernetes against a real API server.
+test-kube: $(KUBE_APISERVER) $(CHDB) ## Run the tests that need Kubernetes against a real API server.
 	@cd internal/kubedev && CGO_ENABLED=0 go vet ./...
 	@export TIDEMARK_REQUIRE_KUBE=1 TIDEMARK_KUBE_APISERVER=$(KUBE_APISERVER); \
-	  go test -race -count=1 ./internal/kubetest ./clients/agent/kubernetes ./server/leader
+	  go test -race -count=1 ./internal/kubetest ./clients/agent/kubernetes ./server/leader ./sources/kubernetes
+
+.PHONY: test-source-scale
+test-source-scale: $(KUBE_APISERVER) $(CHDB) ## Measure the memory of the Kubernetes source with 10,000 pods (minutes).
+	@TIDEMARK_TEST_SCALE=1 TIDEMARK_KUBE_APISERVER=$(KUBE_APISERVER) go test -v -count=1 -timeout 30m -run TenThousandPods ./sources/kubernetes
 
 TEST_NODE = go test -C internal/nodetest -v -timeout 25m -tools $(NODE_TOOLS) -tidemark $(CURDIR)/build/tidemark -logs $(CURDIR)/build/node
 

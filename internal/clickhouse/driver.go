@@ -2,6 +2,7 @@ package clickhouse
 
 import (
 	"context"
+	"database/sql"
 	"errors"
 	"fmt"
 	"io"
@@ -53,9 +54,9 @@ type hiddenDeadline struct{ context.Context }
 func (hiddenDeadline) Deadline() (time.Time, bool) { return time.Time{}, false }
 
 // scan runs a SELECT. For each row it fills the destinations and calls read.
-func (db *DB) scan(ctx context.Context, sql string, read func(), destinations ...any) error {
+func (db *DB) scan(ctx context.Context, query string, read func(), destinations ...any) error {
 	return db.call(ctx, func(ctx context.Context) error {
-		rows, err := db.pool.Query(hiddenDeadline{ctx}, sql)
+		rows, err := db.pool.Query(hiddenDeadline{ctx}, query)
 		if err != nil {
 			return err
 		}
@@ -71,8 +72,8 @@ func (db *DB) scan(ctx context.Context, sql string, read func(), destinations ..
 }
 
 // scanOne runs a SELECT that returns one row.
-func (db *DB) scanOne(ctx context.Context, sql string, destinations ...any) error {
-	return db.scan(ctx, sql, func() {}, destinations...)
+func (db *DB) scanOne(ctx context.Context, query string, destinations ...any) error {
+	return db.scan(ctx, query, func() {}, destinations...)
 }
 
 // insertRows writes rows into the given columns of a table, all or none.
@@ -96,11 +97,11 @@ func (db *DB) insertRows(ctx context.Context, table, columns string, rows [][]an
 }
 
 // exec runs a statement. One with ON CLUSTER fails unless it succeeds on every server.
-func (db *DB) exec(ctx context.Context, sql string) error {
+func (db *DB) exec(ctx context.Context, query string) error {
 	ctx, cancel := context.WithTimeout(ctx, ddlTimeout)
 	defer cancel()
 	return db.call(ctx, func(ctx context.Context) error {
-		rows, err := db.pool.Query(hiddenDeadline{ctx}, sql)
+		rows, err := db.pool.Query(hiddenDeadline{ctx}, query)
 		if errors.Is(err, io.EOF) && errors.Unwrap(err) == nil { // success without a result; a lost connection wraps its EOF
 			return nil
 		}
@@ -117,9 +118,10 @@ func (db *DB) exec(ctx context.Context, sql string) error {
 func checkHosts(rows driver.Rows) error {
 	for rows.Next() {
 		var (
-			host, message string
-			status        = new(int64) // NULL after a timeout
-			destinations  []any
+			host         string
+			message      sql.NullString
+			status       = new(int64) // NULL after a timeout
+			destinations []any
 		)
 		for _, column := range rows.ColumnTypes() {
 			destination := reflect.New(column.ScanType()).Interface()
@@ -139,7 +141,7 @@ func checkHosts(rows driver.Rows) error {
 		case status == nil:
 			return fmt.Errorf("the server %s did not finish in time", host)
 		case *status != 0:
-			return fmt.Errorf("the server %s failed: %s", host, plain(message))
+			return fmt.Errorf("the server %s failed: %s", host, plain(message.String))
 		}
 	}
 	return rows.Err()

@@ -1,0 +1,87 @@
+package clickhouse_test
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/clickhousetest"
+)
+
+func TestInterruptedMigrationCompletesAndKeepsSettings(t *testing.T) {
+	for done := range (clickhouse.Schema{}).Migration(2) {
+		address := clickhousetest.Start(t)
+		db := open(t, address)
+		custom := clickhouse.Schema{Database: address.Database, SampleDays: 5, HistoryDays: 200, SignalKinds: []string{"disk_full", `it's (odd), \`}}
+		for _, statement := range append(custom.Migration(1), custom.Migration(2)[:done]...) {
+			require.NoError(t, db.Exec(t.Context(), statement))
+		}
+		err := db.CheckVersion(t.Context())
+		require.ErrorIs(t, err, clickhouse.ErrSetup)
+		require.ErrorContains(t, err, "run `tidemark schema apply`")
+
+		require.NoError(t, db.Apply(t.Context(), clickhouse.Schema{Database: address.Database}))
+		problems, err := db.Check(t.Context(), custom)
+		require.NoError(t, err)
+		require.Equal(t, []string{noSamples}, problems, "after %d statements", done)
+	}
+}
+
+func TestMissingAndRevertedPartsAreRestored(t *testing.T) {
+	db := newTables(t)
+	schema := clickhouse.Schema{Database: db.address.Database}
+	for _, damage := range [][]string{
+		{"DROP TABLE service_advice"},
+		{"DROP TABLE service_allocation_details"},
+		append([]string{"DROP TABLE recommendation_signals_view"}, schema.Migration(1)...),
+	} {
+		for _, statement := range damage {
+			require.NoError(t, db.sql.Exec(t.Context(), statement))
+		}
+		problems, err := db.Check(t.Context(), schema)
+		require.NoError(t, err)
+		require.Contains(t, problems[0], "run `tidemark schema apply`")
+		require.NoError(t, db.Create(t.Context(), schema))
+		problems, err = db.Check(t.Context(), schema)
+		require.NoError(t, err)
+		require.Equal(t, []string{noSamples}, problems)
+	}
+}
+
+func TestCurrentAndNewerTablesAreLeftAlone(t *testing.T) {
+	db := newTables(t)
+	schema := clickhouse.Schema{Database: db.address.Database}
+	reader := open(t, db.address)
+	require.NoError(t, reader.ExecOnEveryConnection(t.Context(), "SET readonly = 1"))
+	require.NoError(t, reader.Apply(t.Context(), schema))
+
+	require.NoError(t, db.sql.Exec(t.Context(), "INSERT INTO schema_migrations (version) VALUES (1000)"))
+	require.NoError(t, reader.Apply(t.Context(), schema))
+	require.NoError(t, reader.CheckVersion(t.Context()))
+	schema.SignalKinds = []string{"disk_full"}
+	require.ErrorContains(t, db.Apply(t.Context(), schema), "change them with the newer release")
+}
+
+func TestCustomSignalsCanBeRemoved(t *testing.T) {
+	db := newTables(t)
+	for _, kind := range []string{"disk_full", "none"} {
+		require.NoError(t, db.Apply(t.Context(), clickhouse.Schema{Database: db.address.Database, SignalKinds: []string{kind}}))
+		require.NoError(t, db.sql.Exec(t.Context(), "INSERT INTO prometheus_metrics VALUES (?, '', 'disk_full', now(), 1)", kind))
+	}
+	var services []string
+	require.NoError(t, db.sql.QueryRow(t.Context(), "SELECT groupArray(service) FROM recommendation_signals").Scan(&services))
+	require.Equal(t, []string{"disk_full"}, services)
+}
+
+// The embedded engine has no clusters, so a SELECT returns the rows that ON CLUSTER would.
+func TestEveryServerOfAClusterHasToSucceed(t *testing.T) {
+	db := open(t, clickhousetest.Start(t))
+	answer := func(status, second string) error {
+		return db.Exec(t.Context(), "SELECT * FROM values('host String, port UInt16, status "+status+
+			", error Nullable(String), num_hosts_remaining UInt64', ('a', 9000, 0, '', 1), ('b', 9000, "+second+", 0))")
+	}
+	require.NoError(t, answer("Int64", "0, ''"))
+	require.ErrorContains(t, answer("Int64", "243, 'disk full'"), "the server b failed: disk full")
+	require.ErrorContains(t, answer("Nullable(Int64)", "NULL, NULL"), "the server b did not finish in time")
+}

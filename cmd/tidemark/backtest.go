@@ -14,7 +14,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/tidemark-project/tidemark/internal/apiconv"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/backtest"
 	"github.com/tidemark-project/tidemark/recommender/backtest/html"
@@ -25,7 +27,7 @@ import (
 // backtestCmd replays usage.
 type backtestCmd struct {
 	Usage    []string `type:"existingfile" placeholder:"FILE" help:"CSV file with recorded usage, optionally gzipped. Columns: service, ts_unix, cpu_cores, mem_bytes."`
-	Services []string `type:"existingfile" placeholder:"FILE" help:"CSV file with the sizes of the recorded services. Columns: service, prov_cpu_cores, prov_mem_bytes."`
+	Services []string `type:"existingfile" placeholder:"FILE" help:"CSV file with the sizes of the recorded services. Columns: service, prov_cpu_cores, prov_mem_bytes, and optionally limit_cpu_cores, limit_mem_bytes, container."`
 
 	FromClickHouse bool              `name:"from-clickhouse" help:"Replay the usage in ClickHouse instead."`
 	Days           int               `default:"30" placeholder:"DAYS" help:"Days of usage to read from ClickHouse."`
@@ -110,8 +112,13 @@ func (c *backtestCmd) contenders(matched *atomic.Bool) ([]backtest.Contender, er
 	}
 	defaults := policies.For("", nil)
 	policyOf := func(service *backtest.Service) *recommender.Policy {
-		found := policies.For(service.Name, service.Labels)
-		if found != defaults {
+		main, isSidecar := apiconv.MainService(service.Name, &tidemarkv1.Workload{Container: service.Container})
+		found := policies.For(main, service.Labels)
+		hasPolicy := found != defaults
+		if isSidecar {
+			found = policies.ForSidecar(main, service.Container, service.Labels)
+		}
+		if hasPolicy || found.Name != defaults.Name {
 			matched.Store(true)
 		}
 		return found
@@ -196,7 +203,7 @@ func (c *backtestCmd) stored(ctx context.Context) backtest.Source {
 func replayable(service clickhouse.Service, usage []recommender.Slot) *backtest.Service {
 	replicas := max(1, service.Size.Replicas)
 	replayed := &backtest.Service{
-		Name: service.Name, Labels: service.Labels,
+		Name: service.Name, Labels: service.Labels, Limits: service.Limits, Container: service.Workload.GetContainer(),
 		Provisioned: size.Size{CPUMillis: service.Size.CPUMillis, MemoryBytes: service.Size.MemoryBytes, Replicas: replicas},
 	}
 	length := int64(recommender.SlotLength / time.Second)

@@ -58,12 +58,13 @@ func TestBacktestOfClickHouse(t *testing.T) {
 	defer db.Close()
 	require.NoError(t, db.Apply(t.Context(), clickhouse.Schema{Database: address.Database}))
 	require.NoError(t, db.SaveSizes(t.Context(), []clickhouse.Service{
-		{Name: "prod/orders", Size: size.Size{CPUMillis: 4000, MemoryBytes: 8 << 30, Replicas: 2}},
+		{Name: "prod/orders", Size: size.Size{CPUMillis: 4000, MemoryBytes: 8 << 30, Replicas: 2}, Limits: size.Limits{Known: true, MemoryBytes: 32 << 30}},
 	}))
 	var slots []recommender.Slot
 	for at := time.Now().Truncate(recommender.SlotLength).Add(-12 * 24 * time.Hour); at.Before(time.Now()); at = at.Add(recommender.SlotLength) {
 		slots = append(slots, recommender.Slot{Start: at.Unix(), CPUMillis: 1000, CPUReplicas: 2, MemoryBytes: 4 << 30, MemoryReplicas: 2})
 	}
+	slots[len(slots)/2].MemoryBytes = 16 << 30
 	require.NoError(t, db.SaveUsage(t.Context(), map[string][]recommender.Slot{"prod/orders": slots}))
 
 	status, out, stderr := command(t, "backtest", "--from-clickhouse", "--rule", "balanced", "-o", "json",
@@ -74,4 +75,24 @@ func TestBacktestOfClickHouse(t *testing.T) {
 	require.NoError(t, json.Unmarshal([]byte(out), &results))
 	require.InDelta(t, 11, results[0].ServiceDays, 0.1, "longer than rules look back")
 	require.InDelta(t, 11*24*2, results[0].UsedCoreHours, 5, "of both replicas")
+	require.Positive(t, *results[0].MemoryShortMinutes)
+	require.Zero(t, *results[0].Kills, "the peak is above the request, but below the limit")
+}
+
+func TestBacktestScalesSidecarsDownOnlyIfAPolicyNamesThem(t *testing.T) {
+	rows := []byte("service,ts_unix,cpu_cores,mem_bytes\n")
+	for i := range 5 * 144 {
+		rows = fmt.Appendf(rows, "prod/orders:proxy,%d,0.5,\n", 1_772_452_800+600*i)
+	}
+	usage, services := filepath.Join(t.TempDir(), "usage.csv"), filepath.Join(t.TempDir(), "services.csv")
+	require.NoError(t, os.WriteFile(usage, rows, 0o600))
+	require.NoError(t, os.WriteFile(services, []byte("service,container,prov_cpu_cores\nprod/orders:proxy,proxy,4\n"), 0o600))
+	for container, shrinks := range map[string]bool{"proxy": true, "other": false} {
+		status, out, stderr := command(t, "backtest", "--usage", usage, "--services", services, "-o", "json",
+			"--policy", writePolicy(t, "policies: [{name: a, services: prod/orders, containers: ["+container+"]}]"))
+		require.Zero(t, status, stderr)
+		var results []backtest.Result
+		require.NoError(t, json.Unmarshal([]byte(out), &results))
+		require.Equal(t, shrinks, results[0].CoreHours < 4*4*24-1, container)
+	}
 }

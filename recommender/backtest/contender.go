@@ -13,6 +13,21 @@ type Contender struct {
 	Name   string
 	Params map[string]any
 	New    func(service *Service) Sizing
+
+	policies Policies // decide the limits, if the contender sizes as the server does
+}
+
+// Play replays a service. With [ByPolicy] and [ByRule], limits change as the server decides. With other contenders, they keep
+// their ratio to the requests.
+func (c Contender) Play(service *Service) Track {
+	if c.policies == nil || !service.Limits.Known {
+		return Play(service, c.New(service))
+	}
+	policy := c.policies(service)
+	return play(service, func(h *recommender.History) allocation {
+		decision := recommender.Decide(policy, h)
+		return allocation{decision.Target, decision.TargetLimits}
+	})
 }
 
 // Policies says by which policy a service is sized.
@@ -20,7 +35,7 @@ type Policies func(service *Service) *recommender.Policy
 
 // ByPolicy sizes services as the server does.
 func ByPolicy(name string, params map[string]any, policies Policies) Contender {
-	return Contender{name, params, func(service *Service) Sizing {
+	return Contender{Name: name, Params: params, policies: policies, New: func(service *Service) Sizing {
 		policy := policies(service)
 		return func(h *recommender.History) size.Size { return recommender.Decide(policy, h).Target }
 	}}
@@ -38,7 +53,7 @@ func ByRule(name string, params map[string]any, rule recommender.Rule, policies 
 // Window gives a service the highest use of the past hours and 15 % more: what most people write first.
 func Window(name string, length time.Duration, policies Policies) Contender {
 	const margin = 1.15
-	return Contender{name, map[string]any{"window_seconds": length.Seconds(), "margin": margin}, func(service *Service) Sizing {
+	return Contender{Name: name, Params: map[string]any{"window_seconds": length.Seconds(), "margin": margin}, New: func(service *Service) Sizing {
 		least := policies(service).Min
 		return func(h *recommender.History) size.Size {
 			var cpu, memory int64
@@ -53,7 +68,7 @@ func Window(name string, length time.Duration, policies Policies) Contender {
 // Static gives a service twice its mean use, once and for all. Nobody knows that mean beforehand.
 func Static(name string, policies Policies) Contender {
 	const multiple = 2
-	return Contender{name, map[string]any{"multiple_of_mean": multiple}, func(service *Service) Sizing {
+	return Contender{Name: name, Params: map[string]any{"multiple_of_mean": multiple}, New: func(service *Service) Sizing {
 		var means [2]float64
 		for r := range means {
 			known := 0

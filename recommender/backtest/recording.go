@@ -24,6 +24,8 @@ type Service struct {
 	Name        string
 	Labels      map[string]string // what policies match, besides the name
 	Provisioned size.Size         // what each replica had; 0 is not known
+	Limits      size.Limits       // beside Provisioned
+	Container   string            // if Name ends with a colon and this, the service is a sidecar
 	Samples     []Sample          // oldest first
 
 	// Behave, if set, says what the service uses in place of a recorded sample, given the size that it has and since when it
@@ -67,6 +69,7 @@ func Recording(path string, services map[string]Service) Source {
 		err := readSamples(path, func(service *Service) bool {
 			known := services[service.Name]
 			service.Labels, service.Provisioned = known.Labels, known.Provisioned
+			service.Limits, service.Container = known.Limits, known.Container
 			service.setSeconds()
 			return yield(service, nil)
 		})
@@ -140,6 +143,9 @@ func (s *Service) setSeconds() {
 //	prod/orders,lab,vm,8,34359738368
 //
 // Source and kind become labels. An empty amount is not known.
+//
+// The optional columns limit_cpu_cores and limit_mem_bytes hold the limits, with 0 for none. If only one has a value, the other
+// resource has no limit. The optional column container names the service's container.
 func Services(paths ...string) (map[string]Service, error) {
 	services := map[string]Service{}
 	for _, path := range paths {
@@ -160,6 +166,7 @@ func Services(paths ...string) (map[string]Service, error) {
 			cores, _ := t.optional("prov_cpu_cores", float64(size.MaxCPUMillis)/1000)
 			bytes, _ := t.optional("prov_mem_bytes", float64(size.MaxMemoryBytes))
 			service.Provisioned = size.Size{CPUMillis: int64(math.Ceil(1000 * cores)), MemoryBytes: int64(bytes)}
+			service.Limits, service.Container = readLimits(t, service.Provisioned), t.text("container")
 			services[service.Name] = service
 		}
 		t.file.Close()
@@ -168,6 +175,20 @@ func Services(paths ...string) (map[string]Service, error) {
 		}
 	}
 	return services, nil
+}
+
+// readLimits reads the limits on the present line.
+func readLimits(t *table, requests size.Size) size.Limits {
+	cores, hasCPU := t.optional("limit_cpu_cores", float64(size.MaxCPUMillis)/1000)
+	bytes, hasMemory := t.optional("limit_mem_bytes", float64(size.MaxMemoryBytes))
+	limits := size.Limits{Known: hasCPU || hasMemory, CPUMillis: int64(math.Ceil(1000 * cores)), MemoryBytes: int64(bytes)}
+	if cores > 0 && limits.CPUMillis < requests.CPUMillis {
+		t.fail("limit_cpu_cores", "write at least prov_cpu_cores, or 0 for no limit")
+	}
+	if bytes > 0 && limits.MemoryBytes < max(requests.MemoryBytes, 1<<20) {
+		t.fail("limit_mem_bytes", "write bytes, at least prov_mem_bytes and 1048576, or 0 for no limit")
+	}
+	return limits
 }
 
 // table reads a CSV file with a header. It keeps the first error and then has no more lines.
@@ -210,11 +231,16 @@ func newTable(path string, content io.Reader, columns []string) (*table, error) 
 		return nil, err
 	}
 	for i, name := range header {
-		t.columns[name] = i
+		if strings.Contains(name, "\r") {
+			return nil, errors.New("its lines end with CR only: save it with LF or CRLF")
+		}
+		// An optional column would go unnoticed if it had to be spelled exactly.
+		words := strings.Fields(strings.ToLower(strings.TrimPrefix(name, "\uFEFF")))
+		t.columns[strings.Join(words, "_")] = i
 	}
 	for _, name := range columns {
 		if _, ok := t.columns[name]; !ok {
-			return nil, fmt.Errorf("there is no column %s: begin the file with a line that names the columns, such as %s", name, strings.Join(columns, ","))
+			return nil, fmt.Errorf("there is no column %s: begin the file with a line that names the columns, separated by commas, such as %s", name, strings.Join(columns, ","))
 		}
 	}
 	t.csv.ReuseRecord = true
@@ -227,6 +253,9 @@ func (t *table) next() bool {
 		return false
 	}
 	record, err := t.csv.Read()
+	for (err == nil || errors.Is(err, csv.ErrFieldCount)) && !slices.ContainsFunc(record, hasText) {
+		record, err = t.csv.Read()
+	}
 	if errors.Is(err, io.EOF) {
 		return false
 	}
@@ -238,10 +267,12 @@ func (t *table) next() bool {
 	return true
 }
 
+func hasText(field string) bool { return strings.TrimSpace(field) != "" }
+
 // text returns a field, or nothing if there is no such column.
 func (t *table) text(column string) string {
 	if i, ok := t.columns[column]; ok {
-		return t.record[i]
+		return strings.TrimSpace(t.record[i])
 	}
 	return ""
 }

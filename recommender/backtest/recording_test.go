@@ -68,6 +68,7 @@ func TestFaultsNameTheirPlaceAndTheRemedy(t *testing.T) {
 	for name, test := range map[string]struct{ content, want string }{
 		"no header":           {"a,600,1,1\n", "usage.csv: there is no column service: begin the file with"},
 		"empty":               {"", "there is no column service"},
+		"CR only":             {"service,x\ra,1\r", "save it with LF or CRLF"},
 		"negative":            {header + "a,600,-1,1\n", `usage.csv:2:7: cpu_cores: "-1" is wrong: write a number from 0 to 1000000`},
 		"no number":           {header + "a,600,1,1\na,900,NaN,1\n", `usage.csv:3:7: cpu_cores: "NaN" is wrong`},
 		"more than there is":  {header + "a,600,1,1e18\n", `usage.csv:2:9: mem_bytes: "1e18" is wrong`},

@@ -6,6 +6,8 @@
 //
 // Recorded usage is taken for what the service would have used whatever its size. It is the sum over all replicas: each is
 // taken to use an equal part. The first size is what the owner had provisioned, or else what covers the peak of the first day.
+//
+// A size is a request. A service is OOM-killed above its memory limit, or above its request if the limits are unknown.
 package backtest
 
 import (
@@ -39,23 +41,51 @@ type Point struct {
 	Sample Sample
 	Size   size.Size
 	Wanted size.Size
+	Limits size.Limits // beside Size
 }
 
-// Play replays a service.
+// memoryLimit returns the usage above which a replica is OOM-killed, or 0 if it never is.
+func (p *Point) memoryLimit() int64 {
+	if p.Limits.Known {
+		return p.Limits.MemoryBytes
+	}
+	return p.Size.MemoryBytes
+}
+
+func (p *Point) killed() bool {
+	limit := p.memoryLimit()
+	return p.Sample.MemoryKnown && limit > 0 && p.Sample.MemoryBytes > float64(limit)*float64(p.Size.Replicas)
+}
+
+// allocation is a size with its limits.
+type allocation struct {
+	size   size.Size
+	limits size.Limits
+}
+
+// Play replays a service whose limits keep their ratio to the requests. [Contender.Play] lets a policy decide them.
 func Play(service *Service, sizing Sizing) Track {
+	return play(service, func(h *recommender.History) allocation {
+		wanted := sizing(h)
+		return allocation{wanted, h.Limits.Scaled(h.Current, wanted)}
+	})
+}
+
+func play(service *Service, sizing func(*recommender.History) allocation) Track {
 	first := service.Samples[0]
 	begin := first.Time - first.Seconds
 	r := replay{sizing: sizing, unlimited: service.Behave == nil, question: first.Time}
-	r.resize(begin, service.firstSize(begin+warmupSeconds))
+	r.resize(begin, allocation{service.firstSize(begin + warmupSeconds), service.Limits})
 	points := make([]Point, 0, len(service.Samples))
 	for _, sample := range service.Samples {
 		r.advance(sample.Time - 1) // what happens at the time of the sample comes after it
 		if service.Behave != nil {
 			sample = service.Behave(sample, r.history.Current, r.started())
 		}
-		points = append(points, Point{sample, r.history.Current, r.wanted})
+		point := Point{sample, r.history.Current, r.wanted.size, r.history.Limits}
+		points = append(points, point)
 		r.observe(sample)
-		killed := r.checkMemory(sample)
+		killed := r.checkMemory(&point)
 		r.advance(sample.Time)
 		justAsked := r.question == sample.Time+questionSeconds
 		if killed && !justAsked {
@@ -85,23 +115,26 @@ func (s *Service) firstSize(until int64) size.Size {
 		default:
 			first.Set(r, max(1, int64(math.Ceil(peak/float64(first.Replicas)))))
 		}
+		if limit := s.Limits.Get(r); limit > 0 {
+			first.Set(r, min(first.Get(r), limit))
+		}
 	}
 	return first
 }
 
 // replay is a service under way.
 type replay struct {
-	sizing    Sizing
+	sizing    func(*recommender.History) allocation
 	unlimited bool // the service uses as much CPU as it needs, whatever its size, so it is never throttled
 	history   recommender.History
 	slotCPU   []float64 // the samples of the newest slot, smallest first
 	question  int64     // when the next one is due
-	wanted    size.Size
+	wanted    allocation
 
 	// One change is under way at a time; of what is wanted meanwhile, the latest waits for it.
-	change  size.Size
+	change  allocation
 	due     int64 // 0 when no change is under way
-	waiting size.Size
+	waiting allocation
 }
 
 // advance lets time pass: changes take effect and questions are asked.
@@ -119,19 +152,20 @@ func (r *replay) ask(now int64) {
 	h.Usage = h.Since(h.Now.Add(-recommender.Window))
 	r.wanted = r.sizing(h)
 	for _, resource := range size.Resources {
-		if r.wanted.Get(resource) == 0 {
-			r.wanted.Set(resource, h.Current.Get(resource))
+		if r.wanted.size.Get(resource) == 0 {
+			r.wanted.size.Set(resource, h.Current.Get(resource))
 		}
 	}
 	r.startChange(now, r.wanted)
 }
 
-func (r *replay) startChange(now int64, wanted size.Size) {
+func (r *replay) startChange(now int64, wanted allocation) {
+	current := allocation{r.history.Current, r.history.Limits}
 	switch {
-	case r.due == 0 && wanted != r.history.Current:
+	case r.due == 0 && wanted != current:
 		r.change, r.due = wanted, now+changeSeconds
-	case r.due > 0 && (wanted == r.history.Current || wanted == r.change):
-		r.waiting = size.Size{}
+	case r.due > 0 && (wanted == current || wanted == r.change):
+		r.waiting = allocation{}
 	case r.due > 0:
 		r.waiting = wanted
 	}
@@ -140,18 +174,18 @@ func (r *replay) startChange(now int64, wanted size.Size) {
 func (r *replay) finishChanges(until int64) {
 	for r.due > 0 && r.due <= until {
 		now, next := r.due, r.waiting
-		r.due, r.waiting = 0, size.Size{}
+		r.due, r.waiting = 0, allocation{}
 		r.resize(now, r.change)
-		if next != (size.Size{}) {
+		if next != (allocation{}) {
 			r.startChange(now, next)
 		}
 	}
 }
 
-func (r *replay) resize(now int64, to size.Size) {
-	r.history.Current = to
-	r.history.Changes = append(r.history.Changes, recommender.Change{Time: time.Unix(now, 0).UTC(), Size: to})
-	if r.wanted == (size.Size{}) {
+func (r *replay) resize(now int64, to allocation) {
+	r.history.Current, r.history.Limits = to.size, to.limits
+	r.history.Changes = append(r.history.Changes, recommender.Change{Time: time.Unix(now, 0).UTC(), Size: to.size, Limits: to.limits})
+	if r.wanted == (allocation{}) {
 		r.wanted = to
 	}
 }
@@ -195,12 +229,11 @@ func (r *replay) addToSlot(slot *recommender.Slot, sample Sample) {
 }
 
 // checkMemory reports whether the service was killed, as the sample did not fit into its memory.
-func (r *replay) checkMemory(sample Sample) bool {
-	has := r.history.Current
-	killed := sample.MemoryKnown && sample.MemoryBytes > float64(has.MemoryBytes*has.Replicas)
+func (r *replay) checkMemory(point *Point) bool {
+	killed := point.killed()
 	if killed {
 		r.history.Signals = append(r.history.Signals, recommender.Signal{
-			Time: time.Unix(sample.Time-1, 0).UTC(), Kill: true, MemoryBytes: has.MemoryBytes, // within the sample
+			Time: time.Unix(point.Sample.Time-1, 0).UTC(), Kill: true, MemoryBytes: point.memoryLimit(), // within the sample
 		})
 	}
 	return killed

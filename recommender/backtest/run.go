@@ -38,7 +38,7 @@ func Run(ctx context.Context, name string, source Source, contenders []Contender
 				if err := groupCtx.Err(); err != nil {
 					return err
 				}
-				tallies[i].add(place, Play(service, contender.New(service)))
+				tallies[i].add(place, contender.Play(service))
 			}
 			mu.Lock()
 			defer mu.Unlock()

@@ -53,7 +53,7 @@ func judge(track *Track) score {
 		point := &track.Points[i]
 		wasKilled := killed
 		if point.Sample.MemoryKnown {
-			killed = point.short(size.Memory)
+			killed = point.killed()
 		}
 		if point.Sample.Time <= from {
 			continue

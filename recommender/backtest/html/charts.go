@@ -59,6 +59,7 @@ type trackPart struct {
 	Used   line    `json:"used"`
 	Given  line    `json:"given"`
 	Wanted line    `json:"wanted"`
+	Limit  line    `json:"limit,omitempty"` // absent if there is none, or it is unknown
 }
 
 func newData(recordings []Recording) any {
@@ -121,7 +122,7 @@ func newFleet(results []backtest.Result) fleetData {
 
 // newTrack returns the charts of one resource, all replicas together, or nil if it was not recorded.
 func newTrack(track *backtest.Track, r size.Resource, unit float64) *trackPart {
-	lines := make([]line, 3)
+	lines := make([]line, 4)
 	recorded := false
 	for _, point := range track.Points {
 		use, known := point.Sample.CPUMillis, point.Sample.CPUKnown
@@ -136,12 +137,20 @@ func newTrack(track *backtest.Track, r size.Resource, unit float64) *trackPart {
 		lines[0] = append(lines[0], use/unit)
 		lines[1] = append(lines[1], float64(point.Size.Get(r))*replicas/unit)
 		lines[2] = append(lines[2], float64(point.Wanted.Get(r))*replicas/unit)
+		lines[3] = append(lines[3], float64(point.Limits.Get(r))*replicas/unit)
 	}
 	if !recorded {
 		return nil
 	}
+	hasLimit := slices.Max(lines[3]) > 0
+	if !hasLimit {
+		lines = lines[:3]
+	}
 	kept := thinOut(lines, servicePoints)
 	part := &trackPart{Used: lines[0].pick(kept), Given: lines[1].pick(kept), Wanted: lines[2].pick(kept)}
+	if hasLimit {
+		part.Limit = lines[3].pick(kept)
+	}
 	for _, i := range kept {
 		part.Times = append(part.Times, track.Points[i].Sample.Time)
 	}

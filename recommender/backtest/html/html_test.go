@@ -12,6 +12,7 @@ import (
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/backtest"
 	"github.com/tidemark-project/tidemark/recommender/backtest/html"
+	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
 // render replays services with the names given and makes a page of that.
@@ -19,7 +20,7 @@ func render(t *testing.T, days int, names ...string) string {
 	t.Helper()
 	source := func(yield func(*backtest.Service, error) bool) {
 		for _, name := range names {
-			service := &backtest.Service{Name: name}
+			service := &backtest.Service{Name: name, Limits: size.Limits{Known: true, MemoryBytes: 16 << 30}}
 			for i := range days * 288 {
 				wave := 1 + math.Sin(float64(i)/46)
 				service.Samples = append(service.Samples, backtest.Sample{
@@ -68,4 +69,10 @@ func TestNamesAreTakenForText(t *testing.T) {
 
 func TestPageStaysSmall(t *testing.T) {
 	require.Less(t, len(render(t, 90, "prod/a", "prod/b")), 1<<20)
+}
+
+func TestOnlyExistingLimitsAreCharted(t *testing.T) {
+	page := render(t, 2, "prod/a")
+	require.Regexp(t, `"memory":\{[^}]*"limit":\[16,`, page)
+	require.NotRegexp(t, `"cpu":\{[^}]*"limit"`, page)
 }

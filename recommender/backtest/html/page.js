@@ -99,8 +99,8 @@
         clock, line("used", ink("--ink"), { width: 1 }),
         line("allocation", colour(i), { paths: step, width: 2 }),
         line("recommended", colour(i + 1), { paths: step, dash: [4, 3] }),
-      ],
-    }), [part.t, part.used, part.given, part.wanted], element);
+      ].concat(part.limit ? [line("limit", colour(i + 4), { paths: step, dash: [2, 2] })] : []),
+    }), [part.t, part.used, part.given, part.wanted].concat(part.limit ? [part.limit] : []), element);
   }
 
   const kinds = { trade, fleet, track };

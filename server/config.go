@@ -9,6 +9,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/server/api"
 )
@@ -31,8 +33,9 @@ type Config struct {
 	Advertise   string `group:"Several servers" placeholder:"HOST:PORT" help:"Address at which other servers reach this one, such as $(POD_IP):8433."`
 	Kubeconfig  string `type:"path" group:"Several servers" placeholder:"FILE" help:"Kubeconfig file. By default the pod's service account."`
 
-	Listener net.Listener `kong:"-"` // in place of Listen, for tests
-	Version  string       `kong:"-"`
+	Listener net.Listener        `kong:"-"` // in place of Listen, for tests
+	Version  string              `kong:"-"`
+	Metrics  prometheus.Gatherer `kong:"-"` // served beside the server's own; optional
 }
 
 // Tables is what the server reads and writes. *clickhouse.DB implements it.

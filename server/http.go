@@ -68,8 +68,12 @@ func (s *Server) serveHTTP(ctx context.Context) error {
 	if s.config.HTTPListen == "" {
 		return nil
 	}
+	metrics := prometheus.Gatherers{s.registry}
+	if s.config.Metrics != nil {
+		metrics = append(metrics, s.config.Metrics)
+	}
 	mux := http.NewServeMux()
-	mux.Handle("GET /metrics", promhttp.HandlerFor(s.registry, promhttp.HandlerOpts{}))
+	mux.Handle("GET /metrics", promhttp.HandlerFor(metrics, promhttp.HandlerOpts{}))
 	mux.HandleFunc("GET /healthz", func(http.ResponseWriter, *http.Request) {})
 	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, r *http.Request) {
 		health, err := s.health.Check(r.Context(), &healthpb.HealthCheckRequest{})

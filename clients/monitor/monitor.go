@@ -52,7 +52,6 @@ func New(name string) *Monitor {
 		name: truncate(name, maxNameLength), registry: prometheus.NewRegistry(), changed: make(chan struct{}, 1),
 		problems: map[string]string{}, warnings: map[string]string{},
 	}
-	m.registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	m.Metrics().NewGaugeFunc(prometheus.GaugeOpts{Name: "tidemark_component_problems", Help: "Problems that this source or agent has."},
 		func() float64 { return float64(len(m.State().GetProblems())) })
 	return m
@@ -72,6 +71,11 @@ func (m *Monitor) Metrics() promauto.Factory {
 		return promauto.With(nil)
 	}
 	return promauto.With(m.registry)
+}
+
+// RegisterWith adds the component's metrics to the registry of a process that runs several. They get the label component.
+func (m *Monitor) RegisterWith(shared prometheus.Registerer) error {
+	return prometheus.WrapRegistererWith(prometheus.Labels{"component": m.name}, shared).Register(m.registry)
 }
 
 // SetReady makes /readyz succeed from now on. Problems do not undo that: a restart would not solve them.
@@ -134,8 +138,10 @@ func truncate(text string, length int) string {
 
 // Handler serves /metrics, /healthz and /readyz.
 func (m *Monitor) Handler() http.Handler {
+	process := prometheus.NewRegistry()
+	process.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	mux := http.NewServeMux()
-	mux.Handle("GET /metrics", promhttp.HandlerFor(m.registry, promhttp.HandlerOpts{}))
+	mux.Handle("GET /metrics", promhttp.HandlerFor(prometheus.Gatherers{m.registry, process}, promhttp.HandlerOpts{}))
 	mux.HandleFunc("GET /healthz", func(http.ResponseWriter, *http.Request) {})
 	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) {
 		if !m.ready.Load() {

@@ -9,6 +9,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+
 	"github.com/tidemark-project/tidemark/clients/monitor"
 )
 
@@ -16,6 +18,8 @@ import (
 // config file or an environment that they share.
 type monitorFlags struct {
 	MetricsListen string `placeholder:"HOST:PORT" help:"Address to listen on for /metrics, /healthz and /readyz. Off by default."`
+
+	shared *prometheus.Registry // set by up, whose server serves the metrics
 }
 
 // withMonitor runs a source or an agent, and meanwhile reports its problems and serves its metrics and probes.
@@ -23,6 +27,11 @@ func (f *monitorFlags) withMonitor(
 	ctx context.Context, name string, report monitor.Reporter, logger *slog.Logger, run func(*monitor.Monitor) error,
 ) error {
 	m := monitor.New(name)
+	if f.shared != nil {
+		if err := m.RegisterWith(f.shared); err != nil {
+			return err
+		}
+	}
 	var background sync.WaitGroup
 	defer background.Wait()
 	if f.MetricsListen != "" {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/alecthomas/kong"
+	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
 
@@ -77,22 +78,27 @@ func (c *upCmd) Run(ctx context.Context, stdout io.Writer, logger *slog.Logger) 
 	}
 
 	client := clientFlags{Server: c.Listen}
+	monitoring := monitorFlags{shared: prometheus.NewRegistry()}
 	parts, ctx := errgroup.WithContext(ctx)
 	parts.Go(func() error {
-		config := server.Config{Listen: c.Listen, HTTPListen: c.HTTPListen, Insecure: c.Insecure, Policy: c.Policy, Brake: c.Brake}
+		config := server.Config{Listen: c.Listen, HTTPListen: c.HTTPListen, Insecure: c.Insecure, Policy: c.Policy, Brake: c.Brake, Metrics: monitoring.shared}
 		return (&serverCmd{Config: config, ClickHouse: c.Config}).Run(ctx, logger)
 	})
-	parts.Go(func() error { return (&sourceCronCmd{Period: c.Period, clientFlags: client}).Run(ctx, logger) })
 	parts.Go(func() error {
-		return (&sourceClickhouseCmd{PollInterval: c.PollInterval, clientFlags: client, Config: c.Config}).Run(ctx, logger)
+		return (&sourceCronCmd{Period: c.Period, clientFlags: client, monitorFlags: monitoring}).Run(ctx, logger)
+	})
+	parts.Go(func() error {
+		return (&sourceClickhouseCmd{PollInterval: c.PollInterval, clientFlags: client, monitorFlags: monitoring, Config: c.Config}).Run(ctx, logger)
 	})
 	parts.Go(func() error { return c.greet(ctx, client, stdout) })
 	if c.URL != nil {
-		source := sourcePrometheusCmd{prometheusFlags: c.prometheusFlags, ClusterName: c.ClusterName, Config: c.Config}
+		source := sourcePrometheusCmd{prometheusFlags: c.prometheusFlags, ClusterName: c.ClusterName, monitorFlags: monitoring, Config: c.Config}
 		parts.Go(func() error { return source.Run(ctx, stdout, logger) })
 	}
 	if c.Kubernetes {
-		source := sourceKubernetesCmd{ServiceName: c.ServiceName, SkipUsage: c.URL != nil, kubernetesFlags: c.kubernetesFlags, clientFlags: client}
+		source := sourceKubernetesCmd{
+			ServiceName: c.ServiceName, SkipUsage: c.URL != nil, kubernetesFlags: c.kubernetesFlags, clientFlags: client, monitorFlags: monitoring,
+		}
 		parts.Go(func() error { return source.Run(ctx, logger) })
 	}
 	return parts.Wait()

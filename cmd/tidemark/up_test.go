@@ -3,7 +3,9 @@ package main
 import (
 	"bytes"
 	"fmt"
+	"io"
 	"maps"
+	"net/http"
 	"os"
 	"os/exec"
 	"slices"
@@ -87,7 +89,9 @@ func TestUp(t *testing.T) {
 
 	t.Log("Prometheus is ready after", time.Since(began))
 	data := t.TempDir()
-	flags := []string{"--prometheus-url", prometheus.URL.String(), "--brake", "off"}
+	web, err := freeAddress("localhost:0")
+	require.NoError(t, err)
+	flags := []string{"--prometheus-url", prometheus.URL.String(), "--http-listen", web, "--brake", "off"}
 	began = time.Now()
 	up := startUp(t, data, flags...)
 	var first map[string]*tidemarkv1.Recommendation
@@ -108,6 +112,14 @@ func TestUp(t *testing.T) {
 		return up.recommendations(t)["team-0/db-0"].GetTarget().GetMemoryBytes() > 8*gib
 	}, 35*time.Second, 200*time.Millisecond)
 	t.Log("more memory after", time.Since(began))
+
+	response, err := http.Get("http://" + web + "/metrics")
+	require.NoError(t, err)
+	defer response.Body.Close()
+	metrics, err := io.ReadAll(response.Body)
+	require.NoError(t, err)
+	require.Contains(t, string(metrics), `tidemark_component_problems{component="source cron"} 0`)
+	require.Contains(t, string(metrics), fmt.Sprintf(`tidemark_source_services{component="source prometheus %s"} %d`, prometheus.URL.Host, count))
 
 	before := up.recommendations(t)
 	prometheus.Stop()

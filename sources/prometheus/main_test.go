@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"flag"
 	"io"
 	"log/slog"
 	"maps"
@@ -34,7 +35,10 @@ const mib, gib = 1 << 20, 1 << 30
 
 type workload = prometheustest.Workload
 
-func TestMain(m *testing.M) { clickhousetest.Main(m) }
+func TestMain(m *testing.M) {
+	_ = flag.Set("test.parallel", "6") // the tests mostly wait for scrapes
+	clickhousetest.Main(m)
+}
 
 // site is a real server on the real engine.
 type site struct {

@@ -63,6 +63,8 @@ func TestKillCountsAtTheLimitInForce(t *testing.T) {
 		return event{time.Time{}, func(w *workload) { w.PodLimit, w.PodPeak = limit, peak }}
 	}
 	child := event{second(10), func(w *workload) { w.ChildKills++ }}
+	sidecar := event{time.Time{}, func(w *workload) { w.SideCar = true }}
+	peak := event{second(70), func(w *workload) { w.PodPeak += 64 * mib }}
 	tests := map[string]struct {
 		events events
 		want   []float64 // MiB
@@ -87,8 +89,8 @@ func TestKillCountsAtTheLimitInForce(t *testing.T) {
 		},
 		"pod-peak-rose": {
 			events{
-				down, cgroup(0, 300*mib), {time.Time{}, func(w *workload) { w.SideCar = true }},
-				kill(10), size(35, 192*mib), kill(70), {second(70), func(w *workload) { w.PodPeak += 64 * mib }}, kill(130),
+				down, cgroup(0, 300*mib), sidecar,
+				kill(10), size(35, 192*mib), kill(70), peak, kill(130),
 			},
 			[]float64{128, 128, 192},
 		},

@@ -116,7 +116,7 @@ func TestOnlyMemoryThatRisesNearItsLimitNowIsASignal(t *testing.T) {
 	}
 	s.awaitServices("shop/rising", "shop/full", "shop/roomy", "shop/earlier")
 	eventually(t, "a signal", func() bool { return len(signals("rising")) > 0 })
-	require.EqualValues(t, 128*mib, signals("rising")[0])
+	require.EqualValues(t, 128*mib, int64(signals("rising")[0]))
 	require.GreaterOrEqual(t, s.evaluate("shop/rising").GetTargetLimits().GetMemoryBytes(), int64(160*mib))
 	require.Empty(t, slices.Concat(signals("full"), signals("roomy"), signals("earlier")))
 }

@@ -32,7 +32,7 @@ func Repeat(ctx context.Context, interval time.Duration, logger *slog.Logger, wo
 		err := work(ctx)
 		pause := interval - time.Since(begin)
 		switch {
-		case ctx.Err() != nil:
+		case ctx.Err() != nil && err != nil:
 			return
 		case err != nil:
 			pause = pauses.NextBackOff()
@@ -44,6 +44,9 @@ func Repeat(ctx context.Context, interval time.Duration, logger *slog.Logger, wo
 			logger.InfoContext(ctx, "working again")
 			pauses.Reset()
 			failure = ""
+		}
+		if ctx.Err() != nil {
+			return
 		}
 		select {
 		case <-time.After(pause):

@@ -53,8 +53,8 @@ func TestNode(t *testing.T) {
 	}
 	share("redis-grows", growingRedisIsNeverKilled)
 	share("prometheus-only", prometheusAloneRescuesCrashLoop)
-	share("crash-loop", crashLoopIsRescued(128))
-	share("crash-loop-fast", crashLoopIsRescued(8)) // dies before cAdvisor or the pod's status show it running
+	share("crash-loop", crashLoopIsRescued)
+	share("crash-loop-fast", fastCrashLoopIsRescued)
 	share("leak", leakStopsAtEightTimes)
 	share("successor", successorStartsAtNewSize)
 	share("no-webhook", successorIsResizedWithoutWebhook)
@@ -71,8 +71,8 @@ func TestNode(t *testing.T) {
 }
 
 func killedRedisIsPatchedAtOnce(t *testing.T, s *scenario) {
-	// A scrape that happened to catch Redis just under its limit would raise that before the kill.
-	s.upKubernetes("--scrape-interval=10m")
+	// Scrapes that saw Redis filling up would raise its limit before the kill.
+	s.upKubernetes("--scrape-interval=2m")
 	s.startAgent()
 	db := s.runRedis(128)
 	limit, data := 128, 0
@@ -117,12 +117,17 @@ func growingRedisIsNeverKilled(t *testing.T, s *scenario) {
 	s.mustTidemark("status")
 }
 
-func crashLoopIsRescued(limit int) func(*testing.T, *scenario) {
-	return func(t *testing.T, s *scenario) {
-		s.upKubernetes()
-		s.startAgent()
-		requireRescue(t, s, limit, 3*time.Minute)
-	}
+func crashLoopIsRescued(t *testing.T, s *scenario) {
+	s.upKubernetes()
+	s.startAgent()
+	requireRescue(t, s, 128, 3*time.Minute)
+}
+
+// On hardware a container may die before anybody has seen it run. Under emulation only a tiny one is that fast.
+func fastCrashLoopIsRescued(t *testing.T, s *scenario) {
+	s.upKubernetes("--policy", writeFile(t, s.dir, "policy.yaml", "defaults: {min: {memory: 4Mi}, step: {memory: 4Mi}}"))
+	s.startAgent()
+	requireRescue(t, s, 8, 3*time.Minute)
 }
 
 func prometheusAloneRescuesCrashLoop(t *testing.T, s *scenario) {

@@ -7,6 +7,7 @@ SHELL := bash
 GOLANGCI_LINT_VERSION      := v2.15.0
 PROTOC_GEN_GO_VERSION      := v1.36.12
 PROTOC_GEN_GO_GRPC_VERSION := v1.6.2
+APIDIFF_VERSION            := v0.0.0-20260820142414-ca536658362e
 BUF_VERSION                := 1.75.0
 CHDB_VERSION               := 26.5.3
 PROTOVALIDATE_VERSION      := v1.2.2
@@ -22,6 +23,7 @@ KUBERNETES_VERSION         := $(shell sed -n 's|^\tk8s.io/kubernetes ||p' intern
 # Each tool lies under its version, so that a new version is a new target.
 TOOLS          := $(CURDIR)/.tools
 GOLANGCI_LINT  := $(TOOLS)/golangci-lint/$(GOLANGCI_LINT_VERSION)/golangci-lint
+APIDIFF        := $(TOOLS)/apidiff/$(APIDIFF_VERSION)/apidiff
 PLUGINS        := $(TOOLS)/protoc-gen/$(PROTOC_GEN_GO_VERSION)-$(PROTOC_GEN_GO_GRPC_VERSION)
 BUF            := $(TOOLS)/buf/$(BUF_VERSION)/node_modules/.bin/buf
 CHDB           := $(TOOLS)/chdb/$(CHDB_VERSION)/node_modules/@chdb/lib-linux-x64-gnu/libchdb.so
@@ -63,6 +65,11 @@ demo: build engine ## Run everything on a simulated fleet. ARGS="--once --json" 
 .PHONY: test
 test: engine ## Run all tests with the race detector.
 	@TIDEMARK_REQUIRE_CLICKHOUSE=1 go test -race -shuffle=on $(PKG)
+
+.PHONY: test-compat
+test-compat: build engine released $(BUF) $(APIDIFF) ## Check the APIs, flags, files, data and clients of the last release against this build.
+	@$(BUF) breaking --against $(RELEASED)
+	@TIDEMARK_RELEASED=$(RELEASED) TIDEMARK_APIDIFF=$(APIDIFF) go test -count=1 -timeout 20m ./internal/compattest
 
 .PHONY: test-bench
 test-bench: ## Check and test the benchmarks, which are a separate module.
@@ -183,6 +190,9 @@ $(STATE_METRICS):
 
 $(BUF):
 	@npm install --silent --no-audit --no-fund --prefix $(TOOLS)/buf/$(BUF_VERSION) @bufbuild/buf@$(BUF_VERSION) >&2
+
+$(APIDIFF):
+	@GOBIN=$(@D) go install golang.org/x/exp/cmd/apidiff@$(APIDIFF_VERSION)
 
 $(GOLANGCI_LINT):
 	@echo "building golangci-lint (once, a few minutes)" >&2

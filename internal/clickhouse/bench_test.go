@@ -20,7 +20,7 @@ func BenchmarkHistories(b *testing.B) {
 	names := make([]string, fleet)
 	for i := range services {
 		names[i] = fmt.Sprintf("tenant-%02d/service-%05d", i*20/fleet, i)
-		services[i] = clickhouse.Service{Name: names[i], Size: gib(2000, 8, 3), Time: time.Now().AddDate(0, 0, -9)}
+		services[i] = clickhouse.Service{Name: names[i], Size: gib(2000, 8, 3), Limits: memoryLimit(16), Time: time.Now().AddDate(0, 0, -9)}
 	}
 	require.NoError(b, db.SaveSizes(b.Context(), services))
 	require.NoError(b, db.sql.Exec(b.Context(), `INSERT INTO service_usage

@@ -289,6 +289,21 @@ func TestGrowthDoesNotWaitUntilTheNextMinute(t *testing.T) {
 	})
 }
 
+func TestRescueWaitsForNoOtherChange(t *testing.T) {
+	actuator := &recorder{}
+	run(t, actuator, func(c *agent.Config) { c.MaxChangesPerMinute = 2 }, func(t *testing.T, s *server, _ *agent.Agent) {
+		for i := range int64(10) {
+			s.recommend(advice(fmt.Sprintf("prod/%d", i), i+1, 2000, 1000))
+		}
+		require.Len(t, actuator.taken(), 2)
+		killed := advice("prod/9", 11, 2000, 2000)
+		killed.Target.MemoryBytes *= 2
+		killed.Reasons = []*tidemarkv1.Reason{{Code: "KILLED_FOR_MEMORY"}}
+		s.recommend(killed)
+		require.Equal(t, []string{"prod/9"}, actuator.services())
+	})
+}
+
 func TestARepeatDoesNotPassTheLimit(t *testing.T) {
 	actuator := &recorder{answer: func(*tidemarkv1.Recommendation) error { return errors.New("quota") }}
 	run(t, actuator, func(c *agent.Config) { c.MaxChangesPerMinute = 1 }, func(t *testing.T, s *server, _ *agent.Agent) {

@@ -61,6 +61,17 @@ func TestWhatAProgramIsTold(t *testing.T) {
 	}
 }
 
+func TestProgramIsToldLimitsAndWorkload(t *testing.T) {
+	r := advice("prod/a:proxy", 1, 1000, 2000)
+	r.TargetLimits = &tidemarkv1.Limits{MemoryBytes: 2 << 30}
+	r.Workload = &tidemarkv1.Workload{Namespace: "prod", Kind: "Deployment", Name: "a", Container: "proxy"}
+	script := `seq 10000 >&2; env | sed -n s/^TIDEMARK_TARGET_//p | sort | xargs >&2; exit 1`
+	_, err := (&agent.Exec{Command: []string{"sh", "-c", script}, Timeout: time.Minute}).Apply(t.Context(), r)
+	require.ErrorContains(t, err, "\nCONTAINER=proxy CPU_MILLIS=2000 KIND=Deployment MEMORY_BYTES=1073741824 MEMORY_LIMIT_BYTES=2147483648 "+
+		"NAMESPACE=prod SERVICE=prod/a:proxy WORKLOAD=a")
+	require.Less(t, len(err.Error()), 1000, "only the end of its output is kept")
+}
+
 func TestAProgramThatIsNotThere(t *testing.T) {
 	require.Error(t, (&agent.Exec{Command: []string{"no-such-program"}}).Check())
 }

@@ -7,6 +7,7 @@ import (
 	"net"
 	"strings"
 
+	"k8s.io/apimachinery/pkg/util/validation"
 	kubernetesclient "k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/clientcmd"
 
@@ -40,6 +41,11 @@ annotation tidemark.dev/opt-out excludes a workload. See examples/kubernetes for
 func (c *agentKubernetesCmd) Validate() error {
 	if strings.Count(c.Workload, "/") != 1 {
 		return fmt.Errorf("--workload: write a namespace and a name, such as {tenant}/{name}-db, not %q", c.Workload)
+	}
+	for _, namespace := range c.Namespace {
+		if problems := validation.IsDNS1123Label(namespace); len(problems) > 0 {
+			return fmt.Errorf("--namespace: %q is not the name of a namespace: %s", namespace, strings.Join(problems, "; "))
+		}
 	}
 	return nil
 }

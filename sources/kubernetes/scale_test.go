@@ -3,10 +3,14 @@ package kubernetes_test
 import (
 	"fmt"
 	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -16,6 +20,7 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/rest"
 )
 
 const (
@@ -63,16 +68,54 @@ func TestTenThousandPodsNeedAtMost300MB(t *testing.T) {
 				assert.Len(c, services, scalePods/scaleReplicas*scaleContainers)
 			}, 5*time.Minute, 5*time.Second)
 
-			status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", source.Process.Pid))
-			require.NoError(t, err)
-			_, peak, _ := strings.Cut(string(status), "VmHWM:")
-			var kibibytes int
-			_, err = fmt.Sscan(peak, &kibibytes)
-			require.NoError(t, err)
+			kibibytes := peakKibibytes(t, source)
 			t.Logf("peak RSS: %d MB; CPU usage of all containers after %s", kibibytes*1024/1e6, time.Since(began).Round(time.Second))
 			assert.LessOrEqual(t, kibibytes*1024, 300_000_000)
 		})
 	}
+	t.Run("idle agent", func(t *testing.T) { l.checkIdleAgent(t, binary) })
+}
+
+// checkIdleAgent runs an agent behind a proxy that counts its requests.
+func (l *lab) checkIdleAgent(t *testing.T, binary string) {
+	target, err := url.Parse(l.Config.Host)
+	require.NoError(t, err)
+	forward := httputil.NewSingleHostReverseProxy(target)
+	forward.Transport, err = rest.TransportFor(l.Config)
+	require.NoError(t, err)
+	var watches, calls atomic.Int64
+	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Query().Has("watch") {
+			watches.Add(1)
+		} else {
+			calls.Add(1)
+		}
+		forward.ServeHTTP(w, r)
+	}))
+	t.Cleanup(proxy.Close)
+	kubeconfig := filepath.Join(t.TempDir(), "kubeconfig")
+	const text = "current-context: c\ncontexts: [{name: c, context: {cluster: c}}]\nclusters: [{name: c, cluster: {server: %q}}]"
+	require.NoError(t, os.WriteFile(kubeconfig, fmt.Appendf(nil, text, proxy.URL), 0o600))
+
+	agent := exec.CommandContext(t.Context(), binary, "agent", "kubernetes", "--kubeconfig", kubeconfig, "--server", l.stack.Addr)
+	agent.Stderr = t.Output()
+	require.NoError(t, agent.Start())
+	t.Cleanup(func() { _ = agent.Wait() })
+	require.Eventually(t, func() bool { return watches.Load() >= 3 }, time.Minute, time.Second)
+	atStart := calls.Swap(0)
+	time.Sleep(time.Minute)
+	t.Logf("peak RSS: %d MB; %d calls at the start, %d watches", peakKibibytes(t, agent)*1024/1e6, atStart, watches.Load())
+	assert.Zero(t, calls.Load())
+}
+
+func peakKibibytes(t *testing.T, program *exec.Cmd) int {
+	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", program.Process.Pid))
+	require.NoError(t, err)
+	_, peak, _ := strings.Cut(string(status), "VmHWM:")
+	var kibibytes int
+	_, err = fmt.Sscan(peak, &kibibytes)
+	require.NoError(t, err)
+	return kibibytes
 }
 
 func largeContainerID(pod, container int) string { return fmt.Sprintf("%060d%04d", pod, container) }

@@ -92,6 +92,17 @@ func TestScaleDownNeedsTheEvaluatedSize(t *testing.T) {
 	l.requireSize(2, resources("1", "1Gi", "2", "1Gi"))
 }
 
+func TestPersonsResizeBeatsAnOlderRecommendation(t *testing.T) {
+	t.Parallel()
+	s := newLab(t).newSite().start()
+	s.addStatefulSet(1, nil)
+	r := s.memoryAdvice("db", 2048, 4096)
+	s.resizeByHand("db-0", "3Gi")
+	s.events <- r
+	require.EqualValues(t, 3<<30, s.awaitApplied().GetSize().GetMemoryBytes())
+	require.Equal(t, []int64{3072}, s.memory("db"))
+}
+
 func TestOnlyScaleUpsPassAnotherContainersResize(t *testing.T) {
 	t.Parallel()
 	l := newLab(t)

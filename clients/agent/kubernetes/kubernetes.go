@@ -97,12 +97,16 @@ func (c *change) apply(ctx context.Context) (*tidemarkv1.Size, *tidemarkv1.Limit
 		return nil, nil, fmt.Errorf("%s: %w", c.workload, err)
 	}
 	size := &tidemarkv1.Size{CpuMillis: r.GetTarget().GetCpuMillis(), MemoryBytes: r.GetTarget().GetMemoryBytes(), Replicas: c.workload.replicas}
-	for i := range c.pods {
-		if has := c.resourcesOf(&c.pods[i]); hasSize(has, size) {
-			return size, limitsOf(has), nil
-		}
+	if len(c.pods) == 0 || c.DryRun {
+		return size, nil, nil
 	}
-	return size, nil, nil
+	pod := c.findPod(func(pod *corev1.Pod) bool { return hasSize(c.resourcesOf(pod), size) })
+	if pod == nil { // somebody else's size was left alone
+		pod = &c.pods[0]
+		size = sizeOf(c.resourcesOf(pod))
+		size.Replicas = c.workload.replicas
+	}
+	return size, limitsOf(c.resourcesOf(pod)), nil
 }
 
 // Size returns what a service has, or nil if it has no pods. If its pods differ, it has what the smallest one has.

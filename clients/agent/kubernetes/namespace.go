@@ -2,7 +2,9 @@ package kubernetes
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"net/url"
 	"slices"
 	"strings"
 	"sync"
@@ -211,7 +213,9 @@ func (k *Controller) reportingErrors(subject string, source *cache.ListWatch) *c
 		WatchFuncWithContext: func(ctx context.Context, options metav1.ListOptions) (watch.Interface, error) {
 			watcher, err := source.WatchWithContext(ctx, options)
 			var problem error
-			if err != nil && !apierrors.IsInvalid(err) { // which only says that the API server cannot stream lists
+			if withURL, ok := errors.AsType[*url.Error](err); ok { // the same text for all watches, so that it is listed once
+				problem = fmt.Errorf("cannot reach the Kubernetes API server: %w", withURL.Err)
+			} else if err != nil && !apierrors.IsInvalid(err) { // which only says that the API server cannot stream lists
 				problem = fmt.Errorf("watch %s: %w", subject, err)
 			}
 			k.options.Monitor.SetProblem(subject, problem)

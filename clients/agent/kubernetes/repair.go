@@ -31,7 +31,7 @@ func (c *change) needsRepair(pod *corev1.Pod) bool {
 	status := c.statusOf(pod)
 	_, isStale := c.staleCgroup(pod)
 	if status.State.Running != nil {
-		return isStale && !isResizing(pod) && !(isReady(pod) && restartsForMemory(c.containerOf(pod)))
+		return isStale && !isResizing(pod) && (!isReady(pod) || !restartsForMemory(c.containerOf(pod)))
 	}
 	return isStale && !killTime(status).IsZero()
 }

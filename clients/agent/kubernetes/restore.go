@@ -38,7 +38,7 @@ func (c *change) failure() *kube.Failure {
 // checkFailure returns an error if resources go at least as far as a size that was taken back.
 func (c *change) checkFailure(gets corev1.ResourceRequirements) error {
 	failure := c.failure()
-	if failure == nil {
+	if failure == nil || sizeText(failure.Size) == sizeText(c.note.Size) {
 		return nil
 	}
 	for _, name := range sizes {

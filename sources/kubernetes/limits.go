@@ -25,7 +25,7 @@ type limitHistory struct {
 
 // revision is the memory limits that a pod was given at once. They include nudges, which tell revisions apart in the cgroup.
 type revision struct {
-	since      time.Time
+	since      time.Time // it was not in force before
 	containers []int64
 	pod        int64
 	confirmed  time.Time // when the source learned that it reached the pod's cgroup; zero if it has not
@@ -57,6 +57,9 @@ func (h *limitHistory) confirmReported(p *pod, now time.Time) {
 	for i, r := range slices.Backward(h.revisions) {
 		if slices.EqualFunc(r.containers, p.containers, func(limit int64, c container) bool { return limit == c.reported.MemoryLimit }) {
 			h.revisions[i].confirmed = now
+			if r.since.After(now) {
+				h.revisions[i].since = now
+			}
 			return
 		}
 	}

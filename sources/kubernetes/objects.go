@@ -45,9 +45,10 @@ type container struct {
 
 	reported    kube.Resources // from the status, or the spec if that has none
 	memoryLimit int64          // from the spec, unless the kubelet has deferred or refused it
-	isActuating bool           // the kubelet has allocated the memory in the spec, and applies it in this very sync
-	running     run            // zero while it is down
-	kills       []run          // oldest first
+	hasStarted  bool
+	isActuating bool  // the kubelet has allocated the memory in the spec, and applies it in this very sync
+	running     run   // zero while it is down
+	kills       []run // oldest first
 }
 
 // run is one start of a container. Its times are whole seconds of the node's clock.
@@ -235,6 +236,7 @@ func (c *container) setStatus(status *corev1.ContainerStatus) {
 	if status.Resources != nil && len(status.Resources.Requests) > 0 {
 		c.reported = toResources(status.Resources)
 	}
+	c.hasStarted = status.ContainerID != ""
 	c.isActuating = status.AllocatedResources.Memory().Value() == c.MemoryRequest && c.reported.MemoryRequest != c.MemoryRequest
 	if running := status.State.Running; running != nil {
 		c.running = run{id: status.ContainerID, started: running.StartedAt.Time}

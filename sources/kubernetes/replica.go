@@ -61,6 +61,7 @@ func (r *replica) update(p *pod, now time.Time) []*signal {
 	if p.memoryLimit != previous.memoryLimit { // to see soon whether the resize takes
 		r.attentiveUntil = now.Add(2 * slowResize)
 	}
+	r.postponeResize(previous, now)
 	r.confirmResizes(previous, now)
 	var signals []*signal
 	for i, c := range p.containers {
@@ -82,6 +83,25 @@ func (r *replica) update(p *pod, now time.Time) []*signal {
 	}
 	r.sawEviction = !p.evicted.IsZero()
 	return signals
+}
+
+// postponeResize dates the latest resize later if a new status shows that the kubelet is behind. The container may be dead
+// already, and the pod's cgroup still get the new limit afterwards.
+func (r *replica) postponeResize(previous *pod, now time.Time) {
+	latest := r.limits.latest()
+	if len(r.limits.revisions) == 1 {
+		return
+	}
+	for i, c := range r.containers {
+		before, isRunning := previous.containers[i], c.running != run{}
+		isNews := c.running != before.running || c.isActuating != before.isActuating
+		switch {
+		case isRunning && isNews && kube.WithoutNudges(c.reported.MemoryLimit) < kube.WithoutNudges(latest.containers[i]):
+			latest.since = now.Add(slowResize)
+		case !isRunning && c.hasStarted && !before.hasStarted: // the kubelet finishes creating a container with the old spec
+			latest.since = now
+		}
+	}
 }
 
 // confirmResizes looks for a resize of the memory of any running container, with which the pod's cgroup takes all limits.

@@ -88,6 +88,33 @@ func TestKillNeverCountsAtALaterLimit(t *testing.T) {
 	l.wantSamples("prod/db", kills, 128*mib, 1)
 }
 
+func TestFirstRunOfAPodThatWasResizedWhileStartingHasTheOldLimit(t *testing.T) {
+	for name, isSeenRunning := range map[string]bool{"seen running": true, "seen only dead": false} {
+		t.Run(name, func(t *testing.T) {
+			l := newLab(t)
+			l.addStatefulSet("db")
+			l.start()
+			l.wantMemory("prod/db", 128*mib)
+			l.resize("tidemark-agent", 192*mib)
+			l.setPodCgroup(192 * mib)
+			time.Sleep(1500 * time.Millisecond) // kills are dated in seconds
+			now := time.Now()
+			if isSeenRunning {
+				l.setStatus(func(pod *corev1.Pod) {
+					status := running("a", now)
+					status.Name, status.Resources = "db", new(container("db", 128*mib).Resources)
+					status.AllocatedResources = pod.Spec.Containers[0].Resources.Requests
+					pod.Status.ContainerStatuses = []corev1.ContainerStatus{status}
+				})
+			}
+			l.setStates(killed("a", now, now))
+			l.wantSamples("prod/db", kills, 128*mib)
+			l.setStates(killed("b", in(10), in(10)))
+			l.wantSamples("prod/db", kills, 128*mib, 192*mib)
+		})
+	}
+}
+
 func TestDeferredResizeChangesNeitherSizeNorLimit(t *testing.T) {
 	l := newRunningLab(t)
 	l.resize("tidemark-agent", 192*mib)

@@ -65,25 +65,35 @@ func (s scrape) container(id string) *measurement {
 
 // parseScrape reads the response of /metrics/cadvisor. A measurement without a timestamp is from now.
 func parseScrape(body io.Reader, now time.Time) (scrape, error) {
-	// Most of a response is other series, and the parser would keep them all in memory.
-	var wanted bytes.Buffer
+	// The parser keeps all its input in memory, several times as large, so it gets only the wanted lines, a few at a time.
+	const chunkBytes = 32 << 10
+	result := scrape{}
+	var chunk bytes.Buffer
 	lines := bufio.NewScanner(body)
 	for lines.Scan() {
 		if name, _, _ := bytes.Cut(lines.Bytes(), []byte("{")); series[string(name)] != nil {
-			wanted.Write(lines.Bytes())
-			wanted.WriteByte('\n')
+			chunk.Write(lines.Bytes())
+			chunk.WriteByte('\n')
+		}
+		if chunk.Len() >= chunkBytes {
+			if err := result.add(&chunk, now); err != nil {
+				return nil, err
+			}
 		}
 	}
 	if err := lines.Err(); err != nil {
 		return nil, err
 	}
-	parser := expfmt.NewTextParser(model.UTF8Validation)
-	families, err := parser.TextToMetricFamilies(&wanted)
-	if err != nil {
-		return nil, err
-	}
+	return result, result.add(&chunk, now)
+}
 
-	result := scrape{}
+// add reads lines of series to their end.
+func (s scrape) add(lines io.Reader, now time.Time) error {
+	parser := expfmt.NewTextParser(model.UTF8Validation)
+	families, err := parser.TextToMetricFamilies(lines)
+	if err != nil {
+		return err
+	}
 	for name, set := range series {
 		for _, metric := range families[name].GetMetric() {
 			id, value := "", metric.GetUntyped().GetValue()
@@ -96,16 +106,16 @@ func parseScrape(body io.Reader, now time.Time) (scrape, error) {
 			if id == "" || !isValid {
 				continue
 			}
-			if result[id] == nil {
-				result[id] = &measurement{time: now}
+			if s[id] == nil {
+				s[id] = &measurement{time: now}
 			}
-			set(result[id], value)
+			set(s[id], value)
 			if name == workingSetSeries && metric.GetTimestampMs() > 0 {
-				result[id].time = time.UnixMilli(metric.GetTimestampMs())
+				s[id].time = time.UnixMilli(metric.GetTimestampMs())
 			}
 		}
 	}
-	return result, nil
+	return nil
 }
 
 // cgroupOwner returns the ID of the container or the UID of the pod that a cgroup belongs to. With the cgroupfs driver, their

@@ -184,7 +184,7 @@ const (
 )
 
 // MemoryAt returns the memory that the replica could use when it sent the signal: its limit if that is known, and otherwise its
-// request. That is what the signal says, if the service has had that, or up to twice as much as we know of. Some exporters send
+// request. That is what the signal says, if the service has had that, or could plausibly have had it. Some exporters send
 // something else, such as what was used. Then it is the smallest size of the last 15 minutes, as not all replicas get a new size
 // at once. A signal never counts at a limit that the service only got later.
 func (h *History) MemoryAt(signal Signal) int64 {
@@ -209,10 +209,11 @@ func (h *History) MemoryAt(signal Signal) int64 {
 	if smallest == math.MaxInt64 { // its size then is not known
 		smallest = h.capacity(size.Memory)
 	}
-	if h.Limits.Known && signal.MemoryBytes < leastLimit {
-		return smallest
+	isPlausible := smallest == 0 || signal.MemoryBytes > smallest && signal.MemoryBytes <= 2*smallest
+	if h.Limits.Known { // a size is recorded when all replicas have it, and one may be several raises ahead
+		isPlausible = signal.MemoryBytes >= leastLimit && (smallest == 0 || signal.MemoryBytes <= maxGrowth*smallest)
 	}
-	if smallest == 0 || (signal.MemoryBytes > smallest || h.Limits.Known) && signal.MemoryBytes <= 2*smallest {
+	if isPlausible {
 		return signal.MemoryBytes
 	}
 	return smallest

@@ -249,3 +249,14 @@ func TestNewPodAtTheTemplatesSizeIsNoScaleDown(t *testing.T) {
 		require.EqualValues(t, 128, c.apply(), "%q: %v", origin, c.decide().Reasons)
 	}
 }
+
+func TestCrashLoopIsRescuedWhileAnotherReplicaKeepsTheOldSize(t *testing.T) {
+	c := newContainer(128, 128)
+	limit := 128 * mib
+	for _, want := range []int64{192, 384, 768, 1024, 1024} {
+		c.wait(time.Minute)
+		c.killAt(limit)
+		limit = c.decide().TargetLimits.MemoryBytes
+		require.Equal(t, want*mib, limit)
+	}
+}

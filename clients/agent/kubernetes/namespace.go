@@ -60,7 +60,7 @@ type namespace struct {
 }
 
 // follow makes sure that a namespace is watched.
-func (k *Controller) follow(name string) *namespace {
+func (k *Controller) follow(name string) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.namespaces[name] == nil {
@@ -70,7 +70,6 @@ func (k *Controller) follow(name string) *namespace {
 		default:
 		}
 	}
-	return k.namespaces[name]
 }
 
 // namespace returns nil for one that is not followed.

@@ -87,8 +87,7 @@ func (c *change) noteResize(ctx context.Context, pod *corev1.Pod, from corev1.Re
 	default:
 		note.Size = has
 	}
-	hasFailed := c.checkFailure(note.Size) != nil
-	if hasFailed || sameSize(note.Size, before) {
+	if c.hasFailed(note.Size) || sameSize(note.Size, before) {
 		return nil
 	}
 	// A size that no node has granted yet has not run.

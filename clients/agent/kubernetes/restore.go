@@ -35,19 +35,19 @@ func (c *change) failure() *kube.Failure {
 	return c.note.Failure
 }
 
-// checkFailure returns an error if resources go at least as far as a size that was taken back.
-func (c *change) checkFailure(gets corev1.ResourceRequirements) error {
+// hasFailed reports whether resources go at least as far as a size that was taken back.
+func (c *change) hasFailed(gets corev1.ResourceRequirements) bool {
 	failure := c.failure()
 	if failure == nil || sizeText(failure.Size) == sizeText(c.note.Size) {
-		return nil
+		return false
 	}
 	for _, name := range sizes {
 		failed, wanted := requestOf(failure.Size, name), requestOf(gets, name)
 		if direction := failed.Cmp(requestOf(c.note.Size, name)); direction != 0 && wanted.Cmp(failed) == -direction {
-			return nil
+			return false
 		}
 	}
-	return c.failureError()
+	return true
 }
 
 func (c *change) failureError() error {

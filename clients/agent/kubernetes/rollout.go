@@ -27,8 +27,8 @@ func (c *change) rollOut(ctx context.Context, reason string) error {
 		return refuse("its pods cannot be resized in place (%s), and the container %s is not in its template", reason, c.container)
 	}
 	gets := c.templateSize()
-	if err := c.checkFailure(gets); err != nil {
-		return err
+	if c.hasFailed(gets) {
+		return c.failureError()
 	}
 	isDone := sameSize(c.templateContainer().Resources, gets)
 	if isDone {

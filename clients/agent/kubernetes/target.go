@@ -138,5 +138,8 @@ func (c *change) checkScaleDown() error {
 		return wait(later, "it is not scaled down, as the pod %s (%s) does not have the requests and limits that were evaluated",
 			odd.Name, describeSize(c.resourcesOf(odd)))
 	}
-	return c.checkFailure(resized(c.resourcesOf(shrinking), r.GetTarget(), r.GetTargetLimits()))
+	if c.hasFailed(resized(c.resourcesOf(shrinking), r.GetTarget(), r.GetTargetLimits())) {
+		return c.failureError()
+	}
+	return nil
 }

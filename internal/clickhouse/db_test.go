@@ -156,6 +156,10 @@ func TestQueriesMayEndAtAnyMoment(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Duration(i)*10*time.Microsecond)
 		_, _ = db.Health(ctx) // with -race this sees who touches a connection that was given back
 		cancel()
+		ctx, cancel = context.WithTimeout(t.Context(), time.Duration(i)*50*time.Microsecond)
+		_ = db.SaveComponent(ctx, &tidemarkv1.Component{Name: "a"})
+		_, _ = db.Components(ctx)
+		cancel()
 	}
 	_, err := db.Health(t.Context())
 	require.NoError(t, err)

@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/ClickHouse/ch-go"
-	chgo "github.com/ClickHouse/clickhouse-go/v2"
+	"github.com/ClickHouse/clickhouse-go/v2/lib/driver"
 )
 
 // ExecOnEveryConnection opens all connections and runs a statement on each.
@@ -19,15 +19,43 @@ func (db *DB) ExecOnEveryConnection(ctx context.Context, sql string) error {
 			return err
 		}
 	}
-	// clickhouse-go has no way to address a connection, so it gets only one.
-	if err := db.pool.Close(); err != nil {
+	db.pool = preparedPool{db.pool, db, sql}
+	return nil
+}
+
+// preparedPool runs each query on a new connection, after a statement. clickhouse-go has no hook for new connections.
+type preparedPool struct {
+	driver.Conn
+	db        *DB
+	statement string
+}
+
+func (p preparedPool) use(ctx context.Context, query func(driver.Conn) error) error {
+	pool, err := p.db.openPool()
+	if err != nil {
 		return err
 	}
-	var err error
-	if db.pool, err = chgo.Open(&chgo.Options{Addr: db.config.Addr, MaxOpenConns: 1, MaxIdleConns: 1, DialStrategy: db.dialPool}); err != nil {
+	defer pool.Close() // the connection stays open until its query ends
+	if err := pool.Exec(ctx, p.statement); err != nil {
 		return err
 	}
-	return db.pool.Exec(ctx, sql)
+	return query(pool)
+}
+
+func (p preparedPool) Query(ctx context.Context, sql string, args ...any) (rows driver.Rows, err error) {
+	err = p.use(ctx, func(pool driver.Conn) (err error) {
+		rows, err = pool.Query(ctx, sql, args...)
+		return err
+	})
+	return rows, err
+}
+
+func (p preparedPool) PrepareBatch(ctx context.Context, sql string, options ...driver.PrepareBatchOption) (batch driver.Batch, err error) {
+	err = p.use(ctx, func(pool driver.Conn) (err error) {
+		batch, err = pool.PrepareBatch(ctx, sql, options...)
+		return err
+	})
+	return batch, err
 }
 
 // Exec runs a statement as a migration does.

@@ -93,7 +93,7 @@ func killedRedisIsPatchedAtOnce(t *testing.T, s *scenario) {
 		require.NoError(t, db.fill(0, data))
 		db.requireHolds(data)
 	}
-	require.Equal(t, 2, db.requireHolds(data).kills)
+	require.EqualValues(t, 2, s.awaitPod("the pod runs", pod.isRunning).container("db").RestartCount)
 }
 
 func growingRedisIsNeverKilled(t *testing.T, s *scenario) {
@@ -123,7 +123,7 @@ func crashLoopIsRescued(t *testing.T, s *scenario) {
 	requireRescue(t, s, 128, 3*time.Minute)
 }
 
-// On hardware a container may die before anybody has seen it run. Under emulation only a tiny one is that fast.
+// This container dies before anybody has seen it run.
 func fastCrashLoopIsRescued(t *testing.T, s *scenario) {
 	s.upKubernetes("--policy", writeFile(t, s.dir, "policy.yaml", "defaults: {min: {memory: 4Mi}, step: {memory: 4Mi}}"))
 	s.startAgent()
@@ -133,13 +133,14 @@ func fastCrashLoopIsRescued(t *testing.T, s *scenario) {
 func prometheusAloneRescuesCrashLoop(t *testing.T, s *scenario) {
 	s.up("--prometheus-url", s.cluster.startPrometheus(t))
 	s.startAgent()
-	requireRescue(t, s, 128, patience)
+	requireRescue(t, s, 128, 2*patience) // each raise waits for several scrapes
 }
 
 // requireRescue creates a pod that needs three times its limit to start.
 func requireRescue(t *testing.T, s *scenario, limit int, within time.Duration) {
 	created := time.Now()
 	s.create("StatefulSet", 1, hog("db", 3*limit, memory(limit, limit)))
+	s.first("the pod is patched", func(p pod) bool { return p.limit() > limit })
 	since, got := s.awaitHolds("db", 3*limit)
 	measured(t, fmt.Sprintf("creation to running with %dMi", got), since.Sub(created), within)
 }
@@ -150,7 +151,7 @@ func leakStopsAtEightTimes(t *testing.T, s *scenario) {
 	s.startAgent()
 	created := time.Now()
 	s.create("StatefulSet", 1, hog("db", 100*limit, memory(limit, limit)))
-	s.awaitLimitAbove("db", 8*limit-1)
+	s.awaitPod("it has used up eight times its limit", func(p pod) bool { return p.limit() >= 8*limit && s.peak(p) >= 8*limit })
 	await(t, "the service is LIMITED", func() bool { return strings.Contains(s.mustTidemark("list", "--state=LIMITED"), s.service) })
 	await(t, "status fails and names the service", func() bool {
 		_, err := s.tidemark("status")
@@ -177,7 +178,8 @@ func onlyKilledSidecarGetsMore(t *testing.T, s *scenario) {
 	measured(t, fmt.Sprintf("need to running with %dMi", limit), since.Sub(begin), patience)
 	require.Equal(t, 256, s.cgroup(before, "db").limit, "the neighbour runs on with its limit")
 	for _, p := range s.pods.all() {
-		require.Equal(t, before.Spec.Containers[0].Resources, p.Spec.Containers[0].Resources)
+		require.Equal(t, 256, p.request())
+		require.Equal(t, 256, p.limit())
 	}
 	require.Contains(t, s.mustTidemark("list"), s.service+":proxy")
 
@@ -196,10 +198,10 @@ func burstableLimitStaysModest(t *testing.T, s *scenario) {
 	s.awaitHolds("db", 400)
 	s.need("db.once", 600)
 	s.awaitLimitAbove("db", 512)
-	s.awaitPod("the request covers the usage", func(p pod) bool { return mebibytes(p.Spec.Containers[0].Resources.Requests) >= 400 })
+	s.awaitPod("the request covers the usage", func(p pod) bool { return p.request() >= 400 })
 	time.Sleep(30 * time.Second)
 	p, limit := s.awaitLimitAbove("db", 512)
-	t.Logf("measured: request %dMi, limit %dMi", mebibytes(p.Spec.Containers[0].Resources.Requests), limit)
+	t.Logf("measured: request %dMi, limit %dMi", p.request(), limit)
 	require.NotZero(t, s.cgroup(p, "db").kills)
 	require.Less(t, max(limit, p.limit()), 800)
 }

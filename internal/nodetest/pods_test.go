@@ -25,6 +25,8 @@ type pod struct {
 // limit returns the memory limit in the spec of the first container, in whole MiB, which leaves out the agent's nudges.
 func (p pod) limit() int { return mebibytes(p.Spec.Containers[0].Resources.Limits) }
 
+func (p pod) request() int { return mebibytes(p.Spec.Containers[0].Resources.Requests) }
+
 func mebibytes(resources corev1.ResourceList) int { return int(resources.Memory().Value() >> 20) }
 
 func (p pod) container(name string) corev1.ContainerStatus {

@@ -84,16 +84,24 @@ func (s *scenario) cgroup(p pod, container string) cgroup {
 		return cgroup{}
 	}
 	// Only built-in commands: starting a process is slow on the emulated CPU.
-	answer := s.cluster.shell(s.t, fmt.Sprintf(`cd /sys/fs/cgroup/kubepods/burstable/pod%s && read pod <memory.max && `+
+	answer := s.cluster.shell(s.t, fmt.Sprintf(`cd %s && read pod <memory.max && `+
 		`read own <%s/memory.max && read _ anon <%[2]s/memory.stat && `+
 		`while read event count; do [ $event = oom_kill ] && echo $pod $own $anon $count; done <memory.events`,
-		p.UID, strings.TrimPrefix(status.ContainerID, "containerd://")))
+		p.cgroupDir(), strings.TrimPrefix(status.ContainerID, "containerd://")))
 	var podLimit, ownLimit, used, kills int
 	if _, err := fmt.Sscan(answer, &podLimit, &ownLimit, &used, &kills); err != nil {
 		return cgroup{} // it has just exited
 	}
 	return cgroup{limit: min(podLimit, ownLimit) >> 20, used: used >> 20, kills: kills}
 }
+
+// peak returns the most memory that a pod has used, or 0 before it has a cgroup.
+func (s *scenario) peak(p pod) int {
+	bytes, _ := strconv.Atoi(s.cluster.shell(s.t, "read peak <"+p.cgroupDir()+"/memory.peak; echo -n $peak"))
+	return bytes >> 20
+}
+
+func (p pod) cgroupDir() string { return "/sys/fs/cgroup/kubepods/burstable/pod" + string(p.UID) }
 
 // awaitLimitAbove waits until the kernel allows a running container more than the amount.
 func (s *scenario) awaitLimitAbove(container string, amount int) (p pod, limit int) {

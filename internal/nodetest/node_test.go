@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidemark-project/tidemark/clients/tidemark"
@@ -277,11 +278,10 @@ func replicasScaleDownOneAtATime(t *testing.T, s *scenario) {
 	s.create("StatefulSet", replicas, hog("db", uses, memory(limit, limit)))
 	s.awaitPod("the last replica runs", func(p pod) bool { return p.Name == "db-2" && p.isRunning() })
 	before := s.pods.live()
-	seedHistory(t, s, replicas, limit, uses)
+	seedHistory(t, s, &tidemarkv1.Size{CpuMillis: 50, MemoryBytes: limit << 20, Replicas: replicas}, uses)
 	start(t, s.dir, "source", slices.Concat([]string{*binary, "source", "kubernetes", "--server", s.server}, s.sourceFlags())...)
-	await(t, "the source has found the workload", func() bool { return strings.Contains(s.mustTidemark("list", "--output=json"), "StatefulSet") })
+	s.awaitWorkload()
 	s.startAgent()
-	s.mustTidemark("evaluate", s.service)
 
 	begin := s.first("a pod is patched", func(p pod) bool { return p.limit() < limit })
 	for _, p := range before {
@@ -302,19 +302,19 @@ func replicasScaleDownOneAtATime(t *testing.T, s *scenario) {
 }
 
 // seedHistory writes a week of steady usage.
-func seedHistory(t *testing.T, s *scenario, replicas int32, limit, uses int64) {
+func seedHistory(t *testing.T, s *scenario, size *tidemarkv1.Size, uses int64) {
 	client, err := tidemark.NewClient(s.server, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	require.NoError(t, err)
 	defer client.Close()
 	const slot = 10 * time.Minute
 	begin := time.Now().Add(-7 * 24 * time.Hour).Truncate(slot)
 	sizes, err := client.WriteSizes(t.Context(), &tidemarkv1.WriteSizesRequest{Allocations: []*tidemarkv1.Allocation{{
-		Service: s.service, ChangeTime: timestamppb.New(begin),
-		Size: &tidemarkv1.Size{CpuMillis: 50, MemoryBytes: limit << 20, Replicas: replicas},
+		Service: s.service, ChangeTime: timestamppb.New(begin), Size: size,
 	}}})
 	require.NoError(t, err)
 	require.Empty(t, sizes.GetRejections())
 
+	replicas := size.GetReplicas()
 	var slots []*tidemarkv1.UsageSlot
 	for at := begin; time.Since(at) > slot; at = at.Add(slot) {
 		slots = append(slots, &tidemarkv1.UsageSlot{
@@ -328,13 +328,15 @@ func seedHistory(t *testing.T, s *scenario, replicas int32, limit, uses int64) {
 }
 
 func missingRequestsAreExplained(t *testing.T, s *scenario) {
-	s.upKubernetes("--period=10s")
+	s.upKubernetes()
 	s.startAgent()
+	seedHistory(t, s, &tidemarkv1.Size{Replicas: 1}, 100)
 	before := s.run("Deployment", hog("db", 100, "{}"))
-	await(t, "there is a recommendation, and a reason why it is not applied", func() bool {
-		answer := s.mustTidemark("get", s.service, "--output=json")
-		return strings.Contains(answer, "NO_REQUEST") && strings.Contains(answer, fmt.Sprint(128<<20))
-	})
+	s.awaitWorkload()
+	var answer tidemarkv1.Recommendation
+	require.NoError(t, protojson.Unmarshal([]byte(s.mustTidemark("get", s.service, "--output=json")), &answer))
+	require.EqualValues(t, 128<<20, answer.GetRecommended().GetMemoryBytes())
+	require.Contains(t, fmt.Sprint(answer.GetReasons()), "NO_REQUEST")
 	time.Sleep(5 * time.Second) // for a change that must not come
 	for _, p := range s.pods.all() {
 		require.Equal(t, before.UID, p.UID)

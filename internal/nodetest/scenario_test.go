@@ -177,6 +177,14 @@ func (s *scenario) isListed() bool {
 	return slices.Contains(strings.Fields(s.mustTidemark("list")), s.service)
 }
 
+// awaitWorkload waits until the source has reported a service that the server may know already from its history.
+func (s *scenario) awaitWorkload() {
+	await(s.t, "the source has found the workload", func() bool {
+		answer, _ := s.tidemark("evaluate", s.service, "--output=json") // fails while the service is unknown
+		return strings.Contains(answer, `"workload"`)
+	})
+}
+
 func awaitHTTP(t *testing.T, url string) {
 	t.Helper()
 	client := http.Client{Timeout: 10 * time.Second}

@@ -16,7 +16,7 @@ const kills = clickhouse.MetricMemoryKill
 
 var hourAgo = time.Now().Add(-time.Hour)
 
-func in(seconds time.Duration) time.Time { return time.Now().Add(seconds * time.Second) }
+func in(seconds int) time.Time { return time.Now().Add(time.Duration(seconds) * time.Second) }
 
 // newRunningLab starts a source for the service prod/db, which has run for an hour with 128 MiB.
 func newRunningLab(t *testing.T, sidecars ...corev1.Container) *lab {
@@ -129,7 +129,7 @@ func TestDeferredResizeChangesNeitherSizeNorLimit(t *testing.T) {
 func TestStartErrorsAndEvictionsForMemory(t *testing.T) {
 	l := newRunningLab(t)
 	for i, message := range []string{"no such file", "container init was OOM-killed (memory limit too low?)"} {
-		failed := killed("b", time.Unix(0, 0), in(time.Duration(i)))
+		failed := killed("b", time.Unix(0, 0), in(i))
 		failed.State.Terminated.Reason, failed.State.Terminated.Message = "StartError", message
 		l.setStates(failed)
 	}
@@ -143,7 +143,7 @@ func TestStartErrorsAndEvictionsForMemory(t *testing.T) {
 func TestKillsOfChildProcessesCountOnce(t *testing.T) {
 	l := newRunningLab(t)
 	for i, events := range []float64{3, 3, 4, 4, 5} { // three before the source started, a child, the container
-		l.measure(in(time.Duration(10*i-50)), map[string]float64{"memory_rss": mib, "memory_working_set_bytes": mib, "oom_events_total": events})
+		l.measure(in(10*i-50), map[string]float64{"memory_rss": mib, "memory_working_set_bytes": mib, "oom_events_total": events})
 	}
 	l.wantSamples("prod/db", kills, 128*mib)
 	l.setStates(killed("a", hourAgo, in(0)))

@@ -292,6 +292,15 @@ func (l *lab) setStates(statuses ...corev1.ContainerStatus) {
 	})
 }
 
+// setResizing reports a container that still has some memory, while the kubelet has allocated that in the spec.
+func (l *lab) setResizing(status corev1.ContainerStatus, bytes int64) {
+	l.setStatus(func(pod *corev1.Pod) {
+		status.Name, status.Resources = "db", new(container("db", bytes).Resources)
+		status.AllocatedResources = pod.Spec.Containers[0].Resources.Requests
+		pod.Status.ContainerStatuses = []corev1.ContainerStatus{status}
+	})
+}
+
 func running(id string, since time.Time) corev1.ContainerStatus {
 	return corev1.ContainerStatus{
 		ContainerID: "containerd://" + id, State: corev1.ContainerState{Running: &corev1.ContainerStateRunning{StartedAt: metav1.NewTime(since)}},

@@ -26,6 +26,7 @@ type limitHistory struct {
 // revision is the memory limits that a pod was given at once. They include nudges, which tell revisions apart in the cgroup.
 type revision struct {
 	since      time.Time // it was not in force before
+	pending    time.Time // when a status last showed a running container without it
 	containers []int64
 	pod        int64
 	confirmed  time.Time // when the source learned that it reached the pod's cgroup; zero if it has not

@@ -96,8 +96,8 @@ func (r *replica) postponeResize(previous *pod, now time.Time) {
 		before, isRunning := previous.containers[i], c.running != run{}
 		isNews := c.running != before.running || c.isActuating != before.isActuating
 		switch {
-		case isRunning && isNews && kube.WithoutNudges(c.reported.MemoryLimit) < kube.WithoutNudges(latest.containers[i]):
-			latest.since = now.Add(slowResize)
+		case isRunning && isNews && c.reported.MemoryLimit < latest.containers[i]:
+			latest.pending, latest.since = now, now.Add(slowResize)
 		case !isRunning && c.hasStarted && !before.hasStarted: // the kubelet finishes creating a container with the old spec
 			latest.since = now
 		}
@@ -122,9 +122,10 @@ func (r *replica) confirmResizes(previous *pod, now time.Time) {
 // kill returns the signal for the end of a run. before is the container in the version of the pod that did not show it yet.
 func (r *replica) kill(container int, killed run, before *container) *signal {
 	kill := &signal{replica: r, container: container, metric: clickhouse.MetricMemoryKill, time: killed.finished}
-	// If the run was seen with the latest limit, there is no need to compare the node's clock with ours.
-	wasSeen := before.running.id == killed.id && before.running.started.Equal(killed.started)
-	if latest := r.limits.latest(); wasSeen && !latest.confirmed.IsZero() && latest.containers[container] == before.reported.MemoryLimit {
+	// A run that was seen with the latest limit had it, unless it was dead by then: the kubelet can take seconds to notice.
+	latest := r.limits.latest()
+	wasSeen := before.running.id == killed.id && before.running.started.Equal(killed.started) && killed.finished.After(latest.pending)
+	if wasSeen && !latest.confirmed.IsZero() && latest.containers[container] == before.reported.MemoryLimit {
 		kill.value = kube.WithoutNudges(before.reported.MemoryLimit)
 		return kill
 	}

@@ -100,12 +100,7 @@ func TestFirstRunOfAPodThatWasResizedWhileStartingHasTheOldLimit(t *testing.T) {
 			time.Sleep(1500 * time.Millisecond) // kills are dated in seconds
 			now := time.Now()
 			if isSeenRunning {
-				l.setStatus(func(pod *corev1.Pod) {
-					status := running("a", now)
-					status.Name, status.Resources = "db", new(container("db", 128*mib).Resources)
-					status.AllocatedResources = pod.Spec.Containers[0].Resources.Requests
-					pod.Status.ContainerStatuses = []corev1.ContainerStatus{status}
-				})
+				l.setResizing(running("a", now), 128*mib)
 			}
 			l.setStates(killed("a", now, now))
 			l.wantSamples("prod/db", kills, 128*mib)
@@ -113,6 +108,22 @@ func TestFirstRunOfAPodThatWasResizedWhileStartingHasTheOldLimit(t *testing.T) {
 			l.wantSamples("prod/db", kills, 128*mib, 192*mib)
 		})
 	}
+}
+
+func TestResizeOfAContainerThatIsAlreadyDeadCountsFromTheNextRun(t *testing.T) {
+	l := newRunningLab(t)
+	l.setStates(killed("a", hourAgo, in(0)))
+	l.resize("tidemark-agent", 192*mib)
+	l.resize("tidemark-agent", 192*mib+kube.NudgeBytes)
+	l.setPodCgroup(192*mib + kube.NudgeBytes)
+	time.Sleep(1500 * time.Millisecond) // kills are dated in seconds
+	died := time.Now()
+	l.setResizing(running("b", died), 192*mib)
+	l.setStates(running("b", died))
+	l.setStates(killed("b", died, died))
+	l.wantSamples("prod/db", kills, 128*mib, 128*mib)
+	l.setStates(killed("c", in(10), in(10)))
+	l.wantSamples("prod/db", kills, 128*mib, 128*mib, 192*mib)
 }
 
 func TestDeferredResizeChangesNeitherSizeNorLimit(t *testing.T) {

@@ -1,6 +1,7 @@
 package kubernetes
 
 import (
+	"slices"
 	"sync"
 	"time"
 
@@ -24,7 +25,8 @@ type cgroup struct {
 	version  string           // of the pod when it was last observed
 	limits   map[string]int64 // in force, by container
 	since    time.Time
-	restarts int32 // of all containers at that time
+	restarts int32 // of all containers; only the kill of a later run shows that the resize did not take
+	extraRun bool  // restarts has been moved on by a run
 	nudges   int
 	nudged   time.Time
 }
@@ -70,6 +72,10 @@ func (g *cgroups) update(old, pod *corev1.Pod) {
 		for name := range state.limits {
 			state.limits[name] = kube.WithoutNudges(grantedLimit(findStatus(pod, name)))
 		}
+	}
+	if !state.extraRun && diedDuringResize(old, pod) { // it may have taken, and one more run is cheaper than a new pod
+		state.extraRun = countRestarts(pod) > state.restarts
+		state.restarts = countRestarts(pod)
 	}
 	delete(g.stale, pod.UID)
 	for name, limit := range memoryLimits(pod) {
@@ -134,6 +140,15 @@ func resizedWhileRunning(old, pod *corev1.Pod) bool {
 		}
 	}
 	return false
+}
+
+// diedDuringResize reports whether one update of a pod shows both the end of a run and another limit.
+func diedDuringResize(old, pod *corev1.Pod) bool {
+	return slices.ContainsFunc(containersOf(&pod.Spec), func(container *corev1.Container) bool {
+		before, after := findStatus(old, container.Name), findStatus(pod, container.Name)
+		return before.State.Running != nil && after.State.Running == nil && after.RestartCount == before.RestartCount &&
+			grantedLimit(before) != grantedLimit(after)
+	})
 }
 
 func grantedLimit(status corev1.ContainerStatus) int64 {

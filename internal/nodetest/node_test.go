@@ -78,7 +78,7 @@ func killedRedisIsPatchedAtOnce(t *testing.T, s *scenario) {
 	db := s.runRedis(128)
 	limit, data := 128, 0
 	for _, kill := range []string{"first kill", "second kill"} {
-		before := s.awaitPod("the pod runs", pod.isRunning)
+		before := s.awaitPod("the pod runs with its size", func(p pod) bool { return p.isRunning() && !p.isResizing() })
 		require.Error(t, db.fill(data, limit+8), "more data than the limit kill Redis")
 		data = limit + 8
 

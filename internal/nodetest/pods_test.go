@@ -47,7 +47,7 @@ func (p pod) isRunning() bool {
 // isResizing reports whether the kubelet has yet to confirm the spec of the container db.
 func (p pod) isResizing() bool {
 	actual := p.container("db").Resources
-	return actual != nil && mebibytes(actual.Limits) != p.limit()
+	return actual != nil && !actual.Limits.Memory().Equal(*p.Spec.Containers[0].Resources.Limits.Memory())
 }
 
 // showsKillOf reports whether the pod says that a run of the container db was killed.

@@ -100,6 +100,8 @@ func (r *replica) postponeResize(previous *pod, now time.Time) {
 			latest.pending, latest.since = now, now.Add(slowResize)
 		case !isRunning && c.hasStarted && !before.hasStarted: // the kubelet finishes creating a container with the old spec
 			latest.since = now
+		case !isRunning && c.running != before.running && latest.since.After(now): // the next run may follow within a second
+			latest.since = now
 		}
 	}
 }

@@ -126,6 +126,18 @@ func TestResizeOfAContainerThatIsAlreadyDeadCountsFromTheNextRun(t *testing.T) {
 	l.wantSamples("prod/db", kills, 128*mib, 128*mib, 192*mib)
 }
 
+func TestRunRightAfterALateResizeHasTheNewLimit(t *testing.T) {
+	l := newRunningLab(t)
+	l.resize("tidemark-agent", 192*mib)
+	l.setPodCgroup(192 * mib)
+	died := time.Now()
+	l.setResizing(running("b", died), 128*mib)
+	l.setStates(killed("b", died, died))
+	l.wantSamples("prod/db", kills, 128*mib)
+	l.setStates(killed("c", in(2), in(2)))
+	l.wantSamples("prod/db", kills, 128*mib, 192*mib)
+}
+
 func TestDeferredResizeChangesNeitherSizeNorLimit(t *testing.T) {
 	l := newRunningLab(t)
 	l.resize("tidemark-agent", 192*mib)

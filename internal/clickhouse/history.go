@@ -203,18 +203,18 @@ func (h *histories) forgetOldChanges() {
 func (db *DB) readSignals(ctx context.Context, h *histories, names string) error {
 	// The inner query picks the first report of each signal that knows the limit.
 	sql := fmt.Sprintf(`SELECT service, metric_name, max(millis), toUnixTimestamp64Milli(max(arrived)),
-			arraySlice((maxMap([bytes], [millis]) AS by_limit).1, -%[1]d), arraySlice(by_limit.2, -%[1]d)
+			arraySlice((maxMap([bytes], [millis]) AS by_limit).1, -%[1]d), arraySlice(by_limit.2, -%[1]d), arraySlice(minMap([bytes], [millis]).2, -%[1]d)
 		FROM (
 			SELECT service, metric_name, toUnixTimestamp64Milli(ts) AS millis, max(arrived_at) AS arrived,
 				argMin(memory_bytes, (memory_bytes <= %d, arrived_at)) AS bytes
 			FROM %s WHERE service IN (%s) AND ts >= toDateTime(%d) GROUP BY service, ts, replica, metric_name)
-		GROUP BY service, metric_name, intDiv(millis, if(millis < %d, 600000, 60000))`,
+		GROUP BY service, metric_name, intDiv(millis, if(millis < %d, 600000, 60000)) ORDER BY max(millis)`,
 		maxLimitsPerBucket, unknownLimit, db.table("recommendation_signals"), names, h.now.Add(-signalWindow).Unix(), h.now.Add(-24*time.Hour).UnixMilli())
 	var (
 		service, metric string
 		latest, arrived int64
 		limits          []uint64 // ascending
-		times           []int64  // the latest at each limit
+		times, firsts   []int64  // the latest and the first at each limit
 	)
 	return db.scan(ctx, sql, func() {
 		h.mu.Lock()
@@ -225,18 +225,33 @@ func (db *DB) readSignals(ctx context.Context, h *histories, names string) error
 		}
 		for i, limit := range limits {
 			signal := recommender.Signal{Time: h.clamp(time.UnixMilli(times[i])), Kill: metric == MetricMemoryKill, MemoryBytes: int64(limit)}
+			first := h.clamp(time.UnixMilli(firsts[i]))
 			switch {
 			case limit == 0 || metric == MetricMemoryEviction: // only calls for an evaluation
 			case metric == MetricMemoryNearLimit:
-				history.NearLimit = append(history.NearLimit, signal)
+				history.NearLimit = appendSignal(history.NearLimit, signal, first)
 			case signal.Kill:
-				history.Signals = append(history.Signals, signal)
+				history.Signals = appendSignal(history.Signals, signal, first)
 			case i == len(limits)-1: // of refusals, the highest stands for all
 				signal.Time = h.clamp(time.UnixMilli(latest))
 				history.Signals = append(history.Signals, signal)
 			}
 		}
-	}, &service, &metric, &latest, &arrived, &limits, &times)
+	}, &service, &metric, &latest, &arrived, &limits, &times, &firsts)
+}
+
+// appendSignal appends the latest of several signals at one limit, and their first too unless they continue earlier ones. A raise
+// may lie between the two. Without the signal that caused it, it would pass for a person's, which lifts the cap on raises.
+func appendSignal(signals []recommender.Signal, latest recommender.Signal, firstTime time.Time) []recommender.Signal {
+	continues := slices.ContainsFunc(signals[max(0, len(signals)-maxLimitsPerBucket):], func(earlier recommender.Signal) bool {
+		return earlier.MemoryBytes == latest.MemoryBytes && earlier.Time.Before(firstTime) && firstTime.Sub(earlier.Time) < time.Hour
+	})
+	if !continues && firstTime.Before(latest.Time) {
+		first := latest
+		first.Time = firstTime
+		signals = append(signals, first)
+	}
+	return append(signals, latest)
 }
 
 func (h *histories) sortSignals() {

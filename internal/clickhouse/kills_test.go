@@ -70,3 +70,21 @@ func TestMemoryPressureCallsForAnEvaluation(t *testing.T) {
 		require.Empty(t, h.Signals)
 	}
 }
+
+func TestFirstSignalAtALimitKeepsItsTime(t *testing.T) {
+	for _, age := range []time.Duration{time.Hour, 48 * time.Hour} {
+		db := newTables(t)
+		start := time.Now().Add(-age).Truncate(time.Hour)
+		require.NoError(t, db.sql.Exec(t.Context(), `INSERT INTO prometheus_metrics
+			SELECT 'a/b', 'b-0', arrayJoin(['memory_kill_bytes', 'memory_near_limit_bytes']), toDateTime(? + number), if(number < 5, 100, 200)
+			FROM numbers(10)`, start.Unix()))
+		_, h := db.read(t)
+		for _, signals := range [][]recommender.Signal{h.Signals, h.NearLimit} {
+			var seconds []float64
+			for _, signal := range signals {
+				seconds = append(seconds, signal.Time.Sub(start).Seconds())
+			}
+			require.Equal(t, []float64{0, 4, 5, 9}, seconds)
+		}
+	}
+}

@@ -83,7 +83,7 @@ func (s *scenario) sourceFlags() []string {
 func (s *scenario) up(flags ...string) {
 	probes := loopback(freePort())
 	start(s.t, s.dir, "up", append([]string{
-		*binary, "up", "--data", s.t.TempDir(), "--listen", s.server, "--http-listen", probes, "--clickhouse-listen", loopback(freePort()),
+		*binary, "up", "--listen", s.server, "--http-listen", probes, "--clickhouse-listen", loopback(freePort()),
 	}, flags...)...)
 	awaitHTTP(s.t, "http://"+probes+"/readyz")
 	s.t.Cleanup(func() {

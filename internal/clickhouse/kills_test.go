@@ -75,9 +75,10 @@ func TestFirstSignalAtALimitKeepsItsTime(t *testing.T) {
 	for _, age := range []time.Duration{time.Hour, 48 * time.Hour} {
 		db := newTables(t)
 		start := time.Now().Add(-age).Truncate(time.Hour)
-		require.NoError(t, db.sql.Exec(t.Context(), `INSERT INTO prometheus_metrics
-			SELECT 'a/b', 'b-0', arrayJoin(['memory_kill_bytes', 'memory_near_limit_bytes']), toDateTime(? + number), if(number < 5, 100, 200)
-			FROM numbers(10)`, start.Unix()))
+		for second := range int64(10) {
+			require.NoError(t, db.sql.Exec(t.Context(), `INSERT INTO prometheus_metrics
+				SELECT 'a/b', 'b-0', arrayJoin(['memory_kill_bytes', 'memory_near_limit_bytes']), toDateTime(?), ?`, start.Unix()+second, 100+second/5*100))
+		}
 		_, h := db.read(t)
 		for _, signals := range [][]recommender.Signal{h.Signals, h.NearLimit} {
 			var seconds []float64

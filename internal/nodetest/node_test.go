@@ -87,7 +87,7 @@ func killedRedisIsPatchedAtOnce(t *testing.T, s *scenario) {
 		measured(t, kill+" to patch", patched.seen.Sub(shown.seen), 2*time.Second)
 
 		var after pod
-		after, limit = s.awaitLimitAbove("db", limit)
+		after, limit = s.awaitLimitAbove(limit)
 		measured(t, fmt.Sprintf("%s to running with %dMi", kill, limit), time.Since(shown.seen), patience)
 		require.Equal(t, before.UID, after.UID, "it is resized in place")
 		db.connect()
@@ -198,10 +198,10 @@ func burstableLimitStaysModest(t *testing.T, s *scenario) {
 	s.run("Deployment", hog("db", 400, memory(64, 512)))
 	s.awaitHolds("db", 400)
 	s.need("db.once", 600)
-	s.awaitLimitAbove("db", 512)
+	s.awaitLimitAbove(512)
 	s.awaitPod("the request covers the usage", func(p pod) bool { return p.request() >= 400 })
 	time.Sleep(30 * time.Second)
-	p, limit := s.awaitLimitAbove("db", 512)
+	p, limit := s.awaitLimitAbove(512)
 	t.Logf("measured: request %dMi, limit %dMi", p.request(), limit)
 	require.NotZero(t, s.cgroup(p, "db").kills)
 	require.Less(t, max(limit, p.limit()), 800)
@@ -212,7 +212,7 @@ func raiseByKill(s *scenario, kind string) (p pod, limit int) {
 	s.run(kind, hog("db", 20, memory(128, 128)))
 	begin := time.Now()
 	s.need("db.once", 400)
-	p, limit = s.awaitLimitAbove("db", 128)
+	p, limit = s.awaitLimitAbove(128)
 	measured(s.t, fmt.Sprintf("need to running with %dMi", limit), time.Since(begin), patience)
 	return p, limit
 }
@@ -351,10 +351,12 @@ func killOfChildProcessCounts(t *testing.T, s *scenario) {
 	before := s.run("StatefulSet", hog("db", 20, memory(128, 128)))
 	begin := time.Now()
 	s.need("db.child", 400)
-	_, limit := s.awaitLimitAbove("db", 128)
+	_, limit := s.awaitLimitAbove(128)
 	measured(t, fmt.Sprintf("need to a limit of %dMi", limit), time.Since(begin), patience)
 	require.Equal(t, cgroup{limit: limit, used: 20, kills: 1}, s.cgroup(before, "db"), "only the child was killed")
-	await(t, "the kill is a reason", func() bool { return strings.Contains(s.mustTidemark("get", s.service, "--output=json"), "KILLED_FOR_MEMORY") })
+	await(t, "the kill is a reason", func() bool {
+		return strings.Contains(s.mustTidemark("get", s.service, "--output=json"), "KILLED_FOR_MEMORY")
+	})
 }
 
 func releasedAgentWorks(_ *testing.T, s *scenario) {

@@ -103,11 +103,11 @@ func (s *scenario) peak(p pod) int {
 
 func (p pod) cgroupDir() string { return "/sys/fs/cgroup/kubepods/burstable/pod" + string(p.UID) }
 
-// awaitLimitAbove waits until the kernel allows a running container more than the amount.
-func (s *scenario) awaitLimitAbove(container string, amount int) (p pod, limit int) {
+// awaitLimitAbove waits until the kernel allows the running container db more than the amount.
+func (s *scenario) awaitLimitAbove(amount int) (p pod, limit int) {
 	s.t.Helper()
-	p = s.awaitPod(fmt.Sprintf("the cgroups of %s allow more than %dMi", container, amount), func(p pod) bool {
-		limit = s.cgroup(p, container).limit
+	p = s.awaitPod(fmt.Sprintf("the cgroups allow more than %dMi", amount), func(p pod) bool {
+		limit = s.cgroup(p, "db").limit
 		return limit > amount
 	})
 	return p, limit

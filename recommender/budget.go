@@ -59,10 +59,10 @@ func newBudget(p *Policy, h *History) *budget {
 	}
 	var events []event
 	for _, signal := range h.Signals {
-		events = append(events, event{signal.Time, func() { b.addKill(signal) }})
+		events = append(events, event{h.replayTime(signal, changes), func() { b.addKill(signal) }})
 	}
 	for _, signal := range h.NearLimit {
-		events = append(events, event{signal.Time, func() { b.nearAt = h.MemoryAt(signal) }})
+		events = append(events, event{h.replayTime(signal, changes), func() { b.nearAt = h.MemoryAt(signal) }})
 	}
 	for _, change := range changes {
 		events = append(events, event{change.Time, func() { b.addChange(change) }})
@@ -74,6 +74,19 @@ func newBudget(p *Policy, h *History) *budget {
 	}
 	b.expire(h.Now)
 	return b
+}
+
+// replayTime returns the time of a signal, or that of the raise which it has caused if that is dated a little earlier. Their times
+// come from different clocks, and a raise without a cause would pass for a person's.
+func (h *History) replayTime(signal Signal, changes []Change) time.Time {
+	i, _ := slices.BinarySearchFunc(changes, signal.Time.Add(-resizeTime), func(c Change, t time.Time) int { return c.Time.Compare(t) })
+	for i = max(i, 1); i < len(changes) && changes[i].Time.Before(signal.Time); i++ {
+		from := changes[i-1].capacity(size.Memory)
+		if changes[i].capacity(size.Memory) > from && nearly(h.MemoryAt(signal), from) {
+			return changes[i].Time
+		}
+	}
+	return signal.Time
 }
 
 // cap returns the most that the series may reach. One raise is always allowed, however coarse the policy's sizes are.

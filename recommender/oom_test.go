@@ -97,6 +97,15 @@ func TestCrashLoopDoublesUpToEightTimes(t *testing.T) {
 	require.Subset(t, reasonCodes(d), []string{"OOM_CAP", "CRASH_LOOP"})
 }
 
+func TestCapHoldsWhenKillsAreDatedAfterTheirRaise(t *testing.T) {
+	c := newContainer(128, 128)
+	for i := range 20 {
+		c.crash(1, 10*time.Second)
+		c.Signals[i].Time = c.Now // the node's clock is ahead
+	}
+	require.Equal(t, 1024*mib, c.Limits.MemoryBytes)
+}
+
 func TestCapEndsWithAPersonOrEightQuietDays(t *testing.T) {
 	for name, test := range map[string]struct {
 		then func(*container)

@@ -68,8 +68,9 @@ func (d *draft) requestFor(r size.Resource, capacity int64) int64 {
 	return int64(math.Ceil(float64(d.Current.Get(r)) * (float64(capacity) / float64(d.history.capacity(r)))))
 }
 
-// largestRequest returns the highest request that takes the limit no higher than a capacity, but at least the current one.
-func (d *draft) largestRequest(r size.Resource, capacity int64) int64 {
+// largestRequest returns the highest memory request that takes the limit no higher than a capacity, but at least the current one.
+func (d *draft) largestRequest(capacity int64) int64 {
+	const r = size.Memory
 	request := d.requestFor(r, capacity)
 	if d.keepsLimit(r) {
 		request = max(capacity, d.history.capacity(r)) - 1

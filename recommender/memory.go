@@ -28,10 +28,10 @@ func enoughMemory(d *draft) {
 		d.note(size.Memory, "it has "+Amount(size.Memory, current)+", which leaves some free")
 	case d.history.fillsMemory():
 		capacity := d.history.capacity(size.Memory)
-		d.Need.MemoryBytes = min(d.Need.MemoryBytes, d.largestRequest(size.Memory, capacity))
+		d.Need.MemoryBytes = min(d.Need.MemoryBytes, d.largestRequest(capacity))
 		d.note(size.Memory, "it has "+Amount(size.Memory, capacity)+", and fills whatever it gets")
 	case d.keepsLimit(size.Memory):
-		below := d.largestRequest(size.Memory, d.history.Limits.MemoryBytes)
+		below := d.largestRequest(d.history.Limits.MemoryBytes)
 		if below < d.Need.MemoryBytes && d.history.memoryPeakInWindow <= times(fullMemory, below) {
 			d.Need.MemoryBytes = below
 			d.note(size.Memory, Amount(size.Memory, below)+" leaves some free too, and is below its limit")
@@ -43,7 +43,7 @@ func enoughMemory(d *draft) {
 func memoryUsed(d *draft) {
 	peak, current := d.history.memoryPeakInWindow, d.Current.MemoryBytes
 	if peak > current && d.history.fillsMemory() {
-		peak = min(peak, d.largestRequest(size.Memory, d.history.capacity(size.Memory)))
+		peak = min(peak, d.largestRequest(d.history.capacity(size.Memory)))
 	}
 	need := max(peak, min(current, int64(math.Ceil(float64(peak)/fullMemory))))
 	d.raise(size.Memory, need, "MEMORY_USED", fmt.Sprintf("it used %s in the last 8 days", GiB(peak)))

@@ -124,7 +124,7 @@ func capMemory(d *draft) {
 	if budget.floor <= capacity && (d.rescue || h.filledLastRaise()) {
 		most = budget.capWithoutKill()
 	}
-	request := max(d.largestRequest(size.Memory, most), d.requestFor(size.Memory, d.neededLimits.MemoryBytes))
+	request := max(d.largestRequest(most), d.requestFor(size.Memory, d.neededLimits.MemoryBytes))
 	if d.Need.MemoryBytes > request {
 		d.Need.MemoryBytes = request
 		d.note(size.Memory, "it fills whatever it gets, so it gets at most "+Amount(size.Memory, request))

@@ -72,7 +72,7 @@ func (c *sourcePrometheusCmd) Run(ctx context.Context, stdout io.Writer, logger 
 		logger.InfoContext(ctx, "source is running", "source", "prometheus", "url", c.URL.Redacted())
 		source.Monitor = m
 		source.Run(ctx)
-		return nil
+		return ctx.Err()
 	}
 	if c.Ingest {
 		return c.runSource(ctx, c.name(), &c.clientFlags, logger, func(client *tidemark.Client, m *monitor.Monitor) error {

@@ -7,7 +7,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// NotePrefix, followed by the name of a container, is the annotation of a workload that holds the container's Note.
+// NotePrefix and the name of a container form the annotation of a workload that holds the container's Note.
 const NotePrefix = "size.tidemark.dev/"
 
 // Note records the size that the agent has applied to a container, so that new pods get it too.

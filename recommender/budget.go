@@ -134,18 +134,21 @@ func (b *budget) addChange(change Change) {
 	within := func(most int64) bool {
 		return to <= most || to == change.Size.MemoryBytes+b.policy.limitGap(size.Memory) && change.Size.MemoryBytes <= most
 	}
+	isForUsage := to > from && within(b.policy.roundUp(size.Memory, from+from/2)) && b.wasBusy(change.Time, from)
+	// In a crash loop, kills and sizes may be reported out of order, so the kill behind a raise need not have come yet.
+	isForKill := change.Time.Before(b.loopUntil) && !isForUsage || from < b.floor && within(b.policy.roundUp(size.Memory, 2*b.floor))
 	switch {
 	case to == from:
 	case change.Origin == OriginOwner:
 		b.anchor, b.series = to, series{}
 	case to < from && to >= b.floor:
 		b.anchor = min(b.anchor, to)
-	case to > from && from < b.floor && within(b.cap()) && within(b.policy.roundUp(size.Memory, 2*b.floor)):
+	case to > from && within(b.cap()) && isForKill:
 		b.anchor = to
 		if b.killedAt > 0 {
 			b.loopUntil = change.Time.Add(crashLoopWindow)
 		}
-	case to > from && within(b.cap()) && within(b.policy.roundUp(size.Memory, from+from/2)) && b.wasBusy(change.Time, from):
+	case within(b.cap()) && isForUsage:
 		b.begin(from, change.Time)
 		if !within(b.capWithoutKill()) { // it grows slowly, so it is no cache
 			b.anchor = to

@@ -74,7 +74,7 @@ func (d *draft) keepRescue(code, message string) {
 	}
 	if d.Need.MemoryBytes < d.Current.MemoryBytes {
 		d.Need.MemoryBytes = d.Current.MemoryBytes
-		d.note(size.Memory, "it keeps what it has for a day after running out of memory")
+		d.note(size.Memory, "it was short of memory recently, and keeps what it has")
 	}
 }
 
@@ -89,10 +89,14 @@ func nearLimit(d *draft) {
 		if h.Now.Sub(signal.Time) > nearLimitLifetime {
 			return
 		}
-		if !nearly(h.MemoryAt(signal), capacity) {
+		had := h.MemoryAt(signal)
+		message := fmt.Sprintf("its memory usage was rising towards the limit of %s on %s", Amount(size.Memory, had), Date(signal.Time))
+		if !nearly(had, capacity) {
+			if had < capacity {
+				d.keepRescue("NEAR_MEMORY_LIMIT", message)
+			}
 			continue
 		}
-		message := fmt.Sprintf("its memory usage was rising towards the limit of %s on %s", Amount(size.Memory, capacity), Date(signal.Time))
 		need := min(times(nearLimitBumpRatio, capacity), d.budget().capWithoutKill())
 		if need <= capacity {
 			d.because(size.Memory, "NEAR_LIMIT_CAP", message+"; it may be a cache, so only an OOM kill raises it further")

@@ -106,6 +106,19 @@ func TestCapHoldsWhenKillsAreDatedAfterTheirRaise(t *testing.T) {
 	require.Equal(t, 1024*mib, c.Limits.MemoryBytes)
 }
 
+func TestCapHoldsWhenSizesAreRecordedAfterTheirKill(t *testing.T) {
+	c := newContainer(128, 128)
+	limit := int64(128)
+	for range 20 {
+		c.wait(10 * time.Second)
+		c.killAt(limit * mib)
+		next := c.decide().TargetLimits.MemoryBytes / mib
+		c.set(limit, limit, "")
+		limit = next
+	}
+	require.EqualValues(t, 1024, limit)
+}
+
 func TestCapEndsWithAPersonOrEightQuietDays(t *testing.T) {
 	for name, test := range map[string]struct {
 		then func(*container)
@@ -204,6 +217,8 @@ func TestRaiseBeforeTheKillRestartsNothing(t *testing.T) {
 		require.Equal(t, recommender.DisruptionNone, c.decide().Disruption)
 		require.Equal(t, want, c.apply())
 		require.Equal(t, want, c.apply(), "a signal counts once")
+		c.use(500 * mib)
+		require.Equal(t, recommender.StateOK, c.decide().State, "nothing is held back")
 	}
 	c.approachLimit()
 	require.EqualValues(t, 2048, c.apply())

@@ -20,7 +20,8 @@ func hold(h *clickhouse.History, policies *policy.Set, decision *recommender.Dec
 	if h.Conflict != "" {
 		decision.Recommended, decision.Target, decision.TargetLimits = decision.Current, decision.Current, decision.CurrentLimits
 		decision.State = recommender.StateHeld
-		decision.Reasons = []recommender.Reason{{Code: state.ReasonNameCollision, Message: h.Conflict}}
+		decision.Reasons = []recommender.Reason{{Code: state.ReasonNameCollision, Message: h.Conflict +
+			"; tell them apart by {{.Kind}} or {{.Cluster}} in the source's --service-name, and give each cluster a --cluster-name"}}
 		return
 	}
 	reason, isHeld := holdReason(h, policies)

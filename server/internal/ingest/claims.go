@@ -67,7 +67,7 @@ func (c *claims) resolveForeignLocked(stored, reported clickhouse.Service) click
 		return rewritten(stored)
 	case stored.Workload != nil && reported.Workload != nil && !apiconv.SameWorkload(stored.Workload, reported.Workload):
 		c.rivals[stored.Name] = rival{source: reported.Source, seen: time.Now(), conflict: fmt.Sprintf(
-			"%s%s (%s) and %s (%s); give each cluster a --cluster-name, and use {{.Cluster}} in --service-name", twoSources,
+			"%s%s (%s) and %s (%s)", twoSources,
 			apiconv.DescribeWorkload(stored.Workload), stored.Source, apiconv.DescribeWorkload(reported.Workload), reported.Source)}
 		return rewritten(stored)
 	case ownerWatches && !reporterWatches: // it knows sooner and better

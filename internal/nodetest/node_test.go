@@ -68,6 +68,7 @@ func TestNode(t *testing.T) {
 	share("no-requests", missingRequestsAreExplained)
 	require.NoError(t, shared.Wait())
 
+	run("both-sources", killCountsOnceWithBothSources) // alone, because it watches all namespaces
 	run("child-killed", killOfChildProcessCounts) // last, because it reconfigures the kubelet
 }
 
@@ -135,6 +136,24 @@ func prometheusAloneRescuesCrashLoop(t *testing.T, s *scenario) {
 	s.up("--prometheus-url", s.cluster.startPrometheus(t))
 	s.startAgent()
 	requireRescue(t, s, 128, 2*patience) // each raise waits for several scrapes
+}
+
+func killCountsOnceWithBothSources(t *testing.T, s *scenario) {
+	s.apply(s.example(checkout, "source-rbac.yaml"))
+	s.up("--kubernetes", s.kubeconfigFlag("source"), "--prometheus-url", s.cluster.startPrometheus(t))
+	s.startAgent()
+	raised, limit := raiseByKill(s, "StatefulSet")
+	time.Sleep(time.Minute) // for Prometheus to see the kill, beside the new limit
+
+	var answer tidemarkv1.Recommendation
+	await(t, "Prometheus has given usage", func() bool {
+		require.NoError(t, protojson.Unmarshal([]byte(s.mustTidemark("evaluate", s.service, "--output=json")), &answer))
+		return answer.GetDataTime() != nil
+	})
+	require.EqualValues(t, limit<<20, answer.GetTargetLimits().GetMemoryBytes())
+	require.Equal(t, limit, s.cgroup(raised, "db").limit)
+	require.NotEmpty(t, answer.GetWorkload().GetUid(), "the size is from the Kubernetes source")
+	s.mustTidemark("status")
 }
 
 // requireRescue creates a pod that needs three times its limit to start.

@@ -141,7 +141,7 @@ func (c *upCmd) greet(ctx context.Context, flags clientFlags, stdout io.Writer) 
 		}
 		fmt.Fprintf(stdout, "\nTidemark listens on %s, its ClickHouse on %s.\n", c.Listen, c.Addr[0])
 		if c.URL == nil && !c.Kubernetes {
-			fmt.Fprintln(stdout, "It needs data: start it with --kubernetes or --prometheus-url, or write samples to ClickHouse as described in the README.")
+			fmt.Fprintln(stdout, "It needs data: start it with --kubernetes or --prometheus-url, or send your own as described in docs/ingest.md.")
 		}
 		fmt.Fprintf(stdout, "Try in another terminal:\n  %s savings%s\n  %[1]s list%[2]s --min-change 20\n  %[1]s explain%[2]s SERVICE\n\n", os.Args[0], flag)
 		return nil

@@ -69,7 +69,7 @@ func TestNode(t *testing.T) {
 	require.NoError(t, shared.Wait())
 
 	run("both-sources", killCountsOnceWithBothSources) // alone, because it watches all namespaces
-	run("child-killed", killOfChildProcessCounts) // last, because it reconfigures the kubelet
+	run("child-killed", killOfChildProcessCounts)      // last, because it reconfigures the kubelet
 }
 
 func killedRedisIsPatchedAtOnce(t *testing.T, s *scenario) {

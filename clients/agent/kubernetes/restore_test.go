@@ -120,3 +120,24 @@ func TestLimitThatCannotFallIsKept(t *testing.T) {
 	}
 	require.EqualValues(t, 3, l.pods()[0].Generation, "it was tried once")
 }
+
+func TestRequestFallsBelowALimitThatCannot(t *testing.T) {
+	t.Parallel()
+	l := newLab(t)
+	l.addStatefulSet(1, func(set *appsv1.StatefulSet) {
+		containers := set.Spec.Template.Spec.Containers
+		for i := range containers {
+			if containers[i].Name == "db" {
+				containers[i].Resources = resources("1", "2Gi", "2", "4Gi")
+			}
+		}
+	})
+	smaller := l.memoryAdvice("db", 2048, 1024)
+	smaller.CurrentLimits, smaller.TargetLimits = nil, nil // so the limit is to keep its ratio
+	l.kubelet.RefuseResizes(corev1.PodReasonError)
+	l.awaitError(smaller, "kept the limit")
+
+	l.kubelet.RefuseResizes("") // it objects only to the lower limit
+	require.NoError(t, l.apply(smaller, nil))
+	l.requireSize(1, resources("1", "1Gi", "2", "4Gi"))
+}

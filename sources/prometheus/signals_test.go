@@ -153,6 +153,7 @@ func TestKillRightAfterAResizeCountsByTheAgentsReport(t *testing.T) {
 	s := newSite(t)
 	s.start(prom.URL)
 	s.awaitServices("shop/redis", "shop/forks")
+	s.awaitRounds("shop/forks") // a child's kill is dated at the scrape before it, when the limit has to be known
 	cluster.Change(1, func(w *workload) { w.ChildKills++ })
 
 	cluster.Change(0, func(w *workload) { w.Undescribed = true }) // no scrape falls between resize and kill

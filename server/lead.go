@@ -179,18 +179,20 @@ func (s *Server) enqueue(trigger queue.Trigger, services ...string) {
 	}
 }
 
+func (s *Server) followFiles(ctx context.Context) { every(ctx, filesInterval, s.reloadFiles) }
+
 // reloadFiles reads the policy file, the certificate and the tokens again. A file with errors changes nothing; the status tells of them.
 func (s *Server) reloadFiles(context.Context) {
 	before := s.policies.Load()
 	err := s.loadPolicies()
-	s.setProblem("policy", err)
+	s.SetProblem("policy", err)
 	if err == nil && s.policies.Load() != before {
 		s.log.Info("the policy file has changed; every service is evaluated again")
 		s.enqueue(queue.Periodic, s.state.Names()...)
 	}
-	s.setProblem("certificate", s.config.checkCertificate())
+	s.SetProblem("certificate", s.config.checkCertificate())
 	if s.callers != nil {
-		s.setProblem("tokens", s.callers.Reload())
+		s.SetProblem("tokens", s.callers.Reload())
 	}
 }
 
@@ -206,7 +208,7 @@ func (s *Server) loadPolicies() error {
 	if err != nil {
 		return fmt.Errorf("--policy: %w", err)
 	}
-	if s.policyFile != nil && bytes.Equal(content, s.policyFile) {
+	if before := s.policyFile.Load(); before != nil && bytes.Equal(content, *before) {
 		return nil
 	}
 	policies, err := policy.Parse(s.config.Policy, content)
@@ -214,7 +216,7 @@ func (s *Server) loadPolicies() error {
 		return err
 	}
 	s.policies.Store(policies)
-	s.policyFile = content
+	s.policyFile.Store(&content)
 	return nil
 }
 

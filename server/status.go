@@ -36,8 +36,8 @@ type problems struct {
 	usage time.Time // of the newest row
 }
 
-// setProblem sets the problem with a subject, or clears it if there is no error.
-func (s *Server) setProblem(subject string, err error) {
+// SetProblem shows a problem in the status, in place of the previous one with the same subject. A nil error clears it.
+func (s *Server) SetProblem(subject string, err error) {
 	p := &s.problems
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -69,14 +69,14 @@ func (s *Server) checkHealth(ctx context.Context) {
 		return
 	}
 	if denied != nil {
-		s.setProblem("usage", fmt.Errorf("it is unknown how fresh usage is: %w", denied))
+		s.SetProblem("usage", fmt.Errorf("it is unknown how fresh usage is: %w", denied))
 		return
 	}
 	s.problems.mu.Lock()
 	s.problems.usage = health.UsageTime
 	s.problems.mu.Unlock()
-	s.setProblem("usage", s.usageProblem(health))
-	s.setProblem("sources", s.checkSources(ctx))
+	s.SetProblem("usage", s.usageProblem(health))
+	s.SetProblem("sources", s.checkSources(ctx))
 }
 
 // checkSources returns an error if nobody asks for regular evaluations any more, and no schedule is due later.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"runtime/debug"
 	"time"
 
 	"buf.build/go/protovalidate"
@@ -14,6 +15,8 @@ import (
 	"github.com/grpc-ecosystem/go-grpc-middleware/v2/interceptors/recovery"
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/credentials/insecure"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/reflection"
@@ -29,13 +32,6 @@ const maxMessageBytes = 16 << 20
 
 // Run serves until the context ends, or until another server leads.
 func (s *Server) Run(ctx context.Context) error {
-	listener := s.config.Listener
-	if listener == nil {
-		var err error
-		if listener, err = net.Listen("tcp", s.config.Listen); err != nil {
-			return fmt.Errorf("--listen: %w", err)
-		}
-	}
 	stopping, stopStreams := context.WithCancel(context.Background())
 	defer stopStreams()
 	forwarder, err := s.forwarder()
@@ -43,28 +39,27 @@ func (s *Server) Run(ctx context.Context) error {
 		return err
 	}
 	defer forwarder.Close()
-	server, err := s.grpcServer(stopping, forwarder)
+	public, local, err := s.grpcServers(stopping, forwarder)
 	if err != nil {
 		return err
+	}
+	listener := s.config.Listener
+	if listener == nil {
+		if listener, err = net.Listen("tcp", s.config.Listen); err != nil {
+			return fmt.Errorf("--listen: %w", err)
+		}
 	}
 
 	defer s.queue.ShutDown()
 	group, ctx := errgroup.WithContext(ctx)
-	group.Go(func() error {
-		if err := server.Serve(listener); !errors.Is(err, grpc.ErrServerStopped) { // stopped before it has begun
-			return err
-		}
-		return nil
-	})
+	group.Go(func() error { return serve(stopping, public, listener) })
+	group.Go(func() error { return serve(stopping, local, s.config.local) })
 	group.Go(func() error { return s.serveHTTP(ctx) })
 	group.Go(func() error { s.followFiles(ctx); return nil })
 	group.Go(func() error {
 		defer func() {
 			s.health.Shutdown()
 			stopStreams()
-			forced := time.AfterFunc(stopGrace, server.Stop)
-			server.GracefulStop()
-			forced.Stop()
 		}()
 		s.log.Info("listening", "address", listener.Addr().String())
 		if s.elector == nil {
@@ -74,6 +69,19 @@ func (s *Server) Run(ctx context.Context) error {
 		return s.elector.Run(ctx, s.lead)
 	})
 	return group.Wait()
+}
+
+// serve answers calls until the context ends, and gives those under way stopGrace to finish.
+func serve(ctx context.Context, server *grpc.Server, listener net.Listener) error {
+	context.AfterFunc(ctx, func() {
+		forced := time.AfterFunc(stopGrace, server.Stop)
+		defer forced.Stop()
+		server.GracefulStop()
+	})
+	if err := server.Serve(listener); !errors.Is(err, grpc.ErrServerStopped) { // stopped before it has begun
+		return err
+	}
+	return nil
 }
 
 func (s *Server) forwarder() (*leader.Forwarder, error) {
@@ -92,51 +100,56 @@ func (s *Server) leader() string {
 	return s.elector.Leader()
 }
 
-// grpcServer returns the gRPC server. The order of the interceptors matters: metrics and logs show what the caller sees, a call
-// is authorized before anything else is done, and only the leader has to be ready.
-func (s *Server) grpcServer(stopping context.Context, forwarder *leader.Forwarder) (*grpc.Server, error) {
-	credentials, err := s.config.serverCredentials()
+// grpcServers returns the gRPC servers for the network and for DialLocal. The order of the interceptors matters: metrics and
+// logs show what the caller sees, a call is authorized before anything else is done, and only the leader has to be ready.
+func (s *Server) grpcServers(stopping context.Context, forwarder *leader.Forwarder) (public, local *grpc.Server, err error) {
+	transport, err := s.config.serverCredentials()
 	if err != nil {
-		return nil, err
-	}
-	validator, err := protovalidate.New()
-	if err != nil {
-		return nil, fmt.Errorf("rules of the API: %w", err)
+		return nil, nil, err
 	}
 	metrics := grpcprom.NewServerMetrics()
 	s.registry.MustRegister(metrics)
-	onPanic := recovery.WithRecoveryHandlerContext(func(_ context.Context, cause any) error {
-		return fmt.Errorf("panic: %v", cause)
-	})
+	onPanic := recovery.WithRecoveryHandler(func(cause any) error { return fmt.Errorf("panic: %v\n%s", cause, debug.Stack()) })
+	newServer := func(transport credentials.TransportCredentials, authorize auth.AuthFunc) *grpc.Server {
+		return grpc.NewServer(
+			grpc.Creds(transport),
+			grpc.MaxRecvMsgSize(maxMessageBytes),
+			grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 10 * time.Second, PermitWithoutStream: true}),
+			grpc.KeepaliveParams(keepalive.ServerParameters{Time: time.Minute, Timeout: 20 * time.Second}),
+			grpc.ChainUnaryInterceptor(
+				metrics.UnaryServerInterceptor(), api.UnaryErrors(s.log), recovery.UnaryServerInterceptor(onPanic),
+				auth.UnaryServerInterceptor(authorize), serverauth.LogChanges(s.log), forwarder.Unary, s.unaryReady,
+				validation.UnaryServerInterceptor(protovalidate.GlobalValidator),
+			),
+			grpc.ChainStreamInterceptor(
+				metrics.StreamServerInterceptor(), api.StreamErrors(s.log), recovery.StreamServerInterceptor(onPanic),
+				endWith(stopping), serverauth.CheckStreams(authorize), forwarder.Stream, s.streamReady,
+				validation.StreamServerInterceptor(protovalidate.GlobalValidator),
+			),
+		)
+	}
 	authorize := func(ctx context.Context) (context.Context, error) { return ctx, nil }
 	if s.callers != nil {
 		authorize = s.callers.Authorize
 	}
-	server := grpc.NewServer(
-		grpc.Creds(credentials),
-		grpc.MaxRecvMsgSize(maxMessageBytes),
-		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 10 * time.Second, PermitWithoutStream: true}),
-		grpc.KeepaliveParams(keepalive.ServerParameters{Time: time.Minute, Timeout: 20 * time.Second}),
-		grpc.ChainUnaryInterceptor(
-			metrics.UnaryServerInterceptor(), api.UnaryErrors(s.log), recovery.UnaryServerInterceptor(onPanic),
-			auth.UnaryServerInterceptor(authorize), serverauth.LogChanges(s.log), forwarder.Unary, s.unaryReady,
-			validation.UnaryServerInterceptor(validator),
-		),
-		grpc.ChainStreamInterceptor(
-			metrics.StreamServerInterceptor(), api.StreamErrors(s.log), recovery.StreamServerInterceptor(onPanic),
-			endWith(stopping), serverauth.CheckStreams(authorize), forwarder.Stream, s.streamReady,
-			validation.StreamServerInterceptor(validator),
-		),
-	)
-	tidemarkv1.RegisterRecommendationServiceServer(server, s.calls)
-	tidemarkv1.RegisterQueueServiceServer(server, &api.Queue{Queue: s.queue, State: s.state, Status: s.status})
-	tidemarkv1.RegisterRunServiceServer(server, &api.Runs{Table: s.tables})
+	public, local = newServer(transport, authorize), newServer(insecure.NewCredentials(), serverauth.As("local", serverauth.Source))
+	s.register(public, local)
+	return public, local, nil
+}
+
+func (s *Server) register(servers ...*grpc.Server) {
+	runs := &api.Runs{Table: s.tables}
+	var ingest tidemarkv1.IngestServiceServer = tidemarkv1.UnimplementedIngestServiceServer{}
 	if s.ingest != nil {
-		tidemarkv1.RegisterIngestServiceServer(server, s.ingest)
-	} else {
-		tidemarkv1.RegisterIngestServiceServer(server, tidemarkv1.UnimplementedIngestServiceServer{})
+		ingest = s.ingest
 	}
-	healthpb.RegisterHealthServer(server, s.health)
-	reflection.Register(server)
-	return server, nil
+	for _, server := range servers {
+		tidemarkv1.RegisterRecommendationServiceServer(server, s.calls)
+		tidemarkv1.RegisterQueueServiceServer(server, &api.Queue{Queue: s.queue, State: s.state, Status: s.status})
+		tidemarkv1.RegisterRunServiceServer(server, runs)
+		tidemarkv1.RegisterPolicyServiceServer(server, &api.Policy{File: s.policyFile.Load})
+		tidemarkv1.RegisterIngestServiceServer(server, ingest)
+		healthpb.RegisterHealthServer(server, s.health)
+		reflection.Register(server)
+	}
 }

@@ -55,6 +55,7 @@ var rights = map[string][]Role{
 	tidemarkv1.IngestService_WriteSizes_FullMethodName:                   {Source, Operator},
 	tidemarkv1.IngestService_ListSizes_FullMethodName:                    Roles,
 	tidemarkv1.IngestService_ReportComponent_FullMethodName:              {Source, Agent, Operator},
+	tidemarkv1.PolicyService_GetPolicy_FullMethodName:                    Roles,
 	"/grpc.reflection.v1.ServerReflection/ServerReflectionInfo":          Roles,
 	"/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo":     Roles,
 }
@@ -133,7 +134,15 @@ func (c *Callers) Authorize(ctx context.Context) (context.Context, error) {
 		return nil, api.Error(codes.Unauthenticated, tidemarkv1.ErrorReason_ERROR_REASON_UNAUTHENTICATED,
 			"the token is not known")
 	}
-	if !slices.Contains(rights[method], who.role) {
+	return who.authorize(ctx)
+}
+
+// As returns an auth.AuthFunc that gives a role to every call, without a token.
+func As(name string, role Role) auth.AuthFunc { return caller{name, role}.authorize }
+
+func (who caller) authorize(ctx context.Context) (context.Context, error) {
+	method, _ := grpc.Method(ctx)
+	if !slices.Contains(rights[method], who.role) && !strings.HasPrefix(method, healthPrefix) {
 		return nil, api.Error(codes.PermissionDenied, tidemarkv1.ErrorReason_ERROR_REASON_PERMISSION_DENIED,
 			fmt.Sprintf("%s has the role %s, which may not call %s", who.name, who.role, method))
 	}

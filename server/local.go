@@ -1,0 +1,16 @@
+package server
+
+import (
+	"context"
+	"net"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+)
+
+// DialLocal returns an in-process connection with the role source, which needs neither a token nor TLS. Its calls wait until
+// Run has started. The caller closes it.
+func (s *Server) DialLocal() (*grpc.ClientConn, error) {
+	return grpc.NewClient("passthrough:///local", grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return s.config.local.DialContext(ctx) }))
+}

@@ -2,26 +2,26 @@ package policy
 
 import (
 	"fmt"
-	"path"
 	"slices"
 	"strings"
+
+	"github.com/tidemark-project/tidemark/internal/nameglob"
 )
 
-const wildcards = `*?[\`
-
-// glob is a pattern of path.Match.
+// glob is a pattern for a label's value or a container's name.
 type glob struct {
-	text   string
-	prefix string // of everything that matches
+	text    string
+	prefix  string // of everything that matches
+	matcher func(pattern, text string) bool
 }
 
 func (g *glob) String() string { return g.text }
 func (g *glob) Set(text string) error {
-	if _, err := path.Match(text, ""); err != nil {
-		return fmt.Errorf(`%.40q is not a glob: close each [ with ], and put \ in front of a character that stands for itself`, text)
+	if err := nameglob.Check(text); err != nil {
+		return err
 	}
-	*g = glob{text: text, prefix: text}
-	if end := strings.IndexAny(text, wildcards); end >= 0 {
+	*g = glob{text: text, prefix: text, matcher: nameglob.MatchValue}
+	if end := strings.IndexAny(text, nameglob.Wildcards); end >= 0 {
 		g.prefix = text[:end]
 	}
 	return nil
@@ -31,8 +31,7 @@ func (g *glob) match(text string) bool {
 	if len(g.prefix) == len(g.text) || !strings.HasPrefix(text, g.prefix) {
 		return text == g.text
 	}
-	matched, _ := path.Match(g.text, text) // Set has found all errors
-	return matched
+	return g.matcher(g.text, text)
 }
 
 // covers reports whether a glob matches everything that a narrower one matches. Mostly that is so if it matches the text of the
@@ -41,22 +40,24 @@ func (g *glob) covers(narrow string) bool {
 	if !strings.HasPrefix(narrow, g.prefix) {
 		return false
 	}
-	literal := !strings.ContainsAny(narrow, wildcards)
+	literal := !strings.ContainsAny(narrow, nameglob.Wildcards)
 	comparable := !strings.ContainsAny(g.text, `?[\`) && !strings.ContainsAny(narrow, `[\`)
 	return g.text == narrow || (literal || comparable) && g.match(narrow)
 }
 
-// serviceGlob is a glob for keys of services, which have one slash.
+// serviceGlob is a glob for names of services.
 type serviceGlob struct{ glob }
 
 func (g *serviceGlob) Set(text string) error {
-	if strings.Count(text, "/") != 1 {
-		return fmt.Errorf(`%.40q matches no service: write tenant/name, such as "prod/orders-*"; a * does not match the slash`, text)
+	if !strings.Contains(text, "/") {
+		return fmt.Errorf(`%.40q has no tenant: write tenant/name, such as "prod/orders-*", or "*/orders" for any tenant`, text)
 	}
-	if strings.Contains(text, "{") {
-		return fmt.Errorf(`%.40q matches no service, as braces are no wildcards: write a list such as ["prod/orders", "prod/users"]`, text)
+	if strings.Contains(text, "{") || strings.Contains(text, ",") && strings.Count(text, "/") > 1 {
+		return fmt.Errorf(`%.40q matches no service: for several names write a list, such as ["prod/orders", "prod/users"]`, text)
 	}
-	return g.glob.Set(text)
+	err := g.glob.Set(text)
+	g.matcher = nameglob.Match
+	return err
 }
 
 // labelGlobs are names of labels with globs for their values.
@@ -67,15 +68,6 @@ type labelGlob struct {
 	glob
 }
 
-// Set replaces slashes, which a * of path.Match does not match.
-func (l *labelGlob) Set(text string) error {
-	return l.glob.Set(strings.ReplaceAll(text, "/", "|"))
-}
-
-func (l *labelGlob) match(value string) bool {
-	return l.glob.match(strings.ReplaceAll(value, "/", "|"))
-}
-
 func (l *labelGlobs) read(r *reader, n node) {
 	for _, pair := range r.pairs(n, "tier") {
 		label := labelGlob{name: pair.name.Value}
@@ -84,8 +76,16 @@ func (l *labelGlobs) read(r *reader, n node) {
 	}
 }
 
+func (e *entry) matchService(service string) bool {
+	return len(e.services) == 0 || slices.ContainsFunc(e.services, func(g serviceGlob) bool { return g.match(service) })
+}
+
+func (e *entry) matchContainer(container string) bool {
+	return slices.ContainsFunc(e.containers, func(g containerGlob) bool { return g.match(container) })
+}
+
 func (e *entry) match(service string, labels map[string]string) bool {
-	if len(e.services) > 0 && !slices.ContainsFunc(e.services, func(g serviceGlob) bool { return g.match(service) }) {
+	if !e.matchService(service) {
 		return false
 	}
 	for i := range e.labels {
@@ -119,4 +119,58 @@ func (e *entry) covers(other *entry) bool {
 		}
 	}
 	return true
+}
+
+// LabelNames returns the sorted names of all labels that a policy selects by. The slice is shared and must not be changed.
+func (s *Set) LabelNames() []string { return s.labelNames }
+
+// Uncertain returns an error if a policy ahead of the one that a service gets may be meant for it: either labelsMissing is set and the
+// policy selects by a label that is absent, or the name is not of the form tenant/name and resembles one of its patterns. Such a
+// service should not be scaled down. For a sidecar the arguments are those of ForSidecar; otherwise container is empty.
+func (s *Set) Uncertain(service, container string, labels map[string]string, labelsMissing bool) error {
+	if !labelsMissing && strings.Count(service, "/") == 1 {
+		return nil
+	}
+	for _, e := range s.entries {
+		if container == "" && len(e.containers) > 0 || container != "" && !e.matchContainer(container) {
+			continue
+		}
+		if e.match(service, labels) {
+			break
+		}
+		if err := e.uncertain(service, labels, labelsMissing); err != nil {
+			return err
+		}
+	}
+	if container != "" { // a sidecar follows its workload's policy in part
+		return s.Uncertain(service, "", labels, labelsMissing)
+	}
+	return nil
+}
+
+// uncertain says why a policy that does not match a service may still be meant for it.
+func (e *entry) uncertain(service string, labels map[string]string, labelsMissing bool) error {
+	absent := ""
+	for _, label := range e.labels {
+		value, ok := labels[label.name]
+		if !ok && labelsMissing {
+			absent = label.name
+		} else if !ok || !label.match(value) {
+			return nil
+		}
+	}
+	if e.matchService(service) {
+		return fmt.Errorf("policy %s selects by the label %q, which could not be read: restore the labels, or select the service by name "+
+			"in an earlier policy", e.policy.Name, absent)
+	}
+	for _, g := range e.services {
+		if nameglob.Resembles(g.text, service) {
+			if !strings.Contains(service, "/") {
+				service = "*/" + service
+			}
+			return fmt.Errorf("policy %s may be meant, but its pattern %q is for names of another form: add a pattern such as %q "+
+				"to this or an earlier policy", e.policy.Name, g.text, service)
+		}
+	}
+	return nil
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"io"
+	"slices"
 	"strings"
 
 	"go.yaml.in/yaml/v4"
@@ -21,6 +22,13 @@ func Parse(name string, data []byte) (*Set, error) {
 	if err := r.err(name); err != nil {
 		return nil, err
 	}
+	for _, e := range set.entries {
+		for _, label := range e.labels {
+			set.labelNames = append(set.labelNames, label.name)
+		}
+	}
+	slices.Sort(set.labelNames)
+	set.labelNames = slices.Compact(set.labelNames)
 	return set, nil
 }
 

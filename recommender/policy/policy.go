@@ -12,8 +12,9 @@ type Set struct {
 	// Hold says that no service may change.
 	Hold bool
 
-	entries []*entry         // in the order of the file; the last one has the defaults and matches every service
-	places  map[string]place // of the values in the file, for Explain
+	entries    []*entry         // in the order of the file; the last one has the defaults and matches every service
+	places     map[string]place // of the values in the file, for Explain
+	labelNames []string
 }
 
 // entry is a policy and the services that it is for.

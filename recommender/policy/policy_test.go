@@ -84,7 +84,7 @@ func TestFirstMatchingPolicyHolds(t *testing.T) {
 		{"test/b", data, "ratio"},
 		{"test/b", nil, "windows"},
 		{"test/z", nil, "asked"},
-		{"test/z/y", nil, "default"},
+		{"test/z/y", nil, "asked"},
 	} {
 		got := set.For(test.service, test.labels)
 		require.Equal(t, test.want, got.Name, test.service)

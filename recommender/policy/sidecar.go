@@ -60,8 +60,7 @@ func (s *Set) ExplainSidecar(service, container string, labels map[string]string
 // findSidecar returns the first policy that names a container, or nil.
 func (s *Set) findSidecar(service, container string, labels map[string]string) *entry {
 	for _, entry := range s.entries {
-		isNamed := slices.ContainsFunc(entry.containers, func(g containerGlob) bool { return g.match(container) })
-		if isNamed && entry.match(service, labels) {
+		if entry.matchContainer(container) && entry.match(service, labels) {
 			return entry
 		}
 	}

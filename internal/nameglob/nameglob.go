@@ -1,0 +1,69 @@
+// Package nameglob matches service names and label values against the patterns of policies, filters and schedules.
+//
+// Patterns have the syntax of path.Match. The tenant of a service is what precedes the first slash of its name. No wildcard matches
+// that slash, but wildcards do match later ones: "eu/*" matches "eu/prod/db". A name without a slash has an empty tenant, so "*/db"
+// matches "db". A pattern without a slash applies to every tenant.
+package nameglob
+
+import (
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+)
+
+// Wildcards are the characters that have a special meaning in a pattern.
+const Wildcards = `*?[\`
+
+// Check returns an error if a pattern is malformed. Such a pattern matches nothing.
+func Check(pattern string) error {
+	if _, err := path.Match(pattern, ""); err != nil {
+		return fmt.Errorf(`%.40q is not a glob: close each [ with ], and put \ in front of a literal character`, pattern)
+	}
+	return nil
+}
+
+// Match reports whether a pattern matches the name of a service.
+func Match(pattern, service string) bool {
+	if !strings.Contains(pattern, "/") {
+		pattern = "*/" + pattern
+	}
+	switch strings.Count(service, "/") {
+	case 0:
+		return match(pattern, "/"+service)
+	case 1:
+		return match(pattern, service)
+	}
+	tenantPattern, namePattern, _ := strings.Cut(pattern, "/")
+	tenant, name, _ := strings.Cut(service, "/")
+	return match(tenantPattern, tenant) && MatchValue(namePattern, name)
+}
+
+// MatchValue reports whether a pattern matches text in which a slash is an ordinary character, such as the value of a label.
+func MatchValue(pattern, value string) bool {
+	return match(strings.ReplaceAll(pattern, "/", "\x00"), strings.ReplaceAll(value, "/", "\x00"))
+}
+
+// Resembles reports whether a pattern may have been written for a service under another naming scheme, as "prod/*" for "eu/prod/db"
+// or "prod-db". It is false for all names of the form tenant/name.
+func Resembles(pattern, service string) bool {
+	slashes := strings.Count(service, "/")
+	if slashes == 1 || slashes == strings.Count(pattern, "/") {
+		return false
+	}
+	if slashes == 0 { // the tenant is unknown, and may be any part of the name
+		return match("*"+path.Base(pattern)+"*", service)
+	}
+	segments := strings.Split(service, "/")
+	for part := range strings.SplitSeq(pattern, "/") {
+		if !slices.ContainsFunc(segments, func(segment string) bool { return match(part, segment) }) {
+			return false
+		}
+	}
+	return true
+}
+
+func match(pattern, text string) bool {
+	matched, _ := path.Match(pattern, text)
+	return matched
+}

@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"strings"
 
@@ -75,22 +74,22 @@ func printExplanation(out io.Writer, response *tidemarkv1.EvaluateResponse) erro
 		sizes.add("  target limits", formatLimit(size.CPU, r.GetTargetLimits()), formatLimit(size.Memory, r.GetTargetLimits()))
 	}
 
-	fmt.Fprintf(out, "%s  %s, policy %s\n", r.GetService(), enumName(r.GetState(), statePrefix), r.GetPolicy())
+	printLine(out, "%s  %s, policy %s", r.GetService(), enumName(r.GetState(), statePrefix), r.GetPolicy())
 	if w := r.GetWorkload(); w != nil {
-		fmt.Fprintln(out, printable("  container "+w.GetContainer()+" of "+apiconv.DescribeWorkload(w)))
+		printLine(out, "  container %s of %s", w.GetContainer(), apiconv.DescribeWorkload(w))
 	}
 	if err := sizes.flush(out); err != nil {
 		return err
 	}
-	told := ""
+	var steps strings.Builder
 	for _, step := range response.GetSteps() {
-		told += fmt.Sprintf("  %s: %s\n", step.GetName(), step.GetText())
+		printLine(&steps, "  %s: %s", step.GetName(), step.GetText())
 	}
 	for _, reason := range r.GetReasons() {
-		if !strings.Contains(told, reason.GetMessage()) { // else a step has said so
-			told += fmt.Sprintf("  %s: %s\n", reason.GetCode(), reason.GetMessage())
+		if !strings.Contains(steps.String(), printable(reason.GetMessage())) { // else a step has said so
+			printLine(&steps, "  %s: %s", reason.GetCode(), reason.GetMessage())
 		}
 	}
-	_, err := io.WriteString(out, told)
+	_, err := io.WriteString(out, steps.String())
 	return err
 }

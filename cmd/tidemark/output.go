@@ -17,6 +17,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
+	"k8s.io/apimachinery/pkg/util/duration"
 	"sigs.k8s.io/yaml"
 )
 
@@ -89,7 +90,14 @@ type table struct {
 	rows   [][]string
 }
 
-func (t *table) add(cells ...string) { t.rows = append(t.rows, cells) }
+// add appends a row, and escapes its cells.
+func (t *table) add(cells ...string) {
+	row := make([]string, len(cells))
+	for i, cell := range cells {
+		row[i] = printable(cell)
+	}
+	t.rows = append(t.rows, row)
+}
 
 func (t *table) flush(out io.Writer) error {
 	for _, row := range t.rows {
@@ -133,14 +141,35 @@ func printEncoded(out io.Writer, format string, message proto.Message) error {
 	return err
 }
 
-// printable replaces the control characters in text from outside, which a terminal would obey.
+// printLine prints one line, escaped. Names, labels and messages come from outside, so all text for people goes through
+// printLine, printError or a table. JSON, YAML and the log have their own quoting.
+func printLine(out io.Writer, format string, args ...any) {
+	fmt.Fprintln(out, printable(fmt.Sprintf(format, args...)))
+}
+
+// printError prints the error of a command, escaped. Further lines are indented, so that none passes for another message.
+func printError(out io.Writer, err error) {
+	prefix := "tidemark: "
+	for line := range strings.SplitSeq(err.Error(), "\n") {
+		printLine(out, "%s%s", prefix, line)
+		prefix = "  "
+	}
+}
+
+// printable escapes what a terminal would obey or hide, as Go does: \n, \x1b, \u202e. Backslashes stay as they are, so text
+// that is already quoted is not escaped twice.
 func printable(text string) string {
-	return strings.Map(func(r rune) rune {
-		if unicode.IsControl(r) {
-			return utf8.RuneError
+	var escaped strings.Builder
+	for text != "" {
+		r, length := utf8.DecodeRuneInString(text)
+		char := text[:length]
+		if !unicode.IsGraphic(r) || r == utf8.RuneError {
+			char = strings.Trim(strconv.Quote(char), `"`)
 		}
-		return r
-	}, text)
+		escaped.WriteString(char)
+		text = text[length:]
+	}
+	return escaped.String()
 }
 
 // enumName returns an enum's value without the prefix that all its values have: "HELD". One that is not set is a dash.
@@ -152,22 +181,12 @@ func enumName(value fmt.Stringer, prefix string) string {
 	return name
 }
 
-// age says how long ago something was, by its largest unit: "12s", "3h".
+// age says how long ago something was, as kubectl does: "12s", "3h20m".
 func age(t *timestamppb.Timestamp) string {
 	if t == nil {
 		return "-"
 	}
-	d := time.Since(t.AsTime())
-	switch {
-	case d >= 48*time.Hour:
-		return fmt.Sprintf("%dd", d/(24*time.Hour))
-	case d >= 2*time.Hour:
-		return fmt.Sprintf("%dh", d/time.Hour)
-	case d >= 2*time.Minute:
-		return fmt.Sprintf("%dm", d/time.Minute)
-	default:
-		return fmt.Sprintf("%ds", max(0, d/time.Second))
-	}
+	return duration.HumanDuration(max(0, time.Since(t.AsTime()))) // the server's clock may be ahead
 }
 
 // grouped prints a number as people read it: 1,204.

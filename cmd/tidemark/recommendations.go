@@ -166,7 +166,7 @@ var wideRecommendationColumns = []column[*tidemarkv1.Recommendation]{
 	{"LIMITS", func(r *tidemarkv1.Recommendation) string {
 		return formatLimitChange(r, size.CPU) + "/" + formatLimitChange(r, size.Memory)
 	}},
-	{"CONTAINER", func(r *tidemarkv1.Recommendation) string { return orDash(printable(r.GetWorkload().GetContainer())) }},
+	{"CONTAINER", func(r *tidemarkv1.Recommendation) string { return orDash(r.GetWorkload().GetContainer()) }},
 }
 
 func reasonCodes(r *tidemarkv1.Recommendation) string {

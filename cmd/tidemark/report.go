@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"fmt"
 	"io"
 	"os/user"
 
@@ -43,8 +42,8 @@ func (c *reportCmd) Run(ctx context.Context, stdout io.Writer) error {
 		if err != nil {
 			return err
 		}
-		_, err = fmt.Fprintf(stdout, "%s: revision %d reported as %s\n", service, revision, c.Outcome)
-		return err
+		printLine(stdout, "%s: revision %d reported as %s", service, revision, c.Outcome)
+		return nil
 	})
 }
 
@@ -60,7 +59,7 @@ func (c *deleteCmd) Run(ctx context.Context, stdout io.Writer) error {
 		if _, err := client.DeleteService(ctx, &tidemarkv1.DeleteServiceRequest{Service: service}); err != nil {
 			return err
 		}
-		_, err := fmt.Fprintf(stdout, "%s: deleted\n", service)
-		return err
+		printLine(stdout, "%s: deleted", service)
+		return nil
 	})
 }

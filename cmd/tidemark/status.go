@@ -34,10 +34,14 @@ func (c *statusCmd) Run(ctx context.Context, stdout io.Writer) error {
 		} else {
 			err = printStatus(stdout, status)
 		}
-		if err == nil && len(status.GetProblems()) > 0 {
-			return errors.New("the server has problems:\n  " + indented(status.GetProblems()))
+		if err != nil || len(status.GetProblems()) == 0 {
+			return err
 		}
-		return err
+		var problems strings.Builder
+		for _, problem := range status.GetProblems() {
+			printLine(&problems, "%s", problem)
+		}
+		return errors.New("the server has problems:\n" + strings.TrimSpace(problems.String()))
 	})
 }
 
@@ -69,25 +73,19 @@ func printStatus(out io.Writer, s *tidemarkv1.GetStatusResponse) error {
 		if component.GetStopped() {
 			event = "stopped "
 		}
-		components.add("  "+printable(component.GetName()), event+ago(component.GetReportTime()))
+		components.add("  "+component.GetName(), event+ago(component.GetReportTime()))
 	}
 	if len(components.rows) > 0 {
 		fmt.Fprintln(out, "sources and agents")
 	}
 	err := components.flush(out)
 	if len(s.GetWarnings()) > 0 {
-		fmt.Fprintln(out, "warnings\n  "+indented(s.GetWarnings()))
+		fmt.Fprintln(out, "warnings")
+	}
+	for _, warning := range s.GetWarnings() {
+		printLine(out, "  %s", warning)
 	}
 	return err
-}
-
-// indented puts each line of the texts below the first, which the caller indents.
-func indented(texts []string) string {
-	lines := strings.Split(strings.Join(texts, "\n"), "\n")
-	for i, line := range lines {
-		lines[i] = printable(line)
-	}
-	return strings.Join(lines, "\n  ")
 }
 
 func waiting(lane *tidemarkv1.QueueLane) string {
@@ -113,7 +111,7 @@ func (c *versionCmd) Run(ctx context.Context, stdout io.Writer) error {
 	return c.withClient(ctx, func(client *tidemark.Client) error {
 		status, err := client.GetStatus(ctx, &tidemarkv1.GetStatusRequest{})
 		if err == nil {
-			fmt.Fprintln(stdout, "server", status.GetVersion())
+			printLine(stdout, "server %s", status.GetVersion())
 		}
 		return err
 	})

@@ -209,3 +209,8 @@ func isTerminal(out io.Writer) bool {
 	file, ok := out.(*os.File)
 	return ok && term.IsTerminal(int(file.Fd()))
 }
+
+// notes prints hints for people on standard error, so that they stay out of a command's result.
+type notes struct{ stderr io.Writer }
+
+func (n notes) printf(format string, args ...any) { printLine(n.stderr, format, args...) }

@@ -1,0 +1,29 @@
+// Package labelname matches Kubernetes label names with those that kube-state-metrics exports.
+package labelname
+
+import (
+	"regexp"
+	"strings"
+)
+
+// OwnPrefix begins the names of Tidemark's labels.
+const OwnPrefix = "tidemark.dev/"
+
+var (
+	notInPrometheusNames = regexp.MustCompile(`[^a-zA-Z0-9_]`)
+	wordBoundary         = regexp.MustCompile(`([a-z0-9])([A-Z])`)
+)
+
+// ViaPrometheus returns the name that a label has after passing through kube-state-metrics and the Prometheus source:
+// app.kubernetes.io/name becomes app_kubernetes_io_name, and costCenter becomes cost_center.
+func ViaPrometheus(name string) string {
+	return Restore(strings.ToLower(wordBoundary.ReplaceAllString(notInPrometheusNames.ReplaceAllString(name, "_"), "${1}_${2}")))
+}
+
+// Restore undoes the rewriting of Tidemark's own labels. Other names are ambiguous, and stay as they are.
+func Restore(exported string) string {
+	if own, ok := strings.CutPrefix(exported, "tidemark_dev_"); ok {
+		return OwnPrefix + strings.ReplaceAll(own, "_", "-")
+	}
+	return exported
+}

@@ -19,10 +19,9 @@ var origins = map[tidemarkv1.SizeOrigin]recommender.Origin{
 func ServiceFromAPI(a *tidemarkv1.Allocation) Service {
 	service := Service{
 		Name: a.GetService(), Size: apiconv.SizeFromAPI(a.GetSize()), Limits: apiconv.LimitsFromAPI(a.GetLimits()),
-		Labels: maps.Clone(a.GetLabels()), Workload: a.GetWorkload(), Origin: origins[a.GetOrigin()], Source: a.GetSource(),
+		Labels: UsableLabels(maps.Clone(a.GetLabels())), Workload: a.GetWorkload(), Origin: origins[a.GetOrigin()], Source: a.GetSource(),
 		Conflict: validText(a.GetConflict(), maxProblemLength),
 	}
-	dropLongest(service.Labels)
 	if a.GetChangeTime() != nil {
 		service.Time = a.GetChangeTime().AsTime()
 	}

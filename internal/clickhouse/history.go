@@ -144,7 +144,7 @@ func (db *DB) readSizes(ctx context.Context, h *histories, names string) error {
 		d := detailsOf(&a, found[a.service])
 		history.addChange(recommender.Change{Time: h.clamp(time.UnixMilli(a.since)), Size: a.size(), Limits: d.limits, Origin: recommender.Origin(d.origin)})
 		if i+1 == len(allocations) || allocations[i+1].service != a.service {
-			newest, _ := a.toService(d)
+			newest := a.toService(d)
 			history.Labels, history.SizeArrival = newest.Labels, newest.Time
 			history.Workload, history.Conflict = newest.Workload, newest.Conflict
 		}

@@ -87,7 +87,7 @@ func (db *DB) Signals(ctx context.Context, lookback time.Duration) ([]Arrival, e
 	sql := fmt.Sprintf(`SELECT service, toUnixTimestamp64Milli(max(arrived_at)) FROM %s
 		WHERE arrived_at >= now64(3) - INTERVAL %d MILLISECOND GROUP BY service`, db.table("recommendation_signals"), lookback.Milliseconds())
 	err := db.query(ctx, sql, func(i int) {
-		if name := service.Row(i); validName(name) {
+		if name := service.Row(i); ValidName(name) {
 			arrivals = append(arrivals, Arrival{Service: name, Time: time.UnixMilli(newest[i])})
 		}
 	}, &service, &newest)

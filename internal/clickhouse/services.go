@@ -1,12 +1,8 @@
 package clickhouse
 
 import (
-	"cmp"
 	"context"
 	"fmt"
-	"log/slog"
-	"maps"
-	"slices"
 	"strings"
 	"time"
 	"unicode"
@@ -24,11 +20,16 @@ const replacement = "\uFFFD"
 
 // The longest texts that are read. The API carries 1,000 services in an answer of 4 MiB.
 const (
-	maxLabelBytes    = 2000 // all labels of a service together
 	maxMessageBytes  = 300
 	maxNameLength    = 253  // characters
 	maxProblemLength = 1024 // characters
 )
+
+// minMemoryBytes is the smallest memory request or limit. Lower values are probably not in bytes.
+const minMemoryBytes = 1 << 20
+
+// newestOfEach ends a query on service_allocations that selects the current row of each service.
+const newestOfEach = "ORDER BY service, since DESC, arrived_at DESC, updated_at DESC LIMIT 1 BY service"
 
 // Service is a service and the size that it has.
 type Service struct {
@@ -66,10 +67,7 @@ func (db *DB) NewestSizes(ctx context.Context, names []string) (map[string]Servi
 
 // ListSizes returns a page of Services, ordered by name and starting after the given one. Only the last page is short.
 func (db *DB) ListSizes(ctx context.Context, after string, since time.Time, limit int) ([]Service, error) {
-	// This is validName in SQL, so that invalid names take no place on the page.
-	where := fmt.Sprintf(`service > %s AND isValidUTF8(service) AND lengthUTF8(service) <= %d AND NOT match(service, '\\p{Cc}')`,
-		quoteText(after), maxNameLength)
-	return db.newestSizes(ctx, where, since, fmt.Sprint("ORDER BY service LIMIT ", limit))
+	return db.newestSizes(ctx, "service > "+quoteText(after), since, fmt.Sprint("ORDER BY service LIMIT ", limit))
 }
 
 // newestSizes returns the newest size of the services that match a condition, if it arrived after since. page ends the query.
@@ -80,9 +78,8 @@ func (db *DB) newestSizes(ctx context.Context, where string, since time.Time, pa
 		isNew = fmt.Sprintf("arrived_at > fromUnixTimestamp64Milli(toInt64(%d))", since.UnixMilli())
 		where += fmt.Sprintf(" AND service IN (SELECT service FROM %s WHERE %s)", table, isNew)
 	}
-	sql := fmt.Sprintf(`SELECT %s FROM
-			(SELECT *, since, arrived_at FROM %s WHERE %s ORDER BY service, since DESC, arrived_at DESC, updated_at DESC LIMIT 1 BY service)
-		WHERE %s %s`, allocationColumns, table, where, isNew, page)
+	sql := fmt.Sprintf("SELECT %s FROM (SELECT *, since, arrived_at FROM %s WHERE %s %s) WHERE %s AND %s %s",
+		allocationColumns, table, where, newestOfEach, hasValidName, isNew, page)
 	var (
 		allocations []allocation
 		a           allocation
@@ -97,18 +94,8 @@ func (db *DB) newestSizes(ctx context.Context, where string, since time.Time, pa
 		return nil, err
 	}
 	services := make([]Service, 0, len(allocations))
-	problems, example := 0, ""
 	for _, a := range allocations {
-		service, problem := a.toService(detailsOf(&a, found[a.service]))
-		if problem != "" {
-			problems, example = problems+1, fmt.Sprintf("%q: %s", service.Name, problem)
-		}
-		if validName(service.Name) {
-			services = append(services, service)
-		}
-	}
-	if problems > 0 {
-		slog.WarnContext(ctx, "service_allocations has rows that cannot be taken as they are", "rows", problems, "one", example)
+		services = append(services, a.toService(detailsOf(&a, found[a.service])))
 	}
 	return services, nil
 }
@@ -173,8 +160,11 @@ func (db *DB) ActiveSince(ctx context.Context, since time.Time) (map[string]bool
 	return active, err
 }
 
-// validName reports whether the API can carry the name of a service, and a terminal can show it.
-func validName(name string) bool {
+// hasValidName is ValidName in SQL.
+var hasValidName = fmt.Sprintf(`isValidUTF8(service) AND lengthUTF8(service) BETWEEN 1 AND %d AND NOT match(service, '\\p{Cc}')`, maxNameLength)
+
+// ValidName reports whether the API can carry the name of a service, and a terminal can show it.
+func ValidName(name string) bool {
 	return utf8.ValidString(name) && name != "" && utf8.RuneCountInString(name) <= maxNameLength && !strings.ContainsFunc(name, unicode.IsControl)
 }
 
@@ -191,47 +181,11 @@ type allocation struct {
 const allocationColumns = `service, cpu_millis, memory_bytes, replicas, labels, toUnixTimestamp64Milli(updated_at), toUnixTimestamp64Milli(since),
 	toUnixTimestamp64Milli(least(arrived_at, now64(3) - INTERVAL 1 SECOND))`
 
-// toService returns the row with its details, and what is odd about it.
-func (a *allocation) toService(d details) (service Service, problem string) {
-	service = Service{Name: a.service, Size: a.size(), Labels: a.labels, Time: time.UnixMilli(a.arrived)}
+// toService returns the row with its details.
+func (a *allocation) toService(d details) Service {
+	service := Service{Name: a.service, Size: a.size(), Labels: UsableLabels(a.labels), Time: time.UnixMilli(a.arrived)}
 	d.addTo(&service)
-	if a.updated > a.since+time.Minute.Milliseconds() {
-		problem = "its time lies in the future, and counts as now"
-	}
-	if a.memory > 0 && service.Size.MemoryBytes == 0 {
-		problem = "its memory cannot be, and counts as unknown; it has to be in bytes"
-	}
-	length := 0
-	for key, value := range service.Labels {
-		length += len(key) + len(value)
-		if !utf8.ValidString(key) || !utf8.ValidString(value) {
-			problem = "a label is not valid UTF-8"
-			delete(service.Labels, key)
-			service.Labels[strings.ToValidUTF8(key, replacement)] = strings.ToValidUTF8(value, replacement)
-		}
-	}
-	if length > maxLabelBytes {
-		problem = "its labels are too long, so the longest are left out"
-		dropLongest(service.Labels)
-	}
-	if !validName(service.Name) {
-		problem = "its name is not valid, so it is left out"
-	}
-	return service, problem
-}
-
-// dropLongest removes the longest labels until the others are short enough.
-func dropLongest(labels map[string]string) {
-	length := func(key string) int { return len(key) + len(labels[key]) }
-	total := 0
-	for _, key := range slices.SortedFunc(maps.Keys(labels), func(a, b string) int {
-		return cmp.Or(cmp.Compare(length(a), length(b)), cmp.Compare(a, b))
-	}) {
-		total += length(key)
-		if total > maxLabelBytes {
-			delete(labels, key)
-		}
-	}
+	return service
 }
 
 func (a *allocation) size() size.Size {
@@ -241,13 +195,13 @@ func (a *allocation) size() size.Size {
 // allocatedSize is validSize for what a service has, as opposed to what it uses.
 func allocatedSize(cpuMillis uint32, memoryBytes uint64, replicas uint32) size.Size {
 	s := validSize(cpuMillis, memoryBytes, replicas)
-	if s.MemoryBytes < 1<<20 { // no service has so little: who tells that means another unit
+	if s.MemoryBytes < minMemoryBytes {
 		s.MemoryBytes = 0
 	}
 	return s
 }
 
-// validSize returns a size that was written by anybody. Amounts that cannot be are unknown.
+// validSize returns a size that was written by anybody. Amounts that are out of range are unknown.
 func validSize(cpuMillis uint32, memoryBytes uint64, replicas uint32) size.Size {
 	s := size.Size{CPUMillis: int64(cpuMillis), Replicas: min(int64(replicas), size.MaxReplicas)}
 	if s.CPUMillis > size.MaxCPUMillis {

@@ -2,14 +2,14 @@ package clickhouse_test
 
 import (
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
-	"google.golang.org/protobuf/proto"
 
+	"github.com/tidemark-project/tidemark/internal/apiconv"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
-	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
@@ -94,33 +94,40 @@ func TestOddSizes(t *testing.T) {
 			require.False(t, change.Time.After(now), "%s changes in the future", name)
 		}
 	}
-	require.Equal(t, map[string]string{"team": "caf\uFFFD", "tier": "gold"}, histories["a/label"].Labels)
+	require.Equal(t, map[string]string{apiconv.LabelsMissing: "invalid-utf-8", "tier": "gold"}, histories["a/label"].Labels)
 }
 
-// The server answers with 1,000 services at once. One of them must not make that fail for all.
-func TestLongTextsFitIntoAnswers(t *testing.T) {
+func TestSkippedServicesAreNamedUntilTheyAreFixed(t *testing.T) {
 	db := newTables(t)
-	require.NoError(t, db.sql.Exec(t.Context(), `INSERT INTO service_allocations (service, replicas, labels) VALUES
-		('a/value', 1, map('tier', 'gold', 'note', repeat('x', 1000000))),
-		('a/key', 1, map('tier', 'gold', repeat('x', 1000000), '')),
-		('a/many', 1, mapUpdate(CAST((arrayMap(i -> concat('label ', toString(i)), range(100000)), range(100000)), 'Map(String, String)'), map('tier', 'gold')))`))
-	require.NoError(t, db.sql.Exec(t.Context(), `INSERT INTO service_advice (service, cpu_millis, message) SELECT service, 1, repeat('ü', 1000000) FROM service_allocations`))
-
+	require.NoError(t, db.sql.Exec(t.Context(), `INSERT INTO service_allocations (service, cpu_millis, memory_bytes, replicas) VALUES
+		('a/fine', 1000, 1073741824, 1), (repeat('ü', 253), 0, 0, 1), ('', 0, 0, 1), ('a/caf\xE9', 0, 0, 1), (repeat('x', 1000000), 0, 0, 1),
+		('a/\x1B[31mred', 0, 0, 1), ('a/two\nlines', 0, 0, 1), ('a/mebibytes', 0, 8192, 1), ('a/nanocores', 2000000000, 0, 1), ('a/minus-one', 0, 0, -1)`))
+	skipped, err := db.Skipped(t.Context())
+	require.NoError(t, err)
+	want := []string{
+		`"" .* empty`, `"a/caf\\xe9" .* UTF-8`, `"x{60}"\.\.\. .* 253 characters`, `"a/\\x1b\[31mred" \(and 1 more\) .* control characters`,
+		`"a/mebibytes" .* in bytes`, `"a/nanocores" .* in millicores`, `"a/minus-one" .* replica count`,
+	}
+	require.Len(t, skipped, len(want))
+	for i := range want {
+		require.Regexp(t, want[i], skipped[i])
+	}
 	services, err := db.Services(t.Context(), time.Time{})
 	require.NoError(t, err)
-	histories, err := db.Histories(t.Context(), []string{"a/value", "a/key", "a/many"}, time.Now())
+	require.Len(t, services, 5)
+
+	require.NoError(t, db.sql.Exec(t.Context(), "INSERT INTO service_allocations (service, replicas) SELECT service, memory_bytes > 0 FROM service_allocations"))
+	skipped, err = db.Skipped(t.Context())
 	require.NoError(t, err)
-	require.Len(t, histories, 3)
-	for _, service := range services {
-		h := histories[service.Name]
-		require.Equal(t, "gold", h.Labels["tier"], service.Name)
-		require.Equal(t, service.Labels, h.Labels, service.Name)
-		encoded, err := proto.Marshal(&tidemarkv1.Recommendation{Labels: h.Labels, Reasons: []*tidemarkv1.Reason{
-			{Message: h.Advice.Message}, {Message: h.Advice.Message}, {Message: h.Advice.Message},
-		}})
-		require.NoError(t, err)
-		require.Less(t, 1000*len(encoded), 4<<20, service.Name)
-	}
+	require.Empty(t, skipped)
+}
+
+func TestLongAdviceIsCut(t *testing.T) {
+	db := newTables(t)
+	require.NoError(t, db.sql.Exec(t.Context(), `INSERT INTO service_advice (service, cpu_millis, message) SELECT 'a/b', 1, repeat('ü', 1000000)`))
+	histories, err := db.Histories(t.Context(), []string{"a/b"}, time.Now())
+	require.NoError(t, err)
+	require.Equal(t, strings.Repeat("ü", 150), histories["a/b"].Advice.Message)
 }
 
 // Some services refuse thousands of requests in a second, or are resized every minute. Others must not wait for them.

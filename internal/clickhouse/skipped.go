@@ -1,0 +1,70 @@
+package clickhouse
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+const renameService = "write it under a valid name, and a row with 0 replicas for this one"
+
+// allocationFaults are what can be wrong with the newest row of a service. Only the first that applies is reported.
+var allocationFaults = []struct{ condition, text string }{
+	{"service = ''", "is skipped because its name is empty: " + renameService},
+	{"NOT isValidUTF8(service)", "is skipped because its name is not valid UTF-8: " + renameService},
+	{
+		fmt.Sprint("lengthUTF8(service) > ", maxNameLength),
+		fmt.Sprintf("is skipped because its name is longer than %d characters: %s", maxNameLength, renameService),
+	},
+	{`match(service, '\\p{Cc}')`, "is skipped because its name has control characters: " + renameService},
+	{
+		fmt.Sprintf("memory_bytes != 0 AND memory_bytes NOT BETWEEN %d AND %d", minMemoryBytes, size.MaxMemoryBytes),
+		"has a memory request that is out of range and counts as unknown: write memory_bytes in bytes, at least 1 MiB",
+	},
+	{
+		fmt.Sprint("cpu_millis > ", size.MaxCPUMillis),
+		fmt.Sprint("has a CPU request that is out of range and counts as unknown: write cpu_millis in millicores, at most ", size.MaxCPUMillis),
+	},
+	{
+		fmt.Sprint("replicas > ", size.MaxReplicas),
+		fmt.Sprint("has a replica count that is out of range: write at most ", size.MaxReplicas),
+	},
+}
+
+// Skipped returns a sentence for each reason why services are skipped or their sizes cannot be used, with an example and a count.
+// It reads no labels, so it is cheap enough to call every minute.
+func (db *DB) Skipped(ctx context.Context) ([]string, error) {
+	var cases strings.Builder
+	for i, fault := range allocationFaults {
+		fmt.Fprintf(&cases, "%s, %d, ", fault.condition, i+1)
+	}
+	sql := fmt.Sprintf(`SELECT %s AS fault, count(), substring(min(service), 1, 1024) FROM (
+			SELECT service, cpu_millis, memory_bytes, replicas FROM %s WHERE service IN (SELECT service FROM %[2]s WHERE %[1]s > 0) %[3]s)
+		WHERE replicas > 0 AND fault > 0 GROUP BY fault ORDER BY fault`,
+		"multiIf("+cases.String()+"0)", db.table("service_allocations"), newestOfEach)
+	var (
+		sentences []string
+		fault     uint8
+		count     uint64
+		example   string
+	)
+	err := db.scan(ctx, sql, func() {
+		sentences = append(sentences, describeServices(example, int(count))+" in service_allocations "+allocationFaults[fault-1].text)
+	}, &fault, &count, &example)
+	return sentences, err
+}
+
+// describeServices names one of several services in a message. Anybody may have written the name.
+func describeServices(example string, count int) string {
+	text := "service " + strconv.Quote(example)
+	if len(example) > maxNameLength {
+		text = fmt.Sprintf("service %.60q...", example)
+	}
+	if count > 1 {
+		text += fmt.Sprintf(" (and %d more)", count-1)
+	}
+	return text
+}

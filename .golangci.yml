@@ -34,7 +34,10 @@ linters:
           deny:
             - {pkg: google.golang.org/grpc, desc: the recommender knows only numbers}
             - {pkg: github.com/ClickHouse, desc: the recommender knows only numbers}
-            - {pkg: github.com/tidemark-project/tidemark/internal, desc: the recommender knows only numbers}
+            - {pkg: github.com/tidemark-project/tidemark/internal/apiconv, desc: the recommender knows only numbers}
+            - {pkg: github.com/tidemark-project/tidemark/internal/chdbserver, desc: the recommender knows only numbers}
+            - {pkg: github.com/tidemark-project/tidemark/internal/clickhouse, desc: the recommender knows only numbers}
+            - {pkg: github.com/tidemark-project/tidemark/internal/kube, desc: the recommender knows only numbers}
             - {pkg: github.com/tidemark-project/tidemark/proto, desc: the recommender knows only numbers}
             - {pkg: github.com/tidemark-project/tidemark/server, desc: the recommender knows only numbers}
         outside:

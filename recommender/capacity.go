@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math"
 
+	"github.com/tidemark-project/tidemark/internal/reason"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
@@ -52,7 +53,7 @@ func (d *draft) raiseCapacity(r size.Resource, least int64, code, message string
 func (d *draft) raiseLimit(r size.Resource, least int64) int64 {
 	most := max(d.policy.bounds().high.Get(r), d.history.capacity(r))
 	if least > most {
-		d.limited = append(d.limited, Reason{"POLICY_MAXIMUM", fmt.Sprintf("it needs a limit of %s, and the policy allows at most %s",
+		d.limited = append(d.limited, Reason{reason.PolicyMaximum, fmt.Sprintf("it needs a limit of %s, and the policy allows at most %s",
 			Amount(r, least), Amount(r, d.policy.Max.Get(r)))})
 	}
 	limit := min(d.policy.roundUp(r, least), most)

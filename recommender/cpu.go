@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/tidemark-project/tidemark/internal/reason"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
@@ -22,10 +23,10 @@ func cpuAtLimit(d *draft) {
 		return
 	}
 	if d.Need.CPUMillis < d.Current.CPUMillis && d.history.isBusy() {
-		d.keep(size.CPU, "CPU_AT_LIMIT", "it used all it had for most of the last hour")
+		d.keep(size.CPU, reason.CPUAtLimit, "it used all it had for most of the last hour")
 	}
 	had := d.history.busyCPU()
-	d.raiseCapacity(size.CPU, atLimitFactor*had, "CPU_AT_LIMIT", fmt.Sprintf("it was held back by its limit of %s for half an hour", Amount(size.CPU, had)))
+	d.raiseCapacity(size.CPU, atLimitFactor*had, reason.CPUAtLimit, fmt.Sprintf("it was held back by its limit of %s for half an hour", Amount(size.CPU, had)))
 }
 
 // isBusy reports whether the service was at its limit for at least half of the last hour.

@@ -4,9 +4,9 @@ import (
 	"fmt"
 	"math"
 	"slices"
-	"strings"
 	"time"
 
+	"github.com/tidemark-project/tidemark/internal/reason"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
@@ -82,11 +82,11 @@ type Reason struct {
 }
 
 // Hold keeps the size as it is, whatever is recommended.
-func (d *Decision) Hold(reason Reason) {
+func (d *Decision) Hold(why Reason) {
 	if d.Target != d.Current {
 		d.Target, d.TargetLimits = d.Current, d.CurrentLimits
 		d.State = StateHeld
-		d.Reasons = slices.Insert(d.Reasons, 0, reason)
+		d.Reasons = slices.Insert(d.Reasons, 0, why)
 	}
 }
 
@@ -95,7 +95,7 @@ func (d *Decision) Hold(reason Reason) {
 func Decide(p *Policy, h *History) Decision {
 	copied := *h
 	copied.memoryPeakInWindow = h.MemoryPeak(h.Now.Add(-Window))
-	d := draft{policy: p, history: &copied}
+	d := draft{policy: p.withRoomFor(h.Current), history: &copied}
 	d.CurrentLimits, d.Disruption = h.Limits, p.Disruption
 	d.askRule()
 	for _, raise := range evidence {
@@ -153,7 +153,7 @@ func (d *draft) askRule() {
 func (d *draft) explainSilence() {
 	for _, step := range d.silent {
 		if r, ok := step.resource(); !ok || !d.explained[r] {
-			d.Reasons = append(d.Reasons, Reason{"NO_DATA", step.Text})
+			d.Reasons = append(d.Reasons, Reason{reason.NoData, step.Text})
 		}
 	}
 }
@@ -237,7 +237,7 @@ func (d *draft) explainFit(r size.Resource, allowed span) {
 	switch need, fitted := d.Need.Get(r), d.Recommended.Get(r); {
 	case fitted < need:
 		d.State = StateLimited
-		d.because(r, "POLICY_MAXIMUM", fmt.Sprintf("it needs %s, and the policy allows at most %s", Amount(r, need), Amount(r, fitted)))
+		d.because(r, reason.PolicyMaximum, fmt.Sprintf("it needs %s, and the policy allows at most %s", Amount(r, need), Amount(r, fitted)))
 		d.note(r, "the policy allows at most "+Amount(r, fitted))
 	case fitted == need:
 	case fitted == allowed.low.Get(r):
@@ -265,14 +265,14 @@ func (d *draft) smallChanges(allowed span) (small [3]bool) {
 // explainChange gives what has been said of a resource as the reason for its change, if there is no other yet.
 func (d *draft) explainChange(r size.Resource, text string) {
 	current, need, recommended := d.Current.Get(r), d.Need.Get(r), d.Recommended.Get(r)
-	switch name := strings.ToUpper(r.String()); {
+	switch {
 	case d.explained[r] || current == recommended:
 	case need > current:
-		d.because(r, "NEEDS_MORE_"+name, text)
+		d.because(r, [...]string{reason.NeedsMoreCPU, reason.NeedsMoreMemory, reason.NeedsMoreReplicas}[r], text)
 	case need < current && recommended < current:
-		d.because(r, "NEEDS_LESS_"+name, text)
+		d.because(r, [...]string{reason.NeedsLessCPU, reason.NeedsLessMemory, reason.NeedsLessReplicas}[r], text)
 	default:
-		d.because(r, "POLICY_SIZE", text)
+		d.because(r, reason.PolicySize, text)
 	}
 }
 
@@ -294,8 +294,8 @@ func (d *draft) applyGuardrails() {
 			if d.Recommended.Get(r) == d.Current.Get(r) || guardrail.passesRescues && d.rescues(r) {
 				continue
 			}
-			if reason := guardrail.holds(d, r); reason.Code != "" {
-				d.held = append(d.held, reason)
+			if why := guardrail.holds(d, r); why.Code != "" {
+				d.held = append(d.held, why)
 				target.Set(r, d.Current.Get(r))
 				if d.policy.coupled() && r != size.Replicas {
 					target.CPUMillis, target.MemoryBytes = d.Current.CPUMillis, d.Current.MemoryBytes
@@ -305,7 +305,7 @@ func (d *draft) applyGuardrails() {
 	}
 	d.Target = d.largestChange(target)
 	if d.Target != target {
-		d.held = append(d.held, Reason{"LARGEST_CHANGE", "the policy allows a part of the change at once"})
+		d.held = append(d.held, Reason{reason.LargestChange, "the policy allows a part of the change at once"})
 	}
 	rescued := d.rescue && d.Target.MemoryBytes > d.Current.MemoryBytes
 	if rescued || len(d.held) == 0 { // beside a rescue it matters little what is held back

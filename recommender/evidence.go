@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/tidemark-project/tidemark/internal/reason"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
@@ -36,7 +37,7 @@ func missingData(d *draft) {
 			missing = d.history.missing(size.Memory)
 		}
 		if missing != "" {
-			d.keep(r, "MISSING_DATA", missing)
+			d.keep(r, reason.MissingData, missing)
 		}
 	}
 }
@@ -130,7 +131,7 @@ func newService(d *draft) {
 	for r, wait := range []time.Duration{size.CPU: newServiceCPU, size.Memory: newServiceMemory} {
 		r, until := size.Resource(r), first.Add(wait)
 		if d.Need.Get(r) < d.Current.Get(r) && d.history.Now.Before(until) {
-			d.keep(r, "NEW_SERVICE", "it is new, and little is known of it before "+Date(until))
+			d.keep(r, reason.NewService, "it is new, and little is known of it before "+Date(until))
 		}
 	}
 }

@@ -29,6 +29,24 @@ func (p *Policy) bounds() span {
 	return allowed
 }
 
+// withRoomFor returns the policy with each soft maximum raised to what a service already has.
+func (p *Policy) withRoomFor(current size.Size) *Policy {
+	if covers(p.bounds().high, current) {
+		return p
+	}
+	room := current
+	if p.coupled() {
+		room = larger(current, p.fit(current, size.Size{}, everySize()))
+	}
+	widened := *p
+	for _, r := range size.Resources {
+		if p.SoftMax[r] && p.Max.Get(r) > 0 {
+			widened.Max.Set(r, max(p.Max.Get(r), room.Get(r)))
+		}
+	}
+	return &widened
+}
+
 // fit returns the smallest size within the span that covers the need, or else the one that covers most of it. What the
 // service has is a size, too: it is not raised if it has enough. Without any size in the span it keeps what it has.
 func (p *Policy) fit(need, current size.Size, within span) size.Size {
@@ -53,7 +71,7 @@ func (p *Policy) fit(need, current size.Size, within span) size.Size {
 
 // fitStep fits one amount. The ends of the span are allowed even if they are no multiples of the step.
 func fitStep(need, current, step, low, high int64) int64 {
-	if need == 0 { // nothing is known, so nothing is said
+	if need == 0 { // 0 means unknown: recommend no value
 		return 0
 	}
 	step = max(step, 1)
@@ -139,6 +157,14 @@ func (p *Policy) roundDown(r size.Resource, amount int64) int64 {
 
 func covers(have, need size.Size) bool {
 	return have.CPUMillis >= need.CPUMillis && have.MemoryBytes >= need.MemoryBytes
+}
+
+// larger returns the larger amount of each resource.
+func larger(a, b size.Size) size.Size {
+	for _, r := range size.Resources {
+		a.Set(r, max(a.Get(r), b.Get(r)))
+	}
+	return a
 }
 
 func ceilDiv(amount, by int64) int64 { return (amount + by - 1) / by }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tidemark-project/tidemark/internal/reason"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
@@ -40,11 +41,11 @@ func unknownSize(d *draft, r size.Resource) Reason {
 	case d.Current.Get(r) > 0:
 		return Reason{}
 	case !d.history.Limits.Known || r == size.Replicas:
-		return Reason{"SIZE_UNKNOWN", fmt.Sprintf("no source has reported how much %s it has", r)}
+		return Reason{reason.SizeUnknown, fmt.Sprintf("no source has reported how much %s it has", r)}
 	case d.policy.SetMissingRequests:
 		return Reason{}
 	default:
-		return Reason{"NO_REQUEST", fmt.Sprintf("its container has no %s request: add one, or write set_missing_requests: true in its policy", r)}
+		return Reason{reason.NoRequest, fmt.Sprintf("its container has no %s request: add one, or write set_missing_requests: true in its policy", r)}
 	}
 }
 
@@ -53,17 +54,17 @@ func neededMemory(d *draft, r size.Resource) Reason {
 	if r != size.Memory || d.raises(r) || d.Recommended.MemoryBytes >= d.Need.MemoryBytes {
 		return Reason{}
 	}
-	return Reason{"MEMORY_NEEDED", fmt.Sprintf("it has more memory than the policy allows, and needs %s", Amount(size.Memory, d.Need.MemoryBytes))}
+	return Reason{reason.MemoryNeeded, fmt.Sprintf("it has more memory than the policy allows, and needs %s", Amount(size.Memory, d.Need.MemoryBytes))}
 }
 
 func mode(d *draft, r size.Resource) Reason {
 	switch mode := d.policy.Modes.Of(r); {
 	case mode == ModeOff:
-		return Reason{"OFF", fmt.Sprintf("the policy does not size %s", r)}
+		return Reason{reason.Off, fmt.Sprintf("the policy does not size %s", r)}
 	case mode == ModeObserveOnly:
-		return Reason{"OBSERVE_ONLY", fmt.Sprintf("the policy only observes %s", r)}
+		return Reason{reason.ObserveOnly, fmt.Sprintf("the policy only observes %s", r)}
 	case mode == ModeUpOnly && !d.raises(r):
-		return Reason{"UP_ONLY", fmt.Sprintf("the policy never lowers %s", r)}
+		return Reason{reason.UpOnly, fmt.Sprintf("the policy never lowers %s", r)}
 	default:
 		return Reason{}
 	}
@@ -77,7 +78,7 @@ func unlikelyUse(d *draft, r size.Resource) Reason {
 	if !cpu && !memory || has == 0 || d.advised {
 		return Reason{}
 	}
-	return Reason{"UNLIKELY_USE", fmt.Sprintf("it has %s and seems to need %s; samples have to be in cores and bytes", Amount(r, has), Amount(r, need))}
+	return Reason{reason.UnlikelyUse, fmt.Sprintf("it has %s and seems to need %s; samples have to be in cores and bytes", Amount(r, has), Amount(r, need))}
 }
 
 // unlikelyKills ends the loop of a service that is said to be killed all the time, whatever it gets, although it uses little.
@@ -98,7 +99,7 @@ func unlikelyKills(d *draft, r size.Resource) Reason {
 	if kills <= maxKills && raises <= maxRescues {
 		return Reason{}
 	}
-	return Reason{"UNLIKELY_KILLS", fmt.Sprintf("it seems to be killed all the time, whatever it gets, and used at most %s; each kill has to be one sample", GiB(peak))}
+	return Reason{reason.UnlikelyKills, fmt.Sprintf("it seems to be killed all the time, whatever it gets, and used at most %s; each kill has to be one sample", GiB(peak))}
 }
 
 // tooManyRaises ends the loop of a service whose starts look like load. If the policy raises step by step, what counts is how
@@ -120,7 +121,7 @@ func tooManyRaises(d *draft, r size.Resource) Reason {
 	if raises < maxRaisesPerDay {
 		return Reason{}
 	}
-	return Reason{"TOO_MANY_RAISES", fmt.Sprintf("CPU had %s a day ago, and is not raised further today", Amount(r, least))}
+	return Reason{reason.TooManyRaises, fmt.Sprintf("CPU had %s a day ago, and is not raised further today", Amount(r, least))}
 }
 
 // takenBack waits longer and longer to ask again for what a service got several times today and soon lost again, unless it was
@@ -143,7 +144,7 @@ func takenBack(d *draft, r size.Resource) Reason {
 	if times < maxTakenBack || killed || !d.history.Now.Before(until) {
 		return Reason{}
 	}
-	return Reason{"TAKEN_BACK", fmt.Sprintf("%s was changed %d times within a day, and soon was %s again; the next attempt is on %s",
+	return Reason{reason.TakenBack, fmt.Sprintf("%s was changed %d times within a day, and soon was %s again; the next attempt is on %s",
 		r, times, Amount(r, current), Date(until))}
 }
 
@@ -156,7 +157,7 @@ func coolDown(d *draft, r size.Resource) Reason {
 	if last.IsZero() || !d.history.Now.Before(until) {
 		return Reason{}
 	}
-	return Reason{"COOL_DOWN", fmt.Sprintf("%s may change again on %s", r, Date(until))}
+	return Reason{reason.CoolDown, fmt.Sprintf("%s may change again on %s", r, Date(until))}
 }
 
 func hours(d *draft, r size.Resource) Reason {
@@ -164,7 +165,7 @@ func hours(d *draft, r size.Resource) Reason {
 	if allowed || len(d.policy.LowerHours) == 0 || d.raises(r) {
 		return Reason{}
 	}
-	return Reason{"OUTSIDE_HOURS", fmt.Sprintf("%s is lowered only in the hours of the policy", r)}
+	return Reason{reason.OutsideHours, fmt.Sprintf("%s is lowered only in the hours of the policy", r)}
 }
 
 // byDirection returns the value for the direction in which the resource would change.

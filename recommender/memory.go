@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tidemark-project/tidemark/internal/reason"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
@@ -46,7 +47,7 @@ func memoryUsed(d *draft) {
 		peak = min(peak, d.largestRequest(d.history.capacity(size.Memory)))
 	}
 	need := max(peak, min(current, int64(math.Ceil(float64(peak)/fullMemory))))
-	d.raise(size.Memory, need, "MEMORY_USED", fmt.Sprintf("it used %s in the last 8 days", GiB(peak)))
+	d.raise(size.Memory, need, reason.MemoryUsed, fmt.Sprintf("it used %s in the last 8 days", GiB(peak)))
 }
 
 // fillsMemory reports whether a service filled within days what it got when it last got more memory: its use rose at least
@@ -86,7 +87,7 @@ func (h *History) filledLastRaise() bool {
 // memoryFollows gives back what was taken from a service that uses less because it has less, and takes nothing from it again.
 // Many databases size their caches by the memory they have: they would shrink without end.
 func memoryFollows(d *draft) {
-	const code = "MEMORY_FOLLOWS"
+	const code = reason.MemoryFollows
 	if d.keepsLimit(size.Memory) || d.history.unlimited(size.Memory) { // a lower request takes nothing from it
 		return
 	}

@@ -6,14 +6,15 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tidemark-project/tidemark/internal/reason"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
 // The codes of reasons that need a person. The status of a server names the services that have one.
 const (
-	ReasonCrashLoop        = "CRASH_LOOP"         // OOM kills go on, and no raise has followed the latest one
-	ReasonOOMCap           = "OOM_CAP"            // raises for OOM kills have reached eight times the size before the first
-	ReasonChangeNotApplied = "CHANGE_NOT_APPLIED" // a replica was killed with less memory than the service should have by now
+	ReasonCrashLoop        = reason.CrashLoop        // OOM kills go on, and no raise has followed the latest one
+	ReasonOOMCap           = reason.OOMCap           // raises for OOM kills have reached eight times the size before the first
+	ReasonChangeNotApplied = reason.ChangeNotApplied // a replica was killed with less memory than the service should have by now
 )
 
 const (
@@ -40,9 +41,9 @@ func killed(d *draft) {
 	if most == 0 {
 		return
 	}
-	code, what := "REFUSED_FOR_MEMORY", "refused requests for lack of memory"
+	code, what := reason.RefusedForMemory, "refused requests for lack of memory"
 	if worst.Kill {
-		code, what = "KILLED_FOR_MEMORY", "was OOM-killed"
+		code, what = reason.KilledForMemory, "was OOM-killed"
 	}
 	at := Amount(size.Memory, most)
 	if h.Limits.MemoryBytes > 0 {
@@ -93,17 +94,17 @@ func nearLimit(d *draft) {
 		message := fmt.Sprintf("its memory usage was rising towards the limit of %s on %s", Amount(size.Memory, had), Date(signal.Time))
 		if !nearly(had, capacity) {
 			if had < capacity {
-				d.keepRescue("NEAR_MEMORY_LIMIT", message)
+				d.keepRescue(reason.NearMemoryLimit, message)
 			}
 			continue
 		}
 		need := min(times(nearLimitBumpRatio, capacity), d.budget().capWithoutKill())
 		if need <= capacity {
-			d.because(size.Memory, "NEAR_LIMIT_CAP", message+"; it may be a cache, so only an OOM kill raises it further")
+			d.because(size.Memory, reason.NearLimitCap, message+"; it may be a cache, so only an OOM kill raises it further")
 			return
 		}
 		d.rescue, d.Disruption = true, DisruptionNone
-		d.raiseCapacity(size.Memory, need, "NEAR_MEMORY_LIMIT", message)
+		d.raiseCapacity(size.Memory, need, reason.NearMemoryLimit, message)
 		return
 	}
 }

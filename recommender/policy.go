@@ -25,6 +25,9 @@ type Policy struct {
 
 	Limits             LimitsMode
 	SetMissingRequests bool // give a container a request that it does not have, which may change its pod's QoS class
+
+	// SoftMax is true, by resource, where nobody chose Max. Such a maximum stops growth, but scales no larger service down.
+	SoftMax [3]bool
 }
 
 // LimitsMode says what becomes of a limit that is above its request.

@@ -4,12 +4,13 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
 // ReasonNameCollision is the code of the reason that holds a service to which several workloads map.
-const ReasonNameCollision = "NAME_COLLISION"
+const ReasonNameCollision = reason.NameCollision
 
 // alertCodes are the reasons that need a person. Of several, the first one is the cause of the others.
 var alertCodes = []string{ReasonNameCollision, recommender.ReasonOOMCap, recommender.ReasonChangeNotApplied, recommender.ReasonCrashLoop}

@@ -1,0 +1,67 @@
+// Package reason declares the codes of a recommendation's reasons. Programs depend on them, so a code never changes.
+// docs/reasons.md is generated from this file.
+package reason
+
+// Why a size is recommended.
+const (
+	NeedsMoreCPU      = "NEEDS_MORE_CPU"      // The rule asks for more CPU.
+	NeedsLessCPU      = "NEEDS_LESS_CPU"      // The rule asks for less CPU.
+	NeedsMoreMemory   = "NEEDS_MORE_MEMORY"   // The rule asks for more memory.
+	NeedsLessMemory   = "NEEDS_LESS_MEMORY"   // The rule asks for less memory.
+	NeedsMoreReplicas = "NEEDS_MORE_REPLICAS" // The rule asks for more replicas.
+	NeedsLessReplicas = "NEEDS_LESS_REPLICAS" // The rule asks for fewer replicas.
+	KilledForMemory   = "KILLED_FOR_MEMORY"   // A replica was OOM-killed.
+	RefusedForMemory  = "REFUSED_FOR_MEMORY"  // A replica rejected requests because it was out of memory.
+	NearMemoryLimit   = "NEAR_MEMORY_LIMIT"   // Memory usage was rising towards the limit.
+	NearLimitCap      = "NEAR_LIMIT_CAP"      // Scale-ups before an OOM kill have reached twice the size.
+	MemoryUsed        = "MEMORY_USED"         // Memory stays above the peak usage of the last 8 days.
+	MemoryFollows     = "MEMORY_FOLLOWS"      // Usage fell with the last scale-down, as that of a cache does.
+	CPUAtLimit        = "CPU_AT_LIMIT"        // CPU was throttled or at its limit.
+	PolicySize        = "POLICY_SIZE"         // The policy's minimum, catalogue or ratio asks for the change.
+	PolicyMaximum     = "POLICY_MAXIMUM"      // The service needs more than the policy allows.
+	NoData            = "NO_DATA"             // The rule has no data to go by.
+)
+
+// Why a change waits.
+const (
+	Hold          = "HOLD"            // The policy file has `hold: true`.
+	HoldUntil     = "HOLD_UNTIL"      // The service has the label `tidemark.dev/hold-until`.
+	Brake         = "BRAKE"           // The hourly budget of scale-downs is used up.
+	Off           = "OFF"             // The policy's mode is `off`.
+	ObserveOnly   = "OBSERVE_ONLY"    // The policy's mode is `observe-only`.
+	UpOnly        = "UP_ONLY"         // The policy's mode is `up-only`.
+	CoolDown      = "COOL_DOWN"       // The last change is too recent.
+	OutsideHours  = "OUTSIDE_HOURS"   // The policy allows no scale-down at this time.
+	LargestChange = "LARGEST_CHANGE"  // The policy allows only a part of the change at once.
+	MissingData   = "MISSING_DATA"    // Too much usage data is missing for a scale-down.
+	NewService    = "NEW_SERVICE"     // The history is too short for a scale-down.
+	SizeUnknown   = "SIZE_UNKNOWN"    // No source has reported the current size.
+	NoRequest     = "NO_REQUEST"      // The container has no request.
+	MemoryNeeded  = "MEMORY_NEEDED"   // The service needs memory that it has above the policy's maximum.
+	UnlikelyUse   = "UNLIKELY_USE"    // Usage is so high that it is probably in the wrong unit.
+	UnlikelyKills = "UNLIKELY_KILLS"  // An exporter probably repeats one OOM kill.
+	TooManyRaises = "TOO_MANY_RAISES" // CPU was scaled up three times within a day.
+	TakenBack     = "TAKEN_BACK"      // Something keeps reverting the change.
+)
+
+// What the status also reports.
+const (
+	CrashLoop        = "CRASH_LOOP"         // OOM kills continue, and no scale-up has followed the latest one.
+	OOMCap           = "OOM_CAP"            // Scale-ups for OOM kills have reached eight times the size.
+	ChangeNotApplied = "CHANGE_NOT_APPLIED" // A replica was OOM-killed with less memory than it should have by now.
+	NameCollision    = "NAME_COLLISION"     // Several workloads map to the service.
+	PolicyUncertain  = "POLICY_UNCERTAIN"   // Labels are missing or the name fits no pattern, so the policy may be the wrong one.
+	HoldInvalid      = "HOLD_INVALID"       // The label `tidemark.dev/hold-until` is not a date, and holds until it is corrected.
+	LabelsDropped    = "LABELS_DROPPED"     // The recommendation shows only some of the service's labels.
+	ConfigInvalid    = "CONFIG_INVALID"     // The server cannot read its policy file, tokens or certificate.
+	LeaseLost        = "LEASE_LOST"         // The server cannot renew its Lease, so there may be a second leader.
+	EvaluationFailed = "EVALUATION_FAILED"  // Evaluations of the service keep failing.
+)
+
+// IsHold reports whether a code forbids every change, including the repair of an earlier resize.
+func IsHold(code string) bool { return code == Hold || code == HoldUntil || code == NameCollision }
+
+// IsOutOfMemory reports whether a code says that a service has run out of memory, or is about to.
+func IsOutOfMemory(code string) bool {
+	return code == KilledForMemory || code == RefusedForMemory || code == NearMemoryLimit || code == CrashLoop
+}

@@ -88,3 +88,8 @@ func New(config Config, tables Tables, log *slog.Logger) (*Server, error) {
 	s.registerMetrics()
 	return s, nil
 }
+
+// leaseHeld reports whether this server is sure to be the only leader.
+func (s *Server) leaseHeld() bool {
+	return s.elector == nil || time.Now().Before(s.elector.HeldUntil())
+}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -32,6 +33,7 @@ var ErrDeposed = errors.New("another server leads now")
 type Elector struct {
 	self    string
 	elector *leaderelection.LeaderElector
+	lock    *timedLock
 
 	mu   sync.Mutex
 	last string // the leader last seen
@@ -53,11 +55,11 @@ func NewElector(kubeconfig, lease, self string) (*Elector, error) {
 	if err != nil {
 		return nil, fmt.Errorf("--kubeconfig: %w", err)
 	}
-	lock := &resourcelock.LeaseLock{
+	lock := &timedLock{Interface: &resourcelock.LeaseLock{
 		LeaseMeta: metav1.ObjectMeta{Namespace: namespace, Name: name}, Client: client.CoordinationV1(),
 		// The address as identity: a server that crashes and is started again in its pod leads on at once.
 		LockConfig: resourcelock.ResourceLockConfig{Identity: self},
-	}
+	}}
 	elector, err := leaderelection.NewLeaderElector(leaderelection.LeaderElectionConfig{
 		Lock: lock, LeaseDuration: leaseDuration, RenewDeadline: renewDeadline, RetryPeriod: retryPeriod, ReleaseOnCancel: true,
 		Callbacks: leaderelection.LeaderCallbacks{OnStartedLeading: func(context.Context) {}, OnStoppedLeading: func() {}},
@@ -65,7 +67,7 @@ func NewElector(kubeconfig, lease, self string) (*Elector, error) {
 	if err != nil {
 		return nil, fmt.Errorf("leader election: %w", err)
 	}
-	return &Elector{self: self, elector: elector}, nil
+	return &Elector{self: self, elector: elector, lock: lock}, nil
 }
 
 // Leader returns the address of the leader last seen. It stays the same while nobody leads.
@@ -79,8 +81,8 @@ func (e *Elector) Leader() string {
 }
 
 // Run calls lead when this server becomes the leader, and ends lead's context when another one does. A leader that cannot
-// renew its lease goes on until then: two at once do no harm, and none at all would. The lease is given back after lead has
-// returned.
+// renew its lease goes on until then: without any leader, no service would be rescued. Meanwhile it must not do what only one
+// server may do; see HeldUntil. The lease is given back after lead has returned.
 func (e *Elector) Run(ctx context.Context, lead func(context.Context) error) error {
 	electing, release := context.WithCancel(context.WithoutCancel(ctx))
 	var elections sync.WaitGroup
@@ -113,4 +115,35 @@ func (e *Elector) leads() bool { return e.Leader() == e.self }
 // await waits until the condition holds or the context ends.
 func await(ctx context.Context, condition func() bool) {
 	_ = wait.PollUntilContextCancel(ctx, 50*time.Millisecond, true, func(context.Context) (bool, error) { return condition(), nil })
+}
+
+// HeldUntil returns the time until which no other server can lead. It is zero if this one has never led.
+func (e *Elector) HeldUntil() time.Time {
+	if renewed := e.lock.renewed.Load(); renewed != nil {
+		return renewed.Add(renewDeadline)
+	}
+	return time.Time{}
+}
+
+// timedLock remembers the last renewal. Unlike the elector's callbacks, that is also right after the process was frozen.
+type timedLock struct {
+	resourcelock.Interface
+	renewed atomic.Pointer[time.Time]
+}
+
+// Create implements resourcelock.Interface.
+func (l *timedLock) Create(ctx context.Context, record resourcelock.LeaderElectionRecord) error {
+	return l.note(record, l.Interface.Create(ctx, record))
+}
+
+// Update implements resourcelock.Interface.
+func (l *timedLock) Update(ctx context.Context, record resourcelock.LeaderElectionRecord) error {
+	return l.note(record, l.Interface.Update(ctx, record))
+}
+
+func (l *timedLock) note(record resourcelock.LeaderElectionRecord, err error) error {
+	if err == nil && record.HolderIdentity == l.Identity() {
+		l.renewed.Store(&record.RenewTime.Time)
+	}
+	return err
 }

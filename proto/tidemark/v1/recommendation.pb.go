@@ -37,7 +37,7 @@ const (
 	RecommendationState_RECOMMENDATION_STATE_NO_DATA RecommendationState = 4
 	// The service needs more than its policy allows.
 	RecommendationState_RECOMMENDATION_STATE_LIMITED RecommendationState = 5
-	// Evaluations fail. What was recommended before stays in force.
+	// Evaluations fail. What was recommended before stays in force, except a scale-down.
 	RecommendationState_RECOMMENDATION_STATE_FAILED RecommendationState = 6
 )
 
@@ -502,7 +502,10 @@ type Recommendation struct {
 	CurrentLimits *Limits `protobuf:"bytes,17,opt,name=current_limits,json=currentLimits,proto3" json:"current_limits,omitempty"`
 	// The limits to apply with `target`. A limit changes only together with its request. If this is absent, limits keep their
 	// ratio to the requests.
-	TargetLimits  *Limits `protobuf:"bytes,18,opt,name=target_limits,json=targetLimits,proto3" json:"target_limits,omitempty"`
+	TargetLimits *Limits `protobuf:"bytes,18,opt,name=target_limits,json=targetLimits,proto3" json:"target_limits,omitempty"`
+	// Until when an earlier scale-down of the service counts against the server's hourly budget (the brake). The service also
+	// counts while `target` is below `current`. Absent if it has never counted.
+	BrakeEndTime  *timestamppb.Timestamp `protobuf:"bytes,19,opt,name=brake_end_time,json=brakeEndTime,proto3" json:"brake_end_time,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -659,6 +662,13 @@ func (x *Recommendation) GetCurrentLimits() *Limits {
 func (x *Recommendation) GetTargetLimits() *Limits {
 	if x != nil {
 		return x.TargetLimits
+	}
+	return nil
+}
+
+func (x *Recommendation) GetBrakeEndTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.BrakeEndTime
 	}
 	return nil
 }
@@ -929,7 +939,7 @@ const file_tidemark_v1_recommendation_proto_rawDesc = "" +
 	"\x04kind\x18\x03 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04name\x18\x04 \x01(\tR\x04name\x12\x1c\n" +
 	"\tcontainer\x18\x05 \x01(\tR\tcontainer\x12\x10\n" +
-	"\x03uid\x18\x06 \x01(\tR\x03uid\"\xc6\a\n" +
+	"\x03uid\x18\x06 \x01(\tR\x03uid\"\x88\b\n" +
 	"\x0eRecommendation\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x03R\brevision\x12+\n" +
@@ -951,7 +961,8 @@ const file_tidemark_v1_recommendation_proto_rawDesc = "" +
 	"\x0escaling_report\x18\x0f \x01(\v2\x1a.tidemark.v1.ScalingReportR\rscalingReport\x121\n" +
 	"\bworkload\x18\x10 \x01(\v2\x15.tidemark.v1.WorkloadR\bworkload\x12:\n" +
 	"\x0ecurrent_limits\x18\x11 \x01(\v2\x13.tidemark.v1.LimitsR\rcurrentLimits\x128\n" +
-	"\rtarget_limits\x18\x12 \x01(\v2\x13.tidemark.v1.LimitsR\ftargetLimits\x1a9\n" +
+	"\rtarget_limits\x18\x12 \x01(\v2\x13.tidemark.v1.LimitsR\ftargetLimits\x12@\n" +
+	"\x0ebrake_end_time\x18\x13 \x01(\v2\x1a.google.protobuf.TimestampR\fbrakeEndTime\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"6\n" +
@@ -1045,14 +1056,15 @@ var file_tidemark_v1_recommendation_proto_depIdxs = []int32{
 	6,  // 12: tidemark.v1.Recommendation.workload:type_name -> tidemark.v1.Workload
 	5,  // 13: tidemark.v1.Recommendation.current_limits:type_name -> tidemark.v1.Limits
 	5,  // 14: tidemark.v1.Recommendation.target_limits:type_name -> tidemark.v1.Limits
-	3,  // 15: tidemark.v1.ScalingReport.outcome:type_name -> tidemark.v1.ScalingOutcome
-	13, // 16: tidemark.v1.ScalingReport.report_time:type_name -> google.protobuf.Timestamp
-	11, // 17: tidemark.v1.Step.values:type_name -> tidemark.v1.Value
-	18, // [18:18] is the sub-list for method output_type
-	18, // [18:18] is the sub-list for method input_type
-	18, // [18:18] is the sub-list for extension type_name
-	18, // [18:18] is the sub-list for extension extendee
-	0,  // [0:18] is the sub-list for field type_name
+	13, // 15: tidemark.v1.Recommendation.brake_end_time:type_name -> google.protobuf.Timestamp
+	3,  // 16: tidemark.v1.ScalingReport.outcome:type_name -> tidemark.v1.ScalingOutcome
+	13, // 17: tidemark.v1.ScalingReport.report_time:type_name -> google.protobuf.Timestamp
+	11, // 18: tidemark.v1.Step.values:type_name -> tidemark.v1.Value
+	19, // [19:19] is the sub-list for method output_type
+	19, // [19:19] is the sub-list for method input_type
+	19, // [19:19] is the sub-list for extension type_name
+	19, // [19:19] is the sub-list for extension extendee
+	0,  // [0:19] is the sub-list for field type_name
 }
 
 func init() { file_tidemark_v1_recommendation_proto_init() }

@@ -25,7 +25,7 @@ const retries = `{"methodConfig": [{
 }, {
 	"name": [
 		{"service": "tidemark.v1.RecommendationService"}, {"service": "tidemark.v1.QueueService"},
-		{"service": "tidemark.v1.RunService"}, {"service": "tidemark.v1.IngestService"}
+		{"service": "tidemark.v1.RunService"}, {"service": "tidemark.v1.IngestService"}, {"service": "tidemark.v1.PolicyService"}
 	],
 	"retryPolicy": {
 		"maxAttempts": 5, "initialBackoff": "0.2s", "maxBackoff": "2s", "backoffMultiplier": 2,
@@ -39,6 +39,7 @@ type Client struct {
 	tidemarkv1.QueueServiceClient
 	tidemarkv1.RunServiceClient
 	tidemarkv1.IngestServiceClient
+	tidemarkv1.PolicyServiceClient
 
 	conn *grpc.ClientConn
 }
@@ -70,6 +71,7 @@ func FromConn(conn *grpc.ClientConn) *Client {
 		QueueServiceClient:          tidemarkv1.NewQueueServiceClient(conn),
 		RunServiceClient:            tidemarkv1.NewRunServiceClient(conn),
 		IngestServiceClient:         tidemarkv1.NewIngestServiceClient(conn),
+		PolicyServiceClient:         tidemarkv1.NewPolicyServiceClient(conn),
 		conn:                        conn,
 	}
 }

@@ -3,13 +3,14 @@ package tidemark
 import (
 	"context"
 	"crypto/tls"
-	"crypto/x509"
+	"errors"
 	"fmt"
-	"os"
-	"strings"
+	"sync"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
+
+	"github.com/tidemark-project/tidemark/internal/secretfile"
 )
 
 // WithToken sends a bearer token with every call. Without TLS, everybody on the network path can read it.
@@ -19,9 +20,17 @@ func WithToken(token string) grpc.DialOption {
 
 // WithTokenFile is like WithToken, but reads the token from a file for every call, so it may be replaced at any time.
 func WithTokenFile(path string) grpc.DialOption {
+	var mu sync.Mutex
+	var last string
 	return grpc.WithPerRPCCredentials(bearer(func() (string, error) {
-		content, err := os.ReadFile(path)
-		return strings.TrimSpace(string(content)), err
+		mu.Lock()
+		defer mu.Unlock()
+		token, err := secretfile.Token(path)
+		if errors.Is(err, secretfile.ErrNoToken) && last != "" { // it is being rewritten, or is a pipe that has been read
+			return last, nil
+		}
+		last = token
+		return token, err
 	}))
 }
 
@@ -46,22 +55,18 @@ func (bearer) RequireTransportSecurity() bool { return false }
 func WithTLSFiles(caFile, certFile, keyFile string) (grpc.DialOption, error) {
 	config := &tls.Config{MinVersion: tls.VersionTLS12}
 	if caFile != "" {
-		authorities, err := os.ReadFile(caFile)
+		authorities, err := secretfile.CertPool(caFile)
 		if err != nil {
-			return nil, err
+			return nil, fmt.Errorf("read the CA: %w", err)
 		}
-		config.RootCAs = x509.NewCertPool()
-		if !config.RootCAs.AppendCertsFromPEM(authorities) {
-			return nil, fmt.Errorf("%s contains no certificate in PEM format", caFile)
-		}
+		config.RootCAs = authorities
 	}
 	if certFile != "" || keyFile != "" {
-		if _, err := tls.LoadX509KeyPair(certFile, keyFile); err != nil {
+		if _, err := secretfile.KeyPair(certFile, keyFile); err != nil {
 			return nil, fmt.Errorf("read the client's certificate: %w", err)
 		}
 		config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
-			pair, err := tls.LoadX509KeyPair(certFile, keyFile)
-			return &pair, err
+			return secretfile.KeyPair(certFile, keyFile)
 		}
 	}
 	return grpc.WithTransportCredentials(credentials.NewTLS(config)), nil

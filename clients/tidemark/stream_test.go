@@ -69,6 +69,7 @@ func synced(token string) *tidemarkv1.WatchRecommendationsResponse {
 func TestWatchOverBrokenStreams(t *testing.T) {
 	type messages = []*tidemarkv1.WatchRecommendationsResponse
 	cut, denied := status.Error(codes.Unavailable, "cut"), status.Error(codes.PermissionDenied, "no")
+	noRoute := status.Error(codes.Unimplemented, "404 (Not Found)")
 	for name, test := range map[string]struct {
 		streams []stream
 		want    []string
@@ -99,6 +100,12 @@ func TestWatchOverBrokenStreams(t *testing.T) {
 			[]string{"a@1", "synced", "cut", "synced", "-a", "denied"},
 			[]string{"", "t", "t"},
 		},
+		"a proxy loses its route": {
+			[]stream{{messages{snapshot(), synced("t")}, cut}, {nil, noRoute}, {messages{synced("u")}, denied}},
+			[]string{"synced", "cut", "synced", "denied"},
+			[]string{"", "t", "t"},
+		},
+		"another kind of server": {[]stream{{nil, noRoute}}, []string{"watch recommendations: " + noRoute.Error()}, []string{""}},
 		"silence": {
 			[]stream{{messages{snapshot(), synced("t")}, nil}, {nil, denied}},
 			[]string{"synced", "silent", "denied"},

@@ -63,7 +63,7 @@ func (c *Client) Watch(ctx context.Context, filter *tidemarkv1.Filter) iter.Seq2
 				yield(Event{}, ctx.Err())
 				return
 			}
-			if isPermanent(broken) {
+			if w.isPermanent(broken) {
 				yield(Event{}, fmt.Errorf("watch recommendations: %w", broken))
 				return
 			}
@@ -80,10 +80,12 @@ func (c *Client) Watch(ctx context.Context, filter *tidemarkv1.Filter) iter.Seq2
 }
 
 // isPermanent reports whether the same call would always fail.
-func isPermanent(err error) bool {
+func (w *watch) isPermanent(err error) bool {
 	switch status.Code(err) {
-	case codes.InvalidArgument, codes.Unauthenticated, codes.PermissionDenied, codes.Unimplemented:
+	case codes.InvalidArgument, codes.Unauthenticated, codes.PermissionDenied:
 		return true
+	case codes.Unimplemented: // also the 404 of a proxy that has lost its route to the server
+		return !w.wasSynced
 	default:
 		return false
 	}
@@ -98,6 +100,7 @@ type watch struct {
 	revisions   map[string]int64 // of the services that were yielded and exist
 	missing     map[string]int64 // those that the present snapshot has not named yet; nil outside a snapshot
 	interrupted bool             // no stream has been synced since the last one broke
+	wasSynced   bool             // any stream has been synced
 	delays      backoff.ExponentialBackOff
 }
 
@@ -131,7 +134,7 @@ func (w *watch) stream(ctx context.Context) iter.Seq2[Event, error] {
 				}
 			}
 			if message.GetSynced() != nil && !synced {
-				synced, w.interrupted = true, false
+				synced, w.wasSynced, w.interrupted = true, true, false
 				w.delays.Reset()
 				if !yield(Event{Synced: true}, nil) {
 					return

@@ -18,6 +18,8 @@ import (
 	"github.com/ClickHouse/ch-go/proto"
 	"github.com/ClickHouse/clickhouse-go/v2/lib/driver"
 	"golang.org/x/sync/semaphore"
+
+	"github.com/tidemark-project/tidemark/internal/textfile"
 )
 
 const (
@@ -75,14 +77,11 @@ func Open(config Config) (*DB, error) {
 		db.tls = &tls.Config{MinVersion: tls.VersionTLS12}
 	}
 	if config.CA != "" {
-		certificates, err := os.ReadFile(config.CA)
+		roots, err := readCA(config.CA)
 		if err != nil {
-			return nil, fmt.Errorf("--clickhouse-ca: %w", err)
+			return nil, err
 		}
-		db.tls.RootCAs = x509.NewCertPool()
-		if !db.tls.RootCAs.AppendCertsFromPEM(certificates) {
-			return nil, fmt.Errorf("--clickhouse-ca: %s holds no certificate in PEM format", config.CA)
-		}
+		db.tls.RootCAs = roots
 	}
 	for range maxConnections {
 		db.idle <- connection{}
@@ -227,7 +226,7 @@ func (db *DB) connectTo(ctx context.Context, address string, login loginFunc) er
 	}
 	var conn net.Conn
 	if db.tls != nil {
-		conn, err = (&tls.Dialer{Config: db.tls}).DialContext(ctx, "tcp", address)
+		conn, err = (&tls.Dialer{Config: db.tlsConfig()}).DialContext(ctx, "tcp", address)
 	} else {
 		conn, err = new(net.Dialer).DialContext(ctx, "tcp", address)
 	}
@@ -236,16 +235,42 @@ func (db *DB) connectTo(ctx context.Context, address string, login loginFunc) er
 	}
 	if err := login(ctx, conn, password); err != nil {
 		_ = conn.Close()
-		return fmt.Errorf("%s: %w", address, err)
+		return fmt.Errorf("%s: %w", address, loginError{err})
 	}
 	return nil
+}
+
+// tlsConfig returns the settings for a new connection. It reads the CA file again, which may have been rotated. If that fails, or
+// the file is a pipe, the certificates from the start apply.
+func (db *DB) tlsConfig() *tls.Config {
+	config := db.tls.Clone()
+	if info, err := os.Stat(db.config.CA); err != nil || !info.Mode().IsRegular() {
+		return config
+	}
+	if roots, err := readCA(db.config.CA); err == nil {
+		config.RootCAs = roots
+	}
+	return config
+}
+
+// readCA returns the certificates in a file, without the system's.
+func readCA(path string) (*x509.CertPool, error) {
+	certificates, err := textfile.Read(path)
+	if err != nil {
+		return nil, fmt.Errorf("--clickhouse-ca: %w", err)
+	}
+	roots := x509.NewCertPool()
+	if !roots.AppendCertsFromPEM(certificates) {
+		return nil, fmt.Errorf("--clickhouse-ca: %s holds no certificate in PEM format", path)
+	}
+	return roots, nil
 }
 
 func (db *DB) password() (string, error) {
 	if db.config.PasswordFile == "" {
 		return db.config.Password, nil
 	}
-	content, err := os.ReadFile(db.config.PasswordFile)
+	content, err := textfile.Read(db.config.PasswordFile)
 	if err != nil {
 		return "", fmt.Errorf("--clickhouse-password-file: %w", err)
 	}

@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/ClickHouse/ch-go"
@@ -16,13 +17,50 @@ import (
 
 var (
 	// ErrAway says that ClickHouse cannot be reached, or cannot run the query at the moment.
-	ErrAway = errors.New("ClickHouse cannot answer")
+	ErrAway = errors.New("ClickHouse is unavailable")
 	// ErrSetup says that ClickHouse answers, but a table, a column or a right is missing. The text says what to do.
 	ErrSetup = errors.New("ClickHouse is not set up")
+	// ErrQuery says that ClickHouse has rejected a query for a reason that is not known to be temporary. The rows of one service may
+	// be the cause, so the same query may succeed for others.
+	ErrQuery = errors.New("ClickHouse query failed")
 )
 
-// IsOutage reports whether ClickHouse is away or not set up. No service is to blame for that, and the same call may succeed
-// later. Of this package's errors, only damaged data and a cancelled context are no outage.
+// transientCodes are the errors that pass without a change to the query or its rows.
+var transientCodes = []proto.Error{
+	// Overload
+	proto.ErrTooManySimultaneousQueries, proto.ErrServerOverloaded, proto.ErrNoFreeConnection, proto.ErrCannotScheduleTask,
+	proto.ErrQuotaExceeded, proto.ErrTimeoutExceeded, proto.ErrTooSlow, proto.ErrDeadlockAvoided, proto.ErrReceivedErrorTooManyRequests,
+	proto.ErrMemoryLimitExceeded, proto.ErrCannotAllocateMemory,
+	// Merges that lag behind
+	proto.ErrTooManyParts, proto.ErrTooManyMutations, proto.ErrPartIsTemporarilyLocked,
+	// Replication and Keeper
+	proto.ErrTableIsReadOnly, proto.ErrKeeperException, proto.ErrNoZookeeper, proto.ErrUnexpectedZookeeperError, proto.ErrNotALeader,
+	proto.ErrNoActiveReplicas, proto.ErrNoAvailableReplica, proto.ErrAllReplicasAreStale, proto.ErrReplicaStatusChanged,
+	proto.ErrTooFewLiveReplicas, proto.ErrUnsatisfiedQuorumForPreviousWrite, proto.ErrReplicaIsNotInQuorum, proto.ErrUnknownStatusOfInsert,
+	// Disks and object storage
+	proto.ErrCannotOpenFile, proto.ErrCannotWriteToFileDescriptor, proto.ErrCannotFsync, proto.ErrS3Error, proto.ErrAzureBlobStorageError,
+	// The network between servers
+	proto.ErrNetworkError, proto.ErrSocketTimeout, proto.ErrCannotReadFromSocket, proto.ErrCannotWriteToSocket, proto.ErrDNSError,
+	proto.ErrAllConnectionTriesFailed,
+	// Startup and shutdown
+	proto.ErrAborted, proto.ErrQueryWasCancelled, proto.ErrUnfinished, proto.ErrTableIsDropped, proto.ErrNotInitialized,
+	proto.ErrAsyncLoadCanceled, proto.ErrAsyncLoadWaitFailed,
+}
+
+// Some errors can only be told by their text.
+var (
+	// diskFull matches errors of the operating system, which come with many codes.
+	diskFull = regexp.MustCompile(`No space left on device|Disk quota exceeded`)
+	// queryTooLarge matches limits on a single query, which share their codes with limits on the whole server.
+	queryTooLarge = regexp.MustCompile(`Memory limit \(for query\)|Query memory limit|Too many partitions for single INSERT`)
+)
+
+// loginError is a failed handshake. Whatever its code, no query has caused it.
+type loginError struct{ error }
+
+func (e loginError) Unwrap() error { return e.error }
+
+// IsOutage reports whether ClickHouse is unavailable or not set up. No service is the cause, and the same call may succeed later.
 func IsOutage(err error) bool {
 	return errors.Is(err, ErrAway) || errors.Is(err, ErrSetup)
 }
@@ -41,10 +79,13 @@ func (db *DB) explain(err error) error {
 		return fmt.Errorf("%w: %w: `tidemark schema check` may say more", ErrSetup, err)
 	}
 	message := plain(exception.Message)
+	if exception.Code == proto.ErrNotEnoughSpace || diskFull.MatchString(message) {
+		return fmt.Errorf("%w: its disk is full: %s", ErrAway, message)
+	}
 	switch exception.Code {
 	case proto.ErrAttemptToReadAfterEOF, proto.ErrCannotReadAllData, proto.ErrChecksumDoesntMatch, proto.ErrCorruptedData,
 		proto.ErrCannotDecompress:
-		return fmt.Errorf("damaged data in ClickHouse: %s", message)
+		return fmt.Errorf("%w: damaged data: %s", ErrQuery, message)
 	case proto.ErrUnknownTable, proto.ErrUnknownDatabase:
 		return fmt.Errorf("%w: %s: run `tidemark schema apply`", ErrSetup, message)
 	case proto.ErrUnknownIdentifier, proto.ErrNoSuchColumnInTable:
@@ -55,9 +96,11 @@ func (db *DB) explain(err error) error {
 		return fmt.Errorf("%w: the user %s may only read: %s", ErrSetup, db.config.User, message)
 	case proto.ErrUnknownUser, proto.ErrWrongPassword, proto.ErrRequiredPassword, proto.ErrAuthenticationFailed:
 		return fmt.Errorf("%w: %s: see --clickhouse-user and --clickhouse-password-file", ErrSetup, message)
-	default:
+	}
+	if errors.As(err, new(loginError)) || slices.Contains(transientCodes, exception.Code) && !queryTooLarge.MatchString(message) {
 		return fmt.Errorf("%w: %s", ErrAway, message)
 	}
+	return fmt.Errorf("%w with code %d: %s", ErrQuery, exception.Code, message)
 }
 
 // asException returns the server's answer in an error of either client.
@@ -71,9 +114,9 @@ func asException(err error) (*ch.Exception, bool) {
 // noise is what a message has before and after its first sentence, such as the whole query.
 var noise = regexp.MustCompile(`(?is)^(code: \d+\. )?DB::Exception: |[:.,]? (while processing query|in scope|stack trace) .*`)
 
-// plain returns what a message of ClickHouse says to people.
+// plain returns what a message of ClickHouse says to people. It may quote rows, so it is made fit for the API.
 func plain(message string) string {
-	return strings.TrimSuffix(noise.ReplaceAllString(message, ""), ".")
+	return validText(strings.TrimSuffix(noise.ReplaceAllString(message, ""), "."), maxProblemLength)
 }
 
 // systemTable finds the table of ClickHouse's own that a message is about.

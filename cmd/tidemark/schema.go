@@ -68,7 +68,7 @@ func (c *schemaCheckCmd) Run(ctx context.Context, stdout io.Writer) error {
 	defer db.Close()
 	problems, err := db.Check(ctx, schema)
 	for _, problem := range problems {
-		fmt.Fprintln(stdout, problem)
+		printLine(stdout, "%s", problem)
 	}
 	if err != nil {
 		return err

@@ -26,6 +26,8 @@ func BenchmarkHistories(b *testing.B) {
 	require.NoError(b, db.sql.Exec(b.Context(), `INSERT INTO service_usage
 		SELECT service, toStartOfTenMinutes(now()) - 600 * number, 3, 500 + rand(1) % 1000, 1500 + rand(2) % 3000, 0, 3, 5e9 + rand(3) % 1000000000, 0, 120
 		FROM service_allocations AS a CROSS JOIN numbers(1152) AS n`))
+	require.NoError(b, db.sql.Exec(b.Context(), `INSERT INTO service_throttling_known
+		SELECT DISTINCT service, toStartOfInterval(slot, INTERVAL 8 HOUR), 0xFFFFFFFFFFFF FROM service_usage`))
 	for _, workers := range []int{1, 2, 4} {
 		b.Run(fmt.Sprint("workers=", workers), func(b *testing.B) {
 			var next atomic.Int64

@@ -1,6 +1,7 @@
 package clickhouse
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,6 +11,8 @@ import (
 	"time"
 
 	"github.com/ClickHouse/ch-go/proto"
+
+	"github.com/tidemark-project/tidemark/internal/apiconv"
 )
 
 // StaleAfter is how old the newest usage may be: a slot of ten minutes, and some time for samples to arrive.
@@ -30,13 +33,18 @@ func (db *DB) Check(ctx context.Context, schema Schema) (problems []string, err 
 	} else if err != nil {
 		return problems, err
 	}
-	complete := true
+	columns, err := db.checkColumns(ctx, schema)
+	if err != nil {
+		return problems, err
+	}
+	problems = append(problems, columns...)
+	complete := len(columns) == 0
 	for _, statement := range schema.Statements() {
 		table := createdTable(statement)
 		if table == "" {
 			continue
 		}
-		err := db.checkTable(ctx, table, statement, note)
+		err := db.checkTable(ctx, table)
 		if errors.Is(err, ErrSetup) {
 			complete = false
 			note("%s", strings.TrimPrefix(err.Error(), ErrSetup.Error()+": "))
@@ -57,7 +65,36 @@ func (db *DB) Check(ctx context.Context, schema Schema) (problems []string, err 
 	for _, change := range found.changes(schema) {
 		note("%s: run `tidemark schema apply` with the same flags", change.problem)
 	}
-	return problems, db.checkUsage(ctx, note)
+	for _, check := range []func(context.Context, func(string, ...any)) error{db.checkServices, db.checkSamples, db.checkWriters, db.checkUsage} {
+		if err := check(ctx, note); err != nil {
+			return problems, err
+		}
+	}
+	return problems, nil
+}
+
+// checkServices looks for services that are skipped, or whose size or labels cannot be used.
+func (db *DB) checkServices(ctx context.Context, note func(string, ...any)) error {
+	skipped, err := db.Skipped(ctx)
+	if err != nil {
+		return err
+	}
+	for _, sentence := range skipped {
+		note("%s", sentence)
+	}
+	services, err := db.Services(ctx, time.Time{})
+	var incomplete []string
+	for _, service := range services {
+		cause := service.Labels[apiconv.LabelsMissing]
+		if service.Size.Replicas > 0 && (cause == labelsTooLarge || cause == labelsNotUTF8) {
+			incomplete = append(incomplete, service.Name)
+		}
+	}
+	if len(incomplete) > 0 {
+		note("%s in service_allocations has labels that are dropped: write valid UTF-8, at most %d KiB per service",
+			describeServices(incomplete[0], len(incomplete)), maxLabelBytes>>10)
+	}
+	return err
 }
 
 func (db *DB) checkServer(ctx context.Context, schema Schema, note func(string, ...any)) error {
@@ -70,7 +107,7 @@ func (db *DB) checkServer(ctx context.Context, schema Schema, note func(string, 
 		quoteText(schema.Cluster)
 	return db.query(ctx, sql, func(i int) {
 		if recent[i] == 0 {
-			note("ClickHouse is version %s: use 24.10 or newer, as older ones refresh no views", version.Row(i))
+			note("ClickHouse is version %s: use 24.10 or newer, which has refreshable materialized views", version.Row(i))
 		}
 		if schema.Cluster != "" && shards[i] != 1 {
 			note("the cluster %s has %d shards: use one with a single shard, as every server needs all rows", schema.Cluster, shards[i])
@@ -78,33 +115,42 @@ func (db *DB) checkServer(ctx context.Context, schema Schema, note func(string, 
 	}, &version, &recent, &shards)
 }
 
-// checkTable checks the columns of a table, and that the user has the rights that the server needs.
-func (db *DB) checkTable(ctx context.Context, table, statement string, note func(string, ...any)) error {
-	var count proto.ColUInt64
-	readable := fmt.Sprintf("SELECT count() FROM (SELECT * FROM %s LIMIT 0)", db.table(table))
-	if err := db.query(ctx, readable, func(int) {}, &count); err != nil {
-		return err
+// checkColumns returns a sentence for each column of an existing table that is missing or has another type.
+func (db *DB) checkColumns(ctx context.Context, schema Schema) (problems []string, err error) {
+	var (
+		tables = map[string]map[string]string{}
+		name   string
+		types  map[string]string
+	)
+	sql := fmt.Sprintf("SELECT table, mapFromArrays(groupArray(name), groupArray(type)) FROM system.columns WHERE database = %s GROUP BY table",
+		quoteText(db.config.Database))
+	if err := db.scan(ctx, sql, func() { tables[name] = types }, &name, &types); err != nil {
+		return nil, err
 	}
-	types := map[string]string{}
-	var name, kind proto.ColStr
-	sql := fmt.Sprintf("SELECT name, type FROM system.columns WHERE database = %s AND table = %s", quoteText(db.config.Database), quoteText(table))
-	err := db.query(ctx, sql, func(i int) {
-		types[name.Row(i)] = kind.Row(i)
-	}, &name, &kind)
-	if err != nil || strings.Contains(statement, "MATERIALIZED VIEW") {
-		return err
-	}
-	for _, wanted := range column.FindAllStringSubmatch(statement, -1) {
-		if got := types[wanted[1]]; got != wanted[2] {
-			if got == "" {
-				got = "missing"
-			}
-			note("%s.%s is %s and has to be %s: rename the table, run `tidemark schema apply`, and copy its rows", table, wanted[1], got, wanted[2])
+	for _, statement := range schema.Statements() {
+		table := createdTable(statement)
+		if tables[table] == nil || strings.Contains(statement, "MATERIALIZED VIEW") {
+			continue
 		}
+		for _, wanted := range column.FindAllStringSubmatch(statement, -1) {
+			if got := cmp.Or(tables[table][wanted[1]], "missing"); got != wanted[2] {
+				problems = append(problems, fmt.Sprintf("%s.%s is %s and has to be %s: rename the table, run `tidemark schema apply`, and copy its rows",
+					table, wanted[1], got, wanted[2]))
+			}
+		}
+	}
+	return problems, nil
+}
+
+// checkTable checks that a table exists, and that the user has the grants that the server needs.
+func (db *DB) checkTable(ctx context.Context, table string) error {
+	var count uint64
+	if err := db.scanOne(ctx, fmt.Sprintf("SELECT count() FROM (SELECT * FROM %s LIMIT 0)", db.table(table)), &count); err != nil {
+		return err
 	}
 	switch table {
 	case "service_allocations", "service_allocation_details", "service_recommendations", "service_recommendation_limits", "service_runs",
-		"component_reports", "prometheus_metrics", "service_usage":
+		"component_reports", "prometheus_metrics", "service_usage", "service_throttling_known":
 		return db.exec(ctx, fmt.Sprintf("INSERT INTO %s SELECT * FROM %[1]s LIMIT 0", db.table(table)))
 	default:
 		return nil
@@ -115,12 +161,6 @@ func (db *DB) checkTable(ctx context.Context, table, statement string, note func
 func (db *DB) checkUsage(ctx context.Context, note func(string, ...any)) error {
 	health, err := db.Health(ctx)
 	if err != nil {
-		return err
-	}
-	if err := db.checkSamples(ctx, note); err != nil && !errors.Is(err, ErrSetup) { // a missing column has been noted
-		return err
-	}
-	if err := db.checkWriters(ctx, note); err != nil && !errors.Is(err, ErrSetup) {
 		return err
 	}
 	var arrival proto.ColUInt32
@@ -141,18 +181,18 @@ func (db *DB) checkUsage(ctx context.Context, note func(string, ...any)) error {
 	case health.UsageTime.IsZero():
 		note("samples arrive, but there is no usage yet: it comes within a minute, from the metrics %s and %s", MetricCPU, MetricMemory)
 	case time.Since(health.UsageTime) > StaleAfter:
-		note("samples arrive, but the newest usage is that of %s: the samples may be dated wrongly", health.UsageTime.UTC().Format(time.DateTime))
+		note("samples arrive, but the newest usage is that of %s: the samples may have wrong timestamps", health.UsageTime.UTC().Format(time.DateTime))
 	}
 	return nil
 }
 
-// checkSamples looks for services most of whose samples are left out, as their values cannot be.
+// checkSamples looks for services most of whose samples are out of range.
 func (db *DB) checkSamples(ctx context.Context, note func(string, ...any)) error {
 	var first proto.ColStr
 	sql := fmt.Sprintf("SELECT min(service) FROM %s WHERE slot >= now() - INTERVAL 1 HOUR AND 2 * bad_samples > samples", db.table("service_usage"))
 	return db.query(ctx, sql, func(i int) {
 		if service := first.Row(i); service != "" {
-			note("most samples of some services cannot be, such as those of %s: write %s in cores, not as a counter, and memory in bytes", service, MetricCPU)
+			note("most samples of some services are out of range, such as those of %.253s: write %s in cores, not as a counter, and memory in bytes", service, MetricCPU)
 		}
 	}, &first)
 }
@@ -162,7 +202,7 @@ func (db *DB) checkWriters(ctx context.Context, note func(string, ...any)) error
 	var service proto.ColStr
 	sql := fmt.Sprintf("SELECT service FROM %s GROUP BY service HAVING count() > %d ORDER BY service LIMIT 1", db.table("service_allocations"), maxChanges)
 	err := db.query(ctx, sql, func(i int) {
-		note("service_allocations has more than %d rows of %s, and all are read: write one only when its size changes", maxChanges, service.Row(i))
+		note("service_allocations has more than %d rows of %.253s, and all are read: write one only when its size changes", maxChanges, service.Row(i))
 	}, &service)
 	if err != nil {
 		return err
@@ -171,6 +211,6 @@ func (db *DB) checkWriters(ctx context.Context, note func(string, ...any)) error
 		HAVING count() >= 20 AND min(value) > 0 AND arraySort(groupArray((ts, value))).2 = arraySort(groupArray(value)) ORDER BY service LIMIT 1`,
 		db.table("prometheus_metrics"), MetricThrottled)
 	return db.query(ctx, sql, func(i int) {
-		note("%s of %s never falls: write the seconds since the last sample, not a counter", MetricThrottled, service.Row(i))
+		note("%s of %.253s never decreases: write the seconds since the last sample, not a counter", MetricThrottled, service.Row(i))
 	}, &service)
 }

@@ -24,6 +24,8 @@ const (
 	maxChanges = 10_000
 	// maxLimitsPerBucket is how many signals at different limits are read of one minute or slot. The highest are kept.
 	maxLimitsPerBucket = 8
+	// namesPerQuery is how many of the longest valid names fit into ClickHouse's default max_query_size of 256 KiB.
+	namesPerQuery = 200
 )
 
 // History is what is known of a service.
@@ -36,20 +38,22 @@ type History struct {
 	Conflict      string               // names the workloads if several map to this service
 }
 
-// Histories returns what is known of up to 200 services. One that is in no table is missing. Services whose names follow
-// one another in the alphabet are read several times faster than any others.
+// Histories returns what is known of the services. Those in no table or with invalid names are missing. Services whose names
+// follow one another in the alphabet are read several times faster than any others.
 func (db *DB) Histories(ctx context.Context, services []string, now time.Time) (map[string]*History, error) {
 	if len(services) == 0 {
 		return nil, nil
 	}
 	h := histories{now: now, found: make(map[string]*History, len(services))}
-	names := quoteTexts(services)
-	reads, ctx := errgroup.WithContext(ctx)
-	for _, read := range []func(context.Context, *histories, string) error{db.readUsage, db.readSizes, db.readSignals, db.readAdvice} {
-		reads.Go(func() error { return read(ctx, &h, names) })
-	}
-	if err := reads.Wait(); err != nil {
-		return nil, err
+	for batch := range slices.Chunk(validNames(services), namesPerQuery) {
+		names := quoteTexts(batch)
+		reads, ctx := errgroup.WithContext(ctx)
+		for _, read := range []func(context.Context, *histories, string) error{db.readUsage, db.readSizes, db.readSignals, db.readAdvice} {
+			reads.Go(func() error { return read(ctx, &h, names) })
+		}
+		if err := reads.Wait(); err != nil {
+			return nil, err
+		}
 	}
 	h.forgetOldChanges()
 	h.sortSignals()
@@ -94,7 +98,7 @@ func (db *DB) readUsage(ctx context.Context, h *histories, names string) error {
 			groupArray(cpu_total_millis), groupArray(cpu_throttled_seconds), groupArray(memory_replicas), groupArray(memory_bytes)
 		FROM %s FINAL WHERE service IN (%s) AND slot >= toDateTime(%d) GROUP BY service`,
 		db.table("service_usage"), names, h.now.Add(-recommender.Window).Unix())
-	return db.query(ctx, sql, func(i int) {
+	err := db.query(ctx, sql, func(i int) {
 		begin, end := 0, int(slots.Offsets[i])
 		if i > 0 {
 			begin = int(slots.Offsets[i-1])
@@ -115,16 +119,16 @@ func (db *DB) readUsage(ctx context.Context, h *histories, names string) error {
 		if !slices.IsSortedFunc(usage, byStart) {
 			slices.SortFunc(usage, byStart)
 		}
-		if slices.ContainsFunc(usage, func(slot recommender.Slot) bool { return slot.ThrottledSeconds > 0 }) {
-			for i := range usage { // somebody reports throttling, so where there is none there was none
-				usage[i].ThrottlingKnown = true
-			}
-		}
+		inferThrottlingKnown(usage)
 		h.mu.Lock()
 		h.history(service.RowBytes(i)).Usage = usage
 		h.mu.Unlock()
 	}, &service, slots, proto.NewArray(&cpuReplicas), proto.NewArray(&cpu), proto.NewArray(&cpuTotal),
 		proto.NewArray(&cpuThrottled), proto.NewArray(&memoryReplicas), proto.NewArray(&memory))
+	if err != nil {
+		return err
+	}
+	return db.readThrottlingKnown(ctx, h, names)
 }
 
 // readSizes reads all sizes that the services ever had.
@@ -142,7 +146,7 @@ func (db *DB) readSizes(ctx context.Context, h *histories, names string) error {
 	for i, a := range allocations {
 		history := h.history([]byte(a.service))
 		d := detailsOf(&a, found[a.service])
-		history.addChange(recommender.Change{Time: h.clamp(time.UnixMilli(a.since)), Size: a.size(), Limits: d.limits, Origin: recommender.Origin(d.origin)})
+		history.AddChange(recommender.Change{Time: h.clamp(time.UnixMilli(a.since)), Size: a.size(), Limits: d.limits, Origin: recommender.Origin(d.origin)})
 		if i+1 == len(allocations) || allocations[i+1].service != a.service {
 			newest := a.toService(d)
 			history.Labels, history.SizeArrival = newest.Labels, newest.Time
@@ -176,8 +180,8 @@ func (db *DB) readAllocations(ctx context.Context, names string) ([]allocation, 
 	return allocations, err
 }
 
-// addChange adds the next size. If it only says more about the last one, it completes that instead.
-func (h *History) addChange(next recommender.Change) {
+// AddChange adds the next size. If it only says more about the last one, it completes that instead.
+func (h *History) AddChange(next recommender.Change) {
 	if len(h.Changes) == 0 || next.Size != h.Current || h.Limits.Known && next.Limits != h.Limits {
 		h.Changes = append(h.Changes, next)
 	} else {

@@ -3,7 +3,6 @@ package clickhouse
 import (
 	"context"
 	"fmt"
-	"slices"
 	"time"
 )
 
@@ -56,7 +55,7 @@ func (db *DB) readKills(ctx context.Context, samples []Sample) (map[kill]float64
 		}
 	}
 	where := fmt.Sprintf("%s AND metric_name = '%s' AND ts >= fromUnixTimestamp64Milli(toInt64(%d))",
-		oneOf(slices.Compact(services)), MetricMemoryKill, max(oldest, 0))
+		oneOf(validNames(services)), MetricMemoryKill, max(oldest, 0))
 	// If a node's clock is ahead, the signal has the time of its arrival, and only the sample has the reported one.
 	sql := fmt.Sprintf(`SELECT service, replica, toUnixTimestamp64Milli(ts), toFloat64(memory_bytes) FROM %s WHERE %s
 		UNION ALL SELECT service, replica, toUnixTimestamp64Milli(ts), value FROM %s

@@ -37,7 +37,8 @@ func (db *DB) Create(ctx context.Context, schema Schema) error {
 	return nil
 }
 
-// Apply is Create, and then changes the retention and the signals where the schema sets them.
+// Apply is Create, and then changes the retention and the signals where the schema sets them. It fails if a column
+// is missing or has another type. It does not add one, as zeros in place of lost replicas or labels would delete services or holds.
 func (db *DB) Apply(ctx context.Context, schema Schema) error {
 	if err := db.Create(ctx, schema); err != nil {
 		return err
@@ -45,6 +46,13 @@ func (db *DB) Apply(ctx context.Context, schema Schema) error {
 	found, err := db.inspect(ctx)
 	if err != nil {
 		return err
+	}
+	problems, err := db.checkColumns(ctx, schema)
+	if err != nil {
+		return err
+	}
+	if len(problems) > 0 {
+		return fmt.Errorf("%w: %s", ErrSetup, strings.Join(problems, "; "))
 	}
 	changes := found.changes(schema)
 	if len(changes) > 0 && found.version > len(migrations) {
@@ -164,6 +172,7 @@ func (s storedSchema) changes(schema Schema) []change {
 	}{
 		{"prometheus_metrics", "arrived_at", schema.SampleDays},
 		{"service_usage", "slot", schema.HistoryDays},
+		{"service_throttling_known", "period", schema.HistoryDays},
 		{"recommendation_signals", "toDateTime(arrived_at)", schema.HistoryDays},
 		{"service_recommendation_history", "written_at", schema.HistoryDays},
 		{"service_recommendation_limits", "written_at", schema.HistoryDays},
@@ -177,7 +186,7 @@ func (s storedSchema) changes(schema Schema) []change {
 		}
 	}
 	if len(schema.SignalKinds) > 0 && schema.signalKinds() != s.signalKinds() {
-		changes = append(changes, change{"the signals are others than " + schema.signalKinds(), schema.render("signals view")})
+		changes = append(changes, change{"the signal metrics differ from " + schema.signalKinds(), schema.render("signals view")})
 	}
 	return changes
 }

@@ -2,6 +2,7 @@ package clickhouse_test
 
 import (
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -10,11 +11,12 @@ import (
 )
 
 func TestInterruptedMigrationCompletesAndKeepsSettings(t *testing.T) {
-	for done := range (clickhouse.Schema{}).Migration(2) {
+	var defaults clickhouse.Schema
+	for done := len(defaults.Migration(1)); done < len(defaults.Statements()); done++ {
 		address := clickhousetest.Start(t)
 		db := open(t, address)
 		custom := clickhouse.Schema{Database: address.Database, SampleDays: 5, HistoryDays: 200, SignalKinds: []string{"disk_full", `it's (odd), \`}}
-		for _, statement := range append(custom.Migration(1), custom.Migration(2)[:done]...) {
+		for _, statement := range custom.Statements()[:done] {
 			require.NoError(t, db.Exec(t.Context(), statement))
 		}
 		err := db.CheckVersion(t.Context())
@@ -33,6 +35,7 @@ func TestMissingAndRevertedPartsAreRestored(t *testing.T) {
 	schema := clickhouse.Schema{Database: db.address.Database}
 	for _, damage := range [][]string{
 		{"DROP TABLE service_advice"},
+		{"DROP TABLE service_usage_view"},
 		{"DROP TABLE service_allocation_details"},
 		append([]string{"DROP TABLE recommendation_signals_view"}, schema.Migration(1)...),
 	} {
@@ -47,6 +50,29 @@ func TestMissingAndRevertedPartsAreRestored(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, []string{noSamples}, problems)
 	}
+}
+
+func TestApplyFailsOnAMissingColumn(t *testing.T) {
+	db := newTables(t)
+	require.NoError(t, db.sql.Exec(t.Context(), "ALTER TABLE service_allocations DROP COLUMN labels"))
+	require.ErrorContains(t, db.Apply(t.Context(), clickhouse.Schema{Database: db.address.Database}), "service_allocations.labels is missing")
+}
+
+func TestMigrationFindsZeroThrottlingInEarlierSamples(t *testing.T) {
+	address := clickhousetest.Start(t)
+	db := &tables{DB: open(t, address), sql: address.Open(t)}
+	schema := clickhouse.Schema{Database: address.Database}
+	for _, statement := range schema.Migration(1) {
+		require.NoError(t, db.Exec(t.Context(), statement))
+	}
+	require.NoError(t, db.sql.Exec(t.Context(), `INSERT INTO prometheus_metrics
+		VALUES ('a/b', '0', 'cpu_throttled_seconds', now() - 600, 0), ('a/b', '0', 'cpu_usage_cores', now(), 1)`))
+	db.refresh(t)
+	require.NoError(t, db.Apply(t.Context(), schema))
+	usage := db.usage(t, "a/b", time.Now())
+	require.Len(t, usage, 2)
+	require.True(t, usage[0].ThrottlingKnown)
+	require.False(t, usage[1].ThrottlingKnown)
 }
 
 func TestCurrentAndNewerTablesAreLeftAlone(t *testing.T) {

@@ -33,8 +33,9 @@ func TestSchemaCanBeAppliedAgainWithOtherFlags(t *testing.T) {
 		"recommendation_signals does not keep its rows for 200 days" + remedy,
 		"service_recommendation_history does not keep its rows for 200 days" + remedy,
 		"service_recommendation_limits does not keep its rows for 200 days" + remedy,
+		"service_throttling_known does not keep its rows for 200 days" + remedy,
 		"service_advice does not keep its rows for 200 days" + remedy,
-		"the signals are others than 'memory_kill_bytes', 'memory_refusal_bytes', 'disk_full'" + remedy,
+		"the signal metrics differ from 'memory_kill_bytes', 'memory_refusal_bytes', 'disk_full'" + remedy,
 		noSamples,
 	}, check())
 	require.NoError(t, db.Apply(t.Context(), schema))
@@ -57,10 +58,13 @@ func TestCheckNamesWhatIsWrong(t *testing.T) {
 		"ALTER TABLE service_usage DROP COLUMN bad_samples": "service_usage.bad_samples is missing and has to be UInt16: " +
 			"rename the table, run `tidemark schema apply`, and copy its rows",
 		"ALTER TABLE service_advice MODIFY COLUMN replicas String":                                                                                          "service_advice.replicas is String and has to be UInt32: ",
-		"INSERT INTO service_usage (service, slot, samples, bad_samples) VALUES ('a/b', now(), 9, 5)":                                                       "most samples of some services cannot be, such as those of a/b",
+		"INSERT INTO service_usage (service, slot, samples, bad_samples) VALUES ('a/b', now(), 9, 5)":                                                       "most samples of some services are out of range, such as those of a/b",
 		"INSERT INTO service_allocations (service) SELECT 'a/b' FROM numbers(10001)":                                                                        "more than 10000 rows of a/b",
 		"INSERT INTO prometheus_metrics (service, metric_name, ts, value) SELECT 'a/b', 'cpu_throttled_seconds', now() - 60 * number, 700 FROM numbers(30)": "not a counter",
 		"INSERT INTO prometheus_metrics (service) VALUES ('a/b')":                                                                                           "it comes within a minute, from the metrics cpu_usage_cores and memory_resident_bytes",
+
+		`INSERT INTO service_allocations (service, replicas) VALUES ('a/\n', 1)`:                      `"a/\n" in service_allocations is skipped`,
+		`INSERT INTO service_allocations (service, replicas, labels) VALUES ('a/b', 1, {'\xE9': ''})`: `"a/b" in service_allocations has labels that are dropped`,
 	} {
 		t.Run(sql, func(t *testing.T) {
 			db := newTables(t)

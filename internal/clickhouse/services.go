@@ -3,6 +3,7 @@ package clickhouse
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 	"unicode"
@@ -54,6 +55,7 @@ func (db *DB) Services(ctx context.Context, since time.Time) ([]Service, error) 
 
 // NewestSizes returns the newest size of each of the named services that has one, deleted services included.
 func (db *DB) NewestSizes(ctx context.Context, names []string) (map[string]Service, error) {
+	names = validNames(names)
 	found := make(map[string]Service, len(names))
 	if len(names) == 0 {
 		return found, nil
@@ -166,6 +168,13 @@ var hasValidName = fmt.Sprintf(`isValidUTF8(service) AND lengthUTF8(service) BET
 // ValidName reports whether the API can carry the name of a service, and a terminal can show it.
 func ValidName(name string) bool {
 	return utf8.ValidString(name) && name != "" && utf8.RuneCountInString(name) <= maxNameLength && !strings.ContainsFunc(name, unicode.IsControl)
+}
+
+// validNames returns the valid names, sorted and each once. An invalid one may be too long for a query.
+func validNames(names []string) []string {
+	valid := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !ValidName(name) })
+	slices.Sort(valid)
+	return slices.Compact(valid)
 }
 
 // allocation is a row of service_allocations.

@@ -9,8 +9,11 @@ import (
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
-// SaveUsage stores usage without samples, such as the history of a made-up service.
+// SaveUsage stores usage without samples, such as a backfill.
 func (db *DB) SaveUsage(ctx context.Context, usage map[string][]recommender.Slot) error {
+	if err := db.saveThrottlingKnown(ctx, usage); err != nil {
+		return err
+	}
 	var (
 		service                                   proto.ColStr
 		slot                                      proto.ColDateTime

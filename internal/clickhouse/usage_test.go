@@ -179,6 +179,7 @@ func naiveUsage(samples []clickhouse.Sample) []recommender.Slot {
 		case s.Metric == clickhouse.MetricCPU:
 			replicas[k].cores[minute] = max(replicas[k].cores[minute], s.Value)
 		case s.Metric == clickhouse.MetricThrottled:
+			slots[k.start].ThrottlingKnown = true
 			replicas[k].throttled[s.Time.Unix()] = max(replicas[k].throttled[s.Time.Unix()], s.Value)
 		default:
 			memory[k] = max(memory[k], int64(s.Value))
@@ -219,7 +220,7 @@ func naiveUsage(samples []clickhouse.Sample) []recommender.Slot {
 		throttled = throttled || slot.ThrottledSeconds > 0
 	}
 	for _, slot := range slots {
-		slot.ThrottlingKnown = throttled
+		slot.ThrottlingKnown = slot.ThrottlingKnown || throttled
 	}
 	var usage []recommender.Slot
 	for _, slot := range slots {

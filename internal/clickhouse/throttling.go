@@ -1,0 +1,81 @@
+package clickhouse
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sort"
+	"time"
+
+	"github.com/ClickHouse/ch-go/proto"
+
+	"github.com/tidemark-project/tidemark/recommender"
+)
+
+// service_usage has 0 seconds of throttling both where there was none and where nobody measured it. service_throttling_known
+// tells the two apart, with one bit per slot. The bits are written before the usage and read after it, so whoever sees a slot
+// also sees its bit.
+const (
+	slotSeconds   = int64(recommender.SlotLength / time.Second)
+	periodSeconds = 48 * slotSeconds
+)
+
+// slotBit returns the period of a slot and its bit in that period.
+func slotBit(start int64) (period int64, bit uint64) {
+	offset := uint64(start) % uint64(periodSeconds)
+	return start - int64(offset), 1 << (offset / uint64(slotSeconds))
+}
+
+func (db *DB) saveThrottlingKnown(ctx context.Context, usage map[string][]recommender.Slot) error {
+	var rows [][]any
+	for service, slots := range usage {
+		periods := map[int64]uint64{}
+		for _, slot := range slots {
+			if slot.ThrottlingKnown {
+				period, bit := slotBit(slot.Start)
+				periods[period] |= bit
+			}
+		}
+		for period, bits := range periods {
+			rows = append(rows, []any{service, time.Unix(period, 0), bits})
+		}
+	}
+	return db.insertRows(ctx, "service_throttling_known", "service, period, slots", rows)
+}
+
+// readThrottlingKnown sets ThrottlingKnown in the usage that has been read.
+func (db *DB) readThrottlingKnown(ctx context.Context, h *histories, names string) error {
+	var (
+		service proto.ColStr
+		period  proto.ColUInt32
+		bits    proto.ColUInt64
+	)
+	sql := fmt.Sprintf("SELECT service, toUnixTimestamp(period), CAST(slots, 'UInt64') FROM %s WHERE service IN (%s) AND period > toDateTime(%d)",
+		db.table("service_throttling_known"), names, h.now.Add(-recommender.Window).Unix()-periodSeconds)
+	return db.query(ctx, sql, func(i int) {
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		if history := h.found[string(service.RowBytes(i))]; history != nil {
+			markThrottlingKnown(history.Usage, int64(period[i]), bits[i])
+		}
+	}, &service, &period, &bits)
+}
+
+func markThrottlingKnown(usage []recommender.Slot, period int64, bits uint64) {
+	first := sort.Search(len(usage), func(i int) bool { return usage[i].Start >= period })
+	for i := first; i < len(usage) && usage[i].Start < period+periodSeconds; i++ {
+		if _, bit := slotBit(usage[i].Start); bits&bit != 0 {
+			usage[i].ThrottlingKnown = true
+		}
+	}
+}
+
+// inferThrottlingKnown marks all slots if any was throttled. Some writers omit zeros, and those that insert into service_usage
+// directly set no bits.
+func inferThrottlingKnown(usage []recommender.Slot) {
+	if slices.ContainsFunc(usage, func(slot recommender.Slot) bool { return slot.ThrottledSeconds > 0 }) {
+		for i := range usage {
+			usage[i].ThrottlingKnown = true
+		}
+	}
+}

@@ -4,18 +4,20 @@ import (
 	"bufio"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"net/http/httptest"
 	"net/url"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
 )
+
+const patience = 2 * time.Minute
 
 // rules are some of those that kube-prometheus-stack brings.
 const rules = `
@@ -54,6 +56,7 @@ type Server struct {
 	directory string
 	flags     []string
 	process   *exec.Cmd
+	scraped   chan struct{}
 }
 
 // Start runs a Prometheus until the test ends. The test is skipped if none is installed.
@@ -67,9 +70,15 @@ func Start(tb testing.TB, cluster Exporter, config Config) *Server {
 			tb.Skip(err, "(apt-get install prometheus)")
 		}
 	}
-	exporter := httptest.NewServer(cluster)
+	s := &Server{tb: tb, directory: tb.TempDir(), flags: config.Flags, URL: &url.URL{Scheme: "http", Host: "127.0.0.1:0"}, scraped: make(chan struct{})}
+	exporter := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		select {
+		case s.scraped <- struct{}{}:
+		default:
+		}
+		cluster.ServeHTTP(w, r)
+	}))
 	tb.Cleanup(exporter.Close)
-	s := &Server{tb: tb, directory: tb.TempDir(), flags: config.Flags, URL: &url.URL{Scheme: "http", Host: freeAddress(tb)}}
 
 	text := "global: {scrape_interval: 2s, evaluation_interval: 10s}\nscrape_configs:\n"
 	jobs := []string{"kubernetes"}
@@ -88,8 +97,8 @@ func Start(tb testing.TB, cluster Exporter, config Config) *Server {
 	if config.History > 0 {
 		s.fill(cluster, config.History)
 	}
-	s.Run()
 	tb.Cleanup(s.Stop)
+	s.Run()
 	return s
 }
 
@@ -128,22 +137,40 @@ func (s *Server) Run() {
 	s.tb.Helper()
 	s.process = exec.Command("prometheus", append([]string{
 		"--config.file=" + filepath.Join(s.directory, "prometheus.yaml"), "--storage.tsdb.path=" + filepath.Join(s.directory, "data"),
-		"--web.listen-address=" + s.URL.Host, "--log.level=error",
+		"--web.listen-address=" + s.URL.Host,
 	}, s.flags...)...)
-	s.process.Stderr = os.Stderr
-	if err := s.process.Start(); err != nil {
+	log, err := os.Create(filepath.Join(s.directory, "log"))
+	if err != nil {
 		s.tb.Fatal(err)
 	}
-	for deadline := time.Now().Add(time.Minute); ; time.Sleep(50 * time.Millisecond) {
-		response, err := http.Get(s.URL.String() + "/-/ready")
-		if err == nil {
-			response.Body.Close()
-			if response.StatusCode == http.StatusOK {
-				return
-			}
+	defer log.Close()
+	s.process.Stderr = log
+	if err := s.process.Start(); err != nil {
+		s.process = nil
+		s.tb.Fatal(err)
+	}
+	// Prometheus chooses the port: one that is chosen for it may be taken by the time it listens.
+	listening := regexp.MustCompile(`msg="Listening on".* address=(\S+)\s`)
+	for deadline := time.Now().Add(patience); ; time.Sleep(50 * time.Millisecond) {
+		text, _ := os.ReadFile(log.Name())
+		if match := listening.FindSubmatch(text); match != nil && strings.Contains(string(text), "Server is ready") {
+			s.URL = &url.URL{Scheme: "http", Host: string(match[1])}
+			return
 		}
 		if time.Now().After(deadline) {
-			s.tb.Fatal("Prometheus does not become ready: ", err)
+			s.tb.Fatalf("Prometheus does not become ready:\n%s", text)
+		}
+	}
+}
+
+// AwaitScrape waits until a scrape that starts after the call is over, which the start of the next one shows.
+func (s *Server) AwaitScrape() {
+	s.tb.Helper()
+	for range 2 {
+		select {
+		case <-s.scraped:
+		case <-time.After(patience):
+			s.tb.Fatal("Prometheus does not scrape")
 		}
 	}
 }
@@ -157,13 +184,4 @@ func (s *Server) Stop() {
 	_ = s.process.Wait()
 	s.process = nil
 	http.DefaultClient.CloseIdleConnections()
-}
-
-func freeAddress(tb testing.TB) string {
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		tb.Fatal(err)
-	}
-	defer listener.Close()
-	return listener.Addr().String()
 }

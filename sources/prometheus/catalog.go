@@ -36,13 +36,17 @@ type catalog struct {
 
 	mu          sync.Mutex
 	sizes       map[string]clickhouse.Service    // the newest of each service, stored or about to be
+	noted       map[string]bool                  // sizes that have not been read back yet
 	others      map[string]*tidemarkv1.Component // components that are alive
 	present     *fleet                           // the newest; history is named as it is
 	clusterSeen map[string]time.Time
 }
 
 func newCatalog(source string, name *template.Template) *catalog {
-	return &catalog{source: source, template: name, sizes: map[string]clickhouse.Service{}, present: &fleet{}, clusterSeen: map[string]time.Time{}}
+	return &catalog{
+		source: source, template: name, sizes: map[string]clickhouse.Service{}, noted: map[string]bool{}, present: &fleet{},
+		clusterSeen: map[string]time.Time{},
+	}
 }
 
 // refresh reads what has been written since the last call.
@@ -65,6 +69,7 @@ func (c *catalog) refresh(ctx context.Context, from store) error {
 	})
 	for _, s := range sizes {
 		c.sizes[s.Name], c.sizesTime = s, later(c.sizesTime, s.Time)
+		delete(c.noted, s.Name)
 	}
 	c.others = map[string]*tidemarkv1.Component{}
 	for _, component := range components {
@@ -82,10 +87,17 @@ func (c *catalog) size(name string) clickhouse.Service {
 	return c.sizes[name]
 }
 
-func (c *catalog) setSize(s clickhouse.Service) {
+// setSize makes a size the newest of its service, and returns it with its time: since, or just after the previous size.
+func (c *catalog) setSize(s clickhouse.Service, since time.Time) clickhouse.Service {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.sizes[s.Name] = s
+	previous := c.sizes[s.Name].Time
+	if !c.noted[s.Name] { // storage dates a row that has just arrived up to a second too early
+		previous = previous.Add(time.Second)
+	}
+	s.Time = later(since, previous.Add(time.Millisecond))
+	c.sizes[s.Name], c.noted[s.Name] = s, true
+	return s
 }
 
 // missingFrom returns the stored services that a fleet does not have, and that no other source looks after.

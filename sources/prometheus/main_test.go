@@ -96,7 +96,10 @@ func (s *site) start(address *url.URL, options ...func(*prometheus.Prometheus)) 
 	for _, option := range options {
 		option(source)
 	}
-	return run(s.t, source.Run, func(ctx context.Context) { source.Monitor.Run(ctx, monitor.ToServer(s.Client), source.Logger) })
+	report := func(ctx context.Context, c *tidemarkv1.Component) error {
+		return monitor.ToServer(s.Client)(context.WithoutCancel(ctx), c) // the last report has only a second, and tests depend on it
+	}
+	return run(s.t, source.Run, func(ctx context.Context) { source.Monitor.Run(ctx, report, source.Logger) })
 }
 
 func run(t *testing.T, parts ...func(context.Context)) (stop func()) {
@@ -205,7 +208,7 @@ func proxy(t *testing.T, target *url.URL, intercept func(response http.ResponseW
 	return address
 }
 
-const patience, tick = 90 * time.Second, 300 * time.Millisecond
+const patience, tick = 150 * time.Second, 300 * time.Millisecond
 
 func eventually(t *testing.T, what string, condition func() bool) {
 	t.Helper()

@@ -87,6 +87,9 @@ func (r *signalReader) read(ctx context.Context, from, to time.Time) (signals []
 			times := t.kills(after, found[c])
 			if c.kind == childKills {
 				times = t.childKills(after, found[c])
+				if len(t.oomEvents) == 0 { // the query failed, so the next round has to look again
+					delete(found, c)
+				}
 			}
 			for _, when := range times {
 				signals = append(signals, signal{c, when, t})

@@ -11,6 +11,7 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -139,7 +140,10 @@ func TestCrashLoopIsRescuedWhileUsageQueriesFail(t *testing.T) {
 		eventually(t, "a kill", func() bool { return len(s.kills("shop/loop")) > i })
 		require.Equal(t, want, s.evaluate("shop/loop").GetTargetLimits().GetMemoryBytes())
 		cluster.Change(0, resize(float64(want+kube.NudgeBytes)))
-		eventually(t, "the resize", func() bool { return s.sizes()["shop/loop"].Size.MemoryBytes == want })
+		eventually(t, "the resize", func() bool {
+			stored := s.sizes()["shop/loop"] // a scrape may fall between the queries for requests and limits
+			return stored.Size.MemoryBytes == want && stored.Limits.MemoryBytes == want
+		})
 	}
 	require.Equal(t, []float64{128 * mib, 192 * mib}, s.kills("shop/loop"))
 	require.Equal(t, []float64{1}, s.samples("shop/evicted", clickhouse.MetricMemoryEviction, time.Time{}))
@@ -151,19 +155,27 @@ func TestKillRightAfterAResizeCountsByTheAgentsReport(t *testing.T) {
 	cluster := prometheustest.NewCluster(database("redis"), database("forks"))
 	prom := prometheustest.Start(t, cluster, prometheustest.Config{})
 	s := newSite(t)
-	s.start(prom.URL)
+	var failures atomic.Int64
+	s.start(proxy(t, prom.URL, func(response http.ResponseWriter, query url.Values) bool {
+		fails := strings.Contains(query.Get("query"), "oom_events_total|") && failures.Add(1) <= 3 // that must not lose the child's kill
+		if fails {
+			response.WriteHeader(http.StatusGatewayTimeout)
+		}
+		return fails
+	}))
 	s.awaitServices("shop/redis", "shop/forks")
-	s.awaitRounds("shop/forks") // a child's kill is dated at the scrape before it, when the limit has to be known
+	s.awaitRounds("shop/forks") // a child's kill is dated at the whole second before the previous scrape, which must not be the first
 	cluster.Change(1, func(w *workload) { w.ChildKills++ })
 
 	cluster.Change(0, func(w *workload) { w.Undescribed = true }) // no scrape falls between resize and kill
 	reported := s.sizes()["shop/redis"]
 	reported.Size.MemoryBytes, reported.Limits.MemoryBytes, reported.Time = 192*mib, 192*mib, time.Time{}
 	require.NoError(t, s.DB.SaveSizes(t.Context(), []clickhouse.Service{reported}))
-	time.Sleep(4 * time.Second)
+	killed := time.Now().Add(4 * time.Second)
+	s.awaitRounds("shop/forks") // a scrape is dated at its start, which has to be after the kill
 	cluster.Change(0, func(w *workload) {
 		resize(192 * mib)(w)
-		oomKill(time.Now())(w)
+		oomKill(killed)(w)
 		w.Undescribed = false
 	})
 	eventually(t, "kills", func() bool { return len(s.kills("shop/redis")) > 0 && len(s.kills("shop/forks")) > 0 })
@@ -205,10 +217,17 @@ func (r recording) ServeHTTP(response http.ResponseWriter, _ *http.Request) {
 	fmt.Fprintln(response, strings.Join(r, "\n"))
 }
 
+// WriteHistory shows no kill before it has happened.
 func (r recording) WriteHistory(out io.Writer, from, to time.Time) error {
 	for _, line := range r {
-		for at := from; at.Before(to); at = at.Add(2 * time.Minute) {
-			fmt.Fprintln(out, line, at.Unix())
+		var since float64
+		if strings.Contains(line, "_last_terminated_timestamp{") {
+			since, _ = strconv.ParseFloat(line[strings.LastIndex(line, " ")+1:], 64)
+		}
+		for at := to.Add(-to.Sub(from).Truncate(2 * time.Minute)); !at.After(to); at = at.Add(2 * time.Minute) {
+			if at.Unix() >= int64(since) {
+				fmt.Fprintln(out, line, at.Unix())
+			}
 		}
 	}
 	_, err := io.WriteString(out, "# EOF\n")

@@ -203,13 +203,9 @@ func sameRow(a, b clickhouse.Service) bool {
 
 // note makes a row the newest of its service, unless it says nothing new.
 func (r *stateReader) note(row clickhouse.Service, since time.Time) {
-	stored := r.catalog.size(row.Name)
-	if sameRow(stored, row) {
-		return
+	if !sameRow(r.catalog.size(row.Name), row) {
+		r.pendingSizes = append(r.pendingSizes, r.catalog.setSize(row, since))
 	}
-	row.Time = later(since, stored.Time.Add(time.Millisecond))
-	r.catalog.setSize(row)
-	r.pendingSizes = append(r.pendingSizes, row)
 }
 
 // serverSeesConflict reports whether it is enough to send a service's size: the server then finds that another source has the name.
@@ -272,6 +268,8 @@ func (r *stateReader) isGone(f *fleet, seen *sighting) bool {
 	case w != nil && w.exists && !slices.ContainsFunc(w.Pods, func(p kube.Pod) bool { return len(p.Containers) > 0 }):
 		return false // it waits for pods
 	case !f.clusters[id.GetCluster()]:
+		return false
+	case f.measured == nil && f.to.Sub(seen.missingSince) < lookback: // the query failed
 		return false
 	case slices.ContainsFunc(seen.pods, func(pod podID) bool { return f.measured[containerID{pod, id.GetContainer()}] }):
 		return false

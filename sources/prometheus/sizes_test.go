@@ -1,6 +1,7 @@
 package prometheus_test
 
 import (
+	"strings"
 	"testing"
 	"text/template"
 	"time"
@@ -63,8 +64,10 @@ func TestSizesFollowTheClusterAndTheAgent(t *testing.T) {
 	require.Equal(t, reported.Size, s.sizes()["shop/users"].Size, "an agent knows before Prometheus does")
 
 	cluster.Change(1, func(w *workload) { w.Started, w.Memory, w.MemoryLimit = time.Now(), 100*mib, 0 })
-	eventually(t, "a new pod of the same name", func() bool { return s.sizes()["shop/users"].Size.MemoryBytes == 100*mib })
-	require.Equal(t, size.Limits{Known: true}, s.sizes()["shop/users"].Limits)
+	eventually(t, "a new pod of the same name", func() bool {
+		stored := s.sizes()["shop/users"]
+		return stored.Size.MemoryBytes == 100*mib && stored.Limits == size.Limits{Known: true}
+	})
 }
 
 func TestOnlyDeletedWorkloadsAreDeleted(t *testing.T) {
@@ -86,7 +89,7 @@ func TestOnlyDeletedWorkloadsAreDeleted(t *testing.T) {
 
 		stop()
 		cluster.Change(meanwhile, func(w *workload) { w.Deleted = time.Now() })
-		time.Sleep(3 * time.Second)
+		prom.AwaitScrape()
 		s.start(prom.URL)
 		s.awaitServices("shop/sharded", "shop/remote", "shop/stays", "shop/vm")
 	})
@@ -132,7 +135,9 @@ func TestWorkloadsWithOneNameAreHeldUntilTheyAreRenamed(t *testing.T) {
 		require.Equal(t, "Deployment shop/search and StatefulSet shop/search", s.sizes()["shop/search"].Conflict)
 		require.Empty(t, s.evaluate("shop/search").GetDataTime())
 		require.Empty(t, s.evaluate("shop/api").GetDataTime())
-		require.Contains(t, s.problems(), "shop/api in cluster dev and StatefulSet shop/api in cluster prod")
+		eventually(t, "the status", func() bool {
+			return strings.Contains(s.problems(), "shop/api in cluster dev and StatefulSet shop/api in cluster prod")
+		})
 		require.Empty(t, s.sizes()["shop/moved"].Conflict)
 		require.EqualValues(t, 64*mib, s.history("shop/moved").Usage[1].MemoryBytes)
 

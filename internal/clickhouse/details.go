@@ -28,7 +28,8 @@ type workload struct{ cluster, namespace, kind, name, container, uid string }
 const detailColumns = "service, updated_at, cpu_millis, memory_bytes, limits_known, cpu_limit_millis, memory_limit_bytes, " +
 	"cluster, namespace, kind, name, container, uid, origin, source, conflict"
 
-func (s *Service) hasDetails() bool {
+// HasDetails reports whether the service has anything that service_allocations has no column for.
+func (s *Service) HasDetails() bool {
 	return s.Limits.Known || s.Workload != nil || s.Origin != "" || s.Source != "" || s.Conflict != ""
 }
 
@@ -56,8 +57,8 @@ func (db *DB) readDetails(ctx context.Context, where, limit string) (map[string]
 	sql := fmt.Sprintf("SELECT %s FROM %s WHERE %s ORDER BY service DESC, updated_at DESC, arrived_at DESC %s",
 		detailColumns, db.table("service_allocation_details"), where, limit)
 	err := db.scan(ctx, sql, func() {
-		row.updated, row.requests, row.limits = updated.UnixMilli(), allocatedSize(cpu, memory, 0), size.Limits{}
-		limits := allocatedSize(cpuLimit, memoryLimit, 0)
+		row.updated, row.requests, row.limits = updated.UnixMilli(), AllocatedSize(cpu, memory, 0), size.Limits{}
+		limits := AllocatedSize(cpuLimit, memoryLimit, 0)
 		if known && limits.CPUMillis == int64(cpuLimit) && uint64(limits.MemoryBytes) == memoryLimit { // impossible ones are unknown
 			row.limits = size.Limits{Known: true, CPUMillis: limits.CPUMillis, MemoryBytes: limits.MemoryBytes}
 		}

@@ -119,7 +119,7 @@ func (db *DB) SaveSizes(ctx context.Context, services []Service) error {
 	for i, updated := range updateTimes(services, now) {
 		s := &services[i]
 		allocationRows = append(allocationRows, []any{s.Name, uint32(s.Size.CPUMillis), uint64(s.Size.MemoryBytes), uint32(s.Size.Replicas), s.Labels, updated})
-		if s.hasDetails() {
+		if s.HasDetails() {
 			detailRows = append(detailRows, s.detailRow(updated))
 		}
 	}
@@ -198,11 +198,11 @@ func (a *allocation) toService(d details) Service {
 }
 
 func (a *allocation) size() size.Size {
-	return allocatedSize(a.cpu, a.memory, a.replicas)
+	return AllocatedSize(a.cpu, a.memory, a.replicas)
 }
 
-// allocatedSize is validSize for what a service has, as opposed to what it uses.
-func allocatedSize(cpuMillis uint32, memoryBytes uint64, replicas uint32) size.Size {
+// AllocatedSize returns the size in a row of service_allocations. Requests that are out of range are unknown.
+func AllocatedSize(cpuMillis uint32, memoryBytes uint64, replicas uint32) size.Size {
 	s := validSize(cpuMillis, memoryBytes, replicas)
 	if s.MemoryBytes < minMemoryBytes {
 		s.MemoryBytes = 0

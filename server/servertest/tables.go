@@ -5,242 +5,339 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"sort"
 	"sync"
 	"time"
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/tidemark-project/tidemark/internal/apiconv"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
-	"github.com/tidemark-project/tidemark/server/worker"
 )
 
-// Tables hold in memory what a server reads and writes. They outlive a server, as ClickHouse does.
+// Tables hold in memory what a server reads and writes. They outlive a server, as ClickHouse does. One contract suite runs on
+// both. Unlike ClickHouse, they have no retention and do not merge OOM kills of the same minute.
 type Tables struct {
-	mu        sync.Mutex
-	histories map[string]*clickhouse.History
-	changes   map[string]clickhouse.Change
-	past      map[string][]clickhouse.Past
-	lowered   map[string]time.Time
-	runs      []*tidemarkv1.Run
-	err       error
+	mu              sync.Mutex
+	services        map[string]*serviceRows
+	recommendations map[string]*recommendationRows
+	runs            []*tidemarkv1.Run
+	sizeArrival     time.Time // of the last size, which keeps polls over simulated days cheap
+	err             error
+}
+
+type serviceRows struct {
+	sizes []sizeRow // oldest first; never empty
+	usage []recommender.Slot
+	kills []recommender.Signal
+}
+
+type sizeRow struct {
+	clickhouse.Service
+	arrival time.Time
+}
+
+type recommendationRows struct {
+	latest    clickhouse.Record
+	revisions []revisionRow // oldest first
+}
+
+type revisionRow struct {
+	clickhouse.Past
+	scalesDown bool
+	written    time.Time
 }
 
 // NewTables returns empty tables.
 func NewTables() *Tables {
-	return &Tables{
-		histories: map[string]*clickhouse.History{}, changes: map[string]clickhouse.Change{}, past: map[string][]clickhouse.Past{},
-		lowered: map[string]time.Time{},
-	}
+	return &Tables{services: map[string]*serviceRows{}, recommendations: map[string]*recommendationRows{}}
 }
 
-// Fail makes every call fail with the error, until it is called with nil.
+// Fail makes every call fail with the error, without any effect, until it is called with nil. SetSize, SetUsage and Kill still work.
 func (t *Tables) Fail(err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.err = err
 }
 
+// call runs a read or a write under the lock, unless it has to fail.
+func (t *Tables) call(ctx context.Context, run func()) error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if err := cmp.Or(ctx.Err(), t.err); err != nil {
+		return err
+	}
+	run()
+	return nil
+}
+
 // SetSize says that a service has got a size. A size without replicas says that it is gone.
 func (t *Tables) SetSize(service string, s size.Size, labels map[string]string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.setSize(service, s, labels)
+	t.saveSizeLocked(clickhouse.Service{Name: service, Size: s, Labels: labels})
 }
 
-func (t *Tables) setSize(service string, s size.Size, labels map[string]string) {
-	h := t.histories[service]
-	if h == nil {
-		h = &clickhouse.History{}
-		t.histories[service] = h
+func (t *Tables) saveSizeLocked(s clickhouse.Service) {
+	now := time.Now()
+	if s.Time.Unix() <= 0 || s.Time.After(now) {
+		s.Time = now
 	}
-	h.Current, h.Labels = s, labels
-	h.Changes = append(slices.Clone(h.Changes), recommender.Change{Time: time.Now(), Size: s})
+	s.Labels, s.Workload = clickhouse.UsableLabels(maps.Clone(s.Labels)), proto.CloneOf(s.Workload)
+	s.Size = clickhouse.AllocatedSize(uint32(s.Size.CPUMillis), uint64(s.Size.MemoryBytes), uint32(s.Size.Replicas))
+	rows := cmp.Or(t.services[s.Name], &serviceRows{})
+	i := sort.Search(len(rows.sizes), func(i int) bool { return rows.sizes[i].Time.After(s.Time) })
+	if i > 0 && !s.HasDetails() {
+		before := rows.sizes[i-1]
+		s.Limits, s.Workload, s.Source, s.Conflict = before.Limits.Scaled(before.Size, s.Size), before.Workload, before.Source, before.Conflict
+	}
+	rows.sizes = slices.Insert(rows.sizes, i, sizeRow{s, now})
+	t.services[s.Name], t.sizeArrival = rows, now
 }
 
-// SetUsage says that every replica of a service has used so much in the last 8 days. SetSize comes first.
+// newest returns the current size. Its time is at least a second ago, so that a poll misses no size of the same instant.
+func (r *serviceRows) newest() clickhouse.Service {
+	row := r.sizes[len(r.sizes)-1]
+	row.Time = slices.MinFunc([]time.Time{row.arrival, time.Now().Add(-time.Second)}, time.Time.Compare)
+	row.Labels, row.Workload = maps.Clone(row.Labels), proto.CloneOf(row.Workload)
+	return row.Service
+}
+
+func (r *serviceRows) usageSince(since time.Time) []recommender.Slot {
+	return slices.Clip((&recommender.History{Usage: r.usage}).Since(since))
+}
+
+// SetUsage says that every replica of a service has used so much in the last 8 days, and that the service got its first size
+// before that. SetSize comes first. The usage goes stale as time passes.
 func (t *Tables) SetUsage(service string, cpuMillis, memoryBytes int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	h := t.histories[service]
-	replicas := int32(h.Current.Replicas)
+	rows, now := t.services[service], time.Now()
+	replicas := rows.newest().Size.Replicas
 	slot := recommender.Slot{
-		CPUMillis: cpuMillis, CPUTotalMillis: cpuMillis * h.Current.Replicas, MemoryBytes: memoryBytes,
-		CPUReplicas: replicas, MemoryReplicas: replicas,
+		CPUMillis: cpuMillis, CPUTotalMillis: cpuMillis * replicas, MemoryBytes: memoryBytes,
+		CPUReplicas: int32(replicas), MemoryReplicas: int32(replicas),
 	}
-	h.Usage = nil
-	for at := time.Now().Add(-recommender.Window).Truncate(recommender.SlotLength); at.Before(time.Now()); at = at.Add(recommender.SlotLength) {
+	rows.usage = make([]recommender.Slot, 0, recommender.Window/recommender.SlotLength+1)
+	for at := now.Add(-recommender.Window).Truncate(recommender.SlotLength); at.Before(now); at = at.Add(recommender.SlotLength) {
 		slot.Start = at.Unix()
-		h.Usage = append(h.Usage, slot)
+		rows.usage = append(rows.usage, slot)
 	}
-	h.Changes[0].Time = time.Now().Add(-2 * recommender.Window)
+	if created := now.Add(-2 * recommender.Window); created.Before(rows.sizes[0].Time) {
+		rows.sizes[0].Time = created
+	}
 }
 
-// Kill says that a replica of a service was killed for lack of memory.
+// Kill says that a replica of a service was OOM-killed at its memory limit, or at its request if it has no known limit.
 func (t *Tables) Kill(service string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	h := t.histories[service]
-	h.SignalArrival = time.Now()
-	h.Signals = append(slices.Clone(h.Signals), recommender.Signal{Time: h.SignalArrival, Kill: true, MemoryBytes: h.Current.MemoryBytes})
+	rows := t.services[service]
+	current := rows.newest()
+	limit := cmp.Or(current.Limits.MemoryBytes, current.Size.MemoryBytes)
+	rows.kills = append(rows.kills, recommender.Signal{Time: time.Now(), Kill: true, MemoryBytes: limit})
 }
 
 // Histories implements server.Tables.
-func (t *Tables) Histories(_ context.Context, services []string, now time.Time) (map[string]*clickhouse.History, error) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
+func (t *Tables) Histories(ctx context.Context, services []string, now time.Time) (map[string]*clickhouse.History, error) {
 	found := map[string]*clickhouse.History{}
-	for _, service := range services {
-		if h := t.histories[service]; h != nil {
-			copied := *h
-			copied.Now = now
-			found[service] = &copied
+	return found, t.call(ctx, func() {
+		for _, service := range services {
+			if rows := t.services[service]; rows != nil && clickhouse.ValidName(service) {
+				found[service] = rows.history(now)
+			}
 		}
+	})
+}
+
+func (r *serviceRows) history(now time.Time) *clickhouse.History {
+	current := r.newest()
+	h := &clickhouse.History{
+		History: recommender.History{Now: now, Usage: r.usageSince(now.Add(-recommender.Window)), Signals: slices.Clone(r.kills)},
+		Labels:  current.Labels, SizeArrival: current.Time, Workload: current.Workload, Conflict: current.Conflict,
 	}
-	return found, t.err
+	for _, row := range r.sizes {
+		h.AddChange(recommender.Change{Time: row.Time, Size: row.Size, Limits: row.Limits, Origin: row.Origin})
+	}
+	if len(r.kills) > 0 {
+		h.SignalArrival = r.kills[len(r.kills)-1].Time
+	}
+	return h
 }
 
 // Services implements server.Tables.
-func (t *Tables) Services(_ context.Context, since time.Time) ([]clickhouse.Service, error) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	var services []clickhouse.Service
-	for name, h := range t.histories {
-		if at := h.Changes[len(h.Changes)-1].Time; at.After(since) {
-			services = append(services, clickhouse.Service{Name: name, Size: h.Current, Labels: h.Labels, Time: at})
+func (t *Tables) Services(ctx context.Context, since time.Time) (services []clickhouse.Service, err error) {
+	err = t.call(ctx, func() {
+		if !t.sizeArrival.After(since) {
+			return
 		}
-	}
-	return services, t.err
+		for name, rows := range t.services {
+			if rows.sizes[len(rows.sizes)-1].arrival.After(since) && clickhouse.ValidName(name) {
+				services = append(services, rows.newest())
+			}
+		}
+	})
+	slices.SortFunc(services, func(a, b clickhouse.Service) int { return cmp.Compare(a.Name, b.Name) })
+	return services, err
 }
 
 // SaveSizes implements server.Tables.
-func (t *Tables) SaveSizes(_ context.Context, services []clickhouse.Service) error {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	for _, service := range services {
-		t.setSize(service.Name, service.Size, service.Labels)
-	}
-	return t.err
-}
-
-// Recommendations implements server.Tables.
-func (t *Tables) Recommendations(_ context.Context, yield func(clickhouse.Record)) error {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	for service, c := range t.changes {
-		yield(clickhouse.Record{Service: service, Revision: c.Recommendation.GetRevision(), Deleted: c.Deleted, Encoded: c.Encoded})
-	}
-	return t.err
-}
-
-// SaveRecommendations implements server.Tables.
-func (t *Tables) SaveRecommendations(_ context.Context, changes []clickhouse.Change) error {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.err != nil {
-		return t.err
-	}
-	for _, c := range changes {
-		service := c.Recommendation.GetService()
-		t.changes[service] = c
-		if !c.Deleted && worker.SizeFromAPI(c.Recommendation.GetCurrent()).Exceeds(worker.SizeFromAPI(c.Recommendation.GetTarget())) {
-			t.lowered[service] = time.Now()
+func (t *Tables) SaveSizes(ctx context.Context, services []clickhouse.Service) error {
+	return t.call(ctx, func() {
+		for _, service := range services {
+			t.saveSizeLocked(service)
 		}
-		t.past[service] = append(t.past[service], clickhouse.Past{
-			Time: time.UnixMicro(c.Recommendation.GetRevision()), Current: worker.SizeFromAPI(c.Recommendation.GetCurrent()),
-			Recommended: worker.SizeFromAPI(c.Recommendation.GetRecommended()),
-		})
-	}
-	return nil
-}
-
-// LoweredSince implements server.Tables.
-func (t *Tables) LoweredSince(_ context.Context, since time.Time) (map[string]time.Time, error) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	lowered := maps.Clone(t.lowered)
-	maps.DeleteFunc(lowered, func(_ string, at time.Time) bool { return at.Before(since) })
-	return lowered, t.err
+	})
 }
 
 // Signals implements server.Tables.
-func (t *Tables) Signals(_ context.Context, lookback time.Duration) ([]clickhouse.Arrival, error) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	var arrivals []clickhouse.Arrival
-	for _, service := range slices.Sorted(maps.Keys(t.histories)) {
-		if at := t.histories[service].SignalArrival; time.Since(at) < lookback {
-			arrivals = append(arrivals, clickhouse.Arrival{Service: service, Time: at})
+func (t *Tables) Signals(ctx context.Context, lookback time.Duration) (arrivals []clickhouse.Arrival, err error) {
+	err = t.call(ctx, func() {
+		for name, rows := range t.services {
+			if n := len(rows.kills); n > 0 && time.Since(rows.kills[n-1].Time) <= lookback && clickhouse.ValidName(name) {
+				arrivals = append(arrivals, clickhouse.Arrival{Service: name, Time: rows.kills[n-1].Time})
+			}
 		}
-	}
-	return arrivals, t.err
+	})
+	slices.SortFunc(arrivals, func(a, b clickhouse.Arrival) int { return cmp.Compare(a.Service, b.Service) })
+	return arrivals, err
 }
 
 // Peaks implements server.Tables.
-func (t *Tables) Peaks(_ context.Context, _ []string, since time.Time) (map[string]size.Size, error) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
+func (t *Tables) Peaks(ctx context.Context, services []string, since time.Time) (map[string]size.Size, error) {
 	peaks := map[string]size.Size{}
-	for service, h := range t.histories {
-		var peak size.Size
-		for _, slot := range h.Usage {
-			if slot.Start >= since.Unix() {
-				peak.CPUMillis, peak.MemoryBytes = max(peak.CPUMillis, slot.CPUMillis), max(peak.MemoryBytes, slot.MemoryBytes)
+	return peaks, t.call(ctx, func() {
+		for name, rows := range t.services {
+			if usage := rows.usageSince(since); len(usage) > 0 && selects(services, name) { // all slots are alike
+				peaks[name] = size.Size{CPUMillis: usage[0].CPUMillis, MemoryBytes: usage[0].MemoryBytes}
 			}
 		}
-		peaks[service] = peak
-	}
-	return peaks, t.err
-}
-
-// PastRecommendations implements server.Tables.
-func (t *Tables) PastRecommendations(context.Context, []string, time.Time) (map[string][]clickhouse.Past, error) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return maps.Clone(t.past), t.err
-}
-
-// Runs implements server.Tables.
-func (t *Tables) Runs(_ context.Context, schedules []string, limit int) ([]*tidemarkv1.Run, error) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	var runs []*tidemarkv1.Run
-	for _, run := range t.runs {
-		if len(schedules) == 0 || slices.Contains(schedules, run.GetSchedule()) {
-			runs = append(runs, proto.CloneOf(run))
-		}
-	}
-	slices.SortStableFunc(runs, func(a, b *tidemarkv1.Run) int {
-		const running = tidemarkv1.RunState_RUN_STATE_RUNNING
-		if (a.GetState() == running) != (b.GetState() == running) {
-			return cmp.Compare(a.GetState(), b.GetState())
-		}
-		return b.GetSlotTime().AsTime().Compare(a.GetSlotTime().AsTime())
 	})
-	return runs[:min(len(runs), limit)], t.err
 }
 
-// SaveRuns implements server.Tables.
-func (t *Tables) SaveRuns(_ context.Context, runs []*tidemarkv1.Run) error {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.err != nil {
-		return t.err
-	}
-	for _, run := range runs {
-		t.runs = slices.DeleteFunc(t.runs, func(known *tidemarkv1.Run) bool {
-			return known.GetSchedule() == run.GetSchedule() && known.GetSlotTime().AsTime().Equal(run.GetSlotTime().AsTime())
-		})
-		t.runs = append(t.runs, proto.CloneOf(run))
-	}
-	return nil
+// selects reports whether a name is in the list. An empty list selects all.
+func selects(names []string, name string) bool {
+	return len(names) == 0 || slices.Contains(names, name)
 }
 
 // Health implements server.Tables.
-func (t *Tables) Health(context.Context) (clickhouse.Health, error) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return clickhouse.Health{UsageTime: time.Now()}, t.err
+func (t *Tables) Health(ctx context.Context) (health clickhouse.Health, err error) {
+	err = t.call(ctx, func() {
+		for _, rows := range t.services {
+			if n := len(rows.usage); n > 0 && rows.usage[n-1].Start > health.UsageTime.Unix() {
+				health.UsageTime = time.Unix(rows.usage[n-1].Start, 0)
+			}
+		}
+	})
+	return health, err
+}
+
+// Recommendations implements server.Tables.
+func (t *Tables) Recommendations(ctx context.Context, yield func(clickhouse.Record)) error {
+	return t.call(ctx, func() {
+		for _, rows := range t.recommendations {
+			if !rows.latest.Deleted || time.Since(rows.revisions[len(rows.revisions)-1].written) <= 24*time.Hour {
+				yield(rows.latest)
+			}
+		}
+	})
+}
+
+// SaveRecommendations implements server.Tables.
+func (t *Tables) SaveRecommendations(ctx context.Context, changes []clickhouse.Change) error {
+	return t.call(ctx, func() {
+		for _, change := range changes {
+			service := change.Recommendation.GetService()
+			t.recommendations[service] = cmp.Or(t.recommendations[service], &recommendationRows{})
+			t.recommendations[service].add(change)
+		}
+	})
+}
+
+func (rows *recommendationRows) add(change clickhouse.Change) {
+	r := change.Recommendation
+	if r.GetRevision() >= rows.latest.Revision {
+		rows.latest = clickhouse.Record{Service: r.GetService(), Revision: r.GetRevision(), Deleted: change.Deleted, Encoded: slices.Clone(change.Encoded)}
+	}
+	row := revisionRow{written: time.Now(), Past: clickhouse.Past{
+		Time: time.UnixMicro(r.GetRevision()), Current: apiconv.SizeFromAPI(r.GetCurrent()), Recommended: apiconv.SizeFromAPI(r.GetRecommended()),
+	}}
+	if change.Deleted {
+		row.Recommended.Replicas = 0
+	} else {
+		row.scalesDown = row.Current.Exceeds(apiconv.SizeFromAPI(r.GetTarget()))
+	}
+	i := sort.Search(len(rows.revisions), func(i int) bool { return rows.revisions[i].Time.After(row.Time) })
+	rows.revisions = slices.Insert(rows.revisions, i, row)
+}
+
+// LoweredSince implements server.Tables.
+func (t *Tables) LoweredSince(ctx context.Context, since time.Time) (map[string]time.Time, error) {
+	lowered := map[string]time.Time{}
+	return lowered, t.call(ctx, func() {
+		for name, rows := range t.recommendations {
+			if i := slices.IndexFunc(rows.revisions, func(r revisionRow) bool { return r.scalesDown && !r.Time.Before(since) }); i >= 0 {
+				lowered[name] = rows.revisions[i].Time
+			}
+		}
+	})
+}
+
+// PastRecommendations implements server.Tables.
+func (t *Tables) PastRecommendations(ctx context.Context, services []string, since time.Time) (map[string][]clickhouse.Past, error) {
+	past := map[string][]clickhouse.Past{}
+	return past, t.call(ctx, func() {
+		for name, rows := range t.recommendations {
+			if !selects(services, name) {
+				continue
+			}
+			for _, row := range rows.revisions {
+				if row.written.Before(since) { // only the last of these is returned
+					past[name] = nil
+				}
+				past[name] = append(past[name], row.Past)
+			}
+		}
+	})
+}
+
+// Runs implements server.Tables.
+func (t *Tables) Runs(ctx context.Context, schedules []string, limit int) (runs []*tidemarkv1.Run, err error) {
+	err = t.call(ctx, func() {
+		for _, run := range t.runs {
+			if len(runs) < limit && selects(schedules, run.GetSchedule()) {
+				runs = append(runs, proto.CloneOf(run))
+			}
+		}
+	})
+	return runs, err
+}
+
+// SaveRuns implements server.Tables.
+func (t *Tables) SaveRuns(ctx context.Context, runs []*tidemarkv1.Run) error {
+	return t.call(ctx, func() {
+		for _, run := range runs {
+			i := slices.IndexFunc(t.runs, func(known *tidemarkv1.Run) bool {
+				return known.GetSchedule() == run.GetSchedule() && known.GetSlotTime().AsTime().Equal(run.GetSlotTime().AsTime())
+			})
+			if i < 0 {
+				t.runs = append(t.runs, proto.CloneOf(run))
+			} else if run.GetRevision() >= t.runs[i].GetRevision() {
+				t.runs[i] = proto.CloneOf(run)
+			}
+		}
+		slices.SortFunc(t.runs, compareRuns)
+	})
+}
+
+// compareRuns puts those under way first, then the newest.
+func compareRuns(a, b *tidemarkv1.Run) int {
+	const running = tidemarkv1.RunState_RUN_STATE_RUNNING
+	if (a.GetState() == running) != (b.GetState() == running) {
+		return cmp.Compare(a.GetState(), b.GetState())
+	}
+	return cmp.Or(b.GetSlotTime().AsTime().Compare(a.GetSlotTime().AsTime()), cmp.Compare(a.GetSchedule(), b.GetSchedule()))
 }

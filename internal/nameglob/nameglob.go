@@ -23,6 +23,21 @@ func Check(pattern string) error {
 	return nil
 }
 
+// CheckService is like Check for a pattern of services in a file, where one that matches nothing would go unnoticed.
+func CheckService(pattern string) error {
+	switch {
+	case !strings.Contains(pattern, "/"):
+		return fmt.Errorf(`%.40q has no tenant: write tenant/name, such as "prod/orders-*", or "*/orders" for any tenant`, pattern)
+	case strings.Contains(pattern, "{"), strings.ContainsAny(pattern, ",;| \n") && strings.Count(pattern, "/") > 1:
+		return fmt.Errorf(`%.40q matches no service: for several names write a list, such as ["prod/orders", "prod/users"]`, pattern)
+	case strings.Trim(pattern, "/, \t\n\u00a0") != pattern:
+		return fmt.Errorf(`%.40q begins or ends with a slash, comma or space: write tenant/name, such as "prod/*"`, pattern)
+	case strings.HasPrefix(pattern, "^"), strings.HasPrefix(pattern, "!"), strings.HasSuffix(pattern, "$"), slices.Contains(strings.Split(pattern, "/"), ".*"):
+		return fmt.Errorf(`%.40q looks like a regular expression or a negation: write a glob, such as "prod/*"`, pattern)
+	}
+	return Check(pattern)
+}
+
 // Match reports whether a pattern matches the name of a service.
 func Match(pattern, service string) bool {
 	if !strings.Contains(pattern, "/") {

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tidemark-project/tidemark/internal/yamlfile"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/external"
 	"github.com/tidemark-project/tidemark/recommender/size"
@@ -18,14 +19,14 @@ import (
 
 // checker finds mistakes in a policy whose values could all be read.
 type checker struct {
-	*reader
+	*yamlfile.Reader
 
 	path   string // of the policy, such as policies[0]
 	policy *recommender.Policy
 }
 
 // check finds what is wrong with a policy, and puts its catalogue in order.
-func (r *reader) check(path string, policy *recommender.Policy) {
+func check(r *yamlfile.Reader, path string, policy *recommender.Policy) {
 	c := checker{r, path, policy}
 	for field, text := range unused(policy) {
 		c.require(false, text, field)
@@ -43,7 +44,7 @@ func (r *reader) check(path string, policy *recommender.Policy) {
 	slices.SortFunc(policy.Catalogue, func(a, b size.Size) int {
 		return cmp.Or(cmp.Compare(a.CPUMillis, b.CPUMillis), cmp.Compare(a.MemoryBytes, b.MemoryBytes))
 	})
-	c.require(policy.MinChange.Down < 1, "nothing can be lowered by 100%: write less, or mode: up-only", "min_change.down")
+	c.require(policy.MinChange.Down < 1, "no scale-down reaches 100%: write less, or mode: up-only", "min_change.down")
 	switch rule := policy.Rule.(type) {
 	case usagerule.Rule:
 		c.require(rule.CPUPercentile >= 0.5 && rule.CPUPercentile <= 1, "must be from 50% to 100%", "rule.usage.cpu_percentile")
@@ -63,18 +64,19 @@ func (c checker) require(ok bool, text string, fields ...string) {
 	if ok {
 		return
 	}
-	var found []problem
+	var found []string
 	for _, field := range fields {
-		where, given := findPlace(c.places, c.path, field)
-		if where.wrong {
+		where, given := findPlace(c.Places, c.path, field)
+		if where.Wrong {
 			return
 		}
 		if given {
-			found = append(found, problem{where, c.path + "." + field, text})
+			found = append(found, field)
 		}
 	}
 	if len(found) > 0 {
-		c.problems = append(c.problems, found[0])
+		where, _ := findPlace(c.Places, c.path, found[0])
+		c.FailAt(where, c.path+"."+found[0], text)
 	}
 }
 
@@ -98,7 +100,7 @@ func (c checker) checkBounds() bool {
 		low, high := c.policy.Min.Get(r), c.policy.Max.Get(r)
 		ok := low <= high || high == 0
 		c.require(ok, fmt.Sprintf("the minimum %s (%s) is above the maximum %s (%s): change one of them",
-			r.Format(low), source(c.places, c.path, "min."+name), r.Format(high), source(c.places, c.path, "max."+name)),
+			r.Format(low), source(c.Places, c.path, "min."+name), r.Format(high), source(c.Places, c.path, "max."+name)),
 			"min."+name, "max."+name)
 		crossed = crossed || !ok
 	}
@@ -118,7 +120,7 @@ func (c checker) checkCatalogue() {
 	for i, entry := range c.policy.Catalogue {
 		field := fmt.Sprintf("catalogue[%d]", i)
 		c.require(entry.CPUMillis > 0 && entry.MemoryBytes > 0, "must have cpu and memory above 0", field)
-		c.require(!slices.Contains(c.policy.Catalogue[:i], entry), "is there already: list each size once", field)
+		c.require(!slices.Contains(c.policy.Catalogue[:i], entry), "is a duplicate: list each size once", field)
 		inside = inside || low.CPUMillis <= entry.CPUMillis && (entry.CPUMillis <= high.CPUMillis || high.CPUMillis == 0) &&
 			low.MemoryBytes <= entry.MemoryBytes && (entry.MemoryBytes <= high.MemoryBytes || high.MemoryBytes == 0)
 	}
@@ -165,7 +167,7 @@ func (c checker) checkThreshold(rule threshold.Rule) {
 	c.checkWindow(rule.Duration, prefix+"for")
 	c.require(rule.CPU.Max > 0 || rule.Memory.Max > 0, "adds no replica: write cpu: {max: 80%}, memory: {max: 80%}, or both", prefix+"cpu.max", prefix+"memory.max")
 	for name, t := range map[string]threshold.Thresholds{"cpu": rule.CPU, "memory": rule.Memory} {
-		c.require(t.Min < t.Max || t.Max == 0, "min must be below max, else one replica comes and goes", prefix+name+".min", prefix+name+".max")
+		c.require(t.Min < t.Max || t.Max == 0, "min must be below max, or the number of replicas would flap", prefix+name+".min", prefix+name+".max")
 	}
 	for i, template := range rule.Templates {
 		field := fmt.Sprintf("%stemplates[%d]", prefix, i)
@@ -181,24 +183,24 @@ func (c checker) checkWindow(length time.Duration, field string) {
 }
 
 // checkMatch checks that a policy has a name of its own, and that it is for services that no earlier one takes.
-func (r *reader) checkMatch(n node, e *entry, earlier []*entry) {
-	if r.places[n.path].wrong {
+func checkMatch(r *yamlfile.Reader, n yamlfile.Node, e *entry, earlier []*entry) {
+	if r.Places[n.Path].Wrong {
 		return
 	}
-	if _, named := r.places[n.path+".name"]; !named {
-		r.fail(n, "has no name: write name: gold, or any other that says what it is for")
+	if _, named := r.Places[n.Path+".name"]; !named {
+		r.Failf(n, "has no name: write name: gold, or any other that says what it is for")
 	}
-	wrongMatch := r.places[n.path+".services"].wrong || r.places[n.path+".labels"].wrong || r.places[n.path+".containers"].wrong
+	wrongMatch := r.Places[n.Path+".services"].Wrong || r.Places[n.Path+".labels"].Wrong || r.Places[n.Path+".containers"].Wrong
 	if len(e.services)+len(e.labels)+len(e.containers) == 0 && !wrongMatch {
-		r.fail(n, `is for no service: write services: ["prod/orders-*"], labels: {tier: gold}, or both; what is for all belongs into defaults`)
+		r.Failf(n, `selects no service: write services: ["prod/orders-*"], labels: {tier: gold}, or both; settings for all services belong in defaults`)
 	}
 	c := checker{r, e.path, &e.policy}
-	c.require(e.policy.Name != builtIn.Name, "is the name of what holds for all other services: choose another one", "name")
+	c.require(e.policy.Name != builtIn.Name, "is reserved for the defaults: choose another one", "name")
 	for _, other := range earlier {
-		line := r.places[other.path].line
+		line := r.Places[other.path].Line
 		c.require(e.policy.Name != other.policy.Name, fmt.Sprintf("is the name of the policy in line %d, too: choose another one", line), "name")
 		if other.covers(e) {
-			r.fail(n, "never applies: policy %s in line %d comes first and takes all its services: move this one up, or narrow that one",
+			r.Failf(n, "never applies: policy %s in line %d comes first and matches all its services: move this one up, or narrow that one",
 				other.policy.Name, line)
 			return
 		}

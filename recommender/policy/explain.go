@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/tidemark-project/tidemark/internal/yamlfile"
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
@@ -23,49 +24,50 @@ func (s *Set) Explain(service string, labels map[string]string) []Value {
 func explain(policy *recommender.Policy, sourceOf func(field string) string) []Value {
 	var values []Value
 	unused := unused(policy)
-	for field, value := range policyFields(policy).leaves {
-		if unused[field] == "" {
-			values = append(values, Value{field, fmt.Sprint(value), sourceOf(field)})
+	for _, field := range leaves("", policyFields(policy)) {
+		if unused[field.Name] == "" {
+			values = append(values, Value{field.Name, fmt.Sprint(field.To), sourceOf(field.Name)})
 		}
 	}
 	return values
 }
 
-// leaves yields the path of each field that has no fields itself, and what it holds.
-func (f fields) leaves(yield func(path string, value any) bool) {
-	for _, field := range f {
-		inner, ok := field.to.(interface{ parts() fields })
-		if !ok {
-			if !yield(field.name, field.to) {
-				return
-			}
-			continue
-		}
-		for path, value := range inner.parts().leaves {
-			if !yield(field.name+"."+path, value) {
-				return
-			}
+// leaves returns the fields that have no fields themselves, each named by its path.
+func leaves(prefix string, all yamlfile.Fields) yamlfile.Fields {
+	var found yamlfile.Fields
+	for _, field := range all {
+		field.Name = prefix + field.Name
+		switch inner := field.To.(type) {
+		case yamlfile.Fields:
+			found = append(found, leaves(field.Name+".", inner)...)
+		case alike:
+			found = append(found, leaves(field.Name+".", inner.Fields)...)
+		case rule:
+			found = append(found, leaves(field.Name+".", inner.parts())...)
+		default:
+			found = append(found, field)
 		}
 	}
+	return found
 }
 
 // source says who gives a field of a part of the file, such as policies[0].
-func source(places map[string]place, part, field string) string {
+func source(places map[string]yamlfile.Place, part, field string) string {
 	if where, ok := findPlace(places, part, field); ok && part != "defaults" {
-		return fmt.Sprintf("policy, line %d", where.line)
+		return fmt.Sprintf("policy, line %d", where.Line)
 	}
 	if where, ok := findPlace(places, "defaults", field); ok {
-		return fmt.Sprintf("defaults, line %d", where.line)
+		return fmt.Sprintf("defaults, line %d", where.Line)
 	}
 	return "built in"
 }
 
 // findPlace returns where a part of the file gives a field, alone or together with others.
-func findPlace(places map[string]place, part, field string) (place, bool) {
+func findPlace(places map[string]yamlfile.Place, part, field string) (yamlfile.Place, bool) {
 	for end := len(field); end > 0; end = strings.LastIndexAny(field[:end], ".[") {
 		if where, ok := places[part+"."+field[:end]]; ok {
 			return where, true
 		}
 	}
-	return place{}, false
+	return yamlfile.Place{}, false
 }

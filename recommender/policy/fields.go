@@ -1,48 +1,53 @@
 package policy
 
 import (
+	"fmt"
+	"strings"
 	"time"
 
+	"go.yaml.in/yaml/v4"
+
+	"github.com/tidemark-project/tidemark/internal/yamlfile"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
 // policyFields are the fields of a policy and of the defaults.
-func policyFields(p *recommender.Policy) fields {
-	return fields{
-		{"rule", rule{&p.Rule}},
-		{"min", sizeFields(&p.Min)},
-		{"max", sizeFields(&p.Max)},
-		{"step", shapeFields(&p.Step)},
-		{"catalogue", list[size.Size]{to: &p.Catalogue, value: func(s *size.Size) any { return shapeFields(s) }}},
-		{"memory_per_core", (*memory)(&p.MemoryPerCore)},
-		{"min_change", directions((*share)(&p.MinChange.Up), (*share)(&p.MinChange.Down))},
-		{"max_change", directions((*share)(&p.MaxChange.Up), (*share)(&p.MaxChange.Down))},
-		{"cool_down", directions((*duration)(&p.CoolDown.Up), (*duration)(&p.CoolDown.Down))},
-		{"lower_hours", list[recommender.Hours]{to: &p.LowerHours, empty: always, value: hourFields}},
-		{"mode", alike{fields{
-			{"cpu", mode(&p.Modes.CPU)},
-			{"memory", mode(&p.Modes.Memory)},
-			{"replicas", mode(&p.Modes.Replicas)},
+func policyFields(p *recommender.Policy) yamlfile.Fields {
+	return yamlfile.Fields{
+		{Name: "rule", To: rule{&p.Rule}},
+		{Name: "min", To: sizeFields(&p.Min)},
+		{Name: "max", To: sizeFields(&p.Max)},
+		{Name: "step", To: shapeFields(&p.Step)},
+		{Name: "catalogue", To: list[size.Size]{to: &p.Catalogue, value: func(s *size.Size) any { return shapeFields(s) }}},
+		{Name: "memory_per_core", To: (*memory)(&p.MemoryPerCore)},
+		{Name: "min_change", To: directions((*share)(&p.MinChange.Up), (*share)(&p.MinChange.Down))},
+		{Name: "max_change", To: directions((*share)(&p.MaxChange.Up), (*share)(&p.MaxChange.Down))},
+		{Name: "cool_down", To: directions((*duration)(&p.CoolDown.Up), (*duration)(&p.CoolDown.Down))},
+		{Name: "lower_hours", To: list[recommender.Hours]{to: &p.LowerHours, empty: always, value: hourFields}},
+		{Name: "mode", To: alike{yamlfile.Fields{
+			{Name: "cpu", To: mode(&p.Modes.CPU)},
+			{Name: "memory", To: mode(&p.Modes.Memory)},
+			{Name: "replicas", To: mode(&p.Modes.Replicas)},
 		}}},
-		{"disruption", choice[recommender.Disruption]{&p.Disruption, []recommender.Disruption{
+		{Name: "disruption", To: choice[recommender.Disruption]{&p.Disruption, []recommender.Disruption{
 			recommender.DisruptionNone, recommender.DisruptionRolling, recommender.DisruptionRestart,
 		}}},
-		{"limits", choice[recommender.LimitsMode]{&p.Limits, []recommender.LimitsMode{recommender.LimitsKeep, recommender.LimitsRatio}}},
-		{"set_missing_requests", (*toggle)(&p.SetMissingRequests)},
+		{Name: "limits", To: choice[recommender.LimitsMode]{&p.Limits, []recommender.LimitsMode{recommender.LimitsKeep, recommender.LimitsRatio}}},
+		{Name: "set_missing_requests", To: (*yamlfile.Bool)(&p.SetMissingRequests)},
 	}
 }
 
-func sizeFields(s *size.Size) fields {
-	return append(shapeFields(s), field{"replicas", (*count)(&s.Replicas)})
+func sizeFields(s *size.Size) yamlfile.Fields {
+	return append(shapeFields(s), yamlfile.Field{Name: "replicas", To: (*count)(&s.Replicas)})
 }
 
-func shapeFields(s *size.Size) fields {
-	return fields{{"cpu", (*cpu)(&s.CPUMillis)}, {"memory", (*memory)(&s.MemoryBytes)}}
+func shapeFields(s *size.Size) yamlfile.Fields {
+	return yamlfile.Fields{{Name: "cpu", To: (*cpu)(&s.CPUMillis)}, {Name: "memory", To: (*memory)(&s.MemoryBytes)}}
 }
 
 func directions(up, down any) alike {
-	return alike{fields{{"up", up}, {"down", down}}}
+	return alike{yamlfile.Fields{{Name: "up", To: up}, {Name: "down", To: down}}}
 }
 
 func mode(m *recommender.Mode) choice[recommender.Mode] {
@@ -55,10 +60,49 @@ func mode(m *recommender.Mode) choice[recommender.Mode] {
 var always = recommender.Hours{Days: [7]bool{true, true, true, true, true, true, true}, Zone: time.UTC}
 
 func hourFields(h *recommender.Hours) any {
-	return fields{
-		{"days", (*days)(&h.Days)},
-		{"from", (*clock)(&h.From)},
-		{"to", (*clock)(&h.To)},
-		{"zone", zone{&h.Zone}},
+	return yamlfile.Fields{
+		{Name: "days", To: (*days)(&h.Days)},
+		{Name: "from", To: (*clock)(&h.From)},
+		{Name: "to", To: (*clock)(&h.To)},
+		{Name: "zone", To: zone{&h.Zone}},
 	}
+}
+
+// alike are fields of the same kind. A single value is for all of them.
+type alike struct{ yamlfile.Fields }
+
+func (a alike) ReadYAML(r *yamlfile.Reader, n yamlfile.Node) {
+	if n.Kind != yaml.ScalarNode {
+		a.Fields.ReadYAML(r, n)
+		return
+	}
+	for _, field := range a.Fields {
+		r.Read(n, field.To)
+		if r.Places[n.Path].Wrong {
+			return // wrong for the others as well
+		}
+	}
+}
+
+// list is a list of values that replaces the one that was there.
+type list[T any] struct {
+	to    *[]T
+	empty T
+	value func(*T) any
+}
+
+func (l list[T]) ReadYAML(r *yamlfile.Reader, n yamlfile.Node) {
+	*l.to = nil
+	for i, item := range r.Items(n) {
+		*l.to = append(*l.to, l.empty)
+		r.Read(item, l.value(&(*l.to)[i]))
+	}
+}
+
+func (l list[T]) String() string {
+	texts := make([]string, len(*l.to))
+	for i := range *l.to {
+		texts[i] = fmt.Sprint(l.value(&(*l.to)[i]))
+	}
+	return "[" + strings.Join(texts, ", ") + "]"
 }

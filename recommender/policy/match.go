@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/tidemark-project/tidemark/internal/nameglob"
+	"github.com/tidemark-project/tidemark/internal/yamlfile"
 )
 
 // glob is a pattern for a label's value or a container's name.
@@ -49,11 +50,8 @@ func (g *glob) covers(narrow string) bool {
 type serviceGlob struct{ glob }
 
 func (g *serviceGlob) Set(text string) error {
-	if !strings.Contains(text, "/") {
-		return fmt.Errorf(`%.40q has no tenant: write tenant/name, such as "prod/orders-*", or "*/orders" for any tenant`, text)
-	}
-	if strings.Contains(text, "{") || strings.Contains(text, ",") && strings.Count(text, "/") > 1 {
-		return fmt.Errorf(`%.40q matches no service: for several names write a list, such as ["prod/orders", "prod/users"]`, text)
+	if err := nameglob.CheckService(text); err != nil {
+		return err
 	}
 	err := g.glob.Set(text)
 	g.matcher = nameglob.Match
@@ -68,10 +66,10 @@ type labelGlob struct {
 	glob
 }
 
-func (l *labelGlobs) read(r *reader, n node) {
-	for _, pair := range r.pairs(n, "tier") {
-		label := labelGlob{name: pair.name.Value}
-		r.read(pair.value, &label)
+func (l *labelGlobs) ReadYAML(r *yamlfile.Reader, n yamlfile.Node) {
+	for _, pair := range r.Pairs(n, "tier") {
+		label := labelGlob{name: pair.Key.Value}
+		r.Read(pair.Value, &label)
 		*l = append(*l, label)
 	}
 }

@@ -2,8 +2,7 @@
 package policy
 
 import (
-	"os"
-
+	"github.com/tidemark-project/tidemark/internal/yamlfile"
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
@@ -12,8 +11,8 @@ type Set struct {
 	// Hold says that no service may change.
 	Hold bool
 
-	entries    []*entry         // in the order of the file; the last one has the defaults and matches every service
-	places     map[string]place // of the values in the file, for Explain
+	entries    []*entry                  // in the order of the file; the last one has the defaults and matches every service
+	places     map[string]yamlfile.Place // of the values in the file, for Explain
 	labelNames []string
 }
 
@@ -28,7 +27,7 @@ type entry struct {
 
 // Load reads a policy file. Its error lists every problem as "file:line:column: field: what is wrong: remedy".
 func Load(path string) (*Set, error) {
-	data, err := os.ReadFile(path)
+	data, err := yamlfile.ReadFile(path)
 	if err != nil {
 		return nil, err
 	}

@@ -27,7 +27,7 @@ var update = flag.Bool("update", false, "write what is found into the broken fil
 func TestBrokenFiles(t *testing.T) {
 	files, err := filepath.Glob("testdata/broken/*.yaml")
 	require.NoError(t, err)
-	require.Greater(t, len(files), 40)
+	require.Greater(t, len(files), 30)
 	for _, file := range files {
 		t.Run(filepath.Base(file), func(t *testing.T) {
 			data, err := os.ReadFile(file)

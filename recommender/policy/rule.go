@@ -5,6 +5,7 @@ import (
 
 	"go.yaml.in/yaml/v4"
 
+	"github.com/tidemark-project/tidemark/internal/yamlfile"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/external"
 	"github.com/tidemark-project/tidemark/recommender/threshold"
@@ -13,63 +14,63 @@ import (
 )
 
 // parameters returns the name of a rule in the file and its fields. After these are read, changed returns the rule that they make.
-func parameters(r recommender.Rule) (name string, values fields, changed func() recommender.Rule) {
+func parameters(r recommender.Rule) (name string, values yamlfile.Fields, changed func() recommender.Rule) {
 	switch r := r.(type) {
 	case usagerule.Rule:
-		return "usage", fields{
-			{"cpu_percentile", (*share)(&r.CPUPercentile)},
-			{"cpu_window", (*duration)(&r.CPUWindow)},
-			{"cpu_headroom", (*share)(&r.CPUHeadroom)},
-			{"memory_headroom", (*share)(&r.MemoryHeadroom)},
+		return "usage", yamlfile.Fields{
+			{Name: "cpu_percentile", To: (*share)(&r.CPUPercentile)},
+			{Name: "cpu_window", To: (*duration)(&r.CPUWindow)},
+			{Name: "cpu_headroom", To: (*share)(&r.CPUHeadroom)},
+			{Name: "memory_headroom", To: (*share)(&r.MemoryHeadroom)},
 		}, func() recommender.Rule { return r }
 	case twowindow.Rule:
-		return "two_window", fields{
-			{"small_window", (*duration)(&r.SmallWindow)},
-			{"large_window", (*duration)(&r.LargeWindow)},
-			{"min_cpu_use", (*share)(&r.MinCPUUse)},
-			{"max_cpu_use", (*share)(&r.MaxCPUUse)},
-			{"stable_memory_headroom", (*share)(&r.StableMemoryHeadroom)},
-			{"spiky_memory_headroom", (*share)(&r.SpikyMemoryHeadroom)},
+		return "two_window", yamlfile.Fields{
+			{Name: "small_window", To: (*duration)(&r.SmallWindow)},
+			{Name: "large_window", To: (*duration)(&r.LargeWindow)},
+			{Name: "min_cpu_use", To: (*share)(&r.MinCPUUse)},
+			{Name: "max_cpu_use", To: (*share)(&r.MaxCPUUse)},
+			{Name: "stable_memory_headroom", To: (*share)(&r.StableMemoryHeadroom)},
+			{Name: "spiky_memory_headroom", To: (*share)(&r.SpikyMemoryHeadroom)},
 		}, func() recommender.Rule { return r }
 	case threshold.Rule:
-		return "threshold", fields{
-			{"cpu", thresholdFields(&r.CPU)},
-			{"memory", thresholdFields(&r.Memory)},
-			{"for", (*duration)(&r.Duration)},
-			{"templates", list[threshold.Template]{to: &r.Templates, value: templateFields}},
+		return "threshold", yamlfile.Fields{
+			{Name: "cpu", To: thresholdFields(&r.CPU)},
+			{Name: "memory", To: thresholdFields(&r.Memory)},
+			{Name: "for", To: (*duration)(&r.Duration)},
+			{Name: "templates", To: list[threshold.Template]{to: &r.Templates, value: templateFields}},
 		}, func() recommender.Rule { return r }
 	case external.Rule:
-		return "external", fields{
-			{"max_age", (*duration)(&r.MaxAge)},
+		return "external", yamlfile.Fields{
+			{Name: "max_age", To: (*duration)(&r.MaxAge)},
 		}, func() recommender.Rule { return r }
 	default:
 		return "", nil, nil
 	}
 }
 
-func thresholdFields(t *threshold.Thresholds) fields {
-	return fields{{"max", (*share)(&t.Max)}, {"min", (*share)(&t.Min)}}
+func thresholdFields(t *threshold.Thresholds) yamlfile.Fields {
+	return yamlfile.Fields{{Name: "max", To: (*share)(&t.Max)}, {Name: "min", To: (*share)(&t.Min)}}
 }
 
 func templateFields(t *threshold.Template) any {
-	return fields{
-		{"name", (*name)(&t.Name)},
-		{"cpu", (*cpu)(&t.CPUMillis)},
-		{"memory", (*memory)(&t.MemoryBytes)},
-		{"max_replicas", (*count)(&t.MaxReplicas)},
+	return yamlfile.Fields{
+		{Name: "name", To: (*name)(&t.Name)},
+		{Name: "cpu", To: (*cpu)(&t.CPUMillis)},
+		{Name: "memory", To: (*memory)(&t.MemoryBytes)},
+		{Name: "max_replicas", To: (*count)(&t.MaxReplicas)},
 	}
 }
 
 // rule is the name of a profile, or the name of a rule with parameters.
 type rule struct{ to *recommender.Rule }
 
-func (v rule) read(r *reader, n node) {
+func (v rule) ReadYAML(r *yamlfile.Reader, n yamlfile.Node) {
 	if n.Kind == yaml.ScalarNode {
 		v.readProfile(r, n)
 		return
 	}
 	if n.Kind != yaml.MappingNode || len(n.Content) != 2 {
-		r.fail(n, "is not a rule: write %s, or one rule with parameters, such as {usage: {cpu_headroom: 20%%}}", oneOf(profileNames()))
+		r.Failf(n, "is not a rule: write %s, or one rule with parameters, such as {usage: {cpu_headroom: 20%%}}", yamlfile.OneOf(profileNames()))
 		return
 	}
 	// What is not given stays as the defaults have it if they have the same rule.
@@ -78,36 +79,40 @@ func (v rule) read(r *reader, n node) {
 		starts = append(starts, profile.rule)
 	}
 	var known []string
-	key := node{n.Content[0], n.path + "." + n.Content[0].Value}
+	pairs := r.Pairs(n, "usage")
+	if len(pairs) == 0 {
+		return
+	}
+	key := pairs[0].Key
 	for _, start := range starts {
 		name, fields, changed := parameters(start)
 		if name == key.Value {
-			r.read(node{n.Content[1], key.path}, fields)
+			r.Read(pairs[0].Value, fields)
 			*v.to = changed()
 			return
 		}
 		known = append(known, name)
 	}
 	slices.Sort(known)
-	r.fail(key, "there is no such rule: %s", suggest(key.Value, slices.Compact(known)))
+	r.Failf(key, "unknown rule: %s", yamlfile.Suggest(key.Value, slices.Compact(known)))
 }
 
-func (v rule) readProfile(r *reader, n node) {
+func (v rule) readProfile(r *yamlfile.Reader, n yamlfile.Node) {
 	for _, profile := range profiles {
 		if profile.name == n.Value {
 			*v.to = profile.rule
-			delete(r.places, n.path)
+			delete(r.Places, n.Path)
 			name, _, _ := parameters(profile.rule)
-			r.places[n.path+"."+name] = place{line: n.Line, column: n.Column}
+			r.Places[n.Path+"."+name] = n.Place()
 			return
 		}
 	}
-	r.fail(n, "there is no rule %.40q: %s", n.Value, suggest(n.Value, profileNames()))
+	r.Failf(n, "unknown rule %.40q: %s", n.Value, yamlfile.Suggest(n.Value, profileNames()))
 }
 
-func (v rule) parts() fields {
+func (v rule) parts() yamlfile.Fields {
 	name, values, _ := parameters(*v.to)
-	return fields{{name, values}}
+	return yamlfile.Fields{{Name: name, To: values}}
 }
 
 func profileNames() []string {

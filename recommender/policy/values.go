@@ -8,8 +8,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
-	_ "time/tzdata" // time zones must be the same on every machine
 
+	"github.com/tidemark-project/tidemark/internal/yamlfile"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
@@ -51,7 +51,7 @@ func (s *share) String() string {
 func parseShare(text string) (float64, error) {
 	const most = 100
 	number, isPercentage := strings.CutSuffix(text, "%")
-	value, err := strconv.ParseFloat(number+"e-2", 64)
+	value, err := strconv.ParseFloat(strings.TrimSpace(number)+"e-2", 64)
 	if err != nil || !isPercentage || value < 0 || value > most {
 		return 0, fmt.Errorf("%.40q is not a percentage: write one such as 80%%, up to 10000%%", text)
 	}
@@ -78,21 +78,13 @@ func (d *duration) String() string {
 	return text
 }
 
-// parseDuration reads a duration of Go that may begin with days: "90s", "1h30m", "7d", "1d12h".
 func parseDuration(text string) (time.Duration, error) {
-	const mostDays = 3650
-	days, rest, hasDays := strings.Cut(text, "d")
-	if !hasDays {
-		days, rest = "0", text
-	} else if rest == "" {
-		rest = "0s"
+	const mostYears = 20
+	value, err := yamlfile.ParseDuration(text)
+	if value > mostYears*365*day {
+		return 0, fmt.Errorf("%.40q is too long: write at most %dy", text, mostYears)
 	}
-	whole, err := strconv.ParseUint(days, 10, 64)
-	part, partErr := time.ParseDuration(rest)
-	if err != nil || partErr != nil || part < 0 || whole > mostDays || part > mostDays*day {
-		return 0, fmt.Errorf("%.40q is not a duration: write days, hours, minutes and seconds, such as 7d, 1h30m or 90s", text)
-	}
-	return time.Duration(whole)*day + part, nil
+	return value, err
 }
 
 // clock is a time of the day.
@@ -109,7 +101,7 @@ func parseClock(text string) (time.Duration, error) {
 	}
 	value, err := time.Parse("15:04", text)
 	if err != nil {
-		return 0, fmt.Errorf(`%.40q is not a time of the day: write one from "00:00" to "24:00"`, text)
+		return 0, fmt.Errorf(`%.40q is not a time of day: write one from "00:00" to "24:00"`, text)
 	}
 	return time.Duration(value.Hour())*time.Hour + time.Duration(value.Minute())*time.Minute, nil
 }
@@ -118,9 +110,9 @@ type zone struct{ to **time.Location }
 
 func (z zone) String() string { return (*z.to).String() }
 func (z zone) Set(text string) error {
-	location, err := time.LoadLocation(text)
-	if err != nil || text == "" || text == "Local" { // which differs from machine to machine
-		return fmt.Errorf("%.40q is not a time zone: write UTC or one such as Europe/Berlin", text)
+	location, err := yamlfile.ParseZone(text)
+	if err != nil {
+		return err
 	}
 	*z.to = location
 	return nil
@@ -131,16 +123,16 @@ type days [7]bool
 
 var dayNames = []string{"sun", "mon", "tue", "wed", "thu", "fri", "sat"}
 
-func (d *days) read(r *reader, n node) {
+func (d *days) ReadYAML(r *yamlfile.Reader, n yamlfile.Node) {
 	*d = days{}
-	for _, item := range r.items(n) {
+	for _, item := range r.Items(n) {
 		first, last, isRange := strings.Cut(strings.ToLower(item.Value), "-")
 		if !isRange {
 			last = first
 		}
 		from, to := slices.Index(dayNames, first), slices.Index(dayNames, last)
 		if from < 0 || to < 0 {
-			r.fail(item, "%.40q is not a day: write %s, or a range such as mon-fri", item.Value, oneOf(dayNames))
+			r.Failf(item, "%.40q is not a day: write %s, or a range such as mon-fri", item.Value, yamlfile.OneOf(dayNames))
 			continue
 		}
 		d[to] = true
@@ -173,24 +165,9 @@ func (c choice[T]) Set(text string) error {
 		for i, word := range c.words {
 			words[i] = string(word)
 		}
-		return fmt.Errorf("there is no %.40q: %s", text, suggest(text, words))
+		return fmt.Errorf("unknown value %.40q: %s", text, yamlfile.Suggest(text, words))
 	}
 	*c.to = T(text)
-	return nil
-}
-
-type toggle bool
-
-func (t *toggle) String() string { return strconv.FormatBool(bool(*t)) }
-func (t *toggle) Set(text string) error {
-	switch text {
-	case "true", "yes", "on":
-		*t = true
-	case "false", "no", "off":
-		*t = false
-	default:
-		return fmt.Errorf("%.40q is neither true nor false: write one of them", text)
-	}
 	return nil
 }
 

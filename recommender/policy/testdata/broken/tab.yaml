@@ -1,4 +1,4 @@
 defaults:
 	mode: enforce
 # Problems:
-# 2:1: not YAML: found character that cannot start any token: put the text into quotes; indent with spaces, not with tabs
+# 2:1: not YAML: found a tab: indent with spaces

@@ -11,7 +11,7 @@ policies:
     services: test/*
     rule: {threshold: {cpu: {max: 0%}}}
 # Problems:
-# 6:30: policies[0].rule.threshold.cpu.min: min must be below max, else one replica comes and goes
+# 6:30: policies[0].rule.threshold.cpu.min: min must be below max, or the number of replicas would flap
 # 7:23: policies[0].rule.threshold.memory.max: "80" is not a percentage: write one such as 80%, up to 10000%
 # 8:14: policies[0].rule.threshold.for: must be a multiple of 10m, up to 8d
 # 9:57: policies[0].rule.threshold.templates[1]: has the name of another one: give each template its own

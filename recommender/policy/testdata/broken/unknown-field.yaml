@@ -9,10 +9,10 @@ policies:
     max_change: {upwards: 50%}
     something: 1
 # Problems:
-# 1:1: default: there is no such field: did you mean defaults?
-# 2:1: rules: there is no such field: write hold, defaults or policies
-# 3:12: defaults.services: there is no such field: write rule, min, max, step, catalogue, memory_per_core, min_change, max_change, cool_down, lower_hours, mode, disruption, limits or set_missing_requests
-# 7:11: policies[0].min.cpus: there is no such field: did you mean cpu?
-# 8:5: policies[0].cooldown: there is no such field: did you mean cool_down?
-# 9:18: policies[0].max_change.upwards: there is no such field: write up or down
-# 10:5: policies[0].something: there is no such field: write name, services, labels, containers, rule, min, max, step, catalogue, memory_per_core, min_change, max_change, cool_down, lower_hours, mode, disruption, limits or set_missing_requests
+# 1:1: default: unknown field: did you mean defaults?
+# 2:1: rules: unknown field: write hold, defaults or policies
+# 3:12: defaults.services: unknown field: write rule, min, max, step, catalogue, memory_per_core, min_change, max_change, cool_down, lower_hours, mode, disruption, limits or set_missing_requests
+# 7:11: policies[0].min.cpus: unknown field: did you mean cpu?
+# 8:5: policies[0].cooldown: unknown field: did you mean cool_down?
+# 9:18: policies[0].max_change.upwards: unknown field: write up or down
+# 10:5: policies[0].something: unknown field: write name, services, labels, containers, rule, min, max, step, catalogue, memory_per_core, min_change, max_change, cool_down, lower_hours, mode, disruption, limits or set_missing_requests

@@ -4,16 +4,17 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"path"
-	"regexp"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
-	_ "time/tzdata" // time zones must be the same on every machine
+	"unicode/utf8"
 
 	"go.yaml.in/yaml/v4"
 
+	"github.com/tidemark-project/tidemark/internal/nameglob"
+	"github.com/tidemark-project/tidemark/internal/yamlfile"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -31,7 +32,7 @@ type Schedule struct {
 	StartingDeadline duration    `yaml:"starting_deadline"` // how late a run may start; until the next slot if not set
 	Concurrency      concurrency `yaml:"concurrency_policy"`
 	ActiveDeadline   duration    `yaml:"active_deadline"` // how long a run may take
-	Parallelism      count       // how many services are evaluated at once
+	Parallelism      count       // how many services are evaluated at once; 0 means 100
 	Completions      count       // how many have to succeed; all if not set
 	BackoffLimit     *count      `yaml:"backoff_limit"` // how many failures are retried; without it none is
 
@@ -41,39 +42,63 @@ type Schedule struct {
 const (
 	defaultParallelism = 100
 	shortestPeriod     = 10 * time.Second
+	maxNameLength      = 253 // of a schedule and of a pattern, as in the API
 )
 
 // ReadSchedules parses a file of schedules. Its error lists all problems with file, line and column.
 func ReadSchedules(file string, data []byte) ([]*Schedule, error) {
-	var content struct{ Schedules []*Schedule }
-	var nodes struct{ Schedules []yaml.Node }
-	var document yaml.Node
-	err := yaml.Load(data, &document)
-	if err == nil {
-		err = document.Load(&content, yaml.WithKnownFields())
+	r := yamlfile.NewReader(file)
+	r.SkipNull = true
+	top, ok := r.Document(data)
+	var list yamlfile.Node
+	if ok && !top.IsNull() {
+		r.Read(top, yamlfile.Fields{{Name: "schedules", To: &list}})
 	}
-	if err != nil {
-		return nil, explain(file, err)
+	var schedules []*Schedule
+	if list.Node != nil {
+		for _, item := range r.Items(list) {
+			schedules = append(schedules, readSchedule(r, item, schedules))
+		}
 	}
-	if len(content.Schedules) == 0 {
-		return nil, fmt.Errorf("%s: %s", file, noSchedules)
+	if len(schedules) == 0 && r.Failures() == 0 {
+		r.Failf(top, `has no schedules: write schedules: [{name: nightly, cron: "0 3 * * *"}]`)
 	}
-	if err := document.Load(&nodes); err != nil {
+	if err := r.Err(); err != nil {
 		return nil, err
 	}
-	var problems []error
-	for i, schedule := range content.Schedules {
-		node := &nodes.Schedules[i]
-		if schedule == nil {
-			schedule = &Schedule{}
-		}
-		field, err := schedule.check(content.Schedules[:i])
-		if err != nil {
-			line, column := place(node, field)
-			problems = append(problems, fmt.Errorf("%s:%d:%d: %s: %w", file, line, column, cmp.Or(field, "schedule"), err))
-		}
+	return schedules, nil
+}
+
+func readSchedule(r *yamlfile.Reader, n yamlfile.Node, earlier []*Schedule) *Schedule {
+	s := &Schedule{}
+	backoffLimit := count(-1)
+	before := r.Failures()
+	r.Read(n, yamlfile.Fields{
+		{Name: "name", To: &s.Name},
+		{Name: "every", To: &s.Every},
+		{Name: "cron", To: &s.Cron},
+		{Name: "time_zone", To: &s.TimeZone},
+		{Name: "services", To: (*serviceGlobs)(&s.Services)},
+		{Name: "labels", To: (*labelGlobs)(&s.Labels)},
+		{Name: "parallelism", To: &s.Parallelism},
+		{Name: "completions", To: &s.Completions},
+		{Name: "backoff_limit", To: &backoffLimit},
+		{Name: "active_deadline", To: &s.ActiveDeadline},
+		{Name: "starting_deadline", To: &s.StartingDeadline},
+		{Name: "concurrency_policy", To: &s.Concurrency},
+		{Name: "suspend", To: (*yamlfile.Bool)(&s.Suspend)},
+	})
+	if backoffLimit >= 0 {
+		s.BackoffLimit = &backoffLimit
 	}
-	return content.Schedules, errors.Join(problems...)
+	if r.Failures() > before {
+		return s
+	}
+	if field, err := s.check(earlier); err != nil {
+		path := strings.TrimSuffix(n.Path+"."+field, ".")
+		r.FailAt(r.Places[path], path, err.Error())
+	}
+	return s
 }
 
 // check fills in defaults and the timing. After an error it also returns the field that is wrong.
@@ -81,7 +106,9 @@ func (s *Schedule) check(earlier []*Schedule) (field string, err error) {
 	switch {
 	case s.Name == "":
 		return "", errors.New("has no name: write name: nightly, or any other")
-	case slices.ContainsFunc(earlier, func(other *Schedule) bool { return other != nil && other.Name == s.Name }):
+	case utf8.RuneCountInString(s.Name) > maxNameLength:
+		return "name", fmt.Errorf("is longer than the limit of %d characters", maxNameLength)
+	case slices.ContainsFunc(earlier, func(other *Schedule) bool { return other.Name == s.Name }):
 		return "name", fmt.Errorf("%q is also the name of another schedule: use different names", s.Name)
 	case (s.Every == 0) == (s.Cron == ""):
 		return "", errors.New(`write either every: 10m or cron: "0 3 * * *"`)
@@ -106,73 +133,19 @@ func (s *Schedule) check(earlier []*Schedule) (field string, err error) {
 func (s *Schedule) matches(labels map[string]string) bool {
 	for name, glob := range s.Labels {
 		value, ok := labels[name]
-		if matched, _ := path.Match(strings.ReplaceAll(glob, "/", "|"), strings.ReplaceAll(value, "/", "|")); !ok || !matched {
+		if !ok || !nameglob.MatchValue(glob, value) {
 			return false
 		}
 	}
 	return true
 }
 
-// place returns the position of a field of a map, or of the map if it has no such field.
-func place(n *yaml.Node, field string) (line, column int) {
-	for i := 0; i+1 < len(n.Content); i += 2 {
-		if n.Content[i].Value == field {
-			return n.Content[i+1].Line, n.Content[i+1].Column
-		}
-	}
-	return n.Line, n.Column
-}
-
-// remedies say what to write in place of what the YAML package complains about. The first that matches counts.
-var remedies = []struct {
-	message *regexp.Regexp
-	remedy  string
-}{
-	{regexp.MustCompile(`^field (\S+) not found .*`), "$1: unknown field: write schedules, and for each of them name, every or cron, time_zone, services, " +
-		"labels, parallelism, completions, backoff_limit, active_deadline, starting_deadline, concurrency_policy and suspend"},
-	{regexp.MustCompile(`.*(alphabetic or numeric character|unknown anchor).*`), `put text that begins with * into quotes, such as "*/5 * * * *"`},
-	{regexp.MustCompile(`^cannot construct .* into bool$`), "write true or false"},
-	{regexp.MustCompile(`^cannot construct .* into map.*`), "write names and values, such as {tier: gold}"},
-	{regexp.MustCompile(`^cannot construct .* into string$`), "write a single value"},
-	{regexp.MustCompile(`^cannot construct .*|.*no documents in stream$`), noSchedules},
-}
-
-const noSchedules = `has no schedules: write schedules: [{name: nightly, cron: "0 3 * * *"}]`
-
-// explain makes the errors of the YAML package readable.
-func explain(file string, err error) error {
-	var all *yaml.LoadErrors
-	var one *yaml.LoadError
-	if !errors.As(err, &all) {
-		if !errors.As(err, &one) {
-			return fmt.Errorf("%s: %w", file, err)
-		}
-		all = &yaml.LoadErrors{Errors: []*yaml.LoadError{one}}
-	}
-	var problems []error
-	for _, problem := range all.Errors {
-		text := problem.Message
-		for _, known := range remedies {
-			if known.message.MatchString(text) {
-				text = known.message.ReplaceAllString(text, known.remedy)
-				break
-			}
-		}
-		problems = append(problems, fmt.Errorf("%s:%d:%d: %s", file, max(problem.Mark.Line, 1), max(problem.Mark.Column, 1), text))
-	}
-	return errors.Join(problems...)
-}
-
-// duration is written as Go does.
 type duration time.Duration
 
 func (d *duration) UnmarshalText(text []byte) error {
-	value, err := time.ParseDuration(string(text))
-	if err != nil || value <= 0 {
-		return fmt.Errorf("%.40q is not a duration: write hours, minutes and seconds, such as 1h30m or 90s", text)
-	}
+	value, err := yamlfile.ParsePositiveDuration(string(text))
 	*d = duration(value)
-	return nil
+	return err
 }
 
 type count int32
@@ -180,7 +153,7 @@ type count int32
 func (c *count) UnmarshalText(text []byte) error {
 	value, err := strconv.ParseInt(string(text), 10, 32)
 	if err != nil || value < 0 {
-		return fmt.Errorf("%.40q is not a number: write a whole one, such as 10", text)
+		return fmt.Errorf("%.40q is not a count: write a whole number from 0 to %d", text, math.MaxInt32)
 	}
 	*c = count(value)
 	return nil
@@ -189,12 +162,9 @@ func (c *count) UnmarshalText(text []byte) error {
 type zone struct{ *time.Location }
 
 func (z *zone) UnmarshalText(text []byte) error {
-	location, err := time.LoadLocation(string(text))
-	if err != nil || len(text) == 0 || string(text) == "Local" { // which differs from machine to machine
-		return fmt.Errorf("%.40q is not a time zone: write UTC or one such as Europe/Berlin", text)
-	}
+	location, err := yamlfile.ParseZone(string(text))
 	z.Location = location
-	return nil
+	return err
 }
 
 type concurrency tidemarkv1.ConcurrencyPolicy
@@ -211,7 +181,7 @@ func (c *concurrency) UnmarshalText(text []byte) error {
 // patterns are globs of services. A single one needs no list.
 type patterns []string
 
-// UnmarshalYAML implements yaml.Unmarshaler.
+// UnmarshalYAML implements yaml.Unmarshaler, for programs that have a Schedule in a file of their own.
 func (p *patterns) UnmarshalYAML(n *yaml.Node) error {
 	if n.Kind == yaml.ScalarNode {
 		*p = patterns{n.Value}
@@ -219,9 +189,38 @@ func (p *patterns) UnmarshalYAML(n *yaml.Node) error {
 		return err
 	}
 	for _, pattern := range *p {
-		if _, err := path.Match(pattern, ""); err != nil || strings.Count(pattern, "/") != 1 {
-			return fmt.Errorf(`%.40q matches no service: write tenant/name, such as "prod/orders-*"`, pattern)
+		if err := nameglob.CheckService(pattern); err != nil {
+			return err
 		}
 	}
 	return nil
+}
+
+type serviceGlobs []string
+
+func (g *serviceGlobs) ReadYAML(r *yamlfile.Reader, n yamlfile.Node) {
+	for _, item := range r.Items(n) {
+		if err := nameglob.CheckService(item.Value); err != nil {
+			r.Failf(item, "%v", err)
+		} else if utf8.RuneCountInString(item.Value) > maxNameLength {
+			r.Failf(item, "is longer than the limit of %d characters", maxNameLength)
+		}
+		*g = append(*g, item.Value)
+	}
+}
+
+type labelGlobs map[string]string
+
+func (g *labelGlobs) ReadYAML(r *yamlfile.Reader, n yamlfile.Node) {
+	*g = labelGlobs{}
+	for _, pair := range r.Pairs(n, "tier") {
+		pattern := ""
+		if !pair.Value.IsNull() {
+			r.Read(pair.Value, &pattern)
+		}
+		if err := nameglob.Check(pattern); err != nil {
+			r.Failf(pair.Value, "%v", err)
+		}
+		(*g)[pair.Key.Value] = pattern
+	}
 }

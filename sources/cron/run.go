@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/cenkalti/backoff/v5"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -49,15 +50,15 @@ type runServer interface {
 
 // item is a service of a run.
 type item struct {
-	service  string
-	due      time.Time
-	failures int
-	err      error // of the latest evaluation
+	service string
+	due     time.Time
+	pauses  *backoff.ExponentialBackOff // nil until the first failure
+	err     error                       // of the latest evaluation
 }
 
 // execute works until the run is complete, the server ends it, or the context ends.
 func (r *run) execute(ctx context.Context) {
-	r.logger.InfoContext(ctx, "run starts", "schedule", r.Name, "slot", r.report.GetSlotTime().AsTime())
+	r.logger.InfoContext(ctx, "run started", "schedule", r.Name, "slot", r.report.GetSlotTime().AsTime())
 	poll.Retry(ctx, r.logger, r.findServices)
 	_ = r.sendReport(ctx) // says how many services there are
 	r.evaluateAll(ctx)
@@ -81,7 +82,7 @@ func (r *run) findServices(ctx context.Context) error {
 	for _, service := range services {
 		due := slot
 		if r.Every > 0 && r.Completions == 0 {
-			due = slot.Add(offset(service.name, time.Duration(r.Every)*9/10)) // and be done before the next slot
+			due = slot.Add(offset(service.name, time.Duration(r.Every)/10*9)) // and be done before the next slot
 		}
 		r.waiting = append(r.waiting, item{service: service.name, due: due})
 	}
@@ -111,7 +112,7 @@ func (r *run) evaluateAll(ctx context.Context) {
 	if r.report.GetDeadlineTime() != nil {
 		deadline = time.After(time.Until(r.report.GetDeadlineTime().AsTime()))
 	}
-	r.done = make(chan item, r.Parallelism)
+	r.done = make(chan item, min(int(r.Parallelism), len(r.waiting)))
 	for isRunning(r.report) {
 		if ctx.Err() != nil {
 			r.end(tidemarkv1.RunState_RUN_STATE_FAILED, "the source was stopped")
@@ -184,12 +185,13 @@ func (r *run) record(i item) {
 			return
 		}
 		if limit := int32(*r.BackoffLimit); r.report.GetFailed() > limit {
-			r.end(tidemarkv1.RunState_RUN_STATE_FAILED, fmt.Sprintf("more than %d failures, the last of %s", limit, r.report.GetMessage()))
+			r.end(tidemarkv1.RunState_RUN_STATE_FAILED, fmt.Sprintf("backoff limit of %d exceeded; last failure: %s", limit, r.report.GetMessage()))
 			return
 		}
-		pause := min(firstRetry<<min(i.failures, 10), lastRetry)
-		i.failures++
-		r.retry(i, pause)
+		if i.pauses == nil {
+			i.pauses = &backoff.ExponentialBackOff{InitialInterval: firstRetry, Multiplier: 2, MaxInterval: lastRetry}
+		}
+		r.retry(i, i.pauses.NextBackOff())
 	}
 }
 
@@ -205,7 +207,7 @@ func (r *run) conclude() {
 	missing := r.report.GetCompletions() - r.report.GetSucceeded()
 	switch {
 	case missing > 0 && r.report.GetFailed() > 0:
-		r.end(tidemarkv1.RunState_RUN_STATE_FAILED, fmt.Sprintf("%d services failed, the last of them %s", missing, r.report.GetMessage()))
+		r.end(tidemarkv1.RunState_RUN_STATE_FAILED, fmt.Sprintf("%d services failed; last failure: %s", missing, r.report.GetMessage()))
 	case r.report.GetSucceeded() == 0:
 		r.end(tidemarkv1.RunState_RUN_STATE_COMPLETE, "no service matches")
 	default:
@@ -245,6 +247,6 @@ func (r *run) sendLastReport(ctx context.Context) {
 		defer cancel()
 		_ = r.sendReport(stopping) // if that fails, the run is shown as lost
 	}
-	r.logger.InfoContext(ctx, "run ends", "schedule", r.Name, "slot", r.report.GetSlotTime().AsTime(), "state", r.report.GetState(),
+	r.logger.InfoContext(ctx, "run finished", "schedule", r.Name, "slot", r.report.GetSlotTime().AsTime(), "state", r.report.GetState(),
 		"succeeded", r.report.GetSucceeded(), "failed", r.report.GetFailed(), "message", r.report.GetMessage())
 }

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidemark-project/tidemark/clients/monitor"
+	"github.com/tidemark-project/tidemark/internal/yamlfile"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/sources/internal/poll"
 )
@@ -71,8 +72,8 @@ func (s *Schedules) advanceAll(ctx context.Context) error {
 
 // reload reads the file if it has changed. A file with errors changes nothing. Runs in progress continue.
 func (s *Schedules) reload(ctx context.Context) {
-	content, err := os.ReadFile(s.File)
-	if err == nil && bytes.Equal(content, s.content) {
+	content, err := yamlfile.ReadFile(s.File)
+	if err == nil && s.content != nil && bytes.Equal(content, s.content) {
 		return
 	}
 	s.content = content
@@ -82,7 +83,7 @@ func (s *Schedules) reload(ctx context.Context) {
 	}
 	if err != nil {
 		if err.Error() != s.problem {
-			s.Logger.ErrorContext(ctx, "the schedules stay as they were", "error", err)
+			s.Logger.ErrorContext(ctx, "cannot reload the schedules, keeping the previous ones", "error", err)
 		}
 		s.problem = err.Error()
 		s.Monitor.SetProblem("file", fmt.Errorf("the schedules file is not in effect: %w", err))
@@ -139,7 +140,7 @@ func (s *Schedules) advance(ctx context.Context, schedule *scheduled) error {
 			s.start(ctx, schedule, recorded)
 		case schedule.Suspend: // somebody wants it so
 		default:
-			s.Logger.WarnContext(ctx, "not started", "schedule", schedule.Name, "slot", report.GetSlotTime().AsTime(),
+			s.Logger.WarnContext(ctx, "run not started", "schedule", schedule.Name, "slot", report.GetSlotTime().AsTime(),
 				"slots", report.GetSlots(), "reason", report.GetMessage())
 		}
 	}
@@ -215,4 +216,4 @@ func (s *scheduled) next(now time.Time) *tidemarkv1.Run {
 	return report
 }
 
-const away = "the source or the server was away"
+const away = "the source or the server was unavailable"

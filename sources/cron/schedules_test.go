@@ -186,6 +186,8 @@ func TestWhatARunDoes(t *testing.T) {
 		{name: "two waves", schedule: "completions: 6, parallelism: 3", states: "COMPLETE 6/6", took: 2 * time.Second},
 		{name: "never more than are missing", schedule: "completions: 3, parallelism: 2", states: "COMPLETE 3/3", took: 2 * time.Second},
 		{name: "all", schedule: "parallelism: 4", states: "COMPLETE 10/10", took: 3 * time.Second},
+		{name: "all at once", schedule: "parallelism: 2147483647", states: "COMPLETE 10/10", took: time.Second},
+		{name: "retries after 10s and 20s", schedule: "backoff_limit: 2", broken: 1, states: "FAILED 9/10", took: 33 * time.Second},
 		{name: "by label", schedule: "labels: {tier: g*}", states: "COMPLETE 5/5", took: time.Second},
 		{name: "by name", schedule: "services: prod/db-1", states: "COMPLETE 1/1", took: time.Second},
 		{name: "nobody", schedule: "services: test/*", states: "COMPLETE"},

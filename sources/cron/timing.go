@@ -43,11 +43,11 @@ func NewCalendar(text string, zone *time.Location) (Timing, error) {
 	parser := cron.MustNewParser(cron.Minute | cron.Hour | cron.Dom | cron.Month | cron.Dow | cron.Descriptor | cron.DowOrDom)
 	parsed, err := parser.Parse(text)
 	if err != nil {
-		return nil, fmt.Errorf("%.40q is no cron expression (%w): %s", text, err, syntax)
+		return nil, fmt.Errorf("%.40q is not a cron expression (%w): %s", text, err, syntax)
 	}
 	matching, ok := parsed.(*cron.SpecSchedule)
 	if !ok || strings.Contains(text, "TZ=") {
-		return nil, fmt.Errorf("%.40q is no cron expression: %s; every and time_zone are fields of their own", text, syntax)
+		return nil, fmt.Errorf("%.40q is not a cron expression: %s; every and time_zone are fields of their own", text, syntax)
 	}
 	matching.Location = time.UTC
 	if matching.Next(time.Now().UTC()).IsZero() {

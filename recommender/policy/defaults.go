@@ -2,8 +2,11 @@ package policy
 
 import (
 	_ "embed"
+	"slices"
+	"strings"
 	"time"
 
+	"github.com/tidemark-project/tidemark/internal/yamlfile"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/external"
 	"github.com/tidemark-project/tidemark/recommender/size"
@@ -31,12 +34,36 @@ var builtIn = recommender.Policy{
 	Rule:       profiles[0].rule,
 	Min:        size.Size{CPUMillis: 10, MemoryBytes: 32 << 20}, // below a step, so that small services stay small
 	Max:        size.Size{CPUMillis: 64_000, MemoryBytes: 256 << 30},
+	SoftMax:    [3]bool{size.CPU: true, size.Memory: true},
 	Step:       size.Size{CPUMillis: 50, MemoryBytes: 64 << 20},
 	MinChange:  recommender.Directions[float64]{Down: 0.15},
 	CoolDown:   recommender.Directions[time.Duration]{Down: 12 * time.Hour},
 	Modes:      recommender.Modes{CPU: recommender.ModeEnforce, Memory: recommender.ModeEnforce, Replicas: recommender.ModeEnforce},
 	Disruption: recommender.DisruptionRolling,
 	Limits:     recommender.LimitsKeep,
+}
+
+// setBuiltInMax gives a policy the built-in maximum of each resource for which the file has none. A minimum above it raises it to twice
+// the minimum, which leaves room to scale up.
+func setBuiltInMax(places map[string]yamlfile.Place, path string, p *recommender.Policy) {
+	resources := []size.Resource{size.CPU, size.Memory}
+	largest := size.Size{CPUMillis: size.MaxCPUMillis, MemoryBytes: size.MaxMemoryBytes}
+	isLarge := func(r size.Resource) bool { return p.Min.Get(r) > builtIn.Max.Get(r) }
+	coupled := len(p.Catalogue) > 0 || p.MemoryPerCore > 0
+	for _, r := range resources {
+		if _, given := findPlace(places, path, "max."+strings.ToLower(r.String())); given {
+			p.SoftMax[r] = false
+		}
+		switch {
+		case !p.SoftMax[r]: // given here or in the defaults
+		case isLarge(r):
+			p.Max.Set(r, min(2*p.Min.Get(r), largest.Get(r)))
+		case coupled && slices.ContainsFunc(resources, isLarge):
+			p.Max.Set(r, 0) // the other resource bounds it
+		default:
+			p.Max.Set(r, builtIn.Max.Get(r))
+		}
+	}
 }
 
 // Example is a policy file to begin with. It spells out the defaults and explains every field.

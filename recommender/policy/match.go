@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/nameglob"
 	"github.com/tidemark-project/tidemark/internal/yamlfile"
 )
@@ -62,13 +63,21 @@ func (g *serviceGlob) Set(text string) error {
 type labelGlobs []labelGlob
 
 type labelGlob struct {
-	name string
+	name  string
+	alias string // the name as the Prometheus source reports it
 	glob
+}
+
+func (l *labelGlob) lookUp(labels map[string]string) (value string, ok bool) {
+	if value, ok = labels[l.name]; !ok && l.alias != l.name {
+		value, ok = labels[l.alias]
+	}
+	return value, ok
 }
 
 func (l *labelGlobs) ReadYAML(r *yamlfile.Reader, n yamlfile.Node) {
 	for _, pair := range r.Pairs(n, "tier") {
-		label := labelGlob{name: pair.Key.Value}
+		label := labelGlob{name: pair.Key.Value, alias: labelname.ViaPrometheus(pair.Key.Value)}
 		r.Read(pair.Value, &label)
 		*l = append(*l, label)
 	}
@@ -87,7 +96,7 @@ func (e *entry) match(service string, labels map[string]string) bool {
 		return false
 	}
 	for i := range e.labels {
-		if value, ok := labels[e.labels[i].name]; !ok || !e.labels[i].match(value) {
+		if value, ok := e.labels[i].lookUp(labels); !ok || !e.labels[i].match(value) {
 			return false
 		}
 	}
@@ -150,7 +159,7 @@ func (s *Set) Uncertain(service, container string, labels map[string]string, lab
 func (e *entry) uncertain(service string, labels map[string]string, labelsMissing bool) error {
 	absent := ""
 	for _, label := range e.labels {
-		value, ok := labels[label.name]
+		value, ok := label.lookUp(labels)
 		if !ok && labelsMissing {
 			absent = label.name
 		} else if !ok || !label.match(value) {

@@ -50,3 +50,12 @@ policies:
 		require.NoError(t, policy.Default().Uncertain(test.service, test.container, test.labels, test.missing))
 	}
 }
+
+func TestLabelAlsoMatchesUnderItsPrometheusName(t *testing.T) {
+	set, err := policy.Parse("policy.yaml", []byte("policies: [{name: db, labels: {app.kubernetes.io/name: db}}]"))
+	require.NoError(t, err)
+	require.Equal(t, []string{"app.kubernetes.io/name", "app_kubernetes_io_name"}, set.LabelNames())
+	for _, name := range set.LabelNames() {
+		require.Equal(t, "db", set.For("a/b", map[string]string{name: "db"}).Name)
+	}
+}

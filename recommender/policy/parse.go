@@ -21,7 +21,7 @@ func Parse(name string, data []byte) (*Set, error) {
 	}
 	for _, e := range set.entries {
 		for _, label := range e.labels {
-			set.labelNames = append(set.labelNames, label.name)
+			set.labelNames = append(set.labelNames, label.name, label.alias)
 		}
 	}
 	slices.Sort(set.labelNames)
@@ -41,6 +41,7 @@ func readSet(r *yamlfile.Reader, top yamlfile.Node, set *Set) {
 		{Name: "defaults", To: policyFields(&defaults.policy)},
 		{Name: "policies", To: &policies},
 	})
+	setBuiltInMax(r.Places, defaults.path, &defaults.policy)
 	check(r, defaults.path, &defaults.policy)
 	if policies.Node != nil {
 		for _, item := range r.Items(policies) {
@@ -65,6 +66,7 @@ func readEntry(r *yamlfile.Reader, n yamlfile.Node, defaults recommender.Policy)
 		{Name: "labels", To: &e.labels},
 		{Name: "containers", To: list[containerGlob]{to: &e.containers, value: func(g *containerGlob) any { return g }}},
 	}, policyFields(&e.policy)...))
+	setBuiltInMax(r.Places, e.path, &e.policy)
 	check(r, e.path, &e.policy)
 	return e
 }

@@ -1,50 +1,49 @@
-# Tidemark's policy file: how big services may be, and what may change them.
+# Tidemark's policy file: how services are sized, and what may change them.
 #
-#   tidemark policy check FILE                          finds what is wrong with it
-#   tidemark policy explain TENANT/NAME --policy FILE   shows what holds for a service, and why
+#   tidemark policy check FILE                          lists its problems
+#   tidemark policy explain TENANT/NAME --policy FILE   shows the settings of a service, and where they come from
 #   tidemark policy diff FILE                           shows what it would change in the fleet
-#   tidemark server --policy FILE                       uses it, and reads it again when it changes
+#   tidemark server --policy FILE                       uses it, and reloads it when it changes
 #
-# Lines that begin with # and no space are switched off. In defaults they show what holds anyway.
+# A # without a space after it disables a setting. Under defaults, these lines show the built-in values.
 
-# true stops every change of every service at once.
+# true stops all changes of all services, including scale-ups after an OOM kill.
 hold: false
 
-# What a policy does not say comes from here.
+# Settings for all services. A policy can override each of them.
 defaults:
-  # How much a service needs:
-  #   balanced   seldom too little, few changes
-  #   lean       less idle, for services that may be short of CPU now and then
-  #   stable     grows at once to the peak of 30 hours, shrinks when 3 hours allow it
-  #   threshold  adds a replica while use is high, removes one while it is low
-  #   external   what an outside recommender said
-  # or one rule with parameters; those that are not given stay as they are. Headroom is in percent of what was used:
-  #   {usage: {cpu_percentile: 99%, cpu_window: 8d, cpu_headroom: 20%, memory_headroom: 15%}}
-  #   {threshold: {cpu: {max: 80%, min: 20%}, memory: {max: 80%}, for: 10m}}
-  #   {external: {max_age: 1h}}
+  # How the needed size is computed. The policies at the end show the parameters of each rule.
+  #   balanced   rarely too small, few changes (the rule usage)
+  #   lean       less idle CPU, for services that tolerate some throttling (the rule usage)
+  #   stable     scales up to the peak of 30 hours, and CPU down when 3 hours allow it (the rule two_window)
+  #   threshold  adds a replica while utilization is high, removes one while it is low
+  #   external   follows an outside recommender
   rule: balanced
 
-  # The smallest and the largest size: CPU and memory of each replica, and how many replicas. 0 is no limit.
+  # The smallest size: CPU and memory requests of each replica, and the number of replicas.
   #min: {cpu: 10m, memory: 32Mi, replicas: 0}
-  #max: {cpu: 64, memory: 256Gi, replicas: 0}
+
+  # The largest size, with the same fields; 0 is no maximum. A service above a maximum that you set is scaled down to it. Without
+  # cpu and memory here, scale-ups stop at 64 cores and 256Gi, and services that are already larger are not cut.
+  #max: {replicas: 0}
 
   # Sizes are multiples of this.
   #step: {cpu: 50m, memory: 64Mi}
 
-  # Smaller changes are not worth it, larger ones are made in parts (0% is no limit). One value alone is for both directions.
+  # Smaller changes are skipped, larger ones are made in parts (0% is no maximum). A single value applies to both directions.
   #min_change: {up: 0%, down: 15%}
   #max_change: {up: 0%, down: 0%}
 
-  # How long a size stays before the next change. A service that ran out of memory never waits.
+  # How long after a change the next scale-up or scale-down may follow. A scale-up after an OOM kill does not wait.
   #cool_down: {up: 0s, down: 12h}
 
-  # When services may be lowered; without any hours, always.
+  # When services may be scaled down. An empty list means always.
   #lower_hours: []
 
-  # enforce, observe-only (computed and shown, never applied), up-only or off; for all, or {cpu: enforce, memory: up-only}.
-  #mode: enforce
+  # enforce, observe-only (computed and shown, never applied), up-only or off. A single value applies to all three.
+  #mode: {cpu: enforce, memory: enforce, replicas: enforce}
 
-  # What a change may do: none (in place only), rolling (one replica after the other), restart (also the only replica).
+  # What a change may do: none (in place only), rolling (restart one replica at a time), restart (also the only replica).
   #disruption: rolling
 
   # Sizes are requests. A limit that equals its request moves with it. For one above its request: keep (it only rises, after an OOM
@@ -54,15 +53,16 @@ defaults:
   # Whether a container without a request gets one. That may change the QoS class, which takes new pods.
   #set_missing_requests: false
 
-# The first policy that matches a service holds for it. services are globs of names, of which one has to match, and * does not
-# match the slash; labels are globs of values, which all have to match.
+# A service gets the first policy that matches it.
 #policies:
-  #- name: shop
-    #services: ["prod/orders-*", prod/billing]
-    #labels: {tier: gold}
+  #- name: shop # unique; shown with each recommendation
+    #services: ["prod/orders-*", prod/billing] # globs of tenant/name, of which one must match
+    #labels: {tier: gold} # globs of label values, which must all match
     #min: {cpu: 2, memory: 8Gi}
     #max_change: {down: 50%}
-    #lower_hours: [{from: "22:00", to: "06:00", zone: Europe/Berlin}, {days: [sat, sun], zone: Europe/Berlin}]
+    #lower_hours:
+      #- {from: "22:00", to: "06:00", zone: Europe/Berlin} # every night; the default zone is UTC
+      #- {days: [sat, sun], zone: Europe/Berlin} # whole days; a range is written mon-fri
 
   # Only these sizes exist.
   #- name: machines
@@ -80,3 +80,40 @@ defaults:
   #- name: proxies
     #containers: [istio-proxy, "log-*"]
     #max: {cpu: 2, memory: 1Gi}
+
+  # Rules with parameters, all of which are optional. Windows are multiples of 10m, up to 8d.
+  #- name: by-usage
+    #services: "web/*"
+    #rule:
+      #usage:
+        #cpu_percentile: 98% # of CPU usage that the request covers
+        #cpu_window: 8d # how far back that percentile looks
+        #cpu_headroom: 20% # added to the percentile
+        #memory_headroom: 15% # added to the memory peak of 8 days
+
+  #- name: by-two-windows
+    #services: "analytics/*"
+    #rule:
+      #two_window:
+        #small_window: 3h # its peak allows a scale-down; memory still covers the peak of 8 days
+        #large_window: 30h # its peak sets the size of a scale-up
+        #min_cpu_use: 37.5% # scale CPU down if peak utilization is below this
+        #max_cpu_use: 75% # scale CPU up if it is above this
+        #stable_memory_headroom: 25% # added to the memory peak if usage varies little
+        #spiky_memory_headroom: 10% # added to it if usage varies a lot
+
+  #- name: by-thresholds
+    #services: "tikv/*"
+    #rule:
+      #threshold:
+        #cpu: {max: 80%, min: 20%} # add a replica above max utilization, remove one below min
+        #memory: {max: 80%, min: 20%} # the same for memory, which is ignored by default
+        #for: 10m # how long utilization must stay beyond a threshold
+        # A template caps the replicas of services with its cpu and memory. No service is moved to another template.
+        #templates: [{name: small, cpu: 2, memory: 8Gi, max_replicas: 6}]
+
+  #- name: by-advice
+    #services: "ml/*"
+    #rule:
+      #external: # needs tidemark source external
+        #max_age: 1h # older advice is ignored

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"flag"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -13,6 +14,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"go.yaml.in/yaml/v4"
 
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/policy"
@@ -59,9 +61,96 @@ func TestExampleSaysWhatHoldsAnyway(t *testing.T) {
 		require.False(t, set.Hold)
 		require.Equal(t, policy.Default().For("a/b", nil), set.For("a/b", nil), name)
 	}
-	for _, value := range policy.Default().Explain("a/b", nil) {
-		field, _, _ := strings.Cut(value.Field, ".")
-		require.Regexp(t, `(?m)^ +`+field+":", exampleWithEverything(), "the example lacks a field")
+}
+
+func TestBuiltInMaximumIsSoftAndYieldsToAMinimum(t *testing.T) {
+	for _, test := range []struct {
+		defaults, policy string
+		cores, gibibytes int64
+		soft             [3]bool
+	}{
+		{"", "max: {replicas: 3}", 64, 256, [3]bool{size.CPU: true, size.Memory: true}},
+		{"", "max: {cpu: 64}", 64, 256, [3]bool{size.Memory: true}},
+		{"max: {memory: 1Gi}", "", 64, 1, [3]bool{size.CPU: true}},
+		{"", "min: {cpu: 96}", 192, 256, [3]bool{size.CPU: true, size.Memory: true}},
+		{"", "min: {cpu: 96}, memory_per_core: 8Gi", 192, 0, [3]bool{size.CPU: true, size.Memory: true}},
+		{"min: {cpu: 96}", "min: {cpu: 1}", 64, 256, [3]bool{size.CPU: true, size.Memory: true}},
+	} {
+		set, err := policy.Parse("policy.yaml", fmt.Appendf(nil,
+			"defaults: {%s}\npolicies: [{name: a, services: a/b, %s}, {name: b, containers: proxy, %[2]s}]", test.defaults, test.policy))
+		require.NoError(t, err)
+		for _, p := range []*recommender.Policy{set.For("a/b", nil), set.ForSidecar("a/b", "proxy", nil)} {
+			require.Equal(t, test.cores*1000, p.Max.CPUMillis, test)
+			require.Equal(t, test.gibibytes<<30, p.Max.MemoryBytes, test)
+			require.Equal(t, test.soft, p.SoftMax, test)
+		}
+		require.True(t, set.ForSidecar("a/b", "other", nil).SoftMax[size.CPU])
+	}
+}
+
+func TestExampleDoesNotCutALargeService(t *testing.T) {
+	set, err := policy.Parse("policy.yaml", []byte(exampleWithEverything()))
+	require.NoError(t, err)
+	large := size.Size{CPUMillis: 96_000, MemoryBytes: 384 << 30, Replicas: 1}
+	history := recommender.History{Now: time.Date(2026, 5, 4, 12, 0, 0, 0, time.UTC), Current: large}
+	require.Equal(t, large, recommender.Decide(set.For("a/b", nil), &history).Target)
+}
+
+func TestUnfinishedFileIsNotTheDefaultPolicy(t *testing.T) {
+	for _, text := range []string{
+		"", "\ufeff\n", "# policies\n", "---\n", "\x00\x00", "x-base: &base {mode: off}\n", "pol", "defaults:\n", "policies:\n  - name: a\n",
+	} {
+		_, err := policy.Parse("policy.yaml", []byte(text))
+		require.Error(t, err, text)
+	}
+}
+
+func TestMergedFieldsCountAsThePolicysOwn(t *testing.T) {
+	set, err := policy.Parse("policy.yaml", []byte(`policies:
+  - &first {name: a, services: a/*, max: {cpu: 32}, rule: {usage: {cpu_headroom: 30 %}}}
+  - {<<: *first, name: b, services: b/*}
+`))
+	require.NoError(t, err)
+	require.Equal(t, set.Explain("a/db", nil), set.Explain("b/db", nil))
+	require.Contains(t, set.Explain("b/db", nil), policy.Value{Field: "rule.usage.cpu_headroom", Value: "30%", Source: "policy, line 2"})
+}
+
+// TestExampleHasEveryField puts an unknown field into each map of the example, and learns the possible ones from the error.
+func TestExampleHasEveryField(t *testing.T) {
+	var example any
+	require.NoError(t, yaml.Load([]byte(exampleWithEverything()), &example))
+	possible, shown := map[string]bool{}, map[string]bool{}
+	var visit func(parent string, value any)
+	visit = func(parent string, value any) {
+		switch value := value.(type) {
+		case []any:
+			for _, item := range value {
+				visit(parent, item)
+			}
+		case map[string]any:
+			fields := maps.Clone(value)
+			clear(value)
+			value["???"] = 1
+			text, err := yaml.Dump(example)
+			require.NoError(t, err)
+			_, err = policy.Parse("", text)
+			if listed := regexp.MustCompile(`unknown (?:field|rule): write (.*)`).FindStringSubmatch(fmt.Sprint(err)); listed != nil {
+				for _, name := range regexp.MustCompile(`, | or `).Split(listed[1], -1) {
+					possible[parent+"."+name] = true
+				}
+			}
+			clear(value)
+			maps.Copy(value, fields)
+			for name, inner := range fields {
+				shown[parent+"."+name] = true
+				visit(strings.Replace(name, "defaults", "policies", 1), inner)
+			}
+		}
+	}
+	visit("", example)
+	require.Contains(t, possible, "templates.max_replicas")
+	for field := range possible {
+		require.True(t, shown[field], "the example lacks %s", field)
 	}
 }
 

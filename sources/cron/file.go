@@ -13,6 +13,7 @@ import (
 
 	"go.yaml.in/yaml/v4"
 
+	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/nameglob"
 	"github.com/tidemark-project/tidemark/internal/yamlfile"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -133,6 +134,9 @@ func (s *Schedule) check(earlier []*Schedule) (field string, err error) {
 func (s *Schedule) matches(labels map[string]string) bool {
 	for name, glob := range s.Labels {
 		value, ok := labels[name]
+		if !ok {
+			value, ok = labels[labelname.ViaPrometheus(name)]
+		}
 		if !ok || !nameglob.MatchValue(glob, value) {
 			return false
 		}

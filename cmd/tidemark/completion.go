@@ -82,7 +82,7 @@ func (c *completeCmd) Run(ctx context.Context, stdout io.Writer, app *kong.Kong)
 	}
 	lines := ""
 	for _, word := range c.complete(ctx, command, flag, last) {
-		if strings.HasPrefix(word, last) {
+		if strings.HasPrefix(word, last) && printable(word) == word {
 			lines += word + "\n"
 		}
 	}

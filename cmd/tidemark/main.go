@@ -10,12 +10,14 @@ import (
 	"net/url"
 	"os"
 	"os/signal"
-	"path/filepath"
 	"reflect"
 	"syscall"
 	"time"
 
 	"github.com/alecthomas/kong"
+	"github.com/prometheus/common/model"
+
+	"github.com/tidemark-project/tidemark/internal/yamlfile"
 )
 
 // version is set by the build.
@@ -43,18 +45,29 @@ type cli struct {
 
 	Schema     schemaCmd     `cmd:"" group:"set-up" help:"Print, create or check the tables in ClickHouse."`
 	Policy     policyCmd     `cmd:"" group:"set-up" help:"Write and test policy files, which define how services are sized."`
+	Schedules  schedulesCmd  `cmd:"" group:"set-up" aliases:"schedule" help:"Check schedule files, which define when services are evaluated."`
 	Backtest   backtestCmd   `cmd:"" group:"set-up" help:"Replay recorded usage to see how well services would have been sized."`
 	Token      tokenCmd      `cmd:"" group:"set-up" help:"Create a token for a program or person that calls the server."`
 	Clickhouse clickhouseCmd `cmd:"" group:"set-up" help:"Run an embedded ClickHouse for development."`
 	Demo       demoCmd       `cmd:"" group:"set-up" help:"Run everything on a simulated or recorded fleet."`
 
 	Completion completionCmd `cmd:"" group:"rest" help:"Print a shell completion script."`
-	Complete   completeCmd   `cmd:"" hidden:"" name:"__complete"`
+	Complete   completeCmd   `cmd:"" group:"rest" hidden:"" name:"__complete"`
 	Version    versionCmd    `cmd:"" group:"rest" help:"Show the versions of this program and the server."`
 
-	Config    kong.ConfigFlag `placeholder:"FILE" group:"Global" help:"Read flags from this YAML file, such as \"server: tidemark.example:8433\"."`
-	LogLevel  slog.Level      `default:"info" group:"Global" help:"Log level: debug, info, warn or error."`
-	LogFormat string          `default:"text" enum:"text,json" group:"Global" help:"Log format: ${enum}."`
+	Config    string     `placeholder:"FILE" group:"Global" help:"Read flags from this YAML file, such as \"server: tidemark.example:8433\"."`
+	LogLevel  slog.Level `default:"info" group:"Global" help:"Log level: debug, info, warn or error."`
+	LogFormat string     `default:"text" enum:"text,json" group:"Global" help:"Log format: ${enum}."`
+
+	ShowVersion kong.VersionFlag `name:"version" env:"-" group:"Global" help:"Show the version of this program."`
+
+	config config
+}
+
+// BeforeResolve is called by kong once the command and --config are known.
+func (c *cli) BeforeResolve(ctx *kong.Context) error {
+	ctx.AddResolver(&c.config)
+	return c.config.load(ctx)
 }
 
 const description = `Tidemark recommends CPU, memory and replicas for every service of a fleet.
@@ -77,9 +90,11 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	}
 	if len(args) == 0 {
 		args = []string{"--help"}
+	} else if args[0] == "help" {
+		args = append([]string{"--help"}, args[1:]...)
 	}
 	command, err := parser.Parse(args)
-	if exited { // after --help
+	if exited { // after --help or --version
 		return 0
 	}
 	if err != nil {
@@ -90,6 +105,9 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	logger := newLogger(stderr, flags.LogLevel, flags.LogFormat)
 	slog.SetDefault(logger) // for packages that are given none
 	command.Bind(logger)
+	for _, warning := range flags.config.warnings {
+		logger.WarnContext(ctx, "a security setting may be missing", "cause", warning)
+	}
 	err = command.Run()
 	if ctx.Err() != nil && errors.Is(err, context.Canceled) {
 		if group := command.Selected().ClosestGroup(); group != nil && group.Key == "run" {
@@ -104,22 +122,18 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 }
 
 func fail(stderr io.Writer, err error) int {
-	fmt.Fprintln(stderr, "tidemark:", err)
+	printError(stderr, err)
 	return 1
 }
 
 func newParser(flags *cli, options ...kong.Option) (*kong.Kong, error) {
-	directory, err := os.UserConfigDir()
-	if err != nil {
-		directory = "/etc" // there is no home directory, as in many containers
-	}
-	file := filepath.Join(directory, "tidemark", "config.yaml")
 	return kong.New(flags, append(options,
 		kong.Name("tidemark"),
-		kong.Description(fmt.Sprintf(description, file)),
+		kong.Description(fmt.Sprintf(description, defaultConfigFile())),
 		kong.DefaultEnvars("TIDEMARK"),
-		kong.Configuration(loadConfigFile, file),
-		kong.TypeMapper(reflect.TypeFor[time.Duration](), kong.MapperFunc(readDuration)),
+		kong.Vars{"version": "tidemark " + version},
+		kong.TypeMapper(reflect.TypeFor[time.Duration](), durationMapper(yamlfile.ParsePositiveDuration)), // intervals and timeouts
+		kong.TypeMapper(reflect.TypeFor[model.Duration](), durationMapper(yamlfile.ParseDuration)),
 		kong.TypeMapper(reflect.TypeFor[*url.URL](), kong.MapperFunc(readURL)),
 		kong.ConfigureHelp(kong.HelpOptions{Compact: true, NoExpandSubcommands: true}),
 		kong.ValueFormatter(formatHelp),

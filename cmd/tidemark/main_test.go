@@ -81,7 +81,12 @@ func TestCommands(t *testing.T) {
 		{command: "__complete -- source c", prints: []string{"cron\nclickhouse\n"}},
 		{command: "list --server localhost:1", status: 1, prints: []string{"tidemark: cannot connect to a server at localhost:1: ", "start one with `tidemark up`"}},
 		{command: "up --prometheus-url localhost:9090", status: 1, prints: []string{"write one such as http://localhost:9090"}},
-		{command: "source cron --period 0", status: 1, prints: []string{`tidemark: --period: "0" is not a duration: write one such as 90s or 10m`}},
+		{command: "source cron --period 0", status: 1, prints: []string{`tidemark: --period: "0" is too short`}},
+		{command: "--version", prints: []string{"tidemark unknown\n"}},
+		{command: "help", prints: []string{"Components:"}, not: []string{"Commands:"}},
+		{command: "help policy check", prints: []string{"Usage: tidemark policy check"}},
+		{command: "schedules check ../../examples/schedules/schedules.yaml", prints: []string{"nightly", "T03:00:00+0", "suspended"}},
+		{command: "schedule check ../../examples/policies/stop-everything.yaml", status: 1, prints: []string{".yaml:2:1: hold: unknown field"}},
 		{command: "up --help", prints: []string{"tidemark-data", "localhost:8433", "localhost:8434"}},
 	} {
 		t.Run(test.command, func(t *testing.T) {
@@ -137,7 +142,7 @@ func TestSettings(t *testing.T) {
 	require.Contains(t, stderr, "no command has a flag --sevrer")
 	require.NoError(t, os.WriteFile(file, []byte("server localhost:1\n"), 0o600))
 	_, _, stderr = command(t, "get", "prod/orders")
-	require.Contains(t, stderr, file+": write a flag and its value on each line")
+	require.Contains(t, stderr, file+":1:1: write a flag and its value on each line")
 }
 
 // output is read while a command still writes.

@@ -23,17 +23,28 @@ type policyCheckCmd struct {
 
 // Run prints the problems of each file.
 func (c *policyCheckCmd) Run(stdout io.Writer) error {
+	return checkFiles(stdout, c.Files, func(file string) error {
+		_, err := policy.Load(file)
+		return err
+	})
+}
+
+// checkFiles prints the outcome of a check for each file, and fails if any is invalid.
+func checkFiles(stdout io.Writer, files []string, check func(file string) error) error {
 	bad := 0
-	for _, file := range c.Files {
-		text := file + ": ok"
-		if _, err := policy.Load(file); err != nil {
-			bad++
-			text = err.Error()
+	for _, file := range files {
+		err := check(file)
+		if err == nil {
+			printLine(stdout, "%s: ok", file)
+			continue
 		}
-		fmt.Fprintln(stdout, text)
+		bad++
+		for line := range strings.SplitSeq(err.Error(), "\n") {
+			printLine(stdout, "%s", line)
+		}
 	}
 	if bad > 0 {
-		return fmt.Errorf("%d of %d files are invalid", bad, len(c.Files))
+		return fmt.Errorf("%d of %d files are invalid", bad, len(files))
 	}
 	return nil
 }
@@ -68,15 +79,20 @@ func (c *policyExplainCmd) Run(stdout io.Writer) error {
 		fmt.Fprintln(stdout, "No service is changed while the file has hold: true.")
 	}
 	found, values := set.For(c.Service, c.Label), set.Explain(c.Service, c.Label)
-	if main, container, isSidecar := strings.Cut(c.Service, ":"); isSidecar {
-		fmt.Fprintf(stdout, "This assumes that %s is a sidecar of %s. Any other service of that name has the policy %s.\n", container, main, found.Name)
+	main, container, isSidecar := strings.Cut(c.Service, ":")
+	if isSidecar {
+		printLine(stdout, "This assumes that %s is a sidecar of %s. Any other service of that name has the policy %s.", container, main, found.Name)
 		found, values = set.ForSidecar(main, container, c.Label), set.ExplainSidecar(main, container, c.Label)
 	}
 	without := ""
 	if len(c.Label) == 0 {
 		without = ", without any --label,"
 	}
-	fmt.Fprintf(stdout, "%s%s has the policy %s.\n\n", c.Service, without, found.Name)
+	printLine(stdout, "%s%s has the policy %s.", c.Service, without, found.Name)
+	if err := set.Uncertain(main, container, c.Label, false); err != nil {
+		printLine(stdout, "It is not scaled down: %v.", err)
+	}
+	fmt.Fprintln(stdout)
 	var rows table
 	rows.add("FIELD", "FROM", "VALUE")
 	for _, value := range values {

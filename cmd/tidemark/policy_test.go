@@ -31,7 +31,7 @@ func TestPolicyCheckPrintsEveryProblem(t *testing.T) {
 	bad := writePolicy(t, "defaults: {mode: of}\npolicies: [{name: gold}]")
 	status, out, _ = command(t, "policy", "check", bad, good)
 	require.Equal(t, 1, status)
-	require.Contains(t, out, bad+`:1:18: defaults.mode: there is no "of": did you mean off?`+"\n"+bad+":2:12: policies[0]: is for no service")
+	require.Contains(t, out, bad+`:1:18: defaults.mode: unknown value "of": did you mean off?`+"\n"+bad+":2:12: policies[0]: selects no service")
 	require.Contains(t, out, good+": ok\n")
 }
 

@@ -4,7 +4,6 @@ import (
 	"context"
 	"log/slog"
 	"net/url"
-	"os"
 	"path/filepath"
 	"strings"
 	"time"
@@ -14,7 +13,6 @@ import (
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	clickhousesource "github.com/tidemark-project/tidemark/sources/clickhouse"
 	"github.com/tidemark-project/tidemark/sources/cron"
-	"github.com/tidemark-project/tidemark/sources/external"
 )
 
 // sourceCmd is one of the sources.
@@ -53,11 +51,7 @@ func (c *sourceCronCmd) Run(ctx context.Context, logger *slog.Logger) error {
 	name := "source cron"
 	if c.Schedules != "" {
 		name += " " + filepath.Base(c.Schedules)
-		content, err := os.ReadFile(c.Schedules)
-		if err != nil {
-			return err
-		}
-		if _, err := cron.ReadSchedules(c.Schedules, content); err != nil {
+		if _, err := loadSchedules(c.Schedules); err != nil {
 			return err
 		}
 	}
@@ -99,38 +93,6 @@ func (c *sourceClickhouseCmd) Run(ctx context.Context, logger *slog.Logger) erro
 		logger.InfoContext(ctx, "source is running", "source", "clickhouse", "server", c.Server, "poll_interval", c.PollInterval)
 		source := clickhousesource.ClickHouse{
 			Server: client, Tables: tables, Interval: c.PollInterval, ObserveOnly: c.ObserveOnly, Logger: logger, Monitor: m,
-		}
-		source.Run(ctx)
-		return nil
-	})
-}
-
-// sourceExternalCmd asks an outside recommender.
-type sourceExternalCmd struct {
-	filterFlags
-	URL      *url.URL      `name:"url" required:"" help:"Address of the recommender. GET URL?service=prod/orders returns {\"cpu\": \"2\", \"memory\": \"8Gi\", \"replicas\": 3}."`
-	TiDB     bool          `name:"tidb" help:"Use the TiDB operator's protocol: GET URL?name=orders&namespace=prod&type=tikv for the service prod/orders-tikv."`
-	Interval time.Duration `default:"1m" help:"How often to ask about each service."`
-	clientFlags
-	monitorFlags
-	clickhouse.Config
-}
-
-// Run works until it is stopped.
-func (c *sourceExternalCmd) Run(ctx context.Context, logger *slog.Logger) error {
-	tables, err := clickhouse.Open(c.Config)
-	if err != nil {
-		return err
-	}
-	defer tables.Close()
-	ask := external.AskJSON(c.URL)
-	if c.TiDB {
-		ask = external.AskTiDB(c.URL)
-	}
-	return c.runSource(ctx, "source external "+publicURL(c.URL), &c.clientFlags, logger, func(client *tidemark.Client, m *monitor.Monitor) error {
-		logger.InfoContext(ctx, "source is running", "source", "external", "server", c.Server, "url", c.URL.Redacted())
-		source := external.External{
-			Server: client, Tables: tables, Ask: ask, Services: c.filter(), Interval: c.Interval, Logger: logger, Monitor: m,
 		}
 		source.Run(ctx)
 		return nil

@@ -1,0 +1,46 @@
+package main
+
+import (
+	"io"
+	"time"
+
+	"github.com/tidemark-project/tidemark/internal/yamlfile"
+	"github.com/tidemark-project/tidemark/sources/cron"
+)
+
+// schedulesCmd is for people who write schedule files.
+type schedulesCmd struct {
+	Check schedulesCheckCmd `cmd:"" help:"Check schedule files, and list all problems or the next run of each schedule."`
+}
+
+type schedulesCheckCmd struct {
+	Files []string `arg:"" name:"file" help:"Schedule files."`
+}
+
+// Run prints the problems or the schedules of each file.
+func (c *schedulesCheckCmd) Run(stdout io.Writer) error {
+	return checkFiles(stdout, c.Files, func(file string) error {
+		schedules, err := loadSchedules(file)
+		if err != nil {
+			return err
+		}
+		var rows table
+		rows.add("SCHEDULE", "TIMING", "NEXT RUN")
+		for _, schedule := range schedules {
+			next := schedule.Timing.Next(time.Now()).In(schedule.TimeZone.Location).Format(time.RFC3339)
+			if schedule.Suspend {
+				next = "suspended"
+			}
+			rows.add(schedule.Name, schedule.Timing.String(), next)
+		}
+		return rows.flush(stdout)
+	})
+}
+
+func loadSchedules(file string) ([]*cron.Schedule, error) {
+	content, err := yamlfile.ReadFile(file)
+	if err != nil {
+		return nil, err
+	}
+	return cron.ReadSchedules(file, content)
+}

@@ -1,0 +1,45 @@
+package main
+
+import (
+	"context"
+	"log/slog"
+	"net/url"
+	"time"
+
+	"github.com/tidemark-project/tidemark/clients/monitor"
+	"github.com/tidemark-project/tidemark/clients/tidemark"
+	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/sources/external"
+)
+
+// sourceExternalCmd asks an outside recommender.
+type sourceExternalCmd struct {
+	filterFlags
+	URL      *url.URL      `name:"url" required:"" help:"Address of the recommender. GET URL?service=prod/orders returns {\"cpu\": \"2\", \"memory\": \"8Gi\", \"replicas\": 3}."`
+	TiDB     bool          `name:"tidb" help:"Use the TiDB operator's protocol: GET URL?name=orders&namespace=prod&type=tikv for the service prod/orders-tikv."`
+	Interval time.Duration `default:"1m" help:"How often to ask about each service."`
+	clientFlags
+	monitorFlags
+	clickhouse.Config
+}
+
+// Run works until it is stopped.
+func (c *sourceExternalCmd) Run(ctx context.Context, logger *slog.Logger) error {
+	tables, err := clickhouse.Open(c.Config)
+	if err != nil {
+		return err
+	}
+	defer tables.Close()
+	ask := external.AskJSON(c.URL)
+	if c.TiDB {
+		ask = external.AskTiDB(c.URL)
+	}
+	return c.runSource(ctx, "source external "+publicURL(c.URL), &c.clientFlags, logger, func(client *tidemark.Client, m *monitor.Monitor) error {
+		logger.InfoContext(ctx, "source is running", "source", "external", "server", c.Server, "url", c.URL.Redacted())
+		source := external.External{
+			Server: client, Tables: tables, Ask: ask, Services: c.filter(), Interval: c.Interval, Logger: logger, Monitor: m,
+		}
+		source.Run(ctx)
+		return nil
+	})
+}

@@ -86,7 +86,7 @@ func (db *DB) checkServices(ctx context.Context, note func(string, ...any)) erro
 	var incomplete []string
 	for _, service := range services {
 		cause := service.Labels[apiconv.LabelsMissing]
-		if service.Size.Replicas > 0 && (cause == labelsTooLarge || cause == labelsNotUTF8) {
+		if service.Size.Replicas > 0 && (cause == LabelsTooLarge || cause == LabelsNotUTF8) {
 			incomplete = append(incomplete, service.Name)
 		}
 	}

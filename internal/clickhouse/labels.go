@@ -15,10 +15,12 @@ const (
 
 	ownLabelPrefix = "tidemark.dev/"
 	holdLabel      = ownLabelPrefix + "hold-until"
+)
 
-	// The values of apiconv.LabelsMissing.
-	labelsTooLarge = "over-64KiB"
-	labelsNotUTF8  = "invalid-utf-8"
+// The values that storage gives to the label apiconv.LabelsMissing.
+const (
+	LabelsTooLarge = "over-64KiB"
+	LabelsNotUTF8  = "invalid-utf-8"
 )
 
 // UsableLabels returns the labels as a read returns them. If they are valid UTF-8 and fit into 64 KiB, that is the given map.
@@ -61,11 +63,11 @@ func checkLabels(labels map[string]string) (cause string) {
 	for name, value := range labels {
 		total += len(name) + len(value)
 		if !utf8.ValidString(name) || !utf8.ValidString(value) {
-			cause = labelsNotUTF8
+			cause = LabelsNotUTF8
 		}
 	}
 	if total > maxLabelBytes {
-		return labelsTooLarge
+		return LabelsTooLarge
 	}
 	return cause
 }

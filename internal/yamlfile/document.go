@@ -71,7 +71,7 @@ func (r *Reader) Document(data []byte) (top Node, ok bool) {
 // expand replaces aliases and merge keys, and stops at the first problem. It visits a node once for each alias, as the code that reads
 // the document will, so its limits bound that work too.
 func (r *Reader) expand(n *yaml.Node, depth int) bool {
-	r.expandedBytes += len(n.Value) + 1
+	r.expandedBytes += max(len(n.Value)+1, 4) // so that the number of values is bounded, too
 	problem := ""
 	switch {
 	case depth > maxDepth:
@@ -197,6 +197,8 @@ func (r *Reader) failSyntax(data []byte, err error) {
 		problem := findLookalike(text)
 		if number == where.Line && strings.HasPrefix(strings.TrimPrefix(text, "-"), "\t") && loadErr.Stage == yaml.ScannerStage {
 			problem = "found a tab: indent with spaces"
+		} else if strings.HasPrefix(text, "```") {
+			problem = "found a Markdown code fence: remove the line"
 		}
 		if problem != "" {
 			r.FailAt(Place{Line: number, Column: 1 + len(code) - len(text)}, "", "not YAML: "+problem)
@@ -222,6 +224,7 @@ var remedies = []struct{ message, remedy string }{
 	{"alphabetic or numeric character", `put text that begins with * into quotes, such as "* * * * *"`},
 	{"found character that cannot start any token", "put the text into quotes"},
 	{"escape", `put text with a backslash into single quotes`},
+	{"incompatible YAML document", "remove the %YAML line"},
 	{"max depth", "nest fewer lists and maps"},
 	{"UTF-8", "save the file as UTF-8"},
 	{"control characters", "remove the character"},

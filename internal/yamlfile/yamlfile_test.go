@@ -73,6 +73,7 @@ var mistakes = []struct{ text, want string }{
 	{"hold: true\nhold: false", "f:2:1: hold: is given twice, first in line 1"},
 	{"<<: {hold: true, hold: false}", "is given twice"},
 	{"<<: {}\n<<: {}", "f:2:1: << is given twice"},
+	{"```yaml\nhold: true\n```", "f:1:1: not YAML: found a Markdown code fence"},
 	{"<<: base", "cannot merge a single value"},
 	{"servise: {}", "f:1:1: servise: unknown field: did you mean service?"},
 	{`"a\n\e": b`, `f:1:1: a\n\x1b: unknown field`},

@@ -71,7 +71,7 @@ func (k quantityKind) parse(text string) (int64, error) {
 	}
 
 	quantity, err := resource.ParseQuantity(text)
-	if err != nil {
+	if err != nil || !strings.ContainsAny(text, "0123456789") { // Kubernetes reads a bare "Gi" as 0
 		return 0, k.fail(text, ErrSyntax, "write "+k.example)
 	}
 

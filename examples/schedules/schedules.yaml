@@ -1,7 +1,8 @@
 # When services are evaluated: tidemark source cron --schedules FILE
+# To check the file: tidemark schedules check FILE
 #
-# You may start several sources with the same file: each run still happens once. `tidemark runs` lists them. Fields mean the same as
-# in a Kubernetes CronJob. The file is reloaded when it changes.
+# You may start several sources with the same file: each run still happens once. `tidemark runs` lists them. Most fields mean the same
+# as in a Kubernetes CronJob. The file is reloaded when it changes.
 schedules:
   # Every service once in ten minutes, spread evenly over that time.
   - name: sweep
@@ -13,7 +14,7 @@ schedules:
     time_zone: Europe/Berlin # default: UTC
     services: ["prod/*"] # default: all services
     labels: {kind: database} # values may have wildcards
-    parallelism: 20 # services evaluated at the same time; default: 100
+    parallelism: 20 # services evaluated at the same time; default and 0: 100
     active_deadline: 2h # a run that takes longer fails
     starting_deadline: 30m # a run that cannot start within this time is missed; default: until the next run is due
     concurrency_policy: forbid # if the previous run is still active: allow, forbid (skip this run) or replace (stop the old one)

@@ -6,28 +6,32 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"path/filepath"
 	"runtime/debug"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"time"
 
-	"github.com/tidemark-project/tidemark/internal/apiconv"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/csvfile"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/backtest"
 	"github.com/tidemark-project/tidemark/recommender/backtest/html"
 	"github.com/tidemark-project/tidemark/recommender/policy"
 	"github.com/tidemark-project/tidemark/recommender/size"
+	"github.com/tidemark-project/tidemark/server/worker"
 )
 
 // backtestCmd replays usage.
 type backtestCmd struct {
 	Usage    []string `type:"existingfile" placeholder:"FILE" help:"CSV file with recorded usage, optionally gzipped. Columns: service, ts_unix, cpu_cores, mem_bytes."`
-	Services []string `type:"existingfile" placeholder:"FILE" help:"CSV file with the sizes of the recorded services. Columns: service, prov_cpu_cores, prov_mem_bytes, and optionally limit_cpu_cores, limit_mem_bytes, container."`
+	Services []string `type:"existingfile" placeholder:"FILE" help:"CSV file with the requests of the recorded services. Columns: service, prov_cpu_cores, prov_mem_bytes, and optionally limit_cpu_cores, limit_mem_bytes, container. Other columns are labels."`
+
+	CPUUsage    []string `name:"cpu-usage" type:"existingfile" placeholder:"FILE" help:"CPU usage in cores: a CSV export of Grafana, or the JSON of a Prometheus range query."`
+	MemoryUsage []string `type:"existingfile" placeholder:"FILE" help:"Memory usage in bytes, in the same formats. It is replayed together with --cpu-usage."`
 
 	FromClickHouse bool              `name:"from-clickhouse" help:"Replay the usage in ClickHouse instead."`
 	Days           int               `default:"30" placeholder:"DAYS" help:"Days of usage to read from ClickHouse."`
@@ -42,7 +46,7 @@ type backtestCmd struct {
 
 // Help implements kong.HelpProvider.
 func (c *backtestCmd) Help() string {
-	return `The result shows how much CPU and memory would have been idle, how long services would have had too little, and how often
+	return `The result shows how much CPU and memory would have been idle, how long usage would have exceeded requests, and how often
 their sizes would have changed.`
 }
 
@@ -53,14 +57,18 @@ type recording struct {
 }
 
 // Run replays and prints.
-func (c *backtestCmd) Run(ctx context.Context, stdout io.Writer) error {
+func (c *backtestCmd) Run(ctx context.Context, stdout io.Writer, notes notes) error {
 	debug.SetGCPercent(400) // almost nothing outlives a decision, and there are millions
-	var matched atomic.Bool
-	contenders, err := c.contenders(&matched)
+	policies, err := loadPolicies(c.Policy)
 	if err != nil {
 		return err
 	}
-	recordings, err := c.recordings(ctx)
+	contenders, err := c.contenders(policies)
+	if err != nil {
+		return err
+	}
+	checks := newInputChecks(policies)
+	recordings, err := c.recordings(ctx, checks)
 	if err != nil {
 		return err
 	}
@@ -68,7 +76,7 @@ func (c *backtestCmd) Run(ctx context.Context, stdout io.Writer) error {
 	var all []backtest.Result
 	for _, r := range recordings {
 		progress := newProgressBar(-1)
-		results, err := backtest.Run(ctx, r.name, r.source, contenders, func(int) { _ = progress.Add(1) })
+		results, err := backtest.Run(ctx, r.name, checks.inspect(r.source), contenders, func(int) { _ = progress.Add(1) })
 		progress.Close()
 		if err != nil {
 			return err
@@ -79,6 +87,7 @@ func (c *backtestCmd) Run(ctx context.Context, stdout io.Writer) error {
 		played = append(played, html.Recording{Name: r.name, Results: results})
 		all = append(all, results...)
 	}
+	checks.print(notes)
 	if c.HTML != "" {
 		page, err := html.Render(time.Now(), played)
 		if err == nil {
@@ -98,31 +107,16 @@ func (c *backtestCmd) Run(ctx context.Context, stdout io.Writer) error {
 			return err
 		}
 	}
-	if c.Policy != "" && !matched.Load() {
-		fmt.Fprintf(stdout, "\n%s has no policy for these services, by their names and labels, so its defaults were replayed.\n", c.Policy)
+	if c.Policy != "" && !checks.matched {
+		fmt.Fprintln(stdout)
+		printLine(stdout, "%s has no policy for these services, by their names and labels, so its defaults were replayed.", c.Policy)
 	}
 	return nil
 }
 
-// contenders returns the rules to compare. They set matched when a service has another policy than the defaults.
-func (c *backtestCmd) contenders(matched *atomic.Bool) ([]backtest.Contender, error) {
-	policies, err := loadPolicies(c.Policy)
-	if err != nil {
-		return nil, err
-	}
-	defaults := policies.For("", nil)
-	policyOf := func(service *backtest.Service) *recommender.Policy {
-		main, isSidecar := apiconv.MainService(service.Name, &tidemarkv1.Workload{Container: service.Container})
-		found := policies.For(main, service.Labels)
-		hasPolicy := found != defaults
-		if isSidecar {
-			found = policies.ForSidecar(main, service.Container, service.Labels)
-		}
-		if hasPolicy || found.Name != defaults.Name {
-			matched.Store(true)
-		}
-		return found
-	}
+// contenders returns the rules to compare.
+func (c *backtestCmd) contenders(policies *policy.Set) ([]backtest.Contender, error) {
+	policyOf := func(service *backtest.Service) *recommender.Policy { return policyFor(policies, service) }
 	var contenders []backtest.Contender
 	for _, name := range c.Rule {
 		switch name {
@@ -145,24 +139,54 @@ func (c *backtestCmd) contenders(matched *atomic.Bool) ([]backtest.Contender, er
 	return contenders, nil
 }
 
+func policyFor(policies *policy.Set, service *backtest.Service) *recommender.Policy {
+	return worker.PolicyFor(policies, service.Name, &tidemarkv1.Workload{Container: service.Container}, service.Labels)
+}
+
 // recordings returns the recordings to replay.
-func (c *backtestCmd) recordings(ctx context.Context) ([]recording, error) {
+func (c *backtestCmd) recordings(ctx context.Context, checks *inputChecks) ([]recording, error) {
 	if c.FromClickHouse {
 		return []recording{{"ClickHouse", c.stored(ctx)}}, nil
 	}
-	if len(c.Usage) == 0 {
-		return nil, errors.New("nothing to replay: use --usage FILE or --from-clickhouse")
+	exports := slices.Concat(c.CPUUsage, c.MemoryUsage)
+	if len(c.Usage) == 0 && len(exports) == 0 {
+		return nil, errors.New("nothing to replay: use --usage, --cpu-usage, --memory-usage or --from-clickhouse")
 	}
 	services, err := backtest.Services(c.Services...)
 	if err != nil {
 		return nil, err
 	}
+	if len(c.Services) > 0 {
+		matchLabelNames(services, checks.policies.LabelNames())
+		checks.services = services
+	}
 	var recordings []recording
-	for _, path := range c.Usage {
+	add := func(path string, files backtest.Files) {
 		name, _, _ := strings.Cut(filepath.Base(path), ".")
-		recordings = append(recordings, recording{name, backtest.Recording(path, services)})
+		recordings = append(recordings, recording{name, files.Recording(ctx, services)})
+	}
+	for _, path := range c.Usage {
+		add(path, backtest.Files{Usage: []string{path}})
+	}
+	if len(exports) > 0 {
+		checks.bothResources = len(c.CPUUsage) > 0 && len(c.MemoryUsage) > 0
+		add(exports[0], backtest.Files{CPU: c.CPUUsage, Memory: c.MemoryUsage})
 	}
 	return recordings, nil
+}
+
+// matchLabelNames spells labels as the policies do, so that the column "Cost Center" is the label cost-center.
+func matchLabelNames(services map[string]backtest.Service, names []string) {
+	for _, service := range services {
+		for _, name := range names {
+			for _, column := range slices.Sorted(maps.Keys(service.Labels)) {
+				if service.Labels[name] == "" && !slices.Contains(names, column) && csvfile.SameName(column, name) {
+					service.Labels[name] = service.Labels[column]
+					delete(service.Labels, column)
+				}
+			}
+		}
+	}
 }
 
 // stored yields the usage of all services in ClickHouse. It assumes that each replica used as much as the busiest one.
@@ -219,7 +243,7 @@ func replayable(service clickhouse.Service, usage []recommender.Slot) *backtest.
 
 func (c *backtestCmd) print(stdout io.Writer, r html.Recording) error {
 	first := r.Results[0]
-	fmt.Fprintf(stdout, "%s: %d services, %.0f service-days; they used %.0f core-hours and %.0f GiB-hours\n",
+	printLine(stdout, "%s: %d services, %.0f service-days; they used %.0f core-hours and %.0f GiB-hours",
 		r.Name, first.Services, first.ServiceDays, first.UsedCoreHours, first.UsedGibibyteHours)
 	var rules table
 	rules.add("", "IDLE", "", "TOO LITTLE, MIN/DAY", "", "KILLS PER", "RESIZES", "GIVEN", "")
@@ -233,7 +257,8 @@ func (c *backtestCmd) print(stdout io.Writer, r html.Recording) error {
 		return err
 	}
 	for _, result := range r.Results {
-		fmt.Fprintf(stdout, "\nSized worst by %s:\n", result.Recommender)
+		fmt.Fprintln(stdout)
+		printLine(stdout, "Sized worst by %s:", result.Recommender)
 		var worst table
 		worst.add("SERVICE", "IDLE CPU", "IDLE MEMORY", "TOO LITTLE, MIN/DAY", "KILLS", "RESIZES PER DAY")
 		for _, service := range result.Worst {

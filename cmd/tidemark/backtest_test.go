@@ -96,3 +96,53 @@ func TestBacktestScalesSidecarsDownOnlyIfAPolicyNamesThem(t *testing.T) {
 		require.Equal(t, shrinks, results[0].CoreHours < 4*4*24-1, container)
 	}
 }
+
+func writeCSV(t *testing.T, content string) string {
+	t.Helper()
+	file := filepath.Join(t.TempDir(), "usage.csv")
+	require.NoError(t, os.WriteFile(file, []byte(content), 0o600))
+	return file
+}
+
+// hourly repeats a row for 36 hours, with the time in place of %d.
+func hourly(row string) string {
+	var rows strings.Builder
+	for hour := range 36 {
+		fmt.Fprintf(&rows, row+"\n", 1_767_225_600+3600*hour)
+	}
+	return rows.String()
+}
+
+func writeUsage(t *testing.T, row string) string {
+	t.Helper()
+	return writeCSV(t, "service,ts_unix,cpu_cores,mem_bytes\n"+hourly(row))
+}
+
+func TestBacktestWarnsOfDoubtfulInput(t *testing.T) {
+	const usage, header = "db,%d,1,1Gi", "service,prov_cpu_cores,prov_mem_bytes,Tier\n"
+	const services = header + "db,2,2Gi,gold"
+	policy := writePolicy(t, "policies: [{name: gold, labels: {tier: gold}}]")
+	for _, test := range []struct{ usage, services, want string }{
+		{usage, services, "^$"},
+		{usage, header + "db,2,2Gi,Gold", `no policy matches.*db \(tier="Gold"\)`},
+		{usage, header + "prod/db,2,2Gi,gold", "(?s)without usage: prod/db.*not in --services.*: db"},
+		{usage, "service,cpu,memory\ndb,2,2Gi", "(?s)no prov_cpu_cores.*read as labels.*: cpu, memory"},
+		{usage, header + "db,2,2097152,gold", "over 10 times prov_mem_bytes"},
+		{"db,%d,1000,1Gi", services, "CPU is in cores"},
+		{"db,%d,1,2097152", services, "memory is in bytes"},
+		{"db,%d,%[1]du,1Gi", services, "as a counter does"},
+		{usage + "\nnew,600,1,1Gi", services, "left out.*: new"},
+	} {
+		status, _, stderr := command(t, "backtest", "--usage", writeUsage(t, test.usage), "--services", writeCSV(t, test.services), "--policy", policy)
+		require.Zero(t, status, stderr)
+		require.Regexp(t, test.want, stderr)
+	}
+}
+
+func TestBacktestOfExports(t *testing.T) {
+	_, want, _ := command(t, "backtest", "--usage", writeUsage(t, "db,%d,1.5,1e9"))
+	status, got, stderr := command(t, "backtest",
+		"--cpu-usage", writeCSV(t, "Time,db\n"+hourly("%d000,1.5")), "--memory-usage", writeCSV(t, "Time,db\n"+hourly("%d000,1e9")))
+	require.Zero(t, status, stderr)
+	require.Equal(t, want, got)
+}

@@ -6,12 +6,14 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"regexp"
 	"strconv"
 	"strings"
 	"time"
 	"unicode"
 	"unicode/utf8"
 
+	"github.com/alecthomas/kong"
 	"github.com/schollz/progressbar/v3"
 	"golang.org/x/term"
 	"google.golang.org/protobuf/encoding/protojson"
@@ -63,6 +65,8 @@ func (p *printer[M]) addTitles() {
 }
 
 func (p *printer[M]) isEncoded() bool { return p.format == "json" || p.format == "yaml" }
+
+func (p *printer[M]) isEmptyTable() bool { return !p.titled && !p.isEncoded() }
 
 // print prints a message. A table may keep it until flush.
 func (p *printer[M]) print(message M) error {
@@ -119,6 +123,9 @@ func (t *table) flush(out io.Writer) error {
 	return err
 }
 
+// unsafeInYAML matches what JSON may contain unescaped, but JSONToYAML refuses or takes for a line break.
+var unsafeInYAML = regexp.MustCompile(`[\x7f-\x9f\x{2028}\x{2029}\x{fffe}\x{ffff}]`)
+
 // printEncoded prints a message as a line of JSON or as a YAML document.
 func printEncoded(out io.Writer, format string, message proto.Message) error {
 	encoded, err := protojson.Marshal(message)
@@ -126,6 +133,7 @@ func printEncoded(out io.Writer, format string, message proto.Message) error {
 		return err
 	}
 	if format == "yaml" {
+		encoded = unsafeInYAML.ReplaceAllFunc(encoded, func(char []byte) []byte { return fmt.Appendf(nil, `\u%04x`, bytes.Runes(char)[0]) })
 		document, err := yaml.JSONToYAML(encoded)
 		if err != nil {
 			return err
@@ -212,5 +220,8 @@ func isTerminal(out io.Writer) bool {
 
 // notes prints hints for people on standard error, so that they stay out of a command's result.
 type notes struct{ stderr io.Writer }
+
+// ProvideNotes is called by kong for commands that take notes.
+func (*cli) ProvideNotes(command *kong.Context) notes { return notes{command.Stderr} }
 
 func (n notes) printf(format string, args ...any) { printLine(n.stderr, format, args...) }

@@ -68,9 +68,9 @@ func TestLimitColumns(t *testing.T) {
 		require.Equal(t, want, got[0].Limits, content)
 	}
 	for line, want := range map[string]string{
-		"a,1,,0.5,":  `:2:6: limit_cpu_cores: "0.5" is wrong: write at least prov_cpu_cores`,
-		"a,,,,512":   `:2:6: limit_mem_bytes: "512" is wrong: write bytes`,
-		"a,,,,512Mi": `:2:6: limit_mem_bytes: "512Mi" is wrong: write a number`,
+		"a,1,,0.5,": `:2:6: limit_cpu_cores: "0.5" is wrong: write at least prov_cpu_cores`,
+		"a,,,,512":  `:2:6: limit_mem_bytes: "512" is wrong: write bytes`,
+		"a,,,,512m": `:2:6: limit_mem_bytes: "512m" is wrong: write a number of bytes`,
 	} {
 		_, err := backtest.Services(file(t, limitsHeader+line))
 		require.ErrorContains(t, err, want)

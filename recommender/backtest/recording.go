@@ -1,21 +1,13 @@
 package backtest
 
 import (
-	"bufio"
-	"bytes"
-	"compress/gzip"
-	"encoding/csv"
-	"errors"
+	"context"
 	"fmt"
-	"io"
 	"iter"
-	"math"
-	"os"
 	"slices"
-	"strconv"
 	"strings"
-	"time"
 
+	"github.com/tidemark-project/tidemark/internal/csvfile"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
@@ -53,11 +45,27 @@ func (s *Sample) use(r size.Resource) (amount float64, known bool) {
 // Source is a recording. It is read from the beginning with each loop. An error comes last.
 type Source = iter.Seq2[*Service, error]
 
-// maxGap is the longest time between two samples of a service. A wrong date makes a longer one.
-const maxGap = 90 * 24 * time.Hour
+// quantities describes amounts in files, by resource: CPU is in cores, memory in bytes.
+var quantities = [2]*csvfile.Quantity{
+	size.CPU: {
+		Units:  map[string]float64{"core": 1, "cores": 1, "m": 1e-3, "u": 1e-6, "n": 1e-9},
+		Max:    float64(size.MaxCPUMillis) / 1000,
+		Remedy: "write a number from 0 to 1000000 cores, such as 0.5 or 500m",
+	},
+	size.Memory: {
+		Units: map[string]float64{
+			"B": 1, "k": 1e3, "kB": 1e3, "KB": 1e3, "M": 1e6, "MB": 1e6, "G": 1e9, "GB": 1e9, "T": 1e12, "TB": 1e12,
+			"Ki": 1 << 10, "KiB": 1 << 10, "Mi": 1 << 20, "MiB": 1 << 20, "Gi": 1 << 30, "GiB": 1 << 30, "Ti": 1 << 40, "TiB": 1 << 40,
+		},
+		Max:    float64(size.MaxMemoryBytes),
+		Remedy: "write a number of bytes up to 1 PiB, such as 2147483648 or 2Gi",
+	},
+}
 
-// Recording reads recorded usage from a CSV file, plain or packed with gzip. All samples of a service come together, oldest
-// first; an empty field is not known:
+// minMemoryBytes is less than any service needs. Smaller numbers are meant in another unit.
+const minMemoryBytes = 1 << 20
+
+// Recording reads recorded usage from a CSV file, plain or gzipped. Rows may come in any order. An empty field is unknown:
 //
 //	service,ts_unix,cpu_cores,mem_bytes
 //	prod/orders,1304290800,3.599,6366200000
@@ -65,56 +73,114 @@ const maxGap = 90 * 24 * time.Hour
 //
 // The map has the labels and the provisioned size of each service, as [Services] returns them.
 func Recording(path string, services map[string]Service) Source {
+	return Files{Usage: []string{path}}.Recording(context.Background(), services)
+}
+
+// Files are the files of one recording. An export is Grafana's CSV with a column for each service, or the JSON response to a
+// range query in Prometheus.
+type Files struct {
+	Usage  []string // as for [Recording], or exports whose units or metric names say what they measure
+	CPU    []string // exports in cores
+	Memory []string // exports in bytes
+}
+
+// Recording reads all files, and then yields the services in the order in which they first appear. A large recording passes
+// through a temporary file.
+func (f Files) Recording(ctx context.Context, services map[string]Service) Source {
 	return func(yield func(*Service, error) bool) {
-		err := readSamples(path, func(service *Service) bool {
-			known := services[service.Name]
-			service.Labels, service.Provisioned = known.Labels, known.Provisioned
-			service.Limits, service.Container = known.Limits, known.Container
-			service.setSeconds()
-			return yield(service, nil)
-		})
-		if err != nil {
+		samples := &sorter{byName: map[string]*series{}}
+		defer samples.close()
+		if err := f.read(ctx, samples); err != nil {
 			yield(nil, err)
+			return
+		}
+		for _, series := range samples.series {
+			known := services[series.name]
+			service := &Service{Name: series.name, Labels: known.Labels, Provisioned: known.Provisioned, Limits: known.Limits, Container: known.Container}
+			var err error
+			if service.Samples, err = samples.sorted(series); err != nil {
+				yield(nil, err)
+				return
+			}
+			service.setSeconds()
+			if !yield(service, nil) {
+				return
+			}
 		}
 	}
 }
 
-// readSamples yields the services of a file until that returns false.
-func readSamples(path string, yield func(*Service) bool) error {
-	t, err := openTable(path, "service", "ts_unix", "cpu_cores", "mem_bytes")
+func (f Files) read(ctx context.Context, samples *sorter) error {
+	for _, group := range []struct {
+		paths    []string
+		resource size.Resource
+	}{{f.Usage, unknownResource}, {f.CPU, size.CPU}, {f.Memory, size.Memory}} {
+		for _, path := range group.paths {
+			if err := readFile(ctx, path, group.resource, samples); err != nil {
+				return err
+			}
+		}
+	}
+	if peak := samples.peakMemory; peak > 0 && peak < minMemoryBytes && samples.longestSpan >= warmupSeconds {
+		return fmt.Errorf("%s: the highest memory usage is %g bytes: memory is in bytes, unless each value has a unit such as 2Gi",
+			strings.Join(slices.Concat(f.Usage, f.Memory), ", "), peak)
+	}
+	return nil
+}
+
+const usageColumns = "a usage file has the columns service,ts_unix,cpu_cores,mem_bytes"
+
+// readFile recognizes the format of a file, and reads it.
+func readFile(ctx context.Context, path string, resource size.Resource, samples *sorter) error {
+	file, err := csvfile.Open(path)
 	if err != nil {
 		return err
 	}
-	defer t.file.Close()
-	seen := map[string]bool{}
-	var service *Service
-	for t.next() {
-		if name := t.text("service"); service == nil || name != service.Name {
-			if service != nil && !yield(service) {
-				return nil
-			}
-			if name == "" || seen[name] {
-				t.fail("service", "write the name of a service, and all its samples together")
-			}
-			service = &Service{Name: strings.Clone(name)}
-			seen[service.Name] = true
-		}
-		sample := Sample{Time: int64(t.number("ts_unix", 1, math.MaxInt64))}
-		sample.CPUMillis, sample.CPUKnown = t.optional("cpu_cores", float64(size.MaxCPUMillis)/1000)
-		sample.CPUMillis = math.Round(sample.CPUMillis*1e6) / 1e3
-		sample.MemoryBytes, sample.MemoryKnown = t.optional("mem_bytes", float64(size.MaxMemoryBytes))
-		if n := len(service.Samples); n > 0 {
-			since := sample.Time - service.Samples[n-1].Time
-			if since <= 0 || since > int64(maxGap/time.Second) {
-				t.fail("ts_unix", "write seconds since 1970, later than on the line before, but by at most 90 days")
-			}
-		}
-		service.Samples = append(service.Samples, sample)
+	defer file.Close()
+	stop := context.AfterFunc(ctx, func() { file.Close() })
+	defer stop()
+	samples.paths = append(samples.paths, path)
+	export := &export{path: path, resource: resource, samples: samples, seen: map[seriesKey]bool{}}
+	if jsonObject.Match(file.Head) {
+		return export.readPrometheus(file)
 	}
-	if t.err == nil && service != nil {
-		yield(service)
+	table, err := file.Table("service")
+	if err != nil {
+		if table, timeErr := file.Table("time"); timeErr == nil && table.Column("cpu_cores", "mem_bytes") < 0 {
+			return export.readGrafana(table)
+		}
+		return fmt.Errorf("%w; %s", err, usageColumns)
 	}
-	return t.err
+	if resource != unknownResource {
+		return fmt.Errorf("%s has a column service, and not a column for each service: pass it as --usage", path)
+	}
+	return readRows(table, samples)
+}
+
+func readRows(t *csvfile.Table, samples *sorter) error {
+	name, at := t.Require("service"), t.Require("ts_unix", "timestamp", "time", "ts")
+	columns := [2]int{t.Require("cpu_cores"), t.Require("mem_bytes", "memory_bytes")}
+	for t.Next() {
+		if t.Text(name) == "" {
+			t.Fail(name, "write the name of a service, or remove the row if it holds units or totals")
+		}
+		row := newRow(t.Time(at), t.Line())
+		for r, column := range columns {
+			if amount, ok := t.Amount(column, quantities[r]); ok {
+				row.amounts[r] = amount
+			}
+		}
+		if t.Err() != nil && strings.EqualFold(t.Text(name), "total") {
+			return fmt.Errorf("%w; remove the row of totals", t.Err())
+		}
+		if t.Err() != nil {
+			break
+		}
+		if err := samples.add(t.Text(name), row); err != nil {
+			return err
+		}
+	}
+	return t.Err()
 }
 
 // setSeconds says how long a stretch each sample speaks of: the time since the one before it. After a gap it is the median.
@@ -134,170 +200,5 @@ func (s *Service) setSeconds() {
 			step = usual
 		}
 		s.Samples[i+1].Seconds = step
-	}
-}
-
-// Services reads what is known of services from CSV files, plain or packed with gzip. Columns with other names are ignored:
-//
-//	service,source,kind,prov_cpu_cores,prov_mem_bytes
-//	prod/orders,lab,vm,8,34359738368
-//
-// Source and kind become labels. An empty amount is not known.
-//
-// The optional columns limit_cpu_cores and limit_mem_bytes hold the limits, with 0 for none. If only one has a value, the other
-// resource has no limit. The optional column container names the service's container.
-func Services(paths ...string) (map[string]Service, error) {
-	services := map[string]Service{}
-	for _, path := range paths {
-		t, err := openTable(path, "service")
-		if err != nil {
-			return nil, err
-		}
-		for t.next() {
-			service := Service{Name: t.text("service"), Labels: map[string]string{}}
-			if _, twice := services[service.Name]; twice {
-				t.fail("service", "write one line for each service")
-			}
-			for _, label := range []string{"source", "kind"} {
-				if value := t.text(label); value != "" {
-					service.Labels[label] = value
-				}
-			}
-			cores, _ := t.optional("prov_cpu_cores", float64(size.MaxCPUMillis)/1000)
-			bytes, _ := t.optional("prov_mem_bytes", float64(size.MaxMemoryBytes))
-			service.Provisioned = size.Size{CPUMillis: int64(math.Ceil(1000 * cores)), MemoryBytes: int64(bytes)}
-			service.Limits, service.Container = readLimits(t, service.Provisioned), t.text("container")
-			services[service.Name] = service
-		}
-		t.file.Close()
-		if t.err != nil {
-			return nil, t.err
-		}
-	}
-	return services, nil
-}
-
-// readLimits reads the limits on the present line.
-func readLimits(t *table, requests size.Size) size.Limits {
-	cores, hasCPU := t.optional("limit_cpu_cores", float64(size.MaxCPUMillis)/1000)
-	bytes, hasMemory := t.optional("limit_mem_bytes", float64(size.MaxMemoryBytes))
-	limits := size.Limits{Known: hasCPU || hasMemory, CPUMillis: int64(math.Ceil(1000 * cores)), MemoryBytes: int64(bytes)}
-	if cores > 0 && limits.CPUMillis < requests.CPUMillis {
-		t.fail("limit_cpu_cores", "write at least prov_cpu_cores, or 0 for no limit")
-	}
-	if bytes > 0 && limits.MemoryBytes < max(requests.MemoryBytes, 1<<20) {
-		t.fail("limit_mem_bytes", "write bytes, at least prov_mem_bytes and 1048576, or 0 for no limit")
-	}
-	return limits
-}
-
-// table reads a CSV file with a header. It keeps the first error and then has no more lines.
-type table struct {
-	path    string
-	file    io.Closer
-	csv     *csv.Reader
-	columns map[string]int
-	record  []string
-	err     error
-}
-
-func openTable(path string, columns ...string) (*table, error) {
-	file, err := os.Open(path)
-	if err != nil {
-		return nil, err
-	}
-	t, err := newTable(path, file, columns)
-	if err != nil {
-		file.Close()
-		return nil, fmt.Errorf("%s: %w", path, err)
-	}
-	t.file = file
-	return t, nil
-}
-
-func newTable(path string, content io.Reader, columns []string) (*table, error) {
-	buffered := bufio.NewReaderSize(content, 1<<18)
-	content = buffered
-	if start, _ := buffered.Peek(2); bytes.Equal(start, []byte{0x1f, 0x8b}) {
-		unpacked, err := gzip.NewReader(buffered)
-		if err != nil {
-			return nil, err
-		}
-		content = unpacked
-	}
-	t := &table{path: path, csv: csv.NewReader(content), columns: map[string]int{}}
-	header, err := t.csv.Read()
-	if err != nil && !errors.Is(err, io.EOF) {
-		return nil, err
-	}
-	for i, name := range header {
-		if strings.Contains(name, "\r") {
-			return nil, errors.New("its lines end with CR only: save it with LF or CRLF")
-		}
-		// An optional column would go unnoticed if it had to be spelled exactly.
-		words := strings.Fields(strings.ToLower(strings.TrimPrefix(name, "\uFEFF")))
-		t.columns[strings.Join(words, "_")] = i
-	}
-	for _, name := range columns {
-		if _, ok := t.columns[name]; !ok {
-			return nil, fmt.Errorf("there is no column %s: begin the file with a line that names the columns, separated by commas, such as %s", name, strings.Join(columns, ","))
-		}
-	}
-	t.csv.ReuseRecord = true
-	return t, nil
-}
-
-// next reads the next line. It returns false at the end and after an error.
-func (t *table) next() bool {
-	if t.err != nil {
-		return false
-	}
-	record, err := t.csv.Read()
-	for (err == nil || errors.Is(err, csv.ErrFieldCount)) && !slices.ContainsFunc(record, hasText) {
-		record, err = t.csv.Read()
-	}
-	if errors.Is(err, io.EOF) {
-		return false
-	}
-	if err != nil {
-		t.err = fmt.Errorf("%s: %w", t.path, err)
-		return false
-	}
-	t.record = record
-	return true
-}
-
-func hasText(field string) bool { return strings.TrimSpace(field) != "" }
-
-// text returns a field, or nothing if there is no such column.
-func (t *table) text(column string) string {
-	if i, ok := t.columns[column]; ok {
-		return strings.TrimSpace(t.record[i])
-	}
-	return ""
-}
-
-// optional returns a number from 0 to most, and whether the field has one.
-func (t *table) optional(column string, most float64) (float64, bool) {
-	if t.text(column) == "" {
-		return 0, false
-	}
-	return t.number(column, 0, most), true
-}
-
-func (t *table) number(column string, least, most float64) float64 {
-	value, err := strconv.ParseFloat(t.text(column), 64)
-	if err != nil || !(value >= least && value <= most) {
-		t.fail(column, fmt.Sprintf("write a number from %.0f to %.0f", least, most))
-		return 0
-	}
-	return value
-}
-
-// fail says that a field of the present line is wrong, and what would be right.
-func (t *table) fail(column, remedy string) {
-	if t.err == nil {
-		line, position := t.csv.FieldPos(t.columns[column])
-		t.err = fmt.Errorf("%s:%d:%d: %s: %.40q is wrong: %s", t.path, line, position, column, t.text(column), remedy)
 	}
 }

@@ -8,6 +8,7 @@
 // taken to use an equal part. The first size is what the owner had provisioned, or else what covers the peak of the first day.
 //
 // A size is a request. A service is OOM-killed above its memory limit, or above its request if the limits are unknown.
+// CPU is known never to be throttled, as for a live service whose source reports throttling of 0.
 package backtest
 
 import (

@@ -1,0 +1,142 @@
+package main
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/tidemark-project/tidemark/recommender/backtest"
+	"github.com/tidemark-project/tidemark/recommender/policy"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+// inputChecks collects warnings about input that can be replayed, but may not mean what its author thinks.
+type inputChecks struct {
+	policies      *policy.Set
+	defaultName   string                      // of the policy of services that match none
+	services      map[string]backtest.Service // nil without --services
+	bothResources bool                        // CPU and memory come from separate files
+
+	recorded map[string]bool
+	warnings map[string][]string // the services that each is about
+	matched  bool                // a service has a policy other than the defaults
+}
+
+func newInputChecks(policies *policy.Set) *inputChecks {
+	return &inputChecks{
+		policies: policies, defaultName: policy.Default().For("", nil).Name, recorded: map[string]bool{}, warnings: map[string][]string{},
+	}
+}
+
+// inspect checks each service of a source as it is read.
+func (c *inputChecks) inspect(source backtest.Source) backtest.Source {
+	return func(yield func(*backtest.Service, error) bool) {
+		for service, err := range source {
+			if err == nil {
+				c.recorded[service.Name] = true
+				c.checkPolicy(service)
+				c.checkAmounts(service)
+			}
+			if !yield(service, err) {
+				return
+			}
+		}
+	}
+}
+
+func (c *inputChecks) warn(service, warning string) {
+	c.warnings[warning] = append(c.warnings[warning], service)
+}
+
+func (c *inputChecks) checkPolicy(service *backtest.Service) {
+	if policyFor(c.policies, service).Name != c.defaultName {
+		c.matched = true
+		return
+	}
+	var labels []string
+	for _, name := range c.policies.LabelNames() {
+		labels = append(labels, fmt.Sprintf("%s=%.40q", name, service.Labels[name]))
+	}
+	if len(labels) > 0 {
+		c.warn(service.Name+" ("+strings.Join(labels, " ")+")", "no policy matches, so the defaults apply")
+	}
+}
+
+func (c *inputChecks) checkAmounts(service *backtest.Service) {
+	first, last := service.Samples[0], service.Samples[len(service.Samples)-1]
+	if last.Time-first.Time+first.Seconds <= 24*3600 {
+		c.warn(service.Name, "left out, as the first day of usage is not scored")
+		return
+	}
+	var peak, sum [2]float64
+	rises, previous := 0, first
+	for _, sample := range service.Samples {
+		for r, amount := range [2]float64{size.CPU: sample.CPUMillis, size.Memory: sample.MemoryBytes} {
+			peak[r], sum[r] = max(peak[r], amount), sum[r]+amount
+		}
+		if sample.CPUMillis > previous.CPUMillis {
+			rises++
+		}
+		previous = sample
+	}
+	if c.bothResources && min(peak[size.CPU], peak[size.Memory]) == 0 {
+		c.warn(service.Name, "usage in only one of --cpu-usage and --memory-usage")
+	}
+	if rises > 20 && rises > len(service.Samples)*9/10 {
+		c.warn(service.Name, "CPU usage keeps rising, as a counter does (it must be a rate, in cores)")
+	}
+	replicas := float64(max(1, service.Provisioned.Replicas))
+	if peak[size.CPU] > 200_000*replicas || service.Provisioned.CPUMillis > 200_000 {
+		c.warn(service.Name, "more than 200 cores (CPU is in cores; write millicores as 500m)")
+	}
+	if peak[size.Memory] > 0 && peak[size.Memory] < 8<<20 {
+		c.warn(service.Name, "memory usage stays below 8 MiB (memory is in bytes, or has a unit as in 2Gi)")
+	}
+	if c.services == nil {
+		return
+	}
+	if _, ok := c.services[service.Name]; !ok {
+		c.warn(service.Name, "not in --services, so the first requests are the peaks of the first day")
+		return
+	}
+	for r, column := range [2]string{size.CPU: "prov_cpu_cores", size.Memory: "prov_mem_bytes"} {
+		request := float64(service.Provisioned.Get(size.Resource(r)))
+		if request == 0 && peak[r] > 0 {
+			c.warn(service.Name, "no "+column+" in --services, so the first request is the peak of the first day")
+		} else if sum[r]/float64(len(service.Samples)) > 10*request {
+			c.warn(service.Name, "mean usage is over 10 times "+column+" (check the units)")
+		}
+	}
+}
+
+// print prints each warning once, after all sources have been read.
+func (c *inputChecks) print(notes notes) {
+	unused := map[string]bool{}
+	for name, service := range c.services {
+		if !c.recorded[name] {
+			c.warn(name, "in --services, but without usage")
+		}
+		for label := range service.Labels {
+			if !slices.Contains(c.policies.LabelNames(), label) {
+				unused[label] = true
+			}
+		}
+	}
+	for _, warning := range slices.Sorted(maps.Keys(c.warnings)) {
+		notes.printf("warning: %s: %s", warning, firstFew(c.warnings[warning], 3))
+	}
+	if len(unused) > 0 {
+		notes.printf("note: columns of --services that are read as labels, which no policy selects by: %s",
+			firstFew(slices.Collect(maps.Keys(unused)), 20))
+	}
+}
+
+// firstFew sorts names and lists the first of them: "a, b and 7 more".
+func firstFew(names []string, most int) string {
+	slices.Sort(names)
+	if len(names) <= most {
+		return strings.Join(names, ", ")
+	}
+	return fmt.Sprintf("%s and %s more", strings.Join(names[:most], ", "), grouped(len(names)-most))
+}

@@ -1,0 +1,256 @@
+package backtest
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"math"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/tidemark-project/tidemark/internal/csvfile"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+const (
+	unknownResource size.Resource = -1
+
+	nameTheResource = "does not say what it measures: pass it to `tidemark backtest` as --cpu-usage FILE (in cores) or " +
+		"--memory-usage FILE (in bytes)"
+	aggregate = "query one series for each service, such as sum by (namespace, workload) (...)"
+)
+
+var (
+	jsonObject   = regexp.MustCompile(`^\s*\{\s*["}]`)
+	seriesLegend = regexp.MustCompile(`^([\w:]*)\{(.*)\}$`) // how Grafana names a series by default
+	legendLabel  = regexp.MustCompile(`([\w.]+)="([^"]*)"`)
+	cpuMetric    = regexp.MustCompile(`cpu_usage_seconds_total:.*rate|^cpu_cores$`)
+	memoryMetric = regexp.MustCompile(`memory_(working_set_bytes|usage_bytes|rss)|resident_memory_bytes|^mem_bytes$`)
+)
+
+// export reads a file of time series, each about one resource of one service.
+type export struct {
+	path     string
+	resource size.Resource // as the user says
+	samples  *sorter
+	seen     map[seriesKey]bool
+}
+
+type seriesKey struct {
+	service  string
+	resource size.Resource
+}
+
+// identify returns what a series is about. The resource may remain unknown.
+func (e *export) identify(labels map[string]string) (seriesKey, error) {
+	metric := labels["__name__"]
+	key := seriesKey{serviceName(labels), e.resource}
+	if cpuMetric.MatchString(metric) {
+		key.resource = size.CPU
+	} else if memoryMetric.MatchString(metric) {
+		key.resource = size.Memory
+	}
+	switch {
+	case strings.HasSuffix(metric, "_total"):
+		return key, fmt.Errorf("%.100q is a counter: query its rate(), which for CPU seconds is in cores", metric)
+	case e.resource != unknownResource && key.resource != e.resource:
+		return key, fmt.Errorf("%.100q measures %s, not %s", metric, key.resource, e.resource)
+	case key.service == "":
+		return key, fmt.Errorf("the labels %.200q do not name a service: %s", strings.Join(slices.Sorted(maps.Keys(labels)), ", "), aggregate)
+	case e.seen[key]:
+		return key, fmt.Errorf("%.100q has several series: %s", key.service, aggregate)
+	}
+	e.seen[key] = true
+	return key, nil
+}
+
+// serviceName returns the name that the labels of a series give, or nothing if that is not clear.
+func serviceName(labels map[string]string) string {
+	others := maps.Clone(labels)
+	delete(others, "__name__")
+	delete(others, "namespace")
+	name, namespace := "", labels["namespace"]
+	switch {
+	case len(others) == 0:
+		return cmp.Or(namespace, "total")
+	case len(others) == 1:
+		name = slices.Collect(maps.Values(others))[0]
+	case others["pod"] == "": // on the series of a pod, "service" is the one that was scraped
+		name = cmp.Or(others["workload"], others["service"])
+	}
+	if name == "" || namespace == "" || strings.Contains(name, "/") {
+		return name
+	}
+	return namespace + "/" + name
+}
+
+// readGrafana reads a table with the time and a column for each series.
+func (e *export) readGrafana(t *csvfile.Table) error {
+	at := t.Require("time")
+	keys := make([]seriesKey, len(t.Header))
+	for column, legend := range t.Header {
+		if column == at || legend == "" {
+			continue
+		}
+		var err error
+		if keys[column], err = e.identify(legendLabels(legend)); err != nil {
+			return fmt.Errorf("%s: %w", e.path, err)
+		}
+	}
+	for t.Next() {
+		empty := newRow(t.Time(at), t.Line())
+		for column, key := range keys {
+			if key.service == "" || t.Missing(column) {
+				continue
+			}
+			if key.resource == unknownResource {
+				key.resource = resourceOfUnit(t.Unit(column))
+			}
+			if key.resource == unknownResource {
+				return fmt.Errorf("%s looks like a Grafana export with a column for each service, but %s; %s", e.path, nameTheResource, usageColumns)
+			}
+			row := empty
+			row.amounts[key.resource], _ = t.Amount(column, quantities[key.resource])
+			if t.Err() != nil {
+				return fmt.Errorf(`%w; in Grafana, choose "Series joined by time" and turn off "Formatted data"`, t.Err())
+			}
+			if err := e.samples.add(key.service, row); err != nil {
+				return err
+			}
+		}
+	}
+	return t.Err()
+}
+
+func legendLabels(legend string) map[string]string {
+	parts := seriesLegend.FindStringSubmatch(legend)
+	if parts == nil {
+		return map[string]string{"service": legend}
+	}
+	labels := map[string]string{"__name__": parts[1]}
+	for _, label := range legendLabel.FindAllStringSubmatch(parts[2], -1) {
+		labels[label[1]] = label[2]
+	}
+	return labels
+}
+
+// resourceOfUnit returns the resource of a unit such as GiB. A bare prefix such as M may belong to anything.
+func resourceOfUnit(unit string) size.Resource {
+	switch {
+	case strings.HasPrefix(unit, "core"):
+		return size.CPU
+	case strings.HasSuffix(unit, "B"):
+		return size.Memory
+	default:
+		return unknownResource
+	}
+}
+
+var errNotRangeQuery = errors.New("this JSON is not the response to a range query: save that of Prometheus' /api/v1/query_range, or use CSV")
+
+// readPrometheus reads the response of /api/v1/query_range, one series at a time.
+func (e *export) readPrometheus(file *csvfile.File) error {
+	decoder := json.NewDecoder(file)
+	err := e.readObject(file, decoder, "")
+	switch {
+	case errors.Is(err, csvfile.ErrLongRecord):
+		err = fmt.Errorf("a series or other JSON value is %w", err)
+	case errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF):
+		err = errors.New("the JSON is truncated")
+	case err != nil:
+	case len(e.seen) == 0:
+		err = errNotRangeQuery
+	case decoder.More():
+		err = errors.New("more text follows the JSON: save each response in its own file")
+	}
+	if err != nil && !strings.HasPrefix(err.Error(), e.path+":") { // the sorter names the file itself
+		return fmt.Errorf("%s: %w", e.path, err)
+	}
+	return err
+}
+
+func (e *export) readObject(file *csvfile.File, decoder *json.Decoder, prefix string) error {
+	return forEach(decoder, '{', func() error {
+		key, err := decoder.Token()
+		if err != nil {
+			return err
+		}
+		field := fmt.Sprint(prefix, key)
+		switch field {
+		case "data":
+			return e.readObject(file, decoder, "data.")
+		case "data.result":
+			err := forEach(decoder, '[', func() error {
+				file.BeginRecord()
+				return e.readSeries(decoder)
+			})
+			if err == nil && len(e.seen) == 0 {
+				return errors.New("the query returned no series")
+			}
+			return err
+		}
+		var value json.RawMessage
+		switch err := decoder.Decode(&value); {
+		case err != nil:
+			return err
+		case field == "error" && string(value) != `""`:
+			return fmt.Errorf("the query failed: %.300s", value)
+		case field == "data.resultType" && string(value) != `"matrix"`:
+			return errNotRangeQuery
+		}
+		return nil
+	})
+}
+
+// forEach calls read for each member of a JSON object or array.
+func forEach(decoder *json.Decoder, open json.Delim, read func() error) error {
+	if token, err := decoder.Token(); err != nil || token != open {
+		return cmp.Or(err, errNotRangeQuery)
+	}
+	for decoder.More() {
+		if err := read(); err != nil {
+			return err
+		}
+	}
+	_, err := decoder.Token()
+	return err
+}
+
+func (e *export) readSeries(decoder *json.Decoder) error {
+	var series struct {
+		Metric map[string]string
+		Values [][2]json.RawMessage // a number and a string
+	}
+	if err := decoder.Decode(&series); err != nil || len(series.Values) == 0 {
+		return cmp.Or(err, errNotRangeQuery)
+	}
+	key, err := e.identify(series.Metric)
+	if err != nil {
+		return err
+	}
+	if key.resource == unknownResource {
+		return errors.New("this is a response of Prometheus' query_range, but it " + nameTheResource)
+	}
+	for _, pair := range series.Values {
+		at, _ := strconv.ParseFloat(string(pair[0]), 64)
+		seconds, ok := csvfile.UnixSeconds(at)
+		amount, err := strconv.ParseFloat(strings.Trim(string(pair[1]), `"`), 64)
+		if most := quantities[key.resource].Max; !ok || err != nil || amount < 0 || amount > most {
+			return fmt.Errorf("%.100q has the sample [%.40s, %.40s]: expected a Unix time, and %s from 0 to %.0f", key.service, pair[0], pair[1], key.resource, most)
+		}
+		if math.IsNaN(amount) {
+			continue
+		}
+		row := newRow(seconds, 0)
+		row.amounts[key.resource] = amount
+		if err := e.samples.add(key.service, row); err != nil {
+			return err
+		}
+	}
+	return nil
+}

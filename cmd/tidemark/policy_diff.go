@@ -13,8 +13,12 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
+	"github.com/tidemark-project/tidemark/clients/tidemark"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/policy"
 	"github.com/tidemark-project/tidemark/recommender/size"
@@ -23,19 +27,20 @@ import (
 
 // policyDiffCmd compares what services get under two policy files.
 type policyDiffCmd struct {
-	File string `arg:"" help:"New policy file."`
-	policyFlag
+	File       string            `arg:"" help:"New policy file."`
+	Policy     string            `placeholder:"FILE" help:"Policy file to compare with. By default the server's policy, or the built-in one if no server provides it."`
 	Output     string            `short:"o" default:"table" enum:"table,json" help:"Output format: table, or json with every service that changes."`
 	ClickHouse clickhouse.Config `embed:"" group:"ClickHouse"`
+	clientFlags
 }
 
 // Run reads the history of all services that get another policy, and decides for each under both files.
-func (c *policyDiffCmd) Run(ctx context.Context, stdout io.Writer) error {
-	before, err := loadPolicies(c.Policy)
+func (c *policyDiffCmd) Run(ctx context.Context, stdout io.Writer, notes notes) error {
+	after, err := policy.Load(c.File)
 	if err != nil {
 		return err
 	}
-	after, err := policy.Load(c.File)
+	before, baseline, err := c.baseline(ctx, notes)
 	if err != nil {
 		return err
 	}
@@ -48,14 +53,56 @@ func (c *policyDiffCmd) Run(ctx context.Context, stdout io.Writer) error {
 	if err != nil {
 		return err
 	}
+	diff.Baseline = baseline
 	if c.Output == "json" {
 		return json.NewEncoder(stdout).Encode(diff)
 	}
+	heading := stdout
+	if c.Policy != "" {
+		heading = notes.stderr // scripts that name both files rely on the output
+	}
+	printLine(heading, "Comparing %s with %s.", c.File, baseline)
 	return diff.print(stdout)
+}
+
+// baseline returns the policies to compare with, and says which they are.
+func (c *policyDiffCmd) baseline(ctx context.Context, notes notes) (*policy.Set, string, error) {
+	if c.Policy != "" {
+		set, err := policy.Load(c.Policy)
+		return set, c.Policy, err
+	}
+	content, err := c.serverPolicy(ctx)
+	switch {
+	case ctx.Err() != nil:
+		return nil, "", ctx.Err()
+	case err != nil:
+		notes.printf("warning: cannot read the server's policy: %v. To compare with a file, use --policy.", err)
+		return policy.Default(), "the built-in policy, which may not be the one in force", nil
+	case len(content) == 0:
+		return policy.Default(), "the built-in policy, which the server at " + c.Server + " uses", nil
+	}
+	name := "the policy of the server at " + c.Server
+	set, err := policy.Parse(name, content)
+	return set, name, err
+}
+
+func (c *policyDiffCmd) serverPolicy(ctx context.Context) (content []byte, err error) {
+	err = c.withClient(ctx, func(client *tidemark.Client) error {
+		ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
+		defer cancel()
+		response, err := client.GetPolicy(ctx, &tidemarkv1.GetPolicyRequest{})
+		if status.Code(err) == codes.Unimplemented {
+			return fmt.Errorf("the server at %s is too old to provide it", c.Server)
+		}
+		content = response.GetContent()
+		return err
+	})
+	return content, err
 }
 
 // policyDiff is what changes in a fleet under other policies.
 type policyDiff struct {
+	Baseline string         `json:"baseline"` // what the new file is compared with
 	Services int            `json:"services"` // of the fleet
 	Affected int            `json:"affected"` // that get another policy
 	Smaller  int            `json:"smaller"`

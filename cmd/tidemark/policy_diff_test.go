@@ -1,0 +1,44 @@
+package main
+
+import (
+	"net"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"google.golang.org/grpc"
+
+	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/stacktest"
+	"github.com/tidemark-project/tidemark/recommender/size"
+	"github.com/tidemark-project/tidemark/server"
+)
+
+func TestPolicyDiffSaysWhatItComparesWith(t *testing.T) {
+	file := writePolicy(t, "defaults: {min: {cpu: 4}}")
+	stack := stacktest.Start(t, server.Config{Policy: file})
+	require.NoError(t, stack.DB.SaveSizes(t.Context(), []clickhouse.Service{
+		{Name: "prod/db", Size: size.Size{CPUMillis: 1000, MemoryBytes: 1 << 30, Replicas: 1}},
+	}))
+	diff := func(address string, more ...string) string {
+		db := stack.ClickHouse
+		status, stdout, stderr := command(t, append([]string{
+			"policy", "diff", file, "--server", address, "--clickhouse-addr", db.Addr, "--clickhouse-database", db.Database,
+			"--clickhouse-user", db.Username, "--clickhouse-password", db.Password,
+		}, more...)...)
+		require.Zero(t, status, stderr)
+		return stderr + stdout
+	}
+	require.Contains(t, diff(stack.Addr), "with the policy of the server at "+stack.Addr+".\nThe policy of 0 of 1 ")
+	require.Contains(t, diff(stack.Addr, "-o", "json"), `"baseline":"the policy of the server`)
+	other := writePolicy(t, "defaults: {min: {cpu: 8}}")
+	require.Contains(t, diff(stack.Addr, "--policy", other), other+".\nThe policy of 1 of 1 services differs: 1 get smaller")
+
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	older := grpc.NewServer() // it has no PolicyService
+	go func() { _ = older.Serve(listener) }()
+	defer older.Stop()
+	require.Regexp(t, `(?s)too old.*with the built-in policy.* 1 get larger`, diff(listener.Addr().String()))
+	older.Stop()
+	require.Regexp(t, `(?s)cannot read the server's policy.*with the built-in policy.* 1 get larger`, diff(listener.Addr().String()))
+}

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"io"
 	"strings"
+	"sync"
+	"time"
 
 	"github.com/tidemark-project/tidemark/clients/tidemark"
 	"github.com/tidemark-project/tidemark/internal/apiconv"
@@ -20,16 +22,41 @@ type evaluateCmd struct {
 }
 
 // Run prints the fresh answers.
-func (c *evaluateCmd) Run(ctx context.Context, stdout io.Writer) error {
+func (c *evaluateCmd) Run(ctx context.Context, stdout io.Writer, notes notes) error {
 	rows := newPrinter(stdout, c.outputFlags, recommendationColumns, wideRecommendationColumns)
 	err := c.forEach(ctx, c.Services, func(client *tidemark.Client, service string) error {
-		response, err := client.Evaluate(ctx, &tidemarkv1.EvaluateRequest{Service: service})
+		response, err := evaluate(ctx, client, notes, &tidemarkv1.EvaluateRequest{Service: service})
 		if err != nil {
 			return err
 		}
 		return rows.print(response.GetRecommendation())
 	})
 	return errors.Join(rows.flush(), err)
+}
+
+// evaluate calls Evaluate, which waits out an outage of ClickHouse. If that takes a while, it prints the server's problems.
+func evaluate(
+	ctx context.Context, client *tidemark.Client, notes notes, request *tidemarkv1.EvaluateRequest,
+) (*tidemarkv1.EvaluateResponse, error) {
+	var reporter sync.WaitGroup
+	defer reporter.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	reporter.Go(func() {
+		for delay := 2 * time.Second; ; delay = min(2*delay, time.Minute) {
+			select {
+			case <-ctx.Done():
+				return
+			case <-time.After(delay):
+			}
+			notes.printf("waiting for the server to evaluate %s (Ctrl-C stops waiting)", request.GetService())
+			status, _ := client.GetStatus(ctx, &tidemarkv1.GetStatusRequest{}) // the evaluation reports errors
+			for _, problem := range status.GetProblems() {
+				notes.printf("  %s", problem)
+			}
+		}
+	})
+	return client.Evaluate(ctx, request)
 }
 
 // explainCmd shows how recommendations were computed.
@@ -40,9 +67,9 @@ type explainCmd struct {
 }
 
 // Run evaluates the services without publishing the answers, and prints the steps.
-func (c *explainCmd) Run(ctx context.Context, stdout io.Writer) error {
+func (c *explainCmd) Run(ctx context.Context, stdout io.Writer, notes notes) error {
 	return c.forEach(ctx, c.Services, func(client *tidemark.Client, service string) error {
-		response, err := client.Evaluate(ctx, &tidemarkv1.EvaluateRequest{Service: service, Preview: true})
+		response, err := evaluate(ctx, client, notes, &tidemarkv1.EvaluateRequest{Service: service, Preview: true})
 		if err != nil {
 			return err
 		}

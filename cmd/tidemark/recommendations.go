@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"log/slog"
 	"maps"
@@ -26,7 +27,7 @@ type getCmd struct {
 }
 
 // Run prints a row for each service.
-func (c *getCmd) Run(ctx context.Context, stdout io.Writer, logger *slog.Logger) error {
+func (c *getCmd) Run(ctx context.Context, stdout io.Writer, logger *slog.Logger, notes notes) error {
 	rows := newPrinter(stdout, c.outputFlags, recommendationColumns, wideRecommendationColumns)
 	err := c.forEach(ctx, c.Services, func(client *tidemark.Client, service string) error {
 		response, err := client.GetRecommendation(ctx, &tidemarkv1.GetRecommendationRequest{Service: service})
@@ -36,7 +37,7 @@ func (c *getCmd) Run(ctx context.Context, stdout io.Writer, logger *slog.Logger)
 		return rows.print(response.GetRecommendation())
 	})
 	if err == nil && c.Watch {
-		return follow(ctx, c.clientFlags, c.outputFlags, &tidemarkv1.Filter{Services: c.Services}, stdout, logger)
+		return follow(ctx, c.clientFlags, c.outputFlags, filterFlags{Services: c.Services}, stdout, logger, notes)
 	}
 	return errors.Join(rows.flush(), err)
 }
@@ -46,18 +47,44 @@ type filterFlags struct {
 	Services  []string   `arg:"" optional:"" name:"service" help:"Services or patterns such as 'prod/*'. By default all services."`
 	Selector  string     `short:"l" placeholder:"LABELS" help:"Only services with matching labels: tier=gold, 'tier in (gold, silver)', '!retired'."`
 	State     []enumWord `enum:"PENDING,OK,HELD,NO_DATA,LIMITED,FAILED" placeholder:"STATE" help:"Only services in these states: ${enum}."`
-	MinChange float64    `placeholder:"PERCENT" help:"Only services whose CPU, memory or replicas should change by at least this much."`
+	MinChange percent    `placeholder:"PERCENT" help:"Only services whose CPU, memory or replicas should change by at least this much, such as 20%."`
 
 	AllContainers bool `help:"Also the sidecars (SERVICE:CONTAINER) of these services. A watch leaves them out otherwise."`
 }
 
 func (f *filterFlags) filter() *tidemarkv1.Filter {
-	filter := &tidemarkv1.Filter{Services: f.Services, LabelSelector: f.Selector, MinChangePercent: f.MinChange, AllContainers: f.AllContainers}
+	filter := &tidemarkv1.Filter{Services: f.Services, LabelSelector: f.Selector, MinChangePercent: float64(f.MinChange), AllContainers: f.AllContainers}
 	for _, state := range f.State {
 		value := tidemarkv1.RecommendationState_value[statePrefix+string(state)]
 		filter.States = append(filter.States, tidemarkv1.RecommendationState(value))
 	}
 	return filter
+}
+
+// noMatch says that the filter selects nothing, with a hint if a name looks like a tenant.
+func (f *filterFlags) noMatch() string {
+	for _, name := range f.Services {
+		if tenant := strings.TrimSuffix(name, "/"); !strings.ContainsAny(tenant, "/*?[") {
+			return fmt.Sprintf("No services match. For all services of a tenant, write '%s/*'.", tenant)
+		}
+	}
+	if len(f.Services) > 0 || f.Selector != "" || len(f.State) > 0 || f.MinChange > 0 {
+		return "No services match."
+	}
+	return "There are no services yet. They appear when a source has reported them."
+}
+
+// percent is a flag such as 20 or 20%.
+type percent float64
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (p *percent) UnmarshalText(text []byte) error {
+	value, err := strconv.ParseFloat(strings.TrimSpace(strings.TrimSuffix(string(text), "%")), 64)
+	if err != nil || value < 0 || math.IsNaN(value) {
+		return fmt.Errorf("%q is not a percentage: write one such as 20 or 20%%", text)
+	}
+	*p = percent(value)
+	return nil
 }
 
 // listCmd lists recommendations.
@@ -69,9 +96,9 @@ type listCmd struct {
 }
 
 // Run prints a row for each service.
-func (c *listCmd) Run(ctx context.Context, stdout io.Writer, logger *slog.Logger) error {
+func (c *listCmd) Run(ctx context.Context, stdout io.Writer, logger *slog.Logger, notes notes) error {
 	if c.Watch {
-		return follow(ctx, c.clientFlags, c.outputFlags, c.filter(), stdout, logger)
+		return follow(ctx, c.clientFlags, c.outputFlags, c.filterFlags, stdout, logger, notes)
 	}
 	return c.withClient(ctx, func(client *tidemark.Client) error {
 		rows := newPrinter(stdout, c.outputFlags, recommendationColumns, wideRecommendationColumns)
@@ -82,6 +109,9 @@ func (c *listCmd) Run(ctx context.Context, stdout io.Writer, logger *slog.Logger
 			if err := rows.print(recommendation); err != nil {
 				return err
 			}
+		}
+		if rows.isEmptyTable() {
+			notes.printf("%s", c.noMatch())
 		}
 		rows.addTitles()
 		return rows.flush()
@@ -96,24 +126,27 @@ type watchCmd struct {
 }
 
 // Run prints the present recommendations and then every change.
-func (c *watchCmd) Run(ctx context.Context, stdout io.Writer, logger *slog.Logger) error {
-	return follow(ctx, c.clientFlags, c.outputFlags, c.filter(), stdout, logger)
+func (c *watchCmd) Run(ctx context.Context, stdout io.Writer, logger *slog.Logger, notes notes) error {
+	return follow(ctx, c.clientFlags, c.outputFlags, c.filterFlags, stdout, logger, notes)
 }
 
 // follow prints recommendations until the context ends. For a deleted service it prints only the name.
 func follow(
-	ctx context.Context, server clientFlags, output outputFlags, filter *tidemarkv1.Filter, stdout io.Writer, logger *slog.Logger,
+	ctx context.Context, server clientFlags, output outputFlags, filter filterFlags, stdout io.Writer, logger *slog.Logger, notes notes,
 ) error {
 	return server.withClient(ctx, func(client *tidemark.Client) error {
 		rows := newPrinter(stdout, output, recommendationColumns, wideRecommendationColumns)
 		synced := false
-		for event, err := range client.Watch(ctx, filter) {
+		for event, err := range client.Watch(ctx, filter.filter()) {
 			switch {
 			case err != nil:
 			case event.Interrupted != nil:
-				logger.WarnContext(ctx, "lost the server, reconnecting", "error", server.explain(ctx, event.Interrupted))
+				logger.WarnContext(ctx, "connection to the server lost, reconnecting", "error", server.explain(ctx, event.Interrupted))
 			case event.Synced:
 				synced = true
+				if rows.isEmptyTable() {
+					notes.printf("%s", filter.noMatch())
+				}
 				rows.addTitles()
 			case event.Removed != "":
 				err = rows.print(&tidemarkv1.Recommendation{Service: event.Removed})

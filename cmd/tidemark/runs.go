@@ -81,7 +81,7 @@ func runProgress(r *tidemarkv1.Run) string {
 	text := fmt.Sprintf("%d/%d", r.GetSucceeded(), r.GetCompletions())
 	if r.GetState() == tidemarkv1.RunState_RUN_STATE_RUNNING {
 		const width = 20
-		done := int(width * r.GetSucceeded() / max(r.GetCompletions(), 1))
+		done := min(width, max(0, width*int(r.GetSucceeded())/max(int(r.GetCompletions()), 1))) // a source may report any numbers
 		text = strings.Repeat("█", done) + strings.Repeat("░", width-done) + " " + text
 	}
 	if r.GetFailed() > 0 {

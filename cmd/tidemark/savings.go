@@ -17,7 +17,7 @@ import (
 // savingsCmd compares what services have with what they use and should have.
 type savingsCmd struct {
 	filterFlags
-	For   model.Duration `placeholder:"DURATION" help:"Look back this far, such as 7d, and show what would have been saved or added by applying every recommendation at once."`
+	For   model.Duration `placeholder:"DURATION" help:"Look back this far, from 1d to 90d, and show what would have been saved or added by applying every recommendation at once."`
 	Limit int32          `short:"n" default:"20" help:"Maximum number of services to show."`
 	outputFlags
 	clientFlags
@@ -28,6 +28,9 @@ func (c *savingsCmd) Run(ctx context.Context, stdout io.Writer) error {
 	request := &tidemarkv1.GetSavingsRequest{Filter: c.filter(), PageSize: c.Limit}
 	columns := savingsColumns
 	if c.For > 0 {
+		if days := time.Duration(c.For).Hours() / 24; days < 1 || days > 90 {
+			return fmt.Errorf("--for %s is out of range: write a duration from 1d to 90d", c.For)
+		}
 		request.Period = durationpb.New(time.Duration(c.For))
 		columns = pastColumns
 	}
@@ -41,7 +44,7 @@ func (c *savingsCmd) Run(ctx context.Context, stdout io.Writer) error {
 			return printEncoded(stdout, c.Output, response)
 		}
 		if response.GetTotal().GetServices() == 0 {
-			fmt.Fprintln(stdout, "There are no such services yet. Those in Prometheus appear when their history has been read.")
+			printLine(stdout, "%s", c.noMatch())
 			return nil
 		}
 		rows.addTitles()
@@ -149,6 +152,10 @@ func formatTotal(amount float64) string {
 
 func printPast(stdout io.Writer, response *tidemarkv1.GetSavingsResponse) error {
 	period := model.Duration(response.GetPastPeriod().AsDuration().Round(time.Minute))
+	if period == 0 {
+		fmt.Fprintln(stdout, "There is no history yet: the first recommendation is less than a minute old.")
+		return nil
+	}
 	past := response.GetTotal().GetPast()
 	fmt.Fprintf(stdout, "Over the last %s, services had on average %.1f cores and %.1f GiB more than recommended, and lacked %.1f cores and %.1f GiB.\n",
 		period, past.GetSaved().GetCpuCores(), past.GetSaved().GetMemoryGib(), past.GetAdded().GetCpuCores(), past.GetAdded().GetMemoryGib())

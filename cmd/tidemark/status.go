@@ -10,6 +10,8 @@ import (
 	"strconv"
 	"strings"
 
+	"google.golang.org/grpc/codes"
+	grpcstatus "google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidemark-project/tidemark/clients/tidemark"
@@ -105,11 +107,15 @@ func ago(t *timestamppb.Timestamp) string {
 // versionCmd shows what runs.
 type versionCmd struct{ clientFlags }
 
-// Run prints the version of this program, and then that of the server.
-func (c *versionCmd) Run(ctx context.Context, stdout io.Writer) error {
+// Run prints the version of this program, and then that of the server if one can be reached.
+func (c *versionCmd) Run(ctx context.Context, stdout io.Writer, notes notes) error {
 	fmt.Fprintln(stdout, "client", version)
 	return c.withClient(ctx, func(client *tidemark.Client) error {
 		status, err := client.GetStatus(ctx, &tidemarkv1.GetStatusRequest{})
+		if grpcstatus.Code(err) == codes.Unavailable {
+			notes.printf("server version unknown: %v", c.explain(ctx, err))
+			return nil
+		}
 		if err == nil {
 			printLine(stdout, "server %s", status.GetVersion())
 		}

@@ -19,7 +19,7 @@ const (
 
 	// Recorded usage compresses about 10 to 1. Small files may have any ratio.
 	maxGzipRatio  = 100
-	smallGzipSize = 16 << 20
+	smallGzipSize = 2 << 20
 )
 
 // ErrLongRecord says that too much was read since [File.BeginRecord].
@@ -90,12 +90,12 @@ func (f *File) Read(p []byte) (int, error) {
 func (f *File) Close() error { return f.file.Close() }
 
 func decompress(file io.Reader) (io.Reader, error) {
-	compressed := &countingReader{reader: file}
-	buffered := bufio.NewReaderSize(compressed, 64<<10)
+	buffered := bufio.NewReaderSize(file, 64<<10)
 	if magic, _ := buffered.Peek(2); string(magic) != "\x1f\x8b" {
 		return buffered, nil
 	}
-	text, err := gzip.NewReader(buffered)
+	compressed := &countingReader{reader: buffered}
+	text, err := gzip.NewReader(compressed)
 	if err != nil {
 		return nil, err
 	}

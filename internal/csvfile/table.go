@@ -33,8 +33,12 @@ type Table struct {
 // Table finds the header: the first row that has a column of this name, with any separator. Rows above it are titles.
 // After an error, nothing has been read and another name may be tried.
 func (f *File) Table(column string) (*Table, error) {
+	lines := f.Head
+	if len(lines) == maxRecordBytes { // the last one is cut off
+		lines = lines[:bytes.LastIndexByte(lines, '\n')+1]
+	}
 	for _, separator := range separators {
-		head := newReader(bytes.NewReader(f.Head), separator)
+		head := newReader(bytes.NewReader(lines), separator)
 		for titles := range maxTitleRows + 1 {
 			row, err := head.Read()
 			if err == nil && slices.ContainsFunc(row, func(name string) bool { return SameName(name, column) }) {

@@ -60,7 +60,7 @@ func TestSavingsAreShown(t *testing.T) {
 	}{
 		{[]string{"savings"}, []string{"prod/users", "8Gi→", "ALL 3 SERVICES", "CPU (cores)", "memory (GiB)"}},
 		{[]string{"savings", "prod/orders", "-n", "5"}, []string{"prod/orders", "ALL 1 SERVICES"}},
-		{[]string{"savings", "--for", "2d", "-n", "1"}, []string{"SOONER", "and 2 more", "Over the last 0s"}},
+		{[]string{"savings", "--for", "2d", "-n", "1"}, []string{"SOONER", "and 2 more", "services had on average"}},
 		{[]string{"savings", "none/*"}, []string{"No services match"}},
 		{[]string{"savings", "-o", "json"}, []string{`"total":{"services":3`}},
 	} {

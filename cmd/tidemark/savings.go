@@ -151,13 +151,12 @@ func formatTotal(amount float64) string {
 }
 
 func printPast(stdout io.Writer, response *tidemarkv1.GetSavingsResponse) error {
-	period := model.Duration(response.GetPastPeriod().AsDuration().Round(time.Minute))
-	if period == 0 {
-		fmt.Fprintln(stdout, "There is no history yet: the first recommendation is less than a minute old.")
-		return nil
+	period := "In less than a minute of history"
+	if length := response.GetPastPeriod().AsDuration(); length >= time.Minute {
+		period = "Over the last " + model.Duration(length.Round(time.Minute)).String()
 	}
 	past := response.GetTotal().GetPast()
-	fmt.Fprintf(stdout, "Over the last %s, services had on average %.1f cores and %.1f GiB more than recommended, and lacked %.1f cores and %.1f GiB.\n",
+	fmt.Fprintf(stdout, "%s, services had on average %.1f cores and %.1f GiB more than recommended, and lacked %.1f cores and %.1f GiB.\n",
 		period, past.GetSaved().GetCpuCores(), past.GetSaved().GetMemoryGib(), past.GetAdded().GetCpuCores(), past.GetAdded().GetMemoryGib())
 	if past.GetChanges() > 0 {
 		fmt.Fprintf(stdout, "Changes made: %s, on average %s after they had been recommended.\n", grouped(int64(past.GetChanges())), sooner(past))

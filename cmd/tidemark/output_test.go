@@ -1,0 +1,104 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"sigs.k8s.io/yaml"
+
+	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/stacktest"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/size"
+	"github.com/tidemark-project/tidemark/server"
+)
+
+// runUntilPrinted runs a command until it has printed a text, and returns all that it printed.
+func runUntilPrinted(t *testing.T, text string, args ...string) string {
+	t.Helper()
+	var printed output
+	var running sync.WaitGroup
+	defer running.Wait()
+	ctx, interrupt := context.WithCancel(t.Context())
+	defer interrupt()
+	running.Go(func() { run(ctx, args, &printed, &printed) })
+	require.Eventually(t, func() bool { return strings.Contains(printed.String(), text) }, time.Minute, 10*time.Millisecond, "%q: %s", args, &printed)
+	return printed.String()
+}
+
+func TestTextFromOutsideIsEscaped(t *testing.T) {
+	const raw, escaped = "é\x1b[2J\t\u202e\u009b\u0085\x7f\nforged", `é\x1b[2J\t\u202e\u009b\u0085\x7f\nforged`
+	stack := stacktest.Start(t, server.Config{Policy: writePolicy(t, "defaults: {rule: external}")})
+	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
+	t.Setenv("TIDEMARK_SERVER", stack.Addr)
+	has := size.Size{CPUMillis: 1000, MemoryBytes: 1 << 30, Replicas: 1}
+	require.NoError(t, stack.DB.SaveSizes(t.Context(), []clickhouse.Service{{Name: "prod/db", Size: has, Labels: map[string]string{"note": raw}}}))
+	require.NoError(t, stack.DB.SaveAdvice(t.Context(), []clickhouse.Advice{{Service: "prod/db", Advice: recommender.Advice{Size: has, Message: raw}}}))
+	_, err := stack.Client.ReportComponent(t.Context(), &tidemarkv1.ReportComponentRequest{
+		Component: &tidemarkv1.Component{Name: raw, Problems: []string{raw}, Warnings: []string{raw}},
+	})
+	require.NoError(t, err)
+
+	printed := runUntilPrinted(t, escaped, "watch", "-o", "wide")
+	for _, args := range [][]string{
+		{"evaluate", "prod/db", "-o", "wide"},
+		{"get", "prod/db", "-o", "wide"},
+		{"list", "-o", "wide"},
+		{"explain", "prod/db"},
+		{"status"},
+		{"policy", "explain", raw},
+		{"backtest", "-o", "wide", "--usage", writeUsage(t, `"`+raw+`",%d,1,1Gi`)},
+	} {
+		_, stdout, stderr := command(t, args...)
+		require.Contains(t, stdout+stderr, escaped, args)
+		printed += stdout + stderr
+	}
+	_, _, stderr := command(t, "policy", "diff", raw)
+	require.Contains(t, stderr, `é\x1b[2J`)
+	var log strings.Builder
+	newLogger(&log, 0, "text").Warn(raw, "error", raw)
+	require.NotRegexp(t, "[\x1b\t\u202e\u009b]|\nforged", printed+stderr+log.String())
+
+	var fromJSON, fromYAML struct{ Labels map[string]string }
+	_, stdout, _ := command(t, "get", "prod/db", "-o", "json")
+	require.NoError(t, json.Unmarshal([]byte(stdout), &fromJSON))
+	require.Equal(t, raw, fromJSON.Labels["note"])
+	_, stdout, stderr = command(t, "get", "prod/db", "-o", "yaml")
+	require.NoError(t, yaml.Unmarshal([]byte(stdout), &fromYAML))
+	require.Equal(t, fromJSON, fromYAML, stderr)
+}
+
+func TestCommandsGiveHints(t *testing.T) {
+	fake := startServer(t)
+	for _, test := range []struct {
+		command, prints string
+		status          int
+	}{
+		{"list prod", "write 'prod/*'", 0},
+		{"savings prod", "write 'prod/*'", 0},
+		{"list --min-change 0%", "prod/orders", 0},
+		{"list --min-change 900%", "No services match", 0},
+		{"list --min-change much", "such as 20 or 20%", 1},
+		{"savings --for 1y", "from 1d to 90d", 1},
+	} {
+		status, stdout, stderr := command(t, strings.Fields(test.command)...)
+		require.Contains(t, stdout+stderr, test.prints, test.command)
+		require.Equal(t, test.status, status, test.command)
+	}
+
+	fake.Fail(clickhouse.ErrAway)
+	runUntilPrinted(t, "waiting for the server to evaluate prod/orders", "evaluate", "prod/orders")
+	fake.Fail(nil)
+
+	fake.Stop(t)
+	status, stdout, stderr := command(t, "version")
+	require.Zero(t, status, stderr)
+	require.Contains(t, stdout, "client ")
+	require.Contains(t, stderr, "server version unknown")
+}

@@ -41,25 +41,28 @@ const (
 	ErrorReason_ERROR_REASON_NOT_READY ErrorReason = 6
 	// The token is missing or wrong.
 	ErrorReason_ERROR_REASON_UNAUTHENTICATED ErrorReason = 7
-	// The caller's role does not allow the call.
+	// The caller's role or tenants do not allow the call.
 	ErrorReason_ERROR_REASON_PERMISSION_DENIED ErrorReason = 8
 	// A fault in the server; its log says more.
 	ErrorReason_ERROR_REASON_INTERNAL ErrorReason = 9
+	// There are too many watchers or components; the message names the limit.
+	ErrorReason_ERROR_REASON_LIMIT_EXCEEDED ErrorReason = 10
 )
 
 // Enum value maps for ErrorReason.
 var (
 	ErrorReason_name = map[int32]string{
-		0: "ERROR_REASON_UNSPECIFIED",
-		1: "ERROR_REASON_INVALID_ARGUMENT",
-		2: "ERROR_REASON_SERVICE_NOT_FOUND",
-		3: "ERROR_REASON_EVALUATION_FAILED",
-		4: "ERROR_REASON_REVISION_UNKNOWN",
-		5: "ERROR_REASON_DATABASE_UNAVAILABLE",
-		6: "ERROR_REASON_NOT_READY",
-		7: "ERROR_REASON_UNAUTHENTICATED",
-		8: "ERROR_REASON_PERMISSION_DENIED",
-		9: "ERROR_REASON_INTERNAL",
+		0:  "ERROR_REASON_UNSPECIFIED",
+		1:  "ERROR_REASON_INVALID_ARGUMENT",
+		2:  "ERROR_REASON_SERVICE_NOT_FOUND",
+		3:  "ERROR_REASON_EVALUATION_FAILED",
+		4:  "ERROR_REASON_REVISION_UNKNOWN",
+		5:  "ERROR_REASON_DATABASE_UNAVAILABLE",
+		6:  "ERROR_REASON_NOT_READY",
+		7:  "ERROR_REASON_UNAUTHENTICATED",
+		8:  "ERROR_REASON_PERMISSION_DENIED",
+		9:  "ERROR_REASON_INTERNAL",
+		10: "ERROR_REASON_LIMIT_EXCEEDED",
 	}
 	ErrorReason_value = map[string]int32{
 		"ERROR_REASON_UNSPECIFIED":          0,
@@ -72,6 +75,7 @@ var (
 		"ERROR_REASON_UNAUTHENTICATED":      7,
 		"ERROR_REASON_PERMISSION_DENIED":    8,
 		"ERROR_REASON_INTERNAL":             9,
+		"ERROR_REASON_LIMIT_EXCEEDED":       10,
 	}
 )
 
@@ -106,7 +110,7 @@ var File_tidemark_v1_error_reason_proto protoreflect.FileDescriptor
 
 const file_tidemark_v1_error_reason_proto_rawDesc = "" +
 	"\n" +
-	"\x1etidemark/v1/error_reason.proto\x12\vtidemark.v1*\xdd\x02\n" +
+	"\x1etidemark/v1/error_reason.proto\x12\vtidemark.v1*\xfe\x02\n" +
 	"\vErrorReason\x12\x1c\n" +
 	"\x18ERROR_REASON_UNSPECIFIED\x10\x00\x12!\n" +
 	"\x1dERROR_REASON_INVALID_ARGUMENT\x10\x01\x12\"\n" +
@@ -117,7 +121,9 @@ const file_tidemark_v1_error_reason_proto_rawDesc = "" +
 	"\x16ERROR_REASON_NOT_READY\x10\x06\x12 \n" +
 	"\x1cERROR_REASON_UNAUTHENTICATED\x10\a\x12\"\n" +
 	"\x1eERROR_REASON_PERMISSION_DENIED\x10\b\x12\x19\n" +
-	"\x15ERROR_REASON_INTERNAL\x10\tB\xb3\x01\n" +
+	"\x15ERROR_REASON_INTERNAL\x10\t\x12\x1f\n" +
+	"\x1bERROR_REASON_LIMIT_EXCEEDED\x10\n" +
+	"B\xb3\x01\n" +
 	"\x0fcom.tidemark.v1B\x10ErrorReasonProtoP\x01ZAgithub.com/tidemark-project/tidemark/proto/tidemark/v1;tidemarkv1\xa2\x02\x03TXX\xaa\x02\vTidemark.V1\xca\x02\vTidemark\\V1\xe2\x02\x17Tidemark\\V1\\GPBMetadata\xea\x02\fTidemark::V1b\x06proto3"
 
 var (

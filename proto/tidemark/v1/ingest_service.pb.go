@@ -699,7 +699,7 @@ func (x *WriteSizesResponse) GetRejections() []*Rejection {
 	return nil
 }
 
-// ListSizesRequest asks for a page of up to 500 sizes.
+// ListSizesRequest asks for a page of up to 500 sizes and 3 MiB. A short page need not be the last.
 type ListSizesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The next_page_token of the page before.

@@ -440,7 +440,7 @@ type ListQueueItemsRequest struct {
 	States []ItemState `protobuf:"varint,1,rep,packed,name=states,proto3,enum=tidemark.v1.ItemState" json:"states,omitempty"`
 	// Keys or globs of keys. All when empty.
 	Services []string `protobuf:"bytes,2,rep,name=services,proto3" json:"services,omitempty"`
-	// Default and maximum: 1,000.
+	// Default and maximum: 1,000. The list also ends at 3 MiB.
 	PageSize      int32 `protobuf:"varint,3,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

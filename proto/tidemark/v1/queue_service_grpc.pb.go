@@ -29,7 +29,8 @@ const (
 //
 // QueueService shows the queue and the state of the server.
 type QueueServiceClient interface {
-	// GetStatus says whether answers can be trusted, and how long the queue is.
+	// GetStatus says whether answers can be trusted, and how long the queue is. A token that is scoped to tenants gets the
+	// counts and problems of their services, and 0 for `watchers` and `evaluations_per_second`.
 	GetStatus(ctx context.Context, in *GetStatusRequest, opts ...grpc.CallOption) (*GetStatusResponse, error)
 	// ListQueueItems lists services that wait, run, back off or were given up, the oldest first.
 	ListQueueItems(ctx context.Context, in *ListQueueItemsRequest, opts ...grpc.CallOption) (*ListQueueItemsResponse, error)
@@ -69,7 +70,8 @@ func (c *queueServiceClient) ListQueueItems(ctx context.Context, in *ListQueueIt
 //
 // QueueService shows the queue and the state of the server.
 type QueueServiceServer interface {
-	// GetStatus says whether answers can be trusted, and how long the queue is.
+	// GetStatus says whether answers can be trusted, and how long the queue is. A token that is scoped to tenants gets the
+	// counts and problems of their services, and 0 for `watchers` and `evaluations_per_second`.
 	GetStatus(context.Context, *GetStatusRequest) (*GetStatusResponse, error)
 	// ListQueueItems lists services that wait, run, back off or were given up, the oldest first.
 	ListQueueItems(context.Context, *ListQueueItemsRequest) (*ListQueueItemsResponse, error)

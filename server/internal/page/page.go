@@ -1,0 +1,49 @@
+// Package page keeps responses below the 4 MiB that gRPC clients accept by default.
+package page
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+)
+
+// MaxBytes is the most that the items of a response take together.
+const MaxBytes = 3 << 20
+
+// itemOverhead is the most that the tag and length of an item take.
+const itemOverhead = 6
+
+// Fit returns the first items that fit into maxBytes, and at least one, so that paging makes progress.
+func Fit[M proto.Message](items []M, maxBytes int) []M {
+	for i, item := range items {
+		maxBytes -= proto.Size(item) + itemOverhead
+		if maxBytes < 0 {
+			return items[:max(i, 1)]
+		}
+	}
+	return items
+}
+
+// FitLines returns the first lines that fit into maxBytes, and one that counts the rest.
+func FitLines(lines []string, maxBytes int) []string {
+	const maxLineBytes = 16 << 10
+	lines = slices.Clone(lines)
+	for i := range lines {
+		lines[i] = Shorten(lines[i], maxLineBytes)
+		maxBytes -= len(lines[i]) + itemOverhead
+		if maxBytes < 0 {
+			return append(lines[:i], fmt.Sprintf("and %d more", len(lines)-i))
+		}
+	}
+	return lines
+}
+
+// Shorten cuts a text after maxBytes. It also drops invalid UTF-8, which would fail the whole response.
+func Shorten(text string, maxBytes int) string {
+	if len(text) > maxBytes {
+		text = text[:maxBytes] + "…"
+	}
+	return strings.ToValidUTF8(text, "")
+}

@@ -1,0 +1,174 @@
+// Package scope restricts a caller to the services of some tenants.
+package scope
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"unicode/utf8"
+)
+
+const (
+	// marker stands between a name and the tenants that own it: "source cron (tenants shop,search)".
+	marker = " (tenants "
+	// maxOwnerBytes is the longest list of tenants in a name. A longer one is replaced by its fingerprint.
+	maxOwnerBytes = 42
+	// maxNameLength keeps a qualified name within the 253 characters of the API.
+	maxNameLength = 200
+)
+
+// ErrDenied is returned for what lies outside a scope, whether or not it exists.
+var ErrDenied = errors.New("the token is not scoped to it")
+
+// ErrNameTooLong is returned for a name that leaves no room for its tenants.
+var ErrNameTooLong = fmt.Errorf("must be at most %d characters for a token with tenants", maxNameLength)
+
+var validName = regexp.MustCompile(`^[\pL\pN_][\pL\pM\pN_.:@+-]{0,252}$`)
+
+// Scope is a set of tenants. The nil Scope is unrestricted.
+type Scope struct {
+	prefixes   []string // "tenant/", sorted
+	namespaces []string
+	owner      string
+	id         string
+}
+
+// New returns the scope of tenants whose workloads are in the given namespaces; "*" stands for any. Without namespaces, they
+// have the names of the tenants.
+func New(tenants, namespaces []string) (*Scope, error) {
+	if len(tenants) == 0 {
+		return nil, errors.New("namespaces apply only to a token with tenants")
+	}
+	if len(namespaces) == 0 {
+		namespaces = tenants
+	}
+	tenants, namespaces = sortedSet(tenants), sortedSet(namespaces)
+	s := &Scope{namespaces: namespaces, owner: strings.Join(tenants, ","), id: fingerprint(fmt.Sprint(tenants, namespaces))}
+	for _, tenant := range tenants {
+		if !validName.MatchString(tenant) {
+			return nil, fmt.Errorf("%.20q is not a tenant: write the part of a service's name before the first slash, without wildcards", tenant)
+		}
+		s.prefixes = append(s.prefixes, tenant+"/")
+	}
+	slices.Sort(s.prefixes)
+	for _, namespace := range namespaces {
+		if namespace != "*" && !validName.MatchString(namespace) {
+			return nil, fmt.Errorf("%.20q is not a namespace: write its name, or * for any", namespace)
+		}
+	}
+	if len(s.owner) > maxOwnerBytes {
+		s.owner = "#" + fingerprint(s.owner)
+	}
+	return s, nil
+}
+
+func sortedSet(names []string) []string { return slices.Compact(slices.Sorted(slices.Values(names))) }
+
+func fingerprint(text string) string { return fmt.Sprintf("%.8x", sha256.Sum256([]byte(text))) }
+
+type contextKey struct{}
+
+// NewContext returns a context that carries the scope of a caller.
+func NewContext(ctx context.Context, s *Scope) context.Context {
+	return context.WithValue(ctx, contextKey{}, s)
+}
+
+// FromContext returns the scope of the caller.
+func FromContext(ctx context.Context) *Scope {
+	s, _ := ctx.Value(contextKey{}).(*Scope)
+	return s
+}
+
+// ID is the same for equal scopes, on every server. It is empty for the unrestricted scope.
+func (s *Scope) ID() string {
+	if s == nil {
+		return ""
+	}
+	return s.id
+}
+
+// Contains reports whether a service belongs to one of the tenants. A name without a slash belongs to none.
+func (s *Scope) Contains(service string) bool {
+	if s == nil {
+		return true
+	}
+	prefix := service[:strings.IndexByte(service, '/')+1]
+	_, found := slices.BinarySearch(s.prefixes, prefix)
+	return found && service != prefix
+}
+
+// Check returns ErrDenied unless the scope contains the service.
+func (s *Scope) Check(service string) error {
+	if s.Contains(service) {
+		return nil
+	}
+	return fmt.Errorf("no access to the service %.100q: %w (tenants: %s)", service, ErrDenied, s.owner)
+}
+
+// CheckNamespace returns ErrDenied unless the tenants may have workloads in a namespace.
+func (s *Scope) CheckNamespace(namespace string) error {
+	if s == nil || slices.Contains(s.namespaces, namespace) || slices.Contains(s.namespaces, "*") {
+		return nil
+	}
+	return fmt.Errorf("no access to the namespace %.63q: %w; see `tidemark token --workload-namespace`", namespace, ErrDenied)
+}
+
+// Seek moves a position in the sorted names of all services past those of other tenants. It returns false at the end of the scope.
+func (s *Scope) Seek(after string) (string, bool) {
+	if s == nil {
+		return after, true
+	}
+	for _, prefix := range s.prefixes {
+		if prefix > after || strings.HasPrefix(after, prefix) {
+			return max(prefix, after), true
+		}
+	}
+	return "", false
+}
+
+// Qualify returns the name under which the caller's component or schedule is stored. Callers choose these names freely, so each
+// set of tenants has its own.
+func (s *Scope) Qualify(name string) string {
+	if s == nil || name == "" {
+		return name
+	}
+	return name + marker + s.owner + ")"
+}
+
+// CheckName returns ErrNameTooLong if a name cannot be qualified.
+func (s *Scope) CheckName(name string) error {
+	if s != nil && utf8.RuneCountInString(name) > maxNameLength {
+		return fmt.Errorf("%.40q %w", name, ErrNameTooLong)
+	}
+	return nil
+}
+
+// Reveal returns a stored name as the caller knows it, and whether the caller may see it: only if it has all the owner's tenants.
+func (s *Scope) Reveal(stored string) (string, bool) {
+	if s == nil {
+		return stored, true
+	}
+	name, owner := Split(stored)
+	if owner == s.owner {
+		return name, true
+	}
+	for tenant := range strings.SplitSeq(owner, ",") {
+		if !slices.Contains(s.prefixes, tenant+"/") {
+			return "", false
+		}
+	}
+	return stored, true
+}
+
+// Split undoes Qualify. The owner is empty for the name of an unrestricted caller.
+func Split(stored string) (name, owner string) {
+	i := strings.LastIndex(stored, marker)
+	if i < 0 || !strings.HasSuffix(stored, ")") {
+		return stored, ""
+	}
+	return stored[:i], stored[i+len(marker) : len(stored)-1]
+}

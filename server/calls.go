@@ -2,18 +2,25 @@ package server
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"strings"
 
 	middleware "github.com/grpc-ecosystem/go-grpc-middleware/v2"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/encoding"
+	"google.golang.org/grpc/mem"
+	"google.golang.org/protobuf/encoding/protowire"
 
+	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/server/api"
+	"github.com/tidemark-project/tidemark/server/internal/scope"
 )
 
 var errNotReady = api.Error(codes.Unavailable, tidemarkv1.ErrorReason_ERROR_REASON_NOT_READY,
-	"the server is still reading what ClickHouse remembers; try again")
+	"the server is loading its state from ClickHouse; try again")
 
 // checkReady refuses calls that need the state before it is loaded. An empty one would look like "no services".
 func (s *Server) checkReady(method string) error {
@@ -52,5 +59,40 @@ func endWith(stopping context.Context) grpc.StreamServerInterceptor {
 			return api.Error(codes.Unavailable, tidemarkv1.ErrorReason_ERROR_REASON_NOT_READY, "the server is stopping; try again")
 		}
 		return err
+	}
+}
+
+// hideDatabaseErrors is the interceptor that keeps ClickHouse's messages from tokens with tenants. They may quote any service.
+func hideDatabaseErrors(ctx context.Context, request any, _ *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
+	response, err := handler(ctx, request)
+	for _, kind := range []error{clickhouse.ErrAway, clickhouse.ErrSetup, clickhouse.ErrQuery} {
+		if errors.Is(err, kind) && scope.FromContext(ctx) != nil {
+			return nil, fmt.Errorf("%w: %s", kind, detailsHidden)
+		}
+	}
+	return response, err
+}
+
+// boundedCodec refuses requests with absurdly many items before it decodes them. An empty item takes two bytes on the wire and
+// over a hundred in memory, and gRPC decodes a request before it is authorized or validated.
+type boundedCodec struct{ encoding.CodecV2 }
+
+// Unmarshal implements encoding.CodecV2.
+func (c boundedCodec) Unmarshal(data mem.BufferSlice, message any) error {
+	const maxFields = 500_000
+	if data.Len() > 2*maxFields && countFields(data.Materialize()) > maxFields {
+		return errors.New("too many items: no call takes more than 10000")
+	}
+	return c.CodecV2.Unmarshal(data, message)
+}
+
+func countFields(encoded []byte) (count int) {
+	for {
+		_, _, length := protowire.ConsumeField(encoded)
+		if length < 0 {
+			return count
+		}
+		encoded = encoded[length:]
+		count++
 	}
 }

@@ -1,9 +1,10 @@
-// Package server is the Tidemark server: it loads what ClickHouse remembers, evaluates services and answers calls.
+// Package server is the Tidemark server: it loads its state from ClickHouse, evaluates services and answers calls.
 package server
 
 import (
 	"context"
 	"fmt"
+	"math"
 	"net"
 	"strconv"
 	"strings"
@@ -21,12 +22,12 @@ type Config struct {
 	Listen     string `default:"localhost:8433" placeholder:"HOST:PORT" help:"Address to listen on for gRPC."`
 	HTTPListen string `name:"http-listen" default:"localhost:8434" placeholder:"HOST:PORT" help:"Address to listen on for /metrics, /healthz and /readyz. Empty to disable."`
 	Policy     string `type:"path" placeholder:"FILE" help:"Policy file, reloaded when it changes."`
-	Brake      Share  `default:"5%" help:"Maximum share of services that may shrink within an hour, or off."`
+	Brake      Share  `default:"5%" help:"Maximum share of services that may scale down within an hour, or off. At least 10 services always may."`
 
 	Tokens      string `type:"path" group:"Security" placeholder:"FILE" help:"File with a line from tidemark token for each caller, reloaded when it changes."`
 	TLSCert     string `type:"path" group:"Security" placeholder:"FILE" help:"Server certificate, reloaded when it changes."`
 	TLSKey      string `type:"path" group:"Security" placeholder:"FILE" help:"Private key of the server certificate."`
-	TLSClientCA string `type:"path" group:"Security" placeholder:"FILE" help:"Require client certificates signed by one of these CAs."`
+	TLSClientCA string `type:"path" group:"Security" placeholder:"FILE" help:"Require client certificates signed by a CA in this file, reloaded when it changes."`
 	Insecure    bool   `group:"Security" help:"Allow everybody who can reach the port to call the server."`
 
 	LeaderElect bool   `group:"Several servers" help:"Elect a leader with a Kubernetes Lease. The other servers forward calls to it."`
@@ -66,8 +67,8 @@ func (s *Share) UnmarshalText(text []byte) error {
 	}
 	percent, ok := strings.CutSuffix(string(text), "%")
 	value, err := strconv.ParseFloat(percent, 64)
-	if !ok || err != nil || value <= 0 || value > 100 {
-		return fmt.Errorf("%q is no share: write a percentage such as 5%%, or off", text)
+	if !ok || err != nil || math.IsNaN(value) || value <= 0 || value > 100 {
+		return fmt.Errorf("%q is not a percentage above 0 and up to 100: write one such as 5%%, or off", text)
 	}
 	*s = Share(value / 100)
 	return nil
@@ -84,9 +85,9 @@ func (c *Config) validate() error {
 	local := host == "localhost" || ip != nil && ip.IsLoopback()
 	switch {
 	case !local && c.Listener == nil && c.Tokens == "" && !c.Insecure:
-		return fmt.Errorf("--listen %s lets other machines in, and anybody could delete services: give --tokens, or --insecure if the network is safe", c.Listen)
+		return fmt.Errorf("--listen %s would accept unauthenticated calls from other machines: give --tokens, or --insecure if the network is trusted", c.Listen)
 	case (c.TLSCert == "") != (c.TLSKey == ""):
-		return fmt.Errorf("--tls-cert and --tls-key belong together")
+		return fmt.Errorf("--tls-cert and --tls-key must be given together")
 	case c.TLSClientCA != "" && c.TLSCert == "":
 		return fmt.Errorf("--tls-client-ca needs --tls-cert")
 	case c.LeaderElect && c.Advertise == "":

@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/encoding"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/reflection"
@@ -34,12 +35,13 @@ const maxMessageBytes = 16 << 20
 func (s *Server) Run(ctx context.Context) error {
 	stopping, stopStreams := context.WithCancel(context.Background())
 	defer stopStreams()
-	forwarder, err := s.forwarder()
+	serving, forwarding, err := s.config.transportCredentials()
 	if err != nil {
 		return err
 	}
+	forwarder := &leader.Forwarder{Self: s.config.Advertise, Leader: s.leader, Dial: []grpc.DialOption{grpc.WithTransportCredentials(forwarding)}}
 	defer forwarder.Close()
-	public, local, err := s.grpcServers(stopping, forwarder)
+	public, local, err := s.grpcServers(stopping, serving, forwarder)
 	if err != nil {
 		return err
 	}
@@ -84,14 +86,6 @@ func serve(ctx context.Context, server *grpc.Server, listener net.Listener) erro
 	return nil
 }
 
-func (s *Server) forwarder() (*leader.Forwarder, error) {
-	dial, err := s.config.peerOptions()
-	if err != nil {
-		return nil, err
-	}
-	return &leader.Forwarder{Self: s.config.Advertise, Leader: s.leader, Dial: dial}, nil
-}
-
 // leader returns the address of the server that evaluates.
 func (s *Server) leader() string {
 	if s.elector == nil {
@@ -102,8 +96,10 @@ func (s *Server) leader() string {
 
 // grpcServers returns the gRPC servers for the network and for DialLocal. The order of the interceptors matters: metrics and
 // logs show what the caller sees, a call is authorized before anything else is done, and only the leader has to be ready.
-func (s *Server) grpcServers(stopping context.Context, forwarder *leader.Forwarder) (public, local *grpc.Server, err error) {
-	transport, err := s.config.serverCredentials()
+func (s *Server) grpcServers(
+	stopping context.Context, transport credentials.TransportCredentials, forwarder *leader.Forwarder,
+) (public, local *grpc.Server, err error) {
+	validator, err := protovalidate.New(protovalidate.WithFailFast())
 	if err != nil {
 		return nil, nil, err
 	}
@@ -114,21 +110,22 @@ func (s *Server) grpcServers(stopping context.Context, forwarder *leader.Forward
 		return grpc.NewServer(
 			grpc.Creds(transport),
 			grpc.MaxRecvMsgSize(maxMessageBytes),
+			grpc.ForceServerCodecV2(boundedCodec{encoding.GetCodecV2("proto")}),
 			grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 10 * time.Second, PermitWithoutStream: true}),
 			grpc.KeepaliveParams(keepalive.ServerParameters{Time: time.Minute, Timeout: 20 * time.Second}),
 			grpc.ChainUnaryInterceptor(
 				metrics.UnaryServerInterceptor(), api.UnaryErrors(s.log), recovery.UnaryServerInterceptor(onPanic),
 				auth.UnaryServerInterceptor(authorize), serverauth.LogChanges(s.log), forwarder.Unary, s.unaryReady,
-				validation.UnaryServerInterceptor(protovalidate.GlobalValidator),
+				validation.UnaryServerInterceptor(validator), hideDatabaseErrors,
 			),
 			grpc.ChainStreamInterceptor(
 				metrics.StreamServerInterceptor(), api.StreamErrors(s.log), recovery.StreamServerInterceptor(onPanic),
 				endWith(stopping), serverauth.CheckStreams(authorize), forwarder.Stream, s.streamReady,
-				validation.StreamServerInterceptor(protovalidate.GlobalValidator),
+				validation.StreamServerInterceptor(validator),
 			),
 		)
 	}
-	authorize := func(ctx context.Context) (context.Context, error) { return ctx, nil }
+	authorize := serverauth.As("", serverauth.Operator)
 	if s.callers != nil {
 		authorize = s.callers.Authorize
 	}
@@ -137,15 +134,20 @@ func (s *Server) grpcServers(stopping context.Context, forwarder *leader.Forward
 	return public, local, nil
 }
 
+// lease tells api.Runs whether the server is the only leader.
+type lease struct{ server *Server }
+
+func (l lease) Held() bool { return l.server.leaseHeld() }
+
 func (s *Server) register(servers ...*grpc.Server) {
-	runs := &api.Runs{Table: s.tables}
+	runs := &api.Runs{Table: s.tables, Lease: lease{s}}
 	var ingest tidemarkv1.IngestServiceServer = tidemarkv1.UnimplementedIngestServiceServer{}
 	if s.ingest != nil {
 		ingest = s.ingest
 	}
 	for _, server := range servers {
 		tidemarkv1.RegisterRecommendationServiceServer(server, s.calls)
-		tidemarkv1.RegisterQueueServiceServer(server, &api.Queue{Queue: s.queue, State: s.state, Status: s.status})
+		tidemarkv1.RegisterQueueServiceServer(server, &api.Queue{Queue: s.queue, State: s.state, Status: s.status, ScopedStatus: s.scopedStatus})
 		tidemarkv1.RegisterRunServiceServer(server, runs)
 		tidemarkv1.RegisterPolicyServiceServer(server, &api.Policy{File: s.policyFile.Load})
 		tidemarkv1.RegisterIngestServiceServer(server, ingest)

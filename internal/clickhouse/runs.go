@@ -35,6 +35,16 @@ func (db *DB) Runs(ctx context.Context, schedules []string, limit int) ([]*tidem
 	return runs, err
 }
 
+// Schedules returns the names of the schedules that have runs.
+func (db *DB) Schedules(ctx context.Context) ([]string, error) {
+	var names []string
+	var name proto.ColStr
+	err := db.query(ctx, "SELECT DISTINCT schedule FROM "+db.table("service_runs"), func(i int) {
+		names = append(names, name.Row(i))
+	}, &name)
+	return names, err
+}
+
 // SaveRuns stores runs, all or none. Of several rows for one slot that with the highest revision counts.
 func (db *DB) SaveRuns(ctx context.Context, runs []*tidemarkv1.Run) error {
 	rows := newRunRows()

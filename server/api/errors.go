@@ -16,12 +16,19 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/server/internal/ingest"
+	"github.com/tidemark-project/tidemark/server/internal/page"
+	"github.com/tidemark-project/tidemark/server/internal/scope"
 	"github.com/tidemark-project/tidemark/server/queue"
 	"github.com/tidemark-project/tidemark/server/state"
 )
 
+// maxErrorBytes bounds the message of an error, which travels in HTTP/2 headers.
+const maxErrorBytes = 2000
+
 // Error returns a gRPC error with its reason.
 func Error(code codes.Code, reason tidemarkv1.ErrorReason, message string, details ...protoadapt.MessageV1) error {
+	message = page.Shorten(message, maxErrorBytes)
 	info := &errdetails.ErrorInfo{
 		Domain: "tidemark.dev", Reason: strings.TrimPrefix(reason.String(), "ERROR_REASON_"),
 	}
@@ -41,11 +48,21 @@ func FieldError(field, description string) error {
 // toStatus turns an error into what the caller sees. An unknown error is a fault of the server: only its log has the details.
 func toStatus(ctx context.Context, err error, log *slog.Logger) error {
 	var filter *state.FilterError
+	var invalid *protovalidate.ValidationError
 	switch s, isStatus := status.FromError(err); {
 	case err == nil:
 		return nil
 	case errors.As(err, &filter):
 		return FieldError(filter.Field, filter.Description)
+	case errors.As(err, &invalid) && len(invalid.Violations) > 0:
+		first := invalid.Violations[0].Proto
+		return FieldError(protovalidate.FieldPathString(first.GetField()), first.GetMessage())
+	case errors.Is(err, scope.ErrNameTooLong):
+		return FieldError("name", err.Error())
+	case errors.Is(err, scope.ErrDenied):
+		return Error(codes.PermissionDenied, tidemarkv1.ErrorReason_ERROR_REASON_PERMISSION_DENIED, err.Error())
+	case errors.Is(err, ingest.ErrTooManyComponents):
+		return Error(codes.ResourceExhausted, tidemarkv1.ErrorReason_ERROR_REASON_LIMIT_EXCEEDED, err.Error())
 	case errors.Is(err, state.ErrNotFound):
 		return Error(codes.NotFound, tidemarkv1.ErrorReason_ERROR_REASON_SERVICE_NOT_FOUND, err.Error()+
 			" in service_allocations: services are named tenant/name, and `tidemark list` shows all")
@@ -53,14 +70,16 @@ func toStatus(ctx context.Context, err error, log *slog.Logger) error {
 		return Error(codes.Unavailable, tidemarkv1.ErrorReason_ERROR_REASON_NOT_READY, err.Error())
 	case clickhouse.IsOutage(err): // also one that shows by a timeout
 		return Error(codes.Unavailable, tidemarkv1.ErrorReason_ERROR_REASON_DATABASE_UNAVAILABLE, "waiting for ClickHouse: "+err.Error())
+	case errors.Is(err, clickhouse.ErrQuery):
+		return Error(codes.Internal, tidemarkv1.ErrorReason_ERROR_REASON_INTERNAL, err.Error())
 	case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded):
 		return status.FromContextError(err).Err()
 	case isStatus && s.Code() != codes.Unknown:
 		return withReason(s)
 	default:
 		method, _ := grpc.Method(ctx)
-		log.Error("a call failed by a fault of the server", "method", method, "error", err)
-		return Error(codes.Internal, tidemarkv1.ErrorReason_ERROR_REASON_INTERNAL, "a fault in the server; its log says more")
+		log.Error("internal error in a call", "method", method, "error", err)
+		return Error(codes.Internal, tidemarkv1.ErrorReason_ERROR_REASON_INTERNAL, "internal error: see the server's log")
 	}
 }
 

@@ -2,16 +2,22 @@ package api
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"time"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/server/internal/page"
+	"github.com/tidemark-project/tidemark/server/internal/scope"
 	"github.com/tidemark-project/tidemark/server/queue"
 	"github.com/tidemark-project/tidemark/server/state"
 	"github.com/tidemark-project/tidemark/server/worker"
 )
+
+// statusListBytes bounds each of the three lists of a status.
+const statusListBytes = page.MaxBytes / 3
 
 var itemStates = map[queue.State]tidemarkv1.ItemState{
 	queue.Waiting:    tidemarkv1.ItemState_ITEM_STATE_WAITING,
@@ -27,6 +33,8 @@ type Queue struct {
 	Queue  *queue.Queue
 	State  *state.State
 	Status func() Status
+	// ScopedStatus returns the status for a token with tenants, given their part of the state and the queue.
+	ScopedStatus func(context.Context, *state.State, queue.Stats) Status
 }
 
 // Status is what GetStatus returns besides the numbers of the queue and the state.
@@ -42,20 +50,43 @@ type Status struct {
 	Components []*tidemarkv1.Component
 }
 
-// GetStatus implements the call.
-func (q *Queue) GetStatus(context.Context, *tidemarkv1.GetStatusRequest) (*tidemarkv1.GetStatusResponse, error) {
-	status, stats := q.Status(), q.Queue.Stats()
-	response := &tidemarkv1.GetStatusResponse{
-		Problems: status.Problems, Version: status.Version, Leader: status.Leader, StartTime: timestamppb.New(status.Start),
-		Services: int32(len(q.State.Names())), Watchers: int32(q.State.Watchers()), EvaluationsPerSecond: status.Rate,
-		Urgent: laneToAPI(stats.Urgent), Routine: laneToAPI(stats.Routine), Held: q.State.Held(),
-		Running: int32(stats.Running), BackingOff: int32(stats.BackingOff), Failed: int32(stats.Failed),
-		Warnings: status.Warnings, Components: status.Components,
+// GetStatus returns the problems of the server, and counts the services in the caller's scope.
+func (q *Queue) GetStatus(ctx context.Context, _ *tidemarkv1.GetStatusRequest) (*tidemarkv1.GetStatusResponse, error) {
+	response := &tidemarkv1.GetStatusResponse{}
+	var status Status
+	var stats queue.Stats
+	if tenants := scope.FromContext(ctx); tenants == nil {
+		status, stats = q.Status(), q.Queue.Stats()
+		response.Services, response.Watchers, response.Held = int32(len(q.State.Names())), int32(q.State.Watchers()), q.State.Held()
+	} else if q.ScopedStatus != nil {
+		subset := q.State.Subset(tenants.Contains)
+		stats = q.Queue.StatsOf(tenants.Contains)
+		status = q.ScopedStatus(ctx, subset, stats)
+		response.Services, response.Held = int32(len(subset.Names())), subset.Held()
+	} else {
+		return nil, fmt.Errorf("no access to the status: %w", scope.ErrDenied)
 	}
+	response.Problems, response.Warnings = page.FitLines(status.Problems, statusListBytes), page.FitLines(status.Warnings, statusListBytes)
+	response.Components = fitComponents(status.Components)
+	response.Version, response.Leader, response.StartTime = status.Version, status.Leader, timestamppb.New(status.Start)
+	response.Urgent, response.Routine, response.EvaluationsPerSecond = laneToAPI(stats.Urgent), laneToAPI(stats.Routine), status.Rate
+	response.Running, response.BackingOff, response.Failed = int32(stats.Running), int32(stats.BackingOff), int32(stats.Failed)
 	if !status.UsageTime.IsZero() {
 		response.UsageTime = timestamppb.New(status.UsageTime)
 	}
 	return response, nil
+}
+
+// fitComponents drops the texts of components before it drops components: sources read from the list which others are alive.
+func fitComponents(components []*tidemarkv1.Component) []*tidemarkv1.Component {
+	if len(page.Fit(components, statusListBytes)) == len(components) {
+		return components
+	}
+	brief := make([]*tidemarkv1.Component, len(components))
+	for i, c := range components {
+		brief[i] = &tidemarkv1.Component{Name: c.GetName(), Stopped: c.GetStopped(), ReportTime: c.GetReportTime()}
+	}
+	return page.Fit(brief, statusListBytes)
 }
 
 func laneToAPI(lane queue.Lane) *tidemarkv1.QueueLane {
@@ -66,11 +97,11 @@ func laneToAPI(lane queue.Lane) *tidemarkv1.QueueLane {
 	return converted
 }
 
-// ListQueueItems implements the call.
+// ListQueueItems returns the oldest items that match, and counts all of them.
 func (q *Queue) ListQueueItems(
-	_ context.Context, request *tidemarkv1.ListQueueItemsRequest,
+	ctx context.Context, request *tidemarkv1.ListQueueItemsRequest,
 ) (*tidemarkv1.ListQueueItemsResponse, error) {
-	filter, err := state.NewFilter(&tidemarkv1.Filter{Services: request.GetServices()})
+	filter, err := newFilter(ctx, &tidemarkv1.Filter{Services: request.GetServices()})
 	if err != nil {
 		return nil, err
 	}
@@ -85,7 +116,8 @@ func (q *Queue) ListQueueItems(
 			response.Items = append(response.Items, itemToAPI(item))
 		}
 	}
-	return response, nil
+	response.Items = page.Fit(response.GetItems(), page.MaxBytes)
+	return response, ctx.Err()
 }
 
 func itemToAPI(item queue.Item) *tidemarkv1.QueueItem {
@@ -96,7 +128,7 @@ func itemToAPI(item queue.Item) *tidemarkv1.QueueItem {
 		converted.EnqueueTime = timestamppb.New(item.Since)
 	}
 	if item.LastError != nil {
-		converted.LastError = item.LastError.Error()
+		converted.LastError = page.Shorten(item.LastError.Error(), maxErrorBytes)
 	}
 	return converted
 }

@@ -2,15 +2,15 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
-	"slices"
 	"sync/atomic"
 	"time"
 
-	"google.golang.org/grpc"
+	"buf.build/go/protovalidate"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
@@ -21,14 +21,18 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
 	"github.com/tidemark-project/tidemark/server/internal/ingest"
+	"github.com/tidemark-project/tidemark/server/internal/page"
+	"github.com/tidemark-project/tidemark/server/internal/scope"
 	"github.com/tidemark-project/tidemark/server/queue"
 	"github.com/tidemark-project/tidemark/server/state"
 	"github.com/tidemark-project/tidemark/server/worker"
 )
 
 const (
-	maxPageSize     = 1000
-	evaluateTimeout = 30 * time.Second
+	maxPageSize        = 1000
+	evaluateTimeout    = 30 * time.Second
+	outageInterval     = 250 * time.Millisecond // how soon Evaluate notices an outage
+	maxBatchErrorBytes = 1 << 20                // the error messages of a batch together
 )
 
 var triggers = map[tidemarkv1.Trigger]queue.Trigger{
@@ -51,12 +55,17 @@ type Recommendations struct {
 	Log       *slog.Logger
 	LastSweep atomic.Int64 // when somebody last asked for a regular evaluation, in seconds since 1970
 
-	// SaveReport, if set, stores the sizes that agents report in place of SaveSizes.
+	// SaveReport, if set, stores the sizes that agents report in place of SaveSizes. An amount of 0 is unchanged.
 	SaveReport func(context.Context, clickhouse.Service, tidemarkv1.ScalingOutcome) error
+
+	watchers watchers
 }
 
-// Enqueue implements the call.
+// Enqueue queues an evaluation. It returns NotFound for unknown services.
 func (r *Recommendations) Enqueue(ctx context.Context, request *tidemarkv1.EnqueueRequest) (*tidemarkv1.EnqueueResponse, error) {
+	if err := scope.FromContext(ctx).Check(request.GetService()); err != nil {
+		return nil, err
+	}
 	if err := r.Worker.Find(ctx, request.GetService()); err != nil {
 		return nil, err
 	}
@@ -64,25 +73,33 @@ func (r *Recommendations) Enqueue(ctx context.Context, request *tidemarkv1.Enque
 	return &tidemarkv1.EnqueueResponse{Outcome: outcome}, err
 }
 
-// BatchEnqueue implements the call.
+// BatchEnqueue queues many evaluations. An item that is invalid, unknown or outside the caller's scope fails alone.
 func (r *Recommendations) BatchEnqueue(
 	ctx context.Context, request *tidemarkv1.BatchEnqueueRequest,
 ) (*tidemarkv1.BatchEnqueueResponse, error) {
-	services := make([]string, 0, len(request.GetRequests()))
-	for _, one := range request.GetRequests() {
-		services = append(services, one.GetService())
+	refusals := make([]error, len(request.GetRequests()))
+	var services []string
+	for i, one := range request.GetRequests() {
+		refusals[i] = cmp.Or(protovalidate.Validate(one), scope.FromContext(ctx).Check(one.GetService()))
+		if refusals[i] == nil {
+			services = append(services, one.GetService())
+		}
 	}
 	if err := r.Worker.Find(ctx, services...); err != nil && !errors.Is(err, state.ErrNotFound) {
 		return nil, err
 	}
 	response := &tidemarkv1.BatchEnqueueResponse{}
-	for _, one := range request.GetRequests() {
-		result := &tidemarkv1.EnqueueResult{}
-		outcome, err := r.enqueue(one)
+	for i, one := range request.GetRequests() {
+		var outcome tidemarkv1.EnqueueOutcome
+		err := refusals[i]
+		if err == nil {
+			outcome, err = r.enqueue(one)
+		}
+		result := &tidemarkv1.EnqueueResult{Result: &tidemarkv1.EnqueueResult_Outcome{Outcome: outcome}}
 		if err != nil {
-			result.Result = &tidemarkv1.EnqueueResult_Error{Error: status.Convert(toStatus(ctx, err, r.Log)).Proto()}
-		} else {
-			result.Result = &tidemarkv1.EnqueueResult_Outcome{Outcome: outcome}
+			failure := status.Convert(toStatus(ctx, err, r.Log)).Proto()
+			failure.Message = page.Shorten(failure.GetMessage(), maxBatchErrorBytes/len(refusals))
+			result.Result = &tidemarkv1.EnqueueResult_Error{Error: failure}
 		}
 		response.Results = append(response.Results, result)
 	}
@@ -111,19 +128,18 @@ func (r *Recommendations) request(service string, trigger tidemarkv1.Trigger) (e
 	return r.Queue.Enqueue(service, triggers[trigger])
 }
 
-// Evaluate implements the call.
+// Evaluate queues an evaluation and waits for it, or computes a preview.
 func (r *Recommendations) Evaluate(ctx context.Context, request *tidemarkv1.EvaluateRequest) (*tidemarkv1.EvaluateResponse, error) {
 	service := request.GetService()
-	if request.GetPreview() {
-		recommendation, steps, err := r.Worker.Preview(ctx, service)
-		if err != nil {
-			return nil, err
-		}
-		r.showBrake(recommendation)
-		return &tidemarkv1.EvaluateResponse{Recommendation: recommendation, Steps: steps}, nil
+	if err := scope.FromContext(ctx).Check(service); err != nil {
+		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, evaluateTimeout)
 	defer cancel()
+	if request.GetPreview() {
+		recommendation, steps, err := r.Worker.Preview(ctx, service)
+		return &tidemarkv1.EvaluateResponse{Recommendation: recommendation, Steps: steps}, err
+	}
 	if err := r.Worker.Find(ctx, service); err != nil {
 		return nil, err
 	}
@@ -131,59 +147,87 @@ func (r *Recommendations) Evaluate(ctx context.Context, request *tidemarkv1.Eval
 	if err != nil {
 		return nil, err
 	}
-	select {
-	case <-evaluation.Done():
-	case <-ctx.Done():
-		if outage := r.Worker.Outage(); outage != nil {
-			return nil, outage
-		}
-		return nil, ctx.Err()
+	if err := r.await(ctx, evaluation); err != nil {
+		return nil, err
 	}
 	if err := evaluation.Err(); errors.Is(err, queue.ErrShutDown) {
 		return nil, err
 	} else if err != nil {
 		return nil, Error(codes.FailedPrecondition, tidemarkv1.ErrorReason_ERROR_REASON_EVALUATION_FAILED,
-			"the evaluation of "+service+" failed and will be tried again: "+err.Error())
+			"the evaluation of "+service+" failed and will be retried: "+err.Error())
 	}
 	recommendation, err := r.State.Get(service)
 	return &tidemarkv1.EvaluateResponse{Recommendation: recommendation}, err
 }
 
-// showBrake adds to a preview that the brake holds the latest answer back. A preview cannot ask the brake, which would count it.
-func (r *Recommendations) showBrake(preview *tidemarkv1.Recommendation) {
-	latest, err := r.State.Get(preview.GetService())
-	if err != nil || preview.GetState() == tidemarkv1.RecommendationState_RECOMMENDATION_STATE_HELD {
-		return
-	}
-	reasons := latest.GetReasons()
-	if len(reasons) > 0 && reasons[0].GetCode() == "BRAKE" && proto.Equal(latest.GetRecommended(), preview.GetRecommended()) {
-		preview.State, preview.Target, preview.TargetLimits = latest.GetState(), latest.GetTarget(), latest.GetTargetLimits()
-		preview.Reasons = slices.Insert(preview.Reasons, 0, reasons[0])
+// await waits for an evaluation, but not for the end of an outage. The evaluation stays queued.
+func (r *Recommendations) await(ctx context.Context, evaluation *queue.Evaluation) error {
+	ticker := time.NewTicker(outageInterval)
+	defer ticker.Stop()
+	for {
+		select {
+		case <-evaluation.Done():
+			return nil
+		case <-ctx.Done():
+			return cmp.Or(r.Worker.Outage(), ctx.Err())
+		case <-ticker.C:
+			if outage := r.Worker.Outage(); outage != nil {
+				return outage
+			}
+		}
 	}
 }
 
-// GetRecommendation implements the call.
+// GetRecommendation returns the latest recommendation of a service.
 func (r *Recommendations) GetRecommendation(
-	_ context.Context, request *tidemarkv1.GetRecommendationRequest,
+	ctx context.Context, request *tidemarkv1.GetRecommendationRequest,
 ) (*tidemarkv1.GetRecommendationResponse, error) {
+	if err := scope.FromContext(ctx).Check(request.GetService()); err != nil {
+		return nil, err
+	}
 	recommendation, err := r.State.Get(request.GetService())
 	return &tidemarkv1.GetRecommendationResponse{Recommendation: recommendation}, err
 }
 
-// ListRecommendations implements the call. The token of a page is the last service on the page before.
+// ListRecommendations returns a page of recommendations. The token of a page is the last service on the page before.
 func (r *Recommendations) ListRecommendations(
-	_ context.Context, request *tidemarkv1.ListRecommendationsRequest,
+	ctx context.Context, request *tidemarkv1.ListRecommendationsRequest,
 ) (*tidemarkv1.ListRecommendationsResponse, error) {
-	filter, err := state.NewFilter(request.GetFilter())
+	filter, err := newFilter(ctx, request.GetFilter())
 	if err != nil {
 		return nil, err
 	}
-	page, more := r.State.List(filter, request.GetPageToken(), pageSize(request.GetPageSize()))
-	response := &tidemarkv1.ListRecommendationsResponse{Recommendations: page}
-	if more {
-		response.NextPageToken = page[len(page)-1].GetService()
+	const step = 100 // with many labels, a page is full long before its page size
+	response := &tidemarkv1.ListRecommendationsResponse{NextPageToken: request.GetPageToken()}
+	places, room := pageSize(request.GetPageSize()), page.MaxBytes
+	for ; places > 0; places -= step {
+		listed, more := r.State.List(filter, response.GetNextPageToken(), min(places, step))
+		for _, recommendation := range listed {
+			room -= proto.Size(recommendation)
+			if room < 0 && len(response.GetRecommendations()) > 0 {
+				return response, ctx.Err()
+			}
+			response.Recommendations = append(response.Recommendations, recommendation)
+			response.NextPageToken = recommendation.GetService()
+		}
+		if !more {
+			response.NextPageToken = ""
+			break
+		}
 	}
-	return response, nil
+	return response, ctx.Err()
+}
+
+// newFilter returns a filter within the caller's scope. Once the context has ended it matches nothing, which cuts a search
+// short: check ctx.Err before returning the result.
+func newFilter(ctx context.Context, requested *tidemarkv1.Filter) (*state.Filter, error) {
+	filter, err := state.NewFilter(requested)
+	if err != nil {
+		return nil, err
+	}
+	tenants := scope.FromContext(ctx)
+	filter.Restrict(func(service string) bool { return ctx.Err() == nil && tenants.Contains(service) })
+	return filter, nil
 }
 
 func pageSize(asked int32) int {
@@ -193,22 +237,14 @@ func pageSize(asked int32) int {
 	return int(min(asked, maxPageSize))
 }
 
-// WatchRecommendations implements the call.
-func (r *Recommendations) WatchRecommendations(
-	request *tidemarkv1.WatchRecommendationsRequest, stream grpc.ServerStreamingServer[tidemarkv1.WatchRecommendationsResponse],
-) error {
-	filter, err := state.NewFilter(request.GetFilter())
-	if err != nil {
-		return err
-	}
-	return r.State.Watch(stream.Context(), filter, request.GetResumeToken(), stream.Send)
-}
-
-// ReportScaling implements the call. A size that was applied is also a row of service_allocations, as if the platform had
+// ReportScaling records what an agent did. A size that was applied is also a row of service_allocations, as if the platform had
 // reported it.
 func (r *Recommendations) ReportScaling(
 	ctx context.Context, request *tidemarkv1.ReportScalingRequest,
 ) (*tidemarkv1.ReportScalingResponse, error) {
+	if err := scope.FromContext(ctx).Check(request.GetService()); err != nil {
+		return nil, err
+	}
 	if err := ingest.CheckSize(request.GetSize(), request.GetLimits()); err != nil {
 		return nil, FieldError("size", err.Error())
 	}
@@ -232,41 +268,52 @@ func (r *Recommendations) ReportScaling(
 	return &tidemarkv1.ReportScalingResponse{}, err
 }
 
+// saveSize stores what a report changes. The rest comes from the stored row, which may be newer than the recommendation.
 func (r *Recommendations) saveSize(
 	ctx context.Context, request *tidemarkv1.ReportScalingRequest, recommendation *tidemarkv1.Recommendation,
 ) error {
-	applied := worker.SizeFromAPI(request.GetSize())
+	had, applied := apiconv.SizeFromAPI(recommendation.GetCurrent()), apiconv.SizeFromAPI(request.GetSize())
 	if request.GetSize() == nil && request.GetRevision() == recommendation.GetRevision() {
-		applied = worker.SizeFromAPI(recommendation.GetTarget())
-	}
-	had := worker.SizeFromAPI(recommendation.GetCurrent())
-	for _, resource := range size.Resources {
-		if applied.Get(resource) == 0 { // the agent does not know it
-			applied.Set(resource, had.Get(resource))
+		target := apiconv.SizeFromAPI(recommendation.GetTarget())
+		for _, resource := range size.Resources {
+			if target.Get(resource) != had.Get(resource) {
+				applied.Set(resource, target.Get(resource))
+			}
 		}
 	}
-	if applied == had && (request.GetLimits() == nil || proto.Equal(request.GetLimits(), recommendation.GetCurrentLimits())) {
+	if ingest.FillSize(applied, had) == had && (request.GetLimits() == nil || proto.Equal(request.GetLimits(), recommendation.GetCurrentLimits())) {
 		return nil
 	}
-	reported := clickhouse.Service{
-		Name: request.GetService(), Size: applied, Limits: apiconv.LimitsFromAPI(request.GetLimits()), Labels: recommendation.GetLabels(),
-	}
+	reported := clickhouse.Service{Name: request.GetService(), Size: applied, Limits: apiconv.LimitsFromAPI(request.GetLimits())}
 	if r.SaveReport != nil {
 		return r.SaveReport(ctx, reported, request.GetOutcome())
 	}
+	histories, err := r.Worker.Read(ctx, []string{reported.Name}, time.Now())
+	stored := histories[reported.Name]
+	if err != nil || stored == nil || stored.Current.Replicas == 0 {
+		return err
+	}
+	reported.Size, reported.Labels = ingest.FillSize(applied, stored.Current), stored.Labels
 	return r.SaveSizes(ctx, []clickhouse.Service{reported})
 }
 
-// DeleteService implements the call. The service is marked as gone in service_allocations, so that it stays away.
+// DeleteService removes a service. It is marked as gone in service_allocations, so that it stays away.
 func (r *Recommendations) DeleteService(
 	ctx context.Context, request *tidemarkv1.DeleteServiceRequest,
 ) (*tidemarkv1.DeleteServiceResponse, error) {
 	service := request.GetService()
-	recommendation, err := r.State.Get(service)
-	if err != nil {
+	if err := scope.FromContext(ctx).Check(service); err != nil {
 		return nil, err
 	}
-	if err := r.SaveSizes(ctx, []clickhouse.Service{{Name: service, Labels: recommendation.GetLabels()}}); err != nil {
+	if _, err := r.State.Get(service); err != nil {
+		return nil, err
+	}
+	deleted := clickhouse.Service{Name: service}
+	// A service whose data cannot be read can still be deleted.
+	if histories, _ := r.Worker.Read(ctx, []string{service}, time.Now()); histories[service] != nil {
+		deleted.Labels = histories[service].Labels
+	}
+	if err := r.SaveSizes(ctx, []clickhouse.Service{deleted}); err != nil {
 		return nil, err
 	}
 	r.Queue.Forget(service)

@@ -1,20 +1,27 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
 	"sync"
 	"time"
 
+	"google.golang.org/grpc/codes"
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/server/internal/page"
+	"github.com/tidemark-project/tidemark/server/internal/scope"
 )
 
 const (
-	lostAfter     = time.Minute // how long the source of a run may be silent
-	maxClockError = time.Minute // how early a slot may be claimed
+	lostAfter         = time.Minute // how long the source of a run may be silent
+	maxClockError     = time.Minute // how early a slot may be claimed
+	schedulesPerQuery = 200         // the longest names fit into ClickHouse's max_query_size
 )
 
 // Runs implements RunService. All it knows is in the table.
@@ -22,7 +29,10 @@ type Runs struct {
 	tidemarkv1.UnsafeRunServiceServer
 
 	Table RunTable
-	mu    sync.Mutex // one report after the other, so that a slot has one owner
+	// Lease, if set, says whether this server is sure to be the only leader. Otherwise it gives out no slots.
+	Lease interface{ Held() bool }
+
+	mu sync.Mutex // one report after the other, so that a slot has one owner
 }
 
 // RunTable is where runs are recorded.
@@ -31,12 +41,28 @@ type RunTable interface {
 	SaveRuns(ctx context.Context, runs []*tidemarkv1.Run) error
 }
 
-// ListRuns implements the call.
+// scheduleLister is an optional method of a RunTable. Without it, a token with tenants finds its runs only among the newest of all.
+type scheduleLister interface {
+	Schedules(ctx context.Context) ([]string, error)
+}
+
+var _ scheduleLister = (*clickhouse.DB)(nil)
+
+// ListRuns returns the runs in the caller's scope: those under way, then the newest.
 func (r *Runs) ListRuns(ctx context.Context, request *tidemarkv1.ListRunsRequest) (*tidemarkv1.ListRunsResponse, error) {
-	runs, err := r.Table.Runs(ctx, request.GetSchedules(), maxPageSize)
-	for _, run := range runs {
+	tenants := scope.FromContext(ctx)
+	stored, err := r.read(ctx, tenants, request.GetSchedules())
+	if err != nil {
+		return nil, err
+	}
+	var runs []*tidemarkv1.Run
+	for _, run := range stored {
 		if isLost(run) {
 			run.State = tidemarkv1.RunState_RUN_STATE_LOST
+		}
+		if name, ok := tenants.Reveal(run.GetSchedule()); ok {
+			run.Schedule = name
+			runs = append(runs, run)
 		}
 	}
 	slices.SortStableFunc(runs, func(a, b *tidemarkv1.Run) int { // the table does not know which ones are lost
@@ -49,7 +75,38 @@ func (r *Runs) ListRuns(ctx context.Context, request *tidemarkv1.ListRunsRequest
 			return b.GetSlotTime().AsTime().Compare(a.GetSlotTime().AsTime())
 		}
 	})
-	return &tidemarkv1.ListRunsResponse{Runs: runs[:min(len(runs), pageSize(request.GetPageSize()))]}, err
+	runs = runs[:min(len(runs), pageSize(request.GetPageSize()))]
+	return &tidemarkv1.ListRunsResponse{Runs: page.Fit(runs, page.MaxBytes)}, nil
+}
+
+// read returns at least the newest runs of the named schedules, or of all that the caller may see.
+func (r *Runs) read(ctx context.Context, tenants *scope.Scope, requested []string) (runs []*tidemarkv1.Run, err error) {
+	names := slices.Clone(requested)
+	for _, name := range requested {
+		names = append(names, tenants.Qualify(name))
+	}
+	if len(requested) == 0 {
+		lister, ok := r.Table.(scheduleLister)
+		if tenants == nil || !ok {
+			return r.Table.Runs(ctx, nil, maxPageSize)
+		}
+		if names, err = lister.Schedules(ctx); err != nil {
+			return nil, err
+		}
+	}
+	names = slices.DeleteFunc(names, func(name string) bool {
+		_, visible := tenants.Reveal(name)
+		return !visible
+	})
+	slices.Sort(names)
+	for chunk := range slices.Chunk(slices.Compact(names), schedulesPerQuery) {
+		found, err := r.Table.Runs(ctx, chunk, maxPageSize)
+		if err != nil {
+			return nil, err
+		}
+		runs = append(runs, found...)
+	}
+	return runs, nil
 }
 
 func isRunning(run *tidemarkv1.Run) bool {
@@ -60,17 +117,27 @@ func isLost(run *tidemarkv1.Run) bool {
 	return isRunning(run) && time.Since(run.GetReportTime().AsTime()) > lostAfter
 }
 
-// ReportRun implements the call.
+// ReportRun claims a slot, or records the progress of its run.
 func (r *Runs) ReportRun(ctx context.Context, request *tidemarkv1.ReportRunRequest) (*tidemarkv1.ReportRunResponse, error) {
 	report := request.GetRun()
-	if early := time.Until(report.GetSlotTime().AsTime()); early > maxClockError { // nobody could claim earlier slots any more
-		return nil, FieldError("run.slot_time", fmt.Sprintf("is %s in the future: correct the clock of the source", early.Round(time.Second)))
+	tenants, name := scope.FromContext(ctx), report.GetSchedule()
+	err := cmp.Or(
+		checkSlotTime("run.slot_time", report.GetSlotTime()), checkSlotTime("run.last_slot_time", report.GetLastSlotTime()), tenants.CheckName(name),
+	)
+	if err != nil {
+		return nil, err
 	}
+	report.Schedule = tenants.Qualify(name)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	known, err := r.Table.Runs(ctx, []string{report.GetSchedule()}, maxPageSize)
 	if err != nil {
 		return nil, err
+	}
+	isClaim := !slices.ContainsFunc(known, func(run *tidemarkv1.Run) bool { return sameRun(run, report) })
+	if isClaim && r.Lease != nil && !r.Lease.Held() {
+		return nil, Error(codes.Unavailable, tidemarkv1.ErrorReason_ERROR_REASON_NOT_READY,
+			"no run can start until the leader has renewed its Lease; try again")
 	}
 	answer, changed := applyReport(known, request)
 	for _, run := range changed {
@@ -82,7 +149,23 @@ func (r *Runs) ReportRun(ctx context.Context, request *tidemarkv1.ReportRunReque
 	if len(changed) > 0 {
 		err = r.Table.SaveRuns(ctx, changed)
 	}
+	if answer != nil {
+		answer = proto.CloneOf(answer) // the table may keep it
+		answer.Schedule = name
+	}
 	return &tidemarkv1.ReportRunResponse{Run: answer}, err
+}
+
+func sameRun(a, b *tidemarkv1.Run) bool {
+	return a.GetSource() == b.GetSource() && a.GetSlotTime().AsTime().Equal(b.GetSlotTime().AsTime())
+}
+
+// checkSlotTime refuses a slot in the future, after which nobody could claim earlier ones.
+func checkSlotTime(field string, slot *timestamppb.Timestamp) error {
+	if early := time.Until(slot.AsTime()); early > maxClockError {
+		return FieldError(field, fmt.Sprintf("is %s in the future: correct the clock of the source", early.Round(time.Second)))
+	}
+	return nil
 }
 
 // applyReport returns the answer to a report, and the runs that it changes.
@@ -90,7 +173,7 @@ func applyReport(known []*tidemarkv1.Run, request *tidemarkv1.ReportRunRequest) 
 	report := request.GetRun()
 	var newest *tidemarkv1.Run // nil before the first one: all that it is asked for is empty then
 	for _, run := range known {
-		if run.GetSource() == report.GetSource() && run.GetSlotTime().AsTime().Equal(report.GetSlotTime().AsTime()) {
+		if sameRun(run, report) {
 			return updateRun(run, report)
 		}
 		if newest == nil || run.GetSlotTime().AsTime().After(newest.GetSlotTime().AsTime()) {

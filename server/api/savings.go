@@ -13,7 +13,6 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
-	"github.com/tidemark-project/tidemark/server/state"
 	"github.com/tidemark-project/tidemark/server/worker"
 )
 
@@ -25,11 +24,11 @@ type History interface {
 	PastRecommendations(ctx context.Context, services []string, since time.Time) (map[string][]clickhouse.Past, error)
 }
 
-// GetSavings implements the call.
+// GetSavings compares current sizes with peak usage and recommendations.
 func (r *Recommendations) GetSavings(
 	ctx context.Context, request *tidemarkv1.GetSavingsRequest,
 ) (*tidemarkv1.GetSavingsResponse, error) {
-	filter, err := state.NewFilter(request.GetFilter())
+	filter, err := newFilter(ctx, request.GetFilter())
 	if err != nil {
 		return nil, err
 	}
@@ -41,6 +40,9 @@ func (r *Recommendations) GetSavings(
 	since := now.Add(-period)
 
 	recommendations, _ := r.State.List(filter, "", math.MaxInt)
+	if err := ctx.Err(); err != nil {
+		return nil, err
+	}
 	response := &tidemarkv1.GetSavingsResponse{Total: newTotal(len(recommendations))}
 	if len(recommendations) == 0 {
 		return response, nil
@@ -187,7 +189,14 @@ func addTo(total *tidemarkv1.TotalSavings, s *tidemarkv1.ServiceSavings) {
 	add(total.GetPast().GetSaved(), 1, s.GetPast().GetSaved())
 	add(total.GetPast().GetAdded(), 1, s.GetPast().GetAdded())
 	total.Past.Changes += s.GetPast().GetChanges()
-	total.Past.Delay = durationpb.New(total.GetPast().GetDelay().AsDuration() + s.GetPast().GetDelay().AsDuration())
+	total.Past.Delay = addDurations(total.GetPast().GetDelay(), s.GetPast().GetDelay())
+}
+
+// addDurations avoids time.Duration, which overflows at 292 years: 26 hours for each of 100,000 services.
+func addDurations(a, b *durationpb.Duration) *durationpb.Duration {
+	const maxSeconds = 315_576_000_000 // of a valid Duration: 10,000 years
+	nanos := a.GetNanos() + b.GetNanos()
+	return &durationpb.Duration{Seconds: min(a.GetSeconds()+b.GetSeconds()+int64(nanos/1e9), maxSeconds), Nanos: nanos % 1e9}
 }
 
 func add(to *tidemarkv1.Resources, factor float64, amount *tidemarkv1.Resources) {

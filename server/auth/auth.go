@@ -2,23 +2,23 @@
 package auth
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
-	"encoding/hex"
 	"fmt"
 	"log/slog"
-	"os"
 	"slices"
 	"strings"
-	"sync/atomic"
 
 	"github.com/grpc-ecosystem/go-grpc-middleware/v2/interceptors/auth"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/server/api"
+	"github.com/tidemark-project/tidemark/server/internal/scope"
 )
 
 // Role says what a caller may do.
@@ -26,7 +26,7 @@ type Role string
 
 // The roles.
 const (
-	Viewer   Role = "viewer"   // may read
+	Viewer   Role = "viewer"   // may read, and evaluate a service
 	Source   Role = "source"   // may read, write samples and sizes, and ask for evaluations
 	Agent    Role = "agent"    // may read, and report what it did
 	Operator Role = "operator" // may call everything
@@ -35,29 +35,42 @@ const (
 // Roles lists all roles.
 var Roles = []Role{Viewer, Source, Agent, Operator}
 
+// right says who may call a method.
+type right struct {
+	roles  []Role
+	scopes scopes
+}
+
+type scopes int
+
+const (
+	unscopedOnly scopes = iota // tokens with tenants are refused
+	anyScope                   // the handler applies scope.FromContext, or has no data of tenants
+)
+
 // rights lists who may call what. A method that is missing may be called by nobody. Health needs no token.
-var rights = map[string][]Role{
-	tidemarkv1.RecommendationService_Enqueue_FullMethodName:              {Source, Operator},
-	tidemarkv1.RecommendationService_BatchEnqueue_FullMethodName:         {Source, Operator},
-	tidemarkv1.RecommendationService_Evaluate_FullMethodName:             Roles, // it comes to the same answer for everybody
-	tidemarkv1.RecommendationService_GetRecommendation_FullMethodName:    Roles,
-	tidemarkv1.RecommendationService_ListRecommendations_FullMethodName:  Roles,
-	tidemarkv1.RecommendationService_WatchRecommendations_FullMethodName: Roles,
-	tidemarkv1.RecommendationService_GetSavings_FullMethodName:           Roles,
-	tidemarkv1.RecommendationService_ReportScaling_FullMethodName:        {Agent, Operator},
-	tidemarkv1.RecommendationService_DeleteService_FullMethodName:        {Operator},
-	tidemarkv1.QueueService_GetStatus_FullMethodName:                     Roles,
-	tidemarkv1.QueueService_ListQueueItems_FullMethodName:                Roles,
-	tidemarkv1.RunService_ReportRun_FullMethodName:                       {Source, Operator},
-	tidemarkv1.RunService_ListRuns_FullMethodName:                        Roles,
-	tidemarkv1.IngestService_WriteSamples_FullMethodName:                 {Source, Operator},
-	tidemarkv1.IngestService_WriteUsage_FullMethodName:                   {Source, Operator},
-	tidemarkv1.IngestService_WriteSizes_FullMethodName:                   {Source, Operator},
-	tidemarkv1.IngestService_ListSizes_FullMethodName:                    Roles,
-	tidemarkv1.IngestService_ReportComponent_FullMethodName:              {Source, Agent, Operator},
-	tidemarkv1.PolicyService_GetPolicy_FullMethodName:                    Roles,
-	"/grpc.reflection.v1.ServerReflection/ServerReflectionInfo":          Roles,
-	"/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo":     Roles,
+var rights = map[string]right{
+	tidemarkv1.RecommendationService_Enqueue_FullMethodName:              {[]Role{Source, Operator}, anyScope},
+	tidemarkv1.RecommendationService_BatchEnqueue_FullMethodName:         {[]Role{Source, Operator}, anyScope},
+	tidemarkv1.RecommendationService_Evaluate_FullMethodName:             {Roles, anyScope}, // the result does not depend on the caller
+	tidemarkv1.RecommendationService_GetRecommendation_FullMethodName:    {Roles, anyScope},
+	tidemarkv1.RecommendationService_ListRecommendations_FullMethodName:  {Roles, anyScope},
+	tidemarkv1.RecommendationService_WatchRecommendations_FullMethodName: {Roles, anyScope},
+	tidemarkv1.RecommendationService_GetSavings_FullMethodName:           {Roles, anyScope},
+	tidemarkv1.RecommendationService_ReportScaling_FullMethodName:        {[]Role{Agent, Operator}, anyScope},
+	tidemarkv1.RecommendationService_DeleteService_FullMethodName:        {[]Role{Operator}, anyScope},
+	tidemarkv1.QueueService_GetStatus_FullMethodName:                     {Roles, anyScope},
+	tidemarkv1.QueueService_ListQueueItems_FullMethodName:                {Roles, anyScope},
+	tidemarkv1.RunService_ReportRun_FullMethodName:                       {[]Role{Source, Operator}, anyScope},
+	tidemarkv1.RunService_ListRuns_FullMethodName:                        {Roles, anyScope},
+	tidemarkv1.IngestService_WriteSamples_FullMethodName:                 {[]Role{Source, Operator}, anyScope},
+	tidemarkv1.IngestService_WriteUsage_FullMethodName:                   {[]Role{Source, Operator}, anyScope},
+	tidemarkv1.IngestService_WriteSizes_FullMethodName:                   {[]Role{Source, Operator}, anyScope},
+	tidemarkv1.IngestService_ListSizes_FullMethodName:                    {Roles, anyScope},
+	tidemarkv1.IngestService_ReportComponent_FullMethodName:              {[]Role{Source, Agent, Operator}, anyScope},
+	tidemarkv1.PolicyService_GetPolicy_FullMethodName:                    {Roles, unscopedOnly},
+	"/grpc.reflection.v1.ServerReflection/ServerReflectionInfo":          {Roles, anyScope},
+	"/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo":     {Roles, anyScope},
 }
 
 const healthPrefix = "/grpc.health.v1.Health/"
@@ -68,52 +81,13 @@ var changes = []string{
 	tidemarkv1.RecommendationService_DeleteService_FullMethodName,
 }
 
-// Callers holds those who may call, by the hashes of their tokens.
-type Callers struct {
-	path    string
-	callers atomic.Pointer[map[[sha256.Size]byte]caller]
-}
+// scopeHeader records the scope with which a call began. It is forwarded to the leader, and can only make a call fail.
+const scopeHeader = "tidemark-scope"
 
 type caller struct {
-	name string
-	role Role
-}
-
-// Load reads a file of callers. Each line has a name, a role and the SHA-256 of a token in hexadecimal.
-func Load(path string) (*Callers, error) {
-	c := &Callers{path: path}
-	return c, c.Reload()
-}
-
-// Reload reads the file again. If it has an error, the callers stay as they were.
-func (c *Callers) Reload() error {
-	data, err := os.ReadFile(c.path)
-	if err != nil {
-		return fmt.Errorf("--tokens: %w", err)
-	}
-	callers := map[[sha256.Size]byte]caller{}
-	for i, line := range strings.Split(string(data), "\n") {
-		fields := strings.Fields(line)
-		if len(fields) == 0 || strings.HasPrefix(line, "#") {
-			continue
-		}
-		if len(fields) != 3 {
-			return fmt.Errorf("%s:%d: write a name, a role and the hash of a token, as `tidemark token` prints them", c.path, i+1)
-		}
-		if !slices.Contains(Roles, Role(fields[1])) {
-			return fmt.Errorf("%s:%d: there is no role %q: write one of %q", c.path, i+1, fields[1], Roles)
-		}
-		hash, err := hex.DecodeString(fields[2])
-		if err != nil || len(hash) != sha256.Size {
-			return fmt.Errorf("%s:%d: %q is no SHA-256 in hexadecimal: `tidemark token` prints one", c.path, i+1, fields[2])
-		}
-		callers[[sha256.Size]byte(hash)] = caller{fields[0], Role(fields[1])}
-	}
-	if len(callers) == 0 {
-		return fmt.Errorf("%s: names nobody who may call", c.path)
-	}
-	c.callers.Store(&callers)
-	return nil
+	name  string
+	role  Role
+	scope *scope.Scope
 }
 
 type callerKey struct{}
@@ -132,37 +106,67 @@ func (c *Callers) Authorize(ctx context.Context) (context.Context, error) {
 	who, known := (*c.callers.Load())[sha256.Sum256([]byte(token))]
 	if !known {
 		return nil, api.Error(codes.Unauthenticated, tidemarkv1.ErrorReason_ERROR_REASON_UNAUTHENTICATED,
-			"the token is not known")
+			"unknown token: it has no valid line in the server's --tokens file")
 	}
 	return who.authorize(ctx)
 }
 
 // As returns an auth.AuthFunc that gives a role to every call, without a token.
-func As(name string, role Role) auth.AuthFunc { return caller{name, role}.authorize }
+func As(name string, role Role) auth.AuthFunc { return caller{name: name, role: role}.authorize }
 
-func (who caller) authorize(ctx context.Context) (context.Context, error) {
+func (c caller) authorize(ctx context.Context) (context.Context, error) {
 	method, _ := grpc.Method(ctx)
-	if !slices.Contains(rights[method], who.role) && !strings.HasPrefix(method, healthPrefix) {
+	switch right := rights[method]; {
+	case strings.HasPrefix(method, healthPrefix):
+		return ctx, nil
+	case !slices.Contains(right.roles, c.role):
 		return nil, api.Error(codes.PermissionDenied, tidemarkv1.ErrorReason_ERROR_REASON_PERMISSION_DENIED,
-			fmt.Sprintf("%s has the role %s, which may not call %s", who.name, who.role, method))
+			fmt.Sprintf("%s has the role %s, which may not call %s", c.name, c.role, method))
+	case c.scope != nil && right.scopes != anyScope:
+		return nil, api.Error(codes.PermissionDenied, tidemarkv1.ErrorReason_ERROR_REASON_PERMISSION_DENIED,
+			fmt.Sprintf("%s is scoped to tenants, and %s needs a token for all tenants", c.name, method))
 	}
-	return context.WithValue(ctx, callerKey{}, who.name), nil
+	ctx, err := pinScope(ctx, c.scope)
+	if err != nil {
+		return nil, err
+	}
+	return context.WithValue(scope.NewContext(ctx, c.scope), callerKey{}, c.name), nil
+}
+
+// pinScope fails a call that began with another scope: before the tokens were reloaded, or on the server that forwarded it.
+func pinScope(ctx context.Context, current *scope.Scope) (context.Context, error) {
+	id := cmp.Or(current.ID(), "all")
+	pinned := metadata.ValueFromIncomingContext(ctx, scopeHeader)
+	if len(pinned) == 0 {
+		header, _ := metadata.FromIncomingContext(ctx)
+		return metadata.NewIncomingContext(ctx, metadata.Join(header, metadata.Pairs(scopeHeader, id))), nil
+	}
+	if pinned[0] != id {
+		return nil, api.Error(codes.Unavailable, tidemarkv1.ErrorReason_ERROR_REASON_NOT_READY,
+			"the token's tenants have changed, or differ between the servers' --tokens files; try again")
+	}
+	return ctx, nil
 }
 
 // CheckStreams is the interceptor that asks whether a stream is allowed, and again before each message: it may outlive its token.
 func CheckStreams(authorize auth.AuthFunc) grpc.StreamServerInterceptor {
 	return func(server any, stream grpc.ServerStream, _ *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
-		if _, err := authorize(stream.Context()); err != nil {
+		ctx, err := authorize(stream.Context())
+		if err != nil {
 			return err
 		}
-		return handler(server, &checkedStream{stream, authorize})
+		return handler(server, &checkedStream{stream, ctx, authorize})
 	}
 }
 
 type checkedStream struct {
 	grpc.ServerStream
+	ctx       context.Context
 	authorize auth.AuthFunc
 }
+
+// Context implements grpc.ServerStream.
+func (s *checkedStream) Context() context.Context { return s.ctx }
 
 // SendMsg implements grpc.ServerStream.
 func (s *checkedStream) SendMsg(message any) error {
@@ -182,7 +186,7 @@ func LogChanges(log *slog.Logger) grpc.UnaryServerInterceptor {
 			if named, ok := request.(interface{ GetService() string }); ok {
 				service = named.GetService()
 			}
-			log.Info("a call changed something", "method", info.FullMethod, "caller", name, "service", service, "code", status.Code(err))
+			log.Info("write request", "method", info.FullMethod, "caller", name, "service", service, "code", status.Code(err))
 		}
 		return response, err
 	}

@@ -13,6 +13,8 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
+	"github.com/tidemark-project/tidemark/server/internal/page"
+	"github.com/tidemark-project/tidemark/server/internal/scope"
 )
 
 const (
@@ -21,11 +23,13 @@ const (
 	maxSlotAge       = 600 * 24 * time.Hour // one insert may fill 100 weekly partitions
 )
 
-// split returns the items that pass a check, and a rejection for each of the others.
-func split[T any](items []T, check func(T) error) (valid []T, rejections []*tidemarkv1.Rejection) {
+// split returns the items that pass a check and are in the scope, and a rejection for each of the others.
+func split[T interface{ GetService() string }](
+	tenants *scope.Scope, items []T, check func(T) error,
+) (valid []T, rejections []*tidemarkv1.Rejection) {
 	for i, item := range items {
-		if err := check(item); err != nil {
-			rejections = append(rejections, &tidemarkv1.Rejection{Index: int32(i), Message: err.Error()})
+		if err := cmp.Or(check(item), tenants.Check(item.GetService())); err != nil {
+			rejections = append(rejections, &tidemarkv1.Rejection{Index: int32(i), Message: page.Shorten(err.Error(), page.MaxBytes/len(items))})
 		} else {
 			valid = append(valid, item)
 		}
@@ -59,16 +63,24 @@ func checkSlot(s *tidemarkv1.UsageSlot) error {
 	)
 }
 
-func checkAllocation(a *tidemarkv1.Allocation) error {
+func checkAllocation(tenants *scope.Scope, a *tidemarkv1.Allocation) error {
 	w := a.GetWorkload()
 	return cmp.Or(
 		checkService(a.GetService()), CheckSize(a.GetSize(), a.GetLimits()), checkTime("change_time", a.GetChangeTime()),
-		checkBytes("size.memory_bytes", a.GetSize().GetMemoryBytes()), checkBytes("limits.memory_bytes", a.GetLimits().GetMemoryBytes()),
+		checkNamespace(tenants, w), tenants.CheckName(a.GetSource()),
 		checkText("source", a.GetSource(), maxNameBytes), checkText("conflict", a.GetConflict(), maxConflictBytes),
 		checkText("workload.cluster", w.GetCluster(), maxNameBytes), checkText("workload.namespace", w.GetNamespace(), maxNameBytes),
 		checkText("workload.kind", w.GetKind(), maxNameBytes), checkText("workload.name", w.GetName(), maxNameBytes),
 		checkText("workload.container", w.GetContainer(), maxNameBytes), checkText("workload.uid", w.GetUid(), maxNameBytes),
 	)
+}
+
+// checkNamespace keeps a source from pointing agents at the workloads of other tenants.
+func checkNamespace(tenants *scope.Scope, w *tidemarkv1.Workload) error {
+	if w.GetNamespace() == "" && w.GetName() == "" { // agents go by the name of the service
+		return nil
+	}
+	return tenants.CheckNamespace(w.GetNamespace())
 }
 
 // CheckSize returns an error if an amount is out of range, or a limit is below its request.
@@ -79,6 +91,7 @@ func CheckSize(s *tidemarkv1.Size, l *tidemarkv1.Limits) error {
 		checkRange("size.replicas", s.GetReplicas(), size.MaxReplicas),
 		checkLimit("limits.cpu_millis", int64(l.GetCpuMillis()), int64(s.GetCpuMillis()), size.MaxCPUMillis),
 		checkLimit("limits.memory_bytes", l.GetMemoryBytes(), s.GetMemoryBytes(), size.MaxMemoryBytes),
+		checkBytes("size.memory_bytes", s.GetMemoryBytes()), checkBytes("limits.memory_bytes", l.GetMemoryBytes()),
 	)
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/apiconv"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/server/internal/scope"
 )
 
 // twoSources begins the text of a collision that the server has found, as opposed to one that a source reports.
@@ -68,7 +69,7 @@ func (c *claims) resolveForeignLocked(stored, reported clickhouse.Service) click
 	case stored.Workload != nil && reported.Workload != nil && !apiconv.SameWorkload(stored.Workload, reported.Workload):
 		c.rivals[stored.Name] = rival{source: reported.Source, seen: time.Now(), conflict: fmt.Sprintf(
 			"%s%s (%s) and %s (%s)", twoSources,
-			apiconv.DescribeWorkload(stored.Workload), stored.Source, apiconv.DescribeWorkload(reported.Workload), reported.Source)}
+			apiconv.DescribeWorkload(stored.Workload), publicName(stored.Source), apiconv.DescribeWorkload(reported.Workload), publicName(reported.Source))}
 		return rewritten(stored)
 	case ownerWatches && !reporterWatches: // it knows sooner and better
 		return rewritten(stored)
@@ -76,6 +77,13 @@ func (c *claims) resolveForeignLocked(stored, reported clickhouse.Service) click
 		reported.Source, reported.Workload = stored.Source, stored.Workload
 	}
 	return reported
+}
+
+// publicName returns the name of a source without its tenants and namespaces, for a text that one tenant may read.
+func publicName(source string) string {
+	name, _ := scope.Split(source)
+	name, _, _ = strings.Cut(name, " in ")
+	return name
 }
 
 // conflictLocked returns the text of the collision between a service's owner and a rival, if there is one. c.mu must be held.

@@ -9,12 +9,21 @@ import (
 	"sync"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/tidemark-project/tidemark/internal/apiconv"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/server/internal/scope"
 )
 
-const forgetAfter = time.Hour
+const (
+	forgetAfter   = time.Hour
+	maxComponents = 2000 // of each set of tenants
+)
+
+// ErrTooManyComponents is returned for the report of a new component when there are too many.
+var ErrTooManyComponents = fmt.Errorf("the limit of %d sources and agents within an hour is reached: give them names that survive a restart", maxComponents)
 
 // Components holds the newest report of each source and agent. The zero value is ready for concurrent use.
 type Components struct {
@@ -37,6 +46,40 @@ func (c *Components) update(reports ...*tidemarkv1.Component) {
 	maps.DeleteFunc(c.reports, func(_ string, report *tidemarkv1.Component) bool {
 		return time.Since(report.GetReportTime().AsTime()) > forgetAfter
 	})
+}
+
+// checkRoom returns ErrTooManyComponents if the owner of a name has too many others.
+func (c *Components) checkRoom(name string) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.reports[name] != nil {
+		return nil
+	}
+	_, owner := scope.Split(name)
+	count := 0
+	for other := range c.reports {
+		if _, otherOwner := scope.Split(other); otherOwner == owner {
+			count++
+		}
+	}
+	if count >= maxComponents {
+		return ErrTooManyComponents
+	}
+	return nil
+}
+
+// Within returns a copy with the components that a caller may see, under the names that it knows.
+func (c *Components) Within(tenants *scope.Scope) *Components {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	visible := &Components{reports: map[string]*tidemarkv1.Component{}, since: c.since}
+	for stored, report := range c.reports {
+		if name, ok := tenants.Reveal(stored); ok {
+			visible.reports[stored] = proto.CloneOf(report)
+			visible.reports[stored].Name = name
+		}
+	}
+	return visible
 }
 
 func (c *Components) restartGrace() {

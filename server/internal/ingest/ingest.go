@@ -2,6 +2,7 @@
 package ingest
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -12,6 +13,9 @@ import (
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/size"
+	"github.com/tidemark-project/tidemark/server/internal/page"
+	"github.com/tidemark-project/tidemark/server/internal/scope"
 	"github.com/tidemark-project/tidemark/server/queue"
 	"github.com/tidemark-project/tidemark/server/state"
 	"github.com/tidemark-project/tidemark/server/worker"
@@ -46,6 +50,7 @@ type Service struct {
 	worker     *worker.Worker
 	components *Components
 	claims     *claims
+	locks      serviceLocks
 }
 
 // New returns a service that has the worker evaluate what changes, and keeps the components up to date.
@@ -76,7 +81,7 @@ func (s *Service) Refresh(ctx context.Context) error {
 
 // WriteSamples stores samples, and enqueues the services that have a signal among them.
 func (s *Service) WriteSamples(ctx context.Context, request *tidemarkv1.WriteSamplesRequest) (*tidemarkv1.WriteSamplesResponse, error) {
-	valid, rejections := split(request.GetSamples(), checkSample)
+	valid, rejections := split(scope.FromContext(ctx), request.GetSamples(), checkSample)
 	samples := make([]clickhouse.Sample, len(valid))
 	var urgent []string
 	now := time.Now()
@@ -106,7 +111,7 @@ func (s *Service) WriteSamples(ctx context.Context, request *tidemarkv1.WriteSam
 
 // WriteUsage stores slots. They count from the next evaluation on.
 func (s *Service) WriteUsage(ctx context.Context, request *tidemarkv1.WriteUsageRequest) (*tidemarkv1.WriteUsageResponse, error) {
-	valid, rejections := split(request.GetSlots(), checkSlot)
+	valid, rejections := split(scope.FromContext(ctx), request.GetSlots(), checkSlot)
 	usage := map[string][]recommender.Slot{}
 	for _, slot := range valid {
 		usage[slot.GetService()] = append(usage[slot.GetService()], recommender.Slot{
@@ -121,7 +126,8 @@ func (s *Service) WriteUsage(ctx context.Context, request *tidemarkv1.WriteUsage
 
 // WriteSizes stores the sizes that differ from the newest ones, and enqueues their services.
 func (s *Service) WriteSizes(ctx context.Context, request *tidemarkv1.WriteSizesRequest) (*tidemarkv1.WriteSizesResponse, error) {
-	valid, rejections := split(request.GetAllocations(), checkAllocation)
+	tenants := scope.FromContext(ctx)
+	valid, rejections := split(tenants, request.GetAllocations(), func(a *tidemarkv1.Allocation) error { return checkAllocation(tenants, a) })
 	response := &tidemarkv1.WriteSizesResponse{Rejections: rejections}
 	if len(valid) == 0 {
 		return response, nil
@@ -129,7 +135,14 @@ func (s *Service) WriteSizes(ctx context.Context, request *tidemarkv1.WriteSizes
 	names := make([]string, len(valid))
 	for i, allocation := range valid {
 		names[i] = allocation.GetService()
+		allocation.Labels = clickhouse.UsableLabels(allocation.GetLabels())
+		allocation.Source = tenants.Qualify(allocation.GetSource())
 	}
+	unlock, err := s.locks.lock(ctx, names...)
+	if err != nil {
+		return nil, err
+	}
+	defer unlock()
 	newest, err := s.tables.NewestSizes(ctx, names)
 	if err != nil {
 		return nil, err
@@ -150,6 +163,11 @@ func (s *Service) WriteSizes(ctx context.Context, request *tidemarkv1.WriteSizes
 // SaveReport stores the size and limits that an agent reports. All else stays as its source last wrote it. A size that was
 // applied is left to a source that watches the pods: by the time that the report arrives, they may have the next one.
 func (s *Service) SaveReport(ctx context.Context, reported clickhouse.Service, outcome tidemarkv1.ScalingOutcome) error {
+	unlock, err := s.locks.lock(ctx, reported.Name)
+	if err != nil {
+		return err
+	}
+	defer unlock()
 	newest, err := s.tables.NewestSizes(ctx, []string{reported.Name})
 	if err != nil {
 		return err
@@ -160,7 +178,8 @@ func (s *Service) SaveReport(ctx context.Context, reported clickhouse.Service, o
 		return nil
 	}
 	row := rewritten(stored)
-	row.Size, row.Limits = reported.Size, stored.Limits.Scaled(stored.Size, reported.Size)
+	row.Size = FillSize(reported.Size, stored.Size)
+	row.Limits = stored.Limits.Scaled(stored.Size, row.Size)
 	// Only a source makes limits known: one that does not know them does not report kills at the limit either.
 	if reported.Limits.Known && stored.Limits.Known {
 		row.Limits = reported.Limits
@@ -169,6 +188,14 @@ func (s *Service) SaveReport(ctx context.Context, reported clickhouse.Service, o
 		return nil
 	}
 	return s.saveSizes(ctx, []clickhouse.Service{row})
+}
+
+// FillSize returns a reported size with the known amounts in place of those that are 0.
+func FillSize(reported, known size.Size) size.Size {
+	for _, resource := range size.Resources {
+		reported.Set(resource, cmp.Or(reported.Get(resource), known.Get(resource)))
+	}
+	return reported
 }
 
 // saveSizes stores rows and enqueues their services. The evaluation removes those that are gone.
@@ -195,16 +222,29 @@ func (s *Service) ListSizes(ctx context.Context, request *tidemarkv1.ListSizesRe
 	if request.GetSinceTime() != nil {
 		since = request.GetSinceTime().AsTime()
 	}
-	rows, err := s.tables.ListSizes(ctx, request.GetPageToken(), since, pageSize)
-	if err != nil {
-		return nil, err
+	tenants := scope.FromContext(ctx)
+	var listed []*tidemarkv1.Allocation
+	after, more := tenants.Seek(request.GetPageToken())
+	for more && len(listed) == 0 { // a page token must not name the service of another tenant
+		rows, err := s.tables.ListSizes(ctx, after, since, pageSize)
+		if err != nil {
+			return nil, err
+		}
+		for _, row := range rows {
+			if tenants.Contains(row.Name) {
+				row.Source, _ = tenants.Reveal(row.Source)
+				listed = append(listed, clickhouse.ServiceToAPI(row))
+			}
+		}
+		more = len(rows) == pageSize
+		if more {
+			after, more = tenants.Seek(rows[pageSize-1].Name)
+		}
 	}
-	response := &tidemarkv1.ListSizesResponse{}
-	for _, row := range rows {
-		response.Allocations = append(response.Allocations, clickhouse.ServiceToAPI(row))
-	}
-	if len(rows) == pageSize {
-		response.NextPageToken = rows[len(rows)-1].Name
+	fitting := page.Fit(listed, page.MaxBytes)
+	response := &tidemarkv1.ListSizesResponse{Allocations: fitting}
+	if more || len(fitting) < len(listed) {
+		response.NextPageToken = fitting[len(fitting)-1].GetService()
 	}
 	return response, nil
 }
@@ -214,7 +254,12 @@ func (s *Service) ReportComponent(
 	ctx context.Context, request *tidemarkv1.ReportComponentRequest,
 ) (*tidemarkv1.ReportComponentResponse, error) {
 	component := request.GetComponent()
-	component.ReportTime = timestamppb.Now()
+	tenants := scope.FromContext(ctx)
+	name := tenants.Qualify(component.GetName())
+	if err := cmp.Or(tenants.CheckName(component.GetName()), s.components.checkRoom(name)); err != nil {
+		return nil, err
+	}
+	component.Name, component.ReportTime = name, timestamppb.Now()
 	s.components.update(component)
 	return &tidemarkv1.ReportComponentResponse{}, s.tables.SaveComponent(ctx, component)
 }

@@ -22,7 +22,8 @@ import (
 
 // Stack is a server with a database of its own. No source runs.
 type Stack struct {
-	Client     *tidemark.Client
+	Client     *tidemark.Client // without a token or TLS
+	Server     *server.Server
 	DB         *clickhouse.DB
 	ClickHouse clickhousetest.Address
 	Addr       string // of the server, on loopback
@@ -53,6 +54,15 @@ func Start(tb testing.TB, config server.Config) *Stack {
 	return s
 }
 
+// Dial returns another connection to the server, without retries, and by default without TLS.
+func (s *Stack) Dial(tb testing.TB, options ...grpc.DialOption) *grpc.ClientConn {
+	tb.Helper()
+	conn, err := grpc.NewClient(s.Addr, append([]grpc.DialOption{grpc.WithTransportCredentials(insecure.NewCredentials())}, options...)...)
+	require.NoError(tb, err)
+	tb.Cleanup(func() { _ = conn.Close() })
+	return conn
+}
+
 // Restart replaces the server by a new one, at the same address and on the same tables.
 func (s *Stack) Restart(tb testing.TB) {
 	tb.Helper()
@@ -68,8 +78,12 @@ func (s *Stack) serve(tb testing.TB) {
 	require.NoError(tb, err)
 	s.Addr = listener.Addr().String()
 	s.config.Listen, s.config.Listener = s.Addr, listener
+	if s.config.LeaderElect && s.config.Advertise == "" {
+		s.config.Advertise = s.Addr
+	}
 	made, err := server.New(s.config, s.DB, slog.New(slog.DiscardHandler))
 	require.NoError(tb, err)
+	s.Server = made
 
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
@@ -83,8 +97,15 @@ func (s *Stack) serve(tb testing.TB) {
 
 func (s *Stack) awaitReady(tb testing.TB) {
 	tb.Helper()
+	conn := s.conn
+	if s.config.TLSCert != "" {
+		var err error
+		conn, err = s.Server.DialLocal()
+		require.NoError(tb, err)
+		defer conn.Close()
+	}
 	require.Eventually(tb, func() bool {
-		health, _ := healthpb.NewHealthClient(s.conn).Check(tb.Context(), &healthpb.HealthCheckRequest{})
+		health, _ := healthpb.NewHealthClient(conn).Check(tb.Context(), &healthpb.HealthCheckRequest{})
 		return health.GetStatus() == healthpb.HealthCheckResponse_SERVING
 	}, time.Minute, 10*time.Millisecond)
 }

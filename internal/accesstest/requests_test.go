@@ -1,8 +1,10 @@
 package accesstest
 
 import (
+	"bytes"
 	"context"
 	"fmt"
+	"log/slog"
 	"slices"
 	"strings"
 	"testing"
@@ -17,6 +19,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/apiconv"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/server"
 	"github.com/tidemark-project/tidemark/server/api"
 )
 
@@ -195,4 +198,30 @@ func TestSlotIsClaimedOnlyUnderTheLeaseAndOnTime(t *testing.T) {
 	requireError(t, report(second), codes.Unavailable, "Lease")
 	second.LastSlotTime = timestamppb.New(time.Now().Add(time.Hour))
 	requireError(t, report(second), codes.InvalidArgument, "last_slot_time")
+}
+
+type panickingTables struct{ *clickhouse.DB }
+
+func (panickingTables) Runs(context.Context, []string, int) ([]*tidemarkv1.Run, error) {
+	panic("a bug")
+}
+
+func TestPanicIsLoggedWithItsStack(t *testing.T) {
+	l := start(t)
+	l.Stop()
+	var log bytes.Buffer
+	s, err := server.New(server.Config{Listen: "127.0.0.1:0"}, panickingTables{l.DB}, slog.New(slog.NewTextHandler(&log, nil)))
+	require.NoError(t, err)
+	ctx, stop := context.WithCancel(t.Context())
+	var serving errgroup.Group
+	serving.Go(func() error { return s.Run(ctx) })
+	client := tidemark.FromConn(must(s.DialLocal()))
+	defer client.Close()
+	require.Eventually(t, func() bool {
+		_, err := client.ListRuns(ctx, &tidemarkv1.ListRunsRequest{})
+		return tidemark.Reason(err) == tidemarkv1.ErrorReason_ERROR_REASON_INTERNAL && !strings.Contains(err.Error(), "a bug")
+	}, timeout, tick)
+	stop()
+	require.NoError(t, serving.Wait())
+	require.Regexp(t, `a bug.*panickingTables.*requests_test.go`, log.String())
 }

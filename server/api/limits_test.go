@@ -19,7 +19,7 @@ func TestTotalDelayOfALargeFleetDoesNotOverflow(t *testing.T) {
 	for range total.GetServices() {
 		addTo(total, service)
 	}
-	require.EqualValues(t, 100_000*(48*3600+0.5), total.GetPast().GetDelay().GetSeconds())
+	require.EqualValues(t, 100_000*48*3600+50_000, total.GetPast().GetDelay().GetSeconds())
 }
 
 func TestSearchStopsAtItsDeadline(t *testing.T) {

@@ -1,6 +1,7 @@
 package ingest
 
 import (
+	"fmt"
 	"testing"
 	"time"
 
@@ -39,4 +40,16 @@ func TestSilentSourceIsAProblemAndLosesItsServices(t *testing.T) {
 			require.True(t, sameRow(from(survivor), claims.resolve(stored, from(survivor))), survivor)
 		}
 	})
+}
+
+func TestComponentsOfOneTenantLeaveRoomForOthers(t *testing.T) {
+	var reports []*tidemarkv1.Component
+	for i := range maxComponents {
+		reports = append(reports, &tidemarkv1.Component{Name: fmt.Sprintf("agent %d (tenants shop)", i), ReportTime: timestamppb.Now()})
+	}
+	components := &Components{}
+	components.update(reports...)
+	require.ErrorContains(t, components.checkRoom("agent new (tenants shop)"), "limit of 2000")
+	require.NoError(t, components.checkRoom("agent 0 (tenants shop)"))
+	require.NoError(t, components.checkRoom("agent new"))
 }

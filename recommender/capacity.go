@@ -43,7 +43,7 @@ func (d *draft) raiseCapacity(r size.Resource, least int64, code, message string
 	request := d.requestFor(r, least)
 	if request > d.Need.Get(r) {
 		d.raise(r, request, code, message)
-	} else if least > capacity && d.history.Limits.Known {
+	} else if least > capacity && (d.history.Limits.Known || r == size.Memory) {
 		d.because(r, code, message)
 		d.note(r, message)
 	}

@@ -23,10 +23,10 @@ func cpuAtLimit(d *draft) {
 		return
 	}
 	if d.Need.CPUMillis < d.Current.CPUMillis && d.history.isBusy() {
-		d.keep(size.CPU, reason.CPUAtLimit, "it used all it had for most of the last hour")
+		d.keep(size.CPU, reason.CPUAtLimit, "it was at its CPU limit for most of the last hour")
 	}
 	had := d.history.busyCPU()
-	d.raiseCapacity(size.CPU, atLimitFactor*had, reason.CPUAtLimit, fmt.Sprintf("it was held back by its limit of %s for half an hour", Amount(size.CPU, had)))
+	d.raiseCapacity(size.CPU, atLimitFactor*had, reason.CPUAtLimit, fmt.Sprintf("it was throttled at its CPU limit of %s for 30 minutes", Amount(size.CPU, had)))
 }
 
 // isBusy reports whether the service was at its limit for at least half of the last hour.

@@ -81,15 +81,6 @@ type Reason struct {
 	Message string
 }
 
-// Hold keeps the size as it is, whatever is recommended.
-func (d *Decision) Hold(why Reason) {
-	if d.Target != d.Current {
-		d.Target, d.TargetLimits = d.Current, d.CurrentLimits
-		d.State = StateHeld
-		d.Reasons = slices.Insert(d.Reasons, 0, why)
-	}
-}
-
 // Decide says how big the service should be. It asks the rule, raises the answer to what the evidence demands, and fits it
 // into what the policy allows: that is the recommended size. The target is what the guardrails let pass of the change.
 func Decide(p *Policy, h *History) Decision {
@@ -101,7 +92,7 @@ func Decide(p *Policy, h *History) Decision {
 	for _, raise := range evidence {
 		raise(&d)
 	}
-	d.explainSilence()
+	d.addNoDataReasons()
 	d.recommend()
 	d.applyGuardrails()
 	d.TargetLimits = d.targetLimits()
@@ -149,8 +140,8 @@ func (d *draft) askRule() {
 	}
 }
 
-// explainSilence says why the rule does not know what is needed, unless the evidence has said that.
-func (d *draft) explainSilence() {
+// addNoDataReasons says why the rule does not know what is needed, unless the evidence has said that.
+func (d *draft) addNoDataReasons() {
 	for _, step := range d.silent {
 		if r, ok := step.resource(); !ok || !d.explained[r] {
 			d.Reasons = append(d.Reasons, Reason{reason.NoData, step.Text})
@@ -175,8 +166,8 @@ func (d *draft) keep(r size.Resource, code, message string) {
 	if fitted.Get(r) == d.Current.Get(r) && d.explained[r] { // such as just after a rescue: nothing is held back
 		return
 	}
-	d.held = append(d.held, Reason{code, fmt.Sprintf("%s is not lowered: %s", r, message)})
-	d.note(r, "not lowered: "+message)
+	d.held = append(d.held, Reason{code, fmt.Sprintf("no scale-down of %s: %s", r, message)})
+	d.note(r, "no scale-down: "+message)
 }
 
 func (d *draft) because(r size.Resource, code, message string) {

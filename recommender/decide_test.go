@@ -92,7 +92,7 @@ func TestKnownFaults(t *testing.T) {
 					h.Usage[i].ThrottledSeconds = 200
 				}
 			},
-			want: has(2, 4, 1), reason: "held back by its limit of 1 core",
+			want: has(2, 4, 1), reason: "throttled at its CPU limit of 1 core",
 		},
 		{
 			name:   "no limit, so it always uses more than it has",
@@ -112,7 +112,7 @@ func TestKnownFaults(t *testing.T) {
 					h.Usage[len(h.Usage)-1-i].CPUMillis *= 1000
 				}
 			},
-			want: has(4, 4, 1), reason: "samples have to be in cores",
+			want: has(4, 4, 1), reason: "samples must be in cores",
 		},
 		{
 			name:   "memory use is multiplied by 1,024 once too often",
@@ -139,7 +139,7 @@ func TestKnownFaults(t *testing.T) {
 					h.Usage[i].MemoryReplicas = 0
 				}
 			},
-			want: has(1.25, 4, 1), reason: "nothing is known of its memory use",
+			want: has(1.25, 4, 1), reason: "no memory usage data",
 		},
 		{
 			name:   "the platform counts a replica too many",

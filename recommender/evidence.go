@@ -1,6 +1,7 @@
 package recommender
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 
@@ -29,38 +30,39 @@ func missingData(d *draft) {
 		if d.Need.Get(r) >= d.Current.Get(r) {
 			continue
 		}
-		missing := ""
-		if r != size.Memory {
-			missing = d.history.missing(size.CPU)
-		}
-		if r != size.CPU && missing == "" {
-			missing = d.history.missing(size.Memory)
-		}
-		if missing != "" {
+		if missing := d.history.missingFor(r); missing != "" {
 			d.keep(r, reason.MissingData, missing)
 		}
 	}
+}
+
+// missingFor says which missing usage forbids scaling a resource down. Replicas depend on both CPU and memory.
+func (h *History) missingFor(r size.Resource) string {
+	if r == size.Replicas {
+		return cmp.Or(h.missing(size.CPU), h.missing(size.Memory))
+	}
+	return h.missing(r)
 }
 
 // missing says which part of the use of CPU or memory is not known, if it is too much to lower anything.
 func (h *History) missing(r size.Resource) string {
 	slots := complete(h.Since(h.Now.Add(-Window)), h.Now)
 	if len(slots) == 0 {
-		return "nothing is known of its use in the last 8 days"
+		return "no usage data in the last 8 days"
 	}
 	c := h.coverage(r, slots)
 	newest := time.Unix(slots[len(slots)-1].Start+slotSeconds, 0)
 	switch {
 	case c.expected == 0:
-		return "nothing is known of its use since it started"
+		return "no usage data since it started"
 	case c.silent > 1 && h.Now.Sub(newest) > 2*SlotLength: // nobody measures, or a clock is wrong
 		return "its newest samples are from " + Date(newest)
 	case c.silent > 1:
-		return fmt.Sprintf("%s use of %d of %d replicas seen in the last 3 hours", r, c.fewest, c.replicas)
+		return fmt.Sprintf("%s usage of %d of %d replicas seen in the last 3 hours", r, c.fewest, c.replicas)
 	case c.seen < minCoverage*c.expected:
-		return fmt.Sprintf("only %.0f %% of its %s use in the last 8 days is known", 100*c.seen/c.expected, r)
+		return fmt.Sprintf("only %.0f %% of its %s usage in the last %s is known", 100*c.seen/c.expected, r, h.DescribeWindow(Window))
 	case r == size.Memory && float64(h.memoryPeakInWindow) < leastMemory*float64(h.Current.MemoryBytes):
-		return "it seems to use nearly no memory; samples have to be in bytes"
+		return "it seems to use nearly no memory; samples must be in bytes"
 	default:
 		return ""
 	}
@@ -131,7 +133,7 @@ func newService(d *draft) {
 	for r, wait := range []time.Duration{size.CPU: newServiceCPU, size.Memory: newServiceMemory} {
 		r, until := size.Resource(r), first.Add(wait)
 		if d.Need.Get(r) < d.Current.Get(r) && d.history.Now.Before(until) {
-			d.keep(r, reason.NewService, "it is new, and little is known of it before "+Date(until))
+			d.keep(r, reason.NewService, "the service is new, and has too little history until "+Date(until))
 		}
 	}
 }

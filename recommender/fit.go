@@ -29,14 +29,17 @@ func (p *Policy) bounds() span {
 	return allowed
 }
 
-// withRoomFor returns the policy with each soft maximum raised to what a service already has.
+// withRoomFor returns the policy with each soft maximum raised to what a service already has, and to the catalogue.
 func (p *Policy) withRoomFor(current size.Size) *Policy {
-	if covers(p.bounds().high, current) {
+	if covers(p.bounds().high, current) && len(p.Catalogue) == 0 {
 		return p
 	}
 	room := current
-	if p.coupled() {
+	if p.MemoryPerCore > 0 {
 		room = larger(current, p.fit(current, size.Size{}, everySize()))
+	}
+	for _, entry := range p.Catalogue {
+		room = larger(room, entry)
 	}
 	widened := *p
 	for _, r := range size.Resources {

@@ -36,7 +36,8 @@ func drawSize(t *rapid.T, name string) size.Size {
 	return size.Size{CPUMillis: cpu*1000 + odd, MemoryBytes: cpu*memory*gib + odd<<20, Replicas: rapid.Int64Range(1, 5).Draw(t, name+" replicas")}
 }
 
-// drawHistory draws up to 8 days in which everything happens that is no fault of whoever measures: sizes and loads change.
+// drawHistory draws up to 8 days in which everything happens that is no fault of whoever measures: sizes and loads change,
+// usage exceeds the size, and CPU is throttled.
 func drawHistory(t *rapid.T) *recommender.History {
 	h := &recommender.History{Now: noon.Add(time.Duration(rapid.IntRange(1, 539).Draw(t, "seconds")) * time.Second)}
 	slots := rapid.SampledFrom([]int{1, 20, 200, 500, 1152, 1152}).Draw(t, "slots")
@@ -50,6 +51,7 @@ func drawHistory(t *rapid.T) *recommender.History {
 	h.Current = h.Changes[len(h.Changes)-1].Size
 	draw := func(name string) func(int) float64 {
 		usual, peak := rapid.Float64Range(0, 1).Draw(t, name+" usual"), rapid.Float64Range(0, 1).Draw(t, name+" peak")
+		peak *= rapid.SampledFrom([]float64{1, 1, 3}).Draw(t, name+" burst")
 		at, length := rapid.IntRange(0, slots).Draw(t, name+" peak at"), rapid.SampledFrom([]int{1, 6, 100}).Draw(t, name+" peak length")
 		return func(i int) float64 {
 			if i >= at && i < at+length {
@@ -59,14 +61,18 @@ func drawHistory(t *rapid.T) *recommender.History {
 		}
 	}
 	cpu, memory := draw("CPU"), draw("memory")
+	throttlingKnown, throttledFrom := rapid.Bool().Draw(t, "throttling known"), rapid.SampledFrom([]float64{0.3, 0.9, 9}).Draw(t, "throttled from")
 	for i := range slots {
 		start := begin.Add(time.Duration(i) * slot)
 		had := sizeAt(h, start)
 		use := int64(cpu(i) * float64(had.CPUMillis))
 		h.Usage = append(h.Usage, recommender.Slot{
 			Start: start.Unix(), CPUMillis: use, CPUTotalMillis: use * had.Replicas, MemoryBytes: int64(memory(i) * float64(had.MemoryBytes)),
-			CPUReplicas: int32(had.Replicas), MemoryReplicas: int32(had.Replicas),
+			CPUReplicas: int32(had.Replicas), MemoryReplicas: int32(had.Replicas), ThrottlingKnown: throttlingKnown,
 		})
+		if throttlingKnown && cpu(i) >= throttledFrom {
+			h.Usage[i].ThrottledSeconds = 300
+		}
 	}
 	if rapid.Bool().Draw(t, "advised") {
 		h.Advice = &recommender.Advice{Time: h.Now.Add(-time.Minute), Size: drawSize(t, "advice")}

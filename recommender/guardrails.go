@@ -19,11 +19,12 @@ type guardrail struct {
 var guardrails = []guardrail{
 	{holds: unknownSize},
 	{holds: neededMemory},
+	{holds: unknownUsage, passesRescues: true},
 	{holds: mode},
 	{holds: unlikelyUse, passesRescues: true},
 	{holds: unlikelyKills},
 	{holds: tooManyRaises, passesRescues: true},
-	{holds: takenBack},
+	{holds: revertBackoff},
 	{holds: coolDown, passesRescues: true},
 	{holds: hours, passesRescues: true},
 }
@@ -40,8 +41,10 @@ func unknownSize(d *draft, r size.Resource) Reason {
 	switch {
 	case d.Current.Get(r) > 0:
 		return Reason{}
-	case !d.history.Limits.Known || r == size.Replicas:
-		return Reason{reason.SizeUnknown, fmt.Sprintf("no source has reported how much %s it has", r)}
+	case r == size.Replicas:
+		return Reason{reason.SizeUnknown, "current number of replicas is unknown"}
+	case !d.history.Limits.Known:
+		return Reason{reason.SizeUnknown, fmt.Sprintf("current %s request is unknown", r)}
 	case d.policy.SetMissingRequests:
 		return Reason{}
 	default:
@@ -57,6 +60,20 @@ func neededMemory(d *draft, r size.Resource) Reason {
 	return Reason{reason.MemoryNeeded, fmt.Sprintf("it has more memory than the policy allows, and needs %s", Amount(size.Memory, d.Need.MemoryBytes))}
 }
 
+// unknownUsage lets no maximum scale a service down while nobody can tell what that would do.
+func unknownUsage(d *draft, r size.Resource) Reason {
+	if r == size.Memory || d.raises(r) || d.Recommended.Get(r) >= d.Need.Get(r) {
+		return Reason{}
+	}
+	if missing := d.history.missingFor(r); missing != "" {
+		return Reason{reason.MissingData, fmt.Sprintf("no scale-down of %s to the policy's maximum: %s", r, missing)}
+	}
+	if until := time.Unix(d.history.Usage[0].Start, 0).Add(newServiceCPU); r == size.CPU && d.history.Now.Before(until) {
+		return Reason{reason.NewService, "no scale-down of CPU to the policy's maximum: the service has too little history until " + Date(until)}
+	}
+	return Reason{}
+}
+
 func mode(d *draft, r size.Resource) Reason {
 	switch mode := d.policy.Modes.Of(r); {
 	case mode == ModeOff:
@@ -64,7 +81,7 @@ func mode(d *draft, r size.Resource) Reason {
 	case mode == ModeObserveOnly:
 		return Reason{reason.ObserveOnly, fmt.Sprintf("the policy only observes %s", r)}
 	case mode == ModeUpOnly && !d.raises(r):
-		return Reason{reason.UpOnly, fmt.Sprintf("the policy never lowers %s", r)}
+		return Reason{reason.UpOnly, fmt.Sprintf("the policy never scales %s down", r)}
 	default:
 		return Reason{}
 	}
@@ -78,7 +95,7 @@ func unlikelyUse(d *draft, r size.Resource) Reason {
 	if !cpu && !memory || has == 0 || d.advised {
 		return Reason{}
 	}
-	return Reason{reason.UnlikelyUse, fmt.Sprintf("it has %s and seems to need %s; samples have to be in cores and bytes", Amount(r, has), Amount(r, need))}
+	return Reason{reason.UnlikelyUse, fmt.Sprintf("it has %s and seems to need %s; samples must be in cores and bytes", Amount(r, has), Amount(r, need))}
 }
 
 // unlikelyKills ends the loop of a service that is said to be killed all the time, whatever it gets, although it uses little.
@@ -99,7 +116,7 @@ func unlikelyKills(d *draft, r size.Resource) Reason {
 	if kills <= maxKills && raises <= maxRescues {
 		return Reason{}
 	}
-	return Reason{reason.UnlikelyKills, fmt.Sprintf("it seems to be killed all the time, whatever it gets, and used at most %s; each kill has to be one sample", GiB(peak))}
+	return Reason{reason.UnlikelyKills, fmt.Sprintf("OOM kills are reported at every size, although it used at most %s; each kill must be one sample", GiB(peak))}
 }
 
 // tooManyRaises ends the loop of a service whose starts look like load. If the policy raises step by step, what counts is how
@@ -121,12 +138,12 @@ func tooManyRaises(d *draft, r size.Resource) Reason {
 	if raises < maxRaisesPerDay {
 		return Reason{}
 	}
-	return Reason{reason.TooManyRaises, fmt.Sprintf("CPU had %s a day ago, and is not raised further today", Amount(r, least))}
+	return Reason{reason.TooManyRaises, fmt.Sprintf("CPU was %s a day ago, and is not scaled up further today", Amount(r, least))}
 }
 
-// takenBack waits longer and longer to ask again for what a service got several times today and soon lost again, unless it was
+// revertBackoff waits longer and longer to ask again for what a service got several times today and soon lost again, unless it was
 // killed meanwhile. Some platforms round sizes or undo changes, and each attempt may restart the service.
-func takenBack(d *draft, r size.Resource) Reason {
+func revertBackoff(d *draft, r size.Resource) Reason {
 	if r == size.Replicas { // others may change them all the time
 		return Reason{}
 	}
@@ -144,7 +161,7 @@ func takenBack(d *draft, r size.Resource) Reason {
 	if times < maxTakenBack || killed || !d.history.Now.Before(until) {
 		return Reason{}
 	}
-	return Reason{reason.TakenBack, fmt.Sprintf("%s was changed %d times within a day, and soon was %s again; the next attempt is on %s",
+	return Reason{reason.TakenBack, fmt.Sprintf("%s was changed %d times within a day, and reverted to %s each time; the next attempt is on %s",
 		r, times, Amount(r, current), Date(until))}
 }
 
@@ -165,7 +182,7 @@ func hours(d *draft, r size.Resource) Reason {
 	if allowed || len(d.policy.LowerHours) == 0 || d.raises(r) {
 		return Reason{}
 	}
-	return Reason{reason.OutsideHours, fmt.Sprintf("%s is lowered only in the hours of the policy", r)}
+	return Reason{reason.OutsideHours, fmt.Sprintf("the policy allows a scale-down of %s only at certain hours", r)}
 }
 
 // byDirection returns the value for the direction in which the resource would change.

@@ -47,7 +47,7 @@ func memoryUsed(d *draft) {
 		peak = min(peak, d.largestRequest(d.history.capacity(size.Memory)))
 	}
 	need := max(peak, min(current, int64(math.Ceil(float64(peak)/fullMemory))))
-	d.raise(size.Memory, need, reason.MemoryUsed, fmt.Sprintf("it used %s in the last 8 days", GiB(peak)))
+	d.raise(size.Memory, need, reason.MemoryUsed, fmt.Sprintf("it used %s in the last %s", GiB(peak), d.history.DescribeWindow(Window)))
 }
 
 // fillsMemory reports whether a service filled within days what it got when it last got more memory: its use rose at least
@@ -93,13 +93,13 @@ func memoryFollows(d *draft) {
 	}
 	if had := d.history.followedFrom(); had > 0 {
 		d.rescue = true // a part of it would soon be taken away again
-		d.raise(size.Memory, had, code, "it used less as soon as it had less")
+		d.raise(size.Memory, had, code, "memory usage fell with the last scale-down, as that of a cache does")
 	}
 	if d.Need.MemoryBytes >= d.Current.MemoryBytes {
 		return
 	}
 	if until := d.lastGivenBack().Add(givenBackLifetime); d.history.Now.Before(until) {
-		d.keep(size.Memory, code, "it was lowered before, and needed that again; the next attempt is on "+Date(until))
+		d.keep(size.Memory, code, "an earlier scale-down had to be reverted; the next attempt is on "+Date(until))
 	}
 }
 

@@ -41,7 +41,7 @@ func killed(d *draft) {
 	if most == 0 {
 		return
 	}
-	code, what := reason.RefusedForMemory, "refused requests for lack of memory"
+	code, what := reason.RefusedForMemory, "rejected requests as out of memory"
 	if worst.Kill {
 		code, what = reason.KilledForMemory, "was OOM-killed"
 	}
@@ -151,7 +151,7 @@ func changeNotApplied(d *draft) {
 		}
 		isGuess := signal.MemoryBytes < leastLimit && signal.Time.Before(last.Add(rolloutTime))
 		if had := h.MemoryAt(signal); had < capacity && !nearly(had, capacity) && !isGuess {
-			d.held = append(d.held, Reason{ReasonChangeNotApplied, fmt.Sprintf("a replica ran out of memory with %s on %s, though the service is said to have %s",
+			d.held = append(d.held, Reason{ReasonChangeNotApplied, fmt.Sprintf("a replica ran out of memory with %s on %s, although the service should have %s",
 				Amount(size.Memory, had), Date(signal.Time), Amount(size.Memory, capacity))})
 			return
 		}

@@ -35,9 +35,16 @@ func TestUsedMemoryIsNotTakenAway(t *testing.T) {
 		d := recommender.Decide(p, h)
 
 		var peak int64
+		above := []int64{0, 0}
 		for _, slot := range h.Since(h.Now.Add(-8 * day)) {
-			peak = max(peak, slot.MemoryBytes)
+			if slot.MemoryBytes > sizeAt(h, time.Unix(slot.Start, 0)).MemoryBytes {
+				above = append(above, slot.MemoryBytes)
+			} else {
+				peak = max(peak, slot.MemoryBytes)
+			}
 		}
+		slices.Sort(above)
+		peak = max(peak, above[len(above)-2]) // usage above the size counts from the second row on
 		require.GreaterOrEqual(t, d.Target.MemoryBytes, min(peak, h.Current.MemoryBytes), "%+v", d)
 	})
 }
@@ -45,7 +52,6 @@ func TestUsedMemoryIsNotTakenAway(t *testing.T) {
 func TestMissingDataLowersNothing(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		h, p := drawHistory(t), drawPolicy(t)
-		p.Max = size.Size{} // a maximum lowers services, whatever is known of them
 		if len(h.Usage) < 18 {
 			return // in one slot a replica may just have come
 		}
@@ -68,7 +74,8 @@ func TestMissingDataLowersNothing(t *testing.T) {
 
 		d := recommender.Decide(p, h)
 
-		if cpu {
+		isTraded := d.IsRescue() && (p.MemoryPerCore > 0 || len(p.Catalogue) > 0) // the only sizes with enough memory may have less CPU
+		if cpu && !isTraded {
 			require.GreaterOrEqual(t, d.Target.CPUMillis, h.Current.CPUMillis, "%+v", d)
 		}
 		if memory {
@@ -114,6 +121,11 @@ func TestNewServiceIsNotLowered(t *testing.T) {
 func TestOneOddRowChangesNothing(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		h, p := drawHistory(t), drawPolicy(t)
+		for i := range h.Usage { // a second row above the size would confirm the first
+			slot := &h.Usage[i]
+			had := sizeAt(h, time.Unix(slot.Start, 0))
+			slot.CPUMillis, slot.MemoryBytes = min(slot.CPUMillis, had.CPUMillis), min(slot.MemoryBytes, had.MemoryBytes)
+		}
 		i := rapid.IntRange(0, len(h.Usage)-1).Draw(t, "slot")
 		without := *h
 		without.Usage = slices.Delete(slices.Clone(h.Usage), i, i+1)
@@ -312,4 +324,41 @@ func (f fixed) Need(*recommender.History) recommender.Need {
 		}
 	}
 	return need
+}
+
+func TestSoftMaximumTakesNothingThatIsNeeded(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		h, p := drawHistory(t), drawPolicy(t)
+		p.Max = size.Size{}
+		unbounded := recommender.Decide(p, h)
+		p.Max, p.SoftMax = pair(2, 8), [3]bool{size.CPU: true, size.Memory: true}
+
+		d := recommender.Decide(p, h)
+
+		for _, r := range size.Resources {
+			require.GreaterOrEqual(t, d.Recommended.Get(r), min(h.Current.Get(r), d.Need.Get(r), unbounded.Recommended.Get(r)), "%s: %+v", r, d)
+		}
+	})
+}
+
+func TestHeldScaleDownTakesNothingAndKeepsTheRescue(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		h, p := drawHistory(t), drawPolicy(t)
+		drawLimits(t, h)
+		free := recommender.Decide(p, h)
+		held := free
+
+		held.HoldScaleDown(p, recommender.Reason{Code: "BRAKE"})
+
+		require.False(t, h.Current.Exceeds(held.Target), "%+v", held)
+		for _, r := range []size.Resource{size.CPU, size.Memory} {
+			if h.Limits.Get(r) > 0 {
+				require.GreaterOrEqual(t, held.TargetLimits.Get(r), max(h.Limits.Get(r), held.Target.Get(r)), "%+v", held)
+			}
+		}
+		if free.IsRescue() {
+			require.GreaterOrEqual(t, held.Target.MemoryBytes, free.Target.MemoryBytes)
+			require.GreaterOrEqual(t, held.TargetLimits.MemoryBytes, free.TargetLimits.MemoryBytes)
+		}
+	})
 }

@@ -61,3 +61,20 @@ func number(x float64, decimals int) string {
 func Date(t time.Time) string {
 	return t.UTC().Format("2 Jan 15:04 UTC")
 }
+
+// DescribeWindow prints for sentences how much of a window the usage covers: "8 days", "36 hours", "40 minutes".
+func (h *History) DescribeWindow(window time.Duration) string {
+	if slots := h.Since(h.Now.Add(-window)); len(slots) > 0 {
+		if covered := h.Now.Sub(time.Unix(slots[0].Start, 0)); covered < window-SlotLength {
+			window = max(covered, SlotLength)
+		}
+	}
+	switch {
+	case window < 2*time.Hour:
+		return number(window.Minutes(), 0) + " minutes"
+	case window < 48*time.Hour:
+		return number(window.Hours(), 1) + " hours"
+	default:
+		return number(window.Hours()/24, 1) + " days"
+	}
+}

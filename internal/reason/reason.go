@@ -52,7 +52,7 @@ const (
 	NameCollision    = "NAME_COLLISION"     // Several workloads map to the service.
 	PolicyUncertain  = "POLICY_UNCERTAIN"   // Labels are missing or the name fits no pattern, so the policy may be the wrong one.
 	HoldInvalid      = "HOLD_INVALID"       // The label `tidemark.dev/hold-until` is not a date, and holds until it is corrected.
-	LabelsDropped    = "LABELS_DROPPED"     // The recommendation shows only some of the service's labels.
+	LabelsDropped    = "LABELS_DROPPED"     // Some labels are ignored, as they are too large or not UTF-8.
 	ConfigInvalid    = "CONFIG_INVALID"     // The server cannot read its policy file, tokens or certificate.
 	LeaseLost        = "LEASE_LOST"         // The server cannot renew its Lease, so there may be a second leader.
 	EvaluationFailed = "EVALUATION_FAILED"  // Evaluations of the service keep failing.

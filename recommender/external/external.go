@@ -39,7 +39,7 @@ func (r Rule) Need(h *recommender.History) recommender.Need {
 		need.Set(resource, amount, why)
 	}
 	if len(need.Steps) == 0 {
-		return silent("the newest advice says no size: " + advice.Message)
+		return silent("the newest advice has no size: " + advice.Message)
 	}
 	return need
 }

@@ -28,7 +28,7 @@ func TestAdvice(t *testing.T) {
 		"nothing":         {advice(time.Minute, size.Size{}), current, recommender.StateNoData, "no size"},
 		"too old":         {advice(2*time.Hour, size.Size{CPUMillis: 6000}), current, recommender.StateNoData, "3 May 10:00 UTC, which is longer ago than max_age"},
 		"nobody advised":  {nil, current, recommender.StateNoData, "no outside recommender"},
-		"without any use": {advice(time.Minute, size.Size{CPUMillis: 1000, MemoryBytes: 1 << 30, Replicas: 1}), current, recommender.StateHeld, "not lowered"},
+		"without any use": {advice(time.Minute, size.Size{CPUMillis: 1000, MemoryBytes: 1 << 30, Replicas: 1}), current, recommender.StateHeld, "no scale-down"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			policy := &recommender.Policy{Rule: external.Rule{MaxAge: external.DefaultMaxAge}}

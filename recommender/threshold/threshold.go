@@ -51,25 +51,25 @@ func (r Rule) Need(h *recommender.History) recommender.Need {
 func (r Rule) replicas(h *recommender.History) (replicas int64, why string) {
 	current := h.Current
 	if current.CPUMillis == 0 || current.MemoryBytes == 0 || current.Replicas == 0 {
-		return 0, "nobody has told its size"
+		return 0, "its current requests or replicas are unknown"
 	}
 	end := h.Now.Truncate(recommender.SlotLength)
 	begin := end.Add(-max(r.Duration, recommender.SlotLength))
 	if last := len(h.Changes) - 1; last >= 0 && h.Changes[last].Time.After(begin) {
-		return current.Replicas, "it has changed on " + recommender.Date(h.Changes[last].Time) + ", and its use since then is not known for long enough"
+		return current.Replicas, "it was resized on " + recommender.Date(h.Changes[last].Time) + ", and there is too little usage data since then"
 	}
 	cpu, memory := r.uses(h, begin, end)
 	if !cpu.known && !memory.known {
-		return 0, fmt.Sprintf("its use in the last %.0f minutes is not known", end.Sub(begin).Minutes())
+		return 0, fmt.Sprintf("its usage in the last %.0f minutes is not known", end.Sub(begin).Minutes())
 	}
 	why = fmt.Sprintf("in the last %.0f minutes it used %s", end.Sub(begin).Minutes(), describe(cpu, memory))
 	needsMore := cpu.above() || memory.above()
 	needsLess := (r.CPU.Min > 0 || r.Memory.Min > 0) && cpu.allowsOneLess(current.Replicas) && memory.allowsOneLess(current.Replicas)
 	switch {
 	case needsMore:
-		return current.Replicas + 1, why + "; it needs one replica more"
+		return current.Replicas + 1, why + "; it needs one more replica"
 	case needsLess:
-		return current.Replicas - 1, why + "; one replica less is enough"
+		return current.Replicas - 1, why + "; one replica fewer is enough"
 	default:
 		return current.Replicas, why
 	}

@@ -58,7 +58,7 @@ func (r Rule) Need(h *recommender.History) recommender.Need {
 func (r Rule) needCPU(h *recommender.History, need *recommender.Need) {
 	large, small := r.estimateCPU(h, r.LargeWindow), r.estimateCPU(h, r.SmallWindow)
 	if large.peak == 0 {
-		need.Set(size.CPU, 0, fmt.Sprintf("its usual CPU use in the last %.4g hours is not known", r.LargeWindow.Hours()))
+		need.Set(size.CPU, 0, fmt.Sprintf("its typical CPU usage in the last %.4g hours is not known", r.LargeWindow.Hours()))
 		return
 	}
 	trusted := small
@@ -66,14 +66,14 @@ func (r Rule) needCPU(h *recommender.History, need *recommender.Need) {
 		trusted = large
 	}
 	current := h.Current.CPUMillis
-	why := fmt.Sprintf("in the last %.4g hours it used at most %s", trusted.window.Hours(), recommender.Cores(trusted.peak))
+	why := fmt.Sprintf("in the last %s it used at most %s", h.DescribeWindow(trusted.window), recommender.Cores(trusted.peak))
 	switch {
 	case trusted.cpu == current:
 		why += fmt.Sprintf("; CPU stays while that is from %.4g to %.4g %% of it", 100*r.MinCPUUse, 100*r.MaxCPUUse)
 	case trusted.cpu < current && h.ResizedSince(h.Now.Add(-r.SmallWindow)):
 		// It may have grown to a peak that the small window does not show.
 		trusted.cpu = current
-		why += fmt.Sprintf("; CPU is not lowered within %.4g hours of a change", r.SmallWindow.Hours())
+		why += fmt.Sprintf("; CPU is not scaled down within %.4g hours of a change", r.SmallWindow.Hours())
 	default:
 		why += fmt.Sprintf("; that is %.0f %% of %s", 100*r.targetCPUUse(), recommender.Amount(size.CPU, trusted.cpu))
 	}
@@ -123,12 +123,12 @@ func (r Rule) needMemory(h *recommender.History, need *recommender.Need) {
 	since := h.Now.Add(-r.LargeWindow)
 	peak := h.MemoryPeak(since)
 	if peak == 0 {
-		need.Set(size.Memory, 0, fmt.Sprintf("nothing is known of its memory use in the last %.4g hours", r.LargeWindow.Hours()))
+		need.Set(size.Memory, 0, fmt.Sprintf("no memory usage data in the last %.4g hours", r.LargeWindow.Hours()))
 		return
 	}
-	why, headroom := "use varies little", r.StableMemoryHeadroom
+	why, headroom := "usage is steady", r.StableMemoryHeadroom
 	if float64(peak) > spikyRatio*float64(median(h.Since(since))) {
-		why, headroom = "use varies much", r.SpikyMemoryHeadroom
+		why, headroom = "usage is spiky", r.SpikyMemoryHeadroom
 	}
 	used, amount := peak, recommender.WithHeadroom(peak, headroom)
 	for _, signal := range h.Signals {
@@ -140,8 +140,8 @@ func (r Rule) needMemory(h *recommender.History, need *recommender.Need) {
 			why, headroom, used, amount = "that was too little", KilledMemoryHeadroom, had, short
 		}
 	}
-	need.Set(size.Memory, amount, fmt.Sprintf("in the last %.4g hours it used at most %s; as %s, with %.4g %% headroom %s",
-		r.LargeWindow.Hours(), recommender.GiB(used), why, 100*headroom, recommender.Amount(size.Memory, amount)),
+	need.Set(size.Memory, amount, fmt.Sprintf("in the last %s it used at most %s; as %s, with %.4g %% headroom %s",
+		h.DescribeWindow(r.LargeWindow), recommender.GiB(used), why, 100*headroom, recommender.Amount(size.Memory, amount)),
 		recommender.Value{Name: "used_memory_bytes", Value: float64(used)})
 }
 

@@ -32,7 +32,7 @@ const slotsPerHour = int(time.Hour / recommender.SlotLength)
 func (r Rule) needCPU(h *recommender.History, need *recommender.Need) {
 	use := h.CPU(h.Now.Add(-r.CPUWindow))
 	if len(use) == 0 {
-		need.Set(size.CPU, 0, "its usual CPU use is not known yet")
+		need.Set(size.CPU, 0, "its typical CPU usage is not known yet")
 		return
 	}
 	// The least of an hour, and not its mean: a burst is over before a change would help, and comes back after it.
@@ -41,12 +41,12 @@ func (r Rule) needCPU(h *recommender.History, need *recommender.Need) {
 		lasting = slices.Min(use[len(use)-slotsPerHour:])
 	}
 	used := recommender.Percentile(use, r.CPUPercentile)
-	why := fmt.Sprintf("%.4g %% of the time in the last %s it used at most %s", 100*r.CPUPercentile, days(r.CPUWindow), recommender.Cores(used))
+	why := fmt.Sprintf("%.4g %% of the time in the last %s it used at most %s", 100*r.CPUPercentile, h.DescribeWindow(r.CPUWindow), recommender.Cores(used))
 	if lasting > used {
 		used, why = lasting, "throughout the last hour it used at least "+recommender.Cores(lasting)
 	}
 	if used == 0 {
-		need.Set(size.CPU, 0, "its CPU use is reported as 0, which no running service has")
+		need.Set(size.CPU, 0, "its CPU usage is reported as 0, which no running service has")
 		return
 	}
 	amount := recommender.WithHeadroom(used, r.CPUHeadroom)
@@ -61,19 +61,12 @@ func (r Rule) needCPU(h *recommender.History, need *recommender.Need) {
 func (r Rule) needMemory(h *recommender.History, need *recommender.Need) {
 	peak := h.MemoryPeak(h.Now.Add(-recommender.Window))
 	if peak == 0 {
-		need.Set(size.Memory, 0, "nothing is known of its memory use in the last 8 days")
+		need.Set(size.Memory, 0, "no memory usage data in the last 8 days")
 		return
 	}
 	amount := recommender.WithHeadroom(peak, r.MemoryHeadroom)
-	need.Set(size.Memory, amount, fmt.Sprintf("in the last 8 days it used at most %s; with %.4g %% headroom %s",
-		recommender.GiB(peak), 100*r.MemoryHeadroom, recommender.Amount(size.Memory, amount)),
+	need.Set(size.Memory, amount, fmt.Sprintf("in the last %s it used at most %s; with %.4g %% headroom %s",
+		h.DescribeWindow(recommender.Window), recommender.GiB(peak), 100*r.MemoryHeadroom, recommender.Amount(size.Memory, amount)),
 		recommender.Value{Name: "used_memory_bytes", Value: float64(peak)})
 }
 
-// days prints a window for sentences: "8 days", "36 hours".
-func days(window time.Duration) string {
-	if window < 48*time.Hour {
-		return fmt.Sprintf("%.4g hours", window.Hours())
-	}
-	return fmt.Sprintf("%.4g days", window.Hours()/24)
-}

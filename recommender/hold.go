@@ -1,0 +1,51 @@
+package recommender
+
+import (
+	"slices"
+
+	"github.com/tidemark-project/tidemark/internal/reason"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+// Hold keeps the size as it is, whatever is recommended.
+func (d *Decision) Hold(why Reason) {
+	if d.Target != d.Current {
+		d.Target, d.TargetLimits = d.Current, d.CurrentLimits
+		d.State = StateHeld
+		d.Reasons = slices.Insert(d.Reasons, 0, why)
+	}
+}
+
+// HoldScaleDown takes nothing away from the service, but lets resources rise. Where the policy couples CPU and memory, a change that
+// trades one for the other waits as a whole. A rescue cannot wait: it gets the next size that has enough of both.
+func (d *Decision) HoldScaleDown(p *Policy, why Reason) {
+	if !d.Current.Exceeds(d.Target) {
+		return
+	}
+	target := larger(d.Target, d.Current)
+	if p.coupled() && !covers(d.Target, d.Current) {
+		if !d.IsRescue() {
+			target.CPUMillis, target.MemoryBytes = d.Current.CPUMillis, d.Current.MemoryBytes
+		} else if pair := p.fit(target, d.Current, p.withRoomFor(d.Current).bounds()); covers(pair, target) {
+			target.CPUMillis, target.MemoryBytes = pair.CPUMillis, pair.MemoryBytes
+		}
+	}
+	scaled := d.CurrentLimits.Scaled(d.Current, target)
+	for _, r := range []size.Resource{size.CPU, size.Memory} {
+		if target.Get(r) != d.Target.Get(r) {
+			d.TargetLimits.Set(r, scaled.Get(r))
+		}
+	}
+	d.Target = target
+	if d.IsRescue() { // that stays the main reason
+		d.Reasons = append(d.Reasons, why)
+		return
+	}
+	d.State, d.Reasons = StateHeld, slices.Insert(d.Reasons, 0, why)
+}
+
+// IsRescue reports whether the target adds memory because the service has run out of it, or is about to.
+func (d *Decision) IsRescue() bool {
+	return d.Target.MemoryBytes > d.Current.MemoryBytes &&
+		slices.ContainsFunc(d.Reasons, func(r Reason) bool { return reason.IsOutOfMemory(r.Code) })
+}

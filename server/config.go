@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
-	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/server/api"
@@ -39,7 +38,6 @@ type Config struct {
 	Version  string              `kong:"-"`
 	Metrics  prometheus.Gatherer `kong:"-"` // served beside the server's own; optional
 
-	local *bufconn.Listener // for DialLocal
 }
 
 // Tables is what the server reads and writes. *clickhouse.DB implements it.
@@ -76,7 +74,6 @@ func (s *Share) UnmarshalText(text []byte) error {
 
 // validate finds settings that contradict each other.
 func (c *Config) validate() error {
-	c.local = bufconn.Listen(1 << 20)
 	host, _, err := net.SplitHostPort(c.Listen)
 	if err != nil {
 		return fmt.Errorf("--listen: %w", err)

@@ -1,22 +1,20 @@
 package server
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"maps"
-	"os"
 	"slices"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/protobuf/proto"
+	"k8s.io/apimachinery/pkg/util/wait"
 
 	"github.com/tidemark-project/tidemark/internal/apiconv"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
-	"github.com/tidemark-project/tidemark/recommender/policy"
 	"github.com/tidemark-project/tidemark/server/queue"
 	"github.com/tidemark-project/tidemark/server/state"
 	"github.com/tidemark-project/tidemark/server/worker"
@@ -26,16 +24,19 @@ const (
 	servicesInterval = 3 * time.Second  // how soon a new size or a new service is noticed
 	reconcileAfter   = time.Hour        // how soon a forgotten service comes back when it is busy again
 	healthInterval   = 15 * time.Second // how often ClickHouse is asked how fresh its usage is
-	filesInterval    = 5 * time.Second  // how soon a changed file is read
+	brakeInterval    = 5 * time.Second  // how soon a free place in the brake is passed on
 
-	componentsInterval = 5 * time.Second // how soon the status shows what a source has reported to ClickHouse
-	alertsInterval     = time.Minute     // how soon it shows that a crash loop is over
+	componentsInterval = 5 * time.Second  // how soon the status shows what a source has reported to ClickHouse
+	alertsInterval     = time.Minute      // how soon it shows that a crash loop is over
+	inputInterval      = 30 * time.Second // how soon it shows input that is skipped
 )
 
 // lead loads the state, evaluates every service once, and then those that the queue gives out, until the context ends.
 func (s *Server) lead(ctx context.Context) error {
 	newest, err := s.load(ctx)
-	if err != nil || ctx.Err() != nil {
+	if ctx.Err() != nil {
+		return nil //nolint:nilerr // it was told to stop
+	} else if err != nil {
 		return err
 	}
 	s.ready.Store(true)
@@ -57,6 +58,8 @@ func (s *Server) lead(ctx context.Context) error {
 	group.Go(func() error { s.followServices(ctx, newest); return nil })
 	group.Go(func() error { every(ctx, healthInterval, s.checkHealth); return nil })
 	group.Go(func() error { every(ctx, alertsInterval, s.recheckAlerts); return nil })
+	group.Go(func() error { wait.UntilWithContext(ctx, s.checkInput, inputInterval); return nil })
+	group.Go(func() error { wait.Until(s.worker.ReviewBrake, brakeInterval, ctx.Done()); return nil })
 	if s.ingest != nil {
 		group.Go(func() error { every(ctx, componentsInterval, s.readComponents); return nil })
 	}
@@ -70,7 +73,7 @@ func (s *Server) load(ctx context.Context) (newest time.Time, err error) {
 	var services []clickhouse.Service
 	var signals []clickhouse.Arrival
 	var lowered map[string]time.Time
-	err = s.worker.RetryOutages(ctx, func() error {
+	read := func() error {
 		if s.ingest != nil {
 			if err := s.ingest.Load(ctx); err != nil {
 				return err
@@ -91,6 +94,13 @@ func (s *Server) load(ctx context.Context) (newest time.Time, err error) {
 			lowered, err = s.tables.LoweredSince(ctx, time.Now().Add(-time.Hour))
 		}
 		return err
+	}
+	err = s.worker.RetryOutages(ctx, func() error {
+		err := read()
+		if err != nil && !clickhouse.IsOutage(err) { // a restart would not help, and the status says what is wrong
+			return fmt.Errorf("%w: %w", clickhouse.ErrSetup, err)
+		}
+		return err
 	})
 	if err != nil {
 		return newest, err
@@ -100,6 +110,8 @@ func (s *Server) load(ctx context.Context) (newest time.Time, err error) {
 	}
 	s.worker.Brake = worker.NewBrake(float64(s.config.Brake), lowered)
 	newest = s.noteServices(ctx, services)
+	s.worker.EnforceHolds()
+	s.worker.RestoreBrake()
 	for _, signal := range signals {
 		s.enqueue(queue.Signal, signal.Service)
 	}
@@ -119,9 +131,12 @@ func (s *Server) followServices(ctx context.Context, newest time.Time) {
 		}
 		services, err := s.tables.Services(ctx, since)
 		if err != nil {
-			s.log.Debug("the sizes of services could not be read", "error", err) // the workers report outages
+			if !clickhouse.IsOutage(err) && ctx.Err() == nil { // the workers report outages
+				s.SetProblem("sizes", fmt.Errorf("new sizes cannot be read: %w", err))
+			}
 			return
 		}
+		s.SetProblem("sizes", nil)
 		if since.IsZero() {
 			reconciled = time.Now()
 		}
@@ -150,6 +165,7 @@ func (s *Server) isNews(service clickhouse.Service) bool {
 
 // noteServices makes services known, and forgets those without replicas. It returns the time of the newest size.
 func (s *Server) noteServices(ctx context.Context, services []clickhouse.Service) (newest time.Time) {
+	s.worker.EnforceHoldLabels(services)
 	var present []clickhouse.Service
 	var gone []string
 	for _, service := range services {
@@ -179,57 +195,10 @@ func (s *Server) enqueue(trigger queue.Trigger, services ...string) {
 	}
 }
 
-func (s *Server) followFiles(ctx context.Context) { every(ctx, filesInterval, s.reloadFiles) }
-
-// reloadFiles reads the policy file, the certificate and the tokens again. A file with errors changes nothing; the status tells of them.
-func (s *Server) reloadFiles(context.Context) {
-	before := s.policies.Load()
-	err := s.loadPolicies()
-	s.SetProblem("policy", err)
-	if err == nil && s.policies.Load() != before {
-		s.log.Info("the policy file has changed; every service is evaluated again")
-		s.enqueue(queue.Periodic, s.state.Names()...)
-	}
-	s.SetProblem("certificate", s.config.checkCertificate())
-	if s.callers != nil {
-		s.SetProblem("tokens", s.callers.Reload())
-	}
-}
-
-// loadPolicies reads the policy file, if it has changed.
-func (s *Server) loadPolicies() error {
-	if s.config.Policy == "" {
-		if s.policies.Load() == nil {
-			s.policies.Store(policy.Default())
-		}
-		return nil
-	}
-	content, err := os.ReadFile(s.config.Policy)
-	if err != nil {
-		return fmt.Errorf("--policy: %w", err)
-	}
-	if before := s.policyFile.Load(); before != nil && bytes.Equal(content, *before) {
-		return nil
-	}
-	policies, err := policy.Parse(s.config.Policy, content)
-	if err != nil {
-		return err
-	}
-	s.policies.Store(policies)
-	s.policyFile.Store(&content)
-	return nil
-}
-
 // every calls a function after each interval until the context ends.
 func every(ctx context.Context, interval time.Duration, call func(context.Context)) {
-	ticker := time.NewTicker(interval)
-	defer ticker.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-ticker.C:
-			call(ctx)
-		}
-	}
+	_ = wait.PollUntilContextCancel(ctx, interval, false, func(ctx context.Context) (bool, error) {
+		call(ctx)
+		return false, nil
+	})
 }

@@ -12,5 +12,5 @@ import (
 // Run has started. The caller closes it.
 func (s *Server) DialLocal() (*grpc.ClientConn, error) {
 	return grpc.NewClient("passthrough:///local", grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return s.config.local.DialContext(ctx) }))
+		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return s.local.DialContext(ctx) }))
 }

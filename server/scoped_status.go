@@ -39,8 +39,8 @@ func (s *Server) scopedStatus(ctx context.Context, services *state.State, stats 
 	reported, warnings := components.Status()
 	alerts := services.Alerts()
 	return api.Status{
-		Problems:   slices.Concat(texts, describeAlerts(alerts), reported),
-		Warnings:   warnings,
+		Problems:   slices.Concat(texts, describeAlerts(alerts, problemTitles), reported),
+		Warnings:   slices.Concat(describeAlerts(alerts, warningTitles), warnings),
 		Components: components.List(),
 		Version:    s.config.Version, Leader: s.leader(), Start: s.start, UsageTime: usage,
 	}

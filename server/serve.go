@@ -55,7 +55,7 @@ func (s *Server) Run(ctx context.Context) error {
 	defer s.queue.ShutDown()
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return serve(stopping, public, listener) })
-	group.Go(func() error { return serve(stopping, local, s.config.local) })
+	group.Go(func() error { return serve(stopping, local, s.local) })
 	group.Go(func() error { return s.serveHTTP(ctx) })
 	group.Go(func() error { s.followFiles(ctx); return nil })
 	group.Go(func() error {

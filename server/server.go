@@ -8,6 +8,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc/health"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/tidemark-project/tidemark/recommender/policy"
 	"github.com/tidemark-project/tidemark/server/api"
@@ -39,6 +40,7 @@ type Server struct {
 	policyFile atomic.Pointer[[]byte] // their source; nil without --policy
 	callers    *serverauth.Callers    // nil if everybody may call
 	elector    *leader.Elector        // nil if there is one server only
+	local      *bufconn.Listener      // for DialLocal
 	health     *health.Server
 	calls      *api.Recommendations
 	ingest     *ingest.Service // nil if the tables take no samples
@@ -55,11 +57,12 @@ func New(config Config, tables Tables, log *slog.Logger) (*Server, error) {
 	}
 	s := &Server{
 		config: config, tables: tables, log: log, registry: prometheus.NewRegistry(), start: time.Now(),
-		queue: queue.New(), state: state.New(tables.SaveRecommendations), health: health.NewServer(),
+		queue: queue.New(), state: state.New(tables.SaveRecommendations), health: health.NewServer(), local: bufconn.Listen(1 << 20),
 	}
 	s.health.SetServingStatus("", healthpb.HealthCheckResponse_NOT_SERVING) // until it has loaded the state
 	s.worker = &worker.Worker{
 		Queue: s.queue, State: s.state, Read: tables.Histories, Policies: s.policies.Load, Metrics: worker.NewMetrics(s.registry), Log: log,
+		IsSoleLeader: s.leaseHeld,
 	}
 	if err := s.loadPolicies(); err != nil {
 		return nil, err

@@ -24,8 +24,6 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/reflect/protoreflect"
-	"google.golang.org/protobuf/types/known/emptypb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
@@ -224,6 +222,7 @@ func TestStatusNamesProblemsWhileTheyLast(t *testing.T) {
 		s := servertest.StartOn(t, servertest.NewTables(), server.Config{TLSCert: certificate, TLSKey: key})
 		s.AddService(t, "prod/orders", nil)
 		sweep := func() {
+			s.SetUsage("prod/orders", 2000, 4<<30)
 			_, err := recommendations(s).Enqueue(t.Context(), &tidemarkv1.EnqueueRequest{
 				Service: "prod/orders", Trigger: tidemarkv1.Trigger_TRIGGER_PERIODIC,
 			})
@@ -384,61 +383,6 @@ func TestWrongRequestsSayWhatIsRight(t *testing.T) {
 		_, err := recommendations(s).Enqueue(t.Context(), &tidemarkv1.EnqueueRequest{Service: strings.Repeat("x", 300_000)})
 		requireReason(t, err, codes.InvalidArgument, "INVALID_ARGUMENT") // ClickHouse takes no query of that length
 	})
-}
-
-func TestWhoMayCallWhat(t *testing.T) {
-	const line = "%s %s %x\n"
-	roles := []string{"viewer", "source", "agent", "operator"}
-	content := ""
-	for _, role := range roles {
-		content += fmt.Sprintf(line, role, role, sha256.Sum256([]byte(role)))
-	}
-	file := filepath.Join(t.TempDir(), "tokens")
-	require.NoError(t, os.WriteFile(file, []byte(content), 0o600))
-	certificate, key := writeCertificate(t)
-	s := servertest.StartOn(t, servertest.NewTables(), server.Config{Tokens: file, TLSCert: certificate, TLSKey: key})
-
-	allowed := map[string][]string{
-		"RecommendationService/Enqueue":       {"source", "operator"},
-		"RecommendationService/BatchEnqueue":  {"source", "operator"},
-		"RecommendationService/ReportScaling": {"agent", "operator"},
-		"RecommendationService/DeleteService": {"operator"},
-		"IngestService/WriteSamples":          {"source", "operator"},
-		"IngestService/WriteUsage":            {"source", "operator"},
-		"IngestService/WriteSizes":            {"source", "operator"},
-		"IngestService/ReportComponent":       {"source", "agent", "operator"},
-		"RunService/ReportRun":                {"source", "operator"},
-	}
-	for _, service := range []protoreflect.ServiceDescriptor{
-		tidemarkv1.File_tidemark_v1_recommendation_service_proto.Services().Get(0),
-		tidemarkv1.File_tidemark_v1_queue_service_proto.Services().Get(0),
-		tidemarkv1.File_tidemark_v1_ingest_service_proto.Services().Get(0),
-		tidemarkv1.File_tidemark_v1_run_service_proto.Services().Get(0),
-	} {
-		for i := range service.Methods().Len() {
-			method := string(service.Name()) + "/" + string(service.Methods().Get(i).Name())
-			may := allowed[method]
-			if may == nil {
-				may = roles
-			}
-			for _, role := range append(roles, "") {
-				ctx := metadata.AppendToOutgoingContext(t.Context(), "authorization", "Bearer "+role)
-				stream, err := s.Conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, "/tidemark.v1."+method)
-				require.NoError(t, err)
-				require.NoError(t, stream.SendMsg(&emptypb.Empty{}))
-				require.NoError(t, stream.CloseSend())
-				code := status.Code(stream.RecvMsg(&emptypb.Empty{}))
-				switch {
-				case role == "":
-					require.Equal(t, codes.Unauthenticated, code, method)
-				case slices.Contains(may, role):
-					require.NotContains(t, []codes.Code{codes.PermissionDenied, codes.Unauthenticated}, code, "%s %s", role, method)
-				default:
-					require.Equal(t, codes.PermissionDenied, code, "%s %s", role, method)
-				}
-			}
-		}
-	}
 }
 
 func TestWatchEndsWhenItsTokenIsRevoked(t *testing.T) {

@@ -11,8 +11,9 @@ import (
 	"time"
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/labelname"
+	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
-	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/server/api"
 	"github.com/tidemark-project/tidemark/server/queue"
 	"github.com/tidemark-project/tidemark/server/state"
@@ -34,6 +35,7 @@ type problems struct {
 	mu    sync.Mutex
 	texts map[string]string
 	usage time.Time // of the newest row
+	input []string  // warnings about input that is skipped or matches nothing
 }
 
 // SetProblem shows a problem in the status, in place of the previous one with the same subject. A nil error clears it.
@@ -57,10 +59,10 @@ func (s *Server) SetProblem(subject string, err error) {
 // checkHealth asks ClickHouse how fresh its usage is. It notices an outage also while no service is evaluated.
 func (s *Server) checkHealth(ctx context.Context) {
 	var health clickhouse.Health
-	var denied error // evaluations may go on without this right
+	var denied error // evaluations may go on although this query fails
 	err := s.worker.RetryOutages(ctx, func() (err error) {
 		health, err = s.tables.Health(ctx)
-		if errors.Is(err, clickhouse.ErrSetup) {
+		if !errors.Is(err, clickhouse.ErrAway) && ctx.Err() == nil {
 			denied, err = err, nil
 		}
 		return err
@@ -129,31 +131,64 @@ func (s *Server) readComponents(ctx context.Context) {
 // recheckAlerts evaluates the services that are being killed. No signal says when that is over.
 func (s *Server) recheckAlerts(context.Context) {
 	for _, alert := range s.state.Alerts() {
-		if alert.Code == recommender.ReasonCrashLoop || alert.Code == recommender.ReasonChangeNotApplied {
+		if alert.Code == reason.CrashLoop || alert.Code == reason.ChangeNotApplied {
 			s.enqueue(queue.Periodic, alert.Service)
 		}
 	}
 }
 
-var alertTitles = map[string]string{
-	state.ReasonNameCollision:          "name collision",
-	recommender.ReasonOOMCap:           "OOM kills despite eight times the memory",
-	recommender.ReasonChangeNotApplied: "resize did not take",
-	recommender.ReasonCrashLoop:        "crash loop",
+// checkInput looks for input that is skipped, and for policies that select by a label which no service has.
+func (s *Server) checkInput(ctx context.Context) {
+	var warnings []string
+	if tables, ok := s.tables.(interface {
+		Skipped(context.Context) ([]string, error)
+	}); ok {
+		var err error
+		if warnings, err = tables.Skipped(ctx); err != nil && !clickhouse.IsOutage(err) {
+			warnings = []string{"skipped services cannot be listed: " + err.Error()}
+		}
+	}
+	for _, name := range s.policies.Load().LabelNames() {
+		if len(s.state.Names()) > 0 && !s.state.HasLabel(name) && !s.state.HasLabel(labelname.ViaPrometheus(name)) {
+			warnings = append(warnings, fmt.Sprintf(
+				"a policy selects by the label %q, which no service has: check its spelling, and kube-state-metrics' --metric-labels-allowlist", name))
+		}
+	}
+	s.problems.mu.Lock()
+	defer s.problems.mu.Unlock()
+	s.problems.input = warnings
 }
 
-// describeAlerts returns a line for each of the first alerts of each kind, and one for the rest.
-func describeAlerts(alerts []state.Alert) (lines []string) {
+// The titles of the alerts that are problems, and of those that are warnings.
+var (
+	problemTitles = map[string]string{
+		reason.NameCollision:    "name collision",
+		reason.OOMCap:           "OOM kills despite eight times the memory",
+		reason.ChangeNotApplied: "resize did not take",
+		reason.CrashLoop:        "crash loop",
+	}
+	warningTitles = map[string]string{
+		reason.HoldInvalid:     "held by an invalid label",
+		reason.PolicyUncertain: "held, as its policy is uncertain",
+		reason.LabelsDropped:   "labels dropped",
+	}
+)
+
+// describeAlerts returns a line for each of the first alerts of each kind that has a title, and one for the rest.
+func describeAlerts(alerts []state.Alert, titles map[string]string) (lines []string) {
 	counts := map[string]int{}
 	for _, alert := range alerts {
+		if titles[alert.Code] == "" {
+			continue
+		}
 		counts[alert.Code]++
 		if counts[alert.Code] <= maxAlerts {
-			lines = append(lines, fmt.Sprintf("%s: %s: %s", alert.Service, alertTitles[alert.Code], alert.Message))
+			lines = append(lines, fmt.Sprintf("%s: %s: %s", alert.Service, titles[alert.Code], alert.Message))
 		}
 	}
 	for _, code := range slices.Sorted(maps.Keys(counts)) {
 		if more := counts[code] - maxAlerts; more > 0 {
-			lines = append(lines, fmt.Sprintf("%s: %d more, with the reason %s in `tidemark list`", alertTitles[code], more, code))
+			lines = append(lines, fmt.Sprintf("%s: %d more, with the reason %s in `tidemark list`", titles[code], more, code))
 		}
 	}
 	return lines
@@ -162,13 +197,16 @@ func describeAlerts(alerts []state.Alert) (lines []string) {
 // status returns what `tidemark status` says of this server.
 func (s *Server) status() api.Status {
 	s.problems.mu.Lock()
-	texts := slices.Sorted(maps.Values(s.problems.texts))
-	usage := s.problems.usage
+	var texts []string
+	for _, text := range slices.Sorted(maps.Values(s.problems.texts)) {
+		texts = append(texts, strings.Split(text, "\n")...) // a policy file may have several errors
+	}
+	usage, input := s.problems.usage, s.problems.input
 	s.problems.mu.Unlock()
 	if outage := s.worker.Outage(); outage != nil {
 		texts = append(texts, "evaluations wait for ClickHouse: "+outage.Error())
 	} else if !s.ready.Load() {
-		texts = append(texts, "the server is still reading what ClickHouse remembers")
+		texts = append(texts, "the server is loading its state from ClickHouse")
 	}
 	stats := s.queue.Stats()
 	if stats.Failed > 0 {
@@ -181,8 +219,11 @@ func (s *Server) status() api.Status {
 		texts = append(texts, fmt.Sprintf("a signal has waited for %s", time.Since(oldest).Round(time.Second)))
 	}
 	reported, warnings := s.components.Status()
+	alerts := s.state.Alerts()
 	return api.Status{
-		Problems: slices.Concat(texts, describeAlerts(s.state.Alerts()), reported), Warnings: warnings, Components: s.components.List(),
-		Version: s.config.Version, Leader: s.leader(), Start: s.start, UsageTime: usage, Rate: s.worker.Metrics.Rate(),
+		Problems:   slices.Concat(texts, describeAlerts(alerts, problemTitles), reported),
+		Warnings:   slices.Concat(input, describeAlerts(alerts, warningTitles), warnings),
+		Components: s.components.List(),
+		Version:    s.config.Version, Leader: s.leader(), Start: s.start, UsageTime: usage, Rate: s.worker.Metrics.Rate(),
 	}
 }

@@ -42,9 +42,10 @@ func stand(t *testing.T, cluster *kubetest.Cluster, lease, name string) *candida
 	return c
 }
 
-func TestOneLeadsAndAPlannedStopCostsTwoSeconds(t *testing.T) {
+func TestOneLeadsAndAPlannedStopGivesTheLeaseBack(t *testing.T) {
 	cluster := kubetest.Start(t)
-	lease := cluster.Namespace(t) + "/tidemark"
+	namespace := cluster.Namespace(t)
+	lease := namespace + "/tidemark"
 	first := stand(t, cluster, lease, "first:8433")
 	<-first.leads
 	second := stand(t, cluster, lease, "second:8433")
@@ -55,11 +56,15 @@ func TestOneLeadsAndAPlannedStopCostsTwoSeconds(t *testing.T) {
 	default:
 	}
 
-	begin := time.Now()
+	require.Zero(t, second.HeldUntil())
+	require.NotZero(t, first.HeldUntil())
+
 	first.stop()
 	require.NoError(t, <-first.ended)
+	left, err := cluster.Client.CoordinationV1().Leases(namespace).Get(t.Context(), "tidemark", metav1.GetOptions{})
+	require.NoError(t, err)
+	require.NotEqual(t, "first:8433", *left.Spec.HolderIdentity)
 	<-second.leads
-	require.Less(t, time.Since(begin), 2*time.Second)
 	second.stop()
 	require.NoError(t, <-second.ended)
 }

@@ -163,7 +163,7 @@ func (q *Queue) AwaitUrgent() bool {
 	}
 }
 
-// start returns the evaluation that waits for the service. It returns nil if a request has overtaken a repeat, and after the
+// start returns the evaluation that waits for the service. It returns nil if an earlier evaluation made this retry obsolete, and after the
 // shut-down, when the workqueue still gives out what waited.
 func (q *Queue) start(service string) *Evaluation {
 	q.mu.Lock()

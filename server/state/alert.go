@@ -6,14 +6,16 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
-	"github.com/tidemark-project/tidemark/recommender"
 )
 
 // ReasonNameCollision is the code of the reason that holds a service to which several workloads map.
 const ReasonNameCollision = reason.NameCollision
 
 // alertCodes are the reasons that need a person. Of several, the first one is the cause of the others.
-var alertCodes = []string{ReasonNameCollision, recommender.ReasonOOMCap, recommender.ReasonChangeNotApplied, recommender.ReasonCrashLoop}
+var alertCodes = []string{
+	reason.NameCollision, reason.OOMCap, reason.ChangeNotApplied, reason.CrashLoop,
+	reason.HoldInvalid, reason.PolicyUncertain, reason.LabelsDropped,
+}
 
 // Alert is a reason of a service's latest recommendation that needs a person.
 type Alert struct {
@@ -36,9 +38,9 @@ func (s *State) Alerts() []Alert {
 
 func alertOf(r *tidemarkv1.Recommendation) *Alert {
 	for _, code := range alertCodes {
-		for _, reason := range r.GetReasons() {
-			if reason.GetCode() == code {
-				return &Alert{r.GetService(), code, reason.GetMessage()}
+		for _, why := range r.GetReasons() {
+			if why.GetCode() == code {
+				return &Alert{r.GetService(), code, why.GetMessage()}
 			}
 		}
 	}

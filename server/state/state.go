@@ -1,10 +1,11 @@
 // Package state holds the latest recommendation of every known service and tells watchers of changes. ClickHouse is its
-// memory: a change is written there before anybody sees it.
+// memory: a change is written there before anybody sees it. The one exception is Amend.
 package state
 
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"maps"
@@ -28,9 +29,10 @@ var ErrNotFound = errors.New("no such service")
 
 // State is safe for concurrent use.
 type State struct {
-	save    func(context.Context, []clickhouse.Change) error
-	writing chan struct{} // held from the choice of a revision until it is shown, so that no watcher misses one
-	issued  int64         // the newest revision, shown or not; guarded by writing
+	save     func(context.Context, []clickhouse.Change) error
+	writing  chan struct{} // held from the choice of a revision until it is shown, so that no watcher misses one
+	id       string        // tells this process from others in resume tokens
+	reissued sync.Once
 
 	mu        sync.Mutex // guards all below
 	records   map[string]*record
@@ -41,13 +43,19 @@ type State struct {
 	forgotten int64    // revision of the newest deletion that is no longer remembered
 	changed   chan struct{}
 	watchers  int
+	issued    int64           // the newest revision, shown or not
+	epoch     int64           // rises with each amendment
+	unsaved   map[string]bool // services whose amendment is not in ClickHouse yet
 }
 
 // record is what is known of one service.
 type record struct {
-	encoded    []byte // a tidemarkv1.Recommendation
-	revision   int64  // of the latest answer or deletion; 0 before the first one
-	relabelled int64  // revision at which its labels changed
+	encoded    []byte     // a tidemarkv1.Recommendation
+	revision   int64      // of the latest answer or deletion; 0 before the first one
+	relabelled int64      // revision at which its labels changed
+	amended    int64      // answers from an earlier epoch are outdated
+	scaleDown  *ScaleDown // nil if there is no recent one
+	changing   bool       // the target is not the current size
 	deleted    bool
 	pending    bool      // known, and not evaluated yet: watchers are not told
 	held       string    // the first reason why the service does not change, if something holds it
@@ -68,11 +76,15 @@ type change struct {
 type Answer struct {
 	*tidemarkv1.Recommendation
 	Signal time.Time
+	Epoch  int64 // from State.Epoch
 }
 
 // New returns an empty state that saves changes with save.
 func New(save func(context.Context, []clickhouse.Change) error) *State {
-	return &State{save: save, writing: make(chan struct{}, 1), records: map[string]*record{}, changed: make(chan struct{})}
+	return &State{
+		save: save, writing: make(chan struct{}, 1), id: rand.Text()[:8],
+		records: map[string]*record{}, changed: make(chan struct{}), unsaved: map[string]bool{},
+	}
 }
 
 // Load restores what was saved before. It is called once, before anything else. It leaves out damaged records and returns
@@ -112,9 +124,9 @@ func (s *State) Add(services []clickhouse.Service) {
 		if err != nil { // a name that is no text, which ClickHouse is asked to replace
 			continue
 		}
-		added := &record{encoded: encoded, pending: true}
+		added := &record{encoded: encoded, pending: true, amended: s.epoch}
 		if old != nil { // some watchers may not have heard of its deletion yet
-			added.revision, added.relabelled = old.revision, old.relabelled
+			added.revision, added.relabelled, added.scaleDown = old.revision, old.relabelled, old.scaleDown
 		}
 		s.records[service.Name] = added
 		s.names = nil
@@ -132,9 +144,13 @@ func (s *State) Put(ctx context.Context, answers []Answer) error {
 			} else if err != nil {
 				return nil, err
 			}
-			if !old.pending && sameAnswer(before, answer.Recommendation) {
+			if answer.Epoch < old.amended {
+				return nil, ErrOutdated
+			}
+			if !old.pending && sameAnswer(before, answer.Recommendation) && !s.isUnsaved(answer.GetService()) {
 				continue
 			}
+			old.scaleDown.follow(answer.Recommendation)
 			answer.Revision = 0                              // watchers may be past that of a failed attempt
 			answer.ScalingReport = before.GetScalingReport() // one may have come while the service was evaluated
 			changes = append(changes, clickhouse.Change{Recommendation: answer.Recommendation})
@@ -151,6 +167,9 @@ func (s *State) Put(ctx context.Context, answers []Answer) error {
 
 // Delete forgets services that are gone. It ignores unknown ones.
 func (s *State) Delete(ctx context.Context, services ...string) error {
+	if len(services) == 0 {
+		return nil // without waiting for other writes
+	}
 	return s.write(ctx, func() ([]clickhouse.Change, error) {
 		var changes []clickhouse.Change
 		for _, service := range services {
@@ -165,6 +184,9 @@ func (s *State) Delete(ctx context.Context, services ...string) error {
 				continue
 			}
 			before.Revision = 0
+			if isScaleDown(before) {
+				countFor(before, afterLoss)
+			}
 			changes = append(changes, clickhouse.Change{Recommendation: before, Deleted: true})
 		}
 		return changes, nil
@@ -174,11 +196,12 @@ func (s *State) Delete(ctx context.Context, services ...string) error {
 // Report keeps what an agent says it did with a recommendation. That changes no answer, so watchers are not told.
 func (s *State) Report(ctx context.Context, service string, report *tidemarkv1.ScalingReport) error {
 	return s.write(ctx, func() ([]clickhouse.Change, error) {
-		_, before, err := s.find(service)
+		old, before, err := s.find(service)
 		if err != nil {
 			return nil, err
 		}
 		before.ScalingReport = report
+		old.scaleDown.followReport(before)
 		return []clickhouse.Change{{Recommendation: before}}, nil
 	}, nil)
 }
@@ -192,46 +215,92 @@ func (s *State) write(ctx context.Context, choose func() ([]clickhouse.Change, e
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	changes, err := choose()
-	if err != nil {
-		return err
+	for {
+		epoch := s.Epoch()
+		changes, err := choose()
+		if err != nil {
+			return err
+		}
+		if err := s.encodeAndSave(ctx, changes); err != nil {
+			return err
+		}
+		if s.publish(changes, epoch, shown) {
+			return nil
+		}
+	}
+}
+
+func (s *State) encodeAndSave(ctx context.Context, changes []clickhouse.Change) (err error) {
+	if len(changes) == 0 {
+		return nil
 	}
 	for i := range changes {
 		c := &changes[i]
 		if c.Recommendation.GetRevision() == 0 {
-			s.issued = max(s.issued+1, time.Now().UnixMicro()) // never back, whatever the clock does
-			c.Recommendation.Revision = s.issued
+			s.mu.Lock()
+			c.Recommendation.Revision = s.nextRevision()
+			s.mu.Unlock()
 		}
 		if c.Encoded, err = proto.Marshal(c.Recommendation); err != nil {
 			return fmt.Errorf("encode the recommendation of %s: %w", c.Recommendation.GetService(), err)
 		}
 	}
-	if len(changes) > 0 {
-		if err := s.save(ctx, changes); err != nil {
-			return err
-		}
-	}
+	return s.save(ctx, changes)
+}
 
+// publish shows saved changes. It returns false if an amendment has overtaken them.
+func (s *State) publish(changes []clickhouse.Change, epoch int64, shown func()) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if epoch != s.epoch {
+		for _, c := range changes {
+			s.unsaved[c.Recommendation.GetService()] = true // ClickHouse has something else than is shown
+		}
+		return false
+	}
 	for _, c := range changes {
 		s.show(c)
 	}
 	if shown != nil {
 		shown()
 	}
+	if len(changes) > 0 {
+		s.notify()
+	}
+	return true
+}
+
+// nextRevision never goes back, whatever the clock does. s.mu must be held.
+func (s *State) nextRevision() int64 {
+	s.issued = max(s.issued+1, time.Now().UnixMicro())
+	return s.issued
+}
+
+// notify wakes the watchers. s.mu must be held.
+func (s *State) notify() {
 	if len(s.log) > 2*len(s.records)+1000 {
 		s.compact()
 	}
-	if len(changes) > 0 {
-		close(s.changed)
-		s.changed = make(chan struct{})
-	}
-	return nil
+	close(s.changed)
+	s.changed = make(chan struct{})
 }
 
 // show replaces a record by one that has been saved. s.mu must be held.
 func (s *State) show(c clickhouse.Change) {
+	service := c.Recommendation.GetService()
+	old := s.records[service]
+	r := s.replace(c)
+	delete(s.unsaved, service)
+	if old == nil || old.pending || old.deleted {
+		return
+	}
+	if before, err := decode(old.encoded); err == nil && maps.Equal(before.GetLabels(), c.Recommendation.GetLabels()) {
+		r.relabelled = old.relabelled
+	}
+}
+
+// replace returns the new record of a service, which counts as relabelled. s.mu must be held.
+func (s *State) replace(c clickhouse.Change) *record {
 	service, revision := c.Recommendation.GetService(), c.Recommendation.GetRevision()
 	old := s.records[service]
 	if old == nil {
@@ -241,17 +310,23 @@ func (s *State) show(c clickhouse.Change) {
 		s.names = nil
 	}
 	r := &record{
-		encoded: c.Encoded, revision: revision, relabelled: revision, deleted: c.Deleted, held: heldBy(c.Recommendation), failure: failureOf(c.Recommendation),
-		evaluated: old.evaluated, dataTime: old.dataTime, signal: old.signal, alert: alertOf(c.Recommendation),
-	}
-	if before, err := decode(old.encoded); err == nil && !old.pending && !old.deleted && maps.Equal(before.GetLabels(), c.Recommendation.GetLabels()) {
-		r.relabelled = old.relabelled
+		encoded: c.Encoded, revision: revision, relabelled: revision, deleted: c.Deleted,
+		held: heldBy(c.Recommendation), failure: failureOf(c.Recommendation), alert: alertOf(c.Recommendation),
+		changing: isChanging(c.Recommendation), scaleDown: old.scaleDown.next(c.Recommendation, c.Deleted),
+		evaluated: old.evaluated, dataTime: old.dataTime, signal: old.signal, amended: old.amended,
 	}
 	s.records[service] = r
 	if revision > s.revision {
 		s.log = append(s.log, change{revision, service})
 		s.revision = revision
 	}
+	return r
+}
+
+func (s *State) isUnsaved(service string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.unsaved[service]
 }
 
 // drop forgets a service that was never evaluated.
@@ -259,6 +334,7 @@ func (s *State) drop(service string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.names = nil
+	delete(s.unsaved, service)
 	if r := s.records[service]; r.revision > 0 {
 		r.deleted, r.pending = true, false
 	} else {
@@ -358,34 +434,6 @@ func (s *State) HasSeen(service string, arrival time.Time) bool {
 	return r != nil && !r.signal.Before(arrival)
 }
 
-// Held counts services by what holds them back.
-func (s *State) Held() map[string]int32 {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	held := map[string]int32{}
-	for _, r := range s.records {
-		if r.held != "" && !r.deleted {
-			held[r.held]++
-		}
-	}
-	return held
-}
-
-// FailedChanges counts the services that agents could not change, and returns the first of them and why.
-func (s *State) FailedChanges() (count int, service, failure string) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for name, r := range s.records {
-		if r.failure == "" || r.deleted {
-			continue
-		}
-		if count++; count == 1 || name < service {
-			service, failure = name, r.failure
-		}
-	}
-	return count, service, failure
-}
-
 // recommendation returns what the record holds, with the times of the latest evaluation.
 func (r *record) recommendation() (*tidemarkv1.Recommendation, error) {
 	recommendation, err := decode(r.encoded)
@@ -409,19 +457,4 @@ func sameAnswer(a, b *tidemarkv1.Recommendation) bool {
 		proto.Equal(a.GetCurrentLimits(), b.GetCurrentLimits()) && proto.Equal(a.GetTargetLimits(), b.GetTargetLimits()) &&
 		proto.Equal(a.GetWorkload(), b.GetWorkload()) &&
 		slices.EqualFunc(a.GetReasons(), b.GetReasons(), func(a, b *tidemarkv1.Reason) bool { return a.GetCode() == b.GetCode() })
-}
-
-func heldBy(r *tidemarkv1.Recommendation) string {
-	if r.GetState() != tidemarkv1.RecommendationState_RECOMMENDATION_STATE_HELD || len(r.GetReasons()) == 0 {
-		return ""
-	}
-	return r.GetReasons()[0].GetCode()
-}
-
-func failureOf(r *tidemarkv1.Recommendation) string {
-	report := r.GetScalingReport()
-	if report.GetOutcome() != tidemarkv1.ScalingOutcome_SCALING_OUTCOME_FAILED || report.GetRevision() != r.GetRevision() {
-		return ""
-	}
-	return cmp.Or(report.GetMessage(), "no reason was given")
 }

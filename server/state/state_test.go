@@ -11,12 +11,13 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/server/servertest"
 	"github.com/tidemark-project/tidemark/server/state"
 )
 
 func newState(t *testing.T, services ...string) (*state.State, *table) {
 	t.Helper()
-	saved := &table{records: map[string]clickhouse.Record{}}
+	saved := &table{Tables: servertest.NewTables()}
 	s := saved.start(t)
 	for _, service := range services {
 		s.Add([]clickhouse.Service{{Name: service}})
@@ -57,10 +58,10 @@ func TestDamagedRecordHarmsNoOtherService(t *testing.T) {
 	s, saved := newState(t, "a/b", "a/c")
 	require.NoError(t, s.Put(t.Context(), []state.Answer{answer("a/b", 2000, nil), answer("a/c", 2000, nil)}))
 	for _, encoded := range []string{"no recommendation", ""} {
-		damaged := saved.records["a/b"]
+		damaged := saved.records(t)["a/b"]
 		damaged.Encoded = []byte(encoded)
 		next := state.New(saved.save)
-		require.Equal(t, []string{"a/b"}, next.Load([]clickhouse.Record{damaged, saved.records["a/c"]}))
+		require.Equal(t, []string{"a/b"}, next.Load([]clickhouse.Record{damaged, saved.records(t)["a/c"]}))
 		_, err := next.Get("a/c")
 		require.NoError(t, err)
 	}

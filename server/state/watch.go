@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -13,6 +14,9 @@ import (
 const (
 	chunk     = 1000 // how many changes a stream reads at once
 	heartbeat = 10 * time.Second
+
+	// unsavedMark and the ID of the state end a resume token while amendments are not saved.
+	unsavedMark = ".unsaved."
 )
 
 // Watch sends the answers that match, or what has changed since the token, and then every change. A slow reader gets the
@@ -20,6 +24,9 @@ const (
 func (s *State) Watch(
 	ctx context.Context, filter *Filter, token string, send func(*tidemarkv1.WatchRecommendationsResponse) error,
 ) error {
+	if _, id, ok := strings.Cut(token, unsavedMark); ok && id != s.id {
+		s.reissue()
+	}
 	// The reader knows all changes up to known, and some of the later ones, up to cursor.
 	known, resumed := s.enter(token)
 	defer s.leave()
@@ -150,9 +157,13 @@ func (s *State) Watchers() int {
 }
 
 func (s *State) synced(head int64) *tidemarkv1.WatchRecommendationsResponse {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	token := fmt.Sprintf("%d.%d", s.began, head)
+	if len(s.unsaved) > 0 {
+		token += unsavedMark + s.id
+	}
 	return &tidemarkv1.WatchRecommendationsResponse{
-		Event: &tidemarkv1.WatchRecommendationsResponse_Synced{Synced: &tidemarkv1.Synced{
-			ResumeToken: fmt.Sprintf("%d.%d", s.began, head),
-		}},
+		Event: &tidemarkv1.WatchRecommendationsResponse_Synced{Synced: &tidemarkv1.Synced{ResumeToken: token}},
 	}
 }

@@ -18,40 +18,39 @@ import (
 	"github.com/tidemark-project/tidemark/internal/synctest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
+	"github.com/tidemark-project/tidemark/server/servertest"
 	"github.com/tidemark-project/tidemark/server/state"
 )
 
 // table is what a state saves.
 type table struct {
-	fails   bool // now and then
-	mu      sync.Mutex
-	records map[string]clickhouse.Record
+	fails bool // now and then
+	*servertest.Tables
 }
 
-func (t *table) save(_ context.Context, changes []clickhouse.Change) error {
+func (t *table) save(ctx context.Context, changes []clickhouse.Change) error {
 	time.Sleep(time.Duration(rand.IntN(20)) * time.Millisecond) // ClickHouse takes its time, not always the same
 	if t.fails && rand.IntN(10) == 0 {
 		return clickhouse.ErrAway
 	}
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	for _, c := range changes {
-		r := c.Recommendation
-		t.records[r.GetService()] = clickhouse.Record{
-			Service: r.GetService(), Revision: r.GetRevision(), Deleted: c.Deleted, Encoded: slices.Clone(c.Encoded),
-		}
-	}
-	return nil
+	return t.SaveRecommendations(ctx, changes)
 }
 
 // start returns a state with what the table has.
 func (t *table) start(tb testing.TB) *state.State {
 	tb.Helper()
 	s := state.New(t.save)
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	require.Empty(tb, s.Load(slices.Collect(maps.Values(t.records))))
+	require.Empty(tb, s.Load(slices.Collect(maps.Values(t.records(tb)))))
 	return s
+}
+
+func (t *table) records(tb testing.TB) map[string]clickhouse.Record {
+	records := map[string]clickhouse.Record{}
+	require.NoError(tb, t.Recommendations(tb.Context(), func(r clickhouse.Record) {
+		r.Encoded = slices.Clone(r.Encoded)
+		records[r.Service] = r
+	}))
+	return records
 }
 
 func answer(service string, cpu int32, labels map[string]string) state.Answer {
@@ -122,7 +121,7 @@ func TestWatchersEndAtTheTruth(t *testing.T) {
 	}
 	for range 30 {
 		synctest.Test(t, func(t *testing.T) {
-			saved := &table{fails: true, records: map[string]clickhouse.Record{}}
+			saved := &table{fails: true, Tables: servertest.NewTables()}
 			current := saved.start(t)
 			var mu sync.Mutex // guards current
 			get := func() *state.State {

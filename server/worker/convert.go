@@ -1,6 +1,8 @@
 package worker
 
 import (
+	"cmp"
+
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidemark-project/tidemark/internal/apiconv"
@@ -37,15 +39,38 @@ func toAPI(service string, h *clickhouse.History, p *recommender.Policy, d *reco
 		Current: apiconv.SizeToAPI(d.Current), Need: apiconv.SizeToAPI(d.Need),
 		Recommended: apiconv.SizeToAPI(d.Recommended), Target: apiconv.SizeToAPI(d.Target),
 		Workload: h.Workload, CurrentLimits: apiconv.LimitsToAPI(d.CurrentLimits), TargetLimits: apiconv.LimitsToAPI(d.TargetLimits),
-		EvaluateTime: timestamppb.New(h.Now),
+		EvaluateTime: timestamppb.New(h.Now), Reasons: reasonsToAPI(d.Reasons),
 	}
 	if !d.DataTime.IsZero() {
 		r.DataTime = timestamppb.New(d.DataTime)
 	}
-	for _, reason := range d.Reasons {
-		r.Reasons = append(r.Reasons, &tidemarkv1.Reason{Code: reason.Code, Message: reason.Message})
-	}
 	return r
+}
+
+// restrictAPI applies a function that holds changes back to a recommendation, and reports whether that has changed it.
+func restrictAPI(r *tidemarkv1.Recommendation, restrict func(subject, *recommender.Decision)) bool {
+	d := recommender.Decision{
+		Current: apiconv.SizeFromAPI(r.GetCurrent()), CurrentLimits: apiconv.LimitsFromAPI(r.GetCurrentLimits()),
+		Target: apiconv.SizeFromAPI(r.GetTarget()), TargetLimits: apiconv.LimitsFromAPI(r.GetTargetLimits()),
+		Reasons: make([]recommender.Reason, 0, len(r.GetReasons())+1),
+	}
+	for _, why := range r.GetReasons() {
+		d.Reasons = append(d.Reasons, recommender.Reason{Code: why.GetCode(), Message: why.GetMessage()})
+	}
+	restrict(subject{r.GetService(), r.GetWorkload(), r.GetLabels()}, &d)
+	if len(d.Reasons) == len(r.GetReasons()) { // every restriction gives a reason
+		return false
+	}
+	r.Target, r.TargetLimits, r.Reasons = apiconv.SizeToAPI(d.Target), apiconv.LimitsToAPI(d.TargetLimits), reasonsToAPI(d.Reasons)
+	r.State = cmp.Or(states[d.State], r.GetState())
+	return true
+}
+
+func reasonsToAPI(reasons []recommender.Reason) (converted []*tidemarkv1.Reason) {
+	for _, why := range reasons {
+		converted = append(converted, &tidemarkv1.Reason{Code: why.Code, Message: why.Message})
+	}
+	return converted
 }
 
 func stepsToAPI(steps []recommender.Step) []*tidemarkv1.Step {

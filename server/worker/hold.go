@@ -2,101 +2,155 @@ package worker
 
 import (
 	"fmt"
-	"maps"
-	"sync"
+	"slices"
+	"strings"
 	"time"
 
+	"github.com/tidemark-project/tidemark/internal/apiconv"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/reason"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/policy"
-	"github.com/tidemark-project/tidemark/server/state"
 )
 
 // HoldUntilLabel is the label that freezes a service until a day, such as "2026-12-24".
 const HoldUntilLabel = "tidemark.dev/hold-until"
 
-// hold keeps a service at its size if the policy file or a label says so, or if it is unclear which workload it is.
-func hold(h *clickhouse.History, policies *policy.Set, decision *recommender.Decision) {
-	if h.Conflict != "" {
-		decision.Recommended, decision.Target, decision.TargetLimits = decision.Current, decision.Current, decision.CurrentLimits
-		decision.State = recommender.StateHeld
-		decision.Reasons = []recommender.Reason{{Code: state.ReasonNameCollision, Message: h.Conflict +
-			"; tell them apart by {{.Kind}} or {{.Cluster}} in the source's --service-name, and give each cluster a --cluster-name"}}
-		return
+// subject is what the policy and the holds of a service depend on.
+type subject struct {
+	name     string
+	workload *tidemarkv1.Workload
+	labels   map[string]string
+}
+
+func (s subject) policy(policies *policy.Set) *recommender.Policy {
+	return PolicyFor(policies, s.name, s.workload, s.labels)
+}
+
+// BlockScaleDowns holds every scale-down back for a reason, until it is called with an empty one. It reports whether that is a
+// change. Call EnforceHolds afterwards.
+func (w *Worker) BlockScaleDowns(why recommender.Reason) (changed bool) {
+	before := w.blocker()
+	w.blocked.Store(&why)
+	return why != before
+}
+
+func (w *Worker) blocker() recommender.Reason {
+	if why := w.blocked.Load(); why != nil {
+		return *why
 	}
-	reason, isHeld := holdReason(h, policies)
-	switch {
-	case isHeld && decision.Target != decision.Current:
-		decision.Hold(reason)
-	case isHeld && h.Workload != nil: // the Kubernetes agent also repairs resizes while the target is the current size
-		decision.Reasons = append(decision.Reasons, reason)
+	return recommender.Reason{}
+}
+
+// EnforceHolds withdraws the published changes that the policy file's hold or BlockScaleDowns forbids. It needs no ClickHouse.
+func (w *Worker) EnforceHolds() {
+	if policies := w.Policies(); policies.Hold || w.blocker().Code != "" {
+		w.amend(w.State.Names(), func(s subject, d *recommender.Decision) { w.hold(s, policies, d) })
 	}
 }
 
-func holdReason(h *clickhouse.History, policies *policy.Set) (reason recommender.Reason, isHeld bool) {
-	if policies.Hold {
-		return recommender.Reason{Code: "HOLD", Message: "the policy file holds all changes back"}, true
+// EnforceHoldLabels does the same for services whose hold label has just been read, as their evaluation may be far back in the queue.
+func (w *Worker) EnforceHoldLabels(services []clickhouse.Service) {
+	var held []string
+	labels := map[string]map[string]string{}
+	for _, service := range services {
+		if len(labelHold(service.Labels)) == 0 {
+			continue
+		}
+		if latest, err := w.State.Get(service.Name); err == nil && len(labelHold(latest.GetLabels())) == 0 {
+			held, labels[service.Name] = append(held, service.Name), service.Labels
+		}
 	}
-	day, ok := h.Labels[HoldUntilLabel]
+	w.amend(held, func(s subject, d *recommender.Decision) {
+		s.labels = labels[s.name]
+		w.hold(s, w.Policies(), d)
+	})
+}
+
+// amend restricts published recommendations in the same way as fresh decisions.
+func (w *Worker) amend(services []string, restrict func(subject, *recommender.Decision)) {
+	w.State.Amend(services, func(r *tidemarkv1.Recommendation) bool { return restrictAPI(r, restrict) })
+}
+
+// hold applies the holds of the policy file, of labels and of BlockScaleDowns.
+func (w *Worker) hold(s subject, policies *policy.Set, d *recommender.Decision) {
+	reasons := labelHold(s.labels)
+	if policies.Hold {
+		reasons = []recommender.Reason{{Code: reason.Hold, Message: "all changes are on hold: the policy file has hold: true"}}
+	}
+	for _, why := range reasons {
+		d.Hold(why)
+		// The Kubernetes agent also repairs resizes while the target is the current size, so it has to see every hold.
+		if s.workload != nil || why.Code == reason.HoldInvalid {
+			addReason(d, why)
+		}
+	}
+	if why := w.blocker(); why.Code != "" {
+		d.HoldScaleDown(s.policy(policies), why)
+	}
+}
+
+// labelHold returns why labels hold a service, if they do. A hold that cannot be read lasts until it is corrected.
+func labelHold(labels map[string]string) []recommender.Reason {
+	invalid := func(format string, args ...any) []recommender.Reason {
+		return []recommender.Reason{
+			{Code: reason.HoldUntil, Message: "changes are on hold until the label is corrected"},
+			{Code: reason.HoldInvalid, Message: fmt.Sprintf(format, args...)},
+		}
+	}
+	for name := range labels {
+		if name != HoldUntilLabel && strings.HasPrefix(name, "tidemark.dev/hold") {
+			return invalid("the label %.80q is unknown: write %s", name, HoldUntilLabel)
+		}
+	}
+	day, ok := labels[HoldUntilLabel]
 	if !ok {
-		return recommender.Reason{}, false
+		return nil
 	}
 	until, err := time.Parse(time.DateOnly, day)
 	if err != nil {
-		return recommender.Reason{Code: "HOLD_UNTIL", Message: fmt.Sprintf(
-			"its label %s is %q, which is no day: write one such as 2026-12-24", HoldUntilLabel, day)}, true
+		return invalid("the label %s is %.80q: write a date such as 2026-12-24", HoldUntilLabel, day)
 	}
-	return recommender.Reason{Code: "HOLD_UNTIL", Message: "its label holds changes back until " + day}, h.Now.Before(until)
+	if !time.Now().Before(until) {
+		return nil
+	}
+	return []recommender.Reason{{Code: reason.HoldUntil, Message: "changes are on hold until " + day + " by the label " + HoldUntilLabel}}
 }
 
-// brake keeps a service at its size if too many have been lowered within the hour, unless it also needs more of something.
-func (w *Worker) brake(service string, decision *recommender.Decision) {
-	if w.lowersMore(service, decision) && !w.Brake.allow(service, len(w.State.Names())) && !decision.Target.Exceeds(decision.Current) {
-		decision.Hold(recommender.Reason{Code: "BRAKE", Message: "many services would be lowered within this hour; this one waits for its turn"})
+// holdUncertain lets only a rescue pass if the service may be meant to have another policy.
+func holdUncertain(s subject, policies *policy.Set, d *recommender.Decision) {
+	main, isSidecar := apiconv.MainService(s.name, s.workload)
+	container := ""
+	if isSidecar {
+		container = s.workload.GetContainer()
+	}
+	cause, labelsMissing := s.labels[apiconv.LabelsMissing]
+	if err := policies.Uncertain(main, container, s.labels, labelsMissing); err != nil {
+		why := recommender.Reason{Code: reason.PolicyUncertain, Message: err.Error()}
+		if d.IsRescue() {
+			d.HoldScaleDown(s.policy(policies), why)
+		} else {
+			d.Hold(why)
+		}
+		addReason(d, why)
+	}
+	if cause == clickhouse.LabelsTooLarge || cause == clickhouse.LabelsNotUTF8 {
+		addReason(d, recommender.Reason{Code: reason.LabelsDropped, Message: "some labels are ignored (" + cause +
+			"): labels must be valid UTF-8, and at most 64 KiB together"})
 	}
 }
 
-// lowersMore reports whether the decision gives a service less of something than it has, and than its latest target had.
-func (w *Worker) lowersMore(service string, decision *recommender.Decision) bool {
-	if !decision.Current.Exceeds(decision.Target) {
-		return false
-	}
-	before, err := w.State.Get(service)
-	return err != nil || SizeFromAPI(before.GetTarget()).Exceeds(decision.Target)
+// holdCollision keeps a service as it is while several workloads map to it.
+func holdCollision(conflict string, d *recommender.Decision) {
+	d.Recommended, d.Target, d.TargetLimits = d.Current, d.Current, d.CurrentLimits
+	d.State = recommender.StateHeld
+	d.Reasons = []recommender.Reason{{Code: reason.NameCollision, Message: conflict +
+		"; tell them apart by {{.Kind}} or {{.Cluster}} in the source's --service-name, and give each cluster a --cluster-name"}}
 }
 
-// Brake bounds how many services are lowered within an hour. An exporter that suddenly reads half must not shrink a fleet.
-type Brake struct {
-	share float64 // of all services; 0 is no bound
-
-	mu      sync.Mutex
-	lowered map[string]time.Time // when services were lowered, within the last hour
-}
-
-// minLowered is how many services may be lowered within an hour however small the fleet is.
-const minLowered = 10
-
-// NewBrake returns a brake that lets a share of the fleet be lowered within an hour; 0 is no bound. Lowered says when services
-// were lowered before.
-func NewBrake(share float64, lowered map[string]time.Time) *Brake {
-	return &Brake{share: share, lowered: lowered}
-}
-
-// allow reports whether a service of the fleet may be lowered. Each service counts once within an hour.
-func (b *Brake) allow(service string, fleet int) bool {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.share == 0 {
-		return true
+func addReason(d *recommender.Decision, why recommender.Reason) {
+	if !slices.ContainsFunc(d.Reasons, func(r recommender.Reason) bool { return r.Code == why.Code }) {
+		d.Reasons = append(d.Reasons, why)
 	}
-	now := time.Now()
-	maps.DeleteFunc(b.lowered, func(_ string, at time.Time) bool { return now.Sub(at) >= time.Hour })
-	if _, ok := b.lowered[service]; ok {
-		return true
-	}
-	if len(b.lowered) >= max(minLowered, int(b.share*float64(fleet))) {
-		return false
-	}
-	b.lowered[service] = now
-	return true
 }

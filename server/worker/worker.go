@@ -3,19 +3,24 @@
 package worker
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
+	"runtime/debug"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
+	"github.com/cenkalti/backoff/v5"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidemark-project/tidemark/internal/apiconv"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/policy"
@@ -38,9 +43,12 @@ type Worker struct {
 	Brake    *Brake
 	Metrics  *Metrics
 	Log      *slog.Logger
+	// IsSoleLeader, if set, returns false while another server may be leading too.
+	IsSoleLeader func() bool
 
-	waiting atomic.Int32          // calls that wait for ClickHouse
-	outage  atomic.Pointer[error] // why the latest of them failed
+	blocked atomic.Pointer[recommender.Reason] // see BlockScaleDowns
+	waiting atomic.Int32                       // calls that wait for ClickHouse
+	outage  atomic.Pointer[error]              // why the latest of them failed
 }
 
 // Run evaluates until the queue is shut down. When the context ends, it gives up what is under way.
@@ -63,8 +71,12 @@ func (w *Worker) RunUrgent(ctx context.Context) {
 func (w *Worker) evaluate(ctx context.Context, batch map[string]*queue.Evaluation) {
 	var failures map[string]error
 	err := w.RetryOutages(ctx, func() error {
-		failures = map[string]error{}
-		return w.tryBatch(ctx, batch, failures)
+		for {
+			failures = map[string]error{}
+			if err := w.tryBatch(ctx, batch, failures); !errors.Is(err, state.ErrOutdated) {
+				return err
+			}
+		}
 	})
 	if ctx.Err() != nil {
 		err = queue.ErrShutDown
@@ -79,11 +91,12 @@ func (w *Worker) evaluate(ctx context.Context, batch map[string]*queue.Evaluatio
 
 // tryBatch reads, decides and stores. Services that cannot be evaluated are added to the failures, and harm no others.
 func (w *Worker) tryBatch(ctx context.Context, batch map[string]*queue.Evaluation, failures map[string]error) error {
+	epoch := w.State.Epoch()
 	histories, err := w.read(ctx, slices.Sorted(maps.Keys(batch)), failures)
 	if err != nil {
 		return err
 	}
-	var answers []state.Answer
+	answers := map[string]state.Answer{}
 	var gone []string
 	for service, evaluation := range batch {
 		if failures[service] != nil {
@@ -99,59 +112,79 @@ func (w *Worker) tryBatch(ctx context.Context, batch map[string]*queue.Evaluatio
 			failures[service] = err
 			continue
 		}
-		w.brake(service, &decision)
+		w.brake(service, policy, &decision)
 		recommendation := toAPI(service, history, policy, &decision)
 		recommendation.Triggers = TriggersToAPI(evaluation.Triggers)
-		answers = append(answers, state.Answer{Recommendation: recommendation, Signal: history.SignalArrival})
+		answers[service] = state.Answer{Recommendation: recommendation, Signal: history.SignalArrival, Epoch: epoch}
 	}
-	return errors.Join(w.State.Put(ctx, answers), w.State.Delete(ctx, gone...))
+	err = isolate(ctx, slices.Collect(maps.Keys(answers)), failures, func(services []string) error {
+		part := make([]state.Answer, 0, len(services))
+		for _, service := range services {
+			part = append(part, answers[service])
+		}
+		return w.State.Put(ctx, part)
+	})
+	if err != nil {
+		return err
+	}
+	return isolate(ctx, gone, failures, func(services []string) error { return w.State.Delete(ctx, services...) })
 }
 
-// read returns what is known of the services. If the data of one cannot be read, it looks for that one by halves.
+// read returns what is known of the services. Those whose data cannot be read are added to the failures.
 func (w *Worker) read(ctx context.Context, services []string, failures map[string]error) (map[string]*clickhouse.History, error) {
-	histories, err := w.Read(ctx, services, time.Now())
-	if err == nil || clickhouse.IsOutage(err) || ctx.Err() != nil {
-		return histories, err
+	histories := make(map[string]*clickhouse.History, len(services))
+	return histories, isolate(ctx, services, failures, func(services []string) error {
+		found, err := w.Read(ctx, services, time.Now())
+		if err == nil {
+			maps.Copy(histories, found)
+		}
+		return err
+	})
+}
+
+// isolate makes one call for all services. If that fails, it finds those that are to blame by halves, and adds them to the failures.
+// It returns only errors for which no service is to blame.
+func isolate(ctx context.Context, services []string, failures map[string]error, call func([]string) error) error {
+	if len(services) == 0 {
+		return nil
+	}
+	err := call(services)
+	if err == nil || clickhouse.IsOutage(err) || errors.Is(err, state.ErrOutdated) || ctx.Err() != nil {
+		return err
 	}
 	if len(services) == 1 {
 		failures[services[0]] = err
-		return nil, nil
+		return nil
 	}
-	histories = map[string]*clickhouse.History{}
 	half := len(services) / 2
-	for _, part := range [][]string{services[:half], services[half:]} {
-		found, err := w.read(ctx, part, failures)
-		if err != nil {
-			return nil, err
-		}
-		maps.Copy(histories, found)
+	if err := isolate(ctx, services[:half], failures, call); err != nil {
+		return err
 	}
-	return histories, nil
+	return isolate(ctx, services[half:], failures, call)
 }
 
-// RetryOutages repeats a call until ClickHouse answers. While it is away, no service is to blame, and the batch waits.
+// RetryOutages repeats a call until ClickHouse answers. While it is unavailable, no service is to blame, and the batch waits.
 func (w *Worker) RetryOutages(ctx context.Context, call func() error) error {
 	waits := false
-	for delay := 100 * time.Millisecond; ; delay = min(2*delay, 5*time.Second) {
-		err := call()
-		if !clickhouse.IsOutage(err) {
-			if waits && w.waiting.Add(-1) == 0 {
-				w.Log.Info("ClickHouse is back")
-			}
-			return err
+	delays := backoff.NewExponentialBackOff()
+	delays.InitialInterval, delays.MaxInterval = 100*time.Millisecond, 3*time.Second
+	var result error
+	_, err := backoff.Retry(ctx, func() (any, error) {
+		if result = call(); clickhouse.IsOutage(result) {
+			return nil, result
 		}
+		return nil, nil
+	}, backoff.WithBackOff(delays), backoff.WithMaxElapsedTime(0), backoff.WithNotify(func(err error, _ time.Duration) {
 		w.outage.Store(&err)
 		if !waits && w.waiting.Add(1) == 1 {
-			w.Log.Error("ClickHouse is away; evaluations wait", "error", err)
+			w.Log.Error("ClickHouse is unavailable; evaluations wait", "error", err)
 		}
 		waits = true
-		select {
-		case <-time.After(delay):
-		case <-ctx.Done():
-			w.waiting.Add(-1)
-			return ctx.Err()
-		}
+	}))
+	if waits && w.waiting.Add(-1) == 0 && err == nil {
+		w.Log.Info("ClickHouse is back")
 	}
+	return cmp.Or(err, result)
 }
 
 // Outage returns why ClickHouse cannot be read or written, or nil if nothing waits for it.
@@ -170,15 +203,21 @@ func (w *Worker) Find(ctx context.Context, services ...string) error {
 		return nil
 	}
 	unknown = unknown[:min(len(unknown), batchSize)]
-	histories, err := w.Read(ctx, unknown, time.Now())
+	failures := map[string]error{}
+	histories, err := w.read(ctx, unknown, failures)
 	if err != nil {
 		return err
+	}
+	if len(services) == 1 && len(failures) == 1 {
+		return failures[services[0]]
 	}
 	var missing error
 	var found []clickhouse.Service
 	for _, service := range unknown {
 		if h := histories[service]; h != nil && !isGone(h) {
 			found = append(found, clickhouse.Service{Name: service, Size: h.Current, Limits: h.Limits, Labels: h.Labels, Workload: h.Workload})
+		} else if err := failures[service]; err != nil {
+			missing = fmt.Errorf("%w: %q cannot be read: %w", state.ErrNotFound, service, err)
 		} else {
 			missing = notFound(service, h)
 		}
@@ -211,12 +250,18 @@ func (w *Worker) decide(service string, h *clickhouse.History) (p *recommender.P
 	defer func() {
 		if cause := recover(); cause != nil {
 			err = fmt.Errorf("a fault in the rules: %v", cause)
+			w.Log.Error("an evaluation panicked", "service", service, "cause", cause, "stack", string(debug.Stack()))
 		}
 	}()
 	policies := w.Policies()
-	p = PolicyFor(policies, service, h.Workload, h.Labels)
+	s := subject{service, h.Workload, h.Labels}
+	p = s.policy(policies)
 	d = recommender.Decide(p, &h.History)
-	hold(h, policies, &d)
+	w.hold(s, policies, &d)
+	holdUncertain(s, policies, &d)
+	if h.Conflict != "" {
+		holdCollision(h.Conflict, &d)
+	}
 	observes := p.Modes.Memory == recommender.ModeObserveOnly || p.Modes.Memory == recommender.ModeOff
 	if observes && h.Workload != nil && d.Target == d.Current { // no pod is replaced to repair an earlier resize
 		d.Disruption = recommender.DisruptionNone
@@ -246,6 +291,9 @@ func (w *Worker) Preview(ctx context.Context, service string) (*tidemarkv1.Recom
 	if err != nil {
 		return nil, nil, err
 	}
+	if w.Brake != nil && w.Brake.holds(service) {
+		decision.HoldScaleDown(p, braked)
+	}
 	return toAPI(service, history, p, &decision), stepsToAPI(decision.Steps), nil
 }
 
@@ -259,16 +307,24 @@ func (w *Worker) finish(ctx context.Context, service string, evaluation *queue.E
 	}
 }
 
-// showFailure makes the recommendation of a service say why it cannot be evaluated.
+// showFailure makes the recommendation of a service say why it cannot be evaluated, and withdraws its scale-down.
 func (w *Worker) showFailure(ctx context.Context, service string, cause error) {
+	why := recommender.Reason{Code: reason.EvaluationFailed, Message: strings.ToValidUTF8(cause.Error(), "?")}
+	fail := func(r *tidemarkv1.Recommendation) bool {
+		restrictAPI(r, func(s subject, d *recommender.Decision) { d.HoldScaleDown(s.policy(w.Policies()), why) })
+		holds := slices.DeleteFunc(r.Reasons, func(r *tidemarkv1.Reason) bool { return !reason.IsHold(r.GetCode()) })
+		r.Reasons = append(reasonsToAPI([]recommender.Reason{why}), holds...)
+		r.State, r.EvaluateTime = tidemarkv1.RecommendationState_RECOMMENDATION_STATE_FAILED, timestamppb.Now()
+		return true
+	}
+	epoch := w.State.Epoch()
 	r, err := w.State.Get(service)
 	if err != nil { // it is gone
 		return
 	}
-	r.State = tidemarkv1.RecommendationState_RECOMMENDATION_STATE_FAILED
-	r.Reasons = []*tidemarkv1.Reason{{Code: "EVALUATION_FAILED", Message: cause.Error()}}
-	r.EvaluateTime = timestamppb.Now()
-	if err := w.State.Put(ctx, []state.Answer{{Recommendation: r}}); err != nil {
+	fail(r)
+	if err := w.State.Put(ctx, []state.Answer{{Recommendation: r, Epoch: epoch}}); err != nil {
 		w.Log.Error("a failure could not be stored", "service", service, "error", err)
+		w.State.Amend([]string{service}, fail)
 	}
 }

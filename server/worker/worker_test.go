@@ -12,10 +12,10 @@ import (
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/clickhousetest"
 	"github.com/tidemark-project/tidemark/internal/synctest"
-	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/policy"
 	"github.com/tidemark-project/tidemark/recommender/size"
 	"github.com/tidemark-project/tidemark/server/queue"
+	"github.com/tidemark-project/tidemark/server/servertest"
 	"github.com/tidemark-project/tidemark/server/state"
 	"github.com/tidemark-project/tidemark/server/worker"
 )
@@ -73,43 +73,35 @@ func TestAnswersAfterAnOutageAreFresh(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		services := []string{"a/0", "a/1", "a/2", "a/3", "a/4", "a/5", "a/6", "a/7", "a/8", "a/9"} // as many as the brake lets pass
 		before, end := size.Size{CPUMillis: 4000, MemoryBytes: 8 << 30, Replicas: 1}, time.Now().Add(time.Minute)
-		save := func(context.Context, []clickhouse.Change) error {
+		tables := servertest.NewTables()
+		save := func(ctx context.Context, changes []clickhouse.Change) error {
 			if time.Now().Before(end) {
 				return clickhouse.ErrAway
 			}
-			return nil
-		}
-		read := func(_ context.Context, _ []string, now time.Time) (map[string]*clickhouse.History, error) {
-			has := before
-			if !now.Before(end) {
-				has.CPUMillis = 8000
-			}
-			h := recommender.History{Now: now, Current: has, Changes: []recommender.Change{{Time: now.AddDate(0, 0, -9), Size: has}}}
-			for at := now.Add(-recommender.Window); at.Before(now); at = at.Add(recommender.SlotLength) {
-				h.Usage = append(h.Usage, recommender.Slot{Start: at.Unix(), CPUMillis: 500, CPUReplicas: 1, MemoryBytes: 1 << 30, MemoryReplicas: 1})
-			}
-			histories := map[string]*clickhouse.History{}
-			for _, service := range services {
-				histories[service] = &clickhouse.History{History: h}
-			}
-			return histories, nil
+			return tables.SaveRecommendations(ctx, changes)
 		}
 		w := worker.Worker{
-			Queue: queue.New(), State: state.New(save), Read: read, Policies: policy.Default, Brake: worker.NewBrake(0.05, map[string]time.Time{}),
+			Queue: queue.New(), State: state.New(save), Read: tables.Histories, Policies: policy.Default, Brake: worker.NewBrake(0.05, map[string]time.Time{}),
 			Metrics: worker.NewMetrics(prometheus.NewRegistry()), Log: slog.New(slog.DiscardHandler),
 		}
 		defer w.Queue.ShutDown()
 		for _, service := range services {
+			tables.SetSize(service, before, nil)
+			tables.SetUsage(service, 500, 1<<30)
 			w.State.Add([]clickhouse.Service{{Name: service, Size: before}})
 			_, _, err := w.Queue.Enqueue(service, queue.Manual)
 			require.NoError(t, err)
 		}
 		go w.Run(t.Context())
+		time.Sleep(30 * time.Second)
+		for _, service := range services {
+			tables.Kill(service)
+		}
 		time.Sleep(2 * time.Minute)
 		for _, service := range services {
 			r, err := w.State.Get(service)
 			require.NoError(t, err)
-			require.EqualValues(t, 8000, r.GetCurrent().GetCpuMillis())
+			require.Greater(t, r.GetTarget().GetMemoryBytes(), before.MemoryBytes)
 			require.Less(t, r.GetTarget().GetCpuMillis(), r.GetCurrent().GetCpuMillis(), "failed attempts use up no turns of the brake: %v", r)
 		}
 	})

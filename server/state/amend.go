@@ -1,0 +1,94 @@
+package state
+
+import (
+	"errors"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+)
+
+// ErrOutdated says that a service was amended while it was evaluated. Evaluate it again.
+var ErrOutdated = errors.New("the evaluation is outdated")
+
+// Epoch returns the value for Answer.Epoch. Call it before reading anything that the answer depends on.
+func (s *State) Epoch() int64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.epoch
+}
+
+// Amend edits recommendations and shows them to watchers at once, without waiting for ClickHouse. It is for withdrawing changes,
+// which must also work during an outage. The next evaluation of each service saves it.
+//
+// Edit reports whether it has changed anything, and must not call the state. Evaluations of the services that are under way fail
+// with ErrOutdated, so that they cannot undo the edit.
+func (s *State) Amend(services []string, edit func(*tidemarkv1.Recommendation) bool) {
+	if len(services) == 0 {
+		return
+	}
+	for part := range slices.Chunk(s.outdate(services), chunk) {
+		s.amend(part, edit)
+	}
+}
+
+// outdate marks running evaluations as outdated, and returns the services with those first that an agent may be changing.
+func (s *State) outdate(services []string) []string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.epoch++
+	var changing, steady []string
+	for _, service := range services {
+		r := s.records[service]
+		if r == nil {
+			continue
+		}
+		r.amended = s.epoch
+		if r.changing {
+			changing = append(changing, service)
+		} else {
+			steady = append(steady, service)
+		}
+	}
+	return append(changing, steady...)
+}
+
+func (s *State) amend(services []string, edit func(*tidemarkv1.Recommendation) bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	head := s.revision
+	for _, service := range services {
+		old := s.records[service]
+		if old == nil || old.deleted || old.pending {
+			continue
+		}
+		r, err := decode(old.encoded)
+		if err != nil || !edit(r) {
+			continue
+		}
+		r.Revision = s.nextRevision()
+		old.scaleDown.follow(r)
+		encoded, err := proto.Marshal(r)
+		if err != nil { // impossible: its texts were decoded just now
+			continue
+		}
+		s.replace(clickhouse.Change{Recommendation: r, Encoded: encoded}).relabelled = old.relabelled
+		s.unsaved[service] = true
+	}
+	if s.revision != head {
+		s.epoch++ // a write that is under way has lower revisions, which watchers would skip
+		s.notify()
+	}
+}
+
+// reissue gives new revisions to what was loaded. An earlier server showed amendments that it could not save, and its watchers
+// ignore the lower revisions in ClickHouse.
+func (s *State) reissue() {
+	s.reissued.Do(func() {
+		s.Amend(s.Names(), func(r *tidemarkv1.Recommendation) bool {
+			return r.GetRevision() <= s.began && (isChanging(r) || r.GetWorkload() != nil)
+		})
+	})
+}

@@ -1,0 +1,129 @@
+package state
+
+import (
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/tidemark-project/tidemark/internal/apiconv"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+// How long a scale-down counts against the brake after it is over.
+const (
+	afterLoss       = time.Hour        // the service has lost something, or may have
+	afterWithdrawal = 5 * time.Minute  // an agent may have begun just before; its report or the new size arrives by then
+	afterRefusal    = 10 * time.Second // the agent has answered
+)
+
+// ScaleDown is the state of a service's latest scale-down. It is derived from the recommendation, so it survives a restart.
+type ScaleDown struct {
+	Open    bool      // the target is below the current size
+	Since   time.Time // it has been open at the current size
+	Begun   bool      // an agent may be rolling it out
+	Refused bool
+	End     time.Time // it counts against the brake until then, and while it is open
+
+	current, target size.Size
+}
+
+// ScaleDowns returns the scale-downs that are open, or end after the given time. Deleted services are included.
+func (s *State) ScaleDowns(after time.Time) map[string]ScaleDown {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	found := map[string]ScaleDown{}
+	for service, r := range s.records {
+		if d := r.scaleDown; d != nil && (d.Open || d.End.After(after)) {
+			found[service] = *d
+		}
+	}
+	return found
+}
+
+// IsScalingDown reports whether a service has an open scale-down.
+func (s *State) IsScalingDown(service string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	r := s.records[service]
+	return r != nil && r.scaleDown != nil && r.scaleDown.Open
+}
+
+// next returns the state after a recommendation is shown. A nil ScaleDown stands for none.
+func (d *ScaleDown) next(r *tidemarkv1.Recommendation, deleted bool) *ScaleDown {
+	open := isScaleDown(r) && !deleted
+	if !open && r.GetBrakeEndTime() == nil {
+		return nil
+	}
+	next := &ScaleDown{
+		Open: open, Since: time.UnixMicro(r.GetRevision()),
+		current: apiconv.SizeFromAPI(r.GetCurrent()), target: apiconv.SizeFromAPI(r.GetTarget()),
+	}
+	if r.GetBrakeEndTime() != nil {
+		next.End = r.GetBrakeEndTime().AsTime()
+	}
+	if d != nil && d.Open && open && !d.hasLost(next.current) {
+		next.Since, next.Begun = d.Since, d.Begun
+	}
+	if report := r.GetScalingReport(); open && report.GetRevision() == r.GetRevision() {
+		next.Refused = report.GetOutcome() == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_REFUSED
+		next.Begun = next.Begun || report.GetOutcome() == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_DEFERRED && mayHaveChanged(report)
+	}
+	return next
+}
+
+// follow sets the brake_end_time of the service's next recommendation.
+func (d *ScaleDown) follow(r *tidemarkv1.Recommendation) {
+	if !d.isRecent() {
+		return
+	}
+	if !d.End.IsZero() {
+		r.BrakeEndTime = timestamppb.New(d.End)
+	}
+	closes := d.Open && !isScaleDown(r)
+	switch {
+	case d.hasLost(apiconv.SizeFromAPI(r.GetCurrent())), closes && d.Begun:
+		countFor(r, afterLoss)
+	case closes && d.Refused:
+		countFor(r, afterRefusal)
+	case closes:
+		countFor(r, afterWithdrawal)
+	}
+}
+
+// followReport does the same for an agent's report, which may be about a scale-down that has been withdrawn meanwhile.
+func (d *ScaleDown) followReport(r *tidemarkv1.Recommendation) {
+	report := r.GetScalingReport()
+	if d.isRecent() && (d.Open || report.GetRevision() < r.GetRevision()) && mayHaveChanged(report) {
+		countFor(r, afterLoss)
+	}
+}
+
+func (d *ScaleDown) isRecent() bool { return d != nil && (d.Open || time.Since(d.End) < afterLoss) }
+
+// hasLost reports whether the service now has less. Replicas count only if they were to fall, as an autoscaler may own them.
+func (d *ScaleDown) hasLost(now size.Size) bool {
+	if d.target.Replicas >= d.current.Replicas {
+		now.Replicas = d.current.Replicas
+	}
+	return d.current.Exceeds(now)
+}
+
+func countFor(r *tidemarkv1.Recommendation, length time.Duration) {
+	if end := time.Now().Add(length); end.After(r.GetBrakeEndTime().AsTime()) {
+		r.BrakeEndTime = timestamppb.New(end)
+	}
+}
+
+func mayHaveChanged(report *tidemarkv1.ScalingReport) bool {
+	return report.GetOutcome() != tidemarkv1.ScalingOutcome_SCALING_OUTCOME_REFUSED && !strings.HasPrefix(report.GetMessage(), apiconv.NotStarted)
+}
+
+func isScaleDown(r *tidemarkv1.Recommendation) bool {
+	return apiconv.SizeFromAPI(r.GetCurrent()).Exceeds(apiconv.SizeFromAPI(r.GetTarget()))
+}
+
+func isChanging(r *tidemarkv1.Recommendation) bool {
+	return apiconv.SizeFromAPI(r.GetCurrent()) != apiconv.SizeFromAPI(r.GetTarget())
+}

@@ -1,0 +1,239 @@
+package worker
+
+import (
+	"cmp"
+	"container/list"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/tidemark-project/tidemark/internal/reason"
+	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/server/queue"
+	"github.com/tidemark-project/tidemark/server/state"
+)
+
+const (
+	// minPlaces is how many services may be scaled down within an hour, however small the fleet is.
+	minPlaces = 10
+	// startTimeout is how long a scale-down may wait for an agent while others wait for its place. It counts for five more
+	// minutes, so the next one has the place within the hour.
+	startTimeout = 54 * time.Minute
+	// rolloutTimeout is the same for a scale-down that has begun.
+	rolloutTimeout = 6 * time.Hour
+	// retryDelay is how long a service that has lost its place waits before it queues again.
+	retryDelay = time.Hour
+	// reservationTime is how long a place is kept for a scale-down that is not published yet.
+	reservationTime = 5 * time.Minute
+	// catchUpTime is how long agents and sources need after an outage or a restart to report what happened meanwhile.
+	catchUpTime = 3 * time.Minute
+)
+
+var braked = recommender.Reason{Code: reason.Brake, Message: "scale-down deferred: the hourly budget (--brake) is used up"}
+
+// Brake limits how many services are scaled down within any hour, so that wrong usage data cannot shrink a whole fleet.
+//
+// It has a fixed number of places. A service has one while its target is below its current size, because an agent may apply that
+// at any moment, and afterwards until state.ScaleDown.End. Other services wait in the order of their arrival.
+type Brake struct {
+	share float64 // of all services; 0 is no limit
+
+	mu       sync.Mutex
+	places   map[string]time.Time // until when each is kept, even if the state shows no scale-down
+	waiting  list.List
+	elements map[string]*list.Element // of waiting
+	evicted  map[string]time.Time     // when services had to give up their place
+}
+
+// NewBrake returns a brake that lets a share of the fleet be scaled down within an hour; 0 is no limit. Lowered says when services
+// were told to scale down before.
+func NewBrake(share float64, lowered map[string]time.Time) *Brake {
+	b := &Brake{share: share, places: map[string]time.Time{}, elements: map[string]*list.Element{}, evicted: map[string]time.Time{}}
+	for service, at := range lowered {
+		b.places[service] = at.Add(time.Hour)
+	}
+	return b
+}
+
+// RestoreBrake fills the brake from the loaded state. It withdraws the scale-downs that do not fit, such as after a restart with
+// a lower --brake.
+func (w *Worker) RestoreBrake() {
+	excess := w.Brake.restore(w.State.ScaleDowns(time.Now().Add(-time.Hour)), w.State.HeldBy(reason.Brake), len(w.State.Names()))
+	w.amend(excess, func(s subject, d *recommender.Decision) { d.HoldScaleDown(s.policy(w.Policies()), braked) })
+	w.ReviewBrake()
+}
+
+// ReviewBrake passes the places of finished and stalled scale-downs on to waiting services. Call it every few seconds.
+func (w *Worker) ReviewBrake() {
+	if w.Brake.share == 0 {
+		return
+	}
+	if w.Outage() != nil {
+		w.Brake.keepPlaces()
+		return
+	}
+	for _, service := range w.Brake.review(w.State.ScaleDowns(time.Now()), w.brakeCapacity()) {
+		if w.State.Has(service) {
+			_, _, _ = w.Queue.Enqueue(service, queue.Periodic) // refused only when the server stops
+		}
+	}
+}
+
+// brake holds a scale-down back unless the service has a place.
+func (w *Worker) brake(service string, p *recommender.Policy, d *recommender.Decision) {
+	switch {
+	case w.Brake.share == 0:
+	case !d.Current.Exceeds(d.Target):
+		w.Brake.leaveQueue(service)
+	case w.State.IsScalingDown(service) && !w.Brake.holds(service): // it keeps its place, even if there are too many now
+	case !w.Brake.admit(service, w.brakeCapacity()):
+		d.HoldScaleDown(p, braked)
+	}
+}
+
+// brakeCapacity returns up to how many places may be given out now. A second leader would give out the same ones.
+func (w *Worker) brakeCapacity() int {
+	if w.IsSoleLeader != nil && !w.IsSoleLeader() {
+		return 0
+	}
+	return w.Brake.capacity(len(w.State.Names()))
+}
+
+func (b *Brake) capacity(fleet int) int { return max(minPlaces, int(b.share*float64(fleet))) }
+
+// admit reports whether a service has or gets a place. If not, it waits.
+func (b *Brake) admit(service string, capacity int) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if _, ok := b.evicted[service]; ok {
+		return false
+	}
+	// After a restart there are more places than the capacity, as a precaution. None of them may be used again.
+	_, hasPlace := b.places[service]
+	if len(b.places) > capacity || !hasPlace && (len(b.places) == capacity || b.waiting.Len() > 0) {
+		b.wait(service)
+		return false
+	}
+	b.stopWaiting(service)
+	b.keep(service, time.Now().Add(reservationTime))
+	return true
+}
+
+// holds reports whether a service is waiting for a place.
+func (b *Brake) holds(service string) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.elements[service] != nil || !b.evicted[service].IsZero()
+}
+
+func (b *Brake) leaveQueue(service string) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.stopWaiting(service)
+}
+
+// keepPlaces lets no place expire during an outage, in which agents cannot report.
+func (b *Brake) keepPlaces() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for service := range b.places {
+		b.keep(service, time.Now().Add(catchUpTime))
+	}
+}
+
+// restore takes over the places and the queue of the previous leader, and returns the open scale-downs that do not fit.
+func (b *Brake) restore(scaleDowns map[string]state.ScaleDown, waiting []string, fleet int) (excess []string) {
+	if b.share == 0 {
+		return nil
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	now, free := time.Now(), b.capacity(fleet)
+	var unstarted []string
+	for _, service := range oldestFirst(scaleDowns) {
+		b.places[service] = now.Add(catchUpTime)
+		if d := scaleDowns[service]; d.Begun || d.End.After(now) {
+			free--
+		} else if d.Open {
+			unstarted = append(unstarted, service)
+		}
+	}
+	excess = unstarted[min(max(free, 0), len(unstarted)):]
+	for _, service := range slices.Concat(waiting, excess) {
+		if _, ok := b.places[service]; ok {
+			b.evicted[service] = now
+		} else {
+			b.wait(service)
+		}
+	}
+	return excess
+}
+
+// review returns the services that have got or lost a place, and need an evaluation.
+func (b *Brake) review(scaleDowns map[string]state.ScaleDown, capacity int) (changed []string) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	now := time.Now()
+	maps.DeleteFunc(b.places, func(_ string, until time.Time) bool { return !until.After(now) })
+	for service, d := range scaleDowns {
+		b.keep(service, d.End)
+	}
+	for b.waiting.Len() > 0 && len(b.places) < capacity {
+		service, _ := b.waiting.Front().Value.(string)
+		b.stopWaiting(service)
+		b.keep(service, now.Add(reservationTime))
+		changed = append(changed, service)
+	}
+	wanted := b.waiting.Len()
+	for service, at := range b.evicted {
+		if until, ok := b.places[service]; ok && until.Sub(now) <= time.Hour-startTimeout {
+			wanted-- // that place is about to be free
+		} else if !ok && now.Sub(at) >= retryDelay {
+			delete(b.evicted, service)
+			changed = append(changed, service)
+		}
+	}
+	maps.DeleteFunc(scaleDowns, func(service string, d state.ScaleDown) bool { return !isStalled(d) || !b.evicted[service].IsZero() })
+	for _, service := range oldestFirst(scaleDowns)[:min(max(wanted, 0), len(scaleDowns))] {
+		b.evicted[service], b.places[service] = now, now // from here on, the state says how long it counts
+		changed = append(changed, service)
+	}
+	return changed
+}
+
+func isStalled(d state.ScaleDown) bool {
+	timeout := startTimeout
+	if d.Begun {
+		timeout = rolloutTimeout
+	}
+	return d.Open && (d.Refused || time.Since(d.Since) >= timeout)
+}
+
+func oldestFirst(scaleDowns map[string]state.ScaleDown) []string {
+	return slices.SortedFunc(maps.Keys(scaleDowns), func(a, b string) int {
+		return cmp.Or(scaleDowns[a].Since.Compare(scaleDowns[b].Since), cmp.Compare(a, b))
+	})
+}
+
+// keep gives a service a place, at least until the given time. b.mu must be held.
+func (b *Brake) keep(service string, until time.Time) {
+	if !until.Before(b.places[service]) {
+		b.places[service] = until
+	}
+}
+
+// wait adds a service to the queue. b.mu must be held.
+func (b *Brake) wait(service string) {
+	if b.elements[service] == nil {
+		b.elements[service] = b.waiting.PushBack(service)
+	}
+}
+
+// stopWaiting removes a service from the queue. b.mu must be held.
+func (b *Brake) stopWaiting(service string) {
+	if element := b.elements[service]; element != nil {
+		b.waiting.Remove(element)
+		delete(b.elements, service)
+	}
+}

@@ -62,9 +62,16 @@ build: ## Build build/tidemark.
 demo: build engine ## Run everything on a simulated fleet. ARGS="--once --json" runs it once and prints the result.
 	@exec build/tidemark demo $(ARGS)
 
+# Property tests use a fixed seed. RAPID_SEED=0 picks a random one.
+export RAPID_SEED ?= 1
+
 .PHONY: test
 test: engine ## Run all tests with the race detector.
 	@TIDEMARK_REQUIRE_CLICKHOUSE=1 go test -race -shuffle=on $(PKG)
+
+.PHONY: test-safety
+test-safety: ## Check the brake and holds under 200 sequences of restarts, outages and absent agents.
+	@go test -count=1 -timeout 60m ./internal/safetytest -run AbsentAgents -seeds 200
 
 .PHONY: test-compat
 test-compat: build engine released $(BUF) $(APIDIFF) ## Check the APIs, flags, files, data and clients of the last release against this build.

@@ -5,38 +5,96 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"net"
+	"strings"
 
 	"github.com/tidemark-project/tidemark/internal/chdbserver"
+	"github.com/tidemark-project/tidemark/internal/textfile"
 )
 
-// clickhouseCmd runs a ClickHouse for development.
+// clickhouseCmd runs the embedded ClickHouse.
 type clickhouseCmd struct {
-	Listen   string `default:"localhost:9000" help:"Address to listen on for ClickHouse's native protocol."`
-	Data     string `type:"path" placeholder:"DIR" help:"Directory for the data. Without it, all data are lost at exit."`
-	Password string `name:"clickhouse-password" placeholder:"SECRET" help:"Password of the user default."`
+	Listen       string `default:"localhost:9000" help:"Address to listen on for ClickHouse's native protocol."`
+	Data         string `type:"path" placeholder:"DIR" help:"Directory for the data. Without it, all data is lost at exit."`
+	User         string `name:"clickhouse-user" default:"default" help:"Name of the only user."`
+	Password     string `name:"clickhouse-password" placeholder:"SECRET" help:"Password of that user. Safer in the environment or a file."`
+	PasswordFile string `name:"clickhouse-password-file" type:"path" placeholder:"FILE" help:"File that contains the password, read for each new connection."`
+	Insecure     bool   `help:"Allow listening beyond loopback without a password."`
 }
 
 // Help implements kong.HelpProvider.
 func (c *clickhouseCmd) Help() string {
-	return `This is the real engine, but for development and tests only. "make engine" downloads it; CHDB_LIB_PATH selects another copy.`
+	return `This is the ClickHouse of "tidemark up" on its own. "make engine" downloads its library; CHDB_LIB_PATH selects another copy.`
 }
 
 // Run serves until ctx ends.
-func (c *clickhouseCmd) Run(ctx context.Context, stdout io.Writer) error {
-	server, err := chdbserver.Open(chdbserver.Config{Directory: c.Data, Password: c.Password})
+func (c *clickhouseCmd) Run(ctx context.Context, stdout io.Writer, logger *slog.Logger) error {
+	if err := c.check("--listen"); err != nil {
+		return err
+	}
+	return c.serve(ctx, "--listen", logger, func(ctx context.Context, address string) error {
+		fmt.Fprintf(stdout, "ClickHouse listens on %s\n", address)
+		<-ctx.Done()
+		return nil
+	})
+}
+
+// check validates the settings without opening anything. flag is what the command calls c.Listen.
+func (c *clickhouseCmd) check(flag string) error {
+	if isPipe(c.PasswordFile) {
+		return fmt.Errorf("--clickhouse-password-file: %s is a pipe, but is read for each connection: use a file", c.PasswordFile)
+	}
+	password, err := c.password()
 	if err != nil {
 		return err
 	}
+	address, err := net.ResolveTCPAddr("tcp", c.Listen)
+	if err != nil {
+		return fmt.Errorf("%s: %w", flag, err)
+	}
+	if !address.IP.IsLoopback() && password == "" && !c.Insecure {
+		return fmt.Errorf("%s %q lets other machines read and change all data: set --clickhouse-password-file, or --insecure if the network is trusted",
+			flag, c.Listen)
+	}
+	return nil
+}
+
+// password refuses an empty file, which would let everybody in while it is being rewritten.
+func (c *clickhouseCmd) password() (string, error) {
+	if c.PasswordFile == "" {
+		return c.Password, nil
+	}
+	content, err := textfile.Read(c.PasswordFile)
+	if err != nil {
+		return "", fmt.Errorf("--clickhouse-password-file: %w", err)
+	}
+	password := strings.TrimRight(string(content), "\r\n")
+	if password == "" {
+		return "", fmt.Errorf("--clickhouse-password-file: %s is empty", c.PasswordFile)
+	}
+	return password, nil
+}
+
+// serve runs ClickHouse until use returns. The context of use also ends when the listener fails.
+func (c *clickhouseCmd) serve(ctx context.Context, flag string, logger *slog.Logger, use func(ctx context.Context, address string) error) error {
+	engine, err := chdbserver.Open(chdbserver.Config{Directory: c.Data, User: c.User, Password: c.password})
+	if err != nil {
+		return err
+	}
+	if err := engine.Unconfined(); err != nil {
+		logger.WarnContext(ctx, "the embedded ClickHouse is not fully confined: protect it with a password", "cause", err)
+	}
 	listener, err := net.Listen("tcp", c.Listen)
 	if err != nil {
-		return errors.Join(err, server.Close())
+		return errors.Join(fmt.Errorf("%s: %w", flag, err), engine.Close())
 	}
-	fmt.Fprintf(stdout, "ClickHouse listens on %s\n", listener.Addr())
-	closed := make(chan error, 1)
-	context.AfterFunc(ctx, func() { closed <- server.Close() })
-	if err := server.Serve(listener); err != nil {
-		return errors.Join(err, server.Close())
-	}
-	return <-closed
+	ctx, cancel := context.WithCancel(ctx)
+	served := make(chan error, 1)
+	go func() {
+		defer cancel()
+		served <- engine.Serve(listener)
+	}()
+	err = use(ctx, listener.Addr().String())
+	return errors.Join(err, engine.Close(), <-served)
 }

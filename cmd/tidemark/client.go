@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/tidemark-project/tidemark/clients/tidemark"
+	"github.com/tidemark-project/tidemark/internal/secretfile"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -24,6 +25,8 @@ type clientFlags struct {
 	TLSCA     string `name:"tls-ca" type:"path" placeholder:"FILE" group:"Server" help:"CA certificates to verify the server with. By default the system's."`
 	TLSCert   string `name:"tls-cert" type:"path" placeholder:"FILE" group:"Server" help:"Client certificate."`
 	TLSKey    string `name:"tls-key" type:"path" placeholder:"FILE" group:"Server" help:"Private key of the client certificate."`
+
+	dial func() (*grpc.ClientConn, error) // set by up, in place of all flags
 }
 
 // withClient calls a function with a client, and makes its error readable.
@@ -53,6 +56,13 @@ func (f *clientFlags) forEach(ctx context.Context, services []string, call func(
 }
 
 func (f *clientFlags) newClient() (*tidemark.Client, error) {
+	if f.dial != nil {
+		conn, err := f.dial()
+		if err != nil {
+			return nil, err
+		}
+		return tidemark.FromConn(conn), nil
+	}
 	options := []grpc.DialOption{grpc.WithUserAgent("tidemark/" + version)}
 	if f.TLS || f.TLSCA != "" || f.TLSCert != "" || f.TLSKey != "" {
 		option, err := tidemark.WithTLSFiles(f.TLSCA, f.TLSCert, f.TLSKey)
@@ -64,9 +74,17 @@ func (f *clientFlags) newClient() (*tidemark.Client, error) {
 		options = append(options, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	}
 	if f.TokenFile != "" {
-		options = append(options, tidemark.WithTokenFile(f.TokenFile))
+		token, err := secretfile.Token(f.TokenFile)
+		if err != nil {
+			return nil, fmt.Errorf("--token-file: %w", err)
+		}
+		option := tidemark.WithTokenFile(f.TokenFile)
+		if isPipe(f.TokenFile) { // it cannot be read again
+			option = tidemark.WithToken(token)
+		}
+		options = append(options, option)
 	} else if f.Token != "" {
-		options = append(options, tidemark.WithToken(f.Token))
+		options = append(options, tidemark.WithToken(strings.TrimSpace(f.Token))) // Secrets often end in a newline
 	}
 	return tidemark.NewClient(f.Server, options...)
 }
@@ -83,7 +101,7 @@ func (f *clientFlags) explain(ctx context.Context, err error) error {
 	if !errors.As(err, &carrier) {
 		return err
 	}
-	code, message := carrier.GRPCStatus().Code(), carrier.GRPCStatus().Message()
+	code, message := carrier.GRPCStatus().Code(), printable(carrier.GRPCStatus().Message())
 	fromServer := tidemark.Reason(err) != tidemarkv1.ErrorReason_ERROR_REASON_UNSPECIFIED
 	switch {
 	case code == codes.Unauthenticated && f.Token == "" && f.TokenFile == "":
@@ -107,7 +125,13 @@ func explainConnection(message string) string {
 	switch {
 	case strings.Contains(cause, "connection refused"):
 		return cause + ": start one with `tidemark up`, or set its address with --server"
-	case strings.Contains(cause, "server preface"):
+	case strings.Contains(cause, "certificate required"):
+		return cause + ": set --tls-cert and --tls-key to a client certificate that the server trusts"
+	case strings.Contains(cause, "signed by unknown authority"):
+		return cause + ": set --tls-ca to the CA of the server's certificate"
+	case strings.Contains(cause, "does not look like a TLS handshake"):
+		return cause + ": the server does not use TLS"
+	case strings.Contains(cause, "server preface") && !strings.Contains(cause, "tls:"):
 		return cause + ": it may need --tls"
 	default:
 		return cause

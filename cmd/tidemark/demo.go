@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 
 	"github.com/tidemark-project/tidemark/clients/tidemark"
+	"github.com/tidemark-project/tidemark/internal/chdbserver"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/fleet"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -69,7 +70,10 @@ func (c *demoCmd) Run(ctx context.Context, stdout io.Writer) error {
 	if c.JSON {
 		d.screen = newScreen(os.Stderr)
 	}
-	var err error
+	_, err := chdbserver.Library()
+	if err != nil {
+		return err
+	}
 	if d.executable, err = os.Executable(); err != nil {
 		return err
 	}

@@ -50,7 +50,7 @@ func (d *demo) runOutOfMemory(ctx context.Context) error {
 	}
 	d.fleet.FillMemory(i, begin)
 
-	ctx, cancel := context.WithTimeoutCause(ctx, d.Timeout, errors.New("no new size has come"))
+	ctx, cancel := context.WithTimeoutCause(ctx, d.Timeout, errors.New("timed out waiting for a scale-up"))
 	defer cancel()
 	var sent, inserted time.Time
 	for {
@@ -91,13 +91,13 @@ func (d *demo) showAnswer(answer announcement, sent, inserted time.Time) {
 	d.result.SignalToAgentMillis = since(answer.time)
 	d.result.Stages = demoStages{Inserted: since(inserted), Evaluated: since(answer.GetEvaluateTime().AsTime()), Agent: since(answer.time)}
 
-	d.say(plain, "%+6d ms  ClickHouse has the signal; the source looks every %s", d.result.Stages.Inserted, d.PollInterval)
+	d.say(plain, "%+6d ms  ClickHouse has the signal; the source polls every %s", d.result.Stages.Inserted, d.PollInterval)
 	d.say(plain, "%+6d ms  the server evaluates the service", d.result.Stages.Evaluated)
 	for _, reason := range answer.GetReasons() {
 		d.result.Reasons = append(d.result.Reasons, reason.GetCode())
 		d.say(plain, "           %s: %s", reason.GetCode(), reason.GetMessage())
 	}
-	d.say(green, "%+6d ms  the agent has the platform give it %s instead of %s", d.result.Stages.Agent,
+	d.say(green, "%+6d ms  the agent resizes it to %s, from %s", d.result.Stages.Agent,
 		formatAmount(size.Memory, answer.GetTarget().GetMemoryBytes()), formatAmount(size.Memory, answer.GetCurrent().GetMemoryBytes()))
 }
 
@@ -112,7 +112,7 @@ func (d *demo) chooseStarved() (int, error) {
 			return i, nil
 		}
 	}
-	return 0, errors.New("no service of the fleet has memory left that could run out")
+	return 0, errors.New("no service of the fleet is suitable for the out-of-memory scenario")
 }
 
 func (d *demo) setStarved(i int) {
@@ -149,7 +149,7 @@ func newScreen(out io.Writer) screen {
 
 // say prints a line with the time since the beginning.
 func (s *screen) say(style style, format string, values ...any) {
-	text := fmt.Sprintf(format, values...)
+	text := printable(fmt.Sprintf(format, values...))
 	if s.colours {
 		text = "\x1b[" + string(style) + "m" + text + "\x1b[0m"
 	}

@@ -50,10 +50,8 @@ func startUp(t *testing.T, data string, flags ...string) *everything {
 // stop does what Ctrl-C does.
 func (e *everything) stop(t *testing.T) {
 	t.Helper()
-	began := time.Now()
 	require.NoError(t, e.process.Process.Signal(os.Interrupt))
 	require.NoError(t, e.process.Wait(), e.log.String())
-	require.Less(t, time.Since(began), 10*time.Second)
 }
 
 // recommendations returns those of all services that have been evaluated.

@@ -27,6 +27,9 @@ type column struct {
 // block walks through a block. What comes from a client is left in the reader's data as the engine wants it.
 func (r *reader) block(fromClient bool) (columns []column, rows int) {
 	count, rows := r.number(), r.number()
+	if fromClient && count > maxColumns {
+		r.err = fmt.Errorf("%w: more than %d columns", errMalformed, maxColumns)
+	}
 	for i := 0; i < count && r.err == nil; i++ {
 		r.text()
 		c := column{typeAt: r.pos}

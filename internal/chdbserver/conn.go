@@ -9,6 +9,7 @@ import (
 	"net"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/ClickHouse/ch-go/compress"
 	"github.com/ClickHouse/ch-go/proto"
@@ -31,19 +32,25 @@ type conn struct {
 
 // serve serves a client until it goes or breaks the protocol.
 func (s *Server) serve(client net.Conn) {
-	c := &conn{
-		server: s, net: client, packets: make(chan packet), tag: fmt.Sprint("connection ", s.connection.Add(1)),
-		compressor: compress.NewWriter(compress.LevelZero, compress.LZ4),
+	c := &conn{server: s, net: client, packets: make(chan packet), tag: fmt.Sprint("connection ", s.connection.Add(1))}
+	if !s.connections.TryAcquire(1) {
+		c.refuse(newException(proto.ErrTooManySimultaneousQueries, fmt.Sprintf("The limit of %d connections is reached", maxConnections)))
+		return
 	}
-	in := newPacketReader(client)
+	defer s.connections.Release(1)
+	in := newPacketReader(client, &memory{all: s.buffers})
+	defer in.dropBuffers()
+	defer func() {
+		if c.session != nil {
+			c.session.close()
+		}
+	}()
 	err := c.greet(in)
-	if c.session != nil {
-		defer func() { c.session.close() }()
-	}
 	if err != nil {
 		c.refuse(err)
 		return
 	}
+	c.compressor = compress.NewWriter(compress.LevelZero, compress.LZ4)
 	go c.read(in)
 	for err == nil {
 		err = c.answer(<-c.packets)
@@ -68,14 +75,17 @@ func (c *conn) read(in *packetReader) {
 
 // greet checks who the client is, and opens its session.
 func (c *conn) greet(in *packetReader) error {
+	_ = c.net.SetReadDeadline(time.Now().Add(loginTimeout))
 	hello, err := in.hello()
+	_ = c.net.SetReadDeadline(time.Time{})
 	if err != nil {
 		return err
 	}
 	if hello.ProtocolVersion < revision {
 		return newException(proto.ErrNotImplemented, "The client is too old")
 	}
-	if hello.User != "default" || subtle.ConstantTimeCompare([]byte(hello.Password), []byte(c.server.password)) == 0 {
+	password, err := c.server.config.Password()
+	if err != nil || hello.User != c.server.config.User || subtle.ConstantTimeCompare([]byte(hello.Password), []byte(password)) == 0 {
 		return newException(proto.ErrAuthenticationFailed, hello.User+": Authentication failed: password is incorrect, or there is no user with such name.")
 	}
 	c.database = cmp.Or(hello.Database, "default")
@@ -162,17 +172,23 @@ func (c *conn) configure(settings map[string]string) error {
 			changes = append(changes, quoteName(name)+" = "+settings[name])
 		}
 	}
+	sql := "SET " + strings.Join(changes, ", ")
+	if err := c.server.checkStatement(sql); err != nil { // the client quotes the values of parameters
+		return err
+	}
 	c.settings = settings
 	if len(changes) == 0 {
 		return nil
 	}
-	err := c.execute("SET " + strings.Join(changes, ", "))
+	err := c.execute(sql)
 	if err != nil { // some may have changed
 		c.session.close()
 		c.settings = nil
-		return errors.Join(err, c.openSession())
+		if err := c.openSession(); err != nil {
+			return err
+		}
 	}
-	return nil
+	return err
 }
 
 func quote(text string) string {

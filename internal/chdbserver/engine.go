@@ -4,12 +4,13 @@ import (
 	"errors"
 	"regexp"
 	"strconv"
+	"strings"
 
 	"github.com/ClickHouse/ch-go/proto"
 )
 
 // ErrNoLibrary says that the engine's library is missing, or cannot be used.
-var ErrNoLibrary = errors.New(`no embedded ClickHouse: run "make engine", or set CHDB_LIB_PATH to the path of libchdb.so`)
+var ErrNoLibrary = errors.New(`cannot load the embedded ClickHouse: run "make engine" in the checkout, or set CHDB_LIB_PATH to the path of libchdb.so`)
 
 // selectStatement matches what yields rows bit by bit. No other statement may be tried as one: it might be half done.
 var selectStatement = regexp.MustCompile(`(?is)^(?:\s|--[^\n]*\n|/\*.*?\*/)*(?:\(|(?:SELECT|FROM|WITH)\b)`)
@@ -31,7 +32,7 @@ func newException(code proto.Error, message string) *exception {
 }
 
 // engineError matches the engine's errors: a code, which may be repeated, a message, and what is added to it.
-var engineError = regexp.MustCompile(`(?s)^(?:Code: (\d+)\. DB::Exception: )+(.*?)(?: \([A-Z0-9_]+\)| \(version [^()]*\))*$`)
+var engineError = regexp.MustCompile(`(?s)^(?:Code: (\d+)\. (?:DB|Coordination)::\w*Exception: )+(.*?)(?: \([A-Z0-9_]+\)| \(version [^()]*\))*$`)
 
 func parseException(message string) *exception {
 	parts := engineError.FindStringSubmatch(message)
@@ -39,5 +40,8 @@ func parseException(message string) *exception {
 		return newException(proto.ErrUnknownException, message)
 	}
 	code, _ := strconv.Atoi(parts[1])
+	if strings.Contains(parts[2], "Permission denied") || strings.Contains(parts[2], "Not enough privileges") {
+		parts[2] += " (The embedded ClickHouse has no access to files outside its directory, programs or other hosts.)"
+	}
 	return newException(proto.Error(code), parts[2])
 }

@@ -1,22 +1,33 @@
 package chdbserver
 
 import (
+	_ "embed"
 	"errors"
 	"fmt"
 	"os"
 	"runtime"
 	"sync"
+	"sync/atomic"
 	"syscall"
+	"text/template"
 	"unsafe"
 
 	"github.com/ebitengine/purego"
 	"golang.org/x/sys/unix"
 )
 
+//go:embed config.xml
+var configTemplate string
+
+// started is set by the first session. The engine's threads outlive it, and stay confined to its directory.
+var started atomic.Bool
+
 // engine is ClickHouse's engine in this process: libchdb, a shared library. It lives as long as one of its sessions is open,
 // and a process can have only one.
 type engine struct {
 	library
+	sandbox   *sandbox // for every call that may run SQL or start a thread
+	config    *os.File
 	arguments []string
 	mu        sync.Mutex // held while a session is opened or closed
 }
@@ -39,16 +50,15 @@ type library struct {
 }
 
 // openEngine loads libchdb, which opens the directory with its first session.
-func openEngine(path, directory string) (*engine, error) {
-	if _, err := os.Stat(path); err != nil {
-		return nil, fmt.Errorf("%w: %w", ErrNoLibrary, err)
+func openEngine(path string, config Config) (*engine, error) {
+	if started.Load() {
+		return nil, errors.New("a process can open the embedded ClickHouse only once")
 	}
 	handle, err := purego.Dlopen(path, purego.RTLD_NOW|purego.RTLD_LOCAL)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrNoLibrary, err)
 	}
-	// The engine would also read a config.xml that happens to lie in the working directory.
-	e := &engine{arguments: []string{"clickhouse", "--path=" + directory, "--config-file=" + directory + "/config.xml"}}
+	e := &engine{}
 	for name, function := range map[string]any{
 		"chdb_connect":                     &e.connect,
 		"chdb_close_conn":                  &e.closeConnection,
@@ -70,8 +80,43 @@ func openEngine(path, directory string) (*engine, error) {
 		}
 		purego.RegisterFunc(function, address)
 	}
+	if e.config, err = writeConfig(config); err != nil {
+		return nil, fmt.Errorf("configure the engine: %w", err)
+	}
+	if e.sandbox, err = newSandbox(config); err != nil {
+		return nil, errors.Join(err, e.config.Close())
+	}
+	e.arguments = []string{"clickhouse", "--path=" + config.Directory, "--config-file=" + e.config.Name()}
 	return e, nil
 }
+
+// writeConfig returns the engine's configuration as a sealed file in memory, where SQL cannot change it.
+func writeConfig(config Config) (*os.File, error) {
+	fd, err := unix.MemfdCreate("config.xml", unix.MFD_CLOEXEC|unix.MFD_ALLOW_SEALING)
+	if err != nil {
+		return nil, err
+	}
+	file := os.NewFile(uintptr(fd), fmt.Sprint("/dev/fd/", fd))
+	err = template.Must(template.New("").Parse(configTemplate)).Execute(file, struct {
+		Config
+		Self string
+	}{config, file.Name()})
+	if err == nil {
+		_, err = unix.FcntlInt(file.Fd(), unix.F_ADD_SEALS, unix.F_SEAL_WRITE|unix.F_SEAL_GROW|unix.F_SEAL_SHRINK)
+	}
+	if err != nil {
+		return nil, errors.Join(err, file.Close())
+	}
+	return file, nil
+}
+
+// close must follow the end of all sessions.
+func (e *engine) close() {
+	e.sandbox.close()
+	e.config.Close()
+}
+
+func (e *engine) unconfined() error { return e.sandbox.missing }
 
 // session has a current database, settings and temporary tables of its own. It runs one statement at a time.
 type session struct {
@@ -89,9 +134,17 @@ func (e *engine) session() (*session, error) {
 	// libchdb takes over signals that Go turns into panics.
 	e.setSignalHandlers(0)
 	handlers := signalHandlers()
-	connection := e.connect(int32(len(argv)), argv)
+	started.Store(true)
+	var connection unsafe.Pointer
+	err := e.sandbox.do(func() error {
+		connection = e.connect(int32(len(argv)), argv)
+		return nil
+	})
 	handlers.restore()
 	runtime.KeepAlive(argv)
+	if err != nil {
+		return nil, err
+	}
 	if connection == nil {
 		return nil, errors.New("the engine cannot open its data directory (does another process use it?)")
 	}
@@ -101,22 +154,33 @@ func (e *engine) session() (*session, error) {
 func (s *session) close() {
 	s.engine.mu.Lock()
 	defer s.engine.mu.Unlock()
-	s.engine.closeConnection(s.connection)
+	_ = s.engine.sandbox.do(func() error {
+		s.engine.closeConnection(s.connection)
+		return nil
+	})
 }
 
 // query runs a statement to its end and returns the result as text in the given format.
-func (s *session) query(sql, format string) (string, error) {
-	result := s.engine.query(*(*unsafe.Pointer)(s.connection), sql, uintptr(len(sql)), format, uintptr(len(format)))
-	defer s.engine.destroy(result)
-	if err := s.engine.err(result); err != nil {
-		return "", err
-	}
-	return string(s.engine.part(result).data), nil
+func (s *session) query(sql, format string) (text string, err error) {
+	err = s.engine.sandbox.do(func() error {
+		result := s.engine.query(*(*unsafe.Pointer)(s.connection), sql, uintptr(len(sql)), format, uintptr(len(format)))
+		defer s.engine.destroy(result)
+		if err := s.engine.err(result); err != nil {
+			return err
+		}
+		text = string(s.engine.part(result).data)
+		return nil
+	})
+	return text, err
 }
 
 // run runs a statement and passes its result on, that of a SELECT part by part as the engine makes it. Who gets a part has to
 // free it.
 func (s *session) run(sql string, yield func(part)) error {
+	return s.engine.sandbox.do(func() error { return s.runConfined(sql, yield) })
+}
+
+func (s *session) runConfined(sql string, yield func(part)) error {
 	const format = "Native"
 	connection := *(*unsafe.Pointer)(s.connection)
 	if !selectStatement.MatchString(sql) {

@@ -2,12 +2,25 @@
 
 package chdbserver
 
-import "os"
+import (
+	"fmt"
+	"os"
+)
 
 // engine is only there on Linux.
 type engine struct{}
 
-func openEngine(string, string) (*engine, error) { return nil, ErrNoLibrary }
+// Library returns an error, as the engine runs only on Linux.
+func Library() (string, error) { return "", fmt.Errorf("%w: it runs only on Linux", ErrNoLibrary) }
+
+// CheckDisk has nothing to check without an engine.
+func CheckDisk(string) error { return nil }
+
+func openEngine(string, Config) (*engine, error) { return nil, ErrNoLibrary }
+
+func (*engine) close() {}
+
+func (*engine) unconfined() error { return nil }
 
 func (*engine) session() (*session, error) { return nil, ErrNoLibrary }
 

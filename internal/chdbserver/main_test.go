@@ -1,6 +1,8 @@
 package chdbserver_test
 
 import (
+	"cmp"
+	"encoding/json"
 	"fmt"
 	"net"
 	"os"
@@ -17,12 +19,19 @@ import (
 	"github.com/tidemark-project/tidemark/internal/clickhousetest"
 )
 
-const directoryVariable = "CHDBSERVER_TEST_DIRECTORY"
+const (
+	directoryVariable = "CHDBSERVER_TEST_DIRECTORY"
+	configVariable    = "CHDBSERVER_TEST_CONFIG" // further fields, as JSON
+)
 
 // TestMain runs the tests, or a server when a test has started this program for that.
 func TestMain(m *testing.M) {
 	if directory := os.Getenv(directoryVariable); directory != "" {
-		server, err := chdbserver.Open(chdbserver.Config{Directory: directory, Password: "p'w"})
+		config := chdbserver.Config{Directory: directory, Password: func() (string, error) { return "p'w", nil }}
+		if err := json.Unmarshal([]byte(cmp.Or(os.Getenv(configVariable), "{}")), &config); err != nil {
+			panic(err)
+		}
+		server, err := chdbserver.Open(config)
 		if err != nil {
 			fmt.Println(err)
 			os.Exit(1)
@@ -40,9 +49,10 @@ func TestMain(m *testing.M) {
 // startProcess starts a server with data in one directory and everything else in another, and returns what kills it.
 func startProcess(t *testing.T, data, elsewhere string) (conn driver.Conn, kill func()) {
 	t.Helper()
+	clickhousetest.Start(t) // skips the test if there is no engine
 	process := exec.Command(os.Args[0])
-	process.Env = append(os.Environ(), directoryVariable+"="+data, "CHDB_LIB_PATH="+chdbserver.Library(), "HOME="+elsewhere, "TMPDIR="+elsewhere)
-	process.Dir = elsewhere
+	process.Env = append(os.Environ(), directoryVariable+"="+data, "HOME="+elsewhere, "TMPDIR="+elsewhere)
+	process.Dir, process.Stderr = elsewhere, os.Stderr
 	output, err := process.StdoutPipe()
 	require.NoError(t, err)
 	require.NoError(t, process.Start())

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 
-	"github.com/ClickHouse/ch-go/compress"
 	"github.com/ClickHouse/ch-go/proto"
 )
 
@@ -31,19 +30,33 @@ type query struct {
 // packetReader reads the packets of a client.
 type packetReader struct {
 	buffered   *bufio.Reader
-	compressed io.Reader
+	memory     *memory
+	compressed *frameReader
 	blocks     io.Reader // one of the two, as the latest query demands
 	latest     []byte    // room of the latest block
 	free       []byte    // room of the one before, which nobody needs any more
 }
 
-func newPacketReader(client io.Reader) *packetReader {
-	buffered := bufio.NewReaderSize(client, 1<<17)
-	return &packetReader{buffered: buffered, compressed: compress.NewReader(buffered), blocks: buffered}
+func newPacketReader(client io.Reader, memory *memory) *packetReader {
+	buffered := bufio.NewReaderSize(client, 32<<10)
+	p := &packetReader{buffered: buffered, memory: memory, compressed: &frameReader{}, blocks: buffered}
+	p.dropBuffers()
+	return p
+}
+
+func (p *packetReader) reader(limit int) reader {
+	return reader{more: p.buffered, limit: limit, memory: p.memory}
+}
+
+// dropBuffers makes sure that an idle connection holds no memory.
+func (p *packetReader) dropBuffers() {
+	p.latest, p.free = nil, nil
+	*p.compressed = frameReader{in: p.reader(maxBlockBytes)}
+	p.memory.release()
 }
 
 func (p *packetReader) hello() (proto.ClientHello, error) {
-	r := reader{more: p.buffered}
+	r := p.reader(maxHelloBytes)
 	if code := r.number(); code != int(proto.ClientCodeHello) && r.err == nil {
 		return proto.ClientHello{}, fmt.Errorf("%w: not a hello", errMalformed)
 	}
@@ -54,13 +67,13 @@ func (p *packetReader) hello() (proto.ClientHello, error) {
 
 // addendum reads what follows the server's hello.
 func (p *packetReader) addendum() error {
-	r := reader{more: p.buffered}
+	r := p.reader(maxHelloBytes)
 	r.text() // quota key
 	return r.err
 }
 
 func (p *packetReader) next() packet {
-	r := reader{more: p.buffered}
+	r := p.reader(maxQueryBytes)
 	next := packet{code: proto.ClientCode(r.number())}
 	switch next.code {
 	case proto.ClientCodeQuery:
@@ -85,7 +98,7 @@ func (p *packetReader) next() packet {
 }
 
 func (p *packetReader) block(err error) (int, []byte, error) {
-	r := reader{more: p.blocks, err: err, data: p.free[:0]}
+	r := reader{more: p.blocks, err: err, data: p.free[:0], limit: maxBlockBytes, memory: p.memory}
 	for field := r.number(); field != 0; field = r.number() { // how a distributed query has grouped the rows
 		r.take(map[int]int{1: 1, 2: 4}[field])
 	}
@@ -93,6 +106,7 @@ func (p *packetReader) block(err error) (int, []byte, error) {
 	columns, rows := r.block(true)
 	p.free, p.latest = p.latest, r.data
 	if len(columns) == 0 {
+		p.dropBuffers()
 		return 0, nil, r.err
 	}
 	return rows, r.data, r.err
@@ -146,5 +160,8 @@ func (r *reader) settings(prefix string, settings map[string]string) {
 			value = quote(value)
 		}
 		settings[prefix+name] = value
+		if len(settings) > maxSettings {
+			r.err = fmt.Errorf("%w: more than %d settings and parameters", errMalformed, maxSettings)
+		}
 	}
 }

@@ -3,7 +3,6 @@ package chdbserver
 import (
 	"errors"
 	"io"
-	"slices"
 )
 
 // reader reads what clients send, and walks through the engine's blocks. It keeps all that it has read, and its first error,
@@ -15,6 +14,9 @@ type reader struct {
 	pos  int       // up to where data were used
 	more io.Reader // where more come from; nil when there are no more
 	err  error
+
+	limit  int // of len(data), if more is set
+	memory *memory
 }
 
 // step is how much room is made before the next bytes have come.
@@ -26,6 +28,9 @@ var errMalformed = errors.New("malformed packet")
 func (r *reader) take(n int) []byte {
 	if n < 0 {
 		r.err = errMalformed
+	}
+	if r.more != nil && r.err == nil && n > r.limit-r.pos {
+		r.err = tooLarge(r.limit)
 	}
 	for r.err == nil && len(r.data)-r.pos < n {
 		r.fill(min(n-(len(r.data)-r.pos), step))
@@ -42,8 +47,14 @@ func (r *reader) fill(n int) {
 		r.err = io.ErrUnexpectedEOF
 		return
 	}
-	if cap(r.data)-len(r.data) < n {
-		r.data = slices.Grow(r.data, max(n, len(r.data)))
+	needed := len(r.data) + n
+	if needed > r.limit {
+		r.err = tooLarge(r.limit)
+	} else if needed > cap(r.data) {
+		r.data, r.err = r.memory.grow(r.data, min(max(needed, 2*len(r.data), 256), r.limit))
+	}
+	if r.err != nil {
+		return
 	}
 	got, err := io.ReadFull(r.more, r.data[len(r.data):len(r.data)+n])
 	r.data, r.err = r.data[:len(r.data)+got], err

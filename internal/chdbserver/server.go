@@ -1,103 +1,111 @@
-// Package chdbserver is a ClickHouse for development and tests: the real engine, in this process, behind the real protocol.
+// Package chdbserver is the embedded ClickHouse: the real engine, in this process, behind the real protocol.
 //
 // The engine is chDB, a library made of ClickHouse's own sources. The server speaks ClickHouse's native TCP protocol, so
 // every client that does can use it. Rows of a SELECT are sent as the engine makes them, rows of an INSERT are given to it as
 // they come, and a query ends when its client cancels it or goes away.
 //
-// It has one user, "default". Values of type DateTime come in UTC, whatever zone their column has. An asynchronous INSERT is done
+// SQL is confined to the data directory, by the grants in config.xml and by the kernel.
+//
+// It has one user. Values of type DateTime come in UTC, whatever zone their column has. An asynchronous INSERT is done
 // at once. Left out are HTTP, external tables, server logs, and columns of types JSON, Dynamic, Variant and AggregateFunction.
 // For TLS, give [Server.Serve] a listener that speaks it.
 package chdbserver
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
 	"net"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
+	"time"
 
 	"github.com/ClickHouse/ch-go/proto"
+	"golang.org/x/sync/semaphore"
 )
 
 // Config says what to open.
 type Config struct {
-	Directory string // where the data are; by default a temporary one, which Close removes
-	Password  string // of the user "default"
+	Directory string                 // where the data are; by default a temporary one, which Close removes
+	User      string                 // by default "default"
+	Password  func() (string, error) // called for each login; by default the password is empty
+
+	Backups bool             // allows BACKUP and RESTORE with File('name'), in the subdirectory backups
+	Shards  []netip.AddrPort // for tests: defines the cluster "shards", and allows connections to any host
 }
 
-// Server is a ClickHouse server. A process can have one at a time.
+// Server is a ClickHouse server. A process can open only one, once.
 type Server struct {
-	password string
-	engine   *engine
-	hello    proto.ServerHello
-	remove   string // the temporary directory
+	config Config
+	engine *engine
+	hello  proto.ServerHello
+	remove string // the temporary directory
 
 	admin      *session // cancels queries, and keeps the engine alive when no client is there
 	adminMu    sync.Mutex
 	connection atomic.Uint64 // number of the newest one
+
+	connections, buffers *semaphore.Weighted
 
 	mu     sync.Mutex
 	open   map[io.Closer]bool // listeners and connections; nil once the server is closed
 	serves sync.WaitGroup
 }
 
-// Library returns the path of the engine: what CHDB_LIB_PATH says, or else where "make engine" puts it, if that is in a directory
-// above the working directory or the program.
-func Library() string {
-	if path := os.Getenv("CHDB_LIB_PATH"); path != "" {
-		return path
-	}
-	working, _ := os.Getwd()
-	program, _ := os.Executable()
-	for _, directory := range []string{working, filepath.Dir(program)} {
-		for ; len(directory) > 1; directory = filepath.Dir(directory) {
-			found, _ := filepath.Glob(filepath.Join(directory, ".tools/chdb/*/node_modules/@chdb/lib-linux-*/libchdb.so"))
-			if len(found) > 0 {
-				return found[len(found)-1]
-			}
-		}
-	}
-	return ""
-}
-
 // Open opens the engine and its data. Clients are served by [Server.Serve].
 func Open(config Config) (*Server, error) {
-	s := &Server{password: config.Password, open: map[io.Closer]bool{}}
+	library, err := Library()
+	if err != nil {
+		return nil, err
+	}
+	config.User = cmp.Or(config.User, "default")
+	if config.Password == nil {
+		config.Password = func() (string, error) { return "", nil }
+	}
+	s := &Server{
+		config: config, open: map[io.Closer]bool{},
+		connections: semaphore.NewWeighted(maxConnections), buffers: semaphore.NewWeighted(maxBufferBytes),
+	}
 	if config.Directory == "" {
-		directory, err := os.MkdirTemp("", "tidemark-clickhouse-")
-		if err != nil {
+		if s.remove, err = os.MkdirTemp("", "tidemark-clickhouse-"); err != nil {
 			return nil, err
 		}
-		config.Directory, s.remove = directory, directory
+		s.config.Directory = s.remove
 	}
-	if err := s.start(config); err != nil {
-		return nil, errors.Join(err, os.RemoveAll(s.remove))
+	if err := s.start(library); err != nil {
+		return nil, errors.Join(err, s.stop())
 	}
 	return s, nil
 }
 
-func (s *Server) start(config Config) error {
-	directory, err := filepath.Abs(config.Directory)
+func (s *Server) start(library string) error {
+	directory, err := filepath.Abs(s.config.Directory)
 	if err != nil {
 		return err
 	}
-	if s.engine, err = openEngine(Library(), directory); err != nil {
+	s.config.Directory = directory
+	if err := makePrivate(directory); err != nil {
+		return err
+	}
+	if s.engine, err = openEngine(library, s.config); err != nil {
 		return err
 	}
 	if s.admin, err = s.engine.session(); err != nil {
-		return fmt.Errorf("%s: %w", directory, err)
+		return cmp.Or(CheckDisk(directory), fmt.Errorf("%s: %w", directory, err))
 	}
-	version, err := s.admin.query("SELECT version()", "TSV")
+	// checkStatement quotes statements of any size. buildId makes the engine read its symbols now: the sandbox would not allow
+	// a library that an upgrade of the system has replaced.
+	version, err := s.adminQuery("SET max_query_size = 0; SELECT version(), buildId()")
 	if err != nil {
-		s.admin.close()
 		return fmt.Errorf("ask the engine for its version: %w", err)
 	}
 	if err := removeDropped(directory); err != nil {
-		s.admin.close()
 		return err
 	}
 	s.hello = proto.ServerHello{Name: "ClickHouse", DisplayName: "chDB", Revision: revision, Timezone: "UTC"}
@@ -105,16 +113,53 @@ func (s *Server) start(config Config) error {
 	return err
 }
 
+// stop undoes start, however far that got.
+func (s *Server) stop() error {
+	if s.admin != nil {
+		s.admin.close()
+	}
+	if s.engine != nil {
+		s.engine.close()
+	}
+	return os.RemoveAll(s.remove)
+}
+
+// makePrivate creates a directory that only its owner can enter, or restricts an existing one.
+func makePrivate(directory string) error {
+	if err := os.MkdirAll(directory, 0o700); err != nil {
+		return err
+	}
+	info, err := os.Stat(directory)
+	if err != nil {
+		return err
+	}
+	if info.Mode()&os.ModeSticky != 0 {
+		return fmt.Errorf("%s is shared by all users: use a directory inside it", directory)
+	}
+	// The mode of a volume that belongs to someone else is their choice.
+	if err := os.Chmod(directory, 0o700); !errors.Is(err, os.ErrPermission) {
+		return err
+	}
+	return nil
+}
+
+// Unconfined returns an error that says what SQL can reach because the kernel lacks a feature, or nil.
+func (s *Server) Unconfined() error { return s.engine.unconfined() }
+
 // Serve serves the clients that connect to a listener, and returns nil when the server is closed.
 func (s *Server) Serve(listener net.Listener) error {
 	if !s.track(listener) {
-		return listener.Close()
+		return nil
 	}
 	defer s.untrack(listener)
 	for {
 		client, err := listener.Accept()
 		if err != nil && s.closed() {
 			return nil
+		}
+		if errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE) {
+			time.Sleep(100 * time.Millisecond) // until a file is closed
+			continue
 		}
 		if err != nil {
 			return err
@@ -141,8 +186,7 @@ func (s *Server) Close() error {
 		c.Close()
 	}
 	s.serves.Wait()
-	s.admin.close()
-	return os.RemoveAll(s.remove)
+	return s.stop()
 }
 
 // track remembers what Close has to close. It closes it at once if the server is closed, and returns false.
@@ -174,9 +218,13 @@ func (s *Server) closed() bool {
 
 // cancel ends the query that runs in a session, if there is one by now. It does not wait for its end.
 func (s *Server) cancel(tag string) {
+	_, _ = s.adminQuery("KILL QUERY WHERE Settings['log_comment'] = '" + tag + "' ASYNC")
+}
+
+func (s *Server) adminQuery(sql string) (string, error) {
 	s.adminMu.Lock()
 	defer s.adminMu.Unlock()
-	_, _ = s.admin.query("KILL QUERY WHERE Settings['log_comment'] = '"+tag+"' ASYNC", "Null")
+	return s.admin.query(sql, "TSV")
 }
 
 // removeDropped removes the data of dropped tables, which the embedded engine leaves behind.

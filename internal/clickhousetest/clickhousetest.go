@@ -83,7 +83,8 @@ func Start(tb testing.TB) Address {
 
 // Main runs the tests of a package, then stops ClickHouse, looks for leaked goroutines and exits.
 func Main(m *testing.M, options ...goleak.Option) {
-	goleak.VerifyTestMain(stopAfter{m}, options...)
+	engineThreads := goleak.IgnoreTopFunction("github.com/tidemark-project/tidemark/internal/chdbserver.(*sandbox).work")
+	goleak.VerifyTestMain(stopAfter{m}, append(options, engineThreads)...)
 }
 
 var (

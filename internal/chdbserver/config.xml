@@ -1,0 +1,40 @@
+<clickhouse>
+    <users_config>{{.Self}}</users_config>
+    <profiles>
+        <default>
+            <constraints>
+                <!-- Other dialects are translated after checkStatement has seen the text. -->
+                <dialect><const/></dialect>
+                <!-- Mutations run without a user, so only their validation checks grants. -->
+                <validate_mutation_query><const/></validate_mutation_query>
+                <format_schema><const/></format_schema>
+                <output_format_schema><const/></output_format_schema>
+                <format_template_row><const/></format_template_row>
+                <format_template_resultset><const/></format_template_resultset>
+                <format_avro_schema_registry_url><const/></format_avro_schema_registry_url>
+                <input_format_record_errors_file_path><const/></input_format_record_errors_file_path>
+                <merge_tree_disk><const/></merge_tree_disk>
+            </constraints>
+        </default>
+    </profiles>
+    <users>
+        <default>
+            <password/>
+            <profile>default</profile>
+            <grants>
+                <query>GRANT SHOW, SELECT, INSERT, ALTER, DROP, UNDROP TABLE, TRUNCATE, OPTIMIZE, CHECK, KILL QUERY, dictGet ON *.*</query>
+                <query>GRANT CREATE DATABASE, CREATE TABLE, CREATE VIEW, CREATE FUNCTION ON *.*</query>
+                <query>GRANT CREATE ARBITRARY TEMPORARY TABLE, CREATE TEMPORARY VIEW ON *.*</query>
+                <query>GRANT SYSTEM VIEWS, SYSTEM MERGES, SYSTEM TTL MERGES, SYSTEM FLUSH, SYSTEM DROP CACHE ON *.*</query>
+                {{if .Backups}}<query>GRANT BACKUP ON *.*</query>{{end}}
+                {{if .Shards}}<query>GRANT REMOTE ON *.*</query>{{end}}
+            </grants>
+        </default>
+    </users>
+    {{if .Backups}}<backups><allowed_path>{{html .Directory}}/backups/</allowed_path></backups>{{end}}
+    {{with .Shards}}
+    <remote_servers>
+        <shards>{{range .}}<shard><replica><host>{{.Addr}}</host><port>{{.Port}}</port></replica></shard>{{end}}</shards>
+    </remote_servers>
+    {{end}}
+</clickhouse>

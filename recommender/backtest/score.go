@@ -138,13 +138,16 @@ const (
 // descents returns for each descent after the given time how many hours it took until the size fell; infinite if it never did.
 func descents(points []Point, r size.Resource, from int64) []float64 {
 	var hours []float64
+	var recent recentPeak
 	low, busy := false, points[0].Sample.Time+descentPeakSeconds
 	for i := range points {
-		if _, known := points[i].Sample.use(r); !known {
+		use, known := points[i].Sample.use(r)
+		peak := recent.add(points[i].Sample.Time, use)
+		if !known {
 			continue
 		}
 		now, wasLow := points[i].Sample.Time, low
-		low = recentPeak(points[:i+1], r) < points[i].had(r)/2
+		low = peak < points[i].had(r)/2
 		if !low || wasLow || now <= from || now < busy {
 			continue
 		}
@@ -157,15 +160,26 @@ func descents(points []Point, r size.Resource, from int64) []float64 {
 	return hours
 }
 
-// recentPeak returns the highest use in the last 3 hours.
-func recentPeak(points []Point, r size.Resource) float64 {
-	var peak float64
-	now := points[len(points)-1].Sample.Time
-	for i := len(points) - 1; i >= 0 && points[i].Sample.Time > now-descentPeakSeconds; i-- {
-		use, _ := points[i].Sample.use(r)
-		peak = max(peak, use)
+// recentPeak has the usage of the last 3 hours that no later usage has reached, so the highest comes first.
+type recentPeak []usageAt
+
+type usageAt struct {
+	time   int64
+	amount float64
+}
+
+// add records usage, and returns the highest of the last 3 hours.
+func (p *recentPeak) add(now int64, amount float64) float64 {
+	peaks := *p
+	for len(peaks) > 0 && peaks[len(peaks)-1].amount <= amount {
+		peaks = peaks[:len(peaks)-1]
 	}
-	return peak
+	peaks = append(peaks, usageAt{now, amount})
+	for peaks[0].time <= now-descentPeakSeconds {
+		peaks = peaks[1:]
+	}
+	*p = peaks
+	return peaks[0].amount
 }
 
 // follow returns when the size fell after the first point, and when the descent that began there was over.

@@ -119,7 +119,7 @@ func sooner(past *tidemarkv1.PastSavings) string {
 	if past.GetChanges() == 0 {
 		return "-"
 	}
-	average := past.GetDelay().AsDuration() / time.Duration(past.GetChanges())
+	average := time.Duration(past.GetDelay().GetSeconds()/int64(past.GetChanges())) * time.Second // the sum may not fit in a Duration
 	return model.Duration(average.Round(time.Minute)).String()
 }
 

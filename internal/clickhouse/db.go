@@ -113,6 +113,9 @@ func (db *DB) do(ctx context.Context, query ch.Query) error {
 
 // call gives a query a deadline if it has none, and explains its error.
 func (db *DB) call(ctx context.Context, query func(context.Context) error) error {
+	if err := ctx.Err(); err != nil {
+		return db.explain(err)
+	}
 	if _, ok := ctx.Deadline(); !ok {
 		limited, cancel := context.WithTimeout(ctx, queryTimeout)
 		defer cancel()

@@ -2,8 +2,12 @@ package clickhouse_test
 
 import (
 	"context"
+	"crypto/ed25519"
+	"crypto/rand"
 	"crypto/tls"
+	"crypto/x509"
 	"encoding/pem"
+	"fmt"
 	"io"
 	"net"
 	"net/http/httptest"
@@ -18,6 +22,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/clickhousetest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
@@ -84,6 +89,30 @@ func TestErrorsSayWhatToDo(t *testing.T) {
 	require.False(t, clickhouse.IsOutage(err))
 }
 
+func TestOnlyTransientErrorsAreOutages(t *testing.T) {
+	db := open(t, clickhousetest.Start(t))
+	throw := func(code proto.Error, message string) string {
+		return fmt.Sprintf("SELECT throwIf(1, '%s', toInt32(%d)) SETTINGS allow_custom_error_code_in_throwif = 1", message, code)
+	}
+	for _, test := range []struct {
+		sql    string
+		outage bool
+		text   string
+	}{
+		{throw(proto.ErrTooManyParts, "Too many parts"), true, "Too many parts"},
+		{throw(proto.ErrKeeperException, "Session expired"), true, "Session expired"},
+		{throw(proto.ErrMemoryLimitExceeded, "(total) memory limit exceeded"), true, "memory limit"},
+		{throw(proto.ErrNotEnoughSpace, "Cannot reserve 1.00 MiB"), true, "disk is full"},
+		{throw(proto.ErrStdException, "in create_directories: No space left on device"), true, "disk is full"},
+		{"SELECT length(groupArray(number)) FROM numbers(1e7) SETTINGS max_memory_usage = 1000000", false, "code 241"},
+		{throw(proto.ErrBadArguments, `caf\xE9`), false, "caf\uFFFD"},
+	} {
+		err := db.Exec(t.Context(), test.sql)
+		require.ErrorContains(t, err, test.text)
+		require.Equal(t, test.outage, clickhouse.IsOutage(err), err)
+	}
+}
+
 func TestOutagesPass(t *testing.T) {
 	tables := newTables(t)
 	router := &router{to: tables.address.Addr}
@@ -132,8 +161,21 @@ func TestConnectionsAreEncrypted(t *testing.T) {
 	require.ErrorContains(t, ask(), "certificate signed by unknown authority")
 	config.CA = filepath.Join(t.TempDir(), "ca.pem")
 	authority := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: certified.Certificate().Raw})
+	public, private, err := ed25519.GenerateKey(nil)
+	require.NoError(t, err)
+	other, err := x509.CreateCertificate(rand.Reader, &x509.Certificate{}, &x509.Certificate{}, public, private)
+	require.NoError(t, err)
+	require.NoError(t, os.WriteFile(config.CA, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: other}), 0o600))
+	db, err := clickhouse.Open(config)
+	require.NoError(t, err)
+	defer db.Close()
+	require.ErrorContains(t, db.CheckVersion(t.Context()), "certificate signed by unknown authority")
+
 	require.NoError(t, os.WriteFile(config.CA, authority, 0o600))
-	require.NoError(t, ask())
+	require.NoError(t, db.CheckVersion(t.Context()), "a rotated CA needs no restart")
+	trusted := x509.NewCertPool()
+	trusted.AddCert(certified.Certificate())
+	require.True(t, trusted.Equal(db.RootCAs()), "no system CA is trusted")
 }
 
 func TestAQueryEndsWithItsContext(t *testing.T) {
@@ -168,8 +210,13 @@ func TestQueriesMayEndAtAnyMoment(t *testing.T) {
 func TestConfigIsChecked(t *testing.T) {
 	notPEM := filepath.Join(t.TempDir(), "ca.pem")
 	require.NoError(t, os.WriteFile(notPEM, []byte("x"), 0o600))
+	huge := filepath.Join(t.TempDir(), "huge")
+	require.NoError(t, os.WriteFile(huge, nil, 0o600))
+	require.NoError(t, os.Truncate(huge, 32<<20))
 	for want, config := range map[string]clickhouse.Config{
-		"--clickhouse-addr: name at least one server": {},
+		"--clickhouse-ca: " + huge + " is larger":            {Addr: []string{"localhost:1"}, CA: huge},
+		"--clickhouse-password-file: " + huge + " is larger": {Addr: []string{"localhost:1"}, PasswordFile: huge},
+		"--clickhouse-addr: name at least one server":        {},
 		"write HOST:PORT":                                      {Addr: []string{"localhost"}},
 		"--clickhouse-password-file: open missing":             {Addr: []string{"localhost:1"}, PasswordFile: "missing"},
 		"--clickhouse-ca: open missing":                        {Addr: []string{"localhost:1"}, CA: "missing"},

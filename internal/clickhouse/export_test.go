@@ -2,6 +2,7 @@ package clickhouse
 
 import (
 	"context"
+	"crypto/x509"
 
 	"github.com/ClickHouse/ch-go"
 	"github.com/ClickHouse/clickhouse-go/v2/lib/driver"
@@ -63,6 +64,9 @@ func (db *DB) Exec(ctx context.Context, sql string) error { return db.exec(ctx, 
 
 // Migration returns the statements of one migration.
 func (s Schema) Migration(version int) []string { return s.migration(version) }
+
+// RootCAs returns what the next connection trusts.
+func (db *DB) RootCAs() *x509.CertPool { return db.tlsConfig().RootCAs }
 
 // Explain says what an error of the driver means.
 func (db *DB) Explain(err error) error { return db.explain(err) }

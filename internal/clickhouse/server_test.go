@@ -1,0 +1,209 @@
+package clickhouse_test
+
+import (
+	"fmt"
+	"reflect"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/tidemark-project/tidemark/internal/apiconv"
+	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/stacktest"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/policy"
+	"github.com/tidemark-project/tidemark/recommender/size"
+	"github.com/tidemark-project/tidemark/server"
+)
+
+// These tests run the real server on the tables.
+
+func startServer(t *testing.T) (*stacktest.Stack, *tables) {
+	stack := stacktest.Start(t, server.Config{})
+	return stack, &tables{DB: stack.DB, sql: stack.ClickHouse.Open(t), address: stack.ClickHouse}
+}
+
+func evaluate(t *testing.T, stack *stacktest.Stack, service string) *tidemarkv1.Recommendation {
+	t.Helper()
+	response, err := stack.Client.Evaluate(t.Context(), &tidemarkv1.EvaluateRequest{Service: service})
+	require.NoError(t, err)
+	return response.GetRecommendation()
+}
+
+// burst returns a week at 300m, with 40 minutes at 980m. Throttling is measured from the given slot on.
+func burst(now time.Time, measuredFrom int, throttledSeconds int32) []recommender.Slot {
+	slots := make([]recommender.Slot, 7*144)
+	for i := range slots {
+		slots[i] = recommender.Slot{
+			Start: now.Truncate(recommender.SlotLength).Unix() - 600*int64(len(slots)-1-i), CPUMillis: 300, CPUTotalMillis: 300,
+			MemoryBytes: 1 << 29, CPUReplicas: 1, MemoryReplicas: 1, ThrottlingKnown: i >= measuredFrom,
+		}
+		if i >= 500 && i < 504 {
+			slots[i].CPUMillis, slots[i].CPUTotalMillis, slots[i].ThrottledSeconds = 980, 980, throttledSeconds
+		}
+	}
+	return slots
+}
+
+func asSamples(service string, slots []recommender.Slot) *tidemarkv1.WriteSamplesRequest {
+	request := &tidemarkv1.WriteSamplesRequest{}
+	for _, slot := range slots {
+		values := map[string]float64{clickhouse.MetricCPU: float64(slot.CPUMillis) / 1000, clickhouse.MetricMemory: float64(slot.MemoryBytes)}
+		if slot.ThrottlingKnown {
+			values[clickhouse.MetricThrottled] = float64(slot.ThrottledSeconds)
+		}
+		for metric, value := range values {
+			request.Samples = append(request.Samples, &tidemarkv1.Sample{
+				Service: service, Metric: metric, Value: value, SampleTime: &timestamppb.Timestamp{Seconds: slot.Start},
+			})
+		}
+	}
+	return request
+}
+
+func asUsage(service string, slots []recommender.Slot) *tidemarkv1.WriteUsageRequest {
+	request := &tidemarkv1.WriteUsageRequest{}
+	for _, slot := range slots {
+		message := &tidemarkv1.UsageSlot{
+			Service: service, StartTime: &timestamppb.Timestamp{Seconds: slot.Start}, CpuMillis: int32(slot.CPUMillis), CpuTotalMillis: slot.CPUTotalMillis,
+			CpuReplicas: slot.CPUReplicas, MemoryBytes: slot.MemoryBytes, MemoryReplicas: slot.MemoryReplicas,
+		}
+		if slot.ThrottlingKnown {
+			message.CpuThrottledSeconds = &slot.ThrottledSeconds
+		}
+		request.Slots = append(request.Slots, message)
+	}
+	return request
+}
+
+func TestStorageDoesNotChangeTheDecision(t *testing.T) {
+	stack, db := startServer(t)
+	now := time.Now()
+	created := recommender.Change{Time: now.AddDate(0, 0, -20), Size: gib(1000, 1, 1)}
+	for name, test := range map[string]struct {
+		usage     []recommender.Slot
+		cpuMillis int64
+	}{
+		"never-throttled":       {burst(now, 0, 0), 400},
+		"throttled":             {burst(now, 0, 300), 2000},
+		"not-measured":          {burst(now, 9999, 0), 2000},
+		"measured-before-burst": {burst(now, 500, 0), 400},
+		"measured-after-burst":  {burst(now, 504, 0), 2000},
+	} {
+		_, err := stack.Client.WriteSamples(t.Context(), asSamples("samples/"+name, test.usage))
+		require.NoError(t, err)
+		_, err = stack.Client.WriteUsage(t.Context(), asUsage("usage/"+name, test.usage))
+		require.NoError(t, err)
+		db.refresh(t)
+
+		for _, service := range []string{"samples/" + name, "usage/" + name} {
+			require.NoError(t, db.SaveSizes(t.Context(), []clickhouse.Service{{Name: service, Size: created.Size, Time: created.Time}}))
+			require.Equal(t, test.usage, db.usage(t, service, now), service)
+			direct := recommender.Decide(policy.Default().For(service, nil), &recommender.History{
+				Now: now, Current: created.Size, Changes: []recommender.Change{created}, Usage: test.usage,
+			})
+			require.Equal(t, test.cpuMillis, direct.Target.CPUMillis, service)
+			require.Equal(t, direct.Target, apiconv.SizeFromAPI(evaluate(t, stack, service).GetTarget()), service)
+		}
+	}
+}
+
+// A new field of History fails this test until it is set here, and then until it is stored.
+func TestEveryFieldOfAHistoryIsStored(t *testing.T) {
+	db := newTables(t)
+	now := time.Now().Add(-time.Hour).Truncate(recommender.SlotLength)
+	change := recommender.Change{
+		Time: now.Add(-time.Hour), Size: gib(1000, 2, 3), Origin: recommender.OriginOwner,
+		Limits: size.Limits{Known: true, CPUMillis: 4000, MemoryBytes: 5 << 30},
+	}
+	want := recommender.History{
+		Now: now, Current: change.Size, Limits: change.Limits, Changes: []recommender.Change{change},
+		Usage: []recommender.Slot{{
+			Start: now.Unix(), CPUMillis: 1, CPUTotalMillis: 2, MemoryBytes: 3, CPUReplicas: 4, MemoryReplicas: 5, ThrottledSeconds: 6, ThrottlingKnown: true,
+		}},
+		Signals:   []recommender.Signal{{Time: now.Add(-time.Minute), Kill: true, MemoryBytes: 5 << 30}},
+		NearLimit: []recommender.Signal{{Time: now.Add(-time.Second), MemoryBytes: 4 << 30}},
+		Advice:    &recommender.Advice{Time: now, Size: gib(7, 8, 9), Message: "because"},
+	}
+	for _, part := range []any{want, change, change.Size, change.Limits, want.Usage[0], want.Signals[0], *want.Advice} {
+		for field, value := range reflect.ValueOf(part).Fields() {
+			require.False(t, field.IsExported() && value.IsZero(), "%T.%s is not set", part, field.Name)
+		}
+	}
+	require.NoError(t, db.SaveSizes(t.Context(), []clickhouse.Service{{Name: "a/b", Time: change.Time, Size: change.Size, Limits: change.Limits, Origin: change.Origin}}))
+	require.NoError(t, db.SaveUsage(t.Context(), map[string][]recommender.Slot{"a/b": want.Usage}))
+	require.NoError(t, db.SaveAdvice(t.Context(), []clickhouse.Advice{{Service: "a/b", Advice: *want.Advice}}))
+	require.NoError(t, db.SaveSamples(t.Context(), []clickhouse.Sample{
+		{Service: "a/b", Metric: clickhouse.MetricMemoryKill, Time: want.Signals[0].Time, Value: 5 << 30},
+		{Service: "a/b", Metric: clickhouse.MetricMemoryNearLimit, Time: want.NearLimit[0].Time, Value: 4 << 30},
+	}))
+	histories, err := db.Histories(t.Context(), []string{"a/b"}, now)
+	require.NoError(t, err)
+	require.Equal(t, want, histories["a/b"].History)
+}
+
+func TestHoldSurvivesAnyNumberOfLabels(t *testing.T) {
+	stack, db := startServer(t)
+	for _, labels := range []int{80, 8000} {
+		service := fmt.Sprint("prod/labels-", labels)
+		require.NoError(t, db.SaveUsage(t.Context(), map[string][]recommender.Slot{service: burst(time.Now(), 0, 0)}))
+		require.NoError(t, db.sql.Exec(t.Context(), `INSERT INTO service_allocations SELECT $1, 4000, 4294967296, 1,
+			mapConcat(map('tidemark.dev/hold-until', '2099-12-24'), mapFromArrays(arrayMap(i -> concat('example.com/key', i), range($2)), arrayWithConstant($2, 'some-value'))),
+			now() - INTERVAL 20 DAY`, service, labels))
+		r := evaluate(t, stack, service)
+		require.Equal(t, tidemarkv1.RecommendationState_RECOMMENDATION_STATE_HELD, r.GetState())
+		require.Equal(t, gib(4000, 4, 1), apiconv.SizeFromAPI(r.GetTarget()))
+	}
+}
+
+func TestStatusNamesSkippedServices(t *testing.T) {
+	stack, db := startServer(t)
+	require.NoError(t, db.SaveSizes(t.Context(), []clickhouse.Service{{Name: "prod/two\nlines", Size: gib(1000, 1, 1)}}))
+	stack.Restart(t)
+	require.EventuallyWithT(t, func(c *assert.CollectT) {
+		status, err := stack.Client.GetStatus(t.Context(), &tidemarkv1.GetStatusRequest{})
+		require.NoError(c, err)
+		require.Contains(c, fmt.Sprint(slices.Concat(status.GetProblems(), status.GetWarnings())), `"prod/two\nlines" in service_allocations is skipped`)
+	}, 2*time.Minute, 50*time.Millisecond)
+}
+
+func TestQueryErrorHarmsOnlyItsService(t *testing.T) {
+	for name, statements := range map[string][]string{
+		"read": {
+			"ALTER TABLE service_advice DROP COLUMN message",
+			"INSERT INTO service_advice (service) VALUES ('prod/3')",
+			"ALTER TABLE service_advice ADD COLUMN message String ALIAS toString(throwIf(service = 'prod/3', 'poisoned'))",
+		},
+		"write": {"ALTER TABLE service_recommendations ADD CONSTRAINT poisoned CHECK service != 'prod/3'"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			stack, db := startServer(t)
+			stack.Stop() // the next server takes all services in one batch
+			require.NoError(t, db.sql.Exec(t.Context(), "INSERT INTO service_allocations SELECT concat('prod/', number), 1000, 1e9, 1, map(), now() FROM numbers(8)"))
+			for _, sql := range statements {
+				require.NoError(t, db.sql.Exec(t.Context(), sql))
+			}
+			stack.Restart(t)
+
+			require.EventuallyWithT(t, func(c *assert.CollectT) {
+				queue, err := stack.Client.ListQueueItems(t.Context(), &tidemarkv1.ListQueueItemsRequest{})
+				require.NoError(c, err)
+				require.Len(c, queue.GetItems(), 1)
+				require.Equal(c, "prod/3", queue.GetItems()[0].GetService())
+				require.Contains(c, queue.GetItems()[0].GetLastError(), "poisoned")
+			}, time.Minute, 20*time.Millisecond)
+			stored := 0
+			require.NoError(t, db.Recommendations(t.Context(), func(r clickhouse.Record) {
+				if r.Service != "prod/3" {
+					stored++
+				}
+			}))
+			require.Equal(t, 7, stored)
+		})
+	}
+}

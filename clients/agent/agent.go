@@ -16,10 +16,13 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
+	"golang.org/x/time/rate"
 	"k8s.io/client-go/util/workqueue"
 
 	"github.com/tidemark-project/tidemark/clients/monitor"
 	"github.com/tidemark-project/tidemark/clients/tidemark"
+	"github.com/tidemark-project/tidemark/internal/apiconv"
+	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -29,7 +32,9 @@ const (
 	// A failed attempt is repeated after a second, then two, and so on up to a minute.
 	minRetry = time.Second
 	maxRetry = time.Minute
-	// maxAbsence is how long the server may be away until nothing is changed any more. Recommendations are out of date by then,
+	// recheckDelay is how long a worker waits after it has put back a recommendation that may be out of date.
+	recheckDelay = 100 * time.Millisecond
+	// maxAbsence is how long rescues continue while the server is unreachable. Recommendations are out of date by then,
 	// and whoever wants to stop all changes may have stopped the server.
 	maxAbsence = time.Minute
 	// lastReports is how long an agent that stops may send its last reports.
@@ -121,10 +126,11 @@ func (a *Agent) Run(ctx context.Context) error {
 	if a.controller != nil {
 		group.Go(func() error { return a.controller.Run(ctx, a.pauseReason) })
 	}
-	firstLimit, rescueLimit := newLimit(a.MaxChangesPerMinute), newLimit(a.MaxChangesPerMinute)
+	// Changes are evenly spaced, so that a scale-up never waits for the next minute. OOM kills come in bursts.
+	perMinute := a.MaxChangesPerMinute
+	group.Go(func() error { return a.workFirst(ctx, a.first, newLimiter(perMinute, 1)) })
+	group.Go(func() error { return a.workFirst(ctx, a.rescues, newLimiter(perMinute, max(1, perMinute/2))) })
 	for range workers {
-		group.Go(func() error { return a.workFirst(ctx, a.first, firstLimit) })
-		group.Go(func() error { return a.workFirst(ctx, a.rescues, rescueLimit) })
 		group.Go(func() error { return a.workRetries(ctx) })
 	}
 	group.Go(func() error { return a.sizes.run(ctx) })
@@ -217,19 +223,22 @@ func (a *Agent) confirmsChange(r *tidemarkv1.Recommendation) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	s := a.services[r.GetService()]
-	return a.controller != nil && s != nil && s.queue == a.retries && !differs(r.GetCurrent(), s.recommendation.GetTarget())
+	return a.controller != nil && s != nil && s.queue == a.retries && !apiconv.Differs(r.GetCurrent(), s.recommendation.GetTarget())
 }
 
 // firstQueue returns where a recommendation waits for its first attempt.
 func (a *Agent) firstQueue(r *tidemarkv1.Recommendation) *workqueue.Typed[string] {
-	lacksMemory := func(reason *tidemarkv1.Reason) bool {
-		return slices.Contains([]string{"KILLED_FOR_MEMORY", "CRASH_LOOP", "NEAR_MEMORY_LIMIT"}, reason.GetCode())
-	}
-	isUrgent := slices.Contains(r.GetTriggers(), tidemarkv1.Trigger_TRIGGER_SIGNAL) || slices.ContainsFunc(r.GetReasons(), lacksMemory)
-	if isUrgent && r.GetTarget().GetMemoryBytes() > r.GetCurrent().GetMemoryBytes() {
+	if isRescue(r) {
 		return a.rescues
 	}
 	return a.first
+}
+
+// isRescue reports whether a recommendation gives more memory to a service that is running out of it.
+func isRescue(r *tidemarkv1.Recommendation) bool {
+	isUrgent := slices.Contains(r.GetTriggers(), tidemarkv1.Trigger_TRIGGER_SIGNAL) ||
+		slices.ContainsFunc(r.GetReasons(), func(r *tidemarkv1.Reason) bool { return reason.IsOutOfMemory(r.GetCode()) })
+	return isUrgent && r.GetTarget().GetMemoryBytes() > r.GetCurrent().GetMemoryBytes()
 }
 
 // wantsChange reports whether a service has to get another size, and has not got it already.
@@ -238,53 +247,51 @@ func wantsChange(r *tidemarkv1.Recommendation) bool {
 	if report.GetRevision() == r.GetRevision() && report.GetOutcome() == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_APPLIED {
 		return false
 	}
-	return differs(r.GetCurrent(), r.GetTarget())
+	return apiconv.Differs(r.GetCurrent(), r.GetTarget())
 }
 
-// differs reports whether a size has another amount of anything that it says.
-func differs(from, to *tidemarkv1.Size) bool {
-	return to.GetCpuMillis() != 0 && to.GetCpuMillis() != from.GetCpuMillis() ||
-		to.GetMemoryBytes() != 0 && to.GetMemoryBytes() != from.GetMemoryBytes() ||
-		to.GetReplicas() != 0 && to.GetReplicas() != from.GetReplicas()
+// pending returns the recommendation that a service has yet to get, or nil.
+func (a *Agent) pending(name string) *tidemarkv1.Recommendation {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if s := a.services[name]; s != nil {
+		return s.recommendation
+	}
+	return nil
 }
 
 // grows reports whether a service gets more of anything.
 func (a *Agent) grows(name string) bool {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	s := a.services[name]
-	return s != nil && growsBy(s.recommendation)
-}
-
-func growsBy(r *tidemarkv1.Recommendation) bool {
+	r := a.pending(name)
 	has, gets := r.GetCurrent(), r.GetTarget()
 	return gets.GetCpuMillis() > has.GetCpuMillis() || gets.GetMemoryBytes() > has.GetMemoryBytes() ||
 		gets.GetReplicas() > has.GetReplicas()
 }
 
-// workFirst makes first attempts within the limit. It waits for the limit before it takes a service from the queue, so that it
-// gets the most urgent one. It pauses after each service that shrinks: if the whole limit was used at once, the next service to
-// grow would wait for a minute.
-func (a *Agent) workFirst(ctx context.Context, queue *workqueue.Typed[string], limit limit) error {
+// workFirst starts first attempts within the limit. It takes a service from the queue only when it can start, so that it gets the
+// most urgent one.
+func (a *Agent) workFirst(ctx context.Context, queue *workqueue.Typed[string], limiter *rate.Limiter) error {
+	var attempts sync.WaitGroup
+	defer attempts.Wait()
+	busy := make(chan struct{}, workers)
 	for {
-		if err := limit.take(ctx); err != nil {
-			return err
-		}
+		busy <- struct{}{}
+		awaitToken(ctx, limiter)
 		name, err := a.next(ctx, queue)
 		if err != nil {
 			return err
 		}
 		r := a.begin(name, queue)
-		if r != nil {
-			limit.use()
-			a.apply(ctx, r)
-		} else {
-			limit.giveBack()
-		}
 		queue.Done(name)
-		if r != nil && !growsBy(r) {
-			limit.pause(ctx)
+		if r == nil {
+			<-busy
+			continue
 		}
+		limiter.Reserve()
+		attempts.Go(func() {
+			a.apply(ctx, r)
+			<-busy
+		})
 	}
 }
 
@@ -302,18 +309,19 @@ func (a *Agent) workRetries(ctx context.Context) error {
 	}
 }
 
-// next takes a service out of a queue, but not while the agent is paused.
+// next takes a service that may be changed now out of a queue.
 func (a *Agent) next(ctx context.Context, queue workqueue.TypedInterface[string]) (string, error) {
 	for {
 		if err := a.waitWhilePaused(ctx); err != nil {
 			return "", err
 		}
 		name, _ := queue.Get()
-		if !a.isPaused(ctx) {
+		if a.isUpToDate(ctx, a.pending(name)) && !a.isPaused(ctx) {
 			return name, ctx.Err()
 		}
 		queue.Add(name)
 		queue.Done(name)
+		sleep(ctx, recheckDelay)
 	}
 }
 
@@ -403,7 +411,7 @@ func (a *Agent) log(ctx context.Context, r *tidemarkv1.Recommendation, report *t
 	case tidemarkv1.ScalingOutcome_SCALING_OUTCOME_FAILED:
 		level, text = slog.LevelWarn, "a change failed and will be tried again"
 	case tidemarkv1.ScalingOutcome_SCALING_OUTCOME_DEFERRED:
-		text = "a change will continue later"
+		text = "a change is deferred"
 	}
 	if a.DryRun {
 		text = "dry run: " + text

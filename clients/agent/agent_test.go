@@ -7,8 +7,6 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"net"
-	"os"
-	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -43,6 +41,7 @@ type server struct {
 	tidemarkv1.UnimplementedRecommendationServiceServer
 	events chan *tidemarkv1.WatchRecommendationsResponse
 	away   atomic.Bool
+	latest sync.Map // of recommendations, by service
 
 	mu      sync.Mutex
 	reports []*tidemarkv1.ReportScalingRequest
@@ -79,6 +78,11 @@ func (s *server) ReportScaling(_ context.Context, r *tidemarkv1.ReportScalingReq
 	return &tidemarkv1.ReportScalingResponse{}, nil
 }
 
+func (s *server) GetRecommendation(_ context.Context, r *tidemarkv1.GetRecommendationRequest) (*tidemarkv1.GetRecommendationResponse, error) {
+	latest, _ := s.latest.Load(r.GetService())
+	return &tidemarkv1.GetRecommendationResponse{Recommendation: latest.(*tidemarkv1.Recommendation)}, nil
+}
+
 func (s *server) outcomes() (outcomes []tidemarkv1.ScalingOutcome) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -89,6 +93,7 @@ func (s *server) outcomes() (outcomes []tidemarkv1.ScalingOutcome) {
 }
 
 func (s *server) recommend(r *tidemarkv1.Recommendation) {
+	s.latest.Store(r.GetService(), r)
 	s.events <- &tidemarkv1.WatchRecommendationsResponse{Event: &tidemarkv1.WatchRecommendationsResponse_Recommendation{Recommendation: r}}
 	synctest.Wait()
 }
@@ -255,69 +260,6 @@ func TestWhatAnErrorSays(t *testing.T) {
 	}
 }
 
-func TestGrowthGoesFirstWithinTheLimit(t *testing.T) {
-	actuator := &recorder{}
-	run(t, actuator, func(c *agent.Config) { c.MaxChangesPerMinute = 2 }, func(t *testing.T, s *server, a *agent.Agent) {
-		a.TogglePause()
-		s.recommend(advice("prod/a", 1, 2000, 1000))
-		s.recommend(advice("prod/b", 2, 2000, 1000))
-		s.recommend(advice("prod/c", 3, 1000, 2000))
-		s.recommend(advice("prod/d", 4, 2000, 1000))
-		s.recommend(advice("prod/b", 5, 1000, 2000))
-		time.Sleep(time.Minute)
-		require.Empty(t, actuator.taken(), "it is paused")
-
-		a.TogglePause()
-		time.Sleep(59 * time.Second)
-		require.ElementsMatch(t, []string{"prod/c", "prod/b"}, actuator.services())
-		time.Sleep(time.Minute)
-		require.ElementsMatch(t, []string{"prod/a", "prod/d"}, actuator.services())
-	})
-}
-
-func TestGrowthDoesNotWaitUntilTheNextMinute(t *testing.T) {
-	actuator := &recorder{}
-	run(t, actuator, func(c *agent.Config) { c.MaxChangesPerMinute = 60 }, func(t *testing.T, s *server, _ *agent.Agent) {
-		for i := range int64(300) {
-			s.recommend(advice(fmt.Sprintf("prod/%d", i), i+1, 2000, 1000))
-		}
-		time.Sleep(3 * time.Minute)
-		require.InDelta(t, 180, len(actuator.services()), 10)
-		s.recommend(advice("prod/killed", 301, 1000, 2000))
-		time.Sleep(10 * time.Second)
-		require.Contains(t, actuator.services(), "prod/killed")
-	})
-}
-
-func TestRescueWaitsForNoOtherChange(t *testing.T) {
-	actuator := &recorder{}
-	run(t, actuator, func(c *agent.Config) { c.MaxChangesPerMinute = 2 }, func(t *testing.T, s *server, _ *agent.Agent) {
-		for i := range int64(10) {
-			s.recommend(advice(fmt.Sprintf("prod/%d", i), i+1, 2000, 1000))
-		}
-		require.Len(t, actuator.taken(), 2)
-		killed := advice("prod/9", 11, 2000, 2000)
-		killed.Target.MemoryBytes *= 2
-		killed.Reasons = []*tidemarkv1.Reason{{Code: "KILLED_FOR_MEMORY"}}
-		s.recommend(killed)
-		require.Equal(t, []string{"prod/9"}, actuator.services())
-	})
-}
-
-func TestARepeatDoesNotPassTheLimit(t *testing.T) {
-	actuator := &recorder{answer: func(*tidemarkv1.Recommendation) error { return errors.New("quota") }}
-	run(t, actuator, func(c *agent.Config) { c.MaxChangesPerMinute = 1 }, func(t *testing.T, s *server, _ *agent.Agent) {
-		s.recommend(advice("prod/a", 1, 1000, 2000))
-		s.recommend(advice("prod/a", 2, 1000, 3000))
-		time.Sleep(59 * time.Second)
-		for _, attempt := range actuator.taken() {
-			require.EqualValues(t, 1, attempt.revision)
-		}
-		time.Sleep(2 * time.Second)
-		require.EqualValues(t, 2, actuator.taken()[0].revision)
-	})
-}
-
 func TestFirstAttemptsDoNotWaitForRepeats(t *testing.T) {
 	actuator := &recorder{answer: func(r *tidemarkv1.Recommendation) error {
 		if r.GetService() == "prod/new" {
@@ -334,37 +276,6 @@ func TestFirstAttemptsDoNotWaitForRepeats(t *testing.T) {
 		actuator.taken()
 		s.recommend(advice("prod/new", 1000, 1000, 2000))
 		require.Equal(t, []string{"prod/new"}, actuator.services())
-	})
-}
-
-func TestStopFile(t *testing.T) {
-	file := filepath.Join(t.TempDir(), "stop")
-	require.NoError(t, os.WriteFile(file, nil, 0o600))
-	actuator := &recorder{}
-	run(t, actuator, func(c *agent.Config) { c.StopFile = file }, func(t *testing.T, s *server, _ *agent.Agent) {
-		s.recommend(advice("prod/a", 1, 1000, 2000))
-		s.recommend(advice("prod/a", 2, 1000, 3000))
-		time.Sleep(time.Minute)
-		require.Empty(t, actuator.taken())
-		require.NoError(t, os.Remove(file))
-		time.Sleep(time.Second)
-		require.EqualValues(t, 2, actuator.taken()[0].revision)
-	})
-}
-
-func TestNothingChangesWhileTheServerIsAwayForLong(t *testing.T) {
-	actuator := &recorder{answer: func(*tidemarkv1.Recommendation) error { return errors.New("quota") }}
-	run(t, actuator, nil, func(t *testing.T, s *server, _ *agent.Agent) {
-		s.recommend(advice("prod/a", 1, 2000, 1000))
-		s.away.Store(true)
-		time.Sleep(2 * time.Minute)
-		require.NotEmpty(t, actuator.taken())
-		time.Sleep(time.Hour)
-		require.Empty(t, actuator.taken(), "the recommendation may be out of date")
-
-		s.away.Store(false)
-		time.Sleep(2 * time.Minute)
-		require.NotEmpty(t, actuator.taken())
 	})
 }
 

@@ -80,8 +80,8 @@ func (e *Exec) Apply(ctx context.Context, r *tidemarkv1.Recommendation) (*tidema
 	return nil, failure
 }
 
-// targetVariables returns the target for the environment of a program. A zero would be applied by many, and so would the
-// replicas that an autoscaler has changed since somebody told them.
+// targetVariables returns the target for the environment of a program. It omits unknown values, or scripts might scale to zero.
+// It also omits unchanged replicas, which an autoscaler may have changed since they were reported.
 func targetVariables(r *tidemarkv1.Recommendation) []string {
 	target := r.GetTarget()
 	variables := []string{"TIDEMARK_TARGET_SERVICE=" + r.GetService()}

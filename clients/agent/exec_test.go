@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/tidemark-project/tidemark/clients/agent"
@@ -26,12 +27,11 @@ func TestWhatTheEndOfAProgramMeans(t *testing.T) {
 		"refused":        {`exit 77`, refused, "sh: exit status 77"},
 		"failed":         {`exit 1`, failed, "sh: exit status 1"},
 		"killed":         {`kill -9 $$`, failed, "sh: signal: killed"},
-		"too long":       {`echo slow >&2; sleep 60 & wait`, failed, "sh was stopped: it took longer than 1s: slow"},
 		"leaves a child": {`sleep 60 >/dev/null 2>&1 &`, applied, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			program := &agent.Exec{Command: []string{"sh", "-c", test.script}, Timeout: time.Second}
+			program := &agent.Exec{Command: []string{"sh", "-c", test.script}, Timeout: time.Minute}
 			_, err := program.Apply(t.Context(), advice("prod/a", 1, 1000, 2000))
 			require.Equal(t, test.outcome, outcomeOf(err))
 			if test.message != "" {
@@ -39,6 +39,15 @@ func TestWhatTheEndOfAProgramMeans(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestSlowProgramIsStopped(t *testing.T) {
+	program := &agent.Exec{Command: []string{"sh", "-c", `echo slow >&2; sleep 600 & wait`}, Timeout: time.Second}
+	require.EventuallyWithT(t, func(c *assert.CollectT) { // a busy machine may stop it before its first line
+		_, err := program.Apply(t.Context(), advice("prod/a", 1, 1000, 2000))
+		assert.Equal(c, failed, outcomeOf(err))
+		assert.EqualError(c, err, "sh was stopped: it took longer than 1s: slow")
+	}, time.Minute, time.Millisecond)
 }
 
 func TestWhatAProgramIsTold(t *testing.T) {

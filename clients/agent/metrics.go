@@ -24,9 +24,9 @@ func (a *Agent) registerMetrics() {
 			defer a.mu.Unlock()
 			return float64(len(a.services))
 		})
-	metrics.NewGaugeFunc(prometheus.GaugeOpts{Name: "tidemark_agent_paused", Help: "1 while the agent is paused or the server has been away for a minute."},
+	metrics.NewGaugeFunc(prometheus.GaugeOpts{Name: "tidemark_agent_paused", Help: "1 while the agent is paused or the server has been unreachable for a minute."},
 		func() float64 {
-			if a.pauseReason() == NotPaused {
+			if !a.pauseReason().stopsRescues() {
 				return 0
 			}
 			return 1

@@ -1,10 +1,6 @@
 package agent
 
-import (
-	"container/list"
-	"context"
-	"time"
-)
+import "container/list"
 
 // growthFirst is the order in which services are changed: those that get more first, each kind in the order of arrival. The
 // workqueue calls it under its own lock.
@@ -54,52 +50,3 @@ func (q *growthFirst) Pop() string {
 
 // Len returns how many services wait.
 func (q *growthFirst) Len() int { return q.growing.Len() + q.others.Len() }
-
-// limit bounds how many changes begin within any minute. Each change occupies a place in the channel for a minute. A nil
-// limit has no bound.
-type limit chan struct{}
-
-func newLimit(perMinute int) limit {
-	if perMinute <= 0 {
-		return nil
-	}
-	return make(limit, perMinute)
-}
-
-// take waits for a free place. Call use or giveBack afterwards.
-func (l limit) take(ctx context.Context) error {
-	if l == nil {
-		return ctx.Err()
-	}
-	select {
-	case l <- struct{}{}:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-}
-
-// use frees the place a minute from now, as a change begins.
-func (l limit) use() {
-	if l != nil {
-		time.AfterFunc(time.Minute, l.giveBack)
-	}
-}
-
-// giveBack frees the place at once, as there is nothing to change.
-func (l limit) giveBack() {
-	if l != nil {
-		<-l
-	}
-}
-
-// pause waits for so long that all workers together stay just within the limit.
-func (l limit) pause(ctx context.Context) {
-	if l == nil {
-		return
-	}
-	select {
-	case <-time.After(workers * time.Minute / time.Duration(cap(l))):
-	case <-ctx.Done():
-	}
-}

@@ -3,9 +3,17 @@ package agent
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"k8s.io/apimachinery/pkg/util/wait"
+
+	"github.com/tidemark-project/tidemark/internal/apiconv"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
 // Pause is why an agent changes nothing.
@@ -16,8 +24,12 @@ const (
 	NotPaused        Pause = ""
 	PausedByToggle   Pause = "told to pause"
 	PausedByStopFile Pause = "there is a stop file"
-	PausedByOutage   Pause = "the server is away"
+	PausedByOutage   Pause = "the server is unreachable"
+	// PausedByReconnect is the first minute of an outage, in which rescues continue.
+	PausedByReconnect Pause = "reconnecting to the server"
 )
+
+func (p Pause) stopsRescues() bool { return p != NotPaused && p != PausedByReconnect }
 
 // TogglePause pauses the agent, or resumes it. Attempts in progress are finished. When it resumes, it applies the newest
 // recommendations.
@@ -27,31 +39,49 @@ func (a *Agent) TogglePause() {
 	if paused {
 		a.Logger.Info("told to pause")
 	} else {
-		a.Logger.Info("told to go on")
+		a.Logger.Info("told to resume")
 	}
 	a.isPaused(context.Background()) // logs whether anything is changed now
 }
 
 // waitWhilePaused returns when the agent may change something, or the error of ctx.
 func (a *Agent) waitWhilePaused(ctx context.Context) error {
-	for ctx.Err() == nil && a.isPaused(ctx) {
-		select {
-		case <-time.After(time.Second):
-		case <-ctx.Done():
-		}
+	return wait.PollUntilContextCancel(ctx, time.Second, true, func(ctx context.Context) (bool, error) { return !a.isPaused(ctx), ctx.Err() })
+}
+
+// isUpToDate reports whether the agent can rely on a recommendation not having been withdrawn. While the watch is not synced, only
+// a rescue is worth the risk. The watch may also be behind without knowing it, as after the process was suspended or when packets
+// are dropped, so the server has to confirm each step of a scale-down.
+func (a *Agent) isUpToDate(ctx context.Context, r *tidemarkv1.Recommendation) bool {
+	isSynced := a.awaySince.Load() == nil
+	if !apiconv.ScalesDown(r) {
+		return isSynced || r == nil || isRescue(r)
 	}
-	return ctx.Err()
+	if !isSynced {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
+	defer cancel()
+	latest, err := a.Client.GetRecommendation(ctx, &tidemarkv1.GetRecommendationRequest{Service: r.GetService()})
+	switch status.Code(err) {
+	case codes.OK, codes.NotFound, codes.Unimplemented:
+		a.Monitor.SetWarning("scale-downs", nil)
+	default:
+		a.Monitor.SetWarning("scale-downs", fmt.Errorf("scale-downs wait until the server confirms them: %w", err))
+	}
+	// A proxy may route only the calls that earlier agents made.
+	return status.Code(err) == codes.Unimplemented || !apiconv.Differs(latest.GetRecommendation().GetTarget(), r.GetTarget())
 }
 
 // isPaused reports whether nothing may be changed, and logs when that changes.
 func (a *Agent) isPaused(ctx context.Context) bool {
 	reason := a.pauseReason()
-	isPaused := reason != NotPaused
+	isPaused := reason.stopsRescues()
 	if a.wasPaused.Swap(isPaused) != isPaused {
 		if isPaused {
 			a.Logger.WarnContext(ctx, "paused: nothing is changed", "reason", reason)
 		} else {
-			a.Logger.InfoContext(ctx, "going on")
+			a.Logger.InfoContext(ctx, "resumed")
 		}
 	}
 	return isPaused
@@ -65,8 +95,12 @@ func (a *Agent) pauseReason() Pause {
 	if _, err := os.Stat(a.StopFile); a.StopFile != "" && !errors.Is(err, fs.ErrNotExist) {
 		return PausedByStopFile
 	}
-	if since := a.awaySince.Load(); since != nil && time.Since(*since) > maxAbsence {
+	switch since := a.awaySince.Load(); {
+	case since == nil:
+		return NotPaused
+	case time.Since(*since) > maxAbsence:
 		return PausedByOutage
+	default:
+		return PausedByReconnect
 	}
-	return NotPaused
 }

@@ -4,10 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"k8s.io/apimachinery/pkg/util/wait"
 
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
@@ -15,23 +15,19 @@ import (
 // checkRole waits for the server, and returns an error if it would refuse the agent's reports. It sends an empty report: servers
 // authorize a call before they validate it.
 func (a *Agent) checkRole(ctx context.Context) error {
-	for {
+	return wait.PollUntilContextCancel(ctx, minRetry, true, func(ctx context.Context) (bool, error) {
 		calling, cancel := context.WithTimeout(ctx, reportTimeout)
 		_, err := a.Client.ReportScaling(calling, &tidemarkv1.ReportScalingRequest{})
 		cancel()
 		switch status.Code(err) {
 		case codes.OK, codes.InvalidArgument:
-			return nil
+			return true, nil
 		case codes.PermissionDenied:
-			return errors.New("the token may not report changes: create one with `tidemark token NAME agent`, which has the role agent")
+			return false, errors.New("the token may not report changes: create one with `tidemark token NAME agent`, which has the role agent")
 		case codes.Unauthenticated, codes.Unimplemented:
-			return fmt.Errorf("check the token's role: %w", err)
+			return false, fmt.Errorf("check the token's role: %w", err)
 		}
 		a.setAway(ctx, err)
-		select {
-		case <-time.After(minRetry):
-		case <-ctx.Done():
-			return ctx.Err()
-		}
-	}
+		return false, nil
+	})
 }

@@ -8,10 +8,11 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"os"
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/tidemark-project/tidemark/internal/textfile"
 )
 
 const (
@@ -79,7 +80,7 @@ func signature(secret []byte, timestamp string, body []byte) string {
 func readSecrets(files []string) ([][]byte, error) {
 	var secrets [][]byte
 	for _, file := range files {
-		content, err := os.ReadFile(file)
+		content, err := textfile.Read(file)
 		if err != nil {
 			return nil, fmt.Errorf("read the secret: %w", err)
 		}

@@ -8,6 +8,7 @@ import (
 
 	"k8s.io/client-go/util/workqueue"
 
+	"github.com/tidemark-project/tidemark/internal/apiconv"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -55,7 +56,7 @@ func (s *sizes) watch(service string, r *tidemarkv1.Recommendation) {
 		return
 	}
 	size := r.GetCurrent()
-	if differs(size, r.GetTarget()) { // it was applied, and the service has not been evaluated since
+	if apiconv.Differs(size, r.GetTarget()) { // it was applied, and the service has not been evaluated since
 		size = r.GetTarget()
 	}
 	s.known[service] = knownSize{r.GetRevision(), size}
@@ -84,16 +85,16 @@ func (s *sizes) run(ctx context.Context) error {
 func (s *sizes) compare(ctx context.Context, service string, known knownSize) {
 	has, err := s.sizer.Size(ctx, service)
 	if err != nil {
-		s.logger.DebugContext(ctx, "the size of a service is not known", "service", service, "error", err)
+		s.logger.DebugContext(ctx, "cannot read the size of a service", "service", service, "error", err)
 		return
 	}
-	if has == nil || !differs(known.size, has) {
+	if has == nil || !apiconv.Differs(known.size, has) {
 		return
 	}
-	s.logger.InfoContext(ctx, "a service has another size than the server knows", "service", service,
+	s.logger.InfoContext(ctx, "a service was resized outside Tidemark", "service", service,
 		"known", describe(known.size), "has", describe(has))
 	s.reports.add(&tidemarkv1.ReportScalingRequest{
 		Service: service, Revision: known.revision, Size: has, Agent: s.agent,
-		Outcome: tidemarkv1.ScalingOutcome_SCALING_OUTCOME_DEFERRED, Message: "it has another size than was known, and is evaluated again",
+		Outcome: tidemarkv1.ScalingOutcome_SCALING_OUTCOME_DEFERRED, Message: "its size differs from the recorded one, so it is evaluated again",
 	})
 }

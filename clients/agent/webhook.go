@@ -18,9 +18,10 @@ import (
 
 // Webhook posts each recommendation as JSON.
 //
-// A status of 2xx means that the service has its target. 409 and 422 refuse the recommendation for good. After any other answer,
-// or none, it is posted again, respecting Retry-After. The header Idempotency-Key is the same for every attempt, and different
-// for another target. See VerifySignature for how requests are signed.
+// A status of 2xx means that the service has its target. 409 with Retry-After means that the change is still in progress. 409
+// without it and 422 refuse the recommendation for good. After any other answer, or none, it is posted again, respecting
+// Retry-After. The header Idempotency-Key is the same for every attempt, and different for another target. See VerifySignature
+// for how requests are signed.
 type Webhook struct {
 	URL string
 	// Header is added to every request.
@@ -29,6 +30,8 @@ type Webhook struct {
 	SecretFiles []string
 	// Timeout bounds one request.
 	Timeout time.Duration
+	// Transport sends the requests. By default it is http.DefaultTransport. Redirects are never followed.
+	Transport http.RoundTripper
 }
 
 // Check returns an error if the webhook cannot work.
@@ -65,7 +68,7 @@ func (w *Webhook) Apply(ctx context.Context, r *tidemarkv1.Recommendation) (*tid
 	}
 	sign(request.Header, secrets, body, time.Now())
 
-	client := http.Client{CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
+	client := http.Client{Transport: w.Transport, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
 	response, err := client.Do(request)
 	if err != nil {
 		if withURL, ok := errors.AsType[*url.Error](err); ok {
@@ -90,12 +93,28 @@ func checkResponse(response *http.Response, answer []byte) error {
 		return nil
 	}
 	err := &Error{Err: fmt.Errorf("post: the server returned %s: %.200q", response.Status, answer)}
-	if response.StatusCode == http.StatusConflict || response.StatusCode == http.StatusUnprocessableEntity {
+	delay := retryAfter(response.Header.Get("Retry-After"))
+	switch code := response.StatusCode; {
+	case code == http.StatusConflict && delay > 0:
+		err.Outcome, err.RetryAfter = tidemarkv1.ScalingOutcome_SCALING_OUTCOME_DEFERRED, delay
+	case code == http.StatusConflict, code == http.StatusUnprocessableEntity:
 		err.Outcome = tidemarkv1.ScalingOutcome_SCALING_OUTCOME_REFUSED
-		return err
-	}
-	if seconds, parseErr := strconv.ParseUint(response.Header.Get("Retry-After"), 10, 32); parseErr == nil {
-		err.RetryAfter = time.Duration(seconds) * time.Second
+	default:
+		err.RetryAfter = delay
 	}
 	return err
+}
+
+// retryAfter returns the delay in a Retry-After header, which has seconds or a date. It is 0 only if there is no header.
+func retryAfter(header string) time.Duration {
+	if header == "" {
+		return 0
+	}
+	if seconds, err := strconv.ParseUint(header, 10, 32); err == nil {
+		return max(minRetry, time.Duration(seconds)*time.Second)
+	}
+	if date, err := http.ParseTime(header); err == nil {
+		return max(minRetry, time.Until(date))
+	}
+	return laterDelay
 }

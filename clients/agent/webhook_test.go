@@ -38,7 +38,7 @@ func TestOnlyAnExplicitAnswerRefuses(t *testing.T) {
 	defer receiver.Close()
 	webhook := &agent.Webhook{URL: receiver.URL, Timeout: time.Minute}
 	for answer, want := range map[int]tidemarkv1.ScalingOutcome{
-		200: applied, 202: applied, 204: applied, 301: failed, 400: failed, 401: failed, 404: failed, 409: refused, 422: refused,
+		200: applied, 202: applied, 204: applied, 301: failed, 400: failed, 401: failed, 404: failed, 409: deferred, 422: refused,
 		429: failed, 500: failed, 503: failed,
 	} {
 		code = answer
@@ -54,12 +54,30 @@ func TestOnlyAnExplicitAnswerRefuses(t *testing.T) {
 	require.Equal(t, failed, outcomeOf(err))
 }
 
+func TestConflictIsFinalUnlessItHasRetryAfter(t *testing.T) {
+	tomorrow := time.Now().Add(24 * time.Hour).UTC().Format(http.TimeFormat)
+	for header, delay := range map[string]time.Duration{
+		"": 0, "0": time.Second, "90": 90 * time.Second, "soon": 30 * time.Second, tomorrow: 24 * time.Hour, began.Format(http.TimeFormat): time.Second,
+	} {
+		receiver := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("Retry-After", header)
+			w.WriteHeader(http.StatusConflict)
+		}))
+		_, err := (&agent.Webhook{URL: receiver.URL, Timeout: time.Minute}).Apply(t.Context(), advice("prod/a", 1, 1000, 2000))
+		receiver.Close()
+		var answer *agent.Error
+		require.ErrorAs(t, err, &answer)
+		require.Equal(t, header == "", answer.Outcome == refused, header)
+		require.InDelta(t, delay, answer.RetryAfter, float64(delay/100), header)
+	}
+}
+
 // A receiver gets what was recommended, signed with every secret, and a key that never stands for anything else.
 func TestRequestsOfAWebhook(t *testing.T) {
 	old, current := "an old secret of the receiver", "a new secret of the receiver"
 	oldFile, currentFile := filepath.Join(t.TempDir(), "old"), filepath.Join(t.TempDir(), "new")
 	require.NoError(t, os.WriteFile(oldFile, []byte(old+"\n"), 0o600))
-	require.NoError(t, os.WriteFile(currentFile, []byte(current+"\n"), 0o600))
+	require.NoError(t, os.WriteFile(currentFile, []byte("\ufeff"+current+"\r\n"), 0o600))
 
 	var header http.Header
 	var body []byte

@@ -14,6 +14,7 @@ import (
 	"github.com/tidemark-project/tidemark/clients/agent"
 	"github.com/tidemark-project/tidemark/clients/monitor"
 	"github.com/tidemark-project/tidemark/clients/tidemark"
+	"github.com/tidemark-project/tidemark/internal/httpconfig"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -29,7 +30,7 @@ type agentFlags struct {
 	Service             []string `placeholder:"SERVICE" help:"Only these services or patterns such as 'prod/*'."`
 	Selector            string   `short:"l" placeholder:"LABELS" help:"Only services with matching labels: tier=gold, 'tier in (gold, silver)', '!retired'."`
 	Name                string   `help:"Name of the agent in its reports. By default the host name."`
-	MaxChangesPerMinute int      `default:"60" help:"Maximum number of services to start changing per minute, growing ones first. Those out of memory count separately. 0 for no limit."`
+	MaxChangesPerMinute int      `default:"60" help:"Maximum number of services to start changing per minute, scale-ups first. Scale-ups for OOM kills count separately. 0 for no limit."`
 	StopFile            string   `type:"path" placeholder:"PATH" help:"Pause while this file exists. SIGHUP also pauses, until the next SIGHUP."`
 	clientFlags
 	monitorFlags
@@ -79,6 +80,7 @@ type agentWebhookCmd struct {
 	URL           string        `arg:"" name:"url" help:"URL to post to."`
 	Header        []string      `sep:"none" placeholder:"NAME:VALUE" help:"HTTP header to add to each request."`
 	SecretFile    []string      `type:"path" placeholder:"FILE" help:"Sign requests with the secret in this file. May be repeated while a secret is being replaced."`
+	HTTPConfig    string        `name:"webhook-http-config" type:"path" placeholder:"FILE" help:"HTTP client settings as for promtool: tls_config, authorization, oauth2, proxy_url and so on."`
 	Timeout       time.Duration `default:"10s" help:"Timeout of each request."`
 	AllContainers bool          `help:"Also apply the recommendations of sidecars (tenant/name:container)."`
 	agentFlags
@@ -87,10 +89,10 @@ type agentWebhookCmd struct {
 // Help is shown after the flags.
 func (*agentWebhookCmd) Help() string {
 	return `Recommendations that change a size are posted as JSON; "target" is the size to apply. Leave replicas alone when they are those
-of "current", as another autoscaler may have changed them. Answer 2xx once it has been applied, or
-409 or 422 to refuse it for good. After any other answer, or none, it is posted again until a newer recommendation replaces
-it. The header Idempotency-Key is the same for every attempt. With a secret, requests are signed with HMAC-SHA256 in the
-header Tidemark-Signature.`
+of "current", as another autoscaler may have changed them. Answer 2xx once it has been applied, 409 with
+Retry-After while that is in progress, and 409 without it or 422 to refuse it for good. After any other answer, or none, it is
+posted again until a newer recommendation replaces it. The header Idempotency-Key is the same for every attempt. With a secret,
+requests are signed with HMAC-SHA256 in the header Tidemark-Signature.`
 }
 
 // Run posts until it is stopped.
@@ -102,6 +104,14 @@ func (c *agentWebhookCmd) Run(ctx context.Context, logger *slog.Logger) error {
 			return fmt.Errorf("--header: %q has no colon: write \"Name: value\"", header)
 		}
 		webhook.Header.Add(strings.TrimSpace(name), strings.TrimSpace(value))
+	}
+	if c.HTTPConfig != "" {
+		client, err := httpconfig.NewClient(c.HTTPConfig)
+		if err != nil {
+			return fmt.Errorf("--webhook-http-config: %w", err)
+		}
+		defer client.CloseIdleConnections()
+		webhook.Transport = client.Transport
 	}
 	if err := webhook.Check(); err != nil {
 		return err

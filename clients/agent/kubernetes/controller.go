@@ -18,6 +18,8 @@ import (
 
 	"github.com/tidemark-project/tidemark/clients/agent"
 	"github.com/tidemark-project/tidemark/clients/monitor"
+	"github.com/tidemark-project/tidemark/internal/apiconv"
+	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -52,6 +54,7 @@ type Controller struct {
 	cgroups         cgroups
 	admission       *admission // nil without a webhook
 	actions         *prometheus.CounterVec
+	started         time.Time
 	paused          func() agent.Pause
 	newNamespace    chan struct{}
 
@@ -119,7 +122,7 @@ func NewController(actuator *Actuator, options Options) *Controller {
 
 // Run watches the cluster and serves the webhook until ctx ends. It must be called once.
 func (k *Controller) Run(ctx context.Context, paused func() agent.Pause) error {
-	k.paused = paused
+	k.started, k.paused = time.Now(), paused
 	group, ctx := errgroup.WithContext(ctx)
 	context.AfterFunc(ctx, k.queue.ShutDown)
 	group.Go(func() error { return k.runNamespaces(ctx) })
@@ -201,14 +204,12 @@ func (k *Controller) recommendationsOf(key workloadKey) []*tidemarkv1.Recommenda
 
 // isHeld reports whether the server holds back all changes of a service.
 func isHeld(r *tidemarkv1.Recommendation) bool {
-	return slices.ContainsFunc(r.GetReasons(), func(reason *tidemarkv1.Reason) bool {
-		return slices.Contains([]string{"HOLD", "HOLD_UNTIL", "NAME_COLLISION"}, reason.GetCode())
-	})
+	return slices.ContainsFunc(r.GetReasons(), func(r *tidemarkv1.Reason) bool { return reason.IsHold(r.GetCode()) })
 }
 
 // isStopped reports whether a person has paused the agent.
 func isStopped(pause agent.Pause) bool {
-	return pause != agent.NotPaused && pause != agent.PausedByOutage
+	return pause == agent.PausedByToggle || pause == agent.PausedByStopFile
 }
 
 // Apply implements agent.Actuator.
@@ -222,13 +223,6 @@ func (k *Controller) ApplyWithLimits(ctx context.Context, r *tidemarkv1.Recommen
 	if err := k.checkCluster(r); err != nil {
 		return nil, nil, err
 	}
-	if latest := k.latest(r.GetService()); latest.GetRevision() > r.GetRevision() {
-		if isHeld(latest) {
-			return nil, nil, wait(later, "its changes are on hold")
-		}
-		r = proto.CloneOf(r)
-		r.Disruption = min(r.GetDisruption(), latest.GetDisruption())
-	}
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
 	key := k.actuator.locate(r)
@@ -238,6 +232,17 @@ func (k *Controller) ApplyWithLimits(ctx context.Context, r *tidemarkv1.Recommen
 	c, err := k.actuator.inspect(ctx, k.actuator, r)
 	if err != nil {
 		return nil, nil, err
+	}
+	// The lock and the reads may have taken a while.
+	if latest := k.latest(r.GetService()); latest.GetRevision() > r.GetRevision() {
+		if isHeld(latest) {
+			return nil, nil, wait(later, "its changes are on hold")
+		}
+		if apiconv.Differs(latest.GetTarget(), r.GetTarget()) {
+			return nil, nil, wait(later, "a newer recommendation has another target")
+		}
+		c.recommendation = proto.CloneOf(r)
+		c.recommendation.Disruption = min(r.GetDisruption(), latest.GetDisruption())
 	}
 	c.controller, c.state = k, state.container(c)
 	size, limits, err := c.apply(ctx)

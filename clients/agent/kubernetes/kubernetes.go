@@ -73,6 +73,7 @@ type change struct {
 	pods           []corev1.Pod                           // those that have the container and are not about to go
 	otherPods      int                                    // those that are terminating or lack the container
 	autoscaler     *autoscalingv2.HorizontalPodAutoscaler // nil if there is none
+	hasChanged     bool                                   // by this step
 }
 
 // Apply takes the next step towards the target of a recommendation. It succeeds when nothing is left to do.
@@ -94,6 +95,9 @@ func (a *Actuator) Apply(ctx context.Context, r *tidemarkv1.Recommendation) (*ti
 func (c *change) apply(ctx context.Context) (*tidemarkv1.Size, *tidemarkv1.Limits, error) {
 	r := c.recommendation
 	if err := c.step(ctx); err != nil {
+		if outcomeOf(err) == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_DEFERRED && apiconv.ScalesDown(r) && !c.hasBegunScaleDown() {
+			return nil, nil, fmt.Errorf("%s%s: %w", apiconv.NotStarted, c.workload, err)
+		}
 		return nil, nil, fmt.Errorf("%s: %w", c.workload, err)
 	}
 	size := &tidemarkv1.Size{CpuMillis: r.GetTarget().GetCpuMillis(), MemoryBytes: r.GetTarget().GetMemoryBytes(), Replicas: c.workload.replicas}
@@ -107,6 +111,13 @@ func (c *change) apply(ctx context.Context) (*tidemarkv1.Size, *tidemarkv1.Limit
 		size.Replicas = c.workload.replicas
 	}
 	return size, limitsOf(c.resourcesOf(pod)), nil
+}
+
+// hasBegunScaleDown reports whether the workload may have lost anything, in this step or an earlier one.
+func (c *change) hasBegunScaleDown() bool {
+	current := c.recommendation.GetCurrent()
+	hasLess := func(pod *corev1.Pod) bool { return !hasSize(c.resourcesOf(pod), growth(c.resourcesOf(pod), current)) }
+	return c.hasChanged || c.findPod(hasLess) != nil || c.workload.replicas < current.GetReplicas() || c.note != nil && c.note.Rollback != nil
 }
 
 // Size returns what a service has, or nil if it has no pods. If its pods differ, it has what the smallest one has.
@@ -245,6 +256,7 @@ func (c *change) disruption() tidemarkv1.Disruption {
 // changed ends a step that has changed something. The next one follows after the delay.
 func (c *change) changed(ctx context.Context, delay time.Duration, format string, args ...any) error {
 	if !c.DryRun {
+		c.hasChanged = true
 		return wait(delay, format, args...)
 	}
 	c.Logger.InfoContext(ctx, "dry run: would have "+fmt.Sprintf(format, args...), "service", c.recommendation.GetService(), "workload", c.workload.String())

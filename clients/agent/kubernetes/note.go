@@ -127,7 +127,9 @@ func (c *change) unnotedPod() *corev1.Pod {
 	if c.note == nil {
 		return c.findPod(func(pod *corev1.Pod) bool {
 			has, declared := c.resourcesOf(pod), c.templateContainer()
-			return c.isOwnResize(pod) && !isResizing(pod) && hasSize(has, c.recommendation.GetCurrent()) &&
+			// A scale-down that was withdrawn halfway must not reach the other pods through the note.
+			hasMore := func(other *corev1.Pod) bool { return shrinks(c.resourcesOf(other), sizeOf(has)) }
+			return c.findPod(hasMore) == nil && c.isOwnResize(pod) && !isResizing(pod) && hasSize(has, c.recommendation.GetCurrent()) &&
 				declared != nil && !hasSize(declared.Resources, sizeOf(has))
 		})
 	}

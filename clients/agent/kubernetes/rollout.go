@@ -222,6 +222,12 @@ func (c *change) checkBudgets(ctx context.Context, reason string) error {
 }
 
 func isRefused(err error) bool {
-	refusal, ok := errors.AsType[*agent.Error](err)
-	return ok && refusal.Outcome == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_REFUSED
+	return outcomeOf(err) == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_REFUSED
+}
+
+func outcomeOf(err error) tidemarkv1.ScalingOutcome {
+	if e, ok := errors.AsType[*agent.Error](err); ok {
+		return e.Outcome
+	}
+	return tidemarkv1.ScalingOutcome_SCALING_OUTCOME_UNSPECIFIED
 }

@@ -117,16 +117,20 @@ func (c *upkeep) nextAction() func(context.Context) error {
 	if c.lacksPod() || c.findPod(c.lacksRoom) != nil {
 		c.again = soon
 	}
-	// A missing replica is worse than a change, so only a person's pause stops a restore.
+	if isHeld(c.recommendation) {
+		return nil
+	}
+	// A missing replica is worse than a change, so an outage does not stop a restore. A new agent first waits to hear of holds.
 	pause := c.controller.paused()
-	if c.restoreReason() != "" && !isStopped(pause) {
+	mayBeHeld := c.recommendation == nil && time.Since(c.controller.started) < later
+	if c.restoreReason() != "" && !isStopped(pause) && !mayBeHeld {
 		return c.restore
 	}
-	if c.recommendation == nil || isHeld(c.recommendation) {
+	if c.recommendation == nil {
 		return nil
 	}
 	action := c.dueAction()
-	if action != nil && pause != agent.NotPaused {
+	if action != nil && pause != agent.NotPaused && (pause != agent.PausedByReconnect || c.findPod(c.needsRepair) == nil) {
 		c.again = soon
 		return nil
 	}
@@ -271,6 +275,9 @@ func (c *upkeep) diagnose() (problem, warning error) {
 				warning = fmt.Errorf("the pod %s does not have the noted size of %s yet%s", pod.Name, describeSize(c.note.Size), cause)
 			}
 		}
+	}
+	if isHeld(c.recommendation) && c.restoreReason() != "" {
+		problem = fmt.Errorf("%s, but a hold prevents restoring the last size that ran", c.restoreReason())
 	}
 	if isSettled {
 		c.state.lastError = nil

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/url"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -47,7 +48,13 @@ func TestAnswersOfOutsideRecommenders(t *testing.T) {
 		{name: "memory only", question: plain, answer: `{"memory": "4Gi", "message": "cache"}`, want: size.Size{MemoryBytes: 4 << 30}},
 		{name: "nothing", question: plain, answer: `{}`, wrong: "recommends nothing"},
 		{name: "no JSON", question: plain, answer: `<html>`, wrong: "invalid character"},
-		{name: "numbers", question: plain, answer: `{"cpu": 2}`, wrong: `the answer is not like {"cpu": "2", "memory": "8Gi", "replicas": 3}`},
+		{name: "numbers", question: plain, answer: `{"cpu": 3, "memory": 4e9, "replicas": "2"}`, want: size.Size{CPUMillis: 3000, MemoryBytes: 4e9, Replicas: 2}},
+		{name: "floats", question: plain, answer: `{"cpu": 0.30000000000000004, "memory": null, "replicas": 2.0}`, want: size.Size{CPUMillis: 300, Replicas: 2}},
+		{name: "byte-order mark", question: plain, answer: "\ufeff" + `{"cpu": "1"}`, want: size.Size{CPUMillis: 1000}},
+		{name: "gibibytes", question: plain, answer: `{"cpu": 1, "memory": 0.25}`, wrong: `"memory" in the answer`},
+		{name: "half a replica", question: plain, answer: `{"replicas": 2.5}`, wrong: "whole number"},
+		{name: "list", question: plain, answer: `[{"cpu": 1}]`, wrong: "it is a JSON array"},
+		{name: "too long", question: plain, answer: `{"message": "` + strings.Repeat("x", 1<<16) + `"}`, wrong: "64 KiB"},
 		{name: "bad unit", question: plain, answer: `{"memory": "4 gigs"}`, wrong: "4 gigs"},
 		{name: "negative", question: plain, answer: `{"replicas": -1}`, wrong: "-1 replicas"},
 		{name: "unknown", question: plain, wrong: "404"},

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
-	"path"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -17,6 +16,7 @@ import (
 	"github.com/tidemark-project/tidemark/clients/monitor"
 	"github.com/tidemark-project/tidemark/internal/apiconv"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/nameglob"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
@@ -94,11 +94,7 @@ func (e *External) askAll(ctx context.Context) error {
 func (e *External) wants(r *tidemarkv1.Recommendation) bool {
 	_, isSidecar := apiconv.MainService(r.GetService(), r.GetWorkload())
 	return !isSidecar || e.Services.GetAllContainers() || slices.ContainsFunc(e.Services.GetServices(), func(glob string) bool {
-		if !strings.Contains(glob, "/") {
-			glob = "*/" + glob
-		}
-		matches, _ := path.Match(glob, r.GetService())
-		return matches && strings.Contains(glob, ":")
+		return strings.Contains(glob, ":") && nameglob.Match(glob, r.GetService())
 	})
 }
 

@@ -78,9 +78,9 @@ func (r *reports) send(ctx context.Context, service string) {
 	_, err := r.client.ReportScaling(ctx, report)
 	switch status.Code(err) {
 	case codes.OK:
-	case codes.InvalidArgument, codes.NotFound, codes.FailedPrecondition, codes.PermissionDenied, codes.Unimplemented:
+	case codes.InvalidArgument, codes.NotFound, codes.FailedPrecondition, codes.PermissionDenied:
 		r.logger.WarnContext(ctx, "the server refused a report", "service", service, "revision", report.GetRevision(), "error", err)
-	default:
+	default: // also Unimplemented, which is a proxy's 404
 		r.queue.AddRateLimited(service)
 		return
 	}

@@ -9,7 +9,6 @@ import (
 
 	"k8s.io/apimachinery/pkg/util/validation"
 	kubernetesclient "k8s.io/client-go/kubernetes"
-	"k8s.io/client-go/tools/clientcmd"
 
 	"github.com/tidemark-project/tidemark/clients/agent"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes"
@@ -52,12 +51,9 @@ func (c *agentKubernetesCmd) Validate() error {
 
 // Run resizes until it is stopped.
 func (c *agentKubernetesCmd) Run(ctx context.Context, logger *slog.Logger) error {
-	rules := clientcmd.NewDefaultClientConfigLoadingRules()
-	rules.ExplicitPath = c.Kubeconfig
-	overrides := &clientcmd.ConfigOverrides{CurrentContext: c.Context}
-	config, err := clientcmd.NewNonInteractiveDeferredLoadingClientConfig(rules, overrides).ClientConfig()
+	config, err := loadKubeconfig(c.Kubeconfig, c.Context)
 	if err != nil {
-		return fmt.Errorf("find the Kubernetes API server: %w", err)
+		return err
 	}
 	config.QPS = -1 // the API server guards itself
 	config.UserAgent = "tidemark-agent/" + version

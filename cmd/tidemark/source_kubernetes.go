@@ -9,7 +9,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
-	"k8s.io/client-go/tools/clientcmd"
 
 	"github.com/tidemark-project/tidemark/clients/monitor"
 	"github.com/tidemark-project/tidemark/clients/tidemark"
@@ -55,11 +54,9 @@ func (c *sourceKubernetesCmd) Run(ctx context.Context, logger *slog.Logger) erro
 			return fmt.Errorf("--namespace: %q is not the name of a namespace: %s", namespace, strings.Join(problems, "; "))
 		}
 	}
-	rules := clientcmd.NewDefaultClientConfigLoadingRules()
-	rules.ExplicitPath = c.Kubeconfig
-	cluster, err := clientcmd.NewNonInteractiveDeferredLoadingClientConfig(rules, &clientcmd.ConfigOverrides{CurrentContext: c.Context}).ClientConfig()
+	cluster, err := loadKubeconfig(c.Kubeconfig, c.Context)
 	if err != nil {
-		return fmt.Errorf("find the Kubernetes API server: %w", err)
+		return err
 	}
 	cluster.UserAgent = "tidemark-source/" + version
 	config := kubernetes.Config{

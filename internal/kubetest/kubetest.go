@@ -11,6 +11,7 @@ package kubetest
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -22,7 +23,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
+	authorizationv1 "k8s.io/api/authorization/v1"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -154,4 +157,22 @@ func (c *Cluster) Namespace(tb testing.TB) string {
 		tb.Fatalf("make a namespace: %v", err)
 	}
 	return namespace.Name
+}
+
+// AwaitRole waits until a user has the first permission of a ClusterRole, or no longer has it. The API server authorizes from a
+// cache, which lags behind changes.
+func (c *Cluster) AwaitRole(tb testing.TB, user, namespace, role string, allowed bool) {
+	tb.Helper()
+	found, err := c.Client.RbacV1().ClusterRoles().Get(tb.Context(), role, metav1.GetOptions{})
+	require.NoError(tb, err)
+	rule := found.Rules[0]
+	review := &authorizationv1.SubjectAccessReview{Spec: authorizationv1.SubjectAccessReviewSpec{
+		User: user, ResourceAttributes: &authorizationv1.ResourceAttributes{
+			Namespace: namespace, Verb: rule.Verbs[0], Group: rule.APIGroups[0], Resource: rule.Resources[0], Name: cmp.Or(rule.ResourceNames...),
+		},
+	}}
+	require.Eventually(tb, func() bool {
+		answer, err := c.Client.AuthorizationV1().SubjectAccessReviews().Create(tb.Context(), review, metav1.CreateOptions{})
+		return err == nil && answer.Status.Allowed == allowed
+	}, time.Minute, 20*time.Millisecond)
 }

@@ -40,7 +40,7 @@ func Token(path string) (string, error) {
 	case token == "":
 		return "", fmt.Errorf("%s %w", path, ErrNoToken)
 	case serverLine.MatchString(token):
-		return "", fmt.Errorf("%s has a line for the server's --tokens file: it must contain only the token itself", path)
+		return "", fmt.Errorf("%s has a line for the server's --tokens file: keep only the token itself, as `tidemark token --write-secret` does", path)
 	case strings.Contains(token, "\n"):
 		return "", fmt.Errorf("%s has several lines: it must contain only one token", path)
 	case strings.HasPrefix(token, "Bearer "):

@@ -1,6 +1,9 @@
 package secretfile_test
 
 import (
+	"crypto/x509"
+	"encoding/pem"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
@@ -32,6 +35,18 @@ func TestTokenIsReadOrTheCauseIsNamed(t *testing.T) {
 		require.ErrorContains(t, err, cause)
 		require.NotContains(t, err.Error(), "s3cret")
 	}
+}
+
+func TestOnlyTheAuthoritiesInTheFileAreTrusted(t *testing.T) {
+	server := httptest.NewTLSServer(nil)
+	defer server.Close()
+	path, want := filepath.Join(t.TempDir(), "ca.pem"), x509.NewCertPool()
+	want.AddCert(server.Certificate())
+	encoded := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})
+	require.NoError(t, os.WriteFile(path, append([]byte("\ufeff"), encoded...), 0o600))
+	pool, err := secretfile.CertPool(path)
+	require.NoError(t, err)
+	require.True(t, want.Equal(pool))
 }
 
 func FuzzTokenFitsAHeader(f *testing.F) {

@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes"
+	"github.com/tidemark-project/tidemark/internal/apiconv"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -189,6 +190,7 @@ func TestPeopleWin(t *testing.T) {
 			s.grow()
 			test.act(s)
 			time.Sleep(quiet)
+			s.awaitSettled()
 			s.awaitMemory("db", test.pod)
 			s.deletePod()
 			time.Sleep(quiet)
@@ -232,4 +234,25 @@ func TestReleasedRBACIsEnoughToResize(t *testing.T) {
 	}, patience, 50*time.Millisecond, "the server hears of the new pod")
 	require.Empty(t, s.options.Monitor.State().GetProblems())
 	require.Contains(t, fmt.Sprint(s.options.Monitor.State().GetWarnings()), "may not watch pods, list statefulsets")
+}
+
+func TestWithdrawnScaleDownStaysHalfDone(t *testing.T) {
+	t.Parallel()
+	s := newLab(t).newSite()
+	s.addStatefulSet(3, nil)
+	s.awaitError(s.memoryAdvice("db", 1536, 1024), apiconv.NotStarted)
+	smaller := s.memoryAdvice("db", 2048, 1024)
+	s.kubelet.RefuseResizes(corev1.PodReasonDeferred)
+	s.awaitError(smaller, "resized the pod")
+	require.NotContains(t, s.step(smaller, nil).Error(), apiconv.NotStarted)
+
+	s.start().events <- smaller
+	s.events <- s.memoryAdvice("db", 2048, 2048)
+	s.events <- s.memoryAdvice("db", 1024, 1024) // without a source, the smallest pod counts
+	s.awaitEvents()
+	s.kubelet.RefuseResizes("")
+	time.Sleep(2 * quiet)
+	require.Equal(t, []int64{1024, 2048, 2048}, s.memory("db"))
+
+	s.resize(s.memoryAdvice("db", 2048, 1024))
 }

@@ -15,6 +15,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/intstr"
+	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/client-go/util/retry"
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes"
@@ -121,7 +122,7 @@ func TestTemplateIsNotFoughtOver(t *testing.T) {
 				return err != nil && strings.Contains(err.Error(), "changed the template")
 			}, patience, 20*time.Millisecond)
 
-			require.NoError(t, retry.RetryOnConflict(retry.DefaultBackoff, func() error {
+			require.NoError(t, retry.RetryOnConflict(wait.Backoff{Steps: 100, Duration: 50 * time.Millisecond}, func() error {
 				set, err := sets.Get(t.Context(), "db", metav1.GetOptions{})
 				require.NoError(t, err)
 				undo(set, before)

@@ -78,8 +78,10 @@ func (l *lab) install(path string) (config *registrationv1.MutatingWebhookConfig
 		case *rbacv1.ClusterRole:
 			_, err = rbac.ClusterRoles().Create(l.t.Context(), object, metav1.CreateOptions{})
 		case *rbacv1.ClusterRoleBinding:
+			defer l.AwaitRole(l.t, l.agent.Impersonate.UserName, l.namespace, object.RoleRef.Name, true)
 			_, err = rbac.ClusterRoleBindings().Create(l.t.Context(), object, metav1.CreateOptions{})
 		case *rbacv1.RoleBinding:
+			defer l.AwaitRole(l.t, l.agent.Impersonate.UserName, l.namespace, object.RoleRef.Name, true)
 			object.Namespace = l.namespace
 			_, err = rbac.RoleBindings(l.namespace).Create(l.t.Context(), object, metav1.CreateOptions{})
 		case *registrationv1.MutatingWebhookConfiguration:
@@ -185,6 +187,17 @@ kind: VerticalPodAutoscaler
 metadata: {name: big}
 spec: {targetRef: {apiVersion: apps/v1, kind: StatefulSet, name: db}}
 `) == nil
+	}, patience, 50*time.Millisecond)
+}
+
+// awaitRefusal waits until the API server refuses a pod with a text. Admission works from caches, which lag behind changes.
+func (l *lab) awaitRefusal(text string, labels map[string]string) {
+	l.t.Helper()
+	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "probe", Labels: labels}, Spec: template().Spec}
+	pod.Spec.Containers[1].Resources = resources("1", "1Ti", "1", "1Ti")
+	require.Eventually(l.t, func() bool {
+		_, err := l.Client.CoreV1().Pods(l.namespace).Create(l.t.Context(), pod, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})
+		return err != nil && strings.Contains(err.Error(), text)
 	}, patience, 50*time.Millisecond)
 }
 

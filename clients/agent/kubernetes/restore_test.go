@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -28,6 +29,7 @@ func (l *lab) limitMemory(most string) {
 		}},
 	}, metav1.CreateOptions{})
 	require.NoError(l.t, err)
+	l.awaitRefusal("maximum memory", nil)
 }
 
 // withoutRequests makes pods that cannot be resized in place, as their QoS class would change.
@@ -59,6 +61,24 @@ func TestLastSizeThatRanIsRestored(t *testing.T) {
 			})
 		}
 	}
+}
+
+func TestHoldStopsARestore(t *testing.T) {
+	t.Parallel()
+	s := newLab(t).newSite().withWebhook().start()
+	s.addStatefulSet(1, nil)
+	s.grow()
+	held := s.memoryAdvice("db", 3072, 3072)
+	held.Reasons = []*tidemarkv1.Reason{{Code: reason.HoldUntil}}
+	s.events <- held
+	s.awaitEvents()
+	s.kubelet.SetRoom(2 << 30)
+	s.deletePod()
+	s.awaitProblem("a hold prevents restoring")
+	require.Equal(t, []int64{3072}, s.memory("db"))
+
+	s.events <- s.memoryAdvice("db", 3072, 3072)
+	s.awaitMemory("db", 2048)
 }
 
 func TestTemplateIsNotChangedIfItsPodsWouldBeRefused(t *testing.T) {

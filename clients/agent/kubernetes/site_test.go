@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"slices"
 	"strings"
 	"sync"
@@ -18,6 +19,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
+	registrationv1 "k8s.io/api/admissionregistration/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
@@ -117,7 +119,46 @@ func (s *site) caBundle() string {
 
 func (s *site) awaitCertificate(before string) {
 	require.Eventually(s.t, func() bool { return s.caBundle() != before }, patience, 50*time.Millisecond)
-	time.Sleep(time.Second) // until the API server uses it
+
+	// The API server sees configurations in order. So it uses the certificate once it calls a later webhook, which fails.
+	failing := httptest.NewUnstartedServer(http.NotFoundHandler())
+	failing.Config.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, slog.LevelError)
+	failing.StartTLS()
+	defer failing.Close()
+	configs := s.Client.AdmissionregistrationV1().MutatingWebhookConfigurations()
+	config, err := configs.Get(s.t.Context(), s.namespace, metav1.GetOptions{})
+	require.NoError(s.t, err)
+	config.ObjectMeta = metav1.ObjectMeta{Name: fmt.Sprint("probe-", config.ResourceVersion)}
+	labels, webhook := map[string]string{"probe": config.Name}, &config.Webhooks[0]
+	webhook.ClientConfig.URL, webhook.FailurePolicy = &failing.URL, new(registrationv1.Fail)
+	webhook.NamespaceSelector, webhook.MatchConditions, webhook.ObjectSelector = nil, nil, &metav1.LabelSelector{MatchLabels: labels}
+	_, err = configs.Create(s.t.Context(), config, metav1.CreateOptions{})
+	require.NoError(s.t, err)
+	s.awaitRefusal("failed calling webhook", labels)
+	require.NoError(s.t, configs.Delete(s.t.Context(), config.Name, metav1.DeleteOptions{}))
+}
+
+// awaitEvents waits until the agent has received all recommendations so far.
+func (s *site) awaitEvents() {
+	marker := s.advice(none, 2000, 2, 1, 1)
+	marker.Service = fmt.Sprint(s.namespace, "/marker", time.Now().UnixNano())
+	s.events <- marker
+	require.Eventually(s.t, func() bool {
+		return slices.ContainsFunc(s.reported(), func(r *tidemarkv1.ReportScalingRequest) bool { return r.GetService() == marker.GetService() })
+	}, patience, 20*time.Millisecond)
+}
+
+// awaitSettled waits until the StatefulSet is rolled out, and its note, if it has one, has the size of the first pod.
+func (l *lab) awaitSettled() {
+	require.EventuallyWithT(l.t, func(t *assert.CollectT) {
+		set, err := l.Client.AppsV1().StatefulSets(l.namespace).Get(l.t.Context(), "db", metav1.GetOptions{})
+		require.NoError(t, err)
+		require.Equal(t, set.Generation, set.Status.ObservedGeneration)
+		require.Equal(t, set.Status.UpdateRevision, set.Status.CurrentRevision)
+		if note := kube.ReadNote(set.Annotations, "db"); note != nil {
+			require.Contains(t, l.memory("db"), note.Size.Requests.Memory().Value()>>20)
+		}
+	}, patience, 50*time.Millisecond)
 }
 
 type roundTripper func(*http.Request) (*http.Response, error)

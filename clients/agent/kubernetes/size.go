@@ -26,7 +26,7 @@ func requests(size *tidemarkv1.Size) corev1.ResourceList {
 	return list
 }
 
-// sizeOf returns what a container asks for.
+// sizeOf returns a container's resource requests.
 func sizeOf(has corev1.ResourceRequirements) *tidemarkv1.Size {
 	cpu, memory := requestOf(has, corev1.ResourceCPU), requestOf(has, corev1.ResourceMemory)
 	return &tidemarkv1.Size{CpuMillis: int32(cpu.MilliValue()), MemoryBytes: memory.Value()}

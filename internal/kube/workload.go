@@ -4,11 +4,12 @@ package kube
 
 import (
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 	"text/template"
 	"time"
+
+	"github.com/tidemark-project/tidemark/internal/labelname"
 )
 
 // Ref identifies a controller of pods.
@@ -65,20 +66,15 @@ func WorkloadOf(controller Ref, controllerOfReplicaSet func(Ref) (Ref, bool)) (R
 	}
 }
 
-var (
-	notInPrometheusNames = regexp.MustCompile(`[^a-zA-Z0-9_]`)
-	wordBoundary         = regexp.MustCompile(`([a-z0-9])([A-Z])`)
-)
+// AutoscalerLabel names the HorizontalPodAutoscaler of a workload.
+const AutoscalerLabel = labelname.OwnPrefix + "autoscaler"
 
 // Labels returns the labels of a workload's services: "kind", and the workload's own. Each is also there under the name that
 // kube-state-metrics gives it, so that a policy or a template for app_kubernetes_io_name works with every source.
 func Labels(kind string, own map[string]string) map[string]string {
 	labels := map[string]string{"kind": strings.ToLower(kind)}
 	for _, name := range slices.Sorted(maps.Keys(own)) {
-		if !strings.HasPrefix(name, "tidemark.dev/") {
-			sanitized := wordBoundary.ReplaceAllString(notInPrometheusNames.ReplaceAllString(name, "_"), "${1}_${2}")
-			labels[strings.ToLower(sanitized)] = own[name]
-		}
+		labels[labelname.ViaPrometheus(name)] = own[name]
 	}
 	maps.Copy(labels, own)
 	return labels

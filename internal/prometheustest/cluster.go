@@ -28,7 +28,9 @@ type Workload struct {
 	NoCache               bool    // there is no page cache
 	PodLimit, PodPeak     float64 // memory of the pod's cgroup; 0 if the series is dropped
 	Evicted               bool
-	Undescribed           bool // its shard of kube-state-metrics is down
+	Labels                map[string]string // as exported; tier=gold if nil
+	NoLabels              bool              // its kind is not in the allowlist
+	Undescribed           bool              // its shard of kube-state-metrics is down
 	// At changes a copy of the workload to what it is at a time, also in the history.
 	At         func(w *Workload, t time.Time)
 	OldKubelet bool // nothing is told of the kinds of memory, and there is no page cache
@@ -201,7 +203,16 @@ func (w *Workload) describe(f families, timestamp string) {
 		owner = fmt.Sprintf(`owner_kind="ReplicaSet",owner_name=%q`, set)
 	}
 	f.add(spec, fmt.Sprintf("%s,%s=%q", w.scope(), kind, w.Name), float64(w.Replicas), timestamp)
-	f.add("kube_"+kind+"_labels", fmt.Sprintf(`%s,%s=%q,label_tier="gold"`, w.scope(), kind, w.Name), 1, timestamp)
+	if !w.NoLabels {
+		labels := fmt.Sprintf("%s,%s=%q", w.scope(), kind, w.Name)
+		if w.Labels == nil {
+			labels += `,label_tier="gold"`
+		}
+		for name, value := range w.Labels {
+			labels += fmt.Sprintf(",label_%s=%q", name, value)
+		}
+		f.add("kube_"+kind+"_labels", labels, 1, timestamp)
+	}
 	for _, pod := range w.pods() {
 		labels := fmt.Sprintf("%s,pod=%q", w.scope(), pod)
 		f.add("kube_pod_owner", labels+","+owner, 1, timestamp)

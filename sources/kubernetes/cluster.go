@@ -4,18 +4,14 @@ import (
 	"cmp"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
+	"github.com/tidemark-project/tidemark/internal/apiconv"
 	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
-const (
-	// autoscalerLabel names the HorizontalPodAutoscaler of a service's workload.
-	autoscalerLabel = ownLabelPrefix + "autoscaler"
-	// maxLabelBytes is what the server keeps of a service's labels.
-	maxLabelBytes = 2000
-)
+// customResource is the value of apiconv.LabelsMissing for a workload that the source does not read.
+const customResource = "custom-resource"
 
 // index holds a set of values for each key.
 type index[K, V comparable] map[K]map[V]bool
@@ -161,14 +157,14 @@ func (c *cluster) workload(ref kube.Ref) *kube.Workload {
 	}
 	w := &kube.Workload{Ref: ref, UID: top.uid, Labels: kube.Labels(ref.Kind, top.labels), Replicas: top.replicas, OptedOut: top.optedOut}
 	if names := slices.Collect(maps.Keys(c.autoscalersOf[ref])); len(names) > 0 {
-		w.Labels[autoscalerLabel] = slices.Min(names)
+		w.Labels[kube.AutoscalerLabel] = slices.Min(names)
 	}
 	return w
 }
 
 // customController describes a custom resource by the ReplicaSets or pods that it owns, which takes no right to read it.
 func (c *cluster) customController(ref kube.Ref) *controller {
-	top := &controller{ref: ref}
+	top := &controller{ref: ref, labels: map[string]string{apiconv.LabelsMissing: customResource}}
 	for name := range c.replicaSetsOf[ref] {
 		if set := c.controllers[name]; !set.owner.watched {
 			top.uid = max(top.uid, set.owner.uid)
@@ -176,7 +172,7 @@ func (c *cluster) customController(ref kube.Ref) *controller {
 		}
 	}
 	for _, r := range c.liveReplicas(ref) {
-		top.labels = r.labels
+		maps.Copy(top.labels, r.labels)
 		if !r.controller.watched {
 			top.uid = r.controller.uid
 			top.replicas++
@@ -186,23 +182,4 @@ func (c *cluster) customController(ref kube.Ref) *controller {
 		return nil
 	}
 	return top
-}
-
-// trimLabels removes the longest labels until the rest fits, and returns their names. Tidemark's own go last.
-func trimLabels(labels map[string]string) (removed []string) {
-	cost := func(name string) int {
-		if strings.HasPrefix(name, ownLabelPrefix) {
-			return 0
-		}
-		return len(name) + len(labels[name])
-	}
-	total := 0
-	for _, name := range slices.SortedFunc(maps.Keys(labels), func(a, b string) int { return cmp.Or(cost(a)-cost(b), cmp.Compare(a, b)) }) {
-		total += len(name) + len(labels[name])
-		if total > maxLabelBytes {
-			delete(labels, name)
-			removed = append(removed, name)
-		}
-	}
-	return removed
 }

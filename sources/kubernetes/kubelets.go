@@ -3,6 +3,7 @@ package kubernetes
 import (
 	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"maps"
@@ -13,6 +14,8 @@ import (
 
 	utilnet "k8s.io/apimachinery/pkg/util/net"
 	"k8s.io/client-go/rest"
+
+	"github.com/tidemark-project/tidemark/internal/textfile"
 )
 
 const (
@@ -43,8 +46,18 @@ type kubelet struct {
 func (c *Config) newKubeletClient() (*http.Client, error) {
 	config := rest.CopyConfig(c.Cluster)
 	config.ServerName = ""
-	if c.KubeletInsecureTLS || c.KubeletCAFile != "" {
-		config.Insecure, config.CAFile, config.CAData = c.KubeletInsecureTLS, c.KubeletCAFile, nil
+	if c.KubeletInsecureTLS {
+		config.Insecure, config.CAFile, config.CAData = true, "", nil
+	}
+	if c.KubeletCAFile != "" {
+		authorities, err := textfile.Read(c.KubeletCAFile)
+		if err != nil {
+			return nil, fmt.Errorf("--kubelet-ca: %w", err)
+		}
+		if !x509.NewCertPool().AppendCertsFromPEM(authorities) { // for an empty file, client-go would trust the system's CAs
+			return nil, fmt.Errorf("--kubelet-ca: %s contains no certificate in PEM format", c.KubeletCAFile)
+		}
+		config.Insecure, config.CAFile, config.CAData = c.KubeletInsecureTLS, "", authorities
 	}
 	transport, err := rest.TransportFor(config)
 	if err != nil {

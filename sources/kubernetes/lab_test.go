@@ -44,7 +44,7 @@ import (
 
 const (
 	mib     = 1 << 20
-	timeout = 45 * time.Second
+	timeout = 2 * time.Minute // informers back off for up to a minute
 	tick    = 50 * time.Millisecond
 )
 
@@ -100,6 +100,7 @@ func (l *lab) grantRights() {
 		case *rbacv1.ClusterRole:
 			_, err = rbac.ClusterRoles().Create(ctx, o, metav1.CreateOptions{})
 		case *rbacv1.ClusterRoleBinding:
+			defer l.AwaitRole(l.t, l.config.Cluster.Impersonate.UserName, l.namespace, o.RoleRef.Name, true)
 			if o.Name == "tidemark-source" {
 				binding := &rbacv1.RoleBinding{ObjectMeta: o.ObjectMeta, Subjects: o.Subjects, RoleRef: o.RoleRef}
 				_, err = rbac.RoleBindings(l.namespace).Create(ctx, binding, metav1.CreateOptions{})
@@ -313,7 +314,25 @@ func killed(id string, started, finished time.Time) corev1.ContainerStatus {
 	}}}
 }
 
+// addOperatedPod adds a pod that belongs to a custom resource.
+func (l *lab) addOperatedPod(kind, owner string, labels map[string]string) {
+	_, template := l.template(owner, container(owner, 128*mib))
+	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{GenerateName: owner + "-", Labels: labels}, Spec: template.Spec}
+	pod.OwnerReferences = []metav1.OwnerReference{{APIVersion: "example.com/v1", Kind: kind, Name: owner, UID: "1", Controller: new(true)}}
+	_, err := l.Client.CoreV1().Pods(l.namespace).Create(l.t.Context(), pod, metav1.CreateOptions{})
+	require.NoError(l.t, err)
+}
+
+// awaitPodEvents waits until the source has seen all changes of pods so far. They arrive in order.
+func (l *lab) awaitPodEvents() {
+	name := fmt.Sprint("marker", time.Now().UnixNano())
+	l.addOperatedPod("Marker", name, nil)
+	l.wantMemory("prod/"+name, 128*mib)
+}
+
+// setPodCgroup shows a limit in the cgroup of db-0, once the source has seen and dated the resize.
 func (l *lab) setPodCgroup(limit int64) {
+	l.awaitPodEvents()
 	l.metrics.Store(fmt.Sprintf("container_spec_memory_limit_bytes{id=\"/kubepods/pod%s\"} %d\n", l.pod("db-0").UID, limit))
 }
 

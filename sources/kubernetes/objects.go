@@ -15,12 +15,12 @@ import (
 	resourcehelper "k8s.io/component-helpers/resource"
 
 	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/labelname"
 )
 
 const (
 	agentFieldManager = "tidemark-agent"
 	optOutAnnotation  = "tidemark.dev/opt-out"
-	ownLabelPrefix    = "tidemark.dev/"
 )
 
 // pod is what the source needs of one version of a Pod.
@@ -213,7 +213,7 @@ func stripPod(o *corev1.Pod, owner ownerRef) *pod {
 	}
 	p.resizer, p.resized = lastChangeOfResources(o, "resize")
 	for name, value := range o.Labels {
-		if strings.HasPrefix(name, ownLabelPrefix) {
+		if strings.HasPrefix(name, labelname.OwnPrefix) {
 			p.labels[name] = value
 		}
 	}

@@ -112,10 +112,16 @@ func (s *source) nextSizes() []*tidemarkv1.Allocation {
 	return batch
 }
 
-func (s *source) writeSizes(ctx context.Context, batch []*tidemarkv1.Allocation) error {
-	if len(batch) == 0 {
-		return nil
+func (s *source) writeSizes(ctx context.Context, sizes []*tidemarkv1.Allocation) error {
+	for batch := range poll.Batches(sizes, sizesPerCall) {
+		if err := s.writeBatch(ctx, batch); err != nil {
+			return err
+		}
 	}
+	return nil
+}
+
+func (s *source) writeBatch(ctx context.Context, batch []*tidemarkv1.Allocation) error {
 	ctx, cancel := context.WithTimeout(ctx, poll.CallTimeout)
 	defer cancel()
 	response, err := s.Server.WriteSizes(ctx, &tidemarkv1.WriteSizesRequest{Allocations: batch})

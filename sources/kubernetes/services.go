@@ -12,7 +12,9 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidemark-project/tidemark/internal/apiconv"
+	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/labelname"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -61,7 +63,6 @@ func (s *source) remember(stored []*tidemarkv1.Allocation) {
 	defer s.mu.Unlock()
 	for _, a := range stored {
 		if a.GetWorkload() == nil || len(s.informersOf(a.GetWorkload().GetNamespace())) > 0 {
-			a.Labels = nil
 			main, _ := apiconv.MainService(a.GetService(), a.GetWorkload())
 			s.staleGroupLocked(main).services[a.GetService()] = &service{allocation: a, changed: a.GetChangeTime().AsTime(), wasStored: true}
 		}
@@ -152,9 +153,6 @@ func (s *source) nameLocked(ref kube.Ref) {
 		warning = fmt.Errorf("%s is left out, as --service-name fails for it: %w", description, err)
 		return
 	}
-	if removed := trimLabels(w.Labels); len(removed) > 0 {
-		warning = fmt.Errorf("%s has more than %d bytes of labels, so policies cannot match %s", description, maxLabelBytes, strings.Join(removed, ", "))
-	}
 	s.names[ref] = naming{group: name, isCustom: s.cluster.controllers[ref] == nil}
 	s.staleGroupLocked(name).workloads[ref] = w
 }
@@ -167,6 +165,7 @@ func (s *source) updateGroupLocked(name string) (isFinal bool) {
 	w, conflict := kube.Resolve(slices.Collect(maps.Values(g.workloads)), g.previous(name))
 	if w != nil {
 		w, isFinal = s.withPodsLocked(*w, g)
+		w.Labels = s.labelsLocked(w, g.previous(name))
 		for _, a := range w.Allocations(name, g.previous) {
 			a.Conflict, a.Source = conflict, s.name
 			current[a.GetService()] = true
@@ -184,6 +183,24 @@ func (s *source) updateGroupLocked(name string) (isFinal bool) {
 		delete(s.groups, name)
 	}
 	return isFinal
+}
+
+// labelsLocked returns the labels of a workload's services. A custom resource keeps those that the source cannot see: its pods
+// show only Tidemark's own, and it may have no pods.
+func (s *source) labelsLocked(w *kube.Workload, previous *tidemarkv1.Allocation) map[string]string {
+	isSame := previous.GetWorkload() == nil || apiconv.SameWorkload(previous.GetWorkload(), w.ToAPI(""))
+	if !s.names[w.Ref].isCustom || !isSame {
+		return clickhouse.UsableLabels(w.Labels)
+	}
+	labels := map[string]string{}
+	hasPods := len(s.cluster.liveReplicas(w.Ref)) > 0
+	for name, value := range previous.GetLabels() {
+		if !hasPods || !strings.HasPrefix(name, labelname.OwnPrefix) {
+			labels[name] = value
+		}
+	}
+	maps.Copy(labels, w.Labels)
+	return clickhouse.UsableLabels(labels)
 }
 
 // owns reports whether a service is known to be in this cluster. Others are not the source's to delete.

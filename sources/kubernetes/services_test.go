@@ -2,8 +2,10 @@ package kubernetes_test
 
 import (
 	"context"
+	"fmt"
 	"net"
 	"os"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -17,6 +19,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/util/connrotation"
 
+	"github.com/tidemark-project/tidemark/internal/apiconv"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -32,13 +35,8 @@ func TestEachLongRunningContainerIsAService(t *testing.T) {
 	hpa.Spec.MaxReplicas, hpa.Spec.ScaleTargetRef = 3, autoscalingv2.CrossVersionObjectReference{APIVersion: "apps/v1", Kind: "Deployment", Name: "web"}
 	_, err = l.Client.AutoscalingV2().HorizontalPodAutoscalers(l.namespace).Create(t.Context(), hpa, metav1.CreateOptions{})
 	require.NoError(t, err)
-	for name, kind := range map[string]string{"backup": "Job", "pg": "Cluster"} {
-		_, template := l.template(name, container(name, 128*mib))
-		pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: name + "-1"}, Spec: template.Spec}
-		pod.OwnerReferences = []metav1.OwnerReference{{APIVersion: "example.com/v1", Kind: kind, Name: name, UID: "1", Controller: new(true)}}
-		_, err = l.Client.CoreV1().Pods(l.namespace).Create(t.Context(), pod, metav1.CreateOptions{})
-		require.NoError(t, err)
-	}
+	l.addOperatedPod("Job", "backup", nil)
+	l.addOperatedPod("Cluster", "pg", nil)
 	l.start()
 
 	l.wantListed("prod/pg", "prod/web", "prod/web:cache", "prod/web:log")
@@ -72,6 +70,7 @@ func TestOnlyWorkloadsThatAreKnownToBeGoneAreDeleted(t *testing.T) {
 
 	require.NoError(t, l.Client.RbacV1().RoleBindings(l.namespace).Delete(t.Context(), "tidemark-source", metav1.DeleteOptions{}))
 	require.NoError(t, l.Client.AppsV1().StatefulSets(l.namespace).Delete(t.Context(), "old", metav1.DeleteOptions{}))
+	l.AwaitRole(t, l.config.Cluster.Impersonate.UserName, l.namespace, "tidemark-source", false)
 	l.start()
 	l.wantProblem("may not list and watch statefulsets")
 	assert.Never(t, func() bool { return l.lastSize("prod/db").GetSize().GetReplicas() == 0 }, time.Second, tick)
@@ -107,11 +106,14 @@ func TestOriginOfASize(t *testing.T) {
 	l.resize("kubectl-patch", 256*mib)
 	l.wantOrigin(256*mib, tidemarkv1.SizeOrigin_SIZE_ORIGIN_OWNER)
 
-	patch := `{"spec": {"updateStrategy": {"type": "OnDelete", "rollingUpdate": null},
+	patch := `{"metadata": {"labels": {"patched": "yes"}}, "spec": {"updateStrategy": {"type": "OnDelete", "rollingUpdate": null},
 		"template": {"spec": {"containers": [{"name": "db", "resources": {"requests": {"memory": "96Mi"}}}]}}}}`
 	_, err := l.Client.AppsV1().StatefulSets(l.namespace).Patch(t.Context(), "db", types.StrategicMergePatchType, []byte(patch), metav1.PatchOptions{})
 	require.NoError(t, err)
-	l.awaitScrapes()
+	require.Eventually(t, func() bool {
+		set, err := l.Client.AppsV1().StatefulSets(l.namespace).Get(t.Context(), "db", metav1.GetOptions{})
+		return err == nil && set.Status.ObservedGeneration == set.Generation && l.lastSize("prod/db").GetLabels()["patched"] != ""
+	}, timeout, tick, "both the controller and the source know the template")
 	replacePod()
 	l.wantOrigin(96*mib, tidemarkv1.SizeOrigin_SIZE_ORIGIN_OWNER)
 }
@@ -127,7 +129,8 @@ func TestNewPodThatAwaitsTheAgentIsNoScaleDown(t *testing.T) {
 	l.start()
 	l.wantMemory("prod/db", 192*mib)
 	require.NoError(t, l.Client.CoreV1().Pods(l.namespace).Delete(t.Context(), "db-0", metav1.DeleteOptions{}))
-	l.awaitScrapes()
+	l.pod("db-0")
+	l.awaitPodEvents()
 	l.wantMemory("prod/db", 192*mib)
 }
 
@@ -152,4 +155,36 @@ func TestUnreachableAPIServerIsAProblemUntilItIsBack(t *testing.T) {
 	isDown.Store(false)
 	l.wantSamples("prod/db", kills, 128*mib)
 	require.Eventually(t, func() bool { return len(l.config.Monitor.State().GetProblems()) == 0 }, timeout, tick)
+}
+
+func TestCustomResourceKeepsTheLabelsThatCannotBeRead(t *testing.T) {
+	l := newLab(t)
+	_, err := l.WriteSizes(t.Context(), &tidemarkv1.WriteSizesRequest{Allocations: []*tidemarkv1.Allocation{{
+		Service: "prod/pg", Size: &tidemarkv1.Size{MemoryBytes: mib, Replicas: 1}, Labels: map[string]string{"tier": "gold"},
+	}}})
+	require.NoError(t, err)
+	l.addOperatedPod("Cluster", "pg", map[string]string{"tidemark.dev/hold-until": "2999-01-01"})
+	l.addOperatedPod("Cluster", "pg", nil)
+	l.start()
+	assert.Equal(t, map[string]string{
+		"kind": "cluster", "tier": "gold", "tidemark.dev/hold-until": "2999-01-01", apiconv.LabelsMissing: "custom-resource",
+	}, l.wantMemory("prod/pg", 128*mib).GetLabels())
+}
+
+func TestManyLabelsAllArrive(t *testing.T) {
+	l := newLab(t)
+	labels := map[string]string{}
+	for i := range 800 {
+		labels[fmt.Sprint("label", i)] = strings.Repeat("x", 63)
+	}
+	var containers []corev1.Container
+	for i := range 80 { // their services take more than one call
+		containers = append(containers, container(fmt.Sprint("c", i), 64*mib))
+	}
+	set := &appsv1.StatefulSet{ObjectMeta: metav1.ObjectMeta{Name: "db", Labels: labels}}
+	set.Spec.Selector, set.Spec.Template = l.template("db", containers...)
+	_, err := l.Client.AppsV1().StatefulSets(l.namespace).Create(t.Context(), set, metav1.CreateOptions{})
+	require.NoError(t, err)
+	l.start()
+	assert.Subset(t, l.wantMemory("prod/db", 64*mib).GetLabels(), labels)
 }

@@ -1,6 +1,7 @@
 package kubernetes_test
 
 import (
+	"os"
 	"testing"
 	"time"
 
@@ -10,6 +11,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/kube"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/sources/kubernetes"
 )
 
 const kills = clickhouse.MetricMemoryKill
@@ -192,14 +194,15 @@ func TestRisingMemorySignalsBesidePrometheus(t *testing.T) {
 	l.stop()
 	l.config.SkipUsage = true
 	l.start()
-	l.measure(in(-30), map[string]float64{"memory_rss": 110 * mib, "memory_working_set_bytes": 110 * mib})
-	l.measure(in(-20), map[string]float64{"memory_rss": 118 * mib, "memory_working_set_bytes": 118 * mib})
+	now := time.Now()
+	l.measure(now.Add(-30*time.Second), map[string]float64{"memory_rss": 110 * mib, "memory_working_set_bytes": 110 * mib})
+	l.measure(now.Add(-20*time.Second), map[string]float64{"memory_rss": 118 * mib, "memory_working_set_bytes": 118 * mib})
 	l.wantSamples("prod/db", clickhouse.MetricMemoryNearLimit, 128*mib)
 
 	l.resize("tidemark-agent", 136*mib)
 	l.setStates(running("a", hourAgo))
 	l.wantMemory("prod/db", 136*mib)
-	l.measure(in(-10), map[string]float64{"memory_rss": 126 * mib, "memory_working_set_bytes": 126 * mib}) // under the old limit
+	l.measure(now.Add(-10*time.Second), map[string]float64{"memory_rss": 126 * mib, "memory_working_set_bytes": 126 * mib}) // under the old limit
 	l.wantSamples("prod/db", clickhouse.MetricMemoryNearLimit, 128*mib)
 	l.wantSamples("prod/db", clickhouse.MetricMemory)
 }
@@ -214,7 +217,10 @@ func TestUntrustedKubeletIsAProblemButKillsArrive(t *testing.T) {
 	l.wantSamples("prod/db", kills, 128*mib)
 
 	l.stop()
-	l.config.KubeletInsecureTLS = true
+	l.config.KubeletCAFile, l.config.Monitor = os.DevNull, nil
+	require.ErrorContains(t, kubernetes.Run(t.Context(), l.config), "contains no certificate")
+
+	l.config.KubeletCAFile, l.config.KubeletInsecureTLS = "", true
 	l.start()
 	l.awaitScrapes()
 }

@@ -15,23 +15,18 @@ import (
 	"github.com/prometheus/common/config"
 	"github.com/prometheus/common/model"
 	"golang.org/x/sync/errgroup"
+
+	"github.com/tidemark-project/tidemark/internal/httpconfig"
 )
 
 // NewAPI returns a client of a Prometheus, a Thanos or a VictoriaMetrics. The file says how to log in and whom to trust,
 // as for promtool --http.config.file; it may be left out.
 func NewAPI(address *url.URL, configFile string) (promapi.API, error) {
-	settings := &config.DefaultHTTPClientConfig
-	if configFile != "" {
-		var err error
-		if settings, _, err = config.LoadHTTPConfigFile(configFile); err != nil {
-			return nil, fmt.Errorf("%s: %w", configFile, err)
-		}
-	}
-	transport, err := config.NewRoundTripperFromConfig(*settings, "prometheus", config.WithKeepAlivesDisabled())
+	web, err := httpconfig.NewClient(configFile, config.WithKeepAlivesDisabled())
 	if err != nil {
 		return nil, err
 	}
-	client, err := api.NewClient(api.Config{Address: address.String(), RoundTripper: complete{transport}})
+	client, err := api.NewClient(api.Config{Address: address.String(), RoundTripper: complete{web.Transport}})
 	if err != nil {
 		return nil, err
 	}
@@ -86,7 +81,7 @@ func (p *Prometheus) ask(ctx context.Context, queries map[string]string, span pr
 				return fmt.Errorf("%w: %s: check --prometheus-url and --prometheus-http-config", errUnreachable, failure.Msg)
 			}
 			if err != nil {
-				return fmt.Errorf("ask Prometheus for %s: %w", name, err)
+				return fmt.Errorf("query Prometheus for %s: %w", name, err)
 			}
 			if len(warnings) > 0 { // a part that is missing would look like low usage
 				return fmt.Errorf("the answer of Prometheus for %s may be incomplete: %s", name, strings.Join(warnings, "; "))

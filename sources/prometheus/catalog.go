@@ -40,12 +40,13 @@ type catalog struct {
 	others      map[string]*tidemarkv1.Component // components that are alive
 	present     *fleet                           // the newest; history is named as it is
 	clusterSeen map[string]time.Time
+	exported    map[exportedLabel]bool // at any time since the start
 }
 
 func newCatalog(source string, name *template.Template) *catalog {
 	return &catalog{
 		source: source, template: name, sizes: map[string]clickhouse.Service{}, noted: map[string]bool{}, present: &fleet{},
-		clusterSeen: map[string]time.Time{},
+		clusterSeen: map[string]time.Time{}, exported: map[exportedLabel]bool{},
 	}
 }
 
@@ -175,6 +176,7 @@ func (c *catalog) assign(f *fleet) {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	maps.Copy(c.exported, f.exported)
 	for name, candidates := range byName {
 		if chosen, conflict := c.resolveLocked(f, name, candidates); chosen != nil {
 			c.addServicesLocked(f, name, f.workloads[chosen.Ref], conflict)
@@ -228,6 +230,7 @@ func (c *catalog) addServicesLocked(f *fleet, name string, w *workload, conflict
 			conflict = stored.Conflict // only the source that found it can tell when it is over
 		}
 	}
+	w.Labels = c.labelsLocked(f, w, stored)
 	for _, allocation := range w.Allocations(name, c.previousLocked) {
 		s := &service{Service: clickhouse.ServiceFromAPI(allocation), workload: w, yielded: yielded}
 		s.Source, s.Conflict = c.source, conflict

@@ -8,7 +8,6 @@ import (
 	"maps"
 	"math"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/prometheus/common/model"
@@ -90,6 +89,8 @@ type fleet struct {
 	clusterName string
 	clusters    map[string]bool // whose kube-state-metrics answers
 	limitsKnown map[string]bool // clusters that have the series of both requests and limits
+	hasLabels   map[string]bool // clusters in which any workload has a label
+	exported    map[exportedLabel]bool
 	workloads   map[kube.Ref]*workload
 	pods        map[podID]*pod
 	measured    map[containerID]bool // by cAdvisor
@@ -104,6 +105,7 @@ type workload struct {
 	kube.Workload
 	name     string  // of its main service; set by catalog.assign
 	pods     []podID // also those that have ended
+	labeled  bool    // it has a series of labels
 	declared bool    // it has a series of desired replicas
 	stopped  bool    // that series says 0
 	exists   bool    // it has replicas
@@ -195,29 +197,9 @@ func (f *fleet) addWorkloads(answers map[string]model.Matrix) {
 		w := add(f.subjectOf(series.Metric))
 		w.declared, w.stopped, w.Replicas = true, last(series) == 0, int32(last(series))
 	}
-	for _, series := range answers[labels] {
-		if w := f.workloads[f.subjectOf(series.Metric)]; w != nil {
-			maps.Copy(w.Labels, labelsOf(series.Metric))
-		}
-	}
+	f.addLabels(answers[labels])
 	f.eachPod(answers[podStarts], func(p *pod, series *model.SampleStream) { p.created = time.Unix(int64(last(series)), 0) })
 	f.eachPod(answers[livePods], func(p *pod, _ *model.SampleStream) { p.live = true })
-}
-
-// labelsOf returns the labels of a workload. Prometheus has changed their names, which can be undone for our own.
-func labelsOf(m model.Metric) map[string]string {
-	labels := map[string]string{}
-	for name, value := range m {
-		label, ok := strings.CutPrefix(string(name), "label_")
-		if !ok {
-			continue
-		}
-		if ours, ok := strings.CutPrefix(label, "tidemark_dev_"); ok {
-			label = "tidemark.dev/" + strings.ReplaceAll(ours, "_", "-")
-		}
-		labels[label] = string(value)
-	}
-	return labels
 }
 
 // eachPod visits the series of the pods that belong to a workload.

@@ -158,6 +158,12 @@ func (s *site) kills(service string) []float64 {
 	return s.samples(service, clickhouse.MetricMemoryKill, time.Time{})
 }
 
+// awaitKills waits until the server can see some kills of a service. During an insert, samples appear before their signals.
+func (s *site) awaitKills(service string, count int) {
+	s.t.Helper()
+	eventually(s.t, "kills", func() bool { return len(s.kills(service)) >= count && len(s.history(service).Signals) >= count })
+}
+
 // awaitRounds waits until the source has read a service of one replica a few more times.
 func (s *site) awaitRounds(service string) {
 	s.t.Helper()

@@ -104,8 +104,8 @@ func TestKillCountsAtTheLimitInForce(t *testing.T) {
 	prom := prometheustest.Start(t, prometheustest.NewCluster(workloads...), prometheustest.Config{History: 90 * time.Minute})
 	bothWays(t, func(t *testing.T, s *site) {
 		s.start(prom.URL)
-		eventually(t, "kills", func() bool { return len(s.kills("shop/nudged")) > 0 })
 		for name, test := range tests {
+			s.awaitKills("shop/"+name, len(test.want))
 			var written, counted []float64
 			for _, limit := range s.kills("shop/" + name) {
 				written = append(written, limit/mib)
@@ -137,7 +137,7 @@ func TestCrashLoopIsRescuedWhileUsageQueriesFail(t *testing.T) {
 	for i, want := range []int64{192 * mib, 384 * mib} {
 		time.Sleep(time.Second) // kills are dated in whole seconds
 		cluster.Change(0, oomKill(time.Now()))
-		eventually(t, "a kill", func() bool { return len(s.kills("shop/loop")) > i })
+		s.awaitKills("shop/loop", i+1)
 		require.Equal(t, want, s.evaluate("shop/loop").GetTargetLimits().GetMemoryBytes())
 		cluster.Change(0, resize(float64(want+kube.NudgeBytes)))
 		eventually(t, "the resize", func() bool {
@@ -246,9 +246,9 @@ func TestScrapesOfARealNode(t *testing.T) {
 	require.Equal(t, size.Limits{Known: true}, sizes["prod/no-requests"].Limits)
 	require.Equal(t, size.Limits{Known: true, CPUMillis: 50, MemoryBytes: 64 * mib}, sizes["prod/throttled"].Limits)
 
-	eventually(t, "kills", func() bool { return len(s.kills("prod/new-crash")) > 0 })
 	// The specs of slow and operated say 192 MiB, but that has not reached their cgroups.
 	for name, limit := range map[string]float64{"crash-fast": 8, "new-crash": 128, "two:second": 128, "slow": 128, "operated": 128, "postgres": 320} {
+		s.awaitKills("prod/"+name, 1)
 		assert.Equal(t, []float64{limit * mib}, s.kills("prod/"+name), name)
 	}
 	require.Greater(t, s.evaluate("prod/two:second").GetTarget().GetMemoryBytes(), int64(128*mib))

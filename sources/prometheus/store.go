@@ -4,9 +4,9 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"slices"
 	"time"
 
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidemark-project/tidemark/clients/monitor"
@@ -73,7 +73,6 @@ type Server interface {
 	tidemarkv1.RecommendationServiceClient
 }
 
-// So many items fit into a call of 4 MiB, even with the longest names and labels.
 const samplesPerCall, sizesPerCall = 5000, 500
 
 // ingestStore writes to a server.
@@ -184,15 +183,20 @@ type response interface {
 	GetRejections() []*tidemarkv1.Rejection
 }
 
+type item interface {
+	proto.Message
+	GetService() string
+}
+
 // write sends items in batches. Rejected items become a warning, as they would be rejected again.
-func write[Item interface{ GetService() string }](
+func write[Item item](
 	ctx context.Context, s *ingestStore, what string, items []Item, perCall int, call func(context.Context, []Item) (response, error),
 ) error {
 	if len(items) == 0 {
 		return nil
 	}
 	var rejected error
-	for batch := range slices.Chunk(items, perCall) {
+	for batch := range poll.Batches(items, perCall) {
 		calling, cancel := context.WithTimeout(ctx, poll.CallTimeout)
 		answer, err := call(calling, batch)
 		cancel()

@@ -115,7 +115,7 @@ func TestOnlyMemoryThatRisesNearItsLimitNowIsASignal(t *testing.T) {
 		return s.samples("shop/"+name, clickhouse.MetricMemoryNearLimit, time.Time{})
 	}
 	s.awaitServices("shop/rising", "shop/full", "shop/roomy", "shop/earlier")
-	eventually(t, "a signal", func() bool { return len(signals("rising")) > 0 })
+	eventually(t, "a signal", func() bool { return len(signals("rising")) > 0 && len(s.history("shop/rising").NearLimit) > 0 })
 	require.EqualValues(t, 128*mib, int64(signals("rising")[0]))
 	require.GreaterOrEqual(t, s.evaluate("shop/rising").GetTargetLimits().GetMemoryBytes(), int64(160*mib))
 	require.Empty(t, slices.Concat(signals("full"), signals("roomy"), signals("earlier")))

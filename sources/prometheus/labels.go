@@ -1,0 +1,61 @@
+package prometheus
+
+import (
+	"maps"
+	"strings"
+
+	"github.com/prometheus/common/model"
+
+	"github.com/tidemark-project/tidemark/internal/apiconv"
+	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/labelname"
+)
+
+// notExported is this source's value of apiconv.LabelsMissing.
+const notExported = "not-in-kube-state-metrics-allowlist"
+
+// exportedLabel is a label that is in the allowlist of kube-state-metrics, as some workload has shown.
+type exportedLabel struct{ cluster, kind, name string }
+
+func (f *fleet) addLabels(matrix model.Matrix) {
+	f.exported, f.hasLabels = map[exportedLabel]bool{}, map[string]bool{}
+	for _, series := range matrix {
+		w := f.workloads[f.subjectOf(series.Metric)]
+		if w == nil {
+			continue
+		}
+		w.labeled = true
+		for name, value := range series.Metric {
+			if name, ok := strings.CutPrefix(string(name), "label_"); ok {
+				name = labelname.Restore(name)
+				w.Labels[name] = string(value)
+				f.exported[exportedLabel{w.Cluster, w.Kind, name}], f.hasLabels[w.Cluster] = true, true
+			}
+		}
+	}
+}
+
+// labelsLocked returns the labels of a workload's services. A stored label stays unless Prometheus would show it if the workload
+// still had it. c.mu must be held.
+func (c *catalog) labelsLocked(f *fleet, w *workload, stored clickhouse.Service) map[string]string {
+	labels := maps.Clone(w.Labels)
+	// Without an allowlist, kube-state-metrics has no series of labels. Older versions have empty ones.
+	if !w.labeled || !f.hasLabels[w.Cluster] {
+		labels[apiconv.LabelsMissing] = notExported
+	}
+	if stored.Workload != nil && !apiconv.SameWorkload(stored.Workload, w.ToAPI("")) {
+		stored.Labels = nil
+	}
+	wereAllExported := c.isOwn(stored) && stored.Labels[apiconv.LabelsMissing] == ""
+	for name, value := range stored.Labels {
+		if _, ok := labels[name]; ok || name == apiconv.LabelsMissing || name == kube.AutoscalerLabel {
+			continue
+		}
+		isVisible := w.labeled && (wereAllExported || c.exported[exportedLabel{w.Cluster, w.Kind, labelname.ViaPrometheus(name)}])
+		if !isVisible {
+			labels[name], labels[apiconv.LabelsMissing] = value, notExported
+		}
+	}
+	return clickhouse.UsableLabels(labels)
+}

@@ -1,0 +1,28 @@
+package main
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/stacktest"
+	"github.com/tidemark-project/tidemark/recommender/size"
+	"github.com/tidemark-project/tidemark/server"
+)
+
+func TestSavingsOfManyLongNames(t *testing.T) {
+	stack := stacktest.Start(t, server.Config{})
+	services := make([]clickhouse.Service, 1000)
+	for i := range services {
+		services[i] = clickhouse.Service{Name: fmt.Sprintf("prod/%0248d", i), Size: size.Size{CPUMillis: 1000, MemoryBytes: 1 << 30, Replicas: 1}}
+	}
+	require.NoError(t, stack.DB.SaveSizes(t.Context(), services))
+	require.EventuallyWithT(t, func(collect *assert.CollectT) {
+		_, stdout, stderr := command(t, "savings", "--server", stack.Addr)
+		assert.Contains(collect, stdout, "ALL 1,000 SERVICES", stderr)
+	}, time.Minute, 100*time.Millisecond)
+}

@@ -52,10 +52,12 @@ func (s *Server) serve(client net.Conn) {
 	}
 	c.compressor = compress.NewWriter(compress.LevelZero, compress.LZ4)
 	go c.read(in)
-	for err == nil {
-		err = c.answer(<-c.packets)
+	for p := range c.packets {
+		if err := c.answer(p); err != nil {
+			c.refuse(err)
+			break
+		}
 	}
-	c.refuse(err)
 	client.Close()
 	for range c.packets { // until the other goroutine has ended
 	}

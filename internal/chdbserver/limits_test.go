@@ -67,7 +67,8 @@ func TestOversizedPacketsAreRefused(t *testing.T) {
 		require.NoError(t, client.SetDeadline(time.Now().Add(time.Minute)))
 		_, err = client.Write(b.Buf)
 		require.NoError(t, err)
-		answer, _ := io.ReadAll(client)
+		answer, err := io.ReadAll(client)
+		require.NoError(t, err, "the server must hang up")
 		require.Contains(t, string(answer), want)
 		require.NoError(t, client.Close())
 	}

@@ -33,6 +33,7 @@ const maxMessageBytes = 16 << 20
 
 // Run serves until the context ends, or until another server leads.
 func (s *Server) Run(ctx context.Context) error {
+	defer s.queue.ShutDown()
 	stopping, stopStreams := context.WithCancel(context.Background())
 	defer stopStreams()
 	serving, forwarding, err := s.config.transportCredentials()
@@ -52,7 +53,6 @@ func (s *Server) Run(ctx context.Context) error {
 		}
 	}
 
-	defer s.queue.ShutDown()
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return serve(stopping, public, listener) })
 	group.Go(func() error { return serve(stopping, local, s.local) })

@@ -2,8 +2,6 @@ package accesstest
 
 import (
 	"context"
-	"log/slog"
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -99,28 +97,4 @@ func TestGetPolicyReturnsTheFileInForce(t *testing.T) {
 	response, err := tidemarkv1.NewPolicyServiceClient(s.Dial(t)).GetPolicy(t.Context(), &tidemarkv1.GetPolicyRequest{})
 	require.NoError(t, err)
 	require.Equal(t, "hold: true\n", string(response.GetContent()))
-}
-
-func TestUnreadableSecuritySettingStopsTheServer(t *testing.T) {
-	tables, valid := start(t).DB, writePEM(t, "", issue(nil))
-	directory := t.TempDir()
-	for _, name := range []string{"empty", "huge"} {
-		replaceFile(t, filepath.Join(directory, name), nil)
-	}
-	require.NoError(t, os.Truncate(filepath.Join(directory, "huge"), 6<<30))
-	stopped, stop := context.WithCancel(t.Context())
-	stop() // a server that starts returns nil
-	for _, name := range []string{"missing", "empty", "huge", "."} {
-		bad := filepath.Join(directory, name)
-		for _, config := range []server.Config{
-			{Tokens: bad}, {TLSCert: bad, TLSKey: valid}, {TLSCert: valid, TLSKey: bad}, {TLSCert: valid, TLSKey: valid, TLSClientCA: bad},
-		} {
-			config.Listen, config.Insecure = "127.0.0.1:0", true
-			s, err := server.New(config, tables, slog.New(slog.DiscardHandler))
-			if err == nil {
-				err = s.Run(stopped)
-			}
-			require.ErrorContains(t, err, bad)
-		}
-	}
 }

@@ -100,7 +100,7 @@ func (db *DB) explain(err error) error {
 	if errors.As(err, new(loginError)) || slices.Contains(transientCodes, exception.Code) && !queryTooLarge.MatchString(message) {
 		return fmt.Errorf("%w: %s", ErrAway, message)
 	}
-	return fmt.Errorf("%w with code %d: %s", ErrQuery, exception.Code, message)
+	return fmt.Errorf("%w with code %d: %s", ErrQuery, int(exception.Code), message)
 }
 
 // asException returns the server's answer in an error of either client.

@@ -8,6 +8,7 @@ import (
 	"encoding/pem"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"reflect"
 	"regexp"
@@ -78,9 +79,11 @@ func TestBadSettingsAreRefusedBeforeAnythingIsOpened(t *testing.T) {
 		"clickhouse --listen :0 --clickhouse-password x": "CHDB_LIB_PATH",
 	} {
 		t.Run(args, func(t *testing.T) {
-			status, _, stderr := command(t, strings.Fields(args)...)
-			require.Equal(t, 1, status)
-			require.Contains(t, stderr, want)
+			process := exec.CommandContext(t.Context(), os.Args[0], strings.Fields(args)...)
+			process.Env = append(os.Environ(), "RUN_COMMAND=1")
+			printed, err := process.CombinedOutput()
+			require.EqualError(t, err, "exit status 1")
+			require.Contains(t, string(printed), want)
 			require.NoDirExists(t, "data")
 		})
 	}

@@ -3,6 +3,7 @@ package chdbserver
 import (
 	"fmt"
 	"time"
+	"weak"
 
 	"github.com/ClickHouse/ch-go/proto"
 	"golang.org/x/sync/semaphore"
@@ -15,6 +16,7 @@ const (
 	maxQueryBytes  = 64 << 20
 	maxBlockBytes  = 256 << 20
 	maxBufferBytes = 1 << 30 // of all connections together
+	smallBuffer    = 64 << 10
 	maxColumns     = 10_000
 	maxSettings    = 10_000
 )
@@ -29,8 +31,9 @@ func tooLarge(limit int) error {
 
 // memory is one connection's share of maxBufferBytes.
 type memory struct {
-	all  *semaphore.Weighted
-	held int64
+	all   *semaphore.Weighted
+	held  int64
+	spare weak.Pointer[[]byte] // the buffer of the last INSERT, unless it has been garbage collected
 }
 
 // grow returns the buffer with at least the given capacity. Small buffers are not counted, so that ordinary queries work while
@@ -39,7 +42,12 @@ func (m *memory) grow(buffer []byte, capacity int) ([]byte, error) {
 	if capacity <= cap(buffer) {
 		return buffer, nil
 	}
-	if capacity > 64<<10 {
+	var spare []byte
+	if capacity > smallBuffer {
+		if last := m.spare.Value(); last != nil && cap(*last) >= capacity {
+			spare, *last = (*last)[:0], nil
+			capacity = cap(spare)
+		}
 		more := int64(capacity - cap(buffer))
 		if !m.all.TryAcquire(more) {
 			return buffer, newException(proto.ErrMemoryLimitExceeded,
@@ -47,7 +55,10 @@ func (m *memory) grow(buffer []byte, capacity int) ([]byte, error) {
 		}
 		m.held += more
 	}
-	return append(make([]byte, 0, capacity), buffer...), nil
+	if spare == nil {
+		spare = make([]byte, 0, capacity)
+	}
+	return append(spare, buffer...), nil
 }
 
 func (m *memory) release() {

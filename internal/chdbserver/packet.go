@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"fmt"
 	"io"
+	"weak"
 
 	"github.com/ClickHouse/ch-go/proto"
 )
@@ -50,6 +51,9 @@ func (p *packetReader) reader(limit int) reader {
 
 // dropBuffers makes sure that an idle connection holds no memory.
 func (p *packetReader) dropBuffers() {
+	if last := p.free; cap(last) > smallBuffer {
+		p.memory.spare = weak.Make(&last)
+	}
 	p.latest, p.free = nil, nil
 	*p.compressed = frameReader{in: p.reader(maxBlockBytes)}
 	p.memory.release()

@@ -14,6 +14,7 @@ import (
 )
 
 // systemFiles are what the engine may read outside its directory: its CPU and memory limits, the time zone and random numbers.
+// It also asks for /proc/thread-self, for profiling, but a rule for that would expose the environment and memory of the process.
 var systemFiles = []string{
 	"/sys/fs/cgroup", "/sys/devices/system/cpu", "/proc/cpuinfo", "/proc/meminfo", "/proc/self/cgroup", "/proc/self/statm",
 	"/etc/localtime", "/usr/share/zoneinfo", "/dev/urandom", "/proc/sys/kernel/random/uuid",
@@ -48,9 +49,7 @@ func newSandbox(config Config) (*sandbox, error) {
 	version, _, errno := unix.Syscall(unix.SYS_LANDLOCK_CREATE_RULESET, 0, 0, unix.LANDLOCK_CREATE_RULESET_VERSION)
 	if errno != 0 || version < 2 {
 		s.missing = errors.Join(s.missing, errors.New("this kernel lacks Landlock (Linux 5.19 or newer), so SQL can read and write this user's files"))
-		return s, nil
-	}
-	if err := s.createRuleset(config.Directory, version); err != nil {
+	} else if err := s.createRuleset(config.Directory, version); err != nil {
 		s.close()
 		return nil, fmt.Errorf("confine the engine to %s: %w", config.Directory, err)
 	}

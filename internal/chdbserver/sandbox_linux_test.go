@@ -10,7 +10,6 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
@@ -83,7 +82,7 @@ func TestSQLReachesNoFileProgramOrHost(t *testing.T) {
 		},
 	} {
 		for _, sql := range statements {
-			assert.ErrorContains(t, conn.Exec(t.Context(), names.Replace(sql)), cause, sql)
+			require.ErrorContains(t, conn.Exec(t.Context(), names.Replace(sql)), cause, sql)
 		}
 	}
 	_ = conn.Exec(t.Context(), "SELECT * FROM executable('run', CSV, 'a String')") // it may ignore the exit code

@@ -37,7 +37,6 @@ type Config struct {
 	Listener net.Listener        `kong:"-"` // in place of Listen, for tests
 	Version  string              `kong:"-"`
 	Metrics  prometheus.Gatherer `kong:"-"` // served beside the server's own; optional
-
 }
 
 // Tables is what the server reads and writes. *clickhouse.DB implements it.

@@ -48,22 +48,6 @@ func prepare(sql string) string {
 	return sql
 }
 
-// checkStatement refuses INTO OUTFILE and FROM INFILE, which need no grant and which the sandbox would allow on the engine's own
-// files. The engine's lexer tells keywords from strings and comments.
-func (s *Server) checkStatement(sql string) error {
-	if upper := strings.ToUpper(sql); !strings.Contains(upper, "OUTFILE") && !strings.Contains(upper, "INFILE") {
-		return nil
-	}
-	found, err := s.adminQuery(`SELECT hasSubstr(words, ['INTO', 'OUTFILE']) OR hasSubstr(words, ['FROM', 'INFILE']) FROM (
-		WITH ` + quote(sql) + ` AS text
-		SELECT groupArray(upper(substring(text, token.1 + 1, token.2 - token.1))) AS words
-		FROM system.one ARRAY JOIN tokenizeQuery(text) AS token WHERE token.3 NOT IN ('Whitespace', 'Comment'))`)
-	if err == nil && found != "0\n" {
-		return newException(proto.ErrSupportIsDisabled, "INTO OUTFILE and FROM INFILE are disabled: read and write files in the client")
-	}
-	return err
-}
-
 // run runs a query and sends its result.
 func (c *conn) run(q query) error {
 	// An empty block ends the external tables, of which there are none.

@@ -47,7 +47,7 @@ func newSandbox(config Config) (*sandbox, error) {
 	}
 	// Version 1 forbids all renames between directories, which the engine needs.
 	version, _, errno := unix.Syscall(unix.SYS_LANDLOCK_CREATE_RULESET, 0, 0, unix.LANDLOCK_CREATE_RULESET_VERSION)
-	if errno != 0 || version < 2 {
+	if errno != 0 || version < 2 || config.NoLandlock {
 		s.missing = errors.Join(s.missing, errors.New("this kernel lacks Landlock (Linux 5.19 or newer), so SQL can read and write this user's files"))
 	} else if err := s.createRuleset(config.Directory, version); err != nil {
 		s.close()

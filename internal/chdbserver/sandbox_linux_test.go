@@ -99,6 +99,19 @@ func TestSQLReachesNoFileProgramOrHost(t *testing.T) {
 	require.Len(t, files, 1)
 }
 
+func TestPlainFileAccessIsRefusedWithoutLandlock(t *testing.T) {
+	t.Setenv(configVariable, `{"NoLandlock": true}`)
+	outside := t.TempDir()
+	require.NoError(t, os.WriteFile(outside+"/c", []byte("SELECT 1"), 0o600))
+	conn, _ := startProcess(t, t.TempDir(), outside)
+	for _, sql := range []string{
+		"SELECT file('$/c')", "SELECT `file` /**/ ('$/c')", `\i $/c`, "CREATE TABLE x (a String) ENGINE = EmbeddedRocksDB(0, '$/new') PRIMARY KEY a",
+	} {
+		require.ErrorContains(t, conn.Exec(t.Context(), strings.ReplaceAll(sql, "$", outside)), "are disabled", sql)
+	}
+	require.Equal(t, "file('a')", scan(t, conn, `SELECT 'file(\'a\')' AS file`))
+}
+
 func TestKeywordsInLargeDataAreNotRefused(t *testing.T) {
 	conn := clickhousetest.Start(t).Open(t)
 	run(t, conn, "CREATE TABLE t (infile String) ENGINE = Memory", "INSERT INTO t (infile) VALUES "+strings.Repeat(`('it\'s INTO OUTFILE'),`, 50_000))

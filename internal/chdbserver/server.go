@@ -38,6 +38,8 @@ type Config struct {
 
 	Backups bool             // allows BACKUP and RESTORE with File('name'), in the subdirectory backups
 	Shards  []netip.AddrPort // for tests: defines the cluster "shards", and allows connections to any host
+	// NoLandlock imitates an older kernel, for tests.
+	NoLandlock bool
 }
 
 // Server is a ClickHouse server. A process can open only one, once.

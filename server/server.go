@@ -57,13 +57,9 @@ func New(config Config, tables Tables, log *slog.Logger) (*Server, error) {
 	}
 	s := &Server{
 		config: config, tables: tables, log: log, registry: prometheus.NewRegistry(), start: time.Now(),
-		queue: queue.New(), state: state.New(tables.SaveRecommendations), health: health.NewServer(), local: bufconn.Listen(1 << 20),
+		state: state.New(tables.SaveRecommendations), health: health.NewServer(), local: bufconn.Listen(1 << 20),
 	}
 	s.health.SetServingStatus("", healthpb.HealthCheckResponse_NOT_SERVING) // until it has loaded the state
-	s.worker = &worker.Worker{
-		Queue: s.queue, State: s.state, Read: tables.Histories, Policies: s.policies.Load, Metrics: worker.NewMetrics(s.registry), Log: log,
-		IsSoleLeader: s.leaseHeld,
-	}
 	if err := s.loadPolicies(); err != nil {
 		return nil, err
 	}
@@ -80,6 +76,11 @@ func New(config Config, tables Tables, log *slog.Logger) (*Server, error) {
 			return nil, err
 		}
 		s.elector = elector
+	}
+	s.queue = queue.New() // after all checks, as it starts a goroutine
+	s.worker = &worker.Worker{
+		Queue: s.queue, State: s.state, Read: tables.Histories, Policies: s.policies.Load, Metrics: worker.NewMetrics(s.registry), Log: log,
+		IsSoleLeader: s.leaseHeld,
 	}
 	s.calls = &api.Recommendations{
 		Queue: s.queue, State: s.state, Worker: s.worker, History: tables, SaveSizes: tables.SaveSizes, Log: log,

@@ -15,6 +15,8 @@ import (
 	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/server/api"
+	"github.com/tidemark-project/tidemark/server/internal/ingest"
+	"github.com/tidemark-project/tidemark/server/internal/scope"
 	"github.com/tidemark-project/tidemark/server/queue"
 	"github.com/tidemark-project/tidemark/server/state"
 )
@@ -28,6 +30,8 @@ const (
 	firstUsageWait = 5 * time.Minute
 	// maxAlerts is how many services the status names for each kind of problem.
 	maxAlerts = 10
+
+	detailsHidden = "the details need a token for all tenants"
 )
 
 // problems are reasons not to trust answers, by subject.
@@ -39,6 +43,7 @@ type problems struct {
 }
 
 // SetProblem shows a problem in the status, in place of the previous one with the same subject. A nil error clears it.
+// Every tenant sees the subject.
 func (s *Server) SetProblem(subject string, err error) {
 	p := &s.problems
 	p.mu.Lock()
@@ -197,33 +202,57 @@ func describeAlerts(alerts []state.Alert, titles map[string]string) (lines []str
 // status returns what `tidemark status` says of this server.
 func (s *Server) status() api.Status {
 	s.problems.mu.Lock()
-	var texts []string
+	var own []string
 	for _, text := range slices.Sorted(maps.Values(s.problems.texts)) {
-		texts = append(texts, strings.Split(text, "\n")...) // a policy file may have several errors
+		own = append(own, strings.Split(text, "\n")...) // a policy file may have several errors
 	}
-	usage, input := s.problems.usage, s.problems.input
+	input := s.problems.input
 	s.problems.mu.Unlock()
 	if outage := s.worker.Outage(); outage != nil {
-		texts = append(texts, "evaluations wait for ClickHouse: "+outage.Error())
-	} else if !s.ready.Load() {
+		own = append(own, "evaluations wait for ClickHouse: "+outage.Error())
+	}
+	status := s.statusOf(own, s.state, s.queue.Stats(), &s.components)
+	status.Warnings, status.Rate = slices.Concat(input, status.Warnings), s.worker.Metrics.Rate()
+	return status
+}
+
+// scopedStatus returns the status for a token with tenants. It is built from their own services and components, not by filtering
+// the full status. Of the server's own problems it shows only the subjects, as their texts may name any service.
+func (s *Server) scopedStatus(ctx context.Context, services *state.State, stats queue.Stats) api.Status {
+	s.problems.mu.Lock()
+	var own []string
+	for _, subject := range slices.Sorted(maps.Keys(s.problems.texts)) {
+		own = append(own, fmt.Sprintf("the server has a problem (%s): %s", subject, detailsHidden))
+	}
+	s.problems.mu.Unlock()
+	if s.worker.Outage() != nil {
+		own = append(own, "evaluations wait for ClickHouse: "+detailsHidden)
+	}
+	return s.statusOf(own, services, stats, s.components.Within(scope.FromContext(ctx)))
+}
+
+// statusOf adds the problems of some services and components to the server's own.
+func (s *Server) statusOf(texts []string, services *state.State, stats queue.Stats, components *ingest.Components) api.Status {
+	if !s.ready.Load() && s.worker.Outage() == nil {
 		texts = append(texts, "the server is loading its state from ClickHouse")
 	}
-	stats := s.queue.Stats()
 	if stats.Failed > 0 {
 		texts = append(texts, fmt.Sprintf("%d services cannot be evaluated: tidemark queue --state failed says why", stats.Failed))
 	}
-	if count, service, failure := s.state.FailedChanges(); count > 0 {
+	if count, service, failure := services.FailedChanges(); count > 0 {
 		texts = append(texts, fmt.Sprintf("agents could not change %d services, such as %s: %s", count, service, failure))
 	}
 	if oldest := stats.Urgent.Oldest; !oldest.IsZero() && time.Since(oldest) > longWait {
 		texts = append(texts, fmt.Sprintf("a signal has waited for %s", time.Since(oldest).Round(time.Second)))
 	}
-	reported, warnings := s.components.Status()
-	alerts := s.state.Alerts()
+	s.problems.mu.Lock()
+	usage := s.problems.usage
+	s.problems.mu.Unlock()
+	reported, warnings := components.Status()
+	alerts := services.Alerts()
 	return api.Status{
-		Problems:   slices.Concat(texts, describeAlerts(alerts, problemTitles), reported),
-		Warnings:   slices.Concat(input, describeAlerts(alerts, warningTitles), warnings),
-		Components: s.components.List(),
-		Version:    s.config.Version, Leader: s.leader(), Start: s.start, UsageTime: usage, Rate: s.worker.Metrics.Rate(),
+		Problems: slices.Concat(texts, describeAlerts(alerts, problemTitles), reported),
+		Warnings: slices.Concat(describeAlerts(alerts, warningTitles), warnings),
+		Version:  s.config.Version, Leader: s.leader(), Start: s.start, UsageTime: usage, Components: components.List(),
 	}
 }

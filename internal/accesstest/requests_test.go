@@ -170,7 +170,7 @@ func TestFiltersMatchNamesAndLabelsOfAnyShape(t *testing.T) {
 		{"db", "", "db eu/db"},
 		{"prod/db", "", ""},
 		{"*", "app.kubernetes.io/name=db", "eu/db eu/prod/db"},
-		{"*", "app.kubernetes.io/name!=db", "db"},
+		{"*", "app.kubernetes.io/name!=db", "db us/web"},
 		{"*", holdUntil + "," + apiconv.LabelsMissing, "us/web"},
 	} {
 		response, err := l.admin.ListRecommendations(t.Context(), &tidemarkv1.ListRecommendationsRequest{

@@ -101,16 +101,11 @@ func (f *Filter) matches(r *tidemarkv1.Recommendation) bool {
 		(f.minChange == 0 || largestChange(r.GetCurrent(), r.GetTarget()) >= f.minChange)
 }
 
-// matchesLabels does not take a label for absent if some could not be read: "tier!=gold" may keep an agent away from a service.
 func (f *Filter) matchesLabels(all labels.Set) bool {
 	for _, r := range f.selector {
 		set := all
-		switch {
-		case all.Has(r.Key()):
-		case all.Has(r.alias):
+		if !all.Has(r.Key()) && all.Has(r.alias) {
 			set = labels.Set{r.Key(): all[r.alias]}
-		case all.Has(apiconv.LabelsMissing):
-			return false
 		}
 		if !r.Matches(set) {
 			return false

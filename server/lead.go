@@ -35,7 +35,7 @@ const (
 func (s *Server) lead(ctx context.Context) error {
 	newest, err := s.load(ctx)
 	if ctx.Err() != nil {
-		return nil //nolint:nilerr // it was told to stop
+		return nil
 	} else if err != nil {
 		return err
 	}

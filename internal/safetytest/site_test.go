@@ -167,7 +167,11 @@ func (s *site) watch() (changing func() int) {
 	var mu sync.Mutex
 	services := map[string]bool{}
 	s.t.Cleanup(background(func(ctx context.Context) {
-		for event := range s.Watch(ctx, nil) {
+		for event, err := range s.Watch(ctx, nil) {
+			if err != nil {
+				assert.Error(s.t, ctx.Err(), "the watch ended: %v", err)
+				return
+			}
 			mu.Lock()
 			r := event.Recommendation
 			delete(services, r.GetService())

@@ -69,4 +69,3 @@ func (r Rule) needMemory(h *recommender.History, need *recommender.Need) {
 		h.DescribeWindow(recommender.Window), recommender.GiB(peak), 100*r.MemoryHeadroom, recommender.Amount(size.Memory, amount)),
 		recommender.Value{Name: "used_memory_bytes", Value: float64(peak)})
 }
-

@@ -93,14 +93,14 @@ func (e *Elector) Run(ctx context.Context, lead func(context.Context) error) err
 	})
 	defer elections.Wait()
 	defer release()
-	await(ctx, e.leads)
+	await(ctx, func() bool { return e.leads() || e.lock.deposed.Load() })
 	if ctx.Err() != nil {
 		return nil
 	}
 	leading, stop := context.WithCancel(ctx)
 	defer stop()
 	go func() {
-		await(leading, func() bool { return !e.leads() })
+		await(leading, func() bool { return !e.leads() || e.lock.deposed.Load() })
 		stop()
 	}()
 	if err := lead(leading); err != nil || ctx.Err() != nil {
@@ -120,7 +120,7 @@ func await(ctx context.Context, condition func() bool) {
 // HeldUntil returns the time until which no other server can lead. It is zero if this one has never led.
 func (e *Elector) HeldUntil() time.Time {
 	if renewed := e.lock.renewed.Load(); renewed != nil {
-		return renewed.Add(renewDeadline)
+		return renewed.RenewTime.Add(renewDeadline)
 	}
 	return time.Time{}
 }
@@ -128,7 +128,19 @@ func (e *Elector) HeldUntil() time.Time {
 // timedLock remembers the last renewal. Unlike the elector's callbacks, that is also right after the process was frozen.
 type timedLock struct {
 	resourcelock.Interface
-	renewed atomic.Pointer[time.Time]
+	renewed atomic.Pointer[resourcelock.LeaderElectionRecord]
+	deposed atomic.Bool // another server has led since; this one's state is stale, so it must never lead again
+}
+
+// Get implements resourcelock.Interface.
+func (l *timedLock) Get(ctx context.Context) (*resourcelock.LeaderElectionRecord, []byte, error) {
+	record, raw, err := l.Interface.Get(ctx)
+	if own := l.renewed.Load(); err == nil && own != nil {
+		if record.LeaderTransitions != own.LeaderTransitions || record.HolderIdentity != "" && record.HolderIdentity != own.HolderIdentity {
+			l.deposed.Store(true)
+		}
+	}
+	return record, raw, err
 }
 
 // Create implements resourcelock.Interface.
@@ -138,12 +150,15 @@ func (l *timedLock) Create(ctx context.Context, record resourcelock.LeaderElecti
 
 // Update implements resourcelock.Interface.
 func (l *timedLock) Update(ctx context.Context, record resourcelock.LeaderElectionRecord) error {
+	if l.deposed.Load() {
+		return ErrDeposed
+	}
 	return l.note(record, l.Interface.Update(ctx, record))
 }
 
 func (l *timedLock) note(record resourcelock.LeaderElectionRecord, err error) error {
 	if err == nil && record.HolderIdentity == l.Identity() {
-		l.renewed.Store(&record.RenewTime.Time)
+		l.renewed.Store(&record)
 	}
 	return err
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kubetest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/server"
+	"github.com/tidemark-project/tidemark/server/leader"
 	"github.com/tidemark-project/tidemark/server/servertest"
 )
 
@@ -73,4 +74,20 @@ func TestLeaderWithoutItsLeaseRescuesButStartsNoScaleDown(t *testing.T) {
 	await(func() bool {
 		return s.Evaluate(t, "prod/orders").GetTarget().GetCpuMillis() < r.GetCurrent().GetCpuMillis()
 	})
+}
+
+func TestLeaderDoesNotResumeAfterAnotherHasLed(t *testing.T) {
+	cluster, cut := kubetest.Start(t), new(atomic.Bool)
+	lease := cluster.Namespace(t) + "/tidemark"
+	first := stand(t, &kubetest.Cluster{Kubeconfig: behindProxy(t, cluster, cut)}, lease, "first:8433")
+	<-first.leads
+	cut.Store(true)
+	second := stand(t, cluster, lease, "second:8433")
+	<-second.leads
+	require.True(t, first.HeldUntil().Before(time.Now()))
+	second.stop()
+	require.NoError(t, <-second.ended)
+
+	cut.Store(false)
+	require.ErrorIs(t, <-first.ended, leader.ErrDeposed)
 }

@@ -179,8 +179,10 @@ func (s *Server) noteServices(ctx context.Context, services []clickhouse.Service
 			s.queue.Forget(service.Name)
 		}
 	}
-	if err := s.state.Delete(ctx, gone...); err != nil {
-		s.log.Warn("services that are gone could not be deleted", "error", err)
+	deleting, cancel := context.WithTimeout(ctx, time.Second) // a write that hangs must not delay the next hold label
+	defer cancel()
+	if err := s.state.Delete(deleting, gone...); err != nil {
+		s.enqueue(queue.Periodic, gone...) // the workers delete them
 	}
 	s.state.Add(present)
 	return newest

@@ -37,6 +37,8 @@ const (
 	// maxAbsence is how long rescues continue while the server is unreachable. Recommendations are out of date by then,
 	// and whoever wants to stop all changes may have stopped the server.
 	maxAbsence = time.Minute
+	// repeatDeferred is how often a stalled change is reported again, so that it keeps counting against the brake.
+	repeatDeferred = 20 * time.Minute
 	// lastReports is how long an agent that stops may send its last reports.
 	lastReports = 5 * time.Second
 )
@@ -88,6 +90,7 @@ type service struct {
 	queue          workqueue.TypedInterface[string] // where it waits; its entries in other queues are stale
 	busy           bool                             // an attempt is under way, perhaps with an older recommendation
 	reported       *tidemarkv1.ReportScalingRequest
+	reportTime     time.Time
 }
 
 // New returns an agent.
@@ -388,9 +391,10 @@ func (a *Agent) finish(r *tidemarkv1.Recommendation, report *tidemarkv1.ReportSc
 	newest := s.recommendation
 	isCurrent = newest == r
 	isNews = !isCurrent || s.reported.GetOutcome() != report.GetOutcome() || s.reported.GetMessage() != report.GetMessage()
+	isNews = isNews || report.GetOutcome() == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_DEFERRED && time.Since(s.reportTime) > repeatDeferred
 	s.busy = false
-	if isCurrent {
-		s.reported = report
+	if isCurrent && isNews {
+		s.reported, s.reportTime = report, time.Now()
 	}
 	if newest == nil || isCurrent && final {
 		delete(a.services, r.GetService())

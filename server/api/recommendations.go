@@ -265,6 +265,10 @@ func (r *Recommendations) ReportScaling(
 		Revision: request.GetRevision(), Outcome: request.GetOutcome(), Message: request.GetMessage(), Agent: request.GetAgent(),
 		ReportTime: timestamppb.Now(),
 	})
+	addsMemory := recommendation.GetTarget().GetMemoryBytes() > recommendation.GetCurrent().GetMemoryBytes()
+	if err == nil && addsMemory && apiconv.ScalesDown(recommendation) && apiconv.IsRejection(request.GetOutcome()) {
+		_, _, err = r.Queue.Enqueue(request.GetService(), queue.Manual) // a rescue is offered again without the scale-down
+	}
 	return &tidemarkv1.ReportScalingResponse{}, err
 }
 

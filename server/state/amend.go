@@ -74,7 +74,8 @@ func (s *State) amend(services []string, edit func(*tidemarkv1.Recommendation) b
 		if err != nil { // impossible: its texts were decoded just now
 			continue
 		}
-		s.replace(clickhouse.Change{Recommendation: r, Encoded: encoded}).relabelled = old.relabelled
+		amended := s.replace(clickhouse.Change{Recommendation: r, Encoded: encoded})
+		amended.relabelled, amended.amended = old.relabelled, s.epoch+1 // also outdates what was derived from the old record
 		s.unsaved[service] = true
 	}
 	if s.revision != head {
@@ -83,8 +84,8 @@ func (s *State) amend(services []string, edit func(*tidemarkv1.Recommendation) b
 	}
 }
 
-// reissue gives new revisions to what was loaded. An earlier server showed amendments that it could not save, and its watchers
-// ignore the lower revisions in ClickHouse.
+// reissue gives new revisions to what was loaded. Another server has shown revisions that this one did not load, and its watchers
+// ignore lower ones.
 func (s *State) reissue() {
 	s.reissued.Do(func() {
 		s.Amend(s.Names(), func(r *tidemarkv1.Recommendation) bool {

@@ -43,6 +43,7 @@ type State struct {
 	forgotten int64    // revision of the newest deletion that is no longer remembered
 	changed   chan struct{}
 	watchers  int
+	evaluated int             // records that are neither pending nor deleted
 	issued    int64           // the newest revision, shown or not
 	epoch     int64           // rises with each amendment
 	unsaved   map[string]bool // services whose amendment is not in ClickHouse yet
@@ -308,6 +309,12 @@ func (s *State) replace(c clickhouse.Change) *record {
 	}
 	if old.deleted != c.Deleted {
 		s.names = nil
+	}
+	if !old.deleted && !old.pending {
+		s.evaluated--
+	}
+	if !c.Deleted {
+		s.evaluated++
 	}
 	r := &record{
 		encoded: c.Encoded, revision: revision, relabelled: revision, deleted: c.Deleted,

@@ -7,6 +7,13 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
+// Evaluated counts the services that have a recommendation. Unlike Names, it leaves out those that may turn out to be long gone.
+func (s *State) Evaluated() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.evaluated
+}
+
 // Held counts services by what holds them back.
 func (s *State) Held() map[string]int32 {
 	s.mu.Lock()

@@ -24,7 +24,7 @@ const (
 func (s *State) Watch(
 	ctx context.Context, filter *Filter, token string, send func(*tidemarkv1.WatchRecommendationsResponse) error,
 ) error {
-	if _, id, ok := strings.Cut(token, unsavedMark); ok && id != s.id {
+	if s.isAhead(token) {
 		s.reissue()
 	}
 	// The reader knows all changes up to known, and some of the later ones, up to cursor.
@@ -141,6 +141,16 @@ func (s *State) enter(token string) (known int64, resumed bool) {
 		return s.revision, false
 	}
 	return revision, true
+}
+
+// isAhead reports whether a token comes from a server that could not save all it showed, or went on after this one took over.
+func (s *State) isAhead(token string) bool {
+	if _, id, ok := strings.Cut(token, unsavedMark); ok {
+		return id != s.id
+	}
+	var began, revision int64
+	_, err := fmt.Sscanf(token, "%d.%d", &began, &revision)
+	return err == nil && began != s.began && revision > s.began
 }
 
 func (s *State) leave() {

@@ -59,7 +59,7 @@ func NewBrake(share float64, lowered map[string]time.Time) *Brake {
 // RestoreBrake fills the brake from the loaded state. It withdraws the scale-downs that do not fit, such as after a restart with
 // a lower --brake.
 func (w *Worker) RestoreBrake() {
-	excess := w.Brake.restore(w.State.ScaleDowns(time.Now().Add(-time.Hour)), w.State.HeldBy(reason.Brake), len(w.State.Names()))
+	excess := w.Brake.restore(w.State.ScaleDowns(time.Now().Add(-time.Hour)), w.State.HeldBy(reason.Brake), w.State.Evaluated())
 	w.amend(excess, func(s subject, d *recommender.Decision) { d.HoldScaleDown(s.policy(w.Policies()), braked) })
 	w.ReviewBrake()
 }
@@ -73,7 +73,7 @@ func (w *Worker) ReviewBrake() {
 		w.Brake.keepPlaces()
 		return
 	}
-	for _, service := range w.Brake.review(w.State.ScaleDowns(time.Now()), w.brakeCapacity()) {
+	for _, service := range w.Brake.review(w.State.ScaleDowns(time.Now()), w.brakeCapacity(), w.State.Has) {
 		if w.State.Has(service) {
 			_, _, _ = w.Queue.Enqueue(service, queue.Periodic) // refused only when the server stops
 		}
@@ -97,7 +97,7 @@ func (w *Worker) brakeCapacity() int {
 	if w.IsSoleLeader != nil && !w.IsSoleLeader() {
 		return 0
 	}
-	return w.Brake.capacity(len(w.State.Names()))
+	return w.Brake.capacity(w.State.Evaluated())
 }
 
 func (b *Brake) capacity(fleet int) int { return max(minPlaces, int(b.share*float64(fleet))) }
@@ -171,7 +171,7 @@ func (b *Brake) restore(scaleDowns map[string]state.ScaleDown, waiting []string,
 }
 
 // review returns the services that have got or lost a place, and need an evaluation.
-func (b *Brake) review(scaleDowns map[string]state.ScaleDown, capacity int) (changed []string) {
+func (b *Brake) review(scaleDowns map[string]state.ScaleDown, capacity int, exists func(string) bool) (changed []string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	now := time.Now()
@@ -182,24 +182,43 @@ func (b *Brake) review(scaleDowns map[string]state.ScaleDown, capacity int) (cha
 	for b.waiting.Len() > 0 && len(b.places) < capacity {
 		service, _ := b.waiting.Front().Value.(string)
 		b.stopWaiting(service)
-		b.keep(service, now.Add(reservationTime))
-		changed = append(changed, service)
+		if exists(service) {
+			b.keep(service, now.Add(reservationTime))
+			changed = append(changed, service)
+		}
 	}
-	wanted := b.waiting.Len()
 	for service, at := range b.evicted {
-		if until, ok := b.places[service]; ok && until.Sub(now) <= time.Hour-startTimeout {
-			wanted-- // that place is about to be free
-		} else if !ok && now.Sub(at) >= retryDelay {
+		if _, ok := b.places[service]; !ok && now.Sub(at) >= retryDelay {
 			delete(b.evicted, service)
 			changed = append(changed, service)
 		}
 	}
-	maps.DeleteFunc(scaleDowns, func(service string, d state.ScaleDown) bool { return !isStalled(d) || !b.evicted[service].IsZero() })
-	for _, service := range oldestFirst(scaleDowns)[:min(max(wanted, 0), len(scaleDowns))] {
-		b.evicted[service], b.places[service] = now, now // from here on, the state says how long it counts
-		changed = append(changed, service)
+	return append(changed, b.evictStalled(scaleDowns)...)
+}
+
+// evictStalled takes as many places from stalled scale-downs as services are waiting for. b.mu must be held.
+func (b *Brake) evictStalled(scaleDowns map[string]state.ScaleDown) (evicted []string) {
+	now := time.Now()
+	freesSoon := func(d state.ScaleDown) bool { return !d.Begun && d.End.Sub(now) <= time.Hour-startTimeout }
+	coming := map[bool]int{} // places that will be free, by whether that is soon
+	for service := range b.evicted {
+		if _, ok := b.places[service]; ok {
+			coming[freesSoon(scaleDowns[service])]++
+		}
 	}
-	return changed
+	maps.DeleteFunc(scaleDowns, func(service string, d state.ScaleDown) bool { return !isStalled(d) || !b.evicted[service].IsZero() })
+	for _, service := range oldestFirst(scaleDowns) {
+		soon, wanted := freesSoon(scaleDowns[service]), b.waiting.Len()-coming[true]
+		if !soon {
+			wanted -= coming[false]
+		}
+		if wanted > 0 {
+			coming[soon]++
+			b.evicted[service], b.places[service] = now, now // from here on, the state says how long it counts
+			evicted = append(evicted, service)
+		}
+	}
+	return evicted
 }
 
 func isStalled(d state.ScaleDown) bool {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/apiconv"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
@@ -81,10 +82,7 @@ func (w *Worker) hold(s subject, policies *policy.Set, d *recommender.Decision) 
 	}
 	for _, why := range reasons {
 		d.Hold(why)
-		// The Kubernetes agent also repairs resizes while the target is the current size, so it has to see every hold.
-		if s.workload != nil || why.Code == reason.HoldInvalid {
-			addReason(d, why)
-		}
+		addReason(d, why) // the Kubernetes agent also repairs resizes while the target is the current size
 	}
 	if why := w.blocker(); why.Code != "" {
 		d.HoldScaleDown(s.policy(policies), why)
@@ -100,7 +98,7 @@ func labelHold(labels map[string]string) []recommender.Reason {
 		}
 	}
 	for name := range labels {
-		if name != HoldUntilLabel && strings.HasPrefix(name, "tidemark.dev/hold") {
+		if name != HoldUntilLabel && strings.HasPrefix(labelname.Restore(strings.ToLower(name)), "tidemark.dev/hold") {
 			return invalid("the label %.80q is unknown: write %s", name, HoldUntilLabel)
 		}
 	}
@@ -138,6 +136,18 @@ func holdUncertain(s subject, policies *policy.Set, d *recommender.Decision) {
 	if cause == clickhouse.LabelsTooLarge || cause == clickhouse.LabelsNotUTF8 {
 		addReason(d, recommender.Reason{Code: reason.LabelsDropped, Message: "some labels are ignored (" + cause +
 			"): labels must be valid UTF-8, and at most 64 KiB together"})
+	}
+}
+
+// rescueFirst separates a rescue from the scale-down of another resource, once an agent could not apply them together.
+func (w *Worker) rescueFirst(service string, p *recommender.Policy, d *recommender.Decision) {
+	if !d.IsRescue() || !d.Current.Exceeds(d.Target) {
+		return
+	}
+	latest, _ := w.State.Get(service) // nil if it is new
+	isSeparate := slices.ContainsFunc(latest.GetReasons(), func(r *tidemarkv1.Reason) bool { return r.GetCode() == reason.RescueFirst })
+	if isSeparate || apiconv.IsRejection(latest.GetScalingReport().GetOutcome()) {
+		d.HoldScaleDown(p, recommender.Reason{Code: reason.RescueFirst, Message: "scale-down deferred: the agent's last change did not succeed, so more memory comes first"})
 	}
 }
 

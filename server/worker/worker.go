@@ -259,6 +259,7 @@ func (w *Worker) decide(service string, h *clickhouse.History) (p *recommender.P
 	d = recommender.Decide(p, &h.History)
 	w.hold(s, policies, &d)
 	holdUncertain(s, policies, &d)
+	w.rescueFirst(service, p, &d)
 	if h.Conflict != "" {
 		holdCollision(h.Conflict, &d)
 	}
@@ -307,13 +308,16 @@ func (w *Worker) finish(ctx context.Context, service string, evaluation *queue.E
 	}
 }
 
-// showFailure makes the recommendation of a service say why it cannot be evaluated, and withdraws its scale-down.
+// showFailure makes the recommendation of a service say why it cannot be evaluated, and withdraws its target: the service may
+// have another size by now, from which any old target could be a scale-down.
 func (w *Worker) showFailure(ctx context.Context, service string, cause error) {
 	why := recommender.Reason{Code: reason.EvaluationFailed, Message: strings.ToValidUTF8(cause.Error(), "?")}
 	fail := func(r *tidemarkv1.Recommendation) bool {
-		restrictAPI(r, func(s subject, d *recommender.Decision) { d.HoldScaleDown(s.policy(w.Policies()), why) })
-		holds := slices.DeleteFunc(r.Reasons, func(r *tidemarkv1.Reason) bool { return !reason.IsHold(r.GetCode()) })
-		r.Reasons = append(reasonsToAPI([]recommender.Reason{why}), holds...)
+		r.Target, r.TargetLimits = r.GetCurrent(), r.GetCurrentLimits()
+		kept := slices.DeleteFunc(r.Reasons, func(r *tidemarkv1.Reason) bool {
+			return !reason.IsHold(r.GetCode())
+		})
+		r.Reasons = append(reasonsToAPI([]recommender.Reason{why}), kept...)
 		r.State, r.EvaluateTime = tidemarkv1.RecommendationState_RECOMMENDATION_STATE_FAILED, timestamppb.Now()
 		return true
 	}

@@ -37,7 +37,7 @@ const (
 	RecommendationState_RECOMMENDATION_STATE_NO_DATA RecommendationState = 4
 	// The service needs more than its policy allows.
 	RecommendationState_RECOMMENDATION_STATE_LIMITED RecommendationState = 5
-	// Evaluations fail. What was recommended before stays in force, except a scale-down.
+	// Evaluations fail. `recommended` stays, and `target` equals `current`.
 	RecommendationState_RECOMMENDATION_STATE_FAILED RecommendationState = 6
 )
 

@@ -154,7 +154,8 @@ func readFlagValue(r *yamlfile.Reader, n yamlfile.Node, flags []*kong.Flag) any 
 // checkSecurity adds a warning for each security setting that has no effect on the command.
 func (c *config) checkSecurity(ctx *kong.Context) {
 	for _, name := range slices.Sorted(maps.Keys(c.settings)) {
-		if !slices.ContainsFunc(securityFlags, func(prefix string) bool { return strings.HasPrefix(name, prefix) }) {
+		isEmptyPolicy := name == "policy" && c.settings[name].value == nil
+		if !isEmptyPolicy && !slices.ContainsFunc(securityFlags, func(prefix string) bool { return strings.HasPrefix(name, prefix) }) {
 			continue
 		}
 		switch s := c.settings[name]; {

@@ -262,15 +262,15 @@ func (d *policyDiff) print(stdout io.Writer) error {
 	var totals table
 	totals.add("TOTAL", "CURRENT POLICY", "NEW POLICY", "CHANGE")
 	for _, row := range []struct {
-		name          string
-		before, after int64
+		name                string
+		before, after, unit int64
 	}{
-		{"CPU (cores)", d.Before.CPUMillis / 1000, d.After.CPUMillis / 1000},
-		{"memory (GiB)", d.Before.MemoryBytes >> 30, d.After.MemoryBytes >> 30},
-		{"replicas", d.Before.Replicas, d.After.Replicas},
+		{"CPU (cores)", d.Before.CPUMillis, d.After.CPUMillis, 1000},
+		{"memory (GiB)", d.Before.MemoryBytes, d.After.MemoryBytes, 1 << 30},
+		{"replicas", d.Before.Replicas, d.After.Replicas, 1},
 	} {
 		change := fmt.Sprintf("%+.1f %%", 100*float64(row.after-row.before)/float64(max(row.before, 1)))
-		totals.add(row.name, grouped(row.before), grouped(row.after), change)
+		totals.add(row.name, inUnit(row.before, row.unit), inUnit(row.after, row.unit), change)
 	}
 	if err := totals.flush(stdout); err != nil {
 		return err
@@ -299,4 +299,12 @@ func (d *policyDiff) print(stdout io.Writer) error {
 		fmt.Fprintf(stdout, "and %s more (-o json lists all)\n", grouped(more))
 	}
 	return nil
+}
+
+// inUnit prints an amount in a larger unit, with decimals while they matter.
+func inUnit(amount, unit int64) string {
+	if amount < 100*unit {
+		return fmt.Sprintf("%.3g", float64(amount)/float64(unit))
+	}
+	return grouped((amount + unit/2) / unit)
 }

@@ -83,6 +83,7 @@ func TestPolicyDiffShowsWhatWouldChange(t *testing.T) {
 	require.Equal(t, 0, status, stderr)
 	require.True(t, strings.HasPrefix(out, "The policy of 4 of 5 services differs: 1 get smaller, 2 get larger, 1 keep their size.\n"), out)
 	require.Regexp(t, `CPU \(cores\) +30 +30 +\+0\.0 %\n`, out)
+	require.Equal(t, "0.8", inUnit(800, 1000))
 	require.Regexp(t, `prod/a +prod +2→3 +8Gi +3\n`, out)
 	require.Regexp(t, `test/a +default +4→2 +8Gi +3\n`, out)
 

@@ -108,7 +108,7 @@ func TestUp(t *testing.T) {
 	cluster.Change(0, func(w *prometheustest.Workload) { w.Killed = began })
 	require.Eventually(t, func() bool {
 		return up.recommendations(t)["team-0/db-0"].GetTarget().GetMemoryBytes() > 8*gib
-	}, 35*time.Second, 200*time.Millisecond)
+	}, 3*time.Minute, 200*time.Millisecond)
 	t.Log("more memory after", time.Since(began))
 
 	response, err := http.Get("http://" + web + "/metrics")

@@ -176,6 +176,8 @@ func (db *DB) checkUsage(ctx context.Context, note func(string, ...any)) error {
 		note("usage cannot be computed: %s", health.ViewError)
 	case samples.Unix() == 0 && health.UsageTime.IsZero():
 		note("there are no samples yet: write them into prometheus_metrics")
+	case samples.Unix() == 0:
+		note("no samples have arrived within their retention: look at what writes into prometheus_metrics")
 	case time.Since(samples) > StaleAfter:
 		note("no samples have arrived since %s: look at what writes into prometheus_metrics", samples.UTC().Format(time.DateTime))
 	case health.UsageTime.IsZero():

@@ -53,7 +53,7 @@ func (r Rule) needCPU(h *recommender.History, need *recommender.Need) {
 	why += fmt.Sprintf("; with %.4g %% headroom %s", 100*r.CPUHeadroom, recommender.Amount(size.CPU, amount))
 	if has := h.Current.CPUMillis; used <= has && has < amount {
 		amount = has
-		why += "; it has " + recommender.Cores(has) + ", which is enough"
+		why += "; it has " + recommender.Cores(has) + ", which is enough for that usage"
 	}
 	need.Set(size.CPU, amount, why, recommender.Value{Name: "used_cpu_millis", Value: float64(used)})
 }

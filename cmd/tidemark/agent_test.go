@@ -48,13 +48,15 @@ func TestAgentRunsAProgram(t *testing.T) {
 		require.NoFileExists(t, runs)
 		require.NoError(t, syscall.Kill(os.Getpid(), syscall.SIGHUP))
 	}
-	waitFor("a change was refused")
+	// The first target also has less CPU. When it is refused, the server offers the memory alone.
+	require.Eventually(t, func() bool { return strings.Count(log.String(), "a change was refused") == 2 }, 30*time.Second, 10*time.Millisecond, "%s", log)
 	content, err := os.ReadFile(runs)
 	require.NoError(t, err)
-	require.Equal(t, "prod/users --fast\n", string(content))
+	require.Equal(t, "prod/users --fast\nprod/users --fast\n", string(content))
 	stop()
 	require.Zero(t, <-done)
 	_, stdout, _ := command(t, "get", "prod/users", "-o", "json")
+	require.Contains(t, stdout, "RESCUE_FIRST")
 	require.Contains(t, stdout, "no quota")
 	require.Contains(t, stdout, "resizer")
 }

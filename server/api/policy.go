@@ -8,7 +8,7 @@ import (
 
 // Policy implements PolicyService.
 type Policy struct {
-	tidemarkv1.UnsafePolicyServiceServer
+	tidemarkv1.UnimplementedPolicyServiceServer
 
 	File func() *[]byte // returns nil for the built-in policy
 }

@@ -7,6 +7,7 @@
 package tidemarkv1
 
 import (
+	_ "buf.build/gen/go/bufbuild/protovalidate/protocolbuffers/go/buf/validate"
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
@@ -104,16 +105,210 @@ func (x *GetPolicyResponse) GetContent() []byte {
 	return nil
 }
 
+// GetServicePolicyRequest asks for the policy of a service.
+type GetServicePolicyRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetServicePolicyRequest) Reset() {
+	*x = GetServicePolicyRequest{}
+	mi := &file_tidemark_v1_policy_service_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetServicePolicyRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetServicePolicyRequest) ProtoMessage() {}
+
+func (x *GetServicePolicyRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_tidemark_v1_policy_service_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetServicePolicyRequest.ProtoReflect.Descriptor instead.
+func (*GetServicePolicyRequest) Descriptor() ([]byte, []int) {
+	return file_tidemark_v1_policy_service_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *GetServicePolicyRequest) GetService() string {
+	if x != nil {
+		return x.Service
+	}
+	return ""
+}
+
+// GetServicePolicyResponse is the policy of a service.
+type GetServicePolicyResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// Empty if the policy has a rule of its own.
+	Profile  string           `protobuf:"bytes,2,opt,name=profile,proto3" json:"profile,omitempty"`
+	Settings []*PolicySetting `protobuf:"bytes,3,rep,name=settings,proto3" json:"settings,omitempty"`
+	// The profiles that Simulate takes.
+	Profiles      []string `protobuf:"bytes,4,rep,name=profiles,proto3" json:"profiles,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetServicePolicyResponse) Reset() {
+	*x = GetServicePolicyResponse{}
+	mi := &file_tidemark_v1_policy_service_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetServicePolicyResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetServicePolicyResponse) ProtoMessage() {}
+
+func (x *GetServicePolicyResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_tidemark_v1_policy_service_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetServicePolicyResponse.ProtoReflect.Descriptor instead.
+func (*GetServicePolicyResponse) Descriptor() ([]byte, []int) {
+	return file_tidemark_v1_policy_service_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *GetServicePolicyResponse) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *GetServicePolicyResponse) GetProfile() string {
+	if x != nil {
+		return x.Profile
+	}
+	return ""
+}
+
+func (x *GetServicePolicyResponse) GetSettings() []*PolicySetting {
+	if x != nil {
+		return x.Settings
+	}
+	return nil
+}
+
+func (x *GetServicePolicyResponse) GetProfiles() []string {
+	if x != nil {
+		return x.Profiles
+	}
+	return nil
+}
+
+// PolicySetting is a field of a policy.
+type PolicySetting struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Such as "cpu.max".
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// As a policy file would have it.
+	Value string `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"`
+	// The policy file does not set it.
+	IsDefault     bool `protobuf:"varint,3,opt,name=is_default,json=isDefault,proto3" json:"is_default,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PolicySetting) Reset() {
+	*x = PolicySetting{}
+	mi := &file_tidemark_v1_policy_service_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PolicySetting) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PolicySetting) ProtoMessage() {}
+
+func (x *PolicySetting) ProtoReflect() protoreflect.Message {
+	mi := &file_tidemark_v1_policy_service_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PolicySetting.ProtoReflect.Descriptor instead.
+func (*PolicySetting) Descriptor() ([]byte, []int) {
+	return file_tidemark_v1_policy_service_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *PolicySetting) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *PolicySetting) GetValue() string {
+	if x != nil {
+		return x.Value
+	}
+	return ""
+}
+
+func (x *PolicySetting) GetIsDefault() bool {
+	if x != nil {
+		return x.IsDefault
+	}
+	return false
+}
+
 var File_tidemark_v1_policy_service_proto protoreflect.FileDescriptor
 
 const file_tidemark_v1_policy_service_proto_rawDesc = "" +
 	"\n" +
-	" tidemark/v1/policy_service.proto\x12\vtidemark.v1\"\x12\n" +
+	" tidemark/v1/policy_service.proto\x12\vtidemark.v1\x1a\x1bbuf/validate/validate.proto\"\x12\n" +
 	"\x10GetPolicyRequest\"-\n" +
 	"\x11GetPolicyResponse\x12\x18\n" +
-	"\acontent\x18\x01 \x01(\fR\acontent2`\n" +
+	"\acontent\x18\x01 \x01(\fR\acontent\"?\n" +
+	"\x17GetServicePolicyRequest\x12$\n" +
+	"\aservice\x18\x01 \x01(\tB\n" +
+	"\xbaH\ar\x05\x10\x01\x18\xfd\x01R\aservice\"\x9c\x01\n" +
+	"\x18GetServicePolicyResponse\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
+	"\aprofile\x18\x02 \x01(\tR\aprofile\x126\n" +
+	"\bsettings\x18\x03 \x03(\v2\x1a.tidemark.v1.PolicySettingR\bsettings\x12\x1a\n" +
+	"\bprofiles\x18\x04 \x03(\tR\bprofiles\"X\n" +
+	"\rPolicySetting\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value\x12\x1d\n" +
+	"\n" +
+	"is_default\x18\x03 \x01(\bR\tisDefault2\xc6\x01\n" +
 	"\rPolicyService\x12O\n" +
-	"\tGetPolicy\x12\x1d.tidemark.v1.GetPolicyRequest\x1a\x1e.tidemark.v1.GetPolicyResponse\"\x03\x90\x02\x01B\xb5\x01\n" +
+	"\tGetPolicy\x12\x1d.tidemark.v1.GetPolicyRequest\x1a\x1e.tidemark.v1.GetPolicyResponse\"\x03\x90\x02\x01\x12d\n" +
+	"\x10GetServicePolicy\x12$.tidemark.v1.GetServicePolicyRequest\x1a%.tidemark.v1.GetServicePolicyResponse\"\x03\x90\x02\x01B\xb5\x01\n" +
 	"\x0fcom.tidemark.v1B\x12PolicyServiceProtoP\x01ZAgithub.com/tidemark-project/tidemark/proto/tidemark/v1;tidemarkv1\xa2\x02\x03TXX\xaa\x02\vTidemark.V1\xca\x02\vTidemark\\V1\xe2\x02\x17Tidemark\\V1\\GPBMetadata\xea\x02\fTidemark::V1b\x06proto3"
 
 var (
@@ -128,19 +323,25 @@ func file_tidemark_v1_policy_service_proto_rawDescGZIP() []byte {
 	return file_tidemark_v1_policy_service_proto_rawDescData
 }
 
-var file_tidemark_v1_policy_service_proto_msgTypes = make([]protoimpl.MessageInfo, 2)
+var file_tidemark_v1_policy_service_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
 var file_tidemark_v1_policy_service_proto_goTypes = []any{
-	(*GetPolicyRequest)(nil),  // 0: tidemark.v1.GetPolicyRequest
-	(*GetPolicyResponse)(nil), // 1: tidemark.v1.GetPolicyResponse
+	(*GetPolicyRequest)(nil),         // 0: tidemark.v1.GetPolicyRequest
+	(*GetPolicyResponse)(nil),        // 1: tidemark.v1.GetPolicyResponse
+	(*GetServicePolicyRequest)(nil),  // 2: tidemark.v1.GetServicePolicyRequest
+	(*GetServicePolicyResponse)(nil), // 3: tidemark.v1.GetServicePolicyResponse
+	(*PolicySetting)(nil),            // 4: tidemark.v1.PolicySetting
 }
 var file_tidemark_v1_policy_service_proto_depIdxs = []int32{
-	0, // 0: tidemark.v1.PolicyService.GetPolicy:input_type -> tidemark.v1.GetPolicyRequest
-	1, // 1: tidemark.v1.PolicyService.GetPolicy:output_type -> tidemark.v1.GetPolicyResponse
-	1, // [1:2] is the sub-list for method output_type
-	0, // [0:1] is the sub-list for method input_type
-	0, // [0:0] is the sub-list for extension type_name
-	0, // [0:0] is the sub-list for extension extendee
-	0, // [0:0] is the sub-list for field type_name
+	4, // 0: tidemark.v1.GetServicePolicyResponse.settings:type_name -> tidemark.v1.PolicySetting
+	0, // 1: tidemark.v1.PolicyService.GetPolicy:input_type -> tidemark.v1.GetPolicyRequest
+	2, // 2: tidemark.v1.PolicyService.GetServicePolicy:input_type -> tidemark.v1.GetServicePolicyRequest
+	1, // 3: tidemark.v1.PolicyService.GetPolicy:output_type -> tidemark.v1.GetPolicyResponse
+	3, // 4: tidemark.v1.PolicyService.GetServicePolicy:output_type -> tidemark.v1.GetServicePolicyResponse
+	3, // [3:5] is the sub-list for method output_type
+	1, // [1:3] is the sub-list for method input_type
+	1, // [1:1] is the sub-list for extension type_name
+	1, // [1:1] is the sub-list for extension extendee
+	0, // [0:1] is the sub-list for field type_name
 }
 
 func init() { file_tidemark_v1_policy_service_proto_init() }
@@ -154,7 +355,7 @@ func file_tidemark_v1_policy_service_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tidemark_v1_policy_service_proto_rawDesc), len(file_tidemark_v1_policy_service_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   2,
+			NumMessages:   5,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -19,7 +19,8 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	PolicyService_GetPolicy_FullMethodName = "/tidemark.v1.PolicyService/GetPolicy"
+	PolicyService_GetPolicy_FullMethodName        = "/tidemark.v1.PolicyService/GetPolicy"
+	PolicyService_GetServicePolicy_FullMethodName = "/tidemark.v1.PolicyService/GetServicePolicy"
 )
 
 // PolicyServiceClient is the client API for PolicyService service.
@@ -30,6 +31,8 @@ const (
 type PolicyServiceClient interface {
 	// GetPolicy returns the policy file in force. The file covers all tenants, so a token that is scoped to tenants may not read it.
 	GetPolicy(ctx context.Context, in *GetPolicyRequest, opts ...grpc.CallOption) (*GetPolicyResponse, error)
+	// GetServicePolicy returns the settings by which one service is sized.
+	GetServicePolicy(ctx context.Context, in *GetServicePolicyRequest, opts ...grpc.CallOption) (*GetServicePolicyResponse, error)
 }
 
 type policyServiceClient struct {
@@ -50,6 +53,16 @@ func (c *policyServiceClient) GetPolicy(ctx context.Context, in *GetPolicyReques
 	return out, nil
 }
 
+func (c *policyServiceClient) GetServicePolicy(ctx context.Context, in *GetServicePolicyRequest, opts ...grpc.CallOption) (*GetServicePolicyResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(GetServicePolicyResponse)
+	err := c.cc.Invoke(ctx, PolicyService_GetServicePolicy_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // PolicyServiceServer is the server API for PolicyService service.
 // All implementations must embed UnimplementedPolicyServiceServer
 // for forward compatibility.
@@ -58,6 +71,8 @@ func (c *policyServiceClient) GetPolicy(ctx context.Context, in *GetPolicyReques
 type PolicyServiceServer interface {
 	// GetPolicy returns the policy file in force. The file covers all tenants, so a token that is scoped to tenants may not read it.
 	GetPolicy(context.Context, *GetPolicyRequest) (*GetPolicyResponse, error)
+	// GetServicePolicy returns the settings by which one service is sized.
+	GetServicePolicy(context.Context, *GetServicePolicyRequest) (*GetServicePolicyResponse, error)
 	mustEmbedUnimplementedPolicyServiceServer()
 }
 
@@ -70,6 +85,9 @@ type UnimplementedPolicyServiceServer struct{}
 
 func (UnimplementedPolicyServiceServer) GetPolicy(context.Context, *GetPolicyRequest) (*GetPolicyResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetPolicy not implemented")
+}
+func (UnimplementedPolicyServiceServer) GetServicePolicy(context.Context, *GetServicePolicyRequest) (*GetServicePolicyResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetServicePolicy not implemented")
 }
 func (UnimplementedPolicyServiceServer) mustEmbedUnimplementedPolicyServiceServer() {}
 func (UnimplementedPolicyServiceServer) testEmbeddedByValue()                       {}
@@ -110,6 +128,24 @@ func _PolicyService_GetPolicy_Handler(srv interface{}, ctx context.Context, dec 
 	return interceptor(ctx, in, info, handler)
 }
 
+func _PolicyService_GetServicePolicy_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GetServicePolicyRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(PolicyServiceServer).GetServicePolicy(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: PolicyService_GetServicePolicy_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(PolicyServiceServer).GetServicePolicy(ctx, req.(*GetServicePolicyRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // PolicyService_ServiceDesc is the grpc.ServiceDesc for PolicyService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -120,6 +156,10 @@ var PolicyService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "GetPolicy",
 			Handler:    _PolicyService_GetPolicy_Handler,
+		},
+		{
+			MethodName: "GetServicePolicy",
+			Handler:    _PolicyService_GetServicePolicy_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -141,6 +141,23 @@ check-generate: generate ## Fail when the committed generated code is not what g
 	@test -z "$$(git status --porcelain -- proto)" || \
 	  { git status --short -- proto; git diff -- proto; echo "generated code differs: run make generate and commit"; exit 1; }
 
+.PHONY: console
+console: console-deps ## Build the console into server/internal/console/dist, which is committed.
+	@npm --prefix console run --silent build -- --logLevel warn
+
+.PHONY: check-console
+check-console: console ## Lint and type-check the console, and fail when its committed build is out of date.
+	@npm --prefix console run --silent lint
+	@npm --prefix console run --silent check
+	@git diff --stat --exit-code HEAD -- server/internal/console/dist || { echo "run make console and commit"; exit 1; }
+
+.PHONY: console-deps
+console-deps: console/node_modules/.package-lock.json $(BUF)
+	@$(BUF) generate --template console/buf.gen.yaml
+
+console/node_modules/.package-lock.json: console/package-lock.json
+	@npm ci --loglevel error --no-audit --no-fund --prefix console >&2
+
 .PHONY: breaking
 breaking: $(BUF) ## List changes of the API since the commit AGAINST that break clients.
 	@$(BUF) breaking --against ".git#ref=$(AGAINST)"

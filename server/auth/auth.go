@@ -69,6 +69,13 @@ var rights = map[string]right{
 	tidemarkv1.IngestService_ListSizes_FullMethodName:                    {Roles, anyScope},
 	tidemarkv1.IngestService_ReportComponent_FullMethodName:              {[]Role{Source, Agent, Operator}, anyScope},
 	tidemarkv1.PolicyService_GetPolicy_FullMethodName:                    {Roles, unscopedOnly},
+	tidemarkv1.PolicyService_GetServicePolicy_FullMethodName:             {Roles, anyScope},
+	tidemarkv1.FleetService_SearchServices_FullMethodName:                {Roles, anyScope},
+	tidemarkv1.FleetService_ListTenants_FullMethodName:                   {Roles, anyScope},
+	tidemarkv1.HistoryService_GetHistory_FullMethodName:                  {Roles, anyScope},
+	tidemarkv1.HistoryService_ListChanges_FullMethodName:                 {Roles, anyScope},
+	tidemarkv1.HistoryService_Simulate_FullMethodName:                    {Roles, anyScope},
+	tidemarkv1.CallerService_GetCaller_FullMethodName:                    {Roles, anyScope},
 	"/grpc.reflection.v1.ServerReflection/ServerReflectionInfo":          {Roles, anyScope},
 	"/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo":     {Roles, anyScope},
 }

@@ -17,6 +17,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 
 	"github.com/tidemark-project/tidemark/internal/clickhousetest"
+	"github.com/tidemark-project/tidemark/internal/porttest"
 	"github.com/tidemark-project/tidemark/internal/prometheustest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
@@ -30,8 +31,7 @@ type everything struct {
 
 func startUp(t *testing.T, data string, flags ...string) *everything {
 	t.Helper()
-	server, err := freeAddress("localhost:0")
-	require.NoError(t, err)
+	server := porttest.Reserve(t)
 	up := &everything{server: server}
 	up.process = exec.Command(os.Args[0], append([]string{"up", "--data", data, "--listen", server, "--http-listen=", "--clickhouse-listen=localhost:0"}, flags...)...)
 	up.process.Env = append(os.Environ(), "RUN_COMMAND=1", "XDG_CONFIG_HOME="+data)
@@ -87,8 +87,7 @@ func TestUp(t *testing.T) {
 
 	t.Log("Prometheus is ready after", time.Since(began))
 	data := t.TempDir()
-	web, err := freeAddress("localhost:0")
-	require.NoError(t, err)
+	web := porttest.Reserve(t)
 	flags := []string{"--prometheus-url", prometheus.URL.String(), "--http-listen", web, "--brake", "off"}
 	began = time.Now()
 	up := startUp(t, data, flags...)

@@ -23,6 +23,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/clickhousetest"
+	"github.com/tidemark-project/tidemark/internal/porttest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
@@ -116,12 +117,10 @@ func TestOnlyTransientErrorsAreOutages(t *testing.T) {
 func TestOutagesPass(t *testing.T) {
 	tables := newTables(t)
 	router := &router{to: tables.address.Addr}
-	router.start(t, "127.0.0.1:0")
-	nobody, err := net.Listen("tcp", "127.0.0.1:0")
-	require.NoError(t, err)
-	require.NoError(t, nobody.Close())
+	router.start(t, porttest.Reserve(t))
+	nobody := porttest.Reserve(t)
 	db, err := clickhouse.Open(clickhouse.Config{
-		Addr: []string{nobody.Addr().String(), router.listener.Addr().String()}, Database: tables.address.Database, User: "default",
+		Addr: []string{nobody, router.listener.Addr().String()}, Database: tables.address.Database, User: "default",
 	})
 	require.NoError(t, err)
 	defer db.Close()

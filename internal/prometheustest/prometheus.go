@@ -10,11 +10,12 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/tidemark-project/tidemark/internal/porttest"
 )
 
 const patience = 2 * time.Minute
@@ -70,7 +71,7 @@ func Start(tb testing.TB, cluster Exporter, config Config) *Server {
 			tb.Skip(err, "(apt-get install prometheus)")
 		}
 	}
-	s := &Server{tb: tb, directory: tb.TempDir(), flags: config.Flags, URL: &url.URL{Scheme: "http", Host: "127.0.0.1:0"}, scraped: make(chan struct{})}
+	s := &Server{tb: tb, directory: tb.TempDir(), flags: config.Flags, URL: &url.URL{Scheme: "http", Host: porttest.Reserve(tb)}, scraped: make(chan struct{})}
 	exporter := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		select {
 		case s.scraped <- struct{}{}:
@@ -149,12 +150,9 @@ func (s *Server) Run() {
 		s.process = nil
 		s.tb.Fatal(err)
 	}
-	// Prometheus chooses the port: one that is chosen for it may be taken by the time it listens.
-	listening := regexp.MustCompile(`msg="Listening on".* address=(\S+)\s`)
 	for deadline := time.Now().Add(patience); ; time.Sleep(50 * time.Millisecond) {
 		text, _ := os.ReadFile(log.Name())
-		if match := listening.FindSubmatch(text); match != nil && strings.Contains(string(text), "Server is ready") {
-			s.URL = &url.URL{Scheme: "http", Host: string(match[1])}
+		if strings.Contains(string(text), "Server is ready") {
 			return
 		}
 		if time.Now().After(deadline) {

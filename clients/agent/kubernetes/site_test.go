@@ -31,6 +31,7 @@ import (
 	"github.com/tidemark-project/tidemark/clients/monitor"
 	"github.com/tidemark-project/tidemark/clients/tidemark"
 	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/porttest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -98,7 +99,7 @@ func (s *site) reported() []*tidemarkv1.ReportScalingRequest {
 // withWebhook installs the example's webhook for the lab's namespace.
 func (s *site) withWebhook() *site {
 	var err error
-	s.options.Admission, err = net.Listen("tcp", "127.0.0.1:0")
+	s.options.Admission, err = net.Listen("tcp", porttest.Reserve(s.t))
 	require.NoError(s.t, err)
 	s.webhook, s.options.AdmissionConfig = s.options.Admission.Addr().String(), s.namespace
 	config := s.install(examples + "admission.yaml")

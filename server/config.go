@@ -29,6 +29,10 @@ type Config struct {
 	TLSClientCA string `type:"path" group:"Security" placeholder:"FILE" help:"Require client certificates signed by a CA in this file, reloaded when it changes."`
 	Insecure    bool   `group:"Security" help:"Allow everybody who can reach the port to call the server."`
 
+	CPUPrice    float64 `name:"cpu-price" group:"Prices" placeholder:"AMOUNT" help:"Price of one core for a month, to show costs and savings."`
+	MemoryPrice float64 `group:"Prices" placeholder:"AMOUNT" help:"Price of one GiB of memory for a month."`
+	Currency    string  `default:"USD" group:"Prices" placeholder:"CODE" help:"Currency of the prices."`
+
 	LeaderElect bool   `group:"Several servers" help:"Elect a leader with a Kubernetes Lease. The other servers forward calls to it."`
 	Lease       string `default:"tidemark/tidemark" group:"Several servers" placeholder:"NAMESPACE/NAME" help:"Namespace and name of the Lease."`
 	Advertise   string `group:"Several servers" placeholder:"HOST:PORT" help:"Address at which other servers reach this one, such as $(POD_IP):8433."`
@@ -73,6 +77,9 @@ func (s *Share) UnmarshalText(text []byte) error {
 
 // validate finds settings that contradict each other.
 func (c *Config) validate() error {
+	if err := c.validatePrices(); err != nil {
+		return err
+	}
 	host, _, err := net.SplitHostPort(c.Listen)
 	if err != nil {
 		return fmt.Errorf("--listen: %w", err)

@@ -1,0 +1,24 @@
+package server
+
+import (
+	"fmt"
+	"math"
+	"regexp"
+)
+
+// maxPrice keeps the cost of any fleet finite.
+const maxPrice = 1e9
+
+var currencyCode = regexp.MustCompile(`^[A-Za-z]{3}$`)
+
+func (c *Config) validatePrices() error {
+	for flag, price := range map[string]float64{"--cpu-price": c.CPUPrice, "--memory-price": c.MemoryPrice} {
+		if math.IsNaN(price) || price < 0 || price > maxPrice {
+			return fmt.Errorf("%s %v is out of range: write a monthly price from 0 to %.0f, such as 23.50", flag, price, maxPrice)
+		}
+	}
+	if c.Currency != "" && !currencyCode.MatchString(c.Currency) {
+		return fmt.Errorf("--currency %.20q is not a currency code: write three letters, such as USD or EUR", c.Currency)
+	}
+	return nil
+}

@@ -10,6 +10,7 @@ import (
 	_ "buf.build/gen/go/bufbuild/protovalidate/protocolbuffers/go/buf/validate"
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
+	durationpb "google.golang.org/protobuf/types/known/durationpb"
 	timestamppb "google.golang.org/protobuf/types/known/timestamppb"
 	reflect "reflect"
 	sync "sync"
@@ -234,14 +235,17 @@ type SearchServicesRequest struct {
 	Reason  string       `protobuf:"bytes,6,opt,name=reason,proto3" json:"reason,omitempty"`
 	Order   ServiceOrder `protobuf:"varint,7,opt,name=order,proto3,enum=tidemark.v1.ServiceOrder" json:"order,omitempty"`
 	Reverse bool         `protobuf:"varint,8,opt,name=reverse,proto3" json:"reverse,omitempty"`
-	// Return a sidecar in the `sidecars` of its workload's main container, if both match.
+	// Return a sidecar in the `sidecars` of its workload's main container, if both match. Beyond 15, sidecars are rows of
+	// their own. By attention and by change, a row is sorted as the first of its containers would be.
 	NestSidecars bool `protobuf:"varint,9,opt,name=nest_sidecars,json=nestSidecars,proto3" json:"nest_sidecars,omitempty"`
 	// Default: 50. Maximum: 1,000. A page also ends at 3 MiB.
 	PageSize int32 `protobuf:"varint,10,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
 	// The next_page_token of the page before; the conditions and the order must be the same.
 	PageToken string `protobuf:"bytes,11,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	// How many rows to leave out before the page.
-	Skip          int32 `protobuf:"varint,12,opt,name=skip,proto3" json:"skip,omitempty"`
+	Skip int32 `protobuf:"varint,12,opt,name=skip,proto3" json:"skip,omitempty"`
+	// Read `peak` and `past` of the page's rows from ClickHouse, for this period of 1 to 90 days. Not with `nest_sidecars`.
+	Period        *durationpb.Duration `protobuf:"bytes,13,opt,name=period,proto3" json:"period,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -360,6 +364,13 @@ func (x *SearchServicesRequest) GetSkip() int32 {
 	return 0
 }
 
+func (x *SearchServicesRequest) GetPeriod() *durationpb.Duration {
+	if x != nil {
+		return x.Period
+	}
+	return nil
+}
+
 // SearchServicesResponse is a page of services.
 type SearchServicesResponse struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
@@ -369,7 +380,9 @@ type SearchServicesResponse struct {
 	// The rows on all pages. Nested sidecars do not count.
 	Total int32 `protobuf:"varint,3,opt,name=total,proto3" json:"total,omitempty"`
 	// Of the savings, such as "USD". Empty if the server has no prices.
-	Currency      string `protobuf:"bytes,4,opt,name=currency,proto3" json:"currency,omitempty"`
+	Currency string `protobuf:"bytes,4,opt,name=currency,proto3" json:"currency,omitempty"`
+	// What `past` covers: `period`, or the time since the first recommendation on this page if that is shorter.
+	PastPeriod    *durationpb.Duration `protobuf:"bytes,5,opt,name=past_period,json=pastPeriod,proto3" json:"past_period,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -432,12 +445,19 @@ func (x *SearchServicesResponse) GetCurrency() string {
 	return ""
 }
 
+func (x *SearchServicesResponse) GetPastPeriod() *durationpb.Duration {
+	if x != nil {
+		return x.PastPeriod
+	}
+	return nil
+}
+
 // ServiceSummary is a recommendation, and what the latest evaluation saw. After a server has started, usage and OOM kills
 // are absent until it has evaluated the service.
 type ServiceSummary struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	Recommendation *Recommendation        `protobuf:"bytes,1,opt,name=recommendation,proto3" json:"recommendation,omitempty"`
-	// The most that a replica used in ten minutes of the last 8 days.
+	// The most that a replica used in ten minutes of the last 8 days, or of the request's `period`.
 	Peak      *Size     `protobuf:"bytes,2,opt,name=peak,proto3" json:"peak,omitempty"`
 	Attention Attention `protobuf:"varint,3,opt,name=attention,proto3,enum=tidemark.v1.Attention" json:"attention,omitempty"`
 	// When a replica last ran out of memory, if within 8 days.
@@ -445,8 +465,10 @@ type ServiceSummary struct {
 	// What the recommended size would save in a month, with all replicas. Negative if it costs more.
 	MonthlySavings float64           `protobuf:"fixed64,5,opt,name=monthly_savings,json=monthlySavings,proto3" json:"monthly_savings,omitempty"`
 	Sidecars       []*ServiceSummary `protobuf:"bytes,6,rep,name=sidecars,proto3" json:"sidecars,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Only if the request has a `period`.
+	Past          *PastSavings `protobuf:"bytes,7,opt,name=past,proto3" json:"past,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ServiceSummary) Reset() {
@@ -517,6 +539,13 @@ func (x *ServiceSummary) GetMonthlySavings() float64 {
 func (x *ServiceSummary) GetSidecars() []*ServiceSummary {
 	if x != nil {
 		return x.Sidecars
+	}
+	return nil
+}
+
+func (x *ServiceSummary) GetPast() *PastSavings {
+	if x != nil {
+		return x.Past
 	}
 	return nil
 }
@@ -654,7 +683,7 @@ type TenantSummary struct {
 	Tenant    string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	Services  int32                  `protobuf:"varint,2,opt,name=services,proto3" json:"services,omitempty"`
 	Requested *Resources             `protobuf:"bytes,3,opt,name=requested,proto3" json:"requested,omitempty"`
-	// The mean usage of the last 8 days.
+	// The mean usage of the last 8 days. For memory, each replica counts with the ten-minute peaks of the busiest one.
 	Used *Resources `protobuf:"bytes,4,opt,name=used,proto3" json:"used,omitempty"`
 	// A service without a recommendation counts with its requests.
 	Recommended *Resources `protobuf:"bytes,5,opt,name=recommended,proto3" json:"recommended,omitempty"`
@@ -835,7 +864,7 @@ var File_tidemark_v1_fleet_service_proto protoreflect.FileDescriptor
 
 const file_tidemark_v1_fleet_service_proto_rawDesc = "" +
 	"\n" +
-	"\x1ftidemark/v1/fleet_service.proto\x12\vtidemark.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a tidemark/v1/recommendation.proto\x1a(tidemark/v1/recommendation_service.proto\"\xa6\x04\n" +
+	"\x1ftidemark/v1/fleet_service.proto\x12\vtidemark.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a tidemark/v1/recommendation.proto\x1a(tidemark/v1/recommendation_service.proto\"\xee\x04\n" +
 	"\x15SearchServicesRequest\x12+\n" +
 	"\x06filter\x18\x01 \x01(\v2\x13.tidemark.v1.FilterR\x06filter\x12\x1e\n" +
 	"\x05query\x18\x02 \x01(\tB\b\xbaH\x05r\x03\x18\x80\x04R\x05query\x12%\n" +
@@ -849,21 +878,25 @@ const file_tidemark_v1_fleet_service_proto_rawDesc = "" +
 	"\tpage_size\x18\n" +
 	" \x01(\x05B\a\xbaH\x04\x1a\x02(\x00R\bpageSize\x12'\n" +
 	"\n" +
-	"page_token\x18\v \x01(\tB\b\xbaH\x05r\x03\x18\x80\bR\tpageToken\x12\x1b\n" +
-	"\x04skip\x18\f \x01(\x05B\a\xbaH\x04\x1a\x02(\x00R\x04skipB\t\n" +
-	"\a_tenant\"\xab\x01\n" +
+	"page_token\x18\v \x01(\tB\b\xbaH\x05r\x03\x18\x80\x10R\tpageToken\x12\x1b\n" +
+	"\x04skip\x18\f \x01(\x05B\a\xbaH\x04\x1a\x02(\x00R\x04skip\x12F\n" +
+	"\x06period\x18\r \x01(\v2\x19.google.protobuf.DurationB\x13\xbaH\x10\xaa\x01\r\"\x05\b\x80\xce\xda\x032\x04\b\x80\xa3\x05R\x06periodB\t\n" +
+	"\a_tenant\"\xe7\x01\n" +
 	"\x16SearchServicesResponse\x127\n" +
 	"\bservices\x18\x01 \x03(\v2\x1b.tidemark.v1.ServiceSummaryR\bservices\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x14\n" +
 	"\x05total\x18\x03 \x01(\x05R\x05total\x12\x1a\n" +
-	"\bcurrency\x18\x04 \x01(\tR\bcurrency\"\xdd\x02\n" +
+	"\bcurrency\x18\x04 \x01(\tR\bcurrency\x12:\n" +
+	"\vpast_period\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\n" +
+	"pastPeriod\"\x8b\x03\n" +
 	"\x0eServiceSummary\x12C\n" +
 	"\x0erecommendation\x18\x01 \x01(\v2\x1b.tidemark.v1.RecommendationR\x0erecommendation\x12%\n" +
 	"\x04peak\x18\x02 \x01(\v2\x11.tidemark.v1.SizeR\x04peak\x124\n" +
 	"\tattention\x18\x03 \x01(\x0e2\x16.tidemark.v1.AttentionR\tattention\x12G\n" +
 	"\x12out_of_memory_time\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\x0foutOfMemoryTime\x12'\n" +
 	"\x0fmonthly_savings\x18\x05 \x01(\x01R\x0emonthlySavings\x127\n" +
-	"\bsidecars\x18\x06 \x03(\v2\x1b.tidemark.v1.ServiceSummaryR\bsidecars\"W\n" +
+	"\bsidecars\x18\x06 \x03(\v2\x1b.tidemark.v1.ServiceSummaryR\bsidecars\x12,\n" +
+	"\x04past\x18\a \x01(\v2\x18.tidemark.v1.PastSavingsR\x04past\"W\n" +
 	"\x12ListTenantsRequest\x12$\n" +
 	"\tpage_size\x18\x01 \x01(\x05B\a\xbaH\x04\x1a\x02(\x00R\bpageSize\x12\x1b\n" +
 	"\x04skip\x18\x02 \x01(\x05B\a\xbaH\x04\x1a\x02(\x00R\x04skip\"\xaf\x01\n" +
@@ -942,38 +975,43 @@ var file_tidemark_v1_fleet_service_proto_goTypes = []any{
 	(*TenantSummary)(nil),          // 8: tidemark.v1.TenantSummary
 	(*AttentionCount)(nil),         // 9: tidemark.v1.AttentionCount
 	(*Filter)(nil),                 // 10: tidemark.v1.Filter
-	(*Recommendation)(nil),         // 11: tidemark.v1.Recommendation
-	(*Size)(nil),                   // 12: tidemark.v1.Size
-	(*timestamppb.Timestamp)(nil),  // 13: google.protobuf.Timestamp
-	(*Resources)(nil),              // 14: tidemark.v1.Resources
+	(*durationpb.Duration)(nil),    // 11: google.protobuf.Duration
+	(*Recommendation)(nil),         // 12: tidemark.v1.Recommendation
+	(*Size)(nil),                   // 13: tidemark.v1.Size
+	(*timestamppb.Timestamp)(nil),  // 14: google.protobuf.Timestamp
+	(*PastSavings)(nil),            // 15: tidemark.v1.PastSavings
+	(*Resources)(nil),              // 16: tidemark.v1.Resources
 }
 var file_tidemark_v1_fleet_service_proto_depIdxs = []int32{
 	10, // 0: tidemark.v1.SearchServicesRequest.filter:type_name -> tidemark.v1.Filter
 	0,  // 1: tidemark.v1.SearchServicesRequest.attention:type_name -> tidemark.v1.Attention
 	1,  // 2: tidemark.v1.SearchServicesRequest.direction:type_name -> tidemark.v1.Direction
 	2,  // 3: tidemark.v1.SearchServicesRequest.order:type_name -> tidemark.v1.ServiceOrder
-	5,  // 4: tidemark.v1.SearchServicesResponse.services:type_name -> tidemark.v1.ServiceSummary
-	11, // 5: tidemark.v1.ServiceSummary.recommendation:type_name -> tidemark.v1.Recommendation
-	12, // 6: tidemark.v1.ServiceSummary.peak:type_name -> tidemark.v1.Size
-	0,  // 7: tidemark.v1.ServiceSummary.attention:type_name -> tidemark.v1.Attention
-	13, // 8: tidemark.v1.ServiceSummary.out_of_memory_time:type_name -> google.protobuf.Timestamp
-	5,  // 9: tidemark.v1.ServiceSummary.sidecars:type_name -> tidemark.v1.ServiceSummary
-	8,  // 10: tidemark.v1.ListTenantsResponse.tenants:type_name -> tidemark.v1.TenantSummary
-	8,  // 11: tidemark.v1.ListTenantsResponse.fleet:type_name -> tidemark.v1.TenantSummary
-	14, // 12: tidemark.v1.TenantSummary.requested:type_name -> tidemark.v1.Resources
-	14, // 13: tidemark.v1.TenantSummary.used:type_name -> tidemark.v1.Resources
-	14, // 14: tidemark.v1.TenantSummary.recommended:type_name -> tidemark.v1.Resources
-	9,  // 15: tidemark.v1.TenantSummary.attention:type_name -> tidemark.v1.AttentionCount
-	0,  // 16: tidemark.v1.AttentionCount.attention:type_name -> tidemark.v1.Attention
-	3,  // 17: tidemark.v1.FleetService.SearchServices:input_type -> tidemark.v1.SearchServicesRequest
-	6,  // 18: tidemark.v1.FleetService.ListTenants:input_type -> tidemark.v1.ListTenantsRequest
-	4,  // 19: tidemark.v1.FleetService.SearchServices:output_type -> tidemark.v1.SearchServicesResponse
-	7,  // 20: tidemark.v1.FleetService.ListTenants:output_type -> tidemark.v1.ListTenantsResponse
-	19, // [19:21] is the sub-list for method output_type
-	17, // [17:19] is the sub-list for method input_type
-	17, // [17:17] is the sub-list for extension type_name
-	17, // [17:17] is the sub-list for extension extendee
-	0,  // [0:17] is the sub-list for field type_name
+	11, // 4: tidemark.v1.SearchServicesRequest.period:type_name -> google.protobuf.Duration
+	5,  // 5: tidemark.v1.SearchServicesResponse.services:type_name -> tidemark.v1.ServiceSummary
+	11, // 6: tidemark.v1.SearchServicesResponse.past_period:type_name -> google.protobuf.Duration
+	12, // 7: tidemark.v1.ServiceSummary.recommendation:type_name -> tidemark.v1.Recommendation
+	13, // 8: tidemark.v1.ServiceSummary.peak:type_name -> tidemark.v1.Size
+	0,  // 9: tidemark.v1.ServiceSummary.attention:type_name -> tidemark.v1.Attention
+	14, // 10: tidemark.v1.ServiceSummary.out_of_memory_time:type_name -> google.protobuf.Timestamp
+	5,  // 11: tidemark.v1.ServiceSummary.sidecars:type_name -> tidemark.v1.ServiceSummary
+	15, // 12: tidemark.v1.ServiceSummary.past:type_name -> tidemark.v1.PastSavings
+	8,  // 13: tidemark.v1.ListTenantsResponse.tenants:type_name -> tidemark.v1.TenantSummary
+	8,  // 14: tidemark.v1.ListTenantsResponse.fleet:type_name -> tidemark.v1.TenantSummary
+	16, // 15: tidemark.v1.TenantSummary.requested:type_name -> tidemark.v1.Resources
+	16, // 16: tidemark.v1.TenantSummary.used:type_name -> tidemark.v1.Resources
+	16, // 17: tidemark.v1.TenantSummary.recommended:type_name -> tidemark.v1.Resources
+	9,  // 18: tidemark.v1.TenantSummary.attention:type_name -> tidemark.v1.AttentionCount
+	0,  // 19: tidemark.v1.AttentionCount.attention:type_name -> tidemark.v1.Attention
+	3,  // 20: tidemark.v1.FleetService.SearchServices:input_type -> tidemark.v1.SearchServicesRequest
+	6,  // 21: tidemark.v1.FleetService.ListTenants:input_type -> tidemark.v1.ListTenantsRequest
+	4,  // 22: tidemark.v1.FleetService.SearchServices:output_type -> tidemark.v1.SearchServicesResponse
+	7,  // 23: tidemark.v1.FleetService.ListTenants:output_type -> tidemark.v1.ListTenantsResponse
+	22, // [22:24] is the sub-list for method output_type
+	20, // [20:22] is the sub-list for method input_type
+	20, // [20:20] is the sub-list for extension type_name
+	20, // [20:20] is the sub-list for extension extendee
+	0,  // [0:20] is the sub-list for field type_name
 }
 
 func init() { file_tidemark_v1_fleet_service_proto_init() }

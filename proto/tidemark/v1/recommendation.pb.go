@@ -505,9 +505,11 @@ type Recommendation struct {
 	TargetLimits *Limits `protobuf:"bytes,18,opt,name=target_limits,json=targetLimits,proto3" json:"target_limits,omitempty"`
 	// Until when an earlier scale-down of the service counts against the server's hourly budget (the brake). The service also
 	// counts while `target` is below `current`. Absent if it has never counted.
-	BrakeEndTime  *timestamppb.Timestamp `protobuf:"bytes,19,opt,name=brake_end_time,json=brakeEndTime,proto3" json:"brake_end_time,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	BrakeEndTime *timestamppb.Timestamp `protobuf:"bytes,19,opt,name=brake_end_time,json=brakeEndTime,proto3" json:"brake_end_time,omitempty"`
+	// The limits that go with `recommended`. Only in a preview, and absent if the current limits are unknown.
+	RecommendedLimits *Limits `protobuf:"bytes,20,opt,name=recommended_limits,json=recommendedLimits,proto3" json:"recommended_limits,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *Recommendation) Reset() {
@@ -669,6 +671,13 @@ func (x *Recommendation) GetTargetLimits() *Limits {
 func (x *Recommendation) GetBrakeEndTime() *timestamppb.Timestamp {
 	if x != nil {
 		return x.BrakeEndTime
+	}
+	return nil
+}
+
+func (x *Recommendation) GetRecommendedLimits() *Limits {
+	if x != nil {
+		return x.RecommendedLimits
 	}
 	return nil
 }
@@ -939,7 +948,7 @@ const file_tidemark_v1_recommendation_proto_rawDesc = "" +
 	"\x04kind\x18\x03 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04name\x18\x04 \x01(\tR\x04name\x12\x1c\n" +
 	"\tcontainer\x18\x05 \x01(\tR\tcontainer\x12\x10\n" +
-	"\x03uid\x18\x06 \x01(\tR\x03uid\"\x88\b\n" +
+	"\x03uid\x18\x06 \x01(\tR\x03uid\"\xcc\b\n" +
 	"\x0eRecommendation\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x03R\brevision\x12+\n" +
@@ -962,7 +971,8 @@ const file_tidemark_v1_recommendation_proto_rawDesc = "" +
 	"\bworkload\x18\x10 \x01(\v2\x15.tidemark.v1.WorkloadR\bworkload\x12:\n" +
 	"\x0ecurrent_limits\x18\x11 \x01(\v2\x13.tidemark.v1.LimitsR\rcurrentLimits\x128\n" +
 	"\rtarget_limits\x18\x12 \x01(\v2\x13.tidemark.v1.LimitsR\ftargetLimits\x12@\n" +
-	"\x0ebrake_end_time\x18\x13 \x01(\v2\x1a.google.protobuf.TimestampR\fbrakeEndTime\x1a9\n" +
+	"\x0ebrake_end_time\x18\x13 \x01(\v2\x1a.google.protobuf.TimestampR\fbrakeEndTime\x12B\n" +
+	"\x12recommended_limits\x18\x14 \x01(\v2\x13.tidemark.v1.LimitsR\x11recommendedLimits\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"6\n" +
@@ -1057,14 +1067,15 @@ var file_tidemark_v1_recommendation_proto_depIdxs = []int32{
 	5,  // 13: tidemark.v1.Recommendation.current_limits:type_name -> tidemark.v1.Limits
 	5,  // 14: tidemark.v1.Recommendation.target_limits:type_name -> tidemark.v1.Limits
 	13, // 15: tidemark.v1.Recommendation.brake_end_time:type_name -> google.protobuf.Timestamp
-	3,  // 16: tidemark.v1.ScalingReport.outcome:type_name -> tidemark.v1.ScalingOutcome
-	13, // 17: tidemark.v1.ScalingReport.report_time:type_name -> google.protobuf.Timestamp
-	11, // 18: tidemark.v1.Step.values:type_name -> tidemark.v1.Value
-	19, // [19:19] is the sub-list for method output_type
-	19, // [19:19] is the sub-list for method input_type
-	19, // [19:19] is the sub-list for extension type_name
-	19, // [19:19] is the sub-list for extension extendee
-	0,  // [0:19] is the sub-list for field type_name
+	5,  // 16: tidemark.v1.Recommendation.recommended_limits:type_name -> tidemark.v1.Limits
+	3,  // 17: tidemark.v1.ScalingReport.outcome:type_name -> tidemark.v1.ScalingOutcome
+	13, // 18: tidemark.v1.ScalingReport.report_time:type_name -> google.protobuf.Timestamp
+	11, // 19: tidemark.v1.Step.values:type_name -> tidemark.v1.Value
+	20, // [20:20] is the sub-list for method output_type
+	20, // [20:20] is the sub-list for method input_type
+	20, // [20:20] is the sub-list for extension type_name
+	20, // [20:20] is the sub-list for extension extendee
+	0,  // [0:20] is the sub-list for field type_name
 }
 
 func init() { file_tidemark_v1_recommendation_proto_init() }

@@ -1,0 +1,124 @@
+package savings
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+const maxNamed = 1000 // services that a query names; for more, it reads all rows
+
+// History is what ClickHouse knows of the past of services.
+type History interface {
+	Peaks(ctx context.Context, services []string, since time.Time) (map[string]size.Size, error)
+	PastRecommendations(ctx context.Context, services []string, since time.Time) (map[string][]clickhouse.Past, error)
+}
+
+// Read returns the peaks and past savings of one or more services, in their order. Past savings are averages over the time
+// covered: the period, or the time since the first recommendation if that is shorter.
+func Read(
+	ctx context.Context, history History, recommendations []*tidemarkv1.Recommendation, period time.Duration,
+) (services []*tidemarkv1.ServiceSavings, covered time.Duration, err error) {
+	now := time.Now()
+	since := now.Add(-period)
+	var names []string
+	if len(recommendations) <= maxNamed {
+		for _, recommendation := range recommendations {
+			names = append(names, recommendation.GetService())
+		}
+	}
+	peaks, err := history.Peaks(ctx, names, since)
+	if err != nil {
+		return nil, 0, err
+	}
+	past, err := history.PastRecommendations(ctx, names, since)
+	if err != nil {
+		return nil, 0, err
+	}
+	begin := now // there may have been no recommendations yet when the period began
+	for _, recommendation := range recommendations {
+		first := since
+		if earlier := past[recommendation.GetService()]; len(earlier) > 0 && earlier[0].Time.After(since) {
+			first = earlier[0].Time
+		}
+		if first.Before(begin) && recommendation.GetState() != tidemarkv1.RecommendationState_RECOMMENDATION_STATE_PENDING {
+			begin = first
+		}
+	}
+	for _, recommendation := range recommendations {
+		service := recommendation.GetService()
+		peak, earlier := peaks[service], past[service]
+		if len(earlier) == 0 { // it has been the same for longer than the history is kept
+			current, recommended := Sizes(recommendation)
+			earlier = []clickhouse.Past{{Time: begin, Current: current, Recommended: recommended}}
+		}
+		services = append(services, &tidemarkv1.ServiceSavings{
+			Service: service, Current: recommendation.GetCurrent(), Recommended: recommendation.GetRecommended(),
+			Peak: &tidemarkv1.Size{CpuMillis: int32(peak.CPUMillis), MemoryBytes: peak.MemoryBytes},
+			Past: compare(earlier, begin, now),
+		})
+	}
+	return services, now.Sub(begin), nil
+}
+
+// compare returns what would have been different if every recommendation of a service had been followed at once. Each held
+// until the next one.
+func compare(past []clickhouse.Past, since, now time.Time) *tidemarkv1.PastSavings {
+	var saved, added Amount
+	for i, recommendation := range past {
+		begin, end := recommendation.Time, now
+		if begin.Before(since) {
+			begin = since
+		}
+		if i+1 < len(past) {
+			end = past[i+1].Time
+		}
+		if !end.After(begin) || recommendation.Recommended.Replicas == 0 {
+			continue
+		}
+		share := float64(end.Sub(begin)) / float64(now.Sub(since))
+		difference := Saved(recommendation.Current, fill(recommendation.Recommended, recommendation.Current))
+		cpu, memory := share*difference.CPUMillis, share*difference.MemoryBytes
+		saved = saved.Plus(Amount{max(0, cpu), max(0, memory)})
+		added = added.Plus(Amount{max(0, -cpu), max(0, -memory)})
+	}
+	changes, delay := delays(past)
+	return &tidemarkv1.PastSavings{Saved: saved.ToAPI(), Added: added.ToAPI(), Changes: changes, Delay: durationpb.New(delay)}
+}
+
+// delays counts the changes that had been recommended when they were made, and adds up for how long.
+func delays(past []clickhouse.Past) (changes int32, total time.Duration) {
+	var asked [len(size.Resources)]time.Time // since when more of a resource is recommended, or less
+	for r := range asked {
+		asked[r] = past[0].Time
+	}
+	for i, after := range past[1:] {
+		before := past[i]
+		waited := time.Duration(0)
+		for r, resource := range size.Resources {
+			changed := cmp.Compare(after.Current.Get(resource), before.Current.Get(resource))
+			if changed != 0 && changed == direction(before, resource) {
+				waited = max(waited, after.Time.Sub(asked[r]))
+			}
+			if changed != 0 || direction(after, resource) != direction(before, resource) {
+				asked[r] = after.Time
+			}
+		}
+		if waited > 0 {
+			changes++
+			total += waited
+		}
+	}
+	return changes, total
+}
+
+// direction returns 1 if more of a resource is recommended than there is, -1 if less, and else 0.
+func direction(p clickhouse.Past, resource size.Resource) int {
+	return cmp.Compare(fill(p.Recommended, p.Current).Get(resource), p.Current.Get(resource))
+}

@@ -148,6 +148,7 @@ func (s *Server) register(servers ...*grpc.Server) {
 	for _, server := range servers {
 		tidemarkv1.RegisterRecommendationServiceServer(server, s.calls)
 		tidemarkv1.RegisterQueueServiceServer(server, &api.Queue{Queue: s.queue, State: s.state, Status: s.status, ScopedStatus: s.scopedStatus})
+		tidemarkv1.RegisterFleetServiceServer(server, s.fleetService())
 		tidemarkv1.RegisterRunServiceServer(server, runs)
 		tidemarkv1.RegisterPolicyServiceServer(server, &api.Policy{File: s.policyFile.Load})
 		tidemarkv1.RegisterIngestServiceServer(server, ingest)

@@ -89,7 +89,7 @@ func (s *Server) checkHealth(ctx context.Context) {
 // checkSources returns an error if nobody asks for regular evaluations any more, and no schedule is due later.
 func (s *Server) checkSources(ctx context.Context) error {
 	latest := time.Unix(s.calls.LastSweep.Load(), 0)
-	if time.Since(latest) < sweepWait || len(s.state.Names()) == 0 {
+	if time.Since(latest) < sweepWait || s.state.Len() == 0 {
 		return nil
 	}
 	runs, err := s.tables.Runs(ctx, nil, 1000)
@@ -113,7 +113,7 @@ func (s *Server) usageProblem(health clickhouse.Health) error {
 		return nil
 	case health.UsageTime.IsZero():
 		return errors.New("there is no usage yet: it comes from `tidemark source kubernetes`, `tidemark source prometheus`, or samples of your own")
-	case time.Since(health.UsageTime) > clickhouse.StaleAfter && len(s.state.Names()) > 0: // services come after their history
+	case time.Since(health.UsageTime) > clickhouse.StaleAfter && s.state.Len() > 0: // services come after their history
 		return fmt.Errorf("no usage has arrived since %s: `tidemark schema check` says why", health.UsageTime.UTC().Format("2 Jan 15:04 UTC"))
 	default:
 		return nil
@@ -154,7 +154,7 @@ func (s *Server) checkInput(ctx context.Context) {
 		}
 	}
 	for _, name := range s.policies.Load().LabelNames() {
-		if len(s.state.Names()) > 0 && !s.state.HasLabel(name) && !s.state.HasLabel(labelname.ViaPrometheus(name)) {
+		if s.state.Len() > 0 && !s.state.HasLabel(name) && !s.state.HasLabel(labelname.ViaPrometheus(name)) {
 			warnings = append(warnings, fmt.Sprintf(
 				"a policy selects by the label %q, which no service has: check its spelling, and kube-state-metrics' --metric-labels-allowlist", name))
 		}

@@ -2,7 +2,6 @@ package state
 
 import (
 	"fmt"
-	"math"
 	"slices"
 	"strings"
 
@@ -12,6 +11,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/nameglob"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/server/internal/summary"
 )
 
 // FilterError says which field of a filter is wrong, and how.
@@ -93,26 +93,44 @@ func (f *Filter) hasName(service string) bool {
 	return f.names[service] || f.names[name] && !strings.Contains(name, "/")
 }
 
-func (f *Filter) matches(r *tidemarkv1.Recommendation) bool {
-	main, _ := apiconv.MainService(r.GetService(), r.GetWorkload())
-	return (f.selects(r.GetService()) || f.allContainers && f.selects(main)) &&
-		f.matchesLabels(r.GetLabels()) &&
-		(len(f.states) == 0 || slices.Contains(f.states, r.GetState())) &&
-		(f.minChange == 0 || largestChange(r.GetCurrent(), r.GetTarget()) >= f.minChange)
+// Matches reports whether the filter selects a service.
+func (f *Filter) Matches(s *summary.Summary) bool {
+	main, _ := s.Main()
+	return (f.allowed == nil || f.allowed(s.Service)) && f.matchesValues(s.Service, main, s.State, s.Change) && f.matchesLabels(s.Label)
 }
 
-func (f *Filter) matchesLabels(all labels.Set) bool {
+func (f *Filter) matches(r *tidemarkv1.Recommendation) bool {
+	main, _ := apiconv.MainService(r.GetService(), r.GetWorkload())
+	return f.matchesValues(r.GetService(), main, r.GetState(), summary.LargestChange(r)) && f.matchesLabels(labels.Set(r.GetLabels()).Lookup)
+}
+
+func (f *Filter) matchesValues(service, main string, state tidemarkv1.RecommendationState, change float64) bool {
+	return (f.selects(service) || f.allContainers && f.selects(main)) &&
+		(len(f.states) == 0 || slices.Contains(f.states, state)) && change >= f.minChange
+}
+
+func (f *Filter) matchesLabels(lookup func(name string) (string, bool)) bool {
 	for _, r := range f.selector {
-		set := all
-		if !all.Has(r.Key()) && all.Has(r.alias) {
-			set = labels.Set{r.Key(): all[r.alias]}
+		value, ok := lookup(r.Key())
+		if !ok && r.alias != r.Key() {
+			value, ok = lookup(r.alias)
 		}
-		if !r.Matches(set) {
+		if !r.Matches(label{value, ok}) {
 			return false
 		}
 	}
 	return true
 }
+
+// label implements labels.Labels for a requirement, which asks for one name only.
+type label struct {
+	value  string
+	exists bool
+}
+
+func (l label) Has(string) bool              { return l.exists }
+func (l label) Get(string) string            { return l.value }
+func (l label) Lookup(string) (string, bool) { return l.value, l.exists }
 
 // hidesFromWatch reports whether a service is a sidecar that the watcher has not asked for. An agent that knows nothing of
 // sidecars might give its size to the main container.
@@ -125,18 +143,3 @@ func (f *Filter) hidesFromWatch(r *tidemarkv1.Recommendation) bool {
 
 // byValue reports whether the filter looks at recommendations, and not only at names and labels.
 func (f *Filter) byValue() bool { return len(f.states) > 0 || f.minChange > 0 }
-
-// largestChange returns by how much the resource changes that changes most, as a share of what there is.
-func largestChange(from, to *tidemarkv1.Size) float64 {
-	change := func(from, to int64) float64 {
-		if to == 0 || from == to {
-			return 0
-		}
-		return math.Abs(float64(to-from)) / float64(max(from, 1))
-	}
-	return max(
-		change(int64(from.GetCpuMillis()), int64(to.GetCpuMillis())),
-		change(from.GetMemoryBytes(), to.GetMemoryBytes()),
-		change(int64(from.GetReplicas()), int64(to.GetReplicas())),
-	)
-}

@@ -14,11 +14,11 @@ import (
 	"time"
 
 	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidemark-project/tidemark/internal/apiconv"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/server/internal/summary"
 )
 
 // deletionMemory is how long a deletion is remembered. A resume token is good until a later deletion is forgotten.
@@ -36,11 +36,12 @@ type State struct {
 
 	mu        sync.Mutex // guards all below
 	records   map[string]*record
-	names     []string // of the records, sorted; nil when they have changed
-	log       []change // by revision; only the newest change of a service counts
-	revision  int64    // of the newest change
-	began     int64    // the newest revision when the server began; tells servers apart in resume tokens
-	forgotten int64    // revision of the newest deletion that is no longer remembered
+	summaries []*summary.Summary // of the records that are not deleted
+	names     []string           // of the records, sorted; nil when they have changed
+	log       []change           // by revision; only the newest change of a service counts
+	revision  int64              // of the newest change
+	began     int64              // the newest revision when the server began; tells servers apart in resume tokens
+	forgotten int64              // revision of the newest deletion that is no longer remembered
 	changed   chan struct{}
 	watchers  int
 	evaluated int             // records that are neither pending nor deleted
@@ -59,13 +60,9 @@ type record struct {
 	changing   bool       // the target is not the current size
 	deleted    bool
 	pending    bool      // known, and not evaluated yet: watchers are not told
-	held       string    // the first reason why the service does not change, if something holds it
-	failure    string    // why an agent could not apply the latest answer; empty if it could, or has not tried
-	alert      *Alert    // nil if it needs nobody
 	signal     time.Time // arrival of the newest signal that the latest evaluation has seen
-
-	// Those of the latest evaluation, if there was one since the start. It may have confirmed an older answer.
-	evaluated, dataTime *timestamppb.Timestamp
+	summary    *summary.Summary
+	index      int // in State.summaries, unless it is deleted
 }
 
 type change struct {
@@ -77,7 +74,8 @@ type change struct {
 type Answer struct {
 	*tidemarkv1.Recommendation
 	Signal time.Time
-	Epoch  int64 // from State.Epoch
+	Epoch  int64          // from State.Epoch
+	Usage  *summary.Usage // nil keeps that of the evaluation before
 }
 
 // New returns an empty state that saves changes with save.
@@ -117,20 +115,21 @@ func (s *State) Add(services []clickhouse.Service) {
 			continue
 		}
 		size, limits := apiconv.SizeToAPI(service.Size), apiconv.LimitsToAPI(service.Limits)
-		encoded, err := proto.Marshal(&tidemarkv1.Recommendation{
+		pending := &tidemarkv1.Recommendation{
 			Service: service.Name, Labels: service.Labels, Current: size, Target: size,
 			Workload: service.Workload, CurrentLimits: limits, TargetLimits: limits,
 			State: tidemarkv1.RecommendationState_RECOMMENDATION_STATE_PENDING,
-		})
+		}
+		encoded, err := proto.Marshal(pending)
 		if err != nil { // a name that is no text, which ClickHouse is asked to replace
 			continue
 		}
-		added := &record{encoded: encoded, pending: true, amended: s.epoch}
+		added := &record{encoded: encoded, pending: true, amended: s.epoch, summary: summary.New(pending, encoded, summary.Evaluation{})}
 		if old != nil { // some watchers may not have heard of its deletion yet
 			added.revision, added.relabelled, added.scaleDown = old.revision, old.relabelled, old.scaleDown
 		}
 		s.records[service.Name] = added
-		s.names = nil
+		s.addSummary(added)
 	}
 }
 
@@ -159,8 +158,9 @@ func (s *State) Put(ctx context.Context, answers []Answer) error {
 		return changes, nil
 	}, func() {
 		for _, answer := range answers {
-			if r := s.records[answer.GetService()]; r != nil {
-				r.evaluated, r.dataTime, r.signal = answer.GetEvaluateTime(), answer.GetDataTime(), answer.Signal
+			if r := s.records[answer.GetService()]; r != nil && !r.deleted {
+				r.summary, r.signal = r.summary.Evaluated(answer.Recommendation, answer.Usage), answer.Signal
+				s.summaries[r.index] = r.summary
 			}
 		}
 	})
@@ -305,10 +305,7 @@ func (s *State) replace(c clickhouse.Change) *record {
 	service, revision := c.Recommendation.GetService(), c.Recommendation.GetRevision()
 	old := s.records[service]
 	if old == nil {
-		old = &record{deleted: true}
-	}
-	if old.deleted != c.Deleted {
-		s.names = nil
+		old = &record{deleted: true, summary: &summary.Summary{}}
 	}
 	if !old.deleted && !old.pending {
 		s.evaluated--
@@ -318,11 +315,19 @@ func (s *State) replace(c clickhouse.Change) *record {
 	}
 	r := &record{
 		encoded: c.Encoded, revision: revision, relabelled: revision, deleted: c.Deleted,
-		held: heldBy(c.Recommendation), failure: failureOf(c.Recommendation), alert: alertOf(c.Recommendation),
+		summary: summary.New(c.Recommendation, c.Encoded, old.summary.Evaluation), index: old.index,
 		changing: isChanging(c.Recommendation), scaleDown: old.scaleDown.next(c.Recommendation, c.Deleted),
-		evaluated: old.evaluated, dataTime: old.dataTime, signal: old.signal, amended: old.amended,
+		signal: old.signal, amended: old.amended,
 	}
 	s.records[service] = r
+	switch {
+	case old.deleted && !r.deleted:
+		s.addSummary(r)
+	case !old.deleted && r.deleted:
+		s.removeSummary(r)
+	case !r.deleted:
+		s.summaries[r.index] = r.summary
+	}
 	if revision > s.revision {
 		s.log = append(s.log, change{revision, service})
 		s.revision = revision
@@ -340,9 +345,10 @@ func (s *State) isUnsaved(service string) bool {
 func (s *State) drop(service string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.names = nil
+	r := s.records[service]
+	s.removeSummary(r)
 	delete(s.unsaved, service)
-	if r := s.records[service]; r.revision > 0 {
+	if r.revision > 0 {
 		r.deleted, r.pending = true, false
 	} else {
 		delete(s.records, service)
@@ -373,7 +379,7 @@ func (s *State) find(service string) (record, *tidemarkv1.Recommendation, error)
 	}
 	found := *r
 	s.mu.Unlock()
-	recommendation, err := found.recommendation()
+	recommendation, err := found.summary.Recommendation()
 	return found, recommendation, err
 }
 
@@ -389,8 +395,8 @@ func (s *State) List(filter *Filter, after string, limit int) (page []*tidemarkv
 		if !filter.MatchesName(name) {
 			continue
 		}
-		_, r, err := s.find(name)
-		if err != nil || !filter.matches(r) { // an error says that it was deleted just now
+		found, r, err := s.find(name)
+		if err != nil || !filter.Matches(found.summary) { // an error says that it was deleted just now
 			continue
 		}
 		if len(page) == limit {
@@ -410,11 +416,9 @@ func (s *State) namesAfter(after string) []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.names == nil {
-		s.names = make([]string, 0, len(s.records))
-		for name, r := range s.records {
-			if !r.deleted {
-				s.names = append(s.names, name)
-			}
+		s.names = make([]string, len(s.summaries))
+		for i, one := range s.summaries {
+			s.names[i] = one.Service
 		}
 		slices.Sort(s.names)
 	}
@@ -439,15 +443,6 @@ func (s *State) HasSeen(service string, arrival time.Time) bool {
 	defer s.mu.Unlock()
 	r := s.records[service]
 	return r != nil && !r.signal.Before(arrival)
-}
-
-// recommendation returns what the record holds, with the times of the latest evaluation.
-func (r *record) recommendation() (*tidemarkv1.Recommendation, error) {
-	recommendation, err := decode(r.encoded)
-	if r.evaluated != nil {
-		recommendation.EvaluateTime, recommendation.DataTime = r.evaluated, r.dataTime
-	}
-	return recommendation, err
 }
 
 func decode(encoded []byte) (*tidemarkv1.Recommendation, error) {

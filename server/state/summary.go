@@ -1,11 +1,54 @@
 package state
 
 import (
-	"bytes"
 	"cmp"
+	"slices"
 
-	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/internal/reason"
+	"github.com/tidemark-project/tidemark/server/internal/summary"
 )
+
+// ReasonNameCollision is the code of the reason that holds a service to which several workloads map.
+const ReasonNameCollision = reason.NameCollision
+
+// Summaries returns a snapshot of all known services, in no order. It holds the lock only to copy a pointer for each, so
+// whatever looks at the whole fleet begins here and delays no evaluation.
+func (s *State) Summaries() []*summary.Summary {
+	snapshot := make([]*summary.Summary, 0, s.Len()) // outside the lock, as it may have to help the garbage collector
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return append(snapshot, s.summaries...)
+}
+
+// addSummary gives a record that was unknown or deleted a place in s.summaries. s.mu must be held.
+func (s *State) addSummary(r *record) {
+	r.index = len(s.summaries)
+	s.summaries = append(s.summaries, r.summary)
+	s.names = nil
+}
+
+// removeSummary gives the place of a record to the last one. s.mu must be held.
+func (s *State) removeSummary(r *record) {
+	last := len(s.summaries) - 1
+	s.summaries[r.index] = s.summaries[last]
+	s.records[s.summaries[last].Service].index = r.index
+	s.summaries = slices.Delete(s.summaries, last, last+1)
+	s.names = nil
+}
+
+// Subset returns a read-only snapshot of some services, for counts and alerts.
+func (s *State) Subset(contains func(service string) bool) *State {
+	subset := New(nil)
+	subset.summaries = slices.DeleteFunc(s.Summaries(), func(one *summary.Summary) bool { return !contains(one.Service) })
+	return subset
+}
+
+// Len counts the known services.
+func (s *State) Len() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return len(s.summaries)
+}
 
 // Evaluated counts the services that have a recommendation. Unlike Names, it leaves out those that may turn out to be long gone.
 func (s *State) Evaluated() int {
@@ -16,12 +59,10 @@ func (s *State) Evaluated() int {
 
 // Held counts services by what holds them back.
 func (s *State) Held() map[string]int32 {
-	s.mu.Lock()
-	defer s.mu.Unlock()
 	held := map[string]int32{}
-	for _, r := range s.records {
-		if r.held != "" && !r.deleted {
-			held[r.held]++
+	for _, one := range s.Summaries() {
+		if code := one.HeldBy(); code != "" {
+			held[code]++
 		}
 	}
 	return held
@@ -29,14 +70,13 @@ func (s *State) Held() map[string]int32 {
 
 // FailedChanges counts the services that agents could not change, and returns the first of them and why.
 func (s *State) FailedChanges() (count int, service, failure string) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for name, r := range s.records {
-		if r.failure == "" || r.deleted {
+	for _, one := range s.Summaries() {
+		if one.Failure == "" {
 			continue
 		}
-		if count++; count == 1 || name < service {
-			service, failure = name, r.failure
+		count++
+		if count == 1 || one.Service < service {
+			service, failure = one.Service, one.Failure
 		}
 	}
 	return count, service, failure
@@ -44,44 +84,35 @@ func (s *State) FailedChanges() (count int, service, failure string) {
 
 // HeldBy returns the services that a reason holds back, the one with the oldest recommendation first.
 func (s *State) HeldBy(code string) (services []string) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, c := range s.log {
-		if r := s.records[c.service]; r != nil && r.revision == c.revision && r.held == code && !r.deleted {
-			services = append(services, c.service)
-		}
+	held := slices.DeleteFunc(s.Summaries(), func(one *summary.Summary) bool { return one.HeldBy() != code })
+	slices.SortFunc(held, func(a, b *summary.Summary) int { return cmp.Compare(a.Revision, b.Revision) })
+	for _, one := range held {
+		services = append(services, one.Service)
 	}
 	return services
 }
 
 // HasLabel reports whether any service has a label with the name.
 func (s *State) HasLabel(name string) bool {
-	for _, service := range s.Names() {
-		s.mu.Lock()
-		r := s.records[service]
-		s.mu.Unlock()
-		if r == nil || !bytes.Contains(r.encoded, []byte(name)) { // much cheaper than decoding
-			continue
-		}
-		recommendation, _ := decode(r.encoded)
-		if _, ok := recommendation.GetLabels()[name]; ok {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(s.Summaries(), func(one *summary.Summary) bool {
+		_, ok := one.Label(name)
+		return ok
+	})
 }
 
-func heldBy(r *tidemarkv1.Recommendation) string {
-	if r.GetState() != tidemarkv1.RecommendationState_RECOMMENDATION_STATE_HELD || len(r.GetReasons()) == 0 {
-		return ""
-	}
-	return r.GetReasons()[0].GetCode()
+// Alert is a reason of a service's latest recommendation that needs a person.
+type Alert struct {
+	Service, Code, Message string
 }
 
-func failureOf(r *tidemarkv1.Recommendation) string {
-	report := r.GetScalingReport()
-	if report.GetOutcome() != tidemarkv1.ScalingOutcome_SCALING_OUTCOME_FAILED || report.GetRevision() != r.GetRevision() {
-		return ""
+// Alerts returns at most one alert for each service, ordered by service.
+func (s *State) Alerts() []Alert {
+	var alerts []Alert
+	for _, one := range s.Summaries() {
+		if one.Alert != nil {
+			alerts = append(alerts, Alert{one.Service, one.Alert.GetCode(), one.Alert.GetMessage()})
+		}
 	}
-	return cmp.Or(report.GetMessage(), "no reason was given")
+	slices.SortFunc(alerts, func(a, b Alert) int { return cmp.Compare(a.Service, b.Service) })
+	return alerts
 }

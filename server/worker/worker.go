@@ -24,6 +24,7 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/policy"
+	"github.com/tidemark-project/tidemark/server/internal/summary"
 	"github.com/tidemark-project/tidemark/server/queue"
 	"github.com/tidemark-project/tidemark/server/state"
 )
@@ -115,7 +116,9 @@ func (w *Worker) tryBatch(ctx context.Context, batch map[string]*queue.Evaluatio
 		w.brake(service, policy, &decision)
 		recommendation := toAPI(service, history, policy, &decision)
 		recommendation.Triggers = TriggersToAPI(evaluation.Triggers)
-		answers[service] = state.Answer{Recommendation: recommendation, Signal: history.SignalArrival, Epoch: epoch}
+		answers[service] = state.Answer{
+			Recommendation: recommendation, Signal: history.SignalArrival, Epoch: epoch, Usage: summary.UsageOf(&history.History),
+		}
 	}
 	err = isolate(ctx, slices.Collect(maps.Keys(answers)), failures, func(services []string) error {
 		part := make([]state.Answer, 0, len(services))

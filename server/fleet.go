@@ -1,9 +1,14 @@
 package server
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"regexp"
+	"strings"
+
+	"github.com/tidemark-project/tidemark/internal/savings"
+	"github.com/tidemark-project/tidemark/server/internal/search"
 )
 
 // maxPrice keeps the cost of any fleet finite.
@@ -21,4 +26,12 @@ func (c *Config) validatePrices() error {
 		return fmt.Errorf("--currency %.20q is not a currency code: write three letters, such as USD or EUR", c.Currency)
 	}
 	return nil
+}
+
+func (s *Server) fleetService() *search.Service {
+	service := &search.Service{State: s.state, History: s.tables, Prices: savings.Prices{Core: s.config.CPUPrice, GiB: s.config.MemoryPrice}}
+	if service.Prices != (savings.Prices{}) {
+		service.Currency = strings.ToUpper(cmp.Or(s.config.Currency, "USD"))
+	}
+	return service
 }

@@ -1,0 +1,103 @@
+package search
+
+import (
+	"cmp"
+	"encoding/base64"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/tidemark-project/tidemark/internal/savings"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/server/api"
+	"github.com/tidemark-project/tidemark/server/internal/summary"
+)
+
+const (
+	byName      = tidemarkv1.ServiceOrder_SERVICE_ORDER_NAME
+	byAttention = tidemarkv1.ServiceOrder_SERVICE_ORDER_ATTENTION
+	byChange    = tidemarkv1.ServiceOrder_SERVICE_ORDER_CHANGED
+
+	lastAttention = tidemarkv1.Attention_ATTENTION_MISCONFIGURED
+)
+
+// order sorts rows by a key, the largest first, and then by name. A page token holds both of the last row, so it stays valid when
+// that row or others come and go, and on another server.
+type order struct {
+	by      tidemarkv1.ServiceOrder
+	reverse bool
+	prices  savings.Prices
+	now     time.Time
+}
+
+type row struct {
+	*summary.Summary
+	key float64
+}
+
+func (o *order) key(s *summary.Summary) float64 {
+	switch o.by {
+	case byAttention:
+		const step = 1 << 44 // above any Unix time in milliseconds
+		return float64(s.OutOfMemory - step*int64(cmp.Or(s.Attention(o.now), lastAttention+1)))
+	case tidemarkv1.ServiceOrder_SERVICE_ORDER_CPU:
+		return float64(s.Current.CPUMillis)
+	case tidemarkv1.ServiceOrder_SERVICE_ORDER_MEMORY:
+		return float64(s.Current.MemoryBytes)
+	case tidemarkv1.ServiceOrder_SERVICE_ORDER_REPLICAS:
+		return float64(s.Current.Replicas)
+	case tidemarkv1.ServiceOrder_SERVICE_ORDER_SAVINGS:
+		return o.prices.Weight(savings.Saved(s.Current, s.Recommended))
+	case byChange:
+		return float64(s.Revision)
+	default:
+		return 0
+	}
+}
+
+func (o *order) compare(a, b row) int {
+	if o.reverse {
+		a, b = b, a
+	}
+	if a.key != b.key {
+		return cmp.Compare(b.key, a.key)
+	}
+	return strings.Compare(a.Service, b.Service)
+}
+
+// rowsAfter returns the rows that follow a page token, unsorted.
+func (o *order) rowsAfter(token string, services []*summary.Summary, sidecars map[string][]*summary.Summary) ([]row, error) {
+	last, ok := o.parseToken(token)
+	if token != "" && !ok {
+		return nil, api.FieldError("page_token", "is not the next_page_token of a search in this order: leave it out to get the first page")
+	}
+	rows := make([]row, 0, len(services))
+	for _, service := range services {
+		r := row{service, o.key(service)}
+		if o.by == byAttention || o.by == byChange { // or a healthy main container would hide a sidecar's crash loop
+			for _, sidecar := range sidecars[service.Service] {
+				r.key = max(r.key, o.key(sidecar))
+			}
+		}
+		if token == "" || o.compare(r, last) > 0 {
+			rows = append(rows, r)
+		}
+	}
+	return rows, nil
+}
+
+func (o *order) token(last row) string {
+	return base64.RawURLEncoding.EncodeToString(fmt.Appendf(nil, "%d %t %g %s", o.by, o.reverse, last.key, last.Service))
+}
+
+func (o *order) parseToken(token string) (last row, ok bool) {
+	text, err := base64.RawURLEncoding.DecodeString(token)
+	fields := strings.SplitN(string(text), " ", 4)
+	if err != nil || len(fields) < 4 {
+		return row{}, false
+	}
+	key, err := strconv.ParseFloat(fields[2], 64)
+	last = row{&summary.Summary{Service: fields[3]}, key}
+	return last, err == nil && o.token(last) == token
+}

@@ -1,0 +1,177 @@
+// Package search implements FleetService on snapshots of the state.
+package search
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/tidemark-project/tidemark/internal/savings"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/server/api"
+	"github.com/tidemark-project/tidemark/server/internal/page"
+	"github.com/tidemark-project/tidemark/server/internal/scope"
+	"github.com/tidemark-project/tidemark/server/internal/summary"
+	"github.com/tidemark-project/tidemark/server/state"
+)
+
+const (
+	defaultPageSize = 50
+	maxPageSize     = 1000
+	// maxNested keeps a row within 4 MiB, even if each of its containers has all the labels it may have.
+	maxNested = 15
+	// timeout ends a search with thousands of patterns, or with a period that ClickHouse is slow to read.
+	timeout = 30 * time.Second
+)
+
+// Service implements FleetService.
+type Service struct {
+	tidemarkv1.UnsafeFleetServiceServer
+
+	State    *state.State
+	History  savings.History
+	Prices   savings.Prices
+	Currency string // empty without prices
+}
+
+// SearchServices returns a sorted page of the services that meet all conditions.
+func (s *Service) SearchServices(ctx context.Context, request *tidemarkv1.SearchServicesRequest) (*tidemarkv1.SearchServicesResponse, error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	if request.GetPeriod() != nil && request.GetNestSidecars() {
+		return nil, api.FieldError("period", "cannot be combined with nest_sidecars")
+	}
+	now := time.Now()
+	found, err := s.find(ctx, request, now)
+	if err != nil {
+		return nil, err
+	}
+	var sidecars map[string][]*summary.Summary
+	if request.GetNestSidecars() {
+		found, sidecars = nest(found)
+	}
+	order := order{by: cmp.Or(request.GetOrder(), byName), reverse: request.GetReverse(), prices: s.Prices, now: now}
+	rows, err := order.rowsAfter(request.GetPageToken(), found, sidecars)
+	if err != nil {
+		return nil, err
+	}
+	places, room := pageSize(request.GetPageSize()), page.MaxBytes
+	rows = page.Sorted(rows, int(request.GetSkip()), places+1, order.compare)
+
+	response := &tidemarkv1.SearchServicesResponse{Total: int32(len(found)), Currency: s.Currency}
+	for i, row := range rows {
+		service, err := s.toAPI(row.Summary, sidecars[row.Service], now)
+		if err != nil {
+			return nil, err
+		}
+		room -= proto.Size(service)
+		if i == places || i > 0 && room < 0 {
+			response.NextPageToken = order.token(rows[i-1])
+			break
+		}
+		response.Services = append(response.Services, service)
+	}
+	if request.GetPeriod() != nil && len(rows) > 0 {
+		err = s.addPast(ctx, response, request.GetPeriod().AsDuration())
+	}
+	return response, err
+}
+
+func pageSize(asked int32) int { return int(min(cmp.Or(asked, defaultPageSize), maxPageSize)) }
+
+// find returns the services in the caller's scope that meet all conditions.
+func (s *Service) find(ctx context.Context, request *tidemarkv1.SearchServicesRequest, now time.Time) ([]*summary.Summary, error) {
+	filter, err := state.NewFilter(request.GetFilter())
+	if err != nil {
+		return nil, err
+	}
+	filter.Restrict(scope.FromContext(ctx).Contains)
+	words := strings.Fields(strings.ToLower(request.GetQuery()))
+	matches := func(one *summary.Summary) bool {
+		return (request.Tenant == nil || savings.Tenant(one.Service) == request.GetTenant()) &&
+			(len(request.GetAttention()) == 0 || slices.Contains(request.GetAttention(), one.Attention(now))) &&
+			(request.GetDirection() == tidemarkv1.Direction_DIRECTION_UNSPECIFIED || one.Direction() == request.GetDirection()) &&
+			(request.GetReason() == "" || one.HasReason(request.GetReason())) &&
+			(len(words) == 0 || containsAll(strings.ToLower(one.Service), words)) &&
+			filter.Matches(one)
+	}
+	found := slices.DeleteFunc(s.State.Summaries(), func(one *summary.Summary) bool { return ctx.Err() != nil || !matches(one) })
+	return found, ctx.Err()
+}
+
+func containsAll(name string, words []string) bool {
+	return !slices.ContainsFunc(words, func(word string) bool { return !strings.Contains(name, word) })
+}
+
+// nest splits services into rows and, by the name of their row, nested sidecars. It overwrites its argument.
+func nest(services []*summary.Summary) (rows []*summary.Summary, nested map[string][]*summary.Summary) {
+	rows = services[:0]
+	sidecars := map[string][]*summary.Summary{}
+	for _, one := range services {
+		if main, isSidecar := one.Main(); isSidecar {
+			sidecars[main] = append(sidecars[main], one)
+		} else {
+			rows = append(rows, one)
+		}
+	}
+	nested = make(map[string][]*summary.Summary, len(sidecars))
+	for _, main := range rows {
+		if own := sidecars[main.Service]; own != nil {
+			slices.SortFunc(own, func(a, b *summary.Summary) int { return strings.Compare(a.Service, b.Service) })
+			count := min(len(own), maxNested)
+			nested[main.Service], sidecars[main.Service] = own[:count], own[count:]
+		}
+	}
+	for _, rest := range sidecars {
+		rows = append(rows, rest...)
+	}
+	return rows, nested
+}
+
+func (s *Service) toAPI(one *summary.Summary, sidecars []*summary.Summary, now time.Time) (*tidemarkv1.ServiceSummary, error) {
+	recommendation, err := one.Recommendation()
+	if err != nil {
+		return nil, err
+	}
+	service := &tidemarkv1.ServiceSummary{
+		Recommendation: recommendation, Attention: one.Attention(now), MonthlySavings: s.Prices.Cost(savings.Saved(one.Current, one.Recommended)),
+	}
+	if one.HasUsage {
+		service.Peak = &tidemarkv1.Size{CpuMillis: one.PeakCPUMillis, MemoryBytes: one.PeakMemoryBytes}
+	}
+	if at := time.UnixMilli(one.OutOfMemory); now.Sub(at) < recommender.Window {
+		service.OutOfMemoryTime = timestamppb.New(at)
+	}
+	for _, sidecar := range sidecars {
+		nested, err := s.toAPI(sidecar, nil, now)
+		if err != nil {
+			return nil, err
+		}
+		service.Sidecars = append(service.Sidecars, nested)
+	}
+	return service, nil
+}
+
+// addPast adds to a page what GetSavings says of its services.
+func (s *Service) addPast(ctx context.Context, response *tidemarkv1.SearchServicesResponse, period time.Duration) error {
+	var recommendations []*tidemarkv1.Recommendation
+	for _, service := range response.GetServices() {
+		recommendations = append(recommendations, service.GetRecommendation())
+	}
+	read, covered, err := savings.Read(ctx, s.History, recommendations, period)
+	if err != nil {
+		return err
+	}
+	for i, service := range response.GetServices() {
+		service.Peak, service.Past = read[i].GetPeak(), read[i].GetPast()
+	}
+	response.PastPeriod = durationpb.New(covered)
+	return nil
+}

@@ -1,0 +1,80 @@
+package search
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tidemark-project/tidemark/internal/savings"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/server/internal/page"
+	"github.com/tidemark-project/tidemark/server/internal/scope"
+	"github.com/tidemark-project/tidemark/server/internal/summary"
+)
+
+// ListTenants sums the services in the caller's scope by tenant.
+func (s *Service) ListTenants(ctx context.Context, request *tidemarkv1.ListTenantsRequest) (*tidemarkv1.ListTenantsResponse, error) {
+	allowed, now := scope.FromContext(ctx), time.Now()
+	var fleet sums
+	tenants := map[string]*sums{}
+	for _, one := range s.State.Summaries() {
+		if !allowed.Contains(one.Service) {
+			continue
+		}
+		name := savings.Tenant(one.Service)
+		tenant := tenants[name]
+		if tenant == nil {
+			tenant = &sums{tenant: name}
+			tenants[name] = tenant
+		}
+		tenant.add(one, now)
+		fleet.add(one, now)
+	}
+	largestFirst := func(a, b *sums) int {
+		return cmp.Or(cmp.Compare(s.Prices.Weight(b.requested), s.Prices.Weight(a.requested)), strings.Compare(a.tenant, b.tenant))
+	}
+	response := &tidemarkv1.ListTenantsResponse{Total: int32(len(tenants)), Fleet: fleet.toAPI(s.Prices), Currency: s.Currency}
+	for _, tenant := range page.Sorted(slices.Collect(maps.Values(tenants)), int(request.GetSkip()), pageSize(request.GetPageSize()), largestFirst) {
+		response.Tenants = append(response.Tenants, tenant.toAPI(s.Prices))
+	}
+	return response, nil
+}
+
+// sums is a TenantSummary in one allocation, as there may be a tenant for each service.
+type sums struct {
+	tenant                       string
+	services, usageUnknown       int32
+	requested, used, recommended savings.Amount
+	directions                   [tidemarkv1.Direction_DIRECTION_UNCHANGED + 1]int32
+	attention                    [lastAttention + 1]int32
+}
+
+func (s *sums) add(one *summary.Summary, now time.Time) {
+	s.services++
+	s.requested = s.requested.Plus(savings.Total(one.Current))
+	s.recommended = s.recommended.Plus(savings.Total(one.Recommended))
+	s.used = s.used.Plus(one.Mean)
+	if !one.HasUsage {
+		s.usageUnknown++
+	}
+	s.directions[one.Direction()]++
+	s.attention[one.Attention(now)]++
+}
+
+func (s *sums) toAPI(prices savings.Prices) *tidemarkv1.TenantSummary {
+	tenant := &tidemarkv1.TenantSummary{
+		Tenant: s.tenant, Services: s.services, UsageUnknown: s.usageUnknown,
+		Requested: s.requested.ToAPI(), Used: s.used.ToAPI(), Recommended: s.recommended.ToAPI(),
+		RequestedMonthlyCost: prices.Cost(s.requested), RecommendedMonthlyCost: prices.Cost(s.recommended),
+		ScaleUps: s.directions[tidemarkv1.Direction_DIRECTION_UP], ScaleDowns: s.directions[tidemarkv1.Direction_DIRECTION_DOWN],
+	}
+	for attention, count := range s.attention {
+		if attention > 0 && count > 0 {
+			tenant.Attention = append(tenant.Attention, &tidemarkv1.AttentionCount{Attention: tidemarkv1.Attention(attention), Services: count})
+		}
+	}
+	return tenant
+}

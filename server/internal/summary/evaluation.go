@@ -1,0 +1,61 @@
+package summary
+
+import (
+	"github.com/tidemark-project/tidemark/internal/savings"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+// Evaluation is what the latest evaluation saw, which may have confirmed an older recommendation. It is not stored, so it is zero
+// until this server has evaluated the service.
+type Evaluation struct {
+	evaluateTime, dataTime int64 // Unix time in nanoseconds
+	Usage
+}
+
+// Usage summarizes the history of a service.
+type Usage struct {
+	HasUsage        bool // there is usage of CPU or memory
+	PeakCPUMillis   int32
+	PeakMemoryBytes int64
+	Mean            savings.Amount // of all replicas together
+	OutOfMemory     int64          // Unix time in milliseconds of the latest OOM kill or rejection; 0 without any
+}
+
+// Evaluated returns a copy of the summary after an evaluation. One that has failed has no usage, and keeps the earlier one.
+func (s *Summary) Evaluated(r *tidemarkv1.Recommendation, usage *Usage) *Summary {
+	next := *s
+	next.evaluateTime, next.dataTime = r.GetEvaluateTime().AsTime().UnixNano(), r.GetDataTime().AsTime().UnixNano()
+	if usage != nil {
+		next.Usage = *usage
+	}
+	return &next
+}
+
+// UsageOf summarizes a history. It skips impossible values, which would spoil the sums of the whole fleet.
+func UsageOf(h *recommender.History) *Usage {
+	var sum savings.Amount
+	var cpuSlots, memorySlots, peakCPU, peakMemory int64
+	for i := range h.Usage {
+		slot := &h.Usage[i]
+		if total := max(slot.CPUTotalMillis, slot.CPUMillis); slot.CPUReplicas > 0 && total <= size.MaxCPUMillis {
+			cpuSlots++
+			sum.CPUMillis += float64(total)
+			peakCPU = max(peakCPU, slot.CPUMillis)
+		}
+		if slot.MemoryReplicas > 0 && slot.MemoryBytes >= 0 && slot.MemoryBytes <= size.MaxMemoryBytes {
+			memorySlots++
+			sum.MemoryBytes += float64(slot.MemoryBytes) * float64(slot.MemoryReplicas)
+			peakMemory = max(peakMemory, slot.MemoryBytes)
+		}
+	}
+	usage := &Usage{
+		HasUsage: cpuSlots+memorySlots > 0, PeakCPUMillis: int32(peakCPU), PeakMemoryBytes: peakMemory,
+		Mean: savings.Amount{CPUMillis: sum.CPUMillis / float64(max(cpuSlots, 1)), MemoryBytes: sum.MemoryBytes / float64(max(memorySlots, 1))},
+	}
+	if len(h.Signals) > 0 {
+		usage.OutOfMemory = h.Signals[len(h.Signals)-1].Time.UnixMilli()
+	}
+	return usage
+}

@@ -1,0 +1,41 @@
+package summary
+
+import "google.golang.org/protobuf/encoding/protowire"
+
+// The field numbers of Recommendation.labels, and of the entries of any map.
+const (
+	labelsField = 11
+	keyField    = 1
+	valueField  = 2
+)
+
+// Label returns the value of a label. It reads the encoded recommendation in place: decoding 100,000 takes about a second, and
+// a second copy of their labels would take more memory than the summaries.
+func (s *Summary) Label(name string) (value string, ok bool) {
+	for rest := s.encoded; len(rest) > 0; {
+		var entry []byte
+		entry, rest = nextField(rest, labelsField)
+		if key, _ := nextField(entry, keyField); entry != nil && string(key) == name {
+			value, _ := nextField(entry, valueField)
+			return string(value), true
+		}
+	}
+	return "", false
+}
+
+// nextField returns the first length-delimited field of a message that has the number, and what follows it.
+func nextField(message []byte, wanted protowire.Number) (value, rest []byte) {
+	for len(message) > 0 {
+		number, kind, length := protowire.ConsumeField(message)
+		if length < 0 {
+			break
+		}
+		if number == wanted && kind == protowire.BytesType {
+			_, _, tagLength := protowire.ConsumeTag(message)
+			value, _ = protowire.ConsumeBytes(message[tagLength:])
+			return value, message[length:]
+		}
+		message = message[length:]
+	}
+	return nil, nil
+}

@@ -1,0 +1,162 @@
+// Package summary holds what searches, sums and the status need to know of a service, so that they decode no recommendations.
+package summary
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"time"
+	"unique"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/tidemark-project/tidemark/internal/apiconv"
+	"github.com/tidemark-project/tidemark/internal/reason"
+	"github.com/tidemark-project/tidemark/internal/savings"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+// outOfMemoryAttention is how long a service needs attention after it has run out of memory.
+const outOfMemoryAttention = 24 * time.Hour
+
+// alertCodes are the reasons that need a person. Of several, the first one is the cause of the others.
+var alertCodes = []string{
+	reason.NameCollision, reason.OOMCap, reason.ChangeNotApplied, reason.CrashLoop,
+	reason.HoldInvalid, reason.PolicyUncertain, reason.LabelsDropped,
+}
+
+// Summary describes one service. Once shared it never changes, so readers need no lock.
+type Summary struct {
+	Service              string
+	State                tidemarkv1.RecommendationState
+	attention            tidemarkv1.Attention  // apart from OUT_OF_MEMORY, which depends on the time
+	codes                unique.Handle[string] // of the reasons, separated by spaces
+	Alert                *tidemarkv1.Reason    // the reason that needs a person, if any
+	Failure              string                // why an agent could not apply this revision, if it has tried
+	mainLength           int                   // of the main container's name, which begins that of a sidecar
+	Revision             int64
+	Current, Recommended size.Size // as from savings.Sizes
+	Change               float64   // see LargestChange
+	encoded              []byte
+	Evaluation
+}
+
+// New summarizes a recommendation. It keeps the encoded form, and not the message.
+func New(r *tidemarkv1.Recommendation, encoded []byte, latest Evaluation) *Summary {
+	codes := make([]string, len(r.GetReasons()))
+	for i, why := range r.GetReasons() {
+		codes[i] = why.GetCode()
+	}
+	main, _ := apiconv.MainService(r.GetService(), r.GetWorkload())
+	s := &Summary{
+		Service: r.GetService(), Revision: r.GetRevision(), State: r.GetState(), Change: LargestChange(r), Evaluation: latest,
+		encoded: encoded, mainLength: len(main), codes: unique.Make(strings.Join(codes, " ")), attention: attentionOf(r, codes),
+	}
+	s.Current, s.Recommended = savings.Sizes(r)
+	for _, code := range alertCodes {
+		if i := slices.Index(codes, code); i >= 0 {
+			s.Alert = proto.CloneOf(r.GetReasons()[i])
+			break
+		}
+	}
+	if outcomeOf(r) == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_FAILED {
+		s.Failure = cmp.Or(r.GetScalingReport().GetMessage(), "no reason was given")
+	}
+	return s
+}
+
+// outcomeOf returns what an agent did with this revision.
+func outcomeOf(r *tidemarkv1.Recommendation) tidemarkv1.ScalingOutcome {
+	if r.GetScalingReport().GetRevision() != r.GetRevision() {
+		return tidemarkv1.ScalingOutcome_SCALING_OUTCOME_UNSPECIFIED
+	}
+	return r.GetScalingReport().GetOutcome()
+}
+
+func attentionOf(r *tidemarkv1.Recommendation, codes []string) tidemarkv1.Attention {
+	has := func(code string) bool { return slices.Contains(codes, code) }
+	switch {
+	case has(reason.CrashLoop), has(reason.OOMCap):
+		return tidemarkv1.Attention_ATTENTION_CRASH_LOOP
+	case r.GetState() == tidemarkv1.RecommendationState_RECOMMENDATION_STATE_FAILED:
+		return tidemarkv1.Attention_ATTENTION_FAILED
+	case apiconv.IsRejection(outcomeOf(r)), has(reason.ChangeNotApplied):
+		return tidemarkv1.Attention_ATTENTION_NOT_APPLIED
+	case r.GetState() == tidemarkv1.RecommendationState_RECOMMENDATION_STATE_LIMITED:
+		return tidemarkv1.Attention_ATTENTION_LIMITED
+	case has(reason.NameCollision), has(reason.HoldInvalid), has(reason.PolicyUncertain), has(reason.LabelsDropped):
+		return tidemarkv1.Attention_ATTENTION_MISCONFIGURED
+	default:
+		return tidemarkv1.Attention_ATTENTION_UNSPECIFIED
+	}
+}
+
+// LargestChange returns by how much the target changes the resource that it changes most, as a share of the current amount.
+func LargestChange(r *tidemarkv1.Recommendation) (largest float64) {
+	current, target := apiconv.SizeFromAPI(r.GetCurrent()), apiconv.SizeFromAPI(r.GetTarget())
+	for _, resource := range size.Resources {
+		if from, to := current.Get(resource), target.Get(resource); to != 0 {
+			largest = max(largest, float64(max(to-from, from-to))/float64(max(from, 1)))
+		}
+	}
+	return largest
+}
+
+// Attention returns why somebody should look at the service.
+func (s *Summary) Attention(now time.Time) tidemarkv1.Attention {
+	if s.attention != tidemarkv1.Attention_ATTENTION_CRASH_LOOP && now.UnixMilli()-s.OutOfMemory < outOfMemoryAttention.Milliseconds() {
+		return tidemarkv1.Attention_ATTENTION_OUT_OF_MEMORY
+	}
+	return s.attention
+}
+
+// Direction compares the recommended size with the current one.
+func (s *Summary) Direction() tidemarkv1.Direction {
+	switch {
+	case s.Recommended == s.Current:
+		return tidemarkv1.Direction_DIRECTION_UNCHANGED
+	case s.Recommended.Exceeds(s.Current):
+		return tidemarkv1.Direction_DIRECTION_UP
+	default:
+		return tidemarkv1.Direction_DIRECTION_DOWN
+	}
+}
+
+// Main returns the service of the workload's main container, and whether this one is a sidecar.
+func (s *Summary) Main() (main string, isSidecar bool) {
+	return s.Service[:s.mainLength], s.mainLength < len(s.Service)
+}
+
+// HasReason reports whether one of the reasons has the code.
+func (s *Summary) HasReason(code string) bool {
+	for own := range strings.SplitSeq(s.codes.Value(), " ") {
+		if own == code {
+			return true
+		}
+	}
+	return false
+}
+
+// HeldBy returns the code of the first reason if the service is held, and else "".
+func (s *Summary) HeldBy() string {
+	if s.State != tidemarkv1.RecommendationState_RECOMMENDATION_STATE_HELD {
+		return ""
+	}
+	first, _, _ := strings.Cut(s.codes.Value(), " ")
+	return first
+}
+
+// Recommendation decodes the recommendation, with the times of the latest evaluation.
+func (s *Summary) Recommendation() (*tidemarkv1.Recommendation, error) {
+	r := new(tidemarkv1.Recommendation)
+	err := proto.Unmarshal(s.encoded, r)
+	if s.evaluateTime != 0 {
+		r.EvaluateTime, r.DataTime = timestamppb.New(time.Unix(0, s.evaluateTime)), nil
+		if s.dataTime != 0 {
+			r.DataTime = timestamppb.New(time.Unix(0, s.dataTime))
+		}
+	}
+	return r, err
+}

@@ -43,6 +43,11 @@ func TestEveryCallStaysWithinItsTenants(t *testing.T) {
 		{"RecommendationService/WatchRecommendations", `{"filter": {"services": ["db", "*/*"]}}`, "shop/db", ""},
 		{"RecommendationService/GetSavings", `{}`, `"total":{"services":1,"current":{"cpuCores":0.5`, ""},
 		{"RecommendationService/ReportScaling", `{"service": "NAME", "revision": 1, "outcome": 2}`, "{}", denied},
+		{"FleetService/SearchServices", `{}`, `"total":1}`, ""},
+		{"FleetService/SearchServices", `{"query": "db", "period": "86400s"}`, `"total":1,`, ""},
+		{"FleetService/SearchServices", `{"filter": {"services": ["NAME"]}, "nest_sidecars": true}`, "shop/db", "{}"},
+		{"FleetService/SearchServices", `{"tenant": "shopping"}`, "{}<nil>", ""},
+		{"FleetService/ListTenants", `{"skip": 1}`, `{"total":1,"fleet":{"services":1,"requested":{"cpuCores":0.5`, ""},
 		{"QueueService/GetStatus", `{}`, `"services":1,`, ""},
 		{"QueueService/GetStatus", `{}`, `"components":[{"name":"sourcecron","problems":["ours"]`, ""},
 		{"QueueService/ListQueueItems", `{}`, "{", ""}, // with items: TestOutageIsReportedAtOnceAndWithinTenants

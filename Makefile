@@ -7,6 +7,7 @@ SHELL := bash
 GOLANGCI_LINT_VERSION      := v2.15.0
 PROTOC_GEN_GO_VERSION      := v1.36.12
 PROTOC_GEN_GO_GRPC_VERSION := v1.6.2
+GRPC_GATEWAY_VERSION       := v2.29.0
 APIDIFF_VERSION            := v0.0.0-20260820142414-ca536658362e
 BUF_VERSION                := 1.75.0
 CHDB_VERSION               := 26.5.3
@@ -25,6 +26,7 @@ TOOLS          := $(CURDIR)/.tools
 GOLANGCI_LINT  := $(TOOLS)/golangci-lint/$(GOLANGCI_LINT_VERSION)/golangci-lint
 APIDIFF        := $(TOOLS)/apidiff/$(APIDIFF_VERSION)/apidiff
 PLUGINS        := $(TOOLS)/protoc-gen/$(PROTOC_GEN_GO_VERSION)-$(PROTOC_GEN_GO_GRPC_VERSION)
+HTTP_PLUGINS   := $(TOOLS)/grpc-gateway/$(GRPC_GATEWAY_VERSION)
 BUF            := $(TOOLS)/buf/$(BUF_VERSION)/node_modules/.bin/buf
 CHDB           := $(TOOLS)/chdb/$(CHDB_VERSION)/node_modules/@chdb/lib-linux-x64-gnu/libchdb.so
 KUBE_APISERVER := $(TOOLS)/kube-apiserver/$(KUBERNETES_VERSION)/kubedev
@@ -133,13 +135,15 @@ lint: $(GOLANGCI_LINT) $(BUF) ## Check the code and the API for style and common
 	@$(BUF) format --diff --exit-code proto
 
 .PHONY: generate
-generate: $(BUF) $(PLUGINS) ## Generate the Go code of the API.
-	@PATH="$(PLUGINS):$$PATH" $(BUF) generate
+generate: $(BUF) $(PLUGINS) $(HTTP_PLUGINS) ## Generate the Go code and the OpenAPI description of the API.
+	@PATH="$(PLUGINS):$(HTTP_PLUGINS):$$PATH" $(BUF) generate
+
+GENERATED := proto server/internal/gateway/generated
 
 .PHONY: check-generate
 check-generate: generate ## Fail when the committed generated code is not what generate makes.
-	@test -z "$$(git status --porcelain -- proto)" || \
-	  { git status --short -- proto; git diff -- proto; echo "generated code differs: run make generate and commit"; exit 1; }
+	@test -z "$$(git status --porcelain -- $(GENERATED))" || \
+	  { git status --short -- $(GENERATED); git diff -- $(GENERATED); echo "generated code differs: run make generate and commit"; exit 1; }
 
 .PHONY: console
 console: console-deps ## Build the console into server/internal/console/dist, which is committed.
@@ -221,6 +225,9 @@ $(APIDIFF):
 $(GOLANGCI_LINT):
 	@echo "building golangci-lint (once, a few minutes)" >&2
 	@GOBIN=$(@D) go install github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$(GOLANGCI_LINT_VERSION)
+
+$(HTTP_PLUGINS):
+	@GOBIN=$@ go install github.com/grpc-ecosystem/grpc-gateway/v2/protoc-gen-{grpc-gateway,openapiv2}@$(GRPC_GATEWAY_VERSION)
 
 $(PLUGINS):
 	@GOBIN=$@ go install google.golang.org/grpc/cmd/protoc-gen-go-grpc@$(PROTOC_GEN_GO_GRPC_VERSION)

@@ -24,7 +24,8 @@ var errNotReady = api.Error(codes.Unavailable, tidemarkv1.ErrorReason_ERROR_REAS
 
 // checkReady refuses calls that need the state before it is loaded. An empty one would look like "no services".
 func (s *Server) checkReady(method string) error {
-	if s.ready.Load() || !strings.HasPrefix(method, "/tidemark.") || method == tidemarkv1.QueueService_GetStatus_FullMethodName {
+	if s.ready.Load() || !strings.HasPrefix(method, "/tidemark.") ||
+		method == tidemarkv1.QueueService_GetStatus_FullMethodName || method == tidemarkv1.CallerService_GetCaller_FullMethodName {
 		return nil
 	}
 	return errNotReady

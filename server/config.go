@@ -18,16 +18,18 @@ import (
 
 // Config says how a server runs. Its fields are flags of the command line.
 type Config struct {
-	Listen     string `default:"localhost:8433" placeholder:"HOST:PORT" help:"Address to listen on for gRPC."`
-	HTTPListen string `name:"http-listen" default:"localhost:8434" placeholder:"HOST:PORT" help:"Address to listen on for /metrics, /healthz and /readyz. Empty to disable."`
-	Policy     string `type:"path" placeholder:"FILE" help:"Policy file, reloaded when it changes."`
-	Brake      Share  `default:"5%" help:"Maximum share of services that may scale down within an hour, or off. At least 10 services always may."`
+	Listen      string `default:"localhost:8433" placeholder:"HOST:PORT" help:"Address to listen on for gRPC."`
+	HTTPListen  string `name:"http-listen" default:"localhost:8434" placeholder:"HOST:PORT" help:"Address to listen on for the console, the HTTP API, /metrics, /healthz and /readyz. Empty to disable."`
+	ExternalURL string `name:"external-url" placeholder:"URL" help:"URL of the console behind a reverse proxy, such as https://ops.example.com/tidemark. Its path becomes the path prefix."`
+	Policy      string `type:"path" placeholder:"FILE" help:"Policy file, reloaded when it changes."`
+	Brake       Share  `default:"5%" help:"Maximum share of services that may scale down within an hour, or off. At least 10 services always may."`
 
-	Tokens      string `type:"path" group:"Security" placeholder:"FILE" help:"File with a line from tidemark token for each caller, reloaded when it changes."`
-	TLSCert     string `type:"path" group:"Security" placeholder:"FILE" help:"Server certificate, reloaded when it changes."`
-	TLSKey      string `type:"path" group:"Security" placeholder:"FILE" help:"Private key of the server certificate."`
-	TLSClientCA string `type:"path" group:"Security" placeholder:"FILE" help:"Require client certificates signed by a CA in this file, reloaded when it changes."`
-	Insecure    bool   `group:"Security" help:"Allow everybody who can reach the port to call the server."`
+	Tokens       string `type:"path" group:"Security" placeholder:"FILE" help:"File with a line from tidemark token for each caller, reloaded when it changes."`
+	TLSCert      string `type:"path" group:"Security" placeholder:"FILE" help:"Server certificate, reloaded when it changes."`
+	TLSKey       string `type:"path" group:"Security" placeholder:"FILE" help:"Private key of the server certificate."`
+	TLSClientCA  string `type:"path" group:"Security" placeholder:"FILE" help:"Require client certificates signed by a CA in this file, reloaded when it changes."`
+	Insecure     bool   `group:"Security" help:"Allow everybody who can reach the gRPC port to call the server."`
+	HTTPInsecure bool   `name:"http-insecure" group:"Security" help:"Serve the console and the HTTP API beyond loopback without --tokens."`
 
 	CPUPrice    float64 `name:"cpu-price" group:"Prices" placeholder:"AMOUNT" help:"Price of one core for a month, to show costs and savings."`
 	MemoryPrice float64 `group:"Prices" placeholder:"AMOUNT" help:"Price of one GiB of memory for a month."`
@@ -38,9 +40,10 @@ type Config struct {
 	Advertise   string `group:"Several servers" placeholder:"HOST:PORT" help:"Address at which other servers reach this one, such as $(POD_IP):8433."`
 	Kubeconfig  string `type:"path" group:"Several servers" placeholder:"FILE" help:"Kubeconfig file. By default the pod's service account."`
 
-	Listener net.Listener        `kong:"-"` // in place of Listen, for tests
-	Version  string              `kong:"-"`
-	Metrics  prometheus.Gatherer `kong:"-"` // served beside the server's own; optional
+	Listener     net.Listener        `kong:"-"` // in place of Listen, for tests
+	HTTPListener net.Listener        `kong:"-"` // in place of HTTPListen, for tests
+	Version      string              `kong:"-"`
+	Metrics      prometheus.Gatherer `kong:"-"` // served beside the server's own; optional
 }
 
 // Tables is what the server reads and writes. *clickhouse.DB implements it.

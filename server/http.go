@@ -1,73 +1,94 @@
 package server
 
 import (
+	"cmp"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
 	"net/http"
-	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
+	"google.golang.org/grpc"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/test/bufconn"
 
-	"github.com/tidemark-project/tidemark/server/queue"
+	"github.com/tidemark-project/tidemark/internal/secretfile"
+	"github.com/tidemark-project/tidemark/server/internal/gateway"
 )
 
-// registerMetrics registers the gauges whose values are read at each scrape.
-func (s *Server) registerMetrics() {
-	gauge := func(name, help string, labels prometheus.Labels, value func() float64) {
-		s.registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help, ConstLabels: labels}, value))
-	}
-	for lane, pick := range map[string]func(queue.Stats) queue.Lane{
-		"urgent":  func(stats queue.Stats) queue.Lane { return stats.Urgent },
-		"routine": func(stats queue.Stats) queue.Lane { return stats.Routine },
-	} {
-		labels := prometheus.Labels{"lane": lane}
-		gauge("tidemark_queue_waiting", "Services that wait for an evaluation.", labels, func() float64 {
-			return float64(pick(s.queue.Stats()).Waiting)
-		})
-		gauge("tidemark_queue_oldest_seconds", "How long the oldest of them has waited.", labels, func() float64 {
-			return secondsSince(pick(s.queue.Stats()).Oldest)
-		})
-	}
-	gauge("tidemark_queue_failed", "Services that were given up until the next trigger.", nil, func() float64 {
-		return float64(s.queue.Stats().Failed)
-	})
-	gauge("tidemark_problems", "Problems that the status names.", nil, func() float64 { return float64(len(s.status().Problems)) })
-	gauge("tidemark_services", "Known services.", nil, func() float64 { return float64(len(s.state.Names())) })
-	gauge("tidemark_watchers", "Open watch streams.", nil, func() float64 { return float64(s.state.Watchers()) })
-	gauge("tidemark_leader", "1 if this server evaluates.", nil, func() float64 { return oneIf(s.ready.Load()) })
-	gauge("tidemark_clickhouse_up", "1 if ClickHouse can be read and written.", nil, func() float64 {
-		return oneIf(s.worker.Outage() == nil)
-	})
-	gauge("tidemark_usage_age_seconds", "Age of the newest row of usage.", nil, func() float64 {
-		s.problems.mu.Lock()
-		defer s.problems.mu.Unlock()
-		return secondsSince(s.problems.usage)
-	})
+var errExposed = errors.New("the console and the HTTP API are off, because --http-listen is open to other machines and the " +
+	"server has no tokens: start it with --tokens, or with --http-insecure if everybody who can reach this port may read and change everything")
+
+// ConsoleURL returns the address of the console. It is empty before Run listens, and if the console is not served.
+func (s *Server) ConsoleURL() string {
+	address, _ := s.consoleURL.Load().(string)
+	return address
 }
 
-func secondsSince(t time.Time) float64 {
-	if t.IsZero() {
-		return 0
+// listenHTTP opens the HTTP port and logs the console's address. It returns nil if the port is disabled.
+func (s *Server) listenHTTP() (listener net.Listener, err error) {
+	listener = s.config.HTTPListener
+	if listener == nil {
+		if s.config.HTTPListen == "" {
+			return nil, nil
+		}
+		if listener, err = net.Listen("tcp", s.config.HTTPListen); err != nil {
+			return nil, fmt.Errorf("--http-listen: %w", err)
+		}
 	}
-	return time.Since(t).Seconds()
+	if err := s.config.checkExposure(listener.Addr()); err != nil {
+		s.log.Warn("serving only metrics and probes over HTTP", "reason", err)
+		return listener, nil
+	}
+	host, _, _ := net.SplitHostPort(cmp.Or(s.config.HTTPListen, listener.Addr().String()))
+	_, port, _ := net.SplitHostPort(listener.Addr().String())
+	address := secretfile.ClientAddress(net.JoinHostPort(host, port), s.config.TLSCert, s.config.TLSKey)
+	switch {
+	case s.externalURL != nil:
+		s.consoleURL.Store(s.externalURL.String() + "/")
+	case s.config.TLSCert != "":
+		s.consoleURL.Store("https://" + address + "/")
+	default:
+		s.consoleURL.Store("http://" + address + "/")
+	}
+	s.log.Info("serving the console", "url", s.ConsoleURL(), "port", port)
+	return listener, nil
 }
 
-func oneIf(is bool) float64 {
-	if is {
-		return 1
-	}
-	return 0
-}
-
-// serveHTTP serves metrics and health checks until the context ends.
-func (s *Server) serveHTTP(ctx context.Context) error {
-	if s.config.HTTPListen == "" {
+// checkExposure returns an error if the HTTP API would be open to other machines without authentication. The listener's address
+// decides and not the peer's, because a sidecar proxy makes every peer look local. --insecure does not count: a network policy
+// may protect the gRPC port and leave this one open for metrics.
+func (c *Config) checkExposure(address net.Addr) error {
+	tcp, ok := address.(*net.TCPAddr)
+	if ok && tcp.IP.IsLoopback() || c.Tokens != "" || c.TLSClientCA != "" || c.HTTPInsecure {
 		return nil
 	}
+	return errExposed
+}
+
+// serveHTTP serves the HTTP port until the context ends. Its API calls go to the backend over an in-memory connection.
+func (s *Server) serveHTTP(ctx context.Context, listener net.Listener, serving *tls.Config, backend *grpc.Server) error {
+	defer listener.Close()
+	pipe := bufconn.Listen(1 << 20)
+	go func() { _ = backend.Serve(pipe) }() // only Stop ends it
+	defer backend.Stop()
+	conn, err := dialInMemory(pipe)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	host, _, _ := net.SplitHostPort(s.config.HTTPListen)
+	return gateway.Serve(ctx, listener, gateway.Config{
+		Backend: conn, Probes: s.probes(), Disabled: s.config.checkExposure(listener.Addr()), HasTokens: s.callers != nil,
+		TLS: serving, ListenHost: host, ExternalURL: s.externalURL, Version: s.config.Version, StopGrace: stopGrace, Log: s.log,
+	})
+}
+
+// probes serves metrics and health checks.
+func (s *Server) probes() http.Handler {
 	metrics := prometheus.Gatherers{s.registry}
 	if s.config.Metrics != nil {
 		metrics = append(metrics, s.config.Metrics)
@@ -81,14 +102,5 @@ func (s *Server) serveHTTP(ctx context.Context) error {
 			http.Error(w, "not ready: see tidemark status", http.StatusServiceUnavailable)
 		}
 	})
-	listener, err := net.Listen("tcp", s.config.HTTPListen)
-	if err != nil {
-		return fmt.Errorf("--http-listen: %w", err)
-	}
-	server := &http.Server{Handler: mux, ReadHeaderTimeout: 10 * time.Second}
-	context.AfterFunc(ctx, func() { _ = server.Close() })
-	if err := server.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
-		return fmt.Errorf("HTTP port: %w", err)
-	}
-	return nil
+	return mux
 }

@@ -6,11 +6,14 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/test/bufconn"
 )
 
 // DialLocal returns an in-process connection with the role source, which needs neither a token nor TLS. Its calls wait until
 // Run has started. The caller closes it.
-func (s *Server) DialLocal() (*grpc.ClientConn, error) {
+func (s *Server) DialLocal() (*grpc.ClientConn, error) { return dialInMemory(s.local) }
+
+func dialInMemory(listener *bufconn.Listener) (*grpc.ClientConn, error) {
 	return grpc.NewClient("passthrough:///local", grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return s.local.DialContext(ctx) }))
+		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return listener.DialContext(ctx) }))
 }

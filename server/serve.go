@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
@@ -42,7 +43,7 @@ func (s *Server) Run(ctx context.Context) error {
 	}
 	forwarder := &leader.Forwarder{Self: s.config.Advertise, Leader: s.leader, Dial: []grpc.DialOption{grpc.WithTransportCredentials(forwarding)}}
 	defer forwarder.Close()
-	public, local, err := s.grpcServers(stopping, serving, forwarder)
+	public, web, local, err := s.grpcServers(stopping, serving, forwarder)
 	if err != nil {
 		return err
 	}
@@ -52,11 +53,18 @@ func (s *Server) Run(ctx context.Context) error {
 			return fmt.Errorf("--listen: %w", err)
 		}
 	}
+	httpListener, err := s.listenHTTP()
+	if err != nil {
+		_ = listener.Close()
+		return err
+	}
 
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return serve(stopping, public, listener) })
 	group.Go(func() error { return serve(stopping, local, s.local) })
-	group.Go(func() error { return s.serveHTTP(ctx) })
+	if httpListener != nil {
+		group.Go(func() error { return s.serveHTTP(stopping, httpListener, serving, web) })
+	}
 	group.Go(func() error { s.followFiles(ctx); return nil })
 	group.Go(func() error {
 		defer func() {
@@ -94,14 +102,15 @@ func (s *Server) leader() string {
 	return s.elector.Leader()
 }
 
-// grpcServers returns the gRPC servers for the network and for DialLocal. The order of the interceptors matters: metrics and
-// logs show what the caller sees, a call is authorized before anything else is done, and only the leader has to be ready.
+// grpcServers returns the gRPC servers for the network, for the HTTP API and for DialLocal. The order of the interceptors
+// matters: metrics and logs show what the caller sees, a call is authorized before anything else is done, and only the leader
+// has to be ready.
 func (s *Server) grpcServers(
-	stopping context.Context, transport credentials.TransportCredentials, forwarder *leader.Forwarder,
-) (public, local *grpc.Server, err error) {
+	stopping context.Context, serving *tls.Config, forwarder *leader.Forwarder,
+) (public, web, local *grpc.Server, err error) {
 	validator, err := protovalidate.New(protovalidate.WithFailFast())
 	if err != nil {
-		return nil, nil, err
+		return nil, nil, nil, err
 	}
 	metrics := grpcprom.NewServerMetrics()
 	s.registry.MustRegister(metrics)
@@ -129,9 +138,14 @@ func (s *Server) grpcServers(
 	if s.callers != nil {
 		authorize = s.callers.Authorize
 	}
-	public, local = newServer(transport, authorize), newServer(insecure.NewCredentials(), serverauth.As("local", serverauth.Source))
-	s.register(public, local)
-	return public, local, nil
+	transport := insecure.NewCredentials()
+	if serving != nil {
+		transport = credentials.NewTLS(serving)
+	}
+	public, web = newServer(transport, authorize), newServer(insecure.NewCredentials(), authorize)
+	local = newServer(insecure.NewCredentials(), serverauth.As("local", serverauth.Source))
+	s.register(public, web, local)
+	return public, web, local, nil
 }
 
 // lease tells api.Runs whether the server is the only leader.
@@ -146,6 +160,7 @@ func (s *Server) register(servers ...*grpc.Server) {
 		ingest = s.ingest
 	}
 	for _, server := range servers {
+		tidemarkv1.RegisterCallerServiceServer(server, serverauth.CallerService{})
 		tidemarkv1.RegisterRecommendationServiceServer(server, s.calls)
 		tidemarkv1.RegisterQueueServiceServer(server, &api.Queue{Queue: s.queue, State: s.state, Status: s.status, ScopedStatus: s.scopedStatus})
 		tidemarkv1.RegisterFleetServiceServer(server, s.fleetService())

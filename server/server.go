@@ -2,6 +2,7 @@ package server
 
 import (
 	"log/slog"
+	"net/url"
 	"sync/atomic"
 	"time"
 
@@ -13,6 +14,7 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/policy"
 	"github.com/tidemark-project/tidemark/server/api"
 	serverauth "github.com/tidemark-project/tidemark/server/auth"
+	"github.com/tidemark-project/tidemark/server/internal/gateway"
 	"github.com/tidemark-project/tidemark/server/internal/ingest"
 	"github.com/tidemark-project/tidemark/server/leader"
 	"github.com/tidemark-project/tidemark/server/queue"
@@ -48,6 +50,9 @@ type Server struct {
 	ready      atomic.Bool // the state is loaded
 	start      time.Time
 	problems   problems
+
+	externalURL *url.URL     // nil without --external-url
+	consoleURL  atomic.Value // string
 }
 
 // New checks the settings and puts the parts together. Nothing runs yet.
@@ -62,6 +67,13 @@ func New(config Config, tables Tables, log *slog.Logger) (*Server, error) {
 	s.health.SetServingStatus("", healthpb.HealthCheckResponse_NOT_SERVING) // until it has loaded the state
 	if err := s.loadPolicies(); err != nil {
 		return nil, err
+	}
+	if config.ExternalURL != "" {
+		external, err := gateway.ParseExternalURL(config.ExternalURL)
+		if err != nil {
+			return nil, err
+		}
+		s.externalURL = external
 	}
 	if config.Tokens != "" {
 		callers, err := serverauth.Load(config.Tokens)

@@ -18,9 +18,10 @@ import (
 )
 
 // transportCredentials returns how clients connect to this server, and how this server connects to the leader.
-func (c *Config) transportCredentials() (serving, forwarding credentials.TransportCredentials, err error) {
+// Without TLS, serving is nil.
+func (c *Config) transportCredentials() (serving *tls.Config, forwarding credentials.TransportCredentials, err error) {
 	if c.TLSCert == "" {
-		return insecure.NewCredentials(), insecure.NewCredentials(), nil
+		return nil, insecure.NewCredentials(), nil
 	}
 	files := &tlsFiles{config: c}
 	if files.current, err = c.readCertificate(); err != nil {
@@ -37,7 +38,7 @@ func (c *Config) transportCredentials() (serving, forwarding credentials.Transpo
 		}
 		config.ClientAuth, config.VerifyConnection = tls.RequireAnyClientCert, files.verifyClient
 	}
-	return credentials.NewTLS(config), peerCredentials{credentials.NewTLS(nil), files}, nil
+	return config, peerCredentials{credentials.NewTLS(nil), files}, nil
 }
 
 // tlsFiles reads the files for each connection, so that they can be renewed. While one is invalid, its last valid content stays

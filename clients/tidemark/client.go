@@ -25,7 +25,8 @@ const retries = `{"methodConfig": [{
 }, {
 	"name": [
 		{"service": "tidemark.v1.RecommendationService"}, {"service": "tidemark.v1.QueueService"},
-		{"service": "tidemark.v1.RunService"}, {"service": "tidemark.v1.IngestService"}, {"service": "tidemark.v1.PolicyService"}
+		{"service": "tidemark.v1.RunService"}, {"service": "tidemark.v1.IngestService"}, {"service": "tidemark.v1.PolicyService"},
+		{"service": "tidemark.v1.FleetService"}, {"service": "tidemark.v1.HistoryService"}, {"service": "tidemark.v1.CallerService"}
 	],
 	"retryPolicy": {
 		"maxAttempts": 5, "initialBackoff": "0.2s", "maxBackoff": "2s", "backoffMultiplier": 2,
@@ -40,6 +41,9 @@ type Client struct {
 	tidemarkv1.RunServiceClient
 	tidemarkv1.IngestServiceClient
 	tidemarkv1.PolicyServiceClient
+	tidemarkv1.FleetServiceClient
+	tidemarkv1.HistoryServiceClient
+	tidemarkv1.CallerServiceClient
 
 	conn *grpc.ClientConn
 }
@@ -72,6 +76,9 @@ func FromConn(conn *grpc.ClientConn) *Client {
 		RunServiceClient:            tidemarkv1.NewRunServiceClient(conn),
 		IngestServiceClient:         tidemarkv1.NewIngestServiceClient(conn),
 		PolicyServiceClient:         tidemarkv1.NewPolicyServiceClient(conn),
+		FleetServiceClient:          tidemarkv1.NewFleetServiceClient(conn),
+		HistoryServiceClient:        tidemarkv1.NewHistoryServiceClient(conn),
+		CallerServiceClient:         tidemarkv1.NewCallerServiceClient(conn),
 		conn:                        conn,
 	}
 }

@@ -32,7 +32,8 @@ import (
 type upCmd struct {
 	Data             string        `default:"tidemark-data" type:"path" placeholder:"DIR" help:"Directory for all data."`
 	Listen           string        `default:"localhost:8433" placeholder:"HOST:PORT" help:"Address to listen on for gRPC."`
-	HTTPListen       string        `name:"http-listen" default:"localhost:8434" placeholder:"HOST:PORT" help:"Address to listen on for /metrics, /healthz and /readyz. Empty to disable."`
+	HTTPListen       string        `name:"http-listen" default:"localhost:8434" placeholder:"HOST:PORT" help:"Address to listen on for the console, the HTTP API, /metrics, /healthz and /readyz. Empty to disable."`
+	ExternalURL      string        `name:"external-url" placeholder:"URL" help:"URL of the console behind a reverse proxy, such as https://ops.example.com/tidemark. Its path becomes the path prefix."`
 	ClickHouseListen string        `name:"clickhouse-listen" default:"localhost:9000" placeholder:"HOST:PORT" help:"Address to listen on for the embedded ClickHouse, which takes samples and queries."`
 	Policy           string        `type:"path" placeholder:"FILE" help:"Policy file, reloaded when it changes."`
 	Brake            server.Share  `default:"5%" help:"Maximum share of services that may scale down within an hour, or off. At least 10 services always may."`
@@ -40,11 +41,16 @@ type upCmd struct {
 	Schedules        string        `type:"path" placeholder:"FILE" help:"Follow the schedules in this file instead of --period. It is reloaded when it changes."`
 	PollInterval     time.Duration `default:"2s" help:"How often to check ClickHouse for signals."`
 
-	Tokens      string `type:"path" group:"Security" placeholder:"FILE" help:"File with a line from tidemark token for each caller, reloaded when it changes."`
-	TLSCert     string `type:"path" group:"Security" placeholder:"FILE" help:"Server certificate, reloaded when it changes."`
-	TLSKey      string `type:"path" group:"Security" placeholder:"FILE" help:"Private key of the server certificate."`
-	TLSClientCA string `type:"path" group:"Security" placeholder:"FILE" help:"Require client certificates signed by one of these CAs."`
-	Insecure    bool   `group:"Security" help:"Allow listening beyond loopback without --tokens or a ClickHouse password."`
+	Tokens       string `type:"path" group:"Security" placeholder:"FILE" help:"File with a line from tidemark token for each caller, reloaded when it changes."`
+	TLSCert      string `type:"path" group:"Security" placeholder:"FILE" help:"Server certificate, reloaded when it changes."`
+	TLSKey       string `type:"path" group:"Security" placeholder:"FILE" help:"Private key of the server certificate."`
+	TLSClientCA  string `type:"path" group:"Security" placeholder:"FILE" help:"Require client certificates signed by one of these CAs."`
+	Insecure     bool   `group:"Security" help:"Allow listening beyond loopback without --tokens or a ClickHouse password."`
+	HTTPInsecure bool   `name:"http-insecure" group:"Security" help:"Serve the console and the HTTP API beyond loopback without --tokens."`
+
+	CPUPrice    float64 `name:"cpu-price" group:"Prices" placeholder:"AMOUNT" help:"Price of one core for a month, to show costs and savings."`
+	MemoryPrice float64 `group:"Prices" placeholder:"AMOUNT" help:"Price of one GiB of memory for a month."`
+	Currency    string  `default:"USD" group:"Prices" placeholder:"CODE" help:"Currency of the prices."`
 
 	// Declared to be refused: otherwise they would be ignored in the environment and in config files.
 	LeaderElect bool   `hidden:""`
@@ -127,7 +133,8 @@ func (c *upCmd) serverConfig(metrics prometheus.Gatherer) server.Config {
 	return server.Config{
 		Listen: c.Listen, HTTPListen: c.HTTPListen, Policy: c.Policy, Brake: c.Brake, Kubeconfig: c.Kubeconfig,
 		Tokens: c.Tokens, TLSCert: c.TLSCert, TLSKey: c.TLSKey, TLSClientCA: c.TLSClientCA, Insecure: c.Insecure,
-		Version: version, Metrics: metrics,
+		ExternalURL: c.ExternalURL, HTTPInsecure: c.HTTPInsecure, Version: version, Metrics: metrics,
+		CPUPrice: c.CPUPrice, MemoryPrice: c.MemoryPrice, Currency: c.Currency,
 	}
 }
 
@@ -221,7 +228,7 @@ func (c *upCmd) runComponents(ctx context.Context, s *server.Server, monitoring 
 		parts.Go(func() error { return err }) // stops the server, unless it has failed first
 		return parts.Wait()
 	}
-	c.greet(stdout)
+	c.greet(stdout, s.ConsoleURL())
 	parts.Go(func() error {
 		return (&sourceCronCmd{Period: c.Period, Schedules: c.Schedules, clientFlags: client, monitorFlags: monitoring}).Run(ctx, logger)
 	})
@@ -254,10 +261,10 @@ func waitForServer(ctx context.Context, flags clientFlags) error {
 	})
 }
 
-// greet prints commands to try, with the flags that this server requires.
-func (c *upCmd) greet(stdout io.Writer) {
+// greet prints the console's address and commands to try, with the flags that this server requires.
+func (c *upCmd) greet(stdout io.Writer, consoleURL string) {
 	flags := ""
-	if address := c.clientAddress(); address != "localhost:8433" {
+	if address := secretfile.ClientAddress(c.Listen, c.TLSCert, c.TLSKey); address != "localhost:8433" {
 		flags = " --server " + address
 	}
 	if c.TLSCert != "" {
@@ -270,24 +277,11 @@ func (c *upCmd) greet(stdout io.Writer) {
 		flags += " --token-file TOKEN_FILE"
 	}
 	fmt.Fprintf(stdout, "\nTidemark listens on %s, its ClickHouse on %s.\n", c.Listen, c.Addr[0])
+	if consoleURL != "" {
+		fmt.Fprintf(stdout, "Console: %s\n", consoleURL)
+	}
 	if c.URL == nil && !c.Kubernetes {
 		fmt.Fprintln(stdout, "It needs data: start it with --kubernetes or --prometheus-url, or send your own as described in docs/ingest.md.")
 	}
 	fmt.Fprintf(stdout, "Try in another terminal:\n  %s savings%s\n  %[1]s list%[2]s --min-change 20\n  %[1]s explain%[2]s SERVICE\n\n", os.Args[0], flags)
-}
-
-// clientAddress returns the server's address for a client, under TLS with a name that the certificate has.
-func (c *upCmd) clientAddress() string {
-	host, port, _ := net.SplitHostPort(c.Listen)
-	if host == "" || net.ParseIP(host).IsUnspecified() {
-		host = "localhost"
-	}
-	if pair, err := secretfile.KeyPair(c.TLSCert, c.TLSKey); err == nil && pair.Leaf.VerifyHostname(host) != nil {
-		if names := pair.Leaf.DNSNames; len(names) > 0 {
-			host = names[0]
-		} else if addresses := pair.Leaf.IPAddresses; len(addresses) > 0 {
-			host = addresses[0].String()
-		}
-	}
-	return net.JoinHostPort(host, port)
 }

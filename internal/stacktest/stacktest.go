@@ -17,6 +17,7 @@ import (
 	"github.com/tidemark-project/tidemark/clients/tidemark"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/clickhousetest"
+	"github.com/tidemark-project/tidemark/internal/porttest"
 	"github.com/tidemark-project/tidemark/server"
 )
 
@@ -27,6 +28,7 @@ type Stack struct {
 	DB         *clickhouse.DB
 	ClickHouse clickhousetest.Address
 	Addr       string // of the server, on loopback
+	HTTPAddr   string // of the console and the HTTP API, on loopback
 	Stop       func() // stops the server; the end of the test does that too
 
 	config server.Config
@@ -44,7 +46,7 @@ func Start(tb testing.TB, config server.Config) *Stack {
 	tb.Cleanup(func() { _ = db.Close() })
 	require.NoError(tb, db.Create(tb.Context(), clickhouse.Schema{Database: address.Database}))
 
-	s := &Stack{DB: db, ClickHouse: address, Addr: "127.0.0.1:0", config: config}
+	s := &Stack{DB: db, ClickHouse: address, Addr: porttest.Reserve(tb), HTTPAddr: porttest.Reserve(tb), config: config}
 	s.serve(tb)
 	s.conn, err = grpc.NewClient(s.Addr, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	require.NoError(tb, err)
@@ -76,8 +78,9 @@ func (s *Stack) serve(tb testing.TB) {
 	tb.Helper()
 	listener, err := net.Listen("tcp", s.Addr)
 	require.NoError(tb, err)
-	s.Addr = listener.Addr().String()
 	s.config.Listen, s.config.Listener = s.Addr, listener
+	s.config.HTTPListener, err = net.Listen("tcp", s.HTTPAddr)
+	require.NoError(tb, err)
 	if s.config.LeaderElect && s.config.Advertise == "" {
 		s.config.Advertise = s.Addr
 	}

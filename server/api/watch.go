@@ -37,7 +37,11 @@ func (r *Recommendations) WatchRecommendations(
 	if issuedTo != scopeID {
 		token = "foreign " + token // no position to resume from, but the state still reads its other marks
 	}
-	return r.State.Watch(ctx, filter, token, func(event *tidemarkv1.WatchRecommendationsResponse) error {
+	watch := r.State.Watch
+	if request.GetChangesOnly() {
+		watch = r.State.WatchChanges
+	}
+	return watch(ctx, filter, token, func(event *tidemarkv1.WatchRecommendationsResponse) error {
 		if err := ctx.Err(); err != nil { // the filter may have skipped services
 			return err
 		}

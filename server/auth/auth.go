@@ -99,6 +99,17 @@ type caller struct {
 
 type callerKey struct{}
 
+// CallerService tells callers who they are.
+type CallerService struct {
+	tidemarkv1.UnimplementedCallerServiceServer
+}
+
+// GetCaller returns the name, role and tenants with which the call was authorized.
+func (CallerService) GetCaller(ctx context.Context, _ *tidemarkv1.GetCallerRequest) (*tidemarkv1.GetCallerResponse, error) {
+	who, _ := ctx.Value(callerKey{}).(caller)
+	return &tidemarkv1.GetCallerResponse{Name: who.name, Role: string(who.role), Scopes: who.scope.Tenants()}, nil
+}
+
 // Authorize checks the bearer token of a call. It is an auth.AuthFunc of go-grpc-middleware.
 func (c *Callers) Authorize(ctx context.Context) (context.Context, error) {
 	method, _ := grpc.Method(ctx)
@@ -108,7 +119,7 @@ func (c *Callers) Authorize(ctx context.Context) (context.Context, error) {
 	token, err := auth.AuthFromMD(ctx, "bearer")
 	if err != nil {
 		return nil, api.Error(codes.Unauthenticated, tidemarkv1.ErrorReason_ERROR_REASON_UNAUTHENTICATED,
-			"send a token in the metadata: authorization: Bearer TOKEN")
+			"send a token in the metadata or HTTP header: authorization: Bearer TOKEN")
 	}
 	who, known := (*c.callers.Load())[sha256.Sum256([]byte(token))]
 	if !known {
@@ -137,7 +148,7 @@ func (c caller) authorize(ctx context.Context) (context.Context, error) {
 	if err != nil {
 		return nil, err
 	}
-	return context.WithValue(scope.NewContext(ctx, c.scope), callerKey{}, c.name), nil
+	return context.WithValue(scope.NewContext(ctx, c.scope), callerKey{}, c), nil
 }
 
 // pinScope fails a call that began with another scope: before the tokens were reloaded, or on the server that forwarded it.
@@ -188,12 +199,12 @@ func LogChanges(log *slog.Logger) grpc.UnaryServerInterceptor {
 	return func(ctx context.Context, request any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
 		response, err := handler(ctx, request)
 		if slices.Contains(changes, info.FullMethod) && status.Code(err) != codes.InvalidArgument { // agents check their role that way
-			name, _ := ctx.Value(callerKey{}).(string)
+			who, _ := ctx.Value(callerKey{}).(caller)
 			service := ""
 			if named, ok := request.(interface{ GetService() string }); ok {
 				service = named.GetService()
 			}
-			log.Info("write request", "method", info.FullMethod, "caller", name, "service", service, "code", status.Code(err))
+			log.Info("write request", "method", info.FullMethod, "caller", who.name, "service", service, "code", status.Code(err))
 		}
 		return response, err
 	}

@@ -24,22 +24,33 @@ const (
 func (s *State) Watch(
 	ctx context.Context, filter *Filter, token string, send func(*tidemarkv1.WatchRecommendationsResponse) error,
 ) error {
-	if s.isAhead(token) {
-		s.reissue()
-	}
-	// The reader knows all changes up to known, and some of the later ones, up to cursor.
 	known, resumed := s.enter(token)
 	defer s.leave()
-	cursor := known
-	if !resumed {
-		cursor = 0
-		err := send(&tidemarkv1.WatchRecommendationsResponse{
-			Event: &tidemarkv1.WatchRecommendationsResponse_SnapshotBegin{SnapshotBegin: &tidemarkv1.SnapshotBegin{}},
-		})
-		if err != nil {
-			return err
-		}
+	if resumed {
+		return s.follow(ctx, filter, known, known, send)
 	}
+	err := send(&tidemarkv1.WatchRecommendationsResponse{
+		Event: &tidemarkv1.WatchRecommendationsResponse_SnapshotBegin{SnapshotBegin: &tidemarkv1.SnapshotBegin{}},
+	})
+	if err != nil {
+		return err
+	}
+	return s.follow(ctx, filter, known, 0, send)
+}
+
+// WatchChanges is Watch without snapshots: if it cannot resume from the token, it starts at the present.
+func (s *State) WatchChanges(
+	ctx context.Context, filter *Filter, token string, send func(*tidemarkv1.WatchRecommendationsResponse) error,
+) error {
+	known, _ := s.enter(token)
+	defer s.leave()
+	return s.follow(ctx, filter, known, known, send)
+}
+
+// follow sends the records after the cursor. Removals up to the revision known are left out, as the reader does not need them.
+func (s *State) follow(
+	ctx context.Context, filter *Filter, known, cursor int64, send func(*tidemarkv1.WatchRecommendationsResponse) error,
+) error {
 	ticker := time.NewTicker(heartbeat)
 	defer ticker.Stop()
 	for {
@@ -129,6 +140,9 @@ func (s *State) after(cursor int64) (records []namedRecord, head int64, changed 
 // enter counts a watcher and returns the revision up to which it knows everything. It has to start anew if its token is too
 // old, or comes from a server that went on after another one had taken over.
 func (s *State) enter(token string) (known int64, resumed bool) {
+	if s.isAhead(token) {
+		s.reissue()
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.watchers++

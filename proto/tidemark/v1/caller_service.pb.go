@@ -65,7 +65,7 @@ type GetCallerResponse struct {
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// "viewer", "source", "agent" or "operator".
 	Role string `protobuf:"bytes,2,opt,name=role,proto3" json:"role,omitempty"`
-	// The tenants and namespaces that the token is scoped to. Empty if it covers all.
+	// The tenants that the token is scoped to. Empty if it covers all.
 	Scopes        []string `protobuf:"bytes,3,rep,name=scopes,proto3" json:"scopes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

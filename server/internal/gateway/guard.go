@@ -1,0 +1,71 @@
+package gateway
+
+import (
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"net/url"
+	"strings"
+)
+
+// checkAccess returns an error if a request may see nothing but the probes.
+func (s *site) checkAccess(r *http.Request) error {
+	switch {
+	case s.Disabled != nil:
+		return s.Disabled
+	case s.TLS != nil && r.TLS == nil:
+		return errors.New("this server has TLS: use https:// on the same port; only /metrics, /healthz and /readyz answer plain HTTP")
+	case s.HasTokens: // neither a foreign page nor a proxy has one
+		return nil
+	case !s.isOwnHost(r.Host):
+		return fmt.Errorf("a server without tokens does not answer to the host name %.100q: "+
+			"use localhost or an IP address, or start it with --tokens, or with --external-url set to this address", r.Host)
+	case s.ExternalURL == nil && isLoopback(r) && isProxied(r): // the proxy may be meant for /metrics only
+		return errors.New("a server without tokens does not answer through an unknown proxy: " +
+			"start it with --tokens, or with --external-url if the proxy authenticates its users")
+	}
+	return nil
+}
+
+// isOwnHost prevents DNS rebinding, in which a foreign page points its own name at this server. It ignores the port, which
+// port forwarding changes.
+func (s *site) isOwnHost(hostPort string) bool {
+	host := strings.TrimSuffix(strings.ToLower((&url.URL{Host: hostPort}).Hostname()), ".")
+	switch {
+	case host == "localhost", strings.HasSuffix(host, ".localhost"), net.ParseIP(host) != nil, strings.EqualFold(host, s.ListenHost):
+		return true
+	case s.ExternalURL != nil && host == strings.TrimSuffix(s.ExternalURL.Hostname(), "."):
+		return true
+	case s.TLS != nil:
+		certificate, err := s.TLS.GetCertificate(&tls.ClientHelloInfo{})
+		return err == nil && certificate.Leaf.VerifyHostname(host) == nil
+	}
+	return false
+}
+
+func isLoopback(r *http.Request) bool {
+	local, ok := r.Context().Value(http.LocalAddrContextKey).(*net.TCPAddr)
+	return ok && local.IP.IsLoopback()
+}
+
+func isProxied(r *http.Request) bool {
+	for _, name := range []string{"Forwarded", "Via", "X-Forwarded-For", "X-Forwarded-Host", "X-Forwarded-Proto", "X-Real-Ip"} {
+		if r.Header.Get(name) != "" {
+			return true
+		}
+	}
+	return false
+}
+
+// checkOrigin returns an error if a page of another origin has sent the request.
+func (s *site) checkOrigin(r *http.Request) error {
+	// Check lets every GET pass, but a foreign page must not start simulations or hold watches either.
+	post := *r
+	post.Method = http.MethodPost
+	if s.origins.Check(&post) != nil {
+		return errors.New("pages of other origins may not call the API; if this is the console behind a proxy, set --external-url to its address")
+	}
+	return nil
+}

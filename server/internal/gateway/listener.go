@@ -1,0 +1,103 @@
+package gateway
+
+import (
+	"bufio"
+	"context"
+	"crypto/tls"
+	"errors"
+	"net"
+	"time"
+)
+
+// tlsHandshake is the first byte of every TLS connection, and of no HTTP request.
+const tlsHandshake = 0x16
+
+// dualListener accepts TLS and plain connections on one port. It returns a connection only after its first byte, so the unused
+// connections that browsers open in advance do not delay a shutdown.
+type dualListener struct {
+	net.Listener
+	config *tls.Config // nil without TLS
+	conns  chan net.Conn
+	errs   chan error
+	ctx    context.Context
+	cancel context.CancelFunc
+}
+
+func newDualListener(inner net.Listener, config *tls.Config) *dualListener {
+	l := &dualListener{Listener: inner, config: config.Clone(), conns: make(chan net.Conn), errs: make(chan error)}
+	if l.config != nil {
+		l.config.NextProtos = []string{"h2", "http/1.1"}
+	}
+	l.ctx, l.cancel = context.WithCancel(context.Background())
+	go l.acceptAll()
+	return l
+}
+
+func (l *dualListener) acceptAll() {
+	for {
+		conn, err := l.Listener.Accept()
+		if err == nil {
+			go l.detectTLS(conn)
+			continue
+		}
+		select {
+		case l.errs <- err: // http.Server retries or closes the listener
+		case <-l.ctx.Done():
+			return
+		}
+	}
+}
+
+func (l *dualListener) detectTLS(raw net.Conn) {
+	stop := context.AfterFunc(l.ctx, func() { _ = raw.Close() })
+	reader := bufio.NewReaderSize(raw, 16)
+	_ = raw.SetReadDeadline(time.Now().Add(headerTimeout))
+	first, err := reader.Peek(1)
+	stop()
+	if err != nil {
+		_ = raw.Close()
+		return
+	}
+	var conn net.Conn = &peekedConn{raw, reader}
+	if l.config != nil && first[0] == tlsHandshake {
+		conn = tls.Server(conn, l.config)
+	}
+	select {
+	case l.conns <- conn:
+	case <-l.ctx.Done():
+		_ = raw.Close()
+	}
+}
+
+// Accept implements net.Listener.
+func (l *dualListener) Accept() (net.Conn, error) {
+	select {
+	case conn := <-l.conns:
+		return conn, nil
+	case err := <-l.errs:
+		return nil, err
+	case <-l.ctx.Done():
+		return nil, net.ErrClosed
+	}
+}
+
+// Close implements net.Listener.
+func (l *dualListener) Close() error {
+	l.cancel()
+	return l.Listener.Close()
+}
+
+type peekedConn struct {
+	net.Conn
+	reader *bufio.Reader
+}
+
+func (c *peekedConn) Read(p []byte) (int, error) { return c.reader.Read(p) }
+
+// CloseWrite lets http.Server deliver an error to a client that is still sending.
+func (c *peekedConn) CloseWrite() error {
+	if tcp, ok := c.Conn.(*net.TCPConn); ok {
+		return tcp.CloseWrite()
+	}
+	return errors.ErrUnsupported
+}

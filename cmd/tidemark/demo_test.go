@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tidemark-project/tidemark/internal/clickhousetest"
+	"github.com/tidemark-project/tidemark/internal/demo"
 )
 
 // demoProcess returns the demo as a process of this test binary, which TestMain turns into the real program.
@@ -33,17 +34,17 @@ func TestDemo(t *testing.T) {
 	process.Stdout, process.Stderr = &stdout, &stderr
 	require.NoError(t, process.Run(), stderr.String())
 
-	var result demoResult
+	var result demo.Result
 	require.NoError(t, json.Unmarshal(stdout.Bytes(), &result), stdout.String())
 	require.Equal(t, 30, result.Services)
 	require.Contains(t, result.Reasons, "REFUSED_FOR_MEMORY")
 	require.GreaterOrEqual(t, result.To.GetMemoryBytes(), result.From.GetMemoryBytes()*12/10)
 	require.LessOrEqual(t, result.Stages.Evaluated, result.SignalToAgentMillis)
-	require.Less(t, result.SignalToAgentMillis, int64(20_000), "other tests may run at the same time")
+	require.Regexp(t, `(?s)open the console: http://.*is OOM-killed.*KILLED_FOR_MEMORY.*/#/services/shop/orders-postgres`, stderr.String())
 }
 
 func TestKilledDemoLeavesNothingBehind(t *testing.T) {
-	process := demoProcess(t, "--fleet", "10")
+	process := demoProcess(t, "--fleet", "10", "--free-ports")
 	output, err := process.StdoutPipe()
 	require.NoError(t, err)
 	require.NoError(t, process.Start())

@@ -24,7 +24,7 @@ func (f *Fleet) Scrape(ctx context.Context, tables *clickhouse.DB, at time.Time,
 			add(clickhouse.MetricCPU, use.CPUCores)
 			add(clickhouse.MetricMemory, use.MemoryBytes)
 			if use.Refuses {
-				add(clickhouse.MetricMemoryRefusal, float64(f.Size(i).MemoryBytes))
+				add(clickhouse.MetricMemoryRefusal, float64(f.MemoryLimit(i)))
 			}
 		}
 	}
@@ -35,9 +35,17 @@ func (f *Fleet) Scrape(ctx context.Context, tables *clickhouse.DB, at time.Time,
 func (f *Fleet) SaveSizes(ctx context.Context, tables *clickhouse.DB, at time.Time, services ...int) error {
 	rows := make([]clickhouse.Service, len(services))
 	for n, i := range services {
-		rows[n] = clickhouse.Service{Name: f.Services[i].Name, Size: f.Size(i), Labels: f.Services[i].Labels, Time: at}
+		rows[n] = f.Allocation(i, at)
 	}
 	return tables.SaveSizes(ctx, rows)
+}
+
+// Allocation returns what a service has now, as a row with the given time.
+func (f *Fleet) Allocation(i int, at time.Time) clickhouse.Service {
+	service, state := &f.Services[i], f.state(i)
+	return clickhouse.Service{
+		Name: service.Name, Size: state.size, Limits: state.limits, Workload: service.Workload, Labels: service.Labels, Time: at,
+	}
 }
 
 // History returns what a service would have used in all ten minutes of the last 8 days, if it had had its present size.
@@ -45,23 +53,28 @@ func (f *Fleet) History(i int, now time.Time) []recommender.Slot {
 	var slots []recommender.Slot
 	start := now.Add(-recommender.Window).Truncate(recommender.SlotLength)
 	for ; start.Before(now); start = start.Add(recommender.SlotLength) {
-		slot := recommender.Slot{Start: start.Unix()}
-		for replica := range int(f.Services[i].Size.Replicas) {
-			use := f.Use(i, replica, start.Add(recommender.SlotLength/2))
-			cpu := int64(1000 * use.CPUCores)
-			if cpu > 0 {
-				slot.CPUReplicas++
-				slot.CPUMillis = max(slot.CPUMillis, cpu)
-				slot.CPUTotalMillis += cpu
-			}
-			if use.MemoryBytes > 0 {
-				slot.MemoryReplicas++
-				slot.MemoryBytes = max(slot.MemoryBytes, int64(use.MemoryBytes))
-			}
-		}
-		slots = append(slots, slot)
+		slots = append(slots, f.Slot(i, start))
 	}
 	return slots
+}
+
+// Slot returns what a service uses in ten minutes, with its present size.
+func (f *Fleet) Slot(i int, start time.Time) recommender.Slot {
+	slot := recommender.Slot{Start: start.Unix()}
+	for replica := range int(f.Services[i].Size.Replicas) {
+		use := f.Use(i, replica, start.Add(recommender.SlotLength/2))
+		cpu := int64(1000 * use.CPUCores)
+		if cpu > 0 {
+			slot.CPUReplicas++
+			slot.CPUMillis = max(slot.CPUMillis, cpu)
+			slot.CPUTotalMillis += cpu
+		}
+		if use.MemoryBytes > 0 {
+			slot.MemoryReplicas++
+			slot.MemoryBytes = max(slot.MemoryBytes, int64(use.MemoryBytes))
+		}
+	}
+	return slot
 }
 
 // SaveHistory writes the last 8 days of all services, and what they have. It returns the number of rows of usage.

@@ -8,14 +8,17 @@ import (
 	"sync"
 	"time"
 
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
 // Service is one service of a fleet.
 type Service struct {
-	Name   string // "tenant/name"
-	Labels map[string]string
-	Size   size.Size // the initial one
+	Name     string // "tenant/name"
+	Labels   map[string]string
+	Size     size.Size   // the initial one
+	Limits   size.Limits // the initial ones; if they are unknown, the size is the limit
+	Workload *tidemarkv1.Workload
 	// Demand returns what a replica would use if it had all it wants. Amounts that are not known are 0.
 	Demand func(replica int, at time.Time) Use
 }
@@ -30,6 +33,7 @@ type Use struct {
 // Replicas returns the names of the service's replicas.
 func (s *Service) Replicas() []string {
 	_, name, _ := strings.Cut(s.Name, "/")
+	name, _, _ = strings.Cut(name, ":") // a sidecar runs in the pods of its workload
 	names := make([]string, s.Size.Replicas)
 	for i := range names {
 		names[i] = fmt.Sprintf("%s-%d", name, i)
@@ -42,26 +46,23 @@ type Fleet struct {
 	Services []Service
 	index    map[string]int
 
-	mu      sync.Mutex
-	sizes   []size.Size
-	filling map[int]filling
+	mu     sync.Mutex
+	states []state
 }
 
-// filling is a service whose memory runs out.
-type filling struct {
-	since time.Time
-	had   float64 // bytes
+// state is what changes about a service.
+type state struct {
+	size      size.Size
+	limits    size.Limits
+	minMemory float64 // bytes
 }
-
-// FillTime is how long it takes from the beginning of FillMemory until requests are refused.
-const FillTime = 14 * time.Second
 
 // New returns a fleet of services that have their initial sizes.
 func New(services []Service) *Fleet {
-	f := &Fleet{Services: services, index: map[string]int{}, sizes: make([]size.Size, len(services)), filling: map[int]filling{}}
+	f := &Fleet{Services: services, index: map[string]int{}, states: make([]state, len(services))}
 	for i, service := range services {
 		f.index[service.Name] = i
-		f.sizes[i] = service.Size
+		f.states[i] = state{size: service.Size, limits: service.Limits}
 	}
 	return f
 }
@@ -74,46 +75,42 @@ func (f *Fleet) Find(name string) int {
 	return -1
 }
 
-// Size returns what a service has now.
-func (f *Fleet) Size(i int) size.Size {
+func (f *Fleet) state(i int) state {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.sizes[i]
+	return f.states[i]
 }
 
-// Resize gives a service another size. It keeps its replicas.
-func (f *Fleet) Resize(i int, to size.Size) {
+// Size returns the requests that a service has now.
+func (f *Fleet) Size(i int) size.Size { return f.state(i).size }
+
+// MemoryLimit returns how much memory a replica can use now.
+func (f *Fleet) MemoryLimit(i int) int64 { return f.state(i).limit(size.Memory) }
+
+// Resize gives a service other requests and limits. It keeps its replicas.
+func (f *Fleet) Resize(i int, to size.Size, limits size.Limits) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	to.Replicas = f.sizes[i].Replicas
-	f.sizes[i] = to
+	to.Replicas = f.states[i].size.Replicas
+	f.states[i].size, f.states[i].limits = to, limits
 }
 
-// FillMemory makes a service want more and more memory from the given time on, up to 10 % more than it has now.
-func (f *Fleet) FillMemory(i int, since time.Time) {
+// FillMemory makes each replica of a service want at least so much memory from now on.
+func (f *Fleet) FillMemory(i int, bytes float64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.filling[i] = filling{since: since, had: float64(f.sizes[i].MemoryBytes)}
+	f.states[i].minMemory = bytes
 }
 
 // Use returns what a replica uses of what it has.
 func (f *Fleet) Use(i, replica int, at time.Time) Use {
-	use := f.Services[i].Demand(replica, at)
-	f.mu.Lock()
-	has, filling := f.sizes[i], f.filling[i]
-	f.mu.Unlock()
-	if !filling.since.IsZero() && !at.Before(filling.since) {
-		passed := float64(at.Sub(filling.since)) / float64(FillTime)
-		use.MemoryBytes = max(use.MemoryBytes, filling.had*min(0.8+0.2*passed, 1.1))
+	use, state := f.Services[i].Demand(replica, at), f.state(i)
+	use.CPUCores = min(use.CPUCores, float64(state.limit(size.CPU))/1000)
+	use.MemoryBytes = max(use.MemoryBytes, state.minMemory)
+	if limit := float64(state.limit(size.Memory)); use.MemoryBytes >= limit {
+		use.MemoryBytes, use.Refuses = limit, true
 	}
-	return use.within(has)
+	return use
 }
 
-// within returns what a replica of the given size can use of it.
-func (u Use) within(has size.Size) Use {
-	u.CPUCores = min(u.CPUCores, float64(has.CPUMillis)/1000)
-	if limit := float64(has.MemoryBytes); u.MemoryBytes >= limit {
-		u.MemoryBytes, u.Refuses = limit, true
-	}
-	return u
-}
+func (s state) limit(r size.Resource) int64 { return max(s.size.Get(r), s.limits.Get(r)) }

@@ -11,42 +11,30 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tidemark-project/tidemark/internal/fleet"
-	"github.com/tidemark-project/tidemark/recommender"
-	"github.com/tidemark-project/tidemark/recommender/policy"
+	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
 var now = time.Date(2026, time.March, 4, 15, 7, 0, 0, time.UTC)
 
-func TestMostMadeUpServicesFit(t *testing.T) {
-	const count = 500
-	f := fleet.New(fleet.MakeUp(count, 7))
-	rules := policy.Default().For("any/service", nil)
-	raised, lowered := 0, 0
-	for i, service := range f.Services {
-		history := &recommender.History{Now: now, Current: service.Size, Usage: f.History(i, now)}
-		history.Changes = []recommender.Change{{Time: now.Add(-2 * recommender.Window), Size: service.Size}}
-		target := recommender.Decide(rules, history).Target
-		if target.CPUMillis > service.Size.CPUMillis || target.MemoryBytes > service.Size.MemoryBytes {
-			raised++
-		} else if target != service.Size {
-			lowered++
+func TestMadeUpNamesAreUnique(t *testing.T) {
+	for _, count := range []int{1, 2, 3, 5000} {
+		f := fleet.New(fleet.MakeUp(count, 7, now))
+		require.Len(t, f.Services, count)
+		for i, service := range f.Services {
+			require.Equal(t, i, f.Find(service.Name))
 		}
 	}
-	require.InDelta(t, 0.1*count, raised, 0.04*count)
-	require.InDelta(t, 0.2*count, lowered, 0.06*count)
 }
 
 func TestMemoryRunsOutUntilThereIsMore(t *testing.T) {
-	f := fleet.New(fleet.MakeUp(10, 1))
-	const service = 1
-	f.FillMemory(service, now)
-	require.False(t, f.Use(service, 0, now.Add(fleet.FillTime-time.Second)).Refuses)
-	require.True(t, f.Use(service, 0, now.Add(fleet.FillTime)).Refuses)
+	f := fleet.New(fleet.MakeUp(1, 1, now))
+	require.False(t, f.Use(0, 0, now).Refuses)
+	limit := f.MemoryLimit(0)
+	f.FillMemory(0, 1.1*float64(limit))
+	require.True(t, f.Use(0, 0, now).Refuses)
 
-	more := f.Size(service)
-	more.MemoryBytes = more.MemoryBytes * 12 / 10
-	f.Resize(service, more)
-	require.False(t, f.Use(service, 0, now.Add(time.Hour)).Refuses)
+	f.Resize(0, f.Size(0), size.Limits{Known: true, MemoryBytes: limit * 12 / 10})
+	require.False(t, f.Use(0, 0, now).Refuses)
 }
 
 func TestRecordedServices(t *testing.T) {

@@ -6,20 +6,37 @@ import (
 	"math/rand/v2"
 	"time"
 
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// kinds are the databases that a made-up fleet has in equal parts. Each has its own way of using what it has.
-var kinds = []struct {
-	name string
-	load func(seed uint64, at time.Time) load
-}{
-	{"postgres", daily},
-	{"mysql", steady},
-	{"redis", growing},
-	{"clickhouse", bursts},
-	{"elasticsearch", restarts},
+// database is a kind of service, with its own way of using what it has.
+type database struct {
+	name    string
+	load    func(seed uint64, at time.Time) load
+	sidecar string
 }
+
+var (
+	postgres  = database{"postgres", daily, "pgbouncer"}
+	mysql     = database{"mysql", daily, "exporter"}
+	analytics = database{"clickhouse", bursts, "backup"}
+	databases = []database{
+		postgres, postgres, mysql, analytics, {"redis", growing, "sentinel"}, {"kafka", steady, "exporter"}, {"opensearch", restarts, "exporter"},
+	}
+	// tenants are ordered by how many services they have.
+	tenants = []string{
+		"shop", "analytics", "payments", "logistics", "media", "staging", "identity", "games", "ads", "travel", "support", "research", "trial",
+	}
+	purposes = []string{
+		"orders", "users", "events", "search", "billing", "sessions", "catalog", "audit", "reports", "stock", "prices", "ledger", "reviews",
+		"metrics", "invoices", "profiles", "messages", "jobs", "accounts", "exports",
+	}
+	regions = []string{"eu", "us", "ap"}
+)
+
+// PinnedLabel marks a service that its platform refuses to resize.
+const PinnedLabel = "pinned"
 
 // load is a part of the highest use that a service ever has: from 0 to 1.
 type load struct{ cpu, memory float64 }
@@ -27,48 +44,114 @@ type load struct{ cpu, memory float64 }
 // cpuShare and memoryShare are what a service of the right size uses of it at most.
 const cpuShare, memoryShare = 0.84, 0.82
 
-// MakeUp returns made-up services. The same seed makes the same fleet. Of every ten services seven have about the size that
-// they need, two have twice as much, and one has half the CPU and too little memory to spare.
-func MakeUp(count int, seed uint64) []Service {
-	services := make([]Service, count)
-	for i := range services {
-		services[i] = makeUp(i, mix(seed)^mix(uint64(i)))
+// workload describes a made-up workload.
+type workload struct {
+	tenant, name            string
+	database                database
+	cores, gib, replicas    int64         // the size that fits
+	cpuFactor, memoryFactor float64       // its requests, as multiples of that
+	burstable               bool          // the memory limit is above the request
+	growth                  float64       // by what share its memory usage has grown each day
+	spikeAgo                time.Duration // when its memory usage was a third higher for half an hour; 0 is never
+	sidecar, pinned         bool
+}
+
+// examples are the first workloads of every fleet, so that a small one has them too.
+var examples = []workload{
+	{tenant: "shop", name: "reports-clickhouse", database: analytics, cores: 8, gib: 32, replicas: 2, cpuFactor: 1, memoryFactor: 1},
+	{
+		tenant: "shop", name: "orders-postgres", database: postgres, cores: 4, gib: 16, replicas: 3, cpuFactor: 2, memoryFactor: 0.6875,
+		growth: 0.03, sidecar: true,
+	},
+	{tenant: "travel", name: "bookings-mysql", database: mysql, cores: 4, gib: 16, replicas: 2, cpuFactor: 2, memoryFactor: 2, pinned: true},
+	{tenant: "trial", name: "events-postgres", database: postgres, cores: 2, gib: 4, replicas: 1, cpuFactor: 0.75, memoryFactor: 1},
+}
+
+// MakeUp returns made-up services with the sizes that they had 8 days before now. The same seed makes the same fleet. About half
+// of the workloads request too much, and a tenth too little CPU.
+func MakeUp(count int, seed uint64, now time.Time) []Service {
+	random := rand.New(rand.NewPCG(seed, 0))
+	taken := map[string]int{}
+	var services []Service
+	for i := 0; len(services) < count; i++ {
+		w := randomWorkload(random)
+		if i < len(examples) {
+			w = examples[i]
+		}
+		name := w.tenant + "/" + w.name
+		taken[name]++
+		if taken[name] > 1 {
+			w.name = fmt.Sprintf("%s-%d", w.name, taken[name])
+		}
+		main := w.mainContainer(random.Uint64(), now)
+		services = append(services, main)
+		if w.sidecar && len(services) < count {
+			services = append(services, w.sidecarOf(main, random.Uint64()))
+		}
 	}
 	return services
 }
 
-func makeUp(index int, seed uint64) Service {
-	tenants := []string{"shop", "bank", "media", "games", "travel", "health", "energy"}
-	uses := []string{"orders", "users", "events", "search", "billing", "sessions", "catalog", "audit", "reports", "stock", "prices"}
-	tiers := []string{"gold", "silver", "silver"}
-	kind := kinds[index%len(kinds)]
+func pick[T any](random *rand.Rand, from ...T) T { return from[random.IntN(len(from))] }
 
-	random := rand.New(rand.NewPCG(seed, 0))
-	cores := []int64{1, 2, 2, 4, 4, 8, 16}[random.IntN(7)]
-	fits := size.Size{CPUMillis: 1000 * cores, MemoryBytes: cores * []int64{2, 4, 8}[random.IntN(3)] << 30, Replicas: 1 + random.Int64N(3)}
-	most := Use{CPUCores: cpuShare * float64(cores), MemoryBytes: memoryShare * float64(fits.MemoryBytes)}
-	has := fits
-	switch random.IntN(10) {
-	case 0, 1:
-		has.CPUMillis, has.MemoryBytes = 2*fits.CPUMillis, 2*fits.MemoryBytes
-	case 2:
-		has.CPUMillis /= 2
-		most.MemoryBytes = 0.97 * float64(fits.MemoryBytes)
+func randomWorkload(random *rand.Rand) workload {
+	w := workload{
+		tenant: tenants[min(random.IntN(len(tenants)), random.IntN(len(tenants)))], database: pick(random, databases...),
+		cores: pick[int64](random, 1, 1, 2, 2, 2, 4, 4, 8), replicas: 1 + random.Int64N(3),
+		cpuFactor: pick(random, 0.5, 1, 1, 1, 1, 1.5, 2, 2, 3, 4), burstable: random.IntN(3) == 0, sidecar: random.IntN(8) == 0,
+	}
+	w.name = pick(random, purposes...) + "-" + w.database.name + "-" + pick(random, regions...)
+	w.gib = w.cores * pick[int64](random, 2, 4, 8)
+	w.memoryFactor = min(max(w.cpuFactor, 1), 2)
+	if random.IntN(12) == 0 {
+		w.spikeAgo = time.Duration(2+random.IntN(120)) * time.Hour
+	}
+	return w
+}
+
+func (w workload) mainContainer(seed uint64, now time.Time) Service {
+	cores, bytes := float64(w.cores), float64(w.gib<<30)
+	has := size.Size{CPUMillis: int64(1000 * cores * w.cpuFactor), MemoryBytes: int64(bytes * w.memoryFactor), Replicas: w.replicas}
+	limits := size.Limits{Known: true, CPUMillis: has.CPUMillis * 3 / 2, MemoryBytes: has.MemoryBytes}
+	if w.burstable {
+		limits.MemoryBytes = has.MemoryBytes * 3 / 2
+	}
+	labels := map[string]string{"database": w.database.name, "tier": []string{"gold", "silver", "silver"}[seed%3]}
+	if w.pinned {
+		labels[PinnedLabel] = "true"
 	}
 	return Service{
-		Name:   fmt.Sprintf("%s/%s-%d", tenants[index%len(tenants)], uses[index%len(uses)], index),
-		Labels: map[string]string{"database": kind.name, "tier": tiers[index%len(tiers)]},
-		Size:   has,
+		Name: w.tenant + "/" + w.name, Labels: labels, Size: has, Limits: limits, Workload: w.container(w.database.name),
 		Demand: func(replica int, at time.Time) Use {
-			share := 1 - 0.1*noise(seed, uint64(replica)) // the replicas are not quite alike
-			if replica == 0 {
-				share = 1
+			load, ago := w.database.load(seed, at), max(0, now.Sub(at))
+			if w.spikeAgo > 0 && (ago-w.spikeAgo).Abs() < 15*time.Minute {
+				load.memory = 1.33
 			}
-			load := kind.load(seed, at)
-			jitter := 1 - 0.06*noise(seed+uint64(replica), slot(at, 15*time.Second))
-			return Use{CPUCores: most.CPUCores * share * load.cpu * jitter, MemoryBytes: most.MemoryBytes * share * load.memory}
+			load.memory *= 1 - w.growth*ago.Hours()/24
+			share := 1 - 0.04*float64(replica) // the first replica is the busiest
+			jitter := noise(seed+uint64(replica), slot(at, 15*time.Second))
+			return Use{
+				CPUCores:    cpuShare * cores * share * load.cpu * (1 - 0.12*jitter),
+				MemoryBytes: memoryShare * bytes * share * load.memory * (1 - 0.015*jitter),
+			}
 		},
 	}
+}
+
+func (w workload) sidecarOf(main Service, seed uint64) Service {
+	return Service{
+		Name: main.Name + ":" + w.database.sidecar, Labels: main.Labels, Workload: w.container(w.database.sidecar),
+		Size:   size.Size{CPUMillis: 200, MemoryBytes: 128 << 20, Replicas: w.replicas},
+		Limits: size.Limits{Known: true, CPUMillis: 500, MemoryBytes: 256 << 20},
+		Demand: func(_ int, at time.Time) Use {
+			load := daily(seed, at)
+			return Use{CPUCores: 0.15 * load.cpu, MemoryBytes: (100 << 20) * load.memory}
+		},
+	}
+}
+
+func (w workload) container(name string) *tidemarkv1.Workload {
+	return &tidemarkv1.Workload{Namespace: w.tenant, Kind: "StatefulSet", Name: w.name, Container: name}
 }
 
 // steady hardly changes.
@@ -80,14 +163,15 @@ func steady(seed uint64, at time.Time) load {
 func daily(seed uint64, at time.Time) load {
 	hour := float64(at.Unix()%86400)/3600 - 8 - 12*noise(seed, 0)
 	wave := (1 + math.Cos(2*math.Pi*hour/24)) / 2
-	return load{cpu: 0.25 + 0.75*wave, memory: 0.8 + 0.2*wave}
+	busy := 0.85 + 0.15*noise(seed, slot(at, time.Hour))
+	return load{cpu: 0.25 + 0.75*wave*busy, memory: 0.8 + 0.2*wave}
 }
 
 // growing holds more and more data, until old data is removed every 20 days.
 func growing(seed uint64, at time.Time) load {
 	const cycle = 20 * 86400
 	data := float64((uint64(at.Unix())+mix(seed)%cycle)%cycle) / cycle
-	return load{cpu: 0.9 + 0.1*data, memory: 0.85 + 0.15*data}
+	return load{cpu: daily(seed, at).cpu, memory: 0.85 + 0.15*data}
 }
 
 // bursts is quiet, with 20 busy minutes in every second hour or so.

@@ -1,8 +1,9 @@
-package main
+package demo
 
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"os"
@@ -38,10 +39,7 @@ func (d *demo) start(name string, args ...string) {
 				return
 			}
 			d.say(red, "✗ %s has exited (%v), restarting in 3 s: %s", name, err, d.lastLogLine(name))
-			select {
-			case <-time.After(3 * time.Second):
-			case <-ctx.Done():
-			}
+			pause(ctx, 3*time.Second)
 		}
 	}()
 }
@@ -94,14 +92,37 @@ func (d *demo) stopAll() {
 	}
 }
 
-// freeAddress returns the address if nobody listens there, or else one with a free port.
-func freeAddress(wanted string) (string, error) {
-	listener, err := net.Listen("tcp", wanted)
-	if err != nil {
-		listener, err = net.Listen("tcp", "localhost:0")
+// chooseAddresses takes the default ports where they are free, and otherwise any.
+func (d *demo) chooseAddresses() error {
+	for port, address := range map[string]*string{"9000": &d.clickhouseAddress, "8433": &d.serverAddress, "8434": &d.httpAddress} {
+		if d.FreePorts || d.Once {
+			port = "0"
+		}
+		listener, err := net.Listen("tcp", "localhost:"+port)
+		if err != nil {
+			listener, err = net.Listen("tcp", "localhost:0")
+		}
+		if err != nil {
+			return fmt.Errorf("find a free port: %w", err)
+		}
+		*address = listener.Addr().String()
+		if err := errors.Join(reserve(listener), listener.Close()); err != nil {
+			return fmt.Errorf("reserve %s: %w", *address, err)
+		}
 	}
+	return nil
+}
+
+// reserve leaves a connection in TIME_WAIT. For a minute the port is then only given to a process that asks for it by number.
+func reserve(listener net.Listener) error {
+	client, err := net.Dial("tcp", listener.Addr().String())
 	if err != nil {
-		return "", fmt.Errorf("find a free port: %w", err)
+		return err
 	}
-	return listener.Addr().String(), listener.Close()
+	defer client.Close()
+	server, err := listener.Accept()
+	if err != nil {
+		return err
+	}
+	return server.Close()
 }

@@ -1,0 +1,336 @@
+// Package demo runs the whole product on one machine. Only the services and the platform that resizes them are simulated.
+package demo
+
+import (
+	"context"
+	_ "embed"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"os"
+	"path/filepath"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/protobuf/encoding/protojson"
+
+	"github.com/tidemark-project/tidemark/clients/tidemark"
+	"github.com/tidemark-project/tidemark/internal/apiconv"
+	"github.com/tidemark-project/tidemark/internal/chdbserver"
+	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/fleet"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender/policy"
+)
+
+var (
+	//go:embed policy.yaml
+	policyFile []byte
+	//go:embed schedules.yaml
+	schedulesFile []byte
+)
+
+// Config holds the flags of the demo.
+type Config struct {
+	Fleet        int           `default:"1000" help:"Number of services. With --usage, the maximum number."`
+	Seed         uint64        `default:"1" help:"Seed of the simulated fleet."`
+	Usage        string        `type:"existingfile" placeholder:"FILE" help:"Replay recorded usage instead of a simulated fleet (CSV, optionally gzipped)."`
+	Services     string        `type:"existingfile" placeholder:"FILE" help:"Sizes of the recorded services (CSV, optionally gzipped)."`
+	Once         bool          `help:"Exit when the first OOM-killed service has received more memory."`
+	JSON         bool          `name:"json" help:"With --once, print the result as JSON and everything else to standard error."`
+	Timeout      time.Duration `default:"2m" help:"Timeout of each step."`
+	PollInterval time.Duration `default:"2s" help:"How often to check ClickHouse for signals."`
+	Period       time.Duration `default:"2m" help:"How often to evaluate each service."`
+	FreePorts    bool          `help:"Listen on any free ports instead of the default ones, as with --once."`
+}
+
+// demo is a run of the demo.
+type demo struct {
+	Config
+	screen
+	executable, directory string
+	processes             []*process
+
+	clickhouseAddress, serverAddress, httpAddress string
+
+	fleet    *fleet.Fleet
+	policies *policy.Set
+	tables   *clickhouse.DB
+	client   *tidemark.Client
+	seedRows int64
+	seedTime time.Duration
+	result   Result
+	resizing sync.Mutex // held while a new size and its notification disagree
+	resizes  atomic.Int64
+	incident atomic.Pointer[incident] // nil unless a service is out of memory
+}
+
+// Run shows the demo until the context ends or, with Once, until an OOM-killed service has more memory. It starts the
+// components as commands of the running executable.
+func Run(ctx context.Context, c Config, stdout io.Writer) error {
+	d := &demo{Config: c, screen: newScreen(stdout)}
+	if c.JSON {
+		d.screen = newScreen(os.Stderr)
+	}
+	_, err := chdbserver.Library()
+	if err != nil {
+		return err
+	}
+	if err := d.loadFleet(); err != nil {
+		return err
+	}
+	if d.executable, err = os.Executable(); err != nil {
+		return err
+	}
+	if d.directory, err = os.MkdirTemp("", "tidemark-demo-"); err != nil {
+		return err
+	}
+	err = d.play(ctx)
+	d.stopAll()
+	if err != nil && ctx.Err() == nil {
+		return fmt.Errorf("%w; the logs are in %s", err, d.directory)
+	}
+	if err := os.RemoveAll(d.directory); err != nil {
+		return err
+	}
+	if ctx.Err() == nil && c.JSON {
+		return json.NewEncoder(stdout).Encode(d.result)
+	}
+	return nil
+}
+
+func (d *demo) loadFleet() (err error) {
+	var services []fleet.Service
+	if d.Usage == "" {
+		services = fleet.MakeUp(d.Fleet, d.Seed, time.Now())
+	} else if services, err = fleet.Load(d.Usage, d.Services, d.Fleet, time.Now()); err != nil {
+		return err
+	}
+	if len(services) == 0 {
+		return errors.New("the fleet is empty: --fleet must be at least 1")
+	}
+	d.fleet = fleet.New(services)
+	d.policies, err = policy.Parse("policy.yaml", policyFile)
+	return err
+}
+
+func (d *demo) path(name string) string { return filepath.Join(d.directory, name) }
+
+func (d *demo) consoleURL(route string) string {
+	return (&url.URL{Scheme: "http", Host: d.httpAddress, Path: "/", Fragment: route}).String()
+}
+
+// play starts the server, gives the fleet its history, and runs the scenario.
+func (d *demo) play(ctx context.Context) error {
+	d.say(bold, "Tidemark recommends CPU, memory and replicas for every service")
+	err := errors.Join(d.chooseAddresses(),
+		os.WriteFile(d.path("policy.yaml"), policyFile, 0o600), os.WriteFile(d.path("schedules.yaml"), schedulesFile, 0o600))
+	if err != nil {
+		return err
+	}
+	d.start("tidemark", "up", "--data", d.directory, "--listen", d.serverAddress, "--http-listen", d.httpAddress,
+		"--clickhouse-listen", d.clickhouseAddress, "--brake", "off", "--period", d.Period.String(), "--poll-interval", d.PollInterval.String(),
+		"--policy", d.path("policy.yaml"), "--cpu-price", "24", "--memory-price", "3")
+	if d.tables, err = clickhouse.Open(clickhouse.Config{Addr: []string{d.clickhouseAddress}, Database: "tidemark", User: "default"}); err != nil {
+		return err
+	}
+	defer d.tables.Close()
+	if d.client, err = tidemark.NewClient(d.serverAddress, grpc.WithTransportCredentials(insecure.NewCredentials())); err != nil {
+		return err
+	}
+	defer d.client.Close()
+	err = d.wait(ctx, "the server is ready", func() error {
+		_, err := d.client.ListRecommendations(ctx, &tidemarkv1.ListRecommendationsRequest{PageSize: 1})
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	d.say(bold, "open the console: %s", d.consoleURL(""))
+	if err := d.saveHistory(ctx); err != nil {
+		return err
+	}
+	return d.runScenario(ctx)
+}
+
+// runScenario waits for the first sweep. Then one service rejects requests, and others are OOM-killed.
+func (d *demo) runScenario(ctx context.Context) (err error) {
+	var background sync.WaitGroup
+	defer background.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	background.Go(func() { d.scrape(ctx) })
+	platform := httptest.NewServer(http.HandlerFunc(d.resize))
+	defer platform.Close()
+	d.start("agent", "agent", "webhook", platform.URL, "--server", d.serverAddress, "--max-changes-per-minute", "0", "--all-containers")
+	if err := d.waitForSweep(ctx); err != nil {
+		return err
+	}
+	if !d.Once {
+		d.start("schedules", "source", "cron", "--server", d.serverAddress, "--schedules", d.path("schedules.yaml"))
+	}
+
+	services := d.candidates(time.Now())
+	if len(services) == 0 {
+		return errors.New("no service of the fleet is suitable for the out-of-memory scenario")
+	}
+	if d.result, err = d.runOutOfMemory(ctx, services[0], rejection); err != nil {
+		return err
+	}
+	if len(services) > 1 {
+		services = services[1:]
+	}
+	if err := d.kill(ctx, services[0]); err != nil || d.Once {
+		return err
+	}
+	d.invite(d.fleet.Services[services[0]].Name)
+	background.Go(func() { d.keepKilling(ctx, services[1:]) })
+	return d.showStatus(ctx)
+}
+
+// scrape writes what the services use, a part of them at a time, until the context ends.
+func (d *demo) scrape(ctx context.Context) {
+	const parts = 15 // one a second
+	var down error
+	for part := 0; ctx.Err() == nil; part = (part + 1) % parts {
+		var services []int
+		for i := part; i < len(d.fleet.Services); i += parts {
+			services = append(services, i)
+		}
+		err := d.fleet.Scrape(ctx, d.tables, time.Now(), services...)
+		if err != nil && down == nil && ctx.Err() == nil {
+			d.say(red, "ClickHouse is down: every service keeps its size")
+		} else if err == nil && down != nil {
+			d.say(green, "ClickHouse is up again")
+		}
+		down = err
+		pause(ctx, time.Second)
+	}
+}
+
+// wait repeats a call until it succeeds, the timeout has passed or the context ends.
+func (d *demo) wait(ctx context.Context, what string, call func() error) error {
+	deadline := time.Now().Add(d.Timeout)
+	for {
+		err := call()
+		if err == nil || ctx.Err() != nil {
+			return ctx.Err()
+		}
+		if time.Now().After(deadline) {
+			return fmt.Errorf("wait until %s: %w", what, err)
+		}
+		pause(ctx, 200*time.Millisecond)
+	}
+}
+
+// resize is the platform. It gives a service the size that the agent posts.
+func (d *demo) resize(response http.ResponseWriter, request *http.Request) {
+	received := time.Now()
+	r := &tidemarkv1.Recommendation{}
+	body, err := io.ReadAll(request.Body)
+	if err == nil {
+		err = protojson.Unmarshal(body, r)
+	}
+	i := d.fleet.Find(r.GetService())
+	if err != nil || i < 0 {
+		http.Error(response, "no such service", http.StatusUnprocessableEntity)
+		return
+	}
+	if isPinned(&d.fleet.Services[i]) {
+		response.WriteHeader(http.StatusUnprocessableEntity)
+		fmt.Fprint(response, "its owner has pinned the size")
+		return
+	}
+	row := d.fleet.Allocation(i, received)
+	row.Size, row.Limits = apiconv.SizeFromAPI(r.GetTarget()), apiconv.LimitsFromAPI(r.GetTargetLimits())
+	if err := d.tables.SaveSizes(request.Context(), []clickhouse.Service{row}); err != nil {
+		http.Error(response, err.Error(), http.StatusServiceUnavailable)
+		return
+	}
+	d.resizes.Add(1)
+	d.resizing.Lock()
+	defer d.resizing.Unlock()
+	d.fleet.Resize(i, row.Size, row.Limits)
+	if in := d.incident.Load(); in != nil {
+		in.notify(i, scaleUp{r, received})
+	}
+}
+
+func isPinned(service *fleet.Service) bool {
+	return service.Workload != nil && service.Labels[fleet.PinnedLabel] != ""
+}
+
+// waitForSweep waits until every service has been evaluated.
+func (d *demo) waitForSweep(ctx context.Context) error {
+	pending := &tidemarkv1.ListRecommendationsRequest{PageSize: 1, Filter: &tidemarkv1.Filter{
+		States: []tidemarkv1.RecommendationState{tidemarkv1.RecommendationState_RECOMMENDATION_STATE_PENDING},
+	}}
+	err := d.wait(ctx, "every service is evaluated", func() error {
+		status, err := d.client.GetStatus(ctx, &tidemarkv1.GetStatusRequest{})
+		if err != nil {
+			return err
+		}
+		page, err := d.client.ListRecommendations(ctx, pending)
+		if err == nil && (int(status.GetServices()) < len(d.fleet.Services) || len(page.GetRecommendations()) > 0) {
+			err = errors.New("some have not been evaluated yet")
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	pause(ctx, time.Second) // the agent changes what has to change
+	d.say(green, "all %d services have been evaluated, and %d of them resized", len(d.fleet.Services), d.resizes.Load())
+	return nil
+}
+
+// invite prints commands to try.
+func (d *demo) invite(killed string) {
+	flag := ""
+	if d.serverAddress != "127.0.0.1:8433" {
+		flag = " --server " + d.serverAddress
+	}
+	d.say(bold, "running until Ctrl-C, with another OOM kill every minute; try in another terminal:")
+	d.say(dim, "  %s savings%s", d.executable, flag)
+	d.say(dim, "  %s explain%s %s", d.executable, flag, killed)
+	d.say(dim, "  curl -s http://%s/v1/status", d.httpAddress)
+	d.say(dim, "  kill -9 %d     the server and ClickHouse: services keep their sizes, and nothing is lost", d.pid("tidemark"))
+	d.say(dim, "  $EDITOR %s", d.path("policy.yaml"))
+	d.say(bold, "the console:  %s", d.consoleURL(""))
+	d.say(bold, "the OOM kill: %s", d.consoleURL("/services/"+killed))
+}
+
+// showStatus prints a line every ten seconds until the context ends.
+func (d *demo) showStatus(ctx context.Context) error {
+	for {
+		pause(ctx, 10*time.Second)
+		status, err := d.client.GetStatus(ctx, &tidemarkv1.GetStatusRequest{})
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
+		if err != nil {
+			d.say(red, "── the server is down; sources and agent wait for it")
+			continue
+		}
+		d.say(blue, "── %d services · %.0f evaluations/s · %d resizes · %d failed",
+			status.GetServices(), status.GetEvaluationsPerSecond(), d.resizes.Load(), status.GetFailed())
+		for _, problem := range status.GetProblems() {
+			d.say(red, "   %s", problem)
+		}
+	}
+}
+
+// pause waits, less if the context ends.
+func pause(ctx context.Context, d time.Duration) {
+	select {
+	case <-time.After(d):
+	case <-ctx.Done():
+	}
+}

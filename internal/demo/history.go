@@ -1,0 +1,150 @@
+package demo
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/tidemark-project/tidemark/internal/apiconv"
+	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/fleet"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/policy"
+	"github.com/tidemark-project/tidemark/server/worker"
+)
+
+const (
+	slotsPerDay = int(24 * time.Hour / recommender.SlotLength)
+	// slotsPerEvaluation makes past evaluations six hours apart, so that the demo starts quickly.
+	slotsPerEvaluation = slotsPerDay / 4
+)
+
+// past is what the tables would hold about services if Tidemark had been running for a week.
+type past struct {
+	sizes           []clickhouse.Service
+	kills           []clickhouse.Sample
+	recommendations []*tidemarkv1.Recommendation
+}
+
+// saveHistory writes the last 8 days. Recorded services keep the sizes that they really had.
+func (d *demo) saveHistory(ctx context.Context) (err error) {
+	now := time.Now()
+	if d.Usage != "" {
+		d.seedRows, err = d.fleet.SaveHistory(ctx, d.tables, now)
+	} else {
+		err = d.saveReplay(ctx, now)
+	}
+	if err != nil {
+		return err
+	}
+	d.seedTime = time.Since(now)
+	d.say(plain, "%d services have 8 days of history: %d rows in %.1f s", len(d.fleet.Services), d.seedRows, d.seedTime.Seconds())
+	return nil
+}
+
+func (d *demo) saveReplay(ctx context.Context, now time.Time) error {
+	for batch := range slices.Chunk(d.fleet.All(), 250) {
+		var p past
+		usage := map[string][]recommender.Slot{}
+		for _, i := range batch {
+			slots := p.replay(d.fleet, i, d.policies, now)
+			usage[d.fleet.Services[i].Name] = slots
+			d.seedRows += int64(len(slots))
+		}
+		if err := d.tables.SaveUsage(ctx, usage); err != nil {
+			return err
+		}
+		if err := p.save(ctx, d.tables); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// replay takes a service through the last 8 days, and returns its usage. From the second day on the recommender decides, and
+// its targets are applied. Every 40th service is new to Tidemark, so that the first sweep has something to change.
+func (p *past) replay(f *fleet.Fleet, i int, policies *policy.Set, now time.Time) []recommender.Slot {
+	service, isNew := &f.Services[i], i%40 == 39
+	rules := policyFor(policies, service)
+	h := recommender.History{Now: now.Add(-recommender.Window).Truncate(recommender.SlotLength)}
+	recordSize := func() {
+		row := f.Allocation(i, h.Now)
+		p.sizes = append(p.sizes, row)
+		h.Current, h.Limits = row.Size, row.Limits
+		h.Changes = append(h.Changes, recommender.Change{Time: h.Now, Size: row.Size, Limits: row.Limits})
+	}
+	recordSize()
+	var last recommender.Decision
+	for start := h.Now; start.Before(now); start = start.Add(recommender.SlotLength) {
+		slot := f.Slot(i, start)
+		h.Usage = append(h.Usage, slot)
+		h.Now = start.Add(recommender.SlotLength - time.Minute)
+		if isNew || now.Sub(h.Now) < time.Minute {
+			continue
+		}
+		if slot.MemoryBytes >= h.Limits.MemoryBytes {
+			p.kills = append(p.kills, sampleOf(service, clickhouse.MetricMemoryKill, h.Now, slot.MemoryBytes))
+			h.Signals = append(h.Signals, recommender.Signal{Time: h.Now, Kill: true, MemoryBytes: slot.MemoryBytes})
+		} else if len(h.Usage) <= slotsPerDay || (len(h.Usage)+i)%slotsPerEvaluation != 0 {
+			continue
+		}
+		h.Now = h.Now.Add(time.Second)
+		decision := recommender.Decide(rules, &h)
+		if decision.Current != last.Current || decision.Recommended != last.Recommended || decision.Target != last.Target {
+			p.recommendations = append(p.recommendations, toAPI(service, rules, &decision, h.Now))
+		}
+		last = decision
+		if decision.Target != decision.Current && !isPinned(service) {
+			h.Now = h.Now.Add(time.Second)
+			f.Resize(i, decision.Target, decision.TargetLimits)
+			recordSize()
+		}
+	}
+	return h.Usage
+}
+
+func (p *past) save(ctx context.Context, tables *clickhouse.DB) error {
+	changes := make([]clickhouse.Change, len(p.recommendations))
+	for i, r := range p.recommendations {
+		encoded, err := proto.Marshal(r)
+		if err != nil {
+			return err
+		}
+		changes[i] = clickhouse.Change{Recommendation: r, Encoded: encoded}
+	}
+	if err := tables.SaveRecommendations(ctx, changes); err != nil {
+		return err
+	}
+	if err := tables.SaveSamples(ctx, p.kills); err != nil {
+		return err
+	}
+	return tables.SaveSizes(ctx, p.sizes) // last, as the server evaluates a service once it has a size
+}
+
+func policyFor(policies *policy.Set, service *fleet.Service) *recommender.Policy {
+	return worker.PolicyFor(policies, service.Name, service.Workload, service.Labels)
+}
+
+// sampleOf returns a sample of the first replica.
+func sampleOf(service *fleet.Service, metric string, at time.Time, bytes int64) clickhouse.Sample {
+	return clickhouse.Sample{Service: service.Name, Replica: service.Replicas()[0], Metric: metric, Time: at, Value: float64(bytes)}
+}
+
+func toAPI(service *fleet.Service, p *recommender.Policy, d *recommender.Decision, at time.Time) *tidemarkv1.Recommendation {
+	r := &tidemarkv1.Recommendation{
+		Service: service.Name, Labels: service.Labels, Workload: service.Workload, Policy: p.Name,
+		Revision: at.UnixMicro(), EvaluateTime: timestamppb.New(at),
+		State:   tidemarkv1.RecommendationState(tidemarkv1.RecommendationState_value["RECOMMENDATION_STATE_"+string(d.State)]),
+		Current: apiconv.SizeToAPI(d.Current), Need: apiconv.SizeToAPI(d.Need),
+		Recommended: apiconv.SizeToAPI(d.Recommended), Target: apiconv.SizeToAPI(d.Target),
+		CurrentLimits: apiconv.LimitsToAPI(d.CurrentLimits), TargetLimits: apiconv.LimitsToAPI(d.TargetLimits),
+	}
+	for _, why := range d.Reasons {
+		r.Reasons = append(r.Reasons, &tidemarkv1.Reason{Code: why.Code, Message: why.Message})
+	}
+	return r
+}

@@ -1,0 +1,178 @@
+package demo
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/tidemark-project/tidemark/internal/apiconv"
+	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/reason"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+// Result is what --json prints. It describes the service that rejected requests.
+type Result struct {
+	Services            int              `json:"services"`
+	Service             string           `json:"service"`
+	From                *tidemarkv1.Size `json:"from"`
+	To                  *tidemarkv1.Size `json:"to"`
+	Reasons             []string         `json:"reasons"`
+	SignalToAgentMillis int64            `json:"signal_to_agent_ms"`
+	Stages              Stages           `json:"stages"`
+	PollIntervalMillis  int64            `json:"poll_interval_ms"`
+	SeedRows            int64            `json:"seed_rows"`
+	SeedMillis          int64            `json:"seed_ms"`
+}
+
+// Stages says when something was done, in milliseconds since the signal was sent.
+type Stages struct {
+	Inserted  int64 `json:"inserted_ms"`
+	Evaluated int64 `json:"evaluated_ms"`
+	Agent     int64 `json:"agent_ms"`
+}
+
+const (
+	fillTime     = 12 * time.Second // from when a service begins to fill its memory until it is killed
+	killInterval = time.Minute
+)
+
+// failure is what happens to a service that runs out of memory.
+type failure struct{ text, metric, reason string }
+
+var (
+	rejection = failure{"rejects requests", clickhouse.MetricMemoryRefusal, reason.RefusedForMemory}
+	oomKill   = failure{"is OOM-killed", clickhouse.MetricMemoryKill, reason.KilledForMemory}
+)
+
+// incident is a failure of a service that waits for its scale-up.
+type incident struct {
+	failure
+	service  int
+	scaleUps chan scaleUp
+}
+
+// scaleUp is a recommendation that the agent has posted.
+type scaleUp struct {
+	*tidemarkv1.Recommendation
+	received time.Time
+}
+
+// notify ends the wait if the recommendation answers the incident.
+func (in *incident) notify(service int, up scaleUp) {
+	hasReason := slices.ContainsFunc(up.GetReasons(), func(r *tidemarkv1.Reason) bool { return r.GetCode() == in.reason })
+	if service == in.service && hasReason && up.GetTarget().GetMemoryBytes() > up.GetCurrent().GetMemoryBytes() {
+		select {
+		case in.scaleUps <- up:
+		default:
+		}
+	}
+}
+
+// candidates returns the services that may run out of memory: those that are sure to get more.
+func (d *demo) candidates(now time.Time) []int {
+	return slices.DeleteFunc(d.fleet.All(), func(i int) bool {
+		service, limit := &d.fleet.Services[i], d.fleet.MemoryLimit(i)
+		p, used := policyFor(d.policies, service), d.fleet.Use(i, 0, now)
+		_, isSidecar := apiconv.MainService(service.Name, service.Workload)
+		return isSidecar || isPinned(service) || p.Modes.Memory == recommender.ModeObserveOnly || used.MemoryBytes == 0 || used.Refuses ||
+			limit != d.fleet.Size(i).MemoryBytes || limit > 200<<30 // scale-ups stop at 256Gi
+	})
+}
+
+// kill has a service fill its memory until it is OOM-killed, and waits for its new size.
+func (d *demo) kill(ctx context.Context, i int) error {
+	d.say(bold, "%s begins to fill its memory", d.fleet.Services[i].Name)
+	const steps = 4
+	from := d.fleet.Use(i, 0, time.Now()).MemoryBytes
+	for step := 0.0; step < steps && !d.JSON && ctx.Err() == nil; step++ { // with --json nobody is watching
+		limit := d.fleet.MemoryLimit(i)
+		used := from + (float64(limit)-from)*step/steps
+		d.fleet.FillMemory(i, used)
+		d.say(dim, "  it uses %s of %s", memory(int64(used)), memory(limit))
+		_ = d.fleet.Scrape(ctx, d.tables, time.Now(), i) // scrape reports outages
+		pause(ctx, fillTime/steps)
+	}
+	_, err := d.runOutOfMemory(ctx, i, oomKill)
+	return err
+}
+
+// keepKilling kills one service after the other. None is killed twice, which would be a crash loop.
+func (d *demo) keepKilling(ctx context.Context, services []int) {
+	for _, i := range services {
+		pause(ctx, killInterval-fillTime)
+		if ctx.Err() != nil {
+			return
+		}
+		if err := d.kill(ctx, i); err != nil && ctx.Err() == nil {
+			d.say(red, "%s: %v", d.fleet.Services[i].Name, err)
+		}
+	}
+}
+
+// runOutOfMemory has a service fail at its memory limit, and waits for its new size.
+func (d *demo) runOutOfMemory(ctx context.Context, i int, how failure) (Result, error) {
+	in := &incident{failure: how, service: i, scaleUps: make(chan scaleUp, 1)}
+	d.incident.Store(in)
+	defer d.incident.Store(nil)
+
+	var failedAt int64
+	var sent, inserted time.Time
+	err := d.wait(ctx, "the service is scaled up", func() error {
+		d.resizing.Lock()
+		limit, answered := d.fleet.MemoryLimit(i), len(in.scaleUps) > 0
+		d.resizing.Unlock()
+		if answered && failedAt > 0 {
+			return nil
+		}
+		if limit != failedAt { // also after a resize for another reason has crossed the signal
+			sent = time.Now()
+			if err := d.signal(ctx, in, limit, sent); err != nil {
+				return err
+			}
+			failedAt, inserted = limit, time.Now()
+		}
+		return errors.New("the agent has not posted a larger size")
+	})
+	if err != nil {
+		return Result{}, err
+	}
+	d.fleet.FillMemory(i, 1.02*float64(failedAt))
+	return d.showScaleUp(<-in.scaleUps, sent, inserted), nil
+}
+
+// signal writes what an exporter would when the first replica runs out of memory.
+func (d *demo) signal(ctx context.Context, in *incident, limit int64, at time.Time) error {
+	service := &d.fleet.Services[in.service]
+	samples := []clickhouse.Sample{sampleOf(service, clickhouse.MetricMemory, at, limit), sampleOf(service, in.metric, at, limit)}
+	if err := d.tables.SaveSamples(ctx, samples); err != nil {
+		return err
+	}
+	d.say(red, "⚑ %s %s at its memory limit of %s", service.Name, in.text, memory(limit))
+	return nil
+}
+
+// showScaleUp prints the new size, its reasons, and how long each stage took.
+func (d *demo) showScaleUp(up scaleUp, sent, inserted time.Time) Result {
+	since := func(t time.Time) int64 { return t.Sub(sent).Milliseconds() }
+	result := Result{
+		Service: up.GetService(), From: up.GetCurrent(), To: up.GetTarget(), SignalToAgentMillis: since(up.received),
+		Stages:   Stages{Inserted: since(inserted), Evaluated: since(up.GetEvaluateTime().AsTime()), Agent: since(up.received)},
+		Services: len(d.fleet.Services), PollIntervalMillis: d.PollInterval.Milliseconds(), SeedRows: d.seedRows, SeedMillis: d.seedTime.Milliseconds(),
+	}
+	d.say(plain, "%+6d ms  ClickHouse has the signal; the source polls every %s", result.Stages.Inserted, d.PollInterval)
+	d.say(plain, "%+6d ms  the server evaluates the service", result.Stages.Evaluated)
+	for _, why := range up.GetReasons() {
+		result.Reasons = append(result.Reasons, why.GetCode())
+		d.say(plain, "           %s: %s", why.GetCode(), why.GetMessage())
+	}
+	d.say(green, "%+6d ms  the agent resizes it from %s to %s", result.Stages.Agent,
+		memory(result.From.GetMemoryBytes()), memory(result.To.GetMemoryBytes()))
+	d.say(cyan, "           %s", d.consoleURL("/services/"+result.Service))
+	return result
+}
+
+func memory(bytes int64) string { return recommender.Amount(size.Memory, bytes) }

@@ -1,0 +1,86 @@
+<script lang="ts">
+  import { getAbortSignal } from "svelte";
+  import Empty from "./components/Empty.svelte";
+  import Navigation from "./components/Navigation.svelte";
+  import Notice from "./components/Notice.svelte";
+  import Title from "./components/Title.svelte";
+  import { api } from "./lib/api";
+  import { sentence } from "./lib/format";
+  import { follow } from "./lib/live";
+  import { Query } from "./lib/query.svelte";
+  import { route } from "./lib/router.svelte";
+  import Overview from "./pages/overview/Overview.svelte";
+  import Queue from "./pages/Queue.svelte";
+  import Schedules from "./pages/schedules/Schedules.svelte";
+  import Service from "./pages/service/Service.svelte";
+  import Services from "./pages/services/Services.svelte";
+
+  const path = $derived(route.path);
+  const service = $derived(route.service);
+  const caller = new Query(api.caller, { seconds: 60, onChange: false });
+  const status = new Query((signal) => api.status(AbortSignal.any([signal, AbortSignal.timeout(10_000)])), { seconds: 3 });
+
+  // Over HTTP/1.1 all tabs share six connections, so hidden ones must not hold a watch.
+  let visibilityState = $state(document.visibilityState);
+  $effect(() => {
+    if (visibilityState === "visible") void follow(service, getAbortSignal());
+  });
+
+  let main: HTMLElement;
+  let shownPath = route.path;
+  $effect(() => {
+    if (path === shownPath) return;
+    shownPath = path;
+    main.focus();
+    scrollTo(0, 0);
+  });
+</script>
+
+<svelte:document bind:visibilityState />
+
+<Navigation caller={caller.data} {status} onskip={() => main.focus()} />
+
+<main class="stack" tabindex="-1" bind:this={main}>
+  {#if status.error}
+    <Notice tone="bad" role="alert" title={sentence(status.error.message)}>
+      {#if status.error.isTemporary}
+        What you see may be out of date. Check that the server and any port-forward are running; this page reconnects by itself.
+      {/if}
+    </Notice>
+  {/if}
+  {#if service}
+    {#key service}<Service {service} />{/key}
+  {:else if path === "/"}
+    <Overview status={status.data} />
+  {:else if path === "/services"}
+    <Services />
+  {:else if path === "/queue"}
+    <Queue status={status.data} role={caller.data?.role} />
+  {:else if path === "/schedules"}
+    <Schedules />
+  {:else}
+    <Title text="Page not found" />
+    <Empty title="There is no page at this address">Go to the <a href="#/">overview</a>.</Empty>
+  {/if}
+</main>
+
+<footer class="row small muted">
+  <span>Tidemark {status.data?.version}</span>
+  <a href="openapi.json">OpenAPI</a>
+  <a href="assets/licenses.txt">Licenses</a>
+</footer>
+
+<style>
+  main {
+    max-width: 1520px;
+    min-height: calc(100vh - 110px);
+    margin: auto;
+    padding: 20px clamp(12px, 2vw, 28px);
+    outline: none;
+  }
+  footer {
+    justify-content: center;
+    gap: 16px;
+    padding: 12px;
+  }
+</style>

@@ -1,0 +1,31 @@
+<script lang="ts">
+  import type { Snippet } from "svelte";
+  import type { Tone } from "../lib/labels";
+  import Icon from "./Icon.svelte";
+
+  const { tone, title, role, children }: { tone: Tone; title: string; role?: "alert"; children?: Snippet } = $props();
+</script>
+
+<div class="notice {tone}" {role}>
+  <span><Icon name={tone === "info" ? "pause" : "alert"} /></span>
+  <p><strong>{title}</strong> {@render children?.()}</p>
+</div>
+
+<style>
+  .notice {
+    display: flex;
+    gap: 10px;
+    padding: 9px 15px;
+    border: 1px solid color-mix(in srgb, var(--tone) 28%, var(--card));
+    border-radius: 10px;
+    background: color-mix(in srgb, var(--tone) 6%, var(--card));
+  }
+  span {
+    padding-top: 2px;
+    color: var(--tone);
+  }
+  strong {
+    margin-right: 6px;
+    color: var(--tone);
+  }
+</style>

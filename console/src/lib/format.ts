@@ -1,0 +1,51 @@
+import { timestampMs, type Timestamp } from "@bufbuild/protobuf/wkt";
+
+const formats = [0, 1, 2].map((maximumFractionDigits) => new Intl.NumberFormat("en", { maximumFractionDigits }));
+
+/** Formats a number with about three significant digits. */
+export function number(value: number): string {
+  const size = Math.abs(value);
+  return formats[size >= 100 ? 0 : size >= 10 ? 1 : 2]?.format(value) ?? "";
+}
+
+export const count = (value: number, noun: string): string => `${number(value)} ${noun}${value === 1 ? "" : "s"}`;
+
+export const cpu = (millis: number): string => (millis < 1000 ? `${Math.round(millis)}m` : count(millis / 1000, "core"));
+
+export function memory(bytes: number): string {
+  if (bytes >= 2 ** 40) return `${number(bytes / 2 ** 40)} TiB`;
+  return bytes >= 2 ** 30 ? `${number(bytes / 2 ** 30)} GiB` : `${number(bytes / 2 ** 20)} MiB`;
+}
+
+export const percent = (share: number): string => `${number(Math.round(share * 100))}%`;
+
+export function money(amount: number, currency: string): string {
+  if (!/^[A-Z]{3}$/.test(currency)) return `${number(amount)} ${currency}`;
+  const maximumFractionDigits = Math.abs(amount) < 100 ? 2 : 0;
+  return amount
+    .toLocaleString("en", { style: "currency", currency, maximumFractionDigits, signDisplay: "negative" })
+    .replace("-", "−");
+}
+
+/** Times are seconds since 1970 throughout the console, as in uPlot. An absent one is 0. */
+export const seconds = (time: Timestamp | undefined): number => (time ? timestampMs(time) / 1000 : 0);
+
+function timeFormat(options: Intl.DateTimeFormatOptions): (time: number) => string {
+  const format = new Intl.DateTimeFormat("en-GB", options);
+  return (time) => format.format(time * 1000);
+}
+
+export const date = timeFormat({ day: "numeric", month: "short" });
+export const minute = timeFormat({ timeStyle: "short" });
+export const second = timeFormat({ timeStyle: "medium" });
+const zoned = timeFormat({ timeStyle: "long" });
+export const dateTime = (time: number): string => `${date(time)} ${zoned(time)}`;
+
+export function duration(length: number): string {
+  if (length < 60) return `${Math.floor(length)} s`;
+  if (length < 3600) return `${Math.floor(length / 60)} min`;
+  return length < 2 * 86400 ? `${Math.floor(length / 3600)} h` : `${Math.floor(length / 86400)} days`;
+}
+
+/** Capitalizes a message of the server, unless it begins with a name such as prod/db or a field such as min_change. */
+export const sentence = (text: string): string => text.replace(/^[a-z](?=[a-z]*,?( |$))/, (first) => first.toUpperCase());

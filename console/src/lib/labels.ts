@@ -1,0 +1,62 @@
+// What the console calls the values of the API's enums and codes.
+import { Attention } from "../gen/tidemark/v1/fleet_service_pb";
+import { RecommendationState, type Reason } from "../gen/tidemark/v1/recommendation_pb";
+import { sentence } from "./format";
+import reasonGroups from "./reasons.json";
+
+export type Tone = "good" | "bad" | "warn" | "info" | "plain";
+
+export interface Label {
+  text: string;
+  tone: Tone;
+}
+
+/** A value of an enum, and its key in the console's URLs. */
+export interface Choice extends Label {
+  value: number;
+  key: string;
+}
+
+export const choice = (value: number, key: string, text: string, tone: Tone = "plain"): Choice => ({ value, key, text, tone });
+export const byValue = (choices: Choice[], value: number): Choice =>
+  choices.find((c) => c.value === value) ?? choice(value, "", "Unknown");
+export const byKey = (choices: Choice[], key: string | undefined): Choice | undefined => choices.find((c) => c.key === key);
+
+export const attentions = [
+  choice(Attention.CRASH_LOOP, "crash-loop", "Crash loop", "bad"),
+  choice(Attention.OUT_OF_MEMORY, "out-of-memory", "Out of memory", "bad"),
+  choice(Attention.FAILED, "failed", "Failed", "bad"),
+  choice(Attention.NOT_APPLIED, "not-applied", "Not applied", "warn"),
+  choice(Attention.LIMITED, "limited", "Limited", "warn"),
+  choice(Attention.MISCONFIGURED, "misconfigured", "Misconfigured", "warn"),
+];
+
+export const states = [
+  choice(RecommendationState.OK, "ok", "OK", "good"),
+  choice(RecommendationState.HELD, "held", "Held", "info"),
+  choice(RecommendationState.LIMITED, "limited", "Limited", "warn"),
+  choice(RecommendationState.FAILED, "failed", "Failed", "bad"),
+  choice(RecommendationState.NO_DATA, "no-data", "No data"),
+  choice(RecommendationState.PENDING, "pending", "Pending"),
+];
+
+const meanings: Record<string, string> = Object.assign({}, ...Object.values(reasonGroups));
+const titles: Record<string, string> = {
+  KILLED_FOR_MEMORY: "OOM kill",
+  REFUSED_FOR_MEMORY: "Rejected requests",
+  COOL_DOWN: "Cool-down",
+};
+
+export const reasonCodes = Object.keys(meanings);
+
+export function reasonTitle(code: string): string {
+  const words = code.toLowerCase().replaceAll("_", " ");
+  return titles[code] ?? sentence(words).replace(/\b(cpu|oom)\b/gi, (word) => word.toUpperCase());
+}
+
+export const reasonText = (reason: Reason): string =>
+  sentence(reason.message || meanings[reason.code] || reasonTitle(reason.code));
+export const isWait = (reason: Reason): boolean => reason.code in reasonGroups["Why a change waits"];
+export const isProblem = (reason: Reason): boolean => reason.code in reasonGroups["What the status also reports"];
+export const isLimit = (reason: Reason): boolean => reason.code === "POLICY_MAXIMUM";
+export const isOutOfMemory = (reason: Reason): boolean => ["KILLED_FOR_MEMORY", "REFUSED_FOR_MEMORY"].includes(reason.code);

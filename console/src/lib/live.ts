@@ -1,0 +1,46 @@
+// The watch only says when to reload. Pages ask for what they show, so the browser keeps no copy of the fleet.
+import { containersOf, send } from "./api";
+
+/** The watch pauses after this many bytes within 10 seconds, as when a new policy changes every service. */
+const maxBurstBytes = 200_000;
+const reconnectMillis = 3000;
+
+let changes = 0;
+
+/** Returns a number that rises whenever what the page shows may have changed. */
+export const changeCount = (): number => changes;
+
+export function noteChange(): void {
+  changes++;
+}
+
+export const sleep = (millis: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, millis));
+
+/** Follows the changes of one service, or of all, until the signal aborts. */
+export async function follow(service: string | undefined, signal: AbortSignal): Promise<void> {
+  while (!signal.aborted) {
+    // However a watch ends, the reload that follows shows the cause.
+    await watch(service, signal).catch(() => undefined);
+    noteChange();
+    await sleep(reconnectMillis);
+  }
+}
+
+async function watch(service: string | undefined, signal: AbortSignal): Promise<void> {
+  const { body } = await send("recommendations:watch", { signal, fields: { ...containersOf(service), changes_only: true } });
+  const reader = body?.pipeThrough(new TextDecoderStream()).getReader();
+  let partial: string | undefined; // the start of the next line
+  let burst = { start: 0, bytes: 0 };
+  while (reader && burst.bytes < maxBurstBytes) {
+    const { done, value } = await reader.read();
+    if (done) return;
+    // The first event may follow a gap. Later, "synced" also comes when services outside the filter change.
+    if (partial === undefined) noteChange();
+    const lines = ((partial ?? "") + value).split("\n");
+    partial = lines.pop();
+    if (lines.some((line) => line && !JSON.parse(line).result?.synced)) noteChange();
+    if (Date.now() - burst.start > 10_000) burst = { start: Date.now(), bytes: 0 };
+    burst.bytes += value.length;
+  }
+  await reader?.cancel();
+}

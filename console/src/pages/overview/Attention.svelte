@@ -1,0 +1,87 @@
+<script lang="ts">
+  import Ago from "../../components/Ago.svelte";
+  import Badge from "../../components/Badge.svelte";
+  import Card from "../../components/Card.svelte";
+  import Empty from "../../components/Empty.svelte";
+  import Loaded from "../../components/Loaded.svelte";
+  import { Attention, ServiceOrder, type AttentionCount, type ServiceSummary } from "../../gen/tidemark/v1/fleet_service_pb";
+  import { api } from "../../lib/api";
+  import { number, seconds, sentence } from "../../lib/format";
+  import { attentions, byValue, isLimit, isOutOfMemory, isProblem, reasonText } from "../../lib/labels";
+  import { Query } from "../../lib/query.svelte";
+  import { memory, show } from "../../lib/resources";
+  import { link, serviceLink } from "../../lib/router.svelte";
+
+  const { counts }: { counts: AttentionCount[] } = $props();
+  const fields = { attention: attentions.map((a) => a.value), order: ServiceOrder.ATTENTION, page_size: 6 };
+  const found = new Query((signal) => api.services(signal, fields));
+
+  function describe({ attention, recommendation: r, outOfMemoryTime }: ServiceSummary): { text: string; time: number } {
+    const reasons = r?.reasons ?? [];
+    if (attention === Attention.NOT_APPLIED && r?.scalingReport?.message) {
+      return { text: sentence(r.scalingReport.message), time: seconds(r.scalingReport.reportTime) };
+    }
+    if (attention === Attention.OUT_OF_MEMORY) {
+      const reason = reasons.find(isOutOfMemory);
+      const text = reason
+        ? reasonText(reason)
+        : `A replica ran out of memory. The request is now ${show(memory, r?.current, "unknown")}`;
+      return { text, time: seconds(outOfMemoryTime) };
+    }
+    const reason = reasons.find(attention === Attention.LIMITED ? isLimit : isProblem) ?? reasons[0];
+    return { text: reason ? reasonText(reason) : "", time: attention === Attention.CRASH_LOOP ? seconds(outOfMemoryTime) : 0 };
+  }
+</script>
+
+<Card title="Needs attention">
+  {#snippet actions()}
+    {#each counts as { attention, services }, i (i)}
+      {const { key, text, tone } = $derived(byValue(attentions, attention))}
+      <a href={link("/services", { attention: key, sort: "attention" })}>
+        <Badge {tone} text="{number(services)} {text.toLowerCase()}" />
+      </a>
+    {/each}
+  {/snippet}
+  <Loaded query={found}>
+    {#snippet children({ services, total })}
+      <ul class="list">
+        {#each services as summary (summary.recommendation?.service)}
+          {const service = $derived(summary.recommendation?.service ?? "")}
+          {const { text, time } = $derived(describe(summary))}
+          <li class="linked">
+            <span class="kind"><Badge {...byValue(attentions, summary.attention)} /></span>
+            <div>
+              <div class="row spread">
+                <a class="name" href={serviceLink(service)}>{service}</a> <span class="small muted"><Ago {time} /></span>
+              </div>
+              <p class="small muted">{text}</p>
+            </div>
+          </li>
+        {/each}
+      </ul>
+      {#if total === 0}
+        <Empty title="No service needs attention">
+          OOM kills, crash loops, failures and services at their maximum appear here.
+        </Empty>
+      {:else if total > services.length}
+        <div class="padded divided small">
+          <a href={link("/services", { attention: "any", sort: "attention" })}>Show all {number(total)}</a>
+        </div>
+      {/if}
+    {/snippet}
+  </Loaded>
+</Card>
+
+<style>
+  li {
+    display: flex;
+    flex-wrap: wrap;
+    gap: 4px 12px;
+  }
+  li > div {
+    flex: 1 18em;
+  }
+  .kind {
+    width: 8.8em;
+  }
+</style>

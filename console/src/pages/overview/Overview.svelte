@@ -1,0 +1,68 @@
+<script lang="ts">
+  import Ago from "../../components/Ago.svelte";
+  import Card from "../../components/Card.svelte";
+  import Loaded from "../../components/Loaded.svelte";
+  import NoServices from "../../components/NoServices.svelte";
+  import Notice from "../../components/Notice.svelte";
+  import Pager from "../../components/Pager.svelte";
+  import Title from "../../components/Title.svelte";
+  import type { GetStatusResponse } from "../../gen/tidemark/v1/queue_service_pb";
+  import { api } from "../../lib/api";
+  import { count, seconds, sentence } from "../../lib/format";
+  import { Query } from "../../lib/query.svelte";
+  import { pageNumber } from "../../lib/router.svelte";
+  import Attention from "./Attention.svelte";
+  import Changes from "./Changes.svelte";
+  import Tenants from "./Tenants.svelte";
+  import Totals from "./Totals.svelte";
+
+  const { status }: { status?: GetStatusResponse } = $props();
+  const pageSize = 15;
+  const sums = new Query((signal) => api.tenants(signal, { page_size: pageSize, skip: (pageNumber() - 1) * pageSize }));
+</script>
+
+<div class="row spread">
+  <Title text="Overview" />
+  {#if status?.usageTime}<p class="small muted">Newest usage: <Ago time={seconds(status.usageTime)} /></p>{/if}
+</div>
+
+{#each status?.problems ?? [] as problem, i (i)}<Notice tone="bad" title="Problem">{sentence(problem)}</Notice>{/each}
+{#if status?.warnings.length}
+  <details open={status.warnings.length < 3}>
+    <summary class="small">{count(status.warnings.length, "warning")}</summary>
+    {#each status.warnings as warning, i (i)}<div class="warning">
+        <Notice tone="warn" title="Warning">{sentence(warning)}</Notice>
+      </div>{/each}
+  </details>
+{/if}
+
+{#if sums.data?.total === 0}
+  <div class="card"><NoServices /></div>
+{:else}
+  <Totals fleet={sums.data?.fleet} currency={sums.data?.currency ?? ""} />
+  <div class="columns">
+    <div class="stack">
+      <Attention counts={sums.data?.fleet?.attention ?? []} />
+      <Card title="Tenants">
+        <Loaded query={sums}>
+          {#snippet children({ tenants, currency, total, fleet })}
+            <Tenants {tenants} {currency} />
+            <p class="padded divided small muted">
+              Sums of all replicas. Used is the mean of 8 days{fleet?.usageUnknown
+                ? `, and not known yet for ${count(fleet.usageUnknown, "service")}`
+                : ""}.
+            </p>
+            <Pager {total} size={pageSize} />
+          {/snippet}
+        </Loaded>
+      </Card>
+    </div>
+    <Changes />
+  </div>
+{/if}
+
+<style>
+  .warning {
+    margin-top: 8px;
+  }
+</style>

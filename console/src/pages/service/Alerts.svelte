@@ -1,0 +1,40 @@
+<!-- @component What went wrong with a service lately, and what holds a change back. -->
+<script lang="ts">
+  import Ago from "../../components/Ago.svelte";
+  import Notice from "../../components/Notice.svelte";
+  import { ScalingOutcome, type Reason, type Recommendation } from "../../gen/tidemark/v1/recommendation_pb";
+  import { duration, seconds, sentence } from "../../lib/format";
+  import { byValue, isLimit, isProblem, isWait, reasonText, reasonTitle } from "../../lib/labels";
+  import { route } from "../../lib/router.svelte";
+  import { oomKill, outcomes, type Event } from "./events";
+  import { around, day } from "./range";
+
+  const { latest, reasons, events }: { latest: Recommendation; reasons: Reason[]; events: Event[] } = $props();
+  const recent = $derived(events.filter(({ tone, time }) => tone === "bad" && time > Date.now() / 1000 - day));
+  const kill = $derived(recent.find(({ title }) => title === oomKill) ?? recent[0]);
+  const resize = $derived(kill && events.findLast(({ title, time }) => title === "Resized" && time >= kill.time));
+  const report = $derived(latest.scalingReport?.revision === latest.revision ? latest.scalingReport : undefined);
+</script>
+
+{#if kill}
+  <Notice tone="bad" title={kill.title}>
+    {kill.text}, <Ago time={kill.time} />.
+    {#if resize}Resized {duration(Math.ceil(resize.time - kill.time))} later: {resize.text}.{/if}
+    <a href={route.with(around(kill.time))}>Zoom in</a>
+  </Notice>
+{/if}
+{#each reasons as reason, i (i)}
+  {#if isProblem(reason) || isLimit(reason)}
+    <Notice tone={isLimit(reason) ? "warn" : "bad"} title={reasonTitle(reason.code)}>{reasonText(reason)}</Notice>
+  {:else if isWait(reason)}
+    <Notice tone="info" title="Held back: {reasonTitle(reason.code).toLowerCase()}">{reasonText(reason)}</Notice>
+  {/if}
+{/each}
+{#if report && report.outcome !== ScalingOutcome.APPLIED}
+  <Notice
+    tone={report.outcome === ScalingOutcome.DEFERRED ? "info" : "warn"}
+    title="Resize {byValue(outcomes, report.outcome).key}"
+  >
+    {sentence(report.message)} <span class="muted">(agent {report.agent}, <Ago time={seconds(report.reportTime)} />)</span>
+  </Notice>
+{/if}

@@ -1,0 +1,49 @@
+<script lang="ts">
+  import Badge from "../../components/Badge.svelte";
+  import Card from "../../components/Card.svelte";
+  import { dateTime } from "../../lib/format";
+  import type { Event } from "./events";
+
+  const { events, thinned }: { events: Event[]; thinned: boolean } = $props();
+  let shown = $state(10);
+</script>
+
+<Card title="Events">
+  {#snippet actions()}{#if thinned}<span class="muted">Some are left out. Zoom in to see all.</span>{/if}{/snippet}
+  <ol class="list small">
+    {#each events.slice(0, shown) as { time, title, tone, text, reasons, marks }, i (i)}
+      <li>
+        <span class="muted time">{dateTime(time)}</span>
+        <span class="kind"><Badge {tone} text={title} /></span>
+        <div>
+          <p>{text}</p>
+          <!-- The reasons of a mark are those of a recommendation, which is in the list too. -->
+          {#each marks.length ? [] : reasons as reason, j (j)}<p class="muted">{reason}</p>{/each}
+        </div>
+      </li>
+    {:else}
+      <li class="muted">No OOM kills, resizes or new recommendations in this time range.</li>
+    {/each}
+  </ol>
+  {#if events.length > shown}<div class="padded divided small">
+      <button class="button" onclick={() => (shown += 50)}>Show more</button>
+    </div>{/if}
+</Card>
+
+<style>
+  li {
+    display: flex;
+    flex-wrap: wrap;
+    gap: 4px 14px;
+  }
+  li > div {
+    flex: 1 20em;
+  }
+  .time {
+    min-width: 10.5em;
+    font-variant-numeric: tabular-nums;
+  }
+  .kind {
+    width: 9.4em;
+  }
+</style>

@@ -1,0 +1,141 @@
+<script lang="ts">
+  import Action from "../../components/Action.svelte";
+  import Ago from "../../components/Ago.svelte";
+  import Badge from "../../components/Badge.svelte";
+  import Card from "../../components/Card.svelte";
+  import Empty from "../../components/Empty.svelte";
+  import Loaded from "../../components/Loaded.svelte";
+  import Tabs from "../../components/Tabs.svelte";
+  import Title from "../../components/Title.svelte";
+  import { api, containersOf } from "../../lib/api";
+  import { seconds, sentence } from "../../lib/format";
+  import { byValue, states } from "../../lib/labels";
+  import { noteChange } from "../../lib/live";
+  import { Query } from "../../lib/query.svelte";
+  import { changed, mainService } from "../../lib/resources";
+  import { link, route, serviceLink } from "../../lib/router.svelte";
+  import Alerts from "./Alerts.svelte";
+  import { eventsOf } from "./events";
+  import Events from "./Events.svelte";
+  import Explanation from "./Explanation.svelte";
+  import History from "./History.svelte";
+  import Policy from "./Policy.svelte";
+  import { defaultRange, historyFields, parseTime } from "./range";
+  import Sizes from "./Sizes.svelte";
+  import Snippet from "./Snippet.svelte";
+
+  const { service }: { service: string } = $props();
+
+  const range = $derived(route.params.range ?? defaultRange);
+  const from = $derived(parseTime(route.params.from));
+  const to = $derived(parseTime(route.params.to));
+  const history = new Query((signal) => api.history(signal, service, historyFields(range, from, to)));
+  const events = $derived(history.data ? eventsOf(history.data) : []);
+
+  const published = new Query((signal) => api.recommendation(signal, service));
+  const preview = new Query((signal) => api.preview(signal, service), { seconds: 30 });
+  const policy = new Query((signal) => api.policy(signal, service), { seconds: 30 });
+  const latest = $derived(published.data?.recommendation);
+  const fresh = $derived(preview.data?.recommendation);
+  const isPublished = $derived(
+    !latest || !fresh || (latest.state === fresh.state && !changed(latest.recommended, fresh.recommended).length),
+  );
+
+  const main = $derived(latest ? mainService(latest) : service);
+  const containers = new Query((signal) => api.services(signal, containersOf(main)), { seconds: 30 });
+  const summary = $derived(containers.data?.services.find((s) => s.recommendation?.service === service));
+  const containerTabs = $derived(
+    (containers.data?.services ?? [])
+      .flatMap(({ recommendation: r }) => (r && mainService(r) === main ? [r] : []))
+      .map((r) => ({
+        text: r.workload?.container || r.service,
+        href: serviceLink(r.service, route.params),
+        current: r.service === service,
+      })),
+  );
+
+  async function evaluate(): Promise<string> {
+    const before = latest?.revision;
+    const { recommendation } = await api.evaluate(service);
+    noteChange();
+    return recommendation?.revision === before ? "The recommendation is unchanged" : "There is a new recommendation";
+  }
+</script>
+
+{#if published.error && !published.error.isTemporary}
+  <Title text={service} />
+  <div class="card">
+    <Empty title={sentence(published.error.message)}>
+      {published.error.status === 403 ? "Sign in with a token for its tenant" : "It may have been deleted. Check the name"}, or
+      <a href="#/services">search the services</a>.
+    </Empty>
+  </div>
+{:else}
+  <div class="row">
+    <div>
+      <div class="row">
+        <Title text={service} />
+        {#if latest}<Badge {...byValue(states, latest.state)} />{/if}
+      </div>
+      <p class="small muted facts">
+        {#if latest?.workload}
+          {const { kind, namespace, name, container, cluster } = $derived(latest.workload)}
+          <span>{kind} {namespace}/{name}{cluster && ` in ${cluster}`}</span> <span>Container {container}</span>
+        {/if}
+        {#if latest?.evaluateTime}<span>Evaluated <Ago time={seconds(latest.evaluateTime)} /></span>{/if}
+      </p>
+    </div>
+    <div class="row actions">
+      {#if containerTabs.length > 1}<Tabs label="Containers" tabs={containerTabs} />{/if}
+      <Action primary run={evaluate}>Evaluate now</Action>
+    </div>
+  </div>
+
+  <Loaded query={published} height={93}>
+    {#if latest}
+      <div class="stack">
+        <!-- Numbers and times in the messages of a published recommendation are as old as its revision. -->
+        <Alerts {latest} {events} reasons={(isPublished && fresh ? fresh : latest).reasons} />
+        <Sizes {latest} {summary} currency={containers.data?.currency} />
+      </div>
+    {/if}
+  </Loaded>
+
+  <div class="columns">
+    <div class="stack">
+      <History {service} {history} {events} {latest} profiles={policy.data?.profiles ?? []} />
+      {#if history.data}<Events {events} thinned={history.data.thinned} />{/if}
+    </div>
+    <div class="stack">
+      <Card title="Why this size">
+        <Loaded query={preview} height={220}>
+          {#snippet children(preview)}<Explanation {preview} {isPublished} />{/snippet}
+        </Loaded>
+      </Card>
+      {#if fresh}<Snippet recommendation={fresh} />{/if}
+      <Card title="Policy"><Loaded query={policy}>{#snippet children(policy)}<Policy {policy} />{/snippet}</Loaded></Card>
+      {#if latest && Object.keys(latest.labels).length}
+        <Card title="Labels">
+          <ul class="row padded">
+            {#each Object.entries(latest.labels) as [name, value] (name)}
+              <li><a href={link("/services", { labels: `${name}=${value}` })}><code>{name}={value}</code></a></li>
+            {/each}
+          </ul>
+        </Card>
+      {/if}
+    </div>
+  </div>
+{/if}
+
+<style>
+  .actions {
+    margin-left: auto;
+  }
+  .facts {
+    min-height: 1.5em;
+  }
+  .facts span + span::before {
+    content: "·";
+    margin: 0 7px 0 3px;
+  }
+</style>

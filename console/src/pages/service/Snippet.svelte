@@ -1,0 +1,46 @@
+<script lang="ts">
+  import Action from "../../components/Action.svelte";
+  import Card from "../../components/Card.svelte";
+  import type { Recommendation } from "../../gen/tidemark/v1/recommendation_pb";
+  import type { Amounts } from "../../lib/resources";
+
+  const { recommendation: r }: { recommendation: Recommendation } = $props();
+  let code = $state<HTMLElement>();
+
+  /** Writes the exact amount in the largest unit that divides it. */
+  function quantity(bytes: number): string {
+    const units = { Gi: 2 ** 30, Mi: 2 ** 20, M: 1e6, Ki: 2 ** 10 };
+    const unit = Object.entries(units).find(([, size]) => bytes % size === 0);
+    return unit ? `${bytes / unit[1]}${unit[0]}` : `"${bytes}"`;
+  }
+
+  function section(name: string, { cpuMillis, memoryBytes }: Amounts = {}): string {
+    const cpu = cpuMillis ? `    cpu: ${cpuMillis}m\n` : "";
+    const memory = memoryBytes ? `    memory: ${quantity(Number(memoryBytes))}\n` : "";
+    return cpu || memory ? `  ${name}:\n${cpu}${memory}` : "";
+  }
+
+  const requests = $derived(section("requests", r.recommended));
+  const text = $derived(`resources:\n${requests}${section("limits", r.recommendedLimits)}`);
+
+  async function copy(): Promise<string> {
+    try {
+      await navigator.clipboard.writeText(text);
+      return "Copied";
+    } catch {
+      // Without HTTPS there is no clipboard.
+      if (code) getSelection()?.selectAllChildren(code);
+      return "Press Ctrl+C or ⌘C";
+    }
+  }
+</script>
+
+{#if requests}
+  <Card title="For your manifest">
+    {#snippet actions()}<Action run={copy}>Copy</Action>{/snippet}
+    <pre class="padded" bind:this={code}>{text}</pre>
+    {#if !r.recommendedLimits}<p class="padded divided small muted">
+        No source has reported the limits. If there are any, scale them with the requests.
+      </p>{/if}
+  </Card>
+{/if}

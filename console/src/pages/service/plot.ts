@@ -1,0 +1,84 @@
+// How uPlot draws a service's chart.
+import uPlot from "uplot";
+import { date, minute, second } from "../../lib/format";
+import { memory, type Resource } from "../../lib/resources";
+import { lineKinds, type LineKind } from "./series";
+
+/** In pixels. Marks are placed by the same measures. */
+export const layout = { height: 214, left: 70, right: 16, top: 28, bottom: 28 };
+
+const font = "11px Inter, system-ui, sans-serif";
+const color = (name: string) => getComputedStyle(document.documentElement).getPropertyValue(`--${name}`).trim();
+
+// Request, limit and recommendation are often equal, and each has to stay visible on top of the others.
+const strokes: Record<LineKind, uPlot.Series> = {
+  usage: { width: 1, fill: () => `${color("usage")}33` },
+  recommended: { width: 6, alpha: 0.45 },
+  request: { width: 1.5 },
+  limit: { width: 1.5, dash: [5 * devicePixelRatio, 5 * devicePixelRatio] },
+  simulated: { width: 2 },
+};
+
+const binarySteps = Array.from({ length: 60 }, (_, power) => 2 ** power);
+const decimalSteps = Array.from({ length: 10 }, (_, power) => [1, 2, 5].map((step) => step * 10 ** power)).flat();
+
+function timeLabel(time: number, step: number): string {
+  if (step < 60) return second(time);
+  return step >= 86400 || minute(time) === "00:00" ? date(time) : minute(time);
+}
+
+interface Handlers {
+  hover(time: number | undefined): void;
+  zoom(from: number, to: number): void;
+}
+
+export function createPlot(element: HTMLElement, resource: Resource, handlers: Handlers): uPlot {
+  const axis = { font, stroke: () => color("muted"), ticks: { show: false }, grid: { stroke: () => color("line"), width: 1 } };
+  const paths = uPlot.paths.stepped?.({ align: 1, alignGaps: 1 });
+  const options: uPlot.Options = {
+    width: element.clientWidth,
+    height: layout.height,
+    padding: [layout.top, layout.right, 0, 0],
+    legend: { show: false },
+    cursor: {
+      y: false,
+      points: { show: false },
+      drag: { setScale: false, dist: 6 },
+      sync: { key: "service", filters: { pub: (type) => type === "mousemove" } },
+    },
+    scales: { y: { range: (_plot, _min, max) => [0, max * 1.08 || 1] } },
+    axes: [
+      {
+        ...axis,
+        size: layout.bottom,
+        space: 80,
+        grid: { show: false },
+        values: (_plot, times, _axis, _space, step) => times.map((time) => timeLabel(time, step)),
+      },
+      {
+        ...axis,
+        size: layout.left,
+        space: 26,
+        incrs: resource === memory ? binarySteps : decimalSteps,
+        values: (_plot, amounts) => amounts.map((amount) => (amount ? resource.format(amount) : "0")),
+      },
+    ],
+    series: [{}, ...lineKinds.map((kind) => ({ ...strokes[kind], stroke: () => color(kind), paths, points: { show: false } }))],
+    hooks: {
+      setCursor: [
+        (plot) => {
+          const left = plot.cursor.left ?? -1;
+          handlers.hover(left < 0 ? undefined : plot.posToVal(left, "x"));
+        },
+      ],
+      setSelect: [
+        (plot) => {
+          const { left, width } = plot.select;
+          plot.setSelect({ left: 0, top: 0, width: 0, height: 0 }, false);
+          if (width > 0) handlers.zoom(plot.posToVal(left, "x"), plot.posToVal(left + width, "x"));
+        },
+      ],
+    },
+  };
+  return new uPlot(options, undefined, element);
+}

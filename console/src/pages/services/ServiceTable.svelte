@@ -1,0 +1,112 @@
+<script lang="ts">
+  import Badge from "../../components/Badge.svelte";
+  import Delta from "../../components/Delta.svelte";
+  import Table from "../../components/Table.svelte";
+  import type { ServiceSummary } from "../../gen/tidemark/v1/fleet_service_pb";
+  import { money } from "../../lib/format";
+  import { attentions, byValue, reasonText, reasonTitle, states } from "../../lib/labels";
+  import { amount, changed, cpu, memory, replicas, show } from "../../lib/resources";
+  import { route, serviceLink } from "../../lib/router.svelte";
+
+  const { services, currency }: { services: ServiceSummary[]; currency: string } = $props();
+  const sort = $derived(route.params.sort ?? "name");
+  const reversed = $derived(route.params.reverse === "1");
+  const ascending = $derived((sort === "name") !== reversed);
+</script>
+
+{#snippet heading(key: string, text: string, attributes: { rowspan?: number; class?: string }, label?: string)}
+  <th {...attributes} aria-sort={key !== sort ? undefined : ascending ? "ascending" : "descending"}>
+    <a aria-label={label} href={route.with({ sort: key, reverse: key === sort && !reversed ? 1 : undefined, page: undefined })}>
+      {text}
+      {#if key === sort}<span aria-hidden="true">{ascending ? "↑" : "↓"}</span>{/if}
+    </a>
+  </th>
+{/snippet}
+
+{#snippet row({ recommendation: r, peak, attention, monthlySavings }: ServiceSummary, kind: "main" | "sidecar")}
+  {#if r}
+    {const reason = $derived(r.reasons[0])}
+    <tr class={kind}>
+      <th scope="row" class="prose">
+        <a class="name" href={serviceLink(r.service)} aria-label={r.service}>
+          {kind === "sidecar" ? r.workload?.container : r.service}
+        </a>
+      </th>
+      <td><Badge {...attention ? byValue(attentions, attention) : byValue(states, r.state)} /></td>
+      <td class="small muted reason" title={reason && reasonText(reason)}>{reason && reasonTitle(reason.code)}</td>
+      {#each [memory, cpu] as resource (resource)}
+        <td class="number">{show(resource, r.current)}</td>
+        <td class="number muted">{show(resource, peak)}</td>
+        <td class={["number", { muted: !changed(r.current, r.recommended).includes(resource) }]}>
+          {show(resource, r.recommended)}
+          <Delta from={amount(resource, r.current)} to={amount(resource, r.recommended)} />
+        </td>
+      {/each}
+      <td class="number">
+        {show(replicas, r.current)}
+        {#if changed(r.current, r.recommended).includes(replicas)}→ {r.recommended?.replicas}{/if}
+      </td>
+      {#if currency}<td class="number">{monthlySavings ? money(monthlySavings, currency) : "–"}</td>{/if}
+    </tr>
+  {/if}
+{/snippet}
+
+<Table label="Services">
+  <thead>
+    <tr class="groups">
+      {@render heading("name", "Service", { rowspan: 2 })}
+      {@render heading("attention", "State", { rowspan: 2 })}
+      <th rowspan="2">Reason</th>
+      <th colspan="3">Memory</th>
+      <th colspan="3">CPU</th>
+      {@render heading("replicas", "Replicas", { rowspan: 2, class: "number" })}
+      {#if currency}{@render heading("savings", "Savings a month", { rowspan: 2, class: "number" })}{/if}
+    </tr>
+    <tr>
+      {#each [memory, cpu] as { key, name } (key)}
+        {@render heading(key, "Request", { class: "number" }, `${name} request`)}
+        <th class="number">Peak</th>
+        <th class="number">Recommended</th>
+      {/each}
+    </tr>
+  </thead>
+  <tbody>
+    {#each services as service (service.recommendation?.service)}
+      {@render row(service, "main")}
+      {#each service.sidecars as sidecar (sidecar.recommendation?.service)}{@render row(sidecar, "sidecar")}{/each}
+    {/each}
+  </tbody>
+</Table>
+
+<style>
+  th:not([scope]) a {
+    color: inherit;
+  }
+  [aria-sort] {
+    color: var(--text);
+  }
+  tbody {
+    font-size: 0.8125rem;
+  }
+  .prose {
+    min-width: 16em;
+  }
+  .reason {
+    white-space: nowrap;
+  }
+  .sidecar {
+    border-top: 0;
+    > * {
+      padding-top: 2px;
+    }
+    th::before {
+      content: "";
+      display: inline-block;
+      width: 9px;
+      height: 9px;
+      margin: 0 7px 4px 5px;
+      border: solid var(--border);
+      border-width: 0 0 1px 1px;
+    }
+  }
+</style>

@@ -66,6 +66,7 @@ func (s *Server) Run(ctx context.Context) error {
 		group.Go(func() error { return s.serveHTTP(stopping, httpListener, serving, web) })
 	}
 	group.Go(func() error { s.followFiles(ctx); return nil })
+	group.Go(func() error { every(ctx, 10*time.Second, s.prefetchChanges); return nil })
 	group.Go(func() error {
 		defer func() {
 			s.health.Shutdown()
@@ -92,6 +93,13 @@ func serve(ctx context.Context, server *grpc.Server, listener net.Listener) erro
 		return err
 	}
 	return nil
+}
+
+// prefetchChanges keeps the leader's feed of changes up to date while no console is open.
+func (s *Server) prefetchChanges(ctx context.Context) {
+	if s.history != nil && s.ready.Load() {
+		s.history.Prefetch(ctx)
+	}
 }
 
 // leader returns the address of the server that evaluates.
@@ -159,6 +167,10 @@ func (s *Server) register(servers ...*grpc.Server) {
 	if s.ingest != nil {
 		ingest = s.ingest
 	}
+	var history tidemarkv1.HistoryServiceServer = tidemarkv1.UnimplementedHistoryServiceServer{}
+	if s.history != nil {
+		history = s.history
+	}
 	for _, server := range servers {
 		tidemarkv1.RegisterCallerServiceServer(server, serverauth.CallerService{})
 		tidemarkv1.RegisterRecommendationServiceServer(server, s.calls)
@@ -166,6 +178,7 @@ func (s *Server) register(servers ...*grpc.Server) {
 		tidemarkv1.RegisterFleetServiceServer(server, s.fleetService())
 		tidemarkv1.RegisterRunServiceServer(server, runs)
 		tidemarkv1.RegisterPolicyServiceServer(server, &api.Policy{File: s.policyFile.Load})
+		tidemarkv1.RegisterHistoryServiceServer(server, history)
 		tidemarkv1.RegisterIngestServiceServer(server, ingest)
 		healthpb.RegisterHealthServer(server, s.health)
 		reflection.Register(server)

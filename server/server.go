@@ -15,6 +15,7 @@ import (
 	"github.com/tidemark-project/tidemark/server/api"
 	serverauth "github.com/tidemark-project/tidemark/server/auth"
 	"github.com/tidemark-project/tidemark/server/internal/gateway"
+	"github.com/tidemark-project/tidemark/server/internal/history"
 	"github.com/tidemark-project/tidemark/server/internal/ingest"
 	"github.com/tidemark-project/tidemark/server/leader"
 	"github.com/tidemark-project/tidemark/server/queue"
@@ -45,7 +46,8 @@ type Server struct {
 	local      *bufconn.Listener      // for DialLocal
 	health     *health.Server
 	calls      *api.Recommendations
-	ingest     *ingest.Service // nil if the tables take no samples
+	ingest     *ingest.Service  // nil if the tables take no samples
+	history    *history.Service // nil if the tables keep no history
 	components ingest.Components
 	ready      atomic.Bool // the state is loaded
 	start      time.Time
@@ -100,6 +102,9 @@ func New(config Config, tables Tables, log *slog.Logger) (*Server, error) {
 	if tables, ok := tables.(ingest.Tables); ok {
 		s.ingest = ingest.New(tables, s.worker, &s.components)
 		s.calls.SaveReport = s.ingest.SaveReport
+	}
+	if tables, ok := tables.(history.Tables); ok {
+		s.history = history.New(tables, s.state, s.policies.Load)
 	}
 	s.registerMetrics()
 	return s, nil

@@ -205,15 +205,13 @@ func (h *histories) forgetOldChanges() {
 // readSignals reads one signal for each minute of the last day, and one for each slot before, as some services refuse requests
 // all the time for months. OOM kills and signals near the limit stay apart if their limits differ.
 func (db *DB) readSignals(ctx context.Context, h *histories, names string) error {
-	// The inner query picks the first report of each signal that knows the limit.
 	sql := fmt.Sprintf(`SELECT service, metric_name, max(millis), toUnixTimestamp64Milli(max(arrived)),
 			arraySlice((maxMap([bytes], [millis]) AS by_limit).1, -%[1]d), arraySlice(by_limit.2, -%[1]d), arraySlice(minMap([bytes], [millis]).2, -%[1]d)
 		FROM (
-			SELECT service, metric_name, toUnixTimestamp64Milli(ts) AS millis, max(arrived_at) AS arrived,
-				argMin(memory_bytes, (memory_bytes <= %d, arrived_at)) AS bytes
+			SELECT service, metric_name, toUnixTimestamp64Milli(ts) AS millis, max(arrived_at) AS arrived, %s AS bytes
 			FROM %s WHERE service IN (%s) AND ts >= toDateTime(%d) GROUP BY service, ts, replica, metric_name)
 		GROUP BY service, metric_name, intDiv(millis, if(millis < %d, 600000, 60000)) ORDER BY max(millis)`,
-		maxLimitsPerBucket, unknownLimit, db.table("recommendation_signals"), names, h.now.Add(-signalWindow).Unix(), h.now.Add(-24*time.Hour).UnixMilli())
+		maxLimitsPerBucket, firstKnownLimit, db.table("recommendation_signals"), names, h.now.Add(-signalWindow).Unix(), h.now.Add(-24*time.Hour).UnixMilli())
 	var (
 		service, metric string
 		latest, arrived int64

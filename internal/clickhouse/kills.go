@@ -13,6 +13,9 @@ const (
 	maxSignalValue = 1 << 50
 )
 
+// firstKnownLimit is the SQL that picks, of the reports of one signal, the first that knows the limit.
+var firstKnownLimit = fmt.Sprintf("argMin(memory_bytes, (memory_bytes <= %d, arrived_at))", unknownLimit)
+
 // kill identifies an OOM kill, whoever reports it.
 type kill struct {
 	service, replica string

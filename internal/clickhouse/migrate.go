@@ -176,6 +176,7 @@ func (s storedSchema) changes(schema Schema) []change {
 		{"recommendation_signals", "toDateTime(arrived_at)", schema.HistoryDays},
 		{"service_recommendation_history", "written_at", schema.HistoryDays},
 		{"service_recommendation_limits", "written_at", schema.HistoryDays},
+		{"service_recommendation_records", "written_at", schema.HistoryDays},
 		{"service_advice", "toDateTime(arrived_at)", schema.HistoryDays},
 	} {
 		if ttl.days > 0 && ttl.days != s.days(ttl.table) {

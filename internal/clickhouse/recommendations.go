@@ -85,7 +85,7 @@ func (db *DB) SaveRecommendations(ctx context.Context, changes []Change) error {
 		r := change.Recommendation
 		service.Append(r.GetService())
 		revision.Append(r.GetRevision())
-		record.AppendBytes(change.Encoded)
+		record.AppendBytes(labelsLast(change.Encoded))
 		policy.Append(r.GetPolicy())
 		if change.Deleted {
 			state.Append(stateDeleted)

@@ -1,0 +1,101 @@
+package clickhouse
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+// This file reads the past of a single service, in more detail than an evaluation needs.
+
+const (
+	maxSignals = 20_000
+	// maxSeries is how many replicas' samples are read of each metric. The busiest are kept.
+	maxSeries = 50
+)
+
+// Sizes returns a History with only the sizes, labels and workload of a service. It has no Changes if the service is unknown.
+func (db *DB) Sizes(ctx context.Context, service string, now time.Time) (*History, error) {
+	h := histories{now: now, found: map[string]*History{}}
+	err := db.readSizes(ctx, &h, quoteText(service))
+	return h.history([]byte(service)), err
+}
+
+// Slots returns the usage of a service in the slots that begin from start to end, oldest first.
+func (db *DB) Slots(ctx context.Context, service string, start, end time.Time) ([]recommender.Slot, error) {
+	h := histories{now: start.Add(recommender.Window), found: map[string]*History{}}
+	err := db.readUsage(ctx, &h, quoteText(service))
+	slots := h.history([]byte(service)).Usage
+	for i := range slots {
+		slot := &slots[i]
+		if slot.CPUMillis > size.MaxCPUMillis {
+			slot.CPUMillis, slot.CPUTotalMillis, slot.CPUReplicas = 0, 0, 0
+		}
+		if slot.MemoryBytes < 0 || slot.MemoryBytes > size.MaxMemoryBytes {
+			slot.MemoryBytes, slot.MemoryReplicas = 0, 0
+		}
+	}
+	return slices.DeleteFunc(slots, func(slot recommender.Slot) bool { return slot.Start > end.Unix() }), err
+}
+
+// Series holds the samples of one metric and replica.
+type Series struct {
+	Resource size.Resource
+	Times    []int64 // Unix seconds, ascending
+	Amounts  []int64 // millicores or bytes
+}
+
+// Series returns the samples in the slots that begin from start to end: the highest in each step of so many seconds. Its cost grows
+// with the number of slots, as the table is ordered by slot first.
+func (db *DB) Series(ctx context.Context, service string, start, end time.Time, step int64) ([]Series, error) {
+	// Samples count as in service_usage_view.
+	sql := fmt.Sprintf(`WITH metric_name = '%s' AS is_cpu,
+			maxMap([toInt64(intDiv(toUnixTimestamp(least(ts, arrived_at)), %d) * %[2]d)], [toInt64(if(is_cpu, ceil(1000 * value), value))]) AS steps
+		SELECT metric_name, steps.1, steps.2 FROM %s
+		WHERE slot BETWEEN toDateTime(%d) AND toDateTime(%d) AND service = %s AND metric_name IN ('%[1]s', '%[7]s', '%[8]s')
+			AND value >= if(is_cpu, 0, 1) AND value < if(is_cpu, 10000, %d)
+		GROUP BY metric_name, replica ORDER BY max(value) DESC, replica LIMIT %d BY metric_name`,
+		MetricCPU, step, db.table("prometheus_metrics"), start.Unix(), end.Unix(), quoteText(service),
+		MetricMemory, MetricMemoryQueryPeak, size.MaxMemoryBytes, maxSeries)
+	var (
+		all    []Series
+		series Series
+		metric string
+	)
+	err := db.scan(ctx, sql, func() {
+		series.Resource = size.Memory
+		if metric == MetricCPU {
+			series.Resource = size.CPU
+		}
+		all = append(all, series)
+	}, &metric, &series.Times, &series.Amounts)
+	return all, err
+}
+
+// Signal is a row of recommendation_signals. MemoryBytes is as reported, and 0 for signals that only call for an evaluation.
+type Signal struct {
+	recommender.Signal
+	Metric, Replica string
+}
+
+// SignalsOf returns the signals of a service, each once and oldest first. If there are too many, the oldest are cut, and OOM kills last.
+func (db *DB) SignalsOf(ctx context.Context, service string, start, end time.Time) (signals []Signal, cut bool, err error) {
+	sql := fmt.Sprintf(`SELECT ts, metric_name, replica, toInt64(%s) FROM %s
+		WHERE service = %s AND ts BETWEEN fromUnixTimestamp64Milli(toInt64(%d)) AND fromUnixTimestamp64Milli(toInt64(%d)) AND memory_bytes < %d
+		GROUP BY ts, replica, metric_name ORDER BY metric_name = '%s' DESC, ts DESC LIMIT %d`, firstKnownLimit,
+		db.table("recommendation_signals"), quoteText(service), start.UnixMilli(), end.UnixMilli(), maxSignalValue, MetricMemoryKill, maxSignals)
+	var s Signal
+	err = db.scan(ctx, sql, func() {
+		s.Kill, s.Metric, s.Replica = s.Metric == MetricMemoryKill, validText(s.Metric, maxNameLength), validText(s.Replica, maxNameLength)
+		signals = append(signals, s)
+	}, &s.Time, &s.Metric, &s.Replica, &s.MemoryBytes)
+	slices.SortFunc(signals, func(a, b Signal) int {
+		return cmp.Or(a.Time.Compare(b.Time), cmp.Compare(a.Metric, b.Metric), cmp.Compare(a.Replica, b.Replica))
+	})
+	return signals, len(signals) == maxSignals, err
+}

@@ -1,0 +1,248 @@
+// Package history implements HistoryService: the past of a service, the fleet's latest changes, and simulations.
+package history
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+	"golang.org/x/sync/semaphore"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/tidemark-project/tidemark/internal/apiconv"
+	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/policy"
+	"github.com/tidemark-project/tidemark/server/api"
+	"github.com/tidemark-project/tidemark/server/internal/scope"
+	"github.com/tidemark-project/tidemark/server/state"
+)
+
+const (
+	defaultPoints, minPoints, maxPoints = 600, 12, 2000
+
+	// maxReaders is how many calls of GetHistory read at once. The other connections to ClickHouse are left to evaluations.
+	maxReaders = 2
+	// callTimeout includes the wait for a turn.
+	callTimeout = 30 * time.Second
+	// maxClockSkew is how far ahead of this server's clock an event may be dated, and still show as happening now.
+	maxClockSkew = time.Hour
+)
+
+// Tables is what the service reads. *clickhouse.DB implements it.
+type Tables interface {
+	Sizes(ctx context.Context, service string, now time.Time) (*clickhouse.History, error)
+	Slots(ctx context.Context, service string, start, end time.Time) ([]recommender.Slot, error)
+	Series(ctx context.Context, service string, start, end time.Time, step int64) ([]clickhouse.Series, error)
+	SignalsOf(ctx context.Context, service string, start, end time.Time) ([]clickhouse.Signal, bool, error)
+	Revisions(ctx context.Context, service string, start, end time.Time) ([]clickhouse.Revision, bool, error)
+	Records(ctx context.Context, service string, first, last int64) ([]*tidemarkv1.Recommendation, bool, error)
+	RevisionsAfter(ctx context.Context, after int64, yield func(clickhouse.Revision)) error
+}
+
+// Service implements HistoryService.
+type Service struct {
+	tidemarkv1.UnimplementedHistoryServiceServer
+
+	tables              Tables
+	state               *state.State
+	policies            func() *policy.Set
+	reading, simulating *semaphore.Weighted
+	feed                feed
+}
+
+// New returns the service.
+func New(tables Tables, state *state.State, policies func() *policy.Set) *Service {
+	return &Service{
+		tables: tables, state: state, policies: policies, reading: semaphore.NewWeighted(maxReaders), simulating: semaphore.NewWeighted(1),
+		feed: feed{lock: semaphore.NewWeighted(1), services: map[string]*announced{}},
+	}
+}
+
+// query is a GetHistoryRequest with its defaults.
+type query struct {
+	service    string
+	start, end time.Time
+	horizon    time.Time // events up to then are included; later than end if that is now
+	points     int
+}
+
+func newQuery(request *tidemarkv1.GetHistoryRequest, now time.Time) (query, error) {
+	q := query{service: request.GetService(), end: now, horizon: now.Add(maxClockSkew)}
+	q.points = min(max(cmp.Or(int(request.GetMaxPoints()), defaultPoints), minPoints), maxPoints)
+	if end := request.GetEndTime(); end != nil {
+		if !end.IsValid() || end.AsTime().Year() < 2000 {
+			return q, api.FieldError("end_time", "must be a time in the year 2000 or later")
+		}
+		if end.AsTime().Before(now) {
+			q.end, q.horizon = end.AsTime(), end.AsTime()
+		}
+	}
+	q.start = q.end.Add(-cmp.Or(request.GetPeriod().AsDuration(), recommender.Window))
+	return q, nil
+}
+
+func earlier(a, b time.Time) time.Time {
+	if a.Before(b) {
+		return a
+	}
+	return b
+}
+
+// GetHistory returns the past of a service, which may have been deleted.
+func (s *Service) GetHistory(ctx context.Context, request *tidemarkv1.GetHistoryRequest) (*tidemarkv1.GetHistoryResponse, error) {
+	if err := scope.FromContext(ctx).Check(request.GetService()); err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	if err := s.reading.Acquire(ctx, 1); err != nil {
+		return nil, err
+	}
+	defer s.reading.Release(1)
+	now := time.Now()
+	q, err := newQuery(request, now)
+	if err != nil {
+		return nil, err
+	}
+
+	response := &tidemarkv1.GetHistoryResponse{StartTime: timestamppb.New(q.start), EndTime: timestamppb.New(q.end)}
+	var thinnedSizes, thinnedRecommendations bool
+	reads, ctx := errgroup.WithContext(ctx)
+	reads.Go(func() (err error) {
+		response.Usage, err = s.readUsage(ctx, q)
+		return err
+	})
+	reads.Go(func() (err error) {
+		thinnedSizes, err = s.addSizesAndSignals(ctx, q, now, response)
+		return err
+	})
+	reads.Go(func() (err error) {
+		thinnedRecommendations, err = s.addRecommendationsAndReports(ctx, q, response)
+		return err
+	})
+	if err := reads.Wait(); err != nil {
+		return nil, err
+	}
+	response.Thinned = thinnedSizes || thinnedRecommendations
+	return response, nil
+}
+
+func (s *Service) readSizes(ctx context.Context, service string, now time.Time) (*clickhouse.History, error) {
+	h, err := s.tables.Sizes(ctx, service, now)
+	if err == nil && len(h.Changes) == 0 {
+		return nil, fmt.Errorf("%w: %q", state.ErrNotFound, service)
+	}
+	return h, err
+}
+
+func (s *Service) addSizesAndSignals(ctx context.Context, q query, now time.Time, response *tidemarkv1.GetHistoryResponse) (thinned bool, err error) {
+	h, err := s.readSizes(ctx, q.service, now)
+	if err != nil {
+		return false, err
+	}
+	sizes := sizePoints(q, h.Changes)
+	response.Sizes = thinSizes(q, sizes)
+
+	stored, cut, err := s.tables.SignalsOf(ctx, q.service, q.start, q.horizon)
+	if err != nil {
+		return false, err
+	}
+	signals := make([]*tidemarkv1.Signal, len(stored))
+	for i, signal := range stored {
+		signals[i] = &tidemarkv1.Signal{
+			SignalTime: timestamppb.New(earlier(signal.Time, q.end)), Metric: signal.Metric, Replica: signal.Replica, MemoryBytes: signal.MemoryBytes,
+		}
+	}
+	response.Signals = thinSignals(q, signals)
+	for _, signal := range response.GetSignals() {
+		if signal.GetMemoryBytes() > 0 { // name the same limit as the reason does
+			signal.MemoryBytes = h.MemoryAt(recommender.Signal{Time: signal.GetSignalTime().AsTime(), MemoryBytes: signal.GetMemoryBytes()})
+		}
+		if signal.GetMemoryBytes() == 1 { // neither the reporter nor the sizes know it
+			signal.MemoryBytes = 0
+		}
+	}
+	return cut || len(response.GetSizes()) < len(sizes) || len(response.GetSignals()) < len(signals), nil
+}
+
+// sizePoints returns the size in force at the start of a query, and the changes until its end.
+func sizePoints(q query, changes []recommender.Change) []*tidemarkv1.SizePoint {
+	var points []*tidemarkv1.SizePoint
+	for i, change := range changes {
+		if change.Time.After(q.end) || i+1 < len(changes) && !changes[i+1].Time.After(q.start) {
+			continue
+		}
+		points = append(points, &tidemarkv1.SizePoint{
+			ChangeTime: timestamppb.New(change.Time), Size: apiconv.SizeToAPI(change.Size), Limits: apiconv.LimitsToAPI(change.Limits),
+		})
+	}
+	return points
+}
+
+func (s *Service) addRecommendationsAndReports(ctx context.Context, q query, response *tidemarkv1.GetHistoryResponse) (thinned bool, err error) {
+	latest, _ := s.state.Get(q.service) // nil if the service has been deleted
+	revisions, cutRevisions, err := s.tables.Revisions(ctx, q.service, q.start, q.horizon)
+	if err != nil {
+		return false, err
+	}
+	revisions = withLatest(q, revisions, latest)
+	if len(revisions) == 0 {
+		return false, nil
+	}
+	records, cutRecords, err := s.tables.Records(ctx, q.service, revisions[0].Number, q.horizon.UnixMicro())
+	if err != nil {
+		return false, err
+	}
+	reasons := map[int64][]*tidemarkv1.Reason{}
+	var reports []*tidemarkv1.ScalingReport
+	for _, record := range append(records, latest) {
+		reasons[record.GetRevision()] = record.GetReasons()
+		report := record.GetScalingReport()
+		if at := report.GetReportTime().AsTime(); !at.Before(q.start) && !at.After(q.horizon) {
+			reports = append(reports, report)
+		}
+	}
+	slices.SortFunc(reports, func(a, b *tidemarkv1.ScalingReport) int {
+		return a.GetReportTime().AsTime().Compare(b.GetReportTime().AsTime())
+	})
+	reports = slices.CompactFunc(reports, func(a, b *tidemarkv1.ScalingReport) bool { return proto.Equal(a, b) }) // later revisions repeat a report
+
+	var all []*tidemarkv1.PastRecommendation
+	for _, revision := range revisions {
+		if revision.Deleted {
+			continue
+		}
+		past := toAPI(revision, q.end)
+		if stored, ok := reasons[revision.Number]; ok {
+			past.Reasons = stored
+		}
+		all = append(all, past)
+	}
+	response.Recommendations, response.Reports = thinRecommendations(q, all), thinReports(q, reports)
+	return cutRevisions || cutRecords || len(response.GetRecommendations()) < len(all) || len(response.GetReports()) < len(reports), nil
+}
+
+// withLatest adds the latest recommendation if the table lacks it: it may be older than the retention, or not saved yet.
+func withLatest(q query, revisions []clickhouse.Revision, latest *tidemarkv1.Recommendation) []clickhouse.Revision {
+	number := latest.GetRevision()
+	if number == 0 || number > q.horizon.UnixMicro() || len(revisions) > 0 && number <= revisions[len(revisions)-1].Number {
+		return revisions
+	}
+	return append(revisions, clickhouse.Revision{
+		Service: q.service, Number: number, Current: apiconv.SizeFromAPI(latest.GetCurrent()),
+		Recommended: apiconv.SizeFromAPI(latest.GetRecommended()), Target: apiconv.SizeFromAPI(latest.GetTarget()),
+	})
+}
+
+func toAPI(r clickhouse.Revision, now time.Time) *tidemarkv1.PastRecommendation {
+	return &tidemarkv1.PastRecommendation{
+		Service: r.Service, Revision: r.Number, ChangeTime: timestamppb.New(earlier(time.UnixMicro(r.Number), now)), Reasons: r.Reasons(),
+		Current: apiconv.SizeToAPI(r.Current), Recommended: apiconv.SizeToAPI(r.Recommended), Target: apiconv.SizeToAPI(r.Target),
+	}
+}

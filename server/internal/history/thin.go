@@ -1,0 +1,96 @@
+package history
+
+import (
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/tidemark-project/tidemark/internal/apiconv"
+	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/server/internal/page"
+)
+
+// maxListBytes is the share of each list with texts: recommendations, reports, OOM kills and other signals.
+const maxListBytes = page.MaxBytes / 4
+
+// thin returns at most q.points of the items, which are ordered by time. It keeps the first, the newest, and in each interval between
+// them the largest by each measure. Intervals are aligned to the epoch, so that the next call picks the same items.
+func thin[M proto.Message](q query, items []M, timeOf func(M) *timestamppb.Timestamp, measures ...func(M) int64) []M {
+	kept := items
+	for most := min(q.points, len(items)); len(kept) > q.points || len(page.Fit(kept, maxListBytes)) < len(kept); most /= 2 {
+		intervals := most / 2 / len(measures)
+		if intervals < 2 {
+			return items[len(items)-most:]
+		}
+		seconds := int64(q.end.Sub(q.start)/time.Second)/int64(intervals-1) + 1
+		newest := len(items) - (most/2 - 1)
+		places := []int{0}
+		for _, measure := range measures {
+			for i := 1; i < newest; i++ {
+				last := &places[len(places)-1]
+				if i == 1 || timeOf(items[i]).GetSeconds()/seconds != timeOf(items[i-1]).GetSeconds()/seconds {
+					places = append(places, i)
+				} else if measure(items[i]) > measure(items[*last]) {
+					*last = i
+				}
+			}
+		}
+		slices.Sort(places)
+		kept = nil
+		for _, i := range slices.Compact(places) {
+			kept = append(kept, items[i])
+		}
+		kept = append(kept, items[newest:]...)
+	}
+	return kept
+}
+
+// thinSteps thins a step line. It also keeps the last size of each interval, as a short peak would else seem to last.
+func thinSteps[M proto.Message](q query, items []M, timeOf func(M) *timestamppb.Timestamp, sizeOf func(M) *tidemarkv1.Size) []M {
+	return thin(q, items, timeOf,
+		func(item M) int64 { return int64(sizeOf(item).GetCpuMillis()) },
+		func(item M) int64 { return sizeOf(item).GetMemoryBytes() },
+		func(item M) int64 { return timeOf(item).AsTime().UnixMicro() })
+}
+
+func thinSizes(q query, sizes []*tidemarkv1.SizePoint) []*tidemarkv1.SizePoint {
+	return thinSteps(q, sizes, (*tidemarkv1.SizePoint).GetChangeTime, (*tidemarkv1.SizePoint).GetSize)
+}
+
+func thinRecommendations(q query, all []*tidemarkv1.PastRecommendation) []*tidemarkv1.PastRecommendation {
+	return thinSteps(q, all, (*tidemarkv1.PastRecommendation).GetChangeTime, (*tidemarkv1.PastRecommendation).GetRecommended)
+}
+
+// thinReports prefers refusals and failures.
+func thinReports(q query, reports []*tidemarkv1.ScalingReport) []*tidemarkv1.ScalingReport {
+	return thin(q, reports, (*tidemarkv1.ScalingReport).GetReportTime, func(r *tidemarkv1.ScalingReport) int64 {
+		if apiconv.IsRejection(r.GetOutcome()) {
+			return 1
+		}
+		return 0
+	})
+}
+
+// thinSignals gives other signals the room that OOM kills leave.
+func thinSignals(q query, signals []*tidemarkv1.Signal) []*tidemarkv1.Signal {
+	var kills, others, kept []*tidemarkv1.Signal
+	for _, signal := range signals {
+		if signal.GetMetric() == clickhouse.MetricMemoryKill {
+			kills = append(kills, signal)
+		} else {
+			others = append(others, signal)
+		}
+	}
+	for _, list := range [][]*tidemarkv1.Signal{kills, others} {
+		list = thin(q, list, (*tidemarkv1.Signal).GetSignalTime, (*tidemarkv1.Signal).GetMemoryBytes)
+		q.points -= len(list)
+		kept = append(kept, list...)
+	}
+	slices.SortStableFunc(kept, func(a, b *tidemarkv1.Signal) int {
+		return a.GetSignalTime().AsTime().Compare(b.GetSignalTime().AsTime())
+	})
+	return kept
+}

@@ -1,0 +1,179 @@
+package history
+
+import (
+	"context"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+// Times and lengths in this file are Unix seconds.
+const (
+	slotSeconds = int64(recommender.SlotLength / time.Second)
+	// maxRawSeconds is the longest period for which samples are read.
+	maxRawSeconds = 6 * 3600
+	// maxSampleInterval is the five minutes within which writers have to send the next sample, and some delay.
+	maxSampleInterval = 360
+)
+
+// readUsage returns usage from samples for a short period. For a long one it uses slots, and samples only for the newest of them,
+// which ClickHouse computes once a minute.
+func (s *Service) readUsage(ctx context.Context, q query) ([]*tidemarkv1.UsagePoint, error) {
+	g := newGrid(q)
+	first := floor(g.start, slotSeconds)
+	slots, err := s.tables.Slots(ctx, q.service, time.Unix(first, 0), q.end)
+	if err != nil {
+		return nil, err
+	}
+	if g.step < slotSeconds {
+		series, err := s.tables.Series(ctx, q.service, time.Unix(first-slotSeconds, 0), q.horizon, g.step)
+		g.addSamples(series, slots)
+		return g.points(), err
+	}
+	first = max(first, floor(g.end-maxRawSeconds, slotSeconds))
+	if len(slots) > 0 {
+		first = max(first, slots[len(slots)-1].Start-slotSeconds)
+	}
+	minutes, err := s.tables.Series(ctx, q.service, time.Unix(first, 0), q.horizon, 60)
+	g.addSlots(slots, minutes)
+	return g.points(), err
+}
+
+func floor(t, step int64) int64 { return t - t%step }
+
+// grid holds the highest usage in each step of a period. Steps are aligned to the epoch, so that the next call has the same ones.
+type grid struct {
+	start, end, step int64 // end is exclusive
+	horizon          int64
+	cells            []cell
+}
+
+type cell struct {
+	from, to int64    // the part that was measured
+	amounts  [2]int64 // by resource
+	known    [2]bool
+}
+
+func newGrid(q query) *grid {
+	period := int64((q.end.Sub(q.start) + time.Second - 1) / time.Second)
+	least := (period-1)/int64(q.points-1) + 1 // one point is lost to the alignment
+	step := floor(least+slotSeconds-1, slotSeconds)
+	for _, shorter := range []int64{300, 120, 60, 30, 15, 10, 5, 2, 1} {
+		if shorter >= least && period <= maxRawSeconds {
+			step = shorter
+		}
+	}
+	g := &grid{start: floor(q.start.Unix(), step), end: q.end.Unix() + 1, step: step, horizon: q.horizon.Unix()}
+	g.cells = make([]cell, (g.end-1-g.start)/step+1)
+	return g
+}
+
+// add records that an amount was used from one time to another.
+func (g *grid) add(r size.Resource, from, to, amount int64) {
+	if from <= g.horizon {
+		from = min(from, g.end-1) // ClickHouse's clock may be ahead
+	}
+	from, to = max(from, g.start), min(to, g.end)
+	for from < to {
+		c, next := g.at(from), min(to, floor(from, g.step)+g.step)
+		if c.to == 0 {
+			c.from = from
+		}
+		c.from, c.to = min(c.from, from), max(c.to, next)
+		c.amounts[r], c.known[r] = max(c.amounts[r], amount), true
+		from = next
+	}
+}
+
+func (g *grid) at(t int64) *cell { return &g.cells[(t-g.start)/g.step] }
+
+// addSlots adds stored slots, and those that samples will become. The CPU of a slot is the median of its minutes.
+func (g *grid) addSlots(slots []recommender.Slot, minutes []clickhouse.Series) {
+	eachAmount(slots, func(r size.Resource, start, amount int64) { g.add(r, start, start+slotSeconds, amount) })
+	const upperMedian = 0.501
+	for _, series := range minutes {
+		share := [2]float64{size.CPU: upperMedian, size.Memory: 1}[series.Resource]
+		bySlot := map[int64][]int64{}
+		for i, t := range series.Times {
+			start := floor(t, slotSeconds)
+			bySlot[start] = append(bySlot[start], series.Amounts[i])
+		}
+		for start, amounts := range bySlot {
+			g.add(series.Resource, start, start+slotSeconds, recommender.Percentile(amounts, share))
+		}
+	}
+}
+
+// addSamples adds samples, and fills their gaps with those slots that know more, as after a backfill.
+func (g *grid) addSamples(all []clickhouse.Series, slots []recommender.Slot) {
+	peaks := [2]map[int64]int64{{}, {}} // by resource and slot
+	for _, series := range all {
+		r := series.Resource
+		for i, t := range series.Times {
+			g.add(r, t, t+g.lifetime(series.Times, i), series.Amounts[i])
+			start := floor(t, slotSeconds)
+			peaks[r][start] = max(peaks[r][start], series.Amounts[i])
+		}
+	}
+	eachAmount(slots, func(r size.Resource, start, amount int64) {
+		if peak, ok := peaks[r][start]; ok && peak >= amount {
+			return
+		}
+		for t := max(start, g.start); t < min(start+slotSeconds, g.end); t += g.step {
+			if !g.at(t).known[r] {
+				g.add(r, t, t+g.step, amount)
+			}
+		}
+	})
+}
+
+// lifetime returns for how long the i-th sample of a series holds: until the next one, unless several are missing. Replicas are
+// sampled at different times, so without this the line would jump between the busiest one and the others.
+func (g *grid) lifetime(times []int64, i int) int64 {
+	interval := func(i int) int64 { // 0 if no sample follows in time
+		if i < 0 || i+1 >= len(times) || times[i+1]-times[i] > maxSampleInterval {
+			return 0
+		}
+		return times[i+1] - times[i]
+	}
+	usual := max(g.step, interval(i-1), interval(i+1))
+	if next := interval(i); next > 0 && next <= 2*usual {
+		return next
+	}
+	return max(g.step, interval(i-1))
+}
+
+// eachAmount calls visit with the CPU and the memory of each slot, where they were measured.
+func eachAmount(slots []recommender.Slot, visit func(r size.Resource, start, amount int64)) {
+	for _, slot := range slots {
+		if slot.CPUReplicas > 0 {
+			visit(size.CPU, slot.Start, slot.CPUMillis)
+		}
+		if slot.MemoryReplicas > 0 {
+			visit(size.Memory, slot.Start, slot.MemoryBytes)
+		}
+	}
+}
+
+func (g *grid) points() []*tidemarkv1.UsagePoint {
+	var points []*tidemarkv1.UsagePoint
+	for _, c := range g.cells {
+		if c.to == 0 {
+			continue
+		}
+		point := &tidemarkv1.UsagePoint{StartTime: &timestamppb.Timestamp{Seconds: c.from}, Seconds: int32(c.to - c.from)}
+		if c.known[size.CPU] {
+			point.CpuMillis = new(int32(c.amounts[size.CPU]))
+		}
+		if c.known[size.Memory] {
+			point.MemoryBytes = new(c.amounts[size.Memory])
+		}
+		points = append(points, point)
+	}
+	return points
+}

@@ -177,7 +177,7 @@ func (s *Server) register(servers ...*grpc.Server) {
 		tidemarkv1.RegisterQueueServiceServer(server, &api.Queue{Queue: s.queue, State: s.state, Status: s.status, ScopedStatus: s.scopedStatus})
 		tidemarkv1.RegisterFleetServiceServer(server, s.fleetService())
 		tidemarkv1.RegisterRunServiceServer(server, runs)
-		tidemarkv1.RegisterPolicyServiceServer(server, &api.Policy{File: s.policyFile.Load})
+		tidemarkv1.RegisterPolicyServiceServer(server, &api.Policy{File: s.policyFile.Load, Policies: s.policies.Load, State: s.state})
 		tidemarkv1.RegisterHistoryServiceServer(server, history)
 		tidemarkv1.RegisterIngestServiceServer(server, ingest)
 		healthpb.RegisterHealthServer(server, s.health)

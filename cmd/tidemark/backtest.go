@@ -16,12 +16,12 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/csvfile"
+	"github.com/tidemark-project/tidemark/internal/whatif"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/backtest"
 	"github.com/tidemark-project/tidemark/recommender/backtest/html"
 	"github.com/tidemark-project/tidemark/recommender/policy"
-	"github.com/tidemark-project/tidemark/recommender/size"
 	"github.com/tidemark-project/tidemark/server/worker"
 )
 
@@ -146,7 +146,7 @@ func policyFor(policies *policy.Set, service *backtest.Service) *recommender.Pol
 // recordings returns the recordings to replay.
 func (c *backtestCmd) recordings(ctx context.Context, checks *inputChecks) ([]recording, error) {
 	if c.FromClickHouse {
-		return []recording{{"ClickHouse", c.stored(ctx)}}, nil
+		return []recording{{"ClickHouse", whatif.Recording(ctx, c.ClickHouse, time.Now().AddDate(0, 0, -c.Days))}}, nil
 	}
 	exports := slices.Concat(c.CPUUsage, c.MemoryUsage)
 	if len(c.Usage) == 0 && len(exports) == 0 {
@@ -187,58 +187,6 @@ func matchLabelNames(services map[string]backtest.Service, names []string) {
 			}
 		}
 	}
-}
-
-// stored yields the usage of all services in ClickHouse. It assumes that each replica used as much as the busiest one.
-func (c *backtestCmd) stored(ctx context.Context) backtest.Source {
-	return func(yield func(*backtest.Service, error) bool) {
-		db, err := clickhouse.Open(c.ClickHouse)
-		if err != nil {
-			yield(nil, err)
-			return
-		}
-		defer db.Close()
-		services, err := db.Services(ctx, time.Time{})
-		if err != nil {
-			yield(nil, err)
-			return
-		}
-		begin := time.Now().AddDate(0, 0, -c.Days)
-		slices.SortFunc(services, func(a, b clickhouse.Service) int { return strings.Compare(a.Name, b.Name) })
-		for batch := range slices.Chunk(services, 50) {
-			names := make([]string, len(batch))
-			for i, service := range batch {
-				names[i] = service.Name
-			}
-			histories, err := db.Histories(ctx, names, begin.Add(recommender.Window)) // all usage since the beginning
-			if err != nil {
-				yield(nil, err)
-				return
-			}
-			for _, service := range batch {
-				if h := histories[service.Name]; h != nil && len(h.Usage) > 0 && !yield(replayable(service, h.Usage), nil) {
-					return
-				}
-			}
-		}
-	}
-}
-
-func replayable(service clickhouse.Service, usage []recommender.Slot) *backtest.Service {
-	replicas := max(1, service.Size.Replicas)
-	replayed := &backtest.Service{
-		Name: service.Name, Labels: service.Labels, Limits: service.Limits, Container: service.Workload.GetContainer(),
-		Provisioned: size.Size{CPUMillis: service.Size.CPUMillis, MemoryBytes: service.Size.MemoryBytes, Replicas: replicas},
-	}
-	length := int64(recommender.SlotLength / time.Second)
-	for _, slot := range usage {
-		replayed.Samples = append(replayed.Samples, backtest.Sample{
-			Time: slot.Start + length, Seconds: length,
-			CPUMillis: float64(slot.CPUMillis * replicas), CPUKnown: slot.CPUReplicas > 0,
-			MemoryBytes: float64(slot.MemoryBytes * replicas), MemoryKnown: slot.MemoryReplicas > 0,
-		})
-	}
-	return replayed
 }
 
 func (c *backtestCmd) print(stdout io.Writer, r html.Recording) error {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/clickhousetest"
+	"github.com/tidemark-project/tidemark/internal/whatif"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
@@ -88,7 +89,7 @@ func TestPolicyDiffShowsWhatWouldChange(t *testing.T) {
 	require.Regexp(t, `test/a +default +4→2 +8Gi +3\n`, out)
 
 	_, out, _ = command(t, append(args, "-o", "json")...)
-	var diff policyDiff
+	var diff whatif.Diff
 	require.NoError(t, json.Unmarshal([]byte(out), &diff))
 	require.Len(t, diff.Changes, 3)
 	require.Equal(t, "test/a", diff.Changes[0].Service, "the largest change comes first")

@@ -75,7 +75,7 @@ func Play(service *Service, sizing Sizing) Track {
 func play(service *Service, sizing func(*recommender.History) allocation) Track {
 	first := service.Samples[0]
 	begin := first.Time - first.Seconds
-	r := replay{sizing: sizing, unlimited: service.Behave == nil, question: first.Time}
+	r := replay{sizing: sizing, unlimited: service.Behave == nil, question: first.Time, delay: changeSeconds}
 	r.resize(begin, allocation{service.firstSize(begin + warmupSeconds), service.Limits})
 	points := make([]Point, 0, len(service.Samples))
 	for _, sample := range service.Samples {
@@ -134,6 +134,7 @@ type replay struct {
 
 	// One change is under way at a time; of what is wanted meanwhile, the latest waits for it.
 	change  allocation
+	delay   int64 // seconds until a change takes effect
 	due     int64 // 0 when no change is under way
 	waiting allocation
 }
@@ -164,7 +165,7 @@ func (r *replay) startChange(now int64, wanted allocation) {
 	current := allocation{r.history.Current, r.history.Limits}
 	switch {
 	case r.due == 0 && wanted != current:
-		r.change, r.due = wanted, now+changeSeconds
+		r.change, r.due = wanted, now+r.delay
 	case r.due > 0 && (wanted == current || wanted == r.change):
 		r.waiting = allocation{}
 	case r.due > 0:

@@ -45,9 +45,12 @@ func (h *Hour) add(other Hour) {
 
 // judge scores what happened after the first day.
 func judge(track *Track) score {
-	s := score{hours: map[int64]Hour{}}
 	first := track.Points[0].Sample
-	from := first.Time - first.Seconds + warmupSeconds
+	return judgeFrom(track, first.Time-first.Seconds+warmupSeconds)
+}
+
+func judgeFrom(track *Track, from int64) score {
+	s := score{hours: map[int64]Hour{}}
 	killed := false
 	for i := range track.Points {
 		point := &track.Points[i]

@@ -15,6 +15,9 @@ type Value struct {
 	Source string `json:"source"`
 }
 
+// IsBuiltIn reports whether the file does not set the value.
+func (v Value) IsBuiltIn() bool { return strings.HasSuffix(v.Source, "built in") }
+
 // Explain returns every value of the policy of a service that has an effect.
 func (s *Set) Explain(service string, labels map[string]string) []Value {
 	entry := s.find(service, labels)

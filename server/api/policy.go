@@ -3,14 +3,22 @@ package api
 import (
 	"context"
 
+	"github.com/tidemark-project/tidemark/internal/apiconv"
+	"github.com/tidemark-project/tidemark/internal/whatif"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender/policy"
+	"github.com/tidemark-project/tidemark/server/internal/scope"
+	"github.com/tidemark-project/tidemark/server/state"
+	"github.com/tidemark-project/tidemark/server/worker"
 )
 
 // Policy implements PolicyService.
 type Policy struct {
-	tidemarkv1.UnimplementedPolicyServiceServer
+	tidemarkv1.UnsafePolicyServiceServer
 
-	File func() *[]byte // returns nil for the built-in policy
+	File     func() *[]byte // returns nil for the built-in policy
+	Policies func() *policy.Set
+	State    *state.State
 }
 
 // GetPolicy returns the policy file in force.
@@ -18,6 +26,31 @@ func (p *Policy) GetPolicy(context.Context, *tidemarkv1.GetPolicyRequest) (*tide
 	response := &tidemarkv1.GetPolicyResponse{}
 	if content := p.File(); content != nil {
 		response.Content = *content
+	}
+	return response, nil
+}
+
+// GetServicePolicy returns the settings that apply to one service. They include no selectors, which may name other tenants.
+func (p *Policy) GetServicePolicy(ctx context.Context, request *tidemarkv1.GetServicePolicyRequest) (*tidemarkv1.GetServicePolicyResponse, error) {
+	service := request.GetService()
+	if err := scope.FromContext(ctx).Check(service); err != nil {
+		return nil, err
+	}
+	r, err := p.State.Get(service)
+	if err != nil {
+		return nil, err
+	}
+	set := p.Policies()
+	found, values := worker.PolicyFor(set, service, r.GetWorkload(), r.GetLabels()), set.Explain(service, r.GetLabels())
+	if main, isSidecar := apiconv.MainService(service, r.GetWorkload()); isSidecar {
+		values = set.ExplainSidecar(main, r.GetWorkload().GetContainer(), r.GetLabels())
+	}
+	response := &tidemarkv1.GetServicePolicyResponse{Name: found.Name, Profile: policy.ProfileOf(found.Rule), Profiles: whatif.Profiles()}
+	if set.Hold {
+		response.Settings = append(response.Settings, &tidemarkv1.PolicySetting{Name: "hold", Value: "true"})
+	}
+	for _, value := range values {
+		response.Settings = append(response.Settings, &tidemarkv1.PolicySetting{Name: value.Field, Value: value.Value, IsDefault: value.IsBuiltIn()})
 	}
 	return response, nil
 }

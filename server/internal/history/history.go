@@ -15,6 +15,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/apiconv"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/whatif"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/policy"
@@ -36,10 +37,9 @@ const (
 
 // Tables is what the service reads. *clickhouse.DB implements it.
 type Tables interface {
+	whatif.Tables
 	Sizes(ctx context.Context, service string, now time.Time) (*clickhouse.History, error)
-	Slots(ctx context.Context, service string, start, end time.Time) ([]recommender.Slot, error)
 	Series(ctx context.Context, service string, start, end time.Time, step int64) ([]clickhouse.Series, error)
-	SignalsOf(ctx context.Context, service string, start, end time.Time) ([]clickhouse.Signal, bool, error)
 	Revisions(ctx context.Context, service string, start, end time.Time) ([]clickhouse.Revision, bool, error)
 	Records(ctx context.Context, service string, first, last int64) ([]*tidemarkv1.Recommendation, bool, error)
 	RevisionsAfter(ctx context.Context, after int64, yield func(clickhouse.Revision)) error
@@ -47,7 +47,7 @@ type Tables interface {
 
 // Service implements HistoryService.
 type Service struct {
-	tidemarkv1.UnimplementedHistoryServiceServer
+	tidemarkv1.UnsafeHistoryServiceServer
 
 	tables              Tables
 	state               *state.State

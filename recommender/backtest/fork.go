@@ -1,0 +1,203 @@
+package backtest
+
+import (
+	"cmp"
+	"context"
+	"math"
+	"slices"
+	"sort"
+	"time"
+
+	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+// Fork is the history of a live service, and a time at which a policy takes it over. Unlike a recording, it has the sizes, signals
+// and throttling that really happened. Changes take effect at once.
+type Fork struct {
+	Past *recommender.History // with at least one change; the first also holds for earlier usage
+	At   time.Time            // the start of a slot
+}
+
+// Actual scores the sizes that the service really had after the fork.
+func (f Fork) Actual() ServiceResult {
+	track := Track{Changes: f.Past.Changes[f.changeAt(f.At.Unix()):]}
+	for _, slot := range f.Past.Since(f.At) {
+		if point, ok := f.point(slot); ok {
+			track.Points = append(track.Points, point)
+		}
+	}
+	var kills int64
+	for _, signal := range f.Past.Signals {
+		if signal.Kill && !signal.Time.Before(f.At) {
+			kills++
+		}
+	}
+	return scoreFork(track, kills)
+}
+
+// Play scores the sizes that a policy would have chosen after the fork. It fails only if the context ends.
+//
+// Recorded signals and throttling recur unless the simulated limit is higher than the real one was. Usage above a lower limit is an
+// OOM kill too. Replicas follow the record until the policy changes them.
+func (f Fork) Play(ctx context.Context, policy *recommender.Policy) (ServiceResult, error) {
+	b := f.branch()
+	b.sizing = func(h *recommender.History) allocation {
+		if ctx.Err() != nil {
+			return allocation{h.Current, h.Limits}
+		}
+		decision := recommender.Decide(policy, h)
+		b.ownsReplicas = b.ownsReplicas || decision.Target.Replicas != h.Current.Replicas
+		return allocation{decision.Target, decision.TargetLimits}
+	}
+	first := len(b.history.Changes) - 1
+	for _, slot := range f.Past.Since(f.At) {
+		if actual, ok := f.point(slot); ok {
+			b.playSlot(slot, &actual)
+		}
+	}
+	b.playSignals(f.Past.Now.Unix())
+	return scoreFork(Track{Points: b.points, Changes: b.history.Changes[first:]}, b.kills), ctx.Err()
+}
+
+// changeAt returns the index of the real size in force at a time.
+func (f Fork) changeAt(at int64) int {
+	return max(0, sort.Search(len(f.Past.Changes), func(i int) bool { return f.Past.Changes[i].Time.Unix() > at })-1)
+}
+
+// point returns a slot with the real size at its end, and whether the service was running.
+func (f Fork) point(slot recommender.Slot) (Point, bool) {
+	end := min(slot.Start+slotSeconds, f.Past.Now.Unix()+1)
+	had := f.Past.Changes[f.changeAt(end-1)]
+	sample := SlotSample(slot, had.Size.Replicas)
+	sample.Time, sample.Seconds = end, end-slot.Start
+	// Without a request there is nothing to compare usage with.
+	sample.CPUKnown, sample.MemoryKnown = sample.CPUKnown && had.Size.CPUMillis > 0, sample.MemoryKnown && had.Size.MemoryBytes > 0
+	return Point{Sample: sample, Size: had.Size, Wanted: had.Size, Limits: had.Limits}, had.Size.Replicas > 0 && sample.Seconds > 0
+}
+
+// SlotSample returns the sample for a slot. It assumes that each replica used as much as the busiest one.
+func SlotSample(slot recommender.Slot, replicas int64) Sample {
+	return Sample{
+		Time: slot.Start + slotSeconds, Seconds: slotSeconds,
+		CPUMillis: float64(slot.CPUMillis) * float64(replicas), CPUKnown: slot.CPUReplicas > 0,
+		MemoryBytes: float64(slot.MemoryBytes) * float64(replicas), MemoryKnown: slot.MemoryReplicas > 0,
+	}
+}
+
+func scoreFork(track Track, kills int64) ServiceResult {
+	if len(track.Points) == 0 {
+		return ServiceResult{Track: track, Kills: kills}
+	}
+	s := judgeFrom(&track, 0)
+	s.kills = kills
+	return newServiceResult(track, &s)
+}
+
+// branch is the replay of a Fork under way.
+type branch struct {
+	replay
+
+	signals      []recordedSignal // that are still to come, oldest first
+	points       []Point
+	kills        int64
+	ownsReplicas bool // the policy has changed them
+	overLimit    bool // in the slot before; slots in a row count as one OOM kill
+}
+
+type recordedSignal struct {
+	recommender.Signal
+	list *[]recommender.Signal // of the simulated history
+}
+
+// branch returns a replay that knows what happened before the fork.
+func (f Fork) branch() *branch {
+	b := &branch{replay: replay{question: f.At.Unix(), delay: 1}}
+	h := &b.history
+	h.Usage = slices.Clone(f.Past.Usage[:len(f.Past.Usage)-len(f.Past.Since(f.At))])
+	h.Changes = slices.Clone(f.Past.Changes[:f.changeAt(f.At.Unix())+1])
+	last := &h.Changes[len(h.Changes)-1]
+	if last.Time.After(f.At) { // usage was backfilled
+		last.Time = f.At
+	}
+	h.Current, h.Limits = last.Size, last.Limits
+	split := func(signals []recommender.Signal, list *[]recommender.Signal) {
+		for _, signal := range signals {
+			signal.MemoryBytes = f.Past.MemoryAt(signal)
+			if signal.Time.Before(f.At) {
+				*list = append(*list, signal)
+			} else {
+				b.signals = append(b.signals, recordedSignal{signal, list})
+			}
+		}
+	}
+	split(f.Past.Signals, &h.Signals)
+	split(f.Past.NearLimit, &h.NearLimit)
+	slices.SortStableFunc(b.signals, func(a, b recordedSignal) int { return a.Time.Compare(b.Time) })
+	return b
+}
+
+// playSignals lets time pass, and repeats the recorded signals that the simulated limit would not have prevented.
+func (b *branch) playSignals(until int64) {
+	for ; len(b.signals) > 0 && b.signals[0].Time.Unix() <= until; b.signals = b.signals[1:] {
+		signal := b.signals[0]
+		b.advance(signal.Time.Unix())
+		capacity := cmp.Or(b.history.Limits.MemoryBytes, b.history.Current.MemoryBytes)
+		if capacity-capacity/100 > signal.MemoryBytes { // reporters round limits
+			continue
+		}
+		*signal.list = append(*signal.list, recommender.Signal{Time: signal.Time.Truncate(time.Second), Kill: signal.Kill, MemoryBytes: capacity})
+		if signal.Kill {
+			b.kills++
+			b.overLimit = true
+		}
+		b.ask(signal.Time.Unix())
+	}
+	b.advance(until)
+}
+
+func (b *branch) playSlot(slot recommender.Slot, actual *Point) {
+	h := &b.history
+	b.playSignals(actual.Sample.Time - 1)
+	b.follow(actual)
+	point := Point{actual.Sample, h.Current, b.wanted.size, h.Limits}
+	b.points = append(b.points, point)
+
+	growth := float64(h.Current.Replicas) / float64(actual.Size.Replicas)
+	slot.CPUMillis, slot.MemoryBytes = int64(float64(slot.CPUMillis)/growth), int64(float64(slot.MemoryBytes)/growth)
+	slot.CPUReplicas, slot.MemoryReplicas = int32(math.Round(float64(slot.CPUReplicas)*growth)), int32(math.Round(float64(slot.MemoryReplicas)*growth))
+	if point.capacity(size.CPU) > actual.capacity(size.CPU) {
+		slot.ThrottledSeconds = 0
+	}
+	h.Usage = append(h.Usage, slot)
+
+	// The real service survived this usage. If it was above the request, an unknown limit cannot equal the request.
+	hasLess := point.capacity(size.Memory) < actual.capacity(size.Memory) || actual.memoryLimit() == 0
+	overLimit := hasLess && (point.Limits.Known || !actual.killed()) && b.checkMemory(&point)
+	if overLimit && !b.overLimit {
+		b.kills++
+	}
+	b.overLimit = overLimit
+}
+
+// follow takes from the real size what the policy does not decide: replicas, and requests and limits that were unknown.
+func (b *branch) follow(actual *Point) {
+	current := allocation{b.history.Current, b.history.Limits}
+	next := current
+	for _, r := range size.Resources {
+		if next.size.Get(r) == 0 || r == size.Replicas && !b.ownsReplicas {
+			next.size.Set(r, actual.Size.Get(r))
+		}
+	}
+	if !next.limits.Known {
+		next.limits = actual.Limits.Scaled(actual.Size, next.size)
+	}
+	if next != current {
+		b.resize(actual.Sample.Time-1, next)
+	}
+}
+
+// capacity returns the limits of all replicas together, or else their requests.
+func (p *Point) capacity(r size.Resource) float64 {
+	return float64(cmp.Or(p.Limits.Get(r), p.Size.Get(r))) * float64(p.Size.Replicas)
+}

@@ -1,0 +1,27 @@
+package policy
+
+import (
+	"reflect"
+
+	"github.com/tidemark-project/tidemark/recommender"
+)
+
+// Profile returns the rule that a policy file means by a name such as "lean", or nil.
+func Profile(name string) recommender.Rule {
+	for _, profile := range profiles {
+		if profile.name == name {
+			return profile.rule
+		}
+	}
+	return nil
+}
+
+// ProfileOf returns the name of the profile that equals a rule, or "" if the rule has parameters of its own.
+func ProfileOf(rule recommender.Rule) string {
+	for _, profile := range profiles {
+		if reflect.DeepEqual(profile.rule, rule) {
+			return profile.name
+		}
+	}
+	return ""
+}

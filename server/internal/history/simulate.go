@@ -1,0 +1,112 @@
+package history
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/whatif"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/backtest"
+	"github.com/tidemark-project/tidemark/recommender/policy"
+	"github.com/tidemark-project/tidemark/recommender/size"
+	"github.com/tidemark-project/tidemark/server/api"
+	"github.com/tidemark-project/tidemark/server/internal/page"
+	"github.com/tidemark-project/tidemark/server/internal/scope"
+	"github.com/tidemark-project/tidemark/server/worker"
+)
+
+// Simulate compares a policy with the one in force and with what happened. One simulation runs at a time, on one core.
+func (s *Service) Simulate(ctx context.Context, request *tidemarkv1.SimulateRequest) (*tidemarkv1.SimulateResponse, error) {
+	if err := scope.FromContext(ctx).Check(request.GetService()); err != nil {
+		return nil, err
+	}
+	limited, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	response, err := s.simulate(limited, request)
+	switch {
+	case errors.Is(err, whatif.ErrCannotSimulate):
+		return nil, api.Error(codes.FailedPrecondition, tidemarkv1.ErrorReason_ERROR_REASON_INVALID_ARGUMENT, err.Error())
+	case errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil && !clickhouse.IsOutage(err):
+		return nil, api.Error(codes.ResourceExhausted, tidemarkv1.ErrorReason_ERROR_REASON_LIMIT_EXCEEDED,
+			fmt.Sprintf("the simulation did not finish within %s: try again later, or with a shorter period", callTimeout))
+	}
+	return response, err
+}
+
+func (s *Service) simulate(ctx context.Context, request *tidemarkv1.SimulateRequest) (*tidemarkv1.SimulateResponse, error) {
+	if err := s.simulating.Acquire(ctx, 1); err != nil {
+		return nil, err
+	}
+	defer s.simulating.Release(1)
+	service := request.GetService()
+	h, err := s.readSizes(ctx, service, time.Now())
+	if err != nil {
+		return nil, err
+	}
+	inForce := worker.PolicyFor(s.policies(), service, h.Workload, h.Labels)
+	requested, err := requestedPolicy(request, h, *inForce)
+	if err != nil {
+		return nil, err
+	}
+	fork, err := whatif.ReadFork(ctx, s.tables, service, h.History, cmp.Or(request.GetPeriod().AsDuration(), recommender.Window))
+	if err != nil {
+		return nil, err
+	}
+	simulated, err := whatif.Simulate(ctx, fork, *requested)
+	if err != nil {
+		return nil, err
+	}
+	q := query{start: fork.At, end: h.Now, points: maxPoints}
+	response := &tidemarkv1.SimulateResponse{
+		Sizes: thinSizes(q, sizePoints(q, simulated.Track.Changes)), StartTime: timestamppb.New(q.start), EndTime: timestamppb.New(q.end),
+		Simulated: scoreToAPI(simulated), Actual: scoreToAPI(fork.Actual()),
+	}
+	response.Sizes[0].ChangeTime = response.GetStartTime()
+	if baseline, err := whatif.Simulate(ctx, fork, *inForce); err == nil {
+		response.Baseline = scoreToAPI(baseline)
+	} else if !errors.Is(err, whatif.ErrCannotSimulate) {
+		return nil, err
+	}
+	return response, nil
+}
+
+func requestedPolicy(request *tidemarkv1.SimulateRequest, h *clickhouse.History, inForce recommender.Policy) (*recommender.Policy, error) {
+	if file, ok := request.GetPolicy().(*tidemarkv1.SimulateRequest_PolicyFile); ok {
+		set, err := policy.Parse("policy.yaml", []byte(file.PolicyFile))
+		if err != nil {
+			return nil, api.FieldError("policy_file", page.Shorten(err.Error(), 1500))
+		}
+		return worker.PolicyFor(set, request.GetService(), h.Workload, h.Labels), nil
+	}
+	if profile := request.GetProfile(); slices.Contains(whatif.Profiles(), profile) {
+		inForce.Rule = policy.Profile(profile)
+	} else if profile != "" {
+		return nil, api.FieldError("profile", fmt.Sprintf("%q is not one of %s", profile, strings.Join(whatif.Profiles(), ", ")))
+	}
+	return &inForce, nil
+}
+
+func scoreToAPI(result backtest.ServiceResult) *tidemarkv1.Score {
+	var requests []size.Size // without replicas, which an autoscaler may change all the time
+	for _, change := range result.Track.Changes {
+		if change.Size.Replicas > 0 {
+			change.Size.Replicas = 0
+			requests = append(requests, change.Size)
+		}
+	}
+	return &tidemarkv1.Score{
+		CpuIdleShare: result.CPUSlack, MemoryIdleShare: result.MemorySlack,
+		CpuShortMinutesPerDay: result.CPUShortMinutes, MemoryShortMinutesPerDay: result.MemoryShortMinutes,
+		OomKills: int32(result.Kills), Resizes: int32(max(0, len(slices.Compact(requests))-1)),
+	}
+}

@@ -79,15 +79,15 @@ func (d *draft) largestRequest(capacity int64) int64 {
 	return max(d.policy.roundDown(r, request), d.Current.Get(r))
 }
 
-// targetLimits returns the limits that go with the target. A pod stays in its QoS class.
-func (d *draft) targetLimits() size.Limits {
-	limits := d.CurrentLimits.Scaled(d.Current, d.Target)
+// limitsFor returns the limits that go with new requests. A pod stays in its QoS class.
+func (d *draft) limitsFor(requests size.Size) size.Limits {
+	limits := d.CurrentLimits.Scaled(d.Current, requests)
 	for _, r := range []size.Resource{size.CPU, size.Memory} {
 		if !d.keepsLimit(r) {
 			continue
 		}
 		limit := max(d.CurrentLimits.Get(r), min(d.neededLimits.Get(r), limits.Get(r)))
-		if request := d.Target.Get(r); limit <= request {
+		if request := requests.Get(r); limit <= request {
 			limit = request + d.policy.limitGap(r)
 		}
 		limits.Set(r, limit)

@@ -59,9 +59,10 @@ type Decision struct {
 	Steps       []Step
 	DataTime    time.Time // the end of the newest usage; zero without any
 
-	CurrentLimits size.Limits
-	TargetLimits  size.Limits // a limit changes only together with its request
-	Disruption    Disruption  // what the change may do: that of the policy, or less
+	CurrentLimits     size.Limits
+	RecommendedLimits size.Limits // beside Recommended
+	TargetLimits      size.Limits // a limit changes only together with its request
+	Disruption        Disruption  // what the change may do: that of the policy, or less
 }
 
 // State says how a decision ended.
@@ -95,7 +96,7 @@ func Decide(p *Policy, h *History) Decision {
 	d.addNoDataReasons()
 	d.recommend()
 	d.applyGuardrails()
-	d.TargetLimits = d.targetLimits()
+	d.RecommendedLimits, d.TargetLimits = d.limitsFor(d.Recommended), d.limitsFor(d.Target)
 	if len(h.Usage) > 0 {
 		end := time.Unix(h.Usage[len(h.Usage)-1].Start+slotSeconds, 0)
 		d.DataTime = slices.MinFunc([]time.Time{end, h.Now}, time.Time.Compare)
@@ -296,7 +297,8 @@ func (d *draft) applyGuardrails() {
 	}
 	d.Target = d.largestChange(target)
 	if d.Target != target {
-		d.held = append(d.held, Reason{reason.LargestChange, "the policy allows a part of the change at once"})
+		d.held = append(d.held, Reason{reason.LargestChange, "the policy allows a part of the change at once; " +
+			"if it is applied now, the next may follow on " + Date(d.nextPart(target))})
 	}
 	rescued := d.rescue && d.Target.MemoryBytes > d.Current.MemoryBytes
 	if rescued || len(d.held) == 0 { // beside a rescue it matters little what is held back

@@ -24,6 +24,9 @@ const (
 	newServiceMemory = 3 * 24 * time.Hour
 )
 
+// untilMeasured says what ends a hold for missing data.
+const untilMeasured = "; it waits until all replicas have reported usage for the last 3 hours, and for 90 % of the last 8 days"
+
 // missingData keeps a service from falling while a part of its usage is not known. A silent replica is not an idle one.
 func missingData(d *draft) {
 	for _, r := range size.Resources {
@@ -31,7 +34,7 @@ func missingData(d *draft) {
 			continue
 		}
 		if missing := d.history.missingFor(r); missing != "" {
-			d.keep(r, reason.MissingData, missing)
+			d.keep(r, reason.MissingData, missing+untilMeasured)
 		}
 	}
 }
@@ -133,7 +136,11 @@ func newService(d *draft) {
 	for r, wait := range []time.Duration{size.CPU: newServiceCPU, size.Memory: newServiceMemory} {
 		r, until := size.Resource(r), first.Add(wait)
 		if d.Need.Get(r) < d.Current.Get(r) && d.history.Now.Before(until) {
-			d.keep(r, reason.NewService, "the service is new, and has too little history until "+Date(until))
+			d.keep(r, reason.NewService, d.tooNew(r, until))
 		}
 	}
+}
+
+func (d *draft) tooNew(r size.Resource, until time.Time) string {
+	return "the service is new and has too little history; it waits until " + Date(d.earliest(r, until))
 }

@@ -42,9 +42,9 @@ func unknownSize(d *draft, r size.Resource) Reason {
 	case d.Current.Get(r) > 0:
 		return Reason{}
 	case r == size.Replicas:
-		return Reason{reason.SizeUnknown, "current number of replicas is unknown"}
+		return Reason{reason.SizeUnknown, "current number of replicas is unknown, and stays until a source reports it"}
 	case !d.history.Limits.Known:
-		return Reason{reason.SizeUnknown, fmt.Sprintf("current %s request is unknown", r)}
+		return Reason{reason.SizeUnknown, fmt.Sprintf("current %s request is unknown, and stays until a source reports it", r)}
 	case d.policy.SetMissingRequests:
 		return Reason{}
 	default:
@@ -57,7 +57,8 @@ func neededMemory(d *draft, r size.Resource) Reason {
 	if r != size.Memory || d.raises(r) || d.Recommended.MemoryBytes >= d.Need.MemoryBytes {
 		return Reason{}
 	}
-	return Reason{reason.MemoryNeeded, fmt.Sprintf("it has more memory than the policy allows, and needs %s", Amount(size.Memory, d.Need.MemoryBytes))}
+	return Reason{reason.MemoryNeeded, fmt.Sprintf("it has more memory than the policy allows, and needs %s: it is not scaled down until it needs no more than the maximum",
+		Amount(size.Memory, d.Need.MemoryBytes))}
 }
 
 // unknownUsage lets no maximum scale a service down while nobody can tell what that would do.
@@ -66,10 +67,10 @@ func unknownUsage(d *draft, r size.Resource) Reason {
 		return Reason{}
 	}
 	if missing := d.history.missingFor(r); missing != "" {
-		return Reason{reason.MissingData, fmt.Sprintf("no scale-down of %s to the policy's maximum: %s", r, missing)}
+		return Reason{reason.MissingData, fmt.Sprintf("no scale-down of %s to the policy's maximum: %s", r, missing) + untilMeasured}
 	}
 	if until := time.Unix(d.history.Usage[0].Start, 0).Add(newServiceCPU); r == size.CPU && d.history.Now.Before(until) {
-		return Reason{reason.NewService, "no scale-down of CPU to the policy's maximum: the service has too little history until " + Date(until)}
+		return Reason{reason.NewService, "no scale-down of CPU to the policy's maximum: " + d.tooNew(r, until)}
 	}
 	return Reason{}
 }
@@ -77,11 +78,11 @@ func unknownUsage(d *draft, r size.Resource) Reason {
 func mode(d *draft, r size.Resource) Reason {
 	switch mode := d.policy.Modes.Of(r); {
 	case mode == ModeOff:
-		return Reason{reason.Off, fmt.Sprintf("the policy does not size %s", r)}
+		return Reason{reason.Off, fmt.Sprintf("the policy does not size %s, until its mode is set to enforce", r)}
 	case mode == ModeObserveOnly:
-		return Reason{reason.ObserveOnly, fmt.Sprintf("the policy only observes %s", r)}
+		return Reason{reason.ObserveOnly, fmt.Sprintf("the policy only observes %s, until its mode is set to enforce", r)}
 	case mode == ModeUpOnly && !d.raises(r):
-		return Reason{reason.UpOnly, fmt.Sprintf("the policy never scales %s down", r)}
+		return Reason{reason.UpOnly, fmt.Sprintf("the policy does not scale %s down until its mode is set to enforce", r)}
 	default:
 		return Reason{}
 	}
@@ -95,7 +96,8 @@ func unlikelyUse(d *draft, r size.Resource) Reason {
 	if !cpu && !memory || has == 0 || d.advised {
 		return Reason{}
 	}
-	return Reason{reason.UnlikelyUse, fmt.Sprintf("it has %s and seems to need %s; samples must be in cores and bytes", Amount(r, has), Amount(r, need))}
+	return Reason{reason.UnlikelyUse, fmt.Sprintf("it has %s and seems to need %s; samples must be in cores and bytes. "+
+		"It waits until they are corrected or 8 days old, or until you set a larger size", Amount(r, has), Amount(r, need))}
 }
 
 // unlikelyKills ends the loop of a service that is said to be killed all the time, whatever it gets, although it uses little.
@@ -116,7 +118,8 @@ func unlikelyKills(d *draft, r size.Resource) Reason {
 	if kills <= maxKills && raises <= maxRescues {
 		return Reason{}
 	}
-	return Reason{reason.UnlikelyKills, fmt.Sprintf("OOM kills are reported at every size, although it used at most %s; each kill must be one sample", GiB(peak))}
+	return Reason{reason.UnlikelyKills, fmt.Sprintf("OOM kills are reported at every size, although it used at most %s; each kill must be one sample. "+
+		"It waits until the reports stop for up to 10 minutes", GiB(peak))}
 }
 
 // tooManyRaises ends the loop of a service whose starts look like load. If the policy raises step by step, what counts is how
@@ -125,20 +128,22 @@ func tooManyRaises(d *draft, r size.Resource) Reason {
 	if r != size.CPU || !d.raises(r) {
 		return Reason{}
 	}
-	raises, least := 0, d.Current.CPUMillis
-	for _, change := range d.history.resizes(size.CPU) {
-		if change.to > change.from && d.history.Now.Sub(change.time) < 24*time.Hour {
-			raises++
-			least = min(least, change.from)
+	raises := slices.DeleteFunc(d.history.resizes(size.CPU), func(change resize) bool {
+		return change.to < change.from || d.history.Now.Sub(change.time) >= 24*time.Hour
+	})
+	least := d.Current.CPUMillis
+	for i, raise := range slices.Backward(raises) {
+		least = min(least, raise.from)
+		count := len(raises) - i
+		if d.policy.MaxChange.Up > 0 {
+			count = int(math.Log2(float64(d.Current.CPUMillis) / float64(least)))
+		}
+		if count >= maxRaisesPerDay { // until this raise is a day old
+			return Reason{reason.TooManyRaises, fmt.Sprintf("CPU was scaled up from %s within a day, and may be scaled up again on %s",
+				Amount(r, least), Date(d.earliest(r, raise.time.Add(24*time.Hour))))}
 		}
 	}
-	if d.policy.MaxChange.Up > 0 {
-		raises = int(math.Log2(float64(d.Current.CPUMillis) / float64(least)))
-	}
-	if raises < maxRaisesPerDay {
-		return Reason{}
-	}
-	return Reason{reason.TooManyRaises, fmt.Sprintf("CPU was %s a day ago, and is not scaled up further today", Amount(r, least))}
+	return Reason{}
 }
 
 // revertBackoff waits longer and longer to ask again for what a service got several times today and soon lost again, unless it was
@@ -147,34 +152,48 @@ func revertBackoff(d *draft, r size.Resource) Reason {
 	if r == size.Replicas { // others may change them all the time
 		return Reason{}
 	}
-	times, last, current := 0, time.Time{}, d.Current.Get(r)
-	resizes := d.history.resizes(r)
+	var reverts []time.Time
+	current, resizes := d.Current.Get(r), d.history.resizes(r)
 	for i := 1; i < len(resizes); i++ {
 		given, taken := resizes[i-1], resizes[i]
 		isBack := taken.to == current && (given.to > current) == d.raises(r)
 		if isBack && taken.time.Sub(given.time) < time.Hour && d.history.Now.Sub(taken.time) < 24*time.Hour {
-			times, last = times+1, taken.time
+			reverts = append(reverts, taken.time)
 		}
 	}
-	until := last.Add(time.Minute << min(times, 10))
+	if len(reverts) < maxTakenBack {
+		return Reason{}
+	}
+	last, until := reverts[len(reverts)-1], time.Time{}
+	for times := maxTakenBack; times <= len(reverts); times++ { // each backoff ends early when its first revert is a day old
+		ends := []time.Time{last.Add(time.Minute << min(times, 10)), reverts[len(reverts)-times].Add(24 * time.Hour)}
+		until = later(until, slices.MinFunc(ends, time.Time.Compare))
+	}
 	killed := slices.ContainsFunc(d.history.Signals, func(s Signal) bool { return s.Time.After(last) })
-	if times < maxTakenBack || killed || !d.history.Now.Before(until) {
+	if killed || !d.history.Now.Before(until) {
 		return Reason{}
 	}
 	return Reason{reason.TakenBack, fmt.Sprintf("%s was changed %d times within a day, and reverted to %s each time; the next attempt is on %s",
-		r, times, Amount(r, current), Date(until))}
+		r, len(reverts), Amount(r, current), Date(d.earliest(r, until)))}
 }
 
 func coolDown(d *draft, r size.Resource) Reason {
-	last := d.history.lastResize(r)
-	if r != size.Replicas { // a change of CPU or of memory restarts the service
-		last = slices.MaxFunc([]time.Time{d.history.lastResize(size.CPU), d.history.lastResize(size.Memory)}, time.Time.Compare)
-	}
-	until := last.Add(byDirection(d, r, d.policy.CoolDown))
-	if last.IsZero() || !d.history.Now.Before(until) {
+	until := d.coolDownEnd(r)
+	if !d.history.Now.Before(until) {
 		return Reason{}
 	}
-	return Reason{reason.CoolDown, fmt.Sprintf("%s may change again on %s", r, Date(until))}
+	return Reason{reason.CoolDown, fmt.Sprintf("%s may change again on %s", r, Date(d.earliest(r, until)))}
+}
+
+func (d *draft) coolDownEnd(r size.Resource) time.Time {
+	last := d.history.lastResize(r)
+	if r != size.Replicas { // a change of CPU or of memory restarts the service
+		last = later(d.history.lastResize(size.CPU), d.history.lastResize(size.Memory))
+	}
+	if last.IsZero() {
+		return last
+	}
+	return last.Add(byDirection(d, r, d.policy.CoolDown))
 }
 
 func hours(d *draft, r size.Resource) Reason {
@@ -182,7 +201,43 @@ func hours(d *draft, r size.Resource) Reason {
 	if allowed || len(d.policy.LowerHours) == 0 || d.raises(r) {
 		return Reason{}
 	}
-	return Reason{reason.OutsideHours, fmt.Sprintf("the policy allows a scale-down of %s only at certain hours", r)}
+	return Reason{reason.OutsideHours, fmt.Sprintf("the policy allows a scale-down of %s only at certain hours, next on %s",
+		r, Date(d.earliest(r, d.history.Now)))}
+}
+
+// earliest returns the first full minute from t on at which the cool-down and the hours allow the change. Messages name that time, so
+// that they promise none at which the next guardrail takes over. Until a size is recommended, it assumes a scale-down.
+func (d *draft) earliest(r size.Resource, t time.Time) time.Time {
+	if !d.rescues(r) {
+		t = later(t, d.coolDownEnd(r))
+	}
+	t = t.Add(time.Minute - 1).Truncate(time.Minute)
+	if d.raises(r) || len(d.policy.LowerHours) == 0 {
+		return t
+	}
+	var starts []time.Time
+	for _, hours := range d.policy.LowerHours {
+		starts = append(starts, hours.next(t))
+	}
+	return slices.MinFunc(starts, time.Time.Compare)
+}
+
+// nextPart returns when a change that is made in parts continues, if the target is applied now.
+func (d *draft) nextPart(whole size.Size) time.Time {
+	var times []time.Time
+	for _, r := range size.Resources {
+		if d.Target.Get(r) != whole.Get(r) {
+			times = append(times, d.earliest(r, d.history.Now.Add(byDirection(d, r, d.policy.CoolDown))))
+		}
+	}
+	return slices.MinFunc(times, time.Time.Compare)
+}
+
+func later(a, b time.Time) time.Time {
+	if a.After(b) {
+		return a
+	}
+	return b
 }
 
 // byDirection returns the value for the direction in which the resource would change.

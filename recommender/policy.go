@@ -93,3 +93,19 @@ func (h Hours) Contain(t time.Time) bool {
 	}
 	return today && h.From <= clock || yesterday && clock < h.To
 }
+
+// next returns the first time from t on that lies within the hours. t is a full minute.
+func (h Hours) next(t time.Time) time.Time {
+	const day = 24 * time.Hour
+	t = t.In(h.Zone)
+	for end := t.Add(15 * day); t.Before(end) && !h.Contain(t); { // daylight saving time may skip one week's hours
+		clock := time.Duration(t.Hour())*time.Hour + time.Duration(t.Minute())*time.Minute
+		_, clockChange := t.ZoneBounds()
+		next := t.Add(day - (clock-h.From+day)%day)
+		if clockChange.After(t) && clockChange.Before(next) {
+			next = clockChange
+		}
+		t = next
+	}
+	return t
+}

@@ -27,7 +27,7 @@ func (db *DB) Peaks(ctx context.Context, services []string, since time.Time) (ma
 		cpu     proto.ColUInt32
 		memory  proto.ColUInt64
 	)
-	sql := fmt.Sprintf("SELECT service, max(cpu_millis), max(memory_bytes) FROM %s WHERE slot >= toDateTime(%d) AND %s GROUP BY service",
+	sql := fmt.Sprintf("SELECT service, max(cpu_millis), max(memory_bytes) FROM %s FINAL WHERE slot >= toDateTime(%d) AND %s GROUP BY service",
 		db.table("service_usage"), since.Unix(), oneOf(services))
 	err := db.query(ctx, sql, func(i int) {
 		peaks[service.Row(i)] = validSize(cpu[i], memory[i], 0)

@@ -12,6 +12,8 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/emptypb"
+
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
 const (
@@ -20,6 +22,8 @@ const (
 	forwardedBy = "tidemark-forwarded-by"
 	// ownMethods is how the methods begin that only the leader answers. Health and reflection are answered by every server.
 	ownMethods = "/tidemark."
+	// getCaller needs no leader. The HTTP API calls it before each write, also while an older version leads.
+	getCaller = tidemarkv1.CallerService_GetCaller_FullMethodName
 )
 
 // Forwarder sends calls to the leader, unless this server leads.
@@ -36,7 +40,7 @@ type Forwarder struct {
 // route returns the connection to the leader and the context for the call, or no connection if this server answers itself.
 func (f *Forwarder) route(ctx context.Context, method string) (context.Context, *grpc.ClientConn, error) {
 	leader := f.Leader()
-	if leader == f.Self || !strings.HasPrefix(method, ownMethods) {
+	if leader == f.Self || !strings.HasPrefix(method, ownMethods) || method == getCaller {
 		return ctx, nil, nil
 	}
 	header, _ := metadata.FromIncomingContext(ctx)

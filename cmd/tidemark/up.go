@@ -45,7 +45,7 @@ type upCmd struct {
 	TLSCert      string `type:"path" group:"Security" placeholder:"FILE" help:"Server certificate, reloaded when it changes."`
 	TLSKey       string `type:"path" group:"Security" placeholder:"FILE" help:"Private key of the server certificate."`
 	TLSClientCA  string `type:"path" group:"Security" placeholder:"FILE" help:"Require client certificates signed by one of these CAs."`
-	Insecure     bool   `group:"Security" help:"Allow listening beyond loopback without --tokens or a ClickHouse password."`
+	Insecure     bool   `group:"Security" help:"Allow --listen beyond loopback without --tokens, and --clickhouse-listen without a password."`
 	HTTPInsecure bool   `name:"http-insecure" group:"Security" help:"Serve the console and the HTTP API beyond loopback without --tokens."`
 
 	CPUPrice    float64 `name:"cpu-price" group:"Prices" placeholder:"AMOUNT" help:"Price of one core for a month, to show costs and savings."`

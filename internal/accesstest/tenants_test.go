@@ -28,6 +28,7 @@ func TestEveryCallStaysWithinItsTenants(t *testing.T) {
 	const denied, rejected = "PermissionDenied", "thetokenisnotscopedtoit"
 	slot := time.Now().Truncate(10 * time.Minute).Format(time.RFC3339)
 	tests := []struct{ method, request, own, foreign string }{
+		{"CallerService/GetCaller", `{}`, `"role":"operator"`, ""},
 		{"IngestService/WriteSizes", `{"allocations": [{"service": "NAME", "size": {"cpu_millis": 500, "replicas": 1}}]}`, "{}", rejected},
 		{"IngestService/WriteSamples", `{"samples": [{"service": "NAME", "metric": "memory_kill_bytes", "value": 1}]}`, "{}", rejected},
 		{"IngestService/WriteUsage", `{"slots": [{"service": "NAME", "start_time": "` + slot + `"}]}`, "{}", rejected},
@@ -91,7 +92,7 @@ func TestEveryCallStaysWithinItsTenants(t *testing.T) {
 		}
 		own := ask("shop/db")
 		require.Contains(t, own, test.own, path)
-		require.NotRegexp(t, `shopping|"shop"|NAME_COLLISION`, own, path)
+		require.NotRegexp(t, `shopping|"shop"|NAME_COLLISION`, strings.TrimPrefix(own, `{"name":"shop","role":"operator","scopes":["shop"]}`), path)
 		if test.foreign != "" {
 			existing := ask("shopping/db")
 			require.Contains(t, existing, test.foreign, path)

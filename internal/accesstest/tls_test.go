@@ -57,12 +57,16 @@ func writePEM(t *testing.T, path string, certificate *tls.Certificate) string {
 }
 
 func withTLS(ca, client *tls.Certificate) grpc.DialOption {
+	return grpc.WithTransportCredentials(credentials.NewTLS(clientTLS(ca, client)))
+}
+
+func clientTLS(ca, client *tls.Certificate) *tls.Config {
 	roots := x509.NewCertPool()
 	roots.AddCert(ca.Leaf)
-	return grpc.WithTransportCredentials(credentials.NewTLS(&tls.Config{
+	return &tls.Config{
 		RootCAs: roots, ServerName: "localhost",
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return client, nil },
-	}))
+	}
 }
 
 func TestOnlyTheClientCAIsTrusted(t *testing.T) {
@@ -138,4 +142,13 @@ func TestForwardingKeepsTenantsAndSurvivesARenewal(t *testing.T) {
 		_, err = call(t, as("bob"), path, "{}")
 		requireError(t, err, codes.Unavailable, "differ between the servers")
 	}
+	ann := newHTTPS(t, follower.HTTPAddr, "ann", serverCA, issue(clientCA, x509.ExtKeyUsageClientAuth))
+	for _, path := range []string{"recommendations:watch", "services", "services.csv", "tenants", "caller"} {
+		response := ann.expect(200, "GET /v1/"+path, "", "Grpc-Metadata-Tidemark-Forwarded-By: client")
+		require.Contains(t, response, "shop", path)
+		require.NotContains(t, response, "bank", path)
+	}
+	ann.expect(200, "GET /v1/history/shop/db", "")
+	ann.expect(200, "POST /v1/evaluations", `{"service": "shop/db"}`)
+	ann.expect(403, "GET /v1/policies/bank/db", "")
 }

@@ -260,6 +260,24 @@ func TestWhatAnErrorSays(t *testing.T) {
 	}
 }
 
+// Otherwise a stalled scale-down would stop counting against the brake.
+func TestDeferredChangeIsReportedAgainEveryTwentyMinutes(t *testing.T) {
+	actuator := &recorder{answer: func(*tidemarkv1.Recommendation) error {
+		return &agent.Error{Err: errors.New("1 of 3 pods"), Outcome: deferred, RetryAfter: 10 * time.Second}
+	}}
+	run(t, actuator, nil, func(t *testing.T, s *server, _ *agent.Agent) {
+		s.recommend(advice("prod/a", 1, 2000, 1000))
+		var want []tidemarkv1.ScalingOutcome
+		for range 3 {
+			want = append(want, deferred)
+			time.Sleep(time.Minute)
+			require.Equal(t, want, s.outcomes())
+			time.Sleep(19 * time.Minute)
+			require.Equal(t, want, s.outcomes(), "and not sooner")
+		}
+	})
+}
+
 func TestFirstAttemptsDoNotWaitForRepeats(t *testing.T) {
 	actuator := &recorder{answer: func(r *tidemarkv1.Recommendation) error {
 		if r.GetService() == "prod/new" {

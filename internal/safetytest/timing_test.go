@@ -16,6 +16,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/synctest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender/size"
 	"github.com/tidemark-project/tidemark/server/servertest"
 )
 
@@ -180,6 +181,75 @@ func TestHoldOvertakesAWriteThatHangs(t *testing.T) {
 			})
 		})
 	}
+}
+
+// hangingDeletions are tables in which the deletion of a recommendation lasts as long as its context.
+type hangingDeletions struct {
+	*servertest.Tables
+	hung atomic.Bool
+}
+
+func (h *hangingDeletions) SaveRecommendations(ctx context.Context, changes []clickhouse.Change) error {
+	if slices.ContainsFunc(changes, func(c clickhouse.Change) bool { return c.Deleted }) {
+		h.hung.Store(true)
+		<-ctx.Done()
+	}
+	return h.Tables.SaveRecommendations(ctx, changes)
+}
+
+func TestHoldLabelOvertakesADeletionThatHangs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const held, deleted = "prod/db-000", "prod/db-001"
+		tables := &hangingDeletions{Tables: idleFleet(t, 2)}
+		s := newSite(t, tables)
+		s.startServer()
+		require.Contains(t, s.scalingDown(), held)
+
+		tables.SetSize(deleted, size.Size{}, nil)
+		s.await("the deletion", tables.hung.Load)
+		tables.SetSize(held, large, map[string]string{"tidemark.dev/hold-until": "2099-01-01"})
+		time.Sleep(4 * time.Second) // sizes are read every 3 seconds
+		require.NotContains(t, s.scalingDown(), held)
+	})
+}
+
+// damagedReads are tables whose histories can fail with an error that is no outage.
+type damagedReads struct {
+	*servertest.Tables
+	damaged atomic.Bool
+}
+
+func (d *damagedReads) Histories(ctx context.Context, services []string, now time.Time) (map[string]*clickhouse.History, error) {
+	if d.damaged.Load() {
+		return nil, errors.New("checksum mismatch")
+	}
+	return d.Tables.Histories(ctx, services, now)
+}
+
+func TestFailedEvaluationWithdrawsTheTargetAndKeepsAHold(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const held, idle = "prod/db-000", "prod/db-001"
+		tables := &damagedReads{Tables: idleFleet(t, 2)}
+		tables.SetSize(held, large, map[string]string{"tidemark.dev/hold-until": "2099-01-01"})
+		s := newSite(t, tables)
+		s.startServer()
+		changing := s.watch()
+		s.await("the scale-down", func() bool { return changing() == 1 })
+
+		tables.damaged.Store(true)
+		for _, service := range []string{held, idle} {
+			_, err := s.Enqueue(t.Context(), &tidemarkv1.EnqueueRequest{Service: service})
+			require.NoError(t, err)
+		}
+		time.Sleep(time.Minute) // for all retries
+		require.Zero(t, changing())
+		require.Equal(t, []string{"EVALUATION_FAILED", "HOLD_UNTIL"}, codes(s.list()[0]))
+		require.Equal(t, []string{"EVALUATION_FAILED"}, codes(s.list()[1]))
+
+		tables.damaged.Store(false)
+		require.True(t, large.Exceeds(target(s.evaluate(idle))))
+		require.Equal(t, large, target(s.evaluate(held)))
+	})
 }
 
 func TestWatcherHearsOfTheEndOfAHoldThatWasNeverSaved(t *testing.T) {

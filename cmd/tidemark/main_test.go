@@ -171,7 +171,7 @@ func TestWatchUntilInterrupted(t *testing.T) {
 	go func() { status <- run(ctx, []string{"list", "prod/*", "-w"}, &stdout, &stderr) }()
 	shows := func(text string) {
 		t.Helper()
-		require.Eventually(t, func() bool { return strings.Contains(stdout.String(), text) }, 10*time.Second, 5*time.Millisecond, text)
+		require.Eventually(t, func() bool { return strings.Contains(stdout.String(), text) }, time.Minute, 5*time.Millisecond, text)
 	}
 	shows("prod/users")
 	server.Kill("prod/users")

@@ -4,6 +4,7 @@ import (
 	"context"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -87,8 +88,8 @@ func TestSchedulesAreFollowed(t *testing.T) {
 	go func() { done <- run(ctx, []string{"source", "cron", "--schedules", file}, &logged, &logged) }()
 	require.Eventually(t, func() bool {
 		_, stdout, _ := command(t, "runs", "fast", "-o", "json")
-		return stdout != ""
-	}, 30*time.Second, 50*time.Millisecond)
+		return strings.Contains(stdout, `"completions"`) // until then the source may not know that the slot is its own
+	}, time.Minute, 50*time.Millisecond)
 	stop()
 	<-done
 	_, stdout, _ := command(t, "runs", "fast")

@@ -133,6 +133,7 @@ func TestUp(t *testing.T) {
 	up = startUp(t, data, flags...)
 	require.Eventually(t, func() bool { return len(up.recommendations(t)) == count }, time.Minute, 200*time.Millisecond)
 	unchanged()
+	require.Eventually(t, func() bool { return strings.Contains(up.log.String(), "interrupted, trying again") }, time.Minute, 200*time.Millisecond)
 	prometheus.Run()
 	require.Eventually(t, func() bool { return strings.Contains(up.log.String(), "working again") }, time.Minute, 200*time.Millisecond)
 	up.stop(t)

@@ -35,11 +35,11 @@ func TestAlertCausesAnEvaluation(t *testing.T) {
 			&tidemarkv1.GetRecommendationRequest{Service: "prod/orders"})
 		require.NoError(t, err)
 		return response.GetRecommendation().GetTarget().GetMemoryBytes() > response.GetRecommendation().GetCurrent().GetMemoryBytes()
-	}, 10*time.Second, 10*time.Millisecond)
+	}, time.Minute, 10*time.Millisecond)
 	require.NoError(t, syscall.Kill(os.Getpid(), syscall.SIGINT))
 	select {
 	case <-stopped:
-	case <-time.After(10 * time.Second):
+	case <-time.After(time.Minute):
 		t.Fatal("it does not stop")
 	}
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/ClickHouse/clickhouse-go/v2"
 	"github.com/ClickHouse/clickhouse-go/v2/lib/driver"
 	"github.com/shopspring/decimal"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sync/errgroup"
 
@@ -162,7 +163,7 @@ func TestStatements(t *testing.T) {
 		{"SHOW TABLES LIKE 'x'", ""},
 		{"SELECT b AS \"tab\tand\nline\" FROM t WHERE a > 9", ""},
 		{"WITH 'x' AS x SELECT x -- as x", "x"},
-		{"(SELECT 'a') UNION ALL SELECT 'b' ORDER BY 1", "a b"},
+		{"(SELECT 'a') UNION ALL SELECT 'a'", "a a"}, // the two come in any order
 		{"SELECT b FROM nosuch", 60},
 		{"SELEC 1", 62},
 		{"SELECT toString(throwIf(number = 300000)) FROM numbers(400000)", 395},
@@ -325,6 +326,17 @@ func TestManyConnections(t *testing.T) {
 	require.Equal(t, "100000", scan(t, conn, "SELECT toString(count()) FROM t"))
 }
 
+// countInsertsAndMerges reads the names of a table's parts, which needs no connection.
+func countInsertsAndMerges(directory string) (inserts, merges int) {
+	parts, _ := os.ReadDir(directory)
+	for _, part := range parts {
+		var first, last, level int
+		_, _ = fmt.Sscan(strings.ReplaceAll(strings.TrimPrefix(part.Name(), "all_"), "_", " "), &first, &last, &level)
+		inserts, merges = max(inserts, last), max(merges, level)
+	}
+	return inserts, merges
+}
+
 // TestProcess leaves a server alone for a while, kills it and starts it again: the engine goes on with what it does by itself,
 // and all that it writes is in its directory.
 func TestProcess(t *testing.T) {
@@ -337,18 +349,30 @@ func TestProcess(t *testing.T) {
 		"CREATE MATERIALIZED VIEW v REFRESH EVERY 1 SECOND APPEND TO refreshes AS SELECT now() AS at",
 		"CREATE TABLE dropped (a String) ENGINE = MergeTree ORDER BY a",
 		"INSERT INTO dropped SELECT randomString(1000) FROM numbers(10000)",
-		"DROP TABLE dropped",
 		"INSERT INTO t VALUES (1, '2100-01-01 00:00:00'), (2, now())",
 		"SELECT count() FROM (SELECT DISTINCT number FROM numbers(1000000) ORDER BY number DESC) SETTINGS max_bytes_before_external_sort = 1000")
+	directory := func(table string) string {
+		return scan(t, conn, "SELECT data_paths[1] FROM system.tables WHERE name = ?", table)
+	}
+	expiring, refreshes, dropped := directory("t"), directory("refreshes"), directory("dropped")
+	require.DirExists(t, dropped)
+	run(t, conn, "DROP TABLE dropped")
 	require.NoError(t, conn.Close())
-	time.Sleep(5 * time.Second)
+	before, _ := countInsertsAndMerges(refreshes)
+	require.EventuallyWithT(t, func(t *assert.CollectT) {
+		inserts, _ := countInsertsAndMerges(refreshes)
+		assert.GreaterOrEqual(t, inserts, before+3)
+		_, merges := countInsertsAndMerges(expiring)
+		assert.Positive(t, merges)
+	}, 2*time.Minute, 50*time.Millisecond)
 	kill()
 
 	conn, kill = startProcess(t, data, elsewhere)
-	defer kill()
 	require.Equal(t, "1", scan(t, conn, "SELECT toString(groupArray(a)[1]) FROM t HAVING count() = 1"))
 	require.Equal(t, "yes", scan(t, conn, "SELECT if(count() >= 3, 'yes', toString(count())) FROM refreshes"))
-	wait(t, conn, "yes", "SELECT if(max(at) > now() - 2, 'yes', 'no') FROM refreshes")
+	wait(t, conn, "yes", fmt.Sprintf("SELECT if(max(at) > %d, 'yes', 'no') FROM refreshes", time.Now().Unix()))
+	require.EventuallyWithT(t, func(t *assert.CollectT) { assert.NoDirExists(t, dropped) }, time.Minute, 50*time.Millisecond)
+	kill() // or files vanish while they are counted
 	var size int64
 	require.NoError(t, filepath.Walk(data, func(_ string, file os.FileInfo, _ error) error { size += file.Size(); return nil }))
 	require.Less(t, size, int64(5_000_000), "the data of the dropped table")

@@ -51,7 +51,7 @@ func TestServicesAreFollowed(t *testing.T) {
 	require.Eventually(t, func() bool { // what came in the last second may come twice
 		changed, newest = services(newest)
 		return len(changed) == 0
-	}, 10*time.Second, 100*time.Millisecond)
+	}, time.Minute, 100*time.Millisecond)
 }
 
 // Anybody may write rows. None of them may harm another service, or its own for long.

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"math"
 	"math/rand/v2"
+	"os"
 	"slices"
 	"strconv"
 	"testing"
@@ -99,7 +100,7 @@ func TestUsageOfOddSamples(t *testing.T) {
 
 func TestBackfillOfAnyLength(t *testing.T) {
 	db := newTables(t)
-	now := time.Now()
+	now := time.Now().Truncate(recommender.SlotLength).Add(-time.Minute) // at the start of a slot, the window touches nine days
 	var samples []clickhouse.Sample
 	for day := range 120 {
 		samples = append(samples, clickhouse.Sample{Service: "a/b", Metric: clickhouse.MetricCPU, Time: now.AddDate(0, 0, -day), Value: 1})
@@ -114,8 +115,10 @@ func TestBackfillOfAnyLength(t *testing.T) {
 func TestUsageEqualsANaiveComputation(t *testing.T) {
 	db := newTables(t)
 	now := time.Now()
-	seed := rand.Int()
+	seed, _ := strconv.Atoi(os.Getenv("RAPID_SEED"))
+	seed = cmp.Or(seed, rand.Int())
 	t.Log("seed", seed)
+	random := rand.New(rand.NewPCG(uint64(seed), 0))
 	first := now.Add(-time.Hour).Truncate(recommender.SlotLength)
 	sample := rapid.Custom(func(t *rapid.T) clickhouse.Sample {
 		metric := rapid.SampledFrom([]string{
@@ -136,7 +139,7 @@ func TestUsageEqualsANaiveComputation(t *testing.T) {
 		for j := range all[service] {
 			sample := &all[service][j]
 			sample.Service = service
-			part := &parts[rand.IntN(3)]
+			part := &parts[random.IntN(3)]
 			*part = append(*part, *sample)
 		}
 	}

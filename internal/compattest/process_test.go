@@ -2,7 +2,6 @@ package compattest
 
 import (
 	"context"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -16,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tidemark-project/tidemark/internal/clickhousetest"
+	"github.com/tidemark-project/tidemark/internal/porttest"
 )
 
 // build is one version of Tidemark.
@@ -42,13 +42,7 @@ type site struct {
 }
 
 func newSite(t *testing.T) *site {
-	s := &site{t: t, data: t.TempDir()}
-	for _, address := range []*string{&s.server, &s.http, &s.clickhouse} {
-		listener, err := net.Listen("tcp", "127.0.0.1:0")
-		require.NoError(t, err)
-		defer listener.Close()
-		*address = listener.Addr().String()
-	}
+	s := &site{t: t, data: t.TempDir(), server: porttest.Reserve(t), http: porttest.Reserve(t), clickhouse: porttest.Reserve(t)}
 	s.sql = clickhousetest.Address{Addr: s.clickhouse, Database: "tidemark", Username: "default"}.Open(t)
 	return s
 }

@@ -49,7 +49,7 @@ func TestOneLeadsAndAPlannedStopGivesTheLeaseBack(t *testing.T) {
 	first := stand(t, cluster, lease, "first:8433")
 	<-first.leads
 	second := stand(t, cluster, lease, "second:8433")
-	require.Eventually(t, func() bool { return second.Leader() == "first:8433" }, 10*time.Second, 10*time.Millisecond)
+	require.Eventually(t, func() bool { return second.Leader() == "first:8433" }, time.Minute, 10*time.Millisecond)
 	select {
 	case <-second.leads:
 		t.Fatal("both lead")

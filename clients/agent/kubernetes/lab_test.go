@@ -112,7 +112,7 @@ func resources(requestCPU, requestMemory, limitCPU, limitMemory string) corev1.R
 	}
 }
 
-// addStatefulSet makes the service as helm would, and waits until its pods are ready.
+// addStatefulSet makes the service as helm would, and waits until its status, which the agent reads too, shows its pods ready.
 func (l *lab) addStatefulSet(replicas int32, change func(*appsv1.StatefulSet)) {
 	l.t.Helper()
 	set := &appsv1.StatefulSet{
@@ -127,7 +127,10 @@ func (l *lab) addStatefulSet(replicas int32, change func(*appsv1.StatefulSet)) {
 	}
 	_, err := l.Client.AppsV1().StatefulSets(l.namespace).Create(l.t.Context(), set, metav1.CreateOptions{FieldManager: "helm"})
 	require.NoError(l.t, err)
-	l.awaitPods(int(*set.Spec.Replicas))
+	require.Eventually(l.t, func() bool {
+		set, err := l.Client.AppsV1().StatefulSets(l.namespace).Get(l.t.Context(), "db", metav1.GetOptions{})
+		return err == nil && set.Status.ObservedGeneration > 0 && set.Status.ReadyReplicas == *set.Spec.Replicas
+	}, patience, 50*time.Millisecond)
 }
 
 func (l *lab) addDeployment(replicas int32) {
@@ -140,7 +143,10 @@ func (l *lab) addDeployment(replicas int32) {
 	}
 	_, err := l.Client.AppsV1().Deployments(l.namespace).Create(l.t.Context(), deployment, metav1.CreateOptions{FieldManager: "helm"})
 	require.NoError(l.t, err)
-	l.awaitPods(int(replicas))
+	require.Eventually(l.t, func() bool {
+		deployment, err := l.Client.AppsV1().Deployments(l.namespace).Get(l.t.Context(), "db", metav1.GetOptions{})
+		return err == nil && deployment.Status.ObservedGeneration > 0 && deployment.Status.ReadyReplicas == replicas
+	}, patience, 50*time.Millisecond)
 }
 
 // addNode adds a node of the pool "db", on which nothing runs.

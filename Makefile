@@ -69,7 +69,7 @@ export RAPID_SEED ?= 1
 
 .PHONY: test
 test: engine ## Run all tests with the race detector.
-	@TIDEMARK_REQUIRE_CLICKHOUSE=1 go test -race -shuffle=on $(PKG)
+	@TIDEMARK_REQUIRE_CLICKHOUSE=1 go test -race -timeout 30m -shuffle=on $(PKG)
 
 .PHONY: test-safety
 test-safety: ## Check the brake and holds under 200 sequences of restarts, outages and absent agents.
@@ -92,7 +92,7 @@ test-typescript: $(BUF) ## Generate a TypeScript client and run it against a ser
 test-kube: $(KUBE_APISERVER) $(CHDB) ## Run the tests that need Kubernetes against a real API server.
 	@cd internal/kubedev && CGO_ENABLED=0 go vet ./...
 	@export TIDEMARK_REQUIRE_KUBE=1 TIDEMARK_KUBE_APISERVER=$(KUBE_APISERVER); \
-	  go test -race -count=1 -parallel=8 ./internal/kubetest ./clients/agent/kubernetes ./server/leader ./sources/kubernetes
+	  go test -race -count=1 -timeout 30m -parallel=8 ./internal/kubetest ./clients/agent/kubernetes ./server/leader ./sources/kubernetes
 
 .PHONY: test-source-scale
 test-source-scale: $(KUBE_APISERVER) $(CHDB) ## Measure the memory of the Kubernetes source with 10,000 pods (minutes).

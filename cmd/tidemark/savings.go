@@ -1,30 +1,41 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
+	"math"
+	"os"
+	"slices"
 	"time"
 
+	"github.com/alecthomas/kong"
 	"github.com/prometheus/common/model"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/tidemark-project/tidemark/clients/tidemark"
+	"github.com/tidemark-project/tidemark/internal/fleetcsv"
+	"github.com/tidemark-project/tidemark/internal/savings"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
 // savingsCmd compares what services have with what they use and should have.
 type savingsCmd struct {
 	filterFlags
-	For   model.Duration `placeholder:"DURATION" help:"Look back this far, from 1d to 90d, and show what would have been saved or added by applying every recommendation at once."`
-	Limit int32          `short:"n" default:"20" help:"Maximum number of services to show."`
-	outputFlags
+	For    model.Duration `placeholder:"DURATION" help:"Look back this far, from 1d to 90d, and show what would have been saved or added by applying every recommendation at once."`
+	Limit  int32          `short:"n" default:"20" help:"Maximum number of services to show. CSV has all of them unless this is given."`
+	Output string         `short:"o" default:"table" enum:"table,wide,json,yaml,csv" help:"Output format: table, wide, json, yaml or csv."`
 	clientFlags
 }
 
 // Run prints a row for each of the services with the largest differences, and then the totals.
-func (c *savingsCmd) Run(ctx context.Context, stdout io.Writer) error {
+func (c *savingsCmd) Run(ctx context.Context, command *kong.Context, stdout io.Writer, notes notes) error {
+	if c.Limit < 0 {
+		return fmt.Errorf("--limit %d is negative: write how many services to show", c.Limit)
+	}
 	request := &tidemarkv1.GetSavingsRequest{Filter: c.filter(), PageSize: c.Limit}
 	columns := savingsColumns
 	if c.For > 0 {
@@ -35,11 +46,14 @@ func (c *savingsCmd) Run(ctx context.Context, stdout io.Writer) error {
 		columns = pastColumns
 	}
 	return c.withClient(ctx, func(client *tidemark.Client) error {
+		if c.Output == "csv" {
+			return c.printCSV(ctx, client, c.csvLimit(command), stdout, notes)
+		}
 		response, err := client.GetSavings(ctx, request)
 		if err != nil {
 			return err
 		}
-		rows := newPrinter(stdout, c.outputFlags, columns, nil)
+		rows := newPrinter(stdout, outputFlags{c.Output}, columns, nil)
 		if rows.isEncoded() {
 			return printEncoded(stdout, c.Output, response)
 		}
@@ -67,6 +81,57 @@ func (c *savingsCmd) Run(ctx context.Context, stdout io.Writer) error {
 	})
 }
 
+// csvLimit returns --limit, but not its default.
+func (c *savingsCmd) csvLimit(command *kong.Context) int {
+	given := slices.ContainsFunc(command.Path, func(p *kong.Path) bool { return p.Flag != nil && p.Flag.Name == "limit" })
+	if c.Limit > 0 && (given || os.Getenv("TIDEMARK_LIMIT") != "") {
+		return int(c.Limit)
+	}
+	return math.MaxInt
+}
+
+// printCSV prints the services of the table, in its order. It reads them by a search, as GetSavings has only one page.
+func (c *savingsCmd) printCSV(ctx context.Context, client tidemarkv1.FleetServiceClient, limit int, stdout io.Writer, notes notes) error {
+	type row struct {
+		savings.Sized
+		service *tidemarkv1.ServiceSummary
+		covered time.Duration
+	}
+	var (
+		rows     []row
+		currency string
+		covered  time.Duration
+	)
+	request := &tidemarkv1.SearchServicesRequest{Filter: c.filter(), Period: durationpb.New(cmp.Or(time.Duration(c.For), recommender.Window))}
+	for page, err := range fleetcsv.Pages(ctx, client, request) {
+		if err != nil {
+			return err
+		}
+		currency, covered = page.GetCurrency(), max(covered, page.GetPastPeriod().AsDuration(), 1)
+		for _, service := range page.GetServices() {
+			rows = append(rows, row{service.GetRecommendation(), service, page.GetPastPeriod().AsDuration()})
+		}
+	}
+	if len(rows) == 0 {
+		notes.printf("%s", c.noMatch())
+	} else if len(rows) > limit {
+		notes.printf("--limit leaves out %s of %s services.", grouped(len(rows)-limit), grouped(len(rows)))
+	}
+	writer := fleetcsv.NewWriter(stdout, currency, min(covered, time.Duration(c.For)))
+	for _, r := range savings.Largest(rows, limit) {
+		if past := r.service.GetPast(); past != nil { // a page of new services has averages over a shorter time
+			share := float64(r.covered) / float64(covered)
+			past.Saved, past.Added = scaleResources(past.GetSaved(), share), scaleResources(past.GetAdded(), share)
+		}
+		writer.Write(r.service)
+	}
+	return writer.Flush()
+}
+
+func scaleResources(r *tidemarkv1.Resources, factor float64) *tidemarkv1.Resources {
+	return &tidemarkv1.Resources{CpuCores: factor * r.GetCpuCores(), MemoryGib: factor * r.GetMemoryGib()}
+}
+
 var savingsColumns = []column[*tidemarkv1.ServiceSavings]{
 	{"SERVICE", (*tidemarkv1.ServiceSavings).GetService},
 	{"CPU", savingsChange(size.CPU)},
@@ -75,11 +140,8 @@ var savingsColumns = []column[*tidemarkv1.ServiceSavings]{
 	{"PEAK", savingsPeak(size.Memory)},
 	{"REPLICAS", savingsChange(size.Replicas)},
 	{"ALL REPLICAS", func(s *tidemarkv1.ServiceSavings) string {
-		current, recommended := sizeOf(s.GetCurrent()), sizeOf(s.GetRecommended())
-		return formatResources("%+.1f cores, %+.1f GiB", &tidemarkv1.Resources{
-			CpuCores:  float64(recommended.CPUMillis*recommended.Replicas-current.CPUMillis*current.Replicas) / 1000,
-			MemoryGib: float64(recommended.MemoryBytes*recommended.Replicas-current.MemoryBytes*current.Replicas) / (1 << 30),
-		})
+		current, recommended := savings.Sizes(s)
+		return formatResources("%+.1f cores, %+.1f GiB", savings.Saved(recommended, current).ToAPI())
 	}},
 }
 

@@ -1,0 +1,44 @@
+package summary_test
+
+import (
+	"math"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/tidemark-project/tidemark/internal/savings"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/server/internal/summary"
+)
+
+func TestUsageSkipsMissingAndImpossibleValues(t *testing.T) {
+	usage := summary.UsageOf(&recommender.History{Usage: []recommender.Slot{
+		{CPUReplicas: 2, CPUMillis: 300, CPUTotalMillis: 500, MemoryReplicas: 2, MemoryBytes: 40},
+		{CPUReplicas: 1, CPUMillis: 100, MemoryReplicas: 1, MemoryBytes: -1},
+		{MemoryReplicas: 1, MemoryBytes: 60},
+		{CPUReplicas: 1, CPUMillis: math.MaxUint32, MemoryReplicas: 1, MemoryBytes: math.MaxInt64},
+	}})
+	want := &summary.Usage{HasUsage: true, PeakCPUMillis: 300, PeakMemoryBytes: 60, Mean: savings.Amount{CPUMillis: 300, MemoryBytes: 70}}
+	require.Equal(t, want, usage)
+}
+
+func FuzzLabel(f *testing.F) {
+	f.Add("tier", "gold", "tier")
+	f.Add("tier", "gold", "gold")
+	f.Add("tier", "", "")
+	f.Add("", "", "")
+	f.Fuzz(func(t *testing.T, name, value, asked string) {
+		r := &tidemarkv1.Recommendation{
+			Service: asked, Labels: map[string]string{"app": asked, name: value}, Workload: &tidemarkv1.Workload{Cluster: asked},
+		}
+		encoded, err := proto.Marshal(r)
+		if err != nil {
+			t.Skip("not UTF-8")
+		}
+		want, exists := r.GetLabels()[asked]
+		got, ok := summary.New(r, encoded, summary.Evaluation{}).Label(asked)
+		require.Equal(t, []any{want, exists}, []any{got, ok})
+	})
+}

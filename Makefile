@@ -116,6 +116,10 @@ bench-quality: ## Compare our sizes with those of others on the recorded usage i
 bench-sweep: build engine ## Measure evaluations of 100,000 services, including ClickHouse, and the delay of signals.
 	@cd bench && go run ./sweep --tidemark "$(CURDIR)/build/tidemark" --out "$(CURDIR)/build/bench/sweep.json"
 
+.PHONY: bench-console
+bench-console: build engine console-deps ## Measure the console in Chromium with 100,000 services. ARGS="--services 2000" is quicker.
+	@cd bench && go run ./console --tidemark "$(CURDIR)/build/tidemark" --out "$(CURDIR)/build/bench/console.json" $(ARGS)
+
 .PHONY: torture
 torture: build engine $(KUBE_APISERVER) ## Kill servers and ClickHouse again and again, and check that nothing is lost.
 	@cd bench && TIDEMARK_KUBE_APISERVER=$(KUBE_APISERVER) go run ./torture --tidemark "$(CURDIR)/build/tidemark"

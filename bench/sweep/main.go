@@ -11,14 +11,15 @@ import (
 	"log"
 	"math/rand/v2"
 	"os"
-	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
+	"github.com/tidemark-project/tidemark/bench/internal/testbed"
 	"github.com/tidemark-project/tidemark/clients/tidemark"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -67,13 +68,8 @@ func main() {
 		log.Fatal(err)
 	}
 	fmt.Println(string(text))
-	if *out != "" {
-		if err := os.MkdirAll(filepath.Dir(*out), 0o755); err != nil {
-			log.Fatal(err)
-		}
-		if err := os.WriteFile(*out, append(text, '\n'), 0o644); err != nil {
-			log.Fatal(err)
-		}
+	if err := testbed.Save(*out, r); err != nil {
+		log.Fatal(err)
 	}
 }
 
@@ -89,28 +85,28 @@ type measurement struct {
 func measure(program string, services int) (m measurement, err error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	b, err := newTestbed(ctx, program)
+	b, err := testbed.New(ctx, program)
 	if err != nil {
 		return m, err
 	}
-	defer b.close()
+	defer b.Close()
 	log.Printf("%d services: writing 8 days of history", services)
-	if err := b.fill(ctx, services); err != nil {
+	if err := b.Fill(ctx, services); err != nil {
 		return m, err
 	}
 
-	client, err := tidemark.NewClient(b.server, grpc.WithTransportCredentials(insecure.NewCredentials()))
+	client, err := tidemark.NewClient(b.Server, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {
 		return m, err
 	}
 	defer client.Close()
 	w := watch(ctx, client)
 	log.Printf("%d services: the first sweep", services)
-	server := b.start("server", "--listen", b.server, "--http-listen", "", "--brake", "off")
-	b.start("source", "clickhouse", "--server", b.server)
+	server := b.Start("server", "--listen", b.Server, "--http-listen", "", "--brake", "off")
+	b.Start("source", "clickhouse", "--server", b.Server)
 	sending, stopSignals := context.WithCancel(ctx)
 	var signals sync.WaitGroup
-	signals.Go(func() { err = cmp.Or(err, w.signal(sending, b.tables, services)) })
+	signals.Go(func() { err = cmp.Or(err, w.signal(sending, b.Tables, services)) })
 	first, last := w.await(services)
 	stopSignals()
 	signals.Wait()
@@ -125,35 +121,13 @@ func measure(program string, services int) (m measurement, err error) {
 	rounds := max(1, 20_000/services)
 	begin := time.Now()
 	for range rounds {
-		if err := sweep(ctx, client, services); err != nil {
+		if err := testbed.Sweep(ctx, client, services); err != nil {
 			return m, err
 		}
 	}
 	m.steadyRate = float64(rounds*services) / time.Since(begin).Seconds()
 	m.serverBytes, err = residentBytes(server.Process.Pid)
 	return m, err
-}
-
-// sweep has every service evaluated once and returns when that is done.
-func sweep(ctx context.Context, client *tidemark.Client, services int) error {
-	for names := range slices.Chunk(serviceNames(services), 10_000) {
-		request := &tidemarkv1.BatchEnqueueRequest{}
-		for _, name := range names {
-			request.Requests = append(request.Requests, &tidemarkv1.EnqueueRequest{
-				Service: name, Trigger: tidemarkv1.Trigger_TRIGGER_PERIODIC,
-			})
-		}
-		if _, err := client.BatchEnqueue(ctx, request); err != nil {
-			return err
-		}
-	}
-	for {
-		status, err := client.GetStatus(ctx, &tidemarkv1.GetStatusRequest{})
-		if err != nil || status.GetRoutine().GetWaiting()+status.GetUrgent().GetWaiting()+status.GetRunning() == 0 {
-			return err
-		}
-		time.Sleep(time.Duration(services) * time.Microsecond) // a status of many services takes longer
-	}
 }
 
 // watcher notes when it hears of services.
@@ -219,12 +193,12 @@ func (w *watcher) signal(ctx context.Context, tables *clickhouse.DB, services in
 			return nil
 		case <-time.After(signalEvery):
 		}
-		name := serviceName(i)
+		name := testbed.ServiceName(i)
 		w.mu.Lock()
 		w.sent[name] = time.Now()
 		w.mu.Unlock()
 		err := tables.SaveSamples(context.WithoutCancel(ctx), []clickhouse.Sample{{
-			Service: name, Replica: "0", Metric: clickhouse.MetricMemoryKill, Time: time.Now(), Value: memoryBytes,
+			Service: name, Replica: "0", Metric: clickhouse.MetricMemoryKill, Time: time.Now(), Value: testbed.MemoryBytes,
 		}})
 		if err != nil {
 			return err
@@ -246,4 +220,15 @@ func (w *watcher) p99() time.Duration {
 	slices.Sort(w.answered)
 	log.Printf("%d signals; median %s", len(w.answered), w.answered[len(w.answered)/2])
 	return w.answered[len(w.answered)*99/100]
+}
+
+func residentBytes(pid int) (int64, error) {
+	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
+	if err != nil {
+		return 0, err
+	}
+	_, rest, _ := strings.Cut(string(status), "VmRSS:")
+	var kibibytes int64
+	_, err = fmt.Sscan(rest, &kibibytes)
+	return kibibytes * 1024, err
 }

@@ -1,0 +1,176 @@
+// Package testbed runs the program and the engine as processes, on a fleet with 8 days of history.
+package testbed
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"syscall"
+	"time"
+
+	driver "github.com/ClickHouse/clickhouse-go/v2"
+
+	"github.com/tidemark-project/tidemark/clients/tidemark"
+	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+)
+
+const (
+	cpuMillis = 4000
+	// MemoryBytes is the request of every service.
+	MemoryBytes = 8 << 30
+	// nameSQL is ServiceName(n).
+	nameSQL = "concat('tenant-', toString(n % 100), '/service-', toString(n))"
+)
+
+// Testbed is where a fleet is measured: an engine with its tables, and the processes that use it.
+type Testbed struct {
+	program   string
+	directory string
+	engine    string // address
+	Server    string // address for gRPC
+	HTTP      string // address for HTTP
+	Tables    *clickhouse.DB
+	processes []*exec.Cmd
+}
+
+// New starts the engine and creates the tables.
+func New(ctx context.Context, program string) (*Testbed, error) {
+	directory, err := os.MkdirTemp("", "tidemark-sweep-")
+	if err != nil {
+		return nil, err
+	}
+	b := &Testbed{program: program, directory: directory, engine: "127.0.0.1:19470", Server: "127.0.0.1:19471", HTTP: "127.0.0.1:19472"}
+	b.Start("clickhouse", "--listen", b.engine, "--data", filepath.Join(directory, "data"))
+	if b.Tables, err = clickhouse.Open(clickhouse.Config{Addr: []string{b.engine}, Database: "tidemark", User: "default"}); err != nil {
+		return nil, err
+	}
+	for deadline := time.Now().Add(time.Minute); ; time.Sleep(100 * time.Millisecond) {
+		if err = b.Tables.Apply(ctx, clickhouse.Schema{Database: "tidemark", SampleDays: 3, HistoryDays: 90}); err == nil {
+			return b, nil
+		}
+		if time.Now().After(deadline) {
+			b.Close()
+			return nil, fmt.Errorf("the engine does not start: %w", err)
+		}
+	}
+}
+
+// Start runs a command of the program until the testbed is closed. What it prints goes into a file.
+func (b *Testbed) Start(command string, args ...string) *exec.Cmd {
+	log, err := os.Create(filepath.Join(b.directory, fmt.Sprintf("%s-%d.log", command, len(b.processes))))
+	var output io.Writer = log
+	if err != nil {
+		output = os.Stderr
+	}
+	process := exec.Command(b.program, append([]string{command}, args...)...)
+	process.Stdout, process.Stderr = output, output
+	process.Env = append(os.Environ(), "TIDEMARK_CLICKHOUSE_ADDR="+b.engine)
+	process.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	if err := process.Start(); err != nil {
+		panic(err)
+	}
+	b.processes = append(b.processes, process)
+	return process
+}
+
+// Close ends the processes and deletes their data.
+func (b *Testbed) Close() {
+	b.Tables.Close()
+	for i := len(b.processes) - 1; i >= 0; i-- {
+		_ = b.processes[i].Process.Kill()
+		_ = b.processes[i].Wait()
+	}
+	_ = os.RemoveAll(b.directory)
+}
+
+// ServiceName returns the name of the service with a number.
+func ServiceName(i int) string { return fmt.Sprintf("tenant-%d/service-%d", i%100, i) }
+
+func serviceNames(services int) []string {
+	names := make([]string, services)
+	for i := range names {
+		names[i] = ServiceName(i)
+	}
+	slices.Sort(names) // as the source cron sends them
+	return names
+}
+
+// Fill writes the last 8 days of each service, in the engine itself. Each uses its own share of what it has, more by day than
+// by night, with some noise.
+func (b *Testbed) Fill(ctx context.Context, services int) error {
+	if err := b.SetSizes(ctx, services, cpuMillis, 30*24*time.Hour); err != nil {
+		return err
+	}
+	const chunk = 5000
+	for first := 0; first < services; first += chunk {
+		err := b.exec(ctx, fmt.Sprintf(`INSERT INTO service_usage
+			(service, slot, cpu_replicas, cpu_millis, cpu_total_millis, memory_replicas, memory_bytes, samples)
+			WITH intDiv(number, 1152) + %d AS n, number %% 1152 AS s,
+				toStartOfTenMinutes(now()) - INTERVAL 10 * (1151 - s) MINUTE AS at,
+				toUInt32(%d * (0.1 + n %% 7 / 10) * (1 + 0.3 * sin(s / 144 * 2 * pi())) * (0.9 + cityHash64(number) %% 1000 / 5000)) AS cpu
+			SELECT %s, at, 2, cpu, cpu * 2, 2, toUInt64(%d * (0.3 + n %% 5 / 10) * (0.95 + cityHash64(s, n) %% 1000 / 20000)), 80
+			FROM numbers(%d)`, first, cpuMillis, nameSQL, MemoryBytes, min(chunk, services-first)*1152))
+		if err != nil {
+			return err
+		}
+	}
+	// Written in one go, a large fleet has more parts than a small one, which is no property of its size. So both get the fewest there
+	// can be; a week that is not over has more, and is read more slowly.
+	return b.exec(ctx, "OPTIMIZE TABLE service_usage FINAL")
+}
+
+// Sweep has every service evaluated once and returns when that is done.
+func Sweep(ctx context.Context, client *tidemark.Client, services int) error {
+	for names := range slices.Chunk(serviceNames(services), 10_000) {
+		request := &tidemarkv1.BatchEnqueueRequest{}
+		for _, name := range names {
+			request.Requests = append(request.Requests, &tidemarkv1.EnqueueRequest{
+				Service: name, Trigger: tidemarkv1.Trigger_TRIGGER_PERIODIC,
+			})
+		}
+		if _, err := client.BatchEnqueue(ctx, request); err != nil {
+			return err
+		}
+	}
+	for {
+		status, err := client.GetStatus(ctx, &tidemarkv1.GetStatusRequest{})
+		if err != nil || status.GetRoutine().GetWaiting()+status.GetUrgent().GetWaiting()+status.GetRunning() == 0 {
+			return err
+		}
+		time.Sleep(time.Duration(services) * time.Microsecond) // a status of many services takes longer
+	}
+}
+
+// SetSizes gives every service a CPU request, as of some time ago.
+func (b *Testbed) SetSizes(ctx context.Context, services, cpuMillis int, ago time.Duration) error {
+	return b.exec(ctx, fmt.Sprintf(`INSERT INTO service_allocations (service, cpu_millis, memory_bytes, replicas, labels, updated_at)
+		SELECT %s, %d, %d, 2, map('tier', if(n %% 10 = 0, 'gold', 'silver')), now64(3) - INTERVAL %d SECOND FROM (SELECT number AS n FROM numbers(%d))`,
+		nameSQL, cpuMillis, MemoryBytes, int(ago.Seconds()), services))
+}
+
+func (b *Testbed) exec(ctx context.Context, sql string) error {
+	conn, err := driver.Open(&driver.Options{Addr: []string{b.engine}, Auth: driver.Auth{Database: "tidemark"}, ReadTimeout: 30 * time.Minute})
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	return conn.Exec(ctx, sql)
+}
+
+// Save writes a result as JSON, unless the file's name is empty.
+func Save(file string, result any) error {
+	text, err := json.MarshalIndent(result, "", "  ")
+	if err != nil || file == "" {
+		return err
+	}
+	if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil {
+		return err
+	}
+	return os.WriteFile(file, append(text, '\n'), 0o644)
+}

@@ -30,7 +30,10 @@ const (
 	catchUpTime = 3 * time.Minute
 )
 
-var braked = recommender.Reason{Code: reason.Brake, Message: "scale-down deferred: the hourly budget (--brake) is used up"}
+var braked = recommender.Reason{
+	Code:    reason.Brake,
+	Message: "scale-down deferred: the hourly budget (--brake) is used up until earlier ones are an hour old",
+}
 
 // Brake limits how many services are scaled down within any hour, so that wrong usage data cannot shrink a whole fleet.
 //

@@ -78,7 +78,7 @@ func (w *Worker) amend(services []string, restrict func(subject, *recommender.De
 func (w *Worker) hold(s subject, policies *policy.Set, d *recommender.Decision) {
 	reasons := labelHold(s.labels)
 	if policies.Hold {
-		reasons = []recommender.Reason{{Code: reason.Hold, Message: "all changes are on hold: the policy file has hold: true"}}
+		reasons = []recommender.Reason{{Code: reason.Hold, Message: "all changes are on hold while the policy file has hold: true"}}
 	}
 	for _, why := range reasons {
 		d.Hold(why)
@@ -147,13 +147,17 @@ func (w *Worker) rescueFirst(service string, p *recommender.Policy, d *recommend
 	latest, _ := w.State.Get(service) // nil if it is new
 	isSeparate := slices.ContainsFunc(latest.GetReasons(), func(r *tidemarkv1.Reason) bool { return r.GetCode() == reason.RescueFirst })
 	if isSeparate || apiconv.IsRejection(latest.GetScalingReport().GetOutcome()) {
-		d.HoldScaleDown(p, recommender.Reason{Code: reason.RescueFirst, Message: "scale-down deferred: the agent's last change did not succeed, so more memory comes first"})
+		d.HoldScaleDown(p, recommender.Reason{
+			Code:    reason.RescueFirst,
+			Message: "scale-down deferred until the service has more memory, as the agent's last change did not succeed",
+		})
 	}
 }
 
 // holdCollision keeps a service as it is while several workloads map to it.
 func holdCollision(conflict string, d *recommender.Decision) {
-	d.Recommended, d.Target, d.TargetLimits = d.Current, d.Current, d.CurrentLimits
+	d.Recommended, d.RecommendedLimits = d.Current, d.CurrentLimits
+	d.Target, d.TargetLimits = d.Current, d.CurrentLimits
 	d.State = recommender.StateHeld
 	d.Reasons = []recommender.Reason{{Code: reason.NameCollision, Message: conflict +
 		"; tell them apart by {{.Kind}} or {{.Cluster}} in the source's --service-name, and give each cluster a --cluster-name"}}

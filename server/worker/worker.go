@@ -298,7 +298,9 @@ func (w *Worker) Preview(ctx context.Context, service string) (*tidemarkv1.Recom
 	if w.Brake != nil && w.Brake.holds(service) {
 		decision.HoldScaleDown(p, braked)
 	}
-	return toAPI(service, history, p, &decision), stepsToAPI(decision.Steps), nil
+	r := toAPI(service, history, p, &decision)
+	r.RecommendedLimits = apiconv.LimitsToAPI(decision.RecommendedLimits)
+	return r, stepsToAPI(decision.Steps), nil
 }
 
 func (w *Worker) finish(ctx context.Context, service string, evaluation *queue.Evaluation, err error) {

@@ -59,6 +59,10 @@ func TestEveryCallStaysWithinItsTenants(t *testing.T) {
 		},
 		{"RunService/ListRuns", `{}`, `"schedule":"nightly",`, ""},
 		{"RunService/ListRuns", `{"schedules": ["nightly", "nightly (tenants shopping)"]}`, `"schedule":"nightly",`, ""},
+		{"HistoryService/GetHistory", `{"service": "NAME"}`, "memory_kill_bytes", denied},
+		{"HistoryService/ListChanges", `{}`, "shop/db", ""},
+		{"HistoryService/Simulate", `{"service": "NAME"}`, "too little history", denied},
+		{"PolicyService/GetServicePolicy", `{"service": "NAME"}`, "balanced", denied},
 		{"PolicyService/GetPolicy", `{}`, denied, ""},
 		{"RecommendationService/DeleteService", `{"service": "NAME"}`, "{}", denied},
 	}

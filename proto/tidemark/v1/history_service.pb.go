@@ -32,7 +32,7 @@ type GetHistoryRequest struct {
 	Period *durationpb.Duration `protobuf:"bytes,2,opt,name=period,proto3" json:"period,omitempty"`
 	// Default: now.
 	EndTime *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=end_time,json=endTime,proto3" json:"end_time,omitempty"`
-	// The most entries in each list. Default: 600. Maximum: 2,000.
+	// The most entries in each list. Default: 600. Minimum: 12. Maximum: 2,000.
 	MaxPoints     int32 `protobuf:"varint,4,opt,name=max_points,json=maxPoints,proto3" json:"max_points,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -201,7 +201,8 @@ func (x *GetHistoryResponse) GetThinned() bool {
 	return false
 }
 
-// UsagePoint is the highest usage of the busiest replica within an interval. What was not measured is absent.
+// UsagePoint is the highest usage of the busiest replica within an interval. What was not measured is absent. In periods
+// over 6 hours, CPU is the highest ten-minute median, which is what recommendations go by.
 type UsagePoint struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	StartTime *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=start_time,json=startTime,proto3" json:"start_time,omitempty"`
@@ -705,7 +706,7 @@ type SimulateResponse struct {
 	EndTime   *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=end_time,json=endTime,proto3" json:"end_time,omitempty"`
 	// Of the requested policy.
 	Simulated *Score `protobuf:"bytes,4,opt,name=simulated,proto3" json:"simulated,omitempty"`
-	// Of the policy in force, replayed in the same way.
+	// Of the policy in force, replayed in the same way. Absent if it has an external recommender.
 	Baseline *Score `protobuf:"bytes,5,opt,name=baseline,proto3" json:"baseline,omitempty"`
 	// Of the sizes that the service really had.
 	Actual        *Score `protobuf:"bytes,6,opt,name=actual,proto3" json:"actual,omitempty"`
@@ -795,9 +796,10 @@ type Score struct {
 	CpuShortMinutesPerDay    *float64 `protobuf:"fixed64,3,opt,name=cpu_short_minutes_per_day,json=cpuShortMinutesPerDay,proto3,oneof" json:"cpu_short_minutes_per_day,omitempty"`
 	MemoryShortMinutesPerDay *float64 `protobuf:"fixed64,4,opt,name=memory_short_minutes_per_day,json=memoryShortMinutesPerDay,proto3,oneof" json:"memory_short_minutes_per_day,omitempty"`
 	OomKills                 int32    `protobuf:"varint,5,opt,name=oom_kills,json=oomKills,proto3" json:"oom_kills,omitempty"`
-	Resizes                  int32    `protobuf:"varint,6,opt,name=resizes,proto3" json:"resizes,omitempty"`
-	unknownFields            protoimpl.UnknownFields
-	sizeCache                protoimpl.SizeCache
+	// Changes of the CPU or memory request.
+	Resizes       int32 `protobuf:"varint,6,opt,name=resizes,proto3" json:"resizes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Score) Reset() {

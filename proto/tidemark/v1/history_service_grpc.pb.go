@@ -32,7 +32,8 @@ const (
 type HistoryServiceClient interface {
 	// GetHistory returns the usage, sizes, recommendations, signals and agents' reports of one service.
 	GetHistory(ctx context.Context, in *GetHistoryRequest, opts ...grpc.CallOption) (*GetHistoryResponse, error)
-	// ListChanges returns the recommendations of the last 24 hours that asked for another size, the newest first.
+	// ListChanges returns the recommendations of the last 24 hours that asked for another size, the newest first. One that
+	// repeats a pending change is left out.
 	ListChanges(ctx context.Context, in *ListChangesRequest, opts ...grpc.CallOption) (*ListChangesResponse, error)
 	// Simulate replays the usage of one service under another policy, as a backtest does. It changes nothing.
 	Simulate(ctx context.Context, in *SimulateRequest, opts ...grpc.CallOption) (*SimulateResponse, error)
@@ -84,7 +85,8 @@ func (c *historyServiceClient) Simulate(ctx context.Context, in *SimulateRequest
 type HistoryServiceServer interface {
 	// GetHistory returns the usage, sizes, recommendations, signals and agents' reports of one service.
 	GetHistory(context.Context, *GetHistoryRequest) (*GetHistoryResponse, error)
-	// ListChanges returns the recommendations of the last 24 hours that asked for another size, the newest first.
+	// ListChanges returns the recommendations of the last 24 hours that asked for another size, the newest first. One that
+	// repeats a pending change is left out.
 	ListChanges(context.Context, *ListChangesRequest) (*ListChangesResponse, error)
 	// Simulate replays the usage of one service under another policy, as a backtest does. It changes nothing.
 	Simulate(context.Context, *SimulateRequest) (*SimulateResponse, error)

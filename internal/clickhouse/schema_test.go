@@ -33,6 +33,7 @@ func TestSchemaCanBeAppliedAgainWithOtherFlags(t *testing.T) {
 		"recommendation_signals does not keep its rows for 200 days" + remedy,
 		"service_recommendation_history does not keep its rows for 200 days" + remedy,
 		"service_recommendation_limits does not keep its rows for 200 days" + remedy,
+		"service_recommendation_records does not keep its rows for 200 days" + remedy,
 		"service_throttling_known does not keep its rows for 200 days" + remedy,
 		"service_advice does not keep its rows for 200 days" + remedy,
 		"the signal metrics differ from 'memory_kill_bytes', 'memory_refusal_bytes', 'disk_full'" + remedy,

@@ -7,6 +7,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -28,6 +29,17 @@ func (s *site) recommendation(b build, command, service string) *tidemarkv1.Reco
 	r := &tidemarkv1.Recommendation{}
 	require.NoError(s.t, protojson.Unmarshal([]byte(s.run(b, command, service, "-o", "json")), r))
 	return r
+}
+
+// getJSON returns a response of the HTTP API in one line.
+func (s *site) getJSON(path string) string {
+	s.t.Helper()
+	response, err := http.Get("http://" + s.http + path)
+	require.NoError(s.t, err)
+	defer response.Body.Close()
+	body, err := io.ReadAll(response.Body)
+	require.NoError(s.t, err)
+	return strings.Join(strings.Fields(string(body)), " ")
 }
 
 // runSchedule runs `source cron` until a run has succeeded.
@@ -83,6 +95,8 @@ func TestReleasedDataDirectoryOpensWhole(t *testing.T) {
 	require.Equal(t, target, s.recommendation(current, "get", "prod/db").GetTarget().String())
 	require.Equal(t, target, s.recommendation(current, "evaluate", "prod/db").GetTarget().String())
 	require.Contains(t, s.run(current, "runs"), "often")
+	require.Regexp(t, `"usage".*"sizes".*KILLED_FOR_MEMORY.*memory_kill_bytes`, s.getJSON("/v1/history/prod/db"))
+	require.Regexp(t, raised, s.getJSON("/v1/changes"))
 	s.addService("prod/new")
 	s.addSignal("prod/new", "disk_full")
 	require.Equal(t, []string{"disk_full"}, s.column("SELECT metric_name FROM recommendation_signals WHERE service = 'prod/new'"))

@@ -1,0 +1,69 @@
+package backtest_test
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/backtest"
+	"github.com/tidemark-project/tidemark/recommender/policy"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+func TestForkCountsTheKillsThatWouldHaveHappened(t *testing.T) {
+	const gib = 1 << 30
+	at := time.Date(2026, 5, 3, 0, 0, 0, 0, time.UTC)
+	crashLoop := func(h *recommender.History) {
+		for minute := range time.Duration(5) {
+			h.Signals = append(h.Signals, recommender.Signal{Time: at.Add(time.Hour + minute*time.Minute), Kill: true, MemoryBytes: 1})
+		}
+	}
+	peak := func(bytes int64) func(*recommender.History) {
+		return func(h *recommender.History) { h.Usage[len(h.Usage)-5].MemoryBytes = bytes }
+	}
+	limit := func(bytes int64) size.Limits { return size.Limits{Known: true, MemoryBytes: bytes} }
+	for _, test := range []struct {
+		name              string
+		limits            size.Limits
+		minimum           int64
+		happens           func(*recommender.History)
+		actual, simulated int64
+	}{
+		{"the first raise ends a crash loop", limit(4 * gib), 4 * gib, crashLoop, 5, 1},
+		{"a lower limit needs more raises", limit(4 * gib), 0, crashLoop, 5, 3},
+		{"a higher limit prevents it", limit(4 * gib), 5 * gib, crashLoop, 5, 0},
+		{"a peak exceeds the lowered limit", limit(4 * gib), 0, peak(3 * gib), 0, 1},
+		{"a limit above the request stays", limit(8 * gib), 0, peak(6 * gib), 0, 0},
+		{"no limit", limit(0), 0, peak(6 * gib), 0, 0},
+		{"an unknown limit is evidently higher", size.Limits{}, 0, peak(6 * gib), 0, 0},
+		{"an autoscaler adds replicas", limit(4 * gib), 0, func(h *recommender.History) {
+			h.Current.Replicas = 9
+			h.Changes = append(h.Changes, recommender.Change{Time: at.Add(time.Hour), Size: h.Current, Limits: h.Limits})
+		}, 0, 0},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			h := &recommender.History{Now: at.Add(4 * time.Hour), Current: size.Size{MemoryBytes: 4 * gib, Replicas: 2}, Limits: test.limits}
+			h.Changes = []recommender.Change{{Time: at.AddDate(0, 0, -5), Size: h.Current, Limits: h.Limits}}
+			for start := h.Changes[0].Time.Unix(); start < h.Now.Unix(); start += 600 {
+				h.Usage = append(h.Usage, recommender.Slot{Start: start, CPUMillis: 100, CPUReplicas: 2, MemoryBytes: gib, MemoryReplicas: 2})
+			}
+			test.happens(h)
+			p := *policy.Default().For("", nil)
+			p.Min.MemoryBytes = test.minimum
+			fork := backtest.Fork{Past: h, At: at}
+
+			ctx, cancel := context.WithCancel(t.Context())
+			simulated, err := fork.Play(ctx, &p)
+			cancel()
+			require.NoError(t, err)
+			require.Equal(t, []int64{test.actual, test.simulated}, []int64{fork.Actual().Kills, simulated.Kills})
+			require.Equal(t, fork.Actual().Days, simulated.Days)
+			require.Nil(t, simulated.CPUSlack, "it has no CPU request")
+			_, err = fork.Play(ctx, &p)
+			require.ErrorIs(t, err, context.Canceled)
+		})
+	}
+}

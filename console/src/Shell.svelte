@@ -65,7 +65,7 @@
 </main>
 
 <footer class="row small muted">
-  <span>Tidemark {status.data?.version}</span>
+  <span>Tidemark {status.data?.version.replace("unknown", "")}</span>
   <a href="openapi.json">OpenAPI</a>
   <a href="assets/licenses.txt">Licenses</a>
 </footer>

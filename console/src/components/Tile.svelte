@@ -14,7 +14,7 @@
   .value {
     gap: 0 8px;
     align-items: baseline;
-    font-size: 1.25rem;
+    font-size: clamp(1.05rem, 1.5vw, 1.25rem);
     font-weight: 600;
     letter-spacing: -0.01em;
   }

@@ -10,18 +10,22 @@ export function number(value: number): string {
 
 export const count = (value: number, noun: string): string => `${number(value)} ${noun}${value === 1 ? "" : "s"}`;
 
-export const cpu = (millis: number): string => (millis < 1000 ? `${Math.round(millis)}m` : count(millis / 1000, "core"));
+// Sizes have two decimals, as in the server's messages.
+const decimal = (value: number) => formats[2]?.format(value);
+
+export const cpu = (millis: number): string =>
+  millis < 1000 ? `${Math.round(millis)}m` : `${decimal(millis / 1000)} ${millis === 1000 ? "core" : "cores"}`;
 
 export function memory(bytes: number): string {
   if (bytes >= 2 ** 40) return `${number(bytes / 2 ** 40)} TiB`;
-  return bytes >= 2 ** 30 ? `${number(bytes / 2 ** 30)} GiB` : `${number(bytes / 2 ** 20)} MiB`;
+  return bytes >= 2 ** 30 ? `${decimal(bytes / 2 ** 30)} GiB` : `${number(bytes / 2 ** 20)} MiB`;
 }
 
 export const percent = (share: number): string => `${number(Math.round(share * 100))}%`;
 
 export function money(amount: number, currency: string): string {
   if (!/^[A-Z]{3}$/.test(currency)) return `${number(amount)} ${currency}`;
-  const maximumFractionDigits = Math.abs(amount) < 100 ? 2 : 0;
+  const maximumFractionDigits = amount !== 0 && Math.abs(amount) < 10 ? 2 : 0;
   return amount
     .toLocaleString("en", { style: "currency", currency, maximumFractionDigits, signDisplay: "negative" })
     .replace("-", "−");

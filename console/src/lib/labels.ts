@@ -1,6 +1,6 @@
 // What the console calls the values of the API's enums and codes.
 import { Attention } from "../gen/tidemark/v1/fleet_service_pb";
-import { RecommendationState, type Reason } from "../gen/tidemark/v1/recommendation_pb";
+import { RecommendationState, type Reason, type Recommendation } from "../gen/tidemark/v1/recommendation_pb";
 import { sentence } from "./format";
 import reasonGroups from "./reasons.json";
 
@@ -45,6 +45,11 @@ const titles: Record<string, string> = {
   KILLED_FOR_MEMORY: "OOM kill",
   REFUSED_FOR_MEMORY: "Rejected requests",
   COOL_DOWN: "Cool-down",
+  MEMORY_FOLLOWS: "Behaves like a cache",
+  MEMORY_USED: "Memory peak",
+  LARGEST_CHANGE: "Maximum change",
+  TAKEN_BACK: "Reverted",
+  TOO_MANY_RAISES: "Too many scale-ups",
 };
 
 export const reasonCodes = Object.keys(meanings);
@@ -60,3 +65,9 @@ export const isWait = (reason: Reason): boolean => reason.code in reasonGroups["
 export const isProblem = (reason: Reason): boolean => reason.code in reasonGroups["What the status also reports"];
 export const isLimit = (reason: Reason): boolean => reason.code === "POLICY_MAXIMUM";
 export const isOutOfMemory = (reason: Reason): boolean => ["KILLED_FOR_MEMORY", "REFUSED_FOR_MEMORY"].includes(reason.code);
+
+/** Returns the reasons that hold a change back or need a person. The first reason of a held service does, whatever its code. */
+export const obstacles = ({ state, reasons }: Recommendation): Reason[] =>
+  reasons.filter(
+    (reason, i) => isWait(reason) || isProblem(reason) || isLimit(reason) || (i === 0 && state === RecommendationState.HELD),
+  );

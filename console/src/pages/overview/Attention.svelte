@@ -13,8 +13,18 @@
   import { link, serviceLink } from "../../lib/router.svelte";
 
   const { counts }: { counts: AttentionCount[] } = $props();
-  const fields = { attention: attentions.map((a) => a.value), order: ServiceOrder.ATTENTION, page_size: 6 };
-  const found = new Query((signal) => api.services(signal, fields));
+  // Each group has its own places, so that many of one kind do not hide the others.
+  const groups = [
+    [Attention.CRASH_LOOP],
+    [Attention.OUT_OF_MEMORY],
+    [Attention.FAILED, Attention.NOT_APPLIED, Attention.LIMITED, Attention.MISCONFIGURED],
+  ];
+  const found = new Query(async (signal) => {
+    const pages = await Promise.all(
+      groups.map((attention) => api.services(signal, { attention, order: ServiceOrder.ATTENTION, page_size: 3 })),
+    );
+    return { services: pages.flatMap((page) => page.services), total: pages.reduce((sum, page) => sum + page.total, 0) };
+  });
 
   function describe({ attention, recommendation: r, outOfMemoryTime }: ServiceSummary): { text: string; time: number } {
     const reasons = r?.reasons ?? [];
@@ -45,7 +55,7 @@
   <Loaded query={found}>
     {#snippet children({ services, total })}
       <ul class="list">
-        {#each services as summary (summary.recommendation?.service)}
+        {#each services as summary (`${summary.attention} ${summary.recommendation?.service}`)}
           {const service = $derived(summary.recommendation?.service ?? "")}
           {const { text, time } = $derived(describe(summary))}
           <li class="linked">

@@ -38,7 +38,7 @@
           <a class="name" href={link("/schedules", { schedule, range: range?.key })}>{schedule}</a>
           <p class="small muted">
             {latest?.timing}
-            {#if latest?.nextSlotTime}· due <Ago time={seconds(latest.nextSlotTime)} />{/if}
+            {#if latest?.nextSlotTime}· next <Ago time={seconds(latest.nextSlotTime)} />{/if}
           </p>
         </div>
         <div class="track">
@@ -102,7 +102,7 @@
   .run {
     border: 1.5px solid var(--tone);
     border-radius: 3px;
-    background: var(--tone);
+    background: color-mix(in srgb, var(--tone) 60%, var(--card));
   }
   .run:not(.complete) {
     z-index: 1;
@@ -110,6 +110,9 @@
   .skipped,
   .missed {
     background: var(--card);
+  }
+  .missed {
+    border-style: dashed;
   }
   .replaced,
   .lost {

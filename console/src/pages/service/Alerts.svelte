@@ -4,7 +4,7 @@
   import Notice from "../../components/Notice.svelte";
   import { ScalingOutcome, type Reason, type Recommendation } from "../../gen/tidemark/v1/recommendation_pb";
   import { duration, seconds, sentence } from "../../lib/format";
-  import { byValue, isLimit, isProblem, isWait, reasonText, reasonTitle } from "../../lib/labels";
+  import { byValue, isLimit, isProblem, reasonText, reasonTitle } from "../../lib/labels";
   import { route } from "../../lib/router.svelte";
   import { oomKill, outcomes, type Event } from "./events";
   import { around, day } from "./range";
@@ -23,12 +23,9 @@
     <a href={route.with(around(kill.time))}>Zoom in</a>
   </Notice>
 {/if}
-{#each reasons as reason, i (i)}
-  {#if isProblem(reason) || isLimit(reason)}
-    <Notice tone={isLimit(reason) ? "warn" : "bad"} title={reasonTitle(reason.code)}>{reasonText(reason)}</Notice>
-  {:else if isWait(reason)}
-    <Notice tone="info" title="Held back: {reasonTitle(reason.code).toLowerCase()}">{reasonText(reason)}</Notice>
-  {/if}
+{#each Map.groupBy(reasons, ({ code }) => code) as [code, same] (code)}
+  {const tone = $derived(same.some(isProblem) ? "bad" : same.some(isLimit) ? "warn" : "info")}
+  <Notice {tone} title="{tone === 'info' ? 'Held back: ' : ''}{reasonTitle(code)}">{same.map(reasonText).join(". ")}</Notice>
 {/each}
 {#if report && report.outcome !== ScalingOutcome.APPLIED}
   <Notice

@@ -34,7 +34,9 @@
 
   const data = $derived(align(lines, start, end));
   const valuesOf = (kind: LineKind) => data[lineKinds.indexOf(kind) + 1] ?? [];
-  const present = $derived(lineKinds.filter((kind) => valuesOf(kind).some((value) => value !== null)));
+  const present = $derived(
+    lineKinds.filter((kind) => kind !== "guide").filter((kind) => valuesOf(kind).some((value) => value !== null)),
+  );
 
   /** Returns the value under the pointer, or else the last one. */
   function reading(kind: LineKind): string {
@@ -57,7 +59,10 @@
     if (width) plot?.setSize({ width, height: layout.height });
   });
   $effect(() =>
-    plot?.setData([data[0], ...lineKinds.map((kind) => valuesOf(kind).map((value) => (hidden[kind] ? null : value)))]),
+    plot?.setData([
+      data[0],
+      ...lineKinds.map((kind) => valuesOf(kind).map((value) => (hidden[kind === "guide" ? "recommended" : kind] ? null : value))),
+    ]),
   );
 </script>
 
@@ -132,7 +137,9 @@
     }
   }
   .reading {
-    min-width: 5.2em;
+    @media (width >= 720px) {
+      min-width: 5.4em;
+    }
     font-variant-numeric: tabular-nums;
     font-weight: 500;
     text-align: left;

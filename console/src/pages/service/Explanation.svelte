@@ -1,15 +1,15 @@
 <script lang="ts">
   import type { EvaluateResponse } from "../../gen/tidemark/v1/recommendation_service_pb";
   import { sentence } from "../../lib/format";
-  import { isLimit, isProblem, isWait, reasonText, reasonTitle } from "../../lib/labels";
+  import { obstacles, reasonText, reasonTitle } from "../../lib/labels";
   import { memory, resources, show } from "../../lib/resources";
 
   const { preview, isPublished }: { preview: EvaluateResponse; isPublished: boolean } = $props();
   const steps = $derived(preview.steps.toSorted((a, b) => Number(b.name === memory.key) - Number(a.name === memory.key)));
-  // Alerts show the others.
+  const alerts = $derived(preview.recommendation ? obstacles(preview.recommendation) : []);
   const reasons = $derived(
     (preview.recommendation?.reasons ?? []).filter(
-      (r) => !isWait(r) && !isProblem(r) && !isLimit(r) && !steps.some(({ text }) => text.includes(r.message)),
+      (r) => !alerts.includes(r) && !steps.some(({ text }) => text.includes(r.message)),
     ),
   );
 </script>
@@ -26,7 +26,7 @@
         {#if resource}<strong>{show(resource, preview.recommendation?.recommended)}</strong>{/if}
       </div>
       <ol class="small">
-        {#each text.split("; ") as part, j (j)}<li>{sentence(part)}</li>{/each}
+        {#each text.split("; ") as part, j (j)}<li>{sentence(part).replace(/(\d) /g, "$1\u00a0")}</li>{/each}
       </ol>
     </li>
   {/each}

@@ -54,8 +54,8 @@
   .rule {
     position: absolute;
     inset-block: -6px 0;
-    border-left: 1px solid var(--tone);
-    opacity: 0.25;
+    border-left: 1px dashed var(--tone);
+    opacity: 0.4;
     &.bad {
       opacity: 0.8;
     }

@@ -3,9 +3,7 @@
 
   const { policy }: { policy: GetServicePolicyResponse } = $props();
   const { main = [], defaults = [] } = $derived(
-    Object.groupBy(policy.settings, ({ name, isDefault }) =>
-      isDefault && name !== "rule" && name !== "mode" ? "defaults" : "main",
-    ),
+    Object.groupBy(policy.settings, ({ name, isDefault }) => (isDefault && !/^(rule|mode)\b/.test(name) ? "defaults" : "main")),
   );
 </script>
 
@@ -17,14 +15,14 @@
 {/snippet}
 
 <div class="padded small">
-  {@render list([{ name: "name", value: policy.name }, ...main])}
-  {#if defaults.length}<details><summary>Default settings</summary>{@render list(defaults)}</details>{/if}
+  {@render list([{ name: "name", value: policy.name }, { name: "profile", value: policy.profile || "none" }, ...main])}
+  {#if defaults.length}<details><summary>Other settings</summary>{@render list(defaults)}</details>{/if}
 </div>
 
 <style>
   dl {
     display: grid;
-    grid-template-columns: 2fr 3fr;
+    grid-template-columns: 3fr 2fr;
     gap: 3px 12px;
   }
   summary {

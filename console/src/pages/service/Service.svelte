@@ -9,7 +9,7 @@
   import Title from "../../components/Title.svelte";
   import { api, containersOf } from "../../lib/api";
   import { seconds, sentence } from "../../lib/format";
-  import { byValue, states } from "../../lib/labels";
+  import { byValue, obstacles, states } from "../../lib/labels";
   import { noteChange } from "../../lib/live";
   import { Query } from "../../lib/query.svelte";
   import { changed, mainService } from "../../lib/resources";
@@ -95,8 +95,8 @@
     {#if latest}
       <div class="stack">
         <!-- Numbers and times in the messages of a published recommendation are as old as its revision. -->
-        <Alerts {latest} {events} reasons={(isPublished && fresh ? fresh : latest).reasons} />
-        <Sizes {latest} {summary} currency={containers.data?.currency} />
+        <Alerts {latest} {events} reasons={obstacles(isPublished && fresh ? fresh : latest)} />
+        <Sizes {latest} {summary} usage={history.data?.usage ?? []} currency={containers.data?.currency} />
       </div>
     {/if}
   </Loaded>

@@ -2,16 +2,25 @@
   import Tile from "../../components/Tile.svelte";
   import Transition from "../../components/Transition.svelte";
   import type { ServiceSummary } from "../../gen/tidemark/v1/fleet_service_pb";
+  import type { UsagePoint } from "../../gen/tidemark/v1/history_service_pb";
   import type { Recommendation } from "../../gen/tidemark/v1/recommendation_pb";
-  import { money } from "../../lib/format";
-  import { amount, changed, describeChange, replicas, resources, show, type Resource } from "../../lib/resources";
+  import { money, seconds } from "../../lib/format";
+  import { amount, changed, describeChange, memory, replicas, resources, show, type Resource } from "../../lib/resources";
 
-  const { latest, summary, currency }: { latest: Recommendation; summary?: ServiceSummary; currency?: string } = $props();
+  const {
+    latest,
+    summary,
+    usage,
+    currency,
+  }: { latest: Recommendation; summary?: ServiceSummary; usage: UsagePoint[]; currency?: string } = $props();
 
   function note(resource: Resource): string {
     if (resource === replicas) return "Requests and limits are per replica";
     const limit = show(resource, latest.currentLimits, latest.currentLimits ? "none" : "unknown");
-    return `Limit: ${limit} · Peak: ${show(resource, summary?.peak)}`;
+    // The summary is as old as the latest evaluation, and must not contradict the memory chart.
+    const newer = resource === memory ? usage.filter((point) => seconds(point.startTime) > Date.now() / 1000 - 86400) : [];
+    const peak = summary?.peak && Math.max(...[summary.peak, ...newer].map((of) => amount(resource, of)));
+    return `Limit: ${limit} · Peak: ${peak ? resource.format(peak) : "–"}`;
   }
 
   const savings = $derived(summary?.monthlySavings ?? 0);

@@ -15,7 +15,7 @@
   }
 
   function section(name: string, { cpuMillis, memoryBytes }: Amounts = {}): string {
-    const cpu = cpuMillis ? `    cpu: ${cpuMillis}m\n` : "";
+    const cpu = cpuMillis ? `    cpu: ${cpuMillis % 1000 ? `${cpuMillis}m` : `"${cpuMillis / 1000}"`}\n` : "";
     const memory = memoryBytes ? `    memory: ${quantity(Number(memoryBytes))}\n` : "";
     return cpu || memory ? `  ${name}:\n${cpu}${memory}` : "";
   }

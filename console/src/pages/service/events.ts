@@ -1,8 +1,8 @@
 import type { GetHistoryResponse, PastRecommendation, Signal, SizePoint } from "../../gen/tidemark/v1/history_service_pb";
 import { ScalingOutcome } from "../../gen/tidemark/v1/recommendation_pb";
 import { seconds, sentence } from "../../lib/format";
-import { byValue, choice, isOutOfMemory, isWait, reasonText, type Tone } from "../../lib/labels";
-import { amount, changed, cpu, describeChange, memory, show, type Resource } from "../../lib/resources";
+import { byValue, choice, isWait, reasonText, type Tone } from "../../lib/labels";
+import { amount, changed, cpu, describeChange, memory, replicas, resources, show, type Resource } from "../../lib/resources";
 
 /** Something that happened to a service. */
 export interface Event {
@@ -31,20 +31,31 @@ const signalKinds = new Map<string, { title: string; tone: Tone; verb: string }>
   ["memory_eviction", { title: "Eviction", tone: "warn", verb: "was evicted under node memory pressure" }],
 ]);
 
-function ofSignal(signal: Signal, recommendations: PastRecommendation[]): Event {
+function ofSignal(signal: Signal): Event {
   const time = seconds(signal.signalTime);
   const known = signalKinds.get(signal.metric);
   const { title, tone, verb } = known ?? { title: "Signal", tone: "plain", verb: `reported ${signal.metric}` };
   const limit = known && signal.memoryBytes ? ` at a limit of ${show(memory, signal)}` : "";
-  const answer = recommendations.find((r) => seconds(r.changeTime) >= time && r.reasons.some(isOutOfMemory));
   return {
     time,
     title,
     tone,
     text: `${signal.replica ? `Replica ${signal.replica}` : "A replica"} ${verb}${limit}`,
-    reasons: tone === "bad" && answer ? answer.reasons.filter(isOutOfMemory).map(reasonText) : [],
+    reasons: [],
     marks: known ? [memory] : [],
   };
+}
+
+function describeResize(resource: Resource, before: SizePoint, after: SizePoint): string[] {
+  const [request, limit] = (["size", "limits"] as const).map((field) => {
+    const [from, to] = [before[field], after[field]];
+    return from && to && amount(resource, from) !== amount(resource, to)
+      ? `${show(resource, from, "none")} → ${show(resource, to, "none")}`
+      : "";
+  });
+  if (request && resource === replicas) return [`Replicas ${request}`];
+  if (request && request === limit) return [`${resource.name} request and limit ${request}`];
+  return Object.entries({ request, limit }).flatMap(([name, change]) => (change ? [`${resource.name} ${name} ${change}`] : []));
 }
 
 function ofResize(before: SizePoint, after: SizePoint, recommendations: PastRecommendation[]): Event {
@@ -59,24 +70,22 @@ function ofResize(before: SizePoint, after: SizePoint, recommendations: PastReco
       marks: [memory, cpu],
     };
   }
-  const limits =
-    before.limits && after.limits ? [memory, cpu].filter((r) => amount(r, before.limits) !== amount(r, after.limits)) : [];
-  const texts = limits.map((r) => `${r.name} limit ${show(r, before.limits, "none")} → ${show(r, after.limits, "none")}`);
+  const changes = resources.flatMap((resource) => describeResize(resource, before, after).map((text) => ({ resource, text })));
   const asked = recommendations.findLast((r) => seconds(r.changeTime) <= time);
   const wasAskedFor = asked && changed(after.size, asked.target).length === 0;
   return {
     time,
     title: "Resized",
     tone: "info",
-    text: [describeChange(before.size, after.size), ...texts].filter(Boolean).join(", "),
+    text: changes.map(({ text }) => text).join(", "),
     reasons: wasAskedFor ? asked.reasons.filter((reason) => !isWait(reason)).map(reasonText) : [],
-    marks: [...changed(before.size, after.size), ...limits],
+    marks: changes.map(({ resource }) => resource),
   };
 }
 
 /** Returns the events within a history's time range, the newest first. */
 export function eventsOf({ startTime, signals, sizes, recommendations, reports }: GetHistoryResponse): Event[] {
-  const events = signals.map((signal) => ofSignal(signal, recommendations));
+  const events = signals.map(ofSignal);
   for (const { changeTime, current, recommended, reasons } of recommendations) {
     const text = describeChange(current, recommended);
     if (text)

@@ -13,7 +13,8 @@ const color = (name: string) => getComputedStyle(document.documentElement).getPr
 // Request, limit and recommendation are often equal, and each has to stay visible on top of the others.
 const strokes: Record<LineKind, uPlot.Series> = {
   usage: { width: 1, fill: () => `${color("usage")}33` },
-  recommended: { width: 6, alpha: 0.45 },
+  guide: { width: 1, dash: [2 * devicePixelRatio, 3 * devicePixelRatio], stroke: () => color("recommended") },
+  recommended: { width: 7, alpha: 0.45 },
   request: { width: 1.5 },
   limit: { width: 1.5, dash: [5 * devicePixelRatio, 5 * devicePixelRatio] },
   simulated: { width: 2 },
@@ -58,12 +59,12 @@ export function createPlot(element: HTMLElement, resource: Resource, handlers: H
       {
         ...axis,
         size: layout.left,
-        space: 26,
+        space: 22,
         incrs: resource === memory ? binarySteps : decimalSteps,
         values: (_plot, amounts) => amounts.map((amount) => (amount ? resource.format(amount) : "0")),
       },
     ],
-    series: [{}, ...lineKinds.map((kind) => ({ ...strokes[kind], stroke: () => color(kind), paths, points: { show: false } }))],
+    series: [{}, ...lineKinds.map((kind) => ({ stroke: () => color(kind), ...strokes[kind], paths, points: { show: false } }))],
     hooks: {
       setCursor: [
         (plot) => {

@@ -2,12 +2,12 @@
 import type { GetHistoryResponse, SizePoint } from "../../gen/tidemark/v1/history_service_pb";
 import type { Recommendation } from "../../gen/tidemark/v1/recommendation_pb";
 import { seconds } from "../../lib/format";
-import { amount, type Amounts, type Resource } from "../../lib/resources";
+import { amount, changed, type Amounts, type Resource } from "../../lib/resources";
 
 type Step = [time: number, value: number | null];
 
-/** In the order of drawing. */
-export const lineKinds = ["usage", "recommended", "request", "limit", "simulated"] as const;
+/** In the order of drawing. The guide extends a pending recommendation over the past, to compare it with the usage. */
+export const lineKinds = ["usage", "guide", "recommended", "request", "limit", "simulated"] as const;
 export type LineKind = (typeof lineKinds)[number];
 export type Lines = Record<LineKind, Step[]>;
 
@@ -32,9 +32,10 @@ export function linesOf(
         ? []
         : [
             [start, Number(value)],
-            [Math.min(start + point.seconds, seconds(history.endTime)), null],
+            [start + point.seconds, null],
           ];
     }),
+    guide: changed(latest?.current, latest?.recommended).includes(resource) ? [step(0, latest?.recommended)] : [],
     recommended,
     request: ofSizes(history.sizes, "size"),
     limit: ofSizes(history.sizes, "limits"),

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/tidemark-project/tidemark/internal/apiconv"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
@@ -18,7 +19,7 @@ import (
 const (
 	// keptRecordBytes is how much of a record service_recommendation_records keeps.
 	keptRecordBytes = 8192
-	// maxClockSkew is how far the server's clock, which dates revisions, may be ahead of ClickHouse's.
+	// maxClockSkew is how far the server's clock, which dates revisions, may differ from ClickHouse's.
 	maxClockSkew = 10 * time.Minute
 
 	maxRevisions          = 20_000
@@ -53,30 +54,6 @@ func (db *DB) RevisionsAfter(ctx context.Context, after int64, yield func(Revisi
 	}
 }
 
-// Revisions returns the revisions of a service, oldest first, beginning with the one in force at start. If there are too many, the
-// oldest are cut.
-func (db *DB) Revisions(ctx context.Context, service string, start, end time.Time) (revisions []Revision, cut bool, err error) {
-	read := func(since, until time.Time, limit int) error {
-		clauses := fmt.Sprintf("service = %s AND %s AND revision BETWEEN %d AND %d ORDER BY revision DESC LIMIT %d",
-			quoteText(service), writtenSince(since), since.UnixMicro(), until.UnixMicro(), limit)
-		return db.readRevisions(ctx, clauses, func(r Revision) { revisions = append(revisions, r) })
-	}
-	// Each day is a partition. One more day mostly has the revision in force, and saves reading all the others.
-	if err := read(start.Add(-24*time.Hour), end, maxRevisions); err != nil {
-		return nil, false, err
-	}
-	switch inForce := slices.IndexFunc(revisions, func(r Revision) bool { return r.Number <= start.UnixMicro() }); {
-	case inForce >= 0:
-		revisions = revisions[:inForce+1]
-	case len(revisions) == maxRevisions:
-		cut = true
-	default:
-		err = read(time.Unix(1, 0), start, 1)
-	}
-	slices.Reverse(revisions)
-	return slices.Compact(revisions), cut, err // each report of an agent repeats a row
-}
-
 func writtenSince(since time.Time) string {
 	return fmt.Sprintf("written_at >= toDateTime(%d)", max(0, since.Add(-maxClockSkew).Unix()))
 }
@@ -105,34 +82,70 @@ func (db *DB) readRevisions(ctx context.Context, clauses string, yield func(Revi
 	}, columns...)
 }
 
-// Reasons returns the reasons of a revision, without messages.
-func (r *Revision) Reasons() []*tidemarkv1.Reason {
-	var reasons []*tidemarkv1.Reason
-	for code := range strings.FieldsSeq(r.Codes) {
-		reasons = append(reasons, &tidemarkv1.Reason{Code: code})
+// ToAPI returns the recommendation, whose reasons have no messages.
+func (r *Revision) ToAPI() *tidemarkv1.Recommendation {
+	converted := &tidemarkv1.Recommendation{
+		Service: r.Service, Revision: r.Number,
+		Current: apiconv.SizeToAPI(r.Current), Recommended: apiconv.SizeToAPI(r.Recommended), Target: apiconv.SizeToAPI(r.Target),
 	}
-	return reasons
+	for code := range strings.FieldsSeq(r.Codes) {
+		converted.Reasons = append(converted.Reasons, &tidemarkv1.Reason{Code: code})
+	}
+	return converted
 }
 
-// Records returns the recommendations of a service from one revision to another, without labels. A revision comes once more for each
-// report of an agent. Damaged records are skipped. If there are too many, the oldest are cut.
-func (db *DB) Records(ctx context.Context, service string, first, last int64) (records []*tidemarkv1.Recommendation, cut bool, err error) {
-	sql := fmt.Sprintf(`SELECT record FROM %s WHERE service = %s AND %s AND revision BETWEEN %d AND %d
-		ORDER BY revision DESC, written_at DESC LIMIT %d BY revision LIMIT %d`, db.table("service_recommendation_records"),
-		quoteText(service), writtenSince(time.UnixMicro(first)), first, last, maxRecordsPerRevision, maxRecords)
-	var record chproto.ColStr
-	counts := map[int64]int{}
-	err = db.query(ctx, sql, func(i int) {
+// Revisions returns the recommendations of a service without labels, newest first, back to the one in force at start or further. A
+// revision comes once more for each report of an agent. If there are too many, the oldest are cut.
+//
+// Each day is a partition, and service_recommendation_history has many parts in the newest. So older days and that table are read
+// only if they are needed.
+func (db *DB) Revisions(ctx context.Context, service string, start, end time.Time) (found []*tidemarkv1.Recommendation, cut bool, err error) {
+	next := end.UnixMicro() // the newest revision that may be missing
+	complete, counts := false, map[int64]int{}
+	add := func(r *tidemarkv1.Recommendation) {
+		found, next = append(found, r), r.GetRevision()-1
+		counts[r.GetRevision()]++
+		cut = cut || counts[r.GetRevision()] == maxRecordsPerRevision
+		complete = r.GetRevision() <= start.UnixMicro()
+	}
+	where := func(condition string) string {
+		return fmt.Sprintf("service = %s AND revision BETWEEN 1 AND %d AND %s", quoteText(service), next, condition)
+	}
+	recent := writtenSince(start.Add(-24 * time.Hour))
+	if err := db.readRecords(ctx, where(recent), maxRecords, add); err != nil || complete {
+		return found, cut, err
+	}
+	if len(found) == maxRecords {
+		cut = true
+	} else if err := db.readRecords(ctx, where("NOT "+recent), 1, add); err != nil || complete {
+		return found, cut, err
+	}
+	// Revisions from before migration 4 have no record.
+	older := where(fmt.Sprintf("state != '%s' AND written_at <= toDateTime(%d)", stateDeleted, time.UnixMicro(next).Add(maxClockSkew).Unix()))
+	err = db.readRevisions(ctx, fmt.Sprint(older, " ORDER BY revision DESC LIMIT ", maxRevisions), func(r Revision) {
+		if !complete {
+			add(r.ToAPI())
+		}
+	})
+	return found, cut || len(found) >= maxRevisions, err
+}
+
+// readRecords calls yield with the newest records that match a condition. It skips damaged ones.
+func (db *DB) readRecords(ctx context.Context, where string, limit int, yield func(*tidemarkv1.Recommendation)) error {
+	var (
+		record   chproto.ColStr
+		revision chproto.ColInt64
+	)
+	sql := fmt.Sprintf("SELECT revision, record FROM %s WHERE %s ORDER BY revision DESC, written_at DESC LIMIT %d BY revision LIMIT %d",
+		db.table("service_recommendation_records"), where, maxRecordsPerRevision, limit)
+	return db.query(ctx, sql, func(i int) {
 		r := new(tidemarkv1.Recommendation)
 		encoded, _ := splitLabels(record.RowBytes(i))
-		if proto.Unmarshal(encoded, r) != nil || r.GetService() != service {
-			return
+		if proto.Unmarshal(encoded, r) == nil && r.GetService() != "" {
+			r.Revision = revision[i]
+			yield(r)
 		}
-		records = append(records, r)
-		counts[r.GetRevision()]++
-		cut = cut || len(records) == maxRecords || counts[r.GetRevision()] == maxRecordsPerRevision
-	}, &record)
-	return records, cut, err
+	}, &revision, &record)
 }
 
 // labelsLast reorders the fields of a large record, so that only labels are lost when it is cut. Protobuf allows any order.

@@ -61,7 +61,7 @@ func (s *Service) ListChanges(ctx context.Context, request *tidemarkv1.ListChang
 			break
 		}
 		if visible.Contains(r.Service) {
-			response.Changes = append(response.Changes, toAPI(r, time.Now()))
+			response.Changes = append(response.Changes, toPast(r.ToAPI(), time.Now()))
 		}
 	}
 	return response, nil

@@ -40,8 +40,7 @@ type Tables interface {
 	whatif.Tables
 	Sizes(ctx context.Context, service string, now time.Time) (*clickhouse.History, error)
 	Series(ctx context.Context, service string, start, end time.Time, step int64) ([]clickhouse.Series, error)
-	Revisions(ctx context.Context, service string, start, end time.Time) ([]clickhouse.Revision, bool, error)
-	Records(ctx context.Context, service string, first, last int64) ([]*tidemarkv1.Recommendation, bool, error)
+	Revisions(ctx context.Context, service string, start, end time.Time) ([]*tidemarkv1.Recommendation, bool, error)
 	RevisionsAfter(ctx context.Context, after int64, yield func(clickhouse.Revision)) error
 }
 
@@ -186,23 +185,21 @@ func sizePoints(q query, changes []recommender.Change) []*tidemarkv1.SizePoint {
 }
 
 func (s *Service) addRecommendationsAndReports(ctx context.Context, q query, response *tidemarkv1.GetHistoryResponse) (thinned bool, err error) {
-	latest, _ := s.state.Get(q.service) // nil if the service has been deleted
-	revisions, cutRevisions, err := s.tables.Revisions(ctx, q.service, q.start, q.horizon)
+	records, cut, err := s.tables.Revisions(ctx, q.service, q.start, q.horizon)
 	if err != nil {
 		return false, err
 	}
-	revisions = withLatest(q, revisions, latest)
-	if len(revisions) == 0 {
-		return false, nil
+	// The latest one may be older than the retention, or not saved yet.
+	if latest, _ := s.state.Get(q.service); latest.GetRevision() > 0 && latest.GetRevision() <= q.horizon.UnixMicro() {
+		records = append(records, latest)
 	}
-	records, cutRecords, err := s.tables.Records(ctx, q.service, revisions[0].Number, q.horizon.UnixMicro())
-	if err != nil {
-		return false, err
-	}
-	reasons := map[int64][]*tidemarkv1.Reason{}
+	slices.SortStableFunc(records, func(a, b *tidemarkv1.Recommendation) int { return cmp.Compare(a.GetRevision(), b.GetRevision()) })
+	var all []*tidemarkv1.PastRecommendation
 	var reports []*tidemarkv1.ScalingReport
-	for _, record := range append(records, latest) {
-		reasons[record.GetRevision()] = record.GetReasons()
+	for i, record := range records {
+		if i+1 == len(records) || records[i+1].GetRevision() > max(record.GetRevision(), q.start.UnixMicro()) {
+			all = append(all, toPast(record, q.end))
+		}
 		report := record.GetScalingReport()
 		if at := report.GetReportTime().AsTime(); !at.Before(q.start) && !at.After(q.horizon) {
 			reports = append(reports, report)
@@ -212,37 +209,13 @@ func (s *Service) addRecommendationsAndReports(ctx context.Context, q query, res
 		return a.GetReportTime().AsTime().Compare(b.GetReportTime().AsTime())
 	})
 	reports = slices.CompactFunc(reports, func(a, b *tidemarkv1.ScalingReport) bool { return proto.Equal(a, b) }) // later revisions repeat a report
-
-	var all []*tidemarkv1.PastRecommendation
-	for _, revision := range revisions {
-		if revision.Deleted {
-			continue
-		}
-		past := toAPI(revision, q.end)
-		if stored, ok := reasons[revision.Number]; ok {
-			past.Reasons = stored
-		}
-		all = append(all, past)
-	}
 	response.Recommendations, response.Reports = thinRecommendations(q, all), thinReports(q, reports)
-	return cutRevisions || cutRecords || len(response.GetRecommendations()) < len(all) || len(response.GetReports()) < len(reports), nil
+	return cut || len(response.GetRecommendations()) < len(all) || len(response.GetReports()) < len(reports), nil
 }
 
-// withLatest adds the latest recommendation if the table lacks it: it may be older than the retention, or not saved yet.
-func withLatest(q query, revisions []clickhouse.Revision, latest *tidemarkv1.Recommendation) []clickhouse.Revision {
-	number := latest.GetRevision()
-	if number == 0 || number > q.horizon.UnixMicro() || len(revisions) > 0 && number <= revisions[len(revisions)-1].Number {
-		return revisions
-	}
-	return append(revisions, clickhouse.Revision{
-		Service: q.service, Number: number, Current: apiconv.SizeFromAPI(latest.GetCurrent()),
-		Recommended: apiconv.SizeFromAPI(latest.GetRecommended()), Target: apiconv.SizeFromAPI(latest.GetTarget()),
-	})
-}
-
-func toAPI(r clickhouse.Revision, now time.Time) *tidemarkv1.PastRecommendation {
+func toPast(r *tidemarkv1.Recommendation, now time.Time) *tidemarkv1.PastRecommendation {
 	return &tidemarkv1.PastRecommendation{
-		Service: r.Service, Revision: r.Number, ChangeTime: timestamppb.New(earlier(time.UnixMicro(r.Number), now)), Reasons: r.Reasons(),
-		Current: apiconv.SizeToAPI(r.Current), Recommended: apiconv.SizeToAPI(r.Recommended), Target: apiconv.SizeToAPI(r.Target),
+		Service: r.GetService(), Revision: r.GetRevision(), ChangeTime: timestamppb.New(earlier(time.UnixMicro(r.GetRevision()), now)),
+		Current: r.GetCurrent(), Recommended: r.GetRecommended(), Target: r.GetTarget(), Reasons: r.GetReasons(),
 	}
 }

@@ -227,6 +227,14 @@ func TestRevisionWithoutUsableRecordShowsItsCodes(t *testing.T) {
 	require.Len(t, past, 2)
 	require.Equal(t, s.hour.Add(-12*day), past[0].GetChangeTime().AsTime(), "in force at the start")
 	require.Equal(t, "BRAKE", past[1].GetReasons()[0].GetCode())
+
+	old := revision(orders, s.hour.Add(-11*day), sized(1, gib), sized(1, gib), sized(1, gib))
+	encoded, err := proto.Marshal(old)
+	require.NoError(t, err)
+	s.exec("INSERT INTO service_recommendation_records SELECT ?, ?, ?, unhex(?)", orders, old.GetRevision(), old.GetRevision()/1e6, fmt.Sprintf("%x", encoded))
+	past = s.history(s.hour.Add(-2*day), day, 0).GetRecommendations()
+	require.Len(t, past, 1)
+	require.Equal(t, "wait", past[0].GetReasons()[0].GetMessage(), "a record from long before the start")
 }
 
 func TestFloodOfEventsIsThinnedAroundTheLargestAndNewest(t *testing.T) {

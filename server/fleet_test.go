@@ -53,7 +53,7 @@ func TestPendingServiceSavesNothing(t *testing.T) {
 	calls.State.Add([]clickhouse.Service{{Name: "prod/db", Size: size.Size{CPUMillis: 2000, MemoryBytes: 1 << 30, Replicas: 3}}})
 	response, err := calls.GetSavings(t.Context(), &tidemarkv1.GetSavingsRequest{})
 	require.NoError(t, err)
-	require.EqualValues(t, 6, response.GetTotal().GetRecommended().GetCpuCores())
+	require.InDelta(t, 6, response.GetTotal().GetRecommended().GetCpuCores(), 1e-9)
 	require.Zero(t, response.GetPastPeriod().AsDuration())
 }
 

@@ -30,9 +30,9 @@ func TestSavingsAsCSVAreCompleteAndAgreeWithTheTable(t *testing.T) {
 		services[i] = clickhouse.Service{Name: fmt.Sprintf("prod/db-%04d", i), Size: current}
 	}
 	require.NoError(t, stack.DB.SaveSizes(t.Context(), services))
-	for service, days := range map[string]time.Duration{"prod/db-0000": 20, "prod/db-1000": 10} {
+	for service, days := range map[string]int{"prod/db-0000": 20, "prod/db-1000": 10} {
 		r := &tidemarkv1.Recommendation{
-			Service: service, Revision: time.Now().Add(-days * 24 * time.Hour).UnixMicro(),
+			Service: service, Revision: time.Now().UTC().AddDate(0, 0, -days).UnixMicro(),
 			Current: apiconv.SizeToAPI(current), Recommended: &tidemarkv1.Size{CpuMillis: 1000, Replicas: 1},
 		}
 		encoded, err := proto.Marshal(r)
@@ -67,7 +67,7 @@ func TestSavingsAsCSVAreCompleteAndAgreeWithTheTable(t *testing.T) {
 	require.InDelta(t, 0.5, last["past_saved_cores"], 0.01)
 	require.InDelta(t, table.GetTotal().GetPast().GetSaved().GetCpuCores(), all["prod/db-0000"]["past_saved_cores"]+last["past_saved_cores"], 0.01)
 	require.Zero(t, last["past_saved_gib"], "nothing was recommended")
-	require.EqualValues(t, 1.5, last["cpu_peak_cores"])
+	require.InDelta(t, 1.5, last["cpu_peak_cores"], 1e-9)
 	require.Contains(t, last, "savings_eur_per_month")
 
 	require.Regexp(t, `savings_eur_per_month,state.*\nprod/db-1000,prod,,2,,`, run("-o csv prod/db-1000"), "the peak is older than 8 days")

@@ -152,7 +152,7 @@ func TestTenantsAreSummedAndPriced(t *testing.T) {
 			requested {cpu_cores: 26 memory_gib: 44} requested_monthly_cost: 304 recommended {cpu_cores: 18 memory_gib: 44} recommended_monthly_cost: 224
 		}`), want))
 	require.Equal(t, want.String(), response.String())
-	require.EqualValues(t, -10, f.search(`query: "Öl"`).GetServices()[0].GetMonthlySavings())
+	require.InDelta(t, -10, f.search(`query: "Öl"`).GetServices()[0].GetMonthlySavings(), 1e-9)
 }
 
 func TestPagesHaveEachServiceOnceWhileOthersComeAndGo(t *testing.T) {

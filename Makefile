@@ -43,7 +43,7 @@ RELEASE := 41cfa5b
 RELEASED := $(TOOLS)/released
 # Which packages `make test`, `make lint` and `make bench` look at.
 PKG ?= ./...
-# What `make demo` and `make test-node` are given.
+# What `make demo`, `make test-console` and `make test-node` are given.
 ARGS ?=
 # Recorded usage of real services, for `make bench-quality`.
 TRACES ?= ../shared/traces
@@ -158,6 +158,14 @@ check-console: console ## Lint and type-check the console, and fail when its com
 	@npm --prefix console run --silent lint
 	@npm --prefix console run --silent check
 	@git diff --stat --exit-code HEAD -- server/internal/console/dist || { echo "run make console and commit"; exit 1; }
+
+.PHONY: test-console
+test-console: build engine console-deps ## Test the console in Chromium (on the PATH, or in CHROMIUM). ARGS="-g kill" selects tests.
+	@cd console && npx playwright test --project=console $(ARGS)
+
+.PHONY: screenshot
+screenshot: build engine console-deps ## Run the demo and write docs/console.png.
+	@cd console && npx playwright test --project=screenshot
 
 .PHONY: console-deps
 console-deps: console/node_modules/.package-lock.json $(BUF)

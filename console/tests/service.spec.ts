@@ -1,0 +1,98 @@
+import { button, card, cells, chart, expect, link, loaded, table, test, tile } from "./fixtures";
+
+test("a service's page shows its sizes, the explanation and the policy", async ({ page, fleet }) => {
+  await page.goto(`${fleet.url}#/services/lab/warehouse`);
+  await expect(tile(page, "Memory request")).toContainText("32 GiB → 11.5 GiB");
+  await expect(tile(page, "CPU request")).toContainText("8 cores → 2.4 cores");
+  await expect(tile(page, "Recommendation")).toContainText("save $459 a month");
+  await expect(chart(page, "Memory").getByRole("button")).toHaveText([
+    "Usage 10 GiB",
+    "Recommended 11.5 GiB",
+    "Request 32 GiB",
+    "Limit 32 GiB",
+  ]);
+  await expect(chart(page, "CPU").getByRole("button")).toHaveText([
+    "Usage 2 cores",
+    "Recommended 2.4 cores",
+    "Request 8 cores",
+    "Limit 16 cores",
+  ]);
+  await expect(card(page, "Why this size")).toContainText("used at most 10 GiB");
+  await expect(card(page, "Policy")).toContainText(/evaluating.*observe-only/s);
+  await button(page, "Evaluate now").click();
+  await expect(page.getByText("The recommendation is unchanged")).toBeVisible();
+});
+
+test("usage is drawn, and the legend hides it", async ({ page, fleet }) => {
+  await page.goto(`${fleet.url}#/services/shop/orders`);
+  const memory = chart(page, "Memory");
+  const paintedShare = () =>
+    memory.locator("canvas").evaluate((canvas: HTMLCanvasElement) => {
+      const pixels = new Uint32Array(canvas.getContext("2d")?.getImageData(0, 0, canvas.width, canvas.height).data.buffer ?? []);
+      return pixels.filter(Boolean).length / pixels.length;
+    });
+  await expect.poll(paintedShare).toBeGreaterThan(0.3);
+  await button(memory, /^Usage/).click();
+  await expect.poll(paintedShare).toBeLessThan(0.15);
+});
+
+test("it says what holds a change back, and until when", async ({ page, fleet }) => {
+  for (const [service, text] of Object.entries({
+    "bank/ledger": /Held back: cool-down.*\d+ \w+ \d\d:\d\d/,
+    "lab/warehouse": /Held back: observe only/,
+    "shop/search": /Resize refused\s+The quota is used up/,
+    "trial/cache": /Policy maximum.*at most 1 core/,
+  })) {
+    await page.goto(`${fleet.url}#/services/${service}`);
+    await expect(page.getByRole("paragraph").filter({ hasText: text }).first()).toBeVisible();
+  }
+});
+
+test("the time range is in the URL", async ({ page, fleet }) => {
+  await page.goto(`${fleet.url}#/services/bank/ledger`);
+  const resize = link(chart(page, "CPU"), /^Resized at/); // two hours ago
+  await expect(resize).toHaveAccessibleDescription(/6 cores → 4 cores/);
+  await link(page, "1h").click();
+  await expect(page).toHaveURL(/\?range=1h$/);
+  await page.reload();
+  await loaded(page, "bank/ledger");
+  await expect(button(page, "Request 4 cores")).toBeVisible();
+  await expect(resize).toBeHidden();
+  await page.goBack();
+  await expect(resize).toBeVisible();
+
+  const plot = chart(page, "Memory").getByRole("img");
+  await plot.dragTo(plot, { sourcePosition: { x: 200, y: 100 }, targetPosition: { x: 400, y: 100 }, steps: 4 });
+  await expect(page).toHaveURL(/\?from=\d+&to=\d+$/);
+  await expect(resize).toBeHidden();
+  await link(page, "Reset zoom").click();
+  await expect(resize).toBeVisible();
+});
+
+test("the snippet has the recommended requests and their limits", async ({ page, context, fleet }) => {
+  await context.grantPermissions(["clipboard-read", "clipboard-write"]);
+  await page.goto(`${fleet.url}#/services/lab/warehouse`);
+  await button(page, "Copy").click();
+  await expect(page.getByText("Copied")).toBeVisible();
+  expect(await page.evaluate(() => navigator.clipboard.readText())).toBe(`resources:
+  requests:
+    cpu: 2400m
+    memory: 11776Mi
+  limits:
+    cpu: 16000m
+    memory: 11776Mi
+`);
+});
+
+test("another profile is drawn over the history and scored", async ({ page, fleet }) => {
+  await page.goto(`${fleet.url}#/services/lab/warehouse`);
+  await link(page, "lean").click();
+  await expect(page).toHaveURL(/profile=lean/);
+  await expect(button(chart(page, "CPU"), /^With lean/)).toHaveText("With lean 2.3 cores");
+  const scores = table(page, "Comparison");
+  await expect(cells(scores, "What happened")).toHaveText(["69%", "0 min/day", "75%", "0 min/day", "0", "0"]);
+  const idleCPU = async (name: string) => parseInt(await cells(scores, name).nth(2).innerText());
+  expect(await idleCPU("With lean")).toBeLessThan(await idleCPU("With the policy in force"));
+  await link(page, "None").click();
+  await expect(button(page, /^With lean/)).toHaveCount(0);
+});

@@ -34,6 +34,7 @@ test("an OOM kill appears without a reload, and one click shows it with its reas
   const memory = chart(page, "Memory");
   const mark = link(memory, /^OOM kill at/);
   await expect(mark).toBeInViewport();
+  await loaded(page, orders.name); // or the mark may move away from the pointer
   await mark.hover();
   await expect(page.getByRole("tooltip")).toContainText("Replica orders-1 was OOM-killed at a limit of 4 GiB");
   await expect(button(memory, "Recommended 4.81 GiB")).toBeVisible();

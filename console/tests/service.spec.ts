@@ -38,8 +38,8 @@ test("usage is drawn, and the legend hides it", async ({ page, fleet }) => {
 
 test("it says what holds a change back, and until when", async ({ page, fleet }) => {
   for (const [service, text] of Object.entries({
-    "bank/ledger": /Held back: cool-down.*\d+ \w+ \d\d:\d\d/,
-    "lab/warehouse": /Held back: observe only/,
+    "bank/ledger": /Held back: Cool-down.*\d+ \w+ \d\d:\d\d/,
+    "lab/warehouse": /Held back: Observe only/,
     "shop/search": /Resize refused\s+The quota is used up/,
     "trial/cache": /Policy maximum.*at most 1 core/,
   })) {
@@ -79,7 +79,7 @@ test("the snippet has the recommended requests and their limits", async ({ page,
     cpu: 2400m
     memory: 11776Mi
   limits:
-    cpu: 16000m
+    cpu: "16"
     memory: 11776Mi
 `);
 });

@@ -169,7 +169,8 @@ func (d *demo) runScenario(ctx context.Context) (err error) {
 	background.Go(func() { d.scrape(ctx) })
 	platform := httptest.NewServer(http.HandlerFunc(d.resize))
 	defer platform.Close()
-	d.start("agent", "agent", "webhook", platform.URL, "--server", d.serverAddress, "--max-changes-per-minute", "0", "--all-containers")
+	d.start("agent", "agent", "webhook", platform.URL, "--server", d.serverAddress, "--max-changes-per-minute", "0", "--all-containers",
+		"--name", "demo")
 	if err := d.waitForSweep(ctx); err != nil {
 		return err
 	}
@@ -197,7 +198,7 @@ func (d *demo) runScenario(ctx context.Context) (err error) {
 
 // scrape writes what the services use, a part of them at a time, until the context ends.
 func (d *demo) scrape(ctx context.Context) {
-	const parts = 15 // one a second
+	const parts, interval = 6, 30 * time.Second
 	var down error
 	for part := 0; ctx.Err() == nil; part = (part + 1) % parts {
 		var services []int
@@ -211,7 +212,7 @@ func (d *demo) scrape(ctx context.Context) {
 			d.say(green, "ClickHouse is up again")
 		}
 		down = err
-		pause(ctx, time.Second)
+		pause(ctx, interval/parts)
 	}
 }
 

@@ -23,6 +23,7 @@ func TestScenarioHasItsServicesAtAnyTimeOfDay(t *testing.T) {
 			p.replay(d.fleet, i, policies, now)
 		}
 		require.Equal(t, []int{0, 1}, d.candidates(now), now)
+		require.Empty(t, p.kills, now)
 		before, after := d.fleet.Services[1].Size, d.fleet.Size(1)
 		require.Less(t, after.CPUMillis, before.CPUMillis, now)
 		require.Greater(t, after.MemoryBytes, before.MemoryBytes, now)

@@ -2,19 +2,18 @@
 schedules:
   - name: gold-payments
     every: 30s
-    services: ["payments/*"]
+    services: ["payments/*-postgres-*"]
     labels: {tier: gold}
     concurrency_policy: replace
 
   - name: least-recent
     every: 20s
-    completions: 25
-    parallelism: 5
+    completions: 5
+    starting_deadline: 5s
 
-  - name: shop
+  - name: orders
     cron: "* * * * *"
-    services: ["shop/*"]
-    parallelism: 10
+    services: ["shop/orders-*"]
     concurrency_policy: forbid
     starting_deadline: 10s
 

@@ -50,6 +50,7 @@ type workload struct {
 	database                database
 	cores, gib, replicas    int64         // the size that fits
 	cpuFactor, memoryFactor float64       // its requests, as multiples of that
+	slack                   load          // the share of the size that fits which it never uses
 	burstable               bool          // the memory limit is above the request
 	growth                  float64       // by what share its memory usage has grown each day
 	spikeAgo                time.Duration // when its memory usage was a third higher for half an hour; 0 is never
@@ -60,8 +61,8 @@ type workload struct {
 var examples = []workload{
 	{tenant: "shop", name: "reports-clickhouse", database: analytics, cores: 8, gib: 32, replicas: 2, cpuFactor: 1, memoryFactor: 1},
 	{
-		tenant: "shop", name: "orders-postgres", database: postgres, cores: 4, gib: 16, replicas: 3, cpuFactor: 2, memoryFactor: 0.6875,
-		growth: 0.03, sidecar: true,
+		tenant: "shop", name: "orders-postgres", database: postgres, cores: 4, gib: 16, replicas: 3, cpuFactor: 1.5, memoryFactor: 0.8125,
+		growth: 0.02, sidecar: true,
 	},
 	{tenant: "travel", name: "bookings-mysql", database: mysql, cores: 4, gib: 16, replicas: 2, cpuFactor: 2, memoryFactor: 2, pinned: true},
 	{tenant: "trial", name: "events-postgres", database: postgres, cores: 2, gib: 4, replicas: 1, cpuFactor: 0.75, memoryFactor: 1},
@@ -102,7 +103,13 @@ func randomWorkload(random *rand.Rand) workload {
 	}
 	w.name = pick(random, purposes...) + "-" + w.database.name + "-" + pick(random, regions...)
 	w.gib = w.cores * pick[int64](random, 2, 4, 8)
-	w.memoryFactor = min(max(w.cpuFactor, 1), 2)
+	if w.cpuFactor > 1 {
+		w.memoryFactor = pick(random, 1, 1.25, 1.5, 2)
+		w.slack = load{cpu: 0.4 * random.Float64(), memory: 0.4 * random.Float64()}
+	} else {
+		w.memoryFactor = 1
+		w.slack = load{cpu: 0.1 * random.Float64(), memory: 0.08 * random.Float64()}
+	}
 	if random.IntN(12) == 0 {
 		w.spikeAgo = time.Duration(2+random.IntN(120)) * time.Hour
 	}
@@ -116,6 +123,7 @@ func (w workload) mainContainer(seed uint64, now time.Time) Service {
 	if w.burstable {
 		limits.MemoryBytes = has.MemoryBytes * 3 / 2
 	}
+	cores, bytes = cores*(1-w.slack.cpu), bytes*(1-w.slack.memory)
 	labels := map[string]string{"database": w.database.name, "tier": []string{"gold", "silver", "silver"}[seed%3]}
 	if w.pinned {
 		labels[PinnedLabel] = "true"

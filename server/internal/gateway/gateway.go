@@ -90,7 +90,9 @@ func Serve(ctx context.Context, listener net.Listener, config Config) error {
 	grace, cancel := context.WithTimeout(context.WithoutCancel(ctx), config.StopGrace)
 	defer cancel()
 	_ = server.Shutdown(grace) // Close ends the remaining requests
-	<-ended
+	if err := <-ended; !errors.Is(err, http.ErrServerClosed) {
+		return fmt.Errorf("HTTP port: %w", err)
+	}
 	return nil
 }
 

@@ -101,5 +101,5 @@ func TestObservedServiceIsRecommendedTheLimitsThatItWouldGet(t *testing.T) {
 	observed := recommender.Decide(&policy, h)
 	require.Equal(t, h.Limits, observed.TargetLimits)
 	require.Equal(t, enforced.TargetLimits, observed.RecommendedLimits)
-	require.EqualValues(t, 6*gib, observed.RecommendedLimits.MemoryBytes)
+	require.Equal(t, 6*gib, observed.RecommendedLimits.MemoryBytes)
 }

@@ -7,6 +7,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -27,7 +28,8 @@ const raised = `"target": ?\{[^}]*"memoryBytes": ?"(1[1-9]|[2-9]\d)\d{8}"`
 func (s *site) recommendation(b build, command, service string) *tidemarkv1.Recommendation {
 	s.t.Helper()
 	r := &tidemarkv1.Recommendation{}
-	require.NoError(s.t, protojson.Unmarshal([]byte(s.run(b, command, service, "-o", "json")), r))
+	output := s.run(b, command, service, "-o", "json") // on a slow machine, with a note that it is waiting
+	require.NoError(s.t, protojson.Unmarshal([]byte(regexp.MustCompile(`(?s)\{.*\}`).FindString(output)), r), output)
 	return r
 }
 

@@ -17,8 +17,8 @@ func TestForkCountsTheKillsThatWouldHaveHappened(t *testing.T) {
 	const gib = 1 << 30
 	at := time.Date(2026, 5, 3, 0, 0, 0, 0, time.UTC)
 	crashLoop := func(h *recommender.History) {
-		for minute := range time.Duration(5) {
-			h.Signals = append(h.Signals, recommender.Signal{Time: at.Add(time.Hour + minute*time.Minute), Kill: true, MemoryBytes: 1})
+		for minute := range 5 {
+			h.Signals = append(h.Signals, recommender.Signal{Time: at.Add(time.Hour + time.Duration(minute)*time.Minute), Kill: true, MemoryBytes: 1})
 		}
 	}
 	peak := func(bytes int64) func(*recommender.History) {
@@ -60,7 +60,7 @@ func TestForkCountsTheKillsThatWouldHaveHappened(t *testing.T) {
 			cancel()
 			require.NoError(t, err)
 			require.Equal(t, []int64{test.actual, test.simulated}, []int64{fork.Actual().Kills, simulated.Kills})
-			require.Equal(t, fork.Actual().Days, simulated.Days)
+			require.InDelta(t, fork.Actual().Days, simulated.Days, 0)
 			require.Nil(t, simulated.CPUSlack, "it has no CPU request")
 			_, err = fork.Play(ctx, &p)
 			require.ErrorIs(t, err, context.Canceled)

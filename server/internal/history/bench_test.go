@@ -37,8 +37,8 @@ func BenchmarkFleet(b *testing.B) {
 			FROM numbers(?)`, from.UnixMicro(), period.Microseconds()/count, count)
 	}
 	saveRevisions(time.Now().Add(-9*day), 8*day, 800_000)
-	for i := range time.Duration(100) { // parts of this size are not merged until the day is over
-		saveRevisions(time.Now().Add(i*day/100-day-time.Minute), day/100, 10_000)
+	for i := range 100 { // parts of this size are not merged until the day is over
+		saveRevisions(time.Now().Add(time.Duration(i)*day/100-day-time.Minute), day/100, 10_000)
 	}
 
 	conn := s.ClickHouse.Open(b)

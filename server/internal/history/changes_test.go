@@ -37,7 +37,7 @@ func TestChangesAreNewsAndSurviveABusyTenantAndARestart(t *testing.T) {
 	var news []int64
 	for _, c := range []struct {
 		name                                   string
-		minute                                 time.Duration
+		minute                                 int
 		current, recommended, target, replicas int64
 		isNews                                 bool
 	}{
@@ -54,7 +54,7 @@ func TestChangesAreNewsAndSurviveABusyTenantAndARestart(t *testing.T) {
 		{"back after hours", 200, 4000, 1000, 1000, 3, true},
 	} {
 		with := func(cpu int64) size.Size { return size.Size{CPUMillis: cpu, MemoryBytes: gib, Replicas: c.replicas} }
-		r := revision(orders, s.hour.Add(-10*time.Hour+c.minute*time.Minute), with(c.current), with(c.recommended), with(c.target))
+		r := revision(orders, s.hour.Add(-10*time.Hour+time.Duration(c.minute)*time.Minute), with(c.current), with(c.recommended), with(c.target))
 		s.saveRevisions(r)
 		if c.isNews {
 			news = append(news, r.GetRevision())

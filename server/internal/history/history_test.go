@@ -157,9 +157,9 @@ func TestShortPeriodShowsSamplesAndFallsBackToSlots(t *testing.T) {
 	begin := s.hour.Add(-30 * time.Minute)
 	s.saveUsage(orders, steady(s.hour.Add(-time.Hour), s.hour))
 	samples := []clickhouse.Sample{sample("a", clickhouse.MetricMemory, begin, math.NaN()), sample("a", clickhouse.MetricCPU, begin, math.Inf(1))}
-	ramp := func(minute time.Duration) int64 { return gib + int64(minute)<<25 }
-	for minute := range time.Duration(30) {
-		if at := begin.Add(minute * time.Minute); minute < 22 || minute > 25 {
+	ramp := func(minute int) int64 { return gib + int64(minute)<<25 }
+	for minute := range 30 {
+		if at := begin.Add(time.Duration(minute) * time.Minute); minute < 22 || minute > 25 {
 			samples = append(samples, sample("a", clickhouse.MetricMemory, at, float64(ramp(minute))),
 				sample("b", clickhouse.MetricMemory, at.Add(30*time.Second), 1<<20), sample("a", clickhouse.MetricCPU, at, 2))
 		}
@@ -169,7 +169,7 @@ func TestShortPeriodShowsSamplesAndFallsBackToSlots(t *testing.T) {
 	h := s.history(s.hour, time.Hour, 0)
 	require.EqualValues(t, 1000, usageAt(h, begin.Add(-time.Second)).GetCpuMillis())
 	for offset := time.Duration(0); offset < 22*time.Minute; offset += 10 * time.Second {
-		require.Equal(t, ramp(offset/time.Minute), usageAt(h, begin.Add(offset)).GetMemoryBytes(), offset)
+		require.Equal(t, ramp(int(offset.Minutes())), usageAt(h, begin.Add(offset)).GetMemoryBytes(), offset)
 		require.EqualValues(t, 2000, usageAt(h, begin.Add(offset)).GetCpuMillis())
 	}
 	require.Nil(t, usageAt(h, begin.Add(24*time.Minute)))

@@ -4,11 +4,9 @@ import (
 	"bytes"
 	"fmt"
 	"io"
-	"maps"
 	"net/http"
 	"os"
 	"os/exec"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -69,9 +67,19 @@ func (e *everything) recommendations(t *testing.T) map[string]*tidemarkv1.Recomm
 	return all
 }
 
+// grownCluster has the history of a smaller cluster.
+type grownCluster struct {
+	http.Handler
+	past *prometheustest.Cluster
+}
+
+func (c grownCluster) WriteHistory(out io.Writer, from, to time.Time) error {
+	return c.past.WriteHistory(out, from, to)
+}
+
 // TestUp goes from a Prometheus to recommendations, and on through a kill, an outage and a restart.
 func TestUp(t *testing.T) {
-	const count, gib = 300, 1 << 30
+	const count, old, gib = 300, 14, 1 << 30 // workloads repeat after 14, and their history takes most of the time
 	workloads := make([]prometheustest.Workload, count)
 	for i := range workloads {
 		workloads[i] = prometheustest.Workload{
@@ -79,10 +87,14 @@ func TestUp(t *testing.T) {
 			Replicas: 1, CPU: 4, Memory: 8 * gib, UsedCPU: 1, UsedMemory: float64(1+i%7) * gib,
 			Started: time.Now().AddDate(0, 0, -30), OldKubelet: true,
 		}
+		if i >= old {
+			workloads[i].Started, workloads[i].UsedMemory = time.Now(), gib
+		}
 	}
 	cluster := prometheustest.NewCluster(workloads...)
 	began := time.Now()
-	prometheus := prometheustest.Start(t, cluster, prometheustest.Config{History: 4 * 24 * time.Hour, Rules: true})
+	exporter := grownCluster{cluster, prometheustest.NewCluster(workloads[:old]...)}
+	prometheus := prometheustest.Start(t, exporter, prometheustest.Config{History: 4 * 24 * time.Hour, Rules: true})
 	clickhousetest.Start(t) // skips the test if there is no engine
 
 	t.Log("Prometheus is ready after", time.Since(began))
@@ -95,11 +107,14 @@ func TestUp(t *testing.T) {
 	require.Eventually(t, func() bool {
 		first = up.recommendations(t)
 		return len(first) == count
-	}, 5*time.Minute, time.Second, "it takes less than two minutes on a machine that does nothing else")
+	}, 5*time.Minute, time.Second)
 	t.Log("recommendations after", time.Since(began))
 	for name, r := range first {
 		require.EqualValues(t, 4000, r.GetCurrent().GetCpuMillis(), name)
-		require.InDelta(t, 1250, r.GetTarget().GetCpuMillis(), 250, "%s: %s", name, r.GetReasons())
+	}
+	for _, w := range workloads[:old] {
+		r := first[w.Namespace+"/"+w.Name]
+		require.InDelta(t, 1250, r.GetTarget().GetCpuMillis(), 250, "%s: %s", w.Name, r.GetReasons())
 	}
 	require.Less(t, first["team-0/db-0"].GetTarget().GetMemoryBytes(), int64(2*gib))
 
@@ -120,7 +135,11 @@ func TestUp(t *testing.T) {
 
 	before := up.recommendations(t)
 	prometheus.Stop()
-	status, _, stderr := command(t, append([]string{"evaluate", "--server", up.server}, slices.Collect(maps.Keys(before))[:20]...)...)
+	evaluate := []string{"evaluate", "--server", up.server}
+	for _, w := range workloads[:20] {
+		evaluate = append(evaluate, w.Namespace+"/"+w.Name)
+	}
+	status, _, stderr := command(t, evaluate...)
 	require.Zero(t, status, stderr)
 	unchanged := func() {
 		for name, r := range up.recommendations(t) {

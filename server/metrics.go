@@ -29,7 +29,7 @@ func (s *Server) registerMetrics() {
 		return float64(s.queue.Stats().Failed)
 	})
 	gauge("tidemark_problems", "Problems that the status names.", nil, func() float64 { return float64(len(s.status().Problems)) })
-	gauge("tidemark_services", "Known services.", nil, func() float64 { return float64(len(s.state.Names())) })
+	gauge("tidemark_services", "Known services.", nil, func() float64 { return float64(s.state.Len()) })
 	gauge("tidemark_watchers", "Open watch streams.", nil, func() float64 { return float64(s.state.Watchers()) })
 	gauge("tidemark_leader", "1 if this server evaluates.", nil, func() float64 { return oneIf(s.ready.Load()) })
 	gauge("tidemark_clickhouse_up", "1 if ClickHouse can be read and written.", nil, func() float64 {

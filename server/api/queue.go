@@ -57,12 +57,12 @@ func (q *Queue) GetStatus(ctx context.Context, _ *tidemarkv1.GetStatusRequest) (
 	var stats queue.Stats
 	if tenants := scope.FromContext(ctx); tenants == nil {
 		status, stats = q.Status(), q.Queue.Stats()
-		response.Services, response.Watchers, response.Held = int32(len(q.State.Names())), int32(q.State.Watchers()), q.State.Held()
+		response.Services, response.Watchers, response.Held = int32(q.State.Len()), int32(q.State.Watchers()), q.State.Held()
 	} else if q.ScopedStatus != nil {
 		subset := q.State.Subset(tenants.Contains)
 		stats = q.Queue.StatsOf(tenants.Contains)
 		status = q.ScopedStatus(ctx, subset, stats)
-		response.Services, response.Held = int32(len(subset.Names())), subset.Held()
+		response.Services, response.Held = int32(subset.Len()), subset.Held()
 	} else {
 		return nil, fmt.Errorf("no access to the status: %w", scope.ErrDenied)
 	}

@@ -1,9 +1,9 @@
 // The watch only says when to reload. Pages ask for what they show, so the browser keeps no copy of the fleet.
 import { containersOf, send } from "./api";
 
-/** The watch pauses after this many bytes within 10 seconds, as when a new policy changes every service. */
-const maxBurstBytes = 200_000;
-const reconnectMillis = 3000;
+/** After this many bytes within 10 seconds, as when a new policy changes every service, pages poll for a minute instead. */
+const maxBurstBytes = 30_000;
+const pollMillis = 2000;
 
 let changes = 0;
 
@@ -19,21 +19,23 @@ export const sleep = (millis: number): Promise<void> => new Promise((resolve) =>
 /** Follows the changes of one service, or of all, until the signal aborts. */
 export async function follow(service: string | undefined, signal: AbortSignal): Promise<void> {
   while (!signal.aborted) {
-    // However a watch ends, the reload that follows shows the cause.
-    await watch(service, signal).catch(() => undefined);
-    noteChange();
-    await sleep(reconnectMillis);
+    // Whatever breaks a watch, the reload that follows shows the cause.
+    const end = await watch(service, signal).catch(() => "closed");
+    for (let polls = end === "burst" ? 30 : 1; polls > 0 && !signal.aborted; polls--) {
+      noteChange();
+      await sleep(pollMillis);
+    }
   }
 }
 
-async function watch(service: string | undefined, signal: AbortSignal): Promise<void> {
+async function watch(service: string | undefined, signal: AbortSignal): Promise<"closed" | "burst"> {
   const { body } = await send("recommendations:watch", { signal, fields: { ...containersOf(service), changes_only: true } });
   const reader = body?.pipeThrough(new TextDecoderStream()).getReader();
   let partial: string | undefined; // the start of the next line
   let burst = { start: 0, bytes: 0 };
   while (reader && burst.bytes < maxBurstBytes) {
     const { done, value } = await reader.read();
-    if (done) return;
+    if (done) return "closed";
     // The first event may follow a gap. Later, "synced" also comes when services outside the filter change.
     if (partial === undefined) noteChange();
     const lines = ((partial ?? "") + value).split("\n");
@@ -43,4 +45,5 @@ async function watch(service: string | undefined, signal: AbortSignal): Promise<
     burst.bytes += value.length;
   }
   await reader?.cancel();
+  return "burst";
 }

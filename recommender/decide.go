@@ -23,7 +23,7 @@ type Need struct {
 	MaxReplicas int64  // how many the rule allows; 0 is no limit
 }
 
-// Set says how much of a resource is needed, and why: "in the last hour it used 2 cores; with 10 % headroom 2.2".
+// Set says how much of a resource is needed, and why: "in the last hour it used 2 cores; with 10 % headroom, that is 2.2".
 func (n *Need) Set(r size.Resource, amount int64, why string, values ...Value) {
 	n.Size.Set(r, amount)
 	n.Steps = append(n.Steps, Step{Name: r.String(), Text: why, Values: values})
@@ -205,7 +205,7 @@ func (d *draft) recommend() {
 	for _, r := range size.Resources {
 		if current := d.Current.Get(r); small[r] && d.Recommended.Get(r) != current {
 			d.Recommended.Set(r, current)
-			d.note(r, "nearly the "+Amount(r, current)+" that it has")
+			d.note(r, "too close to the current "+Amount(r, current)+" for a resize")
 		} else {
 			d.explainFit(r, allowed)
 		}
@@ -298,7 +298,7 @@ func (d *draft) applyGuardrails() {
 	d.Target = d.largestChange(target)
 	if d.Target != target {
 		d.held = append(d.held, Reason{reason.LargestChange, "the policy allows a part of the change at once; " +
-			"if it is applied now, the next may follow on " + Date(d.nextPart(target))})
+			"if it is applied on " + Date(d.history.Now) + ", the next may follow on " + Date(d.nextPart(target))})
 	}
 	rescued := d.rescue && d.Target.MemoryBytes > d.Current.MemoryBytes
 	if rescued || len(d.held) == 0 { // beside a rescue it matters little what is held back

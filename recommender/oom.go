@@ -75,7 +75,7 @@ func (d *draft) keepRescue(code, message string) {
 	}
 	if d.Need.MemoryBytes < d.Current.MemoryBytes {
 		d.Need.MemoryBytes = d.Current.MemoryBytes
-		d.note(size.Memory, "it was short of memory recently, and keeps what it has")
+		d.note(size.Memory, "it was short of memory recently, so it is not scaled down")
 	}
 }
 

@@ -50,6 +50,7 @@ export async function reserveAddress(): Promise<string> {
 const policies = `policies:
   - {name: evaluating, services: ["lab/*"], mode: observe-only}
   - {name: trial-plan, services: ["trial/*"], max: {cpu: 1}}
+  - {name: too-small, services: ["small/*"], max: {memory: 2Gi}}
 `;
 
 /** A real `tidemark up` with a directory and ports of its own. A core costs $20 a month, and a GiB $2. */

@@ -1,4 +1,5 @@
 import { button, card, cells, chart, expect, link, loaded, table, test, tile } from "./fixtures";
+import { addServices, orders } from "./fleet";
 
 test("a service's page shows its sizes, the explanation and the policy", async ({ page, fleet }) => {
   await page.goto(`${fleet.url}#/services/lab/warehouse`);
@@ -82,6 +83,16 @@ test("the snippet has the recommended requests and their limits", async ({ page,
     cpu: "16"
     memory: 11776Mi
 `);
+});
+
+test("a size that is unsafe or has no data behind it is not advised", async ({ page, server }) => {
+  await server.start();
+  await addServices(server, { ...orders, name: "small/orders" }, { name: "shop/new", requests: [8, 32] });
+  await page.goto(`${server.url}#/services/small/orders`);
+  await expect(tile(page, "Memory request")).toContainText("4 GiB → 2 GiB");
+  await expect(card(page, "For your manifest")).toContainText(/memory: 4Gi.*memory: 4Gi.*may be unsafe/s);
+  await page.goto(`${server.url}#/services/shop/new`);
+  await expect(tile(page, "Recommendation")).toContainText("None yet");
 });
 
 test("another profile is drawn over the history and scored", async ({ page, fleet }) => {

@@ -171,6 +171,14 @@ func TestOtherTenantsDoNotCrowdOutSizesAndRuns(t *testing.T) {
 	listed, err := ann.ListRuns(t.Context(), &tidemarkv1.ListRunsRequest{})
 	require.NoError(t, err)
 	require.Len(t, listed.GetRuns(), 1)
+
+	latest := &tidemarkv1.ListRunsRequest{LatestOnly: true}
+	listed, err = ann.ListRuns(t.Context(), latest)
+	require.NoError(t, err)
+	require.Len(t, listed.GetRuns(), 1)
+	listed, err = l.admin.ListRuns(t.Context(), latest)
+	require.NoError(t, err)
+	require.Len(t, listed.GetRuns(), 8, "one of each schedule, also of the one behind 3,570 newer runs")
 }
 
 func TestResumedWatchHidesTheDeletionsOfOtherTenants(t *testing.T) {

@@ -52,6 +52,7 @@ type DB struct {
 	preferred atomic.Int32    // index of the address that answered last
 	pool      driver.Conn
 	killLock  *semaphore.Weighted // held from looking up an OOM kill until it is stored
+	reports   *semaphore.Weighted // see maxReports
 }
 
 type connection struct {
@@ -61,7 +62,7 @@ type connection struct {
 
 // Open prepares connections. It makes none, so ClickHouse may start later.
 func Open(config Config) (*DB, error) {
-	db := &DB{config: config, idle: make(chan connection, maxConnections), killLock: semaphore.NewWeighted(1)}
+	db := &DB{config: config, idle: make(chan connection, maxConnections), killLock: semaphore.NewWeighted(1), reports: semaphore.NewWeighted(maxReports)}
 	if len(config.Addr) == 0 {
 		return nil, errors.New("--clickhouse-addr: name at least one server")
 	}

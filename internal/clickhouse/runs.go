@@ -16,10 +16,23 @@ const runStatePrefix = "RUN_STATE_"
 
 // Runs returns up to so many runs of the named schedules, or of all: first those under way, then the newest.
 func (db *DB) Runs(ctx context.Context, schedules []string, limit int) ([]*tidemarkv1.Run, error) {
-	condition := "true"
-	if len(schedules) > 0 {
-		condition = "schedule IN (" + quoteTexts(schedules) + ")"
+	return db.readRuns(ctx, ofSchedules(schedules), limit)
+}
+
+// LatestRuns is like Runs, with only the newest run of each schedule.
+func (db *DB) LatestRuns(ctx context.Context, schedules []string, limit int) ([]*tidemarkv1.Run, error) {
+	return db.readRuns(ctx, fmt.Sprintf("(schedule, slot) IN (SELECT schedule, max(slot) FROM %s WHERE %s GROUP BY schedule)",
+		db.table("service_runs"), ofSchedules(schedules)), limit)
+}
+
+func ofSchedules(schedules []string) string {
+	if len(schedules) == 0 {
+		return "true"
 	}
+	return "schedule IN (" + quoteTexts(schedules) + ")"
+}
+
+func (db *DB) readRuns(ctx context.Context, condition string, limit int) ([]*tidemarkv1.Run, error) {
 	rows := newRunRows()
 	names := make([]string, len(rows.columns()))
 	columns := make([]proto.ColResult, len(names))

@@ -29,7 +29,7 @@ func (db *DB) Peaks(ctx context.Context, services []string, since time.Time) (ma
 	)
 	sql := fmt.Sprintf("SELECT service, max(cpu_millis), max(memory_bytes) FROM %s FINAL WHERE slot >= toDateTime(%d) AND %s GROUP BY service",
 		db.table("service_usage"), since.Unix(), oneOf(services))
-	err := db.query(ctx, sql, func(i int) {
+	err := db.queryReport(ctx, sql, func(i int) {
 		peaks[service.Row(i)] = validSize(cpu[i], memory[i], 0)
 	}, &service, &cpu, &memory)
 	return only(services, peaks), err
@@ -51,7 +51,7 @@ func (db *DB) PastRecommendations(ctx context.Context, services []string, since 
 			OR (service, revision) IN (SELECT service, max(revision) FROM %[2]s WHERE %[3]s AND written_at < toDateTime(%[4]d) GROUP BY service))
 		ORDER BY service, revision`,
 		stateDeleted, db.table("service_recommendation_history"), oneOf(services), since.Unix())
-	err := db.query(ctx, sql, func(i int) {
+	err := db.queryReport(ctx, sql, func(i int) {
 		name := service.Row(i)
 		past[name] = append(past[name], Past{
 			Time: time.UnixMicro(revision[i]), Current: validSize(cpu[i], memory[i], replicas[i]),
@@ -59,6 +59,17 @@ func (db *DB) PastRecommendations(ctx context.Context, services []string, since 
 		})
 	}, &service, &revision, &cpu, &memory, &replicas, &recommendedCPU, &recommendedMemory, &recommendedReplicas)
 	return only(services, past), err
+}
+
+// maxReports is how many of the queries above run at once. They may take many seconds, and evaluations need the other connections.
+const maxReports = 2
+
+func (db *DB) queryReport(ctx context.Context, sql string, row func(int), columns ...proto.ColResult) error {
+	if err := db.reports.Acquire(ctx, 1); err != nil {
+		return err
+	}
+	defer db.reports.Release(1)
+	return db.query(ctx, sql, row, columns...)
 }
 
 // maxListBytes lets a list of names fit twice into ClickHouse's default max_query_size of 256 KiB.

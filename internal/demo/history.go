@@ -47,8 +47,8 @@ func (d *demo) saveHistory(ctx context.Context) (err error) {
 }
 
 func (d *demo) saveReplay(ctx context.Context, now time.Time) error {
+	var p past // saved at once, as the server's list of changes does not go back for older revisions
 	for batch := range slices.Chunk(d.fleet.All(), 250) {
-		var p past
 		usage := map[string][]recommender.Slot{}
 		for _, i := range batch {
 			slots := p.replay(d.fleet, i, d.policies, now)
@@ -58,11 +58,8 @@ func (d *demo) saveReplay(ctx context.Context, now time.Time) error {
 		if err := d.tables.SaveUsage(ctx, usage); err != nil {
 			return err
 		}
-		if err := p.save(ctx, d.tables); err != nil {
-			return err
-		}
 	}
-	return nil
+	return p.save(ctx, d.tables)
 }
 
 // replay takes a service through the last 8 days, and returns its usage. From the second day on the recommender decides, and

@@ -41,7 +41,7 @@ func ReadFork(ctx context.Context, tables Tables, service string, h recommender.
 		return fork, err
 	}
 	if len(h.Since(at)) == 0 {
-		return fork, fmt.Errorf("%w: the service has no usage since %s", ErrCannotSimulate, recommender.Date(at))
+		return fork, fmt.Errorf("%w: the service has no usage in this period", ErrCannotSimulate)
 	}
 	first := time.Unix(h.Usage[0].Start, 0)
 	scored := h.Since(slices.MaxFunc([]time.Time{at, first.Add(minWarmUp)}, time.Time.Compare))

@@ -191,15 +191,21 @@ func checkMatch(r *yamlfile.Reader, n yamlfile.Node, e *entry, earlier []*entry)
 		r.Failf(n, "has no name: write name: gold, or any other that says what it is for")
 	}
 	wrongMatch := r.Places[n.Path+".services"].Wrong || r.Places[n.Path+".labels"].Wrong || r.Places[n.Path+".containers"].Wrong
-	if len(e.services)+len(e.labels)+len(e.containers) == 0 && !wrongMatch {
+	if e.selectors() == 0 && !wrongMatch {
 		r.Failf(n, `selects no service: write services: ["prod/orders-*"], labels: {tier: gold}, or both; settings for all services belong in defaults`)
 	}
 	c := checker{r, e.path, &e.policy}
 	c.require(e.policy.Name != builtIn.Name, "is reserved for the defaults: choose another one", "name")
+	// Comparing every selector with every other one is quadratic, and aliases let a small file have very many.
+	const maxCompared = 5000
+	compared := e.selectors()
+	for _, other := range earlier {
+		compared += other.selectors()
+	}
 	for _, other := range earlier {
 		line := r.Places[other.path].Line
 		c.require(e.policy.Name != other.policy.Name, fmt.Sprintf("is the name of the policy in line %d, too: choose another one", line), "name")
-		if other.covers(e) {
+		if compared <= maxCompared && other.covers(e) {
 			r.Failf(n, "never applies: policy %s in line %d comes first and matches all its services: move this one up, or narrow that one",
 				other.policy.Name, line)
 			return

@@ -103,6 +103,8 @@ func (e *entry) match(service string, labels map[string]string) bool {
 	return true
 }
 
+func (e *entry) selectors() int { return len(e.services) + len(e.labels) + len(e.containers) }
+
 // covers reports whether the policy matches every service that the other one matches. Rare cases are missed.
 func (e *entry) covers(other *entry) bool {
 	if !e.coversContainers(other) {

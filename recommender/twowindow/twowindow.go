@@ -140,7 +140,7 @@ func (r Rule) needMemory(h *recommender.History, need *recommender.Need) {
 			why, headroom, used, amount = "that was too little", KilledMemoryHeadroom, had, short
 		}
 	}
-	need.Set(size.Memory, amount, fmt.Sprintf("in the last %s it used at most %s; as %s, with %.4g %% headroom %s",
+	need.Set(size.Memory, amount, fmt.Sprintf("in the last %s it used at most %s; as %s, with %.4g %% headroom, that is %s",
 		h.DescribeWindow(r.LargeWindow), recommender.GiB(used), why, 100*headroom, recommender.Amount(size.Memory, amount)),
 		recommender.Value{Name: "used_memory_bytes", Value: float64(used)})
 }

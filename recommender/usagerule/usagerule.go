@@ -50,7 +50,7 @@ func (r Rule) needCPU(h *recommender.History, need *recommender.Need) {
 		return
 	}
 	amount := recommender.WithHeadroom(used, r.CPUHeadroom)
-	why += fmt.Sprintf("; with %.4g %% headroom %s", 100*r.CPUHeadroom, recommender.Amount(size.CPU, amount))
+	why += fmt.Sprintf("; with %.4g %% headroom, that is %s", 100*r.CPUHeadroom, recommender.Amount(size.CPU, amount))
 	if has := h.Current.CPUMillis; used <= has && has < amount {
 		amount = has
 		why += "; it has " + recommender.Cores(has) + ", which is enough for that usage"
@@ -65,7 +65,7 @@ func (r Rule) needMemory(h *recommender.History, need *recommender.Need) {
 		return
 	}
 	amount := recommender.WithHeadroom(peak, r.MemoryHeadroom)
-	need.Set(size.Memory, amount, fmt.Sprintf("in the last %s it used at most %s; with %.4g %% headroom %s",
+	need.Set(size.Memory, amount, fmt.Sprintf("in the last %s it used at most %s; with %.4g %% headroom, that is %s",
 		h.DescribeWindow(recommender.Window), recommender.GiB(peak), 100*r.MemoryHeadroom, recommender.Amount(size.Memory, amount)),
 		recommender.Value{Name: "used_memory_bytes", Value: float64(peak)})
 }

@@ -42,11 +42,11 @@ func TestCPU(t *testing.T) {
 		want   int64
 		text   string
 	}{
-		"steady":                  {nil, 4000, 1100, "95 % of the time in the last 8 days it used at most 1 core; with 10 % headroom 1.1 cores"},
-		"a burst":                 {[]int64{1000, 3000, 3000, 3000, 3000, 3000}, 1100, 1100, "95 % of the time in the last 8 days it used at most 1 core; with 10 % headroom 1.1 cores"},
-		"an hour":                 {[]int64{3000, 2500, 3000, 2000, 3000, 3000}, 1100, 2200, "throughout the last hour it used at least 2 cores; with 10 % headroom 2.2 cores"},
-		"headroom nearly used up": {nil, 1050, 1050, "95 % of the time in the last 8 days it used at most 1 core; with 10 % headroom 1.1 cores; it has 1.1 cores, which is enough for that usage"},
-		"headroom used up":        {nil, 999, 1100, "95 % of the time in the last 8 days it used at most 1 core; with 10 % headroom 1.1 cores"},
+		"steady":                  {nil, 4000, 1100, "95 % of the time in the last 8 days it used at most 1 core; with 10 % headroom, that is 1.1 cores"},
+		"a burst":                 {[]int64{1000, 3000, 3000, 3000, 3000, 3000}, 1100, 1100, "95 % of the time in the last 8 days it used at most 1 core; with 10 % headroom, that is 1.1 cores"},
+		"an hour":                 {[]int64{3000, 2500, 3000, 2000, 3000, 3000}, 1100, 2200, "throughout the last hour it used at least 2 cores; with 10 % headroom, that is 2.2 cores"},
+		"headroom nearly used up": {nil, 1050, 1050, "95 % of the time in the last 8 days it used at most 1 core; with 10 % headroom, that is 1.1 cores; it has 1.1 cores, which is enough for that usage"},
+		"headroom used up":        {nil, 999, 1100, "95 % of the time in the last 8 days it used at most 1 core; with 10 % headroom, that is 1.1 cores"},
 		"said to be 0":            {make([]int64, 8*144), 4000, 0, "its CPU usage is reported as 0, which no running service has"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -78,7 +78,7 @@ func TestMemoryIsThePeakAndHeadroom(t *testing.T) {
 	need := rule.Need(h)
 
 	require.EqualValues(t, 5*gib, need.Size.MemoryBytes)
-	require.Equal(t, "in the last 8 days it used at most 4 GiB; with 25 % headroom 5 GiB", need.Steps[1].Text)
+	require.Equal(t, "in the last 8 days it used at most 4 GiB; with 25 % headroom, that is 5 GiB", need.Steps[1].Text)
 }
 
 func TestNothingIsSaidOfWhatIsNotKnown(t *testing.T) {

@@ -41,9 +41,10 @@ type RunTable interface {
 	SaveRuns(ctx context.Context, runs []*tidemarkv1.Run) error
 }
 
-// scheduleLister is an optional method of a RunTable. Without it, a token with tenants finds its runs only among the newest of all.
+// scheduleLister has the optional methods of a RunTable. Without them, a token with tenants finds its runs only among the newest of all.
 type scheduleLister interface {
 	Schedules(ctx context.Context) ([]string, error)
+	LatestRuns(ctx context.Context, schedules []string, limit int) ([]*tidemarkv1.Run, error)
 }
 
 var _ scheduleLister = (*clickhouse.DB)(nil)
@@ -51,7 +52,7 @@ var _ scheduleLister = (*clickhouse.DB)(nil)
 // ListRuns returns the runs in the caller's scope: those under way, then the newest.
 func (r *Runs) ListRuns(ctx context.Context, request *tidemarkv1.ListRunsRequest) (*tidemarkv1.ListRunsResponse, error) {
 	tenants := scope.FromContext(ctx)
-	stored, err := r.read(ctx, tenants, request.GetSchedules())
+	stored, err := r.read(ctx, tenants, request)
 	if err != nil {
 		return nil, err
 	}
@@ -80,15 +81,22 @@ func (r *Runs) ListRuns(ctx context.Context, request *tidemarkv1.ListRunsRequest
 }
 
 // read returns at least the newest runs of the named schedules, or of all that the caller may see.
-func (r *Runs) read(ctx context.Context, tenants *scope.Scope, requested []string) (runs []*tidemarkv1.Run, err error) {
+func (r *Runs) read(ctx context.Context, tenants *scope.Scope, request *tidemarkv1.ListRunsRequest) (runs []*tidemarkv1.Run, err error) {
+	requested, query := request.GetSchedules(), r.Table.Runs
+	lister, ok := r.Table.(scheduleLister)
+	if request.GetLatestOnly() {
+		if !ok {
+			return nil, FieldError("latest_only", "is not supported by this server's tables")
+		}
+		query = lister.LatestRuns
+	}
 	names := slices.Clone(requested)
 	for _, name := range requested {
 		names = append(names, tenants.Qualify(name))
 	}
 	if len(requested) == 0 {
-		lister, ok := r.Table.(scheduleLister)
 		if tenants == nil || !ok {
-			return r.Table.Runs(ctx, nil, maxPageSize)
+			return query(ctx, nil, maxPageSize)
 		}
 		if names, err = lister.Schedules(ctx); err != nil {
 			return nil, err
@@ -100,7 +108,7 @@ func (r *Runs) read(ctx context.Context, tenants *scope.Scope, requested []strin
 	})
 	slices.Sort(names)
 	for chunk := range slices.Chunk(slices.Compact(names), schedulesPerQuery) {
-		found, err := r.Table.Runs(ctx, chunk, maxPageSize)
+		found, err := query(ctx, chunk, maxPageSize)
 		if err != nil {
 			return nil, err
 		}

@@ -432,7 +432,9 @@ type ListRunsRequest struct {
 	// Names of schedules. All when empty.
 	Schedules []string `protobuf:"bytes,1,rep,name=schedules,proto3" json:"schedules,omitempty"`
 	// Default and maximum: 1,000. The list also ends at 3 MiB.
-	PageSize      int32 `protobuf:"varint,2,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
+	PageSize int32 `protobuf:"varint,2,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
+	// Only the newest run of each schedule, so that frequent schedules do not hide rare ones.
+	LatestOnly    bool `protobuf:"varint,3,opt,name=latest_only,json=latestOnly,proto3" json:"latest_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -479,6 +481,13 @@ func (x *ListRunsRequest) GetPageSize() int32 {
 		return x.PageSize
 	}
 	return 0
+}
+
+func (x *ListRunsRequest) GetLatestOnly() bool {
+	if x != nil {
+		return x.LatestOnly
+	}
+	return false
 }
 
 // ListRunsResponse lists runs.
@@ -558,10 +567,12 @@ const file_tidemark_v1_run_service_proto_rawDesc = "" +
 	"\x03run\x18\x01 \x01(\v2\x10.tidemark.v1.RunB\x06\xbaH\x03\xc8\x01\x01R\x03run\x12W\n" +
 	"\x12concurrency_policy\x18\x02 \x01(\x0e2\x1e.tidemark.v1.ConcurrencyPolicyB\b\xbaH\x05\x82\x01\x02\x10\x01R\x11concurrencyPolicy\"7\n" +
 	"\x11ReportRunResponse\x12\"\n" +
-	"\x03run\x18\x01 \x01(\v2\x10.tidemark.v1.RunR\x03run\"i\n" +
+	"\x03run\x18\x01 \x01(\v2\x10.tidemark.v1.RunR\x03run\"\x8a\x01\n" +
 	"\x0fListRunsRequest\x120\n" +
 	"\tschedules\x18\x01 \x03(\tB\x12\xbaH\x0f\x92\x01\f\x10\xe8\a\"\ar\x05\x10\x01\x18\xfd\x01R\tschedules\x12$\n" +
-	"\tpage_size\x18\x02 \x01(\x05B\a\xbaH\x04\x1a\x02(\x00R\bpageSize\"8\n" +
+	"\tpage_size\x18\x02 \x01(\x05B\a\xbaH\x04\x1a\x02(\x00R\bpageSize\x12\x1f\n" +
+	"\vlatest_only\x18\x03 \x01(\bR\n" +
+	"latestOnly\"8\n" +
 	"\x10ListRunsResponse\x12$\n" +
 	"\x04runs\x18\x01 \x03(\v2\x10.tidemark.v1.RunR\x04runs*\xc3\x01\n" +
 	"\bRunState\x12\x19\n" +

@@ -18,10 +18,15 @@
   const pageSize = 20;
   const maxRuns = 1000;
   const schedule = $derived(route.params.schedule || undefined);
-  const listed = new Query((signal) => api.runs(signal, { schedules: schedule, page_size: maxRuns }), {
-    seconds: 5,
-    onChange: false,
-  });
+  const listed = new Query(load, { seconds: 5, onChange: false });
+
+  async function load(signal: AbortSignal) {
+    const { runs } = await api.runs(signal, { schedules: schedule, page_size: maxRuns });
+    if (runs.length < maxRuns || schedule) return runs;
+    const shown = new Set(runs.map((run) => run.schedule));
+    const latest = await api.runs(signal, { latest_only: true });
+    return [...runs, ...latest.runs.filter((run) => !shown.has(run.schedule))];
+  }
 </script>
 
 <div class="row spread">
@@ -30,7 +35,7 @@
 </div>
 
 <Loaded query={listed}>
-  {#snippet children({ runs })}
+  {#snippet children(runs)}
     {#if runs.length === 0}
       <div class="card">
         <Empty title="No runs yet">
@@ -41,11 +46,13 @@
       </div>
     {:else}
       <div class="stack">
+        {#if runs.length >= maxRuns}<p class="small muted">
+            Only the newest {number(maxRuns)} runs are shown{schedule
+              ? ""
+              : ", and the latest of each schedule. Open a schedule for more"}.
+          </p>{/if}
         <Timeline {runs} />
         <Card title="Runs">
-          {#snippet actions()}
-            {#if runs.length === maxRuns}<span class="muted">Only the newest {number(maxRuns)} runs are shown.</span>{/if}
-          {/snippet}
           <Table label="Runs">
             <thead>
               <tr>

@@ -5,6 +5,7 @@
   import { ScalingOutcome, type Reason, type Recommendation } from "../../gen/tidemark/v1/recommendation_pb";
   import { duration, seconds, sentence } from "../../lib/format";
   import { byValue, isLimit, isProblem, reasonText, reasonTitle } from "../../lib/labels";
+  import { memory } from "../../lib/resources";
   import { route } from "../../lib/router.svelte";
   import { oomKill, outcomes, type Event } from "./events";
   import { around, day } from "./range";
@@ -12,7 +13,9 @@
   const { latest, reasons, events }: { latest: Recommendation; reasons: Reason[]; events: Event[] } = $props();
   const recent = $derived(events.filter(({ tone, time }) => tone === "bad" && time > Date.now() / 1000 - day));
   const kill = $derived(recent.find(({ title }) => title === oomKill) ?? recent[0]);
-  const resize = $derived(kill && events.findLast(({ title, time }) => title === "Resized" && time >= kill.time));
+  const resize = $derived(
+    kill && events.findLast(({ title, time, marks }) => title === "Resized" && marks.includes(memory) && time >= kill.time),
+  );
   const report = $derived(latest.scalingReport?.revision === latest.revision ? latest.scalingReport : undefined);
 </script>
 

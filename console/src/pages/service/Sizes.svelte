@@ -3,7 +3,7 @@
   import Transition from "../../components/Transition.svelte";
   import type { ServiceSummary } from "../../gen/tidemark/v1/fleet_service_pb";
   import type { UsagePoint } from "../../gen/tidemark/v1/history_service_pb";
-  import type { Recommendation } from "../../gen/tidemark/v1/recommendation_pb";
+  import { RecommendationState, type Recommendation } from "../../gen/tidemark/v1/recommendation_pb";
   import { money, seconds } from "../../lib/format";
   import { amount, changed, describeChange, memory, replicas, resources, show, type Resource } from "../../lib/resources";
 
@@ -29,8 +29,12 @@
   );
   const [verdict, detail] = $derived.by(() => {
     if (!latest.revision) return ["None yet", "The service waits for its first evaluation"];
+    if (latest.state === RecommendationState.FAILED) return ["Unknown", "Evaluations fail"];
     if (changed(latest.current, latest.target).length) return ["Resize now", describeChange(latest.current, latest.target)];
     if (changed(latest.current, latest.recommended).length) return ["Held back", cost || "Agents keep the current size"];
+    if (latest.state === RecommendationState.NO_DATA) return ["None yet", "There are no data to go by"];
+    if (latest.state === RecommendationState.LIMITED) return ["At its maximum", "It needs more than it may get"];
+    if (latest.state === RecommendationState.HELD) return ["Held back", "Agents keep the current size"];
     return ["Keep this size", "There is nothing to apply"];
   });
 </script>

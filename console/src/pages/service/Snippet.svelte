@@ -2,7 +2,7 @@
   import Action from "../../components/Action.svelte";
   import Card from "../../components/Card.svelte";
   import type { Recommendation } from "../../gen/tidemark/v1/recommendation_pb";
-  import type { Amounts } from "../../lib/resources";
+  import { changed, type Amounts } from "../../lib/resources";
 
   const { recommendation: r }: { recommendation: Recommendation } = $props();
   let code = $state<HTMLElement>();
@@ -20,8 +20,19 @@
     return cpu || memory ? `  ${name}:\n${cpu}${memory}` : "";
   }
 
-  const requests = $derived(section("requests", r.recommended));
-  const text = $derived(`resources:\n${requests}${section("limits", r.recommendedLimits)}`);
+  // Other reasons say when or by whom a size may be applied. These doubt the size itself.
+  const doubts = [
+    "MEMORY_NEEDED",
+    "MISSING_DATA",
+    "NEW_SERVICE",
+    "UNLIKELY_USE",
+    "UNLIKELY_KILLS",
+    "POLICY_UNCERTAIN",
+    "NAME_COLLISION",
+  ];
+  const isDoubted = $derived(changed(r.target, r.recommended).length > 0 && r.reasons.some(({ code }) => doubts.includes(code)));
+  const requests = $derived(section("requests", isDoubted ? r.target : r.recommended));
+  const text = $derived(`resources:\n${requests}${section("limits", isDoubted ? r.targetLimits : r.recommendedLimits)}`);
 
   async function copy(): Promise<string> {
     try {
@@ -39,6 +50,9 @@
   <Card title="For your manifest">
     {#snippet actions()}<Action run={copy}>Copy</Action>{/snippet}
     <pre class="padded" bind:this={code}>{text}</pre>
+    {#if isDoubted}<p class="padded divided small muted">
+        This leaves out the change that is held back, as it may be unsafe.
+      </p>{/if}
     {#if !r.recommendedLimits}<p class="padded divided small muted">
         No source has reported the limits. If there are any, scale them with the requests.
       </p>{/if}

@@ -8,3 +8,5 @@ plugins:
     include_imports: true
 inputs:
   - directory: proto
+    # The server validates. The description of its rules would be a fifth of the script.
+    exclude_types: [buf.validate.field]

@@ -47,6 +47,7 @@ type result struct {
 type page struct {
 	Name        string  `json:"name"`
 	Median      float64 `json:"median_ms"`
+	LinkMedian  float64 `json:"link_median_ms"` // in an open console
 	Max         float64 `json:"max_ms"`
 	Bytes       float64 `json:"bytes"`
 	ScriptBytes float64 `json:"script_bytes"`
@@ -60,11 +61,12 @@ func main() {
 		log.Fatal(err)
 	}
 	table := tabwriter.NewWriter(os.Stdout, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(table, "PAGE\tIDLE: MEDIAN\tMAX\tDURING A SWEEP: MEDIAN\tMAX\tRECEIVED\tOF THAT, SCRIPT")
+	fmt.Fprintln(table, "PAGE\tIDLE: MEDIAN\tMAX\tBY A LINK\tDURING A SWEEP: MEDIAN\tMAX\tBY A LINK\tRECEIVED\tOF THAT, SCRIPT")
 	for i, idle := range r.Idle {
 		busy := r.DuringSweep[i]
-		fmt.Fprintf(table, "%s\t%.0f ms\t%.0f ms\t%.0f ms\t%.0f ms\t%.0f kB\t%.0f kB\n",
-			idle.Name, idle.Median, idle.Max, busy.Median, busy.Max, max(idle.Bytes, busy.Bytes)/1000, idle.ScriptBytes/1000)
+		fmt.Fprintf(table, "%s\t%.0f ms\t%.0f ms\t%.0f ms\t%.0f ms\t%.0f ms\t%.0f ms\t%.0f kB\t%.0f kB\n",
+			idle.Name, idle.Median, idle.Max, idle.LinkMedian, busy.Median, busy.Max, busy.LinkMedian,
+			max(idle.Bytes, busy.Bytes)/1000, idle.ScriptBytes/1000)
 	}
 	fmt.Fprintf(table, "\nWhile all %d services changed, an open overview received %.0f kB in %.0f s.\n",
 		r.Services, r.FleetChange.Bytes/1000, r.FleetChange.Seconds)

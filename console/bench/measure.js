@@ -1,5 +1,5 @@
 // The browser's half of `make bench-console`; bench/console runs the server and calls this.
-//   pages: loads each page several times with a cold cache, and prints times and bytes as JSON.
+//   pages: loads each page several times with a cold cache and from another page, and prints times and bytes as JSON.
 //   watch: opens the overview and prints a line. When standard input ends, it prints the bytes received since.
 import { once } from "node:events";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -31,6 +31,7 @@ async function timePages() {
   const results = [];
   for (const target of pages) {
     const times = [];
+    const linkTimes = [];
     let bytes = 0;
     let scriptBytes = 0;
     for (let i = 0; i < loads; i++) {
@@ -39,9 +40,18 @@ async function timePages() {
       bytes = Math.max(bytes, received());
       scriptBytes = Math.max(scriptBytes, received("Script"));
       await page.close();
+      linkTimes.push(Math.round(await followLink(target)));
     }
     times.sort((a, b) => a - b);
-    results.push({ name: target.name, median_ms: times[loads >> 1], max_ms: times.at(-1), bytes, script_bytes: scriptBytes });
+    linkTimes.sort((a, b) => a - b);
+    results.push({
+      link_median_ms: linkTimes[loads >> 1],
+      name: target.name,
+      median_ms: times[loads >> 1],
+      max_ms: times.at(-1),
+      bytes,
+      script_bytes: scriptBytes,
+    });
   }
   return results;
 }
@@ -65,14 +75,34 @@ async function open({ path, proof }) {
   const received = await countBytes(page);
   await page.addInitScript(reportDrawn);
   await sleep(1000); // Chromium is still busy opening the window
-  const [message] = await Promise.all([
-    page.waitForEvent("console", (message) => message.text().startsWith("drawn ")),
-    page.goto(origin + path),
-  ]);
+  const [milliseconds] = await Promise.all([drawn(page, proof), page.goto(origin + path)]);
+  return { page, received, milliseconds };
+}
+
+/**
+ * Returns how long a page takes in a console that is open, and has not shown that page before.
+ * @param {typeof overview} target
+ */
+async function followLink({ path, proof }) {
+  const { page } = await open({ name: "queue", path: "/#/queue", proof: "h1" });
+  await sleep(500);
+  const script = `addEventListener("hashchange", ${reportDrawn}); location.assign(${JSON.stringify(path)}); performance.now()`;
+  const [end, start] = await Promise.all([drawn(page, proof), page.evaluate(script)]);
+  await page.close();
+  return end - Number(start);
+}
+
+/**
+ * Returns the time that reportDrawn logs.
+ * @param {import("@playwright/test").Page} page
+ * @param {string} proof
+ */
+async function drawn(page, proof) {
+  const message = await page.waitForEvent("console", (message) => message.text().startsWith("drawn "));
   if ((await page.locator("main").locator(proof).count()) === 0) {
-    throw new Error(`${path} lacks ${proof}:\n${await page.locator("main").innerText()}`);
+    throw new Error(`${page.url()} lacks ${proof}:\n${await page.locator("main").innerText()}`);
   }
-  return { page, received, milliseconds: Number(message.text().split(" ")[1]) };
+  return Number(message.text().split(" ")[1]);
 }
 
 /** Runs in the page. Logs the time from the start of the navigation to the end of the first frame with all data. */

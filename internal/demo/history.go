@@ -38,6 +38,10 @@ func (d *demo) saveHistory(ctx context.Context) (err error) {
 	} else {
 		err = d.saveReplay(ctx, now)
 	}
+	// Charts draw the current slot from samples, and would have a gap up to the start of the demo.
+	for at := now.Truncate(recommender.SlotLength); err == nil && at.Before(now); at = at.Add(time.Minute) {
+		err = d.fleet.Scrape(ctx, d.tables, at, d.fleet.All()...)
+	}
 	if err != nil {
 		return err
 	}

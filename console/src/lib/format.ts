@@ -34,16 +34,15 @@ export function money(amount: number, currency: string): string {
 /** Times are seconds since 1970 throughout the console, as in uPlot. An absent one is 0. */
 export const seconds = (time: Timestamp | undefined): number => (time ? timestampMs(time) / 1000 : 0);
 
-function timeFormat(options: Intl.DateTimeFormatOptions): (time: number) => string {
-  const format = new Intl.DateTimeFormat("en-GB", options);
-  return (time) => format.format(time * 1000);
-}
+// ECMAScript fixes the layout of these strings. Loading Intl.DateTimeFormat would add about 50 ms to the first page.
+export const date = (time: number): string => new Date(time * 1000).toDateString().replace(/\w+ (\w+) 0?(\d+).*/, "$2 $1");
+export const second = (time: number): string => new Date(time * 1000).toTimeString().slice(0, 8);
+export const minute = (time: number): string => second(time).slice(0, 5);
 
-export const date = timeFormat({ day: "numeric", month: "short" });
-export const minute = timeFormat({ timeStyle: "short" });
-export const second = timeFormat({ timeStyle: "medium" });
-const zoned = timeFormat({ timeStyle: "long" });
-export const dateTime = (time: number): string => `${date(time)} ${zoned(time)}`;
+export function dateTime(time: number): string {
+  const hours = -new Date(time * 1000).getTimezoneOffset() / 60;
+  return `${date(time)} ${second(time)} UTC${hours > 0 ? "+" : ""}${hours || ""}`;
+}
 
 export function duration(length: number): string {
   if (length < 60) return `${Math.floor(length)} s`;

@@ -41,7 +41,7 @@
 {#if status}
   {const urgent = $derived(status.urgent?.waiting ?? 0)}
   {const routine = $derived(status.routine?.waiting ?? 0)}
-  <div class="tiles" style:--tile="150px">
+  <div class="tiles">
     <Tile title="Waiting" note="{number(urgent)} urgent, {number(routine)} routine">{number(urgent + routine)}</Tile>
     <Tile
       title="Running"

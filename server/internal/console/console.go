@@ -5,14 +5,15 @@ package console
 import (
 	"bytes"
 	"cmp"
+	"compress/gzip"
 	"crypto/sha256"
 	"embed"
 	"fmt"
+	"io/fs"
 	"net/http"
 	"strings"
+	"sync"
 	"time"
-
-	"github.com/klauspost/compress/gzhttp"
 )
 
 //go:embed dist
@@ -23,13 +24,33 @@ const contentSecurityPolicy = "default-src 'none'; script-src 'self'; style-src 
 
 // Handler serves the page at / and its files. The page uses relative URLs, so it works under any path prefix.
 func Handler() http.Handler {
-	return gzhttp.GzipHandler(http.HandlerFunc(serveFile))
+	return http.HandlerFunc(serveFile)
 }
+
+type file struct {
+	plain, gzipped []byte
+	etag           string
+}
+
+// files are compressed once, at the first request. Reading and writing memory cannot fail.
+var files = sync.OnceValue(func() map[string]file {
+	byName := map[string]file{}
+	assets, _ := fs.Glob(dist, "dist/assets/*")
+	for _, name := range append(assets, "dist/index.html") {
+		plain, _ := dist.ReadFile(name)
+		var gzipped bytes.Buffer
+		writer := gzip.NewWriter(&gzipped)
+		_, _ = writer.Write(plain)
+		_ = writer.Close()
+		byName[name] = file{plain, gzipped.Bytes(), fmt.Sprintf(`W/"%.12x"`, sha256.Sum256(plain))}
+	}
+	return byName
+})
 
 func serveFile(w http.ResponseWriter, r *http.Request) {
 	name := cmp.Or(strings.TrimPrefix(r.URL.Path, "/"), "index.html")
-	content, err := dist.ReadFile("dist/" + name)
-	if err != nil {
+	file, ok := files()["dist/"+name]
+	if !ok {
 		http.NotFound(w, r)
 		return
 	}
@@ -44,6 +65,12 @@ func serveFile(w http.ResponseWriter, r *http.Request) {
 	header.Set("Referrer-Policy", "same-origin")
 	// File names are the same in every version, so that during a rollout any server has them.
 	header.Set("Cache-Control", "no-cache")
-	header.Set("ETag", fmt.Sprintf(`W/"%.12x"`, sha256.Sum256(content)))
+	header.Set("ETag", file.etag)
+	header.Set("Vary", "Accept-Encoding")
+	content := file.plain
+	if strings.Contains(r.Header.Get("Accept-Encoding"), "gzip") {
+		content = file.gzipped
+		header.Set("Content-Encoding", "gzip")
+	}
 	http.ServeContent(w, r, name, time.Time{}, bytes.NewReader(content))
 }

@@ -142,7 +142,7 @@ func (g *grid) lifetime(times []int64, i int) int64 {
 		return times[i+1] - times[i]
 	}
 	usual := max(g.step, interval(i-1), interval(i+1))
-	if next := interval(i); next > 0 && next <= 2*usual {
+	if next := interval(i); next > 0 && next <= max(2*usual, 60) { // up to a minute is no gap, however often samples came before
 		return next
 	}
 	return max(g.step, interval(i-1))

@@ -1,5 +1,4 @@
 <script lang="ts">
-  import Ago from "../../components/Ago.svelte";
   import Card from "../../components/Card.svelte";
   import Loaded from "../../components/Loaded.svelte";
   import NoServices from "../../components/NoServices.svelte";
@@ -8,7 +7,7 @@
   import Title from "../../components/Title.svelte";
   import type { GetStatusResponse } from "../../gen/tidemark/v1/queue_service_pb";
   import { api } from "../../lib/api";
-  import { count, seconds, sentence } from "../../lib/format";
+  import { count, sentence } from "../../lib/format";
   import { Query } from "../../lib/query.svelte";
   import { pageNumber } from "../../lib/router.svelte";
   import Attention from "./Attention.svelte";
@@ -21,10 +20,7 @@
   const sums = new Query((signal) => api.tenants(signal, { page_size: pageSize, skip: (pageNumber() - 1) * pageSize }));
 </script>
 
-<div class="row spread">
-  <Title text="Overview" />
-  {#if status?.usageTime}<p class="small muted">Newest usage: <Ago time={seconds(status.usageTime)} /></p>{/if}
-</div>
+<Title text="Overview" />
 
 {#each status?.problems ?? [] as problem, i (i)}<Notice tone="bad" title="Problem">{sentence(problem)}</Notice>{/each}
 {#if status?.warnings.length}

@@ -65,7 +65,7 @@
 {#if published.error && !published.error.isTemporary}
   <Title text={service} />
   <div class="card">
-    <Empty title={sentence(published.error.message)}>
+    <Empty title={published.error.status === 404 ? "No such service" : sentence(published.error.message)}>
       {published.error.status === 403 ? "Sign in with a token for its tenant" : "It may have been deleted. Check the name"}, or
       <a href="#/services">search the services</a>.
     </Empty>

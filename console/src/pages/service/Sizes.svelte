@@ -39,7 +39,7 @@
   });
 </script>
 
-<div class="tiles" style:--tile="155px">
+<div class="tiles">
   {#each resources as resource (resource)}
     <Tile title={resource === replicas ? resource.name : `${resource.name} request`} note={note(resource)}>
       <Transition from={amount(resource, latest.current)} to={amount(resource, latest.recommended)} format={resource.format} />

@@ -28,4 +28,4 @@ export function historyFields(range: string, from: number | undefined, to: numbe
 
 export const between = (from: number, to?: number): Params => ({ from: Math.floor(from), to: to && Math.ceil(to) });
 
-export const around = (time: number): Params => between(time - 600, time + 600);
+export const around = (time: number): Params => between(time - 300, time + 300);

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"crypto/ed25519"
 	"crypto/rand"
 	"crypto/sha256"
@@ -33,9 +34,10 @@ func TestUpUsesOrRefusesEveryFlagOfServer(t *testing.T) {
 		return &flags, parsed
 	}
 	_, parsed := parse("server")
-	values := map[reflect.Kind]string{reflect.Bool: "true", reflect.Float64: "7%", reflect.String: "127.0.0.1:7", reflect.Slice: "127.0.0.1:7"}
+	values := map[reflect.Kind]string{reflect.Bool: "true", reflect.Float64: "7", reflect.String: "127.0.0.1:7", reflect.Slice: "127.0.0.1:7"}
+	special := map[string]string{"brake": "7%", "currency": "EUR", "external-url": "https://example.com/tidemark"}
 	for _, flag := range parsed.Selected().Flags {
-		setting := "--" + flag.Name + "=" + values[flag.Target.Kind()]
+		setting := "--" + flag.Name + "=" + cmp.Or(special[flag.Name], values[flag.Target.Kind()])
 		server, _ := parse("server", "--clickhouse-addr=127.0.0.1:1", setting)
 		up, _ := parse("up", "--clickhouse-addr=127.0.0.1:1", setting)
 		if err := up.Up.check(); err != nil {

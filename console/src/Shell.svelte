@@ -52,7 +52,7 @@
     {#key service}<Service {service} />{/key}
   {:else if path === "/"}
     <Overview status={status.data} />
-  {:else if path === "/services"}
+  {:else if path === "/services" || path === "/services/"}
     <Services />
   {:else if path === "/queue"}
     <Queue status={status.data} role={caller.data?.role} />

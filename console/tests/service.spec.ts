@@ -95,6 +95,17 @@ test("a size that is unsafe or has no data behind it is not advised", async ({ p
   await expect(tile(page, "Recommendation")).toContainText("None yet");
 });
 
+test("a service's first samples fill its chart, and close OOM kills are counted", async ({ page, server }) => {
+  await server.start();
+  await addServices(server, { ...orders, usage: undefined });
+  const sample = { service: orders.name, replica: "orders-0", value: 2 ** 32, sampleTime: new Date(Date.now() - 60_000) };
+  const kills = ["orders-0", "orders-1"].map((replica) => ({ ...sample, replica, metric: "memory_kill_bytes" }));
+  await server.call("samples", { samples: [{ ...sample, metric: "memory_resident_bytes" }, ...kills] });
+  await page.goto(`${server.url}#/services/shop/orders`);
+  await expect(link(page, "1h")).toHaveAttribute("aria-current");
+  await expect(link(chart(page, "Memory"), /^2 kills at/)).toBeVisible();
+});
+
 test("another profile is drawn over the history and scored", async ({ page, fleet }) => {
   await page.goto(`${fleet.url}#/services/lab/warehouse`);
   await link(page, "lean").click();

@@ -80,7 +80,9 @@ func (w *Writer) row(s *tidemarkv1.ServiceSummary) (headings, cells []string) {
 	}
 	var codes, labels []string
 	for _, why := range r.GetReasons() {
-		codes = append(codes, why.GetCode())
+		if !slices.Contains(codes, why.GetCode()) {
+			codes = append(codes, why.GetCode())
+		}
 	}
 	for name, value := range r.GetLabels() {
 		labels = append(labels, name+"="+value)

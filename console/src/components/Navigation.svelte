@@ -102,7 +102,7 @@
   nav {
     display: flex;
     gap: 22px;
-    @media (width < 720px) {
+    @media (width < 900px) {
       order: 1;
       width: 100%;
       min-height: 42px;

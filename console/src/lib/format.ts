@@ -40,8 +40,8 @@ export const second = (time: number): string => new Date(time * 1000).toTimeStri
 export const minute = (time: number): string => second(time).slice(0, 5);
 
 export function dateTime(time: number): string {
-  const hours = -new Date(time * 1000).getTimezoneOffset() / 60;
-  return `${date(time)} ${second(time)} UTC${hours > 0 ? "+" : ""}${hours || ""}`;
+  const offset = new Date(time * 1000).toTimeString().replace(/.*?GMT([+-])0?(\d+)(\d\d).*/, "$1$2:$3");
+  return `${date(time)} ${second(time)} UTC${offset.replace(/(\+0)?:00$/, "")}`;
 }
 
 export function duration(length: number): string {

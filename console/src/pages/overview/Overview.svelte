@@ -9,13 +9,24 @@
   import { api } from "../../lib/api";
   import { count, sentence } from "../../lib/format";
   import { Query } from "../../lib/query.svelte";
-  import { pageNumber } from "../../lib/router.svelte";
+  import { link, pageNumber } from "../../lib/router.svelte";
   import Attention from "./Attention.svelte";
   import Changes from "./Changes.svelte";
   import Tenants from "./Tenants.svelte";
   import Totals from "./Totals.svelte";
 
   const { status }: { status?: GetStatusResponse } = $props();
+  /** The reasons that tend to hold back much of a fleet at once. */
+  const holds = [
+    { reason: "HOLD", tone: "warn", title: "On hold", text: "The policy file stops all changes, even after an OOM kill." },
+    { reason: "BRAKE", tone: "info", title: "Brake", text: "The hourly budget of scale-downs is used up." },
+    {
+      reason: "NEW_SERVICE",
+      tone: "info",
+      title: "Collecting usage",
+      text: "Scale-downs need a day of usage for CPU, and three for memory.",
+    },
+  ] as const;
   const pageSize = 15;
   const sums = new Query((signal) => api.tenants(signal, { page_size: pageSize, skip: (pageNumber() - 1) * pageSize }));
 </script>
@@ -23,6 +34,13 @@
 <Title text="Overview" />
 
 {#each status?.problems ?? [] as problem, i (i)}<Notice tone="bad" title="Problem">{sentence(problem)}</Notice>{/each}
+{#each holds as { reason, tone, title, text } (reason)}
+  {#if status?.held[reason]}
+    <Notice {tone} {title}>
+      {text} <a href={link("/services", { state: "held", reason })}>Show {count(status.held[reason], "service")}</a>
+    </Notice>
+  {/if}
+{/each}
 {#if status?.warnings.length}
   <details open={status.warnings.length < 3}>
     <summary class="small">{count(status.warnings.length, "warning")}</summary>

@@ -39,9 +39,10 @@
     {#if runs.length === 0}
       <div class="card">
         <Empty title="No runs yet">
-          A schedule evaluates services at set times, like a CronJob. Start one with <code>
-            tidemark source cron --schedules FILE
-          </code>.
+          Beside the regular sweep, a schedule evaluates services at set times, like a CronJob. Start one with <code>
+            tidemark up --schedules FILE
+          </code>
+          or <code> tidemark source cron --schedules FILE </code>.
         </Empty>
       </div>
     {:else}

@@ -10,7 +10,8 @@
   import { oomKill, outcomes, type Event } from "./events";
   import { around, day } from "./range";
 
-  const { latest, reasons, events }: { latest: Recommendation; reasons: Reason[]; events: Event[] } = $props();
+  const { latest, reasons, events, lastKill }: { lastKill: number; latest: Recommendation; reasons: Reason[]; events: Event[] } =
+    $props();
   const recent = $derived(events.filter(({ tone, time }) => tone === "bad" && time > Date.now() / 1000 - day));
   const kill = $derived(recent.find(({ title }) => title === oomKill) ?? recent[0]);
   const resize = $derived(
@@ -19,7 +20,12 @@
   const report = $derived(latest.scalingReport?.revision === latest.revision ? latest.scalingReport : undefined);
 </script>
 
-{#if kill}
+<!-- The chart's time range may leave out the latest kill. -->
+{#if lastKill > Math.max(Date.now() / 1000 - day, (recent[0]?.time ?? 0) + 60)}
+  <Notice tone="bad" title="Out of memory">
+    A replica ran out of memory <Ago time={lastKill} />. <a href={route.with(around(lastKill))}>Zoom in</a>
+  </Notice>
+{:else if kill}
   <Notice tone="bad" title={kill.title}>
     {kill.text}, <Ago time={kill.time} />.
     {#if resize}Resized {duration(Math.ceil(resize.time - kill.time))} later: {resize.text}.{/if}

@@ -2,16 +2,20 @@
   import Badge from "../../components/Badge.svelte";
   import Card from "../../components/Card.svelte";
   import { dateTime } from "../../lib/format";
-  import type { Event } from "./events";
+  import { scaled, type Event } from "./events";
 
   const { events, thinned }: { events: Event[]; thinned: boolean } = $props();
+  // An autoscaler would bury everything else. The chart of replicas has all its changes.
+  const listed = $derived(events.filter((event, i) => event.title !== scaled || events[i - 1]?.title !== scaled));
   let shown = $state(10);
 </script>
 
 <Card title="Events">
-  {#snippet actions()}{#if thinned}<span class="muted">Some are left out. Zoom in to see all.</span>{/if}{/snippet}
+  {#snippet actions()}{#if thinned || listed.length < events.length}<span class="muted">
+        Some are left out. Zoom in for more.
+      </span>{/if}{/snippet}
   <ol class="list small">
-    {#each events.slice(0, shown) as { time, title, tone, text, reasons, marks }, i (i)}
+    {#each listed.slice(0, shown) as { time, title, tone, text, reasons, marks }, i (i)}
       <li>
         <span class="muted time">{dateTime(time)}</span>
         <span class="kind"><Badge {tone} text={title} /></span>
@@ -25,7 +29,7 @@
       <li class="muted">No OOM kills, resizes or new recommendations in this time range.</li>
     {/each}
   </ol>
-  {#if events.length > shown}<div class="padded divided small">
+  {#if listed.length > shown}<div class="padded divided small">
       <button class="button" onclick={() => (shown += 50)}>Show more</button>
     </div>{/if}
 </Card>

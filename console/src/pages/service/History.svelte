@@ -12,20 +12,20 @@
   import { route } from "../../lib/router.svelte";
   import Chart from "./Chart.svelte";
   import type { Event } from "./events";
-  import { between, clamp, day, defaultRange, parseTime, ranges } from "./range";
+  import { between, clamp, day, parseTime, ranges } from "./range";
   import Scores from "./Scores.svelte";
   import { linesOf } from "./series";
 
   interface Props {
     service: string;
+    range: string;
     history: Query<GetHistoryResponse>;
     events: Event[];
     latest?: Recommendation;
     profiles: string[];
   }
-  const { service, history, events, latest, profiles }: Props = $props();
+  const { service, range, history, events, latest, profiles }: Props = $props();
 
-  const range = $derived(route.params.range ?? defaultRange);
   const isZoomed = $derived(route.params.from !== undefined);
   const rangeTabs = $derived(
     [...ranges.keys()].map((text) => ({

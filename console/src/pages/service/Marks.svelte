@@ -27,6 +27,8 @@
 
 {#each width > 0 ? marks : [] as { lead, all }, i (lead.time)}
   {const times = $derived(all.map((event) => event.time))}
+  {const kills = $derived(all.filter(({ title }) => title === oomKill).length)}
+  {const title = $derived(kills > 1 ? `${kills} kills` : lead.title)}
   {const margin = $derived(clamp((end - start) / 8, 30, 600))}
   {const percent = $derived(100 * share(lead.time))}
   <span class="rule {lead.tone}" style:left="{percent}%"></span>
@@ -34,11 +36,11 @@
     class={[lead.tone, { kill: lead.title === oomKill }]}
     style:left="min({percent}%, 100% - {halfWidth(lead) - 12}px)"
     href={route.with(between(Math.min(...times) - margin, Math.max(...times) + margin))}
-    aria-label="{lead.title} at {dateTime(lead.time)}"
+    aria-label="{title} at {dateTime(lead.time)}"
     aria-describedby="{id}-{i}"
     onkeydown={(event) => event.key === "Escape" && event.currentTarget.blur()}
   >
-    <span>{lead.title === oomKill ? oomKill : ""}</span>
+    <span>{kills ? title : ""}</span>
   </a>
   <div class="card padded small" role="tooltip" id="{id}-{i}" style:left="{percent}%" style:translate="-{percent}%">
     {#each all.slice(0, 4) as event, j (j)}

@@ -7,9 +7,10 @@
   import Loaded from "../../components/Loaded.svelte";
   import Tabs from "../../components/Tabs.svelte";
   import Title from "../../components/Title.svelte";
+  import { Attention } from "../../gen/tidemark/v1/fleet_service_pb";
   import { api, containersOf } from "../../lib/api";
   import { seconds, sentence } from "../../lib/format";
-  import { byValue, obstacles, states } from "../../lib/labels";
+  import { attentions, byValue, obstacles, states } from "../../lib/labels";
   import { noteChange } from "../../lib/live";
   import { Query } from "../../lib/query.svelte";
   import { changed, mainService } from "../../lib/resources";
@@ -20,17 +21,21 @@
   import Explanation from "./Explanation.svelte";
   import History from "./History.svelte";
   import Policy from "./Policy.svelte";
-  import { defaultRange, historyFields, parseTime } from "./range";
+  import { defaultRange, fittingRange, historyFields, parseTime, ranges } from "./range";
   import Sizes from "./Sizes.svelte";
   import Snippet from "./Snippet.svelte";
 
   const { service }: { service: string } = $props();
 
-  const range = $derived(route.params.range ?? defaultRange);
+  let fitted = $state<string>();
+  const range = $derived([...ranges.keys()].find((key) => key === route.params.range) ?? fitted ?? defaultRange);
   const from = $derived(parseTime(route.params.from));
   const to = $derived(parseTime(route.params.to));
   const history = new Query((signal) => api.history(signal, service, historyFields(range, from, to)));
   const events = $derived(history.data ? eventsOf(history.data) : []);
+  $effect(() => {
+    if (history.data?.usage.length) fitted ??= route.params.range || from ? defaultRange : fittingRange(history.data);
+  });
 
   const published = new Query((signal) => api.recommendation(signal, service));
   const preview = new Query((signal) => api.preview(signal, service), { seconds: 30 });
@@ -44,6 +49,8 @@
   const main = $derived(latest ? mainService(latest) : service);
   const containers = new Query((signal) => api.services(signal, containersOf(main)), { seconds: 30 });
   const summary = $derived(containers.data?.services.find((s) => s.recommendation?.service === service));
+  // An OOM kill has an alert of its own, and may be long resolved.
+  const attention = $derived(summary?.attention === Attention.OUT_OF_MEMORY ? undefined : summary?.attention);
   const containerTabs = $derived(
     (containers.data?.services ?? [])
       .flatMap(({ recommendation: r }) => (r && mainService(r) === main ? [r] : []))
@@ -66,7 +73,9 @@
   <Title text={service} />
   <div class="card">
     <Empty title={published.error.status === 404 ? "No such service" : sentence(published.error.message)}>
-      {published.error.status === 403 ? "Sign in with a token for its tenant" : "It may have been deleted. Check the name"}, or
+      {published.error.status === 403
+        ? "Sign in with a token for its tenant"
+        : "It was deleted, has no replicas, or no source has reported its size. Check the name"}, or
       <a href="#/services">search the services</a>.
     </Empty>
   </div>
@@ -75,7 +84,7 @@
     <div>
       <div class="row">
         <Title text={service} />
-        {#if latest}<Badge {...byValue(states, latest.state)} />{/if}
+        {#if latest}<Badge {...attention ? byValue(attentions, attention) : byValue(states, latest.state)} />{/if}
       </div>
       <p class="small muted facts">
         {#if latest?.workload}
@@ -95,16 +104,21 @@
     {#if latest}
       <div class="stack">
         <!-- Numbers and times in the messages of a published recommendation are as old as its revision. -->
-        <Alerts {latest} {events} reasons={obstacles(isPublished && fresh ? fresh : latest)} />
+        <Alerts
+          lastKill={seconds(summary?.outOfMemoryTime)}
+          {latest}
+          {events}
+          reasons={obstacles(isPublished && fresh ? fresh : latest)}
+        />
         <Sizes {latest} {summary} usage={history.data?.usage ?? []} currency={containers.data?.currency} />
       </div>
     {/if}
   </Loaded>
 
   <div class="columns">
-    <div class="stack">
-      <History {service} {history} {events} {latest} profiles={policy.data?.profiles ?? []} />
-      {#if history.data}<Events {events} thinned={history.data.thinned} />{/if}
+    <div class="stack past">
+      <History {service} {range} {history} {events} {latest} profiles={policy.data?.profiles ?? []} />
+      {#if history.data}<div class="events"><Events {events} thinned={history.data.thinned} /></div>{/if}
     </div>
     <div class="stack">
       <Card title="Why this size">
@@ -118,7 +132,12 @@
         <Card title="Labels">
           <ul class="row padded">
             {#each Object.entries(latest.labels) as [name, value] (name)}
-              <li><a href={link("/services", { labels: `${name}=${value}` })}><code>{name}={value}</code></a></li>
+              {const isSelectable = $derived(/^[\w./-]+=[\w.-]{0,63}$/.test(`${name}=${value}`))}
+              <li>
+                <a href={isSelectable ? link("/services", { labels: `${name}=${value}` }) : undefined}>
+                  <code>{name}={value}</code>
+                </a>
+              </li>
             {/each}
           </ul>
         </Card>
@@ -128,6 +147,14 @@
 {/if}
 
 <style>
+  @media (width < 1050px) {
+    .past {
+      display: contents;
+    }
+    .events {
+      order: 1;
+    }
+  }
   .actions {
     margin-left: auto;
   }

@@ -1,7 +1,7 @@
 <script lang="ts">
   import Action from "../../components/Action.svelte";
   import Card from "../../components/Card.svelte";
-  import type { Recommendation } from "../../gen/tidemark/v1/recommendation_pb";
+  import { RecommendationState, type Recommendation } from "../../gen/tidemark/v1/recommendation_pb";
   import { changed, type Amounts } from "../../lib/resources";
 
   const { recommendation: r }: { recommendation: Recommendation } = $props();
@@ -21,15 +21,7 @@
   }
 
   // Other reasons say when or by whom a size may be applied. These doubt the size itself.
-  const doubts = [
-    "MEMORY_NEEDED",
-    "MISSING_DATA",
-    "NEW_SERVICE",
-    "UNLIKELY_USE",
-    "UNLIKELY_KILLS",
-    "POLICY_UNCERTAIN",
-    "NAME_COLLISION",
-  ];
+  const doubts = ["MEMORY_NEEDED", "MISSING_DATA", "UNLIKELY_USE", "UNLIKELY_KILLS", "POLICY_UNCERTAIN", "NAME_COLLISION"];
   const isDoubted = $derived(changed(r.target, r.recommended).length > 0 && r.reasons.some(({ code }) => doubts.includes(code)));
   const requests = $derived(section("requests", isDoubted ? r.target : r.recommended));
   const text = $derived(`resources:\n${requests}${section("limits", isDoubted ? r.targetLimits : r.recommendedLimits)}`);
@@ -46,11 +38,13 @@
   }
 </script>
 
-{#if requests}
+{#if requests && r.state !== RecommendationState.NO_DATA}
   <Card title="For your manifest">
     {#snippet actions()}<Action run={copy}>Copy</Action>{/snippet}
     <pre class="padded" bind:this={code}>{text}</pre>
-    {#if isDoubted}<p class="padded divided small muted">
+    {#if r.state === RecommendationState.HELD && !changed(r.current, r.recommended).length}<p class="padded divided small muted">
+        This is the current size, as a change is held back.
+      </p>{:else if isDoubted}<p class="padded divided small muted">
         This leaves out the change that is held back, as it may be unsafe.
       </p>{/if}
     {#if !r.recommendedLimits}<p class="padded divided small muted">

@@ -16,6 +16,8 @@ export interface Event {
 }
 
 export const oomKill = "OOM kill";
+/** The title of a change of replicas alone. */
+export const scaled = "Scaled";
 
 export const outcomes = [
   choice(ScalingOutcome.APPLIED, "applied", "Applied", "good"),
@@ -75,7 +77,7 @@ function ofResize(before: SizePoint, after: SizePoint, recommendations: PastReco
   const wasAskedFor = asked && changed(after.size, asked.target).length === 0;
   return {
     time,
-    title: "Resized",
+    title: changes.every(({ resource }) => resource === replicas) ? scaled : "Resized",
     tone: "info",
     text: changes.map(({ text }) => text).join(", "),
     reasons: wasAskedFor ? asked.reasons.filter((reason) => !isWait(reason)).map(reasonText) : [],

@@ -1,5 +1,7 @@
 // The time range of a service's page: `range=24h` in the URL, or `from` and optionally `to` in seconds since 1970.
+import type { GetHistoryResponse } from "../../gen/tidemark/v1/history_service_pb";
 import type { Fields } from "../../lib/api";
+import { seconds } from "../../lib/format";
 import type { Params } from "../../lib/router.svelte";
 
 export const day = 86400;
@@ -17,6 +19,12 @@ export const clamp = (value: number, low: number, high: number): number => Math.
 
 export const parseTime = (text: string | undefined): number | undefined =>
   /^\d{1,10}$/.test(text ?? "") ? Number(text) : undefined;
+
+/** Returns a range below the default one if it has all usage and signals, as on a service's first day. */
+export function fittingRange({ usage, signals, endTime }: GetHistoryResponse): string {
+  const first = Math.min(seconds(usage[0]?.startTime), seconds(signals[0]?.signalTime ?? endTime));
+  return [...ranges].find(([, length]) => length <= day && length >= seconds(endTime) - first)?.[0] ?? defaultRange;
+}
 
 /** Returns the fields of a GetHistoryRequest. */
 export function historyFields(range: string, from: number | undefined, to: number | undefined): Fields {

@@ -56,7 +56,7 @@
     <tr class="groups">
       {@render heading("name", "Service", { rowspan: 2 })}
       {@render heading("attention", "State", { rowspan: 2 })}
-      <th rowspan="2">Reason</th>
+      <th rowspan="2" class="reason">Reason</th>
       <th colspan="3">Memory</th>
       <th colspan="3">CPU</th>
       {@render heading("replicas", "Replicas", { rowspan: 2, class: "number" })}
@@ -89,9 +89,12 @@
     font-size: 0.8125rem;
   }
   .prose {
-    min-width: 16em;
+    min-width: 13em;
   }
   .reason {
+    @media (width < 1200px) {
+      display: none;
+    }
     white-space: nowrap;
   }
   .sidecar {

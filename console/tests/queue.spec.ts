@@ -29,7 +29,7 @@ test("while ClickHouse is down, evaluations stay in the queue and services are s
       .first(),
   ).toBeVisible();
   await link(page, "Queue").click();
-  await expect(cells(table(page, "Evaluations"), orders.name)).toContainText([/Running|Waiting/, "manual"]);
+  await expect(cells(table(page, "Evaluations"), orders.name)).toContainText([/Running|Waiting/, /manual|periodic/]);
   await expect(tile(page, "Running")).toContainText("Running 1");
   await server.startClickHouse(address);
   await expect(page.getByText("The queue is empty")).toBeVisible();

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/grpc-ecosystem/grpc-gateway/v2/runtime"
 	"github.com/stretchr/testify/require"
@@ -135,7 +136,8 @@ func TestEveryRPCHasARouteThatAnswersAsGRPCDoes(t *testing.T) {
 				require.Equal(t, status.Convert(err).Proto().String(), refusal.String(), "%s: %s", caller, route)
 			} else if !slices.Contains(changing, name) {
 				got = strings.Join(strings.Fields(got), "")
-				for attempt := 0; got != before && attempt < 5; attempt++ { // the server may have evaluated in between
+				// The server may evaluate in between, and the change_time of a size moves during its first second.
+				for deadline := time.Now().Add(time.Minute); got != before && time.Now().Before(deadline); {
 					before = must(call(t, conn, path, request))
 					got = strings.Join(strings.Fields(client.expect(200, route, body)), "")
 				}

@@ -10,8 +10,8 @@ import (
 	"syscall"
 )
 
-// Library returns the path of the engine: CHDB_LIB_PATH, or else where "make engine" puts it in the checkout that contains the
-// program or that it was built from. The working directory plays no part.
+// Library returns the path of the engine: CHDB_LIB_PATH, the file beside the program, or where "make engine" puts it in the checkout
+// that contains the program or that it was built from. The working directory plays no part.
 func Library() (string, error) {
 	if path := os.Getenv("CHDB_LIB_PATH"); path != "" {
 		if _, err := os.Stat(path); err != nil {
@@ -22,6 +22,10 @@ func Library() (string, error) {
 	program, err := os.Executable()
 	if err != nil {
 		return "", fmt.Errorf("%w: %w", ErrNoLibrary, err)
+	}
+	beside := filepath.Join(filepath.Dir(program), "libchdb.so")
+	if _, err := os.Stat(beside); err == nil {
+		return checkOwners(beside, program)
 	}
 	_, source, _, _ := runtime.Caller(0) // relative after go build -trimpath
 	for _, checkout := range []string{filepath.Dir(program), filepath.Join(program, "../.."), filepath.Join(source, "../../..")} {

@@ -52,6 +52,7 @@ FUZZTIME ?= 10s
 
 VERSION := $(shell git describe --tags --always --dirty 2>/dev/null || echo unknown)
 
+include deploy/chart.mk
 include deploy/dist.mk
 
 .PHONY: help

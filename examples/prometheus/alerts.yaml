@@ -1,4 +1,4 @@
-# `tidemark status` shows details about each of these alerts.
+# docs/monitoring.md says what to do about each alert.
 groups:
   - name: tidemark
     rules:
@@ -38,3 +38,9 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: Something needs attention. `tidemark status` says what, or the server's log if clients cannot connect.
+      - alert: TidemarkAgentPaused
+        expr: tidemark_agent_paused == 1
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: An agent is paused or cannot reach the server, so it resizes nothing, not even after an OOM kill.

@@ -26,6 +26,8 @@ type agentKubernetesCmd struct {
 	ClusterName     string   `placeholder:"NAME" help:"Name of this cluster, as its source reports it. Services of other clusters are ignored."`
 	AdmissionListen string   `placeholder:"HOST:PORT" help:"Address to listen on for the admission webhook, which gives new pods their size. Off by default."`
 	AdmissionConfig string   `default:"tidemark-agent" placeholder:"NAME" help:"MutatingWebhookConfiguration that calls the webhook. The agent fills in its caBundle."`
+	AdmissionCert   string   `type:"path" and:"admission-tls" placeholder:"FILE" help:"Certificate of the webhook, reloaded when it changes. With it, the agent needs no access to --admission-config."`
+	AdmissionKey    string   `type:"path" and:"admission-tls" placeholder:"FILE" help:"Private key of that certificate."`
 	agentFlags
 }
 
@@ -64,7 +66,10 @@ func (c *agentKubernetesCmd) Run(ctx context.Context, logger *slog.Logger) error
 	actuator := &kubernetes.Actuator{
 		Client: client, Workload: c.Workload, Container: c.Container, ForceConflicts: c.ForceConflicts, DryRun: c.DryRun, Logger: logger,
 	}
-	options := kubernetes.Options{Namespaces: c.Namespace, Cluster: c.ClusterName, AdmissionConfig: c.AdmissionConfig}
+	options := kubernetes.Options{
+		Namespaces: c.Namespace, Cluster: c.ClusterName,
+		AdmissionConfig: c.AdmissionConfig, AdmissionCert: c.AdmissionCert, AdmissionKey: c.AdmissionKey,
+	}
 	if c.AdmissionListen != "" && !c.DryRun {
 		options.Admission, err = net.Listen("tcp", c.AdmissionListen)
 		if err != nil {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/tls"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"log/slog"
 	"net/http"
@@ -41,13 +40,8 @@ func (a *admission) isRegistered() bool { return a != nil && a.registered.Load()
 func (a *admission) serve(ctx context.Context) error {
 	server := &http.Server{
 		Handler: a, ReadTimeout: admissionTimeout, WriteTimeout: admissionTimeout, IdleTimeout: 2 * time.Minute,
-		ErrorLog: slog.NewLogLogger(a.actuator.Logger.Handler(), slog.LevelDebug),
-		TLSConfig: &tls.Config{GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
-			if certificate := a.certificate.Load(); certificate != nil {
-				return &certificate.keyPair, nil
-			}
-			return nil, errors.New("the webhook's configuration has not been read yet")
-		}},
+		ErrorLog:  slog.NewLogLogger(a.actuator.Logger.Handler(), slog.LevelDebug),
+		TLSConfig: &tls.Config{GetCertificate: a.getCertificate},
 	}
 	context.AfterFunc(ctx, func() { _ = server.Close() })
 	err := server.ServeTLS(a.options.Admission, "", "")

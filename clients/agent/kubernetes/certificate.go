@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"net/url"
 	"slices"
@@ -16,6 +17,8 @@ import (
 	"k8s.io/apimachinery/pkg/fields"
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/client-go/util/cert"
+
+	"github.com/tidemark-project/tidemark/internal/secretfile"
 )
 
 const (
@@ -45,8 +48,41 @@ func newCertificate(host string) (*certificate, error) {
 	return &certificate{host: host, keyPair: keyPair, authority: authority}, err
 }
 
-// register keeps the certificate in the caBundle of the webhook's configuration until ctx ends.
+// readCertificate loads the certificate's files. If they are invalid, the previous certificate stays in use.
+func (a *admission) readCertificate() error {
+	keyPair, err := secretfile.KeyPair(a.options.AdmissionCert, a.options.AdmissionKey)
+	if err != nil {
+		return fmt.Errorf("the admission webhook's certificate: %w", err)
+	}
+	a.certificate.Store(&certificate{keyPair: *keyPair})
+	return nil
+}
+
+func (a *admission) getCertificate(*tls.ClientHelloInfo) (*tls.Certificate, error) {
+	if a.options.AdmissionCert != "" {
+		a.options.Monitor.SetProblem("admission", a.readCertificate())
+	}
+	if certificate := a.certificate.Load(); certificate != nil {
+		return &certificate.keyPair, nil
+	}
+	return nil, errors.New("the webhook's configuration has not been read yet")
+}
+
+// register provides the webhook's certificate, from files or else by generating one.
 func (a *admission) register(ctx context.Context) error {
+	if a.options.AdmissionCert == "" {
+		return a.maintainBundle(ctx)
+	}
+	if err := a.readCertificate(); err != nil {
+		return err
+	}
+	a.registered.Store(true)
+	a.options.Monitor.SetReady()
+	return nil
+}
+
+// maintainBundle keeps a generated certificate in the caBundle of the webhook's configuration until ctx ends.
+func (a *admission) maintainBundle(ctx context.Context) error {
 	name := a.options.AdmissionConfig
 	subject := "the MutatingWebhookConfiguration " + name
 	changed := make(chan struct{}, 1)

@@ -38,6 +38,9 @@ type Options struct {
 	Admission net.Listener
 	// AdmissionConfig is the name of the MutatingWebhookConfiguration that calls the webhook.
 	AdmissionConfig string
+	// AdmissionCert and AdmissionKey are PEM files, which are read for each connection. With them the agent needs no access to
+	// AdmissionConfig. Without them it generates a certificate and adds it to the caBundle.
+	AdmissionCert, AdmissionKey string
 	// Monitor gets problems and metrics. It may be nil.
 	Monitor *monitor.Monitor
 }

@@ -1,0 +1,87 @@
+{{- define "tidemark.process.agent" -}}
+{{- with .Values.agent }}
+command: [agent, kubernetes]
+api: true
+flags:
+  name: {{ include "tidemark.fullname" $ }}.{{ $.Release.Namespace }}
+  namespace: {{ join "," .namespaces | quote }}
+  cluster-name: {{ quote $.Values.clusterName }}
+  dry-run: {{ .dryRun }}
+{{- end }}
+{{- end }}
+
+{{- define "tidemark.process.webhook" -}}
+{{- with .Values.agent.webhook }}
+ports: {admission: {{ .port }}}
+flags:
+  admission-listen: ":{{ .port }}"
+  admission-cert: /etc/tidemark/webhook/tls.crt
+  admission-key: /etc/tidemark/webhook/tls.key
+secrets:
+  webhook: {name: {{ .existingSecret | default (include "tidemark.name" (list $ "webhook")) | quote }}, keys: [tls.crt, tls.key]}
+{{- end }}
+{{- end }}
+
+{{- $agent := .Values.agent }}
+{{- if $agent.namespaces }}
+{{- $hasWebhook := and $agent.webhook.enabled (not $agent.dryRun) }}
+{{- $process := list (include "tidemark.process.agent" .) }}
+{{- if $hasWebhook }}
+  {{- $process = append $process (include "tidemark.process.webhook" .) }}
+{{- end }}
+{{- include "tidemark.client" (dict "root" . "component" "agent" "values" $agent "role" "agent"
+  "process" $process "extraArgs" $agent.extraArgs "metricsPort" $agent.metricsPort "rolling" true) }}
+
+{{- if $hasWebhook }}
+{{- $id := list . "agent" }}
+{{- $name := include "tidemark.name" $id }}
+{{- $caBundle := b64enc $agent.webhook.caBundle }}
+{{- if not $agent.webhook.existingSecret }}
+{{- $hosts := list (printf "%s.%s.svc" $name .Release.Namespace) (urlParse $agent.webhook.url).hostname | compact }}
+{{- $secret := include "tidemark.certificate" (list . "webhook" $hosts) }}
+{{- $caBundle = get (fromYaml $secret).data "ca.crt" }}
+---
+{{ $secret }}
+{{- end }}
+---
+apiVersion: v1
+kind: Service
+metadata: {{- include "tidemark.metadata" $id | nindent 2 }}
+spec:
+  selector: {{- include "tidemark.selector" $id | nindent 4 }}
+  ports:
+    - {name: admission, port: 443, targetPort: admission, appProtocol: https}
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: MutatingWebhookConfiguration
+metadata:
+  name: {{ $name }}.{{ .Release.Namespace }}
+  labels: {{- include "tidemark.labels" $id | nindent 4 }}
+  annotations: {{- toYaml $agent.webhook.annotations | nindent 4 }}
+webhooks:
+  - name: size.tidemark.dev
+    admissionReviewVersions: [v1]
+    sideEffects: None
+    failurePolicy: Ignore # without the agent, pods start with the size of their template
+    timeoutSeconds: {{ $agent.webhook.timeoutSeconds }}
+    reinvocationPolicy: IfNeeded # for sidecars that later webhooks inject
+    clientConfig:
+      {{- with $caBundle }}
+      caBundle: {{ . }}
+      {{- end }}
+      {{- with $agent.webhook.url }}
+      url: {{ quote . }}
+      {{- else }}
+      service: {name: {{ $name }}, namespace: {{ quote .Release.Namespace }}, port: 443}
+      {{- end }}
+    namespaceSelector:
+      matchExpressions:
+        - {key: kubernetes.io/metadata.name, operator: In, values: {{ toJson $agent.namespaces }}}
+    objectSelector:
+      matchExpressions:
+        - {key: app.kubernetes.io/name, operator: NotIn, values: [tidemark]}
+    rules:
+      # Evictions pass unchanged. Before the agent replaces a pod, a dry run of one proves that the webhook is reachable.
+      - {apiGroups: [""], apiVersions: [v1], operations: [CREATE], resources: [pods, pods/eviction], scope: Namespaced}
+{{- end }}
+{{- end }}

@@ -1,0 +1,50 @@
+{{- define "tidemark.rules.source" -}}
+- {apiGroups: [""], resources: [pods], verbs: [list, watch]}
+- {apiGroups: [apps], resources: [deployments, replicasets, statefulsets, daemonsets], verbs: [list, watch]}
+- {apiGroups: [autoscaling], resources: [horizontalpodautoscalers], verbs: [list, watch]}
+{{- end }}
+
+{{- define "tidemark.rules.kubelets" -}}
+- {apiGroups: [""], resources: [nodes], verbs: [list, watch]}
+- {apiGroups: [""], resources: [nodes/metrics], verbs: [get]}
+{{- end }}
+
+{{- define "tidemark.rules.agent" -}}
+# Notes sizes on workloads, sets replicas, and changes templates where pods cannot be resized in place.
+- {apiGroups: [apps], resources: [statefulsets, deployments], verbs: [get, list, watch, patch]}
+- {apiGroups: [""], resources: [pods], verbs: [list, watch]}
+- {apiGroups: [""], resources: [pods/resize], verbs: [patch]}
+# Replaces a pod that is down because a resize did not take.
+- {apiGroups: [""], resources: [pods/eviction], verbs: [create]}
+# Checks quotas, other autoscalers and disruption budgets before a change.
+- {apiGroups: [""], resources: [limitranges, resourcequotas], verbs: [list]}
+- {apiGroups: [autoscaling], resources: [horizontalpodautoscalers], verbs: [list]}
+- {apiGroups: [autoscaling.k8s.io], resources: [verticalpodautoscalers], verbs: [list]}
+- {apiGroups: [policy], resources: [poddisruptionbudgets], verbs: [list]}
+{{- end }}
+
+{{- define "tidemark.rules.nodes" -}}
+# Checks that a larger pod fits on a node.
+- {apiGroups: [""], resources: [nodes], verbs: [list]}
+{{- end }}
+
+{{- define "tidemark.rules.election" -}}
+- {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [get, update], resourceNames: [{{ include "tidemark.fullname" . }}]}
+# RBAC cannot restrict create to a name.
+- {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [create]}
+{{- end }}
+
+{{- if .Values.sources.kubernetes.enabled }}
+{{- $component := include "tidemark.embedded" . | empty | ternary "source-kubernetes" "server" }}
+{{- include "tidemark.grant" (dict "root" . "component" $component "rules" "source" "namespaces" .Values.sources.kubernetes.namespaces) }}
+{{- include "tidemark.grant" (dict "root" . "component" $component "rules" "kubelets") }}
+{{- end }}
+
+{{- if .Values.agent.namespaces }}
+{{- include "tidemark.grant" (dict "root" . "component" "agent" "rules" "agent" "namespaces" .Values.agent.namespaces) }}
+{{- include "tidemark.grant" (dict "root" . "component" "agent" "rules" "nodes") }}
+{{- end }}
+
+{{- if .Values.clickhouse.addresses }}
+{{- include "tidemark.grant" (dict "root" . "component" "server" "rules" "election" "namespaces" (list .Release.Namespace)) }}
+{{- end }}

@@ -1,0 +1,245 @@
+# With only the image set, this installs one pod that recommends sizes and changes nothing. docs/helm.md has the common setups.
+
+image:
+  registry: ""
+  repository: "" # required; `make image` builds the image
+  tag: "" # by default the chart's appVersion
+  digest: "" # sha256:..., in place of the tag
+  pullPolicy: IfNotPresent
+imagePullSecrets: [] # [{name: registry-login}]
+
+# Changing either of these renames all objects, including the volume claim.
+nameOverride: ""
+fullnameOverride: ""
+commonLabels: {}
+
+# Name of this cluster, if several report to one server. Services are then called CLUSTER/NAMESPACE/WORKLOAD in place of
+# NAMESPACE/WORKLOAD. Set it from the start: a renamed service has no history.
+clusterName: ""
+
+# The policy file (docs/policies.md), as YAML or as text: --set-file policy=policy.yaml. Reloaded without a restart.
+policy: {}
+#  defaults: {mode: up-only}
+#  policies:
+#    - {name: staging, services: "staging/*", mode: enforce}
+
+# Schedules (docs/schedules.md), as a list or as the text of a file. They replace sources.period. Reloaded without a restart,
+# except when you add the first or remove the last.
+schedules: []
+#  - {name: nightly, cron: "0 3 * * *", time_zone: Europe/Berlin}
+
+log:
+  level: info
+  format: text # or json
+
+server:
+  # false for a cluster that only reports to a central server.
+  enabled: true
+  # HOST:PORT at which sources and the agent reach the server. By default this release's Service.
+  address: ""
+  # More than one needs clickhouse.addresses. With several, a PodDisruptionBudget lets one go at a time.
+  replicas: 1
+  # Share of services that may scale down within an hour, or "off".
+  brake: 5%
+  # Monthly prices of one core and one GiB, to show costs and savings.
+  prices: {cpu: 0, memory: 0, currency: USD}
+  # URL of the console behind a proxy. By default that of ingress.
+  externalURL: ""
+  # Of the container and the Service. http serves the console, the HTTP API, metrics and probes.
+  ports: {grpc: 8433, http: 8434}
+  extraArgs: []
+  # Includes the embedded ClickHouse, which sizes itself by the memory limit.
+  resources:
+    requests: {cpu: 250m, memory: 1Gi}
+    limits: {memory: 2Gi}
+
+# The volume of the embedded ClickHouse. `helm uninstall` keeps the claim, and the next install of that name uses it again.
+persistence:
+  enabled: true # with false, the data is lost with the pod
+  existingClaim: ""
+  size: 10Gi
+  # These three cannot change once the claim exists.
+  storageClass: "" # by default the cluster's; "-" for none
+  volumeName: "" # a PersistentVolume that you created
+  accessModes: [ReadWriteOnce]
+  annotations: {}
+
+clickhouse:
+  # HOST:PORT of your ClickHouse servers (native protocol). Without any, ClickHouse is embedded in the server.
+  addresses: []
+  database: tidemark
+  user: default
+  # Secret with the password. Without it, the embedded ClickHouse gets a generated password, and yours is given none.
+  existingSecret: ""
+  passwordKey: password
+  # The rest applies only with addresses.
+  tls:
+    enabled: false
+    existingSecret: "" # with ca.crt; by default the system's CAs
+  # A hook Job runs `tidemark schema apply` before each install and upgrade.
+  migrations:
+    enabled: true
+    # A user who may create and alter tables, and a Secret with its passwordKey. By default those above.
+    user: ""
+    existingSecret: ""
+    extraArgs: [] # [--cluster=main, --history-days=180]
+    resources:
+      requests: {cpu: 10m, memory: 64Mi}
+      limits: {memory: 256Mi}
+
+# With the embedded ClickHouse the sources run inside the server. Otherwise each has a Deployment.
+sources:
+  # How often each service is evaluated. An OOM kill is evaluated at once.
+  period: 10m
+  # Template for service names, such as "{{.Namespace}}/{{.Kind}}-{{.Name}}". See clusterName for the default.
+  serviceName: ""
+  kubernetes:
+    enabled: true
+    # The only namespaces that it may read. By default all.
+    namespaces: []
+    # Kubelets are verified with the cluster's CA, or with ca.crt of this Secret.
+    kubeletCASecret: ""
+    # For kubelets that sign their own certificates, as with kubeadm and kind.
+    kubeletInsecureTLS: false
+    extraArgs: []
+  prometheus:
+    # Take usage, with its history, from a Prometheus that scrapes the kubelets and kube-state-metrics.
+    url: ""
+    backfill: 8d
+    # Secret with http.yaml (HTTP client settings as for promtool) and the files that it names by relative paths.
+    existingSecret: ""
+    extraArgs: []
+  # Of those Deployments.
+  metricsPorts: {kubernetes: 8436, prometheus: 8437, cron: 8438, clickhouse: 8439}
+  resources:
+    requests: {cpu: 20m, memory: 64Mi}
+    limits: {memory: 512Mi}
+
+agent:
+  # Existing namespaces whose workloads the agent resizes. Without any there is no agent. Needs Kubernetes 1.33.
+  namespaces: []
+  # Only log what would change.
+  dryRun: false
+  # The admission webhook gives new pods the size that was last applied.
+  webhook:
+    enabled: true
+    port: 8443
+    timeoutSeconds: 2
+    # https://HOST:PORT, for an API server that cannot reach Services.
+    url: ""
+    # Secret with tls.crt and tls.key for FULLNAME-agent.NAMESPACE.svc, or for the host of url. By default it is generated.
+    existingSecret: ""
+    # The CA of that Secret in PEM format, or annotations that have it injected: {cert-manager.io/inject-ca-from: NAMESPACE/NAME}.
+    caBundle: ""
+    annotations: {}
+  metricsPort: 8435
+  extraArgs: [] # [--force-conflicts, --max-changes-per-minute=10]
+  resources:
+    requests: {cpu: 50m, memory: 64Mi}
+    limits: {memory: 512Mi}
+
+auth:
+  # Secret with the server's file `tokens`, and a token each under `operator`, `source` and `agent` (docs/security.md). Without a
+  # server, the last two are enough. By default it is generated, with a `viewer` too.
+  existingSecret: ""
+  # Further lines for the generated file, as `tidemark token` prints them. They hold no secrets. Reloaded without a restart.
+  extraTokens: []
+
+# TLS for gRPC, the console and the HTTP API.
+tls:
+  enabled: false
+  # Secret with tls.crt and tls.key for FULLNAME.NAMESPACE.svc, or for the host of server.address. By default it is generated.
+  # Without a server it needs only the CA, and the default is the system's CAs.
+  existingSecret: ""
+  # Key of the CA in that Secret, or "" for the system's CAs.
+  caKey: ca.crt
+  # Further names and IP addresses for the generated certificate.
+  extraHosts: []
+
+service:
+  type: ClusterIP
+  annotations: {}
+  loadBalancerSourceRanges: []
+
+# For the console and the HTTP API. The chart sets the backend protocol as the Service's appProtocol, and for ingress-nginx.
+ingress:
+  enabled: false
+  className: ""
+  host: ""
+  path: /
+  tlsSecret: ""
+  annotations: {}
+
+# For the command line, and for the sources and agents of other clusters.
+grpcIngress:
+  enabled: false
+  className: ""
+  host: ""
+  tlsSecret: ""
+  annotations: {}
+
+# Let only this release's pods and these peers connect to the server. List your ingress controller and Prometheus.
+networkPolicy:
+  enabled: false
+  from: []
+
+# These two need the Prometheus operator. Give them the labels that your Prometheus selects.
+serviceMonitor:
+  enabled: false
+  labels: {}
+  interval: 30s
+  relabelings: []
+prometheusRule:
+  enabled: false
+  labels: {}
+  disabledAlerts: []
+
+# A ConfigMap for Grafana's dashboard sidecar.
+dashboard:
+  enabled: false
+  labels: {grafana_dashboard: "1"}
+  annotations: {}
+
+# Each component has a ServiceAccount with the name of its Deployment.
+serviceAccount:
+  create: true
+  annotations: {}
+rbac:
+  create: true
+
+# Address of the Kubernetes API server, for pods that cannot reach its Service.
+apiServer:
+  host: ""
+  port: 443
+
+# Further manifests, such as an HTTPRoute or a Certificate. They are not templates.
+extraObjects: []
+
+# The rest applies to all pods. The same key under server, sources, agent or clickhouse.migrations replaces it for those pods.
+podLabels: {}
+podAnnotations: {}
+nodeSelector: {}
+tolerations: []
+affinity: {} # by default, servers prefer different nodes
+topologySpreadConstraints: []
+priorityClassName: ""
+hostNetwork: false # needs the privileged pod security level
+dnsPolicy: "" # by default the cluster's DNS, also with hostNetwork
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []
+startupProbe: {periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 300}
+readinessProbe: {periodSeconds: 5, timeoutSeconds: 5}
+livenessProbe: {periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6}
+podSecurityContext:
+  runAsNonRoot: true
+  # Set these three to null where the platform assigns IDs, as OpenShift does.
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+  fsGroupChangePolicy: OnRootMismatch # or each start would make every data file group-writable
+  seccompProfile: {type: RuntimeDefault}
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: {drop: [ALL]}

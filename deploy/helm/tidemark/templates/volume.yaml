@@ -11,12 +11,15 @@
     {{- fail (printf "the claim %s has the %s %s, which cannot change: keep that, or restore a backup into a new persistence.existingClaim" $live.metadata.name $field (toJson $current)) }}
   {{- end }}
 {{- end }}
-{{- $keep := dict "helm.sh/resource-policy" "keep" "argocd.argoproj.io/sync-options" "Prune=false,Delete=false" }}
+{{- /* An upgrade without these values must not try to remove the fields. */}}
+{{- $immutable = merge $immutable (dig "metadata" "annotations" "tidemark.dev/immutable" "{}" $live | fromJson) }}
+{{- $annotations := dict "tidemark.dev/immutable" (toJson $immutable)
+  "helm.sh/resource-policy" "keep" "argocd.argoproj.io/sync-options" "Prune=false,Delete=false" }}
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
   {{- include "tidemark.metadata" (list $ "server") | nindent 2 }}
-  annotations: {{- mergeOverwrite $keep .annotations | toYaml | nindent 4 }}
+  annotations: {{- mergeOverwrite $annotations .annotations | toYaml | nindent 4 }}
 spec:
   {{- toYaml $immutable | nindent 2 }}
   resources:

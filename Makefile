@@ -54,6 +54,7 @@ VERSION := $(shell git describe --tags --always --dirty 2>/dev/null || echo unkn
 
 include deploy/chart.mk
 include deploy/dist.mk
+include deploy/image.mk
 
 .PHONY: help
 help: ## Show this help.

@@ -36,9 +36,10 @@ func TestNode(t *testing.T) {
 	if *toolsDir == "" {
 		t.Skip("needs a node in QEMU: run make test-node")
 	}
-	c := startCluster(t)
+	c := startCluster(t, "")
+	c.kubectl(t, "", "create", "namespace", "tidemark")
 	run := func(name string, test func(*testing.T, *scenario)) {
-		t.Run(name, func(t *testing.T) { test(t, newScenario(t, c)) })
+		t.Run(name, func(t *testing.T) { test(t, newScenario(t, c, name)) })
 	}
 
 	run("redis-killed-twice", killedRedisIsPatchedAtOnce)

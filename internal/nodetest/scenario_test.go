@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net/http"
 	"os"
-	"path"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -32,11 +31,11 @@ type scenario struct {
 	pods      *podHistory
 }
 
-func newScenario(t *testing.T, c *cluster) *scenario {
-	name := path.Base(t.Name())
+func newScenario(t *testing.T, c *cluster, name string) *scenario {
 	s := &scenario{t: t, cluster: c, dir: filepath.Join(c.dir, name), namespace: name, service: name + "/db", server: loopback(freePort())}
 	require.NoError(t, os.Mkdir(s.dir, 0o700))
 	s.kubectl("create", "namespace", name)
+	s.kubectl("label", "namespace", name, "pod-security.kubernetes.io/enforce=privileged")
 	s.pods = watchPods(t, c.client, name, filepath.Join(s.dir, "pods.log"))
 	t.Cleanup(func() {
 		writeFile(t, s.dir, "objects.yaml", s.kubectl("get", "statefulsets,deployments,pods,events", "--output=yaml"))
@@ -150,8 +149,11 @@ func (s *scenario) startAgentOf(binary, root string, flags ...string) (stop func
 	return stop
 }
 
-// tidemark runs a client command.
+// tidemark runs a client command, in the server's pod if there is one.
 func (s *scenario) tidemark(args ...string) (string, error) {
+	if s.cluster.image != "" {
+		return output(s.cluster.kubectlCommand(append([]string{"-n", "tidemark", "exec", "deployment/tidemark", "--", "tidemark"}, args...)...))
+	}
 	return output(command(s.dir, slices.Concat([]string{*binary}, args, []string{"--server", s.server})...))
 }
 

@@ -138,10 +138,17 @@ const (
 	valueBytes   = 1<<20/valuesPerMiB - 64
 )
 
-func (s *scenario) runRedis(limit int) *redis {
+func (s *scenario) createRedis(limit int) *redis {
 	r := &redis{s: s, port: <-s.cluster.podPorts}
-	s.run("StatefulSet", fmt.Sprintf(`{name: db, image: "localhost/redis:1", resources: %s,
+	s.create("StatefulSet", 1, fmt.Sprintf(`{name: db, image: "localhost/redis:1", resources: %s,
         command: [redis-server, --port, %q, --save, "", --protected-mode, "no", --hz, "1"]}`, memory(limit, limit), r.port))
+	s.awaitPod("the pod runs", pod.isRunning)
+	return r
+}
+
+func (s *scenario) runRedis(limit int) *redis {
+	r := s.createRedis(limit)
+	await(s.t, "the service is listed", s.isListed)
 	r.connect()
 	return r
 }

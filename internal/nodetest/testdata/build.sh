@@ -11,39 +11,27 @@ DEBIAN=("$DEB/usr/lib/x86_64-linux-gnu/ld-linux-x86-64.so.2" --library-path "$DE
 require() { command -v "$1" >/dev/null || { echo "the node tests need $1 on PATH: $2" >&2; exit 1; }; }
 
 fetch_kubernetes() {
-	[ ! -e "$LAB/kube/.done" ] || return 0
+	local packages=(etcd coredns kubernetes-{server,node,client}="$KUBERNETES")
+	! grep -qsxF "${packages[*]}" "$LAB/kube/.done" || return 0
 	require micromamba "install it; it fetches Kubernetes and etcd from conda-forge"
 	rm -rf "$LAB/kube"
-	micromamba create -q -y -p "$LAB/kube" --override-channels -c conda-forge etcd kubernetes-{server,node,client}="$KUBERNETES"
-	touch "$LAB/kube/.done"
+	micromamba create -q -y -p "$LAB/kube" --override-channels -c conda-forge "${packages[@]}"
+	echo "${packages[*]}" >"$LAB/kube/.done"
 }
 
 # Unpacks Debian packages with an apt state of its own. No package script runs.
 fetch_debian() {
-	[ ! -e "$DEB/.done" ] || return 0
-	require apt-get "run them on Debian, or in a Debian container"
-	local mirror apt=$LAB/apt file
-	# The host's own mirror. With --no-release-info, apt knows it even if it has never been updated.
-	mirror=$(apt-get indextargets --no-release-info --format '$(RELEASE) $(REPO_URI)' |
-		awk -v release="$(. /etc/os-release && echo "$VERSION_CODENAME")" '$1 == release && $2 ~ /debian(\.list)?\/$/ && !found++ {print $2}')
-	mkdir -p "$apt"/{lists,archives}/partial "$apt/none" "$DEB"
-	: >"$apt/status"
-	echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] ${mirror:?the node tests need a Debian mirror among the sources of apt} $SUITE main" >"$apt/sources.list"
-	cat >"$apt/apt.conf" <<END
-#clear APT::Update::Post-Invoke;
-#clear APT::Update::Post-Invoke-Success;
-Acquire::Retries "3";
-Dir::State "$apt"; Dir::State::status "$apt/status"; Dir::Cache "$apt";
-Dir::Etc::sourcelist "$apt/sources.list"; Dir::Etc::sourceparts "$apt/none";
-END
-	apt-get -qq -c "$apt/apt.conf" update
-	apt-get -qq -c "$apt/apt.conf" install --download-only --no-install-recommends \
-		busybox-static containerd crun mount redis-tools e2fsprogs qemu-system-x86
+	local packages=(busybox-static containerd containernetworking-plugins crun mount nftables redis-tools e2fsprogs qemu-system-x86)
+	! grep -qsxF "${packages[*]}" "$DEB/.done" || return 0
+	local apt=$LAB/apt file
+	rm -rf "$DEB" "$apt" && mkdir "$DEB"
+	"$HERE/../../../deploy/image/apt.sh" "$apt" "$SUITE" amd64
+	apt-get -qq -c "$apt/apt.conf" install --download-only --no-install-recommends "${packages[@]}"
 	(cd "$apt/archives" && apt-get -qq -c "$apt/apt.conf" download prometheus \
 		"$(apt-cache -c "$apt/apt.conf" depends linux-image-cloud-amd64 | awk '/Depends: linux-image/ {print $2}')")
 	for file in "$apt"/archives/*.deb; do dpkg-deb -x "$file" "$DEB"; done
 	rm -rf "$apt"
-	touch "$DEB/.done"
+	echo "${packages[*]}" >"$DEB/.done"
 }
 
 # skeleton ROOT makes a file system with busybox.
@@ -64,7 +52,7 @@ programs() {
 	cp "${DEBIAN[0]}" "$1/lib64"
 	for file in "${@:3}"; do
 		cp --remove-destination "$file" "$1/$2"
-		{ "${DEBIAN[@]}" --list "$file" 2>/dev/null || true; } | awk '$2 == "=>" {print $3}' | xargs -r cp -u -t "$1/usr/lib/x86_64-linux-gnu"
+		{ "${DEBIAN[@]}" --list "$file" || true; } 2>/dev/null | awk '$2 == "=>" {print $3}' | xargs -r cp -u -t "$1/usr/lib/x86_64-linux-gnu"
 	done
 }
 
@@ -81,8 +69,11 @@ build_guest() {
 	rm -rf "$LAB/tmp" && mkdir -p "$LAB/tmp/hog" && cd "$LAB/tmp"
 	skeleton root
 	mkdir root/images
+	printf 'tcp 6\nudp 17\nsctp 132\n' >root/etc/protocols
 	install -m 755 "$HERE/guest-init.sh" root/init
-	programs root usr/bin "$DEB"/usr/bin/{containerd,containerd-shim-runc-v2,ctr,crun,mount,umount} "$LAB/kube/bin/kubelet"
+	programs root usr/bin "$DEB"/usr/bin/{containerd,containerd-shim-runc-v2,ctr,crun,mount,umount} "$DEB/usr/sbin/nft" \
+		"$LAB"/kube/bin/{kubelet,kube-proxy,coredns}
+	programs root opt/cni/bin "$DEB"/usr/lib/cni/{loopback,ptp,host-local}
 
 	gcc -O1 -static -s -o hog/hog "$HERE/hog.c"
 	image hog hog '["/hog","pause"]'
@@ -95,7 +86,9 @@ build_guest() {
 	skeleton initrd
 	{
 		echo '#!/bin/sh'
-		for module in virtio{,_ring,_pci_modern_dev,_pci_legacy_dev,_pci,_blk} failover net_failover virtio_net overlay; do
+		for module in virtio{,_ring,_pci_modern_dev,_pci_legacy_dev,_pci,_blk} failover net_failover virtio_net overlay \
+			veth nfnetlink crc32c_generic libcrc32c nf_{defrag_ipv{4,6},conntrack{,_netlink},nat,tables,reject_ipv4} \
+			nft_{chain_nat,nat,masq,ct,numgen,reject{,_ipv4},fib{,_ipv4}}; do
 			file=$(find "$DEB/usr/lib/modules" -name "$module.ko.xz") # none if it is built in
 			[ -z "$file" ] || { "$DEB/usr/bin/busybox" xzcat "$file" >"initrd/$module.ko" && echo "insmod /$module.ko"; }
 		done

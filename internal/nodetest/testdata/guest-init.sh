@@ -21,9 +21,11 @@ ip addr add 10.0.2.15/24 dev eth0
 ip route add default via 10.0.2.2
 nc -ll -p 23 -e /bin/sh &
 
-# The CNI file only makes the node ready: all pods use the host network.
 mkdir -p /etc/containerd /etc/cni/net.d
-echo '{"cniVersion":"0.3.1","name":"none","plugins":[{"type":"loopback"}]}' >/etc/cni/net.d/10-none.conflist
+cat >/etc/cni/net.d/10-pods.conflist <<END
+{"cniVersion": "0.3.1", "name": "pods", "plugins": [
+  {"type": "ptp", "ipam": {"type": "host-local", "subnet": "10.244.0.0/24", "routes": [{"dst": "0.0.0.0/0"}]}}]}
+END
 cat >/etc/containerd/config.toml <<END
 version = 2
 timeouts = {"io.containerd.timeout.task.state" = "60s", "io.containerd.timeout.shim.cleanup" = "60s"}
@@ -31,6 +33,7 @@ timeouts = {"io.containerd.timeout.task.state" = "60s", "io.containerd.timeout.s
 sandbox_image = "localhost/hog:1"
 disable_apparmor = true
 stats_collect_period = 600
+cni = {bin_dir = "/opt/cni/bin"}
 [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc]
 runtime_type = "io.containerd.runc.v2"
 options = {BinaryName = "crun"}

@@ -25,7 +25,7 @@ type clickhouseCmd struct {
 
 // Help implements kong.HelpProvider.
 func (c *clickhouseCmd) Help() string {
-	return `This is the ClickHouse of "tidemark up" on its own. "make engine" downloads its library; CHDB_LIB_PATH selects another copy.`
+	return `This is the ClickHouse of "tidemark up" on its own. Its library is downloaded if it is missing; CHDB_LIB_PATH selects another copy.`
 }
 
 // Run serves until ctx ends.
@@ -78,6 +78,9 @@ func (c *clickhouseCmd) password() (string, error) {
 
 // serve runs ClickHouse until use returns. The context of use also ends when the listener fails.
 func (c *clickhouseCmd) serve(ctx context.Context, flag string, logger *slog.Logger, use func(ctx context.Context, address string) error) error {
+	if err := chdbserver.Install(ctx, logger); err != nil {
+		return err
+	}
 	engine, err := chdbserver.Open(chdbserver.Config{Directory: c.Data, User: c.User, Password: c.password})
 	if err != nil {
 		return err

@@ -3,8 +3,10 @@ package main
 import (
 	"context"
 	"io"
+	"log/slog"
 	"time"
 
+	"github.com/tidemark-project/tidemark/internal/chdbserver"
 	"github.com/tidemark-project/tidemark/internal/demo"
 )
 
@@ -18,7 +20,10 @@ platform that resizes them, and has a service OOM-killed every minute. Processes
 }
 
 // Run shows the demo.
-func (c *demoCmd) Run(ctx context.Context, stdout io.Writer) error {
+func (c *demoCmd) Run(ctx context.Context, stdout io.Writer, logger *slog.Logger) error {
+	if err := chdbserver.Install(ctx, logger); err != nil {
+		return err
+	}
 	return demo.Run(ctx, c.Config, stdout)
 }
 

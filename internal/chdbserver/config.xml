@@ -1,5 +1,5 @@
 <clickhouse>
-    <users_config>{{.Self}}</users_config>
+    <users_config>{{html .Self}}</users_config>
     <profiles>
         <default>
             <constraints>

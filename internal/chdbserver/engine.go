@@ -10,7 +10,9 @@ import (
 )
 
 // ErrNoLibrary says that the engine's library is missing, or cannot be used.
-var ErrNoLibrary = errors.New(`cannot load the embedded ClickHouse: run "make engine" in the checkout, or set CHDB_LIB_PATH to the path of libchdb.so`)
+var ErrNoLibrary = errors.New("cannot load the embedded ClickHouse")
+
+const useOwnServer = `give "tidemark up" your own ClickHouse with --clickhouse-addr`
 
 // selectStatement matches what yields rows bit by bit. No other statement may be tried as one: it might be half done.
 var selectStatement = regexp.MustCompile(`(?is)^(?:\s|--[^\n]*\n|/\*.*?\*/)*(?:\(|(?:SELECT|FROM|WITH)\b)`)

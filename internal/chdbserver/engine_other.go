@@ -1,17 +1,23 @@
-//go:build !linux
+//go:build !linux && !darwin
 
 package chdbserver
 
 import (
+	"context"
 	"fmt"
+	"log/slog"
 	"os"
 )
 
-// engine is only there on Linux.
+var errUnsupported = fmt.Errorf("%w: it runs only on Linux and macOS: %s", ErrNoLibrary, useOwnServer)
+
 type engine struct{}
 
-// Library returns an error, as the engine runs only on Linux.
-func Library() (string, error) { return "", fmt.Errorf("%w: it runs only on Linux", ErrNoLibrary) }
+// Library returns an error, as there is no engine for this system.
+func Library() (string, error) { return "", errUnsupported }
+
+// Install returns the same error.
+func Install(context.Context, *slog.Logger) error { return errUnsupported }
 
 // CheckDisk has nothing to check without an engine.
 func CheckDisk(string) error { return nil }

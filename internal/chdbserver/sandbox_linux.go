@@ -1,3 +1,5 @@
+//go:build !portable
+
 package chdbserver
 
 import (
@@ -138,13 +140,6 @@ func (s *sandbox) do(call func() error) error {
 		}()
 	}
 	return <-done
-}
-
-// work never returns: the process crashes when a thread of Go ends after it has called the library.
-func (s *sandbox) work() {
-	for task := range s.idle {
-		task()
-	}
 }
 
 func (s *sandbox) confineThread() error {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/chdbserver"
 	"github.com/tidemark-project/tidemark/internal/clickhousetest"
+	"github.com/tidemark-project/tidemark/internal/libchdb"
 )
 
 // countConnections listens on loopback and hangs up on everybody.
@@ -139,7 +140,9 @@ func TestLibraryIgnoresWorkingDirectory(t *testing.T) {
 	t.Setenv("CHDB_LIB_PATH", "")
 	want, _ := chdbserver.Library()
 	parent := t.TempDir()
-	planted := filepath.Join(parent, ".tools/chdb/99/node_modules/@chdb/lib-linux-x64-gnu")
+	engine, err := libchdb.For(libchdb.Host)
+	require.NoError(t, err)
+	planted := filepath.Join(parent, ".tools/chdb", engine.Version, "node_modules", engine.Name)
 	require.NoError(t, os.MkdirAll(planted, 0o700))
 	require.NoError(t, os.MkdirAll(parent+"/internal/chdbserver", 0o700))
 	require.NoError(t, os.WriteFile(planted+"/libchdb.so", nil, 0o600))

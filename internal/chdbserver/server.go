@@ -4,7 +4,7 @@
 // every client that does can use it. Rows of a SELECT are sent as the engine makes them, rows of an INSERT are given to it as
 // they come, and a query ends when its client cancels it or goes away.
 //
-// SQL is confined to the data directory, by the grants in config.xml and by the kernel.
+// SQL is confined to the data directory, by the grants in config.xml and, on Linux, by the kernel.
 //
 // It has one user. Values of type DateTime come in UTC, whatever zone their column has. An asynchronous INSERT is done
 // at once. Left out are HTTP, external tables, server logs, and columns of types JSON, Dynamic, Variant and AggregateFunction.
@@ -20,6 +20,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -101,9 +102,12 @@ func (s *Server) start(library string) error {
 	if s.admin, err = s.engine.session(); err != nil {
 		return cmp.Or(CheckDisk(directory), fmt.Errorf("%s: %w", directory, err))
 	}
-	// checkStatement quotes statements of any size. buildId makes the engine read its symbols now: the sandbox would not allow
-	// a library that an upgrade of the system has replaced.
-	version, err := s.adminQuery("SET max_query_size = 0; SELECT version(), buildId()")
+	query := "SET max_query_size = 0; SELECT version()" // checkStatement quotes statements of any size
+	if runtime.GOOS == "linux" {
+		// This makes the engine read its symbols now: the sandbox would not allow a library that a system upgrade has replaced.
+		query += ", buildId()"
+	}
+	version, err := s.adminQuery(query)
 	if err != nil {
 		return fmt.Errorf("ask the engine for its version: %w", err)
 	}

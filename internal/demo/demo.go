@@ -37,6 +37,9 @@ var (
 	schedulesFile []byte
 )
 
+// errKeepsExiting ends a wait before its timeout.
+var errKeepsExiting = errors.New("it keeps exiting")
+
 // Config holds the flags of the demo.
 type Config struct {
 	Fleet        int           `default:"1000" help:"Number of services. With --usage, the maximum number."`
@@ -55,8 +58,8 @@ type Config struct {
 type demo struct {
 	Config
 	screen
-	executable, directory string
-	processes             []*process
+	executable, library, directory string
+	processes                      []*process
 
 	clickhouseAddress, serverAddress, httpAddress string
 
@@ -79,8 +82,8 @@ func Run(ctx context.Context, c Config, stdout io.Writer) error {
 	if c.JSON {
 		d.screen = newScreen(os.Stderr)
 	}
-	_, err := chdbserver.Library()
-	if err != nil {
+	var err error
+	if d.library, err = chdbserver.Library(); err != nil {
 		return err
 	}
 	if err := d.loadFleet(); err != nil {
@@ -135,7 +138,7 @@ func (d *demo) play(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	d.start("tidemark", "up", "--data", d.directory, "--listen", d.serverAddress, "--http-listen", d.httpAddress,
+	server := d.start("tidemark", "up", "--data", d.directory, "--listen", d.serverAddress, "--http-listen", d.httpAddress,
 		"--clickhouse-listen", d.clickhouseAddress, "--brake", "off", "--period", d.Period.String(), "--poll-interval", d.PollInterval.String(),
 		"--policy", d.path("policy.yaml"), "--cpu-price", "24", "--memory-price", "3")
 	if d.tables, err = clickhouse.Open(clickhouse.Config{Addr: []string{d.clickhouseAddress}, Database: "tidemark", User: "default"}); err != nil {
@@ -147,6 +150,9 @@ func (d *demo) play(ctx context.Context) error {
 	}
 	defer d.client.Close()
 	err = d.wait(ctx, "the server is ready", func() error {
+		if server.exits.Load() > 1 {
+			return errKeepsExiting
+		}
 		_, err := d.client.ListRecommendations(ctx, &tidemarkv1.ListRecommendationsRequest{PageSize: 1})
 		return err
 	})
@@ -224,7 +230,7 @@ func (d *demo) wait(ctx context.Context, what string, call func() error) error {
 		if err == nil || ctx.Err() != nil {
 			return ctx.Err()
 		}
-		if time.Now().After(deadline) {
+		if time.Now().After(deadline) || errors.Is(err, errKeepsExiting) {
 			return fmt.Errorf("wait until %s: %w", what, err)
 		}
 		pause(ctx, 200*time.Millisecond)

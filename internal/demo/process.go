@@ -19,14 +19,15 @@ import (
 
 // process is a command of this program that the demo runs in a process of its own, and starts again whenever that ends.
 type process struct {
-	name string
-	pid  atomic.Int64
-	stop context.CancelFunc
-	done chan struct{}
+	name  string
+	pid   atomic.Int64
+	exits atomic.Int64
+	stop  context.CancelFunc
+	done  chan struct{}
 }
 
 // start runs a command until the demo ends.
-func (d *demo) start(name string, args ...string) {
+func (d *demo) start(name string, args ...string) *process {
 	ctx, cancel := context.WithCancel(context.Background())
 	p := &process{name: name, stop: cancel, done: make(chan struct{})}
 	d.processes = append(d.processes, p)
@@ -39,9 +40,11 @@ func (d *demo) start(name string, args ...string) {
 				return
 			}
 			d.say(red, "✗ %s has exited (%v), restarting in 3 s: %s", name, err, d.lastLogLine(name))
+			p.exits.Add(1)
 			pause(ctx, 3*time.Second)
 		}
 	}()
+	return p
 }
 
 func (d *demo) runOnce(ctx context.Context, p *process, args []string) error {
@@ -67,7 +70,8 @@ func (d *demo) runOnce(ctx context.Context, p *process, args []string) error {
 // environment leaves out what the user has set for commands of his own.
 func (d *demo) environment() []string {
 	kept := slices.DeleteFunc(os.Environ(), func(variable string) bool { return strings.HasPrefix(variable, "TIDEMARK_") })
-	return append(kept, "XDG_CONFIG_HOME="+d.directory)
+	// On macOS, only HOME says where the config file is.
+	return append(kept, "XDG_CONFIG_HOME="+d.directory, "HOME="+d.directory, "CHDB_LIB_PATH="+d.library)
 }
 
 func (d *demo) logFile(name string) string { return filepath.Join(d.directory, name+".log") }

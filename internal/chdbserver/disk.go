@@ -1,3 +1,5 @@
+//go:build linux || darwin
+
 package chdbserver
 
 import (
@@ -12,7 +14,7 @@ func CheckDisk(directory string) error {
 	if err := syscall.Statfs(directory, &disk); err != nil {
 		return fmt.Errorf("cannot check the free space of %s: %w", directory, err)
 	}
-	free, total := disk.Bavail*uint64(disk.Frsize), disk.Blocks*uint64(disk.Frsize)
+	free, total := disk.Bavail*blockSize(&disk), disk.Blocks*blockSize(&disk)
 	needed := min(max(total/20, 8<<20), 512<<20)
 	// Some file systems report no size, and some no inodes.
 	switch {

@@ -1,3 +1,5 @@
+//go:build linux || darwin
+
 package chdbserver
 
 import (
@@ -13,7 +15,6 @@ import (
 	"unsafe"
 
 	"github.com/ebitengine/purego"
-	"golang.org/x/sys/unix"
 )
 
 //go:embed config.xml
@@ -46,7 +47,8 @@ type library struct {
 	readRows          func(result unsafe.Pointer) uint64
 	readBytes         func(result unsafe.Pointer) uint64
 	failure           func(result unsafe.Pointer) string
-	setSignalHandlers func(enabled int32)
+	setSignalHandlers func(enabled int32)                                   // nil if the library does not export it, as some builds for macOS
+	sigaction         func(signal int32, handler, old *signalHandler) int32 // of the C library
 }
 
 // openEngine loads libchdb, which opens the directory with its first session.
@@ -56,23 +58,22 @@ func openEngine(path string, config Config) (*engine, error) {
 	}
 	handle, err := purego.Dlopen(path, purego.RTLD_NOW|purego.RTLD_LOCAL)
 	if err != nil {
-		return nil, fmt.Errorf("%w: %w", ErrNoLibrary, err)
+		return nil, fmt.Errorf("%w: %w: set CHDB_LIB_PATH to a working libchdb.so, or %s", ErrNoLibrary, err, useOwnServer)
 	}
 	e := &engine{}
 	for name, function := range map[string]any{
-		"chdb_connect":                     &e.connect,
-		"chdb_close_conn":                  &e.closeConnection,
-		"chdb_query_n":                     &e.query,
-		"chdb_stream_query_n":              &e.stream,
-		"chdb_stream_fetch_result":         &e.fetch,
-		"chdb_destroy_query_result":        &e.destroy,
-		"chdb_result_buffer":               &e.buffer,
-		"chdb_result_length":               &e.length,
-		"chdb_result_rows_read":            &e.rows,
-		"chdb_result_storage_rows_read":    &e.readRows,
-		"chdb_result_storage_bytes_read":   &e.readBytes,
-		"chdb_result_error":                &e.failure,
-		"chdb_set_signal_handlers_enabled": &e.setSignalHandlers,
+		"chdb_connect":                   &e.connect,
+		"chdb_close_conn":                &e.closeConnection,
+		"chdb_query_n":                   &e.query,
+		"chdb_stream_query_n":            &e.stream,
+		"chdb_stream_fetch_result":       &e.fetch,
+		"chdb_destroy_query_result":      &e.destroy,
+		"chdb_result_buffer":             &e.buffer,
+		"chdb_result_length":             &e.length,
+		"chdb_result_rows_read":          &e.rows,
+		"chdb_result_storage_rows_read":  &e.readRows,
+		"chdb_result_storage_bytes_read": &e.readBytes,
+		"chdb_result_error":              &e.failure,
 	} {
 		address, err := purego.Dlsym(handle, name)
 		if err != nil {
@@ -80,7 +81,11 @@ func openEngine(path string, config Config) (*engine, error) {
 		}
 		purego.RegisterFunc(function, address)
 	}
-	if e.config, err = writeConfig(config); err != nil {
+	if address, err := purego.Dlsym(handle, "chdb_set_signal_handlers_enabled"); err == nil {
+		purego.RegisterFunc(&e.setSignalHandlers, address)
+	}
+	purego.RegisterLibFunc(&e.sigaction, purego.RTLD_DEFAULT, "sigaction")
+	if e.config, err = createConfig(config); err != nil {
 		return nil, fmt.Errorf("configure the engine: %w", err)
 	}
 	if e.sandbox, err = newSandbox(config); err != nil {
@@ -90,24 +95,11 @@ func openEngine(path string, config Config) (*engine, error) {
 	return e, nil
 }
 
-// writeConfig returns the engine's configuration as a sealed file in memory, where SQL cannot change it.
-func writeConfig(config Config) (*os.File, error) {
-	fd, err := unix.MemfdCreate("config.xml", unix.MFD_CLOEXEC|unix.MFD_ALLOW_SEALING)
-	if err != nil {
-		return nil, err
-	}
-	file := os.NewFile(uintptr(fd), fmt.Sprint("/dev/fd/", fd))
-	err = template.Must(template.New("").Parse(configTemplate)).Execute(file, struct {
+func writeConfig(file *os.File, config Config) error {
+	return template.Must(template.New("").Parse(configTemplate)).Execute(file, struct {
 		Config
 		Self string
 	}{config, file.Name()})
-	if err == nil {
-		_, err = unix.FcntlInt(file.Fd(), unix.F_ADD_SEALS, unix.F_SEAL_WRITE|unix.F_SEAL_GROW|unix.F_SEAL_SHRINK)
-	}
-	if err != nil {
-		return nil, errors.Join(err, file.Close())
-	}
-	return file, nil
 }
 
 // close must follow the end of all sessions.
@@ -132,15 +124,17 @@ func (e *engine) session() (*session, error) {
 		argv[i] = unsafe.StringData(argument + "\x00")
 	}
 	// libchdb takes over signals that Go turns into panics.
-	e.setSignalHandlers(0)
-	handlers := signalHandlers()
+	restoreHandlers := e.saveSignalHandlers()
+	if e.setSignalHandlers != nil {
+		e.setSignalHandlers(0)
+	}
 	started.Store(true)
 	var connection unsafe.Pointer
 	err := e.sandbox.do(func() error {
 		connection = e.connect(int32(len(argv)), argv)
 		return nil
 	})
-	handlers.restore()
+	restoreHandlers()
 	runtime.KeepAlive(argv)
 	if err != nil {
 		return nil, err
@@ -224,34 +218,28 @@ func (e *engine) part(result unsafe.Pointer) part {
 	}
 }
 
-// enlarge makes a pipe hold a megabyte, so that its ends seldom wait for each other.
-func enlarge(pipe *os.File) {
-	_, _ = unix.FcntlInt(pipe.Fd(), unix.F_SETPIPE_SZ, 1<<20)
+// work never returns: the process crashes when a thread of Go ends after it has called the library.
+func (s *sandbox) work() {
+	for task := range s.idle {
+		task()
+	}
 }
 
-// savedHandlers are the handlers of the signals that libchdb replaces, as the kernel has them.
-type savedHandlers map[syscall.Signal]*[64]byte
+// signalHandler has room for the struct sigaction of any system.
+type signalHandler [32]uint64
 
-func signalHandlers() savedHandlers {
-	saved := savedHandlers{}
+// saveSignalHandlers saves the handlers that libchdb replaces. sigaction cannot fail for signals that exist.
+func (e *engine) saveSignalHandlers() (restore func()) {
+	saved := map[syscall.Signal]*signalHandler{}
 	for _, signal := range []syscall.Signal{
 		syscall.SIGABRT, syscall.SIGSEGV, syscall.SIGILL, syscall.SIGBUS, syscall.SIGSYS, syscall.SIGFPE, syscall.SIGTSTP, syscall.SIGTRAP,
 	} {
-		saved[signal] = new([64]byte)
-		handleSignal(signal, nil, saved[signal])
+		saved[signal] = new(signalHandler)
+		e.sigaction(int32(signal), nil, saved[signal])
 	}
-	return saved
-}
-
-func (s savedHandlers) restore() {
-	for signal, handler := range s {
-		handleSignal(signal, handler, nil)
+	return func() {
+		for signal, handler := range saved {
+			e.sigaction(int32(signal), handler, nil)
+		}
 	}
-}
-
-// handleSignal is the system call sigaction, which cannot fail for signals that exist.
-func handleSignal(signal syscall.Signal, handler, old *[64]byte) {
-	const signalSetSize = 8
-	_, _, _ = syscall.RawSyscall6(syscall.SYS_RT_SIGACTION, uintptr(signal),
-		uintptr(unsafe.Pointer(handler)), uintptr(unsafe.Pointer(old)), signalSetSize, 0, 0)
 }

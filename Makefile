@@ -10,7 +10,6 @@ PROTOC_GEN_GO_GRPC_VERSION := v1.6.2
 GRPC_GATEWAY_VERSION       := v2.29.0
 APIDIFF_VERSION            := v0.0.0-20260820142414-ca536658362e
 BUF_VERSION                := 1.75.0
-CHDB_VERSION               := 26.5.3
 PROTOVALIDATE_VERSION      := v1.2.2
 GOOGLE_GAX_VERSION         := 5.0.8
 UPLOT_VERSION              := 1.6.32
@@ -28,12 +27,15 @@ APIDIFF        := $(TOOLS)/apidiff/$(APIDIFF_VERSION)/apidiff
 PLUGINS        := $(TOOLS)/protoc-gen/$(PROTOC_GEN_GO_VERSION)-$(PROTOC_GEN_GO_GRPC_VERSION)
 HTTP_PLUGINS   := $(TOOLS)/grpc-gateway/$(GRPC_GATEWAY_VERSION)
 BUF            := $(TOOLS)/buf/$(BUF_VERSION)/node_modules/.bin/buf
-CHDB           := $(TOOLS)/chdb/$(CHDB_VERSION)/node_modules/@chdb/lib-linux-x64-gnu/libchdb.so
 KUBE_APISERVER := $(TOOLS)/kube-apiserver/$(KUBERNETES_VERSION)/kubedev
 NODE_TOOLS     := $(TOOLS)/node/$(NODE_KUBERNETES_VERSION)-$(NODE_DEBIAN_SUITE)
 STATE_METRICS  := $(TOOLS)/kube-state-metrics/$(KUBE_STATE_METRICS_VERSION)/kube-state-metrics
 
 # The embedded ClickHouse engine; any process of ours that needs it looks here first.
+ENGINES    := internal/libchdb/packages.txt
+engine_path = $(addprefix $(TOOLS)/chdb/,$(shell awk '$$1 == "$1" {print $$3 "/node_modules/" $$2 "/libchdb.so"}' $(ENGINES)))
+HOST       := $(shell go env GOHOSTOS)_$(shell go env GOHOSTARCH)
+CHDB       := $(call engine_path,$(HOST))
 export CHDB_LIB_PATH := $(CHDB)
 
 # What `make breaking` compares the API with: the last commit of main that everybody has.
@@ -62,7 +64,11 @@ help: ## Show this help.
 
 .PHONY: build
 build: ## Build build/tidemark.
-	@go build -ldflags "-X main.version=$(VERSION)" -o build/tidemark ./cmd/tidemark
+	@test -e build/tidemark || echo "building build/tidemark (the first build takes a few minutes)" >&2
+	@set -o pipefail; count=0; go build -v -ldflags "-X main.version=$(VERSION)" -o build/tidemark ./cmd/tidemark 2>&1 | \
+	  while IFS= read -r line; do \
+	    if [[ $$line == *[[:space:]]* ]]; then echo "$$line"; elif (( ++count % 50 == 0 )); then echo "compiled $$count packages"; fi; \
+	  done >&2
 
 .PHONY: demo
 demo: build engine ## Run everything on a simulated fleet. ARGS="--once --json" runs it once and prints the result.
@@ -204,11 +210,7 @@ released: $(RELEASED)/.$(RELEASE) ## Unpack the last release into .tools/release
 
 .PHONY: clean
 clean: ## Remove everything that was built, but keep the tools.
-	@rm -rf build
-
-$(CHDB):
-	@echo "fetching the ClickHouse engine (once, 540 MB on disk)" >&2
-	@npm install --silent --no-audit --no-fund --prefix $(TOOLS)/chdb/$(CHDB_VERSION) @chdb/lib-linux-x64-gnu@$(CHDB_VERSION) >&2
+	@rm -rf build dist
 
 # The flags set the version that it reports, as in the released one.
 $(KUBE_APISERVER): $(wildcard internal/kubedev/*.go internal/kubedev/go.*)

@@ -40,6 +40,7 @@ linters:
             - {pkg: github.com/tidemark-project/tidemark/internal/kube, desc: the recommender knows only numbers}
             - {pkg: github.com/tidemark-project/tidemark/proto, desc: the recommender knows only numbers}
             - {pkg: github.com/tidemark-project/tidemark/server, desc: the recommender knows only numbers}
+            - {pkg: github.com/tidemark-project/tidemark/storage, desc: the recommender knows only numbers}
         outside:
           files: ["**/sources/**", "**/clients/**", "!$test"]
           deny:

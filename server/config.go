@@ -12,11 +12,12 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/server/api"
+	"github.com/tidemark-project/tidemark/storage"
 )
 
-// Config says how a server runs. Its fields are flags of the command line.
+// Config says how a server runs. Its fields are flags of the command line, and the defaults in their tags apply only there.
+// In Go, Listen is required, an empty HTTPListen disables the console, and a zero Brake is off: the usual value is 0.05.
 type Config struct {
 	Listen      string `default:"localhost:8433" placeholder:"HOST:PORT" help:"Address to listen on for gRPC."`
 	HTTPListen  string `name:"http-listen" default:"localhost:8434" placeholder:"HOST:PORT" help:"Address to listen on for the console, the HTTP API, /metrics, /healthz and /readyz. Empty to disable."`
@@ -46,16 +47,25 @@ type Config struct {
 	Metrics      prometheus.Gatherer `kong:"-"` // served beside the server's own; optional
 }
 
-// Tables is what the server reads and writes. *clickhouse.DB implements it.
+// Tables is what the server reads and writes. [storage.Open] returns the implementation on ClickHouse. Any other must be safe for
+// concurrent use, and wrap [storage.ErrUnavailable] during an outage. The server then has no IngestService and no HistoryService.
 type Tables interface {
-	Histories(ctx context.Context, services []string, now time.Time) (map[string]*clickhouse.History, error)
-	Services(ctx context.Context, since time.Time) ([]clickhouse.Service, error)
-	SaveSizes(ctx context.Context, services []clickhouse.Service) error
-	Recommendations(ctx context.Context, yield func(clickhouse.Record)) error
-	SaveRecommendations(ctx context.Context, changes []clickhouse.Change) error
+	// Histories returns the sizes, signals and the last recommender.Window of usage of the services, and leaves unknown ones out.
+	Histories(ctx context.Context, services []string, now time.Time) (map[string]*storage.History, error)
+	// Services returns the newest size of each service, deletions included, if it was stored after since. It may return more.
+	Services(ctx context.Context, since time.Time) ([]storage.Service, error)
+	// SaveSizes stores new sizes and deletions.
+	SaveSizes(ctx context.Context, services []storage.Service) error
+	// Recommendations yields the record with the highest revision of each service, including the deletions of the last day.
+	Recommendations(ctx context.Context, yield func(storage.Record)) error
+	// SaveRecommendations stores all changes or none.
+	SaveRecommendations(ctx context.Context, changes []storage.Change) error
+	// LoweredSince returns the services that got a target below their size since the given time, and when that first happened.
 	LoweredSince(ctx context.Context, since time.Time) (map[string]time.Time, error)
-	Signals(ctx context.Context, lookback time.Duration) ([]clickhouse.Arrival, error)
-	Health(ctx context.Context) (clickhouse.Health, error)
+	// Signals returns the services that have a signal which was stored within the lookback.
+	Signals(ctx context.Context, lookback time.Duration) ([]storage.Arrival, error)
+	// Health tells how fresh the usage is.
+	Health(ctx context.Context) (storage.Health, error)
 	api.History
 	api.RunTable
 }

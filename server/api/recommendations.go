@@ -17,7 +17,6 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidemark-project/tidemark/internal/apiconv"
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
 	"github.com/tidemark-project/tidemark/server/internal/ingest"
@@ -26,6 +25,7 @@ import (
 	"github.com/tidemark-project/tidemark/server/queue"
 	"github.com/tidemark-project/tidemark/server/state"
 	"github.com/tidemark-project/tidemark/server/worker"
+	"github.com/tidemark-project/tidemark/storage"
 )
 
 const (
@@ -51,12 +51,12 @@ type Recommendations struct {
 	State     *state.State
 	Worker    *worker.Worker
 	History   History
-	SaveSizes func(context.Context, []clickhouse.Service) error
+	SaveSizes func(context.Context, []storage.Service) error
 	Log       *slog.Logger
 	LastSweep atomic.Int64 // when somebody last asked for a regular evaluation, in seconds since 1970
 
 	// SaveReport, if set, stores the sizes that agents report in place of SaveSizes. An amount of 0 is unchanged.
-	SaveReport func(context.Context, clickhouse.Service, tidemarkv1.ScalingOutcome) error
+	SaveReport func(context.Context, storage.Service, tidemarkv1.ScalingOutcome) error
 
 	watchers watchers
 }
@@ -288,7 +288,7 @@ func (r *Recommendations) saveSize(
 	if ingest.FillSize(applied, had) == had && (request.GetLimits() == nil || proto.Equal(request.GetLimits(), recommendation.GetCurrentLimits())) {
 		return nil
 	}
-	reported := clickhouse.Service{Name: request.GetService(), Size: applied, Limits: apiconv.LimitsFromAPI(request.GetLimits())}
+	reported := storage.Service{Name: request.GetService(), Size: applied, Limits: apiconv.LimitsFromAPI(request.GetLimits())}
 	if r.SaveReport != nil {
 		return r.SaveReport(ctx, reported, request.GetOutcome())
 	}
@@ -298,7 +298,7 @@ func (r *Recommendations) saveSize(
 		return err
 	}
 	reported.Size, reported.Labels = ingest.FillSize(applied, stored.Current), stored.Labels
-	return r.SaveSizes(ctx, []clickhouse.Service{reported})
+	return r.SaveSizes(ctx, []storage.Service{reported})
 }
 
 // DeleteService removes a service. It is marked as gone in service_allocations, so that it stays away.
@@ -312,12 +312,12 @@ func (r *Recommendations) DeleteService(
 	if _, err := r.State.Get(service); err != nil {
 		return nil, err
 	}
-	deleted := clickhouse.Service{Name: service}
+	deleted := storage.Service{Name: service}
 	// A service whose data cannot be read can still be deleted.
 	if histories, _ := r.Worker.Read(ctx, []string{service}, time.Now()); histories[service] != nil {
 		deleted.Labels = histories[service].Labels
 	}
-	if err := r.SaveSizes(ctx, []clickhouse.Service{deleted}); err != nil {
+	if err := r.SaveSizes(ctx, []storage.Service{deleted}); err != nil {
 		return nil, err
 	}
 	r.Queue.Forget(service)

@@ -37,7 +37,9 @@ type Runs struct {
 
 // RunTable is where runs are recorded.
 type RunTable interface {
+	// Runs returns up to limit runs of the named schedules, or of all: first those in progress, then the newest.
 	Runs(ctx context.Context, schedules []string, limit int) ([]*tidemarkv1.Run, error)
+	// SaveRuns stores all runs or none. Of several for one slot, that with the highest revision counts.
 	SaveRuns(ctx context.Context, runs []*tidemarkv1.Run) error
 }
 

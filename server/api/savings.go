@@ -8,17 +8,19 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/tidemark-project/tidemark/internal/apiconv"
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/savings"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
+	"github.com/tidemark-project/tidemark/storage"
 )
 
 // History is what ClickHouse knows of the past of services.
 type History interface {
+	// Peaks returns the highest usage of a replica of each service since the given time. No names select all services.
 	Peaks(ctx context.Context, services []string, since time.Time) (map[string]size.Size, error)
-	PastRecommendations(ctx context.Context, services []string, since time.Time) (map[string][]clickhouse.Past, error)
+	// PastRecommendations returns those since the given time and the one before, oldest first. No names select all services.
+	PastRecommendations(ctx context.Context, services []string, since time.Time) (map[string][]storage.Past, error)
 }
 
 // GetSavings compares current sizes with peak usage and recommendations.

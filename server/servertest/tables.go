@@ -16,6 +16,7 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
+	"github.com/tidemark-project/tidemark/storage"
 )
 
 // Tables hold in memory what a server reads and writes. They outlive a server, as ClickHouse does. One contract suite runs on
@@ -36,17 +37,17 @@ type serviceRows struct {
 }
 
 type sizeRow struct {
-	clickhouse.Service
+	storage.Service
 	arrival time.Time
 }
 
 type recommendationRows struct {
-	latest    clickhouse.Record
+	latest    storage.Record
 	revisions []revisionRow // oldest first
 }
 
 type revisionRow struct {
-	clickhouse.Past
+	storage.Past
 	scalesDown bool
 	written    time.Time
 }
@@ -78,10 +79,10 @@ func (t *Tables) call(ctx context.Context, run func()) error {
 func (t *Tables) SetSize(service string, s size.Size, labels map[string]string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.saveSizeLocked(clickhouse.Service{Name: service, Size: s, Labels: labels})
+	t.saveSizeLocked(storage.Service{Name: service, Size: s, Labels: labels})
 }
 
-func (t *Tables) saveSizeLocked(s clickhouse.Service) {
+func (t *Tables) saveSizeLocked(s storage.Service) {
 	now := time.Now()
 	if s.Time.Unix() <= 0 || s.Time.After(now) {
 		s.Time = now
@@ -99,7 +100,7 @@ func (t *Tables) saveSizeLocked(s clickhouse.Service) {
 }
 
 // newest returns the current size. Its time is at least a second ago, so that a poll misses no size of the same instant.
-func (r *serviceRows) newest() clickhouse.Service {
+func (r *serviceRows) newest() storage.Service {
 	row := r.sizes[len(r.sizes)-1]
 	row.Time = slices.MinFunc([]time.Time{row.arrival, time.Now().Add(-time.Second)}, time.Time.Compare)
 	row.Labels, row.Workload = maps.Clone(row.Labels), proto.CloneOf(row.Workload)
@@ -142,8 +143,8 @@ func (t *Tables) Kill(service string) {
 }
 
 // Histories implements server.Tables.
-func (t *Tables) Histories(ctx context.Context, services []string, now time.Time) (map[string]*clickhouse.History, error) {
-	found := map[string]*clickhouse.History{}
+func (t *Tables) Histories(ctx context.Context, services []string, now time.Time) (map[string]*storage.History, error) {
+	found := map[string]*storage.History{}
 	return found, t.call(ctx, func() {
 		for _, service := range services {
 			if rows := t.services[service]; rows != nil && clickhouse.ValidName(service) {
@@ -153,9 +154,9 @@ func (t *Tables) Histories(ctx context.Context, services []string, now time.Time
 	})
 }
 
-func (r *serviceRows) history(now time.Time) *clickhouse.History {
+func (r *serviceRows) history(now time.Time) *storage.History {
 	current := r.newest()
-	h := &clickhouse.History{
+	h := &storage.History{
 		History: recommender.History{Now: now, Usage: r.usageSince(now.Add(-recommender.Window)), Signals: slices.Clone(r.kills)},
 		Labels:  current.Labels, SizeArrival: current.Time, Workload: current.Workload, Conflict: current.Conflict,
 	}
@@ -169,7 +170,7 @@ func (r *serviceRows) history(now time.Time) *clickhouse.History {
 }
 
 // Services implements server.Tables.
-func (t *Tables) Services(ctx context.Context, since time.Time) (services []clickhouse.Service, err error) {
+func (t *Tables) Services(ctx context.Context, since time.Time) (services []storage.Service, err error) {
 	err = t.call(ctx, func() {
 		if !t.sizeArrival.After(since) {
 			return
@@ -180,12 +181,12 @@ func (t *Tables) Services(ctx context.Context, since time.Time) (services []clic
 			}
 		}
 	})
-	slices.SortFunc(services, func(a, b clickhouse.Service) int { return cmp.Compare(a.Name, b.Name) })
+	slices.SortFunc(services, func(a, b storage.Service) int { return cmp.Compare(a.Name, b.Name) })
 	return services, err
 }
 
 // SaveSizes implements server.Tables.
-func (t *Tables) SaveSizes(ctx context.Context, services []clickhouse.Service) error {
+func (t *Tables) SaveSizes(ctx context.Context, services []storage.Service) error {
 	return t.call(ctx, func() {
 		for _, service := range services {
 			t.saveSizeLocked(service)
@@ -194,15 +195,15 @@ func (t *Tables) SaveSizes(ctx context.Context, services []clickhouse.Service) e
 }
 
 // Signals implements server.Tables.
-func (t *Tables) Signals(ctx context.Context, lookback time.Duration) (arrivals []clickhouse.Arrival, err error) {
+func (t *Tables) Signals(ctx context.Context, lookback time.Duration) (arrivals []storage.Arrival, err error) {
 	err = t.call(ctx, func() {
 		for name, rows := range t.services {
 			if n := len(rows.kills); n > 0 && time.Since(rows.kills[n-1].Time) <= lookback && clickhouse.ValidName(name) {
-				arrivals = append(arrivals, clickhouse.Arrival{Service: name, Time: rows.kills[n-1].Time})
+				arrivals = append(arrivals, storage.Arrival{Service: name, Time: rows.kills[n-1].Time})
 			}
 		}
 	})
-	slices.SortFunc(arrivals, func(a, b clickhouse.Arrival) int { return cmp.Compare(a.Service, b.Service) })
+	slices.SortFunc(arrivals, func(a, b storage.Arrival) int { return cmp.Compare(a.Service, b.Service) })
 	return arrivals, err
 }
 
@@ -224,7 +225,7 @@ func selects(names []string, name string) bool {
 }
 
 // Health implements server.Tables.
-func (t *Tables) Health(ctx context.Context) (health clickhouse.Health, err error) {
+func (t *Tables) Health(ctx context.Context) (health storage.Health, err error) {
 	err = t.call(ctx, func() {
 		for _, rows := range t.services {
 			if n := len(rows.usage); n > 0 && rows.usage[n-1].Start > health.UsageTime.Unix() {
@@ -236,7 +237,7 @@ func (t *Tables) Health(ctx context.Context) (health clickhouse.Health, err erro
 }
 
 // Recommendations implements server.Tables.
-func (t *Tables) Recommendations(ctx context.Context, yield func(clickhouse.Record)) error {
+func (t *Tables) Recommendations(ctx context.Context, yield func(storage.Record)) error {
 	return t.call(ctx, func() {
 		for _, rows := range t.recommendations {
 			if !rows.latest.Deleted || time.Since(rows.revisions[len(rows.revisions)-1].written) <= 24*time.Hour {
@@ -247,7 +248,7 @@ func (t *Tables) Recommendations(ctx context.Context, yield func(clickhouse.Reco
 }
 
 // SaveRecommendations implements server.Tables.
-func (t *Tables) SaveRecommendations(ctx context.Context, changes []clickhouse.Change) error {
+func (t *Tables) SaveRecommendations(ctx context.Context, changes []storage.Change) error {
 	return t.call(ctx, func() {
 		for _, change := range changes {
 			service := change.Recommendation.GetService()
@@ -257,12 +258,12 @@ func (t *Tables) SaveRecommendations(ctx context.Context, changes []clickhouse.C
 	})
 }
 
-func (rows *recommendationRows) add(change clickhouse.Change) {
+func (rows *recommendationRows) add(change storage.Change) {
 	r := change.Recommendation
 	if r.GetRevision() >= rows.latest.Revision {
-		rows.latest = clickhouse.Record{Service: r.GetService(), Revision: r.GetRevision(), Deleted: change.Deleted, Encoded: slices.Clone(change.Encoded)}
+		rows.latest = storage.Record{Service: r.GetService(), Revision: r.GetRevision(), Deleted: change.Deleted, Encoded: slices.Clone(change.Encoded)}
 	}
-	row := revisionRow{written: time.Now(), Past: clickhouse.Past{
+	row := revisionRow{written: time.Now(), Past: storage.Past{
 		Time: time.UnixMicro(r.GetRevision()), Current: apiconv.SizeFromAPI(r.GetCurrent()), Recommended: apiconv.SizeFromAPI(r.GetRecommended()),
 	}}
 	if change.Deleted {
@@ -287,8 +288,8 @@ func (t *Tables) LoweredSince(ctx context.Context, since time.Time) (map[string]
 }
 
 // PastRecommendations implements server.Tables.
-func (t *Tables) PastRecommendations(ctx context.Context, services []string, since time.Time) (map[string][]clickhouse.Past, error) {
-	past := map[string][]clickhouse.Past{}
+func (t *Tables) PastRecommendations(ctx context.Context, services []string, since time.Time) (map[string][]storage.Past, error) {
+	past := map[string][]storage.Past{}
 	return past, t.call(ctx, func() {
 		for name, rows := range t.recommendations {
 			if !selects(services, name) {

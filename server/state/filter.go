@@ -94,7 +94,7 @@ func (f *Filter) hasName(service string) bool {
 }
 
 // Matches reports whether the filter selects a service.
-func (f *Filter) Matches(s *summary.Summary) bool {
+func (f *Filter) Matches(s *Summary) bool {
 	main, _ := s.Main()
 	return (f.allowed == nil || f.allowed(s.Service)) && f.matchesValues(s.Service, main, s.State, s.Change) && f.matchesLabels(s.Label)
 }

@@ -16,9 +16,9 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/tidemark-project/tidemark/internal/apiconv"
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/server/internal/summary"
+	"github.com/tidemark-project/tidemark/storage"
 )
 
 // deletionMemory is how long a deletion is remembered. A resume token is good until a later deletion is forgotten.
@@ -29,7 +29,7 @@ var ErrNotFound = errors.New("no such service")
 
 // State is safe for concurrent use.
 type State struct {
-	save     func(context.Context, []clickhouse.Change) error
+	save     func(context.Context, []storage.Change) error
 	writing  chan struct{} // held from the choice of a revision until it is shown, so that no watcher misses one
 	id       string        // tells this process from others in resume tokens
 	reissued sync.Once
@@ -74,12 +74,12 @@ type change struct {
 type Answer struct {
 	*tidemarkv1.Recommendation
 	Signal time.Time
-	Epoch  int64          // from State.Epoch
-	Usage  *summary.Usage // nil keeps that of the evaluation before
+	Epoch  int64  // from State.Epoch
+	Usage  *Usage // nil keeps that of the evaluation before
 }
 
 // New returns an empty state that saves changes with save.
-func New(save func(context.Context, []clickhouse.Change) error) *State {
+func New(save func(context.Context, []storage.Change) error) *State {
 	return &State{
 		save: save, writing: make(chan struct{}, 1), id: rand.Text()[:8],
 		records: map[string]*record{}, changed: make(chan struct{}), unsaved: map[string]bool{},
@@ -88,17 +88,17 @@ func New(save func(context.Context, []clickhouse.Change) error) *State {
 
 // Load restores what was saved before. It is called once, before anything else. It leaves out damaged records and returns
 // their services.
-func (s *State) Load(saved []clickhouse.Record) (damaged []string) {
+func (s *State) Load(saved []storage.Record) (damaged []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	slices.SortFunc(saved, func(a, b clickhouse.Record) int { return cmp.Compare(a.Revision, b.Revision) })
+	slices.SortFunc(saved, func(a, b storage.Record) int { return cmp.Compare(a.Revision, b.Revision) })
 	for _, old := range saved {
 		r, err := decode(old.Encoded)
 		if err != nil || r.GetService() != old.Service {
 			damaged = append(damaged, old.Service)
 			continue
 		}
-		s.show(clickhouse.Change{Recommendation: r, Encoded: old.Encoded, Deleted: old.Deleted})
+		s.show(storage.Change{Recommendation: r, Encoded: old.Encoded, Deleted: old.Deleted})
 	}
 	s.issued, s.began = s.revision, s.revision
 	s.forgotten = min(s.revision, time.Now().Add(-deletionMemory).UnixMicro()) // older ones were not loaded
@@ -106,7 +106,7 @@ func (s *State) Load(saved []clickhouse.Record) (damaged []string) {
 }
 
 // Add makes services known. They have no recommendation until they are evaluated.
-func (s *State) Add(services []clickhouse.Service) {
+func (s *State) Add(services []storage.Service) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, service := range services {
@@ -135,8 +135,8 @@ func (s *State) Add(services []clickhouse.Service) {
 
 // Put saves the answers that differ from those before, and shows them to watchers.
 func (s *State) Put(ctx context.Context, answers []Answer) error {
-	return s.write(ctx, func() ([]clickhouse.Change, error) {
-		var changes []clickhouse.Change
+	return s.write(ctx, func() ([]storage.Change, error) {
+		var changes []storage.Change
 		for _, answer := range answers {
 			old, before, err := s.find(answer.GetService())
 			if errors.Is(err, ErrNotFound) {
@@ -153,7 +153,7 @@ func (s *State) Put(ctx context.Context, answers []Answer) error {
 			old.scaleDown.follow(answer.Recommendation)
 			answer.Revision = 0                              // watchers may be past that of a failed attempt
 			answer.ScalingReport = before.GetScalingReport() // one may have come while the service was evaluated
-			changes = append(changes, clickhouse.Change{Recommendation: answer.Recommendation})
+			changes = append(changes, storage.Change{Recommendation: answer.Recommendation})
 		}
 		return changes, nil
 	}, func() {
@@ -171,8 +171,8 @@ func (s *State) Delete(ctx context.Context, services ...string) error {
 	if len(services) == 0 {
 		return nil // without waiting for other writes
 	}
-	return s.write(ctx, func() ([]clickhouse.Change, error) {
-		var changes []clickhouse.Change
+	return s.write(ctx, func() ([]storage.Change, error) {
+		var changes []storage.Change
 		for _, service := range services {
 			old, before, err := s.find(service)
 			if errors.Is(err, ErrNotFound) {
@@ -188,7 +188,7 @@ func (s *State) Delete(ctx context.Context, services ...string) error {
 			if isScaleDown(before) {
 				countFor(before, afterLoss)
 			}
-			changes = append(changes, clickhouse.Change{Recommendation: before, Deleted: true})
+			changes = append(changes, storage.Change{Recommendation: before, Deleted: true})
 		}
 		return changes, nil
 	}, nil)
@@ -196,20 +196,20 @@ func (s *State) Delete(ctx context.Context, services ...string) error {
 
 // Report keeps what an agent says it did with a recommendation. That changes no answer, so watchers are not told.
 func (s *State) Report(ctx context.Context, service string, report *tidemarkv1.ScalingReport) error {
-	return s.write(ctx, func() ([]clickhouse.Change, error) {
+	return s.write(ctx, func() ([]storage.Change, error) {
 		old, before, err := s.find(service)
 		if err != nil {
 			return nil, err
 		}
 		before.ScalingReport = report
 		old.scaleDown.followReport(before)
-		return []clickhouse.Change{{Recommendation: before}}, nil
+		return []storage.Change{{Recommendation: before}}, nil
 	}, nil)
 }
 
 // write saves what choose returns and then shows it. Changes without a revision get a new one. All of that happens under
 // one lock, one batch after the other: a watcher that had seen a later revision would else miss an earlier one.
-func (s *State) write(ctx context.Context, choose func() ([]clickhouse.Change, error), shown func()) error {
+func (s *State) write(ctx context.Context, choose func() ([]storage.Change, error), shown func()) error {
 	select {
 	case s.writing <- struct{}{}:
 		defer func() { <-s.writing }()
@@ -231,7 +231,7 @@ func (s *State) write(ctx context.Context, choose func() ([]clickhouse.Change, e
 	}
 }
 
-func (s *State) encodeAndSave(ctx context.Context, changes []clickhouse.Change) (err error) {
+func (s *State) encodeAndSave(ctx context.Context, changes []storage.Change) (err error) {
 	if len(changes) == 0 {
 		return nil
 	}
@@ -250,7 +250,7 @@ func (s *State) encodeAndSave(ctx context.Context, changes []clickhouse.Change) 
 }
 
 // publish shows saved changes. It returns false if an amendment has overtaken them.
-func (s *State) publish(changes []clickhouse.Change, epoch int64, shown func()) bool {
+func (s *State) publish(changes []storage.Change, epoch int64, shown func()) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if epoch != s.epoch {
@@ -287,7 +287,7 @@ func (s *State) notify() {
 }
 
 // show replaces a record by one that has been saved. s.mu must be held.
-func (s *State) show(c clickhouse.Change) {
+func (s *State) show(c storage.Change) {
 	service := c.Recommendation.GetService()
 	old := s.records[service]
 	r := s.replace(c)
@@ -301,7 +301,7 @@ func (s *State) show(c clickhouse.Change) {
 }
 
 // replace returns the new record of a service, which counts as relabelled. s.mu must be held.
-func (s *State) replace(c clickhouse.Change) *record {
+func (s *State) replace(c storage.Change) *record {
 	service, revision := c.Recommendation.GetService(), c.Recommendation.GetRevision()
 	old := s.records[service]
 	if old == nil {

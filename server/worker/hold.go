@@ -13,6 +13,7 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/policy"
+	"github.com/tidemark-project/tidemark/storage"
 )
 
 // HoldUntilLabel is the label that freezes a service until a day, such as "2026-12-24".
@@ -52,7 +53,7 @@ func (w *Worker) EnforceHolds() {
 }
 
 // EnforceHoldLabels does the same for services whose hold label has just been read, as their evaluation may be far back in the queue.
-func (w *Worker) EnforceHoldLabels(services []clickhouse.Service) {
+func (w *Worker) EnforceHoldLabels(services []storage.Service) {
 	var held []string
 	labels := map[string]map[string]string{}
 	for _, service := range services {

@@ -27,6 +27,7 @@ import (
 	"github.com/tidemark-project/tidemark/server/internal/summary"
 	"github.com/tidemark-project/tidemark/server/queue"
 	"github.com/tidemark-project/tidemark/server/state"
+	"github.com/tidemark-project/tidemark/storage"
 )
 
 const (
@@ -39,7 +40,7 @@ const (
 type Worker struct {
 	Queue    *queue.Queue
 	State    *state.State
-	Read     func(ctx context.Context, services []string, now time.Time) (map[string]*clickhouse.History, error)
+	Read     func(ctx context.Context, services []string, now time.Time) (map[string]*storage.History, error)
 	Policies func() *policy.Set
 	Brake    *Brake
 	Metrics  *Metrics
@@ -134,8 +135,8 @@ func (w *Worker) tryBatch(ctx context.Context, batch map[string]*queue.Evaluatio
 }
 
 // read returns what is known of the services. Those whose data cannot be read are added to the failures.
-func (w *Worker) read(ctx context.Context, services []string, failures map[string]error) (map[string]*clickhouse.History, error) {
-	histories := make(map[string]*clickhouse.History, len(services))
+func (w *Worker) read(ctx context.Context, services []string, failures map[string]error) (map[string]*storage.History, error) {
+	histories := make(map[string]*storage.History, len(services))
 	return histories, isolate(ctx, services, failures, func(services []string) error {
 		found, err := w.Read(ctx, services, time.Now())
 		if err == nil {
@@ -215,10 +216,10 @@ func (w *Worker) Find(ctx context.Context, services ...string) error {
 		return failures[services[0]]
 	}
 	var missing error
-	var found []clickhouse.Service
+	var found []storage.Service
 	for _, service := range unknown {
 		if h := histories[service]; h != nil && !isGone(h) {
-			found = append(found, clickhouse.Service{Name: service, Size: h.Current, Limits: h.Limits, Labels: h.Labels, Workload: h.Workload})
+			found = append(found, storage.Service{Name: service, Size: h.Current, Limits: h.Limits, Labels: h.Labels, Workload: h.Workload})
 		} else if err := failures[service]; err != nil {
 			missing = fmt.Errorf("%w: %q cannot be read: %w", state.ErrNotFound, service, err)
 		} else {
@@ -230,7 +231,7 @@ func (w *Worker) Find(ctx context.Context, services ...string) error {
 }
 
 // notFound says why a service counts as gone. Sizes are sometimes written without replicas by mistake.
-func notFound(service string, h *clickhouse.History) error {
+func notFound(service string, h *storage.History) error {
 	if h != nil && len(h.Changes) > 0 && h.Current.Replicas == 0 {
 		return fmt.Errorf("%w: %q has no replicas", state.ErrNotFound, service)
 	}
@@ -238,7 +239,7 @@ func notFound(service string, h *clickhouse.History) error {
 }
 
 // isGone reports whether a service has been removed, or nothing has been heard of it for a week.
-func isGone(h *clickhouse.History) bool {
+func isGone(h *storage.History) bool {
 	if len(h.Changes) == 0 || h.Current.Replicas == 0 {
 		return true
 	}
@@ -249,7 +250,7 @@ func isGone(h *clickhouse.History) bool {
 }
 
 // decide says how big a service should be. If a rule panics, only this service fails.
-func (w *Worker) decide(service string, h *clickhouse.History) (p *recommender.Policy, d recommender.Decision, err error) {
+func (w *Worker) decide(service string, h *storage.History) (p *recommender.Policy, d recommender.Decision, err error) {
 	defer func() {
 		if cause := recover(); cause != nil {
 			err = fmt.Errorf("a fault in the rules: %v", cause)

@@ -13,10 +13,10 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidemark-project/tidemark/clients/monitor"
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
 	"github.com/tidemark-project/tidemark/sources/internal/poll"
+	"github.com/tidemark-project/tidemark/storage"
 )
 
 // signalLookback is the maximum age of signals. Older ones, missed in a long outage, are not lost: the server evaluates every
@@ -28,7 +28,7 @@ const signalLookback = 5 * time.Minute
 type ClickHouse struct {
 	Server tidemarkv1.RecommendationServiceClient
 	Tables interface {
-		Signals(ctx context.Context, lookback time.Duration) ([]clickhouse.Arrival, error)
+		Signals(ctx context.Context, lookback time.Duration) ([]storage.Arrival, error)
 	}
 	Interval time.Duration
 	// ObserveOnly only logs what the server would recommend.
@@ -68,7 +68,7 @@ func (c *ClickHouse) poll(ctx context.Context) error {
 }
 
 // observe logs the effect that each new signal would have.
-func (c *ClickHouse) observe(ctx context.Context, signals []clickhouse.Arrival) error {
+func (c *ClickHouse) observe(ctx context.Context, signals []storage.Arrival) error {
 	observed := make(map[string]time.Time, len(signals))
 	previews, ctx := errgroup.WithContext(ctx)
 	previews.SetLimit(16)

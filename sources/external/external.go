@@ -15,12 +15,12 @@ import (
 
 	"github.com/tidemark-project/tidemark/clients/monitor"
 	"github.com/tidemark-project/tidemark/internal/apiconv"
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/nameglob"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
 	"github.com/tidemark-project/tidemark/sources/internal/poll"
+	"github.com/tidemark-project/tidemark/storage"
 )
 
 // External asks an outside recommender about each service and saves its advice to ClickHouse, where the rule `external` reads it.
@@ -28,7 +28,7 @@ import (
 type External struct {
 	Server tidemarkv1.RecommendationServiceClient
 	Tables interface {
-		SaveAdvice(ctx context.Context, advice []clickhouse.Advice) error
+		SaveAdvice(ctx context.Context, advice []storage.Advice) error
 	}
 	// Ask asks about one service; AskJSON and AskTiDB make such functions.
 	Ask      func(ctx context.Context, service string) (recommender.Advice, error)
@@ -62,7 +62,7 @@ func (e *External) askAll(ctx context.Context) error {
 		_, found := slices.BinarySearch(services, service)
 		return !found
 	})
-	answers := make(chan clickhouse.Advice)
+	answers := make(chan storage.Advice)
 	work, ctx := errgroup.WithContext(ctx)
 	work.Go(func() error { return e.saveAll(ctx, answers) })
 
@@ -77,7 +77,7 @@ func (e *External) askAll(ctx context.Context) error {
 				return fmt.Errorf("%s: %w", service, err)
 			}
 			select {
-			case answers <- clickhouse.Advice{Service: service, Advice: advice}:
+			case answers <- storage.Advice{Service: service, Advice: advice}:
 			case <-ctx.Done():
 			}
 			return nil
@@ -113,10 +113,10 @@ func (e *External) reportFailures(ctx context.Context, failed, asked int, first 
 }
 
 // saveAll saves answers once a second until the channel is closed.
-func (e *External) saveAll(ctx context.Context, answers <-chan clickhouse.Advice) error {
+func (e *External) saveAll(ctx context.Context, answers <-chan storage.Advice) error {
 	second := time.NewTicker(time.Second)
 	defer second.Stop()
-	var batch []clickhouse.Advice
+	var batch []storage.Advice
 	for {
 		select {
 		case advice, ok := <-answers:
@@ -133,7 +133,7 @@ func (e *External) saveAll(ctx context.Context, answers <-chan clickhouse.Advice
 	}
 }
 
-func (e *External) save(ctx context.Context, batch []clickhouse.Advice) error {
+func (e *External) save(ctx context.Context, batch []storage.Advice) error {
 	if len(batch) == 0 {
 		return nil
 	}

@@ -19,10 +19,10 @@ import (
 
 	"github.com/tidemark-project/tidemark/clients/monitor"
 	"github.com/tidemark-project/tidemark/internal/apiconv"
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/sources/internal/poll"
+	"github.com/tidemark-project/tidemark/storage"
 )
 
 const (
@@ -44,11 +44,11 @@ const (
 type Prometheus struct {
 	API    promapi.API // see NewAPI
 	Tables interface {
-		Histories(ctx context.Context, services []string, now time.Time) (map[string]*clickhouse.History, error)
-		Services(ctx context.Context, since time.Time) ([]clickhouse.Service, error)
-		SaveSamples(ctx context.Context, samples []clickhouse.Sample) error
+		Histories(ctx context.Context, services []string, now time.Time) (map[string]*storage.History, error)
+		Services(ctx context.Context, since time.Time) ([]storage.Service, error)
+		SaveSamples(ctx context.Context, samples []storage.Sample) error
 		SaveUsage(ctx context.Context, usage map[string][]recommender.Slot) error
-		SaveSizes(ctx context.Context, services []clickhouse.Service) error
+		SaveSizes(ctx context.Context, services []storage.Service) error
 	}
 	Server      Server             // if set, it is used instead of Tables
 	ServiceName *template.Template // makes the name of a service from a Workload
@@ -100,7 +100,7 @@ func (p *Prometheus) Run(ctx context.Context) {
 	backfill, endBackfill := context.WithTimeout(ctx, maxHistoryWait)
 	defer endBackfill()
 	usage.endBackfill, state.backfill = endBackfill, backfill.Done()
-	if p.catalog.anyStored(func(s clickhouse.Service) bool { return s.Size.Replicas > 0 }) {
+	if p.catalog.anyStored(func(s storage.Service) bool { return s.Size.Replicas > 0 }) {
 		endBackfill()
 	}
 	interval := min(killInterval, p.Interval)
@@ -150,7 +150,7 @@ func (p *Prometheus) resume(ctx context.Context, usage *usageReader, state *stat
 	switch {
 	case p.catalog.anyStored(p.catalog.isOwn):
 		begin = newest.Add(-recommender.SlotLength)
-	case p.catalog.anyStored(func(s clickhouse.Service) bool { return s.Workload.GetUid() != "" }):
+	case p.catalog.anyStored(func(s storage.Service) bool { return s.Workload.GetUid() != "" }):
 		begin = usage.begin // only the history is ours
 	default:
 		begin = earlier(begin, newest)
@@ -191,7 +191,7 @@ func (p *Prometheus) storedSlots(ctx context.Context, f *fleet, since time.Time)
 	return common, nil
 }
 
-func (p *Prometheus) saveSamples(ctx context.Context, samples []clickhouse.Sample) error {
+func (p *Prometheus) saveSamples(ctx context.Context, samples []storage.Sample) error {
 	if len(samples) == 0 {
 		return nil
 	}

@@ -38,18 +38,26 @@ type tables interface {
 	Histories(ctx context.Context, services []string, now time.Time) (map[string]*clickhouse.History, error)
 }
 
+// database has the optional methods of tables.
+type database interface {
+	CheckVersion(ctx context.Context) error
+	Components(ctx context.Context) ([]*tidemarkv1.Component, error)
+}
+
+var _ database = (*clickhouse.DB)(nil)
+
 // directStore writes to ClickHouse.
 type directStore struct{ tables }
 
 func (s directStore) check(ctx context.Context) error {
-	if db, ok := s.tables.(*clickhouse.DB); ok {
+	if db, ok := s.tables.(database); ok {
 		return db.CheckVersion(ctx)
 	}
 	return nil
 }
 
 func (s directStore) components(ctx context.Context) ([]*tidemarkv1.Component, error) {
-	if db, ok := s.tables.(*clickhouse.DB); ok {
+	if db, ok := s.tables.(database); ok {
 		return db.Components(ctx)
 	}
 	return nil, nil

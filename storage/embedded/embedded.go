@@ -1,0 +1,59 @@
+// Package embedded runs ClickHouse inside the process, like "tidemark up".
+//
+// The engine is the shared library libchdb.so, for Linux and macOS, and needs no cgo. It is loaded from CHDB_LIB_PATH or from
+// beside the program, or else downloaded once into the user's cache.
+package embedded
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"log/slog"
+	"net"
+	"path/filepath"
+	"sync"
+
+	"github.com/tidemark-project/tidemark/internal/chdbserver"
+	"github.com/tidemark-project/tidemark/storage"
+)
+
+// Engine is a running ClickHouse. It listens on a free loopback port, with a random password.
+type Engine struct {
+	address, password string
+	stop              func() error
+}
+
+// Start opens or creates a data directory, with the layout of "tidemark up --data". The context only limits the download: the
+// engine runs until [Engine.Close]. A process can start one engine, once.
+func Start(ctx context.Context, directory string, logger *slog.Logger) (*Engine, error) {
+	if directory == "" {
+		return nil, errors.New("the embedded ClickHouse needs a directory for its data")
+	}
+	if err := chdbserver.Install(ctx, logger); err != nil {
+		return nil, err
+	}
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		return nil, err
+	}
+	password := rand.Text()
+	server, err := chdbserver.Open(chdbserver.Config{
+		Directory: filepath.Join(directory, "clickhouse"),
+		Password:  func() (string, error) { return password, nil },
+	})
+	if err != nil {
+		return nil, errors.Join(err, listener.Close())
+	}
+	served := make(chan error, 1)
+	go func() { served <- server.Serve(listener) }()
+	stop := sync.OnceValue(func() error { return errors.Join(server.Close(), <-served) })
+	return &Engine{address: listener.Addr().String(), password: password, stop: stop}, nil
+}
+
+// Config returns the address and the password, for [storage.Open].
+func (e *Engine) Config() storage.Config {
+	return storage.Config{Addr: []string{e.address}, Password: e.password}
+}
+
+// Close ends all queries and stops the engine.
+func (e *Engine) Close() error { return e.stop() }

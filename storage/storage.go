@@ -1,0 +1,106 @@
+// Package storage opens Tidemark's tables in ClickHouse, for programs that embed the server or a source. It also names the rows
+// that another implementation of server.Tables has to handle.
+//
+// Package [github.com/tidemark-project/tidemark/storage/embedded] runs a ClickHouse inside the process.
+package storage
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+// ErrUnavailable is wrapped by errors that mean an outage of the database. The server waits and retries after those. Other
+// errors count against the services in the call.
+var ErrUnavailable = clickhouse.ErrAway
+
+// Config says how to connect to ClickHouse. Only Addr is required.
+type Config struct {
+	Addr         []string // HOST:PORT of the native protocol; any server that responds is used
+	Database     string   // default: tidemark
+	User         string   // default: default
+	Password     string
+	PasswordFile string // instead of Password; read for each new connection
+	TLS          bool
+	CAFile       string // implies TLS; default: the system's certificates
+}
+
+// Schema holds the settings of the tables. Where a field is zero, existing tables keep their setting and new ones get the default.
+type Schema struct {
+	Cluster     string   // replicates the tables to all servers of this ClickHouse cluster, which must have one shard
+	SignalKinds []string // further metrics whose samples above 0 cause an evaluation
+	SampleDays  int      // retention of samples; default: 3
+	HistoryDays int      // retention of usage, signals, old recommendations and advice; default: 90
+}
+
+// DB is a pool of connections to the tables, and safe for concurrent use. It fits server.Tables and the field Tables of every source.
+//
+// Give it to the server as [Open] returned it: a wrapper hides the queries behind IngestService and HistoryService. To replace
+// ClickHouse, implement server.Tables rather than DB, which may gain methods.
+type DB interface {
+	// Migrate creates the database and its tables or upgrades them, like "tidemark schema apply". It is safe to repeat.
+	Migrate(ctx context.Context, schema Schema) error
+	// Close closes all connections.
+	Close() error
+
+	// SaveSamples stores measurements and signals. An OOM kill is stored once, however often it is reported.
+	SaveSamples(ctx context.Context, samples []Sample) error
+	// SaveUsage stores history that is already aggregated, by service.
+	SaveUsage(ctx context.Context, usage map[string][]recommender.Slot) error
+	// SaveAdvice stores the answers of an external recommender.
+	SaveAdvice(ctx context.Context, advice []Advice) error
+
+	// The remaining methods are described at server.Tables.
+
+	Histories(ctx context.Context, services []string, now time.Time) (map[string]*History, error)
+	Services(ctx context.Context, since time.Time) ([]Service, error)
+	SaveSizes(ctx context.Context, services []Service) error
+	Recommendations(ctx context.Context, yield func(Record)) error
+	SaveRecommendations(ctx context.Context, changes []Change) error
+	LoweredSince(ctx context.Context, since time.Time) (map[string]time.Time, error)
+	Signals(ctx context.Context, lookback time.Duration) ([]Arrival, error)
+	Health(ctx context.Context) (Health, error)
+	Peaks(ctx context.Context, services []string, since time.Time) (map[string]size.Size, error)
+	PastRecommendations(ctx context.Context, services []string, since time.Time) (map[string][]Past, error)
+	Runs(ctx context.Context, schedules []string, limit int) ([]*tidemarkv1.Run, error)
+	SaveRuns(ctx context.Context, runs []*tidemarkv1.Run) error
+
+	sealed()
+}
+
+// Open checks the configuration. The DB connects at its first query, so ClickHouse may start later.
+func Open(config Config) (DB, error) {
+	name := cmp.Or(config.Database, "tidemark")
+	db, err := clickhouse.Open(clickhouse.Config{
+		Addr: config.Addr, Database: name, User: cmp.Or(config.User, "default"),
+		Password: config.Password, PasswordFile: config.PasswordFile, TLS: config.TLS, CA: config.CAFile,
+	})
+	if err != nil {
+		return nil, err
+	}
+	return database{DB: db, name: name}, nil
+}
+
+// database has all queries. The server finds those that DB leaves out by type assertion, so they stay free to change.
+type database struct {
+	*clickhouse.DB
+	name string
+}
+
+func (d database) Migrate(ctx context.Context, schema Schema) error {
+	settings := clickhouse.Schema{
+		Database: d.name, Cluster: schema.Cluster, SignalKinds: schema.SignalKinds,
+		SampleDays: schema.SampleDays, HistoryDays: schema.HistoryDays,
+	}
+	if err := settings.Validate(); err != nil {
+		return err
+	}
+	return d.Apply(ctx, settings)
+}
+
+func (database) sealed() {}

@@ -57,6 +57,7 @@ VERSION := $(shell git describe --tags --always --dirty 2>/dev/null || echo unkn
 include deploy/chart.mk
 include deploy/dist.mk
 include deploy/image.mk
+include examples/sdk.mk
 
 .PHONY: help
 help: ## Show this help.
@@ -93,10 +94,6 @@ test-compat: build engine released $(BUF) $(APIDIFF) ## Check the APIs, flags, f
 .PHONY: test-bench
 test-bench: ## Check and test the benchmarks, which are a separate module.
 	@cd bench && go vet ./... && go test ./...
-
-.PHONY: test-typescript
-test-typescript: $(BUF) ## Generate a TypeScript client and run it against a server.
-	@TIDEMARK_TYPESCRIPT_BUF=$(BUF) go test -count=1 -run TypeScript ./server
 
 .PHONY: test-kube
 test-kube: $(KUBE_APISERVER) $(CHDB) ## Run the tests that need Kubernetes against a real API server.

@@ -38,6 +38,10 @@ type cli struct {
 	Queue  queueCmd  `cmd:"" group:"operate" help:"List services that are waiting for an evaluation, being evaluated or failing."`
 	Runs   runsCmd   `cmd:"" group:"operate" help:"List the runs of schedules."`
 
+	SQL     sqlCmd     `cmd:"" group:"operate" name:"sql" help:"Run SQL on the tables."`
+	Backup  backupCmd  `cmd:"" group:"operate" help:"Write the data of the embedded ClickHouse to a file."`
+	Restore restoreCmd `cmd:"" group:"operate" help:"Restore the data of the embedded ClickHouse from a backup."`
+
 	Up     upCmd     `cmd:"" group:"run" help:"Run the server, its sources and ClickHouse in one process."`
 	Server serverCmd `cmd:"" group:"run" help:"Run the server, which evaluates services and serves the API."`
 	Source sourceCmd `cmd:"" group:"run" help:"Run a source, which requests evaluations or collects data."`

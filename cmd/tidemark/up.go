@@ -9,7 +9,6 @@ import (
 	"log/slog"
 	"net"
 	"os"
-	"path/filepath"
 	"time"
 
 	"github.com/alecthomas/kong"
@@ -22,6 +21,7 @@ import (
 	"github.com/tidemark-project/tidemark/clients/tidemark"
 	"github.com/tidemark-project/tidemark/internal/chdbserver"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/datadir"
 	"github.com/tidemark-project/tidemark/internal/secretfile"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/server"
@@ -117,8 +117,14 @@ func (c *upCmd) Run(ctx context.Context, stdout io.Writer, logger *slog.Logger) 
 		logger.WarnContext(ctx, "the embedded ClickHouse has no password, so anyone who can reach it can read and change all data: "+
 			"set --clickhouse-password-file", "address", c.ClickHouseListen)
 	}
+	claim, err := claimData(ctx, datadir.Dir(c.Data), logger)
+	if err != nil {
+		return err
+	}
+	defer claim.Release()
 	return c.engine().serve(ctx, "--clickhouse-listen", logger, func(ctx context.Context, address string) error {
 		c.Addr = []string{address}
+		claim.Announce(address)
 		go func() {
 			for ctx.Err() == nil {
 				s.SetProblem("disk", c.checkDisk())
@@ -140,7 +146,7 @@ func (c *upCmd) serverConfig(metrics prometheus.Gatherer) server.Config {
 
 func (c *upCmd) engine() *clickhouseCmd {
 	return &clickhouseCmd{
-		Listen: c.ClickHouseListen, Data: filepath.Join(c.Data, "clickhouse"),
+		Listen: c.ClickHouseListen, Data: datadir.Dir(c.Data).Engine(),
 		User: c.User, Password: c.Password, PasswordFile: c.PasswordFile, Insecure: c.Insecure,
 	}
 }

@@ -3,9 +3,7 @@ package clickhouse
 import (
 	"context"
 	"database/sql"
-	"errors"
 	"fmt"
-	"io"
 	"net"
 	"reflect"
 	"time"
@@ -18,21 +16,24 @@ import (
 const ddlTimeout = 200 * time.Second
 
 // openPool prepares the connections of clickhouse-go.
-func (db *DB) openPool() (driver.Conn, error) {
-	return chgo.Open(&chgo.Options{
+func (db *DB) openPool() (driver.Conn, error) { return chgo.Open(db.poolOptions()) }
+
+func (db *DB) poolOptions() *chgo.Options {
+	return &chgo.Options{
+		Auth:         chgo.Auth{Database: loginDatabase},
 		Addr:         db.config.Addr,
 		ClientInfo:   chgo.ClientInfo{Products: []struct{ Name, Version string }{{Name: "tidemark"}}},
 		MaxOpenConns: maxConnections,
 		MaxIdleConns: maxConnections,
 		DialTimeout:  queryTimeout, // includes the wait for a free connection; connect limits the time for each address
 		DialStrategy: db.dialPool,
-	})
+	}
 }
 
 func (db *DB) dialPool(ctx context.Context, _ int, shared *chgo.Options, dial chgo.Dial) (result chgo.DialResult, err error) {
 	err = db.connect(ctx, func(ctx context.Context, conn net.Conn, password string) (err error) {
 		options := *shared
-		options.Auth = chgo.Auth{Database: loginDatabase, Username: db.config.User, Password: password}
+		options.Auth.Username, options.Auth.Password = db.config.User, password
 		options.DialContext = func(context.Context, string) (net.Conn, error) { return conn, nil }
 		if worthCompressing(conn) {
 			options.Compression = &chgo.Compression{Method: chgo.CompressionLZ4}
@@ -102,7 +103,7 @@ func (db *DB) exec(ctx context.Context, query string) error {
 	defer cancel()
 	return db.call(ctx, func(ctx context.Context) error {
 		rows, err := db.pool.Query(hiddenDeadline{ctx}, query)
-		if errors.Is(err, io.EOF) && errors.Unwrap(err) == nil { // success without a result; a lost connection wraps its EOF
+		if isEmptyResult(err) {
 			return nil
 		}
 		if err != nil {

@@ -1,0 +1,99 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"slices"
+	"syscall"
+
+	"github.com/alecthomas/kong"
+
+	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/datadir"
+)
+
+// targetFlags say where the tables are. They mean what they mean for up, so that one config file or environment serves both.
+type targetFlags struct {
+	Data             string `type:"path" placeholder:"DIR" help:"Data directory of tidemark up, running or stopped."`
+	ClickHouseListen string `name:"clickhouse-listen" default:"localhost:9000" placeholder:"HOST:PORT" help:"Address of the embedded ClickHouse, used without --data and --clickhouse-addr."`
+	clickhouse.Config
+}
+
+// BeforeReset removes the default of --clickhouse-addr.
+func (*targetFlags) BeforeReset(command *kong.Context) error { return new(upCmd).BeforeReset(command) }
+
+// isTyped reports whether a flag is on the command line, as opposed to the environment or a config file.
+func isTyped(command *kong.Context, name string) bool {
+	return slices.ContainsFunc(command.Path, func(p *kong.Path) bool { return p.Flag != nil && p.Flag.Name == name && !p.Resolved })
+}
+
+// withTables connects to the tables. For a data directory that is not in use, it runs the engine until use returns.
+func (f *targetFlags) withTables(ctx context.Context, command *kong.Context, logger *slog.Logger, use func(*clickhouse.DB) error) error {
+	hasAddress := len(f.Addr) > 0 || isTyped(command, "clickhouse-listen")
+	if len(f.Addr) == 0 {
+		f.Addr = []string{f.ClickHouseListen}
+	}
+	if f.Data == "" || hasAddress && !isTyped(command, "data") {
+		err := withDB(f.Config, use)
+		if errors.Is(err, syscall.ECONNREFUSED) {
+			return fmt.Errorf("%w: name the directory of `tidemark up` with --data, or a server with --clickhouse-addr", err)
+		}
+		return err
+	}
+	dir := datadir.Dir(f.Data)
+	if !dir.HasData() && !dir.HasStaged() {
+		return fmt.Errorf("--data: %s is not a data directory of `tidemark up`: there is nothing in %s", dir, dir.Engine())
+	}
+	if dir.HasData() && dir.HasStaged() {
+		logger.WarnContext(ctx, "a staged restore replaces this data at the next start of `tidemark up`")
+	}
+	claim, err := dir.Claim()
+	if errors.Is(err, datadir.ErrInUse) {
+		return f.withRunning(ctx, dir, use)
+	} else if err != nil {
+		return err
+	}
+	defer claim.Release()
+	if err := dir.CheckOwner(); err != nil {
+		return err
+	}
+	engine := clickhouseCmd{Listen: "127.0.0.1:0", Data: dir.Engine(), User: "default", Password: rand.Text()}
+	return engine.serve(ctx, "--data", logger, func(_ context.Context, address string) error {
+		return withDB(clickhouse.Config{Addr: []string{address}, Database: f.Database, User: engine.User, Password: engine.Password}, use)
+	})
+}
+
+// withRunning connects to the engine that has a directory open, and to no other.
+func (f *targetFlags) withRunning(ctx context.Context, dir datadir.Dir, use func(*clickhouse.DB) error) error {
+	config := f.Config
+	config.Addr, config.TLS, config.CA = []string{cmp.Or(dir.Address(), f.Addr[0])}, false, ""
+	return withDB(config, func(db *clickhouse.DB) error {
+		engine, err := db.Embedded(ctx)
+		if errors.Is(err, clickhouse.ErrNotEmbedded) || errors.Is(err, syscall.ECONNREFUSED) || err == nil && !isSameFile(engine.Directory, dir.Engine()) {
+			return fmt.Errorf("%s is in use by a process that does not answer at %s: wait for it, or give its address with --clickhouse-addr", dir, config.Addr[0])
+		} else if err != nil {
+			return err
+		}
+		return use(db)
+	})
+}
+
+func withDB(config clickhouse.Config, use func(*clickhouse.DB) error) error {
+	db, err := clickhouse.Open(config)
+	if err != nil {
+		return err
+	}
+	defer db.Close()
+	return use(db)
+}
+
+func isSameFile(a, b string) bool {
+	infoA, errA := os.Stat(a)
+	infoB, errB := os.Stat(b)
+	return errA == nil && errB == nil && os.SameFile(infoA, infoB)
+}

@@ -1,0 +1,72 @@
+package clickhouse
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+)
+
+// ErrNotEmbedded says that the server is a ClickHouse of its own.
+var ErrNotEmbedded = errors.New("this is not the embedded ClickHouse")
+
+// Embedded describes the embedded engine.
+type Embedded struct {
+	Directory     string // as the engine sees it
+	Version       string
+	SchemaVersion int // 0 without Tidemark's tables
+}
+
+// SchemaVersion returns the version of the tables that this build creates.
+func SchemaVersion() int { return len(migrations) }
+
+// Embedded describes the server, or returns ErrNotEmbedded.
+func (db *DB) Embedded(ctx context.Context) (Embedded, error) {
+	found, err := db.inspect(ctx)
+	if err != nil {
+		return Embedded{}, err
+	}
+	server, err := db.pool.ServerVersion()
+	if err != nil {
+		return Embedded{}, db.explain(err)
+	}
+	if server.DisplayName != "chDB" {
+		return Embedded{}, ErrNotEmbedded
+	}
+	e := Embedded{SchemaVersion: found.version}
+	err = db.scanOne(ctx, "SELECT path, version() FROM system.disks WHERE name = 'default'", &e.Directory, &e.Version)
+	return e, err
+}
+
+// StoredTable is a table or view of any database.
+type StoredTable struct {
+	Database, Name, Engine, Definition string
+	Directory                          string // of its rows; empty if it has none on disk
+}
+
+// HasParts reports whether the table can be frozen.
+func (t StoredTable) HasParts() bool { return strings.HasSuffix(t.Engine, "MergeTree") }
+
+// StoredTables lists the tables in the order in which to freeze them while they take writes. A table comes before those that its rows
+// rely on: usage before the samples that complete it, recommendations before sizes, and all of them before their side tables.
+func (db *DB) StoredTables(ctx context.Context) ([]StoredTable, error) {
+	const sql = `SELECT database, name, engine, create_table_query, if(engine = 'MaterializedView', '', data_paths[1]) FROM system.tables
+		WHERE lower(database) NOT IN ('system', 'information_schema') AND NOT is_temporary
+		ORDER BY indexOf(reverse(['schema_migrations', 'service_usage', 'service_recommendations', 'service_allocations', 'prometheus_metrics']), name) DESC,
+			database, name`
+	var tables []StoredTable
+	var t StoredTable
+	err := db.scan(ctx, sql, func() { tables = append(tables, t) }, &t.Database, &t.Name, &t.Engine, &t.Definition, &t.Directory)
+	return tables, err
+}
+
+// DetachedTables returns the full names of the tables that StoredTables does not list. The engine cannot tell for the database default.
+func (db *DB) DetachedTables(ctx context.Context) (names []string, err error) {
+	err = db.scanOne(ctx, "SELECT groupArray(concat(database, '.', table)) FROM system.detached_tables WHERE database != 'default'", &names)
+	return names, err
+}
+
+// Freeze hard-links the current parts of a table below shadow/NAME in the engine's directory. Writes and merges go on.
+func (db *DB) Freeze(ctx context.Context, table StoredTable, name string) error {
+	return db.exec(ctx, fmt.Sprintf("ALTER TABLE `%s`.`%s` FREEZE WITH NAME %s", escaper.Replace(table.Database), escaper.Replace(table.Name), quoteText(name)))
+}

@@ -1,0 +1,171 @@
+package clickhouse
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"reflect"
+	"slices"
+	"strings"
+	"time"
+
+	chgo "github.com/ClickHouse/clickhouse-go/v2"
+	"github.com/ClickHouse/clickhouse-go/v2/lib/driver"
+)
+
+// Session runs the statements of a person on one connection, in Tidemark's database and without a time limit.
+type Session struct {
+	db   *DB
+	conn driver.Conn
+}
+
+// Encoding is how values are written. Its value is the function of ClickHouse that does it.
+type Encoding string
+
+// The encodings. Neither guarantees valid UTF-8.
+const (
+	AsText Encoding = "toString"
+	AsJSON Encoding = "toJSONString"
+)
+
+// Column is a column of a result.
+type Column struct{ Name, Type string }
+
+// ResultWriter receives the result of a statement, if it has one.
+type ResultWriter interface {
+	Begin(columns []Column) error
+	// Row gets nil for NULL. The values are valid until it returns.
+	Row(values []*string) error
+}
+
+// NewSession prepares a session, which connects with its first statement.
+func (db *DB) NewSession() (*Session, error) {
+	const unlimited = 365 * 24 * time.Hour
+	options := db.poolOptions()
+	options.Auth.Database = db.config.Database
+	options.MaxOpenConns, options.MaxIdleConns = 1, 1
+	options.ReadTimeout, options.ConnMaxLifetime = unlimited, unlimited
+	conn, err := chgo.Open(options)
+	return &Session{db: db, conn: conn}, err
+}
+
+// Close closes the connection.
+func (s *Session) Close() error { return s.conn.Close() }
+
+// Run runs a statement and streams its result.
+func (s *Session) Run(ctx context.Context, statement Statement, encoding Encoding, out ResultWriter) error {
+	if slices.Contains([]string{"SELECT", "WITH", "FROM", "("}, statement.keyword) {
+		// The server encodes the values, as it knows all types and the driver does not.
+		var columns []Column
+		err := s.query(ctx, "DESCRIBE TABLE ("+statement.Text+")", func(rows driver.Rows) error {
+			return readRows(rows, AsText, func(values []*string) error {
+				columns = append(columns, Column{Name: *values[0], Type: *values[1]})
+				return nil
+			})
+		})
+		if err == nil {
+			return s.query(ctx, fmt.Sprintf("SELECT * APPLY %s FROM (%s)", encoding, statement.Text), func(rows driver.Rows) error {
+				if err := out.Begin(columns); err != nil {
+					return err
+				}
+				return readRows(rows, AsText, out.Row)
+			})
+		}
+		if IsOutage(err) {
+			return err
+		}
+		// It is invalid, or no subquery. Run as it is, its error has the positions in the person's own text.
+	}
+	return s.query(ctx, statement.Text, func(rows driver.Rows) error {
+		var columns []Column
+		for _, column := range rows.ColumnTypes() {
+			columns = append(columns, Column{Name: column.Name(), Type: column.DatabaseTypeName()})
+		}
+		if len(columns) == 0 {
+			return nil
+		}
+		if statement.keyword == "INSERT" { // the server asks for them
+			return errNoRows
+		}
+		if err := out.Begin(columns); err != nil {
+			return err
+		}
+		return readRows(rows, encoding, out.Row)
+	})
+}
+
+// query calls read if the statement has a result, and cancels the statement if read fails.
+func (s *Session) query(ctx context.Context, sql string, read func(driver.Rows) error) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	rows, err := s.conn.Query(hiddenDeadline{ctx}, sql)
+	if isEmptyResult(err) {
+		return nil
+	}
+	if err != nil {
+		return s.explain(err)
+	}
+	if err := read(rows); err != nil {
+		cancel()
+		_ = rows.Close()
+		return err
+	}
+	return s.explain(rows.Close())
+}
+
+// explain leaves out the remedies of DB.explain, which assume that the statement is Tidemark's own.
+func (s *Session) explain(err error) error {
+	explained := s.db.explain(err)
+	if errors.As(err, new(loginError)) {
+		return explained
+	}
+	if exception, ok := asException(err); ok {
+		return fmt.Errorf("%s (ClickHouse error %d)", strings.TrimPrefix(exception.Message, "DB::Exception: "), int(exception.Code))
+	}
+	if errors.Is(explained, ErrAway) {
+		return explained
+	}
+	return err
+}
+
+func readRows(rows driver.Rows, encoding Encoding, yield func([]*string) error) error {
+	var destinations []any
+	for _, column := range rows.ColumnTypes() {
+		destinations = append(destinations, reflect.New(column.ScanType()).Interface())
+	}
+	values := make([]*string, len(destinations))
+	for rows.Next() {
+		if err := rows.Scan(destinations...); err != nil {
+			return err
+		}
+		for i, destination := range destinations {
+			scanned := reflect.ValueOf(destination).Elem()
+			values[i] = encode(reflect.Indirect(scanned), encoding)
+			scanned.SetZero() // not every column overwrites it with NULL
+		}
+		if err := yield(values); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// encode is for strings, and for the few other types in the results of SHOW, EXPLAIN and the like.
+func encode(value reflect.Value, encoding Encoding) *string {
+	if !value.IsValid() {
+		return nil
+	}
+	if encoding == AsText {
+		return new(fmt.Sprint(value))
+	}
+	encoded, err := json.Marshal(value.Interface())
+	if err != nil { // NaN, which ClickHouse also writes as null
+		return nil
+	}
+	return new(string(encoded))
+}
+
+// isEmptyResult reports whether an error of Query stands for success without a result. A lost connection wraps its EOF.
+func isEmptyResult(err error) bool { return errors.Is(err, io.EOF) && errors.Unwrap(err) == nil }

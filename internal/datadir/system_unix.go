@@ -1,0 +1,58 @@
+//go:build linux || darwin
+
+package datadir
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"syscall"
+)
+
+// lock locks a file or directory until the result is closed, or returns ErrInUse. On a file system without locks it locks nothing.
+func lock(path string) (*os.File, error) {
+	file, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	if err := syscall.Flock(int(file.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); errors.Is(err, syscall.EWOULDBLOCK) {
+		file.Close()
+		return nil, fmt.Errorf("%s is %w", path, ErrInUse)
+	}
+	return file, nil
+}
+
+// CheckOwner keeps root from creating files that the owner of the data could not open.
+func (d Dir) CheckOwner() error {
+	for _, path := range []string{d.Engine(), string(d)} {
+		var stat syscall.Stat_t
+		if syscall.Stat(path, &stat) != nil {
+			continue
+		}
+		if os.Geteuid() == 0 && stat.Uid != 0 {
+			return fmt.Errorf("%s belongs to user %d, who could not open files that root creates: run this command as that user", path, stat.Uid)
+		}
+		break
+	}
+	return nil
+}
+
+// checkMovable fails if a rename cannot replace the engine's directory where it is.
+func (d Dir) checkMovable() error {
+	var parent, engine syscall.Stat_t
+	exists := syscall.Stat(string(d), &parent) == nil && syscall.Lstat(d.Engine(), &engine) == nil
+	if exists && (engine.Dev != parent.Dev || engine.Mode&syscall.S_IFMT != syscall.S_IFDIR) {
+		return fmt.Errorf("%s is a mount point or a link, which a restore cannot replace: restore into another --data", d.Engine())
+	}
+	return nil
+}
+
+// checkSpace fails if the file system of a path is known to have fewer bytes free.
+func checkSpace(path string, needed int64) error {
+	var disk syscall.Statfs_t
+	known := syscall.Statfs(path, &disk) == nil && disk.Blocks > 0
+	if free := disk.Bavail * uint64(disk.Bsize); known && free < uint64(needed) {
+		return fmt.Errorf("the restore needs %d MiB, but the disk of %s has %d MiB free", needed>>20, path, free>>20)
+	}
+	return nil
+}

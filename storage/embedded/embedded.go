@@ -10,10 +10,10 @@ import (
 	"errors"
 	"log/slog"
 	"net"
-	"path/filepath"
 	"sync"
 
 	"github.com/tidemark-project/tidemark/internal/chdbserver"
+	"github.com/tidemark-project/tidemark/internal/datadir"
 	"github.com/tidemark-project/tidemark/storage"
 )
 
@@ -25,20 +25,37 @@ type Engine struct {
 
 // Start opens or creates a data directory, with the layout of "tidemark up --data". The context only limits the download: the
 // engine runs until [Engine.Close]. A process can start one engine, once.
-func Start(ctx context.Context, directory string, logger *slog.Logger) (*Engine, error) {
+func Start(ctx context.Context, directory string, logger *slog.Logger) (_ *Engine, err error) {
 	if directory == "" {
 		return nil, errors.New("the embedded ClickHouse needs a directory for its data")
 	}
 	if err := chdbserver.Install(ctx, logger); err != nil {
 		return nil, err
 	}
+	claim, err := datadir.Dir(directory).Claim()
+	if err != nil {
+		return nil, err
+	}
+	defer func() {
+		if err != nil {
+			claim.Release()
+		}
+	}()
+	replaced, err := claim.Activate()
+	if err != nil {
+		return nil, err
+	}
+	if replaced != "" {
+		logger.InfoContext(ctx, "restored a backup", "replaced_data", replaced)
+	}
+
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		return nil, err
 	}
 	password := rand.Text()
 	server, err := chdbserver.Open(chdbserver.Config{
-		Directory: filepath.Join(directory, "clickhouse"),
+		Directory: datadir.Dir(directory).Engine(),
 		Password:  func() (string, error) { return password, nil },
 	})
 	if err != nil {
@@ -46,7 +63,10 @@ func Start(ctx context.Context, directory string, logger *slog.Logger) (*Engine,
 	}
 	served := make(chan error, 1)
 	go func() { served <- server.Serve(listener) }()
-	stop := sync.OnceValue(func() error { return errors.Join(server.Close(), <-served) })
+	stop := sync.OnceValue(func() error {
+		defer claim.Release()
+		return errors.Join(server.Close(), <-served)
+	})
 	return &Engine{address: listener.Addr().String(), password: password, stop: stop}, nil
 }
 

@@ -14,12 +14,13 @@ import (
 // started is true in later rounds of go test -count.
 var started bool
 
-func TestEngineRequiresItsPassword(t *testing.T) {
+func TestEngineKeepsOthersOut(t *testing.T) {
 	if os.Getenv("CHDB_LIB_PATH") == "" || started {
 		t.Skip("needs CHDB_LIB_PATH, which make test sets, and a process that has not run the engine")
 	}
 	started = true
-	engine, err := embedded.Start(t.Context(), t.TempDir(), slog.Default())
+	directory := t.TempDir()
+	engine, err := embedded.Start(t.Context(), directory, slog.Default())
 	require.NoError(t, err)
 	defer engine.Close()
 	migrate := func(config storage.Config) error {
@@ -31,5 +32,7 @@ func TestEngineRequiresItsPassword(t *testing.T) {
 
 	require.NoError(t, migrate(engine.Config()))
 	require.ErrorContains(t, migrate(storage.Config{Addr: engine.Config().Addr}), "password")
+	_, err = embedded.Start(t.Context(), directory, slog.Default())
+	require.ErrorContains(t, err, "in use")
 	require.NoError(t, engine.Close())
 }

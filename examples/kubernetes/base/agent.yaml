@@ -48,6 +48,8 @@ spec:
               port: metrics
             periodSeconds: 2
           livenessProbe:
+            timeoutSeconds: 5
+            failureThreshold: 6
             httpGet:
               path: /healthz
               port: metrics

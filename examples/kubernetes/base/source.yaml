@@ -39,6 +39,8 @@ spec:
             - name: metrics
               containerPort: 8435
           livenessProbe:
+            timeoutSeconds: 5
+            failureThreshold: 6
             httpGet: {path: /healthz, port: metrics}
           readinessProbe:
             httpGet: {path: /readyz, port: metrics}

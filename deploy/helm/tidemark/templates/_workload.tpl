@@ -97,6 +97,10 @@ spec:
       {{- end }}
       {{- end }}
       {{- end }}
+      {{- if $process.ports.admission }}
+      lifecycle:
+        preStop: {sleep: {seconds: 5}} # the webhook answers until the Service has dropped the pod
+      {{- end }}
       resources: {{- $values.resources | default dict | toYaml | nindent 8 }}
       securityContext: {{- $values.securityContext | default dict | toYaml | nindent 8 }}
       terminationMessagePolicy: FallbackToLogsOnError

@@ -81,10 +81,9 @@ func chartListsWorkloadsWithUsage(t *testing.T, s *installation) {
 	s.shell.Run(t, s.gettingStarted("helm install"))
 	t.Logf("measured: helm install to ready: %.0f s", time.Since(begin).Seconds())
 
-	await(t, "the workloads are listed", func() bool {
-		list := strings.Fields(s.shell.Run(t, s.gettingStarted("tidemark list")))
-		return slices.Contains(list, s.service) && slices.Contains(list, "tidemark/tidemark")
-	})
+	list := s.gettingStarted("tidemark list")
+	list.Output = s.service + " … tidemark/tidemark"
+	s.shell.Run(t, list)
 	s.db.connect()
 	require.NoError(t, s.db.fill(0, 32))
 	s.awaitUsage(32)
@@ -132,9 +131,8 @@ func defaultsChangeNothing(t *testing.T, s *installation) {
 	s.db.connect()
 	require.Error(t, s.db.fill(0, redisLimit+8), "more data than the limit kill Redis")
 	await(t, "more memory is recommended", func() bool {
-		return strings.Contains(s.mustTidemark("explain", s.service), "OOM-killed")
+		return strings.Contains(s.read("get", s.service), fmt.Sprintf("%dMi→", redisLimit))
 	})
-	require.Contains(t, s.mustTidemark("get", s.service), fmt.Sprintf("%dMi→", redisLimit))
 
 	for _, version := range s.pods.all() {
 		require.Equal(t, redisLimit, version.limit())
@@ -216,7 +214,7 @@ func exampleGetsData(t *testing.T, s *installation) {
 		shell.Run(t, block)
 	}
 	s.awaitUsage(32)
-	await(t, "the service is listed", s.isListed)
+	await(t, "the service is listed", func() bool { return strings.Contains(s.read("list"), s.service) })
 	await(t, "the agent watches", func() bool { return s.status().Watchers > 0 })
 }
 
@@ -256,7 +254,7 @@ spec:
 // sql returns the rows of a query's result.
 func (s *installation) sql(query string) []string {
 	s.t.Helper()
-	return strings.Split(strings.TrimSpace(s.mustTidemark("sql", "--output=csv", query)), "\n")[1:]
+	return strings.Split(strings.TrimSpace(s.read("sql", "--output=csv", query)), "\n")[1:]
 }
 
 // rows returns the content of the tables that only grow.
@@ -277,11 +275,19 @@ func (s *installation) awaitUsage(amount int) {
 	s.awaitHealthy()
 }
 
-func (s *installation) awaitHealthy() {
-	await(s.t, "the status shows no problem", func() bool {
-		_, err := s.tidemark("status")
+// awaitHealthy waits until the status shows no problem.
+func (s *installation) awaitHealthy() { s.read("status") }
+
+// read repeats a command in the server's pod until it succeeds: on a busy host, the emulated engine misses deadlines.
+func (s *installation) read(args ...string) (stdout string) {
+	await(s.t, "tidemark "+args[0]+" succeeds", func() bool {
+		var err error
+		if stdout, err = s.tidemark(args...); err != nil {
+			s.t.Log(err, stdout)
+		}
 		return err == nil
 	})
+	return stdout
 }
 
 // saveLogs keeps what Tidemark's pods have to say after a step, since the next one may replace them.

@@ -55,7 +55,7 @@ func (c *backupCmd) Run(ctx context.Context, command *kong.Context, stdout io.Wr
 			err = snapshot.WriteFile(ctx, c.File)
 		}
 		if err == nil {
-			notes.printf("Backed up %.1f MiB of data.", float64(snapshot.Manifest.Bytes)/(1<<20))
+			notes.printf("Backed up %s KiB of data.", grouped((snapshot.Manifest.Bytes+1023)>>10))
 		}
 		return err
 	})

@@ -121,12 +121,14 @@ type tableResult struct {
 	out   io.Writer
 	table table
 	cells []string
+	isDDL bool // the result of SHOW CREATE, which keeps its lines
 }
 
 func (r *tableResult) Begin(columns []clickhouse.Column) error {
 	for _, column := range columns {
 		r.cells = append(r.cells, column.Name)
 	}
+	r.isDDL = len(columns) == 1 && columns[0].Name == "statement"
 	r.table.add(r.cells...)
 	return nil
 }
@@ -135,7 +137,13 @@ func (r *tableResult) Row(values []*string) error {
 	for i, value := range values {
 		r.cells[i] = valueOr(value, "NULL")
 	}
-	r.table.add(r.cells...)
+	if r.isDDL {
+		for line := range strings.SplitSeq(r.cells[0], "\n") {
+			r.table.add(line)
+		}
+	} else {
+		r.table.add(r.cells...)
+	}
 	if len(r.table.rows) < 1000 {
 		return nil
 	}

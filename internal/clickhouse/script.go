@@ -7,8 +7,8 @@ import (
 )
 
 var (
-	// sqlToken matches a quoted string or name, a word, or any other character. An unclosed quote runs to the end.
-	sqlToken    = regexp.MustCompile(`^(?s:'(?:[^'\\]|\\.)*'?|"(?:[^"\\]|\\.)*"?|\x60(?:[^\x60\\]|\\.)*\x60?|\$\w*\$|\w[\w$]*|.)`)
+	// sqlToken matches a quoted string or name, a word, or any other character. An unclosed quote or comment runs to the end.
+	sqlToken    = regexp.MustCompile(`^(?s:'(?:[^'\\]|\\.)*'?|"(?:[^"\\]|\\.)*"?|\x60(?:[^\x60\\]|\\.)*\x60?|/\*.*|\$\w*\$|\w[\w$]*|.)`)
 	lineComment = regexp.MustCompile(`^(?:--|//|#[ !])[^\n]*`)
 	// formatName tells the clause FORMAT from a column of that name.
 	formatName = regexp.MustCompile(`^(?:JSON|CSV|TSV|TSKV|TABSEPARATED|VALUES|PRETTY|VERTICAL|MARKDOWN|NATIVE|PARQUET|ROWBINARY|LINEASSTRING|NULL$)`)
@@ -21,7 +21,8 @@ type Statement struct {
 	Text string
 	Line int // where it begins, from 1
 
-	keyword string // its first token, in upper case
+	keyword    string // its first token, in upper case
+	unbalanced bool   // it closes a parenthesis that it has not opened
 }
 
 // SplitScript splits SQL at its semicolons, as a server takes one statement at a time. Everything after INSERT ... FORMAT NAME is data.
@@ -53,6 +54,7 @@ func SplitScript(script string) ([]Statement, error) {
 func firstStatement(script string) (Statement, error) {
 	var statement Statement
 	var previous string
+	depth := 0
 	for at := 0; at < len(script) && script[at] != ';'; {
 		if length := spaceLength(script[at:]); length > 0 {
 			at += length
@@ -75,6 +77,13 @@ func firstStatement(script string) (Statement, error) {
 			statement.Text = script
 			return statement, nil
 		}
+		switch token {
+		case "(":
+			depth++
+		case ")":
+			depth--
+		}
+		statement.unbalanced = statement.unbalanced || depth < 0
 		previous = token
 	}
 	if statement.keyword == "INSERT" && previous == "VALUES" {

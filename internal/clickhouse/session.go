@@ -56,7 +56,7 @@ func (s *Session) Close() error { return s.conn.Close() }
 
 // Run runs a statement and streams its result.
 func (s *Session) Run(ctx context.Context, statement Statement, encoding Encoding, out ResultWriter) error {
-	if slices.Contains([]string{"SELECT", "WITH", "FROM", "("}, statement.keyword) {
+	if slices.Contains([]string{"SELECT", "WITH", "FROM", "("}, statement.keyword) && !statement.unbalanced {
 		// The server encodes the values, as it knows all types and the driver does not.
 		var columns []Column
 		err := s.query(ctx, "DESCRIBE TABLE ("+statement.Text+")", func(rows driver.Rows) error {
@@ -67,6 +67,9 @@ func (s *Session) Run(ctx context.Context, statement Statement, encoding Encodin
 		})
 		if err == nil {
 			return s.query(ctx, fmt.Sprintf("SELECT * APPLY %s FROM (%s)", encoding, statement.Text), func(rows driver.Rows) error {
+				if len(rows.Columns()) != len(columns) {
+					return errors.New("the columns of the result have changed: try again")
+				}
 				if err := out.Begin(columns); err != nil {
 					return err
 				}

@@ -157,8 +157,14 @@ func (s *Snapshot) addTable(ctx context.Context, db *clickhouse.DB, table clickh
 	if !table.HasParts() {
 		return nil
 	}
+	// An empty table leaves no parts, so only the engine's counter shows that this is its directory, and not a copy on another machine.
+	const counter = "shadow/increment.txt"
+	before, _ := s.root.ReadFile(counter)
 	if err := db.Freeze(ctx, table, name); err != nil {
 		return err
+	}
+	if after, _ := s.root.ReadFile(counter); slices.Equal(before, after) {
+		return fmt.Errorf("the server does not use %s on this machine: run the backup where `tidemark up` runs", s.root.Name())
 	}
 	return s.addTree("shadow/"+name+"/", dir)
 }

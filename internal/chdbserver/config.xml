@@ -26,12 +26,10 @@
                 <query>GRANT CREATE DATABASE, CREATE TABLE, CREATE VIEW, CREATE FUNCTION ON *.*</query>
                 <query>GRANT CREATE ARBITRARY TEMPORARY TABLE, CREATE TEMPORARY VIEW ON *.*</query>
                 <query>GRANT SYSTEM VIEWS, SYSTEM MERGES, SYSTEM TTL MERGES, SYSTEM FLUSH, SYSTEM DROP CACHE ON *.*</query>
-                {{if .Backups}}<query>GRANT BACKUP ON *.*</query>{{end}}
                 {{if .Shards}}<query>GRANT REMOTE ON *.*</query>{{end}}
             </grants>
         </default>
     </users>
-    {{if .Backups}}<backups><allowed_path>{{html .Directory}}/backups/</allowed_path></backups>{{end}}
     {{with .Shards}}
     <remote_servers>
         <shards>{{range .}}<shard><replica><host>{{.Addr}}</host><port>{{.Port}}</port></replica></shard>{{end}}</shards>

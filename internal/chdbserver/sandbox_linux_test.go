@@ -119,19 +119,15 @@ func TestKeywordsInLargeDataAreNotRefused(t *testing.T) {
 	require.Equal(t, "50000", scan(t, conn, "SELECT toString(count(infile)) FROM t"))
 }
 
-func TestBackupsAndShardsCanBeAllowed(t *testing.T) {
+func TestShardsCanBeAllowed(t *testing.T) {
 	host, connections := countConnections(t)
-	config, err := json.Marshal(map[string]any{"Backups": true, "Shards": []netip.AddrPort{netip.MustParseAddrPort(host)}})
+	config, err := json.Marshal(map[string]any{"Shards": []netip.AddrPort{netip.MustParseAddrPort(host)}})
 	require.NoError(t, err)
 	t.Setenv(configVariable, string(config))
 	data, outside := t.TempDir(), t.TempDir()
 	conn, _ := startProcess(t, data, outside)
 	run(t, conn, "CREATE DATABASE d", "CREATE TABLE d.t ENGINE = MergeTree ORDER BY a AS SELECT 'kept' AS a",
-		"BACKUP TABLE d.t TO File('one')", "RESTORE TABLE d.t AS d.restored FROM File('one')",
 		"CREATE TABLE everywhere (a String) ENGINE = Distributed(shards, d, t)")
-	require.Equal(t, "kept", scan(t, conn, "SELECT a FROM d.restored"))
-	require.DirExists(t, data+"/backups/one")
-	require.Error(t, conn.Exec(t.Context(), "BACKUP TABLE d.t TO File('"+outside+"/two')"))
 	require.Error(t, conn.Exec(t.Context(), "SELECT * FROM everywhere"), "the shard hangs up")
 	require.NotZero(t, connections.Load())
 }

@@ -37,8 +37,7 @@ type Config struct {
 	User      string                 // by default "default"
 	Password  func() (string, error) // called for each login; by default the password is empty
 
-	Backups bool             // allows BACKUP and RESTORE with File('name'), in the subdirectory backups
-	Shards  []netip.AddrPort // for tests: defines the cluster "shards", and allows connections to any host
+	Shards []netip.AddrPort // for tests: defines the cluster "shards", and allows connections to any host
 	// NoLandlock imitates an older kernel, for tests.
 	NoLandlock bool
 }

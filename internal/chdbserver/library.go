@@ -31,7 +31,7 @@ func Install(ctx context.Context, logger *slog.Logger) error {
 	}
 	cache, err := os.UserCacheDir()
 	if err != nil {
-		return fmt.Errorf("there is no cache directory to download the ClickHouse engine to: %w\n%s", err, alternatives)
+		return fmt.Errorf("there is no cache directory to download the ClickHouse engine to (%w): set HOME\n%s", err, alternatives)
 	}
 	if err := engine.Download(ctx, cachePath(cache, engine), logger); err != nil {
 		return fmt.Errorf("%w\n%s", err, alternatives)

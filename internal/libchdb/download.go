@@ -45,7 +45,7 @@ func (p Package) Download(ctx context.Context, path string, logger *slog.Logger)
 	case ctx.Err() != nil:
 		return ctx.Err()
 	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT):
-		return fmt.Errorf("the disk of %s is full: the ClickHouse engine needs 540 MiB", filepath.Dir(path))
+		return fmt.Errorf("the disk of %s is full: free up 540 MiB for the ClickHouse engine", filepath.Dir(path))
 	}
 	return fmt.Errorf("cannot download the ClickHouse engine: %w\n"+
 		"Set npm_config_registry to an npm mirror, or run \"npm pack %s\" on another machine\n"+

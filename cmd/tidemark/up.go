@@ -117,6 +117,9 @@ func (c *upCmd) Run(ctx context.Context, stdout io.Writer, logger *slog.Logger) 
 		logger.WarnContext(ctx, "the embedded ClickHouse has no password, so anyone who can reach it can read and change all data: "+
 			"set --clickhouse-password-file", "address", c.ClickHouseListen)
 	}
+	if err := chdbserver.Install(ctx, logger); err != nil {
+		return err
+	}
 	claim, err := claimData(ctx, datadir.Dir(c.Data), logger)
 	if err != nil {
 		return err

@@ -94,7 +94,8 @@ func (s *Server) probes() http.Handler {
 		metrics = append(metrics, s.config.Metrics)
 	}
 	mux := http.NewServeMux()
-	mux.Handle("GET /metrics", promhttp.HandlerFor(metrics, promhttp.HandlerOpts{}))
+	// Config.Metrics may repeat the metrics of the process.
+	mux.Handle("GET /metrics", promhttp.HandlerFor(metrics, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError}))
 	mux.HandleFunc("GET /healthz", func(http.ResponseWriter, *http.Request) {})
 	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, r *http.Request) {
 		health, err := s.health.Check(r.Context(), &healthpb.HealthCheckRequest{})

@@ -4,12 +4,16 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/collectors"
 
+	"github.com/tidemark-project/tidemark/server/internal/summary"
 	"github.com/tidemark-project/tidemark/server/queue"
 )
 
 // registerMetrics registers the gauges whose values are read at each scrape.
 func (s *Server) registerMetrics() {
+	s.registry.MustRegister(summary.Collector(s.state.Summaries),
+		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	gauge := func(name, help string, labels prometheus.Labels, value func() float64) {
 		s.registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help, ConstLabels: labels}, value))
 	}
@@ -21,7 +25,7 @@ func (s *Server) registerMetrics() {
 		gauge("tidemark_queue_waiting", "Services that wait for an evaluation.", labels, func() float64 {
 			return float64(pick(s.queue.Stats()).Waiting)
 		})
-		gauge("tidemark_queue_oldest_seconds", "How long the oldest of them has waited.", labels, func() float64 {
+		gauge("tidemark_queue_oldest_seconds", "How long the oldest service in the queue has waited.", labels, func() float64 {
 			return secondsSince(pick(s.queue.Stats()).Oldest)
 		})
 	}

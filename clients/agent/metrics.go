@@ -11,7 +11,8 @@ import (
 func (a *Agent) registerMetrics() {
 	metrics := a.Monitor.Metrics()
 	a.attempts = metrics.NewCounterVec(prometheus.CounterOpts{
-		Name: "tidemark_agent_attempts_total", Help: "Attempts to apply a recommendation.",
+		Name: "tidemark_agent_attempts_total",
+		Help: "Attempts to apply a recommendation: applied, deferred (also each step of a longer change), refused or failed.",
 	}, []string{"outcome"})
 	for outcome := range tidemarkv1.ScalingOutcome_name {
 		if outcome != 0 {

@@ -19,6 +19,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/tidemark-project/tidemark/clients/monitor"
+	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/kube"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
@@ -157,11 +158,13 @@ type metrics struct {
 func newMetrics(m *monitor.Monitor) metrics {
 	const prefix = "tidemark_source_kubernetes_"
 	factory := m.Metrics()
+	samples := factory.NewCounterVec(
+		prometheus.CounterOpts{Name: prefix + "samples_total", Help: "Samples that the server has received."}, []string{"metric"})
+	samples.WithLabelValues(clickhouse.MetricMemoryKill) // or increase() would miss the first kill
 	return metrics{
 		pods:            factory.NewGauge(prometheus.GaugeOpts{Name: prefix + "pods", Help: "Pods that belong to a workload."}),
 		failingKubelets: factory.NewGauge(prometheus.GaugeOpts{Name: prefix + "failing_kubelets", Help: "Kubelets that cannot be scraped."}),
-		samples: factory.NewCounterVec(
-			prometheus.CounterOpts{Name: prefix + "samples_total", Help: "Samples that the server has received."}, []string{"metric"}),
+		samples:         samples,
 		dropped: factory.NewCounter(
 			prometheus.CounterOpts{Name: prefix + "dropped_samples_total", Help: "Samples that were rejected or did not fit the buffer."}),
 		scrapeSeconds: factory.NewHistogram(

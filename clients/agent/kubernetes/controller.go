@@ -108,7 +108,8 @@ func NewController(actuator *Actuator, options Options) *Controller {
 		namespaces:   map[string]*namespace{},
 		workloads:    map[string]*workloadState{},
 		actions: options.Monitor.Metrics().NewCounterVec(prometheus.CounterOpts{
-			Name: "tidemark_agent_pod_actions_total", Help: "Actions to keep pods at the applied size.",
+			Name: "tidemark_agent_pod_actions_total",
+			Help: "Actions of the Kubernetes agent to keep pods at the applied size: admit, resize, nudge, replace or restore.",
 		}, []string{"action"}),
 	}
 	for _, action := range []string{"admit", "resize", "nudge", "replace", "restore"} {

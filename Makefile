@@ -101,6 +101,18 @@ test-kube: $(KUBE_APISERVER) $(CHDB) ## Run the tests that need Kubernetes again
 	@export TIDEMARK_REQUIRE_KUBE=1 TIDEMARK_KUBE_APISERVER=$(KUBE_APISERVER); \
 	  go test -race -count=1 -timeout 30m -parallel=8 ./internal/kubetest ./clients/agent/kubernetes ./server/leader ./sources/kubernetes
 
+TEST_DOCS = TIDEMARK_REQUIRE_PROMETHEUS=1 TIDEMARK_KUBE_APISERVER=$(KUBE_APISERVER) go test -count=1 -timeout 20m ./internal/doctest -commands
+
+.PHONY: test-docs
+test-docs: $(KUBE_APISERVER) engine ## Run the commands of getting-started, and the dashboard's queries against Prometheus (on the PATH).
+	@$(TEST_DOCS) $(ARGS)
+
+.PHONY: docs
+docs: export UPDATE_DOCS := 1
+docs: $(KUBE_APISERVER) engine ## Generate the reference pages: flags, policy fields, metrics and reason codes.
+	@go test -count=1 -run 'ListsEvery|ListEvery' ./cmd/tidemark ./recommender/policy ./internal/reason
+	@$(TEST_DOCS) -run 'Monitoring|Alerts'
+
 .PHONY: test-source-scale
 test-source-scale: $(KUBE_APISERVER) $(CHDB) ## Measure the memory of the Kubernetes source with 10,000 pods (minutes).
 	@TIDEMARK_TEST_SCALE=1 TIDEMARK_KUBE_APISERVER=$(KUBE_APISERVER) go test -v -count=1 -timeout 30m -run TenThousandPods ./sources/kubernetes
@@ -175,7 +187,7 @@ screenshot: build engine console-deps ## Run the demo and write docs/console.png
 	@cd console && npx playwright test --project=screenshot
 
 .PHONY: console-deps
-console-deps: console/node_modules/.package-lock.json $(BUF)
+console-deps: console/node_modules/.package-lock.json $(BUF) ## Install the console's packages and generate its API client.
 	@$(BUF) generate --template console/buf.gen.yaml
 
 console/node_modules/.package-lock.json: console/package-lock.json

@@ -3,6 +3,7 @@
 package doctest
 
 import (
+	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -27,6 +28,17 @@ func Read(tb testing.TB, name string) string {
 	content, err := os.ReadFile(Path(name))
 	require.NoError(tb, err)
 	return string(content)
+}
+
+// Pages returns the pages that users read.
+func Pages(tb testing.TB) (pages []string) {
+	tb.Helper()
+	for _, pattern := range []string{"*.md", "docs/*.md", "examples/*/*.md", "deploy/helm/*/*.md"} {
+		found, err := fs.Glob(os.DirFS(Path(".")), pattern)
+		require.NoError(tb, err)
+		pages = append(pages, found...)
+	}
+	return pages
 }
 
 // Generated fails unless a file has the content. Under `make docs` it writes the file instead.

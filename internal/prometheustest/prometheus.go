@@ -41,6 +41,7 @@ type Config struct {
 	Twice   bool          // it has every series twice, as if there were two of it
 	Relabel string        // metric_relabel_configs, as YAML in one line
 	Flags   []string      // of the program
+	Targets []string      // further addresses to scrape
 }
 
 // Exporter is what Prometheus scrapes, such as a Cluster.
@@ -89,6 +90,9 @@ func Start(tb testing.TB, cluster Exporter, config Config) *Server {
 	for _, job := range jobs {
 		text += fmt.Sprintf("- {job_name: %s, honor_labels: true, static_configs: [{targets: [%q]}], metric_relabel_configs: [%s]}\n",
 			job, strings.TrimPrefix(exporter.URL, "http://"), config.Relabel)
+	}
+	for _, target := range config.Targets {
+		text += fmt.Sprintf("- {job_name: %q, static_configs: [{targets: [%[1]q]}]}\n", target)
 	}
 	if config.Rules {
 		text += "rule_files: [rules.yaml]\n"

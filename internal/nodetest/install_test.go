@@ -164,11 +164,8 @@ func upgradeKeepsDataAndRescuesRedis(t *testing.T, s *installation) {
 }
 
 func webhookSizesNewPod(t *testing.T, s *installation) {
-	// On a busy host the emulated node can miss the webhook's timeout, and the pod is then resized after its creation.
-	await(t, "a new pod is created with the new size", func() bool {
-		old, _ := s.awaitLimitAbove(redisLimit)
-		return s.replace(old).limit() == old.limit()
-	})
+	old, _ := s.awaitLimitAbove(redisLimit)
+	require.Equal(t, old.limit(), s.replace(old).limit(), "the new pod is created with the new size")
 	s.awaitLimitAbove(redisLimit)
 	require.Equal(t, "128Mi", s.kubectl("get", "statefulset/db", "--output=jsonpath={.spec.template.spec.containers[0].resources.limits.memory}"))
 }

@@ -24,8 +24,8 @@ image-push: $(patsubst %,$(IMAGE_TAR),$(ARCHES)) ## Build the image for ARCHES a
 	@$(IMAGE_TOOL) push --image '$(IMAGE)' --version $(VERSION) $^
 
 .PHONY: test-image
-test-image: ## Check and test the image builder, which is a separate module.
-	@cd deploy/image && export CGO_ENABLED=0 && go vet -trimpath . && go test -trimpath .
+test-image: $(GOLANGCI_LINT) ## Lint and test the image builder, which is a separate module.
+	@cd deploy/image && export CGO_ENABLED=0 && $(GOLANGCI_LINT) run && go test -trimpath .
 
 .PHONY: test-install
 test-install: test-image test-chart test-install-node ## Test the image and the chart, and install them on a real node.

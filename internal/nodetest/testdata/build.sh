@@ -11,7 +11,7 @@ DEBIAN=("$DEB/usr/lib/x86_64-linux-gnu/ld-linux-x86-64.so.2" --library-path "$DE
 require() { command -v "$1" >/dev/null || { echo "the node tests need $1 on PATH: $2" >&2; exit 1; }; }
 
 fetch_kubernetes() {
-	local packages=(etcd coredns kubernetes-{server,node,client}="$KUBERNETES")
+	local packages=(etcd coredns kubernetes-{server,node,client}"=$KUBERNETES")
 	! grep -qsxF "${packages[*]}" "$LAB/kube/.done" || return 0
 	require micromamba "install it; it fetches Kubernetes and etcd from conda-forge"
 	rm -rf "$LAB/kube"

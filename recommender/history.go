@@ -32,7 +32,20 @@ type History struct {
 	Limits    size.Limits // beside Current
 	NearLimit []Signal    // when memory usage was about to reach the limit, oldest first
 
+	// OlderUsage is the memory usage before the Window, oldest first, for a rule that looks further back. The two highest slots
+	// of each day are enough.
+	OlderUsage []Slot
+	Autoscaler Autoscaler
+	// MissingSeries names, for CPU and for memory, a series that the source lacks and that a scale-down would need.
+	MissingSeries [2]string
+
 	memoryPeakInWindow int64 // what MemoryPeak returns for the Window, once Decide has asked
+}
+
+// Autoscaler is what sets the replicas of a service, such as a HorizontalPodAutoscaler. The zero value means that there is none.
+type Autoscaler struct {
+	Name            string
+	ByCPU, ByMemory bool // it scales by usage as a share of that request
 }
 
 // Change is a size that the service got.
@@ -63,6 +76,9 @@ type Slot struct {
 	MemoryReplicas   int32 // how many replicas memory is known of
 	ThrottledSeconds int32
 	ThrottlingKnown  bool // if not, use near the size is taken for a sign that CPU is at its limit
+
+	// CPUPeakMillis is the highest usage of any replica in one minute, or 0 if that is unknown. It matters only under a CPU limit.
+	CPUPeakMillis int64
 }
 
 // Signal says that a replica was killed or refused requests for lack of memory.

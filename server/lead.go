@@ -163,7 +163,7 @@ func (s *Server) isNews(service clickhouse.Service) bool {
 		collides != (service.Conflict != "") || latest.GetState() == tidemarkv1.RecommendationState_RECOMMENDATION_STATE_PENDING
 }
 
-// noteServices makes services known, and forgets those without replicas. It returns the time of the newest size.
+// noteServices makes services known, and forgets those that are gone. It returns the time of the newest size.
 func (s *Server) noteServices(ctx context.Context, services []clickhouse.Service) (newest time.Time) {
 	s.worker.EnforceHoldLabels(services)
 	var present []clickhouse.Service
@@ -172,7 +172,7 @@ func (s *Server) noteServices(ctx context.Context, services []clickhouse.Service
 		if service.Time.After(newest) {
 			newest = service.Time
 		}
-		if service.Size.Replicas > 0 {
+		if service.Exists() {
 			present = append(present, service)
 		} else {
 			gone = append(gone, service.Name)

@@ -2,8 +2,8 @@ package storage
 
 import "github.com/tidemark-project/tidemark/internal/clickhouse"
 
-// Service is a size that a service got. Name and Size are required, and 0 replicas mean that the service is deleted. Labels,
-// Limits, Workload, Origin, Source and Conflict are optional, and mean the same as in tidemarkv1.Allocation.
+// Service is a size that a service got. Name and Size are required, and 0 replicas mean that the service is deleted, unless it
+// is Asleep. Labels, Limits, Workload, Origin, Source and Conflict are optional, and mean the same as in tidemarkv1.Allocation.
 //
 // In a write, Time is when the service got the size, by default now. In a read, it is when the row was stored.
 type Service = clickhouse.Service
@@ -14,8 +14,8 @@ type Sample = clickhouse.Sample
 // Advice is a recommender.Advice, which it embeds, for a Service.
 type Advice = clickhouse.Advice
 
-// History is the input of an evaluation. It embeds recommender.History, and adds the Labels, Workload and Conflict of the newest
-// [Service] row. SizeArrival and SignalArrival are when the newest size and signal were stored.
+// History is the input of an evaluation. It embeds recommender.History, and adds the Labels, Workload, Conflict and Asleep of the
+// newest [Service] row. SizeArrival and SignalArrival are when the newest size and signal were stored.
 //
 // Its method AddChange takes the sizes, oldest first, and sets Changes, Current and Limits.
 type History = clickhouse.History

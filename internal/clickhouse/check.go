@@ -86,7 +86,7 @@ func (db *DB) checkServices(ctx context.Context, note func(string, ...any)) erro
 	var incomplete []string
 	for _, service := range services {
 		cause := service.Labels[apiconv.LabelsMissing]
-		if service.Size.Replicas > 0 && (cause == LabelsTooLarge || cause == LabelsNotUTF8) {
+		if service.Exists() && (cause == LabelsTooLarge || cause == LabelsNotUTF8) {
 			incomplete = append(incomplete, service.Name)
 		}
 	}
@@ -150,7 +150,7 @@ func (db *DB) checkTable(ctx context.Context, table string) error {
 	}
 	switch table {
 	case "service_allocations", "service_allocation_details", "service_recommendations", "service_recommendation_limits", "service_runs",
-		"component_reports", "prometheus_metrics", "service_usage", "service_throttling_known":
+		"component_reports", "prometheus_metrics", "service_usage", "service_throttling_known", "service_cpu_peaks":
 		return db.exec(ctx, fmt.Sprintf("INSERT INTO %s SELECT * FROM %[1]s LIMIT 0", db.table(table)))
 	default:
 		return nil

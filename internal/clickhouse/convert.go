@@ -20,7 +20,7 @@ func ServiceFromAPI(a *tidemarkv1.Allocation) Service {
 	service := Service{
 		Name: a.GetService(), Size: apiconv.SizeFromAPI(a.GetSize()), Limits: apiconv.LimitsFromAPI(a.GetLimits()),
 		Labels: UsableLabels(maps.Clone(a.GetLabels())), Workload: a.GetWorkload(), Origin: origins[a.GetOrigin()], Source: a.GetSource(),
-		Conflict: validText(a.GetConflict(), maxProblemLength),
+		Conflict: validText(a.GetConflict(), maxProblemLength), Asleep: a.GetAsleep(),
 	}
 	if a.GetChangeTime() != nil {
 		service.Time = a.GetChangeTime().AsTime()
@@ -32,7 +32,7 @@ func ServiceFromAPI(a *tidemarkv1.Allocation) Service {
 func ServiceToAPI(s Service) *tidemarkv1.Allocation {
 	allocation := &tidemarkv1.Allocation{
 		Service: s.Name, Size: apiconv.SizeToAPI(s.Size), Limits: apiconv.LimitsToAPI(s.Limits),
-		Labels: s.Labels, Workload: s.Workload, Source: s.Source, Conflict: s.Conflict,
+		Labels: s.Labels, Workload: s.Workload, Source: s.Source, Conflict: s.Conflict, Asleep: s.Asleep,
 	}
 	if !s.Time.IsZero() {
 		allocation.ChangeTime = timestamppb.New(s.Time)

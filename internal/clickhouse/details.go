@@ -21,16 +21,17 @@ type details struct {
 	workload workload
 
 	origin, source, conflict string
+	asleep                   bool
 }
 
 type workload struct{ cluster, namespace, kind, name, container, uid string }
 
 const detailColumns = "service, updated_at, cpu_millis, memory_bytes, limits_known, cpu_limit_millis, memory_limit_bytes, " +
-	"cluster, namespace, kind, name, container, uid, origin, source, conflict"
+	"cluster, namespace, kind, name, container, uid, origin, source, conflict, asleep"
 
 // HasDetails reports whether the service has anything that service_allocations has no column for.
 func (s *Service) HasDetails() bool {
-	return s.Limits.Known || s.Workload != nil || s.Origin != "" || s.Source != "" || s.Conflict != ""
+	return s.Limits.Known || s.Workload != nil || s.Origin != "" || s.Source != "" || s.Conflict != "" || s.Asleep
 }
 
 // detailRow returns the values for detailColumns.
@@ -38,7 +39,7 @@ func (s *Service) detailRow(updated time.Time) []any {
 	w := s.Workload
 	return []any{
 		s.Name, updated, uint32(s.Size.CPUMillis), uint64(s.Size.MemoryBytes), s.Limits.Known, uint32(s.Limits.CPUMillis), uint64(s.Limits.MemoryBytes),
-		w.GetCluster(), w.GetNamespace(), w.GetKind(), w.GetName(), w.GetContainer(), w.GetUid(), string(s.Origin), s.Source, s.Conflict,
+		w.GetCluster(), w.GetNamespace(), w.GetKind(), w.GetName(), w.GetContainer(), w.GetUid(), string(s.Origin), s.Source, s.Conflict, s.Asleep,
 	}
 }
 
@@ -64,7 +65,7 @@ func (db *DB) readDetails(ctx context.Context, where, limit string) (map[string]
 		}
 		found[service] = append(found[service], row)
 	}, &service, &updated, &cpu, &memory, &known, &cpuLimit, &memoryLimit,
-		&w.cluster, &w.namespace, &w.kind, &w.name, &w.container, &w.uid, &row.origin, &row.source, &row.conflict)
+		&w.cluster, &w.namespace, &w.kind, &w.name, &w.container, &w.uid, &row.origin, &row.source, &row.conflict, &row.asleep)
 	return found, err
 }
 
@@ -120,12 +121,14 @@ func detailsOf(a *allocation, all []details) details {
 	}
 	inherited := earlier[0]
 	inherited.limits, inherited.origin = inherited.limits.Scaled(inherited.requests, a.size()), ""
+	inherited.asleep = false // for a writer that gives no details, 0 replicas mean gone
 	return inherited
 }
 
 // addTo fills in a service. Anybody may have written the texts.
 func (d *details) addTo(service *Service) {
 	service.Limits, service.Origin = d.limits, recommender.Origin(d.origin)
+	service.Asleep = d.asleep && service.Size.Replicas == 0
 	service.Source, service.Conflict = validText(d.source, maxNameLength), validText(d.conflict, maxProblemLength)
 	if w := d.workload; w != (workload{}) {
 		name := func(text string) string { return validText(text, maxNameLength) }

@@ -36,7 +36,11 @@ type History struct {
 	SignalArrival time.Time            // of its newest signal of any kind; zero without any
 	Workload      *tidemarkv1.Workload // nil if no source has reported it
 	Conflict      string               // names the workloads if several map to this service
+	Asleep        bool                 // it has no replicas but still exists
 }
+
+// Exists reports whether the service has replicas or is asleep.
+func (h *History) Exists() bool { return h.Current.Replicas > 0 || h.Asleep }
 
 // Histories returns what is known of the services. Those in no table or with invalid names are missing. Services whose names
 // follow one another in the alphabet are read several times faster than any others.
@@ -47,11 +51,15 @@ func (db *DB) Histories(ctx context.Context, services []string, now time.Time) (
 	h := histories{now: now, found: make(map[string]*History, len(services))}
 	for batch := range slices.Chunk(validNames(services), namesPerQuery) {
 		names := quoteTexts(batch)
-		reads, ctx := errgroup.WithContext(ctx)
+		reads, readCtx := errgroup.WithContext(ctx)
 		for _, read := range []func(context.Context, *histories, string) error{db.readUsage, db.readSizes, db.readSignals, db.readAdvice} {
-			reads.Go(func() error { return read(ctx, &h, names) })
+			reads.Go(func() error { return read(readCtx, &h, names) })
 		}
 		if err := reads.Wait(); err != nil {
+			return nil, err
+		}
+		limited := slices.DeleteFunc(batch, func(name string) bool { return h.found[name] == nil || h.found[name].Limits.CPUMillis == 0 })
+		if err := db.readCPUPeaks(ctx, &h, limited); err != nil {
 			return nil, err
 		}
 	}
@@ -99,10 +107,7 @@ func (db *DB) readUsage(ctx context.Context, h *histories, names string) error {
 		FROM %s FINAL WHERE service IN (%s) AND slot >= toDateTime(%d) GROUP BY service`,
 		db.table("service_usage"), names, h.now.Add(-recommender.Window).Unix())
 	err := db.query(ctx, sql, func(i int) {
-		begin, end := 0, int(slots.Offsets[i])
-		if i > 0 {
-			begin = int(slots.Offsets[i-1])
-		}
+		begin, end := arrayBounds(slots.Offsets, i)
 		usage := make([]recommender.Slot, 0, end-begin)
 		for at := begin; at < end; at++ {
 			usage = append(usage, recommender.Slot{
@@ -150,7 +155,7 @@ func (db *DB) readSizes(ctx context.Context, h *histories, names string) error {
 		if i+1 == len(allocations) || allocations[i+1].service != a.service {
 			newest := a.toService(d)
 			history.Labels, history.SizeArrival = newest.Labels, newest.Time
-			history.Workload, history.Conflict = newest.Workload, newest.Conflict
+			history.Workload, history.Conflict, history.Asleep = newest.Workload, newest.Conflict, newest.Asleep
 		}
 	}
 	return nil

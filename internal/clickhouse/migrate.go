@@ -173,6 +173,7 @@ func (s storedSchema) changes(schema Schema) []change {
 		{"prometheus_metrics", "arrived_at", schema.SampleDays},
 		{"service_usage", "slot", schema.HistoryDays},
 		{"service_throttling_known", "period", schema.HistoryDays},
+		{"service_cpu_peaks", "slot", schema.HistoryDays},
 		{"recommendation_signals", "toDateTime(arrived_at)", schema.HistoryDays},
 		{"service_recommendation_history", "written_at", schema.HistoryDays},
 		{"service_recommendation_limits", "written_at", schema.HistoryDays},

@@ -35,7 +35,7 @@ const newestOfEach = "ORDER BY service, since DESC, arrived_at DESC, updated_at 
 // Service is a service and the size that it has.
 type Service struct {
 	Name   string
-	Size   size.Size // without replicas the service is gone
+	Size   size.Size // without replicas the service is gone, unless it is Asleep
 	Labels map[string]string
 	// Time is when the service got the size; now, if it is zero. Services sets it to when that became known.
 	Time time.Time
@@ -45,7 +45,11 @@ type Service struct {
 	Origin   recommender.Origin
 	Source   string // the component that reports the service's sizes
 	Conflict string // names the workloads if several map to this service
+	Asleep   bool   // it has no replicas but still exists
 }
+
+// Exists reports whether the service has replicas or is asleep.
+func (s *Service) Exists() bool { return s.Size.Replicas > 0 || s.Asleep }
 
 // Services returns the newest size of each service, if it became known after the given time; of all, if that is zero. To
 // follow changes, call it again with the latest Time that it returned. A service may then come twice.
@@ -105,8 +109,8 @@ func (db *DB) newestSizes(ctx context.Context, where string, since time.Time, pa
 // SaveSizes stores sizes that services got. A Time that is zero or in the future means now, by ClickHouse's clock. Of several sizes
 // of a service with the same time, the last one counts.
 //
-// A Service without any of Limits, Workload, Origin, Source and Conflict inherits them as a plain INSERT does. Otherwise all five
-// are stored as they are.
+// A Service without any of Limits, Workload, Origin, Source, Conflict and Asleep inherits them as a plain INSERT does. Otherwise
+// all six are stored as they are.
 func (db *DB) SaveSizes(ctx context.Context, services []Service) error {
 	if len(services) == 0 {
 		return nil

@@ -30,6 +30,9 @@ func (db *DB) Sizes(ctx context.Context, service string, now time.Time) (*Histor
 func (db *DB) Slots(ctx context.Context, service string, start, end time.Time) ([]recommender.Slot, error) {
 	h := histories{now: start.Add(recommender.Window), found: map[string]*History{}}
 	err := db.readUsage(ctx, &h, quoteText(service))
+	if err == nil {
+		err = db.readCPUPeaks(ctx, &h, []string{service})
+	}
 	slots := h.history([]byte(service)).Usage
 	for i := range slots {
 		slot := &slots[i]

@@ -66,9 +66,6 @@ func WorkloadOf(controller Ref, controllerOfReplicaSet func(Ref) (Ref, bool)) (R
 	}
 }
 
-// AutoscalerLabel names the HorizontalPodAutoscaler of a workload.
-const AutoscalerLabel = labelname.OwnPrefix + "autoscaler"
-
 // Labels returns the labels of a workload's services: "kind", and the workload's own. Each is also there under the name that
 // kube-state-metrics gives it, so that a policy or a template for app_kubernetes_io_name works with every source.
 func Labels(kind string, own map[string]string) map[string]string {

@@ -1,4 +1,5 @@
-// Package labelname matches Kubernetes label names with those that kube-state-metrics exports.
+// Package labelname declares the labels that sources give to services, and matches Kubernetes label names with those that
+// kube-state-metrics exports.
 package labelname
 
 import (

@@ -19,6 +19,9 @@ const (
 	CPUAtLimit        = "CPU_AT_LIMIT"        // CPU was throttled or at its limit.
 	PolicySize        = "POLICY_SIZE"         // The policy's minimum, catalogue or ratio asks for the change.
 	PolicyMaximum     = "POLICY_MAXIMUM"      // The service needs more than the policy allows.
+	CPUPeak           = "CPU_PEAK"            // The CPU limit stays at half of a recurring one-minute peak.
+	FollowsLoad       = "FOLLOWS_LOAD"        // The CPU request follows the load in place, and does not count against the brake.
+	Asleep            = "ASLEEP"              // The service has no replicas at the moment, and gets none.
 	NoData            = "NO_DATA"             // The rule has no data to go by.
 )
 
@@ -42,6 +45,7 @@ const (
 	UnlikelyUse   = "UNLIKELY_USE"    // Usage is so high that it is probably in the wrong unit.
 	UnlikelyKills = "UNLIKELY_KILLS"  // An exporter probably repeats one OOM kill.
 	TooManyRaises = "TOO_MANY_RAISES" // CPU was scaled up three times within a day.
+	Autoscaled    = "AUTOSCALED"      // An autoscaler sets the replicas, or scales by the utilization of the request.
 	TakenBack     = "TAKEN_BACK"      // Something keeps reverting the change.
 )
 

@@ -54,7 +54,7 @@ func Compare(ctx context.Context, db *clickhouse.DB, before, after *policy.Set, 
 	if err != nil {
 		return nil, err
 	}
-	services = slices.DeleteFunc(services, func(s clickhouse.Service) bool { return s.Size.Replicas == 0 })
+	services = slices.DeleteFunc(services, func(s clickhouse.Service) bool { return !s.Exists() })
 	diff := &Diff{Services: len(services)}
 	var affected []string
 	for _, service := range services {

@@ -91,6 +91,7 @@ func (t *Tables) saveSizeLocked(s storage.Service) {
 	s.Size = clickhouse.AllocatedSize(uint32(s.Size.CPUMillis), uint64(s.Size.MemoryBytes), uint32(s.Size.Replicas))
 	rows := cmp.Or(t.services[s.Name], &serviceRows{})
 	i := sort.Search(len(rows.sizes), func(i int) bool { return rows.sizes[i].Time.After(s.Time) })
+	s.Asleep = s.Asleep && s.Size.Replicas == 0
 	if i > 0 && !s.HasDetails() {
 		before := rows.sizes[i-1]
 		s.Limits, s.Workload, s.Source, s.Conflict = before.Limits.Scaled(before.Size, s.Size), before.Workload, before.Source, before.Conflict
@@ -158,7 +159,7 @@ func (r *serviceRows) history(now time.Time) *storage.History {
 	current := r.newest()
 	h := &storage.History{
 		History: recommender.History{Now: now, Usage: r.usageSince(now.Add(-recommender.Window)), Signals: slices.Clone(r.kills)},
-		Labels:  current.Labels, SizeArrival: current.Time, Workload: current.Workload, Conflict: current.Conflict,
+		Labels:  current.Labels, SizeArrival: current.Time, Workload: current.Workload, Conflict: current.Conflict, Asleep: current.Asleep,
 	}
 	for _, row := range r.sizes {
 		h.AddChange(recommender.Change{Time: row.Time, Size: row.Size, Limits: row.Limits, Origin: row.Origin})

@@ -20,6 +20,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/apiconv"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
@@ -34,6 +35,8 @@ const (
 	batchSize = 200
 	// forgetAfter is how long a service may use nothing until it is forgotten.
 	forgetAfter = 7 * 24 * time.Hour
+	// forgetAsleepAfter is the same for a service that is asleep, such as a monthly job.
+	forgetAsleepAfter = 100 * 24 * time.Hour
 )
 
 // Worker evaluates services. Several goroutines may call Run.
@@ -232,21 +235,24 @@ func (w *Worker) Find(ctx context.Context, services ...string) error {
 
 // notFound says why a service counts as gone. Sizes are sometimes written without replicas by mistake.
 func notFound(service string, h *storage.History) error {
-	if h != nil && len(h.Changes) > 0 && h.Current.Replicas == 0 {
+	if h != nil && len(h.Changes) > 0 && !h.Exists() {
 		return fmt.Errorf("%w: %q has no replicas", state.ErrNotFound, service)
 	}
 	return fmt.Errorf("%w: %q", state.ErrNotFound, service)
 }
 
-// isGone reports whether a service has been removed, or nothing has been heard of it for a week.
+// isGone reports whether a service has been removed, or nothing has been heard of it for too long.
 func isGone(h *storage.History) bool {
-	if len(h.Changes) == 0 || h.Current.Replicas == 0 {
+	if len(h.Changes) == 0 || !h.Exists() {
 		return true
 	}
-	weekAgo := h.Now.Add(-forgetAfter)
+	longAgo := h.Now.Add(-forgetAfter)
+	if h.Asleep {
+		longAgo = h.Now.Add(-forgetAsleepAfter)
+	}
 	resized := h.Changes[len(h.Changes)-1].Time
 	heard := slices.MaxFunc([]time.Time{resized, h.SizeArrival, h.SignalArrival}, time.Time.Compare)
-	return len(h.Since(weekAgo)) == 0 && heard.Before(weekAgo)
+	return len(h.Since(longAgo)) == 0 && heard.Before(longAgo)
 }
 
 // decide says how big a service should be. If a rule panics, only this service fails.
@@ -260,6 +266,7 @@ func (w *Worker) decide(service string, h *storage.History) (p *recommender.Poli
 	policies := w.Policies()
 	s := subject{service, h.Workload, h.Labels}
 	p = s.policy(policies)
+	labelname.AddFacts(&h.History, h.Labels)
 	d = recommender.Decide(p, &h.History)
 	w.hold(s, policies, &d)
 	holdUncertain(s, policies, &d)
@@ -289,7 +296,7 @@ func (w *Worker) Preview(ctx context.Context, service string) (*tidemarkv1.Recom
 		return nil, nil, err
 	}
 	history := histories[service]
-	if history == nil || history.Current.Replicas == 0 {
+	if history == nil || !history.Exists() {
 		return nil, nil, notFound(service, history)
 	}
 	p, decision, err := w.decide(service, history)

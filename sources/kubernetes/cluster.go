@@ -8,6 +8,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/apiconv"
 	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/labelname"
 )
 
 // customResource is the value of apiconv.LabelsMissing for a workload that the source does not read.
@@ -157,7 +158,7 @@ func (c *cluster) workload(ref kube.Ref) *kube.Workload {
 	}
 	w := &kube.Workload{Ref: ref, UID: top.uid, Labels: kube.Labels(ref.Kind, top.labels), Replicas: top.replicas, OptedOut: top.optedOut}
 	if names := slices.Collect(maps.Keys(c.autoscalersOf[ref])); len(names) > 0 {
-		w.Labels[kube.AutoscalerLabel] = slices.Min(names)
+		w.Labels[labelname.Autoscaler] = slices.Min(names)
 	}
 	return w
 }

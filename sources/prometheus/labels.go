@@ -8,7 +8,6 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/apiconv"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
-	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/labelname"
 )
 
@@ -49,7 +48,7 @@ func (c *catalog) labelsLocked(f *fleet, w *workload, stored clickhouse.Service)
 	}
 	wereAllExported := c.isOwn(stored) && stored.Labels[apiconv.LabelsMissing] == ""
 	for name, value := range stored.Labels {
-		if _, ok := labels[name]; ok || name == apiconv.LabelsMissing || name == kube.AutoscalerLabel {
+		if _, ok := labels[name]; ok || name == apiconv.LabelsMissing || name == labelname.Autoscaler {
 			continue
 		}
 		isVisible := w.labeled && (wereAllExported || c.exported[exportedLabel{w.Cluster, w.Kind, labelname.ViaPrometheus(name)}])

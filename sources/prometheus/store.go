@@ -174,7 +174,7 @@ func (s *ingestStore) SaveUsage(ctx context.Context, usage map[string][]recommen
 			message := &tidemarkv1.UsageSlot{
 				Service: service, StartTime: timestamppb.New(time.Unix(slot.Start, 0)),
 				CpuMillis: int32(slot.CPUMillis), CpuTotalMillis: slot.CPUTotalMillis, CpuReplicas: slot.CPUReplicas,
-				MemoryBytes: slot.MemoryBytes, MemoryReplicas: slot.MemoryReplicas,
+				MemoryBytes: slot.MemoryBytes, MemoryReplicas: slot.MemoryReplicas, CpuPeakMillis: int32(slot.CPUPeakMillis),
 			}
 			if slot.ThrottlingKnown {
 				message.CpuThrottledSeconds = &slot.ThrottledSeconds

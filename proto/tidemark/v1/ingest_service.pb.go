@@ -315,8 +315,10 @@ type UsageSlot struct {
 	MemoryBytes         int64  `protobuf:"varint,7,opt,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"`
 	// How many replicas the memory usage is known of.
 	MemoryReplicas int32 `protobuf:"varint,8,opt,name=memory_replicas,json=memoryReplicas,proto3" json:"memory_replicas,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The highest CPU usage of any replica in one minute. 0 if it is unknown.
+	CpuPeakMillis int32 `protobuf:"varint,9,opt,name=cpu_peak_millis,json=cpuPeakMillis,proto3" json:"cpu_peak_millis,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *UsageSlot) Reset() {
@@ -401,6 +403,13 @@ func (x *UsageSlot) GetMemoryBytes() int64 {
 func (x *UsageSlot) GetMemoryReplicas() int32 {
 	if x != nil {
 		return x.MemoryReplicas
+	}
+	return 0
+}
+
+func (x *UsageSlot) GetCpuPeakMillis() int32 {
+	if x != nil {
+		return x.CpuPeakMillis
 	}
 	return 0
 }
@@ -499,7 +508,7 @@ func (x *WriteUsageResponse) GetRejections() []*Rejection {
 type Allocation struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Service string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
-	// With 0 replicas the service is deleted.
+	// With 0 replicas the service is deleted, unless it is asleep.
 	Size *Size `protobuf:"bytes,2,opt,name=size,proto3" json:"size,omitempty"`
 	// Absent if they are unknown. If they are known, a request of 0 means that the container has none.
 	Limits   *Limits           `protobuf:"bytes,3,opt,name=limits,proto3" json:"limits,omitempty"`
@@ -511,7 +520,10 @@ type Allocation struct {
 	// Names the workloads if several map to this service. The service is then not changed, and the status shows the text.
 	Conflict string `protobuf:"bytes,8,opt,name=conflict,proto3" json:"conflict,omitempty"`
 	// The name of the reporting Component. While that is alive, no other source can delete the service or take its name.
-	Source        string `protobuf:"bytes,9,opt,name=source,proto3" json:"source,omitempty"`
+	Source string `protobuf:"bytes,9,opt,name=source,proto3" json:"source,omitempty"`
+	// The service has 0 replicas but still exists, such as a workload that is scaled to zero or a CronJob between two runs. Its
+	// size has the requests that its next replicas get. It keeps its recommendation, and is never given replicas.
+	Asleep        bool `protobuf:"varint,10,opt,name=asleep,proto3" json:"asleep,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -607,6 +619,13 @@ func (x *Allocation) GetSource() string {
 		return x.Source
 	}
 	return ""
+}
+
+func (x *Allocation) GetAsleep() bool {
+	if x != nil {
+		return x.Asleep
+	}
+	return false
 }
 
 // WriteSizesRequest holds sizes. Several of one service are ordered oldest first.
@@ -992,7 +1011,7 @@ const file_tidemark_v1_ingest_service_proto_rawDesc = "" +
 	"\x14WriteSamplesResponse\x126\n" +
 	"\n" +
 	"rejections\x18\x01 \x03(\v2\x16.tidemark.v1.RejectionR\n" +
-	"rejections\"\xeb\x02\n" +
+	"rejections\"\x93\x03\n" +
 	"\tUsageSlot\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x129\n" +
 	"\n" +
@@ -1003,14 +1022,15 @@ const file_tidemark_v1_ingest_service_proto_rawDesc = "" +
 	"\fcpu_replicas\x18\x05 \x01(\x05R\vcpuReplicas\x127\n" +
 	"\x15cpu_throttled_seconds\x18\x06 \x01(\x05H\x00R\x13cpuThrottledSeconds\x88\x01\x01\x12!\n" +
 	"\fmemory_bytes\x18\a \x01(\x03R\vmemoryBytes\x12'\n" +
-	"\x0fmemory_replicas\x18\b \x01(\x05R\x0ememoryReplicasB\x18\n" +
+	"\x0fmemory_replicas\x18\b \x01(\x05R\x0ememoryReplicas\x12&\n" +
+	"\x0fcpu_peak_millis\x18\t \x01(\x05R\rcpuPeakMillisB\x18\n" +
 	"\x16_cpu_throttled_seconds\"L\n" +
 	"\x11WriteUsageRequest\x127\n" +
 	"\x05slots\x18\x01 \x03(\v2\x16.tidemark.v1.UsageSlotB\t\xbaH\x06\x92\x01\x03\x10\x90NR\x05slots\"L\n" +
 	"\x12WriteUsageResponse\x126\n" +
 	"\n" +
 	"rejections\x18\x01 \x03(\v2\x16.tidemark.v1.RejectionR\n" +
-	"rejections\"\xc7\x03\n" +
+	"rejections\"\xdf\x03\n" +
 	"\n" +
 	"Allocation\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12%\n" +
@@ -1022,7 +1042,9 @@ const file_tidemark_v1_ingest_service_proto_rawDesc = "" +
 	"changeTime\x12/\n" +
 	"\x06origin\x18\a \x01(\x0e2\x17.tidemark.v1.SizeOriginR\x06origin\x12\x1a\n" +
 	"\bconflict\x18\b \x01(\tR\bconflict\x12\x16\n" +
-	"\x06source\x18\t \x01(\tR\x06source\x1a9\n" +
+	"\x06source\x18\t \x01(\tR\x06source\x12\x16\n" +
+	"\x06asleep\x18\n" +
+	" \x01(\bR\x06asleep\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"Y\n" +

@@ -55,6 +55,7 @@ func checkSlot(s *tidemarkv1.UsageSlot) error {
 	return cmp.Or(
 		checkService(s.GetService()),
 		checkRange("cpu_millis", s.GetCpuMillis(), size.MaxCPUMillis),
+		checkRange("cpu_peak_millis", s.GetCpuPeakMillis(), size.MaxCPUMillis),
 		checkRange("cpu_total_millis", s.GetCpuTotalMillis(), size.MaxCPUMillis*math.MaxUint16),
 		checkRange("cpu_replicas", s.GetCpuReplicas(), math.MaxUint16),
 		checkRange("cpu_throttled_seconds", s.GetCpuThrottledSeconds(), math.MaxUint16),
@@ -64,6 +65,9 @@ func checkSlot(s *tidemarkv1.UsageSlot) error {
 }
 
 func checkAllocation(tenants *scope.Scope, a *tidemarkv1.Allocation) error {
+	if replicas := a.GetSize().GetReplicas(); a.GetAsleep() && replicas != 0 {
+		return fmt.Errorf("asleep is set, but size.replicas is %d: write 0 replicas, or leave asleep out", replicas)
+	}
 	w := a.GetWorkload()
 	return cmp.Or(
 		checkService(a.GetService()), CheckSize(a.GetSize(), a.GetLimits()), checkTime("change_time", a.GetChangeTime()),

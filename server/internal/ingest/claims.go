@@ -48,7 +48,7 @@ func (c *claims) resolve(stored, reported clickhouse.Service) clickhouse.Service
 		}
 	}
 	row := reported
-	if stored.Size.Replicas > 0 && stored.Source != reported.Source && c.components.mayBeAlive(stored.Source) {
+	if stored.Exists() && stored.Source != reported.Source && c.components.mayBeAlive(stored.Source) {
 		row = c.resolveForeignLocked(stored, reported)
 	}
 	if row.Conflict == "" || strings.HasPrefix(row.Conflict, twoSources) {
@@ -61,7 +61,7 @@ func (c *claims) resolve(stored, reported clickhouse.Service) clickhouse.Service
 func (c *claims) resolveForeignLocked(stored, reported clickhouse.Service) clickhouse.Service {
 	ownerWatches, reporterWatches := stored.Workload.GetUid() != "", reported.Workload.GetUid() != ""
 	switch {
-	case reported.Size.Replicas == 0:
+	case !reported.Exists():
 		if c.rivals[stored.Name].source == reported.Source {
 			c.rivals[stored.Name] = rival{source: reported.Source, seen: time.Now()}
 		}
@@ -114,9 +114,9 @@ func rewritten(stored clickhouse.Service) clickhouse.Service {
 
 // sameRow reports whether a row says nothing that the stored one does not.
 func sameRow(stored, row clickhouse.Service) bool {
-	if stored.Size.Replicas == 0 && row.Size.Replicas == 0 {
+	if !stored.Exists() && !row.Exists() {
 		return true
 	}
-	return stored.Size == row.Size && stored.Limits == row.Limits && maps.Equal(stored.Labels, row.Labels) &&
+	return stored.Size == row.Size && stored.Asleep == row.Asleep && stored.Limits == row.Limits && maps.Equal(stored.Labels, row.Labels) &&
 		proto.Equal(stored.Workload, row.Workload) && stored.Source == row.Source && stored.Conflict == row.Conflict
 }

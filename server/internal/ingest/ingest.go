@@ -118,7 +118,7 @@ func (s *Service) WriteUsage(ctx context.Context, request *tidemarkv1.WriteUsage
 			Start:     slot.GetStartTime().GetSeconds(),
 			CPUMillis: int64(slot.GetCpuMillis()), CPUTotalMillis: slot.GetCpuTotalMillis(), CPUReplicas: slot.GetCpuReplicas(),
 			ThrottledSeconds: slot.GetCpuThrottledSeconds(), ThrottlingKnown: slot.CpuThrottledSeconds != nil,
-			MemoryBytes: slot.GetMemoryBytes(), MemoryReplicas: slot.GetMemoryReplicas(),
+			MemoryBytes: slot.GetMemoryBytes(), MemoryReplicas: slot.GetMemoryReplicas(), CPUPeakMillis: int64(slot.GetCpuPeakMillis()),
 		})
 	}
 	return &tidemarkv1.WriteUsageResponse{Rejections: rejections}, s.tables.SaveUsage(ctx, usage)
@@ -151,7 +151,7 @@ func (s *Service) WriteSizes(ctx context.Context, request *tidemarkv1.WriteSizes
 	for _, allocation := range valid {
 		stored := newest[allocation.GetService()]
 		row := s.claims.resolve(stored, clickhouse.ServiceFromAPI(allocation))
-		isForgotten := row.Size.Replicas > 0 && !s.worker.State.Has(row.Name) // after a week without usage
+		isForgotten := row.Exists() && !s.worker.State.Has(row.Name) // after a week without usage
 		if isForgotten || !sameRow(stored, row) {
 			changes = append(changes, row)
 			newest[row.Name] = row
@@ -174,12 +174,12 @@ func (s *Service) SaveReport(ctx context.Context, reported clickhouse.Service, o
 	}
 	stored := newest[reported.Name]
 	isWatched := stored.Workload.GetUid() != "" && s.components.isRunning(stored.Source)
-	if stored.Size.Replicas == 0 || isWatched && outcome == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_APPLIED {
+	if !stored.Exists() || isWatched && outcome == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_APPLIED {
 		return nil
 	}
 	row := rewritten(stored)
 	row.Size = FillSize(reported.Size, stored.Size)
-	row.Limits = stored.Limits.Scaled(stored.Size, row.Size)
+	row.Limits, row.Asleep = stored.Limits.Scaled(stored.Size, row.Size), row.Size.Replicas == 0
 	// Only a source makes limits known: one that does not know them does not report kills at the limit either.
 	if reported.Limits.Known && stored.Limits.Known {
 		row.Limits = reported.Limits
@@ -203,7 +203,7 @@ func (s *Service) saveSizes(ctx context.Context, rows []clickhouse.Service) erro
 	if err := s.tables.SaveSizes(ctx, rows); err != nil {
 		return err
 	}
-	s.worker.State.Add(slices.DeleteFunc(slices.Clone(rows), func(row clickhouse.Service) bool { return row.Size.Replicas == 0 }))
+	s.worker.State.Add(slices.DeleteFunc(slices.Clone(rows), func(row clickhouse.Service) bool { return !row.Exists() }))
 	for _, row := range rows {
 		s.enqueue(row.Name, queue.Periodic)
 	}

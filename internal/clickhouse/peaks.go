@@ -1,0 +1,95 @@
+package clickhouse
+
+import (
+	"context"
+	"fmt"
+	"sort"
+	"time"
+
+	"github.com/ClickHouse/ch-go/proto"
+
+	"github.com/tidemark-project/tidemark/recommender"
+)
+
+// This file reads the peaks that only some services need, so that the others do not pay for them.
+
+func (db *DB) saveCPUPeaks(ctx context.Context, usage map[string][]recommender.Slot) error {
+	var rows [][]any
+	for service, slots := range usage {
+		for _, slot := range slots {
+			if slot.CPUPeakMillis > 0 {
+				rows = append(rows, []any{service, time.Unix(slot.Start, 0), uint32(slot.CPUPeakMillis)})
+			}
+		}
+	}
+	return db.insertRows(ctx, "service_cpu_peaks", "service, slot, cpu_millis", rows)
+}
+
+// readCPUPeaks sets CPUPeakMillis in the usage that has been read. No other query may be under way.
+func (db *DB) readCPUPeaks(ctx context.Context, h *histories, services []string) error {
+	if len(services) == 0 {
+		return nil
+	}
+	var (
+		service      proto.ColStr
+		start, peaks proto.ColUInt32
+	)
+	slots := proto.NewArray(&start)
+	sql := fmt.Sprintf(`SELECT service, groupArray(toUnixTimestamp(slot)), groupArray(CAST(cpu_millis, 'UInt32'))
+		FROM %s WHERE service IN (%s) AND slot >= toDateTime(%d) GROUP BY service`,
+		db.table("service_cpu_peaks"), quoteTexts(services), h.now.Add(-recommender.Window).Unix())
+	return db.query(ctx, sql, func(i int) {
+		usage := h.history(service.RowBytes(i)).Usage
+		begin, end := arrayBounds(slots.Offsets, i)
+		for at := begin; at < end; at++ {
+			if slot := findSlot(usage, int64(start[at])); slot != nil {
+				slot.CPUPeakMillis = max(slot.CPUPeakMillis, validSize(peaks[at], 0, 0).CPUMillis)
+			}
+		}
+	}, &service, slots, proto.NewArray(&peaks))
+}
+
+// findSlot returns the slot that begins at a Unix time, or nil.
+func findSlot(usage []recommender.Slot, start int64) *recommender.Slot {
+	i := sort.Search(len(usage), func(i int) bool { return usage[i].Start >= start })
+	if i == len(usage) || usage[i].Start != start {
+		return nil
+	}
+	return &usage[i]
+}
+
+// arrayBounds returns where the elements of a row lie in the data of an array column.
+func arrayBounds(offsets proto.ColUInt64, row int) (begin, end int) {
+	if row > 0 {
+		begin = int(offsets[row-1])
+	}
+	return begin, int(offsets[row])
+}
+
+// MemoryPeaks returns what recommender.History.OlderUsage needs of the slots that begin from start on and before end: the two
+// with the highest memory usage of each day, oldest first. One alone may be a wrong sample.
+func (db *DB) MemoryPeaks(ctx context.Context, services []string, start, end time.Time) (map[string][]recommender.Slot, error) {
+	peaks := map[string][]recommender.Slot{}
+	services = validNames(services)
+	if len(services) == 0 {
+		return peaks, nil
+	}
+	var (
+		service  proto.ColStr
+		slot     proto.ColUInt32
+		memory   proto.ColUInt64
+		replicas proto.ColUInt16
+	)
+	sql := fmt.Sprintf(`SELECT service, peak.2, peak.1, peak.3 FROM (
+			SELECT service, arrayPartialReverseSort(2, groupArray((memory_bytes, toUnixTimestamp(slot), memory_replicas))) AS slots
+			FROM %s FINAL WHERE %s AND slot >= toDateTime(%d) AND slot < toDateTime(%d) AND memory_replicas > 0 GROUP BY service, toDate(slot))
+		ARRAY JOIN arraySlice(slots, 1, 2) AS peak ORDER BY service, peak.2`,
+		db.table("service_usage"), oneOf(services), start.Unix(), end.Unix())
+	err := db.query(ctx, sql, func(i int) {
+		name := service.Row(i)
+		peaks[name] = append(peaks[name], recommender.Slot{
+			Start: int64(slot[i]), MemoryBytes: validSize(0, memory[i], 0).MemoryBytes, MemoryReplicas: int32(replicas[i]),
+		})
+	}, &service, &slot, &memory, &replicas)
+	return only(services, peaks), err
+}

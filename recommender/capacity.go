@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"math"
+	"slices"
 
 	"github.com/tidemark-project/tidemark/internal/reason"
 	"github.com/tidemark-project/tidemark/recommender/size"
@@ -25,6 +26,16 @@ func (h *History) unlimited(r size.Resource) bool { return h.Limits.Known && h.L
 // keepsLimit reports whether the limit of a resource stays where it is when the request moves.
 func (d *draft) keepsLimit(r size.Resource) bool {
 	return d.history.bursts(r) && d.policy.Limits != LimitsRatio
+}
+
+// cpuLimitMayFall reports whether a smaller CPU request takes the limit down too. Where limits are unknown, measured throttling shows
+// that there is one.
+func (d *draft) cpuLimitMayFall() bool {
+	h := d.history
+	if h.Limits.Known {
+		return !h.unlimited(size.CPU) && !d.keepsLimit(size.CPU)
+	}
+	return slices.ContainsFunc(h.Usage, func(slot Slot) bool { return slot.ThrottledSeconds > 0 })
 }
 
 // raiseCapacity makes sure that a replica can use at least the amount. If that raises a limit, the request rises by the same

@@ -24,7 +24,7 @@ func TestMemoryLimitsFollowTheirKind(t *testing.T) {
 		"above, used":             {64, 1024, 400, nil, 512, 1024, "NEEDS_MORE_MEMORY"},
 		"above, caught up":        {64, 512, 440, nil, 512, 576, "NEEDS_MORE_MEMORY"},
 		"above, nearly caught up": {64, 512, 400, nil, 448, 512, "NEEDS_MORE_MEMORY"},
-		"above, one peak":         {1024, 4096, 300, func(c *container) { c.use(3 * gib) }, 3584, 4096, "NEEDS_MORE_MEMORY"},
+		"above, one peak":         {1024, 4096, 300, func(c *container) { c.use(3 * gib) }, 4032, 4096, "NEEDS_MORE_MEMORY"},
 		"above, killed":           {64, 512, 400, (*container).kill, 512, 640, "KILLED_FOR_MEMORY"},
 		"above, killed by spike":  {64, 512, 30, (*container).kill, 128, 640, "KILLED_FOR_MEMORY"},
 		"above, killed at the maximum": {64, 512, 30, func(c *container) {

@@ -14,19 +14,48 @@ const (
 	atLimitThrottled       = 150 // seconds of a slot
 	atLimitSlots           = 3   // in a row
 	atLimitFactor          = 2
+
+	notableThrottling = 30               // seconds of a slot
+	briefLifetime     = 24 * time.Hour   // of a raise for a single throttled slot, which may be a wrong sample
+	peakDistance      = 30 * time.Minute // peaks that are closer are one
 )
 
-// cpuAtLimit doubles the CPU of a service that used all it had for half an hour: what it would have used cannot be seen. It
-// lowers none that is at its limit now, whatever it used before.
+// cpuAtLimit doubles the CPU of a service that was throttled, or used all it had for half an hour: what it would have used cannot be
+// seen. It lowers none that is at its limit now, whatever it used before.
 func cpuAtLimit(d *draft) {
 	if d.step(size.CPU) == nil || d.history.unlimited(size.CPU) { // the rule does not size CPU, or nothing hides the need
 		return
 	}
+	d.noteThrottling()
 	if d.Need.CPUMillis < d.Current.CPUMillis && d.history.isBusy() {
 		d.keep(size.CPU, reason.CPUAtLimit, "it was at its CPU limit for most of the last hour")
 	}
-	had := d.history.busyCPU()
-	d.raiseCapacity(size.CPU, atLimitFactor*had, reason.CPUAtLimit, fmt.Sprintf("it was throttled at its CPU limit of %s for 30 minutes", Amount(size.CPU, had)))
+	worst := d.history.worstShortage()
+	when := "for 30 minutes"
+	if worst.longest < atLimitSlots {
+		when = "on " + Date(time.Unix(worst.end-slotSeconds, 0))
+	}
+	d.raiseCapacity(size.CPU, atLimitFactor*worst.limit, reason.CPUAtLimit,
+		fmt.Sprintf("it was throttled at its CPU limit of %s %s", Amount(size.CPU, worst.limit), when))
+}
+
+// noteThrottling names the latest throttling of the last hour in the steps, whether or not it raises anything.
+func (d *draft) noteThrottling() {
+	var text string
+	for past, slots := range d.history.stretches(d.history.Since(d.history.Now.Add(-time.Hour))) {
+		for _, slot := range slots {
+			if slot.ThrottledSeconds < notableThrottling {
+				continue
+			}
+			text = fmt.Sprintf("it was throttled for %d s in the ten minutes from %s", slot.ThrottledSeconds, Date(time.Unix(slot.Start, 0)))
+			if !past.settled {
+				text += ", which does not count, as it was starting"
+			}
+		}
+	}
+	if text != "" {
+		d.note(size.CPU, text)
+	}
 }
 
 // isBusy reports whether the service was at its limit for at least half of the last hour.
@@ -42,45 +71,81 @@ func (h *History) isBusy() bool {
 	return busy >= atLimitSlots
 }
 
-// busyCPU returns the most CPU that the service had while it was at its limit for half an hour. Many services are at it while
-// they start. A start does not count if it ended without a raise, or took at most twice as long as an earlier one.
-func (h *History) busyCPU() int64 {
-	var most, busy, next int64
-	var run, longestStart int // in slots
-	starting := false
-	slots := complete(h.Since(h.Now.Add(-Window)), h.Now)
-	if neverThrottled(slots) {
-		return 0
+// shortage is a time in which CPU was at its limit, more than 30 minutes after a start.
+type shortage struct {
+	limit        int64
+	end          int64 // Unix time
+	run, longest int   // slots without a gap: at its end, and at most
+	throttled    bool  // that was measured, and is not just inferred from usage
+	inStart      bool  // it has lasted since the start
+	afterRaise   bool  // that start came with more CPU
+	passed       bool  // it ended at the same limit
+}
+
+// worstShortage returns the shortage with the highest limit among those that call for more CPU.
+//
+// Many services are at their limit while they start, and a raise starts them again. So a start does not count if it ended without a
+// raise, or took at most twice as long as one that did. After a raise, it has to last half an hour.
+func (h *History) worstShortage() (worst shortage) {
+	var counting []shortage
+	longestStart := 0
+	for _, s := range h.shortages() {
+		isBrief := s.longest < atLimitSlots
+		switch {
+		case s.inStart && s.passed:
+			longestStart = max(longestStart, s.longest)
+		case s.inStart && (s.longest <= 2*longestStart || isBrief && s.afterRaise):
+		case s.throttled || !isBrief:
+			counting = append(counting, s)
+		}
 	}
+	for _, s := range counting {
+		isOver := len(counting) == 1 && s.longest < atLimitSlots && h.Now.Sub(time.Unix(s.end, 0)) > briefLifetime
+		if s.limit >= worst.limit && !isOver {
+			worst = s
+		}
+	}
+	return worst
+}
+
+// shortages returns those of the last 8 days, oldest first. The slot that is not over counts once it has been throttled enough.
+func (h *History) shortages() (all []shortage) {
+	slots := h.Since(h.Now.Add(-Window))
+	if n := len(slots); n == 0 || slots[n-1].ThrottledSeconds < atLimitThrottled {
+		slots = complete(slots, h.Now)
+	}
+	if neverThrottled(slots) {
+		return nil
+	}
+	var open *shortage
 	for past, slots := range h.stretches(slots) {
-		had := past.cpuLimit
 		for i := range slots {
 			slot := &slots[i]
-			noLimit := slot.CPUMillis > past.mostCPU && slot.ThrottledSeconds < atLimitThrottled // or a wrong value
-			if noLimit {
-				continue
-			}
-			if !past.settled || !slot.atLimit(had) {
-				if starting && had == busy {
-					longestStart = max(longestStart, run)
-				} else {
-					most = max(most, busy)
+			throttled := slot.ThrottledSeconds >= atLimitThrottled
+			switch {
+			case slot.CPUMillis > past.mostCPU && !throttled: // there is no limit, or the value is wrong
+			case past.settled && slot.atLimit(past.cpuLimit):
+				if open == nil {
+					all = append(all, shortage{})
+					open = &all[len(all)-1]
 				}
-				busy, run = 0, 0
-				continue
-			}
-			if slot.Start != next {
-				run = 0
-			}
-			run++
-			next = slot.Start + slotSeconds
-			starting = past.starting
-			if run >= atLimitSlots && (!starting || run > 2*longestStart) {
-				busy = had
+				open.add(past, slot)
+			case open != nil:
+				open.passed, open = past.cpuLimit == open.limit, nil
 			}
 		}
 	}
-	return max(most, busy)
+	return all
+}
+
+func (s *shortage) add(past *stretch, slot *Slot) {
+	if slot.Start != s.end {
+		s.run = 0
+	}
+	s.run++
+	s.longest, s.end, s.limit = max(s.longest, s.run), slot.Start+slotSeconds, past.cpuLimit
+	s.throttled = s.throttled || slot.ThrottledSeconds >= atLimitThrottled
+	s.inStart, s.afterRaise = past.starting, past.afterRaise
 }
 
 // neverThrottled reports whether it is known that the service got all the CPU it wanted, as most do.
@@ -91,4 +156,57 @@ func neverThrottled(slots []Slot) bool {
 		}
 	}
 	return true
+}
+
+// cpuPeak keeps a CPU limit that moves with the request at half of a recurring one-minute peak. A percentile of ten-minute medians
+// does not see the start of a JVM, which would never end under a limit made for its idle time.
+func cpuPeak(d *draft) {
+	h := d.history
+	if d.step(size.CPU) == nil || h.Limits.CPUMillis == 0 || d.keepsLimit(size.CPU) {
+		return
+	}
+	peak := h.recurringPeak()
+	message := fmt.Sprintf("its CPU limit stays at half of its recurring one-minute peak of %s", Cores(peak.usage))
+	if peak.limit > (peak.usage+1)/2 {
+		message = fmt.Sprintf("its one-minute peaks are cut off by its CPU limit, which stays at %s", Amount(size.CPU, peak.limit))
+	}
+	d.raise(size.CPU, d.requestFor(size.CPU, peak.limit), reason.CPUPeak, message)
+}
+
+// peak is the highest CPU usage of a slot, and the limit that it calls for.
+type peak struct{ start, usage, limit int64 }
+
+// recurringPeak returns the peak that calls for the highest limit. The very highest is left out unless it belongs to a start, which
+// will come again. A peak that reached the limit of its time was cut by it, and may be as high as any earlier limit. Without that,
+// the limit would be halved every 8 days.
+func (h *History) recurringPeak() (recurring peak) {
+	var highest int64
+	for _, change := range h.Changes {
+		highest = max(highest, change.Limits.CPUMillis)
+	}
+	slots := h.Since(h.Now.Add(-Window))
+	peaks := make([]peak, 0, len(slots))
+	var first peak
+	for past, slots := range h.stretches(slots) {
+		for i := range slots {
+			p := peak{start: slots[i].Start, usage: max(slots[i].CPUPeakMillis, slots[i].CPUMillis)}
+			p.limit = (p.usage + 1) / 2
+			if float64(p.usage) >= atLimitFrom*float64(past.cpuLimit) {
+				p.limit = max(p.limit, min(past.cpuLimit, h.Limits.CPUMillis, highest/2))
+			}
+			if p.limit > first.limit {
+				first = p
+			}
+			if !past.settled && p.limit > recurring.limit {
+				recurring = p
+			}
+			peaks = append(peaks, p)
+		}
+	}
+	for _, p := range peaks {
+		if distance := time.Duration(p.start-first.start) * time.Second; distance.Abs() >= peakDistance && p.limit > recurring.limit {
+			recurring = p
+		}
+	}
+	return recurring
 }

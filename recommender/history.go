@@ -1,5 +1,3 @@
-// Package recommender decides how big a service should be. It is a pure function of numbers: it reads no clock, no file and
-// no network, so that a server, a backtest and a person with a calculator come to the same answer.
 package recommender
 
 import (
@@ -35,11 +33,14 @@ type History struct {
 	// OlderUsage is the memory usage before the Window, oldest first, for a rule that looks further back. The two highest slots
 	// of each day are enough.
 	OlderUsage []Slot
+	Asleep     bool // the service has no replicas but still exists
 	Autoscaler Autoscaler
 	// MissingSeries names, for CPU and for memory, a series that the source lacks and that a scale-down would need.
 	MissingSeries [2]string
 
-	memoryPeakInWindow int64 // what MemoryPeak returns for the Window, once Decide has asked
+	// Set by Decide.
+	traits             Traits
+	memoryPeakInWindow int64 // what MemoryPeak returns for the memory window
 }
 
 // Autoscaler is what sets the replicas of a service, such as a HorizontalPodAutoscaler. The zero value means that there is none.
@@ -165,82 +166,7 @@ func (h *History) CPU(since time.Time) []int64 {
 	return use
 }
 
-// MemoryPeak returns the highest memory use of any replica since the given time. Values above the capacity count
-// from the second one on, or if a replica was killed then, which confirms them.
-func (h *History) MemoryPeak(since time.Time) int64 {
-	if h.memoryPeakInWindow > 0 && since.Equal(h.Now.Add(-Window)) {
-		return h.memoryPeakInWindow
-	}
-	return h.memoryPeak(h.Since(since))
-}
-
-func (h *History) memoryPeak(slots []Slot) int64 {
-	var peak, highest, second int64
-	for past, slots := range h.stretches(slots) {
-		most := past.mostMemory
-		if past.killed {
-			most *= 2
-		}
-		for i := range slots {
-			switch use := slots[i].MemoryBytes; {
-			case use <= most:
-				peak = max(peak, use)
-			case use > highest:
-				highest, second = use, highest
-			default:
-				second = max(second, use)
-			}
-		}
-	}
-	return max(peak, second)
-}
-
 // WithHeadroom returns the amount and a share of it more, rounded up.
 func WithHeadroom(amount int64, share float64) int64 {
 	return int64(math.Ceil(float64(amount) * (1 + share)))
-}
-
-// Percentile returns the smallest of the values that the given share of them does not exceed, or 0 without values. It changes
-// their order, but does not sort them all: that would take most of the time of a decision.
-func Percentile(values []int64, share float64) int64 {
-	if len(values) == 0 {
-		return 0
-	}
-	wanted := max(0, int(math.Ceil(share*float64(len(values))))-1)
-	for low, high := 0, len(values); ; {
-		pivot := guess(values[low:high], wanted-low)
-		equal := partition(values[low:high], pivot-1) + low // the first that is not below the pivot
-		if wanted < equal {
-			high = equal
-			continue
-		}
-		above := partition(values[equal:high], pivot) + equal
-		if wanted < above {
-			return pivot
-		}
-		low = above
-	}
-}
-
-// guess returns a value that would be near the given place if all were sorted, going by a few of them.
-func guess(values []int64, place int) int64 {
-	var some [16]int64
-	for i := range some {
-		some[i] = values[i*len(values)/len(some)]
-	}
-	slices.Sort(some[:])
-	return some[place*len(some)/len(values)]
-}
-
-// partition moves the values up to the given one to the front, and returns how many there are.
-func partition(values []int64, most int64) int {
-	n := 0
-	for i, value := range values {
-		values[i] = values[n]
-		values[n] = value
-		if value <= most {
-			n++
-		}
-	}
-	return n
 }

@@ -44,6 +44,32 @@ func (d *Decision) HoldScaleDown(p *Policy, why Reason) {
 	d.State, d.Reasons = StateHeld, slices.Insert(d.Reasons, 0, why)
 }
 
+// NeedsBrake reports whether the target takes something away that counts against the server's brake. A CPU request that follows
+// the load does not.
+func (d *Decision) NeedsBrake() bool {
+	target := d.Target
+	if d.followsLoad() {
+		target.CPUMillis = d.Current.CPUMillis
+	}
+	return d.Current.Exceeds(target)
+}
+
+// Brake is like HoldScaleDown, for what counts against the brake.
+func (d *Decision) Brake(p *Policy, why Reason) {
+	if !d.NeedsBrake() {
+		return
+	}
+	cpu, limit := d.Target.CPUMillis, d.TargetLimits.CPUMillis
+	d.HoldScaleDown(p, why)
+	if d.followsLoad() {
+		d.Target.CPUMillis, d.TargetLimits.CPUMillis = cpu, limit
+	}
+}
+
+func (d *Decision) followsLoad() bool {
+	return slices.ContainsFunc(d.Reasons, func(r Reason) bool { return r.Code == reason.FollowsLoad })
+}
+
 // IsRescue reports whether the target adds memory because the service has run out of it, or is about to.
 func (d *Decision) IsRescue() bool {
 	return d.Target.MemoryBytes > d.Current.MemoryBytes &&

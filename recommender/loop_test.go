@@ -201,7 +201,7 @@ func TestKillsDuringRollOutDoNotRaiseMemoryWithoutEnd(t *testing.T) {
 
 func drawUsePolicy(t *rapid.T) *recommender.Policy {
 	return &recommender.Policy{
-		Rule:      rules[rapid.SampledFrom([]string{"usage", "two_window"}).Draw(t, "rule")],
+		Rule:      rules[rapid.SampledFrom([]string{"usage", "balanced", "two_window"}).Draw(t, "rule")],
 		Step:      size.Size{CPUMillis: 250, MemoryBytes: gib / 4},
 		MinChange: recommender.Directions[float64]{Down: 0.1},
 		MaxChange: recommender.Directions[float64]{Up: rapid.SampledFrom([]float64{0, 0.3}).Draw(t, "largest rise")},
@@ -252,7 +252,7 @@ func (s *service) decide() bool {
 
 func (s *service) resize(to size.Size) {
 	s.history.Current = to
-	s.history.Changes = append(s.history.Changes, recommender.Change{Time: s.history.Now, Size: to})
+	s.history.Changes = append(s.history.Changes, recommender.Change{Time: s.history.Now, Size: to, Limits: s.history.Limits})
 }
 
 // largest returns the most that the service ever had of each resource.

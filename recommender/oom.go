@@ -26,6 +26,9 @@ const (
 	crashLoopKills    = 3                // in that window, until the loop is named
 	restartTime       = 10 * time.Minute // twice the kubelet's longest backoff: without a kill for so long, a loop is over
 	resizeTime        = 2 * time.Minute  // for an agent to get a new limit into force
+
+	// Within ten minutes. Kubernetes waits longer and longer before it restarts a container, so real kills are fewer.
+	maxKills, maxRescues = 7, 4
 )
 
 // killed gives a service more memory than a replica had that was killed or refused requests.
@@ -171,6 +174,28 @@ func crashLoop(d *draft) {
 		d.Reasons = append(d.Reasons, Reason{ReasonCrashLoop, fmt.Sprintf("it was OOM-killed at least %d times in the 30 minutes before %s",
 			len(kills), Date(h.Now))})
 	}
+}
+
+// unlikelyKills ends the loop of a service that is said to be killed all the time, whatever it gets, although it uses little.
+// Some exporters repeat an old kill in every sample. Sources that report limits do not, and the budget bounds their services.
+func unlikelyKills(d *draft, r size.Resource) Reason {
+	peak := d.history.memoryPeakInWindow
+	if r != size.Memory || !d.raises(r) || !d.rescue || d.history.Limits.Known || peak == 0 || 4*peak > d.Current.MemoryBytes {
+		return Reason{}
+	}
+	begin := d.history.Now.Add(-10 * time.Minute)
+	sameMinute := func(a, b Signal) bool { return a.Time.Unix()/60 == b.Time.Unix()/60 }
+	kills, raises := len(slices.CompactFunc(d.history.killsSince(begin), sameMinute)), 0
+	for _, change := range d.history.resizes(r) {
+		if change.to > change.from && change.time.After(begin) {
+			raises++
+		}
+	}
+	if kills <= maxKills && raises <= maxRescues {
+		return Reason{}
+	}
+	return Reason{reason.UnlikelyKills, fmt.Sprintf("OOM kills are reported at every size, although it used at most %s; each kill must be one sample. "+
+		"It waits until the reports stop for up to 10 minutes", GiB(peak))}
 }
 
 func (h *History) killsSince(since time.Time) []Signal {

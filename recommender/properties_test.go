@@ -127,10 +127,13 @@ func TestOneOddRowChangesNothing(t *testing.T) {
 			slot.CPUMillis, slot.MemoryBytes = min(slot.CPUMillis, had.CPUMillis), min(slot.MemoryBytes, had.MemoryBytes)
 		}
 		i := rapid.IntRange(0, len(h.Usage)-1).Draw(t, "slot")
+		if p.Traits().FollowsLoad && i >= len(h.Usage)-7 { // it reacts to one slot, for an hour
+			return
+		}
 		without := *h
 		without.Usage = slices.Delete(slices.Clone(h.Usage), i, i+1)
 		odd := &h.Usage[i]
-		odd.CPUMillis, odd.MemoryBytes = 100*size.MaxCPUMillis, 100*size.MaxMemoryBytes
+		odd.CPUMillis, odd.MemoryBytes, odd.ThrottledSeconds = 100*size.MaxCPUMillis, 100*size.MaxMemoryBytes, 0
 
 		d, want := recommender.Decide(p, h), recommender.Decide(p, &without)
 

@@ -3,6 +3,8 @@ package recommender
 import (
 	"iter"
 	"math"
+	"slices"
+	"time"
 
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
@@ -14,6 +16,9 @@ const (
 	maxStartTime = 24 * 60 * 60
 )
 
+// shortRun is the longest run of a job whose start counts as load. Little else would be left, and no resize causes that start.
+const shortRun = 2 * time.Hour
+
 // stretch describes a service during some slots in a row.
 type stretch struct {
 	cpuLimit       int64 // at the end: the request if limits are unknown, and 0 if there is none
@@ -23,13 +28,14 @@ type stretch struct {
 	killed         bool  // a replica was killed
 	settled        bool  // it began long enough after the latest start
 	starting       bool  // the service has been busy with nothing else since then
+	afterRaise     bool  // that start came with more CPU
 }
 
 // stretches yields the slots in groups, oldest first. Slots without a change or a kill form one group, as nearly all do.
 func (h *History) stretches(slots []Slot) iter.Seq2[*stretch, []Slot] {
 	return func(yield func(*stretch, []Slot) bool) {
 		t := timeline{history: h}
-		t.starting = true // as the first slot may be in the middle of a start
+		t.starting, t.wasBusy = true, true // as the first slot may be in the middle of a start
 		t.current = Change{Size: h.Current, Limits: h.Limits}
 		if len(h.Changes) > 0 { // before the first change we know of, the service had what it got then
 			t.current = h.Changes[0]
@@ -53,6 +59,7 @@ type timeline struct {
 	changes, signals int    // that had happened by the end of the slot
 	next             int64  // Unix time of the first one after that
 	started          int64  // Unix time of the latest start by then
+	wasBusy          bool   // CPU was at its limit in the slot before, or that is not known
 	above            int    // settled slots with more CPU than it had, while starting; two of them say that it has no limit
 }
 
@@ -78,7 +85,9 @@ func (t *timeline) enter(slots []Slot) int {
 		t.above++
 	}
 	isLongAgo := slot.Start >= t.started+maxStartTime
-	t.starting = !t.settled || t.starting && !isLongAgo && t.above < 2 && slot.atLimit(t.cpuLimit)
+	isBusy := slot.atLimit(t.cpuLimit)
+	t.starting = !t.settled || t.starting && !isLongAgo && t.above < 2 && isBusy && t.wasBusy
+	t.wasBusy = isBusy || slot.CPUReplicas == 0
 	if happened || t.starting {
 		return 1
 	}
@@ -95,9 +104,7 @@ func (t *timeline) pass(end int64) {
 			t.next = at
 			break
 		}
-		if t.changes == 0 || restarts(t.current.Size, change.Size) {
-			t.started = at
-		}
+		t.noteStart(change)
 		t.current = *change
 		t.mostMemory = max(t.mostMemory, change.capacity(size.Memory))
 		t.fewestReplicas = min(t.fewestReplicas, change.Size.Replicas)
@@ -115,7 +122,31 @@ func (t *timeline) pass(end int64) {
 	}
 }
 
-// restarts reports whether a change of size restarts the replicas.
-func restarts(from, to size.Size) bool {
-	return from.CPUMillis != to.CPUMillis || from.MemoryBytes != to.MemoryBytes || from.Replicas == 0
+// noteStart notes whether the replicas start anew with the next change.
+func (t *timeline) noteStart(change *Change) {
+	from, to, at := t.current.Size, change.Size, change.Time.Unix()
+	wakes := t.changes == 0 || from.Replicas == 0
+	switch {
+	case wakes && to.Replicas > 0 && t.endsSoon():
+		t.started = 0
+	case !wakes && to.Replicas == 0:
+		return
+	case wakes || from.MemoryBytes != to.MemoryBytes:
+		t.started = at
+	case from.CPUMillis == to.CPUMillis:
+		return
+	case t.history.traits.FollowsLoad: // nothing restarts, but the slot with the change had two sizes
+		t.started = max(t.started, at-settleTime)
+	default:
+		t.started = at
+	}
+	t.afterRaise = change.capacity(size.CPU) > t.current.capacity(size.CPU)
+}
+
+// endsSoon reports whether the next change begins a short run.
+func (t *timeline) endsSoon() bool {
+	changes := t.history.Changes[t.changes:]
+	isLate := func(c Change) bool { return c.Time.Sub(changes[0].Time) > shortRun }
+	end := slices.IndexFunc(changes, func(c Change) bool { return c.Size.Replicas == 0 || isLate(c) })
+	return end >= 0 && !isLate(changes[end])
 }

@@ -64,10 +64,12 @@ func Date(t time.Time) string {
 
 // DescribeWindow prints for sentences how much of a window the usage covers: "8 days", "36 hours", "40 minutes".
 func (h *History) DescribeWindow(window time.Duration) string {
-	if slots := h.Since(h.Now.Add(-window)); len(slots) > 0 {
-		if covered := h.Now.Sub(time.Unix(slots[0].Start, 0)); covered < window-SlotLength {
-			window = max(covered, SlotLength)
-		}
+	precision := SlotLength
+	if window > Window { // of older days, only the peaks are known
+		precision = 24 * time.Hour
+	}
+	if covered := h.Now.Sub(h.firstUsage(h.Now.Add(-window))); covered < window-precision {
+		window = max(covered, SlotLength)
 	}
 	switch {
 	case window < 2*time.Hour:

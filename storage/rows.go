@@ -14,8 +14,8 @@ type Sample = clickhouse.Sample
 // Advice is a recommender.Advice, which it embeds, for a Service.
 type Advice = clickhouse.Advice
 
-// History is the input of an evaluation. It embeds recommender.History, and adds the Labels, Workload, Conflict and Asleep of the
-// newest [Service] row. SizeArrival and SignalArrival are when the newest size and signal were stored.
+// History is the input of an evaluation. It embeds recommender.History, and adds the Labels, Workload and Conflict of the newest
+// [Service] row. SizeArrival and SignalArrival are when the newest size and signal were stored.
 //
 // Its method AddChange takes the sizes, oldest first, and sets Changes, Current and Limits.
 type History = clickhouse.History

@@ -1,6 +1,12 @@
 package apiconv
 
-import tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+import (
+	"slices"
+
+	"github.com/tidemark-project/tidemark/internal/reason"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
 
 // NotStarted begins the message of a deferred scale-down if the agent knows that it has taken nothing away yet. Any other
 // deferred scale-down may be under way.
@@ -12,6 +18,15 @@ func ScalesDown(r *tidemarkv1.Recommendation) bool {
 	return target.GetCpuMillis() > 0 && target.GetCpuMillis() < current.GetCpuMillis() ||
 		target.GetMemoryBytes() > 0 && target.GetMemoryBytes() < current.GetMemoryBytes() ||
 		target.GetReplicas() > 0 && target.GetReplicas() < current.GetReplicas()
+}
+
+// BrakedSizes returns the current size and the target as the brake sees them: without a CPU request that follows the load.
+func BrakedSizes(r *tidemarkv1.Recommendation) (current, target size.Size) {
+	current, target = SizeFromAPI(r.GetCurrent()), SizeFromAPI(r.GetTarget())
+	if slices.ContainsFunc(r.GetReasons(), func(why *tidemarkv1.Reason) bool { return why.GetCode() == reason.FollowsLoad }) {
+		current.CPUMillis, target.CPUMillis = 0, 0
+	}
+	return current, target
 }
 
 // Differs reports whether the second size changes anything. Its amounts of 0 are unknown, and change nothing.

@@ -36,7 +36,6 @@ type History struct {
 	SignalArrival time.Time            // of its newest signal of any kind; zero without any
 	Workload      *tidemarkv1.Workload // nil if no source has reported it
 	Conflict      string               // names the workloads if several map to this service
-	Asleep        bool                 // it has no replicas but still exists
 }
 
 // Exists reports whether the service has replicas or is asleep.

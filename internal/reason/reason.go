@@ -14,7 +14,7 @@ const (
 	RefusedForMemory  = "REFUSED_FOR_MEMORY"  // A replica rejected requests because it was out of memory.
 	NearMemoryLimit   = "NEAR_MEMORY_LIMIT"   // Memory usage was rising towards the limit.
 	NearLimitCap      = "NEAR_LIMIT_CAP"      // Scale-ups before an OOM kill have reached twice the size.
-	MemoryUsed        = "MEMORY_USED"         // Memory stays above the peak usage of the last 8 days.
+	MemoryUsed        = "MEMORY_USED"         // Memory stays above the peak usage of the `memory_window`, 8 days by default.
 	MemoryFollows     = "MEMORY_FOLLOWS"      // Usage fell with the last scale-down, as that of a cache does.
 	CPUAtLimit        = "CPU_AT_LIMIT"        // CPU was throttled or at its limit.
 	PolicySize        = "POLICY_SIZE"         // The policy's minimum, catalogue or ratio asks for the change.

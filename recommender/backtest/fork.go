@@ -121,6 +121,7 @@ func (f Fork) branch() *branch {
 		last.Time = f.At
 	}
 	h.Current, h.Limits = last.Size, last.Limits
+	h.Autoscaler, h.MissingSeries = f.Past.Autoscaler, f.Past.MissingSeries
 	split := func(signals []recommender.Signal, list *[]recommender.Signal) {
 		for _, signal := range signals {
 			signal.MemoryBytes = f.Past.MemoryAt(signal)
@@ -165,6 +166,7 @@ func (b *branch) playSlot(slot recommender.Slot, actual *Point) {
 
 	growth := float64(h.Current.Replicas) / float64(actual.Size.Replicas)
 	slot.CPUMillis, slot.MemoryBytes = int64(float64(slot.CPUMillis)/growth), int64(float64(slot.MemoryBytes)/growth)
+	slot.CPUPeakMillis = int64(float64(slot.CPUPeakMillis) / growth)
 	slot.CPUReplicas, slot.MemoryReplicas = int32(math.Round(float64(slot.CPUReplicas)*growth)), int32(math.Round(float64(slot.MemoryReplicas)*growth))
 	if point.capacity(size.CPU) > actual.capacity(size.CPU) {
 		slot.ThrottledSeconds = 0

@@ -16,6 +16,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
@@ -76,6 +77,7 @@ func play(service *Service, sizing func(*recommender.History) allocation) Track 
 	first := service.Samples[0]
 	begin := first.Time - first.Seconds
 	r := replay{sizing: sizing, unlimited: service.Behave == nil, question: first.Time, delay: changeSeconds}
+	labelname.AddFacts(&r.history, service.Labels)
 	r.resize(begin, allocation{service.firstSize(begin + warmupSeconds), service.Limits})
 	points := make([]Point, 0, len(service.Samples))
 	for _, sample := range service.Samples {
@@ -128,7 +130,8 @@ type replay struct {
 	sizing    func(*recommender.History) allocation
 	unlimited bool // the service uses as much CPU as it needs, whatever its size, so it is never throttled
 	history   recommender.History
-	slotCPU   []float64 // the samples of the newest slot, smallest first
+	minutes   []float64 // the highest CPU sample of each minute of the newest slot that has one
+	minute    int64     // the last of them, counted from 1970
 	question  int64     // when the next one is due
 	wanted    allocation
 
@@ -151,7 +154,8 @@ func (r *replay) advance(until int64) {
 func (r *replay) ask(now int64) {
 	h := &r.history
 	h.Now = time.Unix(now, 0).UTC()
-	h.Usage = h.Since(h.Now.Add(-recommender.Window))
+	recent := h.Since(h.Now.Add(-recommender.Window))
+	h.OlderUsage, h.Usage = append(h.OlderUsage, h.Usage[:len(h.Usage)-len(recent)]...), recent
 	r.wanted = r.sizing(h)
 	for _, resource := range size.Resources {
 		if r.wanted.size.Get(resource) == 0 {
@@ -201,26 +205,37 @@ func (r *replay) started() int64 {
 	return started
 }
 
-// observe adds a sample to the slot in which it ends. One that is longer than a slot fills several.
+// observe adds a sample to the slot of its time, as the server does. One that is as long as a slot or longer fills those that it covers.
 func (r *replay) observe(sample Sample) {
-	for end := sample.Time - (sample.Seconds-1)/slotSeconds*slotSeconds; end <= sample.Time; end += slotSeconds {
-		start := (end - 1) / slotSeconds * slotSeconds
+	last := sample.Time
+	if sample.Seconds >= slotSeconds {
+		last--
+	}
+	for at := last - (sample.Seconds-1)/slotSeconds*slotSeconds; at <= last; at += slotSeconds {
+		start := at / slotSeconds * slotSeconds
 		if usage := r.history.Usage; len(usage) == 0 || usage[len(usage)-1].Start != start {
 			r.history.Usage = append(usage, recommender.Slot{Start: start, ThrottlingKnown: r.unlimited})
-			r.slotCPU = r.slotCPU[:0]
+			r.minutes = r.minutes[:0]
 		}
 		r.addToSlot(&r.history.Usage[len(r.history.Usage)-1], sample)
 	}
 }
 
-// addToSlot does what the view service_usage does: CPU is the median, memory the highest value.
+// addToSlot does what the view service_usage does: CPU is the median of the minutes, memory the highest value.
 func (r *replay) addToSlot(slot *recommender.Slot, sample Sample) {
 	replicas := r.history.Current.Replicas
 	if sample.CPUKnown {
 		use := sample.CPUMillis / float64(replicas)
-		at, _ := slices.BinarySearch(r.slotCPU, use)
-		r.slotCPU = slices.Insert(r.slotCPU, at, use)
-		slot.CPUMillis = int64(math.Ceil(r.slotCPU[len(r.slotCPU)/2]))
+		if last := len(r.minutes) - 1; last >= 0 && sample.Time/60 == r.minute {
+			r.minutes[last] = max(r.minutes[last], use)
+		} else {
+			r.minutes, r.minute = append(r.minutes, use), sample.Time/60
+		}
+		var buffer [10]float64
+		sorted := append(buffer[:0], r.minutes...)
+		slices.Sort(sorted)
+		slot.CPUMillis = int64(math.Ceil(sorted[len(sorted)/2]))
+		slot.CPUPeakMillis = max(slot.CPUPeakMillis, int64(math.Ceil(use)))
 		slot.CPUTotalMillis = slot.CPUMillis * replicas
 		slot.CPUReplicas = int32(replicas)
 	}

@@ -186,7 +186,7 @@ func TestKillsDuringAChangeRaiseMemoryOnce(t *testing.T) {
 	playProfiles(t, service, func(track backtest.Track) {
 		final := float64(track.Changes[len(track.Changes)-1].Size.MemoryBytes)
 		require.GreaterOrEqual(t, final, 1.2*8*gib)
-		require.LessOrEqual(t, final, 1.2*9*gib+gib/2, "%v", track.Changes)
+		require.LessOrEqual(t, final, 1.5*9*gib, "%v", track.Changes)
 		require.LessOrEqual(t, len(track.Changes), 3, "%v", track.Changes)
 	})
 }

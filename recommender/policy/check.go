@@ -49,6 +49,10 @@ func check(r *yamlfile.Reader, path string, policy *recommender.Policy) {
 	case usagerule.Rule:
 		c.require(rule.CPUPercentile >= 0.5 && rule.CPUPercentile <= 1, "must be from 50% to 100%", "rule.usage.cpu_percentile")
 		c.checkWindow(rule.CPUWindow, "rule.usage.cpu_window")
+	case usagerule.Live:
+		c.checkWindow(rule.CPUWindow, "rule.live.cpu_window")
+		c.require(len(policy.Catalogue) == 0 && policy.MemoryPerCore == 0,
+			"the rule live moves CPU alone: remove catalogue and memory_per_core, or choose another rule", "rule.live", "catalogue", "memory_per_core")
 	case twowindow.Rule:
 		c.checkTwoWindow(rule)
 	case threshold.Rule:

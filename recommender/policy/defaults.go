@@ -21,8 +21,9 @@ var profiles = []struct {
 	name string
 	rule recommender.Rule
 }{
-	{"balanced", usagerule.Rule{CPUPercentile: 0.98, CPUWindow: recommender.Window, CPUHeadroom: 0.2, MemoryHeadroom: 0.15}},
-	{"lean", usagerule.Rule{CPUPercentile: 0.9, CPUWindow: recommender.Window, CPUHeadroom: 0.15, MemoryHeadroom: 0.15}},
+	{"balanced", usagerule.Rule{CPUPercentile: 0.98, CPUWindow: recommender.Window, CPUHeadroom: 0.2, MemoryHeadroom: 0.15, SpikyMemoryHeadroom: 0.45}},
+	{"lean", usagerule.Rule{CPUPercentile: 0.9, CPUWindow: recommender.Window, CPUHeadroom: 0.15, MemoryHeadroom: 0.15, SpikyMemoryHeadroom: 0.45}},
+	{"live", usagerule.Live{CPUWindow: time.Hour, CPUHeadroom: 0.15, MemoryHeadroom: 0.15, SpikyMemoryHeadroom: 0.45}},
 	{"stable", twowindow.Default()},
 	{"threshold", threshold.Rule{CPU: threshold.Thresholds{Max: 0.8, Min: 0.2}, Duration: 10 * time.Minute}},
 	{"external", external.Rule{MaxAge: external.DefaultMaxAge}},

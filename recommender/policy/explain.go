@@ -28,7 +28,9 @@ func explain(policy *recommender.Policy, sourceOf func(field string) string) []V
 	var values []Value
 	unused := unused(policy)
 	for _, field := range leaves("", policyFields(policy)) {
-		if unused[field.Name] == "" {
+		if field.Name == "disruption" && policy.Traits().FollowsLoad {
+			values = append(values, Value{field.Name, string(recommender.DisruptionNone), sourceOf("rule.live")})
+		} else if unused[field.Name] == "" {
 			values = append(values, Value{field.Name, fmt.Sprint(field.To), sourceOf(field.Name)})
 		}
 	}

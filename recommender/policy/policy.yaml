@@ -15,6 +15,7 @@ defaults:
   # How the needed size is computed. The policies at the end show the parameters of each rule.
   #   balanced   rarely too small, few changes (the rule usage)
   #   lean       less idle CPU, for services that tolerate some throttling (the rule usage)
+  #   live       the CPU request follows the load, memory is as in balanced; in place only, whatever disruption says
   #   stable     scales up to the peak of 30 hours, and CPU down when 3 hours allow it (the rule two_window)
   #   threshold  adds a replica while utilization is high, removes one while it is low
   #   external   follows an outside recommender
@@ -81,7 +82,7 @@ defaults:
     #containers: [istio-proxy, "log-*"]
     #max: {cpu: 2, memory: 1Gi}
 
-  # Rules with parameters, all of which are optional. Windows are multiples of 10m, up to 8d.
+  # Rules with parameters, all of which are optional. Windows are multiples of 10m, up to 8d; memory_window from 3h to 90d.
   #- name: by-usage
     #services: "web/*"
     #rule:
@@ -89,18 +90,31 @@ defaults:
         #cpu_percentile: 98% # of CPU usage that the request covers
         #cpu_window: 8d # how far back that percentile looks
         #cpu_headroom: 20% # added to the percentile
-        #memory_headroom: 15% # added to the memory peak of 8 days
+        #memory_headroom: 15% # added to the memory peak if usage is steady, or always if the next one is left out
+        #spiky_memory_headroom: 45% # what that rises to as the mean falls to 90% of the peak
+        #memory_window: 8d # how far back that peak is looked for; 35d covers a monthly job
+
+  #- name: in-place
+    #services: "api/*"
+    #rule:
+      #live:
+        #cpu_window: 1h # how far back the CPU peak is looked for
+        #cpu_headroom: 15% # added to that peak; CPU stays while from 0.5 to 1.5 times as much is left, whatever min_change says
+        #memory_headroom: 15%
+        #spiky_memory_headroom: 45%
+        #memory_window: 8d
 
   #- name: by-two-windows
     #services: "analytics/*"
     #rule:
       #two_window:
-        #small_window: 3h # its peak allows a scale-down; memory still covers the peak of 8 days
+        #small_window: 3h # its peak allows a scale-down of CPU
         #large_window: 30h # its peak sets the size of a scale-up
         #min_cpu_use: 37.5% # scale CPU down if peak utilization is below this
         #max_cpu_use: 75% # scale CPU up if it is above this
         #stable_memory_headroom: 25% # added to the memory peak if usage varies little
         #spiky_memory_headroom: 10% # added to it if usage varies a lot
+        #memory_window: 8d # memory stays above the peak of this time; 30h or 3h frees it sooner
 
   #- name: by-thresholds
     #services: "tikv/*"

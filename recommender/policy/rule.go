@@ -22,6 +22,16 @@ func parameters(r recommender.Rule) (name string, values yamlfile.Fields, change
 			{Name: "cpu_window", To: (*duration)(&r.CPUWindow)},
 			{Name: "cpu_headroom", To: (*share)(&r.CPUHeadroom)},
 			{Name: "memory_headroom", To: (*share)(&r.MemoryHeadroom)},
+			{Name: "spiky_memory_headroom", To: (*share)(&r.SpikyMemoryHeadroom)},
+			{Name: "memory_window", To: (*memoryWindow)(&r.MemoryWindow)},
+		}, func() recommender.Rule { return r }
+	case usagerule.Live:
+		return "live", yamlfile.Fields{
+			{Name: "cpu_window", To: (*duration)(&r.CPUWindow)},
+			{Name: "cpu_headroom", To: (*share)(&r.CPUHeadroom)},
+			{Name: "memory_headroom", To: (*share)(&r.MemoryHeadroom)},
+			{Name: "spiky_memory_headroom", To: (*share)(&r.SpikyMemoryHeadroom)},
+			{Name: "memory_window", To: (*memoryWindow)(&r.MemoryWindow)},
 		}, func() recommender.Rule { return r }
 	case twowindow.Rule:
 		return "two_window", yamlfile.Fields{
@@ -31,6 +41,7 @@ func parameters(r recommender.Rule) (name string, values yamlfile.Fields, change
 			{Name: "max_cpu_use", To: (*share)(&r.MaxCPUUse)},
 			{Name: "stable_memory_headroom", To: (*share)(&r.StableMemoryHeadroom)},
 			{Name: "spiky_memory_headroom", To: (*share)(&r.SpikyMemoryHeadroom)},
+			{Name: "memory_window", To: (*memoryWindow)(&r.MemoryWindow)},
 		}, func() recommender.Rule { return r }
 	case threshold.Rule:
 		return "threshold", yamlfile.Fields{
@@ -88,6 +99,7 @@ func (v rule) ReadYAML(r *yamlfile.Reader, n yamlfile.Node) {
 		name, fields, changed := parameters(start)
 		if name == key.Value {
 			r.Read(pairs[0].Value, fields)
+			useOneHeadroom(r, pairs[0].Value.Path, fields)
 			*v.to = changed()
 			return
 		}
@@ -95,6 +107,20 @@ func (v rule) ReadYAML(r *yamlfile.Reader, n yamlfile.Node) {
 	}
 	slices.Sort(known)
 	r.Failf(key, "unknown rule: %s", yamlfile.Suggest(key.Value, slices.Compact(known)))
+}
+
+// useOneHeadroom lets a memory_headroom that is given alone count for spiky usage too, so that it is what the service gets.
+func useOneHeadroom(r *yamlfile.Reader, path string, fields yamlfile.Fields) {
+	const steady, spiky = "memory_headroom", "spiky_memory_headroom"
+	where, hasSteady := r.Places[path+"."+steady]
+	if _, hasSpiky := r.Places[path+"."+spiky]; !hasSteady || hasSpiky {
+		return
+	}
+	for _, field := range fields {
+		if headroom, ok := field.To.(*share); ok && field.Name == spiky {
+			*headroom, r.Places[path+"."+spiky] = 0, where
+		}
+	}
 }
 
 func (v rule) readProfile(r *yamlfile.Reader, n yamlfile.Node) {

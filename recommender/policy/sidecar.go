@@ -25,6 +25,9 @@ func (s *Set) ForSidecar(service, container string, labels map[string]string) *r
 			inherit(&p, main)
 		}
 	}
+	if main.Traits().FollowsLoad { // a restart for the sidecar would restart the main container too
+		p.Disruption = recommender.DisruptionNone
+	}
 	for _, mode := range []*recommender.Mode{&p.Modes.CPU, &p.Modes.Memory} {
 		if named == nil && *mode == recommender.ModeEnforce {
 			*mode = recommender.ModeUpOnly

@@ -1,6 +1,7 @@
 package policy
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"regexp"
@@ -10,6 +11,7 @@ import (
 	"time"
 
 	"github.com/tidemark-project/tidemark/internal/yamlfile"
+	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
@@ -85,6 +87,27 @@ func parseDuration(text string) (time.Duration, error) {
 		return 0, fmt.Errorf("%.40q is too long: write at most %dy", text, mostYears)
 	}
 	return value, err
+}
+
+// memoryWindow is the memory window of a rule, which holds the default as 0.
+type memoryWindow time.Duration
+
+func (w *memoryWindow) String() string {
+	return new(duration(cmp.Or(time.Duration(*w), recommender.Window))).String()
+}
+
+func (w *memoryWindow) Set(text string) error {
+	value, err := parseDuration(text)
+	switch {
+	case err != nil:
+		return err
+	case value < recommender.MinMemoryWindow || value > recommender.MaxMemoryWindow || value%recommender.SlotLength != 0:
+		return fmt.Errorf("%.40q is not a memory window: write a multiple of 10m, from 3h to 90d", text)
+	case value == recommender.Window:
+		value = 0
+	}
+	*w = memoryWindow(value)
+	return nil
 }
 
 // clock is a time of the day.

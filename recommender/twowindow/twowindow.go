@@ -36,7 +36,14 @@ type Rule struct {
 	MinCPUUse, MaxCPUUse     float64 // CPU stays as it is while its highest use is between these shares of it
 	StableMemoryHeadroom     float64 // more than the peak, as a share of it, for a service whose use varies little
 	SpikyMemoryHeadroom      float64 // the same for one whose use varies much
+
+	// MemoryWindow is how long used memory is kept; 0 means 8 days. If it is shorter than the large window or longer than 8 days,
+	// memory is sized by its peak.
+	MemoryWindow time.Duration
 }
+
+// Traits tells the recommender how long used memory is kept.
+func (r Rule) Traits() recommender.Traits { return recommender.Traits{MemoryWindow: r.MemoryWindow} }
 
 // Default returns the rule as it was published.
 func Default() Rule {
@@ -118,12 +125,16 @@ func (r Rule) trustsLarge(h *recommender.History, large, small estimate) bool {
 	}
 }
 
-// needMemory looks at the large window only, as memory that was used in the last 8 days is never taken away.
+// needMemory looks at one window only, as the recommender never takes away what was used in the memory window.
 func (r Rule) needMemory(h *recommender.History, need *recommender.Need) {
-	since := h.Now.Add(-r.LargeWindow)
+	window := r.LargeWindow
+	if r.MemoryWindow > 0 && r.MemoryWindow < window || r.MemoryWindow > recommender.Window {
+		window = r.MemoryWindow
+	}
+	since := h.Now.Add(-window)
 	peak := h.MemoryPeak(since)
 	if peak == 0 {
-		need.Set(size.Memory, 0, fmt.Sprintf("no memory usage data in the last %.4g hours", r.LargeWindow.Hours()))
+		need.Set(size.Memory, 0, "no memory usage data in the last "+h.DescribeWindow(window))
 		return
 	}
 	why, headroom := "usage is steady", r.StableMemoryHeadroom
@@ -136,12 +147,12 @@ func (r Rule) needMemory(h *recommender.History, need *recommender.Need) {
 		if signal.Kill {
 			had = h.MemoryAt(signal)
 		}
-		if short := recommender.WithHeadroom(had, KilledMemoryHeadroom); signal.Time.After(since) && short > amount {
+		if short := recommender.WithHeadroom(had, KilledMemoryHeadroom); h.Now.Sub(signal.Time) < r.LargeWindow && short > amount {
 			why, headroom, used, amount = "that was too little", KilledMemoryHeadroom, had, short
 		}
 	}
 	need.Set(size.Memory, amount, fmt.Sprintf("in the last %s it used at most %s; as %s, with %.4g %% headroom, that is %s",
-		h.DescribeWindow(r.LargeWindow), recommender.GiB(used), why, 100*headroom, recommender.Amount(size.Memory, amount)),
+		h.DescribeWindow(window), recommender.GiB(used), why, 100*headroom, recommender.Amount(size.Memory, amount)),
 		recommender.Value{Name: "used_memory_bytes", Value: float64(used)})
 }
 

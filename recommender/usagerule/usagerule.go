@@ -16,8 +16,15 @@ type Rule struct {
 	CPUPercentile  float64       // the share of the time for which CPU has to be enough
 	CPUWindow      time.Duration // of that time; a shorter one follows the load closer and changes sizes more often
 	CPUHeadroom    float64       // more than that, as a share of it
-	MemoryHeadroom float64       // more than the peak of 8 days, as a share of it
+	MemoryHeadroom float64       // more than the peak, as a share of it
+	MemoryWindow   time.Duration // how far back that peak is looked for; 0 means 8 days
+
+	// SpikyMemoryHeadroom, if it is higher, takes the place of MemoryHeadroom as the mean falls below the peak.
+	SpikyMemoryHeadroom float64
 }
+
+// Traits tells the recommender how long used memory is kept.
+func (r Rule) Traits() recommender.Traits { return recommender.Traits{MemoryWindow: r.MemoryWindow} }
 
 // Need implements recommender.Rule.
 func (r Rule) Need(h *recommender.History) recommender.Need {
@@ -56,16 +63,4 @@ func (r Rule) needCPU(h *recommender.History, need *recommender.Need) {
 		why += "; it has " + recommender.Cores(has) + ", which is enough for that usage"
 	}
 	need.Set(size.CPU, amount, why, recommender.Value{Name: "used_cpu_millis", Value: float64(used)})
-}
-
-func (r Rule) needMemory(h *recommender.History, need *recommender.Need) {
-	peak := h.MemoryPeak(h.Now.Add(-recommender.Window))
-	if peak == 0 {
-		need.Set(size.Memory, 0, "no memory usage data in the last 8 days")
-		return
-	}
-	amount := recommender.WithHeadroom(peak, r.MemoryHeadroom)
-	need.Set(size.Memory, amount, fmt.Sprintf("in the last %s it used at most %s; with %.4g %% headroom, that is %s",
-		h.DescribeWindow(recommender.Window), recommender.GiB(peak), 100*r.MemoryHeadroom, recommender.Amount(size.Memory, amount)),
-		recommender.Value{Name: "used_memory_bytes", Value: float64(peak)})
 }

@@ -159,8 +159,9 @@ func (r *serviceRows) history(now time.Time) *storage.History {
 	current := r.newest()
 	h := &storage.History{
 		History: recommender.History{Now: now, Usage: r.usageSince(now.Add(-recommender.Window)), Signals: slices.Clone(r.kills)},
-		Labels:  current.Labels, SizeArrival: current.Time, Workload: current.Workload, Conflict: current.Conflict, Asleep: current.Asleep,
+		Labels:  current.Labels, SizeArrival: current.Time, Workload: current.Workload, Conflict: current.Conflict,
 	}
+	h.Asleep = current.Asleep
 	for _, row := range r.sizes {
 		h.AddChange(recommender.Change{Time: row.Time, Size: row.Size, Limits: row.Limits, Origin: row.Origin})
 	}
@@ -270,7 +271,8 @@ func (rows *recommendationRows) add(change storage.Change) {
 	if change.Deleted {
 		row.Recommended.Replicas = 0
 	} else {
-		row.scalesDown = row.Current.Exceeds(apiconv.SizeFromAPI(r.GetTarget()))
+		current, target := apiconv.BrakedSizes(r)
+		row.scalesDown = current.Exceeds(target)
 	}
 	i := sort.Search(len(rows.revisions), func(i int) bool { return rows.revisions[i].Time.After(row.Time) })
 	rows.revisions = slices.Insert(rows.revisions, i, row)

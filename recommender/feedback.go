@@ -1,0 +1,229 @@
+package recommender
+
+import (
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/tidemark-project/tidemark/internal/reason"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+// A rule alone would chase its own changes, as usage often depends on the size. Each guard in this file ends one such loop.
+
+const (
+	fullMemory        = 0.95                // of its size; a service that uses less has some memory free
+	fillTime          = 3 * 24 * time.Hour  // after which a service uses what it will use of another size
+	givenBackLifetime = 90 * 24 * time.Hour // how long a scale-down that had to be undone keeps the next one from being tried
+
+	maxRaisesPerDay = 3
+	maxTakenBack    = 3 // times in a day, until attempts become rare
+)
+
+// enoughMemory keeps a service at what it has, if the rule wants more because of its use although some is free. Many databases
+// fill a share of whatever they get: if that were a reason to raise, they would grow without end.
+func enoughMemory(d *draft) {
+	current := d.Current.MemoryBytes
+	if d.Need.MemoryBytes <= current || d.rescue || d.advised {
+		return
+	}
+	switch {
+	case float64(d.history.memoryPeakInWindow) <= fullMemory*float64(current):
+		d.Need.MemoryBytes = current
+		d.note(size.Memory, "it has "+Amount(size.Memory, current)+", which leaves some free")
+	case d.history.fillsMemory():
+		capacity := d.history.capacity(size.Memory)
+		d.Need.MemoryBytes = min(d.Need.MemoryBytes, d.largestRequest(capacity))
+		d.note(size.Memory, "it has "+Amount(size.Memory, capacity)+", and fills whatever it gets")
+	case d.keepsLimit(size.Memory):
+		below := d.largestRequest(d.history.Limits.MemoryBytes)
+		if below < d.Need.MemoryBytes && d.history.memoryPeakInWindow <= times(fullMemory, below) {
+			d.Need.MemoryBytes = below
+			d.note(size.Memory, Amount(size.Memory, below)+" leaves some free too, and is below its limit")
+		}
+	}
+}
+
+// fillsMemory reports whether a service filled within days what it got when it last got more memory: its use rose at least
+// half as much as its capacity. A container without a limit has nothing to fill.
+func (h *History) fillsMemory() bool {
+	if h.unlimited(size.Memory) {
+		return false
+	}
+	resizes := capacityChanges(h.Changes)
+	for i := len(resizes) - 1; i >= 0; i-- {
+		raise := resizes[i]
+		if raise.to < raise.from {
+			continue
+		}
+		after := h.Since(raise.time)
+		before := float64(h.memoryPeak(h.Usage[:len(h.Usage)-len(after)])) // 0 if that was too long ago
+		filled := float64(h.memoryPeak(after[:min(len(after), int(fillTime/SlotLength))]))
+		growth := float64(raise.to-raise.from) / float64(raise.from)
+		if filled > fullMemory*float64(raise.to) && filled-before >= growth/2*before {
+			return true
+		}
+		if len(after) >= int(fillTime/SlotLength) { // else it is too early to tell, and the raise before counts
+			return false
+		}
+	}
+	return false
+}
+
+// filledLastRaise reports whether memory was full within days of the last change of its capacity.
+func (h *History) filledLastRaise() bool {
+	last := h.lastCapacityChange()
+	after := h.Since(last.Truncate(SlotLength))
+	peak := h.memoryPeak(after[:min(len(after), int(fillTime/SlotLength))])
+	return !last.IsZero() && peak > times(fullMemory, h.Current.MemoryBytes)
+}
+
+// memoryFollows gives back what was taken from a service that uses less because it has less, and takes nothing from it again.
+// Many databases size their caches by the memory they have: they would shrink without end.
+func memoryFollows(d *draft) {
+	const code = reason.MemoryFollows
+	if d.keepsLimit(size.Memory) || d.history.unlimited(size.Memory) { // a lower request takes nothing from it
+		return
+	}
+	if had := d.history.followedFrom(); had > 0 {
+		d.givesBack = true // a part of it would soon be taken away again
+		d.raise(size.Memory, had, code, "memory usage fell with the last scale-down, as that of a cache does")
+	}
+	if d.Need.MemoryBytes >= d.Current.MemoryBytes {
+		return
+	}
+	if until := d.lastGivenBack().Add(d.history.scaled(givenBackLifetime)); d.history.Now.Before(until) {
+		d.keep(size.Memory, code, "an earlier scale-down had to be reverted; the next attempt is on "+Date(until))
+	}
+}
+
+// followedFrom returns the memory that the service had a week ago, if it has had less for some days now, and its highest use has
+// fallen by the same share.
+func (h *History) followedFrom() int64 {
+	weekAgo, last := h.Now.Add(-h.scaled(7*24*time.Hour)), h.lastResize(size.Memory)
+	var had int64
+	for _, change := range h.Changes {
+		if !change.Time.After(weekAgo) {
+			had = change.Size.MemoryBytes
+		}
+	}
+	if h.Current.MemoryBytes >= had || last.After(h.Now.Add(-h.scaled(fillTime))) {
+		return 0
+	}
+	slots := h.Since(h.Now.Add(-h.scaled(Window)))
+	before := h.memoryPeak(slots[:len(slots)-len(h.Since(weekAgo))])
+	after := h.memoryPeak(h.Since(last.Add(time.Hour))) // when all replicas have the new size
+	taken := 1 - float64(h.Current.MemoryBytes)/float64(had)
+	fallen := 1 - float64(after)/float64(before)
+	if before == 0 || after == 0 || math.Abs(fallen-taken) > taken/5 {
+		return 0
+	}
+	return had
+}
+
+// scaled shortens a time in proportion to a memory window of less than 8 days, in which memory is scaled down that much sooner.
+func (h *History) scaled(length time.Duration) time.Duration {
+	return length / (Window / SlotLength) * (min(h.traits.MemoryWindow, Window) / SlotLength)
+}
+
+// lastGivenBack returns when the service last got back, within the window, at least half of the memory that it had lost, or the
+// zero time.
+func (d *draft) lastGivenBack() time.Time {
+	most := d.policy.bounds().high.MemoryBytes
+	resizes := capacityChanges(d.history.chosenChanges())
+	for i, raise := range slices.Backward(resizes) {
+		for _, left := range resizes[:i] {
+			lost, gained := min(left.from, most)-raise.from, raise.to-raise.from
+			if lost > 0 && gained >= lost/2 && raise.time.Sub(left.time) < d.history.scaled(Window) {
+				return raise.time
+			}
+		}
+	}
+	return time.Time{}
+}
+
+// tooManyRaises ends the loop of a service whose starts look like load. If the policy raises step by step, what counts is how
+// often CPU was doubled.
+func tooManyRaises(d *draft, r size.Resource) Reason {
+	if r != size.CPU || !d.raises(r) || d.followsLoad(r) {
+		return Reason{}
+	}
+	raises := slices.DeleteFunc(d.history.resizes(size.CPU), func(change resize) bool {
+		return change.to < change.from || d.history.Now.Sub(change.time) >= 24*time.Hour
+	})
+	least := d.Current.CPUMillis
+	for i, raise := range slices.Backward(raises) {
+		least = min(least, raise.from)
+		count := len(raises) - i
+		if d.policy.MaxChange.Up > 0 {
+			count = int(math.Log2(float64(d.Current.CPUMillis) / float64(least)))
+		}
+		if count >= maxRaisesPerDay { // until this raise is a day old
+			return Reason{reason.TooManyRaises, fmt.Sprintf("CPU was scaled up from %s within a day, and may be scaled up again on %s",
+				Amount(r, least), Date(d.earliest(r, raise.time.Add(24*time.Hour))))}
+		}
+	}
+	return Reason{}
+}
+
+// revertBackoff waits longer and longer to ask again for what a service got several times today and soon lost again, unless it was
+// killed meanwhile. Some platforms round sizes or undo changes, and each attempt may restart the service.
+func revertBackoff(d *draft, r size.Resource) Reason {
+	if r == size.Replicas || d.followsLoad(r) { // these go up and down all the time
+		return Reason{}
+	}
+	var reverts []time.Time
+	current, resizes := d.Current.Get(r), d.history.resizes(r)
+	for i := 1; i < len(resizes); i++ {
+		given, taken := resizes[i-1], resizes[i]
+		isBack := taken.to == current && (given.to > current) == d.raises(r)
+		if isBack && taken.time.Sub(given.time) < time.Hour && d.history.Now.Sub(taken.time) < 24*time.Hour {
+			reverts = append(reverts, taken.time)
+		}
+	}
+	if len(reverts) < maxTakenBack {
+		return Reason{}
+	}
+	last, until := reverts[len(reverts)-1], time.Time{}
+	for times := maxTakenBack; times <= len(reverts); times++ { // each backoff ends early when its first revert is a day old
+		ends := []time.Time{last.Add(time.Minute << min(times, 10)), reverts[len(reverts)-times].Add(24 * time.Hour)}
+		until = later(until, slices.MinFunc(ends, time.Time.Compare))
+	}
+	killed := slices.ContainsFunc(d.history.Signals, func(s Signal) bool { return s.Time.After(last) })
+	if killed || !d.history.Now.Before(until) {
+		return Reason{}
+	}
+	return Reason{reason.TakenBack, fmt.Sprintf("%s was changed %d times within a day, and reverted to %s each time; the next attempt is on %s",
+		r, len(reverts), Amount(r, current), Date(d.earliest(r, until)))}
+}
+
+// autoscaledRequest keeps a request by whose utilization an autoscaler sets the replicas. A smaller one would save nothing: it makes
+// more replicas, each of which uses less again.
+func autoscaledRequest(d *draft) {
+	for _, r := range []size.Resource{size.CPU, size.Memory} {
+		if d.history.Autoscaler.scalesBy(r) && d.Need.Get(r) < d.Current.Get(r) {
+			d.keep(r, reason.Autoscaled, d.history.Autoscaler.describe(r))
+		}
+	}
+}
+
+// autoscaler holds the other changes that an autoscaler would answer with one of its own. Only memory may still rise.
+func autoscaler(d *draft, r size.Resource) Reason {
+	switch a := d.history.Autoscaler; {
+	case r == size.Replicas && a != Autoscaler{}:
+		return Reason{reason.Autoscaled, fmt.Sprintf("the autoscaler %.80q sets the replicas, until it is removed", a.Name)}
+	case a.scalesBy(r) && (r == size.CPU || !d.raises(r)):
+		return Reason{reason.Autoscaled, fmt.Sprintf("no change of %s: %s", r, a.describe(r))}
+	default:
+		return Reason{}
+	}
+}
+
+func (a Autoscaler) scalesBy(r size.Resource) bool {
+	return r == size.CPU && a.ByCPU || r == size.Memory && a.ByMemory
+}
+
+func (a Autoscaler) describe(r size.Resource) string {
+	return fmt.Sprintf("the autoscaler %.80q sets the replicas by the utilization of the %s request, so it stays until that has an absolute target", a.Name, r)
+}

@@ -1,0 +1,138 @@
+package recommender_test
+
+import (
+	"maps"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+// resized gives a service earlier sizes, each so long ago. The last one is its current size.
+func resized(h *recommender.History, first size.Size, later map[time.Duration]size.Size) {
+	h.Changes = []recommender.Change{{Time: noon.Add(-20 * day), Size: first}}
+	for _, ago := range slices.Backward(slices.Sorted(maps.Keys(later))) {
+		h.Changes = append(h.Changes, recommender.Change{Time: noon.Add(-ago), Size: later[ago]})
+	}
+	h.Current = h.Changes[len(h.Changes)-1].Size
+}
+
+// guaranteed makes the limits of all sizes equal to their requests.
+func guaranteed(h *recommender.History) *recommender.History {
+	for i, change := range h.Changes {
+		h.Limits = size.Limits{Known: true, CPUMillis: change.Size.CPUMillis, MemoryBytes: change.Size.MemoryBytes}
+		h.Changes[i].Limits = h.Limits
+	}
+	return h
+}
+
+func kills(h *recommender.History, had int64, count int) {
+	for minutes := count; minutes > 0; minutes-- {
+		h.Signals = append(h.Signals, recommender.Signal{Time: noon.Add(-time.Duration(minutes) * time.Minute), Kill: true, MemoryBytes: had})
+	}
+}
+
+// A guard that changes no outcome has no case here, and has to go.
+func TestEveryGuardIsNeeded(t *testing.T) {
+	type (
+		policy  = recommender.Policy
+		history = *recommender.History
+		sizes   = map[time.Duration]size.Size
+	)
+	const hour, minute = time.Hour, time.Minute
+	usual := has(4, 8, 2) // it uses 1 core and 2 GiB
+	cases := map[string]struct {
+		policy              policy // with the rule usage, unless it has one
+		happens             func(history)
+		target, recommended size.Size // the second only if that is the point
+		code                string
+	}{
+		"killed": {policy: policy{Rule: fixed(usual)}, happens: func(h history) { kills(h, 8*gib, 1) }, target: has(4, 10, 2)},
+		"nearLimit": {policy: policy{Rule: fixed(usual)}, target: has(4, 10, 2), happens: func(h history) {
+			guaranteed(h).NearLimit = []recommender.Signal{{Time: noon, MemoryBytes: 8 * gib}}
+		}},
+		"changeNotApplied": {policy: policy{Rule: fixed(usual)}, target: usual, code: "CHANGE_NOT_APPLIED", happens: func(h history) {
+			resized(h, has(4, 6, 2), sizes{5 * hour: usual})
+			kills(h, 6*gib, 1)
+		}},
+		"crashLoop":    {policy: policy{Rule: fixed(usual)}, happens: func(h history) { kills(h, 8*gib, 3) }, target: has(4, 10, 2), code: "CRASH_LOOP"},
+		"enoughMemory": {happens: func(h history) { *h = *steady(usual, 4000, 15*gib/2); h.Limits.Known = true }, target: usual},
+		"memoryUsed":   {policy: policy{Rule: fixed(has(4, 1, 2))}, target: has(4, 3, 2)},
+		"capMemory": {policy: policy{Rule: fixed(has(4, 64, 2))}, target: has(4, 64, 2), code: "OOM_CAP", happens: func(h history) {
+			resized(h, usual, sizes{50 * minute: has(4, 10, 2), 40 * minute: has(4, 20, 2), 30 * minute: has(4, 40, 2), 20 * minute: has(4, 64, 2)})
+			for i, change := range guaranteed(h).Changes {
+				h.Signals = append(h.Signals, recommender.Signal{Time: noon.Add(time.Duration(10*i-51) * minute), Kill: true, MemoryBytes: change.Size.MemoryBytes})
+			}
+		}},
+		"memoryFollows": {policy: policy{Rule: fixed(usual)}, target: has(4, 16, 2), happens: func(h history) {
+			resized(h, has(4, 16, 2), sizes{4 * day: usual})
+			for i := range 4 * 144 {
+				h.Usage[i].MemoryBytes *= 2
+			}
+		}},
+		"cpuAtLimit": {policy: policy{Rule: fixed(usual)}, happens: func(h history) { throttle(h, 1, 400) }, target: has(8, 8, 2)},
+		"cpuPeak": {policy: policy{Rule: fixed(has(1, 8, 2))}, target: has(1.5, 8, 2), happens: func(h history) {
+			guaranteed(h).Usage[10].CPUPeakMillis, h.Usage[500].CPUPeakMillis = 3000, 3000
+		}},
+		"autoscaledRequest": {
+			policy: policy{Rule: fixed(has(2, 4, 2))}, target: has(4, 4, 2), recommended: has(4, 4, 2),
+			happens: func(h history) { h.Autoscaler = recommender.Autoscaler{Name: "web", ByCPU: true} },
+		},
+		"missingData": {
+			policy: policy{Rule: fixed(has(2, 4, 2))}, target: has(2, 8, 2), code: "MISSING_DATA",
+			happens: func(h history) { h.MissingSeries[size.Memory] = "kube_pod_container_status_restarts_total" },
+		},
+		"newService": {policy: policy{Rule: fixed(has(2, 4, 2))}, happens: func(h history) { h.Usage = h.Since(noon.Add(-2 * day)) }, target: has(2, 8, 2)},
+		"asleep": {policy: policy{Rule: fixed(usual)}, target: has(4, 8, 0), recommended: has(4, 8, 0), happens: func(h history) {
+			resized(h, usual, sizes{minute: has(4, 8, 0)})
+			h.Asleep = true
+		}},
+
+		"unknownSize":  {policy: policy{Rule: fixed(usual)}, happens: func(h history) { resized(h, has(0, 8, 2), nil) }, target: has(0, 8, 2)},
+		"neededMemory": {policy: policy{Rule: fixed(usual), Max: has(0, 4, 0)}, target: usual},
+		"unknownUsage": {policy: policy{Max: has(2, 0, 0)}, happens: func(h history) { h.Usage = nil }, target: usual},
+		"mode":         {policy: policy{Rule: fixed(has(2, 8, 2)), Modes: recommender.Modes{CPU: recommender.ModeUpOnly}}, target: usual},
+		"autoscaler": {
+			policy: policy{Rule: fixed(has(6, 12, 5))}, target: has(4, 12, 2),
+			happens: func(h history) { h.Autoscaler = recommender.Autoscaler{Name: "web", ByCPU: true, ByMemory: true} },
+		},
+		"unlikelyUse":   {happens: func(h history) { *h = *steady(usual, 1_000_000, 15*gib/2) }, target: usual},
+		"unlikelyKills": {policy: policy{Rule: fixed(usual)}, happens: func(h history) { kills(h, 8*gib, 9) }, target: usual},
+		"tooManyRaises": {policy: policy{Rule: fixed(has(8, 8, 2))}, target: usual, happens: func(h history) {
+			resized(h, has(1, 8, 2), sizes{9 * hour: has(2, 8, 2), 6 * hour: has(3, 8, 2), 3 * hour: usual})
+		}},
+		"revertBackoff": {policy: policy{Rule: fixed(has(2, 8, 2))}, target: usual, happens: func(h history) {
+			small := has(2, 8, 2)
+			resized(h, usual, sizes{6 * minute: small, 5 * minute: usual, 4 * minute: small, 3 * minute: usual, 2 * minute: small, minute: usual})
+		}},
+		"coolDown": {
+			policy: policy{Rule: fixed(has(2, 8, 2)), CoolDown: recommender.Directions[time.Duration]{Down: day}}, target: usual,
+			happens: func(h history) { resized(h, has(5, 8, 2), sizes{5 * hour: usual}) },
+		},
+		"hours": {policy: policy{Rule: fixed(has(2, 8, 2)), LowerHours: []recommender.Hours{{Days: [7]bool{true}, To: hour, Zone: time.UTC}}}, target: usual},
+	}
+	require.ElementsMatch(t, recommender.Guards(), slices.Collect(maps.Keys(cases)))
+	for guard, test := range cases {
+		t.Run(guard, func(t *testing.T) {
+			h, p := steady(usual, 1000, 2*gib), test.policy
+			if test.happens != nil {
+				test.happens(h)
+			}
+			p.Step.MemoryBytes = gib
+			if p.Rule == nil {
+				p.Rule = rules["usage"]
+			}
+			isRight := func(d recommender.Decision) bool {
+				return d.Target == test.target && (test.recommended == size.Size{} || d.Recommended == test.recommended) &&
+					(test.code == "" || slices.Contains(reasonCodes(d), test.code))
+			}
+			with, without := recommender.Decide(&p, h), recommender.DecideWithout(guard, &p, h)
+			require.True(t, isRight(with), "%+v", with)
+			require.False(t, isRight(without), "%+v", without)
+		})
+	}
+}

@@ -1,0 +1,51 @@
+package recommender
+
+import (
+	"math"
+	"slices"
+)
+
+// Percentile returns the smallest of the values that the given share of them does not exceed, or 0 without values. It changes
+// their order, but does not sort them all: that would take most of the time of a decision.
+func Percentile(values []int64, share float64) int64 {
+	if len(values) == 0 {
+		return 0
+	}
+	wanted := max(0, int(math.Ceil(share*float64(len(values))))-1)
+	for low, high := 0, len(values); ; {
+		pivot := guess(values[low:high], wanted-low)
+		equal := partition(values[low:high], pivot-1) + low // the first that is not below the pivot
+		if wanted < equal {
+			high = equal
+			continue
+		}
+		above := partition(values[equal:high], pivot) + equal
+		if wanted < above {
+			return pivot
+		}
+		low = above
+	}
+}
+
+// guess returns a value that would be near the given place if all were sorted, going by a few of them.
+func guess(values []int64, place int) int64 {
+	var some [16]int64
+	for i := range some {
+		some[i] = values[i*len(values)/len(some)]
+	}
+	slices.Sort(some[:])
+	return some[place*len(some)/len(values)]
+}
+
+// partition moves the values up to the given one to the front, and returns how many there are.
+func partition(values []int64, most int64) int {
+	n := 0
+	for i, value := range values {
+		values[i] = values[n]
+		values[n] = value
+		if value <= most {
+			n++
+		}
+	}
+	return n
+}

@@ -1,0 +1,25 @@
+package policy_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/tidemark-project/tidemark/recommender/policy"
+)
+
+func TestGapsInHoursAreNamed(t *testing.T) {
+	for hours, want := range map[string]string{
+		`[{days: [mon-fri], from: "18:00", to: "08:00", zone: Europe/Berlin}, {days: [sat, sun], zone: Europe/Berlin}]`: `^line 2: defaults.lower_hours: Monday morning until "08:00" .* add sun `,
+		`[{days: [sun-thu], from: "20:00", to: "06:00"}, {days: [fri, sat], to: "23:59"}]`:                              `Sunday morning .* add sat `,
+		`[{from: "03:00", to: "03:05"}]`:                                      `between two evaluations`,
+		`[{days: [sun-fri], from: "18:00", to: "08:00"}, {days: [sat, sun]}]`: `^$`,
+		`[{days: [mon-fri], from: "22:00", to: "06:00"}]`:                     `^$`,
+		`[{from: "22:00", to: "06:00"}, {days: [sat, sun]}]`:                  `^$`,
+	} {
+		set, err := policy.Parse("policy.yaml", []byte("defaults:\n  lower_hours: "+hours))
+		require.NoError(t, err)
+		require.Regexp(t, want, strings.Join(set.Warnings(), "\n"), hours)
+	}
+}

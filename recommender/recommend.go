@@ -1,0 +1,84 @@
+package recommender
+
+import (
+	"fmt"
+	"math"
+
+	"github.com/tidemark-project/tidemark/internal/reason"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+// recommend fits the need into what the policy allows.
+func (d *draft) recommend() {
+	allowed := d.policy.bounds()
+	if d.maxReplicas > 0 {
+		allowed.high.Replicas = min(allowed.high.Replicas, max(allowed.low.Replicas, d.maxReplicas))
+	}
+	d.Recommended = d.policy.fit(d.Need, d.Current, allowed)
+	small := d.smallChanges(allowed)
+	for _, r := range size.Resources {
+		if current := d.Current.Get(r); small[r] && d.Recommended.Get(r) != current {
+			d.Recommended.Set(r, current)
+			d.note(r, "too close to the current "+Amount(r, current)+" for a resize")
+		} else {
+			d.explainFit(r, allowed)
+		}
+		if step := d.step(r); step != nil {
+			d.explainChange(r, step.Text)
+			unit := [...]string{"cpu_millis", "memory_bytes", "replicas"}[r]
+			step.Values = append(step.Values,
+				Value{"needed_" + unit, float64(d.Need.Get(r))}, Value{"recommended_" + unit, float64(d.Recommended.Get(r))})
+		}
+	}
+	if d.State == StateNoData && d.Recommended != d.Current {
+		d.State = StateOK
+	}
+	if len(d.limited) > 0 {
+		d.State, d.Reasons = StateLimited, append(d.limited, d.Reasons...)
+	}
+}
+
+// explainFit says why the policy gives more or less of a resource than the service needs.
+func (d *draft) explainFit(r size.Resource, allowed span) {
+	switch need, fitted := d.Need.Get(r), d.Recommended.Get(r); {
+	case fitted < need:
+		d.State = StateLimited
+		d.because(r, reason.PolicyMaximum, fmt.Sprintf("it needs %s, and the policy allows at most %s", Amount(r, need), Amount(r, fitted)))
+		d.note(r, "the policy allows at most "+Amount(r, fitted))
+	case fitted == need:
+	case fitted == allowed.low.Get(r):
+		d.note(r, "the policy gives at least "+Amount(r, fitted))
+	case d.policy.coupled() && r != size.Replicas:
+		d.note(r, "as CPU and memory go together, "+Amount(r, fitted))
+	case Amount(r, fitted) != Amount(r, need):
+		d.note(r, "rounded up to "+Amount(r, fitted))
+	}
+}
+
+// smallChanges returns what would change by less than the policy asks for.
+func (d *draft) smallChanges(allowed span) (small [3]bool) {
+	for _, r := range []size.Resource{size.CPU, size.Memory} {
+		current, change := d.Current.Get(r), d.Recommended.Get(r)-d.Current.Get(r)
+		share := math.Abs(float64(change)) / float64(current)
+		isExempt := d.isUrgent(r) || d.followsLoad(r) || !allowed.contains(r, current)
+		small[r] = change == 0 || share < byDirection(d, r, d.policy.MinChange) && !isExempt
+	}
+	if d.policy.coupled() && small[size.CPU] != small[size.Memory] {
+		return [3]bool{}
+	}
+	return small
+}
+
+// explainChange gives what has been said of a resource as the reason for its change, if there is no other yet.
+func (d *draft) explainChange(r size.Resource, text string) {
+	current, need, recommended := d.Current.Get(r), d.Need.Get(r), d.Recommended.Get(r)
+	switch {
+	case d.explained[r] || current == recommended:
+	case need > current:
+		d.because(r, [...]string{reason.NeedsMoreCPU, reason.NeedsMoreMemory, reason.NeedsMoreReplicas}[r], text)
+	case need < current && recommended < current:
+		d.because(r, [...]string{reason.NeedsLessCPU, reason.NeedsLessMemory, reason.NeedsLessReplicas}[r], text)
+	default:
+		d.because(r, reason.PolicySize, text)
+	}
+}

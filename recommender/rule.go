@@ -1,0 +1,100 @@
+package recommender
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/tidemark-project/tidemark/internal/reason"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+// Rule computes what a service needs.
+type Rule interface {
+	Need(h *History) Need
+}
+
+// Traits are what a rule changes in the stages after it. A rule has them if it has the method Traits() Traits.
+type Traits struct {
+	// MemoryWindow is how long used memory is not taken away. 0 means Window. A longer one needs History.OlderUsage.
+	MemoryWindow time.Duration
+	// FollowsLoad says that CPU is resized often and in place. Nothing is restarted, so CPU has no cool-down, warm-up or
+	// smallest change.
+	FollowsLoad bool
+}
+
+// The range of Traits.MemoryWindow.
+const (
+	MinMemoryWindow = 3 * time.Hour
+	MaxMemoryWindow = 90 * 24 * time.Hour
+)
+
+// Traits returns the traits of the policy's rule, with their defaults.
+func (p *Policy) Traits() Traits {
+	var traits Traits
+	if rule, ok := p.Rule.(interface{ Traits() Traits }); ok {
+		traits = rule.Traits()
+	}
+	traits.MemoryWindow = cmp.Or(traits.MemoryWindow, Window)
+	return traits
+}
+
+// Need is what a rule says a service needs. An amount of 0 says nothing: the service keeps what it has.
+type Need struct {
+	Size        size.Size
+	Steps       []Step // how it came about, one for each resource
+	Advised     bool   // somebody has asked for this size, whatever is used
+	MaxReplicas int64  // how many the rule allows; 0 is no limit
+}
+
+// Set says how much of a resource is needed, and why: "in the last hour it used 2 cores; with 10 % headroom, that is 2.2".
+func (n *Need) Set(r size.Resource, amount int64, why string, values ...Value) {
+	n.Size.Set(r, amount)
+	n.Steps = append(n.Steps, Step{Name: r.String(), Text: why, Values: values})
+}
+
+// Step is one step of the way to a decision, in words and numbers.
+type Step struct {
+	Name   string
+	Text   string
+	Values []Value
+}
+
+// resource returns the resource that the step is about, if it is about one.
+func (s Step) resource() (r size.Resource, ok bool) {
+	i := slices.IndexFunc(size.Resources[:], func(r size.Resource) bool { return r.String() == s.Name })
+	return size.Resource(i), i >= 0
+}
+
+// Value is a number of a step, in the unit its name says.
+type Value struct {
+	Name  string
+	Value float64
+}
+
+// askRule sets the need to what the rule says. What it does not know stays as it is.
+func (d *draft) askRule() {
+	need := d.policy.Rule.Need(d.history)
+	d.Need, d.State = d.Current, StateNoData
+	d.Steps, d.advised, d.maxReplicas = need.Steps, need.Advised, need.MaxReplicas
+	for _, r := range size.Resources {
+		if amount := need.Size.Get(r); amount > 0 {
+			d.Need.Set(r, min(amount, everySize().high.Get(r)))
+			d.State = StateOK
+		}
+	}
+	for _, step := range need.Steps {
+		if r, ok := step.resource(); !ok || need.Size.Get(r) <= 0 {
+			d.silent = append(d.silent, step)
+		}
+	}
+}
+
+// addNoDataReasons says why the rule does not know what is needed, unless a correction has said that.
+func (d *draft) addNoDataReasons() {
+	for _, step := range d.silent {
+		if r, ok := step.resource(); !ok || !d.explained[r] {
+			d.Reasons = append(d.Reasons, Reason{reason.NoData, step.Text})
+		}
+	}
+}

@@ -1,0 +1,54 @@
+package usagerule
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+// Live lets the CPU request follow the load, which is cheap where pods are resized in place. It sizes memory as Rule does, and
+// restarts nothing.
+type Live struct {
+	CPUWindow   time.Duration // how far back the CPU peak is looked for
+	CPUHeadroom float64       // more than that peak, as a share of it; CPU stays while from half of it to 1.5 times as much is left
+
+	MemoryHeadroom, SpikyMemoryHeadroom float64
+	MemoryWindow                        time.Duration
+}
+
+// Traits exempts CPU from the guardrails that are there because of restarts.
+func (r Live) Traits() recommender.Traits {
+	return recommender.Traits{MemoryWindow: r.MemoryWindow, FollowsLoad: true}
+}
+
+// Need implements recommender.Rule.
+func (r Live) Need(h *recommender.History) recommender.Need {
+	var need recommender.Need
+	r.needCPU(h, &need)
+	Rule{MemoryHeadroom: r.MemoryHeadroom, SpikyMemoryHeadroom: r.SpikyMemoryHeadroom, MemoryWindow: r.MemoryWindow}.needMemory(h, &need)
+	return need
+}
+
+// needCPU counts every slot, also that of a start and the one that is not over: a raise for either is cheap, and soon taken back.
+func (r Live) needCPU(h *recommender.History, need *recommender.Need) {
+	var peak int64
+	for _, slot := range h.Since(h.Now.Add(-r.CPUWindow).Truncate(recommender.SlotLength)) {
+		peak = max(peak, slot.CPUMillis)
+	}
+	window := h.DescribeWindow(r.CPUWindow)
+	if peak == 0 {
+		need.Set(size.CPU, 0, "no CPU usage data in the last "+window)
+		return
+	}
+	amount := recommender.WithHeadroom(peak, r.CPUHeadroom)
+	why := fmt.Sprintf("in the last %s it used at most %s; with %.4g %% headroom, that is %s",
+		window, recommender.Cores(peak), 100*r.CPUHeadroom, recommender.Amount(size.CPU, amount))
+	least, most := recommender.WithHeadroom(peak, 0.5*r.CPUHeadroom), recommender.WithHeadroom(peak, 1.5*r.CPUHeadroom)
+	if has := h.Current.CPUMillis; has != amount && least <= has && has <= most {
+		amount = has
+		why += "; it has " + recommender.Cores(has) + ", which is close enough"
+	}
+	need.Set(size.CPU, amount, why, recommender.Value{Name: "used_cpu_millis", Value: float64(peak)})
+}

@@ -96,6 +96,7 @@ func New(config Config, tables Tables, log *slog.Logger) (*Server, error) {
 		Queue: s.queue, State: s.state, Read: tables.Histories, Policies: s.policies.Load, Metrics: worker.NewMetrics(s.registry), Log: log,
 		IsSoleLeader: s.leaseHeld,
 	}
+	s.worker.MemoryPeaks, _ = tables.(worker.MemoryPeaks)
 	s.calls = &api.Recommendations{
 		Queue: s.queue, State: s.state, Worker: s.worker, History: tables, SaveSizes: tables.SaveSizes, Log: log,
 	}

@@ -21,11 +21,17 @@ type policyCheckCmd struct {
 	Files []string `arg:"" name:"file" help:"Policy files."`
 }
 
-// Run prints the problems of each file.
-func (c *policyCheckCmd) Run(stdout io.Writer) error {
+// Run prints the problems of each file. Warnings do not make it fail.
+func (c *policyCheckCmd) Run(stdout io.Writer, notes notes) error {
 	return checkFiles(stdout, c.Files, func(file string) error {
-		_, err := policy.Load(file)
-		return err
+		set, err := policy.Load(file)
+		if err != nil {
+			return err
+		}
+		for _, warning := range set.Warnings() {
+			notes.printf("%s: warning: %s", file, warning)
+		}
+		return nil
 	})
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/ClickHouse/ch-go/proto"
 
+	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -33,7 +34,8 @@ func (db *DB) Recommendations(ctx context.Context, yield func(Record)) error {
 	}, &service, &revision, state, &record)
 }
 
-// LoweredSince returns the services that were told to have less of something since the given time, and when first.
+// LoweredSince returns the services that were told to have less of something since the given time, and when first. A CPU request
+// that follows the load does not count.
 func (db *DB) LoweredSince(ctx context.Context, since time.Time) (map[string]time.Time, error) {
 	lowered := map[string]time.Time{}
 	var (
@@ -41,9 +43,9 @@ func (db *DB) LoweredSince(ctx context.Context, since time.Time) (map[string]tim
 		first   proto.ColInt64
 	)
 	sql := fmt.Sprintf(`SELECT service, min(revision) FROM %s
-		WHERE written_at >= toDateTime(%d) AND revision >= %d AND state != '%s' AND (target_cpu_millis < current_cpu_millis
+		WHERE written_at >= toDateTime(%d) AND revision >= %d AND state != '%s' AND (target_cpu_millis < current_cpu_millis AND NOT has(reasons, '%s')
 			OR target_memory_bytes < current_memory_bytes OR target_replicas < current_replicas)
-		GROUP BY service`, db.table("service_recommendation_history"), since.Unix(), since.UnixMicro(), stateDeleted)
+		GROUP BY service`, db.table("service_recommendation_history"), since.Unix(), since.UnixMicro(), stateDeleted, reason.FollowsLoad)
 	err := db.query(ctx, sql, func(i int) {
 		lowered[service.Row(i)] = time.UnixMicro(first[i])
 	}, &service, &first)

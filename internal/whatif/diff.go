@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/policy"
 	"github.com/tidemark-project/tidemark/recommender/size"
@@ -75,6 +76,9 @@ func Compare(ctx context.Context, db *clickhouse.DB, before, after *policy.Set, 
 			if err != nil {
 				return err
 			}
+			if err := worker.AddOlderUsage(ctx, db, histories, before, after); err != nil {
+				return err
+			}
 			changes := make([]Change, 0, len(histories))
 			for service, history := range histories {
 				changes = append(changes, compareService(service, history, before, after))
@@ -103,6 +107,7 @@ func sameRules(a, b *recommender.Policy) bool {
 }
 
 func compareService(service string, history *clickhouse.History, before, after *policy.Set) Change {
+	labelname.AddFacts(&history.History, history.Labels)
 	old, wasShort := lastingSize(before, service, history)
 	got, isShort := lastingSize(after, service, history)
 	return Change{

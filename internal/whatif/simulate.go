@@ -26,7 +26,7 @@ const (
 var ErrCannotSimulate = errors.New("cannot simulate")
 
 // Profiles returns the profiles that size CPU and memory from usage alone, so that any service can be simulated with them.
-func Profiles() []string { return []string{"balanced", "lean", "stable"} }
+func Profiles() []string { return []string{"balanced", "lean", "live", "stable"} }
 
 // Tables is what a simulation reads. *clickhouse.DB implements it.
 type Tables interface {
@@ -35,9 +35,10 @@ type Tables interface {
 }
 
 // ReadFork adds usage and signals to the sizes of a service. It forks them at the start of the period, or after the first day of usage.
-func ReadFork(ctx context.Context, tables Tables, service string, h recommender.History, period time.Duration) (fork backtest.Fork, err error) {
+// The window is how far the policies look back.
+func ReadFork(ctx context.Context, tables Tables, service string, h recommender.History, period, window time.Duration) (fork backtest.Fork, err error) {
 	at := h.Now.Add(-period).Truncate(recommender.SlotLength)
-	if h.Usage, err = tables.Slots(ctx, service, at.Add(-recommender.Window), h.Now); err != nil {
+	if h.Usage, err = tables.Slots(ctx, service, at.Add(-window), h.Now); err != nil {
 		return fork, err
 	}
 	if len(h.Since(at)) == 0 {

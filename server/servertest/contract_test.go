@@ -157,6 +157,20 @@ func TestSizesBecomeAHistory(t *testing.T) {
 	})
 }
 
+func TestSleepingServiceExistsUntilItIsDeleted(t *testing.T) {
+	contract(t, func(t *testing.T, s storage) {
+		none := cores(2)
+		none.Replicas = 0
+		require.NoError(t, s.SaveSizes(t.Context(), []clickhouse.Service{{Name: "a/b", Size: none, Asleep: true, Time: hoursAgo(1)}}))
+		require.True(t, history(t, s, "a/b").Exists())
+		require.True(t, must(s.Services(t.Context(), time.Time{}))(t)[0].Asleep)
+
+		require.NoError(t, s.SaveSizes(t.Context(), []clickhouse.Service{{Name: "a/b", Size: none}})) // as a released writer deletes it
+		require.False(t, history(t, s, "a/b").Exists())
+		require.False(t, must(s.Services(t.Context(), time.Time{}))(t)[0].Exists())
+	})
+}
+
 func TestInvalidRowsHarmNoOtherService(t *testing.T) {
 	contract(t, func(t *testing.T, s storage) {
 		names := []string{"a/b", "", "a/\n", "a/\xe9", strings.Repeat("x", 300_000)}

@@ -27,6 +27,7 @@ type ScaleDown struct {
 	End     time.Time // it counts against the brake until then, and while it is open
 
 	current, target size.Size
+	lastOpen        int64 // no later revision was a scale-down
 }
 
 // ScaleDowns returns the scale-downs that are open, or end after the given time. Deleted services are included.
@@ -56,14 +57,16 @@ func (d *ScaleDown) next(r *tidemarkv1.Recommendation, deleted bool) *ScaleDown 
 	if !open && r.GetBrakeEndTime() == nil {
 		return nil
 	}
-	next := &ScaleDown{
-		Open: open, Since: time.UnixMicro(r.GetRevision()),
-		current: apiconv.SizeFromAPI(r.GetCurrent()), target: apiconv.SizeFromAPI(r.GetTarget()),
+	next := &ScaleDown{Open: open, Since: time.UnixMicro(r.GetRevision())}
+	next.current, next.target = apiconv.BrakedSizes(r)
+	next.lastOpen = r.GetRevision()
+	if d != nil && !open {
+		next.lastOpen = d.lastOpen
 	}
 	if r.GetBrakeEndTime() != nil {
 		next.End = r.GetBrakeEndTime().AsTime()
 	}
-	if d != nil && d.Open && open && !d.hasLost(next.current) {
+	if d != nil && d.Open && open && !d.hasLost(apiconv.SizeFromAPI(r.GetCurrent())) {
 		next.Since, next.Begun = d.Since, d.Begun
 	}
 	if report := r.GetScalingReport(); open && report.GetRevision() == r.GetRevision() {
@@ -95,7 +98,8 @@ func (d *ScaleDown) follow(r *tidemarkv1.Recommendation) {
 // followReport does the same for an agent's report, which may be about a scale-down that has been withdrawn meanwhile.
 func (d *ScaleDown) followReport(r *tidemarkv1.Recommendation) {
 	report := r.GetScalingReport()
-	if d.isRecent() && (d.Open || report.GetRevision() < r.GetRevision()) && mayHaveChanged(report) {
+	isLate := d != nil && report.GetRevision() < r.GetRevision() && report.GetRevision() <= d.lastOpen
+	if d.isRecent() && (d.Open || isLate) && mayHaveChanged(report) {
 		countFor(r, afterLoss)
 	}
 }
@@ -121,7 +125,8 @@ func mayHaveChanged(report *tidemarkv1.ScalingReport) bool {
 }
 
 func isScaleDown(r *tidemarkv1.Recommendation) bool {
-	return apiconv.SizeFromAPI(r.GetCurrent()).Exceeds(apiconv.SizeFromAPI(r.GetTarget()))
+	current, target := apiconv.BrakedSizes(r)
+	return current.Exceeds(target)
 }
 
 func isChanging(r *tidemarkv1.Recommendation) bool {

@@ -63,7 +63,7 @@ func NewBrake(share float64, lowered map[string]time.Time) *Brake {
 // a lower --brake.
 func (w *Worker) RestoreBrake() {
 	excess := w.Brake.restore(w.State.ScaleDowns(time.Now().Add(-time.Hour)), w.State.HeldBy(reason.Brake), w.State.Evaluated())
-	w.amend(excess, func(s subject, d *recommender.Decision) { d.HoldScaleDown(s.policy(w.Policies()), braked) })
+	w.amend(excess, func(s subject, d *recommender.Decision) { d.Brake(s.policy(w.Policies()), braked) })
 	w.ReviewBrake()
 }
 
@@ -87,11 +87,11 @@ func (w *Worker) ReviewBrake() {
 func (w *Worker) brake(service string, p *recommender.Policy, d *recommender.Decision) {
 	switch {
 	case w.Brake.share == 0:
-	case !d.Current.Exceeds(d.Target):
+	case !d.NeedsBrake():
 		w.Brake.leaveQueue(service)
 	case w.State.IsScalingDown(service) && !w.Brake.holds(service): // it keeps its place, even if there are too many now
 	case !w.Brake.admit(service, w.brakeCapacity()):
-		d.HoldScaleDown(p, braked)
+		d.Brake(p, braked)
 	}
 }
 

@@ -48,6 +48,8 @@ type Worker struct {
 	Brake    *Brake
 	Metrics  *Metrics
 	Log      *slog.Logger
+	// MemoryPeaks, if set, serves memory windows of more than 8 days.
+	MemoryPeaks MemoryPeaks
 	// IsSoleLeader, if set, returns false while another server may be leading too.
 	IsSoleLeader func() bool
 
@@ -141,12 +143,21 @@ func (w *Worker) tryBatch(ctx context.Context, batch map[string]*queue.Evaluatio
 func (w *Worker) read(ctx context.Context, services []string, failures map[string]error) (map[string]*storage.History, error) {
 	histories := make(map[string]*storage.History, len(services))
 	return histories, isolate(ctx, services, failures, func(services []string) error {
-		found, err := w.Read(ctx, services, time.Now())
+		found, err := w.readForPolicies(ctx, services)
 		if err == nil {
 			maps.Copy(histories, found)
 		}
 		return err
 	})
+}
+
+// readForPolicies reads the histories of services, each as far back as its policy looks.
+func (w *Worker) readForPolicies(ctx context.Context, services []string) (map[string]*storage.History, error) {
+	histories, err := w.Read(ctx, services, time.Now())
+	if err != nil || w.MemoryPeaks == nil {
+		return histories, err
+	}
+	return histories, AddOlderUsage(ctx, w.MemoryPeaks, histories, w.Policies())
 }
 
 // isolate makes one call for all services. If that fails, it finds those that are to blame by halves, and adds them to the failures.
@@ -291,7 +302,7 @@ func PolicyFor(policies *policy.Set, service string, workload *tidemarkv1.Worklo
 
 // Preview says how big a service should be, and how that comes about. Nothing is stored or shown to others.
 func (w *Worker) Preview(ctx context.Context, service string) (*tidemarkv1.Recommendation, []*tidemarkv1.Step, error) {
-	histories, err := w.Read(ctx, []string{service}, time.Now())
+	histories, err := w.readForPolicies(ctx, []string{service})
 	if err != nil {
 		return nil, nil, err
 	}
@@ -304,7 +315,7 @@ func (w *Worker) Preview(ctx context.Context, service string) (*tidemarkv1.Recom
 		return nil, nil, err
 	}
 	if w.Brake != nil && w.Brake.holds(service) {
-		decision.HoldScaleDown(p, braked)
+		decision.Brake(p, braked)
 	}
 	r := toAPI(service, history, p, &decision)
 	r.RecommendedLimits = apiconv.LimitsToAPI(decision.RecommendedLimits)

@@ -276,7 +276,7 @@ func (x *UsagePoint) GetMemoryBytes() int64 {
 type SizePoint struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	ChangeTime *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=change_time,json=changeTime,proto3" json:"change_time,omitempty"`
-	// With 0 replicas the service was deleted.
+	// With 0 replicas the service was deleted or asleep.
 	Size *Size `protobuf:"bytes,2,opt,name=size,proto3" json:"size,omitempty"`
 	// Absent if they are unknown.
 	Limits        *Limits `protobuf:"bytes,3,opt,name=limits,proto3" json:"limits,omitempty"`

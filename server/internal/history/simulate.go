@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/whatif"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
@@ -58,7 +59,9 @@ func (s *Service) simulate(ctx context.Context, request *tidemarkv1.SimulateRequ
 	if err != nil {
 		return nil, err
 	}
-	fork, err := whatif.ReadFork(ctx, s.tables, service, h.History, cmp.Or(request.GetPeriod().AsDuration(), recommender.Window))
+	labelname.AddFacts(&h.History, h.Labels)
+	window := max(recommender.Window, requested.Traits().MemoryWindow, inForce.Traits().MemoryWindow)
+	fork, err := whatif.ReadFork(ctx, s.tables, service, h.History, cmp.Or(request.GetPeriod().AsDuration(), recommender.Window), window)
 	if err != nil {
 		return nil, err
 	}

@@ -209,6 +209,30 @@ func TestSourceThatWatchesThePodsOwnsTheSize(t *testing.T) {
 	require.NotContains(t, s.problems(), "collision")
 }
 
+func TestSleepingServiceKeepsItsRecommendationAndIsNotWoken(t *testing.T) {
+	s := start(t)
+	asleep := deleted(database("eu", 128, 128))
+	asleep.Asleep = true
+	s.write(database("eu", 128, 128), asleep)
+	s.kill(128)
+	r := s.evaluate("prod/db")
+	require.Greater(t, r.GetTarget().GetMemoryBytes(), int64(128*mib))
+	require.Zero(t, r.GetTarget().GetReplicas())
+
+	_, err := s.Client.ReportScaling(t.Context(), &tidemarkv1.ReportScalingRequest{
+		Service: "prod/db", Revision: r.GetRevision(), Outcome: tidemarkv1.ScalingOutcome_SCALING_OUTCOME_APPLIED,
+	})
+	require.NoError(t, err)
+	s.Restart(t)
+	require.Equal(t, r.GetTarget().String(), s.evaluate("prod/db").GetCurrent().String())
+
+	s.write(deleted(database("eu", 128, 128)))
+	require.Eventually(t, func() bool {
+		_, err := s.Client.GetRecommendation(t.Context(), &tidemarkv1.GetRecommendationRequest{Service: "prod/db"})
+		return err != nil
+	}, patience, tick)
+}
+
 func TestReportWithoutLimitsKeepsTheirRatio(t *testing.T) {
 	s := start(t)
 	for want, limits := range map[int64]*tidemarkv1.Limits{1024: nil, 640: {MemoryBytes: 640 * mib}} {

@@ -1,0 +1,42 @@
+package worker
+
+import (
+	"context"
+	"time"
+
+	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/policy"
+	"github.com/tidemark-project/tidemark/storage"
+)
+
+// MemoryPeaks reads usage that is older than recommender.Window. The tables of [storage.Open] implement it. With others that do not,
+// services with a longer memory window are never scaled down in memory.
+type MemoryPeaks interface {
+	// MemoryPeaks returns at least the two slots with the highest memory usage of each day from start to end, oldest first.
+	MemoryPeaks(ctx context.Context, services []string, start, end time.Time) (map[string][]recommender.Slot, error)
+}
+
+// AddOlderUsage reads OlderUsage for the services whose memory window is longer than 8 days in any of the policy files.
+func AddOlderUsage(ctx context.Context, tables MemoryPeaks, histories map[string]*storage.History, sets ...*policy.Set) error {
+	byWindow := map[time.Duration][]string{}
+	for service, h := range histories {
+		var window time.Duration
+		for _, set := range sets {
+			window = max(window, PolicyFor(set, service, h.Workload, h.Labels).Traits().MemoryWindow)
+		}
+		if window > recommender.Window {
+			byWindow[window] = append(byWindow[window], service)
+		}
+	}
+	for window, services := range byWindow {
+		now := histories[services[0]].Now
+		peaks, err := tables.MemoryPeaks(ctx, services, now.Add(-window), now.Add(-recommender.Window))
+		if err != nil {
+			return err
+		}
+		for _, service := range services {
+			histories[service].OlderUsage = peaks[service]
+		}
+	}
+	return nil
+}

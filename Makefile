@@ -128,7 +128,7 @@ test-node-smoke: $(NODE_TOOLS)/disk.img build engine ## Run only the first of th
 	@$(TEST_NODE) -run /redis-killed-twice $(ARGS)
 
 .PHONY: bench-quality
-bench-quality: ## Compare our sizes with those of others on the recorded usage in TRACES.
+bench-quality: ## Compare our profiles with VPA's defaults on the recorded usage in TRACES.
 	@cd bench && go run ./quality --traces "$(abspath $(TRACES))" --out "$(CURDIR)/build/bench/quality.json"
 
 .PHONY: bench-sweep

@@ -1,8 +1,8 @@
-// Command quality replays recorded usage of real services through our rule and through others, and compares how well each sizes
+// Command quality replays recorded usage of real services through our profiles and through others, and compares how well each sizes
 // them: how much lies idle, for how long there is too little, how often sizes change.
 //
-// All are played by package backtest in the same way and may use the same sizes. The others are the Kubernetes Vertical Pod
-// Autoscaler (its own code; see vpa.go), the highest use of 3 and of 30 hours with its margin, and twice the mean use.
+// Package backtest plays all in the same way. Each profile has the whole policy that it ships with. The others are the Kubernetes
+// Vertical Pod Autoscaler (its own code; see vpa.go), the highest use of 3 and of 30 hours with its margin, and twice the mean use.
 package main
 
 import (
@@ -10,11 +10,13 @@ import (
 	"encoding/json"
 	"flag"
 	"fmt"
+	"io"
 	"log"
-	"math"
 	"os"
 	"os/signal"
 	"path/filepath"
+	"runtime/debug"
+	"slices"
 	"strings"
 	"time"
 
@@ -22,7 +24,6 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/backtest"
 	"github.com/tidemark-project/tidemark/recommender/policy"
 	"github.com/tidemark-project/tidemark/recommender/size"
-	"github.com/tidemark-project/tidemark/recommender/usagerule"
 )
 
 func main() {
@@ -30,32 +31,38 @@ func main() {
 	out := flag.String("out", "", "file for the results, as JSON")
 	flag.Parse()
 	log.SetFlags(0)
+	debug.SetGCPercent(400) // almost nothing outlives a decision, and there are millions
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
-
-	paths, err := filepath.Glob(filepath.Join(*traces, "*.csv.gz"))
-	if err != nil {
+	if err := run(ctx, os.Stdout, *traces, *out); err != nil {
 		log.Fatal(err)
 	}
-	if len(paths) == 0 {
-		fmt.Printf("skipped: there is no recorded usage in %s (TRACES=DIR says where it is)\n", *traces)
-		return
+}
+
+func run(ctx context.Context, stdout io.Writer, traces, out string) error {
+	paths, err := filepath.Glob(filepath.Join(traces, "*.csv.gz"))
+	if err != nil {
+		return err
 	}
-	var rows []*row
+	if len(paths) == 0 {
+		return fmt.Errorf("%s has no recordings (NAME.csv.gz): docs/benchmarks.md says where to get them, and TRACES=DIR where they are", traces)
+	}
+	var recordings [][]*row
 	for _, path := range paths {
 		played, err := play(ctx, path, contenders())
 		if err != nil {
-			log.Fatal(err)
+			return err
 		}
-		printRows(os.Stdout, played)
-		rows = append(rows, played...)
+		printProfiles(stdout, played)
+		recordings = append(recordings, played)
 	}
-	printCounts(os.Stdout, rows)
-	if *out != "" {
-		if err := write(*out, rows); err != nil {
-			log.Fatal(err)
-		}
+	for _, played := range recordings {
+		printOthers(stdout, played)
 	}
+	if out == "" {
+		return nil
+	}
+	return write(out, slices.Concat(recordings...))
 }
 
 // play replays a recording with all contenders.
@@ -105,88 +112,39 @@ func write(path string, rows []*row) error {
 type contender struct {
 	backtest.Contender
 
-	kind string // the same for all points of a sweep
+	kind string // the same for all settings of VPA
 	ours bool
 }
 
-// sizes is the policy of all: what is built in, but any size from the smallest of the Vertical Pod Autoscaler on is allowed.
-func sizes(*backtest.Service) *recommender.Policy {
-	p := *policy.Default().For("", nil)
-	p.Min, p.Max, p.Step = size.Size{CPUMillis: minCPUMillis, MemoryBytes: minMemoryMiB << 20}, size.Size{}, size.Size{}
-	return &p
-}
-
-// sweep is what the usage rule is tried with: percentiles and headrooms of CPU. Looking back for a day follows the load as closely as
-// the Vertical Pod Autoscaler does; looking back for 8 days changes sizes less often.
-func sweep() []usagerule.Rule {
-	var rules []usagerule.Rule
-	for _, percentile := range []float64{0.75, 0.85, 0.9, 0.95, 0.98, 1} {
-		for _, headroom := range []float64{0.05, 0.1, 0.15, 0.3} {
-			rules = append(rules, usagerule.Rule{CPUPercentile: percentile, CPUWindow: 24 * time.Hour, CPUHeadroom: headroom})
-		}
-	}
-	for _, percentile := range []float64{0.85, 0.9, 1} {
-		for _, headroom := range []float64{0.05, 0.15, 0.5} {
-			rules = append(rules, usagerule.Rule{CPUPercentile: percentile, CPUWindow: recommender.Window, CPUHeadroom: headroom})
-		}
-	}
-	for i := range rules { // memory has a headroom only: from 0 to 70 %, slowly at first
-		rules[i].MemoryHeadroom = 0.7 * math.Pow(float64(i)/float64(len(rules)-1), 1.5)
-	}
-	return rules
-}
-
+// contenders returns VPA with its defaults, our profiles, and then all others.
 func contenders() []contender {
-	var all []contender
-	for _, name := range []string{"balanced", "lean", "stable"} {
+	all := []contender{{vpa(vpaPercentile, vpaMargin), vpaKind, false}}
+	for _, name := range []string{"balanced", "live", "lean", "stable"} {
 		params := map[string]any{"profile": name}
-		all = append(all, contender{backtest.ByRule(name, params, profile(name), sizes), name, true})
-	}
-	for _, rule := range sweep() {
-		name := fmt.Sprintf("%.0fd p%g +%g%%, memory +%.0f%%",
-			rule.CPUWindow.Hours()/24, 100*rule.CPUPercentile, 100*rule.CPUHeadroom, 100*rule.MemoryHeadroom)
-		params := map[string]any{
-			"cpu_percentile": rule.CPUPercentile, "cpu_window_hours": rule.CPUWindow.Hours(), "cpu_headroom": rule.CPUHeadroom,
-			"memory_headroom": rule.MemoryHeadroom,
-		}
-		all = append(all, contender{backtest.ByRule(name, params, rule, sizes), "usage", true})
+		all = append(all, contender{backtest.ByRule(name, params, policy.Profile(name), shipped), name, true})
 	}
 	for _, percentile := range []float64{0.90, 0.95, 0.98, 0.99} {
 		for _, margin := range []float64{1.0, 1.15, 1.3, 1.5} {
-			all = append(all, contender{vpa(percentile, margin), vpaKind, false})
+			if percentile != vpaPercentile || margin != vpaMargin {
+				all = append(all, contender{vpa(percentile, margin), vpaKind, false})
+			}
 		}
 	}
 	for _, other := range []backtest.Contender{
-		{Name: "least-safe-memory", New: leastSafeMemory},
-		backtest.Window("window-3h", 3*time.Hour, sizes),
-		backtest.Window("window-30h", 30*time.Hour, sizes),
-		backtest.Static("static-2x", sizes),
+		backtest.Window("window-3h", 3*time.Hour, vpaMinimum),
+		backtest.Window("window-30h", 30*time.Hour, vpaMinimum),
+		backtest.Static("static-2x", vpaMinimum),
 	} {
 		all = append(all, contender{other, other.Name, false})
 	}
 	return all
 }
 
-// leastSafeMemory gives what is promised to a service and not a byte more: 1.2 times what it was killed with, its highest use of
-// 8 days, and what it has in its first 3 days. So it shows how much the promises cost, whatever the rule. It leaves CPU alone.
-func leastSafeMemory(service *backtest.Service) backtest.Sizing {
-	begin := time.Unix(service.Samples[0].Time, 0)
-	return func(h *recommender.History) size.Size {
-		least := max(minMemoryMiB<<20, h.MemoryPeak(h.Now.Add(-recommender.Window)))
-		for _, signal := range h.Signals {
-			least = max(least, signal.MemoryBytes*12/10)
-		}
-		if h.Now.Sub(begin) < 3*24*time.Hour {
-			least = max(least, h.Current.MemoryBytes)
-		}
-		return size.Size{MemoryBytes: least}
-	}
+// shipped returns the policy that applies without a file: its bounds, steps, smallest change and cool-down.
+func shipped(service *backtest.Service) *recommender.Policy {
+	return policy.Default().For(service.Name, nil)
 }
 
-func profile(name string) recommender.Rule {
-	set, err := policy.Parse("profile", []byte("defaults: {rule: "+name+"}"))
-	if err != nil {
-		panic(err) // it is built in
-	}
-	return set.For("", nil).Rule
+func vpaMinimum(*backtest.Service) *recommender.Policy {
+	return &recommender.Policy{Min: size.Size{CPUMillis: minCPUMillis, MemoryBytes: minMemoryMiB << 20}}
 }

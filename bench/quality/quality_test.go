@@ -3,6 +3,7 @@ package main
 import (
 	"bytes"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"strings"
@@ -102,10 +103,18 @@ func TestDominance(t *testing.T) {
 	require.Equal(t, &dominance{
 		CPU: []string{"a", "b"}, Memory: []string{"a"}, CPUCalm: []string{"b"}, MemoryCalm: []string{}, All: []string{"b"},
 	}, other.DominatedBy)
-	require.Nil(t, a.DominatedBy)
+	require.Empty(t, a.DominatedBy.CPU)
+
+	loser := numbers("loser", true, 0.5, 5, 0.3, 1, 3)
+	compare([]*row{other, loser})
+	require.Equal(t, []string{"other"}, loser.DominatedBy.All)
 	var out bytes.Buffer
-	printCounts(&out, []*row{a, b, other})
-	require.Regexp(t, `1 of 1 +1 of 1 +1 of 1 +0 of 1`, out.String())
+	printProfiles(&out, []*row{other, b, loser})
+	require.Regexp(t, `(?s)VPA's defaults +40.0%.*\nb .*nothing\nloser .*idle CPU, resizes\n`, out.String())
+}
+
+func TestFailsWithoutRecordings(t *testing.T) {
+	require.ErrorContains(t, run(t.Context(), io.Discard, t.TempDir(), ""), "docs/benchmarks.md")
 }
 
 // A recording without memory is compared by CPU alone.
@@ -133,7 +142,7 @@ func TestSmallRecording(t *testing.T) {
 		kinds[r.Recommender]++
 	}
 	require.Equal(t, map[string]int{
-		"balanced": 1, "lean": 1, "stable": 1, "usage": len(sweep()), vpaKind: 16, "least-safe-memory": 1, "window-3h": 1, "window-30h": 1,
-		"static-2x": 1,
+		"balanced": 1, "lean": 1, "live": 1, "stable": 1, vpaKind: 16, "window-3h": 1, "window-30h": 1, "static-2x": 1,
 	}, kinds)
+	require.Equal(t, "vpa p90 x1.15", rows[0].Name)
 }

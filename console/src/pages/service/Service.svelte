@@ -75,7 +75,7 @@
     <Empty title={published.error.status === 404 ? "No such service" : sentence(published.error.message)}>
       {published.error.status === 403
         ? "Sign in with a token for its tenant"
-        : "It was deleted, has no replicas, or no source has reported its size. Check the name"}, or
+        : "It was deleted, or no source has reported its size. Check the name"}, or
       <a href="#/services">search the services</a>.
     </Empty>
   </div>

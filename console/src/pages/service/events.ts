@@ -2,7 +2,7 @@ import type { GetHistoryResponse, PastRecommendation, Signal, SizePoint } from "
 import { ScalingOutcome } from "../../gen/tidemark/v1/recommendation_pb";
 import { seconds, sentence } from "../../lib/format";
 import { byValue, choice, isWait, reasonText, type Tone } from "../../lib/labels";
-import { amount, changed, cpu, describeChange, memory, replicas, resources, show, type Resource } from "../../lib/resources";
+import { amount, changed, describeChange, memory, replicas, resources, show, type Resource } from "../../lib/resources";
 
 /** Something that happened to a service. */
 export interface Event {
@@ -62,15 +62,10 @@ function describeResize(resource: Resource, before: SizePoint, after: SizePoint)
 
 function ofResize(before: SizePoint, after: SizePoint, recommendations: PastRecommendation[]): Event {
   const time = seconds(after.changeTime);
-  if (!before.size?.replicas || !after.size?.replicas) {
-    return {
-      time,
-      title: after.size?.replicas ? "Created" : "Deleted",
-      tone: "plain",
-      text: "",
-      reasons: [],
-      marks: [memory, cpu],
-    };
+  // Without replicas a service is asleep or deleted, and a deleted one may have no requests.
+  if (!before.size?.replicas !== !after.size?.replicas) {
+    const text = `Replicas ${show(replicas, before.size, "0")} → ${show(replicas, after.size, "0")}`;
+    return { time, title: scaled, tone: "plain", text, reasons: [], marks: [replicas] };
   }
   const changes = resources.flatMap((resource) => describeResize(resource, before, after).map((text) => ({ resource, text })));
   const asked = recommendations.findLast((r) => seconds(r.changeTime) <= time);

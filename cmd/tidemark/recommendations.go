@@ -215,6 +215,9 @@ func reasonCodes(r *tidemarkv1.Recommendation) string {
 // formatChange formats the current amount of a resource, and the target if that differs: "2→4".
 func formatChange(r *tidemarkv1.Recommendation, resource size.Resource) string {
 	current, target := sizeOf(r.GetCurrent()).Get(resource), sizeOf(r.GetTarget()).Get(resource)
+	if resource == size.Replicas && current == 0 && r.GetCurrent() != nil { // it is asleep
+		return "0"
+	}
 	if target == 0 || target == current {
 		return formatAmount(resource, current)
 	}

@@ -1,6 +1,8 @@
 package summary
 
 import (
+	"time"
+
 	"github.com/tidemark-project/tidemark/internal/savings"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
@@ -33,7 +35,8 @@ func (s *Summary) Evaluated(r *tidemarkv1.Recommendation, usage *Usage) *Summary
 	return &next
 }
 
-// UsageOf summarizes a history. It skips impossible values, which would spoil the sums of the whole fleet.
+// UsageOf summarizes a history. Time without replicas counts as no usage. It skips impossible values, which would spoil the
+// sums of the whole fleet.
 func UsageOf(h *recommender.History) *Usage {
 	var sum savings.Amount
 	var cpuSlots, memorySlots, peakCPU, peakMemory int64
@@ -50,12 +53,30 @@ func UsageOf(h *recommender.History) *Usage {
 			peakMemory = max(peakMemory, slot.MemoryBytes)
 		}
 	}
+	asleep := sleepingSlots(h)
 	usage := &Usage{
 		HasUsage: cpuSlots+memorySlots > 0, PeakCPUMillis: int32(peakCPU), PeakMemoryBytes: peakMemory,
-		Mean: savings.Amount{CPUMillis: sum.CPUMillis / float64(max(cpuSlots, 1)), MemoryBytes: sum.MemoryBytes / float64(max(memorySlots, 1))},
+		Mean: savings.Amount{CPUMillis: sum.CPUMillis / float64(max(cpuSlots+asleep, 1)), MemoryBytes: sum.MemoryBytes / float64(max(memorySlots+asleep, 1))},
 	}
 	if len(h.Signals) > 0 {
 		usage.OutOfMemory = h.Signals[len(h.Signals)-1].Time.UnixMilli()
 	}
 	return usage
+}
+
+// sleepingSlots returns in how many whole slots a service had no replicas, from its first usage on.
+func sleepingSlots(h *recommender.History) (slots int64) {
+	const length = int64(recommender.SlotLength / time.Second)
+	for i, change := range h.Changes {
+		if change.Size.Replicas > 0 || len(h.Usage) == 0 {
+			continue
+		}
+		end := h.Now
+		if i+1 < len(h.Changes) {
+			end = h.Changes[i+1].Time
+		}
+		begin := max(change.Time.Unix(), h.Usage[0].Start)
+		slots += max(0, end.Unix()/length-(begin+length-1)/length)
+	}
+	return slots
 }

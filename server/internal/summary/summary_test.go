@@ -3,6 +3,7 @@ package summary_test
 import (
 	"math"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/proto"
@@ -10,6 +11,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/savings"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/size"
 	"github.com/tidemark-project/tidemark/server/internal/summary"
 )
 
@@ -22,6 +24,15 @@ func TestUsageSkipsMissingAndImpossibleValues(t *testing.T) {
 	}})
 	want := &summary.Usage{HasUsage: true, PeakCPUMillis: 300, PeakMemoryBytes: 60, Mean: savings.Amount{CPUMillis: 300, MemoryBytes: 70}}
 	require.Equal(t, want, usage)
+}
+
+func TestTimeWithoutReplicasCountsAsNoUsage(t *testing.T) {
+	usage := summary.UsageOf(&recommender.History{
+		Now:     time.Unix(2400, 0),
+		Changes: []recommender.Change{{Time: time.Unix(0, 0), Size: size.Size{Replicas: 1}}, {Time: time.Unix(590, 0)}},
+		Usage:   []recommender.Slot{{CPUReplicas: 1, CPUMillis: 400, MemoryReplicas: 1, MemoryBytes: 80}},
+	})
+	require.Equal(t, savings.Amount{CPUMillis: 100, MemoryBytes: 20}, usage.Mean)
 }
 
 func FuzzLabel(f *testing.F) {

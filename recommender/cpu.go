@@ -48,8 +48,8 @@ func (d *draft) noteThrottling() {
 				continue
 			}
 			text = fmt.Sprintf("it was throttled for %d s in the ten minutes from %s", slot.ThrottledSeconds, Date(time.Unix(slot.Start, 0)))
-			if !past.settled {
-				text += ", which does not count, as it was starting"
+			if !past.settled || slot.Starting {
+				text += ", while a replica was starting"
 			}
 		}
 	}
@@ -76,7 +76,7 @@ type shortage struct {
 	limit        int64
 	end          int64 // Unix time
 	run, longest int   // slots without a gap: at its end, and at most
-	throttled    bool  // that was measured, and is not just inferred from usage
+	throttled    bool  // that was measured, and no replica was starting
 	inStart      bool  // it has lasted since the start
 	afterRaise   bool  // that start came with more CPU
 	passed       bool  // it ended at the same limit
@@ -144,7 +144,7 @@ func (s *shortage) add(past *stretch, slot *Slot) {
 	}
 	s.run++
 	s.longest, s.end, s.limit = max(s.longest, s.run), slot.Start+slotSeconds, past.cpuLimit
-	s.throttled = s.throttled || slot.ThrottledSeconds >= atLimitThrottled
+	s.throttled = s.throttled || slot.ThrottledSeconds >= atLimitThrottled && !slot.Starting
 	s.inStart, s.afterRaise = past.starting, past.afterRaise
 }
 
@@ -197,7 +197,7 @@ func (h *History) recurringPeak() (recurring peak) {
 			if p.limit > first.limit {
 				first = p
 			}
-			if !past.settled && p.limit > recurring.limit {
+			if (!past.settled || slots[i].Starting) && p.limit > recurring.limit {
 				recurring = p
 			}
 			peaks = append(peaks, p)

@@ -43,7 +43,11 @@ func TestOneThrottledSlotRaisesCPUOnceTheStartIsOver(t *testing.T) {
 		"while it starts": {func(h *recommender.History) {
 			h.Changes[0].Time, h.Usage = noon.Add(-20*time.Minute), h.Since(noon.Add(-20*time.Minute))
 			throttle(h, 2, 500)
-		}, 1000, "as it was starting"},
+		}, 1000, "while a replica was starting"},
+		"after a release": {func(h *recommender.History) {
+			throttle(h, 2, 500)
+			h.Usage[len(h.Usage)-2].Starting, h.Usage[len(h.Usage)-1].Starting = true, true
+		}, 1000, "while a replica was starting"},
 		"ever since it started": {func(h *recommender.History) {
 			h.Changes[0].Time, h.Usage = noon.Add(-40*time.Minute), h.Since(noon.Add(-40*time.Minute))
 			throttle(h, 4, 500)
@@ -73,6 +77,7 @@ func TestOneThrottledSlotRaisesCPUOnceTheStartIsOver(t *testing.T) {
 }
 
 func TestCPULimitStaysAtHalfOfARecurringPeak(t *testing.T) {
+	const release = 500 // the slot in which a replica starts
 	for name, test := range map[string]struct {
 		limit                  int64
 		limits                 recommender.LimitsMode
@@ -81,6 +86,7 @@ func TestCPULimitStaysAtHalfOfARecurringPeak(t *testing.T) {
 	}{
 		"twice":                 {2000, "", map[int]int64{100: 1800, 900: 1700}, 850, 850},
 		"once":                  {2000, "", map[int]int64{100: 1800, 101: 1800}, 50, 50},
+		"once, in a start":      {2000, "", map[int]int64{release: 1800}, 900, 900},
 		"cut off":               {2000, "", map[int]int64{100: 2000, 900: 2000}, 1000, 1000},
 		"the limit stays":       {4000, "", map[int]int64{100: 1800, 900: 1800}, 50, 4000},
 		"the limit has a ratio": {4000, recommender.LimitsRatio, map[int]int64{100: 1800, 900: 1800}, 450, 900},
@@ -91,7 +97,7 @@ func TestCPULimitStaysAtHalfOfARecurringPeak(t *testing.T) {
 			h.Limits, p.Limits = size.Limits{Known: true, CPUMillis: test.limit}, test.limits
 			h.Changes[0].Limits = h.Limits
 			for i, peak := range test.peaks {
-				h.Usage[i].CPUPeakMillis = peak
+				h.Usage[i].CPUPeakMillis, h.Usage[i].Starting = peak, i == release
 			}
 			d := recommender.Decide(&p, h)
 			require.Equal(t, []int64{test.wantRequest, test.wantLimit}, []int64{d.Target.CPUMillis, d.TargetLimits.CPUMillis}, "%s, %s", name, rule)

@@ -52,7 +52,7 @@ var corrections = []func(*draft){
 	// A CPU limit hides need.
 	cpuAtLimit, cpuPeak,
 	// What is still below the current size stays there if a scale-down is useless or too uncertain.
-	autoscaledRequest, missingData, newService, asleep,
+	autoscaledSize, missingData, newService, asleep,
 }
 
 // guardrails hold a recommended change back. All are asked, and their order is that of the reasons.

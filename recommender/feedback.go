@@ -198,32 +198,33 @@ func revertBackoff(d *draft, r size.Resource) Reason {
 		r, len(reverts), Amount(r, current), Date(d.earliest(r, until)))}
 }
 
-// autoscaledRequest keeps a request by whose utilization an autoscaler sets the replicas. A smaller one would save nothing: it makes
-// more replicas, each of which uses less again.
-func autoscaledRequest(d *draft) {
-	for _, r := range []size.Resource{size.CPU, size.Memory} {
-		if d.history.Autoscaler.scalesBy(r) && d.Need.Get(r) < d.Current.Get(r) {
-			d.keep(r, reason.Autoscaled, d.history.Autoscaler.describe(r))
+// autoscaledSize keeps the replicas that an autoscaler sets, and a request by whose utilization it does. A smaller request would
+// save nothing: it makes more replicas, each of which uses less again.
+func autoscaledSize(d *draft) {
+	for _, r := range size.Resources {
+		if why := d.history.Autoscaler.controls(r); why != "" && d.Need.Get(r) < d.Current.Get(r) {
+			d.keep(r, reason.Autoscaled, why)
 		}
 	}
 }
 
 // autoscaler holds the other changes that an autoscaler would answer with one of its own. Only memory may still rise.
 func autoscaler(d *draft, r size.Resource) Reason {
-	switch a := d.history.Autoscaler; {
-	case r == size.Replicas && a != Autoscaler{}:
-		return Reason{reason.Autoscaled, fmt.Sprintf("the autoscaler %.80q sets the replicas, until it is removed", a.Name)}
-	case a.scalesBy(r) && (r == size.CPU || !d.raises(r)):
-		return Reason{reason.Autoscaled, fmt.Sprintf("no change of %s: %s", r, a.describe(r))}
-	default:
+	why := d.history.Autoscaler.controls(r)
+	if why == "" || r == size.Memory && d.raises(r) {
 		return Reason{}
 	}
+	return Reason{reason.Autoscaled, fmt.Sprintf("no change of %s: %s", r, why)}
 }
 
-func (a Autoscaler) scalesBy(r size.Resource) bool {
-	return r == size.CPU && a.ByCPU || r == size.Memory && a.ByMemory
-}
-
-func (a Autoscaler) describe(r size.Resource) string {
-	return fmt.Sprintf("the autoscaler %.80q sets the replicas by the utilization of the %s request, so it stays until that has an absolute target", a.Name, r)
+// controls says how a resource depends on the autoscaler, or nothing.
+func (a Autoscaler) controls(r size.Resource) string {
+	switch {
+	case r == size.Replicas && a != Autoscaler{}:
+		return fmt.Sprintf("the autoscaler %.80q sets them, until it is removed", a.Name)
+	case r == size.CPU && a.ByCPU, r == size.Memory && a.ByMemory:
+		return fmt.Sprintf("the autoscaler %.80q sets the replicas by the utilization of this request, until its target is an averageValue", a.Name)
+	default:
+		return ""
+	}
 }

@@ -78,8 +78,8 @@ func TestEveryGuardIsNeeded(t *testing.T) {
 		"cpuPeak": {policy: policy{Rule: fixed(has(1, 8, 2))}, target: has(1.5, 8, 2), happens: func(h history) {
 			guaranteed(h).Usage[10].CPUPeakMillis, h.Usage[500].CPUPeakMillis = 3000, 3000
 		}},
-		"autoscaledRequest": {
-			policy: policy{Rule: fixed(has(2, 4, 2))}, target: has(4, 4, 2), recommended: has(4, 4, 2),
+		"autoscaledSize": {
+			policy: policy{Rule: fixed(has(2, 4, 1))}, target: has(4, 4, 2), recommended: has(4, 4, 2),
 			happens: func(h history) { h.Autoscaler = recommender.Autoscaler{Name: "web", ByCPU: true} },
 		},
 		"missingData": {

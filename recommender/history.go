@@ -14,6 +14,8 @@ const (
 	SlotLength = 10 * time.Minute
 	// Window is how far back usage is looked at. After a week, a weekly job would leave it just before it returns.
 	Window = 8 * 24 * time.Hour
+	// StartTime is how long a replica is taken to be busy starting.
+	StartTime = 30 * time.Minute
 
 	slotSeconds = int64(SlotLength / time.Second)
 )
@@ -78,8 +80,9 @@ type Slot struct {
 	ThrottledSeconds int32
 	ThrottlingKnown  bool // if not, use near the size is taken for a sign that CPU is at its limit
 
-	// CPUPeakMillis is the highest usage of any replica in one minute, or 0 if that is unknown. It matters only under a CPU limit.
-	CPUPeakMillis int64
+	// These matter only under a CPU limit.
+	Starting      bool  // a replica was younger than StartTime, such as after a release; false if that is unknown
+	CPUPeakMillis int64 // the highest usage of any replica in one minute; 0 if that is unknown
 }
 
 // Signal says that a replica was killed or refused requests for lack of memory.

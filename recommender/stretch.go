@@ -12,7 +12,7 @@ import (
 // A service is taken to be busy starting for half an hour, and then for as long as CPU is at its limit, but not for more than
 // a day. An answer that took that for load would cause the next start. Times are in seconds.
 const (
-	settleTime   = 30 * 60
+	settleTime   = int64(StartTime / time.Second)
 	maxStartTime = 24 * 60 * 60
 )
 

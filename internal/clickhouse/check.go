@@ -202,9 +202,10 @@ func (db *DB) checkSamples(ctx context.Context, note func(string, ...any)) error
 // checkWriters looks for services about which somebody writes something else than the tables expect.
 func (db *DB) checkWriters(ctx context.Context, note func(string, ...any)) error {
 	var service proto.ColStr
-	sql := fmt.Sprintf("SELECT service FROM %s GROUP BY service HAVING count() > %d ORDER BY service LIMIT 1", db.table("service_allocations"), maxChanges)
+	sql := fmt.Sprintf("SELECT service FROM %s WHERE arrived_at > now() - INTERVAL 30 DAY GROUP BY service HAVING count() > %d ORDER BY service LIMIT 1",
+		db.table("service_allocations"), maxChanges)
 	err := db.query(ctx, sql, func(i int) {
-		note("service_allocations has more than %d rows of %.253s, and all are read: write one only when its size changes", maxChanges, service.Row(i))
+		note("service_allocations has more than %d rows of %.253s in 30 days, and all are read: write one only when its size changes", maxChanges, service.Row(i))
 	}, &service)
 	if err != nil {
 		return err

@@ -41,6 +41,14 @@ type History struct {
 // Exists reports whether the service has replicas or is asleep.
 func (h *History) Exists() bool { return h.Current.Replicas > 0 || h.Asleep }
 
+// hasCPULimit reports whether a CPU limit is known, or shows as throttling.
+func (h *History) hasCPULimit() bool {
+	if h.Limits.Known {
+		return h.Limits.CPUMillis > 0
+	}
+	return slices.ContainsFunc(h.Usage, func(slot recommender.Slot) bool { return slot.ThrottledSeconds > 0 })
+}
+
 // Histories returns what is known of the services. Those in no table or with invalid names are missing. Services whose names
 // follow one another in the alphabet are read several times faster than any others.
 func (db *DB) Histories(ctx context.Context, services []string, now time.Time) (map[string]*History, error) {
@@ -57,7 +65,7 @@ func (db *DB) Histories(ctx context.Context, services []string, now time.Time) (
 		if err := reads.Wait(); err != nil {
 			return nil, err
 		}
-		limited := slices.DeleteFunc(batch, func(name string) bool { return h.found[name] == nil || h.found[name].Limits.CPUMillis == 0 })
+		limited := slices.DeleteFunc(batch, func(name string) bool { return h.found[name] == nil || !h.found[name].hasCPULimit() })
 		if err := db.readCPUPeaks(ctx, &h, limited); err != nil {
 			return nil, err
 		}

@@ -17,15 +17,15 @@ func (db *DB) saveCPUPeaks(ctx context.Context, usage map[string][]recommender.S
 	var rows [][]any
 	for service, slots := range usage {
 		for _, slot := range slots {
-			if slot.CPUPeakMillis > 0 {
-				rows = append(rows, []any{service, time.Unix(slot.Start, 0), uint32(slot.CPUPeakMillis)})
+			if slot.CPUPeakMillis > 0 || slot.Starting {
+				rows = append(rows, []any{service, time.Unix(slot.Start, 0), uint32(slot.CPUPeakMillis), slot.Starting})
 			}
 		}
 	}
-	return db.insertRows(ctx, "service_cpu_peaks", "service, slot, cpu_millis", rows)
+	return db.insertRows(ctx, "service_cpu_peaks", "service, slot, cpu_millis, starting", rows)
 }
 
-// readCPUPeaks sets CPUPeakMillis in the usage that has been read. No other query may be under way.
+// readCPUPeaks sets CPUPeakMillis and Starting in the usage that has been read. No other query may be under way.
 func (db *DB) readCPUPeaks(ctx context.Context, h *histories, services []string) error {
 	if len(services) == 0 {
 		return nil
@@ -33,9 +33,10 @@ func (db *DB) readCPUPeaks(ctx context.Context, h *histories, services []string)
 	var (
 		service      proto.ColStr
 		start, peaks proto.ColUInt32
+		starting     proto.ColUInt8
 	)
 	slots := proto.NewArray(&start)
-	sql := fmt.Sprintf(`SELECT service, groupArray(toUnixTimestamp(slot)), groupArray(CAST(cpu_millis, 'UInt32'))
+	sql := fmt.Sprintf(`SELECT service, groupArray(toUnixTimestamp(slot)), groupArray(CAST(cpu_millis, 'UInt32')), groupArray(CAST(starting, 'UInt8'))
 		FROM %s WHERE service IN (%s) AND slot >= toDateTime(%d) GROUP BY service`,
 		db.table("service_cpu_peaks"), quoteTexts(services), h.now.Add(-recommender.Window).Unix())
 	return db.query(ctx, sql, func(i int) {
@@ -44,9 +45,10 @@ func (db *DB) readCPUPeaks(ctx context.Context, h *histories, services []string)
 		for at := begin; at < end; at++ {
 			if slot := findSlot(usage, int64(start[at])); slot != nil {
 				slot.CPUPeakMillis = max(slot.CPUPeakMillis, validSize(peaks[at], 0, 0).CPUMillis)
+				slot.Starting = slot.Starting || starting[at] > 0
 			}
 		}
-	}, &service, slots, proto.NewArray(&peaks))
+	}, &service, slots, proto.NewArray(&peaks), proto.NewArray(&starting))
 }
 
 // findSlot returns the slot that begins at a Unix time, or nil.

@@ -24,6 +24,7 @@ type Sample struct {
 const (
 	MetricCPU             = "cpu_usage_cores"
 	MetricThrottled       = "cpu_throttled_seconds"   // since the last sample
+	MetricStarting        = "replica_starting"        // 1 while the replica is younger than recommender.StartTime
 	MetricMemory          = "memory_resident_bytes"   // what cannot be given back
 	MetricMemoryQueryPeak = "memory_query_peak_bytes" // highest since the last sample
 	MetricMemoryKill      = "memory_kill_bytes"       // what the replica had when it was killed for lack of memory

@@ -13,6 +13,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/apiconv"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/stacktest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
@@ -103,7 +104,11 @@ func TestStorageDoesNotChangeTheDecision(t *testing.T) {
 
 		for _, service := range []string{"samples/" + name, "usage/" + name} {
 			require.NoError(t, db.SaveSizes(t.Context(), []clickhouse.Service{{Name: service, Size: created.Size, Time: created.Time}}))
-			require.Equal(t, test.usage, db.usage(t, service, now), service)
+			stored := db.usage(t, service, now)
+			for i := range stored {
+				stored[i].CPUPeakMillis = 0 // only samples have one
+			}
+			require.Equal(t, test.usage, stored, service)
 			direct := recommender.Decide(policy.Default().For(service, nil), &recommender.History{
 				Now: now, Current: created.Size, Changes: []recommender.Change{created}, Usage: test.usage,
 			})
@@ -121,22 +126,32 @@ func TestEveryFieldOfAHistoryIsStored(t *testing.T) {
 		Time: now.Add(-time.Hour), Size: gib(1000, 2, 3), Origin: recommender.OriginOwner,
 		Limits: size.Limits{Known: true, CPUMillis: 4000, MemoryBytes: 5 << 30},
 	}
+	asleep := recommender.Change{Time: now, Size: gib(1000, 2, 0), Limits: change.Limits}
+	labels := map[string]string{
+		labelname.Autoscaler: "hpa", labelname.AutoscaledBy: "cpu,memory", labelname.CPUDataMissing: "a", labelname.MemoryDataMissing: "b",
+	}
 	want := recommender.History{
-		Now: now, Current: change.Size, Limits: change.Limits, Changes: []recommender.Change{change},
+		Now: now, Current: asleep.Size, Limits: change.Limits, Changes: []recommender.Change{change, asleep}, Asleep: true,
+		Autoscaler: recommender.Autoscaler{Name: "hpa", ByCPU: true, ByMemory: true}, MissingSeries: [2]string{"a", "b"},
+		OlderUsage: []recommender.Slot{{Start: now.Add(-2 * recommender.Window).Unix(), MemoryBytes: 1, MemoryReplicas: 2}},
 		Usage: []recommender.Slot{{
 			Start: now.Unix(), CPUMillis: 1, CPUTotalMillis: 2, MemoryBytes: 3, CPUReplicas: 4, MemoryReplicas: 5, ThrottledSeconds: 6, ThrottlingKnown: true,
+			CPUPeakMillis: 7, Starting: true,
 		}},
 		Signals:   []recommender.Signal{{Time: now.Add(-time.Minute), Kill: true, MemoryBytes: 5 << 30}},
 		NearLimit: []recommender.Signal{{Time: now.Add(-time.Second), MemoryBytes: 4 << 30}},
 		Advice:    &recommender.Advice{Time: now, Size: gib(7, 8, 9), Message: "because"},
 	}
-	for _, part := range []any{want, change, change.Size, change.Limits, want.Usage[0], want.Signals[0], *want.Advice} {
+	for _, part := range []any{want, change, change.Size, change.Limits, want.Usage[0], want.Signals[0], *want.Advice, want.Autoscaler} {
 		for field, value := range reflect.ValueOf(part).Fields() {
 			require.False(t, field.IsExported() && value.IsZero(), "%T.%s is not set", part, field.Name)
 		}
 	}
-	require.NoError(t, db.SaveSizes(t.Context(), []clickhouse.Service{{Name: "a/b", Time: change.Time, Size: change.Size, Limits: change.Limits, Origin: change.Origin}}))
-	require.NoError(t, db.SaveUsage(t.Context(), map[string][]recommender.Slot{"a/b": want.Usage}))
+	require.NoError(t, db.SaveSizes(t.Context(), []clickhouse.Service{
+		{Name: "a/b", Time: change.Time, Size: change.Size, Limits: change.Limits, Origin: change.Origin},
+		{Name: "a/b", Time: asleep.Time, Size: asleep.Size, Limits: asleep.Limits, Asleep: true, Labels: labels},
+	}))
+	require.NoError(t, db.SaveUsage(t.Context(), map[string][]recommender.Slot{"a/b": append(want.OlderUsage, want.Usage...)}))
 	require.NoError(t, db.SaveAdvice(t.Context(), []clickhouse.Advice{{Service: "a/b", Advice: *want.Advice}}))
 	require.NoError(t, db.SaveSamples(t.Context(), []clickhouse.Sample{
 		{Service: "a/b", Metric: clickhouse.MetricMemoryKill, Time: want.Signals[0].Time, Value: 5 << 30},
@@ -144,7 +159,12 @@ func TestEveryFieldOfAHistoryIsStored(t *testing.T) {
 	}))
 	histories, err := db.Histories(t.Context(), []string{"a/b"}, now)
 	require.NoError(t, err)
-	require.Equal(t, want, histories["a/b"].History)
+	older, err := db.MemoryPeaks(t.Context(), []string{"a/b"}, now.Add(-recommender.MaxMemoryWindow), now.Add(-recommender.Window))
+	require.NoError(t, err)
+	got := histories["a/b"]
+	got.OlderUsage = older["a/b"]
+	labelname.AddFacts(&got.History, got.Labels)
+	require.Equal(t, want, got.History)
 }
 
 func TestHoldSurvivesAnyNumberOfLabels(t *testing.T) {

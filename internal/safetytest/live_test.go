@@ -28,6 +28,7 @@ func TestLiveCPURequestsPassTheBrakeAndTakeNoPlace(t *testing.T) {
 	}
 
 	// These have a limit that would fall with the request. They get all places, also after a restart.
+	s.stopServer()
 	limited := names(60)[40:]
 	e.add(busyCPU, 400, nil, limited...)
 	for _, service := range limited {

@@ -317,6 +317,8 @@ type UsageSlot struct {
 	MemoryReplicas int32 `protobuf:"varint,8,opt,name=memory_replicas,json=memoryReplicas,proto3" json:"memory_replicas,omitempty"`
 	// The highest CPU usage of any replica in one minute. 0 if it is unknown.
 	CpuPeakMillis int32 `protobuf:"varint,9,opt,name=cpu_peak_millis,json=cpuPeakMillis,proto3" json:"cpu_peak_millis,omitempty"`
+	// A replica was in the first 30 minutes after its start.
+	Starting      bool `protobuf:"varint,10,opt,name=starting,proto3" json:"starting,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -412,6 +414,13 @@ func (x *UsageSlot) GetCpuPeakMillis() int32 {
 		return x.CpuPeakMillis
 	}
 	return 0
+}
+
+func (x *UsageSlot) GetStarting() bool {
+	if x != nil {
+		return x.Starting
+	}
+	return false
 }
 
 // WriteUsageRequest holds history.
@@ -1011,7 +1020,7 @@ const file_tidemark_v1_ingest_service_proto_rawDesc = "" +
 	"\x14WriteSamplesResponse\x126\n" +
 	"\n" +
 	"rejections\x18\x01 \x03(\v2\x16.tidemark.v1.RejectionR\n" +
-	"rejections\"\x93\x03\n" +
+	"rejections\"\xaf\x03\n" +
 	"\tUsageSlot\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x129\n" +
 	"\n" +
@@ -1023,7 +1032,9 @@ const file_tidemark_v1_ingest_service_proto_rawDesc = "" +
 	"\x15cpu_throttled_seconds\x18\x06 \x01(\x05H\x00R\x13cpuThrottledSeconds\x88\x01\x01\x12!\n" +
 	"\fmemory_bytes\x18\a \x01(\x03R\vmemoryBytes\x12'\n" +
 	"\x0fmemory_replicas\x18\b \x01(\x05R\x0ememoryReplicas\x12&\n" +
-	"\x0fcpu_peak_millis\x18\t \x01(\x05R\rcpuPeakMillisB\x18\n" +
+	"\x0fcpu_peak_millis\x18\t \x01(\x05R\rcpuPeakMillis\x12\x1a\n" +
+	"\bstarting\x18\n" +
+	" \x01(\bR\bstartingB\x18\n" +
 	"\x16_cpu_throttled_seconds\"L\n" +
 	"\x11WriteUsageRequest\x127\n" +
 	"\x05slots\x18\x01 \x03(\v2\x16.tidemark.v1.UsageSlotB\t\xbaH\x06\x92\x01\x03\x10\x90NR\x05slots\"L\n" +

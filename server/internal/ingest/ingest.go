@@ -118,7 +118,8 @@ func (s *Service) WriteUsage(ctx context.Context, request *tidemarkv1.WriteUsage
 			Start:     slot.GetStartTime().GetSeconds(),
 			CPUMillis: int64(slot.GetCpuMillis()), CPUTotalMillis: slot.GetCpuTotalMillis(), CPUReplicas: slot.GetCpuReplicas(),
 			ThrottledSeconds: slot.GetCpuThrottledSeconds(), ThrottlingKnown: slot.CpuThrottledSeconds != nil,
-			MemoryBytes: slot.GetMemoryBytes(), MemoryReplicas: slot.GetMemoryReplicas(), CPUPeakMillis: int64(slot.GetCpuPeakMillis()),
+			MemoryBytes: slot.GetMemoryBytes(), MemoryReplicas: slot.GetMemoryReplicas(),
+			CPUPeakMillis: int64(slot.GetCpuPeakMillis()), Starting: slot.GetStarting(),
 		})
 	}
 	return &tidemarkv1.WriteUsageResponse{Rejections: rejections}, s.tables.SaveUsage(ctx, usage)

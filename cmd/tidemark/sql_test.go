@@ -56,6 +56,7 @@ func TestSQLStatementsAndErrors(t *testing.T) {
 		{sql: "SELECT s, s FROM t ORDER BY s DESC; -- done", prints: "s     s\nb     b\na;?   a;?\nNULL  NULL\n"},
 		{sql: "SELECT s FROM t WHERE 0", prints: "s\n"},
 		{sql: "SET max_threads = 7; SELECT getSetting('max_threads') AS n", prints: "n\n7\n"},
+		{sql: "CREATE TEMPORARY TABLE mine (n UInt8)" + strings.Repeat("; SELECT n FROM mine", 200), prints: strings.Repeat("n\n", 200)},
 		{sql: "SELECT 1;\nSELECT typo FROM t; DROP TABLE t", prints: "1\n1\n", fails: "line 2: Unknown expression identifier `typo`"},
 		{sql: "SHOW TABLES", prints: "name\nt\n"},
 		{sql: "SELECT 1) UNION ALL (SELECT 2", fails: "position 9"},

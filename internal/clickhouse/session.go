@@ -18,7 +18,9 @@ import (
 // Session runs the statements of a person on one connection, in Tidemark's database and without a time limit.
 type Session struct {
 	db   *DB
-	conn driver.Conn
+	conn driver.Conn // a pool of one
+
+	setup []string // the SET and USE statements so far
 }
 
 // Encoding is how values are written. Its value is the function of ClickHouse that does it.
@@ -81,6 +83,13 @@ func (s *Session) Run(ctx context.Context, statement Statement, encoding Encodin
 		}
 		// It is invalid, or no subquery. Run as it is, its error has the positions in the person's own text.
 	}
+	if statement.keyword == "SET" || statement.keyword == "USE" {
+		if err := s.restore(ctx); err != nil {
+			return err
+		}
+		s.setup = append(s.setup, statement.Text)
+		return s.explain(s.conn.Exec(hiddenDeadline{ctx}, statement.Text))
+	}
 	return s.query(ctx, statement.Text, func(rows driver.Rows) error {
 		var columns []Column
 		for _, column := range rows.ColumnTypes() {
@@ -103,6 +112,9 @@ func (s *Session) Run(ctx context.Context, statement Statement, encoding Encodin
 func (s *Session) query(ctx context.Context, sql string, read func(driver.Rows) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+	if err := s.restore(ctx); err != nil {
+		return err
+	}
 	rows, err := s.conn.Query(hiddenDeadline{ctx}, sql)
 	if isEmptyResult(err) {
 		return nil
@@ -115,7 +127,27 @@ func (s *Session) query(ctx context.Context, sql string, read func(driver.Rows) 
 		_ = rows.Close()
 		return err
 	}
-	return s.explain(rows.Close())
+	if err := rows.Close(); err != nil {
+		return s.explain(err)
+	}
+	// The driver returns the connection to its pool a moment later. Until then, the next statement would open another one.
+	for s.conn.Stats().Idle == 0 && ctx.Err() == nil {
+		time.Sleep(50 * time.Microsecond)
+	}
+	return nil
+}
+
+// restore repeats the setup if the driver has dropped the connection, as it does after an error or a statement without a result.
+func (s *Session) restore(ctx context.Context) error {
+	if s.conn.Stats().Idle > 0 {
+		return nil
+	}
+	for _, sql := range s.setup {
+		if err := s.conn.Exec(hiddenDeadline{ctx}, sql); err != nil {
+			return s.explain(err)
+		}
+	}
+	return nil
 }
 
 // explain leaves out the remedies of DB.explain, which assume that the statement is Tidemark's own.

@@ -13,14 +13,16 @@ import (
 // injected are containers that tools add to the pods of others. One is the main container only if it is alone, as in a gateway.
 var injected = []string{"cloud-sql-proxy", "consul-dataplane", "daprd", "istio-proxy", "kuma-sidecar", "linkerd-proxy", "vault-agent"}
 
-// Resolve returns which of the workloads with the same service name is the service, or nil if none has replicas. If several
-// compete, conflict names them, and the one in the service's previous allocation, which may be nil, keeps the name.
+// Resolve returns which of the workloads with the same service name is the service, or nil if there are none.
+//
+// One that runs jobs gives way to any other, then one that is asleep, then one that has opted out. If several still compete,
+// conflict names them, and the one in the service's previous allocation, which may be nil, keeps the name. Two that run jobs
+// compete even while one is asleep, or else they would take turns and mix their usage.
 func Resolve(workloads []*Workload, previous *tidemarkv1.Allocation) (chosen *Workload, conflict string) {
 	const maxNamed = 4
-	workloads = slices.DeleteFunc(slices.Clone(workloads), func(w *Workload) bool { return w.Replicas == 0 })
-	if slices.ContainsFunc(workloads, func(w *Workload) bool { return !w.OptedOut }) {
-		workloads = slices.DeleteFunc(workloads, func(w *Workload) bool { return w.OptedOut })
-	}
+	workloads = preferOthers(workloads, (*Workload).RunsJobs)
+	workloads = preferOthers(workloads, func(w *Workload) bool { return w.Replicas == 0 && !w.RunsJobs() })
+	workloads = preferOthers(workloads, func(w *Workload) bool { return w.OptedOut })
 	switch len(workloads) {
 	case 0:
 		return nil, ""
@@ -44,13 +46,22 @@ func Resolve(workloads []*Workload, previous *tidemarkv1.Allocation) (chosen *Wo
 	return chosen, strings.Join(names, " and ")
 }
 
+// preferOthers returns a copy of workloads without those that give way, unless all of them do.
+func preferOthers(workloads []*Workload, givesWay func(*Workload) bool) []*Workload {
+	if others := slices.DeleteFunc(slices.Clone(workloads), givesWay); len(others) > 0 {
+		return others
+	}
+	return slices.Clone(workloads)
+}
+
 // ToAPI returns the message that identifies one of the workload's containers.
 func (w *Workload) ToAPI(container string) *tidemarkv1.Workload {
 	return &tidemarkv1.Workload{Cluster: w.Cluster, Namespace: w.Namespace, Kind: w.Kind, Name: w.Name, Container: container, Uid: w.UID}
 }
 
 // Allocations returns a service for each container of the workload's pods. The first is the main container, under the given name.
-// previous returns what was last reported or stored for a service, or nil.
+// previous returns what was last reported or stored for a service, or nil. A workload that is asleep needs a pod too: the one
+// that it would start.
 //
 // While the pods differ in size, a service keeps its previous size as long as a pod has it, or else an agent would take its
 // change for complete after the first pod. Otherwise the newest pod counts.
@@ -79,7 +90,7 @@ func (w *Workload) Allocations(name string, previous func(service string) *tidem
 		}
 		r := currentResources(containers, container, previous(service))
 		allocations[i] = &tidemarkv1.Allocation{
-			Service: service, Workload: w.ToAPI(container), Labels: w.Labels,
+			Service: service, Workload: w.ToAPI(container), Labels: w.Labels, Asleep: w.Replicas == 0,
 			Size:   &tidemarkv1.Size{CpuMillis: int32(min(r.CPURequest, size.MaxCPUMillis)), MemoryBytes: r.MemoryRequest, Replicas: w.Replicas},
 			Limits: &tidemarkv1.Limits{CpuMillis: int32(min(r.CPULimit, size.MaxCPUMillis)), MemoryBytes: r.MemoryLimit},
 		}
@@ -127,9 +138,12 @@ func currentResources(containers []Container, name string, previous *tidemarkv1.
 	return containers[i].Resources
 }
 
+// Exists reports whether a service has replicas or is asleep. The allocation may be nil.
+func Exists(a *tidemarkv1.Allocation) bool { return a.GetSize().GetReplicas() > 0 || a.GetAsleep() }
+
 // Matches reports whether a service that is not deleted has these requests and, if its limits are known, these limits.
 func (r Resources) Matches(a *tidemarkv1.Allocation) bool {
 	requests, limits := apiconv.SizeFromAPI(a.GetSize()), apiconv.LimitsFromAPI(a.GetLimits())
-	return requests.Replicas > 0 && requests.CPUMillis == r.CPURequest && requests.MemoryBytes == WithoutNudges(r.MemoryRequest) &&
+	return Exists(a) && requests.CPUMillis == r.CPURequest && requests.MemoryBytes == WithoutNudges(r.MemoryRequest) &&
 		(!limits.Known || limits.CPUMillis == r.CPULimit && limits.MemoryBytes == WithoutNudges(r.MemoryLimit))
 }

@@ -66,6 +66,45 @@ func TestCollidingWorkloads(t *testing.T) {
 	assert.Empty(t, conflict)
 }
 
+func TestWorkloadsThatGiveWayDoNotCollide(t *testing.T) {
+	workload := func(kind string, replicas int32) *kube.Workload {
+		return &kube.Workload{Ref: kube.Ref{Kind: kind, Name: "a"}, Replicas: replicas, HasJobs: kind == "ScaledJob"}
+	}
+	for name, test := range map[string]struct {
+		winner, loser *kube.Workload
+		collides      bool
+	}{
+		"asleep":                   {workload("StatefulSet", 1), workload("Deployment", 0), false},
+		"CronJob":                  {workload("Deployment", 1), workload("CronJob", 1), false},
+		"CronJob beside a sleeper": {workload("Deployment", 0), workload("CronJob", 1), false},
+		"other jobs":               {workload("StatefulSet", 1), workload("ScaledJob", 1), false},
+		"both run jobs":            {workload("CronJob", 0), workload("ScaledJob", 1), true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			chosen, conflict := kube.Resolve([]*kube.Workload{test.loser, test.winner}, nil)
+			assert.Same(t, test.winner, chosen)
+			assert.Equal(t, test.collides, conflict != "")
+		})
+	}
+}
+
+func TestWorkloadWithoutReplicasIsAsleepAndKeepsItsSize(t *testing.T) {
+	w, _ := kube.Resolve([]*kube.Workload{{Pods: []kube.Pod{{Containers: []kube.Container{requesting("app", 64)}}}}}, nil)
+	require.NotNil(t, w)
+	all := w.Allocations("prod/a", func(string) *tidemarkv1.Allocation { return nil })
+	require.Len(t, all, 1)
+	assert.True(t, all[0].GetAsleep())
+	assert.True(t, requesting("app", 64).Matches(all[0]))
+}
+
+func TestJobsBelongToTheirController(t *testing.T) {
+	for owner, want := range map[string]bool{"CronJob": true, "ScaledJob": true, "<none>": false, "": false} {
+		ref, ok := kube.WorkloadOf(kube.Ref{Kind: "Job"}, func(kube.Ref) (kube.Ref, bool) { return kube.Ref{Kind: owner}, owner != "" })
+		assert.Equal(t, want, ok, owner)
+		assert.Equal(t, want, ref.Kind == owner && owner != "", owner)
+	}
+}
+
 func TestServiceNameUsesLabelsByEitherName(t *testing.T) {
 	name, err := kube.ParseServiceName(`{{.Labels.example_com_team_name}}/{{.Kind}}-{{index .Labels "example.com/teamName"}}`)
 	require.NoError(t, err)

@@ -25,10 +25,14 @@ type Workload struct {
 	Ref
 	UID      string            // empty if unknown
 	Labels   map[string]string // see Labels
-	Replicas int32             // desired, or else the number of live pods
+	Replicas int32             // desired, or else the number of live pods; with 0 it is asleep
+	HasJobs  bool              // its pods belong to Jobs; a CronJob need not say so
 	OptedOut bool              // it gives way to another workload with the same service name
 	Pods     []Pod             // neither finished nor being deleted
 }
+
+// RunsJobs reports whether the workload's pods end by themselves.
+func (w *Workload) RunsJobs() bool { return w.HasJobs || w.Kind == "CronJob" }
 
 // Pod is a replica of a workload.
 type Pod struct {
@@ -50,11 +54,11 @@ type Resources struct {
 }
 
 // WorkloadOf returns the workload of the pods that have a controller, and false if they are not a service: nobody would replace
-// them, or they end by themselves. Only a ReplicaSet is followed to its own controller, so a StatefulSet or a Deployment stays
-// the workload if an operator owns it.
-func WorkloadOf(controller Ref, controllerOfReplicaSet func(Ref) (Ref, bool)) (Ref, bool) {
-	if controller.Kind == "ReplicaSet" {
-		if owner, ok := controllerOfReplicaSet(controller); ok {
+// them, or they run only once. Only a ReplicaSet and a Job are followed to their own controller, which controllerOf returns, so a
+// StatefulSet or a Deployment stays the workload if an operator owns it.
+func WorkloadOf(controller Ref, controllerOf func(Ref) (Ref, bool)) (Ref, bool) {
+	if controller.Kind == "ReplicaSet" || controller.Kind == "Job" {
+		if owner, ok := controllerOf(controller); ok {
 			controller = owner
 		}
 	}

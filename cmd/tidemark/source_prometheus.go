@@ -20,7 +20,7 @@ import (
 // prometheusFlags say which Prometheus is asked, and what for.
 type prometheusFlags struct {
 	URL         *url.URL       `name:"prometheus-url" placeholder:"URL" group:"Prometheus" help:"Prometheus, Thanos or VictoriaMetrics that scrapes the kubelets and kube-state-metrics."`
-	HTTPConfig  string         `name:"prometheus-http-config" type:"existingfile" placeholder:"FILE" group:"Prometheus" help:"HTTP client settings as for promtool: basic_auth, authorization, tls_config and so on."`
+	HTTPConfig  string         `name:"prometheus-http-config" type:"existingfile" placeholder:"FILE" group:"Prometheus" help:"HTTP client settings as for promtool: basic_auth, authorization, tls_config and so on; also sigv4."`
 	Backfill    model.Duration `default:"8d" group:"Prometheus" help:"How far back to read history that is not stored yet."`
 	ServiceName string         `default:"{{.Namespace}}/{{.Name}}" placeholder:"TEMPLATE" group:"Prometheus" help:"Template for service names, which may also use .Cluster, .Kind and .Labels.NAME."`
 }

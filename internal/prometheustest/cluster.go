@@ -2,15 +2,17 @@
 package prometheustest
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"net/http"
+	"slices"
 	"strings"
 	"sync"
 	"time"
 )
 
-// Workload is a Deployment, a StatefulSet or a DaemonSet of the cluster.
+// Workload is a Deployment, a StatefulSet, a DaemonSet or a CronJob of the cluster.
 type Workload struct {
 	Namespace, Kind, Name string
 	Replicas              int
@@ -34,6 +36,22 @@ type Workload struct {
 	// At changes a copy of the workload to what it is at a time, also in the history.
 	At         func(w *Workload, t time.Time)
 	OldKubelet bool // nothing is told of the kinds of memory, and there is no page cache
+
+	CPULimit        float64 // 0 for none
+	ExtraCPUSeconds float64 // used since the start, on top of UsedCPU
+	// Finished is why the containers have ended for good, such as Completed or OOMKilled. The pods stay. Those of a CronJob belong
+	// to the run that began at Started.
+	Finished   string
+	Autoscaler *Autoscaler
+	Without    []string // series that Prometheus does not get
+	// How often the history has a scrape of the kubelet and of kube-state-metrics, if not as WriteHistory says.
+	MeasureEvery, DescribeEvery time.Duration
+}
+
+// Autoscaler is the HorizontalPodAutoscaler of a workload.
+type Autoscaler struct {
+	Name    string
+	Metrics map[string]string // the type of each one's target, such as cpu: utilization
 }
 
 // Cluster plays the kubelets and the kube-state-metrics of a cluster.
@@ -60,8 +78,8 @@ func (c *Cluster) ServeHTTP(response http.ResponseWriter, _ *http.Request) {
 	for i := range c.workloads {
 		w := c.workloads[i].at(time.Now())
 		// Kubelets give the time, so Prometheus goes on for some minutes with containers that are gone.
-		w.measure(families, time.Now(), fmt.Sprintf(" %d", time.Now().UnixMilli()))
-		w.describe(families, "")
+		w.measure(output{families, w.Without}, time.Now(), fmt.Sprintf(" %d", time.Now().UnixMilli()))
+		w.describe(output{families, w.Without}, "")
 	}
 	families.write(response)
 }
@@ -75,12 +93,13 @@ func (c *Cluster) WriteHistory(out io.Writer, from, to time.Time) error {
 		if c.workloads[i].At != nil {
 			measureEvery, describeEvery = 30*time.Second, 30*time.Second
 		}
-		for at := from; at.Before(to); at = at.Add(measureEvery) {
+		for at := from; at.Before(to); at = at.Add(cmp.Or(c.workloads[i].MeasureEvery, measureEvery)) {
 			w := c.workloads[i].at(at)
-			w.measure(families, at, fmt.Sprintf(" %d", at.Unix()))
-			if at.Sub(from)%describeEvery == 0 {
-				w.describe(families, fmt.Sprintf(" %d", at.Unix()))
-			}
+			w.measure(output{families, w.Without}, at, fmt.Sprintf(" %d", at.Unix()))
+		}
+		for at := from; at.Before(to); at = at.Add(cmp.Or(c.workloads[i].DescribeEvery, describeEvery)) {
+			w := c.workloads[i].at(at)
+			w.describe(output{families, w.Without}, fmt.Sprintf(" %d", at.Unix()))
 		}
 	}
 	families.write(out)
@@ -91,11 +110,20 @@ func (c *Cluster) WriteHistory(out io.Writer, from, to time.Time) error {
 // families holds the lines of each metric, which have to stand together.
 type families map[string]*strings.Builder
 
-func (f families) add(metric, labels string, value float64, timestamp string) {
-	if f[metric] == nil {
-		f[metric] = &strings.Builder{}
+// output takes the series of one workload.
+type output struct {
+	families
+	without []string
+}
+
+func (o output) add(metric, labels string, value float64, timestamp string) {
+	if slices.Contains(o.without, metric) {
+		return
 	}
-	fmt.Fprintf(f[metric], "%s{%s} %v%s\n", metric, labels, value, timestamp)
+	if o.families[metric] == nil {
+		o.families[metric] = &strings.Builder{}
+	}
+	fmt.Fprintf(o.families[metric], "%s{%s} %v%s\n", metric, labels, value, timestamp)
 }
 
 func (f families) write(out io.Writer) {
@@ -116,7 +144,7 @@ func (w *Workload) at(t time.Time) *Workload {
 	if w.At != nil {
 		w.At(&then, t)
 	}
-	if !w.Deleted.IsZero() && t.After(w.Deleted) {
+	if !then.Deleted.IsZero() && t.After(then.Deleted) {
 		then.Replicas, then.Undescribed = 0, true
 	}
 	return &then
@@ -133,22 +161,33 @@ func (w *Workload) scope() string {
 func (w *Workload) pods() []string {
 	pods := make([]string, w.Replicas)
 	for i := range pods {
-		if w.Kind == "StatefulSet" {
+		switch w.Kind {
+		case "StatefulSet":
 			pods[i] = fmt.Sprintf("%s-%d", w.Name, i)
-		} else {
+		case "CronJob":
+			pods[i] = fmt.Sprintf("%s-pod%d", w.job(), i)
+		default:
 			pods[i] = fmt.Sprintf("%s-rev%d-pod%d", w.Name, w.Revision, i)
 		}
 	}
 	return pods
 }
 
+func (w *Workload) job() string { return fmt.Sprintf("%s-%d", w.Name, w.Started.Unix()/60) }
+
 // measure adds what a kubelet tells of the containers.
-func (w *Workload) measure(f families, now time.Time, timestamp string) {
+func (w *Workload) measure(f output, now time.Time, timestamp string) {
+	if w.Finished != "" {
+		return
+	}
 	cache := float64(3 << 30)
 	if w.NoCache {
 		cache = 0
 	}
 	seconds := now.Sub(time.Unix(1_700_000_000, 0)).Seconds()
+	if !w.Started.IsZero() && w.Started.Before(now) {
+		seconds = now.Sub(w.Started).Seconds()
+	}
 	for _, pod := range w.pods() {
 		for metric, value := range map[string]float64{"container_spec_memory_limit_bytes": w.PodLimit, "container_memory_max_usage_bytes": w.PodPeak} {
 			if value > 0 {
@@ -170,7 +209,11 @@ func (w *Workload) measure(f families, now time.Time, timestamp string) {
 				continue
 			}
 			labels := fmt.Sprintf(`%s,pod=%q,container=%q`, w.scope(), pod, container.name)
-			f.add("container_cpu_usage_seconds_total", labels, container.cpu*seconds, timestamp)
+			f.add("container_cpu_usage_seconds_total", labels, container.cpu*seconds+w.ExtraCPUSeconds, timestamp)
+			if w.CPULimit > 0 && !container.isOther {
+				f.add("container_cpu_cfs_periods_total", labels, 10*seconds, timestamp)
+				f.add("container_cpu_cfs_throttled_periods_total", labels, 0, timestamp)
+			}
 			if w.OldKubelet {
 				f.add("container_memory_working_set_bytes", labels, container.memory, timestamp)
 				continue
@@ -186,7 +229,7 @@ func (w *Workload) measure(f families, now time.Time, timestamp string) {
 }
 
 // describe adds what kube-state-metrics tells.
-func (w *Workload) describe(f families, timestamp string) {
+func (w *Workload) describe(f output, timestamp string) {
 	if w.Undescribed {
 		return
 	}
@@ -202,7 +245,14 @@ func (w *Workload) describe(f families, timestamp string) {
 		f.add("kube_replicaset_owner", fmt.Sprintf("%s,replicaset=%q,%s", w.scope(), set, owner), 1, timestamp)
 		owner = fmt.Sprintf(`owner_kind="ReplicaSet",owner_name=%q`, set)
 	}
-	f.add(spec, fmt.Sprintf("%s,%s=%q", w.scope(), kind, w.Name), float64(w.Replicas), timestamp)
+	value := float64(w.Replicas)
+	if w.Kind == "CronJob" {
+		spec, value = "kube_cronjob_info", 1
+		f.add("kube_job_owner", fmt.Sprintf("%s,job_name=%q,%s", w.scope(), w.job(), owner), 1, timestamp)
+		owner = fmt.Sprintf(`owner_kind="Job",owner_name=%q`, w.job())
+	}
+	f.add(spec, fmt.Sprintf("%s,%s=%q", w.scope(), kind, w.Name), value, timestamp)
+	w.describeAutoscaler(f, timestamp)
 	if !w.NoLabels {
 		labels := fmt.Sprintf("%s,%s=%q", w.scope(), kind, w.Name)
 		if w.Labels == nil {
@@ -236,11 +286,15 @@ func (w *Workload) describe(f families, timestamp string) {
 		if w.MemoryLimit > 0 {
 			f.add("kube_pod_container_resource_limits", labels+`,container="db",resource="memory",unit="byte"`, w.MemoryLimit, timestamp)
 		}
+		if w.CPULimit > 0 {
+			f.add("kube_pod_container_resource_limits", labels+`,container="db",resource="cpu",unit="core"`, w.CPULimit, timestamp)
+		}
+		w.describePhase(f, labels, timestamp)
 		if w.Evicted {
 			f.add("kube_pod_status_reason", labels+`,reason="Evicted"`, 1, timestamp)
 		}
 		running := 1.0
-		if w.Down {
+		if w.Down || w.Finished != "" {
 			running = 0
 		}
 		f.add("kube_pod_container_status_running", labels+`,container="db"`, running, timestamp)
@@ -249,5 +303,34 @@ func (w *Workload) describe(f families, timestamp string) {
 			f.add("kube_pod_container_status_last_terminated_reason", labels+`,container="db",reason="OOMKilled"`, 1, timestamp)
 			f.add("kube_pod_container_status_last_terminated_timestamp", labels+`,container="db"`, float64(w.Killed.Unix()), timestamp)
 		}
+	}
+}
+
+func (w *Workload) describePhase(f output, labels, timestamp string) {
+	phases := map[string]float64{"Running": 0, "Succeeded": 0, "Failed": 0}
+	switch w.Finished {
+	case "":
+		phases["Running"] = 1
+	case "Completed":
+		phases["Succeeded"] = 1
+	default:
+		phases["Failed"] = 1
+	}
+	for phase, value := range phases {
+		f.add("kube_pod_status_phase", fmt.Sprintf("%s,phase=%q", labels, phase), value, timestamp)
+	}
+	if w.Finished != "" {
+		f.add("kube_pod_container_status_terminated_reason", fmt.Sprintf(`%s,container="db",reason=%q`, labels, w.Finished), 1, timestamp)
+	}
+}
+
+func (w *Workload) describeAutoscaler(f output, timestamp string) {
+	if w.Autoscaler == nil {
+		return
+	}
+	labels := fmt.Sprintf("%s,horizontalpodautoscaler=%q", w.scope(), w.Autoscaler.Name)
+	f.add("kube_horizontalpodautoscaler_info", fmt.Sprintf("%s,scaletargetref_kind=%q,scaletargetref_name=%q", labels, w.Kind, w.Name), 1, timestamp)
+	for metric, kind := range w.Autoscaler.Metrics {
+		f.add("kube_horizontalpodautoscaler_spec_target_metric", fmt.Sprintf("%s,metric_name=%q,metric_target_type=%q", labels, metric, kind), 50, timestamp)
 	}
 }

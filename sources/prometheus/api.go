@@ -49,8 +49,8 @@ func (c complete) RoundTrip(request *http.Request) (*http.Response, error) {
 }
 
 const (
-	// lookback holds a few scrapes, also if there is one a minute.
-	lookback     = 5 * time.Minute
+	// minLookback holds a few scrapes, also if there is one a minute.
+	minLookback  = 5 * time.Minute
 	queryTimeout = 2 * time.Minute // that of Prometheus
 )
 
@@ -63,8 +63,9 @@ func (p *Prometheus) ask(ctx context.Context, queries map[string]string, span pr
 	defer cancel()
 	values := strings.NewReplacer(
 		"$container", "cluster, namespace, pod, container", "$real", `pod!="", container!="", container!="POD"`,
-		"$window", model.Duration(window.Round(time.Second)).String(), "$step", model.Duration(span.Step).String(), "$seconds", fmt.Sprint(span.Step.Seconds()),
-		"$pod", "cluster, namespace, pod", "$workload", "cluster, namespace, deployment, statefulset, daemonset",
+		"$window", promDuration(window), "$age", fmt.Sprint(int64(window.Seconds())),
+		"$step", model.Duration(span.Step).String(), "$seconds", fmt.Sprint(span.Step.Seconds()),
+		"$pod", "cluster, namespace, pod", "$workload", "cluster, namespace, deployment, statefulset, daemonset, cronjob",
 	)
 	var mu sync.Mutex
 	answers := map[string]model.Matrix{}
@@ -101,15 +102,28 @@ func (p *Prometheus) askOne(ctx context.Context, name, query string, moment time
 	return answers[name], err
 }
 
-// askCadvisor is askOne for what sizes and kills can do without. Near the present it gives up early.
+// askCadvisor is askOne for what sizes and kills can do without.
 func (p *Prometheus) askCadvisor(ctx context.Context, name, query string, moment time.Time, window time.Duration) (model.Matrix, error) {
-	timeout := queryTimeout
-	if time.Since(moment) < time.Minute {
-		timeout = killInterval
-	}
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+	ctx, cancel := context.WithTimeout(ctx, cadvisorTimeout(moment))
 	defer cancel()
 	return p.askOne(ctx, name, query, moment, window)
+}
+
+// cadvisorTimeout returns how long sizes and kills wait for what they can do without. Near the present that is short.
+func cadvisorTimeout(moment time.Time) time.Duration {
+	if time.Since(moment) < time.Minute {
+		return killInterval
+	}
+	return queryTimeout
+}
+
+// withInit extends a query about containers to init containers. A regular expression for the name would be shorter, but some
+// managed services take only exact names.
+func withInit(query string) string {
+	if !strings.Contains(query, "kube_pod_container_") {
+		return query
+	}
+	return "(" + query + " or " + strings.ReplaceAll(query, "kube_pod_container_", "kube_pod_init_container_") + ")"
 }
 
 // isOwnError tells an error of Prometheus from that of a proxy, a login page or a Prometheus that is still starting.

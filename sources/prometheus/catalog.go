@@ -24,7 +24,8 @@ const maxOutage = time.Hour
 type service struct {
 	clickhouse.Service
 	workload *workload
-	yielded  bool // another source reports its sizes and kills
+	yielded  bool            // another source reports its sizes and kills
+	missing  []missingSeries // set by seriesChecker.hold
 }
 
 // catalog maps containers to services. It remembers what is stored, and which other sources are alive. It is safe for concurrent
@@ -66,7 +67,7 @@ func (c *catalog) refresh(ctx context.Context, from store) error {
 	defer c.mu.Unlock()
 	// Deleted services are kept while history may be read again that they appear in.
 	maps.DeleteFunc(c.sizes, func(_ string, s clickhouse.Service) bool {
-		return s.Size.Replicas == 0 && time.Since(s.Time) > recommender.Window
+		return !s.Exists() && time.Since(s.Time) > recommender.Window
 	})
 	for _, s := range sizes {
 		c.sizes[s.Name], c.sizesTime = s, later(c.sizesTime, s.Time)
@@ -107,7 +108,7 @@ func (c *catalog) missingFrom(f *fleet) []clickhouse.Service {
 	defer c.mu.Unlock()
 	var missing []clickhouse.Service
 	for name, s := range c.sizes {
-		if owner := c.others[s.Source]; s.Size.Replicas > 0 && f.services[name] == nil && (owner == nil || owner.GetStopped()) {
+		if owner := c.others[s.Source]; s.Exists() && f.services[name] == nil && (owner == nil || owner.GetStopped()) {
 			missing = append(missing, s)
 		}
 	}
@@ -128,8 +129,8 @@ func (c *catalog) isForeignLocked(s clickhouse.Service) bool {
 	switch {
 	case owner == nil:
 		return false
-	case s.Size.Replicas == 0: // Prometheus may still show it
-		return time.Since(s.Time) < 2*lookback
+	case !s.Exists(): // Prometheus may still show it
+		return time.Since(s.Time) < 2*minLookback
 	default: // a Prometheus source that has stopped is probably this one, under its earlier URL
 		return !owner.GetStopped() || s.Workload.GetUid() != "" || s.Conflict != ""
 	}
@@ -177,10 +178,34 @@ func (c *catalog) assign(f *fleet) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	maps.Copy(c.exported, f.exported)
+	c.recallPodsLocked(f)
 	for name, candidates := range byName {
 		if chosen, conflict := c.resolveLocked(f, name, candidates); chosen != nil {
 			c.addServicesLocked(f, name, f.workloads[chosen.Ref], conflict)
 		}
+	}
+}
+
+// recallPodsLocked gives each workload without live pods one that is made from its stored services, unless a pod has run since.
+// Prometheus has no series of a pod template.
+func (c *catalog) recallPodsLocked(f *fleet) {
+	stored := map[*workload][]clickhouse.Service{}
+	for _, s := range c.sizes {
+		if w := f.find(s.Workload); w != nil && w.exists && !w.hasLivePods && s.Exists() {
+			stored[w] = append(stored[w], s)
+		}
+	}
+	for w, services := range stored {
+		if len(w.Pods) > 0 && slices.ContainsFunc(services, func(s clickhouse.Service) bool { return !s.Asleep || w.Pods[0].Created.After(s.Time) }) {
+			continue
+		}
+		var recalled kube.Pod
+		for _, s := range services {
+			recalled.Containers = append(recalled.Containers, kube.Container{Name: s.Workload.GetContainer(), Resources: kube.Resources{
+				CPURequest: s.Size.CPUMillis, MemoryRequest: s.Size.MemoryBytes, CPULimit: s.Limits.CPUMillis, MemoryLimit: s.Limits.MemoryBytes,
+			}})
+		}
+		w.Pods, w.recalled = []kube.Pod{recalled}, &services[0]
 	}
 }
 
@@ -221,9 +246,12 @@ func (c *catalog) previousLocked(name string) *tidemarkv1.Allocation {
 
 func (c *catalog) addServicesLocked(f *fleet, name string, w *workload, conflict string) {
 	stored := c.sizes[name]
-	yielded := c.isForeignLocked(stored) && (stored.Size.Replicas > 0 || isShared(stored, w))
+	yielded := c.isForeignLocked(stored) && (stored.Exists() || isShared(stored, w))
 	if yielded && !isShared(stored, w) {
 		conflict = apiconv.DescribeWorkload(stored.Workload) + reportedBy(stored.Source) + " and " + apiconv.DescribeWorkload(w.ToAPI("")) + reportedBy(c.source)
+		if w.Replicas == 0 && !w.RunsJobs() { // it gives up the name while it is asleep
+			w.exists = false
+		}
 	}
 	for other := range c.others {
 		if stored.Conflict != "" && strings.HasSuffix(stored.Conflict, reportedBy(other)) {
@@ -234,7 +262,11 @@ func (c *catalog) addServicesLocked(f *fleet, name string, w *workload, conflict
 	for _, allocation := range w.Allocations(name, c.previousLocked) {
 		s := &service{Service: clickhouse.ServiceFromAPI(allocation), workload: w, yielded: yielded}
 		s.Source, s.Conflict = c.source, conflict
-		if !f.limitsKnown[w.Cluster] {
+		limitsKnown := f.limitsKnown[w.Cluster]
+		if w.recalled != nil {
+			limitsKnown = w.recalled.Limits.Known
+		}
+		if !limitsKnown {
 			s.Limits = size.Limits{}
 		}
 		f.services[s.Name] = s

@@ -8,62 +8,89 @@ import (
 	"maps"
 	"math"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/prometheus/common/model"
 
+	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/kube"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
-// The answers to fleetQueries.
+// The answers to fleet.queries.
 const (
-	clusters   = "clusters"
-	podOwners  = "owners of pods"
-	setOwners  = "owners of replica sets"
-	livePods   = "live pods"
-	podStarts  = "starts of pods"
-	containers = "containers"
-	inits      = "init containers"
-	requests   = "requests"
-	limits     = "limits"
-	replicas   = "replicas"
-	labels     = "labels"
+	clusters      = "clusters"
+	podOwners     = "owners of pods"
+	setOwners     = "owners of replica sets"
+	jobOwners     = "owners of jobs"
+	presentOwners = "present owners"
+	livePods      = "live pods"
+	podStarts     = "starts of pods"
+	phases        = "phases of pods"
+	containers    = "containers"
+	inits         = "init containers"
+	requests      = "requests"
+	limits        = "limits"
+	declarations  = "workloads"
+	labels        = "labels"
+	autoscalers   = "autoscalers"
 )
 
-// fleetQueries read kube-state-metrics.
-var fleetQueries = map[string]string{
-	clusters: `count by (cluster) (kube_pod_owner{pod!="", exported_pod=""})
-		or (count by (cluster) (kube_node_info) unless count by (cluster) (kube_pod_owner))`,
-	// A pod is called exported_pod if Prometheus has put that of kube-state-metrics in its place.
-	podOwners: `max by ($pod, owner_kind, owner_name) (
-		last_over_time(kube_pod_owner{pod!="", exported_pod="", owner_is_controller!="false"}[$window]))`,
-	setOwners: `max by (cluster, namespace, replicaset, owner_kind, owner_name) (last_over_time(kube_replicaset_owner{owner_name!~"|<none>"}[$window]))`,
-	livePods: `max by ($pod) (kube_pod_owner
-		unless on ($pod, uid) (kube_pod_status_phase{phase=~"Failed|Succeeded"} == 1 or kube_pod_deletion_timestamp))`,
-	podStarts:  `max by ($pod) (last_over_time(kube_pod_created[$window]))`,
-	containers: latest("$container", `kube_pod_container_info`),
-	inits:      latest("$container, restart_policy", `kube_pod_init_container_info`),
-	requests:   latest("$container, resource", `{__name__=~"kube_pod_(init_)?container_resource_requests", resource=~"cpu|memory"}`),
-	limits:     latest("$container, resource", `{__name__=~"kube_pod_(init_)?container_resource_limits", resource=~"cpu|memory"}`),
-	replicas:   `max by ($workload) (kube_deployment_spec_replicas or kube_statefulset_replicas or kube_daemonset_status_desired_number_scheduled)`,
-	labels: `{__name__=~"kube_(deployment|statefulset|daemonset)_labels"}
-		or on ($workload) last_over_time({__name__=~"kube_(deployment|statefulset|daemonset)_labels"}[$window])`,
+// queries returns the queries that read kube-state-metrics.
+func (f *fleet) queries() map[string]string {
+	current := f.scrape.current
+	inWindow := func(series string) string { return "last_over_time(" + series + "[$window])" }
+	// latest returns the current values of pods that exist, and the last values of those that have ended in the window. A
+	// StatefulSet's pod must not inherit anything from its predecessor of the same name.
+	latest := func(by, series string) string {
+		return fmt.Sprintf("(max by (%[1]s) (%[2]s) or (max by (%[1]s) (%[3]s) unless on ($pod) %[4]s))",
+			by, current(series), inWindow(series), current("kube_pod_owner"))
+	}
+	declared := current
+	if f.isHistory { // a workload that was deleted within the span has a history too
+		declared = inWindow
+	}
+	var workloadLabels []string
+	for _, kind := range slices.Sorted(maps.Keys(declaringSeries)) {
+		series := "kube_" + strings.ToLower(kind) + "_labels"
+		workloadLabels = append(workloadLabels, "("+current(series)+" or on ($workload) "+inWindow(series)+")")
+	}
+	return map[string]string{
+		clusters: fmt.Sprintf("count by (cluster) (%s) or (count by (cluster) (%s) unless count by (cluster) (%s))",
+			current(`kube_pod_owner{pod!="", exported_pod=""}`), current("kube_node_info"), current("kube_pod_owner")),
+		// A pod is called exported_pod if Prometheus has put that of kube-state-metrics in its place.
+		podOwners: `max by ($pod, owner_kind, owner_name) (
+			last_over_time(kube_pod_owner{pod!="", exported_pod="", owner_is_controller!="false"}[$window]))`,
+		setOwners: `max by (cluster, namespace, replicaset, owner_kind, owner_name) (last_over_time(kube_replicaset_owner[$window]))`,
+		jobOwners: `max by (cluster, namespace, job_name, owner_kind, owner_name) (last_over_time(kube_job_owner{owner_is_controller!="false"}[$window]))`,
+		presentOwners: fmt.Sprintf("max by (cluster, namespace, owner_kind, owner_name) (%s or %s)",
+			current("kube_replicaset_owner"), current("kube_job_owner")),
+		livePods:   livePodsQuery(f.scrape, `pod!=""`),
+		podStarts:  `max by ($pod) (last_over_time(kube_pod_created[$window]))`,
+		phases:     `count by (cluster) (last_over_time(kube_pod_status_phase{phase=~"Running|Failed|Succeeded"}[$window]))`,
+		containers: latest("$container", "kube_pod_container_info"),
+		// Without the series of its kind, the value of an init container is 0.
+		inits: latest("$container, restart_policy", "kube_pod_init_container_info") +
+			" or on ($container) 0 * max by ($container) (last_over_time(kube_pod_init_container_resource_requests[$window]))",
+		requests:     withInit(latest("$container, resource", `kube_pod_container_resource_requests{resource=~"cpu|memory"}`)),
+		limits:       withInit(latest("$container, resource", `kube_pod_container_resource_limits{resource=~"cpu|memory"}`)),
+		declarations: desiredReplicas(declared) + " or max by ($workload) (" + declared(declaringSeries["CronJob"]) + ")",
+		labels:       strings.Join(workloadLabels, " or "),
+		autoscalers:  autoscalersQuery(f.scrape),
+	}
 }
 
-// pastReplicasQuery returns the fewest replicas in the window: more than there were all the time would look like missing data.
-const pastReplicasQuery = `max by ($workload) (min_over_time(kube_deployment_spec_replicas[$window])
-	or min_over_time(kube_statefulset_replicas[$window]) or min_over_time(kube_daemonset_status_desired_number_scheduled[$window]))`
+// livePodsQuery returns 1 for each pod that matches and is neither finished nor being deleted.
+func livePodsQuery(scrape scrapeInterval, matcher string) string {
+	return fmt.Sprintf("max by ($pod) (%s unless on ($pod, uid) (%s == 1 or %s))", scrape.current("kube_pod_owner{"+matcher+"}"),
+		scrape.current(`kube_pod_status_phase{phase=~"Failed|Succeeded", `+matcher+"}"), scrape.current("kube_pod_deletion_timestamp{"+matcher+"}"))
+}
 
 // measuredQuery returns the memory of the containers that cAdvisor still measures. Its series may outlive them by five minutes.
-const measuredQuery = `max by ($container) ((container_memory_rss{$real} or container_memory_working_set_bytes{$real})
-	and count_over_time(container_memory_working_set_bytes{$real}[$window]))`
-
-// latest returns a query for the current values of pods that exist, and the last values of those that have ended in the window.
-// A StatefulSet's pod must not inherit anything from its predecessor of the same name.
-func latest(by, series string) string {
-	return fmt.Sprintf(`max by (%[1]s) (%[2]s) or (max by (%[1]s) (last_over_time(%[2]s[$window])) unless on ($pod) kube_pod_owner)`, by, series)
-}
+const measuredQuery = `max by ($container) (last_over_time(container_memory_rss{$real}[$window]) > 0)
+	or max by ($container) (last_over_time(container_memory_working_set_bytes{$real}[$window]))
+	or 0 * max by ($container) (last_over_time(container_cpu_usage_seconds_total{$real}[$window]))`
 
 var errNoPods = errors.New("Prometheus has no kube_pod_owner with the label pod: let it scrape kube-state-metrics, with honor_labels: true")
 
@@ -82,10 +109,11 @@ func podOf(m model.Metric) podID {
 
 func containerOf(m model.Metric) containerID { return containerID{podOf(m), string(m["container"])} }
 
-// fleet is the workloads that existed between two times, as they were at the end. It does not change after catalog.assign.
+// fleet is the workloads that existed between two times, as they were at the end. It does not change once it is the present one.
 type fleet struct {
 	from, to    time.Time
 	isHistory   bool
+	scrape      scrapeInterval // of kube-state-metrics
 	clusterName string
 	clusters    map[string]bool // whose kube-state-metrics answers
 	limitsKnown map[string]bool // clusters that have the series of both requests and limits
@@ -94,6 +122,7 @@ type fleet struct {
 	workloads   map[kube.Ref]*workload
 	pods        map[podID]*pod
 	measured    map[containerID]bool // by cAdvisor
+	unownedJobs []string             // named like the run of a CronJob that is unknown
 
 	// Set by catalog.assign.
 	services    map[string]*service
@@ -103,32 +132,39 @@ type fleet struct {
 
 type workload struct {
 	kube.Workload
-	name     string  // of its main service; set by catalog.assign
-	pods     []podID // also those that have ended
-	labeled  bool    // it has a series of labels
-	declared bool    // it has a series of desired replicas
-	stopped  bool    // that series says 0
-	exists   bool    // it has replicas
+	name      string          // of its main service; set by catalog.assign
+	pods      []podID         // also those that have ended
+	oldestPod time.Time       // when it was created
+	changes   []replicaChange // oldest first; may be empty if the span is short
+	missing   []missingSeries
+	recalled  *clickhouse.Service // one of the stored services that its pod is made from, if it is
+
+	labeled         bool // it has a series of labels
+	declared        bool // it has its declaringSeries
+	ownsControllers bool // it has a ReplicaSet or a Job, which shows that it exists if its kind is never declared
+	hasLivePods     bool
+	exists          bool // it has replicas or is asleep
 }
 
 type pod struct {
-	created    time.Time
-	live       bool
-	listed     bool // kube_pod_container_info names its containers
-	containers map[string]*kube.Container
+	created             time.Time
+	live                bool
+	firstLive, lastLive time.Time // within the window; known only if its workload counts pods
+	listed              bool      // kube_pod_container_info names its containers
+	containers          map[string]*kube.Container
 }
 
 // readFleet returns the workloads that existed between two times.
 func (p *Prometheus) readFleet(ctx context.Context, from, to time.Time) (*fleet, error) {
+	scrape, err := p.kubeState.between(ctx, from, to)
+	if err != nil {
+		return nil, err
+	}
 	f := &fleet{
-		from: from, to: to, isHistory: time.Since(from) >= historyAfter, clusterName: p.ClusterName,
+		from: from, to: to, isHistory: time.Since(from) >= historyAfter, scrape: scrape, clusterName: p.ClusterName,
 		clusters: map[string]bool{}, limitsKnown: map[string]bool{}, workloads: map[kube.Ref]*workload{}, pods: map[podID]*pod{},
 	}
-	queries := maps.Clone(fleetQueries)
-	if f.isHistory {
-		queries[replicas] = pastReplicasQuery
-	}
-	answers, err := p.ask(ctx, queries, at(to), to.Sub(from)+lookback)
+	answers, err := p.ask(ctx, f.queries(), at(to), f.window())
 	if err != nil {
 		return nil, err
 	}
@@ -136,17 +172,30 @@ func (p *Prometheus) readFleet(ctx context.Context, from, to time.Time) (*fleet,
 		f.clusters[f.clusterOf(series.Metric)] = true
 	}
 	f.addWorkloads(answers)
+	f.eachPod(answers[podStarts], func(p *pod, series *model.SampleStream) { p.created = time.Unix(int64(last(series)), 0) })
+	f.eachPod(answers[livePods], func(p *pod, _ *model.SampleStream) { p.live = true })
+	f.addLabels(answers[labels])
+	f.addAutoscalers(answers[autoscalers])
 	f.addContainers(answers)
 
 	// Sizes and kills must not depend on cAdvisor. The usage reader reports its failures.
-	if memory, err := p.askCadvisor(ctx, "memory", measuredQuery, to, 3*p.Interval); err == nil {
+	if memory, err := p.askCadvisor(ctx, "memory", measuredQuery, to, max(3*p.Interval, 2*time.Duration(p.cadvisor.last()))); err == nil {
 		f.addUsage(memory)
 	}
 	f.markInitContainers(answers[inits])
+	if err := p.countPods(ctx, f); err != nil {
+		return nil, err
+	}
+	f.findMissing(answers)
 	for _, w := range f.workloads {
 		f.addPods(w)
 	}
 	return f, nil
+}
+
+// window returns how far back pods are looked for. A job's pause is judged up to minSleep late, and may have begun that much earlier.
+func (f *fleet) window() time.Duration {
+	return f.to.Sub(f.from) + max(f.scrape.lookback(), 2*minSleep)
 }
 
 func (f *fleet) clusterOf(m model.Metric) string { return cmp.Or(string(m["cluster"]), f.clusterName) }
@@ -159,47 +208,18 @@ func (f *fleet) ownerOf(m model.Metric) kube.Ref {
 	return f.ref(m, string(m["owner_kind"]), "owner_name")
 }
 
-// subjectOf returns the Deployment, StatefulSet or DaemonSet that a series describes.
+// subjectOf returns the workload that a series describes.
 func (f *fleet) subjectOf(m model.Metric) kube.Ref {
 	switch {
 	case m["daemonset"] != "":
 		return f.ref(m, "DaemonSet", "daemonset")
+	case m["cronjob"] != "":
+		return f.ref(m, "CronJob", "cronjob")
 	case m["statefulset"] != "":
 		return f.ref(m, "StatefulSet", "statefulset")
 	default:
 		return f.ref(m, "Deployment", "deployment")
 	}
-}
-
-func (f *fleet) addWorkloads(answers map[string]model.Matrix) {
-	add := func(ref kube.Ref) *workload {
-		if f.workloads[ref] == nil {
-			f.workloads[ref] = &workload{Workload: kube.Workload{Ref: ref, Labels: kube.Labels(ref.Kind, nil)}}
-		}
-		return f.workloads[ref]
-	}
-	owners := map[kube.Ref]kube.Ref{}
-	for _, series := range answers[setOwners] {
-		owners[f.ref(series.Metric, "ReplicaSet", "replicaset")] = f.ownerOf(series.Metric)
-	}
-	ownerOfSet := func(set kube.Ref) (kube.Ref, bool) {
-		owner, ok := owners[set]
-		return owner, ok
-	}
-	for _, series := range answers[podOwners] {
-		if ref, ok := kube.WorkloadOf(f.ownerOf(series.Metric), ownerOfSet); ok {
-			w, id := add(ref), podOf(series.Metric)
-			w.pods = append(w.pods, id)
-			f.pods[id] = &pod{containers: map[string]*kube.Container{}}
-		}
-	}
-	for _, series := range answers[replicas] {
-		w := add(f.subjectOf(series.Metric))
-		w.declared, w.stopped, w.Replicas = true, last(series) == 0, int32(last(series))
-	}
-	f.addLabels(answers[labels])
-	f.eachPod(answers[podStarts], func(p *pod, series *model.SampleStream) { p.created = time.Unix(int64(last(series)), 0) })
-	f.eachPod(answers[livePods], func(p *pod, _ *model.SampleStream) { p.live = true })
 }
 
 // eachPod visits the series of the pods that belong to a workload.
@@ -275,26 +295,32 @@ func (f *fleet) markInitContainers(matrix model.Matrix) {
 	})
 }
 
-// addPods gives a workload its live pods. Without any, it gets those that have ended, whose usage and kills still need a service.
+// addPods gives a workload its live pods. Without any it gets the last one, whose size, usage and kills still need a service.
 func (f *fleet) addPods(w *workload) {
-	ids := slices.DeleteFunc(slices.Clone(w.pods), func(id podID) bool { return !f.pods[id].live })
-	if !w.declared {
-		w.Replicas = int32(len(ids))
-	}
-	w.exists = w.Replicas > 0
-	w.Replicas = max(w.Replicas, 1)
-	if len(ids) == 0 {
-		ids = w.pods
-	}
-	for _, id := range ids {
+	var live, ended []kube.Pod
+	for _, id := range w.pods {
 		p := f.pods[id]
 		replica := kube.Pod{Created: p.created}
 		for _, name := range slices.Sorted(maps.Keys(p.containers)) {
 			replica.Containers = append(replica.Containers, *p.containers[name])
 		}
-		w.Pods = append(w.Pods, replica)
+		if p.live {
+			live = append(live, replica)
+		} else if len(replica.Containers) > 0 {
+			ended = append(ended, replica)
+		}
 	}
+	if all := slices.Concat(live, ended); len(all) > 0 {
+		w.oldestPod = slices.MinFunc(all, byCreation).Created
+	}
+	w.Pods, w.hasLivePods = live, len(live) > 0
+	if len(live) == 0 && len(ended) > 0 {
+		w.Pods = []kube.Pod{slices.MaxFunc(ended, byCreation)}
+	}
+	w.exists = w.declared || w.ownsControllers || w.hasLivePods || f.isHistory && w.HasJobs
 }
+
+func byCreation(a, b kube.Pod) int { return a.Created.Compare(b.Created) }
 
 // servicesOf returns the service of a container, if it has one. Without a container's name it returns all services of the pod.
 func (f *fleet) servicesOf(id containerID) []*service {

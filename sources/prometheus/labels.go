@@ -2,6 +2,7 @@ package prometheus
 
 import (
 	"maps"
+	"slices"
 	"strings"
 
 	"github.com/prometheus/common/model"
@@ -13,6 +14,9 @@ import (
 
 // notExported is this source's value of apiconv.LabelsMissing.
 const notExported = "not-in-kube-state-metrics-allowlist"
+
+// sourceLabels are set by sources, not by the workload.
+var sourceLabels = []string{apiconv.LabelsMissing, labelname.Autoscaler, labelname.AutoscaledBy, labelname.CPUDataMissing, labelname.MemoryDataMissing}
 
 // exportedLabel is a label that is in the allowlist of kube-state-metrics, as some workload has shown.
 type exportedLabel struct{ cluster, kind, name string }
@@ -33,6 +37,11 @@ func (f *fleet) addLabels(matrix model.Matrix) {
 			}
 		}
 	}
+	for _, w := range f.workloads {
+		if _, canHaveLabels := declaringSeries[w.Kind]; canHaveLabels && (!w.labeled || !f.hasLabels[w.Cluster]) {
+			w.lacks(missingLabels(w.Kind))
+		}
+	}
 }
 
 // labelsLocked returns the labels of a workload's services. A stored label stays unless Prometheus would show it if the workload
@@ -48,7 +57,7 @@ func (c *catalog) labelsLocked(f *fleet, w *workload, stored clickhouse.Service)
 	}
 	wereAllExported := c.isOwn(stored) && stored.Labels[apiconv.LabelsMissing] == ""
 	for name, value := range stored.Labels {
-		if _, ok := labels[name]; ok || name == apiconv.LabelsMissing || name == labelname.Autoscaler {
+		if _, ok := labels[name]; ok || slices.Contains(sourceLabels, name) {
 			continue
 		}
 		isVisible := w.labeled && (wereAllExported || c.exported[exportedLabel{w.Cluster, w.Kind, labelname.ViaPrometheus(name)}])

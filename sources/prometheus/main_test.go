@@ -123,7 +123,7 @@ func (s *site) sizes() map[string]clickhouse.Service {
 	require.NoError(s.t, err)
 	sizes := map[string]clickhouse.Service{}
 	for _, service := range services {
-		if service.Size.Replicas > 0 {
+		if service.Exists() {
 			sizes[service.Name] = service
 		}
 	}
@@ -181,6 +181,16 @@ func (s *site) problems() string {
 	status, err := s.Client.GetStatus(s.t.Context(), &tidemarkv1.GetStatusRequest{})
 	require.NoError(s.t, err)
 	return strings.Join(status.GetProblems(), "\n")
+}
+
+func (s *site) warnings() []string {
+	status, err := s.Client.GetStatus(s.t.Context(), &tidemarkv1.GetStatusRequest{})
+	require.NoError(s.t, err)
+	var warnings []string
+	for _, component := range status.GetComponents() {
+		warnings = append(warnings, component.GetWarnings()...)
+	}
+	return warnings
 }
 
 // database returns a StatefulSet of one old pod whose memory limit is its request.

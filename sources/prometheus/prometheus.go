@@ -62,6 +62,8 @@ type Prometheus struct {
 	store   store
 	catalog *catalog
 	written *metrics.CounterVec
+
+	cadvisor, kubeState *intervalMeter
 }
 
 // Workload is what the name of a service is made of.
@@ -86,12 +88,17 @@ func (p *Prometheus) Run(ctx context.Context) {
 		p.store = &ingestStore{server: p.Server, monitor: p.Monitor, logger: p.Logger}
 	}
 	p.catalog = newCatalog(p.Monitor.Name(), p.ServiceName)
+	p.cadvisor = &intervalMeter{measure: p.measureCadvisor, retryAfter: p.Interval}
+	p.kubeState = &intervalMeter{measure: p.measureState, retryAfter: p.Interval}
 	p.written = p.Monitor.Metrics().NewCounterVec(metrics.CounterOpts{
 		Name: "tidemark_source_written_samples_total", Help: "Samples of usage and signals that were written.",
 	}, []string{"metric"})
 
 	usage := &usageReader{Prometheus: p, cursor: p.newCursor("usage")}
-	state := &stateReader{Prometheus: p, cursor: p.newCursor("sizes"), signals: &signalReader{Prometheus: p, handled: map[candidate]time.Time{}}}
+	state := &stateReader{
+		Prometheus: p, cursor: p.newCursor("sizes"), signals: &signalReader{Prometheus: p, handled: map[candidate]time.Time{}},
+		series: &seriesChecker{Prometheus: p, checks: seriesChecks(0), lastSeen: map[hold]time.Time{}},
+	}
 	poll.Retry(ctx, p.Logger, poll.Monitored(p.Monitor, "start", func(ctx context.Context) error { return p.resume(ctx, usage, state) }))
 	if ctx.Err() != nil {
 		return
@@ -100,7 +107,7 @@ func (p *Prometheus) Run(ctx context.Context) {
 	backfill, endBackfill := context.WithTimeout(ctx, maxHistoryWait)
 	defer endBackfill()
 	usage.endBackfill, state.backfill = endBackfill, backfill.Done()
-	if p.catalog.anyStored(func(s storage.Service) bool { return s.Size.Replicas > 0 }) {
+	if p.catalog.anyStored(func(s storage.Service) bool { return s.Exists() }) {
 		endBackfill()
 	}
 	interval := min(killInterval, p.Interval)
@@ -116,6 +123,9 @@ func (p *Prometheus) Run(ctx context.Context) {
 
 // resume finds out which services exist, and where the readers have to begin.
 func (p *Prometheus) resume(ctx context.Context, usage *usageReader, state *stateReader) error {
+	measuring, cancel := context.WithTimeout(ctx, killInterval)
+	defer cancel()
+	_, _ = p.cadvisor.present(measuring) // the usage reader tries again, and reports failures
 	now := time.Now()
 	f, err := p.readFleet(ctx, now, now)
 	if err != nil {
@@ -166,7 +176,7 @@ func (p *Prometheus) storedSlots(ctx context.Context, f *fleet, since time.Time)
 	groups := map[group][]string{}
 	for _, name := range slices.Sorted(maps.Keys(f.services)) {
 		s, stored := f.services[name], p.catalog.size(name)
-		isNew := stored.Name == "" && slices.MinFunc(s.workload.Pods, byCreation).Created.After(p.catalog.sizesTime)
+		isNew := stored.Name == "" && s.workload.oldestPod.After(p.catalog.sizesTime)
 		// A server only tells where usage ends. If another source has written that usage, the history may still be missing.
 		isUnreliable := p.Server != nil && stored.Name != "" && !p.catalog.isOwn(stored)
 		if s.Conflict != "" || !s.workload.exists || isUnreliable || isNew && !p.catalog.sizesTime.IsZero() {

@@ -2,6 +2,7 @@ package prometheus
 
 import (
 	"context"
+	"fmt"
 	"maps"
 	"math"
 	"slices"
@@ -12,9 +13,10 @@ import (
 
 // The kinds of signals.
 const (
-	containerKills = "OOM kills"
-	childKills     = "OOM kills of child processes"
-	evictions      = "evictions"
+	datedKills   = "OOM kills"
+	undatedKills = "OOM kills without a time"
+	childKills   = "OOM kills of child processes"
+	evictions    = "evictions"
 )
 
 const (
@@ -24,21 +26,48 @@ const (
 	timelinesAtOnce = 20
 )
 
-// signalQueries find the containers that may have a signal. Each value is a Unix time that rises whenever there may be a new one.
-var signalQueries = map[string]string{
-	containerKills: `max by ($container) (last_over_time({__name__=~"kube_pod_(init_)?container_status_last_terminated_timestamp"}[$window]))
-		and max by ($container) (last_over_time({__name__=~"kube_pod_(init_)?container_status_last_terminated_reason", reason="OOMKilled"}[$window])) == 1`,
-	childKills: `max by ($container) ((timestamp(container_oom_events_total{$real}) or time() + 0 * last_over_time(container_oom_events_total{$real}[$window]))
-		and (last_over_time(container_oom_events_total{$real}[$window]) > 0
-			unless last_over_time(container_oom_events_total{$real}[$window]) == container_oom_events_total{$real} offset $window))`,
-	evictions: `max by ($pod) (timestamp(kube_pod_status_reason{reason="Evicted"}) and kube_pod_status_reason{reason="Evicted"} == 1)
-		unless max by ($pod) (kube_pod_status_reason{reason="Evicted"} offset $window) == 1`,
+// stateSignalQueries find the containers that may have a signal. Each value is a Unix time that rises whenever there may be a new
+// one.
+func stateSignalQueries(scrape scrapeInterval) map[string]string {
+	inWindow := func(selector string) string {
+		return "max by ($container) (" + withInit("last_over_time("+selector+"[$window])") + ")"
+	}
+	before := func(selector string) string {
+		return withInit("last_over_time(" + selector + "[" + promDuration(scrape.lookback()) + "] offset $window)")
+	}
+	const (
+		lastKill = `kube_pod_container_status_last_terminated_reason{reason="OOMKilled"}`
+		restarts = "kube_pod_container_status_restarts_total"
+		failed   = `kube_pod_status_phase{phase="Failed"}`
+		evicted  = `kube_pod_status_reason{reason="Evicted"}`
+	)
+	terminated := inWindow("kube_pod_container_status_last_terminated_timestamp")
+	// The series of a replaced pod has another uid, so they are compared before they are aggregated.
+	restarted := fmt.Sprintf("max by ($container) (%[1]s > 0 unless %[1]s == %[2]s) or max by ($container) (%[3]s > 0)",
+		withInit("last_over_time("+restarts+"[$window])"), before(restarts), withInit("changes("+restarts+"[$window])"))
+	killedAgain := fmt.Sprintf("%s == 1 and (%s) unless %s", inWindow(lastKill), restarted, terminated)
+	killedFirst := fmt.Sprintf("%s == 1 unless on ($container) %s unless %s unless %s",
+		inWindow(lastKill), before(lastKill), inWindow(restarts), terminated)
+	killedForGood := fmt.Sprintf("%s == 1 and on ($pod) (last_over_time(%s[$window]) == 1 unless %s == 1)",
+		inWindow(`kube_pod_container_status_terminated_reason{reason="OOMKilled"}`), failed, before(failed))
+	return map[string]string{
+		datedKills:   terminated + " and " + inWindow(lastKill) + " == 1",
+		undatedKills: fmt.Sprintf("time() * ((%s) or (%s) or (%s))", killedAgain, killedFirst, killedForGood),
+		evictions: fmt.Sprintf("max by ($pod) (timestamp(%[1]s) and %[1]s == 1) unless max by ($pod) (%[2]s) == 1",
+			evicted, before(evicted)),
+	}
 }
+
+// childKillsQuery is like stateSignalQueries.
+const childKillsQuery = `max by ($container) ((timestamp(container_oom_events_total{$real}) or time() + 0 * last_over_time(container_oom_events_total{$real}[$window]))
+	and (last_over_time(container_oom_events_total{$real}[$window]) > 0
+		unless last_over_time(container_oom_events_total{$real}[$window]) == last_over_time(container_oom_events_total{$real}[%s] offset $window)))`
 
 // signal is an OOM kill or an eviction.
 type signal struct {
 	candidate
 	time     time.Time
+	earliest time.Time // when it may have happened
 	timeline *timeline // nil for an eviction
 }
 
@@ -56,7 +85,12 @@ type signalReader struct {
 
 // read returns the signals that have appeared between two times, oldest first. It returns them again until commit is called.
 func (r *signalReader) read(ctx context.Context, from, to time.Time) (signals []signal, commit func(), err error) {
-	answers, err := r.askForCandidates(ctx, from, to)
+	scrape, err := r.kubeState.between(ctx, from, to)
+	if err != nil {
+		return nil, nil, err
+	}
+	lookback := max(scrape, r.cadvisor.last()).lookback()
+	answers, err := r.askForCandidates(ctx, scrape, from, to, lookback)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -67,6 +101,9 @@ func (r *signalReader) read(ctx context.Context, from, to time.Time) (signals []
 		for _, series := range matrix {
 			c, newest := candidate{kind, containerOf(series.Metric)}, time.UnixMilli(int64(math.Round(1000*last(series))))
 			if !newest.After(later(oldest, r.handled[c])) {
+				continue
+			}
+			if kind == undatedKills && newest.Sub(r.handled[c]) < time.Duration(scrape) { // there is no new scrape yet
 				continue
 			}
 			found[c] = newest
@@ -84,15 +121,24 @@ func (r *signalReader) read(ctx context.Context, from, to time.Time) (signals []
 		}
 		for _, c := range batch {
 			t, after := timelines[c.container], later(oldest, r.handled[c])
-			times := t.kills(after, found[c])
-			if c.kind == childKills {
-				times = t.childKills(after, found[c])
+			switch c.kind {
+			case datedKills:
+				after = later(after, r.handled[candidate{undatedKills, c.container}]) // the series of times may be new
+				for _, when := range t.kills(after, found[c]) {
+					signals = append(signals, signal{c, when, when, t})
+				}
+			case undatedKills:
+				for _, kill := range t.undatedKills(after) {
+					signals = append(signals, signal{c, kill.scraped, kill.earliest, t})
+				}
+				found[c] = later(after, t.lastScrape())
+			case childKills:
+				for _, when := range t.childKills(after, found[c], lookback) {
+					signals = append(signals, signal{c, when, when, t})
+				}
 				if len(t.oomEvents) == 0 { // the query failed, so the next round has to look again
 					delete(found, c)
 				}
-			}
-			for _, when := range times {
-				signals = append(signals, signal{c, when, t})
 			}
 		}
 	}
@@ -103,16 +149,16 @@ func (r *signalReader) read(ctx context.Context, from, to time.Time) (signals []
 	}, nil
 }
 
-func (r *signalReader) askForCandidates(ctx context.Context, from, to time.Time) (map[string]model.Matrix, error) {
+func (r *signalReader) askForCandidates(
+	ctx context.Context, scrape scrapeInterval, from, to time.Time, lookback time.Duration,
+) (map[string]model.Matrix, error) {
 	window := to.Sub(from) + lookback
-	queries := maps.Clone(signalQueries)
-	delete(queries, childKills)
-	answers, err := r.ask(ctx, queries, at(to), window)
+	answers, err := r.ask(ctx, stateSignalQueries(scrape), at(to), window)
 	if err != nil || to.Sub(from) < r.Interval {
 		return answers, err
 	}
 	// This query reads a series of every container, so it runs less often.
-	answers[childKills], err = r.askCadvisor(ctx, childKills, signalQueries[childKills], to, window)
+	answers[childKills], err = r.askCadvisor(ctx, childKills, fmt.Sprintf(childKillsQuery, promDuration(lookback)), to, window)
 	r.Monitor.SetWarning(childKills, err)
 	return answers, nil
 }

@@ -157,7 +157,7 @@ func TestKillRightAfterAResizeCountsByTheAgentsReport(t *testing.T) {
 	s := newSite(t)
 	var failures atomic.Int64
 	s.start(proxy(t, prom.URL, func(response http.ResponseWriter, query url.Values) bool {
-		fails := strings.Contains(query.Get("query"), "oom_events_total|") && failures.Add(1) <= 3 // that must not lose the child's kill
+		fails := strings.HasPrefix(query.Get("query"), "container_oom_events_total{") && failures.Add(1) <= 3 // that must not lose the child's kill
 		if fails {
 			response.WriteHeader(http.StatusGatewayTimeout)
 		}
@@ -219,10 +219,18 @@ func (r recording) ServeHTTP(response http.ResponseWriter, _ *http.Request) {
 
 // WriteHistory shows no kill before it has happened.
 func (r recording) WriteHistory(out io.Writer, from, to time.Time) error {
+	terminated := map[string]float64{} // by pod and container
+	container := regexp.MustCompile(`pod="[^"]+"|container="[^"]+"`)
+	id := func(line string) string { return fmt.Sprint(container.FindAllString(line, -1)) }
+	for _, line := range r {
+		if strings.Contains(line, "_last_terminated_timestamp{") {
+			terminated[id(line)], _ = strconv.ParseFloat(line[strings.LastIndex(line, " ")+1:], 64)
+		}
+	}
 	for _, line := range r {
 		var since float64
-		if strings.Contains(line, "_last_terminated_timestamp{") {
-			since, _ = strconv.ParseFloat(line[strings.LastIndex(line, " ")+1:], 64)
+		if strings.Contains(line, "_last_terminated_") {
+			since = terminated[id(line)]
 		}
 		for at := to.Add(-to.Sub(from).Truncate(2 * time.Minute)); !at.After(to); at = at.Add(2 * time.Minute) {
 			if at.Unix() >= int64(since) {
@@ -253,4 +261,46 @@ func TestScrapesOfARealNode(t *testing.T) {
 	}
 	require.Greater(t, s.evaluate("prod/two:second").GetTarget().GetMemoryBytes(), int64(128*mib))
 	require.EqualValues(t, 256*mib, s.evaluate("prod/two").GetTarget().GetMemoryBytes())
+}
+
+func TestKillWithoutATimeCountsOnce(t *testing.T) {
+	t.Parallel()
+	ago := func(minutes int) time.Time { return time.Now().Add(-time.Duration(minutes) * time.Minute) }
+	kill := func(minutes int) event { return event{ago(minutes), oomKill(ago(minutes))} }
+	describe := func(minutes int, is bool) event {
+		return event{ago(minutes), func(w *workload) { w.Undescribed = !is }}
+	}
+	noCounter := event{time.Time{}, func(w *workload) { w.Without = append(w.Without, "kube_pod_container_status_restarts_total") }}
+	tests := map[string]struct {
+		events events
+		want   int
+	}{
+		"thrice":        {events{kill(100), kill(50), kill(3)}, 3},
+		"before-it-all": {events{kill(5000)}, 0},
+		"in-an-outage":  {events{describe(110, false), kill(70), describe(5, true)}, 1},
+		"no-counter":    {events{noCounter, kill(50)}, 1},
+	}
+	workloads := []workload{database("live")}
+	for name, test := range tests {
+		workloads = append(workloads, database(name, func(w *workload) { w.At = test.events.apply }))
+	}
+	for i := range workloads {
+		workloads[i].Without = []string{"kube_pod_container_status_last_terminated_timestamp"}
+	}
+	cluster := prometheustest.NewCluster(workloads...)
+	prom := prometheustest.Start(t, cluster, prometheustest.Config{History: 2 * time.Hour, Twice: true})
+	s := newSite(t)
+	stop := s.start(prom.URL)
+	s.awaitKills("shop/thrice", 3)
+	cluster.Change(0, oomKill(time.Now()))
+	s.awaitKills("shop/live", 1)
+	s.awaitRounds("shop/live")
+	require.Equal(t, []float64{128 * mib}, s.kills("shop/live"))
+	stop()
+	s.start(prom.URL)
+	s.awaitRounds("shop/live")
+	require.Len(t, s.history("shop/live").Signals, 1)
+	for name, test := range tests {
+		assert.Len(t, s.history("shop/"+name).Signals, test.want, name)
+	}
 }

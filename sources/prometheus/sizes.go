@@ -23,6 +23,9 @@ const (
 	maxScrapeDelay = 2 * time.Minute
 	// repeatInterval is how often a server gets all sizes.
 	repeatInterval = time.Minute
+	// readsUntilSleeperIsGone is how many reads a workload without pods has to be missing from. No usage tells its deletion from an
+	// outage of one shard of kube-state-metrics.
+	readsUntilSleeperIsGone = 10
 )
 
 // stateReader reads sizes, deletions and signals.
@@ -30,6 +33,7 @@ type stateReader struct {
 	*Prometheus
 	cursor
 	signals  *signalReader
+	series   *seriesChecker
 	backfill <-chan struct{} // closed when sizes need not wait for the history of usage any more
 
 	seen           map[string]*sighting // by service
@@ -43,6 +47,7 @@ type stateReader struct {
 type sighting struct {
 	clickhouse.Service
 	pods         []podID
+	isHistory    bool
 	missingSince time.Time
 }
 
@@ -66,7 +71,7 @@ func (r *stateReader) start(present *fleet, begin time.Time) {
 }
 
 func (r *stateReader) poll(ctx context.Context) error {
-	if err := r.catchUp(ctx, r.readSpan); err != nil {
+	if err := r.catchUp(ctx, r.readHistory); err != nil {
 		return err
 	}
 	select {
@@ -86,6 +91,19 @@ func (r *stateReader) poll(ctx context.Context) error {
 	return nil
 }
 
+// readHistory is readSpan, but skips with one query a span from before Prometheus has data.
+func (r *stateReader) readHistory(ctx context.Context, from, to time.Time) error {
+	pods, err := r.askOne(ctx, "pods", `count(last_over_time(kube_pod_owner[$window]))`, to, to.Sub(from)+2*minSleep)
+	if err != nil {
+		return err
+	}
+	if len(pods) == 0 {
+		r.advance(to)
+		return nil
+	}
+	return r.readSpan(ctx, from, to)
+}
+
 // readSpan notes the sizes and signals between two times. Sizes are read once per interval, and whenever there is a signal.
 func (r *stateReader) readSpan(ctx context.Context, from, to time.Time) error {
 	signals, commit, err := r.signals.read(ctx, from, to)
@@ -103,14 +121,21 @@ func (r *stateReader) readSpan(ctx context.Context, from, to time.Time) error {
 	if err := r.catalog.refresh(ctx, r.store); err != nil {
 		return err
 	}
+	if err := r.readDesiredReplicas(ctx, f); err != nil {
+		return err
+	}
+	if f.isHistory || len(signals) == 0 { // a kill does not wait for it
+		r.Monitor.SetWarning("missing series", r.series.check(ctx, f))
+	}
 	r.catalog.assign(f)
+	r.series.hold(f)
 	kills := r.noteSignals(f, signals)
 	for name, s := range f.services {
 		if s.workload.exists {
 			r.noteSize(f, s, kills[name])
 		}
 		if s.workload.exists || r.seen[name] == nil {
-			r.seen[name] = &sighting{Service: s.Service, pods: s.workload.pods}
+			r.seen[name] = &sighting{Service: s.Service, pods: s.workload.pods, isHistory: f.isHistory}
 		}
 	}
 	r.noteDeletions(f)
@@ -118,6 +143,7 @@ func (r *stateReader) readSpan(ctx context.Context, from, to time.Time) error {
 		r.noteRenames(f)
 		r.catalog.setPresent(f)
 		r.reportUnnamed(ctx, f)
+		r.series.warn(f)
 	}
 	commit()
 	r.advance(to)
@@ -136,13 +162,13 @@ func (r *stateReader) noteSignals(f *fleet, signals []signal) map[string][]kill 
 	for _, signal := range signals {
 		for _, s := range f.servicesOf(signal.container) {
 			// Old kills are history, which the other source may not have. Storage drops those that it has.
-			if s.yielded && (signal.kind != containerKills || time.Since(signal.time) < historyAfter) {
+			if s.yielded && (signal.kind != datedKills || time.Since(signal.time) < historyAfter) {
 				continue
 			}
 			sample := clickhouse.Sample{Service: s.Name, Replica: signal.container.pod.name, Metric: clickhouse.MetricMemoryKill, Time: signal.time, Value: 1}
 			if signal.kind == evictions {
 				sample.Metric = clickhouse.MetricMemoryEviction
-			} else if had := signal.timeline.memoryAt(signal.time, r.catalog.size(s.Name)); had.limit > 0 {
+			} else if had := signal.timeline.memoryAt(signal.earliest, r.catalog.size(s.Name)); had.limit > 0 {
 				sample.Value = float64(had.limit)
 				kills[s.Name] = append(kills[s.Name], kill{signal.time, had})
 			}
@@ -163,16 +189,18 @@ func (r *stateReader) noteSize(f *fleet, s *service, kills []kill) {
 	}
 	seen := r.seen[s.Name]
 	isNews := seen != nil && !sameSize(seen.Service, s.Service)
-	mayBeStale := !isNews && stored.Size.Replicas > 0 && !sameSize(stored, s.Service) && f.to.Sub(stored.Time) < maxScrapeDelay
+	mayBeStale := !isNews && stored.Exists() && !sameSize(stored, s.Service) && f.to.Sub(stored.Time) < max(maxScrapeDelay, f.scrape.lastScrape())
 	// A cluster that has fallen silent may be gone, and nothing would delete its services.
 	if mayBeStale || f.isHistory && (f.to.Before(stored.Time) || !r.catalog.getPresent().clusters[s.workload.Cluster]) {
 		return
 	}
-	since := f.from
-	if stored.Size.Replicas == 0 {
-		since = later(since, slices.MinFunc(s.workload.Pods, byCreation).Created)
-	} else {
-		since = later(since, slices.MaxFunc(s.workload.Pods, byCreation).Created)
+	since := later(f.from, slices.MaxFunc(s.workload.Pods, byCreation).Created)
+	if !stored.Exists() {
+		since = later(f.from, s.workload.oldestPod)
+	}
+	replicas := &replicaHistory{changes: s.workload.changes, current: s.Size.Replicas}
+	if len(replicas.changes) > 0 {
+		replicas.current = int64(replicas.changes[0].replicas)
 	}
 	// The server counts a kill only at a limit that the service had by then. In history, sizes come and go between two reads.
 	for _, kill := range kills {
@@ -180,16 +208,42 @@ func (r *stateReader) noteSize(f *fleet, s *service, kills []kill) {
 		then.Size.MemoryBytes, then.Limits.MemoryBytes = kill.request, kill.limit
 		switch {
 		case kill.limit == s.Limits.MemoryBytes:
-			r.note(s.Service, earlier(since, kill.time))
-		case (f.isHistory || stored.Size.Replicas == 0) && kill.request > 0 && kill.time.After(stored.Time):
-			r.note(then, earlier(since, kill.time))
+			r.noteAmong(replicas, s.Service, earlier(since, kill.time))
+		case (f.isHistory || !stored.Exists()) && kill.request > 0 && kill.time.After(stored.Time):
+			r.noteAmong(replicas, then, earlier(since, kill.time))
 		}
 		since = later(since, kill.time.Add(time.Second))
 	}
-	r.note(s.Service, since)
+	r.noteAmong(replicas, s.Service, since)
+	r.noteAmong(replicas, s.Service, f.to)
+	r.note(s.Service, f.to)
 }
 
-func byCreation(a, b kube.Pod) int { return a.Created.Compare(b.Created) }
+// replicaHistory is a position in the changes of a workload's replicas.
+type replicaHistory struct {
+	current int64
+	changes []replicaChange // that are still to come
+}
+
+// noteAmong notes the changes of replicas up to a time, and then a row with the replicas of that time.
+func (r *stateReader) noteAmong(replicas *replicaHistory, row clickhouse.Service, since time.Time) {
+	withReplicas := func(s clickhouse.Service) clickhouse.Service {
+		s.Size.Replicas, s.Asleep, s.Origin = replicas.current, replicas.current == 0, ""
+		return s
+	}
+	for len(replicas.changes) > 0 {
+		change, before := replicas.changes[0], r.catalog.size(row.Name)
+		if change.time.After(later(since, before.Time)) {
+			break
+		}
+		replicas.current, replicas.changes = int64(change.replicas), replicas.changes[1:]
+		isOutdated := len(replicas.changes) > 0 && !replicas.changes[0].time.After(before.Time)
+		if before.Exists() && !isOutdated && change.time.Before(since) {
+			r.note(withReplicas(before), change.time)
+		}
+	}
+	r.note(withReplicas(row), since)
+}
 
 // sameSize ignores limits that are unknown.
 func sameSize(a, b clickhouse.Service) bool {
@@ -197,7 +251,7 @@ func sameSize(a, b clickhouse.Service) bool {
 }
 
 func sameRow(a, b clickhouse.Service) bool {
-	return a.Size == b.Size && a.Limits == b.Limits && a.Source == b.Source && a.Conflict == b.Conflict &&
+	return a.Size == b.Size && a.Asleep == b.Asleep && a.Limits == b.Limits && a.Source == b.Source && a.Conflict == b.Conflict &&
 		maps.Equal(a.Labels, b.Labels) && proto.Equal(a.Workload, b.Workload)
 }
 
@@ -216,7 +270,7 @@ func (r *stateReader) serverSeesConflict(stored clickhouse.Service, s *service) 
 // noteConflict sets or clears our own conflict on a service that belongs to another source.
 func (r *stateReader) noteConflict(stored clickhouse.Service, conflict string) {
 	ours := reportedBy(r.catalog.source)
-	if stored.Size.Replicas > 0 && (strings.HasSuffix(stored.Conflict, ours) || stored.Conflict == "" && strings.HasSuffix(conflict, ours)) {
+	if stored.Exists() && (strings.HasSuffix(stored.Conflict, ours) || stored.Conflict == "" && strings.HasSuffix(conflict, ours)) {
 		stored.Conflict = conflict
 		r.note(stored, time.Now())
 	}
@@ -242,7 +296,7 @@ func (r *stateReader) noteDeletions(f *fleet) {
 		switch {
 		case r.catalog.isForeign(stored):
 			r.noteConflict(stored, "")
-		case stored.Size.Replicas > 0 && (stored.Workload == nil || apiconv.SameWorkload(stored.Workload, seen.Workload)):
+		case stored.Exists() && (stored.Workload == nil || apiconv.SameWorkload(stored.Workload, seen.Workload)):
 			r.note(clickhouse.Service{Name: name, Labels: stored.Labels, Workload: seen.Workload, Source: r.catalog.source}, f.from)
 		}
 	}
@@ -263,13 +317,15 @@ func (r *stateReader) isGone(f *fleet, seen *sighting) bool {
 	id := seen.Workload
 	w := f.find(id)
 	switch {
-	case w != nil && w.stopped:
+	case w != nil && w.declared && !w.exists: // it has given up its name
 		return true
 	case w != nil && w.exists && !slices.ContainsFunc(w.Pods, func(p kube.Pod) bool { return len(p.Containers) > 0 }):
 		return false // it waits for pods
 	case !f.clusters[id.GetCluster()]:
 		return false
-	case f.measured == nil && f.to.Sub(seen.missingSince) < lookback: // the query failed
+	case seen.Asleep && !seen.isHistory && f.to.Sub(seen.missingSince) < readsUntilSleeperIsGone*r.Interval && (w == nil || !w.exists):
+		return false
+	case f.measured == nil && f.to.Sub(seen.missingSince) < minLookback: // the query failed
 		return false
 	case slices.ContainsFunc(seen.pods, func(pod podID) bool { return f.measured[containerID{pod, id.GetContainer()}] }):
 		return false

@@ -85,12 +85,16 @@ func TestOnlyDeletedWorkloadsAreDeleted(t *testing.T) {
 		cluster.Change(remote, func(w *workload) { w.Undescribed, w.Down = true, true })
 		cluster.Change(deleted, func(w *workload) { w.Deleted = time.Now() })
 		cluster.Change(stopped, func(w *workload) { w.Replicas = 0 })
-		s.awaitServices("shop/sharded", "shop/remote", "shop/meanwhile", "shop/stays", "shop/vm")
+		s.awaitServices("shop/stopped", "shop/sharded", "shop/remote", "shop/meanwhile", "shop/stays", "shop/vm")
 
 		stop()
 		cluster.Change(meanwhile, func(w *workload) { w.Deleted = time.Now() })
 		prom.AwaitScrape()
 		s.start(prom.URL)
+		s.awaitServices("shop/stopped", "shop/sharded", "shop/remote", "shop/stays", "shop/vm")
+		require.True(t, s.sizes()["shop/stopped"].Asleep)
+
+		cluster.Change(stopped, func(w *workload) { w.Deleted = time.Now() })
 		s.awaitServices("shop/sharded", "shop/remote", "shop/stays", "shop/vm")
 	})
 }

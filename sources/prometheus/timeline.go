@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -25,17 +24,26 @@ const (
 	cadvisorDelay = 30 * time.Second
 )
 
-// timelineQuery returns the raw samples of some pods. Only those show in which order a resize and a kill were scraped.
-const (
-	timelineQuery  = `{__name__=~%q, namespace=~%q, pod=~%q, resource=~"|memory", reason=~"|OOMKilled"}[$window]`
-	stateSeries    = "kube_pod_created|kube_pod_(init_)?container_(resource_(limits|requests)|status_(running|restarts_total|last_terminated_(reason|timestamp)))"
-	cadvisorSeries = "container_(oom_events_total|memory_working_set_bytes|memory_max_usage_bytes|spec_memory_limit_bytes)"
+// The series whose raw samples make a timeline. Only those show in which order a resize and a kill were scraped.
+var (
+	// endSeries tell how often a container has ended, if there is no time of its last termination.
+	endSeries = []string{
+		"kube_pod_container_status_restarts_total", "kube_pod_container_status_last_terminated_reason", "kube_pod_status_phase",
+	}
+	stateSeries = append([]string{
+		"kube_pod_created", "kube_pod_container_resource_limits", "kube_pod_container_resource_requests", "kube_pod_container_status_running",
+		"kube_pod_container_status_last_terminated_timestamp", "kube_pod_container_status_terminated_reason",
+	}, endSeries...)
+	cadvisorSeries = []string{
+		"container_oom_events_total", "container_memory_working_set_bytes", "container_memory_max_usage_bytes", "container_spec_memory_limit_bytes",
+	}
 )
 
 // timeline is what was scraped of a container around its kills.
 type timeline struct {
 	from      time.Time
 	scrapes   []*scrape // of kube-state-metrics, oldest first
+	previous  *scrape   // the last one before from, of endSeries only; nil if there is none
 	oomEvents model.Matrix
 	usage     []model.SamplePair
 	// Of the pod's cgroup, which outlives the container.
@@ -54,6 +62,10 @@ type scrape struct {
 	restarts   int
 	terminated time.Time // the last time
 	oomKilled  bool      // that time
+
+	hasRestarts bool // the series exists
+	podFailed   bool
+	endedByOOM  bool // it is terminated now, by an OOM kill
 }
 
 // exits returns how often the container has ended.
@@ -67,23 +79,58 @@ func (s *scrape) exits() int {
 func (p *Prometheus) readTimelines(ctx context.Context, candidates []candidate, from, to time.Time) (map[containerID]*timeline, error) {
 	var namespaces, pods []string
 	for _, c := range candidates {
-		namespaces, pods = append(namespaces, regexp.QuoteMeta(c.container.pod.namespace)), append(pods, regexp.QuoteMeta(c.container.pod.name))
+		namespaces, pods = append(namespaces, c.container.pod.namespace), append(pods, c.container.pod.name)
 	}
-	query := func(series string) string {
-		return fmt.Sprintf(timelineQuery, series, strings.Join(namespaces, "|"), strings.Join(pods, "|"))
-	}
-	matrix, err := p.askOne(ctx, "limits of OOM-killed containers", query(stateSeries), to, to.Sub(from))
+	matchers := fmt.Sprintf(`{namespace=~%q, pod=~%q, resource=~"|memory", reason=~"|OOMKilled", phase=~"|Failed"}`, anyOf(namespaces), anyOf(pods))
+	matrix, err := p.askEach(ctx, stateSeries, "$name"+matchers+"[$window]", to, to.Sub(from))
 	if err != nil {
 		return nil, err
 	}
-	if measured, err := p.askCadvisor(ctx, "memory of OOM-killed containers", query(cadvisorSeries), to, to.Sub(from)); err == nil {
+	var previous model.Matrix
+	if slices.ContainsFunc(candidates, func(c candidate) bool { return c.kind == undatedKills }) {
+		previous, err = p.askEach(ctx, endSeries, "last_over_time($name"+matchers+"[$window])", from, maxKillAge)
+		if err != nil {
+			return nil, err
+		}
+	}
+	uids := map[model.LabelValue]bool{}
+	for _, series := range matrix {
+		uids[series.Metric["uid"]] = true
+	}
+	previous = slices.DeleteFunc(previous, func(series *model.SampleStream) bool { return !uids[series.Metric["uid"]] }) // another pod of that name
+	ctx, cancel := context.WithTimeout(ctx, cadvisorTimeout(to))
+	defer cancel()
+	if measured, err := p.askEach(ctx, cadvisorSeries, "$name"+matchers+"[$window]", to, to.Sub(from)); err == nil {
 		matrix = append(matrix, measured...)
 	}
 	timelines := map[containerID]*timeline{}
 	for _, c := range candidates {
-		timelines[c.container] = newTimeline(c.container, from, matrix)
+		t := newTimeline(c.container, from, matrix)
+		if scrapes := newTimeline(c.container, from, previous).scrapes; len(scrapes) > 0 {
+			t.previous = scrapes[0]
+		}
+		timelines[c.container] = t
 	}
 	return timelines, nil
+}
+
+// askEach runs a query for each name of a series, and for its twin of init containers. Both come back under that name.
+func (p *Prometheus) askEach(ctx context.Context, names []string, query string, moment time.Time, window time.Duration) (model.Matrix, error) {
+	queries := map[string]string{}
+	for _, name := range names {
+		for _, name := range []string{name, strings.Replace(name, "kube_pod_container_", "kube_pod_init_container_", 1)} {
+			queries[name] = strings.ReplaceAll(query, "$name", name)
+		}
+	}
+	answers, err := p.ask(ctx, queries, at(moment), window)
+	var all model.Matrix
+	for name, matrix := range answers {
+		for _, series := range matrix {
+			series.Metric[model.MetricNameLabel] = model.LabelValue(strings.Replace(name, "_init_", "_", 1))
+		}
+		all = append(all, matrix...)
+	}
+	return all, err
 }
 
 func newTimeline(id containerID, from time.Time, matrix model.Matrix) *timeline {
@@ -98,7 +145,7 @@ func newTimeline(id containerID, from time.Time, matrix model.Matrix) *timeline 
 			t.podLimit = append(t.podLimit, series.Values...)
 		case isPodCgroup && name == "container_memory_max_usage_bytes":
 			t.podPeak = append(t.podPeak, series.Values...)
-		case of != id && name != "kube_pod_created":
+		case of != id && name != "kube_pod_created" && name != "kube_pod_status_phase":
 			t.alone = t.alone && !strings.HasPrefix(name, "kube_pod_")
 		case name == "container_oom_events_total":
 			t.oomEvents = append(t.oomEvents, series)
@@ -124,7 +171,7 @@ func newTimeline(id containerID, from time.Time, matrix model.Matrix) *timeline 
 }
 
 func (s *scrape) set(metric string, value int64) {
-	switch strings.Replace(metric, "_init_", "_", 1) {
+	switch metric {
 	case "kube_pod_created":
 		s.podCreated = time.Unix(value, 0)
 	case "kube_pod_container_resource_requests":
@@ -134,7 +181,11 @@ func (s *scrape) set(metric string, value int64) {
 	case "kube_pod_container_status_running":
 		s.down = value == 0
 	case "kube_pod_container_status_restarts_total":
-		s.restarts = int(value)
+		s.restarts, s.hasRestarts = max(s.restarts, int(value)), true
+	case "kube_pod_status_phase":
+		s.podFailed = s.podFailed || value == 1
+	case "kube_pod_container_status_terminated_reason":
+		s.endedByOOM = value == 1
 	case "kube_pod_container_status_last_terminated_timestamp":
 		s.terminated = time.Unix(value, 0)
 	case "kube_pod_container_status_last_terminated_reason":
@@ -155,9 +206,49 @@ func (t *timeline) kills(after, until time.Time) []time.Time {
 	return times
 }
 
+// undatedKill is a kill that kube-state-metrics gives no time of. It is dated at the first scrape that shows it, which is the same
+// whenever it is read.
+type undatedKill struct{ earliest, scraped time.Time }
+
+// undatedKills returns the kills that were first scraped after a time: a restart whose reason is an OOM kill, and the kill that
+// made a pod fail, after which nothing restarts.
+func (t *timeline) undatedKills(after time.Time) []undatedKill {
+	var kills []undatedKill
+	var known scrape // the most that has been seen of the pod, as the scrapes of two Prometheus may alternate
+	for i, s := range t.scrapes {
+		switch {
+		case i == 0 && t.previous != nil && s.podCreated.Before(t.from):
+			known = *t.previous
+			known.time, known.podCreated = s.time.Add(-time.Second), s.podCreated
+		case i == 0 && s.podCreated.Before(t.from.Add(-maxKillAge)): // what it shows may be old
+			known = *s
+		case i == 0 || s.podCreated.After(known.podCreated):
+			known = scrape{time: s.podCreated, podCreated: s.podCreated}
+		case s.podCreated.Before(known.podCreated):
+			continue
+		}
+		restarted := s.restarts > known.restarts || !s.hasRestarts && !known.oomKilled
+		isKill := s.oomKilled && restarted && s.terminated.IsZero() || s.endedByOOM && s.podFailed && !known.podFailed
+		if isKill && s.time.After(after) {
+			kills = append(kills, undatedKill{earlier(known.time.Add(time.Second), s.time), s.time})
+		}
+		known.time, known.oomKilled = s.time, s.oomKilled
+		known.restarts, known.podFailed = max(known.restarts, s.restarts), known.podFailed || s.podFailed
+	}
+	return kills
+}
+
+// lastScrape returns the time of the newest scrape of kube-state-metrics, or the zero time.
+func (t *timeline) lastScrape() time.Time {
+	if len(t.scrapes) == 0 {
+		return time.Time{}
+	}
+	return t.scrapes[len(t.scrapes)-1].time
+}
+
 // childKills returns when a process was OOM-killed and the container lived on, as a scrape between the two times shows. Until the
 // next scrape, it could be a kill of the whole container, which would count twice.
-func (t *timeline) childKills(after, until time.Time) []time.Time {
+func (t *timeline) childKills(after, until time.Time, lookback time.Duration) []time.Time {
 	var times []time.Time
 	for _, series := range t.oomEvents {
 		for i := range len(series.Values) - 1 {
@@ -170,13 +261,19 @@ func (t *timeline) childKills(after, until time.Time) []time.Time {
 			}
 			// The kill happened after the scrape before. Dated then, it never counts at a later limit.
 			when := before.Timestamp.Time().Truncate(time.Second)
-			if series.Values[i].Value > before.Value && confirmed.After(after) && !confirmed.After(until) && len(t.kills(when.Add(-time.Second), confirmed)) == 0 {
+			if series.Values[i].Value > before.Value && confirmed.After(after) && !confirmed.After(until) && !t.endedBetween(when, confirmed) {
 				times = append(times, when)
 			}
 		}
 	}
 	slices.SortFunc(times, time.Time.Compare)
 	return slices.Compact(times)
+}
+
+// endedBetween reports whether the whole container may have been OOM-killed between two times.
+func (t *timeline) endedBetween(from, to time.Time) bool {
+	return len(t.kills(from.Add(-time.Second), to)) > 0 ||
+		slices.ContainsFunc(t.undatedKills(from), func(kill undatedKill) bool { return kill.earliest.Before(to) })
 }
 
 func (t *timeline) startedBetween(from, to time.Time) bool {

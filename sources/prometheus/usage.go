@@ -1,11 +1,14 @@
 package prometheus
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"slices"
+	"strings"
 	"time"
 
 	promapi "github.com/prometheus/client_golang/api/prometheus/v1"
@@ -24,31 +27,76 @@ const (
 	// samplesAtOnce is how much time one round of queries for samples covers at most.
 	samplesAtOnce = 5 * time.Minute
 
-	// Memory is about to reach its limit if it is above nearLimit and has risen by minRise within the lookback. Both are shares of
+	// Memory is about to reach its limit if it is above nearLimit and has risen by minRise within minLookback. Both are shares of
 	// the limit.
 	nearLimit, minRise = 0.9, 0.01
 )
 
-// usageQueries are about containers. Of two series of one container, such as those of two Prometheus, the larger one counts.
-var usageQueries = map[string]string{
-	clickhouse.MetricCPU: `max by ($container) (rate(container_cpu_usage_seconds_total{$real}[$window]))`,
+// The answers that only history has.
+const (
+	cpuPeak    = "peaks of CPU usage"
+	cpuOfShort = "CPU usage of short-lived containers"
+)
 
-	// What the kernel cannot take back: the highest anonymous memory, and what else is in use besides the page cache, such as
-	// shared memory. A kubelet that does not tell the active part of the cache counts it.
-	clickhouse.MetricMemory: `
-		max by ($container) (max_over_time(container_memory_rss{$real}[$step]) or container_memory_rss{$real})
-			+ clamp_min(max by ($container) (container_memory_working_set_bytes{$real})
-				- max by ($container) (container_memory_total_active_file_bytes{$real})
-				- max by ($container) (container_memory_rss{$real}), 0)
-		or max by ($container) (container_memory_working_set_bytes{$real})`,
+// usageQueries returns queries about containers, whose values are a step apart. Of two series of one container, such as those of
+// two Prometheus, the larger one counts.
+func usageQueries(scrape scrapeInterval, step time.Duration) map[string]string {
+	const cpu, rss, workingSet, activeCache = "container_cpu_usage_seconds_total{$real}", "container_memory_rss{$real}",
+		"container_memory_working_set_bytes{$real}", "container_memory_total_active_file_bytes{$real}"
+	scrape = cmp.Or(scrape, scrapeInterval(time.Minute))
+	recent, lookback := promDuration(max(step, scrape.lastScrape())), promDuration(scrape.lookback())
+	newest := func(series string) string {
+		return fmt.Sprintf("max by ($container) (last_over_time(%s[%s]))", series, recent)
+	}
+	highest := func(series string) string {
+		return fmt.Sprintf("max by ($container) (max_over_time(%[1]s[$step]) or last_over_time(%[1]s[%[2]s]))", series, recent)
+	}
+	minuteRate, scrapeRate := cpuRates(scrape)
+	queries := map[string]string{
+		clickhouse.MetricCPU: minuteRate + " or " + scrapeRate,
 
-	// Only the periods are there in every installation. Without a limit nothing is throttled.
-	clickhouse.MetricThrottled: `$seconds * max by ($container) (increase(container_cpu_cfs_throttled_periods_total{$real}[$window]))
-		/ (max by ($container) (increase(container_cpu_cfs_periods_total{$real}[$window])) > 0)
-		or 0 * max by ($container) (container_memory_working_set_bytes{$real})
-			unless max by ($container) ({__name__=~"kube_pod_(init_)?container_resource_limits", resource="cpu"})`,
+		// What the kernel cannot take back: the highest anonymous memory, and what else is in use besides the page cache, such as
+		// shared memory. Where a series is missing, more of the cache counts.
+		clickhouse.MetricMemory: fmt.Sprintf("(%[1]s > 0) + clamp_min(%[2]s - %[3]s - %[4]s, 0)"+
+			" or (%[5]s - min by ($container) (min_over_time(%[6]s[%[7]s]))) > 0 or %[5]s",
+			highest(rss), newest(workingSet), newest(activeCache), newest(rss), highest(workingSet), activeCache, recent),
 
-	metricPressure: `max by ($container) (rate(container_pressure_cpu_waiting_seconds_total{$real}[$window])) > 0.2`,
+		// Only the periods are there in every installation. Without a limit nothing is throttled.
+		clickhouse.MetricThrottled: `$seconds * max by ($container) (increase(container_cpu_cfs_throttled_periods_total{$real}[$window]))
+			/ (max by ($container) (increase(container_cpu_cfs_periods_total{$real}[$window])) > 0)
+			or 0 * ` + newest(cpu) + ` unless max by ($container) (` +
+			withInit(`last_over_time(kube_pod_container_resource_limits{resource="cpu"}[`+promDuration(maxScrapeInterval)+"])") + ")",
+
+		metricPressure: `max by ($container) (rate(container_pressure_cpu_waiting_seconds_total{$real}[$window])) > 0.2`,
+	}
+	if step < recommender.SlotLength {
+		return queries
+	}
+	queries[clickhouse.MetricCPU] = fmt.Sprintf("max by ($container) (rate(%s[$step]))", cpu)
+	queries[cpuOfShort] = fmt.Sprintf("max by ($container) (deriv(%[1]s[$step]) and resets(%[1]s[$step]) == 0)", cpu)
+	queries[cpuPeak] = "max_over_time(" + minuteRate + "[$step:30s])"
+	if scrape.isSlow() {
+		queries[cpuPeak] = "max_over_time((" + minuteRate + " or " + scrapeRate + ")[$step:1m])"
+		queries[clickhouse.MetricCPU] += fmt.Sprintf(" or max by ($container) (irate(%[1]s[%[2]s]) and last_over_time(%[1]s[%[3]s]))", cpu, lookback, recent)
+	}
+	return queries
+}
+
+// cpuRates returns a query for the CPU usage of the last minute, and one for where that has fewer than two samples.
+func cpuRates(scrape scrapeInterval) (minuteRate, scrapeRate string) {
+	values := strings.NewReplacer(
+		"$cpu", "container_cpu_usage_seconds_total{$real}", "$minute", promDuration(time.Minute+min(time.Duration(scrape), 30*time.Second)),
+		"$recent", promDuration(scrape.lastScrape()), "$lookback", promDuration(scrape.lookback()),
+		"$shortest", fmt.Sprint(max(time.Duration(scrape), time.Minute).Seconds()),
+	)
+	// A container's first sample is all that it has used since it started. That is at its last termination, or after the creation
+	// of its pod.
+	const first = `max by ($container) (last_over_time($cpu[$recent]) and count_over_time($cpu[$lookback]) == 1)`
+	terminated := withInit("last_over_time(kube_pod_container_status_last_terminated_timestamp[$lookback])")
+	return values.Replace(`max by ($container) (rate($cpu[$minute]))`), values.Replace(`
+		max by ($container) (irate($cpu[$lookback]) and last_over_time($cpu[$recent]))
+		or ` + first + ` / clamp_min(time() - max by ($container) (` + terminated + `), $shortest)
+		or ` + first + ` / on ($pod) group_left clamp_min(time() - max by ($pod) (last_over_time(kube_pod_created[$lookback])), $shortest)`)
 }
 
 // usageReader reads usage: history in slots of ten minutes, and the present as samples.
@@ -58,12 +106,20 @@ type usageReader struct {
 	begin       time.Time
 	stored      map[int64]bool // starts of the slots that need not be read
 	endBackfill func()
-	recent      map[containerID][]model.SamplePair // memory within the lookback
+	recent      map[containerID][]model.SamplePair // memory within minLookback
+	unclaimed   []containerSample                  // of pods that kube-state-metrics has not shown yet
+}
+
+type containerSample struct {
+	container containerID
+	metric    string
+	model.SamplePair
 }
 
 func (r *usageReader) poll(ctx context.Context) error {
+	isSmallest := r.atOnce == recommender.SlotLength
 	if err := r.catchUp(ctx, r.readHistory); err != nil {
-		if r.atOnce == recommender.SlotLength {
+		if isSmallest {
 			r.endBackfill() // it is stuck
 		}
 		return err
@@ -85,7 +141,7 @@ func (r *usageReader) skipStored() {
 
 // fleetOf returns the services between two times. The other reader has usually just read them.
 func (r *usageReader) fleetOf(ctx context.Context, from, to time.Time) (*fleet, error) {
-	if f := r.catalog.getPresent(); from.After(f.from.Add(-lookback)) && to.Sub(f.to) <= r.Interval {
+	if f := r.catalog.getPresent(); from.After(f.from.Add(-minLookback)) && to.Sub(f.to) <= r.Interval {
 		return f, nil
 	}
 	f, err := r.readFleet(ctx, from, to)
@@ -100,7 +156,11 @@ func (r *usageReader) fleetOf(ctx context.Context, from, to time.Time) (*fleet, 
 func (r *usageReader) readHistory(ctx context.Context, from, to time.Time) error {
 	// A value is that of the ten minutes before it.
 	span := promapi.Range{Start: from.Add(recommender.SlotLength), End: to, Step: recommender.SlotLength}
-	use, err := r.ask(ctx, usageQueries, span, recommender.SlotLength)
+	scrape, err := r.cadvisor.between(ctx, from, to)
+	if err != nil {
+		return err
+	}
+	use, err := r.ask(ctx, usageQueries(scrape, span.Step), span, max(recommender.SlotLength, scrape.lookback()))
 	if err != nil {
 		return err
 	}
@@ -129,13 +189,18 @@ func (r *usageReader) readSamples(ctx context.Context, now time.Time) error {
 	if err != nil {
 		return err
 	}
-	use, err := r.ask(ctx, usageQueries, promapi.Range{Start: r.read.Add(r.Interval), End: to, Step: r.Interval}, lookback)
+	scrape, err := r.cadvisor.present(ctx)
 	if err != nil {
 		return err
 	}
-	samples, signals := f.samples(use), r.nearLimitSignals(f, use[clickhouse.MetricMemory], to)
+	use, err := r.ask(ctx, usageQueries(scrape, r.Interval), promapi.Range{Start: r.read.Add(r.Interval), End: to, Step: r.Interval}, scrape.lookback())
+	if err != nil {
+		return err
+	}
+	samples, unclaimed := f.samples(use, r.unclaimed)
+	signals := r.nearLimitSignals(f, use[clickhouse.MetricMemory], to)
 	if to.Equal(now) {
-		if err := f.checkUsage(use[clickhouse.MetricCPU]); err != nil {
+		if err := f.checkUsage(slices.Concat(use[clickhouse.MetricCPU], use[clickhouse.MetricMemory])); err != nil {
 			return err
 		}
 		samples = append(samples, signals...)
@@ -143,22 +208,24 @@ func (r *usageReader) readSamples(ctx context.Context, now time.Time) error {
 	if err := r.saveSamples(ctx, samples); err != nil {
 		return err
 	}
+	r.unclaimed = slices.DeleteFunc(unclaimed, func(s containerSample) bool { return to.Sub(s.Timestamp.Time()) > f.scrape.lastScrape()+r.Interval })
 	r.advance(to)
 	return nil
 }
 
 // checkUsage returns an error if the labels of cAdvisor do not fit those of kube-state-metrics.
-func (f *fleet) checkUsage(cpu model.Matrix) error {
+func (f *fleet) checkUsage(usage model.Matrix) error {
+	hasReplicas := slices.ContainsFunc(slices.Collect(maps.Values(f.workloads)), func(w *workload) bool { return w.Replicas > 0 })
 	switch {
-	case len(f.pods) == 0 && (len(f.clusters) == 0 || len(f.workloads) > 0 && len(cpu) > 0):
+	case len(f.pods) == 0 && (len(f.clusters) == 0 || hasReplicas && len(usage) > 0):
 		return errNoPods
-	case len(f.pods) == 0:
+	case !slices.ContainsFunc(slices.Collect(maps.Values(f.pods)), func(p *pod) bool { return p.live }):
 		return nil
-	case len(cpu) == 0:
+	case len(usage) == 0:
 		return errors.New("Prometheus has no container_cpu_usage_seconds_total with the labels namespace, pod and container: let it scrape /metrics/cadvisor of the kubelets")
-	case !slices.ContainsFunc(cpu, func(series *model.SampleStream) bool { return f.pods[podOf(series.Metric)] != nil }):
+	case !slices.ContainsFunc(usage, func(series *model.SampleStream) bool { return f.pods[podOf(series.Metric)] != nil }):
 		return fmt.Errorf("Prometheus measures containers, such as %s, but in none of the pods that kube-state-metrics lists: give both the same labels cluster, namespace and pod",
-			cpu[0].Metric)
+			usage[0].Metric)
 	default:
 		return nil
 	}
@@ -174,7 +241,7 @@ func (r *usageReader) nearLimitSignals(f *fleet, memory model.Matrix, now time.T
 		if s == nil || s.yielded || f.pods[id.pod].containers[id.name] == nil {
 			continue
 		}
-		points := slices.DeleteFunc(append(r.recent[id], series.Values...), func(p model.SamplePair) bool { return now.Sub(p.Timestamp.Time()) > lookback })
+		points := slices.DeleteFunc(append(r.recent[id], series.Values...), func(p model.SamplePair) bool { return now.Sub(p.Timestamp.Time()) > minLookback })
 		recent[id] = points
 		limit := float64(kube.WithoutNudges(f.pods[id.pod].containers[id.name].MemoryLimit))
 		if isNearLimit(points, limit, now) {
@@ -196,45 +263,64 @@ func isNearLimit(points []model.SamplePair, limit float64, now time.Time) bool {
 		!slices.ContainsFunc(before, func(p model.SamplePair) bool { return p.Value >= newest.Value })
 }
 
-// samples returns what the services use as samples.
-func (f *fleet) samples(use map[string]model.Matrix) []clickhouse.Sample {
-	var samples []clickhouse.Sample
+// samples returns what the services use as samples, also from values that were unclaimed before. Values of unknown pods are
+// unclaimed: cAdvisor may show a pod a scrape before kube-state-metrics does.
+func (f *fleet) samples(use map[string]model.Matrix, before []containerSample) (samples []clickhouse.Sample, unclaimed []containerSample) {
+	add := func(s containerSample) {
+		if service := f.byContainer[s.container]; service != nil {
+			samples = append(samples, clickhouse.Sample{
+				Service: service.Name, Replica: s.container.pod.name, Metric: s.metric, Time: s.Timestamp.Time(), Value: float64(s.Value),
+			})
+		} else if f.pods[s.container.pod] == nil {
+			unclaimed = append(unclaimed, s)
+		}
+	}
+	for _, s := range before {
+		add(s)
+	}
 	for metric, matrix := range use {
 		for _, series := range matrix {
-			c := containerOf(series.Metric)
-			service := f.byContainer[c]
-			if service == nil {
-				continue
-			}
 			for _, point := range series.Values {
-				samples = append(samples, clickhouse.Sample{
-					Service: service.Name, Replica: c.pod.name, Metric: metric, Time: point.Timestamp.Time(), Value: float64(point.Value),
-				})
+				add(containerSample{containerOf(series.Metric), metric, point})
 			}
 		}
 	}
-	return samples
+	return samples, unclaimed
 }
 
 // slots returns what the services used in each ten minutes. A value is that of the ten minutes before it.
 func (f *fleet) slots(use map[string]model.Matrix) map[string][]recommender.Slot {
-	slots := map[string]map[int64]*recommender.Slot{}
+	type replicaSlot struct {
+		container containerID
+		end       model.Time
+	}
+	values := map[replicaSlot]map[string]float64{} // by metric
 	for metric, matrix := range use {
 		for _, series := range matrix {
-			service := f.byContainer[containerOf(series.Metric)]
-			if service == nil {
-				continue
-			}
-			if slots[service.Name] == nil {
-				slots[service.Name] = map[int64]*recommender.Slot{}
-			}
 			for _, point := range series.Values {
-				start := point.Timestamp.Time().Add(-recommender.SlotLength).Unix()
-				if slots[service.Name][start] == nil {
-					slots[service.Name][start] = &recommender.Slot{Start: start}
+				key := replicaSlot{containerOf(series.Metric), point.Timestamp}
+				if values[key] == nil {
+					values[key] = map[string]float64{}
 				}
-				addUse(slots[service.Name][start], metric, float64(point.Value))
+				values[key][metric] = float64(point.Value)
 			}
+		}
+	}
+	slots := map[string]map[int64]*recommender.Slot{}
+	for key, used := range values {
+		service := f.byContainer[key.container]
+		if service == nil || !completeCPU(used, service.workload) {
+			continue
+		}
+		start := key.end.Time().Add(-recommender.SlotLength).Unix()
+		if slots[service.Name] == nil {
+			slots[service.Name] = map[int64]*recommender.Slot{}
+		}
+		if slots[service.Name][start] == nil {
+			slots[service.Name][start] = &recommender.Slot{Start: start}
+		}
+		for metric, value := range used {
+			addUse(slots[service.Name][start], metric, value)
 		}
 	}
 	usage := map[string][]recommender.Slot{}
@@ -246,6 +332,24 @@ func (f *fleet) slots(use map[string]model.Matrix) map[string][]recommender.Slot
 	return usage
 }
 
+// completeCPU corrects the CPU usage of a replica that ran for a part of a slot, and reports whether it ran at all. The rate is
+// that of the whole slot, which would make a job of two minutes five times too small.
+func completeCPU(used map[string]float64, w *workload) bool {
+	mean, hasMean := used[clickhouse.MetricCPU]
+	peak, hasPeak := used[cpuPeak]
+	_, hasMemory := used[clickhouse.MetricMemory]
+	switch {
+	case hasMean && w.RunsJobs():
+		mean = max(mean, used[cpuOfShort])
+	case !hasMean && hasPeak && hasMemory: // it has one sample
+		mean = peak
+	case !hasMean:
+		return hasMemory
+	}
+	used[clickhouse.MetricCPU], used[cpuPeak] = mean, max(peak, mean)
+	return true
+}
+
 // addUse adds what one replica used. Values that cannot be are left out, as the view does it with samples.
 func addUse(slot *recommender.Slot, metric string, value float64) {
 	const mostCores = 10_000
@@ -255,6 +359,8 @@ func addUse(slot *recommender.Slot, metric string, value float64) {
 		slot.CPUReplicas++
 		slot.CPUTotalMillis += millis
 		slot.CPUMillis = max(slot.CPUMillis, millis)
+	case metric == cpuPeak && value >= 0 && value < mostCores:
+		slot.CPUPeakMillis = max(slot.CPUPeakMillis, int64(math.Ceil(1000*value)))
 	case metric == clickhouse.MetricMemory && value >= 1 && value < float64(size.MaxMemoryBytes):
 		slot.MemoryReplicas++
 		slot.MemoryBytes = max(slot.MemoryBytes, int64(value))

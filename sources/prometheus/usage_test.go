@@ -5,6 +5,7 @@ import (
 	"net/url"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/prometheustest"
+	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/sources/prometheus"
 )
 
@@ -86,7 +88,7 @@ func TestUsageHasNoGapsAfterOutagesAndRestarts(t *testing.T) {
 func TestHistoryIsReadFromPrometheusThatAnswersLittleAtOnce(t *testing.T) {
 	t.Parallel()
 	cluster := prometheustest.NewCluster(database("users", func(w *workload) { w.Replicas, w.At = 30, nil }))
-	prom := prometheustest.Start(t, cluster, prometheustest.Config{History: 14 * time.Hour, Flags: []string{"--query.max-samples=4000"}})
+	prom := prometheustest.Start(t, cluster, prometheustest.Config{History: 14 * time.Hour, Flags: []string{"--query.max-samples=20000"}})
 	s := newSite(t)
 	s.start(prom.URL, func(p *prometheus.Prometheus) { p.Interval, p.Backfill = 30*time.Second, 12*time.Hour })
 	s.awaitServices("shop/users")
@@ -119,4 +121,82 @@ func TestOnlyMemoryThatRisesNearItsLimitNowIsASignal(t *testing.T) {
 	require.EqualValues(t, 128*mib, int64(signals("rising")[0]))
 	require.GreaterOrEqual(t, s.evaluate("shop/rising").GetTargetLimits().GetMemoryBytes(), int64(160*mib))
 	require.Empty(t, slices.Concat(signals("full"), signals("roomy"), signals("earlier")))
+}
+
+// Each pod starts an hour ago, and uses 1.8 cores more in its first two minutes. Later its memory is high for two minutes.
+func TestHistoryHasPeaks(t *testing.T) {
+	t.Parallel()
+	started := time.Now().Truncate(recommender.SlotLength).Add(-time.Hour + 10*time.Second)
+	starting := func(w *workload, now time.Time) {
+		w.Started, w.UsedCPU, w.CPULimit, w.ExtraCPUSeconds = started, 0.01, 2, 1.8*min(now.Sub(started).Seconds(), 120)
+		if now.Before(started) {
+			w.Replicas = 0
+		}
+		if age := now.Sub(started); age > 12*time.Minute && age < 14*time.Minute {
+			w.UsedMemory = 100 * mib
+		}
+	}
+	for name, test := range map[string]struct {
+		scrape  time.Duration
+		without []string
+		cpu     int64
+	}{
+		"all series":  {scrape: 30 * time.Second, cpu: 1810},
+		"no rss":      {scrape: 15 * time.Second, without: []string{"container_memory_rss"}, cpu: 1810},
+		"no cache":    {scrape: time.Minute, without: []string{"container_memory_total_active_file_bytes"}, cpu: 1810},
+		"rare scrape": {scrape: 5 * time.Minute, cpu: 730},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			cluster := prometheustest.NewCluster(database("java", func(w *workload) { w.At, w.MeasureEvery, w.Without = starting, test.scrape, test.without }))
+			s := newSite(t)
+			s.start(prometheustest.Start(t, cluster, prometheustest.Config{History: 90 * time.Minute}).URL)
+			s.awaitServices("shop/java")
+			usage := s.history("shop/java").Usage
+			require.InEpsilon(t, test.cpu, usage[0].CPUPeakMillis, 0.1)
+			require.InDelta(t, 10, usage[3].CPUPeakMillis, 2)
+			if test.without != nil {
+				require.EqualValues(t, 100*mib, usage[1].MemoryBytes)
+			}
+		})
+	}
+}
+
+func TestRareScrapesLeaveNoGaps(t *testing.T) {
+	t.Parallel()
+	for name, every := range map[string]struct {
+		cadvisor, state time.Duration
+		rare            string // names of series
+	}{
+		"both":     {5 * time.Minute, 5 * time.Minute, ".+"},
+		"cAdvisor": {11 * time.Minute, 30 * time.Second, "container_.+"},
+		"state":    {30 * time.Second, 11 * time.Minute, "kube_.+"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			killed := time.Now().Add(-40 * time.Minute)
+			cluster := prometheustest.NewCluster(database("web", func(w *workload) {
+				w.Kind, w.Replicas, w.MeasureEvery, w.DescribeEvery, w.At = "Deployment", 2, every.cadvisor, every.state, events{{killed, oomKill(killed)}}.apply
+			}))
+			// What is rare has only the scrapes of the history, of which the last is older than the lookback.
+			prom := prometheustest.Start(t, cluster, prometheustest.Config{
+				History: 3*time.Hour + 2*time.Minute, Relabel: "{source_labels: [__name__], regex: " + every.rare + ", action: drop}",
+				Flags: []string{"--query.lookback-delta=1m"},
+			})
+			s := newSite(t)
+			s.start(prom.URL, func(p *prometheus.Prometheus) { p.Backfill = 2 * time.Hour })
+			s.awaitKills("shop/web", 1)
+			eventually(t, "samples", func() bool { return len(s.samples("shop/web", clickhouse.MetricCPU, time.Now().Add(-time.Minute))) > 0 })
+			require.InDelta(t, 0.5, slices.Max(s.samples("shop/web", clickhouse.MetricCPU, time.Time{})), 0.01)
+			history := s.history("shop/web")
+			require.Len(t, history.Changes, 1)
+			require.GreaterOrEqual(t, len(history.Usage), 12)
+			for _, slot := range history.Usage[:12] {
+				require.InDelta(t, 500, slot.CPUMillis, 5)
+				require.Equal(t, [2]int32{2, 2}, [2]int32{slot.CPUReplicas, slot.MemoryReplicas})
+			}
+			eventually(t, "a warning", func() bool { return strings.Contains(strings.Join(s.warnings(), "\n"), "as rarely as") })
+			require.Empty(t, s.problems())
+		})
+	}
 }

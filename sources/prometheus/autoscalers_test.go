@@ -1,0 +1,65 @@
+package prometheus_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/tidemark-project/tidemark/internal/labelname"
+	"github.com/tidemark-project/tidemark/internal/prometheustest"
+)
+
+func TestServicesKnowTheirAutoscaler(t *testing.T) {
+	t.Parallel()
+	const info, target = "kube_horizontalpodautoscaler_info", "kube_horizontalpodautoscaler_spec_target_metric"
+	type metrics = map[string]string
+	onCPU := metrics{"cpu": "utilization"}
+	tests := []struct {
+		name, autoscaler string
+		metrics          metrics
+		without          string
+		want             [3]string // autoscaler, by what, and what holds CPU
+	}{
+		{"cpu", "a", onCPU, "", [3]string{"a", "cpu"}},
+		{"both", "a", metrics{"cpu": "utilization", "memory": "utilization"}, "", [3]string{"a", "cpu,memory"}},
+		{"absolute", "a", metrics{"cpu": "average", "queue": "value"}, "", [3]string{"a"}},
+		{"no-metrics", "a", onCPU, target, [3]string{"a", "cpu,memory"}},
+		{"named", "named-hpa", onCPU, info, [3]string{"named-hpa", "cpu"}},
+		{"unmatched", "a", onCPU, info, [3]string{2: info}},
+	}
+	var workloads []workload
+	for _, test := range tests {
+		workloads = append(workloads, database("web", func(w *workload) {
+			w.Namespace, w.Name, w.Kind, w.SideCar, w.Without = test.name, test.name, "Deployment", true, []string{test.without}
+			w.Autoscaler = &prometheustest.Autoscaler{Name: test.autoscaler, Metrics: test.metrics}
+		}))
+	}
+	cluster := prometheustest.NewCluster(workloads...)
+	s := newSite(t)
+	s.start(prometheustest.Start(t, cluster, prometheustest.Config{}).URL)
+	await := func(name string, want [3]string) {
+		t.Helper()
+		require.EventuallyWithT(t, func(t *assert.CollectT) {
+			for _, container := range []string{"", ":shipper"} {
+				labels := s.sizes()[name+"/"+name+container].Labels
+				assert.NotEmpty(t, labels)
+				assert.Equal(t, want, [3]string{labels[labelname.Autoscaler], labels[labelname.AutoscaledBy], labels[labelname.CPUDataMissing]}, name)
+			}
+		}, patience, tick)
+	}
+	for _, test := range tests {
+		await(test.name, test.want)
+	}
+	eventually(t, "warnings", func() bool {
+		warnings := strings.Join(s.warnings(), "\n")
+		return strings.Contains(warnings, info) && strings.Contains(warnings, target)
+	})
+	for i := range tests {
+		cluster.Change(i, func(w *workload) { w.Autoscaler = nil })
+	}
+	for _, test := range tests {
+		await(test.name, [3]string{})
+	}
+}

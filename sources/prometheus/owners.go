@@ -1,0 +1,106 @@
+package prometheus
+
+import (
+	"regexp"
+
+	"github.com/prometheus/common/model"
+
+	"github.com/tidemark-project/tidemark/internal/kube"
+)
+
+// Kubernetes names a ReplicaSet after its Deployment and a hash, and a Job after its CronJob and the minute of its run.
+var (
+	replicaSetName = regexp.MustCompile(`^(.+)-[a-z0-9]+$`)
+	cronJobRunName = regexp.MustCompile(`^(.+)-[0-9]{8,}$`)
+)
+
+// declaringSeries has, for each kind, the series that shows that a workload exists.
+var declaringSeries = map[string]string{
+	"Deployment":  "kube_deployment_spec_replicas",
+	"StatefulSet": "kube_statefulset_replicas",
+	"DaemonSet":   "kube_daemonset_status_desired_number_scheduled",
+	"CronJob":     "kube_cronjob_info",
+}
+
+func (f *fleet) addWorkload(ref kube.Ref) *workload {
+	if f.workloads[ref] == nil {
+		f.workloads[ref] = &workload{Workload: kube.Workload{Ref: ref, Labels: kube.Labels(ref.Kind, nil)}}
+	}
+	return f.workloads[ref]
+}
+
+// addWorkloads finds the workloads and their pods.
+func (f *fleet) addWorkloads(answers map[string]model.Matrix) {
+	type clusterKind struct{ cluster, kind string }
+	declaredKinds := map[clusterKind]bool{}
+	for _, series := range answers[declarations] {
+		w := f.addWorkload(f.subjectOf(series.Metric))
+		w.declared, w.Replicas = true, int32(last(series))
+		declaredKinds[clusterKind{w.Cluster, w.Kind}] = true
+	}
+	controllers := map[kube.Ref]kube.Ref{}
+	for _, series := range answers[setOwners] {
+		controllers[f.ref(series.Metric, "ReplicaSet", "replicaset")] = f.ownerOf(series.Metric)
+	}
+	for _, series := range answers[jobOwners] {
+		controllers[f.ref(series.Metric, "Job", "job_name")] = f.ownerOf(series.Metric)
+	}
+	for _, series := range answers[podOwners] {
+		f.addPod(podOf(series.Metric), f.ownerOf(series.Metric), controllers)
+	}
+	for _, series := range answers[presentOwners] {
+		if w := f.workloads[f.ownerOf(series.Metric)]; w != nil {
+			w.ownsControllers = !declaredKinds[clusterKind{w.Cluster, w.Kind}] // or else it has just been deleted
+		}
+	}
+	for _, w := range f.workloads {
+		if series, ok := declaringSeries[w.Kind]; ok && !declaredKinds[clusterKind{w.Cluster, w.Kind}] {
+			w.lacks(missingDeclaration(series))
+		}
+	}
+}
+
+// addPod gives a pod to its workload, if it has one. controllers has the owners of ReplicaSets and Jobs.
+func (f *fleet) addPod(id podID, controller kube.Ref, controllers map[kube.Ref]kube.Ref) {
+	owner, isExported := controllers[controller]
+	if !isExported {
+		owner = f.ownerByName(controller)
+	}
+	ref, ok := kube.WorkloadOf(controller, func(kube.Ref) (kube.Ref, bool) { return owner, owner.Name != "" && owner.Name != "<none>" })
+	if !ok {
+		if controller.Kind == "Job" && !isExported && cronJobRunName.MatchString(controller.Name) {
+			f.unownedJobs = append(f.unownedJobs, controller.Namespace+"/"+controller.Name)
+		}
+		return
+	}
+	w := f.addWorkload(ref)
+	w.pods, w.HasJobs = append(w.pods, id), w.HasJobs || controller.Kind == "Job"
+	f.pods[id] = &pod{containers: map[string]*kube.Container{}}
+	switch {
+	case isExported:
+	case controller.Kind == "ReplicaSet":
+		w.lacks(missingSetOwner)
+	case controller.Kind == "Job":
+		w.lacks(missingJobOwner)
+	}
+}
+
+// ownerByName returns the Deployment or CronJob that a ReplicaSet or Job is named after, or the zero value if none exists.
+func (f *fleet) ownerByName(controller kube.Ref) kube.Ref {
+	var match []string
+	owner := controller
+	switch controller.Kind {
+	case "ReplicaSet":
+		owner.Kind, match = "Deployment", replicaSetName.FindStringSubmatch(controller.Name)
+	case "Job":
+		owner.Kind, match = "CronJob", cronJobRunName.FindStringSubmatch(controller.Name)
+	}
+	if match == nil {
+		return kube.Ref{}
+	}
+	owner.Name = match[1]
+	if w := f.workloads[owner]; w == nil || !w.declared {
+		return kube.Ref{}
+	}
+	return owner
+}

@@ -67,6 +67,8 @@ func usageQueries(scrape scrapeInterval, step time.Duration) map[string]string {
 			or 0 * ` + newest(cpu) + ` unless max by ($container) (` +
 			withInit(`last_over_time(kube_pod_container_resource_limits{resource="cpu"}[`+promDuration(maxScrapeInterval)+"])") + ")",
 
+		clickhouse.MetricStarting: startingQuery(newest("container_cpu_cfs_periods_total{$real}"), recommender.StartTime+step, lookback),
+
 		metricPressure: `max by ($container) (rate(container_pressure_cpu_waiting_seconds_total{$real}[$window])) > 0.2`,
 	}
 	if step < recommender.SlotLength {
@@ -80,6 +82,13 @@ func usageQueries(scrape scrapeInterval, step time.Duration) map[string]string {
 		queries[clickhouse.MetricCPU] += fmt.Sprintf(" or max by ($container) (irate(%[1]s[%[2]s]) and last_over_time(%[1]s[%[3]s]))", cpu, lookback, recent)
 	}
 	return queries
+}
+
+// startingQuery returns 1 for those of some containers that are younger than the given age.
+func startingQuery(containers string, age time.Duration, lookback string) string {
+	restarts := withInit("changes(kube_pod_container_status_restarts_total[" + promDuration(age) + "])")
+	return fmt.Sprintf(`1 + 0 * ((%[1]s and on ($pod) time() - last_over_time(kube_pod_created[%[2]s]) < %[3]g)
+		or (%[1]s and on ($container) %[4]s > 0))`, containers, lookback, age.Seconds(), restarts)
 }
 
 // cpuRates returns a query for the CPU usage of the last minute, and one for where that has fewer than two samples.
@@ -364,6 +373,8 @@ func addUse(slot *recommender.Slot, metric string, value float64) {
 	case metric == clickhouse.MetricMemory && value >= 1 && value < float64(size.MaxMemoryBytes):
 		slot.MemoryReplicas++
 		slot.MemoryBytes = max(slot.MemoryBytes, int64(value))
+	case metric == clickhouse.MetricStarting:
+		slot.Starting = true
 	case metric == clickhouse.MetricThrottled && value >= 0:
 		slot.ThrottlingKnown = true
 		slot.ThrottledSeconds = max(slot.ThrottledSeconds, int32(value))

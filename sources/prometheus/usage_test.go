@@ -124,13 +124,16 @@ func TestOnlyMemoryThatRisesNearItsLimitNowIsASignal(t *testing.T) {
 }
 
 // Each pod starts an hour ago, and uses 1.8 cores more in its first two minutes. Later its memory is high for two minutes.
-func TestHistoryHasPeaks(t *testing.T) {
+func TestHistoryHasPeaksAndStarts(t *testing.T) {
 	t.Parallel()
 	started := time.Now().Truncate(recommender.SlotLength).Add(-time.Hour + 10*time.Second)
 	starting := func(w *workload, now time.Time) {
 		w.Started, w.UsedCPU, w.CPULimit, w.ExtraCPUSeconds = started, 0.01, 2, 1.8*min(now.Sub(started).Seconds(), 120)
 		if now.Before(started) {
 			w.Replicas = 0
+		}
+		if now.Sub(started) > 52*time.Minute {
+			w.Restarts = 1
 		}
 		if age := now.Sub(started); age > 12*time.Minute && age < 14*time.Minute {
 			w.UsedMemory = 100 * mib
@@ -155,6 +158,7 @@ func TestHistoryHasPeaks(t *testing.T) {
 			usage := s.history("shop/java").Usage
 			require.InEpsilon(t, test.cpu, usage[0].CPUPeakMillis, 0.1)
 			require.InDelta(t, 10, usage[3].CPUPeakMillis, 2)
+			require.Equal(t, []bool{true, true, false, true}, []bool{usage[0].Starting, usage[2].Starting, usage[4].Starting, usage[5].Starting})
 			if test.without != nil {
 				require.EqualValues(t, 100*mib, usage[1].MemoryBytes)
 			}

@@ -15,7 +15,8 @@
   }: { latest: Recommendation; summary?: ServiceSummary; usage: UsagePoint[]; currency?: string } = $props();
 
   function note(resource: Resource): string {
-    if (resource === replicas) return latest.current?.replicas ? "Requests and limits are per replica" : "Asleep: it has no pods now";
+    if (resource === replicas)
+      return latest.current?.replicas ? "Requests and limits are per replica" : "Asleep: it has no pods now";
     const limit = show(resource, latest.currentLimits, latest.currentLimits ? "none" : "unknown");
     // The summary is as old as the latest evaluation, and must not contradict the memory chart.
     const newer = resource === memory ? usage.filter((point) => seconds(point.startTime) > Date.now() / 1000 - 86400) : [];

@@ -16,7 +16,6 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
-	"golang.org/x/time/rate"
 	"k8s.io/client-go/util/workqueue"
 
 	"github.com/tidemark-project/tidemark/clients/monitor"
@@ -27,7 +26,7 @@ import (
 )
 
 const (
-	// workers is how many attempts of each kind are made at once: rescues, other first attempts, and retries.
+	// workers is how many attempts are made at once from each queue.
 	workers = 8
 	// A failed attempt is repeated after a second, then two, and so on up to a minute.
 	minRetry = time.Second
@@ -52,7 +51,8 @@ type Config struct {
 	// Name is the name of the agent in its reports.
 	Name string
 	// MaxChangesPerMinute is the maximum number of services that begin to change within a minute; 0 for no limit.
-	// Services that are running out of memory are counted separately, so that no other change delays them.
+	// Services that are running out of memory are counted separately, so that no other change delays them. An attempt that
+	// fails or is refused does not count, and is repeated only when no first attempt needs its turn.
 	MaxChangesPerMinute int
 	// StopFile is the path of a file that pauses the agent while it exists.
 	StopFile string
@@ -69,10 +69,11 @@ type Config struct {
 type Agent struct {
 	Config
 
-	first      *workqueue.Typed[string]                     // services whose newest recommendation has not been tried
-	rescues    *workqueue.Typed[string]                     // the same for services that are running out of memory
-	retries    workqueue.TypedRateLimitingInterface[string] // services whose newest recommendation has to be tried again
-	controller Controller                                   // nil if the actuator is not one
+	changes    allowance
+	rescues    allowance // for services that are running out of memory
+	steps      queue     // services whose change has begun, and needs no further turn
+	backoff    workqueue.TypedRateLimiter[string]
+	controller Controller // nil if the actuator is not one
 	attempts   *prometheus.CounterVec
 	reports    *reports
 	sizes      *sizes
@@ -84,11 +85,23 @@ type Agent struct {
 	services map[string]*service // those that have to change, by name
 }
 
+// queue holds names of services.
+type queue = workqueue.TypedDelayingInterface[string]
+
+// allowance is a limit, and the services that wait for a turn of it.
+type allowance struct {
+	limiter *limiter
+	first   queue // those that have not been tried
+	retries queue // those whose last attempt failed or was refused
+}
+
 // service is a service that has to change.
 type service struct {
-	recommendation *tidemarkv1.Recommendation       // the newest; nil when there is nothing left to do
-	queue          workqueue.TypedInterface[string] // where it waits; its entries in other queues are stale
-	busy           bool                             // an attempt is under way, perhaps with an older recommendation
+	recommendation *tidemarkv1.Recommendation // the newest; nil when there is nothing left to do
+	queue          queue                      // where it waits; its entries in other queues are stale
+	busy           bool                       // an attempt is under way, perhaps with an older recommendation
+	tried          bool                       // with the newest recommendation
+	failing        bool                       // its last attempt failed or was refused
 	reported       *tidemarkv1.ReportScalingRequest
 	reportTime     time.Time
 }
@@ -96,14 +109,15 @@ type service struct {
 // New returns an agent.
 func New(config Config) *Agent {
 	a := &Agent{
-		Config: config,
-		retries: workqueue.NewTypedRateLimitingQueue(
-			workqueue.NewTypedItemExponentialFailureRateLimiter[string](minRetry, maxRetry)),
-		rescues:  workqueue.NewTyped[string](),
+		Config:   config,
+		steps:    workqueue.NewTypedDelayingQueue[string](),
+		backoff:  workqueue.NewTypedItemExponentialFailureRateLimiter[string](minRetry, maxRetry),
 		reports:  newReports(config.Client, config.Logger),
 		services: make(map[string]*service),
 	}
-	a.first = workqueue.NewTypedWithConfig(workqueue.TypedQueueConfig[string]{Queue: newGrowthFirst(a.grows)})
+	// Changes are evenly spaced, so that a scale-up never waits for the next minute. OOM kills come in bursts.
+	a.changes = a.newAllowance(1)
+	a.rescues = a.newAllowance(max(1, config.MaxChangesPerMinute/2))
 	a.controller, _ = config.Actuator.(Controller)
 	a.registerMetrics()
 	sizer, _ := config.Actuator.(Sizer)
@@ -112,6 +126,15 @@ func New(config Config) *Agent {
 	}
 	a.sizes = newSizes(sizer, config.Name, a.reports, config.Logger)
 	return a
+}
+
+func (a *Agent) newAllowance(burst int) allowance {
+	ordered := workqueue.NewTypedWithConfig(workqueue.TypedQueueConfig[string]{Queue: newGrowthFirst(a.grows)})
+	return allowance{
+		limiter: newLimiter(a.MaxChangesPerMinute, burst),
+		first:   workqueue.NewTypedDelayingQueueWithConfig(workqueue.TypedDelayingQueueConfig[string]{Queue: ordered}),
+		retries: workqueue.NewTypedDelayingQueue[string](),
+	}
 }
 
 // Run follows recommendations and applies them until ctx ends or the server refuses the agent, and returns why. It must be
@@ -129,20 +152,17 @@ func (a *Agent) Run(ctx context.Context) error {
 	if a.controller != nil {
 		group.Go(func() error { return a.controller.Run(ctx, a.pauseReason) })
 	}
-	// Changes are evenly spaced, so that a scale-up never waits for the next minute. OOM kills come in bursts.
-	perMinute := a.MaxChangesPerMinute
-	group.Go(func() error { return a.workFirst(ctx, a.first, newLimiter(perMinute, 1)) })
-	group.Go(func() error { return a.workFirst(ctx, a.rescues, newLimiter(perMinute, max(1, perMinute/2))) })
-	for range workers {
-		group.Go(func() error { return a.workRetries(ctx) })
+	for _, w := range []allowance{a.changes, a.rescues} {
+		group.Go(func() error { return a.work(ctx, w.first, w.limiter, 0) })
+		group.Go(func() error { return a.work(ctx, w.retries, w.limiter, w.limiter.pause) })
 	}
+	group.Go(func() error { return a.work(ctx, a.steps, newLimiter(0, 0), 0) })
 	group.Go(func() error { return a.sizes.run(ctx) })
 	group.Go(func() error {
 		<-ctx.Done()
-		a.first.ShutDown()
-		a.rescues.ShutDown()
-		a.retries.ShutDown()
-		a.sizes.queue.ShutDown()
+		for _, q := range []queue{a.changes.first, a.changes.retries, a.rescues.first, a.rescues.retries, a.steps, a.sizes.queue} {
+			q.ShutDown()
+		}
 		return nil
 	})
 	group.Go(func() error { return a.follow(ctx) })
@@ -202,20 +222,21 @@ func (a *Agent) update(name string, r *tidemarkv1.Recommendation) {
 		}
 		r = nil
 	}
-	queue := a.firstQueue(r)
 	a.mu.Lock()
 	s := a.services[name]
 	if s == nil {
 		s = &service{}
 		a.services[name] = s
 	}
-	s.recommendation, s.queue, s.reported = r, queue, nil
+	s.recommendation, s.tried, s.reported = r, false, nil
+	s.queue = a.firstQueue(s)
+	queue := s.queue
 	if r == nil && !s.busy {
 		delete(a.services, name)
 	}
 	a.mu.Unlock()
 
-	a.retries.Forget(name)
+	a.backoff.Forget(name)
 	if r != nil {
 		queue.Add(name)
 	}
@@ -226,15 +247,33 @@ func (a *Agent) confirmsChange(r *tidemarkv1.Recommendation) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	s := a.services[r.GetService()]
-	return a.controller != nil && s != nil && s.queue == a.retries && !apiconv.Differs(r.GetCurrent(), s.recommendation.GetTarget())
+	return a.controller != nil && s != nil && s.tried && !apiconv.Differs(r.GetCurrent(), s.recommendation.GetTarget())
 }
 
-// firstQueue returns where a recommendation waits for its first attempt.
-func (a *Agent) firstQueue(r *tidemarkv1.Recommendation) *workqueue.Typed[string] {
-	if isRescue(r) {
-		return a.rescues
+// firstQueue returns where a service waits with a new recommendation. That does not put a failing service ahead of others, unless
+// it is a rescue.
+func (a *Agent) firstQueue(s *service) queue {
+	switch {
+	case isRescue(s.recommendation):
+		return a.rescues.first
+	case s.failing:
+		return a.changes.retries
+	default:
+		return a.changes.first
 	}
-	return a.first
+}
+
+// nextQueue returns where a service waits after an attempt that it got from a queue. It needs a turn until its change has begun,
+// or else all that failed during an outage of the receiver would change at once afterwards.
+func (a *Agent) nextQueue(s *service, from queue) queue {
+	switch {
+	case !s.failing || from == a.steps:
+		return a.steps
+	case isRescue(s.recommendation):
+		return a.rescues.retries
+	default:
+		return a.changes.retries
+	}
 }
 
 // isRescue reports whether a recommendation gives more memory to a service that is running out of it.
@@ -271,80 +310,72 @@ func (a *Agent) grows(name string) bool {
 		gets.GetReplicas() > has.GetReplicas()
 }
 
-// workFirst starts first attempts within the limit. It takes a service from the queue only when it can start, so that it gets the
-// most urgent one.
-func (a *Agent) workFirst(ctx context.Context, queue *workqueue.Typed[string], limiter *rate.Limiter) error {
+// work starts the attempts of a queue within a limit. It takes a service from the queue only when that can start, so that it gets
+// the most urgent one. It takes only turns that have been free for some time, which is how retries give way to first attempts.
+func (a *Agent) work(ctx context.Context, queue queue, limiter *limiter, freeFor time.Duration) error {
 	var attempts sync.WaitGroup
 	defer attempts.Wait()
 	busy := make(chan struct{}, workers)
 	for {
 		busy <- struct{}{}
-		awaitToken(ctx, limiter)
-		name, err := a.next(ctx, queue)
+		name, turn, err := a.next(ctx, queue, limiter, freeFor)
 		if err != nil {
 			return err
 		}
 		r := a.begin(name, queue)
 		queue.Done(name)
 		if r == nil {
+			limiter.giveBack(turn)
 			<-busy
 			continue
 		}
-		limiter.Reserve()
 		attempts.Go(func() {
-			a.apply(ctx, r)
+			if outcome := a.apply(ctx, r, queue); apiconv.IsRejection(outcome) {
+				limiter.fail(turn)
+			}
 			<-busy
 		})
 	}
 }
 
-// workRetries repeats attempts.
-func (a *Agent) workRetries(ctx context.Context) error {
+// next takes a service that may be changed now out of a queue, and a turn for it.
+func (a *Agent) next(ctx context.Context, queue queue, limiter *limiter, freeFor time.Duration) (name string, turn time.Time, err error) {
 	for {
-		name, err := a.next(ctx, a.retries)
-		if err != nil {
-			return err
-		}
-		if r := a.begin(name, a.retries); r != nil {
-			a.apply(ctx, r)
-		}
-		a.retries.Done(name)
-	}
-}
-
-// next takes a service that may be changed now out of a queue.
-func (a *Agent) next(ctx context.Context, queue workqueue.TypedInterface[string]) (string, error) {
-	for {
+		limiter.await(ctx, freeFor)
 		if err := a.waitWhilePaused(ctx); err != nil {
-			return "", err
+			return "", time.Time{}, err
 		}
 		name, _ := queue.Get()
-		if a.isUpToDate(ctx, a.pending(name)) && !a.isPaused(ctx) {
-			return name, ctx.Err()
+		turn, hasTurn := limiter.take(freeFor)
+		if hasTurn && a.isUpToDate(ctx, a.pending(name)) && !a.isPaused(ctx) {
+			return name, turn, ctx.Err()
 		}
 		queue.Add(name)
 		queue.Done(name)
-		sleep(ctx, recheckDelay)
+		if hasTurn {
+			limiter.giveBack(turn)
+			sleep(ctx, recheckDelay)
+		}
 	}
 }
 
 // begin returns what to apply to a service, or nil if another worker changes it or it waits in another queue.
-func (a *Agent) begin(name string, queue workqueue.TypedInterface[string]) *tidemarkv1.Recommendation {
+func (a *Agent) begin(name string, queue queue) *tidemarkv1.Recommendation {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	s := a.services[name]
 	if s == nil || s.busy || s.queue != queue {
 		return nil
 	}
-	s.busy, s.queue = true, a.retries
+	s.busy, s.tried = true, true
 	return s.recommendation
 }
 
 // apply makes one attempt, reports its outcome, and queues the next attempt if one is needed.
-func (a *Agent) apply(ctx context.Context, r *tidemarkv1.Recommendation) {
+func (a *Agent) apply(ctx context.Context, r *tidemarkv1.Recommendation, from queue) tidemarkv1.ScalingOutcome {
 	size, limits, err := a.callActuator(ctx, r)
 	if err != nil && ctx.Err() != nil {
-		return // the next agent tries again
+		return tidemarkv1.ScalingOutcome_SCALING_OUTCOME_UNSPECIFIED // the next agent tries again
 	}
 	if err == nil && size == nil {
 		size = r.GetTarget()
@@ -357,7 +388,7 @@ func (a *Agent) apply(ctx context.Context, r *tidemarkv1.Recommendation) {
 		Service: r.GetService(), Revision: r.GetRevision(), Outcome: outcome, Size: size, Limits: limits, Message: message, Agent: a.Name,
 	}
 
-	isNews, isCurrent := a.finish(r, report, final)
+	next, isNews, isCurrent := a.finish(r, from, report, final)
 	if isNews {
 		a.log(ctx, r, report)
 		if !a.DryRun {
@@ -365,14 +396,18 @@ func (a *Agent) apply(ctx context.Context, r *tidemarkv1.Recommendation) {
 		}
 	}
 	switch {
-	case !isCurrent || final:
-		a.retries.Forget(r.GetService())
+	case next == nil:
+		a.backoff.Forget(r.GetService())
+	case !isCurrent:
+		a.backoff.Forget(r.GetService())
+		next.Add(r.GetService())
 	case retryAfter > 0:
-		a.retries.Forget(r.GetService())
-		a.retries.AddAfter(r.GetService(), retryAfter)
+		a.backoff.Forget(r.GetService())
+		next.AddAfter(r.GetService(), retryAfter)
 	default:
-		a.retries.AddRateLimited(r.GetService())
+		next.AddAfter(r.GetService(), a.backoff.When(r.GetService()))
 	}
+	return outcome
 }
 
 func (a *Agent) callActuator(ctx context.Context, r *tidemarkv1.Recommendation) (*tidemarkv1.Size, *tidemarkv1.Limits, error) {
@@ -383,28 +418,32 @@ func (a *Agent) callActuator(ctx context.Context, r *tidemarkv1.Recommendation) 
 	return size, nil, err
 }
 
-// finish ends an attempt. The outcome is news unless the previous attempt had the same one. The recommendation is current unless
-// there is a newer one, which is tried next.
-func (a *Agent) finish(r *tidemarkv1.Recommendation, report *tidemarkv1.ReportScalingRequest, final bool) (isNews, isCurrent bool) {
+// finish ends an attempt, and returns the queue for the next one, or nil. The outcome is news unless the previous attempt had the
+// same one. The recommendation is current unless there is a newer one, which is tried next.
+func (a *Agent) finish(
+	r *tidemarkv1.Recommendation, from queue, report *tidemarkv1.ReportScalingRequest, final bool,
+) (next queue, isNews, isCurrent bool) {
 	a.mu.Lock()
+	defer a.mu.Unlock()
 	s := a.services[r.GetService()]
 	newest := s.recommendation
 	isCurrent = newest == r
 	isNews = !isCurrent || s.reported.GetOutcome() != report.GetOutcome() || s.reported.GetMessage() != report.GetMessage()
 	isNews = isNews || report.GetOutcome() == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_DEFERRED && time.Since(s.reportTime) > repeatDeferred
-	s.busy = false
+	s.busy, s.failing = false, apiconv.IsRejection(report.GetOutcome())
 	if isCurrent && isNews {
 		s.reported, s.reportTime = report, time.Now()
 	}
-	if newest == nil || isCurrent && final {
+	switch {
+	case newest == nil || isCurrent && final:
 		delete(a.services, r.GetService())
+		return nil, isNews, isCurrent
+	case isCurrent:
+		s.queue = a.nextQueue(s, from)
+	default:
+		s.queue = a.firstQueue(s)
 	}
-	a.mu.Unlock()
-
-	if newest != nil && !isCurrent {
-		a.firstQueue(newest).Add(r.GetService())
-	}
-	return isNews, isCurrent
+	return s.queue, isNews, isCurrent
 }
 
 func (a *Agent) log(ctx context.Context, r *tidemarkv1.Recommendation, report *tidemarkv1.ReportScalingRequest) {

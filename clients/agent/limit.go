@@ -2,27 +2,89 @@ package agent
 
 import (
 	"context"
+	"slices"
+	"sync"
 	"time"
-
-	"golang.org/x/time/rate"
 )
 
-// newLimiter allows perMinute changes within any minute, or any number if that is 0. The burst comes out of the same allowance,
-// so a larger one lowers the sustained rate.
-func newLimiter(perMinute, burst int) *rate.Limiter {
-	if perMinute <= 0 {
-		return rate.NewLimiter(rate.Inf, 0)
-	}
-	const rounding = time.Microsecond
-	return rate.NewLimiter(rate.Every(time.Minute/time.Duration(perMinute-burst+1)+rounding), burst)
+// limiter gives out turns to begin a change. An attempt that fails gives its turn back, and costs only a short pause. So failing
+// services do not use up the limit, and a receiver that is down is not flooded either.
+type limiter struct {
+	interval time.Duration // between two turns; 0 without a limit
+	burst    int
+	pause    time.Duration // after a failure
+
+	mu          sync.Mutex
+	turns       []time.Time // of the last minute, oldest first
+	pausedUntil time.Time
 }
 
-// awaitToken waits until the limiter has a token, without taking it: a token that was taken in advance would add to the burst.
-func awaitToken(ctx context.Context, limiter *rate.Limiter) {
+// newLimiter allows perMinute changes within any minute, or any number if that is 0. The burst comes out of the same allowance,
+// so after a larger one the others are further apart.
+func newLimiter(perMinute, burst int) *limiter {
+	if perMinute <= 0 {
+		return &limiter{}
+	}
+	const rounding, maxPause = time.Microsecond, 500 * time.Millisecond
+	return &limiter{
+		interval: time.Minute/time.Duration(perMinute-burst+1) + rounding, burst: burst,
+		pause: min(maxPause, time.Minute/time.Duration(perMinute)/10),
+	}
+}
+
+// await waits until a turn has been free for some time, without taking it: a turn that was taken in advance would add to the burst.
+func (l *limiter) await(ctx context.Context, freeFor time.Duration) {
+	for ctx.Err() == nil {
+		l.mu.Lock()
+		delay := l.delayLocked(freeFor)
+		l.mu.Unlock()
+		if delay <= 0 {
+			return
+		}
+		sleep(ctx, min(delay, max(l.pause, time.Millisecond))) // a turn may be given back meanwhile
+	}
+}
+
+// take takes a turn if one has been free for some time.
+func (l *limiter) take(freeFor time.Duration) (turn time.Time, ok bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.delayLocked(freeFor) > 0 {
+		return time.Time{}, false
+	}
 	now := time.Now()
-	next := limiter.ReserveN(now, 1)
-	next.CancelAt(now)
-	sleep(ctx, next.DelayFrom(now))
+	if l.interval > 0 {
+		l.turns = slices.DeleteFunc(l.turns, func(turn time.Time) bool { return now.Sub(turn) > time.Minute })
+		l.turns = append(l.turns, now)
+	}
+	return now, true
+}
+
+func (l *limiter) delayLocked(freeFor time.Duration) time.Duration {
+	free := l.pausedUntil
+	for i, turn := range l.turns {
+		if next := turn.Add(time.Duration(len(l.turns)-i-l.burst+1) * l.interval); next.After(free) {
+			free = next
+		}
+	}
+	return time.Until(free.Add(freeFor))
+}
+
+// giveBack frees a turn that was not used.
+func (l *limiter) giveBack(turn time.Time) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if i := slices.Index(l.turns, turn); i >= 0 {
+		l.turns = slices.Delete(l.turns, i, i+1)
+	}
+}
+
+// fail frees the turn of an attempt that failed or was refused, after a pause.
+func (l *limiter) fail(turn time.Time) {
+	l.mu.Lock()
+	l.pausedUntil = time.Now().Add(max(0, time.Until(l.pausedUntil)) + l.pause)
+	l.mu.Unlock()
+	l.giveBack(turn)
 }
 
 func sleep(ctx context.Context, d time.Duration) {

@@ -3,6 +3,8 @@ package agent_test
 import (
 	"errors"
 	"fmt"
+	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -59,18 +61,88 @@ func TestRescueWaitsForNoOtherChange(t *testing.T) {
 	})
 }
 
-func TestARepeatDoesNotPassTheLimit(t *testing.T) {
-	actuator := &recorder{answer: func(*tidemarkv1.Recommendation) error { return errors.New("quota") }}
-	run(t, actuator, func(c *agent.Config) { c.MaxChangesPerMinute = 1 }, func(t *testing.T, s *server, _ *agent.Agent) {
-		s.recommend(advice("prod/a", 1, 1000, 2000))
-		s.recommend(advice("prod/a", 2, 1000, 3000))
-		time.Sleep(59 * time.Second)
-		for _, attempt := range actuator.taken() {
-			require.EqualValues(t, 1, attempt.revision)
+func TestFailingServicesDoNotUseUpTheLimit(t *testing.T) {
+	for name, failure := range map[string]error{
+		"failed":          errors.New("quota"),
+		"refused":         &agent.Error{Err: errors.New("no"), Outcome: refused},
+		"refused for now": &agent.Error{Err: errors.New("no"), Outcome: refused, RetryAfter: time.Second},
+	} {
+		for kind, recommend := range map[string]func(string, int64) *tidemarkv1.Recommendation{"scale-up": scaleUp, "rescue": rescue} {
+			t.Run(name+" "+kind, func(t *testing.T) {
+				actuator := &recorder{answer: func(r *tidemarkv1.Recommendation) error {
+					if strings.HasPrefix(r.GetService(), "bad/") {
+						return failure
+					}
+					return nil
+				}}
+				run(t, actuator, func(c *agent.Config) { c.MaxChangesPerMinute = 5 }, func(t *testing.T, s *server, _ *agent.Agent) {
+					for i := range 40 {
+						s.recommend(recommend(fmt.Sprint("bad/", i), 1))
+					}
+					s.recommend(recommend("good/first", 1))
+					time.Sleep(30 * time.Second)
+					require.Contains(t, actuator.services(), "good/first")
+
+					time.Sleep(10 * time.Minute)
+					require.LessOrEqual(t, len(actuator.taken()), 10*120, "failures are paced")
+					s.recommend(recommend("good/later", 1))
+					time.Sleep(time.Second)
+					require.Contains(t, actuator.services(), "good/later")
+				})
+			})
 		}
-		time.Sleep(2 * time.Second)
-		require.EqualValues(t, 2, actuator.taken()[0].revision)
+	}
+}
+
+func TestFirstAttemptsGoBeforeFailingServicesThatHang(t *testing.T) {
+	actuator := &recorder{answer: func(r *tidemarkv1.Recommendation) error {
+		if strings.HasPrefix(r.GetService(), "good/") {
+			return nil
+		}
+		time.Sleep(30 * time.Second)
+		return errors.New("timeout")
+	}}
+	run(t, actuator, func(c *agent.Config) { c.MaxChangesPerMinute = 5 }, func(t *testing.T, s *server, _ *agent.Agent) {
+		for revision := range int64(2) { // a new recommendation does not make them first attempts again
+			time.Sleep(10 * time.Minute)
+			for i := range 20 {
+				s.recommend(scaleUp(fmt.Sprint("bad/", i), revision+1))
+			}
+		}
+		actuator.taken()
+		s.recommend(advice("good/a", 1, 2000, 1000))
+		s.recommend(advice("good/b", 1, 2000, 1000))
+		time.Sleep(30 * time.Second)
+		require.ElementsMatch(t, []string{"good/a", "good/b"}, actuator.services()[:2])
 	})
+}
+
+func TestLimitHoldsWhenAFailingReceiverRecovers(t *testing.T) {
+	var isUp atomic.Bool
+	actuator := &recorder{answer: func(*tidemarkv1.Recommendation) error {
+		if isUp.Load() {
+			return nil
+		}
+		return errors.New("down")
+	}}
+	run(t, actuator, func(c *agent.Config) { c.MaxChangesPerMinute = 5 }, func(t *testing.T, s *server, _ *agent.Agent) {
+		for i := range 30 {
+			s.recommend(scaleUp(fmt.Sprint("prod/", i), 1))
+		}
+		time.Sleep(10 * time.Minute)
+		actuator.taken()
+		isUp.Store(true)
+		time.Sleep(10 * time.Minute)
+		attempts := actuator.taken()
+		require.Len(t, attempts, 30)
+		for i, attempt := range attempts[5:] {
+			require.GreaterOrEqual(t, attempt.after-attempts[i].after, time.Minute)
+		}
+	})
+}
+
+func scaleUp(service string, revision int64) *tidemarkv1.Recommendation {
+	return advice(service, revision, 1000, 2000)
 }
 
 func rescue(service string, revision int64) *tidemarkv1.Recommendation {
@@ -81,9 +153,6 @@ func rescue(service string, revision int64) *tidemarkv1.Recommendation {
 }
 
 func TestNoMinuteHasMoreChangesThanTheLimit(t *testing.T) {
-	scaleUp := func(service string, revision int64) *tidemarkv1.Recommendation {
-		return advice(service, revision, 1000, 2000)
-	}
 	for _, recommend := range []func(string, int64) *tidemarkv1.Recommendation{scaleUp, rescue} {
 		for _, limit := range []int{1, 2, 7, 60} {
 			actuator := &recorder{}

@@ -22,6 +22,7 @@ func TestComponentsHaveOnlyTheRightsTheyNeed(t *testing.T) {
 	kubelets := []string{"nodes: list watch", "nodes/metrics: get"}
 	source := append([]string{
 		"pods: list watch", "deployments replicasets statefulsets daemonsets: list watch", "horizontalpodautoscalers: list watch",
+		"cronjobs jobs: list watch",
 	}, kubelets...)
 
 	r.install()

@@ -14,29 +14,92 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-const workingSetSeries = "container_memory_working_set_bytes"
+// series is a series of cAdvisor, or a set of them.
+type series uint16
+
+const (
+	workingSetSeries series = 1 << iota
+	rssSeries
+	activeFileSeries
+	memoryLimitSeries
+	oomEventsSeries
+	cpuSeries
+	waitingSeries
+	periodsSeries
+	throttledSeries
+	cpuPeriodSeries
+	cpuQuotaSeries
+)
+
+var seriesByName = map[string]series{
+	"container_memory_working_set_bytes":           workingSetSeries,
+	"container_memory_rss":                         rssSeries,
+	"container_memory_total_active_file_bytes":     activeFileSeries,
+	"container_spec_memory_limit_bytes":            memoryLimitSeries,
+	"container_oom_events_total":                   oomEventsSeries,
+	"container_cpu_usage_seconds_total":            cpuSeries,
+	"container_pressure_cpu_waiting_seconds_total": waitingSeries,
+	"container_cpu_cfs_periods_total":              periodsSeries,
+	"container_cpu_cfs_throttled_periods_total":    throttledSeries,
+	"container_spec_cpu_period":                    cpuPeriodSeries,
+	"container_spec_cpu_quota":                     cpuQuotaSeries,
+}
+
+// String returns the name of a single series.
+func (s series) String() string {
+	for name, other := range seriesByName {
+		if other == s {
+			return name
+		}
+	}
+	return ""
+}
+
+func (s series) includes(others series) bool { return s&others == others }
 
 // measurement is what cAdvisor says about a cgroup.
 type measurement struct {
 	time time.Time
+	has  series
 
 	rss, workingSet, activeFile, memoryLimit float64
-	hasActiveFile, hasMemoryLimit            bool
 
 	// Counters.
 	cpuSeconds, waitingSeconds, periods, throttledPeriods, oomEvents float64
 }
 
-var series = map[string]func(*measurement, float64){
-	workingSetSeries:                               func(m *measurement, v float64) { m.workingSet = v },
-	"container_memory_rss":                         func(m *measurement, v float64) { m.rss = v },
-	"container_memory_total_active_file_bytes":     func(m *measurement, v float64) { m.activeFile, m.hasActiveFile = v, true },
-	"container_spec_memory_limit_bytes":            func(m *measurement, v float64) { m.memoryLimit, m.hasMemoryLimit = v, true },
-	"container_cpu_usage_seconds_total":            func(m *measurement, v float64) { m.cpuSeconds += v }, // may be per CPU
-	"container_pressure_cpu_waiting_seconds_total": func(m *measurement, v float64) { m.waitingSeconds = v },
-	"container_cpu_cfs_periods_total":              func(m *measurement, v float64) { m.periods = v },
-	"container_cpu_cfs_throttled_periods_total":    func(m *measurement, v float64) { m.throttledPeriods = v },
-	"container_oom_events_total":                   func(m *measurement, v float64) { m.oomEvents = v },
+func (m *measurement) set(s series, value float64) {
+	m.has |= s
+	switch s {
+	case workingSetSeries:
+		m.workingSet = value
+	case rssSeries:
+		m.rss = value
+	case activeFileSeries:
+		m.activeFile = value
+	case memoryLimitSeries:
+		m.memoryLimit = value
+	case oomEventsSeries:
+		m.oomEvents = value
+	case cpuSeries:
+		m.cpuSeconds += value // may be per CPU
+	case waitingSeries:
+		m.waitingSeconds = value
+	case periodsSeries:
+		m.periods = value
+	case throttledSeries:
+		m.throttledPeriods = value
+	default: // it only matters that it is there
+	}
+}
+
+// isDead reports whether the cgroup is what is left of a container that has ended.
+func (m *measurement) isDead() bool { return m.has.includes(workingSetSeries) && m.workingSet == 0 }
+
+// canBeThrottled reports whether a CPU limit is enforced. It is not if the container has CPUs of its own, or the kubelet sets no
+// quotas. cAdvisor then shows a period without a quota.
+func (m *measurement) canBeThrottled(cpuLimit int64) bool {
+	return cpuLimit > 0 && (m.has.includes(cpuQuotaSeries) || !m.has.includes(cpuPeriodSeries))
 }
 
 // memory returns what the kernel cannot take back: anonymous memory, and what else is in use besides the page cache, such as
@@ -47,7 +110,7 @@ func (m *measurement) memory() int64 {
 
 // unreclaimable is like memory, but never counts the page cache, which fills any limit without harm.
 func (m *measurement) unreclaimable() int64 {
-	if !m.hasActiveFile {
+	if !m.has.includes(activeFileSeries) {
 		return int64(m.rss)
 	}
 	return m.memory()
@@ -71,7 +134,7 @@ func parseScrape(body io.Reader, now time.Time) (scrape, error) {
 	var chunk bytes.Buffer
 	lines := bufio.NewScanner(body)
 	for lines.Scan() {
-		if name, _, _ := bytes.Cut(lines.Bytes(), []byte("{")); series[string(name)] != nil {
+		if name, _, _ := bytes.Cut(lines.Bytes(), []byte("{")); seriesByName[string(name)] != 0 {
 			chunk.Write(lines.Bytes())
 			chunk.WriteByte('\n')
 		}
@@ -94,7 +157,7 @@ func (s scrape) add(lines io.Reader, now time.Time) error {
 	if err != nil {
 		return err
 	}
-	for name, set := range series {
+	for name, kind := range seriesByName {
 		for _, metric := range families[name].GetMetric() {
 			id, value := "", metric.GetUntyped().GetValue()
 			for _, label := range metric.GetLabel() {
@@ -109,8 +172,9 @@ func (s scrape) add(lines io.Reader, now time.Time) error {
 			if s[id] == nil {
 				s[id] = &measurement{time: now}
 			}
-			set(s[id], value)
-			if name == workingSetSeries && metric.GetTimestampMs() > 0 {
+			s[id].set(kind, value)
+			isClock := kind == workingSetSeries || kind == cpuSeries && !s[id].has.includes(workingSetSeries)
+			if isClock && metric.GetTimestampMs() > 0 {
 				s[id].time = time.UnixMilli(metric.GetTimestampMs())
 			}
 		}

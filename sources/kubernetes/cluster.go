@@ -8,7 +8,6 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/apiconv"
 	"github.com/tidemark-project/tidemark/internal/kube"
-	"github.com/tidemark-project/tidemark/internal/labelname"
 )
 
 // customResource is the value of apiconv.LabelsMissing for a workload that the source does not read.
@@ -40,7 +39,11 @@ type cluster struct {
 	replicasOf    index[kube.Ref, *replica] // by direct controller
 	replicasOn    index[string, *replica]   // by node
 	replicaSetsOf index[kube.Ref, kube.Ref]
-	autoscalersOf index[kube.Ref, string]
+	jobsOf        index[kube.Ref, kube.Ref]
+	autoscalersOf index[kube.Ref, *autoscaler]
+
+	lastRun map[kube.Ref]time.Time // when a job of a workload last ended
+	pausing map[kube.Ref]bool      // that was less than minSleep ago
 
 	changed map[kube.Ref]time.Time // workloads whose services are not up to date, and their last change
 }
@@ -49,7 +52,8 @@ func newCluster() *cluster {
 	return &cluster{
 		replicas: map[string]*replica{}, controllers: map[kube.Ref]*controller{}, kubelets: map[string]*kubelet{},
 		replicasOf: index[kube.Ref, *replica]{}, replicasOn: index[string, *replica]{}, replicaSetsOf: index[kube.Ref, kube.Ref]{},
-		autoscalersOf: index[kube.Ref, string]{}, changed: map[kube.Ref]time.Time{},
+		jobsOf: index[kube.Ref, kube.Ref]{}, autoscalersOf: index[kube.Ref, *autoscaler]{},
+		lastRun: map[kube.Ref]time.Time{}, pausing: map[kube.Ref]bool{}, changed: map[kube.Ref]time.Time{},
 	}
 }
 
@@ -67,9 +71,10 @@ func (s *source) handle(before, after any) {
 		c.touch(o.ref)
 		delete(c.controllers, o.ref)
 		c.replicaSetsOf.remove(o.owner.Ref, o.ref)
+		c.jobsOf.remove(o.owner.Ref, o.ref)
 	case *autoscaler:
 		c.touch(o.target)
-		c.autoscalersOf.remove(o.target, o.name)
+		c.autoscalersOf.remove(o.target, o)
 	case *node:
 		if after == nil {
 			delete(c.kubelets, o.name)
@@ -80,12 +85,14 @@ func (s *source) handle(before, after any) {
 		s.addSignalsLocked(c.setPod(o))
 	case *controller:
 		c.controllers[o.ref] = o
-		if o.owner.Kind != "" {
+		if o.ref.Kind == jobKind {
+			c.addJob(o)
+		} else if o.owner.Kind != "" {
 			c.replicaSetsOf.add(o.owner.Ref, o.ref)
 		}
 		c.touch(o.ref)
 	case *autoscaler:
-		c.autoscalersOf.add(o.target, o.name)
+		c.autoscalersOf.add(o.target, o)
 		c.touch(o.target)
 	case *node:
 		if c.kubelets[o.name] == nil {
@@ -103,6 +110,9 @@ func (c *cluster) setPod(p *pod) []*signal {
 	}
 	c.removePod(p.uid) // its node or controller may have changed
 	c.replicas[p.uid] = r
+	if job := c.controllers[p.controller.Ref]; job != nil && job.ref.Kind == jobKind {
+		r.job = job
+	}
 	c.replicasOf.add(p.controller.Ref, r)
 	c.replicasOn.add(p.node, r)
 	c.touch(p.controller.Ref)
@@ -117,6 +127,9 @@ func (c *cluster) removePod(uid string) {
 		c.replicasOf.remove(r.controller.Ref, r)
 		c.replicasOn.remove(r.node, r)
 		c.touch(r.controller.Ref)
+		if r.job != nil && r.live { // it has run until now, whether or not it goes on
+			c.endRun(r.job.owner.Ref, time.Now())
+		}
 	}
 }
 
@@ -136,11 +149,24 @@ func (c *cluster) workloadOf(controller kube.Ref) (kube.Ref, bool) {
 	})
 }
 
+// workloadOfReplica is like workloadOf, but also works after a Job has been deleted.
+func (c *cluster) workloadOfReplica(r *replica) kube.Ref {
+	if r.job != nil {
+		return r.job.owner.Ref
+	}
+	ref, _ := c.workloadOf(r.controller.Ref)
+	return ref
+}
+
 // liveReplicas returns the live pods of a workload, oldest first.
 func (c *cluster) liveReplicas(ref kube.Ref) []*replica {
 	replicas := slices.Collect(maps.Keys(c.replicasOf[ref]))
-	for set := range c.replicaSetsOf[ref] {
-		replicas = slices.AppendSeq(replicas, maps.Keys(c.replicasOf[set]))
+	children := c.replicaSetsOf[ref]
+	if c.runsJobs(ref) {
+		children = c.jobsOf[ref]
+	}
+	for child := range children {
+		replicas = slices.AppendSeq(replicas, maps.Keys(c.replicasOf[child]))
 	}
 	replicas = slices.DeleteFunc(replicas, func(r *replica) bool { return !r.live })
 	slices.SortFunc(replicas, func(a, b *replica) int { return cmp.Or(a.created.Compare(b.created), cmp.Compare(a.name, b.name)) })
@@ -153,23 +179,28 @@ func (c *cluster) workload(ref kube.Ref) *kube.Workload {
 	if top == nil {
 		top = c.customController(ref)
 	}
-	if top == nil || top.owner.Kind != "" {
+	if top == nil || top.deleted || top.owner.Kind != "" {
 		return nil
 	}
 	w := &kube.Workload{Ref: ref, UID: top.uid, Labels: kube.Labels(ref.Kind, top.labels), Replicas: top.replicas, OptedOut: top.optedOut}
-	if names := slices.Collect(maps.Keys(c.autoscalersOf[ref])); len(names) > 0 {
-		w.Labels[labelname.Autoscaler] = slices.Min(names)
+	if c.runsJobs(ref) {
+		w.HasJobs, w.Replicas = true, c.jobReplicas(top)
 	}
 	return w
 }
 
-// customController describes a custom resource by the ReplicaSets or pods that it owns, which takes no right to read it.
+// customController describes a custom resource by the ReplicaSets, Jobs or pods that it owns, which takes no right to read it.
 func (c *cluster) customController(ref kube.Ref) *controller {
 	top := &controller{ref: ref, labels: map[string]string{apiconv.LabelsMissing: customResource}}
 	for name := range c.replicaSetsOf[ref] {
 		if set := c.controllers[name]; !set.owner.watched {
 			top.uid = max(top.uid, set.owner.uid)
 			top.replicas += set.replicas
+		}
+	}
+	for name := range c.jobsOf[ref] {
+		if job := c.controllers[name]; !job.owner.watched && c.runsJobs(ref) {
+			top.uid = max(top.uid, job.owner.uid)
 		}
 	}
 	for _, r := range c.liveReplicas(ref) {

@@ -10,6 +10,7 @@ import (
 
 	appsv1 "k8s.io/api/apps/v1"
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
+	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/api/meta"
@@ -23,11 +24,14 @@ import (
 	"k8s.io/klog/v2"
 )
 
-const (
-	pageSize = 500
-	// autoscalers is the one resource that the source can do without.
-	autoscalers = "horizontalpodautoscalers"
-)
+const pageSize = 500
+
+// optional are the resources that the source can do without, and what that costs.
+var optional = map[string]string{
+	"horizontalpodautoscalers": "autoscaled workloads are not recognized",
+	"cronjobs":                 "CronJobs are left out",
+	"jobs":                     "workloads that run Jobs are left out",
+}
 
 // cached is what an informer keeps of an object: its identity, and the result of strip, which never changes.
 type cached struct {
@@ -59,7 +63,7 @@ func (s *source) newInformers() (*informer, error) {
 	if err != nil {
 		return nil, err
 	}
-	core, apps := client.CoreV1().RESTClient(), client.AppsV1().RESTClient()
+	core, apps, batch := client.CoreV1().RESTClient(), client.AppsV1().RESTClient(), client.BatchV1().RESTClient()
 	for _, namespace := range s.scopes() {
 		s.informers[namespace] = []*informer{
 			s.newInformer(core, "pods", namespace, &corev1.Pod{}),
@@ -67,7 +71,9 @@ func (s *source) newInformers() (*informer, error) {
 			s.newInformer(apps, "deployments", namespace, &appsv1.Deployment{}),
 			s.newInformer(apps, "statefulsets", namespace, &appsv1.StatefulSet{}),
 			s.newInformer(apps, "daemonsets", namespace, &appsv1.DaemonSet{}),
-			s.newInformer(client.AutoscalingV2().RESTClient(), autoscalers, namespace, &autoscalingv2.HorizontalPodAutoscaler{}),
+			s.newInformer(batch, "cronjobs", namespace, &batchv1.CronJob{}),
+			s.newInformer(batch, "jobs", namespace, &batchv1.Job{}),
+			s.newInformer(client.AutoscalingV2().RESTClient(), "horizontalpodautoscalers", namespace, &autoscalingv2.HorizontalPodAutoscaler{}),
 		}
 	}
 	return s.newInformer(core, "nodes", corev1.NamespaceAll, &corev1.Node{}), nil
@@ -181,12 +187,17 @@ func (i *informer) report(ctx context.Context, err error) {
 	if err != nil && !wasFailing {
 		i.source.Logger.WarnContext(ctx, "watch failed, retrying", "resource", i.resource, "error", err)
 	}
-	if i.resource == autoscalers || i.resource == "nodes" && i.source.SkipUsage {
+	if err != nil && i.isOptional() && !isNetwork {
+		err = fmt.Errorf("%w; meanwhile, %s", err, optional[i.resource])
+	}
+	if i.isOptional() || i.resource == "nodes" && i.source.SkipUsage {
 		i.source.Monitor.SetWarning(subject, err)
 	} else {
 		i.source.Monitor.SetProblem(subject, err)
 	}
 }
+
+func (i *informer) isOptional() bool { return optional[i.resource] != "" }
 
 // informersOf returns the informers that cover a namespace, if it is watched.
 func (s *source) informersOf(namespace string) []*informer {
@@ -200,11 +211,18 @@ func (s *source) informersOf(namespace string) []*informer {
 func (s *source) hasSynced(namespace string) bool {
 	informers := s.informersOf(namespace)
 	return len(informers) > 0 && !slices.ContainsFunc(informers, func(i *informer) bool {
-		return !cache.IsDone(i.synced) && (i.resource != autoscalers || !i.failing.Load())
+		return !cache.IsDone(i.synced) && (!i.isOptional() || !i.failing.Load())
+	})
+}
+
+// hasSyncedJobs reports whether the Jobs and CronJobs of a namespace have been read completely.
+func (s *source) hasSyncedJobs(namespace string) bool {
+	return !slices.ContainsFunc(s.informersOf(namespace), func(i *informer) bool {
+		return (i.resource == "jobs" || i.resource == "cronjobs") && !cache.IsDone(i.synced)
 	})
 }
 
 // isOutdated reports whether the source is missing changes in a namespace.
 func (s *source) isOutdated(namespace string) bool {
-	return slices.ContainsFunc(s.informersOf(namespace), func(i *informer) bool { return i.resource != autoscalers && i.failing.Load() })
+	return slices.ContainsFunc(s.informersOf(namespace), func(i *informer) bool { return !i.isOptional() && i.failing.Load() })
 }

@@ -37,6 +37,7 @@ type kubelet struct {
 	took      time.Duration
 	succeeded time.Time
 	err       error
+	missing   series // for any container in the last scrape
 
 	attentiveUntil time.Time
 }
@@ -78,6 +79,7 @@ func (s *source) scrapeKubelets(ctx context.Context, client *http.Client) {
 	for {
 		s.mu.Lock()
 		s.reportKubeletsLocked()
+		s.reportMissingSeriesLocked()
 		for _, k := range s.dueKubeletsLocked() {
 			k.busy, k.urgent, k.began = true, false, time.Now()
 			address := k.address
@@ -191,15 +193,22 @@ func (s *source) takeScrape(k *kubelet, result scrape, err error) {
 	if err != nil {
 		return
 	}
-	k.succeeded = time.Now()
+	k.succeeded, k.missing = time.Now(), 0
 	for r := range s.cluster.replicasOn[k.name] {
-		if m := result[r.uid]; m != nil && m.hasMemoryLimit {
+		if m := result[r.uid]; m != nil && m.has.includes(memoryLimitSeries) {
 			r.limits.check(int64(m.memoryLimit), k.began)
 		}
 		for i, c := range r.containers {
-			if m := result.container(c.running.id); m != nil && m.workingSet > 0 {
-				usage, signals := r.measure(i, *m, s.started)
-				s.addUsageLocked(r, i, m.time, usage)
+			m := result.container(c.running.id)
+			if c.running.id == "" || m != nil && m.isDead() {
+				continue
+			}
+			k.missing |= s.checkSeriesLocked(r, i, m)
+			if m != nil {
+				signals, isNew := r.measure(i, *m, s.started)
+				if isNew {
+					s.addUsageLocked(r, i, m.time, r.usage(i, s.ScrapeInterval))
+				}
 				s.addSignalsLocked(signals)
 			}
 		}

@@ -235,6 +235,19 @@ func (l *lab) wantProblem(text string) {
 	}, timeout, tick)
 }
 
+func (l *lab) wantWarning(text string) {
+	l.t.Helper()
+	require.EventuallyWithT(l.t, func(t *assert.CollectT) {
+		assert.Contains(t, strings.Join(l.config.Monitor.State().GetWarnings(), "\n"), text)
+	}, timeout, tick)
+}
+
+// wantLabel waits until a service was last written with a label, or without it if the value is empty.
+func (l *lab) wantLabel(service, name, value string) {
+	l.t.Helper()
+	require.EventuallyWithT(l.t, func(t *assert.CollectT) { assert.Equal(t, value, l.lastSize(service).GetLabels()[name]) }, timeout, tick)
+}
+
 func container(name string, bytes int64) corev1.Container {
 	memory := *resource.NewQuantity(bytes, resource.BinarySI)
 	return corev1.Container{Name: name, Image: name, Resources: corev1.ResourceRequirements{

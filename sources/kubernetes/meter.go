@@ -10,7 +10,7 @@ import (
 const (
 	// usageStep is the least time between two samples of usage, however often a kubelet is scraped.
 	usageStep = 25 * time.Second
-	// maxGap is the longest time that a rate is averaged over.
+	// maxGap is the longest time that a rate is averaged over, unless scrapes are rarer.
 	maxGap = 5 * time.Minute
 
 	// metricPressure is the share of the time in which a container waited for CPU. It is written above minPressure.
@@ -20,34 +20,36 @@ const (
 
 // meter turns the measurements of one run of a container into samples.
 type meter struct {
-	run       string
-	last      measurement
-	sampled   measurement // the last one that became usage
-	peak      int64       // of memory since then
-	trend     trend
-	childKill *signal // waits for the container to outlive it
+	run        string
+	last       measurement
+	sampled    measurement // the last one that became CPU usage, or the start of the run
+	hasSampled bool
+	peak       int64 // of memory since then
+	trend      trend
+	childKill  *signal // waits for the container to outlive it
 }
 
-// measure takes a measurement of a running container, and returns its usage by metric, if that is due, and its signals. Of a
-// container that started before the source, earlier kills of child processes are ignored: nobody knows their time.
-func (r *replica) measure(container int, now measurement, sourceStart time.Time) (usage map[string]float64, signals []*signal) {
+// measure takes a measurement of a running container, and returns its signals and whether it is new. Of a container that started
+// before the source, earlier kills of child processes are ignored: nobody knows their time.
+func (r *replica) measure(container int, now measurement, sourceStart time.Time) (signals []*signal, isNew bool) {
 	c, state := &r.containers[container], &r.states[container]
 	m := &state.meter
 	if m.run != c.running.id {
 		*m = meter{run: c.running.id, trend: trend{started: c.running.started}}
 		m.last.time = c.running.started
+		m.sampled = measurement{time: c.running.started, has: now.has} // counters begin at 0, so the start itself is measured
 		if c.running.started.Before(sourceStart) {
 			m.last.oomEvents = now.oomEvents
 		}
 	}
 	if !now.time.After(m.last.time) { // cAdvisor has not measured again
-		return nil, nil
+		return nil, false
 	}
 	before := m.last
 	m.last = now
 
 	// The counter also rises when the whole container is killed, which the API server reports.
-	if m.childKill != nil && now.rss > 0 {
+	if m.childKill != nil && (now.rss > 0 || !now.has.includes(rssSeries)) {
 		signals = append(signals, m.childKill)
 		m.childKill, state.childKills = nil, m.run
 	}
@@ -65,31 +67,50 @@ func (r *replica) measure(container int, now measurement, sourceStart time.Time)
 	if outlook != calm || m.childKill != nil {
 		r.attentiveUntil = time.Now().Add(horizon)
 	}
-	return m.usage(c.CPULimit), signals
+	return signals, true
 }
 
-// usage returns what the container has used since the last time, or nil if that was too recently.
-func (m *meter) usage(cpuLimit int64) map[string]float64 {
+// usage returns by metric what a container has used since the last time, or nil if that was too recently. Any measurement of a
+// job may be its last, so none of those is held back.
+func (r *replica) usage(container int, scrapeInterval time.Duration) map[string]float64 {
+	m := &r.states[container].meter
 	before, now := m.sampled, m.last
 	m.peak = max(m.peak, now.memory())
 	elapsed := now.time.Sub(before.time)
-	if elapsed < usageStep {
+	isDue := elapsed >= usageStep || r.controller.Kind == jobKind
+	if !isDue && m.hasSampled {
 		return nil
 	}
-	usage := map[string]float64{clickhouse.MetricMemory: float64(m.peak)}
-	m.sampled, m.peak = now, 0
-	wasReset := now.cpuSeconds < before.cpuSeconds || now.periods < before.periods || now.throttledPeriods < before.throttledPeriods
-	if elapsed > maxGap || wasReset || before.cpuSeconds == 0 {
-		return usage
+	usage := map[string]float64{}
+	if m.peak > 0 {
+		usage[clickhouse.MetricMemory] = float64(m.peak)
 	}
-	usage[clickhouse.MetricCPU] = (now.cpuSeconds - before.cpuSeconds) / elapsed.Seconds()
-	if periods := now.periods - before.periods; periods > 0 {
-		usage[clickhouse.MetricThrottled] = elapsed.Seconds() * (now.throttledPeriods - before.throttledPeriods) / periods
-	} else if cpuLimit == 0 {
-		usage[clickhouse.MetricThrottled] = 0
-	}
-	if pressure := (now.waitingSeconds - before.waitingSeconds) / elapsed.Seconds(); pressure > minPressure {
-		usage[metricPressure] = pressure
+	m.peak, m.hasSampled = 0, true
+	if isDue {
+		m.sampled = now
+		if elapsed <= max(maxGap, 2*scrapeInterval) {
+			addCPU(usage, before, now, r.containers[container].CPULimit)
+		}
 	}
 	return usage
+}
+
+// addCPU adds what the counters of CPU say about the time between two measurements.
+func addCPU(usage map[string]float64, before, now measurement, cpuLimit int64) {
+	wasReset := now.cpuSeconds < before.cpuSeconds || now.periods < before.periods || now.throttledPeriods < before.throttledPeriods
+	if wasReset {
+		return
+	}
+	seconds, both := now.time.Sub(before.time).Seconds(), before.has&now.has
+	if both.includes(cpuSeries) {
+		usage[clickhouse.MetricCPU] = (now.cpuSeconds - before.cpuSeconds) / seconds
+	}
+	if both.includes(periodsSeries | throttledSeries) {
+		usage[clickhouse.MetricThrottled] = seconds * (now.throttledPeriods - before.throttledPeriods) / max(1, now.periods-before.periods)
+	} else if !now.canBeThrottled(cpuLimit) {
+		usage[clickhouse.MetricThrottled] = 0
+	}
+	if pressure := (now.waitingSeconds - before.waitingSeconds) / seconds; both.includes(waitingSeries) && pressure > minPressure {
+		usage[metricPressure] = pressure
+	}
 }

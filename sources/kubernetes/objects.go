@@ -10,6 +10,7 @@ import (
 
 	appsv1 "k8s.io/api/apps/v1"
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
+	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	resourcehelper "k8s.io/component-helpers/resource"
@@ -58,14 +59,17 @@ type run struct {
 	exitCode          int32
 }
 
-// controller is a Deployment, ReplicaSet, StatefulSet or DaemonSet.
+// controller is a Deployment, ReplicaSet, StatefulSet, DaemonSet, CronJob or Job.
 type controller struct {
 	ref             kube.Ref
-	owner           ownerRef // only of a ReplicaSet
+	owner           ownerRef // only of a ReplicaSet or a Job
 	uid             string
 	labels          map[string]string
 	replicas        int32
 	optedOut        bool
+	deleted         bool      // it only waits for finalizers
+	suspended       bool      // only a CronJob
+	finished        time.Time // only a Job
 	template        []kube.Container
 	templateByAgent bool
 	notes           map[string]note // by container
@@ -74,17 +78,12 @@ type controller struct {
 // note is the size that the agent gives to new pods, as long as they come from a template.
 type note struct{ template, size kube.Resources }
 
-// ownerRef refers to the controller of a pod or a ReplicaSet.
+// ownerRef refers to the controller of a pod, a ReplicaSet or a Job.
 type ownerRef struct {
 	kube.Ref
 
 	uid     string
 	watched bool // false for a custom resource, whose kind may also be StatefulSet
-}
-
-type autoscaler struct {
-	name   string
-	target kube.Ref
 }
 
 type node struct {
@@ -97,6 +96,9 @@ func (c *Config) strip(object any) any {
 	switch o := object.(type) {
 	case *corev1.Pod:
 		owner := c.controllerOf(o)
+		if owner.Kind == jobKind {
+			return stripJobPod(o, owner)
+		}
 		if _, ok := kube.WorkloadOf(owner.Ref, func(kube.Ref) (kube.Ref, bool) { return kube.Ref{}, false }); ok {
 			return stripPod(o, owner)
 		}
@@ -111,8 +113,14 @@ func (c *Config) strip(object any) any {
 		return c.stripController(o, "StatefulSet", *o.Spec.Replicas, &o.Spec.Template.Spec)
 	case *appsv1.DaemonSet:
 		return c.stripController(o, "DaemonSet", o.Status.DesiredNumberScheduled, &o.Spec.Template.Spec)
+	case *batchv1.CronJob:
+		cronJob := c.stripController(o, cronJobKind, 0, &o.Spec.JobTemplate.Spec.Template.Spec)
+		cronJob.suspended = o.Spec.Suspend != nil && *o.Spec.Suspend
+		return cronJob
+	case *batchv1.Job:
+		return c.stripJob(o)
 	case *autoscalingv2.HorizontalPodAutoscaler:
-		return &autoscaler{name: o.Name, target: c.ref(o, o.Spec.ScaleTargetRef.Kind, o.Spec.ScaleTargetRef.Name)}
+		return c.stripAutoscaler(o)
 	case *corev1.Node:
 		return &node{name: o.Name, address: c.kubeletAddress(o)}
 	}
@@ -129,19 +137,17 @@ func (c *Config) controllerOf(object metav1.Object) ownerRef {
 	if owner == nil {
 		return ownerRef{}
 	}
-	return ownerRef{Ref: c.ref(object, owner.Kind, owner.Name), uid: string(owner.UID), watched: strings.HasPrefix(owner.APIVersion, "apps/")}
+	group, _, _ := strings.Cut(owner.APIVersion, "/")
+	return ownerRef{Ref: c.ref(object, owner.Kind, owner.Name), uid: string(owner.UID), watched: group == "apps" || group == "batch"}
 }
 
 func (c *Config) stripController(object metav1.Object, kind string, replicas int32, template *corev1.PodSpec) *controller {
-	if object.GetDeletionTimestamp() != nil {
-		replicas = 0
-	}
 	optOut, hasOptOut := object.GetAnnotations()[optOutAnnotation]
 	manager, _ := lastChangeOfResources(object, "")
 	stripped := &controller{
 		ref: c.ref(object, kind, object.GetName()), uid: string(object.GetUID()), labels: object.GetLabels(), replicas: replicas,
 		optedOut: hasOptOut && optOut != "false", template: longRunning(template), templateByAgent: manager == agentFieldManager,
-		notes: map[string]note{},
+		notes: map[string]note{}, deleted: object.GetDeletionTimestamp() != nil,
 	}
 	for _, container := range stripped.template {
 		if n := kube.ReadNote(object.GetAnnotations(), container.Name); n != nil {

@@ -18,6 +18,7 @@ const (
 type replica struct {
 	*pod // the latest version
 
+	job            *controller      // nil unless a Job with a controller has made it; it outlives that Job
 	states         []containerState // in the order of the pod's containers, which never changes
 	limits         limitHistory
 	sawEviction    bool
@@ -29,6 +30,7 @@ type containerState struct {
 	lastKill   time.Time
 	childKills string // the last run in which a child process was killed
 	meter      meter
+	coverage   coverage
 }
 
 // signal is a sample that calls for an evaluation at once.

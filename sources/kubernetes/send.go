@@ -12,6 +12,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/apiconv"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/kube"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/sources/internal/poll"
 )
@@ -138,7 +139,7 @@ func (s *source) writeBatch(ctx context.Context, batch []*tidemarkv1.Allocation)
 	for i, a := range batch {
 		name := a.GetService()
 		var problem error
-		if message, ok := rejections[i]; ok && a.GetSize().GetReplicas() > 0 {
+		if message, ok := rejections[i]; ok && kube.Exists(a) {
 			problem = fmt.Errorf("the server rejects the service %q: %s", name, message)
 		}
 		s.Monitor.SetProblem("service "+name, problem)
@@ -243,7 +244,7 @@ func (s *source) isUselessLocked(signal *signal) bool {
 	r := signal.replica
 	known := s.serviceOfLocked(r, signal.container)
 	if known == nil {
-		ref, _ := s.cluster.workloadOf(r.controller.Ref)
+		ref := s.cluster.workloadOfReplica(r)
 		_, isChanging := s.cluster.changed[ref]
 		return !isChanging && time.Since(signal.seen) > ownerTimeout
 	}

@@ -1,15 +1,11 @@
 package kubernetes
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
 	"time"
-
-	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidemark-project/tidemark/internal/apiconv"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
@@ -21,11 +17,12 @@ import (
 const (
 	// replacementGrace is how long a custom resource may be without pods before it counts as deleted.
 	replacementGrace = 30 * time.Second
-	// agentGrace is how long the agent has to resize a new pod before its size is reported.
-	agentGrace = time.Minute
 	// firstScrapeGrace is how long after the start the choice of a main container waits for usage.
 	firstScrapeGrace = 5 * time.Second
 )
+
+// factLabels are the labels that the source derives for each container.
+var factLabels = []string{labelname.Autoscaler, labelname.AutoscaledBy, labelname.CPUDataMissing, labelname.MemoryDataMissing}
 
 // group is a main service with its sidecars, and the workloads that map to its name: one, unless they collide.
 type group struct {
@@ -72,25 +69,33 @@ func (s *source) remember(stored []*tidemarkv1.Allocation) {
 // refreshLocked brings the services up to date with the cluster, and queues the sizes that have changed.
 func (s *source) refreshLocked() {
 	// Informers go on syncing meanwhile, but a group must not be judged before all its workloads are in it.
-	synced := map[string]bool{}
+	synced, syncedJobs := map[string]bool{}, map[string]bool{}
 	for scope := range s.informers {
 		if s.hasSynced(scope) {
 			synced[scope] = true
+		}
+		if s.hasSyncedJobs(scope) {
+			syncedJobs[scope] = true
 		}
 	}
 	if len(synced) == 0 {
 		return
 	}
-	isSynced := func(namespace string) bool { return len(synced) == len(s.informers) || synced[namespace] }
+	isSynced := func(namespace string, needsJobs bool) bool {
+		covers := func(scopes map[string]bool) bool { return len(scopes) == len(s.informers) || scopes[namespace] }
+		return covers(synced) && (!needsJobs || covers(syncedJobs))
+	}
+	s.cluster.endPauses()
 	for ref, changed := range s.cluster.changed {
-		if isSynced(ref.Namespace) && !s.awaitsReplacementLocked(ref, changed) {
+		if isSynced(ref.Namespace, s.cluster.runsJobs(ref)) && !s.awaitsReplacementLocked(ref, changed) {
 			s.nameLocked(ref)
 			delete(s.cluster.changed, ref)
 		}
 	}
 	for name := range s.stale {
 		g := s.groups[name]
-		if (len(g.workloads) > 0 || isSynced(g.namespace())) && !s.awaitsUsageLocked(name) {
+		last := g.lastSeen()
+		if (len(g.workloads) > 0 || isSynced(last.GetWorkload().GetNamespace(), s.mayRunJobs(last))) && !s.awaitsUsageLocked(name) {
 			if isFinal := s.updateGroupLocked(name); isFinal {
 				delete(s.stale, name)
 			}
@@ -98,19 +103,33 @@ func (s *source) refreshLocked() {
 	}
 }
 
-// namespace returns where the group's services were last seen, if that is known.
-func (g *group) namespace() string {
+// lastSeen returns an allocation of the group that names its workload, or nil.
+func (g *group) lastSeen() *tidemarkv1.Allocation {
 	for _, known := range g.services {
-		if w := known.allocation.GetWorkload(); w != nil {
-			return w.GetNamespace()
+		if known.allocation.GetWorkload() != nil {
+			return known.allocation
 		}
 	}
-	return ""
+	return nil
 }
 
-// awaitsReplacementLocked reports whether a custom resource has just lost its last pod, which is all that shows that it exists.
+// mayRunJobs reports whether a service could exist although the source sees nothing of it without reading Jobs and CronJobs.
+func (s *source) mayRunJobs(a *tidemarkv1.Allocation) bool {
+	switch a.GetWorkload().GetKind() {
+	case "", "Deployment", "ReplicaSet", "StatefulSet", "DaemonSet":
+		return false
+	case cronJobKind:
+		return true
+	default:
+		return a.GetAsleep() || a.GetSource() != s.name
+	}
+}
+
+// awaitsReplacementLocked reports whether a custom resource has just lost its last pod or Job, which is all that shows that it
+// exists.
 func (s *source) awaitsReplacementLocked(ref kube.Ref, changed time.Time) bool {
-	return s.names[ref].isCustom && time.Since(changed) < replacementGrace && s.cluster.workload(ref) == nil
+	isRecent := time.Since(changed) < replacementGrace || s.cluster.pausing[ref]
+	return s.names[ref].isCustom && isRecent && s.cluster.workload(ref) == nil
 }
 
 // awaitsUsageLocked reports whether the first scrape may still help to choose a main container.
@@ -145,6 +164,8 @@ func (s *source) nameLocked(ref kube.Ref) {
 	defer func() { s.Monitor.SetWarning(fmt.Sprint(ref), warning) }()
 	w := s.cluster.workload(ref)
 	if w == nil {
+		delete(s.cluster.lastRun, ref)
+		delete(s.cluster.pausing, ref)
 		return
 	}
 	description := apiconv.DescribeWorkload(w.ToAPI(""))
@@ -168,12 +189,13 @@ func (s *source) updateGroupLocked(name string) (isFinal bool) {
 		w.Labels = s.labelsLocked(w, g.previous(name))
 		for _, a := range w.Allocations(name, g.previous) {
 			a.Conflict, a.Source = conflict, s.name
+			s.addFactsLocked(a, w.Ref, g.previous(a.GetService()))
 			current[a.GetService()] = true
 			s.setAllocationLocked(g, a, w.Ref)
 		}
 	}
 	for service, known := range g.services {
-		if a := known.allocation; !current[service] && a.GetSize().GetReplicas() > 0 && s.owns(g, a) {
+		if a := known.allocation; !current[service] && kube.Exists(a) && s.owns(g, a) {
 			known.allocation = &tidemarkv1.Allocation{Service: service, Size: &tidemarkv1.Size{}, Workload: a.GetWorkload(), Source: s.name}
 			known.isReported = false
 			s.unsent[service] = known.allocation
@@ -195,12 +217,25 @@ func (s *source) labelsLocked(w *kube.Workload, previous *tidemarkv1.Allocation)
 	labels := map[string]string{}
 	hasPods := len(s.cluster.liveReplicas(w.Ref)) > 0
 	for name, value := range previous.GetLabels() {
-		if !hasPods || !strings.HasPrefix(name, labelname.OwnPrefix) {
+		if (!hasPods || !strings.HasPrefix(name, labelname.OwnPrefix)) && !slices.Contains(factLabels, name) {
 			labels[name] = value
 		}
 	}
 	maps.Copy(labels, w.Labels)
 	return clickhouse.UsableLabels(labels)
+}
+
+// addFactsLocked adds the factLabels that apply to a service.
+func (s *source) addFactsLocked(a *tidemarkv1.Allocation, ref kube.Ref, previous *tidemarkv1.Allocation) {
+	container := a.GetWorkload().GetContainer()
+	facts := s.cluster.missingDataLabels(ref, container, previous.GetLabels())
+	facts[labelname.Autoscaler], facts[labelname.AutoscaledBy] = s.cluster.autoscalerOf(ref, container)
+	maps.DeleteFunc(facts, func(_, value string) bool { return value == "" })
+	if len(facts) > 0 {
+		labels := maps.Clone(a.GetLabels()) // the containers share them
+		maps.Copy(labels, facts)
+		a.Labels = clickhouse.UsableLabels(labels)
+	}
 }
 
 // owns reports whether a service is known to be in this cluster. Others are not the source's to delete.
@@ -215,135 +250,17 @@ func (s *source) owns(g *group, a *tidemarkv1.Allocation) bool {
 	return ours == theirs || s.ClusterName != "" && a.GetWorkload().GetCluster() == s.ClusterName
 }
 
-// withPodsLocked adds its pods to a workload. Between a pod and its successor the sizes stay as they were, and before the first
-// pod they are the template's.
-func (s *source) withPodsLocked(w kube.Workload, g *group) (_ *kube.Workload, hasAll bool) {
-	top, replicas := s.cluster.controllers[w.Ref], s.cluster.liveReplicas(w.Ref)
-	for _, r := range replicas {
-		if p := r.toPod(); !top.awaitsAgent(p) {
-			w.Pods = append(w.Pods, p)
-		}
-	}
-	hasAll = len(w.Pods) == len(replicas)
-	if len(w.Pods) > 0 {
-		return &w, hasAll
-	}
-	var containers []kube.Container
-	for _, known := range g.services {
-		if a := known.allocation; a.GetSize().GetReplicas() > 0 && a.GetWorkload().GetUid() == w.UID {
-			containers = append(containers, kube.Container{Name: a.GetWorkload().GetContainer(), Resources: resourcesOf(a)})
-		}
-	}
-	if top != nil && len(containers) == 0 {
-		containers = top.template
-	}
-	w.Pods = []kube.Pod{{Containers: containers}}
-	return &w, hasAll
-}
-
-func resourcesOf(a *tidemarkv1.Allocation) kube.Resources {
-	return kube.Resources{
-		CPURequest: int64(a.GetSize().GetCpuMillis()), MemoryRequest: a.GetSize().GetMemoryBytes(),
-		CPULimit: int64(a.GetLimits().GetCpuMillis()), MemoryLimit: a.GetLimits().GetMemoryBytes(),
-	}
-}
-
-// setAllocationLocked queues a size if it is news. Only that report has an origin, so that a repeat does not look like another
-// change by a person.
-func (s *source) setAllocationLocked(g *group, a *tidemarkv1.Allocation, ref kube.Ref) {
-	known := g.services[a.GetService()]
-	if known == nil {
-		known = &service{}
-		g.services[a.GetService()] = known
-	}
-	if !known.isReported || !proto.Equal(known.allocation, a) {
-		report, waiting := proto.CloneOf(a), s.unsent[a.GetService()]
-		report.Origin, report.ChangeTime = waiting.GetOrigin(), waiting.GetChangeTime()
-		if known.allocation != nil && !resourcesOf(a).Matches(known.allocation) {
-			report.Origin, report.ChangeTime = s.originLocked(known, a, ref), s.changeTimeLocked(known, ref)
-		}
-		s.unsent[a.GetService()], known.changed = report, time.Now()
-	}
-	if template, isFollowed := s.cluster.controllers[ref].templateOf(a); isFollowed || !known.isReported {
-		known.template = template
-	}
-	known.allocation, known.isReported = a, true
-}
-
-// changeTimeLocked returns when the last pod got a new size. The status may show that only together with the next OOM kill, and
-// the server counts no kill at a limit that is dated after it.
-func (s *source) changeTimeLocked(known *service, ref kube.Ref) *timestamppb.Timestamp {
-	var latest time.Time
-	for _, r := range s.cluster.liveReplicas(ref) {
-		latest = slices.MaxFunc([]time.Time{latest, r.created, r.resized}, time.Time.Compare)
-	}
-	if latest.Before(known.changed.Add(time.Second)) { // it must not come before the previous report
-		return timestamppb.Now()
-	}
-	return timestamppb.New(latest)
-}
-
-// originLocked tells who gave a service its new size.
-func (s *source) originLocked(known *service, a *tidemarkv1.Allocation, ref kube.Ref) tidemarkv1.SizeOrigin {
-	hasSize := func(c kube.Container) bool { return c.Name == a.GetWorkload().GetContainer() && c.Matches(a) }
-	resizer := ""
-	for _, r := range s.cluster.liveReplicas(ref) {
-		if resizer != agentFieldManager && r.resizer != "" && slices.ContainsFunc(r.toPod().Containers, hasSize) {
-			resizer = r.resizer
-		}
-	}
-	top := s.cluster.controllers[ref]
-	template, isFollowed := top.templateOf(a)
-	switch {
-	case resizer != "" && resizer != agentFieldManager:
-		return tidemarkv1.SizeOrigin_SIZE_ORIGIN_OWNER
-	case resizer != "" || !isFollowed || !known.isReported:
-		return tidemarkv1.SizeOrigin_SIZE_ORIGIN_UNSPECIFIED
-	case template == known.template:
-		return tidemarkv1.SizeOrigin_SIZE_ORIGIN_TEMPLATE
-	case top.templateByAgent:
-		return tidemarkv1.SizeOrigin_SIZE_ORIGIN_UNSPECIFIED
-	default:
-		return tidemarkv1.SizeOrigin_SIZE_ORIGIN_OWNER
-	}
-}
-
-// templateOf returns a service's resources in the template, and whether it has them. The controller is nil for a custom resource.
-func (c *controller) templateOf(a *tidemarkv1.Allocation) (template kube.Resources, isFollowed bool) {
-	if c == nil {
-		return template, false
-	}
-	i := slices.IndexFunc(c.template, func(c kube.Container) bool { return c.Name == a.GetWorkload().GetContainer() })
-	if i < 0 {
-		return template, false
-	}
-	return c.template[i].Resources, follows(resourcesOf(a), c.template[i].Resources)
-}
-
-// follows reports whether a container has the resources of a template. A LimitRange may fill in what that leaves out.
-func follows(has, template kube.Resources) bool {
-	return has == kube.Resources{
-		CPURequest: cmp.Or(template.CPURequest, has.CPURequest), MemoryRequest: cmp.Or(template.MemoryRequest, has.MemoryRequest),
-		CPULimit: cmp.Or(template.CPULimit, has.CPULimit), MemoryLimit: cmp.Or(template.MemoryLimit, has.MemoryLimit),
-	}
-}
-
-// awaitsAgent reports whether a pod has just started with the template's size, and is about to get the noted one.
-func (c *controller) awaitsAgent(p kube.Pod) bool {
-	return c != nil && time.Since(p.Created) < agentGrace && slices.ContainsFunc(p.Containers, func(container kube.Container) bool {
-		n, ok := c.notes[container.Name]
-		return ok && follows(container.Resources, n.template) && !follows(container.Resources, n.size)
-	})
-}
-
 // serviceOfLocked returns the service of a container, or nil if it has none, or has lost its name to another workload.
 func (s *source) serviceOfLocked(r *replica, container int) *service {
-	ref, _ := s.cluster.workloadOf(r.controller.Ref)
+	ref := s.cluster.workloadOfReplica(r)
 	name, ok := s.names[ref]
 	if !ok {
 		return nil
 	}
 	g := s.groups[name.group]
+	if r.job != nil && !g.workloads[ref].RunsJobs() {
+		return nil
+	}
 	for _, known := range g.services {
 		if w := known.allocation.GetWorkload(); known.isReported && w.GetContainer() == r.containers[container].Name && w.GetUid() == g.workloads[ref].UID {
 			return known

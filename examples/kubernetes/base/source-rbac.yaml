@@ -16,7 +16,11 @@ rules:
   - apiGroups: [apps]
     resources: [deployments, replicasets, statefulsets, daemonsets]
     verbs: [list, watch]
-  # Optional: for the label tidemark.dev/autoscaler.
+  # Optional: for CronJobs, and other workloads that run Jobs.
+  - apiGroups: [batch]
+    resources: [cronjobs, jobs]
+    verbs: [list, watch]
+  # Optional: to leave alone what an autoscaler depends on.
   - apiGroups: [autoscaling]
     resources: [horizontalpodautoscalers]
     verbs: [list, watch]

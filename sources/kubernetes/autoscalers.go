@@ -1,0 +1,56 @@
+package kubernetes
+
+import (
+	"slices"
+	"strings"
+
+	autoscalingv2 "k8s.io/api/autoscaling/v2"
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/tidemark-project/tidemark/internal/kube"
+)
+
+// autoscaler is a HorizontalPodAutoscaler.
+type autoscaler struct {
+	name     string
+	target   kube.Ref
+	requests []scalingRequest
+}
+
+// scalingRequest is a request by whose utilization an autoscaler scales.
+type scalingRequest struct {
+	resource  corev1.ResourceName
+	container string // empty for all
+}
+
+// stripAutoscaler relies on the API server, which gives an autoscaler without metrics one for the utilization of CPU.
+func (c *Config) stripAutoscaler(o *autoscalingv2.HorizontalPodAutoscaler) *autoscaler {
+	a := &autoscaler{name: o.Name, target: c.ref(o, o.Spec.ScaleTargetRef.Kind, o.Spec.ScaleTargetRef.Name)}
+	for _, metric := range o.Spec.Metrics {
+		if all := metric.Resource; all != nil && all.Target.AverageUtilization != nil {
+			a.requests = append(a.requests, scalingRequest{resource: all.Name})
+		}
+		if one := metric.ContainerResource; one != nil && one.Target.AverageUtilization != nil {
+			a.requests = append(a.requests, scalingRequest{one.Name, one.Container})
+		}
+	}
+	return a
+}
+
+// autoscalerOf returns the values of labelname.Autoscaler and labelname.AutoscaledBy for a container of a workload.
+func (c *cluster) autoscalerOf(ref kube.Ref, container string) (name, by string) {
+	var requests []scalingRequest
+	for a := range c.autoscalersOf[ref] {
+		requests = append(requests, a.requests...)
+		if name == "" || a.name < name {
+			name = a.name
+		}
+	}
+	var resources []string
+	for _, resource := range []corev1.ResourceName{corev1.ResourceCPU, corev1.ResourceMemory} {
+		if slices.Contains(requests, scalingRequest{resource: resource}) || slices.Contains(requests, scalingRequest{resource, container}) {
+			resources = append(resources, string(resource))
+		}
+	}
+	return name, strings.Join(resources, ",")
+}

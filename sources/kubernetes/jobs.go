@@ -1,0 +1,84 @@
+package kubernetes
+
+import (
+	"slices"
+	"time"
+
+	batchv1 "k8s.io/api/batch/v1"
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/tidemark-project/tidemark/internal/kube"
+)
+
+const (
+	jobKind     = "Job"
+	cronJobKind = "CronJob"
+
+	// minSleep is the shortest pause between two runs that counts as sleep. Without it, a frequent job would add two sizes a run.
+	minSleep = 10 * time.Minute
+)
+
+// stripJob returns a *controller, or nil for a Job that nothing controls.
+func (c *Config) stripJob(o *batchv1.Job) any {
+	job := &controller{ref: c.ref(o, jobKind, o.Name), owner: c.controllerOf(o)}
+	if job.owner.Kind == "" {
+		return nil
+	}
+	for _, end := range o.Status.Conditions {
+		if (end.Type == batchv1.JobComplete || end.Type == batchv1.JobFailed) && end.Status == corev1.ConditionTrue {
+			job.finished = end.LastTransitionTime.Time
+		}
+	}
+	return job
+}
+
+// stripJobPod returns a *pod, or nil once it has ended without a signal: clusters keep finished pods by the thousand.
+func stripJobPod(o *corev1.Pod, owner ownerRef) any {
+	p := stripPod(o, owner)
+	wasKilled := slices.ContainsFunc(p.containers, func(c container) bool { return len(c.kills) > 0 })
+	if !owner.watched || !p.live && !wasKilled && p.evicted.IsZero() {
+		return nil
+	}
+	return p
+}
+
+func (c *cluster) addJob(job *controller) {
+	c.jobsOf.add(job.owner.Ref, job.ref)
+	for r := range c.replicasOf[job.ref] {
+		r.job = job
+	}
+	c.endRun(job.owner.Ref, job.finished)
+}
+
+// endRun notes that a run of a workload has ended.
+func (c *cluster) endRun(ref kube.Ref, at time.Time) {
+	if at.After(c.lastRun[ref]) {
+		c.lastRun[ref], c.pausing[ref] = at, true
+	}
+}
+
+// endPauses marks the workloads as changed whose last run is so long ago that they are asleep.
+func (c *cluster) endPauses() {
+	for ref := range c.pausing {
+		if time.Since(c.lastRun[ref]) >= minSleep {
+			c.changed[ref] = c.lastRun[ref]
+			delete(c.pausing, ref)
+		}
+	}
+}
+
+// runsJobs reports whether the pods of a workload are those of its Jobs. They are not if it has others, as a database does whose
+// operator starts a Job for a backup.
+func (c *cluster) runsJobs(ref kube.Ref) bool {
+	hasOthers := c.controllers[ref] != nil || len(c.replicaSetsOf[ref]) > 0 || len(c.replicasOf[ref]) > 0
+	return ref.Kind == cronJobKind || len(c.jobsOf[ref]) > 0 && !hasOthers
+}
+
+// jobReplicas returns the number of live pods of a workload that runs jobs, and 1 during a short pause.
+func (c *cluster) jobReplicas(top *controller) int32 {
+	live := int32(len(c.liveReplicas(top.ref)))
+	if live == 0 && c.pausing[top.ref] && !top.suspended {
+		return 1
+	}
+	return live
+}

@@ -1,0 +1,108 @@
+package kubernetes
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/labelname"
+)
+
+// A container counts as unmeasured if it has run this long, and is absent from this many scrapes in a row. cAdvisor takes a
+// while to find a new one, and loses a dead one before its status shows that.
+const (
+	unmeasuredAfter   = time.Minute
+	unmeasuredScrapes = 3
+)
+
+// neededSeries says what it costs if a series of cAdvisor is missing. The label, if there is one, holds scale-downs.
+var neededSeries = []struct {
+	series      series
+	label, cost string
+}{
+	{workingSetSeries, labelname.MemoryDataMissing, "memory is not scaled down"},
+	{oomEventsSeries, labelname.MemoryDataMissing, "OOM kills of child processes go unseen, so memory is not scaled down"},
+	{cpuSeries, labelname.CPUDataMissing, "CPU usage is unknown, so CPU is not scaled down"},
+	{periodsSeries, labelname.CPUDataMissing, "throttling goes unseen, so CPU under a limit is not scaled down"},
+	{throttledSeries, labelname.CPUDataMissing, "throttling goes unseen, so CPU under a limit is not scaled down"},
+	{activeFileSeries, "", "the active page cache counts as usage, so memory may stay larger than needed"},
+	{rssSeries, "", "the working set stands in for it, so a rise towards the limit may go unseen"},
+	{memoryLimitSeries, "", "a resize of a container that is down cannot be confirmed, so its OOM kills count at the earlier limit"},
+}
+
+// coverage is which series cAdvisor lacks for a container.
+type coverage struct {
+	missing  series
+	isKnown  bool
+	absences uint8 // scrapes in a row without the container
+}
+
+// checkSeriesLocked notes which series a scrape lacks for a running container. Its measurement is nil if it lacks all.
+func (s *source) checkSeriesLocked(r *replica, container int, m *measurement) series {
+	c, state := &r.containers[container], &r.states[container].coverage
+	missing := workingSetSeries | cpuSeries
+	if m != nil {
+		missing, state.absences = ^m.has, 0
+		if !m.canBeThrottled(c.CPULimit) {
+			missing &^= periodsSeries | throttledSeries
+		}
+	} else {
+		state.absences = min(state.absences+1, unmeasuredScrapes)
+		if state.absences < unmeasuredScrapes || time.Since(c.running.started) < unmeasuredAfter {
+			return state.missing
+		}
+	}
+	if s.SkipUsage {
+		missing &= oomEventsSeries | rssSeries | memoryLimitSeries
+	}
+	if !state.isKnown || state.missing != missing {
+		state.missing, state.isKnown = missing, true
+		s.cluster.touch(r.controller.Ref)
+	}
+	return missing
+}
+
+// missingDataLabels returns the labels that hold the scale-downs of a container. While none of its replicas is measured, as during
+// sleep, they stay as they were.
+func (c *cluster) missingDataLabels(ref kube.Ref, container string, previous map[string]string) map[string]string {
+	var all coverage
+	for _, r := range c.liveReplicas(ref) {
+		for i, state := range r.states {
+			if r.containers[i].Name == container && state.coverage.isKnown {
+				all.missing, all.isKnown = all.missing|state.coverage.missing, true
+			}
+		}
+	}
+	labels := map[string]string{}
+	for _, needed := range neededSeries {
+		switch {
+		case needed.label == "" || labels[needed.label] != "":
+		case !all.isKnown:
+			labels[needed.label] = previous[needed.label]
+		case all.missing&needed.series != 0:
+			labels[needed.label] = needed.series.String()
+		}
+	}
+	return labels
+}
+
+// reportMissingSeriesLocked warns of each series that a kubelet lacks.
+func (s *source) reportMissingSeriesLocked() {
+	for _, needed := range neededSeries {
+		count, example := 0, ""
+		for _, k := range s.cluster.kubelets {
+			if k.missing&needed.series != 0 && len(s.cluster.replicasOn[k.name]) > 0 {
+				count++
+				if example == "" || k.name < example {
+					example = k.name
+				}
+			}
+		}
+		var warning error
+		if count > 0 {
+			warning = fmt.Errorf("%s is missing for containers on %d of %d nodes, such as %s: %s",
+				needed.series, count, len(s.cluster.kubelets), example, needed.cost)
+		}
+		s.Monitor.SetWarning(needed.series.String(), warning)
+	}
+}

@@ -1,0 +1,192 @@
+package kubernetes
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/tidemark-project/tidemark/internal/apiconv"
+	"github.com/tidemark-project/tidemark/internal/kube"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+)
+
+// agentGrace is how long the agent has to resize a new pod before its size is reported.
+const agentGrace = time.Minute
+
+// withPodsLocked adds its pods to a workload. Between a pod and its successor the sizes stay as they were, and before the first
+// pod and during sleep they are those that the next pod gets.
+func (s *source) withPodsLocked(w kube.Workload, g *group) (_ *kube.Workload, hasAll bool) {
+	top, replicas := s.cluster.controllers[w.Ref], s.cluster.liveReplicas(w.Ref)
+	for _, r := range replicas {
+		if p := r.toPod(); !top.awaitsAgent(p) {
+			w.Pods = append(w.Pods, p)
+		}
+	}
+	hasAll = len(w.Pods) == len(replicas)
+	if len(w.Pods) > 0 {
+		return &w, hasAll
+	}
+	known := g.servicesOf(&w)
+	var containers []kube.Container
+	if top != nil && (w.Replicas == 0 || len(known) == 0) {
+		for _, c := range top.template {
+			c.Resources = top.nextResources(c, known[c.Name])
+			containers = append(containers, c)
+			delete(known, c.Name)
+		}
+		// Injected containers stay, but not those that have left the template.
+		maps.DeleteFunc(known, func(_ string, s *service) bool { return s.template != kube.Resources{} })
+	}
+	for _, name := range slices.Sorted(maps.Keys(known)) {
+		containers = append(containers, kube.Container{Name: name, Resources: resourcesOf(known[name].allocation)})
+	}
+	w.Pods = []kube.Pod{{Containers: containers}}
+	return &w, hasAll
+}
+
+// servicesOf returns the existing services of a workload by container. Other sources do not know its UID.
+func (g *group) servicesOf(w *kube.Workload) map[string]*service {
+	services := map[string]*service{}
+	for _, known := range g.services {
+		has := known.allocation.GetWorkload()
+		isSame := has.GetUid() == w.UID || has.GetUid() == "" && has.GetContainer() != "" && apiconv.SameWorkload(has, w.ToAPI(""))
+		if isSame && kube.Exists(known.allocation) {
+			services[has.GetContainer()] = known
+		}
+	}
+	return services
+}
+
+// nextResources returns what a container of the template gets in the next pod. Its service, which may be nil, tells what a
+// LimitRange fills in.
+func (c *controller) nextResources(declared kube.Container, known *service) kube.Resources {
+	next := declared.Resources
+	if noted, ok := c.notedSize(declared.Name); ok {
+		next = noted
+	}
+	if known != nil && (!known.isReported || known.template == declared.Resources) {
+		return filled(next, resourcesOf(known.allocation))
+	}
+	return next
+}
+
+// notedSize returns the size that the agent gives to a container of new pods, if there is one.
+func (c *controller) notedSize(container string) (kube.Resources, bool) {
+	n, ok := c.notes[container]
+	isValid := slices.ContainsFunc(c.template, func(c kube.Container) bool { return c.Name == container && c.Resources == n.template })
+	return n.size, ok && isValid && !c.optedOut
+}
+
+func resourcesOf(a *tidemarkv1.Allocation) kube.Resources {
+	return kube.Resources{
+		CPURequest: int64(a.GetSize().GetCpuMillis()), MemoryRequest: a.GetSize().GetMemoryBytes(),
+		CPULimit: int64(a.GetLimits().GetCpuMillis()), MemoryLimit: a.GetLimits().GetMemoryBytes(),
+	}
+}
+
+// setAllocationLocked queues a size if it is news. Only that report has an origin, so that a repeat does not look like another
+// change by a person.
+func (s *source) setAllocationLocked(g *group, a *tidemarkv1.Allocation, ref kube.Ref) {
+	known := g.services[a.GetService()]
+	if known == nil {
+		known = &service{}
+		g.services[a.GetService()] = known
+	}
+	if !known.isReported || !proto.Equal(known.allocation, a) {
+		report, waiting := proto.CloneOf(a), s.unsent[a.GetService()]
+		report.Origin, report.ChangeTime = waiting.GetOrigin(), waiting.GetChangeTime()
+		if known.allocation != nil && !resourcesOf(a).Matches(known.allocation) {
+			report.Origin, report.ChangeTime = s.originLocked(known, a, ref), s.changeTimeLocked(known, ref)
+		}
+		// A pause turns out to be sleep only later. Dated now, its first minutes would look like missing data.
+		if ended := s.cluster.lastRun[ref]; a.GetAsleep() && known.allocation.GetSize().GetReplicas() > 0 && ended.After(known.changed) {
+			report.ChangeTime = timestamppb.New(ended)
+		}
+		s.unsent[a.GetService()], known.changed = report, time.Now()
+	}
+	if template, isFollowed := s.cluster.controllers[ref].templateOf(a); isFollowed || !known.isReported {
+		known.template = template
+	}
+	known.allocation, known.isReported = a, true
+}
+
+// changeTimeLocked returns when the last pod got a new size. The status may show that only together with the next OOM kill, and
+// the server counts no kill at a limit that is dated after it.
+func (s *source) changeTimeLocked(known *service, ref kube.Ref) *timestamppb.Timestamp {
+	var latest time.Time
+	for _, r := range s.cluster.liveReplicas(ref) {
+		latest = slices.MaxFunc([]time.Time{latest, r.created, r.resized}, time.Time.Compare)
+	}
+	if latest.Before(known.changed.Add(time.Second)) { // it must not come before the previous report
+		return timestamppb.Now()
+	}
+	return timestamppb.New(latest)
+}
+
+// originLocked tells who gave a service its new size.
+func (s *source) originLocked(known *service, a *tidemarkv1.Allocation, ref kube.Ref) tidemarkv1.SizeOrigin {
+	hasSize := func(c kube.Container) bool { return c.Name == a.GetWorkload().GetContainer() && c.Matches(a) }
+	resizer := ""
+	for _, r := range s.cluster.liveReplicas(ref) {
+		if resizer != agentFieldManager && r.resizer != "" && slices.ContainsFunc(r.toPod().Containers, hasSize) {
+			resizer = r.resizer
+		}
+	}
+	top := s.cluster.controllers[ref]
+	template, isFollowed := top.templateOf(a)
+	switch {
+	case resizer != "" && resizer != agentFieldManager:
+		return tidemarkv1.SizeOrigin_SIZE_ORIGIN_OWNER
+	case resizer != "" || !isFollowed || !known.isReported:
+		return tidemarkv1.SizeOrigin_SIZE_ORIGIN_UNSPECIFIED
+	case a.GetAsleep() && top.hasNoted(a):
+		return tidemarkv1.SizeOrigin_SIZE_ORIGIN_UNSPECIFIED
+	case template == known.template:
+		return tidemarkv1.SizeOrigin_SIZE_ORIGIN_TEMPLATE
+	case top.templateByAgent:
+		return tidemarkv1.SizeOrigin_SIZE_ORIGIN_UNSPECIFIED
+	default:
+		return tidemarkv1.SizeOrigin_SIZE_ORIGIN_OWNER
+	}
+}
+
+// templateOf returns a service's resources in the template, and whether it has them. The controller is nil for a custom resource.
+func (c *controller) templateOf(a *tidemarkv1.Allocation) (template kube.Resources, isFollowed bool) {
+	if c == nil {
+		return template, false
+	}
+	i := slices.IndexFunc(c.template, func(c kube.Container) bool { return c.Name == a.GetWorkload().GetContainer() })
+	if i < 0 {
+		return template, false
+	}
+	return c.template[i].Resources, follows(resourcesOf(a), c.template[i].Resources)
+}
+
+// hasNoted reports whether the agent has given a service its size.
+func (c *controller) hasNoted(a *tidemarkv1.Allocation) bool {
+	noted, ok := c.notedSize(a.GetWorkload().GetContainer())
+	return ok && noted.Matches(a)
+}
+
+// follows reports whether a container has the resources of a template. A LimitRange may fill in what that leaves out.
+func follows(has, template kube.Resources) bool { return has == filled(template, has) }
+
+// filled returns a template's resources, with defaults for what it leaves out.
+func filled(template, defaults kube.Resources) kube.Resources {
+	return kube.Resources{
+		CPURequest: cmp.Or(template.CPURequest, defaults.CPURequest), MemoryRequest: cmp.Or(template.MemoryRequest, defaults.MemoryRequest),
+		CPULimit: cmp.Or(template.CPULimit, defaults.CPULimit), MemoryLimit: cmp.Or(template.MemoryLimit, defaults.MemoryLimit),
+	}
+}
+
+// awaitsAgent reports whether a pod has just started with the template's size, and is about to get the noted one.
+func (c *controller) awaitsAgent(p kube.Pod) bool {
+	return c != nil && time.Since(p.Created) < agentGrace && slices.ContainsFunc(p.Containers, func(container kube.Container) bool {
+		n, ok := c.notes[container.Name]
+		return ok && follows(container.Resources, n.template) && !follows(container.Resources, n.size)
+	})
+}

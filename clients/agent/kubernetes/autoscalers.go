@@ -3,7 +3,6 @@ package kubernetes
 import (
 	"context"
 	"encoding/json"
-	"slices"
 
 	"google.golang.org/protobuf/proto"
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
@@ -79,7 +78,8 @@ func (c *change) keepAutoscaled() (refusal error) {
 		case measure == corev1.ResourceMemory && target.GetMemoryBytes() < c.recommendation.GetCurrent().GetMemoryBytes():
 			kept.MemoryBytes, target.MemoryBytes = target.MemoryBytes, 0
 		}
-		if slices.ContainsFunc(c.pods, func(pod corev1.Pod) bool { return !hasSize(c.containerOf(&pod).Resources, kept) }) {
+		differs := func(pod *corev1.Pod) bool { return !hasSize(c.resourcesOf(pod), kept) }
+		if c.findPod(differs) != nil || c.workload.isAsleep() && !hasSize(c.nextResources(), kept) {
 			refusal = refuse("the HorizontalPodAutoscaler %s scales by the utilization of %s, which is therefore not changed: "+
 				"use averageValue instead of averageUtilization", c.autoscaler.Name, measure)
 		}

@@ -2,7 +2,7 @@
 //
 // CPU and memory are changed in place. Pods that shrink or restart do so one at a time. Where resizing in place is not possible,
 // the pod template is changed, if the recommendation allows restarts. The number of replicas is
-// changed if the recommendation changes it.
+// changed if the recommendation changes it. A workload that is scaled to zero stays so.
 //
 // Every call of Apply reads the state of the cluster, takes one step and returns; the agent calls again until the sizes match.
 // No state is kept between calls, so after a restart the agent continues where it left off.
@@ -94,11 +94,15 @@ func (a *Actuator) Apply(ctx context.Context, r *tidemarkv1.Recommendation) (*ti
 // apply takes the next step. If none is left, it returns what the service has.
 func (c *change) apply(ctx context.Context) (*tidemarkv1.Size, *tidemarkv1.Limits, error) {
 	r := c.recommendation
-	if err := c.step(ctx); err != nil {
-		if outcomeOf(err) == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_DEFERRED && apiconv.ScalesDown(r) && !c.hasBegunScaleDown() {
-			return nil, nil, fmt.Errorf("%s%s: %w", apiconv.NotStarted, c.workload, err)
+	if c.workload.isAsleep() {
+		gets, err := c.resizeAsleep(ctx)
+		if err != nil {
+			return nil, nil, c.describeError(err)
 		}
-		return nil, nil, fmt.Errorf("%s: %w", c.workload, err)
+		return sizeOf(gets), nil, nil
+	}
+	if err := c.step(ctx); err != nil {
+		return nil, nil, c.describeError(err)
 	}
 	size := &tidemarkv1.Size{CpuMillis: r.GetTarget().GetCpuMillis(), MemoryBytes: r.GetTarget().GetMemoryBytes(), Replicas: c.workload.replicas}
 	if len(c.pods) == 0 || c.DryRun {
@@ -111,6 +115,15 @@ func (c *change) apply(ctx context.Context) (*tidemarkv1.Size, *tidemarkv1.Limit
 		size.Replicas = c.workload.replicas
 	}
 	return size, limitsOf(c.resourcesOf(pod)), nil
+}
+
+// describeError names the workload, and tells the server if a scale-down that waits has taken nothing away.
+func (c *change) describeError(err error) error {
+	isDeferred := outcomeOf(err) == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_DEFERRED
+	if isDeferred && apiconv.ScalesDown(c.recommendation) && !c.hasBegunScaleDown() {
+		return fmt.Errorf("%s%s: %w", apiconv.NotStarted, c.workload, err)
+	}
+	return fmt.Errorf("%s: %w", c.workload, err)
 }
 
 // hasBegunScaleDown reports whether the workload may have lost anything, in this step or an earlier one.
@@ -132,7 +145,7 @@ func (a *Actuator) Size(ctx context.Context, service string) (*tidemarkv1.Size, 
 }
 
 func (c *change) smallestSize() *tidemarkv1.Size {
-	if len(c.pods) == 0 {
+	if len(c.pods) == 0 || c.workload.isAsleep() {
 		return nil
 	}
 	size := sizeOf(c.resourcesOf(&c.pods[0]))
@@ -159,7 +172,7 @@ func (a *Actuator) inspect(ctx context.Context, from reader, r *tidemarkv1.Recom
 		return nil, fmt.Errorf("%s: %w", w, err)
 	}
 	c := a.newChange(w, container, pods, r)
-	if len(c.pods) == 0 && c.templateContainer() == nil {
+	if len(c.pods) == 0 && c.templateContainer() == nil && !w.isAsleep() {
 		return nil, refuse("%s: it has no container %q", w, container)
 	}
 	return c, nil
@@ -188,6 +201,12 @@ func (c *change) step(ctx context.Context) error {
 	}
 	c.roundCPU()
 	refusal := c.keepAutoscaled()
+	if pod := c.findPod(c.awaitsUnwantedCPU); pod != nil {
+		if err := c.revertResizes(ctx); err != nil {
+			return err
+		}
+		return c.changed(ctx, atOnce, "took back a resize that the node of the pod %s had no room for", pod.Name)
+	}
 	grew, err := c.grow(ctx)
 	restoring := c.restore(ctx) // neither waits for the other
 	if err := cmp.Or(restoring, err); err != nil {

@@ -83,9 +83,10 @@ func (c *change) rollOut(ctx context.Context, reason string) error {
 	return c.changed(ctx, later, "changed the template, which replaces its pods: %s", describe(c.templateContainer().Resources, gets))
 }
 
-// updateTemplate gives the size of the pods to the template if that restarts nothing.
+// updateTemplate gives the size of the pods to the template if that restarts nothing. A request that follows the load would add a
+// revision each time, so it stays in the note.
 func (c *change) updateTemplate(ctx context.Context) error {
-	if !c.workload.onDelete || c.foreignController() != nil || c.templateContainer() == nil {
+	if !c.workload.onDelete || c.followsLoad() || c.foreignController() != nil || c.templateContainer() == nil {
 		return nil
 	}
 	gets := c.templateSize()

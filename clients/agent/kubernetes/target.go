@@ -122,7 +122,8 @@ func (c *change) hasEvaluatedSize(pod *corev1.Pod) bool {
 		return has == current || has == target || isOnTheWay
 	}
 	has := sizeOf(resources)
-	return matches(int64(has.CpuMillis), int64(r.GetCurrent().GetCpuMillis()), int64(r.GetTarget().GetCpuMillis())) &&
+	cpuMatches := matches(int64(has.CpuMillis), int64(r.GetCurrent().GetCpuMillis()), int64(r.GetTarget().GetCpuMillis()))
+	return (cpuMatches || c.followsLoad() && c.hasOwnCPU(pod)) &&
 		matches(has.MemoryBytes, r.GetCurrent().GetMemoryBytes(), r.GetTarget().GetMemoryBytes())
 }
 

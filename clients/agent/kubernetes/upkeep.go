@@ -79,6 +79,9 @@ func (k *Controller) survey(ctx context.Context, from reader, key workloadKey, s
 	if err != nil {
 		return nil, err
 	}
+	if w.isAsleep() {
+		return nil, nil
+	}
 	byContainer, main := map[string]*tidemarkv1.Recommendation{}, ""
 	if w.checkOwnership() == nil {
 		for _, container := range w.notedContainers() {
@@ -162,6 +165,9 @@ func (c *upkeep) dueAction() func(context.Context) error {
 	}
 	if c.findPod(c.isInfeasible) != nil {
 		return c.revertResizes // the server then recommends it again, and Apply may roll it out
+	}
+	if c.findPod(c.awaitsUnwantedCPU) != nil {
+		return c.revertResizes
 	}
 	if c.hasRolledOut() {
 		return c.endRollout

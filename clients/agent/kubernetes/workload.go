@@ -183,6 +183,9 @@ func (c *change) patchWorkload(ctx context.Context, manager string, fields map[s
 func findWorkload(ctx context.Context, from reader, key workloadKey) (*workload, error) {
 	namespace, name := key.namespace, key.name
 	kinds := []string{statefulSetKind, deploymentKind}
+	if key.kind == "CronJob" {
+		return nil, refuse("%s/%s is a CronJob, and the agent does not resize the pods of Jobs: set the size in its jobTemplate", namespace, name)
+	}
 	if key.kind != "" {
 		if !slices.Contains(kinds, key.kind) {
 			return nil, refuse("%s/%s is a %s: the agent resizes only StatefulSets and Deployments", namespace, name, key.kind)
@@ -224,9 +227,6 @@ func (w *workload) checkOwnership() error {
 	}
 	if w.DeletionTimestamp != nil {
 		return refuse("it is being deleted")
-	}
-	if w.replicas == 0 {
-		return refuse("it is scaled to zero")
 	}
 	if w.template.Spec.Resources != nil {
 		return refuse("its template sets resources for the whole pod, which do not follow those of the container: remove them")

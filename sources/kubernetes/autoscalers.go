@@ -12,9 +12,8 @@ import (
 
 // autoscaler is a HorizontalPodAutoscaler.
 type autoscaler struct {
-	name     string
-	target   kube.Ref
-	requests []scalingRequest
+	ref, target kube.Ref
+	requests    []scalingRequest
 }
 
 // scalingRequest is a request by whose utilization an autoscaler scales.
@@ -25,7 +24,7 @@ type scalingRequest struct {
 
 // stripAutoscaler relies on the API server, which gives an autoscaler without metrics one for the utilization of CPU.
 func (c *Config) stripAutoscaler(o *autoscalingv2.HorizontalPodAutoscaler) *autoscaler {
-	a := &autoscaler{name: o.Name, target: c.ref(o, o.Spec.ScaleTargetRef.Kind, o.Spec.ScaleTargetRef.Name)}
+	a := &autoscaler{ref: c.ref(o, "HorizontalPodAutoscaler", o.Name), target: c.ref(o, o.Spec.ScaleTargetRef.Kind, o.Spec.ScaleTargetRef.Name)}
 	for _, metric := range o.Spec.Metrics {
 		if all := metric.Resource; all != nil && all.Target.AverageUtilization != nil {
 			a.requests = append(a.requests, scalingRequest{resource: all.Name})
@@ -40,10 +39,10 @@ func (c *Config) stripAutoscaler(o *autoscalingv2.HorizontalPodAutoscaler) *auto
 // autoscalerOf returns the values of labelname.Autoscaler and labelname.AutoscaledBy for a container of a workload.
 func (c *cluster) autoscalerOf(ref kube.Ref, container string) (name, by string) {
 	var requests []scalingRequest
-	for a := range c.autoscalersOf[ref] {
-		requests = append(requests, a.requests...)
-		if name == "" || a.name < name {
-			name = a.name
+	for own := range c.autoscalersOf[ref] {
+		requests = append(requests, c.autoscalers[own].requests...)
+		if name == "" || own.Name < name {
+			name = own.Name
 		}
 	}
 	var resources []string

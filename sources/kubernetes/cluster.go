@@ -34,13 +34,14 @@ func (x index[K, V]) remove(key K, value V) {
 type cluster struct {
 	replicas    map[string]*replica // by the pod's UID
 	controllers map[kube.Ref]*controller
+	autoscalers map[kube.Ref]*autoscaler
 	kubelets    map[string]*kubelet // by node
 
 	replicasOf    index[kube.Ref, *replica] // by direct controller
 	replicasOn    index[string, *replica]   // by node
 	replicaSetsOf index[kube.Ref, kube.Ref]
 	jobsOf        index[kube.Ref, kube.Ref]
-	autoscalersOf index[kube.Ref, *autoscaler]
+	autoscalersOf index[kube.Ref, kube.Ref]
 
 	lastRun map[kube.Ref]time.Time // when a job of a workload last ended
 	pausing map[kube.Ref]bool      // that was less than minSleep ago
@@ -51,8 +52,9 @@ type cluster struct {
 func newCluster() *cluster {
 	return &cluster{
 		replicas: map[string]*replica{}, controllers: map[kube.Ref]*controller{}, kubelets: map[string]*kubelet{},
-		replicasOf: index[kube.Ref, *replica]{}, replicasOn: index[string, *replica]{}, replicaSetsOf: index[kube.Ref, kube.Ref]{},
-		jobsOf: index[kube.Ref, kube.Ref]{}, autoscalersOf: index[kube.Ref, *autoscaler]{},
+		autoscalers: map[kube.Ref]*autoscaler{},
+		replicasOf:  index[kube.Ref, *replica]{}, replicasOn: index[string, *replica]{}, replicaSetsOf: index[kube.Ref, kube.Ref]{},
+		jobsOf: index[kube.Ref, kube.Ref]{}, autoscalersOf: index[kube.Ref, kube.Ref]{},
 		lastRun: map[kube.Ref]time.Time{}, pausing: map[kube.Ref]bool{}, changed: map[kube.Ref]time.Time{},
 	}
 }
@@ -67,6 +69,8 @@ func (s *source) handle(before, after any) {
 		if next, ok := after.(*pod); !ok || next.uid != o.uid {
 			c.removePod(o.uid)
 		}
+	case endedPod: // a deletion comes with the last state, which may be the first that shows the end
+		c.removePod(string(o))
 	case *controller:
 		c.touch(o.ref)
 		delete(c.controllers, o.ref)
@@ -74,7 +78,8 @@ func (s *source) handle(before, after any) {
 		c.jobsOf.remove(o.owner.Ref, o.ref)
 	case *autoscaler:
 		c.touch(o.target)
-		c.autoscalersOf.remove(o.target, o)
+		delete(c.autoscalers, o.ref)
+		c.autoscalersOf.remove(o.target, o.ref)
 	case *node:
 		if after == nil {
 			delete(c.kubelets, o.name)
@@ -92,7 +97,8 @@ func (s *source) handle(before, after any) {
 		}
 		c.touch(o.ref)
 	case *autoscaler:
-		c.autoscalersOf.add(o.target, o)
+		c.autoscalers[o.ref] = o
+		c.autoscalersOf.add(o.target, o.ref)
 		c.touch(o.target)
 	case *node:
 		if c.kubelets[o.name] == nil {

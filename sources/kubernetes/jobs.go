@@ -32,12 +32,18 @@ func (c *Config) stripJob(o *batchv1.Job) any {
 	return job
 }
 
-// stripJobPod returns a *pod, or nil once it has ended without a signal: clusters keep finished pods by the thousand.
+// endedPod is the UID of a Job's pod that has ended without a signal. Clusters keep those by the thousand.
+type endedPod string
+
+// stripJobPod returns a *pod or an endedPod, or nil if its Job is a custom resource.
 func stripJobPod(o *corev1.Pod, owner ownerRef) any {
+	if !owner.watched {
+		return nil
+	}
 	p := stripPod(o, owner)
 	wasKilled := slices.ContainsFunc(p.containers, func(c container) bool { return len(c.kills) > 0 })
-	if !owner.watched || !p.live && !wasKilled && p.evicted.IsZero() {
-		return nil
+	if !p.live && !wasKilled && p.evicted.IsZero() {
+		return endedPod(p.uid)
 	}
 	return p
 }

@@ -1,6 +1,7 @@
 package kubernetes_test
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"testing"
@@ -8,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/timestamppb"
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
@@ -78,7 +80,7 @@ func TestAllRunsOfACronJobAreOneService(t *testing.T) {
 	l.addRun("second", owner)
 	l.wantStored("prod/export", 2, 128*mib)
 	l.setRun("first", corev1.PodSucceeded, corev1.ContainerStatus{})
-	require.NoError(t, l.Client.BatchV1().Jobs(l.namespace).Delete(t.Context(), "second", metav1.DeleteOptions{}))
+	require.NoError(t, l.Client.BatchV1().Jobs(l.namespace).Delete(t.Context(), "second", metav1.DeleteOptions{PropagationPolicy: new(metav1.DeletePropagationBackground)}))
 	l.setRun("second", corev1.PodFailed, killed("b", in(-2), in(0)))
 	l.wantSamples("prod/export", kills, 128*mib)
 	l.awaitPodEvents()
@@ -92,25 +94,33 @@ func TestAllRunsOfACronJobAreOneService(t *testing.T) {
 	assert.False(t, l.wantMemory("prod/export", 0).GetAsleep())
 }
 
+// oldSizes is a server whose sizes were stored an hour ago.
+type oldSizes struct{ *lab }
+
+func (s oldSizes) ListSizes(ctx context.Context, r *tidemarkv1.ListSizesRequest, _ ...grpc.CallOption) (*tidemarkv1.ListSizesResponse, error) {
+	page, err := s.lab.ListSizes(ctx, r)
+	for _, a := range page.GetAllocations() {
+		a.ChangeTime = timestamppb.New(hourAgo)
+	}
+	return page, err
+}
+
 func TestLongPauseIsSleepFromTheEndOfTheLastRun(t *testing.T) {
 	l := newLab(t)
 	l.addRun("first", l.addCronJob())
 	l.start()
-	awake := l.wantStored("prod/export", 1, 128*mib)
+	l.wantStored("prod/export", 1, 128*mib)
 	l.stop()
 
 	ended := time.Now().Add(5*time.Second - 10*time.Minute).Truncate(time.Second)
-	awake.Service, awake.ChangeTime = "earlier/export", timestamppb.New(hourAgo)
-	_, err := l.WriteSizes(t.Context(), &tidemarkv1.WriteSizesRequest{Allocations: []*tidemarkv1.Allocation{awake}})
-	require.NoError(t, err)
 	l.setRun("first", corev1.PodSucceeded, corev1.ContainerStatus{})
 	status := fmt.Sprintf(`{"status": {"startTime": %q, "completionTime": %[1]q, "conditions": [
 		{"type": "SuccessCriteriaMet", "status": "True"}, {"type": "Complete", "status": "True", "lastTransitionTime": %[1]q}]}}`, ended.Format(time.RFC3339))
-	_, err = l.Client.BatchV1().Jobs(l.namespace).Patch(t.Context(), "first", types.MergePatchType, []byte(status), metav1.PatchOptions{}, "status")
+	_, err := l.Client.BatchV1().Jobs(l.namespace).Patch(t.Context(), "first", types.MergePatchType, []byte(status), metav1.PatchOptions{}, "status")
 	require.NoError(t, err)
-	l.config.ServiceName = "earlier/{{.Name}}"
+	l.config.Server = oldSizes{l}
 	l.start()
-	l.wantStored("earlier/export", 0, 128*mib)
+	l.wantStored("prod/export", 0, 128*mib)
 	assert.GreaterOrEqual(t, time.Since(ended), 10*time.Minute)
 	l.mu.Lock()
 	defer l.mu.Unlock()

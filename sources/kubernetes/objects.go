@@ -91,7 +91,7 @@ type node struct {
 	address string // of the kubelet; empty if the node has none of the wanted types
 }
 
-// strip returns a *pod, *controller, *autoscaler or *node, or nil if the object does not matter.
+// strip returns a *pod, endedPod, *controller, *autoscaler or *node, or nil if the object does not matter.
 func (c *Config) strip(object any) any {
 	switch o := object.(type) {
 	case *corev1.Pod:

@@ -106,7 +106,10 @@ func (s *source) setAllocationLocked(g *group, a *tidemarkv1.Allocation, ref kub
 		if ended := s.cluster.lastRun[ref]; a.GetAsleep() && known.allocation.GetSize().GetReplicas() > 0 && ended.After(known.changed) {
 			report.ChangeTime = timestamppb.New(ended)
 		}
-		s.unsent[a.GetService()], known.changed = report, time.Now()
+		s.unsent[a.GetService()] = report
+		if known.isReported || !resourcesOf(a).Matches(known.allocation) || !proto.Equal(known.allocation.GetSize(), a.GetSize()) {
+			known.changed = time.Now() // not for repeating what the server had
+		}
 	}
 	if template, isFollowed := s.cluster.controllers[ref].templateOf(a); isFollowed || !known.isReported {
 		known.template = template

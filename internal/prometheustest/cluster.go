@@ -42,6 +42,7 @@ type Workload struct {
 	// Finished is why the containers have ended for good, such as Completed or OOMKilled. The pods stay. Those of a CronJob belong
 	// to the run that began at Started.
 	Finished   string
+	Operator   string // the custom resource of the kind Cluster that owns the pods or Jobs in place of the workload
 	Autoscaler *Autoscaler
 	Without    []string // series that Prometheus does not get
 	// How often the history has a scrape of the kubelet and of kube-state-metrics, if not as WriteHistory says.
@@ -235,6 +236,9 @@ func (w *Workload) describe(f output, timestamp string) {
 	}
 	kind := strings.ToLower(w.Kind)
 	owner := fmt.Sprintf("owner_kind=%q,owner_name=%q", w.Kind, w.Name)
+	if w.Operator != "" {
+		owner = fmt.Sprintf(`owner_kind="Cluster",owner_name=%q`, w.Operator)
+	}
 	spec := "kube_statefulset_replicas"
 	if w.Kind == "DaemonSet" {
 		spec = "kube_daemonset_status_desired_number_scheduled"

@@ -45,8 +45,12 @@ func (f *fleet) addWorkloads(answers map[string]model.Matrix) {
 	for _, series := range answers[jobOwners] {
 		controllers[f.ref(series.Metric, "Job", "job_name")] = f.ownerOf(series.Metric)
 	}
-	for _, series := range answers[podOwners] {
-		f.addPod(podOf(series.Metric), f.ownerOf(series.Metric), controllers)
+	for _, ofJobs := range []bool{false, true} { // by then it is known which owners have other pods
+		for _, series := range answers[podOwners] {
+			if controller := f.ownerOf(series.Metric); (controller.Kind == "Job") == ofJobs {
+				f.addPod(podOf(series.Metric), controller, controllers)
+			}
+		}
 	}
 	for _, series := range answers[presentOwners] {
 		if w := f.workloads[f.ownerOf(series.Metric)]; w != nil {
@@ -74,7 +78,10 @@ func (f *fleet) addPod(id podID, controller kube.Ref, controllers map[kube.Ref]k
 		return
 	}
 	w := f.addWorkload(ref)
-	w.pods, w.HasJobs = append(w.pods, id), w.HasJobs || controller.Kind == "Job"
+	if controller.Kind == "Job" && len(w.pods) > 0 && !w.HasJobs { // such as a database's backup, which is none of its replicas
+		return
+	}
+	w.pods, w.HasJobs = append(w.pods, id), controller.Kind == "Job"
 	f.pods[id] = &pod{containers: map[string]*kube.Container{}}
 	switch {
 	case isExported:

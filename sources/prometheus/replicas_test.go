@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/prometheustest"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
@@ -100,4 +101,37 @@ func TestWorkloadsWakeUpAndJobsAreKilled(t *testing.T) {
 	require.Len(t, signals, 1)
 	require.EqualValues(t, 256*mib, signals[0].MemoryBytes)
 	require.False(t, s.sizes()["shop/export"].Asleep, "the next run may come soon")
+}
+
+func TestJobsOfAnOperatorAreNoReplicasOfItsDatabase(t *testing.T) {
+	t.Parallel()
+	cluster := prometheustest.NewCluster(
+		database("backup", func(w *workload) {
+			w.Kind, w.Operator, w.Replicas, w.Started, w.Memory = "CronJob", "pg", 1, time.Now(), 32*mib
+		}),
+		database("instance", func(w *workload) { w.Operator, w.Replicas = "pg", 2 }))
+	s := newSite(t)
+	s.start(prometheustest.Start(t, cluster, prometheustest.Config{}).URL)
+	s.awaitServices("shop/pg")
+	s.awaitRounds("shop/pg")
+	require.Equal(t, size.Size{CPUMillis: 1000, MemoryBytes: 128 * mib, Replicas: 2}, s.sizes()["shop/pg"].Size)
+}
+
+func TestSizeThatAnAgentGivesToASleepingWorkloadStays(t *testing.T) {
+	t.Parallel()
+	cluster := prometheustest.NewCluster(database("web"))
+	s := newSite(t)
+	s.start(prometheustest.Start(t, cluster, prometheustest.Config{}).URL)
+	s.awaitServices("shop/web")
+	cluster.Change(0, func(w *workload) { w.Replicas = 0 })
+	eventually(t, "the sleep", func() bool { return s.sizes()["shop/web"].Asleep })
+
+	reported := s.sizes()["shop/web"]
+	reported.Size.MemoryBytes, reported.Limits.MemoryBytes, reported.Time = gib, gib, time.Time{}
+	require.NoError(t, s.DB.SaveSizes(t.Context(), []clickhouse.Service{reported}))
+	time.Sleep(3 * time.Second) // the source reads what others have stored
+	cluster.Change(0, func(w *workload) { w.Labels = map[string]string{"tier": "silver"} })
+
+	eventually(t, "the new label", func() bool { return s.sizes()["shop/web"].Labels["tier"] == "silver" })
+	require.Equal(t, reported.Size, s.sizes()["shop/web"].Size)
 }

@@ -189,6 +189,12 @@ func (r *stateReader) noteSize(f *fleet, s *service, kills []kill) {
 	}
 	seen := r.seen[s.Name]
 	isNews := seen != nil && !sameSize(seen.Service, s.Service)
+	if stored.Asleep && s.Asleep && !isNews && !f.isHistory && len(kills) == 0 {
+		row := s.Service
+		row.Size, row.Limits = stored.Size, stored.Limits // an agent may have sized its next pods
+		r.note(row, f.to)
+		return
+	}
 	mayBeStale := !isNews && stored.Exists() && !sameSize(stored, s.Service) && f.to.Sub(stored.Time) < max(maxScrapeDelay, f.scrape.lastScrape())
 	// A cluster that has fallen silent may be gone, and nothing would delete its services.
 	if mayBeStale || f.isHistory && (f.to.Before(stored.Time) || !r.catalog.getPresent().clusters[s.workload.Cluster]) {

@@ -5,6 +5,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/recommender"
 )
 
 const (
@@ -73,7 +74,7 @@ func (r *replica) measure(container int, now measurement, sourceStart time.Time)
 // usage returns by metric what a container has used since the last time, or nil if that was too recently. Any measurement of a
 // job may be its last, so none of those is held back.
 func (r *replica) usage(container int, scrapeInterval time.Duration) map[string]float64 {
-	m := &r.states[container].meter
+	c, m := &r.containers[container], &r.states[container].meter
 	before, now := m.sampled, m.last
 	m.peak = max(m.peak, now.memory())
 	elapsed := now.time.Sub(before.time)
@@ -89,7 +90,10 @@ func (r *replica) usage(container int, scrapeInterval time.Duration) map[string]
 	if isDue {
 		m.sampled = now
 		if elapsed <= max(maxGap, 2*scrapeInterval) {
-			addCPU(usage, before, now, r.containers[container].CPULimit)
+			addCPU(usage, before, now, c.CPULimit)
+		}
+		if c.CPULimit > 0 && before.time.Sub(c.running.started) < recommender.StartTime {
+			usage[clickhouse.MetricStarting] = 1
 		}
 	}
 	return usage

@@ -93,5 +93,6 @@ func TestCPUAndThrottlingCountFromTheStartOfAContainer(t *testing.T) {
 	}
 	l.wantSamples("prod/db", clickhouse.MetricCPU, 1.8, 0)
 	l.wantSamples("prod/db", clickhouse.MetricThrottled, 15, 0)
+	l.wantSamples("prod/db", clickhouse.MetricStarting, 1, 1)
 	l.wantSamples("prod/db", clickhouse.MetricMemory, mib, mib, mib)
 }

@@ -30,7 +30,7 @@ type agentFlags struct {
 	Service             []string `placeholder:"SERVICE" help:"Only these services or patterns such as 'prod/*'."`
 	Selector            string   `short:"l" placeholder:"LABELS" help:"Only services with matching labels: tier=gold, 'tier in (gold, silver)', '!retired'."`
 	Name                string   `help:"Name of the agent in its reports. By default the host name."`
-	MaxChangesPerMinute int      `default:"60" help:"Maximum number of services to start changing per minute, scale-ups first. Scale-ups for OOM kills count separately. 0 for no limit."`
+	MaxChangesPerMinute int      `default:"60" help:"Maximum number of services to start changing per minute, scale-ups first. Scale-ups for OOM kills count separately, and failed attempts not at all. 0 for no limit."`
 	StopFile            string   `type:"path" placeholder:"PATH" help:"Pause while this file exists. SIGHUP also pauses, until the next SIGHUP."`
 	clientFlags
 	monitorFlags

@@ -124,7 +124,8 @@ func (h *History) followedFrom() int64 {
 
 // scaled shortens a time in proportion to a memory window of less than 8 days, in which memory is scaled down that much sooner.
 func (h *History) scaled(length time.Duration) time.Duration {
-	return length / (Window / SlotLength) * (min(h.traits.MemoryWindow, Window) / SlotLength)
+	share := min(1, h.traits.MemoryWindow.Hours()/Window.Hours())
+	return time.Duration(share * float64(length))
 }
 
 // lastGivenBack returns when the service last got back, within the window, at least half of the memory that it had lost, or the

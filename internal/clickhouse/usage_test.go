@@ -69,7 +69,7 @@ func TestUsageOfOddSamples(t *testing.T) {
 			s.CPUReplicas, s.CPUTotalMillis = 2, 10_000
 		})},
 		{"repeated rows", slices.Concat(busy, minutes(slot, "0", throttled, 5, 7), minutes(slot, "0", throttled, 5, 7)), with(func(s *recommender.Slot) {
-			s.ThrottledSeconds, s.ThrottlingKnown = 12, true
+			s.ThrottledSeconds, s.ThrottlingKnown, s.CPUPeakMillis = 12, true, 2000 // throttling shows a limit, so peaks are read
 		})},
 		{"years from now and long ago", []clickhouse.Sample{
 			{Replica: "0", Metric: cpu, Time: time.Date(2099, 1, 1, 0, 0, 0, 0, time.UTC), Value: 1},
@@ -214,6 +214,7 @@ func naiveUsage(samples []clickhouse.Sample) []recommender.Slot {
 		millis := int64(math.Ceil(1000 * values[len(values)/2]))
 		slot.CPUReplicas++
 		slot.CPUTotalMillis += millis
+		slot.CPUPeakMillis = max(slot.CPUPeakMillis, int64(math.Ceil(1000*slices.Max(values))))
 		if 2*len(values) >= longest[k.start] {
 			slot.CPUMillis = max(slot.CPUMillis, millis)
 		}
@@ -224,6 +225,9 @@ func naiveUsage(samples []clickhouse.Sample) []recommender.Slot {
 	}
 	for _, slot := range slots {
 		slot.ThrottlingKnown = slot.ThrottlingKnown || throttled
+		if !throttled { // nothing shows a limit
+			slot.CPUPeakMillis = 0
+		}
 	}
 	var usage []recommender.Slot
 	for _, slot := range slots {

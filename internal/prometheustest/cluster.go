@@ -186,7 +186,7 @@ func (w *Workload) measure(f output, now time.Time, timestamp string) {
 		cache = 0
 	}
 	seconds := now.Sub(time.Unix(1_700_000_000, 0)).Seconds()
-	if !w.Started.IsZero() && w.Started.Before(now) {
+	if !w.Started.IsZero() && !w.Started.After(now) {
 		seconds = now.Sub(w.Started).Seconds()
 	}
 	for _, pod := range w.pods() {

@@ -14,7 +14,7 @@ import (
 
 func TestHistoryShowsWhenWorkloadsSleep(t *testing.T) {
 	t.Parallel()
-	begin := time.Now().Truncate(time.Minute).Add(-9 * time.Hour) // more than one round of history
+	begin := time.Now().Truncate(10 * time.Minute).Add(-9*time.Hour - 8*time.Minute) // more than one round of history
 	minute := func(n int) time.Time { return begin.Add(time.Duration(n) * time.Minute) }
 	scale := func(n, replicas int) event {
 		return event{minute(n), func(w *workload) { w.Replicas, w.Revision, w.Started = replicas, n, minute(n) }}

@@ -126,7 +126,7 @@ func TestOnlyMemoryThatRisesNearItsLimitNowIsASignal(t *testing.T) {
 // Each pod starts an hour ago, and uses 1.8 cores more in its first two minutes. Later its memory is high for two minutes.
 func TestHistoryHasPeaksAndStarts(t *testing.T) {
 	t.Parallel()
-	started := time.Now().Truncate(recommender.SlotLength).Add(-time.Hour + 10*time.Second)
+	started := time.Now().Truncate(recommender.SlotLength).Add(-70*time.Minute + 10*time.Second)
 	starting := func(w *workload, now time.Time) {
 		w.Started, w.UsedCPU, w.CPULimit, w.ExtraCPUSeconds = started, 0.01, 2, 1.8*min(now.Sub(started).Seconds(), 120)
 		if now.Before(started) {

@@ -156,7 +156,8 @@ func upgradeKeepsDataAndRescuesRedis(t *testing.T, s *installation) {
 
 	// Turning the agent on leaves the server's pod alone, but a new image replaces it.
 	s.tagImage("next")
-	s.bash(`helm upgrade tidemark deploy/helm/tidemark -n tidemark --reuse-values --set image.tag=next
+	// The webhook shares one emulated core with ClickHouse, and is reached through a shell. That takes more than its usual 2 s.
+	s.bash(`helm upgrade tidemark deploy/helm/tidemark -n tidemark --reuse-values --set image.tag=next,agent.webhook.timeoutSeconds=30
 		kubectl -n tidemark rollout status deployment`)
 	require.Equal(t, tokens, secrets())
 	require.Subset(t, s.rows(), rows)

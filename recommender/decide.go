@@ -24,6 +24,8 @@ type Decision struct {
 	RecommendedLimits size.Limits // beside Recommended
 	TargetLimits      size.Limits // a limit changes only together with its request
 	Disruption        Disruption  // what the change may do: that of the policy, or less
+
+	Groups []Group // the complete plan, if the policy has groups
 }
 
 // State says how a decision ended.
@@ -72,7 +74,14 @@ var guardrails = []guardrail{
 
 // Decide says how big the service should be. The package's documentation describes the stages.
 func Decide(p *Policy, h *History) Decision {
-	return decide(p, h, corrections, guardrails)
+	switch {
+	case h.Group != "":
+		return keepGroup(p, h)
+	case len(p.Groups.Templates) > 0:
+		return decideGroups(p, h)
+	default:
+		return decide(p, h, corrections, guardrails)
+	}
 }
 
 func decide(p *Policy, h *History, corrections []func(*draft), guardrails []guardrail) Decision {

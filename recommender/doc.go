@@ -17,4 +17,6 @@
 //	cpu.go       throttling and short peaks under a CPU limit
 //	feedback.go  usage that depends on the size, and other controllers that answer a change
 //	missing.go   usage that is missing, too short, or in the wrong unit
+//
+// Under a policy with groups the service keeps its size, and a [Planner] says how many replicas there are beside it (groups.go).
 package recommender

@@ -40,6 +40,11 @@ type History struct {
 	// MissingSeries names, for CPU and for memory, a series that the source lacks and that a scale-down would need.
 	MissingSeries [2]string
 
+	// Groups are the sizes and usage of the service's groups by name, those that were removed included.
+	Groups map[string]*History
+	// Group is the name of the group that this service is, if it is one.
+	Group string
+
 	// Set by Decide.
 	traits             Traits
 	memoryPeakInWindow int64 // what MemoryPeak returns for the memory window
@@ -97,6 +102,9 @@ type Advice struct {
 	Time    time.Time
 	Size    size.Size
 	Message string
+
+	// ForGroup says that Size.Replicas is the count of a group beside the service, where 0 means none, and that there is no more.
+	ForGroup bool
 }
 
 // replicas returns how many replicas the use of CPU or memory is known of.

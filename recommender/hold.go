@@ -9,8 +9,11 @@ import (
 
 // Hold keeps the size as it is, whatever is recommended.
 func (d *Decision) Hold(why Reason) {
-	if d.Target != d.Current {
+	if d.Target != d.Current || slices.ContainsFunc(d.Groups, func(g Group) bool { return g.Target != g.Current }) {
 		d.Target, d.TargetLimits = d.Current, d.CurrentLimits
+		for i := range d.Groups {
+			d.Groups[i].Target = d.Groups[i].Current
+		}
 		d.State = StateHeld
 		d.Reasons = slices.Insert(d.Reasons, 0, why)
 	}
@@ -19,8 +22,11 @@ func (d *Decision) Hold(why Reason) {
 // HoldScaleDown takes nothing away from the service, but lets resources rise. Where the policy couples CPU and memory, a change that
 // trades one for the other waits as a whole. A rescue cannot wait: it gets the next size that has enough of both.
 func (d *Decision) HoldScaleDown(p *Policy, why Reason) {
-	if !d.Current.Exceeds(d.Target) {
+	if !d.Current.Exceeds(d.Target) && !slices.ContainsFunc(d.Groups, func(g Group) bool { return g.Current.Exceeds(g.Target) }) {
 		return
+	}
+	for i, g := range d.Groups {
+		d.Groups[i].Target = larger(g.Target, g.Current)
 	}
 	target := larger(d.Target, d.Current)
 	if p.coupled() && !covers(d.Target, d.Current) {
@@ -51,7 +57,7 @@ func (d *Decision) NeedsBrake() bool {
 	if d.followsLoad() {
 		target.CPUMillis = d.Current.CPUMillis
 	}
-	return d.Current.Exceeds(target)
+	return d.Current.Exceeds(target) || slices.ContainsFunc(d.Groups, func(g Group) bool { return g.Target.Replicas < g.Current.Replicas })
 }
 
 // Brake is like HoldScaleDown, for what counts against the brake.

@@ -23,6 +23,8 @@ type Policy struct {
 	Modes      Modes
 	Disruption Disruption
 
+	Groups Groups // with templates, the service keeps its size and gets more replicas beside it
+
 	Limits             LimitsMode
 	SetMissingRequests bool // give a container a request that it does not have, which may change its pod's QoS class
 

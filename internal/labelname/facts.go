@@ -1,6 +1,7 @@
 package labelname
 
 import (
+	"cmp"
 	"strings"
 
 	"github.com/tidemark-project/tidemark/recommender"
@@ -17,6 +18,9 @@ const (
 	// CPUDataMissing and MemoryDataMissing name a series without which a scale-down of the resource is not safe.
 	CPUDataMissing    = OwnPrefix + "cpu-data-missing"
 	MemoryDataMissing = OwnPrefix + "memory-data-missing"
+
+	// Group is the name of the group that a service is. Workloads and pods of groups have it too.
+	Group = OwnPrefix + "group"
 )
 
 // AddFacts adds to a history what those labels say.
@@ -24,4 +28,5 @@ func AddFacts(h *recommender.History, labels map[string]string) {
 	by := strings.ToLower(labels[AutoscaledBy])
 	h.Autoscaler = recommender.Autoscaler{Name: labels[Autoscaler], ByCPU: strings.Contains(by, "cpu"), ByMemory: strings.Contains(by, "memory")}
 	h.MissingSeries[size.CPU], h.MissingSeries[size.Memory] = labels[CPUDataMissing], labels[MemoryDataMissing]
+	h.Group = cmp.Or(h.Group, labels[Group])
 }

@@ -22,6 +22,7 @@ const (
 	CPUPeak           = "CPU_PEAK"            // The CPU limit stays at half of a recurring one-minute peak.
 	FollowsLoad       = "FOLLOWS_LOAD"        // The CPU request follows the load in place, and does not count against the brake.
 	Asleep            = "ASLEEP"              // The service has no replicas at the moment, and gets none.
+	IsGroup           = "IS_GROUP"            // The service is a group of another one, whose plan sets its size.
 	NoData            = "NO_DATA"             // The rule has no data to go by.
 )
 
@@ -46,6 +47,8 @@ const (
 	UnlikelyKills = "UNLIKELY_KILLS"  // An exporter probably repeats one OOM kill.
 	TooManyRaises = "TOO_MANY_RAISES" // CPU was scaled up three times within a day.
 	Autoscaled    = "AUTOSCALED"      // An autoscaler sets the replicas, or scales by the utilization of the request.
+	BaseKept      = "BASE_KEPT"       // The policy has groups, so the service itself stays as its owner declared it.
+	NeedsRestart  = "NEEDS_RESTART"   // A group would have to restart for its template's size, and the policy allows no restart.
 	TakenBack     = "TAKEN_BACK"      // Something keeps reverting the change.
 )
 

@@ -2,7 +2,10 @@
 package external
 
 import (
+	"cmp"
 	"fmt"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/tidemark-project/tidemark/recommender"
@@ -19,12 +22,13 @@ type Rule struct {
 
 // Need implements recommender.Rule.
 func (r Rule) Need(h *recommender.History) recommender.Need {
-	advice := h.Advice
-	if advice == nil {
-		return silent("no outside recommender has advised a size yet")
+	if why := r.checkAge(h); why != "" {
+		return silent(why)
 	}
-	if h.Now.Sub(advice.Time) > r.MaxAge {
-		return silent(fmt.Sprintf("the newest advice is from %s, which is longer ago than max_age in the policy", recommender.Date(advice.Time)))
+	advice := h.Advice
+	if advice.ForGroup {
+		return silent(fmt.Sprintf("the outside recommender advises %s in a group beside it, which changes nothing, as its policy has no groups",
+			recommender.Amount(size.Replicas, advice.Size.Replicas)))
 	}
 	need := recommender.Need{Advised: true}
 	for _, resource := range size.Resources {
@@ -42,6 +46,41 @@ func (r Rule) Need(h *recommender.History) recommender.Need {
 		return silent("the newest advice has no size: " + advice.Message)
 	}
 	return need
+}
+
+// Plan implements recommender.Planner. The advice is the count of the first group. Once that has it, any other is removed.
+func (r Rule) Plan(h *recommender.History, groups recommender.Groups) recommender.GroupNeed {
+	if why := r.checkAge(h); why != "" {
+		return recommender.GroupNeed{Unknown: true, Why: why}
+	}
+	if !h.Advice.ForGroup {
+		return recommender.GroupNeed{Unknown: true, Why: "the newest advice is a size, but its policy has groups: the answer needs extra_replicas"}
+	}
+	template, count := groups.Templates[0], h.Advice.Size.Replicas
+	why := fmt.Sprintf("the outside recommender advises %s in the group %s", recommender.Amount(size.Replicas, count), template.Name)
+	if h.Advice.Message != "" {
+		why += ": " + h.Advice.Message
+	}
+	if h.GroupReplicas(template.Name) == min(count, cmp.Or(template.MaxReplicas, count)) {
+		for _, name := range slices.Sorted(maps.Keys(h.Groups)) {
+			if name != template.Name && h.GroupReplicas(name) > 0 {
+				return recommender.GroupNeed{Group: name, Why: why + "; the group " + name + " is not needed"}
+			}
+		}
+	}
+	return recommender.GroupNeed{Group: template.Name, Replicas: count, Why: why}
+}
+
+// checkAge says why there is no recent advice, or nothing.
+func (r Rule) checkAge(h *recommender.History) string {
+	switch {
+	case h.Advice == nil:
+		return "no outside recommender has advised a size yet"
+	case h.Now.Sub(h.Advice.Time) > r.MaxAge:
+		return fmt.Sprintf("the newest advice is from %s, which is longer ago than max_age in the policy", recommender.Date(h.Advice.Time))
+	default:
+		return ""
+	}
 }
 
 // silent says why there is no advice to follow.

@@ -44,6 +44,7 @@ func check(r *yamlfile.Reader, path string, policy *recommender.Policy) {
 	slices.SortFunc(policy.Catalogue, func(a, b size.Size) int {
 		return cmp.Or(cmp.Compare(a.CPUMillis, b.CPUMillis), cmp.Compare(a.MemoryBytes, b.MemoryBytes))
 	})
+	c.checkGroups()
 	c.require(policy.MinChange.Down < 1, "no scale-down reaches 100%: write less, or mode: up-only", "min_change.down")
 	switch rule := policy.Rule.(type) {
 	case usagerule.Rule:

@@ -42,6 +42,7 @@ var builtIn = recommender.Policy{
 	Modes:      recommender.Modes{CPU: recommender.ModeEnforce, Memory: recommender.ModeEnforce, Replicas: recommender.ModeEnforce},
 	Disruption: recommender.DisruptionRolling,
 	Limits:     recommender.LimitsKeep,
+	Groups:     recommender.Groups{Interval: recommender.Directions[time.Duration]{Up: 300 * time.Second, Down: 500 * time.Second}},
 }
 
 // setBuiltInMax gives a policy the built-in maximum of each resource for which the file has none. A minimum above it raises it to twice

@@ -30,7 +30,7 @@ func explain(policy *recommender.Policy, sourceOf func(field string) string) []V
 	for _, field := range leaves("", policyFields(policy)) {
 		if field.Name == "disruption" && policy.Traits().FollowsLoad {
 			values = append(values, Value{field.Name, string(recommender.DisruptionNone), sourceOf("rule.live")})
-		} else if unused[field.Name] == "" {
+		} else if unused[field.Name] == "" && !isIdle(policy, field.Name) {
 			values = append(values, Value{field.Name, fmt.Sprint(field.To), sourceOf(field.Name)})
 		}
 	}

@@ -33,6 +33,7 @@ func policyFields(p *recommender.Policy) yamlfile.Fields {
 		{Name: "disruption", To: choice[recommender.Disruption]{&p.Disruption, []recommender.Disruption{
 			recommender.DisruptionNone, recommender.DisruptionRolling, recommender.DisruptionRestart,
 		}}},
+		{Name: "groups", To: groupFields(&p.Groups)},
 		{Name: "limits", To: choice[recommender.LimitsMode]{&p.Limits, []recommender.LimitsMode{recommender.LimitsKeep, recommender.LimitsRatio}}},
 		{Name: "set_missing_requests", To: (*yamlfile.Bool)(&p.SetMissingRequests)},
 	}

@@ -47,6 +47,10 @@ defaults:
   # What a change may do: none (in place only), rolling (restart one replica at a time), restart (also the only replica).
   #disruption: rolling
 
+  # With templates, the service stays as its owner declared it, and the rule threshold or external adds groups of replicas beside it.
+  # min.replicas and max.replicas are then for all replicas together. The intervals count from the last change of any group.
+  #groups: {templates: [], scale_out_interval: 5m, scale_in_interval: 8m20s}
+
   # Sizes are requests. A limit that equals its request moves with it. For one above its request: keep (it only rises, after an OOM
   # kill, under throttling or to stay above the request) or ratio (it keeps its ratio to the request).
   #limits: keep
@@ -123,8 +127,19 @@ defaults:
         #cpu: {max: 80%, min: 20%} # add a replica above max utilization, remove one below min
         #memory: {max: 80%, min: 20%} # the same for memory, which is ignored by default
         #for: 10m # how long utilization must stay beyond a threshold
-        # A template caps the replicas of services with its cpu and memory. No service is moved to another template.
+        # A template caps the replicas of services with its cpu and memory. For replicas of other sizes, see groups.
         #templates: [{name: small, cpu: 2, memory: 8Gi, max_replicas: 6}]
+
+  #- name: with-groups
+    #services: "prod/*-tikv"
+    #rule:
+      #threshold:
+        #cpu: {max: 80%, min: 10%, templates: [small, large]} # the groups that it fills, in order; by default all
+        #memory: {max: 90%, templates: [large]}
+    #groups:
+      #templates: # cpu, memory and storage that are left out are those of the service; max_replicas 0 is no maximum
+        #- {name: small, cpu: 2, memory: 8Gi, storage: 100Gi, max_replicas: 3}
+        #- {name: large, cpu: 8, memory: 32Gi, storage: 500Gi, max_replicas: 2}
 
   #- name: by-advice
     #services: "ml/*"

@@ -45,8 +45,8 @@ func parameters(r recommender.Rule) (name string, values yamlfile.Fields, change
 		}, func() recommender.Rule { return r }
 	case threshold.Rule:
 		return "threshold", yamlfile.Fields{
-			{Name: "cpu", To: thresholdFields(&r.CPU)},
-			{Name: "memory", To: thresholdFields(&r.Memory)},
+			{Name: "cpu", To: thresholdFields(&r.CPU, &r.CPUTemplates)},
+			{Name: "memory", To: thresholdFields(&r.Memory, &r.MemoryTemplates)},
 			{Name: "for", To: (*duration)(&r.Duration)},
 			{Name: "templates", To: list[threshold.Template]{to: &r.Templates, value: templateFields}},
 		}, func() recommender.Rule { return r }
@@ -59,8 +59,12 @@ func parameters(r recommender.Rule) (name string, values yamlfile.Fields, change
 	}
 }
 
-func thresholdFields(t *threshold.Thresholds) yamlfile.Fields {
-	return yamlfile.Fields{{Name: "max", To: (*share)(&t.Max)}, {Name: "min", To: (*share)(&t.Min)}}
+func thresholdFields(t *threshold.Thresholds, groups *[]string) yamlfile.Fields {
+	return yamlfile.Fields{
+		{Name: "max", To: (*share)(&t.Max)},
+		{Name: "min", To: (*share)(&t.Min)},
+		{Name: "templates", To: list[string]{to: groups, value: func(name *string) any { return (*groupName)(name) }}},
+	}
 }
 
 func templateFields(t *threshold.Template) any {

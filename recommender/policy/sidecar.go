@@ -33,7 +33,10 @@ func (s *Set) ForSidecar(service, container string, labels map[string]string) *r
 			*mode = recommender.ModeUpOnly
 		}
 	}
-	p.Modes.Replicas, p.Min.Replicas, p.Max.Replicas = recommender.ModeOff, 0, 0
+	p.Modes.Replicas, p.Min.Replicas, p.Max.Replicas, p.Groups.Templates = recommender.ModeOff, 0, 0, nil
+	if len(main.Groups.Templates) > 0 { // a base stays as its owner declared it
+		p.Modes.CPU, p.Modes.Memory = recommender.ModeObserveOnly, recommender.ModeObserveOnly
+	}
 	return &p
 }
 

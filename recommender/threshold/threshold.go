@@ -1,9 +1,10 @@
 // Package threshold adds a replica when use has been above a threshold for a while, and removes one when it has been below
-// another. It is the rule of the TiDB operator's TidbClusterAutoScaler. The intervals between changes are the policy's
-// cool-downs.
+// another. It is the rule of the TiDB operator's TidbClusterAutoScaler. Under a policy with groups it changes those (groups.go).
+// Otherwise it changes the service's own replicas, and the intervals between changes are the policy's cool-downs.
 package threshold
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 	"time"
@@ -18,6 +19,9 @@ type Rule struct {
 	CPU, Memory Thresholds
 	Duration    time.Duration // how long use must have been beyond a threshold; at least ten minutes
 	Templates   []Template    // without any, replicas are not limited by their size
+
+	// CPUTemplates and MemoryTemplates name the policy's groups that each threshold fills, in order. By default it fills all.
+	CPUTemplates, MemoryTemplates []string
 }
 
 // Thresholds are shares of what the service has. 0 means none.
@@ -27,7 +31,7 @@ type Thresholds struct {
 }
 
 // Template is a size that replicas are made with, and how many of them there may be. A service belongs to the template
-// whose CPU and memory it has. Replicas of another template are a service of their own, such as "prod/orders.large".
+// whose CPU and memory it has. To add replicas of another size, see recommender.Groups.
 type Template struct {
 	Name        string
 	CPUMillis   int64
@@ -53,8 +57,7 @@ func (r Rule) replicas(h *recommender.History) (replicas int64, why string) {
 	if current.CPUMillis == 0 || current.MemoryBytes == 0 || current.Replicas == 0 {
 		return 0, "its current requests or replicas are unknown"
 	}
-	end := h.Now.Truncate(recommender.SlotLength)
-	begin := end.Add(-max(r.Duration, recommender.SlotLength))
+	begin, end := r.window(h)
 	if last := len(h.Changes) - 1; last >= 0 && h.Changes[last].Time.After(begin) {
 		return current.Replicas, "it was resized on " + recommender.Date(h.Changes[last].Time) + ", and there is too little usage data since then"
 	}
@@ -73,6 +76,20 @@ func (r Rule) replicas(h *recommender.History) (replicas int64, why string) {
 	default:
 		return current.Replicas, why
 	}
+}
+
+// window returns the time whose usage counts. It ends with the last slot that is over.
+func (r Rule) window(h *recommender.History) (begin, end time.Time) {
+	end = h.Now.Truncate(recommender.SlotLength)
+	return end.Add(-max(r.Duration.Truncate(recommender.SlotLength), recommender.SlotLength)), end
+}
+
+func slotsIn(h *recommender.History, begin, end time.Time) []recommender.Slot {
+	slots := h.Since(begin)
+	for len(slots) > 0 && slots[len(slots)-1].Start >= end.Unix() {
+		slots = slots[:len(slots)-1]
+	}
+	return slots
 }
 
 // template returns the template that the service belongs to, or an empty one.
@@ -97,10 +114,7 @@ type use struct {
 
 func (r Rule) uses(h *recommender.History, begin, end time.Time) (cpu, memory use) {
 	had := h.Current
-	slots := h.Since(begin)
-	for len(slots) > 0 && slots[len(slots)-1].Start >= end.Unix() {
-		slots = slots[:len(slots)-1]
-	}
+	slots := slotsIn(h, begin, end)
 	known := len(slots) == int(end.Sub(begin)/recommender.SlotLength)
 	cpu = use{Thresholds: r.CPU, resource: size.CPU, least: 1e9, known: known, complete: known}
 	memory = use{Thresholds: r.Memory, resource: size.Memory, least: 1e9, known: known, complete: known}
@@ -120,13 +134,13 @@ func (u *use) add(share float64, seen, replicas int64) {
 
 func (u use) above() bool { return u.known && u.Max > 0 && u.least > u.Max }
 
-// allowsOneLess reports whether use is below the threshold, and would not be above the other one with a replica less.
 func (u use) allowsOneLess(replicas int64) bool {
-	most := u.Max
-	if most == 0 {
-		most = 1
-	}
-	return u.complete && (u.Min == 0 || u.most < u.Min) && u.most*float64(replicas) <= most*float64(replicas-1)
+	return u.complete && u.isLow(float64(replicas), float64(replicas-1))
+}
+
+// isLow reports whether use is below the lower threshold, and would not be above the upper one if less capacity were left.
+func (u use) isLow(capacity, left float64) bool {
+	return (u.Min == 0 || u.most < u.Min) && u.most*capacity <= cmp.Or(u.Max, 1)*left
 }
 
 // describe says what was used: "45 to 60 % of its CPU and 30 % of its memory".

@@ -1,0 +1,164 @@
+package threshold
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+// Plan implements recommender.Planner. It adds one replica to the first template that has room, or removes one from the last
+// group that has any.
+//
+// CPU is the usage of base and groups together, as a share of what they have now. The load does not depend on how many replicas
+// share it, so usage from before the last change counts, and the next step need not wait for new usage. Memory is that of the
+// fullest replica, which says nothing about the time after a change.
+func (r Rule) Plan(h *recommender.History, groups recommender.Groups) recommender.GroupNeed {
+	if h.Current.CPUMillis == 0 || h.Current.MemoryBytes == 0 || h.Current.Replicas == 0 {
+		return recommender.GroupNeed{Unknown: true, Why: "its current requests or replicas are unknown"}
+	}
+	begin, end := r.window(h)
+	l := r.loadOf(h, begin, end)
+	if !l.cpu.known && !l.memory.known {
+		return recommender.GroupNeed{Unknown: true, Why: fmt.Sprintf("its usage in the last %.0f minutes is not known", end.Sub(begin).Minutes())}
+	}
+	why := fmt.Sprintf("in the last %.0f minutes it used %s, groups included", end.Sub(begin).Minutes(), describe(l.cpu, l.memory))
+	switch {
+	case l.cpu.above():
+		return addReplica(h, groups, r.CPUTemplates, why)
+	case l.memory.above() && !l.hasChanged:
+		return addReplica(h, groups, r.MemoryTemplates, why)
+	}
+	last := r.lastFilled(h, groups)
+	if last == "" || r.CPU.Min == 0 && r.Memory.Min == 0 || !l.isLowWithout(h.Groups[last].Current) {
+		return recommender.GroupNeed{Why: why}
+	}
+	if l.missing != "" {
+		return recommender.GroupNeed{Why: why, Missing: l.missing}
+	}
+	return recommender.GroupNeed{Group: last, Replicas: h.GroupReplicas(last) - 1, Why: why + "; one replica fewer in the group " + last + " is enough"}
+}
+
+// choice returns the templates that a threshold fills, in order.
+func choice(groups recommender.Groups, names []string) []string {
+	if len(names) > 0 {
+		return names
+	}
+	for _, template := range groups.Templates {
+		names = append(names, template.Name)
+	}
+	return names
+}
+
+// addReplica asks for one more in the first group that has room, or else in the last one.
+func addReplica(h *recommender.History, groups recommender.Groups, names []string, why string) recommender.GroupNeed {
+	var name string
+	for _, name = range choice(groups, names) {
+		if template, _ := groups.Template(name); template.MaxReplicas == 0 || h.GroupReplicas(name) < template.MaxReplicas {
+			break
+		}
+	}
+	return recommender.GroupNeed{Group: name, Replicas: h.GroupReplicas(name) + 1, Why: why + "; it needs one more replica in the group " + name}
+}
+
+// lastFilled returns the group that loses the next replica, or "". Groups that no threshold fills go first.
+func (r Rule) lastFilled(h *recommender.History, groups recommender.Groups) string {
+	var order []string
+	if r.CPU.Max > 0 {
+		order = choice(groups, r.CPUTemplates)
+	}
+	if r.Memory.Max > 0 {
+		order = slices.Concat(order, choice(groups, r.MemoryTemplates))
+	}
+	last, place := "", -1
+	for _, name := range slices.Sorted(maps.Keys(h.Groups)) {
+		i := slices.Index(order, name)
+		if i < 0 {
+			i = len(order)
+		}
+		if h.GroupReplicas(name) > 0 && i >= place {
+			last, place = name, i
+		}
+	}
+	return last
+}
+
+// load is what base and groups used together.
+type load struct {
+	cpu, memory use
+	capacity    size.Size // of all replicas together
+	hasChanged  bool      // replicas came or went since the window began
+	missing     string    // names a member of which not every replica was seen
+}
+
+func (r Rule) loadOf(h *recommender.History, begin, end time.Time) load {
+	count := int(end.Sub(begin) / recommender.SlotLength)
+	l := load{
+		cpu:    use{Thresholds: r.CPU, resource: size.CPU, least: 1e9, known: true},
+		memory: use{Thresholds: r.Memory, resource: size.Memory, least: 1e9, known: true},
+	}
+	cpu, memory := make([]int64, count), make([]float64, count)
+	add := func(name string, member *recommender.History) (cpuSlots, memorySlots int) {
+		has, complete := member.Current, 0
+		l.capacity.CPUMillis += has.Replicas * has.CPUMillis
+		l.capacity.MemoryBytes += has.Replicas * has.MemoryBytes
+		l.hasChanged = l.hasChanged || member.LastScaling().After(begin) || member.ResizedSince(begin)
+		most := mostReplicas(member, begin)
+		for _, slot := range slotsIn(member, begin, end) {
+			i := int(time.Unix(slot.Start, 0).Sub(begin) / recommender.SlotLength)
+			cpu[i] += min(slot.CPUTotalMillis, most*slot.CPUMillis) // a rollout shows more replicas than there are
+			if has.Replicas > 0 && has.MemoryBytes > 0 {
+				memory[i] = max(memory[i], float64(slot.MemoryBytes)/float64(has.MemoryBytes))
+			}
+			cpuSlots += int(min(slot.CPUReplicas, 1))
+			memorySlots += int(min(slot.MemoryReplicas, 1))
+			if int64(min(slot.CPUReplicas, slot.MemoryReplicas)) >= has.Replicas {
+				complete++
+			}
+		}
+		if has.Replicas > 0 && complete < count && l.missing == "" {
+			l.missing = fmt.Sprintf("not every replica of %s has reported its usage throughout the last %.0f minutes", name, end.Sub(begin).Minutes())
+		}
+		return cpuSlots, memorySlots
+	}
+	cpuSlots, memorySlots := add("the base", h)
+	for _, name := range slices.Sorted(maps.Keys(h.Groups)) {
+		add("the group "+name, h.Groups[name])
+	}
+	for i := range count {
+		l.cpu.add(float64(cpu[i])/float64(l.capacity.CPUMillis), 1, 0)
+		l.memory.add(memory[i], 1, 0)
+	}
+	l.cpu.known, l.memory.known = cpuSlots == count, memorySlots == count
+	return l
+}
+
+// mostReplicas returns the highest number of replicas since a time.
+func mostReplicas(h *recommender.History, since time.Time) int64 {
+	most := h.Current.Replicas
+	for _, change := range slices.Backward(h.Changes) {
+		most = max(most, change.Size.Replicas)
+		if !change.Time.After(since) {
+			break
+		}
+	}
+	return most
+}
+
+// isLowWithout reports whether usage is below the lower thresholds, and would not be above the upper ones without one such replica.
+// Memory counts only if the rule has thresholds for it, as many databases fill a fixed share of theirs.
+func (l load) isLowWithout(replica size.Size) bool {
+	for _, u := range []use{l.cpu, l.memory} {
+		if u.resource == size.Memory && u.Thresholds == (Thresholds{}) {
+			continue
+		}
+		has := float64(l.capacity.Get(u.resource))
+		if u.resource == size.Memory && l.hasChanged || !u.isLow(has, has-float64(replica.Get(u.resource))) {
+			return false
+		}
+	}
+	return true
+}

@@ -25,6 +25,7 @@ const (
 	reconcileAfter   = time.Hour        // how soon a forgotten service comes back when it is busy again
 	healthInterval   = 15 * time.Second // how often ClickHouse is asked how fresh its usage is
 	brakeInterval    = 5 * time.Second  // how soon a free place in the brake is passed on
+	groupsInterval   = time.Minute      // how soon groups follow new usage, or the end of an interval
 
 	componentsInterval = 5 * time.Second  // how soon the status shows what a source has reported to ClickHouse
 	alertsInterval     = time.Minute      // how soon it shows that a crash loop is over
@@ -58,6 +59,7 @@ func (s *Server) lead(ctx context.Context) error {
 	group.Go(func() error { s.followServices(ctx, newest); return nil })
 	group.Go(func() error { every(ctx, healthInterval, s.checkHealth); return nil })
 	group.Go(func() error { every(ctx, alertsInterval, s.recheckAlerts); return nil })
+	group.Go(func() error { every(ctx, groupsInterval, s.replanGroups); return nil })
 	group.Go(func() error { wait.UntilWithContext(ctx, s.checkInput, inputInterval); return nil })
 	group.Go(func() error { wait.Until(s.worker.ReviewBrake, brakeInterval, ctx.Done()); return nil })
 	if s.ingest != nil {
@@ -147,8 +149,25 @@ func (s *Server) followServices(ctx context.Context, newest time.Time) {
 			if s.isNews(service) {
 				s.enqueue(queue.Periodic, service.Name)
 			}
+			if base, _, ok := apiconv.CutGroup(service.Name); ok && s.hasGroups(base) {
+				s.enqueue(queue.Periodic, base)
+			}
 		}
 	})
+}
+
+func (s *Server) hasGroups(service string) bool {
+	latest, _ := s.state.Get(service) // nil if it is unknown
+	return len(latest.GetGroups()) > 0
+}
+
+// replanGroups evaluates the services that have groups, as their intervals are shorter than the period of a sweep.
+func (s *Server) replanGroups(context.Context) {
+	for _, service := range s.state.Summaries() {
+		if service.HasGroups {
+			s.enqueue(queue.Periodic, service.Service)
+		}
+	}
 }
 
 // isNews reports whether a service has changed since its latest answer. Some platforms repeat each size every minute.

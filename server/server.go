@@ -102,7 +102,7 @@ func New(config Config, tables Tables, log *slog.Logger) (*Server, error) {
 	}
 	if tables, ok := tables.(ingest.Tables); ok {
 		s.ingest = ingest.New(tables, s.worker, &s.components)
-		s.calls.SaveReport = s.ingest.SaveReport
+		s.calls.SaveReport, s.calls.SaveGroup = s.ingest.SaveReport, s.ingest.SaveGroup
 	}
 	if tables, ok := tables.(history.Tables); ok {
 		s.history = history.New(tables, s.state, s.policies.Load)

@@ -12,17 +12,19 @@ import (
 // deferred scale-down may be under way.
 const NotStarted = "not started: "
 
-// ScalesDown reports whether a recommendation's target has less CPU, memory or replicas than its current size.
+// ScalesDown reports whether a recommendation's target has less CPU, memory or replicas than its current size, or a group fewer replicas.
 func ScalesDown(r *tidemarkv1.Recommendation) bool {
 	current, target := r.GetCurrent(), r.GetTarget()
-	return target.GetCpuMillis() > 0 && target.GetCpuMillis() < current.GetCpuMillis() ||
+	return lostGroupReplicas(r) > 0 || target.GetCpuMillis() > 0 && target.GetCpuMillis() < current.GetCpuMillis() ||
 		target.GetMemoryBytes() > 0 && target.GetMemoryBytes() < current.GetMemoryBytes() ||
 		target.GetReplicas() > 0 && target.GetReplicas() < current.GetReplicas()
 }
 
-// BrakedSizes returns the current size and the target as the brake sees them: without a CPU request that follows the load.
+// BrakedSizes returns the current size and the target as the brake sees them: without a CPU request that follows the load, and with
+// the replicas of groups. What one group gains does not make up for what another loses.
 func BrakedSizes(r *tidemarkv1.Recommendation) (current, target size.Size) {
-	current, target = SizeFromAPI(r.GetCurrent()), SizeFromAPI(r.GetTarget())
+	current, target = SizeWithGroups(r), SizeFromAPI(r.GetTarget())
+	target.Replicas += current.Replicas - int64(r.GetCurrent().GetReplicas()) - lostGroupReplicas(r)
 	if slices.ContainsFunc(r.GetReasons(), func(why *tidemarkv1.Reason) bool { return why.GetCode() == reason.FollowsLoad }) {
 		current.CPUMillis, target.CPUMillis = 0, 0
 	}

@@ -150,7 +150,7 @@ func (db *DB) checkTable(ctx context.Context, table string) error {
 	}
 	switch table {
 	case "service_allocations", "service_allocation_details", "service_recommendations", "service_recommendation_limits", "service_runs",
-		"component_reports", "prometheus_metrics", "service_usage", "service_throttling_known", "service_cpu_peaks":
+		"component_reports", "prometheus_metrics", "service_usage", "service_throttling_known", "service_cpu_peaks", "service_recommendation_groups":
 		return db.exec(ctx, fmt.Sprintf("INSERT INTO %s SELECT * FROM %[1]s LIMIT 0", db.table(table)))
 	default:
 		return nil

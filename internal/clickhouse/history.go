@@ -284,11 +284,14 @@ func (db *DB) readAdvice(ctx context.Context, h *histories, names string) error 
 		arrived          proto.ColInt64
 		cpu, replicas    proto.ColUInt32
 		memory           proto.ColUInt64
+		forGroup         proto.ColUInt8
 	)
 	sql := fmt.Sprintf(`SELECT service, toUnixTimestamp64Milli(max(arrived_at)), argMax(cpu_millis, arrived_at),
-			argMax(memory_bytes, arrived_at), argMax(replicas, arrived_at), argMax(message, arrived_at)
-		FROM %s WHERE service IN (%s) AND arrived_at >= toDateTime(%d) GROUP BY service`,
-		db.table("service_advice"), names, h.now.Add(-recommender.Window).Unix())
+			argMax(memory_bytes, arrived_at), argMax(replicas, arrived_at), argMax(message, arrived_at), argMax(for_group, arrived_at)
+		FROM (SELECT service, arrived_at, cpu_millis, memory_bytes, replicas, message, 0 AS for_group FROM %s
+			UNION ALL SELECT service, arrived_at, 0, 0, replicas, message, 1 FROM %s)
+		WHERE service IN (%s) AND arrived_at >= toDateTime(%d) GROUP BY service`,
+		db.table("service_advice"), db.table("service_group_advice"), names, h.now.Add(-recommender.Window).Unix())
 	return db.query(ctx, sql, func(i int) {
 		h.mu.Lock()
 		defer h.mu.Unlock()
@@ -297,6 +300,8 @@ func (db *DB) readAdvice(ctx context.Context, h *histories, names string) error 
 			Time:    h.clamp(time.UnixMilli(arrived[i])),
 			Size:    validSize(cpu[i], memory[i], replicas[i]),
 			Message: strings.ToValidUTF8(text[:min(len(text), maxMessageBytes)], replacement),
+
+			ForGroup: forGroup[i] > 0,
 		}
-	}, &service, &arrived, &cpu, &memory, &replicas, &message)
+	}, &service, &arrived, &cpu, &memory, &replicas, &message, &forGroup)
 }

@@ -178,7 +178,9 @@ func (s storedSchema) changes(schema Schema) []change {
 		{"service_recommendation_history", "written_at", schema.HistoryDays},
 		{"service_recommendation_limits", "written_at", schema.HistoryDays},
 		{"service_recommendation_records", "written_at", schema.HistoryDays},
+		{"service_recommendation_groups", "written_at", schema.HistoryDays},
 		{"service_advice", "toDateTime(arrived_at)", schema.HistoryDays},
+		{"service_group_advice", "toDateTime(arrived_at)", schema.HistoryDays},
 	} {
 		if ttl.days > 0 && ttl.days != s.days(ttl.table) {
 			changes = append(changes, change{

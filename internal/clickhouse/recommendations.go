@@ -66,6 +66,9 @@ func (db *DB) SaveRecommendations(ctx context.Context, changes []Change) error {
 	if err := db.saveLimits(ctx, changes); err != nil {
 		return err
 	}
+	if err := db.saveGroups(ctx, changes); err != nil {
+		return err
+	}
 	var (
 		service, record proto.ColStr
 		revision        proto.ColInt64
@@ -144,4 +147,24 @@ func (db *DB) saveLimits(ctx context.Context, changes []Change) error {
 	}
 	const columns = "service, revision, current_cpu_limit_millis, current_memory_limit_bytes, target_cpu_limit_millis, target_memory_limit_bytes"
 	return db.insertRows(ctx, "service_recommendation_limits", columns, rows)
+}
+
+// saveGroups does the same for their groups.
+func (db *DB) saveGroups(ctx context.Context, changes []Change) error {
+	var rows [][]any
+	for _, change := range changes {
+		if change.Deleted {
+			continue
+		}
+		r := change.Recommendation
+		for _, g := range r.GetGroups() {
+			rows = append(rows, []any{
+				r.GetService(), r.GetRevision(), g.GetName(),
+				uint32(g.GetCurrent().GetReplicas()), uint32(g.GetRecommended().GetReplicas()), uint32(g.GetTarget().GetReplicas()),
+				uint32(g.GetTarget().GetCpuMillis()), uint64(g.GetTarget().GetMemoryBytes()), uint64(g.GetStorageBytes()),
+			})
+		}
+	}
+	const columns = "service, revision, name, current_replicas, recommended_replicas, target_replicas, target_cpu_millis, target_memory_bytes, storage_bytes"
+	return db.insertRows(ctx, "service_recommendation_groups", columns, rows)
 }

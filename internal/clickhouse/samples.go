@@ -108,12 +108,20 @@ func (db *DB) SaveAdvice(ctx context.Context, advice []Advice) error {
 		cpu, replicas    proto.ColUInt32
 		memory           proto.ColUInt64
 	)
+	var forGroups [][]any
 	for _, a := range advice {
+		if a.ForGroup {
+			forGroups = append(forGroups, []any{a.Service, uint32(a.Size.Replicas), a.Message})
+			continue
+		}
 		service.Append(a.Service)
 		cpu.Append(uint32(a.Size.CPUMillis))
 		memory.Append(uint64(a.Size.MemoryBytes))
 		replicas.Append(uint32(a.Size.Replicas))
 		message.Append(a.Message)
+	}
+	if err := db.insertRows(ctx, "service_group_advice", "service, replicas, message", forGroups); err != nil {
+		return err
 	}
 	return db.insert(ctx, "service_advice", proto.Input{
 		{Name: "service", Data: service},

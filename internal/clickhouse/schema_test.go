@@ -37,6 +37,8 @@ func TestSchemaCanBeAppliedAgainWithOtherFlags(t *testing.T) {
 		"service_throttling_known does not keep its rows for 200 days" + remedy,
 		"service_cpu_peaks does not keep its rows for 200 days" + remedy,
 		"service_advice does not keep its rows for 200 days" + remedy,
+		"service_group_advice does not keep its rows for 200 days" + remedy,
+		"service_recommendation_groups does not keep its rows for 200 days" + remedy,
 		"the signal metrics differ from 'memory_kill_bytes', 'memory_refusal_bytes', 'disk_full'" + remedy,
 		noSamples,
 	}, check())

@@ -129,6 +129,7 @@ func TestEveryFieldOfAHistoryIsStored(t *testing.T) {
 	asleep := recommender.Change{Time: now, Size: gib(1000, 2, 0), Limits: change.Limits}
 	labels := map[string]string{
 		labelname.Autoscaler: "hpa", labelname.AutoscaledBy: "cpu,memory", labelname.CPUDataMissing: "a", labelname.MemoryDataMissing: "b",
+		labelname.Group: "small",
 	}
 	want := recommender.History{
 		Now: now, Current: asleep.Size, Limits: change.Limits, Changes: []recommender.Change{change, asleep}, Asleep: true,
@@ -141,8 +142,10 @@ func TestEveryFieldOfAHistoryIsStored(t *testing.T) {
 		Signals:   []recommender.Signal{{Time: now.Add(-time.Minute), Kill: true, MemoryBytes: 5 << 30}},
 		NearLimit: []recommender.Signal{{Time: now.Add(-time.Second), MemoryBytes: 4 << 30}},
 		Advice:    &recommender.Advice{Time: now, Size: gib(7, 8, 9), Message: "because"},
+		Group:     "small", Groups: map[string]*recommender.History{}, // those are stored as services of their own
 	}
-	for _, part := range []any{want, change, change.Size, change.Limits, want.Usage[0], want.Signals[0], *want.Advice, want.Autoscaler} {
+	forGroup := recommender.Advice{Time: now, Size: size.Size{Replicas: 2}, Message: "busy", ForGroup: true}
+	for _, part := range []any{want, change, change.Size, change.Limits, want.Usage[0], want.Signals[0], forGroup, want.Autoscaler} {
 		for field, value := range reflect.ValueOf(part).Fields() {
 			require.False(t, field.IsExported() && value.IsZero(), "%T.%s is not set", part, field.Name)
 		}
@@ -152,17 +155,18 @@ func TestEveryFieldOfAHistoryIsStored(t *testing.T) {
 		{Name: "a/b", Time: asleep.Time, Size: asleep.Size, Limits: asleep.Limits, Asleep: true, Labels: labels},
 	}))
 	require.NoError(t, db.SaveUsage(t.Context(), map[string][]recommender.Slot{"a/b": append(want.OlderUsage, want.Usage...)}))
-	require.NoError(t, db.SaveAdvice(t.Context(), []clickhouse.Advice{{Service: "a/b", Advice: *want.Advice}}))
+	require.NoError(t, db.SaveAdvice(t.Context(), []clickhouse.Advice{{Service: "a/b", Advice: *want.Advice}, {Service: "a/c", Advice: forGroup}}))
 	require.NoError(t, db.SaveSamples(t.Context(), []clickhouse.Sample{
 		{Service: "a/b", Metric: clickhouse.MetricMemoryKill, Time: want.Signals[0].Time, Value: 5 << 30},
 		{Service: "a/b", Metric: clickhouse.MetricMemoryNearLimit, Time: want.NearLimit[0].Time, Value: 4 << 30},
 	}))
-	histories, err := db.Histories(t.Context(), []string{"a/b"}, now)
+	histories, err := db.Histories(t.Context(), []string{"a/b", "a/c"}, now)
 	require.NoError(t, err)
+	require.Equal(t, &forGroup, histories["a/c"].Advice)
 	older, err := db.MemoryPeaks(t.Context(), []string{"a/b"}, now.Add(-recommender.MaxMemoryWindow), now.Add(-recommender.Window))
 	require.NoError(t, err)
 	got := histories["a/b"]
-	got.OlderUsage = older["a/b"]
+	got.OlderUsage, got.Groups = older["a/b"], want.Groups
 	labelname.AddFacts(&got.History, got.Labels)
 	require.Equal(t, want, got.History)
 }

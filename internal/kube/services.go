@@ -90,7 +90,7 @@ func (w *Workload) Allocations(name string, previous func(service string) *tidem
 		}
 		r := currentResources(containers, container, previous(service))
 		allocations[i] = &tidemarkv1.Allocation{
-			Service: service, Workload: w.ToAPI(container), Labels: w.Labels, Asleep: w.Replicas == 0,
+			Service: service, Workload: w.ToAPI(container), Labels: w.serviceLabels(), Asleep: w.Replicas == 0,
 			Size:   &tidemarkv1.Size{CpuMillis: int32(min(r.CPURequest, size.MaxCPUMillis)), MemoryBytes: r.MemoryRequest, Replicas: w.Replicas},
 			Limits: &tidemarkv1.Limits{CpuMillis: int32(min(r.CPULimit, size.MaxCPUMillis)), MemoryBytes: r.MemoryLimit},
 		}

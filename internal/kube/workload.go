@@ -9,6 +9,7 @@ import (
 	"text/template"
 	"time"
 
+	"github.com/tidemark-project/tidemark/internal/apiconv"
 	"github.com/tidemark-project/tidemark/internal/labelname"
 )
 
@@ -102,8 +103,12 @@ func ParseServiceName(text string) (*template.Template, error) {
 // ServiceName returns the name of the main container's service. It fails if the template uses a label that the workload lacks.
 func (w *Workload) ServiceName(name *template.Template) (string, error) {
 	var text strings.Builder
-	if err := name.Execute(&text, nameFields{w.Cluster, w.Namespace, strings.ToLower(w.Kind), w.Name, w.Labels}); err != nil {
+	base, group := w.cutGroup()
+	if err := name.Execute(&text, nameFields{w.Cluster, w.Namespace, strings.ToLower(w.Kind), base, w.Labels}); err != nil {
 		return "", err
+	}
+	if group != "" {
+		return apiconv.GroupService(text.String(), group), nil
 	}
 	return text.String(), nil
 }

@@ -57,6 +57,8 @@ type Recommendations struct {
 
 	// SaveReport, if set, stores the sizes that agents report in place of SaveSizes. An amount of 0 is unchanged.
 	SaveReport func(context.Context, storage.Service, tidemarkv1.ScalingOutcome) error
+	// SaveGroup does the same for the size of a group, which may be new or gone.
+	SaveGroup func(context.Context, storage.Service) error
 
 	watchers watchers
 }
@@ -255,6 +257,9 @@ func (r *Recommendations) ReportScaling(
 	if request.GetRevision() > recommendation.GetRevision() {
 		return nil, Error(codes.FailedPrecondition, tidemarkv1.ErrorReason_ERROR_REASON_REVISION_UNKNOWN,
 			"the service has no such revision: watch again without a resume token")
+	}
+	if err := r.saveGroups(ctx, request, recommendation); err != nil {
+		return nil, err
 	}
 	if request.GetOutcome() == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_APPLIED || request.GetSize() != nil {
 		if err := r.saveSize(ctx, request, recommendation); err != nil {

@@ -66,7 +66,7 @@ func (d *ScaleDown) next(r *tidemarkv1.Recommendation, deleted bool) *ScaleDown 
 	if r.GetBrakeEndTime() != nil {
 		next.End = r.GetBrakeEndTime().AsTime()
 	}
-	if d != nil && d.Open && open && !d.hasLost(apiconv.SizeFromAPI(r.GetCurrent())) {
+	if d != nil && d.Open && open && !d.hasLost(apiconv.SizeWithGroups(r)) {
 		next.Since, next.Begun = d.Since, d.Begun
 	}
 	if report := r.GetScalingReport(); open && report.GetRevision() == r.GetRevision() {
@@ -86,7 +86,7 @@ func (d *ScaleDown) follow(r *tidemarkv1.Recommendation) {
 	}
 	closes := d.Open && !isScaleDown(r)
 	switch {
-	case d.hasLost(apiconv.SizeFromAPI(r.GetCurrent())), closes && d.Begun:
+	case d.hasLost(apiconv.SizeWithGroups(r)), closes && d.Begun:
 		countFor(r, afterLoss)
 	case closes && d.Refused:
 		countFor(r, afterRefusal)
@@ -130,5 +130,5 @@ func isScaleDown(r *tidemarkv1.Recommendation) bool {
 }
 
 func isChanging(r *tidemarkv1.Recommendation) bool {
-	return apiconv.SizeFromAPI(r.GetCurrent()) != apiconv.SizeFromAPI(r.GetTarget())
+	return apiconv.SizeFromAPI(r.GetCurrent()) != apiconv.SizeFromAPI(r.GetTarget()) || apiconv.ChangesGroups(r)
 }

@@ -458,5 +458,6 @@ func sameAnswer(a, b *tidemarkv1.Recommendation) bool {
 		a.GetDisruption() == b.GetDisruption() && maps.Equal(a.GetLabels(), b.GetLabels()) &&
 		proto.Equal(a.GetCurrentLimits(), b.GetCurrentLimits()) && proto.Equal(a.GetTargetLimits(), b.GetTargetLimits()) &&
 		proto.Equal(a.GetWorkload(), b.GetWorkload()) &&
+		slices.EqualFunc(a.GetGroups(), b.GetGroups(), func(a, b *tidemarkv1.Group) bool { return proto.Equal(a, b) }) &&
 		slices.EqualFunc(a.GetReasons(), b.GetReasons(), func(a, b *tidemarkv1.Reason) bool { return a.GetCode() == b.GetCode() })
 }

@@ -39,7 +39,7 @@ func toAPI(service string, h *clickhouse.History, p *recommender.Policy, d *reco
 		Current: apiconv.SizeToAPI(d.Current), Need: apiconv.SizeToAPI(d.Need),
 		Recommended: apiconv.SizeToAPI(d.Recommended), Target: apiconv.SizeToAPI(d.Target),
 		Workload: h.Workload, CurrentLimits: apiconv.LimitsToAPI(d.CurrentLimits), TargetLimits: apiconv.LimitsToAPI(d.TargetLimits),
-		EvaluateTime: timestamppb.New(h.Now), Reasons: reasonsToAPI(d.Reasons),
+		EvaluateTime: timestamppb.New(h.Now), Reasons: reasonsToAPI(d.Reasons), Groups: groupsToAPI(service, d.Groups),
 	}
 	if !d.DataTime.IsZero() {
 		r.DataTime = timestamppb.New(d.DataTime)
@@ -57,11 +57,17 @@ func restrictAPI(r *tidemarkv1.Recommendation, restrict func(subject, *recommend
 	for _, why := range r.GetReasons() {
 		d.Reasons = append(d.Reasons, recommender.Reason{Code: why.GetCode(), Message: why.GetMessage()})
 	}
+	for _, g := range r.GetGroups() {
+		d.Groups = append(d.Groups, recommender.Group{Current: apiconv.SizeFromAPI(g.GetCurrent()), Target: apiconv.SizeFromAPI(g.GetTarget())})
+	}
 	restrict(subject{r.GetService(), r.GetWorkload(), r.GetLabels()}, &d)
 	if len(d.Reasons) == len(r.GetReasons()) { // every restriction gives a reason
 		return false
 	}
 	r.Target, r.TargetLimits, r.Reasons = apiconv.SizeToAPI(d.Target), apiconv.LimitsToAPI(d.TargetLimits), reasonsToAPI(d.Reasons)
+	for i, g := range r.GetGroups() {
+		g.Target = apiconv.SizeToAPI(d.Groups[i].Target)
+	}
 	r.State = cmp.Or(states[d.State], r.GetState())
 	return true
 }

@@ -159,7 +159,7 @@ func (w *Worker) rescueFirst(service string, p *recommender.Policy, d *recommend
 func holdCollision(conflict string, d *recommender.Decision) {
 	d.Recommended, d.RecommendedLimits = d.Current, d.CurrentLimits
 	d.Target, d.TargetLimits = d.Current, d.CurrentLimits
-	d.State = recommender.StateHeld
+	d.State, d.Groups = recommender.StateHeld, nil
 	d.Reasons = []recommender.Reason{{Code: reason.NameCollision, Message: conflict +
 		"; tell them apart by {{.Kind}} or {{.Cluster}} in the source's --service-name, and give each cluster a --cluster-name"}}
 }

@@ -151,10 +151,13 @@ func (w *Worker) read(ctx context.Context, services []string, failures map[strin
 	})
 }
 
-// readForPolicies reads the histories of services, each as far back as its policy looks.
+// readForPolicies reads the histories of services, each as far back as its policy looks, and with its groups.
 func (w *Worker) readForPolicies(ctx context.Context, services []string) (map[string]*storage.History, error) {
 	histories, err := w.Read(ctx, services, time.Now())
-	if err != nil || w.MemoryPeaks == nil {
+	if err != nil {
+		return nil, err
+	}
+	if err := w.addGroups(ctx, histories); err != nil || w.MemoryPeaks == nil {
 		return histories, err
 	}
 	return histories, AddOlderUsage(ctx, w.MemoryPeaks, histories, w.Policies())
@@ -338,6 +341,9 @@ func (w *Worker) showFailure(ctx context.Context, service string, cause error) {
 	why := recommender.Reason{Code: reason.EvaluationFailed, Message: strings.ToValidUTF8(cause.Error(), "?")}
 	fail := func(r *tidemarkv1.Recommendation) bool {
 		r.Target, r.TargetLimits = r.GetCurrent(), r.GetCurrentLimits()
+		for _, g := range r.GetGroups() {
+			g.Target = g.GetCurrent()
+		}
 		kept := slices.DeleteFunc(r.Reasons, func(r *tidemarkv1.Reason) bool {
 			return !reason.IsHold(r.GetCode())
 		})

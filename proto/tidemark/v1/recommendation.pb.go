@@ -508,8 +508,11 @@ type Recommendation struct {
 	BrakeEndTime *timestamppb.Timestamp `protobuf:"bytes,19,opt,name=brake_end_time,json=brakeEndTime,proto3" json:"brake_end_time,omitempty"`
 	// The limits that go with `recommended`. Only in a preview, and absent if the current limits are unknown.
 	RecommendedLimits *Limits `protobuf:"bytes,20,opt,name=recommended_limits,json=recommendedLimits,proto3" json:"recommended_limits,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// The replicas beside the service, if its policy has groups. `target` then equals `current`. Every group that exists or may be
+	// created is listed. Leave any other alone: an empty list is no plan, and removes nothing.
+	Groups        []*Group `protobuf:"bytes,21,rep,name=groups,proto3" json:"groups,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Recommendation) Reset() {
@@ -682,6 +685,112 @@ func (x *Recommendation) GetRecommendedLimits() *Limits {
 	return nil
 }
 
+func (x *Recommendation) GetGroups() []*Group {
+	if x != nil {
+		return x.Groups
+	}
+	return nil
+}
+
+// Group is a set of replicas beside a service, made from a template of its policy. A size without replicas is empty: the group
+// does not exist, or is to be removed.
+type Group struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The name of its template.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// Under this name its sizes and usage are reported: that of the service, a dot, and `name`.
+	Service     string `protobuf:"bytes,2,opt,name=service,proto3" json:"service,omitempty"`
+	Current     *Size  `protobuf:"bytes,3,opt,name=current,proto3" json:"current,omitempty"`
+	Recommended *Size  `protobuf:"bytes,4,opt,name=recommended,proto3" json:"recommended,omitempty"`
+	// What to apply now.
+	Target *Size `protobuf:"bytes,5,opt,name=target,proto3" json:"target,omitempty"`
+	// The volume of each new replica. 0 means that of the service.
+	StorageBytes int64 `protobuf:"varint,6,opt,name=storage_bytes,json=storageBytes,proto3" json:"storage_bytes,omitempty"`
+	// When its number of replicas last changed. Absent if it never had any.
+	ChangeTime    *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=change_time,json=changeTime,proto3" json:"change_time,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Group) Reset() {
+	*x = Group{}
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Group) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Group) ProtoMessage() {}
+
+func (x *Group) ProtoReflect() protoreflect.Message {
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Group.ProtoReflect.Descriptor instead.
+func (*Group) Descriptor() ([]byte, []int) {
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *Group) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Group) GetService() string {
+	if x != nil {
+		return x.Service
+	}
+	return ""
+}
+
+func (x *Group) GetCurrent() *Size {
+	if x != nil {
+		return x.Current
+	}
+	return nil
+}
+
+func (x *Group) GetRecommended() *Size {
+	if x != nil {
+		return x.Recommended
+	}
+	return nil
+}
+
+func (x *Group) GetTarget() *Size {
+	if x != nil {
+		return x.Target
+	}
+	return nil
+}
+
+func (x *Group) GetStorageBytes() int64 {
+	if x != nil {
+		return x.StorageBytes
+	}
+	return 0
+}
+
+func (x *Group) GetChangeTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.ChangeTime
+	}
+	return nil
+}
+
 // Reason is one reason for a recommendation.
 type Reason struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -695,7 +804,7 @@ type Reason struct {
 
 func (x *Reason) Reset() {
 	*x = Reason{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[4]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -707,7 +816,7 @@ func (x *Reason) String() string {
 func (*Reason) ProtoMessage() {}
 
 func (x *Reason) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[4]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -720,7 +829,7 @@ func (x *Reason) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reason.ProtoReflect.Descriptor instead.
 func (*Reason) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{4}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Reason) GetCode() string {
@@ -751,7 +860,7 @@ type ScalingReport struct {
 
 func (x *ScalingReport) Reset() {
 	*x = ScalingReport{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[5]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -763,7 +872,7 @@ func (x *ScalingReport) String() string {
 func (*ScalingReport) ProtoMessage() {}
 
 func (x *ScalingReport) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[5]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -776,7 +885,7 @@ func (x *ScalingReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScalingReport.ProtoReflect.Descriptor instead.
 func (*ScalingReport) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{5}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ScalingReport) GetRevision() int64 {
@@ -826,7 +935,7 @@ type Step struct {
 
 func (x *Step) Reset() {
 	*x = Step{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[6]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -838,7 +947,7 @@ func (x *Step) String() string {
 func (*Step) ProtoMessage() {}
 
 func (x *Step) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[6]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -851,7 +960,7 @@ func (x *Step) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Step.ProtoReflect.Descriptor instead.
 func (*Step) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{6}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Step) GetName() string {
@@ -886,7 +995,7 @@ type Value struct {
 
 func (x *Value) Reset() {
 	*x = Value{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[7]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -898,7 +1007,7 @@ func (x *Value) String() string {
 func (*Value) ProtoMessage() {}
 
 func (x *Value) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[7]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -911,7 +1020,7 @@ func (x *Value) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Value.ProtoReflect.Descriptor instead.
 func (*Value) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{7}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Value) GetName() string {
@@ -948,7 +1057,7 @@ const file_tidemark_v1_recommendation_proto_rawDesc = "" +
 	"\x04kind\x18\x03 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04name\x18\x04 \x01(\tR\x04name\x12\x1c\n" +
 	"\tcontainer\x18\x05 \x01(\tR\tcontainer\x12\x10\n" +
-	"\x03uid\x18\x06 \x01(\tR\x03uid\"\xcc\b\n" +
+	"\x03uid\x18\x06 \x01(\tR\x03uid\"\xf8\b\n" +
 	"\x0eRecommendation\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x03R\brevision\x12+\n" +
@@ -972,10 +1081,20 @@ const file_tidemark_v1_recommendation_proto_rawDesc = "" +
 	"\x0ecurrent_limits\x18\x11 \x01(\v2\x13.tidemark.v1.LimitsR\rcurrentLimits\x128\n" +
 	"\rtarget_limits\x18\x12 \x01(\v2\x13.tidemark.v1.LimitsR\ftargetLimits\x12@\n" +
 	"\x0ebrake_end_time\x18\x13 \x01(\v2\x1a.google.protobuf.TimestampR\fbrakeEndTime\x12B\n" +
-	"\x12recommended_limits\x18\x14 \x01(\v2\x13.tidemark.v1.LimitsR\x11recommendedLimits\x1a9\n" +
+	"\x12recommended_limits\x18\x14 \x01(\v2\x13.tidemark.v1.LimitsR\x11recommendedLimits\x12*\n" +
+	"\x06groups\x18\x15 \x03(\v2\x12.tidemark.v1.GroupR\x06groups\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"6\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa4\x02\n" +
+	"\x05Group\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
+	"\aservice\x18\x02 \x01(\tR\aservice\x12+\n" +
+	"\acurrent\x18\x03 \x01(\v2\x11.tidemark.v1.SizeR\acurrent\x123\n" +
+	"\vrecommended\x18\x04 \x01(\v2\x11.tidemark.v1.SizeR\vrecommended\x12)\n" +
+	"\x06target\x18\x05 \x01(\v2\x11.tidemark.v1.SizeR\x06target\x12#\n" +
+	"\rstorage_bytes\x18\x06 \x01(\x03R\fstorageBytes\x12;\n" +
+	"\vchange_time\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\n" +
+	"changeTime\"6\n" +
 	"\x06Reason\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\tR\x04code\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\"\xcf\x01\n" +
@@ -1033,7 +1152,7 @@ func file_tidemark_v1_recommendation_proto_rawDescGZIP() []byte {
 }
 
 var file_tidemark_v1_recommendation_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_tidemark_v1_recommendation_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
+var file_tidemark_v1_recommendation_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
 var file_tidemark_v1_recommendation_proto_goTypes = []any{
 	(RecommendationState)(0),      // 0: tidemark.v1.RecommendationState
 	(Disruption)(0),               // 1: tidemark.v1.Disruption
@@ -1043,12 +1162,13 @@ var file_tidemark_v1_recommendation_proto_goTypes = []any{
 	(*Limits)(nil),                // 5: tidemark.v1.Limits
 	(*Workload)(nil),              // 6: tidemark.v1.Workload
 	(*Recommendation)(nil),        // 7: tidemark.v1.Recommendation
-	(*Reason)(nil),                // 8: tidemark.v1.Reason
-	(*ScalingReport)(nil),         // 9: tidemark.v1.ScalingReport
-	(*Step)(nil),                  // 10: tidemark.v1.Step
-	(*Value)(nil),                 // 11: tidemark.v1.Value
-	nil,                           // 12: tidemark.v1.Recommendation.LabelsEntry
-	(*timestamppb.Timestamp)(nil), // 13: google.protobuf.Timestamp
+	(*Group)(nil),                 // 8: tidemark.v1.Group
+	(*Reason)(nil),                // 9: tidemark.v1.Reason
+	(*ScalingReport)(nil),         // 10: tidemark.v1.ScalingReport
+	(*Step)(nil),                  // 11: tidemark.v1.Step
+	(*Value)(nil),                 // 12: tidemark.v1.Value
+	nil,                           // 13: tidemark.v1.Recommendation.LabelsEntry
+	(*timestamppb.Timestamp)(nil), // 14: google.protobuf.Timestamp
 }
 var file_tidemark_v1_recommendation_proto_depIdxs = []int32{
 	4,  // 0: tidemark.v1.Recommendation.current:type_name -> tidemark.v1.Size
@@ -1056,26 +1176,31 @@ var file_tidemark_v1_recommendation_proto_depIdxs = []int32{
 	4,  // 2: tidemark.v1.Recommendation.recommended:type_name -> tidemark.v1.Size
 	4,  // 3: tidemark.v1.Recommendation.target:type_name -> tidemark.v1.Size
 	0,  // 4: tidemark.v1.Recommendation.state:type_name -> tidemark.v1.RecommendationState
-	8,  // 5: tidemark.v1.Recommendation.reasons:type_name -> tidemark.v1.Reason
+	9,  // 5: tidemark.v1.Recommendation.reasons:type_name -> tidemark.v1.Reason
 	1,  // 6: tidemark.v1.Recommendation.disruption:type_name -> tidemark.v1.Disruption
-	12, // 7: tidemark.v1.Recommendation.labels:type_name -> tidemark.v1.Recommendation.LabelsEntry
+	13, // 7: tidemark.v1.Recommendation.labels:type_name -> tidemark.v1.Recommendation.LabelsEntry
 	2,  // 8: tidemark.v1.Recommendation.triggers:type_name -> tidemark.v1.Trigger
-	13, // 9: tidemark.v1.Recommendation.evaluate_time:type_name -> google.protobuf.Timestamp
-	13, // 10: tidemark.v1.Recommendation.data_time:type_name -> google.protobuf.Timestamp
-	9,  // 11: tidemark.v1.Recommendation.scaling_report:type_name -> tidemark.v1.ScalingReport
+	14, // 9: tidemark.v1.Recommendation.evaluate_time:type_name -> google.protobuf.Timestamp
+	14, // 10: tidemark.v1.Recommendation.data_time:type_name -> google.protobuf.Timestamp
+	10, // 11: tidemark.v1.Recommendation.scaling_report:type_name -> tidemark.v1.ScalingReport
 	6,  // 12: tidemark.v1.Recommendation.workload:type_name -> tidemark.v1.Workload
 	5,  // 13: tidemark.v1.Recommendation.current_limits:type_name -> tidemark.v1.Limits
 	5,  // 14: tidemark.v1.Recommendation.target_limits:type_name -> tidemark.v1.Limits
-	13, // 15: tidemark.v1.Recommendation.brake_end_time:type_name -> google.protobuf.Timestamp
+	14, // 15: tidemark.v1.Recommendation.brake_end_time:type_name -> google.protobuf.Timestamp
 	5,  // 16: tidemark.v1.Recommendation.recommended_limits:type_name -> tidemark.v1.Limits
-	3,  // 17: tidemark.v1.ScalingReport.outcome:type_name -> tidemark.v1.ScalingOutcome
-	13, // 18: tidemark.v1.ScalingReport.report_time:type_name -> google.protobuf.Timestamp
-	11, // 19: tidemark.v1.Step.values:type_name -> tidemark.v1.Value
-	20, // [20:20] is the sub-list for method output_type
-	20, // [20:20] is the sub-list for method input_type
-	20, // [20:20] is the sub-list for extension type_name
-	20, // [20:20] is the sub-list for extension extendee
-	0,  // [0:20] is the sub-list for field type_name
+	8,  // 17: tidemark.v1.Recommendation.groups:type_name -> tidemark.v1.Group
+	4,  // 18: tidemark.v1.Group.current:type_name -> tidemark.v1.Size
+	4,  // 19: tidemark.v1.Group.recommended:type_name -> tidemark.v1.Size
+	4,  // 20: tidemark.v1.Group.target:type_name -> tidemark.v1.Size
+	14, // 21: tidemark.v1.Group.change_time:type_name -> google.protobuf.Timestamp
+	3,  // 22: tidemark.v1.ScalingReport.outcome:type_name -> tidemark.v1.ScalingOutcome
+	14, // 23: tidemark.v1.ScalingReport.report_time:type_name -> google.protobuf.Timestamp
+	12, // 24: tidemark.v1.Step.values:type_name -> tidemark.v1.Value
+	25, // [25:25] is the sub-list for method output_type
+	25, // [25:25] is the sub-list for method input_type
+	25, // [25:25] is the sub-list for extension type_name
+	25, // [25:25] is the sub-list for extension extendee
+	0,  // [0:25] is the sub-list for field type_name
 }
 
 func init() { file_tidemark_v1_recommendation_proto_init() }
@@ -1089,7 +1214,7 @@ func file_tidemark_v1_recommendation_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tidemark_v1_recommendation_proto_rawDesc), len(file_tidemark_v1_recommendation_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   9,
+			NumMessages:   10,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -1456,7 +1456,10 @@ type ReportScalingRequest struct {
 	// The agent's name.
 	Agent string `protobuf:"bytes,6,opt,name=agent,proto3" json:"agent,omitempty"`
 	// The limits that the service has now. Default: they have kept their ratio to the requests.
-	Limits        *Limits `protobuf:"bytes,7,opt,name=limits,proto3" json:"limits,omitempty"`
+	Limits *Limits `protobuf:"bytes,7,opt,name=limits,proto3" json:"limits,omitempty"`
+	// The sizes that groups of the recommendation have now, by name. An empty size means that the group is removed. There is no
+	// default: a group that is left out stays as it is recorded.
+	Groups        map[string]*Size `protobuf:"bytes,8,rep,name=groups,proto3" json:"groups,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1536,6 +1539,13 @@ func (x *ReportScalingRequest) GetAgent() string {
 func (x *ReportScalingRequest) GetLimits() *Limits {
 	if x != nil {
 		return x.Limits
+	}
+	return nil
+}
+
+func (x *ReportScalingRequest) GetGroups() map[string]*Size {
+	if x != nil {
+		return x.Groups
 	}
 	return nil
 }
@@ -1750,7 +1760,7 @@ const file_tidemark_v1_recommendation_service_proto_rawDesc = "" +
 	"\tResources\x12\x1b\n" +
 	"\tcpu_cores\x18\x01 \x01(\x01R\bcpuCores\x12\x1d\n" +
 	"\n" +
-	"memory_gib\x18\x02 \x01(\x01R\tmemoryGib\"\xbc\x02\n" +
+	"memory_gib\x18\x02 \x01(\x01R\tmemoryGib\"\xdb\x03\n" +
 	"\x14ReportScalingRequest\x12$\n" +
 	"\aservice\x18\x01 \x01(\tB\n" +
 	"\xbaH\ar\x05\x10\x01\x18\xfd\x01R\aservice\x12#\n" +
@@ -1760,7 +1770,11 @@ const file_tidemark_v1_recommendation_service_proto_rawDesc = "" +
 	"\x04size\x18\x04 \x01(\v2\x11.tidemark.v1.SizeR\x04size\x12\"\n" +
 	"\amessage\x18\x05 \x01(\tB\b\xbaH\x05r\x03\x18\x80\bR\amessage\x12\x1e\n" +
 	"\x05agent\x18\x06 \x01(\tB\b\xbaH\x05r\x03\x18\xfd\x01R\x05agent\x12+\n" +
-	"\x06limits\x18\a \x01(\v2\x13.tidemark.v1.LimitsR\x06limits\"\x17\n" +
+	"\x06limits\x18\a \x01(\v2\x13.tidemark.v1.LimitsR\x06limits\x12O\n" +
+	"\x06groups\x18\b \x03(\v2-.tidemark.v1.ReportScalingRequest.GroupsEntryB\b\xbaH\x05\x9a\x01\x02\x10dR\x06groups\x1aL\n" +
+	"\vGroupsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12'\n" +
+	"\x05value\x18\x02 \x01(\v2\x11.tidemark.v1.SizeR\x05value:\x028\x01\"\x17\n" +
 	"\x15ReportScalingResponse\"<\n" +
 	"\x14DeleteServiceRequest\x12$\n" +
 	"\aservice\x18\x01 \x01(\tB\n" +
@@ -1797,7 +1811,7 @@ func file_tidemark_v1_recommendation_service_proto_rawDescGZIP() []byte {
 }
 
 var file_tidemark_v1_recommendation_service_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_tidemark_v1_recommendation_service_proto_msgTypes = make([]protoimpl.MessageInfo, 26)
+var file_tidemark_v1_recommendation_service_proto_msgTypes = make([]protoimpl.MessageInfo, 27)
 var file_tidemark_v1_recommendation_service_proto_goTypes = []any{
 	(EnqueueOutcome)(0),                  // 0: tidemark.v1.EnqueueOutcome
 	(*EnqueueRequest)(nil),               // 1: tidemark.v1.EnqueueRequest
@@ -1826,44 +1840,45 @@ var file_tidemark_v1_recommendation_service_proto_goTypes = []any{
 	(*ReportScalingResponse)(nil),        // 24: tidemark.v1.ReportScalingResponse
 	(*DeleteServiceRequest)(nil),         // 25: tidemark.v1.DeleteServiceRequest
 	(*DeleteServiceResponse)(nil),        // 26: tidemark.v1.DeleteServiceResponse
-	(Trigger)(0),                         // 27: tidemark.v1.Trigger
-	(*timestamppb.Timestamp)(nil),        // 28: google.protobuf.Timestamp
-	(*status.Status)(nil),                // 29: google.rpc.Status
-	(*Recommendation)(nil),               // 30: tidemark.v1.Recommendation
-	(*Step)(nil),                         // 31: tidemark.v1.Step
-	(RecommendationState)(0),             // 32: tidemark.v1.RecommendationState
-	(*durationpb.Duration)(nil),          // 33: google.protobuf.Duration
-	(*Size)(nil),                         // 34: tidemark.v1.Size
-	(ScalingOutcome)(0),                  // 35: tidemark.v1.ScalingOutcome
-	(*Limits)(nil),                       // 36: tidemark.v1.Limits
+	nil,                                  // 27: tidemark.v1.ReportScalingRequest.GroupsEntry
+	(Trigger)(0),                         // 28: tidemark.v1.Trigger
+	(*timestamppb.Timestamp)(nil),        // 29: google.protobuf.Timestamp
+	(*status.Status)(nil),                // 30: google.rpc.Status
+	(*Recommendation)(nil),               // 31: tidemark.v1.Recommendation
+	(*Step)(nil),                         // 32: tidemark.v1.Step
+	(RecommendationState)(0),             // 33: tidemark.v1.RecommendationState
+	(*durationpb.Duration)(nil),          // 34: google.protobuf.Duration
+	(*Size)(nil),                         // 35: tidemark.v1.Size
+	(ScalingOutcome)(0),                  // 36: tidemark.v1.ScalingOutcome
+	(*Limits)(nil),                       // 37: tidemark.v1.Limits
 }
 var file_tidemark_v1_recommendation_service_proto_depIdxs = []int32{
-	27, // 0: tidemark.v1.EnqueueRequest.trigger:type_name -> tidemark.v1.Trigger
-	28, // 1: tidemark.v1.EnqueueRequest.signal_time:type_name -> google.protobuf.Timestamp
+	28, // 0: tidemark.v1.EnqueueRequest.trigger:type_name -> tidemark.v1.Trigger
+	29, // 1: tidemark.v1.EnqueueRequest.signal_time:type_name -> google.protobuf.Timestamp
 	0,  // 2: tidemark.v1.EnqueueResponse.outcome:type_name -> tidemark.v1.EnqueueOutcome
 	1,  // 3: tidemark.v1.BatchEnqueueRequest.requests:type_name -> tidemark.v1.EnqueueRequest
 	5,  // 4: tidemark.v1.BatchEnqueueResponse.results:type_name -> tidemark.v1.EnqueueResult
 	0,  // 5: tidemark.v1.EnqueueResult.outcome:type_name -> tidemark.v1.EnqueueOutcome
-	29, // 6: tidemark.v1.EnqueueResult.error:type_name -> google.rpc.Status
-	27, // 7: tidemark.v1.EvaluateRequest.trigger:type_name -> tidemark.v1.Trigger
-	30, // 8: tidemark.v1.EvaluateResponse.recommendation:type_name -> tidemark.v1.Recommendation
-	31, // 9: tidemark.v1.EvaluateResponse.steps:type_name -> tidemark.v1.Step
-	30, // 10: tidemark.v1.GetRecommendationResponse.recommendation:type_name -> tidemark.v1.Recommendation
-	32, // 11: tidemark.v1.Filter.states:type_name -> tidemark.v1.RecommendationState
+	30, // 6: tidemark.v1.EnqueueResult.error:type_name -> google.rpc.Status
+	28, // 7: tidemark.v1.EvaluateRequest.trigger:type_name -> tidemark.v1.Trigger
+	31, // 8: tidemark.v1.EvaluateResponse.recommendation:type_name -> tidemark.v1.Recommendation
+	32, // 9: tidemark.v1.EvaluateResponse.steps:type_name -> tidemark.v1.Step
+	31, // 10: tidemark.v1.GetRecommendationResponse.recommendation:type_name -> tidemark.v1.Recommendation
+	33, // 11: tidemark.v1.Filter.states:type_name -> tidemark.v1.RecommendationState
 	10, // 12: tidemark.v1.ListRecommendationsRequest.filter:type_name -> tidemark.v1.Filter
-	30, // 13: tidemark.v1.ListRecommendationsResponse.recommendations:type_name -> tidemark.v1.Recommendation
+	31, // 13: tidemark.v1.ListRecommendationsResponse.recommendations:type_name -> tidemark.v1.Recommendation
 	10, // 14: tidemark.v1.WatchRecommendationsRequest.filter:type_name -> tidemark.v1.Filter
-	30, // 15: tidemark.v1.WatchRecommendationsResponse.recommendation:type_name -> tidemark.v1.Recommendation
+	31, // 15: tidemark.v1.WatchRecommendationsResponse.recommendation:type_name -> tidemark.v1.Recommendation
 	15, // 16: tidemark.v1.WatchRecommendationsResponse.snapshot_begin:type_name -> tidemark.v1.SnapshotBegin
 	16, // 17: tidemark.v1.WatchRecommendationsResponse.synced:type_name -> tidemark.v1.Synced
 	10, // 18: tidemark.v1.GetSavingsRequest.filter:type_name -> tidemark.v1.Filter
-	33, // 19: tidemark.v1.GetSavingsRequest.period:type_name -> google.protobuf.Duration
+	34, // 19: tidemark.v1.GetSavingsRequest.period:type_name -> google.protobuf.Duration
 	19, // 20: tidemark.v1.GetSavingsResponse.services:type_name -> tidemark.v1.ServiceSavings
 	20, // 21: tidemark.v1.GetSavingsResponse.total:type_name -> tidemark.v1.TotalSavings
-	33, // 22: tidemark.v1.GetSavingsResponse.past_period:type_name -> google.protobuf.Duration
-	34, // 23: tidemark.v1.ServiceSavings.current:type_name -> tidemark.v1.Size
-	34, // 24: tidemark.v1.ServiceSavings.peak:type_name -> tidemark.v1.Size
-	34, // 25: tidemark.v1.ServiceSavings.recommended:type_name -> tidemark.v1.Size
+	34, // 22: tidemark.v1.GetSavingsResponse.past_period:type_name -> google.protobuf.Duration
+	35, // 23: tidemark.v1.ServiceSavings.current:type_name -> tidemark.v1.Size
+	35, // 24: tidemark.v1.ServiceSavings.peak:type_name -> tidemark.v1.Size
+	35, // 25: tidemark.v1.ServiceSavings.recommended:type_name -> tidemark.v1.Size
 	21, // 26: tidemark.v1.ServiceSavings.past:type_name -> tidemark.v1.PastSavings
 	22, // 27: tidemark.v1.TotalSavings.current:type_name -> tidemark.v1.Resources
 	22, // 28: tidemark.v1.TotalSavings.peak:type_name -> tidemark.v1.Resources
@@ -1871,33 +1886,35 @@ var file_tidemark_v1_recommendation_service_proto_depIdxs = []int32{
 	21, // 30: tidemark.v1.TotalSavings.past:type_name -> tidemark.v1.PastSavings
 	22, // 31: tidemark.v1.PastSavings.saved:type_name -> tidemark.v1.Resources
 	22, // 32: tidemark.v1.PastSavings.added:type_name -> tidemark.v1.Resources
-	33, // 33: tidemark.v1.PastSavings.delay:type_name -> google.protobuf.Duration
-	35, // 34: tidemark.v1.ReportScalingRequest.outcome:type_name -> tidemark.v1.ScalingOutcome
-	34, // 35: tidemark.v1.ReportScalingRequest.size:type_name -> tidemark.v1.Size
-	36, // 36: tidemark.v1.ReportScalingRequest.limits:type_name -> tidemark.v1.Limits
-	1,  // 37: tidemark.v1.RecommendationService.Enqueue:input_type -> tidemark.v1.EnqueueRequest
-	3,  // 38: tidemark.v1.RecommendationService.BatchEnqueue:input_type -> tidemark.v1.BatchEnqueueRequest
-	6,  // 39: tidemark.v1.RecommendationService.Evaluate:input_type -> tidemark.v1.EvaluateRequest
-	8,  // 40: tidemark.v1.RecommendationService.GetRecommendation:input_type -> tidemark.v1.GetRecommendationRequest
-	11, // 41: tidemark.v1.RecommendationService.ListRecommendations:input_type -> tidemark.v1.ListRecommendationsRequest
-	13, // 42: tidemark.v1.RecommendationService.WatchRecommendations:input_type -> tidemark.v1.WatchRecommendationsRequest
-	17, // 43: tidemark.v1.RecommendationService.GetSavings:input_type -> tidemark.v1.GetSavingsRequest
-	23, // 44: tidemark.v1.RecommendationService.ReportScaling:input_type -> tidemark.v1.ReportScalingRequest
-	25, // 45: tidemark.v1.RecommendationService.DeleteService:input_type -> tidemark.v1.DeleteServiceRequest
-	2,  // 46: tidemark.v1.RecommendationService.Enqueue:output_type -> tidemark.v1.EnqueueResponse
-	4,  // 47: tidemark.v1.RecommendationService.BatchEnqueue:output_type -> tidemark.v1.BatchEnqueueResponse
-	7,  // 48: tidemark.v1.RecommendationService.Evaluate:output_type -> tidemark.v1.EvaluateResponse
-	9,  // 49: tidemark.v1.RecommendationService.GetRecommendation:output_type -> tidemark.v1.GetRecommendationResponse
-	12, // 50: tidemark.v1.RecommendationService.ListRecommendations:output_type -> tidemark.v1.ListRecommendationsResponse
-	14, // 51: tidemark.v1.RecommendationService.WatchRecommendations:output_type -> tidemark.v1.WatchRecommendationsResponse
-	18, // 52: tidemark.v1.RecommendationService.GetSavings:output_type -> tidemark.v1.GetSavingsResponse
-	24, // 53: tidemark.v1.RecommendationService.ReportScaling:output_type -> tidemark.v1.ReportScalingResponse
-	26, // 54: tidemark.v1.RecommendationService.DeleteService:output_type -> tidemark.v1.DeleteServiceResponse
-	46, // [46:55] is the sub-list for method output_type
-	37, // [37:46] is the sub-list for method input_type
-	37, // [37:37] is the sub-list for extension type_name
-	37, // [37:37] is the sub-list for extension extendee
-	0,  // [0:37] is the sub-list for field type_name
+	34, // 33: tidemark.v1.PastSavings.delay:type_name -> google.protobuf.Duration
+	36, // 34: tidemark.v1.ReportScalingRequest.outcome:type_name -> tidemark.v1.ScalingOutcome
+	35, // 35: tidemark.v1.ReportScalingRequest.size:type_name -> tidemark.v1.Size
+	37, // 36: tidemark.v1.ReportScalingRequest.limits:type_name -> tidemark.v1.Limits
+	27, // 37: tidemark.v1.ReportScalingRequest.groups:type_name -> tidemark.v1.ReportScalingRequest.GroupsEntry
+	35, // 38: tidemark.v1.ReportScalingRequest.GroupsEntry.value:type_name -> tidemark.v1.Size
+	1,  // 39: tidemark.v1.RecommendationService.Enqueue:input_type -> tidemark.v1.EnqueueRequest
+	3,  // 40: tidemark.v1.RecommendationService.BatchEnqueue:input_type -> tidemark.v1.BatchEnqueueRequest
+	6,  // 41: tidemark.v1.RecommendationService.Evaluate:input_type -> tidemark.v1.EvaluateRequest
+	8,  // 42: tidemark.v1.RecommendationService.GetRecommendation:input_type -> tidemark.v1.GetRecommendationRequest
+	11, // 43: tidemark.v1.RecommendationService.ListRecommendations:input_type -> tidemark.v1.ListRecommendationsRequest
+	13, // 44: tidemark.v1.RecommendationService.WatchRecommendations:input_type -> tidemark.v1.WatchRecommendationsRequest
+	17, // 45: tidemark.v1.RecommendationService.GetSavings:input_type -> tidemark.v1.GetSavingsRequest
+	23, // 46: tidemark.v1.RecommendationService.ReportScaling:input_type -> tidemark.v1.ReportScalingRequest
+	25, // 47: tidemark.v1.RecommendationService.DeleteService:input_type -> tidemark.v1.DeleteServiceRequest
+	2,  // 48: tidemark.v1.RecommendationService.Enqueue:output_type -> tidemark.v1.EnqueueResponse
+	4,  // 49: tidemark.v1.RecommendationService.BatchEnqueue:output_type -> tidemark.v1.BatchEnqueueResponse
+	7,  // 50: tidemark.v1.RecommendationService.Evaluate:output_type -> tidemark.v1.EvaluateResponse
+	9,  // 51: tidemark.v1.RecommendationService.GetRecommendation:output_type -> tidemark.v1.GetRecommendationResponse
+	12, // 52: tidemark.v1.RecommendationService.ListRecommendations:output_type -> tidemark.v1.ListRecommendationsResponse
+	14, // 53: tidemark.v1.RecommendationService.WatchRecommendations:output_type -> tidemark.v1.WatchRecommendationsResponse
+	18, // 54: tidemark.v1.RecommendationService.GetSavings:output_type -> tidemark.v1.GetSavingsResponse
+	24, // 55: tidemark.v1.RecommendationService.ReportScaling:output_type -> tidemark.v1.ReportScalingResponse
+	26, // 56: tidemark.v1.RecommendationService.DeleteService:output_type -> tidemark.v1.DeleteServiceResponse
+	48, // [48:57] is the sub-list for method output_type
+	39, // [39:48] is the sub-list for method input_type
+	39, // [39:39] is the sub-list for extension type_name
+	39, // [39:39] is the sub-list for extension extendee
+	0,  // [0:39] is the sub-list for field type_name
 }
 
 func init() { file_tidemark_v1_recommendation_service_proto_init() }
@@ -1922,7 +1939,7 @@ func file_tidemark_v1_recommendation_service_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tidemark_v1_recommendation_service_proto_rawDesc), len(file_tidemark_v1_recommendation_service_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   26,
+			NumMessages:   27,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

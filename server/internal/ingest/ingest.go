@@ -174,8 +174,7 @@ func (s *Service) SaveReport(ctx context.Context, reported clickhouse.Service, o
 		return err
 	}
 	stored := newest[reported.Name]
-	isWatched := stored.Workload.GetUid() != "" && s.components.isRunning(stored.Source)
-	if !stored.Exists() || isWatched && outcome == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_APPLIED {
+	if !stored.Exists() || s.isWatched(stored) && outcome == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_APPLIED {
 		return nil
 	}
 	row := rewritten(stored)
@@ -189,6 +188,33 @@ func (s *Service) SaveReport(ctx context.Context, reported clickhouse.Service, o
 		return nil
 	}
 	return s.saveSizes(ctx, []clickhouse.Service{row})
+}
+
+// SaveGroup stores the size that an agent has given to a group, unless a source watches the group's pods.
+func (s *Service) SaveGroup(ctx context.Context, reported clickhouse.Service) error {
+	unlock, err := s.locks.lock(ctx, reported.Name)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	newest, err := s.tables.NewestSizes(ctx, []string{reported.Name})
+	if err != nil {
+		return err
+	}
+	stored, row := newest[reported.Name], reported
+	if stored.Exists() {
+		row = rewritten(stored)
+		row.Size, row.Limits, row.Asleep = reported.Size, stored.Limits.Scaled(stored.Size, reported.Size), false
+	}
+	if s.isWatched(stored) || sameRow(stored, row) {
+		return nil
+	}
+	return s.saveSizes(ctx, []clickhouse.Service{row})
+}
+
+// isWatched reports whether a running source sees every change of a service's pods.
+func (s *Service) isWatched(stored clickhouse.Service) bool {
+	return stored.Workload.GetUid() != "" && s.components.isRunning(stored.Source)
 }
 
 // FillSize returns a reported size with the known amounts in place of those that are 0.

@@ -31,6 +31,7 @@ var alertCodes = []string{
 type Summary struct {
 	Service              string
 	State                tidemarkv1.RecommendationState
+	HasGroups            bool
 	attention            tidemarkv1.Attention  // apart from OUT_OF_MEMORY, which depends on the time
 	codes                unique.Handle[string] // of the reasons, separated by spaces
 	Alert                *tidemarkv1.Reason    // the reason that needs a person, if any
@@ -55,6 +56,7 @@ func New(r *tidemarkv1.Recommendation, encoded []byte, latest Evaluation) *Summa
 		encoded: encoded, mainLength: len(main), codes: unique.Make(strings.Join(codes, " ")), attention: attentionOf(r, codes),
 	}
 	s.Current, s.Recommended = savings.Sizes(r)
+	s.HasGroups = len(r.GetGroups()) > 0
 	for _, code := range alertCodes {
 		if i := slices.Index(codes, code); i >= 0 {
 			s.Alert = proto.CloneOf(r.GetReasons()[i])
@@ -95,7 +97,10 @@ func attentionOf(r *tidemarkv1.Recommendation, codes []string) tidemarkv1.Attent
 
 // LargestChange returns by how much the target changes the resource that it changes most, as a share of the current amount.
 func LargestChange(r *tidemarkv1.Recommendation) (largest float64) {
-	current, target := apiconv.SizeFromAPI(r.GetCurrent()), apiconv.SizeFromAPI(r.GetTarget())
+	current, target := apiconv.SizeWithGroups(r), apiconv.SizeFromAPI(r.GetTarget())
+	for _, g := range r.GetGroups() {
+		target.Replicas += int64(g.GetTarget().GetReplicas())
+	}
 	for _, resource := range size.Resources {
 		if from, to := current.Get(resource), target.Get(resource); to != 0 {
 			largest = max(largest, float64(max(to-from, from-to))/float64(max(from, 1)))

@@ -99,7 +99,7 @@ test-bench: ## Check and test the benchmarks, which are a separate module.
 test-kube: $(KUBE_APISERVER) $(CHDB) ## Run the tests that need Kubernetes against a real API server.
 	@cd internal/kubedev && CGO_ENABLED=0 go vet ./...
 	@export TIDEMARK_REQUIRE_KUBE=1 TIDEMARK_KUBE_APISERVER=$(KUBE_APISERVER); \
-	  go test -race -count=1 -timeout 30m -parallel=8 ./internal/kubetest ./clients/agent/kubernetes ./server/leader ./sources/kubernetes
+	  go test -race -count=1 -timeout 30m -parallel=8 ./internal/kubetest ./clients/agent/kubernetes ./server/leader ./sources/kubernetes ./internal/grouptest
 
 TEST_DOCS = TIDEMARK_REQUIRE_PROMETHEUS=1 TIDEMARK_KUBE_APISERVER=$(KUBE_APISERVER) go test -count=1 -timeout 20m ./internal/doctest -commands
 

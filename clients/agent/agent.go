@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -56,6 +57,8 @@ type Config struct {
 	MaxChangesPerMinute int
 	// StopFile is the path of a file that pauses the agent while it exists.
 	StopFile string
+	// Groups says that the actuator also gives the groups of a recommendation their targets. Otherwise it is not called for them.
+	Groups bool
 	// DryRun is true if the actuator changes nothing. Then nothing is reported to the server.
 	DryRun bool
 	Logger *slog.Logger
@@ -213,7 +216,7 @@ func (a *Agent) update(name string, r *tidemarkv1.Recommendation) {
 	if a.controller != nil && !a.controller.Observe(name, r) {
 		r = nil
 	}
-	if wantsChange(r) {
+	if a.wantsChange(r) {
 		a.sizes.watch(name, nil)
 	} else {
 		a.sizes.watch(name, r)
@@ -247,7 +250,8 @@ func (a *Agent) confirmsChange(r *tidemarkv1.Recommendation) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	s := a.services[r.GetService()]
-	return a.controller != nil && s != nil && s.tried && !apiconv.Differs(r.GetCurrent(), s.recommendation.GetTarget())
+	return a.controller != nil && s != nil && s.tried && !apiconv.Differs(r.GetCurrent(), s.recommendation.GetTarget()) &&
+		apiconv.SameGroupTargets(r, s.recommendation)
 }
 
 // firstQueue returns where a service waits with a new recommendation. That does not put a failing service ahead of others, unless
@@ -284,12 +288,12 @@ func isRescue(r *tidemarkv1.Recommendation) bool {
 }
 
 // wantsChange reports whether a service has to get another size, and has not got it already.
-func wantsChange(r *tidemarkv1.Recommendation) bool {
+func (a *Agent) wantsChange(r *tidemarkv1.Recommendation) bool {
 	report := r.GetScalingReport()
 	if report.GetRevision() == r.GetRevision() && report.GetOutcome() == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_APPLIED {
 		return false
 	}
-	return apiconv.Differs(r.GetCurrent(), r.GetTarget())
+	return apiconv.Differs(r.GetCurrent(), r.GetTarget()) || a.Groups && apiconv.ChangesGroups(r)
 }
 
 // pending returns the recommendation that a service has yet to get, or nil.
@@ -307,7 +311,7 @@ func (a *Agent) grows(name string) bool {
 	r := a.pending(name)
 	has, gets := r.GetCurrent(), r.GetTarget()
 	return gets.GetCpuMillis() > has.GetCpuMillis() || gets.GetMemoryBytes() > has.GetMemoryBytes() ||
-		gets.GetReplicas() > has.GetReplicas()
+		gets.GetReplicas() > has.GetReplicas() || apiconv.ChangesGroups(r) && !apiconv.ScalesDown(r)
 }
 
 // work starts the attempts of a queue within a limit. It takes a service from the queue only when that can start, so that it gets
@@ -377,7 +381,10 @@ func (a *Agent) apply(ctx context.Context, r *tidemarkv1.Recommendation, from qu
 	if err != nil && ctx.Err() != nil {
 		return tidemarkv1.ScalingOutcome_SCALING_OUTCOME_UNSPECIFIED // the next agent tries again
 	}
-	if err == nil && size == nil {
+	var groups map[string]*tidemarkv1.Size
+	if err == nil && apiconv.ChangesGroups(r) {
+		groups = apiconv.GroupTargets(r)
+	} else if err == nil && size == nil {
 		size = r.GetTarget()
 	}
 	outcome, message, retryAfter := explain(err)
@@ -385,7 +392,7 @@ func (a *Agent) apply(ctx context.Context, r *tidemarkv1.Recommendation, from qu
 	final := outcome == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_APPLIED ||
 		outcome == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_REFUSED && retryAfter == 0
 	report := &tidemarkv1.ReportScalingRequest{
-		Service: r.GetService(), Revision: r.GetRevision(), Outcome: outcome, Size: size, Limits: limits, Message: message, Agent: a.Name,
+		Service: r.GetService(), Revision: r.GetRevision(), Outcome: outcome, Size: size, Limits: limits, Groups: groups, Message: message, Agent: a.Name,
 	}
 
 	next, isNews, isCurrent := a.finish(r, from, report, final)
@@ -459,10 +466,22 @@ func (a *Agent) log(ctx context.Context, r *tidemarkv1.Recommendation, report *t
 	if a.DryRun {
 		text = "dry run: " + text
 	}
-	a.Logger.Log(ctx, level, text, "service", r.GetService(), "revision", r.GetRevision(),
-		"from", describe(r.GetCurrent()), "to", describe(r.GetTarget()), "reason", report.GetMessage())
+	from, to := describe(r.GetCurrent()), describe(r.GetTarget())
+	if len(r.GetGroups()) > 0 {
+		from, to = groupReplicas(r, (*tidemarkv1.Group).GetCurrent), groupReplicas(r, (*tidemarkv1.Group).GetTarget)
+	}
+	a.Logger.Log(ctx, level, text, "service", r.GetService(), "revision", r.GetRevision(), "from", from, "to", to, "reason", report.GetMessage())
 }
 
 func describe(size *tidemarkv1.Size) string {
 	return fmt.Sprintf("%dm CPU, %d MiB, %d replicas", size.GetCpuMillis(), size.GetMemoryBytes()>>20, size.GetReplicas())
+}
+
+// groupReplicas returns the replicas of each group in one of its sizes: "small=3 large=0".
+func groupReplicas(r *tidemarkv1.Recommendation, size func(*tidemarkv1.Group) *tidemarkv1.Size) string {
+	counts := make([]string, len(r.GetGroups()))
+	for i, g := range r.GetGroups() {
+		counts[i] = fmt.Sprintf("%s=%d", g.GetName(), size(g).GetReplicas())
+	}
+	return strings.Join(counts, " ")
 }

@@ -29,7 +29,7 @@ const (
 // Exec runs a program for each recommendation, which is one line of JSON on its standard input. The target is also in its
 // environment: TIDEMARK_TARGET_SERVICE, _CPU_MILLIS, _MEMORY_BYTES and _REPLICAS, without what is not known, and without replicas
 // that do not change. So are its limits, _CPU_LIMIT_MILLIS and _MEMORY_LIMIT_BYTES, if it has any, and its workload: _CLUSTER,
-// _NAMESPACE, _KIND, _WORKLOAD, _CONTAINER and _UID.
+// _NAMESPACE, _KIND, _WORKLOAD, _CONTAINER and _UID. If it has groups, _GROUPS has the replicas of each: "small=3 large=0".
 //
 // Exit status 0 means that the service has its target, 75 that the program must run again later, and 77 that the recommendation
 // is refused for good. After any other status the program is run again. The end of its standard error is reported.
@@ -99,6 +99,9 @@ func targetVariables(r *tidemarkv1.Recommendation) []string {
 	}
 	if memory := r.GetTargetLimits().GetMemoryBytes(); memory > 0 {
 		variables = append(variables, fmt.Sprintf("TIDEMARK_TARGET_MEMORY_LIMIT_BYTES=%d", memory))
+	}
+	if len(r.GetGroups()) > 0 {
+		variables = append(variables, "TIDEMARK_TARGET_GROUPS="+groupReplicas(r, (*tidemarkv1.Group).GetTarget))
 	}
 	w := r.GetWorkload()
 	for name, value := range map[string]string{

@@ -70,7 +70,8 @@ func (a *Agent) isUpToDate(ctx context.Context, r *tidemarkv1.Recommendation) bo
 		a.Monitor.SetWarning("scale-downs", fmt.Errorf("scale-downs wait until the server confirms them: %w", err))
 	}
 	// A proxy may route only the calls that earlier agents made.
-	return status.Code(err) == codes.Unimplemented || !apiconv.Differs(latest.GetRecommendation().GetTarget(), r.GetTarget())
+	return status.Code(err) == codes.Unimplemented ||
+		!apiconv.Differs(latest.GetRecommendation().GetTarget(), r.GetTarget()) && apiconv.SameGroupTargets(latest.GetRecommendation(), r)
 }
 
 // isPaused reports whether nothing may be changed, and logs when that changes.

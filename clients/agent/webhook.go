@@ -84,7 +84,11 @@ func (w *Webhook) Apply(ctx context.Context, r *tidemarkv1.Recommendation) (*tid
 // idempotencyKey has the target in it, as revisions may begin anew with another database.
 func idempotencyKey(r *tidemarkv1.Recommendation) string {
 	t := r.GetTarget()
-	return fmt.Sprintf("%s@%d/%d-%d-%d", r.GetService(), r.GetRevision(), t.GetCpuMillis(), t.GetMemoryBytes(), t.GetReplicas())
+	key := fmt.Sprintf("%s@%d/%d-%d-%d", r.GetService(), r.GetRevision(), t.GetCpuMillis(), t.GetMemoryBytes(), t.GetReplicas())
+	for _, g := range r.GetGroups() {
+		key += fmt.Sprintf("+%d", g.GetTarget().GetReplicas())
+	}
+	return key
 }
 
 // checkResponse returns an error that says what comes next, unless the recommendation was applied.

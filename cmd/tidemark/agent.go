@@ -117,7 +117,7 @@ func (c *agentWebhookCmd) Run(ctx context.Context, logger *slog.Logger) error {
 		return err
 	}
 	return c.run(ctx, "webhook", logger, func(config *agent.Config) {
-		config.Actuator, config.Filter.AllContainers = webhook, c.AllContainers
+		config.Actuator, config.Filter.AllContainers, config.Groups = webhook, c.AllContainers, true
 	})
 }
 
@@ -134,7 +134,8 @@ func (*agentExecCmd) Help() string {
 	return `The program gets the recommendation as a line of JSON on standard input. The size to apply is also in the environment
 variables TIDEMARK_TARGET_SERVICE, TIDEMARK_TARGET_CPU_MILLIS, TIDEMARK_TARGET_MEMORY_BYTES and TIDEMARK_TARGET_REPLICAS. Resources
 without a variable are not changed. Where they are known, limits are in TIDEMARK_TARGET_CPU_LIMIT_MILLIS and _MEMORY_LIMIT_BYTES,
-and the workload is in TIDEMARK_TARGET_CLUSTER, _NAMESPACE, _KIND, _WORKLOAD, _CONTAINER and _UID.
+and the workload is in TIDEMARK_TARGET_CLUSTER, _NAMESPACE, _KIND, _WORKLOAD, _CONTAINER and _UID. If the policy has groups,
+TIDEMARK_TARGET_GROUPS has the replicas of each, as in "small=3 large=0".
 
 It exits with 0 when the service has that size, with 75 to be run again later, and with 77 to refuse the recommendation for
 good. After any other status it is run again until a newer recommendation replaces this one. Its standard error is reported.
@@ -149,6 +150,6 @@ func (c *agentExecCmd) Run(ctx context.Context, logger *slog.Logger) error {
 		return err
 	}
 	return c.run(ctx, "exec", logger, func(config *agent.Config) {
-		config.Actuator, config.Filter.AllContainers = program, c.AllContainers
+		config.Actuator, config.Filter.AllContainers, config.Groups = program, c.AllContainers, true
 	})
 }

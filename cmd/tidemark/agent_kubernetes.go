@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"k8s.io/apimachinery/pkg/util/validation"
+	"k8s.io/client-go/dynamic"
 	kubernetesclient "k8s.io/client-go/kubernetes"
 
 	"github.com/tidemark-project/tidemark/clients/agent"
@@ -63,8 +64,12 @@ func (c *agentKubernetesCmd) Run(ctx context.Context, logger *slog.Logger) error
 	if err != nil {
 		return err
 	}
+	objects, err := dynamic.NewForConfig(config)
+	if err != nil {
+		return err
+	}
 	actuator := &kubernetes.Actuator{
-		Client: client, Workload: c.Workload, Container: c.Container, ForceConflicts: c.ForceConflicts, DryRun: c.DryRun, Logger: logger,
+		Client: client, Dynamic: objects, Workload: c.Workload, Container: c.Container, ForceConflicts: c.ForceConflicts, DryRun: c.DryRun, Logger: logger,
 	}
 	options := kubernetes.Options{
 		Namespaces: c.Namespace, Cluster: c.ClusterName,
@@ -79,7 +84,7 @@ func (c *agentKubernetesCmd) Run(ctx context.Context, logger *slog.Logger) error
 	}
 	kind := strings.TrimSpace("kubernetes " + c.ClusterName)
 	return c.run(ctx, kind, logger, func(config *agent.Config) {
-		options.Monitor = config.Monitor
+		options.Monitor, config.Groups = config.Monitor, true
 		config.Actuator, config.DryRun, config.Filter.AllContainers = kubernetes.NewController(actuator, options), c.DryRun, true
 	})
 }

@@ -51,6 +51,12 @@ func TestComponentsHaveOnlyTheRightsTheyNeed(t *testing.T) {
 	} {
 		assert.ElementsMatch(t, test.want, r.rights(test.account, test.namespace), "%s in %s", test.account, test.namespace)
 	}
+
+	without := r.rights("tidemark-agent", prod)
+	r.install("--no-hooks", "clickhouse.addresses={db:9000}", "agent.namespaces={"+prod+"}", "agent.groups={deployments,tidbclusters}")
+	r.awaitRBAC()
+	assert.ElementsMatch(t, append(without, "deployments: create update delete", "tidbclusters: get create update delete", "persistentvolumeclaims: list"),
+		r.rights("tidemark-agent", prod))
 }
 
 // rights returns what the API server lets a service account do in a namespace, beyond what every account may.

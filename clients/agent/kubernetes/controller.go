@@ -54,6 +54,7 @@ type Controller struct {
 
 	recommendations cache.ThreadSafeStore // the latest of each service
 	queue           workqueue.TypedDelayingInterface[workloadKey]
+	groups          workqueue.TypedDelayingInterface[string] // services that have any
 	cgroups         cgroups
 	admission       *admission // nil without a webhook
 	actions         *prometheus.CounterVec
@@ -103,6 +104,7 @@ func NewController(actuator *Actuator, options Options) *Controller {
 			cache.NamespaceIndex: func(r any) ([]string, error) { return []string{locate(r).namespace}, nil },
 		}, cache.Indices{}),
 		queue:        workqueue.NewTypedDelayingQueue[workloadKey](),
+		groups:       workqueue.NewTypedDelayingQueue[string](),
 		cgroups:      cgroups{stale: map[types.UID]*cgroup{}},
 		newNamespace: make(chan struct{}, 1),
 		namespaces:   map[string]*namespace{},
@@ -130,6 +132,7 @@ func (k *Controller) Run(ctx context.Context, paused func() agent.Pause) error {
 	group, ctx := errgroup.WithContext(ctx)
 	context.AfterFunc(ctx, k.queue.ShutDown)
 	group.Go(func() error { return k.runNamespaces(ctx) })
+	group.Go(func() error { return k.keepUpGroups(ctx) })
 	if k.admission != nil {
 		group.Go(func() error { return k.admission.serve(ctx) })
 		group.Go(func() error { return k.admission.register(ctx) })
@@ -174,6 +177,9 @@ func (k *Controller) Observe(service string, r *tidemarkv1.Recommendation) bool 
 	k.recommendations.Add(service, r)
 	k.follow(key.namespace)
 	k.enqueue(key)
+	if len(r.GetGroups()) > 0 {
+		k.groups.Add(service)
+	}
 	return true
 }
 
@@ -233,6 +239,12 @@ func (k *Controller) ApplyWithLimits(ctx context.Context, r *tidemarkv1.Recommen
 	state := k.lock(key)
 	defer k.unlock(key, state)
 
+	if len(r.GetGroups()) > 0 {
+		if latest := k.latest(r.GetService()); isHeld(latest) || !apiconv.SameGroupTargets(latest, r) {
+			return nil, nil, wait(later, "a newer recommendation holds its groups, or has other targets for them")
+		}
+		return nil, nil, k.actuator.applyGroups(ctx, r)
+	}
 	c, err := k.actuator.inspect(ctx, k.actuator, r)
 	if err != nil {
 		return nil, nil, err

@@ -23,6 +23,7 @@ import (
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/dynamic"
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/tidemark-project/tidemark/clients/agent"
@@ -46,6 +47,8 @@ const (
 // Actuator resizes workloads. It implements agent.Actuator.
 type Actuator struct {
 	Client kubernetes.Interface
+	// Dynamic reads and writes custom resources and groups. Without it, those are refused.
+	Dynamic dynamic.Interface
 	// Workload is the namespace and name of a service's workload, with {tenant} and {name} for the parts of the service's
 	// key. By default it is the recommendation's workload, or "{tenant}/{name}" if that is absent.
 	Workload string
@@ -83,6 +86,9 @@ func (a *Actuator) Apply(ctx context.Context, r *tidemarkv1.Recommendation) (*ti
 	}
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
+	if len(r.GetGroups()) > 0 {
+		return nil, a.applyGroups(ctx, r)
+	}
 	c, err := a.inspect(ctx, a, r)
 	if err != nil {
 		return nil, err

@@ -120,6 +120,8 @@ agent:
   namespaces: []
   # Only log what would change.
   dryRun: false
+  # The kinds of which the agent may create and delete copies, for policies with groups (docs/groups.md).
+  groups: [] # [deployments, tidbclusters]
   # The admission webhook gives new pods the size that was last applied.
   webhook:
     enabled: true

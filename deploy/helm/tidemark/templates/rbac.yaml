@@ -22,6 +22,15 @@
 - {apiGroups: [autoscaling], resources: [horizontalpodautoscalers], verbs: [list]}
 - {apiGroups: [autoscaling.k8s.io], resources: [verticalpodautoscalers], verbs: [list]}
 - {apiGroups: [policy], resources: [poddisruptionbudgets], verbs: [list]}
+{{- if has "deployments" .Values.agent.groups }}
+# Keeps groups, which are copies of a Deployment.
+- {apiGroups: [apps], resources: [deployments], verbs: [create, update, delete]}
+{{- end }}
+{{- if has "tidbclusters" .Values.agent.groups }}
+# Keeps groups, which are copies of a TidbCluster, and looks for volumes that an earlier one has left.
+- {apiGroups: [pingcap.com], resources: [tidbclusters], verbs: [get, create, update, delete]}
+- {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [list]}
+{{- end }}
 {{- end }}
 
 {{- define "tidemark.rules.nodes" -}}

@@ -18,7 +18,7 @@ import (
 type sourceExternalCmd struct {
 	filterFlags
 	URL        *url.URL      `name:"url" required:"" help:"Address of the recommender. GET URL?service=prod/orders returns {\"cpu\": \"2\", \"memory\": \"8Gi\", \"replicas\": 3}."`
-	TiDB       bool          `name:"tidb" help:"Use the TiDB operator's protocol: GET URL?name=orders&namespace=prod&type=tikv for the service prod/orders-tikv."`
+	TiDB       bool          `name:"tidb" help:"Use the TiDB operator's protocol: GET URL?name=orders&namespace=prod&type=tikv for the service prod/orders-tikv. The answer is the count of a group beside it."`
 	HTTPConfig string        `name:"external-http-config" type:"path" placeholder:"FILE" help:"HTTP client settings as for promtool: tls_config, authorization, oauth2, proxy_url and so on."`
 	Interval   time.Duration `default:"1m" help:"How often to ask about each service."`
 	clientFlags

@@ -10,6 +10,7 @@ import (
 	"maps"
 	"net/http"
 	"net/url"
+	"strconv"
 	"strings"
 	"time"
 
@@ -41,11 +42,12 @@ func AskTiDB(address *url.URL) func(context.Context, string) (recommender.Advice
 
 // AskJSON asks with GET URL?service=prod/orders. The answer is an object such as
 // {"cpu": "1500m", "memory": "4Gi", "replicas": 3, "message": "Black Friday"}; what it leaves out stays as it is. Amounts may
-// also be numbers of cores and bytes.
+// also be numbers of cores and bytes. For a service with groups, the answer is such as {"extra_replicas": 2}.
 func (e Endpoint) AskJSON(ctx context.Context, service string) (recommender.Advice, error) {
 	const example = `{"cpu": "2", "memory": "8Gi", "replicas": 3}`
 	var answer struct {
 		CPU, Memory, Replicas json.RawMessage
+		ExtraReplicas         json.RawMessage `json:"extra_replicas"`
 		Message               string
 	}
 	if err := e.get(ctx, url.Values{"service": {service}}, example, &answer); err != nil {
@@ -55,11 +57,20 @@ func (e Endpoint) AskJSON(ctx context.Context, service string) (recommender.Advi
 	if err != nil {
 		return recommender.Advice{}, err
 	}
-	return newAdvice(advised, answer.Message, example)
+	switch hasSize := advised != (size.Size{}); {
+	case hasSize && isGiven(answer.ExtraReplicas):
+		return recommender.Advice{}, errors.New("the answer has both a size and extra_replicas: a service with groups keeps its size")
+	case isGiven(answer.ExtraReplicas):
+		return groupAdvice(answer.ExtraReplicas, answer.Message)
+	case !hasSize: // 0 replicas do not ask to remove the service
+		return recommender.Advice{}, errors.New("the answer recommends nothing: it should be like " + example)
+	default:
+		return recommender.Advice{Time: time.Now(), Size: advised, Message: answer.Message}, nil
+	}
 }
 
 // AskTiDB asks as the TiDB operator asks its external autoscaler. The component is the end of the service's name, as the operator
-// names its StatefulSets: "prod/orders-tikv" is the TiKV of the cluster orders.
+// names its StatefulSets: "prod/orders-tikv" is the TiKV of the cluster orders. The answer is the count of a group beside it.
 func (e Endpoint) AskTiDB(ctx context.Context, service string) (recommender.Advice, error) {
 	const example = `{"name": "orders", "namespace": "prod", "type": "tikv", "recommendedReplicas": 3}`
 	type cluster struct{ Name, Namespace, Type string }
@@ -80,19 +91,26 @@ func (e Endpoint) AskTiDB(ctx context.Context, service string) (recommender.Advi
 	if answer.cluster != asked {
 		return recommender.Advice{}, fmt.Errorf("the answer is for another component: %+v", answer.cluster)
 	}
-	advised, err := parseSize(nil, nil, answer.RecommendedReplicas)
+	if !isGiven(answer.RecommendedReplicas) {
+		return recommender.Advice{}, errors.New("the answer recommends nothing: it should be like " + example)
+	}
+	if count, err := strconv.ParseInt(string(answer.RecommendedReplicas), 10, 32); err == nil && count < 0 {
+		answer.RecommendedReplicas = json.RawMessage("0") // as the operator reads it
+	}
+	return groupAdvice(answer.RecommendedReplicas, "")
+}
+
+// isGiven tells 0, which removes a group, from no value.
+func isGiven(value json.RawMessage) bool {
+	return len(value) > 0 && string(value) != "null" && strings.Trim(string(value), `" `) != ""
+}
+
+func groupAdvice(count json.RawMessage, message string) (recommender.Advice, error) {
+	advised, err := parseSize(nil, nil, count)
 	if err != nil {
 		return recommender.Advice{}, err
 	}
-	return newAdvice(advised, "", example)
-}
-
-// newAdvice returns an error for an empty size. 0 replicas do not ask to remove the service.
-func newAdvice(advised size.Size, message, example string) (recommender.Advice, error) {
-	if advised == (size.Size{}) {
-		return recommender.Advice{}, errors.New("the answer recommends nothing: it should be like " + example)
-	}
-	return recommender.Advice{Time: time.Now(), Size: advised, Message: message}, nil
+	return recommender.Advice{Time: time.Now(), Size: advised, Message: message, ForGroup: true}, nil
 }
 
 // get adds a query to the URL and decodes the answer. The example says in errors what is expected.

@@ -43,6 +43,7 @@ func TestAnswersOfOutsideRecommenders(t *testing.T) {
 		name, question, answer string
 		want                   size.Size
 		wrong                  string
+		forGroup               bool
 	}{
 		{name: "all", question: plain, answer: `{"cpu": "1500m", "memory": "4Gi", "replicas": 3}`, want: size.Size{CPUMillis: 1500, MemoryBytes: 4 << 30, Replicas: 3}},
 		{name: "memory only", question: plain, answer: `{"memory": "4Gi", "message": "cache"}`, want: size.Size{MemoryBytes: 4 << 30}},
@@ -58,8 +59,13 @@ func TestAnswersOfOutsideRecommenders(t *testing.T) {
 		{name: "bad unit", question: plain, answer: `{"memory": "4 gigs"}`, wrong: "4 gigs"},
 		{name: "negative", question: plain, answer: `{"replicas": -1}`, wrong: "-1 replicas"},
 		{name: "unknown", question: plain, wrong: "404"},
-		{name: "TiDB", question: tidb, answer: `{"name": "orders", "namespace": "prod", "type": "tikv", "recommendedReplicas": 5}`, want: size.Size{Replicas: 5}},
-		{name: "TiDB removes", question: tidb, answer: `{"name": "orders", "namespace": "prod", "type": "tikv", "recommendedReplicas": 0}`, wrong: "recommends nothing"},
+		{name: "TiDB", question: tidb, answer: `{"name": "orders", "namespace": "prod", "type": "tikv", "recommendedReplicas": 5}`, want: size.Size{Replicas: 5}, forGroup: true},
+		{name: "TiDB removes", question: tidb, answer: `{"name": "orders", "namespace": "prod", "type": "tikv", "recommendedReplicas": 0}`, forGroup: true},
+		{name: "TiDB below 0", question: tidb, answer: `{"name": "orders", "namespace": "prod", "type": "tikv", "recommendedReplicas": -1}`, forGroup: true},
+		{name: "TiDB without a count", question: tidb, answer: `{"name": "orders", "namespace": "prod", "type": "tikv"}`, wrong: "recommends nothing"},
+		{name: "no extra replicas", question: plain, answer: `{"extra_replicas": 0}`, forGroup: true},
+		{name: "extra replicas of null", question: plain, answer: `{"extra_replicas": null}`, wrong: "recommends nothing"},
+		{name: "size and extra replicas", question: plain, answer: `{"cpu": 1, "extra_replicas": 2}`, wrong: "both"},
 		{name: "TiDB about another", question: tidb, answer: `{"name": "users", "namespace": "prod", "type": "tikv", "recommendedReplicas": 5}`, wrong: "users"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
@@ -73,6 +79,7 @@ func TestAnswersOfOutsideRecommenders(t *testing.T) {
 			}
 			require.NoError(t, err)
 			require.Equal(t, test.want, advice.Size)
+			require.Equal(t, test.forGroup, advice.ForGroup)
 			require.NotZero(t, advice.Time)
 		})
 	}

@@ -2,6 +2,7 @@
 package external
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -16,6 +17,7 @@ import (
 	"github.com/tidemark-project/tidemark/clients/monitor"
 	"github.com/tidemark-project/tidemark/internal/apiconv"
 	"github.com/tidemark-project/tidemark/internal/nameglob"
+	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
@@ -49,9 +51,11 @@ func (e *External) Run(ctx context.Context) {
 // askAll asks about every service once. Slow or invalid answers do not delay other services.
 func (e *External) askAll(ctx context.Context) error {
 	var services []string
+	hasNoGroups := map[string]bool{}
 	err := poll.List(ctx, e.Server, e.Services, func(r *tidemarkv1.Recommendation) {
 		if e.wants(r) {
 			services = append(services, r.GetService())
+			hasNoGroups[r.GetService()] = r.GetRevision() > 0 && len(r.GetGroups()) == 0
 		}
 	})
 	if err != nil {
@@ -67,6 +71,7 @@ func (e *External) askAll(ctx context.Context) error {
 	work.Go(func() error { return e.saveAll(ctx, answers) })
 
 	var failed atomic.Int64
+	var unused atomic.Pointer[error]
 	var questions errgroup.Group
 	questions.SetLimit(32)
 	for _, service := range services {
@@ -75,6 +80,9 @@ func (e *External) askAll(ctx context.Context) error {
 			if err != nil {
 				failed.Add(1)
 				return fmt.Errorf("%s: %w", service, err)
+			}
+			if advice.ForGroup && hasNoGroups[service] {
+				unused.Store(new(fmt.Errorf("the advice for %s changes nothing: it is the count of a group, and its policy has no groups", service)))
 			}
 			select {
 			case answers <- storage.Advice{Service: service, Advice: advice}:
@@ -85,13 +93,17 @@ func (e *External) askAll(ctx context.Context) error {
 	}
 	if err := questions.Wait(); ctx.Err() == nil {
 		e.reportFailures(ctx, int(failed.Load()), len(services), err)
+		e.Monitor.SetWarning("groups", *cmp.Or(unused.Load(), new(error)))
 	}
 	close(answers)
 	return work.Wait()
 }
 
-// wants leaves out sidecars that were not asked for: an outside recommender might answer with the main container's size.
+// wants leaves out groups, and sidecars that were not asked for: an outside recommender might answer with the main container's size.
 func (e *External) wants(r *tidemarkv1.Recommendation) bool {
+	if slices.ContainsFunc(r.GetReasons(), func(why *tidemarkv1.Reason) bool { return why.GetCode() == reason.IsGroup }) {
+		return false
+	}
 	_, isSidecar := apiconv.MainService(r.GetService(), r.GetWorkload())
 	return !isSidecar || e.Services.GetAllContainers() || slices.ContainsFunc(e.Services.GetServices(), func(glob string) bool {
 		return strings.Contains(glob, ":") && nameglob.Match(glob, r.GetService())
@@ -144,7 +156,7 @@ func (e *External) save(ctx context.Context, batch []storage.Advice) error {
 	}
 	var changed []*tidemarkv1.EnqueueRequest
 	for _, advice := range batch {
-		if advice.Size != e.advised[advice.Service] {
+		if before, ok := e.advised[advice.Service]; !ok || advice.Size != before {
 			changed = append(changed, &tidemarkv1.EnqueueRequest{
 				Service: advice.Service, Trigger: tidemarkv1.Trigger_TRIGGER_SIGNAL,
 			})

@@ -38,7 +38,7 @@ func parseSize(cpu, memory, replicas json.RawMessage) (size.Size, error) {
 	}
 	count, err := strconv.ParseFloat(quantity(replicas, 6), 64)
 	if err != nil || count != math.Trunc(count) || count < 0 || count > float64(size.MaxReplicas) {
-		return size.Size{}, fmt.Errorf("the answer has %.40s replicas: it must be a whole number from 1 to %d", replicas, size.MaxReplicas)
+		return size.Size{}, fmt.Errorf("the answer has %.40s replicas: it must be a whole number up to %d", replicas, size.MaxReplicas)
 	}
 	return size.Size{CPUMillis: millis, MemoryBytes: bytes, Replicas: int64(count)}, nil
 }

@@ -108,6 +108,9 @@ func printExplanation(out io.Writer, response *tidemarkv1.EvaluateResponse) erro
 	if err := sizes.flush(out); err != nil {
 		return err
 	}
+	if err := printGroups(out, r.GetGroups()); err != nil {
+		return err
+	}
 	var steps strings.Builder
 	for _, step := range response.GetSteps() {
 		printLine(&steps, "  %s: %s", step.GetName(), step.GetText())
@@ -119,4 +122,23 @@ func printExplanation(out io.Writer, response *tidemarkv1.EvaluateResponse) erro
 	}
 	_, err := io.WriteString(out, steps.String())
 	return err
+}
+
+func printGroups(out io.Writer, groups []*tidemarkv1.Group) error {
+	rows := table{}
+	for i, g := range groups {
+		if i == 0 {
+			rows.add("  GROUP", "CURRENT", "RECOMMENDED", "TARGET", "STORAGE", "CHANGED")
+		}
+		cells := []string{"  " + g.GetName()}
+		for _, s := range []*tidemarkv1.Size{g.GetCurrent(), g.GetRecommended(), g.GetTarget()} {
+			if s.GetReplicas() == 0 {
+				cells = append(cells, "none")
+			} else {
+				cells = append(cells, formatSize(s))
+			}
+		}
+		rows.add(append(cells, formatAmount(size.Memory, g.GetStorageBytes()), age(g.GetChangeTime()))...)
+	}
+	return rows.flush(out)
 }

@@ -3,8 +3,11 @@ package main
 import (
 	"fmt"
 	"io"
+	"os"
 	"strings"
 
+	"github.com/tidemark-project/tidemark/internal/tidbimport"
+	"github.com/tidemark-project/tidemark/internal/yamlfile"
 	"github.com/tidemark-project/tidemark/recommender/policy"
 )
 
@@ -14,6 +17,7 @@ type policyCmd struct {
 	Explain policyExplainCmd `cmd:"" help:"Show the policy of a service, and where each value comes from."`
 	Init    policyInitCmd    `cmd:"" help:"Print an example policy file that explains every field."`
 	Diff    policyDiffCmd    `cmd:"" help:"Show how a new policy file would change the fleet."`
+	Import  policyImportCmd  `cmd:"" help:"Print the policies that replace TidbClusterAutoScaler manifests."`
 }
 
 // policyCheckCmd checks files.
@@ -113,5 +117,38 @@ type policyInitCmd struct{}
 // Run prints the example.
 func (*policyInitCmd) Run(stdout io.Writer) error {
 	_, err := io.WriteString(stdout, policy.Example)
+	return err
+}
+
+// policyImportCmd converts the manifests of another autoscaler.
+type policyImportCmd struct {
+	Files     []string `arg:"" name:"file" help:"Manifests in YAML or JSON, or - for standard input."`
+	Namespace string   `short:"n" default:"default" help:"Namespace of manifests that name none."`
+}
+
+// Run prints a policy file, and notes what else has to be set up.
+func (c *policyImportCmd) Run(stdout io.Writer, notes notes) error {
+	importer := tidbimport.Importer{Namespace: c.Namespace}
+	for _, file := range c.Files {
+		read := yamlfile.ReadFile
+		if file == "-" {
+			read = func(string) ([]byte, error) { return io.ReadAll(os.Stdin) }
+		}
+		data, err := read(file)
+		if err != nil {
+			return err
+		}
+		if err := importer.Add(data); err != nil {
+			return fmt.Errorf("%s: %w", file, err)
+		}
+	}
+	text, err := importer.PolicyFile()
+	if err != nil {
+		return err
+	}
+	for _, note := range importer.Notes {
+		notes.printf("%s", note)
+	}
+	_, err = io.WriteString(stdout, text)
 	return err
 }

@@ -170,7 +170,7 @@ var recommendationColumns = []column[*tidemarkv1.Recommendation]{
 	{"SERVICE", (*tidemarkv1.Recommendation).GetService},
 	{"CPU", func(r *tidemarkv1.Recommendation) string { return formatChange(r, size.CPU) }},
 	{"MEMORY", func(r *tidemarkv1.Recommendation) string { return formatChange(r, size.Memory) }},
-	{"REPLICAS", func(r *tidemarkv1.Recommendation) string { return formatChange(r, size.Replicas) }},
+	{"REPLICAS", func(r *tidemarkv1.Recommendation) string { return formatChange(r, size.Replicas) + formatGroups(r) }},
 	{"STATE", func(r *tidemarkv1.Recommendation) string {
 		if r.GetState() == tidemarkv1.RecommendationState_RECOMMENDATION_STATE_UNSPECIFIED {
 			return "GONE"
@@ -222,6 +222,19 @@ func formatChange(r *tidemarkv1.Recommendation, resource size.Resource) string {
 		return formatAmount(resource, current)
 	}
 	return formatAmount(resource, current) + "→" + formatAmount(resource, target)
+}
+
+// formatGroups formats the groups that have or get replicas, to follow those of the base: "+small:3+large:0→1".
+func formatGroups(r *tidemarkv1.Recommendation) (text string) {
+	for _, g := range r.GetGroups() {
+		switch has, gets := g.GetCurrent().GetReplicas(), g.GetTarget().GetReplicas(); {
+		case has != gets:
+			text += fmt.Sprintf("+%s:%d→%d", g.GetName(), has, gets)
+		case has > 0:
+			text += fmt.Sprintf("+%s:%d", g.GetName(), has)
+		}
+	}
+	return text
 }
 
 // formatLimitChange is like formatChange, for a limit.

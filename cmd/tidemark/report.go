@@ -1,11 +1,13 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"io"
 	"os/user"
 
 	"github.com/tidemark-project/tidemark/clients/tidemark"
+	"github.com/tidemark-project/tidemark/internal/apiconv"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -28,21 +30,21 @@ func (c *reportCmd) Run(ctx context.Context, stdout io.Writer) error {
 	}
 	outcome := tidemarkv1.ScalingOutcome(tidemarkv1.ScalingOutcome_value[outcomePrefix+string(c.Outcome)])
 	return c.forEach(ctx, c.Services, func(client *tidemark.Client, service string) error {
-		revision := c.Revision
-		if revision == 0 {
-			latest, err := client.GetRecommendation(ctx, &tidemarkv1.GetRecommendationRequest{Service: service})
-			if err != nil {
-				return err
-			}
-			revision = latest.GetRecommendation().GetRevision()
-		}
-		_, err := client.ReportScaling(ctx, &tidemarkv1.ReportScalingRequest{
-			Service: service, Revision: revision, Outcome: outcome, Message: c.Message, Agent: agent,
-		})
+		response, err := client.GetRecommendation(ctx, &tidemarkv1.GetRecommendationRequest{Service: service})
 		if err != nil {
 			return err
 		}
-		printLine(stdout, "%s: revision %d reported as %s", service, revision, c.Outcome)
+		latest := response.GetRecommendation()
+		report := &tidemarkv1.ReportScalingRequest{
+			Service: service, Revision: cmp.Or(c.Revision, latest.GetRevision()), Outcome: outcome, Message: c.Message, Agent: agent,
+		}
+		if outcome == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_APPLIED && report.GetRevision() == latest.GetRevision() {
+			report.Groups = apiconv.GroupTargets(latest)
+		}
+		if _, err := client.ReportScaling(ctx, report); err != nil {
+			return err
+		}
+		printLine(stdout, "%s: revision %d reported as %s", service, report.GetRevision(), c.Outcome)
 		return nil
 	})
 }

@@ -51,6 +51,13 @@ const policies = `policies:
   - {name: evaluating, services: ["lab/*"], mode: observe-only}
   - {name: trial-plan, services: ["trial/*"], max: {cpu: 1}}
   - {name: too-small, services: ["small/*"], max: {memory: 2Gi}}
+  - name: with-groups
+    services: ["grouped/*"]
+    rule: threshold
+    groups:
+      templates:
+        - {name: small, cpu: 1, memory: 2Gi, max_replicas: 1}
+        - {name: large, cpu: 4, memory: 8Gi, storage: 100Gi}
 `;
 
 /** A real `tidemark up` with a directory and ports of its own. A core costs $20 a month, and a GiB $2. */

@@ -118,3 +118,20 @@ test("another profile is drawn over the history and scored", async ({ page, flee
   await link(page, "None").click();
   await expect(button(page, /^With lean/)).toHaveCount(0);
 });
+
+test("a service with groups shows its plan, and leads to each group", async ({ page, server }) => {
+  await server.start();
+  await addServices(
+    server,
+    { name: "grouped/kv", requests: [2, 4], usage: [1.9, 1], replicas: 3 },
+    { name: "grouped/kv.small", requests: [1, 2], usage: [0.9, 1] },
+  );
+  await server.call("evaluations", { service: "grouped/kv" });
+  await page.goto(`${server.url}#/services/grouped/kv`);
+  await expect(tile(page, "Recommendation")).toContainText("Group large: 0 → 1 replicas");
+  await expect(cells(table(page, "Groups"), "large")).toHaveText(["0", "1", "1", "4 cores", "8 GiB", "100 GiB", "–"]);
+  await link(table(page, "Groups"), "small").click();
+  await expect(card(page, "Why this size")).toContainText("group");
+  await page.goto(`${server.url}#/services`);
+  await expect(cells(table(page, "Services"), "grouped/kv")).toContainText([/3\s+\+ 1 → 2/]);
+});

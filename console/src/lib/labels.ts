@@ -45,6 +45,7 @@ const titles: Record<string, string> = {
   KILLED_FOR_MEMORY: "OOM kill",
   REFUSED_FOR_MEMORY: "Rejected requests",
   COOL_DOWN: "Cool-down",
+  IS_GROUP: "Group of another service",
   MEMORY_FOLLOWS: "Behaves like a cache",
   MEMORY_USED: "Memory peak",
   LARGEST_CHANGE: "Maximum change",

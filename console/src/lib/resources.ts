@@ -1,4 +1,4 @@
-import type { Recommendation } from "../gen/tidemark/v1/recommendation_pb";
+import type { Group, Recommendation } from "../gen/tidemark/v1/recommendation_pb";
 import * as format from "./format";
 
 /** A size, limits or usage. */
@@ -35,6 +35,19 @@ export const describeChange = (from: Amounts | undefined, to: Amounts | undefine
   changed(from, to)
     .map((resource) => `${resource.name} ${show(resource, from, "none")} → ${show(resource, to)}`)
     .join(", ");
+
+/** Lists the groups whose target or recommended size is not the current one: "Group small: 1 → 2 replicas". */
+export const describeGroups = (groups: Group[], to: "target" | "recommended"): string =>
+  groups
+    .filter((group) => resources.some((resource) => amount(resource, group.current) !== amount(resource, group[to])))
+    .map((group) => {
+      const [has, gets] = [amount(replicas, group.current), amount(replicas, group[to])];
+      return `Group ${group.name}: ${has === gets ? describeChange(group.current, group[to]) : `${has} → ${gets} replicas`}`;
+    })
+    .join(", ");
+
+export const groupReplicas = (groups: Group[], of: "current" | "recommended"): number =>
+  groups.reduce((sum, group) => sum + amount(replicas, group[of]), 0);
 
 /** Returns the name of the main container's service. */
 export function mainService({ service, workload }: Recommendation): string {

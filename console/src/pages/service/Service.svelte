@@ -19,6 +19,7 @@
   import { eventsOf } from "./events";
   import Events from "./Events.svelte";
   import Explanation from "./Explanation.svelte";
+  import Groups from "./Groups.svelte";
   import History from "./History.svelte";
   import Policy from "./Policy.svelte";
   import { defaultRange, fittingRange, historyFields, parseTime, ranges } from "./range";
@@ -111,6 +112,7 @@
           reasons={obstacles(isPublished && fresh ? fresh : latest)}
         />
         <Sizes {latest} {summary} usage={history.data?.usage ?? []} currency={containers.data?.currency} />
+        {#if latest.groups.length}<Groups groups={latest.groups} />{/if}
       </div>
     {/if}
   </Loaded>

@@ -5,7 +5,17 @@
   import type { UsagePoint } from "../../gen/tidemark/v1/history_service_pb";
   import { RecommendationState, type Recommendation } from "../../gen/tidemark/v1/recommendation_pb";
   import { money, seconds } from "../../lib/format";
-  import { amount, changed, describeChange, memory, replicas, resources, show, type Resource } from "../../lib/resources";
+  import {
+    amount,
+    changed,
+    describeChange,
+    describeGroups,
+    memory,
+    replicas,
+    resources,
+    show,
+    type Resource,
+  } from "../../lib/resources";
 
   const {
     latest,
@@ -32,6 +42,7 @@
     if (!latest.revision) return ["None yet", "The service waits for its first evaluation"];
     if (latest.state === RecommendationState.FAILED) return ["Unknown", "Evaluations fail"];
     if (changed(latest.current, latest.target).length) return ["Resize now", describeChange(latest.current, latest.target)];
+    if (describeGroups(latest.groups, "target")) return ["Scale now", describeGroups(latest.groups, "target")];
     if (changed(latest.current, latest.recommended).length) return ["Held back", cost || "Agents keep the current size"];
     if (latest.state === RecommendationState.NO_DATA) return ["None yet", "There are no data to go by"];
     if (latest.state === RecommendationState.LIMITED) return ["At its maximum", "It needs more than it may get"];

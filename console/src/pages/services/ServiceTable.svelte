@@ -5,7 +5,7 @@
   import type { ServiceSummary } from "../../gen/tidemark/v1/fleet_service_pb";
   import { money } from "../../lib/format";
   import { attentions, byValue, reasonText, reasonTitle, states } from "../../lib/labels";
-  import { amount, changed, cpu, memory, replicas, show } from "../../lib/resources";
+  import { amount, changed, cpu, groupReplicas, memory, replicas, show } from "../../lib/resources";
   import { route, serviceLink } from "../../lib/router.svelte";
 
   const { services, currency }: { services: ServiceSummary[]; currency: string } = $props();
@@ -45,6 +45,11 @@
       <td class="number">
         {show(replicas, r.current)}
         {#if changed(r.current, r.recommended).includes(replicas)}→ {r.recommended?.replicas}{/if}
+        {#if r.groups.length}
+          {const has = $derived(groupReplicas(r.groups, "current"))}
+          {const gets = $derived(groupReplicas(r.groups, "recommended"))}
+          <span title="Replicas in groups">+ {has}{gets === has ? "" : ` → ${gets}`}</span>
+        {/if}
       </td>
       {#if currency}<td class="number">{monthlySavings ? money(monthlySavings, currency) : "–"}</td>{/if}
     </tr>

@@ -183,7 +183,7 @@ func (c *groupChange) fill(object, existing *unstructured.Unstructured, g *tidem
 		return err
 	}
 	object.Object["spec"] = spec
-	object.SetLabels(merged(object.GetLabels(), c.labels(), map[string]string{labelname.Group: g.GetName()}))
+	object.SetLabels(merged(c.labels(), map[string]string{labelname.Group: g.GetName()}))
 	object.SetAnnotations(merged(object.GetAnnotations(), map[string]string{copyAnnotation: fmt.Sprintf("%.8x", sha256.Sum256(encoded))}))
 	return unstructured.SetNestedField(object.Object, int64(replicas), c.replicasField()...)
 }

@@ -74,14 +74,18 @@ var guardrails = []guardrail{
 
 // Decide says how big the service should be. The package's documentation describes the stages.
 func Decide(p *Policy, h *History) Decision {
-	switch {
-	case h.Group != "":
+	if h.Group != "" {
 		return keepGroup(p, h)
-	case len(p.Groups.Templates) > 0:
-		return decideGroups(p, h)
-	default:
-		return decide(p, h, corrections, guardrails)
 	}
+	enforced, observed := p.Signals.split(h)
+	if len(p.Groups.Templates) > 0 {
+		return decideGroups(p, enforced)
+	}
+	d := decide(p, enforced, corrections, guardrails)
+	if len(observed) > 0 {
+		d.noteObserved(observed, decide(p, h, corrections, guardrails))
+	}
+	return d
 }
 
 func decide(p *Policy, h *History, corrections []func(*draft), guardrails []guardrail) Decision {

@@ -9,8 +9,8 @@
 //  4. The guardrails hold back what may not change now. What is left is Decision.Target (guardrails.go).
 //  5. Limits are derived from both sizes (capacity.go).
 //
-// The server then applies its holds and the brake (hold.go). decide.go lists the corrections and the guardrails, and each lives in
-// the file of its subject:
+// Signals that the policy only observes are left out beforehand (signals.go). Afterwards the server applies its holds and the brake
+// (hold.go). decide.go lists the corrections and the guardrails, and each lives in the file of its subject:
 //
 //	oom.go       OOM kills and raises before them, within the caps of budget.go
 //	memory.go    the floor under memory

@@ -21,6 +21,7 @@ type Policy struct {
 	CoolDown   Directions[time.Duration] // since the last change
 	LowerHours []Hours                   // when a service may be lowered
 	Modes      Modes
+	Signals    SignalModes
 	Disruption Disruption
 
 	Groups Groups // with templates, the service keeps its size and gets more replicas beside it

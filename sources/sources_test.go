@@ -225,6 +225,7 @@ func TestObserveOnlyChangesNothing(t *testing.T) {
 		require.Equal(t, before.String(), h.get(t, "prod/db-0").String())
 		require.Empty(t, h.takeAsked())
 		require.Equal(t, 1, h.logged("service=prod/db-0"))
+		require.Equal(t, 1, h.logged("at the next sweep"))
 	})
 }
 

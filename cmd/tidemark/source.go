@@ -72,7 +72,7 @@ func (c *sourceCronCmd) Run(ctx context.Context, logger *slog.Logger) error {
 // sourceClickhouseCmd looks for signals.
 type sourceClickhouseCmd struct {
 	PollInterval time.Duration `default:"2s" help:"How often to check ClickHouse for signals."`
-	ObserveOnly  bool          `help:"Only log what each signal would change."`
+	ObserveOnly  bool          `help:"Log what each signal changes instead of requesting an evaluation. The next sweep still acts on it, unless the policy has signals: observe-only."`
 	clientFlags
 	monitorFlags
 	clickhouse.Config

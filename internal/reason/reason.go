@@ -23,6 +23,7 @@ const (
 	FollowsLoad       = "FOLLOWS_LOAD"        // The CPU request follows the load in place, and does not count against the brake.
 	Asleep            = "ASLEEP"              // The service has no replicas at the moment, and gets none.
 	IsGroup           = "IS_GROUP"            // The service is a group of another one, whose plan sets its size.
+	SignalObserved    = "SIGNAL_OBSERVED"     // A kind of signal that the policy only observes would change the size.
 	NoData            = "NO_DATA"             // The rule has no data to go by.
 )
 

@@ -40,6 +40,7 @@ var builtIn = recommender.Policy{
 	MinChange:  recommender.Directions[float64]{Down: 0.15},
 	CoolDown:   recommender.Directions[time.Duration]{Down: 12 * time.Hour},
 	Modes:      recommender.Modes{CPU: recommender.ModeEnforce, Memory: recommender.ModeEnforce, Replicas: recommender.ModeEnforce},
+	Signals:    recommender.SignalModes{Kill: recommender.ModeEnforce, Refusal: recommender.ModeEnforce, NearLimit: recommender.ModeEnforce},
 	Disruption: recommender.DisruptionRolling,
 	Limits:     recommender.LimitsKeep,
 	Groups:     recommender.Groups{Interval: recommender.Directions[time.Duration]{Up: 300 * time.Second, Down: 500 * time.Second}},

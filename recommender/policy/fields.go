@@ -30,6 +30,11 @@ func policyFields(p *recommender.Policy) yamlfile.Fields {
 			{Name: "memory", To: mode(&p.Modes.Memory)},
 			{Name: "replicas", To: mode(&p.Modes.Replicas)},
 		}}},
+		{Name: "signals", To: alike{yamlfile.Fields{
+			{Name: "kill", To: signalMode(&p.Signals.Kill)},
+			{Name: "refusal", To: signalMode(&p.Signals.Refusal)},
+			{Name: "near_limit", To: signalMode(&p.Signals.NearLimit)},
+		}}},
 		{Name: "disruption", To: choice[recommender.Disruption]{&p.Disruption, []recommender.Disruption{
 			recommender.DisruptionNone, recommender.DisruptionRolling, recommender.DisruptionRestart,
 		}}},
@@ -55,6 +60,10 @@ func mode(m *recommender.Mode) choice[recommender.Mode] {
 	return choice[recommender.Mode]{m, []recommender.Mode{
 		recommender.ModeEnforce, recommender.ModeObserveOnly, recommender.ModeUpOnly, recommender.ModeOff,
 	}}
+}
+
+func signalMode(m *recommender.Mode) choice[recommender.Mode] {
+	return choice[recommender.Mode]{m, []recommender.Mode{recommender.ModeEnforce, recommender.ModeObserveOnly}}
 }
 
 // always are the hours that a list entry without fields means.

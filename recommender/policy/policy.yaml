@@ -44,6 +44,10 @@ defaults:
   # enforce, observe-only (computed and shown, never applied), up-only or off. A single value applies to all three.
   #mode: {cpu: enforce, memory: enforce, replicas: enforce}
 
+  # Whether OOM kills, requests rejected as out of memory, and usage near the limit count: enforce or observe-only (a reason says
+  # what they would change). A single value applies to all three.
+  #signals: {kill: enforce, refusal: enforce, near_limit: enforce}
+
   # What a change may do: none (in place only), rolling (restart one replica at a time), restart (also the only replica).
   #disruption: rolling
 
@@ -80,8 +84,8 @@ defaults:
     #memory_per_core: 8Gi
 
   # A policy with containers is only for these sidecars, in the workloads that its services and labels match. Sidecars that no policy
-  # names have the built-in rule and bounds, and are never scaled down. Mode, hours and disruption follow the workload's policy
-  # unless they are given here.
+  # names have the built-in rule and bounds, and are never scaled down. Mode, signals, hours and disruption follow the workload's
+  # policy unless they are given here.
   #- name: proxies
     #containers: [istio-proxy, "log-*"]
     #max: {cpu: 2, memory: 1Gi}

@@ -46,6 +46,10 @@ var inherited = map[string]func(sidecar, main *recommender.Policy){
 	"mode.memory": func(sidecar, main *recommender.Policy) { sidecar.Modes.Memory = main.Modes.Memory },
 	"lower_hours": func(sidecar, main *recommender.Policy) { sidecar.LowerHours = main.LowerHours },
 	"disruption":  func(sidecar, main *recommender.Policy) { sidecar.Disruption = main.Disruption },
+
+	"signals.kill":       func(sidecar, main *recommender.Policy) { sidecar.Signals.Kill = main.Signals.Kill },
+	"signals.refusal":    func(sidecar, main *recommender.Policy) { sidecar.Signals.Refusal = main.Signals.Refusal },
+	"signals.near_limit": func(sidecar, main *recommender.Policy) { sidecar.Signals.NearLimit = main.Signals.NearLimit },
 }
 
 // ExplainSidecar is like Explain, for the policy that ForSidecar returns.

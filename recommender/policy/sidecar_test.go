@@ -21,6 +21,7 @@ policies:
     mode: {cpu: observe-only}
     disruption: none
     lower_hours: {from: "22:00", to: "06:00"}
+    signals: observe-only
   - {name: proxies, containers: [istio-proxy], max: {memory: 1Gi}}
 `))
 	require.NoError(t, err)
@@ -43,6 +44,7 @@ policies:
 		require.Equal(t, builtIn.Rule, p.Rule, container)
 		require.Empty(t, p.Catalogue, container)
 		require.Equal(t, main.LowerHours, p.LowerHours, container)
+		require.Equal(t, main.Signals, p.Signals, container)
 		require.Contains(t, set.ExplainSidecar("prod/orders-db", container, nil),
 			policy.Value{Field: "disruption", Value: "none", Source: "workload: policy, line 10"})
 	}

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidemark-project/tidemark/clients/monitor"
+	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
 	"github.com/tidemark-project/tidemark/sources/internal/poll"
@@ -31,7 +32,8 @@ type ClickHouse struct {
 		Signals(ctx context.Context, lookback time.Duration) ([]storage.Arrival, error)
 	}
 	Interval time.Duration
-	// ObserveOnly only logs what the server would recommend.
+	// ObserveOnly logs what the server would recommend instead of requesting evaluations. The signals still count in evaluations
+	// that others request, unless the policy only observes them too.
 	ObserveOnly bool
 	Logger      *slog.Logger
 	Monitor     *monitor.Monitor // optional
@@ -100,10 +102,14 @@ func (c *ClickHouse) preview(ctx context.Context, service string) error {
 	}
 	r := response.GetRecommendation()
 	var reasons []string
-	for _, reason := range r.GetReasons() {
-		reasons = append(reasons, reason.GetMessage())
+	level, message := slog.LevelInfo, "a signal would have this effect"
+	for _, why := range r.GetReasons() {
+		reasons = append(reasons, why.GetMessage())
+		if reason.IsOutOfMemory(why.GetCode()) && r.GetTarget().GetMemoryBytes() > r.GetCurrent().GetMemoryBytes() {
+			level, message = slog.LevelWarn, "a signal will have this effect at the next sweep: to prevent that, write signals: observe-only in the policy"
+		}
 	}
-	c.Logger.InfoContext(ctx, "a signal would have this effect", "service", service,
+	c.Logger.Log(ctx, level, message, "service", service,
 		"current", sizeOf(r.GetCurrent()).String(), "target", sizeOf(r.GetTarget()).String(), "reasons", reasons)
 	return nil
 }

@@ -1,0 +1,60 @@
+package recommender
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/tidemark-project/tidemark/internal/reason"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+// SignalModes holds the mode of each kind of signal. A service is sized as if it had no signals of a kind that is ModeObserveOnly.
+// With any other mode they count.
+type SignalModes struct{ Kill, Refusal, NearLimit Mode }
+
+// split returns the history without the signals that are only observed, and the names of the kinds that it has left out.
+func (m SignalModes) split(h *History) (enforced *History, observed []string) {
+	if m.Kill != ModeObserveOnly && m.Refusal != ModeObserveOnly && m.NearLimit != ModeObserveOnly {
+		return h, nil
+	}
+	rest := *h
+	for _, kind := range []struct {
+		name    string
+		mode    Mode
+		signals *[]Signal
+		has     func(Signal) bool
+	}{
+		{"OOM kills", m.Kill, &rest.Signals, func(s Signal) bool { return s.Kill }},
+		{"rejected requests", m.Refusal, &rest.Signals, func(s Signal) bool { return !s.Kill }},
+		{"usage near the limit", m.NearLimit, &rest.NearLimit, func(Signal) bool { return true }},
+	} {
+		if kind.mode == ModeObserveOnly && slices.ContainsFunc(*kind.signals, kind.has) {
+			*kind.signals = slices.DeleteFunc(slices.Clone(*kind.signals), kind.has)
+			observed = append(observed, kind.name)
+		}
+	}
+	return &rest, observed
+}
+
+// noteObserved says what the observed kinds of signals would change, given the decision in which they count.
+func (d *Decision) noteObserved(kinds []string, would Decision) {
+	var effect string
+	switch {
+	case would.Target != d.Target || would.TargetLimits != d.TargetLimits:
+		effect = "the target would be " + describeSize(would.Target, would.TargetLimits)
+	case would.Recommended != d.Recommended:
+		effect = "the recommendation would be " + describeSize(would.Recommended, would.RecommendedLimits)
+	default:
+		return
+	}
+	message := fmt.Sprintf("the policy only observes %s; otherwise %s", strings.Join(kinds, " and "), effect)
+	d.Reasons = append(d.Reasons, Reason{reason.SignalObserved, message})
+}
+
+func describeSize(s size.Size, limits size.Limits) string {
+	if limits.MemoryBytes > s.MemoryBytes {
+		return fmt.Sprintf("%s, with a memory limit of %s", s, size.FormatMemory(limits.MemoryBytes))
+	}
+	return s.String()
+}

@@ -2,6 +2,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math"
@@ -13,17 +14,26 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/tidemark-project/tidemark/server/api"
+	"github.com/tidemark-project/tidemark/server/queue"
+	"github.com/tidemark-project/tidemark/server/worker"
 	"github.com/tidemark-project/tidemark/storage"
 )
 
 // Config says how a server runs. Its fields are flags of the command line, and the defaults in their tags apply only there.
 // In Go, Listen is required, an empty HTTPListen disables the console, and a zero Brake is off: the usual value is 0.05.
+// Workers, BatchSize, MaxAttempts and the backoffs take their defaults when they are 0.
 type Config struct {
 	Listen      string `default:"localhost:8433" placeholder:"HOST:PORT" help:"Address to listen on for gRPC."`
 	HTTPListen  string `name:"http-listen" default:"localhost:8434" placeholder:"HOST:PORT" help:"Address to listen on for the console, the HTTP API, /metrics, /healthz and /readyz. Empty to disable."`
 	ExternalURL string `name:"external-url" placeholder:"URL" help:"URL of the console behind a reverse proxy, such as https://ops.example.com/tidemark. Its path becomes the path prefix."`
 	Policy      string `type:"path" placeholder:"FILE" help:"Policy file, reloaded when it changes."`
 	Brake       Share  `default:"5%" help:"Maximum share of services that may scale down within an hour, or off. At least 10 services always may."`
+
+	Workers     Count         `default:"2" group:"Evaluations" placeholder:"N" help:"Number of batches to evaluate at a time, up to 64. One more worker is reserved for signals and manual requests."`
+	BatchSize   Count         `default:"200" group:"Evaluations" placeholder:"N" help:"Maximum number of services to read and evaluate together, up to 200."`
+	MaxAttempts Count         `default:"5" group:"Evaluations" placeholder:"N" help:"Failures in a row after which a service is FAILED until its next trigger. An outage of ClickHouse does not count."`
+	MinBackoff  time.Duration `default:"1s" group:"Evaluations" placeholder:"DURATION" help:"Delay before the first retry of a service. It doubles with each failure."`
+	MaxBackoff  time.Duration `default:"5m" group:"Evaluations" placeholder:"DURATION" help:"Longest delay before a retry."`
 
 	Tokens       string `type:"path" group:"Security" placeholder:"FILE" help:"File with a line from tidemark token for each caller, reloaded when it changes."`
 	TLSCert      string `type:"path" group:"Security" placeholder:"FILE" help:"Server certificate, reloaded when it changes."`
@@ -88,9 +98,48 @@ func (s *Share) UnmarshalText(text []byte) error {
 	return nil
 }
 
+// Count is a number of things. On the command line it is at least 1.
+type Count int
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (c *Count) UnmarshalText(text []byte) error {
+	value, err := strconv.Atoi(string(text))
+	if err != nil || value < 1 {
+		return fmt.Errorf("%.40q is not a count: write a whole number of at least 1", text)
+	}
+	*c = Count(value)
+	return nil
+}
+
+const defaultWorkers, maxWorkers = 2, 64
+
+func (c *Config) retries() queue.Retries {
+	defaults := queue.DefaultRetries()
+	return queue.Retries{
+		MaxAttempts: cmp.Or(int(c.MaxAttempts), defaults.MaxAttempts),
+		MinBackoff:  cmp.Or(c.MinBackoff, defaults.MinBackoff), MaxBackoff: cmp.Or(c.MaxBackoff, defaults.MaxBackoff),
+	}
+}
+
+func (c *Config) validateEvaluations() error {
+	switch retries := c.retries(); {
+	case c.Workers < 0 || c.Workers > maxWorkers:
+		return fmt.Errorf("--workers %d is out of range: write a number from 1 to %d", c.Workers, maxWorkers)
+	case c.BatchSize < 0 || c.BatchSize > worker.MaxBatchSize:
+		return fmt.Errorf("--batch-size %d is out of range: write a number from 1 to %d", c.BatchSize, worker.MaxBatchSize)
+	case retries.MaxAttempts < 0:
+		return fmt.Errorf("--max-attempts %d is negative: write 1 for no retries", retries.MaxAttempts)
+	case retries.MinBackoff < 0:
+		return fmt.Errorf("--min-backoff %s is negative: write a duration such as 1s", retries.MinBackoff)
+	case retries.MinBackoff > retries.MaxBackoff:
+		return fmt.Errorf("--min-backoff %s is longer than --max-backoff %s: change one of them", retries.MinBackoff, retries.MaxBackoff)
+	}
+	return nil
+}
+
 // validate finds settings that contradict each other.
 func (c *Config) validate() error {
-	if err := c.validatePrices(); err != nil {
+	if err := cmp.Or(c.validatePrices(), c.validateEvaluations()); err != nil {
 		return err
 	}
 	host, _, err := net.SplitHostPort(c.Listen)

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -46,7 +47,7 @@ func (s *Server) lead(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
 	evaluating, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
-	for range workers {
+	for range cmp.Or(s.config.Workers, defaultWorkers) {
 		group.Go(func() error { s.worker.Run(evaluating); return nil })
 	}
 	group.Go(func() error { s.worker.RunUrgent(evaluating); return nil })

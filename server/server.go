@@ -23,11 +23,8 @@ import (
 	"github.com/tidemark-project/tidemark/server/worker"
 )
 
-const (
-	workers = 2
-	// stopGrace is how long calls and evaluations may go on when the server stops.
-	stopGrace = 10 * time.Second
-)
+// stopGrace is how long calls and evaluations may go on when the server stops.
+const stopGrace = 10 * time.Second
 
 // Server answers calls and, if it leads, evaluates.
 type Server struct {
@@ -91,10 +88,10 @@ func New(config Config, tables Tables, log *slog.Logger) (*Server, error) {
 		}
 		s.elector = elector
 	}
-	s.queue = queue.New() // after all checks, as it starts a goroutine
+	s.queue = queue.NewWithRetries(config.retries()) // after all checks, as it starts a goroutine
 	s.worker = &worker.Worker{
 		Queue: s.queue, State: s.state, Read: tables.Histories, Policies: s.policies.Load, Metrics: worker.NewMetrics(s.registry), Log: log,
-		IsSoleLeader: s.leaseHeld,
+		BatchSize: int(config.BatchSize), IsSoleLeader: s.leaseHeld,
 	}
 	s.worker.MemoryPeaks, _ = tables.(worker.MemoryPeaks)
 	s.calls = &api.Recommendations{

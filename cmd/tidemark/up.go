@@ -41,6 +41,12 @@ type upCmd struct {
 	Schedules        string        `type:"path" placeholder:"FILE" help:"Follow the schedules in this file instead of --period. It is reloaded when it changes."`
 	PollInterval     time.Duration `default:"2s" help:"How often to check ClickHouse for signals."`
 
+	Workers     server.Count  `default:"2" group:"Evaluations" placeholder:"N" help:"Number of batches to evaluate at a time, up to 64. One more worker is reserved for signals and manual requests."`
+	BatchSize   server.Count  `default:"200" group:"Evaluations" placeholder:"N" help:"Maximum number of services to read and evaluate together, up to 200."`
+	MaxAttempts server.Count  `default:"5" group:"Evaluations" placeholder:"N" help:"Failures in a row after which a service is FAILED until its next trigger. An outage of ClickHouse does not count."`
+	MinBackoff  time.Duration `default:"1s" group:"Evaluations" placeholder:"DURATION" help:"Delay before the first retry of a service. It doubles with each failure."`
+	MaxBackoff  time.Duration `default:"5m" group:"Evaluations" placeholder:"DURATION" help:"Longest delay before a retry."`
+
 	Tokens       string `type:"path" group:"Security" placeholder:"FILE" help:"File with a line from tidemark token for each caller, reloaded when it changes."`
 	TLSCert      string `type:"path" group:"Security" placeholder:"FILE" help:"Server certificate, reloaded when it changes."`
 	TLSKey       string `type:"path" group:"Security" placeholder:"FILE" help:"Private key of the server certificate."`
@@ -144,6 +150,7 @@ func (c *upCmd) serverConfig(metrics prometheus.Gatherer) server.Config {
 		Tokens: c.Tokens, TLSCert: c.TLSCert, TLSKey: c.TLSKey, TLSClientCA: c.TLSClientCA, Insecure: c.Insecure,
 		ExternalURL: c.ExternalURL, HTTPInsecure: c.HTTPInsecure, Version: version, Metrics: metrics,
 		CPUPrice: c.CPUPrice, MemoryPrice: c.MemoryPrice, Currency: c.Currency,
+		Workers: c.Workers, BatchSize: c.BatchSize, MaxAttempts: c.MaxAttempts, MinBackoff: c.MinBackoff, MaxBackoff: c.MaxBackoff,
 	}
 }
 

@@ -34,7 +34,9 @@ func TestUpUsesOrRefusesEveryFlagOfServer(t *testing.T) {
 		return &flags, parsed
 	}
 	_, parsed := parse("server")
-	values := map[reflect.Kind]string{reflect.Bool: "true", reflect.Float64: "7", reflect.String: "127.0.0.1:7", reflect.Slice: "127.0.0.1:7"}
+	values := map[reflect.Kind]string{
+		reflect.Bool: "true", reflect.Int: "7", reflect.Int64: "7s", reflect.Float64: "7", reflect.String: "127.0.0.1:7", reflect.Slice: "127.0.0.1:7",
+	}
 	special := map[string]string{"brake": "7%", "currency": "EUR", "external-url": "https://example.com/tidemark"}
 	for _, flag := range parsed.Selected().Flags {
 		setting := "--" + flag.Name + "=" + cmp.Or(special[flag.Name], values[flag.Target.Kind()])
@@ -68,6 +70,9 @@ func TestBadSettingsAreRefusedBeforeAnythingIsOpened(t *testing.T) {
 		"up --clickhouse-password-file empty": "empty is empty",
 		"up --clickhouse-tls":                 "has no TLS",
 		"up --config elect.yaml":              "single server",
+		"up --workers 0":                      "--workers: \"0\" is not a count",
+		"up --batch-size 201":                 "from 1 to 200",
+		"up --min-backoff 10m":                "longer than --max-backoff 5m",
 		"up --tokens junk":                    "junk",
 		"up --policy junk":                    "junk",
 		"up --schedules junk":                 "junk",

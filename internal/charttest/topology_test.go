@@ -80,8 +80,9 @@ func testOnePod(t *testing.T, r *release, db *workload) {
 	agent.stop()
 
 	r.run("helm", "uninstall", r.name)
-	r.install("sources.kubernetes.enabled=false", "--values="+r.file("server: {brake: off, prices: {cpu: 1500000, memory: 0.5}}"))
+	r.install("sources.kubernetes.enabled=false", "--values="+r.file("server: {brake: off, workers: 4, prices: {cpu: 1500000, memory: 0.5}}"))
 	server = r.start("tidemark")
+	assert.Contains(t, server.Spec.Containers[0].Args, "--workers=4")
 	assert.Contains(t, server.exec(t, "list"), db.service, "the data outlives the release")
 
 	backup := strings.NewReader(server.exec(t, "backup", "-"))

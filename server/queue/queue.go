@@ -23,11 +23,17 @@ const (
 	Signal
 )
 
-const (
-	maxAttempts = 5 // failures in a row after which a service is given up until the next trigger
-	minDelay    = time.Second
-	maxDelay    = 5 * time.Minute
-)
+// Retries says how a service is tried again after a failure.
+type Retries struct {
+	MaxAttempts int           // failures in a row after which it is given up until the next trigger
+	MinBackoff  time.Duration // the first delay, which doubles with each failure
+	MaxBackoff  time.Duration
+}
+
+// DefaultRetries returns the retries of New.
+func DefaultRetries() Retries {
+	return Retries{MaxAttempts: 5, MinBackoff: time.Second, MaxBackoff: 5 * time.Minute}
+}
 
 // ErrShutDown says that the queue takes no more requests.
 var ErrShutDown = errors.New("the server is stopping")
@@ -38,6 +44,8 @@ type Queue struct {
 	order  *urgentFirst
 	done   chan struct{} // closed at the shut-down
 	taking chan struct{} // a lock of Take: only its holder can rely on Len. A mutex would stop the clock of testing/synctest.
+
+	maxAttempts int
 
 	mu    sync.Mutex // never held while work is called, as work calls the order, which locks mu
 	items map[string]*item
@@ -69,15 +77,18 @@ func (e *Evaluation) Err() error { return e.err }
 // Urgent reports whether somebody waits for the evaluation.
 func (e *Evaluation) Urgent() bool { return slices.Max(e.Triggers) > Periodic }
 
-// New returns an empty queue.
-func New() *Queue {
-	q := &Queue{done: make(chan struct{}), taking: make(chan struct{}, 1), items: map[string]*item{}}
+// New returns an empty queue with the default retries.
+func New() *Queue { return NewWithRetries(DefaultRetries()) }
+
+// NewWithRetries returns an empty queue. All fields of the retries must be above 0.
+func NewWithRetries(retries Retries) *Queue {
+	q := &Queue{done: make(chan struct{}), taking: make(chan struct{}, 1), maxAttempts: retries.MaxAttempts, items: map[string]*item{}}
 	q.order = newUrgentFirst(q)
 	base := workqueue.NewTypedWithConfig(workqueue.TypedQueueConfig[string]{Queue: q.order})
 	delaying := workqueue.NewTypedDelayingQueueWithConfig(workqueue.TypedDelayingQueueConfig[string]{Queue: base})
 	q.work = workqueue.NewTypedRateLimitingQueueWithConfig(
 		// One limiter for each service: the default one has a bucket for all, and an outage would fill it for minutes.
-		workqueue.NewTypedItemExponentialFailureRateLimiter[string](minDelay, maxDelay),
+		workqueue.NewTypedItemExponentialFailureRateLimiter[string](retries.MinBackoff, retries.MaxBackoff),
 		workqueue.TypedRateLimitingQueueConfig[string]{DelayingQueue: delaying},
 	)
 	return q
@@ -187,7 +198,7 @@ func (q *Queue) Finish(service string, err error) (gaveUp bool) {
 	} else {
 		i.attempts++
 	}
-	gaveUp = i.attempts >= maxAttempts
+	gaveUp = i.attempts >= q.maxAttempts
 	retry := err != nil && !gaveUp
 	if retry {
 		i.request(evaluation.Since, evaluation.Triggers...)

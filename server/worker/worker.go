@@ -32,7 +32,8 @@ import (
 )
 
 const (
-	batchSize = 200
+	// MaxBatchSize is how many services one query can read.
+	MaxBatchSize = 200
 	// forgetAfter is how long a service may use nothing until it is forgotten.
 	forgetAfter = 7 * 24 * time.Hour
 	// forgetAsleepAfter is the same for a service that is asleep, such as a monthly job.
@@ -48,6 +49,8 @@ type Worker struct {
 	Brake    *Brake
 	Metrics  *Metrics
 	Log      *slog.Logger
+	// BatchSize is how many services are evaluated together. 0 means MaxBatchSize.
+	BatchSize int
 	// MemoryPeaks, if set, serves memory windows of more than 8 days.
 	MemoryPeaks MemoryPeaks
 	// IsSoleLeader, if set, returns false while another server may be leading too.
@@ -60,7 +63,7 @@ type Worker struct {
 
 // Run evaluates until the queue is shut down. When the context ends, it gives up what is under way.
 func (w *Worker) Run(ctx context.Context) {
-	for batch := w.Queue.Take(batchSize); len(batch) > 0; batch = w.Queue.Take(batchSize) {
+	for batch := w.take(); len(batch) > 0; batch = w.take() {
 		w.evaluate(ctx, batch)
 	}
 }
@@ -68,10 +71,14 @@ func (w *Worker) Run(ctx context.Context) {
 // RunUrgent takes a batch only when an urgent service waits, so that a signal need not wait for the batches of other workers.
 func (w *Worker) RunUrgent(ctx context.Context) {
 	for w.Queue.AwaitUrgent() {
-		if batch := w.Queue.Take(batchSize); len(batch) > 0 {
+		if batch := w.take(); len(batch) > 0 {
 			w.evaluate(ctx, batch)
 		}
 	}
+}
+
+func (w *Worker) take() map[string]*queue.Evaluation {
+	return w.Queue.Take(cmp.Or(w.BatchSize, MaxBatchSize))
 }
 
 // evaluate answers a batch. After an outage it begins anew, as what it had read is out of date.
@@ -223,7 +230,7 @@ func (w *Worker) Find(ctx context.Context, services ...string) error {
 	if len(unknown) == 0 {
 		return nil
 	}
-	unknown = unknown[:min(len(unknown), batchSize)]
+	unknown = unknown[:min(len(unknown), MaxBatchSize)]
 	failures := map[string]error{}
 	histories, err := w.read(ctx, unknown, failures)
 	if err != nil {

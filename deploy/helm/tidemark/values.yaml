@@ -41,6 +41,12 @@ server:
   replicas: 1
   # Share of services that may scale down within an hour, or "off".
   brake: 5%
+  # Workers and retries (docs/production.md).
+  workers: 2
+  batchSize: 200
+  maxAttempts: 5
+  minBackoff: 1s
+  maxBackoff: 5m
   # Monthly prices of one core and one GiB, to show costs and savings.
   prices: {cpu: 0, memory: 0, currency: USD}
   # URL of the console behind a proxy. By default that of ingress.

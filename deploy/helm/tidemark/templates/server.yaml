@@ -16,6 +16,11 @@ flags:
   external-url: {{ include "tidemark.externalURL" . | quote }}
   tokens: /etc/tidemark/tokens/tokens
   brake: {{ $server.brake | default "off" | quote }}
+  workers: {{ quote $server.workers }}
+  batch-size: {{ quote $server.batchSize }}
+  max-attempts: {{ with $server.maxAttempts }}{{ int . | quote }}{{ end }}
+  min-backoff: {{ quote $server.minBackoff }}
+  max-backoff: {{ quote $server.maxBackoff }}
   {{- if .Values.tls.enabled }}
   tls-cert: /etc/tidemark/tls/tls.crt
   tls-key: /etc/tidemark/tls/tls.key

@@ -35,7 +35,7 @@ const (
 	RunState_RUN_STATE_FAILED RunState = 3
 	// The next run took its place.
 	RunState_RUN_STATE_REPLACED RunState = 4
-	// Its source has not reported for a minute.
+	// Its source has not reported for a minute, or has handed it over. It goes on if it is resumable and a source takes it over.
 	RunState_RUN_STATE_LOST RunState = 5
 	// Not started, because of another run or because the schedule is suspended.
 	RunState_RUN_STATE_SKIPPED RunState = 6
@@ -162,7 +162,7 @@ type Run struct {
 	Message string `protobuf:"bytes,4,opt,name=message,proto3" json:"message,omitempty"`
 	// When the schedule is due, such as "0 3 * * * Europe/Berlin" or "every 10m0s".
 	Timing string `protobuf:"bytes,5,opt,name=timing,proto3" json:"timing,omitempty"`
-	// The process that reports. No two have the same name.
+	// The process that reports. No two have the same name. In a list it is empty for a run that was handed over.
 	Source string `protobuf:"bytes,6,opt,name=source,proto3" json:"source,omitempty"`
 	// How many slots this stands for. 1 for each run that was started.
 	Slots        int32                  `protobuf:"varint,7,opt,name=slots,proto3" json:"slots,omitempty"`
@@ -179,7 +179,9 @@ type Run struct {
 	// When the source reported last. The server sets it.
 	ReportTime *timestamppb.Timestamp `protobuf:"bytes,15,opt,name=report_time,json=reportTime,proto3" json:"report_time,omitempty"`
 	// How often it was recorded. The server sets it.
-	Revision      int32 `protobuf:"varint,16,opt,name=revision,proto3" json:"revision,omitempty"`
+	Revision int32 `protobuf:"varint,16,opt,name=revision,proto3" json:"revision,omitempty"`
+	// The run is lost, and a source may take it over. ListRuns sets it.
+	Resumable     bool `protobuf:"varint,17,opt,name=resumable,proto3" json:"resumable,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -326,13 +328,29 @@ func (x *Run) GetRevision() int32 {
 	return 0
 }
 
+func (x *Run) GetResumable() bool {
+	if x != nil {
+		return x.Resumable
+	}
+	return false
+}
+
 // ReportRunRequest says what becomes of a slot.
 type ReportRunRequest struct {
 	state             protoimpl.MessageState `protogen:"open.v1"`
 	Run               *Run                   `protobuf:"bytes,1,opt,name=run,proto3" json:"run,omitempty"`
 	ConcurrencyPolicy ConcurrencyPolicy      `protobuf:"varint,2,opt,name=concurrency_policy,json=concurrencyPolicy,proto3,enum=tidemark.v1.ConcurrencyPolicy" json:"concurrency_policy,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// With a claim: the source takes over resumable runs, so they count as under way for the concurrency policy. Otherwise they end
+	// for good when the new run starts.
+	KeepLostRuns bool `protobuf:"varint,3,opt,name=keep_lost_runs,json=keepLostRuns,proto3" json:"keep_lost_runs,omitempty"`
+	// Makes the source the owner of the resumable run of this slot, which keeps its times and counts. If it is not resumable, or the
+	// server has been available too briefly to have heard from its owner, nothing changes and the response has no run.
+	TakeOver bool `protobuf:"varint,4,opt,name=take_over,json=takeOver,proto3" json:"take_over,omitempty"`
+	// The source stops before the run is over. The run gets the reported counts, and becomes resumable at once. Servers that do not
+	// know this field record the reported state.
+	HandOver      bool `protobuf:"varint,5,opt,name=hand_over,json=handOver,proto3" json:"hand_over,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ReportRunRequest) Reset() {
@@ -377,6 +395,27 @@ func (x *ReportRunRequest) GetConcurrencyPolicy() ConcurrencyPolicy {
 		return x.ConcurrencyPolicy
 	}
 	return ConcurrencyPolicy_CONCURRENCY_POLICY_UNSPECIFIED
+}
+
+func (x *ReportRunRequest) GetKeepLostRuns() bool {
+	if x != nil {
+		return x.KeepLostRuns
+	}
+	return false
+}
+
+func (x *ReportRunRequest) GetTakeOver() bool {
+	if x != nil {
+		return x.TakeOver
+	}
+	return false
+}
+
+func (x *ReportRunRequest) GetHandOver() bool {
+	if x != nil {
+		return x.HandOver
+	}
+	return false
 }
 
 // ReportRunResponse is what is recorded.
@@ -539,7 +578,7 @@ var File_tidemark_v1_run_service_proto protoreflect.FileDescriptor
 
 const file_tidemark_v1_run_service_proto_rawDesc = "" +
 	"\n" +
-	"\x1dtidemark/v1/run_service.proto\x12\vtidemark.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x84\x06\n" +
+	"\x1dtidemark/v1/run_service.proto\x12\vtidemark.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xa2\x06\n" +
 	"\x03Run\x12&\n" +
 	"\bschedule\x18\x01 \x01(\tB\n" +
 	"\xbaH\ar\x05\x10\x01\x18\xfd\x01R\bschedule\x12?\n" +
@@ -562,10 +601,14 @@ const file_tidemark_v1_run_service_proto_rawDesc = "" +
 	"\x06failed\x18\x0e \x01(\x05B\a\xbaH\x04\x1a\x02(\x00R\x06failed\x12;\n" +
 	"\vreport_time\x18\x0f \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"reportTime\x12\x1a\n" +
-	"\brevision\x18\x10 \x01(\x05R\brevision\"\x97\x01\n" +
+	"\brevision\x18\x10 \x01(\x05R\brevision\x12\x1c\n" +
+	"\tresumable\x18\x11 \x01(\bR\tresumable\"\xf7\x01\n" +
 	"\x10ReportRunRequest\x12*\n" +
 	"\x03run\x18\x01 \x01(\v2\x10.tidemark.v1.RunB\x06\xbaH\x03\xc8\x01\x01R\x03run\x12W\n" +
-	"\x12concurrency_policy\x18\x02 \x01(\x0e2\x1e.tidemark.v1.ConcurrencyPolicyB\b\xbaH\x05\x82\x01\x02\x10\x01R\x11concurrencyPolicy\"7\n" +
+	"\x12concurrency_policy\x18\x02 \x01(\x0e2\x1e.tidemark.v1.ConcurrencyPolicyB\b\xbaH\x05\x82\x01\x02\x10\x01R\x11concurrencyPolicy\x12$\n" +
+	"\x0ekeep_lost_runs\x18\x03 \x01(\bR\fkeepLostRuns\x12\x1b\n" +
+	"\ttake_over\x18\x04 \x01(\bR\btakeOver\x12\x1b\n" +
+	"\thand_over\x18\x05 \x01(\bR\bhandOver\"7\n" +
 	"\x11ReportRunResponse\x12\"\n" +
 	"\x03run\x18\x01 \x01(\v2\x10.tidemark.v1.RunR\x03run\"\x8a\x01\n" +
 	"\x0fListRunsRequest\x120\n" +

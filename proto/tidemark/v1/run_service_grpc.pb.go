@@ -31,7 +31,8 @@ const (
 // started, skipped or missed.
 type RunServiceClient interface {
 	// ReportRun claims a slot, and then reports the progress of its run. Several sources may run the same schedules: a slot
-	// belongs to the first that reports it. Slots before the newest recorded one can no longer be claimed.
+	// belongs to the first that reports it. Slots before the newest recorded one can no longer be claimed, but a run
+	// whose source is gone can be taken over.
 	ReportRun(ctx context.Context, in *ReportRunRequest, opts ...grpc.CallOption) (*ReportRunResponse, error)
 	// ListRuns lists runs: those under way, and then the newest.
 	ListRuns(ctx context.Context, in *ListRunsRequest, opts ...grpc.CallOption) (*ListRunsResponse, error)
@@ -73,7 +74,8 @@ func (c *runServiceClient) ListRuns(ctx context.Context, in *ListRunsRequest, op
 // started, skipped or missed.
 type RunServiceServer interface {
 	// ReportRun claims a slot, and then reports the progress of its run. Several sources may run the same schedules: a slot
-	// belongs to the first that reports it. Slots before the newest recorded one can no longer be claimed.
+	// belongs to the first that reports it. Slots before the newest recorded one can no longer be claimed, but a run
+	// whose source is gone can be taken over.
 	ReportRun(context.Context, *ReportRunRequest) (*ReportRunResponse, error)
 	// ListRuns lists runs: those under way, and then the newest.
 	ListRuns(context.Context, *ListRunsRequest) (*ListRunsResponse, error)

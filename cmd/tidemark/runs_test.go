@@ -23,11 +23,11 @@ func TestRunsAreShown(t *testing.T) {
 	require.NoError(t, server.SaveRuns(t.Context(), []*tidemarkv1.Run{
 		{
 			Schedule: "nightly", SlotTime: at(0), LastSlotTime: at(0), NextSlotTime: at(10), StartTime: at(0), ReportTime: timestamppb.Now(),
-			State: tidemarkv1.RunState_RUN_STATE_RUNNING, Slots: 1, Completions: 100, Succeeded: 50, Failed: 2,
+			State: tidemarkv1.RunState_RUN_STATE_RUNNING, Source: "a", Slots: 1, Completions: 100, Succeeded: 50, Failed: 2,
 		},
 		{
 			Schedule: "nightly", SlotTime: at(-70), LastSlotTime: at(-70), NextSlotTime: at(-60), StartTime: at(-70), ReportTime: at(-68),
-			State: tidemarkv1.RunState_RUN_STATE_RUNNING, Slots: 1, Completions: 7, Succeeded: 3,
+			State: tidemarkv1.RunState_RUN_STATE_RUNNING, Source: "a", Slots: 1, Completions: 7, Succeeded: 3,
 		},
 		{
 			Schedule: "nightly", SlotTime: at(-60), LastSlotTime: at(-20), NextSlotTime: at(-10), State: tidemarkv1.RunState_RUN_STATE_MISSED,

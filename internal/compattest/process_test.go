@@ -83,9 +83,10 @@ func (s *site) eventually(check func(*assert.CollectT)) {
 
 // process is a command in the background.
 type process struct {
-	site *site
-	log  string
-	stop func()
+	site   *site
+	log    string
+	stop   func()
+	signal func(os.Signal) error
 }
 
 func (s *site) start(b build, args ...string) *process {
@@ -103,6 +104,7 @@ func (s *site) start(b build, args ...string) *process {
 		_ = command.Wait()
 	})}
 	require.NoError(s.t, command.Start())
+	p.signal = command.Process.Signal
 	s.t.Cleanup(func() {
 		p.stop()
 		if s.t.Failed() {

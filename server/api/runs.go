@@ -19,9 +19,10 @@ import (
 )
 
 const (
-	lostAfter         = time.Minute // how long the source of a run may be silent
-	maxClockError     = time.Minute // how early a slot may be claimed
-	schedulesPerQuery = 200         // the longest names fit into ClickHouse's max_query_size
+	lostAfter         = time.Minute      // how long the source of a run may be silent
+	takeoverGrace     = 20 * time.Second // after a start or an outage, in which every source that is alive gets a report through
+	maxClockError     = time.Minute      // how early a slot may be claimed
+	schedulesPerQuery = 200              // the longest names fit into ClickHouse's max_query_size
 )
 
 // Runs implements RunService. All it knows is in the table.
@@ -32,7 +33,8 @@ type Runs struct {
 	// Lease, if set, says whether this server is sure to be the only leader. Otherwise it gives out no slots.
 	Lease interface{ Held() bool }
 
-	mu sync.Mutex // one report after the other, so that a slot has one owner
+	mu        sync.Mutex // one report after the other, so that a slot has one owner
+	available time.Time  // since when reports are recorded without an outage; zero during one, and before the first report
 }
 
 // RunTable is where runs are recorded.
@@ -60,7 +62,8 @@ func (r *Runs) ListRuns(ctx context.Context, request *tidemarkv1.ListRunsRequest
 	}
 	var runs []*tidemarkv1.Run
 	for _, run := range stored {
-		if isLost(run) {
+		run.Resumable = isLost(run)
+		if run.GetResumable() {
 			run.State = tidemarkv1.RunState_RUN_STATE_LOST
 		}
 		if name, ok := tenants.Reveal(run.GetSchedule()); ok {
@@ -123,11 +126,12 @@ func isRunning(run *tidemarkv1.Run) bool {
 	return run.GetState() == tidemarkv1.RunState_RUN_STATE_RUNNING
 }
 
+// isLost reports whether a run is stored as under way, but its source has handed it over or is silent.
 func isLost(run *tidemarkv1.Run) bool {
-	return isRunning(run) && time.Since(run.GetReportTime().AsTime()) > lostAfter
+	return isRunning(run) && (run.GetSource() == "" || time.Since(run.GetReportTime().AsTime()) > lostAfter)
 }
 
-// ReportRun claims a slot, or records the progress of its run.
+// ReportRun claims a slot, records the progress of its run, or passes the run to another source.
 func (r *Runs) ReportRun(ctx context.Context, request *tidemarkv1.ReportRunRequest) (*tidemarkv1.ReportRunResponse, error) {
 	report := request.GetRun()
 	tenants, name := scope.FromContext(ctx), report.GetSchedule()
@@ -140,6 +144,23 @@ func (r *Runs) ReportRun(ctx context.Context, request *tidemarkv1.ReportRunReque
 	report.Schedule = tenants.Qualify(name)
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	answer, err := r.recordLocked(ctx, request)
+	switch {
+	case clickhouse.IsOutage(err):
+		r.available = time.Time{}
+	case err == nil && r.available.IsZero():
+		r.available = time.Now()
+	}
+	if answer != nil {
+		answer = proto.CloneOf(answer) // the table may keep it
+		answer.Schedule = name
+	}
+	return &tidemarkv1.ReportRunResponse{Run: answer}, err
+}
+
+// recordLocked stores what a report changes, and returns the answer to it. r.mu must be held.
+func (r *Runs) recordLocked(ctx context.Context, request *tidemarkv1.ReportRunRequest) (*tidemarkv1.Run, error) {
+	report := request.GetRun()
 	known, err := r.Table.Runs(ctx, []string{report.GetSchedule()}, maxPageSize)
 	if err != nil {
 		return nil, err
@@ -149,7 +170,13 @@ func (r *Runs) ReportRun(ctx context.Context, request *tidemarkv1.ReportRunReque
 		return nil, Error(codes.Unavailable, tidemarkv1.ErrorReason_ERROR_REASON_NOT_READY,
 			"no run can start until the leader has renewed its Lease; try again")
 	}
-	answer, changed := applyReport(known, request)
+	var answer *tidemarkv1.Run
+	var changed []*tidemarkv1.Run
+	if request.GetTakeOver() {
+		answer, changed = r.takeOverLocked(known, report)
+	} else {
+		answer, changed = applyReport(known, request)
+	}
 	for _, run := range changed {
 		run.Revision++
 		if run.GetState() != tidemarkv1.RunState_RUN_STATE_LOST {
@@ -159,15 +186,42 @@ func (r *Runs) ReportRun(ctx context.Context, request *tidemarkv1.ReportRunReque
 	if len(changed) > 0 {
 		err = r.Table.SaveRuns(ctx, changed)
 	}
-	if answer != nil {
-		answer = proto.CloneOf(answer) // the table may keep it
-		answer.Schedule = name
+	return answer, err
+}
+
+// takeOverLocked gives a lost run to the source of the report. While the server or its table was away, every source was silent, so
+// they first get time to report. r.mu must be held.
+func (r *Runs) takeOverLocked(known []*tidemarkv1.Run, report *tidemarkv1.Run) (answer *tidemarkv1.Run, changed []*tidemarkv1.Run) {
+	i := slices.IndexFunc(known, func(run *tidemarkv1.Run) bool { return sameSlot(run, report) })
+	if i < 0 {
+		return nil, nil
 	}
-	return &tidemarkv1.ReportRunResponse{Run: answer}, err
+	run := known[i]
+	switch {
+	case sameRun(run, report): // the call is repeated, or the source never heard that the run is its own
+	case !isLost(run):
+		return nil, nil
+	case run.GetSource() == "":
+		run.Message = "resumed after its source was stopped"
+	case r.available.IsZero() || time.Since(r.available) < takeoverGrace:
+		return nil, nil
+	default:
+		run.Message = "taken over from " + run.GetSource()
+	}
+	if !isRunning(run) {
+		return run, nil
+	}
+	run.Source = report.GetSource()
+	applyDeadline(run)
+	return run, []*tidemarkv1.Run{run}
 }
 
 func sameRun(a, b *tidemarkv1.Run) bool {
-	return a.GetSource() == b.GetSource() && a.GetSlotTime().AsTime().Equal(b.GetSlotTime().AsTime())
+	return a.GetSource() == b.GetSource() && sameSlot(a, b)
+}
+
+func sameSlot(a, b *tidemarkv1.Run) bool {
+	return a.GetSlotTime().AsTime().Equal(b.GetSlotTime().AsTime())
 }
 
 // checkSlotTime refuses a slot in the future, after which nobody could claim earlier ones.
@@ -184,7 +238,7 @@ func applyReport(known []*tidemarkv1.Run, request *tidemarkv1.ReportRunRequest) 
 	var newest *tidemarkv1.Run // nil before the first one: all that it is asked for is empty then
 	for _, run := range known {
 		if sameRun(run, report) {
-			return updateRun(run, report)
+			return updateRun(run, request)
 		}
 		if newest == nil || run.GetSlotTime().AsTime().After(newest.GetSlotTime().AsTime()) {
 			newest = run
@@ -194,7 +248,7 @@ func applyReport(known []*tidemarkv1.Run, request *tidemarkv1.ReportRunRequest) 
 		return newest, nil // another source was first
 	}
 	if isRunning(report) {
-		allowed, ended := applyConcurrencyPolicy(known, request.GetConcurrencyPolicy())
+		allowed, ended := applyConcurrencyPolicy(known, request)
 		if !allowed {
 			return newest, nil
 		}
@@ -221,24 +275,35 @@ func useOwnClock(run *tidemarkv1.Run) {
 	}
 }
 
-// updateRun takes over how a run gets on. One that is over stays as it is.
-func updateRun(run, report *tidemarkv1.Run) (answer *tidemarkv1.Run, changed []*tidemarkv1.Run) {
+// updateRun records how a run gets on. One that is over stays as it is.
+func updateRun(run *tidemarkv1.Run, request *tidemarkv1.ReportRunRequest) (answer *tidemarkv1.Run, changed []*tidemarkv1.Run) {
 	if !isRunning(run) {
 		return run, nil
 	}
+	report := request.GetRun()
 	run.State, run.Message = report.GetState(), report.GetMessage()
 	run.Completions, run.Succeeded, run.Failed = report.GetCompletions(), report.GetSucceeded(), report.GetFailed()
-	if deadline := run.GetDeadlineTime(); isRunning(run) && deadline != nil && !time.Now().Before(deadline.AsTime()) {
-		run.State, run.Message = tidemarkv1.RunState_RUN_STATE_FAILED, "past its deadline"
+	if request.GetHandOver() {
+		run.State, run.Source = tidemarkv1.RunState_RUN_STATE_RUNNING, ""
 	}
+	applyDeadline(run)
 	return run, []*tidemarkv1.Run{run}
 }
 
+// applyDeadline fails a run that is under way for too long.
+func applyDeadline(run *tidemarkv1.Run) {
+	if deadline := run.GetDeadlineTime(); isRunning(run) && deadline != nil && !time.Now().Before(deadline.AsTime()) {
+		run.State, run.Message = tidemarkv1.RunState_RUN_STATE_FAILED, "past its deadline"
+	}
+}
+
 // applyConcurrencyPolicy reports whether a new run may start, and ends those that must not go on beside it.
-func applyConcurrencyPolicy(known []*tidemarkv1.Run, policy tidemarkv1.ConcurrencyPolicy) (allowed bool, ended []*tidemarkv1.Run) {
+func applyConcurrencyPolicy(known []*tidemarkv1.Run, request *tidemarkv1.ReportRunRequest) (allowed bool, ended []*tidemarkv1.Run) {
+	policy := request.GetConcurrencyPolicy()
+	keepLost := request.GetKeepLostRuns() && policy != tidemarkv1.ConcurrencyPolicy_CONCURRENCY_POLICY_REPLACE
 	for _, run := range known {
 		switch {
-		case isLost(run):
+		case isLost(run) && !keepLost:
 			run.State = tidemarkv1.RunState_RUN_STATE_LOST
 		case isRunning(run) && policy == tidemarkv1.ConcurrencyPolicy_CONCURRENCY_POLICY_FORBID:
 			return false, nil

@@ -41,6 +41,8 @@ type run struct {
 	waiting  []item          // by due
 	running  int
 	done     chan item
+	resumed  bool // another source began it
+	stopped  bool // this source leaves it unfinished
 }
 
 type runServer interface {
@@ -58,7 +60,11 @@ type item struct {
 
 // execute works until the run is complete, the server ends it, or the context ends.
 func (r *run) execute(ctx context.Context) {
-	r.logger.InfoContext(ctx, "run started", "schedule", r.Name, "slot", r.report.GetSlotTime().AsTime())
+	event := "run started"
+	if r.resumed {
+		event = "run taken over"
+	}
+	r.logger.InfoContext(ctx, event, "schedule", r.Name, "slot", r.report.GetSlotTime().AsTime())
 	poll.Retry(ctx, r.logger, r.findServices)
 	_ = r.sendReport(ctx) // says how many services there are
 	r.evaluateAll(ctx)
@@ -69,15 +75,28 @@ func (r *run) execute(ctx context.Context) {
 // once, those with the oldest evaluation first.
 func (r *run) findServices(ctx context.Context) error {
 	var services []listedService
+	current := map[string]bool{} // evaluated successfully since the run began
 	err := poll.List(ctx, r.server, &tidemarkv1.Filter{Services: r.Services}, func(s *tidemarkv1.Recommendation) {
-		if r.matches(s.GetLabels()) {
-			services = append(services, listedService{s.GetService(), s.GetEvaluateTime().AsTime()})
+		if !r.matches(s.GetLabels()) {
+			return
+		}
+		evaluated := s.GetEvaluateTime().AsTime()
+		services = append(services, listedService{s.GetService(), evaluated})
+		if r.resumed && !evaluated.Before(r.report.GetStartTime().AsTime()) && s.GetState() != tidemarkv1.RecommendationState_RECOMMENDATION_STATE_FAILED {
+			current[s.GetService()] = true
 		}
 	})
 	if err != nil {
 		return err
 	}
 	slices.SortStableFunc(services, func(a, b listedService) int { return a.evaluated.Compare(b.evaluated) })
+	r.report.Completions = int32(len(services))
+	if r.Completions > 0 {
+		r.report.Completions = min(r.report.Completions, int32(r.Completions))
+	}
+	if r.resumed {
+		services = r.skipDone(services, current)
+	}
 	slot := r.report.GetSlotTime().AsTime()
 	for _, service := range services {
 		due := slot
@@ -87,11 +106,31 @@ func (r *run) findServices(ctx context.Context) error {
 		r.waiting = append(r.waiting, item{service: service.name, due: due})
 	}
 	slices.SortStableFunc(r.waiting, byDue)
-	r.report.Completions = int32(len(r.waiting))
-	if r.Completions > 0 {
-		r.report.Completions = min(r.report.Completions, int32(r.Completions))
-	}
 	return nil
+}
+
+// skipDone returns the services that a resumed run still has to evaluate, and counts the others. Nobody stores which services a run
+// has done, but the server knows those that are current. With `completions` only as many count as the run has reported: other
+// evaluations would soon fill the number, and leave out the services that have waited longest.
+func (r *run) skipDone(services []listedService, current map[string]bool) []listedService {
+	done := int32(len(current))
+	if r.Completions > 0 {
+		done = min(done, r.report.GetSucceeded(), r.report.GetCompletions())
+	}
+	r.report.Succeeded = done
+	if r.BackoffLimit == nil { // it counts services, and those are tried again
+		r.report.Failed = 0
+	}
+	var left []listedService
+	for _, service := range slices.Backward(services) {
+		if done > 0 && current[service.name] {
+			done--
+		} else {
+			left = append(left, service)
+		}
+	}
+	slices.Reverse(left)
+	return left
 }
 
 func byDue(a, b item) int { return a.due.Compare(b.due) }
@@ -115,7 +154,8 @@ func (r *run) evaluateAll(ctx context.Context) {
 	r.done = make(chan item, min(int(r.Parallelism), len(r.waiting)))
 	for isRunning(r.report) {
 		if ctx.Err() != nil {
-			r.end(tidemarkv1.RunState_RUN_STATE_FAILED, "the source was stopped")
+			r.stopped = true
+			r.end(tidemarkv1.RunState_RUN_STATE_FAILED, "the source was stopped") // for servers that know no handover
 			break
 		}
 		nextDue := r.startDue(evaluating)
@@ -146,7 +186,7 @@ func (r *run) evaluateAll(ctx context.Context) {
 func (r *run) startDue(ctx context.Context) <-chan time.Time {
 	needed := int(r.report.GetCompletions() - r.report.GetSucceeded())
 	for len(r.waiting) > 0 && r.running < min(needed, int(r.Parallelism)) {
-		if time.Since(r.reported) > maxSilence { // soon another run may take its place
+		if time.Since(r.reported) > maxSilence { // soon another source or another run may take its place
 			return time.After(reportInterval)
 		}
 		next := r.waiting[0]
@@ -225,14 +265,14 @@ func (r *run) sendReport(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, poll.CallTimeout)
 	defer cancel()
 	sent := time.Now()
-	response, err := r.server.ReportRun(ctx, &tidemarkv1.ReportRunRequest{Run: r.report})
+	response, err := r.server.ReportRun(ctx, &tidemarkv1.ReportRunRequest{Run: r.report, HandOver: r.stopped})
 	if err != nil {
 		return err
 	}
 	r.reported = sent
 	recorded := response.GetRun()
-	if recorded.GetSource() != r.report.GetSource() || !recorded.GetSlotTime().AsTime().Equal(r.report.GetSlotTime().AsTime()) {
-		r.end(tidemarkv1.RunState_RUN_STATE_LOST, "the server no longer knows the run")
+	if !sameRun(recorded, r.report) {
+		r.end(tidemarkv1.RunState_RUN_STATE_LOST, "the run is left to another source")
 		return nil
 	}
 	r.report = recorded
@@ -245,7 +285,7 @@ func (r *run) sendLastReport(ctx context.Context) {
 	if ctx.Err() != nil {
 		stopping, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopGrace)
 		defer cancel()
-		_ = r.sendReport(stopping) // if that fails, the run is shown as lost
+		_ = r.sendReport(stopping) // if that fails, the run is taken over when it is lost
 	}
 	r.logger.InfoContext(ctx, "run finished", "schedule", r.Name, "slot", r.report.GetSlotTime().AsTime(), "state", r.report.GetState(),
 		"succeeded", r.report.GetSucceeded(), "failed", r.report.GetFailed(), "message", r.report.GetMessage())

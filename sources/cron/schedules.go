@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"os"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/google/uuid"
@@ -21,7 +22,8 @@ import (
 )
 
 // Schedules evaluates services when the schedules in a file are due. Each time at which a schedule is due is a slot. Several
-// processes may follow the same file: the server gives each slot to one of them, and records what became of it.
+// processes may follow the same file: the server gives each slot to one of them, and records what became of it. If that
+// process dies or is stopped, another one takes the run over.
 type Schedules struct {
 	Server  runServer
 	File    string // read again when it changes
@@ -33,6 +35,7 @@ type Schedules struct {
 	problem   string // with the file
 	schedules map[string]*scheduled
 	runs      sync.WaitGroup
+	active    sync.Map // has the runKey of each run that this process works on
 }
 
 // scheduled is a schedule and what is known of its slots.
@@ -45,6 +48,9 @@ type scheduled struct {
 	synced  bool            // newest has been read from the server
 	blocked time.Time       // the slot that waits for the end of a run
 	cancel  func()          // ends the latest run of this process
+
+	watching atomic.Bool // another process may have a run under way
+	watched  time.Time   // when the server was last asked for such runs
 }
 
 // Run works until the context ends.
@@ -63,7 +69,11 @@ func (s *Schedules) advanceAll(ctx context.Context) error {
 	s.reload(ctx)
 	var failures []error
 	for _, schedule := range s.schedules {
-		if err := s.advance(ctx, schedule); err != nil {
+		err := s.advance(ctx, schedule)
+		if err == nil {
+			err = s.takeOverLost(ctx, schedule)
+		}
+		if err != nil {
 			failures = append(failures, fmt.Errorf("schedule %s: %w", schedule.Name, err))
 		}
 	}
@@ -122,22 +132,29 @@ func (s *Schedules) advance(ctx context.Context, schedule *scheduled) error {
 		report.Source = s.source
 		calling, cancel := context.WithTimeout(ctx, poll.CallTimeout)
 		response, err := s.Server.ReportRun(calling, &tidemarkv1.ReportRunRequest{
-			Run: report, ConcurrencyPolicy: tidemarkv1.ConcurrencyPolicy(schedule.Concurrency),
+			Run: report, ConcurrencyPolicy: tidemarkv1.ConcurrencyPolicy(schedule.Concurrency), KeepLostRuns: true,
 		})
 		cancel()
 		if err != nil {
 			return err
 		}
 		recorded := response.GetRun()
+		if recorded.GetSource() != s.source {
+			schedule.watching.Store(true)
+		}
 		if !recorded.GetLastSlotTime().AsTime().After(schedule.newest.GetLastSlotTime().AsTime()) {
 			schedule.blocked = report.GetSlotTime().AsTime() // by a run that is under way
+			schedule.watching.Store(true)
 			return nil
 		}
 		schedule.newest = recorded
 		switch {
 		case recorded.GetSource() != s.source: // another process was first
 		case isRunning(recorded):
-			s.start(ctx, schedule, recorded)
+			if schedule.Concurrency == concurrency(tidemarkv1.ConcurrencyPolicy_CONCURRENCY_POLICY_REPLACE) && schedule.cancel != nil {
+				schedule.cancel()
+			}
+			s.start(ctx, schedule, &run{report: recorded})
 		case schedule.Suspend: // somebody wants it so
 		default:
 			s.Logger.WarnContext(ctx, "run not started", "schedule", schedule.Name, "slot", report.GetSlotTime().AsTime(),
@@ -161,19 +178,72 @@ func (s *Schedules) sync(ctx context.Context, schedule *scheduled) error {
 		}
 	}
 	schedule.synced = err == nil
+	schedule.watching.Store(true)
 	return err
 }
 
-func (s *Schedules) start(ctx context.Context, schedule *scheduled, recorded *tidemarkv1.Run) {
-	if schedule.Concurrency == concurrency(tidemarkv1.ConcurrencyPolicy_CONCURRENCY_POLICY_REPLACE) && schedule.cancel != nil {
-		schedule.cancel()
+// takeOverLost resumes the runs whose source is gone. It asks the server only while another process has a run under way.
+func (s *Schedules) takeOverLost(ctx context.Context, schedule *scheduled) error {
+	if time.Since(schedule.watched) < reportInterval || !schedule.watching.Swap(false) {
+		return nil
 	}
+	calling, cancel := context.WithTimeout(ctx, poll.CallTimeout)
+	defer cancel()
+	listed, err := s.Server.ListRuns(calling, &tidemarkv1.ListRunsRequest{Schedules: []string{schedule.Name}})
+	if err != nil {
+		schedule.watching.Store(true)
+		return err
+	}
+	schedule.watched = time.Now()
+	for _, other := range listed.GetRuns() {
+		if _, isOwn := s.active.Load(keyOf(other)); isOwn || !isRunning(other) && !other.GetResumable() {
+			continue
+		}
+		schedule.watching.Store(true)
+		if !other.GetResumable() {
+			continue
+		}
+		other.Source, other.State = s.source, tidemarkv1.RunState_RUN_STATE_RUNNING
+		response, err := s.Server.ReportRun(calling, &tidemarkv1.ReportRunRequest{Run: other, TakeOver: true})
+		if err != nil {
+			return err
+		}
+		if recorded := response.GetRun(); sameRun(recorded, other) && isRunning(recorded) {
+			s.start(ctx, schedule, &run{report: recorded, resumed: true})
+		}
+	}
+	return nil
+}
+
+// runKey identifies a run, whoever owns it.
+type runKey struct {
+	schedule   string
+	slotMillis int64
+}
+
+func keyOf(run *tidemarkv1.Run) runKey {
+	return runKey{run.GetSchedule(), run.GetSlotTime().AsTime().UnixMilli()}
+}
+
+// sameRun reports whether two reports are of one run and one owner.
+func sameRun(a, b *tidemarkv1.Run) bool {
+	return a.GetSource() == b.GetSource() && keyOf(a) == keyOf(b)
+}
+
+// start completes a run that has only its report, and executes it in the background.
+func (s *Schedules) start(ctx context.Context, schedule *scheduled, r *run) {
 	ctx, cancel := context.WithCancel(ctx)
 	schedule.cancel = cancel
-	r := run{Schedule: schedule.Schedule, server: s.Server, logger: s.Logger, report: proto.CloneOf(recorded)}
+	r.Schedule, r.server, r.logger, r.report = schedule.Schedule, s.Server, s.Logger, proto.CloneOf(r.report)
+	key := keyOf(r.report)
+	s.active.Store(key, nil)
 	s.runs.Go(func() {
 		defer cancel()
 		r.execute(ctx)
+		s.active.Delete(key)
+		if r.report.GetState() == tidemarkv1.RunState_RUN_STATE_LOST { // its new owner may die too
+			schedule.watching.Store(true)
+		}
 	})
 }
 

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -23,6 +24,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/synctest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender/size"
 	"github.com/tidemark-project/tidemark/server/servertest"
 	"github.com/tidemark-project/tidemark/sources/cron"
 )
@@ -41,23 +43,34 @@ type fleet struct {
 	take time.Duration // of an evaluation
 	fail func(service string) bool
 
-	mu       sync.Mutex
-	underWay int
-	most     int                          // evaluations at once
-	waves    []time.Time                  // when evaluations began
-	starts   map[time.Time]map[string]int // slots, and the processes that started a run for them
+	mu        sync.Mutex // guards the server's connection and all below
+	underWay  int
+	most      int                 // evaluations at once
+	waves     []time.Time         // when evaluations began
+	evaluated map[string]int      // how often each service succeeded
+	owners    map[time.Time]owner // by slot
+	twins     []string            // runs that got a second owner while the first might still work on them
+}
+
+// owner is the process that last heard that a run is its own.
+type owner struct {
+	source string
+	heard  time.Time
 }
 
 func newFleet(t *testing.T, services int, schedule string) *fleet {
 	t.Helper()
 	f := &fleet{
 		Server: servertest.Start(t), file: filepath.Join(t.TempDir(), "schedules.yaml"), take: time.Second,
-		fail: func(string) bool { return false }, starts: map[time.Time]map[string]int{},
+		fail: func(string) bool { return false }, evaluated: map[string]int{}, owners: map[time.Time]owner{},
 	}
 	for i := range services {
-		f.AddService(t, fmt.Sprintf("prod/db-%d", i), map[string]string{"tier": []string{"gold", "silver"}[i%2]})
+		service := fmt.Sprintf("prod/db-%d", i) // without usage, which would only slow its evaluations down
+		f.SetSize(service, size.Size{Replicas: 1}, map[string]string{"tier": []string{"gold", "silver"}[i%2]})
+		f.Evaluate(t, service)
 	}
 	f.write(t, schedule)
+	wait(time.Second) // so that these evaluations are older than any run
 	return f
 }
 
@@ -76,25 +89,31 @@ func newClients(conn grpc.ClientConnInterface) clients {
 	return clients{tidemarkv1.NewRecommendationServiceClient(conn), tidemarkv1.NewRunServiceClient(conn)}
 }
 
-// process runs the schedules until it is killed. What it still wants to say then is heard by nobody.
+// process runs the schedules until it is stopped or killed.
 type process struct {
 	*fleet
-	ctx     context.Context
-	kill    func()
+	stop    func()
+	cutOff  atomic.Bool // none of its calls arrive
 	monitor *monitor.Monitor
+}
+
+// kill ends the process. What it still wants to say is heard by nobody.
+func (p *process) kill() {
+	p.cutOff.Store(true)
+	p.stop()
 }
 
 func (f *fleet) start(t *testing.T) *process {
 	t.Helper()
-	ctx, kill := context.WithCancel(context.Background())
-	p := &process{fleet: f, ctx: ctx, monitor: monitor.New("source cron")}
+	ctx, stop := context.WithCancel(context.Background())
+	p := &process{fleet: f, monitor: monitor.New("source cron")}
 	done := make(chan struct{})
 	source := cron.Schedules{Server: newClients(p), File: f.file, Logger: slog.New(slog.DiscardHandler), Monitor: p.monitor}
 	go func() {
 		defer close(done)
 		source.Run(ctx)
 	}()
-	p.kill = func() { kill(); <-done }
+	p.stop = func() { stop(); <-done }
 	t.Cleanup(p.kill)
 	return p
 }
@@ -104,26 +123,46 @@ func (p *process) NewStream(context.Context, *grpc.StreamDesc, string, ...grpc.C
 }
 
 func (p *process) Invoke(ctx context.Context, method string, request, response any, options ...grpc.CallOption) error {
-	if p.ctx.Err() != nil {
-		return status.Error(codes.Unavailable, "killed")
+	if p.cutOff.Load() {
+		return status.Error(codes.Unavailable, "no connection")
 	}
-	if evaluate, ok := request.(*tidemarkv1.EvaluateRequest); ok {
-		return p.evaluate(ctx, evaluate.GetService())
-	}
-	err := p.Conn.Invoke(ctx, method, request, response, options...)
-	if report, ok := response.(*tidemarkv1.ReportRunResponse); ok && err == nil {
-		run := report.GetRun()
-		if run.GetState() == tidemarkv1.RunState_RUN_STATE_RUNNING && run.GetSource() == request.(*tidemarkv1.ReportRunRequest).GetRun().GetSource() {
-			p.mu.Lock()
-			defer p.mu.Unlock()
-			slot := run.GetSlotTime().AsTime()
-			if p.starts[slot] == nil {
-				p.starts[slot] = map[string]int{}
-			}
-			p.starts[slot][run.GetSource()]++
+	evaluation, isEvaluation := request.(*tidemarkv1.EvaluateRequest)
+	if isEvaluation {
+		if err := p.evaluate(ctx, evaluation.GetService()); err != nil {
+			return err
 		}
 	}
-	return err
+	p.mu.Lock()
+	conn := p.Conn
+	p.mu.Unlock()
+	if err := conn.Invoke(ctx, method, request, response, options...); err != nil {
+		return err
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if isEvaluation {
+		p.evaluated[evaluation.GetService()]++
+	}
+	if report, ok := request.(*tidemarkv1.ReportRunRequest); ok {
+		p.noteOwnerLocked(report.GetRun(), response.(*tidemarkv1.ReportRunResponse).GetRun())
+	}
+	return nil
+}
+
+// noteOwnerLocked follows who has which run. f.mu must be held.
+func (f *fleet) noteOwnerLocked(report, answer *tidemarkv1.Run) {
+	const running = tidemarkv1.RunState_RUN_STATE_RUNNING
+	slot := report.GetSlotTime().AsTime()
+	before := f.owners[slot]
+	switch {
+	case report.GetState() != running && before.source == report.GetSource():
+		delete(f.owners, slot)
+	case answer.GetState() == running && answer.GetSource() == report.GetSource() && answer.GetSlotTime().AsTime().Equal(slot):
+		if before.source != report.GetSource() && time.Since(before.heard) <= time.Minute {
+			f.twins = append(f.twins, fmt.Sprintf("the run of %s got a second owner after %s", slot, time.Since(before.heard)))
+		}
+		f.owners[slot] = owner{report.GetSource(), time.Now()}
+	}
 }
 
 func (p *process) evaluate(ctx context.Context, service string) error {
@@ -275,7 +314,7 @@ func TestEditedScheduleStartsNothingBeforeItIsDue(t *testing.T) {
 	}
 }
 
-// TestEverySlotIsAccountedForOnce has two processes run one schedule while they are killed, the server goes away, and the
+// TestEverySlotIsAccountedForOnce has two processes run one schedule while they are killed or stopped, the server goes away, and the
 // schedule is suspended, at any moment.
 func TestEverySlotIsAccountedForOnce(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
@@ -284,7 +323,7 @@ func TestEverySlotIsAccountedForOnce(t *testing.T) {
 		policy := rapid.SampledFrom([]string{"allow", "forbid", "replace"}).Draw(rt, "policy")
 		extra := rapid.SampledFrom([]string{"", ", starting_deadline: 5s", ", completions: 2", ", active_deadline: 20s"}).Draw(rt, "extra")
 		take := time.Duration(rapid.IntRange(0, 60).Draw(rt, "seconds")) * time.Second
-		steps := rapid.SliceOfN(rapid.SampledFrom([]string{"wait", "kill 0", "kill 1", "kill all", "suspend", "resume", "server"}), 5, 30).Draw(rt, "steps")
+		steps := rapid.SliceOfN(rapid.SampledFrom([]string{"wait", "kill 0", "kill 1", "kill all", "stop 0", "suspend", "resume", "server"}), 5, 30).Draw(rt, "steps")
 		pauses := rapid.SliceOfN(rapid.IntRange(0, 70_000), len(steps), len(steps)).Draw(rt, "milliseconds")
 
 		problem := ""
@@ -304,6 +343,9 @@ func TestEverySlotIsAccountedForOnce(t *testing.T) {
 					restart(0)
 				case "kill 1":
 					restart(1)
+				case "stop 0":
+					processes[0].stop()
+					restart(0)
 				case "kill all":
 					processes[0].kill()
 					processes[1].kill()
@@ -321,8 +363,11 @@ func TestEverySlotIsAccountedForOnce(t *testing.T) {
 				}
 			}
 			f.write(t, schedule)
-			wait(3 * period)
+			wait(4 * period)
 			problem = f.unaccounted(t, period)
+			if states := f.states(t); policy != "replace" && strings.Contains(states, "LOST") {
+				problem += "a run was not taken over: " + states
+			}
 			if policy == "forbid" && f.most > parallelism {
 				problem += fmt.Sprintf("%d evaluations at once", f.most)
 			}
@@ -333,7 +378,7 @@ func TestEverySlotIsAccountedForOnce(t *testing.T) {
 	})
 }
 
-// unaccounted says what is wrong with the list of runs: slots that are left out or in it twice, or that two processes started.
+// unaccounted says what is wrong with the list of runs: slots that are left out or in it twice, or that two processes had at once.
 func (f *fleet) unaccounted(t testing.TB, period time.Duration) string {
 	t.Helper()
 	runs := f.runs(t)
@@ -351,10 +396,7 @@ func (f *fleet) unaccounted(t testing.TB, period time.Duration) string {
 	if time.Since(next) > 2*period {
 		return fmt.Sprintf("nothing since %s", next)
 	}
-	for slot, processes := range f.starts {
-		if len(processes) != 1 {
-			return fmt.Sprintf("%d processes started a run for %s", len(processes), slot)
-		}
-	}
-	return ""
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return strings.Join(f.twins, "; ")
 }

@@ -23,5 +23,5 @@ schedules:
   - name: oldest
     cron: "@hourly"
     completions: 500 # number of services to evaluate successfully; default: all
-    backoff_limit: 20 # retries before the run fails; default: never retry a service
+    backoff_limit: 20 # failures, timeouts and outages to retry before the run fails; default: retry no failed service
     suspend: true # start nothing, and count what is due as skipped

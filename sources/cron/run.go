@@ -22,9 +22,9 @@ const (
 	// maxSilence is how long a run starts evaluations without a successful report. The server considers it lost after a minute, and
 	// the last evaluation may take half of that.
 	maxSilence = time.Minute - poll.CallTimeout
-	// A service that failed is tried again after a pause that doubles each time.
+	// A service that failed is tried again after a pause that doubles each time. An outage counts as a failure after the same pauses.
 	firstRetry, lastRetry = 10 * time.Second, 5 * time.Minute
-	// awayPause is the delay before retrying a service after an error of the server.
+	// awayPause is the delay before retrying a service during an outage.
 	awayPause = 2 * time.Second
 	// stopGrace is how long a source may take to report its runs when it is stopped.
 	stopGrace = 500 * time.Millisecond
@@ -43,6 +43,9 @@ type run struct {
 	done     chan item
 	resumed  bool // another source began it
 	stopped  bool // this source leaves it unfinished
+
+	outagePauses *backoff.ExponentialBackOff // nil unless an outage has been counted since the last success
+	outageCounts time.Time                   // when it counts again
 }
 
 type runServer interface {
@@ -65,8 +68,17 @@ func (r *run) execute(ctx context.Context) {
 		event = "run taken over"
 	}
 	r.logger.InfoContext(ctx, event, "schedule", r.Name, "slot", r.report.GetSlotTime().AsTime())
-	poll.Retry(ctx, r.logger, r.findServices)
-	_ = r.sendReport(ctx) // says how many services there are
+	poll.Retry(ctx, r.logger, func(ctx context.Context) error {
+		err := r.findServices(ctx)
+		if err != nil && ctx.Err() == nil {
+			r.countOutage(err)
+		}
+		_ = r.sendReport(ctx) // says how many services there are
+		if !isRunning(r.report) {
+			return nil
+		}
+		return err
+	})
 	r.evaluateAll(ctx)
 	r.sendLastReport(ctx)
 }
@@ -166,10 +178,15 @@ func (r *run) evaluateAll(ctx context.Context) {
 		select {
 		case item := <-r.done:
 			r.running--
-			r.record(item)
+			if ctx.Err() == nil { // otherwise it may have been cancelled
+				r.record(item)
+			}
 		case <-nextDue:
 		case <-reports.C:
-			_ = r.sendReport(ctx) // the next one says the same
+			err := r.sendReport(ctx) // the next one says the same
+			if err != nil && ctx.Err() == nil && r.isSilent() {
+				r.countOutage(err)
+			}
 		case <-deadline:
 			_ = r.sendReport(ctx) // the server ends the run
 		case <-ctx.Done():
@@ -186,7 +203,7 @@ func (r *run) evaluateAll(ctx context.Context) {
 func (r *run) startDue(ctx context.Context) <-chan time.Time {
 	needed := int(r.report.GetCompletions() - r.report.GetSucceeded())
 	for len(r.waiting) > 0 && r.running < min(needed, int(r.Parallelism)) {
-		if time.Since(r.reported) > maxSilence { // soon another source or another run may take its place
+		if r.isSilent() {
 			return time.After(reportInterval)
 		}
 		next := r.waiting[0]
@@ -200,6 +217,9 @@ func (r *run) startDue(ctx context.Context) <-chan time.Time {
 	return nil
 }
 
+// isSilent reports whether the server has heard nothing for so long that another source or another run may soon take over.
+func (r *run) isSilent() bool { return time.Since(r.reported) > maxSilence }
+
 func (r *run) evaluate(ctx context.Context, i item) item {
 	ctx, cancel := context.WithTimeout(ctx, poll.CallTimeout)
 	defer cancel()
@@ -209,30 +229,53 @@ func (r *run) evaluate(ctx context.Context, i item) item {
 
 // record counts the outcome of an evaluation, and schedules a retry if necessary.
 func (r *run) record(i item) {
-	switch status.Code(i.err) {
-	case codes.OK:
+	switch code := status.Code(i.err); {
+	case code == codes.OK:
 		r.report.Succeeded++
-	case codes.NotFound: // the service is gone
+		r.outagePauses = nil
+	case code == codes.NotFound: // the service is gone
 		if r.Completions == 0 {
 			r.report.Completions--
 		}
-	case codes.Unavailable, codes.DeadlineExceeded, codes.Canceled: // that is not the service's fault
+	case code == codes.Unavailable, code == codes.Canceled, code == codes.DeadlineExceeded && r.BackoffLimit == nil:
+		r.countOutage(i.err)
 		r.retry(i, awayPause)
 	default:
-		r.report.Failed++
-		r.report.Message = i.service + ": " + status.Convert(i.err).Message()
+		r.countFailure(i.service + ": " + status.Convert(i.err).Message())
 		if r.BackoffLimit == nil {
 			return
 		}
-		if limit := int32(*r.BackoffLimit); r.report.GetFailed() > limit {
-			r.end(tidemarkv1.RunState_RUN_STATE_FAILED, fmt.Sprintf("backoff limit of %d exceeded; last failure: %s", limit, r.report.GetMessage()))
-			return
-		}
 		if i.pauses == nil {
-			i.pauses = &backoff.ExponentialBackOff{InitialInterval: firstRetry, Multiplier: 2, MaxInterval: lastRetry}
+			i.pauses = newPauses()
 		}
 		r.retry(i, i.pauses.NextBackOff())
 	}
+}
+
+func newPauses() *backoff.ExponentialBackOff {
+	return &backoff.ExponentialBackOff{InitialInterval: firstRetry, Multiplier: 2, MaxInterval: lastRetry}
+}
+
+// countFailure counts a failure, and ends the run if that exceeds its backoff limit.
+func (r *run) countFailure(message string) {
+	r.report.Failed++
+	r.setMessage(message)
+	if r.BackoffLimit != nil && r.report.GetFailed() > int32(*r.BackoffLimit) {
+		r.end(tidemarkv1.RunState_RUN_STATE_FAILED, fmt.Sprintf("backoff limit of %d exceeded; last failure: %s", *r.BackoffLimit, message))
+	}
+}
+
+// countOutage counts an unavailable server against the backoff limit, as often as one failing service would count. Every call
+// fails at once then, so counting each would let a mere restart use up any limit.
+func (r *run) countOutage(err error) {
+	if r.BackoffLimit == nil || time.Now().Before(r.outageCounts) {
+		return
+	}
+	if r.outagePauses == nil {
+		r.outagePauses = newPauses()
+	}
+	r.outageCounts = time.Now().Add(r.outagePauses.NextBackOff())
+	r.countFailure("the server is unavailable: " + status.Convert(err).Message())
 }
 
 // retry evaluates a service again after a pause.
@@ -256,8 +299,14 @@ func (r *run) conclude() {
 }
 
 func (r *run) end(state tidemarkv1.RunState, message string) {
+	r.report.State = state
+	r.setMessage(message)
+}
+
+// setMessage cuts a message to what the server accepts in a report.
+func (r *run) setMessage(message string) {
 	const longest = 1000
-	r.report.State, r.report.Message = state, strings.ToValidUTF8(message[:min(len(message), longest)], "")
+	r.report.Message = strings.ToValidUTF8(message[:min(len(message), longest)], "")
 }
 
 // sendReport reports how the run gets on. The answer may be that it is over.

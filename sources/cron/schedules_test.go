@@ -1,6 +1,7 @@
 package cron_test
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -42,6 +43,8 @@ type fleet struct {
 	file string
 	take time.Duration // of an evaluation
 	fail func(service string) bool
+
+	listFails bool
 
 	mu        sync.Mutex // guards the server's connection and all below
 	underWay  int
@@ -123,7 +126,7 @@ func (p *process) NewStream(context.Context, *grpc.StreamDesc, string, ...grpc.C
 }
 
 func (p *process) Invoke(ctx context.Context, method string, request, response any, options ...grpc.CallOption) error {
-	if p.cutOff.Load() {
+	if _, isList := request.(*tidemarkv1.ListRecommendationsRequest); p.cutOff.Load() || isList && p.listFails {
 		return status.Error(codes.Unavailable, "no connection")
 	}
 	evaluation, isEvaluation := request.(*tidemarkv1.EvaluateRequest)
@@ -181,8 +184,11 @@ func (p *process) evaluate(ctx context.Context, service string) error {
 	case <-ctx.Done():
 		return status.FromContextError(ctx.Err()).Err()
 	}
+	if p.cutOff.Load() {
+		return status.Error(codes.Unavailable, "connection lost")
+	}
 	if p.fail(service) {
-		return status.Error(codes.FailedPrecondition, "broken")
+		return status.Error(codes.FailedPrecondition, strings.Repeat("broken ", 200)) // longer than the message of a run
 	}
 	return nil
 }
@@ -247,6 +253,40 @@ func TestWhatARunDoes(t *testing.T) {
 					last := f.waves[len(f.waves)-1]
 					require.Equal(t, test.took, last.Sub(f.waves[0]).Round(time.Second)+time.Second)
 				}
+			})
+		})
+	}
+}
+
+func TestTimeoutsAndOutagesCountAgainstTheBackoffLimit(t *testing.T) {
+	for _, test := range []struct {
+		name, limit  string
+		take         time.Duration
+		from, outage time.Duration // since the run began
+		listFails    bool
+		states       string
+		failed       int32
+	}{
+		{name: "timeouts", limit: "backoff_limit: 5", take: time.Minute, states: "FAILED 0/10", failed: 6},
+		{name: "timeouts without a limit", take: time.Minute, states: "RUNNING"},
+		{name: "a restart", limit: "backoff_limit: 1", from: 5 * time.Second, outage: 9 * time.Second, states: "COMPLETE 10/10", failed: 1},
+		{name: "a short outage", limit: "backoff_limit: 6", from: 5 * time.Second, outage: 9 * time.Minute, states: "COMPLETE 10/10", failed: 6},
+		{name: "a long outage", limit: "backoff_limit: 6", from: 5 * time.Second, outage: 11 * time.Minute, states: "FAILED 4/10", failed: 7},
+		{name: "an outage without a limit", from: 5 * time.Second, outage: 30 * time.Minute, states: "COMPLETE 10/10"},
+		{name: "no list of services", limit: "backoff_limit: 2", listFails: true, states: "FAILED", failed: 3},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				f := newFleet(t, 10, `cron: "@hourly", parallelism: 4, `+test.limit)
+				f.take, f.listFails = cmp.Or(test.take, 3*time.Second), test.listFails
+				p := f.start(t)
+				wait(time.Until(time.Now().Truncate(time.Hour).Add(time.Hour + test.from)))
+				p.cutOff.Store(test.outage > 0)
+				wait(test.outage)
+				p.cutOff.Store(false)
+				wait(10 * time.Minute)
+				require.Equal(t, test.states, f.states(t))
+				require.Equal(t, test.failed, f.runs(t)[0].GetFailed())
 			})
 		})
 	}

@@ -23,7 +23,7 @@ CREATE TABLE IF NOT EXISTS {{.Database}}.service_group_advice{{.OnCluster}}
     arrived_at DateTime64(3, 'UTC') MATERIALIZED now64(3)
 )
 ENGINE = {{.Replicated}}MergeTree PARTITION BY toMonday(arrived_at) ORDER BY (service, arrived_at)
-TTL toDateTime(arrived_at) + INTERVAL {{.HistoryDays}} DAY SETTINGS ttl_only_drop_parts = 1, index_granularity = 1024
+TTL toDateTime(arrived_at) + INTERVAL {{.HistoryDays}} DAY SETTINGS ttl_only_drop_parts = 1, index_granularity = 1024{{if .Replicated}}, {{template "keep repeated inserts"}}{{end}}
 COMMENT 'How many replicas outside recommenders advise beside a service. 0 means none. The newest row of this table and service_advice counts.';
 
 INSERT INTO {{.Database}}.schema_migrations (version) SELECT 6;

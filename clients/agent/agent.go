@@ -382,7 +382,7 @@ func (a *Agent) apply(ctx context.Context, r *tidemarkv1.Recommendation, from qu
 		return tidemarkv1.ScalingOutcome_SCALING_OUTCOME_UNSPECIFIED // the next agent tries again
 	}
 	var groups map[string]*tidemarkv1.Size
-	if err == nil && apiconv.ChangesGroups(r) {
+	if err == nil && a.Groups && apiconv.ChangesGroups(r) {
 		groups = apiconv.GroupTargets(r)
 	} else if err == nil && size == nil {
 		size = r.GetTarget()

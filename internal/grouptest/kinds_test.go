@@ -140,14 +140,15 @@ func (o *operator) reconcile(ctx context.Context) {
 		wanted := o.statefulSetOf(&cluster)
 		exists[wanted.Name] = true
 		set, err := sets.Get(ctx, wanted.Name, metav1.GetOptions{})
-		switch {
+		switch phase, _, _ := unstructured.NestedString(cluster.Object, "status", o.component, "phase"); {
 		case err != nil:
 			_, _ = sets.Create(ctx, wanted, metav1.CreateOptions{})
+		case phase == "Upgrade": // see setStatus
 		case *set.Spec.Replicas != *wanted.Spec.Replicas:
 			set.Spec.Replicas = wanted.Spec.Replicas
 			_, _ = sets.Update(ctx, set, metav1.UpdateOptions{})
 		default:
-			o.setStatus(ctx, &cluster, int64(set.Status.Replicas))
+			o.setStatus(ctx, &cluster, set)
 		}
 	}
 	if all, err := sets.List(ctx, metav1.ListOptions{}); err == nil { // there is no garbage collector
@@ -179,8 +180,12 @@ func (o *operator) statefulSetOf(cluster *unstructured.Unstructured) *appsv1.Sta
 	}
 }
 
-func (o *operator) setStatus(ctx context.Context, cluster *unstructured.Unstructured, pods int64) {
-	status := map[string]any{"statefulSet": map[string]any{"replicas": pods}}
+func (o *operator) setStatus(ctx context.Context, cluster *unstructured.Unstructured, set *appsv1.StatefulSet) {
+	pods := int64(set.Status.Replicas)
+	status := map[string]any{"statefulSet": map[string]any{"replicas": pods, "observedGeneration": set.Generation}}
+	if set.Generation == 1 && *set.Spec.Replicas == 0 { // the real one never leaves this phase
+		status["phase"] = "Upgrade"
+	}
 	if o.component == "tikv" {
 		stores, _, _ := unstructured.NestedMap(cluster.Object, "status", "tikv", "stores")
 		if !o.keepStores.Load() || stores == nil {

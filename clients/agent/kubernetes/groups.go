@@ -41,8 +41,8 @@ type copier interface {
 	firstReplicas(ctx context.Context, name string, wanted int32) (int32, error)
 	// checkSettled returns an error unless a copy has so many ready replicas of its spec. With 0, it may then be deleted.
 	checkSettled(ctx context.Context, object *unstructured.Unstructured, replicas int32) error
-	// checkMayGrow returns an error while a copy cannot get more replicas.
-	checkMayGrow(object *unstructured.Unstructured) error
+	// prepareToGrow returns an error while a copy cannot get more replicas. It may edit the object.
+	prepareToGrow(object *unstructured.Unstructured) error
 }
 
 // groupChange is one attempt to bring the groups of a service in line with its plan. Names follow from the plan, so a step that
@@ -162,7 +162,7 @@ func (c *groupChange) applyGroup(ctx context.Context, g *tidemarkv1.Group) error
 	case wanted == 0:
 		return c.remove(ctx, object)
 	case wanted > c.replicasOf(object):
-		if err := c.checkMayGrow(object); err != nil {
+		if err := c.prepareToGrow(object); err != nil {
 			return err
 		}
 	}

@@ -54,7 +54,7 @@ func (*deploymentCopier) firstReplicas(_ context.Context, _ string, wanted int32
 	return wanted, nil
 }
 
-func (*deploymentCopier) checkMayGrow(*unstructured.Unstructured) error { return nil }
+func (*deploymentCopier) prepareToGrow(*unstructured.Unstructured) error { return nil }
 
 func (*deploymentCopier) checkSettled(_ context.Context, object *unstructured.Unstructured, replicas int32) error {
 	var d appsv1.Deployment

@@ -147,11 +147,16 @@ func (t *tidbCopier) firstReplicas(ctx context.Context, name string, wanted int3
 	return wanted, nil
 }
 
-func (t *tidbCopier) checkMayGrow(object *unstructured.Unstructured) error {
-	_, hasSet, _ := unstructured.NestedFieldNoCopy(object.Object, "status", t.component, "statefulSet")
-	if !hasSet && intAt(object, t.replicasField()...) == 0 {
+// prepareToGrow clears the phase of a copy without replicas. The operator (1.6) takes a new, empty StatefulSet for one that is being
+// upgraded, and then fails for ever to end the upgrade of its first pod.
+func (t *tidbCopier) prepareToGrow(object *unstructured.Unstructured) error {
+	if intAt(object, t.replicasField()...) > 0 {
+		return nil
+	}
+	if intAt(object, "status", t.component, "statefulSet", "observedGeneration") == 0 {
 		return wait(soon, "the operator has not created its StatefulSet")
 	}
+	unstructured.RemoveNestedField(object.Object, "status", t.component, "phase")
 	return nil
 }
 

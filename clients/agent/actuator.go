@@ -41,6 +41,9 @@ type Error struct {
 	// RetryAfter is the delay before the next attempt. If it is 0, a refused recommendation is not tried again, and any other is
 	// tried with the usual backoff.
 	RetryAfter time.Duration
+	// Delegated says that another agent applies the change. The outcome is only logged, as the server would take a refusal for
+	// that agent's, and withdraw the change.
+	Delegated bool
 }
 
 func (e *Error) Error() string { return e.Err.Error() }

@@ -77,6 +77,8 @@ type Agent struct {
 	steps      queue     // services whose change has begun, and needs no further turn
 	backoff    workqueue.TypedRateLimiter[string]
 	controller Controller // nil if the actuator is not one
+	relay      Relay      // likewise
+	updating   sync.Mutex // keeps a recheck from overtaking a newer recommendation
 	attempts   *prometheus.CounterVec
 	reports    *reports
 	sizes      *sizes
@@ -122,6 +124,10 @@ func New(config Config) *Agent {
 	a.changes = a.newAllowance(1)
 	a.rescues = a.newAllowance(max(1, config.MaxChangesPerMinute/2))
 	a.controller, _ = config.Actuator.(Controller)
+	a.relay, _ = config.Actuator.(Relay)
+	if a.relay != nil {
+		a.relay.Connect(a.recheck)
+	}
 	a.registerMetrics()
 	sizer, _ := config.Actuator.(Sizer)
 	if config.DryRun {
@@ -195,6 +201,9 @@ func (a *Agent) follow(ctx context.Context) error {
 			a.update(event.Removed, nil)
 		case event.Synced:
 			a.awaySince.Store(nil)
+			if a.relay != nil {
+				a.relay.Synced()
+			}
 			a.Monitor.SetReady()
 			a.Logger.InfoContext(ctx, "following the recommendations")
 		case event.Interrupted != nil:
@@ -213,6 +222,13 @@ func (a *Agent) setAway(ctx context.Context, err error) {
 
 // update replaces the recommendation of a service; nil when the service is gone.
 func (a *Agent) update(name string, r *tidemarkv1.Recommendation) {
+	a.updating.Lock()
+	defer a.updating.Unlock()
+	a.updateLocked(name, r)
+}
+
+// updateLocked is update. a.updating must be held.
+func (a *Agent) updateLocked(name string, r *tidemarkv1.Recommendation) {
 	if a.controller != nil && !a.controller.Observe(name, r) {
 		r = nil
 	}
@@ -398,7 +414,7 @@ func (a *Agent) apply(ctx context.Context, r *tidemarkv1.Recommendation, from qu
 	next, isNews, isCurrent := a.finish(r, from, report, final)
 	if isNews {
 		a.log(ctx, r, report)
-		if !a.DryRun {
+		if !a.DryRun && !isDelegated(err) {
 			a.reports.add(report)
 		}
 	}

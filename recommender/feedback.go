@@ -221,7 +221,7 @@ func autoscaler(d *draft, r size.Resource) Reason {
 // controls says how a resource depends on the autoscaler, or nothing.
 func (a Autoscaler) controls(r size.Resource) string {
 	switch {
-	case r == size.Replicas && a != Autoscaler{}:
+	case r == size.Replicas && a != Autoscaler{} && !a.Follows:
 		return fmt.Sprintf("the autoscaler %.80q sets them, until it is removed", a.Name)
 	case r == size.CPU && a.ByCPU, r == size.Memory && a.ByMemory:
 		return fmt.Sprintf("the autoscaler %.80q sets the replicas by the utilization of this request, until its target is an averageValue", a.Name)

@@ -54,6 +54,7 @@ type History struct {
 type Autoscaler struct {
 	Name            string
 	ByCPU, ByMemory bool // it scales by usage as a share of that request
+	Follows         bool // it sets the replicas that Tidemark asks for
 }
 
 // Change is a size that the service got.

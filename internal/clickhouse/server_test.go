@@ -130,10 +130,11 @@ func TestEveryFieldOfAHistoryIsStored(t *testing.T) {
 	labels := map[string]string{
 		labelname.Autoscaler: "hpa", labelname.AutoscaledBy: "cpu,memory", labelname.CPUDataMissing: "a", labelname.MemoryDataMissing: "b",
 		labelname.Group: "small",
+		labelname.AutoscalerFollows: "true",
 	}
 	want := recommender.History{
 		Now: now, Current: asleep.Size, Limits: change.Limits, Changes: []recommender.Change{change, asleep}, Asleep: true,
-		Autoscaler: recommender.Autoscaler{Name: "hpa", ByCPU: true, ByMemory: true}, MissingSeries: [2]string{"a", "b"},
+		Autoscaler: recommender.Autoscaler{Name: "hpa", ByCPU: true, ByMemory: true, Follows: true}, MissingSeries: [2]string{"a", "b"},
 		OlderUsage: []recommender.Slot{{Start: now.Add(-2 * recommender.Window).Unix(), MemoryBytes: 1, MemoryReplicas: 2}},
 		Usage: []recommender.Slot{{
 			Start: now.Unix(), CPUMillis: 1, CPUTotalMillis: 2, MemoryBytes: 3, CPUReplicas: 4, MemoryReplicas: 5, ThrottledSeconds: 6, ThrottlingKnown: true,

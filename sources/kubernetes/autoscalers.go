@@ -14,6 +14,7 @@ import (
 type autoscaler struct {
 	ref, target kube.Ref
 	requests    []scalingRequest
+	follows     bool // it takes the replicas from Tidemark
 }
 
 // scalingRequest is a request by whose utilization an autoscaler scales.
@@ -25,6 +26,7 @@ type scalingRequest struct {
 // stripAutoscaler relies on the API server, which gives an autoscaler without metrics one for the utilization of CPU.
 func (c *Config) stripAutoscaler(o *autoscalingv2.HorizontalPodAutoscaler) *autoscaler {
 	a := &autoscaler{ref: c.ref(o, "HorizontalPodAutoscaler", o.Name), target: c.ref(o, o.Spec.ScaleTargetRef.Kind, o.Spec.ScaleTargetRef.Name)}
+	a.follows = kube.FollowsTidemark(o)
 	for _, metric := range o.Spec.Metrics {
 		if all := metric.Resource; all != nil && all.Target.AverageUtilization != nil {
 			a.requests = append(a.requests, scalingRequest{resource: all.Name})
@@ -52,4 +54,14 @@ func (c *cluster) autoscalerOf(ref kube.Ref, container string) (name, by string)
 		}
 	}
 	return name, strings.Join(resources, ",")
+}
+
+// autoscalersFollow reports whether a workload has autoscalers, and all take the replicas from Tidemark.
+func (c *cluster) autoscalersFollow(ref kube.Ref) bool {
+	for own := range c.autoscalersOf[ref] {
+		if !c.autoscalers[own].follows {
+			return false
+		}
+	}
+	return len(c.autoscalersOf[ref]) > 0
 }

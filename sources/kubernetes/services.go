@@ -22,7 +22,9 @@ const (
 )
 
 // factLabels are the labels that the source derives for each container.
-var factLabels = []string{labelname.Autoscaler, labelname.AutoscaledBy, labelname.CPUDataMissing, labelname.MemoryDataMissing}
+var factLabels = []string{
+	labelname.Autoscaler, labelname.AutoscaledBy, labelname.AutoscalerFollows, labelname.CPUDataMissing, labelname.MemoryDataMissing,
+}
 
 // group is a main service with its sidecars, and the workloads that map to its name: one, unless they collide.
 type group struct {
@@ -230,6 +232,9 @@ func (s *source) addFactsLocked(a *tidemarkv1.Allocation, ref kube.Ref, previous
 	container := a.GetWorkload().GetContainer()
 	facts := s.cluster.missingDataLabels(ref, container, previous.GetLabels())
 	facts[labelname.Autoscaler], facts[labelname.AutoscaledBy] = s.cluster.autoscalerOf(ref, container)
+	if s.cluster.autoscalersFollow(ref) {
+		facts[labelname.AutoscalerFollows] = "true"
+	}
 	maps.DeleteFunc(facts, func(_, value string) bool { return value == "" })
 	if len(facts) > 0 {
 		labels := maps.Clone(a.GetLabels()) // the containers share them

@@ -16,6 +16,7 @@ type autoscaler struct {
 	target          kube.Ref // without a name if its series is missing
 	hasMetrics      bool
 	byCPU, byMemory bool // by usage as a share of the request
+	follows         bool // it takes the replicas from Tidemark
 }
 
 // autoscalersQuery returns every series that tells something of an autoscaler.
@@ -42,6 +43,7 @@ func (f *fleet) addAutoscalers(matrix model.Matrix) {
 		if m["metric_name"] != "" {
 			isUtilization := strings.EqualFold(string(m["metric_target_type"]), "utilization")
 			a.hasMetrics = true
+			a.follows = a.follows || kube.IsReplicasMetric(string(m["metric_name"]))
 			a.byCPU = a.byCPU || isUtilization && m["metric_name"] == "cpu"
 			a.byMemory = a.byMemory || isUtilization && m["metric_name"] == "memory"
 		}
@@ -83,7 +85,10 @@ func (f *fleet) addAutoscaler(ref kube.Ref, a *autoscaler) {
 // setAutoscaler sets the labels. Of several autoscalers the first gives the name, and the metrics of all count.
 func (w *workload) setAutoscaler(name string, a *autoscaler) {
 	if w.Labels[labelname.Autoscaler] == "" {
-		w.Labels[labelname.Autoscaler] = name
+		w.Labels[labelname.Autoscaler], w.Labels[labelname.AutoscalerFollows] = name, "true"
+	}
+	if !a.follows {
+		delete(w.Labels, labelname.AutoscalerFollows)
 	}
 	var by []string
 	if a.byCPU || strings.Contains(w.Labels[labelname.AutoscaledBy], "cpu") {

@@ -20,14 +20,15 @@ func TestServicesKnowTheirAutoscaler(t *testing.T) {
 		name, autoscaler string
 		metrics          metrics
 		without          string
-		want             [3]string // autoscaler, by what, and what holds CPU
+		want             [4]string // autoscaler, by what, what holds CPU, and whether it follows Tidemark
 	}{
-		{"cpu", "a", onCPU, "", [3]string{"a", "cpu"}},
-		{"both", "a", metrics{"cpu": "utilization", "memory": "utilization"}, "", [3]string{"a", "cpu,memory"}},
-		{"absolute", "a", metrics{"cpu": "average", "queue": "value"}, "", [3]string{"a"}},
-		{"no-metrics", "a", onCPU, target, [3]string{"a", "cpu,memory"}},
-		{"named", "named-hpa", onCPU, info, [3]string{"named-hpa", "cpu"}},
-		{"unmatched", "a", onCPU, info, [3]string{2: info}},
+		{"cpu", "a", onCPU, "", [4]string{"a", "cpu"}},
+		{"both", "a", metrics{"cpu": "utilization", "memory": "utilization"}, "", [4]string{"a", "cpu,memory"}},
+		{"absolute", "a", metrics{"cpu": "average", "queue": "value"}, "", [4]string{"a"}},
+		{"keda", "a", metrics{"cpu": "utilization", "s1-tidemark-replicas": "average"}, "", [4]string{"a", "cpu", "", "true"}},
+		{"no-metrics", "a", onCPU, target, [4]string{"a", "cpu,memory"}},
+		{"named", "named-hpa", onCPU, info, [4]string{"named-hpa", "cpu"}},
+		{"unmatched", "a", onCPU, info, [4]string{2: info}},
 	}
 	var workloads []workload
 	for _, test := range tests {
@@ -39,13 +40,15 @@ func TestServicesKnowTheirAutoscaler(t *testing.T) {
 	cluster := prometheustest.NewCluster(workloads...)
 	s := newSite(t)
 	s.start(prometheustest.Start(t, cluster, prometheustest.Config{}).URL)
-	await := func(name string, want [3]string) {
+	await := func(name string, want [4]string) {
 		t.Helper()
 		require.EventuallyWithT(t, func(t *assert.CollectT) {
 			for _, container := range []string{"", ":shipper"} {
 				labels := s.sizes()[name+"/"+name+container].Labels
 				assert.NotEmpty(t, labels)
-				assert.Equal(t, want, [3]string{labels[labelname.Autoscaler], labels[labelname.AutoscaledBy], labels[labelname.CPUDataMissing]}, name)
+				assert.Equal(t, want, [4]string{
+					labels[labelname.Autoscaler], labels[labelname.AutoscaledBy], labels[labelname.CPUDataMissing], labels[labelname.AutoscalerFollows],
+				}, name)
 			}
 		}, patience, tick)
 	}
@@ -60,6 +63,6 @@ func TestServicesKnowTheirAutoscaler(t *testing.T) {
 		cluster.Change(i, func(w *workload) { w.Autoscaler = nil })
 	}
 	for _, test := range tests {
-		await(test.name, [3]string{})
+		await(test.name, [4]string{})
 	}
 }

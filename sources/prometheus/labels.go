@@ -16,7 +16,10 @@ import (
 const notExported = "not-in-kube-state-metrics-allowlist"
 
 // sourceLabels are set by sources, not by the workload.
-var sourceLabels = []string{apiconv.LabelsMissing, labelname.Autoscaler, labelname.AutoscaledBy, labelname.CPUDataMissing, labelname.MemoryDataMissing}
+var sourceLabels = []string{
+	apiconv.LabelsMissing, labelname.Autoscaler, labelname.AutoscaledBy, labelname.AutoscalerFollows,
+	labelname.CPUDataMissing, labelname.MemoryDataMissing,
+}
 
 // exportedLabel is a label that is in the allowlist of kube-state-metrics, as some workload has shown.
 type exportedLabel struct{ cluster, kind, name string }

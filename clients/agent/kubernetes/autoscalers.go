@@ -3,6 +3,7 @@ package kubernetes
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 
 	"google.golang.org/protobuf/proto"
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
@@ -10,6 +11,8 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/tidemark-project/tidemark/clients/agent"
+	"github.com/tidemark-project/tidemark/internal/kube"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -40,6 +43,7 @@ func (c *change) findAutoscaler(ctx context.Context) error {
 			Spec     struct {
 				TargetRef    autoscalingv2.CrossVersionObjectReference
 				UpdatePolicy struct{ UpdateMode string }
+				Recommenders []struct{ Name string }
 			}
 		}
 	}
@@ -49,10 +53,20 @@ func (c *change) findAutoscaler(ctx context.Context) error {
 	for _, autoscaler := range vertical.Items {
 		target, mode := autoscaler.Spec.TargetRef, autoscaler.Spec.UpdatePolicy.UpdateMode
 		if target.Kind == c.workload.kind && target.Name == c.workload.Name && mode != "Off" && mode != "Initial" {
+			if named := autoscaler.Spec.Recommenders; len(named) > 0 && named[0].Name == kube.Recommender {
+				return delegate("its size is left to `tidemark agent vpa` and the VerticalPodAutoscaler %s", autoscaler.Metadata.Name)
+			}
 			return refuse("the VerticalPodAutoscaler %s also resizes its pods: set its updateMode to Off", autoscaler.Metadata.Name)
 		}
 	}
 	return nil
+}
+
+// delegate is a refusal of a change that another agent of Tidemark applies.
+func delegate(format string, args ...any) error {
+	return &agent.Error{
+		Err: fmt.Errorf(format, args...), Outcome: tidemarkv1.ScalingOutcome_SCALING_OUTCOME_REFUSED, RetryAfter: refused, Delegated: true,
+	}
 }
 
 // keepAutoscaled removes CPU from the target if the HorizontalPodAutoscaler scales by its utilization, and memory if it would

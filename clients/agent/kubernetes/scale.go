@@ -5,11 +5,16 @@ import (
 	"fmt"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+
+	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
 // scale changes the number of replicas.
 func (c *change) scale(ctx context.Context, replicas int32) error {
 	w := c.workload
+	if c.autoscaler != nil && kube.FollowsTidemark(c.autoscaler) {
+		return delegate("its replicas are left to `tidemark agent keda` and the HorizontalPodAutoscaler %s", c.autoscaler.Name)
+	}
 	if seen := c.recommendation.GetCurrent().GetReplicas(); replicas < w.replicas && seen != w.replicas {
 		return wait(later, "it has %d replicas, but was evaluated with %d: none is removed until it has been evaluated again", w.replicas, seen)
 	}

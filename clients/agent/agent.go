@@ -266,7 +266,8 @@ func (a *Agent) confirmsChange(r *tidemarkv1.Recommendation) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	s := a.services[r.GetService()]
-	return a.controller != nil && s != nil && s.tried && !apiconv.Differs(r.GetCurrent(), s.recommendation.GetTarget()) &&
+	mayHaveBegun := s != nil && (s.tried || a.relay != nil) // another autoscaler goes on while a new revision waits for its turn
+	return a.controller != nil && mayHaveBegun && !apiconv.Differs(r.GetCurrent(), s.recommendation.GetTarget()) &&
 		apiconv.SameGroupTargets(r, s.recommendation)
 }
 

@@ -23,6 +23,8 @@ type agentCmd struct {
 	Webhook    agentWebhookCmd    `cmd:"" help:"Post each recommendation to a URL."`
 	Exec       agentExecCmd       `cmd:"" help:"Run a program for each recommendation."`
 	Kubernetes agentKubernetesCmd `cmd:"" help:"Resize StatefulSets and Deployments."`
+	VPA        agentVPACmd        `cmd:"" name:"vpa" help:"Be the recommender of VerticalPodAutoscalers."`
+	KEDA       agentKEDACmd       `cmd:"" name:"keda" help:"Be an external scaler of KEDA."`
 }
 
 // agentFlags are the flags of all agents.
@@ -38,6 +40,14 @@ type agentFlags struct {
 
 // run applies recommendations until ctx ends. The function completes the configuration for one kind of agent.
 func (f *agentFlags) run(ctx context.Context, kind string, logger *slog.Logger, configure func(*agent.Config)) error {
+	return f.tryRun(ctx, kind, logger, func(config *agent.Config) error {
+		configure(config)
+		return nil
+	})
+}
+
+// tryRun is like run, for a configuration that can fail.
+func (f *agentFlags) tryRun(ctx context.Context, kind string, logger *slog.Logger, configure func(*agent.Config) error) error {
 	if f.Name == "" {
 		f.Name, _ = os.Hostname()
 	}
@@ -48,7 +58,9 @@ func (f *agentFlags) run(ctx context.Context, kind string, logger *slog.Logger, 
 				Filter:              &tidemarkv1.Filter{Services: f.Service, LabelSelector: f.Selector},
 				MaxChangesPerMinute: f.MaxChangesPerMinute, StopFile: f.StopFile,
 			}
-			configure(&config)
+			if err := configure(&config); err != nil {
+				return err
+			}
 			running := agent.New(config)
 			stop := pauseOnHangup(running)
 			defer stop()

@@ -33,6 +33,8 @@ func TestValuesInstallAndUpgrade(t *testing.T) {
 		"several servers": {[]string{everything, "clickhouse.addresses={a:9440,b:9440},clickhouse.tls.enabled=true,server.replicas=3"}, 6},
 		"report only":     {[]string{reportOnly, "tls.enabled=true"}, 2},
 		"own objects":     {[]string{ownSecrets, "persistence.existingClaim=data,rbac.create=false,serviceAccount.create=false"}, 2},
+		"vpa and keda":    {[]string{everything, "vpa.enabled=true,keda.enabled=true,keda.insecure=true"}, 4},
+		"own scaler TLS":  {[]string{"keda.enabled=true,keda.existingSecret=scaler"}, 3},
 		"least":           {[]string{"persistence.enabled=false,sources.kubernetes.enabled=false,agent.dryRun=true"}, 2},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -177,6 +179,9 @@ func TestMistakesAreRefused(t *testing.T) {
 		{"sources.prometheus.url=http://ann:secret@prometheus", "sources.prometheus.existingSecret"},
 		{"sources.kubernetes.namespaces={a},agent.namespaces={b}", "add it to sources.kubernetes.namespaces"},
 		{"agent.webhook.existingSecret=a", "agent.webhook.caBundle"},
+		{"vpa.namespaces={a}", "vpa.enabled=true"},
+		{"sources.kubernetes.namespaces={a},keda.enabled=true,keda.namespaces={b}", "add it to sources.kubernetes.namespaces"},
+		{"keda.insecure=true,keda.existingSecret=a", "only one of"},
 	} {
 		_, err := r.try("helm", "template", chart, "--set=image.repository=tidemark", "--set="+test.values)
 		require.Error(t, err, test.values)

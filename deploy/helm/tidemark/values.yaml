@@ -146,6 +146,35 @@ agent:
     requests: {cpu: 50m, memory: 64Mi}
     limits: {memory: 512Mi}
 
+# Be the recommender of the VerticalPodAutoscalers that name Tidemark (docs/vpa.md). VPA must be installed.
+vpa:
+  enabled: false
+  # The only namespaces that it may read and write in. By default all.
+  namespaces: []
+  metricsPort: 8440
+  extraArgs: []
+  resources:
+    requests: {cpu: 20m, memory: 64Mi}
+    limits: {memory: 512Mi}
+
+# Be an external scaler of KEDA, at FULLNAME-keda.NAMESPACE.svc (docs/keda.md). KEDA must be installed.
+keda:
+  enabled: false
+  # The only namespaces that it may read. By default all.
+  namespaces: []
+  port: 8441
+  # Where KEDA runs. The chart puts a client certificate there, for the ClusterTriggerAuthentication FULLNAME-keda.NAMESPACE.
+  operatorNamespace: keda
+  # Instead of all that: a Secret with the scaler's tls.crt and tls.key, and in ca.crt the CA of KEDA's client certificate.
+  existingSecret: ""
+  # Or no TLS: whoever reaches the port can read the numbers of replicas.
+  insecure: false
+  metricsPort: 8442
+  extraArgs: []
+  resources:
+    requests: {cpu: 20m, memory: 64Mi}
+    limits: {memory: 512Mi}
+
 auth:
   # Secret with the server's file `tokens`, and a token each under `operator`, `source` and `agent` (docs/security.md). Without a
   # server, the last two are enough. By default it is generated, with a `viewer` too.
@@ -223,7 +252,7 @@ apiServer:
 # Further manifests, such as an HTTPRoute or a Certificate. They are not templates.
 extraObjects: []
 
-# The rest applies to all pods. The same key under server, sources, agent or clickhouse.migrations replaces it for those pods.
+# The rest applies to all pods. The same key under server, sources, agent, vpa, keda or clickhouse.migrations replaces it for those pods.
 podLabels: {}
 podAnnotations: {}
 nodeSelector: {}

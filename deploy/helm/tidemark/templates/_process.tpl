@@ -105,3 +105,14 @@ service-name: {{ quote .Values.sources.serviceName }}
 service-name: {{ quote "{{.Cluster}}/{{.Namespace}}/{{.Name}}" }}
 {{- end }}
 {{- end }}
+
+{{/* The agent for VPA or KEDA. Takes (list $ KIND). */}}
+{{- define "tidemark.process.relay" -}}
+{{- $ := first . }}
+command: [agent, {{ last . }}]
+api: true
+flags:
+  name: {{ include "tidemark.name" . }}.{{ $.Release.Namespace }}
+  namespace: {{ join "," (get $.Values (last .)).namespaces | quote }}
+  cluster-name: {{ quote $.Values.clusterName }}
+{{- end }}

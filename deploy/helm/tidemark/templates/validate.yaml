@@ -66,6 +66,20 @@
   {{- end }}
 {{- end }}
 
+{{- $watched := and .sources.kubernetes.enabled .sources.kubernetes.namespaces }}
+{{- range $name, $relay := pick . "vpa" "keda" }}
+  {{- range $relay.namespaces }}
+    {{- if not $relay.enabled }}
+      {{- fail (printf "%s.namespaces needs %s.enabled=true" $name $name) }}
+    {{- else if and $watched (not (has . $watched)) }}
+      {{- fail (printf "the source does not watch %s of %s.namespaces: add it to sources.kubernetes.namespaces" . $name) }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+{{- if and .keda.insecure .keda.existingSecret }}
+  {{- fail "set only one of keda.existingSecret and keda.insecure" }}
+{{- end }}
+
 {{- with .agent.webhook }}
   {{- if and .existingSecret (not .caBundle) (not .annotations) }}
     {{- fail "the API server needs the CA of agent.webhook.existingSecret: set agent.webhook.caBundle, or annotations that have it injected" }}

@@ -43,6 +43,8 @@ AGAINST ?= $(shell git rev-parse -q --verify origin/main | grep -vx "$$(git rev-
 # The release that every build stays compatible with.
 RELEASE := 41cfa5b
 RELEASED := $(TOOLS)/released
+# The buf module with what KEDA calls, which is no part of the API.
+SCALER_PROTO := internal/keda
 # Which packages `make test`, `make lint` and `make bench` look at.
 PKG ?= ./...
 # What `make demo`, `make test-console` and `make test-node` are given.
@@ -89,6 +91,7 @@ test-safety: ## Check the brake and holds under 200 sequences of restarts, outag
 .PHONY: test-compat
 test-compat: build engine released $(BUF) $(APIDIFF) ## Check the APIs, flags, files, data and clients of the last release against this build.
 	@$(BUF) breaking --against $(RELEASED)
+	@test ! -d $(RELEASED)/$(SCALER_PROTO) || $(BUF) breaking $(SCALER_PROTO) --against $(RELEASED)/$(SCALER_PROTO)
 	@TIDEMARK_RELEASED=$(RELEASED) TIDEMARK_APIDIFF=$(APIDIFF) go test -count=1 -timeout 20m ./internal/compattest
 
 .PHONY: test-bench
@@ -100,6 +103,13 @@ test-kube: $(KUBE_APISERVER) $(CHDB) ## Run the tests that need Kubernetes again
 	@cd internal/kubedev && CGO_ENABLED=0 go vet ./...
 	@export TIDEMARK_REQUIRE_KUBE=1 TIDEMARK_KUBE_APISERVER=$(KUBE_APISERVER); \
 	  go test -race -count=1 -timeout 30m -parallel=8 ./internal/kubetest ./clients/agent/kubernetes ./server/leader ./sources/kubernetes ./internal/grouptest
+	@TIDEMARK_REQUIRE_KUBE=1 TIDEMARK_KUBE_APISERVER=$(KUBE_APISERVER) go test -race -count=1 -timeout 30m ./internal/vpa ./internal/keda
+
+.PHONY: test-neighbours
+test-neighbours: build engine $(HELM) $(KUBE_APISERVER) ## Run VPA's updater and admission controller, and KEDA's client, against their agents.
+	@go build -C internal/neighbourtest -o $(CURDIR)/build/vpa-updater k8s.io/autoscaler/vertical-pod-autoscaler/pkg/updater
+	@PATH="$(CURDIR)/build:$(dir $(HELM)):$$PATH" TIDEMARK_REQUIRE_KUBE=1 TIDEMARK_KUBE_APISERVER=$(KUBE_APISERVER) \
+	  go test -C internal/neighbourtest -count=1 -timeout 20m -parallel=4 $(ARGS)
 
 TEST_DOCS = TIDEMARK_REQUIRE_PROMETHEUS=1 TIDEMARK_KUBE_APISERVER=$(KUBE_APISERVER) go test -count=1 -timeout 20m ./internal/doctest -commands
 
@@ -156,12 +166,15 @@ lint: $(GOLANGCI_LINT) $(BUF) ## Check the code and the API for style and common
 	@$(GOLANGCI_LINT) run $(PKG)
 	@$(BUF) lint
 	@$(BUF) format --diff --exit-code proto
+	@$(BUF) lint $(SCALER_PROTO)
+	@$(BUF) format --diff --exit-code $(SCALER_PROTO)
 
 .PHONY: generate
 generate: $(BUF) $(PLUGINS) $(HTTP_PLUGINS) ## Generate the Go code and the OpenAPI description of the API.
 	@PATH="$(PLUGINS):$(HTTP_PLUGINS):$$PATH" $(BUF) generate
+	@PATH="$(PLUGINS):$$PATH" $(BUF) generate --template $(SCALER_PROTO)/buf.gen.yaml
 
-GENERATED := proto server/internal/gateway/generated
+GENERATED := proto server/internal/gateway/generated $(SCALER_PROTO)/externalscaler
 
 .PHONY: check-generate
 check-generate: generate ## Fail when the committed generated code is not what generate makes.

@@ -55,6 +55,7 @@ type Lab struct {
 
 	T          *testing.T
 	Stack      *stacktest.Stack
+	Kubelet    *kubetest.Kubelet
 	Namespace  string
 	StopFile   string // of the agents
 	StopSource func()
@@ -74,7 +75,7 @@ func New(t *testing.T, kind string) *Lab {
 	}
 	l.SetPolicy("", "")
 	l.Stack, l.Namespace = stacktest.Start(t, server.Config{Policy: l.policy}), l.Cluster.Namespace(t)
-	l.RunPods(t, l.Namespace)
+	l.Kubelet = l.RunPods(t, l.Namespace)
 	l.Create("/apis/apps/v1/namespaces/"+l.Namespace+"/"+strings.ToLower(kind)+"s", `
 apiVersion: apps/v1
 kind: `+kind+`

@@ -59,6 +59,7 @@ type autoscaler struct {
 	workload        relay.Workload
 	least, most     int32
 	hasOtherMetrics bool
+	isAverage       bool // of the metric, as it has to be
 }
 
 func (a *autoscaler) String() string { return "ScaledObject " + a.object.String() }
@@ -70,6 +71,7 @@ func stripAutoscaler(o *autoscalingv2.HorizontalPodAutoscaler) (*autoscaler, rel
 			return &autoscaler{
 				object:   types.NamespacedName{Namespace: o.Namespace, Name: m.Metric.Selector.MatchLabels[scaledObjectLabel]},
 				workload: w, least: *o.Spec.MinReplicas, most: o.Spec.MaxReplicas, hasOtherMetrics: len(o.Spec.Metrics) > 1,
+				isAverage: m.Target.AverageValue != nil,
 			}, w
 		}
 	}
@@ -197,10 +199,10 @@ func (s *Scaler) Apply(_ context.Context, r *tidemarkv1.Recommendation) (*tidema
 	if _, err := s.Of(w); err != nil {
 		return nil, relay.Refuse("%s: %w", a, err)
 	}
-	if s.replicas[w.Kind] == nil {
-		return nil, relay.Refuse("%s: %w", a, unknownKind(w))
+	if err := s.check(a); err != nil {
+		return nil, relay.Refuse("%s: %w", a, err)
 	}
-	has, err := s.replicasOf(w)
+	has, err := s.replicasOf(a)
 	if err != nil {
 		return nil, relay.Wait("%s: %w", a, err)
 	}
@@ -234,17 +236,25 @@ func (s *Scaler) ApplyWithLimits(ctx context.Context, r *tidemarkv1.Recommendati
 	return size, nil, err
 }
 
-func unknownKind(w relay.Workload) error {
-	return fmt.Errorf("it scales the %s, but the agent reads the replicas only of Deployments and StatefulSets", w)
+// check returns an error if an autoscaler cannot be served.
+func (s *Scaler) check(a *autoscaler) error {
+	switch {
+	case s.replicas[a.workload.Kind] == nil:
+		return fmt.Errorf("it scales the %s, but the agent reads the replicas only of Deployments and StatefulSets", a.workload)
+	case !a.isAverage:
+		return errors.New("the metricType Value would multiply the replicas again and again: set it to AverageValue")
+	default:
+		return nil
+	}
 }
 
-// replicasOf returns the replicas in a workload's spec. A recommendation's current size lags behind a change by hand, which the
-// autoscaler would undo meanwhile.
-func (s *Scaler) replicasOf(w relay.Workload) (int32, error) {
-	cache := s.replicas[w.Kind]
-	if cache == nil {
-		return 0, unknownKind(w)
+// replicasOf returns the replicas in the spec of an autoscaler's workload. A recommendation's current size lags behind a change by
+// hand, which the autoscaler would undo meanwhile.
+func (s *Scaler) replicasOf(a *autoscaler) (int32, error) {
+	if err := s.check(a); err != nil {
+		return 0, err
 	}
+	w, cache := a.workload, s.replicas[a.workload.Kind]
 	if err := cache.Check(w.Namespace); err != nil {
 		return 0, err
 	}
@@ -277,7 +287,7 @@ func (s *Scaler) answerFor(object types.NamespacedName) (answer, error) {
 	case !s.HasSynced():
 		return answer{}, errors.New("the agent has not reached the Tidemark server yet")
 	}
-	has, err := s.replicasOf(a.workload)
+	has, err := s.replicasOf(a)
 	recommendations, missing := s.Of(a.workload)
 	if err := cmp.Or(err, missing); err != nil {
 		s.config.Monitor.SetWarning(a.String(), fmt.Errorf("%s: %w", a, err))

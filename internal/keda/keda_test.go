@@ -189,6 +189,10 @@ func TestWithoutAnAnswerOnlyTheSpecSucceeds(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, metric, spec.GetMetricSpecs()[0].GetMetricName())
 	l.AddScaledObjectAutoscaler("rollout", "Rollout", metric, 100)
+	l.AddScaledObjectAutoscaler("value", "StatefulSet", metric, 100)
+	l.Patch("/apis/autoscaling/v2/namespaces/"+l.Namespace+"/horizontalpodautoscalers/keda-hpa-value", `{"spec": {"metrics": [{"type": "External", "external": {
+		"metric": {"name": "s0-tidemark-replicas", "selector": {"matchLabels": {"scaledobject.keda.sh/name": "value"}}},
+		"target": {"type": "Value", "value": "1"}}}]}}`)
 	l.AddScaledObjectAutoscaler("foreign", "Deployment", "queue-length", 100)
 	for _, test := range []struct {
 		ref  *externalscaler.ScaledObjectRef
@@ -200,11 +204,12 @@ func TestWithoutAnAnswerOnlyTheSpecSucceeds(t *testing.T) {
 		{&externalscaler.ScaledObjectRef{Namespace: "other", Name: "orders"}, codes.Unavailable, "not among the agent's --namespace"},
 		{&externalscaler.ScaledObjectRef{Namespace: l.Namespace, Name: "foreign"}, codes.Unavailable, "no HorizontalPodAutoscaler"},
 		{&externalscaler.ScaledObjectRef{Namespace: l.Namespace, Name: "rollout"}, codes.Unavailable, "only of Deployments and StatefulSets"},
+		{&externalscaler.ScaledObjectRef{Namespace: l.Namespace, Name: "value"}, codes.Unavailable, "set it to AverageValue"},
 	} {
 		l.ref = test.ref
 		l.awaitError(test.code, test.want)
 	}
-	require.Len(t, l.monitor.State().GetWarnings(), 1)
+	require.Len(t, l.monitor.State().GetWarnings(), 2)
 
 	l.Advise(relaytest.Service, size.Size{Replicas: 4})
 	l.Await(func(t *assert.CollectT, r *tidemarkv1.Recommendation) {

@@ -2,6 +2,10 @@
     <users_config>{{html .Self}}</users_config>
     <profiles>
         <default>
+            <!-- This server runs every query to its end, also if another one asks it for a part. -->
+            {{if .Shards}}<distributed_group_by_no_merge>1</distributed_group_by_no_merge>{{end}}
+            <!-- It cannot be given scalars, as which long constants would come. -->
+            {{if .Shards}}<optimize_const_name_size>-1</optimize_const_name_size>{{end}}
             <constraints>
                 <!-- Other dialects are translated after checkStatement has seen the text. -->
                 <dialect><const/></dialect>
@@ -22,14 +26,18 @@
             <password/>
             <profile>default</profile>
             <grants>
+                {{range .Grants}}<query>GRANT {{html .}}</query>{{else}}
                 <query>GRANT SHOW, SELECT, INSERT, ALTER, DROP, UNDROP TABLE, TRUNCATE, OPTIMIZE, CHECK, KILL QUERY, dictGet ON *.*</query>
                 <query>GRANT CREATE DATABASE, CREATE TABLE, CREATE VIEW, CREATE FUNCTION ON *.*</query>
                 <query>GRANT CREATE ARBITRARY TEMPORARY TABLE, CREATE TEMPORARY VIEW ON *.*</query>
                 <query>GRANT SYSTEM VIEWS, SYSTEM MERGES, SYSTEM TTL MERGES, SYSTEM FLUSH, SYSTEM DROP CACHE ON *.*</query>
                 {{if .Shards}}<query>GRANT REMOTE ON *.*</query>{{end}}
+                {{end}}
             </grants>
         </default>
+        {{if .Grants}}<owner><password/><profile>default</profile><grants><query>GRANT SELECT, INSERT ON *.*</query></grants></owner>{{end}}
     </users>
+    {{if .Deduplicate}}<merge_tree><non_replicated_deduplication_window>1000</non_replicated_deduplication_window></merge_tree>{{end}}
     {{with .Shards}}
     <remote_servers>
         <shards>{{range .}}<shard><replica><host>{{.Addr}}</host><port>{{.Port}}</port></replica></shard>{{end}}</shards>

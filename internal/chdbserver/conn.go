@@ -124,6 +124,8 @@ func (c *conn) answer(p packet) error {
 	switch p.code {
 	case proto.ClientCodePing:
 		proto.ServerCodePong.Encode(&c.out)
+	case proto.ClientTablesStatusRequest:
+		c.out.PutRaw(p.block)
 	case proto.ClientCodeQuery:
 		c.compressed = p.query.compressed
 		err := c.run(p.query)

@@ -12,12 +12,14 @@ import (
 // revision is that of the protocol. Both of ClickHouse's Go clients speak it, and newer clients can.
 const revision = int(proto.FeatureServerQueryTimeInProgress)
 
+const clientScalar proto.ClientCode = 7
+
 // packet is what a client sends.
 type packet struct {
 	code  proto.ClientCode
 	query query
 	rows  int    // of the block
-	block []byte // in the engine's format; nil if it has no columns, which ends an INSERT
+	block []byte // in the engine's format; nil if it has no columns, which ends an INSERT; or the status of tables
 	err   error  // why no more packets come
 }
 
@@ -76,7 +78,16 @@ func (p *packetReader) addendum() error {
 	return r.err
 }
 
+// next returns the next packet that needs an answer.
 func (p *packetReader) next() packet {
+	for {
+		if next := p.read(); next.code != clientScalar || next.err != nil {
+			return next
+		}
+	}
+}
+
+func (p *packetReader) read() packet {
 	r := p.reader(maxQueryBytes)
 	next := packet{code: proto.ClientCode(r.number())}
 	switch next.code {
@@ -86,6 +97,11 @@ func (p *packetReader) next() packet {
 		if next.query.compressed {
 			p.blocks = p.compressed
 		}
+	case proto.ClientTablesStatusRequest:
+		next.block = r.tablesStatus()
+	case clientScalar: // such as _shard_num, which the engine cannot be given
+		r.text()
+		_, _, r.err = p.block(r.err)
 	case proto.ClientCodeData:
 		if table := r.text(); table != "" {
 			r.err = fmt.Errorf("%w: external tables are not supported", errMalformed)
@@ -99,6 +115,20 @@ func (p *packetReader) next() packet {
 	}
 	next.err = r.err
 	return next
+}
+
+// tablesStatus answers another server, which asks before a distributed query whether the tables lag behind.
+func (r *reader) tablesStatus() []byte {
+	var answer proto.Buffer
+	proto.ServerCodeTablesStatus.Encode(&answer)
+	count := r.number()
+	answer.PutInt(count)
+	for i := 0; i < count && r.err == nil; i++ {
+		answer.PutString(r.text()) // database
+		answer.PutString(r.text()) // table
+		answer.PutBool(false)      // it is not replicated
+	}
+	return answer.Buf
 }
 
 func (p *packetReader) block(err error) (int, []byte, error) {
@@ -131,20 +161,26 @@ func (r *reader) query() query {
 
 // client skips what a client tells about itself.
 func (r *reader) client() {
-	r.take(1)     // kind of query
-	r.text()      // first user
-	r.text()      // first name of the query
-	r.text()      // first address
-	r.take(8 + 1) // time, interface
-	r.text()      // user of the operating system
-	r.text()      // host
-	r.text()      // name
-	for range 3 { // version, revision
-		r.number()
+	r.take(1) // kind of query
+	r.text()  // first user
+	r.text()  // first name of the query
+	r.text()  // first address
+	r.take(8) // time
+	// A query that another embedded engine passes on did not come by TCP.
+	overTCP := r.byte() == byte(proto.InterfaceTCP)
+	if overTCP {
+		r.text()      // user of the operating system
+		r.text()      // host
+		r.text()      // name
+		for range 3 { // version, revision
+			r.number()
+		}
 	}
 	r.text()   // quota key
 	r.number() // depth of a distributed query
-	r.number() // patch version
+	if overTCP {
+		r.number() // patch version
+	}
 	if traced := r.byte() != 0; traced {
 		r.take(16 + 8)
 		r.text()

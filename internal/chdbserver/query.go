@@ -91,6 +91,9 @@ func (c *conn) insert(table, columns, settings string) error {
 		selected, columns = columns, "("+columns+")"
 	}
 	header, err := c.header("SELECT " + selected + " FROM " + table)
+	if denied, ok := errors.AsType[*exception](err); ok && denied.Code == proto.ErrAccessDenied && columns != "" { // the user may only insert
+		header, err = c.describe(table, strings.FieldsFunc(selected, func(r rune) bool { return strings.ContainsRune(", `\"", r) }))
+	}
 	if err != nil {
 		return err
 	}
@@ -189,21 +192,31 @@ func (c *conn) encodeProgress(p proto.Progress) {
 }
 
 // header returns a block that has the columns of a SELECT and no rows.
-func (c *conn) header(sql string) ([]byte, error) {
-	list, err := c.session.query("DESCRIBE TABLE ("+sql+"\n)", "JSONCompactEachRow")
+func (c *conn) header(sql string) ([]byte, error) { return c.describe("("+sql+"\n)", nil) }
+
+// describe is header for a table or a subquery. If there are names, it has only those columns.
+func (c *conn) describe(table string, names []string) ([]byte, error) {
+	list, err := c.session.query("DESCRIBE TABLE "+table, "JSONCompactEachRow")
 	if err != nil {
 		return nil, err
 	}
-	var header proto.Buffer
-	header.PutInt(strings.Count(list, "\n"))
-	header.PutInt(0)
+	var columns [][2]string // name and type; the other fields matter to tables only
 	for line := range strings.Lines(list) {
-		var fields [2]string // name and type; the others matter to tables only
-		if err := json.Unmarshal([]byte(line), &fields); err != nil {
+		var column [2]string
+		if err := json.Unmarshal([]byte(line), &column); err != nil {
 			return nil, err
 		}
-		header.PutString(fields[0])
-		header.PutString(fields[1])
+		if names == nil || slices.Contains(names, column[0]) {
+			columns = append(columns, column)
+		}
+	}
+	slices.SortStableFunc(columns, func(a, b [2]string) int { return slices.Index(names, a[0]) - slices.Index(names, b[0]) })
+	var header proto.Buffer
+	header.PutInt(len(columns))
+	header.PutInt(0)
+	for _, column := range columns {
+		header.PutString(column[0])
+		header.PutString(column[1])
 	}
 	return header.Buf, nil
 }

@@ -7,7 +7,7 @@
 // SQL is confined to the data directory, by the grants in config.xml and, on Linux, by the kernel.
 //
 // It has one user. Values of type DateTime come in UTC, whatever zone their column has. An asynchronous INSERT is done
-// at once. Left out are HTTP, external tables, server logs, and columns of types JSON, Dynamic, Variant and AggregateFunction.
+// at once. Left out are HTTP, external tables and scalars, server logs, and columns of types JSON, Dynamic, Variant and AggregateFunction.
 // For TLS, give [Server.Serve] a listener that speaks it.
 package chdbserver
 
@@ -38,6 +38,10 @@ type Config struct {
 	Password  func() (string, error) // called for each login; by default the password is empty
 
 	Shards []netip.AddrPort // for tests: defines the cluster "shards", and allows connections to any host
+	// Grants, for tests, replace those of the user. There is then a second one, "owner", who may be the definer of views.
+	Grants []string
+	// Deduplicate, for tests, makes tables drop repeated inserts, as replicated ones do.
+	Deduplicate bool
 	// NoLandlock imitates an older kernel, for tests.
 	NoLandlock bool
 }

@@ -297,7 +297,7 @@ func TestManyConnections(t *testing.T) {
 	options := clickhousetest.Start(t).Options()
 	options.MaxOpenConns = 20
 	conn := open(t, options)
-	run(t, conn, "CREATE TABLE t (worker UInt8, a UInt64) ENGINE = MergeTree ORDER BY worker")
+	run(t, conn, "CREATE TABLE t (worker UInt8, a UInt64) ENGINE = MergeTree ORDER BY worker SETTINGS non_replicated_deduplication_window = 0")
 	group, ctx := errgroup.WithContext(t.Context())
 	for worker := range uint8(20) {
 		group.Go(func() error {

@@ -44,9 +44,10 @@ type State struct {
 	forgotten int64              // revision of the newest deletion that is no longer remembered
 	changed   chan struct{}
 	watchers  int
-	evaluated int             // records that are neither pending nor deleted
-	issued    int64           // the newest revision, shown or not
-	epoch     int64           // rises with each amendment
+	evaluated int   // records that are neither pending nor deleted
+	issued    int64 // the newest revision, shown or not
+	epoch     int64 // rises with each amendment
+	reports   []*pendingReport
 	unsaved   map[string]bool // services whose amendment is not in ClickHouse yet
 }
 
@@ -191,19 +192,6 @@ func (s *State) Delete(ctx context.Context, services ...string) error {
 			changes = append(changes, storage.Change{Recommendation: before, Deleted: true})
 		}
 		return changes, nil
-	}, nil)
-}
-
-// Report keeps what an agent says it did with a recommendation. That changes no answer, so watchers are not told.
-func (s *State) Report(ctx context.Context, service string, report *tidemarkv1.ScalingReport) error {
-	return s.write(ctx, func() ([]storage.Change, error) {
-		old, before, err := s.find(service)
-		if err != nil {
-			return nil, err
-		}
-		before.ScalingReport = report
-		old.scaleDown.followReport(before)
-		return []storage.Change{{Recommendation: before}}, nil
 	}, nil)
 }
 

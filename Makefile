@@ -84,6 +84,11 @@ export RAPID_SEED ?= 1
 test: engine ## Run all tests with the race detector.
 	@TIDEMARK_REQUIRE_CLICKHOUSE=1 go test -race -timeout 30m -shuffle=on $(PKG)
 
+.PHONY: test-clickhouse
+test-clickhouse: ## Run the storage contract on your ClickHouse: ADDR=HOST:PORT or a DSN without a database, and CLUSTER=NAME if it is one.
+	@test -n "$$ADDR" || { echo "name the server: make test-clickhouse ADDR=localhost:9000" >&2; exit 2; }
+	@TIDEMARK_CLICKHOUSE_ADDR="$$ADDR" TIDEMARK_CLICKHOUSE_CLUSTER="$${CLUSTER:-}" go test -count=1 -timeout 30m -v -run /clickhouse -skip OnShards ./server/servertest
+
 .PHONY: test-safety
 test-safety: ## Check the brake and holds under 200 sequences of restarts, outages and absent agents.
 	@go test -count=1 -timeout 60m ./internal/safetytest -run AbsentAgents -seeds 200

@@ -24,6 +24,8 @@ import (
 const (
 	servicesInterval = 3 * time.Second  // how soon a new size or a new service is noticed
 	reconcileAfter   = time.Hour        // how soon a forgotten service comes back when it is busy again
+	rereadInterval   = 30 * time.Second // how soon a size is noticed that became visible after newer ones, as on a replica
+	lateRows         = 5 * time.Minute  // how late that may be; beyond it, see reconcileAfter
 	healthInterval   = 15 * time.Second // how often ClickHouse is asked how fresh its usage is
 	brakeInterval    = 5 * time.Second  // how soon a free place in the brake is passed on
 	groupsInterval   = time.Minute      // how soon groups follow new usage, or the end of an interval
@@ -126,9 +128,15 @@ func (s *Server) load(ctx context.Context) (newest time.Time, err error) {
 
 // followServices notices new services, new sizes and services that are gone.
 func (s *Server) followServices(ctx context.Context, newest time.Time) {
-	reconciled := time.Now()
+	reconciled, reread := time.Now(), time.Now()
 	every(ctx, servicesInterval, func(ctx context.Context) {
 		since := newest
+		if time.Since(reread) > rereadInterval {
+			since, reread = time.Now().Add(-lateRows), time.Now()
+			if newest.Before(since) {
+				since = newest
+			}
+		}
 		if time.Since(reconciled) > reconcileAfter {
 			since = time.Time{}
 		}

@@ -21,7 +21,7 @@ var ErrUnavailable = clickhouse.ErrAway
 
 // Config says how to connect to ClickHouse. Only Addr is required.
 type Config struct {
-	Addr         []string // HOST:PORT of the native protocol; any server that responds is used
+	Addr         []string // HOST:PORT of the native protocol; one server at a time is used. Or one DSN
 	Database     string   // default: tidemark
 	User         string   // default: default
 	Password     string
@@ -32,7 +32,7 @@ type Config struct {
 
 // Schema holds the settings of the tables. Where a field is zero, existing tables keep their setting and new ones get the default.
 type Schema struct {
-	Cluster     string   // replicates the tables to all servers of this ClickHouse cluster, which must have one shard
+	Cluster     string   // replicates the tables to all servers of this ClickHouse cluster, and spreads them over its shards
 	SignalKinds []string // further metrics whose samples above 0 cause an evaluation
 	SampleDays  int      // retention of samples; default: 3
 	HistoryDays int      // retention of usage, signals, old recommendations and advice; default: 90
@@ -83,7 +83,7 @@ func Open(config Config) (DB, error) {
 	if err != nil {
 		return nil, err
 	}
-	return database{DB: db, name: name}, nil
+	return database{DB: db, name: db.Database()}, nil
 }
 
 // database has all queries. The server finds those that DB leaves out by type assertion, so they stay free to change.

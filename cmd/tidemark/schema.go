@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
@@ -15,6 +16,8 @@ type schemaCmd struct {
 	Print schemaPrintCmd `cmd:"" help:"Print the SQL that creates the tables."`
 	Apply schemaApplyCmd `cmd:"" help:"Create or upgrade the tables. Existing ones keep their rows."`
 	Check schemaCheckCmd `cmd:"" help:"Check the tables. Exits with 1 if there are problems."`
+
+	Grants schemaGrantsCmd `cmd:"" help:"Print the SQL that creates a role with the least rights for each component."`
 }
 
 type schemaPrintCmd struct {
@@ -29,6 +32,29 @@ func (c *schemaPrintCmd) Run(stdout io.Writer) error {
 	return err
 }
 
+type schemaGrantsCmd struct {
+	Roles    []string `arg:"" optional:"" name:"role" enum:"migrate,server,source-prometheus,source-clickhouse,source-external,writer,reader" help:"Only these roles: ${enum}."`
+	Database string   `name:"clickhouse-database" default:"tidemark" help:"Database of the tables."`
+	Cluster  string   `placeholder:"NAME" help:"The tables are on this cluster."`
+	Sharded  bool     `help:"The cluster has several shards."`
+}
+
+// Run prints statements that can be run as they are.
+func (c *schemaGrantsCmd) Run(stdout io.Writer) error {
+	schema := clickhouse.Schema{Database: c.Database, Cluster: c.Cluster, Sharded: c.Sharded}
+	if err := schema.Validate(); err != nil {
+		return err
+	}
+	var blocks []string
+	for _, role := range clickhouse.Roles {
+		if len(c.Roles) == 0 || slices.Contains(c.Roles, role.Name) {
+			blocks = append(blocks, "-- For "+role.Purpose+"\n"+strings.Join(role.Statements(schema), ";\n")+";\n")
+		}
+	}
+	_, err := io.WriteString(stdout, strings.Join(blocks, "\n"))
+	return err
+}
+
 // schemaFlags say which tables are meant, and where.
 type schemaFlags struct {
 	clickhouse.Schema
@@ -36,8 +62,10 @@ type schemaFlags struct {
 }
 
 func (f *schemaFlags) open() (*clickhouse.DB, clickhouse.Schema, error) {
-	f.Schema.Database = f.Config.Database
 	db, err := clickhouse.Open(f.Config)
+	if err == nil {
+		f.Schema.Database = db.Database()
+	}
 	return db, f.Schema, err
 }
 

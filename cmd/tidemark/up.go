@@ -67,6 +67,8 @@ type upCmd struct {
 	kubernetesFlags
 	prometheusFlags
 	clickhouse.Config
+
+	shownAddr string // of ClickHouse, without the password that a DSN may have
 }
 
 // Help implements kong.HelpProvider.
@@ -110,7 +112,8 @@ func (c *upCmd) Run(ctx context.Context, stdout io.Writer, logger *slog.Logger) 
 			return err
 		}
 		defer tables.Close()
-		if err := tables.Create(ctx, clickhouse.Schema{Database: c.Database}); err != nil {
+		c.shownAddr = tables.Addresses()[0]
+		if err := tables.Create(ctx, clickhouse.Schema{}); err != nil {
 			return err
 		}
 		return c.runComponents(ctx, s, monitorFlags{shared: metrics}, stdout, logger)
@@ -292,7 +295,7 @@ func (c *upCmd) greet(stdout io.Writer, consoleURL string) {
 	if c.Tokens != "" {
 		flags += " --token-file TOKEN_FILE"
 	}
-	fmt.Fprintf(stdout, "\nTidemark listens on %s, its ClickHouse on %s.\n", c.Listen, c.Addr[0])
+	fmt.Fprintf(stdout, "\nTidemark listens on %s, its ClickHouse on %s.\n", c.Listen, c.shownAddr)
 	if consoleURL != "" {
 		fmt.Fprintf(stdout, "Console: %s\n", consoleURL)
 	}

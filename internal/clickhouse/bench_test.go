@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ClickHouse/ch-go/proto"
 	"github.com/stretchr/testify/require"
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
@@ -45,6 +46,61 @@ func BenchmarkHistories(b *testing.B) {
 			})
 			b.ReportMetric(float64(b.N*batch)/b.Elapsed().Seconds(), "services/s")
 			b.ReportMetric(float64((cpuTime(b)-before).Microseconds())/float64(b.N*batch), "cpu-µs/service")
+		})
+	}
+}
+
+// BenchmarkDrivers has both drivers read and write 100,000 rows, against sources and sinks that cost the engine little.
+func BenchmarkDrivers(b *testing.B) {
+	const rows = 100_000
+	db, ctx := newTables(b), b.Context()
+	require.NoError(b, db.sql.Exec(ctx, "CREATE TABLE sink (service String, slot UInt32, value UInt64) ENGINE = Null"))
+	const (
+		asRows   = "SELECT toString(number), toUInt32(number), number FROM numbers(100000)"
+		asArrays = "SELECT toString(number), range(toUInt32(1000000), 1001000), arrayWithConstant(1000, number) FROM numbers(100)"
+	)
+	var (
+		service string
+		slot    uint32
+		value   uint64
+		slots   []uint32
+		values  []uint64
+	)
+	for _, test := range []struct {
+		name string
+		run  func() error
+	}{
+		{"rows/clickhouse-go", func() error { return clickhouse.Scan(db.DB, ctx, asRows, func() {}, &service, &slot, &value) }},
+		{"rows/ch-go", func() error {
+			return clickhouse.Query(db.DB, ctx, asRows, func(int) {}, new(proto.ColStr), new(proto.ColUInt32), new(proto.ColUInt64))
+		}},
+		{"arrays/clickhouse-go", func() error { return clickhouse.Scan(db.DB, ctx, asArrays, func() {}, &service, &slots, &values) }},
+		{"arrays/ch-go", func() error {
+			return clickhouse.Query(db.DB, ctx, asArrays, func(int) {}, new(proto.ColStr), new(proto.ColUInt32).Array(), new(proto.ColUInt64).Array())
+		}},
+		{"insert/clickhouse-go", func() error {
+			batch := make([][]any, rows)
+			for i := range batch {
+				batch[i] = []any{"prod/orders", uint32(i), uint64(i)}
+			}
+			return clickhouse.InsertRows(db.DB, ctx, "sink", "service, slot, value", batch)
+		}},
+		{"insert/ch-go", func() error {
+			services, slots, values := new(proto.ColStr), new(proto.ColUInt32), new(proto.ColUInt64)
+			for i := range rows {
+				services.Append("prod/orders")
+				slots.Append(uint32(i))
+				values.Append(uint64(i))
+			}
+			return clickhouse.Insert(db.DB, ctx, "sink", proto.Input{{Name: "service", Data: services}, {Name: "slot", Data: slots}, {Name: "value", Data: values}})
+		}},
+	} {
+		b.Run(test.name, func(b *testing.B) {
+			before := cpuTime(b)
+			for b.Loop() {
+				require.NoError(b, test.run())
+			}
+			b.ReportMetric(float64((cpuTime(b)-before).Nanoseconds())/float64(b.N*rows), "cpu-ns/row")
 		})
 	}
 }

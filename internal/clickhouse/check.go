@@ -5,12 +5,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"regexp"
 	"slices"
 	"strings"
 	"time"
-
-	"github.com/ClickHouse/ch-go/proto"
 
 	"github.com/tidemark-project/tidemark/internal/apiconv"
 )
@@ -25,7 +24,12 @@ var column = regexp.MustCompile(`(?m)^    ([a-z_]+) +(\w+(?:\((?:[^()]|\(.*?\))*
 // does not answer.
 func (db *DB) Check(ctx context.Context, schema Schema) (problems []string, err error) {
 	note := func(format string, values ...any) { problems = append(problems, fmt.Sprintf(format, values...)) }
-	if err := db.checkServer(ctx, schema, note); err != nil {
+	ctx = unsynced(ctx)
+	found, err := db.inspect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if schema, err = db.checkServer(ctx, schema, found, note); err != nil {
 		return nil, err
 	}
 	if err := db.CheckVersion(ctx); errors.Is(err, ErrSetup) {
@@ -44,7 +48,12 @@ func (db *DB) Check(ctx context.Context, schema Schema) (problems []string, err 
 		if table == "" {
 			continue
 		}
-		err := db.checkTable(ctx, table)
+		var err error
+		if strings.Contains(statement, "MATERIALIZED VIEW") {
+			err = found.checkView(table)
+		} else {
+			err = db.checkTable(ctx, table)
+		}
 		if errors.Is(err, ErrSetup) {
 			complete = false
 			note("%s", strings.TrimPrefix(err.Error(), ErrSetup.Error()+": "))
@@ -54,10 +63,6 @@ func (db *DB) Check(ctx context.Context, schema Schema) (problems []string, err 
 	}
 	if !complete {
 		return slices.Compact(problems), nil // one database may be missing, or a right on all tables
-	}
-	found, err := db.inspect(ctx)
-	if err != nil {
-		return problems, err
 	}
 	if found.hasRevertedSignals() {
 		note("recommendation_signals_view ignores %s: run `tidemark schema apply`", MetricMemoryNearLimit)
@@ -97,22 +102,29 @@ func (db *DB) checkServices(ctx context.Context, note func(string, ...any)) erro
 	return err
 }
 
-func (db *DB) checkServer(ctx context.Context, schema Schema, note func(string, ...any)) error {
+// checkServer returns the schema that fits the cluster.
+func (db *DB) checkServer(ctx context.Context, schema Schema, found storedSchema, note func(string, ...any)) (Schema, error) {
 	var (
-		version proto.ColStr
-		recent  proto.ColUInt8
-		shards  proto.ColUInt64
+		version string
+		recent  bool
 	)
-	sql := "SELECT version(), arrayMap(x -> toUInt32OrZero(x), splitByChar('.', version())) >= [24, 10], uniq(shard_num) FROM system.clusters WHERE cluster = " +
-		quoteText(schema.Cluster)
-	return db.query(ctx, sql, func(i int) {
-		if recent[i] == 0 {
-			note("ClickHouse is version %s: use 24.10 or newer, which has refreshable materialized views", version.Row(i))
-		}
-		if schema.Cluster != "" && shards[i] != 1 {
-			note("the cluster %s has %d shards: use one with a single shard, as every server needs all rows", schema.Cluster, shards[i])
-		}
-	}, &version, &recent, &shards)
+	if err := db.scanOne(ctx, "SELECT version(), toBool(arrayMap(x -> toUInt32OrZero(x), splitByChar('.', version())) >= [24, 10])", &version, &recent); err != nil {
+		return schema, err
+	}
+	if !recent {
+		note("ClickHouse is version %s: use 24.10 or newer, which has refreshable materialized views", version)
+	}
+	schema, problems, err := db.checkCluster(ctx, schema, found)
+	if err == nil && schema.Cluster == "" && found.isReplicated() {
+		problems, err = db.readOnlyTables(ctx, schema)
+	}
+	if table := found.unreplicated(); table != "" && schema.Cluster == "" && len(db.config.Addr) > 1 {
+		note("%s is not replicated, and --clickhouse-addr names several servers: name one, or create the tables with --cluster", table)
+	}
+	for _, problem := range problems {
+		note("%s", problem)
+	}
+	return schema, err
 }
 
 // checkColumns returns a sentence for each column of an existing table that is missing or has another type.
@@ -144,17 +156,26 @@ func (db *DB) checkColumns(ctx context.Context, schema Schema) (problems []strin
 
 // checkTable checks that a table exists, and that the user has the grants that the server needs.
 func (db *DB) checkTable(ctx context.Context, table string) error {
-	var count uint64
-	if err := db.scanOne(ctx, fmt.Sprintf("SELECT count() FROM (SELECT * FROM %s LIMIT 0)", db.table(table)), &count); err != nil {
-		return err
+	if slices.Contains(serverRole.read, table) {
+		var count uint64
+		if err := db.scanOne(ctx, fmt.Sprintf("SELECT count() FROM (SELECT * FROM %s LIMIT 0)", db.table(table)), &count); err != nil {
+			return err
+		}
 	}
-	switch table {
-	case "service_allocations", "service_allocation_details", "service_recommendations", "service_recommendation_limits", "service_runs",
-		"component_reports", "prometheus_metrics", "service_usage", "service_throttling_known", "service_cpu_peaks", "service_recommendation_groups":
-		return db.exec(ctx, fmt.Sprintf("INSERT INTO %s SELECT * FROM %[1]s LIMIT 0", db.table(table)))
-	default:
+	if !slices.Contains(serverRole.write, table) {
 		return nil
 	}
+	column := map[string]string{"service_runs": "schedule", "component_reports": "name"}[table]
+	return db.exec(ctx, fmt.Sprintf("INSERT INTO %s (%s) SELECT '' LIMIT 0", db.table(table), cmp.Or(column, "service")))
+}
+
+// checkView returns an error if a view is missing. Users who have rights table by table see none of the views, and need not.
+func (s storedSchema) checkView(view string) error {
+	seesViews := slices.ContainsFunc(slices.Collect(maps.Keys(s.definitions)), func(name string) bool { return strings.HasSuffix(name, "_view") })
+	if seesViews && s.definitions[view] == "" {
+		return fmt.Errorf("%w: %s is missing: run `tidemark schema apply`", ErrSetup, view)
+	}
+	return nil
 }
 
 // checkUsage checks that samples arrive and become usage.
@@ -163,20 +184,15 @@ func (db *DB) checkUsage(ctx context.Context, note func(string, ...any)) error {
 	if err != nil {
 		return err
 	}
-	var arrival proto.ColUInt32
-	samples := time.Unix(0, 0)
-	sql := "SELECT toUnixTimestamp(max(arrived_at)) FROM " + db.table("prometheus_metrics")
-	err = db.query(ctx, sql, func(i int) {
-		samples = time.Unix(int64(arrival[i]), 0)
-	}, &arrival)
+	samples, err := db.newest(ctx, "prometheus_metrics", "arrived_at")
 	switch {
 	case err != nil:
 		return err
 	case health.ViewError != "":
 		note("usage cannot be computed: %s", health.ViewError)
-	case samples.Unix() == 0 && health.UsageTime.IsZero():
+	case samples.IsZero() && health.UsageTime.IsZero():
 		note("there are no samples yet: write them into prometheus_metrics")
-	case samples.Unix() == 0:
+	case samples.IsZero():
 		note("no samples have arrived within their retention: look at what writes into prometheus_metrics")
 	case time.Since(samples) > StaleAfter:
 		note("no samples have arrived since %s: look at what writes into prometheus_metrics", samples.UTC().Format(time.DateTime))
@@ -190,22 +206,21 @@ func (db *DB) checkUsage(ctx context.Context, note func(string, ...any)) error {
 
 // checkSamples looks for services most of whose samples are out of range.
 func (db *DB) checkSamples(ctx context.Context, note func(string, ...any)) error {
-	var first proto.ColStr
-	sql := fmt.Sprintf("SELECT min(service) FROM %s WHERE slot >= now() - INTERVAL 1 HOUR AND 2 * bad_samples > samples", db.table("service_usage"))
-	return db.query(ctx, sql, func(i int) {
-		if service := first.Row(i); service != "" {
-			note("most samples of some services are out of range, such as those of %.253s: write %s in cores, not as a counter, and memory in bytes", service, MetricCPU)
-		}
-	}, &first)
+	var service string
+	sql := fmt.Sprintf("SELECT service FROM (SELECT service FROM %s WHERE slot >= now() - INTERVAL 1 HOUR AND 2 * bad_samples > samples) ORDER BY service LIMIT 1",
+		db.table("service_usage"))
+	return db.scan(ctx, sql, func() {
+		note("most samples of some services are out of range, such as those of %.253s: write %s in cores, not as a counter, and memory in bytes", service, MetricCPU)
+	}, &service)
 }
 
 // checkWriters looks for services about which somebody writes something else than the tables expect.
 func (db *DB) checkWriters(ctx context.Context, note func(string, ...any)) error {
-	var service proto.ColStr
+	var service string
 	sql := fmt.Sprintf("SELECT service FROM %s WHERE arrived_at > now() - INTERVAL 30 DAY GROUP BY service HAVING count() > %d ORDER BY service LIMIT 1",
 		db.table("service_allocations"), maxChanges)
-	err := db.query(ctx, sql, func(i int) {
-		note("service_allocations has more than %d rows of %.253s in 30 days, and all are read: write one only when its size changes", maxChanges, service.Row(i))
+	err := db.scan(ctx, sql, func() {
+		note("service_allocations has more than %d rows of %.253s in 30 days, and all are read: write one only when its size changes", maxChanges, service)
 	}, &service)
 	if err != nil {
 		return err
@@ -213,7 +228,7 @@ func (db *DB) checkWriters(ctx context.Context, note func(string, ...any)) error
 	sql = fmt.Sprintf(`SELECT service FROM %s WHERE slot >= now() - INTERVAL 1 HOUR AND metric_name = '%s' GROUP BY service, replica
 		HAVING count() >= 20 AND min(value) > 0 AND arraySort(groupArray((ts, value))).2 = arraySort(groupArray(value)) ORDER BY service LIMIT 1`,
 		db.table("prometheus_metrics"), MetricThrottled)
-	return db.query(ctx, sql, func(i int) {
-		note("%s of %.253s never decreases: write the seconds since the last sample, not a counter", MetricThrottled, service.Row(i))
+	return db.scan(ctx, sql, func() {
+		note("%s of %.253s never decreases: write the seconds since the last sample, not a counter", MetricThrottled, service)
 	}, &service)
 }

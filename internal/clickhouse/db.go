@@ -11,11 +11,11 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"strings"
 	"sync/atomic"
 	"time"
 
-	"github.com/ClickHouse/ch-go"
-	"github.com/ClickHouse/ch-go/proto"
+	chgo "github.com/ClickHouse/clickhouse-go/v2"
 	"github.com/ClickHouse/clickhouse-go/v2/lib/driver"
 	"golang.org/x/sync/semaphore"
 
@@ -26,13 +26,12 @@ const (
 	maxConnections = 8
 	dialTimeout    = 5 * time.Second
 	queryTimeout   = time.Minute // of a query whose context has no deadline
-	pingAfter      = time.Second // an idle connection may have been closed by the server
 	loginDatabase  = "system"    // exists before ours does
 )
 
 // Config says where ClickHouse is and who logs in. Embed it in a command to get its flags.
 type Config struct {
-	Addr         []string `name:"clickhouse-addr" default:"localhost:9000" placeholder:"HOST:PORT" help:"Addresses of ClickHouse servers (native protocol). Any that responds is used."`
+	Addr         []string `name:"clickhouse-addr" default:"localhost:9000" placeholder:"HOST:PORT" help:"Addresses of ClickHouse servers (native protocol), of which one at a time is used. Or a DSN: clickhouse://USER@HOST:PORT/DATABASE?secure=true."`
 	Database     string   `name:"clickhouse-database" default:"tidemark" help:"Database of Tidemark's tables."`
 	User         string   `name:"clickhouse-user" default:"default" help:"ClickHouse user."`
 	Password     string   `name:"clickhouse-password" placeholder:"SECRET" help:"ClickHouse password. Safer in the environment or a file."`
@@ -43,26 +42,26 @@ type Config struct {
 
 // DB is a set of connections to ClickHouse. It may be used by several goroutines.
 //
-// Queries go through clickhouse-go (scan, insertRows, exec) or, column by column, through its low-level client ch-go (query,
-// insert). No query changes a setting, as users who may only read are not allowed to.
+// Queries go through clickhouse-go (driver.go), apart from bulk reads and writes (bulk.go). All connections lead to one server
+// (replica.go). Users who may only read are sent no settings, as they are not allowed to change any.
 type DB struct {
-	config    Config
-	tls       *tls.Config
-	idle      chan connection // always maxConnections of them, less those in use; some are not open
-	preferred atomic.Int32    // index of the address that answered last
-	pool      driver.Conn
-	killLock  *semaphore.Weighted // held from looking up an OOM kill until it is stored
-	reports   *semaphore.Weighted // see maxReports
-}
-
-type connection struct {
-	client *ch.Client // nil if it is not open
-	used   time.Time
+	config   Config
+	tls      *tls.Config
+	settings chgo.Settings // from a DSN
+	replica  atomic.Pointer[replica]
+	pool     driver.Conn
+	idle     chan connection     // for bulk queries: always maxConnections, less those in use; some are not open
+	killLock *semaphore.Weighted // held from looking up an OOM kill until it is stored
+	reports  *semaphore.Weighted // see maxReports
 }
 
 // Open prepares connections. It makes none, so ClickHouse may start later.
 func Open(config Config) (*DB, error) {
 	db := &DB{config: config, idle: make(chan connection, maxConnections), killLock: semaphore.NewWeighted(1), reports: semaphore.NewWeighted(maxReports)}
+	if err := db.readDSN(); err != nil {
+		return nil, err
+	}
+	config = db.config
 	if len(config.Addr) == 0 {
 		return nil, errors.New("--clickhouse-addr: name at least one server")
 	}
@@ -74,7 +73,7 @@ func Open(config Config) (*DB, error) {
 	if _, err := db.password(); err != nil {
 		return nil, err
 	}
-	if config.TLS || config.CA != "" {
+	if db.tls == nil && (config.TLS || config.CA != "") {
 		db.tls = &tls.Config{MinVersion: tls.VersionTLS12}
 	}
 	if config.CA != "" {
@@ -92,28 +91,42 @@ func Open(config Config) (*DB, error) {
 	return db, err
 }
 
+// readDSN replaces an address that is a DSN by what it says. What it leaves out stays as the other flags have it.
+func (db *DB) readDSN() error {
+	dsn := strings.Join(db.config.Addr, ",") // a flag is split at commas
+	if !strings.Contains(dsn, "://") {
+		return nil
+	}
+	const example = "write one such as clickhouse://USER@HOST:9440/DATABASE?secure=true"
+	if !strings.HasPrefix(dsn, "clickhouse://") && !strings.HasPrefix(dsn, "tcp://") {
+		return errors.New("--clickhouse-addr: the DSN is not for the native protocol: " + example)
+	}
+	options, err := chgo.ParseDSN(dsn)
+	if err != nil { // which may quote the password
+		return errors.New("--clickhouse-addr: the DSN cannot be read: " + example)
+	}
+	c, auth := &db.config, options.Auth
+	c.Addr, c.Database, c.User, c.Password = options.Addr, cmp.Or(auth.Database, c.Database), cmp.Or(auth.Username, c.User), cmp.Or(auth.Password, c.Password)
+	db.tls, db.settings = options.TLS, options.Settings
+	return nil
+}
+
+// Database returns the name of the database that has the tables.
+func (db *DB) Database() string { return db.config.Database }
+
+// Addresses returns those of the servers, without anything else that a DSN has.
+func (db *DB) Addresses() []string { return db.config.Addr }
+
 // Close closes all connections. Queries under way run to their end.
 func (db *DB) Close() error {
-	for range maxConnections {
-		c, open := <-db.idle
-		if !open {
-			return nil // it was closed before
-		}
-		if c.client != nil {
-			_ = c.client.Close() // nothing is under way
-		}
+	if !db.closeBulk() {
+		return nil
 	}
-	close(db.idle)
 	return db.pool.Close()
 }
 
-// do runs a query. Its errors say what to do.
-func (db *DB) do(ctx context.Context, query ch.Query) error {
-	return db.call(ctx, func(ctx context.Context) error { return db.run(ctx, query) })
-}
-
-// call gives a query a deadline if it has none, and explains its error.
-func (db *DB) call(ctx context.Context, query func(context.Context) error) error {
+// call runs a query on a replica that has caught up. It gives it a deadline if it has none, and explains its error.
+func (db *DB) call(ctx context.Context, query func(context.Context, *layout) error) (err error) {
 	if err := ctx.Err(); err != nil {
 		return db.explain(err)
 	}
@@ -122,126 +135,31 @@ func (db *DB) call(ctx context.Context, query func(context.Context) error) error
 		defer cancel()
 		ctx = limited
 	}
-	err := query(ctx)
+	var used *replica
+	began := time.Now()
+	for range 3 {
+		var l *layout
+		l, err = db.prepare(ctx)
+		if used = db.replica.Load(); err == nil {
+			err = query(ctx, l)
+		}
+		if !errors.Is(err, errNewReplica) {
+			break
+		}
+	}
 	if deadline, _ := ctx.Deadline(); err != nil && (ctx.Err() != nil || time.Now().After(deadline)) {
 		err = cmp.Or(ctx.Err(), context.DeadlineExceeded) // the connection may notice it first
 	}
+	if used != nil && db.isUnfit(err, time.Since(began)) {
+		used.leave()
+	}
 	return db.explain(err)
-}
-
-// run runs a query on a connection of its own.
-func (db *DB) run(ctx context.Context, query ch.Query) error {
-	c, err := db.acquire(ctx)
-	if err != nil {
-		return err
-	}
-	client := c.client // as c changes below
-	// Without this, the query would end with the server's next word.
-	stop := context.AfterFunc(ctx, func() { _ = client.Close() })
-	err = client.Do(ctx, query)
-	if !stop() || err != nil {
-		_ = client.Close() // parts of the answer may still be on their way
-		c.client = nil
-	}
-	c.used = time.Now()
-	db.idle <- c
-	return err
-}
-
-// acquire returns an open connection, which must be given back.
-func (db *DB) acquire(ctx context.Context) (c connection, err error) {
-	var open bool
-	select {
-	case <-ctx.Done():
-		return c, ctx.Err()
-	case c, open = <-db.idle:
-	}
-	if !open {
-		return c, net.ErrClosed
-	}
-	if c.client != nil && time.Since(c.used) > pingAfter && !answers(ctx, c.client) {
-		_ = c.client.Close()
-		c.client = nil
-	}
-	if c.client == nil {
-		c.client, err = db.newClient(ctx)
-	}
-	if err != nil {
-		db.idle <- connection{}
-	}
-	return c, err
-}
-
-func answers(ctx context.Context, client *ch.Client) bool {
-	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
-	defer cancel()
-	return client.Ping(ctx) == nil
-}
-
-func (db *DB) newClient(ctx context.Context) (client *ch.Client, err error) {
-	err = db.connect(ctx, func(ctx context.Context, conn net.Conn, password string) (err error) {
-		options := ch.Options{
-			Database: loginDatabase, User: db.config.User, Password: password, ClientName: "tidemark",
-			ReadTimeout: ch.NoTimeout, // contexts end what takes too long
-		}
-		if worthCompressing(conn) {
-			options.Compression = ch.CompressionLZ4
-		}
-		client, err = ch.Connect(ctx, conn, options)
-		return err
-	})
-	return client, err
 }
 
 // worthCompressing reports whether the server is on another machine. On the same one, compression costs more than it saves.
 func worthCompressing(conn net.Conn) bool {
 	address, ok := conn.RemoteAddr().(*net.TCPAddr)
 	return !ok || !address.IP.IsLoopback()
-}
-
-// loginFunc does the handshake on a new connection.
-type loginFunc func(ctx context.Context, conn net.Conn, password string) error
-
-// connect tries one server after the other, beginning with the one that answered last.
-func (db *DB) connect(ctx context.Context, login loginFunc) error {
-	var failures error
-	preferred := int(db.preferred.Load())
-	for i := range db.config.Addr {
-		i = (preferred + i) % len(db.config.Addr)
-		err := db.connectTo(ctx, db.config.Addr[i], login)
-		if err == nil {
-			db.preferred.Store(int32(i))
-			return nil
-		}
-		if failures != nil {
-			err = fmt.Errorf("%w; %w", failures, err)
-		}
-		failures = err
-	}
-	return failures
-}
-
-func (db *DB) connectTo(ctx context.Context, address string, login loginFunc) error {
-	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
-	defer cancel()
-	password, err := db.password()
-	if err != nil {
-		return err
-	}
-	var conn net.Conn
-	if db.tls != nil {
-		conn, err = (&tls.Dialer{Config: db.tlsConfig()}).DialContext(ctx, "tcp", address)
-	} else {
-		conn, err = new(net.Dialer).DialContext(ctx, "tcp", address)
-	}
-	if err != nil {
-		return err
-	}
-	if err := login(ctx, conn, password); err != nil {
-		_ = conn.Close()
-		return fmt.Errorf("%s: %w", address, loginError{err})
-	}
-	return nil
 }
 
 // tlsConfig returns the settings for a new connection. It reads the CA file again, which may have been rotated. If that fails, or
@@ -279,28 +197,6 @@ func (db *DB) password() (string, error) {
 		return "", fmt.Errorf("--clickhouse-password-file: %w", err)
 	}
 	return string(bytes.TrimRight(content, "\r\n")), nil
-}
-
-// query runs a SELECT and calls read for each row. The columns hold one block of rows after the other; i is the place in it.
-func (db *DB) query(ctx context.Context, sql string, read func(i int), columns ...proto.ColResult) error {
-	results := make(proto.Results, len(columns))
-	for i, column := range columns {
-		results[i].Data = column
-	}
-	return db.do(ctx, ch.Query{Body: sql, Result: results, OnResult: func(_ context.Context, block proto.Block) error {
-		for i := range block.Rows {
-			read(i)
-		}
-		return nil
-	}})
-}
-
-// insert writes rows into a table, all or none.
-func (db *DB) insert(ctx context.Context, table string, rows proto.Input) error {
-	if rows[0].Data.Rows() == 0 {
-		return nil
-	}
-	return db.do(ctx, ch.Query{Body: "INSERT INTO " + db.table(table) + rows.Columns() + " VALUES", Input: rows})
 }
 
 // table returns the full name of a table.

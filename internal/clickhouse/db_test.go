@@ -43,8 +43,6 @@ func TestReadRightsAreEnoughToRead(t *testing.T) {
 		require.Len(t, services, 1)
 		_, err = reader.Signals(t.Context(), time.Minute)
 		require.NoError(t, err)
-		_, err = reader.ActiveSince(t.Context(), time.Now())
-		require.NoError(t, err)
 		require.NoError(t, reader.Recommendations(t.Context(), func(clickhouse.Record) {}))
 		_, err = reader.Health(t.Context())
 		require.NoError(t, err)

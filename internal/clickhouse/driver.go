@@ -56,20 +56,28 @@ func (hiddenDeadline) Deadline() (time.Time, bool) { return time.Time{}, false }
 
 // scan runs a SELECT. For each row it fills the destinations and calls read.
 func (db *DB) scan(ctx context.Context, query string, read func(), destinations ...any) error {
-	return db.call(ctx, func(ctx context.Context) error {
-		rows, err := db.pool.Query(hiddenDeadline{ctx}, query)
-		if err != nil {
+	return db.call(ctx, func(ctx context.Context, l *layout) error {
+		return db.scanRows(ctx, l.settings, query, read, destinations...)
+	})
+}
+
+func (db *DB) scanRows(ctx context.Context, settings chgo.Settings, query string, read func(), destinations ...any) error {
+	rows, err := db.pool.Query(withSettings(ctx, settings), query)
+	if err != nil {
+		return err
+	}
+	defer rows.Close()
+	for rows.Next() {
+		if err := rows.Scan(destinations...); err != nil {
 			return err
 		}
-		defer rows.Close()
-		for rows.Next() {
-			if err := rows.Scan(destinations...); err != nil {
-				return err
-			}
-			read()
-		}
-		return rows.Err()
-	})
+		read()
+	}
+	return rows.Err()
+}
+
+func withSettings(ctx context.Context, settings chgo.Settings) context.Context {
+	return hiddenDeadline{chgo.Context(ctx, chgo.WithSettings(settings))}
 }
 
 // scanOne runs a SELECT that returns one row.
@@ -82,8 +90,8 @@ func (db *DB) insertRows(ctx context.Context, table, columns string, rows [][]an
 	if len(rows) == 0 {
 		return nil
 	}
-	return db.call(ctx, func(ctx context.Context) error {
-		batch, err := db.pool.PrepareBatch(hiddenDeadline{ctx}, fmt.Sprintf("INSERT INTO %s (%s)", db.table(table), columns))
+	return db.call(ctx, func(ctx context.Context, l *layout) error {
+		batch, err := db.pool.PrepareBatch(withSettings(ctx, l.settings), fmt.Sprintf("INSERT INTO %s (%s)", db.table(table), columns))
 		if err != nil {
 			return err
 		}
@@ -101,8 +109,8 @@ func (db *DB) insertRows(ctx context.Context, table, columns string, rows [][]an
 func (db *DB) exec(ctx context.Context, query string) error {
 	ctx, cancel := context.WithTimeout(ctx, ddlTimeout)
 	defer cancel()
-	return db.call(ctx, func(ctx context.Context) error {
-		rows, err := db.pool.Query(hiddenDeadline{ctx}, query)
+	return db.call(ctx, func(ctx context.Context, l *layout) error {
+		rows, err := db.pool.Query(withSettings(ctx, l.settings), query)
 		if isEmptyResult(err) {
 			return nil
 		}

@@ -41,7 +41,7 @@ var transientCodes = []proto.Error{
 	proto.ErrCannotOpenFile, proto.ErrCannotWriteToFileDescriptor, proto.ErrCannotFsync, proto.ErrS3Error, proto.ErrAzureBlobStorageError,
 	// The network between servers
 	proto.ErrNetworkError, proto.ErrSocketTimeout, proto.ErrCannotReadFromSocket, proto.ErrCannotWriteToSocket, proto.ErrDNSError,
-	proto.ErrAllConnectionTriesFailed,
+	proto.ErrAllConnectionTriesFailed, proto.ErrNoRemoteShardAvailable, proto.ErrShardHasNoConnections,
 	// Startup and shutdown
 	proto.ErrAborted, proto.ErrQueryWasCancelled, proto.ErrUnfinished, proto.ErrTableIsDropped, proto.ErrNotInitialized,
 	proto.ErrAsyncLoadCanceled, proto.ErrAsyncLoadWaitFailed,
@@ -51,6 +51,8 @@ var transientCodes = []proto.Error{
 var (
 	// diskFull matches errors of the operating system, which come with many codes.
 	diskFull = regexp.MustCompile(`No space left on device|Disk quota exceeded`)
+	// shardLost matches the end of a connection between servers, which has the code of a damaged file.
+	shardLost = regexp.MustCompile(`(?i)after eof.*while receiving packet from`)
 	// queryTooLarge matches limits on a single query, which share their codes with limits on the whole server.
 	queryTooLarge = regexp.MustCompile(`Memory limit \(for query\)|Query memory limit|Too many partitions for single INSERT`)
 )
@@ -70,7 +72,7 @@ func (db *DB) explain(err error) error {
 	var network net.Error
 	exception, ok := asException(err)
 	switch {
-	case err == nil, errors.Is(err, context.Canceled):
+	case err == nil, errors.Is(err, context.Canceled), errors.Is(err, errNewReplica):
 		return err
 	case errors.As(err, &network), errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF),
 		errors.Is(err, chgo.ErrAcquireConnTimeout), errors.Is(err, chgo.ErrConnectionClosed):
@@ -81,6 +83,9 @@ func (db *DB) explain(err error) error {
 	message := plain(exception.Message)
 	if exception.Code == proto.ErrNotEnoughSpace || diskFull.MatchString(message) {
 		return fmt.Errorf("%w: its disk is full: %s", ErrAway, message)
+	}
+	if shardLost.MatchString(exception.Message) {
+		return fmt.Errorf("%w: %s", ErrAway, message)
 	}
 	switch exception.Code {
 	case proto.ErrAttemptToReadAfterEOF, proto.ErrCannotReadAllData, proto.ErrChecksumDoesntMatch, proto.ErrCorruptedData,

@@ -70,3 +70,11 @@ func (db *DB) RootCAs() *x509.CertPool { return db.tlsConfig().RootCAs }
 
 // Explain says what an error of the driver means.
 func (db *DB) Explain(err error) error { return db.explain(err) }
+
+// Query, Insert, Scan and InsertRows are the two drivers.
+var (
+	Query      = (*DB).query
+	Insert     = (*DB).insert
+	Scan       = (*DB).scan
+	InsertRows = (*DB).insertRows
+)

@@ -280,11 +280,11 @@ func (h *histories) sortSignals() {
 
 func (db *DB) readAdvice(ctx context.Context, h *histories, names string) error {
 	var (
-		service, message proto.ColStr
-		arrived          proto.ColInt64
-		cpu, replicas    proto.ColUInt32
-		memory           proto.ColUInt64
-		forGroup         proto.ColUInt8
+		service, message string
+		arrived          int64
+		cpu, replicas    uint32
+		memory           uint64
+		forGroup         uint8
 	)
 	sql := fmt.Sprintf(`SELECT service, toUnixTimestamp64Milli(max(arrived_at)), argMax(cpu_millis, arrived_at),
 			argMax(memory_bytes, arrived_at), argMax(replicas, arrived_at), argMax(message, arrived_at), argMax(for_group, arrived_at)
@@ -292,16 +292,12 @@ func (db *DB) readAdvice(ctx context.Context, h *histories, names string) error 
 			UNION ALL SELECT service, arrived_at, 0, 0, replicas, message, 1 FROM %s)
 		WHERE service IN (%s) AND arrived_at >= toDateTime(%d) GROUP BY service`,
 		db.table("service_advice"), db.table("service_group_advice"), names, h.now.Add(-recommender.Window).Unix())
-	return db.query(ctx, sql, func(i int) {
+	return db.scan(ctx, sql, func() {
 		h.mu.Lock()
 		defer h.mu.Unlock()
-		text := message.Row(i)
-		h.history(service.RowBytes(i)).Advice = &recommender.Advice{
-			Time:    h.clamp(time.UnixMilli(arrived[i])),
-			Size:    validSize(cpu[i], memory[i], replicas[i]),
-			Message: strings.ToValidUTF8(text[:min(len(text), maxMessageBytes)], replacement),
-
-			ForGroup: forGroup[i] > 0,
+		h.history([]byte(service)).Advice = &recommender.Advice{
+			Time: h.clamp(time.UnixMilli(arrived)), Size: validSize(cpu, memory, replicas), ForGroup: forGroup > 0,
+			Message: strings.ToValidUTF8(message[:min(len(message), maxMessageBytes)], replacement),
 		}
 	}, &service, &arrived, &cpu, &memory, &replicas, &message, &forGroup)
 }

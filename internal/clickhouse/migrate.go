@@ -3,7 +3,9 @@ package clickhouse
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"maps"
 	"regexp"
 	"slices"
 	"strconv"
@@ -13,16 +15,24 @@ import (
 // Create creates the tables, or migrates them to this build's version. Existing tables keep their retention and signals. Tables
 // that are up to date need no right to change them, and those of a newer version are left alone.
 func (db *DB) Create(ctx context.Context, schema Schema) error {
+	ctx = unsynced(ctx)
 	found, err := db.inspect(ctx)
 	if err != nil {
 		return err
+	}
+	schema, problems, err := db.checkCluster(ctx, schema, found)
+	if err != nil {
+		return err
+	}
+	if len(problems) > 0 {
+		return fmt.Errorf("%w: %s", ErrSetup, strings.Join(problems, "; "))
 	}
 	first := found.firstPending(schema)
 	if first > len(migrations) {
 		return nil
 	}
-	if schema.Cluster == "" && strings.Contains(found.definitions["service_allocations"], "ENGINE = Replicated") {
-		return fmt.Errorf("%w: the tables are replicated and need a migration: run `tidemark schema apply --cluster NAME`", ErrSetup)
+	if schema.Cluster == "" && (found.sharded || found.isReplicated()) {
+		return fmt.Errorf("%w: the tables are on a cluster and need a migration: run `tidemark schema apply --cluster NAME`", ErrSetup)
 	}
 	schema.SampleDays = cmp.Or(found.days("prometheus_metrics"), schema.SampleDays)
 	schema.HistoryDays = cmp.Or(found.days("service_recommendation_history"), found.days("service_usage"), schema.HistoryDays)
@@ -34,12 +44,42 @@ func (db *DB) Create(ctx context.Context, schema Schema) error {
 			}
 		}
 	}
+	if err := db.allowForcedMerges(ctx, schema); err != nil {
+		return err
+	}
+	for _, statement := range schema.distributedTables() {
+		if err := db.exec(ctx, statement); err != nil {
+			return err
+		}
+	}
+	if r := db.replica.Load(); r != nil {
+		r.layout.Store(nil) // it may have been read while the tables were incomplete
+	}
+	return nil
+}
+
+// forcedMergeLimit makes forced merges obey the size limit of the others. It exists since 25.1, and is on since 26.2.
+const forcedMergeLimit = "enable_max_bytes_limit_for_min_age_to_force_merge"
+
+// allowForcedMerges lets a finished day become one part in the tables that limit the size of merges during the day.
+func (db *DB) allowForcedMerges(ctx context.Context, schema Schema) error {
+	var known uint64
+	if err := db.scanOne(ctx, "SELECT count() FROM system.merge_tree_settings WHERE name = "+quoteText(forcedMergeLimit), &known); err != nil || known == 0 {
+		return err
+	}
+	for _, table := range []string{"service_recommendation_history", "service_recommendation_limits", "service_recommendation_records"} {
+		sql := fmt.Sprintf("ALTER TABLE %s.%s%s MODIFY SETTING %s = 0", quoteName(schema.localDatabase()), table, schema.onCluster(), forcedMergeLimit)
+		if err := db.exec(ctx, sql); err != nil {
+			return err
+		}
+	}
 	return nil
 }
 
 // Apply is Create, and then changes the retention and the signals where the schema sets them. It fails if a column
 // is missing or has another type. It does not add one, as zeros in place of lost replicas or labels would delete services or holds.
 func (db *DB) Apply(ctx context.Context, schema Schema) error {
+	ctx = unsynced(ctx)
 	if err := db.Create(ctx, schema); err != nil {
 		return err
 	}
@@ -47,6 +87,7 @@ func (db *DB) Apply(ctx context.Context, schema Schema) error {
 	if err != nil {
 		return err
 	}
+	schema.Database, schema.Sharded = db.config.Database, found.sharded
 	problems, err := db.checkColumns(ctx, schema)
 	if err != nil {
 		return err
@@ -58,10 +99,16 @@ func (db *DB) Apply(ctx context.Context, schema Schema) error {
 	if len(changes) > 0 && found.version > len(migrations) {
 		return fmt.Errorf("the tables have version %d, and this build knows only %d: change them with the newer release", found.version, len(migrations))
 	}
+	if len(changes) > 0 && found.sharded && schema.Cluster == "" {
+		return errors.New("the tables are on several shards: add --cluster NAME")
+	}
 	for _, change := range changes {
 		if err := db.exec(ctx, change.sql); err != nil {
 			return err
 		}
+	}
+	if found.version == len(migrations) && !strings.Contains(found.definitions["service_recommendation_history"], forcedMergeLimit) {
+		return db.allowForcedMerges(ctx, schema) // ClickHouse may have been upgraded
 	}
 	return nil
 }
@@ -83,27 +130,43 @@ func (db *DB) CheckVersion(ctx context.Context) error {
 
 // storedSchema is what exists in the database.
 type storedSchema struct {
-	version     int               // 0 without tables
-	definitions map[string]string // the CREATE statement of each table and view, as ClickHouse prints it
+	version     int // 0 without tables
+	sharded     bool
+	definitions map[string]string // the CREATE statement of each table and view, as ClickHouse prints it; with shards, of this one
+}
+
+func (s storedSchema) isReplicated() bool {
+	return strings.Contains(s.definitions["service_allocations"], "ENGINE = Replicated")
 }
 
 func (db *DB) inspect(ctx context.Context) (storedSchema, error) {
-	found := storedSchema{definitions: map[string]string{}}
-	var name, definition string
-	sql := "SELECT name, create_table_query FROM system.tables WHERE database = " + quoteText(db.config.Database)
-	if err := db.scan(ctx, sql, func() { found.definitions[name] = definition }, &name, &definition); err != nil {
+	var found storedSchema
+	front, err := db.definitions(ctx, db.config.Database)
+	if err != nil || len(front) == 0 {
 		return found, err
 	}
-	if len(found.definitions) > 0 {
-		found.version = 1 // which had no version table
+	found.version, found.definitions = 1, front // which had no version table
+	found.sharded = slices.ContainsFunc(slices.Collect(maps.Values(front)), func(sql string) bool {
+		return strings.Contains(sql, "ENGINE = Distributed") && strings.Contains(sql, quoteText(db.config.Database+"_shard"))
+	})
+	if found.sharded {
+		if found.definitions, err = db.definitions(ctx, Schema{Database: db.config.Database, Sharded: true}.localDatabase()); err != nil {
+			return found, err
+		}
 	}
-	if _, ok := found.definitions["schema_migrations"]; !ok {
+	if _, ok := front["schema_migrations"]; !ok {
 		return found, nil
 	}
 	var version uint32
-	err := db.scanOne(ctx, "SELECT max(version) FROM "+db.table("schema_migrations"), &version)
-	found.version = max(found.version, int(version))
+	err = db.scan(ctx, "SELECT max(version) FROM "+db.table("schema_migrations"), func() { found.version = max(found.version, int(version)) }, &version)
 	return found, err
+}
+
+func (db *DB) definitions(ctx context.Context, database string) (map[string]string, error) {
+	definitions := map[string]string{}
+	var name, definition string
+	sql := "SELECT name, create_table_query FROM system.tables WHERE database = " + quoteText(database)
+	return definitions, db.scan(ctx, sql, func() { definitions[name] = definition }, &name, &definition)
 }
 
 // firstPending returns the version from which migrations have to run. Completed ones are repeated to restore what is missing.
@@ -185,7 +248,7 @@ func (s storedSchema) changes(schema Schema) []change {
 		if ttl.days > 0 && ttl.days != s.days(ttl.table) {
 			changes = append(changes, change{
 				fmt.Sprintf("%s does not keep its rows for %d days", ttl.table, ttl.days),
-				fmt.Sprintf("ALTER TABLE %s.%s%s MODIFY TTL %s + INTERVAL %d DAY", quoteName(schema.Database), ttl.table, schema.onCluster(), ttl.from, ttl.days),
+				fmt.Sprintf("ALTER TABLE %s.%s%s MODIFY TTL %s + INTERVAL %d DAY", quoteName(schema.localDatabase()), ttl.table, schema.onCluster(), ttl.from, ttl.days),
 			})
 		}
 	}

@@ -1,6 +1,7 @@
 package clickhouse_test
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -13,6 +14,9 @@ import (
 func TestInterruptedMigrationCompletesAndKeepsSettings(t *testing.T) {
 	var defaults clickhouse.Schema
 	for done := len(defaults.Migration(1)); done < len(defaults.Statements()); done++ {
+		if statements := defaults.Statements(); strings.HasPrefix(statements[done-1], "ALTER") && strings.HasPrefix(statements[done], "ALTER") {
+			continue // the same for another table
+		}
 		address := clickhousetest.Start(t)
 		db := open(t, address)
 		custom := clickhouse.Schema{Database: address.Database, SampleDays: 5, HistoryDays: 200, SignalKinds: []string{"disk_full", `it's (odd), \`}}

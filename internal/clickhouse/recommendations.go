@@ -39,16 +39,14 @@ func (db *DB) Recommendations(ctx context.Context, yield func(Record)) error {
 func (db *DB) LoweredSince(ctx context.Context, since time.Time) (map[string]time.Time, error) {
 	lowered := map[string]time.Time{}
 	var (
-		service proto.ColStr
-		first   proto.ColInt64
+		service string
+		first   int64
 	)
 	sql := fmt.Sprintf(`SELECT service, min(revision) FROM %s
 		WHERE written_at >= toDateTime(%d) AND revision >= %d AND state != '%s' AND (target_cpu_millis < current_cpu_millis AND NOT has(reasons, '%s')
 			OR target_memory_bytes < current_memory_bytes OR target_replicas < current_replicas)
 		GROUP BY service`, db.table("service_recommendation_history"), since.Unix(), since.UnixMicro(), stateDeleted, reason.FollowsLoad)
-	err := db.query(ctx, sql, func(i int) {
-		lowered[service.Row(i)] = time.UnixMicro(first[i])
-	}, &service, &first)
+	err := db.scan(ctx, sql, func() { lowered[service] = time.UnixMicro(first) }, &service, &first)
 	return lowered, err
 }
 
@@ -69,62 +67,27 @@ func (db *DB) SaveRecommendations(ctx context.Context, changes []Change) error {
 	if err := db.saveGroups(ctx, changes); err != nil {
 		return err
 	}
-	var (
-		service, record proto.ColStr
-		revision        proto.ColInt64
-		state, policy   = new(proto.ColStr).LowCardinality(), new(proto.ColStr).LowCardinality()
-		reasons         = proto.NewArray(new(proto.ColStr).LowCardinality())
-	)
-	sizes := []struct {
-		name          string
-		of            func(*tidemarkv1.Recommendation) *tidemarkv1.Size
-		cpu, replicas proto.ColUInt32
-		memory        proto.ColUInt64
-	}{
-		{name: "current", of: (*tidemarkv1.Recommendation).GetCurrent},
-		{name: "need", of: (*tidemarkv1.Recommendation).GetNeed},
-		{name: "recommended", of: (*tidemarkv1.Recommendation).GetRecommended},
-		{name: "target", of: (*tidemarkv1.Recommendation).GetTarget},
-	}
-	for _, change := range changes {
+	rows := make([][]any, len(changes))
+	for i, change := range changes {
 		r := change.Recommendation
-		service.Append(r.GetService())
-		revision.Append(r.GetRevision())
-		record.AppendBytes(labelsLast(change.Encoded))
-		policy.Append(r.GetPolicy())
+		state := strings.TrimPrefix(r.GetState().String(), "RECOMMENDATION_STATE_")
 		if change.Deleted {
-			state.Append(stateDeleted)
-		} else {
-			state.Append(strings.TrimPrefix(r.GetState().String(), "RECOMMENDATION_STATE_"))
+			state = stateDeleted
 		}
 		codes := make([]string, len(r.GetReasons()))
 		for i, reason := range r.GetReasons() {
 			codes[i] = reason.GetCode()
 		}
-		reasons.Append(codes)
-		for i := range sizes {
-			size := sizes[i].of(r)
-			sizes[i].cpu.Append(uint32(size.GetCpuMillis()))
-			sizes[i].memory.Append(uint64(size.GetMemoryBytes()))
-			sizes[i].replicas.Append(uint32(size.GetReplicas()))
+		rows[i] = []any{r.GetService(), r.GetRevision(), string(labelsLast(change.Encoded)), state, r.GetPolicy(), codes}
+		for _, s := range []*tidemarkv1.Size{r.GetCurrent(), r.GetNeed(), r.GetRecommended(), r.GetTarget()} {
+			rows[i] = append(rows[i], uint32(s.GetCpuMillis()), uint64(s.GetMemoryBytes()), uint32(s.GetReplicas()))
 		}
 	}
-	input := proto.Input{
-		{Name: "service", Data: service},
-		{Name: "revision", Data: revision},
-		{Name: "record", Data: record},
-		{Name: "state", Data: state},
-		{Name: "policy", Data: policy},
-		{Name: "reasons", Data: reasons},
+	columns := "service, revision, record, state, policy, reasons"
+	for _, name := range []string{"current", "need", "recommended", "target"} {
+		columns += fmt.Sprintf(", %s_cpu_millis, %[1]s_memory_bytes, %[1]s_replicas", name)
 	}
-	for _, size := range sizes {
-		input = append(input, proto.Input{
-			{Name: size.name + "_cpu_millis", Data: size.cpu},
-			{Name: size.name + "_memory_bytes", Data: size.memory},
-			{Name: size.name + "_replicas", Data: size.replicas},
-		}...)
-	}
-	return db.insert(ctx, "service_recommendations", input)
+	return db.insertRows(ctx, "service_recommendations", columns, rows)
 }
 
 // saveLimits stores the known limits of recommendations for queries in SQL. The server reads them from the encoded record.

@@ -133,16 +133,16 @@ func (db *DB) Revisions(ctx context.Context, service string, start, end time.Tim
 // readRecords calls yield with the newest records that match a condition. It skips damaged ones.
 func (db *DB) readRecords(ctx context.Context, where string, limit int, yield func(*tidemarkv1.Recommendation)) error {
 	var (
-		record   chproto.ColStr
-		revision chproto.ColInt64
+		record   string
+		revision int64
 	)
 	sql := fmt.Sprintf("SELECT revision, record FROM %s WHERE %s ORDER BY revision DESC, written_at DESC LIMIT %d BY revision LIMIT %d",
 		db.table("service_recommendation_records"), where, maxRecordsPerRevision, limit)
-	return db.query(ctx, sql, func(i int) {
+	return db.scan(ctx, sql, func() {
 		r := new(tidemarkv1.Recommendation)
-		encoded, _ := splitLabels(record.RowBytes(i))
+		encoded, _ := splitLabels([]byte(record))
 		if proto.Unmarshal(encoded, r) == nil && r.GetService() != "" {
-			r.Revision = revision[i]
+			r.Revision = revision
 			yield(r)
 		}
 	}, &revision, &record)

@@ -6,7 +6,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ClickHouse/ch-go/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -32,115 +31,50 @@ func ofSchedules(schedules []string) string {
 	return "schedule IN (" + quoteTexts(schedules) + ")"
 }
 
+const runColumns = "schedule, state, message, timing, source, slot, last_slot, next_slot, started_at, deadline, reported_at, " +
+	"slots, completions, succeeded, failed, revision"
+
 func (db *DB) readRuns(ctx context.Context, condition string, limit int) ([]*tidemarkv1.Run, error) {
-	rows := newRunRows()
-	names := make([]string, len(rows.columns()))
-	columns := make([]proto.ColResult, len(names))
-	for i, column := range rows.columns() {
-		names[i], columns[i] = column.name, column.data
-	}
-	var runs []*tidemarkv1.Run
+	var (
+		runs                                                  []*tidemarkv1.Run
+		schedule, state, message, timing, source              string
+		slot, lastSlot, nextSlot, started, deadline, reported time.Time
+		slots, completions, succeeded, failed, revision       uint32
+	)
 	sql := fmt.Sprintf("SELECT %s FROM %s FINAL WHERE %s ORDER BY state = 'RUNNING' DESC, slot DESC, schedule LIMIT %d",
-		strings.Join(names, ", "), db.table("service_runs"), condition, limit)
-	err := db.query(ctx, sql, func(i int) {
-		runs = append(runs, rows.run(i))
-	}, columns...)
+		runColumns, db.table("service_runs"), condition, limit)
+	err := db.scan(ctx, sql, func() {
+		runs = append(runs, &tidemarkv1.Run{
+			Schedule: schedule, State: tidemarkv1.RunState(tidemarkv1.RunState_value[runStatePrefix+state]), Message: message, Timing: timing, Source: source,
+			SlotTime: timestamp(slot), LastSlotTime: timestamp(lastSlot), NextSlotTime: timestamp(nextSlot),
+			StartTime: timestamp(started), DeadlineTime: timestamp(deadline), ReportTime: timestamp(reported),
+			Slots: int32(slots), Completions: int32(completions), Succeeded: int32(succeeded), Failed: int32(failed), Revision: int32(revision),
+		})
+	}, &schedule, &state, &message, &timing, &source, &slot, &lastSlot, &nextSlot, &started, &deadline, &reported,
+		&slots, &completions, &succeeded, &failed, &revision)
 	return runs, err
 }
 
-// Schedules returns the names of the schedules that have runs.
+// Schedules returns the names of all schedules that have a run.
 func (db *DB) Schedules(ctx context.Context) ([]string, error) {
 	var names []string
-	var name proto.ColStr
-	err := db.query(ctx, "SELECT DISTINCT schedule FROM "+db.table("service_runs"), func(i int) {
-		names = append(names, name.Row(i))
-	}, &name)
+	var name string
+	err := db.scan(ctx, "SELECT DISTINCT schedule FROM "+db.table("service_runs"), func() { names = append(names, name) }, &name)
 	return names, err
 }
 
-// SaveRuns stores runs, all or none. Of several rows for one slot that with the highest revision counts.
+// SaveRuns stores runs. Of those with the same schedule and slot, the one with the highest revision counts.
 func (db *DB) SaveRuns(ctx context.Context, runs []*tidemarkv1.Run) error {
-	rows := newRunRows()
-	for _, run := range runs {
-		rows.append(run)
+	rows := make([][]any, len(runs))
+	for i, run := range runs {
+		rows[i] = []any{
+			run.GetSchedule(), strings.TrimPrefix(run.GetState().String(), runStatePrefix), run.GetMessage(), run.GetTiming(), run.GetSource(),
+			run.GetSlotTime().AsTime(), run.GetLastSlotTime().AsTime(), run.GetNextSlotTime().AsTime(), // one that is not set is 1970
+			run.GetStartTime().AsTime(), run.GetDeadlineTime().AsTime(), run.GetReportTime().AsTime(),
+			uint32(run.GetSlots()), uint32(run.GetCompletions()), uint32(run.GetSucceeded()), uint32(run.GetFailed()), uint32(run.GetRevision()),
+		}
 	}
-	var input proto.Input
-	for _, column := range rows.columns() {
-		input = append(input, proto.InputColumn{Name: column.name, Data: column.data})
-	}
-	return db.insert(ctx, "service_runs", input)
-}
-
-// runRows holds rows of service_runs.
-type runRows struct {
-	schedule, state, message, timing, source              proto.ColStr
-	slot, lastSlot, nextSlot, started, deadline, reported *proto.ColDateTime64
-	slots, completions, succeeded, failed, revision       proto.ColUInt32
-}
-
-func newRunRows() *runRows {
-	r := &runRows{}
-	for _, column := range []**proto.ColDateTime64{&r.slot, &r.lastSlot, &r.nextSlot, &r.started, &r.deadline, &r.reported} {
-		*column = new(proto.ColDateTime64).WithPrecision(proto.PrecisionMilli)
-	}
-	return r
-}
-
-type namedColumn struct {
-	name string
-	data proto.Column
-}
-
-func (r *runRows) columns() []namedColumn {
-	return []namedColumn{
-		{"schedule", &r.schedule},
-		{"slot", r.slot},
-		{"state", &r.state},
-		{"message", &r.message},
-		{"timing", &r.timing},
-		{"source", &r.source},
-		{"slots", &r.slots},
-		{"last_slot", r.lastSlot},
-		{"next_slot", r.nextSlot},
-		{"started_at", r.started},
-		{"deadline", r.deadline},
-		{"completions", &r.completions},
-		{"succeeded", &r.succeeded},
-		{"failed", &r.failed},
-		{"reported_at", r.reported},
-		{"revision", &r.revision},
-	}
-}
-
-func (r *runRows) append(run *tidemarkv1.Run) {
-	r.schedule.Append(run.GetSchedule())
-	r.slot.Append(run.GetSlotTime().AsTime())
-	r.state.Append(strings.TrimPrefix(run.GetState().String(), runStatePrefix))
-	r.message.Append(run.GetMessage())
-	r.timing.Append(run.GetTiming())
-	r.source.Append(run.GetSource())
-	r.slots.Append(uint32(run.GetSlots()))
-	r.lastSlot.Append(run.GetLastSlotTime().AsTime())
-	r.nextSlot.Append(run.GetNextSlotTime().AsTime()) // one that is not set is 1970
-	r.started.Append(run.GetStartTime().AsTime())
-	r.deadline.Append(run.GetDeadlineTime().AsTime())
-	r.completions.Append(uint32(run.GetCompletions()))
-	r.succeeded.Append(uint32(run.GetSucceeded()))
-	r.failed.Append(uint32(run.GetFailed()))
-	r.reported.Append(run.GetReportTime().AsTime())
-	r.revision.Append(uint32(run.GetRevision()))
-}
-
-func (r *runRows) run(i int) *tidemarkv1.Run {
-	return &tidemarkv1.Run{
-		Schedule: r.schedule.Row(i), SlotTime: timestamp(r.slot.Row(i)),
-		State:   tidemarkv1.RunState(tidemarkv1.RunState_value[runStatePrefix+r.state.Row(i)]),
-		Message: r.message.Row(i), Timing: r.timing.Row(i), Source: r.source.Row(i), Slots: int32(r.slots[i]),
-		LastSlotTime: timestamp(r.lastSlot.Row(i)), NextSlotTime: timestamp(r.nextSlot.Row(i)),
-		StartTime: timestamp(r.started.Row(i)), DeadlineTime: timestamp(r.deadline.Row(i)),
-		Completions: int32(r.completions[i]), Succeeded: int32(r.succeeded[i]), Failed: int32(r.failed[i]),
-		ReportTime: timestamp(r.reported.Row(i)), Revision: int32(r.revision[i]),
-	}
+	return db.insertRows(ctx, "service_runs", runColumns, rows)
 }
 
 func timestamp(t time.Time) *timestamppb.Timestamp {

@@ -82,14 +82,14 @@ type Arrival struct {
 func (db *DB) Signals(ctx context.Context, lookback time.Duration) ([]Arrival, error) {
 	var (
 		arrivals []Arrival
-		service  proto.ColStr
-		newest   proto.ColInt64
+		service  string
+		newest   int64
 	)
 	sql := fmt.Sprintf(`SELECT service, toUnixTimestamp64Milli(max(arrived_at)) FROM %s
 		WHERE arrived_at >= now64(3) - INTERVAL %d MILLISECOND GROUP BY service`, db.table("recommendation_signals"), lookback.Milliseconds())
-	err := db.query(ctx, sql, func(i int) {
-		if name := service.Row(i); ValidName(name) {
-			arrivals = append(arrivals, Arrival{Service: name, Time: time.UnixMilli(newest[i])})
+	err := db.scan(ctx, sql, func() {
+		if ValidName(service) {
+			arrivals = append(arrivals, Arrival{Service: service, Time: time.UnixMilli(newest)})
 		}
 	}, &service, &newest)
 	return arrivals, err
@@ -103,33 +103,18 @@ type Advice struct {
 
 // SaveAdvice stores what an outside recommender said. Its time is that of its arrival.
 func (db *DB) SaveAdvice(ctx context.Context, advice []Advice) error {
-	var (
-		service, message proto.ColStr
-		cpu, replicas    proto.ColUInt32
-		memory           proto.ColUInt64
-	)
-	var forGroups [][]any
+	var sizes, groups [][]any
 	for _, a := range advice {
 		if a.ForGroup {
-			forGroups = append(forGroups, []any{a.Service, uint32(a.Size.Replicas), a.Message})
-			continue
+			groups = append(groups, []any{a.Service, uint32(a.Size.Replicas), a.Message})
+		} else {
+			sizes = append(sizes, []any{a.Service, uint32(a.Size.CPUMillis), uint64(a.Size.MemoryBytes), uint32(a.Size.Replicas), a.Message})
 		}
-		service.Append(a.Service)
-		cpu.Append(uint32(a.Size.CPUMillis))
-		memory.Append(uint64(a.Size.MemoryBytes))
-		replicas.Append(uint32(a.Size.Replicas))
-		message.Append(a.Message)
 	}
-	if err := db.insertRows(ctx, "service_group_advice", "service, replicas, message", forGroups); err != nil {
+	if err := db.insertRows(ctx, "service_group_advice", "service, replicas, message", groups); err != nil {
 		return err
 	}
-	return db.insert(ctx, "service_advice", proto.Input{
-		{Name: "service", Data: service},
-		{Name: "cpu_millis", Data: cpu},
-		{Name: "memory_bytes", Data: memory},
-		{Name: "replicas", Data: replicas},
-		{Name: "message", Data: message},
-	})
+	return db.insertRows(ctx, "service_advice", "service, cpu_millis, memory_bytes, replicas, message", sizes)
 }
 
 // Health says whether usage is up to date.
@@ -138,22 +123,35 @@ type Health struct {
 	ViewError string    // why it was not refreshed the last time
 }
 
-// Health returns the state of the view that computes usage.
-func (db *DB) Health(ctx context.Context) (Health, error) {
-	var (
-		health  Health
-		newest  proto.ColUInt32
-		failure proto.ColStr
-	)
-	sql := fmt.Sprintf(`SELECT ifNull((SELECT toUnixTimestamp(max(slot)) FROM %s), 0),
-			if(count() < %d, 'a view is missing, or hidden from the user: see tidemark schema check', max(exception))
-		FROM system.view_refreshes WHERE database = %s AND view LIKE 'service_usage%%'`,
-		db.table("service_usage"), len(usageViews), quoteText(db.config.Database))
-	err := db.query(ctx, sql, func(i int) {
-		health.ViewError = plain(failure.Row(i))
-		if newest[i] > 0 {
-			health.UsageTime = time.Unix(int64(newest[i]), 0)
-		}
-	}, &newest, &failure)
+// Health returns the state of the views that compute usage.
+func (db *DB) Health(ctx context.Context) (health Health, err error) {
+	if health.UsageTime, err = db.newest(ctx, "service_usage", "slot"); err != nil {
+		return health, err
+	}
+	sharded, err := db.isSharded(ctx)
+	if err != nil {
+		return health, err
+	}
+	table, views, failure := "system.view_refreshes", 0, ""
+	if sharded {
+		table = db.table(refreshesTable)
+	}
+	sql := fmt.Sprintf("SELECT exception FROM %s WHERE database = %s AND view LIKE 'service_usage%%'",
+		table, quoteText(Schema{Database: db.config.Database, Sharded: sharded}.localDatabase()))
+	err = db.scan(ctx, sql, func() { views, health.ViewError = views+1, max(health.ViewError, plain(failure)) }, &failure)
+	if views < len(usageViews) {
+		health.ViewError = "a view is missing, or hidden from the user: see tidemark schema check"
+	}
 	return health, err
+}
+
+// newest returns the highest value of a column of times, or the zero time if there are no rows.
+func (db *DB) newest(ctx context.Context, table, column string) (newest time.Time, err error) {
+	var seconds uint32
+	err = db.scan(ctx, fmt.Sprintf("SELECT toUnixTimestamp(max(%s)) FROM %s", column, db.table(table)), func() {
+		if at := time.Unix(int64(seconds), 0); seconds > 0 && at.After(newest) {
+			newest = at
+		}
+	}, &seconds)
+	return newest, err
 }

@@ -6,8 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ClickHouse/ch-go/proto"
-
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
@@ -23,14 +21,14 @@ type Past struct {
 func (db *DB) Peaks(ctx context.Context, services []string, since time.Time) (map[string]size.Size, error) {
 	peaks := map[string]size.Size{}
 	var (
-		service proto.ColStr
-		cpu     proto.ColUInt32
-		memory  proto.ColUInt64
+		service string
+		cpu     uint32
+		memory  uint64
 	)
 	sql := fmt.Sprintf("SELECT service, max(cpu_millis), max(memory_bytes) FROM %s FINAL WHERE slot >= toDateTime(%d) AND %s GROUP BY service",
 		db.table("service_usage"), since.Unix(), oneOf(services))
-	err := db.queryReport(ctx, sql, func(i int) {
-		peaks[service.Row(i)] = validSize(cpu[i], memory[i], 0)
+	err := db.queryReport(ctx, sql, func() {
+		peaks[service] = validSize(cpu, memory, 0)
 	}, &service, &cpu, &memory)
 	return only(services, peaks), err
 }
@@ -40,10 +38,10 @@ func (db *DB) Peaks(ctx context.Context, services []string, since time.Time) (ma
 func (db *DB) PastRecommendations(ctx context.Context, services []string, since time.Time) (map[string][]Past, error) {
 	past := map[string][]Past{}
 	var (
-		service                                            proto.ColStr
-		revision                                           proto.ColInt64
-		cpu, replicas, recommendedCPU, recommendedReplicas proto.ColUInt32
-		memory, recommendedMemory                          proto.ColUInt64
+		service                                            string
+		revision                                           int64
+		cpu, replicas, recommendedCPU, recommendedReplicas uint32
+		memory, recommendedMemory                          uint64
 	)
 	sql := fmt.Sprintf(`SELECT service, revision, current_cpu_millis, current_memory_bytes, current_replicas,
 			recommended_cpu_millis, recommended_memory_bytes, if(state = '%s', 0, recommended_replicas)
@@ -51,11 +49,10 @@ func (db *DB) PastRecommendations(ctx context.Context, services []string, since 
 			OR (service, revision) IN (SELECT service, max(revision) FROM %[2]s WHERE %[3]s AND written_at < toDateTime(%[4]d) GROUP BY service))
 		ORDER BY service, revision`,
 		stateDeleted, db.table("service_recommendation_history"), oneOf(services), since.Unix())
-	err := db.queryReport(ctx, sql, func(i int) {
-		name := service.Row(i)
-		past[name] = append(past[name], Past{
-			Time: time.UnixMicro(revision[i]), Current: validSize(cpu[i], memory[i], replicas[i]),
-			Recommended: validSize(recommendedCPU[i], recommendedMemory[i], recommendedReplicas[i]),
+	err := db.queryReport(ctx, sql, func() {
+		past[service] = append(past[service], Past{
+			Time: time.UnixMicro(revision), Current: validSize(cpu, memory, replicas),
+			Recommended: validSize(recommendedCPU, recommendedMemory, recommendedReplicas),
 		})
 	}, &service, &revision, &cpu, &memory, &replicas, &recommendedCPU, &recommendedMemory, &recommendedReplicas)
 	return only(services, past), err
@@ -64,12 +61,12 @@ func (db *DB) PastRecommendations(ctx context.Context, services []string, since 
 // maxReports is how many of the queries above run at once. They may take many seconds, and evaluations need the other connections.
 const maxReports = 2
 
-func (db *DB) queryReport(ctx context.Context, sql string, row func(int), columns ...proto.ColResult) error {
+func (db *DB) queryReport(ctx context.Context, sql string, read func(), destinations ...any) error {
 	if err := db.reports.Acquire(ctx, 1); err != nil {
 		return err
 	}
 	defer db.reports.Release(1)
-	return db.query(ctx, sql, row, columns...)
+	return db.scan(ctx, sql, read, destinations...)
 }
 
 // maxListBytes lets a list of names fit twice into ClickHouse's default max_query_size of 256 KiB.

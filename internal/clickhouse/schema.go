@@ -15,7 +15,8 @@ import (
 // Schema says which tables to make. Where a field is 0 or empty, existing tables keep what they have and new ones get the default.
 type Schema struct {
 	Database    string   `kong:"-"`
-	Cluster     string   `placeholder:"NAME" help:"Create replicated tables on all servers of this cluster, which must have one shard."`
+	Cluster     string   `placeholder:"NAME" help:"Create replicated tables on all servers of this cluster."`
+	Sharded     bool     `help:"Spread the services over the cluster's shards. It is implied if a server says that there are several."`
 	SignalKinds []string `name:"signal" placeholder:"METRIC" help:"Metric whose samples above 0 are signals, too. Without it, existing tables keep theirs; none removes them."`
 	SampleDays  int      `placeholder:"3" help:"Days to keep samples. Without it, existing tables keep their setting."`
 	HistoryDays int      `placeholder:"90" help:"Days to keep usage, signals, old recommendations and advice. Without it, existing tables keep their setting."`
@@ -27,6 +28,9 @@ type Schema struct {
 func (s Schema) Validate() error {
 	if s.SampleDays < 0 || s.HistoryDays < 0 {
 		return errors.New("--sample-days and --history-days must be at least 1")
+	}
+	if s.Sharded && s.Cluster == "" {
+		return errors.New("--sharded needs --cluster")
 	}
 	return nil
 }
@@ -51,7 +55,19 @@ func (s Schema) Statements() []string {
 	for i := range migrations {
 		statements = append(statements, s.migration(i+1)...)
 	}
-	return statements
+	return append(statements, s.distributedTables()...)
+}
+
+// tables returns the names of all tables, without views.
+func (s Schema) tables() (names []string) {
+	for version := range migrations {
+		for _, statement := range s.migration(version + 1) {
+			if table := createdTable(statement); table != "" && !strings.Contains(statement, "MATERIALIZED VIEW") {
+				names = append(names, table)
+			}
+		}
+	}
+	return names
 }
 
 // migration returns the statements that lead to a version from the one before.
@@ -62,9 +78,14 @@ func (s Schema) migration(version int) []string {
 
 func (s Schema) render(name string) string {
 	values := map[string]any{
-		"Database": quoteName(s.Database), "DatabaseText": quoteText(s.Database), "OnCluster": s.onCluster(), "Replicated": "",
+		"Database": quoteName(s.localDatabase()), "DatabaseText": quoteText(s.localDatabase()), "OnCluster": s.onCluster(), "Replicated": "",
 		"SampleDays": cmp.Or(s.SampleDays, 3), "HistoryDays": cmp.Or(s.HistoryDays, 90),
 		"SignalKinds": cmp.Or(s.storedSignals, s.signalKinds()), "UsageViews": usageViews,
+		"RepeatedTables": []string{"service_allocations", "service_allocation_details", "service_usage", "service_advice", "service_group_advice"},
+		"InsertViews": []string{
+			"recommendation_signals_view", "service_throttling_known_view", "service_cpu_peaks_view",
+			"service_recommendation_history_view", "service_recommendation_records_view",
+		},
 	}
 	if s.Cluster != "" {
 		values["Replicated"] = "Replicated"

@@ -232,3 +232,20 @@ func TestQueryErrorHarmsOnlyItsService(t *testing.T) {
 		})
 	}
 }
+
+// A replica fetches a part after newer ones have been read.
+func TestSizeThatBecomesVisibleLateIsNoticed(t *testing.T) {
+	t.Parallel()
+	stack, db := startServer(t)
+	isKnown := func(service string) func() bool {
+		return func() bool {
+			_, err := stack.Client.GetRecommendation(t.Context(), &tidemarkv1.GetRecommendationRequest{Service: service})
+			return err == nil
+		}
+	}
+	require.NoError(t, db.SaveSizes(t.Context(), []clickhouse.Service{{Name: "prod/newer", Size: gib(1000, 1, 1)}}))
+	require.Eventually(t, isKnown("prod/newer"), time.Minute, 100*time.Millisecond)
+	require.NoError(t, db.sql.Exec(t.Context(), `INSERT INTO service_allocations (service, cpu_millis, memory_bytes, replicas, arrived_at)
+		SETTINGS insert_allow_materialized_columns = 1 SELECT 'prod/late', 1000, 1e9, 1, now() - INTERVAL 1 MINUTE`))
+	require.Eventually(t, isKnown("prod/late"), 2*time.Minute, 100*time.Millisecond)
+}

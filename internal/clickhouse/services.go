@@ -9,8 +9,6 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"github.com/ClickHouse/ch-go/proto"
-
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
@@ -153,17 +151,6 @@ func updateTimes(services []Service, now time.Time) []time.Time {
 		times[i] = time.UnixMilli(row.millis)
 	}
 	return times
-}
-
-// ActiveSince returns the services that used anything since the given time.
-func (db *DB) ActiveSince(ctx context.Context, since time.Time) (map[string]bool, error) {
-	active := map[string]bool{}
-	var service proto.ColStr
-	sql := fmt.Sprintf("SELECT DISTINCT service FROM %s WHERE slot >= toDateTime(%d)", db.table("service_usage"), since.Unix())
-	err := db.query(ctx, sql, func(i int) {
-		active[service.Row(i)] = true
-	}, &service)
-	return active, err
 }
 
 // hasValidName is ValidName in SQL.

@@ -5,15 +5,18 @@
 //
 //	func TestMain(m *testing.M) { clickhousetest.Main(m) }
 //
-// To run the tests on another server, set TIDEMARK_CLICKHOUSE_ADDR and, if need be, TIDEMARK_CLICKHOUSE_PASSWORD.
+// To run the tests on another server, set TIDEMARK_CLICKHOUSE_ADDR to its address, or to a DSN without a database, and, if need be,
+// TIDEMARK_CLICKHOUSE_PASSWORD and TIDEMARK_CLICKHOUSE_CLUSTER.
 package clickhousetest
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"net"
 	"os"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -31,14 +34,17 @@ type Address struct {
 	Database string
 	Username string
 	Password string
+	Cluster  string // on which tables are to be created; empty for the embedded engine
 }
 
 // Options returns options for clickhouse-go.
 func (a Address) Options() *clickhouse.Options {
-	return &clickhouse.Options{
-		Addr: []string{a.Addr},
-		Auth: clickhouse.Auth{Database: a.Database, Username: a.Username, Password: a.Password},
+	options, err := clickhouse.ParseDSN(a.Addr)
+	if err != nil || !strings.Contains(a.Addr, "://") {
+		options = &clickhouse.Options{Addr: []string{a.Addr}}
 	}
+	options.Auth = clickhouse.Auth{Database: a.Database, Username: cmp.Or(options.Auth.Username, a.Username), Password: cmp.Or(options.Auth.Password, a.Password)}
+	return options
 }
 
 // Open connects to the database until the test ends.
@@ -68,14 +74,19 @@ func Start(tb testing.TB) Address {
 		}
 		address = Address{Addr: embedded, Username: "default"}
 	}
-	admin := address.Open(tb)
+	admin, onCluster := address.Open(tb), ""
+	if address.Cluster = os.Getenv("TIDEMARK_CLICKHOUSE_CLUSTER"); address.Cluster != "" {
+		onCluster = " ON CLUSTER `" + address.Cluster + "`"
+	}
 	address.Database = fmt.Sprintf("test_%d_%d", os.Getpid(), databases.Add(1))
-	if err := admin.Exec(tb.Context(), "CREATE DATABASE "+address.Database); err != nil {
+	if err := admin.Exec(tb.Context(), "CREATE DATABASE "+address.Database+onCluster); err != nil {
 		tb.Fatal(err)
 	}
 	tb.Cleanup(func() {
-		if err := admin.Exec(context.Background(), "DROP DATABASE "+address.Database); err != nil {
-			tb.Error(err)
+		for _, database := range []string{address.Database, address.Database + "_shard"} {
+			if err := admin.Exec(context.Background(), "DROP DATABASE IF EXISTS "+database+onCluster); err != nil {
+				tb.Error(err)
+			}
 		}
 	})
 	return address
@@ -83,6 +94,13 @@ func Start(tb testing.TB) Address {
 
 // Main runs the tests of a package, then stops ClickHouse, looks for leaked goroutines and exits.
 func Main(m *testing.M, options ...goleak.Option) {
+	if config := os.Getenv(engineVariable); config != "" {
+		if err := serveEngine(config); err != nil {
+			fmt.Fprintln(os.Stderr, "serve ClickHouse:", err)
+			os.Exit(1)
+		}
+		return
+	}
 	engineThreads := goleak.IgnoreTopFunction("github.com/tidemark-project/tidemark/internal/chdbserver.(*sandbox).work")
 	goleak.VerifyTestMain(stopAfter{m}, append(options, engineThreads)...)
 }
@@ -90,7 +108,7 @@ func Main(m *testing.M, options ...goleak.Option) {
 var (
 	// start starts the server of this process, which can have only one, and returns its address.
 	start = sync.OnceValues(func() (string, error) {
-		server, err := chdbserver.Open(chdbserver.Config{})
+		server, err := chdbserver.Open(chdbserver.Config{Deduplicate: true})
 		if err != nil {
 			return "", err
 		}

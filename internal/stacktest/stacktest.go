@@ -38,7 +38,12 @@ type Stack struct {
 // Start returns a server that is ready, on empty tables.
 func Start(tb testing.TB, config server.Config) *Stack {
 	tb.Helper()
-	address := clickhousetest.Start(tb)
+	return StartOn(tb, config, clickhousetest.Start(tb))
+}
+
+// StartOn is like Start, on a database that may have tables already.
+func StartOn(tb testing.TB, config server.Config, address clickhousetest.Address) *Stack {
+	tb.Helper()
 	db, err := clickhouse.Open(clickhouse.Config{
 		Addr: []string{address.Addr}, Database: address.Database, User: address.Username, Password: address.Password,
 	})

@@ -2,8 +2,10 @@ package servertest_test
 
 import (
 	"context"
+	"crypto/rand"
 	"fmt"
 	"maps"
+	"os"
 	"reflect"
 	"slices"
 	"strings"
@@ -34,13 +36,24 @@ type storage interface {
 	Fail(err error)
 }
 
+// shards replace both while TestContractHoldsOnShards runs.
+var shards []*clickhousetest.Engine
+
 // contract runs a test on the fake and on ClickHouse: the embedded engine, or the server at TIDEMARK_CLICKHOUSE_ADDR.
 func contract(t *testing.T, test func(*testing.T, storage)) {
+	if shards != nil {
+		e := &engine{t: t, address: shards[0].Address}
+		e.address.Database = "db_" + rand.Text()
+		clickhousetest.RunOnEach(t, shards, clickhouse.Schema{Database: e.address.Database, Cluster: clickhousetest.ShardsCluster, Sharded: true}.Statements())
+		e.Fail(nil)
+		test(t, e)
+		return
+	}
 	t.Run("fake", func(t *testing.T) { test(t, servertest.NewTables()) })
 	t.Run("clickhouse", func(t *testing.T) {
 		e := &engine{t: t, address: clickhousetest.Start(t)}
 		e.Fail(nil)
-		require.NoError(t, e.Create(t.Context(), clickhouse.Schema{Database: e.address.Database}))
+		require.NoError(t, e.Create(t.Context(), clickhouse.Schema{Cluster: e.address.Cluster}))
 		test(t, e)
 	})
 }
@@ -55,7 +68,7 @@ type engine struct {
 func (e *engine) Fail(cause error) {
 	config := clickhouse.Config{Addr: []string{e.address.Addr}, Database: e.address.Database, User: e.address.Username, Password: e.address.Password}
 	if cause != nil {
-		config.Password += "wrong"
+		config.Addr, config.Password = e.address.Options().Addr, "wrong"
 	}
 	db := must(clickhouse.Open(config))(e.t)
 	e.t.Cleanup(func() { _ = db.Close() })
@@ -355,4 +368,19 @@ func TestFailedCallsReadAndWriteNothing(t *testing.T) {
 		require.Len(t, must(records(t.Context(), s))(t), 1)
 		require.Len(t, must(s.Runs(t.Context(), nil, 10))(t), 1)
 	})
+}
+
+// The tests above run one after the other on the same two engines, each in a database of its own.
+func TestContractHoldsOnShards(t *testing.T) {
+	if os.Getenv("TIDEMARK_CLICKHOUSE_ADDR") != "" {
+		t.Skip("this is about the embedded engine")
+	}
+	shards = clickhousetest.StartShards(t)
+	defer func() { shards = nil }()
+	for _, test := range []func(*testing.T){
+		TestSizesBecomeAHistory, TestSleepingServiceExistsUntilItIsDeleted, TestInvalidRowsHarmNoOtherService, TestManyOfTheLongestNamesAreRead,
+		TestLabelsAreCompleteOrMarked, TestUsageAndOOMKills, TestRecommendationsAreOrderedByRevision, TestRunsKeepTheirHighestRevision,
+	} {
+		t.Run("", test)
+	}
 }

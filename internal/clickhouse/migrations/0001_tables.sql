@@ -39,6 +39,7 @@ COMMENT 'What a service used in ten minutes: CPU and memory of the busiest repli
 -- come more than an hour late have a view of their own: however many somebody writes, the present does not wait for them.
 CREATE MATERIALIZED VIEW IF NOT EXISTS {{$.Database}}.{{$view}}{{$.OnCluster}}
 REFRESH EVERY 1 MINUTE APPEND TO {{$.Database}}.service_usage AS
+{{block "usage of samples" $ -}}
 SELECT
     service,
     slot,
@@ -70,6 +71,7 @@ FROM
         count() AS total
     FROM {{$.Database}}.prometheus_metrics
     WHERE metric_name IN ('cpu_usage_cores', 'cpu_throttled_seconds', 'memory_resident_bytes', 'memory_query_peak_bytes')
+{{- end}}
         AND (slot, service) IN
         (
             SELECT slot, service

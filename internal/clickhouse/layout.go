@@ -1,0 +1,101 @@
+package clickhouse
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/ClickHouse/ch-go/proto"
+	chgo "github.com/ClickHouse/clickhouse-go/v2"
+)
+
+// layout is how the tables are kept, and what queries therefore need.
+type layout struct {
+	sharded  bool
+	settings chgo.Settings
+}
+
+// syncedTables are those in which a row that is missing changes a decision.
+var syncedTables = []string{
+	"service_allocations", "service_allocation_details", "recommendation_signals", "service_usage", "service_recommendations", "service_runs",
+	"service_advice", "service_group_advice",
+}
+
+type unsyncedKey struct{}
+
+// unsynced marks the queries that must also work on a replica that cannot catch up, to find out why or to repair it.
+func unsynced(ctx context.Context) context.Context {
+	return context.WithValue(ctx, unsyncedKey{}, true)
+}
+
+// prepare returns the layout. Before the first query on a replica, it has that fetch the rows that others have written.
+func (db *DB) prepare(ctx context.Context) (*layout, error) {
+	if r := db.replica.Load(); r != nil && r.ctx.Err() == nil && r.layout.Load() != nil {
+		return r.layout.Load(), nil
+	}
+	var (
+		engines      = map[string]string{}
+		name, engine string
+		readonly     uint8
+	)
+	sql := "SELECT name, engine, toUInt8(getSetting('readonly')) FROM system.tables WHERE database = " + quoteText(db.config.Database)
+	if err := db.scanRows(ctx, nil, sql, func() { engines[name] = engine }, &name, &engine, &readonly); err != nil {
+		return nil, err
+	}
+	r := db.replica.Load()
+	has := func(prefix string) bool {
+		return slices.ContainsFunc(syncedTables, func(table string) bool { return strings.HasPrefix(engines[table], prefix) }) ||
+			strings.HasPrefix(engines["prometheus_metrics"], prefix)
+	}
+	found := &layout{sharded: has("Distributed"), settings: chgo.Settings{}}
+	if readonly != 1 && len(engines) > 0 { // such users may change no setting
+		found.settings["async_insert"] = 0 // since 26.2 each insert would wait up to a second for others
+		if has("Replicated") || found.sharded {
+			found.settings["insert_keeper_max_retries"] = 3 // a read-only replica would keep an insert for minutes
+		}
+		if has("Shared") { // ClickHouse Cloud, whose replicas cannot be told apart
+			found.settings["select_sequential_consistency"] = 1
+		}
+		if found.sharded {
+			maps.Copy(found.settings, shardSettings)
+		}
+	}
+	maps.Copy(found.settings, db.settings)
+	if len(engines) == 0 || has("Replicated") && ctx.Value(unsyncedKey{}) != nil {
+		return found, nil
+	}
+	for _, table := range syncedTables {
+		if readonly == 0 && strings.HasPrefix(engines[table], "Replicated") {
+			if err := db.sync(ctx, table); err != nil {
+				return nil, err
+			}
+		}
+	}
+	r.layout.Store(found)
+	return found, nil
+}
+
+var shardSettings = chgo.Settings{
+	"skip_unavailable_shards":       0,          // a shard that is away must not look empty
+	"distributed_foreground_insert": 1,          // an acknowledged row is on its shard
+	"distributed_product_mode":      "local",    // subqueries are about the same services, which are on the same shard
+	"load_balancing":                "in_order", // keep to one replica of each shard
+}
+
+// sync waits until the replica has the parts that others have written. Users without the right to ask for that read what is there.
+func (db *DB) sync(ctx context.Context, table string) error {
+	err := db.pool.Exec(hiddenDeadline{ctx}, "SYSTEM SYNC REPLICA "+db.table(table)+" LIGHTWEIGHT")
+	if exception, ok := asException(err); ok && exception.Code == proto.ErrAccessDenied {
+		return nil
+	}
+	return err
+}
+
+func (db *DB) isSharded(ctx context.Context) (sharded bool, err error) {
+	err = db.call(ctx, func(_ context.Context, l *layout) error {
+		sharded = l.sharded
+		return nil
+	})
+	return sharded, err
+}

@@ -1,0 +1,144 @@
+package clickhouse_test
+
+import (
+	"fmt"
+	"hash/crc32"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/tidemark-project/tidemark/internal/apiconv"
+	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/clickhousetest"
+	"github.com/tidemark-project/tidemark/internal/stacktest"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/server"
+)
+
+// withoutKeeper lets an engine run the statements for a cluster by itself.
+func withoutKeeper(t *testing.T, e *clickhousetest.Engine) *clickhouse.DB {
+	return openAt(t, e.Database, startProxy(t, backend{
+		addr:    e.Addr,
+		queries: map[string]string{" ON CLUSTER shards": "", "= ReplicatedMergeTree": "= MergeTree", "= ReplicatedReplacing": "=           Replacing", "= ReplicatedAggregating": "=           Aggregating"},
+		answers: map[string]string{"ENGINE = MergeTree": "ENGINE = Shared", "ENGINE = Replacing": "ENGINE = Shared", "ENGINE = Aggregating": "ENGINE = Shared"},
+	}).addr)
+}
+
+func fill(t *testing.T, db *clickhouse.DB, now time.Time) (names []string) {
+	for i := range int64(12) {
+		name := fmt.Sprint("prod/db-", i)
+		names = append(names, name)
+		var usage []recommender.Slot
+		for ago := recommender.SlotLength; ago <= recommender.Window; ago += recommender.SlotLength {
+			usage = append(usage, recommender.Slot{
+				Start: now.Add(-ago).Unix(), CPUMillis: 300 * i, CPUTotalMillis: 600 * i, MemoryBytes: (i + 1) << 28, CPUReplicas: 2, MemoryReplicas: 2, ThrottlingKnown: true,
+			})
+		}
+		usage = append(usage, recommender.Slot{Start: now.Unix(), CPUMillis: 300 * i, MemoryBytes: 1 << 28, CPUReplicas: 2, MemoryReplicas: 2})
+		require.NoError(t, db.SaveUsage(t.Context(), map[string][]recommender.Slot{name: usage}))
+		require.NoError(t, db.SaveSizes(t.Context(), []clickhouse.Service{{Name: name, Size: gib(2000, 4, 2), Limits: memoryLimit(4), Time: now.Add(-2 * recommender.Window)}}))
+		if i%4 == 0 {
+			require.NoError(t, db.SaveSamples(t.Context(), []clickhouse.Sample{{Service: name, Metric: clickhouse.MetricMemoryKill, Time: now, Value: 4 << 30}}))
+		}
+	}
+	return names
+}
+
+func TestShards(t *testing.T) {
+	engines := clickhousetest.StartShards(t)
+	schema := clickhouse.Schema{Cluster: clickhousetest.ShardsCluster}
+	clickhousetest.RunOnEach(t, engines[1:], clickhouse.Schema{Database: "tidemark", Cluster: schema.Cluster, Sharded: true}.Statements())
+	require.NoError(t, withoutKeeper(t, engines[0]).Apply(t.Context(), schema), "it finds out that there are shards")
+	sharded, single := stacktest.StartOn(t, server.Config{}, engines[0].Address), stacktest.Start(t, server.Config{})
+	now := time.Now().Truncate(recommender.SlotLength)
+	names := fill(t, sharded.DB, now)
+	fill(t, single.DB, now)
+	second := engines[1].Open(t)
+
+	t.Run("services are spread by their checksum, and get the same recommendations", func(t *testing.T) {
+		var there, expected []string
+		require.NoError(t, second.QueryRow(t.Context(), "SELECT groupUniqArray(service) FROM tidemark_shard.service_usage").Scan(&there))
+		for _, name := range names {
+			if crc32.ChecksumIEEE([]byte(name))%2 == 1 {
+				expected = append(expected, name)
+			}
+			got, want := evaluate(t, sharded, name), evaluate(t, single, name)
+			assert.Equal(t, apiconv.SizeFromAPI(want.GetTarget()), apiconv.SizeFromAPI(got.GetTarget()), name)
+			assert.Equal(t, want.GetReasons()[0].GetCode(), got.GetReasons()[0].GetCode(), name)
+		}
+		require.NotEmpty(t, expected)
+		require.ElementsMatch(t, expected, there)
+	})
+
+	t.Run("reports and checks work", func(t *testing.T) {
+		_, err := sharded.Client.GetSavings(t.Context(), &tidemarkv1.GetSavingsRequest{})
+		require.NoError(t, err)
+		revisions, _, err := sharded.DB.Revisions(t.Context(), names[0], now.Add(-time.Hour), time.Now())
+		require.NoError(t, err)
+		require.NotEmpty(t, revisions)
+		problems, err := withoutKeeper(t, engines[0]).Check(t.Context(), schema)
+		require.NoError(t, err)
+		require.Empty(t, problems)
+		require.ErrorContains(t, sharded.DB.Apply(t.Context(), clickhouse.Schema{HistoryDays: 5}), "add --cluster NAME")
+	})
+
+	t.Run("each shard computes usage from its samples", func(t *testing.T) {
+		for _, name := range []string{"new/a", "new/d"} {
+			require.NoError(t, sharded.DB.SaveSamples(t.Context(), []clickhouse.Sample{{Service: name, Metric: clickhouse.MetricMemory, Time: time.Now(), Value: 1 << 30}}))
+		}
+		clickhousetest.RunOnEach(t, engines, []string{"SYSTEM REFRESH VIEW tidemark_shard.service_usage_view", "SYSTEM WAIT VIEW tidemark_shard.service_usage_view"})
+		for i, want := range []string{"new/a", "new/d"} {
+			var there []string
+			sql := "SELECT groupUniqArray(service) FROM tidemark_shard.service_usage WHERE service LIKE 'new/%'"
+			require.NoError(t, engines[i].Open(t).QueryRow(t.Context(), sql).Scan(&there))
+			require.Equal(t, []string{want}, there)
+		}
+	})
+
+	t.Run("tables that do not fit the cluster are refused", func(t *testing.T) {
+		plain := openAt(t, "plain", engines[0].Addr)
+		require.NoError(t, plain.Apply(t.Context(), clickhouse.Schema{}))
+		err := plain.Apply(t.Context(), schema)
+		require.ErrorContains(t, err, "the tables in plain are not sharded, and the cluster shards has 2 shards")
+		require.ErrorContains(t, err, "prometheus_metrics is not replicated")
+		require.ErrorContains(t, plain.Apply(t.Context(), clickhouse.Schema{Cluster: "typo"}), "there is no cluster typo")
+
+		readOnly := startProxy(t, backend{addr: engines[0].Addr, queries: map[string]string{"system.replicas WHERE is_readonly": "system.tables WHERE 1"}})
+		problems, err := openAt(t, "tidemark", readOnly.addr).Check(t.Context(), schema)
+		require.NoError(t, err)
+		require.Contains(t, fmt.Sprint(problems), "is read-only on this server")
+	})
+
+	t.Run("a shard that is away deletes and scales down nothing", func(t *testing.T) {
+		before := map[string]string{}
+		for _, name := range names {
+			before[name] = evaluate(t, sharded, name).GetTarget().String()
+		}
+		engines[1].Stop()
+		for _, name := range names {
+			_, err := sharded.Client.Enqueue(t.Context(), &tidemarkv1.EnqueueRequest{Service: name})
+			require.NoError(t, err)
+		}
+		_, err := sharded.DB.Histories(t.Context(), names, time.Now())
+		require.ErrorIs(t, err, clickhouse.ErrAway)
+		require.ErrorIs(t, sharded.DB.SaveSizes(t.Context(), []clickhouse.Service{{Name: "new/a"}, {Name: "new/d"}}), clickhouse.ErrAway)
+		require.EventuallyWithT(t, func(c *assert.CollectT) {
+			status, err := sharded.Client.GetStatus(t.Context(), &tidemarkv1.GetStatusRequest{})
+			assert.NoError(c, err)
+			assert.Contains(c, fmt.Sprint(status.GetProblems()), "ClickHouse is unavailable")
+		}, time.Minute, 100*time.Millisecond)
+		for _, name := range names {
+			response, err := sharded.Client.GetRecommendation(t.Context(), &tidemarkv1.GetRecommendationRequest{Service: name})
+			require.NoError(t, err)
+			require.Equal(t, before[name], response.GetRecommendation().GetTarget().String())
+		}
+		engines[1].Start(t)
+		require.EventuallyWithT(t, func(c *assert.CollectT) {
+			_, err := sharded.Client.Evaluate(t.Context(), &tidemarkv1.EvaluateRequest{Service: names[0]})
+			assert.NoError(c, err)
+		}, time.Minute, 100*time.Millisecond)
+	})
+}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/clickhousetest"
@@ -62,16 +63,16 @@ func TestReplicas(t *testing.T) {
 
 	t.Run("behind a load balancer, all connections keep to one", func(t *testing.T) {
 		db := openAt(t, "tidemark", startProxy(t, asReplica(engines[0], "ch-0"), asReplica(engines[1], "ch-1")).addr)
-		var readers sync.WaitGroup
+		var readers errgroup.Group
 		var seen sync.Map
 		for range 8 {
-			readers.Go(func() {
+			readers.Go(func() error {
 				cores, err := coresOf(t, db)
-				assert.NoError(t, err)
 				seen.Store(cores, true)
+				return err
 			})
 		}
-		readers.Wait()
+		require.NoError(t, readers.Wait())
 		_, first := seen.Load(int64(1))
 		_, second := seen.Load(int64(2))
 		require.NotEqual(t, first, second)

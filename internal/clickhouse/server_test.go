@@ -129,7 +129,7 @@ func TestEveryFieldOfAHistoryIsStored(t *testing.T) {
 	asleep := recommender.Change{Time: now, Size: gib(1000, 2, 0), Limits: change.Limits}
 	labels := map[string]string{
 		labelname.Autoscaler: "hpa", labelname.AutoscaledBy: "cpu,memory", labelname.CPUDataMissing: "a", labelname.MemoryDataMissing: "b",
-		labelname.Group: "small",
+		labelname.Group:             "small",
 		labelname.AutoscalerFollows: "true",
 	}
 	want := recommender.History{

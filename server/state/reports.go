@@ -31,7 +31,8 @@ func (s *State) Report(ctx context.Context, service string, report *tidemarkv1.S
 	var batch []*pendingReport
 	var result error
 	err := s.write(ctx, func() ([]storage.Change, error) {
-		if result = own.err; own.saved || own.err != nil {
+		if own.saved {
+			result = own.err
 			return nil, nil
 		}
 		s.mu.Lock()

@@ -40,6 +40,8 @@ type result struct {
 	BytesPerService float64 `json:"bytes_per_service"`     // resident memory of the server after that
 	SignalP99       float64 `json:"signal_p99_ms"`         // from the insert of a sample to the watcher, during the first sweep
 	PollInterval    float64 `json:"poll_interval_ms"`
+	ReadPerS        float64 `json:"read_services_per_s"` // the same histories, read without evaluating them
+	ShareOfRead     float64 `json:"share_of_read"`       // the steady sweep's rate over that
 }
 
 func main() {
@@ -62,6 +64,7 @@ func main() {
 		CostGrowth:      small.steadyRate / large.steadyRate,
 		BytesPerService: float64(large.serverBytes) / float64(*services),
 		SignalP99:       milliseconds(large.signalP99), PollInterval: milliseconds(pollInterval),
+		ReadPerS: large.readRate, ShareOfRead: large.steadyRate / large.readRate,
 	}
 	text, err := json.MarshalIndent(r, "", "  ")
 	if err != nil {
@@ -77,9 +80,9 @@ func milliseconds(d time.Duration) float64 { return float64(d.Microseconds()) / 
 
 // measurement is what one fleet came to.
 type measurement struct {
-	firstRate, steadyRate float64 // services per second
-	serverBytes           int64
-	signalP99             time.Duration
+	firstRate, steadyRate, readRate float64 // services per second
+	serverBytes                     int64
+	signalP99                       time.Duration
 }
 
 func measure(program string, services int) (m measurement, err error) {
@@ -102,7 +105,7 @@ func measure(program string, services int) (m measurement, err error) {
 	defer client.Close()
 	w := watch(ctx, client)
 	log.Printf("%d services: the first sweep", services)
-	server := b.Start("server", "--listen", b.Server, "--http-listen", "", "--brake", "off")
+	server := b.Start("server", "--listen", b.Server, "--http-listen", "")
 	b.Start("source", "clickhouse", "--server", b.Server)
 	sending, stopSignals := context.WithCancel(ctx)
 	var signals sync.WaitGroup
@@ -126,8 +129,19 @@ func measure(program string, services int) (m measurement, err error) {
 		}
 	}
 	m.steadyRate = float64(rounds*services) / time.Since(begin).Seconds()
-	m.serverBytes, err = residentBytes(server.Process.Pid)
-	return m, err
+	if m.serverBytes, err = residentBytes(server.Process.Pid); err != nil {
+		return m, err
+	}
+
+	log.Printf("%d services: the bare read", services)
+	begin = time.Now()
+	for range rounds {
+		if err := b.ReadAll(ctx, services); err != nil {
+			return m, err
+		}
+	}
+	m.readRate = float64(rounds*services) / time.Since(begin).Seconds()
+	return m, nil
 }
 
 // watcher notes when it hears of services.

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	driver "github.com/ClickHouse/clickhouse-go/v2"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/tidemark-project/tidemark/clients/tidemark"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
@@ -145,6 +146,23 @@ func Sweep(ctx context.Context, client *tidemark.Client, services int) error {
 		}
 		time.Sleep(time.Duration(services) * time.Microsecond) // a status of many services takes longer
 	}
+}
+
+// ReadAll reads the history of every service once, in the batches and with as many readers as the server has by default.
+func (b *Testbed) ReadAll(ctx context.Context, services int) error {
+	const batchSize, workers = 200, 2
+	var readers errgroup.Group
+	readers.SetLimit(workers)
+	for names := range slices.Chunk(serviceNames(services), batchSize) {
+		readers.Go(func() error {
+			histories, err := b.Tables.Histories(ctx, names, time.Now())
+			if err == nil && len(histories) != len(names) {
+				err = fmt.Errorf("%d of %d services have a history", len(histories), len(names))
+			}
+			return err
+		})
+	}
+	return readers.Wait()
 }
 
 // SetSizes gives every service a CPU request, as of some time ago.

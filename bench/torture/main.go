@@ -1,4 +1,4 @@
-// Command torture kills servers and the engine again and again while sources, callers and watchers go on, and checks in the
+// Command torture kills servers and the engine again and again while callers and watchers go on, and checks in the
 // end that nothing was lost. Two servers elect a leader on a real Kubernetes API.
 package main
 
@@ -19,7 +19,7 @@ const (
 	kills    = 25
 	watchers = 50
 	services = 300
-	// settleTime is how long everything gets in the end: a new leader, a backoff, a sweep.
+	// settleTime is how long everything gets in the end: a new leader, a backoff, its first sweep.
 	settleTime = 30 * time.Second
 )
 
@@ -64,8 +64,11 @@ func torture(s *site) error {
 			err = errors.Join(err, pauseLeader(s))
 		}
 	}
+	// A new leader evaluates every service, so only what is lost after the last one has started stays lost.
+	log.Print("going on without kills")
+	time.Sleep(settleTime)
 	log.Print("waiting until all is quiet")
-	crowd.stopAsking()
+	crowd.stop()
 	time.Sleep(settleTime)
 	return errors.Join(err, crowd.check(ctx))
 }

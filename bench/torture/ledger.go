@@ -1,0 +1,149 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log"
+	"sync"
+	"time"
+
+	driver "github.com/ClickHouse/clickhouse-go/v2"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+)
+
+// Requests and OOM kills are for different services, so that an evaluation for one cannot stand in for the other.
+const askedServices = services / 2
+
+// ledger holds all that a server has acknowledged.
+type ledger struct {
+	mu       sync.Mutex
+	requests map[string]time.Time // those that have not been seen evaluated
+	accepted int
+	samples  []int64 // their values, which are all different
+	sizes    []int64 // their CPU, likewise
+	killed   []string
+}
+
+// every repeats a call with a timeout and a rising number until ctx ends.
+func every(ctx context.Context, interval time.Duration, call func(ctx context.Context, number int)) {
+	for number := 0; ctx.Err() == nil; number++ {
+		calling, cancel := context.WithTimeout(ctx, 5*time.Second)
+		call(calling, number)
+		cancel()
+		time.Sleep(interval)
+	}
+}
+
+// ask has a service evaluated, but only after its last request was: a second one would cover for the loss of the first.
+func (c *crowd) ask(ctx context.Context, number int) {
+	service := serviceName(number % askedServices)
+	c.ledger.mu.Lock()
+	last, isOpen := c.ledger.requests[service]
+	c.ledger.mu.Unlock()
+	if isOpen {
+		response, err := c.client.GetRecommendation(ctx, &tidemarkv1.GetRecommendationRequest{Service: service})
+		if c.failed(ctx, err) || response.GetRecommendation().GetEvaluateTime().AsTime().Before(last) {
+			return
+		}
+	}
+	asked := time.Now()
+	_, err := c.client.Enqueue(ctx, &tidemarkv1.EnqueueRequest{Service: service})
+	c.ledger.mu.Lock()
+	defer c.ledger.mu.Unlock()
+	delete(c.ledger.requests, service)
+	if !c.failed(ctx, err) {
+		c.ledger.requests[service] = asked
+		c.ledger.accepted++
+	}
+}
+
+// failed counts a call that has failed, unless the torture is over.
+func (c *crowd) failed(ctx context.Context, err error) bool {
+	if err != nil && !errors.Is(ctx.Err(), context.Canceled) {
+		c.failures.Add(1)
+	}
+	return err != nil
+}
+
+func (c *crowd) writeSample(ctx context.Context, service, metric string, value int64) (acknowledged bool) {
+	response, err := c.client.WriteSamples(ctx, &tidemarkv1.WriteSamplesRequest{Samples: []*tidemarkv1.Sample{
+		{Service: service, Replica: "0", Metric: metric, SampleTime: timestamppb.Now(), Value: float64(value)},
+	}})
+	return !c.failed(ctx, err) && len(response.GetRejections()) == 0
+}
+
+func (c *crowd) sendSample(ctx context.Context, number int) {
+	if value := int64(1<<30 + number); c.writeSample(ctx, "sampled/a", clickhouse.MetricMemory, value) {
+		c.ledger.mu.Lock()
+		defer c.ledger.mu.Unlock()
+		c.ledger.samples = append(c.ledger.samples, value)
+	}
+}
+
+// sendKill kills each service at most once.
+func (c *crowd) sendKill(ctx context.Context, number int) {
+	if service := serviceName(askedServices + number); askedServices+number < services && c.writeSample(ctx, service, clickhouse.MetricMemoryKill, memoryBytes) {
+		c.ledger.mu.Lock()
+		defer c.ledger.mu.Unlock()
+		c.ledger.killed = append(c.ledger.killed, service)
+	}
+}
+
+func (c *crowd) sendSize(ctx context.Context, number int) {
+	cpu := int32(1000 + number)
+	response, err := c.client.WriteSizes(ctx, &tidemarkv1.WriteSizesRequest{Allocations: []*tidemarkv1.Allocation{
+		{Service: resizedService, Size: &tidemarkv1.Size{CpuMillis: cpu, MemoryBytes: memoryBytes, Replicas: 1}},
+	}})
+	if !c.failed(ctx, err) && len(response.GetRejections()) == 0 {
+		c.ledger.mu.Lock()
+		defer c.ledger.mu.Unlock()
+		c.ledger.sizes = append(c.ledger.sizes, int64(cpu))
+	}
+}
+
+// check returns what was acknowledged, and is missing in the recommendations or the tables.
+func (l *ledger) check(ctx context.Context, latest map[string]*tidemarkv1.Recommendation) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	log.Printf("acknowledged: %d requests, %d samples, %d sizes, %d OOM kills", l.accepted, len(l.samples), len(l.sizes), len(l.killed))
+	var problems []error
+	if min(l.accepted, len(l.samples), len(l.sizes), len(l.killed)) == 0 {
+		problems = append(problems, errors.New("of one kind nothing was acknowledged"))
+	}
+	for service, asked := range l.requests {
+		if evaluated := latest[service].GetEvaluateTime().AsTime(); evaluated.Before(asked) {
+			problems = append(problems, fmt.Errorf("%s was last evaluated at %s, before an accepted request of %s", service, evaluated, asked.UTC()))
+		}
+	}
+	for _, service := range l.killed {
+		if target := latest[service].GetTarget().GetMemoryBytes(); target <= memoryBytes {
+			problems = append(problems, fmt.Errorf("%s was OOM-killed, and its target is still %d bytes", service, target))
+		}
+	}
+	conn, err := driver.Open(&driver.Options{Addr: []string{engineAddress}, Auth: driver.Auth{Database: "tidemark"}})
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	for _, stored := range []struct {
+		name, column, from string
+		values             []int64
+	}{
+		{"samples", "value", "prometheus_metrics WHERE service = 'sampled/a'", l.samples},
+		{"sizes", "cpu_millis", "service_allocations WHERE service = '" + resizedService + "'", l.sizes},
+	} {
+		var missing []int64
+		sql := fmt.Sprintf("SELECT groupArray(toInt64(x)) FROM (SELECT arrayJoin(?) AS x) WHERE x NOT IN (SELECT toInt64(%s) FROM %s)", stored.column, stored.from)
+		if err := conn.QueryRow(ctx, sql, stored.values).Scan(&missing); err != nil {
+			return err
+		}
+		if len(missing) > 0 {
+			problems = append(problems, fmt.Errorf("%d acknowledged %s are not in the tables, such as %d", len(missing), stored.name, missing[0]))
+		}
+	}
+	return errors.Join(problems...)
+}

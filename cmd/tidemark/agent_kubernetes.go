@@ -20,6 +20,7 @@ type agentKubernetesCmd struct {
 	Workload        string   `default:"{tenant}/{name}" placeholder:"NAMESPACE/NAME" help:"StatefulSet or Deployment of a service, if it is not the one that the source reports. {tenant} and {name} are the parts of the service's name."`
 	Container       string   `placeholder:"NAME" help:"Container to resize in pods that have several and no annotation kubectl.kubernetes.io/default-container, unless the source reports one."`
 	ForceConflicts  bool     `help:"Also change templates and replicas that are managed by something else, such as Helm or an operator."`
+	Operator        []string `placeholder:"NAME|FILE" help:"Resize the pods of an operator through its custom resource: altinity-clickhouse, argo-rollouts, cloudnative-pg, percona-mongodb, strimzi, tidb, or a YAML file that describes another kind."`
 	DryRun          bool     `help:"Only log changes, after the API server has validated them."`
 	Kubeconfig      string   `type:"path" placeholder:"FILE" help:"Kubeconfig file. By default the same as kubectl's, or the pod's service account."`
 	Context         string   `placeholder:"NAME" help:"Context in the kubeconfig."`
@@ -70,6 +71,13 @@ func (c *agentKubernetesCmd) Run(ctx context.Context, logger *slog.Logger) error
 	}
 	actuator := &kubernetes.Actuator{
 		Client: client, Dynamic: objects, Workload: c.Workload, Container: c.Container, ForceConflicts: c.ForceConflicts, DryRun: c.DryRun, Logger: logger,
+	}
+	resources, err := dynamic.NewForConfig(config)
+	if err != nil {
+		return err
+	}
+	if actuator.Operators, err = kubernetes.NewOperators(resources, c.Operator...); err != nil {
+		return fmt.Errorf("--operator: %w", err)
 	}
 	options := kubernetes.Options{
 		Namespaces: c.Namespace, Cluster: c.ClusterName,

@@ -20,6 +20,13 @@ func ScalesDown(r *tidemarkv1.Recommendation) bool {
 		target.GetReplicas() > 0 && target.GetReplicas() < current.GetReplicas()
 }
 
+// IsRescue reports whether a recommendation gives more memory to a service that is running out of it.
+func IsRescue(r *tidemarkv1.Recommendation) bool {
+	isUrgent := slices.Contains(r.GetTriggers(), tidemarkv1.Trigger_TRIGGER_SIGNAL) ||
+		slices.ContainsFunc(r.GetReasons(), func(r *tidemarkv1.Reason) bool { return reason.IsOutOfMemory(r.GetCode()) })
+	return isUrgent && r.GetTarget().GetMemoryBytes() > r.GetCurrent().GetMemoryBytes()
+}
+
 // BrakedSizes returns the current size and the target as the brake sees them: without a CPU request that follows the load, and with
 // the replicas of groups. What one group gains does not make up for what another loses.
 func BrakedSizes(r *tidemarkv1.Recommendation) (current, target size.Size) {

@@ -85,7 +85,7 @@ func (a *admission) mutate(ctx context.Context, request *admissionv1.AdmissionRe
 		return nil, err
 	}
 	pod.Namespace = request.Namespace
-	key, ok := ownerOf(&pod)
+	key, ok := a.actuator.Operators.ownerOf(&pod)
 	if !ok || pod.Spec.Resources != nil {
 		return nil, nil
 	}
@@ -113,7 +113,7 @@ func (a *admission) mutate(ctx context.Context, request *admissionv1.AdmissionRe
 // readWorkload returns nil if the cache shows that a workload has no notes. Otherwise it asks the API server: the workload's
 // controller may have seen a new template or a restored size before the agent has.
 func (a *admission) readWorkload(ctx context.Context, key workloadKey) (*workload, error) {
-	if namespace := a.namespace(key.namespace); namespace.isSynced() {
+	if namespace := a.namespace(key.namespace); namespace.isSynced() && !key.isCustom() {
 		if w, err := namespace.getWorkload(ctx, key); err != nil || len(w.notedContainers()) == 0 {
 			return nil, err
 		}

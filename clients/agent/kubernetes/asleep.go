@@ -62,6 +62,8 @@ func (c *change) checkAsleep() error {
 	switch {
 	case c.recommendation.GetCurrent().GetReplicas() > 0:
 		return refuse("it has been scaled to zero since it was evaluated")
+	case c.workload.isCustom():
+		return refuse("it is scaled to zero: it is resized once it has pods")
 	case c.templateContainer() == nil:
 		return refuse("it is scaled to zero, and the container %s is not in its template: it is resized once it has pods", c.container)
 	case k != nil && (c.DryRun || k.admission.isRegistered()):

@@ -24,7 +24,7 @@ func (c *change) findAutoscaler(ctx context.Context) error {
 		return err
 	}
 	for i := range horizontal.Items {
-		if target := horizontal.Items[i].Spec.ScaleTargetRef; target.Kind == c.workload.kind && target.Name == c.workload.Name {
+		if target := horizontal.Items[i].Spec.ScaleTargetRef; c.workload.isTarget(target.Kind, target.Name) {
 			c.autoscaler = &horizontal.Items[i]
 		}
 	}
@@ -52,7 +52,7 @@ func (c *change) findAutoscaler(ctx context.Context) error {
 	}
 	for _, autoscaler := range vertical.Items {
 		target, mode := autoscaler.Spec.TargetRef, autoscaler.Spec.UpdatePolicy.UpdateMode
-		if target.Kind == c.workload.kind && target.Name == c.workload.Name && mode != "Off" && mode != "Initial" {
+		if c.workload.isTarget(target.Kind, target.Name) && mode != "Off" && mode != "Initial" {
 			if named := autoscaler.Spec.Recommenders; len(named) > 0 && named[0].Name == kube.Recommender {
 				return delegate("its size is left to `tidemark agent vpa` and the VerticalPodAutoscaler %s", autoscaler.Metadata.Name)
 			}

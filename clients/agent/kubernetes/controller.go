@@ -157,6 +157,9 @@ func (k *Controller) work(ctx context.Context) error {
 }
 
 func (k *Controller) enqueue(key workloadKey) {
+	if !k.actuator.DryRun && key.isCustom() && k.actuator.Operators.hasWorkloadKind(key.kind) {
+		k.queue.Add(key)
+	}
 	for _, kind := range []string{statefulSetKind, deploymentKind} {
 		if !k.actuator.DryRun && (key.kind == "" || key.kind == kind) {
 			k.queue.Add(workloadKey{key.namespace, kind, key.name})

@@ -1,4 +1,4 @@
-// Package kubernetes resizes StatefulSets and Deployments.
+// Package kubernetes resizes StatefulSets and Deployments, and the pods of operators through their custom resources (Operators).
 //
 // CPU and memory are changed in place. Pods that shrink or restart do so one at a time. Where resizing in place is not possible,
 // the pod template is changed, if the recommendation allows restarts. The number of replicas is
@@ -60,7 +60,9 @@ type Actuator struct {
 	ForceConflicts bool
 	// DryRun has the API server check changes without making them.
 	DryRun bool
-	Logger *slog.Logger
+	// Operators are the kinds of custom resource that are changed. It may be nil.
+	Operators *Operators
+	Logger    *slog.Logger
 }
 
 // change is one attempt to take a step.
@@ -76,7 +78,8 @@ type change struct {
 	pods           []corev1.Pod                           // those that have the container and are not about to go
 	otherPods      int                                    // those that are terminating or lack the container
 	autoscaler     *autoscalingv2.HorizontalPodAutoscaler // nil if there is none
-	hasChanged     bool                                   // by this step
+	hasChanged     bool                                   // by this step, or by an earlier one in a custom resource
+	whyInPlace     error                                  // why the custom resource is not changed
 }
 
 // Apply takes the next step towards the target of a recommendation. It succeeds when nothing is left to do.
@@ -101,6 +104,9 @@ func (a *Actuator) Apply(ctx context.Context, r *tidemarkv1.Recommendation) (*ti
 func (c *change) apply(ctx context.Context) (*tidemarkv1.Size, *tidemarkv1.Limits, error) {
 	r := c.recommendation
 	if c.workload.isAsleep() {
+		if err := c.workload.checkOperatorIdle(); err != nil { // some operators restart a pod by scaling to zero
+			return nil, nil, fmt.Errorf("%s: %w", c.workload, err)
+		}
 		gets, err := c.resizeAsleep(ctx)
 		if err != nil {
 			return nil, nil, c.describeError(err)
@@ -165,7 +171,7 @@ func (c *change) smallestSize() *tidemarkv1.Size {
 
 // inspect reads the workload and the pods of a service. It returns an error if the agent must not change them.
 func (a *Actuator) inspect(ctx context.Context, from reader, r *tidemarkv1.Recommendation) (*change, error) {
-	w, err := findWorkload(ctx, from, a.locate(r))
+	w, err := a.findWorkload(ctx, from, a.locate(r))
 	if err != nil {
 		return nil, err
 	}
@@ -207,6 +213,14 @@ func (c *change) step(ctx context.Context) error {
 	}
 	c.roundCPU()
 	refusal := c.keepAutoscaled()
+	if c.workload.operated != nil {
+		return cmp.Or(c.stepWithOperator(ctx), refusal)
+	}
+	return cmp.Or(c.stepInPlace(ctx), refusal)
+}
+
+// stepInPlace takes the next step with the pods themselves, and with the template where that is impossible.
+func (c *change) stepInPlace(ctx context.Context) error {
 	if pod := c.findPod(c.awaitsUnwantedCPU); pod != nil {
 		if err := c.revertResizes(ctx); err != nil {
 			return err
@@ -239,7 +253,7 @@ func (c *change) step(ctx context.Context) error {
 	if missing := int(replicas) - len(c.pods); missing != 0 && !c.DryRun {
 		return wait(soon, "it has %d pods, and should have %d", len(c.pods), replicas)
 	}
-	return refusal
+	return nil
 }
 
 // replicas returns how many there should be. If the recommendation does not change them, that is the current number.

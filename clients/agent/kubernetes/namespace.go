@@ -119,6 +119,7 @@ func (n *namespace) run(ctx context.Context) {
 	defer watching.Wait()
 	setStarted := sync.OnceFunc(func() { close(n.started) })
 	startWatching := sync.OnceFunc(func() { watching.Go(func() { n.watch(ctx, setStarted) }) })
+	watching.Go(func() { n.checkOperators(ctx) })
 	monitor, subject := n.controller.options.Monitor, "permissions in "+n.name
 	defer monitor.SetWarning(subject, nil)
 	defer monitor.SetProblem(subject, nil)
@@ -153,19 +154,27 @@ func (n *namespace) checkRights(ctx context.Context) (missing []string, mayWatch
 	defer cancel()
 	mayWatch = true
 	for i, right := range slices.Concat(watchRights, otherRights) {
-		right.Namespace = n.name
-		review, err := n.controller.actuator.Client.AuthorizationV1().SelfSubjectAccessReviews().Create(ctx,
-			&authorizationv1.SelfSubjectAccessReview{Spec: authorizationv1.SelfSubjectAccessReviewSpec{ResourceAttributes: &right}},
-			metav1.CreateOptions{})
+		isAllowed, err := n.isAllowed(ctx, right)
 		if err != nil {
-			return nil, false, fmt.Errorf("ask the Kubernetes API server for the agent's permissions: %w", err)
+			return nil, false, err
 		}
-		if !review.Status.Allowed {
+		if !isAllowed {
 			missing = append(missing, strings.TrimSuffix(right.Verb+" "+right.Resource+"/"+right.Subresource, "/"))
 			mayWatch = mayWatch && i >= len(watchRights)
 		}
 	}
 	return missing, mayWatch, nil
+}
+
+func (n *namespace) isAllowed(ctx context.Context, right authorizationv1.ResourceAttributes) (bool, error) {
+	right.Namespace = n.name
+	review, err := n.controller.actuator.Client.AuthorizationV1().SelfSubjectAccessReviews().Create(ctx,
+		&authorizationv1.SelfSubjectAccessReview{Spec: authorizationv1.SelfSubjectAccessReviewSpec{ResourceAttributes: &right}},
+		metav1.CreateOptions{})
+	if err != nil {
+		return false, fmt.Errorf("ask the Kubernetes API server for the agent's permissions: %w", err)
+	}
+	return review.Status.Allowed, nil
 }
 
 // watch runs the informers until ctx ends.
@@ -178,7 +187,7 @@ func (n *namespace) watch(ctx context.Context, setStarted func()) {
 		store, informer := cache.NewInformerWithOptions(cache.InformerOptions{
 			ListerWatcher: k.reportingErrors(subject, cache.NewFilteredListWatchFromClient(client, resource, n.name, func(*metav1.ListOptions) {})),
 			ObjectType:    example, Handler: n, Transform: strip,
-			Indexers: cache.Indexers{byWorkload: func(object any) ([]string, error) { return []string{keyOf(object).name}, nil }},
+			Indexers: cache.Indexers{byWorkload: func(object any) ([]string, error) { return []string{n.keyOf(object).name}, nil }},
 		})
 		synced = append(synced, informer.HasSynced)
 		running.Go(func() {
@@ -196,7 +205,12 @@ func (n *namespace) watch(ctx context.Context, setStarted func()) {
 	setStarted()
 	for _, store := range n.workloads {
 		for _, object := range store.List() {
-			k.enqueue(keyOf(object))
+			k.enqueue(n.keyOf(object))
+		}
+	}
+	for _, pod := range n.pods.List() {
+		if key := n.keyOf(pod); key.isCustom() {
+			k.enqueue(key)
 		}
 	}
 	running.Wait()
@@ -228,7 +242,7 @@ func (n *namespace) OnAdd(object any, _ bool) {
 	if pod, ok := object.(*corev1.Pod); ok {
 		n.controller.cgroups.add(pod)
 	}
-	n.controller.enqueue(keyOf(object))
+	n.controller.enqueue(n.keyOf(object))
 }
 
 // OnUpdate implements cache.ResourceEventHandler.
@@ -236,7 +250,7 @@ func (n *namespace) OnUpdate(old, object any) {
 	if pod, ok := object.(*corev1.Pod); ok {
 		n.controller.cgroups.update(old.(*corev1.Pod), pod)
 	}
-	n.controller.enqueue(keyOf(object))
+	n.controller.enqueue(n.keyOf(object))
 }
 
 // OnDelete implements cache.ResourceEventHandler.
@@ -247,25 +261,29 @@ func (n *namespace) OnDelete(object any) {
 	if pod, ok := object.(*corev1.Pod); ok {
 		n.controller.cgroups.remove(pod)
 	}
-	n.controller.enqueue(keyOf(object))
+	n.controller.enqueue(n.keyOf(object))
 }
 
 // keyOf returns the workload that an object is or belongs to.
-func keyOf(object any) workloadKey {
+func (n *namespace) keyOf(object any) workloadKey {
 	switch object := object.(type) {
 	case *appsv1.StatefulSet:
 		return workloadKey{object.Namespace, statefulSetKind, object.Name}
 	case *appsv1.Deployment:
 		return workloadKey{object.Namespace, deploymentKind, object.Name}
 	case *corev1.Pod:
-		key, _ := ownerOf(object)
+		key, _ := n.controller.actuator.Operators.ownerOf(object)
 		return key
 	default:
 		return workloadKey{}
 	}
 }
 
-func (n *namespace) getWorkload(_ context.Context, key workloadKey) (*workload, error) {
+// getWorkload asks the API server for a custom workload, as those are not watched.
+func (n *namespace) getWorkload(ctx context.Context, key workloadKey) (*workload, error) {
+	if key.isCustom() {
+		return n.controller.actuator.getWorkload(ctx, key)
+	}
 	object, _, _ := n.workloads[key.kind].GetByKey(key.path())
 	switch object := object.(type) {
 	case *appsv1.StatefulSet:

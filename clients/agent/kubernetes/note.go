@@ -37,6 +37,13 @@ func (w *workload) notedContainers() []string {
 
 // writeNote replaces the note of the container. A nil note removes it.
 func (c *change) writeNote(ctx context.Context, note *kube.Note) error {
+	uid := c.workload.UID
+	if c.workload.isCustom() {
+		if !c.workload.resource().Kind.Annotate {
+			return nil
+		}
+		uid = c.workload.resource().GetUID()
+	}
 	var value *string
 	if note != nil {
 		note.Time = metav1.Now()
@@ -47,7 +54,7 @@ func (c *change) writeNote(ctx context.Context, note *kube.Note) error {
 		value = new(string(text))
 	}
 	err := c.patchWorkload(ctx, noteManager, map[string]any{
-		"metadata": map[string]any{"uid": c.workload.UID, "annotations": map[string]any{kube.NotePrefix + c.container: value}},
+		"metadata": map[string]any{"uid": uid, "annotations": map[string]any{kube.NotePrefix + c.container: value}},
 	})
 	if err != nil {
 		return fmt.Errorf("note the size on the workload: %w", err)
@@ -122,6 +129,9 @@ func (c *change) awaitsNote(pod *corev1.Pod) bool {
 // agent that wrote no note has resized this one.
 func (c *change) unnotedPod() *corev1.Pod {
 	if len(c.pods) == 0 || c.hasOutdatedPods() {
+		return nil
+	}
+	if c.note == nil && c.workload.isCustom() { // such a pod has got the size of its field, and waits to be replaced
 		return nil
 	}
 	if c.note == nil {

@@ -77,6 +77,9 @@ func (c *change) lacksPod() bool {
 	if _, ok := c.fallback(); !ok || c.note.Rollback == nil && !hasWebhook {
 		return false
 	}
+	if w.isCustom() { // an operator may take minutes to make a pod
+		return false
+	}
 	if w.kind == deploymentKind {
 		return w.createError != ""
 	}

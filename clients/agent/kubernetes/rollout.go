@@ -23,6 +23,10 @@ import (
 // rollOut gives the size to the template, whose controller replaces all pods. The reason says why that is necessary.
 func (c *change) rollOut(ctx context.Context, reason string) error {
 	w := c.workload
+	if w.operated != nil {
+		return refuse("its pods cannot be resized in place (%s), and its custom resource is not changed: %v", reason,
+			cmp.Or(c.whyInPlace, errors.New("the change is meant to be made in place")))
+	}
 	if c.templateContainer() == nil {
 		return refuse("its pods cannot be resized in place (%s), and the container %s is not in its template", reason, c.container)
 	}
@@ -86,7 +90,7 @@ func (c *change) rollOut(ctx context.Context, reason string) error {
 // updateTemplate gives the size of the pods to the template if that restarts nothing. A request that follows the load would add a
 // revision each time, so it stays in the note.
 func (c *change) updateTemplate(ctx context.Context) error {
-	if !c.workload.onDelete || c.followsLoad() || c.foreignController() != nil || c.templateContainer() == nil {
+	if !c.workload.onDelete || c.followsLoad() || c.foreignController() != nil || c.workload.operated != nil || c.templateContainer() == nil {
 		return nil
 	}
 	gets := c.templateSize()
@@ -188,11 +192,16 @@ func (c *change) writeTemplate(ctx context.Context, gets corev1.ResourceRequirem
 
 // checkRestart returns an error if the recommendation does not allow to restart the service.
 func (c *change) checkRestart(reason string) error {
+	return c.checkRestartOf(c.workload.replicas, reason)
+}
+
+// checkRestartOf is checkRestart for a service whose work a number of replicas share.
+func (c *change) checkRestartOf(replicas int32, reason string) error {
 	switch c.disruption() {
 	case tidemarkv1.Disruption_DISRUPTION_RESTART:
 		return nil
 	case tidemarkv1.Disruption_DISRUPTION_ROLLING:
-		if c.workload.replicas <= 1 {
+		if replicas <= 1 {
 			return refuse("%s, but its policy does not allow restarting a single replica", reason)
 		}
 		if c.workload.allAtOnce {
@@ -213,9 +222,13 @@ func (c *change) checkBudgets(ctx context.Context, reason string) error {
 	if err != nil {
 		return err
 	}
+	podLabels := c.workload.template.Labels
+	if c.workload.isCustom() && len(c.pods) > 0 {
+		podLabels = c.pods[0].Labels
+	}
 	for _, budget := range budgets.Items {
 		selector, err := metav1.LabelSelectorAsSelector(budget.Spec.Selector)
-		if err == nil && selector.Matches(labels.Set(c.workload.template.Labels)) && budget.Status.DisruptionsAllowed < 1 {
+		if err == nil && selector.Matches(labels.Set(podLabels)) && budget.Status.DisruptionsAllowed < 1 {
 			return wait(later, "%s, but the PodDisruptionBudget %s allows no disruption now", reason, budget.Name)
 		}
 	}

@@ -18,12 +18,15 @@ func (c *change) scale(ctx context.Context, replicas int32) error {
 	if seen := c.recommendation.GetCurrent().GetReplicas(); replicas < w.replicas && seen != w.replicas {
 		return wait(later, "it has %d replicas, but was evaluated with %d: none is removed until it has been evaluated again", w.replicas, seen)
 	}
-	if err := c.checkController(); err != nil {
+	if err := c.checkController(); err != nil && w.operated == nil {
 		return err
 	}
 	if c.autoscaler != nil {
 		return refuse("the HorizontalPodAutoscaler %s controls its replicas, which the recommendation changes from %d to %d: leave replicas out of its policy",
 			c.autoscaler.Name, w.replicas, replicas)
+	}
+	if w.operated != nil {
+		return c.scaleWithOperator(ctx, replicas)
 	}
 
 	change := fmt.Sprintf("from %d to %d", w.replicas, replicas)

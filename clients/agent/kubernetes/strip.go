@@ -6,6 +6,8 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/tidemark-project/tidemark/internal/operator"
 )
 
 // strip reduces an object to what the agent reads from its caches.
@@ -43,7 +45,7 @@ func stripMeta(meta *metav1.ObjectMeta) {
 func stripKeys(all map[string]string) map[string]string {
 	kept := map[string]string{}
 	for key, value := range all {
-		if strings.Contains(key, "tidemark.dev/") || key == containerAnnotation || key == appsv1.DefaultDeploymentUniqueLabelKey {
+		if strings.Contains(key, "tidemark.dev/") || key == containerAnnotation || strings.HasSuffix(key, operator.HashLabelSuffix) {
 			kept[key] = value
 		}
 	}

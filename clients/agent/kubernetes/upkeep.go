@@ -73,7 +73,7 @@ func (k *Controller) reconcile(ctx context.Context, key workloadKey) time.Durati
 // survey returns an upkeep for each container of a workload that has a recommendation or a note.
 func (k *Controller) survey(ctx context.Context, from reader, key workloadKey, state *workloadState) ([]*upkeep, error) {
 	w, err := from.getWorkload(ctx, key)
-	if apierrors.IsNotFound(err) {
+	if apierrors.IsNotFound(err) || isRefused(err) { // Apply reports a refusal
 		return nil, nil
 	}
 	if err != nil {

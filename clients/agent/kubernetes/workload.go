@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -42,6 +41,10 @@ type workloadKey struct{ namespace, kind, name string }
 
 func (k workloadKey) path() string { return k.namespace + "/" + k.name }
 
+func (k workloadKey) isCustom() bool {
+	return k.kind != "" && k.kind != statefulSetKind && k.kind != deploymentKind
+}
+
 // ownerOf returns the workload that makes a pod, which a Deployment does by way of a ReplicaSet.
 func ownerOf(pod *corev1.Pod) (workloadKey, bool) {
 	owner := metav1.GetControllerOfNoCopy(pod)
@@ -55,7 +58,7 @@ func ownerOf(pod *corev1.Pod) (workloadKey, bool) {
 	return workloadKey{pod.Namespace, owner.Kind, owner.Name}, owner.Kind == statefulSetKind
 }
 
-// workload is what a StatefulSet and a Deployment have in common.
+// workload is what a StatefulSet, a Deployment and a custom resource that makes pods have in common.
 type workload struct {
 	metav1.ObjectMeta
 
@@ -75,11 +78,17 @@ type workload struct {
 	firstOrdinal    int32
 	minReadySeconds int32  // how long they must have been ready
 	createError     string // why its controller cannot create pods; StatefulSets do not say
+
+	operated *operated // nil unless it belongs to a custom resource of an enabled kind; caches leave it out
 }
 
 func (w *workload) key() workloadKey { return workloadKey{w.Namespace, w.kind, w.Name} }
 
 func (w *workload) owns(pod *corev1.Pod) bool {
+	if w.isCustom() {
+		name, ok := customOwnerOf(pod, w.operated.Kind)
+		return ok && name == w.Name && (w.operated.Kind.HashLabel != "" || metav1.IsControlledBy(pod, w))
+	}
 	key, ok := ownerOf(pod)
 	return ok && key == w.key() && (w.kind == deploymentKind || metav1.IsControlledBy(pod, w))
 }
@@ -142,22 +151,31 @@ type reader interface {
 }
 
 func (a *Actuator) getWorkload(ctx context.Context, key workloadKey) (*workload, error) {
+	if key.isCustom() {
+		return a.Operators.getWorkload(ctx, key)
+	}
 	if key.kind == statefulSetKind {
 		set, err := a.Client.AppsV1().StatefulSets(key.namespace).Get(ctx, key.name, metav1.GetOptions{})
 		if err != nil {
 			return nil, err
 		}
-		return fromStatefulSet(set), nil
+		w := fromStatefulSet(set)
+		return w, a.Operators.addResource(ctx, w, set)
 	}
 	deployment, err := a.Client.AppsV1().Deployments(key.namespace).Get(ctx, key.name, metav1.GetOptions{})
 	if err != nil {
 		return nil, err
 	}
-	return fromDeployment(deployment), nil
+	w := fromDeployment(deployment)
+	return w, a.Operators.addResource(ctx, w, deployment)
 }
 
 func (a *Actuator) listPods(ctx context.Context, w *workload) ([]corev1.Pod, error) {
-	list, err := a.Client.CoreV1().Pods(w.Namespace).List(ctx, metav1.ListOptions{LabelSelector: metav1.FormatLabelSelector(w.selector)})
+	var options metav1.ListOptions
+	if w.selector != nil {
+		options.LabelSelector = metav1.FormatLabelSelector(w.selector)
+	}
+	list, err := a.Client.CoreV1().Pods(w.Namespace).List(ctx, options)
 	if err != nil {
 		return nil, err
 	}
@@ -171,24 +189,31 @@ func (c *change) patchWorkload(ctx context.Context, manager string, fields map[s
 		return err
 	}
 	w, options := c.workload, metav1.PatchOptions{FieldManager: manager, DryRun: c.dryRun()}
-	if w.kind == statefulSetKind {
+	switch {
+	case w.isCustom():
+		err = c.Operators.patch(ctx, w.resource(), w.resource().Unstructured, types.MergePatchType, patch, options)
+	case w.kind == statefulSetKind:
 		_, err = c.Client.AppsV1().StatefulSets(w.Namespace).Patch(ctx, w.Name, types.MergePatchType, patch, options)
-	} else {
+	default:
 		_, err = c.Client.AppsV1().Deployments(w.Namespace).Patch(ctx, w.Name, types.MergePatchType, patch, options)
 	}
 	return err
 }
 
 // findWorkload returns the workload with a key, of whichever kind if the key has none.
-func findWorkload(ctx context.Context, from reader, key workloadKey) (*workload, error) {
+func (a *Actuator) findWorkload(ctx context.Context, from reader, key workloadKey) (*workload, error) {
 	namespace, name := key.namespace, key.name
 	kinds := []string{statefulSetKind, deploymentKind}
 	if key.kind == "CronJob" {
 		return nil, refuse("%s/%s is a CronJob, and the agent does not resize the pods of Jobs: set the size in its jobTemplate", namespace, name)
 	}
 	if key.kind != "" {
-		if !slices.Contains(kinds, key.kind) {
+		if key.kind == "DaemonSet" || key.kind == "ReplicaSet" {
 			return nil, refuse("%s/%s is a %s: the agent resizes only StatefulSets and Deployments", namespace, name, key.kind)
+		}
+		if key.isCustom() && !a.Operators.hasWorkloadKind(key.kind) {
+			return nil, refuse("%s/%s is a %s: the agent resizes only StatefulSets and Deployments, unless you %s",
+				namespace, name, key.kind, howToEnable(key.kind))
 		}
 		kinds = []string{key.kind}
 	}
@@ -215,8 +240,14 @@ func findWorkload(ctx context.Context, from reader, key workloadKey) (*workload,
 	}
 }
 
+// optedOut reports whether the workload or its custom resource has the annotation.
 func (w *workload) optedOut() bool {
-	value, ok := w.Annotations[optOutAnnotation]
+	r := w.resource()
+	return optsOut(w.Annotations) || r != nil && (optsOut(r.GetAnnotations()) || r.Template != nil && optsOut(r.Template.GetAnnotations()))
+}
+
+func optsOut(annotations map[string]string) bool {
+	value, ok := annotations[optOutAnnotation]
 	return ok && value != "false"
 }
 
@@ -225,7 +256,7 @@ func (w *workload) checkOwnership() error {
 	if w.optedOut() {
 		return refuse("its annotation %s forbids changes", optOutAnnotation)
 	}
-	if w.DeletionTimestamp != nil {
+	if w.DeletionTimestamp != nil || w.resource() != nil && w.resource().GetDeletionTimestamp() != nil {
 		return refuse("it is being deleted")
 	}
 	if w.template.Spec.Resources != nil {
@@ -237,6 +268,9 @@ func (w *workload) checkOwnership() error {
 // checkQuiet returns an error while somebody else is changing the workload.
 func (c *change) checkQuiet() error {
 	w := c.workload
+	if err := w.checkOperatorIdle(); err != nil {
+		return err
+	}
 	if w.paused {
 		return wait(later, "it is paused")
 	}
@@ -273,12 +307,14 @@ func (w *workload) lastChanges(field, annotation string) (own time.Time, other s
 	return own, other, others
 }
 
+// soonestRelease tells a program that undoes a change from a release by a person, which comes later.
+const soonestRelease = time.Hour
+
 // refuseUndone returns an error if a program, such as Argo CD or an operator, has soon undone the agent's change of a field. It
 // would do that again, and pods would be replaced, or made and removed, each time.
 func (w *workload) refuseUndone(field, annotation string) error {
-	const soonest = time.Hour // a release by a person comes later
 	own, other, others := w.lastChanges(field, annotation)
-	if others.Sub(own) > soonest {
+	if others.Sub(own) > soonestRelease {
 		return nil
 	}
 	return refuse("%s has undone a change of its %s: configure it to ignore that field, and then remove the annotation %s", other, field, annotation)
@@ -287,8 +323,8 @@ func (w *workload) refuseUndone(field, annotation string) error {
 // checkController returns an error if something else makes the workload, and would change back its template or replicas.
 func (c *change) checkController() error {
 	if owner := c.foreignController(); owner != nil {
-		return refuse("it is managed by the %s %s, which would undo the change: set the size there, or start the agent with --force-conflicts",
-			owner.Kind, owner.Name)
+		return refuse("it is managed by the %s %s, which would undo the change: set the size there, %s, or start the agent with --force-conflicts",
+			owner.Kind, owner.Name, howToEnable(owner.Kind))
 	}
 	return nil
 }

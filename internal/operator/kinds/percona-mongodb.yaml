@@ -1,0 +1,25 @@
+# Percona Operator for MongoDB. Each replica set, the config servers and mongos are a StatefulSet.
+group: psmdb.percona.com
+versions: [v1]
+kind: PerconaServerMongoDB
+plural: perconaservermongodbs
+annotate: true
+observed_generation: status.observedGeneration
+paused:
+  spec.pause: true
+ready:
+  status.state: ready
+parts:
+  - labels: {app.kubernetes.io/component: mongod}
+    item: metadata.labels[app.kubernetes.io/replset]
+    container: mongod
+    resources: spec.replsets[name=$item].resources
+    fixed_replicas: &quorum the members of a replica set form a quorum
+  - labels: {app.kubernetes.io/component: cfg}
+    container: mongod
+    resources: spec.sharding.configsvrReplSet.resources
+    fixed_replicas: *quorum
+  - labels: {app.kubernetes.io/component: mongos}
+    container: mongos
+    resources: spec.sharding.mongos.resources
+    replicas: spec.sharding.mongos.size

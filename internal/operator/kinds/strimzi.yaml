@@ -1,0 +1,15 @@
+# Strimzi. A node pool owns a StrimziPodSet, which owns the pods.
+group: kafka.strimzi.io
+versions: [v1, v1beta2]
+kind: KafkaNodePool
+plural: kafkanodepools
+workload: {group: core.strimzi.io, versions: [v1, v1beta2], kind: StrimziPodSet, plural: strimzipodsets}
+pod_label: strimzi.io/controller-name
+annotate: true
+observed_generation: status.observedGeneration
+updated_replicas: status.currentPods
+parts:
+  - container: kafka
+    resources: spec.resources
+    replicas: spec.replicas
+    fixed_replicas: a new broker gets no partitions, and one that has partitions cannot be removed

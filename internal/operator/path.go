@@ -1,0 +1,135 @@
+package operator
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// The variables that a path may select list items by.
+const (
+	containerVariable = "$container"
+	itemVariable      = "$item"
+)
+
+// Path leads to a value in an object, as in spec.replsets[name=rs0].resources or metadata.labels[app.kubernetes.io/name].
+type Path []step
+
+// step is a key of a map, or, with a value, the item of a list that has the value under that key.
+type step struct{ key, value string }
+
+var (
+	plainKey    = regexp.MustCompile(`^[A-Za-z_][\w-]*$`)
+	stepPattern = regexp.MustCompile(`^(?:\.([A-Za-z_][\w-]*)|\[([\w./-]+)(?:=(\$?[\w./-]+))?\])`)
+)
+
+// UnmarshalText implements encoding.TextUnmarshaler. The leading dot of a JSONPath is optional.
+func (p *Path) UnmarshalText(text []byte) error {
+	var steps Path
+	for rest := "." + strings.TrimPrefix(string(text), "."); rest != ""; {
+		match := stepPattern.FindStringSubmatch(rest)
+		if match == nil {
+			return fmt.Errorf("%.80q is not a path: write one such as spec.resources, spec.pools[name=main].resources or metadata.labels[example.com/role]", text)
+		}
+		next := step{key: match[1] + match[2], value: match[3]}
+		if _, err := strconv.Atoi(next.key); err == nil {
+			return fmt.Errorf("%.80q selects a list item by its position, which may change: write [name=VALUE]", text)
+		}
+		if strings.HasPrefix(next.value, "$") && next.value != containerVariable && next.value != itemVariable {
+			return fmt.Errorf("%.40s is not a variable: write %s or %s", next.value, containerVariable, itemVariable)
+		}
+		steps, rest = append(steps, next), rest[len(match[0]):]
+	}
+	*p = steps
+	return nil
+}
+
+func (p Path) String() string {
+	var text strings.Builder
+	for _, s := range p {
+		switch {
+		case s.value != "":
+			fmt.Fprintf(&text, "[%s=%s]", s.key, s.value)
+		case plainKey.MatchString(s.key):
+			text.WriteString("." + s.key)
+		default:
+			fmt.Fprintf(&text, "[%s]", s.key)
+		}
+	}
+	return strings.TrimPrefix(text.String(), ".")
+}
+
+// index returns the first step that uses a variable, or -1.
+func (p Path) index(variable string) int {
+	return slices.IndexFunc(p, func(s step) bool { return s.value == variable })
+}
+
+// with returns the path with a value in place of a variable. An empty value selects nothing.
+func (p Path) with(variable, value string) Path {
+	p = slices.Clone(p)
+	for i := range p {
+		if p[i].value == variable && value != "" {
+			p[i].value = value
+		}
+	}
+	return p
+}
+
+var pointerEscapes = strings.NewReplacer("~", "~0", "/", "~1")
+
+// find returns the value at the path and its JSON pointer. The value is nil if only the last key is missing, and ok is false if
+// more is.
+func (p Path) find(object map[string]any) (value any, pointer string, ok bool) {
+	value = object
+	for _, s := range p {
+		if s.value == "" {
+			fields, ok := value.(map[string]any)
+			if !ok {
+				return nil, "", false
+			}
+			value, pointer = fields[s.key], pointer+"/"+pointerEscapes.Replace(s.key)
+			continue
+		}
+		items, _ := value.([]any)
+		i := slices.IndexFunc(items, func(item any) bool { return textAt(item, s.key) == s.value })
+		if i < 0 {
+			return nil, "", false
+		}
+		value, pointer = items[i], pointer+"/"+strconv.Itoa(i)
+	}
+	return value, pointer, true
+}
+
+// text returns the value at the path as text, which is empty if there is none.
+func (p Path) text(object map[string]any) string {
+	value, _, _ := p.find(object)
+	return textOf(value)
+}
+
+// choices returns the values of a variable that select a list item in an object.
+func (p Path) choices(variable string, object map[string]any) []string {
+	i := p.index(variable)
+	list, _, _ := p[:i].find(object)
+	items, _ := list.([]any)
+	var values []string
+	for _, item := range items {
+		values = append(values, textAt(item, p[i].key))
+	}
+	return values
+}
+
+func textAt(item any, key string) string {
+	fields, _ := item.(map[string]any)
+	return textOf(fields[key])
+}
+
+func textOf(value any) string {
+	switch value.(type) {
+	case nil, map[string]any, []any:
+		return ""
+	default:
+		return fmt.Sprint(value)
+	}
+}

@@ -1,0 +1,122 @@
+package kubernetes_test
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+)
+
+// This file is for `make test-operators`.
+
+// realCRD finds a CRD in the directories realCRDs, or skips the test.
+func (l *lab) realCRD(name string) *unstructured.Unstructured {
+	for _, directory := range realCRDs {
+		files, err := filepath.Glob(filepath.Join(directory, "*.yaml"))
+		require.NoError(l.t, err)
+		for _, file := range files {
+			text, err := os.ReadFile(file)
+			require.NoError(l.t, err)
+			for document := range strings.SplitSeq(string(text), "\n---\n") {
+				if strings.Contains(document, "\n  name: "+name+"\n") {
+					return l.parseObject(document)
+				}
+			}
+		}
+	}
+	l.t.Skipf("there is no CRD %s: put it into the directory CRDS", name)
+	return nil
+}
+
+// programOf returns the operator that a variable names, or skips the test.
+func programOf(t *testing.T, variable string) string {
+	if os.Getenv(variable) == "" {
+		t.Skip("run `make test-operators`")
+	}
+	return os.Getenv(variable)
+}
+
+// runOperator runs a program until the test ends, and shows the end of its log if that fails.
+func (d *database) runOperator(env []string, program string, args ...string) {
+	var log strings.Builder
+	command := exec.CommandContext(d.t.Context(), program, args...)
+	command.Env, command.Stdout, command.Stderr = append(env, "KUBECONFIG="+d.Kubeconfig), &log, &log
+	require.NoError(d.t, command.Start())
+	d.t.Cleanup(func() {
+		_ = command.Wait() // it is killed
+		if d.t.Failed() {
+			d.t.Log(log.String()[max(0, log.Len()-20_000):])
+		}
+	})
+}
+
+// requireReplaced applies a recommendation, and checks that the operator has replaced all pods by ones with its size.
+func (d *database) requireReplaced(r *tidemarkv1.Recommendation) {
+	d.t.Helper()
+	before := d.podUIDs()
+	require.Equal(d.t, r.GetTarget().GetMemoryBytes()>>30, d.awaitApplied(r))
+	for _, pod := range d.pods() {
+		require.NotContains(d.t, before, pod.UID)
+		require.EqualValues(d.t, 1, pod.Generation, "it was not resized")
+		has := resourcesOf(pod, d.container)
+		require.Equal(d.t, r.GetTarget().GetMemoryBytes(), has.Limits.Memory().Value())
+	}
+}
+
+func TestRealOperatorOfArgoRollouts(t *testing.T) {
+	program := programOf(t, "TIDEMARK_ARGO_ROLLOUTS")
+	d := newResource(t, products["rollout"])
+	for _, plural := range []string{"analysisruns", "analysistemplates", "clusteranalysistemplates", "experiments"} {
+		d.installCRD(d.realCRD(plural + ".argoproj.io"))
+	}
+	d.runOperator(nil, program, "--namespaced", "--namespace", d.namespace, "--leader-elect=false")
+	d.startController(nil)
+	d.awaitPods(2)
+
+	d.requireReplaced(d.recommend(0, 2, 3))
+	d.requireReplaced(d.recommend(0, 3, 1))
+	d.awaitApplied(d.recommend(0, 1, 1, withReplicas(3)))
+	require.Len(t, d.pods(), 3)
+	d.replicas = 3
+
+	// The operator leaves a resize in place alone.
+	pods := d.podUIDs()
+	require.EqualValues(t, 2, d.awaitApplied(d.recommend(0, 1, 2, allowing(none))))
+	require.Equal(t, pods, d.podUIDs())
+	d.requireReplaced(d.recommend(0, 2, 3))
+
+	// A release that waits for promotion holds back a raise, but no rescue.
+	d.patch(`{"spec": {"strategy": {"canary": {"steps": [{"pause": {}}]}}}}`)
+	d.awaitStatus("phase", "Healthy")
+	d.patch(`[{"op": "replace", "path": "/spec/template/spec/containers/1/image", "value": "db:2"}]`)
+	d.await(d.recommend(0, 3, 4), `status.phase is "Paused"`)
+	pods = d.podUIDs()
+	require.EqualValues(t, 4, d.awaitApplied(d.recommend(0, 3, 4, afterKill)))
+	d.requireDeclared("4Gi")
+	require.Equal(t, pods, d.podUIDs())
+
+	d.patch(`{"spec": {"strategy": {"canary": {"steps": null}}}}`)
+	d.addTemplateDeployment()
+	d.awaitMemory("db", 2048)
+	d.awaitStatus("phase", "Healthy")
+	d.requireReplaced(d.recommend(0, 2, 5))
+}
+
+// awaitStatus waits until the operator has seen the resource, if it tells that, and a field of the status has a value.
+func (d *database) awaitStatus(field, value string) {
+	d.t.Helper()
+	require.Eventually(d.t, func() bool {
+		object := d.get()
+		status, _ := object.Object["status"].(map[string]any)
+		return status[field] == value && slices.Contains([]any{nil, fmt.Sprint(object.GetGeneration())}, status["observedGeneration"])
+	}, patience, 50*time.Millisecond)
+}

@@ -105,7 +105,7 @@ func (c *change) apply(ctx context.Context) (*tidemarkv1.Size, *tidemarkv1.Limit
 	r := c.recommendation
 	if c.workload.isAsleep() {
 		if err := c.workload.checkOperatorIdle(); err != nil { // some operators restart a pod by scaling to zero
-			return nil, nil, fmt.Errorf("%s: %w", c.workload, err)
+			return nil, nil, c.describeError(err)
 		}
 		gets, err := c.resizeAsleep(ctx)
 		if err != nil {

@@ -1,7 +1,7 @@
 package kubernetes
 
 import (
-	"cmp"
+	"bytes"
 	"context"
 	"crypto/sha256"
 	"encoding/json"
@@ -102,14 +102,24 @@ var errConflict = wait(atOnce, "its custom resource has just been changed")
 
 // refuseUndoneField is like workload.refuseUndone, for a field that no longer has what was recorded.
 func (c *change) refuseUndoneField(field *operator.Field, record *fieldRecord) error {
-	object := workload{ObjectMeta: metav1.ObjectMeta{ManagedFields: field.Object.GetManagedFields()}}
-	_, other, changed := object.lastChanges("spec", recordAnnotation(field))
-	if changed.Sub(record.Time.Time) > soonestRelease {
+	other := ""
+	for _, entry := range field.Object.GetManagedFields() {
+		if entry.Manager == fieldManager || entry.Time == nil || entry.FieldsV1 == nil {
+			continue
+		}
+		contains := func(name string) bool { return bytes.Contains(entry.FieldsV1.GetRawBytes(), []byte(`"f:`+name+`"`)) }
+		since := entry.Time.Sub(record.Time.Truncate(time.Second))
+		// Without a status subresource, the operator shows up here each time it writes the status.
+		if contains("spec") && since >= 0 && since <= soonestRelease && (other == "" || !contains("status")) {
+			other = entry.Manager
+		}
+	}
+	if other == "" {
 		return nil
 	}
 	remedy := "restart the agent, or wait a day"
 	if c.workload.resource().Kind.Annotate {
 		remedy = "remove the annotation " + recordAnnotation(field)
 	}
-	return refuse("%s has undone a change of %s: configure it to ignore that field, and then %s", cmp.Or(other, "something"), field, remedy)
+	return refuse("%s has undone a change of %s: configure it to ignore that field, and then %s", other, field, remedy)
 }

@@ -56,6 +56,7 @@ FUZZTIME ?= 10s
 
 VERSION := $(shell git describe --tags --always --dirty 2>/dev/null || echo unknown)
 
+include clients/agent/kubernetes/operators.mk
 include deploy/chart.mk
 include deploy/dist.mk
 include deploy/image.mk

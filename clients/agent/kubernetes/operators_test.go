@@ -40,7 +40,7 @@ func TestOperatorGetsTheSizeInItsFieldAndNothingElse(t *testing.T) {
 			before, pods := d.get(), d.pods()
 			d.showRolling()
 			d.await(r, "is rolling or not ready")
-			require.Equal(t, before.GetGeneration(), d.get().GetGeneration())
+			require.Equal(t, before.Object["spec"], d.spec())
 			d.showReady()
 			d.await(r, patched)
 			d.await(r, fmt.Sprintf("0 of %d pods have the size", p.replicas))
@@ -111,13 +111,13 @@ func TestOperatorRestartsNothingThatMustNotRestart(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			d := newDatabase(t, test.product, test.patches...)
-			before, pods := d.get().GetGeneration(), d.podUIDs()
+			before, pods := d.spec(), d.podUIDs()
 			require.EqualValues(t, 3, d.awaitApplied(d.recommendAll(2, 3, allowing(test.disruption), afterKill)))
 			require.EqualValues(t, 1, d.awaitApplied(d.recommend(0, 3, 1, allowing(test.disruption))))
 
 			d.kubelet.RefuseResizes(corev1.PodReasonInfeasible)
 			d.awaitRefused(d.recommend(0, 1, 4, allowing(test.disruption)), "the operator would replace its pods, but its policy")
-			require.Equal(t, before, d.get().GetGeneration())
+			require.Equal(t, before, d.spec())
 			require.Equal(t, pods, d.podUIDs())
 
 			d.await(d.recommendAll(0, 4, allowing(restart)), patched)
@@ -240,7 +240,7 @@ func TestOperatorsResourceIsLeftAlone(t *testing.T) {
 		"paused mongod":    {"mongod", patch(`{"spec": {"pause": true}}`), "is paused", true},
 		"suspended":        {"clickhouse", patch(`{"spec": {"suspend": "Yes"}}`), "is paused", true},
 		"hibernating":      {"postgres", patch(`{"metadata": {"annotations": {"cnpg.io/hibernation": "on"}}}`), "is paused", true},
-		"aborted release":  {"rollout", func(d *database) { d.patch(`{"status": {"abort": true}}`, "status") }, "status.abort", true},
+		"aborted release":  {"rollout", func(d *database) { d.patchStatus(`{"abort": true}`) }, "status.abort", true},
 		"outdated brokers": {"kafka", func(d *database) { d.setCurrentPods(1) }, "another rollout is in progress", true},
 		"managed": {
 			"postgres", patch(`{"metadata": {"ownerReferences": [{"apiVersion": "a/v1", "kind": "Stack", "name": "all", "uid": "1", "controller": true}]}}`),
@@ -258,18 +258,18 @@ func TestOperatorsResourceIsLeftAlone(t *testing.T) {
 			t.Parallel()
 			d := newDatabase(t, products[test.product])
 			test.before(d)
-			before, pods := d.get().GetGeneration(), d.pods()
+			before, pods := d.spec(), d.pods()
 			if r := d.recommendAll(2, 3); test.want == "" {
 				d.awaitApplied(r)
 			} else {
 				d.await(r, test.want)
 			}
 			require.Equal(t, pods, d.pods())
-			require.Equal(t, before, d.get().GetGeneration())
+			require.Equal(t, before, d.spec())
 
 			_, _ = d.controller.Apply(t.Context(), d.recommend(0, 2, 3, afterKill))
 			require.Equal(t, test.rescues, d.memory(d.container)[0] == 3072)
-			require.Equal(t, name == "outdated brokers", d.get().GetGeneration() > before)
+			require.Equal(t, name == "outdated brokers", !assert.ObjectsAreEqual(before, d.spec()))
 		})
 	}
 }
@@ -300,10 +300,10 @@ func TestOperatorsReplicasChangeOnlyWhereThatIsSafe(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			d := newDatabase(t, products[name])
-			r, before := d.recommendAll(2, 2, withReplicas(3)), d.get().GetGeneration()
+			r, before := d.recommendAll(2, 2, withReplicas(3)), d.spec()
 			if !strings.HasPrefix(want, "/") {
 				d.awaitRefused(r, want)
-				require.Equal(t, before, d.get().GetGeneration())
+				require.Equal(t, before, d.spec())
 				return
 			}
 			d.await(r, "from 2 to 3")
@@ -361,13 +361,13 @@ func TestOperatorsTemplateInADeploymentIsChangedThere(t *testing.T) {
 	r := d.recommend(0, 2, 3)
 	d.addTemplateDeployment()
 	d.showReady()
-	before := d.get().GetGeneration()
+	before := d.spec()
 	d.await(r, "spec.template.spec.containers[name=db].resources of the Deployment template, "+patched)
 	deployments := d.Client.AppsV1().Deployments(d.namespace)
 	deployment, err := deployments.Get(t.Context(), "template", metav1.GetOptions{})
 	require.NoError(t, err)
 	require.Equal(t, describe(resources("1", "3Gi", "2", "3Gi")), describe(deployment.Spec.Template.Spec.Containers[1].Resources))
-	require.Equal(t, before, d.get().GetGeneration())
+	require.Equal(t, before, d.spec())
 
 	_, err = deployments.Patch(t.Context(), "template", types.MergePatchType, []byte(`{"spec": {"replicas": 1}}`), metav1.PatchOptions{})
 	require.NoError(t, err)

@@ -2,6 +2,10 @@ package kubernetes_test
 
 import (
 	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -45,11 +49,16 @@ func programOf(t *testing.T, variable string) string {
 	return os.Getenv(variable)
 }
 
-// runOperator runs a program until the test ends, and shows the end of its log if that fails.
-func (d *database) runOperator(env []string, program string, args ...string) {
+// runOperator runs a program until the test ends, and shows the end of its log if that fails. For the program, the hosts are
+// names of loopback, and no others exist.
+func (d *database) runOperator(hosts, env []string, program string, args ...string) {
+	etc := d.t.TempDir()
+	require.NoError(d.t, os.WriteFile(etc+"/hosts", []byte("127.0.0.1 localhost "+strings.Join(hosts, " ")+"\n"), 0o600))
+	require.NoError(d.t, os.WriteFile(etc+"/resolv.conf", []byte("nameserver 127.0.0.1\n"), 0o600))
+	const script = `mount --bind "$0/hosts" /etc/hosts && mount --bind "$0/resolv.conf" /etc/resolv.conf && exec "$@"`
 	var log strings.Builder
-	command := exec.CommandContext(d.t.Context(), program, args...)
-	command.Env, command.Stdout, command.Stderr = append(env, "KUBECONFIG="+d.Kubeconfig), &log, &log
+	command := exec.CommandContext(d.t.Context(), "unshare", append([]string{"--mount", "sh", "-c", script, etc, program}, args...)...)
+	command.Env, command.Stdout, command.Stderr = append(env, "KUBECONFIG="+d.Kubeconfig, "PATH="+os.Getenv("PATH")), &log, &log
 	require.NoError(d.t, command.Start())
 	d.t.Cleanup(func() {
 		_ = command.Wait() // it is killed
@@ -78,7 +87,7 @@ func TestRealOperatorOfArgoRollouts(t *testing.T) {
 	for _, plural := range []string{"analysisruns", "analysistemplates", "clusteranalysistemplates", "experiments"} {
 		d.installCRD(d.realCRD(plural + ".argoproj.io"))
 	}
-	d.runOperator(nil, program, "--namespaced", "--namespace", d.namespace, "--leader-elect=false")
+	d.runOperator(nil, nil, program, "--namespaced", "--namespace", d.namespace, "--leader-elect=false")
 	d.startController(nil)
 	d.awaitPods(2)
 
@@ -119,4 +128,72 @@ func (d *database) awaitStatus(field, value string) {
 		status, _ := object.Object["status"].(map[string]any)
 		return status[field] == value && slices.Contains([]any{nil, fmt.Sprint(object.GetGeneration())}, status["observedGeneration"])
 	}, patience, 50*time.Millisecond)
+}
+
+func TestRealOperatorOfClickHouse(t *testing.T) {
+	program := programOf(t, "TIDEMARK_CLICKHOUSE_OPERATOR")
+	d := newResource(t, products["clickhouse"])
+	for _, name := range []string{
+		"clickhouseinstallationtemplates.clickhouse.altinity.com", "clickhouseoperatorconfigurations.clickhouse.altinity.com",
+		"clickhousekeeperinstallations.clickhouse-keeper.altinity.com",
+	} {
+		d.installCRD(d.realCRD(name))
+	}
+	config := filepath.Join(t.TempDir(), "config.yaml")
+	require.NoError(t, os.WriteFile(config, []byte("reconcile: {statefulSet: {update: {timeout: 60, pollInterval: 1}}, host: {wait: {exclude: false}}}"), 0o600))
+	serveClickHouse(t)
+	var hosts []string
+	for _, name := range []string{"chi-db-main-0-0", "chi-db-main-0-1", "chi-db-side-0-0"} {
+		hosts = append(hosts, name+"."+d.namespace+".svc.cluster.local")
+	}
+	env := []string{
+		"WATCH_NAMESPACES=" + d.namespace, "OPERATOR_POD_NAMESPACE=" + d.namespace,
+		"OPERATOR_K8S_CLIENT_QPS_LIMIT=200", "OPERATOR_K8S_CLIENT_BURST_LIMIT=400",
+	}
+	d.runOperator(hosts, env, program, "--config", config, "-logtostderr", "-v=1")
+	d.startController(nil)
+	d.awaitStatus("status", "Completed")
+	d.awaitPods(3)
+	before := d.podUIDs()
+
+	idle, busy := d.recommend(0, 2, 1), d.recommend(1, 2, 4)
+	d.awaitRefused(idle, "which keeps its memory")
+	require.EqualValues(t, 4, d.awaitApplied(busy))
+	d.awaitStatus("status", "Completed")
+	require.Equal(t, []int64{4096, 4096, 2048}, d.memory("clickhouse"))
+	after := d.podUIDs()
+	require.NotSubset(t, before, after[:1])
+	require.NotSubset(t, before, after[1:2])
+
+	idle, busy = d.recommend(0, 4, 1), d.recommend(1, 4, 3)
+	require.EqualValues(t, 3, d.awaitApplied(idle))
+	require.EqualValues(t, 3, d.awaitApplied(busy))
+	d.awaitStatus("status", "Completed")
+	require.Equal(t, []int64{3072, 3072, 2048}, d.memory("clickhouse"))
+	require.Equal(t, before[2], d.podUIDs()[2], "the host with another pod template is not restarted")
+}
+
+// serveClickHouse answers the operator as an idle server without tables would.
+func serveClickHouse(t *testing.T) {
+	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		body, _ := io.ReadAll(r.Body)
+		switch query := strings.ToLower(r.FormValue("query") + string(body)); {
+		case strings.TrimSpace(query) == "select 1":
+			fmt.Fprint(w, "1\n")
+		case strings.Contains(query, "version()"):
+			fmt.Fprint(w, "value\nString\n25.8.1.1\n")
+		case strings.Contains(query, "is_local"): // the host is in its cluster
+			fmt.Fprint(w, "value\nString\n1\n")
+		case strings.Contains(query, "create"):
+			fmt.Fprint(w, "name\tquery\nString\tString\n")
+		default:
+			fmt.Fprint(w, "value\nString\n0\n")
+		}
+	}))
+	require.NoError(t, server.Listener.Close())
+	var err error
+	server.Listener, err = net.Listen("tcp", "127.0.0.1:8123")
+	require.NoError(t, err)
+	server.Start()
+	t.Cleanup(server.Close)
 }

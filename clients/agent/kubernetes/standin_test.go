@@ -194,6 +194,10 @@ func (l *lab) clientFor(t operator.Type) dynamic.ResourceInterface {
 // installKind creates a CRD, and lets the agent use its objects.
 func (l *lab) installKind(t operator.Type, verbs ...string) dynamic.ResourceInterface {
 	l.t.Helper()
+	subresources := "{}"
+	if hasStatusSubresource(t) {
+		subresources = "{status: {}}"
+	}
 	crd := l.parseObject(fmt.Sprintf(`
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
@@ -203,8 +207,8 @@ spec:
   scope: Namespaced
   names: {kind: %s, plural: %s}
   versions:
-    - {name: %s, served: true, storage: true, subresources: {status: {}}, schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}}
-`, t, t.Group, t.Kind, t.Plural, strings.Replace(t.Versions[0], "v2", "v1", 1)))
+    - {name: %s, served: true, storage: true, subresources: %s, schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}}
+`, t, t.Group, t.Kind, t.Plural, strings.Replace(t.Versions[0], "v2", "v1", 1), subresources))
 	if len(realCRDs) > 0 && t.Group != "example.com" {
 		crd = l.realCRD(t.String())
 	}
@@ -252,17 +256,32 @@ func (d *database) get() *unstructured.Unstructured {
 }
 
 // patch changes the resource as a GitOps tool would, by a JSON patch or a merge patch.
-func (d *database) patch(patch string, subresources ...string) {
+func (d *database) patch(patch string) {
 	d.t.Helper()
 	kind := types.MergePatchType
 	if strings.HasPrefix(patch, "[") {
 		kind = types.JSONPatchType
 	}
-	_, err := d.resources.Patch(d.t.Context(), "db", kind, []byte(patch), metav1.PatchOptions{FieldManager: "argocd", FieldValidation: strict}, subresources...)
+	_, err := d.resources.Patch(d.t.Context(), "db", kind, []byte(patch), metav1.PatchOptions{FieldManager: "argocd", FieldValidation: strict})
 	require.NoError(d.t, err)
 }
 
-func (d *database) showRolling() { d.patch(`{"status": `+d.rolling+`}`, "status") }
+func (d *database) spec() any { return d.get().Object["spec"] }
+
+func (d *database) patchStatus(status string) {
+	d.t.Helper()
+	var subresources []string
+	if hasStatusSubresource(d.description.Type) {
+		subresources = []string{"status"}
+	}
+	_, err := d.resources.Patch(d.t.Context(), "db", types.MergePatchType, []byte(`{"status": `+status+`}`),
+		metav1.PatchOptions{FieldManager: "operator", FieldValidation: strict}, subresources...)
+	require.NoError(d.t, err)
+}
+
+func hasStatusSubresource(t operator.Type) bool { return t.Kind != "TidbCluster" }
+
+func (d *database) showRolling() { d.patchStatus(d.rolling) }
 
 // showReady gives the resource the status of an operator that has finished.
 func (d *database) showReady() {
@@ -273,9 +292,9 @@ func (d *database) showReady() {
 	case string:
 		status["observedGeneration"] = fmt.Sprint(generation)
 	}
-	patch, err := json.Marshal(map[string]any{"status": status})
+	patch, err := json.Marshal(status)
 	require.NoError(d.t, err)
-	d.patch(string(patch), "status")
+	d.patchStatus(string(patch))
 }
 
 // valueAt follows a JSON pointer.

@@ -178,6 +178,8 @@ func TestMistakesAreRefused(t *testing.T) {
 		{"persistence.enabled=false,persistence.existingClaim=a", "persistence.enabled=true"},
 		{"sources.prometheus.url=http://ann:secret@prometheus", "sources.prometheus.existingSecret"},
 		{"sources.kubernetes.namespaces={a},agent.namespaces={b}", "add it to sources.kubernetes.namespaces"},
+		{"agent.operators={cnpg}", "cloudnative-pg"},
+		{"agent.customOperators.cache.kind=Cache", "plural"},
 		{"agent.webhook.existingSecret=a", "agent.webhook.caBundle"},
 		{"vpa.namespaces={a}", "vpa.enabled=true"},
 		{"sources.kubernetes.namespaces={a},keda.enabled=true,keda.namespaces={b}", "add it to sources.kubernetes.namespaces"},

@@ -128,6 +128,11 @@ agent:
   dryRun: false
   # The kinds of which the agent may create and delete copies, for policies with groups (docs/groups.md).
   groups: [] # [deployments, tidbclusters]
+  # Operators whose custom resources the agent changes, and gets the rights for (docs/operators.md): altinity-clickhouse,
+  # argo-rollouts, cloudnative-pg, percona-mongodb, strimzi, tidb.
+  operators: []
+  # Descriptions of further kinds, by a name of your choice.
+  customOperators: {}
   # The admission webhook gives new pods the size that was last applied.
   webhook:
     enabled: true

@@ -6,6 +6,7 @@ A process is described by one or more YAML maps, which tidemark.pod merges and t
   env       name: value, likewise. Connection settings go here, so that commands in `kubectl exec` have them too.
   ports     name: number. Probes go to http or metrics.
   secrets   directory under /etc/tidemark: {name, keys}. Without keys all are mounted, without a name none.
+  files     directory under /etc/tidemark: the name of a ConfigMap
   config    whether the policy and the schedules are mounted
   data      whether the volume is mounted
   api       whether it gets a token for the Kubernetes API

@@ -112,6 +112,9 @@ spec:
         {{- if $process.config }}
         - {name: config, mountPath: /etc/tidemark/config, readOnly: true}
         {{- end }}
+        {{- range $directory, $name := $process.files }}
+        - {name: {{ $directory }}, mountPath: /etc/tidemark/{{ $directory }}, readOnly: true}
+        {{- end }}
         {{- range $directory, $secret := $process.secrets }}
         {{- if $secret.name }}
         - {name: {{ $directory }}, mountPath: /etc/tidemark/{{ $directory }}, readOnly: true}
@@ -132,6 +135,10 @@ spec:
     {{- if $process.config }}
     - name: config
       configMap: {name: {{ include "tidemark.fullname" $ }}}
+    {{- end }}
+    {{- range $directory, $name := $process.files }}
+    - name: {{ $directory }}
+      configMap: {name: {{ $name }}}
     {{- end }}
     {{- range $directory, $secret := $process.secrets }}
     {{- if $secret.name }}

@@ -29,6 +29,7 @@ secrets:
 {{- if $hasWebhook }}
   {{- $process = append $process (include "tidemark.process.webhook" .) }}
 {{- end }}
+{{- $process = append $process (include "tidemark.process.operators" .) }}
 {{- include "tidemark.client" (dict "root" . "component" "agent" "values" $agent "role" "agent"
   "process" $process "extraArgs" $agent.extraArgs "metricsPort" $agent.metricsPort "rolling" true) }}
 

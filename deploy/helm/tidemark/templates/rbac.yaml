@@ -31,6 +31,7 @@
 - {apiGroups: [pingcap.com], resources: [tidbclusters], verbs: [get, create, update, delete]}
 - {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [list]}
 {{- end }}
+{{- include "tidemark.rules.operators" . }}
 {{- end }}
 
 {{- define "tidemark.rules.nodes" -}}

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io/fs"
 	"path"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -154,7 +155,7 @@ func (t *Type) fields() yamlfile.Fields {
 	return yamlfile.Fields{
 		{Name: "group", To: &word{&t.Group, validation.IsDNS1123Subdomain}},
 		{Name: "versions", To: &words{&t.Versions, validation.IsDNS1035Label}},
-		{Name: "kind", To: &word{&t.Kind, func(kind string) []string { return validation.IsDNS1035Label(strings.ToLower(kind)) }}},
+		{Name: "kind", To: &word{&t.Kind, isKind}},
 		{Name: "plural", To: &word{&t.Plural, validation.IsDNS1035Label}},
 	}
 }
@@ -252,6 +253,15 @@ func (w *words) ReadYAML(r *yamlfile.Reader, n yamlfile.Node) {
 // HashLabelSuffix ends every Kind.HashLabel, so that caches can drop other labels.
 const HashLabelSuffix = "template-hash"
 
+var kindPattern = regexp.MustCompile(`^[A-Z][A-Za-z0-9]*$`)
+
+func isKind(name string) []string {
+	if !kindPattern.MatchString(name) {
+		return []string{"write it as in a manifest, such as StatefulSet"}
+	}
+	return nil
+}
+
 func isHashLabel(name string) []string {
 	if !strings.HasSuffix(name, HashLabelSuffix) {
 		return []string{"it must end in " + HashLabelSuffix}
@@ -294,6 +304,9 @@ func (all *conditions) ReadYAML(r *yamlfile.Reader, n yamlfile.Node) {
 		var c condition
 		r.Read(pair.Key, fixedPath{&c.path})
 		r.Read(pair.Value, &words{&c.values, func(string) []string { return nil }})
+		for i, value := range c.values { // pasted text may have non-breaking spaces
+			c.values[i] = strings.Join(strings.Fields(value), " ")
+		}
 		*all = append(*all, c)
 	}
 }

@@ -340,7 +340,8 @@ func (n *namespace) checkOperator(ctx context.Context, kind *operator.Kind) (war
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
 	if isServed, err := n.isServed(ctx, kind.Type); err != nil || !isServed {
-		return fmt.Sprintf("the cluster does not serve %s as %s: install the operator", kind.Type, strings.Join(kind.Versions, " or ")), err
+		return fmt.Sprintf("the cluster does not serve %s as %s with the kind %s: install the operator",
+			kind.Type, strings.Join(kind.Versions, " or "), kind.Kind), err
 	}
 	rights := []authorizationv1.ResourceAttributes{
 		{Verb: "get", Group: kind.Group, Resource: kind.Plural}, {Verb: "patch", Group: kind.Group, Resource: kind.Plural},
@@ -371,7 +372,7 @@ func (n *namespace) isServed(ctx context.Context, t operator.Type) (bool, error)
 		if err != nil && !apierrors.IsNotFound(err) {
 			return false, err
 		}
-		if slices.ContainsFunc(list.APIResources, func(r metav1.APIResource) bool { return r.Name == t.Plural }) {
+		if slices.ContainsFunc(list.APIResources, func(r metav1.APIResource) bool { return r.Name == t.Plural && r.Kind == t.Kind }) {
 			return true, nil
 		}
 	}

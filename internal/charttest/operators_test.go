@@ -1,11 +1,13 @@
 package charttest
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/tidemark-project/tidemark/internal/operator"
@@ -16,8 +18,14 @@ func TestAgentGetsRightsOnlyForTheOperatorsThatAreEnabled(t *testing.T) {
 	prod := r.Namespace(t)
 	rules := func(values ...string) sets.Set[string] {
 		r.install(append(values, "agent.namespaces={"+prod+"}")...)
-		return sets.New(strings.Split(r.kubectl("get", "roles", "--namespace", prod, "--output",
-			`jsonpath={range .items[*].rules[*]}{.resources[*]}.{.apiGroups[*]}: {.verbs[*]}{"\n"}{end}`), "\n")...)
+		roles, err := r.Client.RbacV1().Roles(prod).List(t.Context(), metav1.ListOptions{})
+		require.NoError(t, err)
+		require.Len(t, roles.Items, 1)
+		all := sets.New[string]()
+		for _, rule := range roles.Items[0].Rules {
+			all.Insert(strings.Join(slices.Concat(rule.Resources, rule.APIGroups), ".") + ": " + strings.Join(rule.Verbs, " "))
+		}
+		return all
 	}
 	without := rules()
 	for _, name := range operator.Names() {

@@ -163,9 +163,12 @@ func (p *pod) command(container corev1.Container, args ...string) *exec.Cmd {
 	return command
 }
 
-// localize replaces a mounted path or one of the pod's own addresses in NAME=VALUE.
+// localize replaces a mounted path or one of the pod's own addresses in NAME=VALUE, or in each value of a list.
 func (p *pod) localize(container corev1.Container, setting string) string {
 	name, value, _ := strings.Cut(setting, "=")
+	if first, rest, isList := strings.Cut(value, ","); isList {
+		return p.localize(container, name+"="+first) + "," + strings.TrimPrefix(p.localize(container, "="+rest), "=")
+	}
 	for _, mount := range container.VolumeMounts {
 		if rest, ok := strings.CutPrefix(value+"/", mount.MountPath+"/"); ok {
 			return name + "=" + filepath.Join(p.root, mount.Name, rest)

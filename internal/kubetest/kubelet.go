@@ -123,7 +123,7 @@ func (k *Kubelet) setStatus(pod *corev1.Pod) {
 	defer k.mu.Unlock()
 	refusal, isReady := k.refusal, !k.unready[pod.Name]
 
-	pod.Status.Phase = corev1.PodRunning
+	pod.Status.Phase, pod.Status.PodIP = corev1.PodRunning, "127.0.0.1" // operators wait for an address
 	if !k.isOld {
 		pod.Status.ObservedGeneration = pod.Generation
 	}

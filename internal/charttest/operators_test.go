@@ -31,7 +31,7 @@ func TestAgentGetsRightsOnlyForTheOperatorsThatAreEnabled(t *testing.T) {
 	for _, name := range operator.Names() {
 		kind, err := operator.Load(name)
 		require.NoError(t, err)
-		want := []string{kind.Type.String() + ": get patch"}
+		want := []string{kind.String() + ": get patch"}
 		if kind.Workload != nil {
 			want = append(want, kind.Workload.String()+": get")
 		}

@@ -40,7 +40,7 @@ func TestMistakesInADescriptionAreExplained(t *testing.T) {
 		strings.Replace(header, "example.com", "example.com/v1", 1) + part:  `kind.yaml:1:8: group: "example.com/v1" is not valid`,
 	} {
 		_, err := operator.Parse("kind.yaml", []byte(text))
-		assert.ErrorContains(t, err, want, text)
+		require.ErrorContains(t, err, want, text)
 	}
 	_, err := operator.Load("cloudnativepg")
 	assert.ErrorContains(t, err, "did you mean cloudnative-pg?")

@@ -65,35 +65,56 @@ func component(name string) map[string]string {
 
 var products = map[string]product{
 	"postgres": {
-		"cloudnative-pg", "Cluster", []string{"db"}, 2, map[string]string{"cnpg.io/cluster": "db"}, "", "postgres", "/spec/resources",
+		"cloudnative-pg", "Cluster",
+		[]string{"db"},
+		2,
+		map[string]string{"cnpg.io/cluster": "db"},
+		"", "postgres", "/spec/resources",
 		`{"phase": "Upgrading cluster"}`,
 	},
 	"clickhouse": {
-		"altinity-clickhouse", "StatefulSet", []string{"chi-db-main-0-0", "chi-db-main-0-1"}, 1,
-		map[string]string{"clickhouse.altinity.com/cluster": "main", "clickhouse.altinity.com/shard": "0"}, "large", "clickhouse",
+		"altinity-clickhouse", "StatefulSet",
+		[]string{"chi-db-main-0-0", "chi-db-main-0-1"},
+		1,
+		map[string]string{"clickhouse.altinity.com/cluster": "main", "clickhouse.altinity.com/shard": "0"},
+		"large", "clickhouse",
 		"/spec/templates/podTemplates/1/spec/containers/1/resources", `{"status": "InProgress"}`,
 	},
 	"tidb": {"tidb", "StatefulSet", []string{"db-tidb"}, 2, component("tidb"), "", "tidb", "/spec/tidb", `{"tidb": {"phase": "Upgrade"}}`},
 	"tikv": {"tidb", "StatefulSet", []string{"db-tikv"}, 2, component("tikv"), "", "tikv", "/spec/tikv", `{"pd": {"phase": "Upgrade"}}`},
 	"pd":   {"tidb", "StatefulSet", []string{"db-pd"}, 2, component("pd"), "", "pd", "/spec/pd", `{"tikv": {"phase": "Scale"}}`},
 	"kafka": {
-		"strimzi", "StrimziPodSet", []string{"events-db"}, 2, map[string]string{"strimzi.io/controller-name": "events-db"}, "", "kafka",
+		"strimzi", "StrimziPodSet",
+		[]string{"events-db"},
+		2,
+		map[string]string{"strimzi.io/controller-name": "events-db"},
+		"", "kafka",
 		"/spec/resources", `{"observedGeneration": 0}`,
 	},
 	"mongod": {
-		"percona-mongodb", "StatefulSet", []string{"db-rs1"}, 2, component("mongod"), "", "mongod", "/spec/replsets/1/resources",
+		"percona-mongodb", "StatefulSet",
+		[]string{"db-rs1"},
+		2, component("mongod"), "", "mongod", "/spec/replsets/1/resources",
 		`{"state": "initializing"}`,
 	},
 	"mongod config": {
-		"percona-mongodb", "StatefulSet", []string{"db-cfg"}, 2, component("cfg"), "", "mongod", "/spec/sharding/configsvrReplSet/resources",
+		"percona-mongodb", "StatefulSet",
+		[]string{"db-cfg"},
+		2, component("cfg"), "", "mongod", "/spec/sharding/configsvrReplSet/resources",
 		`{"observedGeneration": 0}`,
 	},
 	"mongos": {
-		"percona-mongodb", "StatefulSet", []string{"db-mongos"}, 2, component("mongos"), "", "mongos", "/spec/sharding/mongos/resources",
+		"percona-mongodb", "StatefulSet",
+		[]string{"db-mongos"},
+		2, component("mongos"), "", "mongos", "/spec/sharding/mongos/resources",
 		`{"state": "error"}`,
 	},
 	"rollout": {
-		"argo-rollouts", "Rollout", []string{"db"}, 2, map[string]string{"app": "db"}, "", "db", "/spec/template/spec/containers/1/resources",
+		"argo-rollouts", "Rollout",
+		[]string{"db"},
+		2,
+		map[string]string{"app": "db"},
+		"", "db", "/spec/template/spec/containers/1/resources",
 		`{"phase": "Progressing"}`,
 	},
 	"own kind": {
@@ -464,19 +485,20 @@ func withReplicas(replicas int32) func(*tidemarkv1.Recommendation) {
 	return func(r *tidemarkv1.Recommendation) { r.Target.Replicas = replicas }
 }
 
-// await takes steps until the error has a text, and returns it.
-func (d *database) await(r *tidemarkv1.Recommendation, text string) (err error) {
+// await takes steps until the error has a text, and returns what the agent would report.
+func (d *database) await(r *tidemarkv1.Recommendation, text string) *tidemarkv1.ScalingReport {
 	d.t.Helper()
+	var err error
 	require.EventuallyWithT(d.t, func(t *assert.CollectT) {
 		_, err = d.controller.Apply(d.t.Context(), r)
 		require.ErrorContains(t, err, text)
 	}, patience, 50*time.Millisecond)
-	return err
+	return &tidemarkv1.ScalingReport{Outcome: outcomeOf(err), Message: err.Error()}
 }
 
 func (d *database) awaitRefused(r *tidemarkv1.Recommendation, text string) {
 	d.t.Helper()
-	require.Equal(d.t, tidemarkv1.ScalingOutcome_SCALING_OUTCOME_REFUSED, outcomeOf(d.await(r, text)))
+	require.Equal(d.t, tidemarkv1.ScalingOutcome_SCALING_OUTCOME_REFUSED, d.await(r, text).GetOutcome())
 }
 
 // awaitApplied takes steps until none is left, and returns the service's memory in GiB.

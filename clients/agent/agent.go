@@ -9,7 +9,6 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -22,7 +21,6 @@ import (
 	"github.com/tidemark-project/tidemark/clients/monitor"
 	"github.com/tidemark-project/tidemark/clients/tidemark"
 	"github.com/tidemark-project/tidemark/internal/apiconv"
-	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -275,7 +273,7 @@ func (a *Agent) confirmsChange(r *tidemarkv1.Recommendation) bool {
 // it is a rescue.
 func (a *Agent) firstQueue(s *service) queue {
 	switch {
-	case isRescue(s.recommendation):
+	case apiconv.IsRescue(s.recommendation):
 		return a.rescues.first
 	case s.failing:
 		return a.changes.retries
@@ -290,18 +288,11 @@ func (a *Agent) nextQueue(s *service, from queue) queue {
 	switch {
 	case !s.failing || from == a.steps:
 		return a.steps
-	case isRescue(s.recommendation):
+	case apiconv.IsRescue(s.recommendation):
 		return a.rescues.retries
 	default:
 		return a.changes.retries
 	}
-}
-
-// isRescue reports whether a recommendation gives more memory to a service that is running out of it.
-func isRescue(r *tidemarkv1.Recommendation) bool {
-	isUrgent := slices.Contains(r.GetTriggers(), tidemarkv1.Trigger_TRIGGER_SIGNAL) ||
-		slices.ContainsFunc(r.GetReasons(), func(r *tidemarkv1.Reason) bool { return reason.IsOutOfMemory(r.GetCode()) })
-	return isUrgent && r.GetTarget().GetMemoryBytes() > r.GetCurrent().GetMemoryBytes()
 }
 
 // wantsChange reports whether a service has to get another size, and has not got it already.

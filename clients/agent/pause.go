@@ -55,7 +55,7 @@ func (a *Agent) waitWhilePaused(ctx context.Context) error {
 func (a *Agent) isUpToDate(ctx context.Context, r *tidemarkv1.Recommendation) bool {
 	isSynced := a.awaySince.Load() == nil
 	if !apiconv.ScalesDown(r) {
-		return isSynced || r == nil || isRescue(r)
+		return isSynced || r == nil || apiconv.IsRescue(r)
 	}
 	if !isSynced {
 		return false

@@ -72,11 +72,7 @@ func (c *agentKubernetesCmd) Run(ctx context.Context, logger *slog.Logger) error
 	actuator := &kubernetes.Actuator{
 		Client: client, Dynamic: objects, Workload: c.Workload, Container: c.Container, ForceConflicts: c.ForceConflicts, DryRun: c.DryRun, Logger: logger,
 	}
-	resources, err := dynamic.NewForConfig(config)
-	if err != nil {
-		return err
-	}
-	if actuator.Operators, err = kubernetes.NewOperators(resources, c.Operator...); err != nil {
+	if actuator.Operators, err = kubernetes.NewOperators(objects, c.Operator...); err != nil {
 		return fmt.Errorf("--operator: %w", err)
 	}
 	options := kubernetes.Options{

@@ -120,7 +120,8 @@ func newSite(t *testing.T, k kind) *site {
 	s.policyFile = s.file("policy.yaml", policy)
 	s.server = s.supervise(append([]string{"server", "--listen", address, "--http-listen", porttest.Reserve(t), "--policy", s.policyFile}, tables...)...)
 	s.supervise("source", "kubernetes", "--server", address, "--kubeconfig", cluster.Kubeconfig, "--namespace", s.namespace)
-	s.agent = s.supervise("agent", "kubernetes", "--server", address, "--kubeconfig", s.proxy(), "--namespace", s.namespace, "--max-changes-per-minute=0")
+	s.agent = s.supervise("agent", "kubernetes", "--server", address, "--kubeconfig", s.proxy(), "--namespace", s.namespace,
+		"--max-changes-per-minute=0", "--operator=tidb") // which must not touch a base either
 
 	conn, err := grpc.NewClient(address, grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithConnectParams(grpc.ConnectParams{
 		Backoff: backoff.Config{BaseDelay: 100 * time.Millisecond, MaxDelay: 100 * time.Millisecond}, MinConnectTimeout: time.Minute,

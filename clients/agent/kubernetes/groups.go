@@ -74,7 +74,7 @@ func (a *Actuator) inspectGroups(ctx context.Context, r *tidemarkv1.Recommendati
 	if a.Dynamic == nil {
 		return nil, refuse("its policy has groups, and the actuator has no dynamic client")
 	}
-	w, err := findWorkload(ctx, a, a.locate(r))
+	w, err := a.findWorkload(ctx, a, a.locate(r))
 	if err != nil {
 		return nil, err
 	}

@@ -47,7 +47,7 @@ const (
 // Actuator resizes workloads. It implements agent.Actuator.
 type Actuator struct {
 	Client kubernetes.Interface
-	// Dynamic reads and writes custom resources and groups. Without it, those are refused.
+	// Dynamic keeps the groups of a recommendation. Without it, they are refused.
 	Dynamic dynamic.Interface
 	// Workload is the namespace and name of a service's workload, with {tenant} and {name} for the parts of the service's
 	// key. By default it is the recommendation's workload, or "{tenant}/{name}" if that is absent.

@@ -150,6 +150,8 @@ func (s *Server) followServices(ctx context.Context, newest time.Time) {
 		s.SetProblem("sizes", nil)
 		if since.IsZero() {
 			reconciled = time.Now()
+		} else {
+			services = slices.DeleteFunc(services, func(service clickhouse.Service) bool { return !service.Time.After(newest) && s.knows(service) })
 		}
 		if latest := s.noteServices(ctx, services); latest.After(newest) {
 			newest = latest
@@ -182,13 +184,22 @@ func (s *Server) replanGroups(context.Context) {
 // isNews reports whether a service has changed since its latest answer. Some platforms repeat each size every minute.
 func (s *Server) isNews(service clickhouse.Service) bool {
 	latest, err := s.state.Get(service.Name)
+	return err == nil && (!matches(latest, service) || latest.GetState() == tidemarkv1.RecommendationState_RECOMMENDATION_STATE_PENDING)
+}
+
+// knows reports whether the state already has what a row says.
+func (s *Server) knows(service clickhouse.Service) bool {
+	latest, err := s.state.Get(service.Name)
 	if err != nil {
-		return false
+		return !service.Exists()
 	}
+	return service.Exists() && matches(latest, service)
+}
+
+func matches(latest *tidemarkv1.Recommendation, service clickhouse.Service) bool {
 	collides := len(latest.GetReasons()) > 0 && latest.GetReasons()[0].GetCode() == state.ReasonNameCollision
-	return apiconv.SizeFromAPI(latest.GetCurrent()) != service.Size || apiconv.LimitsFromAPI(latest.GetCurrentLimits()) != service.Limits ||
-		!maps.Equal(latest.GetLabels(), service.Labels) || !proto.Equal(latest.GetWorkload(), service.Workload) ||
-		collides != (service.Conflict != "") || latest.GetState() == tidemarkv1.RecommendationState_RECOMMENDATION_STATE_PENDING
+	return apiconv.SizeFromAPI(latest.GetCurrent()) == service.Size && apiconv.LimitsFromAPI(latest.GetCurrentLimits()) == service.Limits &&
+		maps.Equal(latest.GetLabels(), service.Labels) && proto.Equal(latest.GetWorkload(), service.Workload) && collides == (service.Conflict != "")
 }
 
 // noteServices makes services known, and forgets those that are gone. It returns the time of the newest size.

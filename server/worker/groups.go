@@ -4,7 +4,6 @@ import (
 	"context"
 	"slices"
 	"strings"
-	"time"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
@@ -42,7 +41,7 @@ func (w *Worker) addGroups(ctx context.Context, histories map[string]*storage.Hi
 		return nil
 	}
 	slices.Sort(services)
-	found, err := w.Read(ctx, slices.Compact(services), time.Now())
+	found, err := w.readNow(ctx, slices.Compact(services))
 	for service, h := range found {
 		base, name, ok := apiconv.CutGroup(service)
 		groups, isBase := templates[base]

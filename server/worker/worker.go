@@ -106,7 +106,7 @@ func (w *Worker) evaluate(ctx context.Context, batch map[string]*queue.Evaluatio
 // tryBatch reads, decides and stores. Services that cannot be evaluated are added to the failures, and harm no others.
 func (w *Worker) tryBatch(ctx context.Context, batch map[string]*queue.Evaluation, failures map[string]error) error {
 	epoch := w.State.Epoch()
-	histories, err := w.read(ctx, slices.Sorted(maps.Keys(batch)), failures)
+	histories, err := readEach(ctx, w.readForPolicies, slices.Sorted(maps.Keys(batch)), failures)
 	if err != nil {
 		return err
 	}
@@ -146,11 +146,13 @@ func (w *Worker) tryBatch(ctx context.Context, batch map[string]*queue.Evaluatio
 	return isolate(ctx, gone, failures, func(services []string) error { return w.State.Delete(ctx, services...) })
 }
 
-// read returns what is known of the services. Those whose data cannot be read are added to the failures.
-func (w *Worker) read(ctx context.Context, services []string, failures map[string]error) (map[string]*storage.History, error) {
+type readFunc func(ctx context.Context, services []string) (map[string]*storage.History, error)
+
+// readEach returns what is known of the services. Those whose data cannot be read are added to the failures.
+func readEach(ctx context.Context, read readFunc, services []string, failures map[string]error) (map[string]*storage.History, error) {
 	histories := make(map[string]*storage.History, len(services))
 	return histories, isolate(ctx, services, failures, func(services []string) error {
-		found, err := w.readForPolicies(ctx, services)
+		found, err := read(ctx, services)
 		if err == nil {
 			maps.Copy(histories, found)
 		}
@@ -158,9 +160,13 @@ func (w *Worker) read(ctx context.Context, services []string, failures map[strin
 	})
 }
 
+func (w *Worker) readNow(ctx context.Context, services []string) (map[string]*storage.History, error) {
+	return w.Read(ctx, services, time.Now())
+}
+
 // readForPolicies reads the histories of services, each as far back as its policy looks, and with its groups.
 func (w *Worker) readForPolicies(ctx context.Context, services []string) (map[string]*storage.History, error) {
-	histories, err := w.Read(ctx, services, time.Now())
+	histories, err := w.readNow(ctx, services)
 	if err != nil {
 		return nil, err
 	}
@@ -232,7 +238,7 @@ func (w *Worker) Find(ctx context.Context, services ...string) error {
 	}
 	unknown = unknown[:min(len(unknown), MaxBatchSize)]
 	failures := map[string]error{}
-	histories, err := w.read(ctx, unknown, failures)
+	histories, err := readEach(ctx, w.readNow, unknown, failures)
 	if err != nil {
 		return err
 	}

@@ -104,11 +104,8 @@ func (db *DB) checkServices(ctx context.Context, note func(string, ...any)) erro
 
 // checkServer returns the schema that fits the cluster.
 func (db *DB) checkServer(ctx context.Context, schema Schema, found storedSchema, note func(string, ...any)) (Schema, error) {
-	var (
-		version string
-		recent  bool
-	)
-	if err := db.scanOne(ctx, "SELECT version(), toBool(arrayMap(x -> toUInt32OrZero(x), splitByChar('.', version())) >= [24, 10])", &version, &recent); err != nil {
+	version, recent, err := db.hasVersion(ctx, 24, 10)
+	if err != nil {
 		return schema, err
 	}
 	if !recent {
@@ -125,6 +122,13 @@ func (db *DB) checkServer(ctx context.Context, schema Schema, found storedSchema
 		note("%s", problem)
 	}
 	return schema, err
+}
+
+// hasVersion returns the server's version, and whether it is the given one or newer.
+func (db *DB) hasVersion(ctx context.Context, major, minor int) (version string, ok bool, err error) {
+	sql := fmt.Sprintf("SELECT version(), toBool(arrayMap(x -> toUInt32OrZero(x), splitByChar('.', version())) >= [%d, %d])", major, minor)
+	err = db.scanOne(ctx, sql, &version, &ok)
+	return version, ok, err
 }
 
 // checkColumns returns a sentence for each column of an existing table that is missing or has another type.

@@ -71,9 +71,6 @@ func (r Role) Privileges(s Schema) (privileges []string) {
 	if checks {
 		add("SELECT ON system.view_refreshes")
 	}
-	if r.migrates {
-		add("SELECT ON system.merge_tree_settings")
-	}
 	if s.Cluster == "" {
 		return privileges
 	}

@@ -48,7 +48,8 @@ func (db *DB) prepare(ctx context.Context) (*layout, error) {
 		return slices.ContainsFunc(syncedTables, func(table string) bool { return strings.HasPrefix(engines[table], prefix) }) ||
 			strings.HasPrefix(engines["prometheus_metrics"], prefix)
 	}
-	found := &layout{sharded: has("Distributed"), settings: chgo.Settings{}}
+	// While sharded tables are being created, the one for refreshes may be the only one.
+	found := &layout{sharded: has("Distributed") || engines[refreshesTable] == "Distributed", settings: chgo.Settings{}}
 	if readonly != 1 && len(engines) > 0 { // such users may change no setting
 		found.settings["async_insert"] = 0 // since 26.2 each insert would wait up to a second for others
 		if has("Replicated") || found.sharded {

@@ -63,8 +63,7 @@ const forcedMergeLimit = "enable_max_bytes_limit_for_min_age_to_force_merge"
 
 // allowForcedMerges lets a finished day become one part in the tables that limit the size of merges during the day.
 func (db *DB) allowForcedMerges(ctx context.Context, schema Schema) error {
-	var known uint64
-	if err := db.scanOne(ctx, "SELECT count() FROM system.merge_tree_settings WHERE name = "+quoteText(forcedMergeLimit), &known); err != nil || known == 0 {
+	if _, known, err := db.hasVersion(ctx, 25, 1); err != nil || !known {
 		return err
 	}
 	for _, table := range []string{"service_recommendation_history", "service_recommendation_limits", "service_recommendation_records"} {

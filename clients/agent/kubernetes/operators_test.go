@@ -199,6 +199,7 @@ func TestOperatorsFieldThatWasUndoneIsNotChangedAgain(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			d := newDatabase(t, products[name])
+			time.Sleep(time.Second) // managed fields have whole seconds, and its creation must not pass for the later change
 			r := d.recommendAll(2, 3)
 			d.await(r, patched)
 			d.patch(fmt.Sprintf(`[{"op": "add", "path": "%s/requests/memory", "value": "2Gi"}, {"op": "add", "path": "%[1]s/limits/memory", "value": "2Gi"}]`, d.field))

@@ -22,7 +22,7 @@ import (
 type agentCmd struct {
 	Webhook    agentWebhookCmd    `cmd:"" help:"Post each recommendation to a URL."`
 	Exec       agentExecCmd       `cmd:"" help:"Run a program for each recommendation."`
-	Kubernetes agentKubernetesCmd `cmd:"" help:"Resize StatefulSets and Deployments."`
+	Kubernetes agentKubernetesCmd `cmd:"" help:"Resize workloads and the custom resources of operators, and keep groups."`
 	VPA        agentVPACmd        `cmd:"" name:"vpa" help:"Be the recommender of VerticalPodAutoscalers."`
 	KEDA       agentKEDACmd       `cmd:"" name:"keda" help:"Be an external scaler of KEDA."`
 }
@@ -101,7 +101,7 @@ type agentWebhookCmd struct {
 // Help is shown after the flags.
 func (*agentWebhookCmd) Help() string {
 	return `Recommendations that change a size are posted as JSON; "target" is the size to apply. Leave replicas alone when they are those
-of "current", as another autoscaler may have changed them. Answer 2xx once it has been applied, 409 with
+of "current", as another autoscaler may have changed them. Each of any "groups" has a "target" of its own. Answer 2xx once it has been applied, 409 with
 Retry-After while that is in progress, and 409 without it or 422 to refuse it for good. After any other answer, or none, it is
 posted again until a newer recommendation replaces it. The header Idempotency-Key is the same for every attempt. With a secret,
 requests are signed with HMAC-SHA256 in the header Tidemark-Signature.`

@@ -42,6 +42,7 @@ type State struct {
 	revision  int64              // of the newest change
 	began     int64              // the newest revision when the server began; tells servers apart in resume tokens
 	forgotten int64              // revision of the newest deletion that is no longer remembered
+	compacted time.Time          // when the log was
 	changed   chan struct{}
 	watchers  int
 	evaluated int   // records that are neither pending nor deleted
@@ -267,7 +268,8 @@ func (s *State) nextRevision() int64 {
 
 // notify wakes the watchers. s.mu must be held.
 func (s *State) notify() {
-	if len(s.log) > 2*len(s.records)+1000 {
+	// Where services only come and go, the log grows no faster than the records do.
+	if len(s.log) > 2*len(s.records)+1000 || time.Since(s.compacted) > time.Hour {
 		s.compact()
 	}
 	close(s.changed)
@@ -345,7 +347,8 @@ func (s *State) drop(service string) {
 
 // compact drops changes that newer ones have replaced, and old deletions. s.mu must be held.
 func (s *State) compact() {
-	oldest := time.Now().Add(-deletionMemory).UnixMicro()
+	s.compacted = time.Now()
+	oldest := s.compacted.Add(-deletionMemory).UnixMicro()
 	s.log = slices.DeleteFunc(s.log, func(c change) bool {
 		r := s.records[c.service]
 		if r != nil && r.deleted && r.revision == c.revision && r.revision < oldest {

@@ -207,3 +207,31 @@ func change(t *testing.T, ctx context.Context, s *state.State) {
 		time.Sleep(100 * time.Millisecond)
 	}
 }
+
+func TestDeletionsAreForgottenWhereServicesOnlyComeAndGo(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, _ := newState(t)
+		first := func(token string) (response *tidemarkv1.WatchRecommendationsResponse) {
+			_ = s.Watch(t.Context(), &state.Filter{}, token, func(r *tidemarkv1.WatchRecommendationsResponse) error { response = r; return errCut })
+			return response
+		}
+		var token string
+		for hour := range 27 {
+			service := fmt.Sprint("a/", hour)
+			s.Add([]clickhouse.Service{{Name: service}})
+			require.NoError(t, s.Put(t.Context(), []state.Answer{answer(service, 1000, nil)}))
+			switch hour {
+			case 0:
+				_ = s.WatchChanges(t.Context(), &state.Filter{}, "", func(r *tidemarkv1.WatchRecommendationsResponse) error {
+					token = r.GetSynced().GetResumeToken()
+					return errCut
+				})
+			case 23:
+				require.Equal(t, "a/0", first(token).GetRemoved())
+			}
+			require.NoError(t, s.Delete(t.Context(), service))
+			time.Sleep(time.Hour)
+		}
+		require.NotNil(t, first(token).GetSnapshotBegin())
+	})
+}

@@ -6,6 +6,10 @@
             {{if .Shards}}<distributed_group_by_no_merge>1</distributed_group_by_no_merge>{{end}}
             <!-- It cannot be given scalars, as which long constants would come. -->
             {{if .Shards}}<optimize_const_name_size>-1</optimize_const_name_size>{{end}}
+            <!-- No query takes all cores, so that an OOM kill is not evaluated behind a view. -->
+            <max_threads>{{.MaxThreads}}</max_threads>
+            <!-- Reads are small, and handing them to other threads takes longer than they do. -->
+            <local_filesystem_read_method>pread</local_filesystem_read_method>
             <constraints>
                 <!-- Other dialects are translated after checkStatement has seen the text. -->
                 <dialect><const/></dialect>
@@ -37,7 +41,13 @@
         </default>
         {{if .Grants}}<owner><password/><profile>default</profile><grants><query>GRANT SELECT, INSERT ON *.*</query></grants></owner>{{end}}
     </users>
-    {{if .Deduplicate}}<merge_tree><non_replicated_deduplication_window>1000</non_replicated_deduplication_window></merge_tree>{{end}}
+    <merge_tree>
+        <!-- Each merge would compute statistics of all columns, which no query of ours gains from. -->
+        <auto_statistics_types/>
+        {{if .Deduplicate}}<non_replicated_deduplication_window>1000</non_replicated_deduplication_window>{{end}}
+    </merge_tree>
+    <!-- With the engine's default of 2, two views that run keep the third waiting, and all merges. -->
+    <background_schedule_pool_size>8</background_schedule_pool_size>
     {{with .Shards}}
     <remote_servers>
         <shards>{{range .}}<shard><replica><host>{{.Addr}}</host><port>{{.Port}}</port></replica></shard>{{end}}</shards>

@@ -24,6 +24,8 @@ type conn struct {
 	session  *session
 	tag      string            // by which the session's query is found, to cancel it
 	settings map[string]string // given with the latest query
+	headers  map[string][]byte // of inserts
+	changes  uint64            // those of the server when headers was empty
 
 	out        proto.Buffer // small packets that are sent with the next large one
 	compressor *compress.Writer

@@ -30,6 +30,7 @@ type engine struct {
 	sandbox   *sandbox // for every call that may run SQL or start a thread
 	config    *os.File
 	arguments []string
+	stop      func()     // ends preferQueries
 	mu        sync.Mutex // held while a session is opened or closed
 }
 
@@ -92,18 +93,21 @@ func openEngine(path string, config Config) (*engine, error) {
 		return nil, errors.Join(err, e.config.Close())
 	}
 	e.arguments = []string{"clickhouse", "--path=" + config.Directory, "--config-file=" + e.config.Name()}
+	e.stop = preferQueries()
 	return e, nil
 }
 
 func writeConfig(file *os.File, config Config) error {
 	return template.Must(template.New("").Parse(configTemplate)).Execute(file, struct {
 		Config
-		Self string
-	}{config, file.Name()})
+		Self       string
+		MaxThreads int
+	}{config, file.Name(), max(1, runtime.GOMAXPROCS(0)/2)})
 }
 
 // close must follow the end of all sessions.
 func (e *engine) close() {
+	e.stop()
 	e.sandbox.close()
 	e.config.Close()
 }

@@ -20,6 +20,10 @@ import (
 // progressInterval is how often the client of a query that has nothing to say hears that it goes on.
 const progressInterval = 200 * time.Millisecond
 
+// rowsOnly ends a SELECT whose client needs no names and types of columns if there are no rows. The engine gives none then, and
+// to ask it costs as much as the query.
+const rowsOnly = "-- rows only"
+
 var errCancelled = errors.New("query was cancelled")
 
 var (
@@ -64,13 +68,19 @@ func (c *conn) run(q query) error {
 		return c.insert(insert[1], insert[2], insert[3])
 	}
 	sql := prepare(q.text)
+	isSelect := selectStatement.MatchString(sql)
+	if !isSelect {
+		defer c.server.changes.Add(1)
+	}
 	sent, err := c.relay(nil, func(yield func(part)) error { return c.session.run(sql, yield) })
 	if err != nil {
 		return err
 	}
 	if sent.Blocks == 0 {
 		header := []byte{0, 0} // no columns, no rows
-		if selectStatement.MatchString(sql) {
+		if isSelect && strings.HasSuffix(sql, rowsOnly) {
+			header = []byte("\x01\x00\x01_\x05UInt8") // one column, no rows: drivers take a result without any for an error
+		} else if isSelect {
 			if header, err = c.header(strings.TrimRight(sql, "; \n")); err != nil {
 				return err
 			}
@@ -86,16 +96,12 @@ func (c *conn) run(q query) error {
 
 // insert has the engine read what the client sends from a pipe.
 func (c *conn) insert(table, columns, settings string) error {
-	selected := "*"
-	if columns != "" {
-		selected, columns = columns, "("+columns+")"
-	}
-	header, err := c.header("SELECT " + selected + " FROM " + table)
-	if denied, ok := errors.AsType[*exception](err); ok && denied.Code == proto.ErrAccessDenied && columns != "" { // the user may only insert
-		header, err = c.describe(table, strings.FieldsFunc(selected, func(r rune) bool { return strings.ContainsRune(", `\"", r) }))
-	}
+	header, err := c.insertHeader(table, columns)
 	if err != nil {
 		return err
+	}
+	if columns != "" {
+		columns = "(" + columns + ")"
 	}
 	if err := c.sendBlocks(header); err != nil {
 		return err
@@ -111,6 +117,26 @@ func (c *conn) insert(table, columns, settings string) error {
 	}
 	proto.ServerCodeEndOfStream.Encode(&c.out)
 	return nil
+}
+
+// insertHeader returns the columns that an INSERT expects. A connection remembers them until any statement may have changed them.
+func (c *conn) insertHeader(table, columns string) ([]byte, error) {
+	const maxHeaders = 64
+	if changes := c.server.changes.Load(); c.headers == nil || changes != c.changes || len(c.headers) == maxHeaders {
+		c.headers, c.changes = map[string][]byte{}, changes
+	}
+	sql := "SELECT " + cmp.Or(columns, "*") + " FROM " + table
+	if header, ok := c.headers[sql]; ok {
+		return header, nil
+	}
+	header, err := c.header(sql)
+	if denied, ok := errors.AsType[*exception](err); ok && denied.Code == proto.ErrAccessDenied && columns != "" { // the user may only insert
+		header, err = c.describe(table, strings.FieldsFunc(columns, func(r rune) bool { return strings.ContainsRune(", `\"", r) }))
+	}
+	if err == nil && columns != "" { // what * stands for also depends on settings
+		c.headers[sql] = header
+	}
+	return header, err
 }
 
 // relay runs a query of the engine and sends its result part by part. What an INSERT gets from the client goes to rows, which is

@@ -56,6 +56,7 @@ type Server struct {
 	admin      *session // cancels queries, and keeps the engine alive when no client is there
 	adminMu    sync.Mutex
 	connection atomic.Uint64 // number of the newest one
+	changes    atomic.Uint64 // statements that may have changed a table
 
 	connections, buffers *semaphore.Weighted
 

@@ -241,6 +241,20 @@ func TestInsertIsWhole(t *testing.T) {
 
 const endless = "SELECT toString(count()) FROM system.numbers WHERE sipHash64(number) = 1"
 
+func TestInsertSeesColumnsThatAnotherConnectionHasChanged(t *testing.T) {
+	database := clickhousetest.Start(t)
+	writer, other := database.Open(t), database.Open(t)
+	run(t, other, "CREATE TABLE changing (n UInt8) ENGINE = Memory")
+	for _, value := range []any{uint8(1), "text"} {
+		batch, err := writer.PrepareBatch(t.Context(), "INSERT INTO changing (n)")
+		require.NoError(t, err)
+		require.NoError(t, batch.Append(value))
+		require.NoError(t, batch.Send())
+		require.Equal(t, fmt.Sprint(value), scan(t, other, "SELECT toString(n) FROM changing"))
+		run(t, other, "CREATE OR REPLACE TABLE changing (n String) ENGINE = Memory")
+	}
+}
+
 func waitForEndless(t *testing.T, conn driver.Conn, count string) {
 	t.Helper()
 	wait(t, conn, count, "SELECT toString(count()) FROM system.processes WHERE query LIKE '%sipHash64%' AND query NOT LIKE '%processes%'")

@@ -34,6 +34,9 @@ func createConfig(config Config) (*os.File, error) {
 // enlarge does nothing, as only Linux can resize a pipe.
 func enlarge(*os.File) {}
 
+// preferQueries does nothing, as only on Linux does a thread have a name and a priority of its own.
+func preferQueries() (stop func()) { return func() {} }
+
 func blockSize(disk *syscall.Statfs_t) uint64 { return uint64(disk.Bsize) }
 
 // sandbox gives the engine threads of its own, but does not confine them: macOS can only confine a whole process.

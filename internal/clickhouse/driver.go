@@ -62,7 +62,8 @@ func (db *DB) scan(ctx context.Context, query string, read func(), destinations 
 }
 
 func (db *DB) scanRows(ctx context.Context, settings chgo.Settings, query string, read func(), destinations ...any) error {
-	rows, err := db.pool.Query(withSettings(ctx, settings), query)
+	// The comment spares the embedded engine a second query for the columns of an empty result.
+	rows, err := db.pool.Query(withSettings(ctx, settings), query+" -- rows only")
 	if err != nil {
 		return err
 	}

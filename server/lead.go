@@ -114,6 +114,9 @@ func (s *Server) load(ctx context.Context) (newest time.Time, err error) {
 		s.log.Error("saved recommendations are damaged; the services are evaluated anew", "services", damaged)
 	}
 	s.worker.Brake = worker.NewBrake(float64(s.config.Brake), lowered)
+	if s.ingest != nil {
+		s.ingest.RememberSizes(services)
+	}
 	newest = s.noteServices(ctx, services)
 	s.worker.EnforceHolds()
 	s.worker.RestoreBrake()
@@ -148,6 +151,9 @@ func (s *Server) followServices(ctx context.Context, newest time.Time) {
 			return
 		}
 		s.SetProblem("sizes", nil)
+		if s.ingest != nil {
+			s.ingest.NoticeSizes(services)
+		}
 		if since.IsZero() {
 			reconciled = time.Now()
 		} else {

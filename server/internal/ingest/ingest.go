@@ -51,11 +51,12 @@ type Service struct {
 	components *Components
 	claims     *claims
 	locks      serviceLocks
+	repeats    repeats
 }
 
 // New returns a service that has the worker evaluate what changes, and keeps the components up to date.
 func New(tables Tables, w *worker.Worker, components *Components) *Service {
-	return &Service{tables: tables, worker: w, components: components, claims: newClaims(components)}
+	return &Service{tables: tables, worker: w, components: components, claims: newClaims(components), repeats: repeats{newest: map[string]known{}}}
 }
 
 // Load checks that the tables are those of this release, and reads which components there are.
@@ -130,14 +131,21 @@ func (s *Service) WriteSizes(ctx context.Context, request *tidemarkv1.WriteSizes
 	tenants := scope.FromContext(ctx)
 	valid, rejections := split(tenants, request.GetAllocations(), func(a *tidemarkv1.Allocation) error { return checkAllocation(tenants, a) })
 	response := &tidemarkv1.WriteSizesResponse{Rejections: rejections}
-	if len(valid) == 0 {
-		return response, nil
-	}
-	names := make([]string, len(valid))
-	for i, allocation := range valid {
-		names[i] = allocation.GetService()
+	var (
+		reported []clickhouse.Service
+		names    []string
+		isNews   = map[string]bool{}
+	)
+	for _, allocation := range valid {
 		allocation.Labels = clickhouse.UsableLabels(allocation.GetLabels())
 		allocation.Source = tenants.Qualify(allocation.GetSource())
+		row := clickhouse.ServiceFromAPI(allocation)
+		if isNews[row.Name] || !s.repeats.has(row) || !s.worker.State.Has(row.Name) {
+			reported, names, isNews[row.Name] = append(reported, row), append(names, row.Name), true
+		}
+	}
+	if len(reported) == 0 {
+		return response, nil
 	}
 	unlock, err := s.locks.lock(ctx, names...)
 	if err != nil {
@@ -149,21 +157,35 @@ func (s *Service) WriteSizes(ctx context.Context, request *tidemarkv1.WriteSizes
 		return nil, err
 	}
 	var changes []clickhouse.Service
-	for _, allocation := range valid {
-		stored := newest[allocation.GetService()]
-		row := s.claims.resolve(stored, clickhouse.ServiceFromAPI(allocation))
+	for _, report := range reported {
+		stored := newest[report.Name]
+		row := s.claims.resolve(stored, report)
 		isForgotten := row.Exists() && !s.worker.State.Has(row.Name) // after a week without usage
 		if isForgotten || !sameRow(stored, row) {
 			changes = append(changes, row)
 			newest[row.Name] = row
+		} else {
+			s.repeats.remember(stored) // saveSizes forgets it if it is one of the changes
 		}
 	}
-	return response, s.saveSizes(ctx, changes)
+	if err := s.saveSizes(ctx, changes); err != nil {
+		return nil, err
+	}
+	for _, row := range changes {
+		if last := newest[row.Name]; last.Time.IsZero() { // one with a time may lie before others
+			s.repeats.remember(last)
+		}
+	}
+	return response, nil
 }
 
 // SaveReport stores the size and limits that an agent reports. All else stays as its source last wrote it. A size that was
 // applied is left to a source that watches the pods: by the time that the report arrives, they may have the next one.
 func (s *Service) SaveReport(ctx context.Context, reported clickhouse.Service, outcome tidemarkv1.ScalingOutcome) error {
+	isApplied := outcome == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_APPLIED
+	if isApplied && s.isRunning(s.repeats.watcher(reported.Name)) {
+		return nil
+	}
 	unlock, err := s.locks.lock(ctx, reported.Name)
 	if err != nil {
 		return err
@@ -174,7 +196,7 @@ func (s *Service) SaveReport(ctx context.Context, reported clickhouse.Service, o
 		return err
 	}
 	stored := newest[reported.Name]
-	if !stored.Exists() || s.isWatched(stored) && outcome == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_APPLIED {
+	if !stored.Exists() || isApplied && s.isWatched(stored) {
 		return nil
 	}
 	row := rewritten(stored)
@@ -213,8 +235,18 @@ func (s *Service) SaveGroup(ctx context.Context, reported clickhouse.Service) er
 }
 
 // isWatched reports whether a running source sees every change of a service's pods.
-func (s *Service) isWatched(stored clickhouse.Service) bool {
-	return stored.Workload.GetUid() != "" && s.components.isRunning(stored.Source)
+func (s *Service) isWatched(stored clickhouse.Service) bool { return s.isRunning(watcherOf(stored)) }
+
+func (s *Service) isRunning(source string) bool {
+	return source != "" && s.components.isRunning(source)
+}
+
+// watcherOf returns the source of a row if it watches the pods, and else "".
+func watcherOf(row clickhouse.Service) string {
+	if row.Workload.GetUid() == "" {
+		return ""
+	}
+	return row.Source
 }
 
 // FillSize returns a reported size with the known amounts in place of those that are 0.
@@ -227,6 +259,9 @@ func FillSize(reported, known size.Size) size.Size {
 
 // saveSizes stores rows and enqueues their services. The evaluation removes those that are gone.
 func (s *Service) saveSizes(ctx context.Context, rows []clickhouse.Service) error {
+	for _, row := range rows {
+		s.repeats.forget(row.Name)
+	}
 	if err := s.tables.SaveSizes(ctx, rows); err != nil {
 		return err
 	}

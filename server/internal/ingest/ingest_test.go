@@ -137,6 +137,33 @@ func TestRepeatedSizesAreStoredOnceAndListed(t *testing.T) {
 	require.Empty(t, second.GetNextPageToken())
 }
 
+func TestRepeatedSizeCorrectsWhatOthersHaveWritten(t *testing.T) {
+	s := start(t)
+	memory := func() int64 { return s.evaluate("prod/db").GetCurrent().GetMemoryBytes() / mib }
+	for _, sizes := range [][]int64{{128}, {128}, {256}, {128}, {256, 128}, {128, 256}, {256, 256, 128}} {
+		var allocations []*tidemarkv1.Allocation
+		for _, size := range sizes {
+			allocations = append(allocations, database("eu", size, 512))
+		}
+		s.write(allocations...)
+		require.Equal(t, sizes[len(sizes)-1], memory(), sizes)
+		time.Sleep(10 * time.Millisecond) // rows of one call are dated a millisecond apart
+	}
+
+	_, err := s.Client.DeleteService(t.Context(), &tidemarkv1.DeleteServiceRequest{Service: "prod/db"})
+	require.NoError(t, err)
+	s.write(database("eu", 128, 512))
+	require.EqualValues(t, 128, memory())
+
+	require.NoError(t, s.ClickHouse.Open(t).Exec(t.Context(),
+		"INSERT INTO service_allocations (service, cpu_millis, memory_bytes, replicas) SELECT 'prod/db', 100, 1073741824, 1"))
+	require.EqualValues(t, 1024, memory())
+	for deadline := time.Now().Add(patience); memory() != 128; time.Sleep(tick) {
+		require.Less(t, time.Now(), deadline)
+		s.write(database("eu", 128, 512))
+	}
+}
+
 func TestBadItemsAreRejectedAndTheOthersStored(t *testing.T) {
 	s := start(t)
 	sizes, err := s.Client.WriteSizes(t.Context(), &tidemarkv1.WriteSizesRequest{Allocations: []*tidemarkv1.Allocation{

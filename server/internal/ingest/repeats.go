@@ -1,0 +1,94 @@
+package ingest
+
+import (
+	"hash/maphash"
+	"sync"
+	"unique"
+
+	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+// repeats recognizes the sizes that sources repeat every minute. To look each of them up would cost more than all evaluations.
+//
+// It has a hash of the newest row of each service that belongs to a source and is in no conflict. Whatever may have changed that
+// row removes the hash, so the next report is looked up again.
+type repeats struct {
+	mu     sync.Mutex
+	newest map[string]known // by service
+}
+
+type known struct {
+	hash    uint64
+	watcher unique.Handle[string] // the source, if it watches the pods; else ""
+}
+
+var seed = maphash.MakeSeed()
+
+// hashOf returns a hash of what sameRow compares, apart from the conflict.
+func hashOf(row clickhouse.Service) uint64 {
+	w := row.Workload
+	hash := maphash.Comparable(seed, struct {
+		size                size.Size
+		limits              size.Limits
+		asleep, hasWorkload bool
+		texts               [7]string
+	}{
+		row.Size, row.Limits, row.Asleep, w != nil,
+		[...]string{row.Source, w.GetCluster(), w.GetNamespace(), w.GetKind(), w.GetName(), w.GetContainer(), w.GetUid()},
+	})
+	for name, value := range row.Labels {
+		hash += maphash.Comparable(seed, [2]string{name, value})
+	}
+	return hash
+}
+
+// has reports whether a row is known to equal the newest one of its service.
+func (r *repeats) has(row clickhouse.Service) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	newest, ok := r.newest[row.Name]
+	return ok && row.Conflict == "" && newest.hash == hashOf(row)
+}
+
+// watcher returns the source that is known to watch the pods of a service, or "".
+func (r *repeats) watcher(service string) string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if newest, ok := r.newest[service]; ok {
+		return newest.watcher.Value()
+	}
+	return ""
+}
+
+// remember notes the newest row of a service. Nobody else in this server may be writing one.
+func (r *repeats) remember(row clickhouse.Service) {
+	if row.Source == "" || row.Conflict != "" || !row.Exists() {
+		return
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.newest[row.Name] = known{hashOf(row), unique.Make(watcherOf(row))}
+}
+
+func (r *repeats) forget(service string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	delete(r.newest, service)
+}
+
+// RememberSizes takes the newest rows from the start of the server, before it answers calls.
+func (s *Service) RememberSizes(rows []clickhouse.Service) {
+	for _, row := range rows {
+		s.repeats.remember(row)
+	}
+}
+
+// NoticeSizes takes rows that anybody has written, so that the next report of a source corrects them.
+func (s *Service) NoticeSizes(rows []clickhouse.Service) {
+	for _, row := range rows {
+		if !s.repeats.has(row) {
+			s.repeats.forget(row.Name)
+		}
+	}
+}

@@ -42,7 +42,7 @@ type upCmd struct {
 	PollInterval     time.Duration `default:"2s" help:"How often to check ClickHouse for signals."`
 
 	Workers     server.Count  `default:"2" group:"Evaluations" placeholder:"N" help:"Number of batches to evaluate at a time, up to 64. One more worker is reserved for signals and manual requests."`
-	BatchSize   server.Count  `default:"200" group:"Evaluations" placeholder:"N" help:"Maximum number of services to read and evaluate together, up to 200."`
+	BatchSize   server.Count  `default:"500" group:"Evaluations" placeholder:"N" help:"Maximum number of services to read and evaluate together, up to 500."`
 	MaxAttempts server.Count  `default:"5" group:"Evaluations" placeholder:"N" help:"Failures in a row after which a service is FAILED until its next trigger. An outage of ClickHouse does not count."`
 	MinBackoff  time.Duration `default:"1s" group:"Evaluations" placeholder:"DURATION" help:"Delay before the first retry of a service. It doubles with each failure."`
 	MaxBackoff  time.Duration `default:"5m" group:"Evaluations" placeholder:"DURATION" help:"Longest delay before a retry."`

@@ -71,7 +71,7 @@ func TestBadSettingsAreRefusedBeforeAnythingIsOpened(t *testing.T) {
 		"up --clickhouse-tls":                 "has no TLS",
 		"up --config elect.yaml":              "single server",
 		"up --workers 0":                      "--workers: \"0\" is not a count",
-		"up --batch-size 201":                 "from 1 to 200",
+		"up --batch-size 501":                 "from 1 to 500",
 		"up --min-backoff 10m":                "longer than --max-backoff 5m",
 		"up --tokens junk":                    "junk",
 		"up --policy junk":                    "junk",

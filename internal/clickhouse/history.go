@@ -24,8 +24,10 @@ const (
 	maxChanges = 10_000
 	// maxLimitsPerBucket is how many signals at different limits are read of one minute or slot. The highest are kept.
 	maxLimitsPerBucket = 8
-	// namesPerQuery is how many of the longest valid names fit into ClickHouse's default max_query_size of 256 KiB.
-	namesPerQuery = 200
+	// namesPerQuery bounds the memory of a query.
+	namesPerQuery = 500
+	// longNamesPerQuery is how many of the longest valid names fit into ClickHouse's default max_query_size of 256 KiB.
+	longNamesPerQuery = 200
 )
 
 // History is what is known of a service.
@@ -56,7 +58,12 @@ func (db *DB) Histories(ctx context.Context, services []string, now time.Time) (
 		return nil, nil
 	}
 	h := histories{now: now, found: make(map[string]*History, len(services))}
-	for batch := range slices.Chunk(validNames(services), namesPerQuery) {
+	services = validNames(services)
+	perQuery := namesPerQuery
+	if slices.ContainsFunc(services, func(name string) bool { return len(name) > maxListBytes/namesPerQuery }) {
+		perQuery = longNamesPerQuery
+	}
+	for batch := range slices.Chunk(services, perQuery) {
 		names := quoteTexts(batch)
 		reads, readCtx := errgroup.WithContext(ctx)
 		for _, read := range []func(context.Context, *histories, string) error{db.readUsage, db.readSizes, db.readSignals, db.readAdvice} {

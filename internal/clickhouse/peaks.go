@@ -1,6 +1,7 @@
 package clickhouse
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"sort"
@@ -42,8 +43,10 @@ func (db *DB) readCPUPeaks(ctx context.Context, h *histories, services []string)
 	return db.query(ctx, sql, func(i int) {
 		usage := h.history(service.RowBytes(i)).Usage
 		begin, end := arrayBounds(slots.Offsets, i)
-		for at := begin; at < end; at++ {
-			if slot := findSlot(usage, int64(start[at])); slot != nil {
+		for at, next := begin, 0; at < end; at++ {
+			if place, ok := findSlot(usage, int64(start[at]), next); ok {
+				slot := &usage[place]
+				next = place + 1
 				slot.CPUPeakMillis = max(slot.CPUPeakMillis, validSize(peaks[at], 0, 0).CPUMillis)
 				slot.Starting = slot.Starting || starting[at] > 0
 			}
@@ -51,13 +54,12 @@ func (db *DB) readCPUPeaks(ctx context.Context, h *histories, services []string)
 	}, &service, slots, proto.NewArray(&peaks), proto.NewArray(&starting))
 }
 
-// findSlot returns the slot that begins at a Unix time, or nil.
-func findSlot(usage []recommender.Slot, start int64) *recommender.Slot {
-	i := sort.Search(len(usage), func(i int) bool { return usage[i].Start >= start })
-	if i == len(usage) || usage[i].Start != start {
-		return nil
+// findSlot returns the place of the slot that begins at a Unix time. It is usually the guess, as a part has its rows in order.
+func findSlot(usage []recommender.Slot, start int64, guess int) (place int, ok bool) {
+	if guess < len(usage) && usage[guess].Start == start {
+		return guess, true
 	}
-	return &usage[i]
+	return sort.Find(len(usage), func(i int) int { return cmp.Compare(start, usage[i].Start) })
 }
 
 // arrayBounds returns where the elements of a row lie in the data of an array column.

@@ -1,6 +1,7 @@
 package clickhouse_test
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -195,4 +196,20 @@ func TestHistory(t *testing.T) {
 	signals, err := db.Signals(t.Context(), time.Minute)
 	require.NoError(t, err)
 	require.Equal(t, []clickhouse.Arrival{{Service: "a/b", Time: h.SignalArrival}}, signals)
+}
+
+func TestHistoriesOfManyLongNames(t *testing.T) {
+	db := newTables(t)
+	for _, stem := range []string{strings.Repeat("'", 240), strings.Repeat("𝄞", 250)} { // a quote is escaped
+		var names []string
+		var services []clickhouse.Service
+		for i := range 501 {
+			names = append(names, fmt.Sprint(stem, i))
+			services = append(services, clickhouse.Service{Name: names[i], Size: size.Size{Replicas: 1}})
+		}
+		require.NoError(t, db.SaveSizes(t.Context(), services))
+		histories, err := db.Histories(t.Context(), names, time.Now())
+		require.NoError(t, err)
+		require.Len(t, histories, len(names))
+	}
 }

@@ -160,6 +160,11 @@ func (q *Queue) Take(limit int) map[string]*Evaluation {
 	return batch
 }
 
+// IsReady reports whether waiting for more requests is pointless: a whole batch or an urgent service waits, or the queue is shut down.
+func (q *Queue) IsReady(limit int) bool {
+	return q.work.Len() >= limit || q.order.urgentWaiting.Load() > 0 || q.work.ShuttingDown()
+}
+
 // AwaitUrgent blocks until an urgent service waits. It returns false once the queue is shut down.
 func (q *Queue) AwaitUrgent() bool {
 	for {

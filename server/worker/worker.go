@@ -33,7 +33,7 @@ import (
 
 const (
 	// MaxBatchSize is how many services one query can read.
-	MaxBatchSize = 200
+	MaxBatchSize = 500
 	// forgetAfter is how long a service may use nothing until it is forgotten.
 	forgetAfter = 7 * 24 * time.Hour
 	// forgetAsleepAfter is the same for a service that is asleep, such as a monthly job.
@@ -56,6 +56,7 @@ type Worker struct {
 	// IsSoleLeader, if set, returns false while another server may be leading too.
 	IsSoleLeader func() bool
 
+	pacer   pacer
 	blocked atomic.Pointer[recommender.Reason] // see BlockScaleDowns
 	waiting atomic.Int32                       // calls that wait for ClickHouse
 	outage  atomic.Pointer[error]              // why the latest of them failed
@@ -63,23 +64,27 @@ type Worker struct {
 
 // Run evaluates until the queue is shut down. When the context ends, it gives up what is under way.
 func (w *Worker) Run(ctx context.Context) {
-	for batch := w.take(); len(batch) > 0; batch = w.take() {
+	for {
+		batch := w.pacer.take(w.Queue, w.batchSize())
+		if len(batch) == 0 {
+			return
+		}
+		began := time.Now()
 		w.evaluate(ctx, batch)
+		w.pacer.finished(time.Since(began))
 	}
 }
 
 // RunUrgent takes a batch only when an urgent service waits, so that a signal need not wait for the batches of other workers.
 func (w *Worker) RunUrgent(ctx context.Context) {
 	for w.Queue.AwaitUrgent() {
-		if batch := w.take(); len(batch) > 0 {
+		if batch := w.Queue.Take(w.batchSize()); len(batch) > 0 {
 			w.evaluate(ctx, batch)
 		}
 	}
 }
 
-func (w *Worker) take() map[string]*queue.Evaluation {
-	return w.Queue.Take(cmp.Or(w.BatchSize, MaxBatchSize))
-}
+func (w *Worker) batchSize() int { return cmp.Or(w.BatchSize, MaxBatchSize) }
 
 // evaluate answers a batch. After an outage it begins anew, as what it had read is out of date.
 func (w *Worker) evaluate(ctx context.Context, batch map[string]*queue.Evaluation) {

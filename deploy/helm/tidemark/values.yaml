@@ -43,7 +43,7 @@ server:
   brake: 5%
   # Workers and retries (docs/production.md).
   workers: 2
-  batchSize: 200
+  batchSize: 500
   maxAttempts: 5
   minBackoff: 1s
   maxBackoff: 5m

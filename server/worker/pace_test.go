@@ -1,0 +1,71 @@
+package worker_test
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/stretchr/testify/require"
+
+	"github.com/tidemark-project/tidemark/internal/synctest"
+	"github.com/tidemark-project/tidemark/recommender/policy"
+	"github.com/tidemark-project/tidemark/server/queue"
+	"github.com/tidemark-project/tidemark/server/servertest"
+	"github.com/tidemark-project/tidemark/server/state"
+	"github.com/tidemark-project/tidemark/server/worker"
+	"github.com/tidemark-project/tidemark/storage"
+)
+
+func TestRoutineRequestsShareReadsAndSignalsDoNotWait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var (
+			mu     sync.Mutex
+			reads  int
+			readAt = map[string]time.Time{}
+		)
+		w := &worker.Worker{
+			Queue: queue.New(), State: state.New(servertest.NewTables().SaveRecommendations),
+			Policies: policy.Default, Metrics: worker.NewMetrics(prometheus.NewRegistry()), Log: slog.New(slog.DiscardHandler),
+			Read: func(_ context.Context, services []string, now time.Time) (map[string]*storage.History, error) {
+				mu.Lock()
+				reads++
+				for _, service := range services {
+					readAt[service] = now
+				}
+				mu.Unlock()
+				time.Sleep(250 * time.Millisecond)
+				return nil, nil
+			},
+		}
+		var workers sync.WaitGroup
+		workers.Go(func() { w.Run(t.Context()) })
+		workers.Go(func() { w.Run(t.Context()) })
+		workers.Go(func() { w.RunUrgent(t.Context()) })
+		asked := map[string]time.Time{}
+		for i := range 100 {
+			service, trigger := fmt.Sprint("a/", i), queue.Periodic
+			if i == 55 {
+				trigger = queue.Signal
+			}
+			asked[service] = time.Now()
+			_, _, err := w.Queue.Enqueue(service, trigger)
+			require.NoError(t, err)
+			time.Sleep(100 * time.Millisecond)
+		}
+		time.Sleep(time.Minute)
+		w.Queue.ShutDown()
+		workers.Wait()
+
+		require.Len(t, readAt, len(asked))
+		require.LessOrEqual(t, reads, 15, "in ten seconds")
+		for service, at := range asked {
+			require.LessOrEqual(t, readAt[service].Sub(at), time.Second, service)
+		}
+		require.Equal(t, asked["a/0"], readAt["a/0"], "the workers were idle")
+		require.Equal(t, asked["a/55"], readAt["a/55"], "a signal")
+	})
+}

@@ -82,7 +82,7 @@ type boundedCodec struct{ encoding.CodecV2 }
 func (c boundedCodec) Unmarshal(data mem.BufferSlice, message any) error {
 	const maxFields = 500_000
 	if data.Len() > 2*maxFields && countFields(data.Materialize()) > maxFields {
-		return errors.New("too many items: no call takes more than 10000")
+		return errors.New("too many items: no call takes more than 100000")
 	}
 	return c.CodecV2.Unmarshal(data, message)
 }

@@ -20,10 +20,12 @@ import (
 const (
 	sizesInterval  = 250 * time.Millisecond
 	repeatInterval = time.Minute
-	usageInterval  = 5 * time.Second
+	usageInterval  = 10 * time.Second
 
-	sizesPerCall   = 200
-	samplesPerCall = 5000
+	sizesPerCall = 200
+	// Each call is an insert, which costs ClickHouse nearly the same with few samples.
+	samplesPerCall = 100_000
+	bytesPerCall   = 8 << 20
 
 	// What is kept while the server is away. The oldest go first.
 	maxSignals = 20_000
@@ -310,10 +312,16 @@ func (s *source) nextUsage() (taken []sample, batch []*tidemarkv1.Sample) {
 	return taken, batch
 }
 
-func (s *source) writeSamples(ctx context.Context, batch []*tidemarkv1.Sample) error {
-	if len(batch) == 0 {
-		return nil
+func (s *source) writeSamples(ctx context.Context, samples []*tidemarkv1.Sample) error {
+	for batch := range poll.BatchesOf(samples, samplesPerCall, bytesPerCall) {
+		if err := s.writeSampleBatch(ctx, batch); err != nil {
+			return err
+		}
 	}
+	return nil
+}
+
+func (s *source) writeSampleBatch(ctx context.Context, batch []*tidemarkv1.Sample) error {
 	ctx, cancel := context.WithTimeout(ctx, poll.CallTimeout)
 	defer cancel()
 	response, err := s.Server.WriteSamples(ctx, &tidemarkv1.WriteSamplesRequest{Samples: batch})

@@ -123,7 +123,11 @@ func List(
 
 // Batches splits items into batches of at most maxItems that fit into one call.
 func Batches[Item proto.Message](items []Item, maxItems int) iter.Seq[[]Item] {
-	const maxBytes = 3 << 20 // the server accepts 4 MiB
+	return BatchesOf(items, maxItems, 3<<20) // every server accepts 4 MiB
+}
+
+// BatchesOf is Batches with a size at which a batch ends.
+func BatchesOf[Item proto.Message](items []Item, maxItems, maxBytes int) iter.Seq[[]Item] {
 	return func(yield func([]Item) bool) {
 		for rest := items; len(rest) > 0; {
 			n := 0

@@ -47,7 +47,7 @@ RELEASED := $(TOOLS)/released
 SCALER_PROTO := internal/keda
 # Which packages `make test`, `make lint` and `make bench` look at.
 PKG ?= ./...
-# What `make demo`, `make test-console` and `make test-node` are given.
+# What `make demo`, `make test-console`, `make test-node`, `make soak` and some benchmarks are given.
 ARGS ?=
 # Recorded usage of real services, for `make bench-quality`.
 TRACES ?= ../shared/traces
@@ -151,6 +151,10 @@ bench-quality: ## Compare our profiles with VPA's defaults on the recorded usage
 bench-sweep: build engine ## Measure evaluations of 100,000 services, including ClickHouse, and the delay of signals.
 	@cd bench && go run ./sweep --tidemark "$(CURDIR)/build/tidemark" --out "$(CURDIR)/build/bench/sweep.json"
 
+.PHONY: bench-fleet
+bench-fleet: build engine ## Measure CPU, memory and delays of 10,000 and 100,000 services in operation (40 minutes).
+	@cd bench && go run ./fleet --tidemark "$(CURDIR)/build/tidemark" --out "$(CURDIR)/build/bench/fleet.json" $(ARGS)
+
 .PHONY: bench-console
 bench-console: build engine console-deps ## Measure the console in Chromium with 100,000 services. ARGS="--services 2000" is quicker.
 	@cd bench && go run ./console --tidemark "$(CURDIR)/build/tidemark" --out "$(CURDIR)/build/bench/console.json" $(ARGS)
@@ -158,6 +162,11 @@ bench-console: build engine console-deps ## Measure the console in Chromium with
 .PHONY: torture
 torture: build engine $(KUBE_APISERVER) ## Kill servers and ClickHouse again and again, and check that nothing is lost.
 	@cd bench && TIDEMARK_KUBE_APISERVER=$(KUBE_APISERVER) go run ./torture --tidemark "$(CURDIR)/build/tidemark"
+
+.PHONY: soak
+soak: build engine $(KUBE_APISERVER) ## Create and delete workloads for 30 minutes, and check that nothing grows.
+	@cd bench && TIDEMARK_KUBE_APISERVER=$(KUBE_APISERVER) TIDEMARK_REQUIRE_PROMETHEUS=1 go test -v -count=1 -timeout 0 ./soak \
+	  -tidemark "$(CURDIR)/build/tidemark" $(ARGS)
 
 .PHONY: fuzz
 fuzz: ## Fuzz each parser for FUZZTIME.

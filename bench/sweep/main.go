@@ -10,9 +10,7 @@ import (
 	"fmt"
 	"log"
 	"math/rand/v2"
-	"os"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -106,7 +104,7 @@ func measure(program string, services int) (m measurement, err error) {
 	w := watch(ctx, client)
 	log.Printf("%d services: the first sweep", services)
 	server := b.Start("server", "--listen", b.Server, "--http-listen", "")
-	b.Start("source", "clickhouse", "--server", b.Server)
+	b.Start("source", "clickhouse")
 	sending, stopSignals := context.WithCancel(ctx)
 	var signals sync.WaitGroup
 	signals.Go(func() { err = cmp.Or(err, w.signal(sending, b.Tables, services)) })
@@ -129,9 +127,11 @@ func measure(program string, services int) (m measurement, err error) {
 		}
 	}
 	m.steadyRate = float64(rounds*services) / time.Since(begin).Seconds()
-	if m.serverBytes, err = residentBytes(server.Process.Pid); err != nil {
+	usage, err := testbed.UsageOf(server.Process.Pid)
+	if err != nil {
 		return m, err
 	}
+	m.serverBytes = usage.ResidentBytes
 
 	log.Printf("%d services: the bare read", services)
 	begin = time.Now()
@@ -234,15 +234,4 @@ func (w *watcher) p99() time.Duration {
 	slices.Sort(w.answered)
 	log.Printf("%d signals; median %s", len(w.answered), w.answered[len(w.answered)/2])
 	return w.answered[len(w.answered)*99/100]
-}
-
-func residentBytes(pid int) (int64, error) {
-	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
-	if err != nil {
-		return 0, err
-	}
-	_, rest, _ := strings.Cut(string(status), "VmRSS:")
-	var kibibytes int64
-	_, err = fmt.Sscan(rest, &kibibytes)
-	return kibibytes * 1024, err
 }

@@ -2,6 +2,8 @@ package kubetest
 
 import (
 	"context"
+	"crypto/sha256"
+	"fmt"
 	"slices"
 	"sync"
 	"testing"
@@ -29,6 +31,7 @@ type Kubelet struct {
 	needs   map[string]need     // by container
 	cgroups map[types.UID]int64 // the memory limits of pods
 	isOld   bool
+	hasIDs  bool
 }
 
 // RunPods starts a kubelet that runs until the test ends.
@@ -80,6 +83,13 @@ func (k *Kubelet) OmitObservedGeneration() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.isOld = true
+}
+
+// ReportContainerIDs gives each run of a container an ID, by which a source finds its usage.
+func (k *Kubelet) ReportContainerIDs() {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.hasIDs = true
 }
 
 // run does what there is to do for a pod.
@@ -148,6 +158,9 @@ func (k *Kubelet) setStatus(pod *corev1.Pod) {
 				isPending = true
 			default:
 				k.resizeLocked(pod, &container, status)
+			}
+			if k.hasIDs {
+				status.ContainerID = fmt.Sprintf("containerd://%x", sha256.Sum256(fmt.Append(nil, pod.UID, status.Name, status.RestartCount)))
 			}
 			k.killIfShortLocked(pod, status)
 			status.Ready = !k.unready[pod.Name] && status.State.Running != nil

@@ -36,6 +36,6 @@ func (k *Kubelet) killIfShortLocked(pod *corev1.Pod, status *corev1.ContainerSta
 		return
 	}
 	status.State = corev1.ContainerState{Terminated: &corev1.ContainerStateTerminated{
-		Reason: "OOMKilled", ExitCode: 137, StartedAt: running.StartedAt, FinishedAt: metav1.Now(),
+		Reason: "OOMKilled", ExitCode: 137, StartedAt: running.StartedAt, FinishedAt: metav1.Now(), ContainerID: status.ContainerID,
 	}}
 }

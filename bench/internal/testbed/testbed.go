@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strings"
 	"syscall"
 	"time"
 
@@ -19,47 +20,73 @@ import (
 	"github.com/tidemark-project/tidemark/clients/tidemark"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/server/worker"
 )
 
 const (
 	cpuMillis = 4000
 	// MemoryBytes is the request of every service.
 	MemoryBytes = 8 << 30
-	// nameSQL is ServiceName(n).
-	nameSQL = "concat('tenant-', toString(n % 100), '/service-', toString(n))"
+	// NameSQL is ServiceName(n).
+	NameSQL = "concat('tenant-', toString(n % 100), '/service-', toString(n))"
 )
 
 // Testbed is where a fleet is measured: an engine with its tables, and the processes that use it.
 type Testbed struct {
 	program   string
-	directory string
+	directory string // has the engine's data and a log of each process
 	engine    string // address
 	Server    string // address for gRPC
 	HTTP      string // address for HTTP
 	Tables    *clickhouse.DB
+	SQL       driver.Conn
+	Engine    *exec.Cmd
 	processes []*exec.Cmd
 }
 
 // New starts the engine and creates the tables.
 func New(ctx context.Context, program string) (*Testbed, error) {
-	directory, err := os.MkdirTemp("", "tidemark-sweep-")
+	directory, err := os.MkdirTemp("", "tidemark-bench-")
 	if err != nil {
 		return nil, err
 	}
 	b := &Testbed{program: program, directory: directory, engine: "127.0.0.1:19470", Server: "127.0.0.1:19471", HTTP: "127.0.0.1:19472"}
-	b.Start("clickhouse", "--listen", b.engine, "--data", filepath.Join(directory, "data"))
 	if b.Tables, err = clickhouse.Open(clickhouse.Config{Addr: []string{b.engine}, Database: "tidemark", User: "default"}); err != nil {
 		return nil, err
 	}
+	b.SQL, err = driver.Open(&driver.Options{Addr: []string{b.engine}, Auth: driver.Auth{Database: "tidemark"}, ReadTimeout: 30 * time.Minute})
+	if err != nil {
+		return nil, err
+	}
+	if err := b.startEngine(ctx); err != nil {
+		b.Close()
+		return nil, err
+	}
+	return b, nil
+}
+
+func (b *Testbed) startEngine(ctx context.Context) error {
+	b.Engine = b.Start("clickhouse", "--listen", b.engine, "--data", filepath.Join(b.directory, "data"))
 	for deadline := time.Now().Add(time.Minute); ; time.Sleep(100 * time.Millisecond) {
-		if err = b.Tables.Apply(ctx, clickhouse.Schema{Database: "tidemark", SampleDays: 3, HistoryDays: 90}); err == nil {
-			return b, nil
+		err := b.Tables.Apply(ctx, clickhouse.Schema{Database: "tidemark", SampleDays: 3, HistoryDays: 90})
+		if err == nil {
+			return nil
 		}
 		if time.Now().After(deadline) {
-			b.Close()
-			return nil, fmt.Errorf("the engine does not start: %w", err)
+			return fmt.Errorf("the engine does not start: %w", err)
 		}
 	}
+}
+
+// RestartEngine gives the engine a new process, which has none of the memory that writing the history took.
+func (b *Testbed) RestartEngine(ctx context.Context) error {
+	if err := b.Engine.Process.Signal(syscall.SIGTERM); err != nil {
+		return err
+	}
+	if err := b.Engine.Wait(); err != nil {
+		return fmt.Errorf("the engine does not stop: %w", err)
+	}
+	return b.startEngine(ctx)
 }
 
 // Start runs a command of the program until the testbed is closed. What it prints goes into a file.
@@ -71,7 +98,7 @@ func (b *Testbed) Start(command string, args ...string) *exec.Cmd {
 	}
 	process := exec.Command(b.program, append([]string{command}, args...)...)
 	process.Stdout, process.Stderr = output, output
-	process.Env = append(os.Environ(), "TIDEMARK_CLICKHOUSE_ADDR="+b.engine)
+	process.Env = append(os.Environ(), "TIDEMARK_CLICKHOUSE_ADDR="+b.engine, "TIDEMARK_SERVER="+b.Server)
 	process.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if err := process.Start(); err != nil {
 		panic(err)
@@ -80,9 +107,22 @@ func (b *Testbed) Start(command string, args ...string) *exec.Cmd {
 	return process
 }
 
+// LastLines returns the end of what each process has printed.
+func (b *Testbed) LastLines() string {
+	var text strings.Builder
+	logs, _ := filepath.Glob(filepath.Join(b.directory, "*.log"))
+	for _, log := range logs {
+		content, _ := os.ReadFile(log)
+		lines := slices.Collect(strings.Lines(string(content)))
+		fmt.Fprintf(&text, "%s:\n%s", filepath.Base(log), strings.Join(lines[max(0, len(lines)-10):], ""))
+	}
+	return text.String()
+}
+
 // Close ends the processes and deletes their data.
 func (b *Testbed) Close() {
 	b.Tables.Close()
+	b.SQL.Close()
 	for i := len(b.processes) - 1; i >= 0; i-- {
 		_ = b.processes[i].Process.Kill()
 		_ = b.processes[i].Wait()
@@ -110,20 +150,20 @@ func (b *Testbed) Fill(ctx context.Context, services int) error {
 	}
 	const chunk = 5000
 	for first := 0; first < services; first += chunk {
-		err := b.exec(ctx, fmt.Sprintf(`INSERT INTO service_usage
+		err := b.SQL.Exec(ctx, fmt.Sprintf(`INSERT INTO service_usage
 			(service, slot, cpu_replicas, cpu_millis, cpu_total_millis, memory_replicas, memory_bytes, samples)
 			WITH intDiv(number, 1152) + %d AS n, number %% 1152 AS s,
 				toStartOfTenMinutes(now()) - INTERVAL 10 * (1151 - s) MINUTE AS at,
 				toUInt32(%d * (0.1 + n %% 7 / 10) * (1 + 0.3 * sin(s / 144 * 2 * pi())) * (0.9 + cityHash64(number) %% 1000 / 5000)) AS cpu
 			SELECT %s, at, 2, cpu, cpu * 2, 2, toUInt64(%d * (0.3 + n %% 5 / 10) * (0.95 + cityHash64(s, n) %% 1000 / 20000)), 80
-			FROM numbers(%d)`, first, cpuMillis, nameSQL, MemoryBytes, min(chunk, services-first)*1152))
+			FROM numbers(%d)`, first, cpuMillis, NameSQL, MemoryBytes, min(chunk, services-first)*1152))
 		if err != nil {
 			return err
 		}
 	}
 	// Written in one go, a large fleet has more parts than a small one, which is no property of its size. So both get the fewest there
 	// can be; a week that is not over has more, and is read more slowly.
-	return b.exec(ctx, "OPTIMIZE TABLE service_usage FINAL")
+	return b.SQL.Exec(ctx, "OPTIMIZE TABLE service_usage FINAL")
 }
 
 // Sweep has every service evaluated once and returns when that is done.
@@ -150,7 +190,7 @@ func Sweep(ctx context.Context, client *tidemark.Client, services int) error {
 
 // ReadAll reads the history of every service once, in the batches and with as many readers as the server has by default.
 func (b *Testbed) ReadAll(ctx context.Context, services int) error {
-	const batchSize, workers = 200, 2
+	const batchSize, workers = worker.MaxBatchSize, 2
 	var readers errgroup.Group
 	readers.SetLimit(workers)
 	for names := range slices.Chunk(serviceNames(services), batchSize) {
@@ -167,18 +207,9 @@ func (b *Testbed) ReadAll(ctx context.Context, services int) error {
 
 // SetSizes gives every service a CPU request, as of some time ago.
 func (b *Testbed) SetSizes(ctx context.Context, services, cpuMillis int, ago time.Duration) error {
-	return b.exec(ctx, fmt.Sprintf(`INSERT INTO service_allocations (service, cpu_millis, memory_bytes, replicas, labels, updated_at)
+	return b.SQL.Exec(ctx, fmt.Sprintf(`INSERT INTO service_allocations (service, cpu_millis, memory_bytes, replicas, labels, updated_at)
 		SELECT %s, %d, %d, 2, map('tier', if(n %% 10 = 0, 'gold', 'silver')), now64(3) - INTERVAL %d SECOND FROM (SELECT number AS n FROM numbers(%d))`,
-		nameSQL, cpuMillis, MemoryBytes, int(ago.Seconds()), services))
-}
-
-func (b *Testbed) exec(ctx context.Context, sql string) error {
-	conn, err := driver.Open(&driver.Options{Addr: []string{b.engine}, Auth: driver.Auth{Database: "tidemark"}, ReadTimeout: 30 * time.Minute})
-	if err != nil {
-		return err
-	}
-	defer conn.Close()
-	return conn.Exec(ctx, sql)
+		NameSQL, cpuMillis, MemoryBytes, int(ago.Seconds()), services))
 }
 
 // Save writes a result as JSON, unless the file's name is empty.

@@ -70,7 +70,7 @@ func main() {
 	}
 
 	var fleets []measurement
-	for _, size := range []int{*services / 10, *services} {
+	for _, size := range []int{*services, *services / 10} {
 		m, err := measure(context.Background(), *program, size, *duration)
 		if err == nil {
 			m.VPA, err = measureVPA(size, *duration)
@@ -81,7 +81,7 @@ func main() {
 		}
 		fleets = append(fleets, m)
 	}
-	small, large := fleets[0], fleets[1]
+	large, small := fleets[0], fleets[1]
 	r := result{measurement: large, Small: small, CostGrowth: large.Cores / float64(large.Services) / (small.Cores / float64(small.Services))}
 	fmt.Printf("A service of the large fleet costs %.2f times as much CPU as one of the small fleet.\n", r.CostGrowth)
 	if err := testbed.Save(*out, r); err != nil {

@@ -68,6 +68,7 @@ func (c *apiCluster) serveUsage(w http.ResponseWriter, r *http.Request) {
 			used := float64(128*mib) / float64(4*i+1)
 			for name, value := range map[string]float64{
 				"memory_rss": used, "memory_working_set_bytes": used, "memory_total_active_file_bytes": 0, "oom_events_total": 0,
+				"spec_memory_limit_bytes": container.Resources.Limits.Memory().AsApproximateFloat64(),
 				"cpu_usage_seconds_total": age / 20, "cpu_cfs_periods_total": age * 10, "cpu_cfs_throttled_periods_total": 0,
 			} {
 				fmt.Fprintf(w, "container_%s{id=\"/kubepods/pod%s/%s\"} %f\n", name, pod.UID, strings.TrimPrefix(container.ContainerID, "containerd://"), value)

@@ -41,10 +41,13 @@ func (c *Cluster) RunPods(tb testing.TB, namespace string) *Kubelet {
 	ctx, cancel := context.WithCancel(context.Background())
 	// Every pod is looked at each second, as the test may change its mind.
 	factory := informers.NewSharedInformerFactoryWithOptions(c.Client, time.Second, informers.WithNamespace(namespace))
-	_, err := factory.Core().V1().Pods().Informer().AddEventHandler(cache.ResourceEventHandlerFuncs{
-		AddFunc:    func(pod any) { k.run(ctx, pod.(*corev1.Pod).DeepCopy()) },
-		UpdateFunc: func(_, pod any) { k.run(ctx, pod.(*corev1.Pod).DeepCopy()) },
-	})
+	pods := factory.Core().V1().Pods().Informer()
+	run := func(pod any) { // on a busy machine, events pile up; each outdated one would cost a call that fails
+		if newest, exists, _ := pods.GetStore().Get(pod); exists {
+			k.run(ctx, newest.(*corev1.Pod).DeepCopy())
+		}
+	}
+	_, err := pods.AddEventHandler(cache.ResourceEventHandlerFuncs{AddFunc: run, UpdateFunc: func(_, pod any) { run(pod) }})
 	if err != nil {
 		tb.Fatal(err)
 	}

@@ -4,8 +4,10 @@ package testbed
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -50,7 +52,10 @@ func New(ctx context.Context, program string) (*Testbed, error) {
 	if err != nil {
 		return nil, err
 	}
-	b := &Testbed{program: program, directory: directory, engine: "127.0.0.1:19470", Server: "127.0.0.1:19471", HTTP: "127.0.0.1:19472"}
+	b := &Testbed{program: program, directory: directory}
+	if err := findFreePorts(&b.engine, &b.Server, &b.HTTP); err != nil {
+		return nil, err
+	}
 	if b.Tables, err = clickhouse.Open(clickhouse.Config{Addr: []string{b.engine}, Database: "tidemark", User: "default"}); err != nil {
 		return nil, err
 	}
@@ -63,6 +68,21 @@ func New(ctx context.Context, program string) (*Testbed, error) {
 		return nil, err
 	}
 	return b, nil
+}
+
+// findFreePorts takes them from below the range of outgoing connections, so they stay free until their processes start.
+func findFreePorts(addresses ...*string) error {
+	for port := 20_000 + os.Getpid()%1000*10; len(addresses) > 0; port++ {
+		listener, err := net.Listen("tcp", fmt.Sprint("127.0.0.1:", port))
+		if errors.Is(err, syscall.EADDRINUSE) {
+			continue
+		} else if err != nil {
+			return err
+		}
+		*addresses[0], addresses = listener.Addr().String(), addresses[1:]
+		_ = listener.Close()
+	}
+	return nil
 }
 
 func (b *Testbed) startEngine(ctx context.Context) error {

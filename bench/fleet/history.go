@@ -98,18 +98,18 @@ func writeUsage(ctx context.Context, b *testbed.Testbed, services int, from, to 
 // writeSamples writes the scrapes from a time on, as if each had arrived at once, and returns when the next is due.
 func writeSamples(ctx context.Context, b *testbed.Testbed, services int, from time.Time) (time.Time, error) {
 	for time.Since(from) >= scrapeInterval {
-		scrapes := min(recommender.SlotLength, time.Since(from)) / scrapeInterval
+		span := min(recommender.SlotLength, time.Since(from)).Truncate(scrapeInterval)
 		err := b.SQL.Exec(ctx, fmt.Sprintf(`INSERT INTO prometheus_metrics (service, replica, metric_name, ts, value, arrived_at)
 			WITH intDiv(i, %[1]d * %[2]d) + 1 AS metric, toDateTime(%[3]d + i %% %[2]d * 30, 'UTC') AS at, cityHash64(n, at, i) / pow(2, 64) AS noise
 			SELECT service, concat('service-', toString(n), '-', toString(intDiv(i, %[2]d) %% %[1]d)), ['%[4]s', '%[5]s', '%[6]s'][metric], at,
 				multiIf(metric = 1, %[7]s, metric = 2, %[8]s, %[9]s), at
 			FROM %[10]s ARRAY JOIN range(3 * %[1]d * %[2]d) AS i SETTINGS insert_allow_materialized_columns = 1, max_block_size = 1024`,
-			replicas, scrapes, from.Unix(), clickhouse.MetricThrottled, clickhouse.MetricCPU, clickhouse.MetricMemory,
+			replicas, int(span/scrapeInterval), from.Unix(), clickhouse.MetricThrottled, clickhouse.MetricCPU, clickhouse.MetricMemory,
 			throttledSQL, cpuSQL, memorySQL, servicesSQL(services)))
 		if err != nil {
 			return from, err
 		}
-		from = from.Add(scrapes * scrapeInterval)
+		from = from.Add(span)
 	}
 	return from, nil
 }

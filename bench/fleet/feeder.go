@@ -114,15 +114,17 @@ func (f *feeder) report(ctx context.Context) error {
 	})
 }
 
-// sendKills reports OOM kills, each of another service.
-func (f *feeder) sendKills(ctx context.Context, kills *killDelays) error {
+// sendKills reports OOM kills for some time, each of another service.
+func (f *feeder) sendKills(ctx context.Context, duration time.Duration, kills *killDelays) error {
 	services := len(f.fleet.names)
 	order := make([]int, services)
 	for n := range order {
 		order[n] = n
 	}
 	shuffle(order)
-	return pace(ctx, time.Now(), killInterval, order, func(_ time.Time, n int) error {
+	pacing, stop := context.WithTimeout(ctx, duration) // a call that is under way then goes on
+	defer stop()
+	return pace(pacing, time.Now(), killInterval, order, func(_ time.Time, n int) error {
 		size := f.fleet.sizesOf(f.fleet.names[n])[0]
 		limit := size.GetLimits().GetMemoryBytes()
 		kills.send(size.GetService(), limit)

@@ -153,9 +153,7 @@ func (r *run) measure(ctx context.Context, duration time.Duration) (measurement,
 	if err := r.bed.SQL.Exec(ctx, "SYSTEM REFRESH VIEW missed_usage_view"); err != nil {
 		return m, err
 	}
-	killing, stop := context.WithCancel(ctx)
-	defer time.AfterFunc(duration, stop).Stop()
-	if err := r.feeder.sendKills(killing, &r.kills); err != nil {
+	if err := r.feeder.sendKills(ctx, duration, &r.kills); err != nil {
 		return m, err
 	}
 	after, err := r.count(ctx)

@@ -29,7 +29,7 @@ const (
 
 	// What is kept while the server is away. The oldest go first.
 	maxSignals = 20_000
-	maxUsage   = 200_000
+	maxUsage   = 400_000 // also bounds what a large cluster can gather in one usageInterval
 
 	// cgroupTimeout is how long an OOM kill at an uncertain limit waits for a scrape. Little is lost: at the earlier limit it
 	// would raise nothing, and the server keeps the first report.

@@ -8,7 +8,7 @@ import (
 )
 
 const (
-	// The next batch that is not full waits so many times as long as the last one took, up to maxGather.
+	// A routine request waits for others at most so many times as long as the last batch took, up to maxGather.
 	gatherFactor = 4
 	maxGather    = 3 * time.Second
 	// fullPoll is how soon a worker notices that a batch has become full.
@@ -22,8 +22,8 @@ type pacer struct {
 	taking chan struct{} // a lock; a mutex would stop the clock of testing/synctest
 
 	mu    sync.Mutex
-	began time.Time     // of the latest batch
-	took  time.Duration // the latest that has ended
+	asked time.Time     // of the newest routine request that was taken; those that wait came later
+	took  time.Duration // the latest batch that has ended
 }
 
 // take returns the next batch, when it is full or due.
@@ -37,14 +37,18 @@ func (p *pacer) take(q *queue.Queue, size int) map[string]*queue.Evaluation {
 	batch := q.Take(size)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.began = time.Now()
+	for _, evaluation := range batch {
+		if !evaluation.Urgent() && evaluation.Since.After(p.asked) {
+			p.asked = evaluation.Since
+		}
+	}
 	return batch
 }
 
 func (p *pacer) untilDue() time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return time.Until(p.began.Add(min(gatherFactor*p.took, maxGather)))
+	return time.Until(p.asked.Add(min(gatherFactor*p.took, maxGather)))
 }
 
 // finished notes how long a batch took.

@@ -49,6 +49,7 @@ type Queue struct {
 
 	mu    sync.Mutex // never held while work is called, as work calls the order, which locks mu
 	items map[string]*item
+	tally tally // of the items
 }
 
 // item is a service that waits, runs, backs off or was given up.
@@ -57,6 +58,7 @@ type item struct {
 	running   *Evaluation // or nil
 	attempts  int         // failures in a row
 	lastError error
+	index     int // in its lane of the tally, while it waits
 }
 
 // Evaluation is one evaluation of a service. Everybody who asks for it before it begins gets the same one.
@@ -106,6 +108,8 @@ func (q *Queue) Enqueue(service string, trigger Trigger) (evaluation *Evaluation
 	if i == nil {
 		i = &item{}
 		q.items[service] = i
+	} else {
+		q.tally.remove(i)
 	}
 	merged = i.next != nil
 	backsOff := merged && i.attempts > 0 && (trigger == Periodic || trigger == Signal && slices.Contains(i.next.Triggers, Signal))
@@ -113,6 +117,7 @@ func (q *Queue) Enqueue(service string, trigger Trigger) (evaluation *Evaluation
 		i.attempts = 0 // it had been given up
 	}
 	evaluation = i.request(time.Now(), trigger)
+	q.tally.add(i)
 	q.mu.Unlock()
 
 	if !backsOff {
@@ -188,7 +193,9 @@ func (q *Queue) start(service string) *Evaluation {
 	if i == nil || i.next == nil || q.isShutDown() {
 		return nil
 	}
+	q.tally.remove(i)
 	i.running, i.next = i.next, nil
+	q.tally.add(i)
 	return i.running
 }
 
@@ -196,6 +203,7 @@ func (q *Queue) start(service string) *Evaluation {
 func (q *Queue) Finish(service string, err error) (gaveUp bool) {
 	q.mu.Lock()
 	i := q.items[service]
+	q.tally.remove(i)
 	evaluation := i.running
 	i.running, i.lastError = nil, err
 	if err == nil {
@@ -207,8 +215,11 @@ func (q *Queue) Finish(service string, err error) (gaveUp bool) {
 	retry := err != nil && !gaveUp
 	if retry {
 		i.request(evaluation.Since, evaluation.Triggers...)
-	} else if err == nil && i.next == nil {
+	}
+	if err == nil && i.next == nil {
 		delete(q.items, service)
+	} else {
+		q.tally.add(i)
 	}
 	q.mu.Unlock()
 
@@ -227,6 +238,7 @@ func (q *Queue) Finish(service string, err error) (gaveUp bool) {
 func (q *Queue) Forget(service string) {
 	q.mu.Lock()
 	if i := q.items[service]; i != nil && i.next == nil && i.running == nil {
+		q.tally.remove(i)
 		delete(q.items, service)
 	}
 	q.mu.Unlock()
@@ -246,7 +258,9 @@ func (q *Queue) ShutDown() {
 		if i.next != nil {
 			i.next.err = ErrShutDown
 			close(i.next.done)
+			q.tally.remove(i)
 			i.next = nil
+			q.tally.add(i)
 		}
 	}
 }
@@ -317,43 +331,4 @@ func (i *item) state() State {
 	default:
 		return Waiting
 	}
-}
-
-// Stats counts the queue.
-type Stats struct {
-	Urgent, Routine             Lane
-	Running, BackingOff, Failed int
-}
-
-// Lane counts the services that wait in one lane.
-type Lane struct {
-	Waiting int
-	Oldest  time.Time // zero if none waits
-}
-
-// Stats returns how much there is to do.
-func (q *Queue) Stats() Stats {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	var stats Stats
-	for _, i := range q.items {
-		switch i.state() {
-		case Running:
-			stats.Running++
-		case BackingOff:
-			stats.BackingOff++
-		case Failed:
-			stats.Failed++
-		case Waiting:
-			lane := &stats.Routine
-			if i.next.Urgent() {
-				lane = &stats.Urgent
-			}
-			lane.Waiting++
-			if lane.Oldest.IsZero() || i.next.Since.Before(lane.Oldest) {
-				lane.Oldest = i.next.Since
-			}
-		}
-	}
-	return stats
 }

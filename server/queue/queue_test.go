@@ -87,6 +87,55 @@ func TestEveryRequestIsFollowedByAnEvaluation(t *testing.T) {
 	})
 }
 
+func TestStatsAgreeWithTheItems(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		q := queue.NewWithRetries(queue.Retries{MaxAttempts: 2, MinBackoff: time.Hour, MaxBackoff: time.Hour})
+		random := rand.New(rand.NewPCG(1, 1))
+		check := func() {
+			var want queue.Stats
+			for _, item := range q.Items() {
+				switch item.State {
+				case queue.Running:
+					want.Running++
+				case queue.BackingOff:
+					want.BackingOff++
+				case queue.Failed:
+					want.Failed++
+				case queue.Waiting:
+					lane := &want.Routine
+					if slices.Max(item.Triggers) > queue.Periodic {
+						lane = &want.Urgent
+					}
+					if lane.Waiting++; lane.Waiting == 1 {
+						lane.Oldest = item.Since
+					}
+				}
+			}
+			require.Equal(t, want, q.StatsOf(func(string) bool { return true }))
+			require.Equal(t, want, q.Stats())
+		}
+		var running []string
+		for range 3000 {
+			time.Sleep(time.Millisecond)
+			service, stats := fmt.Sprint(random.IntN(30)), q.Stats()
+			switch step := random.IntN(8); {
+			case step < 2 && stats.Urgent.Waiting+stats.Routine.Waiting > 0:
+				running = append(running, take(q, 1)...)
+			case step < 4 && len(running) > 0:
+				q.Finish(running[0], []error{nil, errBad}[random.IntN(2)])
+				running = running[1:]
+			case step == 4:
+				q.Forget(service)
+			default:
+				enqueue(t, q, service, queue.Trigger(random.IntN(3)))
+			}
+			check()
+		}
+		q.ShutDown()
+		check()
+	})
+}
+
 func TestFailingServiceBacksOffAndIsGivenUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q := queue.New()

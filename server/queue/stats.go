@@ -1,0 +1,104 @@
+package queue
+
+import (
+	"container/heap"
+	"time"
+)
+
+// Stats counts the queue.
+type Stats struct {
+	Urgent, Routine             Lane
+	Running, BackingOff, Failed int
+}
+
+// Lane counts the services that wait in one lane.
+type Lane struct {
+	Waiting int
+	Oldest  time.Time // zero if none waits
+}
+
+// Stats returns how much there is to do.
+func (q *Queue) Stats() Stats {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.tally.stats()
+}
+
+// StatsOf is Stats for some services.
+func (q *Queue) StatsOf(contains func(service string) bool) Stats {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	var subset tally
+	for service, i := range q.items {
+		if contains(service) {
+			subset.add(new(*i))
+		}
+	}
+	return subset.stats()
+}
+
+// tally counts items as they change. To count those of a whole sweep at each status would hold up signals for tens of
+// milliseconds. An item is removed before it changes, and added again afterwards.
+type tally struct {
+	states          [Failed + 1]int
+	urgent, routine oldestFirst
+}
+
+func (t *tally) add(i *item) {
+	t.states[i.state()]++
+	if i.state() == Waiting {
+		heap.Push(t.laneOf(i), i)
+	}
+}
+
+func (t *tally) remove(i *item) {
+	t.states[i.state()]--
+	if i.state() == Waiting {
+		heap.Remove(t.laneOf(i), i.index)
+	}
+}
+
+func (t *tally) laneOf(i *item) *oldestFirst {
+	if i.next.Urgent() {
+		return &t.urgent
+	}
+	return &t.routine
+}
+
+func (t *tally) stats() Stats {
+	return Stats{
+		Urgent: t.urgent.lane(), Routine: t.routine.lane(),
+		Running: t.states[Running], BackingOff: t.states[BackingOff], Failed: t.states[Failed],
+	}
+}
+
+// oldestFirst is a heap of items that wait.
+type oldestFirst []*item
+
+func (h *oldestFirst) lane() Lane {
+	if len(*h) == 0 {
+		return Lane{}
+	}
+	return Lane{Waiting: len(*h), Oldest: (*h)[0].next.Since}
+}
+
+func (h *oldestFirst) Len() int           { return len(*h) }
+func (h *oldestFirst) Less(a, b int) bool { return (*h)[a].next.Since.Before((*h)[b].next.Since) }
+
+func (h *oldestFirst) Swap(a, b int) {
+	items := *h
+	items[a], items[b] = items[b], items[a]
+	items[a].index, items[b].index = a, b
+}
+
+func (h *oldestFirst) Push(element any) {
+	i, _ := element.(*item)
+	i.index, *h = len(*h), append(*h, i)
+}
+
+func (h *oldestFirst) Pop() any {
+	last := len(*h) - 1
+	i := (*h)[last]
+	(*h)[last], *h = nil, (*h)[:last]
+	return i
+}

@@ -10,17 +10,21 @@ import (
 	"regexp"
 	"runtime"
 	"strings"
+	"sync"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
 )
 
 // systemFiles are what the engine may read outside its directory: its CPU and memory limits, the time zone and random numbers.
-// It also asks for /proc/thread-self, for profiling, but a rule for that would expose the environment and memory of the process.
 var systemFiles = []string{
 	"/sys/fs/cgroup", "/sys/devices/system/cpu", "/proc/cpuinfo", "/proc/meminfo", "/proc/self/cgroup", "/proc/self/statm",
 	"/etc/localtime", "/usr/share/zoneinfo", "/dev/urandom", "/proc/sys/kernel/random/uuid",
 }
+
+// threadFiles are what the engine profiles a thread with, several times for each query. If it cannot open them, its exceptions make
+// small queries a tenth slower. One rule for all threads would expose the environment and memory of the process.
+var threadFiles = []string{"/proc/thread-self/schedstat", "/proc/thread-self/stat", "/proc/thread-self/io"}
 
 // sandbox runs functions on threads that the kernel confines: Landlock to one directory, seccomp to no sockets and no programs.
 // Threads that the engine starts inherit both. The rest of the process is not affected, because Go never clones a locked thread.
@@ -31,8 +35,10 @@ type sandbox struct {
 	ruleset int               // Landlock's; -1 if the kernel lacks it
 	filter  []unix.SockFilter // seccomp's; nil if the kernel lacks it
 	missing error             // what the kernel lacks
-	files   []int             // kept open, as a rule for a file in /proc lapses when the kernel forgets the file
 	idle    chan func()
+
+	mu    sync.Mutex
+	files []int // kept open, as a rule for a file in /proc lapses when the kernel forgets the file
 }
 
 func newSandbox(config Config) (*sandbox, error) {
@@ -107,7 +113,9 @@ func (s *sandbox) allow(path string, access uint64) error {
 	if err != nil {
 		return err
 	}
+	s.mu.Lock()
 	s.files = append(s.files, file)
+	s.mu.Unlock()
 	rule := unix.LandlockPathBeneathAttr{Allowed_access: access, Parent_fd: int32(file)}
 	_, _, errno := unix.Syscall6(unix.SYS_LANDLOCK_ADD_RULE, uintptr(s.ruleset), unix.LANDLOCK_RULE_PATH_BENEATH, uintptr(unsafe.Pointer(&rule)), 0, 0, 0)
 	if errno != 0 {
@@ -147,6 +155,9 @@ func (s *sandbox) confineThread() error {
 		return err
 	}
 	if s.ruleset >= 0 {
+		for _, path := range threadFiles {
+			_ = s.allow(path, unix.LANDLOCK_ACCESS_FS_READ_FILE) // not every system has all of them
+		}
 		if _, _, errno := unix.Syscall(unix.SYS_LANDLOCK_RESTRICT_SELF, uintptr(s.ruleset), 0, 0); errno != 0 {
 			return errno
 		}

@@ -37,8 +37,8 @@ func enlarge(pipe *os.File) {
 	_, _ = unix.FcntlInt(pipe.Fd(), unix.F_SETPIPE_SZ, 1<<20)
 }
 
-// preferQueries lowers the priority of the threads that merge parts and refresh views, so that the answer to an OOM kill gets the
-// cores first. The engine starts them when it needs them, and its own settings for this need CAP_SYS_NICE.
+// preferQueries lowers the priority of the threads that merge parts, as a large merge takes a core for minutes. The engine starts
+// them when it needs them, and its own setting for this needs CAP_SYS_NICE. Views keep theirs, or usage falls behind during a sweep.
 func preferQueries() (stop func()) {
 	const nice = 5 // a third of the time of other threads
 	ctx, stop := context.WithCancel(context.Background())
@@ -47,7 +47,7 @@ func preferQueries() (stop func()) {
 		threads, _ := os.ReadDir("/proc/self/task")
 		for _, thread := range threads {
 			name, _ := os.ReadFile("/proc/self/task/" + thread.Name() + "/comm")
-			if id, _ := strconv.Atoi(thread.Name()); err == nil && (string(name) == "MergeMutate\n" || string(name) == "BgSchPool\n") {
+			if id, _ := strconv.Atoi(thread.Name()); err == nil && string(name) == "MergeMutate\n" {
 				_ = unix.Setpriority(unix.PRIO_PROCESS, id, 20-own+nice) // the thread may have ended
 			}
 		}

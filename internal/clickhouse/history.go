@@ -116,14 +116,22 @@ func (db *DB) readUsage(ctx context.Context, h *histories, names string) error {
 		cpuReplicas, cpuThrottled, memoryReplicas proto.ColUInt16
 	)
 	slots := proto.NewArray(&start)
+	var order []uint64
 	sql := fmt.Sprintf(`SELECT service, groupArray(toUnixTimestamp(slot)), groupArray(cpu_replicas), groupArray(cpu_millis),
 			groupArray(cpu_total_millis), groupArray(cpu_throttled_seconds), groupArray(memory_replicas), groupArray(memory_bytes)
 		FROM %s FINAL WHERE service IN (%s) AND slot >= toDateTime(%d) GROUP BY service`,
 		db.table("service_usage"), names, h.now.Add(-recommender.Window).Unix())
 	err := db.query(ctx, sql, func(i int) {
 		begin, end := arrayBounds(slots.Offsets, i)
-		usage := make([]recommender.Slot, 0, end-begin)
+		// Parts come in any order. Integers that hold a slot's start and its place sort several times faster than slots.
+		order = order[:0]
 		for at := begin; at < end; at++ {
+			order = append(order, uint64(start[at])<<32|uint64(at))
+		}
+		slices.Sort(order)
+		usage := make([]recommender.Slot, 0, end-begin)
+		for _, key := range order {
+			at := uint32(key)
 			usage = append(usage, recommender.Slot{
 				Start:            int64(start[at]),
 				CPUMillis:        int64(cpu[at]),
@@ -133,10 +141,6 @@ func (db *DB) readUsage(ctx context.Context, h *histories, names string) error {
 				MemoryReplicas:   int32(memoryReplicas[at]),
 				ThrottledSeconds: int32(cpuThrottled[at]),
 			})
-		}
-		byStart := func(a, b recommender.Slot) int { return cmp.Compare(a.Start, b.Start) }
-		if !slices.IsSortedFunc(usage, byStart) {
-			slices.SortFunc(usage, byStart)
 		}
 		inferThrottlingKnown(usage)
 		h.mu.Lock()

@@ -57,18 +57,22 @@ func (db *DB) readKills(ctx context.Context, samples []Sample) (map[kill]float64
 			oldest = min(oldest, sample.Time.UnixMilli())
 		}
 	}
-	where := fmt.Sprintf("%s AND metric_name = '%s' AND ts >= fromUnixTimestamp64Milli(toInt64(%d))",
-		oneOf(validNames(services)), MetricMemoryKill, max(oldest, 0))
-	// If a node's clock is ahead, the signal has the time of its arrival, and only the sample has the reported one.
-	sql := fmt.Sprintf(`SELECT service, replica, toUnixTimestamp64Milli(ts), toFloat64(memory_bytes) FROM %s WHERE %s
-		UNION ALL SELECT service, replica, toUnixTimestamp64Milli(ts), value FROM %s
-		WHERE %[2]s AND slot >= now() - INTERVAL 1 HOUR AND ts > arrived_at AND value > 0 AND value < %[4]d`,
-		db.table("recommendation_signals"), where, db.table("prometheus_metrics"), maxSignalValue)
 	var (
 		known = map[kill]float64{}
 		id    kill
 		limit float64
 	)
-	err := db.scan(ctx, sql, func() { known[id] = max(known[id], limit) }, &id.service, &id.replica, &id.millis, &limit)
-	return known, err
+	read := func(table, value, where string) error {
+		sql := fmt.Sprintf("SELECT service, replica, toUnixTimestamp64Milli(ts), %s FROM %s WHERE %s AND metric_name = '%s' AND (%s)",
+			value, db.table(table), oneOf(validNames(services)), MetricMemoryKill, where)
+		return db.scan(ctx, sql, func() { known[id] = max(known[id], limit) }, &id.service, &id.replica, &id.millis, &limit)
+	}
+	mayBeRepeated := fmt.Sprintf("ts >= fromUnixTimestamp64Milli(toInt64(%d))", max(oldest, 0))
+	err := read("recommendation_signals", "toFloat64(memory_bytes)", mayBeRepeated+" OR arrived_at >= now() - INTERVAL 1 HOUR")
+	if err != nil || len(known) == 0 {
+		return known, err
+	}
+	// If a node's clock is ahead, the signal has the time of its arrival, and only the sample has the reported one.
+	isAhead := fmt.Sprintf("slot >= now() - INTERVAL 1 HOUR AND ts > arrived_at AND value > 0 AND value < %d", maxSignalValue)
+	return known, read("prometheus_metrics", "value", mayBeRepeated+" AND "+isAhead)
 }

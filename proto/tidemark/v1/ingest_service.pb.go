@@ -211,8 +211,9 @@ func (x *Rejection) GetMessage() string {
 
 // WriteSamplesRequest holds measurements. Send few large requests: each is one insert, which costs nearly the same with few rows.
 type WriteSamplesRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Samples       []*Sample              `protobuf:"bytes,1,rep,name=samples,proto3" json:"samples,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Each is checked on its own, so that a bad one does not fail the request.
+	Samples       []*Sample `protobuf:"bytes,1,rep,name=samples,proto3" json:"samples,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1014,10 +1015,9 @@ const file_tidemark_v1_ingest_service_proto_rawDesc = "" +
 	"\x05value\x18\x05 \x01(\x01R\x05value\";\n" +
 	"\tRejection\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x05R\x05index\x12\x18\n" +
-	"\amessage\x18\x02 \x01(\tR\amessage\"P\n" +
-	"\x13WriteSamplesRequest\x129\n" +
-	"\asamples\x18\x01 \x03(\v2\x13.tidemark.v1.SampleB\n" +
-	"\xbaH\a\x92\x01\x04\x10\xa0\x8d\x06R\asamples\"N\n" +
+	"\amessage\x18\x02 \x01(\tR\amessage\"U\n" +
+	"\x13WriteSamplesRequest\x12>\n" +
+	"\asamples\x18\x01 \x03(\v2\x13.tidemark.v1.SampleB\x0f\xbaH\f\x92\x01\t\x10\xa0\x8d\x06\"\x03\xd8\x01\x03R\asamples\"N\n" +
 	"\x14WriteSamplesResponse\x126\n" +
 	"\n" +
 	"rejections\x18\x01 \x03(\v2\x16.tidemark.v1.RejectionR\n" +

@@ -13,12 +13,15 @@ import (
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/kube"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
-	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// maxOutage is how long a cluster may be silent before its workloads give up their names to those of other clusters.
-const maxOutage = time.Hour
+const (
+	// maxOutage is how long a cluster may be silent before its workloads give up their names to those of other clusters.
+	maxOutage = time.Hour
+	// deletionDelay is how long Prometheus may still show a service that another source has deleted.
+	deletionDelay = 2 * minLookback
+)
 
 // service is a container of a workload.
 type service struct {
@@ -65,10 +68,6 @@ func (c *catalog) refresh(ctx context.Context, from store) error {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	// Deleted services are kept while history may be read again that they appear in.
-	maps.DeleteFunc(c.sizes, func(_ string, s clickhouse.Service) bool {
-		return !s.Exists() && time.Since(s.Time) > recommender.Window
-	})
 	for _, s := range sizes {
 		c.sizes[s.Name], c.sizesTime = s, later(c.sizesTime, s.Time)
 		delete(c.noted, s.Name)
@@ -80,6 +79,22 @@ func (c *catalog) refresh(ctx context.Context, from store) error {
 		}
 	}
 	return nil
+}
+
+// forgetDeleted frees what is known of deleted services, given the time up to which sizes have been read. The time of a deletion
+// stays for as long as a late OOM kill could bring a size from before it.
+func (c *catalog) forgetDeleted(read time.Time) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for name, s := range c.sizes {
+		switch age := read.Sub(s.Time); {
+		case s.Exists() || c.noted[name]:
+		case age > maxKillAge:
+			delete(c.sizes, name)
+		case age > deletionDelay:
+			c.sizes[name] = clickhouse.Service{Name: name, Time: s.Time}
+		}
+	}
 }
 
 // size returns the newest size of a service, or the zero value.
@@ -129,8 +144,8 @@ func (c *catalog) isForeignLocked(s clickhouse.Service) bool {
 	switch {
 	case owner == nil:
 		return false
-	case !s.Exists(): // Prometheus may still show it
-		return time.Since(s.Time) < 2*minLookback
+	case !s.Exists():
+		return time.Since(s.Time) < deletionDelay
 	default: // a Prometheus source that has stopped is probably this one, under its earlier URL
 		return !owner.GetStopped() || s.Workload.GetUid() != "" || s.Conflict != ""
 	}

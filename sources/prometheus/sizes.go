@@ -142,6 +142,7 @@ func (r *stateReader) readSpan(ctx context.Context, from, to time.Time) error {
 	if !f.isHistory {
 		r.noteRenames(f)
 		r.catalog.setPresent(f)
+		r.catalog.forgetDeleted(from)
 		r.reportUnnamed(ctx, f)
 		r.series.warn(f)
 	}

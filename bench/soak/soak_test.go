@@ -35,7 +35,7 @@ func TestNothingGrowsWhileWorkloadsComeAndGo(t *testing.T) {
 		t.Skip("it takes 30 minutes: run `make soak`")
 	}
 	api, scraped := newAPICluster(t), &scrapedCluster{}
-	s := startSite(t, api, prometheustest.Start(t, scraped, prometheustest.Config{}))
+	s := startSite(t, api, prometheustest.Start(t, scraped, prometheustest.Config{History: 20 * time.Minute}))
 
 	thirds := [3]map[string][]float64{{}, {}, {}}
 	created, start := 0, time.Now()

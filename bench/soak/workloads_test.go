@@ -120,14 +120,18 @@ type scrapedCluster struct {
 	workloads []prometheustest.Workload
 }
 
+func scrapedWorkload(namespace string, n int, started time.Time) prometheustest.Workload {
+	return prometheustest.Workload{
+		Cluster: "scraped", Namespace: namespace, Kind: "Deployment", Name: fmt.Sprint("app-", n), Replicas: 2, Started: started,
+		CPU: 0.1, Memory: 256 * mib, MemoryLimit: 256 * mib, UsedCPU: 0.05, UsedMemory: 128 * mib,
+	}
+}
+
 // replaceOldest adds a workload, and removes one if there are enough.
 func (c *scrapedCluster) replaceOldest(n int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.workloads = append(c.workloads[max(0, len(c.workloads)+1-alive):], prometheustest.Workload{
-		Cluster: "scraped", Namespace: "scraped", Kind: "Deployment", Name: fmt.Sprint("app-", n), Replicas: 2, Started: time.Now(),
-		CPU: 0.1, Memory: 256 * mib, MemoryLimit: 256 * mib, UsedCPU: 0.05, UsedMemory: 128 * mib,
-	})
+	c.workloads = append(c.workloads[max(0, len(c.workloads)+1-alive):], scrapedWorkload("scraped", n, time.Now()))
 	if n%killEvery == 0 {
 		killed := &c.workloads[len(c.workloads)/2]
 		killed.Killed, killed.Restarts = time.Now(), killed.Restarts+1
@@ -140,4 +144,18 @@ func (c *scrapedCluster) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	prometheustest.NewCluster(c.workloads...).ServeHTTP(w, r)
 }
 
-func (c *scrapedCluster) WriteHistory(io.Writer, time.Time, time.Time) error { return nil }
+// WriteHistory has workloads come and go at the same rate before the test. The source looks at the pods of the last 20 minutes, so
+// with an empty Prometheus it would grow for that long.
+func (c *scrapedCluster) WriteHistory(out io.Writer, from, to time.Time) error {
+	var workloads []prometheustest.Workload
+	for started := from; started.Before(to); started = started.Add(time.Second) {
+		w := scrapedWorkload("earlier", len(workloads), started)
+		w.At = func(w *prometheustest.Workload, t time.Time) {
+			if age := t.Sub(w.Started); age < 0 || age > alive*time.Second {
+				w.Replicas, w.Undescribed = 0, true
+			}
+		}
+		workloads = append(workloads, w)
+	}
+	return prometheustest.NewCluster(workloads...).WriteHistory(out, from, to)
+}

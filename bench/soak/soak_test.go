@@ -29,7 +29,8 @@ const bytesPerDeletion = 2000
 
 func TestMain(m *testing.M) { kubetest.Main(m) }
 
-// The first third of the run is the warm-up. The medians of the other two are compared.
+// The first third of the run is the warm-up. Of the other two, the tenth percentiles are compared: a leak raises them as much as
+// any other, and queries that are under way do not.
 func TestNothingGrowsWhileWorkloadsComeAndGo(t *testing.T) {
 	if *program == "" {
 		t.Skip("it takes 30 minutes: run `make soak`")
@@ -57,15 +58,15 @@ func TestNothingGrowsWhileWorkloadsComeAndGo(t *testing.T) {
 	}
 	s.checkWork(created)
 
-	median := func(third int, name string) float64 {
-		return slices.Sorted(slices.Values(thirds[third][name]))[len(thirds[third][name])/2]
+	low := func(third int, name string) float64 {
+		return slices.Sorted(slices.Values(thirds[third][name]))[len(thirds[third][name])/10]
 	}
-	deletions := median(2, "deleted services") - median(1, "deleted services")
+	deletions := low(2, "deleted services") - low(1, "deleted services")
 	table := tabwriter.NewWriter(t.Output(), 0, 0, 2, ' ', 0)
 	defer table.Flush()
 	fmt.Fprintln(table, "\tFIRST THIRD\tSECOND\tLAST\tALLOWED")
 	for _, name := range slices.Sorted(maps.Keys(thirds[1])) {
-		before, after := median(1, name), median(2, name)
+		before, after := low(1, name), low(2, name)
 		var allowed float64
 		switch {
 		case name == "deleted services":
@@ -79,7 +80,7 @@ func TestNothingGrowsWhileWorkloadsComeAndGo(t *testing.T) {
 		default:
 			allowed = before + 5
 		}
-		fmt.Fprintf(table, "%s\t%.0f\t%.0f\t%.0f\t%.0f\n", name, median(0, name), before, after, allowed)
+		fmt.Fprintf(table, "%s\t%.0f\t%.0f\t%.0f\t%.0f\n", name, low(0, name), before, after, allowed)
 		assert.LessOrEqual(t, after, allowed, name)
 	}
 }

@@ -44,7 +44,7 @@ func (db *DB) Create(ctx context.Context, schema Schema) error {
 			}
 		}
 	}
-	if err := db.allowForcedMerges(ctx, schema); err != nil {
+	if err := db.widenMerges(ctx, schema); err != nil {
 		return err
 	}
 	for _, statement := range schema.distributedTables() {
@@ -58,16 +58,18 @@ func (db *DB) Create(ctx context.Context, schema Schema) error {
 	return nil
 }
 
-// forcedMergeLimit makes forced merges obey the size limit of the others. It exists since 25.1, and is on since 26.2.
-const forcedMergeLimit = "enable_max_bytes_limit_for_min_age_to_force_merge"
+// wideMerges are the settings of the tables that get an insert every second or two. By default, ClickHouse writes a part of under a
+// megabyte again for each row that is added. Older servers lack these settings, and there some migrations limit the size of merges.
+const wideMerges = "min_parts_to_merge_at_once = 10, merge_selector_base = 10, max_bytes_to_merge_at_max_space_in_pool = 161061273600"
 
-// allowForcedMerges lets a finished day become one part in the tables that limit the size of merges during the day.
-func (db *DB) allowForcedMerges(ctx context.Context, schema Schema) error {
-	if _, known, err := db.hasVersion(ctx, 25, 1); err != nil || !known {
+func (db *DB) widenMerges(ctx context.Context, schema Schema) error {
+	if _, known, err := db.hasVersion(ctx, 25, 3); err != nil || !known {
 		return err
 	}
-	for _, table := range []string{"service_recommendation_history", "service_recommendation_limits", "service_recommendation_records"} {
-		sql := fmt.Sprintf("ALTER TABLE %s.%s%s MODIFY SETTING %s = 0", quoteName(schema.localDatabase()), table, schema.onCluster(), forcedMergeLimit)
+	for _, table := range []string{
+		"prometheus_metrics", "service_recommendations", "service_recommendation_history", "service_recommendation_limits", "service_recommendation_records",
+	} {
+		sql := fmt.Sprintf("ALTER TABLE %s.%s%s MODIFY SETTING %s", quoteName(schema.localDatabase()), table, schema.onCluster(), wideMerges)
 		if err := db.exec(ctx, sql); err != nil {
 			return err
 		}
@@ -106,8 +108,8 @@ func (db *DB) Apply(ctx context.Context, schema Schema) error {
 			return err
 		}
 	}
-	if found.version == len(migrations) && !strings.Contains(found.definitions["service_recommendation_history"], forcedMergeLimit) {
-		return db.allowForcedMerges(ctx, schema) // ClickHouse may have been upgraded
+	if found.version == len(migrations) && !strings.Contains(found.definitions["service_recommendation_history"], "merge_selector_base") {
+		return db.widenMerges(ctx, schema) // ClickHouse may have been upgraded
 	}
 	return nil
 }

@@ -62,8 +62,8 @@ func (s *site) dump() map[string][]string {
 		if table == "service_recommendations" { // a server replaces these rows; their history has to stay
 			columns = "service"
 		}
-		// Migrations 7 and 8 add these settings. The rest of a definition has to stay.
-		const added = `, (\w*deduplication_window\w*|enable_max_bytes_limit_for_min_age_to_force_merge) = 0|, max_bytes_to_merge_at_max_space_in_pool = 200000000`
+		// Settings of deduplication and merges change. The rest of a definition has to stay.
+		const added = `, (\w*deduplication_window\w* = 0|(min_parts_to_merge_at_once|merge_selector_base|max_bytes_to_merge_at_max_space_in_pool) = \d+)`
 		definition := s.column("SELECT create_table_query FROM system.tables WHERE database = 'tidemark' AND name = '" + table + "'")[0]
 		tables[table] = append([]string{regexp.MustCompile(added).ReplaceAllString(definition, "")},
 			s.column(fmt.Sprintf("SELECT toString(tuple(%s)) FROM %s SETTINGS final = 1", columns, table))...)

@@ -121,7 +121,4 @@ SETTINGS max_bytes_before_external_group_by = 1000000000;
 -- ClickHouse merges a part of under 5 MB again after every few inserts. Compressed, a week of 100,000 services is one.
 ALTER TABLE {{.Database}}.service_throttling_known{{.OnCluster}} MODIFY COLUMN slots CODEC(NONE);
 
--- Samples are read by time, and large parts hardly overlap in it. To merge them further takes minutes and gains nothing.
-ALTER TABLE {{.Database}}.prometheus_metrics{{.OnCluster}} MODIFY SETTING max_bytes_to_merge_at_max_space_in_pool = 200000000;
-
 INSERT INTO {{.Database}}.schema_migrations (version) SELECT 8;

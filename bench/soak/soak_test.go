@@ -24,8 +24,9 @@ var (
 	duration = flag.Duration("duration", 30*time.Minute, "how long workloads come and go")
 )
 
-// bytesPerDeletion is what the server may keep of a deleted service. It does so for a day, so that watchers can resume.
-const bytesPerDeletion = 2000
+// bytesPerDeletion is what a component may keep of a deleted service, which it does for a day: the server its last recommendation,
+// so that watchers can resume, and the Prometheus source its name and time, for OOM kills that come late.
+var bytesPerDeletion = map[string]float64{"server: heap kB": 2000, "source prometheus: heap kB": 500}
 
 func TestMain(m *testing.M) { kubetest.Main(m) }
 
@@ -71,10 +72,8 @@ func TestNothingGrowsWhileWorkloadsComeAndGo(t *testing.T) {
 		switch {
 		case name == "deleted services":
 			allowed = after
-		case name == "server: heap kB":
-			allowed = before*1.05 + deletions*bytesPerDeletion/1000
 		case strings.HasSuffix(name, "heap kB"):
-			allowed = before * 1.05
+			allowed = before*1.05 + deletions*bytesPerDeletion[name]/1000
 		case strings.HasSuffix(name, "resident kB"), name == "clickhouse: parts":
 			allowed = before * 1.2
 		default:

@@ -153,7 +153,9 @@ func TestHistoryHasPeaksAndStarts(t *testing.T) {
 			t.Parallel()
 			cluster := prometheustest.NewCluster(database("java", func(w *workload) { w.At, w.MeasureEvery, w.Without = starting, test.scrape, test.without }))
 			s := newSite(t)
-			s.start(prometheustest.Start(t, cluster, prometheustest.Config{History: 90 * time.Minute}).URL)
+			// What rare scrapes see of the start depends on when they come, so the history begins with a slot.
+			history := time.Since(started.Truncate(recommender.SlotLength)) + 2*recommender.SlotLength
+			s.start(prometheustest.Start(t, cluster, prometheustest.Config{History: history}).URL)
 			s.awaitServices("shop/java")
 			usage := s.history("shop/java").Usage
 			require.InEpsilon(t, test.cpu, usage[0].CPUPeakMillis, 0.1)

@@ -59,7 +59,8 @@ func (db *DB) Create(ctx context.Context, schema Schema) error {
 }
 
 // wideMerges are the settings of the tables that get an insert every second or two. By default, ClickHouse writes a part of under a
-// megabyte again for each row that is added. Older servers lack these settings, and there some migrations limit the size of merges.
+// megabyte again for each row that is added. Older servers may lack the first two, so some migrations limit the size of merges
+// instead. The third puts that limit back to ClickHouse's default of 150 GiB.
 const wideMerges = "min_parts_to_merge_at_once = 10, merge_selector_base = 10, max_bytes_to_merge_at_max_space_in_pool = 161061273600"
 
 func (db *DB) widenMerges(ctx context.Context, schema Schema) error {

@@ -236,9 +236,10 @@ func (k *Controller) ApplyWithLimits(ctx context.Context, r *tidemarkv1.Recommen
 	if err := k.checkCluster(r); err != nil {
 		return nil, nil, err
 	}
+	key := k.actuator.locate(r)
+	k.namespace(key.namespace).awaitFirstList(ctx)
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
-	key := k.actuator.locate(r)
 	state := k.lock(key)
 	defer k.unlock(key, state)
 

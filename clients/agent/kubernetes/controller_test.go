@@ -199,6 +199,18 @@ func TestPeopleWin(t *testing.T) {
 	}
 }
 
+func TestFirstResizeWaitsForSlowInformers(t *testing.T) {
+	t.Parallel()
+	s := newLab(t).newSite()
+	s.watchDelay = quiet
+	s.start().addStatefulSet(1, nil)
+	s.grow()
+	s.patchStatefulSet(`{"metadata": {"annotations": {"size.tidemark.dev/db": null}}}`)
+	time.Sleep(2 * quiet)
+	require.EqualValues(t, 2, s.pods()[0].Generation, "it is resized once")
+	s.requireSuccessor("2Gi")
+}
+
 func TestIdleAgentOnlyWatches(t *testing.T) {
 	t.Parallel()
 	s := newLab(t).newSite().withWebhook().start()

@@ -26,6 +26,8 @@ const (
 	rightsInterval = 5 * time.Minute
 	// webhookMemory is how long a call of the webhook counts as recent.
 	webhookMemory = 5 * time.Minute
+	// maxFirstList is how long changes in a new namespace wait for its informers.
+	maxFirstList = 15 * time.Second
 )
 
 // The permissions that the agent checks in each namespace. Without the first group it runs no informers.
@@ -50,6 +52,7 @@ var (
 type namespace struct {
 	controller *Controller
 	name       string
+	followed   time.Time
 	stop       context.CancelFunc // nil until it runs; guarded by Controller.mu
 	started    chan struct{}      // closed when it is synced, or known to lack permissions
 	synced     atomic.Bool
@@ -64,7 +67,7 @@ func (k *Controller) follow(name string) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.namespaces[name] == nil {
-		k.namespaces[name] = &namespace{controller: k, name: name, started: make(chan struct{})}
+		k.namespaces[name] = &namespace{controller: k, name: name, followed: time.Now(), started: make(chan struct{})}
 		select {
 		case k.newNamespace <- struct{}{}:
 		default:
@@ -107,6 +110,19 @@ func (k *Controller) runNamespaces(ctx context.Context) error {
 }
 
 func (n *namespace) isSynced() bool { return n != nil && n.synced.Load() }
+
+// awaitFirstList lets the informers see the pods before they are changed. Otherwise nothing shows whether a resize took, or
+// whether a missing note was ever written.
+func (n *namespace) awaitFirstList(ctx context.Context) {
+	if n == nil {
+		return
+	}
+	select {
+	case <-n.started:
+	case <-time.After(time.Until(n.followed.Add(maxFirstList))):
+	case <-ctx.Done():
+	}
+}
 
 // reachesWebhook reports whether the API server has recently called the webhook for the namespace.
 func (n *namespace) reachesWebhook() bool {

@@ -60,6 +60,9 @@ func (c *change) writeNote(ctx context.Context, note *kube.Note) error {
 		return fmt.Errorf("note the size on the workload: %w", err)
 	}
 	c.note = note
+	if c.state != nil && note != nil {
+		c.state.wasNoted = true // a person may remove it before the informer shows it
+	}
 	return nil
 }
 

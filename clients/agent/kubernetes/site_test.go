@@ -50,6 +50,8 @@ type site struct {
 	events   chan *tidemarkv1.Recommendation
 	calls    atomic.Int64 // of the API server, except watches
 
+	watchDelay time.Duration // until the API server gets a watch
+
 	mu      sync.Mutex
 	reports []*tidemarkv1.ReportScalingRequest
 }
@@ -173,6 +175,8 @@ func (s *site) start() *site {
 		return roundTripper(func(r *http.Request) (*http.Response, error) {
 			if !r.URL.Query().Has("watch") {
 				s.calls.Add(1)
+			} else {
+				time.Sleep(s.watchDelay)
 			}
 			return next.RoundTrip(r)
 		})

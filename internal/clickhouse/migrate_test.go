@@ -79,6 +79,23 @@ func TestMigrationFindsZeroThrottlingInEarlierSamples(t *testing.T) {
 	require.False(t, usage[1].ThrottlingKnown)
 }
 
+func TestMergesAreWidenedAfterAnUpgradeOfClickHouse(t *testing.T) {
+	address := clickhousetest.Start(t)
+	db := &tables{DB: open(t, address), sql: address.Open(t)}
+	schema := clickhouse.Schema{Database: address.Database}
+	for _, statement := range schema.Statements() { // which is all that an older server gets
+		require.NoError(t, db.Exec(t.Context(), statement))
+	}
+	widened := func() (names []string) {
+		const sql = "SELECT groupArray(name) FROM system.tables WHERE database = currentDatabase() AND engine_full LIKE '%min_parts_to_merge_at_once = 10%'"
+		require.NoError(t, db.sql.QueryRow(t.Context(), sql).Scan(&names))
+		return names
+	}
+	require.Empty(t, widened())
+	require.NoError(t, db.Apply(t.Context(), schema))
+	require.Subset(t, widened(), []string{"prometheus_metrics", "service_recommendations", "service_recommendation_history"})
+}
+
 func TestCurrentAndNewerTablesAreLeftAlone(t *testing.T) {
 	db := newTables(t)
 	schema := clickhouse.Schema{Database: db.address.Database}

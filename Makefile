@@ -152,7 +152,7 @@ bench-sweep: build engine ## Measure evaluations of 100,000 services, including 
 	@cd bench && go run ./sweep --tidemark "$(CURDIR)/build/tidemark" --out "$(CURDIR)/build/bench/sweep.json"
 
 .PHONY: bench-fleet
-bench-fleet: build engine ## Measure CPU, memory and delays of 10,000 and 100,000 services in operation (50 minutes).
+bench-fleet: build engine ## Measure CPU, memory and delays of 10,000 and 100,000 services in operation (30 to 50 minutes).
 	@cd bench && go run ./fleet --tidemark "$(CURDIR)/build/tidemark" --out "$(CURDIR)/build/bench/fleet.json" $(ARGS)
 
 .PHONY: bench-console

@@ -189,6 +189,7 @@ func (k *Kubelet) resizeLocked(pod *corev1.Pod, container *corev1.Container, sta
 	} else {
 		k.cgroups[pod.UID] = podLimit(pod)
 		if restarts(container, status.Resources) {
+			status.State = justStarted()
 			status.RestartCount++
 		}
 	}

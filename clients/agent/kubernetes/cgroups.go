@@ -33,6 +33,9 @@ type cgroup struct {
 
 // add judges a pod whose history is unknown, as after a restart of the agent.
 func (g *cgroups) add(pod *corev1.Pod) {
+	if !hasOwnMemory(pod) {
+		return
+	}
 	limits := memoryLimits(pod)
 	isStale := false
 	for name := range limits {

@@ -105,6 +105,14 @@ func (c *change) isOwnResize(pod *corev1.Pod) bool {
 	return own.After(others)
 }
 
+// hasOwnMemory reports whether the agent has resized the memory of any container, and not only CPU.
+func hasOwnMemory(pod *corev1.Pod) bool {
+	return slices.ContainsFunc(pod.ManagedFields, func(entry metav1.ManagedFieldsEntry) bool {
+		return entry.Subresource == "resize" && entry.Manager == fieldManager &&
+			entry.FieldsV1 != nil && bytes.Contains(entry.FieldsV1.GetRawBytes(), []byte(`"f:memory"`))
+	})
+}
+
 func manages(entry metav1.ManagedFieldsEntry, container string) bool {
 	return entry.FieldsV1 != nil && bytes.Contains(entry.FieldsV1.GetRawBytes(), []byte(`"k:{\"name\":\"`+container+`\"}"`))
 }

@@ -102,3 +102,18 @@ func TestCPUThatANodeHasNoRoomForIsTakenBackWhenTheLoadFalls(t *testing.T) {
 		})
 	}
 }
+
+func TestNewAgentDoesNotNudgeAPodThatGotOnlyCPU(t *testing.T) {
+	t.Parallel()
+	l := newLab(t)
+	l.addStatefulSet(1, restartsFor(corev1.ResourceCPU)) // so the run is no older than the resize
+	r := l.memoryAdvice("db", 2048, 2048)
+	r.Target.CpuMillis, r.Disruption = 1500, restart
+	require.NoError(t, l.apply(r, nil))
+
+	s := l.newSite().start()
+	s.events <- l.memoryAdvice("db", 2048, 2048)
+	s.awaitEvents()
+	time.Sleep(quiet)
+	l.requireSize(1, resources("1500m", "2Gi", "2", "2Gi"))
+}

@@ -40,9 +40,12 @@ export CHDB_LIB_PATH := $(CHDB)
 
 # What `make breaking` compares the API with: the last commit of main that everybody has.
 AGAINST ?= $(shell git rev-parse -q --verify origin/main | grep -vx "$$(git rev-parse HEAD)" || git rev-parse -q --verify HEAD~1)
-# The release that every build stays compatible with.
-RELEASE := 41cfa5b
-RELEASED := $(TOOLS)/released
+# The releases that every build stays compatible with, oldest first, and their commits.
+RELEASES     := 0.1.0 0.2.0
+COMMIT_0.1.0 := 41cfa5b
+COMMIT_0.2.0 := 86de13a
+RELEASE_DIRS := $(addprefix $(TOOLS)/releases/,$(RELEASES))
+export TIDEMARK_RELEASES := $(subst $() ,:,$(RELEASE_DIRS))
 # The buf module with what KEDA calls, which is no part of the API.
 SCALER_PROTO := internal/keda
 # Which packages `make test`, `make lint` and `make bench` look at.
@@ -95,10 +98,12 @@ test-safety: ## Check the brake and holds under 200 sequences of restarts, outag
 	@go test -count=1 -timeout 60m ./internal/safetytest -run AbsentAgents -seeds 200
 
 .PHONY: test-compat
-test-compat: build engine released $(BUF) $(APIDIFF) ## Check the APIs, flags, files, data and clients of the last release against this build.
-	@$(BUF) breaking --against $(RELEASED)
-	@test ! -d $(RELEASED)/$(SCALER_PROTO) || $(BUF) breaking $(SCALER_PROTO) --against $(RELEASED)/$(SCALER_PROTO)
-	@TIDEMARK_RELEASED=$(RELEASED) TIDEMARK_APIDIFF=$(APIDIFF) go test -count=1 -timeout 20m ./internal/compattest
+test-compat: build engine released $(BUF) $(APIDIFF) $(HELM) ## Check the APIs, flags, files, chart values, data and clients of every release against this build.
+	@for release in $(RELEASE_DIRS); do \
+	  $(BUF) breaking --against $$release; \
+	  test ! -d $$release/$(SCALER_PROTO) || $(BUF) breaking $(SCALER_PROTO) --against $$release/$(SCALER_PROTO); \
+	done
+	@PATH="$(dir $(HELM)):$$PATH" TIDEMARK_APIDIFF=$(APIDIFF) go test -count=1 -timeout 20m -parallel=4 ./internal/compattest $(ARGS)
 
 .PHONY: test-bench
 test-bench: ## Check and test the benchmarks, which are a separate module.
@@ -137,7 +142,7 @@ TEST_NODE = go test -C internal/nodetest -v -timeout 25m -tools $(NODE_TOOLS) -t
 
 .PHONY: test-node
 test-node: $(NODE_TOOLS)/disk.img build engine released $(STATE_METRICS) ## Run all scenarios against a real kubelet in QEMU. ARGS="-run /leak" runs one.
-	@$(TEST_NODE) -released $(RELEASED) -kube-state-metrics $(STATE_METRICS) $(ARGS)
+	@$(TEST_NODE) -kube-state-metrics $(STATE_METRICS) $(ARGS)
 
 .PHONY: test-node-smoke
 test-node-smoke: $(NODE_TOOLS)/disk.img build engine ## Run only the first of them, which needs fewer tools.
@@ -244,7 +249,7 @@ vendor-uplot: ## Update the chart library of the backtest report from its pinned
 engine: $(CHDB) ## Download the embedded ClickHouse for the demo and the tests.
 
 .PHONY: released
-released: $(RELEASED)/.$(RELEASE) ## Unpack the last release into .tools/released and build it there.
+released: $(addsuffix /tidemark,$(RELEASE_DIRS)) ## Unpack each release into .tools/releases and build it there.
 
 .PHONY: clean
 clean: ## Remove everything that was built, but keep the tools.
@@ -256,12 +261,11 @@ $(KUBE_APISERVER): $(wildcard internal/kubedev/*.go internal/kubedev/go.*)
 	@version=$(KUBERNETES_VERSION); minor=$${version#v1.}; package=k8s.io/component-base/version; \
 	  cd internal/kubedev && CGO_ENABLED=0 nice go build -o $@ -ldflags "-s -w -X $$package.gitVersion=$$version -X $$package.gitMajor=1 -X $$package.gitMinor=$${minor%%.*}" .
 
-$(RELEASED)/.$(RELEASE):
-	@git cat-file -e $(RELEASE) || { echo "the commit $(RELEASE) is missing: run git fetch --unshallow" >&2; exit 1; }
-	@rm -rf $(RELEASED) && mkdir -p $(RELEASED)
-	@git archive $(RELEASE) | tar -x -C $(RELEASED)
-	@cd $(RELEASED) && go build -buildvcs=false -ldflags "-X main.version=$(RELEASE)" -o tidemark ./cmd/tidemark
-	@touch $@
+$(TOOLS)/releases/%/tidemark:
+	@git cat-file -e $(COMMIT_$*) || { echo "the commit $(COMMIT_$*) is missing: run git fetch --unshallow" >&2; exit 1; }
+	@rm -rf $(@D) && mkdir -p $(@D)
+	@git archive $(COMMIT_$*) | tar -x -C $(@D)
+	@go build -C $(@D) -buildvcs=false -ldflags "-X main.version=$*" -o tidemark ./cmd/tidemark
 
 $(NODE_TOOLS)/disk.img: $(addprefix internal/nodetest/testdata/,build.sh guest-init.sh hog.c)
 	@echo "building the test node (once, 1.4 GB on disk)" >&2

@@ -5,6 +5,7 @@ import (
 	"crypto/x509"
 	"maps"
 	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -49,6 +50,21 @@ func TestValuesInstallAndUpgrade(t *testing.T) {
 			assert.Len(t, r.deployments(), test.deployments)
 			r.run("helm", "rollback", r.name)
 			assert.Equal(t, []string{"tidemark"}, slices.Collect(maps.Keys(r.deployments())))
+		})
+	}
+}
+
+func TestReleasedChartsUpgradeWithTheirValuesAndSecrets(t *testing.T) {
+	startCluster(t)
+	for _, release := range filepath.SplitList(os.Getenv("TIDEMARK_RELEASES"))[1:] { // the first had no chart
+		t.Run(filepath.Base(release), func(t *testing.T) {
+			r := newRelease(t)
+			r.run("helm", "install", r.name, filepath.Join(release, "deploy/helm/tidemark"), everything,
+				"--set=image.repository=tidemark,agent.namespaces={"+r.Namespace(t)+"}")
+			secret, deployments := r.secret("tidemark-tokens"), slices.Collect(maps.Keys(r.deployments()))
+			r.install("--reuse-values")
+			assert.Subset(t, r.secret("tidemark-tokens"), secret)
+			assert.Subset(t, slices.Collect(maps.Keys(r.deployments())), deployments)
 		})
 	}
 }

@@ -1,3 +1,3 @@
-// Package compattest checks that this build is compatible with the last release. It has only tests, which run the binaries of both.
+// Package compattest checks that this build is compatible with every release. It has only tests, which run their binaries side by side.
 // Run them with "make test-compat".
 package compattest

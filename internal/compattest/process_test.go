@@ -5,6 +5,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -18,20 +19,40 @@ import (
 	"github.com/tidemark-project/tidemark/internal/porttest"
 )
 
-// build is one version of Tidemark.
-type build struct{ sources, binary string }
+// The releases that tests name because they lack something.
+const first, second = "0.1.0", "0.2.0"
 
-func builds(t *testing.T) (released, current build) {
+// build is one version of Tidemark.
+type build struct{ version, sources, binary string }
+
+// builds returns the releases, oldest first, and the build under test. It makes the test parallel.
+func builds(t *testing.T) (releases []build, current build) {
 	t.Helper()
-	directory := os.Getenv("TIDEMARK_RELEASED")
-	if directory == "" {
+	for _, directory := range filepath.SplitList(os.Getenv("TIDEMARK_RELEASES")) {
+		sources, err := filepath.EvalSymlinks(directory)
+		require.NoError(t, err)
+		releases = append(releases, build{filepath.Base(directory), sources, filepath.Join(sources, "tidemark")})
+	}
+	if len(releases) == 0 {
 		t.Skip("run make test-compat")
 	}
-	directory, err := filepath.EvalSymlinks(directory)
-	require.NoError(t, err)
+	t.Parallel()
 	root, err := filepath.Abs("../..")
 	require.NoError(t, err)
-	return build{directory, filepath.Join(directory, "tidemark")}, build{root, filepath.Join(root, "build", "tidemark")}
+	return releases, build{"current", root, filepath.Join(root, "build", "tidemark")}
+}
+
+// since runs a test against a release and each later one.
+func since(t *testing.T, version string, test func(t *testing.T, released, current build)) {
+	releases, current := builds(t)
+	oldest := slices.IndexFunc(releases, func(b build) bool { return b.version == version })
+	require.GreaterOrEqual(t, oldest, 0, "TIDEMARK_RELEASES lacks %s", version)
+	for _, released := range releases[oldest:] {
+		t.Run(released.version, func(t *testing.T) {
+			t.Parallel()
+			test(t, released, current)
+		})
+	}
 }
 
 // site is an installation. Its processes get its addresses from the environment, and nothing else from the developer's.
@@ -53,7 +74,7 @@ func (s *site) command(ctx context.Context, b build, args ...string) *exec.Cmd {
 		"PATH=" + os.Getenv("PATH"), "CHDB_LIB_PATH=" + os.Getenv("CHDB_LIB_PATH"), "HOME=" + s.data, "TIDEMARK_DATA=" + s.data,
 		"TIDEMARK_SERVER=" + s.server, "TIDEMARK_LISTEN=" + s.server, "TIDEMARK_HTTP_LISTEN=" + s.http, "TIDEMARK_CLICKHOUSE_LISTEN=" + s.clickhouse,
 	}
-	if args[0] != "up" { // which would not embed its own
+	if args[0] != "up" && args[0] != "backup" { // which would not embed their own
 		command.Env = append(command.Env, "TIDEMARK_CLICKHOUSE_ADDR="+s.clickhouse)
 	}
 	return command

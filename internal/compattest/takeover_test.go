@@ -12,22 +12,26 @@ import (
 
 // Each case has a schedule of its own on one server. All wait the same minute for their runs to be lost.
 func TestRunsOfDeadAndStalledSourcesAreTakenOver(t *testing.T) {
-	released, current := builds(t)
+	releases, current := builds(t)
 	s := newSite(t)
 	s.startClickHouse(current)
 	s.run(current, "schema", "apply")
-	cases := []struct {
+	type testCase struct {
 		name           string
 		build          build
 		signal         syscall.Signal
 		note           string
 		first, another *process
-	}{
+	}
+	cases := []testCase{
 		{name: "killed", build: current, signal: syscall.SIGKILL, note: "taken over from"},
 		{name: "stalled", build: current, signal: syscall.SIGSTOP, note: "taken over from"},
 		{name: "stopped", build: current, signal: syscall.SIGTERM, note: "resumed"},
-		{name: "released-killed", build: released, signal: syscall.SIGKILL, note: "taken over from"},
-		{name: "released-stalled", build: released, signal: syscall.SIGSTOP, note: "taken over from"},
+	}
+	for i, released := range releases {
+		cases = append(cases,
+			testCase{name: fmt.Sprint("killed-release-", i), build: released, signal: syscall.SIGKILL, note: "taken over from"},
+			testCase{name: fmt.Sprint("stalled-release-", i), build: released, signal: syscall.SIGSTOP, note: "taken over from"})
 	}
 	for _, c := range cases {
 		s.addServices(c.name)
@@ -43,7 +47,9 @@ func TestRunsOfDeadAndStalledSourcesAreTakenOver(t *testing.T) {
 		c.another = s.start(current, "source", "cron", "--schedules", file)
 	}
 	for _, c := range cases {
-		s.await(`COMPLETE +20/20 .*`+c.note, released, "runs", c.name)
+		for _, released := range releases {
+			s.await(`COMPLETE +20/20 .*`+c.note, released, "runs", c.name)
+		}
 		c.another.await("run taken over")
 		if c.signal == syscall.SIGSTOP {
 			require.NoError(t, c.first.signal(syscall.SIGCONT))
@@ -53,18 +59,23 @@ func TestRunsOfDeadAndStalledSourcesAreTakenOver(t *testing.T) {
 	}
 }
 
-func TestSourceEndsItsRunOnAReleasedServer(t *testing.T) {
-	released, current := builds(t)
-	s := newSite(t)
-	s.up(released)
-	s.addServices("often")
-	s.await("often/db-19", released, "list")
-	file := s.writeSchedule("often")
-	first := s.start(current, "source", "cron", "--schedules", file)
-	s.await(`RUNNING .* [0-5]/20`, released, "runs")
-	first.stop()
-	s.start(current, "source", "cron", "--schedules", file)
-	s.await(`(?s)COMPLETE +20/20.*FAILED.*the source was stopped`, released, "runs")
+func TestSourceEndsOrResumesItsRunOnAReleasedServer(t *testing.T) {
+	since(t, first, func(t *testing.T, released, current build) {
+		s := newSite(t)
+		s.up(released)
+		s.addServices("often")
+		s.await("often/db-19", released, "list")
+		file := s.writeSchedule("often")
+		source := s.start(current, "source", "cron", "--schedules", file)
+		s.await(`RUNNING .* [0-5]/20`, released, "runs")
+		source.stop()
+		s.start(current, "source", "cron", "--schedules", file)
+		if released.version == first {
+			s.await(`(?s)COMPLETE +20/20.*FAILED.*the source was stopped`, released, "runs")
+		} else {
+			s.await(`COMPLETE +20/20 .*resumed`, released, "runs")
+		}
+	})
 }
 
 // addServices writes 20 services of a tenant.

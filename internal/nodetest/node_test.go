@@ -5,6 +5,7 @@ package nodetest
 import (
 	"flag"
 	"fmt"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -27,7 +28,6 @@ var (
 	logsDir          = flag.String("logs", "", "directory for the logs")
 	keepLogs         = flag.Bool("keep", false, "keep the logs even if all scenarios pass")
 	binary           = flag.String("tidemark", "", "binary to test")
-	released         = flag.String("released", "", "built checkout of the last release")
 	kubeStateMetrics = flag.String("kube-state-metrics", "", "binary of kube-state-metrics")
 	together         = flag.Int("together", 3, "how many scenarios share the node")
 )
@@ -64,8 +64,11 @@ func TestNode(t *testing.T) {
 	share("scale-down", replicasScaleDownOneAtATime)
 	share("sidecar", onlyKilledSidecarGetsMore)
 	share("burstable", burstableLimitStaysModest)
-	share("released-agent", releasedAgentWorks)
-	share("released-rbac", releasedPermissionsAreEnough)
+	for _, release := range filepath.SplitList(os.Getenv("TIDEMARK_RELEASES")) {
+		version := strings.ReplaceAll(filepath.Base(release), ".", "-")
+		share("released-agent-"+version, func(_ *testing.T, s *scenario) { releasedAgentWorks(s, release) })
+		share("released-rbac-"+version, func(t *testing.T, s *scenario) { releasedPermissionsAreEnough(t, s, release) })
+	}
 	share("no-requests", missingRequestsAreExplained)
 	require.NoError(t, shared.Wait())
 
@@ -379,17 +382,19 @@ func killOfChildProcessCounts(t *testing.T, s *scenario) {
 	})
 }
 
-func releasedAgentWorks(_ *testing.T, s *scenario) {
+func releasedAgentWorks(s *scenario, release string) {
 	s.upKubernetes()
-	s.startAgentOf(filepath.Join(*released, "tidemark"), *released)
+	s.startAgentOf(filepath.Join(release, "tidemark"), release)
 	raiseByKill(s, "StatefulSet")
 }
 
-func releasedPermissionsAreEnough(t *testing.T, s *scenario) {
+func releasedPermissionsAreEnough(t *testing.T, s *scenario, release string) {
 	s.upKubernetes()
-	s.startAgentOf(*binary, *released)
+	s.startAgentOf(*binary, release)
 	raiseByKill(s, "StatefulSet")
-	await(t, "status names the missing permissions", func() bool { return strings.Contains(strings.Join(s.status().Warnings, "\n"), "watch") })
+	if filepath.Base(release) == "0.1.0" { // whose agent watched nothing
+		await(t, "status names the missing permissions", func() bool { return strings.Contains(strings.Join(s.status().Warnings, "\n"), "watch") })
+	}
 	t.Log(s.status().Warnings)
 	s.mustTidemark("status")
 }

@@ -34,8 +34,8 @@ linters:
           deny:
             - {pkg: google.golang.org/grpc, desc: the recommender knows only numbers}
             - {pkg: github.com/ClickHouse, desc: the recommender knows only numbers}
-            - {pkg: github.com/tidemark-project/tidemark/internal/apiconv, desc: the recommender knows only numbers}
-            - {pkg: github.com/tidemark-project/tidemark/internal/chdbserver, desc: the recommender knows only numbers}
+            - {pkg: github.com/tidemark-project/tidemark/internal/model, desc: the recommender knows only numbers}
+            - {pkg: github.com/tidemark-project/tidemark/internal/engine, desc: the recommender knows only numbers}
             - {pkg: github.com/tidemark-project/tidemark/internal/clickhouse, desc: the recommender knows only numbers}
             - {pkg: github.com/tidemark-project/tidemark/internal/kube, desc: the recommender knows only numbers}
             - {pkg: github.com/tidemark-project/tidemark/proto, desc: the recommender knows only numbers}
@@ -59,7 +59,7 @@ linters:
         clock:
           files: ["$test"]
           deny:
-            - {pkg: testing/synctest, desc: crashes the race detector; use internal/synctest}
+            - {pkg: testing/synctest, desc: crashes the race detector; use internal/testenv/synctest}
     errcheck:
       exclude-functions: ["fmt.Fprint", "fmt.Fprintf", "fmt.Fprintln", "(io.Closer).Close", "(*os.File).Close"]
     revive:

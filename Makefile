@@ -17,8 +17,8 @@ KUBE_STATE_METRICS_VERSION := v2.20.0
 # What the node of `make test-node` runs.
 NODE_KUBERNETES_VERSION    := 1.34.3
 NODE_DEBIAN_SUITE          := trixie
-# As required by the module internal/kubedev.
-KUBERNETES_VERSION         := $(shell sed -n 's|^\tk8s.io/kubernetes ||p' internal/kubedev/go.mod)
+# As required by the module internal/testenv/kubedev.
+KUBERNETES_VERSION         := $(shell sed -n 's|^\tk8s.io/kubernetes ||p' internal/testenv/kubedev/go.mod)
 
 # Each tool lies under its version, so that a new version is a new target.
 TOOLS          := $(CURDIR)/.tools
@@ -32,7 +32,7 @@ NODE_TOOLS     := $(TOOLS)/node/$(NODE_KUBERNETES_VERSION)-$(NODE_DEBIAN_SUITE)
 STATE_METRICS  := $(TOOLS)/kube-state-metrics/$(KUBE_STATE_METRICS_VERSION)/kube-state-metrics
 
 # The embedded ClickHouse engine; any process of ours that needs it looks here first.
-ENGINES    := internal/libchdb/packages.txt
+ENGINES    := internal/engine/libchdb/packages.txt
 engine_path = $(addprefix $(TOOLS)/chdb/,$(shell awk '$$1 == "$1" {print $$3 "/node_modules/" $$2 "/libchdb.so"}' $(ENGINES)))
 HOST       := $(shell go env GOHOSTOS)_$(shell go env GOHOSTARCH)
 CHDB       := $(call engine_path,$(HOST))
@@ -47,7 +47,7 @@ COMMIT_0.2.0 := 86de13a
 RELEASE_DIRS := $(addprefix $(TOOLS)/releases/,$(RELEASES))
 export TIDEMARK_RELEASES := $(subst $() ,:,$(RELEASE_DIRS))
 # The buf module with what KEDA calls, which is no part of the API.
-SCALER_PROTO := internal/keda
+SCALER_PROTO := internal/relay/keda
 # Which packages `make test`, `make lint` and `make bench` look at.
 PKG ?= ./...
 # What `make demo`, `make test-console`, `make test-node`, `make soak` and some benchmarks are given.
@@ -95,15 +95,15 @@ test-clickhouse: ## Run the storage contract on your ClickHouse: ADDR=HOST:PORT 
 
 .PHONY: test-safety
 test-safety: ## Check the brake and holds under 200 sequences of restarts, outages and absent agents.
-	@go test -count=1 -timeout 60m ./internal/safetytest -run AbsentAgents -seeds 200
+	@go test -count=1 -timeout 60m ./internal/e2e/safety -run AbsentAgents -seeds 200
 
 .PHONY: test-compat
 test-compat: build engine released $(BUF) $(APIDIFF) $(HELM) ## Check the APIs, flags, files, chart values, data and clients of every release against this build.
 	@for release in $(RELEASE_DIRS); do \
 	  $(BUF) breaking --against $$release; \
-	  test ! -d $$release/$(SCALER_PROTO) || $(BUF) breaking $(SCALER_PROTO) --against $$release/$(SCALER_PROTO); \
+	  for scaler in $$(find $$release/internal -name externalscaler); do $(BUF) breaking $(SCALER_PROTO) --against $$(dirname $$scaler); done; \
 	done
-	@PATH="$(dir $(HELM)):$$PATH" TIDEMARK_APIDIFF=$(APIDIFF) go test -count=1 -timeout 20m -parallel=4 ./internal/compattest $(ARGS)
+	@PATH="$(dir $(HELM)):$$PATH" TIDEMARK_APIDIFF=$(APIDIFF) go test -count=1 -timeout 20m -parallel=4 ./internal/e2e/compat $(ARGS)
 
 .PHONY: test-bench
 test-bench: ## Check and test the benchmarks, which are a separate module.
@@ -111,18 +111,18 @@ test-bench: ## Check and test the benchmarks, which are a separate module.
 
 .PHONY: test-kube
 test-kube: $(KUBE_APISERVER) $(CHDB) ## Run the tests that need Kubernetes against a real API server.
-	@cd internal/kubedev && CGO_ENABLED=0 go vet ./...
+	@cd internal/testenv/kubedev && CGO_ENABLED=0 go vet ./...
 	@export TIDEMARK_REQUIRE_KUBE=1 TIDEMARK_KUBE_APISERVER=$(KUBE_APISERVER); \
-	  go test -race -count=1 -timeout 30m -parallel=8 ./internal/kubetest ./clients/agent/kubernetes ./server/leader ./sources/kubernetes ./internal/grouptest
-	@TIDEMARK_REQUIRE_KUBE=1 TIDEMARK_KUBE_APISERVER=$(KUBE_APISERVER) go test -race -count=1 -timeout 30m ./internal/vpa ./internal/keda
+	  go test -race -count=1 -timeout 30m -parallel=8 ./internal/testenv/kubetest ./clients/agent/kubernetes ./server/leader ./sources/kubernetes ./internal/e2e/groups
+	@TIDEMARK_REQUIRE_KUBE=1 TIDEMARK_KUBE_APISERVER=$(KUBE_APISERVER) go test -race -count=1 -timeout 30m ./internal/relay/vpa ./internal/relay/keda
 
 .PHONY: test-neighbours
 test-neighbours: build engine $(HELM) $(KUBE_APISERVER) ## Run VPA's updater and admission controller, and KEDA's client, against their agents.
-	@go build -C internal/neighbourtest -o $(CURDIR)/build/vpa-updater k8s.io/autoscaler/vertical-pod-autoscaler/pkg/updater
+	@go build -C internal/e2e/neighbours -o $(CURDIR)/build/vpa-updater k8s.io/autoscaler/vertical-pod-autoscaler/pkg/updater
 	@PATH="$(CURDIR)/build:$(dir $(HELM)):$$PATH" TIDEMARK_REQUIRE_KUBE=1 TIDEMARK_KUBE_APISERVER=$(KUBE_APISERVER) \
-	  go test -C internal/neighbourtest -count=1 -timeout 20m -parallel=4 $(ARGS)
+	  go test -C internal/e2e/neighbours -count=1 -timeout 20m -parallel=4 $(ARGS)
 
-TEST_DOCS = TIDEMARK_REQUIRE_PROMETHEUS=1 TIDEMARK_KUBE_APISERVER=$(KUBE_APISERVER) go test -count=1 -timeout 20m ./internal/doctest -commands
+TEST_DOCS = TIDEMARK_REQUIRE_PROMETHEUS=1 TIDEMARK_KUBE_APISERVER=$(KUBE_APISERVER) go test -count=1 -timeout 20m ./internal/e2e/docs -commands
 
 .PHONY: test-docs
 test-docs: $(KUBE_APISERVER) engine ## Run the commands of getting-started, and the dashboard's queries against Prometheus (on the PATH).
@@ -138,7 +138,7 @@ docs: $(KUBE_APISERVER) engine ## Generate the reference pages: flags, policy fi
 test-source-scale: $(KUBE_APISERVER) $(CHDB) ## Measure the memory of the Kubernetes source with 10,000 pods (minutes).
 	@TIDEMARK_TEST_SCALE=1 TIDEMARK_KUBE_APISERVER=$(KUBE_APISERVER) go test -v -count=1 -timeout 30m -run TenThousandPods ./sources/kubernetes
 
-TEST_NODE = go test -C internal/nodetest -v -timeout 25m -tools $(NODE_TOOLS) -tidemark $(CURDIR)/build/tidemark -logs $(CURDIR)/build/node
+TEST_NODE = go test -C internal/e2e/node -v -timeout 25m -tools $(NODE_TOOLS) -tidemark $(CURDIR)/build/tidemark -logs $(CURDIR)/build/node
 
 .PHONY: test-node
 test-node: $(NODE_TOOLS)/disk.img build engine released $(STATE_METRICS) ## Run all scenarios against a real kubelet in QEMU. ARGS="-run /leak" runs one.
@@ -256,10 +256,10 @@ clean: ## Remove everything that was built, but keep the tools.
 	@rm -rf build dist
 
 # The flags set the version that it reports, as in the released one.
-$(KUBE_APISERVER): $(wildcard internal/kubedev/*.go internal/kubedev/go.*)
+$(KUBE_APISERVER): $(wildcard internal/testenv/kubedev/*.go internal/testenv/kubedev/go.*)
 	@echo "building kube-apiserver (once, a few minutes)" >&2
 	@version=$(KUBERNETES_VERSION); minor=$${version#v1.}; package=k8s.io/component-base/version; \
-	  cd internal/kubedev && CGO_ENABLED=0 nice go build -o $@ -ldflags "-s -w -X $$package.gitVersion=$$version -X $$package.gitMajor=1 -X $$package.gitMinor=$${minor%%.*}" .
+	  cd internal/testenv/kubedev && CGO_ENABLED=0 nice go build -o $@ -ldflags "-s -w -X $$package.gitVersion=$$version -X $$package.gitMajor=1 -X $$package.gitMinor=$${minor%%.*}" .
 
 $(TOOLS)/releases/%/tidemark:
 	@git cat-file -e $(COMMIT_$*) || { echo "the commit $(COMMIT_$*) is missing: run git fetch --unshallow" >&2; exit 1; }
@@ -267,7 +267,7 @@ $(TOOLS)/releases/%/tidemark:
 	@git archive $(COMMIT_$*) | tar -x -C $(@D)
 	@go build -C $(@D) -buildvcs=false -ldflags "-X main.version=$*" -o tidemark ./cmd/tidemark
 
-$(NODE_TOOLS)/disk.img: $(addprefix internal/nodetest/testdata/,build.sh guest-init.sh hog.c)
+$(NODE_TOOLS)/disk.img: $(addprefix internal/e2e/node/testdata/,build.sh guest-init.sh hog.c)
 	@echo "building the test node (once, 1.4 GB on disk)" >&2
 	@$< $(NODE_TOOLS) $(NODE_KUBERNETES_VERSION) $(NODE_DEBIAN_SUITE) >&2
 

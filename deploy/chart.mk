@@ -15,4 +15,4 @@ $(KUBECTL): | $(HELM)
 test-chart: build engine released $(HELM) $(KUBE_APISERVER) ## Install the Helm chart and the example manifests on a real API server, and run their pods.
 	@$(HELM) lint --quiet --strict deploy/helm/tidemark --set image.repository=tidemark
 	@PATH="$(CURDIR)/build:$(dir $(HELM)):$$PATH" TIDEMARK_TEST_CHART=1 TIDEMARK_KUBE_APISERVER=$(KUBE_APISERVER) \
-	  go test -count=1 -timeout 20m -parallel=3 ./internal/charttest $(ARGS)
+	  go test -count=1 -timeout 20m -parallel=3 ./internal/e2e/chart $(ARGS)

@@ -10,7 +10,7 @@ BUNDLE = linux_amd64 $(HOST)
 
 SOURCE_DATE_EPOCH ?= $(shell git log -1 --no-show-signature --format=%ct 2>/dev/null)
 ARCHIVE   := dist/tidemark_$(VERSION)_%.tar.gz
-DIST_TOOL := CGO_ENABLED=0 go run -trimpath ./internal/dist
+DIST_TOOL := CGO_ENABLED=0 go run -trimpath ./deploy/dist
 SHA256SUM  = $(shell command -v sha256sum || echo shasum -a 256)
 
 comma := ,
@@ -25,9 +25,9 @@ dist: $(patsubst %,$(ARCHIVE),$(call platforms,$(PLATFORMS))) ## Build archives 
 .PHONY: test-dist
 test-dist: ## Run the demo from the archive and after go install, and test the engine's macOS code on Linux.
 	@$(MAKE) --no-print-directory dist PLATFORMS=$(HOST) VERSION=$(VERSION)
-	@TIDEMARK_TEST_DIST=$(VERSION) go test -count=1 -timeout 30m ./internal/dist $(ARGS)
-	@TIDEMARK_REQUIRE_CLICKHOUSE=1 go test -tags portable -skip TestSQLReachesNoFileProgramOrHost ./internal/chdbserver
-	@CGO_ENABLED=0 GOOS=darwin GOARCH=arm64 go build -trimpath ./internal/chdbserver
+	@TIDEMARK_TEST_DIST=$(VERSION) go test -count=1 -timeout 30m ./deploy/dist $(ARGS)
+	@TIDEMARK_REQUIRE_CLICKHOUSE=1 go test -tags portable -skip TestSQLReachesNoFileProgramOrHost ./internal/engine
+	@CGO_ENABLED=0 GOOS=darwin GOARCH=arm64 go build -trimpath ./internal/engine
 
 .PHONY: lint-workflows
 lint-workflows: $(ACTIONLINT) ## Check the GitHub workflows.
@@ -57,7 +57,7 @@ build/release/%/THIRD_PARTY_LICENSES: $(CHDB) FORCE
 define ENGINE_RULES
 $(call engine_path,$1):
 	@echo "fetching the ClickHouse engine for $1" >&2
-	@go run ./internal/libchdb/fetch $1 $$@
+	@go run ./internal/engine/libchdb/fetch $1 $$@
 
 build/release/$1/libchdb.so: $(call engine_path,$1) FORCE
 	@mkdir -p $$(@D) && rm -f $$@ && { ln $$< $$@ 2>/dev/null || cp $$< $$@; }

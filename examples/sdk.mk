@@ -5,7 +5,7 @@ TYPES_PROTOBUF_VERSION := 7.34.1.20260518
 PYTHON_CHECKERS        := $(TOOLS)/python-checkers/$(MYPY_VERSION)-$(RUFF_VERSION)-$(TYPES_PROTOBUF_VERSION)/bin
 
 TEST_SDKS = PATH="$(dir $(BUF)):$(PLUGINS):$(PYTHON_CHECKERS):$$PATH" TIDEMARK_TEST_SDKS=1 TIDEMARK_REQUIRE_CLICKHOUSE=1 \
-  go test -count=1 -timeout 30m ./internal/sdktest
+  go test -count=1 -timeout 30m ./internal/e2e/sdk
 
 .PHONY: test-sdks
 test-sdks: lint-sdks engine $(BUF) $(PLUGINS) ## Lint, generate, type-check and run the Go, TypeScript, Python and embedding examples.

@@ -13,8 +13,8 @@ import (
 	"google.golang.org/protobuf/proto"
 	"k8s.io/apimachinery/pkg/util/wait"
 
-	"github.com/tidemark-project/tidemark/internal/apiconv"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/server/queue"
 	"github.com/tidemark-project/tidemark/server/state"
@@ -166,7 +166,7 @@ func (s *Server) followServices(ctx context.Context, newest time.Time) {
 			if s.isNews(service) {
 				s.enqueue(queue.Periodic, service.Name)
 			}
-			if base, _, ok := apiconv.CutGroup(service.Name); ok && s.hasGroups(base) {
+			if base, _, ok := model.CutGroup(service.Name); ok && s.hasGroups(base) {
 				s.enqueue(queue.Periodic, base)
 			}
 		}
@@ -204,7 +204,7 @@ func (s *Server) knows(service clickhouse.Service) bool {
 
 func matches(latest *tidemarkv1.Recommendation, service clickhouse.Service) bool {
 	collides := len(latest.GetReasons()) > 0 && latest.GetReasons()[0].GetCode() == state.ReasonNameCollision
-	return apiconv.SizeFromAPI(latest.GetCurrent()) == service.Size && apiconv.LimitsFromAPI(latest.GetCurrentLimits()) == service.Limits &&
+	return model.SizeFromAPI(latest.GetCurrent()) == service.Size && model.LimitsFromAPI(latest.GetCurrentLimits()) == service.Limits &&
 		maps.Equal(latest.GetLabels(), service.Labels) && proto.Equal(latest.GetWorkload(), service.Workload) && collides == (service.Conflict != "")
 }
 

@@ -6,8 +6,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/tidemark-project/tidemark/internal/clickhousetest"
-	"github.com/tidemark-project/tidemark/internal/porttest"
+	"github.com/tidemark-project/tidemark/internal/testenv/clickhousetest"
+	"github.com/tidemark-project/tidemark/internal/testenv/porttest"
 	"github.com/tidemark-project/tidemark/server"
 	"github.com/tidemark-project/tidemark/sources"
 	"github.com/tidemark-project/tidemark/storage"

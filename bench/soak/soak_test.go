@@ -14,9 +14,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tidemark-project/tidemark/bench/internal/testbed"
-	"github.com/tidemark-project/tidemark/internal/kubetest"
-	"github.com/tidemark-project/tidemark/internal/porttest"
-	"github.com/tidemark-project/tidemark/internal/prometheustest"
+	"github.com/tidemark-project/tidemark/internal/testenv/kubetest"
+	"github.com/tidemark-project/tidemark/internal/testenv/porttest"
+	"github.com/tidemark-project/tidemark/internal/testenv/prometheustest"
 )
 
 var (

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/tidemark-project/tidemark/clients/tidemark"
-	"github.com/tidemark-project/tidemark/internal/fleet"
+	"github.com/tidemark-project/tidemark/internal/demo/fleet"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )

@@ -20,7 +20,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/clients/monitor"
 	"github.com/tidemark-project/tidemark/clients/tidemark"
-	"github.com/tidemark-project/tidemark/internal/apiconv"
+	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -265,15 +265,15 @@ func (a *Agent) confirmsChange(r *tidemarkv1.Recommendation) bool {
 	defer a.mu.Unlock()
 	s := a.services[r.GetService()]
 	mayHaveBegun := s != nil && (s.tried || a.relay != nil) // another autoscaler goes on while a new revision waits for its turn
-	return a.controller != nil && mayHaveBegun && !apiconv.Differs(r.GetCurrent(), s.recommendation.GetTarget()) &&
-		apiconv.SameGroupTargets(r, s.recommendation)
+	return a.controller != nil && mayHaveBegun && !model.Differs(r.GetCurrent(), s.recommendation.GetTarget()) &&
+		model.SameGroupTargets(r, s.recommendation)
 }
 
 // firstQueue returns where a service waits with a new recommendation. That does not put a failing service ahead of others, unless
 // it is a rescue.
 func (a *Agent) firstQueue(s *service) queue {
 	switch {
-	case apiconv.IsRescue(s.recommendation):
+	case model.IsRescue(s.recommendation):
 		return a.rescues.first
 	case s.failing:
 		return a.changes.retries
@@ -288,7 +288,7 @@ func (a *Agent) nextQueue(s *service, from queue) queue {
 	switch {
 	case !s.failing || from == a.steps:
 		return a.steps
-	case apiconv.IsRescue(s.recommendation):
+	case model.IsRescue(s.recommendation):
 		return a.rescues.retries
 	default:
 		return a.changes.retries
@@ -301,7 +301,7 @@ func (a *Agent) wantsChange(r *tidemarkv1.Recommendation) bool {
 	if report.GetRevision() == r.GetRevision() && report.GetOutcome() == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_APPLIED {
 		return false
 	}
-	return apiconv.Differs(r.GetCurrent(), r.GetTarget()) || a.Groups && apiconv.ChangesGroups(r)
+	return model.Differs(r.GetCurrent(), r.GetTarget()) || a.Groups && model.ChangesGroups(r)
 }
 
 // pending returns the recommendation that a service has yet to get, or nil.
@@ -319,7 +319,7 @@ func (a *Agent) grows(name string) bool {
 	r := a.pending(name)
 	has, gets := r.GetCurrent(), r.GetTarget()
 	return gets.GetCpuMillis() > has.GetCpuMillis() || gets.GetMemoryBytes() > has.GetMemoryBytes() ||
-		gets.GetReplicas() > has.GetReplicas() || apiconv.ChangesGroups(r) && !apiconv.ScalesDown(r)
+		gets.GetReplicas() > has.GetReplicas() || model.ChangesGroups(r) && !model.ScalesDown(r)
 }
 
 // work starts the attempts of a queue within a limit. It takes a service from the queue only when that can start, so that it gets
@@ -342,7 +342,7 @@ func (a *Agent) work(ctx context.Context, queue queue, limiter *limiter, freeFor
 			continue
 		}
 		attempts.Go(func() {
-			if outcome := a.apply(ctx, r, queue); apiconv.IsRejection(outcome) {
+			if outcome := a.apply(ctx, r, queue); model.IsRejection(outcome) {
 				limiter.fail(turn)
 			}
 			<-busy
@@ -390,8 +390,8 @@ func (a *Agent) apply(ctx context.Context, r *tidemarkv1.Recommendation, from qu
 		return tidemarkv1.ScalingOutcome_SCALING_OUTCOME_UNSPECIFIED // the next agent tries again
 	}
 	var groups map[string]*tidemarkv1.Size
-	if err == nil && a.Groups && apiconv.ChangesGroups(r) {
-		groups = apiconv.GroupTargets(r)
+	if err == nil && a.Groups && model.ChangesGroups(r) {
+		groups = model.GroupTargets(r)
 	} else if err == nil && size == nil {
 		size = r.GetTarget()
 	}
@@ -445,7 +445,7 @@ func (a *Agent) finish(
 	isCurrent = newest == r
 	isNews = !isCurrent || s.reported.GetOutcome() != report.GetOutcome() || s.reported.GetMessage() != report.GetMessage()
 	isNews = isNews || report.GetOutcome() == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_DEFERRED && time.Since(s.reportTime) > repeatDeferred
-	s.busy, s.failing = false, apiconv.IsRejection(report.GetOutcome())
+	s.busy, s.failing = false, model.IsRejection(report.GetOutcome())
 	if isCurrent && isNews {
 		s.reported, s.reportTime = report, time.Now()
 	}

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 	"k8s.io/apimachinery/pkg/util/wait"
 
-	"github.com/tidemark-project/tidemark/internal/apiconv"
+	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -54,8 +54,8 @@ func (a *Agent) waitWhilePaused(ctx context.Context) error {
 // are dropped, so the server has to confirm each step of a scale-down.
 func (a *Agent) isUpToDate(ctx context.Context, r *tidemarkv1.Recommendation) bool {
 	isSynced := a.awaySince.Load() == nil
-	if !apiconv.ScalesDown(r) {
-		return isSynced || r == nil || apiconv.IsRescue(r)
+	if !model.ScalesDown(r) {
+		return isSynced || r == nil || model.IsRescue(r)
 	}
 	if !isSynced {
 		return false
@@ -71,7 +71,7 @@ func (a *Agent) isUpToDate(ctx context.Context, r *tidemarkv1.Recommendation) bo
 	}
 	// A proxy may route only the calls that earlier agents made.
 	return status.Code(err) == codes.Unimplemented ||
-		!apiconv.Differs(latest.GetRecommendation().GetTarget(), r.GetTarget()) && apiconv.SameGroupTargets(latest.GetRecommendation(), r)
+		!model.Differs(latest.GetRecommendation().GetTarget(), r.GetTarget()) && model.SameGroupTargets(latest.GetRecommendation(), r)
 }
 
 // isPaused reports whether nothing may be changed, and logs when that changes.

@@ -8,7 +8,7 @@ import (
 
 	"k8s.io/client-go/util/workqueue"
 
-	"github.com/tidemark-project/tidemark/internal/apiconv"
+	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -56,7 +56,7 @@ func (s *sizes) watch(service string, r *tidemarkv1.Recommendation) {
 		return
 	}
 	size := r.GetCurrent()
-	if apiconv.Differs(size, r.GetTarget()) { // it was applied, and the service has not been evaluated since
+	if model.Differs(size, r.GetTarget()) { // it was applied, and the service has not been evaluated since
 		size = r.GetTarget()
 	}
 	s.known[service] = knownSize{r.GetRevision(), size}
@@ -88,7 +88,7 @@ func (s *sizes) compare(ctx context.Context, service string, known knownSize) {
 		s.logger.DebugContext(ctx, "cannot read the size of a service", "service", service, "error", err)
 		return
 	}
-	if has == nil || !apiconv.Differs(known.size, has) {
+	if has == nil || !model.Differs(known.size, has) {
 		return
 	}
 	s.logger.InfoContext(ctx, "a service was resized outside Tidemark", "service", service,

@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 
-	"github.com/tidemark-project/tidemark/internal/secretfile"
+	"github.com/tidemark-project/tidemark/internal/input/secretfile"
 )
 
 // WithToken sends a bearer token with every call. Without TLS, everybody on the network path can read it.

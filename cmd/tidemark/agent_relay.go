@@ -12,9 +12,9 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/tidemark-project/tidemark/clients/agent"
-	"github.com/tidemark-project/tidemark/internal/keda"
 	"github.com/tidemark-project/tidemark/internal/relay"
-	"github.com/tidemark-project/tidemark/internal/vpa"
+	"github.com/tidemark-project/tidemark/internal/relay/keda"
+	"github.com/tidemark-project/tidemark/internal/relay/vpa"
 )
 
 // relayFlags are the flags of the agents that pass targets on to another autoscaler.

@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
-	"github.com/tidemark-project/tidemark/internal/csvfile"
-	"github.com/tidemark-project/tidemark/internal/whatif"
+	"github.com/tidemark-project/tidemark/internal/input/csvfile"
+	"github.com/tidemark-project/tidemark/internal/report/whatif"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/backtest"

@@ -15,7 +15,7 @@ import (
 	"github.com/alecthomas/kong"
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
-	"github.com/tidemark-project/tidemark/internal/datadir"
+	"github.com/tidemark-project/tidemark/internal/engine/datadir"
 )
 
 type backupCmd struct {

@@ -15,13 +15,13 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/tidemark-project/tidemark/internal/clickhousetest"
-	"github.com/tidemark-project/tidemark/internal/doctest"
+	"github.com/tidemark-project/tidemark/internal/testenv/clickhousetest"
+	"github.com/tidemark-project/tidemark/internal/testenv/doctest"
 )
 
 const (
 	// firstBackup is of a data directory that release 0.1 wrote. Never regenerate it: it stands for the backups that users have.
-	firstBackup = "../../internal/datadir/testdata/format1.tar.gz"
+	firstBackup = "../../internal/engine/datadir/testdata/format1.tar.gz"
 
 	refreshUsage = `SYSTEM REFRESH VIEW service_usage_view; SYSTEM WAIT VIEW service_usage_view;
 		SYSTEM REFRESH VIEW service_usage_late_view; SYSTEM WAIT VIEW service_usage_late_view;`

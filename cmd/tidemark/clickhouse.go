@@ -9,8 +9,8 @@ import (
 	"net"
 	"strings"
 
-	"github.com/tidemark-project/tidemark/internal/chdbserver"
-	"github.com/tidemark-project/tidemark/internal/textfile"
+	"github.com/tidemark-project/tidemark/internal/engine"
+	"github.com/tidemark-project/tidemark/internal/input/textfile"
 )
 
 // clickhouseCmd runs the embedded ClickHouse.
@@ -78,26 +78,26 @@ func (c *clickhouseCmd) password() (string, error) {
 
 // serve runs ClickHouse until use returns. The context of use also ends when the listener fails.
 func (c *clickhouseCmd) serve(ctx context.Context, flag string, logger *slog.Logger, use func(ctx context.Context, address string) error) error {
-	if err := chdbserver.Install(ctx, logger); err != nil {
+	if err := engine.Install(ctx, logger); err != nil {
 		return err
 	}
-	engine, err := chdbserver.Open(chdbserver.Config{Directory: c.Data, User: c.User, Password: c.password})
+	embedded, err := engine.Open(engine.Config{Directory: c.Data, User: c.User, Password: c.password})
 	if err != nil {
 		return err
 	}
-	if err := engine.Unconfined(); err != nil {
+	if err := embedded.Unconfined(); err != nil {
 		logger.WarnContext(ctx, "the embedded ClickHouse is not fully confined: protect it with a password", "cause", err)
 	}
 	listener, err := net.Listen("tcp", c.Listen)
 	if err != nil {
-		return errors.Join(fmt.Errorf("%s: %w", flag, err), engine.Close())
+		return errors.Join(fmt.Errorf("%s: %w", flag, err), embedded.Close())
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	served := make(chan error, 1)
 	go func() {
 		defer cancel()
-		served <- engine.Serve(listener)
+		served <- embedded.Serve(listener)
 	}()
 	err = use(ctx, listener.Addr().String())
-	return errors.Join(err, engine.Close(), <-served)
+	return errors.Join(err, embedded.Close(), <-served)
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/alecthomas/kong"
 	"go.yaml.in/yaml/v4"
 
-	"github.com/tidemark-project/tidemark/internal/yamlfile"
+	"github.com/tidemark-project/tidemark/internal/input/yamlfile"
 )
 
 // One config file serves all commands, and each skips the flags of the others. A command that serves warns if it skips a security flag.

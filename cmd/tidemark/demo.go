@@ -6,8 +6,8 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/tidemark-project/tidemark/internal/chdbserver"
 	"github.com/tidemark-project/tidemark/internal/demo"
+	"github.com/tidemark-project/tidemark/internal/engine"
 )
 
 // demoCmd runs the whole product on one machine for people to look at.
@@ -21,7 +21,7 @@ platform that resizes them, and has a service OOM-killed every minute. Processes
 
 // Run shows the demo.
 func (c *demoCmd) Run(ctx context.Context, stdout io.Writer, logger *slog.Logger) error {
-	if err := chdbserver.Install(ctx, logger); err != nil {
+	if err := engine.Install(ctx, logger); err != nil {
 		return err
 	}
 	return demo.Run(ctx, c.Config, stdout)

@@ -14,8 +14,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/tidemark-project/tidemark/internal/clickhousetest"
 	"github.com/tidemark-project/tidemark/internal/demo"
+	"github.com/tidemark-project/tidemark/internal/testenv/clickhousetest"
 )
 
 // demoProcess returns the demo as a process of this test binary, which TestMain turns into the real program.

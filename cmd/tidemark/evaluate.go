@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/tidemark-project/tidemark/clients/tidemark"
-	"github.com/tidemark-project/tidemark/internal/apiconv"
+	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
@@ -103,7 +103,7 @@ func printExplanation(out io.Writer, response *tidemarkv1.EvaluateResponse) erro
 
 	printLine(out, "%s  %s, policy %s", r.GetService(), enumName(r.GetState(), statePrefix), r.GetPolicy())
 	if w := r.GetWorkload(); w != nil {
-		printLine(out, "  container %s of %s", w.GetContainer(), apiconv.DescribeWorkload(w))
+		printLine(out, "  container %s of %s", w.GetContainer(), model.DescribeWorkload(w))
 	}
 	if err := sizes.flush(out); err != nil {
 		return err

@@ -7,7 +7,7 @@ import (
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
 
-	"github.com/tidemark-project/tidemark/internal/textfile"
+	"github.com/tidemark-project/tidemark/internal/input/textfile"
 )
 
 // loadKubeconfig finds the API server as kubectl does.

@@ -17,7 +17,7 @@ import (
 	"github.com/alecthomas/kong"
 	"github.com/prometheus/common/model"
 
-	"github.com/tidemark-project/tidemark/internal/yamlfile"
+	"github.com/tidemark-project/tidemark/internal/input/yamlfile"
 )
 
 // version is set by the build.

@@ -6,8 +6,8 @@ import (
 	"os"
 	"strings"
 
+	"github.com/tidemark-project/tidemark/internal/input/yamlfile"
 	"github.com/tidemark-project/tidemark/internal/tidbimport"
-	"github.com/tidemark-project/tidemark/internal/yamlfile"
 	"github.com/tidemark-project/tidemark/recommender/policy"
 )
 

@@ -13,7 +13,7 @@ import (
 	"strings"
 
 	"github.com/tidemark-project/tidemark/clients/tidemark"
-	"github.com/tidemark-project/tidemark/internal/apiconv"
+	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
@@ -248,7 +248,7 @@ func formatLimitChange(r *tidemarkv1.Recommendation, resource size.Resource) str
 
 // formatLimit prints a limit, "none" if there is none, or a dash if that is not known.
 func formatLimit(resource size.Resource, limits *tidemarkv1.Limits) string {
-	amount := apiconv.LimitsFromAPI(limits).Get(resource)
+	amount := model.LimitsFromAPI(limits).Get(resource)
 	if limits != nil && amount == 0 {
 		return "none"
 	}

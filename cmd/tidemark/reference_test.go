@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
-	"github.com/tidemark-project/tidemark/internal/doctest"
+	"github.com/tidemark-project/tidemark/internal/testenv/doctest"
 )
 
 const referenceHeader = `<!-- Generated from the command line by: make docs -->

@@ -7,7 +7,7 @@ import (
 	"os/user"
 
 	"github.com/tidemark-project/tidemark/clients/tidemark"
-	"github.com/tidemark-project/tidemark/internal/apiconv"
+	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -39,7 +39,7 @@ func (c *reportCmd) Run(ctx context.Context, stdout io.Writer) error {
 			Service: service, Revision: cmp.Or(c.Revision, latest.GetRevision()), Outcome: outcome, Message: c.Message, Agent: agent,
 		}
 		if outcome == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_APPLIED && report.GetRevision() == latest.GetRevision() {
-			report.Groups = apiconv.GroupTargets(latest)
+			report.Groups = model.GroupTargets(latest)
 		}
 		if _, err := client.ReportScaling(ctx, report); err != nil {
 			return err

@@ -12,9 +12,9 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/tidemark-project/tidemark/internal/apiconv"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
-	"github.com/tidemark-project/tidemark/internal/stacktest"
+	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/testenv/stacktest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
 	"github.com/tidemark-project/tidemark/server"
@@ -33,7 +33,7 @@ func TestSavingsAsCSVAreCompleteAndAgreeWithTheTable(t *testing.T) {
 	for service, days := range map[string]int{"prod/db-0000": 20, "prod/db-1000": 10} {
 		r := &tidemarkv1.Recommendation{
 			Service: service, Revision: time.Now().UTC().AddDate(0, 0, -days).UnixMicro(),
-			Current: apiconv.SizeToAPI(current), Recommended: &tidemarkv1.Size{CpuMillis: 1000, Replicas: 1},
+			Current: model.SizeToAPI(current), Recommended: &tidemarkv1.Size{CpuMillis: 1000, Replicas: 1},
 		}
 		encoded, err := proto.Marshal(r)
 		require.NoError(t, err)

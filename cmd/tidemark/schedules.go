@@ -4,7 +4,7 @@ import (
 	"io"
 	"time"
 
-	"github.com/tidemark-project/tidemark/internal/yamlfile"
+	"github.com/tidemark-project/tidemark/internal/input/yamlfile"
 	"github.com/tidemark-project/tidemark/sources/cron"
 )
 

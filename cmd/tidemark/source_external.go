@@ -10,7 +10,7 @@ import (
 	"github.com/tidemark-project/tidemark/clients/monitor"
 	"github.com/tidemark-project/tidemark/clients/tidemark"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
-	"github.com/tidemark-project/tidemark/internal/httpconfig"
+	"github.com/tidemark-project/tidemark/internal/input/httpconfig"
 	"github.com/tidemark-project/tidemark/sources/external"
 )
 

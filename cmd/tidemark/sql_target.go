@@ -14,7 +14,7 @@ import (
 	"github.com/alecthomas/kong"
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
-	"github.com/tidemark-project/tidemark/internal/datadir"
+	"github.com/tidemark-project/tidemark/internal/engine/datadir"
 )
 
 // targetFlags say where the tables are. They mean what they mean for up, so that one config file or environment serves both.

@@ -9,7 +9,7 @@ import (
 	"os"
 	"strings"
 
-	"github.com/tidemark-project/tidemark/internal/textfile"
+	"github.com/tidemark-project/tidemark/internal/input/textfile"
 	"github.com/tidemark-project/tidemark/server/auth"
 )
 

@@ -19,10 +19,10 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/tidemark-project/tidemark/clients/tidemark"
-	"github.com/tidemark-project/tidemark/internal/chdbserver"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
-	"github.com/tidemark-project/tidemark/internal/datadir"
-	"github.com/tidemark-project/tidemark/internal/secretfile"
+	"github.com/tidemark-project/tidemark/internal/engine"
+	"github.com/tidemark-project/tidemark/internal/engine/datadir"
+	"github.com/tidemark-project/tidemark/internal/input/secretfile"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/server"
 )
@@ -126,7 +126,7 @@ func (c *upCmd) Run(ctx context.Context, stdout io.Writer, logger *slog.Logger) 
 		logger.WarnContext(ctx, "the embedded ClickHouse has no password, so anyone who can reach it can read and change all data: "+
 			"set --clickhouse-password-file", "address", c.ClickHouseListen)
 	}
-	if err := chdbserver.Install(ctx, logger); err != nil {
+	if err := engine.Install(ctx, logger); err != nil {
 		return err
 	}
 	claim, err := claimData(ctx, datadir.Dir(c.Data), logger)
@@ -166,8 +166,8 @@ func (c *upCmd) engine() *clickhouseCmd {
 
 // checkDisk checks the engine's directory, which may be a volume of its own, but prefers to name --data.
 func (c *upCmd) checkDisk() error {
-	if err := chdbserver.CheckDisk(c.engine().Data); err != nil {
-		return cmp.Or(chdbserver.CheckDisk(c.Data), err)
+	if err := engine.CheckDisk(c.engine().Data); err != nil {
+		return cmp.Or(engine.CheckDisk(c.Data), err)
 	}
 	return nil
 }

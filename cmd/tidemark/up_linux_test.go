@@ -10,7 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/tidemark-project/tidemark/internal/clickhousetest"
+	"github.com/tidemark-project/tidemark/internal/testenv/clickhousetest"
 )
 
 func TestFullDiskShowsInStatusBeforeWritesFail(t *testing.T) {

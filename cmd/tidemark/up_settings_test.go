@@ -20,7 +20,7 @@ import (
 	"github.com/alecthomas/kong"
 	"github.com/stretchr/testify/require"
 
-	"github.com/tidemark-project/tidemark/internal/clickhousetest"
+	"github.com/tidemark-project/tidemark/internal/testenv/clickhousetest"
 )
 
 func TestUpUsesOrRefusesEveryFlagOfServer(t *testing.T) {

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tidemark-project/tidemark/internal/apiconv"
+	"github.com/tidemark-project/tidemark/internal/model"
 )
 
 // StaleAfter is how old the newest usage may be: a slot of ten minutes, and some time for samples to arrive.
@@ -90,7 +90,7 @@ func (db *DB) checkServices(ctx context.Context, note func(string, ...any)) erro
 	services, err := db.Services(ctx, time.Time{})
 	var incomplete []string
 	for _, service := range services {
-		cause := service.Labels[apiconv.LabelsMissing]
+		cause := service.Labels[model.LabelsMissing]
 		if service.Exists() && (cause == LabelsTooLarge || cause == LabelsNotUTF8) {
 			incomplete = append(incomplete, service.Name)
 		}

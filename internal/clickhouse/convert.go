@@ -5,7 +5,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/tidemark-project/tidemark/internal/apiconv"
+	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 )
@@ -18,7 +18,7 @@ var origins = map[tidemarkv1.SizeOrigin]recommender.Origin{
 // ServiceFromAPI returns the row for an allocation. Texts are cut as a read cuts them, so that it can be compared with a stored row.
 func ServiceFromAPI(a *tidemarkv1.Allocation) Service {
 	service := Service{
-		Name: a.GetService(), Size: apiconv.SizeFromAPI(a.GetSize()), Limits: apiconv.LimitsFromAPI(a.GetLimits()),
+		Name: a.GetService(), Size: model.SizeFromAPI(a.GetSize()), Limits: model.LimitsFromAPI(a.GetLimits()),
 		Labels: UsableLabels(maps.Clone(a.GetLabels())), Workload: a.GetWorkload(), Origin: origins[a.GetOrigin()], Source: a.GetSource(),
 		Conflict: validText(a.GetConflict(), maxProblemLength), Asleep: a.GetAsleep(),
 	}
@@ -31,7 +31,7 @@ func ServiceFromAPI(a *tidemarkv1.Allocation) Service {
 // ServiceToAPI returns the allocation for a row.
 func ServiceToAPI(s Service) *tidemarkv1.Allocation {
 	allocation := &tidemarkv1.Allocation{
-		Service: s.Name, Size: apiconv.SizeToAPI(s.Size), Limits: apiconv.LimitsToAPI(s.Limits),
+		Service: s.Name, Size: model.SizeToAPI(s.Size), Limits: model.LimitsToAPI(s.Limits),
 		Labels: s.Labels, Workload: s.Workload, Source: s.Source, Conflict: s.Conflict, Asleep: s.Asleep,
 	}
 	if !s.Time.IsZero() {

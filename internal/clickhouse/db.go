@@ -19,7 +19,7 @@ import (
 	"github.com/ClickHouse/clickhouse-go/v2/lib/driver"
 	"golang.org/x/sync/semaphore"
 
-	"github.com/tidemark-project/tidemark/internal/textfile"
+	"github.com/tidemark-project/tidemark/internal/input/textfile"
 )
 
 const (

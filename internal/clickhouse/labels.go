@@ -7,7 +7,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/tidemark-project/tidemark/internal/apiconv"
+	"github.com/tidemark-project/tidemark/internal/model"
 )
 
 const (
@@ -17,14 +17,14 @@ const (
 	holdLabel      = ownLabelPrefix + "hold-until"
 )
 
-// The values that storage gives to the label apiconv.LabelsMissing.
+// The values that storage gives to the label model.LabelsMissing.
 const (
 	LabelsTooLarge = "over-64KiB"
 	LabelsNotUTF8  = "invalid-utf-8"
 )
 
 // UsableLabels returns the labels as a read returns them. If they are valid UTF-8 and fit into 64 KiB, that is the given map.
-// Otherwise it keeps Tidemark's own and the shortest valid ones, and adds apiconv.LabelsMissing. Invalid labels are dropped rather
+// Otherwise it keeps Tidemark's own and the shortest valid ones, and adds model.LabelsMissing. Invalid labels are dropped rather
 // than repaired, because a repaired one would silently fail to match its policy.
 func UsableLabels(labels map[string]string) map[string]string {
 	cause := checkLabels(labels)
@@ -40,7 +40,7 @@ func UsableLabels(labels map[string]string) map[string]string {
 			kept[name] = value
 		}
 	}
-	kept[apiconv.LabelsMissing] = cause
+	kept[model.LabelsMissing] = cause
 
 	length := func(name string) int { return len(name) + len(kept[name]) }
 	names := slices.SortedFunc(maps.Keys(kept), func(a, b string) int {
@@ -75,7 +75,7 @@ func checkLabels(labels map[string]string) (cause string) {
 // labelRank is lowest for the labels that are dropped last.
 func labelRank(name string) int {
 	switch {
-	case name == holdLabel, name == apiconv.LabelsMissing:
+	case name == holdLabel, name == model.LabelsMissing:
 		return 0
 	case strings.HasPrefix(name, ownLabelPrefix):
 		return 1

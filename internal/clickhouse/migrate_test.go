@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
-	"github.com/tidemark-project/tidemark/internal/clickhousetest"
+	"github.com/tidemark-project/tidemark/internal/testenv/clickhousetest"
 )
 
 func TestInterruptedMigrationCompletesAndKeepsSettings(t *testing.T) {

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/tidemark-project/tidemark/internal/apiconv"
+	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
@@ -86,7 +86,7 @@ func (db *DB) readRevisions(ctx context.Context, clauses string, yield func(Revi
 func (r *Revision) ToAPI() *tidemarkv1.Recommendation {
 	converted := &tidemarkv1.Recommendation{
 		Service: r.Service, Revision: r.Number,
-		Current: apiconv.SizeToAPI(r.Current), Recommended: apiconv.SizeToAPI(r.Recommended), Target: apiconv.SizeToAPI(r.Target),
+		Current: model.SizeToAPI(r.Current), Recommended: model.SizeToAPI(r.Recommended), Target: model.SizeToAPI(r.Target),
 	}
 	for code := range strings.FieldsSeq(r.Codes) {
 		converted.Reasons = append(converted.Reasons, &tidemarkv1.Reason{Code: code})

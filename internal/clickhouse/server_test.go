@@ -11,10 +11,10 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/tidemark-project/tidemark/internal/apiconv"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/labelname"
-	"github.com/tidemark-project/tidemark/internal/stacktest"
+	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/testenv/stacktest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/policy"
@@ -113,7 +113,7 @@ func TestStorageDoesNotChangeTheDecision(t *testing.T) {
 				Now: now, Current: created.Size, Changes: []recommender.Change{created}, Usage: test.usage,
 			})
 			require.Equal(t, test.cpuMillis, direct.Target.CPUMillis, service)
-			require.Equal(t, direct.Target, apiconv.SizeFromAPI(evaluate(t, stack, service).GetTarget()), service)
+			require.Equal(t, direct.Target, model.SizeFromAPI(evaluate(t, stack, service).GetTarget()), service)
 		}
 	}
 }
@@ -182,7 +182,7 @@ func TestHoldSurvivesAnyNumberOfLabels(t *testing.T) {
 			now() - INTERVAL 20 DAY`, service, labels))
 		r := evaluate(t, stack, service)
 		require.Equal(t, tidemarkv1.RecommendationState_RECOMMENDATION_STATE_HELD, r.GetState())
-		require.Equal(t, gib(4000, 4, 1), apiconv.SizeFromAPI(r.GetTarget()))
+		require.Equal(t, gib(4000, 4, 1), model.SizeFromAPI(r.GetTarget()))
 	}
 }
 

@@ -9,8 +9,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/tidemark-project/tidemark/internal/apiconv"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
@@ -95,7 +95,7 @@ func TestOddSizes(t *testing.T) {
 			require.False(t, change.Time.After(now), "%s changes in the future", name)
 		}
 	}
-	require.Equal(t, map[string]string{apiconv.LabelsMissing: "invalid-utf-8", "tier": "gold"}, histories["a/label"].Labels)
+	require.Equal(t, map[string]string{model.LabelsMissing: "invalid-utf-8", "tier": "gold"}, histories["a/label"].Labels)
 }
 
 func TestSkippedServicesAreNamedUntilTheyAreFixed(t *testing.T) {

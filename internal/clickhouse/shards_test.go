@@ -9,10 +9,10 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/tidemark-project/tidemark/internal/apiconv"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
-	"github.com/tidemark-project/tidemark/internal/clickhousetest"
-	"github.com/tidemark-project/tidemark/internal/stacktest"
+	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/testenv/clickhousetest"
+	"github.com/tidemark-project/tidemark/internal/testenv/stacktest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/server"
@@ -66,7 +66,7 @@ func TestShards(t *testing.T) {
 				expected = append(expected, name)
 			}
 			got, want := evaluate(t, sharded, name), evaluate(t, single, name)
-			assert.Equal(t, apiconv.SizeFromAPI(want.GetTarget()), apiconv.SizeFromAPI(got.GetTarget()), name)
+			assert.Equal(t, model.SizeFromAPI(want.GetTarget()), model.SizeFromAPI(got.GetTarget()), name)
 			assert.Equal(t, want.GetReasons()[0].GetCode(), got.GetReasons()[0].GetCode(), name)
 		}
 		require.NotEmpty(t, expected)

@@ -22,10 +22,10 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 
 	"github.com/tidemark-project/tidemark/clients/tidemark"
-	"github.com/tidemark-project/tidemark/internal/apiconv"
-	"github.com/tidemark-project/tidemark/internal/chdbserver"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
-	"github.com/tidemark-project/tidemark/internal/fleet"
+	"github.com/tidemark-project/tidemark/internal/demo/fleet"
+	"github.com/tidemark-project/tidemark/internal/engine"
+	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/policy"
 )
@@ -83,7 +83,7 @@ func Run(ctx context.Context, c Config, stdout io.Writer) error {
 		d.screen = newScreen(os.Stderr)
 	}
 	var err error
-	if d.library, err = chdbserver.Library(); err != nil {
+	if d.library, err = engine.Library(); err != nil {
 		return err
 	}
 	if err := d.loadFleet(); err != nil {
@@ -256,7 +256,7 @@ func (d *demo) resize(response http.ResponseWriter, request *http.Request) {
 		return
 	}
 	row := d.fleet.Allocation(i, received)
-	row.Size, row.Limits = apiconv.SizeFromAPI(r.GetTarget()), apiconv.LimitsFromAPI(r.GetTargetLimits())
+	row.Size, row.Limits = model.SizeFromAPI(r.GetTarget()), model.LimitsFromAPI(r.GetTargetLimits())
 	if err := d.tables.SaveSizes(request.Context(), []clickhouse.Service{row}); err != nil {
 		http.Error(response, err.Error(), http.StatusServiceUnavailable)
 		return

@@ -8,9 +8,9 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/tidemark-project/tidemark/internal/apiconv"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
-	"github.com/tidemark-project/tidemark/internal/fleet"
+	"github.com/tidemark-project/tidemark/internal/demo/fleet"
+	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/policy"
@@ -140,9 +140,9 @@ func toAPI(service *fleet.Service, p *recommender.Policy, d *recommender.Decisio
 		Service: service.Name, Labels: service.Labels, Workload: service.Workload, Policy: p.Name,
 		Revision: at.UnixMicro(), EvaluateTime: timestamppb.New(at),
 		State:   tidemarkv1.RecommendationState(tidemarkv1.RecommendationState_value["RECOMMENDATION_STATE_"+string(d.State)]),
-		Current: apiconv.SizeToAPI(d.Current), Need: apiconv.SizeToAPI(d.Need),
-		Recommended: apiconv.SizeToAPI(d.Recommended), Target: apiconv.SizeToAPI(d.Target),
-		CurrentLimits: apiconv.LimitsToAPI(d.CurrentLimits), TargetLimits: apiconv.LimitsToAPI(d.TargetLimits),
+		Current: model.SizeToAPI(d.Current), Need: model.SizeToAPI(d.Need),
+		Recommended: model.SizeToAPI(d.Recommended), Target: model.SizeToAPI(d.Target),
+		CurrentLimits: model.LimitsToAPI(d.CurrentLimits), TargetLimits: model.LimitsToAPI(d.TargetLimits),
 	}
 	for _, why := range d.Reasons {
 		r.Reasons = append(r.Reasons, &tidemarkv1.Reason{Code: why.Code, Message: why.Message})

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidemark-project/tidemark/internal/apiconv"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
@@ -77,7 +77,7 @@ func (d *demo) candidates(now time.Time) []int {
 	return slices.DeleteFunc(d.fleet.All(), func(i int) bool {
 		service, limit := &d.fleet.Services[i], d.fleet.MemoryLimit(i)
 		p, used := policyFor(d.policies, service), d.fleet.Use(i, 0, now)
-		_, isSidecar := apiconv.MainService(service.Name, service.Workload)
+		_, isSidecar := model.MainService(service.Name, service.Workload)
 		return isSidecar || isPinned(service) || p.Modes.Memory == recommender.ModeObserveOnly || used.MemoryBytes == 0 || used.Refuses ||
 			limit != d.fleet.Size(i).MemoryBytes || limit > 200<<30 // scale-ups stop at 256Gi
 	})

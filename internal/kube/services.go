@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/tidemark-project/tidemark/internal/apiconv"
+	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
@@ -35,8 +35,8 @@ func Resolve(workloads []*Workload, previous *tidemarkv1.Allocation) (chosen *Wo
 	chosen = workloads[0]
 	var names []string
 	for _, w := range workloads {
-		names = append(names, apiconv.DescribeWorkload(w.ToAPI("")))
-		if apiconv.SameWorkload(w.ToAPI(""), previous.GetWorkload()) {
+		names = append(names, model.DescribeWorkload(w.ToAPI("")))
+		if model.SameWorkload(w.ToAPI(""), previous.GetWorkload()) {
 			chosen = w
 		}
 	}
@@ -143,7 +143,7 @@ func Exists(a *tidemarkv1.Allocation) bool { return a.GetSize().GetReplicas() > 
 
 // Matches reports whether a service that is not deleted has these requests and, if its limits are known, these limits.
 func (r Resources) Matches(a *tidemarkv1.Allocation) bool {
-	requests, limits := apiconv.SizeFromAPI(a.GetSize()), apiconv.LimitsFromAPI(a.GetLimits())
+	requests, limits := model.SizeFromAPI(a.GetSize()), model.LimitsFromAPI(a.GetLimits())
 	return Exists(a) && requests.CPUMillis == r.CPURequest && requests.MemoryBytes == WithoutNudges(r.MemoryRequest) &&
 		(!limits.Known || limits.CPUMillis == r.CPULimit && limits.MemoryBytes == WithoutNudges(r.MemoryLimit))
 }

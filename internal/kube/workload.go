@@ -9,8 +9,8 @@ import (
 	"text/template"
 	"time"
 
-	"github.com/tidemark-project/tidemark/internal/apiconv"
 	"github.com/tidemark-project/tidemark/internal/labelname"
+	"github.com/tidemark-project/tidemark/internal/model"
 )
 
 // Ref identifies a controller of pods.
@@ -108,7 +108,7 @@ func (w *Workload) ServiceName(name *template.Template) (string, error) {
 		return "", err
 	}
 	if group != "" {
-		return apiconv.GroupService(text.String(), group), nil
+		return model.GroupService(text.String(), group), nil
 	}
 	return text.String(), nil
 }

@@ -15,7 +15,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/clients/agent"
 	"github.com/tidemark-project/tidemark/clients/monitor"
-	"github.com/tidemark-project/tidemark/internal/apiconv"
+	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -96,9 +96,9 @@ func (s *Services) Of(w Workload) ([]*tidemarkv1.Recommendation, error) {
 		return nil, fmt.Errorf("Tidemark has no recommendation for the %s: check that a source reports it, "+
 			"and the agent's --cluster-name, --service, --selector and token", w)
 	}
-	main, _ := apiconv.MainService(found[0].GetService(), found[0].GetWorkload())
+	main, _ := model.MainService(found[0].GetService(), found[0].GetWorkload())
 	for _, r := range found {
-		if other, _ := apiconv.MainService(r.GetService(), r.GetWorkload()); other != main {
+		if other, _ := model.MainService(r.GetService(), r.GetWorkload()); other != main {
 			return nil, fmt.Errorf("both %s and %s are the %s: give each cluster a --cluster-name, or delete the outdated service", main, other, w)
 		}
 	}
@@ -129,8 +129,8 @@ func Wait(format string, args ...any) error {
 
 // WaitToStart is like Wait, for a change that has taken nothing away yet. The server may give its place in the brake to another.
 func WaitToStart(r *tidemarkv1.Recommendation, format string, args ...any) error {
-	if apiconv.ScalesDown(r) {
-		format = apiconv.NotStarted + format
+	if model.ScalesDown(r) {
+		format = model.NotStarted + format
 	}
 	return Wait(format, args...)
 }

@@ -26,7 +26,7 @@ import (
 	strictjson "sigs.k8s.io/json"
 	"sigs.k8s.io/yaml"
 
-	"github.com/tidemark-project/tidemark/internal/textfile"
+	"github.com/tidemark-project/tidemark/internal/input/textfile"
 	"github.com/tidemark-project/tidemark/recommender/policy"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )

@@ -13,7 +13,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/tidemark-project/tidemark/internal/csvfile"
+	"github.com/tidemark-project/tidemark/internal/input/csvfile"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/tidemark-project/tidemark/internal/csvfile"
+	"github.com/tidemark-project/tidemark/internal/input/csvfile"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 

@@ -6,7 +6,7 @@ import (
 	"reflect"
 	"slices"
 
-	"github.com/tidemark-project/tidemark/internal/csvfile"
+	"github.com/tidemark-project/tidemark/internal/input/csvfile"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 

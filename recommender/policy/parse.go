@@ -3,7 +3,7 @@ package policy
 import (
 	"slices"
 
-	"github.com/tidemark-project/tidemark/internal/yamlfile"
+	"github.com/tidemark-project/tidemark/internal/input/yamlfile"
 	"github.com/tidemark-project/tidemark/recommender"
 )
 

@@ -2,7 +2,7 @@
 package policy
 
 import (
-	"github.com/tidemark-project/tidemark/internal/yamlfile"
+	"github.com/tidemark-project/tidemark/internal/input/yamlfile"
 	"github.com/tidemark-project/tidemark/recommender"
 )
 

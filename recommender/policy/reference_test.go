@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tidemark-project/tidemark/internal/doctest"
+	"github.com/tidemark-project/tidemark/internal/testenv/doctest"
 )
 
 func TestReferenceListsEveryProfileAndField(t *testing.T) {

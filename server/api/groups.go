@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/tidemark-project/tidemark/internal/apiconv"
 	"github.com/tidemark-project/tidemark/internal/labelname"
+	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/server/internal/ingest"
 	"github.com/tidemark-project/tidemark/server/queue"
@@ -30,7 +30,7 @@ func (r *Recommendations) saveGroups(ctx context.Context, request *tidemarkv1.Re
 		group := latest.GetGroups()[i]
 		row := storage.Service{Name: group.GetService(), Labels: map[string]string{labelname.Group: name}}
 		if has.GetReplicas() > 0 {
-			row.Size = ingest.FillSize(apiconv.SizeFromAPI(has), ingest.FillSize(apiconv.SizeFromAPI(group.GetTarget()), apiconv.SizeFromAPI(group.GetCurrent())))
+			row.Size = ingest.FillSize(model.SizeFromAPI(has), ingest.FillSize(model.SizeFromAPI(group.GetTarget()), model.SizeFromAPI(group.GetCurrent())))
 		}
 		rows = append(rows, row)
 	}

@@ -3,8 +3,8 @@ package api
 import (
 	"context"
 
-	"github.com/tidemark-project/tidemark/internal/apiconv"
-	"github.com/tidemark-project/tidemark/internal/whatif"
+	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/report/whatif"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/policy"
 	"github.com/tidemark-project/tidemark/server/internal/scope"
@@ -42,7 +42,7 @@ func (p *Policy) GetServicePolicy(ctx context.Context, request *tidemarkv1.GetSe
 	}
 	set := p.Policies()
 	found, values := worker.PolicyFor(set, service, r.GetWorkload(), r.GetLabels()), set.Explain(service, r.GetLabels())
-	if main, isSidecar := apiconv.MainService(service, r.GetWorkload()); isSidecar {
+	if main, isSidecar := model.MainService(service, r.GetWorkload()); isSidecar {
 		values = set.ExplainSidecar(main, r.GetWorkload().GetContainer(), r.GetLabels())
 	}
 	response := &tidemarkv1.GetServicePolicyResponse{Name: found.Name, Profile: policy.ProfileOf(found.Rule), Profiles: whatif.Profiles()}

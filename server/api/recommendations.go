@@ -16,7 +16,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/tidemark-project/tidemark/internal/apiconv"
+	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
 	"github.com/tidemark-project/tidemark/server/internal/ingest"
@@ -271,7 +271,7 @@ func (r *Recommendations) ReportScaling(
 		ReportTime: timestamppb.Now(),
 	})
 	addsMemory := recommendation.GetTarget().GetMemoryBytes() > recommendation.GetCurrent().GetMemoryBytes()
-	if err == nil && addsMemory && apiconv.ScalesDown(recommendation) && apiconv.IsRejection(request.GetOutcome()) {
+	if err == nil && addsMemory && model.ScalesDown(recommendation) && model.IsRejection(request.GetOutcome()) {
 		_, _, err = r.Queue.Enqueue(request.GetService(), queue.Manual) // a rescue is offered again without the scale-down
 	}
 	return &tidemarkv1.ReportScalingResponse{}, err
@@ -281,9 +281,9 @@ func (r *Recommendations) ReportScaling(
 func (r *Recommendations) saveSize(
 	ctx context.Context, request *tidemarkv1.ReportScalingRequest, recommendation *tidemarkv1.Recommendation,
 ) error {
-	had, applied := apiconv.SizeFromAPI(recommendation.GetCurrent()), apiconv.SizeFromAPI(request.GetSize())
+	had, applied := model.SizeFromAPI(recommendation.GetCurrent()), model.SizeFromAPI(request.GetSize())
 	if request.GetSize() == nil && request.GetRevision() == recommendation.GetRevision() {
-		target := apiconv.SizeFromAPI(recommendation.GetTarget())
+		target := model.SizeFromAPI(recommendation.GetTarget())
 		for _, resource := range size.Resources {
 			if target.Get(resource) != had.Get(resource) {
 				applied.Set(resource, target.Get(resource))
@@ -293,7 +293,7 @@ func (r *Recommendations) saveSize(
 	if ingest.FillSize(applied, had) == had && (request.GetLimits() == nil || proto.Equal(request.GetLimits(), recommendation.GetCurrentLimits())) {
 		return nil
 	}
-	reported := storage.Service{Name: request.GetService(), Size: applied, Limits: apiconv.LimitsFromAPI(request.GetLimits())}
+	reported := storage.Service{Name: request.GetService(), Size: applied, Limits: model.LimitsFromAPI(request.GetLimits())}
 	if r.SaveReport != nil {
 		return r.SaveReport(ctx, reported, request.GetOutcome())
 	}

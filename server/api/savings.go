@@ -7,8 +7,8 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/tidemark-project/tidemark/internal/apiconv"
-	"github.com/tidemark-project/tidemark/internal/savings"
+	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/report/savings"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
@@ -63,7 +63,7 @@ func newTotal(services int) *tidemarkv1.TotalSavings {
 
 func addTo(total *tidemarkv1.TotalSavings, s *tidemarkv1.ServiceSavings) {
 	current, recommended := savings.Sizes(s)
-	peak := apiconv.SizeFromAPI(s.GetPeak())
+	peak := model.SizeFromAPI(s.GetPeak())
 	peak.Replicas = current.Replicas
 	add(total.GetCurrent(), savings.Total(current).ToAPI())
 	add(total.GetPeak(), savings.Total(peak).ToAPI())

@@ -12,7 +12,7 @@ import (
 	"sync/atomic"
 	"unicode"
 
-	"github.com/tidemark-project/tidemark/internal/textfile"
+	"github.com/tidemark-project/tidemark/internal/input/textfile"
 	"github.com/tidemark-project/tidemark/server/internal/scope"
 )
 

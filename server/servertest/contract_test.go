@@ -16,9 +16,9 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/tidemark-project/tidemark/internal/apiconv"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
-	"github.com/tidemark-project/tidemark/internal/clickhousetest"
+	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/testenv/clickhousetest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
@@ -129,7 +129,7 @@ func records(ctx context.Context, s storage) (all []clickhouse.Record, err error
 func change(service string, at time.Time, target size.Size) clickhouse.Change {
 	return clickhouse.Change{Encoded: []byte(at.String()), Recommendation: &tidemarkv1.Recommendation{
 		Service: service, Revision: at.UnixMicro(),
-		Current: apiconv.SizeToAPI(cores(4)), Recommended: apiconv.SizeToAPI(target), Target: apiconv.SizeToAPI(target),
+		Current: model.SizeToAPI(cores(4)), Recommended: model.SizeToAPI(target), Target: model.SizeToAPI(target),
 	}}
 }
 
@@ -252,7 +252,7 @@ func TestLabelsAreCompleteOrMarked(t *testing.T) {
 			got := history(t, s, name).Labels
 			require.Contains(t, got[hold], "2099", name)
 			require.Equal(t, test.tier, got["tier"], name)
-			require.Equal(t, test.missing, got[apiconv.LabelsMissing], name)
+			require.Equal(t, test.missing, got[model.LabelsMissing], name)
 			require.Equal(t, test.missing == "", maps.Equal(labels, got), name)
 			require.Equal(t, got, clickhouse.UsableLabels(got), "%s: writing them back changes nothing", name)
 			require.Less(t, len(must(proto.Marshal(&tidemarkv1.Recommendation{Labels: got}))(t)), 100<<10, name)

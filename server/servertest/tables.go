@@ -11,8 +11,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/tidemark-project/tidemark/internal/apiconv"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
@@ -266,12 +266,12 @@ func (rows *recommendationRows) add(change storage.Change) {
 		rows.latest = storage.Record{Service: r.GetService(), Revision: r.GetRevision(), Deleted: change.Deleted, Encoded: slices.Clone(change.Encoded)}
 	}
 	row := revisionRow{written: time.Now(), Past: storage.Past{
-		Time: time.UnixMicro(r.GetRevision()), Current: apiconv.SizeFromAPI(r.GetCurrent()), Recommended: apiconv.SizeFromAPI(r.GetRecommended()),
+		Time: time.UnixMicro(r.GetRevision()), Current: model.SizeFromAPI(r.GetCurrent()), Recommended: model.SizeFromAPI(r.GetRecommended()),
 	}}
 	if change.Deleted {
 		row.Recommended.Replicas = 0
 	} else {
-		current, target := apiconv.BrakedSizes(r)
+		current, target := model.BrakedSizes(r)
 		row.scalesDown = current.Exceeds(target)
 	}
 	i := sort.Search(len(rows.revisions), func(i int) bool { return rows.revisions[i].Time.After(row.Time) })

@@ -7,8 +7,8 @@ import (
 
 	"k8s.io/apimachinery/pkg/labels"
 
-	"github.com/tidemark-project/tidemark/internal/apiconv"
 	"github.com/tidemark-project/tidemark/internal/labelname"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/nameglob"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/server/internal/summary"
@@ -100,7 +100,7 @@ func (f *Filter) Matches(s *Summary) bool {
 }
 
 func (f *Filter) matches(r *tidemarkv1.Recommendation) bool {
-	main, _ := apiconv.MainService(r.GetService(), r.GetWorkload())
+	main, _ := model.MainService(r.GetService(), r.GetWorkload())
 	return f.matchesValues(r.GetService(), main, r.GetState(), summary.LargestChange(r)) && f.matchesLabels(labels.Set(r.GetLabels()).Lookup)
 }
 
@@ -135,7 +135,7 @@ func (l label) Lookup(string) (string, bool) { return l.value, l.exists }
 // hidesFromWatch reports whether a service is a sidecar that the watcher has not asked for. An agent that knows nothing of
 // sidecars might give its size to the main container.
 func (f *Filter) hidesFromWatch(r *tidemarkv1.Recommendation) bool {
-	_, isSidecar := apiconv.MainService(r.GetService(), r.GetWorkload())
+	_, isSidecar := model.MainService(r.GetService(), r.GetWorkload())
 	return isSidecar && !f.allContainers && !f.hasName(r.GetService()) && !slices.ContainsFunc(f.globs, func(glob string) bool {
 		return strings.Contains(glob, ":") && nameglob.Match(glob, r.GetService())
 	})

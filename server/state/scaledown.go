@@ -6,7 +6,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/tidemark-project/tidemark/internal/apiconv"
+	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
@@ -58,7 +58,7 @@ func (d *ScaleDown) next(r *tidemarkv1.Recommendation, deleted bool) *ScaleDown 
 		return nil
 	}
 	next := &ScaleDown{Open: open, Since: time.UnixMicro(r.GetRevision())}
-	next.current, next.target = apiconv.BrakedSizes(r)
+	next.current, next.target = model.BrakedSizes(r)
 	next.lastOpen = r.GetRevision()
 	if d != nil && !open {
 		next.lastOpen = d.lastOpen
@@ -66,7 +66,7 @@ func (d *ScaleDown) next(r *tidemarkv1.Recommendation, deleted bool) *ScaleDown 
 	if r.GetBrakeEndTime() != nil {
 		next.End = r.GetBrakeEndTime().AsTime()
 	}
-	if d != nil && d.Open && open && !d.hasLost(apiconv.SizeWithGroups(r)) {
+	if d != nil && d.Open && open && !d.hasLost(model.SizeWithGroups(r)) {
 		next.Since, next.Begun = d.Since, d.Begun
 	}
 	if report := r.GetScalingReport(); open && report.GetRevision() == r.GetRevision() {
@@ -86,7 +86,7 @@ func (d *ScaleDown) follow(r *tidemarkv1.Recommendation) {
 	}
 	closes := d.Open && !isScaleDown(r)
 	switch {
-	case d.hasLost(apiconv.SizeWithGroups(r)), closes && d.Begun:
+	case d.hasLost(model.SizeWithGroups(r)), closes && d.Begun:
 		countFor(r, afterLoss)
 	case closes && d.Refused:
 		countFor(r, afterRefusal)
@@ -121,14 +121,14 @@ func countFor(r *tidemarkv1.Recommendation, length time.Duration) {
 }
 
 func mayHaveChanged(report *tidemarkv1.ScalingReport) bool {
-	return report.GetOutcome() != tidemarkv1.ScalingOutcome_SCALING_OUTCOME_REFUSED && !strings.HasPrefix(report.GetMessage(), apiconv.NotStarted)
+	return report.GetOutcome() != tidemarkv1.ScalingOutcome_SCALING_OUTCOME_REFUSED && !strings.HasPrefix(report.GetMessage(), model.NotStarted)
 }
 
 func isScaleDown(r *tidemarkv1.Recommendation) bool {
-	current, target := apiconv.BrakedSizes(r)
+	current, target := model.BrakedSizes(r)
 	return current.Exceeds(target)
 }
 
 func isChanging(r *tidemarkv1.Recommendation) bool {
-	return apiconv.SizeFromAPI(r.GetCurrent()) != apiconv.SizeFromAPI(r.GetTarget()) || apiconv.ChangesGroups(r)
+	return model.SizeFromAPI(r.GetCurrent()) != model.SizeFromAPI(r.GetTarget()) || model.ChangesGroups(r)
 }

@@ -15,7 +15,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/tidemark-project/tidemark/internal/apiconv"
+	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/server/internal/summary"
 	"github.com/tidemark-project/tidemark/storage"
@@ -116,7 +116,7 @@ func (s *State) Add(services []storage.Service) {
 		if old != nil && !old.deleted {
 			continue
 		}
-		size, limits := apiconv.SizeToAPI(service.Size), apiconv.LimitsToAPI(service.Limits)
+		size, limits := model.SizeToAPI(service.Size), model.LimitsToAPI(service.Limits)
 		pending := &tidemarkv1.Recommendation{
 			Service: service.Name, Labels: service.Labels, Current: size, Target: size,
 			Workload: service.Workload, CurrentLimits: limits, TargetLimits: limits,

@@ -5,8 +5,8 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/tidemark-project/tidemark/internal/apiconv"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
@@ -36,9 +36,9 @@ var (
 func toAPI(service string, h *clickhouse.History, p *recommender.Policy, d *recommender.Decision) *tidemarkv1.Recommendation {
 	r := &tidemarkv1.Recommendation{
 		Service: service, Labels: h.Labels, Policy: p.Name, Disruption: disruptions[d.Disruption], State: states[d.State],
-		Current: apiconv.SizeToAPI(d.Current), Need: apiconv.SizeToAPI(d.Need),
-		Recommended: apiconv.SizeToAPI(d.Recommended), Target: apiconv.SizeToAPI(d.Target),
-		Workload: h.Workload, CurrentLimits: apiconv.LimitsToAPI(d.CurrentLimits), TargetLimits: apiconv.LimitsToAPI(d.TargetLimits),
+		Current: model.SizeToAPI(d.Current), Need: model.SizeToAPI(d.Need),
+		Recommended: model.SizeToAPI(d.Recommended), Target: model.SizeToAPI(d.Target),
+		Workload: h.Workload, CurrentLimits: model.LimitsToAPI(d.CurrentLimits), TargetLimits: model.LimitsToAPI(d.TargetLimits),
 		EvaluateTime: timestamppb.New(h.Now), Reasons: reasonsToAPI(d.Reasons), Groups: groupsToAPI(service, d.Groups),
 	}
 	if !d.DataTime.IsZero() {
@@ -50,23 +50,23 @@ func toAPI(service string, h *clickhouse.History, p *recommender.Policy, d *reco
 // restrictAPI applies a function that holds changes back to a recommendation, and reports whether that has changed it.
 func restrictAPI(r *tidemarkv1.Recommendation, restrict func(subject, *recommender.Decision)) bool {
 	d := recommender.Decision{
-		Current: apiconv.SizeFromAPI(r.GetCurrent()), CurrentLimits: apiconv.LimitsFromAPI(r.GetCurrentLimits()),
-		Target: apiconv.SizeFromAPI(r.GetTarget()), TargetLimits: apiconv.LimitsFromAPI(r.GetTargetLimits()),
+		Current: model.SizeFromAPI(r.GetCurrent()), CurrentLimits: model.LimitsFromAPI(r.GetCurrentLimits()),
+		Target: model.SizeFromAPI(r.GetTarget()), TargetLimits: model.LimitsFromAPI(r.GetTargetLimits()),
 		Reasons: make([]recommender.Reason, 0, len(r.GetReasons())+1),
 	}
 	for _, why := range r.GetReasons() {
 		d.Reasons = append(d.Reasons, recommender.Reason{Code: why.GetCode(), Message: why.GetMessage()})
 	}
 	for _, g := range r.GetGroups() {
-		d.Groups = append(d.Groups, recommender.Group{Current: apiconv.SizeFromAPI(g.GetCurrent()), Target: apiconv.SizeFromAPI(g.GetTarget())})
+		d.Groups = append(d.Groups, recommender.Group{Current: model.SizeFromAPI(g.GetCurrent()), Target: model.SizeFromAPI(g.GetTarget())})
 	}
 	restrict(subject{r.GetService(), r.GetWorkload(), r.GetLabels()}, &d)
 	if len(d.Reasons) == len(r.GetReasons()) { // every restriction gives a reason
 		return false
 	}
-	r.Target, r.TargetLimits, r.Reasons = apiconv.SizeToAPI(d.Target), apiconv.LimitsToAPI(d.TargetLimits), reasonsToAPI(d.Reasons)
+	r.Target, r.TargetLimits, r.Reasons = model.SizeToAPI(d.Target), model.LimitsToAPI(d.TargetLimits), reasonsToAPI(d.Reasons)
 	for i, g := range r.GetGroups() {
-		g.Target = apiconv.SizeToAPI(d.Groups[i].Target)
+		g.Target = model.SizeToAPI(d.Groups[i].Target)
 	}
 	r.State = cmp.Or(states[d.State], r.GetState())
 	return true
@@ -93,7 +93,7 @@ func stepsToAPI(steps []recommender.Step) []*tidemarkv1.Step {
 
 // SizeFromAPI returns the size of a message of the API.
 func SizeFromAPI(s *tidemarkv1.Size) size.Size {
-	return apiconv.SizeFromAPI(s)
+	return model.SizeFromAPI(s)
 }
 
 // TriggersToAPI returns the triggers as the API has them.

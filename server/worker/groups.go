@@ -7,8 +7,8 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/tidemark-project/tidemark/internal/apiconv"
 	"github.com/tidemark-project/tidemark/internal/labelname"
+	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/storage"
@@ -21,8 +21,8 @@ func (w *Worker) addGroups(ctx context.Context, histories map[string]*storage.Hi
 	templates := map[string]recommender.Groups{} // by base
 	var services []string
 	for service, h := range histories {
-		main, _ := apiconv.MainService(service, h.Workload)
-		if base, name, ok := apiconv.CutGroup(main); ok && w.State.Has(base) { // whoever reports its size may know nothing of the label
+		main, _ := model.MainService(service, h.Workload)
+		if base, name, ok := model.CutGroup(main); ok && w.State.Has(base) { // whoever reports its size may know nothing of the label
 			if _, ok := policies.For(base, w.labelsOf(base)).Groups.Template(name); ok {
 				h.Group = name
 			}
@@ -33,7 +33,7 @@ func (w *Worker) addGroups(ctx context.Context, histories map[string]*storage.Hi
 		}
 		templates[service] = groups
 		for _, template := range groups.Templates {
-			services = append(services, apiconv.GroupService(service, template.Name))
+			services = append(services, model.GroupService(service, template.Name))
 		}
 		services = append(services, w.namesWithPrefix(service+".")...)
 	}
@@ -43,7 +43,7 @@ func (w *Worker) addGroups(ctx context.Context, histories map[string]*storage.Hi
 	slices.Sort(services)
 	found, err := w.readNow(ctx, slices.Compact(services))
 	for service, h := range found {
-		base, name, ok := apiconv.CutGroup(service)
+		base, name, ok := model.CutGroup(service)
 		groups, isBase := templates[base]
 		if _, hasTemplate := groups.Template(name); !ok || !isBase || !hasTemplate && h.Labels[labelname.Group] != name {
 			continue
@@ -75,8 +75,8 @@ func (w *Worker) namesWithPrefix(prefix string) []string {
 func groupsToAPI(service string, groups []recommender.Group) (converted []*tidemarkv1.Group) {
 	for _, g := range groups {
 		group := &tidemarkv1.Group{
-			Name: g.Name, Service: apiconv.GroupService(service, g.Name), StorageBytes: g.StorageBytes,
-			Current: apiconv.SizeToAPI(g.Current), Recommended: apiconv.SizeToAPI(g.Recommended), Target: apiconv.SizeToAPI(g.Target),
+			Name: g.Name, Service: model.GroupService(service, g.Name), StorageBytes: g.StorageBytes,
+			Current: model.SizeToAPI(g.Current), Recommended: model.SizeToAPI(g.Recommended), Target: model.SizeToAPI(g.Target),
 		}
 		if !g.ChangeTime.IsZero() {
 			group.ChangeTime = timestamppb.New(g.ChangeTime)

@@ -6,9 +6,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tidemark-project/tidemark/internal/apiconv"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/labelname"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
@@ -119,12 +119,12 @@ func labelHold(labels map[string]string) []recommender.Reason {
 
 // holdUncertain lets only a rescue pass if the service may be meant to have another policy.
 func holdUncertain(s subject, policies *policy.Set, d *recommender.Decision) {
-	main, isSidecar := apiconv.MainService(s.name, s.workload)
+	main, isSidecar := model.MainService(s.name, s.workload)
 	container := ""
 	if isSidecar {
 		container = s.workload.GetContainer()
 	}
-	cause, labelsMissing := s.labels[apiconv.LabelsMissing]
+	cause, labelsMissing := s.labels[model.LabelsMissing]
 	if err := policies.Uncertain(main, container, s.labels, labelsMissing); err != nil {
 		why := recommender.Reason{Code: reason.PolicyUncertain, Message: err.Error()}
 		if d.IsRescue() {
@@ -147,7 +147,7 @@ func (w *Worker) rescueFirst(service string, p *recommender.Policy, d *recommend
 	}
 	latest, _ := w.State.Get(service) // nil if it is new
 	isSeparate := slices.ContainsFunc(latest.GetReasons(), func(r *tidemarkv1.Reason) bool { return r.GetCode() == reason.RescueFirst })
-	if isSeparate || apiconv.IsRejection(latest.GetScalingReport().GetOutcome()) {
+	if isSeparate || model.IsRejection(latest.GetScalingReport().GetOutcome()) {
 		d.HoldScaleDown(p, recommender.Reason{
 			Code:    reason.RescueFirst,
 			Message: "scale-down deferred until the service has more memory, as the agent's last change did not succeed",

@@ -18,9 +18,9 @@ import (
 	"github.com/cenkalti/backoff/v5"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/tidemark-project/tidemark/internal/apiconv"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/labelname"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
@@ -315,7 +315,7 @@ func (w *Worker) decide(service string, h *storage.History) (p *recommender.Poli
 
 // PolicyFor returns the policy of a service, which may be a sidecar.
 func PolicyFor(policies *policy.Set, service string, workload *tidemarkv1.Workload, labels map[string]string) *recommender.Policy {
-	if main, isSidecar := apiconv.MainService(service, workload); isSidecar {
+	if main, isSidecar := model.MainService(service, workload); isSidecar {
 		return policies.ForSidecar(main, workload.GetContainer(), labels)
 	}
 	return policies.For(service, labels)
@@ -339,7 +339,7 @@ func (w *Worker) Preview(ctx context.Context, service string) (*tidemarkv1.Recom
 		decision.Brake(p, braked)
 	}
 	r := toAPI(service, history, p, &decision)
-	r.RecommendedLimits = apiconv.LimitsToAPI(decision.RecommendedLimits)
+	r.RecommendedLimits = model.LimitsToAPI(decision.RecommendedLimits)
 	return r, stepsToAPI(decision.Steps), nil
 }
 

@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/tidemark-project/tidemark/clients/monitor"
-	"github.com/tidemark-project/tidemark/internal/apiconv"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/nameglob"
 	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -104,7 +104,7 @@ func (e *External) wants(r *tidemarkv1.Recommendation) bool {
 	if slices.ContainsFunc(r.GetReasons(), func(why *tidemarkv1.Reason) bool { return why.GetCode() == reason.IsGroup }) {
 		return false
 	}
-	_, isSidecar := apiconv.MainService(r.GetService(), r.GetWorkload())
+	_, isSidecar := model.MainService(r.GetService(), r.GetWorkload())
 	return !isSidecar || e.Services.GetAllContainers() || slices.ContainsFunc(e.Services.GetServices(), func(glob string) bool {
 		return strings.Contains(glob, ":") && nameglob.Match(glob, r.GetService())
 	})

@@ -6,11 +6,11 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidemark-project/tidemark/internal/apiconv"
 	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/model"
 )
 
-// customResource is the value of apiconv.LabelsMissing for a workload that the source does not read.
+// customResource is the value of model.LabelsMissing for a workload that the source does not read.
 const customResource = "custom-resource"
 
 // index holds a set of values for each key.
@@ -197,7 +197,7 @@ func (c *cluster) workload(ref kube.Ref) *kube.Workload {
 
 // customController describes a custom resource by the ReplicaSets, Jobs or pods that it owns, which takes no right to read it.
 func (c *cluster) customController(ref kube.Ref) *controller {
-	top := &controller{ref: ref, labels: map[string]string{apiconv.LabelsMissing: customResource}}
+	top := &controller{ref: ref, labels: map[string]string{model.LabelsMissing: customResource}}
 	for name := range c.replicaSetsOf[ref] {
 		if set := c.controllers[name]; !set.owner.watched {
 			top.uid = max(top.uid, set.owner.uid)

@@ -10,9 +10,9 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/tidemark-project/tidemark/internal/apiconv"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/sources/internal/poll"
 )
@@ -159,7 +159,7 @@ func (s *source) acknowledgeLocked(sent *tidemarkv1.Allocation) {
 		return
 	}
 	delete(s.unsent, name)
-	main, _ := apiconv.MainService(name, sent.GetWorkload())
+	main, _ := model.MainService(name, sent.GetWorkload())
 	if g := s.groups[main]; g != nil && g.previous(name) != nil && (queued == nil || sent.GetChangeTime() != nil) {
 		s.unsent[name] = g.previous(name)
 	}

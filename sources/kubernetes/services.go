@@ -7,10 +7,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tidemark-project/tidemark/internal/apiconv"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/labelname"
+	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -62,7 +62,7 @@ func (s *source) remember(stored []*tidemarkv1.Allocation) {
 	defer s.mu.Unlock()
 	for _, a := range stored {
 		if a.GetWorkload() == nil || len(s.informersOf(a.GetWorkload().GetNamespace())) > 0 {
-			main, _ := apiconv.MainService(a.GetService(), a.GetWorkload())
+			main, _ := model.MainService(a.GetService(), a.GetWorkload())
 			s.staleGroupLocked(main).services[a.GetService()] = &service{allocation: a, changed: a.GetChangeTime().AsTime(), wasStored: true}
 		}
 	}
@@ -170,7 +170,7 @@ func (s *source) nameLocked(ref kube.Ref) {
 		delete(s.cluster.pausing, ref)
 		return
 	}
-	description := apiconv.DescribeWorkload(w.ToAPI(""))
+	description := model.DescribeWorkload(w.ToAPI(""))
 	name, err := w.ServiceName(s.serviceName)
 	if err != nil {
 		warning = fmt.Errorf("%s is left out, as --service-name fails for it: %w", description, err)
@@ -212,7 +212,7 @@ func (s *source) updateGroupLocked(name string) (isFinal bool) {
 // labelsLocked returns the labels of a workload's services. A custom resource keeps those that the source cannot see: its pods
 // show only Tidemark's own, and it may have no pods.
 func (s *source) labelsLocked(w *kube.Workload, previous *tidemarkv1.Allocation) map[string]string {
-	isSame := previous.GetWorkload() == nil || apiconv.SameWorkload(previous.GetWorkload(), w.ToAPI(""))
+	isSame := previous.GetWorkload() == nil || model.SameWorkload(previous.GetWorkload(), w.ToAPI(""))
 	if !s.names[w.Ref].isCustom || !isSame {
 		return clickhouse.UsableLabels(w.Labels)
 	}
@@ -246,7 +246,7 @@ func (s *source) addFactsLocked(a *tidemarkv1.Allocation, ref kube.Ref, previous
 // owns reports whether a service is known to be in this cluster. Others are not the source's to delete.
 func (s *source) owns(g *group, a *tidemarkv1.Allocation) bool {
 	for _, w := range g.workloads {
-		if apiconv.SameWorkload(w.ToAPI(""), a.GetWorkload()) {
+		if model.SameWorkload(w.ToAPI(""), a.GetWorkload()) {
 			return true
 		}
 	}

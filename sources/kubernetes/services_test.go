@@ -19,7 +19,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/util/connrotation"
 
-	"github.com/tidemark-project/tidemark/internal/apiconv"
+	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -168,7 +168,7 @@ func TestCustomResourceKeepsTheLabelsThatCannotBeRead(t *testing.T) {
 	l.addOperatedPod("Cluster", "pg", nil)
 	l.start()
 	assert.Equal(t, map[string]string{
-		"kind": "cluster", "tier": "gold", "tidemark.dev/hold-until": "2999-01-01", apiconv.LabelsMissing: "custom-resource",
+		"kind": "cluster", "tier": "gold", "tidemark.dev/hold-until": "2999-01-01", model.LabelsMissing: "custom-resource",
 	}, l.wantMemory("prod/pg", 128*mib).GetLabels())
 }
 

@@ -9,8 +9,8 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/tidemark-project/tidemark/internal/apiconv"
 	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -53,7 +53,7 @@ func (g *group) servicesOf(w *kube.Workload) map[string]*service {
 	services := map[string]*service{}
 	for _, known := range g.services {
 		has := known.allocation.GetWorkload()
-		isSame := has.GetUid() == w.UID || has.GetUid() == "" && has.GetContainer() != "" && apiconv.SameWorkload(has, w.ToAPI(""))
+		isSame := has.GetUid() == w.UID || has.GetUid() == "" && has.GetContainer() != "" && model.SameWorkload(has, w.ToAPI(""))
 		if isSame && kube.Exists(known.allocation) {
 			services[has.GetContainer()] = known
 		}

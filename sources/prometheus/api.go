@@ -16,7 +16,7 @@ import (
 	"github.com/prometheus/common/model"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/tidemark-project/tidemark/internal/httpconfig"
+	"github.com/tidemark-project/tidemark/internal/input/httpconfig"
 )
 
 // NewAPI returns a client of a Prometheus, a Thanos or a VictoriaMetrics. The file says how to log in and whom to trust,

@@ -9,9 +9,9 @@ import (
 	"text/template"
 	"time"
 
-	"github.com/tidemark-project/tidemark/internal/apiconv"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
@@ -74,7 +74,7 @@ func (c *catalog) refresh(ctx context.Context, from store) error {
 	}
 	c.others = map[string]*tidemarkv1.Component{}
 	for _, component := range components {
-		if component.GetName() != c.source && apiconv.IsAlive(component) {
+		if component.GetName() != c.source && model.IsAlive(component) {
 			c.others[component.GetName()] = component
 		}
 	}
@@ -187,7 +187,7 @@ func (c *catalog) assign(f *fleet) {
 			w.name = name
 			byName[name] = append(byName[name], &w.Workload)
 		} else if w.exists {
-			f.unnamed = append(f.unnamed, apiconv.DescribeWorkload(w.ToAPI("")))
+			f.unnamed = append(f.unnamed, model.DescribeWorkload(w.ToAPI("")))
 		}
 	}
 	c.mu.Lock()
@@ -230,7 +230,7 @@ func (c *catalog) resolveLocked(f *fleet, name string, candidates []*kube.Worklo
 		return slices.DeleteFunc(slices.Clone(candidates), func(w *kube.Workload) bool { return !keep(w) })
 	}
 	same := func(other *tidemarkv1.Workload) []*kube.Workload {
-		return only(func(w *kube.Workload) bool { return apiconv.SameWorkload(w.ToAPI(""), other) })
+		return only(func(w *kube.Workload) bool { return model.SameWorkload(w.ToAPI(""), other) })
 	}
 	if present := c.present.services[name]; f.isHistory && present != nil {
 		chosen, _ = kube.Resolve(same(present.Workload), nil)
@@ -263,7 +263,7 @@ func (c *catalog) addServicesLocked(f *fleet, name string, w *workload, conflict
 	stored := c.sizes[name]
 	yielded := c.isForeignLocked(stored) && (stored.Exists() || isShared(stored, w))
 	if yielded && !isShared(stored, w) {
-		conflict = apiconv.DescribeWorkload(stored.Workload) + reportedBy(stored.Source) + " and " + apiconv.DescribeWorkload(w.ToAPI("")) + reportedBy(c.source)
+		conflict = model.DescribeWorkload(stored.Workload) + reportedBy(stored.Source) + " and " + model.DescribeWorkload(w.ToAPI("")) + reportedBy(c.source)
 		if w.Replicas == 0 && !w.RunsJobs() { // it gives up the name while it is asleep
 			w.exists = false
 		}
@@ -298,7 +298,7 @@ func (c *catalog) addServicesLocked(f *fleet, name string, w *workload, conflict
 // agree on its name.
 func isShared(stored clickhouse.Service, w *workload) bool {
 	sameCluster := w.Cluster != "" && w.Cluster == stored.Workload.GetCluster()
-	return stored.Workload == nil || apiconv.SameWorkload(stored.Workload, w.ToAPI("")) && (sameCluster || stored.Workload.GetUid() != "")
+	return stored.Workload == nil || model.SameWorkload(stored.Workload, w.ToAPI("")) && (sameCluster || stored.Workload.GetUid() != "")
 }
 
 func reportedBy(source string) string { return " (reported by " + source + ")" }

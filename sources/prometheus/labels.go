@@ -5,26 +5,26 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/prometheus/common/model"
+	prommodel "github.com/prometheus/common/model"
 
-	"github.com/tidemark-project/tidemark/internal/apiconv"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/labelname"
+	"github.com/tidemark-project/tidemark/internal/model"
 )
 
-// notExported is this source's value of apiconv.LabelsMissing.
+// notExported is this source's value of model.LabelsMissing.
 const notExported = "not-in-kube-state-metrics-allowlist"
 
 // sourceLabels are set by sources, not by the workload.
 var sourceLabels = []string{
-	apiconv.LabelsMissing, labelname.Autoscaler, labelname.AutoscaledBy, labelname.AutoscalerFollows,
+	model.LabelsMissing, labelname.Autoscaler, labelname.AutoscaledBy, labelname.AutoscalerFollows,
 	labelname.CPUDataMissing, labelname.MemoryDataMissing,
 }
 
 // exportedLabel is a label that is in the allowlist of kube-state-metrics, as some workload has shown.
 type exportedLabel struct{ cluster, kind, name string }
 
-func (f *fleet) addLabels(matrix model.Matrix) {
+func (f *fleet) addLabels(matrix prommodel.Matrix) {
 	f.exported, f.hasLabels = map[exportedLabel]bool{}, map[string]bool{}
 	for _, series := range matrix {
 		w := f.workloads[f.subjectOf(series.Metric)]
@@ -53,19 +53,19 @@ func (c *catalog) labelsLocked(f *fleet, w *workload, stored clickhouse.Service)
 	labels := maps.Clone(w.Labels)
 	// Without an allowlist, kube-state-metrics has no series of labels. Older versions have empty ones.
 	if !w.labeled || !f.hasLabels[w.Cluster] {
-		labels[apiconv.LabelsMissing] = notExported
+		labels[model.LabelsMissing] = notExported
 	}
-	if stored.Workload != nil && !apiconv.SameWorkload(stored.Workload, w.ToAPI("")) {
+	if stored.Workload != nil && !model.SameWorkload(stored.Workload, w.ToAPI("")) {
 		stored.Labels = nil
 	}
-	wereAllExported := c.isOwn(stored) && stored.Labels[apiconv.LabelsMissing] == ""
+	wereAllExported := c.isOwn(stored) && stored.Labels[model.LabelsMissing] == ""
 	for name, value := range stored.Labels {
 		if _, ok := labels[name]; ok || slices.Contains(sourceLabels, name) {
 			continue
 		}
 		isVisible := w.labeled && (wereAllExported || c.exported[exportedLabel{w.Cluster, w.Kind, labelname.ViaPrometheus(name)}])
 		if !isVisible {
-			labels[name], labels[apiconv.LabelsMissing] = value, notExported
+			labels[name], labels[model.LabelsMissing] = value, notExported
 		}
 	}
 	return clickhouse.UsableLabels(labels)

@@ -8,10 +8,10 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/tidemark-project/tidemark/internal/apiconv"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
-	"github.com/tidemark-project/tidemark/internal/prometheustest"
-	"github.com/tidemark-project/tidemark/internal/stacktest"
+	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/testenv/prometheustest"
+	"github.com/tidemark-project/tidemark/internal/testenv/stacktest"
 	"github.com/tidemark-project/tidemark/recommender/size"
 	"github.com/tidemark-project/tidemark/server"
 )
@@ -44,10 +44,10 @@ func TestLabelIsRemovedOnlyIfPrometheusWouldShowIt(t *testing.T) {
 		}, patience, tick)
 	}
 	s.start(prom.URL)
-	await("shop/new", labels{apiconv.LabelsMissing: cause})
-	await("shop/gap", labels{apiconv.LabelsMissing: cause, hold: day})
-	await("shop/empty", labels{apiconv.LabelsMissing: cause, hold: day})
-	await("shop/partial", labels{apiconv.LabelsMissing: cause, hold: day, "tier": "gold"})
+	await("shop/new", labels{model.LabelsMissing: cause})
+	await("shop/gap", labels{model.LabelsMissing: cause, hold: day})
+	await("shop/empty", labels{model.LabelsMissing: cause, hold: day})
+	await("shop/partial", labels{model.LabelsMissing: cause, hold: day, "tier": "gold"})
 	require.Contains(t, s.evaluate("shop/gap").String(), "HOLD_UNTIL")
 
 	cluster.Change(0, func(w *workload) { w.NoLabels, w.Labels = false, labels{"tidemark_dev_hold_until": day} })

@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tidemark-project/tidemark/internal/labelname"
-	"github.com/tidemark-project/tidemark/internal/prometheustest"
+	"github.com/tidemark-project/tidemark/internal/testenv/prometheustest"
 )
 
 func TestMissingSeriesIsNamedAndHoldsWhatHasNoFallback(t *testing.T) {

@@ -18,8 +18,8 @@ import (
 	metrics "github.com/prometheus/client_golang/prometheus"
 
 	"github.com/tidemark-project/tidemark/clients/monitor"
-	"github.com/tidemark-project/tidemark/internal/apiconv"
 	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/sources/internal/poll"
 	"github.com/tidemark-project/tidemark/storage"
@@ -182,7 +182,7 @@ func (p *Prometheus) storedSlots(ctx context.Context, f *fleet, since time.Time)
 		if s.Conflict != "" || !s.workload.exists || isUnreliable || isNew && !p.catalog.sizesTime.IsZero() {
 			continue
 		}
-		_, isSidecar := apiconv.MainService(name, s.Workload)
+		_, isSidecar := model.MainService(name, s.Workload)
 		if g := (group{isSidecar, stored.Name == ""}); len(groups[g]) < sampledServices {
 			groups[g] = append(groups[g], name)
 		}

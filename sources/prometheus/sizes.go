@@ -12,9 +12,9 @@ import (
 	metrics "github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/tidemark-project/tidemark/internal/apiconv"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
@@ -271,7 +271,7 @@ func (r *stateReader) note(row clickhouse.Service, since time.Time) {
 
 // serverSeesConflict reports whether it is enough to send a service's size: the server then finds that another source has the name.
 func (r *stateReader) serverSeesConflict(stored clickhouse.Service, s *service) bool {
-	return r.Server != nil && s.yielded && s.workload.exists && stored.Workload != nil && !apiconv.SameWorkload(stored.Workload, s.Workload)
+	return r.Server != nil && s.yielded && s.workload.exists && stored.Workload != nil && !model.SameWorkload(stored.Workload, s.Workload)
 }
 
 // noteConflict sets or clears our own conflict on a service that belongs to another source.
@@ -303,7 +303,7 @@ func (r *stateReader) noteDeletions(f *fleet) {
 		switch {
 		case r.catalog.isForeign(stored):
 			r.noteConflict(stored, "")
-		case stored.Exists() && (stored.Workload == nil || apiconv.SameWorkload(stored.Workload, seen.Workload)):
+		case stored.Exists() && (stored.Workload == nil || model.SameWorkload(stored.Workload, seen.Workload)):
 			r.note(clickhouse.Service{Name: name, Labels: stored.Labels, Workload: seen.Workload, Source: r.catalog.source}, f.from)
 		}
 	}
@@ -312,7 +312,7 @@ func (r *stateReader) noteDeletions(f *fleet) {
 // noteRenames deletes the old services of workloads that have another name now. That is how people end a conflict.
 func (r *stateReader) noteRenames(f *fleet) {
 	for _, stored := range r.catalog.missingFrom(f) {
-		main, _ := apiconv.MainService(stored.Name, stored.Workload)
+		main, _ := model.MainService(stored.Name, stored.Workload)
 		if w := f.find(stored.Workload); w != nil && w.name != "" && w.name != main && (r.catalog.isOwn(stored) || stored.Conflict != "") {
 			r.note(clickhouse.Service{Name: stored.Name, Labels: stored.Labels, Workload: stored.Workload, Source: stored.Source}, f.to)
 		}

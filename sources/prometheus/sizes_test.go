@@ -9,9 +9,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tidemark-project/tidemark/clients/monitor"
-	"github.com/tidemark-project/tidemark/internal/apiconv"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
-	"github.com/tidemark-project/tidemark/internal/prometheustest"
+	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/testenv/prometheustest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
@@ -38,7 +38,7 @@ func TestEachContainerIsAService(t *testing.T) {
 	require.Equal(t, size.Size{CPUMillis: 8050, MemoryBytes: 128 * mib, Replicas: 2}, orders.Size)
 	require.Equal(t, size.Limits{Known: true, MemoryBytes: gib}, orders.Limits)
 	require.Equal(t, map[string]string{"kind": "deployment", "tier": "gold"}, orders.Labels)
-	require.Equal(t, "Deployment shop/orders in cluster eu", apiconv.DescribeWorkload(orders.Workload))
+	require.Equal(t, "Deployment shop/orders in cluster eu", model.DescribeWorkload(orders.Workload))
 	require.Equal(t, "db", orders.Workload.GetContainer())
 	require.Equal(t, size.Limits{Known: true}, sizes["shop/orders:istio-proxy"].Limits)
 	require.Equal(t, size.Size{MemoryBytes: 16 * gib, Replicas: 2}, sizes["shop/orders:shipper"].Size)

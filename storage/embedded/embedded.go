@@ -12,8 +12,8 @@ import (
 	"net"
 	"sync"
 
-	"github.com/tidemark-project/tidemark/internal/chdbserver"
-	"github.com/tidemark-project/tidemark/internal/datadir"
+	"github.com/tidemark-project/tidemark/internal/engine"
+	"github.com/tidemark-project/tidemark/internal/engine/datadir"
 	"github.com/tidemark-project/tidemark/storage"
 )
 
@@ -29,7 +29,7 @@ func Start(ctx context.Context, directory string, logger *slog.Logger) (_ *Engin
 	if directory == "" {
 		return nil, errors.New("the embedded ClickHouse needs a directory for its data")
 	}
-	if err := chdbserver.Install(ctx, logger); err != nil {
+	if err := engine.Install(ctx, logger); err != nil {
 		return nil, err
 	}
 	claim, err := datadir.Dir(directory).Claim()
@@ -54,7 +54,7 @@ func Start(ctx context.Context, directory string, logger *slog.Logger) (_ *Engin
 		return nil, err
 	}
 	password := rand.Text()
-	server, err := chdbserver.Open(chdbserver.Config{
+	server, err := engine.Open(engine.Config{
 		Directory: datadir.Dir(directory).Engine(),
 		Password:  func() (string, error) { return password, nil },
 	})

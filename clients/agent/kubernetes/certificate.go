@@ -18,7 +18,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/client-go/util/cert"
 
-	"github.com/tidemark-project/tidemark/internal/secretfile"
+	"github.com/tidemark-project/tidemark/internal/input/secretfile"
 )
 
 const (

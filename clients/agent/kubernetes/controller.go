@@ -18,7 +18,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/clients/agent"
 	"github.com/tidemark-project/tidemark/clients/monitor"
-	"github.com/tidemark-project/tidemark/internal/apiconv"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
@@ -244,7 +244,7 @@ func (k *Controller) ApplyWithLimits(ctx context.Context, r *tidemarkv1.Recommen
 	defer k.unlock(key, state)
 
 	if len(r.GetGroups()) > 0 {
-		if latest := k.latest(r.GetService()); isHeld(latest) || !apiconv.SameGroupTargets(latest, r) {
+		if latest := k.latest(r.GetService()); isHeld(latest) || !model.SameGroupTargets(latest, r) {
 			return nil, nil, wait(later, "a newer recommendation holds its groups, or has other targets for them")
 		}
 		return nil, nil, k.actuator.applyGroups(ctx, r)
@@ -258,7 +258,7 @@ func (k *Controller) ApplyWithLimits(ctx context.Context, r *tidemarkv1.Recommen
 		if isHeld(latest) {
 			return nil, nil, wait(later, "its changes are on hold")
 		}
-		if apiconv.Differs(latest.GetTarget(), r.GetTarget()) {
+		if model.Differs(latest.GetTarget(), r.GetTarget()) {
 			return nil, nil, wait(later, "a newer recommendation has another target")
 		}
 		c.recommendation = proto.CloneOf(r)

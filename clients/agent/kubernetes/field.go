@@ -13,9 +13,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
-	"github.com/tidemark-project/tidemark/internal/apiconv"
 	"github.com/tidemark-project/tidemark/internal/kube"
-	"github.com/tidemark-project/tidemark/internal/operator"
+	"github.com/tidemark-project/tidemark/internal/kube/operator"
+	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -43,7 +43,7 @@ func (c *change) stepWithOperator(ctx context.Context) error {
 	case field == nil:
 		c.whyInPlace = fmt.Errorf("the %s has no field for the container %s", o.Resource, c.container)
 		return c.stepInPlace(ctx)
-	case !apiconv.Differs(asked.GetCurrent(), &tidemarkv1.Size{CpuMillis: asked.GetTarget().GetCpuMillis(), MemoryBytes: asked.GetTarget().GetMemoryBytes()}):
+	case !model.Differs(asked.GetCurrent(), &tidemarkv1.Size{CpuMillis: asked.GetTarget().GetCpuMillis(), MemoryBytes: asked.GetTarget().GetMemoryBytes()}):
 		return c.growInPlace(ctx, nil) // only replicas change
 	}
 	declared, err := field.Resources()
@@ -63,7 +63,7 @@ func (c *change) stepWithOperator(ctx context.Context) error {
 
 // rescueInPlace returns why the field is not changed, unless the service is out of memory.
 func (c *change) rescueInPlace(ctx context.Context, why error) error {
-	if !apiconv.IsRescue(c.recommendation) {
+	if !model.IsRescue(c.recommendation) {
 		return why
 	}
 	return c.growInPlace(ctx, why)
@@ -166,7 +166,7 @@ func (f *fieldChange) checkField(ctx context.Context, has, gets corev1.ResourceR
 	if failure := f.last.failure(); failure != nil && !shrinks(failure.Size, sizeOf(gets)) {
 		return f.fieldFailureError()
 	}
-	if !apiconv.IsRescue(f.recommendation) || f.workload.resource().Paused() != "" {
+	if !model.IsRescue(f.recommendation) || f.workload.resource().Paused() != "" {
 		if err := f.checkMembersQuiet(has, gets); err != nil {
 			return err
 		}
@@ -194,7 +194,7 @@ func (c *change) checkResourceOwner(field *operator.Field) error {
 // rescuePods gives a service that is out of memory more in place, as the operator may take long, or wait for these very pods. The
 // field has the size, so it needs no note.
 func (f *fieldChange) rescuePods(ctx context.Context) {
-	if !apiconv.IsRescue(f.recommendation) {
+	if !model.IsRescue(f.recommendation) {
 		return
 	}
 	for i := range f.pods {
@@ -220,7 +220,7 @@ func (f *fieldChange) followOperator(ctx context.Context, shared *tidemarkv1.Siz
 		}
 		return amountIn(f.raises(), name)
 	})
-	if apiconv.IsRescue(r) {
+	if model.IsRescue(r) {
 		target = f.raises()
 	}
 	isRolling := f.workload.checkOperatorIdle() != nil || f.workload.rollingOut

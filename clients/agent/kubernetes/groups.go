@@ -17,9 +17,9 @@ import (
 	"k8s.io/client-go/dynamic"
 
 	"github.com/tidemark-project/tidemark/clients/agent"
-	"github.com/tidemark-project/tidemark/internal/apiconv"
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/labelname"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
@@ -63,7 +63,7 @@ func (a *Actuator) applyGroups(ctx context.Context, r *tidemarkv1.Recommendation
 	}
 	var first error
 	for _, g := range r.GetGroups() {
-		if apiconv.ChangesGroup(g) {
+		if model.ChangesGroup(g) {
 			first = cmp.Or(first, c.describeGroupError(g, c.applyGroup(ctx, g)))
 		}
 	}
@@ -307,7 +307,7 @@ func (k *Controller) keepUpGroupsOf(ctx context.Context, r *tidemarkv1.Recommend
 	}
 	var first error
 	for _, g := range r.GetGroups() {
-		if !apiconv.ChangesGroup(g) {
+		if !model.ChangesGroup(g) {
 			first = cmp.Or(first, c.describeGroupError(g, c.keepUpGroup(ctx, g)))
 		}
 	}

@@ -27,8 +27,8 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/tidemark-project/tidemark/clients/agent"
-	"github.com/tidemark-project/tidemark/internal/apiconv"
 	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -132,8 +132,8 @@ func (c *change) apply(ctx context.Context) (*tidemarkv1.Size, *tidemarkv1.Limit
 // describeError names the workload, and tells the server if a scale-down that waits has taken nothing away.
 func (c *change) describeError(err error) error {
 	isDeferred := outcomeOf(err) == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_DEFERRED
-	if isDeferred && apiconv.ScalesDown(c.recommendation) && !c.hasBegunScaleDown() {
-		return fmt.Errorf("%s%s: %w", apiconv.NotStarted, c.workload, err)
+	if isDeferred && model.ScalesDown(c.recommendation) && !c.hasBegunScaleDown() {
+		return fmt.Errorf("%s%s: %w", model.NotStarted, c.workload, err)
 	}
 	return fmt.Errorf("%s: %w", c.workload, err)
 }
@@ -266,7 +266,7 @@ func (c *change) replicas() int32 {
 }
 
 func isSidecar(r *tidemarkv1.Recommendation) bool {
-	_, ok := apiconv.MainService(r.GetService(), r.GetWorkload())
+	_, ok := model.MainService(r.GetService(), r.GetWorkload())
 	return ok
 }
 

@@ -23,7 +23,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/clients/agent"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes"
-	"github.com/tidemark-project/tidemark/internal/kubetest"
+	"github.com/tidemark-project/tidemark/internal/testenv/kubetest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 

@@ -11,9 +11,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 
-	"github.com/tidemark-project/tidemark/internal/apiconv"
 	"github.com/tidemark-project/tidemark/internal/kube"
-	"github.com/tidemark-project/tidemark/internal/operator"
+	"github.com/tidemark-project/tidemark/internal/kube/operator"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
@@ -238,7 +238,7 @@ func (f *fieldChange) sharedSize(has corev1.ResourceRequirements) (*tidemarkv1.S
 		if target == 0 {
 			return 0
 		}
-		if target >= amountIn(r.GetCurrent(), name) || apiconv.IsRescue(r) {
+		if target >= amountIn(r.GetCurrent(), name) || model.IsRescue(r) {
 			amount = declared
 		}
 		for _, m := range f.members {
@@ -262,7 +262,7 @@ func (f *fieldChange) explainKept(shared *tidemarkv1.Size) (kept error) {
 	r := f.recommendation
 	for _, name := range sizes {
 		current, target := amountIn(r.GetCurrent(), name), amountIn(r.GetTarget(), name)
-		if target == 0 || target >= current || apiconv.IsRescue(r) {
+		if target == 0 || target >= current || model.IsRescue(r) {
 			continue
 		}
 		if amountIn(shared, name) < current {

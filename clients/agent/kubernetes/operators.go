@@ -20,7 +20,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/dynamic"
 
-	"github.com/tidemark-project/tidemark/internal/operator"
+	"github.com/tidemark-project/tidemark/internal/kube/operator"
 )
 
 // Operators are the kinds of custom resource through which an Actuator resizes the pods of operators.

@@ -15,7 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/tidemark-project/tidemark/internal/kube"
-	"github.com/tidemark-project/tidemark/internal/operator"
+	"github.com/tidemark-project/tidemark/internal/kube/operator"
 )
 
 // fieldRecord is the agent's last change of a field. It is an annotation beside the field. Where annotations restart pods, it is

@@ -7,7 +7,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/tidemark-project/tidemark/internal/operator"
+	"github.com/tidemark-project/tidemark/internal/kube/operator"
 )
 
 // strip reduces an object to what the agent reads from its caches.

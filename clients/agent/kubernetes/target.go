@@ -8,7 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/tidemark-project/tidemark/internal/apiconv"
+	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -16,7 +16,7 @@ const defaultWorkload = "{tenant}/{name}"
 
 // locateByName returns the workload that the name of a service maps to, and whether the recommendation names the same.
 func (a *Actuator) locateByName(r *tidemarkv1.Recommendation) (key workloadKey, agrees bool) {
-	service, _ := apiconv.MainService(r.GetService(), r.GetWorkload())
+	service, _ := model.MainService(r.GetService(), r.GetWorkload())
 	tenant, rest, _ := strings.Cut(service, "/")
 	path := strings.NewReplacer("{tenant}", tenant, "{name}", rest).Replace(cmp.Or(a.Workload, defaultWorkload))
 	key.namespace, key.name, _ = strings.Cut(path, "/")
@@ -45,7 +45,7 @@ func (a *Actuator) locate(r *tidemarkv1.Recommendation) workloadKey {
 func (a *Actuator) checkCluster(r *tidemarkv1.Recommendation) error {
 	w := a.reportedWorkload(r)
 	if _, agrees := a.locateByName(r); w.GetCluster() != "" && w.GetUid() == "" && !agrees {
-		return refuse("it is the %s, which may be another cluster: start the agent with --cluster-name", apiconv.DescribeWorkload(w))
+		return refuse("it is the %s, which may be another cluster: start the agent with --cluster-name", model.DescribeWorkload(w))
 	}
 	return nil
 }
@@ -59,7 +59,7 @@ func (a *Actuator) containerFor(w *workload, r *tidemarkv1.Recommendation) (stri
 	if err := w.checkOwnership(); err != nil {
 		return "", err
 	}
-	service, isSidecar := apiconv.MainService(r.GetService(), r.GetWorkload())
+	service, isSidecar := model.MainService(r.GetService(), r.GetWorkload())
 	if owner := w.Annotations[serviceAnnotation]; owner != "" && owner != service {
 		return "", refuse("its annotation %s says that it is the service %s, not %s", serviceAnnotation, owner, service)
 	}

@@ -16,7 +16,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/known/emptypb"
 
-	"github.com/tidemark-project/tidemark/internal/fleetcsv"
+	"github.com/tidemark-project/tidemark/internal/report/fleetcsv"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	generated "github.com/tidemark-project/tidemark/server/internal/gateway/generated"
 )

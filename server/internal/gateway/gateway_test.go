@@ -24,11 +24,11 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/tidemark-project/tidemark/internal/synctest"
+	"github.com/tidemark-project/tidemark/internal/testenv/synctest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
-// Tests against the real server are in internal/accesstest. These need a fake clock or a backend that fails.
+// Tests against the real server are in internal/e2e/access. These need a fake clock or a backend that fails.
 
 // backend fails on the second page of a search, and sends only heartbeats to a watch.
 type backend struct{ watches atomic.Int32 }

@@ -13,9 +13,9 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/tidemark-project/tidemark/internal/apiconv"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
-	"github.com/tidemark-project/tidemark/internal/whatif"
+	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/report/whatif"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/policy"
@@ -178,7 +178,7 @@ func sizePoints(q query, changes []recommender.Change) []*tidemarkv1.SizePoint {
 			continue
 		}
 		points = append(points, &tidemarkv1.SizePoint{
-			ChangeTime: timestamppb.New(change.Time), Size: apiconv.SizeToAPI(change.Size), Limits: apiconv.LimitsToAPI(change.Limits),
+			ChangeTime: timestamppb.New(change.Time), Size: model.SizeToAPI(change.Size), Limits: model.LimitsToAPI(change.Limits),
 		})
 	}
 	return points

@@ -15,10 +15,10 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/tidemark-project/tidemark/internal/apiconv"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
-	"github.com/tidemark-project/tidemark/internal/clickhousetest"
-	"github.com/tidemark-project/tidemark/internal/stacktest"
+	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/testenv/clickhousetest"
+	"github.com/tidemark-project/tidemark/internal/testenv/stacktest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
@@ -90,7 +90,7 @@ func steady(from, to time.Time) []recommender.Slot {
 func revision(service string, at time.Time, current, recommended, target size.Size) *tidemarkv1.Recommendation {
 	return &tidemarkv1.Recommendation{
 		Service: service, Revision: at.UnixMicro(), Reasons: []*tidemarkv1.Reason{{Code: "COOL_DOWN", Message: "wait"}},
-		Current: apiconv.SizeToAPI(current), Recommended: apiconv.SizeToAPI(recommended), Target: apiconv.SizeToAPI(target),
+		Current: model.SizeToAPI(current), Recommended: model.SizeToAPI(recommended), Target: model.SizeToAPI(target),
 	}
 }
 

@@ -7,8 +7,8 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/tidemark-project/tidemark/internal/apiconv"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/server/internal/page"
 )
@@ -67,7 +67,7 @@ func thinRecommendations(q query, all []*tidemarkv1.PastRecommendation) []*tidem
 // thinReports prefers refusals and failures.
 func thinReports(q query, reports []*tidemarkv1.ScalingReport) []*tidemarkv1.ScalingReport {
 	return thin(q, reports, (*tidemarkv1.ScalingReport).GetReportTime, func(r *tidemarkv1.ScalingReport) int64 {
-		if apiconv.IsRejection(r.GetOutcome()) {
+		if model.IsRejection(r.GetOutcome()) {
 			return 1
 		}
 		return 0

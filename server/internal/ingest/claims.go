@@ -9,8 +9,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/tidemark-project/tidemark/internal/apiconv"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/server/internal/scope"
 )
 
@@ -66,10 +66,10 @@ func (c *claims) resolveForeignLocked(stored, reported clickhouse.Service) click
 			c.rivals[stored.Name] = rival{source: reported.Source, seen: time.Now()}
 		}
 		return rewritten(stored)
-	case stored.Workload != nil && reported.Workload != nil && !apiconv.SameWorkload(stored.Workload, reported.Workload):
+	case stored.Workload != nil && reported.Workload != nil && !model.SameWorkload(stored.Workload, reported.Workload):
 		c.rivals[stored.Name] = rival{source: reported.Source, seen: time.Now(), conflict: fmt.Sprintf(
 			"%s%s (%s) and %s (%s)", twoSources,
-			apiconv.DescribeWorkload(stored.Workload), publicName(stored.Source), apiconv.DescribeWorkload(reported.Workload), publicName(reported.Source))}
+			model.DescribeWorkload(stored.Workload), publicName(stored.Source), model.DescribeWorkload(reported.Workload), publicName(reported.Source))}
 		return rewritten(stored)
 	case ownerWatches && !reporterWatches: // it knows sooner and better
 		return rewritten(stored)
@@ -103,7 +103,7 @@ func (c *claims) conflictLocked(stored clickhouse.Service, owner string) string 
 func (c *claims) expire() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	maps.DeleteFunc(c.rivals, func(_ string, r rival) bool { return time.Since(r.seen) > apiconv.MaxSilence })
+	maps.DeleteFunc(c.rivals, func(_ string, r rival) bool { return time.Since(r.seen) > model.MaxSilence })
 }
 
 // rewritten returns a stored row as the base of a new one.

@@ -11,7 +11,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/tidemark-project/tidemark/internal/apiconv"
+	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/server/internal/scope"
@@ -92,7 +92,7 @@ func (c *Components) restartGrace() {
 func (c *Components) inGrace() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return time.Since(c.since) < apiconv.MaxSilence
+	return time.Since(c.since) < model.MaxSilence
 }
 
 func (c *Components) get(name string) *tidemarkv1.Component {
@@ -104,12 +104,12 @@ func (c *Components) get(name string) *tidemarkv1.Component {
 // isRunning reports whether a component is known to be at work.
 func (c *Components) isRunning(name string) bool {
 	report := c.get(name)
-	return apiconv.IsAlive(report) && !report.GetStopped()
+	return model.IsAlive(report) && !report.GetStopped()
 }
 
 // mayBeAlive reports whether it is too early to take a component for gone.
 func (c *Components) mayBeAlive(name string) bool {
-	return name != "" && (c.inGrace() || apiconv.IsAlive(c.get(name)))
+	return name != "" && (c.inGrace() || model.IsAlive(c.get(name)))
 }
 
 // List returns the reports by name. The caller must not change them.
@@ -127,7 +127,7 @@ func (c *Components) Status() (problems, warnings []string) {
 		silence := fmt.Sprintf("%s has not reported since %s: is it running?", name, recommender.Date(report.GetReportTime().AsTime()))
 		switch {
 		case report.GetStopped():
-		case apiconv.IsAlive(report):
+		case model.IsAlive(report):
 			for _, problem := range report.GetProblems() {
 				problems = append(problems, name+": "+problem)
 			}

@@ -3,7 +3,7 @@ package summary
 import (
 	"time"
 
-	"github.com/tidemark-project/tidemark/internal/savings"
+	"github.com/tidemark-project/tidemark/internal/report/savings"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"

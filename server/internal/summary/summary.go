@@ -11,9 +11,9 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/tidemark-project/tidemark/internal/apiconv"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/reason"
-	"github.com/tidemark-project/tidemark/internal/savings"
+	"github.com/tidemark-project/tidemark/internal/report/savings"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
@@ -50,7 +50,7 @@ func New(r *tidemarkv1.Recommendation, encoded []byte, latest Evaluation) *Summa
 	for i, why := range r.GetReasons() {
 		codes[i] = why.GetCode()
 	}
-	main, _ := apiconv.MainService(r.GetService(), r.GetWorkload())
+	main, _ := model.MainService(r.GetService(), r.GetWorkload())
 	s := &Summary{
 		Service: r.GetService(), Revision: r.GetRevision(), State: r.GetState(), Change: LargestChange(r), Evaluation: latest,
 		encoded: encoded, mainLength: len(main), codes: unique.Make(strings.Join(codes, " ")), attention: attentionOf(r, codes),
@@ -84,7 +84,7 @@ func attentionOf(r *tidemarkv1.Recommendation, codes []string) tidemarkv1.Attent
 		return tidemarkv1.Attention_ATTENTION_CRASH_LOOP
 	case r.GetState() == tidemarkv1.RecommendationState_RECOMMENDATION_STATE_FAILED:
 		return tidemarkv1.Attention_ATTENTION_FAILED
-	case apiconv.IsRejection(outcomeOf(r)), has(reason.ChangeNotApplied):
+	case model.IsRejection(outcomeOf(r)), has(reason.ChangeNotApplied):
 		return tidemarkv1.Attention_ATTENTION_NOT_APPLIED
 	case r.GetState() == tidemarkv1.RecommendationState_RECOMMENDATION_STATE_LIMITED:
 		return tidemarkv1.Attention_ATTENTION_LIMITED
@@ -97,7 +97,7 @@ func attentionOf(r *tidemarkv1.Recommendation, codes []string) tidemarkv1.Attent
 
 // LargestChange returns by how much the target changes the resource that it changes most, as a share of the current amount.
 func LargestChange(r *tidemarkv1.Recommendation) (largest float64) {
-	current, target := apiconv.SizeWithGroups(r), apiconv.SizeFromAPI(r.GetTarget())
+	current, target := model.SizeWithGroups(r), model.SizeFromAPI(r.GetTarget())
 	for _, g := range r.GetGroups() {
 		target.Replicas += int64(g.GetTarget().GetReplicas())
 	}

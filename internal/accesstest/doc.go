@@ -1,2 +1,0 @@
-// Package accesstest tests roles, tenants, TLS and the limits of the API, with real clients, the real server and the real engine.
-package accesstest

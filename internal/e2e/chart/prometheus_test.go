@@ -1,0 +1,128 @@
+package chart
+
+import (
+	"cmp"
+	"crypto/tls"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
+	"os"
+	"os/exec"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"sigs.k8s.io/yaml"
+)
+
+func needPrometheus(t *testing.T) {
+	if _, err := exec.LookPath("prometheus"); err != nil && os.Getenv("TIDEMARK_REQUIRE_PROMETHEUS") != "1" {
+		t.Skip("prometheus is not installed")
+	}
+}
+
+// testPrometheus reads a Prometheus that wants a token, from within the server and from another cluster.
+func testPrometheus(t *testing.T, r *release, db *workload) {
+	needPrometheus(t)
+	address := loopback(freePort())
+	front := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, request *http.Request) {
+		switch {
+		case request.URL.Path == "/metrics":
+			fmt.Fprintln(w, `kube_pod_owner{namespace="shop",pod="cart-0",uid="1",owner_kind="StatefulSet",owner_name="cart",owner_is_controller="true"} 1
+kube_pod_container_resource_requests{namespace="shop",pod="cart-0",uid="1",container="cart",resource="memory",unit="byte"} 1e9
+container_memory_working_set_bytes{namespace="shop",pod="cart-0",container="cart",image="cart"} 5e8`)
+		case request.Header.Get("Authorization") == "Bearer secret":
+			httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: address}).ServeHTTP(w, request)
+		default:
+			w.WriteHeader(http.StatusUnauthorized)
+		}
+	}))
+	t.Cleanup(front.Close)
+	config := fmt.Sprintf("scrape_configs: [{job_name: cluster, scrape_interval: 2s, static_configs: [{targets: [%q]}]}]", front.Listener.Addr())
+	startProcess(t, exec.Command("prometheus", "--web.listen-address", address, "--config.file", r.file(config), "--storage.tsdb.path", t.TempDir()))
+
+	values := "sources.prometheus.backfill=10m,sources.prometheus.existingSecret=prometheus,sources.prometheus.url=" + front.URL
+	login := map[string]string{"http.yaml": "authorization: {credentials_file: token}", "token": "secret"}
+	r.createSecret("prometheus", login)
+	r.install(values, db.sourceValues, "--set-literal=sources.serviceName={{.Namespace}}/{{.Name}}-here")
+	remote := r.inNewNamespace("restricted")
+	remote.createSecret("prometheus", login)
+	remote.createSecret("central", map[string]string{"source": string(r.secret("tidemark-tokens")["source"])})
+	remote.install(values, reportOnly, "server.address=tidemark."+r.namespace+".svc:8433")
+	assert.Contains(t, remote.deployments()["tidemark-source-kubernetes"].Spec.Template.Spec.Containers[0].Args, "--skip-usage=true")
+
+	server := r.start("tidemark")
+	remote.start("tidemark-source-prometheus")
+	for _, service := range []string{db.service + "-here", "shop/cart-here", "eu/shop/cart"} {
+		server.await(service, "list")
+	}
+}
+
+func (r *release) defineMonitoringKinds() {
+	r.kubectl("apply", "-f", "testdata/crds.yaml")
+	r.eventually(func(t *assert.CollectT) {
+		_, err := r.try("kubectl", "get", "servicemonitors,prometheusrules")
+		assert.NoError(t, err)
+	})
+}
+
+// checkMonitoring scrapes what the ServiceMonitor selects, in the way that it says.
+func (r *release) checkMonitoring(pods int) {
+	var monitor struct {
+		Selector  metav1.LabelSelector
+		Endpoints []struct {
+			Port, Scheme string
+			TLSConfig    *struct {
+				ServerName string
+				CA         struct{ Secret struct{ Name, Key string } }
+			}
+		}
+	}
+	require.NoError(r.t, json.Unmarshal([]byte(r.kubectl("get", "servicemonitor", "tidemark-monitoring", "-o=jsonpath={.spec}")), &monitor))
+	services, err := r.Client.CoreV1().Services(r.namespace).List(r.t.Context(), metav1.ListOptions{LabelSelector: metav1.FormatLabelSelector(&monitor.Selector)})
+	require.NoError(r.t, err)
+	scraped := 0
+	for _, endpoint := range monitor.Endpoints {
+		var config *tls.Config
+		if c := endpoint.TLSConfig; c != nil {
+			config = trusting(r.secret(c.CA.Secret.Name)[c.CA.Secret.Key], c.ServerName)
+		}
+		for _, service := range services.Items {
+			for _, address := range endpoints(&service, endpoint.Port) {
+				assert.Contains(r.t, get(r.t, config, cmp.Or(endpoint.Scheme, "http")+"://"+address+"/metrics"), "tidemark_")
+				scraped++
+			}
+		}
+	}
+	assert.Equal(r.t, pods, scraped)
+}
+
+func TestAlertsSeeOnlyTheirRelease(t *testing.T) {
+	needPrometheus(t)
+	r := newRelease(t)
+	for _, test := range []struct {
+		values, leaderNamespace string
+		firing                  int
+	}{
+		{"", r.namespace, 0},
+		{"", "other", 1},
+		{reportOnly, "other", 0},
+		{"prometheusRule.disabledAlerts={TidemarkNobodyEvaluates}", "other", 0},
+	} {
+		manifest := r.run("helm", "template", r.name, chart, "--show-only=templates/monitoring.yaml",
+			"--set=image.repository=tidemark,prometheusRule.enabled=true", "--set="+test.values)
+		var rule struct{ Spec json.RawMessage }
+		require.NoError(t, yaml.Unmarshal([]byte(manifest), &rule))
+		r.run("promtool", "test", "rules", r.file(fmt.Sprintf(`
+rule_files: [%s]
+tests:
+  - interval: 1m
+    input_series: [{series: 'tidemark_leader{namespace=%q}', values: 1+0x10}]
+    promql_expr_test: [{expr: count(ALERTS) or vector(0), eval_time: 10m, exp_samples: [{value: %d}]}]
+`, r.file(string(rule.Spec)), test.leaderNamespace, test.firing)))
+	}
+}

@@ -1,0 +1,99 @@
+package chart
+
+import (
+	"cmp"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+	authorizationv1 "k8s.io/api/authorization/v1"
+	rbacv1 "k8s.io/api/rbac/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/rand"
+	"k8s.io/apimachinery/pkg/util/sets"
+	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/rest"
+)
+
+func TestComponentsHaveOnlyTheRightsTheyNeed(t *testing.T) {
+	r := newRelease(t)
+	prod, other := r.Namespace(t), r.Namespace(t)
+	kubelets := []string{"nodes: list watch", "nodes/metrics: get"}
+	source := append([]string{
+		"pods: list watch", "deployments replicasets statefulsets daemonsets: list watch", "horizontalpodautoscalers: list watch",
+		"cronjobs jobs: list watch",
+	}, kubelets...)
+
+	r.install()
+	r.awaitRBAC()
+	assert.ElementsMatch(t, source, r.rights("tidemark", prod))
+	assert.ElementsMatch(t, source, r.rights("tidemark", r.namespace))
+	assert.Empty(t, r.rights("tidemark-agent", prod))
+
+	r.install("--no-hooks", "clickhouse.addresses={db:9000}", "agent.namespaces={"+prod+"}", "sources.kubernetes.namespaces={"+prod+"}")
+	r.awaitRBAC()
+	for _, test := range []struct {
+		account, namespace string
+		want               []string
+	}{
+		{"tidemark", prod, nil},
+		{"tidemark", r.namespace, []string{"leases: create", "leases/tidemark: get update"}},
+		{"tidemark-source-cron", r.namespace, nil},
+		{"tidemark-source-kubernetes", prod, source},
+		{"tidemark-source-kubernetes", other, kubelets},
+		{"tidemark-agent", other, []string{"nodes: list"}},
+		{"tidemark-agent", r.namespace, []string{"nodes: list"}},
+		{"tidemark-agent", prod, []string{
+			"statefulsets deployments: get list watch patch", "pods: list watch", "pods/resize: patch", "pods/eviction: create", "nodes: list",
+			"limitranges resourcequotas: list", "horizontalpodautoscalers: list", "verticalpodautoscalers: list", "poddisruptionbudgets: list",
+		}},
+	} {
+		assert.ElementsMatch(t, test.want, r.rights(test.account, test.namespace), "%s in %s", test.account, test.namespace)
+	}
+
+	without := r.rights("tidemark-agent", prod)
+	r.install("--no-hooks", "clickhouse.addresses={db:9000}", "agent.namespaces={"+prod+"}", "agent.groups={deployments,tidbclusters}")
+	r.awaitRBAC()
+	assert.ElementsMatch(t, append(without, "deployments: create update delete", "tidbclusters: get create update delete", "persistentvolumeclaims: list"),
+		r.rights("tidemark-agent", prod))
+}
+
+// rights returns what the API server lets a service account do in a namespace, beyond what every account may.
+func (r *release) rights(account, namespace string) []string {
+	review := func(account string) sets.Set[string] {
+		config := rest.CopyConfig(r.Config)
+		config.Impersonate.UserName = "system:serviceaccount:" + r.namespace + ":" + account
+		answer, err := kubernetes.NewForConfigOrDie(config).AuthorizationV1().SelfSubjectRulesReviews().Create(r.t.Context(),
+			&authorizationv1.SelfSubjectRulesReview{Spec: authorizationv1.SelfSubjectRulesReviewSpec{Namespace: namespace}}, metav1.CreateOptions{})
+		require.NoError(r.t, err)
+		rights := sets.New[string]()
+		for _, rule := range answer.Status.ResourceRules {
+			resources := strings.TrimSuffix(strings.Join(rule.Resources, " ")+"/"+cmp.Or(rule.ResourceNames...), "/")
+			rights.Insert(resources + ": " + strings.Join(rule.Verbs, " "))
+		}
+		return rights
+	}
+	return review(account).Difference(review("default")).UnsortedList()
+}
+
+// awaitRBAC waits until all earlier roles and bindings are in force. The API server has a cache for each kind, which follows in
+// order, so it is enough to wait for one more of each.
+func (r *release) awaitRBAC() {
+	ctx, rbac, options := r.t.Context(), r.Client.RbacV1(), metav1.CreateOptions{}
+	meta := metav1.ObjectMeta{Name: "marker-" + rand.String(10)}
+	subjects := []rbacv1.Subject{{Kind: "ServiceAccount", Name: meta.Name, Namespace: r.namespace}}
+	rules := func(verb string) []rbacv1.PolicyRule {
+		return []rbacv1.PolicyRule{{APIGroups: []string{""}, Resources: []string{"markers"}, Verbs: []string{verb}}}
+	}
+	check := func(_ any, err error) { require.NoError(r.t, err) }
+	check(rbac.Roles(r.namespace).Create(ctx, &rbacv1.Role{ObjectMeta: meta, Rules: rules("get")}, options))
+	check(rbac.ClusterRoles().Create(ctx, &rbacv1.ClusterRole{ObjectMeta: meta, Rules: rules("list")}, options))
+	check(rbac.RoleBindings(r.namespace).Create(ctx, &rbacv1.RoleBinding{
+		ObjectMeta: meta, Subjects: subjects, RoleRef: rbacv1.RoleRef{Kind: "Role", Name: meta.Name},
+	}, options))
+	check(rbac.ClusterRoleBindings().Create(ctx, &rbacv1.ClusterRoleBinding{
+		ObjectMeta: meta, Subjects: subjects, RoleRef: rbacv1.RoleRef{Kind: "ClusterRole", Name: meta.Name},
+	}, options))
+	r.eventually(func(t *assert.CollectT) { assert.Len(t, r.rights(meta.Name, r.namespace), 2) })
+}

@@ -1,0 +1,200 @@
+package compat
+
+import (
+	"context"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/ClickHouse/clickhouse-go/v2/lib/driver"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/tidemark-project/tidemark/internal/testenv/clickhousetest"
+	"github.com/tidemark-project/tidemark/internal/testenv/porttest"
+)
+
+// The releases that tests name because they lack something.
+const first, second = "0.1.0", "0.2.0"
+
+// build is one version of Tidemark.
+type build struct{ version, sources, binary string }
+
+// builds returns the releases, oldest first, and the build under test. It makes the test parallel.
+func builds(t *testing.T) (releases []build, current build) {
+	t.Helper()
+	for _, directory := range filepath.SplitList(os.Getenv("TIDEMARK_RELEASES")) {
+		sources, err := filepath.EvalSymlinks(directory)
+		require.NoError(t, err)
+		releases = append(releases, build{filepath.Base(directory), sources, filepath.Join(sources, "tidemark")})
+	}
+	if len(releases) == 0 {
+		t.Skip("run make test-compat")
+	}
+	t.Parallel()
+	root, err := filepath.Abs("../../..")
+	require.NoError(t, err)
+	return releases, build{"current", root, filepath.Join(root, "build", "tidemark")}
+}
+
+// since runs a test against a release and each later one.
+func since(t *testing.T, version string, test func(t *testing.T, released, current build)) {
+	releases, current := builds(t)
+	oldest := slices.IndexFunc(releases, func(b build) bool { return b.version == version })
+	require.GreaterOrEqual(t, oldest, 0, "TIDEMARK_RELEASES lacks %s", version)
+	for _, released := range releases[oldest:] {
+		t.Run(released.version, func(t *testing.T) {
+			t.Parallel()
+			test(t, released, current)
+		})
+	}
+}
+
+// site is an installation. Its processes get its addresses from the environment, and nothing else from the developer's.
+type site struct {
+	t                              *testing.T
+	data, server, http, clickhouse string
+	sql                            driver.Conn
+}
+
+func newSite(t *testing.T) *site {
+	s := &site{t: t, data: t.TempDir(), server: porttest.Reserve(t), http: porttest.Reserve(t), clickhouse: porttest.Reserve(t)}
+	s.sql = clickhousetest.Address{Addr: s.clickhouse, Database: "tidemark", Username: "default"}.Open(t)
+	return s
+}
+
+func (s *site) command(ctx context.Context, b build, args ...string) *exec.Cmd {
+	command := exec.CommandContext(ctx, b.binary, args...)
+	command.Env = []string{
+		"PATH=" + os.Getenv("PATH"), "CHDB_LIB_PATH=" + os.Getenv("CHDB_LIB_PATH"), "HOME=" + s.data, "TIDEMARK_DATA=" + s.data,
+		"TIDEMARK_SERVER=" + s.server, "TIDEMARK_LISTEN=" + s.server, "TIDEMARK_HTTP_LISTEN=" + s.http, "TIDEMARK_CLICKHOUSE_LISTEN=" + s.clickhouse,
+	}
+	if args[0] != "up" && args[0] != "backup" { // which would not embed their own
+		command.Env = append(command.Env, "TIDEMARK_CLICKHOUSE_ADDR="+s.clickhouse)
+	}
+	return command
+}
+
+// run runs a command that has to succeed, and returns what it prints.
+func (s *site) run(b build, args ...string) string {
+	s.t.Helper()
+	out, err := s.command(s.t.Context(), b, args...).CombinedOutput()
+	require.NoError(s.t, err, "%s: %s", args, out)
+	return string(out)
+}
+
+// await repeats a command until what it prints matches a pattern.
+func (s *site) await(pattern string, b build, args ...string) {
+	s.t.Helper()
+	s.eventually(func(t *assert.CollectT) {
+		out, _ := s.command(s.t.Context(), b, args...).CombinedOutput()
+		assert.Regexp(t, pattern, string(out))
+	})
+}
+
+func (s *site) eventually(check func(*assert.CollectT)) {
+	s.t.Helper()
+	require.EventuallyWithT(s.t, check, 90*time.Second, 300*time.Millisecond)
+}
+
+// process is a command in the background.
+type process struct {
+	site   *site
+	log    string
+	stop   func()
+	signal func(os.Signal) error
+}
+
+func (s *site) start(b build, args ...string) *process {
+	s.t.Helper()
+	log, err := os.CreateTemp(s.t.TempDir(), "log")
+	require.NoError(s.t, err)
+	defer log.Close()
+	ctx, cancel := context.WithCancel(s.t.Context())
+	command := s.command(ctx, b, args...)
+	command.Stdout, command.Stderr = log, log
+	command.Cancel = func() error { return command.Process.Signal(os.Interrupt) }
+	command.WaitDelay = 30 * time.Second
+	p := &process{site: s, log: log.Name(), stop: sync.OnceFunc(func() {
+		cancel()
+		_ = command.Wait()
+	})}
+	require.NoError(s.t, command.Start())
+	p.signal = command.Process.Signal
+	s.t.Cleanup(func() {
+		p.stop()
+		if s.t.Failed() {
+			s.t.Logf("%s %s:\n%s", b.binary, strings.Join(args, " "), p.output())
+		}
+	})
+	return p
+}
+
+func (p *process) output() string {
+	content, _ := os.ReadFile(p.log)
+	return string(content)
+}
+
+// await waits until the process has printed a text.
+func (p *process) await(text string) *process {
+	p.site.t.Helper()
+	p.site.eventually(func(t *assert.CollectT) { assert.Contains(t, p.output(), text) })
+	return p
+}
+
+func (s *site) up(b build) *process {
+	s.t.Helper()
+	return s.start(b, "up").await("Tidemark listens on")
+}
+
+// startClickHouse serves the data directory of `up` without a server.
+func (s *site) startClickHouse(b build) *process {
+	s.t.Helper()
+	return s.start(b, "clickhouse", "--listen", s.clickhouse, "--data", filepath.Join(s.data, "clickhouse")).await("ClickHouse listens on")
+}
+
+func (s *site) exec(sql string, args ...any) {
+	s.t.Helper()
+	require.NoError(s.t, s.sql.Exec(s.t.Context(), sql, args...))
+}
+
+// column returns the rows of a query with one column of strings.
+func (s *site) column(sql string) []string {
+	s.t.Helper()
+	var rows []string
+	require.NoError(s.t, s.sql.QueryRow(s.t.Context(), "SELECT groupArray(*) FROM ("+sql+")").Scan(&rows))
+	return rows
+}
+
+// addService writes a service with 1 GiB and two hours of usage. The INSERTs have no column lists.
+func (s *site) addService(name string) {
+	s.t.Helper()
+	s.exec("INSERT INTO service_usage SELECT ?, toStartOfTenMinutes(now()) - 600 * number, 1, 500, 500, 0, 1, 5e8, 0, 20 FROM numbers(12)", name)
+	s.exec("INSERT INTO service_advice VALUES (?, 1000, 1073741824, 1, 'fine')", name)
+	s.exec("INSERT INTO service_allocations VALUES (?, 1000, 1073741824, 1, map('tier', 'gold'), now() - 7200)", name)
+}
+
+func (s *site) addSignal(service, metric string) {
+	s.t.Helper()
+	s.exec("INSERT INTO prometheus_metrics VALUES (?, 'pod-0', ?, now64(3), 1073741824)", service, metric)
+}
+
+// missing returns the wanted lines that are not there.
+func missing(wanted, got []string) []string {
+	there := map[string]bool{}
+	for _, line := range got {
+		there[line] = true
+	}
+	var lost []string
+	for _, line := range wanted {
+		if !there[line] {
+			lost = append(lost, line)
+		}
+	}
+	return lost
+}

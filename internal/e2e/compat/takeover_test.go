@@ -1,0 +1,94 @@
+package compat
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"syscall"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+// Each case has a schedule of its own on one server. All wait the same minute for their runs to be lost.
+func TestRunsOfDeadAndStalledSourcesAreTakenOver(t *testing.T) {
+	releases, current := builds(t)
+	s := newSite(t)
+	s.startClickHouse(current)
+	s.run(current, "schema", "apply")
+	type testCase struct {
+		name           string
+		build          build
+		signal         syscall.Signal
+		note           string
+		first, another *process
+	}
+	cases := []testCase{
+		{name: "killed", build: current, signal: syscall.SIGKILL, note: "taken over from"},
+		{name: "stalled", build: current, signal: syscall.SIGSTOP, note: "taken over from"},
+		{name: "stopped", build: current, signal: syscall.SIGTERM, note: "resumed"},
+	}
+	for i, released := range releases {
+		cases = append(cases,
+			testCase{name: fmt.Sprint("killed-release-", i), build: released, signal: syscall.SIGKILL, note: "taken over from"},
+			testCase{name: fmt.Sprint("stalled-release-", i), build: released, signal: syscall.SIGSTOP, note: "taken over from"})
+	}
+	for _, c := range cases {
+		s.addServices(c.name)
+	}
+	s.start(current, "server")
+	for i := range cases {
+		c := &cases[i]
+		file := s.writeSchedule(c.name)
+		c.first = s.start(c.build, "source", "cron", "--schedules", file)
+		s.await(`RUNNING .* [0-5]/20`, current, "runs", c.name)
+		require.NoError(t, c.first.signal(c.signal))
+		t.Cleanup(func() { _ = c.first.signal(syscall.SIGCONT) })
+		c.another = s.start(current, "source", "cron", "--schedules", file)
+	}
+	for _, c := range cases {
+		for _, released := range releases {
+			s.await(`COMPLETE +20/20 .*`+c.note, released, "runs", c.name)
+		}
+		c.another.await("run taken over")
+		if c.signal == syscall.SIGSTOP {
+			require.NoError(t, c.first.signal(syscall.SIGCONT))
+			c.first.await("state=RUN_STATE_LOST")
+		}
+		require.NotRegexp(t, "LOST|FAILED", s.run(current, "runs", c.name))
+	}
+}
+
+func TestSourceEndsOrResumesItsRunOnAReleasedServer(t *testing.T) {
+	since(t, first, func(t *testing.T, released, current build) {
+		s := newSite(t)
+		s.up(released)
+		s.addServices("often")
+		s.await("often/db-19", released, "list")
+		file := s.writeSchedule("often")
+		source := s.start(current, "source", "cron", "--schedules", file)
+		s.await(`RUNNING .* [0-5]/20`, released, "runs")
+		source.stop()
+		s.start(current, "source", "cron", "--schedules", file)
+		if released.version == first {
+			s.await(`(?s)COMPLETE +20/20.*FAILED.*the source was stopped`, released, "runs")
+		} else {
+			s.await(`COMPLETE +20/20 .*resumed`, released, "runs")
+		}
+	})
+}
+
+// addServices writes 20 services of a tenant.
+func (s *site) addServices(tenant string) {
+	s.t.Helper()
+	s.exec("INSERT INTO service_allocations SELECT concat(?, '/db-', toString(number)), 1000, 1073741824, 1, map(), now() FROM numbers(20)", tenant)
+}
+
+// writeSchedule returns a file with a schedule that is named after a tenant, and spreads its services over 9 seconds.
+func (s *site) writeSchedule(tenant string) string {
+	s.t.Helper()
+	file := filepath.Join(s.t.TempDir(), "schedules.yaml")
+	schedule := fmt.Sprintf("schedules: [{name: %s, services: %[1]s/*, every: 10s, concurrency_policy: forbid}]", tenant)
+	require.NoError(s.t, os.WriteFile(file, []byte(schedule), 0o600))
+	return file
+}

@@ -1,0 +1,122 @@
+package compat
+
+import (
+	"fmt"
+	"net/http"
+	"path/filepath"
+	"regexp"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
+
+// schemaFlags are settings of the tables that an upgrade has to keep.
+var schemaFlags = []string{"--sample-days=5", "--history-days=200", "--signal=disk_full"}
+
+// dump returns the definition of each table and then its rows.
+func (s *site) dump() map[string][]string {
+	s.t.Helper()
+	tables := map[string][]string{}
+	for _, table := range s.column("SELECT name FROM system.tables WHERE database = 'tidemark' AND engine LIKE '%MergeTree'") {
+		columns := "*"
+		if table == "service_recommendations" { // a server replaces these rows; their history has to stay
+			columns = "service"
+		}
+		// Settings of deduplication and merges change. The rest of a definition has to stay.
+		const added = `, (\w*deduplication_window\w* = 0|(min_parts_to_merge_at_once|merge_selector_base|max_bytes_to_merge_at_max_space_in_pool) = \d+)`
+		definition := s.column("SELECT create_table_query FROM system.tables WHERE database = 'tidemark' AND name = '" + table + "'")[0]
+		tables[table] = append([]string{regexp.MustCompile(added).ReplaceAllString(definition, "")},
+			s.column(fmt.Sprintf("SELECT toString(tuple(%s)) FROM %s SETTINGS final = 1", columns, table))...)
+	}
+	return tables
+}
+
+// fill has a running release write to every table that it has, and returns the target of the service prod/db.
+func (s *site) fill(released build) (target string) {
+	s.t.Helper()
+	s.run(released, append([]string{"schema", "apply"}, schemaFlags...)...)
+	s.addService("prod/db")
+	s.addSignal("prod/db", "memory_kill_bytes")
+	s.await(raised, released, "get", "prod/db", "-o", "json")
+	s.runSchedule(released)
+	if released.version != first {
+		slot := time.Now().Add(-time.Hour).Truncate(10 * time.Minute).Format(time.RFC3339)
+		s.mustCall(http.MethodPost, "/v1/usage", `{"slots": [{"service": "prod/limited", "startTime": "`+slot+`",
+			"cpuMillis": 100, "cpuTotalMillis": 100, "cpuReplicas": 1, "cpuThrottledSeconds": 3, "cpuPeakMillis": 400}]}`)
+		s.mustCall(http.MethodPost, "/v1/sizes", `{"allocations": [{"service": "prod/limited", "limits": {"cpuMillis": 2000},
+			"size": {"cpuMillis": 1000, "memoryBytes": "1073741824", "replicas": 1}}]}`)
+		s.run(released, "evaluate", "prod/limited")
+		s.exec("INSERT INTO service_group_advice VALUES ('prod/limited', 2, 'busy')")
+		s.exec("INSERT INTO service_recommendation_groups VALUES ('prod/limited', 1, 'small', 1, 2, 2, 1000, 1073741824, 0, now())")
+	}
+	return s.recommendation(released, "get", "prod/db").GetTarget().String()
+}
+
+// requireWhole checks that this build, which is running, has all that a release stored with fill.
+func (s *site) requireWhole(current build, before map[string][]string, target string) {
+	s.t.Helper()
+	s.run(current, "schema", "apply")
+	after := s.dump()
+	require.GreaterOrEqual(s.t, len(before), 8)
+	for table, rows := range before {
+		assert.Greater(s.t, len(rows), 1, "the release wrote nothing to %s", table)
+		assert.Empty(s.t, missing(rows, after[table]), table)
+	}
+	s.await("no problems found", current, append([]string{"schema", "check"}, schemaFlags...)...)
+	require.Equal(s.t, target, s.recommendation(current, "get", "prod/db").GetTarget().String())
+	require.Equal(s.t, target, s.recommendation(current, "evaluate", "prod/db").GetTarget().String())
+	require.Contains(s.t, s.run(current, "runs"), "often")
+	require.Regexp(s.t, `"usage".*"sizes".*KILLED_FOR_MEMORY.*memory_kill_bytes`, s.mustCall(http.MethodGet, "/v1/history/prod/db", ""))
+	require.Regexp(s.t, raised, s.mustCall(http.MethodGet, "/v1/changes", ""))
+	s.addService("prod/new")
+	s.addSignal("prod/new", "disk_full")
+	require.Equal(s.t, []string{"disk_full"}, s.column("SELECT metric_name FROM recommendation_signals WHERE service = 'prod/new'"))
+}
+
+func TestReleasedDataDirectoryAndBackupOpenWhole(t *testing.T) {
+	since(t, first, func(t *testing.T, released, current build) {
+		s := newSite(t)
+		up := s.up(released)
+		target := s.fill(released)
+		up.stop()
+		engine := s.startClickHouse(released)
+		before := s.dump()
+		engine.stop()
+
+		if released.version != first { // which had no backups
+			backup, restored := filepath.Join(t.TempDir(), "backup.tar.gz"), newSite(t)
+			s.run(released, "backup", "--data", s.data, backup)
+			restored.run(current, "restore", backup)
+			up = restored.up(current)
+			restored.requireWhole(current, before, target)
+			up.stop()
+		}
+
+		up = s.up(current)
+		s.requireWhole(current, before, target)
+		up.stop()
+
+		s.up(released) // a rollback
+		s.await("no problems found", released, append([]string{"schema", "check"}, schemaFlags...)...)
+		require.Equal(t, target, s.recommendation(released, "evaluate", "prod/db").GetTarget().String())
+	})
+}
+
+func TestServerOnOlderTablesNamesTheCommand(t *testing.T) {
+	since(t, first, func(t *testing.T, released, current build) {
+		s := newSite(t)
+		s.startClickHouse(current)
+		s.run(released, "schema", "apply")
+		s.addService("prod/db")
+		s.addSignal("prod/db", "memory_kill_bytes")
+		server := s.start(current, "server")
+		if s.run(released, "schema", "print") != s.run(current, "schema", "print") {
+			server.await("tidemark schema apply")
+			s.await("tidemark schema apply", current, "status")
+			s.run(current, "schema", "apply")
+		}
+		s.await(raised, current, "evaluate", "prod/db", "-o", "json") // without a restart
+	})
+}

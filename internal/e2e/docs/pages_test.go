@@ -1,0 +1,83 @@
+package docs_test
+
+import (
+	"os"
+	"os/exec"
+	"path"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/tidemark-project/tidemark/internal/testenv/doctest"
+)
+
+// matches returns the first group of every match.
+func matches(pattern, text string) (found []string) {
+	for _, match := range regexp.MustCompile(pattern).FindAllStringSubmatch(text, -1) {
+		found = append(found, match[1])
+	}
+	return found
+}
+
+func anchors(text string) (all []string) {
+	for _, heading := range matches(`(?m)^#+ (.*)`, text) {
+		all = append(all, regexp.MustCompile(`[^\w-]`).ReplaceAllString(strings.ReplaceAll(strings.ToLower(heading), " ", "-"), ""))
+	}
+	return all
+}
+
+func TestLinksLeadSomewhere(t *testing.T) {
+	for _, page := range doctest.Pages(t) {
+		for _, link := range matches(`\]\(([^):]+)\)`, doctest.Read(t, page)) {
+			file, anchor, _ := strings.Cut(link, "#")
+			target := page
+			if file != "" {
+				target = path.Join(path.Dir(page), file)
+			}
+			_, err := os.Stat(doctest.Path(target))
+			if assert.NoError(t, err, page) && anchor != "" {
+				assert.Contains(t, anchors(doctest.Read(t, target)), anchor, "%s: %s", page, link)
+			}
+		}
+	}
+}
+
+func TestREADMEListsEveryPage(t *testing.T) {
+	listed := matches(`\]\(([^)]+)\)`, doctest.Read(t, "README.md"))
+	for _, page := range doctest.Pages(t) {
+		if path.Dir(page) == "docs" {
+			assert.Contains(t, listed, page)
+		}
+	}
+}
+
+func TestMakeTargetsExist(t *testing.T) {
+	help, err := exec.Command("make", "-C", doctest.Path("."), "help").Output()
+	require.NoError(t, err)
+	targets := matches(`(?m)^  (\S+)`, string(help))
+	for _, page := range doctest.Pages(t) {
+		assert.Subset(t, targets, matches("(?:\n    |`|```sh\n)make ([a-z][a-z-]+)", doctest.Read(t, page)), page)
+	}
+}
+
+// The README shows only commands that CI runs: make targets, and lines of the getting-started page.
+func TestCommandsOfTheREADMEAreRun(t *testing.T) {
+	run := doctest.Read(t, ".ci/run")
+	for _, block := range doctest.Blocks(t, "docs/getting-started.md", "") {
+		run += block.Script + "\n"
+	}
+	for _, block := range doctest.Blocks(t, "README.md", "") {
+		for _, command := range matches(`(?m)^(.*?)(?: +#.*)?$`, block.Script) {
+			assert.Contains(t, run, command)
+		}
+	}
+}
+
+func TestChartHasTheAlertsAndEachHasARunbook(t *testing.T) {
+	alerts := doctest.Read(t, "examples/prometheus/alerts.yaml")
+	doctest.Generated(t, "deploy/helm/tidemark/files/alerts.yaml", alerts)
+	require.Equal(t, matches(`alert: (\w+)`, alerts), matches("(?m)^\\| `(Tidemark\\w+)`", doctest.Read(t, "docs/monitoring.md")))
+}

@@ -1,0 +1,210 @@
+package engine
+
+import (
+	"encoding/binary"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/ClickHouse/ch-go/proto"
+)
+
+// A block is some rows, column by column, each with its name and type. The wire has one byte more per column than the engine
+// reads and writes, between the type and the values. To find that place, one has to know where the column before it ends. So
+// the functions below walk through a block, without looking at its values.
+
+const (
+	maxType = 1 << 16 // bytes of a type, which is parsed by recursion
+	maxRows = 1 << 40
+)
+
+// column says where in a block the type and the values of a column begin.
+type column struct {
+	dataType         proto.ColumnType
+	typeAt, valuesAt int
+}
+
+// block walks through a block. What comes from a client is left in the reader's data as the engine wants it.
+func (r *reader) block(fromClient bool) (columns []column, rows int) {
+	count, rows := r.number(), r.number()
+	if fromClient && count > maxColumns {
+		r.err = fmt.Errorf("%w: more than %d columns", errMalformed, maxColumns)
+	}
+	for i := 0; i < count && r.err == nil; i++ {
+		r.text()
+		c := column{typeAt: r.pos}
+		c.dataType = proto.ColumnType(r.text())
+		if len(c.dataType) > maxType || fromClient && r.byte() != 0 { // that byte would say that the values are packed
+			r.err = errMalformed
+			break
+		}
+		if fromClient {
+			r.pos--
+			r.data = r.data[:r.pos]
+		}
+		c.valuesAt = r.pos
+		columns = append(columns, c)
+		if rows > 0 {
+			r.versions(c.dataType)
+			r.column(c.dataType, rows)
+		}
+	}
+	return columns, rows
+}
+
+// versions skips what stands before the values of a column: the layout of each LowCardinality inside.
+func (r *reader) versions(t proto.ColumnType) {
+	if t.Base() == proto.ColumnTypeLowCardinality {
+		r.take(8)
+		return
+	}
+	for _, element := range elements(t) {
+		r.versions(element)
+	}
+}
+
+// column skips the values of a column.
+func (r *reader) column(t proto.ColumnType, rows int) {
+	if rows < 0 || rows > maxRows {
+		r.err = errMalformed
+	}
+	if r.err != nil || rows == 0 {
+		return
+	}
+	switch t.Base() {
+	case proto.ColumnTypeString:
+		for i := 0; i < rows && r.err == nil; i++ {
+			if r.pos == len(r.data) {
+				r.fill(min(rows-i, step)) // each has a byte at least
+			}
+			r.take(r.number())
+		}
+	case proto.ColumnTypeNullable:
+		r.take(rows)
+		r.column(t.Elem(), rows)
+	case proto.ColumnTypeArray, proto.ColumnTypeMap, "Nested": // where each one ends, then the elements of all
+		if ends := r.take(8 * rows); ends != nil {
+			total := binary.LittleEndian.Uint64(ends[8*(rows-1):])
+			for _, element := range elements(t) {
+				r.column(element, int(total))
+			}
+		}
+	case proto.ColumnTypeTuple, "SimpleAggregateFunction":
+		for _, element := range elements(t) {
+			r.column(element, rows)
+		}
+	case proto.ColumnTypeLowCardinality:
+		r.dictionary(t.Elem(), rows)
+	default:
+		width := width(t)
+		if width == 0 {
+			r.err = fmt.Errorf("columns of type %.100s are not supported: cast them, for example to String", t)
+		}
+		r.take(width * rows)
+	}
+}
+
+// dictionary skips the values of a LowCardinality: different values, then a number for each row.
+func (r *reader) dictionary(t proto.ColumnType, rows int) {
+	if t.Base() == proto.ColumnTypeNullable {
+		t = t.Elem() // the first value stands for NULL
+	}
+	for rows > 0 && r.err == nil {
+		keyWidth := 1 << (r.uint64() & 3)
+		r.column(t, r.uint64())
+		keys := r.uint64()
+		if keys == 0 || keys > rows {
+			r.err = errMalformed
+			return
+		}
+		r.take(keyWidth * keys)
+		rows -= keys
+	}
+}
+
+func (r *reader) uint64() int {
+	if b := r.take(8); b != nil {
+		return int(binary.LittleEndian.Uint64(b))
+	}
+	return 0
+}
+
+// elements returns the types inside a type.
+func elements(t proto.ColumnType) []proto.ColumnType {
+	switch t.Base() {
+	case proto.ColumnTypeNullable, proto.ColumnTypeArray, proto.ColumnTypeLowCardinality:
+		return []proto.ColumnType{t.Elem()}
+	case proto.ColumnTypeTuple, proto.ColumnTypeMap, "Nested":
+		return split(string(t.Elem()))
+	case "SimpleAggregateFunction": // the function, then the type
+		return split(string(t.Elem()))[1:]
+	}
+	return nil
+}
+
+// split splits a list of types, each of which may have a name before it, as in "a UInt8, b Enum8('x, y' = 1)".
+func split(list string) []proto.ColumnType {
+	var types []proto.ColumnType
+	start, depth := 0, 0
+	var quote byte
+	for i := 0; i < len(list); i++ {
+		switch c := list[i]; {
+		case quote != 0 && c == '\\':
+			i++
+		case quote != 0:
+			if c == quote {
+				quote = 0
+			}
+		case c == '\'' || c == '`':
+			quote = c
+		case c == '(':
+			depth++
+		case c == ')':
+			depth--
+		case c == ' ' && depth == 0: // after a name or a comma
+			start = i + 1
+		case c == ',' && depth == 0:
+			types = append(types, proto.ColumnType(list[start:i]))
+			start = i + 1
+		}
+	}
+	return append(types, proto.ColumnType(list[start:]))
+}
+
+// width returns the number of bytes of each value of a type, or 0 if it is not known or differs.
+func width(t proto.ColumnType) int {
+	base := string(t.Base())
+	switch base {
+	case "Int8", "UInt8", "Bool", "Enum8", "Nothing":
+		return 1
+	case "Int16", "UInt16", "BFloat16", "Enum16", "Date":
+		return 2
+	case "Int32", "UInt32", "Float32", "Date32", "DateTime", "Time", "IPv4":
+		return 4
+	case "Int64", "UInt64", "Float64", "DateTime64", "Time64":
+		return 8
+	case "Int128", "UInt128", "UUID", "IPv6":
+		return 16
+	case "Int256", "UInt256":
+		return 32
+	case "FixedString":
+		n, _ := strconv.Atoi(string(t.Elem()))
+		return min(max(n, 0), step)
+	case "Decimal":
+		digits, _, _ := strings.Cut(string(t.Elem()), ",")
+		n, _ := strconv.Atoi(digits)
+		switch {
+		case n <= 9:
+			return 4
+		case n <= 18:
+			return 8
+		case n <= 38:
+			return 16
+		}
+		return 32
+	}
+	if strings.HasPrefix(base, "Interval") {
+		return 8
+	}
+	return 0
+}

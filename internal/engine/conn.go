@@ -1,0 +1,206 @@
+package engine
+
+import (
+	"cmp"
+	"crypto/subtle"
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ClickHouse/ch-go/compress"
+	"github.com/ClickHouse/ch-go/proto"
+)
+
+// conn is the connection of a client. One goroutine reads its packets, another one answers them.
+type conn struct {
+	server   *Server
+	net      net.Conn
+	packets  chan packet
+	database string // the one to begin with
+	session  *session
+	tag      string            // by which the session's query is found, to cancel it
+	settings map[string]string // given with the latest query
+	headers  map[string][]byte // of inserts
+	changes  uint64            // those of the server when headers was empty
+
+	out        proto.Buffer // small packets that are sent with the next large one
+	compressor *compress.Writer
+	compressed bool
+}
+
+// serve serves a client until it goes or breaks the protocol.
+func (s *Server) serve(client net.Conn) {
+	c := &conn{server: s, net: client, packets: make(chan packet), tag: fmt.Sprint("connection ", s.connection.Add(1))}
+	if !s.connections.TryAcquire(1) {
+		c.refuse(newException(proto.ErrTooManySimultaneousQueries, fmt.Sprintf("The limit of %d connections is reached", maxConnections)))
+		return
+	}
+	defer s.connections.Release(1)
+	in := newPacketReader(client, &memory{all: s.buffers})
+	defer in.dropBuffers()
+	defer func() {
+		if c.session != nil {
+			c.session.close()
+		}
+	}()
+	err := c.greet(in)
+	if err != nil {
+		c.refuse(err)
+		return
+	}
+	c.compressor = compress.NewWriter(compress.LevelZero, compress.LZ4)
+	go c.read(in)
+	for p := range c.packets {
+		if err := c.answer(p); err != nil {
+			c.refuse(err)
+			break
+		}
+	}
+	client.Close()
+	for range c.packets { // until the other goroutine has ended
+	}
+}
+
+// read reads packets until the client goes.
+func (c *conn) read(in *packetReader) {
+	defer close(c.packets)
+	for {
+		next := in.next()
+		c.packets <- next
+		if next.err != nil {
+			return
+		}
+	}
+}
+
+// greet checks who the client is, and opens its session.
+func (c *conn) greet(in *packetReader) error {
+	_ = c.net.SetReadDeadline(time.Now().Add(loginTimeout))
+	hello, err := in.hello()
+	_ = c.net.SetReadDeadline(time.Time{})
+	if err != nil {
+		return err
+	}
+	if hello.ProtocolVersion < revision {
+		return newException(proto.ErrNotImplemented, "The client is too old")
+	}
+	password, err := c.server.config.Password()
+	if err != nil || hello.User != c.server.config.User || subtle.ConstantTimeCompare([]byte(hello.Password), []byte(password)) == 0 {
+		return newException(proto.ErrAuthenticationFailed, hello.User+": Authentication failed: password is incorrect, or there is no user with such name.")
+	}
+	c.database = cmp.Or(hello.Database, "default")
+	if err := c.openSession(); err != nil {
+		return err
+	}
+	c.server.hello.EncodeAware(&c.out, revision)
+	if err := c.flush(); err != nil {
+		return err
+	}
+	return in.addendum()
+}
+
+func (c *conn) openSession() (err error) {
+	if c.session, err = c.server.engine.session(); err != nil {
+		return err
+	}
+	if err := c.execute("SET print_pretty_type_names = 0, log_comment = " + quote(c.tag)); err != nil {
+		return err
+	}
+	return c.execute("USE " + quoteName(c.database))
+}
+
+func (c *conn) execute(sql string) error {
+	_, err := c.session.query(sql, "Null")
+	return err
+}
+
+// answer answers a packet. It returns an error when the connection is to end.
+func (c *conn) answer(p packet) error {
+	if p.err != nil {
+		return p.err
+	}
+	switch p.code {
+	case proto.ClientCodePing:
+		proto.ServerCodePong.Encode(&c.out)
+	case proto.ClientTablesStatusRequest:
+		c.out.PutRaw(p.block)
+	case proto.ClientCodeQuery:
+		c.compressed = p.query.compressed
+		err := c.run(p.query)
+		if failure, ok := errors.AsType[*exception](err); ok {
+			c.encodeException(failure)
+		} else if err != nil {
+			return err
+		}
+	default: // Something that belonged to a query that has failed.
+	}
+	return c.flush()
+}
+
+// refuse tells the client why the connection ends, if it is there to hear it.
+func (c *conn) refuse(err error) {
+	failure, ok := errors.AsType[*exception](err)
+	if errors.Is(err, errMalformed) {
+		failure, ok = newException(proto.ErrUnexpectedPacketFromClient, err.Error()), true
+	}
+	if ok {
+		c.encodeException(failure)
+		_ = c.flush()
+	}
+}
+
+func (c *conn) encodeException(e *exception) {
+	proto.ServerCodeException.Encode(&c.out)
+	(*proto.Exception)(e).EncodeAware(&c.out, revision)
+}
+
+func (c *conn) flush() error {
+	_, err := c.net.Write(c.out.Buf)
+	c.out.Reset()
+	return err
+}
+
+// configure gives the session the settings of a query, and takes back those of the query before.
+func (c *conn) configure(settings map[string]string) error {
+	delete(settings, "log_comment") // the server needs it
+	var changes []string
+	for name := range c.settings {
+		if _, ok := settings[name]; !ok && !strings.HasPrefix(name, "param_") {
+			changes = append(changes, quoteName(name)+" = DEFAULT")
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(settings)) {
+		if settings[name] != c.settings[name] {
+			changes = append(changes, quoteName(name)+" = "+settings[name])
+		}
+	}
+	sql := "SET " + strings.Join(changes, ", ")
+	if err := c.server.checkStatement(sql); err != nil { // the client quotes the values of parameters
+		return err
+	}
+	c.settings = settings
+	if len(changes) == 0 {
+		return nil
+	}
+	err := c.execute(sql)
+	if err != nil { // some may have changed
+		c.session.close()
+		c.settings = nil
+		if err := c.openSession(); err != nil {
+			return err
+		}
+	}
+	return err
+}
+
+func quote(text string) string {
+	return "'" + strings.NewReplacer(`\`, `\\`, `'`, `\'`).Replace(text) + "'"
+}
+
+func quoteName(name string) string {
+	return "`" + strings.NewReplacer(`\`, `\\`, "`", "\\`").Replace(name) + "`"
+}

@@ -1,0 +1,27 @@
+//go:build linux || darwin
+
+package engine
+
+import (
+	"fmt"
+	"syscall"
+)
+
+// CheckDisk returns an error if the file system of a directory is so full that writes are about to fail: less than 5 % is free,
+// but the threshold is at least 8 MiB and at most 512 MiB.
+func CheckDisk(directory string) error {
+	var disk syscall.Statfs_t
+	if err := syscall.Statfs(directory, &disk); err != nil {
+		return fmt.Errorf("cannot check the free space of %s: %w", directory, err)
+	}
+	free, total := disk.Bavail*blockSize(&disk), disk.Blocks*blockSize(&disk)
+	needed := min(max(total/20, 8<<20), 512<<20)
+	// Some file systems report no size, and some no inodes.
+	switch {
+	case total > 0 && free < needed:
+		return fmt.Errorf("the disk of %s is full (less than %d MiB free): free up space or enlarge it", directory, needed>>20)
+	case disk.Files > 0 && disk.Ffree < 1000:
+		return fmt.Errorf("the disk of %s is full (fewer than 1000 inodes free): delete files or enlarge it", directory)
+	}
+	return nil
+}

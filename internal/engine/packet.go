@@ -1,0 +1,207 @@
+package engine
+
+import (
+	"bufio"
+	"fmt"
+	"io"
+	"weak"
+
+	"github.com/ClickHouse/ch-go/proto"
+)
+
+// revision is that of the protocol. Both of ClickHouse's Go clients speak it, and newer clients can.
+const revision = int(proto.FeatureServerQueryTimeInProgress)
+
+const clientScalar proto.ClientCode = 7
+
+// packet is what a client sends.
+type packet struct {
+	code  proto.ClientCode
+	query query
+	rows  int    // of the block
+	block []byte // in the engine's format; nil if it has no columns, which ends an INSERT; or the status of tables
+	err   error  // why no more packets come
+}
+
+// query is a statement with what belongs to it.
+type query struct {
+	text       string
+	settings   map[string]string // literals of SQL; a parameter is a setting whose name begins with "param_"
+	compressed bool              // the blocks, in both directions
+}
+
+// packetReader reads the packets of a client.
+type packetReader struct {
+	buffered   *bufio.Reader
+	memory     *memory
+	compressed *frameReader
+	blocks     io.Reader // one of the two, as the latest query demands
+	latest     []byte    // room of the latest block
+	free       []byte    // room of the one before, which nobody needs any more
+}
+
+func newPacketReader(client io.Reader, memory *memory) *packetReader {
+	buffered := bufio.NewReaderSize(client, 32<<10)
+	p := &packetReader{buffered: buffered, memory: memory, compressed: &frameReader{}, blocks: buffered}
+	p.dropBuffers()
+	return p
+}
+
+func (p *packetReader) reader(limit int) reader {
+	return reader{more: p.buffered, limit: limit, memory: p.memory}
+}
+
+// dropBuffers makes sure that an idle connection holds no memory.
+func (p *packetReader) dropBuffers() {
+	if last := p.free; cap(last) > smallBuffer {
+		p.memory.spare = weak.Make(&last)
+	}
+	p.latest, p.free = nil, nil
+	*p.compressed = frameReader{in: p.reader(maxBlockBytes)}
+	p.memory.release()
+}
+
+func (p *packetReader) hello() (proto.ClientHello, error) {
+	r := p.reader(maxHelloBytes)
+	if code := r.number(); code != int(proto.ClientCodeHello) && r.err == nil {
+		return proto.ClientHello{}, fmt.Errorf("%w: not a hello", errMalformed)
+	}
+	hello := proto.ClientHello{Name: r.text(), Major: r.number(), Minor: r.number(), ProtocolVersion: r.number()}
+	hello.Database, hello.User, hello.Password = r.text(), r.text(), r.text()
+	return hello, r.err
+}
+
+// addendum reads what follows the server's hello.
+func (p *packetReader) addendum() error {
+	r := p.reader(maxHelloBytes)
+	r.text() // quota key
+	return r.err
+}
+
+// next returns the next packet that needs an answer.
+func (p *packetReader) next() packet {
+	for {
+		if next := p.read(); next.code != clientScalar || next.err != nil {
+			return next
+		}
+	}
+}
+
+func (p *packetReader) read() packet {
+	r := p.reader(maxQueryBytes)
+	next := packet{code: proto.ClientCode(r.number())}
+	switch next.code {
+	case proto.ClientCodeQuery:
+		next.query = r.query()
+		p.blocks = p.buffered
+		if next.query.compressed {
+			p.blocks = p.compressed
+		}
+	case proto.ClientTablesStatusRequest:
+		next.block = r.tablesStatus()
+	case clientScalar: // such as _shard_num, which the engine cannot be given
+		r.text()
+		_, _, r.err = p.block(r.err)
+	case proto.ClientCodeData:
+		if table := r.text(); table != "" {
+			r.err = fmt.Errorf("%w: external tables are not supported", errMalformed)
+		}
+		next.rows, next.block, r.err = p.block(r.err)
+	case proto.ClientCodePing, proto.ClientCodeCancel:
+	default:
+		if r.err == nil {
+			r.err = fmt.Errorf("%w: number %d", errMalformed, next.code)
+		}
+	}
+	next.err = r.err
+	return next
+}
+
+// tablesStatus answers another server, which asks before a distributed query whether the tables lag behind.
+func (r *reader) tablesStatus() []byte {
+	var answer proto.Buffer
+	proto.ServerCodeTablesStatus.Encode(&answer)
+	count := r.number()
+	answer.PutInt(count)
+	for i := 0; i < count && r.err == nil; i++ {
+		answer.PutString(r.text()) // database
+		answer.PutString(r.text()) // table
+		answer.PutBool(false)      // it is not replicated
+	}
+	return answer.Buf
+}
+
+func (p *packetReader) block(err error) (int, []byte, error) {
+	r := reader{more: p.blocks, err: err, data: p.free[:0], limit: maxBlockBytes, memory: p.memory}
+	for field := r.number(); field != 0; field = r.number() { // how a distributed query has grouped the rows
+		r.take(map[int]int{1: 1, 2: 4}[field])
+	}
+	r.data, r.pos = r.data[:0], 0
+	columns, rows := r.block(true)
+	p.free, p.latest = p.latest, r.data
+	if len(columns) == 0 {
+		p.dropBuffers()
+		return 0, nil, r.err
+	}
+	return rows, r.data, r.err
+}
+
+func (r *reader) query() query {
+	r.text() // the client's name for the query
+	r.client()
+	q := query{settings: map[string]string{}}
+	r.settings("", q.settings)
+	r.text()   // secret between servers
+	r.number() // how far to go: always to the end
+	q.compressed = r.number() != 0
+	q.text = r.text()
+	r.settings("param_", q.settings)
+	return q
+}
+
+// client skips what a client tells about itself.
+func (r *reader) client() {
+	r.take(1) // kind of query
+	r.text()  // first user
+	r.text()  // first name of the query
+	r.text()  // first address
+	r.take(8) // time
+	// A query that another embedded engine passes on did not come by TCP.
+	overTCP := r.byte() == byte(proto.InterfaceTCP)
+	if overTCP {
+		r.text()      // user of the operating system
+		r.text()      // host
+		r.text()      // name
+		for range 3 { // version, revision
+			r.number()
+		}
+	}
+	r.text()   // quota key
+	r.number() // depth of a distributed query
+	if overTCP {
+		r.number() // patch version
+	}
+	if traced := r.byte() != 0; traced {
+		r.take(16 + 8)
+		r.text()
+		r.take(1)
+	}
+	for range 3 { // parallel replicas
+		r.number()
+	}
+}
+
+func (r *reader) settings(prefix string, settings map[string]string) {
+	for name := r.text(); name != "" && r.err == nil; name = r.text() {
+		const custom = 2
+		quoted := r.number()&custom != 0
+		value := r.text()
+		if !quoted {
+			value = quote(value)
+		}
+		settings[prefix+name] = value
+		if len(settings) > maxSettings {
+			r.err = fmt.Errorf("%w: more than %d settings and parameters", errMalformed, maxSettings)
+		}
+	}
+}

@@ -1,0 +1,296 @@
+package engine
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ClickHouse/ch-go/proto"
+)
+
+// progressInterval is how often the client of a query that has nothing to say hears that it goes on.
+const progressInterval = 200 * time.Millisecond
+
+// rowsOnly ends a SELECT whose client needs no names and types of columns if there are no rows. The engine gives none then, and
+// to ask it costs as much as the query.
+const rowsOnly = "-- rows only"
+
+var errCancelled = errors.New("query was cancelled")
+
+var (
+	// insertStatement matches an INSERT whose rows the client sends: its table, columns and settings.
+	insertStatement = regexp.MustCompile(`(?is)^(?:\s|--[^\n]*\n|/\*.*?\*/)*INSERT\s+INTO\s+(?:TABLE\s+)?` +
+		"((?:[\\w.]|`[^`]+`|\"[^\"]+\")+)" + `\s*(?:\(((?:[^()]|\([^()]*\))*)\))?\s*(SETTINGS\s.*?)?\s*(?:VALUES|FORMAT\s+\w+)\s*;?\s*$`)
+	// bareDateTime matches a DateTime without a time zone, and what follows it. The engine's format leaves all of them out.
+	bareDateTime  = regexp.MustCompile(`\bDateTime([,)]|$)`)
+	dropStatement = regexp.MustCompile(`(?i)^\s*(?:DROP|DETACH|TRUNCATE)\s`)
+	formatClause  = regexp.MustCompile(`(?i)\sFORMAT\s+\w+\s*;?\s*$`)
+	syncClause    = regexp.MustCompile(`(?i)\sSYNC\s*;?\s*$`)
+)
+
+// prepare returns a statement without what the embedded engine must not see at its end: a format, which is the client's business,
+// and the request to wait until dropped data are gone, for which it would wait for ever.
+func prepare(sql string) string {
+	clause := formatClause
+	if dropStatement.MatchString(sql) {
+		clause = syncClause
+	}
+	const longest = 100 // To search all of a long statement would take longer than to run it.
+	tail := max(0, len(sql)-longest)
+	if match := clause.FindStringIndex(sql[tail:]); match != nil {
+		return sql[:tail+match[0]]
+	}
+	return sql
+}
+
+// run runs a query and sends its result.
+func (c *conn) run(q query) error {
+	// An empty block ends the external tables, of which there are none.
+	if p := <-c.packets; p.err != nil {
+		return p.err
+	}
+	if err := c.server.checkStatement(q.text); err != nil {
+		return err
+	}
+	if err := c.configure(q.settings); err != nil {
+		return err
+	}
+	if insert := insertStatement.FindStringSubmatch(q.text); insert != nil {
+		return c.insert(insert[1], insert[2], insert[3])
+	}
+	sql := prepare(q.text)
+	isSelect := selectStatement.MatchString(sql)
+	if !isSelect {
+		defer c.server.changes.Add(1)
+	}
+	sent, err := c.relay(nil, func(yield func(part)) error { return c.session.run(sql, yield) })
+	if err != nil {
+		return err
+	}
+	if sent.Blocks == 0 {
+		header := []byte{0, 0} // no columns, no rows
+		if isSelect && strings.HasSuffix(sql, rowsOnly) {
+			header = []byte("\x01\x00\x01_\x05UInt8") // one column, no rows: drivers take a result without any for an error
+		} else if isSelect {
+			if header, err = c.header(strings.TrimRight(sql, "; \n")); err != nil {
+				return err
+			}
+		}
+		if err := c.sendBlocks(header); err != nil {
+			return err
+		}
+	}
+	sent.EncodeAware(&c.out, revision)
+	proto.ServerCodeEndOfStream.Encode(&c.out)
+	return nil
+}
+
+// insert has the engine read what the client sends from a pipe.
+func (c *conn) insert(table, columns, settings string) error {
+	header, err := c.insertHeader(table, columns)
+	if err != nil {
+		return err
+	}
+	if columns != "" {
+		columns = "(" + columns + ")"
+	}
+	if err := c.sendBlocks(header); err != nil {
+		return err
+	}
+	out, in, err := os.Pipe()
+	if err != nil {
+		return err
+	}
+	enlarge(out)
+	sql := fmt.Sprintf("INSERT INTO %s %s FROM INFILE '/dev/fd/%d' %s FORMAT Native", table, columns, out.Fd(), settings)
+	if _, err = c.relay(in, func(func(part)) error { return errors.Join(c.execute(sql), out.Close()) }); err != nil {
+		return err
+	}
+	proto.ServerCodeEndOfStream.Encode(&c.out)
+	return nil
+}
+
+// insertHeader returns the columns that an INSERT expects. A connection remembers them until any statement may have changed them.
+func (c *conn) insertHeader(table, columns string) ([]byte, error) {
+	const maxHeaders = 64
+	if changes := c.server.changes.Load(); c.headers == nil || changes != c.changes || len(c.headers) == maxHeaders {
+		c.headers, c.changes = map[string][]byte{}, changes
+	}
+	sql := "SELECT " + cmp.Or(columns, "*") + " FROM " + table
+	if header, ok := c.headers[sql]; ok {
+		return header, nil
+	}
+	header, err := c.header(sql)
+	if denied, ok := errors.AsType[*exception](err); ok && denied.Code == proto.ErrAccessDenied && columns != "" { // the user may only insert
+		header, err = c.describe(table, strings.FieldsFunc(columns, func(r rune) bool { return strings.ContainsRune(", `\"", r) }))
+	}
+	if err == nil && columns != "" { // what * stands for also depends on settings
+		c.headers[sql] = header
+	}
+	return header, err
+}
+
+// relay runs a query of the engine and sends its result part by part. What an INSERT gets from the client goes to rows, which is
+// nil for other queries. When the client cancels the query, or goes away, the engine ends it.
+func (c *conn) relay(rows io.WriteCloser, run func(yield func(part)) error) (sent proto.Profile, err error) {
+	parts := make(chan part)
+	go func() {
+		err = run(func(p part) { parts <- p })
+		close(parts)
+	}()
+	ticker := time.NewTicker(progressInterval)
+	defer ticker.Stop()
+	packets := c.packets
+	var stop error // why the query has to end early
+	for parts != nil || rows != nil {
+		select {
+		case p, ok := <-parts:
+			if !ok {
+				parts = nil
+				break
+			}
+			if stop == nil {
+				stop = c.sendBlocks(p.data)
+			}
+			c.encodeProgress(proto.Progress{Rows: p.readRows, Bytes: p.readBytes})
+			sent.Blocks, sent.Rows, sent.Bytes = sent.Blocks+1, sent.Rows+p.rows, sent.Bytes+uint64(len(p.data))
+			p.free()
+		case p := <-packets:
+			if p.err != nil {
+				packets = nil
+			}
+			if err := c.receive(p, rows); err != nil {
+				stop = err
+			} else if p.block == nil {
+				rows.Close()
+				rows = nil
+			}
+		case <-ticker.C:
+			if stop == nil && rows == nil {
+				c.encodeProgress(proto.Progress{})
+				stop = c.flush()
+			}
+		}
+		if stop == nil {
+			continue
+		}
+		if rows != nil {
+			_, _ = rows.Write([]byte{1}) // The engine drops all rows when a block is not whole.
+			rows.Close()
+			rows = nil
+		}
+		c.server.cancel(c.tag)
+	}
+	if errors.Is(stop, errCancelled) {
+		return sent, nil
+	}
+	return sent, cmp.Or(stop, err)
+}
+
+// receive gives rows of an INSERT to the engine. Any other packet has to end the query, and its error says why.
+func (c *conn) receive(p packet, rows io.Writer) error {
+	switch {
+	case p.err != nil:
+		return p.err
+	case p.code == proto.ClientCodeCancel:
+		return errCancelled
+	case p.code != proto.ClientCodeData || rows == nil:
+		return fmt.Errorf("%w: number %d during a query", errMalformed, p.code)
+	case p.rows > 0:
+		_, _ = rows.Write(p.block) // If the engine has failed, so does this, and run returns the reason.
+		c.encodeProgress(proto.Progress{WroteRows: uint64(p.rows), WroteBytes: uint64(len(p.block))})
+	}
+	return nil
+}
+
+func (c *conn) encodeProgress(p proto.Progress) {
+	proto.ServerCodeProgress.Encode(&c.out)
+	p.EncodeAware(&c.out, revision)
+}
+
+// header returns a block that has the columns of a SELECT and no rows.
+func (c *conn) header(sql string) ([]byte, error) { return c.describe("("+sql+"\n)", nil) }
+
+// describe is header for a table or a subquery. If there are names, it has only those columns.
+func (c *conn) describe(table string, names []string) ([]byte, error) {
+	list, err := c.session.query("DESCRIBE TABLE "+table, "JSONCompactEachRow")
+	if err != nil {
+		return nil, err
+	}
+	var columns [][2]string // name and type; the other fields matter to tables only
+	for line := range strings.Lines(list) {
+		var column [2]string
+		if err := json.Unmarshal([]byte(line), &column); err != nil {
+			return nil, err
+		}
+		if names == nil || slices.Contains(names, column[0]) {
+			columns = append(columns, column)
+		}
+	}
+	slices.SortStableFunc(columns, func(a, b [2]string) int { return slices.Index(names, a[0]) - slices.Index(names, b[0]) })
+	var header proto.Buffer
+	header.PutInt(len(columns))
+	header.PutInt(0)
+	for _, column := range columns {
+		header.PutString(column[0])
+		header.PutString(column[1])
+	}
+	return header.Buf, nil
+}
+
+// sendBlocks sends blocks that are in the engine's format, and before them what else is to be sent. It does not copy them.
+func (c *conn) sendBlocks(data []byte) error {
+	r := reader{data: data}
+	for r.pos < len(data) {
+		begin := r.pos
+		columns, _ := r.block(false)
+		if r.err != nil {
+			return newException(proto.ErrNotImplemented, r.err.Error())
+		}
+		var start proto.Buffer
+		proto.BlockInfo{BucketNum: -1}.Encode(&start)
+		block := [][]byte{start.Buf}
+		for _, column := range columns {
+			var dataType proto.Buffer
+			dataType.PutString(bareDateTime.ReplaceAllString(string(column.dataType), "DateTime('UTC')$1"))
+			dataType.PutBool(false) // The values are not packed.
+			block = append(block, data[begin:column.typeAt], dataType.Buf)
+			begin = column.valuesAt
+		}
+		block = append(block, data[begin:r.pos])
+		if c.compressed {
+			var err error
+			if block, err = c.compress(block); err != nil {
+				return err
+			}
+		}
+		proto.ServerCodeData.Encode(&c.out)
+		c.out.PutString("") // no external table
+		packet := net.Buffers(slices.Insert(block, 0, c.out.Buf))
+		_, err := packet.WriteTo(c.net)
+		c.out.Reset()
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (c *conn) compress(block [][]byte) (compressed [][]byte, err error) {
+	for frame := range slices.Chunk(bytes.Join(block, nil), 1<<20) {
+		if err := c.compressor.Compress(frame); err != nil {
+			return nil, err
+		}
+		compressed = append(compressed, bytes.Clone(c.compressor.Data))
+	}
+	return compressed, nil
+}

@@ -1,0 +1,92 @@
+package engine
+
+import (
+	"errors"
+	"io"
+)
+
+// reader reads what clients send, and walks through the engine's blocks. It keeps all that it has read, and its first error,
+// after which it returns zeros.
+//
+// ch-go's decoders would do for clients that mean well. They make room for whatever length a client claims.
+type reader struct {
+	data []byte
+	pos  int       // up to where data were used
+	more io.Reader // where more come from; nil when there are no more
+	err  error
+
+	limit  int // of len(data), if more is set
+	memory *memory
+}
+
+// step is how much room is made before the next bytes have come.
+const step = 1 << 20
+
+var errMalformed = errors.New("malformed packet")
+
+// take returns the next n bytes.
+func (r *reader) take(n int) []byte {
+	if n < 0 {
+		r.err = errMalformed
+	}
+	if r.more != nil && r.err == nil && n > r.limit-r.pos {
+		r.err = tooLarge(r.limit)
+	}
+	for r.err == nil && len(r.data)-r.pos < n {
+		r.fill(min(n-(len(r.data)-r.pos), step))
+	}
+	if r.err != nil {
+		return nil
+	}
+	r.pos += n
+	return r.data[r.pos-n : r.pos]
+}
+
+func (r *reader) fill(n int) {
+	if r.more == nil {
+		r.err = io.ErrUnexpectedEOF
+		return
+	}
+	needed := len(r.data) + n
+	if needed > r.limit {
+		r.err = tooLarge(r.limit)
+	} else if needed > cap(r.data) {
+		r.data, r.err = r.memory.grow(r.data, min(max(needed, 2*len(r.data), 256), r.limit))
+	}
+	if r.err != nil {
+		return
+	}
+	got, err := io.ReadFull(r.more, r.data[len(r.data):len(r.data)+n])
+	r.data, r.err = r.data[:len(r.data)+got], err
+}
+
+func (r *reader) byte() byte {
+	if b := r.take(1); b != nil {
+		return b[0]
+	}
+	return 0
+}
+
+// number returns an integer of variable length.
+func (r *reader) number() int {
+	if r.pos < len(r.data) && r.data[r.pos] < 0x80 && r.err == nil {
+		r.pos++
+		return int(r.data[r.pos-1])
+	}
+	return r.longNumber()
+}
+
+func (r *reader) longNumber() int {
+	n := 0
+	for shift := 0; shift < 63; shift += 7 {
+		b := r.byte()
+		n |= int(b&0x7f) << shift
+		if b < 0x80 {
+			return n
+		}
+	}
+	r.err = errMalformed
+	return 0
+}
+
+func (r *reader) text() string { return string(r.take(r.number())) }

@@ -1,0 +1,179 @@
+//go:build !portable
+
+package engine
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"runtime"
+	"strings"
+	"sync"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
+)
+
+// systemFiles are what the engine may read outside its directory: its CPU and memory limits, the time zone and random numbers.
+var systemFiles = []string{
+	"/sys/fs/cgroup", "/sys/devices/system/cpu", "/proc/cpuinfo", "/proc/meminfo", "/proc/self/cgroup", "/proc/self/statm",
+	"/etc/localtime", "/usr/share/zoneinfo", "/dev/urandom", "/proc/sys/kernel/random/uuid",
+}
+
+// threadFiles are what the engine profiles a thread with, several times for each query. If it cannot open them, its exceptions make
+// small queries a tenth slower. One rule for all threads would expose the environment and memory of the process.
+var threadFiles = []string{"/proc/thread-self/schedstat", "/proc/thread-self/stat", "/proc/thread-self/io"}
+
+// sandbox runs functions on threads that the kernel confines: Landlock to one directory, seccomp to no sockets and no programs.
+// Threads that the engine starts inherit both. The rest of the process is not affected, because Go never clones a locked thread.
+//
+// Grants alone are not enough. The embedded engine ignores user_files_path and remote_url_allow_hosts, needs no grant for
+// file(), hasColumnInTable() or disk(), and evaluates SQL in computed strings, which no check of a statement can see.
+type sandbox struct {
+	ruleset int               // Landlock's; -1 if the kernel lacks it
+	filter  []unix.SockFilter // seccomp's; nil if the kernel lacks it
+	missing error             // what the kernel lacks
+	idle    chan func()
+
+	mu    sync.Mutex
+	files []int // kept open, as a rule for a file in /proc lapses when the kernel forgets the file
+}
+
+func newSandbox(config Config) (*sandbox, error) {
+	s := &sandbox{ruleset: -1, idle: make(chan func())}
+	denied := []uint32{unix.SYS_EXECVE, unix.SYS_EXECVEAT, unix.SYS_IO_URING_SETUP}
+	if len(config.Shards) == 0 {
+		denied = append(denied, unix.SYS_SOCKET)
+	}
+	// A kernel that has filters complains about the nil pointer.
+	if err := unix.Prctl(unix.PR_SET_SECCOMP, unix.SECCOMP_MODE_FILTER, 0, 0, 0); errors.Is(err, unix.EFAULT) {
+		s.filter = denyCalls(denied)
+	} else {
+		s.missing = errors.New("seccomp is not available, so SQL can connect to other hosts")
+	}
+	// Version 1 forbids all renames between directories, which the engine needs.
+	version, _, errno := unix.Syscall(unix.SYS_LANDLOCK_CREATE_RULESET, 0, 0, unix.LANDLOCK_CREATE_RULESET_VERSION)
+	if errno != 0 || version < 2 || config.NoLandlock {
+		s.missing = errors.Join(s.missing, errors.New("this kernel lacks Landlock (Linux 5.19 or newer), so SQL can read and write this user's files"))
+	} else if err := s.createRuleset(config.Directory, version); err != nil {
+		s.close()
+		return nil, fmt.Errorf("confine the engine to %s: %w", config.Directory, err)
+	}
+	return s, nil
+}
+
+// denyCalls returns a seccomp program that fails the given system calls.
+func denyCalls(calls []uint32) []unix.SockFilter {
+	filter := []unix.SockFilter{{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS}} // load the call's number
+	for _, call := range calls {
+		filter = append(filter,
+			unix.SockFilter{Code: unix.BPF_JMP | unix.BPF_JEQ, K: call, Jf: 1},
+			unix.SockFilter{Code: unix.BPF_RET, K: unix.SECCOMP_RET_ERRNO | uint32(unix.EACCES)})
+	}
+	return append(filter, unix.SockFilter{Code: unix.BPF_RET, K: unix.SECCOMP_RET_ALLOW})
+}
+
+func (s *sandbox) createRuleset(directory string, version uintptr) error {
+	all := unix.LandlockRulesetAttr{Handled_access_fs: unix.LANDLOCK_ACCESS_FS_REFER<<1 - 1} // every right of version 2
+	if version >= 3 {
+		all.Handled_access_fs |= unix.LANDLOCK_ACCESS_FS_TRUNCATE
+	}
+	ruleset, _, errno := unix.Syscall(unix.SYS_LANDLOCK_CREATE_RULESET, uintptr(unsafe.Pointer(&all)), unsafe.Sizeof(all), 0)
+	if errno != 0 {
+		return errno
+	}
+	s.ruleset, s.files = int(ruleset), []int{int(ruleset)}
+	code, err := loadedCode()
+	if err != nil {
+		return err
+	}
+	for _, path := range append(code, systemFiles...) {
+		_ = s.allow(path, unix.LANDLOCK_ACCESS_FS_READ_FILE) // not every system has all of them
+	}
+	_ = s.allow("/usr/share/zoneinfo", unix.LANDLOCK_ACCESS_FS_READ_DIR) // searched if /etc/localtime is a copy
+	return s.allow(directory, all.Handled_access_fs&^unix.LANDLOCK_ACCESS_FS_EXECUTE)
+}
+
+// loadedCode returns this program, its libraries and their debug symbols. The engine reads them for its stack traces, and aborts
+// if one exists but cannot be opened.
+func loadedCode() ([]string, error) {
+	maps, err := os.ReadFile("/proc/self/maps")
+	paths := []string{"/usr/lib/debug"}
+	for _, match := range regexp.MustCompile(`(?m)^\S+ r.x[^/\n]*(/.*)`).FindAllStringSubmatch(string(maps), -1) {
+		path := match[1]
+		paths = append(paths, path, path+".debug", strings.TrimSuffix(path, filepath.Ext(path))+".debug")
+	}
+	return paths, err
+}
+
+func (s *sandbox) allow(path string, access uint64) error {
+	file, err := unix.Open(path, unix.O_PATH|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return err
+	}
+	s.mu.Lock()
+	s.files = append(s.files, file)
+	s.mu.Unlock()
+	rule := unix.LandlockPathBeneathAttr{Allowed_access: access, Parent_fd: int32(file)}
+	_, _, errno := unix.Syscall6(unix.SYS_LANDLOCK_ADD_RULE, uintptr(s.ruleset), unix.LANDLOCK_RULE_PATH_BENEATH, uintptr(unsafe.Pointer(&rule)), 0, 0, 0)
+	if errno != 0 {
+		return errno
+	}
+	return nil
+}
+
+// do calls a function on a confined thread, which it starts if none is idle.
+func (s *sandbox) do(call func() error) error {
+	done := make(chan error, 1)
+	task := func() { done <- call() }
+	select {
+	case s.idle <- task:
+	default:
+		go func() {
+			runtime.LockOSThread() // no other goroutine may ever run on a confined thread
+			if unix.Gettid() == unix.Getpid() {
+				// On the main thread, the engine would need /proc/self/maps to find its stack.
+				done <- s.do(call)
+				runtime.UnlockOSThread()
+				return
+			}
+			if err := s.confineThread(); err != nil {
+				done <- fmt.Errorf("confine the engine: %w", err)
+				return
+			}
+			task()
+			s.work()
+		}()
+	}
+	return <-done
+}
+
+func (s *sandbox) confineThread() error {
+	if err := unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0); err != nil {
+		return err
+	}
+	if s.ruleset >= 0 {
+		for _, path := range threadFiles {
+			_ = s.allow(path, unix.LANDLOCK_ACCESS_FS_READ_FILE) // not every system has all of them
+		}
+		if _, _, errno := unix.Syscall(unix.SYS_LANDLOCK_RESTRICT_SELF, uintptr(s.ruleset), 0, 0); errno != 0 {
+			return errno
+		}
+	}
+	if s.filter != nil {
+		program := unix.SockFprog{Len: uint16(len(s.filter)), Filter: &s.filter[0]}
+		if _, _, errno := unix.Syscall(unix.SYS_PRCTL, unix.PR_SET_SECCOMP, unix.SECCOMP_MODE_FILTER, uintptr(unsafe.Pointer(&program))); errno != 0 {
+			return errno
+		}
+	}
+	return nil
+}
+
+// close must follow the last call.
+func (s *sandbox) close() {
+	for _, file := range s.files {
+		_ = unix.Close(file)
+	}
+}

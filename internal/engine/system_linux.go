@@ -1,0 +1,58 @@
+//go:build !portable
+
+package engine
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"strconv"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+	"k8s.io/apimachinery/pkg/util/wait"
+)
+
+// createConfig returns the engine's configuration as a sealed file in memory, where SQL cannot change it.
+func createConfig(config Config) (*os.File, error) {
+	fd, err := unix.MemfdCreate("config.xml", unix.MFD_CLOEXEC|unix.MFD_ALLOW_SEALING)
+	if err != nil {
+		return nil, err
+	}
+	file := os.NewFile(uintptr(fd), fmt.Sprint("/dev/fd/", fd))
+	err = writeConfig(file, config)
+	if err == nil {
+		_, err = unix.FcntlInt(file.Fd(), unix.F_ADD_SEALS, unix.F_SEAL_WRITE|unix.F_SEAL_GROW|unix.F_SEAL_SHRINK)
+	}
+	if err != nil {
+		return nil, errors.Join(err, file.Close())
+	}
+	return file, nil
+}
+
+// enlarge makes a pipe hold a megabyte, so that its ends seldom wait for each other.
+func enlarge(pipe *os.File) {
+	_, _ = unix.FcntlInt(pipe.Fd(), unix.F_SETPIPE_SZ, 1<<20)
+}
+
+// preferQueries lowers the priority of the threads that merge parts, as a large merge takes a core for minutes. The engine starts
+// them when it needs them, and its own setting for this needs CAP_SYS_NICE. Views keep theirs, or usage falls behind during a sweep.
+func preferQueries() (stop func()) {
+	const nice = 5 // a third of the time of other threads
+	ctx, stop := context.WithCancel(context.Background())
+	go wait.UntilWithContext(ctx, func(context.Context) {
+		own, err := unix.Getpriority(unix.PRIO_PROCESS, os.Getpid()) // 20 less the nice value
+		threads, _ := os.ReadDir("/proc/self/task")
+		for _, thread := range threads {
+			name, _ := os.ReadFile("/proc/self/task/" + thread.Name() + "/comm")
+			if id, _ := strconv.Atoi(thread.Name()); err == nil && string(name) == "MergeMutate\n" {
+				_ = unix.Setpriority(unix.PRIO_PROCESS, id, 20-own+nice) // the thread may have ended
+			}
+		}
+	}, 10*time.Second)
+	return stop
+}
+
+func blockSize(disk *syscall.Statfs_t) uint64 { return uint64(disk.Frsize) }

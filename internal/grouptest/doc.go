@@ -1,3 +1,0 @@
-// Package grouptest tests groups from usage to the cluster: with the real server, source and agent as processes, the real engine,
-// and a real API server. `make test-kube` runs it.
-package grouptest

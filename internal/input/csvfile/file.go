@@ -1,0 +1,128 @@
+// Package csvfile reads CSV files as people, spreadsheets and dashboards save them. It refuses what is ambiguous, and its
+// memory does not grow with the file.
+package csvfile
+
+import (
+	"bufio"
+	"bytes"
+	"compress/gzip"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+
+	"github.com/tidemark-project/tidemark/internal/input/textfile"
+)
+
+const (
+	maxRecordBytes = 4 << 20
+
+	// Recorded usage compresses about 10 to 1. Small files may have any ratio.
+	maxGzipRatio  = 100
+	smallGzipSize = 2 << 20
+)
+
+// ErrLongRecord says that too much was read since [File.BeginRecord].
+var ErrLongRecord = fmt.Errorf("longer than the limit of %d MiB", maxRecordBytes>>20)
+
+// File is a text file or pipe, decompressed and converted to UTF-8.
+type File struct {
+	Path string
+	Head []byte // the start of the text
+
+	file        *os.File
+	text        io.Reader
+	crOnly      bool // lines end with CR
+	recordBytes int
+}
+
+// Open opens a file that is plain or gzipped.
+func Open(path string) (*File, error) {
+	file, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	f := &File{Path: path, file: file}
+	if err := f.readHead(); err != nil {
+		file.Close()
+		return nil, fmt.Errorf("%s: %w", path, err)
+	}
+	return f, nil
+}
+
+func (f *File) readHead() error {
+	content, err := decompress(f.file)
+	if err != nil {
+		return err
+	}
+	content = textfile.Decode(content)
+	if f.Head, err = io.ReadAll(io.LimitReader(content, maxRecordBytes)); err != nil {
+		return err
+	}
+	firstLine, _, _ := bytes.Cut(f.Head, []byte("\n"))
+	f.crOnly = bytes.ContainsRune(bytes.TrimSpace(firstLine), '\r')
+	f.fixLineEnds(f.Head)
+	f.text = io.MultiReader(bytes.NewReader(f.Head), content)
+	return nil
+}
+
+func (f *File) fixLineEnds(text []byte) {
+	if f.crOnly {
+		copy(text, bytes.ReplaceAll(text, []byte("\r"), []byte("\n")))
+	}
+}
+
+// BeginRecord must be called before each row or value. Parsers keep a whole record in memory, so Read limits its length.
+func (f *File) BeginRecord() { f.recordBytes = 0 }
+
+// Read implements io.Reader.
+func (f *File) Read(p []byte) (int, error) {
+	if f.recordBytes > maxRecordBytes {
+		return 0, ErrLongRecord
+	}
+	n, err := f.text.Read(p)
+	f.recordBytes += n
+	f.fixLineEnds(p[:n])
+	return n, err
+}
+
+// Close closes the file.
+func (f *File) Close() error { return f.file.Close() }
+
+func decompress(file io.Reader) (io.Reader, error) {
+	buffered := bufio.NewReaderSize(file, 64<<10)
+	if magic, _ := buffered.Peek(2); string(magic) != "\x1f\x8b" {
+		return buffered, nil
+	}
+	compressed := &countingReader{reader: buffered}
+	text, err := gzip.NewReader(compressed)
+	if err != nil {
+		return nil, err
+	}
+	return &gzipReader{compressed: compressed, text: &countingReader{reader: text}}, nil
+}
+
+type countingReader struct {
+	reader io.Reader
+	bytes  int64
+}
+
+func (c *countingReader) Read(p []byte) (int, error) {
+	n, err := c.reader.Read(p)
+	c.bytes += int64(n)
+	return n, err
+}
+
+// gzipReader refuses decompression bombs.
+type gzipReader struct{ compressed, text *countingReader }
+
+func (g *gzipReader) Read(p []byte) (int, error) {
+	if g.text.bytes > max(smallGzipSize, maxGzipRatio*g.compressed.bytes) {
+		return 0, fmt.Errorf("the file expands beyond the limit of %d times its size: if that is right, gunzip it first", maxGzipRatio)
+	}
+	n, err := g.text.Read(p)
+	if errors.Is(err, io.ErrUnexpectedEOF) {
+		err = errors.New("the gzip file is truncated")
+	}
+	return n, err
+}

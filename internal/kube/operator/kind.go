@@ -1,0 +1,312 @@
+// Package operator describes the custom resources of operators: where they keep the size and the number of their pods, and how they
+// show a rollout. A description is a YAML file, see docs/operators.md. The package reads objects and makes patches, but does no I/O
+// with a cluster.
+package operator
+
+import (
+	"embed"
+	"fmt"
+	"io/fs"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+
+	"k8s.io/apimachinery/pkg/util/validation"
+
+	"github.com/tidemark-project/tidemark/internal/input/yamlfile"
+)
+
+//go:embed kinds/*.yaml
+var builtIn embed.FS
+
+// Type identifies a kind in the Kubernetes API.
+type Type struct {
+	Group    string
+	Versions []string // the first that the API server serves is used
+	Kind     string
+	Plural   string
+}
+
+// String returns the name of the CustomResourceDefinition.
+func (t Type) String() string { return t.Plural + "." + t.Group }
+
+// Kind describes a custom resource.
+type Kind struct {
+	Type
+
+	Name string // of a built-in description, or else its file
+
+	// Workload is the custom kind that the resource owns and that makes its pods, or nil if there is none in between.
+	Workload *Type
+	// PodLabel is a label of pods whose value is the workload's name. It is optional, and saves listing other pods.
+	PodLabel string
+	// HashLabel is set if the pods belong to ReplicaSets, whose names are the workload's and the value of this label.
+	HashLabel string
+	// Annotate says that annotations of the resource do not restart its pods.
+	Annotate bool
+	// ShardLabels are equal on workloads that are replicas of each other.
+	ShardLabels []string
+
+	templateRef        Path
+	observedGeneration Path
+	updatedReplicas    Path       // in the custom workload
+	paused, rolling    conditions // any of them
+	ready              conditions // all of them
+	parts              []part
+}
+
+// part says where the size of some containers is.
+type part struct {
+	labels        map[string]string // of the workload
+	item          Path              // in the workload; its value is $item
+	container     string
+	resources     Path
+	replicas      Path
+	fixedReplicas string // why they must not be changed
+}
+
+// WorkloadType returns the kind that sources report as the workload, unless that is a StatefulSet or a Deployment.
+func (k *Kind) WorkloadType() Type {
+	if k.Workload != nil {
+		return *k.Workload
+	}
+	return k.Type
+}
+
+// Names returns the names of the built-in descriptions.
+func Names() []string {
+	files, _ := fs.Glob(builtIn, "kinds/*.yaml") // fails only for a malformed pattern
+	for i, file := range files {
+		files[i] = strings.TrimSuffix(path.Base(file), ".yaml")
+	}
+	return files
+}
+
+// NameFor returns the name of the built-in description that covers a kind of workload or of owner, or "".
+func NameFor(kind string) string {
+	for _, name := range Names() {
+		if k, err := Load(name); err == nil && (k.Kind == kind || k.WorkloadType().Kind == kind) {
+			return name
+		}
+	}
+	return ""
+}
+
+// Load returns a built-in description, or reads a file if the name has a dot or a slash.
+func Load(name string) (*Kind, error) {
+	if strings.ContainsAny(name, `./\`) {
+		data, err := yamlfile.ReadFile(name)
+		if err != nil {
+			return nil, err
+		}
+		return Parse(name, data)
+	}
+	data, err := builtIn.ReadFile("kinds/" + name + ".yaml")
+	if err != nil {
+		return nil, fmt.Errorf("%.80q is neither built in nor a file such as ./kind.yaml: %s", name, yamlfile.Suggest(name, Names()))
+	}
+	return Parse(name, data)
+}
+
+// Parse reads a description. The error lists all problems, each with the name of the file and a position.
+func Parse(file string, data []byte) (*Kind, error) {
+	r := yamlfile.NewReader(file)
+	top, ok := r.Document(data)
+	if !ok {
+		return nil, r.Err()
+	}
+	if top.IsNull() {
+		r.Failf(top, "the file is empty: write group, versions, kind, plural and parts")
+		return nil, r.Err()
+	}
+	k := &Kind{Name: file}
+	var workload, parts yamlfile.Node
+	readFields(r, top, append(k.fields(), yamlfile.Fields{
+		{Name: "workload", To: &workload},
+		{Name: "pod_label", To: &word{&k.PodLabel, validation.IsQualifiedName}},
+		{Name: "hash_label", To: &word{&k.HashLabel, isHashLabel}},
+		{Name: "shard_labels", To: &words{&k.ShardLabels, validation.IsQualifiedName}},
+		{Name: "template_ref", To: fixedPath{&k.templateRef}},
+		{Name: "annotate", To: (*yamlfile.Bool)(&k.Annotate)},
+		{Name: "observed_generation", To: fixedPath{&k.observedGeneration}},
+		{Name: "updated_replicas", To: fixedPath{&k.updatedReplicas}},
+		{Name: "paused", To: &k.paused},
+		{Name: "rolling", To: &k.rolling},
+		{Name: "ready", To: &k.ready},
+		{Name: "parts", To: &parts},
+	}...), "group", "versions", "kind", "plural", "parts")
+	if workload.Node != nil {
+		k.Workload = &Type{}
+		readFields(r, workload, k.Workload.fields(), "group", "versions", "kind", "plural")
+	}
+	if parts.Node != nil {
+		for _, item := range someItems(r, parts) {
+			k.parts = append(k.parts, readPart(r, item))
+		}
+	}
+	if err := r.Err(); err != nil {
+		return nil, err
+	}
+	return k, nil
+}
+
+func (t *Type) fields() yamlfile.Fields {
+	return yamlfile.Fields{
+		{Name: "group", To: &word{&t.Group, validation.IsDNS1123Subdomain}},
+		{Name: "versions", To: &words{&t.Versions, validation.IsDNS1035Label}},
+		{Name: "kind", To: &word{&t.Kind, isKind}},
+		{Name: "plural", To: &word{&t.Plural, validation.IsDNS1035Label}},
+	}
+}
+
+func readPart(r *yamlfile.Reader, n yamlfile.Node) part {
+	var p part
+	var labels yamlfile.Node
+	failures := r.Failures()
+	readFields(r, n, yamlfile.Fields{
+		{Name: "labels", To: &labels},
+		{Name: "item", To: fixedPath{&p.item}},
+		{Name: "container", To: &word{&p.container, validation.IsDNS1123Label}},
+		{Name: "resources", To: &p.resources},
+		{Name: "replicas", To: &p.replicas},
+		{Name: "fixed_replicas", To: &p.fixedReplicas},
+	}, "resources")
+	if labels.Node != nil {
+		p.labels = map[string]string{}
+		for _, pair := range r.Pairs(labels, "app.kubernetes.io/component") {
+			var name, value string
+			r.Read(pair.Key, &word{&name, validation.IsQualifiedName})
+			r.Read(pair.Value, &word{&value, validation.IsValidLabelValue})
+			p.labels[name] = value
+		}
+	}
+	if r.Failures() > failures {
+		return p
+	}
+	isOutsideSpec := func(p Path) bool { return p != nil && p[0] != step{key: "spec"} }
+	switch {
+	case (p.container == "") == (p.resources.index(containerVariable) < 0):
+		r.Failf(n, "needs one container: either write `container: NAME`, or select it in resources by [name=%s]", containerVariable)
+	case (p.item == nil) != (slices.Concat(p.resources, p.replicas).index(itemVariable) < 0):
+		r.Failf(n, "`item` and %s belong together: write both or neither", itemVariable)
+	case p.replicas.index(containerVariable) >= 0:
+		r.Failf(n, "replicas cannot depend on %s: remove it from the path", containerVariable)
+	case isOutsideSpec(p.resources) || isOutsideSpec(p.replicas):
+		r.Failf(n, "the agent changes only the spec: begin the paths of resources and replicas with spec")
+	}
+	return p
+}
+
+// readFields reads a map that must have some of its fields.
+func readFields(r *yamlfile.Reader, n yamlfile.Node, fields yamlfile.Fields, required ...string) {
+	failures := r.Failures()
+	r.Read(n, fields)
+	if r.Failures() > failures { // a missing field may be the misspelled one
+		return
+	}
+	for _, pair := range r.Pairs(n, required[0]) {
+		required = slices.DeleteFunc(required, func(name string) bool { return name == pair.Key.Value })
+	}
+	for _, name := range required {
+		r.Failf(n, "%s is missing: add it", name)
+	}
+}
+
+// someItems returns the items of a list that must not be empty.
+func someItems(r *yamlfile.Reader, n yamlfile.Node) []yamlfile.Node {
+	if len(n.Content) == 0 && n.ShortTag() == "!!seq" {
+		r.Failf(n, "is empty: write at least one")
+	}
+	return r.Items(n)
+}
+
+// word is a name of Kubernetes, and the function that says what is wrong with it.
+type word struct {
+	to    *string
+	check func(string) []string
+}
+
+func (w *word) UnmarshalText(text []byte) error {
+	if problems := w.check(string(text)); len(problems) > 0 {
+		rule, _, _ := strings.Cut(problems[0], " (e.g.")
+		return fmt.Errorf("%.80q is not valid: %s", text, rule)
+	}
+	*w.to = string(text)
+	return nil
+}
+
+// words is a list of names.
+type words struct {
+	to    *[]string
+	check func(string) []string
+}
+
+func (w *words) ReadYAML(r *yamlfile.Reader, n yamlfile.Node) {
+	for _, item := range someItems(r, n) {
+		var one string
+		r.Read(item, &word{&one, w.check})
+		*w.to = append(*w.to, one)
+	}
+}
+
+// HashLabelSuffix ends every Kind.HashLabel, so that caches can drop other labels.
+const HashLabelSuffix = "template-hash"
+
+var kindPattern = regexp.MustCompile(`^[A-Z][A-Za-z0-9]*$`)
+
+func isKind(name string) []string {
+	if !kindPattern.MatchString(name) {
+		return []string{"write it as in a manifest, such as StatefulSet"}
+	}
+	return nil
+}
+
+func isHashLabel(name string) []string {
+	if !strings.HasSuffix(name, HashLabelSuffix) {
+		return []string{"it must end in " + HashLabelSuffix}
+	}
+	return validation.IsQualifiedName(name)
+}
+
+// fixedPath is a path without variables.
+type fixedPath struct{ to *Path }
+
+func (p fixedPath) UnmarshalText(text []byte) error {
+	if strings.Contains(string(text), "=$") {
+		return fmt.Errorf("%.80q has a variable: use those only in resources and replicas", text)
+	}
+	return p.to.UnmarshalText(text)
+}
+
+// condition holds if the value at a path is one of some, in any case.
+type condition struct {
+	path   Path
+	values []string
+}
+
+func (c condition) holds(object map[string]any) bool {
+	has := c.path.text(object)
+	return slices.ContainsFunc(c.values, func(value string) bool { return strings.EqualFold(value, has) })
+}
+
+func (c condition) describe(object map[string]any) string {
+	if has := c.path.text(object); has != "" {
+		return fmt.Sprintf("%s is %.100q", c.path, has)
+	}
+	return fmt.Sprintf("%s is not set", c.path)
+}
+
+type conditions []condition
+
+func (all *conditions) ReadYAML(r *yamlfile.Reader, n yamlfile.Node) {
+	for _, pair := range r.Pairs(n, "status.phase") {
+		var c condition
+		r.Read(pair.Key, fixedPath{&c.path})
+		r.Read(pair.Value, &words{&c.values, func(string) []string { return nil }})
+		for i, value := range c.values { // pasted text may have non-breaking spaces
+			c.values[i] = strings.Join(strings.Fields(value), " ")
+		}
+		*all = append(*all, c)
+	}
+}

@@ -1,0 +1,65 @@
+package model
+
+import (
+	"slices"
+	"strings"
+
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+// GroupService returns the service under which the sizes and the usage of a group are reported.
+func GroupService(base, group string) string { return base + "." + group }
+
+// CutGroup undoes GroupService. The name alone does not make a service a group, as any other may have dots too.
+func CutGroup(service string) (base, group string, ok bool) {
+	dot := strings.LastIndexByte(service, '.')
+	if dot < 0 || strings.ContainsAny(service[dot:], "/:") {
+		return service, "", false
+	}
+	return service[:dot], service[dot+1:], true
+}
+
+// ChangesGroup reports whether a group has to be created, changed or removed.
+func ChangesGroup(g *tidemarkv1.Group) bool {
+	return SizeFromAPI(g.GetCurrent()) != SizeFromAPI(g.GetTarget())
+}
+
+// ChangesGroups reports whether any group of a recommendation has to.
+func ChangesGroups(r *tidemarkv1.Recommendation) bool {
+	return slices.ContainsFunc(r.GetGroups(), ChangesGroup)
+}
+
+// SameGroupTargets reports whether two recommendations ask for the same groups.
+func SameGroupTargets(a, b *tidemarkv1.Recommendation) bool {
+	return slices.EqualFunc(a.GetGroups(), b.GetGroups(), func(a, b *tidemarkv1.Group) bool {
+		return a.GetName() == b.GetName() && SizeFromAPI(a.GetTarget()) == SizeFromAPI(b.GetTarget())
+	})
+}
+
+// GroupTargets returns the targets of the groups that change, as ReportScaling takes them once they are applied.
+func GroupTargets(r *tidemarkv1.Recommendation) map[string]*tidemarkv1.Size {
+	targets := map[string]*tidemarkv1.Size{}
+	for _, g := range r.GetGroups() {
+		if ChangesGroup(g) {
+			targets[g.GetName()] = SizeToAPI(SizeFromAPI(g.GetTarget()))
+		}
+	}
+	return targets
+}
+
+// SizeWithGroups returns the current size of a service, with the replicas of its groups added.
+func SizeWithGroups(r *tidemarkv1.Recommendation) size.Size {
+	current := SizeFromAPI(r.GetCurrent())
+	for _, g := range r.GetGroups() {
+		current.Replicas += int64(g.GetCurrent().GetReplicas())
+	}
+	return current
+}
+
+func lostGroupReplicas(r *tidemarkv1.Recommendation) (lost int64) {
+	for _, g := range r.GetGroups() {
+		lost += int64(max(0, g.GetCurrent().GetReplicas()-g.GetTarget().GetReplicas()))
+	}
+	return lost
+}

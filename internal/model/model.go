@@ -1,0 +1,69 @@
+// Package model converts between messages of the API and the recommender's types, and interprets those messages the same way
+// for the server, sources and agents.
+package model
+
+import (
+	"strings"
+	"time"
+
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+// MaxSilence is how long a component counts as alive after its last report.
+const MaxSilence = 3 * time.Minute
+
+// SizeToAPI returns the message for a size.
+func SizeToAPI(s size.Size) *tidemarkv1.Size {
+	return &tidemarkv1.Size{CpuMillis: int32(s.CPUMillis), MemoryBytes: s.MemoryBytes, Replicas: int32(s.Replicas)}
+}
+
+// SizeFromAPI returns the size in a message.
+func SizeFromAPI(s *tidemarkv1.Size) size.Size {
+	return size.Size{CPUMillis: int64(s.GetCpuMillis()), MemoryBytes: s.GetMemoryBytes(), Replicas: int64(s.GetReplicas())}
+}
+
+// LimitsToAPI returns the message for limits, or nil if they are unknown.
+func LimitsToAPI(l size.Limits) *tidemarkv1.Limits {
+	if !l.Known {
+		return nil
+	}
+	return &tidemarkv1.Limits{CpuMillis: int32(l.CPUMillis), MemoryBytes: l.MemoryBytes}
+}
+
+// LimitsFromAPI returns the limits in a message. They are unknown if it is nil.
+func LimitsFromAPI(l *tidemarkv1.Limits) size.Limits {
+	return size.Limits{Known: l != nil, CPUMillis: int64(l.GetCpuMillis()), MemoryBytes: l.GetMemoryBytes()}
+}
+
+// MainService returns the service of a workload's main container, and whether the given service is one of its sidecars. The name
+// alone cannot tell, as services outside Kubernetes may have colons in theirs.
+func MainService(service string, workload *tidemarkv1.Workload) (main string, isSidecar bool) {
+	if workload.GetContainer() == "" {
+		return service, false
+	}
+	return strings.CutSuffix(service, ":"+workload.GetContainer())
+}
+
+// SameWorkload reports whether two sources may mean the same workload. A cluster or UID that one of them does not know matches any.
+func SameWorkload(a, b *tidemarkv1.Workload) bool {
+	if a.GetUid() != "" && b.GetUid() != "" {
+		return a.GetUid() == b.GetUid()
+	}
+	sameCluster := a.GetCluster() == b.GetCluster() || a.GetCluster() == "" || b.GetCluster() == ""
+	return sameCluster && a.GetNamespace() == b.GetNamespace() && a.GetKind() == b.GetKind() && a.GetName() == b.GetName()
+}
+
+// DescribeWorkload names a workload for people: "StatefulSet prod/orders in cluster eu".
+func DescribeWorkload(w *tidemarkv1.Workload) string {
+	text := w.GetKind() + " " + w.GetNamespace() + "/" + w.GetName()
+	if w.GetCluster() != "" {
+		text += " in cluster " + w.GetCluster()
+	}
+	return text
+}
+
+// IsAlive reports whether a component has reported recently. One that has stopped counts too, as it may be restarting.
+func IsAlive(c *tidemarkv1.Component) bool {
+	return time.Since(c.GetReportTime().AsTime()) < MaxSilence
+}

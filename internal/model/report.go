@@ -1,0 +1,46 @@
+package model
+
+import (
+	"slices"
+
+	"github.com/tidemark-project/tidemark/internal/reason"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+// NotStarted begins the message of a deferred scale-down if the agent knows that it has taken nothing away yet. Any other
+// deferred scale-down may be under way.
+const NotStarted = "not started: "
+
+// ScalesDown reports whether a recommendation's target has less CPU, memory or replicas than its current size, or a group fewer replicas.
+func ScalesDown(r *tidemarkv1.Recommendation) bool {
+	current, target := r.GetCurrent(), r.GetTarget()
+	return lostGroupReplicas(r) > 0 || target.GetCpuMillis() > 0 && target.GetCpuMillis() < current.GetCpuMillis() ||
+		target.GetMemoryBytes() > 0 && target.GetMemoryBytes() < current.GetMemoryBytes() ||
+		target.GetReplicas() > 0 && target.GetReplicas() < current.GetReplicas()
+}
+
+// IsRescue reports whether a recommendation gives more memory to a service that is running out of it.
+func IsRescue(r *tidemarkv1.Recommendation) bool {
+	isUrgent := slices.Contains(r.GetTriggers(), tidemarkv1.Trigger_TRIGGER_SIGNAL) ||
+		slices.ContainsFunc(r.GetReasons(), func(r *tidemarkv1.Reason) bool { return reason.IsOutOfMemory(r.GetCode()) })
+	return isUrgent && r.GetTarget().GetMemoryBytes() > r.GetCurrent().GetMemoryBytes()
+}
+
+// BrakedSizes returns the current size and the target as the brake sees them: without a CPU request that follows the load, and with
+// the replicas of groups. What one group gains does not make up for what another loses.
+func BrakedSizes(r *tidemarkv1.Recommendation) (current, target size.Size) {
+	current, target = SizeWithGroups(r), SizeFromAPI(r.GetTarget())
+	target.Replicas += current.Replicas - int64(r.GetCurrent().GetReplicas()) - lostGroupReplicas(r)
+	if slices.ContainsFunc(r.GetReasons(), func(why *tidemarkv1.Reason) bool { return why.GetCode() == reason.FollowsLoad }) {
+		current.CPUMillis, target.CPUMillis = 0, 0
+	}
+	return current, target
+}
+
+// Differs reports whether the second size changes anything. Its amounts of 0 are unknown, and change nothing.
+func Differs(from, to *tidemarkv1.Size) bool {
+	return to.GetCpuMillis() != 0 && to.GetCpuMillis() != from.GetCpuMillis() ||
+		to.GetMemoryBytes() != 0 && to.GetMemoryBytes() != from.GetMemoryBytes() ||
+		to.GetReplicas() != 0 && to.GetReplicas() != from.GetReplicas()
+}

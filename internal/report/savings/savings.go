@@ -1,0 +1,99 @@
+// Package savings compares requests with recommendations, the same way for the API, the command line and CSV files.
+package savings
+
+import (
+	"cmp"
+	"math"
+	"slices"
+	"strings"
+
+	"github.com/tidemark-project/tidemark/internal/model"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+// Tenant returns what precedes the first slash of a service's name, or "" if there is none.
+func Tenant(service string) string { return service[:max(0, strings.IndexByte(service, '/'))] }
+
+// Amount is the CPU and memory of any number of replicas. Floats cannot overflow, and in these units their sums are exact.
+type Amount struct{ CPUMillis, MemoryBytes float64 }
+
+// Total returns what all replicas have together.
+func Total(s size.Size) Amount {
+	return Amount{float64(s.CPUMillis) * float64(s.Replicas), float64(s.MemoryBytes) * float64(s.Replicas)}
+}
+
+// Plus returns the sum of two amounts.
+func (a Amount) Plus(b Amount) Amount {
+	return Amount{a.CPUMillis + b.CPUMillis, a.MemoryBytes + b.MemoryBytes}
+}
+
+// Cores returns the CPU in cores.
+func (a Amount) Cores() float64 { return a.CPUMillis / 1000 }
+
+// GiB returns the memory in GiB.
+func (a Amount) GiB() float64 { return a.MemoryBytes / (1 << 30) }
+
+// ToAPI returns the message for an amount.
+func (a Amount) ToAPI() *tidemarkv1.Resources {
+	return &tidemarkv1.Resources{CpuCores: a.Cores(), MemoryGib: a.GiB()}
+}
+
+// Prices are those of a month. The zero value stands for none.
+type Prices struct{ Core, GiB float64 }
+
+// Cost returns what an amount costs in a month.
+func (p Prices) Cost(a Amount) float64 {
+	if p == (Prices{}) {
+		return 0 // not -0, which JSON would show
+	}
+	return p.Core*a.Cores() + p.GiB*a.GiB()
+}
+
+// Weight is Cost for sorting. Without prices a core counts as much as 8 GiB, which is about what they cost.
+func (p Prices) Weight(a Amount) float64 { return cmp.Or(p, Prices{Core: 8, GiB: 1}).Cost(a) }
+
+// Sized is a message with a current and a recommended size.
+type Sized interface {
+	GetCurrent() *tidemarkv1.Size
+	GetRecommended() *tidemarkv1.Size
+}
+
+// Sizes returns the sizes of a message. Where nothing is recommended, the current amount stays: it is no saving.
+func Sizes(s Sized) (current, recommended size.Size) {
+	current = model.SizeFromAPI(s.GetCurrent())
+	return current, fill(model.SizeFromAPI(s.GetRecommended()), current)
+}
+
+func fill(recommended, current size.Size) size.Size {
+	for _, r := range size.Resources {
+		recommended.Set(r, cmp.Or(recommended.Get(r), current.Get(r)))
+	}
+	return recommended
+}
+
+// Saved returns how much less all replicas would have with the recommended size. More is negative.
+func Saved(current, recommended size.Size) Amount {
+	from, to := Total(current), Total(recommended)
+	return Amount{from.CPUMillis - to.CPUMillis, from.MemoryBytes - to.MemoryBytes}
+}
+
+// Largest returns the services with the largest differences: first those that should have more of something, then the others.
+// Neither kind takes more than half of the places if the other needs them, too.
+func Largest[S Sized](services []S, places int) []S {
+	weight := func(s S) float64 {
+		saved := Saved(Sizes(s))
+		return Prices{}.Weight(Amount{math.Abs(saved.CPUMillis), math.Abs(saved.MemoryBytes)})
+	}
+	slices.SortStableFunc(services, func(a, b S) int { return cmp.Compare(weight(b), weight(a)) })
+	var short, others []S
+	for _, service := range services {
+		if current, recommended := Sizes(service); recommended.Exceeds(current) {
+			short = append(short, service)
+		} else {
+			others = append(others, service)
+		}
+	}
+	short = short[:min(len(short), max(places/2, places-len(others)))]
+	return append(short, others[:min(len(others), places-len(short))]...)
+}

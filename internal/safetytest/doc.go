@@ -1,3 +1,0 @@
-// Package safetytest tests the promises of docs/safety.md on the whole server with a real agent. Tests that need hours run on a
-// simulated clock and the in-memory tables; the others run on the ClickHouse engine.
-package safetytest

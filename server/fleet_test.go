@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/testenv/synctest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
@@ -50,7 +51,7 @@ func TestFleetShowsWhatTheLatestEvaluationSaw(t *testing.T) {
 
 func TestPendingServiceSavesNothing(t *testing.T) {
 	calls := &api.Recommendations{State: state.New(nil), History: servertest.NewTables()}
-	calls.State.Add([]clickhouse.Service{{Name: "prod/db", Size: size.Size{CPUMillis: 2000, MemoryBytes: 1 << 30, Replicas: 3}}})
+	calls.State.Add([]model.Service{{Name: "prod/db", Size: size.Size{CPUMillis: 2000, MemoryBytes: 1 << 30, Replicas: 3}}})
 	response, err := calls.GetSavings(t.Context(), &tidemarkv1.GetSavingsRequest{})
 	require.NoError(t, err)
 	require.InDelta(t, 6, response.GetTotal().GetRecommended().GetCpuCores(), 1e-9)

@@ -74,9 +74,9 @@ func (s *Server) lead(ctx context.Context) error {
 // load reads all recommendations and services, and enqueues the services, those with recent signals first. It waits until
 // ClickHouse answers.
 func (s *Server) load(ctx context.Context) (newest time.Time, err error) {
-	var saved []clickhouse.Record
-	var services []clickhouse.Service
-	var signals []clickhouse.Arrival
+	var saved []model.Record
+	var services []model.Service
+	var signals []model.Arrival
 	var lowered map[string]time.Time
 	read := func() error {
 		if s.ingest != nil {
@@ -85,7 +85,7 @@ func (s *Server) load(ctx context.Context) (newest time.Time, err error) {
 			}
 		}
 		saved = nil
-		err := s.tables.Recommendations(ctx, func(r clickhouse.Record) {
+		err := s.tables.Recommendations(ctx, func(r model.Record) {
 			r.Encoded = slices.Clone(r.Encoded)
 			saved = append(saved, r)
 		})
@@ -157,7 +157,7 @@ func (s *Server) followServices(ctx context.Context, newest time.Time) {
 		if since.IsZero() {
 			reconciled = time.Now()
 		} else {
-			services = slices.DeleteFunc(services, func(service clickhouse.Service) bool { return !service.Time.After(newest) && s.knows(service) })
+			services = slices.DeleteFunc(services, func(service model.Service) bool { return !service.Time.After(newest) && s.knows(service) })
 		}
 		if latest := s.noteServices(ctx, services); latest.After(newest) {
 			newest = latest
@@ -188,13 +188,13 @@ func (s *Server) replanGroups(context.Context) {
 }
 
 // isNews reports whether a service has changed since its latest answer. Some platforms repeat each size every minute.
-func (s *Server) isNews(service clickhouse.Service) bool {
+func (s *Server) isNews(service model.Service) bool {
 	latest, err := s.state.Get(service.Name)
 	return err == nil && (!matches(latest, service) || latest.GetState() == tidemarkv1.RecommendationState_RECOMMENDATION_STATE_PENDING)
 }
 
 // knows reports whether the state already has what a row says.
-func (s *Server) knows(service clickhouse.Service) bool {
+func (s *Server) knows(service model.Service) bool {
 	latest, err := s.state.Get(service.Name)
 	if err != nil {
 		return !service.Exists()
@@ -202,16 +202,16 @@ func (s *Server) knows(service clickhouse.Service) bool {
 	return service.Exists() && matches(latest, service)
 }
 
-func matches(latest *tidemarkv1.Recommendation, service clickhouse.Service) bool {
+func matches(latest *tidemarkv1.Recommendation, service model.Service) bool {
 	collides := len(latest.GetReasons()) > 0 && latest.GetReasons()[0].GetCode() == state.ReasonNameCollision
 	return model.SizeFromAPI(latest.GetCurrent()) == service.Size && model.LimitsFromAPI(latest.GetCurrentLimits()) == service.Limits &&
 		maps.Equal(latest.GetLabels(), service.Labels) && proto.Equal(latest.GetWorkload(), service.Workload) && collides == (service.Conflict != "")
 }
 
 // noteServices makes services known, and forgets those that are gone. It returns the time of the newest size.
-func (s *Server) noteServices(ctx context.Context, services []clickhouse.Service) (newest time.Time) {
+func (s *Server) noteServices(ctx context.Context, services []model.Service) (newest time.Time) {
 	s.worker.EnforceHoldLabels(services)
-	var present []clickhouse.Service
+	var present []model.Service
 	var gone []string
 	for _, service := range services {
 		if service.Time.After(newest) {

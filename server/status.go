@@ -12,6 +12,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/labelname"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/server/api"
@@ -63,7 +64,7 @@ func (s *Server) SetProblem(subject string, err error) {
 
 // checkHealth asks ClickHouse how fresh its usage is. It notices an outage also while no service is evaluated.
 func (s *Server) checkHealth(ctx context.Context) {
-	var health clickhouse.Health
+	var health model.Health
 	var denied error // evaluations may go on although this query fails
 	err := s.worker.RetryOutages(ctx, func() (err error) {
 		health, err = s.tables.Health(ctx)
@@ -105,7 +106,7 @@ func (s *Server) checkSources(ctx context.Context) error {
 		latest.UTC().Format("2 Jan 15:04 UTC"))
 }
 
-func (s *Server) usageProblem(health clickhouse.Health) error {
+func (s *Server) usageProblem(health model.Health) error {
 	switch {
 	case health.ViewError != "":
 		return fmt.Errorf("ClickHouse cannot compute usage: %s", health.ViewError)

@@ -19,7 +19,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/tidemark-project/tidemark/clients/monitor"
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/testenv/synctest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
@@ -99,7 +99,7 @@ func (h *harness) get(t *testing.T, service string) *tidemarkv1.Recommendation {
 }
 
 // SaveAdvice is the part of ClickHouse that the source external needs.
-func (h *harness) SaveAdvice(_ context.Context, advice []clickhouse.Advice) error {
+func (h *harness) SaveAdvice(_ context.Context, advice []model.Advice) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.advice += len(advice)

@@ -1,39 +1,41 @@
 package storage
 
-import "github.com/tidemark-project/tidemark/internal/clickhouse"
+import (
+	"github.com/tidemark-project/tidemark/internal/model"
+)
 
 // Service is a size that a service got. Name and Size are required, and 0 replicas mean that the service is deleted, unless it
 // is Asleep. Labels, Limits, Workload, Origin, Source and Conflict are optional, and mean the same as in tidemarkv1.Allocation.
 //
 // In a write, Time is when the service got the size, by default now. In a read, it is when the row was stored.
-type Service = clickhouse.Service
+type Service = model.Service
 
 // Sample is the Value of a Metric, such as "memory_resident_bytes", for one Replica of a Service at a Time.
-type Sample = clickhouse.Sample
+type Sample = model.Sample
 
 // Advice is a recommender.Advice, which it embeds, for a Service.
-type Advice = clickhouse.Advice
+type Advice = model.Advice
 
 // History is the input of an evaluation. It embeds recommender.History, and adds the Labels, Workload and Conflict of the newest
 // [Service] row. SizeArrival and SignalArrival are when the newest size and signal were stored.
 //
 // Its method AddChange takes the sizes, oldest first, and sets Changes, Current and Limits.
-type History = clickhouse.History
+type History = model.History
 
 // Arrival is the Time at which the newest signal of a Service was stored.
-type Arrival = clickhouse.Arrival
+type Arrival = model.Arrival
 
 // Change is a Recommendation to store, also Encoded as protobuf. Deleted marks the deletion of its service.
-type Change = clickhouse.Change
+type Change = model.Change
 
 // Record is the latest stored [Change] of a Service: its Revision, Encoded and Deleted. Encoded is valid only until the function
 // that receives the record returns.
-type Record = clickhouse.Record
+type Record = model.Record
 
 // Past is the Current and the Recommended size of a service from a Time until its next recommendation. A Recommended size without
 // replicas means that the service was deleted.
-type Past = clickhouse.Past
+type Past = model.Past
 
 // Health tells whether usage is up to date. UsageTime is the time of the newest usage, and zero without any. ViewError is why the
 // last aggregation of samples failed, if it did.
-type Health = clickhouse.Health
+type Health = model.Health

@@ -14,7 +14,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidemark-project/tidemark/clients/tidemark"
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -64,9 +64,9 @@ func (f *feeder) sendSamples(ctx context.Context, start time.Time) error {
 			service, name := f.fleet.names[r.service], r.name()
 			cores, memory, throttled := r.usage(due)
 			samples = append(samples,
-				&tidemarkv1.Sample{Service: service, Replica: name, Metric: clickhouse.MetricCPU, SampleTime: at, Value: cores},
-				&tidemarkv1.Sample{Service: service, Replica: name, Metric: clickhouse.MetricThrottled, SampleTime: at, Value: throttled},
-				&tidemarkv1.Sample{Service: service, Replica: name, Metric: clickhouse.MetricMemory, SampleTime: at, Value: f.lag.mark(r, due, memory)},
+				&tidemarkv1.Sample{Service: service, Replica: name, Metric: model.MetricCPU, SampleTime: at, Value: cores},
+				&tidemarkv1.Sample{Service: service, Replica: name, Metric: model.MetricThrottled, SampleTime: at, Value: throttled},
+				&tidemarkv1.Sample{Service: service, Replica: name, Metric: model.MetricMemory, SampleTime: at, Value: f.lag.mark(r, due, memory)},
 			)
 		}
 		calls.Go(func() error {
@@ -129,7 +129,7 @@ func (f *feeder) sendKills(ctx context.Context, duration time.Duration, kills *k
 		limit := size.GetLimits().GetMemoryBytes()
 		kills.send(size.GetService(), limit)
 		return f.writeSamples(ctx, &tidemarkv1.Sample{
-			Service: size.GetService(), Replica: replica{n, 0}.name(), Metric: clickhouse.MetricMemoryKill, Value: float64(limit),
+			Service: size.GetService(), Replica: replica{n, 0}.name(), Metric: model.MetricMemoryKill, Value: float64(limit),
 		})
 	})
 }

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidemark-project/tidemark/bench/internal/testbed"
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
@@ -57,11 +57,11 @@ func writeHistory(ctx context.Context, b *testbed.Testbed, f *fleet) (end time.T
 
 func writeSizes(ctx context.Context, b *testbed.Testbed, f *fleet) error {
 	for names := range slices.Chunk(f.names, 10_000) {
-		var rows []clickhouse.Service
+		var rows []model.Service
 		for _, size := range f.sizesOf(names...) {
 			size = proto.CloneOf(size)
 			size.ChangeTime = timestamppb.New(time.Now().AddDate(0, 0, -30))
-			rows = append(rows, clickhouse.ServiceFromAPI(size))
+			rows = append(rows, model.ServiceFromAPI(size))
 		}
 		if err := b.Tables.SaveSizes(ctx, rows); err != nil {
 			return err
@@ -104,7 +104,7 @@ func writeSamples(ctx context.Context, b *testbed.Testbed, services int, from ti
 			SELECT service, concat('service-', toString(n), '-', toString(intDiv(i, %[2]d) %% %[1]d)), ['%[4]s', '%[5]s', '%[6]s'][metric], at,
 				multiIf(metric = 1, %[7]s, metric = 2, %[8]s, %[9]s), at
 			FROM %[10]s ARRAY JOIN range(3 * %[1]d * %[2]d) AS i SETTINGS insert_allow_materialized_columns = 1, max_block_size = 1024`,
-			replicas, int(span/scrapeInterval), from.Unix(), clickhouse.MetricThrottled, clickhouse.MetricCPU, clickhouse.MetricMemory,
+			replicas, int(span/scrapeInterval), from.Unix(), model.MetricThrottled, model.MetricCPU, model.MetricMemory,
 			throttledSQL, cpuSQL, memorySQL, servicesSQL(services)))
 		if err != nil {
 			return from, err

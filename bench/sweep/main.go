@@ -20,6 +20,7 @@ import (
 	"github.com/tidemark-project/tidemark/bench/internal/testbed"
 	"github.com/tidemark-project/tidemark/clients/tidemark"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -211,8 +212,8 @@ func (w *watcher) signal(ctx context.Context, tables *clickhouse.DB, services in
 		w.mu.Lock()
 		w.sent[name] = time.Now()
 		w.mu.Unlock()
-		err := tables.SaveSamples(context.WithoutCancel(ctx), []clickhouse.Sample{{
-			Service: name, Replica: "0", Metric: clickhouse.MetricMemoryKill, Time: time.Now(), Value: testbed.MemoryBytes,
+		err := tables.SaveSamples(context.WithoutCancel(ctx), []model.Sample{{
+			Service: name, Replica: "0", Metric: model.MetricMemoryKill, Time: time.Now(), Value: testbed.MemoryBytes,
 		}})
 		if err != nil {
 			return err

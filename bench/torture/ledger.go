@@ -11,7 +11,7 @@ import (
 	driver "github.com/ClickHouse/clickhouse-go/v2"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -77,7 +77,7 @@ func (c *crowd) writeSample(ctx context.Context, service, metric string, value i
 }
 
 func (c *crowd) sendSample(ctx context.Context, number int) {
-	if value := int64(1<<30 + number); c.writeSample(ctx, "sampled/a", clickhouse.MetricMemory, value) {
+	if value := int64(1<<30 + number); c.writeSample(ctx, "sampled/a", model.MetricMemory, value) {
 		c.ledger.mu.Lock()
 		defer c.ledger.mu.Unlock()
 		c.ledger.samples = append(c.ledger.samples, value)
@@ -86,7 +86,7 @@ func (c *crowd) sendSample(ctx context.Context, number int) {
 
 // sendKill kills each service at most once.
 func (c *crowd) sendKill(ctx context.Context, number int) {
-	if service := serviceName(askedServices + number); askedServices+number < services && c.writeSample(ctx, service, clickhouse.MetricMemoryKill, memoryBytes) {
+	if service := serviceName(askedServices + number); askedServices+number < services && c.writeSample(ctx, service, model.MetricMemoryKill, memoryBytes) {
 		c.ledger.mu.Lock()
 		defer c.ledger.mu.Unlock()
 		c.ledger.killed = append(c.ledger.killed, service)

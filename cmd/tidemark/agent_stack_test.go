@@ -19,7 +19,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc/metadata"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/testenv/stacktest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
@@ -59,7 +59,7 @@ func TestOutsideAdviceReachesAgents(t *testing.T) {
 		Tokens: file("tokens", tokens), Policy: file("policy.yaml", "defaults: {rule: {external: {max_age: 30m}}}"),
 	})
 	t.Setenv("TIDEMARK_SERVER", stack.Addr)
-	require.NoError(t, stack.DB.SaveSizes(t.Context(), []clickhouse.Service{
+	require.NoError(t, stack.DB.SaveSizes(t.Context(), []model.Service{
 		{Name: "prod/db", Size: size.Size{CPUMillis: 2000, MemoryBytes: 1 << 30, Replicas: 1}},
 	}))
 	runUntil := func(done func(*tidemarkv1.Recommendation) bool, args ...string) (r *tidemarkv1.Recommendation) {

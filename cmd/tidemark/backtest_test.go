@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/testenv/clickhousetest"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/backtest"
@@ -57,7 +58,7 @@ func TestBacktestOfClickHouse(t *testing.T) {
 	require.NoError(t, err)
 	defer db.Close()
 	require.NoError(t, db.Apply(t.Context(), clickhouse.Schema{Database: address.Database}))
-	require.NoError(t, db.SaveSizes(t.Context(), []clickhouse.Service{
+	require.NoError(t, db.SaveSizes(t.Context(), []model.Service{
 		{Name: "prod/orders", Size: size.Size{CPUMillis: 4000, MemoryBytes: 8 << 30, Replicas: 2}, Limits: size.Limits{Known: true, MemoryBytes: 32 << 30}},
 	}))
 	var slots []recommender.Slot

@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/testenv/stacktest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/server"
@@ -23,7 +23,7 @@ func TestCommandsShowContainersLimitsAndWarnings(t *testing.T) {
 	}}})
 	require.NoError(t, err)
 	_, err = stack.Client.WriteSamples(t.Context(), &tidemarkv1.WriteSamplesRequest{Samples: []*tidemarkv1.Sample{
-		{Service: service, Metric: clickhouse.MetricMemoryKill, Value: 512 << 20},
+		{Service: service, Metric: model.MetricMemoryKill, Value: 512 << 20},
 	}})
 	require.NoError(t, err)
 	_, err = stack.Client.ReportComponent(t.Context(), &tidemarkv1.ReportComponentRequest{

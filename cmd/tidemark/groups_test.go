@@ -19,7 +19,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/testenv/stacktest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
@@ -66,7 +66,7 @@ func TestTiDBAdviceCountsAGroup(t *testing.T) {
 	stack := stacktest.Start(t, server.Config{Policy: file("policy.yaml", "defaults: {rule: external}\n"+imported)})
 	t.Setenv("TIDEMARK_SERVER", stack.Addr)
 	base := size.Size{CPUMillis: 2000, MemoryBytes: 8 << 30, Replicas: 5}
-	require.NoError(t, stack.DB.SaveSizes(t.Context(), []clickhouse.Service{{Name: "prod/orders-tikv", Size: base}, {Name: "prod/users-tikv", Size: base}}))
+	require.NoError(t, stack.DB.SaveSizes(t.Context(), []model.Service{{Name: "prod/orders-tikv", Size: base}, {Name: "prod/users-tikv", Size: base}}))
 
 	start := func(args ...string) (stop func()) {
 		var running sync.WaitGroup

@@ -12,6 +12,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/testenv/stacktest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
@@ -38,8 +39,8 @@ func TestTextFromOutsideIsEscaped(t *testing.T) {
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
 	t.Setenv("TIDEMARK_SERVER", stack.Addr)
 	has := size.Size{CPUMillis: 1000, MemoryBytes: 1 << 30, Replicas: 1}
-	require.NoError(t, stack.DB.SaveSizes(t.Context(), []clickhouse.Service{{Name: "prod/db", Size: has, Labels: map[string]string{"note": raw}}}))
-	require.NoError(t, stack.DB.SaveAdvice(t.Context(), []clickhouse.Advice{{Service: "prod/db", Advice: recommender.Advice{Size: has, Message: raw}}}))
+	require.NoError(t, stack.DB.SaveSizes(t.Context(), []model.Service{{Name: "prod/db", Size: has, Labels: map[string]string{"note": raw}}}))
+	require.NoError(t, stack.DB.SaveAdvice(t.Context(), []model.Advice{{Service: "prod/db", Advice: recommender.Advice{Size: has, Message: raw}}}))
 	_, err := stack.Client.ReportComponent(t.Context(), &tidemarkv1.ReportComponentRequest{
 		Component: &tidemarkv1.Component{Name: raw, Problems: []string{raw}, Warnings: []string{raw}},
 	})

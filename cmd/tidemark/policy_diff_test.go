@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/testenv/stacktest"
 	"github.com/tidemark-project/tidemark/recommender/size"
 	"github.com/tidemark-project/tidemark/server"
@@ -16,7 +16,7 @@ import (
 func TestPolicyDiffSaysWhatItComparesWith(t *testing.T) {
 	file := writePolicy(t, "defaults: {min: {cpu: 4}}")
 	stack := stacktest.Start(t, server.Config{Policy: file})
-	require.NoError(t, stack.DB.SaveSizes(t.Context(), []clickhouse.Service{
+	require.NoError(t, stack.DB.SaveSizes(t.Context(), []model.Service{
 		{Name: "prod/db", Size: size.Size{CPUMillis: 1000, MemoryBytes: 1 << 30, Replicas: 1}},
 	}))
 	diff := func(address string, more ...string) string {

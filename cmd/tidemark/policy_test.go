@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/report/whatif"
 	"github.com/tidemark-project/tidemark/internal/testenv/clickhousetest"
 	"github.com/tidemark-project/tidemark/recommender/size"
@@ -61,13 +62,13 @@ func TestPolicyDiffShowsWhatWouldChange(t *testing.T) {
 	require.NoError(t, err)
 	defer db.Close()
 	require.NoError(t, db.Apply(t.Context(), clickhouse.Schema{Database: address.Database}))
-	var services []clickhouse.Service
+	var services []model.Service
 	for _, name := range []string{"prod/a", "prod/b", "prod/observed", "test/a", "test/b", "dev/gone"} {
 		have := size.Size{CPUMillis: 2000, MemoryBytes: 8 << 30, Replicas: 3}
 		if name == "dev/gone" {
 			have.Replicas = 0
 		}
-		services = append(services, clickhouse.Service{Name: name, Size: have, Time: time.Now().Add(-time.Hour)})
+		services = append(services, model.Service{Name: name, Size: have, Time: time.Now().Add(-time.Hour)})
 	}
 	require.NoError(t, db.SaveSizes(t.Context(), services))
 

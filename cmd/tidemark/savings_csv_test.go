@@ -12,7 +12,6 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/testenv/stacktest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -25,9 +24,9 @@ func TestSavingsAsCSVAreCompleteAndAgreeWithTheTable(t *testing.T) {
 	stack := stacktest.Start(t, server.Config{CPUPrice: 20, Currency: "eur"})
 	stack.Stop()
 	current := size.Size{CPUMillis: 2000, MemoryBytes: 1 << 30, Replicas: 1}
-	services := make([]clickhouse.Service, 1001)
+	services := make([]model.Service, 1001)
 	for i := range services {
-		services[i] = clickhouse.Service{Name: fmt.Sprintf("prod/db-%04d", i), Size: current}
+		services[i] = model.Service{Name: fmt.Sprintf("prod/db-%04d", i), Size: current}
 	}
 	require.NoError(t, stack.DB.SaveSizes(t.Context(), services))
 	for service, days := range map[string]int{"prod/db-0000": 20, "prod/db-1000": 10} {
@@ -37,7 +36,7 @@ func TestSavingsAsCSVAreCompleteAndAgreeWithTheTable(t *testing.T) {
 		}
 		encoded, err := proto.Marshal(r)
 		require.NoError(t, err)
-		require.NoError(t, stack.DB.SaveRecommendations(t.Context(), []clickhouse.Change{{Recommendation: r, Encoded: encoded}}))
+		require.NoError(t, stack.DB.SaveRecommendations(t.Context(), []model.Change{{Recommendation: r, Encoded: encoded}}))
 	}
 	require.NoError(t, stack.ClickHouse.Open(t).Exec(t.Context(), fmt.Sprintf(`INSERT INTO %s.service_usage
 		(service, slot, cpu_replicas, cpu_millis) SELECT 'prod/db-1000', toStartOfTenMinutes(now() - INTERVAL 15 DAY), 1, 1500`, stack.ClickHouse.Database)))

@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/testenv/stacktest"
 	"github.com/tidemark-project/tidemark/recommender/size"
 	"github.com/tidemark-project/tidemark/server"
@@ -16,9 +16,9 @@ import (
 
 func TestSavingsOfManyLongNames(t *testing.T) {
 	stack := stacktest.Start(t, server.Config{})
-	services := make([]clickhouse.Service, 1000)
+	services := make([]model.Service, 1000)
 	for i := range services {
-		services[i] = clickhouse.Service{Name: fmt.Sprintf("prod/%0248d", i), Size: size.Size{CPUMillis: 1000, MemoryBytes: 1 << 30, Replicas: 1}}
+		services[i] = model.Service{Name: fmt.Sprintf("prod/%0248d", i), Size: size.Size{CPUMillis: 1000, MemoryBytes: 1 << 30, Replicas: 1}}
 	}
 	require.NoError(t, stack.DB.SaveSizes(t.Context(), services))
 	require.EventuallyWithT(t, func(collect *assert.CollectT) {

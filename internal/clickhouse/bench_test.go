@@ -11,17 +11,18 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/model"
 )
 
 // BenchmarkHistories reads 8 days of 200 services at a time, with the engine on the same machine.
 func BenchmarkHistories(b *testing.B) {
 	const fleet, batch = 10_000, 200
 	db := newTables(b)
-	services := make([]clickhouse.Service, fleet)
+	services := make([]model.Service, fleet)
 	names := make([]string, fleet)
 	for i := range services {
 		names[i] = fmt.Sprintf("tenant-%02d/service-%05d", i*20/fleet, i)
-		services[i] = clickhouse.Service{Name: names[i], Size: gib(2000, 8, 3), Limits: memoryLimit(16), Time: time.Now().AddDate(0, 0, -9)}
+		services[i] = model.Service{Name: names[i], Size: gib(2000, 8, 3), Limits: memoryLimit(16), Time: time.Now().AddDate(0, 0, -9)}
 	}
 	require.NoError(b, db.SaveSizes(b.Context(), services))
 	require.NoError(b, db.sql.Exec(b.Context(), `INSERT INTO service_usage

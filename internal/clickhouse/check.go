@@ -65,7 +65,7 @@ func (db *DB) Check(ctx context.Context, schema Schema) (problems []string, err 
 		return slices.Compact(problems), nil // one database may be missing, or a right on all tables
 	}
 	if found.hasRevertedSignals() {
-		note("recommendation_signals_view ignores %s: run `tidemark schema apply`", MetricMemoryNearLimit)
+		note("recommendation_signals_view ignores %s: run `tidemark schema apply`", model.MetricMemoryNearLimit)
 	}
 	for _, change := range found.changes(schema) {
 		note("%s: run `tidemark schema apply` with the same flags", change.problem)
@@ -91,13 +91,13 @@ func (db *DB) checkServices(ctx context.Context, note func(string, ...any)) erro
 	var incomplete []string
 	for _, service := range services {
 		cause := service.Labels[model.LabelsMissing]
-		if service.Exists() && (cause == LabelsTooLarge || cause == LabelsNotUTF8) {
+		if service.Exists() && (cause == model.LabelsTooLarge || cause == model.LabelsNotUTF8) {
 			incomplete = append(incomplete, service.Name)
 		}
 	}
 	if len(incomplete) > 0 {
 		note("%s in service_allocations has labels that are dropped: write valid UTF-8, at most %d KiB per service",
-			describeServices(incomplete[0], len(incomplete)), maxLabelBytes>>10)
+			describeServices(incomplete[0], len(incomplete)), model.MaxLabelBytes>>10)
 	}
 	return err
 }
@@ -201,7 +201,7 @@ func (db *DB) checkUsage(ctx context.Context, note func(string, ...any)) error {
 	case time.Since(samples) > StaleAfter:
 		note("no samples have arrived since %s: look at what writes into prometheus_metrics", samples.UTC().Format(time.DateTime))
 	case health.UsageTime.IsZero():
-		note("samples arrive, but there is no usage yet: it comes within a minute, from the metrics %s and %s", MetricCPU, MetricMemory)
+		note("samples arrive, but there is no usage yet: it comes within a minute, from the metrics %s and %s", model.MetricCPU, model.MetricMemory)
 	case time.Since(health.UsageTime) > StaleAfter:
 		note("samples arrive, but the newest usage is that of %s: the samples may have wrong timestamps", health.UsageTime.UTC().Format(time.DateTime))
 	}
@@ -214,7 +214,7 @@ func (db *DB) checkSamples(ctx context.Context, note func(string, ...any)) error
 	sql := fmt.Sprintf("SELECT service FROM (SELECT service FROM %s WHERE slot >= now() - INTERVAL 1 HOUR AND 2 * bad_samples > samples) ORDER BY service LIMIT 1",
 		db.table("service_usage"))
 	return db.scan(ctx, sql, func() {
-		note("most samples of some services are out of range, such as those of %.253s: write %s in cores, not as a counter, and memory in bytes", service, MetricCPU)
+		note("most samples of some services are out of range, such as those of %.253s: write %s in cores, not as a counter, and memory in bytes", service, model.MetricCPU)
 	}, &service)
 }
 
@@ -231,8 +231,8 @@ func (db *DB) checkWriters(ctx context.Context, note func(string, ...any)) error
 	}
 	sql = fmt.Sprintf(`SELECT service FROM %s WHERE slot >= now() - INTERVAL 1 HOUR AND metric_name = '%s' GROUP BY service, replica
 		HAVING count() >= 20 AND min(value) > 0 AND arraySort(groupArray((ts, value))).2 = arraySort(groupArray(value)) ORDER BY service LIMIT 1`,
-		db.table("prometheus_metrics"), MetricThrottled)
+		db.table("prometheus_metrics"), model.MetricThrottled)
 	return db.scan(ctx, sql, func() {
-		note("%s of %.253s never decreases: write the seconds since the last sample, not a counter", MetricThrottled, service)
+		note("%s of %.253s never decreases: write the seconds since the last sample, not a counter", model.MetricThrottled, service)
 	}, &service)
 }

@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -34,7 +35,7 @@ func (db *DB) Components(ctx context.Context) ([]*tidemarkv1.Component, error) {
 		componentColumns, db.table("component_reports"), time.Now().Add(-time.Hour).Unix())
 	err := db.scan(ctx, sql, func() {
 		components = append(components, &tidemarkv1.Component{
-			Name: validText(name, maxNameLength), Problems: validProblems(problems), Warnings: validProblems(warnings),
+			Name: model.ValidText(name, model.MaxNameLength), Problems: validProblems(problems), Warnings: validProblems(warnings),
 			Stopped: stopped, ReportTime: timestamppb.New(reported),
 		})
 	}, &name, &problems, &warnings, &stopped, &reported)
@@ -44,7 +45,7 @@ func (db *DB) Components(ctx context.Context) ([]*tidemarkv1.Component, error) {
 func validProblems(texts []string) []string {
 	var valid []string
 	for _, text := range texts {
-		valid = append(valid, validText(text, maxProblemLength))
+		valid = append(valid, model.ValidText(text, model.MaxProblemLength))
 	}
 	return valid
 }

@@ -22,6 +22,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/testenv/clickhousetest"
 	"github.com/tidemark-project/tidemark/internal/testenv/porttest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -31,7 +32,7 @@ import (
 // Drivers like to set max_execution_time and other things that such users may not change.
 func TestReadRightsAreEnoughToRead(t *testing.T) {
 	db := newTables(t)
-	require.NoError(t, db.SaveSizes(t.Context(), []clickhouse.Service{{Name: "a/b", Size: gib(1, 1, 1)}}))
+	require.NoError(t, db.SaveSizes(t.Context(), []model.Service{{Name: "a/b", Size: gib(1, 1, 1)}}))
 	for _, readonly := range []string{"1", "2"} {
 		reader := open(t, db.address)
 		require.NoError(t, reader.ExecOnEveryConnection(t.Context(), "SET readonly = "+readonly))
@@ -43,11 +44,11 @@ func TestReadRightsAreEnoughToRead(t *testing.T) {
 		require.Len(t, services, 1)
 		_, err = reader.Signals(t.Context(), time.Minute)
 		require.NoError(t, err)
-		require.NoError(t, reader.Recommendations(t.Context(), func(clickhouse.Record) {}))
+		require.NoError(t, reader.Recommendations(t.Context(), func(model.Record) {}))
 		_, err = reader.Health(t.Context())
 		require.NoError(t, err)
 
-		err = reader.SaveSizes(t.Context(), []clickhouse.Service{{Name: "a/b"}})
+		err = reader.SaveSizes(t.Context(), []model.Service{{Name: "a/b"}})
 		require.ErrorIs(t, err, clickhouse.ErrSetup)
 		require.ErrorContains(t, err, "the user default may only read")
 		require.True(t, clickhouse.IsOutage(err))
@@ -231,7 +232,7 @@ func TestRecommendationsAreRemembered(t *testing.T) {
 			Service: service, Revision: revision, State: tidemarkv1.RecommendationState_RECOMMENDATION_STATE_HELD, Policy: "lean",
 			Target: &tidemarkv1.Size{CpuMillis: 500, MemoryBytes: 1 << 40, Replicas: 3}, Reasons: []*tidemarkv1.Reason{{Code: "BRAKE"}, {Code: "HOURS"}},
 		}
-		require.NoError(t, db.SaveRecommendations(t.Context(), []clickhouse.Change{{Recommendation: r, Encoded: []byte{byte(revision)}, Deleted: deleted}}))
+		require.NoError(t, db.SaveRecommendations(t.Context(), []model.Change{{Recommendation: r, Encoded: []byte{byte(revision)}, Deleted: deleted}}))
 	}
 	save("a/changes", 1, false)
 	save("a/changes", 3, false)
@@ -243,13 +244,13 @@ func TestRecommendationsAreRemembered(t *testing.T) {
 	save("a/long-gone", 7, true)
 	require.NoError(t, db.sql.Exec(t.Context(), "ALTER TABLE service_recommendations UPDATE written_at = now() - INTERVAL 2 DAY WHERE revision = 7 SETTINGS mutations_sync = 1"))
 
-	found := map[string]clickhouse.Record{}
-	require.NoError(t, db.Recommendations(t.Context(), func(r clickhouse.Record) {
+	found := map[string]model.Record{}
+	require.NoError(t, db.Recommendations(t.Context(), func(r model.Record) {
 		require.NotContains(t, found, r.Service)
 		r.Encoded = append([]byte{}, r.Encoded...)
 		found[r.Service] = r
 	}))
-	require.Equal(t, map[string]clickhouse.Record{
+	require.Equal(t, map[string]model.Record{
 		"a/changes": {Service: "a/changes", Revision: 3, Encoded: []byte{3}},
 		"a/same":    {Service: "a/same", Revision: 4, Encoded: []byte{4}},
 		"a/deleted": {Service: "a/deleted", Revision: 6, Encoded: []byte{6}, Deleted: true},

@@ -4,9 +4,9 @@ import (
 	"context"
 	"fmt"
 	"sort"
-	"strings"
 	"time"
 
+	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
@@ -29,13 +29,8 @@ type workload struct{ cluster, namespace, kind, name, container, uid string }
 const detailColumns = "service, updated_at, cpu_millis, memory_bytes, limits_known, cpu_limit_millis, memory_limit_bytes, " +
 	"cluster, namespace, kind, name, container, uid, origin, source, conflict, asleep"
 
-// HasDetails reports whether the service has anything that service_allocations has no column for.
-func (s *Service) HasDetails() bool {
-	return s.Limits.Known || s.Workload != nil || s.Origin != "" || s.Source != "" || s.Conflict != "" || s.Asleep
-}
-
 // detailRow returns the values for detailColumns.
-func (s *Service) detailRow(updated time.Time) []any {
+func detailRow(s *model.Service, updated time.Time) []any {
 	w := s.Workload
 	return []any{
 		s.Name, updated, uint32(s.Size.CPUMillis), uint64(s.Size.MemoryBytes), s.Limits.Known, uint32(s.Limits.CPUMillis), uint64(s.Limits.MemoryBytes),
@@ -58,8 +53,8 @@ func (db *DB) readDetails(ctx context.Context, where, limit string) (map[string]
 	sql := fmt.Sprintf("SELECT %s FROM %s WHERE %s ORDER BY service DESC, updated_at DESC, arrived_at DESC %s",
 		detailColumns, db.table("service_allocation_details"), where, limit)
 	err := db.scan(ctx, sql, func() {
-		row.updated, row.requests, row.limits = updated.UnixMilli(), AllocatedSize(cpu, memory, 0), size.Limits{}
-		limits := AllocatedSize(cpuLimit, memoryLimit, 0)
+		row.updated, row.requests, row.limits = updated.UnixMilli(), model.AllocatedSize(cpu, memory, 0), size.Limits{}
+		limits := model.AllocatedSize(cpuLimit, memoryLimit, 0)
 		if known && limits.CPUMillis == int64(cpuLimit) && uint64(limits.MemoryBytes) == memoryLimit { // impossible ones are unknown
 			row.limits = size.Limits{Known: true, CPUMillis: limits.CPUMillis, MemoryBytes: limits.MemoryBytes}
 		}
@@ -126,23 +121,14 @@ func detailsOf(a *allocation, all []details) details {
 }
 
 // addTo fills in a service. Anybody may have written the texts.
-func (d *details) addTo(service *Service) {
+func (d *details) addTo(service *model.Service) {
 	service.Limits, service.Origin = d.limits, recommender.Origin(d.origin)
 	service.Asleep = d.asleep && service.Size.Replicas == 0
-	service.Source, service.Conflict = validText(d.source, maxNameLength), validText(d.conflict, maxProblemLength)
+	service.Source, service.Conflict = model.ValidText(d.source, model.MaxNameLength), model.ValidText(d.conflict, model.MaxProblemLength)
 	if w := d.workload; w != (workload{}) {
-		name := func(text string) string { return validText(text, maxNameLength) }
+		name := func(text string) string { return model.ValidText(text, model.MaxNameLength) }
 		service.Workload = &tidemarkv1.Workload{
 			Cluster: name(w.cluster), Namespace: name(w.namespace), Kind: name(w.kind), Name: name(w.name), Container: name(w.container), Uid: name(w.uid),
 		}
 	}
-}
-
-// validText returns valid UTF-8 of at most the given number of characters.
-func validText(text string, length int) string {
-	text = strings.ToValidUTF8(text, replacement)
-	if len(text) <= length {
-		return text
-	}
-	return fmt.Sprintf("%.*s", length, text)
 }

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
@@ -20,7 +20,7 @@ import (
 func memoryLimit(gib int64) size.Limits { return size.Limits{Known: true, MemoryBytes: gib << 30} }
 
 // read returns the newest size of a/b and its history, which have to agree.
-func (t *tables) read(tb testing.TB) (clickhouse.Service, *clickhouse.History) {
+func (t *tables) read(tb testing.TB) (model.Service, *model.History) {
 	tb.Helper()
 	sizes, err := t.NewestSizes(tb.Context(), []string{"a/b"})
 	require.NoError(tb, err)
@@ -35,7 +35,7 @@ func TestLimitsFollowTheirSizes(t *testing.T) {
 	db := newTables(t)
 	workload := &tidemarkv1.Workload{Cluster: "eu", Namespace: "a", Kind: "StatefulSet", Name: "b", Container: "db", Uid: "1"}
 	first := time.Now().Add(-time.Hour).Truncate(time.Millisecond)
-	require.NoError(t, db.SaveSizes(t.Context(), []clickhouse.Service{
+	require.NoError(t, db.SaveSizes(t.Context(), []model.Service{
 		{Name: "a/b", Size: gib(100, 1, 1), Time: first},
 		{Name: "a/b", Size: gib(100, 1, 1), Limits: memoryLimit(2)},
 		{Name: "a/b", Size: gib(100, 1, 1), Limits: memoryLimit(0)},
@@ -63,7 +63,7 @@ func TestLimitsFollowTheirSizes(t *testing.T) {
 func TestNoReaderSeesARequestWithOtherLimits(t *testing.T) {
 	db := newTables(t)
 	save := func(n int64) error {
-		return db.SaveSizes(t.Context(), []clickhouse.Service{{Name: "a/b", Size: gib(100, n, 1), Limits: memoryLimit(n + 1)}})
+		return db.SaveSizes(t.Context(), []model.Service{{Name: "a/b", Size: gib(100, n, 1), Limits: memoryLimit(n + 1)}})
 	}
 	require.NoError(t, save(1))
 	writer, writing := errgroup.WithContext(t.Context())
@@ -87,24 +87,24 @@ func TestNoReaderSeesARequestWithOtherLimits(t *testing.T) {
 
 func TestOddDetailsFitIntoAnswers(t *testing.T) {
 	db := newTables(t)
-	require.NoError(t, db.SaveSizes(t.Context(), []clickhouse.Service{{
+	require.NoError(t, db.SaveSizes(t.Context(), []model.Service{{
 		Name: "a/b", Size: gib(100, 1, 1), Limits: size.Limits{Known: true, MemoryBytes: -1},
 		Workload: &tidemarkv1.Workload{Name: "caf\xE9"}, Conflict: strings.Repeat("ü", 1e6),
 	}}))
 	s, _ := db.read(t)
 	require.Zero(t, s.Limits, "an impossible limit is unknown, not none")
-	encoded, err := proto.Marshal(clickhouse.ServiceToAPI(s))
+	encoded, err := proto.Marshal(model.ServiceToAPI(s))
 	require.NoError(t, err)
 	require.Less(t, len(encoded), 4000)
 }
 
 func TestManyLongNamesCanBeReadAndPaged(t *testing.T) {
 	db := newTables(t)
-	services := []clickhouse.Service{{Name: "a/0001\n"}, {Name: "a/0001\xE9"}}
+	services := []model.Service{{Name: "a/0001\n"}, {Name: "a/0001\xE9"}}
 	var names []string
 	for i := range 1200 {
 		names = append(names, fmt.Sprintf("a/%04d?{x:y}$1'%s", i, strings.Repeat("x", 230)))
-		services = append(services, clickhouse.Service{Name: names[i], Size: gib(100, 1, 1), Limits: memoryLimit(2), Labels: map[string]string{"name": names[i]}})
+		services = append(services, model.Service{Name: names[i], Size: gib(100, 1, 1), Limits: memoryLimit(2), Labels: map[string]string{"name": names[i]}})
 	}
 	require.NoError(t, db.SaveSizes(t.Context(), services))
 
@@ -128,7 +128,7 @@ func TestManyLongNamesCanBeReadAndPaged(t *testing.T) {
 
 func TestLimitsOfRecommendationsCanBeQueried(t *testing.T) {
 	db := newTables(t)
-	require.NoError(t, db.SaveRecommendations(t.Context(), []clickhouse.Change{
+	require.NoError(t, db.SaveRecommendations(t.Context(), []model.Change{
 		{Recommendation: &tidemarkv1.Recommendation{Service: "a/unknown", Revision: 1}},
 		{Recommendation: &tidemarkv1.Recommendation{Service: "a/b", Revision: 2, CurrentLimits: &tidemarkv1.Limits{MemoryBytes: 5}}},
 	}))

@@ -13,6 +13,8 @@ import (
 	"github.com/ClickHouse/ch-go"
 	"github.com/ClickHouse/ch-go/proto"
 	chgo "github.com/ClickHouse/clickhouse-go/v2"
+
+	"github.com/tidemark-project/tidemark/internal/model"
 )
 
 var (
@@ -121,7 +123,7 @@ var noise = regexp.MustCompile(`(?is)^(code: \d+\. )?DB::Exception: |[:.,]? (whi
 
 // plain returns what a message of ClickHouse says to people. It may quote rows, so it is made fit for the API.
 func plain(message string) string {
-	return validText(strings.TrimSuffix(noise.ReplaceAllString(message, ""), "."), maxProblemLength)
+	return model.ValidText(strings.TrimSuffix(noise.ReplaceAllString(message, ""), "."), model.MaxProblemLength)
 }
 
 // systemTable finds the table of ClickHouse's own that a message is about.

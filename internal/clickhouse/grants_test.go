@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/testenv/clickhousetest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
@@ -27,8 +28,8 @@ func TestEachRoleHasTheRightsItNeeds(t *testing.T) {
 		limits.CPUMillis = 2000
 		return append([]error{
 			db.CheckVersion(ctx),
-			db.SaveSizes(ctx, []clickhouse.Service{{Name: "a/b", Size: gib(1000, 1, 1), Limits: limits}}),
-			db.SaveSamples(ctx, []clickhouse.Sample{{Service: "a/b", Metric: clickhouse.MetricMemoryKill, Time: time.Now(), Value: 1 << 30}}),
+			db.SaveSizes(ctx, []model.Service{{Name: "a/b", Size: gib(1000, 1, 1), Limits: limits}}),
+			db.SaveSamples(ctx, []model.Sample{{Service: "a/b", Metric: model.MetricMemoryKill, Time: time.Now(), Value: 1 << 30}}),
 			db.SaveUsage(ctx, map[string][]recommender.Slot{"a/b": {{Start: now.Unix(), ThrottlingKnown: true, CPUPeakMillis: 1}}}),
 			db.SaveComponent(ctx, &tidemarkv1.Component{Name: "a"}), second(db.Components(ctx)),
 		}, histories(db)...)
@@ -51,7 +52,7 @@ func TestEachRoleHasTheRightsItNeeds(t *testing.T) {
 			_, _, revisionsErr := db.Revisions(ctx, "a/b", now.Add(-time.Hour), now)
 			_, _, signalsErr := db.SignalsOf(ctx, "a/b", now.Add(-time.Hour), now)
 			return append(ingest(db), checkErr, revisionsErr, signalsErr,
-				db.SaveRecommendations(ctx, []clickhouse.Change{{Recommendation: r}}), db.Recommendations(ctx, func(clickhouse.Record) {}),
+				db.SaveRecommendations(ctx, []model.Change{{Recommendation: r}}), db.Recommendations(ctx, func(model.Record) {}),
 				db.SaveRuns(ctx, []*tidemarkv1.Run{{Schedule: "a"}}), second(db.LatestRuns(ctx, nil, 1)), second(db.LoweredSince(ctx, now)),
 				second(db.Signals(ctx, time.Hour)), second(db.Health(ctx)), second(db.Skipped(ctx)), second(db.Peaks(ctx, names, now)),
 				second(db.PastRecommendations(ctx, names, now)), second(db.Series(ctx, "a/b", now, now, 60)))
@@ -59,7 +60,7 @@ func TestEachRoleHasTheRightsItNeeds(t *testing.T) {
 		"source-prometheus": ingest,
 		"source-clickhouse": func(db *clickhouse.DB) []error { return []error{second(db.Signals(ctx, time.Hour))} },
 		"source-external": func(db *clickhouse.DB) []error {
-			return []error{db.SaveAdvice(ctx, []clickhouse.Advice{{Service: "a/b"}, {Service: "a/c", Advice: recommender.Advice{ForGroup: true}}})}
+			return []error{db.SaveAdvice(ctx, []model.Advice{{Service: "a/b"}, {Service: "a/c", Advice: recommender.Advice{ForGroup: true}}})}
 		},
 		"writer": func(db *clickhouse.DB) []error {
 			return []error{

@@ -13,7 +13,7 @@ import (
 	"github.com/ClickHouse/ch-go/proto"
 	"golang.org/x/sync/errgroup"
 
-	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
@@ -30,21 +30,8 @@ const (
 	longNamesPerQuery = 200
 )
 
-// History is what is known of a service.
-type History struct {
-	recommender.History
-	Labels        map[string]string    // of its newest size
-	SizeArrival   time.Time            // of its newest size
-	SignalArrival time.Time            // of its newest signal of any kind; zero without any
-	Workload      *tidemarkv1.Workload // nil if no source has reported it
-	Conflict      string               // names the workloads if several map to this service
-}
-
-// Exists reports whether the service has replicas or is asleep.
-func (h *History) Exists() bool { return h.Current.Replicas > 0 || h.Asleep }
-
 // hasCPULimit reports whether a CPU limit is known, or shows as throttling.
-func (h *History) hasCPULimit() bool {
+func hasCPULimit(h *model.History) bool {
 	if h.Limits.Known {
 		return h.Limits.CPUMillis > 0
 	}
@@ -53,11 +40,11 @@ func (h *History) hasCPULimit() bool {
 
 // Histories returns what is known of the services. Those in no table or with invalid names are missing. Services whose names
 // follow one another in the alphabet are read several times faster than any others.
-func (db *DB) Histories(ctx context.Context, services []string, now time.Time) (map[string]*History, error) {
+func (db *DB) Histories(ctx context.Context, services []string, now time.Time) (map[string]*model.History, error) {
 	if len(services) == 0 {
 		return nil, nil
 	}
-	h := histories{now: now, found: make(map[string]*History, len(services))}
+	h := histories{now: now, found: make(map[string]*model.History, len(services))}
 	services = validNames(services)
 	perQuery := namesPerQuery
 	if slices.ContainsFunc(services, func(name string) bool { return len(name) > maxListBytes/namesPerQuery }) {
@@ -72,7 +59,7 @@ func (db *DB) Histories(ctx context.Context, services []string, now time.Time) (
 		if err := reads.Wait(); err != nil {
 			return nil, err
 		}
-		limited := slices.DeleteFunc(batch, func(name string) bool { return h.found[name] == nil || !h.found[name].hasCPULimit() })
+		limited := slices.DeleteFunc(batch, func(name string) bool { return h.found[name] == nil || !hasCPULimit(h.found[name]) })
 		if err := db.readCPUPeaks(ctx, &h, limited); err != nil {
 			return nil, err
 		}
@@ -86,14 +73,14 @@ func (db *DB) Histories(ctx context.Context, services []string, now time.Time) (
 type histories struct {
 	now   time.Time
 	mu    sync.Mutex
-	found map[string]*History
+	found map[string]*model.History
 }
 
 // history returns the history of a service, to be filled. The name is only valid until the next row. h.mu must be held.
-func (h *histories) history(service []byte) *History {
+func (h *histories) history(service []byte) *model.History {
 	history := h.found[string(service)]
 	if history == nil {
-		history = &History{History: recommender.History{Now: h.now}}
+		history = &model.History{History: recommender.History{Now: h.now}}
 		h.found[string(service)] = history
 	}
 	return history
@@ -203,17 +190,6 @@ func (db *DB) readAllocations(ctx context.Context, names string) ([]allocation, 
 	return allocations, err
 }
 
-// AddChange adds the next size. If it only says more about the last one, it completes that instead.
-func (h *History) AddChange(next recommender.Change) {
-	if len(h.Changes) == 0 || next.Size != h.Current || h.Limits.Known && next.Limits != h.Limits {
-		h.Changes = append(h.Changes, next)
-	} else {
-		last := &h.Changes[len(h.Changes)-1]
-		last.Limits, last.Origin = next.Limits, cmp.Or(last.Origin, next.Origin)
-	}
-	h.Current, h.Limits = next.Size, next.Limits
-}
-
 // forgetOldChanges keeps the sizes that signals count by, and the one before.
 func (h *histories) forgetOldChanges() {
 	begin := h.now.Add(-signalWindow)
@@ -249,11 +225,11 @@ func (db *DB) readSignals(ctx context.Context, h *histories, names string) error
 			history.SignalArrival = arrived
 		}
 		for i, limit := range limits {
-			signal := recommender.Signal{Time: h.clamp(time.UnixMilli(times[i])), Kill: metric == MetricMemoryKill, MemoryBytes: int64(limit)}
+			signal := recommender.Signal{Time: h.clamp(time.UnixMilli(times[i])), Kill: metric == model.MetricMemoryKill, MemoryBytes: int64(limit)}
 			first := h.clamp(time.UnixMilli(firsts[i]))
 			switch {
-			case limit == 0 || metric == MetricMemoryEviction: // only calls for an evaluation
-			case metric == MetricMemoryNearLimit:
+			case limit == 0 || metric == model.MetricMemoryEviction: // only calls for an evaluation
+			case metric == model.MetricMemoryNearLimit:
 				history.NearLimit = appendSignal(history.NearLimit, signal, first)
 			case signal.Kill:
 				history.Signals = appendSignal(history.Signals, signal, first)
@@ -307,8 +283,8 @@ func (db *DB) readAdvice(ctx context.Context, h *histories, names string) error 
 		h.mu.Lock()
 		defer h.mu.Unlock()
 		h.history([]byte(service)).Advice = &recommender.Advice{
-			Time: h.clamp(time.UnixMilli(arrived)), Size: validSize(cpu, memory, replicas), ForGroup: forGroup > 0,
-			Message: strings.ToValidUTF8(message[:min(len(message), maxMessageBytes)], replacement),
+			Time: h.clamp(time.UnixMilli(arrived)), Size: model.ValidSize(cpu, memory, replicas), ForGroup: forGroup > 0,
+			Message: strings.ToValidUTF8(message[:min(len(message), maxMessageBytes)], model.Replacement),
 		}
 	}, &service, &arrived, &cpu, &memory, &replicas, &message, &forGroup)
 }

@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"time"
+
+	"github.com/tidemark-project/tidemark/internal/model"
 )
 
 const (
@@ -22,18 +24,18 @@ type kill struct {
 	millis           int64
 }
 
-func isKill(s Sample) bool {
-	return s.Metric == MetricMemoryKill && s.Value > 0 && s.Value < maxSignalValue
+func isKill(s model.Sample) bool {
+	return s.Metric == model.MetricMemoryKill && s.Value > 0 && s.Value < maxSignalValue
 }
 
 // withoutRepeatedKills drops reports of known OOM kills, as a late reporter may see a limit that has been raised since. Only a
 // report with a limit replaces one without.
-func (db *DB) withoutRepeatedKills(ctx context.Context, samples []Sample) ([]Sample, error) {
+func (db *DB) withoutRepeatedKills(ctx context.Context, samples []model.Sample) ([]model.Sample, error) {
 	known, err := db.readKills(ctx, samples)
 	if err != nil {
 		return nil, err
 	}
-	kept := make([]Sample, 0, len(samples))
+	kept := make([]model.Sample, 0, len(samples))
 	for _, sample := range samples {
 		if isKill(sample) {
 			id := kill{sample.Service, sample.Replica, sample.Time.UnixMilli()}
@@ -48,7 +50,7 @@ func (db *DB) withoutRepeatedKills(ctx context.Context, samples []Sample) ([]Sam
 }
 
 // readKills returns the limits of the stored OOM kills that the samples may repeat.
-func (db *DB) readKills(ctx context.Context, samples []Sample) (map[kill]float64, error) {
+func (db *DB) readKills(ctx context.Context, samples []model.Sample) (map[kill]float64, error) {
 	var services []string
 	oldest := time.Now().UnixMilli()
 	for _, sample := range samples {
@@ -64,7 +66,7 @@ func (db *DB) readKills(ctx context.Context, samples []Sample) (map[kill]float64
 	)
 	read := func(table, value, where string) error {
 		sql := fmt.Sprintf("SELECT service, replica, toUnixTimestamp64Milli(ts), %s FROM %s WHERE %s AND metric_name = '%s' AND (%s)",
-			value, db.table(table), oneOf(validNames(services)), MetricMemoryKill, where)
+			value, db.table(table), oneOf(validNames(services)), model.MetricMemoryKill, where)
 		return db.scan(ctx, sql, func() { known[id] = max(known[id], limit) }, &id.service, &id.replica, &id.millis, &limit)
 	}
 	mayBeRepeated := fmt.Sprintf("ts >= fromUnixTimestamp64Milli(toInt64(%d))", max(oldest, 0))

@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
@@ -24,9 +24,9 @@ func TestAKillCountsOnceAtItsFirstKnownLimit(t *testing.T) {
 			db := newTables(t)
 			at := time.Now().Add(-test.age)
 			for _, values := range test.calls {
-				var samples []clickhouse.Sample
+				var samples []model.Sample
 				for _, value := range values {
-					samples = append(samples, clickhouse.Sample{Service: "a/b", Replica: "b-0", Metric: clickhouse.MetricMemoryKill, Time: at, Value: value})
+					samples = append(samples, model.Sample{Service: "a/b", Replica: "b-0", Metric: model.MetricMemoryKill, Time: at, Value: value})
 				}
 				require.NoError(t, db.SaveSamples(t.Context(), samples))
 			}
@@ -60,13 +60,13 @@ func TestSignalsAtDifferentLimitsStayApart(t *testing.T) {
 }
 
 func TestMemoryPressureCallsForAnEvaluation(t *testing.T) {
-	for _, metric := range []string{clickhouse.MetricMemoryNearLimit, clickhouse.MetricMemoryEviction} {
+	for _, metric := range []string{model.MetricMemoryNearLimit, model.MetricMemoryEviction} {
 		db := newTables(t)
-		require.NoError(t, db.SaveSamples(t.Context(), []clickhouse.Sample{{Service: "a/b", Metric: metric, Time: time.Now(), Value: 1}}))
+		require.NoError(t, db.SaveSamples(t.Context(), []model.Sample{{Service: "a/b", Metric: metric, Time: time.Now(), Value: 1}}))
 		arrivals, err := db.Signals(t.Context(), time.Minute)
 		require.NoError(t, err)
 		_, h := db.read(t)
-		require.Equal(t, []clickhouse.Arrival{{Service: "a/b", Time: h.SignalArrival}}, arrivals)
+		require.Equal(t, []model.Arrival{{Service: "a/b", Time: h.SignalArrival}}, arrivals)
 		require.Empty(t, h.Signals)
 	}
 }

@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/tidemark-project/tidemark/internal/model"
 )
 
 // Create creates the tables, or migrates them to this build's version. Existing tables keep their retention and signals. Tables
@@ -197,7 +199,7 @@ func (s storedSchema) firstPending(schema Schema) int {
 
 // hasRevertedSignals reports whether `schema apply` of the first release has put its own view back.
 func (s storedSchema) hasRevertedSignals() bool {
-	return s.version >= 2 && !strings.Contains(s.definitions["recommendation_signals_view"], MetricMemoryNearLimit)
+	return s.version >= 2 && !strings.Contains(s.definitions["recommendation_signals_view"], model.MetricMemoryNearLimit)
 }
 
 // Retention and signals are stored nowhere but in the definitions of the tables.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/ClickHouse/ch-go/proto"
 
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
@@ -47,7 +48,7 @@ func (db *DB) readCPUPeaks(ctx context.Context, h *histories, services []string)
 			if place, ok := findSlot(usage, int64(start[at]), next); ok {
 				slot := &usage[place]
 				next = place + 1
-				slot.CPUPeakMillis = max(slot.CPUPeakMillis, validSize(peaks[at], 0, 0).CPUMillis)
+				slot.CPUPeakMillis = max(slot.CPUPeakMillis, model.ValidSize(peaks[at], 0, 0).CPUMillis)
 				slot.Starting = slot.Starting || starting[at] > 0
 			}
 		}
@@ -90,7 +91,7 @@ func (db *DB) MemoryPeaks(ctx context.Context, services []string, start, end tim
 		ARRAY JOIN arraySlice(slots, 1, 2) AS peak ORDER BY service, peak.2`,
 		db.table("service_usage"), oneOf(services), start.Unix(), end.Unix())
 	err := db.scan(ctx, sql, func() {
-		peaks[service] = append(peaks[service], recommender.Slot{Start: int64(slot), MemoryBytes: validSize(0, memory, 0).MemoryBytes, MemoryReplicas: int32(replicas)})
+		peaks[service] = append(peaks[service], recommender.Slot{Start: int64(slot), MemoryBytes: model.ValidSize(0, memory, 0).MemoryBytes, MemoryReplicas: int32(replicas)})
 	}, &service, &slot, &memory, &replicas)
 	return only(services, peaks), err
 }

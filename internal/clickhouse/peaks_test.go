@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
@@ -15,15 +15,15 @@ func TestPeaksAndStartsAreReadOnlyUnderACPULimit(t *testing.T) {
 	db, now := newTables(t), time.Now()
 	start := now.Add(-30 * time.Minute).Truncate(recommender.SlotLength)
 	for service, limit := range map[string]int64{"a/limited": 2000, "a/free": 0} {
-		row := clickhouse.Service{Name: service, Size: size.Size{CPUMillis: 2000, Replicas: 1}, Limits: size.Limits{Known: true, CPUMillis: limit}}
-		require.NoError(t, db.SaveSizes(t.Context(), []clickhouse.Service{row}))
+		row := model.Service{Name: service, Size: size.Size{CPUMillis: 2000, Replicas: 1}, Limits: size.Limits{Known: true, CPUMillis: limit}}
+		require.NoError(t, db.SaveSizes(t.Context(), []model.Service{row}))
 		backfilled := recommender.Slot{Start: start.Unix() - 600, CPUMillis: 10, CPUReplicas: 1, CPUPeakMillis: 900}
 		require.NoError(t, db.SaveUsage(t.Context(), map[string][]recommender.Slot{service: {backfilled}}))
 		for minute, cores := range []float64{1.5, 20_000, 0.25, 0.25, 0.25} { // the second is impossible
 			at := start.Add(time.Duration(minute) * time.Minute)
-			require.NoError(t, db.SaveSamples(t.Context(), []clickhouse.Sample{
-				{Service: service, Metric: clickhouse.MetricCPU, Time: at, Value: cores},
-				{Service: service, Metric: clickhouse.MetricStarting, Time: at, Value: float64(max(0, 1-minute))},
+			require.NoError(t, db.SaveSamples(t.Context(), []model.Sample{
+				{Service: service, Metric: model.MetricCPU, Time: at, Value: cores},
+				{Service: service, Metric: model.MetricStarting, Time: at, Value: float64(max(0, 1-minute))},
 			}))
 		}
 	}

@@ -8,20 +8,13 @@ import (
 
 	"github.com/ClickHouse/ch-go/proto"
 
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
-// Record is the latest recommendation of a service, as it was stored.
-type Record struct {
-	Service  string
-	Revision int64
-	Deleted  bool
-	Encoded  []byte // a tidemarkv1.Recommendation; valid until the function that gets it returns
-}
-
 // Recommendations calls yield with the latest record of each service, deletions of the last day included.
-func (db *DB) Recommendations(ctx context.Context, yield func(Record)) error {
+func (db *DB) Recommendations(ctx context.Context, yield func(model.Record)) error {
 	var (
 		service, record proto.ColStr
 		revision        proto.ColInt64
@@ -30,7 +23,7 @@ func (db *DB) Recommendations(ctx context.Context, yield func(Record)) error {
 	sql := fmt.Sprintf("SELECT service, revision, state, record FROM %s FINAL WHERE state != '%s' OR written_at >= now() - INTERVAL 1 DAY",
 		db.table("service_recommendations"), stateDeleted)
 	return db.query(ctx, sql, func(i int) {
-		yield(Record{Service: service.Row(i), Revision: revision[i], Deleted: state.Row(i) == stateDeleted, Encoded: record.RowBytes(i)})
+		yield(model.Record{Service: service.Row(i), Revision: revision[i], Deleted: state.Row(i) == stateDeleted, Encoded: record.RowBytes(i)})
 	}, &service, &revision, state, &record)
 }
 
@@ -52,15 +45,8 @@ func (db *DB) LoweredSince(ctx context.Context, since time.Time) (map[string]tim
 
 const stateDeleted = "DELETED"
 
-// Change is a recommendation to store.
-type Change struct {
-	Recommendation *tidemarkv1.Recommendation
-	Encoded        []byte // the same, encoded
-	Deleted        bool
-}
-
 // SaveRecommendations stores changes, all or none.
-func (db *DB) SaveRecommendations(ctx context.Context, changes []Change) error {
+func (db *DB) SaveRecommendations(ctx context.Context, changes []model.Change) error {
 	if err := db.saveLimits(ctx, changes); err != nil {
 		return err
 	}
@@ -91,7 +77,7 @@ func (db *DB) SaveRecommendations(ctx context.Context, changes []Change) error {
 }
 
 // saveLimits stores the known limits of recommendations for queries in SQL. The server reads them from the encoded record.
-func (db *DB) saveLimits(ctx context.Context, changes []Change) error {
+func (db *DB) saveLimits(ctx context.Context, changes []model.Change) error {
 	var rows [][]any
 	for _, change := range changes {
 		r := change.Recommendation
@@ -113,7 +99,7 @@ func (db *DB) saveLimits(ctx context.Context, changes []Change) error {
 }
 
 // saveGroups does the same for their groups.
-func (db *DB) saveGroups(ctx context.Context, changes []Change) error {
+func (db *DB) saveGroups(ctx context.Context, changes []model.Change) error {
 	var rows [][]any
 	for _, change := range changes {
 		if change.Deleted {

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/testenv/clickhousetest"
 	"github.com/tidemark-project/tidemark/recommender"
 )
@@ -22,7 +23,7 @@ func replicas(t *testing.T) (engines []*clickhousetest.Engine) {
 		e.Start(t)
 		db := open(t, e.Address)
 		require.NoError(t, db.Apply(t.Context(), clickhouse.Schema{}))
-		require.NoError(t, db.SaveSizes(t.Context(), []clickhouse.Service{{Name: "a/b", Size: gib(1000*(cores+1), 1, 1)}}))
+		require.NoError(t, db.SaveSizes(t.Context(), []model.Service{{Name: "a/b", Size: gib(1000*(cores+1), 1, 1)}}))
 		engines = append(engines, e)
 	}
 	return engines
@@ -81,7 +82,7 @@ func TestReplicas(t *testing.T) {
 	t.Run("a read-only one is left, and the next catches up first", func(t *testing.T) {
 		first, second := startProxy(t, asReplica(engines[0], "ch-0")), startProxy(t, asReplica(engines[1], "ch-1"))
 		db := openAt(t, "tidemark", first.addr, second.addr)
-		require.NoError(t, db.SaveAdvice(t.Context(), []clickhouse.Advice{{Service: "a/b", Advice: recommender.Advice{Size: gib(1, 1, 1)}}}))
+		require.NoError(t, db.SaveAdvice(t.Context(), []model.Advice{{Service: "a/b", Advice: recommender.Advice{Size: gib(1, 1, 1)}}}))
 		require.Equal(t, 1, first.count(synced))
 		require.Positive(t, first.count("insert_keeper_max_retries"))
 		cores, err := coresOf(t, db)
@@ -129,15 +130,15 @@ func TestInsertsAreNotAsynchronous(t *testing.T) {
 		require.NoError(t, db.sql.Exec(t.Context(), "ALTER TABLE "+table+" ADD CONSTRAINT at_once CHECK service = '' OR NOT getSetting('async_insert')"))
 	}
 	require.Error(t, db.sql.Exec(t.Context(), "INSERT INTO service_advice (service) SELECT 'a/b'"), "it is the engine's default")
-	require.NoError(t, db.SaveSamples(t.Context(), []clickhouse.Sample{{Service: "a/b", Metric: clickhouse.MetricCPU, Time: time.Now()}}))
-	require.NoError(t, db.SaveAdvice(t.Context(), []clickhouse.Advice{{Service: "a/b"}}))
+	require.NoError(t, db.SaveSamples(t.Context(), []model.Sample{{Service: "a/b", Metric: model.MetricCPU, Time: time.Now()}}))
+	require.NoError(t, db.SaveAdvice(t.Context(), []model.Advice{{Service: "a/b"}}))
 }
 
 func TestRepeatedInsertsAreKept(t *testing.T) {
 	db := newTables(t)
 	for _, memory := range []int64{4, 2, 4} {
 		require.NoError(t, db.sql.Exec(t.Context(), fmt.Sprintf("INSERT INTO service_allocations (service, cpu_millis, memory_bytes, replicas) VALUES ('a/b', 1000, %d, 1)", memory<<30)))
-		require.NoError(t, db.SaveAdvice(t.Context(), []clickhouse.Advice{
+		require.NoError(t, db.SaveAdvice(t.Context(), []model.Advice{
 			{Service: "a/b", Advice: recommender.Advice{Size: gib(1000, memory, 1)}},
 			{Service: "a/c", Advice: recommender.Advice{Size: gib(0, 0, memory), ForGroup: true}},
 		}))
@@ -156,7 +157,7 @@ func TestRepeatedInsertsAreKept(t *testing.T) {
 func TestSamplesThatBecomeVisibleLateBecomeUsage(t *testing.T) {
 	db := newTables(t)
 	require.NoError(t, db.sql.Exec(t.Context(), "SYSTEM STOP VIEW missed_usage_view"))
-	require.NoError(t, db.SaveSamples(t.Context(), []clickhouse.Sample{{Service: "a/other", Metric: clickhouse.MetricCPU, Time: time.Now(), Value: 1}}))
+	require.NoError(t, db.SaveSamples(t.Context(), []model.Sample{{Service: "a/other", Metric: model.MetricCPU, Time: time.Now(), Value: 1}}))
 	db.refresh(t)
 	require.NoError(t, db.sql.Exec(t.Context(), `INSERT INTO prometheus_metrics (service, replica, metric_name, ts, value, arrived_at)
 		SETTINGS insert_allow_materialized_columns = 1 SELECT 'a/b', 'r', 'cpu_usage_cores', now() - INTERVAL 40 MINUTE, 2, now() - INTERVAL 40 MINUTE`))

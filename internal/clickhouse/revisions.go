@@ -44,7 +44,7 @@ func (db *DB) RevisionsAfter(ctx context.Context, after int64, yield func(Revisi
 		clauses := fmt.Sprintf("%s AND revision > %d ORDER BY revision LIMIT %d", writtenSince(time.UnixMicro(after)), after, pageSize)
 		err := db.readRevisions(ctx, clauses, func(r Revision) {
 			rows, after = rows+1, r.Number
-			if ValidName(r.Service) {
+			if model.ValidName(r.Service) {
 				yield(r)
 			}
 		})
@@ -74,9 +74,9 @@ func (db *DB) readRevisions(ctx context.Context, clauses string, yield func(Revi
 	}
 	sql := fmt.Sprintf("SELECT %s FROM %s WHERE %s", names, db.table("service_recommendation_history"), clauses)
 	return db.query(ctx, sql, func(row int) {
-		sizeOf := func(i int) size.Size { return validSize(cpu[i][row], memory[i][row], replicas[i][row]) }
+		sizeOf := func(i int) size.Size { return model.ValidSize(cpu[i][row], memory[i][row], replicas[i][row]) }
 		yield(Revision{
-			Service: service.Row(row), Number: number[row], Deleted: deleted[row] != 0, Codes: validText(codes.Row(row), maxMessageBytes),
+			Service: service.Row(row), Number: number[row], Deleted: deleted[row] != 0, Codes: model.ValidText(codes.Row(row), maxMessageBytes),
 			Current: sizeOf(0), Recommended: sizeOf(1), Target: sizeOf(2),
 		})
 	}, columns...)

@@ -8,33 +8,11 @@ import (
 
 	"github.com/ClickHouse/ch-go/proto"
 
-	"github.com/tidemark-project/tidemark/recommender"
-)
-
-// Sample is one measurement of one replica.
-type Sample struct {
-	Service string
-	Replica string
-	Metric  string // such as MetricCPU
-	Time    time.Time
-	Value   float64
-}
-
-// The metrics that usage and signals are made of.
-const (
-	MetricCPU             = "cpu_usage_cores"
-	MetricThrottled       = "cpu_throttled_seconds"   // since the last sample
-	MetricStarting        = "replica_starting"        // 1 while the replica is younger than recommender.StartTime
-	MetricMemory          = "memory_resident_bytes"   // what cannot be given back
-	MetricMemoryQueryPeak = "memory_query_peak_bytes" // highest since the last sample
-	MetricMemoryKill      = "memory_kill_bytes"       // what the replica had when it was killed for lack of memory
-	MetricMemoryRefusal   = "memory_refusal_bytes"    // what the replica had when it refused requests for lack of memory
-	MetricMemoryNearLimit = "memory_near_limit_bytes" // the limit that the replica's rising usage is about to reach
-	MetricMemoryEviction  = "memory_eviction"         // 1 when the replica was evicted because its node ran out of memory
+	"github.com/tidemark-project/tidemark/internal/model"
 )
 
 // SaveSamples stores measurements. An OOM kill is stored once, however often it is reported.
-func (db *DB) SaveSamples(ctx context.Context, samples []Sample) error {
+func (db *DB) SaveSamples(ctx context.Context, samples []model.Sample) error {
 	if !slices.ContainsFunc(samples, isKill) {
 		return db.insertSamples(ctx, samples)
 	}
@@ -49,7 +27,7 @@ func (db *DB) SaveSamples(ctx context.Context, samples []Sample) error {
 	return db.insertSamples(ctx, samples)
 }
 
-func (db *DB) insertSamples(ctx context.Context, samples []Sample) error {
+func (db *DB) insertSamples(ctx context.Context, samples []model.Sample) error {
 	var (
 		service         proto.ColStr
 		replica, metric = new(proto.ColStr).LowCardinality(), new(proto.ColStr).LowCardinality()
@@ -72,37 +50,25 @@ func (db *DB) insertSamples(ctx context.Context, samples []Sample) error {
 	})
 }
 
-// Arrival says when the newest signal of a service arrived.
-type Arrival struct {
-	Service string
-	Time    time.Time
-}
-
 // Signals returns the services with signals that arrived within the lookback.
-func (db *DB) Signals(ctx context.Context, lookback time.Duration) ([]Arrival, error) {
+func (db *DB) Signals(ctx context.Context, lookback time.Duration) ([]model.Arrival, error) {
 	var (
-		arrivals []Arrival
+		arrivals []model.Arrival
 		service  string
 		newest   int64
 	)
 	sql := fmt.Sprintf(`SELECT service, toUnixTimestamp64Milli(max(arrived_at)) FROM %s
 		WHERE arrived_at >= now64(3) - INTERVAL %d MILLISECOND GROUP BY service`, db.table("recommendation_signals"), lookback.Milliseconds())
 	err := db.scan(ctx, sql, func() {
-		if ValidName(service) {
-			arrivals = append(arrivals, Arrival{Service: service, Time: time.UnixMilli(newest)})
+		if model.ValidName(service) {
+			arrivals = append(arrivals, model.Arrival{Service: service, Time: time.UnixMilli(newest)})
 		}
 	}, &service, &newest)
 	return arrivals, err
 }
 
-// Advice is what an outside recommender says about a service.
-type Advice struct {
-	Service string
-	recommender.Advice
-}
-
 // SaveAdvice stores what an outside recommender said. Its time is that of its arrival.
-func (db *DB) SaveAdvice(ctx context.Context, advice []Advice) error {
+func (db *DB) SaveAdvice(ctx context.Context, advice []model.Advice) error {
 	var sizes, groups [][]any
 	for _, a := range advice {
 		if a.ForGroup {
@@ -117,14 +83,8 @@ func (db *DB) SaveAdvice(ctx context.Context, advice []Advice) error {
 	return db.insertRows(ctx, "service_advice", "service, cpu_millis, memory_bytes, replicas, message", sizes)
 }
 
-// Health says whether usage is up to date.
-type Health struct {
-	UsageTime time.Time // the newest row of usage; zero without any
-	ViewError string    // why it was not refreshed the last time
-}
-
 // Health returns the state of the views that compute usage.
-func (db *DB) Health(ctx context.Context) (health Health, err error) {
+func (db *DB) Health(ctx context.Context) (health model.Health, err error) {
 	if health.UsageTime, err = db.newest(ctx, "service_usage", "slot"); err != nil {
 		return health, err
 	}

@@ -6,15 +6,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
-
-// Past is an earlier recommendation. It held until the next one of the same service.
-type Past struct {
-	Time        time.Time
-	Current     size.Size
-	Recommended size.Size // without replicas the service is gone
-}
 
 // Peaks returns the most that a replica of each service used in ten minutes since the given time. Without names these are
 // all services.
@@ -28,15 +22,15 @@ func (db *DB) Peaks(ctx context.Context, services []string, since time.Time) (ma
 	sql := fmt.Sprintf("SELECT service, max(cpu_millis), max(memory_bytes) FROM %s FINAL WHERE slot >= toDateTime(%d) AND %s GROUP BY service",
 		db.table("service_usage"), since.Unix(), oneOf(services))
 	err := db.queryReport(ctx, sql, func() {
-		peaks[service] = validSize(cpu, memory, 0)
+		peaks[service] = model.ValidSize(cpu, memory, 0)
 	}, &service, &cpu, &memory)
 	return only(services, peaks), err
 }
 
 // PastRecommendations returns the recommendations of each service since the given time and the one before, oldest first.
 // Without names these are all services.
-func (db *DB) PastRecommendations(ctx context.Context, services []string, since time.Time) (map[string][]Past, error) {
-	past := map[string][]Past{}
+func (db *DB) PastRecommendations(ctx context.Context, services []string, since time.Time) (map[string][]model.Past, error) {
+	past := map[string][]model.Past{}
 	var (
 		service                                            string
 		revision                                           int64
@@ -50,9 +44,9 @@ func (db *DB) PastRecommendations(ctx context.Context, services []string, since 
 		ORDER BY service, revision`,
 		stateDeleted, db.table("service_recommendation_history"), oneOf(services), since.Unix())
 	err := db.queryReport(ctx, sql, func() {
-		past[service] = append(past[service], Past{
-			Time: time.UnixMicro(revision), Current: validSize(cpu, memory, replicas),
-			Recommended: validSize(recommendedCPU, recommendedMemory, recommendedReplicas),
+		past[service] = append(past[service], model.Past{
+			Time: time.UnixMicro(revision), Current: model.ValidSize(cpu, memory, replicas),
+			Recommended: model.ValidSize(recommendedCPU, recommendedMemory, recommendedReplicas),
 		})
 	}, &service, &revision, &cpu, &memory, &replicas, &recommendedCPU, &recommendedMemory, &recommendedReplicas)
 	return only(services, past), err

@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
@@ -30,12 +30,12 @@ func TestPeaksAndPastRecommendations(t *testing.T) {
 	require.Len(t, peaks, 1)
 
 	for i := range int32(4) { // written now, whatever their revision says
-		change := clickhouse.Change{Deleted: i == 3, Recommendation: &tidemarkv1.Recommendation{
+		change := model.Change{Deleted: i == 3, Recommendation: &tidemarkv1.Recommendation{
 			Service: "a/b", Revision: now.UnixMicro() + int64(i),
 			Current: &tidemarkv1.Size{CpuMillis: i, MemoryBytes: 1, Replicas: 1}, Recommended: &tidemarkv1.Size{CpuMillis: 5, MemoryBytes: 1, Replicas: 2},
 			Target: &tidemarkv1.Size{CpuMillis: 1, MemoryBytes: 1, Replicas: 1},
 		}}
-		require.NoError(t, db.SaveRecommendations(t.Context(), []clickhouse.Change{change}))
+		require.NoError(t, db.SaveRecommendations(t.Context(), []model.Change{change}))
 	}
 	lowered, err := db.LoweredSince(t.Context(), now)
 	require.NoError(t, err)
@@ -43,7 +43,7 @@ func TestPeaksAndPastRecommendations(t *testing.T) {
 	past, err := db.PastRecommendations(t.Context(), []string{"a/b"}, now.Add(-day))
 	require.NoError(t, err)
 	require.Len(t, past["a/b"], 4)
-	require.Equal(t, clickhouse.Past{
+	require.Equal(t, model.Past{
 		Time: time.UnixMicro(now.UnixMicro() + 2), Current: size.Size{CPUMillis: 2, MemoryBytes: 1, Replicas: 1},
 		Recommended: size.Size{CPUMillis: 5, MemoryBytes: 1, Replicas: 2},
 	}, past["a/b"][2])

@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strings"
 	"text/template"
+
+	"github.com/tidemark-project/tidemark/internal/model"
 )
 
 // Schema says which tables to make. Where a field is 0 or empty, existing tables keep what they have and new ones get the default.
@@ -105,7 +107,7 @@ func (s Schema) onCluster() string {
 }
 
 func (s Schema) signalKinds() string {
-	kinds := append([]string{MetricMemoryKill, MetricMemoryRefusal}, s.SignalKinds...)
+	kinds := append([]string{model.MetricMemoryKill, model.MetricMemoryRefusal}, s.SignalKinds...)
 	return quoteTexts(slices.DeleteFunc(kinds, func(kind string) bool { return kind == "none" }))
 }
 

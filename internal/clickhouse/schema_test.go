@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/testenv/clickhousetest"
 )
 
@@ -46,7 +47,7 @@ func TestSchemaCanBeAppliedAgainWithOtherFlags(t *testing.T) {
 	require.Equal(t, []string{noSamples}, check())
 
 	now := time.Now()
-	require.NoError(t, db.SaveSamples(t.Context(), []clickhouse.Sample{{Service: "a/b", Metric: "disk_full", Time: now, Value: 1}}))
+	require.NoError(t, db.SaveSamples(t.Context(), []model.Sample{{Service: "a/b", Metric: "disk_full", Time: now, Value: 1}}))
 	signals, err := db.Signals(t.Context(), time.Minute)
 	require.NoError(t, err)
 	require.Len(t, signals, 1)

@@ -11,7 +11,6 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/testenv/stacktest"
@@ -54,9 +53,9 @@ func burst(now time.Time, measuredFrom int, throttledSeconds int32) []recommende
 func asSamples(service string, slots []recommender.Slot) *tidemarkv1.WriteSamplesRequest {
 	request := &tidemarkv1.WriteSamplesRequest{}
 	for _, slot := range slots {
-		values := map[string]float64{clickhouse.MetricCPU: float64(slot.CPUMillis) / 1000, clickhouse.MetricMemory: float64(slot.MemoryBytes)}
+		values := map[string]float64{model.MetricCPU: float64(slot.CPUMillis) / 1000, model.MetricMemory: float64(slot.MemoryBytes)}
 		if slot.ThrottlingKnown {
-			values[clickhouse.MetricThrottled] = float64(slot.ThrottledSeconds)
+			values[model.MetricThrottled] = float64(slot.ThrottledSeconds)
 		}
 		for metric, value := range values {
 			request.Samples = append(request.Samples, &tidemarkv1.Sample{
@@ -103,7 +102,7 @@ func TestStorageDoesNotChangeTheDecision(t *testing.T) {
 		db.refresh(t)
 
 		for _, service := range []string{"samples/" + name, "usage/" + name} {
-			require.NoError(t, db.SaveSizes(t.Context(), []clickhouse.Service{{Name: service, Size: created.Size, Time: created.Time}}))
+			require.NoError(t, db.SaveSizes(t.Context(), []model.Service{{Name: service, Size: created.Size, Time: created.Time}}))
 			stored := db.usage(t, service, now)
 			for i := range stored {
 				stored[i].CPUPeakMillis = 0 // only samples have one
@@ -151,15 +150,15 @@ func TestEveryFieldOfAHistoryIsStored(t *testing.T) {
 			require.False(t, field.IsExported() && value.IsZero(), "%T.%s is not set", part, field.Name)
 		}
 	}
-	require.NoError(t, db.SaveSizes(t.Context(), []clickhouse.Service{
+	require.NoError(t, db.SaveSizes(t.Context(), []model.Service{
 		{Name: "a/b", Time: change.Time, Size: change.Size, Limits: change.Limits, Origin: change.Origin},
 		{Name: "a/b", Time: asleep.Time, Size: asleep.Size, Limits: asleep.Limits, Asleep: true, Labels: labels},
 	}))
 	require.NoError(t, db.SaveUsage(t.Context(), map[string][]recommender.Slot{"a/b": append(want.OlderUsage, want.Usage...)}))
-	require.NoError(t, db.SaveAdvice(t.Context(), []clickhouse.Advice{{Service: "a/b", Advice: *want.Advice}, {Service: "a/c", Advice: forGroup}}))
-	require.NoError(t, db.SaveSamples(t.Context(), []clickhouse.Sample{
-		{Service: "a/b", Metric: clickhouse.MetricMemoryKill, Time: want.Signals[0].Time, Value: 5 << 30},
-		{Service: "a/b", Metric: clickhouse.MetricMemoryNearLimit, Time: want.NearLimit[0].Time, Value: 4 << 30},
+	require.NoError(t, db.SaveAdvice(t.Context(), []model.Advice{{Service: "a/b", Advice: *want.Advice}, {Service: "a/c", Advice: forGroup}}))
+	require.NoError(t, db.SaveSamples(t.Context(), []model.Sample{
+		{Service: "a/b", Metric: model.MetricMemoryKill, Time: want.Signals[0].Time, Value: 5 << 30},
+		{Service: "a/b", Metric: model.MetricMemoryNearLimit, Time: want.NearLimit[0].Time, Value: 4 << 30},
 	}))
 	histories, err := db.Histories(t.Context(), []string{"a/b", "a/c"}, now)
 	require.NoError(t, err)
@@ -188,7 +187,7 @@ func TestHoldSurvivesAnyNumberOfLabels(t *testing.T) {
 
 func TestStatusNamesSkippedServices(t *testing.T) {
 	stack, db := startServer(t)
-	require.NoError(t, db.SaveSizes(t.Context(), []clickhouse.Service{{Name: "prod/two\nlines", Size: gib(1000, 1, 1)}}))
+	require.NoError(t, db.SaveSizes(t.Context(), []model.Service{{Name: "prod/two\nlines", Size: gib(1000, 1, 1)}}))
 	stack.Restart(t)
 	require.EventuallyWithT(t, func(c *assert.CollectT) {
 		status, err := stack.Client.GetStatus(t.Context(), &tidemarkv1.GetStatusRequest{})
@@ -223,7 +222,7 @@ func TestQueryErrorHarmsOnlyItsService(t *testing.T) {
 				require.Contains(c, queue.GetItems()[0].GetLastError(), "poisoned")
 			}, time.Minute, 20*time.Millisecond)
 			stored := 0
-			require.NoError(t, db.Recommendations(t.Context(), func(r clickhouse.Record) {
+			require.NoError(t, db.Recommendations(t.Context(), func(r model.Record) {
 				if r.Service != "prod/3" {
 					stored++
 				}
@@ -243,7 +242,7 @@ func TestSizeThatBecomesVisibleLateIsNoticed(t *testing.T) {
 			return err == nil
 		}
 	}
-	require.NoError(t, db.SaveSizes(t.Context(), []clickhouse.Service{{Name: "prod/newer", Size: gib(1000, 1, 1)}}))
+	require.NoError(t, db.SaveSizes(t.Context(), []model.Service{{Name: "prod/newer", Size: gib(1000, 1, 1)}}))
 	require.Eventually(t, isKnown("prod/newer"), time.Minute, 100*time.Millisecond)
 	require.NoError(t, db.sql.Exec(t.Context(), `INSERT INTO service_allocations (service, cpu_millis, memory_bytes, replicas, arrived_at)
 		SETTINGS insert_allow_materialized_columns = 1 SELECT 'prod/late', 1000, 1e9, 1, now() - INTERVAL 1 MINUTE`))

@@ -4,61 +4,28 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
-	"unicode"
-	"unicode/utf8"
 
-	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
-	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// replacement stands for what is not valid UTF-8, which the API cannot carry.
-const replacement = "\uFFFD"
-
-// The longest texts that are read. The API carries 1,000 services in an answer of 4 MiB.
-const (
-	maxMessageBytes  = 300
-	maxNameLength    = 253  // characters
-	maxProblemLength = 1024 // characters
-)
-
-// minMemoryBytes is the smallest memory request or limit. Lower values are probably not in bytes.
-const minMemoryBytes = 1 << 20
+// maxMessageBytes is the longest message of an outside recommender that is read.
+const maxMessageBytes = 300
 
 // newestOfEach ends a query on service_allocations that selects the current row of each service.
 const newestOfEach = "ORDER BY service, since DESC, arrived_at DESC, updated_at DESC LIMIT 1 BY service"
 
-// Service is a service and the size that it has.
-type Service struct {
-	Name   string
-	Size   size.Size // without replicas the service is gone, unless it is Asleep
-	Labels map[string]string
-	// Time is when the service got the size; now, if it is zero. Services sets it to when that became known.
-	Time time.Time
-
-	Limits   size.Limits
-	Workload *tidemarkv1.Workload // nil if no source has reported it
-	Origin   recommender.Origin
-	Source   string // the component that reports the service's sizes
-	Conflict string // names the workloads if several map to this service
-	Asleep   bool   // it has no replicas but still exists
-}
-
-// Exists reports whether the service has replicas or is asleep.
-func (s *Service) Exists() bool { return s.Size.Replicas > 0 || s.Asleep }
-
 // Services returns the newest size of each service, if it became known after the given time; of all, if that is zero. To
 // follow changes, call it again with the latest Time that it returned. A service may then come twice.
-func (db *DB) Services(ctx context.Context, since time.Time) ([]Service, error) {
+func (db *DB) Services(ctx context.Context, since time.Time) ([]model.Service, error) {
 	return db.newestSizes(ctx, "true", since, "")
 }
 
 // NewestSizes returns the newest size of each of the named services that has one, deleted services included.
-func (db *DB) NewestSizes(ctx context.Context, names []string) (map[string]Service, error) {
+func (db *DB) NewestSizes(ctx context.Context, names []string) (map[string]model.Service, error) {
 	names = validNames(names)
-	found := make(map[string]Service, len(names))
+	found := make(map[string]model.Service, len(names))
 	if len(names) == 0 {
 		return found, nil
 	}
@@ -70,12 +37,12 @@ func (db *DB) NewestSizes(ctx context.Context, names []string) (map[string]Servi
 }
 
 // ListSizes returns a page of Services, ordered by name and starting after the given one. Only the last page is short.
-func (db *DB) ListSizes(ctx context.Context, after string, since time.Time, limit int) ([]Service, error) {
+func (db *DB) ListSizes(ctx context.Context, after string, since time.Time, limit int) ([]model.Service, error) {
 	return db.newestSizes(ctx, "service > "+quoteText(after), since, fmt.Sprint("ORDER BY service LIMIT ", limit))
 }
 
 // newestSizes returns the newest size of the services that match a condition, if it arrived after since. page ends the query.
-func (db *DB) newestSizes(ctx context.Context, where string, since time.Time, page string) ([]Service, error) {
+func (db *DB) newestSizes(ctx context.Context, where string, since time.Time, page string) ([]model.Service, error) {
 	table := db.table("service_allocations")
 	isNew := "true"
 	if !since.IsZero() {
@@ -97,7 +64,7 @@ func (db *DB) newestSizes(ctx context.Context, where string, since time.Time, pa
 	if err != nil {
 		return nil, err
 	}
-	services := make([]Service, 0, len(allocations))
+	services := make([]model.Service, 0, len(allocations))
 	for _, a := range allocations {
 		services = append(services, a.toService(detailsOf(&a, found[a.service])))
 	}
@@ -109,7 +76,7 @@ func (db *DB) newestSizes(ctx context.Context, where string, since time.Time, pa
 //
 // A Service without any of Limits, Workload, Origin, Source, Conflict and Asleep inherits them as a plain INSERT does. Otherwise
 // all six are stored as they are.
-func (db *DB) SaveSizes(ctx context.Context, services []Service) error {
+func (db *DB) SaveSizes(ctx context.Context, services []model.Service) error {
 	if len(services) == 0 {
 		return nil
 	}
@@ -122,7 +89,7 @@ func (db *DB) SaveSizes(ctx context.Context, services []Service) error {
 		s := &services[i]
 		allocationRows = append(allocationRows, []any{s.Name, uint32(s.Size.CPUMillis), uint64(s.Size.MemoryBytes), uint32(s.Size.Replicas), s.Labels, updated})
 		if s.HasDetails() {
-			detailRows = append(detailRows, s.detailRow(updated))
+			detailRows = append(detailRows, detailRow(s, updated))
 		}
 	}
 	if err := db.insertRows(ctx, "service_allocation_details", detailColumns, detailRows); err != nil {
@@ -132,7 +99,7 @@ func (db *DB) SaveSizes(ctx context.Context, services []Service) error {
 }
 
 // updateTimes returns updated_at for each size. Those of one service all differ, as the time ties a row to its details.
-func updateTimes(services []Service, now time.Time) []time.Time {
+func updateTimes(services []model.Service, now time.Time) []time.Time {
 	type key struct {
 		service string
 		millis  int64
@@ -154,16 +121,11 @@ func updateTimes(services []Service, now time.Time) []time.Time {
 }
 
 // hasValidName is ValidName in SQL.
-var hasValidName = fmt.Sprintf(`isValidUTF8(service) AND lengthUTF8(service) BETWEEN 1 AND %d AND NOT match(service, '\\p{Cc}')`, maxNameLength)
-
-// ValidName reports whether the API can carry the name of a service, and a terminal can show it.
-func ValidName(name string) bool {
-	return utf8.ValidString(name) && name != "" && utf8.RuneCountInString(name) <= maxNameLength && !strings.ContainsFunc(name, unicode.IsControl)
-}
+var hasValidName = fmt.Sprintf(`isValidUTF8(service) AND lengthUTF8(service) BETWEEN 1 AND %d AND NOT match(service, '\\p{Cc}')`, model.MaxNameLength)
 
 // validNames returns the valid names, sorted and each once. An invalid one may be too long for a query.
 func validNames(names []string) []string {
-	valid := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !ValidName(name) })
+	valid := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !model.ValidName(name) })
 	slices.Sort(valid)
 	return slices.Compact(valid)
 }
@@ -182,33 +144,12 @@ const allocationColumns = `service, cpu_millis, memory_bytes, replicas, labels, 
 	toUnixTimestamp64Milli(least(arrived_at, now64(3) - INTERVAL 1 SECOND))`
 
 // toService returns the row with its details.
-func (a *allocation) toService(d details) Service {
-	service := Service{Name: a.service, Size: a.size(), Labels: UsableLabels(a.labels), Time: time.UnixMilli(a.arrived)}
+func (a *allocation) toService(d details) model.Service {
+	service := model.Service{Name: a.service, Size: a.size(), Labels: model.UsableLabels(a.labels), Time: time.UnixMilli(a.arrived)}
 	d.addTo(&service)
 	return service
 }
 
 func (a *allocation) size() size.Size {
-	return AllocatedSize(a.cpu, a.memory, a.replicas)
-}
-
-// AllocatedSize returns the size in a row of service_allocations. Requests that are out of range are unknown.
-func AllocatedSize(cpuMillis uint32, memoryBytes uint64, replicas uint32) size.Size {
-	s := validSize(cpuMillis, memoryBytes, replicas)
-	if s.MemoryBytes < minMemoryBytes {
-		s.MemoryBytes = 0
-	}
-	return s
-}
-
-// validSize returns a size that was written by anybody. Amounts that are out of range are unknown.
-func validSize(cpuMillis uint32, memoryBytes uint64, replicas uint32) size.Size {
-	s := size.Size{CPUMillis: int64(cpuMillis), Replicas: min(int64(replicas), size.MaxReplicas)}
-	if s.CPUMillis > size.MaxCPUMillis {
-		s.CPUMillis = 0
-	}
-	if memoryBytes <= uint64(size.MaxMemoryBytes) {
-		s.MemoryBytes = int64(memoryBytes)
-	}
-	return s
+	return model.AllocatedSize(a.cpu, a.memory, a.replicas)
 }

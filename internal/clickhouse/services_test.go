@@ -9,7 +9,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
@@ -23,7 +22,7 @@ func TestServicesAreFollowed(t *testing.T) {
 	db := newTables(t)
 	now := time.Now()
 	save := func(service string, s size.Size, at time.Time) {
-		require.NoError(t, db.SaveSizes(t.Context(), []clickhouse.Service{{Name: service, Size: s, Time: at}}))
+		require.NoError(t, db.SaveSizes(t.Context(), []model.Service{{Name: service, Size: s, Time: at}}))
 	}
 	services := func(since time.Time) (sizes map[string]size.Size, newest time.Time) {
 		found, err := db.Services(t.Context(), since)
@@ -70,7 +69,7 @@ func TestOddSizes(t *testing.T) {
 		('a/mebibytes', 1000, 8192, 1, {}, now64(3)),
 		('a/no-clock', 1000, 1073741824, 1, {}, now64(3)),
 		('a/it''s \\ "quoted"`+"`"+`', 1000, 1073741824, 1, {}, '1970-01-01 00:00:00')`))
-	require.NoError(t, db.SaveSizes(t.Context(), []clickhouse.Service{
+	require.NoError(t, db.SaveSizes(t.Context(), []model.Service{
 		{Name: "a/tomorrow", Size: gib(2000, 2, 2)}, {Name: "a/no-clock", Size: gib(2000, 2, 2), Time: time.Unix(0, 0)},
 	}))
 
@@ -162,19 +161,19 @@ func TestHistory(t *testing.T) {
 	db := newTables(t)
 	now := time.Now().Truncate(time.Millisecond)
 	day := 24 * time.Hour
-	var sizes []clickhouse.Service
+	var sizes []model.Service
 	for i, age := range []time.Duration{200 * day, 100 * day, 10 * day, 5 * day, 4 * day, day} {
-		sizes = append(sizes, clickhouse.Service{
+		sizes = append(sizes, model.Service{
 			Name: "a/b", Size: gib(1000*int64(min(i, 3)+1), 1, 1), Labels: map[string]string{"age": age.String()}, Time: now.Add(-age),
 		})
 	}
 	require.NoError(t, db.SaveSizes(t.Context(), sizes))
-	kill := clickhouse.Sample{Service: "a/b", Replica: "0", Metric: clickhouse.MetricMemoryKill, Time: now.Add(-2 * day), Value: 4 << 30}
-	refusal := clickhouse.Sample{Service: "a/b", Replica: "1", Metric: clickhouse.MetricMemoryRefusal, Time: now.Add(-80 * day), Value: 2 << 30}
-	expired := clickhouse.Sample{Service: "a/b", Replica: "1", Metric: clickhouse.MetricMemoryKill, Time: now.Add(-100 * day), Value: 2 << 40}
-	require.NoError(t, db.SaveSamples(t.Context(), []clickhouse.Sample{kill, refusal, expired}))
+	kill := model.Sample{Service: "a/b", Replica: "0", Metric: model.MetricMemoryKill, Time: now.Add(-2 * day), Value: 4 << 30}
+	refusal := model.Sample{Service: "a/b", Replica: "1", Metric: model.MetricMemoryRefusal, Time: now.Add(-80 * day), Value: 2 << 30}
+	expired := model.Sample{Service: "a/b", Replica: "1", Metric: model.MetricMemoryKill, Time: now.Add(-100 * day), Value: 2 << 40}
+	require.NoError(t, db.SaveSamples(t.Context(), []model.Sample{kill, refusal, expired}))
 	for _, cpu := range []int64{500, 700} {
-		require.NoError(t, db.SaveAdvice(t.Context(), []clickhouse.Advice{
+		require.NoError(t, db.SaveAdvice(t.Context(), []model.Advice{
 			{Service: "a/b", Advice: recommender.Advice{Size: size.Size{CPUMillis: cpu}, Message: "because"}},
 		}))
 	}
@@ -195,17 +194,17 @@ func TestHistory(t *testing.T) {
 	require.WithinDuration(t, now, h.Advice.Time, time.Minute)
 	signals, err := db.Signals(t.Context(), time.Minute)
 	require.NoError(t, err)
-	require.Equal(t, []clickhouse.Arrival{{Service: "a/b", Time: h.SignalArrival}}, signals)
+	require.Equal(t, []model.Arrival{{Service: "a/b", Time: h.SignalArrival}}, signals)
 }
 
 func TestHistoriesOfManyLongNames(t *testing.T) {
 	db := newTables(t)
 	for _, stem := range []string{strings.Repeat("'", 240), strings.Repeat("𝄞", 250)} { // a quote is escaped
 		var names []string
-		var services []clickhouse.Service
+		var services []model.Service
 		for i := range 501 {
 			names = append(names, fmt.Sprint(stem, i))
-			services = append(services, clickhouse.Service{Name: names[i], Size: size.Size{Replicas: 1}})
+			services = append(services, model.Service{Name: names[i], Size: size.Size{Replicas: 1}})
 		}
 		require.NoError(t, db.SaveSizes(t.Context(), services))
 		histories, err := db.Histories(t.Context(), names, time.Now())

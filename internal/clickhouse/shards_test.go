@@ -39,9 +39,9 @@ func fill(t *testing.T, db *clickhouse.DB, now time.Time) (names []string) {
 		}
 		usage = append(usage, recommender.Slot{Start: now.Unix(), CPUMillis: 300 * i, MemoryBytes: 1 << 28, CPUReplicas: 2, MemoryReplicas: 2})
 		require.NoError(t, db.SaveUsage(t.Context(), map[string][]recommender.Slot{name: usage}))
-		require.NoError(t, db.SaveSizes(t.Context(), []clickhouse.Service{{Name: name, Size: gib(2000, 4, 2), Limits: memoryLimit(4), Time: now.Add(-2 * recommender.Window)}}))
+		require.NoError(t, db.SaveSizes(t.Context(), []model.Service{{Name: name, Size: gib(2000, 4, 2), Limits: memoryLimit(4), Time: now.Add(-2 * recommender.Window)}}))
 		if i%4 == 0 {
-			require.NoError(t, db.SaveSamples(t.Context(), []clickhouse.Sample{{Service: name, Metric: clickhouse.MetricMemoryKill, Time: now, Value: 4 << 30}}))
+			require.NoError(t, db.SaveSamples(t.Context(), []model.Sample{{Service: name, Metric: model.MetricMemoryKill, Time: now, Value: 4 << 30}}))
 		}
 	}
 	return names
@@ -87,7 +87,7 @@ func TestShards(t *testing.T) {
 
 	t.Run("each shard computes usage from its samples", func(t *testing.T) {
 		for _, name := range []string{"new/a", "new/d"} {
-			require.NoError(t, sharded.DB.SaveSamples(t.Context(), []clickhouse.Sample{{Service: name, Metric: clickhouse.MetricMemory, Time: time.Now(), Value: 1 << 30}}))
+			require.NoError(t, sharded.DB.SaveSamples(t.Context(), []model.Sample{{Service: name, Metric: model.MetricMemory, Time: time.Now(), Value: 1 << 30}}))
 		}
 		clickhousetest.RunOnEach(t, engines, []string{"SYSTEM REFRESH VIEW tidemark_shard.service_usage_view", "SYSTEM WAIT VIEW tidemark_shard.service_usage_view"})
 		for i, want := range []string{"new/a", "new/d"} {
@@ -124,7 +124,7 @@ func TestShards(t *testing.T) {
 		}
 		_, err := sharded.DB.Histories(t.Context(), names, time.Now())
 		require.ErrorIs(t, err, clickhouse.ErrAway)
-		require.ErrorIs(t, sharded.DB.SaveSizes(t.Context(), []clickhouse.Service{{Name: "new/a"}, {Name: "new/d"}}), clickhouse.ErrAway)
+		require.ErrorIs(t, sharded.DB.SaveSizes(t.Context(), []model.Service{{Name: "new/a"}, {Name: "new/d"}}), clickhouse.ErrAway)
 		require.EventuallyWithT(t, func(c *assert.CollectT) {
 			status, err := sharded.Client.GetStatus(t.Context(), &tidemarkv1.GetStatusRequest{})
 			assert.NoError(c, err)

@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
@@ -16,12 +17,12 @@ var allocationFaults = []struct{ condition, text string }{
 	{"service = ''", "is skipped because its name is empty: " + renameService},
 	{"NOT isValidUTF8(service)", "is skipped because its name is not valid UTF-8: " + renameService},
 	{
-		fmt.Sprint("lengthUTF8(service) > ", maxNameLength),
-		fmt.Sprintf("is skipped because its name is longer than %d characters: %s", maxNameLength, renameService),
+		fmt.Sprint("lengthUTF8(service) > ", model.MaxNameLength),
+		fmt.Sprintf("is skipped because its name is longer than %d characters: %s", model.MaxNameLength, renameService),
 	},
 	{`match(service, '\\p{Cc}')`, "is skipped because its name has control characters: " + renameService},
 	{
-		fmt.Sprintf("memory_bytes != 0 AND memory_bytes NOT BETWEEN %d AND %d", minMemoryBytes, size.MaxMemoryBytes),
+		fmt.Sprintf("memory_bytes != 0 AND memory_bytes NOT BETWEEN %d AND %d", model.MinMemoryBytes, size.MaxMemoryBytes),
 		"has a memory request that is out of range and counts as unknown: write memory_bytes in bytes, at least 1 MiB",
 	},
 	{
@@ -60,7 +61,7 @@ func (db *DB) Skipped(ctx context.Context) ([]string, error) {
 // describeServices names one of several services in a message. Anybody may have written the name.
 func describeServices(example string, count int) string {
 	text := "service " + strconv.Quote(example)
-	if len(example) > maxNameLength {
+	if len(example) > model.MaxNameLength {
 		text = fmt.Sprintf("service %.60q...", example)
 	}
 	if count > 1 {

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
@@ -20,15 +21,15 @@ const (
 )
 
 // Sizes returns a History with only the sizes, labels and workload of a service. It has no Changes if the service is unknown.
-func (db *DB) Sizes(ctx context.Context, service string, now time.Time) (*History, error) {
-	h := histories{now: now, found: map[string]*History{}}
+func (db *DB) Sizes(ctx context.Context, service string, now time.Time) (*model.History, error) {
+	h := histories{now: now, found: map[string]*model.History{}}
 	err := db.readSizes(ctx, &h, quoteText(service))
 	return h.history([]byte(service)), err
 }
 
 // Slots returns the usage of a service in the slots that begin from start to end, oldest first.
 func (db *DB) Slots(ctx context.Context, service string, start, end time.Time) ([]recommender.Slot, error) {
-	h := histories{now: start.Add(recommender.Window), found: map[string]*History{}}
+	h := histories{now: start.Add(recommender.Window), found: map[string]*model.History{}}
 	err := db.readUsage(ctx, &h, quoteText(service))
 	if err == nil {
 		err = db.readCPUPeaks(ctx, &h, []string{service})
@@ -63,8 +64,8 @@ func (db *DB) Series(ctx context.Context, service string, start, end time.Time, 
 		WHERE slot BETWEEN toDateTime(%d) AND toDateTime(%d) AND service = %s AND metric_name IN ('%[1]s', '%[7]s', '%[8]s')
 			AND value >= if(is_cpu, 0, 1) AND value < if(is_cpu, 10000, %d)
 		GROUP BY metric_name, replica ORDER BY max(value) DESC, replica LIMIT %d BY metric_name`,
-		MetricCPU, step, db.table("prometheus_metrics"), start.Unix(), end.Unix(), quoteText(service),
-		MetricMemory, MetricMemoryQueryPeak, size.MaxMemoryBytes, maxSeries)
+		model.MetricCPU, step, db.table("prometheus_metrics"), start.Unix(), end.Unix(), quoteText(service),
+		model.MetricMemory, model.MetricMemoryQueryPeak, size.MaxMemoryBytes, maxSeries)
 	var (
 		all    []Series
 		series Series
@@ -72,7 +73,7 @@ func (db *DB) Series(ctx context.Context, service string, start, end time.Time, 
 	)
 	err := db.scan(ctx, sql, func() {
 		series.Resource = size.Memory
-		if metric == MetricCPU {
+		if metric == model.MetricCPU {
 			series.Resource = size.CPU
 		}
 		all = append(all, series)
@@ -91,10 +92,10 @@ func (db *DB) SignalsOf(ctx context.Context, service string, start, end time.Tim
 	sql := fmt.Sprintf(`SELECT ts, metric_name, replica, toInt64(%s) FROM %s
 		WHERE service = %s AND ts BETWEEN fromUnixTimestamp64Milli(toInt64(%d)) AND fromUnixTimestamp64Milli(toInt64(%d)) AND memory_bytes < %d
 		GROUP BY ts, replica, metric_name ORDER BY metric_name = '%s' DESC, ts DESC LIMIT %d`, firstKnownLimit,
-		db.table("recommendation_signals"), quoteText(service), start.UnixMilli(), end.UnixMilli(), maxSignalValue, MetricMemoryKill, maxSignals)
+		db.table("recommendation_signals"), quoteText(service), start.UnixMilli(), end.UnixMilli(), maxSignalValue, model.MetricMemoryKill, maxSignals)
 	var s Signal
 	err = db.scan(ctx, sql, func() {
-		s.Kill, s.Metric, s.Replica = s.Metric == MetricMemoryKill, validText(s.Metric, maxNameLength), validText(s.Replica, maxNameLength)
+		s.Kill, s.Metric, s.Replica = s.Metric == model.MetricMemoryKill, model.ValidText(s.Metric, model.MaxNameLength), model.ValidText(s.Replica, model.MaxNameLength)
 		signals = append(signals, s)
 	}, &s.Time, &s.Metric, &s.Replica, &s.MemoryBytes)
 	slices.SortFunc(signals, func(a, b Signal) int {

@@ -14,22 +14,22 @@ import (
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
 // minutes returns a sample for each of the values, a minute apart.
-func minutes(start time.Time, replica, metric string, values ...float64) []clickhouse.Sample {
-	samples := make([]clickhouse.Sample, len(values))
+func minutes(start time.Time, replica, metric string, values ...float64) []model.Sample {
+	samples := make([]model.Sample, len(values))
 	for i, value := range values {
-		samples[i] = clickhouse.Sample{Replica: replica, Metric: metric, Time: start.Add(time.Duration(i) * time.Minute), Value: value}
+		samples[i] = model.Sample{Replica: replica, Metric: metric, Time: start.Add(time.Duration(i) * time.Minute), Value: value}
 	}
 	return samples
 }
 
 // Every case is a service of its own. All come in one insert, so none may harm another.
 func TestUsageOfOddSamples(t *testing.T) {
-	const cpu, memory, throttled = clickhouse.MetricCPU, clickhouse.MetricMemory, clickhouse.MetricThrottled
+	const cpu, memory, throttled = model.MetricCPU, model.MetricMemory, model.MetricThrottled
 	now := time.Now()
 	slot := now.Add(-5 * time.Hour).Truncate(recommender.SlotLength)
 	steady := slices.Repeat([]float64{2}, 10)
@@ -44,7 +44,7 @@ func TestUsageOfOddSamples(t *testing.T) {
 	}
 	cases := []struct {
 		name string
-		more []clickhouse.Sample // besides those of a busy replica
+		more []model.Sample // besides those of a busy replica
 		want []recommender.Slot
 	}{
 		{"nothing odd", nil, with(func(*recommender.Slot) {})},
@@ -59,7 +59,7 @@ func TestUsageOfOddSamples(t *testing.T) {
 				minutes(slot, "0", cpu, math.NaN(), math.Inf(1), math.Inf(-1), -5),
 				minutes(slot, "0", memory, math.NaN(), math.Inf(1), math.Inf(-1), -5, 1e300),
 				minutes(slot, "1", memory, math.NaN()), minutes(slot, "2", cpu, math.NaN()),
-				minutes(slot, "0", throttled, math.NaN(), -1), minutes(slot, "0", clickhouse.MetricMemoryKill, math.NaN(), math.Inf(1), -1),
+				minutes(slot, "0", throttled, math.NaN(), -1), minutes(slot, "0", model.MetricMemoryKill, math.NaN(), math.Inf(1), -1),
 			), with(func(*recommender.Slot) {}),
 		},
 		{"memory of another replica is unknown", minutes(slot, "1", cpu, steady...), with(func(s *recommender.Slot) {
@@ -71,7 +71,7 @@ func TestUsageOfOddSamples(t *testing.T) {
 		{"repeated rows", slices.Concat(busy, minutes(slot, "0", throttled, 5, 7), minutes(slot, "0", throttled, 5, 7)), with(func(s *recommender.Slot) {
 			s.ThrottledSeconds, s.ThrottlingKnown, s.CPUPeakMillis = 12, true, 2000 // throttling shows a limit, so peaks are read
 		})},
-		{"years from now and long ago", []clickhouse.Sample{
+		{"years from now and long ago", []model.Sample{
 			{Replica: "0", Metric: cpu, Time: time.Date(2099, 1, 1, 0, 0, 0, 0, time.UTC), Value: 1},
 			{Replica: "0", Metric: cpu, Time: time.Date(9999, 1, 1, 0, 0, 0, 0, time.UTC), Value: 1},
 			{Replica: "0", Metric: cpu, Time: time.Date(1901, 1, 1, 0, 0, 0, 0, time.UTC), Value: 1},
@@ -80,7 +80,7 @@ func TestUsageOfOddSamples(t *testing.T) {
 	}
 
 	db := newTables(t)
-	samples := []clickhouse.Sample{{Service: "prod/caf\xe9", Replica: "\xff", Metric: cpu, Time: now, Value: 1}}
+	samples := []model.Sample{{Service: "prod/caf\xe9", Replica: "\xff", Metric: cpu, Time: now, Value: 1}}
 	for _, test := range cases {
 		for _, sample := range slices.Concat(busy, test.more) {
 			sample.Service = test.name
@@ -101,9 +101,9 @@ func TestUsageOfOddSamples(t *testing.T) {
 func TestBackfillOfAnyLength(t *testing.T) {
 	db := newTables(t)
 	now := time.Now().Truncate(recommender.SlotLength).Add(-time.Minute) // at the start of a slot, the window touches nine days
-	var samples []clickhouse.Sample
+	var samples []model.Sample
 	for day := range 120 {
-		samples = append(samples, clickhouse.Sample{Service: "a/b", Metric: clickhouse.MetricCPU, Time: now.AddDate(0, 0, -day), Value: 1})
+		samples = append(samples, model.Sample{Service: "a/b", Metric: model.MetricCPU, Time: now.AddDate(0, 0, -day), Value: 1})
 	}
 	require.NoError(t, db.SaveSamples(t.Context(), samples))
 	db.refresh(t)
@@ -120,19 +120,19 @@ func TestUsageEqualsANaiveComputation(t *testing.T) {
 	t.Log("seed", seed)
 	random := rand.New(rand.NewPCG(uint64(seed), 0))
 	first := now.Add(-time.Hour).Truncate(recommender.SlotLength)
-	sample := rapid.Custom(func(t *rapid.T) clickhouse.Sample {
+	sample := rapid.Custom(func(t *rapid.T) model.Sample {
 		metric := rapid.SampledFrom([]string{
-			clickhouse.MetricCPU, clickhouse.MetricCPU, clickhouse.MetricThrottled, clickhouse.MetricMemory, clickhouse.MetricMemoryQueryPeak, "other",
+			model.MetricCPU, model.MetricCPU, model.MetricThrottled, model.MetricMemory, model.MetricMemoryQueryPeak, "other",
 		}).Draw(t, "metric")
 		value := rapid.SampledFrom([]float64{math.NaN(), -1, 1e18, 0, 0.25, 1, 3.5, 7, 100}).Draw(t, "value")
-		return clickhouse.Sample{
+		return model.Sample{
 			Replica: strconv.Itoa(rapid.IntRange(0, 3).Draw(t, "replica")), Metric: metric, Value: value,
 			Time: first.Add(time.Duration(rapid.IntRange(0, 80).Draw(t, "time")) * 15 * time.Second),
 		}
 	})
 	history := rapid.SliceOfN(sample, 1, 100)
-	all := map[string][]clickhouse.Sample{}
-	var parts [3][]clickhouse.Sample
+	all := map[string][]model.Sample{}
+	var parts [3][]model.Sample
 	for i := range 500 {
 		service := "a/" + strconv.Itoa(i)
 		all[service] = history.Example(seed + i)
@@ -158,7 +158,7 @@ func TestUsageEqualsANaiveComputation(t *testing.T) {
 	}
 }
 
-func naiveUsage(samples []clickhouse.Sample) []recommender.Slot {
+func naiveUsage(samples []model.Sample) []recommender.Slot {
 	type key struct {
 		start   int64
 		replica string
@@ -179,9 +179,9 @@ func naiveUsage(samples []clickhouse.Sample) []recommender.Slot {
 		}
 		switch minute := s.Time.Unix() / 60; {
 		case !(s.Value >= 0 && s.Value < 1e15):
-		case s.Metric == clickhouse.MetricCPU:
+		case s.Metric == model.MetricCPU:
 			replicas[k].cores[minute] = max(replicas[k].cores[minute], s.Value)
-		case s.Metric == clickhouse.MetricThrottled:
+		case s.Metric == model.MetricThrottled:
 			slots[k.start].ThrottlingKnown = true
 			replicas[k].throttled[s.Time.Unix()] = max(replicas[k].throttled[s.Time.Unix()], s.Value)
 		default:

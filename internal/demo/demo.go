@@ -257,7 +257,7 @@ func (d *demo) resize(response http.ResponseWriter, request *http.Request) {
 	}
 	row := d.fleet.Allocation(i, received)
 	row.Size, row.Limits = model.SizeFromAPI(r.GetTarget()), model.LimitsFromAPI(r.GetTargetLimits())
-	if err := d.tables.SaveSizes(request.Context(), []clickhouse.Service{row}); err != nil {
+	if err := d.tables.SaveSizes(request.Context(), []model.Service{row}); err != nil {
 		http.Error(response, err.Error(), http.StatusServiceUnavailable)
 		return
 	}

@@ -25,8 +25,8 @@ const (
 
 // past is what the tables would hold about services if Tidemark had been running for a week.
 type past struct {
-	sizes           []clickhouse.Service
-	kills           []clickhouse.Sample
+	sizes           []model.Service
+	kills           []model.Sample
 	recommendations []*tidemarkv1.Recommendation
 }
 
@@ -88,7 +88,7 @@ func (p *past) replay(f *fleet.Fleet, i int, policies *policy.Set, now time.Time
 			continue
 		}
 		if slot.MemoryBytes >= h.Limits.MemoryBytes {
-			p.kills = append(p.kills, sampleOf(service, clickhouse.MetricMemoryKill, h.Now, slot.MemoryBytes))
+			p.kills = append(p.kills, sampleOf(service, model.MetricMemoryKill, h.Now, slot.MemoryBytes))
 			h.Signals = append(h.Signals, recommender.Signal{Time: h.Now, Kill: true, MemoryBytes: slot.MemoryBytes})
 		} else if len(h.Usage) <= slotsPerDay || (len(h.Usage)+i)%slotsPerEvaluation != 0 {
 			continue
@@ -109,13 +109,13 @@ func (p *past) replay(f *fleet.Fleet, i int, policies *policy.Set, now time.Time
 }
 
 func (p *past) save(ctx context.Context, tables *clickhouse.DB) error {
-	changes := make([]clickhouse.Change, len(p.recommendations))
+	changes := make([]model.Change, len(p.recommendations))
 	for i, r := range p.recommendations {
 		encoded, err := proto.Marshal(r)
 		if err != nil {
 			return err
 		}
-		changes[i] = clickhouse.Change{Recommendation: r, Encoded: encoded}
+		changes[i] = model.Change{Recommendation: r, Encoded: encoded}
 	}
 	if err := tables.SaveRecommendations(ctx, changes); err != nil {
 		return err
@@ -131,8 +131,8 @@ func policyFor(policies *policy.Set, service *fleet.Service) *recommender.Policy
 }
 
 // sampleOf returns a sample of the first replica.
-func sampleOf(service *fleet.Service, metric string, at time.Time, bytes int64) clickhouse.Sample {
-	return clickhouse.Sample{Service: service.Name, Replica: service.Replicas()[0], Metric: metric, Time: at, Value: float64(bytes)}
+func sampleOf(service *fleet.Service, metric string, at time.Time, bytes int64) model.Sample {
+	return model.Sample{Service: service.Name, Replica: service.Replicas()[0], Metric: metric, Time: at, Value: float64(bytes)}
 }
 
 func toAPI(service *fleet.Service, p *recommender.Policy, d *recommender.Decision, at time.Time) *tidemarkv1.Recommendation {

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -44,8 +43,8 @@ const (
 type failure struct{ text, metric, reason string }
 
 var (
-	rejection = failure{"rejects requests", clickhouse.MetricMemoryRefusal, reason.RefusedForMemory}
-	oomKill   = failure{"is OOM-killed", clickhouse.MetricMemoryKill, reason.KilledForMemory}
+	rejection = failure{"rejects requests", model.MetricMemoryRefusal, reason.RefusedForMemory}
+	oomKill   = failure{"is OOM-killed", model.MetricMemoryKill, reason.KilledForMemory}
 )
 
 // incident is a failure of a service that waits for its scale-up.
@@ -147,7 +146,7 @@ func (d *demo) runOutOfMemory(ctx context.Context, i int, how failure) (Result, 
 // signal writes what an exporter would when the first replica runs out of memory.
 func (d *demo) signal(ctx context.Context, in *incident, limit int64, at time.Time) error {
 	service := &d.fleet.Services[in.service]
-	samples := []clickhouse.Sample{sampleOf(service, clickhouse.MetricMemory, at, limit), sampleOf(service, in.metric, at, limit)}
+	samples := []model.Sample{sampleOf(service, model.MetricMemory, at, limit), sampleOf(service, in.metric, at, limit)}
 	if err := d.tables.SaveSamples(ctx, samples); err != nil {
 		return err
 	}

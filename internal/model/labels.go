@@ -1,6 +1,90 @@
 package model
 
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/tidemark-project/tidemark/internal/labelname"
+)
+
 // LabelsMissing is the label of a service whose other labels are incomplete, because its source
 // cannot read them or there are too many. Its value is a short cause. The server does not scale
 // such a service down if a missing label could select another policy.
 const LabelsMissing = "tidemark.dev/labels-missing"
+
+const (
+	// MaxLabelBytes limits the names and values of all labels of a service.
+	MaxLabelBytes = 64 << 10
+
+	holdLabel = labelname.OwnPrefix + "hold-until"
+)
+
+// The values that storage gives to the label LabelsMissing.
+const (
+	LabelsTooLarge = "over-64KiB"
+	LabelsNotUTF8  = "invalid-utf-8"
+)
+
+// UsableLabels returns the labels as a read returns them. If they are valid UTF-8 and fit into 64 KiB, that is the given map.
+// Otherwise it keeps Tidemark's own and the shortest valid ones, and adds LabelsMissing. Invalid labels are dropped rather
+// than repaired, because a repaired one would silently fail to match its policy.
+func UsableLabels(labels map[string]string) map[string]string {
+	cause := checkLabels(labels)
+	if cause == "" {
+		return labels
+	}
+	kept := map[string]string{}
+	for name, value := range labels {
+		if strings.HasPrefix(name, labelname.OwnPrefix) { // a hold with an unreadable date is still a hold
+			value = ValidText(value, MaxNameLength)
+		}
+		if utf8.ValidString(name) && utf8.ValidString(value) {
+			kept[name] = value
+		}
+	}
+	kept[LabelsMissing] = cause
+
+	length := func(name string) int { return len(name) + len(kept[name]) }
+	names := slices.SortedFunc(maps.Keys(kept), func(a, b string) int {
+		return cmp.Or(cmp.Compare(labelRank(a), labelRank(b)), cmp.Compare(length(a), length(b)), cmp.Compare(a, b))
+	})
+	room := MaxLabelBytes
+	for _, name := range names {
+		if length(name) > room {
+			delete(kept, name)
+		} else {
+			room -= length(name)
+		}
+	}
+	return kept
+}
+
+// checkLabels returns why the labels cannot all be used, or "".
+func checkLabels(labels map[string]string) (cause string) {
+	total := 0
+	for name, value := range labels {
+		total += len(name) + len(value)
+		if !utf8.ValidString(name) || !utf8.ValidString(value) {
+			cause = LabelsNotUTF8
+		}
+	}
+	if total > MaxLabelBytes {
+		return LabelsTooLarge
+	}
+	return cause
+}
+
+// labelRank is lowest for the labels that are dropped last.
+func labelRank(name string) int {
+	switch {
+	case name == holdLabel, name == LabelsMissing:
+		return 0
+	case strings.HasPrefix(name, labelname.OwnPrefix):
+		return 1
+	default:
+		return 2
+	}
+}

@@ -1,5 +1,5 @@
-// Package model converts between messages of the API and the recommender's types, and interprets those messages the same way
-// for the server, sources and agents.
+// Package model has the types that the server, storage, sources and agents share. It converts between them and the messages of the
+// API, and interprets those messages the same way for all. It does no I/O, and links no database driver.
 package model
 
 import (

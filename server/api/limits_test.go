@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/server/state"
 )
@@ -24,7 +24,7 @@ func TestTotalDelayOfALargeFleetDoesNotOverflow(t *testing.T) {
 
 func TestSearchStopsAtItsDeadline(t *testing.T) {
 	calls := &Recommendations{State: state.New(nil)}
-	calls.State.Add([]clickhouse.Service{{Name: "prod/db"}})
+	calls.State.Add([]model.Service{{Name: "prod/db"}})
 	ctx, cancel := context.WithTimeout(t.Context(), 0)
 	defer cancel()
 	response, err := calls.ListRecommendations(ctx, &tidemarkv1.ListRecommendationsRequest{})

@@ -89,8 +89,8 @@ func (e *engine) SetUsage(service string, cpuMillis, memoryBytes int64) {
 
 func (e *engine) Kill(service string) {
 	limit := history(e.t, e, service).Limits.MemoryBytes
-	kill := clickhouse.Sample{Service: service, Metric: clickhouse.MetricMemoryKill, Time: time.Now(), Value: float64(limit)}
-	require.NoError(e.t, e.SaveSamples(e.t.Context(), []clickhouse.Sample{kill}))
+	kill := model.Sample{Service: service, Metric: model.MetricMemoryKill, Time: time.Now(), Value: float64(limit)}
+	require.NoError(e.t, e.SaveSamples(e.t.Context(), []model.Sample{kill}))
 }
 
 // now is when the tests began. Their margins of an hour allow for slow machines and for another server's clock.
@@ -112,13 +112,13 @@ func must[T any](value T, err error) func(*testing.T) T {
 	}
 }
 
-func history(t *testing.T, s storage, service string) *clickhouse.History {
+func history(t *testing.T, s storage, service string) *model.History {
 	t.Helper()
 	return must(s.Histories(t.Context(), []string{service}, time.Now()))(t)[service]
 }
 
-func records(ctx context.Context, s storage) (all []clickhouse.Record, err error) {
-	err = s.Recommendations(ctx, func(r clickhouse.Record) {
+func records(ctx context.Context, s storage) (all []model.Record, err error) {
+	err = s.Recommendations(ctx, func(r model.Record) {
 		r.Encoded = slices.Clone(r.Encoded)
 		all = append(all, r)
 	})
@@ -126,8 +126,8 @@ func records(ctx context.Context, s storage) (all []clickhouse.Record, err error
 }
 
 // change recommends a size for a service of 4 cores.
-func change(service string, at time.Time, target size.Size) clickhouse.Change {
-	return clickhouse.Change{Encoded: []byte(at.String()), Recommendation: &tidemarkv1.Recommendation{
+func change(service string, at time.Time, target size.Size) model.Change {
+	return model.Change{Encoded: []byte(at.String()), Recommendation: &tidemarkv1.Recommendation{
 		Service: service, Revision: at.UnixMicro(),
 		Current: model.SizeToAPI(cores(4)), Recommended: model.SizeToAPI(target), Target: model.SizeToAPI(target),
 	}}
@@ -137,7 +137,7 @@ func TestSizesBecomeAHistory(t *testing.T) {
 	contract(t, func(t *testing.T, s storage) {
 		workload := &tidemarkv1.Workload{Namespace: "a", Kind: "Deployment", Name: "b", Container: "app"}
 		labels := map[string]string{"tier": "gold"}
-		require.NoError(t, s.SaveSizes(t.Context(), []clickhouse.Service{
+		require.NoError(t, s.SaveSizes(t.Context(), []model.Service{
 			{Name: "a/b", Time: hoursAgo(4), Size: cores(2), Limits: limit(4), Workload: workload, Origin: recommender.OriginOwner, Source: "s", Conflict: "c"},
 			{Name: "a/b", Time: hoursAgo(3), Size: cores(3)},                 // inherits the details
 			{Name: "a/b", Time: hoursAgo(2), Size: cores(3), Labels: labels}, // no resize
@@ -163,7 +163,7 @@ func TestSizesBecomeAHistory(t *testing.T) {
 		require.Equal(t, "s", got.Source)
 		require.Empty(t, must(s.Services(t.Context(), hoursAgo(-1)))(t))
 
-		require.NoError(t, s.SaveSizes(t.Context(), []clickhouse.Service{{Name: "a/b"}}))
+		require.NoError(t, s.SaveSizes(t.Context(), []model.Service{{Name: "a/b"}}))
 		services = must(s.Services(t.Context(), got.Time))(t)
 		require.Len(t, services, 1, "a poll sees the deletion")
 		require.Zero(t, services[0].Size)
@@ -174,11 +174,11 @@ func TestSleepingServiceExistsUntilItIsDeleted(t *testing.T) {
 	contract(t, func(t *testing.T, s storage) {
 		none := cores(2)
 		none.Replicas = 0
-		require.NoError(t, s.SaveSizes(t.Context(), []clickhouse.Service{{Name: "a/b", Size: none, Asleep: true, Time: hoursAgo(1)}}))
+		require.NoError(t, s.SaveSizes(t.Context(), []model.Service{{Name: "a/b", Size: none, Asleep: true, Time: hoursAgo(1)}}))
 		require.True(t, history(t, s, "a/b").Exists())
 		require.True(t, must(s.Services(t.Context(), time.Time{}))(t)[0].Asleep)
 
-		require.NoError(t, s.SaveSizes(t.Context(), []clickhouse.Service{{Name: "a/b", Size: none}})) // as a released writer deletes it
+		require.NoError(t, s.SaveSizes(t.Context(), []model.Service{{Name: "a/b", Size: none}})) // as a released writer deletes it
 		require.False(t, history(t, s, "a/b").Exists())
 		require.False(t, must(s.Services(t.Context(), time.Time{}))(t)[0].Exists())
 	})
@@ -187,9 +187,9 @@ func TestSleepingServiceExistsUntilItIsDeleted(t *testing.T) {
 func TestInvalidRowsHarmNoOtherService(t *testing.T) {
 	contract(t, func(t *testing.T, s storage) {
 		names := []string{"a/b", "", "a/\n", "a/\xe9", strings.Repeat("x", 300_000)}
-		var rows []clickhouse.Service
+		var rows []model.Service
 		for _, name := range names {
-			rows = append(rows, clickhouse.Service{Name: name, Size: size.Size{CPUMillis: -1, MemoryBytes: 512, Replicas: 1}})
+			rows = append(rows, model.Service{Name: name, Size: size.Size{CPUMillis: -1, MemoryBytes: 512, Replicas: 1}})
 		}
 		require.NoError(t, s.SaveSizes(t.Context(), rows))
 		require.Len(t, must(s.Services(t.Context(), time.Time{}))(t), 1)
@@ -203,13 +203,13 @@ func TestManyOfTheLongestNamesAreRead(t *testing.T) {
 	contract(t, func(t *testing.T, s storage) {
 		var (
 			names   []string
-			rows    []clickhouse.Service
-			changes []clickhouse.Change
+			rows    []model.Service
+			changes []model.Change
 		)
 		for i := range 300 {
 			name := fmt.Sprintf(`%03d'?\{a:b}%s`, i, strings.Repeat("𝄞", 242))
 			names = append(names, name)
-			rows = append(rows, clickhouse.Service{Name: name, Size: cores(4), Limits: limit(4)})
+			rows = append(rows, model.Service{Name: name, Size: cores(4), Limits: limit(4)})
 			changes = append(changes, change(name, now, cores(2)))
 		}
 		require.NoError(t, s.SaveSizes(t.Context(), rows))
@@ -248,13 +248,13 @@ func TestLabelsAreCompleteOrMarked(t *testing.T) {
 		} {
 			labels := map[string]string{hold: "2099-12-24", "tier": test.tier}
 			maps.Copy(labels, test.more)
-			require.NoError(t, s.SaveSizes(t.Context(), []clickhouse.Service{{Name: name, Size: cores(1), Labels: labels}}))
+			require.NoError(t, s.SaveSizes(t.Context(), []model.Service{{Name: name, Size: cores(1), Labels: labels}}))
 			got := history(t, s, name).Labels
 			require.Contains(t, got[hold], "2099", name)
 			require.Equal(t, test.tier, got["tier"], name)
 			require.Equal(t, test.missing, got[model.LabelsMissing], name)
 			require.Equal(t, test.missing == "", maps.Equal(labels, got), name)
-			require.Equal(t, got, clickhouse.UsableLabels(got), "%s: writing them back changes nothing", name)
+			require.Equal(t, got, model.UsableLabels(got), "%s: writing them back changes nothing", name)
 			require.Less(t, len(must(proto.Marshal(&tidemarkv1.Recommendation{Labels: got}))(t)), 100<<10, name)
 		}
 	})
@@ -262,7 +262,7 @@ func TestLabelsAreCompleteOrMarked(t *testing.T) {
 
 func TestUsageAndOOMKills(t *testing.T) {
 	contract(t, func(t *testing.T, s storage) {
-		require.NoError(t, s.SaveSizes(t.Context(), []clickhouse.Service{{Name: "a/b", Size: cores(2), Limits: limit(4)}, {Name: "a/idle", Size: cores(1)}}))
+		require.NoError(t, s.SaveSizes(t.Context(), []model.Service{{Name: "a/b", Size: cores(2), Limits: limit(4)}, {Name: "a/idle", Size: cores(1)}}))
 		require.Zero(t, must(s.Health(t.Context()))(t))
 		s.SetUsage("a/b", 300, 1<<30)
 		s.Kill("a/b")
@@ -280,7 +280,7 @@ func TestUsageAndOOMKills(t *testing.T) {
 
 		require.Equal(t, []recommender.Signal{{Time: h.Signals[0].Time, Kill: true, MemoryBytes: 4 << 30}}, h.Signals)
 		require.WithinDuration(t, now, h.Signals[0].Time, time.Hour)
-		require.Equal(t, []clickhouse.Arrival{{Service: "a/b", Time: h.SignalArrival}}, must(s.Signals(t.Context(), time.Hour))(t))
+		require.Equal(t, []model.Arrival{{Service: "a/b", Time: h.SignalArrival}}, must(s.Signals(t.Context(), time.Hour))(t))
 		require.Empty(t, must(s.Signals(t.Context(), -time.Hour))(t))
 	})
 }
@@ -290,26 +290,26 @@ func TestRecommendationsAreOrderedByRevision(t *testing.T) {
 		mixed := size.Size{CPUMillis: 8000, MemoryBytes: 1 << 30, Replicas: 2}
 		deletion := change("a/gone", now, cores(1))
 		deletion.Deleted = true
-		for _, c := range []clickhouse.Change{
+		for _, c := range []model.Change{
 			change("a/down", hoursAgo(9), cores(3)), change("a/down", now, cores(1)), change("a/down", hoursAgo(1), cores(2)),
 			change("a/up", now, cores(8)), change("a/mixed", now, mixed), deletion,
 		} {
-			require.NoError(t, s.SaveRecommendations(t.Context(), []clickhouse.Change{c}))
+			require.NoError(t, s.SaveRecommendations(t.Context(), []model.Change{c}))
 			clear(c.Encoded)
 		}
-		var want []clickhouse.Record
+		var want []model.Record
 		for _, service := range []string{"a/down", "a/up", "a/mixed", "a/gone"} {
-			want = append(want, clickhouse.Record{Service: service, Revision: now.UnixMicro(), Encoded: []byte(now.String()), Deleted: service == "a/gone"})
+			want = append(want, model.Record{Service: service, Revision: now.UnixMicro(), Encoded: []byte(now.String()), Deleted: service == "a/gone"})
 		}
 		require.ElementsMatch(t, want, must(records(t.Context(), s))(t))
 		require.Equal(t, map[string]time.Time{"a/down": hoursAgo(1), "a/mixed": now}, must(s.LoweredSince(t.Context(), hoursAgo(2)))(t))
 
-		down := []clickhouse.Past{
+		down := []model.Past{
 			{Time: hoursAgo(9), Current: cores(4), Recommended: cores(3)},
 			{Time: hoursAgo(1), Current: cores(4), Recommended: cores(2)},
 			{Time: now, Current: cores(4), Recommended: cores(1)},
 		}
-		require.Equal(t, map[string][]clickhouse.Past{"a/down": down}, must(s.PastRecommendations(t.Context(), []string{"a/down"}, hoursAgo(10)))(t))
+		require.Equal(t, map[string][]model.Past{"a/down": down}, must(s.PastRecommendations(t.Context(), []string{"a/down"}, hoursAgo(10)))(t))
 		past := must(s.PastRecommendations(t.Context(), nil, hoursAgo(-1)))(t)
 		require.Equal(t, down[2:], past["a/down"], "the one in force at the start")
 		require.Zero(t, past["a/gone"][0].Recommended.Replicas)
@@ -334,8 +334,8 @@ func TestFailedCallsReadAndWriteNothing(t *testing.T) {
 	contract(t, func(t *testing.T, s storage) {
 		write := func(ctx context.Context, name string) []error {
 			return []error{
-				s.SaveSizes(ctx, []clickhouse.Service{{Name: name, Size: cores(4), Limits: limit(4)}}),
-				s.SaveRecommendations(ctx, []clickhouse.Change{change(name, now, cores(1))}),
+				s.SaveSizes(ctx, []model.Service{{Name: name, Size: cores(4), Limits: limit(4)}}),
+				s.SaveRecommendations(ctx, []model.Change{change(name, now, cores(1))}),
 				s.SaveRuns(ctx, []*tidemarkv1.Run{{Schedule: name, SlotTime: timestamppb.New(now)}}),
 			}
 		}

@@ -11,7 +11,6 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
@@ -87,8 +86,8 @@ func (t *Tables) saveSizeLocked(s storage.Service) {
 	if s.Time.Unix() <= 0 || s.Time.After(now) {
 		s.Time = now
 	}
-	s.Labels, s.Workload = clickhouse.UsableLabels(maps.Clone(s.Labels)), proto.CloneOf(s.Workload)
-	s.Size = clickhouse.AllocatedSize(uint32(s.Size.CPUMillis), uint64(s.Size.MemoryBytes), uint32(s.Size.Replicas))
+	s.Labels, s.Workload = model.UsableLabels(maps.Clone(s.Labels)), proto.CloneOf(s.Workload)
+	s.Size = model.AllocatedSize(uint32(s.Size.CPUMillis), uint64(s.Size.MemoryBytes), uint32(s.Size.Replicas))
 	rows := cmp.Or(t.services[s.Name], &serviceRows{})
 	i := sort.Search(len(rows.sizes), func(i int) bool { return rows.sizes[i].Time.After(s.Time) })
 	s.Asleep = s.Asleep && s.Size.Replicas == 0
@@ -148,7 +147,7 @@ func (t *Tables) Histories(ctx context.Context, services []string, now time.Time
 	found := map[string]*storage.History{}
 	return found, t.call(ctx, func() {
 		for _, service := range services {
-			if rows := t.services[service]; rows != nil && clickhouse.ValidName(service) {
+			if rows := t.services[service]; rows != nil && model.ValidName(service) {
 				found[service] = rows.history(now)
 			}
 		}
@@ -178,7 +177,7 @@ func (t *Tables) Services(ctx context.Context, since time.Time) (services []stor
 			return
 		}
 		for name, rows := range t.services {
-			if rows.sizes[len(rows.sizes)-1].arrival.After(since) && clickhouse.ValidName(name) {
+			if rows.sizes[len(rows.sizes)-1].arrival.After(since) && model.ValidName(name) {
 				services = append(services, rows.newest())
 			}
 		}
@@ -200,7 +199,7 @@ func (t *Tables) SaveSizes(ctx context.Context, services []storage.Service) erro
 func (t *Tables) Signals(ctx context.Context, lookback time.Duration) (arrivals []storage.Arrival, err error) {
 	err = t.call(ctx, func() {
 		for name, rows := range t.services {
-			if n := len(rows.kills); n > 0 && time.Since(rows.kills[n-1].Time) <= lookback && clickhouse.ValidName(name) {
+			if n := len(rows.kills); n > 0 && time.Since(rows.kills[n-1].Time) <= lookback && model.ValidName(name) {
 				arrivals = append(arrivals, storage.Arrival{Service: name, Time: rows.kills[n-1].Time})
 			}
 		}

@@ -6,7 +6,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -74,7 +74,7 @@ func (s *State) amend(services []string, edit func(*tidemarkv1.Recommendation) b
 		if err != nil { // impossible: its texts were decoded just now
 			continue
 		}
-		amended := s.replace(clickhouse.Change{Recommendation: r, Encoded: encoded})
+		amended := s.replace(model.Change{Recommendation: r, Encoded: encoded})
 		amended.relabelled, amended.amended = old.relabelled, s.epoch+1 // also outdates what was derived from the old record
 		s.unsaved[service] = true
 	}

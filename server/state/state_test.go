@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/server/servertest"
 	"github.com/tidemark-project/tidemark/server/state"
@@ -20,7 +20,7 @@ func newState(t *testing.T, services ...string) (*state.State, *table) {
 	saved := &table{Tables: servertest.NewTables()}
 	s := saved.start(t)
 	for _, service := range services {
-		s.Add([]clickhouse.Service{{Name: service}})
+		s.Add([]model.Service{{Name: service}})
 	}
 	return s, saved
 }
@@ -46,8 +46,8 @@ func TestOnlyChangesGetARevision(t *testing.T) {
 
 func TestNothingIsShownThatWasNotSaved(t *testing.T) {
 	away := errors.New("away")
-	s := state.New(func(context.Context, []clickhouse.Change) error { return away })
-	s.Add([]clickhouse.Service{{Name: "a/b"}})
+	s := state.New(func(context.Context, []model.Change) error { return away })
+	s.Add([]model.Service{{Name: "a/b"}})
 	require.ErrorIs(t, s.Put(t.Context(), []state.Answer{answer("a/b", 2000, nil)}), away)
 	r, err := s.Get("a/b")
 	require.NoError(t, err)
@@ -61,7 +61,7 @@ func TestDamagedRecordHarmsNoOtherService(t *testing.T) {
 		damaged := saved.records(t)["a/b"]
 		damaged.Encoded = []byte(encoded)
 		next := state.New(saved.save)
-		require.Equal(t, []string{"a/b"}, next.Load([]clickhouse.Record{damaged, saved.records(t)["a/c"]}))
+		require.Equal(t, []string{"a/b"}, next.Load([]model.Record{damaged, saved.records(t)["a/c"]}))
 		_, err := next.Get("a/c")
 		require.NoError(t, err)
 	}

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/testenv/synctest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
@@ -28,7 +29,7 @@ type table struct {
 	*servertest.Tables
 }
 
-func (t *table) save(ctx context.Context, changes []clickhouse.Change) error {
+func (t *table) save(ctx context.Context, changes []model.Change) error {
 	time.Sleep(time.Duration(rand.IntN(20)) * time.Millisecond) // ClickHouse takes its time, not always the same
 	if t.fails && rand.IntN(10) == 0 {
 		return clickhouse.ErrAway
@@ -44,9 +45,9 @@ func (t *table) start(tb testing.TB) *state.State {
 	return s
 }
 
-func (t *table) records(tb testing.TB) map[string]clickhouse.Record {
-	records := map[string]clickhouse.Record{}
-	require.NoError(tb, t.Recommendations(tb.Context(), func(r clickhouse.Record) {
+func (t *table) records(tb testing.TB) map[string]model.Record {
+	records := map[string]model.Record{}
+	require.NoError(tb, t.Recommendations(tb.Context(), func(r model.Record) {
 		r.Encoded = slices.Clone(r.Encoded)
 		records[r.Service] = r
 	}))
@@ -200,7 +201,7 @@ func change(t *testing.T, ctx context.Context, s *state.State) {
 		_ = s.Delete(ctx, service)
 		return
 	}
-	s.Add([]clickhouse.Service{{Name: service, Size: size.Size{CPUMillis: 1000, MemoryBytes: 1 << 30, Replicas: 1}}})
+	s.Add([]model.Service{{Name: service, Size: size.Size{CPUMillis: 1000, MemoryBytes: 1 << 30, Replicas: 1}}})
 	labels := map[string]string{"tier": []string{"gold", "silver"}[rand.IntN(2)]}
 	answers := []state.Answer{answer(service, 1000*int32(1+rand.IntN(3)), labels)}
 	for errors.Is(s.Put(ctx, answers), clickhouse.ErrAway) { // as the worker does
@@ -218,7 +219,7 @@ func TestDeletionsAreForgottenWhereServicesOnlyComeAndGo(t *testing.T) {
 		var token string
 		for hour := range 27 {
 			service := fmt.Sprint("a/", hour)
-			s.Add([]clickhouse.Service{{Name: service}})
+			s.Add([]model.Service{{Name: service}})
 			require.NoError(t, s.Put(t.Context(), []state.Answer{answer(service, 1000, nil)}))
 			switch hour {
 			case 0:

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/testenv/clickhousetest"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/backtest"
@@ -43,22 +44,22 @@ func noisy(name string, random *rand.Rand, end time.Time, length, step time.Dura
 
 // store writes the samples, sizes and OOM kills of a replay up to the given time, as a source and an agent would have.
 func store(t *testing.T, db *clickhouse.DB, track backtest.Track, until time.Time) {
-	var samples []clickhouse.Sample
+	var samples []model.Sample
 	for _, point := range track.Points[:len(track.Points)-1] {
 		add := func(metric string, at int64, value float64) {
-			samples = append(samples, clickhouse.Sample{Service: track.Service, Replica: "a", Metric: metric, Time: time.Unix(at, 0), Value: value})
+			samples = append(samples, model.Sample{Service: track.Service, Replica: "a", Metric: metric, Time: time.Unix(at, 0), Value: value})
 		}
-		add(clickhouse.MetricCPU, point.Sample.Time, point.Sample.CPUMillis/1000)
-		add(clickhouse.MetricThrottled, point.Sample.Time, 0)
-		add(clickhouse.MetricMemory, point.Sample.Time, point.Sample.MemoryBytes)
+		add(model.MetricCPU, point.Sample.Time, point.Sample.CPUMillis/1000)
+		add(model.MetricThrottled, point.Sample.Time, 0)
+		add(model.MetricMemory, point.Sample.Time, point.Sample.MemoryBytes)
 		if limit := float64(point.Size.MemoryBytes); point.Sample.MemoryBytes > limit {
-			add(clickhouse.MetricMemoryKill, point.Sample.Time-1, limit)
+			add(model.MetricMemoryKill, point.Sample.Time-1, limit)
 		}
 	}
-	var sizes []clickhouse.Service
+	var sizes []model.Service
 	for _, change := range track.Changes {
 		if !change.Time.After(until) {
-			sizes = append(sizes, clickhouse.Service{Name: track.Service, Size: change.Size, Limits: change.Limits, Time: change.Time})
+			sizes = append(sizes, model.Service{Name: track.Service, Size: change.Size, Limits: change.Limits, Time: change.Time})
 		}
 	}
 	require.NoError(t, db.SaveSamples(t.Context(), samples))
@@ -104,7 +105,7 @@ func TestBacktestAndServerGiveTheSameSizesForTheSameSamples(t *testing.T) {
 
 	w := worker.Worker{
 		State: state.New(db.SaveRecommendations), Policies: func() *policy.Set { return policies }, MemoryPeaks: db,
-		Read: func(ctx context.Context, services []string, _ time.Time) (map[string]*clickhouse.History, error) {
+		Read: func(ctx context.Context, services []string, _ time.Time) (map[string]*model.History, error) {
 			return db.Histories(ctx, services, now)
 		},
 	}

@@ -5,7 +5,6 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
@@ -33,7 +32,7 @@ var (
 	}
 )
 
-func toAPI(service string, h *clickhouse.History, p *recommender.Policy, d *recommender.Decision) *tidemarkv1.Recommendation {
+func toAPI(service string, h *model.History, p *recommender.Policy, d *recommender.Decision) *tidemarkv1.Recommendation {
 	r := &tidemarkv1.Recommendation{
 		Service: service, Labels: h.Labels, Policy: p.Name, Disruption: disruptions[d.Disruption], State: states[d.State],
 		Current: model.SizeToAPI(d.Current), Need: model.SizeToAPI(d.Need),

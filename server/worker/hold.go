@@ -6,7 +6,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/reason"
@@ -134,7 +133,7 @@ func holdUncertain(s subject, policies *policy.Set, d *recommender.Decision) {
 		}
 		addReason(d, why)
 	}
-	if cause == clickhouse.LabelsTooLarge || cause == clickhouse.LabelsNotUTF8 {
+	if cause == model.LabelsTooLarge || cause == model.LabelsNotUTF8 {
 		addReason(d, recommender.Reason{Code: reason.LabelsDropped, Message: "some labels are ignored (" + cause +
 			"): labels must be valid UTF-8, and at most 64 KiB together"})
 	}

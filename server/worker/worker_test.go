@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/testenv/clickhousetest"
 	"github.com/tidemark-project/tidemark/internal/testenv/synctest"
 	"github.com/tidemark-project/tidemark/recommender/policy"
@@ -31,16 +32,16 @@ func TestServiceIsKnownWhileAnythingIsHeardOfIt(t *testing.T) {
 	require.NoError(t, db.Create(t.Context(), clickhouse.Schema{Database: address.Database}))
 	monthAgo := time.Now().AddDate(0, -1, 0)
 	for _, name := range []string{"a/new", "a/killed", "a/silent"} {
-		require.NoError(t, db.SaveSizes(t.Context(), []clickhouse.Service{{Name: name, Size: size.Size{Replicas: 1}, Time: monthAgo}}))
+		require.NoError(t, db.SaveSizes(t.Context(), []model.Service{{Name: name, Size: size.Size{Replicas: 1}, Time: monthAgo}}))
 	}
-	kill := clickhouse.Sample{Service: "a/killed", Metric: clickhouse.MetricMemoryKill, Time: time.Now(), Value: 1}
-	require.NoError(t, db.SaveSamples(t.Context(), []clickhouse.Sample{kill}))
+	kill := model.Sample{Service: "a/killed", Metric: model.MetricMemoryKill, Time: time.Now(), Value: 1}
+	require.NoError(t, db.SaveSamples(t.Context(), []model.Sample{kill}))
 	w := worker.Worker{State: state.New(db.SaveRecommendations), Read: db.Histories}
 	require.NoError(t, w.Find(t.Context(), "a/new"))
-	require.NoError(t, db.SaveSizes(t.Context(), []clickhouse.Service{{Name: "a/forgot-replicas", Size: size.Size{CPUMillis: 1000}}}))
+	require.NoError(t, db.SaveSizes(t.Context(), []model.Service{{Name: "a/forgot-replicas", Size: size.Size{CPUMillis: 1000}}}))
 	require.ErrorContains(t, w.Find(t.Context(), "a/forgot-replicas"), "has no replicas")
 
-	w.Read = func(ctx context.Context, services []string, now time.Time) (map[string]*clickhouse.History, error) {
+	w.Read = func(ctx context.Context, services []string, now time.Time) (map[string]*model.History, error) {
 		histories, err := db.Histories(ctx, services, now)
 		for _, h := range histories {
 			h.SizeArrival = monthAgo
@@ -74,7 +75,7 @@ func TestAnswersAfterAnOutageAreFresh(t *testing.T) {
 		services := []string{"a/0", "a/1", "a/2", "a/3", "a/4", "a/5", "a/6", "a/7", "a/8", "a/9"} // as many as the brake lets pass
 		before, end := size.Size{CPUMillis: 4000, MemoryBytes: 8 << 30, Replicas: 1}, time.Now().Add(time.Minute)
 		tables := servertest.NewTables()
-		save := func(ctx context.Context, changes []clickhouse.Change) error {
+		save := func(ctx context.Context, changes []model.Change) error {
 			if time.Now().Before(end) {
 				return clickhouse.ErrAway
 			}
@@ -88,7 +89,7 @@ func TestAnswersAfterAnOutageAreFresh(t *testing.T) {
 		for _, service := range services {
 			tables.SetSize(service, before, nil)
 			tables.SetUsage(service, 500, 1<<30)
-			w.State.Add([]clickhouse.Service{{Name: service, Size: before}})
+			w.State.Add([]model.Service{{Name: service, Size: before}})
 			_, _, err := w.Queue.Enqueue(service, queue.Manual)
 			require.NoError(t, err)
 		}

@@ -13,11 +13,10 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidemark-project/tidemark/clients/monitor"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
-	"github.com/tidemark-project/tidemark/recommender/size"
 	"github.com/tidemark-project/tidemark/sources/internal/poll"
-	"github.com/tidemark-project/tidemark/storage"
 )
 
 // signalLookback is the maximum age of signals. Older ones, missed in a long outage, are not lost: the server evaluates every
@@ -28,8 +27,9 @@ const signalLookback = 5 * time.Minute
 // recent signals, and the server ignores those that it has seen.
 type ClickHouse struct {
 	Server tidemarkv1.RecommendationServiceClient
+	// Tables is usually a storage.DB. Package storage also names the types in these methods.
 	Tables interface {
-		Signals(ctx context.Context, lookback time.Duration) ([]storage.Arrival, error)
+		Signals(ctx context.Context, lookback time.Duration) ([]model.Arrival, error)
 	}
 	Interval time.Duration
 	// ObserveOnly logs what the server would recommend instead of requesting evaluations. The signals still count in evaluations
@@ -70,7 +70,7 @@ func (c *ClickHouse) poll(ctx context.Context) error {
 }
 
 // observe logs the effect that each new signal would have.
-func (c *ClickHouse) observe(ctx context.Context, signals []storage.Arrival) error {
+func (c *ClickHouse) observe(ctx context.Context, signals []model.Arrival) error {
 	observed := make(map[string]time.Time, len(signals))
 	previews, ctx := errgroup.WithContext(ctx)
 	previews.SetLimit(16)
@@ -110,10 +110,6 @@ func (c *ClickHouse) preview(ctx context.Context, service string) error {
 		}
 	}
 	c.Logger.Log(ctx, level, message, "service", service,
-		"current", sizeOf(r.GetCurrent()).String(), "target", sizeOf(r.GetTarget()).String(), "reasons", reasons)
+		"current", model.SizeFromAPI(r.GetCurrent()).String(), "target", model.SizeFromAPI(r.GetTarget()).String(), "reasons", reasons)
 	return nil
-}
-
-func sizeOf(s *tidemarkv1.Size) size.Size {
-	return size.Size{CPUMillis: int64(s.GetCpuMillis()), MemoryBytes: s.GetMemoryBytes(), Replicas: int64(s.GetReplicas())}
 }

@@ -22,15 +22,15 @@ import (
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
 	"github.com/tidemark-project/tidemark/sources/internal/poll"
-	"github.com/tidemark-project/tidemark/storage"
 )
 
 // External asks an outside recommender about each service and saves its advice to ClickHouse, where the rule `external` reads it.
 // Services whose advice has changed are evaluated at once.
 type External struct {
 	Server tidemarkv1.RecommendationServiceClient
+	// Tables is usually a storage.DB. Package storage also names the types in these methods.
 	Tables interface {
-		SaveAdvice(ctx context.Context, advice []storage.Advice) error
+		SaveAdvice(ctx context.Context, advice []model.Advice) error
 	}
 	// Ask asks about one service; AskJSON and AskTiDB make such functions.
 	Ask      func(ctx context.Context, service string) (recommender.Advice, error)
@@ -66,7 +66,7 @@ func (e *External) askAll(ctx context.Context) error {
 		_, found := slices.BinarySearch(services, service)
 		return !found
 	})
-	answers := make(chan storage.Advice)
+	answers := make(chan model.Advice)
 	work, ctx := errgroup.WithContext(ctx)
 	work.Go(func() error { return e.saveAll(ctx, answers) })
 
@@ -85,7 +85,7 @@ func (e *External) askAll(ctx context.Context) error {
 				unused.Store(new(fmt.Errorf("the advice for %s changes nothing: it is the count of a group, and its policy has no groups", service)))
 			}
 			select {
-			case answers <- storage.Advice{Service: service, Advice: advice}:
+			case answers <- model.Advice{Service: service, Advice: advice}:
 			case <-ctx.Done():
 			}
 			return nil
@@ -125,10 +125,10 @@ func (e *External) reportFailures(ctx context.Context, failed, asked int, first 
 }
 
 // saveAll saves answers once a second until the channel is closed.
-func (e *External) saveAll(ctx context.Context, answers <-chan storage.Advice) error {
+func (e *External) saveAll(ctx context.Context, answers <-chan model.Advice) error {
 	second := time.NewTicker(time.Second)
 	defer second.Stop()
-	var batch []storage.Advice
+	var batch []model.Advice
 	for {
 		select {
 		case advice, ok := <-answers:
@@ -145,7 +145,7 @@ func (e *External) saveAll(ctx context.Context, answers <-chan storage.Advice) e
 	}
 }
 
-func (e *External) save(ctx context.Context, batch []storage.Advice) error {
+func (e *External) save(ctx context.Context, batch []model.Advice) error {
 	if len(batch) == 0 {
 		return nil
 	}

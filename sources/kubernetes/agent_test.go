@@ -12,7 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	agent "github.com/tidemark-project/tidemark/clients/agent/kubernetes"
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/testenv/stacktest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
@@ -38,7 +38,7 @@ func TestAgentResizesTheSourcesContainerAndKeepsItsLimit(t *testing.T) {
 	l.wantListed("prod/db", "prod/db:shell")
 
 	advice := recommender.Advice{Time: time.Now(), Size: size.Size{MemoryBytes: 1024 * mib}}
-	require.NoError(t, l.stack.DB.SaveAdvice(t.Context(), []clickhouse.Advice{{Service: "prod/db", Advice: advice}}))
+	require.NoError(t, l.stack.DB.SaveAdvice(t.Context(), []model.Advice{{Service: "prod/db", Advice: advice}}))
 	response, err := l.stack.Client.Evaluate(t.Context(), &tidemarkv1.EvaluateRequest{Service: "prod/db"})
 	require.NoError(t, err)
 	_, err = (&agent.Actuator{Client: l.Client, Logger: l.config.Logger}).Apply(t.Context(), response.GetRecommendation())

@@ -17,7 +17,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -74,8 +74,8 @@ func TestAllRunsOfACronJobAreOneService(t *testing.T) {
 	l.wantStored("prod/export", 1, 128*mib)
 	l.awaitPodEvents()
 	l.measure(started.Add(4*time.Second), map[string]float64{"memory_working_set_bytes": 50 * mib, "cpu_usage_seconds_total": 6})
-	l.wantSamples("prod/export", clickhouse.MetricMemory, 50*mib)
-	l.wantSamples("prod/export", clickhouse.MetricCPU, 1.5)
+	l.wantSamples("prod/export", model.MetricMemory, 50*mib)
+	l.wantSamples("prod/export", model.MetricCPU, 1.5)
 
 	l.addRun("second", owner)
 	l.wantStored("prod/export", 2, 128*mib)

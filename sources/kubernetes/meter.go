@@ -3,8 +3,8 @@ package kubernetes
 import (
 	"time"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
@@ -56,14 +56,14 @@ func (r *replica) measure(container int, now measurement, sourceStart time.Time)
 	}
 	if now.oomEvents > before.oomEvents {
 		limit, _ := r.limits.at(container, before.time)
-		m.childKill = &signal{replica: r, container: container, metric: clickhouse.MetricMemoryKill, time: now.time.Truncate(time.Second), value: limit}
+		m.childKill = &signal{replica: r, container: container, metric: model.MetricMemoryKill, time: now.time.Truncate(time.Second), value: limit}
 	}
 
 	// The limit in a scrape is fresh, while the usage beside it may be from before a resize.
 	limit, _ := r.limits.at(container, now.time)
 	outlook := m.trend.add(now.time, now.unreclaimable(), limit)
 	if outlook == imminent && limit == kube.WithoutNudges(c.MemoryLimit) && r.live {
-		signals = append(signals, &signal{replica: r, container: container, metric: clickhouse.MetricMemoryNearLimit, time: now.time, value: limit})
+		signals = append(signals, &signal{replica: r, container: container, metric: model.MetricMemoryNearLimit, time: now.time, value: limit})
 	}
 	if outlook != calm || m.childKill != nil {
 		r.attentiveUntil = time.Now().Add(horizon)
@@ -84,7 +84,7 @@ func (r *replica) usage(container int, scrapeInterval time.Duration) map[string]
 	}
 	usage := map[string]float64{}
 	if m.peak > 0 {
-		usage[clickhouse.MetricMemory] = float64(m.peak)
+		usage[model.MetricMemory] = float64(m.peak)
 	}
 	m.peak, m.hasSampled = 0, true
 	if isDue {
@@ -93,7 +93,7 @@ func (r *replica) usage(container int, scrapeInterval time.Duration) map[string]
 			addCPU(usage, before, now, c.CPULimit)
 		}
 		if c.CPULimit > 0 && before.time.Sub(c.running.started) < recommender.StartTime {
-			usage[clickhouse.MetricStarting] = 1
+			usage[model.MetricStarting] = 1
 		}
 	}
 	return usage
@@ -107,12 +107,12 @@ func addCPU(usage map[string]float64, before, now measurement, cpuLimit int64) {
 	}
 	seconds, both := now.time.Sub(before.time).Seconds(), before.has&now.has
 	if both.includes(cpuSeries) {
-		usage[clickhouse.MetricCPU] = (now.cpuSeconds - before.cpuSeconds) / seconds
+		usage[model.MetricCPU] = (now.cpuSeconds - before.cpuSeconds) / seconds
 	}
 	if both.includes(periodsSeries | throttledSeries) {
-		usage[clickhouse.MetricThrottled] = seconds * (now.throttledPeriods - before.throttledPeriods) / max(1, now.periods-before.periods)
+		usage[model.MetricThrottled] = seconds * (now.throttledPeriods - before.throttledPeriods) / max(1, now.periods-before.periods)
 	} else if !now.canBeThrottled(cpuLimit) {
-		usage[clickhouse.MetricThrottled] = 0
+		usage[model.MetricThrottled] = 0
 	}
 	if pressure := (now.waitingSeconds - before.waitingSeconds) / seconds; both.includes(waitingSeries) && pressure > minPressure {
 		usage[metricPressure] = pressure

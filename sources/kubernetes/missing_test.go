@@ -11,8 +11,8 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/labelname"
+	"github.com/tidemark-project/tidemark/internal/model"
 )
 
 // newLimitedLab starts a source for the service prod/db, which has a CPU limit.
@@ -91,8 +91,8 @@ func TestCPUAndThrottlingCountFromTheStartOfAContainer(t *testing.T) {
 			"cpu_usage_seconds_total": m.cpu, "cpu_cfs_periods_total": m.periods, "cpu_cfs_throttled_periods_total": m.throttled,
 		}))
 	}
-	l.wantSamples("prod/db", clickhouse.MetricCPU, 1.8, 0)
-	l.wantSamples("prod/db", clickhouse.MetricThrottled, 15, 0)
-	l.wantSamples("prod/db", clickhouse.MetricStarting, 1, 1)
-	l.wantSamples("prod/db", clickhouse.MetricMemory, mib, mib, mib)
+	l.wantSamples("prod/db", model.MetricCPU, 1.8, 0)
+	l.wantSamples("prod/db", model.MetricThrottled, 15, 0)
+	l.wantSamples("prod/db", model.MetricStarting, 1, 1)
+	l.wantSamples("prod/db", model.MetricMemory, mib, mib, mib)
 }

@@ -3,8 +3,8 @@ package kubernetes
 import (
 	"time"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/model"
 )
 
 const (
@@ -80,7 +80,7 @@ func (r *replica) update(p *pod, now time.Time) []*signal {
 			}
 		}
 		if !p.evicted.IsZero() && !r.sawEviction {
-			signals = append(signals, &signal{replica: r, container: i, metric: clickhouse.MetricMemoryEviction, time: p.evicted, value: 1})
+			signals = append(signals, &signal{replica: r, container: i, metric: model.MetricMemoryEviction, time: p.evicted, value: 1})
 		}
 	}
 	r.sawEviction = !p.evicted.IsZero()
@@ -125,7 +125,7 @@ func (r *replica) confirmResizes(previous *pod, now time.Time) {
 
 // kill returns the signal for the end of a run. before is the container in the version of the pod that did not show it yet.
 func (r *replica) kill(container int, killed run, before *container) *signal {
-	kill := &signal{replica: r, container: container, metric: clickhouse.MetricMemoryKill, time: killed.finished}
+	kill := &signal{replica: r, container: container, metric: model.MetricMemoryKill, time: killed.finished}
 	// A run that was seen with the latest limit had it, unless it was dead by then: the kubelet can take seconds to notice.
 	latest := r.limits.latest()
 	wasSeen := before.running.id == killed.id && before.running.started.Equal(killed.started) && killed.finished.After(latest.pending)

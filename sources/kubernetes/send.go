@@ -10,7 +10,6 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -250,7 +249,7 @@ func (s *source) isUselessLocked(signal *signal) bool {
 		_, isChanging := s.cluster.changed[ref]
 		return !isChanging && time.Since(signal.seen) > ownerTimeout
 	}
-	return signal.metric == clickhouse.MetricMemoryKill && signal.value == 0 && !known.wasStored && signal.time.Before(r.limits.revisions[0].since)
+	return signal.metric == model.MetricMemoryKill && signal.value == 0 && !known.wasStored && signal.time.Before(r.limits.revisions[0].since)
 }
 
 func (s *source) awaitsCgroupLocked(signal *signal) bool {

@@ -7,7 +7,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
@@ -214,7 +213,7 @@ func (s *source) updateGroupLocked(name string) (isFinal bool) {
 func (s *source) labelsLocked(w *kube.Workload, previous *tidemarkv1.Allocation) map[string]string {
 	isSame := previous.GetWorkload() == nil || model.SameWorkload(previous.GetWorkload(), w.ToAPI(""))
 	if !s.names[w.Ref].isCustom || !isSame {
-		return clickhouse.UsableLabels(w.Labels)
+		return model.UsableLabels(w.Labels)
 	}
 	labels := map[string]string{}
 	hasPods := len(s.cluster.liveReplicas(w.Ref)) > 0
@@ -224,7 +223,7 @@ func (s *source) labelsLocked(w *kube.Workload, previous *tidemarkv1.Allocation)
 		}
 	}
 	maps.Copy(labels, w.Labels)
-	return clickhouse.UsableLabels(labels)
+	return model.UsableLabels(labels)
 }
 
 // addFactsLocked adds the factLabels that apply to a service.
@@ -239,7 +238,7 @@ func (s *source) addFactsLocked(a *tidemarkv1.Allocation, ref kube.Ref, previous
 	if len(facts) > 0 {
 		labels := maps.Clone(a.GetLabels()) // the containers share them
 		maps.Copy(labels, facts)
-		a.Labels = clickhouse.UsableLabels(labels)
+		a.Labels = model.UsableLabels(labels)
 	}
 }
 

@@ -8,13 +8,13 @@ import (
 	"github.com/stretchr/testify/require"
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/sources/kubernetes"
 )
 
-const kills = clickhouse.MetricMemoryKill
+const kills = model.MetricMemoryKill
 
 var hourAgo = time.Now().Add(-time.Hour)
 
@@ -161,7 +161,7 @@ func TestStartErrorsAndEvictionsForMemory(t *testing.T) {
 	l.setStatus(func(pod *corev1.Pod) {
 		pod.Status.Phase, pod.Status.Reason, pod.Status.Message = corev1.PodFailed, "Evicted", "The node was low on resource: memory. "
 	})
-	l.wantSamples("prod/db", clickhouse.MetricMemoryEviction, 1)
+	l.wantSamples("prod/db", model.MetricMemoryEviction, 1)
 	l.wantSamples("prod/db", kills, 128*mib)
 }
 
@@ -184,9 +184,9 @@ func TestUsageFollowsCAdvisorsClockAndSurvivesResets(t *testing.T) {
 			"cpu_usage_seconds_total": counter, "cpu_cfs_periods_total": 10 * counter, "cpu_cfs_throttled_periods_total": counter,
 		})
 	}
-	l.wantSamples("prod/db", clickhouse.MetricMemory, 30*mib, 30*mib, 30*mib, 30*mib)
-	l.wantSamples("prod/db", clickhouse.MetricCPU, 0.5, 2)
-	l.wantSamples("prod/db", clickhouse.MetricThrottled, 3, 3)
+	l.wantSamples("prod/db", model.MetricMemory, 30*mib, 30*mib, 30*mib, 30*mib)
+	l.wantSamples("prod/db", model.MetricCPU, 0.5, 2)
+	l.wantSamples("prod/db", model.MetricThrottled, 3, 3)
 }
 
 func TestRisingMemorySignalsBesidePrometheus(t *testing.T) {
@@ -197,14 +197,14 @@ func TestRisingMemorySignalsBesidePrometheus(t *testing.T) {
 	now := time.Now()
 	l.measure(now.Add(-30*time.Second), map[string]float64{"memory_rss": 110 * mib, "memory_working_set_bytes": 110 * mib})
 	l.measure(now.Add(-20*time.Second), map[string]float64{"memory_rss": 118 * mib, "memory_working_set_bytes": 118 * mib})
-	l.wantSamples("prod/db", clickhouse.MetricMemoryNearLimit, 128*mib)
+	l.wantSamples("prod/db", model.MetricMemoryNearLimit, 128*mib)
 
 	l.resize("tidemark-agent", 136*mib)
 	l.setStates(running("a", hourAgo))
 	l.wantMemory("prod/db", 136*mib)
 	l.measure(now.Add(-10*time.Second), map[string]float64{"memory_rss": 126 * mib, "memory_working_set_bytes": 126 * mib}) // under the old limit
-	l.wantSamples("prod/db", clickhouse.MetricMemoryNearLimit, 128*mib)
-	l.wantSamples("prod/db", clickhouse.MetricMemory)
+	l.wantSamples("prod/db", model.MetricMemoryNearLimit, 128*mib)
+	l.wantSamples("prod/db", model.MetricMemory)
 }
 
 func TestUntrustedKubeletIsAProblemButKillsArrive(t *testing.T) {

@@ -19,8 +19,8 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/tidemark-project/tidemark/clients/monitor"
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -160,7 +160,7 @@ func newMetrics(m *monitor.Monitor) metrics {
 	factory := m.Metrics()
 	samples := factory.NewCounterVec(
 		prometheus.CounterOpts{Name: prefix + "samples_total", Help: "Samples that the server has received."}, []string{"metric"})
-	samples.WithLabelValues(clickhouse.MetricMemoryKill) // or increase() would miss the first kill
+	samples.WithLabelValues(model.MetricMemoryKill) // or increase() would miss the first kill
 	return metrics{
 		pods:            factory.NewGauge(prometheus.GaugeOpts{Name: prefix + "pods", Help: "Pods that belong to a workload."}),
 		failingKubelets: factory.NewGauge(prometheus.GaugeOpts{Name: prefix + "failing_kubelets", Help: "Kubelets that cannot be scraped."}),

@@ -13,7 +13,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/testenv/prometheustest"
 	"github.com/tidemark-project/tidemark/sources/prometheus"
 )
@@ -43,7 +43,7 @@ func TestLabelsThatDoNotFitAreReported(t *testing.T) {
 			s := newSite(t)
 			s.start(prom.URL, func(p *prometheus.Prometheus) { p.Backfill = 0 })
 			eventually(t, test.want, func() bool { return strings.Contains(s.problems(), test.want) })
-			require.Empty(t, s.samples("shop/users", clickhouse.MetricMemory, time.Time{}))
+			require.Empty(t, s.samples("shop/users", model.MetricMemory, time.Time{}))
 		})
 	}
 }

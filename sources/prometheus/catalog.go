@@ -9,7 +9,6 @@ import (
 	"text/template"
 	"time"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -25,7 +24,7 @@ const (
 
 // service is a container of a workload.
 type service struct {
-	clickhouse.Service
+	model.Service
 	workload *workload
 	yielded  bool            // another source reports its sizes and kills
 	missing  []missingSeries // set by seriesChecker.hold
@@ -39,7 +38,7 @@ type catalog struct {
 	sizesTime time.Time // of the newest size that was read
 
 	mu          sync.Mutex
-	sizes       map[string]clickhouse.Service    // the newest of each service, stored or about to be
+	sizes       map[string]model.Service         // the newest of each service, stored or about to be
 	noted       map[string]bool                  // sizes that have not been read back yet
 	others      map[string]*tidemarkv1.Component // components that are alive
 	present     *fleet                           // the newest; history is named as it is
@@ -49,7 +48,7 @@ type catalog struct {
 
 func newCatalog(source string, name *template.Template) *catalog {
 	return &catalog{
-		source: source, template: name, sizes: map[string]clickhouse.Service{}, noted: map[string]bool{}, present: &fleet{},
+		source: source, template: name, sizes: map[string]model.Service{}, noted: map[string]bool{}, present: &fleet{},
 		clusterSeen: map[string]time.Time{}, exported: map[exportedLabel]bool{},
 	}
 }
@@ -92,20 +91,20 @@ func (c *catalog) forgetDeleted(read time.Time) {
 		case age > maxKillAge:
 			delete(c.sizes, name)
 		case age > deletionDelay:
-			c.sizes[name] = clickhouse.Service{Name: name, Time: s.Time}
+			c.sizes[name] = model.Service{Name: name, Time: s.Time}
 		}
 	}
 }
 
 // size returns the newest size of a service, or the zero value.
-func (c *catalog) size(name string) clickhouse.Service {
+func (c *catalog) size(name string) model.Service {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.sizes[name]
 }
 
 // setSize makes a size the newest of its service, and returns it with its time: since, or just after the previous size.
-func (c *catalog) setSize(s clickhouse.Service, since time.Time) clickhouse.Service {
+func (c *catalog) setSize(s model.Service, since time.Time) model.Service {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	previous := c.sizes[s.Name].Time
@@ -118,10 +117,10 @@ func (c *catalog) setSize(s clickhouse.Service, since time.Time) clickhouse.Serv
 }
 
 // missingFrom returns the stored services that a fleet does not have, and that no other source looks after.
-func (c *catalog) missingFrom(f *fleet) []clickhouse.Service {
+func (c *catalog) missingFrom(f *fleet) []model.Service {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	var missing []clickhouse.Service
+	var missing []model.Service
 	for name, s := range c.sizes {
 		if owner := c.others[s.Source]; s.Exists() && f.services[name] == nil && (owner == nil || owner.GetStopped()) {
 			missing = append(missing, s)
@@ -130,16 +129,16 @@ func (c *catalog) missingFrom(f *fleet) []clickhouse.Service {
 	return missing
 }
 
-func (c *catalog) isOwn(s clickhouse.Service) bool { return s.Workload != nil && s.Source == c.source }
+func (c *catalog) isOwn(s model.Service) bool { return s.Workload != nil && s.Source == c.source }
 
 // isForeign reports whether a service belongs to another source.
-func (c *catalog) isForeign(s clickhouse.Service) bool {
+func (c *catalog) isForeign(s model.Service) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.isForeignLocked(s)
 }
 
-func (c *catalog) isForeignLocked(s clickhouse.Service) bool {
+func (c *catalog) isForeignLocked(s model.Service) bool {
 	owner := c.others[s.Source]
 	switch {
 	case owner == nil:
@@ -152,7 +151,7 @@ func (c *catalog) isForeignLocked(s clickhouse.Service) bool {
 }
 
 // anyStored reports whether the stored size of any present service meets a condition.
-func (c *catalog) anyStored(condition func(clickhouse.Service) bool) bool {
+func (c *catalog) anyStored(condition func(model.Service) bool) bool {
 	for name := range c.getPresent().services {
 		if condition(c.size(name)) {
 			return true
@@ -204,14 +203,14 @@ func (c *catalog) assign(f *fleet) {
 // recallPodsLocked gives each workload without live pods one that is made from its stored services, unless a pod has run since.
 // Prometheus has no series of a pod template.
 func (c *catalog) recallPodsLocked(f *fleet) {
-	stored := map[*workload][]clickhouse.Service{}
+	stored := map[*workload][]model.Service{}
 	for _, s := range c.sizes {
 		if w := f.find(s.Workload); w != nil && w.exists && !w.hasLivePods && s.Exists() {
 			stored[w] = append(stored[w], s)
 		}
 	}
 	for w, services := range stored {
-		if len(w.Pods) > 0 && slices.ContainsFunc(services, func(s clickhouse.Service) bool { return !s.Asleep || w.Pods[0].Created.After(s.Time) }) {
+		if len(w.Pods) > 0 && slices.ContainsFunc(services, func(s model.Service) bool { return !s.Asleep || w.Pods[0].Created.After(s.Time) }) {
 			continue
 		}
 		var recalled kube.Pod
@@ -256,7 +255,7 @@ func (c *catalog) previousLocked(name string) *tidemarkv1.Allocation {
 	if present := c.present.services[name]; present != nil && !c.isForeignLocked(stored) {
 		stored.Workload = present.Workload
 	}
-	return clickhouse.ServiceToAPI(stored)
+	return model.ServiceToAPI(stored)
 }
 
 func (c *catalog) addServicesLocked(f *fleet, name string, w *workload, conflict string) {
@@ -275,7 +274,7 @@ func (c *catalog) addServicesLocked(f *fleet, name string, w *workload, conflict
 	}
 	w.Labels = c.labelsLocked(f, w, stored)
 	for _, allocation := range w.Allocations(name, c.previousLocked) {
-		s := &service{Service: clickhouse.ServiceFromAPI(allocation), workload: w, yielded: yielded}
+		s := &service{Service: model.ServiceFromAPI(allocation), workload: w, yielded: yielded}
 		s.Source, s.Conflict = c.source, conflict
 		limitsKnown := f.limitsKnown[w.Cluster]
 		if w.recalled != nil {
@@ -296,7 +295,7 @@ func (c *catalog) addServicesLocked(f *fleet, name string, w *workload, conflict
 
 // isShared reports whether another source's service is this workload. Two Prometheus servers watch the same cluster only if they
 // agree on its name.
-func isShared(stored clickhouse.Service, w *workload) bool {
+func isShared(stored model.Service, w *workload) bool {
 	sameCluster := w.Cluster != "" && w.Cluster == stored.Workload.GetCluster()
 	return stored.Workload == nil || model.SameWorkload(stored.Workload, w.ToAPI("")) && (sameCluster || stored.Workload.GetUid() != "")
 }

@@ -11,10 +11,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/prometheus/common/model"
+	prommodel "github.com/prometheus/common/model"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -103,11 +103,13 @@ type (
 	}
 )
 
-func podOf(m model.Metric) podID {
+func podOf(m prommodel.Metric) podID {
 	return podID{string(m["cluster"]), string(m["namespace"]), string(m["pod"])}
 }
 
-func containerOf(m model.Metric) containerID { return containerID{podOf(m), string(m["container"])} }
+func containerOf(m prommodel.Metric) containerID {
+	return containerID{podOf(m), string(m["container"])}
+}
 
 // fleet is the workloads that existed between two times, as they were at the end. It does not change once it is the present one.
 type fleet struct {
@@ -137,7 +139,7 @@ type workload struct {
 	oldestPod time.Time       // when it was created
 	changes   []replicaChange // oldest first; may be empty if the span is short
 	missing   []missingSeries
-	recalled  *clickhouse.Service // one of the stored services that its pod is made from, if it is
+	recalled  *model.Service // one of the stored services that its pod is made from, if it is
 
 	labeled         bool // it has a series of labels
 	declared        bool // it has its declaringSeries
@@ -172,8 +174,8 @@ func (p *Prometheus) readFleet(ctx context.Context, from, to time.Time) (*fleet,
 		f.clusters[f.clusterOf(series.Metric)] = true
 	}
 	f.addWorkloads(answers)
-	f.eachPod(answers[podStarts], func(p *pod, series *model.SampleStream) { p.created = time.Unix(int64(last(series)), 0) })
-	f.eachPod(answers[livePods], func(p *pod, _ *model.SampleStream) { p.live = true })
+	f.eachPod(answers[podStarts], func(p *pod, series *prommodel.SampleStream) { p.created = time.Unix(int64(last(series)), 0) })
+	f.eachPod(answers[livePods], func(p *pod, _ *prommodel.SampleStream) { p.live = true })
 	f.addLabels(answers[labels])
 	f.addAutoscalers(answers[autoscalers])
 	f.addContainers(answers)
@@ -198,18 +200,20 @@ func (f *fleet) window() time.Duration {
 	return f.to.Sub(f.from) + max(f.scrape.lookback(), 2*minSleep)
 }
 
-func (f *fleet) clusterOf(m model.Metric) string { return cmp.Or(string(m["cluster"]), f.clusterName) }
+func (f *fleet) clusterOf(m prommodel.Metric) string {
+	return cmp.Or(string(m["cluster"]), f.clusterName)
+}
 
-func (f *fleet) ref(m model.Metric, kind string, nameLabel model.LabelName) kube.Ref {
+func (f *fleet) ref(m prommodel.Metric, kind string, nameLabel prommodel.LabelName) kube.Ref {
 	return kube.Ref{Cluster: f.clusterOf(m), Namespace: string(m["namespace"]), Kind: kind, Name: string(m[nameLabel])}
 }
 
-func (f *fleet) ownerOf(m model.Metric) kube.Ref {
+func (f *fleet) ownerOf(m prommodel.Metric) kube.Ref {
 	return f.ref(m, string(m["owner_kind"]), "owner_name")
 }
 
 // subjectOf returns the workload that a series describes.
-func (f *fleet) subjectOf(m model.Metric) kube.Ref {
+func (f *fleet) subjectOf(m prommodel.Metric) kube.Ref {
 	switch {
 	case m["daemonset"] != "":
 		return f.ref(m, "DaemonSet", "daemonset")
@@ -223,7 +227,7 @@ func (f *fleet) subjectOf(m model.Metric) kube.Ref {
 }
 
 // eachPod visits the series of the pods that belong to a workload.
-func (f *fleet) eachPod(matrix model.Matrix, visit func(*pod, *model.SampleStream)) {
+func (f *fleet) eachPod(matrix prommodel.Matrix, visit func(*pod, *prommodel.SampleStream)) {
 	for _, series := range matrix {
 		if p := f.pods[podOf(series.Metric)]; p != nil {
 			visit(p, series)
@@ -232,7 +236,7 @@ func (f *fleet) eachPod(matrix model.Matrix, visit func(*pod, *model.SampleStrea
 }
 
 // container returns the container that a series describes, and adds it if it is new.
-func (p *pod) container(series *model.SampleStream) *kube.Container {
+func (p *pod) container(series *prommodel.SampleStream) *kube.Container {
 	name := string(series.Metric["container"])
 	if name == "" { // the label was dropped
 		return &kube.Container{}
@@ -243,18 +247,18 @@ func (p *pod) container(series *model.SampleStream) *kube.Container {
 	return p.containers[name]
 }
 
-func (f *fleet) addContainers(answers map[string]model.Matrix) {
-	f.eachPod(answers[containers], func(p *pod, series *model.SampleStream) {
+func (f *fleet) addContainers(answers map[string]prommodel.Matrix) {
+	f.eachPod(answers[containers], func(p *pod, series *prommodel.SampleStream) {
 		p.listed = true
 		p.container(series)
 	})
 	requestsKnown := map[string]bool{}
-	f.eachPod(answers[requests], func(p *pod, series *model.SampleStream) {
+	f.eachPod(answers[requests], func(p *pod, series *prommodel.SampleStream) {
 		c := p.container(series)
 		setAmount(series, &c.CPURequest, &c.MemoryRequest)
 		requestsKnown[f.clusterOf(series.Metric)] = true
 	})
-	f.eachPod(answers[limits], func(p *pod, series *model.SampleStream) {
+	f.eachPod(answers[limits], func(p *pod, series *prommodel.SampleStream) {
 		c := p.container(series)
 		setAmount(series, &c.CPULimit, &c.MemoryLimit)
 	})
@@ -264,7 +268,7 @@ func (f *fleet) addContainers(answers map[string]model.Matrix) {
 	}
 }
 
-func setAmount(series *model.SampleStream, millicores, bytes *int64) {
+func setAmount(series *prommodel.SampleStream, millicores, bytes *int64) {
 	if series.Metric["resource"] == "cpu" {
 		*millicores = int64(math.Round(1000 * last(series)))
 	} else {
@@ -272,7 +276,7 @@ func setAmount(series *model.SampleStream, millicores, bytes *int64) {
 	}
 }
 
-func (f *fleet) addUsage(memory model.Matrix) {
+func (f *fleet) addUsage(memory prommodel.Matrix) {
 	f.measured = make(map[containerID]bool, len(memory))
 	for _, series := range memory {
 		id := containerOf(series.Metric)
@@ -285,8 +289,8 @@ func (f *fleet) addUsage(memory model.Matrix) {
 }
 
 // markInitContainers keeps native sidecars, and removes the init containers that run once.
-func (f *fleet) markInitContainers(matrix model.Matrix) {
-	f.eachPod(matrix, func(p *pod, series *model.SampleStream) {
+func (f *fleet) markInitContainers(matrix prommodel.Matrix) {
+	f.eachPod(matrix, func(p *pod, series *prommodel.SampleStream) {
 		if series.Metric["restart_policy"] == "Always" {
 			p.container(series).NativeSidecar = true
 		} else {

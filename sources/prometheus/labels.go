@@ -7,7 +7,6 @@ import (
 
 	prommodel "github.com/prometheus/common/model"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
 )
@@ -49,7 +48,7 @@ func (f *fleet) addLabels(matrix prommodel.Matrix) {
 
 // labelsLocked returns the labels of a workload's services. A stored label stays unless Prometheus would show it if the workload
 // still had it. c.mu must be held.
-func (c *catalog) labelsLocked(f *fleet, w *workload, stored clickhouse.Service) map[string]string {
+func (c *catalog) labelsLocked(f *fleet, w *workload, stored model.Service) map[string]string {
 	labels := maps.Clone(w.Labels)
 	// Without an allowlist, kube-state-metrics has no series of labels. Older versions have empty ones.
 	if !w.labeled || !f.hasLabels[w.Cluster] {
@@ -68,5 +67,5 @@ func (c *catalog) labelsLocked(f *fleet, w *workload, stored clickhouse.Service)
 			labels[name], labels[model.LabelsMissing] = value, notExported
 		}
 	}
-	return clickhouse.UsableLabels(labels)
+	return model.UsableLabels(labels)
 }

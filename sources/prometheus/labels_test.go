@@ -8,7 +8,6 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/testenv/prometheustest"
 	"github.com/tidemark-project/tidemark/internal/testenv/stacktest"
@@ -31,7 +30,7 @@ func TestLabelIsRemovedOnlyIfPrometheusWouldShowIt(t *testing.T) {
 	require.NoError(t, os.WriteFile(policy, []byte("policies: [{name: db, labels: {app.kubernetes.io/name: db}, mode: observe-only}]"), 0o600))
 	s := &site{Stack: stacktest.Start(t, server.Config{Policy: policy}), t: t, ingest: true}
 	for _, name := range []string{"shop/gap", "shop/partial", "shop/empty"} {
-		require.NoError(t, s.DB.SaveSizes(t.Context(), []clickhouse.Service{{
+		require.NoError(t, s.DB.SaveSizes(t.Context(), []model.Service{{
 			Name: name, Size: size.Size{CPUMillis: 1000, MemoryBytes: 128 * mib, Replicas: 1}, Labels: labels{hold: day},
 		}}))
 	}

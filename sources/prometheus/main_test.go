@@ -22,7 +22,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tidemark-project/tidemark/clients/monitor"
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/testenv/clickhousetest"
 	"github.com/tidemark-project/tidemark/internal/testenv/prometheustest"
 	"github.com/tidemark-project/tidemark/internal/testenv/stacktest"
@@ -118,10 +118,10 @@ func run(t *testing.T, parts ...func(context.Context)) (stop func()) {
 }
 
 // sizes returns the newest size of each service that is not deleted.
-func (s *site) sizes() map[string]clickhouse.Service {
+func (s *site) sizes() map[string]model.Service {
 	services, err := s.DB.Services(s.t.Context(), time.Time{})
 	require.NoError(s.t, err)
-	sizes := map[string]clickhouse.Service{}
+	sizes := map[string]model.Service{}
 	for _, service := range services {
 		if service.Exists() {
 			sizes[service.Name] = service
@@ -137,10 +137,10 @@ func (s *site) awaitServices(names ...string) {
 	}, patience, tick)
 }
 
-func (s *site) history(service string) *clickhouse.History {
+func (s *site) history(service string) *model.History {
 	histories, err := s.DB.Histories(s.t.Context(), []string{service}, time.Now())
 	require.NoError(s.t, err)
-	return cmp.Or(histories[service], &clickhouse.History{})
+	return cmp.Or(histories[service], &model.History{})
 }
 
 // samples returns the values that were written for times after the given one, oldest first.
@@ -155,7 +155,7 @@ func (s *site) samples(service, metric string, after time.Time) []float64 {
 }
 
 func (s *site) kills(service string) []float64 {
-	return s.samples(service, clickhouse.MetricMemoryKill, time.Time{})
+	return s.samples(service, model.MetricMemoryKill, time.Time{})
 }
 
 // awaitKills waits until the server can see some kills of a service. During an insert, samples appear before their signals.
@@ -168,7 +168,7 @@ func (s *site) awaitKills(service string, count int) {
 func (s *site) awaitRounds(service string) {
 	s.t.Helper()
 	then := time.Now().Add(6 * time.Second)
-	eventually(s.t, "more usage", func() bool { return len(s.samples(service, clickhouse.MetricMemory, then)) > 0 })
+	eventually(s.t, "more usage", func() bool { return len(s.samples(service, model.MetricMemory, then)) > 0 })
 }
 
 func (s *site) evaluate(service string) *tidemarkv1.Recommendation {

@@ -8,10 +8,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/prometheus/common/model"
+	prommodel "github.com/prometheus/common/model"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/labelname"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
@@ -68,14 +68,14 @@ func (w *workload) lacks(series missingSeries) {
 }
 
 // findMissing notes the series about pods that workloads lack.
-func (f *fleet) findMissing(answers map[string]model.Matrix) {
+func (f *fleet) findMissing(answers map[string]prommodel.Matrix) {
 	hasPhases, hasRequests := map[string]bool{}, map[string]bool{}
 	for _, series := range answers[phases] {
 		hasPhases[f.clusterOf(series.Metric)] = true
 	}
 	type amount struct {
 		container containerID
-		resource  model.LabelValue
+		resource  prommodel.LabelValue
 	}
 	requested, lacksRequest, lacksInitInfo := map[amount]bool{}, map[podID]bool{}, map[podID]bool{}
 	for _, series := range answers[requests] {
@@ -318,7 +318,7 @@ func withHolds(labels map[string]string, missing []missingSeries) map[string]str
 			labels[labelname.MemoryDataMissing] = series.name
 		}
 	}
-	return clickhouse.UsableLabels(labels)
+	return model.UsableLabels(labels)
 }
 
 // warn says in the status which series are missing now, and what that costs.

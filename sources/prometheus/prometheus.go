@@ -22,7 +22,6 @@ import (
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/sources/internal/poll"
-	"github.com/tidemark-project/tidemark/storage"
 )
 
 const (
@@ -42,13 +41,14 @@ const (
 //
 // It reads forward in time from where the stored data end, so an outage of anything leaves no gap.
 type Prometheus struct {
-	API    promapi.API // see NewAPI
+	API promapi.API // see NewAPI
+	// Tables is usually a storage.DB. Package storage also names the types in these methods.
 	Tables interface {
-		Histories(ctx context.Context, services []string, now time.Time) (map[string]*storage.History, error)
-		Services(ctx context.Context, since time.Time) ([]storage.Service, error)
-		SaveSamples(ctx context.Context, samples []storage.Sample) error
+		Histories(ctx context.Context, services []string, now time.Time) (map[string]*model.History, error)
+		Services(ctx context.Context, since time.Time) ([]model.Service, error)
+		SaveSamples(ctx context.Context, samples []model.Sample) error
 		SaveUsage(ctx context.Context, usage map[string][]recommender.Slot) error
-		SaveSizes(ctx context.Context, services []storage.Service) error
+		SaveSizes(ctx context.Context, services []model.Service) error
 	}
 	Server      Server             // if set, it is used instead of Tables
 	ServiceName *template.Template // makes the name of a service from a Workload
@@ -107,7 +107,7 @@ func (p *Prometheus) Run(ctx context.Context) {
 	backfill, endBackfill := context.WithTimeout(ctx, maxHistoryWait)
 	defer endBackfill()
 	usage.endBackfill, state.backfill = endBackfill, backfill.Done()
-	if p.catalog.anyStored(func(s storage.Service) bool { return s.Exists() }) {
+	if p.catalog.anyStored(func(s model.Service) bool { return s.Exists() }) {
 		endBackfill()
 	}
 	interval := min(killInterval, p.Interval)
@@ -160,7 +160,7 @@ func (p *Prometheus) resume(ctx context.Context, usage *usageReader, state *stat
 	switch {
 	case p.catalog.anyStored(p.catalog.isOwn):
 		begin = newest.Add(-recommender.SlotLength)
-	case p.catalog.anyStored(func(s storage.Service) bool { return s.Workload.GetUid() != "" }):
+	case p.catalog.anyStored(func(s model.Service) bool { return s.Workload.GetUid() != "" }):
 		begin = usage.begin // only the history is ours
 	default:
 		begin = earlier(begin, newest)
@@ -201,7 +201,7 @@ func (p *Prometheus) storedSlots(ctx context.Context, f *fleet, since time.Time)
 	return common, nil
 }
 
-func (p *Prometheus) saveSamples(ctx context.Context, samples []storage.Sample) error {
+func (p *Prometheus) saveSamples(ctx context.Context, samples []model.Sample) error {
 	if len(samples) == 0 {
 		return nil
 	}

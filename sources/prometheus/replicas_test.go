@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/testenv/prometheustest"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
@@ -128,7 +128,7 @@ func TestSizeThatAnAgentGivesToASleepingWorkloadStays(t *testing.T) {
 
 	reported := s.sizes()["shop/web"]
 	reported.Size.MemoryBytes, reported.Limits.MemoryBytes, reported.Time = gib, gib, time.Time{}
-	require.NoError(t, s.DB.SaveSizes(t.Context(), []clickhouse.Service{reported}))
+	require.NoError(t, s.DB.SaveSizes(t.Context(), []model.Service{reported}))
 	time.Sleep(3 * time.Second) // the source reads what others have stored
 	cluster.Change(0, func(w *workload) { w.Labels = map[string]string{"tier": "silver"} })
 

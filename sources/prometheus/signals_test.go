@@ -18,8 +18,8 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/testenv/prometheustest"
 	"github.com/tidemark-project/tidemark/recommender/size"
 	"github.com/tidemark-project/tidemark/sources/prometheus"
@@ -146,7 +146,7 @@ func TestCrashLoopIsRescuedWhileUsageQueriesFail(t *testing.T) {
 		})
 	}
 	require.Equal(t, []float64{128 * mib, 192 * mib}, s.kills("shop/loop"))
-	require.Equal(t, []float64{1}, s.samples("shop/evicted", clickhouse.MetricMemoryEviction, time.Time{}))
+	require.Equal(t, []float64{1}, s.samples("shop/evicted", model.MetricMemoryEviction, time.Time{}))
 	eventually(t, "the status", func() bool { return strings.Contains(s.problems(), "too many series") })
 }
 
@@ -170,7 +170,7 @@ func TestKillRightAfterAResizeCountsByTheAgentsReport(t *testing.T) {
 	cluster.Change(0, func(w *workload) { w.Undescribed = true }) // no scrape falls between resize and kill
 	reported := s.sizes()["shop/redis"]
 	reported.Size.MemoryBytes, reported.Limits.MemoryBytes, reported.Time = 192*mib, 192*mib, time.Time{}
-	require.NoError(t, s.DB.SaveSizes(t.Context(), []clickhouse.Service{reported}))
+	require.NoError(t, s.DB.SaveSizes(t.Context(), []model.Service{reported}))
 	killed := time.Now().Add(4 * time.Second)
 	s.awaitRounds("shop/forks") // a scrape is dated at its start, which has to be after the kill
 	cluster.Change(0, func(w *workload) {

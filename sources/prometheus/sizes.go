@@ -4,15 +4,12 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"time"
 
 	metrics "github.com/prometheus/client_golang/prometheus"
-	"google.golang.org/protobuf/proto"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/recommender"
@@ -39,13 +36,13 @@ type stateReader struct {
 	seen           map[string]*sighting // by service
 	repeated       time.Time
 	unnamed        int // workloads, when last logged
-	pendingSizes   []clickhouse.Service
-	pendingSignals []clickhouse.Sample
+	pendingSizes   []model.Service
+	pendingSignals []model.Sample
 }
 
 // sighting is how Prometheus last showed a service. Only a service that was seen can be deleted.
 type sighting struct {
-	clickhouse.Service
+	model.Service
 	pods         []podID
 	isHistory    bool
 	missingSince time.Time
@@ -166,9 +163,9 @@ func (r *stateReader) noteSignals(f *fleet, signals []signal) map[string][]kill 
 			if s.yielded && (signal.kind != datedKills || time.Since(signal.time) < historyAfter) {
 				continue
 			}
-			sample := clickhouse.Sample{Service: s.Name, Replica: signal.container.pod.name, Metric: clickhouse.MetricMemoryKill, Time: signal.time, Value: 1}
+			sample := model.Sample{Service: s.Name, Replica: signal.container.pod.name, Metric: model.MetricMemoryKill, Time: signal.time, Value: 1}
 			if signal.kind == evictions {
-				sample.Metric = clickhouse.MetricMemoryEviction
+				sample.Metric = model.MetricMemoryEviction
 			} else if had := signal.timeline.memoryAt(signal.earliest, r.catalog.size(s.Name)); had.limit > 0 {
 				sample.Value = float64(had.limit)
 				kills[s.Name] = append(kills[s.Name], kill{signal.time, had})
@@ -233,8 +230,8 @@ type replicaHistory struct {
 }
 
 // noteAmong notes the changes of replicas up to a time, and then a row with the replicas of that time.
-func (r *stateReader) noteAmong(replicas *replicaHistory, row clickhouse.Service, since time.Time) {
-	withReplicas := func(s clickhouse.Service) clickhouse.Service {
+func (r *stateReader) noteAmong(replicas *replicaHistory, row model.Service, since time.Time) {
+	withReplicas := func(s model.Service) model.Service {
 		s.Size.Replicas, s.Asleep, s.Origin = replicas.current, replicas.current == 0, ""
 		return s
 	}
@@ -253,29 +250,24 @@ func (r *stateReader) noteAmong(replicas *replicaHistory, row clickhouse.Service
 }
 
 // sameSize ignores limits that are unknown.
-func sameSize(a, b clickhouse.Service) bool {
+func sameSize(a, b model.Service) bool {
 	return a.Size == b.Size && (a.Limits == b.Limits || !a.Limits.Known || !b.Limits.Known)
 }
 
-func sameRow(a, b clickhouse.Service) bool {
-	return a.Size == b.Size && a.Asleep == b.Asleep && a.Limits == b.Limits && a.Source == b.Source && a.Conflict == b.Conflict &&
-		maps.Equal(a.Labels, b.Labels) && proto.Equal(a.Workload, b.Workload)
-}
-
 // note makes a row the newest of its service, unless it says nothing new.
-func (r *stateReader) note(row clickhouse.Service, since time.Time) {
-	if !sameRow(r.catalog.size(row.Name), row) {
+func (r *stateReader) note(row model.Service, since time.Time) {
+	if !row.Equal(r.catalog.size(row.Name)) {
 		r.pendingSizes = append(r.pendingSizes, r.catalog.setSize(row, since))
 	}
 }
 
 // serverSeesConflict reports whether it is enough to send a service's size: the server then finds that another source has the name.
-func (r *stateReader) serverSeesConflict(stored clickhouse.Service, s *service) bool {
+func (r *stateReader) serverSeesConflict(stored model.Service, s *service) bool {
 	return r.Server != nil && s.yielded && s.workload.exists && stored.Workload != nil && !model.SameWorkload(stored.Workload, s.Workload)
 }
 
 // noteConflict sets or clears our own conflict on a service that belongs to another source.
-func (r *stateReader) noteConflict(stored clickhouse.Service, conflict string) {
+func (r *stateReader) noteConflict(stored model.Service, conflict string) {
 	ours := reportedBy(r.catalog.source)
 	if stored.Exists() && (strings.HasSuffix(stored.Conflict, ours) || stored.Conflict == "" && strings.HasSuffix(conflict, ours)) {
 		stored.Conflict = conflict
@@ -304,7 +296,7 @@ func (r *stateReader) noteDeletions(f *fleet) {
 		case r.catalog.isForeign(stored):
 			r.noteConflict(stored, "")
 		case stored.Exists() && (stored.Workload == nil || model.SameWorkload(stored.Workload, seen.Workload)):
-			r.note(clickhouse.Service{Name: name, Labels: stored.Labels, Workload: seen.Workload, Source: r.catalog.source}, f.from)
+			r.note(model.Service{Name: name, Labels: stored.Labels, Workload: seen.Workload, Source: r.catalog.source}, f.from)
 		}
 	}
 }
@@ -314,7 +306,7 @@ func (r *stateReader) noteRenames(f *fleet) {
 	for _, stored := range r.catalog.missingFrom(f) {
 		main, _ := model.MainService(stored.Name, stored.Workload)
 		if w := f.find(stored.Workload); w != nil && w.name != "" && w.name != main && (r.catalog.isOwn(stored) || stored.Conflict != "") {
-			r.note(clickhouse.Service{Name: stored.Name, Labels: stored.Labels, Workload: stored.Workload, Source: stored.Source}, f.to)
+			r.note(model.Service{Name: stored.Name, Labels: stored.Labels, Workload: stored.Workload, Source: stored.Source}, f.to)
 		}
 	}
 }
@@ -348,13 +340,13 @@ func (r *stateReader) flush(ctx context.Context) error {
 	if r.Server != nil && r.read.Sub(r.repeated) >= repeatInterval {
 		r.repeated = r.read
 		for name, s := range r.catalog.getPresent().services {
-			if stored := r.catalog.size(name); sameRow(stored, s.Service) || r.serverSeesConflict(stored, s) {
+			if stored := r.catalog.size(name); stored.Equal(s.Service) || r.serverSeesConflict(stored, s) {
 				rows = append(rows, s.Service)
 			}
 		}
 	}
 	// In the same batch as its deletion, a service of the past is never listed.
-	slices.SortStableFunc(rows, func(a, b clickhouse.Service) int { return cmp.Compare(a.Name, b.Name) })
+	slices.SortStableFunc(rows, func(a, b model.Service) int { return cmp.Compare(a.Name, b.Name) })
 	saving, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 	if err := r.store.SaveSizes(saving, rows); err != nil {

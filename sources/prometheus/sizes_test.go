@@ -9,7 +9,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tidemark-project/tidemark/clients/monitor"
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/testenv/prometheustest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -57,7 +56,7 @@ func TestSizesFollowTheClusterAndTheAgent(t *testing.T) {
 
 	reported := s.sizes()["shop/users"]
 	reported.Size.MemoryBytes, reported.Limits.MemoryBytes, reported.Time = gib, gib, time.Time{}
-	require.NoError(t, s.DB.SaveSizes(t.Context(), []clickhouse.Service{reported}))
+	require.NoError(t, s.DB.SaveSizes(t.Context(), []model.Service{reported}))
 	cluster.Change(0, func(w *workload) { w.Revision, w.Started, w.Memory, w.SideCar = 1, time.Now(), 96*mib, false })
 	s.awaitServices("shop/orders", "shop/users")
 	require.EqualValues(t, 96*mib, s.sizes()["shop/orders"].Size.MemoryBytes)
@@ -77,7 +76,7 @@ func TestOnlyDeletedWorkloadsAreDeleted(t *testing.T) {
 		cluster := prometheustest.NewCluster(database("deleted"), database("stopped"), database("sharded"),
 			database("remote", func(w *workload) { w.Cluster = "us" }), database("meanwhile"), database("stays"))
 		prom := prometheustest.Start(t, cluster, prometheustest.Config{})
-		require.NoError(t, s.DB.SaveSizes(t.Context(), []clickhouse.Service{{Name: "shop/vm", Size: size.Size{Replicas: 1}}}))
+		require.NoError(t, s.DB.SaveSizes(t.Context(), []model.Service{{Name: "shop/vm", Size: size.Size{Replicas: 1}}}))
 		stop := s.start(prom.URL)
 		s.awaitServices("shop/deleted", "shop/stopped", "shop/sharded", "shop/remote", "shop/meanwhile", "shop/stays", "shop/vm")
 
@@ -106,7 +105,7 @@ func TestUpgradeKeepsServicesAndFillsInTheRest(t *testing.T) {
 	prom := prometheustest.Start(t, cluster, prometheustest.Config{History: 2 * time.Hour})
 	s := newSite(t)
 	had := size.Size{CPUMillis: 1000, MemoryBytes: 128 * mib, Replicas: 1}
-	require.NoError(t, s.DB.SaveSizes(t.Context(), []clickhouse.Service{{Name: "shop/orders", Size: had}, {Name: "shop/old", Size: had}}))
+	require.NoError(t, s.DB.SaveSizes(t.Context(), []model.Service{{Name: "shop/orders", Size: had}, {Name: "shop/old", Size: had}}))
 	require.NoError(t, s.DB.SaveUsage(t.Context(), map[string][]recommender.Slot{"shop/orders": recentUsage(14 * time.Hour)}))
 	s.start(prom.URL)
 	s.awaitServices("shop/orders", "shop/orders:istio-proxy", "shop/orders:shipper")
@@ -167,7 +166,7 @@ func TestTwoSourcesDoNotShareAService(t *testing.T) {
 		s.awaitServices("shop/api", "shop/prod", "shop/dev")
 		s.awaitRounds("shop/dev")
 		require.Contains(t, s.sizes()["shop/api"].Conflict, dev.URL.Host)
-		require.NotContains(t, s.samples("shop/api", clickhouse.MetricMemory, time.Time{}), float64(16*mib))
+		require.NotContains(t, s.samples("shop/api", model.MetricMemory, time.Time{}), float64(16*mib))
 
 		cluster.Change(0, func(w *workload) { w.Replicas = 0 })
 		eventually(t, "the end of the conflict", func() bool { return s.sizes()["shop/api"].Conflict == "" })
@@ -185,7 +184,7 @@ func TestKubernetesSourceOwnsSizesAndKills(t *testing.T) {
 		_, err := s.Client.ReportComponent(t.Context(), &tidemarkv1.ReportComponentRequest{Component: &tidemarkv1.Component{Name: "source kubernetes watched"}})
 		require.NoError(t, err)
 		for name, container := range map[string]string{"watched": "istio-proxy", "orphaned": "db"} {
-			require.NoError(t, s.DB.SaveSizes(t.Context(), []clickhouse.Service{{
+			require.NoError(t, s.DB.SaveSizes(t.Context(), []model.Service{{
 				Name: "shop/" + name, Size: size.Size{CPUMillis: 1000, MemoryBytes: 128 * mib, Replicas: 1}, Source: "source kubernetes " + name,
 				Workload: &tidemarkv1.Workload{Namespace: "shop", Kind: "StatefulSet", Name: name, Container: container, Uid: name},
 			}}))

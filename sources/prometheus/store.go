@@ -10,7 +10,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidemark-project/tidemark/clients/monitor"
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/sources/internal/poll"
@@ -27,15 +27,15 @@ type store interface {
 }
 
 type rows interface {
-	Services(ctx context.Context, since time.Time) ([]clickhouse.Service, error)
-	SaveSamples(ctx context.Context, samples []clickhouse.Sample) error
+	Services(ctx context.Context, since time.Time) ([]model.Service, error)
+	SaveSamples(ctx context.Context, samples []model.Sample) error
 	SaveUsage(ctx context.Context, usage map[string][]recommender.Slot) error
-	SaveSizes(ctx context.Context, services []clickhouse.Service) error
+	SaveSizes(ctx context.Context, services []model.Service) error
 }
 
 type tables interface {
 	rows
-	Histories(ctx context.Context, services []string, now time.Time) (map[string]*clickhouse.History, error)
+	Histories(ctx context.Context, services []string, now time.Time) (map[string]*model.History, error)
 }
 
 // database has the optional methods of tables.
@@ -43,8 +43,6 @@ type database interface {
 	CheckVersion(ctx context.Context) error
 	Components(ctx context.Context) ([]*tidemarkv1.Component, error)
 }
-
-var _ database = (*clickhouse.DB)(nil)
 
 // directStore writes to ClickHouse.
 type directStore struct{ tables }
@@ -124,19 +122,19 @@ func (s *ingestStore) usageSlots(ctx context.Context, services []string, since t
 	return slots, err
 }
 
-func (s *ingestStore) Services(ctx context.Context, since time.Time) ([]clickhouse.Service, error) {
+func (s *ingestStore) Services(ctx context.Context, since time.Time) ([]model.Service, error) {
 	request := &tidemarkv1.ListSizesRequest{}
 	if !since.IsZero() {
 		request.SinceTime = timestamppb.New(since)
 	}
-	var services []clickhouse.Service
+	var services []model.Service
 	for {
 		page, err := s.server.ListSizes(ctx, request)
 		if err != nil {
 			return nil, fmt.Errorf("list sizes: %w", err)
 		}
 		for _, allocation := range page.GetAllocations() {
-			services = append(services, clickhouse.ServiceFromAPI(allocation))
+			services = append(services, model.ServiceFromAPI(allocation))
 		}
 		request.PageToken = page.GetNextPageToken()
 		if request.PageToken == "" {
@@ -145,17 +143,17 @@ func (s *ingestStore) Services(ctx context.Context, since time.Time) ([]clickhou
 	}
 }
 
-func (s *ingestStore) SaveSizes(ctx context.Context, services []clickhouse.Service) error {
+func (s *ingestStore) SaveSizes(ctx context.Context, services []model.Service) error {
 	allocations := make([]*tidemarkv1.Allocation, len(services))
 	for i, service := range services {
-		allocations[i] = clickhouse.ServiceToAPI(service)
+		allocations[i] = model.ServiceToAPI(service)
 	}
 	return write(ctx, s, "sizes", allocations, sizesPerCall, func(ctx context.Context, batch []*tidemarkv1.Allocation) (response, error) {
 		return s.server.WriteSizes(ctx, &tidemarkv1.WriteSizesRequest{Allocations: batch})
 	})
 }
 
-func (s *ingestStore) SaveSamples(ctx context.Context, samples []clickhouse.Sample) error {
+func (s *ingestStore) SaveSamples(ctx context.Context, samples []model.Sample) error {
 	messages := make([]*tidemarkv1.Sample, len(samples))
 	for i, sample := range samples {
 		messages[i] = &tidemarkv1.Sample{

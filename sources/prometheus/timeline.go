@@ -8,10 +8,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/prometheus/common/model"
+	prommodel "github.com/prometheus/common/model"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/model"
 )
 
 const (
@@ -44,10 +44,10 @@ type timeline struct {
 	from      time.Time
 	scrapes   []*scrape // of kube-state-metrics, oldest first
 	previous  *scrape   // the last one before from, of endSeries only; nil if there is none
-	oomEvents model.Matrix
-	usage     []model.SamplePair
+	oomEvents prommodel.Matrix
+	usage     []prommodel.SamplePair
 	// Of the pod's cgroup, which outlives the container.
-	podLimit, podPeak []model.SamplePair
+	podLimit, podPeak []prommodel.SamplePair
 	alone             bool // the pod has no other container
 }
 
@@ -86,18 +86,18 @@ func (p *Prometheus) readTimelines(ctx context.Context, candidates []candidate, 
 	if err != nil {
 		return nil, err
 	}
-	var previous model.Matrix
+	var previous prommodel.Matrix
 	if slices.ContainsFunc(candidates, func(c candidate) bool { return c.kind == undatedKills }) {
 		previous, err = p.askEach(ctx, endSeries, "last_over_time($name"+matchers+"[$window])", from, maxKillAge)
 		if err != nil {
 			return nil, err
 		}
 	}
-	uids := map[model.LabelValue]bool{}
+	uids := map[prommodel.LabelValue]bool{}
 	for _, series := range matrix {
 		uids[series.Metric["uid"]] = true
 	}
-	previous = slices.DeleteFunc(previous, func(series *model.SampleStream) bool { return !uids[series.Metric["uid"]] }) // another pod of that name
+	previous = slices.DeleteFunc(previous, func(series *prommodel.SampleStream) bool { return !uids[series.Metric["uid"]] }) // another pod of that name
 	ctx, cancel := context.WithTimeout(ctx, cadvisorTimeout(to))
 	defer cancel()
 	if measured, err := p.askEach(ctx, cadvisorSeries, "$name"+matchers+"[$window]", to, to.Sub(from)); err == nil {
@@ -115,7 +115,7 @@ func (p *Prometheus) readTimelines(ctx context.Context, candidates []candidate, 
 }
 
 // askEach runs a query for each name of a series, and for its twin of init containers. Both come back under that name.
-func (p *Prometheus) askEach(ctx context.Context, names []string, query string, moment time.Time, window time.Duration) (model.Matrix, error) {
+func (p *Prometheus) askEach(ctx context.Context, names []string, query string, moment time.Time, window time.Duration) (prommodel.Matrix, error) {
 	queries := map[string]string{}
 	for _, name := range names {
 		for _, name := range []string{name, strings.Replace(name, "kube_pod_container_", "kube_pod_init_container_", 1)} {
@@ -123,21 +123,21 @@ func (p *Prometheus) askEach(ctx context.Context, names []string, query string, 
 		}
 	}
 	answers, err := p.ask(ctx, queries, at(moment), window)
-	var all model.Matrix
+	var all prommodel.Matrix
 	for name, matrix := range answers {
 		for _, series := range matrix {
-			series.Metric[model.MetricNameLabel] = model.LabelValue(strings.Replace(name, "_init_", "_", 1))
+			series.Metric[prommodel.MetricNameLabel] = prommodel.LabelValue(strings.Replace(name, "_init_", "_", 1))
 		}
 		all = append(all, matrix...)
 	}
 	return all, err
 }
 
-func newTimeline(id containerID, from time.Time, matrix model.Matrix) *timeline {
+func newTimeline(id containerID, from time.Time, matrix prommodel.Matrix) *timeline {
 	t := &timeline{from: from, alone: true}
-	scrapes := map[model.Time]*scrape{}
+	scrapes := map[prommodel.Time]*scrape{}
 	for _, series := range matrix {
-		name, of := string(series.Metric[model.MetricNameLabel]), containerOf(series.Metric)
+		name, of := string(series.Metric[prommodel.MetricNameLabel]), containerOf(series.Metric)
 		isPodCgroup := of.name == "" && series.Metric["image"] == "" && series.Metric["name"] == "" // the sandbox has both
 		switch {
 		case of.pod != id.pod:
@@ -253,7 +253,7 @@ func (t *timeline) childKills(after, until time.Time, lookback time.Duration) []
 	for _, series := range t.oomEvents {
 		for i := range len(series.Values) - 1 {
 			counted, confirmed := series.Values[i].Timestamp.Time(), series.Values[i+1].Timestamp.Time()
-			before := model.SamplePair{Timestamp: series.Values[i].Timestamp.Add(-time.Second)}
+			before := prommodel.SamplePair{Timestamp: series.Values[i].Timestamp.Add(-time.Second)}
 			if i > 0 {
 				before = series.Values[i-1]
 			} else if !t.startedBetween(later(t.from, counted.Add(-lookback)), counted) {
@@ -286,7 +286,7 @@ func (t *timeline) startedBetween(from, to time.Time) bool {
 // memoryAt returns the memory that was in force at a kill, given the newest stored size of the service. The limit is 0 if there
 // was none or it is unknown. In doubt it is the earlier one: the next kill corrects that, while a later limit would double the
 // container's memory for nothing.
-func (t *timeline) memoryAt(killed time.Time, stored clickhouse.Service) memory {
+func (t *timeline) memoryAt(killed time.Time, stored model.Service) memory {
 	scrapes := t.scrapesOfPod(killed)
 	if len(scrapes) == 0 {
 		return memory{}
@@ -326,7 +326,7 @@ func (t *timeline) scrapesOfPod(killed time.Time) []*scrape {
 
 // resizeTook reports whether a resize between two scrapes was in force at a kill. One that is made while the container is down
 // may never reach the pod's cgroup (kubernetes/kubernetes#138760).
-func (t *timeline) resizeTook(before, after *scrape, killed time.Time, stored clickhouse.Service) bool {
+func (t *timeline) resizeTook(before, after *scrape, killed time.Time, stored model.Service) bool {
 	switch {
 	case t.exceededOldLimit(before, after, killed):
 		return true
@@ -342,8 +342,8 @@ func (t *timeline) resizeTook(before, after *scrape, killed time.Time, stored cl
 
 // exceededOldLimit reports whether cAdvisor shows that the container got more than its old limit before a kill.
 func (t *timeline) exceededOldLimit(before, after *scrape, killed time.Time) bool {
-	anyBetween := func(points []model.SamplePair, from time.Time, above, upTo int64) bool {
-		return slices.ContainsFunc(points, func(point model.SamplePair) bool {
+	anyBetween := func(points []prommodel.SamplePair, from time.Time, above, upTo int64) bool {
+		return slices.ContainsFunc(points, func(point prommodel.SamplePair) bool {
 			when, bytes := point.Timestamp.Time(), int64(point.Value)
 			return when.After(from) && when.Before(killed) && bytes > above && bytes <= upTo
 		})
@@ -382,7 +382,7 @@ func (t *timeline) cgroupLimit(scrapes []*scrape, killed time.Time) int64 {
 }
 
 // newestBetween returns the newest value between two times, or 0.
-func newestBetween(points []model.SamplePair, from, to time.Time) int64 {
+func newestBetween(points []prommodel.SamplePair, from, to time.Time) int64 {
 	var value int64
 	for _, point := range points {
 		if when := point.Timestamp.Time(); when.After(from) && when.Before(to) {

@@ -12,10 +12,10 @@ import (
 	"time"
 
 	promapi "github.com/prometheus/client_golang/api/prometheus/v1"
-	"github.com/prometheus/common/model"
+	prommodel "github.com/prometheus/common/model"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
@@ -53,33 +53,33 @@ func usageQueries(scrape scrapeInterval, step time.Duration) map[string]string {
 	}
 	minuteRate, scrapeRate := cpuRates(scrape)
 	queries := map[string]string{
-		clickhouse.MetricCPU: minuteRate + " or " + scrapeRate,
+		model.MetricCPU: minuteRate + " or " + scrapeRate,
 
 		// What the kernel cannot take back: the highest anonymous memory, and what else is in use besides the page cache, such as
 		// shared memory. Where a series is missing, more of the cache counts.
-		clickhouse.MetricMemory: fmt.Sprintf("(%[1]s > 0) + clamp_min(%[2]s - %[3]s - %[4]s, 0)"+
+		model.MetricMemory: fmt.Sprintf("(%[1]s > 0) + clamp_min(%[2]s - %[3]s - %[4]s, 0)"+
 			" or (%[5]s - min by ($container) (min_over_time(%[6]s[%[7]s]))) > 0 or %[5]s",
 			highest(rss), newest(workingSet), newest(activeCache), newest(rss), highest(workingSet), activeCache, recent),
 
 		// Only the periods are there in every installation. Without a limit nothing is throttled.
-		clickhouse.MetricThrottled: `$seconds * max by ($container) (increase(container_cpu_cfs_throttled_periods_total{$real}[$window]))
+		model.MetricThrottled: `$seconds * max by ($container) (increase(container_cpu_cfs_throttled_periods_total{$real}[$window]))
 			/ (max by ($container) (increase(container_cpu_cfs_periods_total{$real}[$window])) > 0)
 			or 0 * ` + newest(cpu) + ` unless max by ($container) (` +
 			withInit(`last_over_time(kube_pod_container_resource_limits{resource="cpu"}[`+promDuration(maxScrapeInterval)+"])") + ")",
 
-		clickhouse.MetricStarting: startingQuery(newest("container_cpu_cfs_periods_total{$real}"), recommender.StartTime+step, lookback),
+		model.MetricStarting: startingQuery(newest("container_cpu_cfs_periods_total{$real}"), recommender.StartTime+step, lookback),
 
 		metricPressure: `max by ($container) (rate(container_pressure_cpu_waiting_seconds_total{$real}[$window])) > 0.2`,
 	}
 	if step < recommender.SlotLength {
 		return queries
 	}
-	queries[clickhouse.MetricCPU] = fmt.Sprintf("max by ($container) (rate(%s[$step]))", cpu)
+	queries[model.MetricCPU] = fmt.Sprintf("max by ($container) (rate(%s[$step]))", cpu)
 	queries[cpuOfShort] = fmt.Sprintf("max by ($container) (deriv(%[1]s[$step]) and resets(%[1]s[$step]) == 0)", cpu)
 	queries[cpuPeak] = "max_over_time(" + minuteRate + "[$step:30s])"
 	if scrape.isSlow() {
 		queries[cpuPeak] = "max_over_time((" + minuteRate + " or " + scrapeRate + ")[$step:1m])"
-		queries[clickhouse.MetricCPU] += fmt.Sprintf(" or max by ($container) (irate(%[1]s[%[2]s]) and last_over_time(%[1]s[%[3]s]))", cpu, lookback, recent)
+		queries[model.MetricCPU] += fmt.Sprintf(" or max by ($container) (irate(%[1]s[%[2]s]) and last_over_time(%[1]s[%[3]s]))", cpu, lookback, recent)
 	}
 	return queries
 }
@@ -115,14 +115,14 @@ type usageReader struct {
 	begin       time.Time
 	stored      map[int64]bool // starts of the slots that need not be read
 	endBackfill func()
-	recent      map[containerID][]model.SamplePair // memory within minLookback
-	unclaimed   []containerSample                  // of pods that kube-state-metrics has not shown yet
+	recent      map[containerID][]prommodel.SamplePair // memory within minLookback
+	unclaimed   []containerSample                      // of pods that kube-state-metrics has not shown yet
 }
 
 type containerSample struct {
 	container containerID
 	metric    string
-	model.SamplePair
+	prommodel.SamplePair
 }
 
 func (r *usageReader) poll(ctx context.Context) error {
@@ -173,7 +173,7 @@ func (r *usageReader) readHistory(ctx context.Context, from, to time.Time) error
 	if err != nil {
 		return err
 	}
-	if len(use[clickhouse.MetricCPU])+len(use[clickhouse.MetricMemory]) > 0 {
+	if len(use[model.MetricCPU])+len(use[model.MetricMemory]) > 0 {
 		f, err := r.fleetOf(ctx, from, to)
 		if err != nil {
 			return err
@@ -207,9 +207,9 @@ func (r *usageReader) readSamples(ctx context.Context, now time.Time) error {
 		return err
 	}
 	samples, unclaimed := f.samples(use, r.unclaimed)
-	signals := r.nearLimitSignals(f, use[clickhouse.MetricMemory], to)
+	signals := r.nearLimitSignals(f, use[model.MetricMemory], to)
 	if to.Equal(now) {
-		if err := f.checkUsage(slices.Concat(use[clickhouse.MetricCPU], use[clickhouse.MetricMemory])); err != nil {
+		if err := f.checkUsage(slices.Concat(use[model.MetricCPU], use[model.MetricMemory])); err != nil {
 			return err
 		}
 		samples = append(samples, signals...)
@@ -223,7 +223,7 @@ func (r *usageReader) readSamples(ctx context.Context, now time.Time) error {
 }
 
 // checkUsage returns an error if the labels of cAdvisor do not fit those of kube-state-metrics.
-func (f *fleet) checkUsage(usage model.Matrix) error {
+func (f *fleet) checkUsage(usage prommodel.Matrix) error {
 	hasReplicas := slices.ContainsFunc(slices.Collect(maps.Values(f.workloads)), func(w *workload) bool { return w.Replicas > 0 })
 	switch {
 	case len(f.pods) == 0 && (len(f.clusters) == 0 || hasReplicas && len(usage) > 0):
@@ -232,7 +232,7 @@ func (f *fleet) checkUsage(usage model.Matrix) error {
 		return nil
 	case len(usage) == 0:
 		return errors.New("Prometheus has no container_cpu_usage_seconds_total with the labels namespace, pod and container: let it scrape /metrics/cadvisor of the kubelets")
-	case !slices.ContainsFunc(usage, func(series *model.SampleStream) bool { return f.pods[podOf(series.Metric)] != nil }):
+	case !slices.ContainsFunc(usage, func(series *prommodel.SampleStream) bool { return f.pods[podOf(series.Metric)] != nil }):
 		return fmt.Errorf("Prometheus measures containers, such as %s, but in none of the pods that kube-state-metrics lists: give both the same labels cluster, namespace and pod",
 			usage[0].Metric)
 	default:
@@ -241,20 +241,20 @@ func (f *fleet) checkUsage(usage model.Matrix) error {
 }
 
 // nearLimitSignals returns a signal for each container whose memory is about to reach its limit at the given time.
-func (r *usageReader) nearLimitSignals(f *fleet, memory model.Matrix, now time.Time) []clickhouse.Sample {
-	var signals []clickhouse.Sample
-	recent := map[containerID][]model.SamplePair{}
+func (r *usageReader) nearLimitSignals(f *fleet, memory prommodel.Matrix, now time.Time) []model.Sample {
+	var signals []model.Sample
+	recent := map[containerID][]prommodel.SamplePair{}
 	for _, series := range memory {
 		id := containerOf(series.Metric)
 		s := f.byContainer[id]
 		if s == nil || s.yielded || f.pods[id.pod].containers[id.name] == nil {
 			continue
 		}
-		points := slices.DeleteFunc(append(r.recent[id], series.Values...), func(p model.SamplePair) bool { return now.Sub(p.Timestamp.Time()) > minLookback })
+		points := slices.DeleteFunc(append(r.recent[id], series.Values...), func(p prommodel.SamplePair) bool { return now.Sub(p.Timestamp.Time()) > minLookback })
 		recent[id] = points
 		limit := float64(kube.WithoutNudges(f.pods[id.pod].containers[id.name].MemoryLimit))
 		if isNearLimit(points, limit, now) {
-			signals = append(signals, clickhouse.Sample{Service: s.Name, Replica: id.pod.name, Metric: clickhouse.MetricMemoryNearLimit, Time: now, Value: limit})
+			signals = append(signals, model.Sample{Service: s.Name, Replica: id.pod.name, Metric: model.MetricMemoryNearLimit, Time: now, Value: limit})
 		}
 	}
 	r.recent = recent
@@ -262,22 +262,22 @@ func (r *usageReader) nearLimitSignals(f *fleet, memory model.Matrix, now time.T
 }
 
 // isNearLimit takes only a new peak for a rise, so that the ups and downs of a garbage collector are none.
-func isNearLimit(points []model.SamplePair, limit float64, now time.Time) bool {
+func isNearLimit(points []prommodel.SamplePair, limit float64, now time.Time) bool {
 	if len(points) < 2 {
 		return false
 	}
 	newest, before := points[len(points)-1], points[:len(points)-1]
 	used := float64(newest.Value)
 	return newest.Timestamp.Time().Equal(now) && used > nearLimit*limit && used <= limit && used-float64(before[0].Value) >= minRise*limit &&
-		!slices.ContainsFunc(before, func(p model.SamplePair) bool { return p.Value >= newest.Value })
+		!slices.ContainsFunc(before, func(p prommodel.SamplePair) bool { return p.Value >= newest.Value })
 }
 
 // samples returns what the services use as samples, also from values that were unclaimed before. Values of unknown pods are
 // unclaimed: cAdvisor may show a pod a scrape before kube-state-metrics does.
-func (f *fleet) samples(use map[string]model.Matrix, before []containerSample) (samples []clickhouse.Sample, unclaimed []containerSample) {
+func (f *fleet) samples(use map[string]prommodel.Matrix, before []containerSample) (samples []model.Sample, unclaimed []containerSample) {
 	add := func(s containerSample) {
 		if service := f.byContainer[s.container]; service != nil {
-			samples = append(samples, clickhouse.Sample{
+			samples = append(samples, model.Sample{
 				Service: service.Name, Replica: s.container.pod.name, Metric: s.metric, Time: s.Timestamp.Time(), Value: float64(s.Value),
 			})
 		} else if f.pods[s.container.pod] == nil {
@@ -298,10 +298,10 @@ func (f *fleet) samples(use map[string]model.Matrix, before []containerSample) (
 }
 
 // slots returns what the services used in each ten minutes. A value is that of the ten minutes before it.
-func (f *fleet) slots(use map[string]model.Matrix) map[string][]recommender.Slot {
+func (f *fleet) slots(use map[string]prommodel.Matrix) map[string][]recommender.Slot {
 	type replicaSlot struct {
 		container containerID
-		end       model.Time
+		end       prommodel.Time
 	}
 	values := map[replicaSlot]map[string]float64{} // by metric
 	for metric, matrix := range use {
@@ -344,9 +344,9 @@ func (f *fleet) slots(use map[string]model.Matrix) map[string][]recommender.Slot
 // completeCPU corrects the CPU usage of a replica that ran for a part of a slot, and reports whether it ran at all. The rate is
 // that of the whole slot, which would make a job of two minutes five times too small.
 func completeCPU(used map[string]float64, w *workload) bool {
-	mean, hasMean := used[clickhouse.MetricCPU]
+	mean, hasMean := used[model.MetricCPU]
 	peak, hasPeak := used[cpuPeak]
-	_, hasMemory := used[clickhouse.MetricMemory]
+	_, hasMemory := used[model.MetricMemory]
 	switch {
 	case hasMean && w.RunsJobs():
 		mean = max(mean, used[cpuOfShort])
@@ -355,7 +355,7 @@ func completeCPU(used map[string]float64, w *workload) bool {
 	case !hasMean:
 		return hasMemory
 	}
-	used[clickhouse.MetricCPU], used[cpuPeak] = mean, max(peak, mean)
+	used[model.MetricCPU], used[cpuPeak] = mean, max(peak, mean)
 	return true
 }
 
@@ -363,19 +363,19 @@ func completeCPU(used map[string]float64, w *workload) bool {
 func addUse(slot *recommender.Slot, metric string, value float64) {
 	const mostCores = 10_000
 	switch {
-	case metric == clickhouse.MetricCPU && value >= 0 && value < mostCores:
+	case metric == model.MetricCPU && value >= 0 && value < mostCores:
 		millis := int64(math.Ceil(1000 * value))
 		slot.CPUReplicas++
 		slot.CPUTotalMillis += millis
 		slot.CPUMillis = max(slot.CPUMillis, millis)
 	case metric == cpuPeak && value >= 0 && value < mostCores:
 		slot.CPUPeakMillis = max(slot.CPUPeakMillis, int64(math.Ceil(1000*value)))
-	case metric == clickhouse.MetricMemory && value >= 1 && value < float64(size.MaxMemoryBytes):
+	case metric == model.MetricMemory && value >= 1 && value < float64(size.MaxMemoryBytes):
 		slot.MemoryReplicas++
 		slot.MemoryBytes = max(slot.MemoryBytes, int64(value))
-	case metric == clickhouse.MetricStarting:
+	case metric == model.MetricStarting:
 		slot.Starting = true
-	case metric == clickhouse.MetricThrottled && value >= 0:
+	case metric == model.MetricThrottled && value >= 0:
 		slot.ThrottlingKnown = true
 		slot.ThrottledSeconds = max(slot.ThrottledSeconds, int32(value))
 	}

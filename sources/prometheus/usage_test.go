@@ -13,7 +13,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/testenv/prometheustest"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/sources/prometheus"
@@ -69,7 +69,7 @@ func TestUsageHasNoGapsAfterOutagesAndRestarts(t *testing.T) {
 		time.Sleep(6 * time.Second)
 		away.Store(false)
 		until := time.Now()
-		since := func(t time.Time) int { return len(s.samples("shop/orders", clickhouse.MetricMemory, t)) }
+		since := func(t time.Time) int { return len(s.samples("shop/orders", model.MetricMemory, t)) }
 		eventually(t, "the end of the outage", func() bool { return since(until) > 0 })
 		stop()
 		require.GreaterOrEqual(t, since(from)-since(until), 3*2, "moments and replicas")
@@ -114,7 +114,7 @@ func TestOnlyMemoryThatRisesNearItsLimitNowIsASignal(t *testing.T) {
 	s := newSite(t)
 	s.start(prom.URL)
 	signals := func(name string) []float64 {
-		return s.samples("shop/"+name, clickhouse.MetricMemoryNearLimit, time.Time{})
+		return s.samples("shop/"+name, model.MetricMemoryNearLimit, time.Time{})
 	}
 	s.awaitServices("shop/rising", "shop/full", "shop/roomy", "shop/earlier")
 	eventually(t, "a signal", func() bool { return len(signals("rising")) > 0 && len(s.history("shop/rising").NearLimit) > 0 })
@@ -192,8 +192,8 @@ func TestRareScrapesLeaveNoGaps(t *testing.T) {
 			s := newSite(t)
 			s.start(prom.URL, func(p *prometheus.Prometheus) { p.Backfill = 2 * time.Hour })
 			s.awaitKills("shop/web", 1)
-			eventually(t, "samples", func() bool { return len(s.samples("shop/web", clickhouse.MetricCPU, time.Now().Add(-time.Minute))) > 0 })
-			require.InDelta(t, 0.5, slices.Max(s.samples("shop/web", clickhouse.MetricCPU, time.Time{})), 0.01)
+			eventually(t, "samples", func() bool { return len(s.samples("shop/web", model.MetricCPU, time.Now().Add(-time.Minute))) > 0 })
+			require.InDelta(t, 0.5, slices.Max(s.samples("shop/web", model.MetricCPU, time.Time{})), 0.01)
 			history := s.history("shop/web")
 			require.Len(t, history.Changes, 1)
 			require.GreaterOrEqual(t, len(history.Usage), 12)

@@ -6,25 +6,26 @@ import (
 	"time"
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
 // Scrape writes what services use at the given time, as their exporters would. Services are named by their index.
 func (f *Fleet) Scrape(ctx context.Context, tables *clickhouse.DB, at time.Time, services ...int) error {
-	var samples []clickhouse.Sample
+	var samples []model.Sample
 	for _, i := range services {
 		service := &f.Services[i]
 		for replica, name := range service.Replicas() {
 			add := func(metric string, value float64) {
 				if value > 0 {
-					samples = append(samples, clickhouse.Sample{Service: service.Name, Replica: name, Metric: metric, Time: at, Value: value})
+					samples = append(samples, model.Sample{Service: service.Name, Replica: name, Metric: metric, Time: at, Value: value})
 				}
 			}
 			use := f.Use(i, replica, at)
-			add(clickhouse.MetricCPU, use.CPUCores)
-			add(clickhouse.MetricMemory, use.MemoryBytes)
+			add(model.MetricCPU, use.CPUCores)
+			add(model.MetricMemory, use.MemoryBytes)
 			if use.Refuses {
-				add(clickhouse.MetricMemoryRefusal, float64(f.MemoryLimit(i)))
+				add(model.MetricMemoryRefusal, float64(f.MemoryLimit(i)))
 			}
 		}
 	}
@@ -33,7 +34,7 @@ func (f *Fleet) Scrape(ctx context.Context, tables *clickhouse.DB, at time.Time,
 
 // SaveSizes writes what services have now, as their platform would. Services are named by their index.
 func (f *Fleet) SaveSizes(ctx context.Context, tables *clickhouse.DB, at time.Time, services ...int) error {
-	rows := make([]clickhouse.Service, len(services))
+	rows := make([]model.Service, len(services))
 	for n, i := range services {
 		rows[n] = f.Allocation(i, at)
 	}
@@ -41,9 +42,9 @@ func (f *Fleet) SaveSizes(ctx context.Context, tables *clickhouse.DB, at time.Ti
 }
 
 // Allocation returns what a service has now, as a row with the given time.
-func (f *Fleet) Allocation(i int, at time.Time) clickhouse.Service {
+func (f *Fleet) Allocation(i int, at time.Time) model.Service {
 	service, state := &f.Services[i], f.state(i)
-	return clickhouse.Service{
+	return model.Service{
 		Name: service.Name, Size: state.size, Limits: state.limits, Workload: service.Workload, Labels: service.Labels, Time: at,
 	}
 }

@@ -40,7 +40,7 @@ func TestReportKeepsWhatWasStoredSinceItsRecommendation(t *testing.T) {
 
 	held := allocation("shop/db")
 	held.Size.Replicas, held.Labels = 5, map[string]string{holdUntil: "2099-01-01"}
-	require.NoError(t, l.DB.SaveSizes(t.Context(), []clickhouse.Service{clickhouse.ServiceFromAPI(held)}))
+	require.NoError(t, l.DB.SaveSizes(t.Context(), []model.Service{model.ServiceFromAPI(held)}))
 	require.NoError(t, report(&tidemarkv1.Size{CpuMillis: 2000}))
 	after := l.evaluate("shop/db")
 	require.Equal(t, held.GetLabels(), after.GetLabels())

@@ -16,6 +16,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/testenv/prometheustest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
@@ -51,7 +52,7 @@ func TestReleasedClientsWork(t *testing.T) {
 		db, err := clickhouse.Open(clickhouse.Config{Addr: []string{s.clickhouse}, Database: "tidemark", User: "default"})
 		require.NoError(t, err)
 		defer db.Close()
-		require.NoError(t, db.SaveSizes(t.Context(), []clickhouse.Service{{
+		require.NoError(t, db.SaveSizes(t.Context(), []model.Service{{
 			Name: "prod/exec", Size: size.Size{CPUMillis: 1000, MemoryBytes: 1 << 30, Replicas: 1}, Limits: size.Limits{Known: true, MemoryBytes: 1 << 30},
 		}}))
 		s.start(current, "server")

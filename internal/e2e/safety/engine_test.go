@@ -86,18 +86,18 @@ func (e *engine) add(has size.Size, cpuMillis int64, labels map[string]string, s
 		})
 	}
 	usage := map[string][]recommender.Slot{}
-	var sizes []clickhouse.Service
+	var sizes []model.Service
 	for _, service := range services {
 		usage[service] = slots
-		sizes = append(sizes, clickhouse.Service{Name: service, Size: has, Labels: labels, Time: begin.Add(-24 * time.Hour)})
+		sizes = append(sizes, model.Service{Name: service, Size: has, Labels: labels, Time: begin.Add(-24 * time.Hour)})
 	}
 	require.NoError(e.t, e.SaveUsage(e.t.Context(), usage))
 	require.NoError(e.t, e.SaveSizes(e.t.Context(), sizes))
 }
 
 func (e *engine) kill(service string) {
-	kill := clickhouse.Sample{Service: service, Metric: clickhouse.MetricMemoryKill, Time: time.Now(), Value: float64(large.MemoryBytes)}
-	require.NoError(e.t, e.SaveSamples(e.t.Context(), []clickhouse.Sample{kill}))
+	kill := model.Sample{Service: service, Metric: model.MetricMemoryKill, Time: time.Now(), Value: float64(large.MemoryBytes)}
+	require.NoError(e.t, e.SaveSamples(e.t.Context(), []model.Sample{kill}))
 }
 
 func requireOnlyRescue(t *testing.T, r *tidemarkv1.Recommendation) {

@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
@@ -32,8 +32,8 @@ func TestLiveCPURequestsPassTheBrakeAndTakeNoPlace(t *testing.T) {
 	limited := names(60)[40:]
 	e.add(busyCPU, 400, nil, limited...)
 	for _, service := range limited {
-		row := clickhouse.Service{Name: service, Size: busyCPU, Limits: size.Limits{Known: true, CPUMillis: 8000}, Time: time.Now().Add(-time.Hour)}
-		require.NoError(t, e.SaveSizes(t.Context(), []clickhouse.Service{row}))
+		row := model.Service{Name: service, Size: busyCPU, Limits: size.Limits{Known: true, CPUMillis: 8000}, Time: time.Now().Add(-time.Hour)}
+		require.NoError(t, e.SaveSizes(t.Context(), []model.Service{row}))
 	}
 	s.startServer()
 	require.Len(t, s.scalingDown(), places)

@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/testenv/synctest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
@@ -78,7 +79,7 @@ func (p *platform) report(ctx context.Context, tables *servertest.Tables) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for service, has := range p.unreported {
-		if tables.SaveSizes(ctx, []clickhouse.Service{{Name: service, Size: has}}) == nil {
+		if tables.SaveSizes(ctx, []model.Service{{Name: service, Size: has}}) == nil {
 			delete(p.unreported, service)
 		}
 	}

@@ -141,7 +141,7 @@ type slowWrites struct {
 	slow atomic.Bool
 }
 
-func (w *slowWrites) SaveRecommendations(ctx context.Context, changes []clickhouse.Change) error {
+func (w *slowWrites) SaveRecommendations(ctx context.Context, changes []model.Change) error {
 	if w.slow.Load() {
 		time.Sleep(time.Minute)
 	}
@@ -189,8 +189,8 @@ type hangingDeletions struct {
 	hung atomic.Bool
 }
 
-func (h *hangingDeletions) SaveRecommendations(ctx context.Context, changes []clickhouse.Change) error {
-	if slices.ContainsFunc(changes, func(c clickhouse.Change) bool { return c.Deleted }) {
+func (h *hangingDeletions) SaveRecommendations(ctx context.Context, changes []model.Change) error {
+	if slices.ContainsFunc(changes, func(c model.Change) bool { return c.Deleted }) {
 		h.hung.Store(true)
 		<-ctx.Done()
 	}
@@ -219,7 +219,7 @@ type damagedReads struct {
 	damaged atomic.Bool
 }
 
-func (d *damagedReads) Histories(ctx context.Context, services []string, now time.Time) (map[string]*clickhouse.History, error) {
+func (d *damagedReads) Histories(ctx context.Context, services []string, now time.Time) (map[string]*model.History, error) {
 	if d.damaged.Load() {
 		return nil, errors.New("checksum mismatch")
 	}

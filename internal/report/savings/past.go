@@ -7,7 +7,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
@@ -17,7 +17,7 @@ const maxNamed = 1000 // services that a query names; for more, it reads all row
 // History is what ClickHouse knows of the past of services.
 type History interface {
 	Peaks(ctx context.Context, services []string, since time.Time) (map[string]size.Size, error)
-	PastRecommendations(ctx context.Context, services []string, since time.Time) (map[string][]clickhouse.Past, error)
+	PastRecommendations(ctx context.Context, services []string, since time.Time) (map[string][]model.Past, error)
 }
 
 // Read returns the peaks and past savings of one or more services, in their order. Past savings are averages over the time
@@ -56,7 +56,7 @@ func Read(
 		peak, earlier := peaks[service], past[service]
 		if len(earlier) == 0 { // it has been the same for longer than the history is kept
 			current, recommended := Sizes(recommendation)
-			earlier = []clickhouse.Past{{Time: begin, Current: current, Recommended: recommended}}
+			earlier = []model.Past{{Time: begin, Current: current, Recommended: recommended}}
 		}
 		services = append(services, &tidemarkv1.ServiceSavings{
 			Service: service, Current: recommendation.GetCurrent(), Recommended: recommendation.GetRecommended(),
@@ -69,7 +69,7 @@ func Read(
 
 // compare returns what would have been different if every recommendation of a service had been followed at once. Each held
 // until the next one.
-func compare(past []clickhouse.Past, since, now time.Time) *tidemarkv1.PastSavings {
+func compare(past []model.Past, since, now time.Time) *tidemarkv1.PastSavings {
 	var saved, added Amount
 	for i, recommendation := range past {
 		begin, end := recommendation.Time, now
@@ -93,7 +93,7 @@ func compare(past []clickhouse.Past, since, now time.Time) *tidemarkv1.PastSavin
 }
 
 // delays counts the changes that had been recommended when they were made, and adds up for how long.
-func delays(past []clickhouse.Past) (changes int32, total time.Duration) {
+func delays(past []model.Past) (changes int32, total time.Duration) {
 	var asked [len(size.Resources)]time.Time // since when more of a resource is recommended, or less
 	for r := range asked {
 		asked[r] = past[0].Time
@@ -119,6 +119,6 @@ func delays(past []clickhouse.Past) (changes int32, total time.Duration) {
 }
 
 // direction returns 1 if more of a resource is recommended than there is, -1 if less, and else 0.
-func direction(p clickhouse.Past, resource size.Resource) int {
+func direction(p model.Past, resource size.Resource) int {
 	return cmp.Compare(fill(p.Recommended, p.Current).Get(resource), p.Current.Get(resource))
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/labelname"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/policy"
 	"github.com/tidemark-project/tidemark/recommender/size"
@@ -55,7 +56,7 @@ func Compare(ctx context.Context, db *clickhouse.DB, before, after *policy.Set, 
 	if err != nil {
 		return nil, err
 	}
-	services = slices.DeleteFunc(services, func(s clickhouse.Service) bool { return !s.Exists() })
+	services = slices.DeleteFunc(services, func(s model.Service) bool { return !s.Exists() })
 	diff := &Diff{Services: len(services)}
 	var affected []string
 	for _, service := range services {
@@ -106,7 +107,7 @@ func sameRules(a, b *recommender.Policy) bool {
 	return reflect.DeepEqual(&renamed, b)
 }
 
-func compareService(service string, history *clickhouse.History, before, after *policy.Set) Change {
+func compareService(service string, history *model.History, before, after *policy.Set) Change {
 	labelname.AddFacts(&history.History, history.Labels)
 	old, wasShort := lastingSize(before, service, history)
 	got, isShort := lastingSize(after, service, history)
@@ -118,7 +119,7 @@ func compareService(service string, history *clickhouse.History, before, after *
 
 // lastingSize returns the size that a service ends up with: the recommended one, as far as the policy allows applying it.
 // Cool-downs, hours and the like only say when. It also reports whether the policy allows less than the service needs.
-func lastingSize(set *policy.Set, service string, history *clickhouse.History) (size.Size, bool) {
+func lastingSize(set *policy.Set, service string, history *model.History) (size.Size, bool) {
 	p := worker.PolicyFor(set, service, history.Workload, history.Labels)
 	decision := recommender.Decide(p, &history.History)
 	lasting := decision.Recommended

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/backtest"
 )
@@ -27,7 +28,7 @@ func Recording(ctx context.Context, config clickhouse.Config, begin time.Time) b
 			yield(nil, err)
 			return
 		}
-		slices.SortFunc(services, func(a, b clickhouse.Service) int { return strings.Compare(a.Name, b.Name) })
+		slices.SortFunc(services, func(a, b model.Service) int { return strings.Compare(a.Name, b.Name) })
 		for batch := range slices.Chunk(services, 50) {
 			names := make([]string, len(batch))
 			for i, service := range batch {
@@ -47,7 +48,7 @@ func Recording(ctx context.Context, config clickhouse.Config, begin time.Time) b
 	}
 }
 
-func replayable(service clickhouse.Service, usage []recommender.Slot) *backtest.Service {
+func replayable(service model.Service, usage []recommender.Slot) *backtest.Service {
 	replayed := &backtest.Service{
 		Name: service.Name, Labels: service.Labels, Provisioned: service.Size, Limits: service.Limits, Container: service.Workload.GetContainer(),
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/backtest"
 	"github.com/tidemark-project/tidemark/recommender/external"
@@ -70,7 +71,7 @@ func ReadFork(ctx context.Context, tables Tables, service string, h recommender.
 // addSignal keeps every OOM kill, and of other signals at one limit one per slot.
 func addSignal(h *recommender.History, signal clickhouse.Signal) {
 	list := &h.Signals
-	if signal.Metric == clickhouse.MetricMemoryNearLimit {
+	if signal.Metric == model.MetricMemoryNearLimit {
 		list = &h.NearLimit
 	}
 	if n := len(*list); n > 0 && !signal.Kill {

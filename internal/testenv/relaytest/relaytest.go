@@ -29,7 +29,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/clients/agent"
 	"github.com/tidemark-project/tidemark/clients/monitor"
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/relay"
 	"github.com/tidemark-project/tidemark/internal/testenv/clickhousetest"
 	"github.com/tidemark-project/tidemark/internal/testenv/kubetest"
@@ -177,7 +177,7 @@ func (l *Lab) SetPolicy(top, defaults string) {
 func (l *Lab) Advise(service string, need size.Size) {
 	l.T.Helper()
 	advice := recommender.Advice{Time: time.Now(), Size: need}
-	require.NoError(l.T, l.Stack.DB.SaveAdvice(l.T.Context(), []clickhouse.Advice{{Service: service, Advice: advice}}))
+	require.NoError(l.T, l.Stack.DB.SaveAdvice(l.T.Context(), []model.Advice{{Service: service, Advice: advice}}))
 	_, err := l.Stack.Client.Evaluate(l.T.Context(), &tidemarkv1.EvaluateRequest{Service: service})
 	require.NoError(l.T, err)
 }

@@ -38,7 +38,7 @@ const (
 // Tables is what the service reads. *clickhouse.DB implements it.
 type Tables interface {
 	whatif.Tables
-	Sizes(ctx context.Context, service string, now time.Time) (*clickhouse.History, error)
+	Sizes(ctx context.Context, service string, now time.Time) (*model.History, error)
 	Series(ctx context.Context, service string, start, end time.Time, step int64) ([]clickhouse.Series, error)
 	Revisions(ctx context.Context, service string, start, end time.Time) ([]*tidemarkv1.Recommendation, bool, error)
 	RevisionsAfter(ctx context.Context, after int64, yield func(clickhouse.Revision)) error
@@ -132,7 +132,7 @@ func (s *Service) GetHistory(ctx context.Context, request *tidemarkv1.GetHistory
 	return response, nil
 }
 
-func (s *Service) readSizes(ctx context.Context, service string, now time.Time) (*clickhouse.History, error) {
+func (s *Service) readSizes(ctx context.Context, service string, now time.Time) (*model.History, error) {
 	h, err := s.tables.Sizes(ctx, service, now)
 	if err == nil && len(h.Changes) == 0 {
 		return nil, fmt.Errorf("%w: %q", state.ErrNotFound, service)

@@ -15,7 +15,6 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/testenv/clickhousetest"
 	"github.com/tidemark-project/tidemark/internal/testenv/stacktest"
@@ -54,11 +53,11 @@ func start(tb testing.TB, config server.Config) *stack {
 	return s
 }
 
-func allocation(at time.Time, to size.Size) clickhouse.Service {
-	return clickhouse.Service{Name: orders, Time: at, Size: to, Limits: size.Limits{Known: true, MemoryBytes: to.MemoryBytes}}
+func allocation(at time.Time, to size.Size) model.Service {
+	return model.Service{Name: orders, Time: at, Size: to, Limits: size.Limits{Known: true, MemoryBytes: to.MemoryBytes}}
 }
 
-func (s *stack) saveSizes(sizes ...clickhouse.Service) {
+func (s *stack) saveSizes(sizes ...model.Service) {
 	require.NoError(s.t, s.DB.SaveSizes(s.t.Context(), sizes))
 }
 
@@ -70,12 +69,12 @@ func (s *stack) saveUsage(service string, slots []recommender.Slot) {
 	require.NoError(s.t, s.DB.SaveUsage(s.t.Context(), map[string][]recommender.Slot{service: slots}))
 }
 
-func (s *stack) saveSamples(samples ...clickhouse.Sample) {
+func (s *stack) saveSamples(samples ...model.Sample) {
 	require.NoError(s.t, s.DB.SaveSamples(s.t.Context(), samples))
 }
 
-func sample(replica, metric string, at time.Time, value float64) clickhouse.Sample {
-	return clickhouse.Sample{Service: orders, Replica: replica, Metric: metric, Time: at, Value: value}
+func sample(replica, metric string, at time.Time, value float64) model.Sample {
+	return model.Sample{Service: orders, Replica: replica, Metric: metric, Time: at, Value: value}
 }
 
 // steady returns slots with one core and 1 GiB.
@@ -95,11 +94,11 @@ func revision(service string, at time.Time, current, recommended, target size.Si
 }
 
 func (s *stack) saveRevisions(revisions ...*tidemarkv1.Recommendation) {
-	var changes []clickhouse.Change
+	var changes []model.Change
 	for _, r := range revisions {
 		encoded, err := proto.Marshal(r)
 		require.NoError(s.t, err)
-		changes = append(changes, clickhouse.Change{Recommendation: r, Encoded: encoded})
+		changes = append(changes, model.Change{Recommendation: r, Encoded: encoded})
 	}
 	require.NoError(s.t, s.DB.SaveRecommendations(s.t.Context(), changes))
 }
@@ -156,12 +155,12 @@ func TestShortPeriodShowsSamplesAndFallsBackToSlots(t *testing.T) {
 	s := start(t, server.Config{})
 	begin := s.hour.Add(-30 * time.Minute)
 	s.saveUsage(orders, steady(s.hour.Add(-time.Hour), s.hour))
-	samples := []clickhouse.Sample{sample("a", clickhouse.MetricMemory, begin, math.NaN()), sample("a", clickhouse.MetricCPU, begin, math.Inf(1))}
+	samples := []model.Sample{sample("a", model.MetricMemory, begin, math.NaN()), sample("a", model.MetricCPU, begin, math.Inf(1))}
 	ramp := func(minute int) int64 { return gib + int64(minute)<<25 }
 	for minute := range 30 {
 		if at := begin.Add(time.Duration(minute) * time.Minute); minute < 22 || minute > 25 {
-			samples = append(samples, sample("a", clickhouse.MetricMemory, at, float64(ramp(minute))),
-				sample("b", clickhouse.MetricMemory, at.Add(30*time.Second), 1<<20), sample("a", clickhouse.MetricCPU, at, 2))
+			samples = append(samples, sample("a", model.MetricMemory, at, float64(ramp(minute))),
+				sample("b", model.MetricMemory, at.Add(30*time.Second), 1<<20), sample("a", model.MetricCPU, at, 2))
 		}
 	}
 	s.saveSamples(samples...)
@@ -174,7 +173,7 @@ func TestShortPeriodShowsSamplesAndFallsBackToSlots(t *testing.T) {
 	}
 	require.Nil(t, usageAt(h, begin.Add(24*time.Minute)))
 
-	s.saveSamples(sample("a", clickhouse.MetricMemory, time.Now().Add(time.Minute), float64(3*gib)))
+	s.saveSamples(sample("a", model.MetricMemory, time.Now().Add(time.Minute), float64(3*gib)))
 	for _, period := range []time.Duration{time.Hour, 8 * day, 90 * day} {
 		isNew := func(point *tidemarkv1.UsagePoint) bool { return point.GetMemoryBytes() == 3*gib }
 		require.True(t, slices.ContainsFunc(s.history(time.Time{}, period, 0).GetUsage(), isNew), "the newest sample shows at once")
@@ -239,19 +238,19 @@ func TestRevisionWithoutUsableRecordShowsItsCodes(t *testing.T) {
 
 func TestFloodOfEventsIsThinnedAroundTheLargestAndNewest(t *testing.T) {
 	s := start(t, server.Config{})
-	var sizes []clickhouse.Service
+	var sizes []model.Service
 	var revisions []*tidemarkv1.Recommendation
-	var samples []clickhouse.Sample
+	var samples []model.Sample
 	for i := range int64(1000) {
 		at, to := s.hour.Add(-2*day+time.Duration(i)*time.Minute), sized(1000+i, gib)
 		if i == 333 {
 			to.MemoryBytes = 9 * gib
-			samples = append(samples, sample("a", clickhouse.MetricMemoryKill, at, 1))
+			samples = append(samples, sample("a", model.MetricMemoryKill, at, 1))
 		}
 		r := revision(orders, at, to, to, to)
 		r.ScalingReport = &tidemarkv1.ScalingReport{ReportTime: timestamppb.New(at), Message: fmt.Sprint(i, strings.Repeat("x", 5000))}
 		sizes, revisions = append(sizes, allocation(at, to)), append(revisions, r)
-		samples = append(samples, sample("a", clickhouse.MetricMemoryRefusal, at, float64(gib)))
+		samples = append(samples, sample("a", model.MetricMemoryRefusal, at, float64(gib)))
 	}
 	s.saveSizes(sizes...)
 	s.saveRevisions(revisions...)
@@ -265,7 +264,7 @@ func TestFloodOfEventsIsThinnedAroundTheLargestAndNewest(t *testing.T) {
 		require.EqualValues(t, 1999, h.GetSizes()[len(h.GetSizes())-1].GetSize().GetCpuMillis())
 		require.Contains(t, fmt.Sprint(h.GetSizes()), fmt.Sprint(9*gib))
 		require.Contains(t, fmt.Sprint(h.GetRecommendations()), fmt.Sprint(9*gib))
-		require.Contains(t, fmt.Sprint(h.GetSignals()), clickhouse.MetricMemoryKill)
+		require.Contains(t, fmt.Sprint(h.GetSignals()), model.MetricMemoryKill)
 	}
 
 	_, err := s.GetHistory(t.Context(), &tidemarkv1.GetHistoryRequest{Service: "shop/none"})

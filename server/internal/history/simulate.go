@@ -14,6 +14,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/labelname"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/report/whatif"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
@@ -83,7 +84,7 @@ func (s *Service) simulate(ctx context.Context, request *tidemarkv1.SimulateRequ
 	return response, nil
 }
 
-func requestedPolicy(request *tidemarkv1.SimulateRequest, h *clickhouse.History, inForce recommender.Policy) (*recommender.Policy, error) {
+func requestedPolicy(request *tidemarkv1.SimulateRequest, h *model.History, inForce recommender.Policy) (*recommender.Policy, error) {
 	if file, ok := request.GetPolicy().(*tidemarkv1.SimulateRequest_PolicyFile); ok {
 		set, err := policy.Parse("policy.yaml", []byte(file.PolicyFile))
 		if err != nil {

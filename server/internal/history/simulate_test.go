@@ -12,7 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/server"
 )
@@ -30,8 +30,8 @@ func TestSimulateAndPolicyOfAService(t *testing.T) {
 	require.NoError(t, os.WriteFile(file, []byte(policies), 0o600))
 	s := start(t, server.Config{Policy: file})
 	const sidecar, young = orders + ":proxy", "shop/young"
-	s.saveSizes(clickhouse.Service{Name: sidecar, Size: sized(4000, 4*gib), Workload: &tidemarkv1.Workload{Container: "proxy"}},
-		clickhouse.Service{Name: young, Size: sized(4000, 4*gib)})
+	s.saveSizes(model.Service{Name: sidecar, Size: sized(4000, 4*gib), Workload: &tidemarkv1.Workload{Container: "proxy"}},
+		model.Service{Name: young, Size: sized(4000, 4*gib)})
 	slots := steady(s.hour.Add(-6*day), s.hour)
 	for i := 0; i < len(slots); i += 24 {
 		slots[i].CPUMillis = 2000
@@ -39,7 +39,7 @@ func TestSimulateAndPolicyOfAService(t *testing.T) {
 	s.saveUsage(orders, slots)
 	s.saveUsage(sidecar, steady(s.hour.Add(-2*day), s.hour))
 	s.saveUsage(young, steady(s.hour.Add(-day), s.hour))
-	s.saveSamples(sample("a", clickhouse.MetricMemoryKill, s.hour.Add(-time.Hour), 1))
+	s.saveSamples(sample("a", model.MetricMemoryKill, s.hour.Add(-time.Hour), 1))
 	profile := func(service, name string) *tidemarkv1.SimulateRequest {
 		return &tidemarkv1.SimulateRequest{Service: service, Period: durationpb.New(2 * day), Policy: &tidemarkv1.SimulateRequest_Profile{Profile: name}}
 	}

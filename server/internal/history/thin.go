@@ -7,7 +7,6 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/server/internal/page"
@@ -78,7 +77,7 @@ func thinReports(q query, reports []*tidemarkv1.ScalingReport) []*tidemarkv1.Sca
 func thinSignals(q query, signals []*tidemarkv1.Signal) []*tidemarkv1.Signal {
 	var kills, others, kept []*tidemarkv1.Signal
 	for _, signal := range signals {
-		if signal.GetMetric() == clickhouse.MetricMemoryKill {
+		if signal.GetMetric() == model.MetricMemoryKill {
 			kills = append(kills, signal)
 		} else {
 			others = append(others, signal)

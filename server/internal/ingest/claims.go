@@ -7,9 +7,6 @@ import (
 	"sync"
 	"time"
 
-	"google.golang.org/protobuf/proto"
-
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/server/internal/scope"
 )
@@ -38,7 +35,7 @@ func newClaims(components *Components) *claims {
 }
 
 // resolve returns the row that a service should have after a report.
-func (c *claims) resolve(stored, reported clickhouse.Service) clickhouse.Service {
+func (c *claims) resolve(stored, reported model.Service) model.Service {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if reported.Workload == nil && reported.Source == "" { // such as a script, which adds to what a source has said
@@ -58,7 +55,7 @@ func (c *claims) resolve(stored, reported clickhouse.Service) clickhouse.Service
 }
 
 // resolveForeignLocked handles a report about a service that belongs to another source. c.mu must be held.
-func (c *claims) resolveForeignLocked(stored, reported clickhouse.Service) clickhouse.Service {
+func (c *claims) resolveForeignLocked(stored, reported model.Service) model.Service {
 	ownerWatches, reporterWatches := stored.Workload.GetUid() != "", reported.Workload.GetUid() != ""
 	switch {
 	case !reported.Exists():
@@ -87,7 +84,7 @@ func publicName(source string) string {
 }
 
 // conflictLocked returns the text of the collision between a service's owner and a rival, if there is one. c.mu must be held.
-func (c *claims) conflictLocked(stored clickhouse.Service, owner string) string {
+func (c *claims) conflictLocked(stored model.Service, owner string) string {
 	other, ok := c.rivals[stored.Name]
 	switch {
 	case ok && other.source != owner:
@@ -107,16 +104,7 @@ func (c *claims) expire() {
 }
 
 // rewritten returns a stored row as the base of a new one.
-func rewritten(stored clickhouse.Service) clickhouse.Service {
+func rewritten(stored model.Service) model.Service {
 	stored.Time, stored.Origin = time.Time{}, ""
 	return stored
-}
-
-// sameRow reports whether a row says nothing that the stored one does not.
-func sameRow(stored, row clickhouse.Service) bool {
-	if !stored.Exists() && !row.Exists() {
-		return true
-	}
-	return stored.Size == row.Size && stored.Asleep == row.Asleep && stored.Limits == row.Limits && maps.Equal(stored.Labels, row.Labels) &&
-		proto.Equal(stored.Workload, row.Workload) && stored.Source == row.Source && stored.Conflict == row.Conflict
 }

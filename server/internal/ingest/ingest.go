@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
@@ -25,17 +26,17 @@ const pageSize = 500
 
 // signals are the metrics that cause an evaluation at once. Kinds added by `schema apply --signal` wait for the ClickHouse source.
 var signals = []string{
-	clickhouse.MetricMemoryKill, clickhouse.MetricMemoryRefusal, clickhouse.MetricMemoryNearLimit, clickhouse.MetricMemoryEviction,
+	model.MetricMemoryKill, model.MetricMemoryRefusal, model.MetricMemoryNearLimit, model.MetricMemoryEviction,
 }
 
 // Tables is what the service reads and writes. *clickhouse.DB implements it.
 type Tables interface {
 	CheckVersion(ctx context.Context) error
-	SaveSamples(ctx context.Context, samples []clickhouse.Sample) error
+	SaveSamples(ctx context.Context, samples []model.Sample) error
 	SaveUsage(ctx context.Context, usage map[string][]recommender.Slot) error
-	SaveSizes(ctx context.Context, services []clickhouse.Service) error
-	NewestSizes(ctx context.Context, names []string) (map[string]clickhouse.Service, error)
-	ListSizes(ctx context.Context, after string, since time.Time, limit int) ([]clickhouse.Service, error)
+	SaveSizes(ctx context.Context, services []model.Service) error
+	NewestSizes(ctx context.Context, names []string) (map[string]model.Service, error)
+	ListSizes(ctx context.Context, after string, since time.Time, limit int) ([]model.Service, error)
 	SaveComponent(ctx context.Context, component *tidemarkv1.Component) error
 	Components(ctx context.Context) ([]*tidemarkv1.Component, error)
 }
@@ -83,11 +84,11 @@ func (s *Service) Refresh(ctx context.Context) error {
 // WriteSamples stores samples, and enqueues the services that have a signal among them.
 func (s *Service) WriteSamples(ctx context.Context, request *tidemarkv1.WriteSamplesRequest) (*tidemarkv1.WriteSamplesResponse, error) {
 	valid, rejections := split(scope.FromContext(ctx), request.GetSamples(), checkSample)
-	samples := make([]clickhouse.Sample, len(valid))
+	samples := make([]model.Sample, len(valid))
 	var urgent []string
 	now := time.Now()
 	for i, sample := range valid {
-		samples[i] = clickhouse.Sample{
+		samples[i] = model.Sample{
 			Service: sample.GetService(), Replica: sample.GetReplica(), Metric: sample.GetMetric(), Time: now, Value: sample.GetValue(),
 		}
 		if sample.GetSampleTime() != nil {
@@ -132,14 +133,14 @@ func (s *Service) WriteSizes(ctx context.Context, request *tidemarkv1.WriteSizes
 	valid, rejections := split(tenants, request.GetAllocations(), func(a *tidemarkv1.Allocation) error { return checkAllocation(tenants, a) })
 	response := &tidemarkv1.WriteSizesResponse{Rejections: rejections}
 	var (
-		reported []clickhouse.Service
+		reported []model.Service
 		names    []string
 		isNews   = map[string]bool{}
 	)
 	for _, allocation := range valid {
-		allocation.Labels = clickhouse.UsableLabels(allocation.GetLabels())
+		allocation.Labels = model.UsableLabels(allocation.GetLabels())
 		allocation.Source = tenants.Qualify(allocation.GetSource())
-		row := clickhouse.ServiceFromAPI(allocation)
+		row := model.ServiceFromAPI(allocation)
 		if isNews[row.Name] || !s.repeats.has(row) || !s.worker.State.Has(row.Name) {
 			reported, names, isNews[row.Name] = append(reported, row), append(names, row.Name), true
 		}
@@ -156,12 +157,12 @@ func (s *Service) WriteSizes(ctx context.Context, request *tidemarkv1.WriteSizes
 	if err != nil {
 		return nil, err
 	}
-	var changes []clickhouse.Service
+	var changes []model.Service
 	for _, report := range reported {
 		stored := newest[report.Name]
 		row := s.claims.resolve(stored, report)
 		isForgotten := row.Exists() && !s.worker.State.Has(row.Name) // after a week without usage
-		if isForgotten || !sameRow(stored, row) {
+		if isForgotten || !stored.Equal(row) {
 			changes = append(changes, row)
 			newest[row.Name] = row
 		} else {
@@ -181,7 +182,7 @@ func (s *Service) WriteSizes(ctx context.Context, request *tidemarkv1.WriteSizes
 
 // SaveReport stores the size and limits that an agent reports. All else stays as its source last wrote it. A size that was
 // applied is left to a source that watches the pods: by the time that the report arrives, they may have the next one.
-func (s *Service) SaveReport(ctx context.Context, reported clickhouse.Service, outcome tidemarkv1.ScalingOutcome) error {
+func (s *Service) SaveReport(ctx context.Context, reported model.Service, outcome tidemarkv1.ScalingOutcome) error {
 	isApplied := outcome == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_APPLIED
 	if isApplied && s.isRunning(s.repeats.watcher(reported.Name)) {
 		return nil
@@ -206,14 +207,14 @@ func (s *Service) SaveReport(ctx context.Context, reported clickhouse.Service, o
 	if reported.Limits.Known && stored.Limits.Known {
 		row.Limits = reported.Limits
 	}
-	if sameRow(stored, row) {
+	if stored.Equal(row) {
 		return nil
 	}
-	return s.saveSizes(ctx, []clickhouse.Service{row})
+	return s.saveSizes(ctx, []model.Service{row})
 }
 
 // SaveGroup stores the size that an agent has given to a group, unless a source watches the group's pods.
-func (s *Service) SaveGroup(ctx context.Context, reported clickhouse.Service) error {
+func (s *Service) SaveGroup(ctx context.Context, reported model.Service) error {
 	unlock, err := s.locks.lock(ctx, reported.Name)
 	if err != nil {
 		return err
@@ -228,21 +229,21 @@ func (s *Service) SaveGroup(ctx context.Context, reported clickhouse.Service) er
 		row = rewritten(stored)
 		row.Size, row.Limits, row.Asleep = reported.Size, stored.Limits.Scaled(stored.Size, reported.Size), false
 	}
-	if s.isWatched(stored) || sameRow(stored, row) {
+	if s.isWatched(stored) || stored.Equal(row) {
 		return nil
 	}
-	return s.saveSizes(ctx, []clickhouse.Service{row})
+	return s.saveSizes(ctx, []model.Service{row})
 }
 
 // isWatched reports whether a running source sees every change of a service's pods.
-func (s *Service) isWatched(stored clickhouse.Service) bool { return s.isRunning(watcherOf(stored)) }
+func (s *Service) isWatched(stored model.Service) bool { return s.isRunning(watcherOf(stored)) }
 
 func (s *Service) isRunning(source string) bool {
 	return source != "" && s.components.isRunning(source)
 }
 
 // watcherOf returns the source of a row if it watches the pods, and else "".
-func watcherOf(row clickhouse.Service) string {
+func watcherOf(row model.Service) string {
 	if row.Workload.GetUid() == "" {
 		return ""
 	}
@@ -258,14 +259,14 @@ func FillSize(reported, known size.Size) size.Size {
 }
 
 // saveSizes stores rows and enqueues their services. The evaluation removes those that are gone.
-func (s *Service) saveSizes(ctx context.Context, rows []clickhouse.Service) error {
+func (s *Service) saveSizes(ctx context.Context, rows []model.Service) error {
 	for _, row := range rows {
 		s.repeats.forget(row.Name)
 	}
 	if err := s.tables.SaveSizes(ctx, rows); err != nil {
 		return err
 	}
-	s.worker.State.Add(slices.DeleteFunc(slices.Clone(rows), func(row clickhouse.Service) bool { return !row.Exists() }))
+	s.worker.State.Add(slices.DeleteFunc(slices.Clone(rows), func(row model.Service) bool { return !row.Exists() }))
 	for _, row := range rows {
 		s.enqueue(row.Name, queue.Periodic)
 	}
@@ -295,7 +296,7 @@ func (s *Service) ListSizes(ctx context.Context, request *tidemarkv1.ListSizesRe
 		for _, row := range rows {
 			if tenants.Contains(row.Name) {
 				row.Source, _ = tenants.Reveal(row.Source)
-				listed = append(listed, clickhouse.ServiceToAPI(row))
+				listed = append(listed, model.ServiceToAPI(row))
 			}
 		}
 		more = len(rows) == pageSize

@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/testenv/clickhousetest"
 	"github.com/tidemark-project/tidemark/internal/testenv/stacktest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -58,7 +58,7 @@ func (s stack) write(allocations ...*tidemarkv1.Allocation) {
 func (s stack) kill(limitMiB int64) {
 	s.t.Helper()
 	_, err := s.Client.WriteSamples(s.t.Context(), &tidemarkv1.WriteSamplesRequest{Samples: []*tidemarkv1.Sample{
-		{Service: "prod/db", Replica: "db-0", Metric: clickhouse.MetricMemoryKill, Value: float64(limitMiB * mib)},
+		{Service: "prod/db", Replica: "db-0", Metric: model.MetricMemoryKill, Value: float64(limitMiB * mib)},
 	}})
 	require.NoError(s.t, err)
 }
@@ -175,9 +175,9 @@ func TestBadItemsAreRejectedAndTheOthersStored(t *testing.T) {
 	}})
 	require.NoError(t, err)
 	samples, err := s.Client.WriteSamples(t.Context(), &tidemarkv1.WriteSamplesRequest{Samples: []*tidemarkv1.Sample{
-		{Service: "prod/db", Metric: clickhouse.MetricCPU, Value: math.NaN()},
-		{Service: "prod/db", Metric: clickhouse.MetricMemoryKill, Value: 128 * mib},
-		{Service: "prod/db", Metric: clickhouse.MetricCPU, SampleTime: &timestamppb.Timestamp{Seconds: time.Now().UnixMilli()}},
+		{Service: "prod/db", Metric: model.MetricCPU, Value: math.NaN()},
+		{Service: "prod/db", Metric: model.MetricMemoryKill, Value: 128 * mib},
+		{Service: "prod/db", Metric: model.MetricCPU, SampleTime: &timestamppb.Timestamp{Seconds: time.Now().UnixMilli()}},
 	}})
 	require.NoError(t, err)
 	usage, err := s.Client.WriteUsage(t.Context(), &tidemarkv1.WriteUsageRequest{Slots: []*tidemarkv1.UsageSlot{

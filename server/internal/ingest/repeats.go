@@ -5,7 +5,7 @@ import (
 	"sync"
 	"unique"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
@@ -25,8 +25,8 @@ type known struct {
 
 var seed = maphash.MakeSeed()
 
-// hashOf returns a hash of what sameRow compares, apart from the conflict.
-func hashOf(row clickhouse.Service) uint64 {
+// hashOf returns a hash of what Service.Equal compares, apart from the conflict.
+func hashOf(row model.Service) uint64 {
 	w := row.Workload
 	hash := maphash.Comparable(seed, struct {
 		size                size.Size
@@ -44,7 +44,7 @@ func hashOf(row clickhouse.Service) uint64 {
 }
 
 // has reports whether a row is known to equal the newest one of its service.
-func (r *repeats) has(row clickhouse.Service) bool {
+func (r *repeats) has(row model.Service) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	newest, ok := r.newest[row.Name]
@@ -62,7 +62,7 @@ func (r *repeats) watcher(service string) string {
 }
 
 // remember notes the newest row of a service. Nobody else in this server may be writing one.
-func (r *repeats) remember(row clickhouse.Service) {
+func (r *repeats) remember(row model.Service) {
 	if row.Source == "" || row.Conflict != "" || !row.Exists() {
 		return
 	}
@@ -78,14 +78,14 @@ func (r *repeats) forget(service string) {
 }
 
 // RememberSizes takes the newest rows from the start of the server, before it answers calls.
-func (s *Service) RememberSizes(rows []clickhouse.Service) {
+func (s *Service) RememberSizes(rows []model.Service) {
 	for _, row := range rows {
 		s.repeats.remember(row)
 	}
 }
 
 // NoticeSizes takes rows that anybody has written, so that the next report of a source corrects them.
-func (s *Service) NoticeSizes(rows []clickhouse.Service) {
+func (s *Service) NoticeSizes(rows []model.Service) {
 	for _, row := range rows {
 		if !s.repeats.has(row) {
 			s.repeats.forget(row.Name)

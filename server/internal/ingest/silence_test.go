@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/testenv/synctest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
@@ -16,8 +16,8 @@ import (
 
 func TestSilentSourceIsAProblemAndLosesItsServices(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		from := func(source string) clickhouse.Service {
-			return clickhouse.Service{Name: "prod/db", Size: size.Size{Replicas: 1}, Source: source, Workload: &tidemarkv1.Workload{Uid: source}}
+		from := func(source string) model.Service {
+			return model.Service{Name: "prod/db", Size: size.Size{Replicas: 1}, Source: source, Workload: &tidemarkv1.Workload{Uid: source}}
 		}
 		components := &Components{}
 		claims := newClaims(components)
@@ -37,7 +37,8 @@ func TestSilentSourceIsAProblemAndLosesItsServices(t *testing.T) {
 		require.Contains(t, problems[0], "source eu has not reported")
 		require.Len(t, warnings, 1)
 		for _, survivor := range []string{"source eu", "source us"} {
-			require.True(t, sameRow(from(survivor), claims.resolve(stored, from(survivor))), survivor)
+			row := claims.resolve(stored, from(survivor))
+			require.True(t, row.Equal(from(survivor)), survivor)
 		}
 	})
 }

@@ -15,7 +15,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"pgregory.net/rapid"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/report/savings"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/server/api"
@@ -32,7 +32,7 @@ type fleet struct {
 }
 
 func newFleet(t require.TestingT) *fleet {
-	return &fleet{search.Service{State: state.New(func(context.Context, []clickhouse.Change) error { return nil })}, t}
+	return &fleet{search.Service{State: state.New(func(context.Context, []model.Change) error { return nil })}, t}
 }
 
 // put stores a recommendation that is written in the text format.
@@ -40,7 +40,7 @@ func (f *fleet) put(service, text string, usage *summary.Usage) {
 	r := &tidemarkv1.Recommendation{}
 	require.NoError(f.t, prototext.Unmarshal([]byte(text), r))
 	r.Service = service
-	f.State.Add([]clickhouse.Service{{Name: service}})
+	f.State.Add([]model.Service{{Name: service}})
 	require.NoError(f.t, f.State.Put(context.Background(), []state.Answer{{Recommendation: r, Usage: usage}}))
 }
 
@@ -164,7 +164,7 @@ func TestPagesHaveEachServiceOnceWhileOthersComeAndGo(t *testing.T) {
 			known[name] = true
 			switch rapid.IntRange(0, 4).Draw(t, "action") {
 			case 3:
-				f.State.Add([]clickhouse.Service{{Name: name}})
+				f.State.Add([]model.Service{{Name: name}})
 			case 4:
 				require.NoError(t, f.State.Delete(t.Context(), name))
 				delete(known, name)

@@ -1,0 +1,74 @@
+package model
+
+import (
+	"cmp"
+	"time"
+
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+// History is what is known of a service.
+type History struct {
+	recommender.History
+	Labels        map[string]string    // of its newest size
+	SizeArrival   time.Time            // of its newest size
+	SignalArrival time.Time            // of its newest signal of any kind; zero without any
+	Workload      *tidemarkv1.Workload // nil if no source has reported it
+	Conflict      string               // names the workloads if several map to this service
+}
+
+// Exists reports whether the service has replicas or is asleep.
+func (h *History) Exists() bool { return h.Current.Replicas > 0 || h.Asleep }
+
+// AddChange adds the next size. If it only says more about the last one, it completes that instead.
+func (h *History) AddChange(next recommender.Change) {
+	if len(h.Changes) == 0 || next.Size != h.Current || h.Limits.Known && next.Limits != h.Limits {
+		h.Changes = append(h.Changes, next)
+	} else {
+		last := &h.Changes[len(h.Changes)-1]
+		last.Limits, last.Origin = next.Limits, cmp.Or(last.Origin, next.Origin)
+	}
+	h.Current, h.Limits = next.Size, next.Limits
+}
+
+// Arrival says when the newest signal of a service arrived.
+type Arrival struct {
+	Service string
+	Time    time.Time
+}
+
+// Advice is what an outside recommender says about a service.
+type Advice struct {
+	Service string
+	recommender.Advice
+}
+
+// Health says whether usage is up to date.
+type Health struct {
+	UsageTime time.Time // the newest row of usage; zero without any
+	ViewError string    // why it was not refreshed the last time
+}
+
+// Change is a recommendation to store.
+type Change struct {
+	Recommendation *tidemarkv1.Recommendation
+	Encoded        []byte // the same, encoded
+	Deleted        bool
+}
+
+// Record is the latest recommendation of a service, as it was stored.
+type Record struct {
+	Service  string
+	Revision int64
+	Deleted  bool
+	Encoded  []byte // a tidemarkv1.Recommendation; valid until the function that gets it returns
+}
+
+// Past is an earlier recommendation. It held until the next one of the same service.
+type Past struct {
+	Time        time.Time
+	Current     size.Size
+	Recommended size.Size // without replicas the service is gone
+}

@@ -1,0 +1,105 @@
+package model
+
+import (
+	"maps"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+// Service is a service and the size that it has.
+type Service struct {
+	Name   string
+	Size   size.Size // without replicas the service is gone, unless it is Asleep
+	Labels map[string]string
+	// Time is when the service got the size; now, if it is zero. Services sets it to when that became known.
+	Time time.Time
+
+	Limits   size.Limits
+	Workload *tidemarkv1.Workload // nil if no source has reported it
+	Origin   recommender.Origin
+	Source   string // the component that reports the service's sizes
+	Conflict string // names the workloads if several map to this service
+	Asleep   bool   // it has no replicas but still exists
+}
+
+// Exists reports whether the service has replicas or is asleep.
+func (s *Service) Exists() bool { return s.Size.Replicas > 0 || s.Asleep }
+
+// HasDetails reports whether the service has anything that service_allocations has no column for.
+func (s *Service) HasDetails() bool {
+	return s.Limits.Known || s.Workload != nil || s.Origin != "" || s.Source != "" || s.Conflict != "" || s.Asleep
+}
+
+// Equal reports whether two rows say the same about a service, whatever their Time and Origin. All rows of a deleted service do.
+func (s *Service) Equal(other Service) bool {
+	if !s.Exists() && !other.Exists() {
+		return true
+	}
+	return s.Size == other.Size && s.Asleep == other.Asleep && s.Limits == other.Limits && maps.Equal(s.Labels, other.Labels) &&
+		proto.Equal(s.Workload, other.Workload) && s.Source == other.Source && s.Conflict == other.Conflict
+}
+
+var origins = map[tidemarkv1.SizeOrigin]recommender.Origin{
+	tidemarkv1.SizeOrigin_SIZE_ORIGIN_OWNER:    recommender.OriginOwner,
+	tidemarkv1.SizeOrigin_SIZE_ORIGIN_TEMPLATE: recommender.OriginTemplate,
+}
+
+// ServiceFromAPI returns the row for an allocation. Texts are cut as a read cuts them, so that it can be compared with a stored row.
+func ServiceFromAPI(a *tidemarkv1.Allocation) Service {
+	service := Service{
+		Name: a.GetService(), Size: SizeFromAPI(a.GetSize()), Limits: LimitsFromAPI(a.GetLimits()),
+		Labels: UsableLabels(maps.Clone(a.GetLabels())), Workload: a.GetWorkload(), Origin: origins[a.GetOrigin()], Source: a.GetSource(),
+		Conflict: ValidText(a.GetConflict(), MaxProblemLength), Asleep: a.GetAsleep(),
+	}
+	if a.GetChangeTime() != nil {
+		service.Time = a.GetChangeTime().AsTime()
+	}
+	return service
+}
+
+// ServiceToAPI returns the allocation for a row.
+func ServiceToAPI(s Service) *tidemarkv1.Allocation {
+	allocation := &tidemarkv1.Allocation{
+		Service: s.Name, Size: SizeToAPI(s.Size), Limits: LimitsToAPI(s.Limits),
+		Labels: s.Labels, Workload: s.Workload, Source: s.Source, Conflict: s.Conflict, Asleep: s.Asleep,
+	}
+	if !s.Time.IsZero() {
+		allocation.ChangeTime = timestamppb.New(s.Time)
+	}
+	for converted, origin := range origins {
+		if origin == s.Origin {
+			allocation.Origin = converted
+		}
+	}
+	return allocation
+}
+
+// MinMemoryBytes is the smallest memory request or limit. Lower values are probably not in bytes.
+const MinMemoryBytes = 1 << 20
+
+// AllocatedSize returns the size in a row of service_allocations. Requests that are out of range are unknown.
+func AllocatedSize(cpuMillis uint32, memoryBytes uint64, replicas uint32) size.Size {
+	s := ValidSize(cpuMillis, memoryBytes, replicas)
+	if s.MemoryBytes < MinMemoryBytes {
+		s.MemoryBytes = 0
+	}
+	return s
+}
+
+// ValidSize returns a size that was written by anybody. Amounts that are out of range are unknown.
+func ValidSize(cpuMillis uint32, memoryBytes uint64, replicas uint32) size.Size {
+	s := size.Size{CPUMillis: int64(cpuMillis), Replicas: min(int64(replicas), size.MaxReplicas)}
+	if s.CPUMillis > size.MaxCPUMillis {
+		s.CPUMillis = 0
+	}
+	if memoryBytes <= uint64(size.MaxMemoryBytes) {
+		s.MemoryBytes = int64(memoryBytes)
+	}
+	return s
+}

@@ -78,6 +78,5 @@ func (d *Decision) followsLoad() bool {
 
 // IsRescue reports whether the target adds memory because the service has run out of it, or is about to.
 func (d *Decision) IsRescue() bool {
-	return d.Target.MemoryBytes > d.Current.MemoryBytes &&
-		slices.ContainsFunc(d.Reasons, func(r Reason) bool { return reason.IsOutOfMemory(r.Code) })
+	return reason.IsRescue(d.Current.MemoryBytes, d.Target.MemoryBytes, d.Reasons, func(r Reason) string { return r.Code })
 }

@@ -20,11 +20,10 @@ func ScalesDown(r *tidemarkv1.Recommendation) bool {
 		target.GetReplicas() > 0 && target.GetReplicas() < current.GetReplicas()
 }
 
-// IsRescue reports whether a recommendation gives more memory to a service that is running out of it.
+// IsRescue is reason.IsRescue for a recommendation. Its triggers play no part: any evaluation may find an OOM kill, and one that a
+// signal has triggered may add memory for an ordinary reason.
 func IsRescue(r *tidemarkv1.Recommendation) bool {
-	isUrgent := slices.Contains(r.GetTriggers(), tidemarkv1.Trigger_TRIGGER_SIGNAL) ||
-		slices.ContainsFunc(r.GetReasons(), func(r *tidemarkv1.Reason) bool { return reason.IsOutOfMemory(r.GetCode()) })
-	return isUrgent && r.GetTarget().GetMemoryBytes() > r.GetCurrent().GetMemoryBytes()
+	return reason.IsRescue(r.GetCurrent().GetMemoryBytes(), r.GetTarget().GetMemoryBytes(), r.GetReasons(), (*tidemarkv1.Reason).GetCode)
 }
 
 // BrakedSizes returns the current size and the target as the brake sees them: without a CPU request that follows the load, and with

@@ -2,6 +2,10 @@
 // docs/reasons.md and the console's reasons.json are generated from this file.
 package reason
 
+import (
+	"slices"
+)
+
 // Why a size is recommended.
 const (
 	NeedsMoreCPU      = "NEEDS_MORE_CPU"      // The rule asks for more CPU.
@@ -73,4 +77,10 @@ func IsHold(code string) bool { return code == Hold || code == HoldUntil || code
 // IsOutOfMemory reports whether a code says that a service has run out of memory, or is about to.
 func IsOutOfMemory(code string) bool {
 	return code == KilledForMemory || code == RefusedForMemory || code == NearMemoryLimit || code == CrashLoop
+}
+
+// IsRescue reports whether a change adds memory because the service has run out of it, or is about to. A rescue goes ahead of all
+// other changes, and continues while the server is away. The function code returns the code of a reason.
+func IsRescue[Reason any](currentBytes, targetBytes int64, reasons []Reason, code func(Reason) string) bool {
+	return targetBytes > currentBytes && slices.ContainsFunc(reasons, func(r Reason) bool { return IsOutOfMemory(code(r)) })
 }

@@ -14,7 +14,6 @@ import (
 
 	"github.com/tidemark-project/tidemark/clients/monitor"
 	"github.com/tidemark-project/tidemark/internal/model"
-	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/sources/internal/poll"
 )
@@ -105,9 +104,9 @@ func (c *ClickHouse) preview(ctx context.Context, service string) error {
 	level, message := slog.LevelInfo, "a signal would have this effect"
 	for _, why := range r.GetReasons() {
 		reasons = append(reasons, why.GetMessage())
-		if reason.IsOutOfMemory(why.GetCode()) && r.GetTarget().GetMemoryBytes() > r.GetCurrent().GetMemoryBytes() {
-			level, message = slog.LevelWarn, "a signal will have this effect at the next sweep: to prevent that, write signals: observe-only in the policy"
-		}
+	}
+	if model.IsRescue(r) {
+		level, message = slog.LevelWarn, "a signal will have this effect at the next sweep: to prevent that, write signals: observe-only in the policy"
 	}
 	c.Logger.Log(ctx, level, message, "service", service,
 		"current", model.SizeFromAPI(r.GetCurrent()).String(), "target", model.SizeFromAPI(r.GetTarget()).String(), "reasons", reasons)

@@ -8,11 +8,10 @@ import (
 	"sync"
 	"time"
 
-	"google.golang.org/protobuf/types/known/timestamppb"
-
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/sources/internal/ingest"
 	"github.com/tidemark-project/tidemark/sources/internal/poll"
 )
 
@@ -22,9 +21,6 @@ const (
 	usageInterval  = 10 * time.Second
 
 	sizesPerCall = 200
-	// Each call is an insert, which costs ClickHouse nearly the same with few samples.
-	samplesPerCall = 100_000
-	bytesPerCall   = 8 << 20
 
 	// What is kept while the server is away. The oldest go first.
 	maxSignals = 20_000
@@ -71,20 +67,7 @@ func (s *source) send(ctx context.Context) {
 }
 
 func (s *source) loadSizes(ctx context.Context) error {
-	request := &tidemarkv1.ListSizesRequest{}
-	for {
-		calling, cancel := context.WithTimeout(ctx, poll.CallTimeout)
-		page, err := s.Server.ListSizes(calling, request)
-		cancel()
-		if err != nil {
-			return fmt.Errorf("list the server's sizes: %w", err)
-		}
-		s.remember(page.GetAllocations())
-		request.PageToken = page.GetNextPageToken()
-		if request.PageToken == "" {
-			return nil
-		}
-	}
+	return s.client.ListSizes(ctx, time.Time{}, s.remember)
 }
 
 func (s *source) sendSizes(ctx context.Context) error {
@@ -114,25 +97,14 @@ func (s *source) nextSizes() []*tidemarkv1.Allocation {
 	return batch
 }
 
-func (s *source) writeSizes(ctx context.Context, sizes []*tidemarkv1.Allocation) error {
-	for batch := range poll.Batches(sizes, sizesPerCall) {
-		if err := s.writeBatch(ctx, batch); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func (s *source) writeBatch(ctx context.Context, batch []*tidemarkv1.Allocation) error {
-	ctx, cancel := context.WithTimeout(ctx, poll.CallTimeout)
-	defer cancel()
-	response, err := s.Server.WriteSizes(ctx, &tidemarkv1.WriteSizesRequest{Allocations: batch})
+func (s *source) writeSizes(ctx context.Context, batch []*tidemarkv1.Allocation) error {
+	rejected, err := s.client.WriteSizes(ctx, batch)
 	if err != nil {
-		return fmt.Errorf("write sizes: %w", err)
+		return err
 	}
 	rejections := map[int]string{}
-	for _, rejection := range response.GetRejections() {
-		rejections[int(rejection.GetIndex())] = rejection.GetMessage()
+	for _, rejection := range rejected {
+		rejections[rejection.Index] = rejection.Message
 	}
 
 	s.mu.Lock()
@@ -196,17 +168,20 @@ func (s *source) sendSignals(ctx context.Context) error {
 		return err
 	}
 	for signal, sent := range samples {
-		s.Logger.InfoContext(ctx, "sent a signal", "service", sent.GetService(), "pod", sent.GetReplica(), "metric", sent.GetMetric(),
-			"value", int64(sent.GetValue()), "delay", time.Since(signal.seen).Round(time.Millisecond))
+		s.Logger.InfoContext(ctx, "sent a signal", "service", sent.Service, "pod", sent.Replica, "metric", sent.Metric,
+			"value", int64(sent.Value), "delay", time.Since(signal.seen).Round(time.Millisecond))
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.signals = slices.DeleteFunc(s.signals, func(signal *signal) bool { return samples[signal] != nil })
+	s.signals = slices.DeleteFunc(s.signals, func(signal *signal) bool {
+		_, isSent := samples[signal]
+		return isSent
+	})
 	return nil
 }
 
 // nextSignals returns the newest signals that are ready, and the unsent sizes of their services.
-func (s *source) nextSignals() (map[*signal]*tidemarkv1.Sample, map[string]*tidemarkv1.Allocation) {
+func (s *source) nextSignals() (map[*signal]model.Sample, map[string]*tidemarkv1.Allocation) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.signals) == 0 {
@@ -214,7 +189,7 @@ func (s *source) nextSignals() (map[*signal]*tidemarkv1.Sample, map[string]*tide
 	}
 	s.refreshLocked()
 	s.signals = slices.DeleteFunc(s.signals, s.isUselessLocked)
-	samples, sizes := map[*signal]*tidemarkv1.Sample{}, map[string]*tidemarkv1.Allocation{}
+	samples, sizes := map[*signal]model.Sample{}, map[string]*tidemarkv1.Allocation{}
 	for _, signal := range slices.Backward(s.signals) {
 		known := s.serviceOfLocked(signal.replica, signal.container)
 		if known == nil || s.awaitsCgroupLocked(signal) {
@@ -224,8 +199,8 @@ func (s *source) nextSignals() (map[*signal]*tidemarkv1.Sample, map[string]*tide
 			signal.decide()
 		}
 		name := known.allocation.GetService()
-		samples[signal] = &tidemarkv1.Sample{
-			Service: name, Replica: signal.replica.name, Metric: signal.metric, SampleTime: timestamppb.New(signal.time),
+		samples[signal] = model.Sample{
+			Service: name, Replica: signal.replica.name, Metric: signal.metric, Time: signal.time,
 			Value: float64(max(signal.value, 1)),
 		}
 		if a := s.unsent[name]; a != nil {
@@ -287,54 +262,39 @@ func (s *source) sendUsage(ctx context.Context) error {
 			s.mu.Unlock()
 			return err
 		}
-		if len(taken) < samplesPerCall {
+		if len(taken) < ingest.SamplesPerCall {
 			return nil
 		}
 	}
 }
 
 // nextUsage takes the oldest usage out of the buffer, and returns it with the messages for what belongs to a service.
-func (s *source) nextUsage() (taken []sample, batch []*tidemarkv1.Sample) {
+func (s *source) nextUsage() (taken []sample, batch []model.Sample) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.refreshLocked()
-	n := min(len(s.usage), samplesPerCall)
+	n := min(len(s.usage), ingest.SamplesPerCall)
 	taken, s.usage = s.usage[:n], s.usage[n:]
 	for _, u := range taken {
 		if known := s.serviceOfLocked(u.replica, u.container); known != nil {
-			batch = append(batch, &tidemarkv1.Sample{
+			batch = append(batch, model.Sample{
 				Service: known.allocation.GetService(), Replica: u.replica.name, Metric: u.metric,
-				SampleTime: timestamppb.New(time.UnixMilli(u.unixMilli)), Value: u.value,
+				Time: time.UnixMilli(u.unixMilli), Value: u.value,
 			})
 		}
 	}
 	return taken, batch
 }
 
-func (s *source) writeSamples(ctx context.Context, samples []*tidemarkv1.Sample) error {
-	for batch := range poll.BatchesOf(samples, samplesPerCall, bytesPerCall) {
-		if err := s.writeSampleBatch(ctx, batch); err != nil {
-			return err
-		}
+func (s *source) writeSamples(ctx context.Context, samples []model.Sample) error {
+	rejections, err := s.client.WriteSamples(ctx, samples)
+	if err != nil || len(samples) == 0 {
+		return err
 	}
-	return nil
-}
-
-func (s *source) writeSampleBatch(ctx context.Context, batch []*tidemarkv1.Sample) error {
-	ctx, cancel := context.WithTimeout(ctx, poll.CallTimeout)
-	defer cancel()
-	response, err := s.Server.WriteSamples(ctx, &tidemarkv1.WriteSamplesRequest{Samples: batch})
-	if err != nil {
-		return fmt.Errorf("write samples: %w", err)
+	for _, sent := range samples {
+		s.metrics.samples.WithLabelValues(sent.Metric).Inc()
 	}
-	for _, sent := range batch {
-		s.metrics.samples.WithLabelValues(sent.GetMetric()).Inc()
-	}
-	var warning error
-	if rejections := response.GetRejections(); len(rejections) > 0 {
-		s.metrics.dropped.Add(float64(len(rejections)))
-		warning = fmt.Errorf("the server rejects samples: %s", rejections[0].GetMessage())
-	}
-	s.Monitor.SetWarning("samples", warning)
+	s.metrics.dropped.Add(float64(len(rejections)))
+	s.Monitor.SetWarning("samples", rejections.Warning("samples"))
 	return nil
 }

@@ -22,6 +22,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/sources/internal/ingest"
 )
 
 // namespacesSeparator stands between the cluster and the namespaces in the name of a source.
@@ -82,6 +83,7 @@ type source struct {
 	Config
 
 	name        string
+	client      ingest.Client
 	serviceName *template.Template
 	started     time.Time
 	metrics     metrics
@@ -142,7 +144,8 @@ func newSource(config Config) (*source, error) {
 		return nil, fmt.Errorf("--service-name: %w", err)
 	}
 	return &source{
-		Config: config, name: name, serviceName: serviceName, started: time.Now(), metrics: newMetrics(config.Monitor),
+		Config: config, name: name, client: ingest.Client{Server: config.Server}, serviceName: serviceName,
+		started: time.Now(), metrics: newMetrics(config.Monitor),
 		signaled: make(chan struct{}, 1), informers: map[string][]*informer{}, cluster: newCluster(), groups: map[string]*group{},
 		names: map[kube.Ref]naming{}, stale: map[string]bool{}, unsent: map[string]*tidemarkv1.Allocation{},
 	}, nil

@@ -21,6 +21,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/sources/internal/ingest"
 	"github.com/tidemark-project/tidemark/sources/internal/poll"
 )
 
@@ -85,7 +86,7 @@ func ParseServiceName(text string) (*template.Template, error) {
 func (p *Prometheus) Run(ctx context.Context) {
 	p.store = directStore{p.Tables}
 	if p.Server != nil {
-		p.store = &ingestStore{server: p.Server, monitor: p.Monitor, logger: p.Logger}
+		p.store = &ingestStore{server: p.Server, client: ingest.Client{Server: p.Server}, monitor: p.Monitor}
 	}
 	p.catalog = newCatalog(p.Monitor.Name(), p.ServiceName)
 	p.cadvisor = &intervalMeter{measure: p.measureCadvisor, retryAfter: p.Interval}

@@ -3,16 +3,13 @@ package prometheus
 import (
 	"context"
 	"fmt"
-	"log/slog"
 	"time"
-
-	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidemark-project/tidemark/clients/monitor"
 	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/sources/internal/ingest"
 	"github.com/tidemark-project/tidemark/sources/internal/poll"
 )
 
@@ -79,23 +76,14 @@ type Server interface {
 	tidemarkv1.RecommendationServiceClient
 }
 
-const samplesPerCall, sizesPerCall = 5000, 500
-
 // ingestStore writes to a server.
 type ingestStore struct {
 	server  Server
+	client  ingest.Client
 	monitor *monitor.Monitor
-	logger  *slog.Logger
 }
 
-func (s *ingestStore) check(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, poll.CallTimeout)
-	defer cancel()
-	if _, err := s.server.WriteSizes(ctx, &tidemarkv1.WriteSizesRequest{}); err != nil {
-		return fmt.Errorf("write to the server: %w", err)
-	}
-	return nil
-}
+func (s *ingestStore) check(ctx context.Context) error { return s.client.Check(ctx) }
 
 func (s *ingestStore) components(ctx context.Context) ([]*tidemarkv1.Component, error) {
 	status, err := s.server.GetStatus(ctx, &tidemarkv1.GetStatusRequest{})
@@ -123,24 +111,13 @@ func (s *ingestStore) usageSlots(ctx context.Context, services []string, since t
 }
 
 func (s *ingestStore) Services(ctx context.Context, since time.Time) ([]model.Service, error) {
-	request := &tidemarkv1.ListSizesRequest{}
-	if !since.IsZero() {
-		request.SinceTime = timestamppb.New(since)
-	}
 	var services []model.Service
-	for {
-		page, err := s.server.ListSizes(ctx, request)
-		if err != nil {
-			return nil, fmt.Errorf("list sizes: %w", err)
-		}
-		for _, allocation := range page.GetAllocations() {
+	err := s.client.ListSizes(ctx, since, func(page []*tidemarkv1.Allocation) {
+		for _, allocation := range page {
 			services = append(services, model.ServiceFromAPI(allocation))
 		}
-		request.PageToken = page.GetNextPageToken()
-		if request.PageToken == "" {
-			return services, nil
-		}
-	}
+	})
+	return services, err
 }
 
 func (s *ingestStore) SaveSizes(ctx context.Context, services []model.Service) error {
@@ -148,72 +125,24 @@ func (s *ingestStore) SaveSizes(ctx context.Context, services []model.Service) e
 	for i, service := range services {
 		allocations[i] = model.ServiceToAPI(service)
 	}
-	return write(ctx, s, "sizes", allocations, sizesPerCall, func(ctx context.Context, batch []*tidemarkv1.Allocation) (response, error) {
-		return s.server.WriteSizes(ctx, &tidemarkv1.WriteSizesRequest{Allocations: batch})
-	})
+	rejections, err := s.client.WriteSizes(ctx, allocations)
+	return s.finishWrite("sizes", len(services), rejections, err)
 }
 
 func (s *ingestStore) SaveSamples(ctx context.Context, samples []model.Sample) error {
-	messages := make([]*tidemarkv1.Sample, len(samples))
-	for i, sample := range samples {
-		messages[i] = &tidemarkv1.Sample{
-			Service: sample.Service, Replica: sample.Replica, Metric: sample.Metric, SampleTime: timestamppb.New(sample.Time), Value: sample.Value,
-		}
-	}
-	return write(ctx, s, "samples", messages, samplesPerCall, func(ctx context.Context, batch []*tidemarkv1.Sample) (response, error) {
-		return s.server.WriteSamples(ctx, &tidemarkv1.WriteSamplesRequest{Samples: batch})
-	})
+	rejections, err := s.client.WriteSamples(ctx, samples)
+	return s.finishWrite("samples", len(samples), rejections, err)
 }
 
 func (s *ingestStore) SaveUsage(ctx context.Context, usage map[string][]recommender.Slot) error {
-	var messages []*tidemarkv1.UsageSlot
-	for service, slots := range usage {
-		for _, slot := range slots {
-			message := &tidemarkv1.UsageSlot{
-				Service: service, StartTime: timestamppb.New(time.Unix(slot.Start, 0)),
-				CpuMillis: int32(slot.CPUMillis), CpuTotalMillis: slot.CPUTotalMillis, CpuReplicas: slot.CPUReplicas,
-				MemoryBytes: slot.MemoryBytes, MemoryReplicas: slot.MemoryReplicas, CpuPeakMillis: int32(slot.CPUPeakMillis),
-			}
-			if slot.ThrottlingKnown {
-				message.CpuThrottledSeconds = &slot.ThrottledSeconds
-			}
-			messages = append(messages, message)
-		}
-	}
-	return write(ctx, s, "samples", messages, samplesPerCall, func(ctx context.Context, batch []*tidemarkv1.UsageSlot) (response, error) {
-		return s.server.WriteUsage(ctx, &tidemarkv1.WriteUsageRequest{Slots: batch})
-	})
+	rejections, err := s.client.WriteUsage(ctx, usage)
+	return s.finishWrite("samples", len(usage), rejections, err)
 }
 
-type response interface {
-	GetRejections() []*tidemarkv1.Rejection
-}
-
-type item interface {
-	proto.Message
-	GetService() string
-}
-
-// write sends items in batches. Rejected items become a warning, as they would be rejected again.
-func write[Item item](
-	ctx context.Context, s *ingestStore, what string, items []Item, perCall int, call func(context.Context, []Item) (response, error),
-) error {
-	if len(items) == 0 {
-		return nil
+// finishWrite turns rejections into a warning, which stays until a later write of some items has none.
+func (s *ingestStore) finishWrite(what string, items int, rejections ingest.Rejections, err error) error {
+	if err == nil && items > 0 {
+		s.monitor.SetWarning("rejected "+what, rejections.Warning(what))
 	}
-	var rejected error
-	for batch := range poll.Batches(items, perCall) {
-		calling, cancel := context.WithTimeout(ctx, poll.CallTimeout)
-		answer, err := call(calling, batch)
-		cancel()
-		if err != nil {
-			return fmt.Errorf("write %s: %w", what, err)
-		}
-		for _, rejection := range answer.GetRejections() {
-			rejected = fmt.Errorf("the server rejects %s of %q: %s", what, batch[rejection.GetIndex()].GetService(), rejection.GetMessage())
-			s.logger.DebugContext(ctx, "rejected", "error", rejected)
-		}
-	}
-	s.monitor.SetWarning("rejected "+what, rejected)
-	return nil
+	return err
 }

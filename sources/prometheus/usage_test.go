@@ -142,17 +142,20 @@ func TestHistoryHasPeaksAndStarts(t *testing.T) {
 	for name, test := range map[string]struct {
 		scrape  time.Duration
 		without []string
+		ingest  bool
 		cpu     int64
 	}{
-		"all series":  {scrape: 30 * time.Second, cpu: 1810},
-		"no rss":      {scrape: 15 * time.Second, without: []string{"container_memory_rss"}, cpu: 1810},
-		"no cache":    {scrape: time.Minute, without: []string{"container_memory_total_active_file_bytes"}, cpu: 1810},
-		"rare scrape": {scrape: 5 * time.Minute, cpu: 730},
+		"all series":         {scrape: 30 * time.Second, cpu: 1810},
+		"through the server": {scrape: 30 * time.Second, ingest: true, cpu: 1810},
+		"no rss":             {scrape: 15 * time.Second, without: []string{"container_memory_rss"}, cpu: 1810},
+		"no cache":           {scrape: time.Minute, without: []string{"container_memory_total_active_file_bytes"}, cpu: 1810},
+		"rare scrape":        {scrape: 5 * time.Minute, cpu: 730},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			cluster := prometheustest.NewCluster(database("java", func(w *workload) { w.At, w.MeasureEvery, w.Without = starting, test.scrape, test.without }))
 			s := newSite(t)
+			s.ingest = test.ingest
 			// What rare scrapes see of the start depends on when they come, so the history begins with a slot.
 			history := time.Since(started.Truncate(recommender.SlotLength)) + 2*recommender.SlotLength
 			s.start(prometheustest.Start(t, cluster, prometheustest.Config{History: history}).URL)

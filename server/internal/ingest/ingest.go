@@ -88,12 +88,7 @@ func (s *Service) WriteSamples(ctx context.Context, request *tidemarkv1.WriteSam
 	var urgent []string
 	now := time.Now()
 	for i, sample := range valid {
-		samples[i] = model.Sample{
-			Service: sample.GetService(), Replica: sample.GetReplica(), Metric: sample.GetMetric(), Time: now, Value: sample.GetValue(),
-		}
-		if sample.GetSampleTime() != nil {
-			samples[i].Time = sample.GetSampleTime().AsTime()
-		}
+		samples[i] = model.SampleFromAPI(sample, now)
 		if sample.GetValue() > 0 && slices.Contains(signals, sample.GetMetric()) {
 			urgent = append(urgent, sample.GetService())
 		}
@@ -116,13 +111,7 @@ func (s *Service) WriteUsage(ctx context.Context, request *tidemarkv1.WriteUsage
 	valid, rejections := split(scope.FromContext(ctx), request.GetSlots(), checkSlot)
 	usage := map[string][]recommender.Slot{}
 	for _, slot := range valid {
-		usage[slot.GetService()] = append(usage[slot.GetService()], recommender.Slot{
-			Start:     slot.GetStartTime().GetSeconds(),
-			CPUMillis: int64(slot.GetCpuMillis()), CPUTotalMillis: slot.GetCpuTotalMillis(), CPUReplicas: slot.GetCpuReplicas(),
-			ThrottledSeconds: slot.GetCpuThrottledSeconds(), ThrottlingKnown: slot.CpuThrottledSeconds != nil,
-			MemoryBytes: slot.GetMemoryBytes(), MemoryReplicas: slot.GetMemoryReplicas(),
-			CPUPeakMillis: int64(slot.GetCpuPeakMillis()), Starting: slot.GetStarting(),
-		})
+		usage[slot.GetService()] = append(usage[slot.GetService()], model.SlotFromAPI(slot))
 	}
 	return &tidemarkv1.WriteUsageResponse{Rejections: rejections}, s.tables.SaveUsage(ctx, usage)
 }

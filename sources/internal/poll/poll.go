@@ -4,14 +4,12 @@ package poll
 import (
 	"context"
 	"fmt"
-	"iter"
 	"log/slog"
 	"slices"
 	"time"
 
 	"github.com/cenkalti/backoff/v5"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/protobuf/proto"
 
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
@@ -117,27 +115,6 @@ func List(
 		request.PageToken = page.GetNextPageToken()
 		if request.PageToken == "" {
 			return nil
-		}
-	}
-}
-
-// Batches splits items into batches of at most maxItems that fit into one call.
-func Batches[Item proto.Message](items []Item, maxItems int) iter.Seq[[]Item] {
-	return BatchesOf(items, maxItems, 3<<20) // every server accepts 4 MiB
-}
-
-// BatchesOf is Batches with a size at which a batch ends.
-func BatchesOf[Item proto.Message](items []Item, maxItems, maxBytes int) iter.Seq[[]Item] {
-	return func(yield func([]Item) bool) {
-		for rest := items; len(rest) > 0; {
-			n := 0
-			for bytes := 0; n < min(len(rest), maxItems) && bytes < maxBytes; n++ {
-				bytes += proto.Size(rest[n])
-			}
-			if !yield(rest[:n]) {
-				return
-			}
-			rest = rest[n:]
 		}
 	}
 }

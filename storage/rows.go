@@ -5,7 +5,8 @@ import (
 )
 
 // Service is a size that a service got. Name and Size are required, and 0 replicas mean that the service is deleted, unless it
-// is Asleep. Labels, Limits, Workload, Origin, Source and Conflict are optional, and mean the same as in tidemarkv1.Allocation.
+// is Asleep. Labels, Limits, Workload, Origin, Source, Conflict and ConflictReporter are optional, and mean the same as in
+// tidemarkv1.Allocation.
 //
 // In a write, Time is when the service got the size, by default now. In a read, it is when the row was stored.
 type Service = model.Service

@@ -1,11 +1,13 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"strings"
 	"time"
 
+	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -44,6 +46,9 @@ type Error struct {
 	// Delegated says that another agent applies the change. The outcome is only logged, as the server would take a refusal for
 	// that agent's, and withdraw the change.
 	Delegated bool
+	// NotStarted says that a deferred scale-down has taken nothing away yet. The server may then give its share of the brake's
+	// budget to another service.
+	NotStarted bool
 }
 
 func (e *Error) Error() string { return e.Err.Error() }
@@ -51,22 +56,24 @@ func (e *Error) Error() string { return e.Err.Error() }
 // Unwrap returns the cause.
 func (e *Error) Unwrap() error { return e.Err }
 
-// explain returns what to report of an attempt, and when to repeat it.
-func explain(err error) (outcome tidemarkv1.ScalingOutcome, message string, retryAfter time.Duration) {
+// explain returns the outcome of an attempt with its message, and when to repeat the attempt.
+func explain(err error) (report *tidemarkv1.ReportScalingRequest, retryAfter time.Duration) {
 	if err == nil {
-		return tidemarkv1.ScalingOutcome_SCALING_OUTCOME_APPLIED, "", 0
+		return &tidemarkv1.ReportScalingRequest{Outcome: tidemarkv1.ScalingOutcome_SCALING_OUTCOME_APPLIED}, 0
 	}
 	const maxMessage = 1000 // the API allows 1,024 characters
-	message = strings.ToValidUTF8(err.Error(), "\uFFFD")
+	message := strings.ToValidUTF8(err.Error(), "\uFFFD")
 	if len(message) > maxMessage {
 		message = strings.ToValidUTF8(message[:maxMessage], "") + "…"
 	}
-	outcome = tidemarkv1.ScalingOutcome_SCALING_OUTCOME_FAILED
-	if e, ok := errors.AsType[*Error](err); ok {
-		retryAfter = e.RetryAfter
-		if e.Outcome != tidemarkv1.ScalingOutcome_SCALING_OUTCOME_UNSPECIFIED {
-			outcome = e.Outcome
-		}
+	report = &tidemarkv1.ReportScalingRequest{Outcome: tidemarkv1.ScalingOutcome_SCALING_OUTCOME_FAILED, Message: message}
+	details, ok := errors.AsType[*Error](err)
+	if !ok {
+		return report, 0
 	}
-	return outcome, message, retryAfter
+	report.Outcome = cmp.Or(details.Outcome, report.GetOutcome())
+	if details.NotStarted {
+		report.NotStarted, report.Message = true, model.NotStartedMessage(message)
+	}
+	return report, details.RetryAfter
 }

@@ -395,13 +395,13 @@ func (a *Agent) apply(ctx context.Context, r *tidemarkv1.Recommendation, from qu
 	} else if err == nil && size == nil {
 		size = r.GetTarget()
 	}
-	outcome, message, retryAfter := explain(err)
+	report, retryAfter := explain(err)
+	report.Service, report.Revision, report.Agent = r.GetService(), r.GetRevision(), a.Name
+	report.Size, report.Limits, report.Groups = size, limits, groups
+	outcome := report.GetOutcome()
 	a.attempts.WithLabelValues(outcomeLabel(outcome)).Inc()
 	final := outcome == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_APPLIED ||
 		outcome == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_REFUSED && retryAfter == 0
-	report := &tidemarkv1.ReportScalingRequest{
-		Service: r.GetService(), Revision: r.GetRevision(), Outcome: outcome, Size: size, Limits: limits, Groups: groups, Message: message, Agent: a.Name,
-	}
 
 	next, isNews, isCurrent := a.finish(r, from, report, final)
 	if isNews {

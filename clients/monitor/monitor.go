@@ -37,19 +37,25 @@ const (
 
 // Monitor holds the state of one component. It is safe for concurrent use. A nil Monitor discards problems and metrics.
 type Monitor struct {
-	name     string
-	registry *prometheus.Registry
-	ready    atomic.Bool
-	changed  chan struct{}
+	name, publicName string
+	kind             tidemarkv1.ComponentKind
+	registry         *prometheus.Registry
+	ready            atomic.Bool
+	changed          chan struct{}
 
 	mu                 sync.Mutex
 	problems, warnings map[string]string // by subject
 }
 
 // New returns the monitor of a component. The name should stay the same after a restart, such as "source kubernetes prod".
-func New(name string) *Monitor {
+// The server infers the kind of component from that name; with For, it need not.
+func New(name string) *Monitor { return For(&tidemarkv1.Component{Name: name}) }
+
+// For returns the monitor of a component with the given name, kind and public name.
+func For(identity *tidemarkv1.Component) *Monitor {
 	m := &Monitor{
-		name: truncate(name, maxNameLength), registry: prometheus.NewRegistry(), changed: make(chan struct{}, 1),
+		name: truncate(identity.GetName(), maxNameLength), publicName: truncate(identity.GetPublicName(), maxNameLength), kind: identity.GetKind(),
+		registry: prometheus.NewRegistry(), changed: make(chan struct{}, 1),
 		problems: map[string]string{}, warnings: map[string]string{},
 	}
 	m.Metrics().NewGaugeFunc(prometheus.GaugeOpts{Name: "tidemark_component_problems", Help: "Problems that this source or agent has."},
@@ -121,7 +127,7 @@ func (m *Monitor) set(texts map[string]string, subject string, err error) {
 func (m *Monitor) State() *tidemarkv1.Component {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return &tidemarkv1.Component{Name: m.name, Problems: list(m.problems), Warnings: list(m.warnings)}
+	return &tidemarkv1.Component{Name: m.name, PublicName: m.publicName, Kind: m.kind, Problems: list(m.problems), Warnings: list(m.warnings)}
 }
 
 func list(bySubject map[string]string) []string {
@@ -178,7 +184,7 @@ func (m *Monitor) Run(ctx context.Context, report Reporter, logger *slog.Logger)
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopTimeout)
 	defer cancel()
-	_ = report(ctx, &tidemarkv1.Component{Name: m.name, Stopped: true}) // the server may be stopping too
+	_ = report(ctx, &tidemarkv1.Component{Name: m.name, PublicName: m.publicName, Kind: m.kind, Stopped: true}) // the server may be stopping too
 }
 
 // wait returns after the pause, or earlier if the state changes.

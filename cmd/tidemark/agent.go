@@ -52,7 +52,8 @@ func (f *agentFlags) tryRun(ctx context.Context, kind string, logger *slog.Logge
 		f.Name, _ = os.Hostname()
 	}
 	return f.withClient(ctx, func(client *tidemark.Client) error {
-		return f.withMonitor(ctx, "agent "+kind+" "+f.Name, monitor.ToServer(client), logger, func(m *monitor.Monitor) error {
+		identity := &tidemarkv1.Component{Name: "agent " + kind + " " + f.Name, Kind: tidemarkv1.ComponentKind_COMPONENT_KIND_AGENT}
+		return f.withMonitor(ctx, identity, monitor.ToServer(client), logger, func(m *monitor.Monitor) error {
 			config := agent.Config{
 				Client: client, Name: f.Name, Logger: logger, Monitor: m, CheckRole: true,
 				Filter:              &tidemarkv1.Filter{Services: f.Service, LabelSelector: f.Selector},

@@ -12,6 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/tidemark-project/tidemark/clients/monitor"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
 // monitorFlags are the flags of every source and agent. The name differs from the server's --http-listen, which may be set in a
@@ -24,9 +25,9 @@ type monitorFlags struct {
 
 // withMonitor runs a source or an agent, and meanwhile reports its problems and serves its metrics and probes.
 func (f *monitorFlags) withMonitor(
-	ctx context.Context, name string, report monitor.Reporter, logger *slog.Logger, run func(*monitor.Monitor) error,
+	ctx context.Context, identity *tidemarkv1.Component, report monitor.Reporter, logger *slog.Logger, run func(*monitor.Monitor) error,
 ) error {
-	m := monitor.New(name)
+	m := monitor.For(identity)
 	if f.shared != nil {
 		if err := m.RegisterWith(f.shared); err != nil {
 			return err

@@ -11,6 +11,7 @@ import (
 	"github.com/tidemark-project/tidemark/clients/monitor"
 	"github.com/tidemark-project/tidemark/clients/tidemark"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	clickhousesource "github.com/tidemark-project/tidemark/sources/clickhouse"
 	"github.com/tidemark-project/tidemark/sources/cron"
 )
@@ -29,8 +30,12 @@ func (f *monitorFlags) runSource(
 	ctx context.Context, name string, server *clientFlags, logger *slog.Logger, run func(*tidemark.Client, *monitor.Monitor) error,
 ) error {
 	return server.withClient(ctx, func(client *tidemark.Client) error {
-		return f.withMonitor(ctx, name, monitor.ToServer(client), logger, func(m *monitor.Monitor) error { return run(client, m) })
+		return f.withMonitor(ctx, sourceNamed(name), monitor.ToServer(client), logger, func(m *monitor.Monitor) error { return run(client, m) })
 	})
+}
+
+func sourceNamed(name string) *tidemarkv1.Component {
+	return &tidemarkv1.Component{Name: name, Kind: tidemarkv1.ComponentKind_COMPONENT_KIND_SOURCE}
 }
 
 // publicURL returns a URL without the parts that may hold credentials.

@@ -64,12 +64,12 @@ func (c *sourceKubernetesCmd) Run(ctx context.Context, logger *slog.Logger) erro
 		ScrapeInterval: c.ScrapeInterval, SkipUsage: c.SkipUsage, KubeletAddressTypes: c.KubeletAddressTypes,
 		KubeletCAFile: c.KubeletCA, KubeletInsecureTLS: c.KubeletInsecureTLS, Logger: logger,
 	}
-	name, err := config.Name()
+	identity, err := config.Identity()
 	if err != nil {
 		return err
 	}
 	return c.withClient(ctx, func(client *tidemark.Client) error {
-		return c.withMonitor(ctx, name, monitor.ToServer(client), logger, func(m *monitor.Monitor) error {
+		return c.withMonitor(ctx, identity, monitor.ToServer(client), logger, func(m *monitor.Monitor) error {
 			logger.InfoContext(ctx, "source is running", "source", "kubernetes", "server", c.Server, "cluster", cluster.Host)
 			config.Server, config.Monitor = client, m
 			return kubernetes.Run(ctx, config)

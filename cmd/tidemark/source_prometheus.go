@@ -86,7 +86,7 @@ func (c *sourcePrometheusCmd) Run(ctx context.Context, stdout io.Writer, logger 
 	}
 	defer tables.Close()
 	source.Tables = tables
-	return c.withMonitor(ctx, c.name(), tables.SaveComponent, logger, run)
+	return c.withMonitor(ctx, sourceNamed(c.name()), tables.SaveComponent, logger, run)
 }
 
 // name returns the source's name in the status. Prometheus often has the same URL in every cluster, so the name also has

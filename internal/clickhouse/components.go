@@ -3,6 +3,7 @@ package clickhouse
 import (
 	"context"
 	"fmt"
+	"sync"
 	"time"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -13,11 +14,48 @@ import (
 
 const componentColumns = "name, problems, warnings, stopped, reported_at"
 
+// identityInterval is how often an unchanged row of component_identities is written again, which keeps it from expiring.
+const identityInterval = 30 * time.Minute
+
+// identity is a row of component_identities, without the name and the time.
+type identity struct{ kind, publicName string }
+
+// savedIdentities remembers recent writes to component_identities, so that a heartbeat costs one insert instead of two.
+type savedIdentities struct {
+	mu     sync.Mutex
+	since  time.Time
+	byName map[string]identity
+}
+
+func (db *DB) saveIdentity(ctx context.Context, c *tidemarkv1.Component, reported time.Time) error {
+	saved, row := &db.identities, identity{c.GetKind().String(), c.GetPublicName()}
+	saved.mu.Lock()
+	if time.Since(saved.since) > identityInterval {
+		saved.since, saved.byName = time.Now(), map[string]identity{}
+	}
+	isSaved := saved.byName[c.GetName()] == row
+	saved.mu.Unlock()
+	if isSaved {
+		return nil
+	}
+	err := db.insertRows(ctx, "component_identities", "name, kind, public_name, reported_at", [][]any{{c.GetName(), row.kind, row.publicName, reported}})
+	if err != nil {
+		return err
+	}
+	saved.mu.Lock()
+	defer saved.mu.Unlock()
+	saved.byName[c.GetName()] = row
+	return nil
+}
+
 // SaveComponent replaces the report of a source or an agent. Its time defaults to now.
 func (db *DB) SaveComponent(ctx context.Context, c *tidemarkv1.Component) error {
 	reported := time.Now()
 	if c.GetReportTime() != nil {
 		reported = c.GetReportTime().AsTime()
+	}
+	if err := db.saveIdentity(ctx, c, reported); err != nil {
+		return err
 	}
 	return db.insertRows(ctx, "component_reports", componentColumns, [][]any{{c.GetName(), c.GetProblems(), c.GetWarnings(), c.GetStopped(), reported}})
 }
@@ -27,18 +65,21 @@ func (db *DB) Components(ctx context.Context) ([]*tidemarkv1.Component, error) {
 	var (
 		components         []*tidemarkv1.Component
 		name               string
+		found              identity
 		problems, warnings []string
 		stopped            bool
 		reported           time.Time
 	)
-	sql := fmt.Sprintf("SELECT %s FROM %s FINAL WHERE reported_at >= toDateTime(%d) ORDER BY name",
-		componentColumns, db.table("component_reports"), time.Now().Add(-time.Hour).Unix())
+	sql := fmt.Sprintf(`SELECT %s, kind, public_name FROM (SELECT * FROM %s FINAL WHERE reported_at >= toDateTime(%d)) AS reports
+		LEFT JOIN (SELECT name, kind, public_name FROM %s FINAL) AS identities USING name ORDER BY name`,
+		componentColumns, db.table("component_reports"), time.Now().Add(-time.Hour).Unix(), db.table("component_identities"))
 	err := db.scan(ctx, sql, func() {
 		components = append(components, &tidemarkv1.Component{
 			Name: model.ValidText(name, model.MaxNameLength), Problems: validProblems(problems), Warnings: validProblems(warnings),
 			Stopped: stopped, ReportTime: timestamppb.New(reported),
+			Kind: tidemarkv1.ComponentKind(tidemarkv1.ComponentKind_value[found.kind]), PublicName: model.ValidText(found.publicName, model.MaxNameLength),
 		})
-	}, &name, &problems, &warnings, &stopped, &reported)
+	}, &name, &problems, &warnings, &stopped, &reported, &found.kind, &found.publicName)
 	return components, err
 }
 

@@ -45,14 +45,15 @@ type Config struct {
 // Queries go through clickhouse-go (driver.go), apart from bulk reads and writes (bulk.go). All connections lead to one server
 // (replica.go). Users who may only read are sent no settings, as they are not allowed to change any.
 type DB struct {
-	config   Config
-	tls      *tls.Config
-	settings chgo.Settings // from a DSN
-	replica  atomic.Pointer[replica]
-	pool     driver.Conn
-	idle     chan connection     // for bulk queries: always maxConnections, less those in use; some are not open
-	killLock *semaphore.Weighted // held from looking up an OOM kill until it is stored
-	reports  *semaphore.Weighted // see maxReports
+	config     Config
+	tls        *tls.Config
+	settings   chgo.Settings // from a DSN
+	replica    atomic.Pointer[replica]
+	pool       driver.Conn
+	idle       chan connection     // for bulk queries: always maxConnections, less those in use; some are not open
+	killLock   *semaphore.Weighted // held from looking up an OOM kill until it is stored
+	identities savedIdentities
+	reports    *semaphore.Weighted // see maxReports
 }
 
 // Open prepares connections. It makes none, so ClickHouse may start later.

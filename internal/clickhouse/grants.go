@@ -23,14 +23,16 @@ var historyTables = []string{
 // ingestTables are written by a source that reports sizes and usage.
 var ingestTables = []string{
 	"service_allocations", "service_allocation_details", "prometheus_metrics", "service_usage", "service_throttling_known", "service_cpu_peaks",
-	"component_reports",
+	"component_reports", "component_identities", "service_conflicts",
 }
+
+// sourceTables are read by such a source, beside historyTables.
+var sourceTables = []string{"schema_migrations", "prometheus_metrics", "component_reports", "component_identities", "service_conflicts"}
 
 var serverRole = Role{
 	Name: "server", Purpose: "tidemark server, and schema check",
-	read: slices.Concat(historyTables, []string{
-		"schema_migrations", "prometheus_metrics", "component_reports", "service_recommendations", "service_recommendation_history",
-		"service_recommendation_records", "service_runs",
+	read: slices.Concat(historyTables, sourceTables, []string{
+		"service_recommendations", "service_recommendation_history", "service_recommendation_records", "service_runs",
 	}),
 	write: slices.Concat(ingestTables, []string{"service_recommendations", "service_recommendation_limits", "service_recommendation_groups", "service_runs"}),
 }
@@ -41,7 +43,7 @@ var Roles = []Role{
 	serverRole,
 	{
 		Name: "source-prometheus", Purpose: "tidemark source prometheus, if it writes to ClickHouse",
-		read: slices.Concat(historyTables, []string{"schema_migrations", "prometheus_metrics", "component_reports"}), write: ingestTables,
+		read: slices.Concat(historyTables, sourceTables), write: ingestTables,
 	},
 	{Name: "source-clickhouse", Purpose: "tidemark source clickhouse", read: []string{"recommendation_signals"}},
 	{Name: "source-external", Purpose: "tidemark source external", write: []string{"service_advice", "service_group_advice"}},

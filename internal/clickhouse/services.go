@@ -68,6 +68,9 @@ func (db *DB) newestSizes(ctx context.Context, where string, since time.Time, pa
 	for _, a := range allocations {
 		services = append(services, a.toService(detailsOf(&a, found[a.service])))
 	}
+	if err := db.readReporters(ctx, services); err != nil {
+		return nil, err
+	}
 	return services, nil
 }
 
@@ -91,6 +94,9 @@ func (db *DB) SaveSizes(ctx context.Context, services []model.Service) error {
 		if s.HasDetails() {
 			detailRows = append(detailRows, detailRow(s, updated))
 		}
+	}
+	if err := db.saveReporters(ctx, services, now); err != nil {
+		return err
 	}
 	if err := db.insertRows(ctx, "service_allocation_details", detailColumns, detailRows); err != nil {
 		return err

@@ -8,10 +8,6 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// NotStarted begins the message of a deferred scale-down if the agent knows that it has taken nothing away yet. Any other
-// deferred scale-down may be under way.
-const NotStarted = "not started: "
-
 // ScalesDown reports whether a recommendation's target has less CPU, memory or replicas than its current size, or a group fewer replicas.
 func ScalesDown(r *tidemarkv1.Recommendation) bool {
 	current, target := r.GetCurrent(), r.GetTarget()

@@ -26,6 +26,9 @@ type Service struct {
 	Source   string // the component that reports the service's sizes
 	Conflict string // names the workloads if several map to this service
 	Asleep   bool   // it has no replicas but still exists
+
+	// ConflictReporter is who has found the Conflict, if that is between two sources. Older writers leave it out, so read Reporter.
+	ConflictReporter string
 }
 
 // Exists reports whether the service has replicas or is asleep.
@@ -42,7 +45,7 @@ func (s *Service) Equal(other Service) bool {
 		return true
 	}
 	return s.Size == other.Size && s.Asleep == other.Asleep && s.Limits == other.Limits && maps.Equal(s.Labels, other.Labels) &&
-		proto.Equal(s.Workload, other.Workload) && s.Source == other.Source && s.Conflict == other.Conflict
+		proto.Equal(s.Workload, other.Workload) && s.Source == other.Source && s.Conflict == other.Conflict && s.Reporter() == other.Reporter()
 }
 
 var origins = map[tidemarkv1.SizeOrigin]recommender.Origin{
@@ -55,7 +58,7 @@ func ServiceFromAPI(a *tidemarkv1.Allocation) Service {
 	service := Service{
 		Name: a.GetService(), Size: SizeFromAPI(a.GetSize()), Limits: LimitsFromAPI(a.GetLimits()),
 		Labels: UsableLabels(maps.Clone(a.GetLabels())), Workload: a.GetWorkload(), Origin: origins[a.GetOrigin()], Source: a.GetSource(),
-		Conflict: ValidText(a.GetConflict(), MaxProblemLength), Asleep: a.GetAsleep(),
+		Conflict: ValidText(a.GetConflict(), MaxProblemLength), ConflictReporter: a.GetConflictReporter(), Asleep: a.GetAsleep(),
 	}
 	if a.GetChangeTime() != nil {
 		service.Time = a.GetChangeTime().AsTime()
@@ -67,7 +70,7 @@ func ServiceFromAPI(a *tidemarkv1.Allocation) Service {
 func ServiceToAPI(s Service) *tidemarkv1.Allocation {
 	allocation := &tidemarkv1.Allocation{
 		Service: s.Name, Size: SizeToAPI(s.Size), Limits: LimitsToAPI(s.Limits),
-		Labels: s.Labels, Workload: s.Workload, Source: s.Source, Conflict: s.Conflict, Asleep: s.Asleep,
+		Labels: s.Labels, Workload: s.Workload, Source: s.Source, Conflict: s.Conflict, ConflictReporter: s.ConflictReporter, Asleep: s.Asleep,
 	}
 	if !s.Time.IsZero() {
 		allocation.ChangeTime = timestamppb.New(s.Time)

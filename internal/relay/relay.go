@@ -127,12 +127,13 @@ func Wait(format string, args ...any) error {
 	return &agent.Error{Err: fmt.Errorf(format, args...), Outcome: tidemarkv1.ScalingOutcome_SCALING_OUTCOME_DEFERRED, RetryAfter: progressInterval}
 }
 
-// WaitToStart is like Wait, for a change that has taken nothing away yet. The server may give its place in the brake to another.
+// WaitToStart is like Wait, for a change that has taken nothing away yet. The server may give its share of the brake's budget to
+// another service.
 func WaitToStart(r *tidemarkv1.Recommendation, format string, args ...any) error {
-	if model.ScalesDown(r) {
-		format = model.NotStarted + format
+	return &agent.Error{
+		Err: fmt.Errorf(format, args...), Outcome: tidemarkv1.ScalingOutcome_SCALING_OUTCOME_DEFERRED, RetryAfter: progressInterval,
+		NotStarted: model.ScalesDown(r),
 	}
-	return Wait(format, args...)
 }
 
 // Refuse returns an error that says why a change is not passed on until somebody changes something.

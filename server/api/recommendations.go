@@ -268,7 +268,7 @@ func (r *Recommendations) ReportScaling(
 	}
 	err = r.State.Report(ctx, request.GetService(), &tidemarkv1.ScalingReport{
 		Revision: request.GetRevision(), Outcome: request.GetOutcome(), Message: request.GetMessage(), Agent: request.GetAgent(),
-		ReportTime: timestamppb.Now(),
+		NotStarted: request.GetNotStarted(), ReportTime: timestamppb.Now(),
 	})
 	addsMemory := recommendation.GetTarget().GetMemoryBytes() > recommendation.GetCurrent().GetMemoryBytes()
 	if err == nil && addsMemory && model.ScalesDown(recommendation) && model.IsRejection(request.GetOutcome()) {

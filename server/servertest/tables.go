@@ -94,6 +94,7 @@ func (t *Tables) saveSizeLocked(s storage.Service) {
 	if i > 0 && !s.HasDetails() {
 		before := rows.sizes[i-1]
 		s.Limits, s.Workload, s.Source, s.Conflict = before.Limits.Scaled(before.Size, s.Size), before.Workload, before.Source, before.Conflict
+		s.ConflictReporter = before.ConflictReporter
 	}
 	rows.sizes = slices.Insert(rows.sizes, i, sizeRow{s, now})
 	t.services[s.Name], t.sizeArrival = rows, now

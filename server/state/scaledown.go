@@ -1,7 +1,6 @@
 package state
 
 import (
-	"strings"
 	"time"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -121,7 +120,7 @@ func countFor(r *tidemarkv1.Recommendation, length time.Duration) {
 }
 
 func mayHaveChanged(report *tidemarkv1.ScalingReport) bool {
-	return report.GetOutcome() != tidemarkv1.ScalingOutcome_SCALING_OUTCOME_REFUSED && !strings.HasPrefix(report.GetMessage(), model.NotStarted)
+	return report.GetOutcome() != tidemarkv1.ScalingOutcome_SCALING_OUTCOME_REFUSED && !model.IsNotStarted(report)
 }
 
 func isScaleDown(r *tidemarkv1.Recommendation) bool {

@@ -249,9 +249,7 @@ func (s *source) owns(g *group, a *tidemarkv1.Allocation) bool {
 			return true
 		}
 	}
-	ours, _, _ := strings.Cut(s.name, namespacesSeparator)
-	theirs, _, _ := strings.Cut(a.GetSource(), namespacesSeparator)
-	return ours == theirs || s.ClusterName != "" && a.GetWorkload().GetCluster() == s.ClusterName
+	return model.HasPublicName(a.GetSource(), s.publicName) || s.ClusterName != "" && a.GetWorkload().GetCluster() == s.ClusterName
 }
 
 // serviceOfLocked returns the service of a container, or nil if it has none, or has lost its name to another workload.

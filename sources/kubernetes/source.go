@@ -25,9 +25,6 @@ import (
 	"github.com/tidemark-project/tidemark/sources/internal/ingest"
 )
 
-// namespacesSeparator stands between the cluster and the namespaces in the name of a source.
-const namespacesSeparator = " in "
-
 // Config says what a source reads and where it writes. Cluster, Server and Logger are required.
 type Config struct {
 	Cluster     *rest.Config
@@ -42,27 +39,32 @@ type Config struct {
 	KubeletInsecureTLS  bool
 
 	Server  tidemarkv1.IngestServiceClient
-	Monitor *monitor.Monitor // named by Name
+	Monitor *monitor.Monitor // see Identity
 	Logger  *slog.Logger
 }
 
-// Name returns the name under which the source reports. It has a fingerprint of the cluster's CA, because the address of the
-// API server is the same inside most clusters.
+// Name returns the name under which the source reports.
 func (c *Config) Name() (string, error) {
+	identity, err := c.Identity()
+	return identity.GetName(), err
+}
+
+// Identity returns the source's names and kind, for monitor.For. The names have a fingerprint of the cluster's CA, because the
+// address of the API server is the same inside most clusters.
+func (c *Config) Identity() (*tidemarkv1.Component, error) {
 	const longestList = 100
 	cluster := rest.CopyConfig(c.Cluster)
 	if err := rest.LoadTLSFiles(cluster); err != nil {
-		return "", fmt.Errorf("read the certificates of the cluster: %w", err)
+		return nil, fmt.Errorf("read the certificates of the cluster: %w", err)
 	}
 	name := strings.TrimSpace("source kubernetes "+c.ClusterName) + " " + fingerprint(cmp.Or(string(cluster.CAData), cluster.Host))
-	switch list := strings.Join(c.scopes(), ","); {
-	case list == "":
-		return name, nil
-	case len(list) > longestList:
-		return name + namespacesSeparator + "namespaces " + fingerprint(list), nil
-	default:
-		return name + namespacesSeparator + list, nil
+	identity := &tidemarkv1.Component{Name: name, PublicName: name, Kind: tidemarkv1.ComponentKind_COMPONENT_KIND_SOURCE}
+	if list := strings.Join(c.scopes(), ","); len(list) > longestList {
+		identity.Name = model.NameInNamespaces(name, "namespaces "+fingerprint(list))
+	} else if list != "" {
+		identity.Name = model.NameInNamespaces(name, list)
 	}
+	return identity, nil
 }
 
 func fingerprint(text string) string {
@@ -83,6 +85,7 @@ type source struct {
 	Config
 
 	name        string
+	publicName  string // the same for all sources of this cluster
 	client      ingest.Client
 	serviceName *template.Template
 	started     time.Time
@@ -135,7 +138,7 @@ func newSource(config Config) (*source, error) {
 	if len(config.KubeletAddressTypes) == 0 {
 		config.KubeletAddressTypes = []corev1.NodeAddressType{corev1.NodeInternalIP, corev1.NodeExternalIP, corev1.NodeHostName}
 	}
-	name, err := config.Name()
+	identity, err := config.Identity()
 	if err != nil {
 		return nil, err
 	}
@@ -144,7 +147,7 @@ func newSource(config Config) (*source, error) {
 		return nil, fmt.Errorf("--service-name: %w", err)
 	}
 	return &source{
-		Config: config, name: name, client: ingest.Client{Server: config.Server}, serviceName: serviceName,
+		Config: config, name: identity.GetName(), publicName: identity.GetPublicName(), client: ingest.Client{Server: config.Server}, serviceName: serviceName,
 		started: time.Now(), metrics: newMetrics(config.Monitor),
 		signaled: make(chan struct{}, 1), informers: map[string][]*informer{}, cluster: newCluster(), groups: map[string]*group{},
 		names: map[kube.Ref]naming{}, stale: map[string]bool{}, unsent: map[string]*tidemarkv1.Allocation{},

@@ -4,7 +4,6 @@ import (
 	"context"
 	"maps"
 	"slices"
-	"strings"
 	"sync"
 	"text/template"
 	"time"
@@ -261,21 +260,20 @@ func (c *catalog) previousLocked(name string) *tidemarkv1.Allocation {
 func (c *catalog) addServicesLocked(f *fleet, name string, w *workload, conflict string) {
 	stored := c.sizes[name]
 	yielded := c.isForeignLocked(stored) && (stored.Exists() || isShared(stored, w))
+	reporter := ""
 	if yielded && !isShared(stored, w) {
-		conflict = model.DescribeWorkload(stored.Workload) + reportedBy(stored.Source) + " and " + model.DescribeWorkload(w.ToAPI("")) + reportedBy(c.source)
+		conflict, reporter = model.DescribeConflict(c.source, stored.Workload, stored.Source, w.ToAPI(""), c.source), c.source
 		if w.Replicas == 0 && !w.RunsJobs() { // it gives up the name while it is asleep
 			w.exists = false
 		}
 	}
-	for other := range c.others {
-		if stored.Conflict != "" && strings.HasSuffix(stored.Conflict, reportedBy(other)) {
-			conflict = stored.Conflict // only the source that found it can tell when it is over
-		}
+	if c.others[stored.Reporter()] != nil { // Only the source that has found a conflict can tell when it is over.
+		conflict, reporter = stored.Conflict, stored.Reporter()
 	}
 	w.Labels = c.labelsLocked(f, w, stored)
 	for _, allocation := range w.Allocations(name, c.previousLocked) {
 		s := &service{Service: model.ServiceFromAPI(allocation), workload: w, yielded: yielded}
-		s.Source, s.Conflict = c.source, conflict
+		s.Source, s.Conflict, s.ConflictReporter = c.source, conflict, reporter
 		limitsKnown := f.limitsKnown[w.Cluster]
 		if w.recalled != nil {
 			limitsKnown = w.recalled.Limits.Known
@@ -299,5 +297,3 @@ func isShared(stored model.Service, w *workload) bool {
 	sameCluster := w.Cluster != "" && w.Cluster == stored.Workload.GetCluster()
 	return stored.Workload == nil || model.SameWorkload(stored.Workload, w.ToAPI("")) && (sameCluster || stored.Workload.GetUid() != "")
 }
-
-func reportedBy(source string) string { return " (reported by " + source + ")" }

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	metrics "github.com/prometheus/client_golang/prometheus"
@@ -181,7 +180,7 @@ func (r *stateReader) noteSize(f *fleet, s *service, kills []kill) {
 	stored := r.catalog.size(s.Name)
 	if s.yielded {
 		if !f.isHistory && !r.serverSeesConflict(stored, s) {
-			r.noteConflict(stored, s.Conflict)
+			r.noteConflict(stored, s.Service)
 		}
 		return
 	}
@@ -266,11 +265,12 @@ func (r *stateReader) serverSeesConflict(stored model.Service, s *service) bool 
 	return r.Server != nil && s.yielded && s.workload.exists && stored.Workload != nil && !model.SameWorkload(stored.Workload, s.Workload)
 }
 
-// noteConflict sets or clears our own conflict on a service that belongs to another source.
-func (r *stateReader) noteConflict(stored model.Service, conflict string) {
-	ours := reportedBy(r.catalog.source)
-	if stored.Exists() && (strings.HasSuffix(stored.Conflict, ours) || stored.Conflict == "" && strings.HasSuffix(conflict, ours)) {
-		stored.Conflict = conflict
+// noteConflict gives a service of another source the conflict that this source sees, which may be none. A conflict that somebody
+// else has found stays.
+func (r *stateReader) noteConflict(stored, seen model.Service) {
+	isOwn := func(s model.Service) bool { return s.Conflict != "" && s.Reporter() == r.catalog.source }
+	if stored.Exists() && (isOwn(stored) || stored.Conflict == "" && isOwn(seen)) {
+		stored.Conflict, stored.ConflictReporter = seen.Conflict, seen.ConflictReporter
 		r.note(stored, time.Now())
 	}
 }
@@ -294,7 +294,7 @@ func (r *stateReader) noteDeletions(f *fleet) {
 		delete(r.seen, name)
 		switch {
 		case r.catalog.isForeign(stored):
-			r.noteConflict(stored, "")
+			r.noteConflict(stored, model.Service{})
 		case stored.Exists() && (stored.Workload == nil || model.SameWorkload(stored.Workload, seen.Workload)):
 			r.note(model.Service{Name: name, Labels: stored.Labels, Workload: seen.Workload, Source: r.catalog.source}, f.from)
 		}

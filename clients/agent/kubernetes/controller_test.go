@@ -12,7 +12,6 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes"
-	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -252,11 +251,11 @@ func TestWithdrawnScaleDownStaysHalfDone(t *testing.T) {
 	t.Parallel()
 	s := newLab(t).newSite()
 	s.addStatefulSet(3, nil)
-	s.awaitError(s.memoryAdvice("db", 1536, 1024), model.NotStarted)
+	require.True(t, isNotStarted(s.step(s.memoryAdvice("db", 1536, 1024), nil)))
 	smaller := s.memoryAdvice("db", 2048, 1024)
 	s.kubelet.RefuseResizes(corev1.PodReasonDeferred)
 	s.awaitError(smaller, "resized the pod")
-	require.NotContains(t, s.step(smaller, nil).Error(), model.NotStarted)
+	require.False(t, isNotStarted(s.step(smaller, nil)))
 
 	s.start().events <- smaller
 	s.events <- s.memoryAdvice("db", 2048, 2048)

@@ -15,6 +15,7 @@ package kubernetes
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -131,11 +132,13 @@ func (c *change) apply(ctx context.Context) (*tidemarkv1.Size, *tidemarkv1.Limit
 
 // describeError names the workload, and tells the server if a scale-down that waits has taken nothing away.
 func (c *change) describeError(err error) error {
-	isDeferred := outcomeOf(err) == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_DEFERRED
-	if isDeferred && model.ScalesDown(c.recommendation) && !c.hasBegunScaleDown() {
-		return fmt.Errorf("%s%s: %w", model.NotStarted, c.workload, err)
+	err = fmt.Errorf("%s: %w", c.workload, err)
+	if details, ok := errors.AsType[*agent.Error](err); ok && details.Outcome == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_DEFERRED {
+		deferral := *details
+		deferral.Err, deferral.NotStarted = err, model.ScalesDown(c.recommendation) && !c.hasBegunScaleDown()
+		return &deferral
 	}
-	return fmt.Errorf("%s: %w", c.workload, err)
+	return err
 }
 
 // hasBegunScaleDown reports whether the workload may have lost anything, in this step or an earlier one.

@@ -292,3 +292,8 @@ func outcomeOf(err error) tidemarkv1.ScalingOutcome {
 	}
 	return tidemarkv1.ScalingOutcome_SCALING_OUTCOME_FAILED
 }
+
+func isNotStarted(err error) bool {
+	e, ok := errors.AsType[*agent.Error](err)
+	return ok && e.NotStarted
+}

@@ -19,7 +19,6 @@ import (
 	"k8s.io/client-go/dynamic"
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes"
-	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
@@ -60,10 +59,10 @@ func TestOperatorGetsTheSizeInItsFieldAndNothingElse(t *testing.T) {
 
 			r = d.recommendAll(3, 1)
 			d.showRolling()
-			require.True(t, strings.HasPrefix(d.await(r, "is rolling").GetMessage(), model.NotStarted))
+			require.True(t, d.await(r, "is rolling").GetNotStarted())
 			d.showReady()
 			d.await(r, patched)
-			require.NotContains(t, d.await(r, "pods have the size").GetMessage(), model.NotStarted)
+			require.False(t, d.await(r, "pods have the size").GetNotStarted())
 			d.reconcile()
 			require.EqualValues(t, 1, d.awaitApplied(r))
 		})
@@ -148,7 +147,7 @@ func TestOperatorsFieldFollowsTheBusiestService(t *testing.T) {
 	t.Parallel()
 	d := newDatabase(t, products["clickhouse"])
 	idle := d.recommend(0, 2, 1)
-	require.Contains(t, d.await(idle, "whose recommendation has not arrived yet").GetMessage(), model.NotStarted)
+	require.True(t, d.await(idle, "whose recommendation has not arrived yet").GetNotStarted())
 
 	busy := d.recommend(1, 2, 4)
 	d.awaitRefused(idle, "chi-db-main-0-1, which keeps its memory")
@@ -160,7 +159,7 @@ func TestOperatorsFieldFollowsTheBusiestService(t *testing.T) {
 	d.recommend(1, 4, 4)
 	d.awaitRefused(idle, "which keeps its memory")
 	d.recommend(1, 4, 4, because(reason.Brake), func(r *tidemarkv1.Recommendation) { r.Recommended = &tidemarkv1.Size{MemoryBytes: 3 << 30} })
-	require.Contains(t, d.await(idle, "which waits for the brake").GetMessage(), model.NotStarted)
+	require.True(t, d.await(idle, "which waits for the brake").GetNotStarted())
 	d.recommend(1, 4, 4, because(reason.Hold))
 	d.awaitRefused(idle, "whose changes are on hold")
 	d.recommend(1, 4, 3, allowing(none))

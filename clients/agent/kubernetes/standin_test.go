@@ -493,7 +493,7 @@ func (d *database) await(r *tidemarkv1.Recommendation, text string) *tidemarkv1.
 		_, err = d.controller.Apply(d.t.Context(), r)
 		require.ErrorContains(t, err, text)
 	}, patience, 50*time.Millisecond)
-	return &tidemarkv1.ScalingReport{Outcome: outcomeOf(err), Message: err.Error()}
+	return &tidemarkv1.ScalingReport{Outcome: outcomeOf(err), Message: err.Error(), NotStarted: isNotStarted(err)}
 }
 
 func (d *database) awaitRefused(r *tidemarkv1.Recommendation, text string) {

@@ -55,6 +55,10 @@ func deferred(message string) error {
 	return &agent.Error{Err: errors.New(message), Outcome: tidemarkv1.ScalingOutcome_SCALING_OUTCOME_DEFERRED, RetryAfter: 5 * time.Minute}
 }
 
+var errNotStarted = &agent.Error{
+	Err: errors.New("a pod is not ready"), Outcome: tidemarkv1.ScalingOutcome_SCALING_OUTCOME_DEFERRED, RetryAfter: 5 * time.Minute, NotStarted: true,
+}
+
 func TestPlaceInTheBrakePassesOn(t *testing.T) {
 	for name, test := range map[string]struct {
 		outcome     error // of the first ten services
@@ -64,7 +68,8 @@ func TestPlaceInTheBrakePassesOn(t *testing.T) {
 		"applied":     {kept: 59 * time.Minute, given: 61 * time.Minute},
 		"no agent":    {absent: true, kept: 58 * time.Minute, given: time.Hour},
 		"refused":     {outcome: errRefused, given: 30 * time.Second},
-		"not started": {outcome: deferred(model.NotStarted + "a pod is not ready"), kept: 58 * time.Minute, given: time.Hour},
+		"not started": {outcome: errNotStarted, kept: 58 * time.Minute, given: time.Hour},
+		"not started, in the words of release 0.2.0": {outcome: deferred("not started: a pod is not ready"), kept: 58 * time.Minute, given: time.Hour},
 		"failing":     {outcome: errors.New("timeout"), kept: 59 * time.Minute, given: 61 * time.Minute},
 		"rolling out": {outcome: deferred("1 of 3 pods"), kept: 6 * time.Hour, given: 7*time.Hour + time.Minute},
 	} {

@@ -76,6 +76,59 @@ func (SizeOrigin) EnumDescriptor() ([]byte, []int) {
 	return file_tidemark_v1_ingest_service_proto_rawDescGZIP(), []int{0}
 }
 
+// ComponentKind says what a component does.
+type ComponentKind int32
+
+const (
+	// It is a source if its name begins with "source ", and otherwise an agent.
+	ComponentKind_COMPONENT_KIND_UNSPECIFIED ComponentKind = 0
+	// Its silence is a problem.
+	ComponentKind_COMPONENT_KIND_SOURCE ComponentKind = 1
+	// Its silence is only a warning, as its name may change with its pod.
+	ComponentKind_COMPONENT_KIND_AGENT ComponentKind = 2
+)
+
+// Enum value maps for ComponentKind.
+var (
+	ComponentKind_name = map[int32]string{
+		0: "COMPONENT_KIND_UNSPECIFIED",
+		1: "COMPONENT_KIND_SOURCE",
+		2: "COMPONENT_KIND_AGENT",
+	}
+	ComponentKind_value = map[string]int32{
+		"COMPONENT_KIND_UNSPECIFIED": 0,
+		"COMPONENT_KIND_SOURCE":      1,
+		"COMPONENT_KIND_AGENT":       2,
+	}
+)
+
+func (x ComponentKind) Enum() *ComponentKind {
+	p := new(ComponentKind)
+	*p = x
+	return p
+}
+
+func (x ComponentKind) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (ComponentKind) Descriptor() protoreflect.EnumDescriptor {
+	return file_tidemark_v1_ingest_service_proto_enumTypes[1].Descriptor()
+}
+
+func (ComponentKind) Type() protoreflect.EnumType {
+	return &file_tidemark_v1_ingest_service_proto_enumTypes[1]
+}
+
+func (x ComponentKind) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use ComponentKind.Descriptor instead.
+func (ComponentKind) EnumDescriptor() ([]byte, []int) {
+	return file_tidemark_v1_ingest_service_proto_rawDescGZIP(), []int{1}
+}
+
 // Sample is one measurement of one replica.
 type Sample struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
@@ -533,9 +586,12 @@ type Allocation struct {
 	Source string `protobuf:"bytes,9,opt,name=source,proto3" json:"source,omitempty"`
 	// The service has 0 replicas but still exists, such as a workload that is scaled to zero or a CronJob between two runs. Its
 	// size has the requests that its next replicas get. It keeps its recommendation, and is never given replicas.
-	Asleep        bool `protobuf:"varint,10,opt,name=asleep,proto3" json:"asleep,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Asleep bool `protobuf:"varint,10,opt,name=asleep,proto3" json:"asleep,omitempty"`
+	// Who has found the conflict, if its workloads come from different sources: the name of a Component, or "server". Nobody else
+	// ends it. Leave it empty for a conflict among the workloads of one source.
+	ConflictReporter string `protobuf:"bytes,11,opt,name=conflict_reporter,json=conflictReporter,proto3" json:"conflict_reporter,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *Allocation) Reset() {
@@ -636,6 +692,13 @@ func (x *Allocation) GetAsleep() bool {
 		return x.Asleep
 	}
 	return false
+}
+
+func (x *Allocation) GetConflictReporter() string {
+	if x != nil {
+		return x.ConflictReporter
+	}
+	return ""
 }
 
 // WriteSizesRequest holds sizes. Several of one service are ordered oldest first.
@@ -849,7 +912,11 @@ type Component struct {
 	// It was shut down on purpose, so its silence is no problem.
 	Stopped bool `protobuf:"varint,4,opt,name=stopped,proto3" json:"stopped,omitempty"`
 	// Set by the server.
-	ReportTime    *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=report_time,json=reportTime,proto3" json:"report_time,omitempty"`
+	ReportTime *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=report_time,json=reportTime,proto3" json:"report_time,omitempty"`
+	Kind       ComponentKind          `protobuf:"varint,6,opt,name=kind,proto3,enum=tidemark.v1.ComponentKind" json:"kind,omitempty"`
+	// The name without the namespaces that the component is limited to, for texts that other tenants may read. Default: the name,
+	// or without a kind, the name up to " in ".
+	PublicName    string `protobuf:"bytes,7,opt,name=public_name,json=publicName,proto3" json:"public_name,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -917,6 +984,20 @@ func (x *Component) GetReportTime() *timestamppb.Timestamp {
 		return x.ReportTime
 	}
 	return nil
+}
+
+func (x *Component) GetKind() ComponentKind {
+	if x != nil {
+		return x.Kind
+	}
+	return ComponentKind_COMPONENT_KIND_UNSPECIFIED
+}
+
+func (x *Component) GetPublicName() string {
+	if x != nil {
+		return x.PublicName
+	}
+	return ""
 }
 
 // ReportComponentRequest holds the state of the caller.
@@ -1042,7 +1123,7 @@ const file_tidemark_v1_ingest_service_proto_rawDesc = "" +
 	"\x12WriteUsageResponse\x126\n" +
 	"\n" +
 	"rejections\x18\x01 \x03(\v2\x16.tidemark.v1.RejectionR\n" +
-	"rejections\"\xdf\x03\n" +
+	"rejections\"\x8c\x04\n" +
 	"\n" +
 	"Allocation\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12%\n" +
@@ -1056,7 +1137,8 @@ const file_tidemark_v1_ingest_service_proto_rawDesc = "" +
 	"\bconflict\x18\b \x01(\tR\bconflict\x12\x16\n" +
 	"\x06source\x18\t \x01(\tR\x06source\x12\x16\n" +
 	"\x06asleep\x18\n" +
-	" \x01(\bR\x06asleep\x1a9\n" +
+	" \x01(\bR\x06asleep\x12+\n" +
+	"\x11conflict_reporter\x18\v \x01(\tR\x10conflictReporter\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"Y\n" +
@@ -1073,7 +1155,7 @@ const file_tidemark_v1_ingest_service_proto_rawDesc = "" +
 	"since_time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\tsinceTime\"v\n" +
 	"\x11ListSizesResponse\x129\n" +
 	"\vallocations\x18\x01 \x03(\v2\x17.tidemark.v1.AllocationR\vallocations\x12&\n" +
-	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\xdc\x01\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\xc1\x02\n" +
 	"\tComponent\x12\x1e\n" +
 	"\x04name\x18\x01 \x01(\tB\n" +
 	"\xbaH\ar\x05\x10\x01\x18\xfd\x01R\x04name\x12+\n" +
@@ -1081,7 +1163,10 @@ const file_tidemark_v1_ingest_service_proto_rawDesc = "" +
 	"\bwarnings\x18\x03 \x03(\tB\x0f\xbaH\f\x92\x01\t\x10\x14\"\x05r\x03\x18\x80\bR\bwarnings\x12\x18\n" +
 	"\astopped\x18\x04 \x01(\bR\astopped\x12;\n" +
 	"\vreport_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
-	"reportTime\"V\n" +
+	"reportTime\x128\n" +
+	"\x04kind\x18\x06 \x01(\x0e2\x1a.tidemark.v1.ComponentKindB\b\xbaH\x05\x82\x01\x02\x10\x01R\x04kind\x12)\n" +
+	"\vpublic_name\x18\a \x01(\tB\b\xbaH\x05r\x03\x18\xfd\x01R\n" +
+	"publicName\"V\n" +
 	"\x16ReportComponentRequest\x12<\n" +
 	"\tcomponent\x18\x01 \x01(\v2\x16.tidemark.v1.ComponentB\x06\xbaH\x03\xc8\x01\x01R\tcomponent\"\x19\n" +
 	"\x17ReportComponentResponse*Z\n" +
@@ -1089,7 +1174,11 @@ const file_tidemark_v1_ingest_service_proto_rawDesc = "" +
 	"SizeOrigin\x12\x1b\n" +
 	"\x17SIZE_ORIGIN_UNSPECIFIED\x10\x00\x12\x15\n" +
 	"\x11SIZE_ORIGIN_OWNER\x10\x01\x12\x18\n" +
-	"\x14SIZE_ORIGIN_TEMPLATE\x10\x022\xb1\x03\n" +
+	"\x14SIZE_ORIGIN_TEMPLATE\x10\x02*d\n" +
+	"\rComponentKind\x12\x1e\n" +
+	"\x1aCOMPONENT_KIND_UNSPECIFIED\x10\x00\x12\x19\n" +
+	"\x15COMPONENT_KIND_SOURCE\x10\x01\x12\x18\n" +
+	"\x14COMPONENT_KIND_AGENT\x10\x022\xb1\x03\n" +
 	"\rIngestService\x12S\n" +
 	"\fWriteSamples\x12 .tidemark.v1.WriteSamplesRequest\x1a!.tidemark.v1.WriteSamplesResponse\x12M\n" +
 	"\n" +
@@ -1112,65 +1201,67 @@ func file_tidemark_v1_ingest_service_proto_rawDescGZIP() []byte {
 	return file_tidemark_v1_ingest_service_proto_rawDescData
 }
 
-var file_tidemark_v1_ingest_service_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_tidemark_v1_ingest_service_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
 var file_tidemark_v1_ingest_service_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
 var file_tidemark_v1_ingest_service_proto_goTypes = []any{
 	(SizeOrigin)(0),                 // 0: tidemark.v1.SizeOrigin
-	(*Sample)(nil),                  // 1: tidemark.v1.Sample
-	(*Rejection)(nil),               // 2: tidemark.v1.Rejection
-	(*WriteSamplesRequest)(nil),     // 3: tidemark.v1.WriteSamplesRequest
-	(*WriteSamplesResponse)(nil),    // 4: tidemark.v1.WriteSamplesResponse
-	(*UsageSlot)(nil),               // 5: tidemark.v1.UsageSlot
-	(*WriteUsageRequest)(nil),       // 6: tidemark.v1.WriteUsageRequest
-	(*WriteUsageResponse)(nil),      // 7: tidemark.v1.WriteUsageResponse
-	(*Allocation)(nil),              // 8: tidemark.v1.Allocation
-	(*WriteSizesRequest)(nil),       // 9: tidemark.v1.WriteSizesRequest
-	(*WriteSizesResponse)(nil),      // 10: tidemark.v1.WriteSizesResponse
-	(*ListSizesRequest)(nil),        // 11: tidemark.v1.ListSizesRequest
-	(*ListSizesResponse)(nil),       // 12: tidemark.v1.ListSizesResponse
-	(*Component)(nil),               // 13: tidemark.v1.Component
-	(*ReportComponentRequest)(nil),  // 14: tidemark.v1.ReportComponentRequest
-	(*ReportComponentResponse)(nil), // 15: tidemark.v1.ReportComponentResponse
-	nil,                             // 16: tidemark.v1.Allocation.LabelsEntry
-	(*timestamppb.Timestamp)(nil),   // 17: google.protobuf.Timestamp
-	(*Size)(nil),                    // 18: tidemark.v1.Size
-	(*Limits)(nil),                  // 19: tidemark.v1.Limits
-	(*Workload)(nil),                // 20: tidemark.v1.Workload
+	(ComponentKind)(0),              // 1: tidemark.v1.ComponentKind
+	(*Sample)(nil),                  // 2: tidemark.v1.Sample
+	(*Rejection)(nil),               // 3: tidemark.v1.Rejection
+	(*WriteSamplesRequest)(nil),     // 4: tidemark.v1.WriteSamplesRequest
+	(*WriteSamplesResponse)(nil),    // 5: tidemark.v1.WriteSamplesResponse
+	(*UsageSlot)(nil),               // 6: tidemark.v1.UsageSlot
+	(*WriteUsageRequest)(nil),       // 7: tidemark.v1.WriteUsageRequest
+	(*WriteUsageResponse)(nil),      // 8: tidemark.v1.WriteUsageResponse
+	(*Allocation)(nil),              // 9: tidemark.v1.Allocation
+	(*WriteSizesRequest)(nil),       // 10: tidemark.v1.WriteSizesRequest
+	(*WriteSizesResponse)(nil),      // 11: tidemark.v1.WriteSizesResponse
+	(*ListSizesRequest)(nil),        // 12: tidemark.v1.ListSizesRequest
+	(*ListSizesResponse)(nil),       // 13: tidemark.v1.ListSizesResponse
+	(*Component)(nil),               // 14: tidemark.v1.Component
+	(*ReportComponentRequest)(nil),  // 15: tidemark.v1.ReportComponentRequest
+	(*ReportComponentResponse)(nil), // 16: tidemark.v1.ReportComponentResponse
+	nil,                             // 17: tidemark.v1.Allocation.LabelsEntry
+	(*timestamppb.Timestamp)(nil),   // 18: google.protobuf.Timestamp
+	(*Size)(nil),                    // 19: tidemark.v1.Size
+	(*Limits)(nil),                  // 20: tidemark.v1.Limits
+	(*Workload)(nil),                // 21: tidemark.v1.Workload
 }
 var file_tidemark_v1_ingest_service_proto_depIdxs = []int32{
-	17, // 0: tidemark.v1.Sample.sample_time:type_name -> google.protobuf.Timestamp
-	1,  // 1: tidemark.v1.WriteSamplesRequest.samples:type_name -> tidemark.v1.Sample
-	2,  // 2: tidemark.v1.WriteSamplesResponse.rejections:type_name -> tidemark.v1.Rejection
-	17, // 3: tidemark.v1.UsageSlot.start_time:type_name -> google.protobuf.Timestamp
-	5,  // 4: tidemark.v1.WriteUsageRequest.slots:type_name -> tidemark.v1.UsageSlot
-	2,  // 5: tidemark.v1.WriteUsageResponse.rejections:type_name -> tidemark.v1.Rejection
-	18, // 6: tidemark.v1.Allocation.size:type_name -> tidemark.v1.Size
-	19, // 7: tidemark.v1.Allocation.limits:type_name -> tidemark.v1.Limits
-	20, // 8: tidemark.v1.Allocation.workload:type_name -> tidemark.v1.Workload
-	16, // 9: tidemark.v1.Allocation.labels:type_name -> tidemark.v1.Allocation.LabelsEntry
-	17, // 10: tidemark.v1.Allocation.change_time:type_name -> google.protobuf.Timestamp
+	18, // 0: tidemark.v1.Sample.sample_time:type_name -> google.protobuf.Timestamp
+	2,  // 1: tidemark.v1.WriteSamplesRequest.samples:type_name -> tidemark.v1.Sample
+	3,  // 2: tidemark.v1.WriteSamplesResponse.rejections:type_name -> tidemark.v1.Rejection
+	18, // 3: tidemark.v1.UsageSlot.start_time:type_name -> google.protobuf.Timestamp
+	6,  // 4: tidemark.v1.WriteUsageRequest.slots:type_name -> tidemark.v1.UsageSlot
+	3,  // 5: tidemark.v1.WriteUsageResponse.rejections:type_name -> tidemark.v1.Rejection
+	19, // 6: tidemark.v1.Allocation.size:type_name -> tidemark.v1.Size
+	20, // 7: tidemark.v1.Allocation.limits:type_name -> tidemark.v1.Limits
+	21, // 8: tidemark.v1.Allocation.workload:type_name -> tidemark.v1.Workload
+	17, // 9: tidemark.v1.Allocation.labels:type_name -> tidemark.v1.Allocation.LabelsEntry
+	18, // 10: tidemark.v1.Allocation.change_time:type_name -> google.protobuf.Timestamp
 	0,  // 11: tidemark.v1.Allocation.origin:type_name -> tidemark.v1.SizeOrigin
-	8,  // 12: tidemark.v1.WriteSizesRequest.allocations:type_name -> tidemark.v1.Allocation
-	2,  // 13: tidemark.v1.WriteSizesResponse.rejections:type_name -> tidemark.v1.Rejection
-	17, // 14: tidemark.v1.ListSizesRequest.since_time:type_name -> google.protobuf.Timestamp
-	8,  // 15: tidemark.v1.ListSizesResponse.allocations:type_name -> tidemark.v1.Allocation
-	17, // 16: tidemark.v1.Component.report_time:type_name -> google.protobuf.Timestamp
-	13, // 17: tidemark.v1.ReportComponentRequest.component:type_name -> tidemark.v1.Component
-	3,  // 18: tidemark.v1.IngestService.WriteSamples:input_type -> tidemark.v1.WriteSamplesRequest
-	6,  // 19: tidemark.v1.IngestService.WriteUsage:input_type -> tidemark.v1.WriteUsageRequest
-	9,  // 20: tidemark.v1.IngestService.WriteSizes:input_type -> tidemark.v1.WriteSizesRequest
-	11, // 21: tidemark.v1.IngestService.ListSizes:input_type -> tidemark.v1.ListSizesRequest
-	14, // 22: tidemark.v1.IngestService.ReportComponent:input_type -> tidemark.v1.ReportComponentRequest
-	4,  // 23: tidemark.v1.IngestService.WriteSamples:output_type -> tidemark.v1.WriteSamplesResponse
-	7,  // 24: tidemark.v1.IngestService.WriteUsage:output_type -> tidemark.v1.WriteUsageResponse
-	10, // 25: tidemark.v1.IngestService.WriteSizes:output_type -> tidemark.v1.WriteSizesResponse
-	12, // 26: tidemark.v1.IngestService.ListSizes:output_type -> tidemark.v1.ListSizesResponse
-	15, // 27: tidemark.v1.IngestService.ReportComponent:output_type -> tidemark.v1.ReportComponentResponse
-	23, // [23:28] is the sub-list for method output_type
-	18, // [18:23] is the sub-list for method input_type
-	18, // [18:18] is the sub-list for extension type_name
-	18, // [18:18] is the sub-list for extension extendee
-	0,  // [0:18] is the sub-list for field type_name
+	9,  // 12: tidemark.v1.WriteSizesRequest.allocations:type_name -> tidemark.v1.Allocation
+	3,  // 13: tidemark.v1.WriteSizesResponse.rejections:type_name -> tidemark.v1.Rejection
+	18, // 14: tidemark.v1.ListSizesRequest.since_time:type_name -> google.protobuf.Timestamp
+	9,  // 15: tidemark.v1.ListSizesResponse.allocations:type_name -> tidemark.v1.Allocation
+	18, // 16: tidemark.v1.Component.report_time:type_name -> google.protobuf.Timestamp
+	1,  // 17: tidemark.v1.Component.kind:type_name -> tidemark.v1.ComponentKind
+	14, // 18: tidemark.v1.ReportComponentRequest.component:type_name -> tidemark.v1.Component
+	4,  // 19: tidemark.v1.IngestService.WriteSamples:input_type -> tidemark.v1.WriteSamplesRequest
+	7,  // 20: tidemark.v1.IngestService.WriteUsage:input_type -> tidemark.v1.WriteUsageRequest
+	10, // 21: tidemark.v1.IngestService.WriteSizes:input_type -> tidemark.v1.WriteSizesRequest
+	12, // 22: tidemark.v1.IngestService.ListSizes:input_type -> tidemark.v1.ListSizesRequest
+	15, // 23: tidemark.v1.IngestService.ReportComponent:input_type -> tidemark.v1.ReportComponentRequest
+	5,  // 24: tidemark.v1.IngestService.WriteSamples:output_type -> tidemark.v1.WriteSamplesResponse
+	8,  // 25: tidemark.v1.IngestService.WriteUsage:output_type -> tidemark.v1.WriteUsageResponse
+	11, // 26: tidemark.v1.IngestService.WriteSizes:output_type -> tidemark.v1.WriteSizesResponse
+	13, // 27: tidemark.v1.IngestService.ListSizes:output_type -> tidemark.v1.ListSizesResponse
+	16, // 28: tidemark.v1.IngestService.ReportComponent:output_type -> tidemark.v1.ReportComponentResponse
+	24, // [24:29] is the sub-list for method output_type
+	19, // [19:24] is the sub-list for method input_type
+	19, // [19:19] is the sub-list for extension type_name
+	19, // [19:19] is the sub-list for extension extendee
+	0,  // [0:19] is the sub-list for field type_name
 }
 
 func init() { file_tidemark_v1_ingest_service_proto_init() }
@@ -1185,7 +1276,7 @@ func file_tidemark_v1_ingest_service_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tidemark_v1_ingest_service_proto_rawDesc), len(file_tidemark_v1_ingest_service_proto_rawDesc)),
-			NumEnums:      1,
+			NumEnums:      2,
 			NumMessages:   16,
 			NumExtensions: 0,
 			NumServices:   1,

@@ -73,6 +73,7 @@ func checkAllocation(tenants *scope.Scope, a *tidemarkv1.Allocation) error {
 		checkService(a.GetService()), CheckSize(a.GetSize(), a.GetLimits()), checkTime("change_time", a.GetChangeTime()),
 		checkNamespace(tenants, w), tenants.CheckName(a.GetSource()),
 		checkText("source", a.GetSource(), maxNameBytes), checkText("conflict", a.GetConflict(), maxConflictBytes),
+		checkText("conflict_reporter", a.GetConflictReporter(), maxNameBytes),
 		checkText("workload.cluster", w.GetCluster(), maxNameBytes), checkText("workload.namespace", w.GetNamespace(), maxNameBytes),
 		checkText("workload.kind", w.GetKind(), maxNameBytes), checkText("workload.name", w.GetName(), maxNameBytes),
 		checkText("workload.container", w.GetContainer(), maxNameBytes), checkText("workload.uid", w.GetUid(), maxNameBytes),

@@ -1,18 +1,12 @@
 package ingest
 
 import (
-	"fmt"
 	"maps"
-	"strings"
 	"sync"
 	"time"
 
 	"github.com/tidemark-project/tidemark/internal/model"
-	"github.com/tidemark-project/tidemark/server/internal/scope"
 )
-
-// twoSources begins the text of a collision that the server has found, as opposed to one that a source reports.
-const twoSources = "two sources report it: "
 
 // claims decides what to store when several sources report the same service. A service belongs to the source in its newest row
 // for as long as that source is alive. Another source that means another workload is a rival, and the service is in conflict
@@ -39,7 +33,8 @@ func (c *claims) resolve(stored, reported model.Service) model.Service {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if reported.Workload == nil && reported.Source == "" { // such as a script, which adds to what a source has said
-		reported.Workload, reported.Source, reported.Conflict = stored.Workload, stored.Source, stored.Conflict
+		reported.Workload, reported.Source = stored.Workload, stored.Source
+		reported.Conflict, reported.ConflictReporter = stored.Conflict, stored.ConflictReporter
 		if !reported.Limits.Known {
 			reported.Limits = stored.Limits.Scaled(stored.Size, reported.Size)
 		}
@@ -48,8 +43,11 @@ func (c *claims) resolve(stored, reported model.Service) model.Service {
 	if stored.Exists() && stored.Source != reported.Source && c.components.mayBeAlive(stored.Source) {
 		row = c.resolveForeignLocked(stored, reported)
 	}
-	if row.Conflict == "" || strings.HasPrefix(row.Conflict, twoSources) {
-		row.Conflict = c.conflictLocked(stored, row.Source)
+	if row.Conflict == "" || row.Reporter() == model.ServerReporter {
+		row.Conflict, row.ConflictReporter = c.conflictLocked(stored, row.Source), ""
+		if row.Conflict != "" {
+			row.ConflictReporter = model.ServerReporter
+		}
 	}
 	return row
 }
@@ -64,23 +62,16 @@ func (c *claims) resolveForeignLocked(stored, reported model.Service) model.Serv
 		}
 		return rewritten(stored)
 	case stored.Workload != nil && reported.Workload != nil && !model.SameWorkload(stored.Workload, reported.Workload):
-		c.rivals[stored.Name] = rival{source: reported.Source, seen: time.Now(), conflict: fmt.Sprintf(
-			"%s%s (%s) and %s (%s)", twoSources,
-			model.DescribeWorkload(stored.Workload), publicName(stored.Source), model.DescribeWorkload(reported.Workload), publicName(reported.Source))}
+		conflict := model.DescribeConflict(model.ServerReporter,
+			stored.Workload, c.components.publicName(stored.Source), reported.Workload, c.components.publicName(reported.Source))
+		c.rivals[stored.Name] = rival{source: reported.Source, seen: time.Now(), conflict: conflict}
 		return rewritten(stored)
-	case ownerWatches && !reporterWatches: // it knows sooner and better
+	case ownerWatches && !reporterWatches: // A source that watches the pods sees changes sooner, and in more detail.
 		return rewritten(stored)
-	case ownerWatches == reporterWatches && c.components.isRunning(stored.Source): // two of a kind would take turns
+	case ownerWatches == reporterWatches && c.components.isRunning(stored.Source): // Keep the owner, or two equal sources would flap.
 		reported.Source, reported.Workload = stored.Source, stored.Workload
 	}
 	return reported
-}
-
-// publicName returns the name of a source without its tenants and namespaces, for a text that one tenant may read.
-func publicName(source string) string {
-	name, _ := scope.Split(source)
-	name, _, _ = strings.Cut(name, " in ")
-	return name
 }
 
 // conflictLocked returns the text of the collision between a service's owner and a rival, if there is one. c.mu must be held.
@@ -89,7 +80,7 @@ func (c *claims) conflictLocked(stored model.Service, owner string) string {
 	switch {
 	case ok && other.source != owner:
 		return other.conflict
-	case !ok && c.components.inGrace() && strings.HasPrefix(stored.Conflict, twoSources): // the rival has yet to repeat its sizes
+	case !ok && c.components.inGrace() && stored.Reporter() == model.ServerReporter: // the rival has yet to repeat its sizes
 		return stored.Conflict
 	default:
 		return ""

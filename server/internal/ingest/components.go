@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -101,6 +100,12 @@ func (c *Components) get(name string) *tidemarkv1.Component {
 	return c.reports[name]
 }
 
+// publicName returns the name of a component without its tenants and namespaces, for a text that one tenant may read.
+func (c *Components) publicName(stored string) string {
+	name, _ := scope.Split(stored)
+	return model.PublicName(name, c.get(stored))
+}
+
 // isRunning reports whether a component is known to be at work.
 func (c *Components) isRunning(name string) bool {
 	report := c.get(name)
@@ -134,7 +139,7 @@ func (c *Components) Status() (problems, warnings []string) {
 			for _, warning := range report.GetWarnings() {
 				warnings = append(warnings, name+": "+warning)
 			}
-		case strings.HasPrefix(name, "source ") && !c.inGrace():
+		case model.IsSource(report) && !c.inGrace():
 			problems = append(problems, silence)
 		default:
 			warnings = append(warnings, silence)

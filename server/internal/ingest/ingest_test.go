@@ -323,3 +323,27 @@ func TestHoldKeepsLimitsAndShowsWithoutAChange(t *testing.T) {
 	s.kill(512)
 	require.EqualValues(t, 512*mib, s.evaluate("prod/db").GetTargetLimits().GetMemoryBytes())
 }
+
+func TestKindsPublicNamesAndReportersSurviveARestart(t *testing.T) {
+	s := start(t)
+	const kind = tidemarkv1.ComponentKind_COMPONENT_KIND_SOURCE
+	eu, us := database("eu", 128, 128), database("us", 128, 128)
+	eu.Source, us.Source = "made in eu/secret", "source us in secret" // the second is a source of release 0.2.0
+	s.report(&tidemarkv1.Component{Name: eu.GetSource(), Kind: kind, PublicName: "made in eu"})
+	s.report(&tidemarkv1.Component{Name: us.GetSource()})
+	own := database("eu", 128, 128)
+	own.Service, own.Source, own.Conflict, own.ConflictReporter = "prod/other", eu.GetSource(), "two sources report it: in the words of the server", "scanner"
+	s.write(own)
+
+	s.Restart(t)
+	s.write(eu, us)
+	s.Restart(t)
+	first := s.status().GetComponents()[0]
+	assert.Equal(t, []any{kind, "made in eu"}, []any{first.GetKind(), first.GetPublicName()})
+	sizes, err := s.Client.ListSizes(t.Context(), &tidemarkv1.ListSizesRequest{})
+	require.NoError(t, err)
+	between, reported := sizes.GetAllocations()[0], sizes.GetAllocations()[1]
+	assert.Equal(t, "two sources report it: StatefulSet prod/db (made in eu) and StatefulSet prod/db (source us)", between.GetConflict())
+	assert.Equal(t, "server", between.GetConflictReporter())
+	assert.Equal(t, []string{own.GetConflict(), "scanner"}, []string{reported.GetConflict(), reported.GetConflictReporter()})
+}

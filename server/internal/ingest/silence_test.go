@@ -54,3 +54,15 @@ func TestComponentsOfOneTenantLeaveRoomForOthers(t *testing.T) {
 	require.NoError(t, components.checkRoom("agent 0 (tenants shop)"))
 	require.NoError(t, components.checkRoom("agent new"))
 }
+
+func TestKindDecidesWhetherSilenceIsAProblem(t *testing.T) {
+	silent := timestamppb.New(time.Now().Add(-10 * time.Minute))
+	components := &Components{}
+	components.update(
+		&tidemarkv1.Component{Name: "billing feed", Kind: tidemarkv1.ComponentKind_COMPONENT_KIND_SOURCE, ReportTime: silent},
+		&tidemarkv1.Component{Name: "source control bot", Kind: tidemarkv1.ComponentKind_COMPONENT_KIND_AGENT, ReportTime: silent},
+	)
+	problems, warnings := components.Status()
+	require.Regexp(t, `^\[billing feed has not reported[^]]*]$`, fmt.Sprint(problems))
+	require.Regexp(t, `^\[source control bot has not reported[^]]*]$`, fmt.Sprint(warnings))
+}

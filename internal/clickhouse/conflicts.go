@@ -1,0 +1,48 @@
+package clickhouse
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/tidemark-project/tidemark/internal/model"
+)
+
+// saveReporters stores who has found the conflicts of services. It comes before their sizes, so whoever sees a conflict sees that.
+func (db *DB) saveReporters(ctx context.Context, services []model.Service, now time.Time) error {
+	var rows [][]any
+	for _, s := range services {
+		if s.Conflict != "" && s.ConflictReporter != "" {
+			rows = append(rows, []any{s.Name, model.ValidText(s.Conflict, model.MaxProblemLength), s.ConflictReporter, now})
+		}
+	}
+	return db.insertRows(ctx, "service_conflicts", "service, conflict, reporter, reported_at", rows)
+}
+
+// readReporters fills in ConflictReporter. Conflicts are rare, so this usually costs no query.
+func (db *DB) readReporters(ctx context.Context, services []model.Service) error {
+	inConflict := map[string]*model.Service{}
+	for i, s := range services {
+		if s.Conflict != "" {
+			inConflict[s.Name] = &services[i]
+		}
+	}
+	if len(inConflict) == 0 {
+		return nil
+	}
+	var service, conflict, reporter string
+	sql := fmt.Sprintf("SELECT service, conflict, reporter FROM %s FINAL WHERE %s",
+		db.table("service_conflicts"), oneOf(slices.Sorted(maps.Keys(inConflict))))
+	err := db.scan(ctx, sql, func() {
+		if s := inConflict[service]; s != nil && s.Conflict == conflict {
+			s.ConflictReporter = model.ValidText(reporter, model.MaxNameLength)
+		}
+	}, &service, &conflict, &reporter)
+	if errors.Is(err, ErrSetup) { // A backtest also reads older tables, or has no right to this one. It needs no reporters.
+		return nil
+	}
+	return err
+}

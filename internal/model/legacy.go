@@ -1,0 +1,83 @@
+package model
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+)
+
+// Release 0.2.0 had no fields for the facts in this file, and wrote them into messages and names. Its clients and stored rows still
+// have only that text, so each function reads the field first and the text second. Its servers and sources still read only the
+// text, so this build keeps writing it. No other file may decide by these words.
+
+const (
+	notStartedPrefix     = "not started: "
+	serverConflictPrefix = "two sources report it: "
+	reporterPrefix       = " (reported by "
+	namespacesSeparator  = " in "
+)
+
+// ServerReporter is the ConflictReporter of the conflicts that the server finds.
+const ServerReporter = "server"
+
+// IsNotStarted reports whether the agent knows that a deferred scale-down has taken nothing away yet.
+func IsNotStarted(report *tidemarkv1.ScalingReport) bool {
+	return report.GetNotStarted() || strings.HasPrefix(report.GetMessage(), notStartedPrefix)
+}
+
+// NotStartedMessage returns the message for a report with not_started.
+func NotStartedMessage(message string) string { return notStartedPrefix + message }
+
+// IsSource reports whether a component is a source rather than an agent.
+func IsSource(c *tidemarkv1.Component) bool {
+	if c.GetKind() == tidemarkv1.ComponentKind_COMPONENT_KIND_UNSPECIFIED {
+		return strings.HasPrefix(c.GetName(), "source ")
+	}
+	return c.GetKind() == tidemarkv1.ComponentKind_COMPONENT_KIND_SOURCE
+}
+
+// PublicName returns the name of a component without its namespaces. Its report is nil if it has not sent one.
+func PublicName(name string, report *tidemarkv1.Component) string {
+	if report.GetKind() == tidemarkv1.ComponentKind_COMPONENT_KIND_UNSPECIFIED {
+		name, _, _ = strings.Cut(name, namespacesSeparator)
+	}
+	return cmp.Or(report.GetPublicName(), name)
+}
+
+// NameInNamespaces returns the name of a component that is limited to some namespaces.
+func NameInNamespaces(publicName, namespaces string) string {
+	return publicName + namespacesSeparator + namespaces
+}
+
+// HasPublicName reports whether a name belongs to a component with the given public name, in whatever namespaces. A stored size has
+// only the name of its source, whose reports may have expired long ago.
+func HasPublicName(name, publicName string) bool {
+	return name == publicName || strings.HasPrefix(name, NameInNamespaces(publicName, ""))
+}
+
+// Reporter returns who has found a conflict between two sources, or "" if the service has no such conflict.
+func (s *Service) Reporter() string {
+	switch i := strings.LastIndex(s.Conflict, reporterPrefix); {
+	case s.Conflict == "":
+		return ""
+	case s.ConflictReporter != "":
+		return s.ConflictReporter
+	case strings.HasPrefix(s.Conflict, serverConflictPrefix):
+		return ServerReporter
+	case i >= 0:
+		return strings.TrimSuffix(s.Conflict[i+len(reporterPrefix):], ")")
+	default:
+		return ""
+	}
+}
+
+// DescribeConflict returns the text of a conflict between the source that owns a service and a rival. Its reporter is the server or
+// the rival.
+func DescribeConflict(reporter string, owned *tidemarkv1.Workload, owner string, claimed *tidemarkv1.Workload, rival string) string {
+	if reporter == ServerReporter {
+		return fmt.Sprintf("%s%s (%s) and %s (%s)", serverConflictPrefix, DescribeWorkload(owned), owner, DescribeWorkload(claimed), rival)
+	}
+	return fmt.Sprintf("%s%s%s) and %s%s%s)", DescribeWorkload(owned), reporterPrefix, owner, DescribeWorkload(claimed), reporterPrefix, rival)
+}

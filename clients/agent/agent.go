@@ -30,8 +30,8 @@ const (
 	// A failed attempt is repeated after a second, then two, and so on up to a minute.
 	minRetry = time.Second
 	maxRetry = time.Minute
-	// recheckDelay is how long a worker waits after it has put back a recommendation that may be out of date.
-	recheckDelay = 100 * time.Millisecond
+	// recheckDelay is how long a service waits if its recommendation may be out of date. Other services go ahead meanwhile.
+	recheckDelay = time.Second
 	// maxAbsence is how long rescues continue while the server is unreachable. Recommendations are out of date by then,
 	// and whoever wants to stop all changes may have stopped the server.
 	maxAbsence = time.Minute
@@ -51,7 +51,7 @@ type Config struct {
 	Name string
 	// MaxChangesPerMinute is the maximum number of services that begin to change within a minute; 0 for no limit.
 	// Services that are running out of memory are counted separately, so that no other change delays them. An attempt that
-	// fails or is refused does not count, and is repeated only when no first attempt needs its turn.
+	// fails or is refused does not count, and is repeated only when no first attempt needs the token.
 	MaxChangesPerMinute int
 	// StopFile is the path of a file that pauses the agent while it exists.
 	StopFile string
@@ -72,7 +72,6 @@ type Agent struct {
 
 	changes    allowance
 	rescues    allowance // for services that are running out of memory
-	steps      queue     // services whose change has begun, and needs no further turn
 	backoff    workqueue.TypedRateLimiter[string]
 	controller Controller // nil if the actuator is not one
 	relay      Relay      // likewise
@@ -91,11 +90,12 @@ type Agent struct {
 // queue holds names of services.
 type queue = workqueue.TypedDelayingInterface[string]
 
-// allowance is a limit, and the services that wait for a turn of it.
+// allowance is a rate limit, and the queues of the services that count against it. Each queue has its own workers.
 type allowance struct {
 	limiter *limiter
-	first   queue // those that have not been tried
-	retries queue // those whose last attempt failed or was refused
+	first   queue // services that have not been tried
+	retries queue // services whose last attempt failed or was refused
+	steps   queue // services whose change has begun, and needs no further token of the limiter
 }
 
 // service is a service that has to change.
@@ -113,7 +113,6 @@ type service struct {
 func New(config Config) *Agent {
 	a := &Agent{
 		Config:   config,
-		steps:    workqueue.NewTypedDelayingQueue[string](),
 		backoff:  workqueue.NewTypedItemExponentialFailureRateLimiter[string](minRetry, maxRetry),
 		reports:  newReports(config.Client, config.Logger),
 		services: make(map[string]*service),
@@ -141,6 +140,7 @@ func (a *Agent) newAllowance(burst int) allowance {
 		limiter: newLimiter(a.MaxChangesPerMinute, burst),
 		first:   workqueue.NewTypedDelayingQueueWithConfig(workqueue.TypedDelayingQueueConfig[string]{Queue: ordered}),
 		retries: workqueue.NewTypedDelayingQueue[string](),
+		steps:   workqueue.NewTypedDelayingQueue[string](),
 	}
 }
 
@@ -162,16 +162,13 @@ func (a *Agent) Run(ctx context.Context) error {
 	for _, w := range []allowance{a.changes, a.rescues} {
 		group.Go(func() error { return a.work(ctx, w.first, w.limiter, 0) })
 		group.Go(func() error { return a.work(ctx, w.retries, w.limiter, w.limiter.pause) })
-	}
-	group.Go(func() error { return a.work(ctx, a.steps, newLimiter(0, 0), 0) })
-	group.Go(func() error { return a.sizes.run(ctx) })
-	group.Go(func() error {
-		<-ctx.Done()
-		for _, q := range []queue{a.changes.first, a.changes.retries, a.rescues.first, a.rescues.retries, a.steps, a.sizes.queue} {
-			q.ShutDown()
+		group.Go(func() error { return a.work(ctx, w.steps, newLimiter(0, 0), 0) })
+		for _, q := range []queue{w.first, w.retries, w.steps} {
+			context.AfterFunc(ctx, q.ShutDown)
 		}
-		return nil
-	})
+	}
+	context.AfterFunc(ctx, a.sizes.queue.ShutDown)
+	group.Go(func() error { return a.sizes.run(ctx) })
 	group.Go(func() error { return a.follow(ctx) })
 	err := group.Wait()
 
@@ -264,7 +261,7 @@ func (a *Agent) confirmsChange(r *tidemarkv1.Recommendation) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	s := a.services[r.GetService()]
-	mayHaveBegun := s != nil && (s.tried || a.relay != nil) // another autoscaler goes on while a new revision waits for its turn
+	mayHaveBegun := s != nil && (s.tried || a.relay != nil) // another autoscaler goes on while a new revision waits for the rate limit
 	return a.controller != nil && mayHaveBegun && !model.Differs(r.GetCurrent(), s.recommendation.GetTarget()) &&
 		model.SameGroupTargets(r, s.recommendation)
 }
@@ -282,17 +279,18 @@ func (a *Agent) firstQueue(s *service) queue {
 	}
 }
 
-// nextQueue returns where a service waits after an attempt that it got from a queue. It needs a turn until its change has begun,
-// or else all that failed during an outage of the receiver would change at once afterwards.
+// nextQueue returns the queue for a service's next attempt, given the queue of its last one. The service stays under the rate limit
+// until its change has begun. Otherwise all services that failed during an outage of the receiver would change at once afterwards.
+// Rescues keep to their own queues, because each pod is one step, and no step may wait behind those of scale-downs.
 func (a *Agent) nextQueue(s *service, from queue) queue {
-	switch {
-	case !s.failing || from == a.steps:
-		return a.steps
-	case model.IsRescue(s.recommendation):
-		return a.rescues.retries
-	default:
-		return a.changes.retries
+	queues := a.changes
+	if model.IsRescue(s.recommendation) {
+		queues = a.rescues
 	}
+	if !s.failing || from == queues.steps {
+		return queues.steps
+	}
+	return queues.retries
 }
 
 // wantsChange reports whether a service has to get another size, and has not got it already.
@@ -314,60 +312,64 @@ func (a *Agent) pending(name string) *tidemarkv1.Recommendation {
 	return nil
 }
 
-// grows reports whether a service gets more of anything.
+// grows reports whether a service's target has more CPU, memory or replicas than its current size.
 func (a *Agent) grows(name string) bool {
 	r := a.pending(name)
-	has, gets := r.GetCurrent(), r.GetTarget()
-	return gets.GetCpuMillis() > has.GetCpuMillis() || gets.GetMemoryBytes() > has.GetMemoryBytes() ||
-		gets.GetReplicas() > has.GetReplicas() || model.ChangesGroups(r) && !model.ScalesDown(r)
+	current, target := r.GetCurrent(), r.GetTarget()
+	return target.GetCpuMillis() > current.GetCpuMillis() || target.GetMemoryBytes() > current.GetMemoryBytes() ||
+		target.GetReplicas() > current.GetReplicas() || model.ChangesGroups(r) && !model.ScalesDown(r)
 }
 
-// work starts the attempts of a queue within a limit. It takes a service from the queue only when that can start, so that it gets
-// the most urgent one. It takes only turns that have been free for some time, which is how retries give way to first attempts.
+// work starts the attempts of a queue within a rate limit. It dequeues a service only when an attempt can start, so that it picks
+// the most urgent one. Retries use only spare tokens, which have been unused for freeFor, and so give way to first attempts.
 func (a *Agent) work(ctx context.Context, queue queue, limiter *limiter, freeFor time.Duration) error {
 	var attempts sync.WaitGroup
 	defer attempts.Wait()
 	busy := make(chan struct{}, workers)
 	for {
 		busy <- struct{}{}
-		name, turn, err := a.next(ctx, queue, limiter, freeFor)
+		name, token, err := a.next(ctx, queue, limiter, freeFor)
 		if err != nil {
 			return err
 		}
 		r := a.begin(name, queue)
 		queue.Done(name)
 		if r == nil {
-			limiter.giveBack(turn)
+			limiter.giveBack(token)
 			<-busy
 			continue
 		}
 		attempts.Go(func() {
 			if outcome := a.apply(ctx, r, queue); model.IsRejection(outcome) {
-				limiter.fail(turn)
+				limiter.fail(token)
 			}
 			<-busy
 		})
 	}
 }
 
-// next takes a service that may be changed now out of a queue, and a turn for it.
-func (a *Agent) next(ctx context.Context, queue queue, limiter *limiter, freeFor time.Duration) (name string, turn time.Time, err error) {
+// next dequeues a service that may be changed now, and takes a rate-limit token for it.
+func (a *Agent) next(ctx context.Context, queue queue, limiter *limiter, freeFor time.Duration) (name string, token time.Time, err error) {
 	for {
 		limiter.await(ctx, freeFor)
 		if err := a.waitWhilePaused(ctx); err != nil {
 			return "", time.Time{}, err
 		}
-		name, _ := queue.Get()
-		turn, hasTurn := limiter.take(freeFor)
-		if hasTurn && a.isUpToDate(ctx, a.pending(name)) && !a.isPaused(ctx) {
-			return name, turn, ctx.Err()
+		name, isShutDown := queue.Get()
+		if isShutDown {
+			return "", time.Time{}, ctx.Err()
 		}
-		queue.Add(name)
+		token, hasToken := limiter.take(freeFor)
+		if hasToken && a.isUpToDate(ctx, a.pending(name)) && !a.isPaused(ctx) {
+			return name, token, ctx.Err()
+		}
+		if hasToken {
+			limiter.giveBack(token)
+			queue.AddAfter(name, recheckDelay)
+		} else {
+			queue.Add(name)
+		}
 		queue.Done(name)
-		if hasTurn {
-			limiter.giveBack(turn)
-			sleep(ctx, recheckDelay)
-		}
 	}
 }
 

@@ -7,15 +7,15 @@ import (
 	"time"
 )
 
-// limiter gives out turns to begin a change. An attempt that fails gives its turn back, and costs only a short pause. So failing
+// limiter gives out tokens to begin a change. An attempt that fails gives its token back, and costs only a short pause. So failing
 // services do not use up the limit, and a receiver that is down is not flooded either.
 type limiter struct {
-	interval time.Duration // between two turns; 0 without a limit
+	interval time.Duration // between two tokens; 0 without a limit
 	burst    int
 	pause    time.Duration // after a failure
 
 	mu          sync.Mutex
-	turns       []time.Time // of the last minute, oldest first
+	tokens      []time.Time // of the last minute, oldest first
 	pausedUntil time.Time
 }
 
@@ -32,7 +32,7 @@ func newLimiter(perMinute, burst int) *limiter {
 	}
 }
 
-// await waits until a turn has been free for some time, without taking it: a turn that was taken in advance would add to the burst.
+// await waits until a token has been free for some time, without taking it: a token that was taken in advance would add to the burst.
 func (l *limiter) await(ctx context.Context, freeFor time.Duration) {
 	for ctx.Err() == nil {
 		l.mu.Lock()
@@ -41,12 +41,12 @@ func (l *limiter) await(ctx context.Context, freeFor time.Duration) {
 		if delay <= 0 {
 			return
 		}
-		sleep(ctx, min(delay, max(l.pause, time.Millisecond))) // a turn may be given back meanwhile
+		sleep(ctx, min(delay, max(l.pause, time.Millisecond))) // a token may be given back meanwhile
 	}
 }
 
-// take takes a turn if one has been free for some time.
-func (l *limiter) take(freeFor time.Duration) (turn time.Time, ok bool) {
+// take takes a token if one has been free for some time.
+func (l *limiter) take(freeFor time.Duration) (token time.Time, ok bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.delayLocked(freeFor) > 0 {
@@ -54,37 +54,37 @@ func (l *limiter) take(freeFor time.Duration) (turn time.Time, ok bool) {
 	}
 	now := time.Now()
 	if l.interval > 0 {
-		l.turns = slices.DeleteFunc(l.turns, func(turn time.Time) bool { return now.Sub(turn) > time.Minute })
-		l.turns = append(l.turns, now)
+		l.tokens = slices.DeleteFunc(l.tokens, func(token time.Time) bool { return now.Sub(token) > time.Minute })
+		l.tokens = append(l.tokens, now)
 	}
 	return now, true
 }
 
 func (l *limiter) delayLocked(freeFor time.Duration) time.Duration {
 	free := l.pausedUntil
-	for i, turn := range l.turns {
-		if next := turn.Add(time.Duration(len(l.turns)-i-l.burst+1) * l.interval); next.After(free) {
+	for i, token := range l.tokens {
+		if next := token.Add(time.Duration(len(l.tokens)-i-l.burst+1) * l.interval); next.After(free) {
 			free = next
 		}
 	}
 	return time.Until(free.Add(freeFor))
 }
 
-// giveBack frees a turn that was not used.
-func (l *limiter) giveBack(turn time.Time) {
+// giveBack frees a token that was not used.
+func (l *limiter) giveBack(token time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if i := slices.Index(l.turns, turn); i >= 0 {
-		l.turns = slices.Delete(l.turns, i, i+1)
+	if i := slices.Index(l.tokens, token); i >= 0 {
+		l.tokens = slices.Delete(l.tokens, i, i+1)
 	}
 }
 
-// fail frees the turn of an attempt that failed or was refused, after a pause.
-func (l *limiter) fail(turn time.Time) {
+// fail frees the token of an attempt that failed or was refused, after a pause.
+func (l *limiter) fail(token time.Time) {
 	l.mu.Lock()
 	l.pausedUntil = time.Now().Add(max(0, time.Until(l.pausedUntil)) + l.pause)
 	l.mu.Unlock()
-	l.giveBack(turn)
+	l.giveBack(token)
 }
 
 func sleep(ctx context.Context, d time.Duration) {

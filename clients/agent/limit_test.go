@@ -172,3 +172,51 @@ func TestNoMinuteHasMoreChangesThanTheLimit(t *testing.T) {
 		}
 	}
 }
+
+// A change takes a step for each pod, and a database with three pods is not rescued until the third.
+func TestLaterStepsOfARescueWaitForNoOtherChange(t *testing.T) {
+	scaleDown := func(service string, revision int64) *tidemarkv1.Recommendation {
+		return advice(service, revision, 2000, 1000)
+	}
+	withLessCPU := func(service string, revision int64) *tidemarkv1.Recommendation {
+		r := rescue(service, revision)
+		r.Target.CpuMillis = r.GetCurrent().GetCpuMillis() / 2
+		return r
+	}
+	for name, test := range map[string]struct {
+		other     func(string, int64) *tidemarkv1.Recommendation
+		otherStep time.Duration
+		isAway    bool
+	}{
+		"scale-downs wait for the server":              {other: scaleDown, isAway: true},
+		"rescues that also scale down wait for it too": {other: withLessCPU, isAway: true},
+		"slow scale-ups keep all workers busy":         {other: scaleUp, otherStep: 5 * time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var isSlow atomic.Bool
+			var steps atomic.Int32
+			actuator := &recorder{answer: func(r *tidemarkv1.Recommendation) error {
+				if r.GetService() != "prod/killed" {
+					if isSlow.Load() {
+						time.Sleep(test.otherStep)
+					}
+					return &agent.Error{Err: errors.New("a pod is not ready"), Outcome: deferred, RetryAfter: time.Second}
+				}
+				if steps.Add(1) < 4 {
+					return &agent.Error{Err: errors.New("resized a pod"), Outcome: deferred, RetryAfter: 2 * time.Second}
+				}
+				return nil
+			}}
+			run(t, actuator, nil, func(t *testing.T, s *server, _ *agent.Agent) {
+				for i := range 300 {
+					s.recommend(test.other(fmt.Sprint("prod/", i), 1))
+				}
+				isSlow.Store(true)
+				s.away.Store(test.isAway) // the watch ends after the next event
+				s.recommend(rescue("prod/killed", 1))
+				time.Sleep(6*time.Second + time.Millisecond)
+				require.EqualValues(t, 4, steps.Load())
+			})
+		})
+	}
+}

@@ -1,5 +1,6 @@
-// Package kube maps the workloads of Kubernetes to services. It works on plain data, so that sources agree on names, containers
-// and sizes whether they read the API server or Prometheus.
+// Package kube has each rule about Kubernetes that more than one source or agent needs: how workloads map to services, which
+// containers count, what an OOM kill is, when memory is near its limit, and what an autoscaler scales by. The mapping works on plain
+// data, so that sources agree whether they read the API server or Prometheus.
 package kube
 
 import (

@@ -1,19 +1,18 @@
 package relay
 
 import (
+	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"sync"
-	"sync/atomic"
 
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
-	"k8s.io/apimachinery/pkg/watch"
+	apiwatch "k8s.io/apimachinery/pkg/watch"
 	"k8s.io/client-go/tools/cache"
-	"k8s.io/klog/v2"
+
+	"github.com/tidemark-project/tidemark/internal/kube/watch"
 )
 
 const byWorkload = "workload" // an index
@@ -21,7 +20,7 @@ const byWorkload = "workload" // an index
 // Client lists and watches a resource in one namespace. L is the type of its lists.
 type Client[L runtime.Object] interface {
 	List(context.Context, metav1.ListOptions) (L, error)
-	Watch(context.Context, metav1.ListOptions) (watch.Interface, error)
+	Watch(context.Context, metav1.ListOptions) (apiwatch.Interface, error)
 }
 
 // Resource says how objects of the type O are kept in memory as a T.
@@ -37,137 +36,66 @@ type Resource[O runtime.Object, T any] struct {
 // Cache holds the objects of one resource by workload. Each namespace has its own watch, so one that is forbidden does not
 // affect the others.
 type Cache[T any] struct {
-	informers map[string]*informer // by namespace, or one under metav1.NamespaceAll
-}
-
-type informer struct {
-	cache.SharedIndexInformer
-	subject string
-	failure atomic.Pointer[error]
+	resource  string
+	informers map[string]*watch.Informer // by namespace, or one under metav1.NamespaceAll
 }
 
 type entry[T any] struct {
-	metav1.ObjectMeta
 	value    *T
 	workload Workload
 }
 
 // NewCache returns a cache, which is empty until it runs. It reports failing watches as problems, and retries them.
-func NewCache[L, O runtime.Object, T any](config Config, resource Resource[O, T], client func(namespace string) Client[L]) *Cache[T] {
+func NewCache[L, O runtime.Object, T any](config Config, resource Resource[O, T], newClient func(namespace string) Client[L]) *Cache[T] {
 	namespaces := config.Namespaces
 	if len(namespaces) == 0 || slices.Contains(namespaces, metav1.NamespaceAll) {
 		namespaces = []string{metav1.NamespaceAll}
 	}
-	c := &Cache[T]{informers: map[string]*informer{}}
+	c := &Cache[T]{resource: resource.Name, informers: map[string]*watch.Informer{}}
 	for _, namespace := range namespaces {
-		i := &informer{subject: resource.Name + " in the namespace " + namespace}
-		if namespace == metav1.NamespaceAll {
-			i.subject = resource.Name + " in all namespaces"
+		client, subject := newClient(namespace), watch.Subject(resource.Name, namespace)
+		list := func(ctx context.Context, options metav1.ListOptions) (runtime.Object, error) {
+			return client.List(ctx, options)
 		}
-		i.SharedIndexInformer = cache.NewSharedIndexInformer(listWatch(config, i, client(namespace)), resource.Example, 0, cache.Indexers{
-			byWorkload: func(object any) ([]string, error) {
-				if e := object.(*entry[T]); e.value != nil {
-					return []string{e.workload.String()}, nil
-				}
-				return nil, nil
-			},
+		c.informers[namespace] = watch.New(watch.Config{
+			Client: watch.Client{Host: config.Cluster.Host, List: list, Watch: client.Watch}, Example: resource.Example,
+			Subject: subject, Remedy: "grant that, or name other namespaces with --namespace",
+			Strip: watch.KeepValue(resource.strip), Handler: watch.OnChange(resource.notify), Indexers: cache.Indexers{byWorkload: workloadIndex[T]},
+			Report: func(err error) { config.Monitor.SetProblem(subject, err) }, Logger: config.Logger,
 		})
-		// Both fail only once the informer has started.
-		_ = i.SetTransform(resource.transform)
-		_, _ = i.AddEventHandler(cache.ResourceEventHandlerFuncs{
-			AddFunc:    func(object any) { resource.notify(nil, object) },
-			UpdateFunc: resource.notify,
-			DeleteFunc: func(object any) { resource.notify(object, nil) },
-		})
-		c.informers[namespace] = i
 	}
 	return c
 }
 
-func (r Resource[O, T]) transform(object any) (any, error) {
-	full, ok := object.(O)
-	if !ok { // it has been transformed
-		return object, nil
-	}
-	meta := object.(metav1.Object)
-	e := &entry[T]{ObjectMeta: metav1.ObjectMeta{Namespace: meta.GetNamespace(), Name: meta.GetName(), ResourceVersion: meta.GetResourceVersion()}}
-	e.value, e.workload = r.Strip(full)
-	return e, nil
+func (r Resource[O, T]) strip(object runtime.Object) entry[T] {
+	value, workload := r.Strip(object.(O))
+	return entry[T]{value, workload}
 }
 
-func (r Resource[O, T]) notify(oldObject, newObject any) {
-	if before, after := valueOf[T](oldObject), valueOf[T](newObject); r.Changed != nil && (before != nil || after != nil) {
-		r.Changed(before, after)
+func (r Resource[O, T]) notify(before, after entry[T]) {
+	if r.Changed != nil && (before.value != nil || after.value != nil) {
+		r.Changed(before.value, after.value)
 	}
 }
 
-func valueOf[T any](object any) *T {
-	if deleted, ok := object.(cache.DeletedFinalStateUnknown); ok {
-		object = deleted.Obj
+func workloadIndex[T any](object any) ([]string, error) {
+	if e := watch.ValueOf[entry[T]](object); e.value != nil {
+		return []string{e.workload.String()}, nil
 	}
-	if e, ok := object.(*entry[T]); ok {
-		return e.value
-	}
-	return nil
+	return nil, nil
 }
 
-func listWatch[L runtime.Object](config Config, i *informer, client Client[L]) *cache.ListWatch {
-	return &cache.ListWatch{
-		ListWithContextFunc: func(ctx context.Context, options metav1.ListOptions) (runtime.Object, error) {
-			list, err := client.List(ctx, options)
-			if err != nil {
-				i.report(ctx, config, err)
-			}
-			return list, err
-		},
-		WatchFuncWithContext: func(ctx context.Context, options metav1.ListOptions) (watch.Interface, error) {
-			events, err := client.Watch(ctx, options)
-			if _, isStream := events.(*watch.StreamWatcher); err == nil && !isStream { // client-go turns a timeout into an empty watch
-				events, err = nil, errors.New("the connection timed out or was closed")
-			}
-			_, isAnswer := errors.AsType[*apierrors.StatusError](err)
-			fallsBackToList := isAnswer && options.SendInitialEvents != nil || apierrors.IsResourceExpired(err)
-			if !fallsBackToList {
-				i.report(ctx, config, err)
-			}
-			return events, err
-		},
-	}
-}
-
-// report records whether the watch works.
-func (i *informer) report(ctx context.Context, config Config, err error) {
-	switch {
-	case ctx.Err() != nil:
-		return
-	case apierrors.IsForbidden(err):
-		err = fmt.Errorf("it may not list and watch %s: grant that, or name other namespaces with --namespace", i.subject)
-	case apierrors.IsNotFound(err):
-		err = fmt.Errorf("cannot watch %s, as the cluster has no such resource: install its CustomResourceDefinition", i.subject)
-	case err != nil:
-		err = fmt.Errorf("cannot watch %s: %w", i.subject, err)
-	}
-	before := i.failure.Swap(&err)
-	if err != nil && (before == nil || *before == nil) {
-		config.Logger.WarnContext(ctx, "watch failed, retrying", "error", err)
-	}
-	config.Monitor.SetProblem(i.subject, err)
-}
-
-// Run watches until ctx ends. It silences client-go, which would log a failure again at every retry.
+// Run watches until ctx ends.
 func (c *Cache[T]) Run(ctx context.Context) {
 	var running sync.WaitGroup
 	for _, i := range c.informers {
-		running.Go(func() { i.RunWithContext(klog.NewContext(ctx, klog.Logger{})) })
+		running.Go(func() { i.Run(ctx) })
 	}
 	running.Wait()
 }
 
-func (c *Cache[T]) informerOf(namespace string) *informer {
-	if i := c.informers[namespace]; i != nil {
-		return i
-	}
-	return c.informers[metav1.NamespaceAll]
+func (c *Cache[T]) informerOf(namespace string) *watch.Informer {
+	return cmp.Or(c.informers[namespace], c.informers[metav1.NamespaceAll])
 }
 
 // Check returns an error unless the cache is up to date for a namespace.
@@ -176,11 +104,11 @@ func (c *Cache[T]) Check(namespace string) error {
 	if i == nil {
 		return fmt.Errorf("the namespace %.63q is not among the agent's --namespace", namespace)
 	}
-	if failure := i.failure.Load(); failure != nil && *failure != nil {
-		return *failure
+	if err := i.Err(); err != nil {
+		return err
 	}
 	if !i.HasSynced() {
-		return fmt.Errorf("the %s have not been read yet", i.subject)
+		return fmt.Errorf("the %s have not been read yet", watch.Subject(c.resource, namespace))
 	}
 	return nil
 }
@@ -191,21 +119,21 @@ func (c *Cache[T]) Of(w Workload) []*T {
 	if i == nil {
 		return nil
 	}
-	objects, _ := i.GetIndexer().ByIndex(byWorkload, w.String()) // fails only for an unknown index
+	objects, _ := i.ByIndex(byWorkload, w.String()) // fails only for an unknown index
 	return valuesOf[T](objects)
 }
 
 // All returns all objects that matter, in no order.
 func (c *Cache[T]) All() (values []*T) {
 	for _, i := range c.informers {
-		values = append(values, valuesOf[T](i.GetStore().List())...)
+		values = append(values, valuesOf[T](i.List())...)
 	}
 	return values
 }
 
 func valuesOf[T any](objects []any) (values []*T) {
 	for _, object := range objects {
-		if value := valueOf[T](object); value != nil {
+		if value := watch.ValueOf[entry[T]](object).value; value != nil {
 			values = append(values, value)
 		}
 	}

@@ -12,54 +12,37 @@ import (
 
 // autoscaler is a HorizontalPodAutoscaler.
 type autoscaler struct {
+	kube.Autoscaler
+
 	ref, target kube.Ref
-	requests    []scalingRequest
-	follows     bool // it takes the replicas from Tidemark
 }
 
-// scalingRequest is a request by whose utilization an autoscaler scales.
-type scalingRequest struct {
-	resource  corev1.ResourceName
-	container string // empty for all
-}
-
-// stripAutoscaler relies on the API server, which gives an autoscaler without metrics one for the utilization of CPU.
 func (c *Config) stripAutoscaler(o *autoscalingv2.HorizontalPodAutoscaler) *autoscaler {
-	a := &autoscaler{ref: c.ref(o, "HorizontalPodAutoscaler", o.Name), target: c.ref(o, o.Spec.ScaleTargetRef.Kind, o.Spec.ScaleTargetRef.Name)}
-	a.follows = kube.FollowsTidemark(o)
-	for _, metric := range o.Spec.Metrics {
-		if all := metric.Resource; all != nil && all.Target.AverageUtilization != nil {
-			a.requests = append(a.requests, scalingRequest{resource: all.Name})
-		}
-		if one := metric.ContainerResource; one != nil && one.Target.AverageUtilization != nil {
-			a.requests = append(a.requests, scalingRequest{one.Name, one.Container})
-		}
-	}
-	return a
+	target := o.Spec.ScaleTargetRef
+	return &autoscaler{Autoscaler: kube.ReadAutoscaler(o), ref: c.ref(o, "HorizontalPodAutoscaler", o.Name), target: c.ref(o, target.Kind, target.Name)}
 }
 
 // autoscalerOf returns the values of labelname.Autoscaler and labelname.AutoscaledBy for a container of a workload.
 func (c *cluster) autoscalerOf(ref kube.Ref, container string) (name, by string) {
-	var requests []scalingRequest
+	var resources []string
 	for own := range c.autoscalersOf[ref] {
-		requests = append(requests, c.autoscalers[own].requests...)
 		if name == "" || own.Name < name {
 			name = own.Name
 		}
-	}
-	var resources []string
-	for _, resource := range []corev1.ResourceName{corev1.ResourceCPU, corev1.ResourceMemory} {
-		if slices.Contains(requests, scalingRequest{resource: resource}) || slices.Contains(requests, scalingRequest{resource, container}) {
-			resources = append(resources, string(resource))
+		for _, resource := range []corev1.ResourceName{corev1.ResourceCPU, corev1.ResourceMemory} {
+			if c.autoscalers[own].ScalesBy(resource, container) {
+				resources = append(resources, string(resource))
+			}
 		}
 	}
-	return name, strings.Join(resources, ",")
+	slices.Sort(resources)
+	return name, strings.Join(slices.Compact(resources), ",")
 }
 
 // autoscalersFollow reports whether a workload has autoscalers, and all take the replicas from Tidemark.
 func (c *cluster) autoscalersFollow(ref kube.Ref) bool {
 	for own := range c.autoscalersOf[ref] {
-		if !c.autoscalers[own].follows {
+		if !c.autoscalers[own].Follows {
 			return false
 		}
 	}

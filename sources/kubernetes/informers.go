@@ -1,30 +1,20 @@
 package kubernetes
 
 import (
-	"context"
 	"errors"
 	"fmt"
-	"net/url"
 	"slices"
-	"sync/atomic"
 
 	appsv1 "k8s.io/api/apps/v1"
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	"k8s.io/apimachinery/pkg/api/meta"
-	"k8s.io/apimachinery/pkg/apis/meta/internalversion"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
-	"k8s.io/apimachinery/pkg/watch"
 	clientset "k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
-	"k8s.io/client-go/tools/cache"
-	"k8s.io/klog/v2"
-)
 
-const pageSize = 500
+	"github.com/tidemark-project/tidemark/internal/kube/watch"
+)
 
 // optional are the resources that the source can do without, and what that costs.
 var optional = map[string]string{
@@ -33,25 +23,11 @@ var optional = map[string]string{
 	"jobs":                     "workloads that run Jobs are left out",
 }
 
-// cached is what an informer keeps of an object: its identity, and the result of strip, which never changes.
-type cached struct {
-	metav1.TypeMeta
-	metav1.ObjectMeta
-
-	value any
-}
-
-func (c *cached) DeepCopyObject() runtime.Object { return new(*c) }
-
 // informer watches one resource in one scope.
 type informer struct {
-	cache.Controller
+	*watch.Informer
 
-	source              *source
-	client              rest.Interface
-	resource, namespace string
-	synced              cache.DoneChecker // unlike HasSynced, it does not wait for a running handler
-	failing             atomic.Bool
+	resource string
 }
 
 // newInformers fills s.informers, and returns the informer of nodes, which belongs to no scope.
@@ -80,121 +56,23 @@ func (s *source) newInformers() (*informer, error) {
 }
 
 func (s *source) newInformer(client rest.Interface, resource, namespace string, example runtime.Object) *informer {
-	i := &informer{source: s, client: client, resource: resource, namespace: namespace}
-	_, i.Controller = cache.NewInformerWithOptions(cache.InformerOptions{
-		ListerWatcher: &cache.ListWatch{ListWithContextFunc: i.list, WatchFuncWithContext: i.watch},
-		ObjectType:    example,
-		Transform:     func(object any) (any, error) { return s.toCached(object), nil },
-		Handler: cache.ResourceEventHandlerFuncs{
-			AddFunc:    func(object any) { s.handle(nil, object.(*cached).value) },
-			UpdateFunc: func(before, after any) { s.handle(before.(*cached).value, after.(*cached).value) },
-			DeleteFunc: func(object any) {
-				if missed, ok := object.(cache.DeletedFinalStateUnknown); ok {
-					object = missed.Obj
-				}
-				if last, ok := object.(*cached); ok {
-					s.handle(last.value, nil)
-				}
-			},
+	i, subject := &informer{resource: resource}, watch.Subject(resource, namespace)
+	report := s.Monitor.SetProblem
+	if i.isOptional() || resource == "nodes" && s.SkipUsage {
+		report = s.Monitor.SetWarning
+	}
+	i.Informer = watch.New(watch.Config{
+		Client: watch.RESTClient(client, resource, namespace, ""), Example: example, Logger: s.Logger,
+		Subject: subject, Remedy: "grant that as in examples/kubernetes/base/source-rbac.yaml",
+		Strip: watch.KeepValue(func(object runtime.Object) any { return s.strip(object) }), Handler: watch.OnChange(s.handle),
+		Report: func(err error) {
+			if err != nil && i.isOptional() && !errors.Is(err, watch.ErrUnreachable) {
+				err = fmt.Errorf("%w; meanwhile, %s", err, optional[resource])
+			}
+			report(subject, err)
 		},
 	})
-	i.synced = i.HasSyncedChecker()
 	return i
-}
-
-// run watches until the context ends. It silences client-go, which would log a failure again at every retry.
-func (i *informer) run(ctx context.Context) {
-	i.RunWithContext(klog.NewContext(ctx, klog.Logger{}))
-}
-
-func (s *source) toCached(object any) *cached {
-	if done, ok := object.(*cached); ok {
-		return done
-	}
-	o := object.(metav1.Object)
-	return &cached{
-		ObjectMeta: metav1.ObjectMeta{Namespace: o.GetNamespace(), Name: o.GetName(), ResourceVersion: o.GetResourceVersion()},
-		value:      s.strip(object),
-	}
-}
-
-func (i *informer) request(options metav1.ListOptions) *rest.Request {
-	return i.client.Get().Namespace(i.namespace).Resource(i.resource).VersionedParams(&options, metav1.ParameterCodec)
-}
-
-// list strips each page as it arrives. An informer would hold all objects in full before it transforms the first, unless the
-// API server streams lists. The informer's resource version is left out, as "0" turns paging off.
-func (i *informer) list(ctx context.Context, _ metav1.ListOptions) (runtime.Object, error) {
-	all := &internalversion.List{}
-	options := metav1.ListOptions{Limit: pageSize}
-	for {
-		page, err := i.request(options).Do(ctx).Get()
-		if err != nil {
-			i.report(ctx, err)
-			return nil, err
-		}
-		err = meta.EachListItem(page, func(object runtime.Object) error {
-			all.Items = append(all.Items, i.source.toCached(object))
-			return nil
-		})
-		if err != nil {
-			return nil, err
-		}
-		list := page.(metav1.ListInterface)
-		all.ResourceVersion, options.Continue = list.GetResourceVersion(), list.GetContinue()
-		if options.Continue == "" {
-			return all, nil
-		}
-	}
-}
-
-func (i *informer) watch(ctx context.Context, options metav1.ListOptions) (watch.Interface, error) {
-	options.Watch = true
-	events, err := i.request(options).MaxRetries(0).Watch(ctx)
-	_, isStream := events.(*watch.StreamWatcher)
-	_, isAnswer := errors.AsType[*apierrors.StatusError](err)
-	switch {
-	case err == nil && !isStream: // client-go turns a timeout into an empty watch
-		err = &url.Error{Err: errors.New("the connection timed out or was closed")}
-		i.report(ctx, err)
-		return nil, err
-	case isAnswer && options.SendInitialEvents != nil, apierrors.IsResourceExpired(err): // the informer falls back to a list
-	default:
-		i.report(ctx, err)
-	}
-	return events, err
-}
-
-// report tells the monitor whether the informer works.
-func (i *informer) report(ctx context.Context, err error) {
-	if ctx.Err() != nil {
-		return
-	}
-	subject := i.resource
-	if i.namespace != corev1.NamespaceAll {
-		subject += " in the namespace " + i.namespace
-	}
-	network, isNetwork := errors.AsType[*url.Error](err)
-	switch {
-	case apierrors.IsForbidden(err):
-		err = fmt.Errorf("it may not list and watch %s: grant that as in examples/kubernetes/base/source-rbac.yaml", subject)
-	case isNetwork: // the same text for all informers
-		err = fmt.Errorf("cannot reach the Kubernetes API server at %s: %w", i.source.Cluster.Host, network.Err)
-	case err != nil:
-		err = fmt.Errorf("cannot watch %s: %w", subject, err)
-	}
-	wasFailing := i.failing.Swap(err != nil)
-	if err != nil && !wasFailing {
-		i.source.Logger.WarnContext(ctx, "watch failed, retrying", "resource", i.resource, "error", err)
-	}
-	if err != nil && i.isOptional() && !isNetwork {
-		err = fmt.Errorf("%w; meanwhile, %s", err, optional[i.resource])
-	}
-	if i.isOptional() || i.resource == "nodes" && i.source.SkipUsage {
-		i.source.Monitor.SetWarning(subject, err)
-	} else {
-		i.source.Monitor.SetProblem(subject, err)
-	}
 }
 
 func (i *informer) isOptional() bool { return optional[i.resource] != "" }
@@ -211,18 +89,18 @@ func (s *source) informersOf(namespace string) []*informer {
 func (s *source) hasSynced(namespace string) bool {
 	informers := s.informersOf(namespace)
 	return len(informers) > 0 && !slices.ContainsFunc(informers, func(i *informer) bool {
-		return !cache.IsDone(i.synced) && (!i.isOptional() || !i.failing.Load())
+		return !i.HasSynced() && (!i.isOptional() || i.Err() == nil)
 	})
 }
 
 // hasSyncedJobs reports whether the Jobs and CronJobs of a namespace have been read completely.
 func (s *source) hasSyncedJobs(namespace string) bool {
 	return !slices.ContainsFunc(s.informersOf(namespace), func(i *informer) bool {
-		return (i.resource == "jobs" || i.resource == "cronjobs") && !cache.IsDone(i.synced)
+		return (i.resource == "jobs" || i.resource == "cronjobs") && !i.HasSynced()
 	})
 }
 
 // isOutdated reports whether the source is missing changes in a namespace.
 func (s *source) isOutdated(namespace string) bool {
-	return slices.ContainsFunc(s.informersOf(namespace), func(i *informer) bool { return !i.isOptional() && i.failing.Load() })
+	return slices.ContainsFunc(s.informersOf(namespace), func(i *informer) bool { return !i.isOptional() && i.Err() != nil })
 }

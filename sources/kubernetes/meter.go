@@ -26,7 +26,7 @@ type meter struct {
 	sampled    measurement // the last one that became CPU usage, or the start of the run
 	hasSampled bool
 	peak       int64 // of memory since then
-	trend      trend
+	trend      kube.MemoryTrend
 	childKill  *signal // waits for the container to outlive it
 }
 
@@ -36,7 +36,7 @@ func (r *replica) measure(container int, now measurement, sourceStart time.Time)
 	c, state := &r.containers[container], &r.states[container]
 	m := &state.meter
 	if m.run != c.running.id {
-		*m = meter{run: c.running.id, trend: trend{started: c.running.started}}
+		*m = meter{run: c.running.id, trend: kube.MemoryTrend{Started: c.running.started}}
 		m.last.time = c.running.started
 		m.sampled = measurement{time: c.running.started, has: now.has} // counters begin at 0, so the start itself is measured
 		if c.running.started.Before(sourceStart) {
@@ -61,12 +61,12 @@ func (r *replica) measure(container int, now measurement, sourceStart time.Time)
 
 	// The limit in a scrape is fresh, while the usage beside it may be from before a resize.
 	limit, _ := r.limits.at(container, now.time)
-	outlook := m.trend.add(now.time, now.unreclaimable(), limit)
-	if outlook == imminent && limit == kube.WithoutNudges(c.MemoryLimit) && r.live {
+	risk := m.trend.Add(now.time, now.unreclaimable(), limit)
+	if risk == kube.RiskImminent && limit == kube.WithoutNudges(c.MemoryLimit) && r.live {
 		signals = append(signals, &signal{replica: r, container: container, metric: model.MetricMemoryNearLimit, time: now.time, value: limit})
 	}
-	if outlook != calm || m.childKill != nil {
-		r.attentiveUntil = time.Now().Add(horizon)
+	if risk != kube.RiskNone || m.childKill != nil {
+		r.attentiveUntil = time.Now().Add(kube.RaiseHorizon)
 	}
 	return signals, true
 }

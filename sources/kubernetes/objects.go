@@ -3,7 +3,6 @@ package kubernetes
 import (
 	"bytes"
 	"net"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -17,11 +16,6 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/labelname"
-)
-
-const (
-	agentFieldManager = "tidemark-agent"
-	optOutAnnotation  = "tidemark.dev/opt-out"
 )
 
 // pod is what the source needs of one version of a Pod.
@@ -142,16 +136,15 @@ func (c *Config) controllerOf(object metav1.Object) ownerRef {
 }
 
 func (c *Config) stripController(object metav1.Object, kind string, replicas int32, template *corev1.PodSpec) *controller {
-	optOut, hasOptOut := object.GetAnnotations()[optOutAnnotation]
 	manager, _ := lastChangeOfResources(object, "")
 	stripped := &controller{
 		ref: c.ref(object, kind, object.GetName()), uid: string(object.GetUID()), labels: object.GetLabels(), replicas: replicas,
-		optedOut: hasOptOut && optOut != "false", template: longRunning(template), templateByAgent: manager == agentFieldManager,
+		optedOut: kube.OptsOut(object.GetAnnotations()), template: kube.ContainersOf(template), templateByAgent: manager == kube.AgentFieldManager,
 		notes: map[string]note{}, deleted: object.GetDeletionTimestamp() != nil,
 	}
 	for _, container := range stripped.template {
 		if n := kube.ReadNote(object.GetAnnotations(), container.Name); n != nil {
-			stripped.notes[container.Name] = note{template: toResources(&n.Template), size: toResources(&n.Size)}
+			stripped.notes[container.Name] = note{template: kube.ResourcesOf(&n.Template), size: kube.ResourcesOf(&n.Size)}
 		}
 	}
 	return stripped
@@ -163,7 +156,7 @@ func lastChangeOfResources(object metav1.Object, subresource string) (manager st
 		if entry.Subresource != subresource || entry.Time == nil || entry.FieldsV1 == nil {
 			continue
 		}
-		isLater := entry.Time.After(at) || entry.Time.Time.Equal(at) && entry.Manager == agentFieldManager
+		isLater := entry.Time.After(at) || entry.Time.Time.Equal(at) && entry.Manager == kube.AgentFieldManager
 		if isLater && bytes.Contains(entry.FieldsV1.GetRawBytes(), []byte(`"f:resources"`)) {
 			manager, at = entry.Manager, entry.Time.Time
 		}
@@ -182,40 +175,14 @@ func (c *Config) kubeletAddress(n *corev1.Node) string {
 	return ""
 }
 
-func longRunning(spec *corev1.PodSpec) []kube.Container {
-	var containers []kube.Container
-	for _, c := range spec.Containers {
-		containers = append(containers, kube.Container{Name: c.Name, Resources: toResources(&c.Resources)})
-	}
-	for _, c := range spec.InitContainers {
-		if c.RestartPolicy != nil && *c.RestartPolicy == corev1.ContainerRestartPolicyAlways {
-			containers = append(containers, kube.Container{Name: c.Name, Resources: toResources(&c.Resources), NativeSidecar: true})
-		}
-	}
-	return containers
-}
-
-// toResources defaults a missing request to the limit, which the API server does for pods but not for templates.
-func toResources(r *corev1.ResourceRequirements) kube.Resources {
-	resources := kube.Resources{CPULimit: r.Limits.Cpu().MilliValue(), MemoryLimit: r.Limits.Memory().Value()}
-	resources.CPURequest, resources.MemoryRequest = resources.CPULimit, resources.MemoryLimit
-	if cpu, ok := r.Requests[corev1.ResourceCPU]; ok {
-		resources.CPURequest = cpu.MilliValue()
-	}
-	if memory, ok := r.Requests[corev1.ResourceMemory]; ok {
-		resources.MemoryRequest = memory.Value()
-	}
-	return resources
-}
-
 func stripPod(o *corev1.Pod, owner ownerRef) *pod {
 	limits := resourcehelper.PodLimits(o, resourcehelper.PodResourcesOptions{})
-	isPending := condition(o, corev1.PodResizePending) != nil
+	isPending := kube.Condition(o, corev1.PodResizePending) != nil
 	p := &pod{
 		uid: string(o.UID), name: o.Name, node: o.Spec.NodeName, controller: owner, created: o.CreationTimestamp.Time,
-		labels: map[string]string{}, memoryLimit: limits.Memory().Value(), evicted: memoryEviction(o),
-		live:     o.DeletionTimestamp == nil && o.Status.Phase != corev1.PodSucceeded && o.Status.Phase != corev1.PodFailed,
-		resizing: isPending || condition(o, corev1.PodResizeInProgress) != nil || o.Status.ObservedGeneration < o.Generation,
+		labels: map[string]string{}, memoryLimit: limits.Memory().Value(), evicted: kube.MemoryEviction(o),
+		live:     kube.IsLive(o),
+		resizing: isPending || kube.Condition(o, corev1.PodResizeInProgress) != nil || o.Status.ObservedGeneration < o.Generation,
 	}
 	p.resizer, p.resized = lastChangeOfResources(o, "resize")
 	for name, value := range o.Labels {
@@ -223,11 +190,10 @@ func stripPod(o *corev1.Pod, owner ownerRef) *pod {
 			p.labels[name] = value
 		}
 	}
-	statuses := slices.Concat(o.Status.ContainerStatuses, o.Status.InitContainerStatuses)
-	for _, spec := range longRunning(&o.Spec) {
+	for _, spec := range kube.ContainersOf(&o.Spec) {
 		c := container{Container: spec, reported: spec.Resources, memoryLimit: spec.MemoryLimit}
-		if i := slices.IndexFunc(statuses, func(s corev1.ContainerStatus) bool { return s.Name == spec.Name }); i >= 0 {
-			c.setStatus(&statuses[i])
+		if status := kube.StatusOf(o, spec.Name); status.Name != "" {
+			c.setStatus(&status)
 		}
 		if isPending {
 			c.memoryLimit = c.reported.MemoryLimit
@@ -240,7 +206,7 @@ func stripPod(o *corev1.Pod, owner ownerRef) *pod {
 
 func (c *container) setStatus(status *corev1.ContainerStatus) {
 	if status.Resources != nil && len(status.Resources.Requests) > 0 {
-		c.reported = toResources(status.Resources)
+		c.reported = kube.ResourcesOf(status.Resources)
 	}
 	c.hasStarted = status.ContainerID != ""
 	c.isActuating = status.AllocatedResources.Memory().Value() == c.MemoryRequest && c.reported.MemoryRequest != c.MemoryRequest
@@ -249,32 +215,8 @@ func (c *container) setStatus(status *corev1.ContainerStatus) {
 	}
 	// The state shows a kill seconds before the last state does, and that is at times empty after a restart.
 	for _, end := range []*corev1.ContainerStateTerminated{status.LastTerminationState.Terminated, status.State.Terminated} {
-		switch {
-		case end == nil || end.FinishedAt.Unix() <= 0:
-		case end.Reason == "OOMKilled":
-			c.kills = append(c.kills, run{end.ContainerID, end.StartedAt.Time, end.FinishedAt.Time, end.ExitCode})
-		case end.Reason == "StartError" && strings.Contains(end.Message, "OOM-killed"): // the runtime's init; it has no start time
-			c.kills = append(c.kills, run{end.ContainerID, end.FinishedAt.Time, end.FinishedAt.Time, end.ExitCode})
+		if started, killed, ok := kube.OOMKill(end); ok {
+			c.kills = append(c.kills, run{end.ContainerID, started, killed, end.ExitCode})
 		}
 	}
-}
-
-// memoryEviction returns when the kubelet evicted a pod to free memory. Only the message names the resource.
-func memoryEviction(o *corev1.Pod) time.Time {
-	if o.Status.Reason != "Evicted" || !strings.Contains(o.Status.Message, "low on resource: memory") {
-		return time.Time{}
-	}
-	if disruption := condition(o, corev1.DisruptionTarget); disruption != nil && !disruption.LastTransitionTime.IsZero() {
-		return disruption.LastTransitionTime.Time
-	}
-	return time.Now()
-}
-
-func condition(o *corev1.Pod, kind corev1.PodConditionType) *corev1.PodCondition {
-	for i, c := range o.Status.Conditions {
-		if c.Type == kind && c.Status == corev1.ConditionTrue {
-			return &o.Status.Conditions[i]
-		}
-	}
-	return nil
 }

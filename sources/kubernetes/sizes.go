@@ -135,14 +135,14 @@ func (s *source) originLocked(known *service, a *tidemarkv1.Allocation, ref kube
 	hasSize := func(c kube.Container) bool { return c.Name == a.GetWorkload().GetContainer() && c.Matches(a) }
 	resizer := ""
 	for _, r := range s.cluster.liveReplicas(ref) {
-		if resizer != agentFieldManager && r.resizer != "" && slices.ContainsFunc(r.toPod().Containers, hasSize) {
+		if resizer != kube.AgentFieldManager && r.resizer != "" && slices.ContainsFunc(r.toPod().Containers, hasSize) {
 			resizer = r.resizer
 		}
 	}
 	top := s.cluster.controllers[ref]
 	template, isFollowed := top.templateOf(a)
 	switch {
-	case resizer != "" && resizer != agentFieldManager:
+	case resizer != "" && resizer != kube.AgentFieldManager:
 		return tidemarkv1.SizeOrigin_SIZE_ORIGIN_OWNER
 	case resizer != "" || !isFollowed || !known.isReported:
 		return tidemarkv1.SizeOrigin_SIZE_ORIGIN_UNSPECIFIED

@@ -122,10 +122,10 @@ func Run(ctx context.Context, config Config) error {
 
 	var running sync.WaitGroup
 	defer running.Wait()
-	running.Go(func() { nodes.run(ctx) })
+	running.Go(func() { nodes.Run(ctx) })
 	for _, informers := range s.informers {
 		for _, informer := range informers {
-			running.Go(func() { informer.run(ctx) })
+			running.Go(func() { informer.Run(ctx) })
 		}
 	}
 	running.Go(func() { s.scrapeKubelets(ctx, kubelets) })

@@ -26,10 +26,6 @@ const (
 	metricPressure = "cpu_pressure"
 	// samplesAtOnce is how much time one round of queries for samples covers at most.
 	samplesAtOnce = 5 * time.Minute
-
-	// Memory is about to reach its limit if it is above nearLimit and has risen by minRise within minLookback. Both are shares of
-	// the limit.
-	nearLimit, minRise = 0.9, 0.01
 )
 
 // The answers that only history has.
@@ -72,6 +68,7 @@ func usageQueries(scrape scrapeInterval, step time.Duration) map[string]string {
 		metricPressure: `max by ($container) (rate(container_pressure_cpu_waiting_seconds_total{$real}[$window])) > 0.2`,
 	}
 	if step < recommender.SlotLength {
+		queries[memoryWithoutCache] = fmt.Sprintf("(%s or 0 * %s) unless %s", highest(rss), newest(workingSet), newest(activeCache))
 		return queries
 	}
 	queries[model.MetricCPU] = fmt.Sprintf("max by ($container) (rate(%s[$step]))", cpu)
@@ -115,8 +112,8 @@ type usageReader struct {
 	begin       time.Time
 	stored      map[int64]bool // starts of the slots that need not be read
 	endBackfill func()
-	recent      map[containerID][]prommodel.SamplePair // memory within minLookback
-	unclaimed   []containerSample                      // of pods that kube-state-metrics has not shown yet
+	trends      map[containerID]kube.MemoryTrend
+	unclaimed   []containerSample // of pods that kube-state-metrics has not shown yet
 }
 
 type containerSample struct {
@@ -206,8 +203,9 @@ func (r *usageReader) readSamples(ctx context.Context, now time.Time) error {
 	if err != nil {
 		return err
 	}
+	signals, trends := r.nearLimitSignals(f, use, to)
+	delete(use, memoryWithoutCache)
 	samples, unclaimed := f.samples(use, r.unclaimed)
-	signals := r.nearLimitSignals(f, use[model.MetricMemory], to)
 	if to.Equal(now) {
 		if err := f.checkUsage(slices.Concat(use[model.MetricCPU], use[model.MetricMemory])); err != nil {
 			return err
@@ -217,6 +215,7 @@ func (r *usageReader) readSamples(ctx context.Context, now time.Time) error {
 	if err := r.saveSamples(ctx, samples); err != nil {
 		return err
 	}
+	r.trends = trends
 	r.unclaimed = slices.DeleteFunc(unclaimed, func(s containerSample) bool { return to.Sub(s.Timestamp.Time()) > f.scrape.lastScrape()+r.Interval })
 	r.advance(to)
 	return nil
@@ -238,38 +237,6 @@ func (f *fleet) checkUsage(usage prommodel.Matrix) error {
 	default:
 		return nil
 	}
-}
-
-// nearLimitSignals returns a signal for each container whose memory is about to reach its limit at the given time.
-func (r *usageReader) nearLimitSignals(f *fleet, memory prommodel.Matrix, now time.Time) []model.Sample {
-	var signals []model.Sample
-	recent := map[containerID][]prommodel.SamplePair{}
-	for _, series := range memory {
-		id := containerOf(series.Metric)
-		s := f.byContainer[id]
-		if s == nil || s.yielded || f.pods[id.pod].containers[id.name] == nil {
-			continue
-		}
-		points := slices.DeleteFunc(append(r.recent[id], series.Values...), func(p prommodel.SamplePair) bool { return now.Sub(p.Timestamp.Time()) > minLookback })
-		recent[id] = points
-		limit := float64(kube.WithoutNudges(f.pods[id.pod].containers[id.name].MemoryLimit))
-		if isNearLimit(points, limit, now) {
-			signals = append(signals, model.Sample{Service: s.Name, Replica: id.pod.name, Metric: model.MetricMemoryNearLimit, Time: now, Value: limit})
-		}
-	}
-	r.recent = recent
-	return signals
-}
-
-// isNearLimit takes only a new peak for a rise, so that the ups and downs of a garbage collector are none.
-func isNearLimit(points []prommodel.SamplePair, limit float64, now time.Time) bool {
-	if len(points) < 2 {
-		return false
-	}
-	newest, before := points[len(points)-1], points[:len(points)-1]
-	used := float64(newest.Value)
-	return newest.Timestamp.Time().Equal(now) && used > nearLimit*limit && used <= limit && used-float64(before[0].Value) >= minRise*limit &&
-		!slices.ContainsFunc(before, func(p prommodel.SamplePair) bool { return p.Value >= newest.Value })
 }
 
 // samples returns what the services use as samples, also from values that were unclaimed before. Values of unknown pods are

@@ -12,6 +12,8 @@ import (
 
 	admissionv1 "k8s.io/api/admission/v1"
 	corev1 "k8s.io/api/core/v1"
+
+	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
 const (
@@ -94,7 +96,7 @@ func (a *admission) mutate(ctx context.Context, request *admissionv1.AdmissionRe
 		return nil, err
 	}
 	var patches []jsonPatch
-	for _, container := range containersOf(&pod.Spec) {
+	for _, container := range kube.LongRunning(&pod.Spec) {
 		note := w.noteOf(container.Name)
 		if note == nil || !note.FromTemplate(container.Resources) {
 			continue

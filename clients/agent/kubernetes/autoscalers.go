@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"slices"
 
 	"google.golang.org/protobuf/proto"
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
@@ -16,7 +17,7 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
-// findAutoscaler finds the HorizontalPodAutoscaler of the workload. It returns an error if a VerticalPodAutoscaler resizes the
+// findAutoscaler finds the HorizontalPodAutoscalers of the workload. It returns an error if a VerticalPodAutoscaler resizes the
 // pods, which would replace them whenever the agent has resized them.
 func (c *change) findAutoscaler(ctx context.Context) error {
 	horizontal, err := c.Client.AutoscalingV2().HorizontalPodAutoscalers(c.workload.Namespace).List(ctx, metav1.ListOptions{})
@@ -25,7 +26,7 @@ func (c *change) findAutoscaler(ctx context.Context) error {
 	}
 	for i := range horizontal.Items {
 		if target := horizontal.Items[i].Spec.ScaleTargetRef; c.workload.isTarget(target.Kind, target.Name) {
-			c.autoscaler = &horizontal.Items[i]
+			c.autoscalers = append(c.autoscalers, kube.ReadAutoscaler(&horizontal.Items[i]))
 		}
 	}
 
@@ -69,21 +70,19 @@ func delegate(format string, args ...any) error {
 	}
 }
 
-// keepAutoscaled removes CPU from the target if the HorizontalPodAutoscaler scales by its utilization, and memory if it would
+// keepAutoscaled removes CPU from the target if a HorizontalPodAutoscaler scales by its utilization, and memory if it would
 // shrink. Otherwise the autoscaler would respond to smaller pods with more replicas, which then need even less, and so on. The
 // returned error says which resource is not changed.
 func (c *change) keepAutoscaled() (refusal error) {
-	if c.autoscaler == nil {
+	if len(c.autoscalers) == 0 {
 		return nil
 	}
 	c.recommendation = proto.CloneOf(c.recommendation)
 	target := c.recommendation.GetTarget()
-	for _, metric := range c.autoscaler.Spec.Metrics {
-		var measure corev1.ResourceName
-		if metric.Resource != nil && metric.Resource.Target.AverageUtilization != nil {
-			measure = metric.Resource.Name
-		} else if one := metric.ContainerResource; one != nil && one.Container == c.container && one.Target.AverageUtilization != nil {
-			measure = one.Name
+	for _, measure := range []corev1.ResourceName{corev1.ResourceCPU, corev1.ResourceMemory} {
+		i := slices.IndexFunc(c.autoscalers, func(a kube.Autoscaler) bool { return a.ScalesBy(measure, c.container) })
+		if i < 0 {
+			continue
 		}
 		kept := &tidemarkv1.Size{}
 		switch {
@@ -95,7 +94,7 @@ func (c *change) keepAutoscaled() (refusal error) {
 		differs := func(pod *corev1.Pod) bool { return !hasSize(c.resourcesOf(pod), kept) }
 		if c.findPod(differs) != nil || c.workload.isAsleep() && !hasSize(c.nextResources(), kept) {
 			refusal = refuse("the HorizontalPodAutoscaler %s scales by the utilization of %s, which is therefore not changed: "+
-				"use averageValue instead of averageUtilization", c.autoscaler.Name, measure)
+				"use averageValue instead of averageUtilization", c.autoscalers[i].Name, measure)
 		}
 	}
 	return refusal

@@ -19,6 +19,7 @@ import (
 	"k8s.io/client-go/util/cert"
 
 	"github.com/tidemark-project/tidemark/internal/input/secretfile"
+	"github.com/tidemark-project/tidemark/internal/kube/watch"
 )
 
 const (
@@ -92,20 +93,22 @@ func (a *admission) maintainBundle(ctx context.Context) error {
 		default:
 		}
 	}
-	source := cache.NewListWatchFromClient(a.actuator.Client.AdmissionregistrationV1().RESTClient(), "mutatingwebhookconfigurations",
-		metav1.NamespaceNone, fields.OneTermEqualSelector("metadata.name", name))
-	store, informer := cache.NewInformerWithOptions(cache.InformerOptions{
-		ListerWatcher: a.reportingErrors(subject, source), ObjectType: &registrationv1.MutatingWebhookConfiguration{},
+	informer := watch.New(watch.Config{
+		Client: watch.RESTClient(a.actuator.Client.AdmissionregistrationV1().RESTClient(), "mutatingwebhookconfigurations",
+			metav1.NamespaceNone, fields.OneTermEqualSelector("metadata.name", name).String()),
+		Example: &registrationv1.MutatingWebhookConfiguration{}, Strip: strip,
 		Handler: cache.ResourceEventHandlerFuncs{AddFunc: notify, DeleteFunc: notify, UpdateFunc: func(_, object any) { notify(object) }},
+		Subject: subject, Remedy: "apply examples/kubernetes/base/admission.yaml, or give --admission-cert",
+		Report: func(err error) { a.options.Monitor.SetProblem(subject, err) }, Logger: a.actuator.Logger,
 	})
 	var running sync.WaitGroup
 	defer running.Wait()
-	running.Go(func() { informer.RunWithContext(ctx) })
+	running.Go(func() { informer.Run(ctx) })
 	cache.WaitForCacheSync(ctx.Done(), informer.HasSynced)
 
 	for ctx.Err() == nil {
 		err := fmt.Errorf("%s does not exist: apply examples/kubernetes/base/admission.yaml", subject)
-		if object, ok, _ := store.GetByKey(name); ok {
+		if object, ok, _ := informer.GetByKey(name); ok {
 			err = a.publish(ctx, object.(*registrationv1.MutatingWebhookConfiguration).DeepCopy())
 		}
 		a.registered.Store(err == nil)

@@ -43,7 +43,7 @@ func (g *cgroups) add(pod *corev1.Pod) {
 		if own.IsZero() {
 			continue
 		}
-		if running := findStatus(pod, name).State.Running; running != nil && running.StartedAt.Add(time.Second).Before(own) {
+		if running := kube.StatusOf(pod, name).State.Running; running != nil && running.StartedAt.Add(time.Second).Before(own) {
 			return
 		}
 		limits[name], isStale = 0, true
@@ -73,7 +73,7 @@ func (g *cgroups) update(old, pod *corev1.Pod) {
 	state.version = pod.ResourceVersion
 	if resizedWhileRunning(old, pod) {
 		for name := range state.limits {
-			state.limits[name] = kube.WithoutNudges(grantedLimit(findStatus(pod, name)))
+			state.limits[name] = kube.WithoutNudges(grantedLimit(kube.StatusOf(pod, name)))
 		}
 	}
 	if !state.extraRun && diedDuringResize(old, pod) { // it may have taken, and one more run is cheaper than a new pod
@@ -121,7 +121,7 @@ func (c *change) staleCgroup(pod *corev1.Pod) (cgroup, bool) {
 // memoryLimits returns the limit of each container, or nil if one has none: then the pod's cgroup has none either.
 func memoryLimits(pod *corev1.Pod) map[string]int64 {
 	limits := map[string]int64{}
-	for _, container := range containersOf(&pod.Spec) {
+	for _, container := range kube.LongRunning(&pod.Spec) {
 		limit := limitsOf(container.Resources).GetMemoryBytes()
 		if limit == 0 {
 			return nil
@@ -132,8 +132,8 @@ func memoryLimits(pod *corev1.Pod) map[string]int64 {
 }
 
 func resizedWhileRunning(old, pod *corev1.Pod) bool {
-	for _, container := range containersOf(&pod.Spec) {
-		before, after := findStatus(old, container.Name), findStatus(pod, container.Name)
+	for _, container := range kube.LongRunning(&pod.Spec) {
+		before, after := kube.StatusOf(old, container.Name), kube.StatusOf(pod, container.Name)
 		if before.State.Running == nil || grantedLimit(before) == 0 || grantedLimit(before) == grantedLimit(after) {
 			continue
 		}
@@ -147,8 +147,8 @@ func resizedWhileRunning(old, pod *corev1.Pod) bool {
 
 // diedDuringResize reports whether one update of a pod shows both the end of a run and another limit.
 func diedDuringResize(old, pod *corev1.Pod) bool {
-	return slices.ContainsFunc(containersOf(&pod.Spec), func(container *corev1.Container) bool {
-		before, after := findStatus(old, container.Name), findStatus(pod, container.Name)
+	return slices.ContainsFunc(kube.LongRunning(&pod.Spec), func(container *corev1.Container) bool {
+		before, after := kube.StatusOf(old, container.Name), kube.StatusOf(pod, container.Name)
 		return before.State.Running != nil && after.State.Running == nil && after.RestartCount == before.RestartCount &&
 			grantedLimit(before) != grantedLimit(after)
 	})
@@ -172,8 +172,8 @@ func restartsForMemory(container *corev1.Container) bool {
 
 func countRestarts(pod *corev1.Pod) int32 {
 	var restarts int32
-	for _, container := range containersOf(&pod.Spec) {
-		restarts += findStatus(pod, container.Name).RestartCount
+	for _, container := range kube.LongRunning(&pod.Spec) {
+		restarts += kube.StatusOf(pod, container.Name).RestartCount
 	}
 	return restarts
 }

@@ -8,24 +8,12 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
-// containersOf returns the long-running containers of a pod, native sidecars included.
-func containersOf(spec *corev1.PodSpec) []*corev1.Container {
-	var containers []*corev1.Container
-	for i := range spec.Containers {
-		containers = append(containers, &spec.Containers[i])
-	}
-	for i := range spec.InitContainers {
-		if policy := spec.InitContainers[i].RestartPolicy; policy != nil && *policy == corev1.ContainerRestartPolicyAlways {
-			containers = append(containers, &spec.InitContainers[i])
-		}
-	}
-	return containers
-}
-
 func findContainer(spec *corev1.PodSpec, name string) *corev1.Container {
-	for _, container := range containersOf(spec) {
+	for _, container := range kube.LongRunning(spec) {
 		if container.Name == name {
 			return container
 		}
@@ -42,17 +30,6 @@ func containerPath(spec *corev1.PodSpec, name string) (field string, index int) 
 	return "containers", slices.IndexFunc(spec.Containers, hasName)
 }
 
-func findStatus(pod *corev1.Pod, container string) corev1.ContainerStatus {
-	for _, statuses := range [][]corev1.ContainerStatus{pod.Status.ContainerStatuses, pod.Status.InitContainerStatuses} {
-		for _, status := range statuses {
-			if status.Name == container {
-				return status
-			}
-		}
-	}
-	return corev1.ContainerStatus{}
-}
-
 // containerOf returns the container of a pod that is the service.
 func (c *change) containerOf(pod *corev1.Pod) *corev1.Container {
 	return findContainer(&pod.Spec, c.container)
@@ -63,25 +40,23 @@ func (c *change) resourcesOf(pod *corev1.Pod) corev1.ResourceRequirements {
 }
 
 func (c *change) statusOf(pod *corev1.Pod) corev1.ContainerStatus {
-	return findStatus(pod, c.container)
+	return kube.StatusOf(pod, c.container)
 }
 
 // isDown reports whether the container has ended and has not been started again.
 func (c *change) isDown(pod *corev1.Pod) bool {
 	status := c.statusOf(pod)
-	return status.State.Running == nil && lastEnd(status) != nil
+	return status.State.Running == nil && lastTermination(status) != nil
 }
 
-func lastEnd(status corev1.ContainerStatus) *corev1.ContainerStateTerminated {
+func lastTermination(status corev1.ContainerStatus) *corev1.ContainerStateTerminated {
 	return cmp.Or(status.State.Terminated, status.LastTerminationState.Terminated)
 }
 
 // killTime returns when the last run of a container ended if it was an OOM kill, and otherwise the zero time.
 func killTime(status corev1.ContainerStatus) time.Time {
-	if end := lastEnd(status); end != nil && end.Reason == "OOMKilled" {
-		return end.FinishedAt.Time
-	}
-	return time.Time{}
+	_, killed, _ := kube.OOMKill(lastTermination(status))
+	return killed
 }
 
 // lastResizes returns when the agent, and when anybody else, last resized a container in place. A time is zero if nothing of such
@@ -122,21 +97,21 @@ func isSeen(pod *corev1.Pod) bool {
 	return pod.Status.ObservedGeneration == 0 || pod.Status.ObservedGeneration >= pod.Generation
 }
 
-// isResizing reports whether the kubelet has yet to give any container of a pod its size.
+// isResizing reports whether the kubelet has yet to apply a resize to any container of a pod.
 func isResizing(pod *corev1.Pod) bool {
-	return !isSeen(pod) || slices.ContainsFunc(containersOf(&pod.Spec), func(container *corev1.Container) bool {
-		has := findStatus(pod, container.Name).Resources
+	return !isSeen(pod) || slices.ContainsFunc(kube.LongRunning(&pod.Spec), func(container *corev1.Container) bool {
+		actual := kube.StatusOf(pod, container.Name).Resources
 		own, _ := lastResizes(pod, container.Name)
-		return has != nil && !own.IsZero() && !sameSize(*has, container.Resources)
+		return actual != nil && !own.IsZero() && !sameSize(*actual, container.Resources)
 	})
 }
 
 // resizeObstacle returns the condition that says why the kubelet does not resize a pod, or nil.
 func resizeObstacle(pod *corev1.Pod) *corev1.PodCondition {
-	if progress := conditionOf(pod, corev1.PodResizeInProgress); progress != nil && progress.Reason == corev1.PodReasonError {
+	if progress := kube.Condition(pod, corev1.PodResizeInProgress); progress != nil && progress.Reason == corev1.PodReasonError {
 		return progress
 	}
-	return conditionOf(pod, corev1.PodResizePending)
+	return kube.Condition(pod, corev1.PodResizePending)
 }
 
 // unschedulable returns the condition that says why no node takes a pod, or nil.
@@ -149,17 +124,7 @@ func unschedulable(pod *corev1.Pod) *corev1.PodCondition {
 	return nil
 }
 
-func isReady(pod *corev1.Pod) bool { return conditionOf(pod, corev1.PodReady) != nil }
-
-// conditionOf returns a condition of a pod if it is true.
-func conditionOf(pod *corev1.Pod, kind corev1.PodConditionType) *corev1.PodCondition {
-	for i := range pod.Status.Conditions {
-		if c := &pod.Status.Conditions[i]; c.Type == kind && c.Status == corev1.ConditionTrue {
-			return c
-		}
-	}
-	return nil
-}
+func isReady(pod *corev1.Pod) bool { return kube.Condition(pod, corev1.PodReady) != nil }
 
 // findPod returns the first pod that matches, or nil.
 func (c *change) findPod(matches func(*corev1.Pod) bool) *corev1.Pod {

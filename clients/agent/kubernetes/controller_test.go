@@ -210,6 +210,17 @@ func TestFirstResizeWaitsForSlowInformers(t *testing.T) {
 	s.requireSuccessor("2Gi")
 }
 
+func TestWatchThatTimesOutIsAProblemUntilItWorks(t *testing.T) {
+	t.Parallel()
+	s := newLab(t).newSite()
+	s.addStatefulSet(1, nil)
+	s.dropsWatches.Store(true)
+	s.start().events <- s.memoryAdvice("db", 2048, 2048)
+	s.awaitProblem("cannot reach the Kubernetes API server")
+	s.dropsWatches.Store(false)
+	require.Eventually(t, func() bool { return len(s.options.Monitor.State().GetProblems()) == 0 }, patience, 50*time.Millisecond)
+}
+
 func TestIdleAgentOnlyWatches(t *testing.T) {
 	t.Parallel()
 	s := newLab(t).newSite().withWebhook().start()

@@ -21,7 +21,6 @@ import (
 	"slices"
 	"time"
 
-	autoscalingv2 "k8s.io/api/autoscaling/v2"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/dynamic"
@@ -34,7 +33,7 @@ import (
 )
 
 const (
-	fieldManager = "tidemark-agent"
+	fieldManager = kube.AgentFieldManager
 	// stepTimeout bounds one call of Apply, which is a few requests.
 	stepTimeout = 30 * time.Second
 
@@ -75,12 +74,12 @@ type change struct {
 	recommendation *tidemarkv1.Recommendation
 	workload       *workload
 	container      string
-	note           *kube.Note                             // nil if there is none, or it is void
-	pods           []corev1.Pod                           // those that have the container and are not about to go
-	otherPods      int                                    // those that are terminating or lack the container
-	autoscaler     *autoscalingv2.HorizontalPodAutoscaler // nil if there is none
-	hasChanged     bool                                   // by this step, or by an earlier one in a custom resource
-	whyInPlace     error                                  // why the custom resource is not changed
+	note           *kube.Note        // nil if there is none, or it is void
+	pods           []corev1.Pod      // those that have the container and are not about to go
+	otherPods      int               // those that are terminating or lack the container
+	autoscalers    []kube.Autoscaler // the HorizontalPodAutoscalers of the workload
+	hasChanged     bool              // by this step, or by an earlier one in a custom resource
+	whyInPlace     error             // why the custom resource is not changed
 }
 
 // Apply takes the next step towards the target of a recommendation. It succeeds when nothing is left to do.
@@ -197,7 +196,7 @@ func (a *Actuator) newChange(w *workload, container string, pods []corev1.Pod, r
 	c := &change{Actuator: a, recommendation: r, workload: w, container: container, note: w.noteOf(container)}
 	for i := range pods {
 		switch pod := &pods[i]; {
-		case !w.owns(pod) || pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed:
+		case !w.owns(pod) || kube.HasFinished(pod):
 		case pod.DeletionTimestamp != nil || c.containerOf(pod) == nil:
 			c.otherPods++
 		default:

@@ -12,6 +12,7 @@ import (
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
 	corev1 "k8s.io/api/core/v1"
 	policyv1 "k8s.io/api/policy/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/intstr"
@@ -342,9 +343,22 @@ func TestAutoscalersAreNotFought(t *testing.T) {
 	}{
 		"replicas":     {utilization("memory"), 4, 5, "the HorizontalPodAutoscaler busy controls its replicas", "2", "4Gi"},
 		"share of CPU": {utilization("cpu"), 4, 3, "busy scales by the utilization of cpu", "1", "4Gi"},
-		"more memory":  {utilization("memory"), 4, 3, "", "2", "4Gi"},
-		"less memory":  {utilization("memory"), 1, 3, "busy scales by the utilization of memory", "2", "2Gi"},
-		"size":         {(*lab).addVerticalAutoscaler, 4, 3, "the VerticalPodAutoscaler big also resizes its pods", "1", "2Gi"},
+		"second autoscaler": {func(l *lab) {
+			utilization("cpu")(l)
+			_, err := l.Client.AutoscalingV2().HorizontalPodAutoscalers(l.namespace).Create(l.t.Context(), &autoscalingv2.HorizontalPodAutoscaler{
+				ObjectMeta: metav1.ObjectMeta{Name: "other"},
+				Spec: autoscalingv2.HorizontalPodAutoscalerSpec{
+					ScaleTargetRef: autoscalingv2.CrossVersionObjectReference{APIVersion: "apps/v1", Kind: "StatefulSet", Name: "db"}, MaxReplicas: 9,
+					Metrics: []autoscalingv2.MetricSpec{{Type: autoscalingv2.ResourceMetricSourceType, Resource: &autoscalingv2.ResourceMetricSource{
+						Name: "cpu", Target: autoscalingv2.MetricTarget{Type: autoscalingv2.AverageValueMetricType, AverageValue: new(resource.MustParse("1"))},
+					}}},
+				},
+			}, metav1.CreateOptions{})
+			require.NoError(l.t, err)
+		}, 4, 3, "busy scales by the utilization of cpu", "1", "4Gi"},
+		"more memory": {utilization("memory"), 4, 3, "", "2", "4Gi"},
+		"less memory": {utilization("memory"), 1, 3, "busy scales by the utilization of memory", "2", "2Gi"},
+		"size":        {(*lab).addVerticalAutoscaler, 4, 3, "the VerticalPodAutoscaler big also resizes its pods", "1", "2Gi"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			l := newLab(t)

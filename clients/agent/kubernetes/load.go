@@ -5,6 +5,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
@@ -27,7 +28,7 @@ func (c *change) hasOwnCPU(pod *corev1.Pod) bool {
 // awaitsUnwantedCPU reports whether a pod still waits for room for more CPU than is recommended by now. Until that is taken back,
 // the kubelet makes no other resize of the pod, not even after an OOM kill.
 func (c *change) awaitsUnwantedCPU(pod *corev1.Pod) bool {
-	if !c.isBlocked(pod) || conditionOf(pod, corev1.PodResizePending) == nil {
+	if !c.isBlocked(pod) || kube.Condition(pod, corev1.PodResizePending) == nil {
 		return false
 	}
 	asked, granted := sizeOf(c.resourcesOf(pod)).GetCpuMillis(), sizeOf(*c.statusOf(pod).Resources).GetCpuMillis()

@@ -2,9 +2,7 @@ package kubernetes
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"net/url"
 	"slices"
 	"strings"
 	"sync"
@@ -17,8 +15,10 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
-	"k8s.io/apimachinery/pkg/watch"
+	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/cache"
+
+	"github.com/tidemark-project/tidemark/internal/kube/watch"
 )
 
 const (
@@ -111,8 +111,8 @@ func (k *Controller) runNamespaces(ctx context.Context) error {
 
 func (n *namespace) isSynced() bool { return n != nil && n.synced.Load() }
 
-// awaitFirstList lets the informers see the pods before they are changed. Otherwise nothing shows whether a resize took, or
-// whether a missing note was ever written.
+// awaitFirstList lets the informers see the pods before they are changed. Otherwise the agent could not tell whether a resize
+// was applied, or whether a missing size annotation was ever written.
 func (n *namespace) awaitFirstList(ctx context.Context) {
 	if n == nil {
 		return
@@ -198,19 +198,20 @@ func (n *namespace) watch(ctx context.Context, setStarted func()) {
 	k, client := n.controller, n.controller.actuator.Client
 	var running sync.WaitGroup
 	var synced []cache.InformerSynced
-	start := func(client cache.Getter, resource string, example runtime.Object) cache.Indexer {
-		subject := resource + " in the namespace " + n.name
-		store, informer := cache.NewInformerWithOptions(cache.InformerOptions{
-			ListerWatcher: k.reportingErrors(subject, cache.NewFilteredListWatchFromClient(client, resource, n.name, func(*metav1.ListOptions) {})),
-			ObjectType:    example, Handler: n, Transform: strip,
+	start := func(client rest.Interface, resource string, example runtime.Object) cache.Indexer {
+		subject := watch.Subject(resource, n.name)
+		informer := watch.New(watch.Config{
+			Client: watch.RESTClient(client, resource, n.name, ""), Example: example, Strip: strip, Handler: n,
 			Indexers: cache.Indexers{byWorkload: func(object any) ([]string, error) { return []string{n.keyOf(object).name}, nil }},
+			Subject:  subject, Remedy: "apply examples/kubernetes/base/rbac.yaml",
+			Report: func(err error) { k.options.Monitor.SetProblem(subject, err) }, Logger: k.actuator.Logger,
 		})
 		synced = append(synced, informer.HasSynced)
 		running.Go(func() {
-			informer.RunWithContext(ctx)
+			informer.Run(ctx)
 			k.options.Monitor.SetProblem(subject, nil)
 		})
-		return store.(cache.Indexer)
+		return informer
 	}
 	n.pods = start(client.CoreV1().RESTClient(), "pods", &corev1.Pod{})
 	n.workloads = map[string]cache.Indexer{
@@ -232,24 +233,6 @@ func (n *namespace) watch(ctx context.Context, setStarted func()) {
 	running.Wait()
 	for _, pod := range n.pods.List() {
 		n.OnDelete(pod)
-	}
-}
-
-// reportingErrors makes a failing watch a problem until it works again.
-func (k *Controller) reportingErrors(subject string, source *cache.ListWatch) *cache.ListWatch {
-	return &cache.ListWatch{
-		ListWithContextFunc: source.ListWithContext,
-		WatchFuncWithContext: func(ctx context.Context, options metav1.ListOptions) (watch.Interface, error) {
-			watcher, err := source.WatchWithContext(ctx, options)
-			var problem error
-			if withURL, ok := errors.AsType[*url.Error](err); ok { // the same text for all watches, so that it is listed once
-				problem = fmt.Errorf("cannot reach the Kubernetes API server: %w", withURL.Err)
-			} else if err != nil && !apierrors.IsInvalid(err) { // which only says that the API server cannot stream lists
-				problem = fmt.Errorf("watch %s: %w", subject, err)
-			}
-			k.options.Monitor.SetProblem(subject, problem)
-			return watcher, err
-		},
 	}
 }
 

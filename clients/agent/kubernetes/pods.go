@@ -11,6 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/tidemark-project/tidemark/internal/kube"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -167,7 +168,7 @@ func (c *change) checkResize(ctx context.Context, pod *corev1.Pod) error {
 	if err := checkScheduled(pod); err != nil {
 		return err
 	}
-	pending := conditionOf(pod, corev1.PodResizePending)
+	pending := kube.Condition(pod, corev1.PodResizePending)
 	if pending != nil && pending.Reason == corev1.PodReasonInfeasible {
 		return c.replacePod(ctx, pod, pending.Message)
 	}
@@ -181,7 +182,7 @@ func (c *change) checkResize(ctx context.Context, pod *corev1.Pod) error {
 		return c.keepLimit(ctx, pod)
 	}
 	has := c.statusOf(pod).Resources
-	progress := conditionOf(pod, corev1.PodResizeInProgress)
+	progress := kube.Condition(pod, corev1.PodResizeInProgress)
 	if progress != nil && progress.Reason == corev1.PodReasonError { // such as memory that is in use
 		return wait(later, "the node of the pod %s could not resize it yet: %s", pod.Name, progress.Message)
 	}

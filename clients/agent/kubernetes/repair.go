@@ -55,8 +55,8 @@ func (c *upkeep) repair(ctx context.Context, pod *corev1.Pod) error {
 	if countRestarts(pod) <= state.restarts {
 		return nil // the resize makes the kubelet start it again at once
 	}
-	for _, other := range containersOf(&pod.Spec) {
-		if mayNudge && findStatus(pod, other.Name).State.Running != nil && !restartsForMemory(other) {
+	for _, other := range kube.LongRunning(&pod.Spec) {
+		if mayNudge && kube.StatusOf(pod, other.Name).State.Running != nil && !restartsForMemory(other) {
 			if err := c.nudge(ctx, pod, other); err != nil {
 				return err
 			}
@@ -128,7 +128,7 @@ func (c *upkeep) checkReplaceable(pod *corev1.Pod) error {
 	switch {
 	case c.disruption() == tidemarkv1.Disruption_DISRUPTION_NONE:
 		return errors.New("its policy says `disruption: none`")
-	case c.main == "" || findStatus(pod, c.main).State.Running != nil:
+	case c.main == "" || kube.StatusOf(pod, c.main).State.Running != nil:
 		return errors.New("its main container is not down")
 	case mountsEmptyDir(pod) && c.disruption() != tidemarkv1.Disruption_DISRUPTION_RESTART:
 		return errors.New("it would lose the data in its emptyDir, which takes `disruption: restart`")

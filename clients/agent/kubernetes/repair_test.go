@@ -63,6 +63,16 @@ func TestSidecarThatDiesAtOnceIsRescuedInPlace(t *testing.T) {
 	require.Equal(t, []int64{2048}, s.memory("db"))
 }
 
+func TestPodWhoseRuntimeIsKilledIsRepairedLikeAnyOther(t *testing.T) {
+	t.Parallel()
+	s := newLab(t).newSite().withWebhook().start()
+	s.kubelet.KillInRuntime()
+	s.crash(1, nil)
+	s.events <- s.memoryAdvice("db", 2048, 3072)
+	s.awaitPods(1)
+	require.Equal(t, []int64{3072}, s.memory("db"))
+}
+
 func TestPodThatDiesAtOnceIsReplaced(t *testing.T) {
 	for name, test := range map[string]struct {
 		replicas   int32

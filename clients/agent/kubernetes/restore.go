@@ -225,7 +225,7 @@ func (c *change) revertResizes(ctx context.Context) error {
 // cache, which may never fall, and meanwhile resizes no other container of the pod.
 func (c *change) cannotLowerLimit(pod *corev1.Pod) bool {
 	compareLimit := func(container *corev1.Container) int {
-		if has := findStatus(pod, container.Name).Resources; has != nil {
+		if has := kube.StatusOf(pod, container.Name).Resources; has != nil {
 			return container.Resources.Limits.Memory().Cmp(*has.Limits.Memory())
 		}
 		return 0
@@ -235,9 +235,9 @@ func (c *change) cannotLowerLimit(pod *corev1.Pod) bool {
 		return false
 	}
 	needsMore := func(other *corev1.Container) bool {
-		return compareLimit(other) > 0 || !killTime(findStatus(pod, other.Name)).Before(obstacle.LastTransitionTime.Time)
+		return compareLimit(other) > 0 || !killTime(kube.StatusOf(pod, other.Name)).Before(obstacle.LastTransitionTime.Time)
 	}
-	return time.Since(obstacle.LastTransitionTime.Time) > maxDeferral || slices.ContainsFunc(containersOf(&pod.Spec), needsMore)
+	return time.Since(obstacle.LastTransitionTime.Time) > maxDeferral || slices.ContainsFunc(kube.LongRunning(&pod.Spec), needsMore)
 }
 
 // keepLimit takes back a lower memory limit. The request stays lower unless it has to equal the limit.

@@ -52,7 +52,7 @@ func (c *change) rollOut(ctx context.Context, reason string) error {
 
 	gave := w.Annotations[sizeAnnotation]
 	hasIt := func(container *corev1.Container) bool { return sizeText(container.Resources) == gave }
-	if gave != "" && !slices.ContainsFunc(containersOf(&w.template.Spec), hasIt) {
+	if gave != "" && !slices.ContainsFunc(kube.LongRunning(&w.template.Spec), hasIt) {
 		if err := w.refuseUndone("template", sizeAnnotation); err != nil {
 			return err
 		}
@@ -144,7 +144,7 @@ func (c *change) applyTemplate(ctx context.Context, gets corev1.ResourceRequirem
 // server-side apply would otherwise remove their resources.
 func (c *change) appliedSpec(gets corev1.ResourceRequirements) *coreapply.PodSpecApplyConfiguration {
 	spec := coreapply.PodSpec()
-	for _, container := range containersOf(&c.workload.template.Spec) {
+	for _, container := range kube.LongRunning(&c.workload.template.Spec) {
 		isOwn := func(entry metav1.ManagedFieldsEntry) bool {
 			return entry.Manager == fieldManager && manages(entry, container.Name)
 		}

@@ -3,6 +3,7 @@ package kubernetes
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
@@ -12,8 +13,9 @@ import (
 // scale changes the number of replicas.
 func (c *change) scale(ctx context.Context, replicas int32) error {
 	w := c.workload
-	if c.autoscaler != nil && kube.FollowsTidemark(c.autoscaler) {
-		return delegate("its replicas are left to `tidemark agent keda` and the HorizontalPodAutoscaler %s", c.autoscaler.Name)
+	independent := slices.IndexFunc(c.autoscalers, func(a kube.Autoscaler) bool { return !a.Follows })
+	if len(c.autoscalers) > 0 && independent < 0 {
+		return delegate("its replicas are left to `tidemark agent keda` and the HorizontalPodAutoscaler %s", c.autoscalers[0].Name)
 	}
 	if seen := c.recommendation.GetCurrent().GetReplicas(); replicas < w.replicas && seen != w.replicas {
 		return wait(later, "it has %d replicas, but was evaluated with %d: none is removed until it has been evaluated again", w.replicas, seen)
@@ -21,9 +23,9 @@ func (c *change) scale(ctx context.Context, replicas int32) error {
 	if err := c.checkController(); err != nil && w.operated == nil {
 		return err
 	}
-	if c.autoscaler != nil {
+	if independent >= 0 {
 		return refuse("the HorizontalPodAutoscaler %s controls its replicas, which the recommendation changes from %d to %d: leave replicas out of its policy",
-			c.autoscaler.Name, w.replicas, replicas)
+			c.autoscalers[independent].Name, w.replicas, replicas)
 	}
 	if w.operated != nil {
 		return c.scaleWithOperator(ctx, replicas)

@@ -3,6 +3,7 @@ package kubernetes_test
 import (
 	"context"
 	"fmt"
+	"io"
 	"log/slog"
 	"net"
 	"net/http"
@@ -50,7 +51,8 @@ type site struct {
 	events   chan *tidemarkv1.Recommendation
 	calls    atomic.Int64 // of the API server, except watches
 
-	watchDelay time.Duration // until the API server gets a watch
+	watchDelay   time.Duration // until the API server gets a watch
+	dropsWatches atomic.Bool   // the connection of each new watch ends before an answer
 
 	mu      sync.Mutex
 	reports []*tidemarkv1.ReportScalingRequest
@@ -175,6 +177,8 @@ func (s *site) start() *site {
 		return roundTripper(func(r *http.Request) (*http.Response, error) {
 			if !r.URL.Query().Has("watch") {
 				s.calls.Add(1)
+			} else if s.dropsWatches.Load() {
+				return nil, io.EOF
 			} else {
 				time.Sleep(s.watchDelay)
 			}

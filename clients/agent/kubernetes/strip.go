@@ -6,12 +6,13 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
 
 	"github.com/tidemark-project/tidemark/internal/kube/operator"
 )
 
 // strip reduces an object to what the agent reads from its caches.
-func strip(object any) (any, error) {
+func strip(object runtime.Object) runtime.Object {
 	switch object := object.(type) {
 	case *appsv1.StatefulSet:
 		stripMeta(&object.ObjectMeta)
@@ -28,7 +29,7 @@ func strip(object any) (any, error) {
 		stripStatus(object)
 		object.Annotations = nil
 	}
-	return object, nil
+	return object
 }
 
 func stripMeta(meta *metav1.ObjectMeta) {

@@ -14,11 +14,11 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/intstr"
+
+	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
 const (
-	// optOutAnnotation on a workload keeps the agent away from it, unless its value is "false".
-	optOutAnnotation = "tidemark.dev/opt-out"
 	// serviceAnnotation on a workload is the key of the service that it is. The agent changes it for no other.
 	serviceAnnotation = "tidemark.dev/service"
 	// revisionAnnotation on a pod template is the recommendation that it was last changed for.
@@ -236,25 +236,20 @@ func (a *Actuator) findWorkload(ctx context.Context, from reader, key workloadKe
 		return found[1], nil
 	default:
 		return nil, refuse("both a StatefulSet and a Deployment are called %s/%s: annotate the one that is not the service with %s",
-			namespace, name, optOutAnnotation)
+			namespace, name, kube.OptOutAnnotation)
 	}
 }
 
 // optedOut reports whether the workload or its custom resource has the annotation.
 func (w *workload) optedOut() bool {
 	r := w.resource()
-	return optsOut(w.Annotations) || r != nil && (optsOut(r.GetAnnotations()) || r.Template != nil && optsOut(r.Template.GetAnnotations()))
-}
-
-func optsOut(annotations map[string]string) bool {
-	value, ok := annotations[optOutAnnotation]
-	return ok && value != "false"
+	return kube.OptsOut(w.Annotations) || r != nil && (kube.OptsOut(r.GetAnnotations()) || r.Template != nil && kube.OptsOut(r.Template.GetAnnotations()))
 }
 
 // checkOwnership returns an error if the workload is not the agent's to change.
 func (w *workload) checkOwnership() error {
 	if w.optedOut() {
-		return refuse("its annotation %s forbids changes", optOutAnnotation)
+		return refuse("its annotation %s forbids changes", kube.OptOutAnnotation)
 	}
 	if w.DeletionTimestamp != nil || w.resource() != nil && w.resource().GetDeletionTimestamp() != nil {
 		return refuse("it is being deleted")

@@ -162,7 +162,7 @@ var scheduledRun = regexp.MustCompile(`^(.+)-\d{8,}$`) // the name of a CronJob'
 
 func stripPod(o *corev1.Pod) (*pod, relay.Workload) {
 	owner := metav1.GetControllerOf(o)
-	if owner == nil || o.DeletionTimestamp != nil || o.Status.Phase == corev1.PodSucceeded || o.Status.Phase == corev1.PodFailed {
+	if owner == nil || !kube.IsLive(o) {
 		return nil, relay.Workload{}
 	}
 	for name := range o.Annotations {
@@ -172,14 +172,10 @@ func stripPod(o *corev1.Pod) (*pod, relay.Workload) {
 	}
 	p := &pod{workload: workloadOfPod(o, owner), isRunning: o.Status.Phase == corev1.PodRunning, containers: map[string]kube.Resources{}}
 	for _, container := range o.Spec.Containers {
-		has := container.Resources
-		for _, status := range o.Status.ContainerStatuses {
-			if status.Name == container.Name && status.Resources != nil {
-				has = *status.Resources
-			}
-		}
+		actual := cmp.Or(kube.StatusOf(o, container.Name).Resources, &container.Resources)
 		p.containers[container.Name] = kube.Resources{
-			CPURequest: cpu.in(has.Requests), MemoryRequest: memory.in(has.Requests), CPULimit: cpu.in(has.Limits), MemoryLimit: memory.in(has.Limits),
+			CPURequest: cpu.in(actual.Requests), MemoryRequest: memory.in(actual.Requests),
+			CPULimit: cpu.in(actual.Limits), MemoryLimit: memory.in(actual.Limits),
 		}
 	}
 	return p, p.workload

@@ -32,6 +32,8 @@ type Kubelet struct {
 	cgroups map[types.UID]int64 // the memory limits of pods
 	isOld   bool
 	hasIDs  bool
+
+	killsInRuntime bool
 }
 
 // RunPods starts a kubelet that runs until the test ends.

@@ -1,4 +1,4 @@
-package kubernetes
+package kube_test
 
 import (
 	"math"
@@ -7,15 +7,17 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
 // firstSignal measures a container with a limit of 128 MiB every 10 to 20 seconds, as cAdvisor does, for two hours. It returns
 // the second of the first signal after some second, or infinity.
 func firstSignal(seed uint64, after float64, mebibytes func(second float64) float64) float64 {
 	random := rand.New(rand.NewPCG(seed, 0))
-	memory := trend{started: time.Unix(0, 0)}
+	memory := kube.MemoryTrend{Started: time.Unix(0, 0)}
 	for second := 1.0; second < 7200; second += 10 + 10*random.Float64() {
-		if memory.add(time.UnixMilli(int64(1000*second)), int64(mebibytes(second)*(1<<20)), 128<<20) == imminent && second > after {
+		if memory.Add(time.UnixMilli(int64(1000*second)), int64(mebibytes(second)*(1<<20)), 128<<20) == kube.RiskImminent && second > after {
 			return second
 		}
 	}

@@ -1,0 +1,50 @@
+package watch
+
+import (
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/client-go/tools/cache"
+)
+
+// entry is the identity of an object, and a value that stands for the rest. The value never changes.
+type entry[T any] struct {
+	metav1.TypeMeta
+	metav1.ObjectMeta
+
+	value T
+}
+
+func (e *entry[T]) DeepCopyObject() runtime.Object { return new(*e) }
+
+// KeepValue returns a Config.Strip that replaces each object by a value, such as a small struct.
+func KeepValue[T any](convert func(runtime.Object) T) func(runtime.Object) runtime.Object {
+	return func(object runtime.Object) runtime.Object {
+		if _, isStripped := object.(*entry[T]); isStripped {
+			return object
+		}
+		o := object.(metav1.Object)
+		identity := metav1.ObjectMeta{Namespace: o.GetNamespace(), Name: o.GetName(), ResourceVersion: o.GetResourceVersion()}
+		return &entry[T]{ObjectMeta: identity, value: convert(object)}
+	}
+}
+
+// ValueOf returns the value that KeepValue has kept of an object of an informer, or the zero value for nil.
+func ValueOf[T any](object any) (value T) {
+	if missed, ok := object.(cache.DeletedFinalStateUnknown); ok {
+		object = missed.Obj
+	}
+	if e, ok := object.(*entry[T]); ok {
+		return e.value
+	}
+	return value
+}
+
+// OnChange returns a Config.Handler that passes on the values of KeepValue. That of an absent object is the zero value.
+func OnChange[T any](changed func(before, after T)) cache.ResourceEventHandler {
+	notify := func(before, after any) { changed(ValueOf[T](before), ValueOf[T](after)) }
+	return cache.ResourceEventHandlerFuncs{
+		AddFunc:    func(object any) { notify(nil, object) },
+		UpdateFunc: notify,
+		DeleteFunc: func(object any) { notify(object, nil) },
+	}
+}

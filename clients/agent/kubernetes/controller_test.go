@@ -2,6 +2,7 @@ package kubernetes_test
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -14,9 +15,6 @@ import (
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
-
-// quiet is how long a test waits for what must not happen.
-const quiet = 3 * time.Second
 
 func withNativeSidecar(set *appsv1.StatefulSet) {
 	set.Spec.Template.Spec.InitContainers = []corev1.Container{{
@@ -61,9 +59,10 @@ func TestOnlyTheReportedWorkloadIsChanged(t *testing.T) {
 	s.start()
 	r := l.memoryAdvice("db", 2048, 3072)
 	r.Workload.Cluster = "dev"
+	require.False(t, s.controller.Observe(r.GetService(), r))
 	s.events <- r
-	time.Sleep(quiet)
-	require.Empty(t, s.reported())
+	s.awaitEvents()
+	require.False(t, slices.ContainsFunc(s.reported(), func(report *tidemarkv1.ReportScalingRequest) bool { return report.GetService() == r.GetService() }))
 	require.Equal(t, []int64{2048}, l.memory("db"))
 
 	r = l.memoryAdvice("db", 2048, 3072)
@@ -155,8 +154,12 @@ func TestNewPodIsResizedWithoutTheWebhook(t *testing.T) {
 			r := s.memoryAdvice("db", mebibytes, mebibytes)
 			r.Workload = nil // so the agent reports sizes
 			s.events <- r
-			time.Sleep(quiet)
+			s.awaitPods(2)
+			s.awaitIdle()
 			require.ElementsMatch(t, []int64{2048, mebibytes}, s.memory("db"))
+			size, err := s.controller.Size(t.Context(), r.GetService())
+			require.NoError(t, err)
+			require.Equal(t, mebibytes<<20, size.GetMemoryBytes())
 			s.running.TogglePause()
 			s.awaitMemory("db", mebibytes)
 			for _, report := range s.reported() {
@@ -188,11 +191,12 @@ func TestPeopleWin(t *testing.T) {
 			s.addStatefulSet(1, nil)
 			s.grow()
 			test.act(s)
-			time.Sleep(quiet)
 			s.awaitSettled()
+			s.awaitIdle()
 			s.awaitMemory("db", test.pod)
 			s.deletePod()
-			time.Sleep(quiet)
+			s.awaitPods(1)
+			s.awaitIdle()
 			require.Equal(t, []int64{test.successor}, s.memory("db"))
 		})
 	}
@@ -201,11 +205,11 @@ func TestPeopleWin(t *testing.T) {
 func TestFirstResizeWaitsForSlowInformers(t *testing.T) {
 	t.Parallel()
 	s := newLab(t).newSite()
-	s.watchDelay = quiet
+	s.watchDelay = 3 * time.Second
 	s.start().addStatefulSet(1, nil)
 	s.grow()
 	s.patchStatefulSet(`{"metadata": {"annotations": {"size.tidemark.dev/db": null}}}`)
-	time.Sleep(2 * quiet)
+	s.awaitIdle()
 	require.EqualValues(t, 2, s.pods()[0].Generation, "it is resized once")
 	s.requireSuccessor("2Gi")
 }
@@ -226,7 +230,7 @@ func TestIdleAgentOnlyWatches(t *testing.T) {
 	s := newLab(t).newSite().withWebhook().start()
 	s.addStatefulSet(3, nil)
 	s.grow()
-	time.Sleep(quiet)
+	s.awaitIdle()
 	require.Positive(t, s.calls.Swap(0))
 
 	s.kubelet.SetReady("db-1", false)
@@ -235,7 +239,8 @@ func TestIdleAgentOnlyWatches(t *testing.T) {
 	r := s.memoryAdvice("db", 3072, 3072)
 	r.Workload = nil
 	s.events <- r
-	time.Sleep(2 * quiet)
+	s.awaitIdle()
+	time.Sleep(6 * time.Second) // An agent that polled would do so after it has become idle.
 	require.Zero(t, s.calls.Load())
 	require.Empty(t, s.options.Monitor.State().GetProblems())
 	require.Empty(t, s.options.Monitor.State().GetWarnings())
@@ -273,7 +278,8 @@ func TestWithdrawnScaleDownStaysHalfDone(t *testing.T) {
 	s.events <- s.memoryAdvice("db", 1024, 1024) // without a source, the smallest pod counts
 	s.awaitEvents()
 	s.kubelet.RefuseResizes("")
-	time.Sleep(2 * quiet)
+	s.awaitIdle()
+	s.awaitAttempts()
 	require.Equal(t, []int64{1024, 2048, 2048}, s.memory("db"))
 
 	s.resize(s.memoryAdvice("db", 2048, 1024))

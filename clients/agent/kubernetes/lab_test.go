@@ -23,6 +23,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/clients/agent"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes"
+	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/testenv/kubetest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
@@ -209,17 +210,16 @@ func (l *lab) awaitRefusal(text string, labels map[string]string) {
 
 func (l *lab) awaitPods(count int) {
 	l.t.Helper()
-	require.Eventually(l.t, func() bool {
-		ready := 0
-		for _, pod := range l.pods() {
-			for _, condition := range pod.Status.Conditions {
-				if condition.Type == corev1.PodReady {
-					ready++
-				}
-			}
+	require.Eventually(l.t, func() bool { return l.readyPods() == count }, patience, 50*time.Millisecond)
+}
+
+func (l *lab) readyPods() (ready int) {
+	for _, pod := range l.pods() {
+		if kube.Condition(&pod, corev1.PodReady) != nil {
+			ready++
 		}
-		return ready == count
-	}, patience, 50*time.Millisecond)
+	}
+	return ready
 }
 
 // pods returns the pods that are not about to go.

@@ -113,7 +113,6 @@ func TestNewAgentDoesNotNudgeAPodThatGotOnlyCPU(t *testing.T) {
 
 	s := l.newSite().start()
 	s.events <- l.memoryAdvice("db", 2048, 2048)
-	s.awaitEvents()
-	time.Sleep(quiet)
+	s.awaitIdle()
 	l.requireSize(1, resources("1500m", "2Gi", "2", "2Gi"))
 }

@@ -44,7 +44,7 @@ func TestContainerKilledTwiceIsNudgedEachTime(t *testing.T) {
 		s.resize(s.memoryAdvice("db", mebibytes-1024, mebibytes))
 		require.Equal(t, mebibytes<<20, s.awaitApplied().GetLimits().GetMemoryBytes())
 		s.kubelet.Need("db", mebibytes<<20, 0)
-		time.Sleep(quiet)
+		s.awaitIdle()
 		s.awaitPods(1)
 	}
 	require.EqualValues(t, 2, s.pods()[0].Status.ContainerStatuses[0].RestartCount)
@@ -91,10 +91,10 @@ func TestPodThatDiesAtOnceIsReplaced(t *testing.T) {
 			r := s.memoryAdvice("db", 2048, 3072)
 			r.Disruption = test.disruption
 			s.events <- r
-			for deadline := time.Now().Add(quiet); time.Now().Before(deadline); time.Sleep(10 * time.Millisecond) {
+			for deadline := time.Now().Add(patience); s.readyPods() < int(test.replicas); time.Sleep(10 * time.Millisecond) {
 				require.GreaterOrEqual(t, len(s.pods()), int(test.replicas)-1, "one at a time")
+				require.True(t, time.Now().Before(deadline), "the pods do not become ready")
 			}
-			s.awaitPods(int(test.replicas))
 			s.awaitApplied()
 		})
 	}
@@ -114,7 +114,8 @@ func TestRepairSurvivesARestartAndWaitsForAHold(t *testing.T) {
 	held := l.memoryAdvice("db", 3072, 3072)
 	held.Reasons = []*tidemarkv1.Reason{{Code: "HOLD"}}
 	s.events <- held
-	time.Sleep(quiet)
+	dry.awaitIdle()
+	s.awaitIdle()
 	require.EqualValues(t, 2, l.pods()[0].Generation)
 
 	s.events <- l.memoryAdvice("db", 3072, 3072)

@@ -41,15 +41,16 @@ type site struct {
 	*lab
 	tidemarkv1.UnimplementedRecommendationServiceServer
 
-	actuator kubernetes.Actuator
-	options  kubernetes.Options
-	server   *grpc.Server
-	address  string // of the server
-	webhook  string // its address; empty without one
-	running  *agent.Agent
-	stop     func()
-	events   chan *tidemarkv1.Recommendation
-	calls    atomic.Int64 // of the API server, except watches
+	actuator   kubernetes.Actuator
+	options    kubernetes.Options
+	server     *grpc.Server
+	address    string // of the server
+	webhook    string // its address; empty without one
+	running    *agent.Agent
+	controller *observed
+	stop       func()
+	events     chan *tidemarkv1.Recommendation
+	calls      atomic.Int64 // of the API server, except watches
 
 	watchDelay   time.Duration // until the API server gets a watch
 	dropsWatches atomic.Bool   // the connection of each new watch ends before an answer
@@ -196,8 +197,9 @@ func (s *site) start() *site {
 	}
 	s.actuator.Client, s.actuator.Logger = kubernetesclient.NewForConfigOrDie(config), slog.New(slog.NewTextHandler(s.t.Output(), nil))
 	s.options.Monitor = monitor.New("agent")
+	s.controller = observe(kubernetes.NewController(&s.actuator, s.options))
 	s.running = agent.New(agent.Config{
-		Client: client, Actuator: kubernetes.NewController(&s.actuator, s.options), Logger: s.actuator.Logger,
+		Client: client, Actuator: s.controller, Logger: s.actuator.Logger,
 		Monitor: s.options.Monitor, DryRun: s.actuator.DryRun, CheckRole: true,
 	})
 	ctx, cancel := context.WithCancel(s.t.Context())

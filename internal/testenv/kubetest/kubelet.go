@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -21,8 +22,9 @@ import (
 
 // Kubelet runs the pods of a namespace: they start at once, are ready, and get what their specs ask for.
 type Kubelet struct {
-	tb     testing.TB
-	client kubernetes.Interface
+	tb        testing.TB
+	client    kubernetes.Interface
+	namespace string
 
 	mu      sync.Mutex
 	refusal string              // the reason for which pods are not resized; empty if they are
@@ -39,7 +41,10 @@ type Kubelet struct {
 // RunPods starts a kubelet that runs until the test ends.
 func (c *Cluster) RunPods(tb testing.TB, namespace string) *Kubelet {
 	tb.Helper()
-	k := &Kubelet{tb: tb, client: c.Client, unready: map[string]bool{}, needs: map[string]need{}, cgroups: map[types.UID]int64{}}
+	k := &Kubelet{
+		tb: tb, client: c.Client, namespace: namespace,
+		unready: map[string]bool{}, needs: map[string]need{}, cgroups: map[types.UID]int64{},
+	}
 	ctx, cancel := context.WithCancel(context.Background())
 	// Every pod is looked at each second, as the test may change its mind.
 	factory := informers.NewSharedInformerFactoryWithOptions(c.Client, time.Second, informers.WithNamespace(namespace))
@@ -95,6 +100,15 @@ func (k *Kubelet) ReportContainerIDs() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.hasIDs = true
+}
+
+// Sync handles all pods now, instead of at their next event.
+func (k *Kubelet) Sync() {
+	pods, err := k.client.CoreV1().Pods(k.namespace).List(k.tb.Context(), metav1.ListOptions{})
+	require.NoError(k.tb, err)
+	for i := range pods.Items {
+		k.run(k.tb.Context(), &pods.Items[i])
+	}
 }
 
 // run does what there is to do for a pod.

@@ -1,0 +1,74 @@
+package kubernetes
+
+import (
+	"slices"
+	"sync"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/util/workqueue"
+)
+
+// Probe lets tests wait until a Controller has seen the cluster and has decided. Without that, a test that nothing happens would
+// also pass for an agent that is only slow.
+type Probe struct {
+	workqueue.TypedDelayingInterface[workloadKey]
+
+	controller      *Controller
+	mu              sync.Mutex
+	queued, running map[workloadKey]bool
+}
+
+// NewProbe must be called before the controller runs.
+func NewProbe(k *Controller) *Probe {
+	p := &Probe{TypedDelayingInterface: k.queue, controller: k, queued: map[workloadKey]bool{}, running: map[workloadKey]bool{}}
+	k.queue = p
+	return p
+}
+
+func (p *Probe) Add(key workloadKey) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.queued[key] = true
+	p.TypedDelayingInterface.Add(key)
+}
+
+func (p *Probe) Get() (workloadKey, bool) {
+	key, isShutDown := p.TypedDelayingInterface.Get()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	delete(p.queued, key)
+	p.running[key] = true
+	return key, isShutDown
+}
+
+func (p *Probe) Done(key workloadKey) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	delete(p.running, key)
+	p.TypedDelayingInterface.Done(key)
+}
+
+// IsIdle reports whether no workload is queued or being reconciled. Those that are queued for later do not count.
+func (p *Probe) IsIdle() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return len(p.queued)+len(p.running) == 0
+}
+
+// Enqueue has a workload reconciled, as an event does.
+func (p *Probe) Enqueue(namespace, name string) {
+	p.controller.enqueue(workloadKey{namespace: namespace, name: name})
+}
+
+// Versions returns the resource versions of the cached pods and workloads of a namespace, or nil until they are listed.
+func (p *Probe) Versions(namespace string) (versions []string) {
+	n := p.controller.namespace(namespace)
+	if !n.isSynced() {
+		return nil
+	}
+	for _, object := range slices.Concat(n.pods.List(), n.workloads[statefulSetKind].List(), n.workloads[deploymentKind].List()) {
+		versions = append(versions, object.(metav1.Object).GetResourceVersion())
+	}
+	slices.Sort(versions)
+	return versions
+}

@@ -4,6 +4,7 @@ import (
 	"encoding"
 	"fmt"
 	"net/url"
+	"os"
 	"reflect"
 	"strings"
 	"time"
@@ -47,4 +48,10 @@ func readURL(flag *kong.DecodeContext, target reflect.Value) error {
 	}
 	target.Set(reflect.ValueOf(address))
 	return nil
+}
+
+// isPipe reports whether a file can be read only once.
+func isPipe(path string) bool {
+	info, err := os.Stat(path)
+	return err == nil && info.Mode()&os.ModeNamedPipe != 0
 }

@@ -135,12 +135,13 @@ func newParser(flags *cli, options ...kong.Option) (*kong.Kong, error) {
 		kong.Name("tidemark"),
 		kong.Description(fmt.Sprintf(description, defaultConfigFile())),
 		kong.DefaultEnvars("TIDEMARK"),
-		kong.Vars{"version": "tidemark " + version},
+		kong.Vars{"version": "tidemark " + version, "kubeconfig_help": kubeconfigHelp},
 		kong.TypeMapper(reflect.TypeFor[time.Duration](), durationMapper(yamlfile.ParsePositiveDuration)), // intervals and timeouts
 		kong.TypeMapper(reflect.TypeFor[model.Duration](), durationMapper(yamlfile.ParseDuration)),
 		kong.TypeMapper(reflect.TypeFor[*url.URL](), kong.MapperFunc(readURL)),
 		kong.ConfigureHelp(kong.HelpOptions{Compact: true, NoExpandSubcommands: true}),
 		kong.ValueFormatter(formatHelp),
+		kong.PostBuild(adaptServerFlagsToUp),
 		kong.ExplicitGroups([]kong.Group{
 			{Key: "ask", Title: "Recommendations:"},
 			{Key: "operate", Title: "Operations:"},

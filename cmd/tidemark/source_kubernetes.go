@@ -15,9 +15,10 @@ import (
 	"github.com/tidemark-project/tidemark/sources/kubernetes"
 )
 
-// kubernetesFlags say which cluster is read, and how its kubelets are reached.
+const kubeconfigHelp = "Kubeconfig file. By default the same as kubectl's, or the pod's service account."
+
+// kubernetesFlags say what is read of a cluster, and how its kubelets are reached.
 type kubernetesFlags struct {
-	Kubeconfig     string        `type:"path" placeholder:"FILE" group:"Kubernetes" help:"Kubeconfig file. By default the same as kubectl's, or the pod's service account."`
 	Context        string        `placeholder:"NAME" group:"Kubernetes" help:"Context in the kubeconfig."`
 	Namespace      []string      `placeholder:"NAME" group:"Kubernetes" help:"Namespace to watch. Can be repeated. By default all."`
 	ClusterName    string        `placeholder:"NAME" group:"Kubernetes" help:"Name of the cluster, if one server has several. Give its agent the same."`
@@ -33,6 +34,7 @@ type kubernetesFlags struct {
 type sourceKubernetesCmd struct {
 	ServiceName string `default:"{{.Namespace}}/{{.Name}}" placeholder:"TEMPLATE" help:"Template for service names, which may also use .Cluster, .Kind and .Labels.NAME."`
 	SkipUsage   bool   `help:"Write sizes and signals only, because source prometheus writes the usage."`
+	Kubeconfig  string `type:"path" placeholder:"FILE" group:"Kubernetes" help:"${kubeconfig_help}"`
 	kubernetesFlags
 	monitorFlags
 	clientFlags
@@ -46,33 +48,46 @@ neither Prometheus nor access to ClickHouse. See examples/kubernetes for manifes
 
 // Run works until it is stopped.
 func (c *sourceKubernetesCmd) Run(ctx context.Context, logger *slog.Logger) error {
+	config, err := c.load(logger)
+	if err != nil {
+		return err
+	}
+	return c.run(ctx, config)
+}
+
+// load reads the files that the flags name, and validates all settings. It connects to nothing.
+func (c *sourceKubernetesCmd) load(logger *slog.Logger) (*kubernetes.Config, error) {
 	if c.ScrapeInterval < time.Second || c.ScrapeInterval > 2*time.Minute {
-		return fmt.Errorf("--scrape-interval: %s is not between 1s and 2m", c.ScrapeInterval)
+		return nil, fmt.Errorf("--scrape-interval: %s is not between 1s and 2m", c.ScrapeInterval)
 	}
 	for _, namespace := range c.Namespace {
 		if problems := validation.IsDNS1123Label(namespace); len(problems) > 0 {
-			return fmt.Errorf("--namespace: %q is not the name of a namespace: %s", namespace, strings.Join(problems, "; "))
+			return nil, fmt.Errorf("--namespace: %q is not the name of a namespace: %s", namespace, strings.Join(problems, "; "))
 		}
 	}
 	cluster, err := loadKubeconfig(c.Kubeconfig, c.Context)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	cluster.UserAgent = "tidemark-source/" + version
-	config := kubernetes.Config{
+	config := &kubernetes.Config{
 		Cluster: cluster, ClusterName: c.ClusterName, Namespaces: c.Namespace, ServiceName: c.ServiceName,
 		ScrapeInterval: c.ScrapeInterval, SkipUsage: c.SkipUsage, KubeletAddressTypes: c.KubeletAddressTypes,
 		KubeletCAFile: c.KubeletCA, KubeletInsecureTLS: c.KubeletInsecureTLS, Logger: logger,
 	}
+	return config, config.Validate()
+}
+
+func (c *sourceKubernetesCmd) run(ctx context.Context, config *kubernetes.Config) error {
 	identity, err := config.Identity()
 	if err != nil {
 		return err
 	}
 	return c.withClient(ctx, func(client *tidemark.Client) error {
-		return c.withMonitor(ctx, identity, monitor.ToServer(client), logger, func(m *monitor.Monitor) error {
-			logger.InfoContext(ctx, "source is running", "source", "kubernetes", "server", c.Server, "cluster", cluster.Host)
+		return c.withMonitor(ctx, identity, monitor.ToServer(client), config.Logger, func(m *monitor.Monitor) error {
+			config.Logger.InfoContext(ctx, "source is running", "source", "kubernetes", "server", c.Server, "cluster", config.Cluster.Host)
 			config.Server, config.Monitor = client, m
-			return kubernetes.Run(ctx, config)
+			return kubernetes.Run(ctx, *config)
 		})
 	})
 }

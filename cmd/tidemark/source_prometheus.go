@@ -53,21 +53,33 @@ type sourcePrometheusCmd struct {
 
 // Run works until it is stopped.
 func (c *sourcePrometheusCmd) Run(ctx context.Context, stdout io.Writer, logger *slog.Logger) error {
+	source, err := c.load(stdout, logger)
+	if err != nil {
+		return err
+	}
+	return c.run(ctx, source, logger)
+}
+
+// load reads the files that the flags name, and validates all settings. It connects to nothing.
+func (c *sourcePrometheusCmd) load(stdout io.Writer, logger *slog.Logger) (*prometheus.Prometheus, error) {
 	if c.URL == nil {
-		return errors.New("--prometheus-url is missing")
+		return nil, errors.New("--prometheus-url is missing")
 	}
 	api, err := prometheus.NewAPI(c.URL, c.HTTPConfig)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	serviceName, err := prometheus.ParseServiceName(c.ServiceName)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	source := prometheus.Prometheus{
+	return &prometheus.Prometheus{
 		API: api, ServiceName: serviceName, ClusterName: c.ClusterName, Interval: 30 * time.Second, Backfill: time.Duration(c.Backfill),
 		Progress: showProgress(stdout), Logger: logger,
-	}
+	}, nil
+}
+
+func (c *sourcePrometheusCmd) run(ctx context.Context, source *prometheus.Prometheus, logger *slog.Logger) error {
 	run := func(m *monitor.Monitor) error {
 		logger.InfoContext(ctx, "source is running", "source", "prometheus", "url", c.URL.Redacted())
 		source.Monitor = m

@@ -9,12 +9,12 @@ import (
 	"log/slog"
 	"net"
 	"os"
+	"slices"
 	"time"
 
 	"github.com/alecthomas/kong"
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -27,41 +27,15 @@ import (
 	"github.com/tidemark-project/tidemark/server"
 )
 
-// upCmd runs everything but an agent in one process. It repeats the flags of server.Config, which it cannot embed because
-// kubernetesFlags also has --kubeconfig.
+// upCmd runs everything but an agent in one process.
 type upCmd struct {
 	Data             string        `default:"tidemark-data" type:"path" placeholder:"DIR" help:"Directory for all data."`
-	Listen           string        `default:"localhost:8433" placeholder:"HOST:PORT" help:"Address to listen on for gRPC."`
-	HTTPListen       string        `name:"http-listen" default:"localhost:8434" placeholder:"HOST:PORT" help:"Address to listen on for the console, the HTTP API, /metrics, /healthz and /readyz. Empty to disable."`
-	ExternalURL      string        `name:"external-url" placeholder:"URL" help:"URL of the console behind a reverse proxy, such as https://ops.example.com/tidemark. Its path becomes the path prefix."`
 	ClickHouseListen string        `name:"clickhouse-listen" default:"localhost:9000" placeholder:"HOST:PORT" help:"Address to listen on for the embedded ClickHouse, which takes samples and queries."`
-	Policy           string        `type:"path" placeholder:"FILE" help:"Policy file, reloaded when it changes."`
-	Brake            server.Share  `default:"5%" help:"Maximum share of services that may scale down within an hour, or off. At least 10 services always may."`
 	Period           time.Duration `default:"10m" help:"How often to evaluate each service."`
 	Schedules        string        `type:"path" placeholder:"FILE" help:"Follow the schedules in this file instead of --period. It is reloaded when it changes."`
 	PollInterval     time.Duration `default:"2s" help:"How often to check ClickHouse for signals."`
 
-	Workers     server.Count  `default:"2" group:"Evaluations" placeholder:"N" help:"Number of batches to evaluate at a time, up to 64. One more worker is reserved for signals and manual requests."`
-	BatchSize   server.Count  `default:"500" group:"Evaluations" placeholder:"N" help:"Maximum number of services to read and evaluate together, up to 500."`
-	MaxAttempts server.Count  `default:"5" group:"Evaluations" placeholder:"N" help:"Failures in a row after which a service is FAILED until its next trigger. An outage of ClickHouse does not count."`
-	MinBackoff  time.Duration `default:"1s" group:"Evaluations" placeholder:"DURATION" help:"Delay before the first retry of a service. It doubles with each failure."`
-	MaxBackoff  time.Duration `default:"5m" group:"Evaluations" placeholder:"DURATION" help:"Longest delay before a retry."`
-
-	Tokens       string `type:"path" group:"Security" placeholder:"FILE" help:"File with a line from tidemark token for each caller, reloaded when it changes."`
-	TLSCert      string `type:"path" group:"Security" placeholder:"FILE" help:"Server certificate, reloaded when it changes."`
-	TLSKey       string `type:"path" group:"Security" placeholder:"FILE" help:"Private key of the server certificate."`
-	TLSClientCA  string `type:"path" group:"Security" placeholder:"FILE" help:"Require client certificates signed by one of these CAs."`
-	Insecure     bool   `group:"Security" help:"Allow --listen beyond loopback without --tokens, and --clickhouse-listen without a password."`
-	HTTPInsecure bool   `name:"http-insecure" group:"Security" help:"Serve the console and the HTTP API beyond loopback without --tokens."`
-
-	CPUPrice    float64 `name:"cpu-price" group:"Prices" placeholder:"AMOUNT" help:"Price of one core for a month, to show costs and savings."`
-	MemoryPrice float64 `group:"Prices" placeholder:"AMOUNT" help:"Price of one GiB of memory for a month."`
-	Currency    string  `default:"USD" group:"Prices" placeholder:"CODE" help:"Currency of the prices."`
-
-	// Declared to be refused: otherwise they would be ignored in the environment and in config files.
-	LeaderElect bool   `hidden:""`
-	Lease       string `hidden:"" default:"tidemark/tidemark"`
-	Advertise   string `hidden:""`
+	Server server.Config `embed:""`
 
 	Kubernetes bool `group:"Kubernetes" help:"Read sizes, OOM kills and usage directly from a Kubernetes cluster."`
 	kubernetesFlags
@@ -77,6 +51,23 @@ func (*upCmd) Help() string {
 reads usage and sizes from Prometheus. With both, Prometheus gives usage and history, and the cluster everything else. After a
 restart it continues where it left off. With --clickhouse-addr it uses that ClickHouse instead of an embedded one. To run the
 components on several machines, see the commands server and source.`
+}
+
+// adaptServerFlagsToUp changes the help of the server's flags that mean more in up. The flags for several servers are hidden rather
+// than removed, so that up can refuse them: otherwise it would ignore them in the environment and in config files.
+func adaptServerFlagsToUp(parser *kong.Kong) error {
+	up := parser.Model.Children[slices.IndexFunc(parser.Model.Children, func(command *kong.Node) bool { return command.Name == "up" })]
+	for _, flag := range up.Flags {
+		switch flag.Name {
+		case "leader-elect", "lease", "advertise":
+			flag.Hidden = true
+		case "kubeconfig":
+			flag.Help, flag.Group = kubeconfigHelp, &kong.Group{Key: "Kubernetes", Title: "Kubernetes"}
+		case "insecure":
+			flag.Help = "Allow --listen beyond loopback without --tokens, and --clickhouse-listen without a password."
+		}
+	}
+	return nil
 }
 
 // BeforeReset removes the default of --clickhouse-addr: without an address, ClickHouse is embedded.
@@ -95,16 +86,19 @@ func (c *upCmd) Run(ctx context.Context, stdout io.Writer, logger *slog.Logger) 
 	if err := c.check(); err != nil {
 		return err
 	}
-	if err := c.checkSources(ctx, logger); err != nil {
-		return err
-	}
 	metrics := prometheus.NewRegistry()
+	c.Server.Version, c.Server.Metrics = version, metrics
 	var tables struct{ *clickhouse.DB } // opened when the address is known
-	s, err := server.New(c.serverConfig(metrics), &tables, logger)
+	s, err := server.New(c.Server, &tables, logger)
 	if err != nil {
 		return err
 	}
 	if err := c.checkTLS(); err != nil {
+		return err
+	}
+	client := clientFlags{Server: c.Server.Listen, dial: s.DialLocal}
+	sources, err := c.loadSources(client, monitorFlags{shared: metrics}, stdout, logger)
+	if err != nil {
 		return err
 	}
 	run := func(ctx context.Context) (err error) {
@@ -116,13 +110,13 @@ func (c *upCmd) Run(ctx context.Context, stdout io.Writer, logger *slog.Logger) 
 		if err := tables.Create(ctx, clickhouse.Schema{}); err != nil {
 			return err
 		}
-		return c.runComponents(ctx, s, monitorFlags{shared: metrics}, stdout, logger)
+		return c.runComponents(ctx, s, client, sources, stdout)
 	}
 	if len(c.Addr) > 0 {
 		return run(ctx)
 	}
 
-	if (c.Tokens != "" || c.TLSClientCA != "") && c.Password == "" && c.PasswordFile == "" {
+	if (c.Server.Tokens != "" || c.Server.TLSClientCA != "") && c.Password == "" && c.PasswordFile == "" {
 		logger.WarnContext(ctx, "the embedded ClickHouse has no password, so anyone who can reach it can read and change all data: "+
 			"set --clickhouse-password-file", "address", c.ClickHouseListen)
 	}
@@ -147,20 +141,10 @@ func (c *upCmd) Run(ctx context.Context, stdout io.Writer, logger *slog.Logger) 
 	})
 }
 
-func (c *upCmd) serverConfig(metrics prometheus.Gatherer) server.Config {
-	return server.Config{
-		Listen: c.Listen, HTTPListen: c.HTTPListen, Policy: c.Policy, Brake: c.Brake, Kubeconfig: c.Kubeconfig,
-		Tokens: c.Tokens, TLSCert: c.TLSCert, TLSKey: c.TLSKey, TLSClientCA: c.TLSClientCA, Insecure: c.Insecure,
-		ExternalURL: c.ExternalURL, HTTPInsecure: c.HTTPInsecure, Version: version, Metrics: metrics,
-		CPUPrice: c.CPUPrice, MemoryPrice: c.MemoryPrice, Currency: c.Currency,
-		Workers: c.Workers, BatchSize: c.BatchSize, MaxAttempts: c.MaxAttempts, MinBackoff: c.MinBackoff, MaxBackoff: c.MaxBackoff,
-	}
-}
-
 func (c *upCmd) engine() *clickhouseCmd {
 	return &clickhouseCmd{
 		Listen: c.ClickHouseListen, Data: datadir.Dir(c.Data).Engine(),
-		User: c.User, Password: c.Password, PasswordFile: c.PasswordFile, Insecure: c.Insecure,
+		User: c.User, Password: c.Password, PasswordFile: c.PasswordFile, Insecure: c.Server.Insecure,
 	}
 }
 
@@ -174,14 +158,14 @@ func (c *upCmd) checkDisk() error {
 
 // check validates the settings that neither the server nor a source checks before it runs.
 func (c *upCmd) check() error {
-	if c.LeaderElect || c.Lease != "tidemark/tidemark" || c.Advertise != "" {
+	if c.Server.LeaderElect || c.Server.Lease != "tidemark/tidemark" || c.Server.Advertise != "" {
 		return errors.New("up runs a single server: remove --leader-elect, --lease and --advertise (also from the environment " +
 			"and the config file), or use tidemark server")
 	}
-	if _, err := net.ResolveTCPAddr("tcp", c.Listen); err != nil {
+	if _, err := net.ResolveTCPAddr("tcp", c.Server.Listen); err != nil {
 		return fmt.Errorf("--listen: %w", err)
 	}
-	if _, err := net.ResolveTCPAddr("tcp", c.HTTPListen); err != nil {
+	if _, err := net.ResolveTCPAddr("tcp", c.Server.HTTPListen); err != nil {
 		return fmt.Errorf("--http-listen: %w", err)
 	}
 	if len(c.Addr) > 0 {
@@ -195,52 +179,65 @@ func (c *upCmd) check() error {
 
 // checkTLS reads the files that the server reads only when it runs.
 func (c *upCmd) checkTLS() error {
-	if c.TLSCert != "" {
-		if _, err := secretfile.KeyPair(c.TLSCert, c.TLSKey); err != nil {
+	if c.Server.TLSCert != "" {
+		if _, err := secretfile.KeyPair(c.Server.TLSCert, c.Server.TLSKey); err != nil {
 			return fmt.Errorf("--tls-cert and --tls-key: %w", err)
 		}
 	}
-	if c.TLSClientCA != "" {
-		if _, err := secretfile.CertPool(c.TLSClientCA); err != nil {
+	if c.Server.TLSClientCA != "" {
+		if _, err := secretfile.CertPool(c.Server.TLSClientCA); err != nil {
 			return fmt.Errorf("--tls-client-ca: %w", err)
 		}
 	}
 	return nil
 }
 
-// checkSources runs the sources up to where they connect to the server, by when they have checked their settings.
-func (c *upCmd) checkSources(ctx context.Context, logger *slog.Logger) error {
+// sourceFunc runs a source of up until the context ends.
+type sourceFunc func(context.Context) error
+
+// loadSources validates the settings of the sources, and returns a function for each. They reach the server through client.
+func (c *upCmd) loadSources(client clientFlags, monitoring monitorFlags, stdout io.Writer, logger *slog.Logger) ([]sourceFunc, error) {
 	if c.Schedules != "" {
 		if _, err := loadSchedules(c.Schedules); err != nil {
-			return err
+			return nil, err
 		}
 	}
-	errChecked := errors.New("settings are valid")
-	client := clientFlags{dial: func() (*grpc.ClientConn, error) { return nil, errChecked }}
-	if c.URL != nil && !isPipe(c.HTTPConfig) {
-		source := sourcePrometheusCmd{prometheusFlags: c.prometheusFlags, ClusterName: c.ClusterName, Ingest: true, clientFlags: client}
-		if err := source.Run(ctx, io.Discard, logger); !errors.Is(err, errChecked) {
-			return err
-		}
+	// The functions read c.Config when they run, because the embedded ClickHouse has no address yet.
+	sources := []sourceFunc{
+		func(ctx context.Context) error {
+			return (&sourceCronCmd{Period: c.Period, Schedules: c.Schedules, clientFlags: client, monitorFlags: monitoring}).Run(ctx, logger)
+		},
+		func(ctx context.Context) error {
+			return (&sourceClickhouseCmd{PollInterval: c.PollInterval, clientFlags: client, monitorFlags: monitoring, Config: c.Config}).Run(ctx, logger)
+		},
 	}
-	if c.Kubernetes && !isPipe(c.Kubeconfig) {
-		source := sourceKubernetesCmd{ServiceName: c.ServiceName, kubernetesFlags: c.kubernetesFlags, clientFlags: client}
-		if err := source.Run(ctx, logger); !errors.Is(err, errChecked) {
-			return err
+	if c.URL != nil {
+		command := sourcePrometheusCmd{prometheusFlags: c.prometheusFlags, ClusterName: c.ClusterName, monitorFlags: monitoring}
+		source, err := command.load(stdout, logger)
+		if err != nil {
+			return nil, err
 		}
+		sources = append(sources, func(ctx context.Context) error {
+			command.Config = c.Config
+			return command.run(ctx, source, logger)
+		})
 	}
-	return nil
-}
-
-// isPipe reports whether a file can be read only once.
-func isPipe(path string) bool {
-	info, err := os.Stat(path)
-	return err == nil && info.Mode()&os.ModeNamedPipe != 0
+	if c.Kubernetes {
+		command := sourceKubernetesCmd{
+			ServiceName: c.ServiceName, SkipUsage: c.URL != nil, Kubeconfig: c.Server.Kubeconfig,
+			kubernetesFlags: c.kubernetesFlags, clientFlags: client, monitorFlags: monitoring,
+		}
+		config, err := command.load(logger)
+		if err != nil {
+			return nil, err
+		}
+		sources = append(sources, func(ctx context.Context) error { return command.run(ctx, config) })
+	}
+	return sources, nil
 }
 
 // runComponents runs the server and, once it is ready, the sources. All stop when one fails.
-func (c *upCmd) runComponents(ctx context.Context, s *server.Server, monitoring monitorFlags, stdout io.Writer, logger *slog.Logger) error {
-	client := clientFlags{Server: c.Listen, dial: s.DialLocal}
+func (c *upCmd) runComponents(ctx context.Context, s *server.Server, client clientFlags, sources []sourceFunc, stdout io.Writer) error {
 	parts, ctx := errgroup.WithContext(ctx)
 	parts.Go(func() error { return s.Run(ctx) })
 	if err := waitForServer(ctx, client); err != nil {
@@ -248,21 +245,8 @@ func (c *upCmd) runComponents(ctx context.Context, s *server.Server, monitoring 
 		return parts.Wait()
 	}
 	c.greet(stdout, s.ConsoleURL())
-	parts.Go(func() error {
-		return (&sourceCronCmd{Period: c.Period, Schedules: c.Schedules, clientFlags: client, monitorFlags: monitoring}).Run(ctx, logger)
-	})
-	parts.Go(func() error {
-		return (&sourceClickhouseCmd{PollInterval: c.PollInterval, clientFlags: client, monitorFlags: monitoring, Config: c.Config}).Run(ctx, logger)
-	})
-	if c.URL != nil {
-		source := sourcePrometheusCmd{prometheusFlags: c.prometheusFlags, ClusterName: c.ClusterName, monitorFlags: monitoring, Config: c.Config}
-		parts.Go(func() error { return source.Run(ctx, stdout, logger) })
-	}
-	if c.Kubernetes {
-		source := sourceKubernetesCmd{
-			ServiceName: c.ServiceName, SkipUsage: c.URL != nil, kubernetesFlags: c.kubernetesFlags, clientFlags: client, monitorFlags: monitoring,
-		}
-		parts.Go(func() error { return source.Run(ctx, logger) })
+	for _, run := range sources {
+		parts.Go(func() error { return run(ctx) })
 	}
 	return parts.Wait()
 }
@@ -283,19 +267,19 @@ func waitForServer(ctx context.Context, flags clientFlags) error {
 // greet prints the console's address and commands to try, with the flags that this server requires.
 func (c *upCmd) greet(stdout io.Writer, consoleURL string) {
 	flags := ""
-	if address := secretfile.ClientAddress(c.Listen, c.TLSCert, c.TLSKey); address != "localhost:8433" {
+	if address := secretfile.ClientAddress(c.Server.Listen, c.Server.TLSCert, c.Server.TLSKey); address != "localhost:8433" {
 		flags = " --server " + address
 	}
-	if c.TLSCert != "" {
-		flags += " --tls-ca " + c.TLSCert // a certificate verifies itself, whoever signed it
+	if c.Server.TLSCert != "" {
+		flags += " --tls-ca " + c.Server.TLSCert // a certificate verifies itself, whoever signed it
 	}
-	if c.TLSClientCA != "" {
+	if c.Server.TLSClientCA != "" {
 		flags += " --tls-cert CLIENT_CERT --tls-key CLIENT_KEY"
 	}
-	if c.Tokens != "" {
+	if c.Server.Tokens != "" {
 		flags += " --token-file TOKEN_FILE"
 	}
-	fmt.Fprintf(stdout, "\nTidemark listens on %s, its ClickHouse on %s.\n", c.Listen, c.shownAddr)
+	fmt.Fprintf(stdout, "\nTidemark listens on %s, its ClickHouse on %s.\n", c.Server.Listen, c.shownAddr)
 	if consoleURL != "" {
 		fmt.Fprintf(stdout, "Console: %s\n", consoleURL)
 	}

@@ -46,9 +46,7 @@ func TestUpUsesOrRefusesEveryFlagOfServer(t *testing.T) {
 			require.ErrorContains(t, err, "--"+flag.Name)
 			continue
 		}
-		want := server.Server.Config
-		want.Version, want.Lease = version, ""
-		require.Equal(t, want, up.Up.serverConfig(nil), setting)
+		require.Equal(t, server.Server.Config, up.Up.Server, setting)
 		require.Equal(t, server.Server.ClickHouse, up.Up.Config, setting)
 	}
 }

@@ -104,6 +104,18 @@ type source struct {
 	usage     []sample
 }
 
+// Validate returns the error that Run would return for a bad configuration. It connects to nothing, and needs no Server.
+func (c *Config) Validate() error {
+	config := *c
+	config.Monitor = nil // Run registers the metrics.
+	s, err := newSource(config)
+	if err != nil {
+		return err
+	}
+	_, err = s.newKubeletClient()
+	return err
+}
+
 // Run reads the cluster until the context ends. It fails only for a bad configuration; outages and missing rights are reported
 // to the monitor and retried.
 func Run(ctx context.Context, config Config) error {

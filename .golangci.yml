@@ -33,16 +33,45 @@ linters:
           files: ["**/recommender/**", "!$test"]
           deny:
             - {pkg: google.golang.org/grpc, desc: the recommender knows only numbers}
-            - {pkg: github.com/ClickHouse, desc: the recommender knows only numbers}
-            - {pkg: github.com/tidemark-project/tidemark/internal/model, desc: the recommender knows only numbers}
-            - {pkg: github.com/tidemark-project/tidemark/internal/engine, desc: the recommender knows only numbers}
-            - {pkg: github.com/tidemark-project/tidemark/internal/clickhouse, desc: the recommender knows only numbers}
             - {pkg: github.com/tidemark-project/tidemark/internal/kube, desc: the recommender knows only numbers}
+            - {pkg: github.com/tidemark-project/tidemark/internal/model, desc: the recommender knows only numbers}
             - {pkg: github.com/tidemark-project/tidemark/proto, desc: the recommender knows only numbers}
-            - {pkg: github.com/tidemark-project/tidemark/server, desc: the recommender knows only numbers}
-            - {pkg: github.com/tidemark-project/tidemark/storage, desc: the recommender knows only numbers}
+        # Only the packages that are excepted here may link a ClickHouse driver. All of them are denied to the others.
+        drivers:
+          files:
+            - "!$test"
+            - "!**/bench/**"
+            - "!**/cmd/**"
+            - "!**/deploy/dist/**"
+            - "!**/examples/embed/**"
+            - "!**/internal/clickhouse/**"
+            - "!**/internal/demo/**"
+            - "!**/internal/engine/**"
+            - "!**/internal/report/whatif/**"
+            - "!**/internal/testenv/**"
+            - "!**/server/**"
+            - "!**/storage/**"
+            - $all
+          deny:
+            - {pkg: github.com/ClickHouse, desc: only what reads tables may link a driver}
+            - {pkg: github.com/tidemark-project/tidemark/internal/clickhouse, desc: the types are in internal/model}
+            - {pkg: github.com/tidemark-project/tidemark/internal/demo, desc: it links a driver}
+            - {pkg: github.com/tidemark-project/tidemark/internal/engine, desc: it links a driver}
+            - {pkg: github.com/tidemark-project/tidemark/internal/report/whatif, desc: it links a driver}
+            - {pkg: github.com/tidemark-project/tidemark/server, desc: it links a driver}
+            - {pkg: github.com/tidemark-project/tidemark/storage, desc: the types are in internal/model}
+        shared:
+          files: ["**/internal/model/**", "**/internal/kube/**", "**/internal/input/**", "**/internal/clickhouse/**", "!$test"]
+          deny:
+            - {pkg: github.com/tidemark-project/tidemark/clients, desc: shared code does not know its users}
+            - {pkg: github.com/tidemark-project/tidemark/server, desc: shared code does not know its users}
+            - {pkg: github.com/tidemark-project/tidemark/sources, desc: shared code does not know its users}
+        kubernetes:
+          files: ["**/internal/model/**", "**/internal/clickhouse/**", "**/recommender/**"]
+          deny:
+            - {pkg: k8s.io, desc: rules about Kubernetes are in internal/kube}
         outside:
-          files: ["**/sources/**", "**/clients/**", "!$test"]
+          files: ["**/sources/**", "**/clients/**", "**/internal/relay/**", "!$test"]
           deny:
             - {pkg: github.com/tidemark-project/tidemark/server, desc: sources and clients know only the API}
         server:
@@ -51,8 +80,9 @@ linters:
             - {pkg: github.com/tidemark-project/tidemark/sources, desc: the server does not know who asks}
             - {pkg: github.com/tidemark-project/tidemark/clients, desc: the server does not know who listens}
         tests:
-          files: ["!$test", "!**/*test/**"]
+          files: ["!$test", "!**/internal/testenv/**", "!**/server/servertest/**", "!**/bench/**", $all]
           deny:
+            - {pkg: github.com/tidemark-project/tidemark/internal/testenv, desc: for tests}
             - {pkg: github.com/stretchr/testify, desc: for tests}
             - {pkg: pgregory.net/rapid, desc: for tests}
             - {pkg: go.uber.org/goleak, desc: for tests}

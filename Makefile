@@ -4,6 +4,11 @@ SHELL := bash
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
 
+# Everything is compiled as a release is, so that the build cache holds each package once, and no C compiler is needed. Only the
+# race detector turns cgo on again.
+export CGO_ENABLED := 0
+export GOFLAGS     := $(filter-out -trimpath,$(shell go env GOFLAGS)) -trimpath
+
 GOLANGCI_LINT_VERSION      := v2.15.0
 PROTOC_GEN_GO_VERSION      := v1.36.12
 PROTOC_GEN_GO_GRPC_VERSION := v1.6.2
@@ -37,6 +42,7 @@ engine_path = $(addprefix $(TOOLS)/chdb/,$(shell awk '$$1 == "$1" {print $$3 "/n
 HOST       := $(shell go env GOHOSTOS)_$(shell go env GOHOSTARCH)
 CHDB       := $(call engine_path,$(HOST))
 export CHDB_LIB_PATH := $(CHDB)
+export TIDEMARK_KUBE_APISERVER := $(KUBE_APISERVER)
 
 # What `make breaking` compares the API with: the last commit of main that everybody has.
 AGAINST ?= $(shell git rev-parse -q --verify origin/main | grep -vx "$$(git rev-parse HEAD)" || git rev-parse -q --verify HEAD~1)
@@ -48,9 +54,9 @@ RELEASE_DIRS := $(addprefix $(TOOLS)/releases/,$(RELEASES))
 export TIDEMARK_RELEASES := $(subst $() ,:,$(RELEASE_DIRS))
 # The buf module with what KEDA calls, which is no part of the API.
 SCALER_PROTO := internal/relay/keda
-# Which packages `make test`, `make lint` and `make bench` look at.
+# Which packages `make test`, `make test-race`, `make fuzz` and `make lint` look at.
 PKG ?= ./...
-# What `make demo`, `make test-console`, `make test-node`, `make soak` and some benchmarks are given.
+# What `make demo`, the test suites and some benchmarks are given.
 ARGS ?=
 # Recorded usage of real services, for `make bench-quality`.
 TRACES ?= ../shared/traces
@@ -64,10 +70,11 @@ include deploy/chart.mk
 include deploy/dist.mk
 include deploy/image.mk
 include examples/sdk.mk
+include internal/testenv/suites.mk
 
 .PHONY: help
 help: ## Show this help.
-	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | awk -F':.*## ' '{printf "  %-16s %s\n", $$1, $$2}'
+	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | awk -F':.*## ' '{printf "  %-18s %s\n", $$1, $$2}'
 
 .PHONY: build
 build: ## Build build/tidemark.
@@ -81,72 +88,11 @@ build: ## Build build/tidemark.
 demo: build engine ## Run everything on a simulated fleet. ARGS="--once --json" runs it once and prints the result.
 	@exec build/tidemark demo $(ARGS)
 
-# Property tests use a fixed seed. RAPID_SEED=0 picks a random one.
-export RAPID_SEED ?= 1
-
-.PHONY: test
-test: engine ## Run all tests with the race detector.
-	@TIDEMARK_REQUIRE_CLICKHOUSE=1 go test -race -timeout 30m -shuffle=on $(PKG)
-
-.PHONY: test-clickhouse
-test-clickhouse: ## Run the storage contract on your ClickHouse: ADDR=HOST:PORT or a DSN without a database, and CLUSTER=NAME if it is one.
-	@test -n "$$ADDR" || { echo "name the server: make test-clickhouse ADDR=localhost:9000" >&2; exit 2; }
-	@TIDEMARK_CLICKHOUSE_ADDR="$$ADDR" TIDEMARK_CLICKHOUSE_CLUSTER="$${CLUSTER:-}" go test -count=1 -timeout 30m -v -run /clickhouse -skip OnShards ./server/servertest
-
-.PHONY: test-safety
-test-safety: ## Check the brake and holds under 200 sequences of restarts, outages and absent agents.
-	@go test -count=1 -timeout 60m ./internal/e2e/safety -run AbsentAgents -seeds 200
-
-.PHONY: test-compat
-test-compat: build engine released $(BUF) $(APIDIFF) $(HELM) ## Check the APIs, flags, files, chart values, data and clients of every release against this build.
-	@for release in $(RELEASE_DIRS); do \
-	  $(BUF) breaking --against $$release; \
-	  for scaler in $$(find $$release/internal -name externalscaler); do $(BUF) breaking $(SCALER_PROTO) --against $$(dirname $$scaler); done; \
-	done
-	@PATH="$(dir $(HELM)):$$PATH" TIDEMARK_APIDIFF=$(APIDIFF) go test -count=1 -timeout 20m -parallel=4 ./internal/e2e/compat $(ARGS)
-
-.PHONY: test-bench
-test-bench: ## Check and test the benchmarks, which are a separate module.
-	@cd bench && go vet ./... && go test ./...
-
-.PHONY: test-kube
-test-kube: $(KUBE_APISERVER) $(CHDB) ## Run the tests that need Kubernetes against a real API server.
-	@cd internal/testenv/kubedev && CGO_ENABLED=0 go vet ./...
-	@export TIDEMARK_REQUIRE_KUBE=1 TIDEMARK_KUBE_APISERVER=$(KUBE_APISERVER); \
-	  go test -race -count=1 -timeout 30m -parallel=8 ./internal/testenv/kubetest ./clients/agent/kubernetes ./server/leader ./sources/kubernetes ./internal/e2e/groups
-	@TIDEMARK_REQUIRE_KUBE=1 TIDEMARK_KUBE_APISERVER=$(KUBE_APISERVER) go test -race -count=1 -timeout 30m ./internal/relay/vpa ./internal/relay/keda
-
-.PHONY: test-neighbours
-test-neighbours: build engine $(HELM) $(KUBE_APISERVER) ## Run VPA's updater and admission controller, and KEDA's client, against their agents.
-	@go build -C internal/e2e/neighbours -o $(CURDIR)/build/vpa-updater k8s.io/autoscaler/vertical-pod-autoscaler/pkg/updater
-	@PATH="$(CURDIR)/build:$(dir $(HELM)):$$PATH" TIDEMARK_REQUIRE_KUBE=1 TIDEMARK_KUBE_APISERVER=$(KUBE_APISERVER) \
-	  go test -C internal/e2e/neighbours -count=1 -timeout 20m -parallel=4 $(ARGS)
-
-TEST_DOCS = TIDEMARK_REQUIRE_PROMETHEUS=1 TIDEMARK_KUBE_APISERVER=$(KUBE_APISERVER) go test -count=1 -timeout 20m ./internal/e2e/docs -commands
-
-.PHONY: test-docs
-test-docs: $(KUBE_APISERVER) engine ## Run the commands of getting-started, and the dashboard's queries against Prometheus (on the PATH).
-	@$(TEST_DOCS) $(ARGS)
-
 .PHONY: docs
 docs: export UPDATE_DOCS := 1
-docs: $(KUBE_APISERVER) engine ## Generate the reference pages: flags, policy fields, metrics and reason codes.
+docs: engine ## Generate the reference pages: flags, policy fields, metrics and reason codes.
 	@go test -count=1 -run 'ListsEvery|ListEvery' ./cmd/tidemark ./recommender/policy ./internal/reason
-	@$(TEST_DOCS) -run 'Monitoring|Alerts'
-
-.PHONY: test-source-scale
-test-source-scale: $(KUBE_APISERVER) $(CHDB) ## Measure the memory of the Kubernetes source with 10,000 pods (minutes).
-	@TIDEMARK_TEST_SCALE=1 TIDEMARK_KUBE_APISERVER=$(KUBE_APISERVER) go test -v -count=1 -timeout 30m -run TenThousandPods ./sources/kubernetes
-
-TEST_NODE = go test -C internal/e2e/node -v -timeout 25m -tools $(NODE_TOOLS) -tidemark $(CURDIR)/build/tidemark -logs $(CURDIR)/build/node
-
-.PHONY: test-node
-test-node: $(NODE_TOOLS)/disk.img build engine released $(STATE_METRICS) ## Run all scenarios against a real kubelet in QEMU. ARGS="-run /leak" runs one.
-	@$(TEST_NODE) -kube-state-metrics $(STATE_METRICS) $(ARGS)
-
-.PHONY: test-node-smoke
-test-node-smoke: $(NODE_TOOLS)/disk.img build engine ## Run only the first of them, which needs fewer tools.
-	@$(TEST_NODE) -run /redis-killed-twice $(ARGS)
+	@$(MAKE) --no-print-directory test-docs ARGS="-run 'Monitoring|Alerts'"
 
 .PHONY: bench-quality
 bench-quality: ## Compare our profiles with VPA's defaults on the recorded usage in TRACES.
@@ -166,12 +112,11 @@ bench-console: build engine console-deps ## Measure the console in Chromium with
 
 .PHONY: torture
 torture: build engine $(KUBE_APISERVER) ## Kill servers and ClickHouse again and again, and check that nothing is lost.
-	@cd bench && TIDEMARK_KUBE_APISERVER=$(KUBE_APISERVER) go run ./torture --tidemark "$(CURDIR)/build/tidemark"
+	@cd bench && go run ./torture --tidemark "$(CURDIR)/build/tidemark"
 
 .PHONY: soak
 soak: build engine $(KUBE_APISERVER) ## Create and delete workloads for 30 minutes, and check that nothing grows.
-	@cd bench && TIDEMARK_KUBE_APISERVER=$(KUBE_APISERVER) TIDEMARK_REQUIRE_PROMETHEUS=1 go test -v -count=1 -timeout 0 ./soak \
-	  -tidemark "$(CURDIR)/build/tidemark" $(ARGS)
+	@cd bench && $(call go_test,soak) -v -count=1 -timeout 0 ./soak -tidemark "$(CURDIR)/build/tidemark" $(ARGS)
 
 .PHONY: fuzz
 fuzz: ## Fuzz each parser for FUZZTIME.
@@ -182,7 +127,7 @@ fuzz: ## Fuzz each parser for FUZZTIME.
 	done
 
 .PHONY: lint
-lint: $(GOLANGCI_LINT) $(BUF) ## Check the code and the API for style and common mistakes.
+lint: $(GOLANGCI_LINT) $(BUF) ## Check the code and the API for style, common mistakes and forbidden imports.
 	@$(GOLANGCI_LINT) run $(PKG)
 	@cd bench && $(GOLANGCI_LINT) run ./fleet ./soak ./internal/...
 	@$(BUF) lint
@@ -259,7 +204,7 @@ clean: ## Remove everything that was built, but keep the tools.
 $(KUBE_APISERVER): $(wildcard internal/testenv/kubedev/*.go internal/testenv/kubedev/go.*)
 	@echo "building kube-apiserver (once, a few minutes)" >&2
 	@version=$(KUBERNETES_VERSION); minor=$${version#v1.}; package=k8s.io/component-base/version; \
-	  cd internal/testenv/kubedev && CGO_ENABLED=0 nice go build -o $@ -ldflags "-s -w -X $$package.gitVersion=$$version -X $$package.gitMajor=1 -X $$package.gitMinor=$${minor%%.*}" .
+	  cd internal/testenv/kubedev && nice go build -o $@ -ldflags "-s -w -X $$package.gitVersion=$$version -X $$package.gitMajor=1 -X $$package.gitMinor=$${minor%%.*}" .
 
 $(TOOLS)/releases/%/tidemark:
 	@git cat-file -e $(COMMIT_$*) || { echo "the commit $(COMMIT_$*) is missing: run git fetch --unshallow" >&2; exit 1; }
@@ -274,7 +219,7 @@ $(NODE_TOOLS)/disk.img: $(addprefix internal/e2e/node/testdata/,build.sh guest-i
 # Without optimization, which compiles faster.
 $(STATE_METRICS):
 	@echo "building kube-state-metrics (once, a few minutes)" >&2
-	@GOBIN=$(@D) CGO_ENABLED=0 nice go install -gcflags='all=-N -l -dwarf=false' -ldflags='-s -w' k8s.io/kube-state-metrics/v2@$(KUBE_STATE_METRICS_VERSION)
+	@GOBIN=$(@D) nice go install -gcflags='all=-N -l -dwarf=false' -ldflags='-s -w' k8s.io/kube-state-metrics/v2@$(KUBE_STATE_METRICS_VERSION)
 
 $(BUF):
 	@npm install --silent --no-audit --no-fund --prefix $(TOOLS)/buf/$(BUF_VERSION) @bufbuild/buf@$(BUF_VERSION) >&2

@@ -10,7 +10,7 @@ BUNDLE = linux_amd64 $(HOST)
 
 SOURCE_DATE_EPOCH ?= $(shell git log -1 --no-show-signature --format=%ct 2>/dev/null)
 ARCHIVE   := dist/tidemark_$(VERSION)_%.tar.gz
-DIST_TOOL := CGO_ENABLED=0 go run -trimpath ./deploy/dist
+DIST_TOOL := go run ./deploy/dist
 SHA256SUM  = $(shell command -v sha256sum || echo shasum -a 256)
 
 comma := ,
@@ -25,9 +25,9 @@ dist: $(patsubst %,$(ARCHIVE),$(call platforms,$(PLATFORMS))) ## Build archives 
 .PHONY: test-dist
 test-dist: ## Run the demo from the archive and after go install, and test the engine's macOS code on Linux.
 	@$(MAKE) --no-print-directory dist PLATFORMS=$(HOST) VERSION=$(VERSION)
-	@TIDEMARK_TEST_DIST=$(VERSION) go test -count=1 -timeout 30m ./deploy/dist $(ARGS)
-	@TIDEMARK_REQUIRE_CLICKHOUSE=1 go test -tags portable -skip TestSQLReachesNoFileProgramOrHost ./internal/engine
-	@CGO_ENABLED=0 GOOS=darwin GOARCH=arm64 go build -trimpath ./internal/engine
+	@TIDEMARK_DIST_VERSION=$(VERSION) $(call go_test,dist) -count=1 -timeout 30m ./deploy/dist $(ARGS)
+	@$(call go_test,portable) -count=1 -tags portable -skip TestSQLReachesNoFileProgramOrHost ./internal/engine
+	@GOOS=darwin GOARCH=arm64 go build ./internal/engine
 
 .PHONY: lint-workflows
 lint-workflows: $(ACTIONLINT) ## Check the GitHub workflows.
@@ -45,8 +45,8 @@ $(foreach p,$(call platforms,$(BUNDLE)),$(eval $(subst %,$p,$(ARCHIVE)): build/r
 
 build/release/%/tidemark: FORCE
 	@echo "building $@" >&2
-	@CGO_ENABLED=0 GOOS=$(word 1,$(subst _, ,$*)) GOARCH=$(word 2,$(subst _, ,$*)) \
-	  go build -trimpath -ldflags "-s -w -X main.version=$(VERSION)" -o $@ ./cmd/tidemark
+	@GOOS=$(word 1,$(subst _, ,$*)) GOARCH=$(word 2,$(subst _, ,$*)) \
+	  go build -ldflags "-s -w -X main.version=$(VERSION)" -o $@ ./cmd/tidemark
 
 build/release/%/LICENSE: LICENSE
 	@mkdir -p $(@D) && cp $< $@

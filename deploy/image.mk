@@ -25,7 +25,7 @@ image-push: $(patsubst %,$(IMAGE_TAR),$(ARCHES)) ## Build the image for ARCHES a
 
 .PHONY: test-image
 test-image: $(GOLANGCI_LINT) ## Lint and test the image builder, which is a separate module.
-	@cd deploy/image && export CGO_ENABLED=0 && $(GOLANGCI_LINT) run && go test -trimpath .
+	@cd deploy/image && $(GOLANGCI_LINT) run && $(call go_test,image) .
 
 .PHONY: test-install
 test-install: test-image test-chart test-install-node ## Test the image and the chart, and install them on a real node.
@@ -33,7 +33,7 @@ test-install: test-image test-chart test-install-node ## Test the image and the 
 .PHONY: test-install-node
 test-install-node: override IMAGE = tidemark
 test-install-node: $(subst %,amd64,$(IMAGE_TAR)) $(NODE_TOOLS)/disk.img $(HELM)
-	@$(TEST_NODE) -run TestInstall -timeout 60m -tidemark $(CURDIR)/build/release/linux_amd64/tidemark \
+	@$(call test_node,install) -run TestInstall -timeout 60m -tidemark $(CURDIR)/build/release/linux_amd64/tidemark \
 	  -image $(CURDIR)/$< -tag $(VERSION) -helm $(HELM) $(ARGS)
 
 $(IMAGE_TAR): $(IMAGE_TOOL) $(if $(BASE),,$(IMAGE_ROOTFS)) build/release/linux_%/libchdb.so build/release/linux_%/tidemark $(IMAGE_LICENSES) FORCE
@@ -51,4 +51,4 @@ $(IMAGE_ROOTFS): deploy/image/rootfs.sh deploy/image/apt.sh
 	@$< $@.tmp $(IMAGE_DEBIAN_SUITE) $* >&2 && mv $@.tmp $@
 
 $(IMAGE_TOOL): $(wildcard deploy/image/*.go deploy/image/go.*)
-	@CGO_ENABLED=0 go build -C deploy/image -trimpath -o $(CURDIR)/$@ .
+	@go build -C deploy/image -o $(CURDIR)/$@ .

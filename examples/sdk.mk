@@ -4,17 +4,14 @@ RUFF_VERSION           := 0.16.9
 TYPES_PROTOBUF_VERSION := 7.34.1.20260518
 PYTHON_CHECKERS        := $(TOOLS)/python-checkers/$(MYPY_VERSION)-$(RUFF_VERSION)-$(TYPES_PROTOBUF_VERSION)/bin
 
-TEST_SDKS = PATH="$(dir $(BUF)):$(PLUGINS):$(PYTHON_CHECKERS):$$PATH" TIDEMARK_TEST_SDKS=1 TIDEMARK_REQUIRE_CLICKHOUSE=1 \
-  go test -count=1 -timeout 30m ./internal/e2e/sdk
-
 .PHONY: test-sdks
-test-sdks: lint-sdks engine $(BUF) $(PLUGINS) ## Lint, generate, type-check and run the Go, TypeScript, Python and embedding examples.
+test-sdks: lint-sdks ## Lint, generate, type-check and run the Go, TypeScript, Python and embedding examples.
 	@hash protoc grpc_python_plugin protoc-gen-mypy || { echo "install the Debian packages that docs/sdks.md lists" >&2; exit 1; }
-	@$(TEST_SDKS) $(ARGS)
+	@$(MAKE) --no-print-directory e2e SUITE=sdk
 
 .PHONY: test-typescript
-test-typescript: engine $(BUF) ## Generate, type-check and run only the TypeScript example.
-	@$(TEST_SDKS) -run TestClients/TypeScript
+test-typescript: ## Generate, type-check and run only the TypeScript example.
+	@$(MAKE) --no-print-directory e2e SUITE=sdk ARGS="-run TestClients/TypeScript"
 
 # The console's linters also check the TypeScript example, which keeps them out of the package.json that users copy.
 .PHONY: lint-sdks

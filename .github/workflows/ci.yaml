@@ -24,7 +24,7 @@ jobs:
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
-          fetch-depth: 0 # the compatibility tests build the last release
+          fetch-depth: 0 # the compatibility tests build the releases
           persist-credentials: false
       - uses: actions/setup-go@b7ad1dad31e06c5925ef5d2fc7ad053ef454303e # v7.0.0
         with:
@@ -33,5 +33,11 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
+      - uses: actions/cache@v4
+        with:
+          path: .tools
+          key: tools-${{ hashFiles('Makefile', '**/*.mk', 'internal/engine/libchdb/packages.txt', 'internal/testenv/kubedev/*', 'internal/e2e/node/testdata/*') }}
+      # The checkout is newer than the cache, so make would build the API server and the node again. The key covers their inputs.
+      - run: if test -d .tools; then find .tools -name kubedev -type f -exec touch {} + -o -name disk.img -exec touch {} +; fi
       - run: git config --system --add safe.directory "$GITHUB_WORKSPACE"
       - run: bash .ci/run

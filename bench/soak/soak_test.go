@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tidemark-project/tidemark/bench/internal/testbed"
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/kubetest"
 	"github.com/tidemark-project/tidemark/internal/testenv/porttest"
 	"github.com/tidemark-project/tidemark/internal/testenv/prometheustest"
@@ -33,9 +34,7 @@ func TestMain(m *testing.M) { kubetest.Main(m) }
 // The first third of the run is the warm-up. Of the other two, the tenth percentiles are compared: a leak raises them as much as
 // any other, and queries that are under way do not.
 func TestNothingGrowsWhileWorkloadsComeAndGo(t *testing.T) {
-	if *program == "" {
-		t.Skip("it takes 30 minutes: run `make soak`")
-	}
+	testenv.Only(t, "soak")
 	api, scraped := newAPICluster(t), &scrapedCluster{}
 	s := startSite(t, api, prometheustest.Start(t, scraped, prometheustest.Config{History: 20 * time.Minute}))
 

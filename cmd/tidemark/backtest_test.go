@@ -11,7 +11,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/testenv/clickhousetest"
 	"github.com/tidemark-project/tidemark/recommender"
@@ -53,11 +52,8 @@ func TestBacktestOfAFile(t *testing.T) {
 }
 
 func TestBacktestOfClickHouse(t *testing.T) {
-	address := clickhousetest.Start(t)
-	db, err := clickhouse.Open(clickhouse.Config{Addr: []string{address.Addr}, Database: address.Database, User: address.Username, Password: address.Password})
-	require.NoError(t, err)
-	defer db.Close()
-	require.NoError(t, db.Apply(t.Context(), clickhouse.Schema{Database: address.Database}))
+	address := clickhousetest.Migrated(t)
+	db := address.Connect(t)
 	require.NoError(t, db.SaveSizes(t.Context(), []model.Service{
 		{Name: "prod/orders", Size: size.Size{CPUMillis: 4000, MemoryBytes: 8 << 30, Replicas: 2}, Limits: size.Limits{Known: true, MemoryBytes: 32 << 30}},
 	}))

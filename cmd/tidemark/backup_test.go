@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/clickhousetest"
 	"github.com/tidemark-project/tidemark/internal/testenv/doctest"
 )
@@ -47,7 +48,8 @@ func shellWithTidemark(t *testing.T) doctest.Shell {
 // upOn starts up, and makes it the one that commands use.
 func upOn(t *testing.T, data string) *everything {
 	t.Helper()
-	clickhousetest.Start(t) // skips the test if there is no engine
+	testenv.Slow(t)
+	clickhousetest.Require(t)
 	up := startUp(t, data)
 	require.Eventually(t, func() bool { return strings.Contains(up.log.String(), "Tidemark listens") }, 3*time.Minute, 20*time.Millisecond)
 	t.Setenv("XDG_CONFIG_HOME", data)

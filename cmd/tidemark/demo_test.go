@@ -15,13 +15,15 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tidemark-project/tidemark/internal/demo"
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/clickhousetest"
 )
 
 // demoProcess returns the demo as a process of this test binary, which TestMain turns into the real program.
 func demoProcess(t *testing.T, args ...string) *exec.Cmd {
 	t.Helper()
-	clickhousetest.Start(t) // skips the test if there is no engine
+	testenv.Slow(t)
+	clickhousetest.Require(t)
 	process := exec.CommandContext(t.Context(), os.Args[0], append([]string{"demo"}, args...)...)
 	process.Env = append(os.Environ(), "RUN_COMMAND=1", "TMPDIR="+t.TempDir())
 	return process

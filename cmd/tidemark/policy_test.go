@@ -10,7 +10,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/report/whatif"
 	"github.com/tidemark-project/tidemark/internal/testenv/clickhousetest"
@@ -57,11 +56,8 @@ func TestPolicyInitPrintsAFileThatCanBeUsed(t *testing.T) {
 }
 
 func TestPolicyDiffShowsWhatWouldChange(t *testing.T) {
-	address := clickhousetest.Start(t)
-	db, err := clickhouse.Open(clickhouse.Config{Addr: []string{address.Addr}, Database: address.Database, User: address.Username, Password: address.Password})
-	require.NoError(t, err)
-	defer db.Close()
-	require.NoError(t, db.Apply(t.Context(), clickhouse.Schema{Database: address.Database}))
+	address := clickhousetest.Migrated(t)
+	db := address.Connect(t)
 	var services []model.Service
 	for _, name := range []string{"prod/a", "prod/b", "prod/observed", "test/a", "test/b", "dev/gone"} {
 		have := size.Size{CPUMillis: 2000, MemoryBytes: 8 << 30, Replicas: 3}

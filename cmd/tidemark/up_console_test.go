@@ -8,11 +8,13 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/clickhousetest"
 )
 
 func TestUpPrintsTheRealAddressOfItsConsole(t *testing.T) {
-	clickhousetest.Start(t) // skips the test if there is no engine
+	testenv.Slow(t)
+	clickhousetest.Require(t)
 	up := startUp(t, t.TempDir(), "--http-listen", "127.0.0.1:0")
 	line := regexp.MustCompile("Console: (.+)\n")
 	require.Eventually(t, func() bool { return line.MatchString(up.log.String()) }, 3*time.Minute, 20*time.Millisecond)

@@ -10,14 +10,16 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/clickhousetest"
 )
 
 func TestFullDiskShowsInStatusBeforeWritesFail(t *testing.T) {
-	clickhousetest.Start(t) // skips the test if there is no engine
+	testenv.Slow(t)
+	clickhousetest.Require(t)
 	data := t.TempDir()
 	if err := syscall.Mount("tmpfs", data, "tmpfs", 0, "size=32m"); err != nil {
-		t.Skip("cannot mount a small file system:", err)
+		testenv.Unsupported(t, "cannot mount a small file system: %v", err)
 	}
 	t.Cleanup(func() { require.NoError(t, syscall.Unmount(data, syscall.MNT_DETACH)) })
 	up := startUp(t, data)

@@ -20,6 +20,7 @@ import (
 	"github.com/alecthomas/kong"
 	"github.com/stretchr/testify/require"
 
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/clickhousetest"
 )
 
@@ -104,7 +105,8 @@ func (e *everything) greeting(t *testing.T) (clickhouse string, flags []string) 
 }
 
 func TestUpWithTokensTLSAndPassword(t *testing.T) {
-	clickhousetest.Start(t) // skips the test if there is no engine
+	testenv.Slow(t)
+	clickhousetest.Require(t)
 	t.Chdir(t.TempDir())
 	write := func(name, content string) { require.NoError(t, os.WriteFile(name, []byte(content), 0o600)) }
 	cert, key := selfSignedPair(t)

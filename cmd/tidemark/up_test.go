@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/encoding/protojson"
 
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/clickhousetest"
 	"github.com/tidemark-project/tidemark/internal/testenv/porttest"
 	"github.com/tidemark-project/tidemark/internal/testenv/prometheustest"
@@ -95,7 +96,8 @@ func TestUp(t *testing.T) {
 	began := time.Now()
 	exporter := grownCluster{cluster, prometheustest.NewCluster(workloads[:old]...)}
 	prometheus := prometheustest.Start(t, exporter, prometheustest.Config{History: 4 * 24 * time.Hour, Rules: true})
-	clickhousetest.Start(t) // skips the test if there is no engine
+	testenv.Slow(t)
+	clickhousetest.Require(t)
 
 	t.Log("Prometheus is ready after", time.Since(began))
 	data := t.TempDir()

@@ -18,6 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tidemark-project/tidemark/internal/engine/libchdb"
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/doctest"
 )
 
@@ -43,9 +44,7 @@ type user struct {
 
 func newUser(t *testing.T) *user {
 	t.Helper()
-	if os.Getenv("TIDEMARK_TEST_DIST") == "" {
-		t.Skip("run make test-dist")
-	}
+	testenv.Only(t, "dist")
 	u := &user{home: filepath.Join(t.TempDir(), "a home")}
 	require.NoError(t, os.Mkdir(u.home, 0o700))
 	kept := regexp.MustCompile(`(?i)^(PATH=|SSL_CERT_|NODE_EXTRA_CA_CERTS=|npm_config_|\w+_proxy=)`)
@@ -75,7 +74,7 @@ func (u *user) demo(t *testing.T, command string) string {
 }
 
 func TestArchiveRunsOfflineWhereverItIsUnpacked(t *testing.T) {
-	u, version := newUser(t), os.Getenv("TIDEMARK_TEST_DIST")
+	u, version := newUser(t), os.Getenv("TIDEMARK_DIST_VERSION")
 	name := "tidemark_" + version + "_" + libchdb.Host + ".tar.gz"
 	sum := sha256.Sum256([]byte(doctest.Read(t, "dist/"+name)))
 	require.Contains(t, doctest.Read(t, "dist/tidemark_"+version+"_checksums.txt"), fmt.Sprintf("%x  %s\n", sum, name))

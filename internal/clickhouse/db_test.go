@@ -34,7 +34,7 @@ func TestReadRightsAreEnoughToRead(t *testing.T) {
 	db := newTables(t)
 	require.NoError(t, db.SaveSizes(t.Context(), []model.Service{{Name: "a/b", Size: gib(1, 1, 1)}}))
 	for _, readonly := range []string{"1", "2"} {
-		reader := open(t, db.address)
+		reader := db.address.Connect(t)
 		require.NoError(t, reader.ExecOnEveryConnection(t.Context(), "SET readonly = "+readonly))
 		histories, err := reader.Histories(t.Context(), []string{"a/b"}, time.Now())
 		require.NoError(t, err)
@@ -71,7 +71,7 @@ func TestErrorsSayWhatToDo(t *testing.T) {
 
 	address := db.address
 	address.Password = "wrong"
-	_, err = open(t, address).Services(t.Context(), time.Time{})
+	_, err = address.Connect(t).Services(t.Context(), time.Time{})
 	require.ErrorIs(t, err, clickhouse.ErrSetup)
 	require.ErrorContains(t, err, "see --clickhouse-user and --clickhouse-password-file")
 
@@ -90,7 +90,7 @@ func TestErrorsSayWhatToDo(t *testing.T) {
 }
 
 func TestOnlyTransientErrorsAreOutages(t *testing.T) {
-	db := open(t, clickhousetest.Start(t))
+	db := clickhousetest.Start(t).Connect(t)
 	throw := func(code proto.Error, message string) string {
 		return fmt.Sprintf("SELECT throwIf(1, '%s', toInt32(%d)) SETTINGS allow_custom_error_code_in_throwif = 1", message, code)
 	}

@@ -76,7 +76,7 @@ func TestEachRoleHasTheRightsItNeeds(t *testing.T) {
 			e.Grants = append(e.Grants, "SET DEFINER ON *")
 		}
 		e.Start(t)
-		db := open(t, e.Address)
+		db := e.Address.Connect(t)
 		for i, err := range work[role.Name](db) {
 			require.NoError(t, err, "%s, call %d", role.Name, i)
 		}

@@ -14,7 +14,7 @@ import (
 
 func TestMain(m *testing.M) { clickhousetest.Main(m) }
 
-// tables is a new database with all tables.
+// tables is a database with all tables and no rows.
 type tables struct {
 	*clickhouse.DB
 	sql     driver.Conn // for what the product itself never does
@@ -23,20 +23,8 @@ type tables struct {
 
 func newTables(tb testing.TB) *tables {
 	tb.Helper()
-	address := clickhousetest.Start(tb)
-	db := open(tb, address)
-	require.NoError(tb, db.Apply(tb.Context(), clickhouse.Schema{Database: address.Database}))
-	return &tables{DB: db, sql: address.Open(tb), address: address}
-}
-
-func open(tb testing.TB, address clickhousetest.Address) *clickhouse.DB {
-	tb.Helper()
-	db, err := clickhouse.Open(clickhouse.Config{
-		Addr: []string{address.Addr}, Database: address.Database, User: address.Username, Password: address.Password,
-	})
-	require.NoError(tb, err)
-	tb.Cleanup(func() { require.NoError(tb, db.Close()) })
-	return db
+	address := clickhousetest.Migrated(tb)
+	return &tables{DB: address.Connect(tb), sql: address.Open(tb), address: address}
 }
 
 // refresh has the engine compute usage now instead of within a minute.

@@ -8,17 +8,20 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/clickhousetest"
 )
 
 func TestInterruptedMigrationCompletesAndKeepsSettings(t *testing.T) {
+	testenv.Slow(t)
+	t.Parallel()
 	var defaults clickhouse.Schema
 	for done := len(defaults.Migration(1)); done < len(defaults.Statements()); done++ {
 		if statements := defaults.Statements(); strings.HasPrefix(statements[done-1], "ALTER") && strings.HasPrefix(statements[done], "ALTER") {
 			continue // the same for another table
 		}
 		address := clickhousetest.Start(t)
-		db := open(t, address)
+		db := address.Connect(t)
 		custom := clickhouse.Schema{Database: address.Database, SampleDays: 5, HistoryDays: 200, SignalKinds: []string{"disk_full", `it's (odd), \`}}
 		for _, statement := range custom.Statements()[:done] {
 			require.NoError(t, db.Exec(t.Context(), statement))
@@ -64,7 +67,7 @@ func TestApplyFailsOnAMissingColumn(t *testing.T) {
 
 func TestMigrationFindsZeroThrottlingInEarlierSamples(t *testing.T) {
 	address := clickhousetest.Start(t)
-	db := &tables{DB: open(t, address), sql: address.Open(t)}
+	db := &tables{DB: address.Connect(t), sql: address.Open(t)}
 	schema := clickhouse.Schema{Database: address.Database}
 	for _, statement := range schema.Migration(1) {
 		require.NoError(t, db.Exec(t.Context(), statement))
@@ -81,7 +84,7 @@ func TestMigrationFindsZeroThrottlingInEarlierSamples(t *testing.T) {
 
 func TestMergesAreWidenedAfterAnUpgradeOfClickHouse(t *testing.T) {
 	address := clickhousetest.Start(t)
-	db := &tables{DB: open(t, address), sql: address.Open(t)}
+	db := &tables{DB: address.Connect(t), sql: address.Open(t)}
 	schema := clickhouse.Schema{Database: address.Database}
 	for _, statement := range schema.Statements() { // which is all that an older server gets
 		require.NoError(t, db.Exec(t.Context(), statement))
@@ -99,7 +102,7 @@ func TestMergesAreWidenedAfterAnUpgradeOfClickHouse(t *testing.T) {
 func TestCurrentAndNewerTablesAreLeftAlone(t *testing.T) {
 	db := newTables(t)
 	schema := clickhouse.Schema{Database: db.address.Database}
-	reader := open(t, db.address)
+	reader := db.address.Connect(t)
 	require.NoError(t, reader.ExecOnEveryConnection(t.Context(), "SET readonly = 1"))
 	require.NoError(t, reader.Apply(t.Context(), schema))
 
@@ -123,7 +126,7 @@ func TestCustomSignalsCanBeRemoved(t *testing.T) {
 
 // The embedded engine has no clusters, so a SELECT returns the rows that ON CLUSTER would.
 func TestEveryServerOfAClusterHasToSucceed(t *testing.T) {
-	db := open(t, clickhousetest.Start(t))
+	db := clickhousetest.Start(t).Connect(t)
 	answer := func(status, second string) error {
 		return db.Exec(t.Context(), "SELECT * FROM values('host String, port UInt16, status "+status+
 			", error Nullable(String), num_hosts_remaining UInt64', ('a', 9000, 0, '', 1), ('b', 9000, "+second+", 0))")

@@ -235,6 +235,7 @@ func TestQueryErrorHarmsOnlyItsService(t *testing.T) {
 // A replica fetches a part after newer ones have been read.
 func TestSizeThatBecomesVisibleLateIsNoticed(t *testing.T) {
 	t.Parallel()
+	t.Parallel()
 	stack, db := startServer(t)
 	isKnown := func(service string) func() bool {
 		return func() bool {

@@ -20,7 +20,7 @@ func (v *values) Row(row []*string) error {
 }
 
 func TestSessionKeepsItsSettingsWhenTheDriverDropsTheConnection(t *testing.T) {
-	session, err := open(t, clickhousetest.Start(t)).NewSession()
+	session, err := clickhousetest.Start(t).Connect(t).NewSession()
 	require.NoError(t, err)
 	defer session.Close()
 	statements, err := clickhouse.SplitScript("SET max_threads = 7; USE system; SELECT typo; SELECT dummy + getSetting('max_threads') FROM one")

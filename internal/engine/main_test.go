@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tidemark-project/tidemark/internal/engine"
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/clickhousetest"
 )
 
@@ -49,7 +50,8 @@ func TestMain(m *testing.M) {
 // startProcess starts a server with data in one directory and everything else in another, and returns what kills it.
 func startProcess(t *testing.T, data, elsewhere string) (conn driver.Conn, kill func()) {
 	t.Helper()
-	clickhousetest.Start(t) // skips the test if there is no engine
+	testenv.Slow(t)
+	clickhousetest.Require(t)
 	process := exec.Command(os.Args[0])
 	process.Env = append(os.Environ(), directoryVariable+"="+data, "HOME="+elsewhere, "TMPDIR="+elsewhere)
 	process.Dir, process.Stderr = elsewhere, os.Stderr

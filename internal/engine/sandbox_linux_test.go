@@ -15,6 +15,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/engine"
 	"github.com/tidemark-project/tidemark/internal/engine/libchdb"
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/clickhousetest"
 )
 
@@ -40,7 +41,7 @@ func countConnections(t *testing.T) (string, *atomic.Int32) {
 
 func TestSQLReachesNoFileProgramOrHost(t *testing.T) {
 	if version, _, errno := unix.Syscall(unix.SYS_LANDLOCK_CREATE_RULESET, 0, 0, unix.LANDLOCK_CREATE_RULESET_VERSION); errno != 0 || version < 2 {
-		t.Skip("the kernel lacks Landlock")
+		testenv.Unsupported(t, "the kernel lacks Landlock")
 	}
 	data, outside := t.TempDir(), t.TempDir()
 	const canary = "SELECT 'canary'"

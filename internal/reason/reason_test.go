@@ -28,7 +28,7 @@ func TestManualAndConsoleListEveryCode(t *testing.T) {
 	page, meanings := header, map[string]map[string]string{}
 	for _, declaration := range file.Decls {
 		group, ok := declaration.(*ast.GenDecl)
-		if !ok {
+		if !ok || group.Tok != token.CONST {
 			continue
 		}
 		title := strings.TrimSuffix(group.Doc.Text(), ".\n")

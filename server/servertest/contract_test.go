@@ -18,6 +18,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/clickhousetest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
@@ -51,9 +52,8 @@ func contract(t *testing.T, test func(*testing.T, storage)) {
 	}
 	t.Run("fake", func(t *testing.T) { test(t, servertest.NewTables()) })
 	t.Run("clickhouse", func(t *testing.T) {
-		e := &engine{t: t, address: clickhousetest.Start(t)}
+		e := &engine{t: t, address: clickhousetest.Migrated(t)}
 		e.Fail(nil)
-		require.NoError(t, e.Create(t.Context(), clickhouse.Schema{Cluster: e.address.Cluster}))
 		test(t, e)
 	})
 }
@@ -64,10 +64,13 @@ type engine struct {
 	address clickhousetest.Address
 }
 
-// Fail connects again, with a wrong password if there is an error.
+// Fail connects again, with a wrong password if there is an error. That would abort the native server, where it connects to a
+// database without the tables instead.
 func (e *engine) Fail(cause error) {
 	config := clickhouse.Config{Addr: []string{e.address.Addr}, Database: e.address.Database, User: e.address.Username, Password: e.address.Password}
-	if cause != nil {
+	if cause != nil && clickhousetest.IsNative() {
+		config.Database = "default"
+	} else if cause != nil {
 		config.Addr, config.Password = e.address.Options().Addr, "wrong"
 	}
 	db := must(clickhouse.Open(config))(e.t)
@@ -373,7 +376,7 @@ func TestFailedCallsReadAndWriteNothing(t *testing.T) {
 // The tests above run one after the other on the same two engines, each in a database of its own.
 func TestContractHoldsOnShards(t *testing.T) {
 	if os.Getenv("TIDEMARK_CLICKHOUSE_ADDR") != "" {
-		t.Skip("this is about the embedded engine")
+		testenv.Unsupported(t, "it starts its own shards, and the server of TIDEMARK_CLICKHOUSE_ADDR is none")
 	}
 	shards = clickhousetest.StartShards(t)
 	defer func() { shards = nil }()

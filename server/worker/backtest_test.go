@@ -67,11 +67,8 @@ func store(t *testing.T, db *clickhouse.DB, track backtest.Track, until time.Tim
 }
 
 func TestBacktestAndServerGiveTheSameSizesForTheSameSamples(t *testing.T) {
-	address := clickhousetest.Start(t)
-	db, err := clickhouse.Open(clickhouse.Config{Addr: []string{address.Addr}, Database: address.Database, User: address.Username, Password: address.Password})
-	require.NoError(t, err)
-	defer db.Close()
-	require.NoError(t, db.Create(t.Context(), clickhouse.Schema{Database: address.Database}))
+	address := clickhousetest.Migrated(t)
+	db := address.Connect(t)
 	policies, err := policy.Parse("policy.yaml", []byte(`policies:
   - {name: lean, services: "lean/*", rule: lean}
   - {name: live, services: "live/*", rule: live}

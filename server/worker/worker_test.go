@@ -25,11 +25,7 @@ func TestMain(m *testing.M) { clickhousetest.Main(m) }
 
 // A size may date from long ago, and usage comes a minute later or never.
 func TestServiceIsKnownWhileAnythingIsHeardOfIt(t *testing.T) {
-	address := clickhousetest.Start(t)
-	db, err := clickhouse.Open(clickhouse.Config{Addr: []string{address.Addr}, Database: address.Database, User: address.Username, Password: address.Password})
-	require.NoError(t, err)
-	defer db.Close()
-	require.NoError(t, db.Create(t.Context(), clickhouse.Schema{Database: address.Database}))
+	db := clickhousetest.Migrated(t).Connect(t)
 	monthAgo := time.Now().AddDate(0, -1, 0)
 	for _, name := range []string{"a/new", "a/killed", "a/silent"} {
 		require.NoError(t, db.SaveSizes(t.Context(), []model.Service{{Name: name, Size: size.Size{Replicas: 1}, Time: monthAgo}}))

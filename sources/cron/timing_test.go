@@ -2,7 +2,7 @@ package cron_test
 
 import (
 	"archive/zip"
-	"go/build"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -17,7 +17,9 @@ import (
 // that change together it takes one.
 func clockChanges(t *testing.T, check func(zone *time.Location, change time.Time, forward time.Duration)) {
 	t.Helper()
-	archive, err := zip.OpenReader(filepath.Join(build.Default.GOROOT, "lib", "time", "zoneinfo.zip"))
+	root, err := exec.Command("go", "env", "GOROOT").Output() // A binary that is built with -trimpath does not know it.
+	require.NoError(t, err)
+	archive, err := zip.OpenReader(filepath.Join(strings.TrimSpace(string(root)), "lib", "time", "zoneinfo.zip"))
 	require.NoError(t, err)
 	defer archive.Close()
 	type change struct {

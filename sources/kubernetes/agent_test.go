@@ -21,6 +21,7 @@ import (
 )
 
 func TestAgentResizesTheSourcesContainerAndKeepsItsLimit(t *testing.T) {
+	t.Parallel()
 	policy := filepath.Join(t.TempDir(), "policy.yaml")
 	require.NoError(t, os.WriteFile(policy, []byte("defaults: {rule: {external: {max_age: 30m}}}"), 0o600))
 	l := newLab(t)

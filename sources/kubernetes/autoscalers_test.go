@@ -13,6 +13,7 @@ import (
 )
 
 func TestLabelsNameTheRequestsThatAnAutoscalerScalesBy(t *testing.T) {
+	t.Parallel()
 	utilization := autoscalingv2.MetricTarget{Type: autoscalingv2.UtilizationMetricType, AverageUtilization: new(int32(70))}
 	value := autoscalingv2.MetricTarget{Type: autoscalingv2.AverageValueMetricType, AverageValue: new(resource.MustParse("1"))}
 	ofPod := func(name corev1.ResourceName, target autoscalingv2.MetricTarget) autoscalingv2.MetricSpec {

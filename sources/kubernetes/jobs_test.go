@@ -63,6 +63,7 @@ func customOwner(kind, name string) *metav1.OwnerReference {
 }
 
 func TestAllRunsOfACronJobAreOneService(t *testing.T) {
+	t.Parallel()
 	l := newLab(t)
 	owner := l.addCronJob()
 	l.start()
@@ -106,6 +107,7 @@ func (s oldSizes) ListSizes(ctx context.Context, r *tidemarkv1.ListSizesRequest,
 }
 
 func TestLongPauseIsSleepFromTheEndOfTheLastRun(t *testing.T) {
+	t.Parallel()
 	l := newLab(t)
 	l.addRun("first", l.addCronJob())
 	l.start()
@@ -129,6 +131,7 @@ func TestLongPauseIsSleepFromTheEndOfTheLastRun(t *testing.T) {
 }
 
 func TestJobsOfCustomResourcesCountUnlessTheyHaveOtherPods(t *testing.T) {
+	t.Parallel()
 	l := newLab(t)
 	l.addRun("bare", nil)
 	l.addRun("queue-1", customOwner("ScaledJob", "queue"))
@@ -142,6 +145,7 @@ func TestJobsOfCustomResourcesCountUnlessTheyHaveOtherPods(t *testing.T) {
 }
 
 func TestWithoutTheRightsForJobsNoCronJobIsDeleted(t *testing.T) {
+	t.Parallel()
 	l := newLab(t)
 	l.addRun("first", l.addCronJob())
 	l.start()

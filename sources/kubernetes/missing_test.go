@@ -42,6 +42,7 @@ func allSeries(changes map[string]float64) map[string]float64 {
 }
 
 func TestMissingSeriesIsNamedAndHoldsWhatIsUnsafe(t *testing.T) {
+	t.Parallel()
 	l := newLimitedLab(t, hourAgo)
 	l.wantLabel("prod/db", labelname.CPUDataMissing, "container_cpu_usage_seconds_total") // it is not measured at all
 	for series, label := range map[string]string{
@@ -72,6 +73,7 @@ func TestMissingSeriesIsNamedAndHoldsWhatIsUnsafe(t *testing.T) {
 }
 
 func TestHoldForAMissingSeriesLastsThroughSleep(t *testing.T) {
+	t.Parallel()
 	l := newLimitedLab(t, hourAgo)
 	l.measure(in(0), map[string]float64{"memory_working_set_bytes": mib, "cpu_usage_seconds_total": 1})
 	l.wantLabel("prod/db", labelname.CPUDataMissing, "container_cpu_cfs_periods_total")
@@ -84,6 +86,7 @@ func TestHoldForAMissingSeriesLastsThroughSleep(t *testing.T) {
 }
 
 func TestCPUAndThrottlingCountFromTheStartOfAContainer(t *testing.T) {
+	t.Parallel()
 	started := in(-100).Truncate(time.Second)
 	l := newLimitedLab(t, started)
 	for _, m := range []struct{ after, cpu, periods, throttled float64 }{{10, 20, 100, 100}, {30, 54, 300, 150}, {60, 54, 300, 150}} {

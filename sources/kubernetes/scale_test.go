@@ -21,6 +21,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/rest"
+
+	"github.com/tidemark-project/tidemark/internal/testenv"
+	"github.com/tidemark-project/tidemark/internal/testenv/doctest"
 )
 
 const (
@@ -29,12 +32,8 @@ const (
 )
 
 func TestTenThousandPodsNeedAtMost300MB(t *testing.T) {
-	if os.Getenv("TIDEMARK_TEST_SCALE") == "" {
-		t.Skip("it takes minutes: run `make test-source-scale`")
-	}
-	binary := filepath.Join(t.TempDir(), "tidemark")
-	output, err := exec.Command("go", "build", "-o", binary, "../../cmd/tidemark").CombinedOutput()
-	require.NoError(t, err, "%s", output)
+	testenv.Only(t, "source-scale")
+	binary := doctest.Path("build/tidemark")
 
 	l := newLab(t)
 	for node := range scaleNodes {

@@ -24,6 +24,7 @@ import (
 )
 
 func TestEachLongRunningContainerIsAService(t *testing.T) {
+	t.Parallel()
 	l := newLab(t)
 	web := &appsv1.Deployment{ObjectMeta: metav1.ObjectMeta{Name: "web", Labels: map[string]string{"app.kubernetes.io/name": "shop"}}}
 	web.Spec.Selector, web.Spec.Template = l.template("web", container("cache", 64*mib), container("app", 256*mib))
@@ -57,6 +58,7 @@ func TestEachLongRunningContainerIsAService(t *testing.T) {
 }
 
 func TestOnlyWorkloadsThatAreKnownToBeGoneAreDeleted(t *testing.T) {
+	t.Parallel()
 	l := newLab(t)
 	l.addStatefulSet("db")
 	l.addStatefulSet("old", container("log", 64*mib))
@@ -81,6 +83,7 @@ func TestOnlyWorkloadsThatAreKnownToBeGoneAreDeleted(t *testing.T) {
 }
 
 func TestMainContainerSurvivesARestart(t *testing.T) {
+	t.Parallel()
 	l := newLab(t)
 	l.addStatefulSet("db", container("log", 64*mib))
 	l.start()
@@ -92,6 +95,7 @@ func TestMainContainerSurvivesARestart(t *testing.T) {
 }
 
 func TestOriginOfASize(t *testing.T) {
+	t.Parallel()
 	l := newLab(t)
 	l.addStatefulSet("db")
 	l.start()
@@ -120,6 +124,7 @@ func TestOriginOfASize(t *testing.T) {
 }
 
 func TestNewPodThatAwaitsTheAgentIsNoScaleDown(t *testing.T) {
+	t.Parallel()
 	l := newLab(t)
 	l.addStatefulSet("db")
 	l.resize("tidemark-agent", 192*mib)
@@ -136,6 +141,7 @@ func TestNewPodThatAwaitsTheAgentIsNoScaleDown(t *testing.T) {
 }
 
 func TestUnreachableAPIServerIsAProblemUntilItIsBack(t *testing.T) {
+	t.Parallel()
 	l := newLab(t)
 	var isDown atomic.Bool
 	dialer := connrotation.NewDialer(func(ctx context.Context, network, address string) (net.Conn, error) {
@@ -159,6 +165,7 @@ func TestUnreachableAPIServerIsAProblemUntilItIsBack(t *testing.T) {
 }
 
 func TestCustomResourceKeepsTheLabelsThatCannotBeRead(t *testing.T) {
+	t.Parallel()
 	l := newLab(t)
 	_, err := l.WriteSizes(t.Context(), &tidemarkv1.WriteSizesRequest{Allocations: []*tidemarkv1.Allocation{{
 		Service: "prod/pg", Size: &tidemarkv1.Size{MemoryBytes: mib, Replicas: 1}, Labels: map[string]string{"tier": "gold"},
@@ -173,6 +180,7 @@ func TestCustomResourceKeepsTheLabelsThatCannotBeRead(t *testing.T) {
 }
 
 func TestManyLabelsAllArrive(t *testing.T) {
+	t.Parallel()
 	l := newLab(t)
 	labels := map[string]string{}
 	for i := range 800 {

@@ -32,6 +32,7 @@ func newRunningLab(t *testing.T, sidecars ...corev1.Container) *lab {
 }
 
 func TestKilledSidecarGetsMoreAfterAnOutageOfTheServer(t *testing.T) {
+	t.Parallel()
 	l := newRunningLab(t, container("log", 64*mib))
 	l.stack.Stop()
 	down, up := killed("b", hourAgo, in(0)), running("c", in(0))
@@ -50,6 +51,7 @@ func TestKilledSidecarGetsMoreAfterAnOutageOfTheServer(t *testing.T) {
 }
 
 func TestResizeWhileDownCountsOnlyIfThePodsCgroupHasIt(t *testing.T) {
+	t.Parallel()
 	for name, cgroup := range map[string]int64{"kubelet with the bug": 128 * mib, "kubelet without it": 192 * mib} {
 		t.Run(name, func(t *testing.T) {
 			l := newRunningLab(t)
@@ -77,6 +79,7 @@ func TestResizeWhileDownCountsOnlyIfThePodsCgroupHasIt(t *testing.T) {
 }
 
 func TestKillNeverCountsAtALaterLimit(t *testing.T) {
+	t.Parallel()
 	l := newRunningLab(t)
 	late := killed("a", hourAgo, in(-3))
 	l.resize("tidemark-agent", 192*mib)
@@ -91,6 +94,7 @@ func TestKillNeverCountsAtALaterLimit(t *testing.T) {
 }
 
 func TestFirstRunOfAPodThatWasResizedWhileStartingHasTheOldLimit(t *testing.T) {
+	t.Parallel()
 	for name, isSeenRunning := range map[string]bool{"seen running": true, "seen only dead": false} {
 		t.Run(name, func(t *testing.T) {
 			l := newLab(t)
@@ -113,6 +117,7 @@ func TestFirstRunOfAPodThatWasResizedWhileStartingHasTheOldLimit(t *testing.T) {
 }
 
 func TestResizeOfAContainerThatIsAlreadyDeadCountsFromTheNextRun(t *testing.T) {
+	t.Parallel()
 	l := newRunningLab(t)
 	l.setStates(killed("a", hourAgo, in(0)))
 	l.resize("tidemark-agent", 192*mib)
@@ -129,6 +134,7 @@ func TestResizeOfAContainerThatIsAlreadyDeadCountsFromTheNextRun(t *testing.T) {
 }
 
 func TestRunRightAfterALateResizeHasTheNewLimit(t *testing.T) {
+	t.Parallel()
 	l := newRunningLab(t)
 	l.resize("tidemark-agent", 192*mib)
 	l.setPodCgroup(192 * mib)
@@ -141,6 +147,7 @@ func TestRunRightAfterALateResizeHasTheNewLimit(t *testing.T) {
 }
 
 func TestDeferredResizeChangesNeitherSizeNorLimit(t *testing.T) {
+	t.Parallel()
 	l := newRunningLab(t)
 	l.resize("tidemark-agent", 192*mib)
 	l.setStatus(func(pod *corev1.Pod) {
@@ -152,6 +159,7 @@ func TestDeferredResizeChangesNeitherSizeNorLimit(t *testing.T) {
 }
 
 func TestStartErrorsAndEvictionsForMemory(t *testing.T) {
+	t.Parallel()
 	l := newRunningLab(t)
 	for i, message := range []string{"no such file", "container init was OOM-killed (memory limit too low?)"} {
 		failed := killed("b", time.Unix(0, 0), in(i))
@@ -166,6 +174,7 @@ func TestStartErrorsAndEvictionsForMemory(t *testing.T) {
 }
 
 func TestKillsOfChildProcessesCountOnce(t *testing.T) {
+	t.Parallel()
 	l := newRunningLab(t)
 	for i, events := range []float64{3, 3, 4, 4, 5} { // three before the source started, a child, the container
 		l.measure(in(10*i-50), map[string]float64{"memory_rss": mib, "memory_working_set_bytes": mib, "oom_events_total": events})
@@ -177,6 +186,7 @@ func TestKillsOfChildProcessesCountOnce(t *testing.T) {
 }
 
 func TestUsageFollowsCAdvisorsClockAndSurvivesResets(t *testing.T) {
+	t.Parallel()
 	l := newRunningLab(t)
 	for i, counter := range []float64{100, 115, 5, 65} {
 		l.measure(hourAgo.Add(time.Duration(100+i)*30*time.Second), map[string]float64{
@@ -190,6 +200,7 @@ func TestUsageFollowsCAdvisorsClockAndSurvivesResets(t *testing.T) {
 }
 
 func TestRisingMemorySignalsBesidePrometheus(t *testing.T) {
+	t.Parallel()
 	l := newRunningLab(t)
 	l.stop()
 	l.config.SkipUsage = true
@@ -208,6 +219,7 @@ func TestRisingMemorySignalsBesidePrometheus(t *testing.T) {
 }
 
 func TestUntrustedKubeletIsAProblemButKillsArrive(t *testing.T) {
+	t.Parallel()
 	l := newLab(t)
 	l.config.KubeletCAFile = ""
 	l.addStatefulSet("db")

@@ -41,6 +41,7 @@ func noteOf(memory string) string {
 }
 
 func TestSleepingWorkloadHasTheSizeOfItsNextPods(t *testing.T) {
+	t.Parallel()
 	l := newLab(t)
 	l.addStatefulSet("db")
 	l.resize("tidemark-agent", 192*mib)
@@ -63,6 +64,7 @@ func TestSleepingWorkloadHasTheSizeOfItsNextPods(t *testing.T) {
 }
 
 func TestDeletedWorkloadIsDeletedAlsoIfItWasAsleep(t *testing.T) {
+	t.Parallel()
 	l := newLab(t)
 	sets := l.Client.AppsV1().StatefulSets(l.namespace)
 	for _, name := range []string{"a", "b", "c"} {

@@ -50,6 +50,7 @@ type site struct {
 
 func newSite(t *testing.T) *site {
 	t.Helper()
+	prometheustest.Require(t)
 	s := &site{Stack: stacktest.Start(t, server.Config{}), t: t}
 	t.Cleanup(func() {
 		if t.Failed() {

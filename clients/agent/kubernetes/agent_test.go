@@ -61,6 +61,7 @@ func (l *lab) runAgent(s *servertest.Server, config *rest.Config) (stop func()) 
 
 // Agents are killed in the middle, and the API server is away for a while: the service gets its size all the same.
 func TestKilledServiceGetsMoreMemory(t *testing.T) {
+	t.Parallel()
 	l := newLab(t)
 	l.addStatefulSet(3, nil)
 	s, advice := l.startServer("defaults: {}\n")
@@ -108,13 +109,22 @@ func TestKilledServiceGetsMoreMemory(t *testing.T) {
 }
 
 func TestObservedServiceIsLeftAlone(t *testing.T) {
+	t.Parallel()
 	l := newLab(t)
 	l.addStatefulSet(3, nil)
-	s, advice := l.startServer("defaults: {mode: observe-only}\n")
+	s, advice := l.startServer(`policies: [{name: watched, services: "*/db", mode: observe-only}]`)
 	require.Greater(t, advice.GetRecommended().GetMemoryBytes(), advice.GetCurrent().GetMemoryBytes())
 	before := l.pods()
 	stop := l.runAgent(s, l.agent)
-	time.Sleep(2 * time.Second)
+	// The agent hears of this service after the observed one. It has no workload, so the agent reports a refusal.
+	later := l.namespace + "/later"
+	s.SetSize(later, size.Size{CPUMillis: 1000, MemoryBytes: 2 << 30, Replicas: 1}, nil)
+	s.Kill(later)
+	s.Evaluate(t, later)
+	require.Eventually(t, func() bool {
+		response, err := tidemark.FromConn(s.Conn).GetRecommendation(t.Context(), &tidemarkv1.GetRecommendationRequest{Service: later})
+		return err == nil && response.GetRecommendation().GetScalingReport() != nil
+	}, patience, 50*time.Millisecond)
 	stop()
 	require.Equal(t, before, l.pods())
 }

@@ -26,6 +26,5 @@ test-operators: $(KUBE_APISERVER) $(ROLLOUTS_CONTROLLER) $(CLICKHOUSE_OPERATOR) 
 	@crds="$(call module_dir,$(ALTINITY))/deploy/operator/parts:$(call module_dir,$(ARGO_ROLLOUTS))/manifests/crds"; \
 	  crds+=":$(call module_dir,$(CLOUDNATIVE_PG))/config/crd/bases:$(call module_dir,$(PERCONA))/config/crd/bases$(addprefix :,$(abspath $(CRDS)))"; \
 	  TIDEMARK_OPERATOR_CRDS=$$crds TIDEMARK_ARGO_ROLLOUTS=$(ROLLOUTS_CONTROLLER) TIDEMARK_CLICKHOUSE_OPERATOR=$(CLICKHOUSE_OPERATOR) \
-	  TIDEMARK_KUBE_APISERVER=$(KUBE_APISERVER) \
-	  go test -v -count=1 -timeout 30m -parallel=4 -run Operator $(ARGS) ./clients/agent/kubernetes \
+	  $(call go_test,operators) -v -count=1 -timeout 30m -parallel=4 ./clients/agent/kubernetes -run Operator $(ARGS) \
 	    -exec 'unshare --map-root-user --net sh -c "ip link set lo up && exec $$0 $$@"'

@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -37,15 +38,13 @@ func (l *lab) realCRD(name string) *unstructured.Unstructured {
 			}
 		}
 	}
-	l.t.Skipf("there is no CRD %s: put it into the directory CRDS", name)
+	testenv.Unsupported(l.t, "there is no CRD %s: put it into the directory CRDS", name)
 	return nil
 }
 
 // programOf returns the operator that a variable names, or skips the test.
 func programOf(t *testing.T, variable string) string {
-	if os.Getenv(variable) == "" {
-		t.Skip("run `make test-operators`")
-	}
+	testenv.Only(t, "operators")
 	return os.Getenv(variable)
 }
 

@@ -9,7 +9,6 @@ import (
 	"net/http/httptest"
 	"net/http/httputil"
 	"net/url"
-	"os"
 	"os/exec"
 	"testing"
 
@@ -17,17 +16,13 @@ import (
 	"github.com/stretchr/testify/require"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"sigs.k8s.io/yaml"
-)
 
-func needPrometheus(t *testing.T) {
-	if _, err := exec.LookPath("prometheus"); err != nil && os.Getenv("TIDEMARK_REQUIRE_PROMETHEUS") != "1" {
-		t.Skip("prometheus is not installed")
-	}
-}
+	"github.com/tidemark-project/tidemark/internal/testenv/prometheustest"
+)
 
 // testPrometheus reads a Prometheus that wants a token, from within the server and from another cluster.
 func testPrometheus(t *testing.T, r *release, db *workload) {
-	needPrometheus(t)
+	prometheustest.Require(t)
 	address := loopback(freePort())
 	front := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, request *http.Request) {
 		switch {
@@ -102,7 +97,7 @@ func (r *release) checkMonitoring(pods int) {
 }
 
 func TestAlertsSeeOnlyTheirRelease(t *testing.T) {
-	needPrometheus(t)
+	prometheustest.Require(t)
 	r := newRelease(t)
 	for _, test := range []struct {
 		values, leaderNamespace string

@@ -16,6 +16,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/kubetest"
 )
 
@@ -38,9 +39,7 @@ type release struct {
 
 func startCluster(t *testing.T) *kubetest.Cluster {
 	t.Helper()
-	if os.Getenv("TIDEMARK_TEST_CHART") == "" {
-		t.Skip("run `make test-chart`")
-	}
+	testenv.Only(t, "chart")
 	t.Parallel()
 	return kubetest.Start(t)
 }

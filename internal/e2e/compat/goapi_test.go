@@ -1,7 +1,6 @@
 package compat
 
 import (
-	"os"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -18,7 +17,8 @@ var changedType = regexp.MustCompile(`^- \.(\S+)\.(\w+): changed from (.+) to (.
 func TestGoAPIIsCompatible(t *testing.T) {
 	since(t, first, func(t *testing.T, released, current build) {
 		apidiff := func(mode, from, to string) string {
-			tool, exported := os.Getenv("TIDEMARK_APIDIFF"), filepath.Join(t.TempDir(), "api")
+			const tool = "apidiff"
+			exported := filepath.Join(t.TempDir(), "api")
 			released.tool(t, tool, mode, "-w", exported, from)
 			return current.tool(t, tool, mode, "-incompatible", exported, to)
 		}

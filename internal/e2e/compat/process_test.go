@@ -15,7 +15,9 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/clickhousetest"
+	"github.com/tidemark-project/tidemark/internal/testenv/doctest"
 	"github.com/tidemark-project/tidemark/internal/testenv/porttest"
 )
 
@@ -25,26 +27,23 @@ const first, second = "0.1.0", "0.2.0"
 // build is one version of Tidemark.
 type build struct{ version, sources, binary string }
 
-// builds returns the releases, oldest first, and the build under test. It makes the test parallel.
-func builds(t *testing.T) (releases []build, current build) {
+// builds returns the releases, oldest first, and the build under test. It makes the test a parallel one of a suite.
+func builds(t *testing.T, suite string) (releases []build, current build) {
 	t.Helper()
+	testenv.Only(t, suite)
+	t.Parallel()
 	for _, directory := range filepath.SplitList(os.Getenv("TIDEMARK_RELEASES")) {
 		sources, err := filepath.EvalSymlinks(directory)
 		require.NoError(t, err)
 		releases = append(releases, build{filepath.Base(directory), sources, filepath.Join(sources, "tidemark")})
 	}
-	if len(releases) == 0 {
-		t.Skip("run make test-compat")
-	}
-	t.Parallel()
-	root, err := filepath.Abs("../../..")
-	require.NoError(t, err)
-	return releases, build{"current", root, filepath.Join(root, "build", "tidemark")}
+	require.NotEmpty(t, releases, "TIDEMARK_RELEASES")
+	return releases, build{"current", doctest.Path("."), doctest.Path("build/tidemark")}
 }
 
 // since runs a test against a release and each later one.
 func since(t *testing.T, version string, test func(t *testing.T, released, current build)) {
-	releases, current := builds(t)
+	releases, current := builds(t, "compat")
 	oldest := slices.IndexFunc(releases, func(b build) bool { return b.version == version })
 	require.GreaterOrEqual(t, oldest, 0, "TIDEMARK_RELEASES lacks %s", version)
 	for _, released := range releases[oldest:] {
@@ -147,9 +146,9 @@ func (p *process) await(text string) *process {
 	return p
 }
 
-func (s *site) up(b build) *process {
+func (s *site) up(b build, flags ...string) *process {
 	s.t.Helper()
-	return s.start(b, "up").await("Tidemark listens on")
+	return s.start(b, append([]string{"up"}, flags...)...).await("Tidemark listens on")
 }
 
 // startClickHouse serves the data directory of `up` without a server.

@@ -12,7 +12,7 @@ import (
 
 // Each case has a schedule of its own on one server. All wait the same minute for their runs to be lost.
 func TestRunsOfDeadAndStalledSourcesAreTakenOver(t *testing.T) {
-	releases, current := builds(t)
+	releases, current := builds(t, "compat")
 	s := newSite(t)
 	s.startClickHouse(current)
 	s.run(current, "schema", "apply")

@@ -10,6 +10,8 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"github.com/tidemark-project/tidemark/internal/testenv/clickhousetest"
 )
 
 // schemaFlags are settings of the tables that an upgrade has to keep.
@@ -102,6 +104,30 @@ func TestReleasedDataDirectoryAndBackupOpenWhole(t *testing.T) {
 		s.await("no problems found", released, append([]string{"schema", "check"}, schemaFlags...)...)
 		require.Equal(t, target, s.recommendation(released, "evaluate", "prod/db").GetTarget().String())
 	})
+}
+
+func TestReleasedTablesMigrateOnTheNativeServer(t *testing.T) {
+	releases, current := builds(t, "native")
+	for _, released := range releases {
+		t.Run(released.version, func(t *testing.T) {
+			t.Parallel()
+			s := newSite(t)
+			engine := &clickhousetest.Engine{Address: clickhousetest.Address{Addr: s.clickhouse, Username: "default"}, Listen: s.clickhouse, Directory: s.data}
+			engine.Start(t)
+			address := "--clickhouse-addr=" + s.clickhouse
+			up := s.up(released, address)
+			target := s.fill(released)
+			up.stop()
+			before := s.dump()
+
+			up = s.up(current, address)
+			s.requireWhole(current, before, target)
+			up.stop()
+
+			s.up(released, address) // a rollback
+			require.Equal(t, target, s.recommendation(released, "evaluate", "prod/db").GetTarget().String())
+		})
+	}
 }
 
 func TestServerOnOlderTablesNamesTheCommand(t *testing.T) {

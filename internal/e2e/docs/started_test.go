@@ -1,7 +1,6 @@
 package docs_test
 
 import (
-	"flag"
 	"net/http"
 	"os"
 	"strings"
@@ -10,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/doctest"
 	"github.com/tidemark-project/tidemark/internal/testenv/kubetest"
 	"github.com/tidemark-project/tidemark/internal/testenv/porttest"
@@ -20,16 +20,12 @@ const (
 	patience       = 3 * time.Minute
 )
 
-var commands = flag.Bool("commands", false, "install the program and run it")
-
 func TestMain(m *testing.M) { kubetest.Main(m) }
 
 // install follows the page, and returns a shell that finds the program and has free ports in place of the default ones.
 func install(t *testing.T) (shell doctest.Shell, httpAddr string) {
 	t.Helper()
-	if !*commands {
-		t.Skip("make test-docs runs this test")
-	}
+	testenv.Only(t, "docs")
 	bin := t.TempDir()
 	for _, block := range doctest.Blocks(t, gettingStarted, "Install") {
 		doctest.Shell{Dir: doctest.Path("."), Env: []string{"GOBIN=" + bin}}.Run(t, block)

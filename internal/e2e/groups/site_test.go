@@ -35,7 +35,9 @@ import (
 	"k8s.io/client-go/rest"
 	"sigs.k8s.io/yaml"
 
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/clickhousetest"
+	"github.com/tidemark-project/tidemark/internal/testenv/doctest"
 	"github.com/tidemark-project/tidemark/internal/testenv/kubetest"
 	"github.com/tidemark-project/tidemark/internal/testenv/porttest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -64,17 +66,6 @@ defaults:
 func TestMain(m *testing.M) {
 	clickhousetest.Main(m, goleak.IgnoreTopFunction("internal/poll.runtime_pollWait"))
 }
-
-var binary = sync.OnceValues(func() (string, error) {
-	file, err := filepath.Abs("../../../build/grouptest/tidemark")
-	if err != nil {
-		return "", err
-	}
-	if output, err := exec.Command("go", "build", "-o", file, "../../../cmd/tidemark").CombinedOutput(); err != nil {
-		return "", fmt.Errorf("%w: %s", err, output)
-	}
-	return file, nil
-})
 
 // site is a namespace with a server, a source and an agent. The agent reaches the API server through a proxy, which records its writes.
 type site struct {
@@ -106,6 +97,7 @@ type write struct {
 type sentKey struct{}
 
 func newSite(t *testing.T, k kind) *site {
+	testenv.Only(t, "groups")
 	cluster := kubetest.Start(t)
 	s := &site{Cluster: cluster, t: t, namespace: cluster.Namespace(t), kind: k}
 	cluster.RunPods(t, s.namespace)
@@ -113,10 +105,8 @@ func newSite(t *testing.T, k kind) *site {
 	s.service = s.namespace + "/" + k.workload
 	k.create(s)
 
-	address, db := porttest.Reserve(t), clickhousetest.Start(t)
+	address, db := porttest.Reserve(t), clickhousetest.Migrated(t)
 	tables := []string{"--clickhouse-addr", db.Addr, "--clickhouse-database", db.Database, "--clickhouse-user", db.Username, "--clickhouse-password", db.Password}
-	output, err := s.command(t.Context(), append([]string{"schema", "apply"}, tables...)).CombinedOutput()
-	require.NoError(t, err, "%s", output)
 	s.policyFile = s.file("policy.yaml", policy)
 	s.server = s.supervise(append([]string{"server", "--listen", address, "--http-listen", porttest.Reserve(t), "--policy", s.policyFile}, tables...)...)
 	s.supervise("source", "kubernetes", "--server", address, "--kubeconfig", cluster.Kubeconfig, "--namespace", s.namespace)
@@ -140,9 +130,7 @@ func (s *site) file(name, content string) string {
 }
 
 func (s *site) command(ctx context.Context, args []string) *exec.Cmd {
-	program, err := binary()
-	require.NoError(s.t, err)
-	return exec.CommandContext(ctx, program, args...)
+	return exec.CommandContext(ctx, doctest.Path("build/tidemark"), args...)
 }
 
 // every repeats a function until the test ends.

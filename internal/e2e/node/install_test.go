@@ -17,6 +17,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/doctest"
 )
 
@@ -36,9 +37,7 @@ type installation struct {
 }
 
 func TestInstall(t *testing.T) {
-	if *imageArchive == "" {
-		t.Skip("needs the image and a node in QEMU: run make test-install")
-	}
+	testenv.Only(t, "install")
 	c := startCluster(t, *imageArchive)
 	s := &installation{scenario: newScenario(t, c, "prod")}
 	require.NoError(t, os.Symlink(doctest.Path("deploy"), filepath.Join(s.dir, "deploy")))

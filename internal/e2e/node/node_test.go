@@ -20,6 +20,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidemark-project/tidemark/clients/tidemark"
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -33,9 +34,7 @@ var (
 )
 
 func TestNode(t *testing.T) {
-	if *toolsDir == "" {
-		t.Skip("needs a node in QEMU: run make test-node")
-	}
+	testenv.Only(t, "node")
 	c := startCluster(t, "")
 	c.kubectl(t, "", "create", "namespace", "tidemark")
 	run := func(name string, test func(*testing.T, *scenario)) {

@@ -29,7 +29,7 @@ type engine struct {
 }
 
 func startEngine(t *testing.T) *engine {
-	e, address := &engine{t: t}, clickhousetest.Start(t)
+	e, address := &engine{t: t}, clickhousetest.Migrated(t)
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	var relays sync.WaitGroup
@@ -50,7 +50,6 @@ func startEngine(t *testing.T) *engine {
 		_, _ = e.Close(), listener.Close()
 		relays.Wait()
 	})
-	require.NoError(t, e.Create(t.Context(), clickhouse.Schema{Database: address.Database}))
 	return e
 }
 

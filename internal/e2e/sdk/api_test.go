@@ -12,13 +12,14 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/doctest"
 )
 
 const module = "github.com/tidemark-project/tidemark/"
 
 func TestInternalTypesInTheAPIHavePublicNames(t *testing.T) {
-	skipUnlessEnabled(t)
+	testenv.Only(t, "sdk")
 	reached, aliased := reachable{}, map[*types.TypeName]bool{}
 	for _, pkg := range publicPackages(t) {
 		for _, name := range pkg.Scope().Names() {

@@ -13,6 +13,7 @@ import (
 	"k8s.io/client-go/util/cert"
 
 	"github.com/tidemark-project/tidemark/clients/tidemark"
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/doctest"
 	"github.com/tidemark-project/tidemark/internal/testenv/stacktest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -21,7 +22,7 @@ import (
 )
 
 func TestClients(t *testing.T) {
-	skipUnlessEnabled(t)
+	testenv.Only(t, "sdk")
 	for _, language := range []string{"Go", "TypeScript", "Python"} {
 		t.Run(language, func(t *testing.T) {
 			t.Parallel()

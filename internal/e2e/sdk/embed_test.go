@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/tidemark-project/tidemark/clients/tidemark"
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/clickhousetest"
 	"github.com/tidemark-project/tidemark/internal/testenv/doctest"
 	"github.com/tidemark-project/tidemark/internal/testenv/porttest"
@@ -21,7 +22,7 @@ import (
 const self = "example/self"
 
 func TestAnotherModuleEmbedsTheServer(t *testing.T) {
-	skipUnlessEnabled(t)
+	testenv.Only(t, "sdk")
 	p := project(t.TempDir())
 	p.run(t, doctest.Blocks(t, "docs/embedding.md", "Run the example")[0].Script)
 

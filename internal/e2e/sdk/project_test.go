@@ -21,13 +21,6 @@ const (
 
 func TestMain(m *testing.M) { clickhousetest.Main(m) }
 
-func skipUnlessEnabled(t *testing.T) {
-	t.Helper()
-	if os.Getenv("TIDEMARK_TEST_SDKS") == "" {
-		t.Skip("make test-sdks runs this test")
-	}
-}
-
 // project is a user's directory.
 type project string
 

@@ -6,7 +6,8 @@
 //	func TestMain(m *testing.M) { clickhousetest.Main(m) }
 //
 // To run the tests on another server, set TIDEMARK_CLICKHOUSE_ADDR to its address, or to a DSN without a database, and, if need be,
-// TIDEMARK_CLICKHOUSE_PASSWORD and TIDEMARK_CLICKHOUSE_CLUSTER.
+// TIDEMARK_CLICKHOUSE_PASSWORD and TIDEMARK_CLICKHOUSE_CLUSTER. With TIDEMARK_NATIVE_CLICKHOUSE, which "make test-native" sets,
+// every engine speaks the protocol by ClickHouse's own code.
 package clickhousetest
 
 import (
@@ -23,9 +24,12 @@ import (
 
 	"github.com/ClickHouse/clickhouse-go/v2"
 	"github.com/ClickHouse/clickhouse-go/v2/lib/driver"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
 	"github.com/tidemark-project/tidemark/internal/engine"
+	"github.com/tidemark-project/tidemark/internal/testenv"
 )
 
 // Address says how to reach a database.
@@ -60,33 +64,48 @@ func (a Address) Open(tb testing.TB) driver.Conn {
 
 var databases atomic.Uint64
 
-// Start returns a new, empty database, which is dropped when the test ends.
+// Require skips a test if the engine's library is missing.
+func Require(tb testing.TB) {
+	tb.Helper()
+	_, err := engine.Library()
+	testenv.Require(tb, err)
+}
+
+// isEmbedded reports whether Start returns a database of the engine in this process.
+func isEmbedded() bool { return os.Getenv("TIDEMARK_CLICKHOUSE_ADDR") == "" && !IsNative() }
+
+// serverAddress returns the address of the server that the tests use, without a database.
+func serverAddress(tb testing.TB) Address {
+	tb.Helper()
+	if address := os.Getenv("TIDEMARK_CLICKHOUSE_ADDR"); address != "" {
+		return Address{Addr: address, Username: "default", Password: os.Getenv("TIDEMARK_CLICKHOUSE_PASSWORD"), Cluster: os.Getenv("TIDEMARK_CLICKHOUSE_CLUSTER")}
+	}
+	if IsNative() {
+		e := NewEngine(tb)
+		e.Start(tb)
+		return Address{Addr: e.Addr, Username: "default"}
+	}
+	Require(tb)
+	address, err := start()
+	require.NoError(tb, err)
+	return Address{Addr: address, Username: "default"}
+}
+
+func newDatabaseName() string { return fmt.Sprintf("test_%d_%d", os.Getpid(), databases.Add(1)) }
+
+// Start returns a new, empty database, which is dropped when the test ends. Tests that only need Tidemark's tables use Migrated.
 func Start(tb testing.TB) Address {
 	tb.Helper()
-	address := Address{Addr: os.Getenv("TIDEMARK_CLICKHOUSE_ADDR"), Username: "default", Password: os.Getenv("TIDEMARK_CLICKHOUSE_PASSWORD")}
-	if address.Addr == "" {
-		embedded, err := start()
-		if errors.Is(err, engine.ErrNoLibrary) && os.Getenv("TIDEMARK_REQUIRE_CLICKHOUSE") == "" {
-			tb.Skip(err)
-		}
-		if err != nil {
-			tb.Fatal(err)
-		}
-		address = Address{Addr: embedded, Username: "default"}
-	}
+	address := serverAddress(tb)
 	admin, onCluster := address.Open(tb), ""
-	if address.Cluster = os.Getenv("TIDEMARK_CLICKHOUSE_CLUSTER"); address.Cluster != "" {
+	if address.Cluster != "" {
 		onCluster = " ON CLUSTER `" + address.Cluster + "`"
 	}
-	address.Database = fmt.Sprintf("test_%d_%d", os.Getpid(), databases.Add(1))
-	if err := admin.Exec(tb.Context(), "CREATE DATABASE "+address.Database+onCluster); err != nil {
-		tb.Fatal(err)
-	}
+	address.Database = newDatabaseName()
+	require.NoError(tb, admin.Exec(tb.Context(), "CREATE DATABASE "+address.Database+onCluster))
 	tb.Cleanup(func() {
 		for _, database := range []string{address.Database, address.Database + "_shard"} {
-			if err := admin.Exec(context.Background(), "DROP DATABASE IF EXISTS "+database+onCluster); err != nil {
-				tb.Error(err)
-			}
+			assert.NoError(tb, admin.Exec(context.Background(), "DROP DATABASE IF EXISTS "+database+onCluster))
 		}
 	})
 	return address

@@ -13,10 +13,12 @@ import (
 	"regexp"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/tidemark-project/tidemark/internal/engine"
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/porttest"
 )
 
@@ -36,9 +38,8 @@ type Engine struct {
 // NewEngine returns one that is not started. Its database, tidemark, does not exist yet.
 func NewEngine(tb testing.TB) *Engine {
 	tb.Helper()
-	if _, err := engine.Library(); err != nil && os.Getenv("TIDEMARK_REQUIRE_CLICKHOUSE") == "" {
-		tb.Skip(err)
-	}
+	testenv.Slow(tb)
+	Require(tb)
 	address := porttest.Reserve(tb)
 	return &Engine{Address: Address{Addr: address, Database: "tidemark", Username: "default"}, Listen: address, Directory: tb.TempDir()}
 }
@@ -46,12 +47,8 @@ func NewEngine(tb testing.TB) *Engine {
 // Start runs the engine until Stop or the end of the test.
 func (e *Engine) Start(tb testing.TB) {
 	tb.Helper()
-	config, err := json.Marshal(e)
-	require.NoError(tb, err)
-	program, err := os.Executable()
-	require.NoError(tb, err)
-	command := exec.Command(program)
-	command.Env, command.Stderr = append(os.Environ(), engineVariable+"="+string(config)), tb.Output()
+	command := e.command(tb)
+	command.Stderr = tb.Output()
 	stdin, err := command.StdinPipe()
 	require.NoError(tb, err)
 	stdout, err := command.StdoutPipe()
@@ -61,6 +58,36 @@ func (e *Engine) Start(tb testing.TB) {
 	tb.Cleanup(e.Stop)
 	_, err = bufio.NewReader(stdout).ReadString('\n')
 	require.NoError(tb, err, "the engine has not started")
+	if IsNative() {
+		// A connection that ends before its handshake would abort the native server, so this must be a real client.
+		conn := Address{Addr: e.Addr, Username: e.Username}.Open(tb)
+		require.Eventually(tb, func() bool { return conn.Ping(tb.Context()) == nil }, time.Minute, 20*time.Millisecond)
+		require.NoError(tb, conn.Close())
+	}
+}
+
+const nativeVariable = "TIDEMARK_NATIVE_CLICKHOUSE"
+
+// IsNative reports whether engines are served by ClickHouse's own TCP server, the command nativeserver. That aborts after any failed
+// handshake, such as one with a wrong password or an unknown database, and takes no Grants.
+func IsNative() bool { return os.Getenv(nativeVariable) != "" }
+
+func (e *Engine) command(tb testing.TB) *exec.Cmd {
+	if IsNative() {
+		require.Empty(tb, e.Grants)
+		args := []string{e.Directory, e.Listen}
+		for _, shard := range e.Shards {
+			args = append(args, shard.String())
+		}
+		return exec.Command(os.Getenv(nativeVariable), args...)
+	}
+	config, err := json.Marshal(e)
+	require.NoError(tb, err)
+	program, err := os.Executable()
+	require.NoError(tb, err)
+	command := exec.Command(program)
+	command.Env = append(os.Environ(), engineVariable+"="+string(config))
+	return command
 }
 
 // serveEngine is that process. It serves until its input ends.

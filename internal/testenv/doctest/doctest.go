@@ -7,7 +7,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"runtime"
 	"strings"
 	"syscall"
 	"testing"
@@ -16,11 +15,20 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
+// root is found before a test can change the working directory. The path of this file would not do, as -trimpath removes it.
+var root = func() string {
+	directory, _ := os.Getwd()
+	for directory != filepath.Dir(directory) {
+		if _, err := os.Stat(filepath.Join(directory, ".ci/run")); err == nil {
+			break
+		}
+		directory = filepath.Dir(directory)
+	}
+	return directory
+}()
+
 // Path returns the absolute path of a file in the repository.
-func Path(name string) string {
-	_, source, _, _ := runtime.Caller(0)
-	return filepath.Join(source, "../../../..", name)
-}
+func Path(name string) string { return filepath.Join(root, name) }
 
 // Read returns the content of a file in the repository.
 func Read(tb testing.TB, name string) string {

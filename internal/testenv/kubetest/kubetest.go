@@ -1,7 +1,7 @@
 // Package kubetest gives tests a real Kubernetes API server, with the controllers of StatefulSets and Deployments.
 //
 // It is the program that the variable TIDEMARK_KUBE_APISERVER names, see internal/testenv/kubedev; `make test-kube` builds it and sets
-// the variable. Without it, tests are skipped, or fail if TIDEMARK_REQUIRE_KUBE is 1. A process of tests starts one server for
+// the variable. Without it and in `make test`, tests are skipped. A process of tests starts one server for
 // all its tests, each of which works in a namespace of its own. A package that uses this one must have
 //
 //	func TestMain(m *testing.M) { kubetest.Main(m) }
@@ -32,11 +32,12 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
+
+	"github.com/tidemark-project/tidemark/internal/testenv"
 )
 
 const (
 	programEnv = "TIDEMARK_KUBE_APISERVER"
-	requireEnv = "TIDEMARK_REQUIRE_KUBE"
 
 	// nodeName is the node of all pods. It has 64 CPUs and 256 GiB, and nobody counts what is used.
 	nodeName = "node-1"
@@ -57,11 +58,9 @@ var stop = func() error { return nil }
 // Start returns the API server of this process.
 func Start(tb testing.TB) *Cluster {
 	tb.Helper()
+	testenv.Slow(tb)
 	if os.Getenv(programEnv) == "" {
-		if os.Getenv(requireEnv) == "1" {
-			tb.Fatalf("%s is not set: run `make test-kube`", programEnv)
-		}
-		tb.Skipf("there is no Kubernetes API server: run `make test-kube`")
+		testenv.Require(tb, errors.New("there is no Kubernetes API server: run `make test-kube`"))
 	}
 	cluster, err := start()
 	if err != nil {

@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/porttest"
 )
 
@@ -61,17 +62,21 @@ type Server struct {
 	scraped   chan struct{}
 }
 
-// Start runs a Prometheus until the test ends. The test is skipped if none is installed.
-func Start(tb testing.TB, cluster Exporter, config Config) *Server {
+// Require skips a test in `make test`, or if Prometheus is not installed.
+func Require(tb testing.TB) {
 	tb.Helper()
+	testenv.Slow(tb)
 	for _, program := range []string{"prometheus", "promtool"} {
 		if _, err := exec.LookPath(program); err != nil {
-			if os.Getenv("TIDEMARK_REQUIRE_PROMETHEUS") != "" {
-				tb.Fatal(err)
-			}
-			tb.Skip(err, "(apt-get install prometheus)")
+			testenv.Require(tb, fmt.Errorf("%w: install it, such as with apt-get install prometheus", err))
 		}
 	}
+}
+
+// Start runs a Prometheus until the test ends. It calls Require.
+func Start(tb testing.TB, cluster Exporter, config Config) *Server {
+	tb.Helper()
+	Require(tb)
 	s := &Server{tb: tb, directory: tb.TempDir(), flags: config.Flags, URL: &url.URL{Scheme: "http", Host: porttest.Reserve(tb)}, scraped: make(chan struct{})}
 	exporter := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		select {

@@ -38,21 +38,15 @@ type Stack struct {
 // Start returns a server that is ready, on empty tables.
 func Start(tb testing.TB, config server.Config) *Stack {
 	tb.Helper()
-	return StartOn(tb, config, clickhousetest.Start(tb))
+	return StartOn(tb, config, clickhousetest.Migrated(tb))
 }
 
-// StartOn is like Start, on a database that may have tables already.
+// StartOn is like Start, on a database that has the tables.
 func StartOn(tb testing.TB, config server.Config, address clickhousetest.Address) *Stack {
 	tb.Helper()
-	db, err := clickhouse.Open(clickhouse.Config{
-		Addr: []string{address.Addr}, Database: address.Database, User: address.Username, Password: address.Password,
-	})
-	require.NoError(tb, err)
-	tb.Cleanup(func() { _ = db.Close() })
-	require.NoError(tb, db.Create(tb.Context(), clickhouse.Schema{Database: address.Database}))
-
-	s := &Stack{DB: db, ClickHouse: address, Addr: porttest.Reserve(tb), HTTPAddr: porttest.Reserve(tb), config: config}
+	s := &Stack{DB: address.Connect(tb), ClickHouse: address, Addr: porttest.Reserve(tb), HTTPAddr: porttest.Reserve(tb), config: config}
 	s.serve(tb)
+	var err error
 	s.conn, err = grpc.NewClient(s.Addr, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	require.NoError(tb, err)
 	s.Client = tidemark.FromConn(s.conn)

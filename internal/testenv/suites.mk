@@ -1,0 +1,136 @@
+# The test suites; see docs/testing.md.
+GOTESTSUM_VERSION     := v1.13.0
+# The first ClickHouse whose library can start its own TCP server.
+NATIVE_ENGINE_VERSION := 26.7.3-stable.1
+
+GOTESTSUM     := $(TOOLS)/gotestsum/$(GOTESTSUM_VERSION)/gotestsum
+NATIVE_ENGINE := $(TOOLS)/chdb/$(NATIVE_ENGINE_VERSION)/node_modules/$(shell awk '$$1 == "$(HOST)" {print $$2}' $(ENGINES))/libchdb.so
+NATIVE_SERVER := $(dir $(NATIVE_ENGINE))nativeserver
+
+# Property tests use a fixed seed. RAPID_SEED=0 picks a random one.
+export RAPID_SEED ?= 1
+
+# $(call go_test,SUITE) is `go test` in a suite. If RESULTS names a directory, it records there which tests have run, for `make audit`.
+# The linter runs all of vet's checks.
+RESULTS ?=
+go_test = TIDEMARK_SUITE=$1 $(if $(RESULTS),$(GOTESTSUM) --format pkgname --hide-summary skipped --jsonfile "$$(mktemp $(abspath $(RESULTS))/$1.XXXXXX.json)" --,go test) -vet=off
+race_test = CGO_ENABLED=1 $(call go_test,$1) -race -shuffle=on -timeout 30m
+
+# $(call packages,WITH,WITHOUT) lists the packages outside internal/e2e that have tests, and that import something that matches the
+# first pattern and nothing that matches the second. So a new package joins its suites by what it imports.
+packages = $$(go list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}} {{.Imports}} {{.TestImports}} {{.XTestImports}}{{end}}' $(PKG) | \
+  awk '$$1 !~ "/internal/e2e/" && /$1/ && !/$(or $2,^$$)/ {print $$1}')
+NEEDS_KUBE       := testenv.(kubetest|relaytest)
+NEEDS_PROMETHEUS := testenv.prometheustest
+IS_CONCURRENT    := [[ ](sync|context|net)[] \/]|internal.testenv
+
+# Some tests wait for timers, so more packages run at once than there may be cores.
+.PHONY: test
+test: engine ## Run the quick tests, with the embedded ClickHouse. Go's cache skips the packages that have not changed.
+	@$(call go_test,quick) -p 4 $(call packages,.) $(ARGS)
+
+.PHONY: test-race
+test-race: engine ## Run the tests of concurrent code with the race detector, the slow ones too. It needs a C compiler.
+	@$(call race_test,race) $(call packages,$(IS_CONCURRENT),$(NEEDS_KUBE)|$(NEEDS_PROMETHEUS)) $(ARGS)
+
+.PHONY: test-kube
+test-kube: engine $(KUBE_APISERVER) ## Run the tests that need a Kubernetes API server, with the race detector.
+	@$(call race_test,kube) -parallel=8 $(call packages,$(NEEDS_KUBE)) $(ARGS)
+
+.PHONY: test-prometheus
+test-prometheus: engine ## Run the tests that need Prometheus (on the PATH), with the race detector.
+	@$(call race_test,prometheus) $(call packages,$(NEEDS_PROMETHEUS),$(NEEDS_KUBE)) $(ARGS)
+
+.PHONY: test-native
+test-native: build engine released $(NATIVE_SERVER) ## Run the storage contract, two shards and the migrations against ClickHouse's own TCP server.
+	@export TIDEMARK_NATIVE_CLICKHOUSE=$(NATIVE_SERVER); \
+	  $(call go_test,native) -count=1 ./server/servertest $(ARGS); \
+	  $(call go_test,native) -count=1 ./internal/clickhouse ./internal/e2e/compat -run 'TestShards$$|NativeServer' $(ARGS)
+
+.PHONY: test-clickhouse
+test-clickhouse: ## Run the storage contract on your ClickHouse: ADDR=HOST:PORT or a DSN without a database, and CLUSTER=NAME if it is one.
+	@test -n "$$ADDR" || { echo "name the server: make test-clickhouse ADDR=localhost:9000" >&2; exit 2; }
+	@TIDEMARK_CLICKHOUSE_ADDR="$$ADDR" TIDEMARK_CLICKHOUSE_CLUSTER="$${CLUSTER:-}" go test -count=1 -timeout 30m -v -run /clickhouse -skip OnShards ./server/servertest
+
+# Each folder of internal/e2e is a suite. NEEDS_ has its tools, FLAGS_ its flags, and BEFORE_ a check to run first.
+E2E := $(notdir $(wildcard internal/e2e/*))
+NEEDS_access     = $(KUBE_APISERVER)
+FLAGS_access     = -race
+NEEDS_chart      = build released $(HELM) $(KUBE_APISERVER)
+BEFORE_chart     = $(HELM) lint --quiet --strict deploy/helm/tidemark --set image.repository=tidemark
+FLAGS_chart      = -parallel=3
+NEEDS_compat     = build released $(BUF) $(APIDIFF) $(HELM)
+FLAGS_compat     = -parallel=4
+NEEDS_docs       = $(KUBE_APISERVER)
+NEEDS_groups     = build $(KUBE_APISERVER)
+FLAGS_groups     = -parallel=8
+NEEDS_neighbours = build $(HELM) $(KUBE_APISERVER)
+BEFORE_neighbours = go build -C internal/e2e/neighbours -o $(CURDIR)/build/vpa-updater k8s.io/autoscaler/vertical-pod-autoscaler/pkg/updater
+FLAGS_neighbours = -parallel=4
+NEEDS_node       = build released $(NODE_TOOLS)/disk.img $(STATE_METRICS)
+FLAGS_node       = $(NODE_FLAGS) -kube-state-metrics $(STATE_METRICS)
+FLAGS_safety     = -race
+NEEDS_sdk        = $(BUF) $(PLUGINS)
+BEFORE_compat    = for release in $(RELEASE_DIRS); do \
+  $(BUF) breaking --against $$release; \
+  for scaler in $$(find $$release/internal -name externalscaler); do $(BUF) breaking $(SCALER_PROTO) --against $$(dirname $$scaler); done; \
+done
+
+NODE_FLAGS = -v -tools $(NODE_TOOLS) -tidemark $(CURDIR)/build/tidemark -logs $(CURDIR)/build/node
+test_node = cd internal/e2e/node && $(call go_test,$1) . $(NODE_FLAGS)
+
+.PHONY: e2e
+e2e: export PATH := $(CURDIR)/build:$(dir $(HELM)):$(dir $(BUF)):$(dir $(APIDIFF)):$(PLUGINS):$(PYTHON_CHECKERS):$(PATH)
+e2e: engine $(NEEDS_$(SUITE)) ## Run the suite in a folder of internal/e2e, such as SUITE=access.
+	@test -d "internal/e2e/$(or $(SUITE),none)" || { echo "name a suite with SUITE=NAME: one of $(E2E)" >&2; exit 2; }
+	@$(BEFORE_$(SUITE))
+	@cd internal/e2e/$(SUITE) && $(if $(filter -race,$(FLAGS_$(SUITE))),CGO_ENABLED=1) $(call go_test,$(SUITE)) -count=1 -timeout 30m . $(FLAGS_$(SUITE)) $(ARGS)
+
+.PHONY: test-chart test-compat test-docs test-neighbours test-node
+test-chart: ## Install the Helm chart and the example manifests on a real API server, and run their pods.
+test-compat: ## Check the APIs, flags, files, chart values, data and clients of every release against this build.
+test-docs: ## Check the manual, run the commands of getting-started, and run the dashboard's queries against Prometheus.
+test-neighbours: ## Run VPA's updater and admission controller, and KEDA's client, against their agents.
+test-node: ## Run all scenarios against a real kubelet in QEMU. ARGS="-run /leak" runs one.
+test-chart test-compat test-docs test-neighbours test-node: test-%:
+	@$(MAKE) --no-print-directory e2e SUITE=$*
+
+.PHONY: test-node-smoke
+test-node-smoke: $(NODE_TOOLS)/disk.img build engine ## Run only the first of them, which needs fewer tools.
+	@$(call test_node,node) -run /redis-killed-twice $(ARGS)
+
+.PHONY: test-safety
+test-safety: ## Check the brake and holds under 200 sequences of restarts, outages and absent agents.
+	@$(call go_test,safety) -count=1 -timeout 60m ./internal/e2e/safety -run AbsentAgents -seeds 200
+
+.PHONY: test-source-scale
+test-source-scale: build engine $(KUBE_APISERVER) ## Measure the memory of the Kubernetes source and agent with 10,000 pods (minutes).
+	@$(call go_test,source-scale) -v -count=1 -timeout 30m -run TenThousandPods ./sources/kubernetes
+
+.PHONY: test-bench
+test-bench: ## Check and test the benchmarks and the API server for tests, which are separate modules.
+	@cd internal/testenv/kubedev && go vet ./...
+	@cd bench && go vet ./... && $(call go_test,bench) ./...
+
+.PHONY: test-all
+test-all: ## Run every suite, also those that CI leaves out. It takes hours, and comes before each release.
+	@.ci/run --all
+
+.PHONY: audit
+audit: ## Fail if a test has run in none of the suites that wrote to RESULTS=DIR. LEFT_OUT="SUITE..." excuses those suites.
+	@go run ./internal/testenv/audit $(RESULTS) $(LEFT_OUT)
+
+.PHONY: ci-tools
+ci-tools: engine released console-deps $(GOTESTSUM) $(GOLANGCI_LINT) $(ACTIONLINT) $(APIDIFF) $(PLUGINS) $(HTTP_PLUGINS) $(HELM) \
+  $(PYTHON_CHECKERS) $(KUBE_APISERVER) $(NATIVE_SERVER) $(NODE_TOOLS)/disk.img
+
+$(GOTESTSUM):
+	@GOBIN=$(@D) go install gotest.tools/gotestsum@$(GOTESTSUM_VERSION)
+
+$(NATIVE_ENGINE):
+	@echo "fetching ClickHouse $(NATIVE_ENGINE_VERSION)" >&2
+	@npm install --silent --no-audit --no-fund --ignore-scripts --prefix $(TOOLS)/chdb/$(NATIVE_ENGINE_VERSION) \
+	  @chdb/$(notdir $(@D))@$(NATIVE_ENGINE_VERSION) >&2
+
+$(NATIVE_SERVER): internal/testenv/nativeserver/main.go | $(NATIVE_ENGINE)
+	@go build -o $@ ./internal/testenv/nativeserver

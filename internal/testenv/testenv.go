@@ -1,0 +1,56 @@
+// Package testenv decides which tests run, and has the harnesses of tests below it. Every skip goes through this package, so that
+// the command audit can tell a test that waits for its suite from one that never runs. docs/testing.md lists the suites.
+package testenv
+
+import (
+	"fmt"
+	"os"
+	"testing"
+)
+
+// The attributes by which a skipped test explains itself to the command audit.
+const (
+	SuiteAttr       = "suite"
+	UnsupportedAttr = "unsupported"
+)
+
+// suite returns the name of the suite that make is running, or "" for a plain go test.
+func suite() string { return os.Getenv("TIDEMARK_SUITE") }
+
+// Only skips a test unless make runs the named suite, which also provides the test's tools.
+func Only(tb testing.TB, name string) {
+	tb.Helper()
+	if suite() != name {
+		tb.Attr(SuiteAttr, name)
+		tb.Skipf("it belongs to the suite %s: see docs/testing.md", name)
+	}
+}
+
+// Slow skips a test in `make test`, and under -short. It is for tests that run another process, such as a server, or that compute
+// for half a minute. `make test` does not use -short, because property tests would then try a fifth of their cases.
+func Slow(tb testing.TB) {
+	tb.Helper()
+	if suite() == "quick" || testing.Short() {
+		tb.Skip("it is slow: see docs/testing.md for its suite")
+	}
+}
+
+// Require skips a test if an error says that one of its tools is missing. Under make, which provides the tools, the test fails.
+func Require(tb testing.TB, missing error) {
+	tb.Helper()
+	switch {
+	case missing == nil:
+	case suite() == "":
+		tb.Skip(missing)
+	default:
+		tb.Fatal(missing)
+	}
+}
+
+// Unsupported skips a test that needs what make cannot provide, such as a feature of the kernel. The audit lists it.
+func Unsupported(tb testing.TB, format string, args ...any) {
+	tb.Helper()
+	reason := fmt.Sprintf(format, args...)
+	tb.Attr(UnsupportedAttr, reason)
+	tb.Skip(reason)
+}

@@ -100,7 +100,7 @@ func (h *limitHistory) checkUnexpected(limit int64, began time.Time) {
 }
 
 // assume confirms the last resize during a run, if the kubelet had some time for it and the cgroup has not shown otherwise.
-func (h *limitHistory) assume(during run, needs time.Duration) {
+func (h *limitHistory) assume(during containerRun, needs time.Duration) {
 	for i, r := range slices.Backward(h.revisions) {
 		if r.since.After(during.finished) {
 			continue

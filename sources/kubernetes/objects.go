@@ -41,13 +41,13 @@ type container struct {
 	reported    kube.Resources // from the status, or the spec if that has none
 	memoryLimit int64          // from the spec, unless the kubelet has deferred or refused it
 	hasStarted  bool
-	isActuating bool  // the kubelet has allocated the memory in the spec, and applies it in this very sync
-	running     run   // zero while it is down
-	kills       []run // oldest first
+	isActuating bool           // the kubelet has allocated the memory in the spec, and applies it in this very sync
+	running     containerRun   // zero while it is down
+	kills       []containerRun // oldest first
 }
 
-// run is one start of a container. Its times are whole seconds of the node's clock.
-type run struct {
+// containerRun is one start of a container. Its times are whole seconds of the node's clock.
+type containerRun struct {
 	id                string
 	started, finished time.Time
 	exitCode          int32
@@ -211,12 +211,12 @@ func (c *container) setStatus(status *corev1.ContainerStatus) {
 	c.hasStarted = status.ContainerID != ""
 	c.isActuating = status.AllocatedResources.Memory().Value() == c.MemoryRequest && c.reported.MemoryRequest != c.MemoryRequest
 	if running := status.State.Running; running != nil {
-		c.running = run{id: status.ContainerID, started: running.StartedAt.Time}
+		c.running = containerRun{id: status.ContainerID, started: running.StartedAt.Time}
 	}
 	// The state shows a kill seconds before the last state does, and that is at times empty after a restart.
 	for _, end := range []*corev1.ContainerStateTerminated{status.LastTerminationState.Terminated, status.State.Terminated} {
 		if started, killed, ok := kube.OOMKill(end); ok {
-			c.kills = append(c.kills, run{end.ContainerID, started, killed, end.ExitCode})
+			c.kills = append(c.kills, containerRun{end.ContainerID, started, killed, end.ExitCode})
 		}
 	}
 }

@@ -40,7 +40,7 @@ type signal struct {
 	metric    string
 	time      time.Time
 	value     int64
-	killed    *run // set while the limit of an OOM kill is not decided
+	killed    *containerRun // set while the limit of an OOM kill is not decided
 	seen      time.Time
 }
 
@@ -95,7 +95,7 @@ func (r *replica) postponeResize(previous *pod, now time.Time) {
 		return
 	}
 	for i, c := range r.containers {
-		before, isRunning := previous.containers[i], c.running != run{}
+		before, isRunning := previous.containers[i], c.running != containerRun{}
 		isNews := c.running != before.running || c.isActuating != before.isActuating
 		switch {
 		case isRunning && isNews && c.reported.MemoryLimit < latest.containers[i]:
@@ -114,7 +114,7 @@ func (r *replica) confirmResizes(previous *pod, now time.Time) {
 		before := previous.containers[i]
 		hasChanged := c.reported.MemoryLimit != before.reported.MemoryLimit || c.reported.MemoryRequest != before.reported.MemoryRequest
 		switch {
-		case c.running == run{}:
+		case c.running == containerRun{}:
 		case c.running == before.running && hasChanged:
 			r.limits.confirmReported(r.pod, now)
 		case c.isActuating && !before.isActuating: // it may not live to show the result
@@ -124,7 +124,7 @@ func (r *replica) confirmResizes(previous *pod, now time.Time) {
 }
 
 // kill returns the signal for the end of a run. before is the container in the version of the pod that did not show it yet.
-func (r *replica) kill(container int, killed run, before *container) *signal {
+func (r *replica) kill(container int, killed containerRun, before *container) *signal {
 	kill := &signal{replica: r, container: container, metric: model.MetricMemoryKill, time: killed.finished}
 	// A run that was seen with the latest limit had it, unless it was dead by then: the kubelet can take seconds to notice.
 	latest := r.limits.latest()

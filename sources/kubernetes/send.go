@@ -131,8 +131,8 @@ func (s *source) acknowledgeLocked(sent *tidemarkv1.Allocation) {
 	}
 	delete(s.unsent, name)
 	main, _ := model.MainService(name, sent.GetWorkload())
-	if g := s.groups[main]; g != nil && g.previous(name) != nil && (queued == nil || sent.GetChangeTime() != nil) {
-		s.unsent[name] = g.previous(name)
+	if set := s.sets[main]; set != nil && set.previous(name) != nil && (queued == nil || sent.GetChangeTime() != nil) {
+		s.unsent[name] = set.previous(name)
 	}
 }
 

@@ -25,8 +25,8 @@ var factLabels = []string{
 	labelname.Autoscaler, labelname.AutoscaledBy, labelname.AutoscalerFollows, labelname.CPUDataMissing, labelname.MemoryDataMissing,
 }
 
-// group is a main service with its sidecars, and the workloads that map to its name: one, unless they collide.
-type group struct {
+// serviceSet is a main service with its sidecars, and the workloads that map to its name: one, unless they collide.
+type serviceSet struct {
 	workloads map[kube.Ref]*kube.Workload
 	services  map[string]*service
 }
@@ -39,20 +39,20 @@ type service struct {
 	template   kube.Resources         // what the template said when the pods last followed it, or when it was first seen
 }
 
-func (g *group) previous(name string) *tidemarkv1.Allocation {
-	if known := g.services[name]; known != nil {
+func (set *serviceSet) previous(name string) *tidemarkv1.Allocation {
+	if known := set.services[name]; known != nil {
 		return known.allocation
 	}
 	return nil
 }
 
-// staleGroupLocked returns a group, which it creates if needed, and marks it to be computed again.
-func (s *source) staleGroupLocked(name string) *group {
-	if s.groups[name] == nil {
-		s.groups[name] = &group{workloads: map[kube.Ref]*kube.Workload{}, services: map[string]*service{}}
+// staleSetLocked returns a service set, which it creates if needed, and marks it to be computed again.
+func (s *source) staleSetLocked(name string) *serviceSet {
+	if s.sets[name] == nil {
+		s.sets[name] = &serviceSet{workloads: map[kube.Ref]*kube.Workload{}, services: map[string]*service{}}
 	}
 	s.stale[name] = true
-	return s.groups[name]
+	return s.sets[name]
 }
 
 // remember takes sizes from the server. They tell the main containers, and what was deleted while the source was down.
@@ -62,14 +62,14 @@ func (s *source) remember(stored []*tidemarkv1.Allocation) {
 	for _, a := range stored {
 		if a.GetWorkload() == nil || len(s.informersOf(a.GetWorkload().GetNamespace())) > 0 {
 			main, _ := model.MainService(a.GetService(), a.GetWorkload())
-			s.staleGroupLocked(main).services[a.GetService()] = &service{allocation: a, changed: a.GetChangeTime().AsTime(), wasStored: true}
+			s.staleSetLocked(main).services[a.GetService()] = &service{allocation: a, changed: a.GetChangeTime().AsTime(), wasStored: true}
 		}
 	}
 }
 
 // refreshLocked brings the services up to date with the cluster, and queues the sizes that have changed.
 func (s *source) refreshLocked() {
-	// Informers go on syncing meanwhile, but a group must not be judged before all its workloads are in it.
+	// Informers go on syncing meanwhile, but a service set must not be judged before all its workloads are in it.
 	synced, syncedJobs := map[string]bool{}, map[string]bool{}
 	for scope := range s.informers {
 		if s.hasSynced(scope) {
@@ -94,19 +94,19 @@ func (s *source) refreshLocked() {
 		}
 	}
 	for name := range s.stale {
-		g := s.groups[name]
-		last := g.lastSeen()
-		if (len(g.workloads) > 0 || isSynced(last.GetWorkload().GetNamespace(), s.mayRunJobs(last))) && !s.awaitsUsageLocked(name) {
-			if isFinal := s.updateGroupLocked(name); isFinal {
+		set := s.sets[name]
+		last := set.lastSeen()
+		if (len(set.workloads) > 0 || isSynced(last.GetWorkload().GetNamespace(), s.mayRunJobs(last))) && !s.awaitsUsageLocked(name) {
+			if isFinal := s.updateSetLocked(name); isFinal {
 				delete(s.stale, name)
 			}
 		}
 	}
 }
 
-// lastSeen returns an allocation of the group that names its workload, or nil.
-func (g *group) lastSeen() *tidemarkv1.Allocation {
-	for _, known := range g.services {
+// lastSeen returns an allocation of the service set that names its workload, or nil.
+func (set *serviceSet) lastSeen() *tidemarkv1.Allocation {
+	for _, known := range set.services {
 		if known.allocation.GetWorkload() != nil {
 			return known.allocation
 		}
@@ -135,11 +135,11 @@ func (s *source) awaitsReplacementLocked(ref kube.Ref, changed time.Time) bool {
 
 // awaitsUsageLocked reports whether the first scrape may still help to choose a main container.
 func (s *source) awaitsUsageLocked(name string) bool {
-	g := s.groups[name]
-	if time.Since(s.started) > firstScrapeGrace || g.previous(name).GetWorkload() != nil {
+	set := s.sets[name]
+	if time.Since(s.started) > firstScrapeGrace || set.previous(name).GetWorkload() != nil {
 		return false
 	}
-	for ref := range g.workloads {
+	for ref := range set.workloads {
 		for _, r := range s.cluster.liveReplicas(ref) {
 			if k := s.cluster.kubelets[r.node]; len(r.containers) > 1 && r.node != "" && (k == nil || k.took == 0) {
 				return true
@@ -149,16 +149,16 @@ func (s *source) awaitsUsageLocked(name string) bool {
 	return false
 }
 
-// naming says which group a workload is in.
+// naming says which service set a workload is in.
 type naming struct {
-	group    string
+	set      string
 	isCustom bool
 }
 
-// nameLocked moves a workload to the group of its service name, or removes it if it is gone.
+// nameLocked moves a workload to the service set of its service name, or removes it if it is gone.
 func (s *source) nameLocked(ref kube.Ref) {
 	if before, ok := s.names[ref]; ok {
-		delete(s.staleGroupLocked(before.group).workloads, ref)
+		delete(s.staleSetLocked(before.set).workloads, ref)
 		delete(s.names, ref)
 	}
 	var warning error
@@ -175,35 +175,35 @@ func (s *source) nameLocked(ref kube.Ref) {
 		warning = fmt.Errorf("%s is left out, as --service-name fails for it: %w", description, err)
 		return
 	}
-	s.names[ref] = naming{group: name, isCustom: s.cluster.controllers[ref] == nil}
-	s.staleGroupLocked(name).workloads[ref] = w
+	s.names[ref] = naming{set: name, isCustom: s.cluster.controllers[ref] == nil}
+	s.staleSetLocked(name).workloads[ref] = w
 }
 
-// updateGroupLocked computes the services of a group. The result is not final while it leaves out a new pod.
-func (s *source) updateGroupLocked(name string) (isFinal bool) {
+// updateSetLocked computes the services of a service set. The result is not final while it leaves out a new pod.
+func (s *source) updateSetLocked(name string) (isFinal bool) {
 	isFinal = true
-	g := s.groups[name]
+	set := s.sets[name]
 	current := map[string]bool{}
-	w, conflict := kube.Resolve(slices.Collect(maps.Values(g.workloads)), g.previous(name))
+	w, conflict := kube.Resolve(slices.Collect(maps.Values(set.workloads)), set.previous(name))
 	if w != nil {
-		w, isFinal = s.withPodsLocked(*w, g)
-		w.Labels = s.labelsLocked(w, g.previous(name))
-		for _, a := range w.Allocations(name, g.previous) {
+		w, isFinal = s.withPodsLocked(*w, set)
+		w.Labels = s.labelsLocked(w, set.previous(name))
+		for _, a := range w.Allocations(name, set.previous) {
 			a.Conflict, a.Source = conflict, s.name
-			s.addFactsLocked(a, w.Ref, g.previous(a.GetService()))
+			s.addFactsLocked(a, w.Ref, set.previous(a.GetService()))
 			current[a.GetService()] = true
-			s.setAllocationLocked(g, a, w.Ref)
+			s.setAllocationLocked(set, a, w.Ref)
 		}
 	}
-	for service, known := range g.services {
-		if a := known.allocation; !current[service] && kube.Exists(a) && s.owns(g, a) {
+	for service, known := range set.services {
+		if a := known.allocation; !current[service] && kube.Exists(a) && s.owns(set, a) {
 			known.allocation = &tidemarkv1.Allocation{Service: service, Size: &tidemarkv1.Size{}, Workload: a.GetWorkload(), Source: s.name}
 			known.isReported = false
 			s.unsent[service] = known.allocation
 		}
 	}
-	if len(g.workloads) == 0 {
-		delete(s.groups, name)
+	if len(set.workloads) == 0 {
+		delete(s.sets, name)
 	}
 	return isFinal
 }
@@ -243,8 +243,8 @@ func (s *source) addFactsLocked(a *tidemarkv1.Allocation, ref kube.Ref, previous
 }
 
 // owns reports whether a service is known to be in this cluster. Others are not the source's to delete.
-func (s *source) owns(g *group, a *tidemarkv1.Allocation) bool {
-	for _, w := range g.workloads {
+func (s *source) owns(set *serviceSet, a *tidemarkv1.Allocation) bool {
+	for _, w := range set.workloads {
 		if model.SameWorkload(w.ToAPI(""), a.GetWorkload()) {
 			return true
 		}
@@ -259,12 +259,12 @@ func (s *source) serviceOfLocked(r *replica, container int) *service {
 	if !ok {
 		return nil
 	}
-	g := s.groups[name.group]
-	if r.job != nil && !g.workloads[ref].RunsJobs() {
+	set := s.sets[name.set]
+	if r.job != nil && !set.workloads[ref].RunsJobs() {
 		return nil
 	}
-	for _, known := range g.services {
-		if w := known.allocation.GetWorkload(); known.isReported && w.GetContainer() == r.containers[container].Name && w.GetUid() == g.workloads[ref].UID {
+	for _, known := range set.services {
+		if w := known.allocation.GetWorkload(); known.isReported && w.GetContainer() == r.containers[container].Name && w.GetUid() == set.workloads[ref].UID {
 			return known
 		}
 	}
@@ -273,8 +273,8 @@ func (s *source) serviceOfLocked(r *replica, container int) *service {
 
 // repeatSizesLocked queues all sizes again, except those that may be out of date.
 func (s *source) repeatSizesLocked() {
-	for _, g := range s.groups {
-		for name, known := range g.services {
+	for _, set := range s.sets {
+		for name, known := range set.services {
 			if known.isReported && s.unsent[name] == nil && !s.isOutdated(known.allocation.GetWorkload().GetNamespace()) {
 				s.unsent[name] = known.allocation
 			}

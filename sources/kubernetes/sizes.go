@@ -19,7 +19,7 @@ const agentGrace = time.Minute
 
 // withPodsLocked adds its pods to a workload. Between a pod and its successor the sizes stay as they were, and before the first
 // pod and during sleep they are those that the next pod gets.
-func (s *source) withPodsLocked(w kube.Workload, g *group) (_ *kube.Workload, hasAll bool) {
+func (s *source) withPodsLocked(w kube.Workload, set *serviceSet) (_ *kube.Workload, hasAll bool) {
 	top, replicas := s.cluster.controllers[w.Ref], s.cluster.liveReplicas(w.Ref)
 	for _, r := range replicas {
 		if p := r.toPod(); !top.awaitsAgent(p) {
@@ -30,7 +30,7 @@ func (s *source) withPodsLocked(w kube.Workload, g *group) (_ *kube.Workload, ha
 	if len(w.Pods) > 0 {
 		return &w, hasAll
 	}
-	known := g.servicesOf(&w)
+	known := set.servicesOf(&w)
 	var containers []kube.Container
 	if top != nil && (w.Replicas == 0 || len(known) == 0) {
 		for _, c := range top.template {
@@ -49,9 +49,9 @@ func (s *source) withPodsLocked(w kube.Workload, g *group) (_ *kube.Workload, ha
 }
 
 // servicesOf returns the existing services of a workload by container. Other sources do not know its UID.
-func (g *group) servicesOf(w *kube.Workload) map[string]*service {
+func (set *serviceSet) servicesOf(w *kube.Workload) map[string]*service {
 	services := map[string]*service{}
-	for _, known := range g.services {
+	for _, known := range set.services {
 		has := known.allocation.GetWorkload()
 		isSame := has.GetUid() == w.UID || has.GetUid() == "" && has.GetContainer() != "" && model.SameWorkload(has, w.ToAPI(""))
 		if isSame && kube.Exists(known.allocation) {
@@ -90,11 +90,11 @@ func resourcesOf(a *tidemarkv1.Allocation) kube.Resources {
 
 // setAllocationLocked queues a size if it is news. Only that report has an origin, so that a repeat does not look like another
 // change by a person.
-func (s *source) setAllocationLocked(g *group, a *tidemarkv1.Allocation, ref kube.Ref) {
-	known := g.services[a.GetService()]
+func (s *source) setAllocationLocked(set *serviceSet, a *tidemarkv1.Allocation, ref kube.Ref) {
+	known := set.services[a.GetService()]
 	if known == nil {
 		known = &service{}
-		g.services[a.GetService()] = known
+		set.services[a.GetService()] = known
 	}
 	if !known.isReported || !proto.Equal(known.allocation, a) {
 		report, waiting := proto.CloneOf(a), s.unsent[a.GetService()]

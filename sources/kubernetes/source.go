@@ -95,9 +95,9 @@ type source struct {
 	mu        sync.Mutex             // guards everything below, and is never held during a call
 	informers map[string][]*informer // by scope
 	cluster   *cluster
-	groups    map[string]*group // by the name of the main service
+	sets      map[string]*serviceSet // by the name of the main service
 	names     map[kube.Ref]naming
-	stale     map[string]bool // groups to compute again
+	stale     map[string]bool // service sets to compute again
 	unsent    map[string]*tidemarkv1.Allocation
 	repeated  time.Time // when all sizes were last queued
 	signals   []*signal
@@ -161,7 +161,7 @@ func newSource(config Config) (*source, error) {
 	return &source{
 		Config: config, name: identity.GetName(), publicName: identity.GetPublicName(), client: ingest.Client{Server: config.Server}, serviceName: serviceName,
 		started: time.Now(), metrics: newMetrics(config.Monitor),
-		signaled: make(chan struct{}, 1), informers: map[string][]*informer{}, cluster: newCluster(), groups: map[string]*group{},
+		signaled: make(chan struct{}, 1), informers: map[string][]*informer{}, cluster: newCluster(), sets: map[string]*serviceSet{},
 		names: map[kube.Ref]naming{}, stale: map[string]bool{}, unsent: map[string]*tidemarkv1.Allocation{},
 	}, nil
 }

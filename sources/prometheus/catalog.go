@@ -38,7 +38,7 @@ type catalog struct {
 
 	mu          sync.Mutex
 	sizes       map[string]model.Service         // the newest of each service, stored or about to be
-	noted       map[string]bool                  // sizes that have not been read back yet
+	unconfirmed map[string]bool                  // sizes that have not been read back yet
 	others      map[string]*tidemarkv1.Component // components that are alive
 	present     *fleet                           // the newest; history is named as it is
 	clusterSeen map[string]time.Time
@@ -47,7 +47,7 @@ type catalog struct {
 
 func newCatalog(source string, name *template.Template) *catalog {
 	return &catalog{
-		source: source, template: name, sizes: map[string]model.Service{}, noted: map[string]bool{}, present: &fleet{},
+		source: source, template: name, sizes: map[string]model.Service{}, unconfirmed: map[string]bool{}, present: &fleet{},
 		clusterSeen: map[string]time.Time{}, exported: map[exportedLabel]bool{},
 	}
 }
@@ -68,7 +68,7 @@ func (c *catalog) refresh(ctx context.Context, from store) error {
 	defer c.mu.Unlock()
 	for _, s := range sizes {
 		c.sizes[s.Name], c.sizesTime = s, later(c.sizesTime, s.Time)
-		delete(c.noted, s.Name)
+		delete(c.unconfirmed, s.Name)
 	}
 	c.others = map[string]*tidemarkv1.Component{}
 	for _, component := range components {
@@ -86,7 +86,7 @@ func (c *catalog) forgetDeleted(read time.Time) {
 	defer c.mu.Unlock()
 	for name, s := range c.sizes {
 		switch age := read.Sub(s.Time); {
-		case s.Exists() || c.noted[name]:
+		case s.Exists() || c.unconfirmed[name]:
 		case age > maxKillAge:
 			delete(c.sizes, name)
 		case age > deletionDelay:
@@ -107,11 +107,11 @@ func (c *catalog) setSize(s model.Service, since time.Time) model.Service {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	previous := c.sizes[s.Name].Time
-	if !c.noted[s.Name] { // storage dates a row that has just arrived up to a second too early
+	if !c.unconfirmed[s.Name] { // storage dates a row that has just arrived up to a second too early
 		previous = previous.Add(time.Second)
 	}
 	s.Time = later(since, previous.Add(time.Millisecond))
-	c.sizes[s.Name], c.noted[s.Name] = s, true
+	c.sizes[s.Name], c.unconfirmed[s.Name] = s, true
 	return s
 }
 

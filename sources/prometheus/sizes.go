@@ -100,7 +100,7 @@ func (r *stateReader) readHistory(ctx context.Context, from, to time.Time) error
 	return r.readSpan(ctx, from, to)
 }
 
-// readSpan notes the sizes and signals between two times. Sizes are read once per interval, and whenever there is a signal.
+// readSpan queues the sizes and signals between two times. Sizes are read once per interval, and whenever there is a signal.
 func (r *stateReader) readSpan(ctx context.Context, from, to time.Time) error {
 	signals, commit, err := r.signals.read(ctx, from, to)
 	if err != nil {
@@ -125,18 +125,18 @@ func (r *stateReader) readSpan(ctx context.Context, from, to time.Time) error {
 	}
 	r.catalog.assign(f)
 	r.series.hold(f)
-	kills := r.noteSignals(f, signals)
+	kills := r.queueSignals(f, signals)
 	for name, s := range f.services {
 		if s.workload.exists {
-			r.noteSize(f, s, kills[name])
+			r.queueSize(f, s, kills[name])
 		}
 		if s.workload.exists || r.seen[name] == nil {
 			r.seen[name] = &sighting{Service: s.Service, pods: s.workload.pods, isHistory: f.isHistory}
 		}
 	}
-	r.noteDeletions(f)
+	r.queueDeletions(f)
 	if !f.isHistory {
-		r.noteRenames(f)
+		r.queueRenames(f)
 		r.catalog.setPresent(f)
 		r.catalog.forgetDeleted(from)
 		r.reportUnnamed(ctx, f)
@@ -153,8 +153,8 @@ type kill struct {
 	memory
 }
 
-// noteSignals notes the signals of services, and returns the kills whose limit is known, by service and oldest first.
-func (r *stateReader) noteSignals(f *fleet, signals []signal) map[string][]kill {
+// queueSignals queues the signals of services, and returns the kills whose limit is known, by service and oldest first.
+func (r *stateReader) queueSignals(f *fleet, signals []signal) map[string][]kill {
 	kills := map[string][]kill{}
 	for _, signal := range signals {
 		for _, s := range f.servicesOf(signal.container) {
@@ -175,12 +175,12 @@ func (r *stateReader) noteSignals(f *fleet, signals []signal) map[string][]kill 
 	return kills
 }
 
-// noteSize notes the size of a service if it has changed.
-func (r *stateReader) noteSize(f *fleet, s *service, kills []kill) {
+// queueSize queues the size of a service if it has changed.
+func (r *stateReader) queueSize(f *fleet, s *service, kills []kill) {
 	stored := r.catalog.size(s.Name)
 	if s.yielded {
 		if !f.isHistory && !r.serverSeesConflict(stored, s) {
-			r.noteConflict(stored, s.Service)
+			r.queueConflict(stored, s.Service)
 		}
 		return
 	}
@@ -189,7 +189,7 @@ func (r *stateReader) noteSize(f *fleet, s *service, kills []kill) {
 	if stored.Asleep && s.Asleep && !isNews && !f.isHistory && len(kills) == 0 {
 		row := s.Service
 		row.Size, row.Limits = stored.Size, stored.Limits // an agent may have sized its next pods
-		r.note(row, f.to)
+		r.queueRow(row, f.to)
 		return
 	}
 	mayBeStale := !isNews && stored.Exists() && !sameSize(stored, s.Service) && f.to.Sub(stored.Time) < max(maxScrapeDelay, f.scrape.lastScrape())
@@ -211,15 +211,15 @@ func (r *stateReader) noteSize(f *fleet, s *service, kills []kill) {
 		then.Size.MemoryBytes, then.Limits.MemoryBytes = kill.request, kill.limit
 		switch {
 		case kill.limit == s.Limits.MemoryBytes:
-			r.noteAmong(replicas, s.Service, earlier(since, kill.time))
+			r.queueWithReplicas(replicas, s.Service, earlier(since, kill.time))
 		case (f.isHistory || !stored.Exists()) && kill.request > 0 && kill.time.After(stored.Time):
-			r.noteAmong(replicas, then, earlier(since, kill.time))
+			r.queueWithReplicas(replicas, then, earlier(since, kill.time))
 		}
 		since = later(since, kill.time.Add(time.Second))
 	}
-	r.noteAmong(replicas, s.Service, since)
-	r.noteAmong(replicas, s.Service, f.to)
-	r.note(s.Service, f.to)
+	r.queueWithReplicas(replicas, s.Service, since)
+	r.queueWithReplicas(replicas, s.Service, f.to)
+	r.queueRow(s.Service, f.to)
 }
 
 // replicaHistory is a position in the changes of a workload's replicas.
@@ -228,8 +228,8 @@ type replicaHistory struct {
 	changes []replicaChange // that are still to come
 }
 
-// noteAmong notes the changes of replicas up to a time, and then a row with the replicas of that time.
-func (r *stateReader) noteAmong(replicas *replicaHistory, row model.Service, since time.Time) {
+// queueWithReplicas queues the changes of replicas up to a time, and then a row with the replicas of that time.
+func (r *stateReader) queueWithReplicas(replicas *replicaHistory, row model.Service, since time.Time) {
 	withReplicas := func(s model.Service) model.Service {
 		s.Size.Replicas, s.Asleep, s.Origin = replicas.current, replicas.current == 0, ""
 		return s
@@ -242,10 +242,10 @@ func (r *stateReader) noteAmong(replicas *replicaHistory, row model.Service, sin
 		replicas.current, replicas.changes = int64(change.replicas), replicas.changes[1:]
 		isOutdated := len(replicas.changes) > 0 && !replicas.changes[0].time.After(before.Time)
 		if before.Exists() && !isOutdated && change.time.Before(since) {
-			r.note(withReplicas(before), change.time)
+			r.queueRow(withReplicas(before), change.time)
 		}
 	}
-	r.note(withReplicas(row), since)
+	r.queueRow(withReplicas(row), since)
 }
 
 // sameSize ignores limits that are unknown.
@@ -253,8 +253,8 @@ func sameSize(a, b model.Service) bool {
 	return a.Size == b.Size && (a.Limits == b.Limits || !a.Limits.Known || !b.Limits.Known)
 }
 
-// note makes a row the newest of its service, unless it says nothing new.
-func (r *stateReader) note(row model.Service, since time.Time) {
+// queueRow makes a row the newest of its service, unless it says nothing new.
+func (r *stateReader) queueRow(row model.Service, since time.Time) {
 	if !row.Equal(r.catalog.size(row.Name)) {
 		r.pendingSizes = append(r.pendingSizes, r.catalog.setSize(row, since))
 	}
@@ -265,18 +265,18 @@ func (r *stateReader) serverSeesConflict(stored model.Service, s *service) bool 
 	return r.Server != nil && s.yielded && s.workload.exists && stored.Workload != nil && !model.SameWorkload(stored.Workload, s.Workload)
 }
 
-// noteConflict gives a service of another source the conflict that this source sees, which may be none. A conflict that somebody
+// queueConflict gives a service of another source the conflict that this source sees, which may be none. A conflict that somebody
 // else has found stays.
-func (r *stateReader) noteConflict(stored, seen model.Service) {
+func (r *stateReader) queueConflict(stored, seen model.Service) {
 	isOwn := func(s model.Service) bool { return s.Conflict != "" && s.Reporter() == r.catalog.source }
 	if stored.Exists() && (isOwn(stored) || stored.Conflict == "" && isOwn(seen)) {
 		stored.Conflict, stored.ConflictReporter = seen.Conflict, seen.ConflictReporter
-		r.note(stored, time.Now())
+		r.queueRow(stored, time.Now())
 	}
 }
 
-// noteDeletions deletes the services that are gone.
-func (r *stateReader) noteDeletions(f *fleet) {
+// queueDeletions deletes the services that are gone.
+func (r *stateReader) queueDeletions(f *fleet) {
 	for name, seen := range r.seen {
 		if s := f.services[name]; s != nil && s.workload.exists {
 			continue
@@ -294,19 +294,19 @@ func (r *stateReader) noteDeletions(f *fleet) {
 		delete(r.seen, name)
 		switch {
 		case r.catalog.isForeign(stored):
-			r.noteConflict(stored, model.Service{})
+			r.queueConflict(stored, model.Service{})
 		case stored.Exists() && (stored.Workload == nil || model.SameWorkload(stored.Workload, seen.Workload)):
-			r.note(model.Service{Name: name, Labels: stored.Labels, Workload: seen.Workload, Source: r.catalog.source}, f.from)
+			r.queueRow(model.Service{Name: name, Labels: stored.Labels, Workload: seen.Workload, Source: r.catalog.source}, f.from)
 		}
 	}
 }
 
-// noteRenames deletes the old services of workloads that have another name now. That is how people end a conflict.
-func (r *stateReader) noteRenames(f *fleet) {
+// queueRenames deletes the old services of workloads that have another name now. That is how people end a conflict.
+func (r *stateReader) queueRenames(f *fleet) {
 	for _, stored := range r.catalog.missingFrom(f) {
 		main, _ := model.MainService(stored.Name, stored.Workload)
 		if w := f.find(stored.Workload); w != nil && w.name != "" && w.name != main && (r.catalog.isOwn(stored) || stored.Conflict != "") {
-			r.note(model.Service{Name: stored.Name, Labels: stored.Labels, Workload: stored.Workload, Source: stored.Source}, f.to)
+			r.queueRow(model.Service{Name: stored.Name, Labels: stored.Labels, Workload: stored.Workload, Source: stored.Source}, f.to)
 		}
 	}
 }

@@ -68,8 +68,8 @@ func (c *change) checkAsleep() error {
 		return refuse("it is scaled to zero, and the container %s is not in its template: it is resized once it has pods", c.container)
 	case k != nil && (c.DryRun || k.admission.isRegistered()):
 		return nil
-	case k != nil && k.admission != nil && time.Since(k.started) < later:
-		return wait(soon, "it is scaled to zero, and the admission webhook is not registered yet")
+	case k != nil && k.admission != nil && time.Since(k.started) < blockedInterval:
+		return wait(pollInterval, "it is scaled to zero, and the admission webhook is not registered yet")
 	default:
 		return refuse("it is scaled to zero, and only the admission webhook (--admission-listen) can give its next pods a size: " +
 			"it is resized once it has pods")

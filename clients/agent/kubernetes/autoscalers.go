@@ -66,7 +66,7 @@ func (c *change) findAutoscaler(ctx context.Context) error {
 // delegate is a refusal of a change that another agent of Tidemark applies.
 func delegate(format string, args ...any) error {
 	return &agent.Error{
-		Err: fmt.Errorf(format, args...), Outcome: tidemarkv1.ScalingOutcome_SCALING_OUTCOME_REFUSED, RetryAfter: refused, Delegated: true,
+		Err: fmt.Errorf(format, args...), Outcome: tidemarkv1.ScalingOutcome_SCALING_OUTCOME_REFUSED, RetryAfter: refusedInterval, Delegated: true,
 	}
 }
 

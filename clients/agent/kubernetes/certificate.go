@@ -112,7 +112,7 @@ func (a *admission) maintainBundle(ctx context.Context) error {
 			err = a.publish(ctx, object.(*registrationv1.MutatingWebhookConfiguration).DeepCopy())
 		}
 		a.registered.Store(err == nil)
-		delay := later
+		delay := blockedInterval
 		if err == nil {
 			delay = never
 			a.options.Monitor.SetProblem("admission", nil)

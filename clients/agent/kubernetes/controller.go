@@ -24,8 +24,8 @@ import (
 )
 
 const (
-	upkeepWorkers = 8
-	byWorkload    = "workload" // an index
+	reconcileWorkers = 8
+	byWorkload       = "workload" // an index
 )
 
 // Options configure a Controller.
@@ -137,7 +137,7 @@ func (k *Controller) Run(ctx context.Context, paused func() agent.Pause) error {
 		group.Go(func() error { return k.admission.serve(ctx) })
 		group.Go(func() error { return k.admission.register(ctx) })
 	}
-	for range upkeepWorkers {
+	for range reconcileWorkers {
 		group.Go(func() error { return k.work(ctx) })
 	}
 	return group.Wait()
@@ -245,7 +245,7 @@ func (k *Controller) ApplyWithLimits(ctx context.Context, r *tidemarkv1.Recommen
 
 	if len(r.GetGroups()) > 0 {
 		if latest := k.latest(r.GetService()); isHeld(latest) || !model.SameGroupTargets(latest, r) {
-			return nil, nil, wait(later, "a newer recommendation holds its groups, or has other targets for them")
+			return nil, nil, wait(blockedInterval, "a newer recommendation holds its groups, or has other targets for them")
 		}
 		return nil, nil, k.actuator.applyGroups(ctx, r)
 	}
@@ -256,10 +256,10 @@ func (k *Controller) ApplyWithLimits(ctx context.Context, r *tidemarkv1.Recommen
 	// The lock and the reads may have taken a while.
 	if latest := k.latest(r.GetService()); latest.GetRevision() > r.GetRevision() {
 		if isHeld(latest) {
-			return nil, nil, wait(later, "its changes are on hold")
+			return nil, nil, wait(blockedInterval, "its changes are on hold")
 		}
 		if model.Differs(latest.GetTarget(), r.GetTarget()) {
-			return nil, nil, wait(later, "a newer recommendation has another target")
+			return nil, nil, wait(blockedInterval, "a newer recommendation has another target")
 		}
 		c.recommendation = proto.CloneOf(r)
 		c.recommendation.Disruption = min(r.GetDisruption(), latest.GetDisruption())
@@ -268,7 +268,7 @@ func (k *Controller) ApplyWithLimits(ctx context.Context, r *tidemarkv1.Recommen
 	size, limits, err := c.apply(ctx)
 	c.state.applyingUntil = time.Time{}
 	if next, ok := errors.AsType[*agent.Error](err); ok && !isRefused(err) {
-		c.state.applyingUntil = time.Now().Add(next.RetryAfter + soon)
+		c.state.applyingUntil = time.Now().Add(next.RetryAfter + pollInterval)
 	}
 	return size, limits, err
 }

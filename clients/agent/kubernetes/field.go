@@ -135,7 +135,7 @@ func (f *fieldChange) step(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return f.changed(ctx, soon, "changed %s, so that the operator replaces the pods: %s", f.field, describe(has, gets))
+	return f.changed(ctx, pollInterval, "changed %s, so that the operator replaces the pods: %s", f.field, describe(has, gets))
 }
 
 // effective returns the field's resources. What it leaves out comes from the pods, which got it from a default.
@@ -239,7 +239,7 @@ func (f *fieldChange) followOperator(ctx context.Context, shared *tidemarkv1.Siz
 	case done == all && f.replicas() == f.workload.replicas:
 		return f.finish(ctx)
 	case done < all && awaitsOperator:
-		delay := min(later, max(soon, time.Since(f.last.Time.Time)/4))
+		delay := min(blockedInterval, max(pollInterval, time.Since(f.last.Time.Time)/4))
 		state := cmp.Or(f.workload.resource().Paused(), f.workload.resource().Rolling(), "its status is ready")
 		return wait(delay, "%d of %d pods have the size in %s, and the operator has to replace the others (%s)", done, all, f.field, state)
 	}
@@ -291,7 +291,7 @@ func (f *fieldChange) restoreField(ctx context.Context) error {
 		if err := m.patchPod(ctx, pod, m.container, overlay(m.resourcesOf(pod), good)); err != nil {
 			return err
 		}
-		return f.changed(ctx, soon, "%v", f.fieldFailureError())
+		return f.changed(ctx, pollInterval, "%v", f.fieldFailureError())
 	}
 	return nil
 }
@@ -317,7 +317,7 @@ func (c *change) scaleWithOperator(ctx context.Context, replicas int32) error {
 	case err != nil:
 		return refuse("%w", err)
 	case count != w.replicas:
-		return wait(soon, "%s is %d, and the operator has made %d so far", field, count, w.replicas)
+		return wait(pollInterval, "%s is %d, and the operator has made %d so far", field, count, w.replicas)
 	}
 	if err := cmp.Or(c.checkResourceOwner(field), c.checkOwnReplicas(ctx, field)); err != nil {
 		return err
@@ -331,5 +331,5 @@ func (c *change) scaleWithOperator(ctx context.Context, replicas int32) error {
 	if err := c.patchField(ctx, field, field.SetCount(replicas), &fieldRecord{Replicas: change}); err != nil {
 		return err
 	}
-	return c.changed(ctx, soon, "changed %s %s", field, change)
+	return c.changed(ctx, pollInterval, "changed %s %s", field, change)
 }

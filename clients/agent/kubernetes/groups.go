@@ -114,7 +114,7 @@ func (c *groupChange) describeGroupError(g *tidemarkv1.Group, err error) error {
 	case err == nil:
 		return nil
 	case apierrors.IsConflict(err), apierrors.IsAlreadyExists(err):
-		err = wait(soon, "it has just been changed")
+		err = wait(pollInterval, "it has just been changed")
 	case apierrors.IsInvalid(err):
 		err = refuse("%w", err)
 	}
@@ -134,7 +134,7 @@ func (c *groupChange) findCopy(ctx context.Context, g *tidemarkv1.Group) (*unstr
 	case !metav1.IsControlledBy(object, c.base) || object.GetLabels()[labelname.Group] != g.GetName():
 		return nil, refuse("%w", errForeign)
 	case object.GetDeletionTimestamp() != nil:
-		return nil, wait(later, "it is being deleted")
+		return nil, wait(blockedInterval, "it is being deleted")
 	}
 	return object, (&workload{ObjectMeta: metav1.ObjectMeta{Annotations: object.GetAnnotations()}}).checkOwnership()
 }
@@ -157,7 +157,7 @@ func (c *groupChange) applyGroup(ctx context.Context, g *tidemarkv1.Group) error
 	case object == nil:
 		return c.create(ctx, g)
 	case c.replicasOf(object) > max(wanted, g.GetCurrent().GetReplicas()):
-		return wait(later, "it has %d replicas, but was evaluated with %d: none is removed until it has been evaluated again",
+		return wait(blockedInterval, "it has %d replicas, but was evaluated with %d: none is removed until it has been evaluated again",
 			c.replicasOf(object), g.GetCurrent().GetReplicas())
 	case wanted == 0:
 		return c.remove(ctx, object)
@@ -213,7 +213,7 @@ func (c *groupChange) create(ctx context.Context, g *tidemarkv1.Group) error {
 	if _, err := c.objects.Create(ctx, object, metav1.CreateOptions{FieldManager: fieldManager, DryRun: c.dryRun()}); err != nil {
 		return err
 	}
-	return c.changed(ctx, soon, "created the group %s with %d replicas", g.GetName(), replicas)
+	return c.changed(ctx, pollInterval, "created the group %s with %d replicas", g.GetName(), replicas)
 }
 
 // update reports whether a copy had to be changed.
@@ -227,7 +227,7 @@ func (c *groupChange) update(ctx context.Context, g *tidemarkv1.Group, object *u
 		if _, err := c.objects.Update(ctx, next, metav1.UpdateOptions{FieldManager: fieldManager, DryRun: c.dryRun()}); err != nil {
 			return false, err
 		}
-		return true, c.changed(ctx, soon, "updated the group %s, with %d replicas", g.GetName(), replicas)
+		return true, c.changed(ctx, pollInterval, "updated the group %s, with %d replicas", g.GetName(), replicas)
 	case replicas != c.replicasOf(object):
 		return true, c.scaleCopy(ctx, object, replicas)
 	default:
@@ -243,7 +243,7 @@ func (c *groupChange) scaleCopy(ctx context.Context, object *unstructured.Unstru
 	if _, err := c.objects.Update(ctx, next, metav1.UpdateOptions{FieldManager: fieldManager, DryRun: c.dryRun()}); err != nil {
 		return err
 	}
-	return c.changed(ctx, soon, "scaled the group %s from %d to %d replicas", object.GetLabels()[labelname.Group], c.replicasOf(object), replicas)
+	return c.changed(ctx, pollInterval, "scaled the group %s from %d to %d replicas", object.GetLabels()[labelname.Group], c.replicasOf(object), replicas)
 }
 
 // remove scales a copy to zero, and deletes it once it is empty. Its volumes stay.
@@ -259,7 +259,7 @@ func (c *groupChange) remove(ctx context.Context, object *unstructured.Unstructu
 	if err != nil && !apierrors.IsNotFound(err) {
 		return err
 	}
-	return c.changed(ctx, atOnce, "deleted the group %s", object.GetLabels()[labelname.Group])
+	return c.changed(ctx, nextStepDelay, "deleted the group %s", object.GetLabels()[labelname.Group])
 }
 
 // keepUpGroups looks after the groups that the plan does not change, until ctx ends.
@@ -296,7 +296,7 @@ func (k *Controller) keepUpGroupsOf(ctx context.Context, r *tidemarkv1.Recommend
 		return why.GetCode() == reason.Off || why.GetCode() == reason.ObserveOnly
 	})
 	if k.latest(r.GetService()) != r || k.paused() != agent.NotPaused {
-		return wait(soon, "it has a newer recommendation, or the agent is paused")
+		return wait(pollInterval, "it has a newer recommendation, or the agent is paused")
 	}
 	if err := k.checkCluster(r); err != nil || isHeld(r) || isOff || k.actuator.DryRun {
 		return err

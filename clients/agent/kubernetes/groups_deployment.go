@@ -26,7 +26,7 @@ func (c *groupChange) findDeployment(ctx context.Context) (err error) {
 		return err
 	}
 	if c.workload.paused {
-		return wait(later, "it is paused")
+		return wait(blockedInterval, "it is paused")
 	}
 	copier := &deploymentCopier{container: c.container}
 	c.copier = copier
@@ -63,11 +63,11 @@ func (*deploymentCopier) checkSettled(_ context.Context, object *unstructured.Un
 	}
 	switch w, status := fromDeployment(&d), d.Status; {
 	case !w.seen:
-		return wait(soon, "its controller has not seen its latest change")
+		return wait(pollInterval, "its controller has not seen its latest change")
 	case w.createError != "":
-		return wait(later, "its pods cannot be created: %s", w.createError)
+		return wait(blockedInterval, "its pods cannot be created: %s", w.createError)
 	case status.Replicas != replicas || status.UpdatedReplicas != replicas || status.ReadyReplicas != replicas:
-		return wait(soon, "it has %d pods, of which %d are ready, and should have %d", status.Replicas, status.ReadyReplicas, replicas)
+		return wait(pollInterval, "it has %d pods, of which %d are ready, and should have %d", status.Replicas, status.ReadyReplicas, replicas)
 	default:
 		return nil
 	}

@@ -46,7 +46,7 @@ func (c *groupChange) findTidbCluster(ctx context.Context, owner *metav1.OwnerRe
 	}
 	c.copier = &tidbCopier{base: c.base, component: component, client: c.Client}
 	if paused, _, _ := unstructured.NestedBool(c.base.Object, "spec", "paused"); paused {
-		return wait(later, "its TidbCluster is paused")
+		return wait(blockedInterval, "its TidbCluster is paused")
 	}
 	return (&workload{ObjectMeta: metav1.ObjectMeta{Annotations: c.base.GetAnnotations(), DeletionTimestamp: c.base.GetDeletionTimestamp()}}).checkOwnership()
 }
@@ -154,7 +154,7 @@ func (t *tidbCopier) prepareToGrow(object *unstructured.Unstructured) error {
 		return nil
 	}
 	if intAt(object, "status", t.component, "statefulSet", "observedGeneration") == 0 {
-		return wait(soon, "the operator has not created its StatefulSet")
+		return wait(pollInterval, "the operator has not created its StatefulSet")
 	}
 	unstructured.RemoveNestedField(object.Object, "status", t.component, "phase")
 	return nil
@@ -166,11 +166,11 @@ func (t *tidbCopier) checkSettled(ctx context.Context, object *unstructured.Unst
 	switch {
 	case apierrors.IsNotFound(err) && replicas == 0:
 	case apierrors.IsNotFound(err):
-		return wait(soon, "the operator has not created its StatefulSet")
+		return wait(pollInterval, "the operator has not created its StatefulSet")
 	case err != nil:
 		return err
 	case *set.Spec.Replicas != replicas || set.Status.Replicas != replicas || set.Status.ReadyReplicas != replicas || !fromStatefulSet(set).seen:
-		return wait(soon, "it has %d pods, of which %d are ready, and should have %d", set.Status.Replicas, set.Status.ReadyReplicas, replicas)
+		return wait(pollInterval, "it has %d pods, of which %d are ready, and should have %d", set.Status.Replicas, set.Status.ReadyReplicas, replicas)
 	}
 	if t.component != tikv || replicas > 0 {
 		return nil
@@ -178,10 +178,10 @@ func (t *tidbCopier) checkSettled(ctx context.Context, object *unstructured.Unst
 	synced, _, _ := unstructured.NestedBool(object.Object, "status", tikv, "synced")
 	stores, _, err := unstructured.NestedMap(object.Object, "status", tikv, "stores")
 	if err != nil || !synced {
-		return wait(soon, "it is not deleted, as its status does not say whether it has stores")
+		return wait(pollInterval, "it is not deleted, as its status does not say whether it has stores")
 	}
 	if len(stores) > 0 {
-		return wait(soon, "it is not deleted while its status shows %d stores", len(stores))
+		return wait(pollInterval, "it is not deleted while its status shows %d stores", len(stores))
 	}
 	return nil
 }

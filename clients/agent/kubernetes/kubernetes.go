@@ -8,7 +8,7 @@
 // No state is kept between calls, so after a restart the agent continues where it left off.
 //
 // After pods were resized in place, the template keeps its old size, as changing it would restart them. The size is noted on
-// the workload instead. A Controller gives it to new pods, and repairs resizes that did not take. With an Actuator alone, a new
+// the workload instead. A Controller gives it to new pods, and repairs resizes that were not applied. With an Actuator alone, a new
 // pod has the size of the template until the agent notices it and tells the server (Size).
 package kubernetes
 
@@ -37,11 +37,11 @@ const (
 	// stepTimeout bounds one call of Apply, which is a few requests.
 	stepTimeout = 30 * time.Second
 
-	// How long to wait until the cluster is looked at again.
-	atOnce  = 50 * time.Millisecond // there is more to do
-	soon    = 2 * time.Second       // a pod is being resized
-	later   = 30 * time.Second      // others have to do something first
-	refused = 10 * time.Minute      // somebody has to change something first
+	// These are the delays before the next attempt.
+	nextStepDelay   = 50 * time.Millisecond // a step is done, and another follows
+	pollInterval    = 2 * time.Second       // Kubernetes is at work, such as on a resize
+	blockedInterval = 30 * time.Second      // the change waits for a rollout, a node or the server
+	refusedInterval = 10 * time.Minute      // a person has to change the workload or the cluster
 )
 
 // Actuator resizes workloads. It implements agent.Actuator.
@@ -100,7 +100,7 @@ func (a *Actuator) Apply(ctx context.Context, r *tidemarkv1.Recommendation) (*ti
 	return size, err
 }
 
-// apply takes the next step. If none is left, it returns what the service has.
+// apply takes the next step. If none is left, it returns the size and the limits of the service.
 func (c *change) apply(ctx context.Context) (*tidemarkv1.Size, *tidemarkv1.Limits, error) {
 	r := c.recommendation
 	if c.workload.isAsleep() {
@@ -140,14 +140,14 @@ func (c *change) describeError(err error) error {
 	return err
 }
 
-// hasBegunScaleDown reports whether the workload may have lost anything, in this step or an earlier one.
+// hasBegunScaleDown reports whether the workload may have lost any CPU, memory or replica, in this step or an earlier one.
 func (c *change) hasBegunScaleDown() bool {
 	current := c.recommendation.GetCurrent()
 	hasLess := func(pod *corev1.Pod) bool { return !hasSize(c.resourcesOf(pod), growth(c.resourcesOf(pod), current)) }
 	return c.hasChanged || c.findPod(hasLess) != nil || c.workload.replicas < current.GetReplicas() || c.note != nil && c.note.Rollback != nil
 }
 
-// Size returns what a service has, or nil if it has no pods. If its pods differ, it has what the smallest one has.
+// Size returns the size of a service, or nil if it has no pods. If its pods differ, the smallest one counts.
 func (a *Actuator) Size(ctx context.Context, service string) (*tidemarkv1.Size, error) {
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
@@ -227,7 +227,7 @@ func (c *change) stepInPlace(ctx context.Context) error {
 		if err := c.revertResizes(ctx); err != nil {
 			return err
 		}
-		return c.changed(ctx, atOnce, "took back a resize that the node of the pod %s had no room for", pod.Name)
+		return c.changed(ctx, nextStepDelay, "took back a resize that the node of the pod %s had no room for", pod.Name)
 	}
 	grew, err := c.grow(ctx)
 	restoring := c.restore(ctx) // neither waits for the other
@@ -253,12 +253,12 @@ func (c *change) stepInPlace(ctx context.Context) error {
 		return c.scale(ctx, replicas)
 	}
 	if missing := int(replicas) - len(c.pods); missing != 0 && !c.DryRun {
-		return wait(soon, "it has %d pods, and should have %d", len(c.pods), replicas)
+		return wait(pollInterval, "it has %d pods, and should have %d", len(c.pods), replicas)
 	}
 	return nil
 }
 
-// replicas returns how many there should be. If the recommendation does not change them, that is the current number.
+// replicas returns the desired number of replicas. If the recommendation does not change them, that is the current number.
 func (c *change) replicas() int32 {
 	has, gets := c.recommendation.GetCurrent().GetReplicas(), c.recommendation.GetTarget().GetReplicas()
 	if gets == 0 || gets == has || isSidecar(c.recommendation) {
@@ -321,6 +321,6 @@ func wait(delay time.Duration, format string, args ...any) error {
 // refuse is an error that says why a change is not made unless somebody changes the workload or the cluster.
 func refuse(format string, args ...any) error {
 	return &agent.Error{
-		Err: fmt.Errorf(format, args...), Outcome: tidemarkv1.ScalingOutcome_SCALING_OUTCOME_REFUSED, RetryAfter: refused,
+		Err: fmt.Errorf(format, args...), Outcome: tidemarkv1.ScalingOutcome_SCALING_OUTCOME_REFUSED, RetryAfter: refusedInterval,
 	}
 }

@@ -147,8 +147,8 @@ func (f *fieldChange) checkMember(m *member) error {
 		return refuse("%s, and %v", shared, err)
 	}
 	switch {
-	case m.recommendation == nil && f.controller != nil && time.Since(f.controller.started) < later:
-		return wait(soon, "%s, whose recommendation has not arrived yet", shared)
+	case m.recommendation == nil && f.controller != nil && time.Since(f.controller.started) < blockedInterval:
+		return wait(pollInterval, "%s, whose recommendation has not arrived yet", shared)
 	case m.recommendation == nil:
 		return refuse("%s, for which the agent has no recommendation: have it follow that service too", shared)
 	case isHeld(m.recommendation):
@@ -190,13 +190,13 @@ func (m *member) checkEvaluated(has, gets corev1.ResourceRequirements) error {
 		return nil
 	}
 	if pod := m.findPod(func(pod *corev1.Pod) bool { return !m.hasEvaluatedSize(pod) }); pod != nil {
-		return wait(later, "it is not scaled down, as the pod %s (%s) does not have the requests and limits that were evaluated",
+		return wait(blockedInterval, "it is not scaled down, as the pod %s (%s) does not have the requests and limits that were evaluated",
 			pod.Name, describeSize(m.resourcesOf(pod)))
 	}
 	for _, name := range sizes {
 		declared := amountIn(sizeOf(has), name)
 		if amountIn(sizeOf(gets), name) < declared && declared > amountIn(m.recommendation.GetCurrent(), name) && m.inPlace(name) == 0 {
-			return wait(later, "it is not scaled down, as the custom resource has more %s than was evaluated", name)
+			return wait(blockedInterval, "it is not scaled down, as the custom resource has more %s than was evaluated", name)
 		}
 	}
 	return nil
@@ -289,7 +289,7 @@ func (f *fieldChange) explainNeed(name corev1.ResourceName, amount int64) (err e
 		if !isBraked || amountIn(r.GetRecommended(), name) >= amount {
 			return refuse("%s also sets the size of %s, which keeps its %s: the busiest of them decides", f.field, r.GetService(), name)
 		}
-		err = wait(later, "%s also sets the size of %s, which waits for the brake", f.field, r.GetService())
+		err = wait(blockedInterval, "%s also sets the size of %s, which waits for the brake", f.field, r.GetService())
 	}
 	return err
 }

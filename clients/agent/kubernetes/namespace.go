@@ -89,7 +89,7 @@ func (k *Controller) runNamespaces(ctx context.Context) error {
 	for {
 		select {
 		case <-k.newNamespace:
-		case <-time.After(later):
+		case <-time.After(blockedInterval):
 		case <-ctx.Done():
 			return ctx.Err()
 		}
@@ -149,7 +149,7 @@ func (n *namespace) run(ctx context.Context) {
 		delay := never
 		var warning error
 		if err != nil {
-			delay = soon
+			delay = pollInterval
 		} else if len(missing) > 0 {
 			delay = rightsInterval
 			warning = fmt.Errorf("in the namespace %s the agent may not %s, so crash loops and new pods may keep their size: "+

@@ -105,9 +105,9 @@ func (w *workload) checkOperatorIdle() error {
 	case r == nil:
 		return nil
 	case r.Paused() != "":
-		return wait(later, "the %s is paused: %s", r, r.Paused())
+		return wait(blockedInterval, "the %s is paused: %s", r, r.Paused())
 	case r.Rolling() != "":
-		return wait(5*soon, "the %s is rolling or not ready: %s", r, r.Rolling())
+		return wait(5*pollInterval, "the %s is rolling or not ready: %s", r, r.Rolling())
 	default:
 		return nil
 	}
@@ -315,7 +315,7 @@ func (n *namespace) checkOperators(ctx context.Context) {
 		for _, kind := range k.actuator.Operators.enabled() {
 			warning, err := n.checkOperator(ctx, kind)
 			if err != nil { // namespace.run reports an outage
-				delay = later
+				delay = blockedInterval
 			} else if warning != "" {
 				warnings = append(warnings, "--operator "+kind.Name+": "+warning)
 			}

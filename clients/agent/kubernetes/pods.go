@@ -18,8 +18,8 @@ import (
 // maxDeferral is how long a pod may wait for room on its node before it is replaced, if that is allowed.
 const maxDeferral = 5 * time.Minute
 
-// grow gives pods more in place, whatever the state of the others and of a rollout: that harms nobody, and may be what a rollout
-// waits for. It reports whether it did, without an error only in a dry run.
+// grow applies resource increases in place. That is safe whatever the state of other pods and of a rollout, and may be what the
+// rollout waits for. It reports whether it has resized a pod, which comes without an error only in a dry run.
 func (c *change) grow(ctx context.Context) (bool, error) {
 	isQuiet := c.checkQuiet() == nil
 	mayShrink := isQuiet && c.checkScaleDown() == nil
@@ -39,7 +39,7 @@ func (c *change) grow(ctx context.Context) (bool, error) {
 		if hasSize(c.resourcesOf(pod), size) || restarts && (isReady(pod) || c.checkRestart("") != nil) {
 			continue
 		}
-		err := c.resizePod(ctx, pod, size, atOnce)
+		err := c.resizePod(ctx, pod, size, nextStepDelay)
 		if !isImpossibleInPlace(err) {
 			return true, err
 		}
@@ -74,7 +74,7 @@ func (c *change) resize(ctx context.Context) error {
 	if err := c.checkSteady(); err != nil {
 		return err
 	}
-	err := c.resizePod(ctx, next, c.targetOf(next), soon)
+	err := c.resizePod(ctx, next, c.targetOf(next), pollInterval)
 	if isImpossibleInPlace(err) {
 		return c.rollOut(ctx, err.Error())
 	}
@@ -84,11 +84,11 @@ func (c *change) resize(ctx context.Context) error {
 // checkSteady returns an error unless all replicas are ready and no container of theirs is being resized.
 func (c *change) checkSteady() error {
 	if ready := c.countReady(); ready < int(c.workload.replicas) {
-		return wait(soon, "only %d of its %d replicas are ready: pods are not resized until all are", ready, c.workload.replicas)
+		return wait(pollInterval, "only %d of its %d replicas are ready: pods are not resized until all are", ready, c.workload.replicas)
 	}
 	for i := range c.pods {
 		if isResizing(&c.pods[i]) {
-			return wait(soon, "the pod %s is being resized", c.pods[i].Name)
+			return wait(pollInterval, "the pod %s is being resized", c.pods[i].Name)
 		}
 	}
 	return nil
@@ -98,7 +98,7 @@ func (c *change) checkSteady() error {
 func (c *change) finish(ctx context.Context) error {
 	for i := range c.pods {
 		if state, ok := c.staleCgroup(&c.pods[i]); ok {
-			delay := min(later, max(soon, time.Since(state.since)/4))
+			delay := min(blockedInterval, max(pollInterval, time.Since(state.since)/4))
 			return wait(delay, "the pod %s was resized while it was down, and the new memory limit is not in force yet", c.pods[i].Name)
 		}
 	}
@@ -125,7 +125,7 @@ func (c *change) resizePod(ctx context.Context, pod *corev1.Pod, size *tidemarkv
 	to := resized(from, size, c.recommendation.GetTargetLimits())
 	err := c.patchPod(ctx, pod, c.container, to)
 	if apierrors.IsNotFound(err) {
-		return wait(soon, "resize the pod %s: it is gone, or the API server is older than Kubernetes 1.33: %w", pod.Name, err)
+		return wait(pollInterval, "resize the pod %s: it is gone, or the API server is older than Kubernetes 1.33: %w", pod.Name, err)
 	}
 	if err != nil {
 		return err
@@ -176,7 +176,7 @@ func (c *change) checkResize(ctx context.Context, pod *corev1.Pod) error {
 		if time.Since(pending.LastTransitionTime.Time) > maxDeferral && c.checkRestart("") == nil {
 			return c.replacePod(ctx, pod, pending.Message)
 		}
-		return wait(later, "the node of the pod %s has no room at the moment: %s", pod.Name, pending.Message)
+		return wait(blockedInterval, "the node of the pod %s has no room at the moment: %s", pod.Name, pending.Message)
 	}
 	if c.cannotLowerLimit(pod) {
 		return c.keepLimit(ctx, pod)
@@ -184,12 +184,12 @@ func (c *change) checkResize(ctx context.Context, pod *corev1.Pod) error {
 	has := c.statusOf(pod).Resources
 	progress := kube.Condition(pod, corev1.PodResizeInProgress)
 	if progress != nil && progress.Reason == corev1.PodReasonError { // such as memory that is in use
-		return wait(later, "the node of the pod %s could not resize it yet: %s", pod.Name, progress.Message)
+		return wait(blockedInterval, "the node of the pod %s could not resize it yet: %s", pod.Name, progress.Message)
 	}
 	if isSeen(pod) && progress == nil && has != nil && sameSize(*has, c.resourcesOf(pod)) {
 		return nil
 	}
-	return wait(soon, "the pod %s is being resized", pod.Name)
+	return wait(pollInterval, "the pod %s is being resized", pod.Name)
 }
 
 // replacePod changes the template since the node of a pod cannot give it the size. If that is refused, no pod asks any longer
@@ -205,7 +205,7 @@ func (c *change) replacePod(ctx context.Context, pod *corev1.Pod, reason string)
 // checkScheduled returns an error while no node takes a pod.
 func checkScheduled(pod *corev1.Pod) error {
 	if condition := unschedulable(pod); condition != nil {
-		return wait(later, "there is no node for the pod %s: %s", pod.Name, condition.Message)
+		return wait(blockedInterval, "there is no node for the pod %s: %s", pod.Name, condition.Message)
 	}
 	return nil
 }

@@ -98,7 +98,7 @@ func (c *change) patchField(ctx context.Context, field *operator.Field, patch []
 	return nil
 }
 
-var errConflict = wait(atOnce, "its custom resource has just been changed")
+var errConflict = wait(nextStepDelay, "its custom resource has just been changed")
 
 // refuseUndoneField is like workload.refuseUndone, for a field that no longer has what was recorded.
 func (c *change) refuseUndoneField(field *operator.Field, record *fieldRecord) error {

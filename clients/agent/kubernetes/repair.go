@@ -39,14 +39,14 @@ func (c *change) needsRepair(pod *corev1.Pod) bool {
 // repair takes the next step to bring a memory limit into force. In order of preference, it nudges the container while it runs,
 // nudges a running container beside it, replaces the pod, or nudges the container as it starts. The error says what stands in
 // the way.
-func (c *upkeep) repair(ctx context.Context, pod *corev1.Pod) error {
+func (c *containerReconciler) repair(ctx context.Context, pod *corev1.Pod) error {
 	state, _ := c.staleCgroup(pod)
 	if state.version != pod.ResourceVersion || isResizing(pod) && resizeObstacle(pod) == nil {
 		return nil // the next event of the pod tells more
 	}
 	mayNudge := !isResizing(pod) && (state.nudges < nudgeBurst || time.Since(state.nudged) > nudgeInterval)
 	if running := c.statusOf(pod).State.Running; running != nil {
-		hasSurvived := time.Since(running.StartedAt.Time) > later && time.Since(state.nudged) > later
+		hasSurvived := time.Since(running.StartedAt.Time) > blockedInterval && time.Since(state.nudged) > blockedInterval
 		if mayNudge || hasSurvived {
 			return c.nudge(ctx, pod, c.containerOf(pod))
 		}
@@ -73,8 +73,8 @@ func (c *upkeep) repair(ctx context.Context, pod *corev1.Pod) error {
 	}
 	// Nudges come in pairs: the first starts the container, and the second is waiting when the kubelet next looks at it. The
 	// kubelet looks once a second, so the pairs begin at random times.
-	if state.nudges%2 == 0 && time.Since(state.nudged) < 2*soon {
-		c.again = min(c.again, 2*soon-time.Since(state.nudged)+rand.N(time.Second))
+	if state.nudges%2 == 0 && time.Since(state.nudged) < 2*pollInterval {
+		c.again = min(c.again, 2*pollInterval-time.Since(state.nudged)+rand.N(time.Second))
 		return err
 	}
 	return errors.Join(err, c.nudge(ctx, pod, c.containerOf(pod)))
@@ -97,7 +97,7 @@ func (c *change) nudge(ctx context.Context, pod *corev1.Pod, container *corev1.C
 }
 
 // replace evicts a pod that is down, if its successor will get the new size.
-func (c *upkeep) replace(ctx context.Context, pod *corev1.Pod) error {
+func (c *containerReconciler) replace(ctx context.Context, pod *corev1.Pod) error {
 	if err := c.checkReplaceable(pod); err != nil {
 		return err
 	}
@@ -122,7 +122,7 @@ func (c *upkeep) replace(ctx context.Context, pod *corev1.Pod) error {
 	return nil
 }
 
-func (c *upkeep) checkReplaceable(pod *corev1.Pod) error {
+func (c *containerReconciler) checkReplaceable(pod *corev1.Pod) error {
 	w := c.workload
 	isStarting := func(other *corev1.Pod) bool { return !c.hasStarted(other) }
 	switch {
@@ -174,7 +174,7 @@ func (c *change) evict(ctx context.Context, pod *corev1.Pod, dryRun []string) er
 	err := c.Client.CoreV1().RESTClient().Post().Namespace(pod.Namespace).Resource("pods").Name(pod.Name).SubResource("eviction").
 		MaxRetries(0).Body(eviction).Do(ctx).Error()
 	if apierrors.IsConflict(err) {
-		return wait(soon, "the pod %s has just changed", pod.Name)
+		return wait(pollInterval, "the pod %s has just changed", pod.Name)
 	}
 	return err
 }

@@ -179,7 +179,7 @@ func (c *change) restore(ctx context.Context) error {
 			return err
 		}
 	}
-	return cmp.Or(c.revertResizes(ctx), c.changed(ctx, soon, "%v", c.failureError()))
+	return cmp.Or(c.revertResizes(ctx), c.changed(ctx, pollInterval, "%v", c.failureError()))
 }
 
 func (c *change) restoreNote(ctx context.Context, reason string) error {
@@ -247,7 +247,7 @@ func (c *change) keepLimit(ctx context.Context, pod *corev1.Pod) error {
 	gets := *asked.DeepCopy()
 	gets.Limits[corev1.ResourceMemory] = *has.Limits.Memory()
 	if !asked.Requests.Memory().Equal(*asked.Limits.Memory()) {
-		return cmp.Or(c.patchPod(ctx, pod, c.container, gets), wait(soon, "kept the limit, as %s", reason))
+		return cmp.Or(c.patchPod(ctx, pod, c.container, gets), wait(pollInterval, "kept the limit, as %s", reason))
 	}
 	gets.Requests[corev1.ResourceMemory] = *has.Limits.Memory()
 	note := c.draftNote(*has)

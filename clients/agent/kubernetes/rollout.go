@@ -42,7 +42,7 @@ func (c *change) rollOut(ctx context.Context, reason string) error {
 			}
 		}
 		if w.rollingOut || len(c.pods) < int(w.replicas) {
-			return wait(later, "its pods are being replaced: %d of %d are new, and %d are ready", w.updated, w.replicas, c.countReady())
+			return wait(blockedInterval, "its pods are being replaced: %d of %d are new, and %d are ready", w.updated, w.replicas, c.countReady())
 		}
 		// Not again for every recommendation: each time, replicas would be missing for minutes.
 		if own, _, _ := w.lastChanges("template", sizeAnnotation); time.Since(own) < 24*time.Hour {
@@ -84,7 +84,7 @@ func (c *change) rollOut(ctx context.Context, reason string) error {
 	if err := c.applyTemplate(ctx, gets); err != nil {
 		return err
 	}
-	return c.changed(ctx, later, "changed the template, which replaces its pods: %s", describe(c.templateContainer().Resources, gets))
+	return c.changed(ctx, blockedInterval, "changed the template, which replaces its pods: %s", describe(c.templateContainer().Resources, gets))
 }
 
 // updateTemplate gives the size of the pods to the template if that restarts nothing. A request that follows the load would add a
@@ -216,7 +216,7 @@ func (c *change) checkRestartOf(replicas int32, reason string) error {
 // checkBudgets returns an error while a replica that serves must not be restarted.
 func (c *change) checkBudgets(ctx context.Context, reason string) error {
 	if ready := c.countReady(); ready < int(c.workload.replicas) && c.disruption() != tidemarkv1.Disruption_DISRUPTION_RESTART {
-		return wait(soon, "%s, but only %d of %d are ready", reason, ready, c.workload.replicas)
+		return wait(pollInterval, "%s, but only %d of %d are ready", reason, ready, c.workload.replicas)
 	}
 	budgets, err := c.Client.PolicyV1().PodDisruptionBudgets(c.workload.Namespace).List(ctx, metav1.ListOptions{})
 	if err != nil {
@@ -229,7 +229,7 @@ func (c *change) checkBudgets(ctx context.Context, reason string) error {
 	for _, budget := range budgets.Items {
 		selector, err := metav1.LabelSelectorAsSelector(budget.Spec.Selector)
 		if err == nil && selector.Matches(labels.Set(podLabels)) && budget.Status.DisruptionsAllowed < 1 {
-			return wait(later, "%s, but the PodDisruptionBudget %s allows no disruption now", reason, budget.Name)
+			return wait(blockedInterval, "%s, but the PodDisruptionBudget %s allows no disruption now", reason, budget.Name)
 		}
 	}
 	return nil

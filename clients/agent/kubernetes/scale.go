@@ -18,7 +18,7 @@ func (c *change) scale(ctx context.Context, replicas int32) error {
 		return delegate("its replicas are left to `tidemark agent keda` and the HorizontalPodAutoscaler %s", c.autoscalers[0].Name)
 	}
 	if seen := c.recommendation.GetCurrent().GetReplicas(); replicas < w.replicas && seen != w.replicas {
-		return wait(later, "it has %d replicas, but was evaluated with %d: none is removed until it has been evaluated again", w.replicas, seen)
+		return wait(blockedInterval, "it has %d replicas, but was evaluated with %d: none is removed until it has been evaluated again", w.replicas, seen)
 	}
 	if err := c.checkController(); err != nil && w.operated == nil {
 		return err
@@ -44,10 +44,10 @@ func (c *change) scale(ctx context.Context, replicas int32) error {
 		"spec":     map[string]any{"replicas": replicas},
 	})
 	if apierrors.IsConflict(err) {
-		return wait(soon, "it has just been changed")
+		return wait(pollInterval, "it has just been changed")
 	}
 	if err != nil {
 		return err
 	}
-	return c.changed(ctx, soon, "scaled %s replicas", change)
+	return c.changed(ctx, pollInterval, "scaled %s replicas", change)
 }

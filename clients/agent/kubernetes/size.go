@@ -14,7 +14,7 @@ import (
 
 var sizes = []corev1.ResourceName{corev1.ResourceCPU, corev1.ResourceMemory}
 
-// requests returns what a container with a size asks for. What is not known is left out.
+// requests converts a size to a ResourceList. Unknown amounts are left out.
 func requests(size *tidemarkv1.Size) corev1.ResourceList {
 	list := corev1.ResourceList{}
 	if cpu := size.GetCpuMillis(); cpu > 0 {

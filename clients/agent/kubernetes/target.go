@@ -136,7 +136,7 @@ func (c *change) checkScaleDown() error {
 	}
 	odd := c.findPod(func(pod *corev1.Pod) bool { return !c.hasEvaluatedSize(pod) })
 	if odd != nil && c.reportedWorkload(r) != nil {
-		return wait(later, "it is not scaled down, as the pod %s (%s) does not have the requests and limits that were evaluated",
+		return wait(blockedInterval, "it is not scaled down, as the pod %s (%s) does not have the requests and limits that were evaluated",
 			odd.Name, describeSize(c.resourcesOf(odd)))
 	}
 	if c.hasFailed(resized(c.resourcesOf(shrinking), r.GetTarget(), r.GetTargetLimits())) {

@@ -19,8 +19,9 @@ import (
 
 const never = time.Duration(math.MaxInt64)
 
-// upkeep is one look at a container of a workload between changes. Its recommendation is the latest, or nil if none is known.
-type upkeep struct {
+// containerReconciler holds the state of one reconcile pass over a container of a workload, between changes. Its recommendation is
+// the latest, or nil if none is known.
+type containerReconciler struct {
 	*change
 
 	main  string        // the workload's main container, if it is known
@@ -35,29 +36,29 @@ func (k *Controller) reconcile(ctx context.Context, key workloadKey) time.Durati
 	state := k.lock(key)
 	defer k.unlock(key, state)
 
-	var upkeeps []*upkeep
+	var reconcilers []*containerReconciler
 	var err error
 	if namespace := k.namespace(key.namespace); namespace.isSynced() {
-		upkeeps, err = k.survey(ctx, namespace, key, state)
+		reconcilers, err = k.survey(ctx, namespace, key, state)
 	}
-	if slices.ContainsFunc(upkeeps, func(c *upkeep) bool { return c.nextAction() != nil }) {
-		upkeeps, err = k.survey(ctx, k.actuator, key, state)
+	if slices.ContainsFunc(reconcilers, func(c *containerReconciler) bool { return c.nextAction() != nil }) {
+		reconcilers, err = k.survey(ctx, k.actuator, key, state)
 	}
 	if err != nil {
 		k.actuator.Logger.WarnContext(ctx, "cannot read a workload", "namespace", key.namespace, "name", key.name, "error", err)
-		return 5 * soon
+		return 5 * pollInterval
 	}
-	if len(upkeeps) == 0 {
+	if len(reconcilers) == 0 {
 		maps.DeleteFunc(state.containers, func(id containerID, _ *containerState) bool { return id.kind == key.kind })
 	}
 
 	again, hasActed := never, false
 	var problem, warning error
-	for _, c := range upkeeps {
+	for _, c := range reconcilers {
 		switch action := c.nextAction(); {
 		case action == nil:
 		case hasActed: // what was read is out of date
-			c.again = soon
+			c.again = pollInterval
 		default:
 			hasActed = c.run(ctx, action)
 		}
@@ -70,8 +71,8 @@ func (k *Controller) reconcile(ctx context.Context, key workloadKey) time.Durati
 	return again
 }
 
-// survey returns an upkeep for each container of a workload that has a recommendation or a note.
-func (k *Controller) survey(ctx context.Context, from reader, key workloadKey, state *workloadState) ([]*upkeep, error) {
+// survey returns a reconciler for each container of a workload that has a recommendation or a note.
+func (k *Controller) survey(ctx context.Context, from reader, key workloadKey, state *workloadState) ([]*containerReconciler, error) {
 	w, err := from.getWorkload(ctx, key)
 	if apierrors.IsNotFound(err) || isRefused(err) { // Apply reports a refusal
 		return nil, nil
@@ -105,27 +106,27 @@ func (k *Controller) survey(ctx context.Context, from reader, key workloadKey, s
 	if err != nil {
 		return nil, err
 	}
-	var upkeeps []*upkeep
+	var reconcilers []*containerReconciler
 	for _, container := range slices.Sorted(maps.Keys(byContainer)) {
 		c := k.actuator.newChange(w, container, pods, byContainer[container])
 		c.controller, c.state = k, state.container(c)
 		c.state.wasNoted = c.state.wasNoted || c.note != nil
-		upkeeps = append(upkeeps, &upkeep{change: c, main: main, again: never})
+		reconcilers = append(reconcilers, &containerReconciler{change: c, main: main, again: never})
 	}
-	return upkeeps, nil
+	return reconcilers, nil
 }
 
 // nextAction returns what to do now, or nil.
-func (c *upkeep) nextAction() func(context.Context) error {
+func (c *containerReconciler) nextAction() func(context.Context) error {
 	if c.lacksPod() || c.findPod(c.lacksRoom) != nil {
-		c.again = soon
+		c.again = pollInterval
 	}
 	if isHeld(c.recommendation) {
 		return nil
 	}
 	// A missing replica is worse than a change, so an outage does not stop a restore. A new agent first waits to hear of holds.
 	pause := c.controller.paused()
-	mayBeHeld := c.recommendation == nil && time.Since(c.controller.started) < later
+	mayBeHeld := c.recommendation == nil && time.Since(c.controller.started) < blockedInterval
 	if c.restoreReason() != "" && !isStopped(pause) && !mayBeHeld {
 		return c.restore
 	}
@@ -134,13 +135,13 @@ func (c *upkeep) nextAction() func(context.Context) error {
 	}
 	action := c.dueAction()
 	if action != nil && pause != agent.NotPaused && (pause != agent.PausedByReconnect || c.findPod(c.needsRepair) == nil) {
-		c.again = soon
+		c.again = pollInterval
 		return nil
 	}
 	return action
 }
 
-func (c *upkeep) dueAction() func(context.Context) error {
+func (c *containerReconciler) dueAction() func(context.Context) error {
 	if pod := c.findPod(c.cannotLowerLimit); pod != nil {
 		return func(ctx context.Context) error { return c.keepLimit(ctx, pod) }
 	}
@@ -176,9 +177,9 @@ func (c *upkeep) dueAction() func(context.Context) error {
 }
 
 // run takes an action, and reports whether it has changed a pod.
-func (c *upkeep) run(ctx context.Context, action func(context.Context) error) bool {
+func (c *containerReconciler) run(ctx context.Context, action func(context.Context) error) bool {
 	before, others := slices.Clone(c.pods), c.otherPods
-	c.again = later
+	c.again = blockedInterval
 	if err := action(ctx); err != nil {
 		if c.state.lastError == nil || err.Error() != c.state.lastError.Error() {
 			c.Logger.WarnContext(ctx, "a pod does not have its size", "workload", c.workload.String(), "container", c.container, "reason", err)
@@ -189,7 +190,7 @@ func (c *upkeep) run(ctx context.Context, action func(context.Context) error) bo
 }
 
 // fixPods gives new pods the noted size, and repairs resizes that did not take. It returns the first error.
-func (c *upkeep) fixPods(ctx context.Context) error {
+func (c *containerReconciler) fixPods(ctx context.Context) error {
 	var first error
 	for i := range c.pods {
 		var err error
@@ -247,7 +248,7 @@ func (c *change) isBlocked(pod *corev1.Pod) bool {
 }
 
 // diagnose returns what people should know. Too little for a container is a problem; a scale-down that fails is a warning.
-func (c *upkeep) diagnose() (problem, warning error) {
+func (c *containerReconciler) diagnose() (problem, warning error) {
 	report := func(has, lacks corev1.ResourceRequirements, err error) {
 		if hasSize(has, growth(has, sizeOf(lacks))) {
 			warning = err
@@ -257,7 +258,7 @@ func (c *upkeep) diagnose() (problem, warning error) {
 	}
 	isSettled := true
 	isOverdue := func(since time.Time) bool {
-		isSettled, c.again = false, min(c.again, 5*soon)
+		isSettled, c.again = false, min(c.again, 5*pollInterval)
 		return time.Since(since) > maxRepair
 	}
 	cause := ""
@@ -296,7 +297,7 @@ func (c *upkeep) diagnose() (problem, warning error) {
 }
 
 // join adds the container's error to those of the workload.
-func (c *upkeep) join(others, err error) error {
+func (c *containerReconciler) join(others, err error) error {
 	switch {
 	case err == nil:
 		return others

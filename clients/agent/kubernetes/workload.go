@@ -267,13 +267,13 @@ func (c *change) checkQuiet() error {
 		return err
 	}
 	if w.paused {
-		return wait(later, "it is paused")
+		return wait(blockedInterval, "it is paused")
 	}
 	if !w.seen {
-		return wait(soon, "its controller has not seen its latest change")
+		return wait(pollInterval, "its controller has not seen its latest change")
 	}
 	if w.rollingOut && !c.isOwnRollout() {
-		return wait(later, "another rollout is in progress")
+		return wait(blockedInterval, "another rollout is in progress")
 	}
 	return nil
 }

@@ -69,7 +69,8 @@ linters:
         kubernetes:
           files: ["**/internal/model/**", "**/internal/clickhouse/**", "**/recommender/**"]
           deny:
-            - {pkg: k8s.io, desc: rules about Kubernetes are in internal/kube}
+            - {pkg: k8s.io/client-go, desc: rules about Kubernetes are in internal/kube}
+            - {pkg: k8s.io/api/, desc: rules about Kubernetes are in internal/kube}
         outside:
           files: ["**/sources/**", "**/clients/**", "**/internal/relay/**", "!$test"]
           deny:

@@ -76,7 +76,7 @@ func TestEachRoleHasTheRightsItNeeds(t *testing.T) {
 			e.Grants = append(e.Grants, "SET DEFINER ON *")
 		}
 		e.Start(t)
-		db := e.Address.Connect(t)
+		db := e.Connect(t)
 		for i, err := range work[role.Name](db) {
 			require.NoError(t, err, "%s, call %d", role.Name, i)
 		}

@@ -21,7 +21,7 @@ func replicas(t *testing.T) (engines []*clickhousetest.Engine) {
 	for cores := range int64(2) {
 		e := clickhousetest.NewEngine(t)
 		e.Start(t)
-		db := e.Address.Connect(t)
+		db := e.Connect(t)
 		require.NoError(t, db.Apply(t.Context(), clickhouse.Schema{}))
 		require.NoError(t, db.SaveSizes(t.Context(), []model.Service{{Name: "a/b", Size: gib(1000*(cores+1), 1, 1)}}))
 		engines = append(engines, e)

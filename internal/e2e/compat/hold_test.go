@@ -28,7 +28,11 @@ func TestReleasedAgentObeysAHoldWithoutClickHouse(t *testing.T) {
 		s.start(released, "watch").await("HOLD")
 		time.Sleep(time.Second)
 		require.NoError(t, os.Remove(stop))
-		agent.await("going on")
+		if released.version == first {
+			agent.await("going on")
+		} else {
+			agent.await("resumed")
+		}
 		time.Sleep(2 * time.Second)
 		require.NoFileExists(t, applied)
 

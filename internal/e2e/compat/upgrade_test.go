@@ -23,8 +23,11 @@ func (s *site) dump() map[string][]string {
 	tables := map[string][]string{}
 	for _, table := range s.column("SELECT name FROM system.tables WHERE database = 'tidemark' AND engine LIKE '%MergeTree'") {
 		columns := "*"
-		if table == "service_recommendations" { // a server replaces these rows; their history has to stay
+		switch table { // A running product replaces the rows of these tables.
+		case "service_recommendations":
 			columns = "service"
+		case "component_reports":
+			columns = "name"
 		}
 		// Settings of deduplication and merges change. The rest of a definition has to stay.
 		const added = `, (\w*deduplication_window\w* = 0|(min_parts_to_merge_at_once|merge_selector_base|max_bytes_to_merge_at_max_space_in_pool) = \d+)`

@@ -14,7 +14,7 @@ export RAPID_SEED ?= 1
 # The linter runs all of vet's checks.
 RESULTS ?=
 go_test = TIDEMARK_SUITE=$1 $(if $(RESULTS),$(GOTESTSUM) --format pkgname --hide-summary skipped --jsonfile "$$(mktemp $(abspath $(RESULTS))/$1.XXXXXX.json)" --,go test) -vet=off
-race_test = CGO_ENABLED=1 $(call go_test,$1) -race -shuffle=on -timeout 30m
+race_test = CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 $(call go_test,$1) -race -shuffle=on -timeout 30m
 
 # $(call packages,WITH,WITHOUT) lists the packages outside internal/e2e that have tests, and that import something that matches the
 # first pattern and nothing that matches the second. So a new package joins its suites by what it imports.

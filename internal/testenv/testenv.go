@@ -35,6 +35,15 @@ func Slow(tb testing.TB) {
 	}
 }
 
+// SingleThreaded skips a test in `make test-race`, as `make test` runs it. It is for long computations that start no goroutine, which
+// the race detector only makes ten times slower.
+func SingleThreaded(tb testing.TB) {
+	tb.Helper()
+	if suite() == "race" {
+		tb.Skip("it starts no goroutine: make test runs it")
+	}
+}
+
 // Require skips a test if an error says that one of its tools is missing. Under make, which provides the tools, the test fails.
 func Require(tb testing.TB, missing error) {
 	tb.Helper()

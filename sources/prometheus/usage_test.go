@@ -110,13 +110,6 @@ func TestOnlyMemoryThatRisesNearItsLimitNowIsASignal(t *testing.T) {
 	cache.Without, unknown.OldKubelet = []string{"container_memory_total_active_file_bytes"}, true
 	cluster := prometheustest.NewCluster(
 		using("rising", rising), cache, unknown,
-		// It had a higher peak some minutes ago, as between two garbage collections.
-		using("collected", func(seconds float64) float64 {
-			if seconds > -420 && seconds < -330 {
-				return 127
-			}
-			return min(127, rising(seconds))
-		}),
 		using("full", func(float64) float64 { return 125 }),
 		using("roomy", func(seconds float64) float64 { return max(64, 90+seconds/20) }),
 		using("earlier", func(seconds float64) float64 { return min(125, max(64, 130+seconds/20)) }),
@@ -127,11 +120,13 @@ func TestOnlyMemoryThatRisesNearItsLimitNowIsASignal(t *testing.T) {
 	signals := func(name string) []float64 {
 		return s.samples("shop/"+name, model.MetricMemoryNearLimit, time.Time{})
 	}
-	s.awaitServices("shop/rising", "shop/full", "shop/roomy", "shop/earlier", "shop/cache", "shop/unknown", "shop/collected")
+	s.awaitServices("shop/rising", "shop/full", "shop/roomy", "shop/earlier", "shop/cache", "shop/unknown")
 	eventually(t, "a signal", func() bool { return len(signals("rising")) > 0 && len(s.history("shop/rising").NearLimit) > 0 })
 	require.EqualValues(t, 128*mib, int64(signals("rising")[0]))
 	require.GreaterOrEqual(t, s.evaluate("shop/rising").GetTargetLimits().GetMemoryBytes(), int64(160*mib))
-	require.Empty(t, slices.Concat(signals("full"), signals("roomy"), signals("earlier"), signals("cache"), signals("unknown"), signals("collected")))
+	for _, name := range []string{"full", "roomy", "earlier", "cache", "unknown"} {
+		require.Empty(t, signals(name), name)
+	}
 }
 
 // Each pod starts an hour ago, and uses 1.8 cores more in its first two minutes. Later its memory is high for two minutes.

@@ -45,7 +45,7 @@ linters:
             - "!**/deploy/dist/**"
             - "!**/examples/embed/**"
             - "!**/internal/clickhouse/**"
-            - "!**/internal/demo/**"
+            - "!**/internal/demo/*.go"
             - "!**/internal/engine/**"
             - "!**/internal/report/whatif/**"
             - "!**/internal/testenv/**"

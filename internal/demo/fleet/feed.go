@@ -5,13 +5,19 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
+// Tables is where a fleet is written, such as a *clickhouse.DB.
+type Tables interface {
+	SaveSamples(ctx context.Context, samples []model.Sample) error
+	SaveSizes(ctx context.Context, services []model.Service) error
+	SaveUsage(ctx context.Context, usage map[string][]recommender.Slot) error
+}
+
 // Scrape writes what services use at the given time, as their exporters would. Services are named by their index.
-func (f *Fleet) Scrape(ctx context.Context, tables *clickhouse.DB, at time.Time, services ...int) error {
+func (f *Fleet) Scrape(ctx context.Context, tables Tables, at time.Time, services ...int) error {
 	var samples []model.Sample
 	for _, i := range services {
 		service := &f.Services[i]
@@ -33,7 +39,7 @@ func (f *Fleet) Scrape(ctx context.Context, tables *clickhouse.DB, at time.Time,
 }
 
 // SaveSizes writes what services have now, as their platform would. Services are named by their index.
-func (f *Fleet) SaveSizes(ctx context.Context, tables *clickhouse.DB, at time.Time, services ...int) error {
+func (f *Fleet) SaveSizes(ctx context.Context, tables Tables, at time.Time, services ...int) error {
 	rows := make([]model.Service, len(services))
 	for n, i := range services {
 		rows[n] = f.Allocation(i, at)
@@ -79,7 +85,7 @@ func (f *Fleet) Slot(i int, start time.Time) recommender.Slot {
 }
 
 // SaveHistory writes the last 8 days of all services, and what they have. It returns the number of rows of usage.
-func (f *Fleet) SaveHistory(ctx context.Context, tables *clickhouse.DB, now time.Time) (int64, error) {
+func (f *Fleet) SaveHistory(ctx context.Context, tables Tables, now time.Time) (int64, error) {
 	rows := int64(0)
 	for batch := range slices.Chunk(f.All(), 100) {
 		usage := make(map[string][]recommender.Slot, len(batch))

@@ -235,7 +235,6 @@ func TestQueryErrorHarmsOnlyItsService(t *testing.T) {
 // A replica fetches a part after newer ones have been read.
 func TestSizeThatBecomesVisibleLateIsNoticed(t *testing.T) {
 	t.Parallel()
-	t.Parallel()
 	stack, db := startServer(t)
 	isKnown := func(service string) func() bool {
 		return func() bool {

@@ -1,4 +1,4 @@
-// Package testenv decides which tests run, and has the harnesses of tests below it. Every skip goes through this package, so that
+// Package testenv decides which tests run, and has the harnesses of tests below it. Tests skip through this package, so that
 // the command audit can tell a test that waits for its suite from one that never runs. docs/testing.md lists the suites.
 package testenv
 

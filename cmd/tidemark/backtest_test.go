@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/clickhousetest"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/backtest"
@@ -19,6 +20,7 @@ import (
 )
 
 func TestBacktestOfAFile(t *testing.T) {
+	testenv.SingleThreaded(t)
 	var usage strings.Builder
 	usage.WriteString("service,ts_unix,cpu_cores,mem_bytes\n")
 	for i := range 3 * 288 {
@@ -52,6 +54,7 @@ func TestBacktestOfAFile(t *testing.T) {
 }
 
 func TestBacktestOfClickHouse(t *testing.T) {
+	testenv.SingleThreaded(t)
 	address := clickhousetest.Migrated(t)
 	db := address.Connect(t)
 	require.NoError(t, db.SaveSizes(t.Context(), []model.Service{
@@ -116,6 +119,7 @@ func writeUsage(t *testing.T, row string) string {
 }
 
 func TestBacktestWarnsOfDoubtfulInput(t *testing.T) {
+	testenv.SingleThreaded(t)
 	const usage, header = "db,%d,1,1Gi", "service,prov_cpu_cores,prov_mem_bytes,Tier\n"
 	const services = header + "db,2,2Gi,gold"
 	policy := writePolicy(t, "policies: [{name: gold, labels: {tier: gold}}]")

@@ -13,6 +13,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/clickhousetest"
 	"github.com/tidemark-project/tidemark/recommender/size"
 	"github.com/tidemark-project/tidemark/server/servertest"
@@ -120,6 +121,7 @@ func TestEncodedOutput(t *testing.T) {
 
 // TestSettings finds a flag on the command line, in the environment and in the config file, in this order.
 func TestSettings(t *testing.T) {
+	testenv.SingleThreaded(t)
 	server := startServer(t)
 	file := filepath.Join(os.Getenv("XDG_CONFIG_HOME"), "tidemark", "config.yaml")
 	require.NoError(t, os.MkdirAll(filepath.Dir(file), 0o700))

@@ -23,6 +23,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/clickhousetest"
 	"github.com/tidemark-project/tidemark/internal/testenv/porttest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -206,6 +207,7 @@ func TestQueriesMayEndAtAnyMoment(t *testing.T) {
 }
 
 func TestConfigIsChecked(t *testing.T) {
+	testenv.SingleThreaded(t)
 	notPEM := filepath.Join(t.TempDir(), "ca.pem")
 	require.NoError(t, os.WriteFile(notPEM, []byte("x"), 0o600))
 	huge := filepath.Join(t.TempDir(), "huge")

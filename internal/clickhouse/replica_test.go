@@ -12,6 +12,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/clickhousetest"
 	"github.com/tidemark-project/tidemark/recommender"
 )
@@ -176,6 +177,7 @@ func TestSamplesThatBecomeVisibleLateBecomeUsage(t *testing.T) {
 }
 
 func TestAFinishedDayBecomesOnePart(t *testing.T) {
+	testenv.SingleThreaded(t)
 	db := newTables(t)
 	const table = "service_recommendation_history"
 	require.NoError(t, db.sql.Exec(t.Context(), "ALTER TABLE "+table+" MODIFY SETTING min_age_to_force_merge_seconds = 1"))

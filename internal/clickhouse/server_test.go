@@ -13,6 +13,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/stacktest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
@@ -82,6 +83,7 @@ func asUsage(service string, slots []recommender.Slot) *tidemarkv1.WriteUsageReq
 }
 
 func TestStorageDoesNotChangeTheDecision(t *testing.T) {
+	testenv.SingleThreaded(t)
 	stack, db := startServer(t)
 	now := time.Now()
 	created := recommender.Change{Time: now.AddDate(0, 0, -20), Size: gib(1000, 1, 1)}

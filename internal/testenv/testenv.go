@@ -35,12 +35,13 @@ func Slow(tb testing.TB) {
 	}
 }
 
-// SingleThreaded skips a test in `make test-race`, as `make test` runs it. It is for long computations that start no goroutine, which
-// the race detector only makes ten times slower.
+// SingleThreaded skips a test in the suites that repeat `make test` with the race detector. It is for tests that take seconds and
+// run nothing concurrently, such as a computation, a command that exits or a series of SQL statements. The detector would only make
+// them slower.
 func SingleThreaded(tb testing.TB) {
 	tb.Helper()
-	if suite() == "race" {
-		tb.Skip("it starts no goroutine: make test runs it")
+	if suite() == "race" || suite() == "prometheus" {
+		tb.Skip("it runs nothing concurrently: make test runs it")
 	}
 }
 

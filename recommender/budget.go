@@ -25,6 +25,7 @@ type budget struct {
 	anchor   int64 // what a person or a kill last set
 	floor    int64 // what all kills so far demand
 	nearAt   int64 // the limit of the latest near-limit signal
+	thrashAt int64 // the limit at which it last thrashed
 	series
 }
 
@@ -64,6 +65,10 @@ func newBudget(p *Policy, h *History) *budget {
 	for _, signal := range h.NearLimit {
 		events = append(events, event{h.replayTime(signal, changes), func() { b.nearAt = h.MemoryAt(signal) }})
 	}
+	for _, trouble := range h.troubleOf(TroubleThrashing, time.Time{}, h.Now) {
+		signal := trouble.signal()
+		events = append(events, event{h.replayTime(signal, changes), func() { b.thrashAt = h.MemoryAt(signal) }})
+	}
 	for _, change := range changes {
 		events = append(events, event{change.Time, func() { b.addChange(change) }})
 	}
@@ -94,12 +99,12 @@ func (b *budget) cap() int64 {
 	if b.base == 0 {
 		return size.MaxMemoryBytes
 	}
-	return max(b.policy.roundDown(size.Memory, maxGrowth*b.base), b.policy.roundUp(size.Memory, times(oomBumpRatio, b.base)))
+	return max(b.policy.roundMemoryDown(maxGrowth*b.base), b.policy.roundUp(size.Memory, times(oomBumpRatio, b.base)))
 }
 
 // capWithoutKill returns the most that the service may get until it is killed.
 func (b *budget) capWithoutKill() int64 {
-	return min(b.cap(), b.policy.roundDown(size.Memory, maxGrowthWithoutKill*b.anchor))
+	return min(b.cap(), b.policy.roundMemoryDown(maxGrowthWithoutKill*b.anchor))
 }
 
 func (b *budget) expire(now time.Time) {
@@ -121,7 +126,8 @@ func (b *budget) addKill(signal Signal) {
 	b.begin(max(had, b.capacity), signal.Time)
 	b.renewed = signal.Time
 	b.floor = max(b.floor, had, min(times(oomBumpRatio, had), b.cap()))
-	if signal.Kill && had > b.killedAt && !nearly(had, b.killedAt) && !signal.Time.After(b.loopUntil) {
+	restarts := signal.Kill || b.history.exitsWhenFull // and waits longer each time, so small raises would take very long
+	if restarts && had > b.killedAt && !nearly(had, b.killedAt) && !signal.Time.After(b.loopUntil) {
 		b.doubled = min(2*had, b.cap())
 	}
 	b.killedAt, b.loopUntil = max(b.killedAt, had), signal.Time.Add(crashLoopWindow)
@@ -137,12 +143,15 @@ func (b *budget) addChange(change Change) {
 	isForUsage := to > from && within(b.policy.roundUp(size.Memory, from+from/2)) && b.wasBusy(change.Time, from)
 	// In a crash loop, kills and sizes may be reported out of order, so the kill behind a raise need not have come yet.
 	isForKill := change.Time.Before(b.loopUntil) && !isForUsage || from < b.floor && within(b.policy.roundUp(size.Memory, 2*b.floor))
+	isForThrashing := to > from && from >= b.floor && nearly(b.thrashAt, from) && within(b.policy.roundUp(size.Memory, times(thrashingBumpRatio, from)))
 	switch {
 	case to == from:
 	case change.Origin == OriginOwner:
 		b.anchor, b.series = to, series{}
 	case to < from && to >= b.floor:
 		b.anchor = min(b.anchor, to)
+	case isForThrashing:
+		b.begin(from, change.Time)
 	case to > from && within(b.cap()) && isForKill:
 		b.anchor = to
 		if b.killedAt > 0 {

@@ -28,6 +28,11 @@ func (d *draft) keepsLimit(r size.Resource) bool {
 	return d.history.bursts(r) && d.policy.Limits != LimitsRatio
 }
 
+// memoryLimitMayFall reports whether a smaller memory request leaves a replica less to use.
+func (d *draft) memoryLimitMayFall() bool {
+	return !d.keepsLimit(size.Memory) && !d.history.unlimited(size.Memory)
+}
+
 // cpuLimitMayFall reports whether a smaller CPU request takes the limit down too. Where limits are unknown, measured throttling shows
 // that there is one.
 func (d *draft) cpuLimitMayFall() bool {
@@ -87,7 +92,7 @@ func (d *draft) largestRequest(capacity int64) int64 {
 	if d.keepsLimit(r) {
 		request = max(capacity, d.history.capacity(r)) - 1
 	}
-	return max(d.policy.roundDown(r, request), d.Current.Get(r))
+	return max(d.policy.roundMemoryDown(request), d.Current.Get(r))
 }
 
 // limitsFor returns the limits that go with new requests. A pod stays in its QoS class.

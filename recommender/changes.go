@@ -1,6 +1,7 @@
 package recommender
 
 import (
+	"sort"
 	"time"
 
 	"github.com/tidemark-project/tidemark/recommender/size"
@@ -36,6 +37,14 @@ func resizesOf(changes []Change, amountOf func(Change) int64) []resize {
 		before = amount
 	}
 	return resizes
+}
+
+// changeAt returns the size that the service had at a time. Before its first known size, it is taken to have had that.
+func (h *History) changeAt(t time.Time) Change {
+	if len(h.Changes) == 0 {
+		return Change{Size: h.Current, Limits: h.Limits}
+	}
+	return h.Changes[max(0, sort.Search(len(h.Changes), func(i int) bool { return h.Changes[i].Time.After(t) })-1)]
 }
 
 // ResizedSince reports whether CPU or memory has changed since the given time.

@@ -25,6 +25,9 @@ type Decision struct {
 	TargetLimits      size.Limits // a limit changes only together with its request
 	Disruption        Disruption  // what the change may do: that of the policy, or less
 
+	// NeedsRestart says that a lower memory limit in Target must not be applied to running replicas.
+	NeedsRestart bool
+
 	Groups []Group // the complete plan, if the policy has groups
 }
 
@@ -51,10 +54,16 @@ var corrections = []func(*draft){
 	killed, nearLimit, changeNotApplied, crashLoop,
 	// Memory does not grow because it is filled, does not fall below its peak, and stays within the caps.
 	enoughMemory, memoryUsed, capMemory, memoryFollows,
+	// A scale-down that has hurt is reverted whatever the caps say. Only after that does trouble ask for more than there was.
+	memoryProbation, evicted, thrashing,
 	// A CPU limit hides need.
-	cpuAtLimit, cpuPeak,
+	cpuAtLimit, cpuPeak, cpuProbation,
+	// A database needs more than its resident memory.
+	fixedSetting, followingSetting, uselessRefusals, pastTrouble, thrashedAt, pageCache,
 	// What is still below the current size stays there if a scale-down is useless or too uncertain.
-	autoscaledSize, missingData, newService, asleep,
+	autoscaledSize, missingData, newService, unknownCache, restartForbidden,
+	// These only tell what else is going on.
+	asleep, crashing, unsizedResources,
 }
 
 // guardrails hold a recommended change back. All are asked, and their order is that of the reasons.
@@ -98,6 +107,7 @@ func decide(p *Policy, h *History, corrections []func(*draft), guardrails []guar
 	d.recommend()
 	d.applyGuardrails(guardrails)
 	d.RecommendedLimits, d.TargetLimits = d.limitsFor(d.Recommended), d.limitsFor(d.Target)
+	d.NeedsRestart = d.whyRestart != "" && d.Target.MemoryBytes < d.Current.MemoryBytes
 	d.Reasons = append(d.Reasons, d.remarks...)
 	return d.Decision
 }
@@ -114,6 +124,9 @@ type draft struct {
 	maxReplicas int64    // of the rule
 	rescue      bool     // the service has run out of memory, or is about to
 	givesBack   bool     // a scale-down of memory is being undone
+	revertsCPU  bool     // a scale-down of the CPU limit is being undone
+	probes      bool     // memory is lowered by a small step, to find out whether the page cache is needed
+	whyRestart  string   // why a scale-down of memory needs a restart, if it does
 	explained   [3]bool  // by resource: a reason says why it needs what it does
 	held        []Reason // why something does not change, or not yet
 	limited     []Reason // why it gets less than the evidence asks for
@@ -121,6 +134,9 @@ type draft struct {
 
 	neededLimits size.Limits // of resources whose limit is above the request and has to rise
 	cachedBudget *budget
+
+	setting         Setting  // in force; the zero value if there is none
+	uselessRefusals []Signal // those that more memory would not have prevented; they are not among the history's signals
 }
 
 func newDraft(p *Policy, h History) *draft {
@@ -128,6 +144,7 @@ func newDraft(p *Policy, h History) *draft {
 	d.Current, d.CurrentLimits, d.Disruption = h.Current, h.Limits, p.Disruption
 	h.traits = p.Traits()
 	h.memoryPeakInWindow = h.MemoryPeak(h.Now.Add(-h.traits.MemoryWindow))
+	d.readSettings()
 	if h.traits.FollowsLoad {
 		d.Disruption = DisruptionNone
 	}
@@ -162,6 +179,16 @@ func (d *draft) keep(r size.Resource, code, message string) {
 	d.note(r, "no scale-down: "+message)
 }
 
+// holdMemory forbids a scale-down of memory, and gives the reason also if none was due.
+func (d *draft) holdMemory(code, message string) {
+	if d.Need.MemoryBytes < d.Current.MemoryBytes {
+		d.keep(size.Memory, code, message)
+	}
+	if !slices.ContainsFunc(slices.Concat(d.Reasons, d.held), func(r Reason) bool { return r.Code == code }) {
+		d.remarks = append(d.remarks, Reason{code, message})
+	}
+}
+
 func (d *draft) because(r size.Resource, code, message string) {
 	d.explained[r] = true
 	d.Reasons = append(d.Reasons, Reason{code, message})
@@ -190,9 +217,13 @@ func (d *draft) raises(r size.Resource) bool {
 	return d.Recommended.Get(r) > d.Current.Get(r)
 }
 
-// isUrgent reports whether a change of the resource brings memory that the service cannot wait for.
+// isUrgent reports whether a change of the resource brings something that the service cannot wait for.
 func (d *draft) isUrgent(r size.Resource) bool {
-	return (d.rescue || d.givesBack) && (r == size.Memory || r == size.CPU && d.policy.coupled())
+	memory, cpu := d.rescue || d.givesBack, d.revertsCPU
+	if d.policy.coupled() {
+		return (memory || cpu) && r != size.Replicas
+	}
+	return memory && r == size.Memory || cpu && r == size.CPU
 }
 
 // followsLoad reports whether a resource is resized often and in place. That is never memory, nor CPU that is coupled with it.

@@ -13,7 +13,12 @@
 // (hold.go). decide.go lists the corrections and the guardrails, and each lives in the file of its subject:
 //
 //	oom.go       OOM kills and raises before them, within the caps of budget.go
+//	trouble.go   crashes and evictions
+//	thrashing.go raises for a page cache that is too small
+//	probation.go scale-downs that have hurt
 //	memory.go    the floor under memory
+//	cache.go     the page cache as part of that floor
+//	setting.go   the size that an engine is configured to use
 //	cpu.go       throttling and short peaks under a CPU limit
 //	feedback.go  usage that depends on the size, and other controllers that answer a change
 //	missing.go   usage that is missing, too short, or in the wrong unit

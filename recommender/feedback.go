@@ -83,7 +83,7 @@ func (h *History) filledLastRaise() bool {
 // Many databases size their caches by the memory they have: they would shrink without end.
 func memoryFollows(d *draft) {
 	const code = reason.MemoryFollows
-	if d.keepsLimit(size.Memory) || d.history.unlimited(size.Memory) { // a lower request takes nothing from it
+	if !d.memoryLimitMayFall() {
 		return
 	}
 	if had := d.history.followedFrom(); had > 0 {
@@ -129,12 +129,16 @@ func (h *History) scaled(length time.Duration) time.Duration {
 }
 
 // lastGivenBack returns when the service last got back, within the window, at least half of the memory that it had lost, or the
-// zero time.
+// zero time. It leaves out the scale-downs that probation has reverted, which knows why and for how long.
 func (d *draft) lastGivenBack() time.Time {
 	most := d.policy.bounds().high.MemoryBytes
 	resizes := capacityChanges(d.history.chosenChanges())
+	failed := failures(resizes, d.history.memoryHarm)
 	for i, raise := range slices.Backward(resizes) {
 		for _, left := range resizes[:i] {
+			if slices.ContainsFunc(failed, func(f failure) bool { return !f.time.Before(left.time) && f.time.Before(raise.time) }) {
+				continue
+			}
 			lost, gained := min(left.from, most)-raise.from, raise.to-raise.from
 			if lost > 0 && gained >= lost/2 && raise.time.Sub(left.time) < d.history.scaled(Window) {
 				return raise.time

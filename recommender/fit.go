@@ -152,9 +152,9 @@ func (p *Policy) roundUp(r size.Resource, amount int64) int64 {
 	return higher
 }
 
-// roundDown returns the largest step or catalogue entry up to the given amount, or 0.
-func (p *Policy) roundDown(r size.Resource, amount int64) int64 {
-	lower, _ := p.neighbours(r, amount+1)
+// roundMemoryDown returns the largest step or catalogue entry up to the given amount, or 0.
+func (p *Policy) roundMemoryDown(amount int64) int64 {
+	lower, _ := p.neighbours(size.Memory, amount+1)
 	return lower
 }
 

@@ -78,6 +78,49 @@ func TestEveryGuardIsNeeded(t *testing.T) {
 		"cpuPeak": {policy: policy{Rule: fixed(has(1, 8, 2))}, target: has(1.5, 8, 2), happens: func(h history) {
 			guaranteed(h).Usage[10].CPUPeakMillis, h.Usage[500].CPUPeakMillis = 3000, 3000
 		}},
+		"memoryProbation": {policy: policy{Rule: fixed(usual)}, target: has(4, 16, 2), code: "SCALE_DOWN_REVERTED", happens: func(h history) {
+			resized(h, has(4, 16, 2), sizes{5 * hour: usual})
+			kills(h, 8*gib, 1)
+		}},
+		"evicted": {policy: policy{Rule: fixed(usual)}, target: has(4, 12, 2), happens: func(h history) {
+			h.Trouble = []recommender.Trouble{{Kind: recommender.TroubleEviction, Time: noon, MemoryBytes: 12 * gib}}
+		}},
+		"thrashing": {policy: policy{Rule: fixed(usual)}, target: has(4, 12, 2), happens: func(h history) {
+			guaranteed(h).Trouble = []recommender.Trouble{{Kind: recommender.TroubleThrashing, Time: noon, MemoryBytes: 8 * gib}}
+		}},
+		"cpuProbation": {policy: policy{Rule: fixed(usual)}, target: has(16, 8, 2), happens: func(h history) {
+			resized(h, has(16, 8, 2), sizes{5 * hour: usual})
+			throttle(guaranteed(h), 1, 400)
+		}},
+		"fixedSetting": {policy: policy{Rule: fixed(has(4, 3, 2))}, target: has(4, 6, 2), happens: func(h history) {
+			h.Settings = []recommender.Setting{{LastSeen: noon, Bytes: 5 * gib, FloorBytes: 6 * gib}}
+		}},
+		"followingSetting": {policy: policy{Rule: fixed(has(4, 3, 2))}, target: has(4, 4, 2), happens: func(h history) {
+			h.Settings = []recommender.Setting{{LastSeen: noon, Bytes: 4 * gib, Mode: recommender.SettingFollows}}
+		}},
+		"uselessRefusals": {policy: policy{Rule: fixed(has(4, 3, 2))}, target: usual, code: "SETTING_TOO_SMALL", happens: func(h history) {
+			h.Settings = []recommender.Setting{{LastSeen: noon, Bytes: gib, Mode: recommender.SettingFixed}}
+			h.Signals = []recommender.Signal{{Time: noon, MemoryBytes: 8 * gib}}
+		}},
+		"pastTrouble": {policy: policy{Rule: fixed(has(4, 3, 2))}, target: usual, code: "REPEATED_CRASHES", happens: func(h history) {
+			h.Trouble = []recommender.Trouble{{Time: noon.Add(-2 * day)}, {Time: noon.Add(-day)}}
+		}},
+		"thrashedAt": {policy: policy{Rule: fixed(has(4, 3, 2))}, target: has(4, 6, 2), happens: func(h history) {
+			resized(h, has(4, 5, 2), sizes{15 * day: usual})
+			h.Trouble = []recommender.Trouble{{Kind: recommender.TroubleThrashing, Time: noon.Add(-16 * day), MemoryBytes: 5 * gib}}
+		}},
+		"pageCache":    {policy: policy{Rule: fixed(has(4, 3, 2))}, target: has(4, 6, 2), happens: func(h history) { cache(h, 3*gib) }},
+		"unknownCache": {policy: policy{Rule: fixed(has(4, 3, 2))}, target: usual, code: "MISSING_DATA", happens: func(h history) { h.Pods.Stateful = true }},
+		"restartForbidden": {
+			policy: policy{Rule: fixed(has(4, 3, 2)), Disruption: recommender.DisruptionNone}, target: usual, code: "NEEDS_RESTART",
+			happens: func(h history) {
+				h.Settings = []recommender.Setting{{LastSeen: noon, Mode: recommender.SettingFollows, ReadAtStart: true}}
+			},
+		},
+		"crashing": {policy: policy{Rule: fixed(usual)}, target: usual, code: "CRASHING", happens: func(h history) {
+			h.Trouble = []recommender.Trouble{{Time: noon.Add(-9 * minute)}, {Time: noon.Add(-5 * minute)}, {Time: noon}}
+		}},
+		"unsizedResources": {policy: policy{Rule: fixed(usual)}, target: usual, code: "INIT_CONTAINER_FAILS", happens: func(h history) { h.Pods.FailingInit = "restore" }},
 		"autoscaledSize": {
 			policy: policy{Rule: fixed(has(2, 4, 1))}, target: has(4, 4, 2), recommended: has(4, 4, 2),
 			happens: func(h history) { h.Autoscaler = recommender.Autoscaler{Name: "web", ByCPU: true} },

@@ -40,6 +40,10 @@ type History struct {
 	// MissingSeries names, for CPU and for memory, a series that the source lacks and that a scale-down would need.
 	MissingSeries [2]string
 
+	Trouble  []Trouble // oldest first, as far back as the signals go
+	Settings []Setting // of the engine that the service runs, oldest first
+	Pods     Pods
+
 	// Groups are the sizes and usage of the service's groups by name, those that were removed included.
 	Groups map[string]*History
 	// Group is the name of the group that this service is, if it is one.
@@ -48,6 +52,21 @@ type History struct {
 	// Set by Decide.
 	traits             Traits
 	memoryPeakInWindow int64 // what MemoryPeak returns for the memory window
+	exitsWhenFull      bool  // a refusal is the exit of a runtime whose heap is full
+}
+
+// Pods is what a source knows about the pods of a service. The zero value describes a service that has no workload.
+type Pods struct {
+	Known    bool // the service is a container of a workload
+	Stateful bool // they have data: the workload is a StatefulSet or an operator's, or they have a persistent volume
+
+	CacheMayBeShared bool // the source cannot tell shared memory from the page cache, and reports both as cache
+	PressureUnknown  bool // the source cannot see thrashing
+	SettingFollows   bool // the owner says that the engine's setting follows the memory limit
+
+	PodLevelResources bool   // the pod has requests or limits as a whole
+	FailingInit       string // the name of an init container that keeps a pod from starting
+	InitKilled        bool   // that container was OOM-killed
 }
 
 // Autoscaler is what sets the replicas of a service, such as a HorizontalPodAutoscaler. The zero value means that there is none.
@@ -84,7 +103,9 @@ type Slot struct {
 	CPUReplicas      int32 // how many replicas CPU is known of
 	MemoryReplicas   int32 // how many replicas memory is known of
 	ThrottledSeconds int32
-	ThrottlingKnown  bool // if not, use near the size is taken for a sign that CPU is at its limit
+	ThrottlingKnown  bool  // if not, use near the size is taken for a sign that CPU is at its limit
+	CacheKnown       bool  // the page cache was measured
+	CacheBytes       int64 // the largest page cache of any replica; it is no part of MemoryBytes
 
 	// These matter only under a CPU limit.
 	Starting      bool  // a replica was younger than StartTime, such as after a release; false if that is unknown

@@ -171,8 +171,11 @@ func crashLoop(d *draft) {
 	latest, capacity := kills[len(kills)-1], h.capacity(size.Memory)
 	isRaised := capacity > 0 && capacity >= times(oomBumpRatio, h.MemoryAt(latest))
 	if h.Now.Sub(latest.Time) < restartTime && !isRaised {
-		d.Reasons = append(d.Reasons, Reason{ReasonCrashLoop, fmt.Sprintf("it was OOM-killed at least %d times in the 30 minutes before %s",
-			len(kills), Date(h.Now))})
+		message := fmt.Sprintf("it was OOM-killed at least %d times in the 30 minutes before %s", len(kills), Date(h.Now))
+		if h.Pods.PodLevelResources {
+			message += "; " + podLevelResources
+		}
+		d.Reasons = append(d.Reasons, Reason{ReasonCrashLoop, message})
 	}
 }
 

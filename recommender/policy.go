@@ -23,6 +23,7 @@ type Policy struct {
 	Modes      Modes
 	Signals    SignalModes
 	Disruption Disruption
+	PageCache  PageCacheMode
 
 	Groups Groups // with templates, the service keeps its size and gets more replicas beside it
 
@@ -40,6 +41,17 @@ type LimitsMode string
 const (
 	LimitsKeep  LimitsMode = "keep"  // it only rises: for lack of memory, under throttling, or to stay above the request
 	LimitsRatio LimitsMode = "ratio" // it keeps its ratio to the request
+)
+
+// PageCacheMode says whether a scale-down may take memory that the page cache uses.
+type PageCacheMode string
+
+// The modes of the page cache. An empty one is PageCacheAuto.
+const (
+	PageCacheAuto   PageCacheMode = "auto"   // PageCacheKeep for services that have data, and otherwise PageCacheIgnore
+	PageCacheKeep   PageCacheMode = "keep"   // memory stays above resident memory plus page cache
+	PageCacheIgnore PageCacheMode = "ignore" // only resident memory counts
+	PageCacheProbe  PageCacheMode = "probe"  // like PageCacheKeep, and then a small step a day until one hurts
 )
 
 // coupled reports whether CPU and memory move together.
@@ -78,37 +90,3 @@ const (
 	DisruptionRolling Disruption = "rolling" // restart one replica after the other, as long as others serve
 	DisruptionRestart Disruption = "restart" // restart also a single replica
 )
-
-// Hours are a time of the day on some days of the week.
-type Hours struct {
-	Days     [7]bool       // the days on which it begins, Sunday first
-	From, To time.Duration // since midnight; if To is not after From, it ends on the next day
-	Zone     *time.Location
-}
-
-// Contain reports whether the time lies within the hours.
-func (h Hours) Contain(t time.Time) bool {
-	t = t.In(h.Zone)
-	clock := time.Duration(t.Hour())*time.Hour + time.Duration(t.Minute())*time.Minute
-	today, yesterday := h.Days[t.Weekday()], h.Days[(t.Weekday()+6)%7]
-	if h.From < h.To {
-		return today && h.From <= clock && clock < h.To
-	}
-	return today && h.From <= clock || yesterday && clock < h.To
-}
-
-// next returns the first time from t on that lies within the hours. t is a full minute.
-func (h Hours) next(t time.Time) time.Time {
-	const day = 24 * time.Hour
-	t = t.In(h.Zone)
-	for end := t.Add(15 * day); t.Before(end) && !h.Contain(t); { // daylight saving time may skip one week's hours
-		clock := time.Duration(t.Hour())*time.Hour + time.Duration(t.Minute())*time.Minute
-		_, clockChange := t.ZoneBounds()
-		next := t.Add(day - (clock-h.From+day)%day)
-		if clockChange.After(t) && clockChange.Before(next) {
-			next = clockChange
-		}
-		t = next
-	}
-	return t
-}

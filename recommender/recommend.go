@@ -60,7 +60,7 @@ func (d *draft) smallChanges(allowed span) (small [3]bool) {
 	for _, r := range []size.Resource{size.CPU, size.Memory} {
 		current, change := d.Current.Get(r), d.Recommended.Get(r)-d.Current.Get(r)
 		share := math.Abs(float64(change)) / float64(current)
-		isExempt := d.isUrgent(r) || d.followsLoad(r) || !allowed.contains(r, current)
+		isExempt := d.isUrgent(r) || d.probes && r == size.Memory || d.followsLoad(r) || !allowed.contains(r, current)
 		small[r] = change == 0 || share < byDirection(d, r, d.policy.MinChange) && !isExempt
 	}
 	if d.policy.coupled() && small[size.CPU] != small[size.Memory] {

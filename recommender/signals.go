@@ -11,30 +11,38 @@ import (
 
 // SignalModes holds the mode of each kind of signal. A service is sized as if it had no signals of a kind that is ModeObserveOnly.
 // With any other mode they count.
-type SignalModes struct{ Kill, Refusal, NearLimit Mode }
+// Kill is also the mode of evictions, and Pressure that of thrashing.
+type SignalModes struct{ Kill, Refusal, NearLimit, Pressure Mode }
 
 // split returns the history without the signals that are only observed, and the names of the kinds that it has left out.
 func (m SignalModes) split(h *History) (enforced *History, observed []string) {
-	if m.Kill != ModeObserveOnly && m.Refusal != ModeObserveOnly && m.NearLimit != ModeObserveOnly {
+	if !slices.Contains([]Mode{m.Kill, m.Refusal, m.NearLimit, m.Pressure}, ModeObserveOnly) {
 		return h, nil
 	}
 	rest := *h
 	for _, kind := range []struct {
-		name    string
-		mode    Mode
-		signals *[]Signal
-		has     func(Signal) bool
+		name string
+		mode Mode
+		drop func() bool
 	}{
-		{"OOM kills", m.Kill, &rest.Signals, func(s Signal) bool { return s.Kill }},
-		{"rejected requests", m.Refusal, &rest.Signals, func(s Signal) bool { return !s.Kill }},
-		{"usage near the limit", m.NearLimit, &rest.NearLimit, func(Signal) bool { return true }},
+		{"OOM kills", m.Kill, func() bool { return drop(&rest.Signals, func(s Signal) bool { return s.Kill }) }},
+		{"evictions", m.Kill, func() bool { return drop(&rest.Trouble, func(t Trouble) bool { return t.Kind == TroubleEviction }) }},
+		{"rejected requests", m.Refusal, func() bool { return drop(&rest.Signals, func(s Signal) bool { return !s.Kill }) }},
+		{"usage near the limit", m.NearLimit, func() bool { return drop(&rest.NearLimit, func(Signal) bool { return true }) }},
+		{"thrashing", m.Pressure, func() bool { return drop(&rest.Trouble, func(t Trouble) bool { return t.Kind == TroubleThrashing }) }},
 	} {
-		if kind.mode == ModeObserveOnly && slices.ContainsFunc(*kind.signals, kind.has) {
-			*kind.signals = slices.DeleteFunc(slices.Clone(*kind.signals), kind.has)
+		if kind.mode == ModeObserveOnly && kind.drop() {
 			observed = append(observed, kind.name)
 		}
 	}
 	return &rest, observed
+}
+
+// drop replaces a list by a copy without the items that match, and reports whether there were any.
+func drop[T any](list *[]T, matches func(T) bool) bool {
+	before := len(*list)
+	*list = slices.DeleteFunc(slices.Clone(*list), matches)
+	return len(*list) < before
 }
 
 // noteObserved says what the observed kinds of signals would change, given the decision in which they count.

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"slices"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -8,6 +9,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/server/internal/summary"
 	"github.com/tidemark-project/tidemark/server/queue"
+	"github.com/tidemark-project/tidemark/server/state"
 )
 
 // registerMetrics registers the gauges whose values are read at each scrape.
@@ -33,6 +35,11 @@ func (s *Server) registerMetrics() {
 		return float64(s.queue.Stats().Failed)
 	})
 	gauge("tidemark_problems", "Problems that the status names.", nil, func() float64 { return float64(len(s.status().Problems)) })
+	for code := range problemTitles {
+		gauge("tidemark_service_problems", "Services whose problem the status names, by reason.", prometheus.Labels{"reason": code}, func() float64 {
+			return float64(len(slices.DeleteFunc(s.state.Alerts(), func(alert state.Alert) bool { return alert.Code != code })))
+		})
+	}
 	gauge("tidemark_services", "Known services.", nil, func() float64 { return float64(s.state.Len()) })
 	gauge("tidemark_watchers", "Open watch streams.", nil, func() float64 { return float64(s.state.Watchers()) })
 	gauge("tidemark_leader", "1 if this server evaluates.", nil, func() float64 { return oneIf(s.ready.Load()) })

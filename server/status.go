@@ -134,10 +134,10 @@ func (s *Server) readComponents(ctx context.Context) {
 	}
 }
 
-// recheckAlerts evaluates the services that are being killed. No signal says when that is over.
+// recheckAlerts evaluates the services that are being killed, crash or thrash. No signal says when that is over.
 func (s *Server) recheckAlerts(context.Context) {
 	for _, alert := range s.state.Alerts() {
-		if alert.Code == reason.CrashLoop || alert.Code == reason.ChangeNotApplied {
+		if slices.Contains([]string{reason.CrashLoop, reason.ChangeNotApplied, reason.Crashing, reason.ThrashingCap}, alert.Code) {
 			s.enqueue(queue.Periodic, alert.Service)
 		}
 	}
@@ -168,15 +168,21 @@ func (s *Server) checkInput(ctx context.Context) {
 // The titles of the alerts that are problems, and of those that are warnings.
 var (
 	problemTitles = map[string]string{
-		reason.NameCollision:    "name collision",
-		reason.OOMCap:           "OOM kills despite eight times the memory",
-		reason.ChangeNotApplied: "resize did not take",
-		reason.CrashLoop:        "crash loop",
+		reason.NameCollision:      "name collision",
+		reason.OOMCap:             "OOM kills despite eight times the memory",
+		reason.ChangeNotApplied:   "resize did not take",
+		reason.CrashLoop:          "crash loop",
+		reason.Crashing:           "crash loop",
+		reason.InitContainerFails: "a pod cannot start",
+		reason.SettingTooSmall:    "out of memory within its setting",
+		reason.ThrashingCap:       "thrashing",
 	}
 	warningTitles = map[string]string{
 		reason.HoldInvalid:     "held by an invalid label",
 		reason.PolicyUncertain: "held, as its policy is uncertain",
 		reason.LabelsDropped:   "labels dropped",
+		reason.RepeatedCrashes: "repeated crashes",
+		reason.Evicted:         "evicted",
 	}
 )
 

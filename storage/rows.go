@@ -14,6 +14,9 @@ type Service = model.Service
 // Sample is the Value of a Metric, such as "memory_resident_bytes", for one Replica of a Service at a Time.
 type Sample = model.Sample
 
+// Setting is a recommender.Setting, which it embeds, for a Service.
+type Setting = model.Setting
+
 // Advice is a recommender.Advice, which it embeds, for a Service.
 type Advice = model.Advice
 

@@ -17,13 +17,13 @@ type Role struct {
 // historyTables are read by Histories.
 var historyTables = []string{
 	"service_allocations", "service_allocation_details", "service_usage", "service_throttling_known", "service_cpu_peaks",
-	"recommendation_signals", "service_advice", "service_group_advice",
+	"recommendation_signals", "service_advice", "service_group_advice", "service_page_cache", "service_trouble", "service_settings",
 }
 
 // ingestTables are written by a source that reports sizes and usage.
 var ingestTables = []string{
 	"service_allocations", "service_allocation_details", "prometheus_metrics", "service_usage", "service_throttling_known", "service_cpu_peaks",
-	"component_reports", "component_identities", "service_conflicts",
+	"component_reports", "component_identities", "service_conflicts", "service_page_cache", "service_settings",
 }
 
 // sourceTables are read by such a source, beside historyTables.

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -53,7 +54,9 @@ func (db *DB) Histories(ctx context.Context, services []string, now time.Time) (
 	for batch := range slices.Chunk(services, perQuery) {
 		names := quoteTexts(batch)
 		reads, readCtx := errgroup.WithContext(ctx)
-		for _, read := range []func(context.Context, *histories, string) error{db.readUsage, db.readSizes, db.readSignals, db.readAdvice} {
+		for _, read := range []func(context.Context, *histories, string) error{
+			db.readUsage, db.readSizes, db.readSignals, db.readAdvice, db.readTrouble, db.readSettings,
+		} {
 			reads.Go(func() error { return read(readCtx, &h, names) })
 		}
 		if err := reads.Wait(); err != nil {
@@ -65,7 +68,7 @@ func (db *DB) Histories(ctx context.Context, services []string, now time.Time) (
 		}
 	}
 	h.forgetOldChanges()
-	h.sortSignals()
+	h.finish()
 	return h.found, nil
 }
 
@@ -74,6 +77,20 @@ type histories struct {
 	now   time.Time
 	mu    sync.Mutex
 	found map[string]*model.History
+
+	unreadable string // see tolerate
+}
+
+// tolerate lets a read go on without a table that is missing or forbidden, as after an upgrade whose grants have not been applied
+// yet. Rescues then continue, and no memory is scaled down.
+func (h *histories) tolerate(table string, err error) error {
+	if !errors.Is(err, ErrSetup) {
+		return err
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.unreadable = max(h.unreadable, table)
+	return nil
 }
 
 // history returns the history of a service, to be filled. The name is only valid until the next row. h.mu must be held.
@@ -138,7 +155,10 @@ func (db *DB) readUsage(ctx context.Context, h *histories, names string) error {
 	if err != nil {
 		return err
 	}
-	return db.readThrottlingKnown(ctx, h, names)
+	if err := db.readThrottlingKnown(ctx, h, names); err != nil {
+		return err
+	}
+	return db.readPageCache(ctx, h, names)
 }
 
 // readSizes reads all sizes that the services ever had.
@@ -228,7 +248,7 @@ func (db *DB) readSignals(ctx context.Context, h *histories, names string) error
 			signal := recommender.Signal{Time: h.clamp(time.UnixMilli(times[i])), Kill: metric == model.MetricMemoryKill, MemoryBytes: int64(limit)}
 			first := h.clamp(time.UnixMilli(firsts[i]))
 			switch {
-			case limit == 0 || metric == model.MetricMemoryEviction: // only calls for an evaluation
+			case limit == 0: // it only calls for an evaluation, or readTrouble has its value
 			case metric == model.MetricMemoryNearLimit:
 				history.NearLimit = appendSignal(history.NearLimit, signal, first)
 			case signal.Kill:
@@ -255,13 +275,20 @@ func appendSignal(signals []recommender.Signal, latest recommender.Signal, first
 	return append(signals, latest)
 }
 
-func (h *histories) sortSignals() {
+// finish puts the lists of each history in order.
+func (h *histories) finish() {
 	byTime := func(a, b recommender.Signal) int {
 		return cmp.Or(a.Time.Compare(b.Time), cmp.Compare(a.MemoryBytes, b.MemoryBytes))
 	}
 	for _, history := range h.found {
 		slices.SortFunc(history.Signals, byTime)
 		slices.SortFunc(history.NearLimit, byTime)
+		slices.SortFunc(history.Trouble, func(a, b recommender.Trouble) int {
+			return cmp.Or(a.Time.Compare(b.Time), cmp.Compare(a.Replica, b.Replica), cmp.Compare(a.MemoryBytes, b.MemoryBytes))
+		})
+		if h.unreadable != "" {
+			model.SetUnreadable(history, "ClickHouse table "+h.unreadable)
+		}
 	}
 }
 

@@ -19,7 +19,7 @@ type layout struct {
 // syncedTables are those in which a row that is missing changes a decision.
 var syncedTables = []string{
 	"service_allocations", "service_allocation_details", "recommendation_signals", "service_usage", "service_recommendations", "service_runs",
-	"service_advice", "service_group_advice",
+	"service_advice", "service_group_advice", "service_page_cache", "service_trouble", "service_settings",
 }
 
 type unsyncedKey struct{}

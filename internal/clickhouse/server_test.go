@@ -132,6 +132,8 @@ func TestEveryFieldOfAHistoryIsStored(t *testing.T) {
 		labelname.Autoscaler: "hpa", labelname.AutoscaledBy: "cpu,memory", labelname.CPUDataMissing: "a", labelname.MemoryDataMissing: "b",
 		labelname.Group:             "small",
 		labelname.AutoscalerFollows: "true",
+		labelname.Stateful:          "true", labelname.SharedDataMissing: "c", labelname.PressureDataMissing: "d", labelname.SettingFollows: "true",
+		labelname.PodLevelResources: "true", labelname.InitKilled: "restore",
 	}
 	want := recommender.History{
 		Now: now, Current: asleep.Size, Limits: change.Limits, Changes: []recommender.Change{change, asleep}, Asleep: true,
@@ -139,37 +141,59 @@ func TestEveryFieldOfAHistoryIsStored(t *testing.T) {
 		OlderUsage: []recommender.Slot{{Start: now.Add(-2 * recommender.Window).Unix(), MemoryBytes: 1, MemoryReplicas: 2}},
 		Usage: []recommender.Slot{{
 			Start: now.Unix(), CPUMillis: 1, CPUTotalMillis: 2, MemoryBytes: 3, CPUReplicas: 4, MemoryReplicas: 5, ThrottledSeconds: 6, ThrottlingKnown: true,
-			CPUPeakMillis: 7, Starting: true,
+			CPUPeakMillis: 7, Starting: true, CacheBytes: 8, CacheKnown: true,
 		}},
 		Signals:   []recommender.Signal{{Time: now.Add(-time.Minute), Kill: true, MemoryBytes: 5 << 30}},
 		NearLimit: []recommender.Signal{{Time: now.Add(-time.Second), MemoryBytes: 4 << 30}},
-		Advice:    &recommender.Advice{Time: now, Size: gib(7, 8, 9), Message: "because"},
-		Group:     "small", Groups: map[string]*recommender.History{}, // those are stored as services of their own
+		Trouble: []recommender.Trouble{
+			{Kind: recommender.TroubleCrash, Time: now.Add(-3 * time.Second), Replica: "0"},
+			{Kind: recommender.TroubleEviction, Time: now.Add(-2 * time.Second), MemoryBytes: 3 << 30},
+			{Kind: recommender.TroubleThrashing, Time: now.Add(-time.Second), MemoryBytes: 5 << 30, ReadsPerCPUSecond: 900},
+		},
+		Settings: []recommender.Setting{{
+			Time: now.Add(-time.Minute).UTC(), LastSeen: now, Engine: "it's", Name: "max", Bytes: 1 << 30, FloorBytes: 2 << 30, LimitBytes: 5 << 30,
+			Mode: recommender.SettingFollows, ReadAtStart: true, FromEngine: true,
+		}},
+		Pods: recommender.Pods{
+			Known: true, Stateful: true, CacheMayBeShared: true, PressureUnknown: true, SettingFollows: true, PodLevelResources: true,
+			FailingInit: "restore", InitKilled: true,
+		},
+		Advice: &recommender.Advice{Time: now, Size: gib(7, 8, 9), Message: "because"},
+		Group:  "small", Groups: map[string]*recommender.History{}, // those are stored as services of their own
 	}
 	forGroup := recommender.Advice{Time: now, Size: size.Size{Replicas: 2}, Message: "busy", ForGroup: true}
-	for _, part := range []any{want, change, change.Size, change.Limits, want.Usage[0], want.Signals[0], forGroup, want.Autoscaler} {
+	for _, part := range []any{want, change, change.Size, change.Limits, want.Usage[0], want.Signals[0], forGroup, want.Autoscaler, want.Settings[0], want.Pods} {
 		for field, value := range reflect.ValueOf(part).Fields() {
 			require.False(t, field.IsExported() && value.IsZero(), "%T.%s is not set", part, field.Name)
 		}
 	}
 	require.NoError(t, db.SaveSizes(t.Context(), []model.Service{
 		{Name: "a/b", Time: change.Time, Size: change.Size, Limits: change.Limits, Origin: change.Origin},
-		{Name: "a/b", Time: asleep.Time, Size: asleep.Size, Limits: asleep.Limits, Asleep: true, Labels: labels},
+		{Name: "a/b", Time: asleep.Time, Size: asleep.Size, Limits: asleep.Limits, Asleep: true, Labels: labels, Workload: &tidemarkv1.Workload{Name: "b"}},
 	}))
 	require.NoError(t, db.SaveUsage(t.Context(), map[string][]recommender.Slot{"a/b": append(want.OlderUsage, want.Usage...)}))
 	require.NoError(t, db.SaveAdvice(t.Context(), []model.Advice{{Service: "a/b", Advice: *want.Advice}, {Service: "a/c", Advice: forGroup}}))
 	require.NoError(t, db.SaveSamples(t.Context(), []model.Sample{
 		{Service: "a/b", Metric: model.MetricMemoryKill, Time: want.Signals[0].Time, Value: 5 << 30},
 		{Service: "a/b", Metric: model.MetricMemoryNearLimit, Time: want.NearLimit[0].Time, Value: 4 << 30},
+		{Service: "a/b", Metric: model.MetricCrash, Replica: "0", Time: want.Trouble[0].Time, Value: 1},
+		{Service: "a/b", Metric: model.MetricMemoryEviction, Time: want.Trouble[1].Time, Value: 3 << 30},
+		{Service: "a/b", Metric: model.MetricMemoryPressure, Time: want.Trouble[2].Time, Value: 5 << 30},
+		{Service: "a/b", Metric: model.MetricDiskReads, Time: want.Trouble[2].Time, Value: 900},
 	}))
+	for range 2 { // a repeat adds nothing
+		require.NoError(t, db.SaveSettings(t.Context(), []model.Setting{{Service: "a/b", Setting: want.Settings[0]}}))
+	}
 	histories, err := db.Histories(t.Context(), []string{"a/b", "a/c"}, now)
 	require.NoError(t, err)
+	require.WithinDuration(t, time.Now(), histories["a/b"].Settings[0].LastSeen, time.Minute)
+	histories["a/b"].Settings[0].LastSeen = now
 	require.Equal(t, &forGroup, histories["a/c"].Advice)
 	older, err := db.MemoryPeaks(t.Context(), []string{"a/b"}, now.Add(-recommender.MaxMemoryWindow), now.Add(-recommender.Window))
 	require.NoError(t, err)
 	got := histories["a/b"]
 	got.OlderUsage, got.Groups = older["a/b"], want.Groups
-	labelname.AddFacts(&got.History, got.Labels)
+	model.AddFacts(histories["a/b"])
 	require.Equal(t, want, got.History)
 }
 

@@ -20,10 +20,13 @@ const (
 	maxSeries = 50
 )
 
-// Sizes returns a History with only the sizes, labels and workload of a service. It has no Changes if the service is unknown.
+// Sizes returns a History with the sizes, labels, workload, settings and trouble of a service, but without its usage and signals.
+// It has no Changes if the service is unknown.
 func (db *DB) Sizes(ctx context.Context, service string, now time.Time) (*model.History, error) {
 	h := histories{now: now, found: map[string]*model.History{}}
-	err := db.readSizes(ctx, &h, quoteText(service))
+	name := quoteText(service)
+	err := cmp.Or(db.readSizes(ctx, &h, name), db.readSettings(ctx, &h, name), db.readTrouble(ctx, &h, name))
+	h.finish()
 	return h.history([]byte(service)), err
 }
 
@@ -50,6 +53,7 @@ func (db *DB) Slots(ctx context.Context, service string, start, end time.Time) (
 // Series holds the samples of one metric and replica.
 type Series struct {
 	Resource size.Resource
+	IsCache  bool    // it is the page cache, and not resident memory
 	Times    []int64 // Unix seconds, ascending
 	Amounts  []int64 // millicores or bytes
 }
@@ -61,18 +65,18 @@ func (db *DB) Series(ctx context.Context, service string, start, end time.Time, 
 	sql := fmt.Sprintf(`WITH metric_name = '%s' AS is_cpu,
 			maxMap([toInt64(intDiv(toUnixTimestamp(least(ts, arrived_at)), %d) * %[2]d)], [toInt64(if(is_cpu, ceil(1000 * value), value))]) AS steps
 		SELECT metric_name, steps.1, steps.2 FROM %s
-		WHERE slot BETWEEN toDateTime(%d) AND toDateTime(%d) AND service = %s AND metric_name IN ('%[1]s', '%[7]s', '%[8]s')
-			AND value >= if(is_cpu, 0, 1) AND value < if(is_cpu, 10000, %d)
+		WHERE slot BETWEEN toDateTime(%d) AND toDateTime(%d) AND service = %s AND metric_name IN ('%[1]s', '%[7]s', '%[8]s', '%[9]s')
+			AND value >= if(is_cpu OR metric_name = '%[9]s', 0, 1) AND value < if(is_cpu, 10000, %d)
 		GROUP BY metric_name, replica ORDER BY max(value) DESC, replica LIMIT %d BY metric_name`,
 		model.MetricCPU, step, db.table("prometheus_metrics"), start.Unix(), end.Unix(), quoteText(service),
-		model.MetricMemory, model.MetricMemoryQueryPeak, size.MaxMemoryBytes, maxSeries)
+		model.MetricMemory, model.MetricMemoryQueryPeak, model.MetricPageCache, size.MaxMemoryBytes, maxSeries)
 	var (
 		all    []Series
 		series Series
 		metric string
 	)
 	err := db.scan(ctx, sql, func() {
-		series.Resource = size.Memory
+		series.Resource, series.IsCache = size.Memory, metric == model.MetricPageCache
 		if metric == model.MetricCPU {
 			series.Resource = size.CPU
 		}

@@ -17,6 +17,9 @@ func (db *DB) SaveUsage(ctx context.Context, usage map[string][]recommender.Slot
 	if err := db.saveCPUPeaks(ctx, usage); err != nil {
 		return err
 	}
+	if err := db.savePageCache(ctx, usage); err != nil {
+		return err
+	}
 	var (
 		service                                   proto.ColStr
 		slot                                      proto.ColDateTime

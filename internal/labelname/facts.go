@@ -21,9 +21,31 @@ const (
 	CPUDataMissing    = OwnPrefix + "cpu-data-missing"
 	MemoryDataMissing = OwnPrefix + "memory-data-missing"
 
+	// SharedDataMissing names a series without which shared memory cannot be told from the page cache.
+	SharedDataMissing = OwnPrefix + "shared-memory-data-missing"
+	// PressureDataMissing names a series without which thrashing goes unseen.
+	PressureDataMissing = OwnPrefix + "pressure-data-missing"
+
+	// Stateful is "true" if the pods of a workload that is no StatefulSet have data.
+	Stateful = OwnPrefix + "stateful"
+	// PodLevelResources is "true" if the pods have requests or limits as a whole.
+	PodLevelResources = OwnPrefix + "pod-level-resources"
+	// InitKilled and InitCrashing name an init container that keeps a pod from starting.
+	InitKilled   = OwnPrefix + "init-killed"
+	InitCrashing = OwnPrefix + "init-crashing"
+
+	// SettingFollows is "true" if the engine's setting follows the memory limit. The workload's owner sets it, not a source.
+	SettingFollows = OwnPrefix + "setting-follows-limit"
+
 	// Group is the name of the group that a service is. Workloads and pods of groups have it too.
 	Group = OwnPrefix + "group"
 )
+
+// Derived are the labels that sources compute anew for each container.
+var Derived = []string{
+	Autoscaler, AutoscaledBy, AutoscalerFollows, CPUDataMissing, MemoryDataMissing, SharedDataMissing, PressureDataMissing,
+	Stateful, PodLevelResources, InitKilled, InitCrashing,
+}
 
 // AddFacts adds to a history what those labels say.
 func AddFacts(h *recommender.History, labels map[string]string) {
@@ -32,4 +54,10 @@ func AddFacts(h *recommender.History, labels map[string]string) {
 	h.Autoscaler.Follows = labels[AutoscalerFollows] == "true"
 	h.MissingSeries[size.CPU], h.MissingSeries[size.Memory] = labels[CPUDataMissing], labels[MemoryDataMissing]
 	h.Group = cmp.Or(h.Group, labels[Group])
+	h.Pods = recommender.Pods{
+		Known: h.Pods.Known, Stateful: h.Pods.Stateful || labels[Stateful] == "true", SettingFollows: labels[SettingFollows] == "true",
+		CacheMayBeShared: labels[SharedDataMissing] != "", PressureUnknown: labels[PressureDataMissing] != "",
+		PodLevelResources: labels[PodLevelResources] == "true",
+		FailingInit:       cmp.Or(labels[InitKilled], labels[InitCrashing]), InitKilled: labels[InitKilled] != "",
+	}
 }

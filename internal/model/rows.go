@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"time"
 
+	"github.com/tidemark-project/tidemark/internal/labelname"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
@@ -17,6 +18,23 @@ type History struct {
 	SignalArrival time.Time            // of its newest signal of any kind; zero without any
 	Workload      *tidemarkv1.Workload // nil if no source has reported it
 	Conflict      string               // names the workloads if several map to this service
+
+	unreadable string // a table with facts about memory that could not be read
+}
+
+// SetUnreadable notes that a table with facts about memory could not be read. AddFacts then holds a scale-down.
+func SetUnreadable(h *History, table string) { h.unreadable = table }
+
+// AddFacts completes the input of the recommender with what the labels and the workload say.
+func AddFacts(h *History) {
+	h.Pods = PodsOf(h.Workload)
+	labelname.AddFacts(&h.History, h.Labels)
+	h.MissingSeries[size.Memory] = cmp.Or(h.MissingSeries[size.Memory], h.unreadable)
+}
+
+// PodsOf returns what the kind of a workload tells about its pods. The workload may be nil.
+func PodsOf(w *tidemarkv1.Workload) recommender.Pods {
+	return recommender.Pods{Known: w != nil, Stateful: w.GetKind() == "StatefulSet"}
 }
 
 // Exists reports whether the service has replicas or is asleep.

@@ -20,6 +20,14 @@ const (
 	NearLimitCap      = "NEAR_LIMIT_CAP"      // Scale-ups before an OOM kill have reached twice the size.
 	MemoryUsed        = "MEMORY_USED"         // Memory stays above the peak usage of the `memory_window`, 8 days by default.
 	MemoryFollows     = "MEMORY_FOLLOWS"      // Usage fell with the last scale-down, as that of a cache does.
+	EvictedForMemory  = "EVICTED_FOR_MEMORY"  // A node evicted a replica that used more memory than it requested.
+	Thrashing         = "THRASHING"           // The page cache is too small for the data in use.
+	PageCache         = "PAGE_CACHE"          // Memory stays above resident memory plus page cache.
+	CacheProbe        = "CACHE_PROBE"         // The policy tries whether the service does as well with less page cache.
+	EngineSetting     = "ENGINE_SETTING"      // Memory covers what the engine is configured to use.
+	ScaleDownReverted = "SCALE_DOWN_REVERTED" // Trouble followed a scale-down within a day, so the size before comes back.
+	ScaleDownFailed   = "SCALE_DOWN_FAILED"   // The size stays clear of one that has hurt.
+	PodLevelResources = "POD_LEVEL_RESOURCES" // The pod has requests or limits as a whole, which are not sized.
 	CPUAtLimit        = "CPU_AT_LIMIT"        // CPU was throttled or at its limit.
 	PolicySize        = "POLICY_SIZE"         // The policy's minimum, catalogue or ratio asks for the change.
 	PolicyMaximum     = "POLICY_MAXIMUM"      // The service needs more than the policy allows.
@@ -53,22 +61,29 @@ const (
 	TooManyRaises = "TOO_MANY_RAISES" // CPU was scaled up three times within a day.
 	Autoscaled    = "AUTOSCALED"      // An autoscaler sets the replicas, or scales by the utilization of the request.
 	BaseKept      = "BASE_KEPT"       // The policy has groups, so the service itself stays as its owner declared it.
-	NeedsRestart  = "NEEDS_RESTART"   // A group would have to restart for its template's size, and the policy allows no restart.
+	NeedsRestart  = "NEEDS_RESTART"   // The change would restart replicas, and the policy does not allow that.
+	Thrashed      = "THRASHED"        // The service has thrashed. Memory stays for its `memory_window`, and then clear of that limit.
 	TakenBack     = "TAKEN_BACK"      // Something keeps reverting the change.
 )
 
 // What the status also reports.
 const (
-	CrashLoop        = "CRASH_LOOP"         // OOM kills continue, and no scale-up has followed the latest one.
-	OOMCap           = "OOM_CAP"            // Scale-ups for OOM kills have reached eight times the size.
-	ChangeNotApplied = "CHANGE_NOT_APPLIED" // A replica was OOM-killed with less memory than it should have by now.
-	NameCollision    = "NAME_COLLISION"     // Several workloads map to the service.
-	PolicyUncertain  = "POLICY_UNCERTAIN"   // Labels are missing or the name fits no pattern, so the policy may be the wrong one.
-	HoldInvalid      = "HOLD_INVALID"       // The label `tidemark.dev/hold-until` is not a date, and holds until it is corrected.
-	LabelsDropped    = "LABELS_DROPPED"     // Some labels are ignored, as they are too large or not UTF-8.
-	ConfigInvalid    = "CONFIG_INVALID"     // The server cannot read its policy file, tokens or certificate.
-	LeaseLost        = "LEASE_LOST"         // The server cannot renew its Lease, so there may be a second leader.
-	EvaluationFailed = "EVALUATION_FAILED"  // Evaluations of the service keep failing.
+	CrashLoop          = "CRASH_LOOP"           // OOM kills continue, and no scale-up has followed the latest one.
+	OOMCap             = "OOM_CAP"              // Scale-ups for OOM kills have reached eight times the size.
+	ChangeNotApplied   = "CHANGE_NOT_APPLIED"   // A replica was OOM-killed with less memory than it should have by now.
+	Crashing           = "CRASHING"             // A replica keeps crashing, without an OOM kill.
+	RepeatedCrashes    = "REPEATED_CRASHES"     // Replicas have crashed repeatedly within the `memory_window`, which holds a scale-down of memory.
+	Evicted            = "EVICTED"              // A node has evicted a replica to free memory within the `memory_window`, which holds a scale-down of memory.
+	ThrashingCap       = "THRASHING_CAP"        // The service thrashes, and its raises have not helped or have reached eight times the size.
+	SettingTooSmall    = "SETTING_TOO_SMALL"    // The engine runs out of memory within a setting that does not follow the limit.
+	InitContainerFails = "INIT_CONTAINER_FAILS" // An init container is OOM-killed or keeps crashing, so a pod does not start.
+	NameCollision      = "NAME_COLLISION"       // Several workloads map to the service.
+	PolicyUncertain    = "POLICY_UNCERTAIN"     // Labels are missing or the name fits no pattern, so the policy may be the wrong one.
+	HoldInvalid        = "HOLD_INVALID"         // The label `tidemark.dev/hold-until` is not a date, and holds until it is corrected.
+	LabelsDropped      = "LABELS_DROPPED"       // Some labels are ignored, as they are too large or not UTF-8.
+	ConfigInvalid      = "CONFIG_INVALID"       // The server cannot read its policy file, tokens or certificate.
+	LeaseLost          = "LEASE_LOST"           // The server cannot renew its Lease, so there may be a second leader.
+	EvaluationFailed   = "EVALUATION_FAILED"    // Evaluations of the service keep failing.
 )
 
 // IsHold reports whether a code forbids every change, including the repair of an earlier resize.
@@ -76,7 +91,7 @@ func IsHold(code string) bool { return code == Hold || code == HoldUntil || code
 
 // IsOutOfMemory reports whether a code says that a service has run out of memory, or is about to.
 func IsOutOfMemory(code string) bool {
-	return code == KilledForMemory || code == RefusedForMemory || code == NearMemoryLimit || code == CrashLoop
+	return slices.Contains([]string{KilledForMemory, RefusedForMemory, NearMemoryLimit, CrashLoop, Thrashing, EvictedForMemory, ScaleDownReverted}, code)
 }
 
 // IsRescue reports whether a change adds memory because the service has run out of it, or is about to. A rescue goes ahead of all

@@ -38,7 +38,7 @@ func (f Fork) Actual() ServiceResult {
 
 // Play scores the sizes that a policy would have chosen after the fork. It fails only if the context ends.
 //
-// Recorded signals and throttling recur unless the simulated limit is higher than the real one was. Usage above a lower limit is an
+// Recorded signals, trouble and throttling recur unless the simulated limit is higher than the real one was. Usage above a lower limit is an
 // OOM kill too. Replicas follow the record until the policy changes them.
 func (f Fork) Play(ctx context.Context, policy *recommender.Policy) (ServiceResult, error) {
 	b := f.branch()
@@ -82,6 +82,7 @@ func SlotSample(slot recommender.Slot, replicas int64) Sample {
 		Time: slot.Start + slotSeconds, Seconds: slotSeconds,
 		CPUMillis: float64(slot.CPUMillis) * float64(replicas), CPUKnown: slot.CPUReplicas > 0,
 		MemoryBytes: float64(slot.MemoryBytes) * float64(replicas), MemoryKnown: slot.MemoryReplicas > 0,
+		CacheBytes: float64(slot.CacheBytes) * float64(replicas), CacheKnown: slot.CacheKnown,
 	}
 }
 
@@ -107,7 +108,7 @@ type branch struct {
 
 type recordedSignal struct {
 	recommender.Signal
-	list *[]recommender.Signal // of the simulated history
+	repeat func(recommender.Signal) // adds it to the simulated history
 }
 
 // branch returns a replay that knows what happened before the fork.
@@ -121,19 +122,33 @@ func (f Fork) branch() *branch {
 		last.Time = f.At
 	}
 	h.Current, h.Limits = last.Size, last.Limits
-	h.Autoscaler, h.MissingSeries = f.Past.Autoscaler, f.Past.MissingSeries
-	split := func(signals []recommender.Signal, list *[]recommender.Signal) {
-		for _, signal := range signals {
-			signal.MemoryBytes = f.Past.MemoryAt(signal)
-			if signal.Time.Before(f.At) {
-				*list = append(*list, signal)
-			} else {
-				b.signals = append(b.signals, recordedSignal{signal, list})
-			}
+	h.Autoscaler, h.MissingSeries, h.Pods, h.Settings = f.Past.Autoscaler, f.Past.MissingSeries, f.Past.Pods, f.Past.Settings
+	add := func(signal recommender.Signal, repeat func(recommender.Signal)) {
+		signal.MemoryBytes = f.Past.MemoryAt(signal)
+		if signal.Time.Before(f.At) {
+			repeat(signal)
+		} else {
+			b.signals = append(b.signals, recordedSignal{signal, repeat})
 		}
 	}
-	split(f.Past.Signals, &h.Signals)
-	split(f.Past.NearLimit, &h.NearLimit)
+	for _, signal := range f.Past.Signals {
+		add(signal, func(s recommender.Signal) { h.Signals = append(h.Signals, s) })
+	}
+	for _, signal := range f.Past.NearLimit {
+		add(signal, func(s recommender.Signal) { h.NearLimit = append(h.NearLimit, s) })
+	}
+	for _, trouble := range f.Past.Trouble {
+		signal := recommender.Signal{Time: trouble.Time}
+		if trouble.Kind != recommender.TroubleThrashing { // its bytes, if any, are no limit
+			add(signal, func(recommender.Signal) { h.Trouble = append(h.Trouble, trouble) })
+			continue
+		}
+		signal.MemoryBytes = trouble.MemoryBytes
+		add(signal, func(s recommender.Signal) {
+			trouble.Time, trouble.MemoryBytes = s.Time, s.MemoryBytes
+			h.Trouble = append(h.Trouble, trouble)
+		})
+	}
 	slices.SortStableFunc(b.signals, func(a, b recordedSignal) int { return a.Time.Compare(b.Time) })
 	return b
 }
@@ -147,7 +162,7 @@ func (b *branch) playSignals(until int64) {
 		if capacity-capacity/100 > signal.MemoryBytes { // reporters round limits
 			continue
 		}
-		*signal.list = append(*signal.list, recommender.Signal{Time: signal.Time.Truncate(time.Second), Kill: signal.Kill, MemoryBytes: capacity})
+		signal.repeat(recommender.Signal{Time: signal.Time.Truncate(time.Second), Kill: signal.Kill, MemoryBytes: capacity})
 		if signal.Kill {
 			b.kills++
 			b.overLimit = true

@@ -33,7 +33,7 @@ func TestForkCountsTheKillsThatWouldHaveHappened(t *testing.T) {
 		actual, simulated int64
 	}{
 		{"the first raise ends a crash loop", limit(4 * gib), 4 * gib, crashLoop, 5, 1},
-		{"a lower limit needs more raises", limit(4 * gib), 0, crashLoop, 5, 3},
+		{"a lower limit is first reverted", limit(4 * gib), 0, crashLoop, 5, 2},
 		{"a higher limit prevents it", limit(4 * gib), 5 * gib, crashLoop, 5, 0},
 		{"a peak exceeds the lowered limit", limit(4 * gib), 0, peak(3 * gib), 0, 1},
 		{"a limit above the request stays", limit(8 * gib), 0, peak(6 * gib), 0, 0},

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/tidemark-project/tidemark/internal/input/csvfile"
+	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
@@ -19,6 +20,9 @@ type Service struct {
 	Limits      size.Limits       // beside Provisioned
 	Container   string            // if Name ends with a colon and this, the service is a sidecar
 	Samples     []Sample          // oldest first
+
+	Pods     recommender.Pods      // beside what the labels say
+	Settings []recommender.Setting // of its engine
 
 	// Behave, if set, says what the service uses in place of a recorded sample, given the size that it has and since when it
 	// runs with it. So use can depend on the size.
@@ -33,6 +37,8 @@ type Sample struct {
 	MemoryBytes float64
 	CPUKnown    bool
 	MemoryKnown bool
+	CacheKnown  bool
+	CacheBytes  float64 // the page cache, which is no part of MemoryBytes
 }
 
 func (s *Sample) use(r size.Resource) (amount float64, known bool) {
@@ -70,6 +76,8 @@ const minMemoryBytes = 1 << 20
 //	service,ts_unix,cpu_cores,mem_bytes
 //	prod/orders,1304290800,3.599,6366200000
 //	prod/orders,1304291100,3.616,
+//
+// An optional column cache_bytes has the page cache.
 //
 // The map has the labels and the provisioned size of each service, as [Services] returns them.
 func Recording(path string, services map[string]Service) Source {
@@ -160,6 +168,7 @@ func readFile(ctx context.Context, path string, resource size.Resource, samples 
 func readRows(t *csvfile.Table, samples *sorter) error {
 	name, at := t.Require("service"), t.Require("ts_unix", "timestamp", "time", "ts")
 	columns := [2]int{t.Require("cpu_cores"), t.Require("mem_bytes", "memory_bytes")}
+	cache := t.Column("cache_bytes", "page_cache_bytes")
 	for t.Next() {
 		if t.Text(name) == "" {
 			t.Fail(name, "write the name of a service, or remove the row if it holds units or totals")
@@ -169,6 +178,9 @@ func readRows(t *csvfile.Table, samples *sorter) error {
 			if amount, ok := t.Amount(column, quantities[r]); ok {
 				row.amounts[r] = amount
 			}
+		}
+		if amount, ok := t.Amount(cache, quantities[size.Memory]); ok {
+			row.amounts[cacheAmount] = amount
 		}
 		if t.Err() != nil && strings.EqualFold(t.Text(name), "total") {
 			return fmt.Errorf("%w; remove the row of totals", t.Err())

@@ -71,6 +71,14 @@ func TestRecording(t *testing.T) {
 	require.Equal(t, want, got)
 }
 
+func TestRecordingWithAPageCache(t *testing.T) {
+	got, err := read(file(t, "service,ts_unix,cpu_cores,mem_bytes,cache_bytes\na,600,1,1Gi,3Gi\na,900,1,1Gi,0\na,1200,1,1Gi,\n"), nil)
+	require.NoError(t, err)
+	samples := got[0].Samples
+	require.InDelta(t, 3<<30, samples[0].CacheBytes, 0)
+	require.Equal(t, []bool{true, true, false}, []bool{samples[0].CacheKnown, samples[1].CacheKnown, samples[2].CacheKnown})
+}
+
 const plain = header + "prod/a,1767225600,0.5,1073741824\nprod/a,1767229200,,2147483648\nprod/b,1767225600,2,1073741824\n"
 
 func TestVariantsGiveThePlainResult(t *testing.T) {

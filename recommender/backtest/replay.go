@@ -77,6 +77,7 @@ func play(service *Service, sizing func(*recommender.History) allocation) Track 
 	first := service.Samples[0]
 	begin := first.Time - first.Seconds
 	r := replay{sizing: sizing, unlimited: service.Behave == nil, question: first.Time, delay: changeSeconds}
+	r.history.Pods, r.history.Settings = service.Pods, service.Settings
 	labelname.AddFacts(&r.history, service.Labels)
 	r.resize(begin, allocation{service.firstSize(begin + warmupSeconds), service.Limits})
 	points := make([]Point, 0, len(service.Samples))
@@ -242,6 +243,9 @@ func (r *replay) addToSlot(slot *recommender.Slot, sample Sample) {
 	if sample.MemoryKnown {
 		slot.MemoryBytes = max(slot.MemoryBytes, int64(math.Ceil(sample.MemoryBytes/float64(replicas))))
 		slot.MemoryReplicas = int32(replicas)
+	}
+	if sample.CacheKnown {
+		slot.CacheKnown, slot.CacheBytes = true, max(slot.CacheBytes, int64(sample.CacheBytes/float64(replicas)))
 	}
 }
 

@@ -29,28 +29,32 @@ const maxBufferedRows = 1 << 20
 // row is what one place in a file says about a service.
 type row struct {
 	time       int64
-	amounts    [2]float64 // cores and bytes, negative if unknown
+	amounts    [3]float64 // cores, bytes and bytes of page cache, negative if unknown
 	file, line uint32     // the index in sorter.paths; 0 if the format has no lines
 }
 
-const rowBytes = 32
+const (
+	cacheAmount = 2
+	rowBytes    = 40
+)
 
 func newRow(time int64, line int) row {
-	return row{time: time, amounts: [2]float64{-1, -1}, line: uint32(line)}
+	return row{time: time, amounts: [3]float64{-1, -1, -1}, line: uint32(line)}
 }
 
 func (r row) appendTo(b []byte) []byte {
 	b = binary.LittleEndian.AppendUint64(b, uint64(r.time))
-	b = binary.LittleEndian.AppendUint64(b, math.Float64bits(r.amounts[0]))
-	b = binary.LittleEndian.AppendUint64(b, math.Float64bits(r.amounts[1]))
+	for _, amount := range r.amounts {
+		b = binary.LittleEndian.AppendUint64(b, math.Float64bits(amount))
+	}
 	return binary.LittleEndian.AppendUint64(b, uint64(r.file)<<32|uint64(r.line))
 }
 
 func decodeRow(b []byte) row {
 	word := func(i int) uint64 { return binary.LittleEndian.Uint64(b[8*i:]) }
 	return row{
-		time: int64(word(0)), amounts: [2]float64{math.Float64frombits(word(1)), math.Float64frombits(word(2))},
-		file: uint32(word(3) >> 32), line: uint32(word(3)),
+		time: int64(word(0)), amounts: [3]float64{math.Float64frombits(word(1)), math.Float64frombits(word(2)), math.Float64frombits(word(3))},
+		file: uint32(word(4) >> 32), line: uint32(word(4)),
 	}
 }
 
@@ -206,7 +210,11 @@ func (s *Sample) merge(r row) bool {
 	if bytes := r.amounts[size.Memory]; bytes >= 0 {
 		s.MemoryBytes, s.MemoryKnown = bytes, true
 	}
-	return (!before.CPUKnown || before.CPUMillis == s.CPUMillis) && (!before.MemoryKnown || before.MemoryBytes == s.MemoryBytes)
+	if bytes := r.amounts[cacheAmount]; bytes >= 0 {
+		s.CacheBytes, s.CacheKnown = bytes, true
+	}
+	return (!before.CPUKnown || before.CPUMillis == s.CPUMillis) && (!before.MemoryKnown || before.MemoryBytes == s.MemoryBytes) &&
+		(!before.CacheKnown || before.CacheBytes == s.CacheBytes)
 }
 
 // aligned reports whether CPU and memory were sampled together, apart from gaps. Otherwise each would count for only a part

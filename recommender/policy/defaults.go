@@ -31,16 +31,19 @@ var profiles = []struct {
 
 // builtIn has the defaults for all that the file does not give.
 var builtIn = recommender.Policy{
-	Name:       "default",
-	Rule:       profiles[0].rule,
-	Min:        size.Size{CPUMillis: 10, MemoryBytes: 32 << 20}, // below a step, so that small services stay small
-	Max:        size.Size{CPUMillis: 64_000, MemoryBytes: 256 << 30},
-	SoftMax:    [3]bool{size.CPU: true, size.Memory: true},
-	Step:       size.Size{CPUMillis: 50, MemoryBytes: 64 << 20},
-	MinChange:  recommender.Directions[float64]{Down: 0.15},
-	CoolDown:   recommender.Directions[time.Duration]{Down: 12 * time.Hour},
-	Modes:      recommender.Modes{CPU: recommender.ModeEnforce, Memory: recommender.ModeEnforce, Replicas: recommender.ModeEnforce},
-	Signals:    recommender.SignalModes{Kill: recommender.ModeEnforce, Refusal: recommender.ModeEnforce, NearLimit: recommender.ModeEnforce},
+	Name:      "default",
+	Rule:      profiles[0].rule,
+	Min:       size.Size{CPUMillis: 10, MemoryBytes: 32 << 20}, // below a step, so that small services stay small
+	Max:       size.Size{CPUMillis: 64_000, MemoryBytes: 256 << 30},
+	SoftMax:   [3]bool{size.CPU: true, size.Memory: true},
+	Step:      size.Size{CPUMillis: 50, MemoryBytes: 64 << 20},
+	MinChange: recommender.Directions[float64]{Down: 0.15},
+	CoolDown:  recommender.Directions[time.Duration]{Down: 12 * time.Hour},
+	Modes:     recommender.Modes{CPU: recommender.ModeEnforce, Memory: recommender.ModeEnforce, Replicas: recommender.ModeEnforce},
+	Signals: recommender.SignalModes{
+		Kill: recommender.ModeEnforce, Refusal: recommender.ModeEnforce, NearLimit: recommender.ModeEnforce, Pressure: recommender.ModeEnforce,
+	},
+	PageCache:  recommender.PageCacheAuto,
 	Disruption: recommender.DisruptionRolling,
 	Limits:     recommender.LimitsKeep,
 	Groups:     recommender.Groups{Interval: recommender.Directions[time.Duration]{Up: 300 * time.Second, Down: 500 * time.Second}},

@@ -34,9 +34,13 @@ func policyFields(p *recommender.Policy) yamlfile.Fields {
 			{Name: "kill", To: signalMode(&p.Signals.Kill)},
 			{Name: "refusal", To: signalMode(&p.Signals.Refusal)},
 			{Name: "near_limit", To: signalMode(&p.Signals.NearLimit)},
+			{Name: "pressure", To: signalMode(&p.Signals.Pressure)},
 		}}},
 		{Name: "disruption", To: choice[recommender.Disruption]{&p.Disruption, []recommender.Disruption{
 			recommender.DisruptionNone, recommender.DisruptionRolling, recommender.DisruptionRestart,
+		}}},
+		{Name: "page_cache", To: choice[recommender.PageCacheMode]{&p.PageCache, []recommender.PageCacheMode{
+			recommender.PageCacheAuto, recommender.PageCacheKeep, recommender.PageCacheIgnore, recommender.PageCacheProbe,
 		}}},
 		{Name: "groups", To: groupFields(&p.Groups)},
 		{Name: "limits", To: choice[recommender.LimitsMode]{&p.Limits, []recommender.LimitsMode{recommender.LimitsKeep, recommender.LimitsRatio}}},

@@ -44,9 +44,13 @@ defaults:
   # enforce, observe-only (computed and shown, never applied), up-only or off. A single value applies to all three.
   #mode: {cpu: enforce, memory: enforce, replicas: enforce}
 
-  # Whether OOM kills, requests rejected as out of memory, and usage near the limit count: enforce or observe-only (a reason says
-  # what they would change). A single value applies to all three.
-  #signals: {kill: enforce, refusal: enforce, near_limit: enforce}
+  # Whether OOM kills and evictions, requests rejected as out of memory, usage near the limit, and thrashing (pressure) count:
+  # enforce or observe-only (a reason says what they would change). A single value applies to all four.
+  #signals: {kill: enforce, refusal: enforce, near_limit: enforce, pressure: enforce}
+
+  # Whether a scale-down may take memory that the page cache uses: keep (no), ignore (yes), auto (keep for StatefulSets, databases of
+  # operators and pods with a persistent volume), or probe (15% a day, with a restart, until a step hurts and is undone).
+  #page_cache: auto
 
   # What a change may do: none (in place only), rolling (restart one replica at a time), restart (also the only replica).
   #disruption: rolling

@@ -50,6 +50,7 @@ var inherited = map[string]func(sidecar, main *recommender.Policy){
 	"signals.kill":       func(sidecar, main *recommender.Policy) { sidecar.Signals.Kill = main.Signals.Kill },
 	"signals.refusal":    func(sidecar, main *recommender.Policy) { sidecar.Signals.Refusal = main.Signals.Refusal },
 	"signals.near_limit": func(sidecar, main *recommender.Policy) { sidecar.Signals.NearLimit = main.Signals.NearLimit },
+	"signals.pressure":   func(sidecar, main *recommender.Policy) { sidecar.Signals.Pressure = main.Signals.Pressure },
 }
 
 // ExplainSidecar is like Explain, for the policy that ForSidecar returns.

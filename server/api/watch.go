@@ -2,12 +2,15 @@ package api
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/protobuf/proto"
 
+	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/server/internal/scope"
 )
@@ -48,8 +51,32 @@ func (r *Recommendations) WatchRecommendations(
 		if synced := event.GetSynced(); synced != nil && scopeID != "" {
 			synced.ResumeToken += "@" + scopeID
 		}
+		if r := event.GetRecommendation(); r.GetNeedsRestart() && !request.GetHeedsNeedsRestart() {
+			event = &tidemarkv1.WatchRecommendationsResponse{Event: &tidemarkv1.WatchRecommendationsResponse_Recommendation{Recommendation: withoutRestart(r)}}
+		}
 		return stream.Send(event)
 	})
+}
+
+// withoutRestart returns a recommendation without its scale-down, for a client that would apply it to running replicas. A JVM, for
+// example, would keep its heap under the lower limit, and be OOM-killed.
+func withoutRestart(r *tidemarkv1.Recommendation) *tidemarkv1.Recommendation {
+	current := r.GetCurrent()
+	if r.GetTarget().GetMemoryBytes() >= current.GetMemoryBytes() {
+		return r
+	}
+	r = proto.CloneOf(r)
+	if r.GetTarget().GetCpuMillis() <= current.GetCpuMillis() { // the policy may couple it with memory
+		r.Target.CpuMillis, r.TargetLimits = current.GetCpuMillis(), proto.CloneOf(r.GetCurrentLimits())
+	}
+	r.Target.MemoryBytes, r.NeedsRestart, r.State = current.GetMemoryBytes(), false, tidemarkv1.RecommendationState_RECOMMENDATION_STATE_HELD
+	if r.TargetLimits != nil {
+		r.TargetLimits.MemoryBytes = r.GetCurrentLimits().GetMemoryBytes()
+	}
+	r.Reasons = slices.Insert(r.Reasons, 0, &tidemarkv1.Reason{
+		Code: reason.NeedsRestart, Message: "no scale-down for this client: it needs a restart, and the watch does not have heeds_needs_restart",
+	})
+	return r
 }
 
 // watchers counts open watches.

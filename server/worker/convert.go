@@ -39,6 +39,7 @@ func toAPI(service string, h *model.History, p *recommender.Policy, d *recommend
 		Recommended: model.SizeToAPI(d.Recommended), Target: model.SizeToAPI(d.Target),
 		Workload: h.Workload, CurrentLimits: model.LimitsToAPI(d.CurrentLimits), TargetLimits: model.LimitsToAPI(d.TargetLimits),
 		EvaluateTime: timestamppb.New(h.Now), Reasons: reasonsToAPI(d.Reasons), Groups: groupsToAPI(service, d.Groups),
+		NeedsRestart: d.NeedsRestart,
 	}
 	if !d.DataTime.IsZero() {
 		r.DataTime = timestamppb.New(d.DataTime)

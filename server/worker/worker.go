@@ -19,7 +19,6 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
-	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -298,7 +297,7 @@ func (w *Worker) decide(service string, h *storage.History) (p *recommender.Poli
 	policies := w.Policies()
 	s := subject{service, h.Workload, h.Labels}
 	p = s.policy(policies)
-	labelname.AddFacts(&h.History, h.Labels)
+	model.AddFacts(h)
 	d = recommender.Decide(p, &h.History)
 	w.hold(s, policies, &d)
 	holdUncertain(s, policies, &d)

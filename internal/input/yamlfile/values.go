@@ -29,6 +29,19 @@ func (b *Bool) Set(text string) error {
 	return nil
 }
 
+// Percent is a share from 0 to 1, written as a percentage.
+type Percent float64
+
+// UnmarshalText reads a text such as "25%".
+func (p *Percent) UnmarshalText(text []byte) error {
+	digits, ok := strings.CutSuffix(string(text), "%")
+	if percent, err := strconv.ParseFloat(strings.TrimSpace(digits), 64); ok && err == nil && percent >= 0 && percent <= 100 {
+		*p = Percent(percent / 100)
+		return nil
+	}
+	return fmt.Errorf("%.40q is no percentage: write one from 0%% to 100%%, such as 25%%", text)
+}
+
 // ParseDuration reads a duration of 0 or more in a file or a flag. It takes those of Prometheus ("2w"), of Go ("1.5h") and both ("1d1.5h").
 func ParseDuration(text string) (time.Duration, error) {
 	split := strings.LastIndexAny(text, "ywd") + 1

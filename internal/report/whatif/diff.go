@@ -12,7 +12,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
-	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/policy"
@@ -108,7 +107,7 @@ func sameRules(a, b *recommender.Policy) bool {
 }
 
 func compareService(service string, history *model.History, before, after *policy.Set) Change {
-	labelname.AddFacts(&history.History, history.Labels)
+	model.AddFacts(history)
 	old, wasShort := lastingSize(before, service, history)
 	got, isShort := lastingSize(after, service, history)
 	return Change{

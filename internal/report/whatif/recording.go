@@ -40,7 +40,7 @@ func Recording(ctx context.Context, config clickhouse.Config, begin time.Time) b
 				return
 			}
 			for _, service := range batch {
-				if h := histories[service.Name]; h != nil && len(h.Usage) > 0 && !yield(replayable(service, h.Usage), nil) {
+				if h := histories[service.Name]; h != nil && len(h.Usage) > 0 && !yield(replayable(service, h), nil) {
 					return
 				}
 			}
@@ -48,12 +48,13 @@ func Recording(ctx context.Context, config clickhouse.Config, begin time.Time) b
 	}
 }
 
-func replayable(service model.Service, usage []recommender.Slot) *backtest.Service {
+func replayable(service model.Service, h *model.History) *backtest.Service {
 	replayed := &backtest.Service{
 		Name: service.Name, Labels: service.Labels, Provisioned: service.Size, Limits: service.Limits, Container: service.Workload.GetContainer(),
+		Pods: model.PodsOf(service.Workload), Settings: h.Settings,
 	}
 	replayed.Provisioned.Replicas = max(1, service.Size.Replicas)
-	for _, slot := range usage {
+	for _, slot := range h.Usage {
 		replayed.Samples = append(replayed.Samples, backtest.SlotSample(slot, replayed.Provisioned.Replicas))
 	}
 	return replayed

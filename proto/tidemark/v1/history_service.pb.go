@@ -110,7 +110,9 @@ type GetHistoryResponse struct {
 	Signals         []*Signal             `protobuf:"bytes,6,rep,name=signals,proto3" json:"signals,omitempty"`
 	Reports         []*ScalingReport      `protobuf:"bytes,7,rep,name=reports,proto3" json:"reports,omitempty"`
 	// Some sizes, recommendations, signals or reports were left out. The largest and the newest are kept.
-	Thinned       bool `protobuf:"varint,8,opt,name=thinned,proto3" json:"thinned,omitempty"`
+	Thinned bool `protobuf:"varint,8,opt,name=thinned,proto3" json:"thinned,omitempty"`
+	// How much memory its engine was configured to use. Begins with the setting that was in force at `start_time`, if there was one.
+	Settings      []*SettingPoint `protobuf:"bytes,9,rep,name=settings,proto3" json:"settings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -201,17 +203,27 @@ func (x *GetHistoryResponse) GetThinned() bool {
 	return false
 }
 
+func (x *GetHistoryResponse) GetSettings() []*SettingPoint {
+	if x != nil {
+		return x.Settings
+	}
+	return nil
+}
+
 // UsagePoint is the highest usage of the busiest replica within an interval. What was not measured is absent. In periods
 // over 6 hours, CPU is the highest ten-minute median, which is what recommendations go by.
 type UsagePoint struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	StartTime *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=start_time,json=startTime,proto3" json:"start_time,omitempty"`
 	// The length of the interval.
-	Seconds       int32  `protobuf:"varint,2,opt,name=seconds,proto3" json:"seconds,omitempty"`
-	CpuMillis     *int32 `protobuf:"varint,3,opt,name=cpu_millis,json=cpuMillis,proto3,oneof" json:"cpu_millis,omitempty"`
-	MemoryBytes   *int64 `protobuf:"varint,4,opt,name=memory_bytes,json=memoryBytes,proto3,oneof" json:"memory_bytes,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Seconds   int32  `protobuf:"varint,2,opt,name=seconds,proto3" json:"seconds,omitempty"`
+	CpuMillis *int32 `protobuf:"varint,3,opt,name=cpu_millis,json=cpuMillis,proto3,oneof" json:"cpu_millis,omitempty"`
+	// Resident memory.
+	MemoryBytes *int64 `protobuf:"varint,4,opt,name=memory_bytes,json=memoryBytes,proto3,oneof" json:"memory_bytes,omitempty"`
+	// In periods over 6 hours, the highest of the whole hour.
+	PageCacheBytes *int64 `protobuf:"varint,5,opt,name=page_cache_bytes,json=pageCacheBytes,proto3,oneof" json:"page_cache_bytes,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *UsagePoint) Reset() {
@@ -272,6 +284,75 @@ func (x *UsagePoint) GetMemoryBytes() int64 {
 	return 0
 }
 
+func (x *UsagePoint) GetPageCacheBytes() int64 {
+	if x != nil && x.PageCacheBytes != nil {
+		return *x.PageCacheBytes
+	}
+	return 0
+}
+
+// SettingPoint is the value of a MemorySetting, which holds until the next one.
+type SettingPoint struct {
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	ChangeTime *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=change_time,json=changeTime,proto3" json:"change_time,omitempty"`
+	Name       string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	// 0 if there was none.
+	Bytes         int64 `protobuf:"varint,3,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SettingPoint) Reset() {
+	*x = SettingPoint{}
+	mi := &file_tidemark_v1_history_service_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SettingPoint) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SettingPoint) ProtoMessage() {}
+
+func (x *SettingPoint) ProtoReflect() protoreflect.Message {
+	mi := &file_tidemark_v1_history_service_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SettingPoint.ProtoReflect.Descriptor instead.
+func (*SettingPoint) Descriptor() ([]byte, []int) {
+	return file_tidemark_v1_history_service_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *SettingPoint) GetChangeTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.ChangeTime
+	}
+	return nil
+}
+
+func (x *SettingPoint) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *SettingPoint) GetBytes() int64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
 // SizePoint is a size, which holds until the next one.
 type SizePoint struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
@@ -286,7 +367,7 @@ type SizePoint struct {
 
 func (x *SizePoint) Reset() {
 	*x = SizePoint{}
-	mi := &file_tidemark_v1_history_service_proto_msgTypes[3]
+	mi := &file_tidemark_v1_history_service_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -298,7 +379,7 @@ func (x *SizePoint) String() string {
 func (*SizePoint) ProtoMessage() {}
 
 func (x *SizePoint) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_history_service_proto_msgTypes[3]
+	mi := &file_tidemark_v1_history_service_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -311,7 +392,7 @@ func (x *SizePoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SizePoint.ProtoReflect.Descriptor instead.
 func (*SizePoint) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_history_service_proto_rawDescGZIP(), []int{3}
+	return file_tidemark_v1_history_service_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *SizePoint) GetChangeTime() *timestamppb.Timestamp {
@@ -352,7 +433,7 @@ type PastRecommendation struct {
 
 func (x *PastRecommendation) Reset() {
 	*x = PastRecommendation{}
-	mi := &file_tidemark_v1_history_service_proto_msgTypes[4]
+	mi := &file_tidemark_v1_history_service_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -364,7 +445,7 @@ func (x *PastRecommendation) String() string {
 func (*PastRecommendation) ProtoMessage() {}
 
 func (x *PastRecommendation) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_history_service_proto_msgTypes[4]
+	mi := &file_tidemark_v1_history_service_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -377,7 +458,7 @@ func (x *PastRecommendation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PastRecommendation.ProtoReflect.Descriptor instead.
 func (*PastRecommendation) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_history_service_proto_rawDescGZIP(), []int{4}
+	return file_tidemark_v1_history_service_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *PastRecommendation) GetService() string {
@@ -433,7 +514,7 @@ func (x *PastRecommendation) GetReasons() []*Reason {
 type Signal struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	SignalTime *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=signal_time,json=signalTime,proto3" json:"signal_time,omitempty"`
-	// Such as "memory_kill_bytes" or "memory_refusal_bytes".
+	// Such as "memory_kill_bytes", "memory_refusal_bytes", "memory_pressure_bytes" or "replica_crash".
 	Metric  string `protobuf:"bytes,2,opt,name=metric,proto3" json:"metric,omitempty"`
 	Replica string `protobuf:"bytes,3,opt,name=replica,proto3" json:"replica,omitempty"`
 	// The memory limit that the replica had. 0 if it is unknown.
@@ -444,7 +525,7 @@ type Signal struct {
 
 func (x *Signal) Reset() {
 	*x = Signal{}
-	mi := &file_tidemark_v1_history_service_proto_msgTypes[5]
+	mi := &file_tidemark_v1_history_service_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -456,7 +537,7 @@ func (x *Signal) String() string {
 func (*Signal) ProtoMessage() {}
 
 func (x *Signal) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_history_service_proto_msgTypes[5]
+	mi := &file_tidemark_v1_history_service_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -469,7 +550,7 @@ func (x *Signal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Signal.ProtoReflect.Descriptor instead.
 func (*Signal) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_history_service_proto_rawDescGZIP(), []int{5}
+	return file_tidemark_v1_history_service_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Signal) GetSignalTime() *timestamppb.Timestamp {
@@ -511,7 +592,7 @@ type ListChangesRequest struct {
 
 func (x *ListChangesRequest) Reset() {
 	*x = ListChangesRequest{}
-	mi := &file_tidemark_v1_history_service_proto_msgTypes[6]
+	mi := &file_tidemark_v1_history_service_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -523,7 +604,7 @@ func (x *ListChangesRequest) String() string {
 func (*ListChangesRequest) ProtoMessage() {}
 
 func (x *ListChangesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_history_service_proto_msgTypes[6]
+	mi := &file_tidemark_v1_history_service_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -536,7 +617,7 @@ func (x *ListChangesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListChangesRequest.ProtoReflect.Descriptor instead.
 func (*ListChangesRequest) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_history_service_proto_rawDescGZIP(), []int{6}
+	return file_tidemark_v1_history_service_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ListChangesRequest) GetPageSize() int32 {
@@ -557,7 +638,7 @@ type ListChangesResponse struct {
 
 func (x *ListChangesResponse) Reset() {
 	*x = ListChangesResponse{}
-	mi := &file_tidemark_v1_history_service_proto_msgTypes[7]
+	mi := &file_tidemark_v1_history_service_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -569,7 +650,7 @@ func (x *ListChangesResponse) String() string {
 func (*ListChangesResponse) ProtoMessage() {}
 
 func (x *ListChangesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_history_service_proto_msgTypes[7]
+	mi := &file_tidemark_v1_history_service_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -582,7 +663,7 @@ func (x *ListChangesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListChangesResponse.ProtoReflect.Descriptor instead.
 func (*ListChangesResponse) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_history_service_proto_rawDescGZIP(), []int{7}
+	return file_tidemark_v1_history_service_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ListChangesResponse) GetChanges() []*PastRecommendation {
@@ -611,7 +692,7 @@ type SimulateRequest struct {
 
 func (x *SimulateRequest) Reset() {
 	*x = SimulateRequest{}
-	mi := &file_tidemark_v1_history_service_proto_msgTypes[8]
+	mi := &file_tidemark_v1_history_service_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -623,7 +704,7 @@ func (x *SimulateRequest) String() string {
 func (*SimulateRequest) ProtoMessage() {}
 
 func (x *SimulateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_history_service_proto_msgTypes[8]
+	mi := &file_tidemark_v1_history_service_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -636,7 +717,7 @@ func (x *SimulateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SimulateRequest.ProtoReflect.Descriptor instead.
 func (*SimulateRequest) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_history_service_proto_rawDescGZIP(), []int{8}
+	return file_tidemark_v1_history_service_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *SimulateRequest) GetService() string {
@@ -716,7 +797,7 @@ type SimulateResponse struct {
 
 func (x *SimulateResponse) Reset() {
 	*x = SimulateResponse{}
-	mi := &file_tidemark_v1_history_service_proto_msgTypes[9]
+	mi := &file_tidemark_v1_history_service_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -728,7 +809,7 @@ func (x *SimulateResponse) String() string {
 func (*SimulateResponse) ProtoMessage() {}
 
 func (x *SimulateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_history_service_proto_msgTypes[9]
+	mi := &file_tidemark_v1_history_service_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -741,7 +822,7 @@ func (x *SimulateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SimulateResponse.ProtoReflect.Descriptor instead.
 func (*SimulateResponse) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_history_service_proto_rawDescGZIP(), []int{9}
+	return file_tidemark_v1_history_service_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *SimulateResponse) GetSizes() []*SizePoint {
@@ -804,7 +885,7 @@ type Score struct {
 
 func (x *Score) Reset() {
 	*x = Score{}
-	mi := &file_tidemark_v1_history_service_proto_msgTypes[10]
+	mi := &file_tidemark_v1_history_service_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -816,7 +897,7 @@ func (x *Score) String() string {
 func (*Score) ProtoMessage() {}
 
 func (x *Score) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_history_service_proto_msgTypes[10]
+	mi := &file_tidemark_v1_history_service_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -829,7 +910,7 @@ func (x *Score) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Score.ProtoReflect.Descriptor instead.
 func (*Score) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_history_service_proto_rawDescGZIP(), []int{10}
+	return file_tidemark_v1_history_service_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Score) GetCpuIdleShare() float64 {
@@ -885,7 +966,7 @@ const file_tidemark_v1_history_service_proto_rawDesc = "" +
 	"\x06period\x18\x02 \x01(\v2\x19.google.protobuf.DurationB\x11\xbaH\x0e\xaa\x01\v\"\x05\b\x80\xce\xda\x032\x02\b<R\x06period\x125\n" +
 	"\bend_time\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\aendTime\x12&\n" +
 	"\n" +
-	"max_points\x18\x04 \x01(\x05B\a\xbaH\x04\x1a\x02(\x00R\tmaxPoints\"\xad\x03\n" +
+	"max_points\x18\x04 \x01(\x05B\a\xbaH\x04\x1a\x02(\x00R\tmaxPoints\"\xe4\x03\n" +
 	"\x12GetHistoryResponse\x129\n" +
 	"\n" +
 	"start_time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\tstartTime\x125\n" +
@@ -895,7 +976,8 @@ const file_tidemark_v1_history_service_proto_rawDesc = "" +
 	"\x0frecommendations\x18\x05 \x03(\v2\x1f.tidemark.v1.PastRecommendationR\x0frecommendations\x12-\n" +
 	"\asignals\x18\x06 \x03(\v2\x13.tidemark.v1.SignalR\asignals\x124\n" +
 	"\areports\x18\a \x03(\v2\x1a.tidemark.v1.ScalingReportR\areports\x12\x18\n" +
-	"\athinned\x18\b \x01(\bR\athinned\"\xcd\x01\n" +
+	"\athinned\x18\b \x01(\bR\athinned\x125\n" +
+	"\bsettings\x18\t \x03(\v2\x19.tidemark.v1.SettingPointR\bsettings\"\x91\x02\n" +
 	"\n" +
 	"UsagePoint\x129\n" +
 	"\n" +
@@ -903,9 +985,16 @@ const file_tidemark_v1_history_service_proto_rawDesc = "" +
 	"\aseconds\x18\x02 \x01(\x05R\aseconds\x12\"\n" +
 	"\n" +
 	"cpu_millis\x18\x03 \x01(\x05H\x00R\tcpuMillis\x88\x01\x01\x12&\n" +
-	"\fmemory_bytes\x18\x04 \x01(\x03H\x01R\vmemoryBytes\x88\x01\x01B\r\n" +
+	"\fmemory_bytes\x18\x04 \x01(\x03H\x01R\vmemoryBytes\x88\x01\x01\x12-\n" +
+	"\x10page_cache_bytes\x18\x05 \x01(\x03H\x02R\x0epageCacheBytes\x88\x01\x01B\r\n" +
 	"\v_cpu_millisB\x0f\n" +
-	"\r_memory_bytes\"\x9c\x01\n" +
+	"\r_memory_bytesB\x13\n" +
+	"\x11_page_cache_bytes\"u\n" +
+	"\fSettingPoint\x12;\n" +
+	"\vchange_time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
+	"changeTime\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
+	"\x05bytes\x18\x03 \x01(\x03R\x05bytes\"\x9c\x01\n" +
 	"\tSizePoint\x12;\n" +
 	"\vchange_time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"changeTime\x12%\n" +
@@ -977,65 +1066,68 @@ func file_tidemark_v1_history_service_proto_rawDescGZIP() []byte {
 	return file_tidemark_v1_history_service_proto_rawDescData
 }
 
-var file_tidemark_v1_history_service_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
+var file_tidemark_v1_history_service_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
 var file_tidemark_v1_history_service_proto_goTypes = []any{
 	(*GetHistoryRequest)(nil),     // 0: tidemark.v1.GetHistoryRequest
 	(*GetHistoryResponse)(nil),    // 1: tidemark.v1.GetHistoryResponse
 	(*UsagePoint)(nil),            // 2: tidemark.v1.UsagePoint
-	(*SizePoint)(nil),             // 3: tidemark.v1.SizePoint
-	(*PastRecommendation)(nil),    // 4: tidemark.v1.PastRecommendation
-	(*Signal)(nil),                // 5: tidemark.v1.Signal
-	(*ListChangesRequest)(nil),    // 6: tidemark.v1.ListChangesRequest
-	(*ListChangesResponse)(nil),   // 7: tidemark.v1.ListChangesResponse
-	(*SimulateRequest)(nil),       // 8: tidemark.v1.SimulateRequest
-	(*SimulateResponse)(nil),      // 9: tidemark.v1.SimulateResponse
-	(*Score)(nil),                 // 10: tidemark.v1.Score
-	(*durationpb.Duration)(nil),   // 11: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil), // 12: google.protobuf.Timestamp
-	(*ScalingReport)(nil),         // 13: tidemark.v1.ScalingReport
-	(*Size)(nil),                  // 14: tidemark.v1.Size
-	(*Limits)(nil),                // 15: tidemark.v1.Limits
-	(*Reason)(nil),                // 16: tidemark.v1.Reason
+	(*SettingPoint)(nil),          // 3: tidemark.v1.SettingPoint
+	(*SizePoint)(nil),             // 4: tidemark.v1.SizePoint
+	(*PastRecommendation)(nil),    // 5: tidemark.v1.PastRecommendation
+	(*Signal)(nil),                // 6: tidemark.v1.Signal
+	(*ListChangesRequest)(nil),    // 7: tidemark.v1.ListChangesRequest
+	(*ListChangesResponse)(nil),   // 8: tidemark.v1.ListChangesResponse
+	(*SimulateRequest)(nil),       // 9: tidemark.v1.SimulateRequest
+	(*SimulateResponse)(nil),      // 10: tidemark.v1.SimulateResponse
+	(*Score)(nil),                 // 11: tidemark.v1.Score
+	(*durationpb.Duration)(nil),   // 12: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil), // 13: google.protobuf.Timestamp
+	(*ScalingReport)(nil),         // 14: tidemark.v1.ScalingReport
+	(*Size)(nil),                  // 15: tidemark.v1.Size
+	(*Limits)(nil),                // 16: tidemark.v1.Limits
+	(*Reason)(nil),                // 17: tidemark.v1.Reason
 }
 var file_tidemark_v1_history_service_proto_depIdxs = []int32{
-	11, // 0: tidemark.v1.GetHistoryRequest.period:type_name -> google.protobuf.Duration
-	12, // 1: tidemark.v1.GetHistoryRequest.end_time:type_name -> google.protobuf.Timestamp
-	12, // 2: tidemark.v1.GetHistoryResponse.start_time:type_name -> google.protobuf.Timestamp
-	12, // 3: tidemark.v1.GetHistoryResponse.end_time:type_name -> google.protobuf.Timestamp
+	12, // 0: tidemark.v1.GetHistoryRequest.period:type_name -> google.protobuf.Duration
+	13, // 1: tidemark.v1.GetHistoryRequest.end_time:type_name -> google.protobuf.Timestamp
+	13, // 2: tidemark.v1.GetHistoryResponse.start_time:type_name -> google.protobuf.Timestamp
+	13, // 3: tidemark.v1.GetHistoryResponse.end_time:type_name -> google.protobuf.Timestamp
 	2,  // 4: tidemark.v1.GetHistoryResponse.usage:type_name -> tidemark.v1.UsagePoint
-	3,  // 5: tidemark.v1.GetHistoryResponse.sizes:type_name -> tidemark.v1.SizePoint
-	4,  // 6: tidemark.v1.GetHistoryResponse.recommendations:type_name -> tidemark.v1.PastRecommendation
-	5,  // 7: tidemark.v1.GetHistoryResponse.signals:type_name -> tidemark.v1.Signal
-	13, // 8: tidemark.v1.GetHistoryResponse.reports:type_name -> tidemark.v1.ScalingReport
-	12, // 9: tidemark.v1.UsagePoint.start_time:type_name -> google.protobuf.Timestamp
-	12, // 10: tidemark.v1.SizePoint.change_time:type_name -> google.protobuf.Timestamp
-	14, // 11: tidemark.v1.SizePoint.size:type_name -> tidemark.v1.Size
-	15, // 12: tidemark.v1.SizePoint.limits:type_name -> tidemark.v1.Limits
-	12, // 13: tidemark.v1.PastRecommendation.change_time:type_name -> google.protobuf.Timestamp
-	14, // 14: tidemark.v1.PastRecommendation.current:type_name -> tidemark.v1.Size
-	14, // 15: tidemark.v1.PastRecommendation.recommended:type_name -> tidemark.v1.Size
-	14, // 16: tidemark.v1.PastRecommendation.target:type_name -> tidemark.v1.Size
-	16, // 17: tidemark.v1.PastRecommendation.reasons:type_name -> tidemark.v1.Reason
-	12, // 18: tidemark.v1.Signal.signal_time:type_name -> google.protobuf.Timestamp
-	4,  // 19: tidemark.v1.ListChangesResponse.changes:type_name -> tidemark.v1.PastRecommendation
-	11, // 20: tidemark.v1.SimulateRequest.period:type_name -> google.protobuf.Duration
-	3,  // 21: tidemark.v1.SimulateResponse.sizes:type_name -> tidemark.v1.SizePoint
-	12, // 22: tidemark.v1.SimulateResponse.start_time:type_name -> google.protobuf.Timestamp
-	12, // 23: tidemark.v1.SimulateResponse.end_time:type_name -> google.protobuf.Timestamp
-	10, // 24: tidemark.v1.SimulateResponse.simulated:type_name -> tidemark.v1.Score
-	10, // 25: tidemark.v1.SimulateResponse.baseline:type_name -> tidemark.v1.Score
-	10, // 26: tidemark.v1.SimulateResponse.actual:type_name -> tidemark.v1.Score
-	0,  // 27: tidemark.v1.HistoryService.GetHistory:input_type -> tidemark.v1.GetHistoryRequest
-	6,  // 28: tidemark.v1.HistoryService.ListChanges:input_type -> tidemark.v1.ListChangesRequest
-	8,  // 29: tidemark.v1.HistoryService.Simulate:input_type -> tidemark.v1.SimulateRequest
-	1,  // 30: tidemark.v1.HistoryService.GetHistory:output_type -> tidemark.v1.GetHistoryResponse
-	7,  // 31: tidemark.v1.HistoryService.ListChanges:output_type -> tidemark.v1.ListChangesResponse
-	9,  // 32: tidemark.v1.HistoryService.Simulate:output_type -> tidemark.v1.SimulateResponse
-	30, // [30:33] is the sub-list for method output_type
-	27, // [27:30] is the sub-list for method input_type
-	27, // [27:27] is the sub-list for extension type_name
-	27, // [27:27] is the sub-list for extension extendee
-	0,  // [0:27] is the sub-list for field type_name
+	4,  // 5: tidemark.v1.GetHistoryResponse.sizes:type_name -> tidemark.v1.SizePoint
+	5,  // 6: tidemark.v1.GetHistoryResponse.recommendations:type_name -> tidemark.v1.PastRecommendation
+	6,  // 7: tidemark.v1.GetHistoryResponse.signals:type_name -> tidemark.v1.Signal
+	14, // 8: tidemark.v1.GetHistoryResponse.reports:type_name -> tidemark.v1.ScalingReport
+	3,  // 9: tidemark.v1.GetHistoryResponse.settings:type_name -> tidemark.v1.SettingPoint
+	13, // 10: tidemark.v1.UsagePoint.start_time:type_name -> google.protobuf.Timestamp
+	13, // 11: tidemark.v1.SettingPoint.change_time:type_name -> google.protobuf.Timestamp
+	13, // 12: tidemark.v1.SizePoint.change_time:type_name -> google.protobuf.Timestamp
+	15, // 13: tidemark.v1.SizePoint.size:type_name -> tidemark.v1.Size
+	16, // 14: tidemark.v1.SizePoint.limits:type_name -> tidemark.v1.Limits
+	13, // 15: tidemark.v1.PastRecommendation.change_time:type_name -> google.protobuf.Timestamp
+	15, // 16: tidemark.v1.PastRecommendation.current:type_name -> tidemark.v1.Size
+	15, // 17: tidemark.v1.PastRecommendation.recommended:type_name -> tidemark.v1.Size
+	15, // 18: tidemark.v1.PastRecommendation.target:type_name -> tidemark.v1.Size
+	17, // 19: tidemark.v1.PastRecommendation.reasons:type_name -> tidemark.v1.Reason
+	13, // 20: tidemark.v1.Signal.signal_time:type_name -> google.protobuf.Timestamp
+	5,  // 21: tidemark.v1.ListChangesResponse.changes:type_name -> tidemark.v1.PastRecommendation
+	12, // 22: tidemark.v1.SimulateRequest.period:type_name -> google.protobuf.Duration
+	4,  // 23: tidemark.v1.SimulateResponse.sizes:type_name -> tidemark.v1.SizePoint
+	13, // 24: tidemark.v1.SimulateResponse.start_time:type_name -> google.protobuf.Timestamp
+	13, // 25: tidemark.v1.SimulateResponse.end_time:type_name -> google.protobuf.Timestamp
+	11, // 26: tidemark.v1.SimulateResponse.simulated:type_name -> tidemark.v1.Score
+	11, // 27: tidemark.v1.SimulateResponse.baseline:type_name -> tidemark.v1.Score
+	11, // 28: tidemark.v1.SimulateResponse.actual:type_name -> tidemark.v1.Score
+	0,  // 29: tidemark.v1.HistoryService.GetHistory:input_type -> tidemark.v1.GetHistoryRequest
+	7,  // 30: tidemark.v1.HistoryService.ListChanges:input_type -> tidemark.v1.ListChangesRequest
+	9,  // 31: tidemark.v1.HistoryService.Simulate:input_type -> tidemark.v1.SimulateRequest
+	1,  // 32: tidemark.v1.HistoryService.GetHistory:output_type -> tidemark.v1.GetHistoryResponse
+	8,  // 33: tidemark.v1.HistoryService.ListChanges:output_type -> tidemark.v1.ListChangesResponse
+	10, // 34: tidemark.v1.HistoryService.Simulate:output_type -> tidemark.v1.SimulateResponse
+	32, // [32:35] is the sub-list for method output_type
+	29, // [29:32] is the sub-list for method input_type
+	29, // [29:29] is the sub-list for extension type_name
+	29, // [29:29] is the sub-list for extension extendee
+	0,  // [0:29] is the sub-list for field type_name
 }
 
 func init() { file_tidemark_v1_history_service_proto_init() }
@@ -1045,18 +1137,18 @@ func file_tidemark_v1_history_service_proto_init() {
 	}
 	file_tidemark_v1_recommendation_proto_init()
 	file_tidemark_v1_history_service_proto_msgTypes[2].OneofWrappers = []any{}
-	file_tidemark_v1_history_service_proto_msgTypes[8].OneofWrappers = []any{
+	file_tidemark_v1_history_service_proto_msgTypes[9].OneofWrappers = []any{
 		(*SimulateRequest_Profile)(nil),
 		(*SimulateRequest_PolicyFile)(nil),
 	}
-	file_tidemark_v1_history_service_proto_msgTypes[10].OneofWrappers = []any{}
+	file_tidemark_v1_history_service_proto_msgTypes[11].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tidemark_v1_history_service_proto_rawDesc), len(file_tidemark_v1_history_service_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   11,
+			NumMessages:   12,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -23,6 +23,59 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// SettingMode says whether a setting changes with the memory limit.
+type SettingMode int32
+
+const (
+	// The source cannot tell. The setting counts as fixed, and after a refusal one raise finds out.
+	SettingMode_SETTING_MODE_UNSPECIFIED SettingMode = 0
+	// More memory does not change it.
+	SettingMode_SETTING_MODE_FIXED SettingMode = 1
+	// It is derived from the limit.
+	SettingMode_SETTING_MODE_FOLLOWS_LIMIT SettingMode = 2
+)
+
+// Enum value maps for SettingMode.
+var (
+	SettingMode_name = map[int32]string{
+		0: "SETTING_MODE_UNSPECIFIED",
+		1: "SETTING_MODE_FIXED",
+		2: "SETTING_MODE_FOLLOWS_LIMIT",
+	}
+	SettingMode_value = map[string]int32{
+		"SETTING_MODE_UNSPECIFIED":   0,
+		"SETTING_MODE_FIXED":         1,
+		"SETTING_MODE_FOLLOWS_LIMIT": 2,
+	}
+)
+
+func (x SettingMode) Enum() *SettingMode {
+	p := new(SettingMode)
+	*p = x
+	return p
+}
+
+func (x SettingMode) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (SettingMode) Descriptor() protoreflect.EnumDescriptor {
+	return file_tidemark_v1_ingest_service_proto_enumTypes[0].Descriptor()
+}
+
+func (SettingMode) Type() protoreflect.EnumType {
+	return &file_tidemark_v1_ingest_service_proto_enumTypes[0]
+}
+
+func (x SettingMode) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use SettingMode.Descriptor instead.
+func (SettingMode) EnumDescriptor() ([]byte, []int) {
+	return file_tidemark_v1_ingest_service_proto_rawDescGZIP(), []int{0}
+}
+
 // SizeOrigin says where a size came from.
 type SizeOrigin int32
 
@@ -60,11 +113,11 @@ func (x SizeOrigin) String() string {
 }
 
 func (SizeOrigin) Descriptor() protoreflect.EnumDescriptor {
-	return file_tidemark_v1_ingest_service_proto_enumTypes[0].Descriptor()
+	return file_tidemark_v1_ingest_service_proto_enumTypes[1].Descriptor()
 }
 
 func (SizeOrigin) Type() protoreflect.EnumType {
-	return &file_tidemark_v1_ingest_service_proto_enumTypes[0]
+	return &file_tidemark_v1_ingest_service_proto_enumTypes[1]
 }
 
 func (x SizeOrigin) Number() protoreflect.EnumNumber {
@@ -73,7 +126,7 @@ func (x SizeOrigin) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use SizeOrigin.Descriptor instead.
 func (SizeOrigin) EnumDescriptor() ([]byte, []int) {
-	return file_tidemark_v1_ingest_service_proto_rawDescGZIP(), []int{0}
+	return file_tidemark_v1_ingest_service_proto_rawDescGZIP(), []int{1}
 }
 
 // ComponentKind says what a component does.
@@ -113,11 +166,11 @@ func (x ComponentKind) String() string {
 }
 
 func (ComponentKind) Descriptor() protoreflect.EnumDescriptor {
-	return file_tidemark_v1_ingest_service_proto_enumTypes[1].Descriptor()
+	return file_tidemark_v1_ingest_service_proto_enumTypes[2].Descriptor()
 }
 
 func (ComponentKind) Type() protoreflect.EnumType {
-	return &file_tidemark_v1_ingest_service_proto_enumTypes[1]
+	return &file_tidemark_v1_ingest_service_proto_enumTypes[2]
 }
 
 func (x ComponentKind) Number() protoreflect.EnumNumber {
@@ -126,7 +179,7 @@ func (x ComponentKind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ComponentKind.Descriptor instead.
 func (ComponentKind) EnumDescriptor() ([]byte, []int) {
-	return file_tidemark_v1_ingest_service_proto_rawDescGZIP(), []int{1}
+	return file_tidemark_v1_ingest_service_proto_rawDescGZIP(), []int{2}
 }
 
 // Sample is one measurement of one replica.
@@ -208,6 +261,131 @@ func (x *Sample) GetValue() float64 {
 	return 0
 }
 
+// MemorySetting is how much memory an engine is configured to use for its cache or heap, such as Redis' maxmemory. Write it when
+// it or the limit changes, and repeat it several times a day: it counts for a day.
+type MemorySetting struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Service string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
+	// Since when it has this value and limit. Keep it in a repeat, which then adds no row. Default: now.
+	ChangeTime *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=change_time,json=changeTime,proto3" json:"change_time,omitempty"`
+	// For people, such as "Redis" and "maxmemory".
+	Engine string `protobuf:"bytes,3,opt,name=engine,proto3" json:"engine,omitempty"`
+	Name   string `protobuf:"bytes,4,opt,name=name,proto3" json:"name,omitempty"`
+	// 0 if the engine has no such maximum, or if it follows the limit with an unknown share.
+	Bytes int64 `protobuf:"varint,5,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	// The setting plus what the engine needs beside it. Default: `bytes`.
+	FloorBytes int64 `protobuf:"varint,6,opt,name=floor_bytes,json=floorBytes,proto3" json:"floor_bytes,omitempty"`
+	// The memory limit of the replica that has this setting. Default: that of the service at `change_time`.
+	LimitBytes int64       `protobuf:"varint,7,opt,name=limit_bytes,json=limitBytes,proto3" json:"limit_bytes,omitempty"`
+	Mode       SettingMode `protobuf:"varint,8,opt,name=mode,proto3,enum=tidemark.v1.SettingMode" json:"mode,omitempty"`
+	// A running engine keeps its value, so a setting that follows the limit does so only after a restart.
+	ReadAtStart bool `protobuf:"varint,9,opt,name=read_at_start,json=readAtStart,proto3" json:"read_at_start,omitempty"`
+	// The engine itself has reported the value. That wins over one from its arguments or configuration.
+	FromEngine    bool `protobuf:"varint,10,opt,name=from_engine,json=fromEngine,proto3" json:"from_engine,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MemorySetting) Reset() {
+	*x = MemorySetting{}
+	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MemorySetting) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MemorySetting) ProtoMessage() {}
+
+func (x *MemorySetting) ProtoReflect() protoreflect.Message {
+	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MemorySetting.ProtoReflect.Descriptor instead.
+func (*MemorySetting) Descriptor() ([]byte, []int) {
+	return file_tidemark_v1_ingest_service_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *MemorySetting) GetService() string {
+	if x != nil {
+		return x.Service
+	}
+	return ""
+}
+
+func (x *MemorySetting) GetChangeTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.ChangeTime
+	}
+	return nil
+}
+
+func (x *MemorySetting) GetEngine() string {
+	if x != nil {
+		return x.Engine
+	}
+	return ""
+}
+
+func (x *MemorySetting) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *MemorySetting) GetBytes() int64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+func (x *MemorySetting) GetFloorBytes() int64 {
+	if x != nil {
+		return x.FloorBytes
+	}
+	return 0
+}
+
+func (x *MemorySetting) GetLimitBytes() int64 {
+	if x != nil {
+		return x.LimitBytes
+	}
+	return 0
+}
+
+func (x *MemorySetting) GetMode() SettingMode {
+	if x != nil {
+		return x.Mode
+	}
+	return SettingMode_SETTING_MODE_UNSPECIFIED
+}
+
+func (x *MemorySetting) GetReadAtStart() bool {
+	if x != nil {
+		return x.ReadAtStart
+	}
+	return false
+}
+
+func (x *MemorySetting) GetFromEngine() bool {
+	if x != nil {
+		return x.FromEngine
+	}
+	return false
+}
+
 // Rejection says why an item of a request was not stored.
 type Rejection struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -220,7 +398,7 @@ type Rejection struct {
 
 func (x *Rejection) Reset() {
 	*x = Rejection{}
-	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[1]
+	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -232,7 +410,7 @@ func (x *Rejection) String() string {
 func (*Rejection) ProtoMessage() {}
 
 func (x *Rejection) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[1]
+	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -245,7 +423,7 @@ func (x *Rejection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rejection.ProtoReflect.Descriptor instead.
 func (*Rejection) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_ingest_service_proto_rawDescGZIP(), []int{1}
+	return file_tidemark_v1_ingest_service_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *Rejection) GetIndex() int32 {
@@ -266,14 +444,16 @@ func (x *Rejection) GetMessage() string {
 type WriteSamplesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Each is checked on its own, so that a bad one does not fail the request.
-	Samples       []*Sample `protobuf:"bytes,1,rep,name=samples,proto3" json:"samples,omitempty"`
+	Samples []*Sample `protobuf:"bytes,1,rep,name=samples,proto3" json:"samples,omitempty"`
+	// They are stored before the samples. Servers up to 0.2.0 ignore them.
+	Settings      []*MemorySetting `protobuf:"bytes,2,rep,name=settings,proto3" json:"settings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *WriteSamplesRequest) Reset() {
 	*x = WriteSamplesRequest{}
-	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[2]
+	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -285,7 +465,7 @@ func (x *WriteSamplesRequest) String() string {
 func (*WriteSamplesRequest) ProtoMessage() {}
 
 func (x *WriteSamplesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[2]
+	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -298,7 +478,7 @@ func (x *WriteSamplesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteSamplesRequest.ProtoReflect.Descriptor instead.
 func (*WriteSamplesRequest) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_ingest_service_proto_rawDescGZIP(), []int{2}
+	return file_tidemark_v1_ingest_service_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *WriteSamplesRequest) GetSamples() []*Sample {
@@ -308,17 +488,25 @@ func (x *WriteSamplesRequest) GetSamples() []*Sample {
 	return nil
 }
 
+func (x *WriteSamplesRequest) GetSettings() []*MemorySetting {
+	if x != nil {
+		return x.Settings
+	}
+	return nil
+}
+
 // WriteSamplesResponse says that all samples are stored, except the rejected ones.
 type WriteSamplesResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Rejections    []*Rejection           `protobuf:"bytes,1,rep,name=rejections,proto3" json:"rejections,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state             protoimpl.MessageState `protogen:"open.v1"`
+	Rejections        []*Rejection           `protobuf:"bytes,1,rep,name=rejections,proto3" json:"rejections,omitempty"`
+	SettingRejections []*Rejection           `protobuf:"bytes,2,rep,name=setting_rejections,json=settingRejections,proto3" json:"setting_rejections,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *WriteSamplesResponse) Reset() {
 	*x = WriteSamplesResponse{}
-	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[3]
+	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -330,7 +518,7 @@ func (x *WriteSamplesResponse) String() string {
 func (*WriteSamplesResponse) ProtoMessage() {}
 
 func (x *WriteSamplesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[3]
+	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -343,12 +531,19 @@ func (x *WriteSamplesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteSamplesResponse.ProtoReflect.Descriptor instead.
 func (*WriteSamplesResponse) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_ingest_service_proto_rawDescGZIP(), []int{3}
+	return file_tidemark_v1_ingest_service_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *WriteSamplesResponse) GetRejections() []*Rejection {
 	if x != nil {
 		return x.Rejections
+	}
+	return nil
+}
+
+func (x *WriteSamplesResponse) GetSettingRejections() []*Rejection {
+	if x != nil {
+		return x.SettingRejections
 	}
 	return nil
 }
@@ -372,14 +567,16 @@ type UsageSlot struct {
 	// The highest CPU usage of any replica in one minute. 0 if it is unknown.
 	CpuPeakMillis int32 `protobuf:"varint,9,opt,name=cpu_peak_millis,json=cpuPeakMillis,proto3" json:"cpu_peak_millis,omitempty"`
 	// A replica was in the first 30 minutes after its start.
-	Starting      bool `protobuf:"varint,10,opt,name=starting,proto3" json:"starting,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Starting bool `protobuf:"varint,10,opt,name=starting,proto3" json:"starting,omitempty"`
+	// The largest page cache of any replica, which is no part of `memory_bytes`. Absent if it is not measured.
+	PageCacheBytes *int64 `protobuf:"varint,11,opt,name=page_cache_bytes,json=pageCacheBytes,proto3,oneof" json:"page_cache_bytes,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *UsageSlot) Reset() {
 	*x = UsageSlot{}
-	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[4]
+	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -391,7 +588,7 @@ func (x *UsageSlot) String() string {
 func (*UsageSlot) ProtoMessage() {}
 
 func (x *UsageSlot) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[4]
+	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -404,7 +601,7 @@ func (x *UsageSlot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageSlot.ProtoReflect.Descriptor instead.
 func (*UsageSlot) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_ingest_service_proto_rawDescGZIP(), []int{4}
+	return file_tidemark_v1_ingest_service_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *UsageSlot) GetService() string {
@@ -477,6 +674,13 @@ func (x *UsageSlot) GetStarting() bool {
 	return false
 }
 
+func (x *UsageSlot) GetPageCacheBytes() int64 {
+	if x != nil && x.PageCacheBytes != nil {
+		return *x.PageCacheBytes
+	}
+	return 0
+}
+
 // WriteUsageRequest holds history.
 type WriteUsageRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -487,7 +691,7 @@ type WriteUsageRequest struct {
 
 func (x *WriteUsageRequest) Reset() {
 	*x = WriteUsageRequest{}
-	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[5]
+	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -499,7 +703,7 @@ func (x *WriteUsageRequest) String() string {
 func (*WriteUsageRequest) ProtoMessage() {}
 
 func (x *WriteUsageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[5]
+	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -512,7 +716,7 @@ func (x *WriteUsageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteUsageRequest.ProtoReflect.Descriptor instead.
 func (*WriteUsageRequest) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_ingest_service_proto_rawDescGZIP(), []int{5}
+	return file_tidemark_v1_ingest_service_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *WriteUsageRequest) GetSlots() []*UsageSlot {
@@ -532,7 +736,7 @@ type WriteUsageResponse struct {
 
 func (x *WriteUsageResponse) Reset() {
 	*x = WriteUsageResponse{}
-	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[6]
+	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -544,7 +748,7 @@ func (x *WriteUsageResponse) String() string {
 func (*WriteUsageResponse) ProtoMessage() {}
 
 func (x *WriteUsageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[6]
+	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -557,7 +761,7 @@ func (x *WriteUsageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteUsageResponse.ProtoReflect.Descriptor instead.
 func (*WriteUsageResponse) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_ingest_service_proto_rawDescGZIP(), []int{6}
+	return file_tidemark_v1_ingest_service_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *WriteUsageResponse) GetRejections() []*Rejection {
@@ -596,7 +800,7 @@ type Allocation struct {
 
 func (x *Allocation) Reset() {
 	*x = Allocation{}
-	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[7]
+	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -608,7 +812,7 @@ func (x *Allocation) String() string {
 func (*Allocation) ProtoMessage() {}
 
 func (x *Allocation) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[7]
+	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -621,7 +825,7 @@ func (x *Allocation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Allocation.ProtoReflect.Descriptor instead.
 func (*Allocation) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_ingest_service_proto_rawDescGZIP(), []int{7}
+	return file_tidemark_v1_ingest_service_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Allocation) GetService() string {
@@ -711,7 +915,7 @@ type WriteSizesRequest struct {
 
 func (x *WriteSizesRequest) Reset() {
 	*x = WriteSizesRequest{}
-	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[8]
+	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -723,7 +927,7 @@ func (x *WriteSizesRequest) String() string {
 func (*WriteSizesRequest) ProtoMessage() {}
 
 func (x *WriteSizesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[8]
+	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -736,7 +940,7 @@ func (x *WriteSizesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteSizesRequest.ProtoReflect.Descriptor instead.
 func (*WriteSizesRequest) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_ingest_service_proto_rawDescGZIP(), []int{8}
+	return file_tidemark_v1_ingest_service_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *WriteSizesRequest) GetAllocations() []*Allocation {
@@ -756,7 +960,7 @@ type WriteSizesResponse struct {
 
 func (x *WriteSizesResponse) Reset() {
 	*x = WriteSizesResponse{}
-	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[9]
+	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -768,7 +972,7 @@ func (x *WriteSizesResponse) String() string {
 func (*WriteSizesResponse) ProtoMessage() {}
 
 func (x *WriteSizesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[9]
+	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -781,7 +985,7 @@ func (x *WriteSizesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteSizesResponse.ProtoReflect.Descriptor instead.
 func (*WriteSizesResponse) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_ingest_service_proto_rawDescGZIP(), []int{9}
+	return file_tidemark_v1_ingest_service_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *WriteSizesResponse) GetRejections() []*Rejection {
@@ -804,7 +1008,7 @@ type ListSizesRequest struct {
 
 func (x *ListSizesRequest) Reset() {
 	*x = ListSizesRequest{}
-	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[10]
+	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -816,7 +1020,7 @@ func (x *ListSizesRequest) String() string {
 func (*ListSizesRequest) ProtoMessage() {}
 
 func (x *ListSizesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[10]
+	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -829,7 +1033,7 @@ func (x *ListSizesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSizesRequest.ProtoReflect.Descriptor instead.
 func (*ListSizesRequest) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_ingest_service_proto_rawDescGZIP(), []int{10}
+	return file_tidemark_v1_ingest_service_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ListSizesRequest) GetPageToken() string {
@@ -858,7 +1062,7 @@ type ListSizesResponse struct {
 
 func (x *ListSizesResponse) Reset() {
 	*x = ListSizesResponse{}
-	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[11]
+	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -870,7 +1074,7 @@ func (x *ListSizesResponse) String() string {
 func (*ListSizesResponse) ProtoMessage() {}
 
 func (x *ListSizesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[11]
+	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -883,7 +1087,7 @@ func (x *ListSizesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSizesResponse.ProtoReflect.Descriptor instead.
 func (*ListSizesResponse) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_ingest_service_proto_rawDescGZIP(), []int{11}
+	return file_tidemark_v1_ingest_service_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ListSizesResponse) GetAllocations() []*Allocation {
@@ -923,7 +1127,7 @@ type Component struct {
 
 func (x *Component) Reset() {
 	*x = Component{}
-	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[12]
+	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -935,7 +1139,7 @@ func (x *Component) String() string {
 func (*Component) ProtoMessage() {}
 
 func (x *Component) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[12]
+	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -948,7 +1152,7 @@ func (x *Component) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Component.ProtoReflect.Descriptor instead.
 func (*Component) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_ingest_service_proto_rawDescGZIP(), []int{12}
+	return file_tidemark_v1_ingest_service_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Component) GetName() string {
@@ -1010,7 +1214,7 @@ type ReportComponentRequest struct {
 
 func (x *ReportComponentRequest) Reset() {
 	*x = ReportComponentRequest{}
-	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[13]
+	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1022,7 +1226,7 @@ func (x *ReportComponentRequest) String() string {
 func (*ReportComponentRequest) ProtoMessage() {}
 
 func (x *ReportComponentRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[13]
+	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1035,7 +1239,7 @@ func (x *ReportComponentRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportComponentRequest.ProtoReflect.Descriptor instead.
 func (*ReportComponentRequest) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_ingest_service_proto_rawDescGZIP(), []int{13}
+	return file_tidemark_v1_ingest_service_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ReportComponentRequest) GetComponent() *Component {
@@ -1054,7 +1258,7 @@ type ReportComponentResponse struct {
 
 func (x *ReportComponentResponse) Reset() {
 	*x = ReportComponentResponse{}
-	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[14]
+	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1066,7 +1270,7 @@ func (x *ReportComponentResponse) String() string {
 func (*ReportComponentResponse) ProtoMessage() {}
 
 func (x *ReportComponentResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[14]
+	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1079,7 +1283,7 @@ func (x *ReportComponentResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportComponentResponse.ProtoReflect.Descriptor instead.
 func (*ReportComponentResponse) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_ingest_service_proto_rawDescGZIP(), []int{14}
+	return file_tidemark_v1_ingest_service_proto_rawDescGZIP(), []int{15}
 }
 
 var File_tidemark_v1_ingest_service_proto protoreflect.FileDescriptor
@@ -1093,16 +1297,34 @@ const file_tidemark_v1_ingest_service_proto_rawDesc = "" +
 	"\x06metric\x18\x03 \x01(\tR\x06metric\x12;\n" +
 	"\vsample_time\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"sampleTime\x12\x14\n" +
-	"\x05value\x18\x05 \x01(\x01R\x05value\";\n" +
+	"\x05value\x18\x05 \x01(\x01R\x05value\"\xdd\x02\n" +
+	"\rMemorySetting\x12\x18\n" +
+	"\aservice\x18\x01 \x01(\tR\aservice\x12;\n" +
+	"\vchange_time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
+	"changeTime\x12\x16\n" +
+	"\x06engine\x18\x03 \x01(\tR\x06engine\x12\x12\n" +
+	"\x04name\x18\x04 \x01(\tR\x04name\x12\x14\n" +
+	"\x05bytes\x18\x05 \x01(\x03R\x05bytes\x12\x1f\n" +
+	"\vfloor_bytes\x18\x06 \x01(\x03R\n" +
+	"floorBytes\x12\x1f\n" +
+	"\vlimit_bytes\x18\a \x01(\x03R\n" +
+	"limitBytes\x12,\n" +
+	"\x04mode\x18\b \x01(\x0e2\x18.tidemark.v1.SettingModeR\x04mode\x12\"\n" +
+	"\rread_at_start\x18\t \x01(\bR\vreadAtStart\x12\x1f\n" +
+	"\vfrom_engine\x18\n" +
+	" \x01(\bR\n" +
+	"fromEngine\";\n" +
 	"\tRejection\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x05R\x05index\x12\x18\n" +
-	"\amessage\x18\x02 \x01(\tR\amessage\"U\n" +
+	"\amessage\x18\x02 \x01(\tR\amessage\"\x98\x01\n" +
 	"\x13WriteSamplesRequest\x12>\n" +
-	"\asamples\x18\x01 \x03(\v2\x13.tidemark.v1.SampleB\x0f\xbaH\f\x92\x01\t\x10\xa0\x8d\x06\"\x03\xd8\x01\x03R\asamples\"N\n" +
+	"\asamples\x18\x01 \x03(\v2\x13.tidemark.v1.SampleB\x0f\xbaH\f\x92\x01\t\x10\xa0\x8d\x06\"\x03\xd8\x01\x03R\asamples\x12A\n" +
+	"\bsettings\x18\x02 \x03(\v2\x1a.tidemark.v1.MemorySettingB\t\xbaH\x06\x92\x01\x03\x10\xe8\aR\bsettings\"\x95\x01\n" +
 	"\x14WriteSamplesResponse\x126\n" +
 	"\n" +
 	"rejections\x18\x01 \x03(\v2\x16.tidemark.v1.RejectionR\n" +
-	"rejections\"\xaf\x03\n" +
+	"rejections\x12E\n" +
+	"\x12setting_rejections\x18\x02 \x03(\v2\x16.tidemark.v1.RejectionR\x11settingRejections\"\xf3\x03\n" +
 	"\tUsageSlot\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x129\n" +
 	"\n" +
@@ -1116,8 +1338,10 @@ const file_tidemark_v1_ingest_service_proto_rawDesc = "" +
 	"\x0fmemory_replicas\x18\b \x01(\x05R\x0ememoryReplicas\x12&\n" +
 	"\x0fcpu_peak_millis\x18\t \x01(\x05R\rcpuPeakMillis\x12\x1a\n" +
 	"\bstarting\x18\n" +
-	" \x01(\bR\bstartingB\x18\n" +
-	"\x16_cpu_throttled_seconds\"L\n" +
+	" \x01(\bR\bstarting\x12-\n" +
+	"\x10page_cache_bytes\x18\v \x01(\x03H\x01R\x0epageCacheBytes\x88\x01\x01B\x18\n" +
+	"\x16_cpu_throttled_secondsB\x13\n" +
+	"\x11_page_cache_bytes\"L\n" +
 	"\x11WriteUsageRequest\x127\n" +
 	"\x05slots\x18\x01 \x03(\v2\x16.tidemark.v1.UsageSlotB\t\xbaH\x06\x92\x01\x03\x10\x90NR\x05slots\"L\n" +
 	"\x12WriteUsageResponse\x126\n" +
@@ -1169,7 +1393,11 @@ const file_tidemark_v1_ingest_service_proto_rawDesc = "" +
 	"publicName\"V\n" +
 	"\x16ReportComponentRequest\x12<\n" +
 	"\tcomponent\x18\x01 \x01(\v2\x16.tidemark.v1.ComponentB\x06\xbaH\x03\xc8\x01\x01R\tcomponent\"\x19\n" +
-	"\x17ReportComponentResponse*Z\n" +
+	"\x17ReportComponentResponse*c\n" +
+	"\vSettingMode\x12\x1c\n" +
+	"\x18SETTING_MODE_UNSPECIFIED\x10\x00\x12\x16\n" +
+	"\x12SETTING_MODE_FIXED\x10\x01\x12\x1e\n" +
+	"\x1aSETTING_MODE_FOLLOWS_LIMIT\x10\x02*Z\n" +
 	"\n" +
 	"SizeOrigin\x12\x1b\n" +
 	"\x17SIZE_ORIGIN_UNSPECIFIED\x10\x00\x12\x15\n" +
@@ -1201,67 +1429,73 @@ func file_tidemark_v1_ingest_service_proto_rawDescGZIP() []byte {
 	return file_tidemark_v1_ingest_service_proto_rawDescData
 }
 
-var file_tidemark_v1_ingest_service_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_tidemark_v1_ingest_service_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
+var file_tidemark_v1_ingest_service_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
+var file_tidemark_v1_ingest_service_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
 var file_tidemark_v1_ingest_service_proto_goTypes = []any{
-	(SizeOrigin)(0),                 // 0: tidemark.v1.SizeOrigin
-	(ComponentKind)(0),              // 1: tidemark.v1.ComponentKind
-	(*Sample)(nil),                  // 2: tidemark.v1.Sample
-	(*Rejection)(nil),               // 3: tidemark.v1.Rejection
-	(*WriteSamplesRequest)(nil),     // 4: tidemark.v1.WriteSamplesRequest
-	(*WriteSamplesResponse)(nil),    // 5: tidemark.v1.WriteSamplesResponse
-	(*UsageSlot)(nil),               // 6: tidemark.v1.UsageSlot
-	(*WriteUsageRequest)(nil),       // 7: tidemark.v1.WriteUsageRequest
-	(*WriteUsageResponse)(nil),      // 8: tidemark.v1.WriteUsageResponse
-	(*Allocation)(nil),              // 9: tidemark.v1.Allocation
-	(*WriteSizesRequest)(nil),       // 10: tidemark.v1.WriteSizesRequest
-	(*WriteSizesResponse)(nil),      // 11: tidemark.v1.WriteSizesResponse
-	(*ListSizesRequest)(nil),        // 12: tidemark.v1.ListSizesRequest
-	(*ListSizesResponse)(nil),       // 13: tidemark.v1.ListSizesResponse
-	(*Component)(nil),               // 14: tidemark.v1.Component
-	(*ReportComponentRequest)(nil),  // 15: tidemark.v1.ReportComponentRequest
-	(*ReportComponentResponse)(nil), // 16: tidemark.v1.ReportComponentResponse
-	nil,                             // 17: tidemark.v1.Allocation.LabelsEntry
-	(*timestamppb.Timestamp)(nil),   // 18: google.protobuf.Timestamp
-	(*Size)(nil),                    // 19: tidemark.v1.Size
-	(*Limits)(nil),                  // 20: tidemark.v1.Limits
-	(*Workload)(nil),                // 21: tidemark.v1.Workload
+	(SettingMode)(0),                // 0: tidemark.v1.SettingMode
+	(SizeOrigin)(0),                 // 1: tidemark.v1.SizeOrigin
+	(ComponentKind)(0),              // 2: tidemark.v1.ComponentKind
+	(*Sample)(nil),                  // 3: tidemark.v1.Sample
+	(*MemorySetting)(nil),           // 4: tidemark.v1.MemorySetting
+	(*Rejection)(nil),               // 5: tidemark.v1.Rejection
+	(*WriteSamplesRequest)(nil),     // 6: tidemark.v1.WriteSamplesRequest
+	(*WriteSamplesResponse)(nil),    // 7: tidemark.v1.WriteSamplesResponse
+	(*UsageSlot)(nil),               // 8: tidemark.v1.UsageSlot
+	(*WriteUsageRequest)(nil),       // 9: tidemark.v1.WriteUsageRequest
+	(*WriteUsageResponse)(nil),      // 10: tidemark.v1.WriteUsageResponse
+	(*Allocation)(nil),              // 11: tidemark.v1.Allocation
+	(*WriteSizesRequest)(nil),       // 12: tidemark.v1.WriteSizesRequest
+	(*WriteSizesResponse)(nil),      // 13: tidemark.v1.WriteSizesResponse
+	(*ListSizesRequest)(nil),        // 14: tidemark.v1.ListSizesRequest
+	(*ListSizesResponse)(nil),       // 15: tidemark.v1.ListSizesResponse
+	(*Component)(nil),               // 16: tidemark.v1.Component
+	(*ReportComponentRequest)(nil),  // 17: tidemark.v1.ReportComponentRequest
+	(*ReportComponentResponse)(nil), // 18: tidemark.v1.ReportComponentResponse
+	nil,                             // 19: tidemark.v1.Allocation.LabelsEntry
+	(*timestamppb.Timestamp)(nil),   // 20: google.protobuf.Timestamp
+	(*Size)(nil),                    // 21: tidemark.v1.Size
+	(*Limits)(nil),                  // 22: tidemark.v1.Limits
+	(*Workload)(nil),                // 23: tidemark.v1.Workload
 }
 var file_tidemark_v1_ingest_service_proto_depIdxs = []int32{
-	18, // 0: tidemark.v1.Sample.sample_time:type_name -> google.protobuf.Timestamp
-	2,  // 1: tidemark.v1.WriteSamplesRequest.samples:type_name -> tidemark.v1.Sample
-	3,  // 2: tidemark.v1.WriteSamplesResponse.rejections:type_name -> tidemark.v1.Rejection
-	18, // 3: tidemark.v1.UsageSlot.start_time:type_name -> google.protobuf.Timestamp
-	6,  // 4: tidemark.v1.WriteUsageRequest.slots:type_name -> tidemark.v1.UsageSlot
-	3,  // 5: tidemark.v1.WriteUsageResponse.rejections:type_name -> tidemark.v1.Rejection
-	19, // 6: tidemark.v1.Allocation.size:type_name -> tidemark.v1.Size
-	20, // 7: tidemark.v1.Allocation.limits:type_name -> tidemark.v1.Limits
-	21, // 8: tidemark.v1.Allocation.workload:type_name -> tidemark.v1.Workload
-	17, // 9: tidemark.v1.Allocation.labels:type_name -> tidemark.v1.Allocation.LabelsEntry
-	18, // 10: tidemark.v1.Allocation.change_time:type_name -> google.protobuf.Timestamp
-	0,  // 11: tidemark.v1.Allocation.origin:type_name -> tidemark.v1.SizeOrigin
-	9,  // 12: tidemark.v1.WriteSizesRequest.allocations:type_name -> tidemark.v1.Allocation
-	3,  // 13: tidemark.v1.WriteSizesResponse.rejections:type_name -> tidemark.v1.Rejection
-	18, // 14: tidemark.v1.ListSizesRequest.since_time:type_name -> google.protobuf.Timestamp
-	9,  // 15: tidemark.v1.ListSizesResponse.allocations:type_name -> tidemark.v1.Allocation
-	18, // 16: tidemark.v1.Component.report_time:type_name -> google.protobuf.Timestamp
-	1,  // 17: tidemark.v1.Component.kind:type_name -> tidemark.v1.ComponentKind
-	14, // 18: tidemark.v1.ReportComponentRequest.component:type_name -> tidemark.v1.Component
-	4,  // 19: tidemark.v1.IngestService.WriteSamples:input_type -> tidemark.v1.WriteSamplesRequest
-	7,  // 20: tidemark.v1.IngestService.WriteUsage:input_type -> tidemark.v1.WriteUsageRequest
-	10, // 21: tidemark.v1.IngestService.WriteSizes:input_type -> tidemark.v1.WriteSizesRequest
-	12, // 22: tidemark.v1.IngestService.ListSizes:input_type -> tidemark.v1.ListSizesRequest
-	15, // 23: tidemark.v1.IngestService.ReportComponent:input_type -> tidemark.v1.ReportComponentRequest
-	5,  // 24: tidemark.v1.IngestService.WriteSamples:output_type -> tidemark.v1.WriteSamplesResponse
-	8,  // 25: tidemark.v1.IngestService.WriteUsage:output_type -> tidemark.v1.WriteUsageResponse
-	11, // 26: tidemark.v1.IngestService.WriteSizes:output_type -> tidemark.v1.WriteSizesResponse
-	13, // 27: tidemark.v1.IngestService.ListSizes:output_type -> tidemark.v1.ListSizesResponse
-	16, // 28: tidemark.v1.IngestService.ReportComponent:output_type -> tidemark.v1.ReportComponentResponse
-	24, // [24:29] is the sub-list for method output_type
-	19, // [19:24] is the sub-list for method input_type
-	19, // [19:19] is the sub-list for extension type_name
-	19, // [19:19] is the sub-list for extension extendee
-	0,  // [0:19] is the sub-list for field type_name
+	20, // 0: tidemark.v1.Sample.sample_time:type_name -> google.protobuf.Timestamp
+	20, // 1: tidemark.v1.MemorySetting.change_time:type_name -> google.protobuf.Timestamp
+	0,  // 2: tidemark.v1.MemorySetting.mode:type_name -> tidemark.v1.SettingMode
+	3,  // 3: tidemark.v1.WriteSamplesRequest.samples:type_name -> tidemark.v1.Sample
+	4,  // 4: tidemark.v1.WriteSamplesRequest.settings:type_name -> tidemark.v1.MemorySetting
+	5,  // 5: tidemark.v1.WriteSamplesResponse.rejections:type_name -> tidemark.v1.Rejection
+	5,  // 6: tidemark.v1.WriteSamplesResponse.setting_rejections:type_name -> tidemark.v1.Rejection
+	20, // 7: tidemark.v1.UsageSlot.start_time:type_name -> google.protobuf.Timestamp
+	8,  // 8: tidemark.v1.WriteUsageRequest.slots:type_name -> tidemark.v1.UsageSlot
+	5,  // 9: tidemark.v1.WriteUsageResponse.rejections:type_name -> tidemark.v1.Rejection
+	21, // 10: tidemark.v1.Allocation.size:type_name -> tidemark.v1.Size
+	22, // 11: tidemark.v1.Allocation.limits:type_name -> tidemark.v1.Limits
+	23, // 12: tidemark.v1.Allocation.workload:type_name -> tidemark.v1.Workload
+	19, // 13: tidemark.v1.Allocation.labels:type_name -> tidemark.v1.Allocation.LabelsEntry
+	20, // 14: tidemark.v1.Allocation.change_time:type_name -> google.protobuf.Timestamp
+	1,  // 15: tidemark.v1.Allocation.origin:type_name -> tidemark.v1.SizeOrigin
+	11, // 16: tidemark.v1.WriteSizesRequest.allocations:type_name -> tidemark.v1.Allocation
+	5,  // 17: tidemark.v1.WriteSizesResponse.rejections:type_name -> tidemark.v1.Rejection
+	20, // 18: tidemark.v1.ListSizesRequest.since_time:type_name -> google.protobuf.Timestamp
+	11, // 19: tidemark.v1.ListSizesResponse.allocations:type_name -> tidemark.v1.Allocation
+	20, // 20: tidemark.v1.Component.report_time:type_name -> google.protobuf.Timestamp
+	2,  // 21: tidemark.v1.Component.kind:type_name -> tidemark.v1.ComponentKind
+	16, // 22: tidemark.v1.ReportComponentRequest.component:type_name -> tidemark.v1.Component
+	6,  // 23: tidemark.v1.IngestService.WriteSamples:input_type -> tidemark.v1.WriteSamplesRequest
+	9,  // 24: tidemark.v1.IngestService.WriteUsage:input_type -> tidemark.v1.WriteUsageRequest
+	12, // 25: tidemark.v1.IngestService.WriteSizes:input_type -> tidemark.v1.WriteSizesRequest
+	14, // 26: tidemark.v1.IngestService.ListSizes:input_type -> tidemark.v1.ListSizesRequest
+	17, // 27: tidemark.v1.IngestService.ReportComponent:input_type -> tidemark.v1.ReportComponentRequest
+	7,  // 28: tidemark.v1.IngestService.WriteSamples:output_type -> tidemark.v1.WriteSamplesResponse
+	10, // 29: tidemark.v1.IngestService.WriteUsage:output_type -> tidemark.v1.WriteUsageResponse
+	13, // 30: tidemark.v1.IngestService.WriteSizes:output_type -> tidemark.v1.WriteSizesResponse
+	15, // 31: tidemark.v1.IngestService.ListSizes:output_type -> tidemark.v1.ListSizesResponse
+	18, // 32: tidemark.v1.IngestService.ReportComponent:output_type -> tidemark.v1.ReportComponentResponse
+	28, // [28:33] is the sub-list for method output_type
+	23, // [23:28] is the sub-list for method input_type
+	23, // [23:23] is the sub-list for extension type_name
+	23, // [23:23] is the sub-list for extension extendee
+	0,  // [0:23] is the sub-list for field type_name
 }
 
 func init() { file_tidemark_v1_ingest_service_proto_init() }
@@ -1270,14 +1504,14 @@ func file_tidemark_v1_ingest_service_proto_init() {
 		return
 	}
 	file_tidemark_v1_recommendation_proto_init()
-	file_tidemark_v1_ingest_service_proto_msgTypes[4].OneofWrappers = []any{}
+	file_tidemark_v1_ingest_service_proto_msgTypes[5].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tidemark_v1_ingest_service_proto_rawDesc), len(file_tidemark_v1_ingest_service_proto_rawDesc)),
-			NumEnums:      2,
-			NumMessages:   16,
+			NumEnums:      3,
+			NumMessages:   17,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

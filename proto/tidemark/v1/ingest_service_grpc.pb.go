@@ -33,7 +33,7 @@ const (
 // IngestService takes data from sources, so that they need no access to ClickHouse. A write returns after the insert and is
 // safe to repeat. Invalid items are rejected one by one; the rest of the call is stored.
 type IngestServiceClient interface {
-	// WriteSamples stores measurements. A service with a signal, such as an OOM kill, is evaluated at once.
+	// WriteSamples stores measurements and the settings of engines. A service with a signal, such as an OOM kill, is evaluated at once.
 	WriteSamples(ctx context.Context, in *WriteSamplesRequest, opts ...grpc.CallOption) (*WriteSamplesResponse, error)
 	// WriteUsage stores history that is already aggregated into ten-minute slots.
 	WriteUsage(ctx context.Context, in *WriteUsageRequest, opts ...grpc.CallOption) (*WriteUsageResponse, error)
@@ -111,7 +111,7 @@ func (c *ingestServiceClient) ReportComponent(ctx context.Context, in *ReportCom
 // IngestService takes data from sources, so that they need no access to ClickHouse. A write returns after the insert and is
 // safe to repeat. Invalid items are rejected one by one; the rest of the call is stored.
 type IngestServiceServer interface {
-	// WriteSamples stores measurements. A service with a signal, such as an OOM kill, is evaluated at once.
+	// WriteSamples stores measurements and the settings of engines. A service with a signal, such as an OOM kill, is evaluated at once.
 	WriteSamples(context.Context, *WriteSamplesRequest) (*WriteSamplesResponse, error)
 	// WriteUsage stores history that is already aggregated into ten-minute slots.
 	WriteUsage(context.Context, *WriteUsageRequest) (*WriteUsageResponse, error)

@@ -510,7 +510,10 @@ type Recommendation struct {
 	RecommendedLimits *Limits `protobuf:"bytes,20,opt,name=recommended_limits,json=recommendedLimits,proto3" json:"recommended_limits,omitempty"`
 	// The replicas beside the service, if its policy has groups. `target` then equals `current`. Every group that exists or may be
 	// created is listed. Leave any other alone: an empty list is no plan, and removes nothing.
-	Groups        []*Group `protobuf:"bytes,21,rep,name=groups,proto3" json:"groups,omitempty"`
+	Groups []*Group `protobuf:"bytes,21,rep,name=groups,proto3" json:"groups,omitempty"`
+	// If `target` has less memory than `current`, that must not be applied to running replicas, but only to new ones: their heap would
+	// stay as it is, or their page cache is in the way. A watch shows such a target only with `heeds_needs_restart`.
+	NeedsRestart  bool `protobuf:"varint,22,opt,name=needs_restart,json=needsRestart,proto3" json:"needs_restart,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -690,6 +693,13 @@ func (x *Recommendation) GetGroups() []*Group {
 		return x.Groups
 	}
 	return nil
+}
+
+func (x *Recommendation) GetNeedsRestart() bool {
+	if x != nil {
+		return x.NeedsRestart
+	}
+	return false
 }
 
 // Group is a set of replicas beside a service, made from a template of its policy. A size without replicas is empty: the group
@@ -1066,7 +1076,7 @@ const file_tidemark_v1_recommendation_proto_rawDesc = "" +
 	"\x04kind\x18\x03 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04name\x18\x04 \x01(\tR\x04name\x12\x1c\n" +
 	"\tcontainer\x18\x05 \x01(\tR\tcontainer\x12\x10\n" +
-	"\x03uid\x18\x06 \x01(\tR\x03uid\"\xf8\b\n" +
+	"\x03uid\x18\x06 \x01(\tR\x03uid\"\x9d\t\n" +
 	"\x0eRecommendation\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x03R\brevision\x12+\n" +
@@ -1091,7 +1101,8 @@ const file_tidemark_v1_recommendation_proto_rawDesc = "" +
 	"\rtarget_limits\x18\x12 \x01(\v2\x13.tidemark.v1.LimitsR\ftargetLimits\x12@\n" +
 	"\x0ebrake_end_time\x18\x13 \x01(\v2\x1a.google.protobuf.TimestampR\fbrakeEndTime\x12B\n" +
 	"\x12recommended_limits\x18\x14 \x01(\v2\x13.tidemark.v1.LimitsR\x11recommendedLimits\x12*\n" +
-	"\x06groups\x18\x15 \x03(\v2\x12.tidemark.v1.GroupR\x06groups\x1a9\n" +
+	"\x06groups\x18\x15 \x03(\v2\x12.tidemark.v1.GroupR\x06groups\x12#\n" +
+	"\rneeds_restart\x18\x16 \x01(\bR\fneedsRestart\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa4\x02\n" +

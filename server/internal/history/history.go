@@ -147,6 +147,8 @@ func (s *Service) addSizesAndSignals(ctx context.Context, q query, now time.Time
 	}
 	sizes := sizePoints(q, h.Changes)
 	response.Sizes = thinSizes(q, sizes)
+	model.AddFacts(h)
+	response.Settings = settingPoints(q, h.EffectiveSettings())
 
 	stored, cut, err := s.tables.SignalsOf(ctx, q.service, q.start, q.horizon)
 	if err != nil {
@@ -182,6 +184,18 @@ func sizePoints(q query, changes []recommender.Change) []*tidemarkv1.SizePoint {
 		})
 	}
 	return points
+}
+
+// settingPoints returns the setting in force at the start of a query, and the newest changes of its value until its end.
+func settingPoints(q query, settings []recommender.Setting) []*tidemarkv1.SettingPoint {
+	settings = slices.CompactFunc(settings, func(a, b recommender.Setting) bool { return a.Bytes == b.Bytes && a.Name == b.Name })
+	var points []*tidemarkv1.SettingPoint
+	for i, s := range settings {
+		if !s.Time.After(q.end) && (i+1 == len(settings) || settings[i+1].Time.After(q.start)) {
+			points = append(points, &tidemarkv1.SettingPoint{ChangeTime: timestamppb.New(s.Time), Name: s.Name, Bytes: s.Bytes})
+		}
+	}
+	return points[max(0, len(points)-q.points):]
 }
 
 func (s *Service) addRecommendationsAndReports(ctx context.Context, q query, response *tidemarkv1.GetHistoryResponse) (thinned bool, err error) {

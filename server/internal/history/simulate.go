@@ -13,7 +13,6 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
-	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/report/whatif"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -60,7 +59,7 @@ func (s *Service) simulate(ctx context.Context, request *tidemarkv1.SimulateRequ
 	if err != nil {
 		return nil, err
 	}
-	labelname.AddFacts(&h.History, h.Labels)
+	model.AddFacts(h)
 	window := max(recommender.Window, requested.Traits().MemoryWindow, inForce.Traits().MemoryWindow)
 	fork, err := whatif.ReadFork(ctx, s.tables, service, h.History, cmp.Or(request.GetPeriod().AsDuration(), recommender.Window), window)
 	if err != nil {

@@ -32,7 +32,9 @@ func (s *Service) readUsage(ctx context.Context, q query) ([]*tidemarkv1.UsagePo
 	}
 	if g.step < slotSeconds {
 		series, err := s.tables.Series(ctx, q.service, time.Unix(first-slotSeconds, 0), q.horizon, g.step)
-		g.addSamples(series, slots)
+		usage, caches := splitCaches(series)
+		g.addSamples(usage, slots)
+		g.addCache(slots, caches)
 		return g.points(), err
 	}
 	first = max(first, floor(g.end-maxRawSeconds, slotSeconds))
@@ -40,8 +42,21 @@ func (s *Service) readUsage(ctx context.Context, q query) ([]*tidemarkv1.UsagePo
 		first = max(first, slots[len(slots)-1].Start-slotSeconds)
 	}
 	minutes, err := s.tables.Series(ctx, q.service, time.Unix(first, 0), q.horizon, 60)
-	g.addSlots(slots, minutes)
+	usage, _ := splitCaches(minutes)
+	g.addSlots(slots, usage)
+	g.addCache(slots, nil)
 	return g.points(), err
+}
+
+func splitCaches(all []clickhouse.Series) (usage, caches []clickhouse.Series) {
+	for _, series := range all {
+		if series.IsCache {
+			caches = append(caches, series)
+		} else {
+			usage = append(usage, series)
+		}
+	}
+	return usage, caches
 }
 
 func floor(t, step int64) int64 { return t - t%step }
@@ -57,6 +72,7 @@ type cell struct {
 	from, to int64    // the part that was measured
 	amounts  [2]int64 // by resource
 	known    [2]bool
+	cache    *int64
 }
 
 func newGrid(q query) *grid {
@@ -132,6 +148,38 @@ func (g *grid) addSamples(all []clickhouse.Series, slots []recommender.Slot) {
 	})
 }
 
+// addCache adds the page cache: from samples as far as there are any, and before those from slots. Sources write it only when it
+// changes and once an hour, so a sample holds until the next one.
+func (g *grid) addCache(slots []recommender.Slot, caches []clickhouse.Series) {
+	add := func(from, to, bytes int64) {
+		for t := max(from, g.start); t < min(to, g.end); t = floor(t, g.step) + g.step {
+			if c := g.at(t); c.cache == nil || bytes > *c.cache {
+				c.cache = &bytes
+			}
+		}
+	}
+	sampled := g.end
+	for _, series := range caches {
+		for i, t := range series.Times {
+			end := t + 3600
+			if i+1 < len(series.Times) {
+				end = min(end, series.Times[i+1])
+			}
+			add(t, end, series.Amounts[i])
+			sampled = min(sampled, t)
+		}
+	}
+	for i, slot := range slots {
+		end := slot.Start + slotSeconds
+		if i+1 == len(slots) { // the next slot may not be computed yet
+			end += slotSeconds
+		}
+		if slot.CacheKnown {
+			add(slot.Start, min(end, sampled), slot.CacheBytes)
+		}
+	}
+}
+
 // lifetime returns for how long the i-th sample of a series holds: until the next one, unless several are missing. Replicas are
 // sampled at different times, so without this the line would jump between the busiest one and the others.
 func (g *grid) lifetime(times []int64, i int) int64 {
@@ -171,7 +219,7 @@ func (g *grid) points() []*tidemarkv1.UsagePoint {
 			point.CpuMillis = new(int32(c.amounts[size.CPU]))
 		}
 		if c.known[size.Memory] {
-			point.MemoryBytes = new(c.amounts[size.Memory])
+			point.MemoryBytes, point.PageCacheBytes = new(c.amounts[size.Memory]), c.cache
 		}
 		points = append(points, point)
 	}

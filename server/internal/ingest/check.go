@@ -61,6 +61,20 @@ func checkSlot(s *tidemarkv1.UsageSlot) error {
 		checkRange("cpu_throttled_seconds", s.GetCpuThrottledSeconds(), math.MaxUint16),
 		checkRange("memory_bytes", s.GetMemoryBytes(), size.MaxMemoryBytes),
 		checkRange("memory_replicas", s.GetMemoryReplicas(), math.MaxUint16),
+		checkRange("page_cache_bytes", s.GetPageCacheBytes(), size.MaxMemoryBytes),
+	)
+}
+
+func checkSetting(s *tidemarkv1.MemorySetting) error {
+	if s.GetEngine() == "" || s.GetName() == "" {
+		return fmt.Errorf("engine or name is missing: write both, such as Redis and maxmemory")
+	}
+	return cmp.Or(
+		checkService(s.GetService()), checkTime("change_time", s.GetChangeTime()),
+		checkText("engine", s.GetEngine(), maxNameBytes), checkText("name", s.GetName(), maxNameBytes),
+		checkRange("bytes", s.GetBytes(), size.MaxMemoryBytes), checkBytes("bytes", s.GetBytes()),
+		checkRange("floor_bytes", s.GetFloorBytes(), size.MaxMemoryBytes), checkBytes("floor_bytes", s.GetFloorBytes()),
+		checkRange("limit_bytes", s.GetLimitBytes(), size.MaxMemoryBytes), checkBytes("limit_bytes", s.GetLimitBytes()),
 	)
 }
 

@@ -27,12 +27,14 @@ const pageSize = 500
 // signals are the metrics that cause an evaluation at once. Kinds added by `schema apply --signal` wait for the ClickHouse source.
 var signals = []string{
 	model.MetricMemoryKill, model.MetricMemoryRefusal, model.MetricMemoryNearLimit, model.MetricMemoryEviction,
+	model.MetricMemoryPressure, model.MetricCrash,
 }
 
 // Tables is what the service reads and writes. *clickhouse.DB implements it.
 type Tables interface {
 	CheckVersion(ctx context.Context) error
 	SaveSamples(ctx context.Context, samples []model.Sample) error
+	SaveSettings(ctx context.Context, settings []model.Setting) error
 	SaveUsage(ctx context.Context, usage map[string][]recommender.Slot) error
 	SaveSizes(ctx context.Context, services []model.Service) error
 	NewestSizes(ctx context.Context, names []string) (map[string]model.Service, error)
@@ -81,8 +83,12 @@ func (s *Service) Refresh(ctx context.Context) error {
 	return nil
 }
 
-// WriteSamples stores samples, and enqueues the services that have a signal among them.
+// WriteSamples stores settings and samples, and enqueues the services that have a signal among them.
 func (s *Service) WriteSamples(ctx context.Context, request *tidemarkv1.WriteSamplesRequest) (*tidemarkv1.WriteSamplesResponse, error) {
+	settingRejections, err := s.saveSettings(ctx, request.GetSettings())
+	if err != nil {
+		return nil, err
+	}
 	valid, rejections := split(scope.FromContext(ctx), request.GetSamples(), checkSample)
 	samples := make([]model.Sample, len(valid))
 	var urgent []string
@@ -103,7 +109,26 @@ func (s *Service) WriteSamples(ctx context.Context, request *tidemarkv1.WriteSam
 	for _, service := range urgent {
 		s.enqueue(service, queue.Signal)
 	}
-	return &tidemarkv1.WriteSamplesResponse{Rejections: rejections}, nil
+	return &tidemarkv1.WriteSamplesResponse{Rejections: rejections, SettingRejections: settingRejections}, nil
+}
+
+// saveSettings stores the valid settings, and enqueues their services.
+func (s *Service) saveSettings(ctx context.Context, messages []*tidemarkv1.MemorySetting) ([]*tidemarkv1.Rejection, error) {
+	valid, rejections := split(scope.FromContext(ctx), messages, checkSetting)
+	if len(valid) == 0 {
+		return rejections, nil
+	}
+	settings := make([]model.Setting, len(valid))
+	for i, setting := range valid {
+		settings[i] = model.SettingFromAPI(setting, time.Now())
+	}
+	if err := s.tables.SaveSettings(ctx, settings); err != nil {
+		return nil, err
+	}
+	for _, setting := range settings {
+		s.enqueue(setting.Service, queue.Periodic)
+	}
+	return rejections, nil
 }
 
 // WriteUsage stores slots. They count from the next evaluation on.

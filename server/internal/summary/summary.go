@@ -24,7 +24,8 @@ const outOfMemoryAttention = 24 * time.Hour
 // alertCodes are the reasons that need a person. Of several, the first one is the cause of the others.
 var alertCodes = []string{
 	reason.NameCollision, reason.OOMCap, reason.ChangeNotApplied, reason.CrashLoop,
-	reason.HoldInvalid, reason.PolicyUncertain, reason.LabelsDropped,
+	reason.SettingTooSmall, reason.ThrashingCap, reason.InitContainerFails, reason.Crashing,
+	reason.HoldInvalid, reason.PolicyUncertain, reason.LabelsDropped, reason.RepeatedCrashes, reason.Evicted,
 }
 
 // Summary describes one service. Once shared it never changes, so readers need no lock.
@@ -80,7 +81,7 @@ func outcomeOf(r *tidemarkv1.Recommendation) tidemarkv1.ScalingOutcome {
 func attentionOf(r *tidemarkv1.Recommendation, codes []string) tidemarkv1.Attention {
 	has := func(code string) bool { return slices.Contains(codes, code) }
 	switch {
-	case has(reason.CrashLoop), has(reason.OOMCap):
+	case has(reason.CrashLoop), has(reason.OOMCap), has(reason.Crashing), has(reason.InitContainerFails):
 		return tidemarkv1.Attention_ATTENTION_CRASH_LOOP
 	case r.GetState() == tidemarkv1.RecommendationState_RECOMMENDATION_STATE_FAILED:
 		return tidemarkv1.Attention_ATTENTION_FAILED

@@ -1,0 +1,54 @@
+package clickhouse
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/ClickHouse/ch-go/proto"
+
+	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/recommender"
+)
+
+// The page cache is stored by the hour. It changes slowly and only its peak counts, and each evaluation would pay for more rows.
+const hourSeconds = 3600
+
+func (db *DB) savePageCache(ctx context.Context, usage map[string][]recommender.Slot) error {
+	var rows [][]any
+	for service, slots := range usage {
+		hours := map[int64]int64{}
+		for _, slot := range slots {
+			if hour := slot.Start - slot.Start%hourSeconds; slot.CacheKnown {
+				hours[hour] = max(hours[hour], slot.CacheBytes)
+			}
+		}
+		for hour, bytes := range hours {
+			rows = append(rows, []any{service, time.Unix(hour, 0), uint64(bytes)})
+		}
+	}
+	return db.insertRows(ctx, "service_page_cache", "service, hour, bytes", rows)
+}
+
+// readPageCache sets CacheBytes and CacheKnown in the usage that has been read.
+func (db *DB) readPageCache(ctx context.Context, h *histories, names string) error {
+	var (
+		service proto.ColStr
+		hour    proto.ColUInt32
+		bytes   proto.ColUInt64
+	)
+	sql := fmt.Sprintf("SELECT service, toUnixTimestamp(hour), CAST(bytes, 'UInt64') FROM %s WHERE service IN (%s) AND hour > toDateTime(%d)",
+		db.table("service_page_cache"), names, h.now.Add(-recommender.Window).Unix()-hourSeconds)
+	return h.tolerate("service_page_cache", db.query(ctx, sql, func(i int) {
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		history := h.found[string(service.RowBytes(i))]
+		if history == nil {
+			return
+		}
+		slots := history.Since(time.Unix(int64(hour[i]), 0))
+		for at := 0; at < len(slots) && slots[at].Start < int64(hour[i])+hourSeconds; at++ {
+			slots[at].CacheKnown, slots[at].CacheBytes = true, max(slots[at].CacheBytes, model.ValidSize(0, bytes[i], 0).MemoryBytes)
+		}
+	}, &service, &hour, &bytes))
+}

@@ -1,0 +1,53 @@
+package clickhouse
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/recommender"
+)
+
+// maxSettings is how many of the newest settings are read of a service, both from its engine and from its spec.
+const maxSettings = 100
+
+// SaveSettings stores how much memory the engines of services are configured to use. A repeat with the same Time renews a row.
+func (db *DB) SaveSettings(ctx context.Context, settings []model.Setting) error {
+	var rows [][]any
+	now := time.Now()
+	for _, s := range settings {
+		if s.Time.Unix() <= 0 || s.Time.After(now.Add(time.Hour)) { // or it would stay the newest
+			s.Time = now
+		}
+		rows = append(rows, []any{
+			s.Service, s.FromEngine, s.Time, s.Engine, s.Name, uint64(s.Bytes), uint64(s.FloorBytes), uint64(s.LimitBytes), string(s.Mode), s.ReadAtStart, now,
+		})
+	}
+	const columns = "service, from_engine, since, engine_name, setting_name, bytes, floor_bytes, limit_bytes, mode, read_at_start, reported_at"
+	return db.insertRows(ctx, "service_settings", columns, rows)
+}
+
+func (db *DB) readSettings(ctx context.Context, h *histories, names string) error {
+	sql := fmt.Sprintf(`SELECT * FROM (
+			SELECT service, from_engine, since, reported_at, engine_name, setting_name, bytes, floor_bytes, limit_bytes, mode, read_at_start
+			FROM %s FINAL WHERE service IN (%s) ORDER BY since DESC LIMIT %d BY service, from_engine)
+		ORDER BY since`, db.table("service_settings"), names, maxSettings)
+	var (
+		service, engine, name, mode string
+		bytes, floor, limit         uint64
+		s                           recommender.Setting
+	)
+	valid := func(bytes uint64) int64 { return model.AllocatedSize(0, bytes, 0).MemoryBytes }
+	return h.tolerate("service_settings", db.scan(ctx, sql, func() {
+		s.Time, s.Engine, s.Name = h.clamp(s.Time), model.ValidText(engine, model.MaxNameLength), model.ValidText(name, model.MaxNameLength)
+		s.Bytes, s.FloorBytes, s.LimitBytes, s.Mode = valid(bytes), valid(floor), valid(limit), recommender.SettingMode(mode)
+		if s.Mode != recommender.SettingFixed && s.Mode != recommender.SettingFollows {
+			s.Mode = ""
+		}
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		history := h.history([]byte(service))
+		history.Settings = append(history.Settings, s)
+	}, &service, &s.FromEngine, &s.Time, &s.LastSeen, &engine, &name, &bytes, &floor, &limit, &mode, &s.ReadAtStart))
+}

@@ -1,0 +1,61 @@
+package model
+
+import (
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender"
+)
+
+// Setting is how much memory the engine of a service is configured to use. In a write, LastSeen is when the source last sent it,
+// and storage sets its own.
+type Setting struct {
+	Service string
+	recommender.Setting
+}
+
+// Update makes a setting the current one, and reports whether the server has to be told: it is another, or it was last sent hours ago.
+func (s *Setting) Update(next Setting, now time.Time) (isDue bool) {
+	next.Time, next.LastSeen = s.Time, s.LastSeen
+	switch {
+	case next != *s:
+		next.Time = now
+	case now.Sub(s.LastSeen) < recommender.SettingLifetime/4:
+		return false
+	}
+	next.LastSeen = now
+	*s = next
+	return true
+}
+
+var settingModes = map[tidemarkv1.SettingMode]recommender.SettingMode{
+	tidemarkv1.SettingMode_SETTING_MODE_FIXED:         recommender.SettingFixed,
+	tidemarkv1.SettingMode_SETTING_MODE_FOLLOWS_LIMIT: recommender.SettingFollows,
+}
+
+// SettingToAPI returns the message for a setting.
+func SettingToAPI(s Setting) *tidemarkv1.MemorySetting {
+	message := &tidemarkv1.MemorySetting{
+		Service: s.Service, ChangeTime: timestamppb.New(s.Time), Engine: s.Engine, Name: s.Name,
+		Bytes: s.Bytes, FloorBytes: s.FloorBytes, LimitBytes: s.LimitBytes, ReadAtStart: s.ReadAtStart, FromEngine: s.FromEngine,
+	}
+	for converted, mode := range settingModes {
+		if mode == s.Mode {
+			message.Mode = converted
+		}
+	}
+	return message
+}
+
+// SettingFromAPI returns the setting in a message. One without a time is from now.
+func SettingFromAPI(s *tidemarkv1.MemorySetting, now time.Time) Setting {
+	if s.GetChangeTime() != nil {
+		now = s.GetChangeTime().AsTime()
+	}
+	return Setting{s.GetService(), recommender.Setting{
+		Time: now, Engine: s.GetEngine(), Name: s.GetName(), Bytes: s.GetBytes(), FloorBytes: s.GetFloorBytes(), LimitBytes: s.GetLimitBytes(),
+		Mode: settingModes[s.GetMode()], ReadAtStart: s.GetReadAtStart(), FromEngine: s.GetFromEngine(),
+	}}
+}

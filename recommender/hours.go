@@ -1,0 +1,61 @@
+package recommender
+
+import "time"
+
+const day = 24 * time.Hour
+
+// Hours are a time of the day on some days of the week.
+type Hours struct {
+	Days     [7]bool       // the days on which it begins, Sunday first
+	From, To time.Duration // since midnight; if To is not after From, it ends on the next day
+	Zone     *time.Location
+}
+
+// Contain reports whether the time lies within the hours. Hours that the clocks skip altogether are shifted by the length of the
+// skip, as the runs of a schedule are: 02:00 to 02:45 becomes 03:00 to 03:45.
+func (h Hours) Contain(t time.Time) bool {
+	t = t.In(h.Zone)
+	if start, end, ok := h.shifted(t); ok && !t.Before(start) && t.Before(end) {
+		return true
+	}
+	clock := timeOfDay(t)
+	today, yesterday := h.Days[t.Weekday()], h.Days[(t.Weekday()+6)%7]
+	if h.From < h.To {
+		return today && h.From <= clock && clock < h.To
+	}
+	return today && h.From <= clock || yesterday && clock < h.To
+}
+
+// shifted returns when the hours take place if the last change of the clocks before t has skipped all of them. t is in h.Zone.
+func (h Hours) shifted(t time.Time) (start, end time.Time, ok bool) {
+	change, _ := t.ZoneBounds()
+	if change.IsZero() || t.Sub(change) > day {
+		return start, end, false
+	}
+	_, before := change.Add(-time.Second).Zone()
+	_, after := change.Zone()
+	firstSkipped := change.In(time.FixedZone("", before))
+	delay, length := h.From-timeOfDay(firstSkipped), day-(h.From-h.To+day)%day
+	ok = h.Days[firstSkipped.Weekday()] && delay >= 0 && delay+length <= time.Duration(after-before)*time.Second
+	return change.Add(delay), change.Add(delay + length), ok
+}
+
+// next returns the first time from t on that lies within the hours. t is a full minute.
+func (h Hours) next(t time.Time) time.Time {
+	t = t.In(h.Zone)
+	for end := t.Add(15 * day); t.Before(end) && !h.Contain(t); {
+		next := t.Add(day - (timeOfDay(t)-h.From+day)%day)
+		if _, clockChange := t.ZoneBounds(); clockChange.After(t) && clockChange.Before(next) {
+			next = clockChange
+		}
+		if start, _, ok := h.shifted(t); ok && start.After(t) {
+			next = start
+		}
+		t = next
+	}
+	return t
+}
+
+func timeOfDay(t time.Time) time.Duration {
+	return time.Duration(t.Hour())*time.Hour + time.Duration(t.Minute())*time.Minute
+}

@@ -1,0 +1,166 @@
+package recommender
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/tidemark-project/tidemark/internal/reason"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+// Every scale-down is on probation. If trouble follows that it can have caused, the size before comes back at once. The next
+// attempt waits for a Window, and then stays clear of the size that hurt.
+const (
+	probationTime   = day
+	clearance       = 1.2 // of the size that hurt
+	failureLifetime = 90 * day
+)
+
+// failure is a scale-down that has hurt.
+type failure struct {
+	resize
+	harm
+}
+
+// harm is the first trouble after a scale-down. The zero value means that there was none.
+type harm struct {
+	noticed time.Time
+	what    string
+}
+
+// failures returns those of the resizes that were scale-downs and have hurt.
+func failures(resizes []resize, harmOf func(scaleDown resize) harm) (found []failure) {
+	for _, r := range resizes {
+		if r.to > r.from {
+			continue
+		}
+		if harm := harmOf(r); harm.what != "" {
+			found = append(found, failure{r, harm})
+		}
+	}
+	return found
+}
+
+// memoryProbation reverts a scale-down of memory that was followed by an OOM kill, a refusal, thrashing, an eviction or a new crash loop.
+func memoryProbation(d *draft) {
+	h := d.history
+	if len(h.Signals) == 0 && len(h.Trouble) == 0 {
+		return
+	}
+	capacities := capacityChanges(h.chosenChanges())
+	reverts := d.probation(size.Memory, h.capacity(size.Memory), capacities, h.memoryHarm, d.raiseCapacity)
+	if d.keepsLimit(size.Memory) { // a lower request under the same limit can cause only evictions
+		reverts = d.probation(size.Memory, d.Current.MemoryBytes, h.resizes(size.Memory), h.evictionHarm, d.raise) || reverts
+	}
+	d.rescue = d.rescue || reverts
+}
+
+// cpuProbation reverts a scale-down of the CPU limit that was followed by heavy throttling. CPU that follows the load is meant to
+// go up and down, and cpuAtLimit raises it.
+func cpuProbation(d *draft) {
+	h := d.history
+	if len(h.Changes) < 2 || d.step(size.CPU) == nil || d.followsLoad(size.CPU) || h.unlimited(size.CPU) {
+		return
+	}
+	limits := resizesOf(h.Changes, func(c Change) int64 {
+		if c.Limits.Known {
+			return c.Limits.CPUMillis
+		}
+		return c.Size.CPUMillis
+	})
+	harmOf := func(scaleDown resize) harm { return h.cpuHarm(scaleDown, limits) }
+	d.revertsCPU = d.probation(size.CPU, h.capacity(size.CPU), limits, harmOf, d.raiseCapacity)
+}
+
+// probation applies what failed scale-downs demand of an amount that the service has, and reports whether that reverts one.
+func (d *draft) probation(
+	r size.Resource, has int64, resizes []resize, harmOf func(resize) harm, raise func(r size.Resource, least int64, code, message string),
+) (reverts bool) {
+	h, wait, lifetime := d.history, Window, failureLifetime
+	if r == size.Memory {
+		wait, lifetime = h.scaled(wait), h.scaled(lifetime)
+	}
+	for _, f := range slices.Backward(failures(resizes, harmOf)) {
+		message := fmt.Sprintf("%s after its %s was scaled down from %s to %s on %s", f.what, r, Amount(r, f.from), Amount(r, f.to), Date(f.time))
+		// If somebody has scaled it down again since, that attempt has its own probation.
+		isRetried := slices.ContainsFunc(resizes, func(later resize) bool {
+			return later.to < later.from && later.time.After(f.noticed) && later != f.resize
+		})
+		switch age := h.Now.Sub(f.noticed); {
+		case age < wait && has < f.from && !isRetried:
+			reverts = true
+			raise(r, f.from, reason.ScaleDownReverted, message)
+		case age < wait:
+			raise(r, min(has, f.from), reason.ScaleDownFailed, message+"; the next attempt is on "+Date(f.noticed.Add(wait)))
+		case age < lifetime:
+			raise(r, min(has, f.from, times(clearance, f.to)), reason.ScaleDownFailed, message+"; it stays clear of that size until "+Date(f.noticed.Add(lifetime)))
+		}
+	}
+	return reverts
+}
+
+// memoryHarm returns the trouble that a scale-down of the memory capacity can have caused.
+func (h *History) memoryHarm(scaleDown resize) harm {
+	// A size is recorded when the last replica has it, so a signal at the new limit may come before.
+	begin, end := scaleDown.time.Add(-rolloutTime), scaleDown.time.Add(probationTime)
+	for _, signal := range h.Signals {
+		if !signal.Time.After(begin) || signal.Time.After(end) || !nearly(h.MemoryAt(signal), scaleDown.to) {
+			continue
+		}
+		if signal.Kill {
+			return harm{signal.Time, "it was OOM-killed"}
+		}
+		return harm{signal.Time, "it ran out of memory"}
+	}
+	if thrashing := h.thrashingAt(scaleDown.to, begin, end); len(thrashing) > 0 {
+		return harm{thrashing[0].Time, "it thrashed"}
+	}
+	loop := repeatedAt(h.troubleOf(TroubleCrash, scaleDown.time, end))
+	isNew := repeatedAt(h.troubleOf(TroubleCrash, scaleDown.time.Add(-probationTime), scaleDown.time)).IsZero()
+	if had := h.changeAt(loop); !loop.IsZero() && isNew && had.capacity(size.Memory) <= scaleDown.to {
+		return harm{loop, "it began to crash"}
+	}
+	return h.evictionHarm(scaleDown)
+}
+
+// evictionHarm returns an eviction after a scale-down. A replica that was within its request was only a bystander.
+func (h *History) evictionHarm(scaleDown resize) harm {
+	for _, eviction := range h.troubleOf(TroubleEviction, scaleDown.time, scaleDown.time.Add(probationTime)) {
+		if eviction.MemoryBytes > 0 {
+			return harm{eviction.Time, "it was evicted"}
+		}
+	}
+	return harm{}
+}
+
+// cpuHarm returns heavy throttling after a scale-down, which is one of the given changes of the CPU limit.
+//
+// Throttling is known for a Window only. Of an older scale-down, it shows in what followed: the limit came back within the
+// probation, and stayed for a Window.
+func (h *History) cpuHarm(scaleDown resize, limits []resize) harm {
+	const what = "it was heavily throttled"
+	end, following := scaleDown.time.Add(probationTime), limits[slices.Index(limits, scaleDown)+1:]
+	if h.Now.Sub(scaleDown.time) > Window {
+		if len(following) == 0 || following[0].to < scaleDown.from || following[0].time.After(end.Add(time.Hour)) {
+			return harm{}
+		}
+		back := following[0].time
+		if slices.ContainsFunc(following, func(r resize) bool { return r.to < r.from && r.time.Sub(back) < Window-time.Hour }) {
+			return harm{}
+		}
+		return harm{back, what}
+	}
+	if len(following) > 0 && following[0].time.Before(end) {
+		end = following[0].time
+	}
+	for _, slot := range h.Since(scaleDown.time) {
+		if slot.Start >= end.Unix() {
+			break
+		}
+		if slot.ThrottledSeconds >= atLimitThrottled && !slot.Starting {
+			return harm{time.Unix(slot.Start, 0), what}
+		}
+	}
+	return harm{}
+}

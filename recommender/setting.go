@@ -1,0 +1,204 @@
+package recommender
+
+import (
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/tidemark-project/tidemark/internal/reason"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+const (
+	// SettingLifetime is for how long a setting counts after its last report, while usage keeps coming.
+	SettingLifetime = day
+	// refusalLifetime is for how long a refusal that no raise can prevent is shown as a problem.
+	refusalLifetime = time.Hour
+	// settingTolerance is by how much an engine may round or reduce the value in a pod's spec.
+	settingTolerance = 0.15
+)
+
+// Setting is how much memory an engine is configured to use for its cache or heap. The kernel's figures show neither this claim nor
+// that it is too small.
+type Setting struct {
+	Time     time.Time // when it was first reported with this value and limit
+	LastSeen time.Time
+
+	Engine, Name string // for people
+	Bytes        int64  // 0 if the engine has no such maximum, or if it follows the limit with an unknown share
+	FloorBytes   int64  // with what the engine needs beside it
+	LimitBytes   int64  // the replica's memory limit at the time; 0 if it had none or that is unknown
+	Mode         SettingMode
+	ReadAtStart  bool // a running engine keeps its value
+	FromEngine   bool // the engine has reported it, and not the pod's spec
+}
+
+// SettingMode says whether a setting changes with the memory limit. It is empty if that is unknown.
+type SettingMode string
+
+// The modes of a setting.
+const (
+	SettingFixed   SettingMode = "fixed"
+	SettingFollows SettingMode = "follows"
+)
+
+// EffectiveSettings returns the settings that count, oldest first. What the engine reports wins over the pod's spec. Only the spec
+// says how a value came about, so that still counts where the two agree.
+func (h *History) EffectiveSettings() []Setting {
+	if len(h.Settings) == 0 {
+		return nil
+	}
+	newest := h.Now
+	if len(h.Usage) > 0 { // nothing is reported of a service that is asleep
+		newest = time.Unix(h.Usage[len(h.Usage)-1].Start, 0)
+	}
+	reports := func(fromEngine bool) []Setting {
+		list := slices.DeleteFunc(slices.Clone(h.Settings), func(s Setting) bool { return s.FromEngine != fromEngine })
+		if len(list) == 0 || newest.Sub(list[len(list)-1].LastSeen) > SettingLifetime {
+			return nil
+		}
+		return list
+	}
+	settings, specs := reports(true), reports(false)
+	if settings == nil {
+		settings, specs = specs, nil
+	}
+	for i := range settings {
+		s := &settings[i]
+		agrees := func(spec Setting) bool {
+			return math.Abs(float64(s.Bytes-spec.Bytes)) < settingTolerance*float64(spec.Bytes)
+		}
+		if slices.ContainsFunc(specs, agrees) {
+			spec := settingAt(specs, s.LastSeen)
+			s.Mode, s.ReadAtStart, s.Name = spec.Mode, spec.ReadAtStart, spec.Name
+		}
+		if h.Pods.SettingFollows {
+			s.Mode = SettingFollows
+		}
+		if had := h.changeAt(s.Time); s.LimitBytes == 0 && !h.unlimited(size.Memory) {
+			s.LimitBytes = had.capacity(size.Memory)
+		}
+	}
+	return settings
+}
+
+// settingAt returns the setting at a time, or the first one if all are later.
+func settingAt(settings []Setting, t time.Time) Setting {
+	for _, s := range slices.Backward(settings) {
+		if !s.Time.After(t) {
+			return s
+		}
+	}
+	return settings[0]
+}
+
+// readSettings finds the setting in force, and takes the refusals out of the history that more memory would not have prevented.
+func (d *draft) readSettings() {
+	h := d.history
+	settings := h.EffectiveSettings()
+	if len(settings) == 0 {
+		return
+	}
+	d.setting = settings[len(settings)-1]
+	if d.setting.Mode == "" && h.hasFollowed(settings) {
+		d.setting.Mode = SettingFollows
+	}
+	h.exitsWhenFull = d.setting.ReadAtStart
+	drop(&h.Signals, func(signal Signal) bool {
+		isUseless := !signal.Kill && !mayHelp(settings, signal.Time, h.MemoryAt(signal))
+		if isUseless {
+			d.uselessRefusals = append(d.uselessRefusals, signal)
+		}
+		return isUseless
+	})
+}
+
+// mayHelp reports whether more memory may have prevented a refusal at a limit. Where it is unknown whether the setting follows the
+// limit, one raise finds out: it does not if it had the same value at a lower limit.
+func mayHelp(settings []Setting, refused time.Time, limit int64) bool {
+	setting := settingAt(settings, refused)
+	if setting.Bytes == 0 || setting.Mode != "" {
+		return setting.Bytes == 0 || setting.Mode == SettingFollows
+	}
+	for i, s := range settings {
+		// Limit and setting are scraped apart, so a setting that follows may show its new value beside the old limit for a moment.
+		isGlimpse := i > 0 && i+1 < len(settings) && s.LimitBytes == settings[i-1].LimitBytes && settings[i+1].Time.Sub(s.Time) < resizeTime
+		if s.Bytes == setting.Bytes && s.LimitBytes < limit && !nearly(s.LimitBytes, limit) && !isGlimpse {
+			return false
+		}
+	}
+	return true
+}
+
+// hasFollowed reports whether the setting has kept its share of the limit since a refusal raised that. A person may change both at
+// once too, so other changes prove nothing.
+func (h *History) hasFollowed(settings []Setting) bool {
+	now := settings[len(settings)-1]
+	return slices.ContainsFunc(settings, func(then Setting) bool {
+		if then.LimitBytes == 0 || nearly(then.LimitBytes, now.LimitBytes) {
+			return false
+		}
+		return nearly(now.Bytes, times(float64(now.LimitBytes)/float64(then.LimitBytes), then.Bytes)) &&
+			slices.ContainsFunc(h.Signals, func(s Signal) bool { return !s.Kill && nearly(s.MemoryBytes, then.LimitBytes) })
+	})
+}
+
+func (s *Setting) describe() string {
+	return fmt.Sprintf("`%s` is %s", s.Name, Amount(size.Memory, s.Bytes))
+}
+
+// fixedSetting keeps the memory that an engine may use, although it has not touched it yet. The overhead is an estimate, so it only
+// holds a scale-down. Memory is raised if the setting itself does not fit.
+func fixedSetting(d *draft) {
+	s, capacity := &d.setting, d.history.capacity(size.Memory)
+	if s.Bytes == 0 || s.Mode == SettingFollows {
+		return
+	}
+	floor := max(s.Bytes, s.FloorBytes)
+	message := fmt.Sprintf("%s, and with its overhead %s may use %s", s.describe(), s.Engine, Amount(size.Memory, floor))
+	if s.Bytes > capacity && floor <= maxGrowth*capacity && !d.history.unlimited(size.Memory) {
+		d.raiseCapacity(size.Memory, floor, reason.EngineSetting, message)
+	}
+	d.raise(size.Memory, min(floor, d.Current.MemoryBytes), reason.EngineSetting, message)
+}
+
+// followingSetting keeps a setting that is a share of the limit above the memory in use. A heap of a quarter of the limit would
+// otherwise shrink to a quarter of what it holds.
+func followingSetting(d *draft) {
+	s := &d.setting
+	if s.Mode != SettingFollows || !d.memoryLimitMayFall() {
+		return
+	}
+	if s.ReadAtStart {
+		d.whyRestart = fmt.Sprintf("`%s` follows the limit only when %s starts", s.Name, s.Engine)
+	}
+	if s.Bytes == 0 || s.LimitBytes == 0 {
+		return
+	}
+	share, peak := min(1, float64(s.Bytes)/float64(s.LimitBytes)), d.history.memoryPeakInWindow
+	limit := min(float64(peak)/share, float64(d.history.capacity(size.Memory)))
+	d.raise(size.Memory, min(d.requestFor(size.Memory, int64(limit)), d.Current.MemoryBytes), reason.EngineSetting,
+		fmt.Sprintf("`%s` is %.0f %% of the limit, and has to cover the %s that it used", s.Name, 100*share, GiB(peak)))
+}
+
+// uselessRefusals names a setting that is too small for the service, and keeps the memory that a larger one will need.
+func uselessRefusals(d *draft) {
+	h, s := d.history, &d.setting
+	if len(d.uselessRefusals) == 0 {
+		return
+	}
+	last := d.uselessRefusals[len(d.uselessRefusals)-1].Time
+	message := "it ran out of memory on " + Date(last)
+	if then := settingAt(h.EffectiveSettings(), last); h.Now.Sub(last) < refusalLifetime && then.Bytes == s.Bytes {
+		advice := fmt.Sprintf("%s: %s, so more memory would not help; raise it to %s or more", message, s.describe(), Amount(size.Memory, times(oomBumpRatio, s.Bytes)))
+		if floor := times(oomBumpRatio, s.FloorBytes); floor > h.capacity(size.Memory) {
+			advice += ", and memory to " + Amount(size.Memory, floor)
+		}
+		d.limited = append(d.limited, Reason{reason.SettingTooSmall, advice})
+		d.Need.MemoryBytes = max(d.Need.MemoryBytes, d.Current.MemoryBytes)
+	}
+	if h.Now.Sub(last) < h.traits.MemoryWindow && d.Need.MemoryBytes < d.Current.MemoryBytes {
+		d.keep(size.Memory, reason.EngineSetting, fmt.Sprintf("%s, as `%s` was too small; it waits until %s", message, s.Name, Date(last.Add(h.traits.MemoryWindow))))
+	}
+}

@@ -1,0 +1,137 @@
+package recommender
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/tidemark-project/tidemark/internal/reason"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+// Trouble is something that happened to a replica, and that may come from too little memory although it was no OOM kill.
+type Trouble struct {
+	Kind    TroubleKind
+	Time    time.Time
+	Replica string // only that of a crash matters
+
+	// MemoryBytes is the limit of a replica that thrashed. For an eviction it is the usage that the kubelet saw, or 0 if that is
+	// unknown or was within the request.
+	MemoryBytes int64
+	// ReadsPerCPUSecond is how often a replica that thrashed read from disk for each second of CPU that it used. 0 means unknown.
+	ReadsPerCPUSecond float64
+}
+
+// TroubleKind says what happened.
+type TroubleKind int
+
+// The kinds of trouble.
+const (
+	TroubleCrash     TroubleKind = iota // the container failed, for any reason but an OOM kill
+	TroubleEviction                     // the kubelet evicted the pod to free memory
+	TroubleThrashing                    // the page cache was too small for the data in use
+)
+
+func (t Trouble) signal() Signal { return Signal{Time: t.Time, MemoryBytes: t.MemoryBytes} }
+
+// troubleOf returns the trouble of a kind after one time and up to another, oldest first.
+func (h *History) troubleOf(kind TroubleKind, after, until time.Time) (found []Trouble) {
+	for _, t := range h.Trouble {
+		if t.Kind == kind && t.Time.After(after) && !t.Time.After(until) {
+			found = append(found, t)
+		}
+	}
+	return found
+}
+
+// recentTrouble returns the trouble of a kind within the memory window.
+func (h *History) recentTrouble(kind TroubleKind) []Trouble {
+	return h.troubleOf(kind, h.Now.Add(-h.traits.MemoryWindow), h.Now)
+}
+
+// evicted raises the request to what the kubelet saw when it evicted a replica. Scrapes often miss that peak, and the kubelet
+// evicts first those pods that use more than they request.
+func evicted(d *draft) {
+	h := d.history
+	evictions := h.recentTrouble(TroubleEviction)
+	if len(evictions) == 0 {
+		return
+	}
+	worst := slices.MaxFunc(evictions, func(a, b Trouble) int { return cmp.Compare(a.MemoryBytes, b.MemoryBytes) })
+	need := worst.MemoryBytes
+	if request := h.changeAt(worst.Time).Size.MemoryBytes; request > 0 { // one wrong sample must not ask for a whole node
+		need = min(need, maxGrowth*request)
+	}
+	if h.Limits.MemoryBytes > 0 {
+		need = min(need, h.Limits.MemoryBytes)
+	}
+	d.rescue = d.rescue || need > d.Current.MemoryBytes
+	d.raise(size.Memory, need, reason.EvictedForMemory,
+		fmt.Sprintf("its node ran out of memory and evicted a replica that used %s on %s", GiB(worst.MemoryBytes), Date(worst.Time)))
+}
+
+// pastTrouble holds a scale-down of memory for as long as trouble is within the memory window. A runtime whose heap is full, for
+// example, exits far below its limit, so its usage says that it has too much.
+func pastTrouble(d *draft) {
+	h := d.history
+	if len(h.Trouble) == 0 {
+		return
+	}
+	hold := func(code, what string, all []Trouble) {
+		if len(all) > 0 {
+			last := all[len(all)-1].Time
+			d.holdMemory(code, fmt.Sprintf("%s, last on %s; memory is not scaled down before %s", what, Date(last), Date(last.Add(h.traits.MemoryWindow))))
+		}
+	}
+	if crashes := h.recentTrouble(TroubleCrash); !repeatedAt(crashes).IsZero() {
+		hold(reason.RepeatedCrashes, fmt.Sprintf("it crashed at least %d times", len(crashes)), crashes)
+	}
+	hold(reason.Evicted, "a node that ran out of memory evicted a replica", h.recentTrouble(TroubleEviction))
+	hold(reason.Thrashed, "it thrashed", h.recentTrouble(TroubleThrashing))
+}
+
+// repeatedAt returns when crashes began to repeat, or the zero time. One crash of each replica at about the same time is no
+// repeat: a rollout or the outage of a dependency causes that. Each run of a job is another replica, so three over hours are.
+func repeatedAt(crashes []Trouble) time.Time {
+	seen := map[string]bool{}
+	for i, crash := range crashes {
+		if seen[crash.Replica] || i >= 2 && crash.Time.Sub(crashes[0].Time) > time.Hour {
+			return crash.Time
+		}
+		seen[crash.Replica] = true
+	}
+	return time.Time{}
+}
+
+// crashing names a replica that keeps crashing at the size that it still has, whatever the cause.
+func crashing(d *draft) {
+	h := d.history
+	counts := map[string]int{}
+	for _, crash := range h.troubleOf(TroubleCrash, h.Now.Add(-crashLoopWindow), h.Now) {
+		counts[crash.Replica]++
+		if counts[crash.Replica] >= crashLoopKills && h.Now.Sub(crash.Time) < restartTime && crash.Time.After(h.lastCapacityChange()) {
+			d.remarks = append(d.remarks, Reason{reason.Crashing, fmt.Sprintf(
+				"the replica %.253q crashed at least %d times in the 30 minutes before %s, without an OOM kill: see its logs",
+				crash.Replica, crashLoopKills, Date(crash.Time))})
+			return
+		}
+	}
+}
+
+const podLevelResources = "its pods have pod-level resources (spec.resources), which Tidemark does not size: change those, or move them to the containers"
+
+// unsizedResources names the resources of a pod that belong to no service, so that nothing raises them.
+func unsizedResources(d *draft) {
+	switch pods := d.history.Pods; {
+	case pods.InitKilled:
+		d.remarks = append(d.remarks, Reason{reason.InitContainerFails, fmt.Sprintf(
+			"the init container %.63q was OOM-killed, so a pod does not start; Tidemark does not size init containers: raise its memory limit", pods.FailingInit)})
+	case pods.FailingInit != "":
+		d.remarks = append(d.remarks, Reason{reason.InitContainerFails, fmt.Sprintf(
+			"the init container %.63q keeps crashing, so a pod does not start: see its logs", pods.FailingInit)})
+	}
+	if d.history.Pods.PodLevelResources {
+		d.remarks = append(d.remarks, Reason{reason.PodLevelResources, podLevelResources})
+	}
+}

@@ -1,10 +1,14 @@
 package kube
 
 import (
+	"cmp"
+	"regexp"
+	"slices"
 	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
 )
 
 // LongRunning returns the containers of a pod that keep running, native sidecars included.
@@ -103,4 +107,56 @@ func MemoryEviction(o *corev1.Pod) time.Time {
 		return disruption.LastTransitionTime.Time
 	}
 	return time.Now()
+}
+
+// evictedUsage matches what the kubelet says of each container that used more than it requested.
+var evictedUsage = regexp.MustCompile(`Container (\S+) was using (\w+),`)
+
+// UsageAtEviction returns the memory that a container of an evicted pod was using, or 0 if that was within its request.
+func UsageAtEviction(o *corev1.Pod, container string) int64 {
+	for _, match := range evictedUsage.FindAllStringSubmatch(o.Status.Message, -1) {
+		if usage, err := resource.ParseQuantity(match[2]); err == nil && match[1] == container {
+			return usage.Value()
+		}
+	}
+	return 0
+}
+
+// CrashReasons are the reasons for which a container ends by its own failure. They leave out OOM kills, the exit code 0, and Unknown,
+// which the restart of a node gives.
+var CrashReasons = []string{"Error", "StartError", "ContainerCannotRun"}
+
+// InitCrashes is after how many restarts an init container counts as crashing. Many fail once or twice while they wait for something.
+const InitCrashes = 3
+
+// IsCrash reports whether a run of a container has failed for another reason than an OOM kill. The termination may be nil.
+func IsCrash(end *corev1.ContainerStateTerminated) bool {
+	_, _, wasKilled := OOMKill(end)
+	return end != nil && !wasKilled && end.FinishedAt.Unix() > 0 && slices.Contains(CrashReasons, end.Reason)
+}
+
+// HasData reports whether the pods of a kind of controller have data, also without a persistent volume. A custom resource that
+// owns its pods itself is an operator's, which replaces a StatefulSet.
+func HasData(controllerKind string) bool {
+	return !slices.Contains([]string{"ReplicaSet", "ReplicationController", DeploymentConfig, "DaemonSet", "Job"}, controllerKind)
+}
+
+// FactsOf returns the facts about a pod whose controller is of a kind.
+func FactsOf(o *corev1.Pod, controllerKind string) PodFacts {
+	facts := PodFacts{
+		Stateful:          HasData(controllerKind) || slices.ContainsFunc(o.Spec.Volumes, func(v corev1.Volume) bool { return v.PersistentVolumeClaim != nil }),
+		PodLevelResources: o.Spec.Resources != nil && len(o.Spec.Resources.Limits)+len(o.Spec.Resources.Requests) > 0,
+	}
+	for _, status := range o.Status.InitContainerStatuses {
+		end := cmp.Or(status.State.Terminated, status.LastTerminationState.Terminated)
+		_, _, wasKilled := OOMKill(end)
+		switch {
+		case slices.ContainsFunc(LongRunning(&o.Spec), func(c *corev1.Container) bool { return c.Name == status.Name }):
+		case wasKilled:
+			facts.KilledInit = status.Name
+		case IsCrash(end) && status.RestartCount >= InitCrashes:
+			facts.CrashingInit = status.Name
+		}
+	}
+	return facts
 }

@@ -2,9 +2,11 @@ package kube
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"strings"
 
+	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
@@ -82,20 +84,52 @@ func (w *Workload) Allocations(name string, previous func(service string) *tidem
 			names = append(names, c.Name)
 		}
 	}
+	facts := w.facts(previous(name))
 	allocations := make([]*tidemarkv1.Allocation, len(names))
 	for i, container := range names {
-		service := name
+		service, labels := name, w.labelsWith(facts)
 		if i > 0 {
-			service += ":" + container
+			service, labels = name+":"+container, w.labelsWith(PodFacts{Stateful: facts.Stateful, PodLevelResources: facts.PodLevelResources})
 		}
 		r := currentResources(containers, container, previous(service))
 		allocations[i] = &tidemarkv1.Allocation{
-			Service: service, Workload: w.ToAPI(container), Labels: w.serviceLabels(), Asleep: w.Replicas == 0,
+			Service: service, Workload: w.ToAPI(container), Labels: labels, Asleep: w.Replicas == 0,
 			Size:   &tidemarkv1.Size{CpuMillis: int32(min(r.CPURequest, size.MaxCPUMillis)), MemoryBytes: r.MemoryRequest, Replicas: w.Replicas},
 			Limits: &tidemarkv1.Limits{CpuMillis: int32(min(r.CPULimit, size.MaxCPUMillis)), MemoryBytes: r.MemoryLimit},
 		}
 	}
 	return allocations
+}
+
+// facts returns what holds for any of the workload's pods. A pod without a time of creation only stands in for those to come, so a
+// workload that has no other stays as stateful as it was.
+func (w *Workload) facts(previous *tidemarkv1.Allocation) (all PodFacts) {
+	if !slices.ContainsFunc(w.Pods, func(p Pod) bool { return !p.Created.IsZero() }) {
+		all.Stateful = previous.GetLabels()[labelname.Stateful] == "true"
+	}
+	for _, p := range w.Pods {
+		all.Stateful, all.PodLevelResources = all.Stateful || p.Stateful, all.PodLevelResources || p.PodLevelResources
+		all.KilledInit, all.CrashingInit = max(all.KilledInit, p.KilledInit), max(all.CrashingInit, p.CrashingInit)
+	}
+	all.Stateful = all.Stateful && w.Kind != "StatefulSet" // which needs no label
+	return all
+}
+
+// labelsWith returns the labels of a service with some facts about its pods.
+func (w *Workload) labelsWith(facts PodFacts) map[string]string {
+	if facts == (PodFacts{}) {
+		return w.serviceLabels()
+	}
+	labels := map[string]string{labelname.InitKilled: facts.KilledInit, labelname.InitCrashing: facts.CrashingInit}
+	maps.DeleteFunc(labels, func(_, value string) bool { return value == "" })
+	maps.Copy(labels, w.serviceLabels())
+	if facts.Stateful {
+		labels[labelname.Stateful] = "true"
+	}
+	if facts.PodLevelResources {
+		labels[labelname.PodLevelResources] = "true"
+	}
+	return model.UsableLabels(labels)
 }
 
 // mainContainer returns the container that the service has been so far, or else the one that requests or uses the most memory.

@@ -40,7 +40,18 @@ func (w *Workload) RunsJobs() bool { return w.HasJobs || w.Kind == "CronJob" }
 type Pod struct {
 	Created    time.Time
 	Containers []Container // without init containers that run once
+	PodFacts
 }
+
+// PodFacts are what matters about a pod beside its containers. They become labels of its services.
+type PodFacts struct {
+	Stateful                 bool // see HasData
+	PodLevelResources        bool
+	KilledInit, CrashingInit string // an init container that keeps it from starting
+}
+
+// DeploymentConfig is OpenShift's kind of workload that has a ReplicationController for each release.
+const DeploymentConfig = "DeploymentConfig"
 
 // Container is a long-running container of a pod.
 type Container struct {
@@ -56,10 +67,10 @@ type Resources struct {
 }
 
 // WorkloadOf returns the workload of the pods that have a controller, and false if they are not a service: nobody would replace
-// them, or they run only once. Only a ReplicaSet and a Job are followed to their own controller, which controllerOf returns, so a
-// StatefulSet or a Deployment stays the workload if an operator owns it.
+// them, or they run only once. Only a ReplicaSet, a ReplicationController and a Job are followed to their own controller, which
+// controllerOf returns, so a StatefulSet or a Deployment stays the workload if an operator owns it.
 func WorkloadOf(controller Ref, controllerOf func(Ref) (Ref, bool)) (Ref, bool) {
-	if controller.Kind == "ReplicaSet" || controller.Kind == "Job" {
+	if controller.Kind == "ReplicaSet" || controller.Kind == "ReplicationController" || controller.Kind == "Job" {
 		if owner, ok := controllerOf(controller); ok {
 			controller = owner
 		}

@@ -64,6 +64,14 @@ type part struct {
 	resources     Path
 	replicas      Path
 	fixedReplicas string // why they must not be changed
+	setting       setting
+}
+
+// setting is a setting of the engine that gets a share of the memory whenever that changes.
+type setting struct {
+	path   Path
+	share  float64
+	suffix string // after the number of MiB
 }
 
 // WorkloadType returns the kind that sources report as the workload, unless that is a StatefulSet or a Deployment.
@@ -162,7 +170,7 @@ func (t *Type) fields() yamlfile.Fields {
 
 func readPart(r *yamlfile.Reader, n yamlfile.Node) part {
 	var p part
-	var labels yamlfile.Node
+	var labels, setting yamlfile.Node
 	failures := r.Failures()
 	readFields(r, n, yamlfile.Fields{
 		{Name: "labels", To: &labels},
@@ -171,7 +179,13 @@ func readPart(r *yamlfile.Reader, n yamlfile.Node) part {
 		{Name: "resources", To: &p.resources},
 		{Name: "replicas", To: &p.replicas},
 		{Name: "fixed_replicas", To: &p.fixedReplicas},
+		{Name: "setting", To: &setting},
 	}, "resources")
+	if setting.Node != nil {
+		readFields(r, setting, yamlfile.Fields{
+			{Name: "path", To: &p.setting.path}, {Name: "share", To: (*yamlfile.Percent)(&p.setting.share)}, {Name: "suffix", To: &p.setting.suffix},
+		}, "path", "share", "suffix")
+	}
 	if labels.Node != nil {
 		p.labels = map[string]string{}
 		for _, pair := range r.Pairs(labels, "app.kubernetes.io/component") {
@@ -194,6 +208,8 @@ func readPart(r *yamlfile.Reader, n yamlfile.Node) part {
 		r.Failf(n, "replicas cannot depend on %s: remove it from the path", containerVariable)
 	case isOutsideSpec(p.resources) || isOutsideSpec(p.replicas):
 		r.Failf(n, "the agent changes only the spec: begin the paths of resources and replicas with spec")
+	case isOutsideSpec(p.setting.path), setting.Node != nil && p.setting.share == 0:
+		r.Failf(setting, "begin its path with spec, and give it a share above 0%%")
 	}
 	return p
 }

@@ -2,6 +2,7 @@ package operator_test
 
 import (
 	"encoding/json"
+	"fmt"
 	"os"
 	"strings"
 	"testing"
@@ -81,6 +82,22 @@ func TestPatchHasOnlyWhatChanges(t *testing.T) {
 		require.NoError(t, err)
 		assert.JSONEq(t, strings.ReplaceAll(want, "@", "/spec/pools/1/example.com~1size"), string(text))
 	}
+}
+
+func TestSettingKeepsItsShareOfTheMemory(t *testing.T) {
+	const part = "parts: {container: cache, resources: spec.resources, setting: {path: %s, share: 25%%, suffix: MB}}"
+	_, err := operator.Parse("kind.yaml", fmt.Appendf(nil, header+part, "status.buffers"))
+	require.ErrorContains(t, err, "begin its path with spec")
+	kind, err := operator.Parse("kind.yaml", fmt.Appendf(nil, header+part, "spec.config.buffers"))
+	require.NoError(t, err)
+	patchOf := func(spec, memory string) []operator.Operation {
+		cache := object(t, "metadata: {name: db, resourceVersion: '7'}\nspec: {resources: {limits: {memory: 1Gi}}"+spec+"}")
+		gets := corev1.ResourceRequirements{Limits: corev1.ResourceList{"memory": resource.MustParse(memory)}}
+		return (&operator.Resource{Unstructured: cache, Kind: kind}).Sizes(cache)["cache"].SetResources(gets)
+	}
+	assert.Contains(t, patchOf(", config: {buffers: 1MB}", "2Gi"), operator.Operation{Op: "add", Path: "/spec/config/buffers", Value: "512MB"})
+	assert.Contains(t, patchOf("", "2Gi"), operator.Operation{Op: "add", Path: "/spec/config", Value: map[string]any{"buffers": "512MB"}})
+	assert.NotContains(t, fmt.Sprint(patchOf(", config: {buffers: 1MB}", "1Gi")), "buffers", "it changes only with the memory")
 }
 
 func TestDocsShowEveryBuiltInKindAndAValidExample(t *testing.T) {

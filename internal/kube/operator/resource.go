@@ -78,6 +78,7 @@ func (r *Resource) partsOf(workload *unstructured.Unstructured) []part {
 		if !slices.ContainsFunc(slices.Collect(maps.Keys(p.labels)), differs) {
 			item := p.item.text(workload.Object)
 			p.resources, p.replicas = p.resources.with(itemVariable, item), p.replicas.with(itemVariable, item)
+			p.setting.path = p.setting.path.with(itemVariable, item)
 			parts = append(parts, p)
 		}
 	}
@@ -95,6 +96,7 @@ func (r *Resource) Sizes(workload *unstructured.Unstructured) map[string]*Field 
 		}
 		for _, container := range containers {
 			if field := findField(object, p.resources.with(containerVariable, container)); field != nil && fields[container] == nil {
+				field.setting = p.setting
 				fields[container] = field
 			}
 		}
@@ -123,6 +125,7 @@ type Field struct {
 
 	value   any
 	pointer string
+	setting setting // that follows the memory in the field, if it has a path
 }
 
 func findField(object *unstructured.Unstructured, path Path) *Field {
@@ -207,7 +210,7 @@ func (f *Field) SetCount(count int32) []Operation {
 // SetResources returns a patch that sets the CPU and memory that differ. Everything else in the field stays, such as storage. A
 // field without a value gets all resources, as it then replaces a default as a whole. Resources must have succeeded.
 func (f *Field) SetResources(gets corev1.ResourceRequirements) []Operation {
-	patch := f.guard()
+	patch := append(f.guard(), f.setSetting(gets)...)
 	if f.value == nil {
 		return append(patch, Operation{"add", f.pointer, corev1.ResourceRequirements{Requests: gets.Requests, Limits: gets.Limits}})
 	}
@@ -227,6 +230,26 @@ func (f *Field) SetResources(gets corev1.ResourceRequirements) []Operation {
 		}
 	}
 	return patch
+}
+
+// setSetting returns the operations that give the field's setting its share of a new amount of memory. They add the maps on its path
+// that are missing.
+func (f *Field) setSetting(gets corev1.ResourceRequirements) []Operation {
+	memoryOf := func(r corev1.ResourceRequirements) int64 {
+		return cmp.Or(r.Limits.Memory().Value(), r.Requests.Memory().Value())
+	}
+	has, _ := f.Resources()
+	if f.setting.path == nil || memoryOf(gets) == 0 || memoryOf(gets) == memoryOf(has) {
+		return nil
+	}
+	var value any = fmt.Sprintf("%d%s", int64(f.setting.share*float64(memoryOf(gets)))>>20, f.setting.suffix)
+	for path := f.setting.path; len(path) > 0 && path[len(path)-1].value == ""; path = path[:len(path)-1] {
+		if _, pointer, ok := path.find(f.Object.Object); ok {
+			return []Operation{{"add", pointer, value}}
+		}
+		value = map[string]any{path[len(path)-1].key: value}
+	}
+	return nil
 }
 
 // SetAnnotation returns the operation that annotates the field's object. It belongs after those of SetCount or SetResources.

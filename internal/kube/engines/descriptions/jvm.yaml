@@ -1,0 +1,19 @@
+# A JVM reads the size of its heap once. Its series are those of Micrometer and of the JMX exporter, old and new.
+name: the JVM
+programs: [java]
+images: [amazoncorretto, eclipse-temurin, openjdk]
+setting: -Xmx
+options: [-Xmx, "-XX:MaxHeapSize"]
+share_options: ["-XX:MaxRAMPercentage"]
+default_share: 25%
+reloads: never
+overhead: {share: 25%, plus: 128Mi}
+exit:
+  code: 3
+  option: "-XX:+ExitOnOutOfMemoryError"
+  messages: ["java.lang.OutOfMemoryError: Java heap space", "java.lang.OutOfMemoryError: GC overhead limit exceeded"]
+series:
+  in_process: true
+  setting:
+    - sum without (id) (jvm_memory_max_bytes{area="heap"} > 0)
+    - jvm_memory_bytes_max{area="heap"}

@@ -1,0 +1,10 @@
+# MySQL and MariaDB touch their buffer pool only as they fill it. The series is that of mysqld_exporter.
+name: MySQL
+programs: [mysqld, mariadbd]
+images: [mysql, mariadb, percona-server, percona-xtradb-cluster]
+setting: innodb_buffer_pool_size
+options: [--innodb-buffer-pool-size]
+reloads: on-command
+overhead: {share: 10%, plus: 128Mi}
+series:
+  setting: mysql_global_variables_innodb_buffer_pool_size

@@ -1,0 +1,13 @@
+# PostgreSQL relies on the page cache beside its buffers. The series are those of postgres_exporter and of CloudNativePG.
+name: PostgreSQL
+programs: [postgres]
+images: [postgres, postgresql, postgis, timescaledb]
+setting: shared_buffers
+options: [shared_buffers]
+unit: 8Ki
+reloads: never
+overhead: {share: 10%, plus: 32Mi}
+series:
+  setting:
+    - pg_settings_shared_buffers_bytes
+    - cnpg_pg_settings_setting{name="shared_buffers"} * 8192

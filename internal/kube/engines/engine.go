@@ -1,0 +1,232 @@
+// Package engines describes databases and runtimes whose memory is governed by a setting, such as a buffer pool or a heap: how to
+// recognize one, where the setting is, and what shows that it has run out. A description is a YAML file, see docs/engines.md. No
+// code knows the name of an engine.
+package engines
+
+import (
+	"embed"
+	"fmt"
+	"io/fs"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"unicode"
+
+	"github.com/tidemark-project/tidemark/internal/input/yamlfile"
+	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+//go:embed descriptions/*.yaml
+var descriptions embed.FS
+
+// Engine is a description.
+type Engine struct {
+	Name string
+	// SettingQueries and RefusalQueries are PromQL, for the setting in bytes and for counters of requests that were refused.
+	SettingQueries, RefusalQueries []string
+	// InProcess says that the series come from the engine's own container, and not from an exporter beside it.
+	InProcess bool
+	// ExitCode is that of an engine that has run out of memory, or 0.
+	ExitCode int32
+
+	setting                             string
+	programs, images                    []string
+	options, shortOptions, shareOptions []string
+	unit, overheadBytes                 int64
+	defaultShare, overheadShare         float64
+	reloads                             reloads
+	exitOption                          string
+	exitMessages                        []string
+}
+
+// reloads says when a running engine takes another value of its setting.
+type reloads string
+
+const (
+	never     reloads = "never"
+	onCommand reloads = "on-command"
+	withLimit reloads = "with-limit"
+)
+
+// Set is a list of descriptions. Of several that match a container, the first counts.
+type Set []*Engine
+
+// BuiltIn returns the descriptions that come with Tidemark.
+var BuiltIn = sync.OnceValue(func() (set Set) {
+	files, _ := fs.Glob(descriptions, "descriptions/*.yaml") // fails only for a malformed pattern
+	for _, file := range files {
+		data, _ := descriptions.ReadFile(file)
+		engine, err := Parse(file, data)
+		if err != nil {
+			panic(err)
+		}
+		set = append(set, engine)
+	}
+	return set
+})
+
+// Load returns the descriptions in some files, and then the built-in ones whose names they do not take.
+func Load(files []string) (Set, error) {
+	var set Set
+	for _, file := range files {
+		data, err := yamlfile.ReadFile(file)
+		if err != nil {
+			return nil, err
+		}
+		engine, err := Parse(file, data)
+		if err != nil {
+			return nil, err
+		}
+		if set.has(engine.Name) {
+			return nil, fmt.Errorf("%s: an earlier file describes %q too: give each engine its own name", file, engine.Name)
+		}
+		set = append(set, engine)
+	}
+	return append(set, slices.DeleteFunc(slices.Clone(BuiltIn()), func(e *Engine) bool { return set.has(e.Name) })...), nil
+}
+
+func (s Set) has(name string) bool {
+	return slices.ContainsFunc(s, func(e *Engine) bool { return strings.EqualFold(e.Name, name) })
+}
+
+// IsNamed reports whether a container has a name that the engine's programs or images have.
+func (e *Engine) IsNamed(container string) bool {
+	return slices.Contains(e.programs, container) || slices.Contains(e.images, container)
+}
+
+// Reported returns the setting that the engine itself reports under a memory limit.
+func (e *Engine) Reported(bytes, limit int64) recommender.Setting {
+	s := e.newSetting(e.setting, bytes, limit)
+	s.FromEngine = true
+	if e.reloads == withLimit {
+		s.Mode = recommender.SettingFollows
+	}
+	return s
+}
+
+func (e *Engine) newSetting(name string, bytes, limit int64) recommender.Setting {
+	s := recommender.Setting{Engine: e.Name, Name: name, LimitBytes: limit, ReadAtStart: e.reloads == never}
+	if bytes >= 1<<20 && bytes <= size.MaxMemoryBytes { // engines say "no maximum" with 0, or with the largest number
+		s.Bytes, s.FloorBytes = bytes, min(recommender.WithHeadroom(bytes, e.overheadShare)+e.overheadBytes, size.MaxMemoryBytes)
+	}
+	return s
+}
+
+// Parse reads a description. The error lists all problems, each with the name of the file and a position.
+func Parse(file string, data []byte) (*Engine, error) {
+	r := yamlfile.NewReader(file)
+	top, ok := r.Document(data)
+	if !ok {
+		return nil, r.Err()
+	}
+	e := &Engine{unit: 1, reloads: onCommand}
+	if !top.IsNull() {
+		r.Read(top, e.fields())
+	}
+	switch {
+	case r.Failures() > 0:
+	case e.Name == "" || e.setting == "":
+		r.Failf(top, "name or setting is missing: write both, such as `name: Redis` and `setting: maxmemory`")
+	case len(e.programs)+len(e.images)+len(e.options)+len(e.shareOptions)+len(e.SettingQueries)+len(e.RefusalQueries) == 0:
+		r.Failf(top, "nothing identifies the engine: write programs, images, options or series")
+	}
+	if err := r.Err(); err != nil {
+		return nil, err
+	}
+	return e, nil
+}
+
+func (e *Engine) fields() yamlfile.Fields {
+	return yamlfile.Fields{
+		{Name: "name", To: (*line)(&e.Name)},
+		{Name: "programs", To: (*words)(&e.programs)},
+		{Name: "images", To: (*words)(&e.images)},
+		{Name: "setting", To: (*line)(&e.setting)},
+		{Name: "options", To: (*words)(&e.options)},
+		{Name: "short_options", To: (*words)(&e.shortOptions)},
+		{Name: "share_options", To: (*words)(&e.shareOptions)},
+		{Name: "unit", To: (*amount)(&e.unit)},
+		{Name: "default_share", To: (*yamlfile.Percent)(&e.defaultShare)},
+		{Name: "reloads", To: &e.reloads},
+		{Name: "overhead", To: yamlfile.Fields{{Name: "share", To: (*yamlfile.Percent)(&e.overheadShare)}, {Name: "plus", To: (*amount)(&e.overheadBytes)}}},
+		{Name: "exit", To: yamlfile.Fields{
+			{Name: "code", To: (*exitCode)(&e.ExitCode)}, {Name: "option", To: (*line)(&e.exitOption)}, {Name: "messages", To: (*texts)(&e.exitMessages)},
+		}},
+		{Name: "series", To: yamlfile.Fields{
+			{Name: "in_process", To: (*yamlfile.Bool)(&e.InProcess)},
+			{Name: "setting", To: (*texts)(&e.SettingQueries)},
+			{Name: "refusals", To: (*texts)(&e.RefusalQueries)},
+		}},
+	}
+}
+
+// line is a short text for people.
+type line string
+
+func (l *line) UnmarshalText(text []byte) error {
+	if len(text) > 100 || strings.ContainsFunc(string(text), unicode.IsControl) {
+		return fmt.Errorf("%.40q is not one line of at most 100 bytes", text)
+	}
+	*l = line(text)
+	return nil
+}
+
+// texts is a list of texts, or a single one.
+type texts []string
+
+func (t *texts) ReadYAML(r *yamlfile.Reader, n yamlfile.Node) {
+	for _, item := range r.Items(n) {
+		var text string
+		r.Read(item, &text)
+		text = strings.Join(strings.Fields(text), " ") // pasted text may have non-breaking spaces
+		if text == "" {
+			r.Failf(item, "is empty: write a text, or remove it")
+		}
+		*t = append(*t, text)
+	}
+}
+
+// words are texts that are compared with the words of a command.
+type words texts
+
+func (w *words) ReadYAML(r *yamlfile.Reader, n yamlfile.Node) {
+	(*texts)(w).ReadYAML(r, n)
+	for _, word := range *w {
+		if word != "" && (strings.ContainsFunc(word, isSeparator) || normalize(word) == "") {
+			r.Failf(n, "%.40q is not one word: write a list, such as [redis-server, valkey-server]", word)
+		}
+	}
+}
+
+type amount int64
+
+func (a *amount) UnmarshalText(text []byte) error {
+	bytes, ok := parseAmount(string(text), 1)
+	if !ok || bytes < 1 || bytes > size.MaxMemoryBytes {
+		return fmt.Errorf("%.40q is no amount of memory: write one such as 8Ki or 32Mi", text)
+	}
+	*a = amount(bytes)
+	return nil
+}
+
+type exitCode int32
+
+func (c *exitCode) UnmarshalText(text []byte) error {
+	code, err := strconv.ParseUint(string(text), 10, 8)
+	if err != nil || code == 0 {
+		return fmt.Errorf("%.40q is no exit code of a failure: write a number from 1 to 255", text)
+	}
+	*c = exitCode(code)
+	return nil
+}
+
+func (r *reloads) UnmarshalText(text []byte) error {
+	known := []string{string(never), string(onCommand), string(withLimit)}
+	if !slices.Contains(known, string(text)) {
+		return fmt.Errorf("%.40q is unknown: %s", text, yamlfile.Suggest(string(text), known))
+	}
+	*r = reloads(text)
+	return nil
+}

@@ -1,0 +1,145 @@
+package engines_test
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	corev1 "k8s.io/api/core/v1"
+	"sigs.k8s.io/yaml"
+
+	"github.com/tidemark-project/tidemark/internal/kube/engines"
+)
+
+func match(t *testing.T, set engines.Set, container string) *engines.Spec {
+	t.Helper()
+	var c corev1.Container
+	require.NoError(t, yaml.UnmarshalStrict([]byte(container), &c))
+	return set.Match(&c)
+}
+
+// describe prints the setting under a limit of 1 GiB.
+func describe(spec *engines.Spec) string {
+	if spec == nil {
+		return "none"
+	}
+	s := spec.Setting(1 << 30)
+	text := fmt.Sprintf("%s %s=%d %s", s.Engine, s.Name, s.Bytes>>20, s.Mode)
+	if s.ReadAtStart {
+		text += " at start"
+	}
+	return strings.Join(strings.Fields(text), " ")
+}
+
+func TestSettingsAreReadFromTheSpec(t *testing.T) {
+	const limit = "{name: LIMIT, valueFrom: {resourceFieldRef: {resource: limits.memory}}}"
+	for container, want := range map[string]string{
+		`{image: nginx, args: [-m, "64"]}`:                                                   "none",
+		`{image: "quay.io/oliver006/redis_exporter:v1", env: [{name: ENGINE, value: java}]}`: "none",
+
+		`{image: "redis:8"}`: "Redis maxmemory=0",
+		`{args: [redis-server, --maxmemory, 100mb, --maxmemory-policy, noeviction]}`:           "Redis maxmemory=100",
+		`{command: [sh, -c, "exec valkey-server --save '' --maxmemory '2gb'"]}`:                "Redis maxmemory=2048",
+		`{image: stack, env: [{name: REDIS_ARGS, value: "--maxmemory 268435456"}]}`:            "Redis maxmemory=256",
+		`{args: [--maxmemory, $(MAX)], env: [{name: MAX, value: 64M}]}`:                        "Redis maxmemory=64",
+		`{command: [sh, -c, "redis-server --maxmemory $((LIMIT / 2))"], env: [` + limit + `]}`: "Redis maxmemory=0 follows at start",
+
+		`{image: "postgres:17", args: [-c, shared_buffers=256MB]}`: "PostgreSQL shared_buffers=256 fixed at start",
+		`{args: [postgres, --shared-buffers=16384]}`:               "PostgreSQL shared_buffers=128 fixed at start",
+		`{image: "ghcr.io/cloudnative-pg/postgresql@sha256:0123"}`: "PostgreSQL shared_buffers=0 at start",
+
+		`{args: [mariadbd, --innodb-buffer-pool-size=320M, --innodb-buffer-pool-size-max=8G, --innodb-buffer-pool-load-at-startup=0]}`: "MySQL innodb_buffer_pool_size=320",
+		`{image: "mysql:8.4", args: [--innodb_buffer_pool_size=1G, --innodb_buffer_pool_size=2G]}`:                                     "MySQL innodb_buffer_pool_size=2048",
+
+		`{image: mongo, args: [--wiredTigerCacheSizeGB, "0.25"]}`: "MongoDB wiredTigerCacheSizeGB=256",
+		`{image: "mongo:8"}`:                          "MongoDB wiredTigerCacheSizeGB=512 follows at start",
+		`{image: "clickhouse/clickhouse-server"}`:     "ClickHouse max_server_memory_usage=921 follows",
+		`{image: "memcached:1.6", args: [-m, "512"]}`: "memcached -m=512",
+		`{command: [memcached, -m512, -M]}`:           "memcached -m=512",
+
+		`{command: [/usr/bin/java, -Xms64m, -Xmx128m, "-XX:MaxRAMPercentage=50"]}`:           "the JVM -Xmx=128 fixed at start",
+		`{image: app, env: [{name: JAVA_TOOL_OPTIONS, value: "-XX:MaxRAMPercentage=75.0"}]}`: "the JVM -XX:MaxRAMPercentage=768 follows at start",
+		`{image: kafka, env: [{name: KAFKA_HEAP_OPTS, value: "-Xmx2G -Xms2G"}]}`:             "the JVM -Xmx=2048 fixed at start",
+		`{command: [java, -jar, app.jar, postgres]}`:                                         "the JVM -Xmx=256 follows at start",
+	} {
+		require.Equal(t, want, describe(match(t, engines.BuiltIn(), container)), container)
+	}
+}
+
+func TestOnlyAnExitForAFullHeapCounts(t *testing.T) {
+	asked, plain := `{args: [java, "-XX:+ExitOnOutOfMemoryError"]}`, `{args: [java]}`
+	for _, test := range []struct {
+		container string
+		end       corev1.ContainerStateTerminated
+		want      bool
+	}{
+		{asked, corev1.ContainerStateTerminated{ExitCode: 3}, true},
+		{asked, corev1.ContainerStateTerminated{ExitCode: 1}, false},
+		{plain, corev1.ContainerStateTerminated{ExitCode: 3}, false},
+		{plain, corev1.ContainerStateTerminated{ExitCode: 1, Message: `Exception in thread "main" java.lang.OutOfMemoryError: Java heap space`}, true},
+		{plain, corev1.ContainerStateTerminated{ExitCode: 1, Message: "java.lang.OutOfMemoryError: unable to create native thread"}, false},
+		{`{image: nginx}`, corev1.ContainerStateTerminated{ExitCode: 3}, false},
+	} {
+		require.Equal(t, test.want, match(t, engines.BuiltIn(), test.container).RanOutOfMemory(&test.end), "%+v", test)
+	}
+}
+
+func load(t *testing.T, description string) (engines.Set, error) {
+	file := filepath.Join(t.TempDir(), "engine.yaml")
+	require.NoError(t, os.WriteFile(file, []byte(description), 0o600))
+	return engines.Load([]string{file})
+}
+
+func TestUsersAddAndReplaceDescriptions(t *testing.T) {
+	set, err := load(t, "{name: Node.js, programs: node, setting: the heap, options: [--max-old-space-size], unit: 1Mi, reloads: never}")
+	require.NoError(t, err)
+	require.Equal(t, "Node.js the heap=700 fixed at start", describe(match(t, set, `{env: [{name: NODE_OPTIONS, value: --max-old-space-size=700}]}`)))
+	require.Len(t, set, len(engines.BuiltIn())+1)
+
+	set, err = load(t, "{name: redis, setting: maxmemory, options: [--maxmemory], overhead: {share: 100%}}")
+	require.NoError(t, err)
+	require.EqualValues(t, 2<<30, match(t, set, `{args: [--maxmemory, 1g]}`).Setting(0).FloorBytes)
+	require.Len(t, set, len(engines.BuiltIn()))
+}
+
+func TestMistakesInADescriptionAreNamed(t *testing.T) {
+	const valid = "name: x\nsetting: y\n"
+	for description, want := range map[string]string{
+		"":                                    "name or setting is missing",
+		valid:                                 "nothing identifies the engine",
+		valid + "option: [a]":                 "3:1: option: unknown field",
+		valid + "options: a b":                "is not one word",
+		valid + "default_share: 0.5":          "no percentage",
+		valid + "unit: page":                  "no amount of memory",
+		valid + "reloads: newer":              "never",
+		valid + "exit: {code: 0}":             "from 1 to 255",
+		valid + `series: {refusals: ["", a]}`: "is empty",
+	} {
+		_, err := load(t, description)
+		require.ErrorContains(t, err, want, description)
+		require.ErrorContains(t, err, "engine.yaml")
+	}
+}
+
+func FuzzParse(f *testing.F) {
+	files, err := filepath.Glob("descriptions/*.yaml")
+	require.NoError(f, err)
+	for _, file := range files {
+		data, err := os.ReadFile(file)
+		require.NoError(f, err)
+		f.Add(data, "java -Xmx1g --maxmemory $(A) -m 99999999999999999999t")
+	}
+	f.Fuzz(func(t *testing.T, data []byte, arguments string) {
+		engine, err := engines.Parse("file", data)
+		if err != nil {
+			return
+		}
+		if spec := (engines.Set{engine}).Match(&corev1.Container{Args: []string{arguments}, Env: []corev1.EnvVar{{Name: "A", Value: arguments}}}); spec != nil {
+			s := spec.Setting(1 << 30)
+			require.True(t, 0 <= s.Bytes && s.Bytes <= s.FloorBytes, "%+v", s)
+		}
+	})
+}

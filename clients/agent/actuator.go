@@ -34,6 +34,14 @@ type Controller interface {
 	Observe(service string, r *tidemarkv1.Recommendation) bool
 }
 
+// Restarter is an Actuator that replaces replicas for a recommendation with NeedsRestart, and never lowers their memory in place.
+// Other actuators do not get such scale-downs.
+type Restarter interface {
+	Actuator
+	// HeedsNeedsRestart only marks the type.
+	HeedsNeedsRestart()
+}
+
 // Error is an error of an Actuator that says when to try again. After any other error the attempt is repeated with exponential
 // backoff of up to a minute.
 type Error struct {

@@ -186,7 +186,11 @@ func (a *Agent) follow(ctx context.Context) error {
 			return err
 		}
 	}
-	for event, err := range a.Client.Watch(ctx, a.Filter) {
+	watch := a.Client.Watch
+	if _, ok := a.Actuator.(Restarter); ok {
+		watch = a.Client.WatchWithRestarts
+	}
+	for event, err := range watch(ctx, a.Filter) {
 		switch {
 		case err != nil:
 			return err

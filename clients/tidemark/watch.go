@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
@@ -44,8 +45,18 @@ type Event struct {
 //
 // The loop ends only with an error: that of ctx, or one that retries cannot fix, such as a missing permission.
 func (c *Client) Watch(ctx context.Context, filter *tidemarkv1.Filter) iter.Seq2[Event, error] {
+	return c.watch(ctx, &tidemarkv1.WatchRecommendationsRequest{Filter: filter})
+}
+
+// WatchWithRestarts is like Watch, for a caller that heeds Recommendation.NeedsRestart or applies nothing. Watch yields such a
+// recommendation without its scale-down.
+func (c *Client) WatchWithRestarts(ctx context.Context, filter *tidemarkv1.Filter) iter.Seq2[Event, error] {
+	return c.watch(ctx, &tidemarkv1.WatchRecommendationsRequest{Filter: filter, HeedsNeedsRestart: true})
+}
+
+func (c *Client) watch(ctx context.Context, request *tidemarkv1.WatchRecommendationsRequest) iter.Seq2[Event, error] {
 	return func(yield func(Event, error) bool) {
-		w := watch{client: c, filter: filter, revisions: make(map[string]int64), delays: backoff.ExponentialBackOff{
+		w := watch{client: c, request: request, revisions: make(map[string]int64), delays: backoff.ExponentialBackOff{
 			InitialInterval: 100 * time.Millisecond, Multiplier: 2, MaxInterval: 5 * time.Second, RandomizationFactor: 0.5,
 		}}
 		for {
@@ -93,8 +104,8 @@ func (w *watch) isPermanent(err error) bool {
 
 // watch is what Watch keeps from one stream to the next.
 type watch struct {
-	client *Client
-	filter *tidemarkv1.Filter
+	client  *Client
+	request *tidemarkv1.WatchRecommendationsRequest // without a token
 
 	token       string
 	revisions   map[string]int64 // of the services that were yielded and exist
@@ -113,7 +124,8 @@ func (w *watch) stream(ctx context.Context) iter.Seq2[Event, error] {
 		synced := false
 
 		// After an interruption the call waits for the connection, so that it is there as soon as the server is.
-		request := &tidemarkv1.WatchRecommendationsRequest{Filter: w.filter, ResumeToken: w.token}
+		request := proto.CloneOf(w.request)
+		request.ResumeToken = w.token
 		stream, err := w.client.WatchRecommendations(ctx, request, grpc.WaitForReady(w.interrupted))
 		if err != nil {
 			yield(Event{}, err)

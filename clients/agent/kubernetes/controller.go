@@ -167,6 +167,9 @@ func (k *Controller) enqueue(key workloadKey) {
 	}
 }
 
+// HeedsNeedsRestart implements agent.Restarter.
+func (*Controller) HeedsNeedsRestart() {}
+
 // Observe remembers the latest recommendation of a service, and reports whether it is for this cluster and these namespaces.
 func (k *Controller) Observe(service string, r *tidemarkv1.Recommendation) bool {
 	key, cluster := k.actuator.locate(r), r.GetWorkload().GetCluster()

@@ -49,6 +49,24 @@ func TestPodsAreResizedInPlace(t *testing.T) {
 	}
 }
 
+func TestMemoryThatNeedsARestartIsNeverLoweredInPlace(t *testing.T) {
+	l := newLab(t)
+	l.addStatefulSet(3, nil)
+	before := l.pods()
+	lower := func(disruption tidemarkv1.Disruption) error {
+		r := l.advice(disruption, 1000, 1, 3, 3)
+		r.NeedsRestart = true
+		return l.apply(r, force)
+	}
+	require.ErrorContains(t, lower(none), "only with a restart")
+	l.requireSize(3, resources("1", "2Gi", "2", "2Gi"))
+	require.NoError(t, lower(rolling))
+	l.requireSize(3, resources("1", "1Gi", "2", "1Gi"))
+	for i, pod := range l.pods() {
+		require.NotEqual(t, before[i].UID, pod.UID)
+	}
+}
+
 func TestTemplateIsChangedWhereNodesCannotResize(t *testing.T) {
 	for kind, add := range kinds {
 		t.Run(kind, func(t *testing.T) {

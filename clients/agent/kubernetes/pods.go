@@ -22,7 +22,7 @@ const maxDeferral = 5 * time.Minute
 // rollout waits for. It reports whether it has resized a pod, which comes without an error only in a dry run.
 func (c *change) grow(ctx context.Context) (bool, error) {
 	isQuiet := c.checkQuiet() == nil
-	mayShrink := isQuiet && c.checkScaleDown() == nil
+	mayShrink := isQuiet && c.checkScaleDown() == nil && !c.recommendation.GetNeedsRestart()
 	var impossible error
 	for i := range c.pods {
 		pod, size := &c.pods[i], c.targetOf(&c.pods[i])
@@ -74,12 +74,18 @@ func (c *change) resize(ctx context.Context) error {
 	if err := c.checkSteady(); err != nil {
 		return err
 	}
+	if memory := c.targetOf(next).GetMemoryBytes(); c.recommendation.GetNeedsRestart() && shrinks(c.resourcesOf(next), &tidemarkv1.Size{MemoryBytes: memory}) {
+		return c.rollOut(ctx, "the recommendation lowers their memory only with a restart")
+	}
 	err := c.resizePod(ctx, next, c.targetOf(next), pollInterval)
 	if isImpossibleInPlace(err) {
 		return c.rollOut(ctx, err.Error())
 	}
 	return err
 }
+
+// HeedsNeedsRestart implements agent.Restarter.
+func (*Actuator) HeedsNeedsRestart() {}
 
 // checkSteady returns an error unless all replicas are ready and no container of theirs is being resized.
 func (c *change) checkSteady() error {

@@ -137,7 +137,7 @@ func follow(
 	return server.withClient(ctx, func(client *tidemark.Client) error {
 		rows := newPrinter(stdout, output, recommendationColumns, wideRecommendationColumns)
 		synced := false
-		for event, err := range client.Watch(ctx, filter.filter()) {
+		for event, err := range client.WatchWithRestarts(ctx, filter.filter()) {
 			switch {
 			case err != nil:
 			case event.Interrupted != nil:

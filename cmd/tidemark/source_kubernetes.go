@@ -17,6 +17,8 @@ import (
 
 const kubeconfigHelp = "Kubeconfig file. By default the same as kubectl's, or the pod's service account."
 
+const engineHelp = "File that describes a database or runtime beside the built-in ones. Can be repeated."
+
 // kubernetesFlags say what is read of a cluster, and how its kubelets are reached.
 type kubernetesFlags struct {
 	Context        string        `placeholder:"NAME" group:"Kubernetes" help:"Context in the kubeconfig."`
@@ -32,9 +34,10 @@ type kubernetesFlags struct {
 
 // sourceKubernetesCmd reads a cluster directly.
 type sourceKubernetesCmd struct {
-	ServiceName string `default:"{{.Namespace}}/{{.Name}}" placeholder:"TEMPLATE" help:"Template for service names, which may also use .Cluster, .Kind and .Labels.NAME."`
-	SkipUsage   bool   `help:"Write sizes and signals only, because source prometheus writes the usage."`
-	Kubeconfig  string `type:"path" placeholder:"FILE" group:"Kubernetes" help:"${kubeconfig_help}"`
+	ServiceName string   `default:"{{.Namespace}}/{{.Name}}" placeholder:"TEMPLATE" help:"Template for service names, which may also use .Cluster, .Kind and .Labels.NAME."`
+	Engine      []string `type:"existingfile" placeholder:"FILE" help:"${engine_help}"`
+	SkipUsage   bool     `help:"Write sizes and signals only, because source prometheus writes the usage."`
+	Kubeconfig  string   `type:"path" placeholder:"FILE" group:"Kubernetes" help:"${kubeconfig_help}"`
 	kubernetesFlags
 	monitorFlags
 	clientFlags
@@ -71,7 +74,7 @@ func (c *sourceKubernetesCmd) load(logger *slog.Logger) (*kubernetes.Config, err
 	}
 	cluster.UserAgent = "tidemark-source/" + version
 	config := &kubernetes.Config{
-		Cluster: cluster, ClusterName: c.ClusterName, Namespaces: c.Namespace, ServiceName: c.ServiceName,
+		Cluster: cluster, ClusterName: c.ClusterName, Namespaces: c.Namespace, ServiceName: c.ServiceName, EngineFiles: c.Engine,
 		ScrapeInterval: c.ScrapeInterval, SkipUsage: c.SkipUsage, KubeletAddressTypes: c.KubeletAddressTypes,
 		KubeletCAFile: c.KubeletCA, KubeletInsecureTLS: c.KubeletInsecureTLS, Logger: logger,
 	}

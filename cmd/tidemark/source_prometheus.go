@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"log/slog"
 	"net/url"
@@ -19,10 +20,12 @@ import (
 
 // prometheusFlags say which Prometheus is asked, and what for.
 type prometheusFlags struct {
-	URL         *url.URL       `name:"prometheus-url" placeholder:"URL" group:"Prometheus" help:"Prometheus, Thanos or VictoriaMetrics that scrapes the kubelets and kube-state-metrics."`
-	HTTPConfig  string         `name:"prometheus-http-config" type:"existingfile" placeholder:"FILE" group:"Prometheus" help:"HTTP client settings as for promtool: basic_auth, authorization, tls_config and so on; also sigv4."`
-	Backfill    model.Duration `default:"8d" group:"Prometheus" help:"How far back to read history that is not stored yet."`
-	ServiceName string         `default:"{{.Namespace}}/{{.Name}}" placeholder:"TEMPLATE" group:"Prometheus" help:"Template for service names, which may also use .Cluster, .Kind and .Labels.NAME."`
+	URL          *url.URL       `name:"prometheus-url" placeholder:"URL" group:"Prometheus" help:"Prometheus, Thanos or VictoriaMetrics that scrapes the kubelets and kube-state-metrics."`
+	HTTPConfig   string         `name:"prometheus-http-config" type:"existingfile" placeholder:"FILE" group:"Prometheus" help:"HTTP client settings as for promtool: basic_auth, authorization, tls_config and so on; also sigv4."`
+	Backfill     model.Duration `default:"8d" group:"Prometheus" help:"How far back to read history that is not stored yet."`
+	ServiceName  string         `default:"{{.Namespace}}/{{.Name}}" placeholder:"TEMPLATE" group:"Prometheus" help:"Template for service names, which may also use .Cluster, .Kind and .Labels.NAME."`
+	ClusterLabel string         `default:"cluster" placeholder:"LABEL" group:"Prometheus" help:"Label that tells the series of several clusters apart."`
+	Engine       []string       `type:"existingfile" placeholder:"FILE" help:"${engine_help}"`
 }
 
 // showProgress returns a function that draws how much history has been read, if a person looks on.
@@ -73,9 +76,16 @@ func (c *sourcePrometheusCmd) load(stdout io.Writer, logger *slog.Logger) (*prom
 	if err != nil {
 		return nil, err
 	}
+	if !model.LegacyValidation.IsValidLabelName(c.ClusterLabel) {
+		return nil, fmt.Errorf("--cluster-label: %.80q is not the name of a label: write one such as k8s_cluster_name", c.ClusterLabel)
+	}
+	engines, err := prometheus.LoadEngines(c.Engine...)
+	if err != nil {
+		return nil, err
+	}
 	return &prometheus.Prometheus{
 		API: api, ServiceName: serviceName, ClusterName: c.ClusterName, Interval: 30 * time.Second, Backfill: time.Duration(c.Backfill),
-		Progress: showProgress(stdout), Logger: logger,
+		ClusterLabel: c.ClusterLabel, Engines: engines, Progress: showProgress(stdout), Logger: logger,
 	}, nil
 }
 

@@ -224,7 +224,7 @@ func (c *upCmd) loadSources(client clientFlags, monitoring monitorFlags, stdout 
 	}
 	if c.Kubernetes {
 		command := sourceKubernetesCmd{
-			ServiceName: c.ServiceName, SkipUsage: c.URL != nil, Kubeconfig: c.Server.Kubeconfig,
+			ServiceName: c.ServiceName, Engine: c.Engine, SkipUsage: c.URL != nil, Kubeconfig: c.Server.Kubeconfig,
 			kubernetesFlags: c.kubernetesFlags, clientFlags: client, monitorFlags: monitoring,
 		}
 		config, err := command.load(logger)

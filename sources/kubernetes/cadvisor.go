@@ -11,11 +11,12 @@ import (
 	"github.com/prometheus/common/expfmt"
 	"github.com/prometheus/common/model"
 
+	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
 // series is a series of cAdvisor, or a set of them.
-type series uint16
+type series uint32
 
 const (
 	workingSetSeries series = 1 << iota
@@ -29,20 +30,32 @@ const (
 	throttledSeries
 	cpuPeriodSeries
 	cpuQuotaSeries
+	usageSeries
+	cacheSeries
+	memoryWaitSeries
+	ioWaitSeries
+	readsSeries
+	readBytesSeries
 )
 
 var seriesByName = map[string]series{
-	"container_memory_working_set_bytes":           workingSetSeries,
-	"container_memory_rss":                         rssSeries,
-	"container_memory_total_active_file_bytes":     activeFileSeries,
-	"container_spec_memory_limit_bytes":            memoryLimitSeries,
-	"container_oom_events_total":                   oomEventsSeries,
-	"container_cpu_usage_seconds_total":            cpuSeries,
-	"container_pressure_cpu_waiting_seconds_total": waitingSeries,
-	"container_cpu_cfs_periods_total":              periodsSeries,
-	"container_cpu_cfs_throttled_periods_total":    throttledSeries,
-	"container_spec_cpu_period":                    cpuPeriodSeries,
-	"container_spec_cpu_quota":                     cpuQuotaSeries,
+	"container_memory_working_set_bytes":              workingSetSeries,
+	"container_memory_rss":                            rssSeries,
+	"container_memory_total_active_file_bytes":        activeFileSeries,
+	"container_spec_memory_limit_bytes":               memoryLimitSeries,
+	"container_oom_events_total":                      oomEventsSeries,
+	"container_cpu_usage_seconds_total":               cpuSeries,
+	"container_pressure_cpu_waiting_seconds_total":    waitingSeries,
+	"container_cpu_cfs_periods_total":                 periodsSeries,
+	"container_cpu_cfs_throttled_periods_total":       throttledSeries,
+	"container_spec_cpu_period":                       cpuPeriodSeries,
+	"container_spec_cpu_quota":                        cpuQuotaSeries,
+	"container_memory_usage_bytes":                    usageSeries,
+	"container_memory_cache":                          cacheSeries,
+	"container_pressure_memory_waiting_seconds_total": memoryWaitSeries,
+	"container_pressure_io_waiting_seconds_total":     ioWaitSeries,
+	"container_fs_reads_total":                        readsSeries,
+	"container_fs_reads_bytes_total":                  readBytesSeries,
 }
 
 // String returns the name of a single series.
@@ -62,10 +75,11 @@ type measurement struct {
 	time time.Time
 	has  series
 
-	rss, workingSet, activeFile, memoryLimit float64
+	rss, workingSet, activeFile, usage, cache, memoryLimit float64
 
 	// Counters.
 	cpuSeconds, waitingSeconds, periods, throttledPeriods, oomEvents float64
+	memoryWaitSeconds, ioWaitSeconds, reads, readBytes               float64
 }
 
 func (m *measurement) set(s series, value float64) {
@@ -89,6 +103,18 @@ func (m *measurement) set(s series, value float64) {
 		m.periods = value
 	case throttledSeries:
 		m.throttledPeriods = value
+	case usageSeries:
+		m.usage = value
+	case cacheSeries:
+		m.cache = value
+	case memoryWaitSeries:
+		m.memoryWaitSeconds = value
+	case ioWaitSeries:
+		m.ioWaitSeconds = value
+	case readsSeries:
+		m.reads += value // per device
+	case readBytesSeries:
+		m.readBytes += value
 	default: // it only matters that it is there
 	}
 }
@@ -103,8 +129,11 @@ func (m *measurement) canBeThrottled(cpuLimit int64) bool {
 }
 
 // memory returns what the kernel cannot take back: anonymous memory, and what else is in use besides the page cache, such as
-// shared memory. The active page cache counts too if the kubelet does not report it.
+// shared memory. Without the series of active files, the latter cannot be told from the page cache, and counts as that.
 func (m *measurement) memory() int64 {
+	if !m.has.includes(activeFileSeries) && m.rss > 0 {
+		return int64(m.rss)
+	}
 	return int64(max(m.rss, m.workingSet-m.activeFile))
 }
 
@@ -114,6 +143,33 @@ func (m *measurement) unreclaimable() int64 {
 		return int64(m.rss)
 	}
 	return m.memory()
+}
+
+// total returns the memory with all of the page cache, or 0 if that is unknown.
+func (m *measurement) total() int64 {
+	if !m.has.includes(usageSeries) && m.has.includes(cacheSeries) {
+		return int64(max(m.rss+m.cache, m.workingSet))
+	}
+	return int64(m.usage)
+}
+
+// pageCache returns what is in use beside m.memory(), and whether that is known. Where it includes shared memory, it is kept for
+// every service. Of one without data, only the active part then counts.
+func (m *measurement) pageCache(facts kube.PodFacts) (bytes int64, known bool) {
+	total := m.total()
+	if !m.has.includes(activeFileSeries) && !facts.Stateful {
+		total = int64(m.workingSet)
+	}
+	return max(0, total-m.memory()), total > 0
+}
+
+// loadSince returns what has happened since an earlier measurement.
+func (m *measurement) loadSince(before *measurement, limit int64) kube.DiskLoad {
+	return kube.DiskLoad{
+		Seconds: m.time.Sub(before.time).Seconds(), UsageBytes: m.total(), LimitBytes: limit, CPUSeconds: m.cpuSeconds - before.cpuSeconds,
+		MemoryWaitSeconds: m.memoryWaitSeconds - before.memoryWaitSeconds, IOWaitSeconds: m.ioWaitSeconds - before.ioWaitSeconds,
+		Reads: m.reads - before.reads, ReadBytes: m.readBytes - before.readBytes,
+	}
 }
 
 // scrape holds the measurements of a node, by the ID of a container or the UID of a pod. Names would not do: for a while,

@@ -36,13 +36,13 @@ func (c *Config) stripJob(o *batchv1.Job) any {
 type endedPod string
 
 // stripJobPod returns a *pod or an endedPod, or nil if its Job is a custom resource.
-func stripJobPod(o *corev1.Pod, owner ownerRef) any {
+func (s *source) stripJobPod(o *corev1.Pod, owner ownerRef) any {
 	if !owner.watched {
 		return nil
 	}
-	p := stripPod(o, owner)
-	wasKilled := slices.ContainsFunc(p.containers, func(c container) bool { return len(c.kills) > 0 })
-	if !p.live && !wasKilled && p.evicted.IsZero() {
+	p := s.stripPod(o, owner)
+	hasFailed := slices.ContainsFunc(p.containers, func(c container) bool { return len(c.kills)+len(c.crashes) > 0 })
+	if !p.live && !hasFailed && p.evicted.IsZero() {
 		return endedPod(p.uid)
 	}
 	return p

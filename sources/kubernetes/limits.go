@@ -128,3 +128,14 @@ func (h *limitHistory) at(container int, t time.Time) (limit int64, certain bool
 	}
 	return min(requested, confirmed), requested <= confirmed
 }
+
+// requestedAt returns the limit that the spec gave a container which started at a time, or 0 if it had none or nobody knows. The
+// container's own cgroup has that limit, whatever became of the pod's.
+func (h *limitHistory) requestedAt(container int, started time.Time) (limit int64) {
+	for _, r := range h.revisions {
+		if r.since.Before(started) {
+			limit = kube.WithoutNudges(r.containers[container])
+		}
+	}
+	return limit
+}

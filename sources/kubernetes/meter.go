@@ -27,6 +27,8 @@ type meter struct {
 	hasSampled bool
 	peak       int64 // of memory since then
 	trend      kube.MemoryTrend
+	thrashing  kube.ThrashingDetector
+	cache      kube.CacheFilter
 	childKill  *signal // waits for the container to outlive it
 }
 
@@ -65,6 +67,11 @@ func (r *replica) measure(container int, now measurement, sourceStart time.Time)
 	if risk == kube.RiskImminent && limit == kube.WithoutNudges(c.MemoryLimit) && r.live {
 		signals = append(signals, &signal{replica: r, container: container, metric: model.MetricMemoryNearLimit, time: now.time, value: limit})
 	}
+	if before.has != 0 && now.time.Sub(before.time) <= maxGap { // not since the start, of which nobody knows when it was slow
+		if reads, thrashes := m.thrashing.Add(now.loadSince(&before, limit)); thrashes && limit == kube.WithoutNudges(c.MemoryLimit) && r.live {
+			signals = append(signals, &signal{replica: r, container: container, metric: model.MetricMemoryPressure, time: now.time, value: limit, reads: reads})
+		}
+	}
 	if risk != kube.RiskNone || m.childKill != nil {
 		r.attentiveUntil = time.Now().Add(kube.RaiseHorizon)
 	}
@@ -85,6 +92,9 @@ func (r *replica) usage(container int, scrapeInterval time.Duration) map[string]
 	usage := map[string]float64{}
 	if m.peak > 0 {
 		usage[model.MetricMemory] = float64(m.peak)
+	}
+	if cache, known := now.pageCache(r.facts); known && m.cache.IsNews(now.time, cache) {
+		usage[model.MetricPageCache] = float64(cache)
 	}
 	m.peak, m.hasSampled = 0, true
 	if isDue {

@@ -15,7 +15,7 @@ const (
 	unmeasuredScrapes = 3
 )
 
-// neededSeries says what it costs if a series of cAdvisor is missing. The label, if there is one, holds scale-downs.
+// neededSeries says what it costs if a series of cAdvisor is missing. The label, if there is one, tells the recommender.
 var neededSeries = []struct {
 	series      series
 	label, cost string
@@ -25,7 +25,10 @@ var neededSeries = []struct {
 	{cpuSeries, labelname.CPUDataMissing, "CPU usage is unknown, so CPU is not scaled down"},
 	{periodsSeries, labelname.CPUDataMissing, "throttling goes unseen, so CPU under a limit is not scaled down"},
 	{throttledSeries, labelname.CPUDataMissing, "throttling goes unseen, so CPU under a limit is not scaled down"},
-	{activeFileSeries, "", "the active page cache counts as usage, so memory may stay larger than needed"},
+	{activeFileSeries, labelname.SharedDataMissing, "shared memory cannot be told from the page cache, so that is kept for every service"},
+	{usageSeries, "", "the page cache is unknown, so the memory of services with data is not scaled down"},
+	{memoryWaitSeries, labelname.PressureDataMissing, "thrashing goes unseen; it takes Kubernetes 1.34 and cgroup v2"},
+	{ioWaitSeries, labelname.PressureDataMissing, "thrashing goes unseen; it takes Kubernetes 1.34 and cgroup v2"},
 	{rssSeries, "", "the working set stands in for it, so a rise towards the limit may go unseen"},
 	{memoryLimitSeries, "", "a resize of a container that is down cannot be confirmed, so its OOM kills count at the earlier limit"},
 }
@@ -46,6 +49,9 @@ func (s *source) checkSeriesLocked(r *replica, container int, m *measurement) se
 		if !m.canBeThrottled(c.CPULimit) {
 			missing &^= periodsSeries | throttledSeries
 		}
+		if m.total() > 0 {
+			missing &^= usageSeries
+		}
 	} else {
 		state.absences = min(state.absences+1, unmeasuredScrapes)
 		if state.absences < unmeasuredScrapes || time.Since(c.running.started) < unmeasuredAfter {
@@ -53,7 +59,7 @@ func (s *source) checkSeriesLocked(r *replica, container int, m *measurement) se
 		}
 	}
 	if s.SkipUsage {
-		missing &= oomEventsSeries | rssSeries | memoryLimitSeries
+		missing &= oomEventsSeries | rssSeries | memoryLimitSeries | activeFileSeries | memoryWaitSeries | ioWaitSeries
 	}
 	if !state.isKnown || state.missing != missing {
 		state.missing, state.isKnown = missing, true

@@ -3,6 +3,7 @@ package kubernetes
 import (
 	"bytes"
 	"net"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -15,8 +16,11 @@ import (
 	resourcehelper "k8s.io/component-helpers/resource"
 
 	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/kube/engines"
 	"github.com/tidemark-project/tidemark/internal/labelname"
 )
+
+const deploymentConfigAnnotation = "openshift.io/deployment-config.name"
 
 // pod is what the source needs of one version of a Pod.
 type pod struct {
@@ -26,6 +30,7 @@ type pod struct {
 	created         time.Time
 	containers      []container
 	memoryLimit     int64 // what the pod's cgroup should have
+	facts           kube.PodFacts
 
 	live     bool      // neither finished nor being deleted
 	evicted  time.Time // for lack of memory on its node
@@ -38,12 +43,22 @@ type pod struct {
 type container struct {
 	kube.Container // from the spec
 
-	reported    kube.Resources // from the status, or the spec if that has none
-	memoryLimit int64          // from the spec, unless the kubelet has deferred or refused it
-	hasStarted  bool
-	isActuating bool           // the kubelet has allocated the memory in the spec, and applies it in this very sync
-	running     containerRun   // zero while it is down
-	kills       []containerRun // oldest first
+	reported     kube.Resources // from the status, or the spec if that has none
+	memoryLimit  int64          // from the spec, unless the kubelet has deferred or refused it
+	hasStarted   bool
+	isActuating  bool           // the kubelet has allocated the memory in the spec, and applies it in this very sync
+	running      containerRun   // zero while it is down
+	kills        []containerRun // oldest first
+	crashes      []crash        // oldest first
+	evictedUsage int64          // what the kubelet saw, if that was above the request
+	engine       *engines.Spec  // nil if it runs none that is described
+}
+
+// crash is a run that has failed for another reason than an OOM kill.
+type crash struct {
+	containerRun
+
+	outOfMemory bool // its engine has exited for that
 }
 
 // containerRun is one start of a container. Its times are whole seconds of the node's clock.
@@ -86,15 +101,20 @@ type node struct {
 }
 
 // strip returns a *pod, endedPod, *controller, *autoscaler or *node, or nil if the object does not matter.
-func (c *Config) strip(object any) any {
+func (s *source) strip(object any) any {
+	c := &s.Config
 	switch o := object.(type) {
 	case *corev1.Pod:
 		owner := c.controllerOf(o)
 		if owner.Kind == jobKind {
-			return stripJobPod(o, owner)
+			return s.stripJobPod(o, owner)
+		}
+		if name := o.Annotations[deploymentConfigAnnotation]; name != "" && owner.Kind == "ReplicationController" {
+			// The source does not read ReplicationControllers. It needs an ID that outlasts them, and the pod has only a name.
+			owner = ownerRef{Ref: c.ref(o, kube.DeploymentConfig, name), uid: kube.DeploymentConfig + "/" + o.Namespace + "/" + name}
 		}
 		if _, ok := kube.WorkloadOf(owner.Ref, func(kube.Ref) (kube.Ref, bool) { return kube.Ref{}, false }); ok {
-			return stripPod(o, owner)
+			return s.stripPod(o, owner)
 		}
 	case *appsv1.ReplicaSet:
 		if owner := c.controllerOf(o); owner.Kind != "" {
@@ -175,13 +195,13 @@ func (c *Config) kubeletAddress(n *corev1.Node) string {
 	return ""
 }
 
-func stripPod(o *corev1.Pod, owner ownerRef) *pod {
+func (s *source) stripPod(o *corev1.Pod, owner ownerRef) *pod {
 	limits := resourcehelper.PodLimits(o, resourcehelper.PodResourcesOptions{})
 	isPending := kube.Condition(o, corev1.PodResizePending) != nil
 	p := &pod{
 		uid: string(o.UID), name: o.Name, node: o.Spec.NodeName, controller: owner, created: o.CreationTimestamp.Time,
 		labels: map[string]string{}, memoryLimit: limits.Memory().Value(), evicted: kube.MemoryEviction(o),
-		live:     kube.IsLive(o),
+		live: kube.IsLive(o), facts: kube.FactsOf(o, owner.Kind),
 		resizing: isPending || kube.Condition(o, corev1.PodResizeInProgress) != nil || o.Status.ObservedGeneration < o.Generation,
 	}
 	p.resizer, p.resized = lastChangeOfResources(o, "resize")
@@ -190,11 +210,14 @@ func stripPod(o *corev1.Pod, owner ownerRef) *pod {
 			p.labels[name] = value
 		}
 	}
-	for _, spec := range kube.ContainersOf(&o.Spec) {
-		c := container{Container: spec, reported: spec.Resources, memoryLimit: spec.MemoryLimit}
+	specs := kube.LongRunning(&o.Spec)
+	for i, spec := range kube.ContainersOf(&o.Spec) {
+		c := container{Container: spec, reported: spec.Resources, memoryLimit: spec.MemoryLimit, engine: s.engines.Match(specs[i])}
 		if status := kube.StatusOf(o, spec.Name); status.Name != "" {
 			c.setStatus(&status)
 		}
+		c.evictedUsage = kube.UsageAtEviction(o, spec.Name)
+		c.crashes = slices.DeleteFunc(c.crashes, func(crash crash) bool { return wasStopped(o, specs[i], crash.containerRun, p.resized) })
 		if isPending {
 			c.memoryLimit = c.reported.MemoryLimit
 			p.memoryLimit += c.memoryLimit - c.MemoryLimit
@@ -202,6 +225,14 @@ func stripPod(o *corev1.Pod, owner ownerRef) *pod {
 		p.containers = append(p.containers, c)
 	}
 	return p
+}
+
+// wasStopped reports whether the kubelet has ended a run, for the end of the pod or for a resize. Most programs then exit with an error.
+func wasStopped(o *corev1.Pod, spec *corev1.Container, run containerRun, resized time.Time) bool {
+	const stopTime = 5 * time.Minute
+	restartsForResize := slices.ContainsFunc(spec.ResizePolicy, func(p corev1.ContainerResizePolicy) bool { return p.RestartPolicy == corev1.RestartContainer })
+	isResize := restartsForResize && run.started.Before(resized) && !run.finished.Before(resized) && run.finished.Sub(resized) < stopTime
+	return isResize || o.DeletionTimestamp != nil || o.Status.Reason != "" || kube.Condition(o, corev1.DisruptionTarget) != nil
 }
 
 func (c *container) setStatus(status *corev1.ContainerStatus) {
@@ -217,6 +248,10 @@ func (c *container) setStatus(status *corev1.ContainerStatus) {
 	for _, end := range []*corev1.ContainerStateTerminated{status.LastTerminationState.Terminated, status.State.Terminated} {
 		if started, killed, ok := kube.OOMKill(end); ok {
 			c.kills = append(c.kills, containerRun{end.ContainerID, started, killed, end.ExitCode})
+		}
+		if kube.IsCrash(end) {
+			run := containerRun{end.ContainerID, end.StartedAt.Time, end.FinishedAt.Time, end.ExitCode}
+			c.crashes = append(c.crashes, crash{run, c.engine.RanOutOfMemory(end)})
 		}
 	}
 }

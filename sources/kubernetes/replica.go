@@ -28,6 +28,7 @@ type replica struct {
 type containerState struct {
 	resources  kube.Resources // after the last complete resize
 	lastKill   time.Time
+	lastCrash  time.Time
 	childKills string // the last run in which a child process was killed
 	meter      meter
 	coverage   coverage
@@ -40,6 +41,7 @@ type signal struct {
 	metric    string
 	time      time.Time
 	value     int64
+	reads     float64       // per second of CPU, while it thrashed
 	killed    *containerRun // set while the limit of an OOM kill is not decided
 	seen      time.Time
 }
@@ -55,7 +57,7 @@ func newReplica(p *pod) *replica {
 	return r
 }
 
-// update takes a new version of the pod, and returns the OOM kills and the eviction that it shows for the first time.
+// update takes a new version of the pod, and returns the OOM kills, crashes and the eviction that it shows for the first time.
 func (r *replica) update(p *pod, now time.Time) []*signal {
 	previous := r.pod
 	r.pod = p
@@ -79,8 +81,14 @@ func (r *replica) update(p *pod, now time.Time) []*signal {
 				signals = append(signals, r.kill(i, killed, before))
 			}
 		}
+		for _, crashed := range c.crashes {
+			if crashed.finished.After(state.lastCrash) {
+				state.lastCrash = crashed.finished
+				signals = append(signals, r.crash(i, crashed)...)
+			}
+		}
 		if !p.evicted.IsZero() && !r.sawEviction {
-			signals = append(signals, &signal{replica: r, container: i, metric: model.MetricMemoryEviction, time: p.evicted, value: 1})
+			signals = append(signals, &signal{replica: r, container: i, metric: model.MetricMemoryEviction, time: p.evicted, value: c.evictedUsage})
 		}
 	}
 	r.sawEviction = !p.evicted.IsZero()
@@ -142,6 +150,17 @@ func (r *replica) kill(container int, killed containerRun, before *container) *s
 	return kill
 }
 
+// crash returns the signals for a run that has failed. An engine that has exited for a full heap sized that by the limit at its start,
+// so a raise since then has had no chance to help.
+func (r *replica) crash(container int, crashed crash) []*signal {
+	signals := []*signal{{replica: r, container: container, metric: model.MetricCrash, time: crashed.finished}}
+	if crashed.outOfMemory {
+		limit := r.limits.requestedAt(container, crashed.started)
+		signals = append(signals, &signal{replica: r, container: container, metric: model.MetricMemoryRefusal, time: crashed.finished, value: limit})
+	}
+	return signals
+}
+
 // decide settles the limit of an OOM kill with what is known by now.
 func (s *signal) decide() {
 	s.replica.limits.assume(*s.killed, fastResize)
@@ -151,7 +170,7 @@ func (s *signal) decide() {
 
 // toPod returns the sizes that the pod has. A resize counts when the kubelet has applied it.
 func (r *replica) toPod() kube.Pod {
-	p := kube.Pod{Created: r.created}
+	p := kube.Pod{Created: r.created, PodFacts: r.facts}
 	for i, c := range r.containers {
 		c.Resources, c.MemoryUsage = r.states[i].resources, r.states[i].meter.last.memory()
 		p.Containers = append(p.Containers, c.Container)

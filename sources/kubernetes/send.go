@@ -98,6 +98,9 @@ func (s *source) nextSizes() []*tidemarkv1.Allocation {
 }
 
 func (s *source) writeSizes(ctx context.Context, batch []*tidemarkv1.Allocation) error {
+	if err := s.writeSettings(ctx); err != nil { // a size causes an evaluation, which must know the floor
+		return err
+	}
 	rejected, err := s.client.WriteSizes(ctx, batch)
 	if err != nil {
 		return err
@@ -164,7 +167,15 @@ func (s *source) sendSignals(ctx context.Context) error {
 	if err := s.writeSizes(ctx, slices.Collect(maps.Values(sizes))); err != nil {
 		return err
 	}
-	if err := s.writeSamples(ctx, slices.Collect(maps.Values(samples))); err != nil {
+	var batch []model.Sample
+	for signal, sample := range samples {
+		batch = append(batch, sample)
+		if signal.reads > 0 {
+			sample.Metric, sample.Value = model.MetricDiskReads, signal.reads
+			batch = append(batch, sample)
+		}
+	}
+	if err := s.writeSamples(ctx, batch); err != nil {
 		return err
 	}
 	for signal, sent := range samples {
@@ -214,7 +225,7 @@ func (s *source) nextSignals() (map[*signal]model.Sample, map[string]*tidemarkv1
 	return samples, sizes
 }
 
-// isUselessLocked reports whether a signal has no service, or is an OOM kill from before the first size that anybody knows. The
+// isUselessLocked reports whether a signal has no service, or is an OOM kill or an exit for lack of memory from before the first size that anybody knows. The
 // server would count that at a later limit.
 func (s *source) isUselessLocked(signal *signal) bool {
 	r := signal.replica
@@ -224,7 +235,8 @@ func (s *source) isUselessLocked(signal *signal) bool {
 		_, isChanging := s.cluster.changed[ref]
 		return !isChanging && time.Since(signal.seen) > ownerTimeout
 	}
-	return signal.metric == model.MetricMemoryKill && signal.value == 0 && !known.wasStored && signal.time.Before(r.limits.revisions[0].since)
+	isOutOfMemory := signal.metric == model.MetricMemoryKill || signal.metric == model.MetricMemoryRefusal
+	return isOutOfMemory && signal.value == 0 && !known.wasStored && signal.time.Before(r.limits.revisions[0].since)
 }
 
 func (s *source) awaitsCgroupLocked(signal *signal) bool {

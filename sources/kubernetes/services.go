@@ -20,11 +20,6 @@ const (
 	firstScrapeGrace = 5 * time.Second
 )
 
-// factLabels are the labels that the source derives for each container.
-var factLabels = []string{
-	labelname.Autoscaler, labelname.AutoscaledBy, labelname.AutoscalerFollows, labelname.CPUDataMissing, labelname.MemoryDataMissing,
-}
-
 // serviceSet is a main service with its sidecars, and the workloads that map to its name: one, unless they collide.
 type serviceSet struct {
 	workloads map[kube.Ref]*kube.Workload
@@ -37,6 +32,7 @@ type service struct {
 	wasStored  bool                   // the server had it when the source started
 	isReported bool                   // the allocation is from the cluster, not from the server
 	template   kube.Resources         // what the template said when the pods last followed it, or when it was first seen
+	setting    *model.Setting         // of its engine, as last queued; nil without one
 }
 
 func (set *serviceSet) previous(name string) *tidemarkv1.Allocation {
@@ -193,6 +189,7 @@ func (s *source) updateSetLocked(name string) (isFinal bool) {
 			s.addFactsLocked(a, w.Ref, set.previous(a.GetService()))
 			current[a.GetService()] = true
 			s.setAllocationLocked(set, a, w.Ref)
+			s.noteSettingLocked(set.services[a.GetService()], w.Ref)
 		}
 	}
 	for service, known := range set.services {
@@ -218,7 +215,7 @@ func (s *source) labelsLocked(w *kube.Workload, previous *tidemarkv1.Allocation)
 	labels := map[string]string{}
 	hasPods := len(s.cluster.liveReplicas(w.Ref)) > 0
 	for name, value := range previous.GetLabels() {
-		if (!hasPods || !strings.HasPrefix(name, labelname.OwnPrefix)) && !slices.Contains(factLabels, name) {
+		if (!hasPods || !strings.HasPrefix(name, labelname.OwnPrefix)) && !slices.Contains(labelname.Derived, name) {
 			labels[name] = value
 		}
 	}
@@ -226,7 +223,7 @@ func (s *source) labelsLocked(w *kube.Workload, previous *tidemarkv1.Allocation)
 	return model.UsableLabels(labels)
 }
 
-// addFactsLocked adds the factLabels that apply to a service.
+// addFactsLocked adds the labels about missing series and autoscalers that apply to a service.
 func (s *source) addFactsLocked(a *tidemarkv1.Allocation, ref kube.Ref, previous *tidemarkv1.Allocation) {
 	container := a.GetWorkload().GetContainer()
 	facts := s.cluster.missingDataLabels(ref, container, previous.GetLabels())
@@ -277,6 +274,9 @@ func (s *source) repeatSizesLocked() {
 		for name, known := range set.services {
 			if known.isReported && s.unsent[name] == nil && !s.isOutdated(known.allocation.GetWorkload().GetNamespace()) {
 				s.unsent[name] = known.allocation
+				if known.setting != nil {
+					s.queueSettingLocked(known, *known.setting)
+				}
 			}
 		}
 	}

@@ -19,6 +19,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/util/connrotation"
 
+	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
@@ -176,6 +177,7 @@ func TestCustomResourceKeepsTheLabelsThatCannotBeRead(t *testing.T) {
 	l.start()
 	assert.Equal(t, map[string]string{
 		"kind": "cluster", "tier": "gold", "tidemark.dev/hold-until": "2999-01-01", model.LabelsMissing: "custom-resource",
+		labelname.Stateful: "true",
 	}, l.wantMemory("prod/pg", 128*mib).GetLabels())
 }
 

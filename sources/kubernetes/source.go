@@ -20,6 +20,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/clients/monitor"
 	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/kube/engines"
 	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/sources/internal/ingest"
@@ -31,6 +32,7 @@ type Config struct {
 	ClusterName string
 	Namespaces  []string // default: all
 	ServiceName string   // a template; default: {{.Namespace}}/{{.Name}}
+	EngineFiles []string // descriptions of engines beside the built-in ones; see docs/engines.md
 
 	ScrapeInterval      time.Duration            // default: 15 seconds
 	SkipUsage           bool                     // another source writes usage; kubelets are still read for signals
@@ -88,20 +90,22 @@ type source struct {
 	publicName  string // the same for all sources of this cluster
 	client      ingest.Client
 	serviceName *template.Template
+	engines     engines.Set
 	started     time.Time
 	metrics     metrics
 	signaled    chan struct{}
 
-	mu        sync.Mutex             // guards everything below, and is never held during a call
-	informers map[string][]*informer // by scope
-	cluster   *cluster
-	sets      map[string]*serviceSet // by the name of the main service
-	names     map[kube.Ref]naming
-	stale     map[string]bool // service sets to compute again
-	unsent    map[string]*tidemarkv1.Allocation
-	repeated  time.Time // when all sizes were last queued
-	signals   []*signal
-	usage     []sample
+	mu             sync.Mutex             // guards everything below, and is never held during a call
+	informers      map[string][]*informer // by scope
+	cluster        *cluster
+	sets           map[string]*serviceSet // by the name of the main service
+	names          map[kube.Ref]naming
+	stale          map[string]bool // service sets to compute again
+	unsent         map[string]*tidemarkv1.Allocation
+	unsentSettings map[string]model.Setting // by service
+	repeated       time.Time                // when all sizes were last queued
+	signals        []*signal
+	usage          []sample
 }
 
 // Validate returns the error that Run would return for a bad configuration. It connects to nothing, and needs no Server.
@@ -158,9 +162,13 @@ func newSource(config Config) (*source, error) {
 	if err != nil {
 		return nil, fmt.Errorf("--service-name: %w", err)
 	}
+	described, err := engines.Load(config.EngineFiles)
+	if err != nil {
+		return nil, err
+	}
 	return &source{
 		Config: config, name: identity.GetName(), publicName: identity.GetPublicName(), client: ingest.Client{Server: config.Server}, serviceName: serviceName,
-		started: time.Now(), metrics: newMetrics(config.Monitor),
+		started: time.Now(), metrics: newMetrics(config.Monitor), engines: described, unsentSettings: map[string]model.Setting{},
 		signaled: make(chan struct{}, 1), informers: map[string][]*informer{}, cluster: newCluster(), sets: map[string]*serviceSet{},
 		names: map[kube.Ref]naming{}, stale: map[string]bool{}, unsent: map[string]*tidemarkv1.Allocation{},
 	}, nil

@@ -73,7 +73,7 @@ func (p *Prometheus) ask(ctx context.Context, queries map[string]string, span pr
 	group.SetLimit(4)
 	for name, query := range queries {
 		group.Go(func() error {
-			answer, warnings, err := p.query(ctx, values.Replace(query), span)
+			answer, warnings, err := p.query(ctx, p.withClusterLabel(values.Replace(query)), span)
 			if failure, ok := errors.AsType[*url.Error](err); ok && !failure.Timeout() {
 				return fmt.Errorf("%w: %w", errUnreachable, failure.Err)
 			}
@@ -87,6 +87,7 @@ func (p *Prometheus) ask(ctx context.Context, queries map[string]string, span pr
 			if len(warnings) > 0 { // a part that is missing would look like low usage
 				return fmt.Errorf("the answer of Prometheus for %s may be incomplete: %s", name, strings.Join(warnings, "; "))
 			}
+			p.renameClusterLabel(answer)
 			mu.Lock()
 			defer mu.Unlock()
 			answers[name] = answer

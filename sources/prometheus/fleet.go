@@ -35,6 +35,9 @@ const (
 	declarations  = "workloads"
 	labels        = "labels"
 	autoscalers   = "autoscalers"
+	duplicates    = "duplicates of workloads"
+	claims        = "volumes"
+	failingInits  = "failures of init containers"
 )
 
 // queries returns the queries that read kube-state-metrics.
@@ -62,10 +65,11 @@ func (f *fleet) queries() map[string]string {
 		// A pod is called exported_pod if Prometheus has put that of kube-state-metrics in its place.
 		podOwners: `max by ($pod, owner_kind, owner_name) (
 			last_over_time(kube_pod_owner{pod!="", exported_pod="", owner_is_controller!="false"}[$window]))`,
-		setOwners: `max by (cluster, namespace, replicaset, owner_kind, owner_name) (last_over_time(kube_replicaset_owner[$window]))`,
+		setOwners: `max by (cluster, namespace, replicaset, replicationcontroller, owner_kind, owner_name) (
+			last_over_time(kube_replicaset_owner[$window]) or last_over_time(kube_replicationcontroller_owner[$window]))`,
 		jobOwners: `max by (cluster, namespace, job_name, owner_kind, owner_name) (last_over_time(kube_job_owner{owner_is_controller!="false"}[$window]))`,
-		presentOwners: fmt.Sprintf("max by (cluster, namespace, owner_kind, owner_name) (%s or %s)",
-			current("kube_replicaset_owner"), current("kube_job_owner")),
+		presentOwners: fmt.Sprintf("max by (cluster, namespace, owner_kind, owner_name) (%s or %s or %s)",
+			current("kube_replicaset_owner"), current("kube_replicationcontroller_owner"), current("kube_job_owner")),
 		livePods:   livePodsQuery(f.scrape, `pod!=""`),
 		podStarts:  `max by ($pod) (last_over_time(kube_pod_created[$window]))`,
 		phases:     `count by (cluster) (last_over_time(kube_pod_status_phase{phase=~"Running|Failed|Succeeded"}[$window]))`,
@@ -78,6 +82,14 @@ func (f *fleet) queries() map[string]string {
 		declarations: desiredReplicas(declared) + " or max by ($workload) (" + declared(declaringSeries["CronJob"]) + ")",
 		labels:       strings.Join(workloadLabels, " or "),
 		autoscalers:  autoscalersQuery(f.scrape),
+		duplicates:   duplicatesQuery(f.scrape),
+		claims:       `max by ($pod) (last_over_time(kube_pod_spec_volumes_persistentvolumeclaims_info[$window]))`,
+		failingInits: fmt.Sprintf(`max by ($container, reason) ((%s == 1 or %s == 1 or (%s == 1 and on ($container) %s >= %d)) unless on ($container) %s == 1)`,
+			current(`kube_pod_init_container_status_terminated_reason{reason="OOMKilled"}`),
+			current(`kube_pod_init_container_status_last_terminated_reason{reason="OOMKilled"}`),
+			current("kube_pod_init_container_status_last_terminated_reason{"+crashReasons+"}"),
+			current("kube_pod_init_container_status_restarts_total"), kube.InitCrashes,
+			current(`kube_pod_init_container_status_terminated_reason{reason="Completed"}`)),
 	}
 }
 
@@ -125,6 +137,7 @@ type fleet struct {
 	pods        map[podID]*pod
 	measured    map[containerID]bool // by cAdvisor
 	unownedJobs []string             // named like the run of a CronJob that is unknown
+	merged      error                // see findMergedClusters
 
 	// Set by catalog.assign.
 	services    map[string]*service
@@ -154,6 +167,7 @@ type pod struct {
 	firstLive, lastLive time.Time // within the window; known only if its workload counts pods
 	listed              bool      // kube_pod_container_info names its containers
 	containers          map[string]*kube.Container
+	facts               kube.PodFacts
 }
 
 // readFleet returns the workloads that existed between two times.
@@ -185,6 +199,8 @@ func (p *Prometheus) readFleet(ctx context.Context, from, to time.Time) (*fleet,
 		f.addUsage(memory)
 	}
 	f.markInitContainers(answers[inits])
+	f.addFacts(answers)
+	f.merged = f.findMergedClusters(answers[duplicates])
 	if err := p.countPods(ctx, f); err != nil {
 		return nil, err
 	}
@@ -299,12 +315,26 @@ func (f *fleet) markInitContainers(matrix prommodel.Matrix) {
 	})
 }
 
+// addFacts notes which pods have a persistent volume, or an init container that keeps them from starting.
+func (f *fleet) addFacts(answers map[string]prommodel.Matrix) {
+	f.eachPod(answers[claims], func(p *pod, _ *prommodel.SampleStream) { p.facts.Stateful = true })
+	f.eachPod(answers[failingInits], func(p *pod, series *prommodel.SampleStream) {
+		switch name := string(series.Metric["container"]); {
+		case p.containers[name] != nil || !p.live: // a native sidecar is a service of its own
+		case series.Metric["reason"] == kube.OOMKilled:
+			p.facts.KilledInit = name
+		default:
+			p.facts.CrashingInit = name
+		}
+	})
+}
+
 // addPods gives a workload its live pods. Without any it gets the last one, whose size, usage and kills still need a service.
 func (f *fleet) addPods(w *workload) {
 	var live, ended []kube.Pod
 	for _, id := range w.pods {
 		p := f.pods[id]
-		replica := kube.Pod{Created: p.created}
+		replica := kube.Pod{Created: p.created, PodFacts: p.facts}
 		for _, name := range slices.Sorted(maps.Keys(p.containers)) {
 			replica.Containers = append(replica.Containers, *p.containers[name])
 		}

@@ -15,10 +15,7 @@ import (
 const notExported = "not-in-kube-state-metrics-allowlist"
 
 // sourceLabels are set by sources, not by the workload.
-var sourceLabels = []string{
-	model.LabelsMissing, labelname.Autoscaler, labelname.AutoscaledBy, labelname.AutoscalerFollows,
-	labelname.CPUDataMissing, labelname.MemoryDataMissing,
-}
+var sourceLabels = append([]string{model.LabelsMissing}, labelname.Derived...)
 
 // exportedLabel is a label that is in the allowlist of kube-state-metrics, as some workload has shown.
 type exportedLabel struct{ cluster, kind, name string }

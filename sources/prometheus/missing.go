@@ -19,7 +19,8 @@ import (
 // missingSeries is a series that Prometheus should have for a service, and what follows from its absence.
 type missingSeries struct {
 	name, cost            string
-	holdsCPU, holdsMemory bool // the resource is not scaled down
+	holdsCPU, holdsMemory bool   // the resource is not scaled down
+	label                 string // that tells the recommender, if the absence holds nothing by itself
 }
 
 // What the answers to fleet.queries may lack.
@@ -28,11 +29,12 @@ var (
 		name: "kube_replicaset_owner",
 		cost: "a ReplicaSet is matched to a Deployment by its name, and is otherwise a service of its own",
 	}
-	missingJobOwner = missingSeries{name: "kube_job_owner", cost: "a Job is matched to a CronJob by its name, and is otherwise left out"}
-	missingCreation = missingSeries{name: "kube_pod_created", cost: "changes of size are dated less exactly, and a rollout may show the old size"}
-	missingInitInfo = missingSeries{name: "kube_pod_init_container_info", cost: "native sidecars are left out"}
-	missingRequests = missingSeries{name: "kube_pod_container_resource_requests", cost: "sizes are unknown", holdsCPU: true, holdsMemory: true}
-	missingPhase    = missingSeries{
+	missingControllerOwner = missingSeries{name: "kube_replicationcontroller_owner", cost: "each release of a DeploymentConfig is a service of its own"}
+	missingJobOwner        = missingSeries{name: "kube_job_owner", cost: "a Job is matched to a CronJob by its name, and is otherwise left out"}
+	missingCreation        = missingSeries{name: "kube_pod_created", cost: "changes of size are dated less exactly, and a rollout may show the old size"}
+	missingInitInfo        = missingSeries{name: "kube_pod_init_container_info", cost: "native sidecars are left out"}
+	missingRequests        = missingSeries{name: "kube_pod_container_resource_requests", cost: "sizes are unknown", holdsCPU: true, holdsMemory: true}
+	missingPhase           = missingSeries{
 		name: "kube_pod_status_phase",
 		cost: "finished pods count as replicas, and their OOM kills go unnoticed", holdsMemory: true,
 	}
@@ -46,7 +48,9 @@ var (
 )
 
 func missingAutoscalerTarget(a *autoscaler) missingSeries {
-	return missingSeries{missingAutoscalerInfo.name, "an autoscaler may belong to any workload of its namespace", a.byCPU, a.byMemory}
+	return missingSeries{
+		name: missingAutoscalerInfo.name, cost: "an autoscaler may belong to any workload of its namespace", holdsCPU: a.byCPU, holdsMemory: a.byMemory,
+	}
 }
 
 func missingDeclaration(series string) missingSeries {
@@ -168,8 +172,29 @@ func seriesChecks(state scrapeInterval) []seriesCheck {
 			lacking:       memory + " unless " + measured("container_memory_rss"),
 		},
 		{
-			missingSeries: missingSeries{name: "container_memory_total_active_file_bytes", cost: "the active page cache counts as memory usage"},
-			lacking:       memory + " unless " + measured("container_memory_total_active_file_bytes"),
+			missingSeries: missingSeries{
+				name: "container_memory_total_active_file_bytes", label: labelname.SharedDataMissing,
+				cost: "shared memory cannot be told from the page cache, so that is kept for every service",
+			},
+			lacking: memory + " unless " + measured("container_memory_total_active_file_bytes"),
+		},
+		{
+			missingSeries: missingSeries{name: "container_memory_usage_bytes", cost: "the page cache is unknown, so the memory of services with data is not scaled down"},
+			lacking:       memory + " unless " + measured("container_memory_usage_bytes") + " unless " + measured("container_memory_cache"),
+		},
+		{
+			missingSeries: missingSeries{
+				name: "container_pressure_{memory,io}_waiting_seconds_total", label: labelname.PressureDataMissing,
+				cost: "thrashing goes unseen; it takes Kubernetes 1.34 and cgroup v2",
+			},
+			lacking: fmt.Sprintf("%s unless (%s and %s)", memory,
+				measured("container_pressure_memory_waiting_seconds_total"), measured("container_pressure_io_waiting_seconds_total")),
+		},
+		{
+			missingSeries: missingSeries{name: "container_fs_reads_total and container_fs_reads_bytes_total", cost: "thrashing goes unseen", label: labelname.PressureDataMissing},
+			// A container that has read nothing has none, so only a cluster can lack them.
+			lacking: fmt.Sprintf("%s unless on (cluster) (%s and %s)", measured("container_pressure_io_waiting_seconds_total"),
+				measured("container_fs_reads_total"), measured("container_fs_reads_bytes_total")),
 		},
 		{
 			missingSeries: missingSeries{name: "container_oom_events_total", cost: "an OOM kill is seen only if it ends the container"},
@@ -189,7 +214,9 @@ func seriesChecks(state scrapeInterval) []seriesCheck {
 			hidesLimit:    true,
 		},
 		{
-			missingSeries: missingSeries{name: "kube_pod_container_resource_limits", cost: "a memory limit is unknown", holdsMemory: true},
+			missingSeries: missingSeries{
+				name: "kube_pod_container_resource_limits", cost: "a memory limit is unknown, or is a pod-level one (spec.resources)", holdsMemory: true,
+			},
 			lacking: fmt.Sprintf("(%s > 0%s unless %s) or (%s unless on ($pod) %[3]s)",
 				measured("container_spec_memory_limit_bytes"), described, memoryLimit, guaranteed),
 			hidesLimit: true,
@@ -268,7 +295,7 @@ func (c *seriesChecker) hold(f *fleet) {
 		for name, s := range f.services {
 			stored, key := c.catalog.size(name), hold{name, check.name}
 			isHeld := check.holdsCPU && stored.Labels[labelname.CPUDataMissing] == check.name ||
-				check.holdsMemory && stored.Labels[labelname.MemoryDataMissing] == check.name
+				check.holdsMemory && stored.Labels[labelname.MemoryDataMissing] == check.name || stored.Labels[check.label] == check.name
 			switch {
 			case lacking[name] && check.having != "":
 				c.lastSeen[key] = f.to
@@ -317,6 +344,9 @@ func withHolds(labels map[string]string, missing []missingSeries) map[string]str
 		if series.holdsMemory {
 			labels[labelname.MemoryDataMissing] = series.name
 		}
+		if series.label != "" {
+			labels[series.label] = series.name
+		}
 	}
 	return model.UsableLabels(labels)
 }
@@ -332,6 +362,8 @@ func (c *seriesChecker) warn(f *fleet) {
 			}
 		}
 	}
+	delete(affected, mergedClusters)
+	c.Monitor.SetProblem("clusters", f.merged)
 	if len(f.unownedJobs) > 0 {
 		affected[missingJobOwner] = append(affected[missingJobOwner], f.unownedJobs...)
 	}

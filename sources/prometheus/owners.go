@@ -40,7 +40,11 @@ func (f *fleet) addWorkloads(answers map[string]model.Matrix) {
 	}
 	controllers := map[kube.Ref]kube.Ref{}
 	for _, series := range answers[setOwners] {
-		controllers[f.ref(series.Metric, "ReplicaSet", "replicaset")] = f.ownerOf(series.Metric)
+		controller := f.ref(series.Metric, "ReplicaSet", "replicaset")
+		if controller.Name == "" {
+			controller = f.ref(series.Metric, "ReplicationController", "replicationcontroller")
+		}
+		controllers[controller] = f.ownerOf(series.Metric)
 	}
 	for _, series := range answers[jobOwners] {
 		controllers[f.ref(series.Metric, "Job", "job_name")] = f.ownerOf(series.Metric)
@@ -82,11 +86,13 @@ func (f *fleet) addPod(id podID, controller kube.Ref, controllers map[kube.Ref]k
 		return
 	}
 	w.pods, w.HasJobs = append(w.pods, id), controller.Kind == "Job"
-	f.pods[id] = &pod{containers: map[string]*kube.Container{}}
+	f.pods[id] = &pod{containers: map[string]*kube.Container{}, facts: kube.PodFacts{Stateful: kube.HasData(controller.Kind)}}
 	switch {
 	case isExported:
 	case controller.Kind == "ReplicaSet":
 		w.lacks(missingSetOwner)
+	case controller.Kind == "ReplicationController":
+		w.lacks(missingControllerOwner)
 	case controller.Kind == "Job":
 		w.lacks(missingJobOwner)
 	}

@@ -31,6 +31,8 @@ const (
 	historyAfter = 20 * time.Minute
 	// historyAtOnce is how much history one round of queries covers at most.
 	historyAtOnce = 6 * time.Hour
+	// widenAfter is after how many successes a round that had to be shortened is made longer again.
+	widenAfter = 4
 	// maxHistoryWait is how long the first sizes wait for the history of usage.
 	maxHistoryWait = 5 * time.Minute
 	// sampledServices is how many services stand for all when the source looks for the end of the stored usage.
@@ -51,14 +53,16 @@ type Prometheus struct {
 		SaveUsage(ctx context.Context, usage map[string][]recommender.Slot) error
 		SaveSizes(ctx context.Context, services []model.Service) error
 	}
-	Server      Server             // if set, it is used instead of Tables
-	ServiceName *template.Template // makes the name of a service from a Workload
-	ClusterName string             // for series without the label cluster
-	Interval    time.Duration      // how often to read usage and sizes
-	Backfill    time.Duration      // how far back missing history is read
-	Progress    func(read, all time.Duration)
-	Logger      *slog.Logger
-	Monitor     *monitor.Monitor // optional; its name tells this source's services from those of others
+	Server       Server             // if set, it is used instead of Tables
+	ServiceName  *template.Template // makes the name of a service from a Workload
+	ClusterName  string             // for series without the label cluster
+	ClusterLabel string             // the label that tells clusters apart, if it is not cluster
+	Engines      Engines            // default: the built-in ones
+	Interval     time.Duration      // how often to read usage and sizes
+	Backfill     time.Duration      // how far back missing history is read
+	Progress     func(read, all time.Duration)
+	Logger       *slog.Logger
+	Monitor      *monitor.Monitor // optional; its name tells this source's services from those of others
 
 	store   store
 	catalog *catalog
@@ -95,7 +99,7 @@ func (p *Prometheus) Run(ctx context.Context) {
 		Name: "tidemark_source_written_samples_total", Help: "Samples of usage and signals that were written.",
 	}, []string{"metric"})
 
-	usage := &usageReader{Prometheus: p, cursor: p.newCursor("usage")}
+	usage := &usageReader{Prometheus: p, cursor: p.newCursor("usage"), engines: p.newEngineReader()}
 	state := &stateReader{
 		Prometheus: p, cursor: p.newCursor("sizes"), signals: &signalReader{Prometheus: p, handled: map[candidate]time.Time{}},
 		series: &seriesChecker{Prometheus: p, checks: seriesChecks(0), lastSeen: map[hold]time.Time{}},
@@ -221,6 +225,7 @@ func (p *Prometheus) saveSamples(ctx context.Context, samples []model.Sample) er
 type cursor struct {
 	read   time.Time     // everything before it has been read
 	atOnce time.Duration // how much history the next queries cover
+	streak int           // rounds of that length that have succeeded in a row
 	gauge  metrics.Gauge
 }
 
@@ -235,15 +240,20 @@ func (c *cursor) advance(to time.Time) {
 	c.gauge.Set(float64(to.Unix()))
 }
 
-// catchUp reads whole slots until the cursor is near the present. The function must advance the cursor.
+// catchUp reads whole slots until the cursor is near the present. The function must advance the cursor. It halves the length of
+// a round after a failure, and doubles it again after a few successes, as one hour with many pods says little about the others.
 func (c *cursor) catchUp(ctx context.Context, read func(ctx context.Context, from, to time.Time) error) error {
 	for time.Since(c.read) >= historyAfter {
 		from := c.read.Truncate(recommender.SlotLength)
 		if err := read(ctx, from, earlier(from.Add(c.atOnce), time.Now().Truncate(recommender.SlotLength))); err != nil {
 			if !errors.Is(err, errUnreachable) { // it may be too much for Prometheus
-				c.atOnce = max((c.atOnce / 2).Truncate(recommender.SlotLength), recommender.SlotLength)
+				c.atOnce, c.streak = max((c.atOnce/2).Truncate(recommender.SlotLength), recommender.SlotLength), 0
 			}
 			return err
+		}
+		c.streak++
+		if c.streak == widenAfter {
+			c.atOnce, c.streak = min(2*c.atOnce, historyAtOnce), 0
 		}
 	}
 	return nil

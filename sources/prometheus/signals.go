@@ -67,8 +67,9 @@ const childKillsQuery = `max by ($container) ((timestamp(container_oom_events_to
 type signal struct {
 	candidate
 	time     time.Time
-	earliest time.Time // when it may have happened
-	timeline *timeline // nil for an eviction
+	earliest time.Time             // when it may have happened
+	timeline *timeline             // nil for an eviction
+	usage    map[containerID]int64 // the last working sets of evicted pods
 }
 
 type candidate struct {
@@ -114,6 +115,7 @@ func (r *signalReader) read(ctx context.Context, from, to time.Time) (signals []
 			}
 		}
 	}
+	r.addUsageAtEviction(ctx, signals, to, lookback)
 	for batch := range slices.Chunk(killed, timelinesAtOnce) {
 		timelines, err := r.readTimelines(ctx, batch, from.Add(-lookback-resizeTimeout), to)
 		if err != nil {
@@ -125,16 +127,16 @@ func (r *signalReader) read(ctx context.Context, from, to time.Time) (signals []
 			case datedKills:
 				after = later(after, r.handled[candidate{undatedKills, c.container}]) // the series of times may be new
 				for _, when := range t.kills(after, found[c]) {
-					signals = append(signals, signal{c, when, when, t})
+					signals = append(signals, signal{candidate: c, time: when, earliest: when, timeline: t})
 				}
 			case undatedKills:
 				for _, kill := range t.undatedKills(after) {
-					signals = append(signals, signal{c, kill.scraped, kill.earliest, t})
+					signals = append(signals, signal{candidate: c, time: kill.scraped, earliest: kill.earliest, timeline: t})
 				}
 				found[c] = later(after, t.lastScrape())
 			case childKills:
 				for _, when := range t.childKills(after, found[c], lookback) {
-					signals = append(signals, signal{c, when, when, t})
+					signals = append(signals, signal{candidate: c, time: when, earliest: when, timeline: t})
 				}
 				if len(t.oomEvents) == 0 { // the query failed, so the next round has to look again
 					delete(found, c)
@@ -147,6 +149,27 @@ func (r *signalReader) read(ctx context.Context, from, to time.Time) (signals []
 		maps.DeleteFunc(r.handled, func(_ candidate, newest time.Time) bool { return newest.Before(oldest) })
 		maps.Copy(r.handled, found)
 	}, nil
+}
+
+// addUsageAtEviction adds what cAdvisor last saw of evicted pods. Prometheus does not have the kubelet's message, and may have missed
+// the peak. If the query fails, the evictions still hold a scale-down.
+func (r *signalReader) addUsageAtEviction(ctx context.Context, evicted []signal, to time.Time, lookback time.Duration) {
+	var pods []string
+	for _, s := range evicted {
+		pods = append(pods, s.container.pod.name)
+	}
+	if len(pods) == 0 {
+		return
+	}
+	query := fmt.Sprintf("max by ($container) (max_over_time(container_memory_working_set_bytes{$real, pod=~%q}[$window]))", anyOf(pods))
+	answer, _ := r.askCadvisor(ctx, "usage of evicted pods", query, to, lookback)
+	usage := map[containerID]int64{}
+	for _, series := range answer {
+		usage[containerOf(series.Metric)] = int64(last(series))
+	}
+	for i := range evicted {
+		evicted[i].usage = usage
+	}
 }
 
 func (r *signalReader) askForCandidates(

@@ -165,6 +165,9 @@ func (r *stateReader) queueSignals(f *fleet, signals []signal) map[string][]kill
 			sample := model.Sample{Service: s.Name, Replica: signal.container.pod.name, Metric: model.MetricMemoryKill, Time: signal.time, Value: 1}
 			if signal.kind == evictions {
 				sample.Metric = model.MetricMemoryEviction
+				if used := signal.usage[containerID{signal.container.pod, s.Workload.GetContainer()}]; used > s.Size.MemoryBytes {
+					sample.Value = float64(used)
+				}
 			} else if had := signal.timeline.memoryAt(signal.earliest, r.catalog.size(s.Name)); had.limit > 0 {
 				sample.Value = float64(had.limit)
 				kills[s.Name] = append(kills[s.Name], kill{signal.time, had})

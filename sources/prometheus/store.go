@@ -19,6 +19,7 @@ type store interface {
 	// check returns an error if the store is too old for this source.
 	check(ctx context.Context) error
 	components(ctx context.Context) ([]*tidemarkv1.Component, error)
+	saveSettings(ctx context.Context, settings []model.Setting) error
 	// usageSlots returns the starts of the slots in which any of the services has usage, at least from the given time on.
 	usageSlots(ctx context.Context, services []string, since time.Time) (map[int64]bool, error)
 }
@@ -56,6 +57,15 @@ func (s directStore) components(ctx context.Context) ([]*tidemarkv1.Component, e
 		return db.Components(ctx)
 	}
 	return nil, nil
+}
+
+func (s directStore) saveSettings(ctx context.Context, settings []model.Setting) error {
+	if db, ok := s.tables.(interface {
+		SaveSettings(ctx context.Context, settings []model.Setting) error
+	}); ok && len(settings) > 0 {
+		return db.SaveSettings(ctx, settings)
+	}
+	return nil
 }
 
 func (s directStore) usageSlots(ctx context.Context, services []string, since time.Time) (map[int64]bool, error) {
@@ -137,6 +147,11 @@ func (s *ingestStore) SaveSamples(ctx context.Context, samples []model.Sample) e
 func (s *ingestStore) SaveUsage(ctx context.Context, usage map[string][]recommender.Slot) error {
 	rejections, err := s.client.WriteUsage(ctx, usage)
 	return s.finishWrite("samples", len(usage), rejections, err)
+}
+
+func (s *ingestStore) saveSettings(ctx context.Context, settings []model.Setting) error {
+	rejections, err := s.client.WriteSettings(ctx, settings)
+	return s.finishWrite("settings", len(settings), rejections, err)
 }
 
 // finishWrite turns rejections into a warning, which stays until a later write of some items has none.

@@ -10,8 +10,8 @@ import (
 	"github.com/tidemark-project/tidemark/internal/model"
 )
 
-// memoryWithoutCache is an answer for the containers that lack the series of active files. Their usage has to include that part of
-// the page cache, but it must not count as near the limit. The value is their anonymous memory, or 0 if that is unknown too.
+// memoryWithoutCache is an answer for the containers that lack the series of both anonymous memory and active files. Their usage has
+// to include a part of the page cache, but it must not count as near the limit. The value is 0.
 const memoryWithoutCache = "memory without the page cache"
 
 // nearLimitSignals returns a signal for each container whose memory is about to reach its limit at the given time, and the trends

@@ -28,6 +28,12 @@ const (
 	samplesAtOnce = 5 * time.Minute
 )
 
+// The answers from which the page cache is computed.
+const (
+	totalMemory  = "memory with the page cache"
+	activeMemory = "working sets without the series of active files"
+)
+
 // The answers that only history has.
 const (
 	cpuPeak    = "peaks of CPU usage"
@@ -52,10 +58,13 @@ func usageQueries(scrape scrapeInterval, step time.Duration) map[string]string {
 		model.MetricCPU: minuteRate + " or " + scrapeRate,
 
 		// What the kernel cannot take back: the highest anonymous memory, and what else is in use besides the page cache, such as
-		// shared memory. Where a series is missing, more of the cache counts.
+		// shared memory. Without the series of active files, the latter counts as page cache. Without anonymous memory, a part of
+		// the cache counts here.
 		model.MetricMemory: fmt.Sprintf("(%[1]s > 0) + clamp_min(%[2]s - %[3]s - %[4]s, 0)"+
-			" or (%[5]s - min by ($container) (min_over_time(%[6]s[%[7]s]))) > 0 or %[5]s",
+			" or (%[5]s - min by ($container) (min_over_time(%[6]s[%[7]s]))) > 0 or %[1]s > 0 or %[5]s",
 			highest(rss), newest(workingSet), newest(activeCache), newest(rss), highest(workingSet), activeCache, recent),
+		totalMemory:  fmt.Sprintf("%s or %s + %s", highest("container_memory_usage_bytes{$real}"), highest("container_memory_cache{$real}"), newest(rss)),
+		activeMemory: highest(workingSet) + " unless " + newest(activeCache),
 
 		// Only the periods are there in every installation. Without a limit nothing is throttled.
 		model.MetricThrottled: `$seconds * max by ($container) (increase(container_cpu_cfs_throttled_periods_total{$real}[$window]))
@@ -68,7 +77,8 @@ func usageQueries(scrape scrapeInterval, step time.Duration) map[string]string {
 		metricPressure: `max by ($container) (rate(container_pressure_cpu_waiting_seconds_total{$real}[$window])) > 0.2`,
 	}
 	if step < recommender.SlotLength {
-		queries[memoryWithoutCache] = fmt.Sprintf("(%s or 0 * %s) unless %s", highest(rss), newest(workingSet), newest(activeCache))
+		queries[memoryWithoutCache] = fmt.Sprintf("0 * %s unless %s unless %s > 0", newest(workingSet), newest(activeCache), newest(rss))
+		maps.Copy(queries, loadQueries(recent))
 		return queries
 	}
 	queries[model.MetricCPU] = fmt.Sprintf("max by ($container) (rate(%s[$step]))", cpu)
@@ -113,6 +123,9 @@ type usageReader struct {
 	stored      map[int64]bool // starts of the slots that need not be read
 	endBackfill func()
 	trends      map[containerID]kube.MemoryTrend
+	caches      map[containerID]kube.CacheFilter
+	thrashing   map[containerID]kube.ThrashingDetector
+	engines     *engineReader
 	unclaimed   []containerSample // of pods that kube-state-metrics has not shown yet
 }
 
@@ -130,6 +143,7 @@ func (r *usageReader) poll(ctx context.Context) error {
 		}
 		return err
 	}
+	r.engines.poll(ctx) // the first evaluation must know the settings
 	r.endBackfill()
 	for now := time.Now().Truncate(r.Interval); now.Sub(r.read) >= r.Interval; {
 		if err := r.readSamples(ctx, now); err != nil {
@@ -175,6 +189,14 @@ func (r *usageReader) readHistory(ctx context.Context, from, to time.Time) error
 		if err != nil {
 			return err
 		}
+		crashes, err := r.readCrashes(ctx, f, from, to)
+		if err != nil {
+			return err
+		}
+		if err := r.saveSamples(ctx, crashes); err != nil { // first, as stored usage says that a time has been read
+			return err
+		}
+		f.addPageCache(use)
 		if err := r.store.SaveUsage(ctx, f.slots(use)); err != nil {
 			return err
 		}
@@ -205,17 +227,25 @@ func (r *usageReader) readSamples(ctx context.Context, now time.Time) error {
 	}
 	signals, trends := r.nearLimitSignals(f, use, to)
 	delete(use, memoryWithoutCache)
+	pressure, thrashing := r.thrashingSignals(f, use)
+	f.addPageCache(use)
+	caches := r.filterPageCache(use)
+	crashes, err := r.readCrashes(ctx, f, r.read, to)
+	if err != nil {
+		return err
+	}
 	samples, unclaimed := f.samples(use, r.unclaimed)
+	samples = append(samples, crashes...)
 	if to.Equal(now) {
 		if err := f.checkUsage(slices.Concat(use[model.MetricCPU], use[model.MetricMemory])); err != nil {
 			return err
 		}
-		samples = append(samples, signals...)
+		samples = slices.Concat(samples, signals, pressure)
 	}
 	if err := r.saveSamples(ctx, samples); err != nil {
 		return err
 	}
-	r.trends = trends
+	r.trends, r.thrashing, r.caches = trends, thrashing, caches
 	r.unclaimed = slices.DeleteFunc(unclaimed, func(s containerSample) bool { return to.Sub(s.Timestamp.Time()) > f.scrape.lastScrape()+r.Interval })
 	r.advance(to)
 	return nil
@@ -340,6 +370,8 @@ func addUse(slot *recommender.Slot, metric string, value float64) {
 	case metric == model.MetricMemory && value >= 1 && value < float64(size.MaxMemoryBytes):
 		slot.MemoryReplicas++
 		slot.MemoryBytes = max(slot.MemoryBytes, int64(value))
+	case metric == model.MetricPageCache && value >= 0 && value < float64(size.MaxMemoryBytes):
+		slot.CacheKnown, slot.CacheBytes = true, max(slot.CacheBytes, int64(value))
 	case metric == model.MetricStarting:
 		slot.Starting = true
 	case metric == model.MetricThrottled && value >= 0:

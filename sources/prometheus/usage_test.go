@@ -171,7 +171,7 @@ func TestHistoryHasPeaksAndStarts(t *testing.T) {
 			require.InDelta(t, 10, usage[3].CPUPeakMillis, 2)
 			require.Equal(t, []bool{true, true, false, true}, []bool{usage[0].Starting, usage[2].Starting, usage[4].Starting, usage[5].Starting})
 			if test.without != nil {
-				require.EqualValues(t, 100*mib, usage[1].MemoryBytes)
+				require.EqualValues(t, 100*mib, usage[1].MemoryBytes+usage[1].CacheBytes)
 			}
 		})
 	}

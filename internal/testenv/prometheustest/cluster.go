@@ -47,6 +47,13 @@ type Workload struct {
 	Without    []string // series that Prometheus does not get
 	// How often the history has a scrape of the kubelet and of kube-state-metrics, if not as WriteHistory says.
 	MeasureEvery, DescribeEvery time.Duration
+
+	ExitReason string // of the end at Killed, if it is not OOMKilled
+	ExitCode   int
+	// Reads is how often each replica reads ReadBytes from disk in a second. It then waits for memory and I/O half of the time.
+	Reads, ReadBytes float64
+	Series           map[string]float64 // further ones of each pod, by their name and labels, such as up{container="exporter"}
+	ClusterLabel     string             // the name of the label for Cluster, if it is not cluster
 }
 
 // Autoscaler is the HorizontalPodAutoscaler of a workload.
@@ -156,7 +163,7 @@ func (w *Workload) scope() string {
 	if w.Cluster == "" {
 		return fmt.Sprintf("namespace=%q", w.Namespace)
 	}
-	return fmt.Sprintf("cluster=%q,namespace=%q", w.Cluster, w.Namespace)
+	return fmt.Sprintf("%s=%q,namespace=%q", cmp.Or(w.ClusterLabel, "cluster"), w.Cluster, w.Namespace)
 }
 
 func (w *Workload) pods() []string {
@@ -225,6 +232,11 @@ func (w *Workload) measure(f output, now time.Time, timestamp string) {
 			f.add("container_memory_rss", labels, container.memory/2, timestamp) // the rest is shared
 			f.add("container_memory_working_set_bytes", labels, container.memory+container.inFile, timestamp)
 			f.add("container_memory_total_active_file_bytes", labels, container.inFile, timestamp)
+			f.add("container_memory_usage_bytes", labels, container.memory+container.inFile, timestamp)
+			f.add("container_pressure_memory_waiting_seconds_total", labels, min(w.Reads, 0.5)*seconds, timestamp)
+			f.add("container_pressure_io_waiting_seconds_total", labels, min(w.Reads, 0.5)*seconds, timestamp)
+			f.add("container_fs_reads_total", labels+`,device="/dev/vdb"`, w.Reads*seconds, timestamp)
+			f.add("container_fs_reads_bytes_total", labels+`,device="/dev/vdb"`, w.Reads*w.ReadBytes*seconds, timestamp)
 		}
 	}
 }
@@ -248,6 +260,11 @@ func (w *Workload) describe(f output, timestamp string) {
 		set := fmt.Sprintf("%s-rev%d", w.Name, w.Revision)
 		f.add("kube_replicaset_owner", fmt.Sprintf("%s,replicaset=%q,%s", w.scope(), set, owner), 1, timestamp)
 		owner = fmt.Sprintf(`owner_kind="ReplicaSet",owner_name=%q`, set)
+	}
+	if w.Kind == "DeploymentConfig" {
+		release := fmt.Sprintf("%s-%d", w.Name, w.Revision)
+		f.add("kube_replicationcontroller_owner", fmt.Sprintf("%s,replicationcontroller=%q,%s", w.scope(), release, owner), 1, timestamp)
+		spec, owner = "openshift_deploymentconfig_spec_replicas", fmt.Sprintf(`owner_kind="ReplicationController",owner_name=%q`, release)
 	}
 	value := float64(w.Replicas)
 	if w.Kind == "CronJob" {
@@ -293,6 +310,10 @@ func (w *Workload) describe(f output, timestamp string) {
 		if w.CPULimit > 0 {
 			f.add("kube_pod_container_resource_limits", labels+`,container="db",resource="cpu",unit="core"`, w.CPULimit, timestamp)
 		}
+		for series, value := range w.Series {
+			name, own, _ := strings.Cut(strings.TrimSuffix(series, "}"), "{")
+			f.add(name, labels+","+own, value, timestamp)
+		}
 		w.describePhase(f, labels, timestamp)
 		if w.Evicted {
 			f.add("kube_pod_status_reason", labels+`,reason="Evicted"`, 1, timestamp)
@@ -304,7 +325,8 @@ func (w *Workload) describe(f output, timestamp string) {
 		f.add("kube_pod_container_status_running", labels+`,container="db"`, running, timestamp)
 		f.add("kube_pod_container_status_restarts_total", labels+`,container="db"`, float64(w.Restarts), timestamp)
 		if !w.Killed.IsZero() {
-			f.add("kube_pod_container_status_last_terminated_reason", labels+`,container="db",reason="OOMKilled"`, 1, timestamp)
+			f.add("kube_pod_container_status_last_terminated_reason", fmt.Sprintf(`%s,container="db",reason=%q`, labels, cmp.Or(w.ExitReason, "OOMKilled")), 1, timestamp)
+			f.add("kube_pod_container_status_last_terminated_exitcode", labels+`,container="db"`, float64(cmp.Or(w.ExitCode, 137)), timestamp)
 			f.add("kube_pod_container_status_last_terminated_timestamp", labels+`,container="db"`, float64(w.Killed.Unix()), timestamp)
 		}
 	}

@@ -62,6 +62,18 @@ func (c Client) WriteSamples(ctx context.Context, samples []model.Sample) (Rejec
 	})
 }
 
+// WriteSettings stores how much memory engines are configured to use.
+func (c Client) WriteSettings(ctx context.Context, settings []model.Setting) (Rejections, error) {
+	messages := make([]*tidemarkv1.MemorySetting, len(settings))
+	for i, setting := range settings {
+		messages[i] = model.SettingToAPI(setting)
+	}
+	return write(ctx, "settings", messages, sizeLimit, func(ctx context.Context, batch []*tidemarkv1.MemorySetting) (response, error) {
+		answer, err := c.Server.WriteSamples(ctx, &tidemarkv1.WriteSamplesRequest{Settings: batch})
+		return &tidemarkv1.WriteSamplesResponse{Rejections: answer.GetSettingRejections()}, err
+	})
+}
+
 // WriteUsage stores history, by service.
 func (c Client) WriteUsage(ctx context.Context, usage map[string][]recommender.Slot) (Rejections, error) {
 	var messages []*tidemarkv1.UsageSlot

@@ -38,6 +38,12 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: Something needs attention. `tidemark status` says what, or the server's log if clients cannot connect.
+      - alert: TidemarkCrashLoop
+        expr: tidemark_service_problems{reason=~"CRASH_LOOP|OOM_CAP|CRASHING|INIT_CONTAINER_FAILS|SETTING_TOO_SMALL"} > 0 and on (instance) tidemark_leader == 1
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: Services keep crashing or running out of memory ({{ $labels.reason }}), and no raise ends that. `tidemark status` names them.
       - alert: TidemarkAgentPaused
         expr: tidemark_agent_paused == 1
         for: 15m

@@ -1,0 +1,71 @@
+package prometheus
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	promapi "github.com/prometheus/client_golang/api/prometheus/v1"
+
+	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/model"
+)
+
+var crashReasons = fmt.Sprintf("reason=~%q", anyOf(kube.CrashReasons))
+
+// The answers to crashQueries.
+const (
+	datedCrashes   = "crashes"
+	undatedCrashes = "crashes without a time"
+	exitCodes      = "exit codes"
+)
+
+// crashQueries return, in steps of a minute, the containers that have crashed within the step. The value is the time of the crash,
+// or its exit code.
+func crashQueries() map[string]string {
+	at := func(selector, offset string) string {
+		return "max by ($container) (" + withInit("last_over_time(kube_pod_container_status_"+selector+"[$window]"+offset+")") + ")"
+	}
+	const before = " offset 1m"
+	terminated := at("last_terminated_timestamp", "")
+	// For a window after an OOM kill, the series of the crash before it is still there.
+	otherEnd := withInit(fmt.Sprintf("kube_pod_container_status_last_terminated_reason{reason!~%q}", anyOf(kube.CrashReasons)))
+	crashed := fmt.Sprintf("(%s == 1 unless max by ($container) (%s) == 1)", at("last_terminated_reason{"+crashReasons+"}", ""), otherEnd)
+	dated := fmt.Sprintf("((%[1]s > time() - %[2]g unless %[1]s == %[3]s) and %[4]s)",
+		terminated, maxKillAge.Seconds(), at("last_terminated_timestamp", before), crashed)
+	undated := fmt.Sprintf("(time() + 0 * (%s > %s) and %s unless %s)", at("restarts_total", ""), at("restarts_total", before), crashed, terminated)
+	return map[string]string{
+		datedCrashes: dated, undatedCrashes: undated, exitCodes: fmt.Sprintf("%s and (%s or %s)", at("last_terminated_exitcode", ""), dated, undated),
+	}
+}
+
+// readCrashes returns the signals for the crashes that Prometheus first showed between two times. It asks at whole minutes, so a crash
+// without a time gets the same one whenever it is read.
+func (r *usageReader) readCrashes(ctx context.Context, f *fleet, from, to time.Time) ([]model.Sample, error) {
+	span := promapi.Range{Start: from.Truncate(time.Minute).Add(time.Minute), End: to.Truncate(time.Minute), Step: time.Minute}
+	if span.Start.After(span.End) {
+		return nil, nil
+	}
+	answers, err := r.ask(ctx, crashQueries(), span, f.scrape.lookback())
+	if err != nil {
+		return nil, err
+	}
+	var signals []model.Sample
+	codes := valuesOf(answers[exitCodes])
+	for _, kind := range []string{datedCrashes, undatedCrashes} {
+		for at, seconds := range valuesOf(answers[kind]) {
+			s, crashed := f.byContainer[at.container], time.Unix(int64(seconds), 0)
+			// Storage drops a crash that the other source has reported too, but only by its time.
+			if s == nil || s.yielded && kind == undatedCrashes {
+				continue
+			}
+			crash := model.Sample{Service: s.Name, Replica: at.container.pod.name, Metric: model.MetricCrash, Time: crashed, Value: 1}
+			signals = append(signals, crash)
+			if !s.yielded && r.engines.ranOutOfMemory(s.Name, int32(codes[at])) {
+				crash.Metric, crash.Value = model.MetricMemoryRefusal, r.engines.limitAt(at.container, crashed)
+				signals = append(signals, crash)
+			}
+		}
+	}
+	return signals, nil
+}

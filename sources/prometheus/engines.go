@@ -1,0 +1,238 @@
+package prometheus
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	promapi "github.com/prometheus/client_golang/api/prometheus/v1"
+	prommodel "github.com/prometheus/common/model"
+
+	"github.com/tidemark-project/tidemark/internal/kube/engines"
+	"github.com/tidemark-project/tidemark/internal/model"
+)
+
+// refusalBackfill is how far back refusals are read at the start, or after an outage.
+const refusalBackfill = time.Hour
+
+// Engines are descriptions of databases and runtimes; see docs/engines.md.
+type Engines struct{ set engines.Set }
+
+// LoadEngines returns the descriptions in some files together with the built-in ones.
+func LoadEngines(files ...string) (Engines, error) {
+	set, err := engines.Load(files)
+	return Engines{set}, err
+}
+
+// engineReader reads what engines and their exporters say: how much memory they are configured to use, and that they refuse
+// requests. It reads that also for the services of another source, which cannot know it.
+type engineReader struct {
+	*Prometheus
+	set      engines.Set
+	read     map[*engines.Engine]time.Time // up to when
+	settings map[string]*runningEngine     // by service
+	limits   map[containerID]sighted
+}
+
+type runningEngine struct {
+	engine  *engines.Engine
+	setting model.Setting // as last written
+}
+
+// sighted is a memory limit, and since when the source has seen it.
+type sighted struct {
+	limit int64
+	since time.Time
+}
+
+func (p *Prometheus) newEngineReader() *engineReader {
+	r := &engineReader{Prometheus: p, set: p.Engines.set, read: map[*engines.Engine]time.Time{}, settings: map[string]*runningEngine{}}
+	if r.set == nil {
+		r.set = engines.BuiltIn()
+	}
+	return r
+}
+
+// poll reads each engine once an interval. The query of a user's description may be wrong, so a failure stops nothing else.
+func (r *engineReader) poll(ctx context.Context) {
+	f, now := r.catalog.getPresent(), time.Now().Truncate(r.Interval)
+	limits := map[containerID]sighted{}
+	for id, s := range f.byContainer {
+		if r.settings[s.Name] != nil {
+			limits[id] = r.limits[id]
+			if limit := f.memoryLimit(id); limits[id].limit != limit {
+				limits[id] = sighted{limit, now}
+			}
+		}
+	}
+	r.limits = limits
+	maps.DeleteFunc(r.settings, func(service string, _ *runningEngine) bool { return f.services[service] == nil })
+	for _, engine := range r.set {
+		if !now.After(r.read[engine]) {
+			continue
+		}
+		err := r.readEngine(ctx, f, engine, now)
+		if errors.Is(err, errUnreachable) { // the usage reader reports it
+			return
+		}
+		r.Monitor.SetProblem("engine "+engine.Name, err)
+	}
+}
+
+func (r *engineReader) readEngine(ctx context.Context, f *fleet, engine *engines.Engine, now time.Time) error {
+	const mostSteps = 120
+	queries, span := map[string]string{}, at(now)
+	for i, query := range slices.Concat(engine.SettingQueries, engine.RefusalQueries) {
+		queries[queryName(engine, i)] = query
+	}
+	if len(engine.RefusalQueries) > 0 { // a counter tells nothing without its value before
+		length := now.Sub(later(r.read[engine], now.Add(-refusalBackfill)))
+		span.Step = (length/mostSteps + r.Interval - 1).Truncate(r.Interval)
+		span.Start = now.Add(-(length + span.Step - 1).Truncate(span.Step))
+	}
+	answers, err := r.ask(ctx, queries, span, 0)
+	if err != nil {
+		return err
+	}
+	var settings, counters prommodel.Matrix
+	for i := range len(queries) {
+		if i < len(engine.SettingQueries) {
+			settings = append(settings, answers[queryName(engine, i)]...)
+		} else {
+			counters = append(counters, answers[queryName(engine, i)]...)
+		}
+	}
+	if err := r.saveSettings(ctx, f, engine, settings, now); err != nil {
+		return err
+	}
+	if err := r.saveSamples(ctx, r.refusals(f, engine, counters, settings, span)); err != nil {
+		return err
+	}
+	r.read[engine] = now
+	return nil
+}
+
+func queryName(engine *engines.Engine, i int) string {
+	return fmt.Sprintf("the series %d in the description of %s", i+1, engine.Name)
+}
+
+// saveSettings writes the settings that the server has to be told. Of several replicas, the one that claims the most counts.
+func (r *engineReader) saveSettings(ctx context.Context, f *fleet, engine *engines.Engine, answer prommodel.Matrix, now time.Time) error {
+	highest := map[string]model.Setting{}
+	for _, series := range answer {
+		id, s := f.engineOf(engine, series.Metric)
+		if s == nil || series.Values[len(series.Values)-1].Timestamp.Time().Before(now) {
+			continue
+		}
+		setting := model.Setting{Service: s.Name, Setting: engine.Reported(int64(last(series)), f.memoryLimit(id))}
+		if other, ok := highest[s.Name]; !ok || setting.Bytes > other.Bytes || setting.Bytes == other.Bytes && setting.LimitBytes < other.LimitBytes {
+			highest[s.Name] = setting
+		}
+	}
+	var due []model.Setting
+	for service, setting := range highest {
+		var written model.Setting
+		if known := r.settings[service]; known != nil {
+			if known.engine != engine && known.setting.FloorBytes >= setting.FloorBytes { // it exports the series of two engines
+				continue
+			}
+			written = known.setting
+		}
+		if written.Update(setting, now) {
+			due = append(due, written)
+		}
+	}
+	if err := r.store.saveSettings(ctx, due); err != nil {
+		return err
+	}
+	for _, setting := range due {
+		r.settings[setting.Service] = &runningEngine{engine, setting}
+	}
+	return nil
+}
+
+// refusals returns a signal for each step in which a counter of refusals has risen. Some counters are absent until their first
+// refusal, so one that appears has risen too if the exporter answered in the step before.
+func (r *engineReader) refusals(f *fleet, engine *engines.Engine, counters, settings prommodel.Matrix, span promapi.Range) (signals []model.Sample) {
+	type count struct {
+		moment
+		value prommodel.SampleValue
+	}
+	answered, counted := valuesOf(settings), map[count]bool{}
+	for _, series := range counters {
+		for _, point := range series.Values {
+			counted[count{moment{containerOf(series.Metric), point.Timestamp}, point.Value}] = true
+		}
+	}
+	for _, series := range counters {
+		id, s := f.engineOf(engine, series.Metric)
+		if s == nil {
+			continue
+		}
+		for i, point := range series.Values {
+			before := moment{containerOf(series.Metric), point.Timestamp.Add(-span.Step)}
+			_, hadAnswered := answered[before]
+			isNew := hadAnswered && !counted[count{before, point.Value}] // and not the same counter under other labels
+			if point.Value > 0 && (i == 0 && isNew || i > 0 && point.Value != series.Values[i-1].Value) {
+				when := point.Timestamp.Time()
+				signals = append(signals, model.Sample{Service: s.Name, Replica: id.pod.name, Metric: model.MetricMemoryRefusal, Time: when, Value: r.limitAt(id, when)})
+			}
+		}
+	}
+	return signals
+}
+
+// limitAt returns the value for a refusal: the limit of the container, or 1 for unknown. Soon after a resize, it may have happened
+// under the limit before, or before the setting could follow. The server then counts it at the lower one.
+func (r *engineReader) limitAt(id containerID, refused time.Time) float64 {
+	settled := r.limits[id].since.Add(2*r.Interval + time.Duration(r.kubeState.last()))
+	if r.limits[id].limit == 0 || refused.Before(settled) {
+		return 1
+	}
+	return float64(r.limits[id].limit)
+}
+
+// ranOutOfMemory reports whether the engine of a service exits with a code when it has.
+func (r *engineReader) ranOutOfMemory(service string, exitCode int32) bool {
+	known := r.settings[service]
+	return known != nil && exitCode != 0 && exitCode == known.engine.ExitCode
+}
+
+// engineOf returns the container that a series of an engine is about, and its service, or nil. An exporter is another container of
+// the pod. One that runs in a pod of its own tells nothing about that pod.
+func (f *fleet) engineOf(engine *engines.Engine, m prommodel.Metric) (containerID, *service) {
+	id := containerOf(m)
+	if f.pods[id.pod] == nil { // exporters may lack the label of the cluster, or use it for their database's
+		var matches []podID
+		for cluster := range f.clusters {
+			for _, label := range slices.Compact([]string{cluster, strings.TrimPrefix(cluster, f.clusterName)}) {
+				if other := (podID{label, id.pod.namespace, id.pod.name}); f.pods[other] != nil {
+					matches = append(matches, other)
+				}
+			}
+		}
+		if len(matches) != 1 {
+			return id, nil
+		}
+		id.pod = matches[0]
+	}
+	var chosen *service
+	rank := 0
+	for _, s := range f.servicesOf(containerID{pod: id.pod}) {
+		name := s.Workload.GetContainer()
+		_, isSidecar := model.MainService(s.Name, s.Workload)
+		for i, matches := range []bool{!isSidecar, engine.IsNamed(name), engine.InProcess && name == id.name} {
+			if matches && i+1 > rank && (engine.InProcess || !strings.Contains(name, "exporter")) {
+				chosen, rank = s, i+1
+			}
+		}
+	}
+	if chosen != nil {
+		id.name = chosen.Workload.GetContainer()
+	}
+	return id, chosen
+}

@@ -84,6 +84,8 @@ func writeUsage(ctx context.Context, b *testbed.Testbed, services int, from, to 
 			%[6]s SELECT service, at, %[1]d, toUInt32(1000 * %[2]s) AS cpu, cpu * %[1]d, toUInt16(20 * %[3]s), %[1]d, toUInt64(%[4]s), %[1]d * 60 FROM %[5]s`,
 			replicas, cpuSQL, throttledSQL, memorySQL, slots, noise),
 		fmt.Sprintf("INSERT INTO service_cpu_peaks %s SELECT service, at, toUInt32(1100 * %s), false FROM %s", noise, cpuSQL, slots),
+		fmt.Sprintf("INSERT INTO service_page_cache SELECT service, at, 1048576 FROM %s ARRAY JOIN timeSlots(toDateTime(%d, 'UTC'), toUInt32(%d), 3600) AS at",
+			servicesSQL(services), from.Unix(), int(to.Sub(from).Seconds())-1),
 		fmt.Sprintf(`INSERT INTO service_throttling_known
 			SELECT service, at, bitShiftLeft(toUInt64(1), 48) - 1 FROM %s ARRAY JOIN timeSlots(toDateTime(%d, 'UTC'), toUInt32(%d), 28800) AS at`,
 			servicesSQL(services), from.Unix(), int(to.Sub(from).Seconds())-1),

@@ -42,7 +42,7 @@ function allocation({ name: service, replicas = 1, labels }: Service, requests: 
     labels,
     size: { ...amounts(requests), replicas },
     limits: amounts([16, requests[1]]),
-    workload: name && { kind: "StatefulSet", namespace, name, container },
+    workload: name && { kind: "Deployment", namespace, name, container },
     changeTime: ago ? new Date(Date.now() - ago) : undefined,
   };
 }

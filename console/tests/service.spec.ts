@@ -106,6 +106,31 @@ test("a service's first samples fill its chart, and close OOM kills are counted"
   await expect(link(chart(page, "Memory"), /^2 kills at/)).toBeVisible();
 });
 
+test("a database's chart has its page cache, its setting and its trouble", async ({ page, server }) => {
+  await server.start();
+  await addServices(server, { ...orders, usage: undefined });
+  const time = new Date(Date.now() - 60_000);
+  const sample = (metric: string, value: number) => ({
+    service: orders.name,
+    replica: "orders-0",
+    sampleTime: time,
+    metric,
+    value,
+  });
+  await server.call("samples", {
+    settings: [{ service: orders.name, changeTime: time, engine: "PostgreSQL", name: "shared_buffers", bytes: 2 ** 29 }],
+    samples: [
+      sample("memory_resident_bytes", 2 ** 30),
+      sample("memory_page_cache_bytes", 3 * 2 ** 30),
+      sample("memory_pressure_bytes", 2 ** 32),
+    ],
+  });
+  await page.goto(`${server.url}#/services/shop/orders`);
+  const memory = chart(page, "Memory");
+  await expect(memory.getByRole("button")).toContainText(["Page cache 3 GiB", "Resident 1 GiB", "shared_buffers 512 MiB"]);
+  await expect(link(memory, /^Thrashing at/)).toBeVisible();
+});
+
 test("another profile is drawn over the history and scored", async ({ page, fleet }) => {
   await page.goto(`${fleet.url}#/services/lab/warehouse`);
   await link(page, "lean").click();

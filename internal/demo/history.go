@@ -26,7 +26,8 @@ const (
 // past is what the tables would hold about services if Tidemark had been running for a week.
 type past struct {
 	sizes           []model.Service
-	kills           []model.Sample
+	signals         []model.Sample
+	settings        []model.Setting
 	recommendations []*tidemarkv1.Recommendation
 }
 
@@ -72,6 +73,11 @@ func (p *past) replay(f *fleet.Fleet, i int, policies *policy.Set, now time.Time
 	service, isNew := &f.Services[i], i%40 == 39
 	rules := policyFor(policies, service)
 	h := recommender.History{Now: now.Add(-recommender.Window).Truncate(recommender.SlotLength)}
+	h.Pods = model.PodsOf(service.Workload)
+	if setting := service.Setting; setting.Bytes > 0 {
+		setting.Time, setting.LastSeen = h.Now, now
+		h.Settings, p.settings = []recommender.Setting{setting}, append(p.settings, model.Setting{Service: service.Name, Setting: setting})
+	}
 	recordSize := func() {
 		row := f.Allocation(i, h.Now)
 		p.sizes = append(p.sizes, row)
@@ -87,10 +93,14 @@ func (p *past) replay(f *fleet.Fleet, i int, policies *policy.Set, now time.Time
 		if isNew || now.Sub(h.Now) < time.Minute {
 			continue
 		}
-		if slot.MemoryBytes >= h.Limits.MemoryBytes {
-			p.kills = append(p.kills, sampleOf(service, model.MetricMemoryKill, h.Now, slot.MemoryBytes))
+		switch limit := h.Limits.MemoryBytes; {
+		case slot.MemoryBytes >= limit:
+			p.signals = append(p.signals, sampleOf(service, model.MetricMemoryKill, h.Now, slot.MemoryBytes))
 			h.Signals = append(h.Signals, recommender.Signal{Time: h.Now, Kill: true, MemoryBytes: slot.MemoryBytes})
-		} else if len(h.Usage) <= slotsPerDay || (len(h.Usage)+i)%slotsPerEvaluation != 0 {
+		case service.Demand(0, h.Now).HotBytes > float64(slot.CacheBytes):
+			p.signals = append(p.signals, sampleOf(service, model.MetricMemoryPressure, h.Now, limit))
+			h.Trouble = append(h.Trouble, recommender.Trouble{Kind: recommender.TroubleThrashing, Time: h.Now, MemoryBytes: limit})
+		case len(h.Usage) <= slotsPerDay || (len(h.Usage)+i)%slotsPerEvaluation != 0:
 			continue
 		}
 		h.Now = h.Now.Add(time.Second)
@@ -120,7 +130,10 @@ func (p *past) save(ctx context.Context, tables *clickhouse.DB) error {
 	if err := tables.SaveRecommendations(ctx, changes); err != nil {
 		return err
 	}
-	if err := tables.SaveSamples(ctx, p.kills); err != nil {
+	if err := tables.SaveSettings(ctx, p.settings); err != nil {
+		return err
+	}
+	if err := tables.SaveSamples(ctx, p.signals); err != nil {
 		return err
 	}
 	return tables.SaveSizes(ctx, p.sizes) // last, as the server evaluates a service once it has a size

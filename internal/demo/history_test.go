@@ -23,7 +23,7 @@ func TestScenarioHasItsServicesAtAnyTimeOfDay(t *testing.T) {
 			p.replay(d.fleet, i, policies, now)
 		}
 		require.Equal(t, []int{0, 1}, d.candidates(now), now)
-		require.Empty(t, p.kills, now)
+		require.Empty(t, p.signals, now)
 		before, after := d.fleet.Services[1].Size, d.fleet.Size(1)
 		require.Less(t, after.CPUMillis, before.CPUMillis, now)
 		require.Greater(t, after.MemoryBytes, before.MemoryBytes, now)
@@ -31,6 +31,19 @@ func TestScenarioHasItsServicesAtAnyTimeOfDay(t *testing.T) {
 			require.Less(t, r.GetRevision(), now.UnixMicro(), "the server's first revision must be newer")
 		}
 	}
+}
+
+func TestThrashingDatabaseIsHelped(t *testing.T) {
+	policies, err := policy.Parse("policy.yaml", policyFile)
+	require.NoError(t, err)
+	now := time.Date(2026, time.March, 4, 15, 7, 0, 0, time.UTC)
+	f := fleet.New(fleet.MakeUp(6, 1, now))
+	var p past
+	i := f.Find("shop/catalog-postgres")
+	p.replay(f, i, policies, now)
+	require.Len(t, p.signals, 1)
+	require.EqualValues(t, 24<<30, f.MemoryLimit(i))
+	require.Greater(t, f.Use(i, 0, now).CacheBytes, f.Use(i, 0, now).HotBytes)
 }
 
 func TestPastFollowsThePolicies(t *testing.T) {

@@ -30,6 +30,7 @@ func (f *Fleet) Scrape(ctx context.Context, tables Tables, at time.Time, service
 			use := f.Use(i, replica, at)
 			add(model.MetricCPU, use.CPUCores)
 			add(model.MetricMemory, use.MemoryBytes)
+			add(model.MetricPageCache, use.CacheBytes)
 			if use.Refuses {
 				add(model.MetricMemoryRefusal, float64(f.MemoryLimit(i)))
 			}
@@ -79,6 +80,9 @@ func (f *Fleet) Slot(i int, start time.Time) recommender.Slot {
 		if use.MemoryBytes > 0 {
 			slot.MemoryReplicas++
 			slot.MemoryBytes = max(slot.MemoryBytes, int64(use.MemoryBytes))
+		}
+		if f.Services[i].Workload != nil {
+			slot.CacheKnown, slot.CacheBytes = true, max(slot.CacheBytes, int64(use.CacheBytes))
 		}
 	}
 	return slot

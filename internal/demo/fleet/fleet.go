@@ -9,6 +9,7 @@ import (
 	"time"
 
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
@@ -19,6 +20,7 @@ type Service struct {
 	Size     size.Size   // the initial one
 	Limits   size.Limits // the initial ones; if they are unknown, the size is the limit
 	Workload *tidemarkv1.Workload
+	Setting  recommender.Setting // of its engine; the zero value if it has none
 	// Demand returns what a replica would use if it had all it wants. Amounts that are not known are 0.
 	Demand func(replica int, at time.Time) Use
 }
@@ -28,6 +30,9 @@ type Use struct {
 	CPUCores    float64
 	MemoryBytes float64
 	Refuses     bool // it refuses requests for lack of memory
+
+	CacheBytes float64 // of its data in the page cache, which takes what the limit leaves
+	HotBytes   float64 // of its data that it reads all the time; it thrashes if the cache is smaller
 }
 
 // Replicas returns the names of the service's replicas.
@@ -110,6 +115,7 @@ func (f *Fleet) Use(i, replica int, at time.Time) Use {
 	if limit := float64(state.limit(size.Memory)); use.MemoryBytes >= limit {
 		use.MemoryBytes, use.Refuses = limit, true
 	}
+	use.CacheBytes = min(use.CacheBytes, float64(state.limit(size.Memory))-use.MemoryBytes)
 	return use
 }
 

@@ -1,12 +1,14 @@
 package fleet
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"math/rand/v2"
 	"time"
 
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
@@ -54,6 +56,8 @@ type workload struct {
 	burstable               bool          // the memory limit is above the request
 	growth                  float64       // by what share its memory usage has grown each day
 	spikeAgo                time.Duration // when its memory usage was a third higher for half an hour; 0 is never
+	data                    float64       // on disk, as a multiple of the memory that fits
+	hotAgo                  time.Duration // since when it reads more data all the time than its cache holds; 0 is never
 	sidecar, pinned         bool
 }
 
@@ -66,6 +70,10 @@ var examples = []workload{
 	},
 	{tenant: "travel", name: "bookings-mysql", database: mysql, cores: 4, gib: 16, replicas: 2, cpuFactor: 2, memoryFactor: 2, pinned: true},
 	{tenant: "trial", name: "events-postgres", database: postgres, cores: 2, gib: 4, replicas: 1, cpuFactor: 0.75, memoryFactor: 1},
+	{
+		tenant: "shop", name: "catalog-postgres", database: postgres, cores: 4, gib: 16, replicas: 2, cpuFactor: 1, memoryFactor: 1,
+		slack: load{memory: 0.65}, data: 10, hotAgo: 20 * time.Hour,
+	},
 }
 
 // MakeUp returns made-up services with the sizes that they had 8 days before now. The same seed makes the same fleet. About half
@@ -123,6 +131,7 @@ func (w workload) mainContainer(seed uint64, now time.Time) Service {
 	if w.burstable {
 		limits.MemoryBytes = has.MemoryBytes * 3 / 2
 	}
+	data, hot := bytes*cmp.Or(w.data, []float64{0.02, 0.05, 0.1, 0.2, 5}[seed/3%5]), 1.1*bytes
 	cores, bytes = cores*(1-w.slack.cpu), bytes*(1-w.slack.memory)
 	labels := map[string]string{"database": w.database.name, "tier": []string{"gold", "silver", "silver"}[seed%3]}
 	if w.pinned {
@@ -130,6 +139,7 @@ func (w workload) mainContainer(seed uint64, now time.Time) Service {
 	}
 	return Service{
 		Name: w.tenant + "/" + w.name, Labels: labels, Size: has, Limits: limits, Workload: w.container(w.database.name),
+		Setting: w.database.settingOf(bytes),
 		Demand: func(replica int, at time.Time) Use {
 			load, ago := w.database.load(seed, at), max(0, now.Sub(at))
 			if w.spikeAgo > 0 && (ago-w.spikeAgo).Abs() < 15*time.Minute {
@@ -138,12 +148,27 @@ func (w workload) mainContainer(seed uint64, now time.Time) Service {
 			load.memory *= 1 - w.growth*ago.Hours()/24
 			share := 1 - 0.04*float64(replica) // the first replica is the busiest
 			jitter := noise(seed+uint64(replica), slot(at, 15*time.Second))
-			return Use{
+			use := Use{
 				CPUCores:    cpuShare * cores * share * load.cpu * (1 - 0.12*jitter),
 				MemoryBytes: memoryShare * bytes * share * load.memory * (1 - 0.015*jitter),
+				CacheBytes:  data,
 			}
+			if ago < w.hotAgo {
+				use.HotBytes = hot
+			}
+			return use
 		},
 	}
+}
+
+// settingOf returns the setting of a database that uses up to so much memory, if its kind has one.
+func (d database) settingOf(bytes float64) recommender.Setting {
+	name := map[string]string{"postgres": "shared_buffers", "mysql": "innodb_buffer_pool_size"}[d.name]
+	if name == "" {
+		return recommender.Setting{}
+	}
+	setting := int64(0.6*memoryShare*bytes) >> 27 << 27
+	return recommender.Setting{Engine: d.name, Name: name, Bytes: setting, FloorBytes: setting + setting/10, Mode: recommender.SettingFixed}
 }
 
 func (w workload) sidecarOf(main Service, seed uint64) Service {

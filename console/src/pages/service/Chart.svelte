@@ -17,10 +17,14 @@
     start: number;
     end: number;
     profile?: string;
+    /** The name of the engine's setting. */
+    setting?: string;
   }
-  const { resource, lines, events, start, end, profile }: Props = $props();
+  const { resource, lines, events, start, end, profile, setting }: Props = $props();
   const names = $derived({
-    usage: "Usage",
+    cache: "Page cache",
+    usage: lines.cache.length > 0 ? "Resident" : "Usage",
+    setting,
     request: resource === replicas ? "Current" : "Request",
     limit: "Limit",
     recommended: "Recommended",
@@ -40,9 +44,10 @@
 
   /** Returns the value under the pointer, or else the last one. */
   function reading(kind: LineKind): string {
-    const at = hovered ?? (kind === "usage" ? lines.usage.at(-2)?.[0] : end) ?? end;
-    const value = lines[kind].findLast(([time]) => time <= at)?.[1] ?? null;
-    return value === null ? "–" : resource.format(value);
+    const at = hovered ?? (kind === "usage" || kind === "cache" ? lines.usage.at(-2)?.[0] : end) ?? end;
+    const valueOf = (line: LineKind) => lines[line].findLast(([time]) => time <= at)?.[1] ?? null;
+    const value = valueOf(kind);
+    return value === null ? "–" : resource.format(kind === "cache" ? value - (valueOf("usage") ?? 0) : value);
   }
 
   function attach(element: HTMLElement) {
@@ -120,7 +125,7 @@
       width: 15px;
       border-top: 2px solid var(--color);
     }
-    &.usage::before {
+    &:is(.usage, .cache)::before {
       height: 8px;
       border-width: 1px;
       background: color-mix(in srgb, var(--color) 25%, transparent);
@@ -131,6 +136,9 @@
     }
     &.limit::before {
       border-top-style: dashed;
+    }
+    &.setting::before {
+      border-top-style: dotted;
     }
     &[aria-pressed="false"] {
       text-decoration: line-through;

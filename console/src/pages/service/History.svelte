@@ -34,7 +34,7 @@
       current: text === range && !isZoomed,
     })),
   );
-  const lastResize = $derived(events.find((event) => event.title === "Resized"));
+  const lastResize = $derived(events.find((event) => event.title === "Resized" || event.title === "Reverted"));
 
   const profile = $derived(route.params.profile || undefined);
   const profileTabs = $derived(
@@ -75,6 +75,7 @@
           {resource}
           {events}
           {profile}
+          setting={data.settings.at(-1)?.name}
           lines={linesOf(resource, data, latest, simulated)}
           start={seconds(data.startTime)}
           end={rightEdge(data)}

@@ -31,6 +31,8 @@ const signalKinds = new Map<string, { title: string; tone: Tone; verb: string }>
   ["memory_refusal_bytes", { title: "Out of memory", tone: "bad", verb: "rejected requests" }],
   ["memory_near_limit_bytes", { title: "Near the limit", tone: "warn", verb: "was about to run out of memory" }],
   ["memory_eviction", { title: "Eviction", tone: "warn", verb: "was evicted under node memory pressure" }],
+  ["memory_pressure_bytes", { title: "Thrashing", tone: "warn", verb: "had too little page cache, and waited for its disk" }],
+  ["replica_crash", { title: "Crash", tone: "warn", verb: "exited with an error" }],
 ]);
 
 function ofSignal(signal: Signal): Event {
@@ -70,10 +72,12 @@ function ofResize(before: SizePoint, after: SizePoint, recommendations: PastReco
   const changes = resources.flatMap((resource) => describeResize(resource, before, after).map((text) => ({ resource, text })));
   const asked = recommendations.findLast((r) => seconds(r.changeTime) <= time);
   const wasAskedFor = asked && changed(after.size, asked.target).length === 0;
+  const isRevert = wasAskedFor && asked.reasons.some(({ code }) => code === "SCALE_DOWN_REVERTED");
+  const title = changes.every(({ resource }) => resource === replicas) ? scaled : "Resized";
   return {
     time,
-    title: changes.every(({ resource }) => resource === replicas) ? scaled : "Resized",
-    tone: "info",
+    title: isRevert ? "Reverted" : title,
+    tone: isRevert ? "warn" : "info",
     text: changes.map(({ text }) => text).join(", "),
     reasons: wasAskedFor ? asked.reasons.filter((reason) => !isWait(reason)).map(reasonText) : [],
     marks: changes.map(({ resource }) => resource),

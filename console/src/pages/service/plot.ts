@@ -12,11 +12,13 @@ const color = (name: string) => getComputedStyle(document.documentElement).getPr
 
 // Request, limit and recommendation are often equal, and each has to stay visible on top of the others.
 const strokes: Record<LineKind, uPlot.Series> = {
+  cache: { width: 1, fill: () => `${color("cache")}22` },
   usage: { width: 1, fill: () => `${color("usage")}33` },
   guide: { width: 1, dash: [2 * devicePixelRatio, 3 * devicePixelRatio], stroke: () => color("recommended") },
   recommended: { width: 7, alpha: 0.45 },
   request: { width: 1.5 },
   limit: { width: 1.5, dash: [5 * devicePixelRatio, 5 * devicePixelRatio] },
+  setting: { width: 1.5, dash: [devicePixelRatio, 3 * devicePixelRatio] },
   simulated: { width: 2 },
 };
 

@@ -1,13 +1,16 @@
 // Every line of a chart is a step function: a value holds until the next one.
-import type { GetHistoryResponse, SizePoint } from "../../gen/tidemark/v1/history_service_pb";
+import type { GetHistoryResponse, SizePoint, UsagePoint } from "../../gen/tidemark/v1/history_service_pb";
 import type { Recommendation } from "../../gen/tidemark/v1/recommendation_pb";
 import { seconds } from "../../lib/format";
-import { amount, changed, type Amounts, type Resource } from "../../lib/resources";
+import { amount, changed, memory, type Amounts, type Resource } from "../../lib/resources";
 
 type Step = [time: number, value: number | null];
 
-/** In the order of drawing. The guide extends a pending recommendation over the past, to compare it with the usage. */
-export const lineKinds = ["usage", "guide", "recommended", "request", "limit", "simulated"] as const;
+/**
+ * In the order of drawing. The page cache lies on top of the usage, so its values are the sum of both. The guide extends a pending
+ * recommendation over the past, to compare it with the usage.
+ */
+export const lineKinds = ["cache", "usage", "guide", "recommended", "request", "limit", "setting", "simulated"] as const;
 export type LineKind = (typeof lineKinds)[number];
 export type Lines = Record<LineKind, Step[]>;
 
@@ -25,20 +28,31 @@ export function linesOf(
   if (recommended.length === 0 && latest?.revision) {
     recommended.push(step(Number(latest.revision) / 1e6, latest.recommended)); // unchanged for longer than history is kept
   }
-  return {
-    usage: history.usage.flatMap((point): Step[] => {
-      const [start, value] = [seconds(point.startTime), (point as Amounts)[resource.field]];
+  const ofUsage = (valueOf: (point: UsagePoint) => number | bigint | undefined) =>
+    history.usage.flatMap((point): Step[] => {
+      const [start, value] = [seconds(point.startTime), valueOf(point)];
       return value === undefined
         ? []
         : [
             [start, Number(value)],
             [start + point.seconds, null],
           ];
-    }),
+    });
+  const limit = ofSizes(history.sizes, "limits");
+  // Usage and cache are the highest of an interval each, so their sum may be above a limit that it never was.
+  const withCache = ({ startTime, memoryBytes, pageCacheBytes, seconds: length }: UsagePoint) => {
+    if (resource !== memory || memoryBytes === undefined || pageCacheBytes === undefined) return undefined;
+    const most = limit.findLast(([time]) => time < seconds(startTime) + length)?.[1] ?? Infinity;
+    return Math.max(Number(memoryBytes), Math.min(Number(memoryBytes + pageCacheBytes), most));
+  };
+  return {
+    cache: ofUsage(withCache),
+    usage: ofUsage((point) => (point as Amounts)[resource.field]),
     guide: changed(latest?.current, latest?.recommended).includes(resource) ? [step(0, latest?.recommended)] : [],
     recommended,
     request: ofSizes(history.sizes, "size"),
-    limit: ofSizes(history.sizes, "limits"),
+    limit,
+    setting: resource === memory ? history.settings.map((s): Step => [seconds(s.changeTime), Number(s.bytes) || null]) : [],
     simulated: ofSizes(simulated, "size"),
   };
 }

@@ -2,9 +2,15 @@
 GOTESTSUM_VERSION     := v1.13.0
 # The first ClickHouse whose library can start its own TCP server.
 NATIVE_ENGINE_VERSION := 26.7.3-stable.1
+# What `make test-exporters` runs beside Debian's packages.
+MONGODB_VERSION            := 8.3.7
+MONGODB_EXPORTER_VERSION   := v0.47.2
+MEMCACHED_EXPORTER_VERSION := v0.18.0
 
 GOTESTSUM     := $(TOOLS)/gotestsum/$(GOTESTSUM_VERSION)/gotestsum
 NATIVE_ENGINE := $(TOOLS)/chdb/$(NATIVE_ENGINE_VERSION)/node_modules/$(shell awk '$$1 == "$(HOST)" {print $$2}' $(ENGINES))/libchdb.so
+DATABASES     := $(TOOLS)/databases/$(NODE_DEBIAN_SUITE)
+EXPORTERS     := $(TOOLS)/exporters/$(MONGODB_VERSION)-$(MONGODB_EXPORTER_VERSION)-$(MEMCACHED_EXPORTER_VERSION)
 NATIVE_SERVER := $(dir $(NATIVE_ENGINE))nativeserver
 
 # Property tests use a fixed seed. RAPID_SEED=0 picks a random one.
@@ -99,6 +105,13 @@ test-chart test-compat test-docs test-neighbours test-node: test-%:
 test-node-smoke: $(NODE_TOOLS)/disk.img build engine ## Run only the first of them, which needs fewer tools.
 	@$(call test_node,node) -run /redis-killed-twice $(ARGS)
 
+.PHONY: test-databases test-exporters
+test-databases: $(NODE_TOOLS)/disk.img $(DATABASES)/data.img $(STATE_METRICS) build engine ## Run PostgreSQL, MariaDB, Redis and a JVM on the real node.
+	@$(call test_node,databases) -count=1 -timeout 60m -databases $(DATABASES) -kube-state-metrics $(STATE_METRICS) -run TestDatabases $(ARGS)
+
+test-exporters: $(NODE_TOOLS)/disk.img $(DATABASES)/data.img $(EXPORTERS)/mongodb ## Check the descriptions of engines against real ones and their exporters.
+	@$(call test_node,databases) -count=1 -databases $(DATABASES) -exporters $(EXPORTERS) -run TestExporters $(ARGS)
+
 .PHONY: test-safety
 test-safety: ## Check the brake and holds under 200 sequences of restarts, outages and absent agents.
 	@$(call go_test,safety) -count=1 -timeout 60m ./internal/e2e/safety -run AbsentAgents -seeds 200
@@ -126,6 +139,15 @@ ci-tools: engine released console-deps $(GOTESTSUM) $(GOLANGCI_LINT) $(ACTIONLIN
 
 $(GOTESTSUM):
 	@GOBIN=$(@D) go install gotest.tools/gotestsum@$(GOTESTSUM_VERSION)
+
+$(DATABASES)/data.img: $(addprefix internal/e2e/node/testdata/,databases.sh Fill.java)
+	@echo "building the databases of the test node (once, 6 GB on disk)" >&2
+	@$< $(DATABASES) $(NODE_DEBIAN_SUITE) >&2
+
+$(EXPORTERS)/mongodb:
+	@GOBIN=$(@D) go install github.com/percona/mongodb_exporter@$(MONGODB_EXPORTER_VERSION)
+	@GOBIN=$(@D) go install github.com/prometheus/memcached_exporter/cmd/memcached_exporter@$(MEMCACHED_EXPORTER_VERSION)
+	@micromamba create -q -y -p $@ --override-channels -c conda-forge mongodb=$(MONGODB_VERSION)
 
 $(NATIVE_ENGINE):
 	@echo "fetching ClickHouse $(NATIVE_ENGINE_VERSION)" >&2

@@ -43,8 +43,9 @@ type cluster struct {
 	podPorts                        chan string // unused ports that are forwarded to the node
 }
 
-// startCluster starts a cluster. With the archive of an image, the node also has that image, Services and DNS.
-func startCluster(t *testing.T, image string) *cluster {
+// startCluster starts a cluster. With the archive of an image, the node also has that image, Services and DNS. Further
+// drives are given as to QEMU, and are the node's /dev/vdc and following.
+func startCluster(t *testing.T, image string, drives ...string) *cluster {
 	begin := time.Now()
 	require.NoError(t, os.MkdirAll(*logsDir, 0o755))
 	dir, err := os.MkdirTemp(*logsDir, "run-") //nolint:usetesting // it outlives a failed test
@@ -58,11 +59,11 @@ func startCluster(t *testing.T, image string) *cluster {
 	})
 	c := &cluster{
 		dir: dir, token: rand.Text(), image: image,
-		apiPort: freePort(), kubeletPort: freePort(), shellPort: freePort(), podPorts: make(chan string, 8),
+		apiPort: freePort(), kubeletPort: freePort(), shellPort: freePort(), podPorts: make(chan string, 16),
 	}
 	c.writeCredentials(t)
 	c.startControlPlane(t)
-	c.startNode(t)
+	c.startNode(t, drives)
 	if image != "" {
 		c.startServices(t)
 		c.mustShell(t, "ctr -n k8s.io images import /dev/vdc")
@@ -122,6 +123,7 @@ func (c *cluster) startControlPlane(t *testing.T) {
 		"--admission-control-config-file", writeFile(t, c.dir, "admission.yaml", readFile(t, "testdata/admission.yaml")),
 		"--bind-address=127.0.0.1", "--advertise-address=127.0.0.1", "--endpoint-reconciler-type=none", "--service-cluster-ip-range=10.96.0.0/24",
 		"--tls-cert-file=tls.crt", "--tls-private-key-file=tls.key", "--token-auth-file=tokens.csv", "--authorization-mode=RBAC",
+		"--allow-privileged", // the databases mount their drives, inside the guest
 		"--service-account-issuer=https://localhost", "--service-account-key-file=tls.key", "--service-account-signing-key-file=tls.key")
 	await(t, "the API server is ready", func() bool {
 		return c.client.CoreV1().RESTClient().Get().AbsPath("/readyz").Do(t.Context()).Error() == nil
@@ -131,13 +133,12 @@ func (c *cluster) startControlPlane(t *testing.T) {
 	start(t, c.dir, "scheduler", bin+"kube-scheduler", "--kubeconfig=admin.kubeconfig", "--secure-port=0", "--leader-elect=false")
 }
 
-func (c *cluster) startNode(t *testing.T) {
+func (c *cluster) startNode(t *testing.T, drives []string) {
 	// The host reaches the kubelet at a forwarded port, but a kubelet refuses to register a loopback address itself.
 	address := "127.0.0.1"
-	var imageDrive []string
 	if c.image != "" {
 		address = nodeIP // for pods
-		imageDrive = []string{"-drive", "format=raw,if=virtio,readonly=on,file=" + c.image}
+		drives = []string{"readonly=on,file=" + c.image}
 	}
 	_, err := c.client.CoreV1().Nodes().Create(t.Context(), &corev1.Node{
 		ObjectMeta: metav1.ObjectMeta{Name: nodeName},
@@ -169,7 +170,10 @@ func (c *cluster) startNode(t *testing.T) {
 		"-append", "console=ttyS0 loglevel=3 panic=1 log_buf_len=4M highres=off mitigations=off tsc=reliable no_timer_check nowatchdog "+
 			"norandmaps init_on_alloc=0 apparmor=0 ipv6.disable=1",
 		"-netdev", network, "-device", "virtio-net-pci,netdev=net,romfile=")
-	start(t, c.dir, "qemu", append(qemu, imageDrive...)...)
+	for _, drive := range drives {
+		qemu = append(qemu, "-drive", "format=raw,if=virtio,"+drive)
+	}
+	start(t, c.dir, "qemu", qemu...)
 	t.Cleanup(func() {
 		for name, script := range map[string]string{"kernel": "dmesg", "kubelet": "cat /var/log/kubelet.log", "containerd": "cat /var/log/containerd.log"} {
 			writeFile(t, c.dir, name+".log", c.shell(t, script))
@@ -219,7 +223,8 @@ func (c *cluster) kubectl(t *testing.T, stdin string, args ...string) string {
 	return stdout
 }
 
-// startPrometheus starts Prometheus and kube-state-metrics, and returns the URL of the former.
+// startPrometheus starts Prometheus and kube-state-metrics, and returns the URL of the former. It also scrapes the targets in the
+// files targets-*.json of the cluster's directory.
 func (c *cluster) startPrometheus(t *testing.T) string {
 	port, address := freePort(), loopback(freePort())
 	start(t, c.dir, "kube-state-metrics", *kubeStateMetrics, "--kubeconfig=admin.kubeconfig",

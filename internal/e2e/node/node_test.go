@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -30,6 +29,8 @@ var (
 	keepLogs         = flag.Bool("keep", false, "keep the logs even if all scenarios pass")
 	binary           = flag.String("tidemark", "", "binary to test")
 	kubeStateMetrics = flag.String("kube-state-metrics", "", "binary of kube-state-metrics")
+	databasesDir     = flag.String("databases", "", "directory that testdata/databases.sh has filled")
+	exportersDir     = flag.String("exporters", "", "directory with MongoDB, and the exporters that Debian lacks")
 	together         = flag.Int("together", 3, "how many scenarios share the node")
 )
 
@@ -300,9 +301,8 @@ func replicasScaleDownOneAtATime(t *testing.T, s *scenario) {
 	s.create("StatefulSet", replicas, hog("db", uses, memory(limit, limit)))
 	s.awaitPod("the last replica runs", func(p pod) bool { return p.Name == "db-2" && p.isRunning() })
 	before := s.pods.live()
-	seedHistory(t, s, &tidemarkv1.Size{CpuMillis: 50, MemoryBytes: limit << 20, Replicas: replicas}, uses)
-	start(t, s.dir, "source", slices.Concat([]string{*binary, "source", "kubernetes", "--server", s.server}, s.sourceFlags())...)
-	s.awaitWorkload()
+	seedHistory(t, s, &tidemarkv1.Size{CpuMillis: 50, MemoryBytes: limit << 20, Replicas: replicas}, uses, 0)
+	s.startSource()
 	s.startAgent()
 
 	begin := s.first("a pod is patched", func(p pod) bool { return p.limit() < limit })
@@ -324,7 +324,7 @@ func replicasScaleDownOneAtATime(t *testing.T, s *scenario) {
 }
 
 // seedHistory writes a week of steady usage.
-func seedHistory(t *testing.T, s *scenario, size *tidemarkv1.Size, uses int64) {
+func seedHistory(t *testing.T, s *scenario, size *tidemarkv1.Size, uses, cache int64) {
 	client, err := tidemark.NewClient(s.server, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	require.NoError(t, err)
 	defer client.Close()
@@ -341,7 +341,8 @@ func seedHistory(t *testing.T, s *scenario, size *tidemarkv1.Size, uses int64) {
 	for at := begin; time.Since(at) > slot; at = at.Add(slot) {
 		slots = append(slots, &tidemarkv1.UsageSlot{
 			Service: s.service, StartTime: timestamppb.New(at), MemoryBytes: uses << 20, MemoryReplicas: replicas,
-			CpuMillis: 10, CpuTotalMillis: 10 * int64(replicas), CpuReplicas: replicas,
+			PageCacheBytes: new(cache << 20),
+			CpuMillis:      10, CpuTotalMillis: 10 * int64(replicas), CpuReplicas: replicas,
 		})
 	}
 	usage, err := client.WriteUsage(t.Context(), &tidemarkv1.WriteUsageRequest{Slots: slots})
@@ -352,7 +353,7 @@ func seedHistory(t *testing.T, s *scenario, size *tidemarkv1.Size, uses int64) {
 func missingRequestsAreExplained(t *testing.T, s *scenario) {
 	s.upKubernetes()
 	s.startAgent()
-	seedHistory(t, s, &tidemarkv1.Size{Replicas: 1}, 100)
+	seedHistory(t, s, &tidemarkv1.Size{Replicas: 1}, 100, 0)
 	before := s.run("Deployment", hog("db", 100, "{}"))
 	s.awaitWorkload()
 	var answer tidemarkv1.Recommendation

@@ -77,6 +77,13 @@ func debian(program string, args ...string) []string {
 	return slices.Concat([]string{libraries + "/ld-linux-x86-64.so.2", "--library-path", libraries, *toolsDir + "/debian/usr/bin/" + program}, args)
 }
 
+// inside returns the command line for a program that testdata/databases.sh has unpacked. Variables of the environment may come first.
+func inside(args ...string) []string {
+	return slices.Concat([]string{
+		"/usr/bin/unshare", "--map-user=999", "--map-group=999", "--root=" + *databasesDir + "/root", "/usr/bin/env", "PATH=/usr/bin:/usr/sbin", "TMPDIR=/tmp",
+	}, args)
+}
+
 var (
 	firstPort = 23000 + rand.IntN(8000) // below the ports that outgoing connections could take meanwhile
 	usedPorts atomic.Int32

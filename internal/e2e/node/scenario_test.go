@@ -29,6 +29,7 @@ type scenario struct {
 	service   string
 	server    string // Tidemark's address
 	pods      *podHistory
+	volumes   string // of its pods beside "need", each after a comma
 }
 
 func newScenario(t *testing.T, c *cluster, name string) *scenario {
@@ -103,8 +104,14 @@ func (s *scenario) upKubernetes(flags ...string) {
 	s.up(slices.Concat([]string{"--kubernetes"}, s.sourceFlags(), flags)...)
 }
 
+// startSource starts the Kubernetes source by itself, as after history has been written, and waits until it has found the workload.
+func (s *scenario) startSource() {
+	start(s.t, s.dir, "source", slices.Concat([]string{*binary, "source", "kubernetes", "--server", s.server}, s.sourceFlags())...)
+	s.awaitWorkload()
+}
+
 // startAgent starts the agent with the example's permissions and webhook.
-func (s *scenario) startAgent() (stop func()) {
+func (s *scenario) startAgent(flags ...string) (stop func()) {
 	address, name := loopback(freePort()), s.namespace+"-agent"
 	documents := strings.Split(s.example(checkout, "admission.yaml"), "\n---\n")
 	for i, document := range documents {
@@ -113,7 +120,7 @@ func (s *scenario) startAgent() (stop func()) {
 		}
 	}
 	s.apply(strings.Join(documents, "\n---\n"))
-	stop = s.startAgentOf(*binary, checkout, "--namespace", s.namespace, "--admission-listen", address, "--admission-config", name)
+	stop = s.startAgentOf(*binary, checkout, append(flags, "--namespace", s.namespace, "--admission-listen", address, "--admission-config", name)...)
 	await(s.t, "the agent has published its certificate", func() bool {
 		config, err := s.cluster.client.AdmissionregistrationV1().MutatingWebhookConfigurations().Get(s.t.Context(), name, metav1.GetOptions{})
 		return err == nil && len(config.Webhooks[0].ClientConfig.CABundle) > 0

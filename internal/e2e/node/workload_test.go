@@ -46,9 +46,9 @@ spec:
       dnsPolicy: Default
       automountServiceAccountToken: false
       terminationGracePeriodSeconds: 2
-      volumes: [{name: need, hostPath: {path: /need/%[2]s, type: DirectoryOrCreate}}]
+      volumes: [{name: need, hostPath: {path: /need/%[2]s, type: DirectoryOrCreate}}%[5]s]
       containers: [%[4]s]
-`, kind, s.namespace, replicas, strings.Join(containers, ", ")))
+`, kind, s.namespace, replicas, strings.Join(containers, ", "), s.volumes))
 }
 
 // run creates the workload with one replica, and waits until that runs and Tidemark knows it.

@@ -95,7 +95,7 @@ spec:
 	var slots []recommender.Slot
 	for start := time.Now().Add(-4 * 24 * time.Hour).Truncate(recommender.SlotLength); start.Before(time.Now()); start = start.Add(recommender.SlotLength) {
 		slots = append(slots, recommender.Slot{
-			Start: start.Unix(), CPUMillis: 100, CPUTotalMillis: 200, MemoryBytes: 200 << 20, CPUReplicas: 20, MemoryReplicas: 20,
+			Start: start.Unix(), CPUMillis: 100, CPUTotalMillis: 200, MemoryBytes: 200 << 20, CPUReplicas: 20, MemoryReplicas: 20, CacheKnown: true,
 		})
 	}
 	require.NoError(t, l.Stack.DB.SaveUsage(t.Context(), map[string][]recommender.Slot{Service: slots}))

@@ -84,7 +84,7 @@ func TestUp(t *testing.T) {
 	workloads := make([]prometheustest.Workload, count)
 	for i := range workloads {
 		workloads[i] = prometheustest.Workload{
-			Namespace: fmt.Sprintf("team-%d", i%7), Name: fmt.Sprintf("db-%d", i), Kind: []string{"StatefulSet", "Deployment"}[i%2],
+			Namespace: fmt.Sprintf("team-%d", i%7), Name: fmt.Sprintf("db-%d", i), Kind: []string{"Deployment", "StatefulSet"}[i%2],
 			Replicas: 1, CPU: 4, Memory: 8 * gib, UsedCPU: 1, UsedMemory: float64(1+i%7) * gib,
 			Started: time.Now().AddDate(0, 0, -30), OldKubelet: true,
 		}
@@ -119,6 +119,7 @@ func TestUp(t *testing.T) {
 		require.InDelta(t, 1250, r.GetTarget().GetCpuMillis(), 250, "%s: %s", w.Name, r.GetReasons())
 	}
 	require.Less(t, first["team-0/db-0"].GetTarget().GetMemoryBytes(), int64(2*gib))
+	require.EqualValues(t, 8*gib, first["team-1/db-1"].GetTarget().GetMemoryBytes(), "the working set alone does not show a database's page cache")
 
 	began = time.Now()
 	cluster.Change(0, func(w *prometheustest.Workload) { w.Killed = began })

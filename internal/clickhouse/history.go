@@ -53,11 +53,11 @@ func (db *DB) Histories(ctx context.Context, services []string, now time.Time) (
 	}
 	for batch := range slices.Chunk(services, perQuery) {
 		names := quoteTexts(batch)
-		reads, readCtx := errgroup.WithContext(ctx)
+		var reads errgroup.Group // a failure cancels no other read, as that would close its connection
 		for _, read := range []func(context.Context, *histories, string) error{
 			db.readUsage, db.readSizes, db.readSignals, db.readAdvice, db.readTrouble, db.readSettings,
 		} {
-			reads.Go(func() error { return read(readCtx, &h, names) })
+			reads.Go(func() error { return read(ctx, &h, names) })
 		}
 		if err := reads.Wait(); err != nil {
 			return nil, err

@@ -1,6 +1,9 @@
 package kube
 
-import "time"
+import (
+	"cmp"
+	"time"
+)
 
 // CacheFilter picks the measurements of one container's page cache that are worth a row: the first of each hour, and those that differ
 // from the last row by more than 5 %. The hourly one tells a cache that stays the same from one that nobody measures.
@@ -24,8 +27,8 @@ const (
 	thrashingTime     = 45 * time.Second
 	fullLimit         = 0.9
 	minMemoryPressure = 0.001 // of the time; it falls as things get worse, because the container then mostly waits for the disk
-	minIOPressure     = 0.05
-	minReadRate       = 20 // per second
+	minIOPressure     = 0.05  // of the time, or of its CPU time if that is less: one that is short of CPU too gets to read less
+	minReadRate       = 20    // per second
 	maxReadBytes      = 32 << 10
 )
 
@@ -68,7 +71,8 @@ func (d *ThrashingDetector) Add(load DiskLoad) (readsPerCPUSecond float64, thras
 	if sum.Seconds < thrashingTime.Seconds() {
 		return 0, false
 	}
-	thrashes = sum.MemoryWaitSeconds > minMemoryPressure*sum.Seconds && sum.IOWaitSeconds >= minIOPressure*sum.Seconds
+	workSeconds := min(sum.Seconds, cmp.Or(sum.CPUSeconds, sum.Seconds))
+	thrashes = sum.MemoryWaitSeconds > minMemoryPressure*sum.Seconds && sum.IOWaitSeconds >= minIOPressure*workSeconds
 	if thrashes && sum.CPUSeconds > 0 {
 		readsPerCPUSecond = sum.Reads / sum.CPUSeconds
 	}

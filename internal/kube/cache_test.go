@@ -24,6 +24,7 @@ func TestOnlyThrashingIsReported(t *testing.T) {
 		"writes":                 {func(_ int, l *kube.DiskLoad) { l.Reads, l.ReadBytes = 10, 8<<10 }, 0},
 		"bursts":                 {func(step int, l *kube.DiskLoad) { l.Reads *= float64(step % 3) }, 0},
 		"pressure that varies":   {func(step int, l *kube.DiskLoad) { l.IOWaitSeconds *= float64(step % 3) }, 4},
+		"short of CPU too":       {func(_ int, l *kube.DiskLoad) { l.IOWaitSeconds = 0.55 }, 4}, // 3.7 % of the time, as on a busy node
 		"no limit":               {func(_ int, l *kube.DiskLoad) { l.LimitBytes = 0 }, 0},
 		"a limit that is over":   {func(_ int, l *kube.DiskLoad) { l.UsageBytes *= 2 }, 0},
 	} {

@@ -12,8 +12,11 @@ import (
 
 	admissionv1 "k8s.io/api/admission/v1"
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/runtime"
 
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
 	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/kube/operator"
 )
 
 const (
@@ -28,13 +31,6 @@ type admission struct {
 
 	certificate atomic.Pointer[certificate]
 	registered  atomic.Bool // the API server trusts the certificate
-}
-
-// jsonPatch is one operation of RFC 6902.
-type jsonPatch struct {
-	Op    string `json:"op"`
-	Path  string `json:"path"`
-	Value any    `json:"value"`
 }
 
 func (a *admission) isRegistered() bool { return a != nil && a.registered.Load() }
@@ -79,7 +75,8 @@ func (a *admission) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // mutate returns the patch for a new pod, or nil.
 func (a *admission) mutate(ctx context.Context, request *admissionv1.AdmissionRequest) ([]byte, error) {
-	if request.Kind.Kind != "Pod" || request.Operation != admissionv1.Create || !a.covers(request.Namespace) || isStopped(a.paused()) {
+	_, pause := a.status()
+	if request.Kind.Kind != "Pod" || request.Operation != admissionv1.Create || !a.covers(request.Namespace) || plan.IsStopped(pause) {
 		return nil, nil
 	}
 	var pod corev1.Pod
@@ -87,38 +84,34 @@ func (a *admission) mutate(ctx context.Context, request *admissionv1.AdmissionRe
 		return nil, err
 	}
 	pod.Namespace = request.Namespace
-	key, ok := a.actuator.Operators.ownerOf(&pod)
-	if !ok || pod.Spec.Resources != nil {
+	key := a.actuator.Operators.ownerOf(&pod)
+	if key.kind == "" || pod.Spec.Resources != nil || !a.mayHaveNotes(key) {
 		return nil, nil
 	}
-	w, err := a.readWorkload(ctx, key)
-	if err != nil || w == nil || w.optedOut() || !w.owns(&pod) {
+	// The workload's controller may have seen a new template or a restored size before the agent's caches have.
+	w, err := a.actuator.getWorkload(ctx, key)
+	if err != nil || w.OptedOut() || !w.Owns(&pod) {
 		return nil, err
 	}
-	var patches []jsonPatch
+	var patch []operator.Operation
 	for _, container := range kube.LongRunning(&pod.Spec) {
-		note := w.noteOf(container.Name)
-		if note == nil || !note.FromTemplate(container.Resources) {
-			continue
-		}
-		if gets := overlay(container.Resources, note.Size); !sameSize(gets, container.Resources) {
-			field, index := containerPath(&pod.Spec, container.Name)
-			patches = append(patches, jsonPatch{"add", fmt.Sprintf("/spec/%s/%d/resources", field, index), gets})
+		if gets, differs := w.Admit(container); differs {
+			list, index := plan.ContainerPath(&pod.Spec, container.Name)
+			patch = append(patch, operator.Operation{Op: "add", Path: fmt.Sprintf("/spec/%s/%d/resources", list, index), Value: gets})
 		}
 	}
-	if len(patches) == 0 {
+	if len(patch) == 0 {
 		return nil, nil
 	}
-	return json.Marshal(patches)
+	return json.Marshal(patch)
 }
 
-// readWorkload returns nil if the cache shows that a workload has no notes. Otherwise it asks the API server: the workload's
-// controller may have seen a new template or a restored size before the agent has.
-func (a *admission) readWorkload(ctx context.Context, key workloadKey) (*workload, error) {
-	if namespace := a.namespace(key.namespace); namespace.isSynced() && !key.isCustom() {
-		if w, err := namespace.getWorkload(ctx, key); err != nil || len(w.notedContainers()) == 0 {
-			return nil, err
-		}
+// mayHaveNotes returns false if the caches show that a workload has no notes.
+func (k *Controller) mayHaveNotes(key workloadKey) bool {
+	c := k.cachesOf(key.namespace)
+	if c == nil || c.informers[builtInKinds[key.kind]] == nil {
+		return true
 	}
-	return a.actuator.getWorkload(ctx, key)
+	object, ok, _ := c.informers[builtInKinds[key.kind]].GetByKey(key.path())
+	return ok && len(plan.NewWorkload(object.(runtime.Object)).NotedContainers()) > 0
 }

@@ -18,6 +18,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/client-go/util/cert"
 
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
 	"github.com/tidemark-project/tidemark/internal/input/secretfile"
 	"github.com/tidemark-project/tidemark/internal/kube/watch"
 )
@@ -112,19 +113,16 @@ func (a *admission) maintainBundle(ctx context.Context) error {
 			err = a.publish(ctx, object.(*registrationv1.MutatingWebhookConfiguration).DeepCopy())
 		}
 		a.registered.Store(err == nil)
-		delay := blockedInterval
+		delay := plan.BlockedInterval
 		if err == nil {
-			delay = never
+			delay = plan.Never
 			a.options.Monitor.SetProblem("admission", nil)
 			a.options.Monitor.SetReady() // the Service must reach the webhook while the server is away, too
 		} else if !apierrors.IsConflict(err) {
 			a.actuator.Logger.WarnContext(ctx, "the admission webhook is off", "error", err)
 			a.options.Monitor.SetProblem("admission", fmt.Errorf("the admission webhook is off: %w", err))
 		}
-		select {
-		case <-time.After(time.Second): // in case something else keeps resetting the caBundle
-		case <-ctx.Done():
-		}
+		sleep(ctx, time.Second) // in case something else keeps resetting the caBundle
 		select {
 		case <-changed:
 		case <-time.After(delay):

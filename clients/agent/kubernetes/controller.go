@@ -3,7 +3,10 @@ package kubernetes
 import (
 	"context"
 	"errors"
+	"fmt"
+	"maps"
 	"net"
+	"runtime/debug"
 	"slices"
 	"sync"
 	"time"
@@ -11,15 +14,15 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/protobuf/proto"
-	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/types"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	utilwait "k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/client-go/util/workqueue"
 
 	"github.com/tidemark-project/tidemark/clients/agent"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
 	"github.com/tidemark-project/tidemark/clients/monitor"
 	"github.com/tidemark-project/tidemark/internal/model"
-	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -55,43 +58,31 @@ type Controller struct {
 	recommendations cache.ThreadSafeStore // the latest of each service
 	queue           workqueue.TypedDelayingInterface[workloadKey]
 	groups          workqueue.TypedDelayingInterface[string] // services that have any
-	cgroups         cgroups
+	cgroups         *plan.Cgroups
 	admission       *admission // nil without a webhook
 	actions         *prometheus.CounterVec
-	started         time.Time
-	paused          func() agent.Pause
 	newNamespace    chan struct{}
 
 	mu         sync.Mutex
+	started    time.Time
+	paused     func() agent.Pause
 	namespaces map[string]*namespace
 	workloads  map[string]*workloadState // by path
 }
 
-// workloadState makes changes of a workload take turns, and holds what is remembered between them.
+// workloadState makes the steps for a workload take turns, and holds what is remembered between them.
 type workloadState struct {
 	users int // guarded by Controller.mu
 
-	mu         sync.Mutex
-	containers map[containerID]*containerState
+	mu       sync.Mutex
+	services map[serviceID]serviceState
 }
 
-type containerID struct{ kind, name string }
+type serviceID struct{ kind, container string }
 
-type containerState struct {
-	applyingUntil time.Time // by when the agent calls Apply again
-	missingSince  time.Time // since when a pod is missing
-	wasNoted      bool
-	replaced      int32     // how many pods were replaced
-	replacedFor   time.Time // for the note of this time
-	lastError     error
-}
-
-func (s *workloadState) container(c *change) *containerState {
-	id := containerID{c.workload.kind, c.container}
-	if s.containers[id] == nil {
-		s.containers[id] = &containerState{}
-	}
-	return s.containers[id]
+type serviceState struct {
+	history plan.History
+	pending *tidemarkv1.Size // the target of a change that has begun and has no outcome yet
 }
 
 // NewController returns a Controller, which the agent runs.
@@ -105,7 +96,9 @@ func NewController(actuator *Actuator, options Options) *Controller {
 		}, cache.Indices{}),
 		queue:        workqueue.NewTypedDelayingQueue[workloadKey](),
 		groups:       workqueue.NewTypedDelayingQueue[string](),
-		cgroups:      cgroups{stale: map[types.UID]*cgroup{}},
+		cgroups:      plan.NewCgroups(),
+		started:      time.Now(),
+		paused:       func() agent.Pause { return agent.NotPaused },
 		newNamespace: make(chan struct{}, 1),
 		namespaces:   map[string]*namespace{},
 		workloads:    map[string]*workloadState{},
@@ -128,7 +121,9 @@ func NewController(actuator *Actuator, options Options) *Controller {
 
 // Run watches the cluster and serves the webhook until ctx ends. It must be called once.
 func (k *Controller) Run(ctx context.Context, paused func() agent.Pause) error {
+	k.mu.Lock()
 	k.started, k.paused = time.Now(), paused
+	k.mu.Unlock()
 	group, ctx := errgroup.WithContext(ctx)
 	context.AfterFunc(ctx, k.queue.ShutDown)
 	group.Go(func() error { return k.runNamespaces(ctx) })
@@ -136,6 +131,12 @@ func (k *Controller) Run(ctx context.Context, paused func() agent.Pause) error {
 	if k.admission != nil {
 		group.Go(func() error { return k.admission.serve(ctx) })
 		group.Go(func() error { return k.admission.register(ctx) })
+	}
+	for _, kind := range k.actuator.Operators.enabled() {
+		group.Go(func() error {
+			k.awaitInstalled(ctx, kind)
+			return nil
+		})
 	}
 	for range reconcileWorkers {
 		group.Go(func() error { return k.work(ctx) })
@@ -149,19 +150,24 @@ func (k *Controller) work(ctx context.Context) error {
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		if again := k.reconcile(ctx, key); again != never {
-			k.queue.AddAfter(key, again)
+		again := 5 * plan.PollInterval
+		err := k.withWorkload(ctx, key, func(ctx context.Context, state *workloadState) (err error) {
+			again, err = k.reconcile(ctx, key, state)
+			return err
+		})
+		if err != nil {
+			k.actuator.Logger.WarnContext(ctx, "cannot look after a workload", "namespace", key.namespace, "name", key.name, "error", err)
+		}
+		if again != plan.Never {
+			k.queue.AddAfter(key, utilwait.Jitter(again, 0.25))
 		}
 		k.queue.Done(key)
 	}
 }
 
 func (k *Controller) enqueue(key workloadKey) {
-	if !k.actuator.DryRun && key.isCustom() && k.actuator.Operators.hasWorkloadKind(key.kind) {
-		k.queue.Add(key)
-	}
-	for _, kind := range []string{statefulSetKind, deploymentKind} {
-		if !k.actuator.DryRun && (key.kind == "" || key.kind == kind) {
+	for _, kind := range key.kinds() {
+		if !k.actuator.DryRun && key.name != "" && k.actuator.supports(kind) {
 			k.queue.Add(workloadKey{key.namespace, kind, key.name})
 		}
 	}
@@ -206,26 +212,42 @@ func (k *Controller) latest(service string) *tidemarkv1.Recommendation {
 	return r
 }
 
-func (k *Controller) recommendationsOf(key workloadKey) []*tidemarkv1.Recommendation {
-	items, _ := k.recommendations.ByIndex(byWorkload, key.path()) // fails only for an unknown index
-	var found []*tidemarkv1.Recommendation
+// recommendationsOf returns the latest recommendations that may be applied to a workload, by container.
+func (k *Controller) recommendationsOf(w *plan.Workload) map[string]*tidemarkv1.Recommendation {
+	items, _ := k.recommendations.ByIndex(byWorkload, keyOf(w).path()) // It fails only for an unknown index.
+	found := map[string]*tidemarkv1.Recommendation{}
 	for _, item := range items {
 		r := item.(*tidemarkv1.Recommendation)
-		if kind := k.actuator.locate(r).kind; kind == "" || kind == key.kind {
-			found = append(found, r)
+		container, err := k.actuator.containerFor(w, r)
+		if err == nil && k.checkCluster(r) == nil && slices.Contains(k.actuator.locate(r).kinds(), w.Kind) {
+			found[container] = r
 		}
 	}
 	return found
 }
 
-// isHeld reports whether the server holds back all changes of a service.
-func isHeld(r *tidemarkv1.Recommendation) bool {
-	return slices.ContainsFunc(r.GetReasons(), func(r *tidemarkv1.Reason) bool { return reason.IsHold(r.GetCode()) })
+// describe adds what only a Controller knows to a snapshot.
+func (k *Controller) describe(s *plan.Snapshot) {
+	s.Cgroups = k.cgroups.Stale()
+	s.Agent.Started, s.Agent.Pause = k.status()
+	if k.admission != nil {
+		s.Agent.Webhook = plan.WebhookStarting
+	}
+	if k.admission.isRegistered() {
+		s.Agent.Webhook = plan.WebhookRegistered
+	}
+	for container, r := range k.recommendationsOf(s.Workload) {
+		if _, isSidecar := model.MainService(r.GetService(), r.GetWorkload()); !isSidecar {
+			s.Main = container
+		}
+	}
 }
 
-// isStopped reports whether a person has paused the agent.
-func isStopped(pause agent.Pause) bool {
-	return pause == agent.PausedByToggle || pause == agent.PausedByStopFile
+// status returns when the Controller has started, and why the agent is paused. Apply may be called before Run.
+func (k *Controller) status() (time.Time, agent.Pause) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.started, k.paused()
 }
 
 // Apply implements agent.Actuator.
@@ -235,45 +257,116 @@ func (k *Controller) Apply(ctx context.Context, r *tidemarkv1.Recommendation) (*
 }
 
 // ApplyWithLimits takes the next step towards the target of a recommendation, like Actuator.Apply.
-func (k *Controller) ApplyWithLimits(ctx context.Context, r *tidemarkv1.Recommendation) (*tidemarkv1.Size, *tidemarkv1.Limits, error) {
+func (k *Controller) ApplyWithLimits(ctx context.Context, r *tidemarkv1.Recommendation) (size *tidemarkv1.Size, limits *tidemarkv1.Limits, err error) {
 	if err := k.checkCluster(r); err != nil {
 		return nil, nil, err
 	}
 	key := k.actuator.locate(r)
 	k.namespace(key.namespace).awaitFirstList(ctx)
-	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
-	defer cancel()
-	state := k.lock(key)
-	defer k.unlock(key, state)
+	err = k.withWorkload(ctx, key, func(ctx context.Context, state *workloadState) (err error) {
+		size, limits, err = k.apply(ctx, r, state)
+		return err
+	})
+	return size, limits, err
+}
 
+func (k *Controller) apply(ctx context.Context, r *tidemarkv1.Recommendation, state *workloadState) (*tidemarkv1.Size, *tidemarkv1.Limits, error) {
 	if len(r.GetGroups()) > 0 {
-		if latest := k.latest(r.GetService()); isHeld(latest) || !model.SameGroupTargets(latest, r) {
-			return nil, nil, wait(blockedInterval, "a newer recommendation holds its groups, or has other targets for them")
+		if latest := k.latest(r.GetService()); plan.IsHeld(latest) || !model.SameGroupTargets(latest, r) {
+			return nil, nil, wait(plan.BlockedInterval, "a newer recommendation holds its groups, or has other targets for them")
 		}
 		return nil, nil, k.actuator.applyGroups(ctx, r)
 	}
-	c, err := k.actuator.inspect(ctx, k.actuator, r)
+	s, err := k.actuator.newStep(ctx, k, r)
 	if err != nil {
 		return nil, nil, err
 	}
 	// The lock and the reads may have taken a while.
 	if latest := k.latest(r.GetService()); latest.GetRevision() > r.GetRevision() {
-		if isHeld(latest) {
-			return nil, nil, wait(blockedInterval, "its changes are on hold")
+		if plan.IsHeld(latest) {
+			return nil, nil, wait(plan.BlockedInterval, "its changes are on hold")
 		}
 		if model.Differs(latest.GetTarget(), r.GetTarget()) {
-			return nil, nil, wait(blockedInterval, "a newer recommendation has another target")
+			return nil, nil, wait(plan.BlockedInterval, "a newer recommendation has another target")
 		}
-		c.recommendation = proto.CloneOf(r)
-		c.recommendation.Disruption = min(r.GetDisruption(), latest.GetDisruption())
+		s.Recommendation = proto.CloneOf(r)
+		s.Recommendation.Disruption = min(r.GetDisruption(), latest.GetDisruption())
 	}
-	c.controller, c.state = k, state.container(c)
-	size, limits, err := c.apply(ctx)
-	c.state.applyingUntil = time.Time{}
-	if next, ok := errors.AsType[*agent.Error](err); ok && !isRefused(err) {
-		c.state.applyingUntil = time.Now().Add(next.RetryAfter + pollInterval)
+	id := serviceID{s.Workload.Kind, s.Container}
+	s.History = state.services[id].history
+	size, limits, err := s.apply(ctx)
+	next := serviceState{history: s.History}
+	if err != nil && !isRefused(err) {
+		next.pending = r.GetTarget()
 	}
+	state.services[id] = next
 	return size, limits, err
+}
+
+// reconcile takes a step for each service of a workload after an event, and returns when to do so again without one.
+func (k *Controller) reconcile(ctx context.Context, key workloadKey, state *workloadState) (time.Duration, error) {
+	services, err := k.findServices(ctx, key)
+	if err != nil {
+		return 5 * plan.PollInterval, err
+	}
+	if len(services) == 0 {
+		maps.DeleteFunc(state.services, func(id serviceID, _ serviceState) bool { return id.kind == key.kind })
+	}
+	again := plan.Never
+	var failures, problems, warnings error
+	for _, service := range services {
+		id, s := serviceID{key.kind, service.Container}, k.actuator.stepFor(k, service)
+		pending := state.services[id].pending
+		if pending != nil && !model.Differs(pending, service.Recommendation.GetTarget()) {
+			s.Mode = plan.Pending
+		}
+		s.History = state.services[id].history
+		action, err := s.run(ctx)
+		state.services[id] = serviceState{s.History, pending}
+		if err != nil {
+			failures, action.Delay = errors.Join(failures, err), 5*plan.PollInterval
+		}
+		again = min(again, action.Delay)
+		problems, warnings = s.join(problems, action.Problem), s.join(warnings, action.Warning)
+	}
+	k.options.Monitor.SetProblem(fmt.Sprint(key), problems)
+	k.options.Monitor.SetWarning(fmt.Sprint(key), warnings)
+	return again, failures
+}
+
+// join adds what people should know of the container, if anything, to what they should know of its workload.
+func (s *step) join(others error, text string) error {
+	switch {
+	case text == "":
+		return others
+	case others == nil:
+		return fmt.Errorf("%s, container %s: %s", s.Workload, s.Container, text)
+	default:
+		return fmt.Errorf("%w; container %s: %s", others, s.Container, text)
+	}
+}
+
+// findServices returns the containers of a workload that have a recommendation or a note, from the caches.
+func (k *Controller) findServices(ctx context.Context, key workloadKey) (services []plan.Service, err error) {
+	from := k.cachesOf(key.namespace)
+	if from == nil {
+		return nil, nil
+	}
+	w, err := from.getWorkload(ctx, key)
+	if apierrors.IsNotFound(err) || isRefused(err) || err == nil && (w.IsAsleep() || w.CheckOwnership() != nil) { // Apply reports a refusal.
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	pods, err := from.listPods(ctx, w)
+	recommendations := k.recommendationsOf(w)
+	containers := slices.AppendSeq(w.NotedContainers(), maps.Keys(recommendations))
+	slices.Sort(containers)
+	for _, container := range slices.Compact(containers) {
+		services = append(services, plan.Service{Workload: w, Container: container, Pods: pods, Recommendation: recommendations[container]})
+	}
+	return services, err
 }
 
 // Size returns what a service has, or nil if a source reports that. New pods that are about to get the noted size do not count.
@@ -286,35 +379,41 @@ func (k *Controller) Size(ctx context.Context, service string) (*tidemarkv1.Size
 	if err := k.checkCluster(r); err != nil || r == nil || namespace == nil {
 		return nil, err
 	}
-	select {
-	case <-namespace.started:
-	case <-ctx.Done():
-		return nil, ctx.Err()
-	}
-	if !namespace.isSynced() {
-		c, err := k.actuator.inspect(ctx, k.actuator, r)
-		if err != nil {
-			return nil, err
-		}
-		return c.smallestSize(), nil
-	}
-	if k.actuator.reportedWorkload(r) != nil {
+	namespace.awaitFirstList(ctx)
+	switch from := namespace.caches.Load(); {
+	case from == nil:
+		return k.actuator.smallestSize(ctx, k.actuator, r, plan.Agent{})
+	case k.actuator.reportedWorkload(r) != nil:
 		return nil, nil
+	default:
+		return k.actuator.smallestSize(ctx, from, r, plan.Agent{Started: namespace.followed})
 	}
-	c, err := k.actuator.inspect(ctx, namespace, r)
-	if err != nil {
-		return nil, err
-	}
-	c.pods = slices.DeleteFunc(c.pods, func(pod corev1.Pod) bool { return c.awaitsNote(&pod) })
-	return c.smallestSize(), nil
 }
 
-// lock waits until no other step for a workload is under way. A step is a few requests, and never waits for pods.
+// withWorkload takes a step when no other for the workload is under way. A step is a few requests, and never waits for pods. If it
+// panics, that is an error of this workload alone.
+func (k *Controller) withWorkload(ctx context.Context, key workloadKey, step func(context.Context, *workloadState) error) (err error) {
+	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
+	defer cancel()
+	state := k.lock(key)
+	defer k.unlock(key, state)
+	defer func() {
+		var problem error
+		if cause := recover(); cause != nil {
+			err = fmt.Errorf("the agent has panicked at the workload %s, which is a bug: %v", key.path(), cause)
+			problem = err
+			k.actuator.Logger.ErrorContext(ctx, "recovered from a panic", "error", err, "stack", string(debug.Stack()))
+		}
+		k.options.Monitor.SetProblem("panic at "+key.path(), problem)
+	}()
+	return step(ctx, state)
+}
+
 func (k *Controller) lock(key workloadKey) *workloadState {
 	k.mu.Lock()
 	state := k.workloads[key.path()]
 	if state == nil {
-		state = &workloadState{containers: map[containerID]*containerState{}}
+		state = &workloadState{services: map[serviceID]serviceState{}}
 		k.workloads[key.path()] = state
 	}
 	state.users++
@@ -328,7 +427,7 @@ func (k *Controller) unlock(key workloadKey, state *workloadState) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	state.users--
-	if state.users == 0 && len(state.containers) == 0 {
+	if state.users == 0 && len(state.services) == 0 {
 		delete(k.workloads, key.path())
 	}
 }

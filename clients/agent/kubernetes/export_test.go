@@ -62,12 +62,14 @@ func (p *Probe) Enqueue(namespace, name string) {
 
 // Versions returns the resource versions of the cached pods and workloads of a namespace, or nil until they are listed.
 func (p *Probe) Versions(namespace string) (versions []string) {
-	n := p.controller.namespace(namespace)
-	if !n.isSynced() {
+	c := p.controller.cachesOf(namespace)
+	if c == nil {
 		return nil
 	}
-	for _, object := range slices.Concat(n.pods.List(), n.workloads[statefulSetKind].List(), n.workloads[deploymentKind].List()) {
-		versions = append(versions, object.(metav1.Object).GetResourceVersion())
+	for _, informer := range c.informers {
+		for _, object := range informer.List() {
+			versions = append(versions, object.(metav1.Object).GetResourceVersion())
+		}
 	}
 	slices.Sort(versions)
 	return versions

@@ -17,6 +17,7 @@ import (
 	"k8s.io/client-go/dynamic"
 
 	"github.com/tidemark-project/tidemark/clients/agent"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
@@ -48,9 +49,10 @@ type copier interface {
 // groupChange is one attempt to bring the groups of a service in line with its plan. Names follow from the plan, so a step that
 // is repeated after a crash finds what the first one has made.
 type groupChange struct {
-	*change
+	*Actuator
 	copier
 
+	service plan.Service
 	base    *unstructured.Unstructured // owns the copies
 	objects dynamic.ResourceInterface
 }
@@ -74,20 +76,16 @@ func (a *Actuator) inspectGroups(ctx context.Context, r *tidemarkv1.Recommendati
 	if a.Dynamic == nil {
 		return nil, refuse("its policy has groups, and the actuator has no dynamic client")
 	}
-	w, err := a.findWorkload(ctx, a, a.locate(r))
+	service, err := a.findService(ctx, a, r)
 	if err != nil {
 		return nil, err
 	}
-	container, err := a.containerFor(w, r)
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w", w, err)
-	}
-	c := &groupChange{change: a.newChange(w, container, nil, r)}
-	owner := metav1.GetControllerOfNoCopy(&w.ObjectMeta)
+	c, w := &groupChange{Actuator: a, service: service}, service.Workload
+	owner := metav1.GetControllerOfNoCopy(w)
 	switch {
 	case owner != nil && owner.APIVersion == tidbClusters.GroupVersion().String() && owner.Kind == "TidbCluster":
 		err = c.findTidbCluster(ctx, owner)
-	case w.kind == deploymentKind:
+	case w.Kind == plan.Deployment:
 		err = c.findDeployment(ctx)
 	default:
 		err = refuse("groups are copies of a Deployment, or of the TiKV or TiDB of a TidbCluster: remove them from its policy")
@@ -106,7 +104,7 @@ func explainForbidden(err error) error {
 }
 
 func (c *groupChange) nameOf(g *tidemarkv1.Group) string {
-	return kube.GroupName(c.workload.Name, g.GetName())
+	return kube.GroupName(c.service.Workload.Name, g.GetName())
 }
 
 func (c *groupChange) describeGroupError(g *tidemarkv1.Group, err error) error {
@@ -114,7 +112,7 @@ func (c *groupChange) describeGroupError(g *tidemarkv1.Group, err error) error {
 	case err == nil:
 		return nil
 	case apierrors.IsConflict(err), apierrors.IsAlreadyExists(err):
-		err = wait(pollInterval, "it has just been changed")
+		err = wait(plan.PollInterval, "it has just been changed")
 	case apierrors.IsInvalid(err):
 		err = refuse("%w", err)
 	}
@@ -134,9 +132,27 @@ func (c *groupChange) findCopy(ctx context.Context, g *tidemarkv1.Group) (*unstr
 	case !metav1.IsControlledBy(object, c.base) || object.GetLabels()[labelname.Group] != g.GetName():
 		return nil, refuse("%w", errForeign)
 	case object.GetDeletionTimestamp() != nil:
-		return nil, wait(blockedInterval, "it is being deleted")
+		return nil, wait(plan.BlockedInterval, "it is being deleted")
 	}
-	return object, (&workload{ObjectMeta: metav1.ObjectMeta{Annotations: object.GetAnnotations()}}).checkOwnership()
+	return object, checkOwnership(object)
+}
+
+// checkOwnership returns an error if an object is not the agent's to change.
+func checkOwnership(object metav1.Object) error {
+	w := plan.Workload{ObjectMeta: metav1.ObjectMeta{Annotations: object.GetAnnotations(), DeletionTimestamp: object.GetDeletionTimestamp()}}
+	if err := w.CheckOwnership(); err != nil {
+		return refuse("%w", err)
+	}
+	return nil
+}
+
+// changed records a write and ends the step. The next one follows after the delay.
+func (c *groupChange) changed(ctx context.Context, delay time.Duration, format string, args ...any) error {
+	c.record(ctx, c.service.Workload, plan.Scaled, fmt.Sprintf(format, args...))
+	if c.DryRun {
+		return nil
+	}
+	return wait(delay, format, args...)
 }
 
 func (c *groupChange) replicasOf(object *unstructured.Unstructured) int32 {
@@ -157,7 +173,7 @@ func (c *groupChange) applyGroup(ctx context.Context, g *tidemarkv1.Group) error
 	case object == nil:
 		return c.create(ctx, g)
 	case c.replicasOf(object) > max(wanted, g.GetCurrent().GetReplicas()):
-		return wait(blockedInterval, "it has %d replicas, but was evaluated with %d: none is removed until it has been evaluated again",
+		return wait(plan.BlockedInterval, "it has %d replicas, but was evaluated with %d: none is removed until it has been evaluated again",
 			c.replicasOf(object), g.GetCurrent().GetReplicas())
 	case wanted == 0:
 		return c.remove(ctx, object)
@@ -213,7 +229,7 @@ func (c *groupChange) create(ctx context.Context, g *tidemarkv1.Group) error {
 	if _, err := c.objects.Create(ctx, object, metav1.CreateOptions{FieldManager: fieldManager, DryRun: c.dryRun()}); err != nil {
 		return err
 	}
-	return c.changed(ctx, pollInterval, "created the group %s with %d replicas", g.GetName(), replicas)
+	return c.changed(ctx, plan.PollInterval, "created the group %s with %d replicas", g.GetName(), replicas)
 }
 
 // update reports whether a copy had to be changed.
@@ -227,7 +243,7 @@ func (c *groupChange) update(ctx context.Context, g *tidemarkv1.Group, object *u
 		if _, err := c.objects.Update(ctx, next, metav1.UpdateOptions{FieldManager: fieldManager, DryRun: c.dryRun()}); err != nil {
 			return false, err
 		}
-		return true, c.changed(ctx, pollInterval, "updated the group %s, with %d replicas", g.GetName(), replicas)
+		return true, c.changed(ctx, plan.PollInterval, "updated the group %s, with %d replicas", g.GetName(), replicas)
 	case replicas != c.replicasOf(object):
 		return true, c.scaleCopy(ctx, object, replicas)
 	default:
@@ -243,7 +259,7 @@ func (c *groupChange) scaleCopy(ctx context.Context, object *unstructured.Unstru
 	if _, err := c.objects.Update(ctx, next, metav1.UpdateOptions{FieldManager: fieldManager, DryRun: c.dryRun()}); err != nil {
 		return err
 	}
-	return c.changed(ctx, pollInterval, "scaled the group %s from %d to %d replicas", object.GetLabels()[labelname.Group], c.replicasOf(object), replicas)
+	return c.changed(ctx, plan.PollInterval, "scaled the group %s from %d to %d replicas", object.GetLabels()[labelname.Group], c.replicasOf(object), replicas)
 }
 
 // remove scales a copy to zero, and deletes it once it is empty. Its volumes stay.
@@ -259,7 +275,7 @@ func (c *groupChange) remove(ctx context.Context, object *unstructured.Unstructu
 	if err != nil && !apierrors.IsNotFound(err) {
 		return err
 	}
-	return c.changed(ctx, nextStepDelay, "deleted the group %s", object.GetLabels()[labelname.Group])
+	return c.changed(ctx, plan.NextStepDelay, "deleted the group %s", object.GetLabels()[labelname.Group])
 }
 
 // keepUpGroups looks after the groups that the plan does not change, until ctx ends.
@@ -272,8 +288,9 @@ func (k *Controller) keepUpGroups(ctx context.Context) error {
 		}
 		var warning error
 		if r := k.latest(service); len(r.GetGroups()) > 0 {
-			err, again := k.keepUpGroupsOf(ctx, r), groupsInterval
-			if next, ok := errors.AsType[*agent.Error](err); ok && next.Outcome == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_DEFERRED {
+			err := k.withWorkload(ctx, k.actuator.locate(r), func(ctx context.Context, _ *workloadState) error { return k.keepUpGroupsOf(ctx, r) })
+			again := groupsInterval
+			if next, ok := errors.AsType[*agent.Error](err); ok && next.Outcome == deferred {
 				err, again = nil, next.RetryAfter
 			}
 			if err != nil && slices.ContainsFunc(r.GetGroups(), func(g *tidemarkv1.Group) bool { return g.GetChangeTime() != nil }) {
@@ -287,18 +304,10 @@ func (k *Controller) keepUpGroups(ctx context.Context) error {
 }
 
 func (k *Controller) keepUpGroupsOf(ctx context.Context, r *tidemarkv1.Recommendation) error {
-	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
-	defer cancel()
-	key := k.actuator.locate(r)
-	state := k.lock(key)
-	defer k.unlock(key, state)
-	isOff := slices.ContainsFunc(r.GetReasons(), func(why *tidemarkv1.Reason) bool {
-		return why.GetCode() == reason.Off || why.GetCode() == reason.ObserveOnly
-	})
-	if k.latest(r.GetService()) != r || k.paused() != agent.NotPaused {
-		return wait(pollInterval, "it has a newer recommendation, or the agent is paused")
+	if _, pause := k.status(); k.latest(r.GetService()) != r || pause != agent.NotPaused {
+		return wait(plan.PollInterval, "it has a newer recommendation, or the agent is paused")
 	}
-	if err := k.checkCluster(r); err != nil || isHeld(r) || isOff || k.actuator.DryRun {
+	if err := k.checkCluster(r); err != nil || plan.IsHeld(r) || plan.HasReason(r, reason.Off, reason.ObserveOnly) || k.actuator.DryRun {
 		return err
 	}
 	c, err := k.actuator.inspectGroups(ctx, r)
@@ -326,7 +335,7 @@ func (c *groupChange) keepUpGroup(ctx context.Context, g *tidemarkv1.Group) erro
 	case g.GetTarget().GetReplicas() > 0:
 		_, err := c.update(ctx, g, object, c.replicasOf(object))
 		return err
-	case c.replicasOf(object) == 0, c.recommendation.GetState() == tidemarkv1.RecommendationState_RECOMMENDATION_STATE_OK:
+	case c.replicasOf(object) == 0, c.service.Recommendation.GetState() == tidemarkv1.RecommendationState_RECOMMENDATION_STATE_OK:
 		return c.remove(ctx, object)
 	default:
 		return nil

@@ -10,6 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
 
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
 	"github.com/tidemark-project/tidemark/internal/labelname"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
@@ -21,14 +22,14 @@ type deploymentCopier struct {
 }
 
 func (c *groupChange) findDeployment(ctx context.Context) (err error) {
-	c.objects = c.Dynamic.Resource(appsv1.SchemeGroupVersion.WithResource("deployments")).Namespace(c.workload.Namespace)
-	if c.base, err = c.objects.Get(ctx, c.workload.Name, metav1.GetOptions{}); err != nil {
+	c.objects = c.Dynamic.Resource(appsv1.SchemeGroupVersion.WithResource("deployments")).Namespace(c.service.Workload.Namespace)
+	if c.base, err = c.objects.Get(ctx, c.service.Workload.Name, metav1.GetOptions{}); err != nil {
 		return err
 	}
-	if c.workload.paused {
-		return wait(blockedInterval, "it is paused")
+	if paused, _, _ := unstructured.NestedBool(c.base.Object, "spec", "paused"); paused {
+		return wait(plan.BlockedInterval, "it is paused")
 	}
-	copier := &deploymentCopier{container: c.container}
+	copier := &deploymentCopier{container: c.service.Container}
 	c.copier = copier
 	return runtime.DefaultUnstructuredConverter.FromUnstructured(c.base.Object, &copier.base)
 }
@@ -42,7 +43,7 @@ func (d *deploymentCopier) spec(g *tidemarkv1.Group, _ *unstructured.Unstructure
 	if i < 0 {
 		return nil, refuse("the template of its base has no container %q", d.container)
 	}
-	containers[i].Resources = resized(containers[i].Resources, g.GetTarget(), nil)
+	containers[i].Resources = plan.Resized(containers[i].Resources, g.GetTarget())
 	return runtime.DefaultUnstructuredConverter.ToUnstructured(spec)
 }
 
@@ -61,13 +62,13 @@ func (*deploymentCopier) checkSettled(_ context.Context, object *unstructured.Un
 	if err := runtime.DefaultUnstructuredConverter.FromUnstructured(object.Object, &d); err != nil {
 		return err
 	}
-	switch w, status := fromDeployment(&d), d.Status; {
-	case !w.seen:
-		return wait(pollInterval, "its controller has not seen its latest change")
-	case w.createError != "":
-		return wait(blockedInterval, "its pods cannot be created: %s", w.createError)
+	switch status := d.Status; {
+	case status.ObservedGeneration < d.Generation:
+		return wait(plan.PollInterval, "its controller has not seen its latest change")
+	case plan.CreateError(&d) != "":
+		return wait(plan.BlockedInterval, "its pods cannot be created: %s", plan.CreateError(&d))
 	case status.Replicas != replicas || status.UpdatedReplicas != replicas || status.ReadyReplicas != replicas:
-		return wait(pollInterval, "it has %d pods, of which %d are ready, and should have %d", status.Replicas, status.ReadyReplicas, replicas)
+		return wait(plan.PollInterval, "it has %d pods, of which %d are ready, and should have %d", status.Replicas, status.ReadyReplicas, replicas)
 	default:
 		return nil
 	}

@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/client-go/kubernetes"
 
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
 	"github.com/tidemark-project/tidemark/internal/labelname"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
@@ -36,19 +37,19 @@ type tidbCopier struct {
 }
 
 func (c *groupChange) findTidbCluster(ctx context.Context, owner *metav1.OwnerReference) (err error) {
-	component := strings.TrimPrefix(c.workload.Name, owner.Name+"-")
+	component := strings.TrimPrefix(c.service.Workload.Name, owner.Name+"-")
 	if component != tikv && component != tidb {
 		return refuse("of a TidbCluster, only TiKV and TiDB can have groups: remove them from its policy")
 	}
-	c.objects = c.Dynamic.Resource(tidbClusters).Namespace(c.workload.Namespace)
+	c.objects = c.Dynamic.Resource(tidbClusters).Namespace(c.service.Workload.Namespace)
 	if c.base, err = c.objects.Get(ctx, owner.Name, metav1.GetOptions{}); err != nil {
 		return err
 	}
 	c.copier = &tidbCopier{base: c.base, component: component, client: c.Client}
 	if paused, _, _ := unstructured.NestedBool(c.base.Object, "spec", "paused"); paused {
-		return wait(blockedInterval, "its TidbCluster is paused")
+		return wait(plan.BlockedInterval, "its TidbCluster is paused")
 	}
-	return (&workload{ObjectMeta: metav1.ObjectMeta{Annotations: c.base.GetAnnotations(), DeletionTimestamp: c.base.GetDeletionTimestamp()}}).checkOwnership()
+	return checkOwnership(c.base)
 }
 
 func (t *tidbCopier) spec(g *tidemarkv1.Group, existing *unstructured.Unstructured) (map[string]any, error) {
@@ -93,7 +94,7 @@ func (t *tidbCopier) setResources(component map[string]any, g *tidemarkv1.Group)
 	if err := runtime.DefaultUnstructuredConverter.FromUnstructured(component, &resources); err != nil {
 		return refuse("the resources of its base cannot be read: %w", err)
 	}
-	resources = resized(resources, g.GetTarget(), nil)
+	resources = plan.Resized(resources, g.GetTarget())
 	if t.component == tikv && g.GetStorageBytes() > 0 {
 		if resources.Requests == nil {
 			resources.Requests = corev1.ResourceList{}
@@ -154,7 +155,7 @@ func (t *tidbCopier) prepareToGrow(object *unstructured.Unstructured) error {
 		return nil
 	}
 	if intAt(object, "status", t.component, "statefulSet", "observedGeneration") == 0 {
-		return wait(pollInterval, "the operator has not created its StatefulSet")
+		return wait(plan.PollInterval, "the operator has not created its StatefulSet")
 	}
 	unstructured.RemoveNestedField(object.Object, "status", t.component, "phase")
 	return nil
@@ -166,11 +167,11 @@ func (t *tidbCopier) checkSettled(ctx context.Context, object *unstructured.Unst
 	switch {
 	case apierrors.IsNotFound(err) && replicas == 0:
 	case apierrors.IsNotFound(err):
-		return wait(pollInterval, "the operator has not created its StatefulSet")
+		return wait(plan.PollInterval, "the operator has not created its StatefulSet")
 	case err != nil:
 		return err
-	case *set.Spec.Replicas != replicas || set.Status.Replicas != replicas || set.Status.ReadyReplicas != replicas || !fromStatefulSet(set).seen:
-		return wait(pollInterval, "it has %d pods, of which %d are ready, and should have %d", set.Status.Replicas, set.Status.ReadyReplicas, replicas)
+	case *set.Spec.Replicas != replicas || set.Status.Replicas != replicas || set.Status.ReadyReplicas != replicas || set.Status.ObservedGeneration < set.Generation:
+		return wait(plan.PollInterval, "it has %d pods, of which %d are ready, and should have %d", set.Status.Replicas, set.Status.ReadyReplicas, replicas)
 	}
 	if t.component != tikv || replicas > 0 {
 		return nil
@@ -178,10 +179,10 @@ func (t *tidbCopier) checkSettled(ctx context.Context, object *unstructured.Unst
 	synced, _, _ := unstructured.NestedBool(object.Object, "status", tikv, "synced")
 	stores, _, err := unstructured.NestedMap(object.Object, "status", tikv, "stores")
 	if err != nil || !synced {
-		return wait(pollInterval, "it is not deleted, as its status does not say whether it has stores")
+		return wait(plan.PollInterval, "it is not deleted, as its status does not say whether it has stores")
 	}
 	if len(stores) > 0 {
-		return wait(pollInterval, "it is not deleted while its status shows %d stores", len(stores))
+		return wait(plan.PollInterval, "it is not deleted while its status shows %d stores", len(stores))
 	}
 	return nil
 }

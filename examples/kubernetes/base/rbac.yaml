@@ -25,6 +25,10 @@ rules:
   - apiGroups: [""]
     resources: [pods/eviction]
     verbs: [create]
+  # Records what it does.
+  - apiGroups: [""]
+    resources: [events]
+    verbs: [create]
   # Checks that new pods will be admitted before it replaces any.
   - apiGroups: [""]
     resources: [limitranges, resourcequotas]

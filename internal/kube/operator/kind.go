@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/tidemark-project/tidemark/internal/input/yamlfile"
@@ -30,6 +31,11 @@ type Type struct {
 
 // String returns the name of the CustomResourceDefinition.
 func (t Type) String() string { return t.Plural + "." + t.Group }
+
+// Is reports whether an owner is of the type.
+func (t Type) Is(owner metav1.OwnerReference) bool {
+	return owner.Kind == t.Kind && strings.HasPrefix(owner.APIVersion, t.Group+"/")
+}
 
 // Kind describes a custom resource.
 type Kind struct {

@@ -17,6 +17,8 @@
 - {apiGroups: [""], resources: [pods/resize], verbs: [patch]}
 # Replaces a pod that is down because a resize did not take.
 - {apiGroups: [""], resources: [pods/eviction], verbs: [create]}
+# Records what it does.
+- {apiGroups: [""], resources: [events], verbs: [create]}
 # Checks quotas, other autoscalers and disruption budgets before a change.
 - {apiGroups: [""], resources: [limitranges, resourcequotas], verbs: [list]}
 - {apiGroups: [autoscaling], resources: [horizontalpodautoscalers], verbs: [list]}

@@ -1,36 +1,55 @@
-package kubernetes
+package plan
 
 import (
-	"context"
+	"cmp"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/labels"
+	policyv1 "k8s.io/api/policy/v1"
 	podresource "k8s.io/component-helpers/resource"
 	scheduling "k8s.io/component-helpers/scheduling/corev1"
 	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 	"k8s.io/klog/v2"
+
+	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
-// checkSuccessor returns an error if a number of pods cannot be replaced by ones with the resources. LimitRanges and
-// ResourceQuotas judge only pods, so the API server would refuse a successor only after its predecessor is gone. A check that the
-// agent has no permission for passes.
-func (c *change) checkSuccessor(ctx context.Context, gets corev1.ResourceRequirements, count int64) error {
-	pod := &corev1.Pod{Spec: c.workload.template.Spec}
-	if len(c.pods) > 0 {
-		pod = &c.pods[0] // with sidecars that were injected
+// Constraints is what the agent reads only when it may have to write. What it has no permission for is empty.
+type Constraints struct {
+	Horizontal []kube.Autoscaler // of the workload
+	Vertical   *kube.Autoscaler  // one that resizes its pods, or nil
+
+	LimitRanges []corev1.LimitRange
+	Quotas      []corev1.ResourceQuota
+	Nodes       []corev1.Node // nil if they are unknown
+
+	DisruptionBudgets    []policyv1.PodDisruptionBudget
+	DisruptionBudgetsErr error // why they are unknown
+
+	Siblings []*Workload // the other workloads of its custom resource
+	Members  []Service   // the other services whose size its field sets; see SharedContainers
+}
+
+// checkSuccessor refuses if a number of pods cannot be replaced by ones with a size. LimitRanges and ResourceQuotas judge only
+// pods, so the API server would refuse a successor only after its predecessor is gone.
+func (p *planner) checkSuccessor(gets Size, count int32) *Action {
+	pod := &corev1.Pod{Spec: p.Workload.Template.Spec}
+	if len(p.pods) > 0 {
+		pod = p.pods[0].Pod // with sidecars that were injected
 	}
 	successor := pod.DeepCopy()
-	c.containerOf(successor).Resources = gets
-	if err := c.checkNodes(ctx, successor); err != nil {
-		return err
+	FindContainer(&successor.Spec, p.Container).Resources = gets.requirements()
+	return cmp.Or(p.checkNodes(successor), p.checkLimitRanges(successor), p.checkQuotas(totalOf(pod), totalOf(successor), int64(count)))
+}
+
+// checkFirstPod refuses if the workload could not wake with another size.
+func (p *planner) checkFirstPod(has, gets Size) *Action {
+	pod := &corev1.Pod{Spec: *p.Workload.Template.Spec.DeepCopy()}
+	FindContainer(&pod.Spec, p.Container).Resources = gets.requirements()
+	if !has.isBelow(gets) {
+		return p.checkLimitRanges(pod)
 	}
-	if err := c.checkLimitRanges(ctx, successor); err != nil {
-		return err
-	}
-	return c.checkQuotas(ctx, totalOf(pod), totalOf(successor), count)
+	return cmp.Or(p.checkLimitRanges(pod), p.checkNodes(pod), p.checkQuotas(corev1.ResourceRequirements{}, totalOf(pod), 1))
 }
 
 func totalOf(pod *corev1.Pod) corev1.ResourceRequirements {
@@ -38,23 +57,16 @@ func totalOf(pod *corev1.Pod) corev1.ResourceRequirements {
 	return corev1.ResourceRequirements{Requests: podresource.PodRequests(pod, options), Limits: podresource.PodLimits(pod, options)}
 }
 
-func (c *change) checkLimitRanges(ctx context.Context, pod *corev1.Pod) error {
-	ranges, err := c.Client.CoreV1().LimitRanges(c.workload.Namespace).List(ctx, metav1.ListOptions{})
-	if apierrors.IsForbidden(err) {
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	for _, limitRange := range ranges.Items {
+func (p *planner) checkLimitRanges(pod *corev1.Pod) *Action {
+	for _, limitRange := range p.constraints().LimitRanges {
 		for _, item := range limitRange.Spec.Limits {
-			gets := c.resourcesOf(pod)
+			gets := FindContainer(&pod.Spec, p.Container).Resources
 			if item.Type == corev1.LimitTypePod {
 				gets = totalOf(pod)
 			}
-			for _, name := range sizes {
-				if violation := violationOf(item, gets, name); violation != "" {
-					return refuse("the LimitRange %s would refuse its new pods: %s is %s", limitRange.Name, name, violation)
+			for _, r := range resources {
+				if violation := violationOf(item, gets, r); violation != "" {
+					return refuse("the LimitRange %s would refuse its new pods: %s is %s", limitRange.Name, r, violation)
 				}
 			}
 		}
@@ -63,8 +75,8 @@ func (c *change) checkLimitRanges(ctx context.Context, pod *corev1.Pod) error {
 }
 
 // violationOf says how a resource violates a LimitRange, or nothing.
-func violationOf(item corev1.LimitRangeItem, gets corev1.ResourceRequirements, name corev1.ResourceName) string {
-	request := requestOf(gets, name)
+func violationOf(item corev1.LimitRangeItem, gets corev1.ResourceRequirements, r Resource) string {
+	name, request := r.name(), *r.quantity(SizeOf(gets)[r].Request)
 	if request.IsZero() {
 		request = item.DefaultRequest[name]
 	}
@@ -87,15 +99,8 @@ func violationOf(item corev1.LimitRangeItem, gets corev1.ResourceRequirements, n
 }
 
 // checkQuotas leaves out quotas with scopes, which may not apply to the pods.
-func (c *change) checkQuotas(ctx context.Context, from, to corev1.ResourceRequirements, count int64) error {
-	quotas, err := c.Client.CoreV1().ResourceQuotas(c.workload.Namespace).List(ctx, metav1.ListOptions{})
-	if apierrors.IsForbidden(err) {
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	for _, quota := range quotas.Items {
+func (p *planner) checkQuotas(from, to corev1.ResourceRequirements, count int64) *Action {
+	for _, quota := range p.constraints().Quotas {
 		if len(quota.Spec.Scopes) > 0 || quota.Spec.ScopeSelector != nil {
 			continue
 		}
@@ -118,27 +123,20 @@ func (c *change) checkQuotas(ctx context.Context, from, to corev1.ResourceRequir
 	return nil
 }
 
-// checkNodes returns an error if no node that takes the pod is large enough for it.
-func (c *change) checkNodes(ctx context.Context, pod *corev1.Pod) error {
-	needs := totalOf(pod).Requests
-	nodes, err := c.Client.CoreV1().Nodes().List(ctx, metav1.ListOptions{
-		LabelSelector: labels.SelectorFromSet(pod.Spec.NodeSelector).String(), ResourceVersion: "0",
-	})
-	if apierrors.IsForbidden(err) {
-		c.Logger.WarnContext(ctx, "cannot check whether a node is large enough", "error", err)
+// checkNodes refuses if no node that takes the pod is large enough for it.
+func (p *planner) checkNodes(pod *corev1.Pod) *Action {
+	needs, nodes := totalOf(pod).Requests, p.constraints().Nodes
+	if nodes == nil {
 		return nil
-	}
-	if err != nil {
-		return err
 	}
 	affinity := nodeaffinity.GetRequiredNodeAffinity(pod)
 	isLasting := func(taint *corev1.Taint) bool { // others say that a node is not ready, or cordoned
 		return taint.Effect != corev1.TaintEffectPreferNoSchedule && !strings.HasPrefix(taint.Key, "node.kubernetes.io/")
 	}
 	var largest *corev1.Node
-	for i := range nodes.Items {
-		node := &nodes.Items[i]
-		_, isTainted := scheduling.FindMatchingUntoleratedTaint(klog.FromContext(ctx), node.Spec.Taints, pod.Spec.Tolerations, isLasting, true)
+	for i := range nodes {
+		node := &nodes[i]
+		_, isTainted := scheduling.FindMatchingUntoleratedTaint(klog.Background(), node.Spec.Taints, pod.Spec.Tolerations, isLasting, true)
 		if isWanted, err := affinity.Match(node); isTainted || err == nil && !isWanted {
 			continue
 		}

@@ -1,27 +1,30 @@
-package kubernetes
+package plan
 
 import (
+	"maps"
 	"slices"
 	"sync"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
-// cgroups tracks pods whose cgroup may have a lower memory limit than their spec.
+// Cgroups tracks pods whose cgroup may have a lower memory limit than their spec. An informer calls its methods.
 //
 // Some kubelets update a pod's cgroup only when they resize a running container, and report success either way
 // (kubernetes/kubernetes#138760). A status of "running" at the time of the patch proves nothing, as it lags the node by seconds.
 // The proof is that the memory limit in the status changes within one run of a container.
-type cgroups struct {
+type Cgroups struct {
 	mu    sync.Mutex
-	stale map[types.UID]*cgroup
+	stale map[types.UID]Cgroup
 }
 
-type cgroup struct {
+// Cgroup is what is known of one such pod.
+type Cgroup struct {
 	version  string           // of the pod when it was last observed
 	limits   map[string]int64 // in force, by container
 	since    time.Time
@@ -31,13 +34,34 @@ type cgroup struct {
 	nudged   time.Time
 }
 
-// add judges a pod whose history is unknown, as after a restart of the agent.
-func (g *cgroups) add(pod *corev1.Pod) {
-	if !hasOwnMemory(pod) {
+// NewCgroups returns an empty tracker.
+func NewCgroups() *Cgroups { return &Cgroups{stale: map[types.UID]Cgroup{}} }
+
+// Observe takes a change of a pod. The first is nil for a new pod, and the second for one that is gone.
+func (g *Cgroups) Observe(old, pod *corev1.Pod, now time.Time) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if old != nil && pod != nil && old.UID == pod.UID {
+		g.updateLocked(old, pod, now)
 		return
 	}
-	limits := memoryLimits(pod)
-	isStale := false
+	if old != nil {
+		delete(g.stale, old.UID)
+	}
+	if pod != nil {
+		g.addLocked(pod, now)
+	}
+}
+
+// addLocked judges a pod whose history is unknown, as after a restart of the agent. g.mu must be held.
+func (g *Cgroups) addLocked(pod *corev1.Pod, now time.Time) {
+	hasOwnMemory := slices.ContainsFunc(pod.ManagedFields, func(entry metav1.ManagedFieldsEntry) bool {
+		return entry.Subresource == "resize" && entry.Manager == kube.AgentFieldManager && manages(entry, "memory")
+	})
+	if !hasOwnMemory || pod.Spec.NodeName == "" {
+		return
+	}
+	limits, isStale := memoryLimits(pod), false
 	for name := range limits {
 		own, _ := lastResizes(pod, name)
 		if own.IsZero() {
@@ -48,35 +72,28 @@ func (g *cgroups) add(pod *corev1.Pod) {
 		}
 		limits[name], isStale = 0, true
 	}
-	if isStale && pod.Spec.NodeName != "" {
-		g.mu.Lock()
-		defer g.mu.Unlock()
-		g.stale[pod.UID] = &cgroup{version: pod.ResourceVersion, limits: limits, since: time.Now(), restarts: -1}
+	if isStale {
+		g.stale[pod.UID] = Cgroup{version: pod.ResourceVersion, limits: limits, since: now, restarts: -1}
 	}
 }
 
-func (g *cgroups) update(old, pod *corev1.Pod) {
-	if old.UID != pod.UID {
-		g.remove(old)
-		g.add(pod)
+// updateLocked follows a pod. g.mu must be held.
+func (g *Cgroups) updateLocked(old, pod *corev1.Pod, now time.Time) {
+	state, ok := g.stale[pod.UID]
+	if !ok && old.Spec.NodeName == "" {
 		return
 	}
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	state := g.stale[pod.UID]
-	if state == nil {
-		if old.Spec.NodeName == "" {
-			return
-		}
-		state = &cgroup{limits: memoryLimits(old), since: time.Now(), restarts: countRestarts(pod)}
+	if !ok {
+		state = Cgroup{limits: memoryLimits(old), since: now, restarts: countRestarts(pod)}
 	}
 	state.version = pod.ResourceVersion
 	if resizedWhileRunning(old, pod) {
+		state.limits = maps.Clone(state.limits) // Snapshots share the map.
 		for name := range state.limits {
 			state.limits[name] = kube.WithoutNudges(grantedLimit(kube.StatusOf(pod, name)))
 		}
 	}
-	if !state.extraRun && diedDuringResize(old, pod) { // it may have taken, and one more run is cheaper than a new pod
+	if !state.extraRun && diedDuringResize(old, pod) { // It may have taken, and one more run is cheaper than a new pod.
 		state.extraRun = countRestarts(pod) > state.restarts
 		state.restarts = countRestarts(pod)
 	}
@@ -88,41 +105,29 @@ func (g *cgroups) update(old, pod *corev1.Pod) {
 	}
 }
 
-func (g *cgroups) remove(pod *corev1.Pod) {
+// CountNudge records that the agent has nudged a container of a pod.
+func (g *Cgroups) CountNudge(pod *corev1.Pod, now time.Time) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	delete(g.stale, pod.UID)
-}
-
-func (g *cgroups) countNudge(pod *corev1.Pod) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if state := g.stale[pod.UID]; state != nil {
+	if state, ok := g.stale[pod.UID]; ok {
 		state.nudges++
-		state.nudged = time.Now()
+		state.nudged = now
+		g.stale[pod.UID] = state
 	}
 }
 
-// staleCgroup reports whether the agent has raised the container's memory limit in a pod, and that is not known to be in force.
-func (c *change) staleCgroup(pod *corev1.Pod) (cgroup, bool) {
-	if c.controller == nil || !c.isOwnResize(pod) {
-		return cgroup{}, false
-	}
-	g := &c.controller.cgroups
+// Stale returns the cgroups that may be stale, by pod.
+func (g *Cgroups) Stale() map[types.UID]Cgroup {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	state := g.stale[pod.UID]
-	if state == nil {
-		return cgroup{}, false
-	}
-	return *state, limitsOf(c.resourcesOf(pod)).GetMemoryBytes() > state.limits[c.container]
+	return maps.Clone(g.stale)
 }
 
 // memoryLimits returns the limit of each container, or nil if one has none: then the pod's cgroup has none either.
 func memoryLimits(pod *corev1.Pod) map[string]int64 {
 	limits := map[string]int64{}
 	for _, container := range kube.LongRunning(&pod.Spec) {
-		limit := limitsOf(container.Resources).GetMemoryBytes()
+		limit := SizeOf(container.Resources)[Memory].Limit
 		if limit == 0 {
 			return nil
 		}
@@ -138,7 +143,7 @@ func resizedWhileRunning(old, pod *corev1.Pod) bool {
 			continue
 		}
 		isSameRun := after.State.Running != nil && after.RestartCount == before.RestartCount
-		if isSameRun || restartsForMemory(container) && killTime(after).IsZero() {
+		if isSameRun || restartsFor(container, Memory) && killTime(after).IsZero() {
 			return true
 		}
 	}
@@ -159,15 +164,6 @@ func grantedLimit(status corev1.ContainerStatus) int64 {
 		return 0
 	}
 	return status.Resources.Limits.Memory().Value()
-}
-
-func restartsForMemory(container *corev1.Container) bool {
-	for _, policy := range container.ResizePolicy {
-		if policy.ResourceName == corev1.ResourceMemory {
-			return policy.RestartPolicy == corev1.RestartContainer
-		}
-	}
-	return false
 }
 
 func countRestarts(pod *corev1.Pod) int32 {

@@ -1,0 +1,223 @@
+package kubernetes
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/client-go/tools/cache"
+
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/internal/kube/operator"
+	"github.com/tidemark-project/tidemark/internal/kube/watch"
+)
+
+var podKind = builtInKind{"", "pods", &corev1.Pod{}}
+
+// rights returns what it takes to watch a kind.
+func (k builtInKind) rights() []right {
+	return []right{{"list", k.group, k.resource}, {"watch", k.group, k.resource}}
+}
+
+// caches are the pods and workloads of a namespace or of the whole cluster. They are a reader once they are synced.
+type caches struct {
+	controller *Controller
+	informers  map[builtInKind]*watch.Informer
+}
+
+// startCaches runs informers until ctx ends. It returns nil if the agent lacks rights that it needs for them.
+func (k *Controller) startCaches(ctx context.Context, running *sync.WaitGroup, namespace string, missing []right) *caches {
+	kinds := []builtInKind{podKind, builtInKinds[plan.StatefulSet], builtInKinds[plan.Deployment]}
+	isForbidden := func(kind builtInKind) bool {
+		return slices.ContainsFunc(kind.rights(), func(r right) bool { return slices.Contains(missing, r) })
+	}
+	if slices.ContainsFunc(kinds, isForbidden) {
+		return nil
+	}
+	c := &caches{controller: k, informers: map[builtInKind]*watch.Informer{}}
+	for _, kind := range kinds {
+		subject := watch.Subject(kind.resource, namespace)
+		c.informers[kind] = watch.New(watch.Config{
+			Client: watch.RESTClient(kind.client(k.actuator.Client), kind.resource, namespace, ""), Example: kind.example, Strip: strip, Handler: c,
+			Indexers: cache.Indexers{
+				byWorkload:           func(object any) ([]string, error) { return []string{c.keyOf(object).path()}, nil },
+				cache.NamespaceIndex: cache.MetaNamespaceIndexFunc,
+			},
+			Subject: subject, Remedy: "apply examples/kubernetes/base/rbac.yaml",
+			Report: func(err error) { k.options.Monitor.SetProblem(subject, err) }, Logger: k.actuator.Logger,
+		})
+	}
+	for kind, informer := range c.informers {
+		running.Go(func() {
+			informer.Run(ctx)
+			k.options.Monitor.SetProblem(watch.Subject(kind.resource, namespace), nil)
+			for _, object := range informer.List() {
+				c.OnDelete(object)
+			}
+		})
+	}
+	return c
+}
+
+// serve gives the caches to a namespace once they are synced. Its workloads are reconciled then, and once more when ctx ends, which
+// clears their problems.
+func (c *caches) serve(ctx context.Context, n *namespace) {
+	for _, informer := range c.informers {
+		if !cache.WaitForCacheSync(ctx.Done(), informer.HasSynced) {
+			return
+		}
+	}
+	enqueueAll := func() {
+		for _, informer := range c.informers {
+			objects, _ := informer.ByIndex(cache.NamespaceIndex, n.name) // It fails only for an unknown index.
+			for _, object := range objects {
+				c.controller.enqueue(c.keyOf(object))
+			}
+		}
+	}
+	n.caches.Store(c)
+	n.setStarted()
+	enqueueAll()
+	<-ctx.Done()
+	enqueueAll()
+}
+
+// OnAdd implements cache.ResourceEventHandler.
+func (c *caches) OnAdd(object any, _ bool) { c.OnUpdate(nil, object) }
+
+// OnDelete implements cache.ResourceEventHandler.
+func (c *caches) OnDelete(object any) {
+	if tombstone, ok := object.(cache.DeletedFinalStateUnknown); ok {
+		object = tombstone.Obj
+	}
+	c.OnUpdate(object, nil)
+}
+
+// OnUpdate implements cache.ResourceEventHandler. One of the objects may be nil.
+func (c *caches) OnUpdate(old, object any) {
+	oldPod, _ := old.(*corev1.Pod)
+	pod, _ := object.(*corev1.Pod)
+	c.controller.cgroups.Observe(oldPod, pod, time.Now())
+	if object == nil {
+		object = old
+	}
+	if key := c.keyOf(object); c.controller.namespace(key.namespace) != nil {
+		c.controller.enqueue(key)
+	}
+}
+
+// keyOf returns the workload that an object is or belongs to. It is empty if there is none.
+func (c *caches) keyOf(object any) workloadKey {
+	switch object := object.(type) {
+	case *corev1.Pod:
+		return c.controller.actuator.Operators.ownerOf(object)
+	case runtime.Object:
+		return keyOf(plan.NewWorkload(object))
+	default:
+		return workloadKey{}
+	}
+}
+
+// getWorkload asks the API server for the workloads of operators, as custom resources are not watched.
+func (c *caches) getWorkload(ctx context.Context, key workloadKey) (*plan.Workload, error) {
+	actuator, informer := c.controller.actuator, c.informers[builtInKinds[key.kind]]
+	if informer == nil {
+		return actuator.getWorkload(ctx, key)
+	}
+	object, ok, _ := informer.GetByKey(key.path())
+	if !ok {
+		return nil, apierrors.NewNotFound(appsv1.Resource(key.kind), key.name)
+	}
+	w := plan.NewWorkload(object.(runtime.Object))
+	if kind, _ := actuator.Operators.findKind(w); kind != nil {
+		return actuator.getWorkload(ctx, key)
+	}
+	return w, nil
+}
+
+func (c *caches) listPods(_ context.Context, w *plan.Workload) ([]corev1.Pod, error) {
+	objects, err := c.informers[podKind].ByIndex(byWorkload, keyOf(w).path())
+	pods := make([]corev1.Pod, len(objects))
+	for i, object := range objects {
+		pods[i] = *object.(*corev1.Pod)
+	}
+	slices.SortFunc(pods, func(a, b corev1.Pod) int { return strings.Compare(a.Name, b.Name) })
+	return pods, err
+}
+
+// strip reduces an object to what the agent reads from its caches.
+func strip(object runtime.Object) runtime.Object {
+	switch object := object.(type) {
+	case *appsv1.StatefulSet:
+		stripMeta(&object.ObjectMeta)
+		stripMeta(&object.Spec.Template.ObjectMeta)
+		stripSpec(&object.Spec.Template.Spec)
+		object.Spec.VolumeClaimTemplates = nil
+	case *appsv1.Deployment:
+		stripMeta(&object.ObjectMeta)
+		stripMeta(&object.Spec.Template.ObjectMeta)
+		stripSpec(&object.Spec.Template.Spec)
+	case *corev1.Pod:
+		stripMeta(&object.ObjectMeta)
+		stripSpec(&object.Spec)
+		stripStatus(object)
+		object.Annotations = nil
+	}
+	return object
+}
+
+func stripMeta(meta *metav1.ObjectMeta) {
+	meta.Labels, meta.Annotations = stripKeys(meta.Labels), stripKeys(meta.Annotations)
+	var resizes []metav1.ManagedFieldsEntry
+	for _, entry := range meta.ManagedFields {
+		if entry.Subresource == "resize" {
+			resizes = append(resizes, entry)
+		}
+	}
+	meta.ManagedFields = resizes
+}
+
+func stripKeys(all map[string]string) map[string]string {
+	kept := map[string]string{}
+	for key, value := range all {
+		if strings.Contains(key, "tidemark.dev/") || key == plan.ContainerAnnotation || strings.HasSuffix(key, operator.HashLabelSuffix) {
+			kept[key] = value
+		}
+	}
+	return kept
+}
+
+func stripSpec(spec *corev1.PodSpec) {
+	*spec = corev1.PodSpec{NodeName: spec.NodeName, Resources: spec.Resources, Containers: spec.Containers, InitContainers: spec.InitContainers}
+	for _, containers := range [][]corev1.Container{spec.Containers, spec.InitContainers} {
+		for i, c := range containers {
+			containers[i] = corev1.Container{Name: c.Name, Resources: c.Resources, ResizePolicy: c.ResizePolicy, RestartPolicy: c.RestartPolicy}
+		}
+	}
+}
+
+func stripStatus(pod *corev1.Pod) {
+	s := &pod.Status
+	*s = corev1.PodStatus{
+		Phase: s.Phase, ObservedGeneration: s.ObservedGeneration, Conditions: s.Conditions,
+		ContainerStatuses: s.ContainerStatuses, InitContainerStatuses: s.InitContainerStatuses,
+	}
+	for _, statuses := range [][]corev1.ContainerStatus{s.ContainerStatuses, s.InitContainerStatuses} {
+		for i, c := range statuses {
+			// Resources are the largest part of what is kept, and nearly always those of the spec.
+			if spec := plan.FindContainer(&pod.Spec, c.Name); spec != nil && c.Resources != nil && plan.SameResources(spec.Resources, *c.Resources) {
+				c.Resources = &spec.Resources
+			}
+			statuses[i] = corev1.ContainerStatus{
+				Name: c.Name, State: c.State, LastTerminationState: c.LastTerminationState, RestartCount: c.RestartCount, Resources: c.Resources,
+			}
+		}
+	}
+}

@@ -1,0 +1,238 @@
+package kubernetes
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	policyv1 "k8s.io/api/policy/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/tidemark-project/tidemark/clients/agent"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/internal/kube"
+)
+
+const (
+	fieldManager = kube.AgentFieldManager
+	// noteManager writes notes. It differs from fieldManager, whose times say when templates and replicas were changed.
+	noteManager = "tidemark-agent-notes"
+)
+
+// countedActions are the values of the label of tidemark_agent_pod_actions_total.
+var countedActions = map[plan.Event]string{plan.SizedNewPod: "resize", plan.Nudged: "nudge", plan.Replaced: "replace", plan.Restored: "restore"}
+
+// object is a part of a patch.
+type object = map[string]any
+
+// execute makes the writes of an action and records that. It returns how many have succeeded.
+func (s *step) execute(ctx context.Context, action plan.Action) (int, error) {
+	for i, write := range action.Writes {
+		if err := s.write(ctx, write); err != nil {
+			return i, err
+		}
+		if resize, ok := write.(plan.ResizePod); ok && action.Event == plan.Nudged {
+			s.controller.cgroups.CountNudge(resize.Pod, time.Now())
+		}
+	}
+	if len(action.Writes) > 0 {
+		s.actuator.record(ctx, s.Workload, action.Event, "container "+s.Container+": "+action.Reason)
+		if label := countedActions[action.Event]; label != "" && s.controller != nil && !s.actuator.DryRun {
+			s.controller.actions.WithLabelValues(label).Inc()
+		}
+	}
+	return len(action.Writes), nil
+}
+
+// record logs what the agent has done, and tells those who look at the workload by an Event.
+func (a *Actuator) record(ctx context.Context, w *plan.Workload, reason plan.Event, message string) {
+	if a.DryRun {
+		a.Logger.InfoContext(ctx, "dry run: would have changed a workload", "workload", w.String(), "change", message)
+		return
+	}
+	a.Logger.InfoContext(ctx, "changed a workload", "workload", w.String(), "change", message)
+	event := &corev1.Event{
+		ObjectMeta:     metav1.ObjectMeta{GenerateName: w.Name + "-"},
+		InvolvedObject: corev1.ObjectReference{APIVersion: w.APIVersion, Kind: w.Kind, Namespace: w.Namespace, Name: w.Name, UID: w.UID},
+		Type:           corev1.EventTypeNormal, Reason: string(reason), Message: message, Source: corev1.EventSource{Component: fieldManager},
+		Count: 1, FirstTimestamp: metav1.Now(), LastTimestamp: metav1.Now(),
+	}
+	if reason == plan.Restored || reason == plan.TookBackResize {
+		event.Type = corev1.EventTypeWarning
+	}
+	if _, err := a.Client.CoreV1().Events(w.Namespace).Create(ctx, event, metav1.CreateOptions{}); err != nil {
+		a.Logger.DebugContext(ctx, "cannot record an Event", "workload", w.String(), "error", err) // A missing permission is a warning already.
+	}
+}
+
+// isRejection reports whether a write has certainly not been made, and would not be if it were simply repeated.
+func isRejection(err error) bool {
+	_, isExplained := errors.AsType[*agent.Error](err)
+	answer, ok := errors.AsType[*apierrors.StatusError](err)
+	return isExplained || ok && answer.Status().Code < http.StatusInternalServerError
+}
+
+func (s *step) write(ctx context.Context, write plan.Write) error {
+	switch write := write.(type) {
+	case plan.ResizePod:
+		return s.resizePod(ctx, write)
+	case plan.EvictPod:
+		return s.evictPod(ctx, write)
+	case plan.SetNote:
+		return s.setNote(ctx, write.Note)
+	case plan.SetTemplate:
+		return s.setTemplate(ctx, write)
+	case plan.SetReplicas:
+		return s.setReplicas(ctx, write)
+	case plan.PatchField:
+		return s.patchField(ctx, write)
+	default:
+		return fmt.Errorf("unknown write %T", write)
+	}
+}
+
+func (a *Actuator) dryRun() []string {
+	if a.DryRun {
+		return []string{metav1.DryRunAll}
+	}
+	return nil
+}
+
+func (s *step) options(manager string) metav1.PatchOptions {
+	return metav1.PatchOptions{FieldManager: manager, DryRun: s.actuator.dryRun()}
+}
+
+func (s *step) resizePod(ctx context.Context, write plan.ResizePod) error {
+	pod := write.Pod
+	list, _ := plan.ContainerPath(&pod.Spec, write.Container)
+	patch, err := json.Marshal(object{
+		"metadata": object{"uid": pod.UID}, "spec": object{list: []object{{"name": write.Container, "resources": write.Resources}}},
+	})
+	if err != nil {
+		return err
+	}
+	patched, err := s.actuator.Client.CoreV1().Pods(pod.Namespace).Patch(ctx, pod.Name, types.StrategicMergePatchType, patch, s.options(fieldManager), "resize")
+	switch {
+	case apierrors.IsNotFound(err):
+		return wait(plan.PollInterval, "resize the pod %s: it is gone, or the API server is older than Kubernetes 1.33: %w", pod.Name, err)
+	case err == nil && !plan.SizeOf(plan.FindContainer(&patched.Spec, write.Container).Resources).Has(plan.SizeOf(write.Resources)):
+		return refuse("the pod %s did not get the requested size: a webhook changed it", pod.Name)
+	default:
+		return err
+	}
+}
+
+// evictPod tries a dry run first if it has to know that the API server calls the webhook.
+func (s *step) evictPod(ctx context.Context, write plan.EvictPod) error {
+	if write.NeedsWebhook {
+		if err := s.evict(ctx, write.Pod, []string{metav1.DryRunAll}); err != nil {
+			return err
+		}
+		if !s.controller.namespace(write.Pod.Namespace).reachesWebhook() {
+			return refuse("the API server does not call the admission webhook, so a new pod would have the template's size")
+		}
+	}
+	return s.evict(ctx, write.Pod, s.actuator.dryRun())
+}
+
+func (s *step) evict(ctx context.Context, pod *corev1.Pod, dryRun []string) error {
+	eviction := &policyv1.Eviction{
+		ObjectMeta:    metav1.ObjectMeta{Name: pod.Name, Namespace: pod.Namespace},
+		DeleteOptions: &metav1.DeleteOptions{DryRun: dryRun, Preconditions: &metav1.Preconditions{UID: &pod.UID, ResourceVersion: &pod.ResourceVersion}},
+	}
+	// Without retries: the typed client would wait for a PodDisruptionBudget while the workload is locked.
+	err := s.actuator.Client.CoreV1().RESTClient().Post().Namespace(pod.Namespace).Resource("pods").Name(pod.Name).SubResource("eviction").
+		MaxRetries(0).Body(eviction).Do(ctx).Error()
+	if apierrors.IsConflict(err) {
+		return wait(plan.PollInterval, "the pod %s has just changed", pod.Name)
+	}
+	return err
+}
+
+func (s *step) setNote(ctx context.Context, note *kube.Note) error {
+	var value *string
+	if note != nil {
+		text, err := json.Marshal(note)
+		if err != nil {
+			return err
+		}
+		value = new(string(text))
+	}
+	annotation, uid, resource := kube.NotePrefix+s.Container, s.Workload.UID, s.Workload.Resource()
+	if s.Workload.IsCustom() {
+		uid = resource.GetUID()
+	}
+	patch := object{"metadata": object{"uid": uid, "annotations": object{annotation: value}}}
+	var err error
+	switch {
+	case !s.Workload.IsCustom():
+		err = s.patchWorkload(ctx, types.MergePatchType, patch, s.options(noteManager))
+	case resource.Kind.Annotate:
+		err = s.actuator.Operators.patch(ctx, resource, resource.Unstructured, types.MergePatchType, patch, s.options(noteManager))
+	case !s.actuator.DryRun:
+		s.actuator.Operators.remember(uid, annotation, value)
+	}
+	if err != nil {
+		return fmt.Errorf("note the size on the workload: %w", err)
+	}
+	return nil
+}
+
+func (s *step) setTemplate(ctx context.Context, write plan.SetTemplate) error {
+	w, options := s.Workload, s.options(fieldManager)
+	options.Force = &s.actuator.ForceConflicts
+	metadata := object{"name": w.Name, "namespace": w.Namespace, "uid": w.UID}
+	if write.Annotations != nil {
+		metadata["annotations"] = write.Annotations
+	}
+	err := s.patchWorkload(ctx, types.ApplyPatchType,
+		object{"apiVersion": w.APIVersion, "kind": w.Kind, "metadata": metadata, "spec": object{"template": write.Template}}, options)
+	if apierrors.HasStatusCause(err, metav1.CauseTypeFieldManagerConflict) {
+		return refuse("%w: remove the resources from its manifest, or start the agent with --force-conflicts", err)
+	}
+	return err
+}
+
+func (s *step) setReplicas(ctx context.Context, write plan.SetReplicas) error {
+	err := s.patchWorkload(ctx, types.MergePatchType, object{
+		"metadata": object{"resourceVersion": s.Workload.ResourceVersion, "annotations": write.Annotations}, "spec": object{"replicas": write.Replicas},
+	}, s.options(fieldManager))
+	if apierrors.IsConflict(err) {
+		return wait(plan.PollInterval, "it has just been changed")
+	}
+	return err
+}
+
+func (s *step) patchWorkload(ctx context.Context, patchType types.PatchType, patch object, options metav1.PatchOptions) error {
+	body, err := json.Marshal(patch)
+	if err != nil {
+		return err
+	}
+	kind := builtInKinds[s.Workload.Kind]
+	return kind.client(s.actuator.Client).Patch(patchType).Namespace(s.Workload.Namespace).Resource(kind.resource).Name(s.Workload.Name).
+		VersionedParams(&options, metav1.ParameterCodec).Body(body).Do(ctx).Error()
+}
+
+func (s *step) patchField(ctx context.Context, write plan.PatchField) error {
+	operators, resource, patch := s.actuator.Operators, s.Workload.Resource(), write.Patch
+	if resource.Kind.Annotate {
+		patch = append(patch, write.Field.SetAnnotation(write.Annotation, write.Record))
+	}
+	switch err := operators.patch(ctx, resource, write.Field.Object, types.JSONPatchType, patch, s.options(fieldManager)); {
+	case apierrors.IsConflict(err):
+		return wait(plan.NextStepDelay, "its custom resource has just been changed")
+	case apierrors.IsForbidden(err), apierrors.IsInvalid(err), apierrors.IsBadRequest(err): // by RBAC, the schema or a webhook
+		return refuse("change %s: %w", write.Field, err)
+	case err != nil:
+		return fmt.Errorf("change %s: %w", write.Field, err)
+	case !resource.Kind.Annotate && !s.actuator.DryRun:
+		operators.remember(resource.GetUID(), write.Annotation, &write.Record)
+	}
+	return nil
+}

@@ -1,0 +1,221 @@
+package plan
+
+import (
+	"cmp"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/tidemark-project/tidemark/internal/kube"
+)
+
+// NoteOf returns the note of a container, or nil if there is none or somebody has changed the template's resources since.
+func (w *Workload) NoteOf(container string) *kube.Note {
+	note := kube.ReadNote(w.Annotations, container)
+	if declared := FindContainer(&w.Template.Spec, container); note != nil && declared != nil && SizeOf(note.Template) != SizeOf(declared.Resources) {
+		return nil
+	}
+	return note
+}
+
+// NotedContainers returns the containers that have a note, void or not.
+func (w *Workload) NotedContainers() (containers []string) {
+	for annotation := range w.Annotations {
+		if container, ok := strings.CutPrefix(annotation, kube.NotePrefix); ok {
+			containers = append(containers, container)
+		}
+	}
+	return containers
+}
+
+// Admit returns the resources that a container of a new pod gets from its note, and whether those are others than it has.
+func (w *Workload) Admit(container *corev1.Container) (corev1.ResourceRequirements, bool) {
+	note, has := w.NoteOf(container.Name), SizeOf(container.Resources)
+	if note == nil || !note.FromTemplate(container.Resources) {
+		return container.Resources, false
+	}
+	gets := has.overlaid(SizeOf(note.Size))
+	return gets.ApplyTo(container.Resources), gets != has
+}
+
+func (p *planner) setNote(note *kube.Note) Write {
+	note.Time = metav1.NewTime(p.now)
+	return SetNote{note}
+}
+
+// draftNote returns a copy of the note, or a new one for a container that has had a size so far.
+func (p *planner) draftNote(had Size) *kube.Note {
+	if p.note != nil {
+		return new(*p.note)
+	}
+	note := &kube.Note{Size: had.requirements(), Template: had.requirements()}
+	if declared := p.templateContainer(); declared != nil {
+		note.Template = cpuAndMemory(declared.Resources)
+	}
+	return note
+}
+
+// hasOutdatedPods reports whether some pods may be from an earlier template.
+func (p *planner) hasOutdatedPods() bool {
+	return !p.Workload.seen || p.Workload.rollingOut || int(p.Workload.updated) < len(p.pods)
+}
+
+// noteResize notes the target when a pod gets it. A scale-up counts from the first pod, a scale-down from the last.
+func (p *planner) noteResize(pod *replica, from, to Size) []Write {
+	note := p.draftNote(from)
+	before, size := SizeOf(note.Size), to
+	switch {
+	case p.note == nil && p.hasOutdatedPods(): // A person may just have given the template more.
+		before = before.overlaid(SizeOf(note.Template))
+		size = before.grownTo(before.resized(to.overlaid(p.target.requests())))
+	case !to.Has(p.target) || p.findPod(func(other *replica) bool { return other != pod && !other.size.Has(p.target) }) != nil:
+		size = before.grownTo(before.resized(p.target))
+	}
+	if size == before || p.checkNotFailed(size) != nil {
+		return nil
+	}
+	if note.Previous == nil || !pod.granted.Has(SizeOf(*note.Previous)) { // A size that no node has granted yet has not run.
+		note.Previous = new(before.requirements())
+	}
+	note.Size = size.requirements()
+	return []Write{p.setNote(note)}
+}
+
+// noteTarget writes the note if an earlier step resized the last pod and then failed.
+func (p *planner) noteTarget() *Action {
+	pod := p.findPod((*replica).isOwnResize)
+	lacksTarget := func(pod *replica) bool { return !pod.size.Has(p.target) }
+	if pod == nil || p.findPod(lacksTarget) != nil || p.hasOutdatedPods() || p.note != nil && SizeOf(p.note.Size).Has(p.target) {
+		return nil
+	}
+	if writes := p.noteResize(pod, pod.size.resized(p.current), pod.size); writes != nil {
+		return write(Noted, NextStepDelay, "noted the size of its pods for new ones", writes...)
+	}
+	return nil
+}
+
+// awaitsNote reports whether a pod was created without the noted size, and nobody has resized it since.
+func (p *planner) awaitsNote(pod *replica) bool {
+	if p.note == nil || p.note.Rollback != nil || !pod.ownResize.IsZero() || !pod.otherResize.IsZero() || pod.size.Has(SizeOf(p.note.Size)) {
+		return false
+	}
+	return p.note.FromTemplate(pod.container.Resources) || p.note.Previous != nil && pod.size == SizeOf(*p.note.Previous)
+}
+
+// sizeNewPod gives a new pod the noted size. Before it has started, a resize would not reach its cgroup. Pods that shrink or restart
+// go one at a time.
+func (p *planner) sizeNewPod() *Action {
+	return p.firstAction(func(pod *replica) *Action {
+		if !p.awaitsNote(pod) || !pod.hasStarted() {
+			return nil
+		}
+		size := pod.size.overlaid(SizeOf(p.note.Size))
+		why := pod.restartReason(size)
+		if (why != "" || !pod.size.isBelow(size)) && p.checkSteady() != nil || why != "" && p.checkRestart(why) != nil {
+			return nil
+		}
+		if why != "" && p.checkDisruptionBudgets(why) != nil {
+			p.history.obstacle = p.checkDisruptionBudgets(why).Reason
+			return nil
+		}
+		return write(SizedNewPod, NextStepDelay, "gave the new pod "+pod.Name+" the noted size of "+size.String(), pod.resize(size))
+	})
+}
+
+// adoptSize notes a size that the pods have got without the note. A note that somebody has removed is not written again.
+func (p *planner) adoptSize() *Action {
+	pod := p.unnotedPod()
+	if pod == nil || p.note == nil && p.history.wasNoted {
+		return nil
+	}
+	note := p.draftNote(pod.size)
+	note.Size, note.Previous, note.Failure = pod.size.requirements(), new(note.Size), nil
+	return p.unlessRejected(write(Noted, NextStepDelay, "noted "+pod.size.String()+" for new pods, as the pod "+pod.Name+" has that", p.setNote(note)))
+}
+
+// unnotedPod returns a pod whose size the note should have, or nil: a person has resized all pods alike since the note, or an
+// agent that wrote no note has resized this one.
+func (p *planner) unnotedPod() *replica {
+	declared := p.templateContainer()
+	switch {
+	case len(p.pods) == 0 || p.hasOutdatedPods():
+		return nil
+	case p.note != nil:
+		size := p.pods[0].size
+		differs := func(pod *replica) bool {
+			return pod.otherResize.Before(p.note.Time.Time) || pod.status.Resources == nil || pod.granted != size
+		}
+		if size == SizeOf(p.note.Size) || p.findPod(differs) != nil {
+			return nil
+		}
+		return p.pods[0]
+	case declared == nil || p.Workload.IsCustom(): // Such a pod has got the size of its field, and waits to be replaced.
+		return nil
+	}
+	return p.findPod(func(pod *replica) bool {
+		// A scale-down that was withdrawn halfway must not reach the other pods through the note.
+		hasMore := func(other *replica) bool { return other.size.isAbove(pod.size) }
+		return pod.isOwnResize() && !pod.isResizing() && pod.size.Has(p.current) && !SizeOf(declared.Resources).Has(pod.size) && p.findPod(hasMore) == nil
+	})
+}
+
+func (p *planner) removeVoidNote() *Action {
+	if _, ok := p.Workload.Annotations[kube.NotePrefix+p.Container]; !ok || p.note != nil {
+		return nil
+	}
+	return p.unlessRejected(write(Noted, NextStepDelay, "removed the note of its size, as its template has changed", SetNote{}))
+}
+
+// nextSize returns what the container gets in a new pod.
+func (p *planner) nextSize() (size Size) {
+	if declared := p.templateContainer(); declared != nil {
+		size = SizeOf(declared.Resources)
+	}
+	if p.note == nil {
+		return size
+	}
+	return size.overlaid(SizeOf(p.note.Size))
+}
+
+// noteNextPods notes the target for the next pods of a workload that has none. It changes neither the template nor the replicas.
+func (p *planner) noteNextPods() *Action {
+	if obstacle := cmp.Or(p.Workload.checkOperatorIdle(), p.checkNoteReachesPods()); obstacle != nil { // Some operators restart a pod by scaling to zero.
+		return obstacle
+	}
+	has := p.nextSize()
+	gets := has.resized(p.target)
+	switch {
+	case gets == has:
+		return nil
+	case has.isAbove(p.target) && !has.Has(p.current):
+		return refuse("it is not scaled down, as its next pods (%s) do not get the requests that were evaluated", has)
+	}
+	if obstacle := cmp.Or(p.checkNotFailed(gets), p.checkFirstPod(has, gets)); obstacle != nil {
+		return obstacle
+	}
+	note := p.draftNote(has)
+	note.Size = gets.requirements()
+	if note.Rollback == nil {
+		note.Previous = new(has.requirements())
+	}
+	return write(Noted, NextStepDelay, "noted the size of its next pods: "+has.describeChange(gets), p.setNote(note))
+}
+
+func (p *planner) checkNoteReachesPods() *Action {
+	switch {
+	case p.Recommendation.GetCurrent().GetReplicas() > 0:
+		return refuse("it has been scaled to zero since it was evaluated")
+	case p.Workload.IsCustom():
+		return refuse("it is scaled to zero: it is resized once it has pods")
+	case p.templateContainer() == nil:
+		return refuse("it is scaled to zero, and the container %s is not in its template: it is resized once it has pods", p.Container)
+	case p.Agent.Webhook == WebhookRegistered || p.Agent.watches() && p.Agent.DryRun:
+		return nil
+	case p.Agent.Webhook == WebhookStarting && p.isStarting():
+		return wait(PollInterval, "it is scaled to zero, and the admission webhook is not registered yet")
+	default:
+		return refuse("it is scaled to zero, and only the admission webhook (--admission-listen) can give its next pods a size: " +
+			"it is resized once it has pods")
+	}
+}

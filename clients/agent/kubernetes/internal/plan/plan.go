@@ -1,0 +1,309 @@
+// Package plan decides what the Kubernetes agent does next. It reads neither the cluster nor a clock, and writes nothing: Next turns
+// a Snapshot into one Action, and the agent executes that. Next has the order of priorities.
+package plan
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/tidemark-project/tidemark/clients/agent"
+	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/model"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+)
+
+// Service is a container of a workload, and its recommendation.
+type Service struct {
+	Workload       *Workload
+	Container      string
+	Pods           []corev1.Pod               // those of other workloads are ignored
+	Recommendation *tidemarkv1.Recommendation // nil if none is known
+}
+
+// HasContainer reports whether the template or a pod has the container. One that is injected cannot be seen while there are no pods.
+func (s *Service) HasContainer() bool {
+	hasIt := func(pod corev1.Pod) bool { return FindContainer(&pod.Spec, s.Container) != nil }
+	return s.Workload.IsAsleep() || hasIt(corev1.Pod{Spec: s.Workload.Template.Spec}) || slices.ContainsFunc(s.Pods, hasIt)
+}
+
+// Snapshot is everything that a decision depends on.
+type Snapshot struct {
+	Service
+
+	Mode       Mode
+	Agent      Agent
+	History    History              // from the last Action
+	Main       string               // the workload's main container, if it is known
+	IsReported bool                 // a source reports the service's size, so the agent does not
+	Cgroups    map[types.UID]Cgroup // of the pods whose memory limit may not be in force
+	// Constraints is nil in a snapshot from the agent's caches. See Action.NeedsConstraints.
+	Constraints *Constraints
+	// Rejections are the API server's answers to the writes that it has rejected in this step, by Write.ID. The agent calls Next
+	// again after each, so that the plan can go another way.
+	Rejections map[string]error
+}
+
+// Mode says why Next is called.
+type Mode int
+
+// Only Applying moves a service towards its target, as the agent limits the rate of changes and reports each step.
+const (
+	Watching Mode = iota // something has happened in the cluster
+	Pending              // likewise, between two steps of a change
+	Applying             // it is the turn of the recommendation
+)
+
+// Agent is the configuration and the state of the agent.
+type Agent struct {
+	// Started is when it began to watch the cluster. It is zero for an agent that is only called to apply recommendations.
+	Started        time.Time
+	Pause          agent.Pause
+	Webhook        Webhook
+	ForceConflicts bool
+	DryRun         bool
+}
+
+// Webhook is the state of the admission webhook, which gives new pods the noted size.
+type Webhook int
+
+// The states of the webhook.
+const (
+	NoWebhook Webhook = iota
+	WebhookStarting
+	WebhookRegistered
+)
+
+func (a Agent) watches() bool { return !a.Started.IsZero() }
+
+// IsStopped reports whether a person has paused the agent.
+func IsStopped(pause agent.Pause) bool {
+	return pause == agent.PausedByToggle || pause == agent.PausedByStopFile
+}
+
+// History is what the agent remembers of a service between steps. Losing it only repeats a wait or an attempt.
+type History struct {
+	missingSince time.Time // since when a pod is missing
+	wasNoted     bool
+	replaced     int32     // how many pods were replaced
+	replacedFor  time.Time // for the note of this time
+	obstacle     string    // what last kept the agent from giving a pod its size
+}
+
+// planner is one call of Next.
+type planner struct {
+	*Snapshot
+
+	now       time.Time
+	note      *kube.Note // nil if there is none, or it is void
+	pods      []*replica // the one that was OOM-killed last is first
+	otherPods int        // those that are terminating or lack the container
+
+	current, target Size    // of the recommendation; the target leaves out what must stay
+	remainder       *Action // why the target is less than was recommended
+	field           *field  // nil unless the change goes through a custom resource
+	whyInPlace      string  // why it does not
+
+	history          History
+	revisit          time.Duration // when to look again without an event
+	needsConstraints bool
+}
+
+// Next returns what to do for a service now. The first rule that has an action decides. No step reduces the capacity below the
+// lower one of the old and the new size.
+func Next(s *Snapshot, now time.Time) Action {
+	p := newPlanner(s, now)
+	p.observeMissingPod()
+	if s.Mode == Applying {
+		p.chooseTarget()
+	}
+	var (
+		awake    = !s.Workload.IsAsleep()
+		applying = s.Mode == Applying && awake
+		inPlace  = applying && p.field == nil
+		watching = s.Mode != Applying && awake && !IsHeld(s.Recommendation)
+		known    = watching && s.Recommendation != nil
+		upkeep   = known || applying && s.Agent.watches() && !s.Agent.DryRun
+	)
+	for _, rule := range []struct {
+		applies bool
+		decide  func() *Action
+	}{
+		{s.Mode == Applying, p.checkVerticalAutoscaler},
+		{s.Mode == Applying && !awake, p.noteNextPods},
+
+		// A replica that cannot start is worse than any wrong size, and a resize that is stuck blocks all others of its pod.
+		{applying || watching, p.restoreReplica},
+		{applying || known, p.takeBackResize},
+
+		// More is safe at any time, and may be what a rollout or a pod that is down waits for.
+		{inPlace, p.grow},
+
+		// The note follows what people do, and the pods follow the note.
+		{upkeep, p.adoptSize},
+		{upkeep, p.sizeNewPod},
+		{upkeep, p.repairCgroup},
+		{upkeep, p.removeVoidNote},
+		{applying || known, p.endRollout},
+
+		// The rest takes something away or restarts pods, so it waits until nothing else happens to the workload.
+		{applying && !inPlace, p.changeField},
+		{inPlace, p.noteTarget},
+		{inPlace, p.checkQuiet},
+		{inPlace, p.addReplicasFirst},
+		{inPlace, p.awaitResizes},
+		{inPlace, p.shrink},
+		{applying, p.awaitCgroups},
+		{inPlace, p.updateTemplate},
+		{applying, p.scale},
+		{inPlace, p.awaitPods},
+	} {
+		if !rule.applies {
+			continue
+		}
+		if action := rule.decide(); action != nil {
+			return p.conclude(*action)
+		}
+	}
+	return p.conclude(*cmp.Or(p.remainder, &Action{Outcome: Done, Delay: Never}))
+}
+
+func newPlanner(s *Snapshot, now time.Time) *planner {
+	r := s.Recommendation
+	p := &planner{
+		Snapshot: s, now: now, note: s.Workload.NoteOf(s.Container), history: s.History, revisit: Never,
+		current: sizeFromAPI(r.GetCurrent(), r.GetCurrentLimits()), target: sizeFromAPI(r.GetTarget(), r.GetTargetLimits()),
+	}
+	p.history.wasNoted = p.history.wasNoted || p.note != nil
+	for i := range s.Pods {
+		switch pod := &s.Pods[i]; {
+		case !s.Workload.Owns(pod) || kube.HasFinished(pod):
+		case pod.DeletionTimestamp != nil || FindContainer(&pod.Spec, s.Container) == nil:
+			p.otherPods++
+		default:
+			p.pods = append(p.pods, newReplica(pod, s.Container))
+		}
+	}
+	slices.SortStableFunc(p.pods, func(a, b *replica) int { return b.killTime().Compare(a.killTime()) })
+	p.roundCPU()
+	return p
+}
+
+// conclude adds what the agent has to report and to remember.
+func (p *planner) conclude(action Action) Action {
+	if p.Mode == Applying {
+		action.NotStarted = action.Outcome == Wait && model.ScalesDown(p.Recommendation) && !p.hasBegunScaleDown()
+		action.Size = p.resultingSize()
+	} else {
+		if len(action.Writes) > 0 && !p.mayWrite(&action) {
+			action = *wait(PollInterval, "the agent is paused")
+		}
+		action.Problem, action.Warning = p.diagnose()
+		action.Delay = min(action.Delay, p.revisit)
+	}
+	for _, write := range action.Writes {
+		p.remember(write)
+	}
+	action.History, action.NeedsConstraints = p.history, p.needsConstraints
+	return action
+}
+
+// mayWrite reports whether a pause allows an action that no recommendation has asked for. An outage of the server does not stop a
+// restore, and repairs go on for as long as rescues do.
+func (p *planner) mayWrite(action *Action) bool {
+	if action.Event == Restored { // A new agent first waits to hear of holds.
+		return !IsStopped(p.Agent.Pause) && (p.Recommendation != nil || !p.isStarting())
+	}
+	return p.Agent.Pause == agent.NotPaused || p.Agent.Pause == agent.PausedByReconnect && p.findPod(p.needsRepair) != nil
+}
+
+// isStarting reports whether the agent may not have all recommendations yet.
+func (p *planner) isStarting() bool {
+	return p.Agent.watches() && p.since(p.Agent.Started) < BlockedInterval
+}
+
+func (p *planner) remember(write Write) {
+	switch write := write.(type) {
+	case SetNote: // A person may remove it before the informer shows it.
+		p.history.wasNoted = p.history.wasNoted || write.Note != nil
+	case EvictPod:
+		if !p.history.replacedFor.Equal(p.note.Time.Time) {
+			p.history.replacedFor, p.history.replaced = p.note.Time.Time, 0
+		}
+		p.history.replaced++
+	}
+}
+
+// hasBegunScaleDown reports whether the workload may have lost any CPU, memory or replica.
+func (p *planner) hasBegunScaleDown() bool {
+	return p.findPod(func(pod *replica) bool { return pod.size.isBelow(p.current) }) != nil || p.hasLoweredField() ||
+		p.Workload.replicas < p.Recommendation.GetCurrent().GetReplicas() || p.note != nil && p.note.Rollback != nil
+}
+
+// resultingSize returns what the service has when a change is over. That is not the target if somebody else's size was left alone.
+func (p *planner) resultingSize() Size {
+	switch {
+	case p.Workload.IsAsleep() && p.templateContainer() != nil:
+		return p.nextSize().requests()
+	case len(p.pods) == 0:
+		return p.target.requests()
+	default:
+		return cmp.Or(p.findPod(func(pod *replica) bool { return pod.size.Has(p.target) }), p.pods[0]).size
+	}
+}
+
+// SmallestSize returns the lowest requests among the pods of a service, or nil if it has none. If the agent watches, new pods that
+// are about to get the noted size do not count.
+func SmallestSize(s *Snapshot) (smallest *tidemarkv1.Size) {
+	p := newPlanner(s, time.Time{})
+	for _, pod := range p.pods {
+		if s.Workload.IsAsleep() || s.Agent.watches() && p.awaitsNote(pod) {
+			continue
+		}
+		size, _ := pod.size.ToAPI(s.Workload)
+		smallest = cmp.Or(smallest, size)
+		smallest.CpuMillis, smallest.MemoryBytes = min(smallest.CpuMillis, size.CpuMillis), min(smallest.MemoryBytes, size.MemoryBytes)
+	}
+	return smallest
+}
+
+// constraints returns what only the API server knows. In a snapshot from the caches it is empty, and Next has to be called again.
+func (p *planner) constraints() *Constraints {
+	p.needsConstraints = p.Constraints == nil
+	return cmp.Or(p.Constraints, &Constraints{})
+}
+
+func (p *planner) since(t time.Time) time.Duration { return p.now.Sub(t) }
+
+func (p *planner) revisitAfter(delay time.Duration) { p.revisit = min(p.revisit, delay) }
+
+// findPod returns the first pod that matches, or nil.
+func (p *planner) findPod(matches func(*replica) bool) *replica {
+	if i := slices.IndexFunc(p.pods, matches); i >= 0 {
+		return p.pods[i]
+	}
+	return nil
+}
+
+// firstAction returns the action of the first pod that has one. It passes over those that the API server has rejected, so that one
+// pod does not hold up the others.
+func (p *planner) firstAction(decide func(*replica) *Action) *Action {
+	for _, pod := range p.pods {
+		if action := p.unlessRejected(decide(pod)); action != nil {
+			return action
+		}
+	}
+	return nil
+}
+
+// unlessRejected returns nil in place of an action that the API server has rejected, and remembers the reason.
+func (p *planner) unlessRejected(action *Action) *Action {
+	if err := action.Rejection(p.Rejections); err != nil {
+		p.history.obstacle = err.Error()
+		return nil
+	}
+	return action
+}

@@ -1,0 +1,177 @@
+package plan
+
+import (
+	"bytes"
+	"cmp"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/tidemark-project/tidemark/internal/kube"
+)
+
+// replica is a pod, seen from the container that is the service.
+type replica struct {
+	*corev1.Pod
+
+	container *corev1.Container
+	status    corev1.ContainerStatus
+	size      Size // in its spec
+	granted   Size // by the kubelet; that of the spec until it has reported one
+	wanted    Size // by the change that is being applied
+
+	ownResize, otherResize time.Time // see lastResizes
+}
+
+func newReplica(pod *corev1.Pod, container string) *replica {
+	r := &replica{Pod: pod, container: FindContainer(&pod.Spec, container), status: kube.StatusOf(pod, container)}
+	r.size, r.granted = SizeOf(r.container.Resources), SizeOf(*cmp.Or(r.status.Resources, &r.container.Resources))
+	r.wanted = r.size
+	r.ownResize, r.otherResize = lastResizes(pod, container)
+	return r
+}
+
+// FindContainer returns a long-running container of a pod, or nil.
+func FindContainer(spec *corev1.PodSpec, name string) *corev1.Container {
+	for _, container := range kube.LongRunning(spec) {
+		if container.Name == name {
+			return container
+		}
+	}
+	return nil
+}
+
+// ContainerPath returns where a container is in the JSON of a pod's spec.
+func ContainerPath(spec *corev1.PodSpec, name string) (list string, index int) {
+	hasName := func(container corev1.Container) bool { return container.Name == name }
+	if i := slices.IndexFunc(spec.InitContainers, hasName); i >= 0 {
+		return "initContainers", i
+	}
+	return "containers", slices.IndexFunc(spec.Containers, hasName)
+}
+
+func (r *replica) resize(size Size) ResizePod {
+	return ResizePod{r.Pod, r.container.Name, size.ApplyTo(r.container.Resources)}
+}
+
+func (r *replica) isReady() bool { return kube.Condition(r.Pod, corev1.PodReady) != nil }
+
+func (r *replica) isRunning() bool { return r.status.State.Running != nil }
+
+// isDown reports whether the container has ended and has not been started again.
+func (r *replica) isDown() bool { return !r.isRunning() && lastTermination(r.status) != nil }
+
+func (r *replica) hasStarted() bool { return r.isRunning() || r.isDown() }
+
+func (r *replica) killTime() time.Time { return killTime(r.status) }
+
+func lastTermination(status corev1.ContainerStatus) *corev1.ContainerStateTerminated {
+	return cmp.Or(status.State.Terminated, status.LastTerminationState.Terminated)
+}
+
+// killTime returns when the last run of a container ended if it was an OOM kill, and otherwise the zero time.
+func killTime(status corev1.ContainerStatus) time.Time {
+	_, killed, _ := kube.OOMKill(lastTermination(status))
+	return killed
+}
+
+// lastResizes returns when the agent, and when anybody else, last resized a container in place. A time is zero if nothing of such
+// a resize is left.
+func lastResizes(pod *corev1.Pod, container string) (own, others time.Time) {
+	for _, entry := range pod.ManagedFields {
+		switch {
+		case entry.Subresource != "resize" || entry.Time == nil || !managesContainer(entry, container):
+		case entry.Manager == kube.AgentFieldManager:
+			own = entry.Time.Time
+		case entry.Time.After(others):
+			others = entry.Time.Time
+		}
+	}
+	return own, others
+}
+
+// manages reports whether a manager owns any field of a name.
+func manages(entry metav1.ManagedFieldsEntry, field string) bool {
+	return entry.FieldsV1 != nil && bytes.Contains(entry.FieldsV1.GetRawBytes(), []byte(`"f:`+field+`"`))
+}
+
+func managesContainer(entry metav1.ManagedFieldsEntry, container string) bool {
+	return entry.FieldsV1 != nil && bytes.Contains(entry.FieldsV1.GetRawBytes(), []byte(`"k:{\"name\":\"`+container+`\"}"`))
+}
+
+// isOwnResize reports whether the agent was the last to resize the container.
+func (r *replica) isOwnResize() bool { return r.ownResize.After(r.otherResize) }
+
+// isSeen reports whether the kubelet has seen the pod's spec. Before Kubernetes 1.34 it does not say.
+func (r *replica) isSeen() bool {
+	return r.Status.ObservedGeneration == 0 || r.Status.ObservedGeneration >= r.Generation
+}
+
+// isGranted reports whether the kubelet says that the container has what it asks for.
+func (r *replica) isGranted() bool {
+	return r.isSeen() && r.status.Resources != nil && SameResources(*r.status.Resources, r.container.Resources)
+}
+
+// isResizing reports whether the kubelet has yet to apply a resize to any container of the pod.
+func (r *replica) isResizing() bool {
+	return !r.isSeen() || slices.ContainsFunc(kube.LongRunning(&r.Spec), func(container *corev1.Container) bool {
+		actual := kube.StatusOf(r.Pod, container.Name).Resources
+		own, _ := lastResizes(r.Pod, container.Name)
+		return actual != nil && !own.IsZero() && !SameResources(*actual, container.Resources)
+	})
+}
+
+// obstacle returns the condition that says why the kubelet does not resize the pod, or nil.
+func (r *replica) obstacle() *corev1.PodCondition {
+	if progress := kube.Condition(r.Pod, corev1.PodResizeInProgress); progress != nil && progress.Reason == corev1.PodReasonError {
+		return progress
+	}
+	return kube.Condition(r.Pod, corev1.PodResizePending)
+}
+
+// awaitsOwnResize reports whether the kubelet has not made the agent's last resize of the container.
+func (r *replica) awaitsOwnResize() bool {
+	return r.isOwnResize() && r.status.Resources != nil && !SameResources(*r.status.Resources, r.container.Resources)
+}
+
+// isBlocked reports whether the kubelet says that it cannot make that resize.
+func (r *replica) isBlocked() bool { return r.awaitsOwnResize() && r.obstacle() != nil }
+
+// unschedulable returns the condition that says why no node takes the pod, or nil.
+func (r *replica) unschedulable() *corev1.PodCondition {
+	for i := range r.Status.Conditions {
+		if c := &r.Status.Conditions[i]; c.Type == corev1.PodScheduled && c.Status == corev1.ConditionFalse {
+			return c
+		}
+	}
+	return nil
+}
+
+// restartReason says why the container would restart when it gets a size, or nothing if it would not.
+func (r *replica) restartReason(size Size) string {
+	for _, resource := range resources {
+		if r.isRunning() && size[resource] != r.size[resource] && restartsFor(r.container, resource) {
+			return "its container restarts when its " + resource.String() + " is resized"
+		}
+	}
+	return ""
+}
+
+func restartsFor(container *corev1.Container, r Resource) bool {
+	return slices.Contains(container.ResizePolicy, corev1.ContainerResizePolicy{ResourceName: r.name(), RestartPolicy: corev1.RestartContainer})
+}
+
+// mountsEmptyDir reports whether the pod may hold data that is deleted with it.
+func (r *replica) mountsEmptyDir() bool {
+	for _, container := range slices.Concat(r.Spec.InitContainers, r.Spec.Containers) {
+		for _, mount := range container.VolumeMounts {
+			isMounted := func(v corev1.Volume) bool { return v.Name == mount.Name && (v.EmptyDir != nil || v.Ephemeral != nil) }
+			if slices.ContainsFunc(r.Spec.Volumes, isMounted) {
+				return true
+			}
+		}
+	}
+	return false
+}

@@ -1,0 +1,100 @@
+package plan
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/model"
+)
+
+// replicasAnnotation on a workload says how the agent last changed its number of replicas.
+const replicasAnnotation = "tidemark.dev/replicas"
+
+// replicas returns the desired number of replicas. If the recommendation does not change them, that is the current number.
+func (p *planner) replicas() int32 {
+	r := p.Recommendation
+	_, isSidecar := model.MainService(r.GetService(), r.GetWorkload())
+	if target := r.GetTarget().GetReplicas(); target != 0 && target != r.GetCurrent().GetReplicas() && !isSidecar {
+		return target
+	}
+	return p.Workload.replicas
+}
+
+// addReplicasFirst scales out before the pods change, if those get smaller or a single one may have to restart.
+func (p *planner) addReplicasFirst() *Action {
+	isAlone := p.Workload.replicas == 1 && p.Recommendation.GetDisruption() == rolling
+	if p.replicas() > p.Workload.replicas && (isAlone || p.findPod(func(pod *replica) bool { return pod.size.isAbove(pod.wanted) }) != nil) {
+		return p.scale()
+	}
+	return nil
+}
+
+// scale changes the number of replicas.
+func (p *planner) scale() *Action {
+	w, replicas := p.Workload, p.replicas()
+	if replicas == w.replicas {
+		return nil
+	}
+	autoscalers := p.constraints().Horizontal
+	independent := slices.IndexFunc(autoscalers, func(a kube.Autoscaler) bool { return !a.Follows })
+	change, evaluated := fmt.Sprintf("from %d to %d", w.replicas, replicas), p.Recommendation.GetCurrent().GetReplicas()
+	switch {
+	case p.checkQuiet() != nil:
+		return p.checkQuiet()
+	case len(autoscalers) > 0 && independent < 0:
+		return delegate("its replicas are left to `tidemark agent keda` and the HorizontalPodAutoscaler %s", autoscalers[0].Name)
+	case replicas < w.replicas && evaluated != w.replicas:
+		return wait(BlockedInterval, "it has %d replicas, but was evaluated with %d: none is removed until it has been evaluated again", w.replicas, evaluated)
+	case w.Operated == nil && p.checkController() != nil:
+		return p.checkController()
+	case independent >= 0:
+		return refuse("the HorizontalPodAutoscaler %s controls its replicas, which the recommendation changes %s: leave replicas out of its policy",
+			autoscalers[independent].Name, change)
+	case w.Operated != nil:
+		return p.scaleWithOperator(replicas, change)
+	}
+	action := write(Scaled, PollInterval, "scaled "+change+" replicas", SetReplicas{replicas, map[string]string{replicasAnnotation: change}})
+	if w.Annotations[replicasAnnotation] == change {
+		return cmp.Or(w.checkNotUndone("replicas", replicasAnnotation), action)
+	}
+	return action
+}
+
+// scaleWithOperator changes the number of replicas in the custom resource.
+func (p *planner) scaleWithOperator(replicas int32, change string) *Action {
+	o := p.Workload.Operated
+	if o.Err != nil {
+		return unreadable(o.Err)
+	}
+	field, fixed := o.Replicas(o.workload)
+	if fixed != "" {
+		return refuse("the agent does not change its replicas %s, as %s: leave replicas out of its policy", change, fixed)
+	}
+	count, err := field.Count()
+	switch {
+	case err != nil:
+		return refuse("%v", err)
+	case count != p.Workload.replicas:
+		return wait(PollInterval, "%s is %d, and the operator has made %d so far", field, count, p.Workload.replicas)
+	}
+	obstacle := p.checkResourceOwner(field)
+	for _, w := range p.constraints().Siblings { // Their recommendations may differ.
+		if other, _ := w.Operated.Replicas(w.Operated.workload); other != nil && slices.Equal(other.Path, field.Path) {
+			obstacle = cmp.Or(obstacle, refuse("%s also sets the replicas of the %s: leave replicas out of its policy", field, w))
+		}
+	}
+	if last := o.recordOf(field); last != nil && last.Replicas == change {
+		obstacle = cmp.Or(obstacle, o.checkNotUndone(field, last))
+	}
+	return cmp.Or(obstacle, write(Scaled, PollInterval, fmt.Sprintf("changed %s %s", field, change), p.patchField(field, field.SetCount(replicas), record{Replicas: change})))
+}
+
+// awaitPods waits until the workload has as many pods as replicas.
+func (p *planner) awaitPods() *Action {
+	if len(p.pods) == int(p.Workload.replicas) || p.Agent.DryRun {
+		return nil
+	}
+	return wait(PollInterval, "it has %d pods, and should have %d", len(p.pods), p.Workload.replicas)
+}

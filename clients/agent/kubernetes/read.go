@@ -1,0 +1,212 @@
+package kubernetes
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+
+	appsv1 "k8s.io/api/apps/v1"
+	autoscalingv2 "k8s.io/api/autoscaling/v2"
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/api/meta"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/rest"
+
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/internal/kube"
+)
+
+// builtInKind says how to reach the objects of a kind.
+type builtInKind struct {
+	group, resource string
+	example         runtime.Object
+}
+
+var builtInKinds = map[string]builtInKind{
+	plan.StatefulSet: {"apps", "statefulsets", &appsv1.StatefulSet{}},
+	plan.Deployment:  {"apps", "deployments", &appsv1.Deployment{}},
+}
+
+func (k builtInKind) client(all kubernetes.Interface) rest.Interface {
+	if k.group == "apps" {
+		return all.AppsV1().RESTClient()
+	}
+	return all.CoreV1().RESTClient()
+}
+
+// reader reads the cluster, from the API server or from the caches of informers.
+type reader interface {
+	getWorkload(ctx context.Context, key workloadKey) (*plan.Workload, error)
+	listPods(ctx context.Context, w *plan.Workload) ([]corev1.Pod, error)
+}
+
+func (a *Actuator) getWorkload(ctx context.Context, key workloadKey) (*plan.Workload, error) {
+	kind, ok := builtInKinds[key.kind]
+	if !ok {
+		return a.Operators.getWorkload(ctx, key)
+	}
+	found, err := kind.client(a.Client).Get().Namespace(key.namespace).Resource(kind.resource).Name(key.name).Do(ctx).Get()
+	if err != nil {
+		return nil, err
+	}
+	w := plan.NewWorkload(found)
+	return w, a.Operators.addResource(ctx, w, found)
+}
+
+func (a *Actuator) listPods(ctx context.Context, w *plan.Workload) ([]corev1.Pod, error) {
+	var options metav1.ListOptions
+	if w.Selector != nil {
+		options.LabelSelector = metav1.FormatLabelSelector(w.Selector)
+	}
+	list, err := a.Client.CoreV1().Pods(w.Namespace).List(ctx, options)
+	if err != nil {
+		return nil, err
+	}
+	return list.Items, nil
+}
+
+// readAgain replaces a snapshot that is from the caches, or older than a write.
+func (s *step) readAgain(ctx context.Context) error {
+	w, err := s.actuator.getWorkload(ctx, keyOf(s.Workload))
+	if err != nil {
+		return err
+	}
+	if w.UID != s.Workload.UID || w.CheckOwnership() != nil {
+		return wait(plan.PollInterval, "it has just been changed")
+	}
+	s.Workload = w
+	return s.readCluster(ctx)
+}
+
+// readCluster completes the snapshot of a workload that is from the API server.
+func (s *step) readCluster(ctx context.Context) error {
+	client, namespace, all := s.actuator.Client, s.Workload.Namespace, metav1.ListOptions{}
+	quotas, quotasErr := client.CoreV1().ResourceQuotas(namespace).List(ctx, all)
+	ranges, rangesErr := client.CoreV1().LimitRanges(namespace).List(ctx, all)
+	budgets, budgetsErr := client.PolicyV1().PodDisruptionBudgets(namespace).List(ctx, all)
+	s.Constraints = &plan.Constraints{Quotas: quotas.Items, LimitRanges: ranges.Items, DisruptionBudgets: budgets.Items, DisruptionBudgetsErr: budgetsErr}
+	var podsErr error
+	s.Pods, podsErr = s.actuator.listPods(ctx, s.Workload)
+	if err := errors.Join(podsErr, unlessForbidden(quotasErr), unlessForbidden(rangesErr)); err != nil {
+		return err
+	}
+	if s.controller != nil {
+		s.Cgroups = s.controller.cgroups.Stale()
+	}
+	if s.Workload.Resource() != nil {
+		s.Workload.Operated.Err = s.readMembers(ctx) // A rescue does without them.
+	}
+	return errors.Join(s.readHorizontalAutoscalers(ctx), s.readVerticalAutoscaler(ctx), unlessForbidden(s.readNodes(ctx)))
+}
+
+// unlessForbidden drops the error of a check that the agent has no permission for. The namespace warns of that.
+func unlessForbidden(err error) error {
+	if apierrors.IsForbidden(err) {
+		return nil
+	}
+	return err
+}
+
+func (s *step) readHorizontalAutoscalers(ctx context.Context) error {
+	list, err := s.actuator.Client.AutoscalingV2().HorizontalPodAutoscalers(s.Workload.Namespace).List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return err
+	}
+	for i := range list.Items {
+		if target := list.Items[i].Spec.ScaleTargetRef; s.Workload.IsTarget(target.Kind, target.Name) {
+			s.Constraints.Horizontal = append(s.Constraints.Horizontal, kube.ReadAutoscaler(&list.Items[i]))
+		}
+	}
+	return nil
+}
+
+func (s *step) readVerticalAutoscaler(ctx context.Context) error {
+	answer, err := s.actuator.Client.AutoscalingV2().RESTClient().Get().
+		AbsPath("/apis/autoscaling.k8s.io/v1/namespaces", s.Workload.Namespace, "verticalpodautoscalers").DoRaw(ctx)
+	if apierrors.IsNotFound(err) { // The kind is not installed.
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	var list struct {
+		Items []struct {
+			Metadata metav1.ObjectMeta
+			Spec     struct {
+				TargetRef    autoscalingv2.CrossVersionObjectReference
+				UpdatePolicy struct{ UpdateMode string }
+				Recommenders []struct{ Name string }
+			}
+		}
+	}
+	if err := json.Unmarshal(answer, &list); err != nil {
+		return err
+	}
+	for _, autoscaler := range list.Items {
+		target, mode, named := autoscaler.Spec.TargetRef, autoscaler.Spec.UpdatePolicy.UpdateMode, autoscaler.Spec.Recommenders
+		if s.Workload.IsTarget(target.Kind, target.Name) && mode != "Off" && mode != "Initial" {
+			s.Constraints.Vertical = &kube.Autoscaler{Name: autoscaler.Metadata.Name, Follows: len(named) > 0 && named[0].Name == kube.Recommender}
+		}
+	}
+	return nil
+}
+
+func (s *step) readNodes(ctx context.Context) error {
+	list, err := s.actuator.Client.CoreV1().Nodes().List(ctx, metav1.ListOptions{
+		LabelSelector: labels.SelectorFromSet(s.Workload.Template.Spec.NodeSelector).String(), ResourceVersion: "0",
+	})
+	if err == nil {
+		s.Constraints.Nodes = append([]corev1.Node{}, list.Items...)
+	}
+	return err
+}
+
+// readMembers reads the other workloads of the custom resource, and the services that share the field with this one.
+func (s *step) readMembers(ctx context.Context) error {
+	if err := s.readSiblings(ctx); err != nil {
+		return err
+	}
+	var from reader = s.actuator
+	if s.controller != nil && s.controller.cachesOf(s.Workload.Namespace) != nil {
+		from = s.controller.cachesOf(s.Workload.Namespace)
+	}
+	for _, w := range append([]*plan.Workload{s.Workload}, s.Constraints.Siblings...) {
+		for _, container := range s.SharedContainers(w) {
+			pods, err := from.listPods(ctx, w)
+			if err != nil {
+				return err
+			}
+			member := plan.Service{Workload: w, Container: container, Pods: pods}
+			if s.controller != nil && s.controller.recommendationsOf(w)[container].GetTarget() != nil {
+				member.Recommendation = s.controller.recommendationsOf(w)[container]
+			}
+			s.Constraints.Members = append(s.Constraints.Members, member)
+		}
+	}
+	return nil
+}
+
+// readSiblings lists the other workloads of the same kind that the custom resource owns.
+func (s *step) readSiblings(ctx context.Context) error {
+	kind, ok := builtInKinds[s.Workload.Kind]
+	if !ok {
+		return nil
+	}
+	list, err := kind.client(s.actuator.Client).Get().Namespace(s.Workload.Namespace).Resource(kind.resource).Do(ctx).Get()
+	if err != nil {
+		return err
+	}
+	resource := s.Workload.Resource()
+	return meta.EachListItem(list, func(item runtime.Object) error {
+		w := plan.NewWorkload(item)
+		if owner := findOwner(w.OwnerReferences, resource.Kind.Type); owner == nil || owner.UID != resource.GetUID() || w.UID == s.Workload.UID {
+			return nil
+		}
+		s.Constraints.Siblings = append(s.Constraints.Siblings, w)
+		return s.actuator.Operators.setResource(w, item, resource)
+	})
+}

@@ -94,7 +94,7 @@ func (m *measurement) set(s series, value float64) {
 	case memoryLimitSeries:
 		m.memoryLimit = value
 	case oomEventsSeries:
-		m.oomEvents = value
+		m.oomEvents += value
 	case cpuSeries:
 		m.cpuSeconds += value // may be per CPU
 	case waitingSeries:
@@ -218,7 +218,11 @@ func (s scrape) add(lines io.Reader, now time.Time) error {
 			id, value := "", metric.GetUntyped().GetValue()
 			for _, label := range metric.GetLabel() {
 				if label.GetName() == "id" {
-					id = cgroupOwner(label.GetValue())
+					cgroup := label.GetValue()
+					if kind == oomEventsSeries { // crun keeps a container's processes in a cgroup below its own, and kills count there.
+						cgroup = strings.TrimSuffix(cgroup, "/container")
+					}
+					id = cgroupOwner(cgroup)
 				}
 			}
 			isValid := value >= 0 && value < float64(size.MaxMemoryBytes) // NaN is not

@@ -44,6 +44,19 @@ func TestCgroupsOfOtherDriversAndRuntimes(t *testing.T) {
 	}
 }
 
+func TestKillsBelowAContainersCgroupCountForIt(t *testing.T) {
+	result, err := parseScrape(strings.NewReader(`container_oom_events_total{id="/kubepods.slice/crio-1f3a.scope/container"} 2
+container_oom_events_total{id="/kubepods.slice/crio-1f3a.scope"} 1
+container_oom_events_total{id="/kubepods/pod1/crio-2b4c/container"} 4
+container_memory_working_set_bytes{id="/kubepods.slice/crio-1f3a.scope"} 100
+container_memory_working_set_bytes{id="/kubepods.slice/crio-1f3a.scope/container"} 90
+`), time.Now())
+	require.NoError(t, err)
+	assert.InDelta(t, 3, result["1f3a"].oomEvents, 0)
+	assert.InDelta(t, 4, result["2b4c"].oomEvents, 0)
+	assert.EqualValues(t, 100, result["1f3a"].memory(), "the parent's usage includes that of its child")
+}
+
 func FuzzParseScrape(f *testing.F) {
 	f.Add("container_memory_working_set_bytes{id=\"/kubepods/pod1/a\"} 1e6 1798161178495\ncontainer_memory_rss{id=\"/kubepods/pod1/a\"} NaN\n")
 	f.Fuzz(func(t *testing.T, body string) {

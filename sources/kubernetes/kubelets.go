@@ -1,6 +1,7 @@
 package kubernetes
 
 import (
+	"bytes"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -8,6 +9,7 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
+	"os"
 	"slices"
 	"sync"
 	"time"
@@ -58,7 +60,11 @@ func (c *Config) newKubeletClient() (*http.Client, error) {
 		if !x509.NewCertPool().AppendCertsFromPEM(authorities) { // for an empty file, client-go would trust the system's CAs
 			return nil, fmt.Errorf("--kubelet-ca: %s contains no certificate in PEM format", c.KubeletCAFile)
 		}
-		config.Insecure, config.CAFile, config.CAData = c.KubeletInsecureTLS, "", authorities
+		// Given the file's name, client-go reads it again every five minutes. OpenShift renews this CA every month.
+		config.Insecure, config.CAFile, config.CAData = c.KubeletInsecureTLS, c.KubeletCAFile, nil
+		if raw, _ := os.ReadFile(c.KubeletCAFile); !bytes.Equal(raw, authorities) { // client-go cannot decode it
+			config.CAFile, config.CAData = "", authorities
+		}
 	}
 	transport, err := rest.TransportFor(config)
 	if err != nil {

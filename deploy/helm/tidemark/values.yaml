@@ -103,8 +103,9 @@ sources:
     enabled: true
     # The only namespaces that it may read. By default all.
     namespaces: []
-    # Kubelets are verified with the cluster's CA, or with ca.crt of this Secret.
+    # Kubelets are verified with the cluster's CA, with ca.crt of this Secret, or with ca-bundle.crt of this ConfigMap, as on OpenShift.
     kubeletCASecret: ""
+    kubeletCAConfigMap: ""
     # For kubelets that sign their own certificates, as with kubeadm and kind.
     kubeletInsecureTLS: false
     extraArgs: []

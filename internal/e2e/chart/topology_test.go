@@ -261,3 +261,13 @@ func (r *release) runJob(name string) {
 	_, err := jobs.Patch(r.t.Context(), name, types.MergePatchType, []byte(status), metav1.PatchOptions{}, "status")
 	require.NoError(r.t, err)
 }
+
+func TestKubeletsCAComesFromAConfigMap(t *testing.T) {
+	r := newRelease(t)
+	require.ErrorContains(t, r.tryInstall("sources.kubernetes.kubeletCAConfigMap=serving-ca,sources.kubernetes.kubeletInsecureTLS=true"), "set only one")
+	r.install("sources.kubernetes.kubeletCAConfigMap=serving-ca")
+	deployments := r.kubectl("get", "deployments", "--output=yaml")
+	for _, want := range []string{"--kubelet-ca=/etc/tidemark/kubelet-ca-bundle/ca-bundle.crt", "mountPath: /etc/tidemark/kubelet-ca-bundle", "name: serving-ca"} {
+		require.Contains(t, deployments, want)
+	}
+}

@@ -78,6 +78,10 @@ flags:
   kubelet-insecure-tls: {{ .kubeletInsecureTLS }}
   {{- if .kubeletCASecret }}
   kubelet-ca: /etc/tidemark/kubelet-ca/ca.crt
+  {{- else if .kubeletCAConfigMap }}
+  kubelet-ca: /etc/tidemark/kubelet-ca-bundle/ca-bundle.crt
+files:
+  kubelet-ca-bundle: {{ quote .kubeletCAConfigMap }}
   {{- end }}
 secrets:
   kubelet-ca: {name: {{ quote .kubeletCASecret }}, keys: [ca.crt]}

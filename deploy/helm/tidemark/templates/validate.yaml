@@ -55,6 +55,9 @@
   {{- fail "sources.prometheus.url would show its credentials in the pod's arguments: move them to sources.prometheus.existingSecret" }}
 {{- end }}
 {{- with .sources.kubernetes }}
+  {{- if and .kubeletCAConfigMap (or .kubeletCASecret .kubeletInsecureTLS) }}
+    {{- fail "set only one of sources.kubernetes.kubeletCAConfigMap, kubeletCASecret and kubeletInsecureTLS" }}
+  {{- end }}
   {{- if and .kubeletCASecret .kubeletInsecureTLS }}
     {{- fail "set only one of sources.kubernetes.kubeletCASecret and kubeletInsecureTLS" }}
   {{- end }}

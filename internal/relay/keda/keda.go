@@ -2,7 +2,8 @@
 // HorizontalPodAutoscaler that KEDA makes sets them.
 //
 // That autoscaler enforces whatever it is told. So the metric is the target only from the change's turn in the agent until the
-// workload has it or the server withdraws it. At all other times it is what the workload has.
+// workload has it or the server withdraws it. At all other times it is what the workload has, unless the autoscaler itself has
+// added replicas that nobody asked for (see noticeDrift).
 package keda
 
 import (
@@ -11,11 +12,13 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"sync"
 
 	"google.golang.org/grpc/credentials"
 	appsv1 "k8s.io/api/apps/v1"
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes"
 
@@ -43,12 +46,13 @@ type Scaler struct {
 
 	config      Config
 	autoscalers *relay.Cache[autoscaler]
-	replicas    map[string]*relay.Cache[int32] // by kind
+	replicas    map[string]*relay.Cache[scale] // by kind
 	paused      func() agent.Pause             // set before any call is served
 
 	mu      sync.Mutex
 	objects map[types.NamespacedName]*autoscaler // by ScaledObject
 	changes map[string]change                    // those that have had their turn, by service
+	drifted map[relay.Workload]int32             // the replicas that a workload had before its autoscaler added some by itself
 }
 
 var _ agent.Relay = (*Scaler)(nil)
@@ -60,6 +64,7 @@ type autoscaler struct {
 	least, most     int32
 	hasOtherMetrics bool
 	isAverage       bool // of the metric, as it has to be
+	isTolerant      bool // it ignores a metric within 10 % of the pods that there are
 }
 
 func (a *autoscaler) String() string { return "ScaledObject " + a.object.String() }
@@ -71,19 +76,74 @@ func stripAutoscaler(o *autoscalingv2.HorizontalPodAutoscaler) (*autoscaler, rel
 			return &autoscaler{
 				object:   types.NamespacedName{Namespace: o.Namespace, Name: m.Metric.Selector.MatchLabels[scaledObjectLabel]},
 				workload: w, least: *o.Spec.MinReplicas, most: o.Spec.MaxReplicas, hasOtherMetrics: len(o.Spec.Metrics) > 1,
-				isAverage: m.Target.AverageValue != nil,
+				isAverage: m.Target.AverageValue != nil, isTolerant: isTolerant(o.Spec.Behavior),
 			}, w
 		}
 	}
 	return nil, w
 }
 
-func stripDeployment(o *appsv1.Deployment) (*int32, relay.Workload) {
-	return o.Spec.Replicas, relay.Workload{Namespace: o.Namespace, Kind: "Deployment", Name: o.Name}
+func isTolerant(behavior *autoscalingv2.HorizontalPodAutoscalerBehavior) bool {
+	isExact := func(rules *autoscalingv2.HPAScalingRules) bool {
+		return rules != nil && rules.Tolerance != nil && rules.Tolerance.IsZero()
+	}
+	return behavior == nil || !isExact(behavior.ScaleUp) || !isExact(behavior.ScaleDown)
 }
 
-func stripStatefulSet(o *appsv1.StatefulSet) (*int32, relay.Workload) {
-	return o.Spec.Replicas, relay.Workload{Namespace: o.Namespace, Kind: "StatefulSet", Name: o.Name}
+// scale is the number of replicas of a workload.
+type scale struct {
+	workload     relay.Workload
+	spec, pods   int32 // pods includes the surge of a rollout
+	byAutoscaler bool  // the spec was last set by a HorizontalPodAutoscaler
+}
+
+func newScale(kind string, o metav1.Object, spec, pods int32) (*scale, relay.Workload) {
+	w := relay.Workload{Namespace: o.GetNamespace(), Kind: kind, Name: o.GetName()}
+	byAutoscaler := slices.ContainsFunc(o.GetManagedFields(), func(entry metav1.ManagedFieldsEntry) bool {
+		return entry.Subresource == "scale" && entry.Manager == "kube-controller-manager"
+	})
+	return &scale{w, spec, pods, byAutoscaler}, w
+}
+
+func stripDeployment(o *appsv1.Deployment) (*scale, relay.Workload) {
+	return newScale("Deployment", o, *o.Spec.Replicas, o.Status.Replicas)
+}
+
+func stripStatefulSet(o *appsv1.StatefulSet) (*scale, relay.Workload) {
+	return newScale("StatefulSet", o, *o.Spec.Replicas, o.Status.Replicas)
+}
+
+// noticeDrift remembers the replicas of a workload when its autoscaler adds some that nobody asked for.
+//
+// While the metric is within its tolerance, the autoscaler sets the replicas to the number of pods, which includes the surge of a
+// rollout. If the metric followed that, the rollout would add another pod, and so on until it ends.
+func (s *Scaler) noticeDrift(before, after *scale) {
+	if before != nil && after != nil && before.spec == after.spec {
+		return
+	}
+	w := cmp.Or(after, before).workload
+	recommendations, _ := s.Of(w)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if before == nil || after == nil || !after.byAutoscaler {
+		delete(s.drifted, w)
+		return
+	}
+	intended, hasDrifted := s.drifted[w]
+	if !hasDrifted {
+		intended = before.spec
+	}
+	for _, r := range recommendations {
+		if begun, ok := s.changes[r.GetService()]; ok && begun.passes(after.spec) {
+			intended = after.spec
+		}
+	}
+	// Other triggers may ask for any number, so beside them only one that the pods explain is drift.
+	a := cmp.Or(s.autoscalers.Of(w)...)
+	delete(s.drifted, w)
+	if a != nil && after.spec > max(intended, a.least) && (!a.hasOtherMetrics || after.spec <= max(before.pods, after.pods)) {
+		s.drifted[w] = max(intended, a.least)
+	}
 }
 
 // change is a change of replicas.
@@ -116,7 +176,7 @@ func New(config Config) (*Scaler, error) {
 	}
 	s := &Scaler{
 		Services: relay.NewServices(config.ClusterName), config: config,
-		objects: map[types.NamespacedName]*autoscaler{}, changes: map[string]change{},
+		objects: map[types.NamespacedName]*autoscaler{}, changes: map[string]change{}, drifted: map[relay.Workload]int32{},
 	}
 	s.autoscalers = relay.NewCache(config.Config,
 		relay.Resource[*autoscalingv2.HorizontalPodAutoscaler, autoscaler]{
@@ -125,9 +185,9 @@ func New(config Config) (*Scaler, error) {
 		func(namespace string) relay.Client[*autoscalingv2.HorizontalPodAutoscalerList] {
 			return client.AutoscalingV2().HorizontalPodAutoscalers(namespace)
 		})
-	deployments := relay.Resource[*appsv1.Deployment, int32]{Name: "deployments", Example: &appsv1.Deployment{}, Strip: stripDeployment}
-	statefulSets := relay.Resource[*appsv1.StatefulSet, int32]{Name: "statefulsets", Example: &appsv1.StatefulSet{}, Strip: stripStatefulSet}
-	s.replicas = map[string]*relay.Cache[int32]{
+	deployments := relay.Resource[*appsv1.Deployment, scale]{Name: "deployments", Example: &appsv1.Deployment{}, Strip: stripDeployment, Changed: s.noticeDrift}
+	statefulSets := relay.Resource[*appsv1.StatefulSet, scale]{Name: "statefulsets", Example: &appsv1.StatefulSet{}, Strip: stripStatefulSet, Changed: s.noticeDrift}
+	s.replicas = map[string]*relay.Cache[scale]{
 		"Deployment": relay.NewCache(config.Config, deployments,
 			func(namespace string) relay.Client[*appsv1.DeploymentList] {
 				return client.AppsV1().Deployments(namespace)
@@ -202,12 +262,12 @@ func (s *Scaler) Apply(_ context.Context, r *tidemarkv1.Recommendation) (*tidema
 	if err := s.check(a); err != nil {
 		return nil, relay.Refuse("%s: %w", a, err)
 	}
-	has, err := s.replicasOf(a)
+	current, err := s.replicasOf(a)
 	if err != nil {
 		return nil, relay.Wait("%s: %w", a, err)
 	}
 
-	wanted := changeOf(r)
+	has, wanted := current.spec, changeOf(r)
 	allowed := wanted.within(a)
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -216,6 +276,7 @@ func (s *Scaler) Apply(_ context.Context, r *tidemarkv1.Recommendation) (*tidema
 	case allowed.isEmpty():
 		return nil, relay.Refuse("%s allows %d to %d replicas, not %d: change its minReplicaCount or maxReplicaCount", a, a.least, a.most, wanted.to)
 	case has == allowed.to:
+		delete(s.drifted, w)
 		return &tidemarkv1.Size{Replicas: has}, nil
 	case !allowed.passes(has):
 		return nil, relay.WaitToStart(r, "the %s has %d replicas, but was evaluated with %d", w, has, wanted.from)
@@ -250,17 +311,17 @@ func (s *Scaler) check(a *autoscaler) error {
 
 // replicasOf returns the replicas in the spec of an autoscaler's workload. A recommendation's current size lags behind a change by
 // hand, which the autoscaler would undo meanwhile.
-func (s *Scaler) replicasOf(a *autoscaler) (int32, error) {
+func (s *Scaler) replicasOf(a *autoscaler) (scale, error) {
 	if err := s.check(a); err != nil {
-		return 0, err
+		return scale{}, err
 	}
 	w, cache := a.workload, s.replicas[a.workload.Kind]
 	if err := cache.Check(w.Namespace); err != nil {
-		return 0, err
+		return scale{}, err
 	}
 	replicas := cmp.Or(cache.Of(w)...)
 	if replicas == nil {
-		return 0, fmt.Errorf("there is no %s", w)
+		return scale{}, fmt.Errorf("there is no %s", w)
 	}
 	return *replicas, nil
 }
@@ -270,7 +331,20 @@ type answer struct {
 	replicas        int32
 	isChange        bool // otherwise they are what the workload has
 	hasOtherMetrics bool
+	hasSurplus      bool // there are more pods, which the autoscaler's tolerance could keep
 }
+
+// value returns the metric. The autoscaler rounds it up, so a little more than one replica less means the same. That takes it out of
+// the tolerance of 10 % around one more pod, up to 18 replicas.
+func (a answer) value() float64 {
+	if a.hasSurplus && a.replicas > 0 {
+		return float64(a.replicas) - 0.99
+	}
+	return float64(a.replicas)
+}
+
+// tolerantReplicas is from how many replicas one more is within the default tolerance.
+const tolerantReplicas = 9
 
 // answerFor returns the replicas that the workload of a ScaledObject should have now.
 func (s *Scaler) answerFor(object types.NamespacedName) (answer, error) {
@@ -293,13 +367,20 @@ func (s *Scaler) answerFor(object types.NamespacedName) (answer, error) {
 		s.config.Monitor.SetWarning(a.String(), fmt.Errorf("%s: %w", a, err))
 		return answer{}, err
 	}
-	s.config.Monitor.SetWarning(a.String(), nil)
+	var warning error
+	if a.isTolerant && has.spec >= tolerantReplicas {
+		warning = fmt.Errorf("%s: the tolerance of its autoscaler is not 0, so that ignores changes of up to 10 %% and may keep the extra pods "+
+			"of a rollout: set it as in docs/keda.md, which takes Kubernetes 1.35", a)
+	}
+	s.config.Monitor.SetWarning(a.String(), warning)
 
 	s.mu.Lock()
 	begun, ok := s.changes[recommendations[0].GetService()]
+	result := answer{replicas: cmp.Or(s.drifted[a.workload], has.spec), hasOtherMetrics: a.hasOtherMetrics}
 	s.mu.Unlock()
-	if allowed := begun.within(a); ok && allowed.passes(has) && s.paused() == agent.NotPaused {
-		return answer{replicas: allowed.to, isChange: true}, nil
+	if allowed := begun.within(a); ok && allowed.passes(has.spec) && s.paused() == agent.NotPaused {
+		result = answer{replicas: allowed.to, isChange: true}
 	}
-	return answer{replicas: has, hasOtherMetrics: a.hasOtherMetrics}, nil
+	result.hasSurplus = a.isTolerant && max(has.spec, has.pods) > result.replicas
+	return result, nil
 }

@@ -1,6 +1,7 @@
 package keda_test
 
 import (
+	"math"
 	"net"
 	"os"
 	"testing"
@@ -66,7 +67,7 @@ func (l *lab) await(replicas int64) {
 		require.NoError(t, err)
 		require.Len(t, response.GetMetricValues(), 1)
 		assert.Equal(t, replicas, response.GetMetricValues()[0].GetMetricValue())
-		assert.InDelta(t, replicas, response.GetMetricValues()[0].GetMetricValueFloat(), 0)
+		assert.InDelta(t, replicas, math.Ceil(response.GetMetricValues()[0].GetMetricValueFloat()), 0)
 		active, err := l.IsActive(l.T.Context(), l.ref)
 		require.NoError(t, err)
 		assert.Equal(t, replicas > 0, active.GetResult())

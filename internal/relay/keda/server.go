@@ -53,21 +53,21 @@ func (*server) GetMetricSpec(context.Context, *externalscaler.ScaledObjectRef) (
 }
 
 func (s *server) GetMetrics(_ context.Context, request *externalscaler.GetMetricsRequest) (*externalscaler.GetMetricsResponse, error) {
-	replicas, err := s.replicas(request.GetScaledObjectRef())
+	answer, err := s.answer(request.GetScaledObjectRef())
 	if err != nil {
 		return nil, err
 	}
 	return &externalscaler.GetMetricsResponse{MetricValues: []*externalscaler.MetricValue{
-		{MetricName: kube.ReplicasMetric, MetricValue: int64(replicas), MetricValueFloat: float64(replicas)},
+		{MetricName: kube.ReplicasMetric, MetricValue: int64(answer.replicas), MetricValueFloat: answer.value()},
 	}}, nil
 }
 
 func (s *server) IsActive(_ context.Context, ref *externalscaler.ScaledObjectRef) (*externalscaler.IsActiveResponse, error) {
-	replicas, err := s.replicas(ref)
+	answer, err := s.answer(ref)
 	if err != nil {
 		return nil, err
 	}
-	return &externalscaler.IsActiveResponse{Result: replicas > 0}, nil
+	return &externalscaler.IsActiveResponse{Result: answer.replicas > 0}, nil
 }
 
 // StreamIsActive sends only changes, as each "active" restarts KEDA's cool-down. It is silent while there is no answer, because
@@ -95,24 +95,24 @@ func (s *server) StreamIsActive(ref *externalscaler.ScaledObjectRef, stream grpc
 	}
 }
 
-// replicas returns the value of the metric. Without an answer it fails: any number would be applied.
-func (s *server) replicas(ref *externalscaler.ScaledObjectRef) (int32, error) {
+// answer returns what a trigger is told. Without an answer it fails: any number would be applied.
+func (s *server) answer(ref *externalscaler.ScaledObjectRef) (answer, error) {
 	if ref.GetNamespace() == "" || ref.GetName() == "" {
-		return 0, status.Error(codes.InvalidArgument, "the request needs the namespace and the name of a ScaledObject")
+		return answer{}, status.Error(codes.InvalidArgument, "the request needs the namespace and the name of a ScaledObject")
 	}
 	observe := ref.GetScalerMetadata()["observe"]
 	if observe != "" && observe != "zero" {
-		return 0, status.Errorf(codes.InvalidArgument, `the trigger's metadata has observe: %.40q: write "zero", or leave it out`, observe)
+		return answer{}, status.Errorf(codes.InvalidArgument, `the trigger's metadata has observe: %.40q: write "zero", or leave it out`, observe)
 	}
 	object := types.NamespacedName{Namespace: ref.GetNamespace(), Name: ref.GetName()}
-	answer, err := s.scaler.answerFor(object)
+	result, err := s.scaler.answerFor(object)
 	if err != nil {
-		return 0, status.Errorf(codes.Unavailable, "ScaledObject %.320s: %v", object, err)
+		return answer{}, status.Errorf(codes.Unavailable, "ScaledObject %.320s: %v", object, err)
 	}
-	if observe == "zero" && answer.hasOtherMetrics && !answer.isChange { // as the only metric, 0 would remove the replicas
-		return 0, nil
+	if observe == "zero" && result.hasOtherMetrics && !result.isChange { // as the only metric, 0 would remove the replicas
+		return answer{}, nil
 	}
-	return answer.replicas, nil
+	return result, nil
 }
 
 // TLSFiles are the PEM files of the scaler's listener.

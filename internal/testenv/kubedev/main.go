@@ -8,7 +8,8 @@
 // day. Warnings and errors go to the standard error, those of a start only if it fails. It ends, with status 0, on
 // SIGINT or SIGTERM and when its standard input is closed, so that a test that is killed leaves nothing behind.
 //
-// The controllers of StatefulSets, Deployments and ReplicaSets run, and nothing else: no scheduler and no kubelet, so that a
+// The controllers of StatefulSets, Deployments, ReplicaSets and ResourceQuotas run, and those of DaemonSets and
+// HorizontalPodAutoscalers for objects with the label kubedev=run. There is no scheduler and no kubelet, so that a
 // pod does not start unless the test plays their parts. The admission plugin ServiceAccount is off, as pods would wait for
 // accounts that nothing creates. Everything else has the default of its release, among it every feature gate.
 //

@@ -29,7 +29,7 @@ func announce(ctx context.Context, path, address string, credentials *credential
 	if err := awaitReady(ctx, client); err != nil {
 		return err
 	}
-	if err := startControllers(ctx, client); err != nil {
+	if err := startControllers(ctx, config); err != nil {
 		return err
 	}
 	fmt.Println("ready", path)

@@ -183,6 +183,7 @@ var (
 		reason.LabelsDropped:   "labels dropped",
 		reason.RepeatedCrashes: "repeated crashes",
 		reason.Evicted:         "evicted",
+		reason.Constrained:     "constrained",
 	}
 )
 

@@ -57,6 +57,8 @@ type Error struct {
 	// NotStarted says that a deferred scale-down has taken nothing away yet. The server may then give its share of the brake's
 	// budget to another service.
 	NotStarted bool
+	// Constraint names what has kept a refused change from all or part of its target, such as "ResourceQuota team".
+	Constraint string
 }
 
 func (e *Error) Error() string { return e.Err.Error() }
@@ -69,7 +71,7 @@ func explain(err error) (report *tidemarkv1.ReportScalingRequest, retryAfter tim
 	if err == nil {
 		return &tidemarkv1.ReportScalingRequest{Outcome: tidemarkv1.ScalingOutcome_SCALING_OUTCOME_APPLIED}, 0
 	}
-	const maxMessage = 1000 // the API allows 1,024 characters
+	const maxMessage, maxConstraint = 1000, 300 // the API allows 1,024 and 320 characters
 	message := strings.ToValidUTF8(err.Error(), "\uFFFD")
 	if len(message) > maxMessage {
 		message = strings.ToValidUTF8(message[:maxMessage], "") + "…"
@@ -80,6 +82,7 @@ func explain(err error) (report *tidemarkv1.ReportScalingRequest, retryAfter tim
 		return report, 0
 	}
 	report.Outcome = cmp.Or(details.Outcome, report.GetOutcome())
+	report.Constraint = strings.ToValidUTF8(details.Constraint[:min(len(details.Constraint), maxConstraint)], "")
 	if details.NotStarted {
 		report.NotStarted, report.Message = true, model.NotStartedMessage(message)
 	}

@@ -10,6 +10,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -93,4 +94,31 @@ func TestOutsideAdviceReachesAgents(t *testing.T) {
 
 	runUntil(func(r *tidemarkv1.Recommendation) bool { return r.GetCurrent().GetCpuMillis() == 3000 },
 		"agent", "webhook", outside.URL, "--webhook-http-config", httpConfig, as["agent"])
+}
+
+func TestConstraintIsNamedUntilTheRecommendationChanges(t *testing.T) {
+	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
+	stack := stacktest.Start(t, server.Config{})
+	t.Setenv("TIDEMARK_SERVER", stack.Addr)
+	evaluate := func(memory int64) int64 {
+		require.NoError(t, stack.DB.SaveSizes(t.Context(), []model.Service{{Name: "prod/db", Size: size.Size{CPUMillis: 1000, MemoryBytes: memory, Replicas: 1}}}))
+		response, err := stack.Client.Evaluate(t.Context(), &tidemarkv1.EvaluateRequest{Service: "prod/db"})
+		require.NoError(t, err)
+		return response.GetRecommendation().GetRevision()
+	}
+	const message = "it gets 1Gi of memory instead of 1088Mi"
+	_, err := stack.Client.ReportScaling(t.Context(), &tidemarkv1.ReportScalingRequest{
+		Service: "prod/db", Revision: evaluate(1 << 30), Outcome: tidemarkv1.ScalingOutcome_SCALING_OUTCOME_REFUSED, Message: message, Constraint: "LimitRange cap",
+	})
+	require.NoError(t, err)
+	outputs := map[string]string{"status": "prod/db: constrained: " + message, "list": "CONSTRAINED(LimitRange cap)", "explain prod/db": "constraint: " + message}
+	for args, want := range outputs {
+		_, stdout, stderr := command(t, strings.Fields(args)...)
+		assert.Contains(t, stdout+stderr, want)
+	}
+	evaluate(2 << 30)
+	for args, want := range outputs {
+		_, stdout, stderr := command(t, strings.Fields(args)...)
+		assert.NotContains(t, stdout+stderr, want)
+	}
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/clients/tidemark"
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
@@ -204,9 +205,13 @@ var wideRecommendationColumns = []column[*tidemarkv1.Recommendation]{
 
 func reasonCodes(r *tidemarkv1.Recommendation) string {
 	var codes []string
-	for _, reason := range r.GetReasons() {
-		if !slices.Contains(codes, reason.GetCode()) { // CPU and memory often have the same
-			codes = append(codes, reason.GetCode())
+	for _, why := range model.Reasons(r) {
+		code := why.GetCode()
+		if code == reason.Constrained {
+			code += "(" + model.Constraint(r) + ")"
+		}
+		if !slices.Contains(codes, code) { // CPU and memory often have the same
+			codes = append(codes, code)
 		}
 	}
 	return orDash(strings.Join(codes, ","))

@@ -39,3 +39,19 @@ func Differs(from, to *tidemarkv1.Size) bool {
 		to.GetMemoryBytes() != 0 && to.GetMemoryBytes() != from.GetMemoryBytes() ||
 		to.GetReplicas() != 0 && to.GetReplicas() != from.GetReplicas()
 }
+
+// Constraint returns what keeps a service from the target of a recommendation, if an agent has reported that.
+func Constraint(r *tidemarkv1.Recommendation) string {
+	if r.GetScalingReport().GetRevision() != r.GetRevision() {
+		return ""
+	}
+	return r.GetScalingReport().GetConstraint()
+}
+
+// Reasons returns the reasons of a recommendation, and one more if it has a Constraint.
+func Reasons(r *tidemarkv1.Recommendation) []*tidemarkv1.Reason {
+	if Constraint(r) == "" {
+		return r.GetReasons()
+	}
+	return append(slices.Clip(r.GetReasons()), &tidemarkv1.Reason{Code: reason.Constrained, Message: r.GetScalingReport().GetMessage()})
+}

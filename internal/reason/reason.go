@@ -71,6 +71,7 @@ const (
 	CrashLoop          = "CRASH_LOOP"           // OOM kills continue, and no scale-up has followed the latest one.
 	OOMCap             = "OOM_CAP"              // Scale-ups for OOM kills have reached eight times the size.
 	ChangeNotApplied   = "CHANGE_NOT_APPLIED"   // A replica was OOM-killed with less memory than it should have by now.
+	Constrained        = "CONSTRAINED"          // An agent has applied only as much as a quota, a LimitRange, a node or an operator allows. It comes from the agent's report.
 	Crashing           = "CRASHING"             // A replica keeps crashing, without an OOM kill.
 	RepeatedCrashes    = "REPEATED_CRASHES"     // Replicas have crashed repeatedly within the `memory_window`, which holds a scale-down of memory.
 	Evicted            = "EVICTED"              // A node has evicted a replica to free memory within the `memory_window`, which holds a scale-down of memory.

@@ -140,6 +140,10 @@ func (r *Recommendations) Evaluate(ctx context.Context, request *tidemarkv1.Eval
 	defer cancel()
 	if request.GetPreview() {
 		recommendation, steps, err := r.Worker.Preview(ctx, service)
+		published, _ := r.State.Get(service) // nil if there is none yet
+		if model.Constraint(published) != "" && proto.Equal(published.GetTarget(), recommendation.GetTarget()) {
+			steps = append(steps, &tidemarkv1.Step{Name: "constraint", Text: published.GetScalingReport().GetMessage()})
+		}
 		return &tidemarkv1.EvaluateResponse{Recommendation: recommendation, Steps: steps}, err
 	}
 	if err := r.Worker.Find(ctx, service); err != nil {
@@ -268,7 +272,7 @@ func (r *Recommendations) ReportScaling(
 	}
 	err = r.State.Report(ctx, request.GetService(), &tidemarkv1.ScalingReport{
 		Revision: request.GetRevision(), Outcome: request.GetOutcome(), Message: request.GetMessage(), Agent: request.GetAgent(),
-		NotStarted: request.GetNotStarted(), ReportTime: timestamppb.Now(),
+		NotStarted: request.GetNotStarted(), Constraint: request.GetConstraint(), ReportTime: timestamppb.Now(),
 	})
 	addsMemory := recommendation.GetTarget().GetMemoryBytes() > recommendation.GetCurrent().GetMemoryBytes()
 	if err == nil && addsMemory && model.ScalesDown(recommendation) && model.IsRejection(request.GetOutcome()) {

@@ -865,7 +865,9 @@ type ScalingReport struct {
 	Agent      string                 `protobuf:"bytes,4,opt,name=agent,proto3" json:"agent,omitempty"`
 	ReportTime *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=report_time,json=reportTime,proto3" json:"report_time,omitempty"`
 	// See ReportScalingRequest.
-	NotStarted    bool `protobuf:"varint,6,opt,name=not_started,json=notStarted,proto3" json:"not_started,omitempty"`
+	NotStarted bool `protobuf:"varint,6,opt,name=not_started,json=notStarted,proto3" json:"not_started,omitempty"`
+	// See ReportScalingRequest.
+	Constraint    string `protobuf:"bytes,7,opt,name=constraint,proto3" json:"constraint,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -940,6 +942,13 @@ func (x *ScalingReport) GetNotStarted() bool {
 		return x.NotStarted
 	}
 	return false
+}
+
+func (x *ScalingReport) GetConstraint() string {
+	if x != nil {
+		return x.Constraint
+	}
+	return ""
 }
 
 // Step is one step of the way to a recommendation, in words and numbers.
@@ -1117,7 +1126,7 @@ const file_tidemark_v1_recommendation_proto_rawDesc = "" +
 	"changeTime\"6\n" +
 	"\x06Reason\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\tR\x04code\x12\x18\n" +
-	"\amessage\x18\x02 \x01(\tR\amessage\"\xf0\x01\n" +
+	"\amessage\x18\x02 \x01(\tR\amessage\"\x90\x02\n" +
 	"\rScalingReport\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x03R\brevision\x125\n" +
 	"\aoutcome\x18\x02 \x01(\x0e2\x1b.tidemark.v1.ScalingOutcomeR\aoutcome\x12\x18\n" +
@@ -1126,7 +1135,10 @@ const file_tidemark_v1_recommendation_proto_rawDesc = "" +
 	"\vreport_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"reportTime\x12\x1f\n" +
 	"\vnot_started\x18\x06 \x01(\bR\n" +
-	"notStarted\"Z\n" +
+	"notStarted\x12\x1e\n" +
+	"\n" +
+	"constraint\x18\a \x01(\tR\n" +
+	"constraint\"Z\n" +
 	"\x04Step\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04text\x18\x02 \x01(\tR\x04text\x12*\n" +

@@ -1471,7 +1471,10 @@ type ReportScalingRequest struct {
 	Groups map[string]*Size `protobuf:"bytes,8,rep,name=groups,proto3" json:"groups,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// A deferred scale-down has taken nothing away yet, so the server may give its share of the brake's budget to another service.
 	// Any other deferred scale-down may be under way. A message that begins with "not started: " has the same effect.
-	NotStarted    bool `protobuf:"varint,9,opt,name=not_started,json=notStarted,proto3" json:"not_started,omitempty"`
+	NotStarted bool `protobuf:"varint,9,opt,name=not_started,json=notStarted,proto3" json:"not_started,omitempty"`
+	// What has kept a refused change from all or part of its target, such as "ResourceQuota team". The service has got as much as
+	// that allows, and the message says how much.
+	Constraint    string `protobuf:"bytes,10,opt,name=constraint,proto3" json:"constraint,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1567,6 +1570,13 @@ func (x *ReportScalingRequest) GetNotStarted() bool {
 		return x.NotStarted
 	}
 	return false
+}
+
+func (x *ReportScalingRequest) GetConstraint() string {
+	if x != nil {
+		return x.Constraint
+	}
+	return ""
 }
 
 // ReportScalingResponse says that the report was taken.
@@ -1780,7 +1790,7 @@ const file_tidemark_v1_recommendation_service_proto_rawDesc = "" +
 	"\tResources\x12\x1b\n" +
 	"\tcpu_cores\x18\x01 \x01(\x01R\bcpuCores\x12\x1d\n" +
 	"\n" +
-	"memory_gib\x18\x02 \x01(\x01R\tmemoryGib\"\xfc\x03\n" +
+	"memory_gib\x18\x02 \x01(\x01R\tmemoryGib\"\xa6\x04\n" +
 	"\x14ReportScalingRequest\x12$\n" +
 	"\aservice\x18\x01 \x01(\tB\n" +
 	"\xbaH\ar\x05\x10\x01\x18\xfd\x01R\aservice\x12#\n" +
@@ -1793,7 +1803,11 @@ const file_tidemark_v1_recommendation_service_proto_rawDesc = "" +
 	"\x06limits\x18\a \x01(\v2\x13.tidemark.v1.LimitsR\x06limits\x12O\n" +
 	"\x06groups\x18\b \x03(\v2-.tidemark.v1.ReportScalingRequest.GroupsEntryB\b\xbaH\x05\x9a\x01\x02\x10dR\x06groups\x12\x1f\n" +
 	"\vnot_started\x18\t \x01(\bR\n" +
-	"notStarted\x1aL\n" +
+	"notStarted\x12(\n" +
+	"\n" +
+	"constraint\x18\n" +
+	" \x01(\tB\b\xbaH\x05r\x03\x18\xc0\x02R\n" +
+	"constraint\x1aL\n" +
 	"\vGroupsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12'\n" +
 	"\x05value\x18\x02 \x01(\v2\x11.tidemark.v1.SizeR\x05value:\x028\x01\"\x17\n" +

@@ -25,7 +25,7 @@ const outOfMemoryAttention = 24 * time.Hour
 var alertCodes = []string{
 	reason.NameCollision, reason.OOMCap, reason.ChangeNotApplied, reason.CrashLoop,
 	reason.SettingTooSmall, reason.ThrashingCap, reason.InitContainerFails, reason.Crashing,
-	reason.HoldInvalid, reason.PolicyUncertain, reason.LabelsDropped, reason.RepeatedCrashes, reason.Evicted,
+	reason.HoldInvalid, reason.PolicyUncertain, reason.LabelsDropped, reason.RepeatedCrashes, reason.Evicted, reason.Constrained,
 }
 
 // Summary describes one service. Once shared it never changes, so readers need no lock.
@@ -47,8 +47,9 @@ type Summary struct {
 
 // New summarizes a recommendation. It keeps the encoded form, and not the message.
 func New(r *tidemarkv1.Recommendation, encoded []byte, latest Evaluation) *Summary {
-	codes := make([]string, len(r.GetReasons()))
-	for i, why := range r.GetReasons() {
+	reasons := model.Reasons(r)
+	codes := make([]string, len(reasons))
+	for i, why := range reasons {
 		codes[i] = why.GetCode()
 	}
 	main, _ := model.MainService(r.GetService(), r.GetWorkload())
@@ -60,9 +61,12 @@ func New(r *tidemarkv1.Recommendation, encoded []byte, latest Evaluation) *Summa
 	s.HasGroups = len(r.GetGroups()) > 0
 	for _, code := range alertCodes {
 		if i := slices.Index(codes, code); i >= 0 {
-			s.Alert = proto.CloneOf(r.GetReasons()[i])
+			s.Alert = proto.CloneOf(reasons[i])
 			break
 		}
+	}
+	if s.Alert != nil && s.Alert.Code != reason.Constrained && model.Constraint(r) != "" { // It may be why the kills go on.
+		s.Alert.Message += "; it is constrained (" + model.Constraint(r) + ")"
 	}
 	if outcomeOf(r) == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_FAILED {
 		s.Failure = cmp.Or(r.GetScalingReport().GetMessage(), "no reason was given")

@@ -13,6 +13,8 @@ import (
 
 	"github.com/tidemark-project/tidemark/clients/agent"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
 // agentKubernetesCmd resizes workloads.
@@ -21,6 +23,7 @@ type agentKubernetesCmd struct {
 	Container       string   `placeholder:"NAME" help:"Container to resize in pods that have several and no annotation kubectl.kubernetes.io/default-container, unless the source reports one."`
 	ForceConflicts  bool     `help:"Also change templates and replicas that are managed by something else, such as Helm or an operator."`
 	Operator        []string `placeholder:"NAME|FILE" help:"Resize the pods of an operator through its custom resource: altinity-clickhouse, argo-rollouts, cloudnative-pg, percona-mongodb, strimzi, tidb, or a YAML file that describes another kind."`
+	LargestNode     nodeSize `placeholder:"CPU,MEMORY" help:"Allocatable CPU and memory of the largest node that a cluster autoscaler can add, such as 16,60Gi. By default the present nodes count as the largest."`
 	DryRun          bool     `help:"Only log changes, after the API server has validated them."`
 	Kubeconfig      string   `type:"path" placeholder:"FILE" help:"Kubeconfig file. By default the same as kubectl's, or the pod's service account."`
 	Context         string   `placeholder:"NAME" help:"Context in the kubeconfig."`
@@ -31,6 +34,21 @@ type agentKubernetesCmd struct {
 	AdmissionCert   string   `type:"path" and:"admission-tls" placeholder:"FILE" help:"Certificate of the webhook, reloaded when it changes. With it, the agent needs no access to --admission-config."`
 	AdmissionKey    string   `type:"path" and:"admission-tls" placeholder:"FILE" help:"Private key of that certificate."`
 	agentFlags
+}
+
+// nodeSize is the value of --largest-node.
+type nodeSize struct{ size *tidemarkv1.Size }
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (n *nodeSize) UnmarshalText(text []byte) error {
+	cpu, memory, _ := strings.Cut(string(text), ",")
+	millis, cpuErr := size.ParseCPU(strings.TrimSpace(cpu))
+	bytes, memoryErr := size.ParseMemory(strings.TrimSpace(memory))
+	if cpuErr != nil || memoryErr != nil || millis == 0 || bytes == 0 {
+		return fmt.Errorf("%.40q is not the size of a node: write its CPU and its memory, such as 16,60Gi", text)
+	}
+	n.size = &tidemarkv1.Size{CpuMillis: int32(millis), MemoryBytes: bytes}
+	return nil
 }
 
 // Help is shown after the flags.
@@ -71,6 +89,7 @@ func (c *agentKubernetesCmd) Run(ctx context.Context, logger *slog.Logger) error
 	}
 	actuator := &kubernetes.Actuator{
 		Client: client, Dynamic: objects, Workload: c.Workload, Container: c.Container, ForceConflicts: c.ForceConflicts, DryRun: c.DryRun, Logger: logger,
+		LargestNode: c.LargestNode.size,
 	}
 	if actuator.Operators, err = kubernetes.NewOperators(objects, c.Operator...); err != nil {
 		return fmt.Errorf("--operator: %w", err)

@@ -73,7 +73,8 @@ func TestAgentsThatCannotWork(t *testing.T) {
 		{[]string{"agent", "webhook", "http://localhost", "--secret-file=/no/such/file"}, "read the secret"},
 		{[]string{"agent", "kubernetes", "--workload={name}"}, "write a namespace and a name"},
 		{[]string{"agent", "kubernetes", "--namespace=prod/*"}, "is not the name of a namespace"},
-		{[]string{"agent", "kubernetes", "--kubeconfig=/no/such/file"}, "find the Kubernetes API server"},
+		{[]string{"agent", "kubernetes", "--largest-node=64Gi"}, "write its CPU and its memory"},
+		{[]string{"agent", "kubernetes", "--largest-node=16, 60Gi", "--kubeconfig=/no/such/file"}, "find the Kubernetes API server"},
 	} {
 		status, _, stderr := command(t, test.args...)
 		require.Equal(t, 1, status)

@@ -15,7 +15,9 @@ type Note struct {
 	Size corev1.ResourceRequirements `json:"size"`
 	// Template is what the pod template had at the time. The note is void once the template has something else.
 	Template corev1.ResourceRequirements `json:"template"`
-	Time     metav1.Time                 `json:"time"`
+	// Origin is what an operator's field had before the agent raised it to Template. The note also holds while it has that again.
+	Origin *corev1.ResourceRequirements `json:"origin,omitempty"`
+	Time   metav1.Time                  `json:"time"`
 	// Previous is the last size that ran before Size.
 	Previous *corev1.ResourceRequirements `json:"previous,omitempty"`
 	Rollback *Rollback                    `json:"rollback,omitempty"`
@@ -33,6 +35,8 @@ type Failure struct {
 	Size   corev1.ResourceRequirements `json:"size"`
 	Reason string                      `json:"reason"`
 	Until  metav1.Time                 `json:"until"`
+	// Node is the node that has refused the size in place. It is empty if new pods could not start with it.
+	Node string `json:"node,omitempty"`
 }
 
 // ReadNote returns the note of a container from its workload's annotations, or nil if there is no well-formed one.

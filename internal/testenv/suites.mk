@@ -135,7 +135,7 @@ audit: ## Fail if a test has run in none of the suites that wrote to RESULTS=DIR
 
 .PHONY: ci-tools
 ci-tools: engine released console-deps $(GOTESTSUM) $(GOLANGCI_LINT) $(ACTIONLINT) $(APIDIFF) $(PLUGINS) $(HTTP_PLUGINS) $(HELM) \
-  $(PYTHON_CHECKERS) $(KUBE_APISERVER) $(NATIVE_SERVER) $(NODE_TOOLS)/disk.img
+  $(PYTHON_CHECKERS) $(KUBE_APISERVER) $(CNPG_MANAGER) $(NATIVE_SERVER) $(NODE_TOOLS)/disk.img
 
 $(GOTESTSUM):
 	@GOBIN=$(@D) go install gotest.tools/gotestsum@$(GOTESTSUM_VERSION)

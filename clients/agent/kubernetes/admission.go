@@ -7,12 +7,15 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http"
+	"slices"
 	"sync/atomic"
 	"time"
 
 	admissionv1 "k8s.io/api/admission/v1"
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/client-go/tools/cache"
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
 	"github.com/tidemark-project/tidemark/internal/kube"
@@ -68,6 +71,7 @@ func (a *admission) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	if namespace := a.namespace(request.Namespace); namespace != nil {
 		namespace.admitted.Store(time.Now().Unix())
+		a.options.Monitor.SetWarning(webhookSubject(request.Namespace), nil)
 	}
 	w.Header().Set("Content-Type", "application/json")
 	_ = json.NewEncoder(w).Encode(admissionv1.AdmissionReview{TypeMeta: review.TypeMeta, Response: response}) // the caller may be gone
@@ -88,9 +92,18 @@ func (a *admission) mutate(ctx context.Context, request *admissionv1.AdmissionRe
 	if key.kind == "" || pod.Spec.Resources != nil || !a.mayHaveNotes(key) {
 		return nil, nil
 	}
+	isJob := key.kind == plan.Job
+	if isJob {
+		job, err := a.actuator.Client.BatchV1().Jobs(key.namespace).Get(ctx, key.name, metav1.GetOptions{})
+		owner := metav1.GetControllerOfNoCopy(job)
+		if err != nil || owner == nil || owner.Kind != plan.CronJob {
+			return nil, err
+		}
+		key.kind, key.name = owner.Kind, owner.Name
+	}
 	// The workload's controller may have seen a new template or a restored size before the agent's caches have.
 	w, err := a.actuator.getWorkload(ctx, key)
-	if err != nil || w.OptedOut() || !w.Owns(&pod) {
+	if err != nil || w.OptedOut() || !isJob && !w.Owns(&pod) {
 		return nil, err
 	}
 	var patch []operator.Operation
@@ -106,12 +119,35 @@ func (a *admission) mutate(ctx context.Context, request *admissionv1.AdmissionRe
 	return json.Marshal(patch)
 }
 
-// mayHaveNotes returns false if the caches show that a workload has no notes.
+// mayHaveNotes returns false if the caches show that a workload has no notes. For a Job, they cannot tell which CronJob counts.
 func (k *Controller) mayHaveNotes(key workloadKey) bool {
+	kind, index, value := key.kind, byWorkload, key.path()
+	if kind == plan.Job {
+		kind, index, value = plan.CronJob, cache.NamespaceIndex, key.namespace
+	}
 	c := k.cachesOf(key.namespace)
-	if c == nil || c.informers[builtInKinds[key.kind]] == nil {
+	if _, isBuiltIn := builtInKinds[kind]; c == nil || !isBuiltIn {
 		return true
 	}
-	object, ok, _ := c.informers[builtInKinds[key.kind]].GetByKey(key.path())
-	return ok && len(plan.NewWorkload(object.(runtime.Object)).NotedContainers()) > 0
+	informer := c.informers[builtInKinds[kind]]
+	if informer == nil { // The agent has no permissions for the kind.
+		return false
+	}
+	objects, _ := informer.ByIndex(index, value) // It fails only for an unknown index.
+	return slices.ContainsFunc(objects, func(object any) bool { return len(plan.NewWorkload(object.(runtime.Object)).NotedContainers()) > 0 })
+}
+
+func webhookSubject(namespace string) string { return "the webhook in " + namespace }
+
+// checkCalled warns if a pod that may need a noted size has just been created without a call of the webhook. The API server only
+// logs that, as the webhook's failurePolicy is Ignore. The admission may be nil.
+func (a *admission) checkCalled(pod *corev1.Pod) {
+	if !a.isRegistered() || a.cachesOf(pod.Namespace) == nil || a.namespace(pod.Namespace).reachesWebhook() || time.Since(pod.CreationTimestamp.Time) > time.Minute {
+		return
+	}
+	if key := a.actuator.Operators.ownerOf(pod); key.kind != "" && a.mayHaveNotes(key) {
+		a.options.Monitor.SetWarning(webhookSubject(pod.Namespace), fmt.Errorf("the API server has created the pod %s/%s without calling the admission webhook, "+
+			"so new pods start with the size of their template: check the webhook's namespaceSelector, and that the control plane may reach its port; "+
+			"private GKE clusters open only 443 and 10250", pod.Namespace, pod.Name))
+	}
 }

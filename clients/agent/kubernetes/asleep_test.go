@@ -62,7 +62,6 @@ func TestSleepingWorkloadIsRefusedWhereANoteIsNotSound(t *testing.T) {
 		"requests that were evaluated": func(r *tidemarkv1.Recommendation) { r.Current.MemoryBytes, r.Target.MemoryBytes = 3<<29, 1<<30 },
 		"no suitable node":             func(r *tidemarkv1.Recommendation) { r.Target.MemoryBytes = 1 << 40 },
 		"is not in its template":       func(r *tidemarkv1.Recommendation) { r.Workload.Container = "injected" },
-		"in its jobTemplate":           func(r *tidemarkv1.Recommendation) { r.Workload.Kind = "CronJob" },
 	} {
 		r := s.sleepingAdvice(2, 4)
 		change(r)

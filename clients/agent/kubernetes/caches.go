@@ -2,12 +2,14 @@ package kubernetes
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
 	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
+	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -34,13 +36,14 @@ type caches struct {
 
 // startCaches runs informers until ctx ends. It returns nil if the agent lacks rights that it needs for them.
 func (k *Controller) startCaches(ctx context.Context, running *sync.WaitGroup, namespace string, missing []right) *caches {
-	kinds := []builtInKind{podKind, builtInKinds[plan.StatefulSet], builtInKinds[plan.Deployment]}
 	isForbidden := func(kind builtInKind) bool {
 		return slices.ContainsFunc(kind.rights(), func(r right) bool { return slices.Contains(missing, r) })
 	}
-	if slices.ContainsFunc(kinds, isForbidden) {
+	if slices.ContainsFunc([]builtInKind{podKind, builtInKinds[plan.StatefulSet], builtInKinds[plan.Deployment]}, isForbidden) {
 		return nil
 	}
+	// The permissions of earlier releases lack the other kinds.
+	kinds := slices.DeleteFunc(slices.AppendSeq([]builtInKind{podKind}, maps.Values(builtInKinds)), isForbidden)
 	c := &caches{controller: k, informers: map[builtInKind]*watch.Informer{}}
 	for _, kind := range kinds {
 		subject := watch.Subject(kind.resource, namespace)
@@ -49,6 +52,7 @@ func (k *Controller) startCaches(ctx context.Context, running *sync.WaitGroup, n
 			Indexers: cache.Indexers{
 				byWorkload:           func(object any) ([]string, error) { return []string{c.keyOf(object).path()}, nil },
 				cache.NamespaceIndex: cache.MetaNamespaceIndexFunc,
+				byNode:               nodeOf,
 			},
 			Subject: subject, Remedy: "apply examples/kubernetes/base/rbac.yaml",
 			Report: func(err error) { k.options.Monitor.SetProblem(subject, err) }, Logger: k.actuator.Logger,
@@ -64,6 +68,28 @@ func (k *Controller) startCaches(ctx context.Context, running *sync.WaitGroup, n
 		})
 	}
 	return c
+}
+
+func nodeOf(object any) ([]string, error) {
+	if pod, ok := object.(*corev1.Pod); ok && pod.Spec.NodeName != "" {
+		return []string{pod.Spec.NodeName}, nil
+	}
+	return nil, nil
+}
+
+// podsBeside returns all pods on the nodes of some. The caches may be nil.
+func (c *caches) podsBeside(pods []corev1.Pod) (found []*corev1.Pod) {
+	isDone := map[string]bool{}
+	for i := range pods {
+		if node := pods[i].Spec.NodeName; c != nil && !isDone[node] {
+			isDone[node] = true
+			objects, _ := c.informers[podKind].ByIndex(byNode, node) // It fails only for an unknown index.
+			for _, object := range objects {
+				found = append(found, object.(*corev1.Pod))
+			}
+		}
+	}
+	return found
 }
 
 // serve gives the caches to a namespace once they are synced. Its workloads are reconciled then, and once more when ctx ends, which
@@ -90,7 +116,12 @@ func (c *caches) serve(ctx context.Context, n *namespace) {
 }
 
 // OnAdd implements cache.ResourceEventHandler.
-func (c *caches) OnAdd(object any, _ bool) { c.OnUpdate(nil, object) }
+func (c *caches) OnAdd(object any, isInitial bool) {
+	if pod, ok := object.(*corev1.Pod); ok && !isInitial {
+		c.controller.admission.checkCalled(pod)
+	}
+	c.OnUpdate(nil, object)
+}
 
 // OnDelete implements cache.ResourceEventHandler.
 func (c *caches) OnDelete(object any) {
@@ -154,16 +185,21 @@ func (c *caches) listPods(_ context.Context, w *plan.Workload) ([]corev1.Pod, er
 
 // strip reduces an object to what the agent reads from its caches.
 func strip(object runtime.Object) runtime.Object {
+	stripWorkload := func(meta *metav1.ObjectMeta, template *corev1.PodTemplateSpec) {
+		stripMeta(meta)
+		stripMeta(&template.ObjectMeta)
+		stripSpec(&template.Spec)
+	}
 	switch object := object.(type) {
 	case *appsv1.StatefulSet:
-		stripMeta(&object.ObjectMeta)
-		stripMeta(&object.Spec.Template.ObjectMeta)
-		stripSpec(&object.Spec.Template.Spec)
+		stripWorkload(&object.ObjectMeta, &object.Spec.Template)
 		object.Spec.VolumeClaimTemplates = nil
 	case *appsv1.Deployment:
-		stripMeta(&object.ObjectMeta)
-		stripMeta(&object.Spec.Template.ObjectMeta)
-		stripSpec(&object.Spec.Template.Spec)
+		stripWorkload(&object.ObjectMeta, &object.Spec.Template)
+	case *appsv1.DaemonSet:
+		stripWorkload(&object.ObjectMeta, &object.Spec.Template)
+	case *batchv1.CronJob:
+		stripWorkload(&object.ObjectMeta, &object.Spec.JobTemplate.Spec.Template)
 	case *corev1.Pod:
 		stripMeta(&object.ObjectMeta)
 		stripSpec(&object.Spec)

@@ -9,6 +9,7 @@ import (
 	"runtime/debug"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -28,7 +29,10 @@ import (
 
 const (
 	reconcileWorkers = 8
-	byWorkload       = "workload" // an index
+
+	// These are indexes.
+	byWorkload = "workload"
+	byNode     = "node"
 )
 
 // Options configure a Controller.
@@ -61,6 +65,7 @@ type Controller struct {
 	cgroups         *plan.Cgroups
 	admission       *admission // nil without a webhook
 	actions         *prometheus.CounterVec
+	nodes           atomic.Pointer[nodeList]
 	newNamespace    chan struct{}
 
 	mu         sync.Mutex
@@ -349,15 +354,15 @@ func (s *step) join(others error, text string) error {
 // findServices returns the containers of a workload that have a recommendation or a note, from the caches.
 func (k *Controller) findServices(ctx context.Context, key workloadKey) (services []plan.Service, err error) {
 	from := k.cachesOf(key.namespace)
-	if from == nil {
+	if kind, ok := builtInKinds[key.kind]; from == nil || ok && from.informers[kind] == nil {
 		return nil, nil
 	}
 	w, err := from.getWorkload(ctx, key)
-	if apierrors.IsNotFound(err) || isRefused(err) || err == nil && (w.IsAsleep() || w.CheckOwnership() != nil) { // Apply reports a refusal.
-		return nil, nil
-	}
-	if err != nil {
+	if err != nil && !apierrors.IsNotFound(err) && !isRefused(err) {
 		return nil, err
+	}
+	if mayChange := err == nil && !w.IsAsleep() && w.CheckOwnership() == nil; !mayChange { // Apply reports a refusal.
+		return nil, nil
 	}
 	pods, err := from.listPods(ctx, w)
 	recommendations := k.recommendationsOf(w)

@@ -2,7 +2,10 @@ package kubernetes_test
 
 import (
 	"fmt"
+	"net/http"
 	"slices"
+	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -11,6 +14,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/rest"
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -46,7 +50,7 @@ func TestOnlyTheReportedWorkloadIsChanged(t *testing.T) {
 		"is for another cluster": func(r *tidemarkv1.Recommendation) { r.Workload.Uid = "other" },
 		"--cluster-name":         func(r *tidemarkv1.Recommendation) { r.Service, r.Workload.Cluster = "dev/db", "dev" },
 		"there is no Deployment": func(r *tidemarkv1.Recommendation) { r.Workload.Kind = "Deployment" },
-		"is a DaemonSet":         func(r *tidemarkv1.Recommendation) { r.Workload.Kind = "DaemonSet" },
+		"is a ReplicaSet":        func(r *tidemarkv1.Recommendation) { r.Workload.Kind = "ReplicaSet" },
 		"has no container":       func(r *tidemarkv1.Recommendation) { r.Workload.Container = "cache" },
 	} {
 		r := l.memoryAdvice("db", 2048, 3072)
@@ -283,4 +287,73 @@ func TestWithdrawnScaleDownStaysHalfDone(t *testing.T) {
 	require.Equal(t, []int64{1024, 2048, 2048}, s.memory("db"))
 
 	s.resize(s.memoryAdvice("db", 2048, 1024))
+}
+
+func TestPodThatTheWebhookNeverSawIsNamed(t *testing.T) {
+	t.Parallel()
+	l := newLab(t)
+	l.addStatefulSet(1, nil)
+	s := l.newSite().withWebhook()
+	_, err := s.Client.AdmissionregistrationV1().MutatingWebhookConfigurations().Patch(t.Context(), s.namespace, types.JSONPatchType,
+		[]byte(`[{"op": "add", "path": "/webhooks/0/namespaceSelector/matchLabels/sized", "value": "true"}]`), metav1.PatchOptions{})
+	require.NoError(t, err)
+	s.start().grow()
+	s.awaitIdle()
+	s.deletePod()
+	require.Eventually(t, func() bool {
+		return strings.Contains(fmt.Sprint(s.options.Monitor.State().GetWarnings()), "db-0 without calling the admission webhook")
+	}, patience, 50*time.Millisecond)
+}
+
+// hookedAgent returns the configuration of an agent that may do anything, and whose requests pass a hook.
+func (l *lab) hookedAgent(hook func(*http.Request)) *rest.Config {
+	config := rest.CopyConfig(l.Config)
+	config.Wrap(func(next http.RoundTripper) http.RoundTripper {
+		return roundTripper(func(r *http.Request) (*http.Response, error) {
+			hook(r)
+			return next.RoundTrip(r)
+		})
+	})
+	return config
+}
+
+func TestClusterIsWatchedOnceWhereThatIsAllowed(t *testing.T) {
+	t.Parallel()
+	l := newLab(t)
+	l.addStatefulSet(1, nil)
+	var watches, reviews atomic.Int32
+	l.agent = l.hookedAgent(func(r *http.Request) {
+		if r.URL.Query().Has("watch") {
+			watches.Add(1)
+		} else if strings.HasSuffix(r.URL.Path, "accessreviews") {
+			reviews.Add(1)
+		}
+	})
+	s := l.newSite()
+	s.options.Namespaces = []string{l.namespace}
+	for i := range 50 {
+		s.options.Namespaces = append(s.options.Namespaces, fmt.Sprint("empty-", i))
+	}
+	s.start().resize(s.memoryAdvice("db", 2048, 1024)) // The pods of the other tests may fill the node.
+	s.awaitApplied()
+	require.EqualValues(t, 5, watches.Load(), "pods, and four kinds of workload")
+	require.Less(t, reviews.Load(), int32(20))
+}
+
+func TestPanicAtOneWorkloadLeavesTheAgentRunning(t *testing.T) {
+	t.Parallel()
+	l := newLab(t)
+	l.addStatefulSet(1, nil)
+	l.agent = l.hookedAgent(func(r *http.Request) {
+		if strings.HasSuffix(r.URL.Path, "/statefulsets/cursed") {
+			panic("out of range")
+		}
+	})
+	s := l.newSite()
+	s.options.Namespaces = []string{l.namespace}
+	cursed := l.memoryAdvice("db", 2048, 3072)
+	cursed.Service, cursed.Workload.Name = l.namespace+"/cursed", "cursed"
+	s.start().events <- cursed
+	s.awaitProblem("has panicked at the workload " + l.namespace + "/cursed")
+	s.grow()
 }

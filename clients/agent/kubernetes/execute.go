@@ -92,6 +92,9 @@ func (s *step) write(ctx context.Context, write plan.Write) error {
 		return s.setReplicas(ctx, write)
 	case plan.PatchField:
 		return s.patchField(ctx, write)
+	case plan.ProbeField:
+		options := metav1.PatchOptions{FieldManager: fieldManager, DryRun: []string{metav1.DryRunAll}}
+		return s.actuator.Operators.patch(ctx, s.Workload.Resource(), write.Field.Object, types.JSONPatchType, write.Patch, options)
 	default:
 		return fmt.Errorf("unknown write %T", write)
 	}

@@ -66,7 +66,8 @@ func (p *Probe) Versions(namespace string) (versions []string) {
 	if c == nil {
 		return nil
 	}
-	for _, informer := range c.informers {
+	for _, kind := range []builtInKind{podKind, builtInKinds["StatefulSet"], builtInKinds["Deployment"]} {
+		informer := c.informers[kind]
 		for _, object := range informer.List() {
 			versions = append(versions, object.(metav1.Object).GetResourceVersion())
 		}

@@ -1,4 +1,5 @@
-// Package kubernetes resizes StatefulSets and Deployments, and the pods of operators through their custom resources (Operators).
+// Package kubernetes resizes StatefulSets, Deployments, DaemonSets and CronJobs, and the pods of operators through their custom
+// resources (Operators).
 //
 // CPU and memory are changed in place. Pods that shrink or restart do so one at a time. Where resizing in place is not possible,
 // the pod template is changed, if the recommendation allows restarts. The number of replicas is
@@ -48,7 +49,10 @@ type Actuator struct {
 	DryRun bool
 	// Operators are the kinds of custom resource that are changed. It may be nil.
 	Operators *Operators
-	Logger    *slog.Logger
+	// LargestNode is the allocatable CPU and memory of the largest node that a cluster autoscaler can add. If it is nil, the
+	// present nodes count as the largest.
+	LargestNode *tidemarkv1.Size
+	Logger      *slog.Logger
 }
 
 // HeedsNeedsRestart implements agent.Restarter.
@@ -118,7 +122,7 @@ func (a *Actuator) newStep(ctx context.Context, k *Controller, r *tidemarkv1.Rec
 func (a *Actuator) stepFor(k *Controller, service plan.Service) *step {
 	s := &step{actuator: a, controller: k, Snapshot: plan.Snapshot{
 		Service: service, IsReported: a.reportedWorkload(service.Recommendation) != nil, Rejections: map[string]error{},
-		Agent: plan.Agent{ForceConflicts: a.ForceConflicts, DryRun: a.DryRun},
+		Agent: plan.Agent{ForceConflicts: a.ForceConflicts, DryRun: a.DryRun, LargestNode: plan.SizeFromAPI(a.LargestNode, nil)},
 	}}
 	if k != nil {
 		k.describe(&s.Snapshot)
@@ -156,6 +160,7 @@ func (s *step) run(ctx context.Context) (plan.Action, error) {
 
 // apply runs the step, and returns what agent.Controller's ApplyWithLimits does.
 func (s *step) apply(ctx context.Context) (*tidemarkv1.Size, *tidemarkv1.Limits, error) {
+	var partial *tidemarkv1.Size // for a server that has no other way to learn of a change that was cut
 	action, err := s.run(ctx)
 	switch {
 	case err != nil:
@@ -172,11 +177,14 @@ func (s *step) apply(ctx context.Context) (*tidemarkv1.Size, *tidemarkv1.Limits,
 			Err: errors.New(action.Reason), Outcome: deferred, RetryAfter: action.Delay, Delegated: action.Delegated, NotStarted: action.NotStarted,
 		}
 		if action.Outcome == plan.Refuse {
-			details.Outcome = refused
+			details.Outcome, details.Constraint = refused, action.Constraint
+		}
+		if details.Constraint != "" && !s.IsReported {
+			partial = plan.SmallestSize(&s.Snapshot)
 		}
 		err = details
 	}
-	return nil, nil, fmt.Errorf("%s: %w", s.Workload, err)
+	return partial, nil, fmt.Errorf("%s: %w", s.Workload, err)
 }
 
 const (

@@ -270,26 +270,6 @@ func TestRefusals(t *testing.T) {
 			},
 			want: "nothing says which is the service",
 		},
-		"larger than any node": {
-			advice: func(l *lab) *tidemarkv1.Recommendation { return l.advice(restart, 96_000, 8, 3, 3) },
-			change: force, want: "it needs 96100m CPU and 8256Mi memory, but no suitable node has that much: the largest, node-1, has 64 and 256Gi",
-		},
-		"larger than the nodes of its pool": {
-			set: func(s *appsv1.StatefulSet) {
-				s.Spec.Template.Spec.Affinity = &corev1.Affinity{NodeAffinity: &corev1.NodeAffinity{
-					RequiredDuringSchedulingIgnoredDuringExecution: &corev1.NodeSelector{NodeSelectorTerms: []corev1.NodeSelectorTerm{{
-						MatchExpressions: []corev1.NodeSelectorRequirement{{Key: "pool", Operator: corev1.NodeSelectorOpIn, Values: []string{"db"}}},
-					}}},
-				}}
-			},
-			before: func(l *lab) {
-				infeasible(l)
-				l.addNode("db-pool", "8", nil)
-				l.addNode("reserved", "1000", []corev1.Taint{{Key: "gpu", Effect: corev1.TaintEffectNoSchedule}})
-			},
-			advice: func(l *lab) *tidemarkv1.Recommendation { return l.advice(restart, 16_000, 4, 3, 3) },
-			change: force, want: "no suitable node has that much: the largest, db-pool, has 8 and 64Gi",
-		},
 		"no restart allowed": {
 			before: infeasible, advice: func(l *lab) *tidemarkv1.Recommendation { return l.advice(none, 2000, 4, 3, 3) },
 			change: force, want: "its policy allows no restart",

@@ -150,22 +150,6 @@ func (l *lab) addDeployment(replicas int32) {
 	}, patience, 50*time.Millisecond)
 }
 
-// addNode adds a node of the pool "db", on which nothing runs.
-func (l *lab) addNode(name, cpu string, taints []corev1.Taint) {
-	l.t.Helper()
-	nodes := l.Client.CoreV1().Nodes()
-	node, err := nodes.Create(l.t.Context(), &corev1.Node{
-		ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{"pool": "db"}}, Spec: corev1.NodeSpec{Taints: taints},
-	}, metav1.CreateOptions{})
-	if apierrors.IsAlreadyExists(err) {
-		return
-	}
-	require.NoError(l.t, err)
-	node.Status.Allocatable = corev1.ResourceList{"cpu": resource.MustParse(cpu), "memory": resource.MustParse("64Gi")}
-	_, err = nodes.UpdateStatus(l.t.Context(), node, metav1.UpdateOptions{})
-	require.NoError(l.t, err)
-}
-
 // addVerticalAutoscaler makes a VerticalPodAutoscaler for the service, and the kind itself, which is not one of Kubernetes' own.
 func (l *lab) addVerticalAutoscaler() {
 	l.t.Helper()

@@ -94,9 +94,6 @@ func (a *Actuator) supports(kind string) bool {
 
 // findWorkload returns the workload with a key, of whichever kind if the key has none.
 func (a *Actuator) findWorkload(ctx context.Context, from reader, key workloadKey) (*plan.Workload, error) {
-	if key.kind == "CronJob" {
-		return nil, refuse("%s is a CronJob, and the agent does not resize the pods of Jobs: set the size in its jobTemplate", key.path())
-	}
 	var found []*plan.Workload
 	for _, kind := range key.kinds() {
 		if !a.supports(kind) {

@@ -38,9 +38,19 @@ func (r right) String() string {
 
 // rights returns the permissions that the agent checks.
 func (k *Controller) rights() []right {
-	rights := slices.Concat(podKind.rights(), builtInKinds[plan.StatefulSet].rights(), builtInKinds[plan.Deployment].rights(), []right{
-		{"patch", "", "pods/resize"}, {"create", "", "pods/eviction"}, {"list", "", "limitranges"}, {"list", "", "resourcequotas"}, {"create", "", "events"},
-	})
+	rights := podKind.rights()
+	for _, kind := range []string{plan.StatefulSet, plan.Deployment, plan.DaemonSet, plan.CronJob} {
+		rights = append(rights, builtInKinds[kind].rights()...)
+	}
+	rights = append(rights, []right{
+		{"patch", "", "pods/resize"},
+		{"create", "", "pods/eviction"},
+		{"list", "", "limitranges"},
+		{"list", "", "resourcequotas"},
+		{"create", "", "events"},
+		{"list", "", "events"},
+		{"get", "batch", "jobs"},
+	}...)
 	for _, kind := range k.actuator.Operators.enabled() {
 		rights = append(rights, right{"get", kind.Group, kind.Plural}, right{"patch", kind.Group, kind.Plural})
 		if kind.Workload != nil {
@@ -170,6 +180,7 @@ func (k *Controller) runNamespace(ctx context.Context, n *namespace, c *caches, 
 	defer running.Wait()
 	subject := "permissions in " + n.name
 	defer k.options.Monitor.SetWarning(subject, nil)
+	defer k.options.Monitor.SetWarning(webhookSubject(n.name), nil)
 	serve := sync.OnceFunc(func() { running.Go(func() { c.serve(ctx, n) }) })
 	for ctx.Err() == nil {
 		missing = k.findMissing(ctx, n.name, missing, n.setStarted)

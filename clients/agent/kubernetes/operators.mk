@@ -9,6 +9,7 @@ CRDS ?=
 
 module_dir = $$(cd / && go mod download -json $1 | sed -n 's/.*"Dir": "\(.*\)".*/\1/p')
 ROLLOUTS_CONTROLLER := $(TOOLS)/operators/$(notdir $(ARGO_ROLLOUTS))/rollouts-controller
+CNPG_MANAGER        := $(TOOLS)/operators/$(notdir $(CLOUDNATIVE_PG))/manager
 CLICKHOUSE_OPERATOR := $(TOOLS)/operators/$(notdir $(ALTINITY))/operator
 
 # `go install` refuses a module that replaces others.
@@ -20,11 +21,21 @@ $(CLICKHOUSE_OPERATOR):
 	@echo "building Altinity's operator (once, a few minutes)" >&2
 	@nice go build -C "$(call module_dir,$(ALTINITY))" -mod=readonly -o $@ ./cmd/operator
 
+$(CNPG_MANAGER):
+	@echo "building CloudNativePG (once, a few minutes)" >&2
+	@nice go build -C "$(call module_dir,$(CLOUDNATIVE_PG))" -mod=readonly -ldflags='-s -w' -o $@ ./cmd/manager
+
 # The operators listen on all addresses, so the tests get a network of their own, with nothing but loopback.
+OWN_NETWORK := -exec 'unshare --map-root-user --net sh -c "ip link set lo up && exec $$0 $$@"'
+
+.PHONY: test-cnpg
+test-cnpg: $(KUBE_APISERVER) $(CNPG_MANAGER) ## Test the agent with the real CloudNativePG operator.
+	@TIDEMARK_OPERATOR_CRDS="$(call module_dir,$(CLOUDNATIVE_PG))/config/crd/bases" TIDEMARK_CNPG=$(CNPG_MANAGER) \
+	  $(call go_test,cnpg) -count=1 -timeout 20m -parallel=8 ./clients/agent/kubernetes -run CloudNativePG $(ARGS) $(OWN_NETWORK)
+
 .PHONY: test-operators
-test-operators: $(KUBE_APISERVER) $(ROLLOUTS_CONTROLLER) $(CLICKHOUSE_OPERATOR) ## Test the agent with the operators' real CRDs and programs. CRDS=DIR adds TiDB and Strimzi.
+test-operators: $(KUBE_APISERVER) $(ROLLOUTS_CONTROLLER) $(CLICKHOUSE_OPERATOR) ## Test the agent with the other operators' real CRDs and programs. CRDS=DIR adds TiDB and Strimzi.
 	@crds="$(call module_dir,$(ALTINITY))/deploy/operator/parts:$(call module_dir,$(ARGO_ROLLOUTS))/manifests/crds"; \
-	  crds+=":$(call module_dir,$(CLOUDNATIVE_PG))/config/crd/bases:$(call module_dir,$(PERCONA))/config/crd/bases$(addprefix :,$(abspath $(CRDS)))"; \
+	  crds+=":$(call module_dir,$(PERCONA))/config/crd/bases$(addprefix :,$(abspath $(CRDS)))"; \
 	  TIDEMARK_OPERATOR_CRDS=$$crds TIDEMARK_ARGO_ROLLOUTS=$(ROLLOUTS_CONTROLLER) TIDEMARK_CLICKHOUSE_OPERATOR=$(CLICKHOUSE_OPERATOR) \
-	  $(call go_test,operators) -v -count=1 -timeout 30m -parallel=4 ./clients/agent/kubernetes -run Operator $(ARGS) \
-	    -exec 'unshare --map-root-user --net sh -c "ip link set lo up && exec $$0 $$@"'
+	  $(call go_test,operators) -v -count=1 -timeout 30m -parallel=4 ./clients/agent/kubernetes -run Operator $(ARGS) $(OWN_NETWORK)

@@ -1,18 +1,22 @@
 package kubernetes
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
+	"slices"
+	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
+	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 
@@ -29,13 +33,12 @@ type builtInKind struct {
 var builtInKinds = map[string]builtInKind{
 	plan.StatefulSet: {"apps", "statefulsets", &appsv1.StatefulSet{}},
 	plan.Deployment:  {"apps", "deployments", &appsv1.Deployment{}},
+	plan.DaemonSet:   {"apps", "daemonsets", &appsv1.DaemonSet{}},
+	plan.CronJob:     {"batch", "cronjobs", &batchv1.CronJob{}},
 }
 
 func (k builtInKind) client(all kubernetes.Interface) rest.Interface {
-	if k.group == "apps" {
-		return all.AppsV1().RESTClient()
-	}
-	return all.CoreV1().RESTClient()
+	return map[string]rest.Interface{"": all.CoreV1().RESTClient(), "apps": all.AppsV1().RESTClient(), "batch": all.BatchV1().RESTClient()}[k.group]
 }
 
 // reader reads the cluster, from the API server or from the caches of informers.
@@ -50,6 +53,9 @@ func (a *Actuator) getWorkload(ctx context.Context, key workloadKey) (*plan.Work
 		return a.Operators.getWorkload(ctx, key)
 	}
 	found, err := kind.client(a.Client).Get().Namespace(key.namespace).Resource(kind.resource).Name(key.name).Do(ctx).Get()
+	if apierrors.IsForbidden(err) {
+		return nil, refuse("the agent may not read the %s %s: grant it get, list, watch and patch on %s", key.kind, key.path(), kind.resource)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -58,6 +64,9 @@ func (a *Actuator) getWorkload(ctx context.Context, key workloadKey) (*plan.Work
 }
 
 func (a *Actuator) listPods(ctx context.Context, w *plan.Workload) ([]corev1.Pod, error) {
+	if w.Kind == plan.CronJob {
+		return nil, nil
+	}
 	var options metav1.ListOptions
 	if w.Selector != nil {
 		options.LabelSelector = metav1.FormatLabelSelector(w.Selector)
@@ -91,6 +100,10 @@ func (s *step) readCluster(ctx context.Context) error {
 	s.Constraints = &plan.Constraints{Quotas: quotas.Items, LimitRanges: ranges.Items, DisruptionBudgets: budgets.Items, DisruptionBudgetsErr: budgetsErr}
 	var podsErr error
 	s.Pods, podsErr = s.actuator.listPods(ctx, s.Workload)
+	if quotasErr == nil && len(quotas.Items) > 0 { // The share of a pod that has come or gone meanwhile looks free in one of the two lists.
+		quotas, quotasErr = client.CoreV1().ResourceQuotas(namespace).List(ctx, all)
+		s.Constraints.Quotas = append(s.Constraints.Quotas, quotas.Items...)
+	}
 	if err := errors.Join(podsErr, unlessForbidden(quotasErr), unlessForbidden(rangesErr)); err != nil {
 		return err
 	}
@@ -100,7 +113,7 @@ func (s *step) readCluster(ctx context.Context) error {
 	if s.Workload.Resource() != nil {
 		s.Workload.Operated.Err = s.readMembers(ctx) // A rescue does without them.
 	}
-	return errors.Join(s.readHorizontalAutoscalers(ctx), s.readVerticalAutoscaler(ctx), unlessForbidden(s.readNodes(ctx)))
+	return errors.Join(s.readHorizontalAutoscalers(ctx), s.readVerticalAutoscaler(ctx), unlessForbidden(s.readNodes(ctx)), unlessForbidden(s.readScaleUps(ctx)))
 }
 
 // unlessForbidden drops the error of a check that the agent has no permission for. The namespace warns of that.
@@ -155,14 +168,62 @@ func (s *step) readVerticalAutoscaler(ctx context.Context) error {
 	return nil
 }
 
+// nodeList is the nodes at a time, with only what the planner reads.
+type nodeList struct {
+	items []corev1.Node
+	names map[string]bool
+	time  time.Time
+}
+
+// readNodes reads the nodes, and the pods beside the workload's that the caches have. Listing thousands of nodes takes a while, so a
+// Controller keeps them for a minute, or for a few seconds if one is missing.
 func (s *step) readNodes(ctx context.Context) error {
-	list, err := s.actuator.Client.CoreV1().Nodes().List(ctx, metav1.ListOptions{
-		LabelSelector: labels.SelectorFromSet(s.Workload.Template.Spec.NodeSelector).String(), ResourceVersion: "0",
-	})
-	if err == nil {
-		s.Constraints.Nodes = append([]corev1.Node{}, list.Items...)
+	nodes, k := &nodeList{}, s.controller
+	if k != nil {
+		nodes = cmp.Or(k.nodes.Load(), nodes)
+		s.Constraints.Neighbours = k.cachesOf(s.Workload.Namespace).podsBeside(s.Pods)
 	}
-	return err
+	isUnknown := func(pod corev1.Pod) bool { return pod.Spec.NodeName != "" && !nodes.names[pod.Spec.NodeName] }
+	if age := time.Since(nodes.time); age > time.Minute || age > plan.PollInterval && slices.ContainsFunc(s.Pods, isUnknown) {
+		list, err := s.actuator.Client.CoreV1().Nodes().List(ctx, metav1.ListOptions{ResourceVersion: "0"})
+		if err != nil {
+			return err
+		}
+		nodes = &nodeList{items: []corev1.Node{}, names: map[string]bool{}, time: time.Now()}
+		for _, node := range list.Items {
+			nodes.names[node.Name] = true
+			nodes.items = append(nodes.items, corev1.Node{
+				ObjectMeta: metav1.ObjectMeta{Name: node.Name, Labels: node.Labels},
+				Spec:       corev1.NodeSpec{Taints: node.Spec.Taints}, Status: corev1.NodeStatus{Allocatable: node.Status.Allocatable},
+			})
+		}
+		if k != nil {
+			k.nodes.Store(nodes)
+		}
+	}
+	s.Constraints.Nodes = nodes.items
+	return nil
+}
+
+// readScaleUps finds the Events by which the Cluster Autoscaler and Karpenter say that they add a node for a pod.
+func (s *step) readScaleUps(ctx context.Context) error {
+	if !slices.ContainsFunc(s.Pods, func(pod corev1.Pod) bool { return pod.Spec.NodeName == "" }) {
+		return nil
+	}
+	scaleUps := map[types.UID]time.Time{}
+	for _, reason := range []string{"TriggeredScaleUp", "Nominated"} {
+		list, err := s.actuator.Client.CoreV1().Events(s.Workload.Namespace).List(ctx, metav1.ListOptions{FieldSelector: "reason=" + reason})
+		if err != nil {
+			return err
+		}
+		for _, event := range list.Items {
+			if first, ok := scaleUps[event.InvolvedObject.UID]; !ok || event.CreationTimestamp.Time.Before(first) {
+				scaleUps[event.InvolvedObject.UID] = event.CreationTimestamp.Time
+			}
+		}
+	}
+	s.Constraints.ScaleUps = scaleUps
+	return nil
 }
 
 // readMembers reads the other workloads of the custom resource, and the services that share the field with this one.

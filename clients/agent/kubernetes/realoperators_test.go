@@ -1,6 +1,7 @@
 package kubernetes_test
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"net"
@@ -56,10 +57,12 @@ func (d *database) runOperator(hosts, env []string, program string, args ...stri
 	require.NoError(d.t, os.WriteFile(etc+"/resolv.conf", []byte("nameserver 127.0.0.1\n"), 0o600))
 	const script = `mount --bind "$0/hosts" /etc/hosts && mount --bind "$0/resolv.conf" /etc/resolv.conf && exec "$@"`
 	var log strings.Builder
-	command := exec.CommandContext(d.t.Context(), "unshare", append([]string{"--mount", "sh", "-c", script, etc, program}, args...)...)
+	ctx, stop := context.WithCancel(context.WithoutCancel(d.t.Context()))
+	command := exec.CommandContext(ctx, "unshare", append([]string{"--mount", "sh", "-c", script, etc, program}, args...)...)
 	command.Env, command.Stdout, command.Stderr = append(env, "KUBECONFIG="+d.Kubeconfig, "PATH="+os.Getenv("PATH")), &log, &log
 	require.NoError(d.t, command.Start())
 	d.t.Cleanup(func() {
+		stop()
 		_ = command.Wait() // it is killed
 		if d.t.Failed() {
 			d.t.Log(log.String()[max(0, log.Len()-20_000):])
@@ -109,7 +112,7 @@ func TestRealOperatorOfArgoRollouts(t *testing.T) {
 	d.await(d.recommend(0, 3, 4), `status.phase is "Paused"`)
 	pods = d.podUIDs()
 	require.EqualValues(t, 4, d.awaitApplied(d.recommend(0, 3, 4, afterKill)))
-	d.requireDeclared("4Gi")
+	d.requireDeclared("3Gi")
 	require.Equal(t, pods, d.podUIDs())
 
 	d.patch(`{"spec": {"strategy": {"canary": {"steps": null}}}}`)

@@ -81,19 +81,17 @@ func TestHoldStopsARestore(t *testing.T) {
 	s.awaitMemory("db", 2048)
 }
 
-func TestTemplateIsNotChangedIfItsPodsWouldBeRefused(t *testing.T) {
+func TestTemplateGetsOnlyWhatItsPodsWouldBeAdmittedWith(t *testing.T) {
 	t.Parallel()
 	l := newLab(t)
-	l.addStatefulSet(3, withoutRequests)
-	_, err := l.Client.CoreV1().ResourceQuotas(l.namespace).Create(t.Context(), &corev1.ResourceQuota{
-		ObjectMeta: metav1.ObjectMeta{Name: "team"},
-		Spec:       corev1.ResourceQuotaSpec{Hard: corev1.ResourceList{"requests.memory": resource.MustParse("10Gi")}},
-	}, metav1.CreateOptions{})
-	require.NoError(t, err)
-	require.ErrorContains(t, l.apply(l.advice(rolling, 1000, 4, 3, 3), force), "the ResourceQuota team would refuse its new pods: requests.memory would be 12Gi of 10Gi")
-	l.limitMemory("2Gi")
-	require.ErrorContains(t, l.apply(l.advice(rolling, 1000, 3, 3, 3), force), "the LimitRange small would refuse")
-	require.Equal(t, []int64{0, 0, 0}, l.memory("db"))
+	l.addStatefulSet(3, func(set *appsv1.StatefulSet) {
+		withoutRequests(set)
+		set.Spec.Template.Spec.Containers[0].Name = "db" // A quota admits no container without a request.
+		set.Spec.Template.Spec.Containers = set.Spec.Template.Spec.Containers[:1]
+	})
+	l.post("/api/v1", "resourcequotas", "{metadata: {name: team}, spec: {hard: {requests.memory: 9Gi}, scopes: [NotBestEffort]}}")
+	require.ErrorContains(t, l.apply(l.advice(rolling, 1000, 4, 3, 3), force), "it gets 3Gi of memory instead of 4Gi: the ResourceQuota team")
+	require.Equal(t, []int64{3072, 3072, 3072}, l.memory("db"))
 }
 
 func TestTemplateIsRestored(t *testing.T) {

@@ -64,14 +64,6 @@ func component(name string) map[string]string {
 }
 
 var products = map[string]product{
-	"postgres": {
-		"cloudnative-pg", "Cluster",
-		[]string{"db"},
-		2,
-		map[string]string{"cnpg.io/cluster": "db"},
-		"", "postgres", "/spec/resources",
-		`{"phase": "Upgrading cluster"}`,
-	},
 	"clickhouse": {
 		"altinity-clickhouse", "StatefulSet",
 		[]string{"chi-db-main-0-0", "chi-db-main-0-1"},
@@ -162,7 +154,7 @@ func newResource(t *testing.T, p product) *database {
 		d.installKind(*d.description.Workload, "get")
 	}
 	object := d.readObject("testdata/operators/" + strings.TrimSuffix(strings.TrimSuffix(filepath.Base(p.kind), ".yaml"), "-kind") + ".yaml")
-	d.status = object.Object["status"].(map[string]any)
+	d.status, _ = object.Object["status"].(map[string]any)
 	delete(object.Object, "status")
 	d.create(d.resources, object)
 	d.background(func(ctx context.Context) {

@@ -12,8 +12,15 @@ metadata:
 rules:
   # Notes sizes on workloads, sets their replicas, and changes their pod templates where pods cannot be resized in place.
   - apiGroups: [apps]
-    resources: [statefulsets, deployments]
+    resources: [statefulsets, deployments, daemonsets]
     verbs: [get, list, watch, patch]
+  # Notes sizes on CronJobs, and finds the CronJob of a new pod.
+  - apiGroups: [batch]
+    resources: [cronjobs]
+    verbs: [get, list, watch, patch]
+  - apiGroups: [batch]
+    resources: [jobs]
+    verbs: [get]
   # Resizes pods in place.
   - apiGroups: [""]
     resources: [pods]
@@ -25,10 +32,10 @@ rules:
   - apiGroups: [""]
     resources: [pods/eviction]
     verbs: [create]
-  # Records what it does.
+  # Records what it does, and sees when a cluster autoscaler adds a node for a pod.
   - apiGroups: [""]
     resources: [events]
-    verbs: [create]
+    verbs: [create, list]
   # Checks that new pods will be admitted before it replaces any.
   - apiGroups: [""]
     resources: [limitranges, resourcequotas]
@@ -59,7 +66,7 @@ roleRef:
   kind: ClusterRole
   name: tidemark-agent
 ---
-# Nodes are cluster-scoped. Before replacing pods by larger ones, the agent checks that they fit on a node.
+# Nodes are cluster-scoped. The agent gives pods no more than fits on a node.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:

@@ -45,7 +45,8 @@ func TestComponentsHaveOnlyTheRightsTheyNeed(t *testing.T) {
 		{"tidemark-agent", other, []string{"nodes: list"}},
 		{"tidemark-agent", r.namespace, []string{"nodes: list"}},
 		{"tidemark-agent", prod, []string{
-			"statefulsets deployments: get list watch patch", "pods: list watch", "pods/resize: patch", "pods/eviction: create", "nodes: list",
+			"cronjobs: get list watch patch", "jobs: get", "events: create list",
+			"statefulsets deployments daemonsets: get list watch patch", "pods: list watch", "pods/resize: patch", "pods/eviction: create", "nodes: list",
 			"limitranges resourcequotas: list", "horizontalpodautoscalers: list", "verticalpodautoscalers: list", "poddisruptionbudgets: list",
 		}},
 	} {

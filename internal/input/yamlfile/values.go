@@ -29,6 +29,19 @@ func (b *Bool) Set(text string) error {
 	return nil
 }
 
+// Count is a whole number of 0 or more.
+type Count int32
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (c *Count) UnmarshalText(text []byte) error {
+	count, err := strconv.ParseUint(string(text), 10, 31)
+	if err != nil {
+		return fmt.Errorf("%.40q is no count: write a whole number such as 2", text)
+	}
+	*c = Count(count)
+	return nil
+}
+
 // Percent is a share from 0 to 1, written as a percentage.
 type Percent float64
 

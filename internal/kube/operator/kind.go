@@ -11,6 +11,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
@@ -53,31 +54,37 @@ type Kind struct {
 	Annotate bool
 	// ShardLabels are equal on workloads that are replicas of each other.
 	ShardLabels []string
+	// DerivedSetting is a setting of the engine that the operator computes from the memory in the field, or empty.
+	DerivedSetting string
+	// RestartsStuckResizes says that the operator restarts a pod whose resize the kubelet does not make at once.
+	RestartsStuckResizes bool
 
 	templateRef        Path
 	observedGeneration Path
 	updatedReplicas    Path       // in the custom workload
 	paused, rolling    conditions // any of them
-	ready              conditions // all of them
+	ready, graceful    conditions // all of them
 	parts              []part
 }
 
 // part says where the size of some containers is.
 type part struct {
-	labels        map[string]string // of the workload
-	item          Path              // in the workload; its value is $item
-	container     string
-	resources     Path
-	replicas      Path
-	fixedReplicas string // why they must not be changed
-	setting       setting
+	labels         map[string]string // of the workload
+	item           Path              // in the workload; its value is $item
+	container      string
+	resources      Path
+	replicas       Path
+	fixedReplicas  string // why they must not be changed
+	deletesVolumes bool
+	minReplicas    int32
+	setting        setting
 }
 
 // setting is a setting of the engine that gets a share of the memory whenever that changes.
 type setting struct {
 	path   Path
-	share  float64
-	suffix string // after the number of MiB
+	share  float64 // 0 if it keeps the share that it has, which takes SettingAnnotation
+	suffix string  // after the number of MiB
 }
 
 // WorkloadType returns the kind that sources report as the workload, unless that is a StatefulSet or a Deployment.
@@ -97,14 +104,23 @@ func Names() []string {
 	return files
 }
 
-// NameFor returns the name of the built-in description that covers a kind of workload or of owner, or "".
-func NameFor(kind string) string {
+var builtInKinds = sync.OnceValue(func() (kinds []*Kind) {
 	for _, name := range Names() {
-		if k, err := Load(name); err == nil && (k.Kind == kind || k.WorkloadType().Kind == kind) {
-			return name
+		if k, err := Load(name); err == nil {
+			kinds = append(kinds, k)
 		}
 	}
-	return ""
+	return kinds
+})
+
+// BuiltInFor returns the built-in description that covers a kind of workload or of owner, or nil.
+func BuiltInFor(kind string) *Kind {
+	for _, k := range builtInKinds() {
+		if k.Kind == kind || k.WorkloadType().Kind == kind {
+			return k
+		}
+	}
+	return nil
 }
 
 // Load returns a built-in description, or reads a file if the name has a dot or a slash.
@@ -148,6 +164,9 @@ func Parse(file string, data []byte) (*Kind, error) {
 		{Name: "paused", To: &k.paused},
 		{Name: "rolling", To: &k.rolling},
 		{Name: "ready", To: &k.ready},
+		{Name: "graceful", To: &k.graceful},
+		{Name: "derived_setting", To: &k.DerivedSetting},
+		{Name: "restarts_stuck_resizes", To: (*yamlfile.Bool)(&k.RestartsStuckResizes)},
 		{Name: "parts", To: &parts},
 	}...), "group", "versions", "kind", "plural", "parts")
 	if workload.Node != nil {
@@ -185,12 +204,14 @@ func readPart(r *yamlfile.Reader, n yamlfile.Node) part {
 		{Name: "resources", To: &p.resources},
 		{Name: "replicas", To: &p.replicas},
 		{Name: "fixed_replicas", To: &p.fixedReplicas},
+		{Name: "deletes_volumes", To: (*yamlfile.Bool)(&p.deletesVolumes)},
+		{Name: "min_replicas", To: (*yamlfile.Count)(&p.minReplicas)},
 		{Name: "setting", To: &setting},
 	}, "resources")
 	if setting.Node != nil {
 		readFields(r, setting, yamlfile.Fields{
 			{Name: "path", To: &p.setting.path}, {Name: "share", To: (*yamlfile.Percent)(&p.setting.share)}, {Name: "suffix", To: &p.setting.suffix},
-		}, "path", "share", "suffix")
+		}, "path", "suffix")
 	}
 	if labels.Node != nil {
 		p.labels = map[string]string{}
@@ -214,8 +235,8 @@ func readPart(r *yamlfile.Reader, n yamlfile.Node) part {
 		r.Failf(n, "replicas cannot depend on %s: remove it from the path", containerVariable)
 	case isOutsideSpec(p.resources) || isOutsideSpec(p.replicas):
 		r.Failf(n, "the agent changes only the spec: begin the paths of resources and replicas with spec")
-	case isOutsideSpec(p.setting.path), setting.Node != nil && p.setting.share == 0:
-		r.Failf(setting, "begin its path with spec, and give it a share above 0%%")
+	case isOutsideSpec(p.setting.path):
+		r.Failf(setting, "begin its path with spec")
 	}
 	return p
 }

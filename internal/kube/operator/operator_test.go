@@ -100,6 +100,26 @@ func TestSettingKeepsItsShareOfTheMemory(t *testing.T) {
 	assert.NotContains(t, fmt.Sprint(patchOf(", config: {buffers: 1MB}", "1Gi")), "buffers", "it changes only with the memory")
 }
 
+func TestSharedBuffersFollowOnlyAfterAnOptIn(t *testing.T) {
+	kind, err := operator.Load("cloudnative-pg")
+	require.NoError(t, err)
+	const optIn = `{tidemark.dev/follow-memory: "true"}`
+	for _, test := range []struct{ annotations, buffers, want string }{
+		{optIn, "1GB", "1536MB"}, {optIn, "512MB", "768MB"}, {optIn, "131072kB", "192MB"}, {optIn, "16384", ""}, {optIn, "null", ""}, {"{}", "1GB", ""},
+	} {
+		cluster := object(t, fmt.Sprintf("metadata: {annotations: %s}\nspec: {resources: {limits: {memory: 4Gi}}, postgresql: {parameters: {shared_buffers: %s}}}",
+			test.annotations, test.buffers))
+		gets := corev1.ResourceRequirements{Limits: corev1.ResourceList{"memory": resource.MustParse("6Gi")}}
+		got := ""
+		for _, operation := range (&operator.Resource{Unstructured: cluster, Kind: kind}).Sizes(cluster)["postgres"].SetResources(gets) {
+			if operation.Path == "/spec/postgresql/parameters/shared_buffers" {
+				got = operation.Value.(string)
+			}
+		}
+		assert.Equal(t, test.want, got, "%v", test)
+	}
+}
+
 func TestDocsShowEveryBuiltInKindAndAValidExample(t *testing.T) {
 	page, err := os.ReadFile("../../../docs/operators.md")
 	require.NoError(t, err)
@@ -107,7 +127,7 @@ func TestDocsShowEveryBuiltInKindAndAValidExample(t *testing.T) {
 		kind, err := operator.Load(name)
 		require.NoError(t, err)
 		assert.Contains(t, string(page), "| `"+name+"` | "+kind.Kind)
-		assert.Equal(t, name, operator.NameFor(kind.WorkloadType().Kind))
+		assert.Equal(t, name, operator.BuiltInFor(kind.WorkloadType().Kind).Name)
 	}
 	_, example, _ := strings.Cut(string(page), "```yaml\n")
 	example, _, _ = strings.Cut(example, "```")

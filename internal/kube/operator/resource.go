@@ -2,13 +2,18 @@ package operator
 
 import (
 	"cmp"
+	"encoding/json"
 	"fmt"
 	"maps"
+	"math"
+	"regexp"
 	"slices"
 	"strconv"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 )
 
@@ -60,6 +65,19 @@ func (r *Resource) Rolling() string {
 	return ""
 }
 
+// Downtime says what shows that the operator would replace pods with an outage, such as a primary without a switchover, or returns "".
+func (r *Resource) Downtime() string {
+	for _, c := range r.Kind.graceful {
+		if !c.holds(r.Object) {
+			return c.describe(r.Object)
+		}
+	}
+	return ""
+}
+
+// SettingAnnotation with the value "true" on a resource has its description's setting keep its share of the memory.
+const SettingAnnotation = "tidemark.dev/follow-memory"
+
 // Updated returns how many of the replicas of a custom workload are of its latest version. All are if the kind does not tell.
 func (r *Resource) Updated(workload *unstructured.Unstructured, replicas int32) int32 {
 	if r.Kind.updatedReplicas == nil {
@@ -96,7 +114,9 @@ func (r *Resource) Sizes(workload *unstructured.Unstructured) map[string]*Field 
 		}
 		for _, container := range containers {
 			if field := findField(object, p.resources.with(containerVariable, container)); field != nil && fields[container] == nil {
-				field.setting = p.setting
+				if p.setting.share > 0 || r.GetAnnotations()[SettingAnnotation] == "true" {
+					field.setting = p.setting
+				}
 				fields[container] = field
 			}
 		}
@@ -111,6 +131,9 @@ func (r *Resource) Replicas(workload *unstructured.Unstructured) (field *Field, 
 		if p.replicas != nil {
 			field = findField(r.Unstructured, p.replicas)
 		}
+		if field != nil {
+			field.DeletesVolumes, field.MinReplicas = p.deletesVolumes, p.minReplicas
+		}
 		if field != nil || p.fixedReplicas != "" {
 			return field, p.fixedReplicas
 		}
@@ -122,6 +145,10 @@ func (r *Resource) Replicas(workload *unstructured.Unstructured) (field *Field, 
 type Field struct {
 	Object *unstructured.Unstructured
 	Path   Path
+
+	// These are about a number of replicas: whether the volumes of those that are removed are deleted, and how many must stay.
+	DeletesVolumes bool
+	MinReplicas    int32
 
 	value   any
 	pointer string
@@ -138,6 +165,31 @@ func findField(object *unstructured.Unstructured, path Path) *Field {
 
 func (f *Field) String() string {
 	return fmt.Sprintf("%s of the %s %s", f.Path, f.Object.GetKind(), f.Object.GetName())
+}
+
+// Setting returns the name of the setting that follows the memory in the field, or "".
+func (f *Field) Setting() string {
+	if f.setting.path == nil {
+		return ""
+	}
+	return f.setting.path[len(f.setting.path)-1].key
+}
+
+// IsManagedBy reports whether a manager owns the field, any part of it, or a list that has it.
+func (f *Field) IsManagedBy(entry metav1.ManagedFieldsEntry) bool {
+	var fields map[string]any
+	if entry.FieldsV1 == nil || json.Unmarshal(entry.FieldsV1.GetRawBytes(), &fields) != nil {
+		return false
+	}
+	for _, step := range f.Path {
+		if step.value != "" {
+			return true
+		}
+		if fields, _ = fields["f:"+step.key].(map[string]any); fields == nil {
+			return false
+		}
+	}
+	return true
 }
 
 // Count returns the number in the field. It is 1 if there is none, as for the replicas of a Deployment.
@@ -242,7 +294,11 @@ func (f *Field) setSetting(gets corev1.ResourceRequirements) []Operation {
 	if f.setting.path == nil || memoryOf(gets) == 0 || memoryOf(gets) == memoryOf(has) {
 		return nil
 	}
-	var value any = fmt.Sprintf("%d%s", int64(f.setting.share*float64(memoryOf(gets)))>>20, f.setting.suffix)
+	share := cmp.Or(f.setting.share, settingBytes(f.setting.path.text(f.Object.Object))/float64(memoryOf(has)))
+	if !(share > 0 && share <= 1) { // It is not set, or the field has had no memory.
+		return nil
+	}
+	var value any = fmt.Sprintf("%d%s", int64(share*float64(memoryOf(gets)))>>20, f.setting.suffix)
 	for path := f.setting.path; len(path) > 0 && path[len(path)-1].value == ""; path = path[:len(path)-1] {
 		if _, pointer, ok := path.find(f.Object.Object); ok {
 			return []Operation{{"add", pointer, value}}
@@ -250,6 +306,18 @@ func (f *Field) setSetting(gets corev1.ResourceRequirements) []Operation {
 		value = map[string]any{path[len(path)-1].key: value}
 	}
 	return nil
+}
+
+var settingAmount = regexp.MustCompile(`^(\d+) *([kKMGT])i?B?$`)
+
+// settingBytes reads an amount such as 512MB, whose units are powers of 1,024 as in PostgreSQL. It returns 0 without a unit.
+func settingBytes(text string) float64 {
+	match := settingAmount.FindStringSubmatch(text)
+	if match == nil {
+		return 0
+	}
+	number, _ := strconv.ParseFloat(match[1], 64) // It is infinite if there are too many digits.
+	return number * math.Pow(1024, float64(1+strings.Index("KMGT", strings.ToUpper(match[2]))))
 }
 
 // SetAnnotation returns the operation that annotates the field's object. It belongs after those of SetCount or SetResources.

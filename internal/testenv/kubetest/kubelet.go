@@ -4,8 +4,10 @@ import (
 	"context"
 	"crypto/sha256"
 	"fmt"
+	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -37,6 +39,9 @@ type Kubelet struct {
 
 	killsInRuntime bool
 }
+
+// addresses counts the addresses of loopback that pods have got.
+var addresses atomic.Uint32
 
 // RunPods starts a kubelet that runs until the test ends.
 func (c *Cluster) RunPods(tb testing.TB, namespace string) *Kubelet {
@@ -152,7 +157,11 @@ func (k *Kubelet) setStatus(pod *corev1.Pod) {
 	defer k.mu.Unlock()
 	refusal, isReady := k.refusal, !k.unready[pod.Name]
 
-	pod.Status.Phase, pod.Status.PodIP = corev1.PodRunning, "127.0.0.1" // operators wait for an address
+	pod.Status.Phase = corev1.PodRunning
+	if pod.Status.PodIP == "" { // Operators ask each pod for its state.
+		n := addresses.Add(1)
+		pod.Status.PodIP = netip.AddrFrom4([4]byte{127, byte(n>>16) + 1, byte(n >> 8), byte(n)}).String()
+	}
 	if !k.isOld {
 		pod.Status.ObservedGeneration = pod.Generation
 	}

@@ -1,6 +1,7 @@
 package kubetest
 
 import (
+	"cmp"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -13,7 +14,7 @@ type need struct {
 	lifetime time.Duration
 }
 
-// Need has the containers of a name OOM-killed, some time after their start, while they get less memory. With a lifetime of 0 they
+// Need has the containers of a name, or the one at POD/CONTAINER, OOM-killed, some time after their start, while they get less memory. With a lifetime of 0 they
 // are never seen running. A killed container stays down until it is resized. As in Kubernetes 1.34, the pod's cgroup follows only
 // resizes of running containers.
 func (k *Kubelet) Need(container string, bytes int64, lifetime time.Duration) {
@@ -36,10 +37,10 @@ func podLimit(pod *corev1.Pod) int64 {
 
 // killIfShortLocked ends a container that has too little memory. The others in its pod use all of theirs. k.mu must be held.
 func (k *Kubelet) killIfShortLocked(pod *corev1.Pod, status *corev1.ContainerStatus) {
-	need, ok := k.needs[status.Name]
+	need := cmp.Or(k.needs[pod.Name+"/"+status.Name], k.needs[status.Name])
 	running := status.State.Running
 	available := status.Resources.Limits.Memory().Value() - max(0, podLimit(pod)-k.cgroups[pod.UID])
-	if !ok || running == nil || need.bytes <= available || time.Since(running.StartedAt.Time) < need.lifetime {
+	if need.bytes == 0 || running == nil || need.bytes <= available || time.Since(running.StartedAt.Time) < need.lifetime {
 		return
 	}
 	status.State = corev1.ContainerState{Terminated: &corev1.ContainerStateTerminated{

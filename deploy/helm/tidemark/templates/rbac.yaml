@@ -12,13 +12,16 @@
 
 {{- define "tidemark.rules.agent" -}}
 # Notes sizes on workloads, sets replicas, and changes templates where pods cannot be resized in place.
-- {apiGroups: [apps], resources: [statefulsets, deployments], verbs: [get, list, watch, patch]}
+- {apiGroups: [apps], resources: [statefulsets, deployments, daemonsets], verbs: [get, list, watch, patch]}
+# Notes sizes on CronJobs, and finds the CronJob of a new pod.
+- {apiGroups: [batch], resources: [cronjobs], verbs: [get, list, watch, patch]}
+- {apiGroups: [batch], resources: [jobs], verbs: [get]}
 - {apiGroups: [""], resources: [pods], verbs: [list, watch]}
 - {apiGroups: [""], resources: [pods/resize], verbs: [patch]}
 # Replaces a pod that is down because a resize did not take.
 - {apiGroups: [""], resources: [pods/eviction], verbs: [create]}
-# Records what it does.
-- {apiGroups: [""], resources: [events], verbs: [create]}
+# Records what it does, and sees when a cluster autoscaler adds a node for a pod.
+- {apiGroups: [""], resources: [events], verbs: [create, list]}
 # Checks quotas, other autoscalers and disruption budgets before a change.
 - {apiGroups: [""], resources: [limitranges, resourcequotas], verbs: [list]}
 - {apiGroups: [autoscaling], resources: [horizontalpodautoscalers], verbs: [list]}

@@ -4,6 +4,7 @@ versions: [v1]
 kind: PerconaServerMongoDB
 plural: perconaservermongodbs
 annotate: true
+derived_setting: wiredTigerCacheSizeGB
 observed_generation: status.observedGeneration
 paused:
   spec.pause: true

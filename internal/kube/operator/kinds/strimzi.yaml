@@ -6,6 +6,7 @@ plural: kafkanodepools
 workload: {group: core.strimzi.io, versions: [v1, v1beta2], kind: StrimziPodSet, plural: strimzipodsets}
 pod_label: strimzi.io/controller-name
 annotate: true
+restarts_stuck_resizes: true
 observed_generation: status.observedGeneration
 updated_replicas: status.currentPods
 parts:

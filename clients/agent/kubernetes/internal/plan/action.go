@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"time"
@@ -56,10 +57,12 @@ type Action struct {
 	Writes  []Write // in order; the first that fails ends the step
 	Event   Event
 
-	Cause      error // of a refusal because something could not be read
-	Delegated  bool  // see agent.Error
-	NotStarted bool  // likewise
-	Size       Size  // what the service has
+	Constraint string  // what has cut the target, such as "LimitRange small"
+	budget     *budget // if that is one
+	Cause      error   // of a refusal because something could not be read
+	Delegated  bool    // see agent.Error
+	NotStarted bool    // likewise
+	Size       Size    // what the service has
 
 	Problem, Warning string // what people should know of the service between changes
 	History          History
@@ -85,6 +88,9 @@ func delegate(format string, args ...any) *Action {
 	action.Delegated = true
 	return action
 }
+
+// reason returns "" for a nil action.
+func (a *Action) reason() string { return cmp.Or(a, &Action{}).Reason }
 
 func (a *Action) isRefusal() bool { return a != nil && a.Outcome == Refuse }
 
@@ -139,6 +145,16 @@ type PatchField struct {
 	Annotation, Record string
 }
 
+// ProbeField is a dry run of a patch that lowers one resource in a custom resource.
+type ProbeField struct {
+	Field    *operator.Field
+	Patch    []operator.Operation
+	Resource Resource
+}
+
+// ID implements Write.
+func (w ProbeField) ID() string { return "probe " + w.Resource.String() }
+
 // ID implements Write.
 func (w ResizePod) ID() string {
 	return fmt.Sprint("resize ", w.Pod.Name, " ", w.Container, kube.ResourcesOf(&w.Resources))
@@ -157,4 +173,4 @@ func (SetTemplate) ID() string { return "template" }
 func (SetReplicas) ID() string { return "replicas" }
 
 // ID implements Write.
-func (w PatchField) ID() string { return fmt.Sprint("patch ", w.Patch[1:]) } // The first operation has the version.
+func (w PatchField) ID() string { return "patch " + w.Annotation }

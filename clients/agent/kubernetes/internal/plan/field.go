@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"encoding/json"
 	"fmt"
+	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/kube/operator"
+	"github.com/tidemark-project/tidemark/internal/reason"
 )
 
 // maxOperatorDelay is how long an operator that shows no rollout has to replace pods, until the agent resizes them in place.
@@ -98,8 +100,8 @@ func (p *planner) chooseRoute() {
 		p.target = Size{}
 		return
 	}
-	if obstacle := p.checkReplaced(p); obstacle != nil || p.followsLoad() {
-		p.whyInPlace = cmp.Or(obstacle, refuse("the change is meant to be made in place")).Reason
+	if obstacle := p.checkFieldRoute(f); obstacle != nil || p.isRescue() || p.followsLoad() {
+		p.whyInPlace = cmp.Or(obstacle.reason(), "the change is meant to be made in place")
 		return
 	}
 	has := p.fieldSize(f)
@@ -110,8 +112,8 @@ func (p *planner) chooseRoute() {
 		p.raiseInPlace(kept)
 	case gets != has && p.checkMembers(f).isRefusal():
 		p.raiseInPlace(p.checkMembers(f))
-	case gets != has && p.isRescue() && p.checkRescue(f, has, gets) != nil:
-		p.raiseInPlace(p.checkRescue(f, has, gets))
+	case p.checkSuccessorNodes(Memory, has, gets) != nil:
+		p.whyInPlace = "its new pods would find no node"
 	case gets != has:
 		p.field = f
 	default:
@@ -120,21 +122,31 @@ func (p *planner) chooseRoute() {
 	}
 }
 
-// checkRescue returns why a rescue cannot change the field.
-func (p *planner) checkRescue(f *field, has, gets Size) *Action {
-	if err := p.Rejections[p.setField(f, has, gets).ID()]; err != nil {
-		return unreadable(err)
+// gitOpsManagers are the field managers of Argo CD and Flux.
+var gitOpsManagers = []string{"argocd-controller", "argocd-application-controller", "kustomize-controller", "helm-controller"}
+
+// checkFieldRoute refuses if the operator must not replace the pods, or if a GitOps tool owns the field. Its next sync would have
+// them replaced once more.
+func (p *planner) checkFieldRoute(f *field) *Action {
+	for _, entry := range f.Object.GetManagedFields() {
+		if slices.Contains(gitOpsManagers, entry.Manager) && !p.Agent.ForceConflicts && f.IsManagedBy(entry) {
+			return refuse("%s owns %s: set the size in Git, or have it ignore the field and start the agent with --force-conflicts", entry.Manager, f)
+		}
 	}
-	return cmp.Or(p.checkMembers(f), p.checkField(f, has, gets))
+	return p.checkReplaced(p)
 }
 
 // raiseInPlace applies what rises without the field. If anything should fall, the change ends with the obstacle.
 func (p *planner) raiseInPlace(obstacle *Action) {
 	p.whyInPlace = obstacle.Reason
+	if p.lowers(CPU) || p.lowers(Memory) {
+		p.remainder = obstacle
+	}
+	p.keepOnlyRaises()
+}
+
+func (p *planner) keepOnlyRaises() {
 	for _, r := range resources {
-		if p.lowers(r) {
-			p.remainder = obstacle
-		}
 		if !p.raises(r) {
 			p.target[r] = Amount{}
 		}
@@ -146,7 +158,7 @@ func (p *planner) raiseInPlace(obstacle *Action) {
 func (p *planner) followField(f *field, shared Size) {
 	for _, r := range resources {
 		switch {
-		case p.lowers(r) && shared[r].Request < p.current[r].Request && !p.isRescue():
+		case p.lowers(r) && shared[r].Request < p.current[r].Request:
 			p.target[r].Request = shared[r].Request
 		case !p.raises(r):
 			p.target[r] = Amount{}
@@ -168,60 +180,84 @@ func (p *planner) fieldSize(f *field) Size {
 	return defaults.overlaid(SizeOf(f.declared))
 }
 
-// changeField gives the field the target, and then waits for the operator.
-func (p *planner) changeField() *Action {
-	f := p.field
+// changeField gives the field as much of the target as its new pods can have, and then waits for the operator.
+func (p *planner) changeField(f *field) *Action {
+	var pods []*replica
+	for _, m := range p.members() {
+		pods = append(pods, m.pods...)
+	}
 	has := p.fieldSize(f)
-	gets := has.resized(p.sharedTarget(has))
+	gets, constraint := p.fitSuccessors(pods, has, has.resized(p.sharedTarget(has)))
 	if gets == has {
-		return cmp.Or(p.unlessRejected(p.rescuePods()), p.awaitOperator(f))
+		p.remainder = cmp.Or(constraint, p.remainder)
+		return p.awaitOperator(f, has)
 	}
 	if obstacle := cmp.Or(p.checkMembers(f), p.checkField(f, has, gets)); obstacle != nil {
 		return obstacle
 	}
-	if has.isAbove(gets) && p.replicas() > p.Workload.replicas {
+	if has.isAbove(gets) && p.replicas > p.Workload.replicas {
 		return p.scale() // Smaller pods count on them.
 	}
-	action := write(ChangedField, PollInterval, fmt.Sprintf("changed %s, so that the operator replaces the pods: %s", f, has.describeChange(gets)), p.setField(f, has, gets))
-	if rescue := p.unlessRejected(p.rescuePods()); rescue != nil {
-		action.Writes = append(action.Writes, rescue.Writes...)
-	}
-	return action
+	patch := p.patchField(f.Field, f.SetResources(gets.requirements()), record{From: has.requirements(), To: gets.requirements()})
+	return write(ChangedField, PollInterval, fmt.Sprintf("changed %s, so that the operator replaces the pods: %s", f, has.describeChange(gets)),
+		slices.Concat(p.probes(gets), []Write{patch}, p.carryNote(has, gets))...)
 }
 
-func (p *planner) setField(f *field, has, gets Size) Write {
-	return p.patchField(f.Field, f.SetResources(gets.requirements()), record{From: has.requirements(), To: gets.requirements()})
-}
-
-// rescuePods gives a service that is out of memory more in place, as the operator may take long, or wait for these very pods. The
-// field has the size, so it needs no note.
-func (p *planner) rescuePods() *Action {
-	var writes []Write
-	for _, pod := range p.pods {
-		size := pod.size.grownTo(Size{Memory: pod.wanted[Memory]})
-		size[CPU] = pod.size[CPU]
-		if p.isRescue() && size != pod.size && pod.Spec.NodeName != "" && (!pod.isReady() || pod.restartReason(size) == "") {
-			writes = append(writes, pod.resize(size))
-		}
-	}
-	if writes == nil {
+// carryNote keeps memory that was added in place in the note when the field gets it too. If the field is ever reverted, new pods
+// would otherwise have the size that was killed.
+func (p *planner) carryNote(has, gets Size) []Write {
+	if p.note == nil {
 		return nil
 	}
-	return write(ResizedPod, NextStepDelay, "gave its pods more memory in place", writes...)
+	origin, size := cmp.Or(p.note.Origin, &p.note.Template), SizeOf(p.note.Size)
+	if !gets[Memory].exceeds(SizeOf(*origin)[Memory]) {
+		return []Write{SetNote{}}
+	}
+	for _, r := range resources {
+		if gets[r] != has[r] {
+			size[r] = gets[r]
+		}
+	}
+	return []Write{p.setNote(&kube.Note{Size: size.requirements(), Template: gets.requirements(), Origin: origin})}
 }
 
-// awaitOperator waits until all pods run with the target, or with more than a target that is a raise.
-func (p *planner) awaitOperator(f *field) *Action {
+// followRescue gives the field the memory that the pods have got in place, once that is an ordinary change and allowed. It does
+// not repeat that after a revert.
+func (p *planner) followRescue() *Action {
+	f, _ := p.findField()
+	if f == nil || p.note == nil || !p.allows(rolling) || HasReason(p.Recommendation, reason.Off, reason.ObserveOnly) {
+		return nil
+	}
+	noted, declared := SizeOf(p.note.Size), SizeOf(f.declared)
+	isReverted := p.note.Origin != nil && SizeOf(*p.note.Origin) == declared
+	if noted[Memory].Request <= declared[Memory].Request || isReverted || !noted.Has(p.current) || !noted.Has(p.target) {
+		return nil
+	}
+	if remaining := rescueDelay - p.since(p.note.Time.Time); remaining > 0 {
+		p.revisitAfter(remaining)
+		return nil
+	}
+	action := cmp.Or(p.checkFieldRoute(f), p.changeField(f))
+	if action != nil && action.Outcome != Change {
+		p.revisitAfter(max(action.Delay, BlockedInterval))
+		return nil
+	}
+	return p.unlessRejected(action)
+}
+
+// awaitOperator waits until all pods run with the size of the field, or at least as close to the target.
+func (p *planner) awaitOperator(f *field, size Size) *Action {
 	done, all := 0, max(len(p.pods), int(p.Workload.replicas))
 	for _, pod := range p.pods {
 		lacks := func(r Resource) bool {
-			return p.raises(r) && pod.size[r].Request < p.target[r].Request || p.lowers(r) && pod.size[r].Request > p.target[r].Request
+			has, target := pod.size[r].Request, p.target[r].Request
+			return p.raises(r) && has < min(target, size[r].Request) || p.lowers(r) && has > max(target, size[r].Request)
 		}
 		if !lacks(CPU) && !lacks(Memory) && pod.isGranted() {
 			done++
 		}
 	}
-	if done == all {
+	if done == all || f.last == nil {
 		return nil
 	}
 	state := cmp.Or(p.Workload.Resource().Paused(), p.Workload.Resource().Rolling(), "its status is ready")
@@ -237,14 +273,7 @@ func (p *planner) checkField(f *field, has, gets Size) *Action {
 	if f.last != nil && p.recent(f.last.Failure) != nil && !SizeOf(f.last.Failure.Size).isAbove(gets) {
 		obstacle = cmp.Or(obstacle, refuse("%s: %s", f, describeFailure(f.last.To, f.last.Failure)))
 	}
-	if !p.isRescue() || p.Workload.Resource().Paused() != "" {
-		obstacle = cmp.Or(obstacle, p.checkMembersQuiet(f, has, gets))
-	}
-	var pods int32
-	for _, m := range p.members() {
-		pods += m.Workload.replicas
-	}
-	return cmp.Or(obstacle, p.checkSuccessor(gets, pods))
+	return cmp.Or(obstacle, p.checkMembersQuiet(f, has, gets))
 }
 
 // checkResourceOwner refuses if the object with a field is not the agent's to change.
@@ -287,33 +316,4 @@ func (o *Operated) checkNotUndone(field *operator.Field, last *record) *Action {
 func (p *planner) hasLoweredField() bool {
 	f, _ := p.findField()
 	return f != nil && f.isAsRecorded() && SizeOf(f.last.From).isAbove(SizeOf(f.last.To)) && p.current.isAbove(SizeOf(f.declared))
-}
-
-// restoreField takes back a raise of the field for which a new pod finds no node.
-func (p *planner) restoreField() *Action {
-	f, _ := p.findField()
-	if p.Mode != Applying || f == nil || !f.isAsRecorded() {
-		return nil
-	}
-	good, bad, failure := SizeOf(f.last.From), SizeOf(f.last.To), p.recent(f.last.Failure)
-	if failure != nil {
-		good, bad = bad, SizeOf(failure.Size)
-	}
-	for _, m := range p.members() {
-		pod := m.findPod(func(pod *replica) bool {
-			return pod.findsNoRoom() && p.since(pod.unschedulable().LastTransitionTime.Time) > maxPending && pod.size.Has(bad) && bad.isAbove(good)
-		})
-		if pod == nil || IsHeld(m.Recommendation) {
-			continue
-		}
-		var writes []Write
-		if failure == nil {
-			failure = p.newFailure(bad, pod.describeNoRoom(), retryRollout)
-			restored := record{From: bad.requirements(), To: good.requirements(), Failure: failure}
-			writes = append(writes, p.patchField(f.Field, f.SetResources(restored.To), restored))
-		}
-		writes = append(writes, pod.resize(pod.size.overlaid(good))) // Operators wait for a Pending pod rather than replace it.
-		return write(Restored, PollInterval, fmt.Sprintf("%s: %s", f, describeFailure(good.requirements(), failure)), writes...)
-	}
-	return nil
 }

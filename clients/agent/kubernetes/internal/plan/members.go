@@ -40,6 +40,9 @@ func (p *planner) checkReplaced(m *planner) *Action {
 			peers += w.replicas
 		}
 	}
+	if why := p.Workload.Resource().Downtime(); why != "" && m.allows(rolling) && !m.allows(restart) {
+		return refuse("the operator would replace its pods with an outage (%s), which takes `disruption: restart`", why)
+	}
 	return m.checkRestartOf(peers, "the operator would replace its pods")
 }
 
@@ -124,14 +127,14 @@ func (p *planner) needs(r Resource, declared int64) int64 {
 }
 
 // sharedTarget returns the largest requests and limits that the members need. A request falls only if this service's target asks
-// for that, and never in a rescue, which must not wait.
+// for that.
 func (p *planner) sharedTarget(has Size) (shared Size) {
 	members := p.members()
 	for _, r := range resources {
 		if p.target[r].Request == 0 {
 			continue
 		}
-		if !p.lowers(r) || p.isRescue() {
+		if !p.lowers(r) {
 			shared[r].Request = has[r].Request
 		}
 		for _, m := range members {
@@ -148,7 +151,7 @@ func (p *planner) sharedTarget(has Size) (shared Size) {
 func (p *planner) explainKept(f *field, shared Size) (kept *Action) {
 	for _, r := range resources {
 		switch {
-		case !p.lowers(r) || p.isRescue():
+		case !p.lowers(r):
 		case shared[r].Request < p.current[r].Request:
 			return nil
 		case kept == nil || kept.isRefusal():
@@ -166,7 +169,7 @@ func (p *planner) explainNeed(f *field, r Resource) (need *Action) {
 			continue
 		}
 		other := m.Recommendation
-		if !HasReason(other, reason.Brake) || sizeFromAPI(other.GetRecommended(), nil)[r].Request >= amount || p.checkMember(f, m) != nil {
+		if !HasReason(other, reason.Brake) || SizeFromAPI(other.GetRecommended(), nil)[r].Request >= amount || p.checkMember(f, m) != nil {
 			return cmp.Or(p.checkMember(f, m), refuse("%s also sets the size of %s, which keeps its %s: the busiest of them decides", f, other.GetService(), r))
 		}
 		need = wait(BlockedInterval, "%s also sets the size of %s, which waits for the brake", f, other.GetService())

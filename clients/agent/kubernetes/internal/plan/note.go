@@ -2,6 +2,7 @@ package plan
 
 import (
 	"cmp"
+	"fmt"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
@@ -10,13 +11,18 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
-// NoteOf returns the note of a container, or nil if there is none or somebody has changed the template's resources since.
+// NoteOf returns the note of a container, or nil if there is none or somebody has changed the template's resources since. A template
+// that only goes back to what it had before the agent raised it, as by a sync from Git, leaves the note in force.
 func (w *Workload) NoteOf(container string) *kube.Note {
-	note := kube.ReadNote(w.Annotations, container)
-	if declared := FindContainer(&w.Template.Spec, container); note != nil && declared != nil && SizeOf(note.Template) != SizeOf(declared.Resources) {
+	switch note, declared := kube.ReadNote(w.Annotations, container), FindContainer(&w.Template.Spec, container); {
+	case note == nil || declared == nil || SizeOf(note.Template) == SizeOf(declared.Resources):
+		return note
+	case note.Origin != nil && SizeOf(*note.Origin) == SizeOf(declared.Resources):
+		note.Template = *note.Origin
+		return note
+	default:
 		return nil
 	}
-	return note
 }
 
 // NotedContainers returns the containers that have a note, void or not.
@@ -32,10 +38,14 @@ func (w *Workload) NotedContainers() (containers []string) {
 // Admit returns the resources that a container of a new pod gets from its note, and whether those are others than it has.
 func (w *Workload) Admit(container *corev1.Container) (corev1.ResourceRequirements, bool) {
 	note, has := w.NoteOf(container.Name), SizeOf(container.Resources)
-	if note == nil || !note.FromTemplate(container.Resources) {
-		return container.Resources, false
+	gets := has
+	switch {
+	case note == nil:
+	case note.FromTemplate(container.Resources):
+		gets = has.overlaid(SizeOf(note.Size))
+	case w.IsCustom() && w.rollingOut: // While a canary waits for promotion, the stable pods come from an earlier template.
+		gets[Memory] = has.grownTo(has.overlaid(SizeOf(note.Size)))[Memory]
 	}
-	gets := has.overlaid(SizeOf(note.Size))
 	return gets.ApplyTo(container.Resources), gets != has
 }
 
@@ -61,18 +71,15 @@ func (p *planner) hasOutdatedPods() bool {
 	return !p.Workload.seen || p.Workload.rollingOut || int(p.Workload.updated) < len(p.pods)
 }
 
-// noteResize notes the target when a pod gets it. A scale-up counts from the first pod, a scale-down from the last.
-func (p *planner) noteResize(pod *replica, from, to Size) []Write {
-	note := p.draftNote(from)
-	before, size := SizeOf(note.Size), to
-	switch {
-	case p.note == nil && p.hasOutdatedPods(): // A person may just have given the template more.
+// noteRaise notes what rises in the target when the first pod gets it.
+func (p *planner) noteRaise(pod *replica) []Write {
+	note := p.draftNote(pod.size)
+	before := SizeOf(note.Size)
+	if p.note == nil && p.hasOutdatedPods() { // A person may just have given the template more.
 		before = before.overlaid(SizeOf(note.Template))
-		size = before.grownTo(before.resized(to.overlaid(p.target.requests())))
-	case !to.Has(p.target) || p.findPod(func(other *replica) bool { return other != pod && !other.size.Has(p.target) }) != nil:
-		size = before.grownTo(before.resized(p.target))
 	}
-	if size == before || p.checkNotFailed(size) != nil {
+	size, _ := p.fitNote(before, before.grownTo(before.resized(p.target)))
+	if size == before {
 		return nil
 	}
 	if note.Previous == nil || !pod.granted.Has(SizeOf(*note.Previous)) { // A size that no node has granted yet has not run.
@@ -82,17 +89,41 @@ func (p *planner) noteResize(pod *replica, from, to Size) []Write {
 	return []Write{p.setNote(note)}
 }
 
-// noteTarget writes the note if an earlier step resized the last pod and then failed.
+// noteTarget notes the size of the pods when the kubelets have granted it to all, so a scale-down counts from the last.
 func (p *planner) noteTarget() *Action {
 	pod := p.findPod((*replica).isOwnResize)
-	lacksTarget := func(pod *replica) bool { return !pod.size.Has(p.target) }
-	if pod == nil || p.findPod(lacksTarget) != nil || p.hasOutdatedPods() || p.note != nil && SizeOf(p.note.Size).Has(p.target) {
+	lacksTarget := func(pod *replica) bool { return !pod.size.Has(p.target) && pod.constraint == nil }
+	if pod == nil || p.findPod(lacksTarget) != nil || p.note == nil && p.hasOutdatedPods() || p.note != nil && SizeOf(p.note.Size).Has(p.target) {
 		return nil
 	}
-	if writes := p.noteResize(pod, pod.size.resized(p.current), pod.size); writes != nil {
-		return write(Noted, NextStepDelay, "noted the size of its pods for new ones", writes...)
+	note := p.draftNote(pod.size.resized(p.current))
+	before := SizeOf(note.Size)
+	size, _ := p.fitNote(before, pod.size)
+	if size == before {
+		return nil
 	}
-	return nil
+	note.Size, note.Previous = size.requirements(), new(note.Size)
+	return write(Noted, NextStepDelay, "noted "+size.String()+" for new pods", p.setNote(note))
+}
+
+// unnoteRefusedSize keeps new pods from a raise that a kubelet has not granted to a running one. They could find no node.
+func (p *planner) unnoteRefusedSize() *Action {
+	return p.firstAction(func(pod *replica) *Action {
+		if p.note == nil || p.note.Rollback != nil || !pod.isBlocked() {
+			return nil
+		}
+		note, size := *p.note, SizeOf(p.note.Size)
+		for _, r := range resources {
+			if pod.size[r].exceeds(pod.granted[r]) && size[r].exceeds(pod.granted[r]) {
+				size[r] = pod.granted[r]
+			}
+		}
+		if size == SizeOf(note.Size) {
+			return nil
+		}
+		note.Size, note.Previous = size.requirements(), nil
+		return write(Noted, NextStepDelay, fmt.Sprintf("noted %s for new pods, as the node of the pod %s has granted no more", size, pod.Name), p.setNote(&note))
+	})
 }
 
 // awaitsNote reports whether a pod was created without the noted size, and nobody has resized it since.
@@ -110,13 +141,17 @@ func (p *planner) sizeNewPod() *Action {
 		if !p.awaitsNote(pod) || !pod.hasStarted() {
 			return nil
 		}
-		size := pod.size.overlaid(SizeOf(p.note.Size))
-		why := pod.restartReason(size)
-		if (why != "" || !pod.size.isBelow(size)) && p.checkSteady() != nil || why != "" && p.checkRestart(why) != nil {
-			return nil
+		size, obstacle := p.fitPod(pod, pod.size.overlaid(SizeOf(p.note.Size)))
+		if why := pod.restartReason(size); why != "" {
+			if p.since(p.note.Time.Time) < rescueDelay || p.checkRestart(why) != nil || p.checkSteady() != nil {
+				return nil
+			}
+			obstacle = cmp.Or(obstacle, p.checkDisruptionBudgets(why))
 		}
-		if why != "" && p.checkDisruptionBudgets(why) != nil {
-			p.history.obstacle = p.checkDisruptionBudgets(why).Reason
+		if obstacle != nil {
+			p.history.obstacle = obstacle.Reason
+		}
+		if obstacle != nil || !pod.size.isBelow(size) && p.checkSteady() != nil {
 			return nil
 		}
 		return write(SizedNewPod, NextStepDelay, "gave the new pod "+pod.Name+" the noted size of "+size.String(), pod.resize(size))
@@ -184,38 +219,38 @@ func (p *planner) noteNextPods() *Action {
 		return obstacle
 	}
 	has := p.nextSize()
-	gets := has.resized(p.target)
+	gets, constraint := p.fitNote(has, has.resized(p.target))
 	switch {
 	case gets == has:
-		return nil
-	case has.isAbove(p.target) && !has.Has(p.current):
-		return refuse("it is not scaled down, as its next pods (%s) do not get the requests that were evaluated", has)
-	}
-	if obstacle := cmp.Or(p.checkNotFailed(gets), p.checkFirstPod(has, gets)); obstacle != nil {
-		return obstacle
+		return constraint
+	case has.isAbove(gets) && !has.Has(p.current):
+		return cmp.Or(constraint, refuse("it is not scaled down, as its next pods (%s) do not get the requests that were evaluated", has))
 	}
 	note := p.draftNote(has)
 	note.Size = gets.requirements()
 	if note.Rollback == nil {
 		note.Previous = new(has.requirements())
 	}
-	return write(Noted, NextStepDelay, "noted the size of its next pods: "+has.describeChange(gets), p.setNote(note))
+	return write(Noted, NextStepDelay, "noted the size of its next pods: "+has.describeChange(gets), append(p.probes(gets), p.setNote(note))...)
 }
 
 func (p *planner) checkNoteReachesPods() *Action {
+	state, outlook := "it is scaled to zero", "it is resized once it has pods"
+	if p.Workload.Kind == CronJob {
+		state, outlook = "it is a CronJob", "set the size in its jobTemplate"
+	}
 	switch {
-	case p.Recommendation.GetCurrent().GetReplicas() > 0:
+	case p.Recommendation.GetCurrent().GetReplicas() > 0 && p.Workload.Kind != CronJob:
 		return refuse("it has been scaled to zero since it was evaluated")
 	case p.Workload.IsCustom():
-		return refuse("it is scaled to zero: it is resized once it has pods")
+		return refuse("%s: %s", state, outlook)
 	case p.templateContainer() == nil:
-		return refuse("it is scaled to zero, and the container %s is not in its template: it is resized once it has pods", p.Container)
+		return refuse("%s, and the container %s is not in its template: %s", state, p.Container, outlook)
 	case p.Agent.Webhook == WebhookRegistered || p.Agent.watches() && p.Agent.DryRun:
 		return nil
 	case p.Agent.Webhook == WebhookStarting && p.isStarting():
-		return wait(PollInterval, "it is scaled to zero, and the admission webhook is not registered yet")
+		return wait(PollInterval, "%s, and the admission webhook is not registered yet", state)
 	default:
-		return refuse("it is scaled to zero, and only the admission webhook (--admission-listen) can give its next pods a size: " +
-			"it is resized once it has pods")
+		return refuse("%s, and only the admission webhook (--admission-listen) can give its next pods a size: %s", state, outlook)
 	}
 }

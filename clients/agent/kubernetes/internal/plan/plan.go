@@ -65,6 +65,7 @@ type Agent struct {
 	Webhook        Webhook
 	ForceConflicts bool
 	DryRun         bool
+	LargestNode    Size // what a cluster autoscaler can add, as requests; empty if it is not stated
 }
 
 // Webhook is the state of the admission webhook, which gives new pods the noted size.
@@ -102,18 +103,25 @@ type planner struct {
 	pods      []*replica // the one that was OOM-killed last is first
 	otherPods int        // those that are terminating or lack the container
 
-	current, target Size    // of the recommendation; the target leaves out what must stay
-	remainder       *Action // why the target is less than was recommended
-	field           *field  // nil unless the change goes through a custom resource
-	whyInPlace      string  // why it does not
+	current, target Size         // of the recommendation; the target leaves out what must stay
+	remainder       *Action      // why the target is less than was recommended
+	replicas        int32        // what the workload should have
+	budgets         [2][]*budget // see budgetsOf
+	field           *field       // nil unless the change goes through a custom resource
+	whyInPlace      string       // why it does not
 
 	history          History
 	revisit          time.Duration // when to look again without an event
 	needsConstraints bool
 }
 
-// Next returns what to do for a service now. The first rule that has an action decides. No step reduces the capacity below the
-// lower one of the old and the new size.
+// Next returns what to do for a service now. The first rule that has an action decides. These hold for every kind of workload:
+//
+//  1. No step costs a replica. Quotas and nodes are shared out among all pods, the missing ones first (budget.go, restore.go).
+//  2. A rescue restarts no healthy pod. It is made in place; what needs a restart follows later, as an ordinary change.
+//  3. A target gets as much as is allowed, each resource on its own, and the rest is named (constraints.go).
+//  4. A resize in place is no way around the owner or the kubelet (checkInPlace, checkGranted).
+//  5. No volume is deleted unless the user has opted in (chooseReplicas).
 func Next(s *Snapshot, now time.Time) Action {
 	p := newPlanner(s, now)
 	p.observeMissingPod()
@@ -142,7 +150,8 @@ func Next(s *Snapshot, now time.Time) Action {
 		// More is safe at any time, and may be what a rollout or a pod that is down waits for.
 		{inPlace, p.grow},
 
-		// The note follows what people do, and the pods follow the note.
+		// The note follows what kubelets and people do, and the pods follow the note.
+		{applying || known, p.unnoteRefusedSize},
 		{upkeep, p.adoptSize},
 		{upkeep, p.sizeNewPod},
 		{upkeep, p.repairCgroup},
@@ -150,16 +159,19 @@ func Next(s *Snapshot, now time.Time) Action {
 		{applying || known, p.endRollout},
 
 		// The rest takes something away or restarts pods, so it waits until nothing else happens to the workload.
-		{applying && !inPlace, p.changeField},
-		{inPlace, p.noteTarget},
-		{inPlace, p.checkQuiet},
+		{known && s.Mode == Watching, p.followRescue},
+		{applying && !inPlace, func() *Action { return p.changeField(p.field) }},
+		{inPlace && !p.isRescued(), p.checkQuiet},
 		{inPlace, p.addReplicasFirst},
 		{inPlace, p.awaitResizes},
 		{inPlace, p.shrink},
+		{inPlace, p.noteTarget},
 		{applying, p.awaitCgroups},
+		{inPlace, p.moveToLargerNodes},
 		{inPlace, p.updateTemplate},
 		{applying, p.scale},
-		{inPlace, p.awaitPods},
+		{inPlace && !p.isRescued(), p.awaitPods},
+		{s.Mode == Applying, p.explainRemainder},
 	} {
 		if !rule.applies {
 			continue
@@ -168,14 +180,14 @@ func Next(s *Snapshot, now time.Time) Action {
 			return p.conclude(*action)
 		}
 	}
-	return p.conclude(*cmp.Or(p.remainder, &Action{Outcome: Done, Delay: Never}))
+	return p.conclude(Action{Outcome: Done, Delay: Never})
 }
 
 func newPlanner(s *Snapshot, now time.Time) *planner {
 	r := s.Recommendation
 	p := &planner{
-		Snapshot: s, now: now, note: s.Workload.NoteOf(s.Container), history: s.History, revisit: Never,
-		current: sizeFromAPI(r.GetCurrent(), r.GetCurrentLimits()), target: sizeFromAPI(r.GetTarget(), r.GetTargetLimits()),
+		Snapshot: s, now: now, note: s.Workload.NoteOf(s.Container), history: s.History, revisit: Never, replicas: s.Workload.replicas,
+		current: SizeFromAPI(r.GetCurrent(), r.GetCurrentLimits()), target: SizeFromAPI(r.GetTarget(), r.GetTargetLimits()),
 	}
 	p.history.wasNoted = p.history.wasNoted || p.note != nil
 	for i := range s.Pods {
@@ -189,6 +201,7 @@ func newPlanner(s *Snapshot, now time.Time) *planner {
 	}
 	slices.SortStableFunc(p.pods, func(a, b *replica) int { return b.killTime().Compare(a.killTime()) })
 	p.roundCPU()
+	p.keepWholeCores()
 	return p
 }
 

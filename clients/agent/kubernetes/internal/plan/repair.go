@@ -3,6 +3,7 @@ package plan
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -76,24 +77,40 @@ func (p *planner) repair(pod *replica) *Action {
 	return p.nudge(pod, pod.container)
 }
 
-// nudge changes the memory of some containers by a page.
+// nudge changes the memory of some containers by a page: upwards, or downwards if a quota or a LimitRange allows no more.
 func (p *planner) nudge(pod *replica, containers ...*corev1.Container) *Action {
 	action := write(Nudged, PollInterval, "resized the pod "+pod.Name+" again to bring its memory limit into force")
 	for _, container := range containers {
-		gets := *container.Resources.DeepCopy()
-		for _, list := range []corev1.ResourceList{gets.Requests, gets.Limits} {
-			if bytes := Memory.in(list); bytes > 0 {
-				list[corev1.ResourceMemory] = *Memory.quantity(kube.Nudge(bytes))
+		by := func(nudge func(int64) int64) ResizePod {
+			gets := *container.Resources.DeepCopy()
+			for _, list := range []corev1.ResourceList{gets.Requests, gets.Limits} {
+				if bytes := Memory.in(list); bytes > 0 {
+					list[corev1.ResourceMemory] = *Memory.quantity(nudge(bytes))
+				}
 			}
+			return ResizePod{pod.Pod, container.Name, gets}
 		}
-		action.Writes = append(action.Writes, ResizePod{pod.Pod, container.Name, gets})
+		resize := by(kube.Nudge)
+		if p.Rejections[resize.ID()] != nil || p.fillsNode(pod) {
+			resize = by(kube.NudgeDown)
+		}
+		action.Writes = append(action.Writes, resize)
 	}
 	return action
+}
+
+// fillsNode reports whether the kubelet would defer even a nudge of a pod.
+func (p *planner) fillsNode(pod *replica) bool {
+	failure := p.failure()
+	return failure != nil && failure.Node == pod.Spec.NodeName ||
+		slices.ContainsFunc(p.budgetsOf(Memory), func(b *budget) bool { return b.node == pod.Spec.NodeName && b.free < p.unit(Memory) })
 }
 
 // whyNotReplaced says what forbids evicting a pod that is down, or nothing if its successor will start with the new size.
 func (p *planner) whyNotReplaced(pod *replica, eviction EvictPod) string {
 	switch w := p.Workload; {
+	case pod.obstacle() != nil && pod.obstacle().Reason == corev1.PodReasonDeferred:
+		return "its resize only waits for room on its node"
 	case !p.allows(rolling):
 		return "its policy says `disruption: none`"
 	case p.Main == "" || kube.StatusOf(pod.Pod, p.Main).State.Running != nil:
@@ -114,9 +131,13 @@ func (p *planner) whyNotReplaced(pod *replica, eviction EvictPod) string {
 		return "another pod is being replaced"
 	case p.Rejections[eviction.ID()] != nil:
 		return p.Rejections[eviction.ID()].Error()
-	default:
-		return cmp.Or(p.checkSuccessor(SizeOf(p.note.Size), 1), &Action{}).Reason
 	}
+	size := SizeOf(p.note.Size)
+	var obstacle *Action
+	for _, r := range resources {
+		obstacle = cmp.Or(obstacle, p.checkLimitRanges(pod, r, size[r]), p.checkQuotas([]*replica{pod}, 0, r, pod.size[r], size[r]))
+	}
+	return obstacle.reason()
 }
 
 // awaitCgroups waits until the memory limits of all pods are in force.
@@ -161,8 +182,8 @@ func (p *planner) diagnose() (problem, warning string) {
 			}
 		}
 	}
-	if IsHeld(p.Recommendation) && p.restoreReason() != "" {
-		problem = p.restoreReason() + ", but a hold prevents restoring the last size that ran"
+	if why, _ := p.restoreReason(); why != "" && IsHeld(p.Recommendation) {
+		problem = why + ", but a hold prevents restoring the last size that ran"
 	}
 	if isSettled {
 		p.history.obstacle = ""

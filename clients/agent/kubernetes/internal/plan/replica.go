@@ -16,11 +16,13 @@ import (
 type replica struct {
 	*corev1.Pod
 
-	container *corev1.Container
-	status    corev1.ContainerStatus
-	size      Size // in its spec
-	granted   Size // by the kubelet; that of the spec until it has reported one
-	wanted    Size // by the change that is being applied
+	container  *corev1.Container
+	status     corev1.ContainerStatus
+	size       Size    // in its spec
+	granted    Size    // by the kubelet; that of the spec until it has reported one
+	wanted     Size    // by the change that is being applied
+	constraint *Action // what has cut that, or nil
+	totals     []Size  // see total
 
 	ownResize, otherResize time.Time // see lastResizes
 }

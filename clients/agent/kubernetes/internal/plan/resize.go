@@ -12,9 +12,6 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
-// maxDeferral is how long the kubelet may fail to resize a pod until the agent gives up.
-const maxDeferral = 5 * time.Minute
-
 // grow gives the next pod its increases in place. A pod that is not ready has nothing to lose, so it gets its decreases too.
 func (p *planner) grow() *Action {
 	isQuiet := p.checkQuiet() == nil
@@ -58,7 +55,7 @@ func (p *planner) shrink() *Action {
 		return p.rollOut("the recommendation lowers their memory only with a restart")
 	}
 	if why := pod.restartReason(pod.wanted); why != "" {
-		if obstacle := cmp.Or(p.checkRestart(why), p.checkDisruptionBudgets(why)); obstacle != nil {
+		if obstacle := cmp.Or(p.checkRestart(why), p.checkRescueOver(why), p.checkDisruptionBudgets(why)); obstacle != nil {
 			return obstacle
 		}
 	}
@@ -69,9 +66,9 @@ func (p *planner) shrink() *Action {
 	return action
 }
 
-// resizePod asks for another size of a pod in place, and notes it for new pods.
+// resizePod asks for another size of a pod in place, and notes a raise for new pods.
 func (p *planner) resizePod(pod *replica, size Size, delay time.Duration) *Action {
-	writes := append([]Write{pod.resize(size)}, p.noteResize(pod, pod.size, size)...)
+	writes := slices.Concat(p.probes(size), []Write{pod.resize(size)}, p.noteRaise(pod))
 	return write(ResizedPod, delay, fmt.Sprintf("resized the pod %s in place: %s", pod.Name, pod.size.describeChange(size)), writes...)
 }
 
@@ -118,7 +115,7 @@ func (p *planner) countReady() (ready int32) {
 
 // awaitResizes waits until the kubelets have given all pods what they ask for, and the agent's own rollout is over.
 func (p *planner) awaitResizes() *Action {
-	if p.Workload.rollingOut {
+	if p.Workload.rollingOut && p.isOwnRollout() {
 		return p.rollOut("its template was changed before")
 	}
 	for _, pod := range p.pods {
@@ -131,9 +128,9 @@ func (p *planner) awaitResizes() *Action {
 			}
 		case obstacle.Reason == corev1.PodReasonError: // such as memory that is in use
 			return wait(BlockedInterval, "the node of the pod %s could not resize it yet: %s", pod.Name, obstacle.Message)
-		case obstacle.Reason == corev1.PodReasonInfeasible, p.since(obstacle.LastTransitionTime.Time) > maxDeferral && p.checkRestart("") == nil:
+		case obstacle.Reason == corev1.PodReasonInfeasible:
 			return p.replaceOrRevert("the node of the pod " + pod.Name + " cannot do it: " + obstacle.Message)
-		default:
+		default: // Replacing pods could leave them without any node.
 			return wait(BlockedInterval, "the node of the pod %s has no room at the moment: %s", pod.Name, obstacle.Message)
 		}
 	}
@@ -161,66 +158,22 @@ func (p *planner) replaceOrRevert(why string) *Action {
 	return action
 }
 
-// takeBackResize ends a resize that the kubelet does not make, and that is not worth waiting for. Until then, the kubelet makes no
-// other resize of the pod, not even after an OOM kill.
-func (p *planner) takeBackResize() *Action {
-	return p.firstAction(func(pod *replica) *Action {
-		if !pod.isBlocked() {
-			return nil
+// moveToLargerNodes has the pods replaced if one has outgrown its node, and there is or can be a larger one.
+func (p *planner) moveToLargerNodes() *Action {
+	pod := p.findPod(func(pod *replica) bool {
+		if pod.constraint == nil || pod.constraint.budget == nil {
+			return false
 		}
-		obstacle, targetCPU := pod.obstacle(), p.target[CPU].Request
-		isUnwanted := targetCPU > 0 && pod.size[CPU].Request > max(targetCPU, pod.granted[CPU].Request)
-		switch {
-		case p.cannotLowerLimit(pod):
-			return p.keepLimit(pod)
-		case p.Mode == Pending || obstacle.Reason == corev1.PodReasonError:
-			return nil
-		case isUnwanted, p.Mode == Watching && obstacle.Reason == corev1.PodReasonInfeasible: // The next change may replace the pods.
-			return write(TookBackResize, NextStepDelay, "took back a resize that the node of the pod "+pod.Name+" had no room for", p.revertResizes(p.note)...)
-		default:
-			return nil
-		}
+		b, want := pod.constraint.budget, pod.size.resized(p.target)
+		return b.node != "" && b.usage(pod, want[b.resource]) > b.hard && p.checkLargestNode(want) == nil
 	})
-}
-
-// revertResizes makes pods ask for what they have, where their nodes have not granted more, and takes that size out of a note.
-func (p *planner) revertResizes(note *kube.Note) (writes []Write) {
-	for _, pod := range p.pods {
-		if !pod.awaitsOwnResize() {
-			continue
-		}
-		if note != nil && note.Rollback == nil && pod.size.Has(SizeOf(note.Size)) {
-			note = new(*note)
-			note.Size, note.Previous = pod.granted.requirements(), nil
-			writes = append(writes, p.setNote(note))
-		}
-		writes = append(writes, ResizePod{pod.Pod, p.Container, *pod.status.Resources})
+	if pod == nil {
+		return nil
 	}
-	return writes
-}
-
-// cannotLowerLimit reports whether to give up on a lower memory limit of a blocked pod. The kubelet refuses one below the usage
-// including page cache, which may never fall.
-func (p *planner) cannotLowerLimit(pod *replica) bool {
-	since := pod.obstacle().LastTransitionTime.Time
-	needsMore := func(other *corev1.Container) bool {
-		status := kube.StatusOf(pod.Pod, other.Name)
-		return status.Resources != nil && Memory.in(other.Resources.Limits) > grantedLimit(status) || !killTime(status).Before(since)
+	action := p.rollOut("the pod " + pod.Name + " has outgrown its node")
+	if action.isRefusal() {
+		pod.constraint.Reason += "; " + action.Reason
+		return nil
 	}
-	return pod.obstacle().Reason == corev1.PodReasonError && Memory.in(pod.container.Resources.Limits) < grantedLimit(pod.status) &&
-		(p.since(since) > maxDeferral || slices.ContainsFunc(kube.LongRunning(&pod.Spec), needsMore))
-}
-
-// keepLimit takes back a lower memory limit. The request stays lower unless it has to equal the limit.
-func (p *planner) keepLimit(pod *replica) *Action {
-	why := fmt.Sprintf("the node of the pod %s could not lower the memory limit (%s)", pod.Name, pod.obstacle().Message)
-	resize := ResizePod{pod.Pod, p.Container, *pod.container.Resources.DeepCopy()}
-	resize.Resources.Limits[corev1.ResourceMemory] = *pod.status.Resources.Limits.Memory()
-	if pod.size[Memory].Request != pod.size[Memory].Limit {
-		return write(TookBackResize, PollInterval, "kept the limit, as "+why, resize)
-	}
-	resize.Resources.Requests[corev1.ResourceMemory] = *pod.status.Resources.Limits.Memory()
-	note := p.draftNote(pod.granted)
-	note.Size, note.Previous, note.Failure = cpuAndMemory(resize.Resources), nil, p.newFailure(pod.size, why, retryLimit)
-	return write(TookBackResize, PollInterval, describeFailure(note.Size, note.Failure), p.setNote(note), resize)
+	return action
 }

@@ -16,8 +16,11 @@ import (
 const (
 	// maxMissing is how long a pod may be missing until it counts as refused.
 	maxMissing = 20 * time.Second
-	// maxPending is how long a new pod may wait for a node, which a cluster autoscaler may be adding.
-	maxPending = 2 * time.Minute
+	// maxPending is how long a new pod may wait for a node if no cluster autoscaler says that it adds one. The agent waits twice as
+	// long if it may not read the Events.
+	maxPending = time.Minute
+	// maxNodeStart is how long such a node may take. It is the Cluster Autoscaler's --max-node-provision-time.
+	maxNodeStart = 15 * time.Minute
 
 	// How long a size that was taken back is not tried again.
 	retryNote    = time.Hour
@@ -38,31 +41,27 @@ func (p *planner) recent(failure *kube.Failure) *kube.Failure {
 }
 
 // failure returns the size that was taken back recently, or nil.
-func (p *planner) failure() *kube.Failure {
-	if p.note == nil {
-		return nil
-	}
-	return p.recent(p.note.Failure)
-}
+func (p *planner) failure() *kube.Failure { return p.recent(cmp.Or(p.note, &kube.Note{}).Failure) }
 
 func describeFailure(restored corev1.ResourceRequirements, failure *kube.Failure) string {
 	return fmt.Sprintf("restored %s, as %s; %s is not tried again until %s", SizeOf(restored), failure.Reason, SizeOf(failure.Size),
 		failure.Until.UTC().Format(time.RFC3339))
 }
 
-// checkNotFailed refuses a size that goes at least as far as one that was taken back.
-func (p *planner) checkNotFailed(gets Size) *Action {
+// checkNotFailed refuses an amount that goes at least as far as one that was taken back. The pod is nil for new pods. One that is
+// short of memory may try in place, unless its own node has refused.
+func (p *planner) checkNotFailed(pod *replica, r Resource, want Amount) *Action {
 	failure := p.failure()
-	if failure == nil || SizeOf(failure.Size).requests() == SizeOf(p.note.Size).requests() {
+	if failure == nil {
 		return nil
 	}
-	for _, r := range resources {
-		failed := SizeOf(failure.Size)[r].Request
-		if direction := cmp.Compare(failed, SizeOf(p.note.Size)[r].Request); direction != 0 && cmp.Compare(gets[r].Request, failed) == -direction {
-			return nil
-		}
+	failed := SizeOf(failure.Size)[r].Request
+	direction := cmp.Compare(failed, SizeOf(p.note.Size)[r].Request)
+	mayTry := pod != nil && r == Memory && direction > 0 && p.isShort(pod) && pod.Spec.NodeName != failure.Node
+	if failed == 0 || direction == 0 || cmp.Compare(want.Request, failed) == -direction || mayTry {
+		return nil
 	}
-	return refuse("%s", describeFailure(p.note.Size, failure))
+	return constrain("earlier failure", "%s", describeFailure(p.note.Size, failure))
 }
 
 // fallback returns the last size that ran before the noted one, and whether there is one that new pods can be given.
@@ -79,21 +78,15 @@ func (p *planner) fallback() (Size, bool) {
 	}
 }
 
-// lacksPod reports whether the workload's controller should have created a pod, with a size that the agent chose.
+// lacksPod reports whether the workload's controller should have created another pod.
 func (p *planner) lacksPod() bool {
-	switch _, ok := p.fallback(); {
-	case !ok || p.note.Rollback == nil && p.Agent.Webhook != WebhookRegistered:
-		return false
-	case p.Workload.IsCustom(): // An operator may take minutes to make a pod.
-		return false
-	case p.Workload.Kind == Deployment:
+	if p.Workload.Kind == Deployment {
 		return p.Workload.createError != ""
-	default:
-		return p.otherPods == 0 && len(p.pods) < int(p.Workload.replicas) && (!p.Workload.ordered || p.firstUnready() == nil)
 	}
+	return p.otherPods == 0 && len(p.pods) < int(p.Workload.replicas) && (!p.Workload.ordered || p.firstUnready() == nil)
 }
 
-// observeMissingPod keeps track of how long a pod has been missing. No event says that it still is.
+// observeMissingPod keeps track of how long a pod has been missing. No event says that it still is, or that it is still Pending.
 func (p *planner) observeMissingPod() {
 	switch {
 	case !p.lacksPod():
@@ -101,9 +94,14 @@ func (p *planner) observeMissingPod() {
 	case p.history.missingSince.IsZero() && p.Agent.watches():
 		p.history.missingSince = p.now
 	}
-	if p.lacksPod() || p.findPod(p.lacksRoom) != nil {
-		p.revisitAfter(PollInterval)
+	if (p.note != nil || p.Workload.Operated != nil) && (p.lacksPod() || p.findPod((*replica).findsNoRoom) != nil) {
+		p.revisitAfter(2 * PollInterval)
 	}
+}
+
+// isPodOverdue reports whether a pod has been missing for too long, counted from a change of its size at the earliest.
+func (p *planner) isPodOverdue(changed time.Time) bool {
+	return p.lacksPod() && min(p.since(p.history.missingSince), p.since(changed)) > maxMissing+time.Duration(p.Workload.minReadySeconds)*time.Second
 }
 
 // firstUnready returns the pod that an ordered StatefulSet waits for before it creates another, or nil.
@@ -125,54 +123,67 @@ func (r *replica) describeNoRoom() string {
 	return fmt.Sprintf("no node had room for the pod %s (%s)", r.Name, r.unschedulable().Message)
 }
 
-// lacksRoom reports whether a pod finds no node with a size that the agent chose, and a smaller one has run.
-func (p *planner) lacksRoom(pod *replica) bool {
-	if p.note == nil || !pod.findsNoRoom() {
+// isStranded reports whether a pod has found no room for too long, counted from a time at the earliest, and no node is on its way.
+func (p *planner) isStranded(pod *replica, from time.Time) bool {
+	if !pod.findsNoRoom() {
 		return false
 	}
-	if failure := p.failure(); failure != nil && pod.size.Has(SizeOf(failure.Size)) {
-		return SizeOf(p.note.Size).isBelow(pod.size)
+	waited := min(p.since(pod.unschedulable().LastTransitionTime.Time), p.since(from))
+	if waited < maxPending {
+		return false
 	}
-	fallback, ok := p.fallback()
-	return ok && pod.size.Has(SizeOf(p.note.Size)) && fallback.isBelow(pod.size)
+	scaleUps := p.constraints().ScaleUps
+	return (scaleUps != nil || waited >= 2*maxPending) && p.since(scaleUps[pod.UID]) > maxNodeStart
 }
 
-// restoreReason says why new pods have to get the last size that ran, or nothing.
-func (p *planner) restoreReason() string {
-	patience := maxMissing + time.Duration(p.Workload.minReadySeconds)*time.Second
-	if p.lacksPod() && min(p.since(p.history.missingSince), p.since(p.note.Time.Time)) > patience {
-		return "new pods were refused (" + cmp.Or(p.Workload.createError, "see the events of the StatefulSet") + ")"
-	}
-	pod := p.findPod(p.lacksRoom)
-	if pod == nil {
-		return ""
-	}
-	since := pod.unschedulable().LastTransitionTime.Time
-	if p.failure() != nil && pod.size.Has(SizeOf(p.note.Size)) { // The restored size gets its own chance.
-		since = p.note.Time.Time
-	}
-	if p.since(since) < maxPending {
-		return ""
-	}
-	return pod.describeNoRoom()
-}
-
-// restoreReplica goes back to the last size that ran if new pods are refused or stay Pending.
+// restoreReplica helps a replica that cannot start. New pods first get the last size that ran. If that is not enough, running pods
+// give back what the agent has added to that size, and only then do new pods fall back to the template.
 func (p *planner) restoreReplica() *Action {
-	return cmp.Or(p.unlessRejected(p.restoreField()), p.unlessRejected(p.restoreNote()))
+	return cmp.Or(p.unlessRejected(p.restoreField()), p.giveBack(), p.unlessRejected(p.restoreNote()))
 }
 
-// restoreNote gives that size to new and Pending pods. Pods that run keep theirs.
+// restoreReason says why new pods have to get the last size that ran, or nothing. The pod is one that finds no room, or nil.
+func (p *planner) restoreReason() (string, *replica) {
+	fallback, ok := p.fallback()
+	if ok && p.isPodOverdue(p.note.Time.Time) && (p.note.Rollback != nil || p.Agent.Webhook == WebhookRegistered) {
+		// An operator may take minutes to make a pod, so only a constraint shows that it cannot.
+		if obstacle := p.checkNewPod(p.nextSize()); obstacle != nil || !p.Workload.IsCustom() {
+			return "new pods were refused (" + cmp.Or(p.Workload.createError, obstacle.reason(), "see the events of the "+p.Workload.Kind) + ")", nil
+		}
+	}
+	failure := p.failure()
+	pod := p.findPod(func(pod *replica) bool {
+		switch {
+		case failure != nil && pod.size.Has(SizeOf(failure.Size)) && SizeOf(p.note.Size).isBelow(pod.size):
+			return p.isStranded(pod, time.Time{})
+		case !ok || !pod.size.Has(SizeOf(p.note.Size)) || !fallback.isBelow(pod.size):
+			return false
+		case failure != nil: // The restored size gets its own chance.
+			return p.isStranded(pod, p.note.Time.Time)
+		default:
+			return p.isStranded(pod, time.Time{})
+		}
+	})
+	if pod == nil {
+		return "", nil
+	}
+	return pod.describeNoRoom(), pod
+}
+
+// restoreNote gives that size to new and Pending pods.
 func (p *planner) restoreNote() *Action {
-	why := p.restoreReason()
+	why, stranded := p.restoreReason()
 	if why == "" {
 		return nil
 	}
 	var writes []Write
 	note := p.note
-	if pod := p.findPod(p.lacksRoom); pod == nil || pod.size.Has(SizeOf(note.Size)) {
+	if stranded == nil || stranded.size.Has(SizeOf(note.Size)) {
 		size, _ := p.fallback()
 		note = &kube.Note{Size: size.requirements(), Template: note.Template, Failure: p.newFailure(SizeOf(note.Size), why, retryNote)}
+		if p.note.Previous != nil && SizeOf(*p.note.Previous) == size { // Running pods give back no more than down to that.
+			note.Previous = p.note.Previous
+		}
 		if rollback := p.note.Rollback; rollback != nil {
 			note.Template, note.Failure = cpuAndMemory(rollback.Resources), p.newFailure(SizeOf(p.note.Size), why, retryRollout)
 			writes = append(writes, p.setTemplate(rollback.Resources, rollback.Revision))
@@ -195,4 +206,95 @@ func (p *planner) shrinkPending(pod *replica, size Size) Write {
 		return resize
 	}
 	return EvictPod{Pod: pod.Pod}
+}
+
+// restoreField takes back a recent raise of the field with which a new pod is refused or finds no node.
+func (p *planner) restoreField() *Action {
+	f, _ := p.findField()
+	if f == nil || !f.isAsRecorded() || p.since(f.last.Time.Time) > retryRollout {
+		return nil
+	}
+	good, bad, failure := SizeOf(f.last.From), SizeOf(f.last.To), p.recent(f.last.Failure)
+	if failure != nil {
+		good, bad = bad, SizeOf(failure.Size)
+	}
+	var why string
+	var writes []Write
+	switch pod := p.findPod(func(pod *replica) bool { return pod.size.Has(bad) && p.isStranded(pod, time.Time{}) }); {
+	case !bad.isAbove(good):
+		return nil
+	case pod != nil: // Operators wait for a Pending pod rather than replace it.
+		why, writes = pod.describeNoRoom(), []Write{p.shrinkPending(pod, good)}
+	case failure == nil && p.isPodOverdue(f.last.Time.Time) && p.checkNewPod(bad) != nil:
+		why = "new pods were refused (" + p.checkNewPod(bad).Reason + ")"
+	default:
+		return nil
+	}
+	if failure == nil {
+		failure = p.newFailure(bad, why, retryRollout)
+		restored := record{From: bad.requirements(), To: good.requirements(), Failure: failure}
+		writes = append([]Write{p.patchField(f.Field, f.SetResources(restored.To), restored)}, writes...)
+	}
+	return write(Restored, PollInterval, fmt.Sprintf("%s: %s", f, describeFailure(good.requirements(), failure)), writes...)
+}
+
+// findShortage returns the budget that keeps a replica from running although it has the last size that ran, and says which replica.
+// For one that finds no node, the budget stands for all nodes.
+func (p *planner) findShortage(previous Size) (*budget, string) {
+	if p.countMissing() > 0 && p.isPodOverdue(time.Time{}) && (!previous.isBelow(p.nextSize()) || p.Agent.Webhook != WebhookRegistered) {
+		if obstacle := p.checkNewPod(previous); obstacle != nil && obstacle.budget != nil {
+			return obstacle.budget, "the " + obstacle.Constraint + " has no room for a missing replica"
+		}
+	}
+	for _, pod := range p.pods {
+		if !previous.isBelow(pod.size) && p.isStranded(pod, time.Time{}) {
+			r := CPU
+			if strings.Contains(pod.unschedulable().Message, "Insufficient memory") {
+				r = Memory
+			}
+			return &budget{resource: r}, pod.describeNoRoom()
+		}
+		isKilledAgain := !pod.isReady() && p.isShort(pod) && pod.killTime().After(pod.ownResize) && pod.wanted[Memory] == pod.size[Memory]
+		if c := pod.constraint; isKilledAgain && c != nil && c.budget != nil && c.budget.resource == Memory {
+			return c.budget, "the " + c.Constraint + " has no room for the pod " + pod.Name + ", which is out of memory"
+		}
+	}
+	return nil, ""
+}
+
+// giveBack returns the next healthy pod to the last size that ran, in the resource that a replica lacks. A pod that has ever been
+// OOM-killed keeps what it has, and the kubelet lowers no limit below what is in use.
+func (p *planner) giveBack() *Action {
+	var previous Size
+	switch f, _ := p.findField(); {
+	case p.findPod(func(pod *replica) bool { return pod.awaitsOwnResize() && !pod.isBlocked() }) != nil:
+		return nil
+	case p.note != nil && p.note.Previous != nil && p.note.Rollback == nil:
+		previous = SizeOf(*p.note.Previous)
+	case f != nil && f.isAsRecorded() && p.recent(f.last.Failure) != nil:
+		previous = SizeOf(f.declared)
+	default:
+		return nil
+	}
+	b, why := p.findShortage(previous)
+	if b == nil {
+		return nil
+	}
+	return p.firstAction(func(pod *replica) *Action {
+		r, size := b.resource, pod.size
+		size[r] = pod.size.overlaid(previous)[r]
+		helps := b.covers(pod) && b.usage(pod, size[r]) < b.usage(pod, pod.size[r])
+		if !helps || !pod.isReady() || !pod.killTime().IsZero() || !pod.otherResize.IsZero() ||
+			pod.restartReason(size) != "" || p.checkInPlace(pod, r, pod.size[r], size[r]) != nil {
+			return nil
+		}
+		writes := []Write{pod.resize(size)}
+		if noted := p.nextSize(); p.note != nil && noted[r].exceeds(size[r]) {
+			note := *p.note
+			noted[r] = size[r]
+			note.Size = noted.requirements()
+			writes = append(writes, p.setNote(&note))
+		}
+		return write(Restored, PollInterval, fmt.Sprintf("took back %s of the pod %s, as %s", pod.size.describeChange(size), pod.Name, why), writes...)
+	})
 }

@@ -26,15 +26,29 @@ const (
 // rollOut gives the target to the template, whose controller replaces all pods. The argument says why that is necessary.
 func (p *planner) rollOut(why string) *Action {
 	w, declared := p.Workload, p.templateContainer()
-	if w.Operated != nil {
-		return refuse("its pods cannot be resized in place (%s), and its custom resource is not changed: %s", why, p.whyInPlace)
+	need := "its pods have to be replaced (" + why + ")"
+	if f, _ := p.findField(); f != nil && p.isRescue() && p.checkFieldRoute(f) == nil {
+		return cmp.Or(p.checkRescueOver(need), p.changeField(f), refuse("%s, but %s needs no change", need, f))
 	}
-	if declared == nil {
+	switch {
+	case w.Operated != nil:
+		return refuse("its pods cannot be resized in place (%s), and its custom resource is not changed: %s", why, p.whyInPlace)
+	case w.Kind == DaemonSet:
+		return refuse("its pods cannot be resized in place (%s), and the agent replaces no pods of a DaemonSet: set the size in its template", why)
+	case declared == nil:
 		return refuse("its pods cannot be resized in place (%s), and the container %s is not in its template", why, p.Container)
 	}
-	has, gets := SizeOf(declared.Resources), p.templateSize()
-	if obstacle := p.checkNotFailed(gets); obstacle != nil {
-		return obstacle
+	has := SizeOf(declared.Resources)
+	from := p.model().size // It has the limits of the pods, which may come from a LimitRange.
+	if p.note != nil && p.note.Rollback != nil {
+		from = has
+	}
+	gets, constraint := p.fitSuccessors(p.pods, from, from.resized(p.target))
+	if w.rollingOut && w.Template.Annotations[revisionAnnotation] == p.revision() && p.isOwnRollout() {
+		gets = has // What was cut is not added halfway, while the usage of quotas is in flux.
+	}
+	if constraint != nil && gets == from && !w.rollingOut {
+		return constraint
 	}
 	if has == gets {
 		if w.rollingOut || len(p.pods) < int(w.replicas) || p.checkScheduled() != nil {
@@ -46,8 +60,7 @@ func (p *planner) rollOut(why string) *Action {
 			return refuse("its pods were replaced, but do not have the size of the template: no node had room, or a webhook changes them")
 		}
 	}
-	need := "its pods have to be replaced (" + why + ")"
-	obstacle := cmp.Or(p.checkTemplateKept(), p.checkScaleDown(), p.checkSuccessor(gets, w.replicas), w.checkStrategy(why), p.checkController(), p.checkRestart(need))
+	obstacle := cmp.Or(p.checkTemplateKept(), p.checkScaleDown(), w.checkStrategy(why), p.checkController(), p.checkRestart(need), p.checkRescueOver(need))
 	if obstacle == nil && !w.rollingOut && p.countReady() > 0 { // Otherwise there is nothing to lose.
 		obstacle = p.checkDisruptionBudgets(need)
 	}
@@ -88,8 +101,8 @@ func (p *planner) checkController() *Action {
 
 // HowToEnable tells how the agent can resize the pods of a kind of custom resource.
 func HowToEnable(kind string) string {
-	if name := operator.NameFor(kind); name != "" {
-		return "start the agent with --operator " + name
+	if builtIn := operator.BuiltInFor(kind); builtIn != nil {
+		return "start the agent with --operator " + builtIn.Name
 	}
 	return "describe the kind for --operator (docs/operators.md)"
 }
@@ -101,26 +114,19 @@ func (p *planner) updateTemplate() *Action {
 	if !p.Workload.onDelete || p.followsLoad() || p.checkController() != nil || p.Workload.Operated != nil || declared == nil {
 		return nil
 	}
-	has, gets := SizeOf(declared.Resources), p.templateSize()
+	has, gets := SizeOf(declared.Resources), p.nextSize()
 	if has == gets {
 		return nil
 	}
 	return p.unlessRejected(write(ChangedTemplate, NextStepDelay, "gave the template the size of its pods: "+has.describeChange(gets), p.changeTemplate(gets)...))
 }
 
-// templateSize returns what the template's container should have. It has the limits of the pods, which may come from a
-// LimitRange: pods that ask for more than those could not be made.
-func (p *planner) templateSize() Size {
-	if len(p.pods) > 0 {
-		return p.pods[0].size.resized(p.target)
-	}
-	return SizeOf(p.templateContainer().Resources).resized(p.target)
-}
-
 // templateContainer returns nil for a container that a webhook injects.
 func (p *planner) templateContainer() *corev1.Container {
 	return FindContainer(&p.Workload.Template.Spec, p.Container)
 }
+
+func (p *planner) revision() string { return strconv.FormatInt(p.Recommendation.GetRevision(), 10) }
 
 // sizeText returns the value of sizeAnnotation.
 func sizeText(size Size) string {
@@ -140,7 +146,7 @@ func (p *planner) changeTemplate(gets Size) []Write {
 	if p.note != nil && p.note.Rollback != nil { // The last rollout has not finished.
 		note.Previous, note.Rollback = p.note.Previous, p.note.Rollback
 	}
-	template := p.setTemplate(gets.ApplyTo(had), strconv.FormatInt(p.Recommendation.GetRevision(), 10))
+	template := p.setTemplate(gets.ApplyTo(had), p.revision())
 	template.Annotations = map[string]string{sizeAnnotation: sizeText(gets)}
 	return []Write{template, p.setNote(note)}
 }

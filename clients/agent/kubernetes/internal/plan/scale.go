@@ -9,23 +9,70 @@ import (
 	"github.com/tidemark-project/tidemark/internal/model"
 )
 
-// replicasAnnotation on a workload says how the agent last changed its number of replicas.
-const replicasAnnotation = "tidemark.dev/replicas"
+const (
+	// replicasAnnotation on a workload says how the agent last changed its number of replicas.
+	replicasAnnotation = "tidemark.dev/replicas"
+	// volumesAnnotation with the value "true" allows removing replicas whose volumes are deleted with them.
+	volumesAnnotation = "tidemark.dev/delete-volumes"
+)
 
-// replicas returns the desired number of replicas. If the recommendation does not change them, that is the current number.
-func (p *planner) replicas() int32 {
-	r := p.Recommendation
+// chooseReplicas decides how many replicas the workload gets: as many of the target as the quotas admit, and no fewer at the cost
+// of volumes. If the recommendation does not change them, they stay.
+func (p *planner) chooseReplicas() {
+	r, w := p.Recommendation, p.Workload
 	_, isSidecar := model.MainService(r.GetService(), r.GetWorkload())
-	if target := r.GetTarget().GetReplicas(); target != 0 && target != r.GetCurrent().GetReplicas() && !isSidecar {
-		return target
+	target := r.GetTarget().GetReplicas()
+	if target == 0 || target == r.GetCurrent().GetReplicas() || isSidecar || w.Kind == DaemonSet || w.IsAsleep() {
+		return
 	}
-	return p.Workload.replicas
+	p.replicas = target
+	if len(p.constraints().Horizontal) > 0 { // It is scale that says why the agent leaves them alone.
+		return
+	}
+	deletesVolumes, least, isAllowed := w.deletesVolumes, int32(1), w.Annotations[volumesAnnotation] == "true"
+	if resource := w.Resource(); resource != nil {
+		if field, _ := resource.Replicas(w.Operated.workload); field != nil {
+			deletesVolumes, least = deletesVolumes || field.DeletesVolumes, field.MinReplicas
+		}
+		isAllowed = isAllowed || resource.GetAnnotations()[volumesAnnotation] == "true"
+	}
+	switch {
+	case target < w.replicas && deletesVolumes && !isAllowed:
+		p.replicas, p.remainder = w.replicas, constrain("volumes", "it keeps %d replicas instead of %d, as the volumes of the others would be deleted: "+
+			"allow that with the annotation %s: \"true\", or leave replicas out of its policy", w.replicas, target, volumesAnnotation)
+	case target < min(least, w.replicas):
+		p.replicas = min(least, w.replicas)
+		p.remainder = constrain(w.Resource().String(), "it keeps %d replicas instead of %d, so that one can take over", p.replicas, target)
+	case target > w.replicas:
+		p.fitReplicas(target)
+	}
+}
+
+// fitReplicas adds only replicas that the quotas admit. Smaller pods count on all of them, so without those nothing is lowered.
+func (p *planner) fitReplicas(target int32) {
+	size := p.nextSize().grownTo(p.model().size.resized(p.target))
+	for _, r := range resources {
+		for _, b := range p.budgetsOf(r) {
+			one := b.usage(p.model(), size[r])
+			if b.node != "" || one == 0 {
+				continue
+			}
+			most := max(int64(p.Workload.replicas), int64(len(p.pods))+(b.free-b.growth(p.pods, size[r], anyPod))/one)
+			if most < int64(p.replicas) {
+				p.replicas, p.remainder = int32(most), b.refuse()
+				p.remainder.Reason = fmt.Sprintf("it gets %d replicas instead of %d: %s", most, target, p.remainder.Reason)
+			}
+		}
+	}
+	if p.replicas < target {
+		p.keepOnlyRaises()
+	}
 }
 
 // addReplicasFirst scales out before the pods change, if those get smaller or a single one may have to restart.
 func (p *planner) addReplicasFirst() *Action {
 	isAlone := p.Workload.replicas == 1 && p.Recommendation.GetDisruption() == rolling
-	if p.replicas() > p.Workload.replicas && (isAlone || p.findPod(func(pod *replica) bool { return pod.size.isAbove(pod.wanted) }) != nil) {
+	if p.replicas > p.Workload.replicas && (isAlone || p.findPod(func(pod *replica) bool { return pod.size.isAbove(pod.wanted) }) != nil) {
 		return p.scale()
 	}
 	return nil
@@ -33,7 +80,7 @@ func (p *planner) addReplicasFirst() *Action {
 
 // scale changes the number of replicas.
 func (p *planner) scale() *Action {
-	w, replicas := p.Workload, p.replicas()
+	w, replicas := p.Workload, p.replicas
 	if replicas == w.replicas {
 		return nil
 	}

@@ -38,16 +38,27 @@ func (r Resource) quantity(amount int64) *resource.Quantity {
 	return resource.NewQuantity(amount, resource.BinarySI)
 }
 
-// in returns the amount of the resource in a list, or 0.
-func (r Resource) in(list corev1.ResourceList) int64 {
+func (r Resource) amountOf(quantity resource.Quantity) int64 {
 	if r == CPU {
-		return list.Cpu().MilliValue()
+		return quantity.MilliValue()
 	}
-	return list.Memory().Value()
+	return quantity.Value()
+}
+
+// in returns the amount of the resource in a list, or 0.
+func (r Resource) in(list corev1.ResourceList) int64 { return r.amountOf(list[r.name()]) }
+
+func (r Resource) describe(a Amount) string {
+	if a.Limit == 0 || a.Limit == a.Request {
+		return r.quantity(a.Request).String()
+	}
+	return fmt.Sprintf("%s (limit %s)", r.quantity(a.Request), r.quantity(a.Limit))
 }
 
 // Amount is a request and a limit. In a container, 0 means that it has none. In a target, 0 means that it stays as it is.
 type Amount struct{ Request, Limit int64 }
+
+func (a Amount) exceeds(other Amount) bool { return a.Request > other.Request || a.Limit > other.Limit }
 
 // Size is the amount of each Resource, without nudges.
 type Size [2]Amount
@@ -58,7 +69,8 @@ func SizeOf(has corev1.ResourceRequirements) Size {
 	return Size{CPU: {r.CPURequest, r.CPULimit}, Memory: {kube.WithoutNudges(r.MemoryRequest), kube.WithoutNudges(r.MemoryLimit)}}
 }
 
-func sizeFromAPI(size *tidemarkv1.Size, limits *tidemarkv1.Limits) Size {
+// SizeFromAPI converts requests and limits. Either may be nil.
+func SizeFromAPI(size *tidemarkv1.Size, limits *tidemarkv1.Limits) Size {
 	return Size{
 		CPU:    {int64(size.GetCpuMillis()), int64(limits.GetCpuMillis())},
 		Memory: {kube.WithoutNudges(size.GetMemoryBytes()), kube.WithoutNudges(limits.GetMemoryBytes())},
@@ -72,15 +84,20 @@ func (s Size) ToAPI(w *Workload) (*tidemarkv1.Size, *tidemarkv1.Limits) {
 }
 
 func (s Size) String() string {
+	for _, r := range resources {
+		if s[r].Request > 0 && s[1-r].Request == 0 {
+			return fmt.Sprintf("%s of %s", r.quantity(s[r].Request), r)
+		}
+	}
 	return fmt.Sprintf("%s CPU and %s memory", CPU.quantity(s[CPU].Request), Memory.quantity(s[Memory].Request))
 }
 
-// describeChange says how the requests change.
+// describeChange says how the size changes.
 func (s Size) describeChange(to Size) string {
 	var changes []string
 	for _, r := range []Resource{CPU, Memory} {
-		if s[r].Request != to[r].Request {
-			changes = append(changes, fmt.Sprintf("%s from %s to %s", r, r.quantity(s[r].Request), r.quantity(to[r].Request)))
+		if s[r] != to[r] {
+			changes = append(changes, fmt.Sprintf("%s from %s to %s", r, r.describe(s[r]), r.describe(to[r])))
 		}
 	}
 	return strings.Join(changes, ", ")
@@ -144,7 +161,7 @@ func (s Size) resized(target Size) Size {
 
 // Resized returns the resources of a container with other requests, and with limits that keep their ratio to those.
 func Resized(has corev1.ResourceRequirements, size *tidemarkv1.Size) corev1.ResourceRequirements {
-	return SizeOf(has).resized(sizeFromAPI(size, nil)).ApplyTo(has)
+	return SizeOf(has).resized(SizeFromAPI(size, nil)).ApplyTo(has)
 }
 
 // overlaid returns the size with the amounts of another, as far as that has any.

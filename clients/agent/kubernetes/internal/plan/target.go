@@ -17,9 +17,24 @@ func (p *planner) chooseTarget() {
 	if p.Workload.Operated != nil && !p.Workload.IsAsleep() {
 		p.chooseRoute()
 	}
+	p.chooseReplicas()
 	for _, pod := range p.pods {
-		pod.wanted = pod.size.resized(p.targetOf(pod))
+		if p.field == nil {
+			pod.wanted, pod.constraint = p.fitPod(pod, pod.size.resized(p.targetOf(pod)))
+		}
 	}
+}
+
+// explainRemainder ends a change that has got all that is allowed with what stands in the way of the rest.
+func (p *planner) explainRemainder() *Action {
+	remainder := p.remainder
+	if pod := p.findPod(func(pod *replica) bool { return pod.constraint != nil }); pod != nil {
+		remainder = pod.constraint
+	}
+	if remainder != nil && remainder.Constraint != "" && p.isRescue() { // Another pod may be the next to be killed.
+		remainder.Delay = BlockedInterval
+	}
+	return remainder
 }
 
 // IsHeld reports whether the server holds back all changes of a service.
@@ -32,7 +47,35 @@ func HasReason(r *tidemarkv1.Recommendation, codes ...string) bool {
 	return slices.ContainsFunc(r.GetReasons(), func(why *tidemarkv1.Reason) bool { return slices.Contains(codes, why.GetCode()) })
 }
 
+const (
+	// rescueDelay is how long a rescue restarts no healthy pod. Meanwhile the pod that was killed recovers.
+	rescueDelay = 10 * time.Minute
+	// shortTime is how long after an OOM kill a pod gets memory before the others.
+	shortTime = time.Hour
+)
+
 func (p *planner) isRescue() bool { return model.IsRescue(p.Recommendation) }
+
+// isRescued reports whether all that is left of a rescue is for the kubelets to do. It need not wait for a rollout to end, which may
+// take until a person promotes it: new pods get the size from the note.
+func (p *planner) isRescued() bool {
+	return p.isRescue() && p.note != nil && p.replicas == p.Workload.replicas && !p.isOwnRollout() &&
+		p.findPod(func(pod *replica) bool { return pod.size != pod.wanted || pod.constraint != nil }) == nil
+}
+
+// checkRescueOver waits while restarting healthy pods would be part of a rescue.
+func (p *planner) checkRescueOver(why string) *Action {
+	remaining := rescueDelay - p.since(p.Recommendation.GetEvaluateTime().AsTime())
+	if !p.isRescue() || remaining <= 0 || p.countReady() == 0 {
+		return nil
+	}
+	return wait(BlockedInterval, "%s, and a rescue restarts no healthy pod: that follows after %s", why, rescueDelay)
+}
+
+// isShort reports whether a pod is down after an OOM kill, or has had one recently.
+func (p *planner) isShort(pod *replica) bool {
+	return !pod.killTime().IsZero() && (pod.isDown() || p.since(pod.killTime()) < shortTime)
+}
 
 // followsLoad reports whether the recommendation changes only the CPU, to follow the load. Such changes come so often that one may
 // replace another halfway.
@@ -132,15 +175,10 @@ func (p *planner) checkEvaluated() *Action {
 	return nil
 }
 
-// checkScaleDown stops a target that takes something away, and was computed for another size or has failed recently.
+// checkScaleDown waits if the target takes something away, and was computed for another size.
 func (p *planner) checkScaleDown() *Action {
-	shrinking := p.findPod(func(pod *replica) bool { return pod.size.isAbove(p.targetOf(pod)) })
-	switch {
-	case shrinking == nil:
-		return nil
-	case p.IsReported:
-		return cmp.Or(p.checkEvaluated(), p.checkNotFailed(shrinking.size.resized(p.target)))
-	default:
-		return p.checkNotFailed(shrinking.size.resized(p.target))
+	if p.IsReported && p.findPod(func(pod *replica) bool { return pod.size.isAbove(p.targetOf(pod)) }) != nil {
+		return p.checkEvaluated()
 	}
+	return nil
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
+	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
@@ -23,6 +24,9 @@ import (
 const (
 	StatefulSet = "StatefulSet"
 	Deployment  = "Deployment"
+	DaemonSet   = "DaemonSet"
+	CronJob     = "CronJob" // It has no replicas, so only its next pods get a size.
+	Job         = "Job"     // It is a service only as part of a CronJob.
 )
 
 // ContainerAnnotation on a pod template names the container that is the service.
@@ -38,6 +42,7 @@ type Workload struct {
 	Operated *Operated // nil unless it belongs to a custom resource of an enabled kind
 
 	replicas        int32
+	deletesVolumes  bool // of the replicas that are removed
 	paused          bool
 	seen            bool // its controller has seen its latest change
 	rollingOut      bool // pods of an older template have yet to be replaced
@@ -81,6 +86,9 @@ func NewWorkload(object runtime.Object) *Workload {
 		if o.Spec.Ordinals != nil {
 			w.firstOrdinal = o.Spec.Ordinals.Start
 		}
+		if retention := o.Spec.PersistentVolumeClaimRetentionPolicy; retention != nil && len(o.Spec.VolumeClaimTemplates) > 0 {
+			w.deletesVolumes = retention.WhenScaled == appsv1.DeletePersistentVolumeClaimRetentionPolicyType
+		}
 		w.rollingOut = !w.onDelete && o.Status.CurrentRevision != o.Status.UpdateRevision && w.updated < w.replicas-w.partition
 		return w
 	case *appsv1.Deployment:
@@ -89,6 +97,15 @@ func NewWorkload(object runtime.Object) *Workload {
 		w.paused, w.rollingOut, w.createError = o.Spec.Paused, o.Status.Replicas > w.updated, CreateError(o)
 		rolling := o.Spec.Strategy.RollingUpdate
 		w.allAtOnce = o.Spec.Strategy.Type == appsv1.RecreateDeploymentStrategyType || rolling != nil && isAll(rolling.MaxUnavailable, w.replicas)
+		return w
+	case *appsv1.DaemonSet:
+		w := newWorkload(DaemonSet, o.ObjectMeta, o.Spec.Selector, o.Spec.Template)
+		w.replicas, w.updated, w.seen = o.Status.DesiredNumberScheduled, o.Status.UpdatedNumberScheduled, o.Status.ObservedGeneration >= o.Generation
+		w.rollingOut = w.updated < o.Status.CurrentNumberScheduled && o.Spec.UpdateStrategy.Type != appsv1.OnDeleteDaemonSetStrategyType
+		return w
+	case *batchv1.CronJob:
+		w := newWorkload(CronJob, o.ObjectMeta, nil, o.Spec.JobTemplate.Spec.Template)
+		w.APIVersion = "batch/v1"
 		return w
 	default:
 		return nil
@@ -205,10 +222,10 @@ func OwnerOf(pod *corev1.Pod, custom ...*operator.Kind) (kind, name string) {
 		}
 	}
 	switch {
-	case owner.APIVersion != "apps/v1":
+	case owner.APIVersion != "apps/v1" && owner.APIVersion != "batch/v1":
 	case makesReplicaSet(appsv1.DefaultDeploymentUniqueLabelKey):
 		return Deployment, name
-	case owner.Kind == StatefulSet:
+	case owner.Kind == StatefulSet, owner.Kind == DaemonSet, owner.Kind == Job:
 		return owner.Kind, owner.Name
 	}
 	return "", ""

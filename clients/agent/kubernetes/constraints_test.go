@@ -1,0 +1,137 @@
+package kubernetes_test
+
+import (
+	"errors"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/tidemark-project/tidemark/clients/agent"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+)
+
+// post creates an object from its manifest.
+func (l *lab) post(group, resource, manifest string) {
+	l.t.Helper()
+	require.NoError(l.t, l.Client.CoreV1().RESTClient().Post().AbsPath(group, "namespaces", l.namespace, resource).
+		SetHeader("Content-Type", "application/yaml").Body([]byte(manifest)).Do(l.t.Context()).Error())
+}
+
+// setQuota limits the sum of the memory limits, and waits until the quota's controller has counted them.
+func (l *lab) setQuota(memory string) {
+	l.t.Helper()
+	quotas, hard := l.Client.CoreV1().ResourceQuotas(l.namespace), corev1.ResourceList{"limits.memory": resource.MustParse(memory)}
+	_ = quotas.Delete(l.t.Context(), "team", metav1.DeleteOptions{}) // There may be none.
+	_, err := quotas.Create(l.t.Context(), &corev1.ResourceQuota{ObjectMeta: metav1.ObjectMeta{Name: "team"}, Spec: corev1.ResourceQuotaSpec{Hard: hard}}, metav1.CreateOptions{})
+	require.NoError(l.t, err)
+	l.awaitRefusal("exceeded quota", nil)
+}
+
+func TestKilledPodGetsWhatTheQuotaHasAndADrainedOneComesBack(t *testing.T) {
+	t.Parallel()
+	s := newLab(t).newSite().withWebhook().start()
+	s.addStatefulSet(3, nil)
+	s.setQuota("6848Mi") // 512Mi are free
+	s.kubelet.Need("db-1/db", 2400<<20, 0)
+	s.awaitPods(2)
+	s.kubelet.Need("db-1/db", 2400<<20, time.Hour)
+	r := s.memoryAdvice("db", 2048, 3072)
+	afterKill(r)
+	report := s.awaitReport(r)
+	require.Equal(t, "ResourceQuota team", report.GetConstraint())
+	require.Contains(t, report.GetMessage(), "it gets 2560Mi of memory instead of 3Gi")
+	require.Equal(t, []int64{2048, 2560, 2048}, s.memory("db"))
+
+	s.kubelet.Need("db-1/db", 2400<<20, 0) // The limit is in force, though the quota had no room for a nudge upwards.
+	s.requireSuccessor("2Gi")
+	s.awaitIdle()
+	s.awaitPods(3)
+}
+
+func TestHealthyPodsGiveBackWhatAMissingReplicaNeeds(t *testing.T) {
+	t.Parallel()
+	s := newLab(t).newSite().withWebhook().start()
+	s.addStatefulSet(3, nil)
+	s.grow()
+	s.setQuota("7360Mi") // for one pod of 3Gi and two of 2Gi
+	s.deletePod()
+	s.awaitPods(3)
+	require.ElementsMatch(t, []int64{2048, 2048, 3072}, s.memory("db"))
+}
+
+func TestTargetIsCutToALimitRangeForEachResource(t *testing.T) {
+	t.Parallel()
+	l := newLab(t)
+	l.addStatefulSet(2, nil)
+	l.post("/api/v1", "limitranges", "{metadata: {name: range}, spec: {limits: [{type: Pod, min: {cpu: 600m}, max: {memory: 3136Mi}}]}}")
+	l.awaitRefusal("maximum memory", nil)
+	err := l.apply(l.advice(none, 200, 4, 2, 2), nil)
+	require.ErrorContains(t, err, "it gets 3Gi of memory instead of 4Gi: the LimitRange range has a maximum of 3136Mi for each Pod")
+	details, _ := errors.AsType[*agent.Error](err)
+	require.Equal(t, "LimitRange range", details.Constraint)
+	l.requireSize(2, resources("500m", "3Gi", "1", "3Gi"))
+}
+
+func TestTargetBeyondEveryNodeGetsWhatItsNodeHas(t *testing.T) {
+	t.Parallel()
+	l := newLab(t)
+	l.addStatefulSet(2, nil)
+	before := l.podUIDs()
+	require.ErrorContains(t, l.apply(l.advice(restart, 96_000, 8, 2, 2), force), "the node node-1 has 64 of allocatable cpu")
+	l.requireSize(2, resources("31900m", "8Gi", "63800m", "8Gi"))
+	require.Equal(t, before, l.podUIDs())
+}
+
+const podSpec = `{
+  nodeSelector: {kubernetes.io/os: linux}, tolerations: [{operator: Exists}], restartPolicy: %s,
+  containers: [{name: db, image: db, resources: {requests: {cpu: 1, memory: 2Gi}, limits: {cpu: 2, memory: 2Gi}}}]}`
+
+func TestDaemonSetIsResizedInPlace(t *testing.T) {
+	t.Parallel()
+	s := newLab(t).newSite().withWebhook().start()
+	s.post("/apis/apps/v1", "daemonsets", fmt.Sprintf(`
+metadata: {name: db, labels: {kubedev: run}}
+spec: {selector: {matchLabels: {app: db}}, template: {metadata: {labels: {app: db}}, spec: `+podSpec+`}}`, "Always"))
+	s.awaitPods(1)
+	before := s.podUIDs()
+	r := s.memoryAdvice("db", 2048, 3072)
+	r.Current.Replicas, r.Target.Replicas = 1, 4
+	s.resize(r)
+	require.EqualValues(t, 1, s.awaitApplied().GetSize().GetReplicas())
+	require.Equal(t, before, s.podUIDs())
+	s.requireSuccessor("3Gi")
+
+	events, err := s.Client.CoreV1().Events(s.namespace).List(t.Context(), metav1.ListOptions{FieldSelector: "reason=Resized,involvedObject.kind=DaemonSet"})
+	require.NoError(t, err)
+	require.Len(t, events.Items, 1)
+	require.Contains(t, events.Items[0].Message, "in place: memory from 2Gi to 3Gi")
+}
+
+func TestNextPodsOfACronJobGetItsSize(t *testing.T) {
+	t.Parallel()
+	s := newLab(t).newSite().withWebhook().start()
+	spec := fmt.Sprintf(podSpec, "Never")
+	s.post("/apis/batch/v1", "cronjobs", `{metadata: {name: db}, spec: {schedule: "@daily", jobTemplate: {spec: {template: {spec: `+spec+`}}}}}`)
+	r := s.sleepingAdvice(2, 3)
+	r.Workload.Kind, r.Current.Replicas, r.Target.Replicas = "CronJob", 1, 1 // during a run
+	report := s.awaitReport(r)
+	require.Equal(t, tidemarkv1.ScalingOutcome_SCALING_OUTCOME_APPLIED, report.GetOutcome(), report.GetMessage())
+	s.awaitIdle()
+
+	const ownedBy = `ownerReferences: [{apiVersion: batch/v1, kind: %s, name: %s, uid: "1", controller: true}]`
+	for job, test := range map[string]struct{ owner, want string }{
+		"by-hand": {fmt.Sprintf(ownedBy, "CronJob", "db"), "1 3Gi 2 3Gi"}, "db-123": {"", "1 2Gi 2 2Gi"},
+	} {
+		s.post("/apis/batch/v1", "jobs", fmt.Sprintf(`{metadata: {name: %s, %s}, spec: {template: {spec: %s}}}`, job, test.owner, spec))
+		s.post("/api/v1", "pods", fmt.Sprintf(`{metadata: {name: %s, %s}, spec: %s}`, job, fmt.Sprintf(ownedBy, "Job", job), spec))
+		pod, err := s.Client.CoreV1().Pods(s.namespace).Get(t.Context(), job, metav1.GetOptions{})
+		require.NoError(t, err)
+		assert.Equal(t, test.want, describe(resourcesOf(*pod, "db")), job)
+	}
+}

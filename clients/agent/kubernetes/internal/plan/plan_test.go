@@ -1,0 +1,243 @@
+package plan_test
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/tidemark-project/tidemark/clients/agent"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/internal/reason"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+)
+
+func refusing(reason string) func(*corev1.Pod) string {
+	return func(*corev1.Pod) string { return reason }
+}
+
+func TestDecisions(t *testing.T) {
+	raise := func(c *cluster) { c.recommend(500, 2048, rolling) }
+	lower := func(c *cluster) { c.recommend(500, 512, rolling) }
+	rescue := func(c *cluster) { c.rescue("db-1", 1100, 1280, rolling) }
+	for name, test := range map[string]struct {
+		cluster, change func(*cluster)
+		memory          []int64
+		next            int64  // what a new pod gets
+		reason          string // part of the last one
+		disruptions     int
+	}{
+		"a raise":      {nil, raise, []int64{2048, 2048, 2048}, 2048, "", 0},
+		"a scale-down": {nil, lower, []int64{512, 512, 512}, 512, "", 0},
+
+		"a quota is shared evenly":           {func(c *cluster) { c.quota = 3372 }, raise, []int64{1124, 1124, 1124}, 1124, "ResourceQuota team", 0},
+		"a killed pod comes first":           {func(c *cluster) { c.quota = 3428 }, rescue, []int64{1074, 1280, 1074}, 1074, "ResourceQuota team", 0},
+		"a LimitRange's maximum":             {func(c *cluster) { c.most = 1200 }, rescue, []int64{1200, 1200, 1200}, 1200, "has a maximum of 1200Mi", 0},
+		"a LimitRange's minimum":             {func(c *cluster) { c.least = 700 }, lower, []int64{700, 700, 700}, 700, "has a minimum of 700Mi", 0},
+		"a node is shared too":               {func(c *cluster) { c.nodes = []int64{3328} }, rescue, []int64{1024, 1280, 1024}, 1024, "the node 0 has 3328Mi", 0},
+		"the kubelet says what is free":      {func(c *cluster) { c.nodes, c.hidden = []int64{2048, 2048, 2048}, 900 }, rescue, []int64{1148, 1148, 1148}, 1148, "had no room", 0},
+		"a DaemonSet fits its smallest node": {func(c *cluster) { c.kind, c.nodes = plan.DaemonSet, []int64{4096, 1500, 4096} }, raise, []int64{1500, 1500, 1500}, 1500, "node 1", 0},
+		"a quota of other pods": {func(c *cluster) {
+			c.quota, c.quotaScope = 3072, &corev1.ScopeSelector{MatchExpressions: []corev1.ScopedResourceSelectorRequirement{
+				{ScopeName: corev1.ResourceQuotaScopePriorityClass, Operator: corev1.ScopeSelectorOpIn, Values: []string{"batch"}},
+			}}
+		}, raise, []int64{2048, 2048, 2048}, 2048, "", 0},
+		"a quota admits only some replicas, so the others keep their size": {func(c *cluster) { c.quota = 4500 }, func(c *cluster) {
+			c.recommend(500, 512, rolling).Target.Replicas = 6
+		}, []int64{1024, 1024, 1024, 1024}, 1024, "it gets 4 replicas instead of 6", 0},
+
+		"pods move to a larger node":     {func(c *cluster) { c.nodes = []int64{1500, 1500, 1500, 9000} }, raise, []int64{2048, 2048, 2048}, 2048, "", 3},
+		"a deferred resize moves no pod": {func(c *cluster) { c.kubeletRefuses = refusing(corev1.PodReasonDeferred) }, raise, []int64{1024, 1024, 1024}, 1024, "has no room", 0},
+		"memory goes alone where CPU cannot change": {func(c *cluster) {
+			c.kubeletRefuses = func(pod *corev1.Pod) string {
+				return map[bool]string{true: corev1.PodReasonInfeasible}[pod.Spec.Containers[0].Resources.Requests.Cpu().MilliValue() != 500]
+			}
+		}, func(c *cluster) { c.recommend(900, 2048, none) }, []int64{2048, 2048, 2048}, 2048, "900m of cpu is not tried again", 0},
+
+		"an init container is a floor":     {func(c *cluster) { c.initMemory = 800 }, lower, []int64{800, 800, 800}, 800, "would free nothing", 0},
+		"a derived setting is a floor":     {func(c *cluster) { c.kind = mongo }, lower, []int64{1024, 1024, 1024}, 1024, "derives wiredTigerCacheSizeGB", 0},
+		"a primary is not deleted":         {func(c *cluster) { c.kind = postgres }, raise, []int64{2048, 2048, 2048}, 2048, "", 0},
+		"a primary may be switched over":   {func(c *cluster) { c.kind, c.switchover = postgres, true }, raise, []int64{2048, 2048, 2048}, 2048, "", 3},
+		"a field that Argo CD owns stays":  {func(c *cluster) { c.kind, c.switchover, c.fieldOwner = postgres, true, "argocd-controller" }, raise, []int64{2048, 2048, 2048}, 2048, "", 0},
+		"the operator refuses less memory": {func(c *cluster) { c.kind, c.switchover, c.sharedBuffers = postgres, true, 900 }, lower, []int64{1024, 1024, 1024}, 1024, "shared_buffers", 0},
+		"a broker's limit is not lowered in place": {
+			func(c *cluster) { c.kind = kafka }, func(c *cluster) { c.recommend(500, 512, none) },
+			[]int64{1024, 1024, 1024},
+			1024, "the operator restarts a pod", 0,
+		},
+		"a broker's stuck resize is taken back": {
+			func(c *cluster) { c.kind, c.kubeletRefuses = kafka, refusing(corev1.PodReasonDeferred) },
+			func(c *cluster) { c.recommend(500, 2048, none) },
+			[]int64{1024, 1024, 1024},
+			1024, "the operator restarts such a pod", 0,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := newCluster(t, test.cluster)
+			test.change(c)
+			c.run(8 * time.Minute)
+			require.Equal(t, test.memory, c.memory(), c.last.Reason)
+			require.Equal(t, test.next, c.nextMemory())
+			require.Contains(t, c.last.Reason, test.reason)
+			require.Equal(t, test.disruptions, c.disruptions)
+		})
+	}
+}
+
+// Each case ends with something that must not have happened 15 seconds before its time, and must have 30 seconds after it.
+func TestTimeouts(t *testing.T) {
+	raised := func(c *cluster) {
+		c.recommend(500, 2048, rolling)
+		c.run(time.Minute)
+		c.confirm()
+	}
+	strand := func(c *cluster) {
+		raised(c)
+		c.nodes[0] = 5500
+		c.drain("db-0")
+		c.play()
+	}
+	isBack := func(c *cluster) bool { return c.memory()[0] == 1024 }
+	for name, test := range map[string]struct {
+		cluster, begin func(*cluster)
+		after          time.Duration
+		happened       func(*cluster) bool
+	}{
+		"a refused pod gets the last size": {nil, func(c *cluster) {
+			raised(c)
+			c.most = 1500
+			c.drain("db-0")
+		}, 20 * time.Second, isBack},
+		"a pod without a node gets the last size": {nil, strand, time.Minute, isBack},
+		"later if Events cannot be read":          {func(c *cluster) { c.scaleUps = nil }, strand, 2 * time.Minute, isBack},
+		"later if a node is being added": {nil, func(c *cluster) {
+			strand(c)
+			c.scaleUps[c.pod("db-0").UID] = c.now
+		}, 15 * time.Minute, isBack},
+		"healthy pods give back for a pod without a node": {nil, func(c *cluster) {
+			strand(c)
+			c.nodes[0] = 4500
+		}, time.Minute, isBack},
+		"a limit that cannot fall is kept": {
+			func(c *cluster) { c.kubeletRefuses = refusing(corev1.PodReasonError) },
+			func(c *cluster) { c.recommend(500, 512, none) }, 5 * time.Minute, func(c *cluster) bool { return c.last.Outcome == plan.Refuse },
+		},
+		"healthy pods restart after a rescue": {
+			func(c *cluster) { c.restarts = true },
+			func(c *cluster) { c.rescue("db-1", 1100, 1280, rolling) }, 10 * time.Minute, func(c *cluster) bool { return c.disruptions > 0 },
+		},
+		"an operator's field follows a rescue": {func(c *cluster) { c.kind, c.switchover = postgres, true }, func(c *cluster) {
+			c.rescue("db-1", 1100, 1280, rolling)
+			c.run(30 * time.Second)
+			c.confirm()
+		}, 9*time.Minute + 30*time.Second, func(c *cluster) bool { return memoryOf(c.template) == 1280 }},
+		"a size that failed is tried again": {nil, func(c *cluster) {
+			strand(c)
+			c.run(70 * time.Second)
+			c.nodes[0] = 65536
+			c.recommend(500, 2048, rolling)
+		}, time.Hour - 10*time.Second, func(c *cluster) bool { return c.memory()[0] == 2048 }},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := newCluster(t, test.cluster)
+			test.begin(c)
+			c.run(test.after - 15*time.Second)
+			require.False(t, test.happened(c), c.last.Reason)
+			c.run(45 * time.Second)
+			require.True(t, test.happened(c), c.last.Reason)
+		})
+	}
+}
+
+func TestFieldFollowsARescueOnlyWhereAnOrdinaryChangeWouldChangeIt(t *testing.T) {
+	for name, change := range map[string]func(*cluster){
+		"no switchover": func(c *cluster) { c.switchover = false },
+		"no restarts":   func(c *cluster) { c.recommendation.Disruption = none },
+		"Flux":          func(c *cluster) { c.fieldOwner = "kustomize-controller" },
+		"observe-only":  func(c *cluster) { c.recommendation.Reasons = []*tidemarkv1.Reason{{Code: reason.ObserveOnly}} },
+		"a hold":        func(c *cluster) { c.recommendation.Reasons = []*tidemarkv1.Reason{{Code: reason.Hold}} },
+		"a pause":       func(c *cluster) { c.agent.Pause = agent.PausedByOutage },
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := newCluster(t, func(c *cluster) { c.kind, c.switchover = postgres, true })
+			c.rescue("db-1", 1100, 1280, rolling)
+			c.run(time.Minute)
+			c.confirm()
+			change(c)
+			c.run(20 * time.Minute)
+			require.Zero(t, c.disruptions)
+			require.EqualValues(t, 1280, c.nextMemory())
+		})
+	}
+}
+
+func TestRescuedSizeOutlastsARevertOfTheFieldButNotAPersonsChange(t *testing.T) {
+	for memory, want := range map[int64]int64{1024: 1280, 1200: 1200} {
+		c := newCluster(t, func(c *cluster) { c.kind, c.switchover = postgres, true })
+		c.rescue("db-1", 1100, 1280, rolling)
+		c.run(time.Minute)
+		c.confirm()
+		c.run(15 * time.Minute)
+		require.EqualValues(t, 1280, memoryOf(c.template))
+		c.setTemplate(resources(500, 0, memory, memory))
+		c.run(30 * time.Minute)
+		require.Equal(t, []int64{want, want, want}, c.memory())
+		require.Equal(t, memory, memoryOf(c.template), "the agent does not fight over the field")
+	}
+}
+
+func TestStablePodOfACanaryGetsTheRescuedMemory(t *testing.T) {
+	c := newCluster(t, func(c *cluster) { c.kind = postgres })
+	c.rescue("db-1", 1100, 1280, rolling)
+	c.run(time.Minute)
+	c.generation++ // Pods of two templates run.
+	gets, _ := c.workload().Admit(&corev1.Container{Name: container, Resources: resources(200, 0, 900, 900)})
+	require.Equal(t, plan.SizeOf(resources(200, 0, 1280, 1280)), plan.SizeOf(gets))
+}
+
+func TestPodThatIsKilledAgainGetsWhatHealthyOnesWereGiven(t *testing.T) {
+	c := newCluster(t, func(c *cluster) { c.quota = 3584 })
+	c.rescue("db-1", 1100, 1280, none)
+	c.run(time.Minute)
+	require.Equal(t, []int64{1152, 1280, 1152}, c.memory())
+	c.rescue("db-1", 1500, 1600, none)
+	c.run(time.Minute)
+	require.Equal(t, []int64{1024, 1536, 1024}, c.memory())
+}
+
+func TestKilledPodWhoseResizeIsDeferredIsNotEvicted(t *testing.T) {
+	c := newCluster(t, func(c *cluster) { c.kubeletRefuses = refusing(corev1.PodReasonDeferred) })
+	c.rescue("db-1", 1100, 1280, restart)
+	c.run(time.Minute)
+	c.cgroups.Observe(nil, c.pod("db-1"), c.now)
+	c.run(30 * time.Minute)
+	require.False(t, slices.ContainsFunc(c.writes, func(write plan.Write) bool {
+		_, isResize := write.(plan.ResizePod)
+		_, isNote := write.(plan.SetNote)
+		return !isResize && !isNote
+	}))
+	require.Contains(t, c.step(plan.Pending).Problem, "did not take")
+}
+
+func TestWholeCoresOfAGuaranteedPodStayWhole(t *testing.T) {
+	for _, test := range []struct{ has, limit, target, want int64 }{
+		{4000, 4000, 1300, 2000}, {2000, 2000, 150, 1000}, {2000, 2000, 2100, 3000}, {1500, 1500, 1300, 1300}, {2000, 4000, 1300, 1300},
+	} {
+		c := newCluster(t, func(c *cluster) { c.template = resources(test.has, test.limit, 1024, 1024) })
+		c.recommend(int32(test.target), 1024, none)
+		c.run(time.Minute)
+		require.Equal(t, test.want, c.pods[0].Spec.Containers[0].Resources.Requests.Cpu().MilliValue())
+	}
+}
+
+func TestStatedLargestNodeLetsAnAutoscalerAddOne(t *testing.T) {
+	for largest, want := range map[int64]int64{0: 1024, 8 << 30: 2048} {
+		c := newCluster(t, func(c *cluster) { c.nodes = []int64{1500, 1500, 1500} })
+		c.agent.LargestNode = plan.SizeFromAPI(&tidemarkv1.Size{CpuMillis: 4000, MemoryBytes: largest}, nil)
+		c.recommend(500, 2048, rolling)
+		c.run(time.Minute)
+		require.Equal(t, want, memoryOf(c.template), c.last.Reason)
+	}
+}

@@ -1,5 +1,11 @@
 package kube
 
+import (
+	"fmt"
+
+	appsv1 "k8s.io/api/apps/v1"
+)
+
 // AgentFieldManager is the name under which the Kubernetes agent writes. Sources use it to tell its changes from those of people.
 const AgentFieldManager = "tidemark-agent"
 
@@ -10,4 +16,24 @@ const OptOutAnnotation = "tidemark.dev/opt-out"
 func OptsOut(annotations map[string]string) bool {
 	value, ok := annotations[OptOutAnnotation]
 	return ok && value != "false"
+}
+
+// volumesAnnotation with the value "true" allows removing replicas whose volumes are deleted with them.
+const volumesAnnotation = "tidemark.dev/delete-volumes"
+
+// MayDeleteVolumes reports whether the annotations of an object allow that.
+func MayDeleteVolumes(annotations map[string]string) bool {
+	return annotations[volumesAnnotation] == "true"
+}
+
+// DeletesVolumes reports whether a StatefulSet deletes the volumes of the replicas that it removes.
+func DeletesVolumes(set *appsv1.StatefulSet) bool {
+	retention := set.Spec.PersistentVolumeClaimRetentionPolicy
+	return retention != nil && retention.WhenScaled == appsv1.DeletePersistentVolumeClaimRetentionPolicyType && len(set.Spec.VolumeClaimTemplates) > 0
+}
+
+// DescribeKeptVolumes says why a workload keeps its replicas.
+func DescribeKeptVolumes(replicas, target int32) string {
+	return fmt.Sprintf(`it keeps %d replicas instead of %d, as the volumes of the others would be deleted: allow that with the annotation %s: "true", `+
+		"or leave replicas out of its policy", replicas, target, volumesAnnotation)
 }

@@ -2,6 +2,7 @@ package kube
 
 import (
 	"encoding/json"
+	"slices"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -35,9 +36,12 @@ type Failure struct {
 	Size   corev1.ResourceRequirements `json:"size"`
 	Reason string                      `json:"reason"`
 	Until  metav1.Time                 `json:"until"`
-	// Node is the node that has refused the size in place. It is empty if new pods could not start with it.
-	Node string `json:"node,omitempty"`
+	// Nodes are those that have refused the size in place. There are none if new pods could not start with it.
+	Nodes []string `json:"nodes,omitempty"`
 }
+
+// IsOn reports whether a node has refused the size.
+func (f *Failure) IsOn(node string) bool { return slices.Contains(f.Nodes, node) }
 
 // ReadNote returns the note of a container from its workload's annotations, or nil if there is no well-formed one.
 func ReadNote(annotations map[string]string, container string) *Note {

@@ -95,6 +95,7 @@ type scale struct {
 	workload     relay.Workload
 	spec, pods   int32 // pods includes the surge of a rollout
 	byAutoscaler bool  // the spec was last set by a HorizontalPodAutoscaler
+	mustKeep     bool  // removing a replica would delete its volumes, which nobody has allowed
 }
 
 func newScale(kind string, o metav1.Object, spec, pods int32) (*scale, relay.Workload) {
@@ -102,7 +103,7 @@ func newScale(kind string, o metav1.Object, spec, pods int32) (*scale, relay.Wor
 	byAutoscaler := slices.ContainsFunc(o.GetManagedFields(), func(entry metav1.ManagedFieldsEntry) bool {
 		return entry.Subresource == "scale" && entry.Manager == "kube-controller-manager"
 	})
-	return &scale{w, spec, pods, byAutoscaler}, w
+	return &scale{workload: w, spec: spec, pods: pods, byAutoscaler: byAutoscaler}, w
 }
 
 func stripDeployment(o *appsv1.Deployment) (*scale, relay.Workload) {
@@ -110,7 +111,9 @@ func stripDeployment(o *appsv1.Deployment) (*scale, relay.Workload) {
 }
 
 func stripStatefulSet(o *appsv1.StatefulSet) (*scale, relay.Workload) {
-	return newScale("StatefulSet", o, *o.Spec.Replicas, o.Status.Replicas)
+	s, w := newScale("StatefulSet", o, *o.Spec.Replicas, o.Status.Replicas)
+	s.mustKeep = kube.DeletesVolumes(o) && !kube.MayDeleteVolumes(o.Annotations)
+	return s, w
 }
 
 // noticeDrift remembers the replicas of a workload when its autoscaler adds some that nobody asked for.
@@ -276,8 +279,11 @@ func (s *Scaler) Apply(_ context.Context, r *tidemarkv1.Recommendation) (*tidema
 	case allowed.isEmpty():
 		return nil, relay.Refuse("%s allows %d to %d replicas, not %d: change its minReplicaCount or maxReplicaCount", a, a.least, a.most, wanted.to)
 	case has == allowed.to:
+		s.changes[r.GetService()] = change{has, has} // noticeDrift may have yet to hear of it
 		delete(s.drifted, w)
 		return &tidemarkv1.Size{Replicas: has}, nil
+	case allowed.to < has && current.mustKeep:
+		return nil, relay.Refuse("%s: %s", w, kube.DescribeKeptVolumes(has, allowed.to))
 	case !allowed.passes(has):
 		return nil, relay.WaitToStart(r, "the %s has %d replicas, but was evaluated with %d", w, has, wanted.from)
 	case changeOf(s.Latest(r.GetService())) != wanted:
@@ -378,7 +384,7 @@ func (s *Scaler) answerFor(object types.NamespacedName) (answer, error) {
 	begun, ok := s.changes[recommendations[0].GetService()]
 	result := answer{replicas: cmp.Or(s.drifted[a.workload], has.spec), hasOtherMetrics: a.hasOtherMetrics}
 	s.mu.Unlock()
-	if allowed := begun.within(a); ok && allowed.passes(has.spec) && s.paused() == agent.NotPaused {
+	if allowed := begun.within(a); ok && !begun.isEmpty() && allowed.passes(has.spec) && s.paused() == agent.NotPaused {
 		result = answer{replicas: allowed.to, isChange: true}
 	}
 	result.hasSurplus = a.isTolerant && max(has.spec, has.pods) > result.replicas

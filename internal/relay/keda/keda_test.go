@@ -1,6 +1,7 @@
 package keda_test
 
 import (
+	"encoding/json"
 	"math"
 	"net"
 	"os"
@@ -244,4 +245,26 @@ func TestKubernetesAgentLeavesTheReplicasAndIsSilent(t *testing.T) {
 	l.Advise(relaytest.Service, size.Size{Replicas: 1})
 	l.RunUntilDelegated(&kubernetes.Actuator{Client: l.Client, Logger: l.RelayConfig().Logger})
 	l.AwaitPods("1 1Gi", "1 1Gi")
+}
+
+func TestNoVolumeIsDeletedWithoutAnOptIn(t *testing.T) {
+	l := newLab(t, "StatefulSet")
+	path := "/apis/apps/v1/namespaces/" + l.Namespace + "/statefulsets"
+	set, err := l.Client.AppsV1().StatefulSets(l.Namespace).Get(t.Context(), "db", metav1.GetOptions{})
+	require.NoError(t, err)
+	require.NoError(t, l.Client.AppsV1().StatefulSets(l.Namespace).Delete(t.Context(), "db", metav1.DeleteOptions{}))
+	require.NoError(t, l.Client.CoreV1().Pods(l.Namespace).DeleteCollection(t.Context(), metav1.DeleteOptions{}, metav1.ListOptions{}))
+	template, err := json.Marshal(set.Spec.Template)
+	require.NoError(t, err)
+	l.Create(path, `{apiVersion: apps/v1, kind: StatefulSet, metadata: {name: db}, spec: {
+		replicas: 2, selector: {matchLabels: {app: db}}, persistentVolumeClaimRetentionPolicy: {whenScaled: Delete}, template: `+string(template)+`,
+		volumeClaimTemplates: [{metadata: {name: data}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}]}}`)
+	l.Await(func(t *assert.CollectT, r *tidemarkv1.Recommendation) {
+		assert.NotContains(t, []string{"", string(set.UID)}, r.GetWorkload().GetUid())
+	})
+	l.AddScaledObjectAutoscaler("orders", "StatefulSet", metric, 100)
+	l.await(2)
+	l.Advise(relaytest.Service, size.Size{Replicas: 1})
+	l.AwaitReport("REFUSED", "the volumes of the others would be deleted")
+	l.await(2)
 }

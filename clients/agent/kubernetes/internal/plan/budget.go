@@ -78,7 +78,7 @@ func (p *planner) budgetsOf(r Resource) []*budget {
 	}
 	for _, pod := range known.Neighbours {
 		if !p.Workload.Owns(pod) && !kube.HasFinished(pod) {
-			taken[pod.Spec.NodeName] += r.in(podresource.PodRequests(pod, podresource.PodResourcesOptions{}))
+			taken[pod.Spec.NodeName] += r.in(podresource.PodRequests(pod, podresource.PodResourcesOptions{UseStatusResources: true}))
 		}
 	}
 	for i := range known.Nodes {

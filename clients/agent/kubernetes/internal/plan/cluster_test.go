@@ -276,6 +276,7 @@ func (c *cluster) customWorkload(meta metav1.ObjectMeta, isRolling bool) *plan.W
 			"observedGeneration": int64(0), "currentPods": count,
 		},
 	}}
+	object.SetNamespace(meta.Namespace)
 	object.SetName(meta.Name)
 	object.SetUID(meta.UID)
 	object.SetAnnotations(meta.Annotations)
@@ -436,7 +437,7 @@ func (c *cluster) create(name string) {
 		owner.APIVersion = operator.BuiltInFor(c.kind).WorkloadType().Group + "/v1"
 	}
 	pod := &corev1.Pod{Spec: c.podSpec(), ObjectMeta: metav1.ObjectMeta{
-		Name: name, UID: types.UID(fmt.Sprint(c.uids)), CreationTimestamp: metav1.NewTime(c.now), OwnerReferences: []metav1.OwnerReference{owner},
+		Namespace: "prod", Name: name, UID: types.UID(fmt.Sprint(c.uids)), CreationTimestamp: metav1.NewTime(c.now), OwnerReferences: []metav1.OwnerReference{owner},
 		Labels: map[string]string{"generation": fmt.Sprint(c.generation)},
 	}}
 	if c.agent.Webhook == plan.WebhookRegistered {

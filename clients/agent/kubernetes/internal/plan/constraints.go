@@ -132,7 +132,10 @@ func (p *planner) fitNote(has, want Size) (Size, *Action) {
 func (p *planner) fitSuccessors(pods []*replica, has, want Size) (Size, *Action) {
 	return p.fit(has, want, func(r Resource, amount Amount) *Action {
 		obstacle := cmp.Or(p.checkLimitRanges(p.model(), r, amount), p.checkRoomForAll(pods, r, has[r], amount), p.checkSuccessorNodes(r, has, want))
-		if failure := p.failure(); failure != nil && failure.Node == "" {
+		if p.Workload.needsSurge && amount.exceeds(has[r]) {
+			obstacle = cmp.Or(obstacle, p.checkQuotas(pods, p.countMissing()+1, r, has[r], amount))
+		}
+		if failure := p.failure(); failure != nil && len(failure.Nodes) == 0 {
 			obstacle = cmp.Or(p.checkNotFailed(nil, r, want[r]), obstacle)
 		}
 		if amount.Request < has[r].Request {

@@ -71,14 +71,20 @@ func (p *planner) hasOutdatedPods() bool {
 	return !p.Workload.seen || p.Workload.rollingOut || int(p.Workload.updated) < len(p.pods)
 }
 
-// noteRaise notes what rises in the target when the first pod gets it.
-func (p *planner) noteRaise(pod *replica) []Write {
+// noteRaise notes what rises in the target when the first pod gets more of it.
+func (p *planner) noteRaise(pod *replica, gets Size) []Write {
+	target := p.target
+	for _, r := range resources {
+		if gets[r] == pod.size[r] {
+			target[r] = Amount{}
+		}
+	}
 	note := p.draftNote(pod.size)
 	before := SizeOf(note.Size)
 	if p.note == nil && p.hasOutdatedPods() { // A person may just have given the template more.
 		before = before.overlaid(SizeOf(note.Template))
 	}
-	size, _ := p.fitNote(before, before.grownTo(before.resized(p.target)))
+	size, _ := p.fitNote(before, before.grownTo(p.resized(before, target)))
 	if size == before {
 		return nil
 	}
@@ -121,7 +127,7 @@ func (p *planner) unnoteRefusedSize() *Action {
 		if size == SizeOf(note.Size) {
 			return nil
 		}
-		note.Size, note.Previous = size.requirements(), nil
+		takeBackNote(&note, size)
 		return write(Noted, NextStepDelay, fmt.Sprintf("noted %s for new pods, as the node of the pod %s has granted no more", size, pod.Name), p.setNote(&note))
 	})
 }
@@ -146,12 +152,12 @@ func (p *planner) sizeNewPod() *Action {
 			if p.since(p.note.Time.Time) < rescueDelay || p.checkRestart(why) != nil || p.checkSteady() != nil {
 				return nil
 			}
-			obstacle = cmp.Or(obstacle, p.checkDisruptionBudgets(why))
+			if blocked := p.checkDisruptionBudgets(why); blocked != nil {
+				size, obstacle = pod.size, blocked
+			}
 		}
-		if obstacle != nil {
-			p.history.obstacle = obstacle.Reason
-		}
-		if obstacle != nil || !pod.size.isBelow(size) && p.checkSteady() != nil {
+		p.history.obstacle = cmp.Or(obstacle.reason(), p.history.obstacle)
+		if size == pod.size || !pod.size.isBelow(size) && p.checkSteady() != nil {
 			return nil
 		}
 		return write(SizedNewPod, NextStepDelay, "gave the new pod "+pod.Name+" the noted size of "+size.String(), pod.resize(size))

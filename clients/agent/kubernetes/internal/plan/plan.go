@@ -217,9 +217,7 @@ func (p *planner) conclude(action Action) Action {
 		action.Problem, action.Warning = p.diagnose()
 		action.Delay = min(action.Delay, p.revisit)
 	}
-	for _, write := range action.Writes {
-		p.remember(write)
-	}
+	p.remember(&action)
 	action.History, action.NeedsConstraints = p.history, p.needsConstraints
 	return action
 }
@@ -238,11 +236,13 @@ func (p *planner) isStarting() bool {
 	return p.Agent.watches() && p.since(p.Agent.Started) < BlockedInterval
 }
 
-func (p *planner) remember(write Write) {
-	switch write := write.(type) {
-	case SetNote: // A person may remove it before the informer shows it.
-		p.history.wasNoted = p.history.wasNoted || write.Note != nil
-	case EvictPod:
+func (p *planner) remember(action *Action) {
+	for _, write := range action.Writes {
+		if set, ok := write.(SetNote); ok && set.Note != nil { // A person may remove it before the informer shows it.
+			p.history.wasNoted = true
+		}
+	}
+	if action.Event == Replaced {
 		if !p.history.replacedFor.Equal(p.note.Time.Time) {
 			p.history.replacedFor, p.history.replaced = p.note.Time.Time, 0
 		}

@@ -47,6 +47,15 @@ func TestDecisions(t *testing.T) {
 		"a quota admits only some replicas, so the others keep their size": {func(c *cluster) { c.quota = 4500 }, func(c *cluster) {
 			c.recommend(500, 512, rolling).Target.Replicas = 6
 		}, []int64{1024, 1024, 1024, 1024}, 1024, "it gets 4 replicas instead of 6", 0},
+		"replicas stay until the others are large enough": {func(c *cluster) { c.most = 1200 }, func(c *cluster) {
+			c.recommend(500, 2048, rolling).Target.Replicas = 2
+		}, []int64{1200, 1200, 1200}, 1200, "LimitRange range", 0},
+		"a limit that is cut is named": {
+			func(c *cluster) { c.template, c.most = resources(500, 0, 512, 1024), 1024 },
+			func(c *cluster) { c.rescue("db-1", 1100, 640, none) },
+			[]int64{640, 640, 640},
+			640, "(limit 1Gi) of memory instead of 640Mi (limit 1280Mi)", 0,
+		},
 
 		"pods move to a larger node":     {func(c *cluster) { c.nodes = []int64{1500, 1500, 1500, 9000} }, raise, []int64{2048, 2048, 2048}, 2048, "", 3},
 		"a deferred resize moves no pod": {func(c *cluster) { c.kubeletRefuses = refusing(corev1.PodReasonDeferred) }, raise, []int64{1024, 1024, 1024}, 1024, "has no room", 0},
@@ -240,4 +249,41 @@ func TestStatedLargestNodeLetsAnAutoscalerAddOne(t *testing.T) {
 		c.run(time.Minute)
 		require.Equal(t, want, memoryOf(c.template), c.last.Reason)
 	}
+}
+
+func TestTwoStuckBrokersDoNotTakeTurns(t *testing.T) {
+	c := newCluster(t, func(c *cluster) {
+		c.kind, c.nodes, c.kubeletRefuses = kafka, []int64{4096, 4096, 4096}, refusing(corev1.PodReasonDeferred)
+	})
+	c.need["db-0"] = 1100
+	c.rescue("db-1", 1100, 1280, none)
+	c.recommendation.Target.CpuMillis = 900
+	c.run(2 * time.Minute)
+	writes := len(c.writes)
+	c.run(30 * time.Minute)
+	require.Zero(t, len(c.writes)-writes)
+}
+
+func TestQuotaThatRefusesAPodDoesNotUndoAScaleDown(t *testing.T) {
+	c := newCluster(t, nil)
+	c.recommend(500, 512, none)
+	c.run(time.Minute)
+	c.confirm()
+	c.quota = 1400
+	c.drain("db-0")
+	c.run(5 * time.Minute)
+	c.quota = 1600
+	c.run(time.Minute)
+	require.Equal(t, []int64{512, 512, 512}, c.memory())
+}
+
+func TestCPUThatRestartsDoesNotHoldUpMemory(t *testing.T) {
+	c := newCluster(t, nil)
+	for _, pod := range c.pods {
+		pod.Spec.Containers[0].ResizePolicy = []corev1.ContainerResizePolicy{{ResourceName: "cpu", RestartPolicy: corev1.RestartContainer}}
+	}
+	c.recommend(900, 2048, none)
+	c.run(time.Minute)
+	require.Equal(t, []int64{2048, 2048, 2048}, c.memory())
+	require.Contains(t, c.last.Reason, "allows no restart")
 }

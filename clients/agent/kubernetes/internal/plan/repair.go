@@ -102,7 +102,7 @@ func (p *planner) nudge(pod *replica, containers ...*corev1.Container) *Action {
 // fillsNode reports whether the kubelet would defer even a nudge of a pod.
 func (p *planner) fillsNode(pod *replica) bool {
 	failure := p.failure()
-	return failure != nil && failure.Node == pod.Spec.NodeName ||
+	return failure != nil && failure.IsOn(pod.Spec.NodeName) ||
 		slices.ContainsFunc(p.budgetsOf(Memory), func(b *budget) bool { return b.node == pod.Spec.NodeName && b.free < p.unit(Memory) })
 }
 

@@ -16,7 +16,7 @@ import (
 func (p *planner) grow() *Action {
 	isQuiet := p.checkQuiet() == nil
 	mayShrink := isQuiet && p.checkScaleDown() == nil && !p.Recommendation.GetNeedsRestart()
-	var impossible error
+	var rejected *Action
 	for _, pod := range p.pods {
 		size := pod.wanted
 		if pod.isDown() && pod.size[CPU].Limit > 0 && p.Recommendation.GetWorkload() != nil {
@@ -25,21 +25,32 @@ func (p *planner) grow() *Action {
 		if pod.isReady() || !mayShrink {
 			size = pod.size.grownTo(size)
 		}
-		fitsFewerNodes := pod.Spec.NodeName == "" && pod.size.isBelow(size)
-		if size == pod.size || fitsFewerNodes || pod.restartReason(size) != "" && (pod.isReady() || p.checkRestart("") != nil) {
+		for _, r := range resources {
+			if pod.isRunning() && restartsFor(pod.container, r) && (pod.isReady() || p.checkRestart("") != nil) {
+				size[r] = pod.size[r]
+			}
+		}
+		if size == pod.size || pod.Spec.NodeName == "" && pod.size.isBelow(size) { // With more it would fit on fewer nodes.
 			continue
 		}
 		action := p.resizePod(pod, size, NextStepDelay)
-		err := action.Rejection(p.Rejections)
-		if !isImpossibleInPlace(err) {
+		if action.Rejection(p.Rejections) == nil {
 			return action
 		}
-		impossible = err
+		rejected = cmp.Or(rejected, action)
+		alone := p.resizePod(pod, Size{CPU: pod.size[CPU], Memory: size[Memory]}, NextStepDelay)
+		if size[Memory].exceeds(pod.size[Memory]) && alone.Rejection(p.Rejections) == nil {
+			return alone
+		}
 	}
-	if impossible != nil && isQuiet {
-		return p.rollOut(impossible.Error())
+	switch err := rejected.Rejection(p.Rejections); {
+	case !isImpossibleInPlace(err):
+		return rejected
+	case isQuiet:
+		return p.rollOut(err.Error())
+	default:
+		return nil
 	}
-	return nil
 }
 
 // shrink resizes the next pod that loses something or restarts, when all others are well.
@@ -68,7 +79,7 @@ func (p *planner) shrink() *Action {
 
 // resizePod asks for another size of a pod in place, and notes a raise for new pods.
 func (p *planner) resizePod(pod *replica, size Size, delay time.Duration) *Action {
-	writes := slices.Concat(p.probes(size), []Write{pod.resize(size)}, p.noteRaise(pod))
+	writes := slices.Concat(p.probes(size), []Write{pod.resize(size)}, p.noteRaise(pod, size))
 	return write(ResizedPod, delay, fmt.Sprintf("resized the pod %s in place: %s", pod.Name, pod.size.describeChange(size)), writes...)
 }
 

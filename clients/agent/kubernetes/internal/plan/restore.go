@@ -3,6 +3,7 @@ package plan
 import (
 	"cmp"
 	"fmt"
+	"regexp"
 	"strconv"
 	"strings"
 	"time"
@@ -57,7 +58,7 @@ func (p *planner) checkNotFailed(pod *replica, r Resource, want Amount) *Action 
 	}
 	failed := SizeOf(failure.Size)[r].Request
 	direction := cmp.Compare(failed, SizeOf(p.note.Size)[r].Request)
-	mayTry := pod != nil && r == Memory && direction > 0 && p.isShort(pod) && pod.Spec.NodeName != failure.Node
+	mayTry := pod != nil && r == Memory && direction > 0 && p.isShort(pod) && !failure.IsOn(pod.Spec.NodeName)
 	if failed == 0 || direction == 0 || cmp.Compare(want.Request, failed) == -direction || mayTry {
 		return nil
 	}
@@ -142,13 +143,20 @@ func (p *planner) restoreReplica() *Action {
 	return cmp.Or(p.unlessRejected(p.restoreField()), p.giveBack(), p.unlessRejected(p.restoreNote()))
 }
 
+var namesSize = regexp.MustCompile(`(?i)cpu|memory|resources`)
+
 // restoreReason says why new pods have to get the last size that ran, or nothing. The pod is one that finds no room, or nil.
 func (p *planner) restoreReason() (string, *replica) {
 	fallback, ok := p.fallback()
 	if ok && p.isPodOverdue(p.note.Time.Time) && (p.note.Rollback != nil || p.Agent.Webhook == WebhookRegistered) {
-		// An operator may take minutes to make a pod, so only a constraint shows that it cannot.
-		if obstacle := p.checkNewPod(p.nextSize()); obstacle != nil || !p.Workload.IsCustom() {
-			return "new pods were refused (" + cmp.Or(p.Workload.createError, obstacle.reason(), "see the events of the "+p.Workload.Kind) + ")", nil
+		obstacle := p.checkNewPod(p.nextSize())
+		why := cmp.Or(p.Workload.createError, obstacle.reason(), "see the events of the "+p.Workload.Kind)
+		switch {
+		case obstacle == nil && p.Workload.IsCustom(): // An operator may take minutes to make a pod.
+		case obstacle == nil && p.Workload.createError != "" && !namesSize.MatchString(why): // such as Pod Security
+		case strings.Contains(strings.ToLower(why), "quota") && !fallback.isBelow(p.nextSize()): // A larger pod would not get in either.
+		default:
+			return "new pods were refused (" + why + ")", nil
 		}
 	}
 	failure := p.failure()

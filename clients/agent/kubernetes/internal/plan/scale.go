@@ -9,12 +9,8 @@ import (
 	"github.com/tidemark-project/tidemark/internal/model"
 )
 
-const (
-	// replicasAnnotation on a workload says how the agent last changed its number of replicas.
-	replicasAnnotation = "tidemark.dev/replicas"
-	// volumesAnnotation with the value "true" allows removing replicas whose volumes are deleted with them.
-	volumesAnnotation = "tidemark.dev/delete-volumes"
-)
+// replicasAnnotation on a workload says how the agent last changed its number of replicas.
+const replicasAnnotation = "tidemark.dev/replicas"
 
 // chooseReplicas decides how many replicas the workload gets: as many of the target as the quotas admit, and no fewer at the cost
 // of volumes. If the recommendation does not change them, they stay.
@@ -29,17 +25,16 @@ func (p *planner) chooseReplicas() {
 	if len(p.constraints().Horizontal) > 0 { // It is scale that says why the agent leaves them alone.
 		return
 	}
-	deletesVolumes, least, isAllowed := w.deletesVolumes, int32(1), w.Annotations[volumesAnnotation] == "true"
+	deletesVolumes, least, isAllowed := w.deletesVolumes, int32(1), kube.MayDeleteVolumes(w.Annotations)
 	if resource := w.Resource(); resource != nil {
 		if field, _ := resource.Replicas(w.Operated.workload); field != nil {
 			deletesVolumes, least = deletesVolumes || field.DeletesVolumes, field.MinReplicas
 		}
-		isAllowed = isAllowed || resource.GetAnnotations()[volumesAnnotation] == "true"
+		isAllowed = isAllowed || kube.MayDeleteVolumes(resource.GetAnnotations())
 	}
 	switch {
 	case target < w.replicas && deletesVolumes && !isAllowed:
-		p.replicas, p.remainder = w.replicas, constrain("volumes", "it keeps %d replicas instead of %d, as the volumes of the others would be deleted: "+
-			"allow that with the annotation %s: \"true\", or leave replicas out of its policy", w.replicas, target, volumesAnnotation)
+		p.replicas, p.remainder = w.replicas, constrain("volumes", "%s", kube.DescribeKeptVolumes(w.replicas, target))
 	case target < min(least, w.replicas):
 		p.replicas = min(least, w.replicas)
 		p.remainder = constrain(w.Resource().String(), "it keeps %d replicas instead of %d, so that one can take over", p.replicas, target)
@@ -94,6 +89,8 @@ func (p *planner) scale() *Action {
 		return delegate("its replicas are left to `tidemark agent keda` and the HorizontalPodAutoscaler %s", autoscalers[0].Name)
 	case replicas < w.replicas && evaluated != w.replicas:
 		return wait(BlockedInterval, "it has %d replicas, but was evaluated with %d: none is removed until it has been evaluated again", w.replicas, evaluated)
+	case replicas < w.replicas && p.explainRemainder() != nil && p.findPod(func(pod *replica) bool { return pod.size.isBelow(p.target) }) != nil:
+		return p.explainRemainder() // Fewer replicas count on being larger.
 	case w.Operated == nil && p.checkController() != nil:
 		return p.checkController()
 	case independent >= 0:

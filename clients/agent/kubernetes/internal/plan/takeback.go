@@ -49,20 +49,38 @@ func (p *planner) takeBackResize() *Action {
 // settleFor has a pod ask for less of a change. The rest is not tried again on its node for a while.
 func (p *planner) settleFor(pod *replica, size Size, why string, retryAfter time.Duration) *Action {
 	var failed Size
+	var nodes []string
+	if earlier := p.failure(); earlier != nil && len(earlier.Nodes) > 0 { // Otherwise two failures would take turns.
+		failed, nodes = SizeOf(earlier.Size), slices.DeleteFunc(slices.Clone(earlier.Nodes), func(node string) bool { return node == pod.Spec.NodeName })
+	}
 	note := p.draftNote(pod.granted)
 	noted := SizeOf(note.Size)
 	for _, r := range resources {
-		if size[r] != pod.size[r] {
-			failed[r], noted[r] = pod.size[r], size[r]
+		if size[r] == pod.size[r] {
+			continue
+		}
+		failed[r] = pod.size[r]
+		if noted[r].exceeds(size[r]) == pod.size[r].exceeds(size[r]) { // The note goes further than what is left.
+			noted[r] = size[r]
 		}
 	}
-	note.Size, note.Previous, note.Failure = noted.requirements(), nil, p.newFailure(failed, why, retryAfter)
-	note.Failure.Node = pod.Spec.NodeName
+	takeBackNote(note, noted)
+	note.Failure = p.newFailure(failed, why, retryAfter)
+	note.Failure.Nodes = append(nodes, pod.Spec.NodeName)
 	resize := pod.resize(size)
 	if size == pod.granted { // with its nudges
 		resize.Resources = *pod.status.Resources
 	}
 	return write(TookBackResize, NextStepDelay, describeFailure(note.Size, note.Failure), resize, p.setNote(note))
+}
+
+// takeBackNote gives a note a size that the kubelets have granted. It keeps the last size that ran, so that pods can give back what
+// they got beyond that.
+func takeBackNote(note *kube.Note, size Size) {
+	note.Size = size.requirements()
+	if note.Previous != nil && size.isBelow(SizeOf(*note.Previous)) {
+		note.Previous = new(note.Size)
+	}
 }
 
 // memoryShortage matches the kubelet's message about a deferred resize. Nothing else tells an agent that sees only some namespaces
@@ -100,7 +118,7 @@ func (p *planner) revertResizes(note *kube.Note) (writes []Write) {
 		}
 		if note != nil && note.Rollback == nil && pod.size.Has(SizeOf(note.Size)) {
 			note = new(*note)
-			note.Size, note.Previous = pod.granted.requirements(), nil
+			takeBackNote(note, pod.granted)
 			writes = append(writes, p.setNote(note))
 		}
 		writes = append(writes, ResizePod{pod.Pod, p.Container, *pod.status.Resources})

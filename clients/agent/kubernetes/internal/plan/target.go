@@ -20,9 +20,20 @@ func (p *planner) chooseTarget() {
 	p.chooseReplicas()
 	for _, pod := range p.pods {
 		if p.field == nil {
-			pod.wanted, pod.constraint = p.fitPod(pod, pod.size.resized(p.targetOf(pod)))
+			pod.wanted, pod.constraint = p.fitPod(pod, p.resized(pod.size, p.targetOf(pod)))
 		}
 	}
+}
+
+// resized is Size.resized, and also completes a limit that was cut when its request rose.
+func (p *planner) resized(has, target Size) Size {
+	gets := has.resized(target)
+	for _, r := range resources {
+		if p.raises(r) && gets[r].Request == target[r].Request && gets[r].Limit > gets[r].Request {
+			gets[r].Limit = max(gets[r].Limit, target[r].Limit)
+		}
+	}
+	return gets
 }
 
 // explainRemainder ends a change that has got all that is allowed with what stands in the way of the rest.

@@ -50,6 +50,7 @@ type Workload struct {
 	onDelete        bool  // a change of the template reaches only pods that somebody deletes
 	partition       int32 // pods below are not updated
 	allAtOnce       bool  // a rollout may take away all pods before it has made new ones
+	needsSurge      bool  // a rollout takes away no pod before it has made one more
 	ordered         bool  // a pod is created only when those with lower ordinals are ready
 	firstOrdinal    int32
 	minReadySeconds int32  // how long they must have been ready
@@ -86,9 +87,7 @@ func NewWorkload(object runtime.Object) *Workload {
 		if o.Spec.Ordinals != nil {
 			w.firstOrdinal = o.Spec.Ordinals.Start
 		}
-		if retention := o.Spec.PersistentVolumeClaimRetentionPolicy; retention != nil && len(o.Spec.VolumeClaimTemplates) > 0 {
-			w.deletesVolumes = retention.WhenScaled == appsv1.DeletePersistentVolumeClaimRetentionPolicyType
-		}
+		w.deletesVolumes = kube.DeletesVolumes(o)
 		w.rollingOut = !w.onDelete && o.Status.CurrentRevision != o.Status.UpdateRevision && w.updated < w.replicas-w.partition
 		return w
 	case *appsv1.Deployment:
@@ -97,6 +96,10 @@ func NewWorkload(object runtime.Object) *Workload {
 		w.paused, w.rollingOut, w.createError = o.Spec.Paused, o.Status.Replicas > w.updated, CreateError(o)
 		rolling := o.Spec.Strategy.RollingUpdate
 		w.allAtOnce = o.Spec.Strategy.Type == appsv1.RecreateDeploymentStrategyType || rolling != nil && isAll(rolling.MaxUnavailable, w.replicas)
+		if rolling != nil {
+			unavailable, _ := intstr.GetScaledValueFromIntOrPercent(rolling.MaxUnavailable, int(w.replicas), false) // The API server has checked it.
+			w.needsSurge = unavailable == 0
+		}
 		return w
 	case *appsv1.DaemonSet:
 		w := newWorkload(DaemonSet, o.ObjectMeta, o.Spec.Selector, o.Spec.Template)
@@ -238,7 +241,7 @@ func (w *Workload) Owns(pod *corev1.Pod) bool {
 		custom = append(custom, w.Operated.Kind)
 	}
 	kind, name := OwnerOf(pod, custom...)
-	return kind == w.Kind && name == w.Name && (metav1.GetControllerOfNoCopy(pod).Kind != kind || metav1.IsControlledBy(pod, w))
+	return pod.Namespace == w.Namespace && kind == w.Kind && name == w.Name && (metav1.GetControllerOfNoCopy(pod).Kind != kind || metav1.IsControlledBy(pod, w))
 }
 
 // OptedOut reports whether the workload or its custom resource has the annotation.

@@ -232,15 +232,15 @@ func (p *planner) derivedSetting() string {
 	return ""
 }
 
-// probes returns dry runs that ask the operator whether its field may have the target, for each resource that would fall below it.
-func (p *planner) probes(gets Size) (probes []Write) {
+// probes returns dry runs that ask the operator whether its field may have a size, for each resource that falls below it.
+func (p *planner) probes(has, gets Size) (probes []Write) {
 	f, _ := p.findField()
 	if f == nil {
 		return nil
 	}
 	for _, r := range resources {
 		lowered := p.fieldSize(f)
-		if gets[r].Request < lowered[r].Request && p.lowers(r) {
+		if gets[r].Request < min(has[r].Request, lowered[r].Request) {
 			lowered[r] = gets[r]
 			probes = append(probes, ProbeField{f.Field, f.SetResources(lowered.requirements())[1:], r})
 		}

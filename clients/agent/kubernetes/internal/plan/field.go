@@ -200,7 +200,7 @@ func (p *planner) changeField(f *field) *Action {
 	}
 	patch := p.patchField(f.Field, f.SetResources(gets.requirements()), record{From: has.requirements(), To: gets.requirements()})
 	return write(ChangedField, PollInterval, fmt.Sprintf("changed %s, so that the operator replaces the pods: %s", f, has.describeChange(gets)),
-		slices.Concat(p.probes(gets), []Write{patch}, p.carryNote(has, gets))...)
+		slices.Concat(p.probes(has, gets), []Write{patch}, p.carryNote(has, gets))...)
 }
 
 // carryNote keeps memory that was added in place in the note when the field gets it too. If the field is ever reverted, new pods

@@ -237,7 +237,7 @@ func (p *planner) noteNextPods() *Action {
 	if note.Rollback == nil {
 		note.Previous = new(has.requirements())
 	}
-	return write(Noted, NextStepDelay, "noted the size of its next pods: "+has.describeChange(gets), append(p.probes(gets), p.setNote(note))...)
+	return write(Noted, NextStepDelay, "noted the size of its next pods: "+has.describeChange(gets), append(p.probes(has, gets), p.setNote(note))...)
 }
 
 func (p *planner) checkNoteReachesPods() *Action {

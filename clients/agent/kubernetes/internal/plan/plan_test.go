@@ -287,3 +287,28 @@ func TestCPUThatRestartsDoesNotHoldUpMemory(t *testing.T) {
 	require.Equal(t, []int64{2048, 2048, 2048}, c.memory())
 	require.Contains(t, c.last.Reason, "allows no restart")
 }
+
+func TestDecreaseThatTheOperatorRefusesDoesNotHoldUpARaise(t *testing.T) {
+	c := newCluster(t, func(c *cluster) { c.kind, c.template, c.sharedBuffers = kafka, resources(500, 0, 1024, 2048), 800 })
+	c.recommend(500, 900, none)
+	c.run(time.Minute)
+	c.recommend(900, 512, none).Current.MemoryBytes = 900 * mi
+	c.run(time.Minute)
+	require.Equal(t, plan.SizeOf(resources(900, 0, 900, 2048)), plan.SizeOf(c.pods[2].Spec.Containers[0].Resources))
+	require.Contains(t, c.last.Reason, "the operator does not accept that")
+}
+
+func TestRescueIsNotDoneWhileAPodIsBeingReplaced(t *testing.T) {
+	for _, replicas := range []int{1, 3} {
+		c := newCluster(t, func(c *cluster) { c.replicas = replicas })
+		c.rescue("db-0", 1100, 1280, rolling)
+		c.run(time.Minute)
+		c.rescue("db-0", 1400, 1600, rolling)
+		c.drain("db-0")
+		for range 5 {
+			require.NotEqual(t, plan.Done, c.step(plan.Applying).Outcome)
+		}
+		c.run(time.Minute)
+		require.Equal(t, slices.Repeat([]int64{1600}, replicas), c.memory())
+	}
+}

@@ -79,7 +79,7 @@ func (p *planner) shrink() *Action {
 
 // resizePod asks for another size of a pod in place, and notes a raise for new pods.
 func (p *planner) resizePod(pod *replica, size Size, delay time.Duration) *Action {
-	writes := slices.Concat(p.probes(size), []Write{pod.resize(size)}, p.noteRaise(pod, size))
+	writes := slices.Concat(p.probes(pod.size, size), []Write{pod.resize(size)}, p.noteRaise(pod, size))
 	return write(ResizedPod, delay, fmt.Sprintf("resized the pod %s in place: %s", pod.Name, pod.size.describeChange(size)), writes...)
 }
 

@@ -64,7 +64,8 @@ func (p *planner) rollOut(why string) *Action {
 	if obstacle == nil && !w.rollingOut && p.countReady() > 0 { // Otherwise there is nothing to lose.
 		obstacle = p.checkDisruptionBudgets(need)
 	}
-	return cmp.Or(obstacle, write(ChangedTemplate, BlockedInterval, "changed the template, which replaces its pods: "+has.describeChange(gets), p.changeTemplate(gets)...))
+	change := "changed the template, which replaces its pods: " + has.describeChange(gets)
+	return cmp.Or(obstacle, write(ChangedTemplate, BlockedInterval, change, p.changeTemplate(gets)...))
 }
 
 // checkTemplateKept refuses if the template has lost the size that the agent gave it.

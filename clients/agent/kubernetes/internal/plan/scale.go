@@ -132,7 +132,8 @@ func (p *planner) scaleWithOperator(replicas int32, change string) *Action {
 	if last := o.recordOf(field); last != nil && last.Replicas == change {
 		obstacle = cmp.Or(obstacle, o.checkNotUndone(field, last))
 	}
-	return cmp.Or(obstacle, write(Scaled, PollInterval, fmt.Sprintf("changed %s %s", field, change), p.patchField(field, field.SetCount(replicas), record{Replicas: change})))
+	patch := p.patchField(field, field.SetCount(replicas), record{Replicas: change})
+	return cmp.Or(obstacle, write(Scaled, PollInterval, fmt.Sprintf("changed %s %s", field, change), patch))
 }
 
 // awaitPods waits until the workload has as many pods as replicas.

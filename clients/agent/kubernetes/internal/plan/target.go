@@ -70,7 +70,7 @@ func (p *planner) isRescue() bool { return model.IsRescue(p.Recommendation) }
 // isRescued reports whether all that is left of a rescue is for the kubelets to do. It need not wait for a rollout to end, which may
 // take until a person promotes it: new pods get the size from the note.
 func (p *planner) isRescued() bool {
-	return p.isRescue() && p.note != nil && p.replicas == p.Workload.replicas && !p.isOwnRollout() &&
+	return p.isRescue() && p.note != nil && p.countMissing() == 0 && p.replicas == p.Workload.replicas && !p.isOwnRollout() &&
 		p.findPod(func(pod *replica) bool { return pod.size != pod.wanted || pod.constraint != nil }) == nil
 }
 

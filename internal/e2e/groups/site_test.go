@@ -201,7 +201,8 @@ func (s *site) agentAccount() *rest.Config {
 
 func (s *site) record(response *http.Response) error {
 	request := response.Request
-	if request.Method == http.MethodGet || strings.HasSuffix(request.URL.Path, "accessreviews") || response.StatusCode >= 300 {
+	isAside := strings.HasSuffix(request.URL.Path, "accessreviews") || strings.Contains(request.URL.Path, "/events")
+	if request.Method == http.MethodGet || isAside || response.StatusCode >= 300 {
 		return nil
 	}
 	body, err := io.ReadAll(response.Body)

@@ -71,8 +71,9 @@ func (l *lab) awaitRolledOut() (replicas int32) {
 
 func TestRolloutUnderTheRealAutoscalerKeepsItsReplicas(t *testing.T) {
 	// Beyond 18 replicas no value of the metric is outside the tolerance around one more pod, so those stay.
-	for replicas, most := range map[int32]int32{10: 10, 18: 18, 25: 26} {
-		t.Run(fmt.Sprint(replicas), func(t *testing.T) {
+	for _, c := range []struct{ replicas, surge, most int32 }{{10, 1, 10}, {18, 1, 18}, {25, 1, 26}, {12, 0, 12}, {25, 0, 26}} {
+		replicas := c.replicas
+		t.Run(fmt.Sprintf("%d with a surge of %d", replicas, c.surge), func(t *testing.T) {
 			l := newLab(t, "Deployment")
 			l.Scale("Deployment", int64(replicas))
 			l.awaitRolledOut()
@@ -80,11 +81,16 @@ func TestRolloutUnderTheRealAutoscalerKeepsItsReplicas(t *testing.T) {
 			l.await(int64(replicas))
 
 			// Each new pod takes a second to count as available, in which the autoscaler sees the surge.
-			l.Patch("/apis/apps/v1/namespaces/"+l.Namespace+"/deployments/db", `{"spec": {"minReadySeconds": 1,
-				"strategy": {"rollingUpdate": {"maxSurge": 1, "maxUnavailable": 0}}, "template": {"metadata": {"annotations": {"version": "2"}}}}}`)
+			l.Patch("/apis/apps/v1/namespaces/"+l.Namespace+"/deployments/db", fmt.Sprintf(`{"spec": {"minReadySeconds": 1,
+				"strategy": {"rollingUpdate": {"maxSurge": %d, "maxUnavailable": %d}}, "template": {"metadata": {"annotations": {"version": "2"}}}}}`,
+				c.surge, 1-c.surge))
 			l.awaitRolledOut()
-			awaitRounds()
-			assert.InDelta(t, replicas, l.awaitRolledOut(), float64(most-replicas))
+			l.Eventually(func(t *assert.CollectT) {
+				awaitRounds()
+				after := l.awaitRolledOut()
+				assert.GreaterOrEqual(t, after, replicas)
+				assert.LessOrEqual(t, after, c.most)
+			})
 			l.await(int64(replicas))
 			assert.Contains(t, fmt.Sprint(l.monitor.State().GetWarnings()), "the tolerance of its autoscaler is not 0")
 		})
@@ -105,4 +111,24 @@ func TestRealAutoscalerFollowsTidemarkAndKeepsAPersonsNumber(t *testing.T) {
 		awaitRounds()
 		return *l.deployment(t).Spec.Replicas == 7
 	}, time.Minute, time.Millisecond)
+}
+
+func TestRealAutoscalerRemovesNoReplicaWhileAPodCannotBeCreated(t *testing.T) {
+	l := newLab(t, "Deployment")
+	l.Scale("Deployment", 24)
+	l.awaitRolledOut()
+	quota := "/api/v1/namespaces/" + l.Namespace + "/resourcequotas"
+	l.Create(quota, `{apiVersion: v1, kind: ResourceQuota, metadata: {name: pods}, spec: {hard: {pods: "24"}}}`)
+	l.Eventually(func(t *assert.CollectT) {
+		q, err := l.Client.CoreV1().ResourceQuotas(l.Namespace).Get(l.T.Context(), "pods", metav1.GetOptions{})
+		require.NoError(t, err)
+		assert.EqualValues(t, 24, q.Status.Used.Pods().Value())
+	})
+	l.Scale("Deployment", 25)
+	awaitRounds := l.runAutoscaler()
+	awaitRounds()
+	assert.EqualValues(t, 27, *l.deployment(t).Spec.Replicas, "25 would be within the tolerance around 24 pods")
+
+	l.Patch(quota+"/pods", `{"spec": {"hard": {"pods": "30"}}}`)
+	l.Eventually(func(t *assert.CollectT) { assert.EqualValues(t, 25, l.awaitRolledOut()) })
 }

@@ -3,7 +3,7 @@
 //
 // That autoscaler enforces whatever it is told. So the metric is the target only from the change's turn in the agent until the
 // workload has it or the server withdraws it. At all other times it is what the workload has, unless the autoscaler itself has
-// added replicas that nobody asked for (see noticeDrift).
+// set a number that nobody asked for (see noticeDrift).
 package keda
 
 import (
@@ -52,7 +52,7 @@ type Scaler struct {
 	mu      sync.Mutex
 	objects map[types.NamespacedName]*autoscaler // by ScaledObject
 	changes map[string]change                    // those that have had their turn, by service
-	drifted map[relay.Workload]int32             // the replicas that a workload had before its autoscaler added some by itself
+	drifted map[relay.Workload]int32             // the replicas that a workload had before its autoscaler changed them by itself
 }
 
 var _ agent.Relay = (*Scaler)(nil)
@@ -116,10 +116,10 @@ func stripStatefulSet(o *appsv1.StatefulSet) (*scale, relay.Workload) {
 	return s, w
 }
 
-// noticeDrift remembers the replicas of a workload when its autoscaler adds some that nobody asked for.
+// noticeDrift remembers the replicas of a workload when its autoscaler sets a number that nobody asked for.
 //
-// While the metric is within its tolerance, the autoscaler sets the replicas to the number of pods, which includes the surge of a
-// rollout. If the metric followed that, the rollout would add another pod, and so on until it ends.
+// While the metric is within its tolerance, the autoscaler sets the replicas to the number of pods, which is higher or lower during a
+// rollout. If the metric followed that, the rollout would add or remove another pod, and so on until it ends.
 func (s *Scaler) noticeDrift(before, after *scale) {
 	if before != nil && after != nil && before.spec == after.spec {
 		return
@@ -141,11 +141,16 @@ func (s *Scaler) noticeDrift(before, after *scale) {
 			intended = after.spec
 		}
 	}
-	// Other triggers may ask for any number, so beside them only one that the pods explain is drift.
-	a := cmp.Or(s.autoscalers.Of(w)...)
 	delete(s.drifted, w)
-	if a != nil && after.spec > max(intended, a.least) && (!a.hasOtherMetrics || after.spec <= max(before.pods, after.pods)) {
-		s.drifted[w] = max(intended, a.least)
+	a := cmp.Or(s.autoscalers.Of(w)...)
+	if a == nil {
+		return
+	}
+	// Other triggers may ask for any number, so beside them only a surplus that the pods explain is drift.
+	intended = min(max(intended, a.least), a.most)
+	isSurge := intended < after.spec && after.spec <= max(before.pods, after.pods)
+	if after.spec != intended && (isSurge || !a.hasOtherMetrics) {
+		s.drifted[w] = intended
 	}
 }
 
@@ -386,6 +391,12 @@ func (s *Scaler) answerFor(object types.NamespacedName) (answer, error) {
 	s.mu.Unlock()
 	if allowed := begun.within(a); ok && !begun.isEmpty() && allowed.passes(has.spec) && s.paused() == agent.NotPaused {
 		result = answer{replicas: allowed.to, isChange: true}
+	}
+	// With a few pods missing, a tolerant autoscaler would take the rest as the replicas, and remove the missing ones for good. Only a
+	// number beyond its tolerance prevents that. Too many replicas for a while are the lesser harm.
+	if a.isTolerant && !result.isChange && has.pods < result.replicas {
+		result.replicas = max(result.replicas, has.pods+has.pods/10+1)
+		return result, nil
 	}
 	result.hasSurplus = a.isTolerant && max(has.spec, has.pods) > result.replicas
 	return result, nil

@@ -16,6 +16,7 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 	"k8s.io/client-go/tools/leaderelection"
 	"k8s.io/client-go/tools/leaderelection/resourcelock"
+	"k8s.io/client-go/util/retry"
 )
 
 // A crash of the leader costs at most 6.2 s, a planned stop 1.1 s.
@@ -61,7 +62,7 @@ func NewElector(kubeconfig, lease, self string) (*Elector, error) {
 		LockConfig: resourcelock.ResourceLockConfig{Identity: self},
 	}}
 	elector, err := leaderelection.NewLeaderElector(leaderelection.LeaderElectionConfig{
-		Lock: lock, LeaseDuration: leaseDuration, RenewDeadline: renewDeadline, RetryPeriod: retryPeriod, ReleaseOnCancel: true,
+		Lock: lock, LeaseDuration: leaseDuration, RenewDeadline: renewDeadline, RetryPeriod: retryPeriod,
 		Callbacks: leaderelection.LeaderCallbacks{OnStartedLeading: func(context.Context) {}, OnStoppedLeading: func() {}},
 	})
 	if err != nil {
@@ -84,7 +85,8 @@ func (e *Elector) Leader() string {
 // renew its lease goes on until then: without any leader, no service would be rescued. Meanwhile it must not do what only one
 // server may do; see HeldUntil. The lease is given back after lead has returned.
 func (e *Elector) Run(ctx context.Context, lead func(context.Context) error) error {
-	electing, release := context.WithCancel(context.WithoutCancel(ctx))
+	defer e.lock.release(context.WithoutCancel(ctx))
+	electing, stopElecting := context.WithCancel(context.WithoutCancel(ctx))
 	var elections sync.WaitGroup
 	elections.Go(func() {
 		for electing.Err() == nil {
@@ -92,7 +94,7 @@ func (e *Elector) Run(ctx context.Context, lead func(context.Context) error) err
 		}
 	})
 	defer elections.Wait()
-	defer release()
+	defer stopElecting()
 	await(ctx, func() bool { return e.leads() || e.lock.deposed.Load() })
 	if ctx.Err() != nil {
 		return nil
@@ -117,7 +119,7 @@ func await(ctx context.Context, condition func() bool) {
 	_ = wait.PollUntilContextCancel(ctx, 50*time.Millisecond, true, func(context.Context) (bool, error) { return condition(), nil })
 }
 
-// HeldUntil returns the time until which no other server can lead. It is zero if this one has never led.
+// HeldUntil returns the time until which no other server can lead. It is zero until a write of the lease has been acknowledged.
 func (e *Elector) HeldUntil() time.Time {
 	if renewed := e.lock.renewed.Load(); renewed != nil {
 		return renewed.RenewTime.Add(renewDeadline)
@@ -126,39 +128,79 @@ func (e *Elector) HeldUntil() time.Time {
 }
 
 // timedLock remembers the last renewal. Unlike the elector's callbacks, that is also right after the process was frozen.
+//
+// A server that has led and left in the meantime shows only in the lease's count of transitions. A slow API may store a write
+// without acknowledging it, so a leader that raised the count could not tell its own transitions from those of others.
+// It therefore always writes the count with which it began to lead.
 type timedLock struct {
 	resourcelock.Interface
+	transitions *int // nil until this server has held the lease
+	mustRead    bool // the last write has failed, but may have been stored
+
 	renewed atomic.Pointer[resourcelock.LeaderElectionRecord]
 	deposed atomic.Bool // another server has led since; this one's state is stale, so it must never lead again
 }
 
 // Get implements resourcelock.Interface.
 func (l *timedLock) Get(ctx context.Context) (*resourcelock.LeaderElectionRecord, []byte, error) {
+	l.mustRead = false // also if there is no lease, so that it can be created
 	record, raw, err := l.Interface.Get(ctx)
-	if own := l.renewed.Load(); err == nil && own != nil {
-		if record.LeaderTransitions != own.LeaderTransitions || record.HolderIdentity != "" && record.HolderIdentity != own.HolderIdentity {
-			l.deposed.Store(true)
-		}
+	if err != nil {
+		return nil, nil, err
 	}
-	return record, raw, err
+	isOwn := record.HolderIdentity == l.Identity()
+	if l.transitions == nil && isOwn {
+		l.transitions = new(record.LeaderTransitions)
+	}
+	if l.transitions != nil && (record.LeaderTransitions != *l.transitions || !isOwn && record.HolderIdentity != "") {
+		l.deposed.Store(true)
+	}
+	return record, raw, nil
 }
 
 // Create implements resourcelock.Interface.
 func (l *timedLock) Create(ctx context.Context, record resourcelock.LeaderElectionRecord) error {
-	return l.note(record, l.Interface.Create(ctx, record))
+	return l.renew(ctx, record, l.Interface.Create)
 }
 
 // Update implements resourcelock.Interface.
 func (l *timedLock) Update(ctx context.Context, record resourcelock.LeaderElectionRecord) error {
+	return l.renew(ctx, record, l.Interface.Update)
+}
+
+func (l *timedLock) renew(
+	ctx context.Context, record resourcelock.LeaderElectionRecord, write func(context.Context, resourcelock.LeaderElectionRecord) error,
+) error {
 	if l.deposed.Load() {
 		return ErrDeposed
 	}
-	return l.note(record, l.Interface.Update(ctx, record))
+	if l.mustRead {
+		// The write would be a conflict. While a slow API says so, the lease expires and a follower takes over.
+		return errors.New("the lease may have changed")
+	}
+	if l.transitions != nil {
+		record.LeaderTransitions = *l.transitions
+	}
+	if err := write(ctx, record); err != nil {
+		l.mustRead = true
+		return err
+	}
+	l.transitions = new(record.LeaderTransitions)
+	l.renewed.Store(&record)
+	return nil
 }
 
-func (l *timedLock) note(record resourcelock.LeaderElectionRecord, err error) error {
-	if err == nil && record.HolderIdentity == l.Identity() {
-		l.renewed.Store(&record)
-	}
-	return err
+// release gives the lease back if this server holds it. If that fails, the lease expires. The elector's own ReleaseOnCancel
+// also releases after each failed renewal, so with a slow API the servers would depose each other in turn.
+func (l *timedLock) release(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, renewDeadline)
+	defer cancel()
+	_ = retry.RetryOnConflict(retry.DefaultRetry, func() error {
+		record, _, err := l.Get(ctx)
+		if err != nil || record.HolderIdentity != l.Identity() || l.deposed.Load() {
+			return err
+		}
+		record.HolderIdentity, record.LeaseDurationSeconds = "", 1
+		return l.Interface.Update(ctx, *record)
+	})
 }

@@ -174,7 +174,9 @@ console/node_modules/.package-lock.json: console/package-lock.json
 
 .PHONY: breaking
 breaking: $(BUF) ## List changes of the API since the commit AGAINST that break clients.
-	@$(BUF) breaking --against ".git#ref=$(AGAINST)"
+	@git cat-file -e "$(AGAINST)^{commit}" 2>/dev/null || { echo "there is no commit '$(AGAINST)': fetch it, or set AGAINST to another" >&2; exit 2; }
+	@tree=$$(mktemp -d); trap 'rm -rf "$$tree"' EXIT; \
+	  git archive "$(AGAINST)" | tar -x -C "$$tree" && $(BUF) breaking --against "$$tree"
 
 .PHONY: vendor-proto
 vendor-proto: ## Update the third-party API definitions from their pinned packages.

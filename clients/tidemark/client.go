@@ -12,7 +12,6 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
-	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/keepalive"
 
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -52,7 +51,7 @@ type Client struct {
 // call. By default the connection uses TLS with the certificate authorities of the system.
 func NewClient(target string, opts ...grpc.DialOption) (*Client, error) {
 	defaults := []grpc.DialOption{
-		grpc.WithTransportCredentials(credentials.NewTLS(&tls.Config{MinVersion: tls.VersionTLS12})),
+		grpc.WithTransportCredentials(newTLSCredentials(&tls.Config{MinVersion: tls.VersionTLS12})),
 		grpc.WithDefaultServiceConfig(retries),
 		grpc.WithConnectParams(grpc.ConnectParams{
 			Backoff:           backoff.Config{BaseDelay: 200 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: 3 * time.Second},

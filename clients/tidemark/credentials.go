@@ -5,7 +5,9 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"net"
 	"sync"
+	"sync/atomic"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
@@ -69,5 +71,63 @@ func WithTLSFiles(caFile, certFile, keyFile string) (grpc.DialOption, error) {
 			return secretfile.KeyPair(certFile, keyFile)
 		}
 	}
-	return grpc.WithTransportCredentials(credentials.NewTLS(config)), nil
+	return grpc.WithTransportCredentials(newTLSCredentials(config)), nil
+}
+
+// tlsCredentials explain a refused client certificate. In TLS 1.3 the client finishes its handshake before the server checks the
+// certificate, so the first write often fails with "broken pipe" before the server's alert is read.
+type tlsCredentials struct {
+	credentials.TransportCredentials
+	config *tls.Config
+}
+
+func newTLSCredentials(config *tls.Config) tlsCredentials {
+	return tlsCredentials{credentials.NewTLS(config), config}
+}
+
+// Clone implements credentials.TransportCredentials.
+func (c tlsCredentials) Clone() credentials.TransportCredentials { return c }
+
+// ClientHandshake implements credentials.TransportCredentials.
+func (c tlsCredentials) ClientHandshake(ctx context.Context, authority string, raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
+	conn, config := new(tlsConn), c.config.Clone()
+	config.GetClientCertificate = func(request *tls.CertificateRequestInfo) (certificate *tls.Certificate, err error) {
+		certificate = new(tls.Certificate) // sends none
+		if c.config.GetClientCertificate != nil {
+			certificate, err = c.config.GetClientCertificate(request)
+		}
+		conn.mayBeRefused.Store(err == nil)
+		return certificate, err
+	}
+	secured, info, err := credentials.NewTLS(config).ClientHandshake(ctx, authority, raw)
+	if err != nil {
+		return nil, nil, conn.explain(err)
+	}
+	conn.Conn = secured
+	return conn, info, nil
+}
+
+type tlsConn struct {
+	net.Conn
+	mayBeRefused atomic.Bool // the server has asked for a certificate, and has sent no data since
+}
+
+func (c *tlsConn) Read(p []byte) (int, error) {
+	n, err := c.Conn.Read(p)
+	if n > 0 {
+		c.mayBeRefused.Store(false)
+	}
+	return n, c.explain(err)
+}
+
+func (c *tlsConn) Write(p []byte) (int, error) {
+	n, err := c.Conn.Write(p)
+	return n, c.explain(err)
+}
+
+func (c *tlsConn) explain(err error) error {
+	if err == nil || !c.mayBeRefused.Load() {
+		return err
+	}
+	return fmt.Errorf("the server may have refused the client certificate, which must be present, valid and from a CA that it trusts (%w)", err)
 }

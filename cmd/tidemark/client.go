@@ -125,8 +125,8 @@ func explainConnection(message string) string {
 	switch {
 	case strings.Contains(cause, "connection refused"):
 		return cause + ": start one with `tidemark up`, or set its address with --server"
-	case strings.Contains(cause, "certificate required"):
-		return cause + ": set --tls-cert and --tls-key to a client certificate that the server trusts"
+	case strings.Contains(cause, "refused the client certificate"):
+		return cause + ": set --tls-cert and --tls-key"
 	case strings.Contains(cause, "signed by unknown authority"):
 		return cause + ": set --tls-ca to the CA of the server's certificate"
 	case strings.Contains(cause, "does not look like a TLS handshake"):

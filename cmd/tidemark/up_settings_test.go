@@ -132,7 +132,7 @@ func TestUpWithTokensTLSAndPassword(t *testing.T) {
 	_, _, stderr := command(t, append([]string{"delete", "a/b"}, flags[:len(flags)-2]...)...)
 	require.Contains(t, stderr, "requires authentication")
 	_, _, stderr = command(t, "list", "--server", flags[1], "--tls-ca", "CLIENT_CERT", "--token", "secret")
-	require.Contains(t, stderr, "cannot connect")
+	require.Contains(t, stderr, "may have refused the client certificate")
 
 	login := func(user, password string) error {
 		return clickhousetest.Address{Addr: address, Username: user, Password: password}.Open(t).Ping(t.Context())

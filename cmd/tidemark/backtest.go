@@ -98,7 +98,7 @@ func (c *backtestCmd) Run(ctx context.Context, stdout io.Writer, notes notes) er
 		}
 	}
 	if c.Output == "json" {
-		encoder := json.NewEncoder(stdout)
+		encoder := json.NewEncoder(jsonWriter{stdout})
 		encoder.SetIndent("", "  ")
 		return encoder.Encode(all)
 	}

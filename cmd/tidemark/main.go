@@ -163,7 +163,7 @@ func formatHelp(value *kong.Value) string {
 func newLogger(stderr io.Writer, level slog.Level, format string) *slog.Logger {
 	options := &slog.HandlerOptions{Level: level}
 	if format == "json" {
-		return slog.New(slog.NewJSONHandler(stderr, options))
+		return slog.New(slog.NewJSONHandler(jsonWriter{stderr}, options))
 	}
 	return slog.New(slog.NewTextHandler(stderr, options))
 }

@@ -11,10 +11,12 @@ import (
 	"strings"
 	"time"
 	"unicode"
+	"unicode/utf16"
 	"unicode/utf8"
 
 	"github.com/alecthomas/kong"
 	"github.com/schollz/progressbar/v3"
+	yamlnode "go.yaml.in/yaml/v4"
 	"golang.org/x/term"
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
@@ -135,6 +137,9 @@ func printEncoded(out io.Writer, format string, message proto.Message) error {
 	if format == "yaml" {
 		encoded = unsafeInYAML.ReplaceAllFunc(encoded, func(char []byte) []byte { return fmt.Appendf(nil, `\u%04x`, bytes.Runes(char)[0]) })
 		document, err := yaml.JSONToYAML(encoded)
+		if err == nil {
+			document, err = printableYAML(document)
+		}
 		if err != nil {
 			return err
 		}
@@ -145,12 +150,77 @@ func printEncoded(out io.Writer, format string, message proto.Message) error {
 	if err := json.Compact(&line, encoded); err != nil { // protojson varies its spaces
 		return err
 	}
-	_, err = fmt.Fprintln(out, line.String())
+	_, err = fmt.Fprintln(jsonWriter{out}, line.String())
 	return err
 }
 
+// isHidden reports whether a terminal would obey or hide a character of JSON or YAML. Their line breaks are part of the syntax.
+func isHidden(r rune) bool { return !unicode.IsGraphic(r) && r != '\n' }
+
+// printableYAML escapes the characters that YAML allows as they are, but a terminal would obey or hide, such as U+202E.
+// Escapes work only in double quotes.
+func printableYAML(document []byte) ([]byte, error) {
+	if !bytes.ContainsFunc(document, isHidden) {
+		return document, nil
+	}
+	var root yamlnode.Node
+	if err := yamlnode.Unmarshal(document, &root); err != nil {
+		return nil, err
+	}
+	quoteHidden(&root)
+	document, err := yamlnode.Dump(&root)
+	var escaped bytes.Buffer
+	for line := range strings.Lines(string(document)) {
+		printLine(&escaped, "%s", strings.TrimSuffix(line, "\n"))
+	}
+	return escaped.Bytes(), err
+}
+
+func quoteHidden(node *yamlnode.Node) {
+	if printable(node.Value) != node.Value {
+		node.Style = yamlnode.DoubleQuotedStyle
+	}
+	for _, child := range node.Content {
+		quoteHidden(child)
+	}
+}
+
+// jsonWriter escapes the JSON that is written to it. Each write must be whole values, as those of json.Encoder and slog are.
+type jsonWriter struct{ out io.Writer }
+
+func (w jsonWriter) Write(encoded []byte) (int, error) {
+	if _, err := w.out.Write(appendPrintableJSON(nil, string(encoded))); err != nil {
+		return 0, err
+	}
+	return len(encoded), nil
+}
+
+// appendPrintableJSON appends JSON, and escapes what a terminal would obey or hide. For JSON from ClickHouse, it also writes bytes that
+// are not UTF-8 as the text \xff, and unescapes the slashes in the names of services.
+func appendPrintableJSON(out []byte, text string) []byte {
+	for text != "" {
+		r, length := utf8.DecodeRuneInString(text)
+		switch {
+		case strings.HasPrefix(text, `\\`):
+			out, length = append(out, `\\`...), 2
+		case strings.HasPrefix(text, `\/`):
+			out, length = append(out, '/'), 2
+		case r == utf8.RuneError && length == 1:
+			out = fmt.Appendf(out, `\\x%02x`, text[0])
+		case isHidden(r):
+			for _, unit := range utf16.AppendRune(nil, r) {
+				out = fmt.Appendf(out, `\u%04x`, unit)
+			}
+		default:
+			out = append(out, text[:length]...)
+		}
+		text = text[length:]
+	}
+	return out
+}
+
 // printLine prints one line, escaped. Names, labels and messages come from outside, so all text for people goes through
-// printLine, printError or a table. JSON, YAML and the log have their own quoting.
+// printLine, printError or a table. JSON goes through a jsonWriter.
 func printLine(out io.Writer, format string, args ...any) {
 	fmt.Fprintln(out, printable(fmt.Sprintf(format, args...)))
 }

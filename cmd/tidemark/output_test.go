@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"strings"
@@ -73,6 +74,33 @@ func TestTextFromOutsideIsEscaped(t *testing.T) {
 	_, stdout, stderr = command(t, "get", "prod/db", "-o", "yaml")
 	require.NoError(t, yaml.Unmarshal([]byte(stdout), &fromYAML))
 	require.Equal(t, fromJSON, fromYAML, stderr)
+
+	log.Reset()
+	newLogger(&log, 0, "json").Warn(raw)
+	require.Contains(t, log.String(), `\u202e\u009b\u0085\u007f`)
+	for _, args := range [][]string{{"get", "prod/db"}, {"status"}, {"backtest", "--usage", writeUsage(t, `"`+raw+`",%d,1,1Gi`)}} {
+		_, stdout, stderr = command(t, append(args, "-o", "json")...)
+		require.Contains(t, stdout, `\u202e\u009b\u0085\u007f`, "%v: %s", args, stderr)
+		require.True(t, json.Valid([]byte(stdout)), stdout)
+	}
+}
+
+func TestJSONAndYAMLKeepTextButHideNothing(t *testing.T) {
+	for _, text := range []string{
+		"a\u009b2J", "a\u202eb", "it's: \u200b", "two\nlines\u2066\n", "a\u2028b", "\U000e0001", "\ufeff", "\ufffd", `\/ \u009b \` + "\u00ad", "\tx\n\ty",
+	} {
+		for format, decode := range map[string]func([]byte, any) error{
+			"json": json.Unmarshal, "yaml": func(data []byte, to any) error { return yaml.Unmarshal(data, to) },
+		} {
+			labels := map[string]string{text: text, "other": "\ufffd é", "switch": "on"}
+			var printed bytes.Buffer
+			require.NoError(t, printEncoded(&printed, format, &tidemarkv1.Recommendation{Labels: labels}))
+			require.NotRegexp(t, `[\pC\p{Zl}]`, strings.ReplaceAll(printed.String(), "\n", ""))
+			var decoded struct{ Labels map[string]string }
+			require.NoError(t, decode(printed.Bytes(), &decoded), printed.String())
+			require.Equal(t, labels, decoded.Labels, printed.String())
+		}
+	}
 }
 
 func TestCommandsGiveHints(t *testing.T) {

@@ -53,7 +53,7 @@ func (c *policyDiffCmd) Run(ctx context.Context, stdout io.Writer, notes notes) 
 	}
 	diff.Baseline = baseline
 	if c.Output == "json" {
-		return json.NewEncoder(stdout).Encode(diff)
+		return json.NewEncoder(jsonWriter{stdout}).Encode(diff)
 	}
 	heading := stdout
 	if c.Policy != "" {

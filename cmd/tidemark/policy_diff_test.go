@@ -2,6 +2,8 @@ package main
 
 import (
 	"net"
+	"os"
+	"path/filepath"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -32,6 +34,9 @@ func TestPolicyDiffSaysWhatItComparesWith(t *testing.T) {
 	}
 	require.Contains(t, diff(stack.Addr), "with the policy of the server at "+stack.Addr+".\nThe policy of 0 of 1 ")
 	require.Contains(t, diff(stack.Addr, "-o", "json"), `"baseline":"the policy of the server`)
+	hostile := filepath.Join(t.TempDir(), "a\u009b.yaml")
+	require.NoError(t, os.WriteFile(hostile, []byte("defaults: {}"), 0o600))
+	require.Contains(t, diff(stack.Addr, "-o", "json", "--policy", hostile), `a\u009b.yaml"`)
 	other := writePolicy(t, "defaults: {min: {cpu: 8}}")
 	require.Contains(t, diff(stack.Addr, "--policy", other), other+".\nThe policy of 1 of 1 services differs: 1 get smaller")
 

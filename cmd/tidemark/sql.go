@@ -13,9 +13,6 @@ import (
 	"os"
 	"regexp"
 	"strings"
-	"unicode"
-	"unicode/utf16"
-	"unicode/utf8"
 
 	"github.com/alecthomas/kong"
 
@@ -218,27 +215,3 @@ func (r *jsonResult) Row(values []*string) error {
 }
 
 func (r *jsonResult) flush() error { return r.out.Flush() }
-
-// appendPrintableJSON appends compact JSON from ClickHouse. It escapes what a terminal would obey or hide, writes bytes that are not
-// UTF-8 as the text \xff, and unescapes the slashes in the names of services.
-func appendPrintableJSON(out []byte, text string) []byte {
-	for text != "" {
-		r, length := utf8.DecodeRuneInString(text)
-		switch {
-		case strings.HasPrefix(text, `\\`):
-			out, length = append(out, `\\`...), 2
-		case strings.HasPrefix(text, `\/`):
-			out, length = append(out, '/'), 2
-		case r == utf8.RuneError && length == 1:
-			out = fmt.Appendf(out, `\\x%02x`, text[0])
-		case !unicode.IsGraphic(r):
-			for _, unit := range utf16.AppendRune(nil, r) {
-				out = fmt.Appendf(out, `\u%04x`, unit)
-			}
-		default:
-			out = append(out, text[:length]...)
-		}
-		text = text[length:]
-	}
-	return out
-}

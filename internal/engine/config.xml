@@ -44,6 +44,11 @@
     <merge_tree>
         <!-- Each merge would compute statistics of all columns, which no query of ours gains from. -->
         <auto_statistics_types/>
+        <!-- A merged part replaces rows that were on disk, so a power loss must not empty it, whatever its table. -->
+        <min_rows_to_fsync_after_merge>1</min_rows_to_fsync_after_merge>
+        <!-- By default the engine does not start with over 100 broken parts in a table, or 1 GiB. The status reports them instead. -->
+        <max_suspicious_broken_parts>1000000000</max_suspicious_broken_parts>
+        <max_suspicious_broken_parts_bytes>1000000000000000000</max_suspicious_broken_parts_bytes>
         {{if .Deduplicate}}<non_replicated_deduplication_window>1000</non_replicated_deduplication_window>{{end}}
     </merge_tree>
     <!-- With the engine's default of 2, two views that run keep the third waiting, and all merges. -->

@@ -61,6 +61,7 @@ func (s *Server) lead(ctx context.Context) error {
 	})
 	group.Go(func() error { s.followServices(ctx, newest); return nil })
 	group.Go(func() error { every(ctx, healthInterval, s.checkHealth); return nil })
+	group.Go(func() error { every(ctx, damageInterval, s.recheckDamage); return nil })
 	group.Go(func() error { every(ctx, alertsInterval, s.recheckAlerts); return nil })
 	group.Go(func() error { every(ctx, groupsInterval, s.replanGroups); return nil })
 	group.Go(func() error { wait.UntilWithContext(ctx, s.checkInput, inputInterval); return nil })
@@ -97,6 +98,9 @@ func (s *Server) load(ctx context.Context) (newest time.Time, err error) {
 		}
 		if err == nil {
 			lowered, err = s.tables.LoweredSince(ctx, time.Now().Add(-time.Hour))
+		}
+		if err == nil {
+			err = s.checkDamage(ctx)
 		}
 		return err
 	}

@@ -49,6 +49,7 @@ type Server struct {
 	ready      atomic.Bool // the state is loaded
 	start      time.Time
 	problems   problems
+	damage     damage
 
 	externalURL *url.URL     // nil without --external-url
 	consoleURL  atomic.Value // string

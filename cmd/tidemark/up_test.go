@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -159,4 +160,43 @@ func TestUp(t *testing.T) {
 	prometheus.Run()
 	require.Eventually(t, func() bool { return strings.Contains(up.log.String(), "working again") }, time.Minute, 200*time.Millisecond)
 	up.stop(t)
+}
+
+func TestBrokenPartsAreNamedAndHoldScaleDowns(t *testing.T) {
+	const parts = 120 // more than ClickHouse starts with by default
+	data := t.TempDir()
+	up := upOn(t, data)
+	rowsOf(t, `
+		INSERT INTO service_usage SELECT 'prod/db', toStartOfTenMinutes(now()) - 600 * number, 1, 500, 500, 0, 1, 1e9, 0, 20 FROM numbers(1300);
+		INSERT INTO service_allocations VALUES ('prod/db', 4000, 4294967296, 1, {}, now() - 9 * 86400)`)
+	awaitStdout(t, "4Gi→", "get", "prod/db")
+	rowsOf(t, fmt.Sprintf(`SYSTEM STOP MERGES service_allocations;
+		INSERT INTO service_allocations (service, replicas) SELECT 'lost', 1 FROM numbers(%d)
+		SETTINGS max_block_size = 1, min_insert_block_size_rows = 1, min_insert_block_size_bytes = 1`, parts))
+	paths := strings.Fields(rowsOf(t, "SELECT path FROM system.parts WHERE table = 'service_allocations' AND min_block_number > 1"))
+	require.Len(t, paths, parts)
+	up.stop(t)
+	for _, path := range paths {
+		require.NoError(t, os.Chmod(path+"data.bin", 0o600))
+		require.NoError(t, os.Truncate(path+"data.bin", 0))
+	}
+
+	up = upOn(t, data)
+	r := up.recommendations(t)["prod/db"]
+	require.EqualValues(t, 4<<30, r.GetTarget().GetMemoryBytes())
+	require.Contains(t, fmt.Sprint(r.GetReasons()), "DATA_LOST")
+	const problem = "service_allocations has 120 broken parts"
+	address, _ := up.greeting(t)
+	status, stdout, stderr := command(t, "schema", "check", "--clickhouse-addr", address)
+	require.Equal(t, 1, status)
+	require.Contains(t, stdout+stderr, problem)
+	status, _, stderr = command(t, "status")
+	require.Equal(t, 1, status)
+	require.Contains(t, stderr, problem)
+
+	remedy := regexp.MustCompile(`tidemark sql '(.*)'`).FindStringSubmatch(stderr)
+	require.NotNil(t, remedy, stderr)
+	rowsOf(t, remedy[1])
+	_, stdout, stderr = command(t, "schema", "check", "--clickhouse-addr", address)
+	require.NotContains(t, stdout+stderr, "broken")
 }

@@ -70,7 +70,7 @@ func (db *DB) Check(ctx context.Context, schema Schema) (problems []string, err 
 	for _, change := range found.changes(schema) {
 		note("%s: run `tidemark schema apply` with the same flags", change.problem)
 	}
-	for _, check := range []func(context.Context, func(string, ...any)) error{db.checkServices, db.checkSamples, db.checkWriters, db.checkUsage} {
+	for _, check := range []func(context.Context, func(string, ...any)) error{db.checkParts, db.checkServices, db.checkSamples, db.checkWriters, db.checkUsage} {
 		if err := check(ctx, note); err != nil {
 			return problems, err
 		}

@@ -72,6 +72,7 @@ func (r Role) Privileges(s Schema) (privileges []string) {
 	checks := r.migrates || r.Name == serverRole.Name
 	if checks {
 		add("SELECT ON system.view_refreshes")
+		add("SELECT ON system.detached_parts")
 	}
 	if s.Cluster == "" {
 		return privileges

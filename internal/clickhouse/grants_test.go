@@ -84,3 +84,19 @@ func TestEachRoleHasTheRightsItNeeds(t *testing.T) {
 		e.Stop()
 	}
 }
+
+func TestServerWorksWithoutTheRightToSeeBrokenParts(t *testing.T) {
+	e, ctx := clickhousetest.NewEngine(t), t.Context()
+	e.Grants = []string{"CREATE, ALTER, SELECT, INSERT ON tidemark.*", "SELECT ON system.view_refreshes", "SHOW DATABASES ON *.*"}
+	e.Start(t)
+	db := e.Connect(t)
+	require.NoError(t, db.Create(ctx, clickhouse.Schema{}))
+	require.ErrorContains(t, db.Exec(ctx, "SELECT count() FROM system.detached_parts"), "GRANT")
+
+	damage, err := db.Damage(ctx)
+	require.NoError(t, err)
+	require.Empty(t, damage)
+	problems, err := db.Check(ctx, clickhouse.Schema{Database: "tidemark"})
+	require.NoError(t, err)
+	require.NotContains(t, fmt.Sprint(problems), "detached_parts")
+}

@@ -83,6 +83,7 @@ const (
 	HoldInvalid        = "HOLD_INVALID"         // The label `tidemark.dev/hold-until` is not a date, and holds until it is corrected.
 	LabelsDropped      = "LABELS_DROPPED"       // Some labels are ignored, as they are too large or not UTF-8.
 	ConfigInvalid      = "CONFIG_INVALID"       // The server cannot read its policy file, tokens or certificate.
+	DataLost           = "DATA_LOST"            // ClickHouse has lost sizes or signals, and sources get three minutes to repeat them.
 	LeaseLost          = "LEASE_LOST"           // The server cannot renew its Lease, so there may be a second leader.
 	EvaluationFailed   = "EVALUATION_FAILED"    // Evaluations of the service keep failing.
 )

@@ -1,0 +1,75 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/reason"
+	"github.com/tidemark-project/tidemark/recommender"
+)
+
+// damageInterval is how soon the status follows broken parts that were deleted, or that a restart of ClickHouse has found.
+const damageInterval = 10 * time.Second
+
+var dataLost = recommender.Reason{
+	Code: reason.DataLost, Message: "scale-down blocked: ClickHouse has lost sizes or signals, and sources get three minutes to repeat them; see tidemark status",
+}
+
+// damage is what the server knows about broken parts.
+type damage struct {
+	mu        sync.Mutex
+	tables    []clickhouse.Damage
+	holdUntil time.Time
+}
+
+// checkDamage shows broken parts in the status, and blocks scale-downs if sizes or signals are newly among them. ClickHouse
+// does not record when it has detached a part, so all are new to a server that starts. It fails only if ClickHouse is unavailable.
+func (s *Server) checkDamage(ctx context.Context) error {
+	tables, ok := s.tables.(interface {
+		Damage(context.Context) ([]clickhouse.Damage, error)
+	})
+	if !ok {
+		return nil
+	}
+	found, err := tables.Damage(ctx)
+	if errors.Is(err, clickhouse.ErrAway) || ctx.Err() != nil {
+		return err
+	} else if err != nil {
+		s.SetProblem("broken parts", fmt.Errorf("it is unknown whether tables have broken parts: %w", err))
+		return nil
+	}
+	s.damage.mu.Lock()
+	defer s.damage.mu.Unlock()
+	var problems []error
+	for _, table := range found {
+		problems = append(problems, errors.New(table.String()))
+		if table.LosesSizesOrSignals() && !slices.Contains(s.damage.tables, table) {
+			s.damage.holdUntil = time.Now().Add(model.MaxSilence)
+			s.worker.BlockScaleDowns(dataLost)
+			s.worker.EnforceHolds()
+		}
+	}
+	s.damage.tables = found
+	s.SetProblem("broken parts", errors.Join(problems...))
+	return nil
+}
+
+func (s *Server) recheckDamage(ctx context.Context) {
+	_ = s.checkDamage(ctx) // checkHealth reports outages
+}
+
+// blockScaleDowns is the worker's BlockScaleDowns, except that an empty reason does not end the wait after a loss of data.
+func (s *Server) blockScaleDowns(why recommender.Reason) (changed bool) {
+	s.damage.mu.Lock()
+	defer s.damage.mu.Unlock()
+	if why.Code == "" && time.Now().Before(s.damage.holdUntil) {
+		why = dataLost
+	}
+	return s.worker.BlockScaleDowns(why)
+}

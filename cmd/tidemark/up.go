@@ -134,6 +134,9 @@ func (c *upCmd) Run(ctx context.Context, stdout io.Writer, logger *slog.Logger) 
 		go func() {
 			for ctx.Err() == nil {
 				s.SetProblem("disk", c.checkDisk())
+				if datadir.Dir(c.Data).Address() == "" { // the disk was full
+					claim.Announce(address)
+				}
 				pause(ctx, time.Second)
 			}
 		}()

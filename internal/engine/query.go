@@ -70,6 +70,9 @@ func (c *conn) run(q query) error {
 	sql := prepare(q.text)
 	isSelect := selectStatement.MatchString(sql)
 	if !isSelect {
+		if err := c.server.checkRoom(sql); err != nil {
+			return err
+		}
 		defer c.server.changes.Add(1)
 	}
 	sent, err := c.relay(nil, func(yield func(part)) error { return c.session.run(sql, yield) })

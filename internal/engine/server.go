@@ -104,7 +104,7 @@ func (s *Server) start(library string) error {
 		return err
 	}
 	if s.admin, err = s.engine.session(); err != nil {
-		return cmp.Or(CheckDisk(directory), fmt.Errorf("%s: %w", directory, err))
+		return cmp.Or(checkDefinitions(directory), CheckDisk(directory), fmt.Errorf("%s: %w", directory, err))
 	}
 	query := "SET max_query_size = 0; SELECT version()" // checkStatement quotes statements of any size
 	if runtime.GOOS == "linux" {

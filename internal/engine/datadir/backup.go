@@ -3,6 +3,7 @@ package datadir
 import (
 	"archive/tar"
 	"bufio"
+	"bytes"
 	"context"
 	"crypto/rand"
 	"encoding/json"
@@ -29,6 +30,7 @@ const (
 	entryPrefix  = "clickhouse/"
 
 	snapshotPrefix = "tidemark_backup_"
+	freezeCounter  = "shadow/increment.txt" // the engine counts its snapshots here
 )
 
 // Manifest is the first entry of a backup.
@@ -98,6 +100,12 @@ func removeSnapshots(engine string) {
 	for _, name := range names {
 		_ = os.RemoveAll(filepath.Join(engine, name))
 	}
+	// A full disk or a power loss leaves the counter without a number, and the engine then refuses every snapshot. It creates a
+	// missing counter again.
+	counter := filepath.Join(engine, freezeCounter)
+	if content, err := os.ReadFile(counter); err == nil && !bytes.ContainsAny(content, "0123456789") {
+		_ = os.Remove(counter)
+	}
 }
 
 func (s *Snapshot) take(ctx context.Context, db *clickhouse.DB) error {
@@ -158,12 +166,11 @@ func (s *Snapshot) addTable(ctx context.Context, db *clickhouse.DB, table clickh
 		return nil
 	}
 	// An empty table leaves no parts, so only the engine's counter shows that this is its directory, and not a copy on another machine.
-	const counter = "shadow/increment.txt"
-	before, _ := s.root.ReadFile(counter)
+	before, _ := s.root.ReadFile(freezeCounter)
 	if err := db.Freeze(ctx, table, name); err != nil {
 		return err
 	}
-	if after, _ := s.root.ReadFile(counter); slices.Equal(before, after) {
+	if after, _ := s.root.ReadFile(freezeCounter); slices.Equal(before, after) {
 		return fmt.Errorf("the server does not use %s on this machine: run the backup where `tidemark up` runs", s.root.Name())
 	}
 	return s.addTree("shadow/"+name+"/", dir)

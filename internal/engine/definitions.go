@@ -1,0 +1,50 @@
+package engine
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"syscall"
+
+	"github.com/ClickHouse/ch-go/proto"
+)
+
+var (
+	// definingStatement matches what writes a small file beside the parts: a definition, a mutation, or the counter of snapshots.
+	definingStatement = regexp.MustCompile(`(?is)^(?:\s|--[^\n]*\n|/\*.*?\*/)*(?:CREATE|REPLACE|ATTACH|ALTER|DELETE|UPDATE)\b`)
+	// freeingClause matches the forms of ALTER that write no such file, and free space.
+	freeingClause = regexp.MustCompile(`(?i)\s(?:DROP\s+(?:DETACHED|PARTITION|PART)|UNFREEZE)\s`)
+)
+
+// checkRoom refuses a defining statement if its file may not fit on the disk. The engine ignores that the write fails, and puts
+// an empty file in place of the good one. With an empty definition it does not start again.
+func (s *Server) checkRoom(sql string) error {
+	if !definingStatement.MatchString(sql) || freeingClause.MatchString(sql) {
+		return nil
+	}
+	// Unlike the free space of the file system, a write also shows quotas and the blocks that are reserved for root.
+	file, err := os.CreateTemp(s.config.Directory, "write-test-")
+	if err == nil {
+		_, err = file.Write(make([]byte, 256<<10))
+		err = errors.Join(err, file.Close(), os.Remove(file.Name()))
+	}
+	if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
+		return newException(proto.ErrNotEnoughSpace, err.Error())
+	}
+	return nil
+}
+
+// checkDefinitions returns an error if the definition of a database or table is empty.
+func checkDefinitions(directory string) error {
+	databases, _ := filepath.Glob(filepath.Join(directory, "metadata", "*.sql"))
+	tables, _ := filepath.Glob(filepath.Join(directory, "metadata", "*", "*.sql"))
+	for _, file := range append(databases, tables...) {
+		if info, err := os.Stat(file); err == nil && info.Size() == 0 {
+			return fmt.Errorf("%s is empty, as after a write to a full disk: restore a backup, or give up the rows and delete "+
+				"each empty .sql file in %s, for a database also the link of its name in metadata", file, directory)
+		}
+	}
+	return nil
+}

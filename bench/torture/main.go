@@ -1,5 +1,5 @@
 // Command torture kills servers and the engine again and again while callers and watchers go on, and checks in the
-// end that nothing was lost. Two servers elect a leader on a real Kubernetes API.
+// end that nothing was lost. Two servers elect a leader on a real Kubernetes API. Before that, it cuts the power of `tidemark up`.
 package main
 
 import (
@@ -25,8 +25,21 @@ const (
 
 func main() {
 	program := flag.String("tidemark", "tidemark", "the program to torture")
+	onlyPower := flag.Bool("only-power", false, "end after the power losses")
 	flag.Parse()
 	log.SetFlags(log.Ltime)
+	switch err := losePower(*program); {
+	case errors.Is(err, errNoDisk):
+		fmt.Println("SKIPPED:", err)
+	case err != nil:
+		fmt.Println("FAILED:", err)
+		os.Exit(1)
+	default:
+		fmt.Printf("passed: %d power losses\n", len(moments))
+	}
+	if *onlyPower {
+		return
+	}
 	begin := time.Now()
 	site, err := newSite(*program, os.Getenv("TIDEMARK_KUBE_APISERVER"))
 	if err == nil {

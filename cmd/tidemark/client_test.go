@@ -12,9 +12,11 @@ import (
 	"google.golang.org/grpc/credentials"
 
 	"github.com/tidemark-project/tidemark/internal/input/secretfile"
+	"github.com/tidemark-project/tidemark/internal/testenv"
 )
 
 func TestRefusedClientCertificateIsNamed(t *testing.T) {
+	testenv.Slow(t) // each command retries for three seconds
 	write := func(content string) string {
 		path := filepath.Join(t.TempDir(), "file.pem")
 		require.NoError(t, os.WriteFile(path, []byte(content), 0o600))

@@ -86,7 +86,8 @@ func (c *conn) greet(in *packetReader) error {
 		return err
 	}
 	if hello.ProtocolVersion < revision {
-		return newException(proto.ErrNotImplemented, "The client is too old")
+		return newException(proto.ErrNotImplemented, fmt.Sprintf("The client is too old: it has protocol revision %d, and %d is needed. "+
+			"Use `tidemark sql`, or at least clickhouse-client 22.9 or Python's clickhouse-driver 0.2.7", hello.ProtocolVersion, revision))
 	}
 	password, err := c.server.config.Password()
 	if err != nil || hello.User != c.server.config.User || subtle.ConstantTimeCompare([]byte(hello.Password), []byte(password)) == 0 {

@@ -410,6 +410,14 @@ func TestPassword(t *testing.T) {
 	require.ErrorContains(t, open(t, options).Ping(t.Context()), "Database nowhere does not exist")
 }
 
+func TestOldClientIsToldWhatToUse(t *testing.T) {
+	server := clickhousetest.Start(t)
+	for _, revision := range []int{54412, 54459} {
+		_, err := ch.Dial(t.Context(), ch.Options{Address: server.Addr, ProtocolVersion: revision})
+		require.ErrorContains(t, err, fmt.Sprintf("revision %d, and 54460 is needed. Use `tidemark sql`, or at least clickhouse-client 22.9", revision))
+	}
+}
+
 // FuzzClient sends anything to the server, which must neither break nor wait for more.
 func FuzzClient(f *testing.F) {
 	server := clickhousetest.Start(f)

@@ -82,6 +82,11 @@ var shardSettings = chgo.Settings{
 	"distributed_foreground_insert": 1,          // an acknowledged row is on its shard
 	"distributed_product_mode":      "local",    // subqueries are about the same services, which are on the same shard
 	"load_balancing":                "in_order", // keep to one replica of each shard
+
+	// By default a replica that returns is read while it is up to five minutes behind, or more if no other answers. Recent OOM kills
+	// and sizes would vanish.
+	"max_replica_delay_for_distributed_queries":          5,
+	"fallback_to_stale_replicas_for_distributed_queries": 0,
 }
 
 // sync waits until the replica has the parts that others have written. Users without the right to ask for that read what is there.

@@ -46,6 +46,9 @@ func Migrated(tb testing.TB) Address {
 		db.name = newDatabaseName()
 		address.Database = db.name
 		require.NoError(tb, address.Connect(tb).Create(tb.Context(), clickhouse.Schema{}))
+		// No test here loses power, so none has to wait for the disk.
+		db.forEach("ALTER TABLE %s RESET SETTING fsync_after_insert, fsync_part_directory",
+			"SELECT name FROM system.tables WHERE database = '$db' AND create_table_query LIKE '%fsync_after_insert%'")
 	}
 	definitions := db.definitions()
 	tb.Cleanup(func() {

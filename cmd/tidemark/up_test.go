@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -180,12 +181,14 @@ func TestBrokenPartsAreNamedAndHoldScaleDowns(t *testing.T) {
 		require.NoError(t, os.Chmod(path+"data.bin", 0o600))
 		require.NoError(t, os.Truncate(path+"data.bin", 0))
 	}
+	// An earlier power loss has broken a part of the same name, so the engine has to rename this one.
+	require.NoError(t, os.Mkdir(filepath.Join(paths[0], "../detached", "broken-on-start_"+filepath.Base(paths[0])), 0o700))
 
 	up = upOn(t, data)
 	r := up.recommendations(t)["prod/db"]
 	require.EqualValues(t, 4<<30, r.GetTarget().GetMemoryBytes())
 	require.Contains(t, fmt.Sprint(r.GetReasons()), "DATA_LOST")
-	const problem = "service_allocations has 120 broken parts"
+	const problem = "service_allocations has 121 broken parts"
 	address, _ := up.greeting(t)
 	status, stdout, stderr := command(t, "schema", "check", "--clickhouse-addr", address)
 	require.Equal(t, 1, status)
@@ -194,7 +197,7 @@ func TestBrokenPartsAreNamedAndHoldScaleDowns(t *testing.T) {
 	require.Equal(t, 1, status)
 	require.Contains(t, stderr, problem)
 
-	remedy := regexp.MustCompile(`tidemark sql '(.*)'`).FindStringSubmatch(stderr)
+	remedy := regexp.MustCompile(`tidemark sql "(.*)"`).FindStringSubmatch(stderr)
 	require.NotNil(t, remedy, stderr)
 	rowsOf(t, remedy[1])
 	_, stdout, stderr = command(t, "schema", "check", "--clickhouse-addr", address)

@@ -87,10 +87,15 @@ func TestEachRoleHasTheRightsItNeeds(t *testing.T) {
 
 func TestServerWorksWithoutTheRightToSeeBrokenParts(t *testing.T) {
 	e, ctx := clickhousetest.NewEngine(t), t.Context()
-	e.Grants = []string{"CREATE, ALTER, SELECT, INSERT ON tidemark.*", "SELECT ON system.view_refreshes", "SHOW DATABASES ON *.*"}
+	e.Grants = []string{"CREATE, ALTER, SELECT, INSERT ON tidemark.*", "SELECT ON system.view_refreshes", "SHOW DATABASES ON *.*", "CREATE ON other.*"}
 	e.Start(t)
-	db := e.Connect(t)
+	// The embedded engine lets everybody read system.detached_parts, so a table without the grant stands in for it.
+	address := e.Address
+	address.Addr = startProxy(t, backend{addr: e.Addr, queries: map[string]string{"system.detached_parts": "other.detached_parts"}}).addr
+	db := address.Connect(t)
 	require.NoError(t, db.Create(ctx, clickhouse.Schema{}))
+	require.NoError(t, db.Exec(ctx, "CREATE DATABASE other"))
+	require.NoError(t, db.Exec(ctx, "CREATE TABLE other.detached_parts (database String, table String, name String) ORDER BY name"))
 	require.ErrorContains(t, db.Exec(ctx, "SELECT count() FROM system.detached_parts"), "GRANT")
 
 	damage, err := db.Damage(ctx)

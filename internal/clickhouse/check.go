@@ -113,12 +113,19 @@ func (db *DB) checkServer(ctx context.Context, schema Schema, found storedSchema
 	}
 	schema, problems, err := db.checkCluster(ctx, schema, found)
 	if err == nil && schema.Cluster == "" && found.isReplicated() {
-		problems, err = db.readOnlyTables(ctx, schema)
+		var readOnly []string
+		readOnly, err = db.readOnlyTables(ctx, schema)
+		problems = append(problems, readOnly...)
 	}
-	if table := found.unreplicated(); table != "" && schema.Cluster == "" && len(db.config.Addr) > 1 {
+	if err == nil {
+		err = db.checkReplicas(ctx, schema, note)
+	}
+	if table := found.unreplicated(); table != "" && found.replicatedDatabase {
+		problems = append(problems, unreplicatedInReplicated(table))
+	} else if table != "" && schema.Cluster == "" && len(db.config.Addr) > 1 {
 		note("%s is not replicated, and --clickhouse-addr names several servers: name one, or create the tables with --cluster", table)
 	}
-	for _, problem := range problems {
+	for _, problem := range slices.Compact(problems) {
 		note("%s", problem)
 	}
 	return schema, err

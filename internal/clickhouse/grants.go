@@ -83,11 +83,11 @@ func (r Role) Privileges(s Schema) (privileges []string) {
 	}
 	if r.migrates {
 		add("CLUSTER ON *.*")
+		add("REMOTE ON *.*") // to find the tables of other servers
 	}
 	switch {
 	case s.Sharded && r.migrates:
 		add("DROP TABLE ON %s.*", databases[0]) // Distributed tables are replaced
-		add("REMOTE ON *.*")
 	case s.Sharded && checks:
 		add("SELECT ON %s.%s", databases[0], refreshesTable)
 	case !s.Sharded && len(r.read) > 0 && len(r.write) > 0:

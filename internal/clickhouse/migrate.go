@@ -22,6 +22,7 @@ func (db *DB) Create(ctx context.Context, schema Schema) error {
 	if err != nil {
 		return err
 	}
+	found, inspectErr := db.inspectCluster(ctx, schema.Cluster, found)
 	schema, problems, err := db.checkCluster(ctx, schema, found)
 	if err != nil {
 		return err
@@ -29,16 +30,22 @@ func (db *DB) Create(ctx context.Context, schema Schema) error {
 	if len(problems) > 0 {
 		return fmt.Errorf("%w: %s", ErrSetup, strings.Join(problems, "; "))
 	}
+	if inspectErr != nil { // only now, as an unknown cluster has a better message
+		return inspectErr
+	}
 	first := found.firstPending(schema)
 	if first > len(migrations) {
 		return nil
 	}
-	if schema.Cluster == "" && (found.sharded || found.isReplicated()) {
+	if schema.Cluster == "" && !schema.replicatedDatabase && (found.sharded || found.isReplicated()) {
 		return fmt.Errorf("%w: the tables are on a cluster and need a migration: run `tidemark schema apply --cluster NAME`", ErrSetup)
 	}
 	schema.SampleDays = cmp.Or(found.days("prometheus_metrics"), schema.SampleDays)
 	schema.HistoryDays = cmp.Or(found.days("service_recommendation_history"), found.days("service_usage"), schema.HistoryDays)
 	schema.storedSignals = found.signalKinds()
+	if err := db.joinReplicas(ctx, schema, found); err != nil {
+		return err
+	}
 	for version := first; version <= len(migrations); version++ {
 		for _, statement := range schema.migration(version) {
 			if err := db.exec(ctx, statement); err != nil {
@@ -91,7 +98,7 @@ func (db *DB) Apply(ctx context.Context, schema Schema) error {
 	if err != nil {
 		return err
 	}
-	schema.Database, schema.Sharded = db.config.Database, found.sharded
+	schema = db.fit(schema, found)
 	problems, err := db.checkColumns(ctx, schema)
 	if err != nil {
 		return err
@@ -136,40 +143,52 @@ func (db *DB) CheckVersion(ctx context.Context) error {
 type storedSchema struct {
 	version     int // 0 without tables
 	sharded     bool
-	definitions map[string]string // the CREATE statement of each table and view, as ClickHouse prints it; with shards, of this one
+	definitions map[string]string // the CREATE statement of each table and view, as ClickHouse prints it; with shards, of the local ones
+	catalog     string            // where the definitions are from: system.tables of this server, or of all
+
+	replicatedDatabase bool // the tables are in a database with the engine Replicated
 }
 
 func (s storedSchema) isReplicated() bool {
 	return strings.Contains(s.definitions["service_allocations"], "ENGINE = Replicated")
 }
 
+// inspect returns what exists on the server that the connections go to.
 func (db *DB) inspect(ctx context.Context) (storedSchema, error) {
-	var found storedSchema
-	front, err := db.definitions(ctx, db.config.Database)
-	if err != nil || len(front) == 0 {
+	found, front, err := db.readCatalog(ctx, "system.tables")
+	if err == nil && !found.sharded {
+		sql := "SELECT toBool(count()) FROM system.databases WHERE engine = 'Replicated' AND name = " + quoteText(db.config.Database)
+		err = db.scanOne(ctx, sql, &found.replicatedDatabase)
+	}
+	if _, ok := front["schema_migrations"]; err != nil || !ok {
 		return found, err
-	}
-	found.version, found.definitions = 1, front // which had no version table
-	found.sharded = slices.ContainsFunc(slices.Collect(maps.Values(front)), func(sql string) bool {
-		return strings.Contains(sql, "ENGINE = Distributed") && strings.Contains(sql, quoteText(db.config.Database+"_shard"))
-	})
-	if found.sharded {
-		if found.definitions, err = db.definitions(ctx, Schema{Database: db.config.Database, Sharded: true}.localDatabase()); err != nil {
-			return found, err
-		}
-	}
-	if _, ok := front["schema_migrations"]; !ok {
-		return found, nil
 	}
 	var version uint32
 	err = db.scan(ctx, "SELECT max(version) FROM "+db.table("schema_migrations"), func() { found.version = max(found.version, int(version)) }, &version)
 	return found, err
 }
 
-func (db *DB) definitions(ctx context.Context, database string) (map[string]string, error) {
+// readCatalog returns what a catalog shows, which has no version above 1, and the definitions in the database that Tidemark uses.
+func (db *DB) readCatalog(ctx context.Context, catalog string) (found storedSchema, front map[string]string, err error) {
+	found.catalog = catalog
+	front, err = db.definitions(ctx, catalog, db.config.Database)
+	if err != nil || len(front) == 0 {
+		return found, nil, err
+	}
+	found.version, found.definitions = 1, front // which had no version table
+	found.sharded = slices.ContainsFunc(slices.Collect(maps.Values(front)), func(sql string) bool {
+		return strings.Contains(sql, "ENGINE = Distributed") && strings.Contains(sql, quoteText(db.config.Database+"_shard"))
+	})
+	if found.sharded {
+		found.definitions, err = db.definitions(ctx, catalog, Schema{Database: db.config.Database, Sharded: true}.localDatabase())
+	}
+	return found, front, err
+}
+
+func (db *DB) definitions(ctx context.Context, catalog, database string) (map[string]string, error) {
 	definitions := map[string]string{}
 	var name, definition string
-	sql := "SELECT name, create_table_query FROM system.tables WHERE database = " + quoteText(database)
+	sql := "SELECT name, create_table_query FROM " + catalog + " WHERE database = " + quoteText(database)
 	return definitions, db.scan(ctx, sql, func() { definitions[name] = definition }, &name, &definition)
 }
 

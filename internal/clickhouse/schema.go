@@ -23,7 +23,8 @@ type Schema struct {
 	SampleDays  int      `placeholder:"3" help:"Days to keep samples. Without it, existing tables keep their setting."`
 	HistoryDays int      `placeholder:"90" help:"Days to keep usage, signals, old recommendations and advice. Without it, existing tables keep their setting."`
 
-	storedSignals string // the list in the existing view, which a migration keeps
+	storedSignals      string // the list in the existing view, which a migration keeps
+	replicatedDatabase bool   // the database runs each statement on all its replicas, and refuses ON CLUSTER
 }
 
 // Validate refuses a retention that would delete every row.
@@ -89,7 +90,7 @@ func (s Schema) render(name string) string {
 			"service_recommendation_history_view", "service_recommendation_records_view",
 		},
 	}
-	if s.Cluster != "" {
+	if s.Cluster != "" || s.replicatedDatabase {
 		values["Replicated"] = "Replicated"
 	}
 	var text strings.Builder

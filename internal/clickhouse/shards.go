@@ -51,10 +51,23 @@ func (s Schema) distributedTables() []string {
 	return statements
 }
 
+// fit returns the schema for the database and for the way in which its tables are kept.
+func (db *DB) fit(schema Schema, found storedSchema) Schema {
+	schema.Database, schema.Sharded, schema.replicatedDatabase = db.config.Database, schema.Sharded || found.sharded, found.replicatedDatabase
+	if schema.replicatedDatabase {
+		schema.Cluster = ""
+	}
+	return schema
+}
+
 // checkCluster returns the schema for the cluster's number of shards, and a sentence for each way in which existing tables or the
 // cluster do not fit.
 func (db *DB) checkCluster(ctx context.Context, schema Schema, found storedSchema) (fitted Schema, problems []string, err error) {
-	schema.Database, schema.Sharded = db.config.Database, schema.Sharded || found.sharded
+	if found.replicatedDatabase {
+		problems, err = db.checkReplicatedDatabase(ctx, schema, found)
+		return db.fit(schema, found), problems, err
+	}
+	schema = db.fit(schema, found)
 	if schema.Cluster == "" {
 		return schema, nil, nil
 	}

@@ -18,15 +18,6 @@ import (
 	"github.com/tidemark-project/tidemark/server"
 )
 
-// withoutKeeper lets an engine run the statements for a cluster by itself.
-func withoutKeeper(t *testing.T, e *clickhousetest.Engine) *clickhouse.DB {
-	return openAt(t, e.Database, startProxy(t, backend{
-		addr:    e.Addr,
-		queries: map[string]string{" ON CLUSTER shards": "", "= ReplicatedMergeTree": "= MergeTree", "= ReplicatedReplacing": "=           Replacing", "= ReplicatedAggregating": "=           Aggregating"},
-		answers: map[string]string{"ENGINE = MergeTree": "ENGINE = Shared", "ENGINE = Replacing": "ENGINE = Shared", "ENGINE = Aggregating": "ENGINE = Shared"},
-	}).addr)
-}
-
 func fill(t *testing.T, db *clickhouse.DB, now time.Time) (names []string) {
 	for i := range int64(12) {
 		name := fmt.Sprint("prod/db-", i)
@@ -51,7 +42,8 @@ func TestShards(t *testing.T) {
 	engines := clickhousetest.StartShards(t)
 	schema := clickhouse.Schema{Cluster: clickhousetest.ShardsCluster}
 	clickhousetest.RunOnEach(t, engines[1:], clickhouse.Schema{Database: "tidemark", Cluster: schema.Cluster, Sharded: true}.Statements())
-	require.NoError(t, withoutKeeper(t, engines[0]).Apply(t.Context(), schema), "it finds out that there are shards")
+	first, _ := withoutKeeper(t, engines[0], "tidemark", nil)
+	require.NoError(t, first.Apply(t.Context(), schema), "it finds out that there are shards")
 	sharded, single := stacktest.StartOn(t, server.Config{}, engines[0].Address), stacktest.Start(t, server.Config{})
 	now := time.Now().Truncate(recommender.SlotLength)
 	names := fill(t, sharded.DB, now)
@@ -79,7 +71,7 @@ func TestShards(t *testing.T) {
 		revisions, _, err := sharded.DB.Revisions(t.Context(), names[0], now.Add(-time.Hour), time.Now())
 		require.NoError(t, err)
 		require.NotEmpty(t, revisions)
-		problems, err := withoutKeeper(t, engines[0]).Check(t.Context(), schema)
+		problems, err := first.Check(t.Context(), schema)
 		require.NoError(t, err)
 		require.Empty(t, problems)
 		require.ErrorContains(t, sharded.DB.Apply(t.Context(), clickhouse.Schema{HistoryDays: 5}), "add --cluster NAME")

@@ -51,7 +51,7 @@ test-prometheus: engine ## Run the tests that need Prometheus (on the PATH), wit
 test-native: build engine released $(NATIVE_SERVER) ## Run the storage contract, two shards and the migrations against ClickHouse's own TCP server.
 	@export TIDEMARK_NATIVE_CLICKHOUSE=$(NATIVE_SERVER); \
 	  $(call go_test,native) -count=1 ./server/servertest $(ARGS); \
-	  $(call go_test,native) -count=1 ./internal/clickhouse ./internal/e2e/compat -run 'TestShards$$|NativeServer' $(ARGS)
+	  $(call go_test,native) -count=1 ./internal/clickhouse ./internal/e2e/compat -run 'TestShards$$|TestReplication$$|NativeServer' $(ARGS)
 
 .PHONY: test-clickhouse
 test-clickhouse: ## Run the storage contract on your ClickHouse: ADDR=HOST:PORT or a DSN without a database, and CLUSTER=NAME if it is one.

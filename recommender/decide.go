@@ -63,7 +63,7 @@ var corrections = []func(*draft){
 	// What is still below the current size stays there if a scale-down is useless or too uncertain.
 	autoscaledSize, missingData, newService, unknownCache, restartForbidden,
 	// These only tell what else is going on.
-	asleep, crashing, unsizedResources,
+	asleep, crashing, unsizedResources, unlikelyLimit,
 }
 
 // guardrails hold a recommended change back. All are asked, and their order is that of the reasons.

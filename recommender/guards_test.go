@@ -55,6 +55,10 @@ func TestEveryGuardIsNeeded(t *testing.T) {
 		"nearLimit": {policy: policy{Rule: fixed(usual)}, target: has(4, 10, 2), happens: func(h history) {
 			guaranteed(h).NearLimit = []recommender.Signal{{Time: noon, MemoryBytes: 8 * gib}}
 		}},
+		"unlikelyLimit": {policy: policy{Rule: fixed(usual)}, target: has(4, 10, 2), code: "UNLIKELY_LIMIT", happens: func(h history) {
+			kills(guaranteed(h), 64*gib, 1)
+			h.OffersKnown = true
+		}},
 		"changeNotApplied": {policy: policy{Rule: fixed(usual)}, target: usual, code: "CHANGE_NOT_APPLIED", happens: func(h history) {
 			resized(h, has(4, 6, 2), sizes{5 * hour: usual})
 			kills(h, 6*gib, 1)

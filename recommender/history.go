@@ -32,6 +32,11 @@ type History struct {
 	Limits    size.Limits // beside Current
 	NearLimit []Signal    // when memory usage was about to reach the limit, oldest first
 
+	// Offers are the memory limits that agents were told to give the service. With OffersKnown, no signal counts above those and the
+	// limits in Changes.
+	Offers      []Offer
+	OffersKnown bool
+
 	// OlderUsage is the memory usage before the Window, oldest first, for a rule that looks further back. The two highest slots
 	// of each day are enough.
 	OlderUsage []Slot
@@ -82,6 +87,12 @@ type Change struct {
 	Size   size.Size // no replicas: the service was stopped
 	Limits size.Limits
 	Origin Origin
+}
+
+// Offer is a memory limit in a target, and when it first was there.
+type Offer struct {
+	Time        time.Time
+	MemoryBytes int64
 }
 
 // Origin says where a size came from, if the source can tell. It is empty otherwise, and for sizes that an agent applied.

@@ -244,12 +244,38 @@ func (h *History) MemoryAt(signal Signal) int64 {
 	}
 	isPlausible := smallest == 0 || signal.MemoryBytes > smallest && signal.MemoryBytes <= 2*smallest
 	if h.Limits.Known { // a size is recorded when all replicas have it, and one may be several raises ahead
-		isPlausible = signal.MemoryBytes >= leastLimit && (smallest == 0 || signal.MemoryBytes <= maxGrowth*smallest)
+		isPlausible = signal.MemoryBytes >= leastLimit && (smallest == 0 || signal.MemoryBytes <= maxGrowth*smallest && h.mayHaveHad(signal))
 	}
 	if isPlausible {
 		return signal.MemoryBytes
 	}
 	return smallest
+}
+
+// mayHaveHad reports whether the service has had or was offered as much memory as a signal says, by the time of the signal.
+func (h *History) mayHaveHad(signal Signal) bool {
+	covers := func(since time.Time, bytes int64) bool {
+		return since.Before(signal.Time.Add(resizeTime)) && (signal.MemoryBytes <= bytes || nearly(signal.MemoryBytes, bytes))
+	}
+	return !h.OffersKnown || slices.ContainsFunc(h.Offers, func(o Offer) bool { return covers(o.Time, o.MemoryBytes) }) ||
+		slices.ContainsFunc(h.Changes, func(c Change) bool { return covers(c.Time, c.capacity(size.Memory)) })
+}
+
+// unlikelyLimit names a recent signal that counts for less than it says. Its source is at fault, or a rollout to a size that the
+// owner has set does not get beyond its first replica.
+func unlikelyLimit(d *draft) {
+	h := d.history
+	for _, signal := range slices.Backward(h.Signals) {
+		if !h.Limits.Known || h.Now.Sub(signal.Time) > 24*time.Hour {
+			return
+		}
+		if counted := h.MemoryAt(signal); counted > 0 && signal.MemoryBytes > h.capacity(size.Memory) && !h.mayHaveHad(signal) && counted < signal.MemoryBytes {
+			d.remarks = append(d.remarks, Reason{reason.UnlikelyLimit, fmt.Sprintf(
+				"a signal of %s names a limit of %s, which the service has never had, and counts at %s: check its source, and for a rollout that is stuck",
+				Date(signal.Time), Amount(size.Memory, signal.MemoryBytes), Amount(size.Memory, counted))})
+			return
+		}
+	}
 }
 
 // nearly reports whether an amount is within 1 % of another.

@@ -18,6 +18,7 @@ type Role struct {
 var historyTables = []string{
 	"service_allocations", "service_allocation_details", "service_usage", "service_throttling_known", "service_cpu_peaks",
 	"recommendation_signals", "service_advice", "service_group_advice", "service_page_cache", "service_trouble", "service_settings",
+	"signal_discards", "service_recommendation_limits",
 }
 
 // ingestTables are written by a source that reports sizes and usage.
@@ -34,7 +35,9 @@ var serverRole = Role{
 	read: slices.Concat(historyTables, sourceTables, []string{
 		"service_recommendations", "service_recommendation_history", "service_recommendation_records", "service_runs",
 	}),
-	write: slices.Concat(ingestTables, []string{"service_recommendations", "service_recommendation_limits", "service_recommendation_groups", "service_runs"}),
+	write: slices.Concat(ingestTables, []string{
+		"service_recommendations", "service_recommendation_limits", "service_recommendation_groups", "service_runs", "signal_discards",
+	}),
 }
 
 // Roles are all that there are.

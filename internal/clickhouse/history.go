@@ -1,7 +1,6 @@
 package clickhouse
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -27,8 +26,8 @@ const (
 	maxLimitsPerBucket = 8
 	// namesPerQuery bounds the memory of a query.
 	namesPerQuery = 500
-	// longNamesPerQuery is how many of the longest valid names fit into ClickHouse's default max_query_size of 256 KiB.
-	longNamesPerQuery = 200
+	// longNamesPerQuery is how many of the longest valid names fit into maxListBytes.
+	longNamesPerQuery = 100
 )
 
 // hasCPULimit reports whether a CPU limit is known, or shows as throttling.
@@ -62,12 +61,14 @@ func (db *DB) Histories(ctx context.Context, services []string, now time.Time) (
 		if err := reads.Wait(); err != nil {
 			return nil, err
 		}
+		if err := db.vetSignals(ctx, &h, batch); err != nil {
+			return nil, err
+		}
 		limited := slices.DeleteFunc(batch, func(name string) bool { return h.found[name] == nil || !hasCPULimit(h.found[name]) })
 		if err := db.readCPUPeaks(ctx, &h, limited); err != nil {
 			return nil, err
 		}
 	}
-	h.forgetOldChanges()
 	h.finish()
 	return h.found, nil
 }
@@ -161,13 +162,26 @@ func (db *DB) readUsage(ctx context.Context, h *histories, names string) error {
 	return db.readPageCache(ctx, h, names)
 }
 
-// readSizes reads all sizes that the services ever had.
+// readSizes reads the sizes that signals count by, and the one before.
 func (db *DB) readSizes(ctx context.Context, h *histories, names string) error {
-	allocations, err := db.readAllocations(ctx, names)
+	return db.readSizesSince(ctx, h, names, h.now.Add(-signalWindow))
+}
+
+// rowsSince returns the condition for the rows of services from a time on, and for the one before.
+func rowsSince(table, column, names string, begin time.Time) string {
+	return fmt.Sprintf(`service IN ((%[4]s) AS names) AND (%[2]s >= toDateTime(%[3]d) OR
+		(service, %[2]s) IN (SELECT service, max(%[2]s) FROM %[1]s WHERE service IN names AND %[2]s < toDateTime(%[3]d) GROUP BY service))`,
+		table, column, max(0, begin.Unix()), names)
+}
+
+// readSizesSince reads the size that the services had at a time, and up to maxChanges of the latest ones.
+func (db *DB) readSizesSince(ctx context.Context, h *histories, names string, begin time.Time) error {
+	allocations, err := db.readAllocations(ctx, names, begin)
 	if err != nil {
 		return err
 	}
-	found, err := db.readDetails(ctx, "service IN ("+names+")", "")
+	where := rowsSince(db.table("service_allocation_details"), "updated_at", names, begin)
+	found, err := db.readDetails(ctx, where, fmt.Sprint("LIMIT ", maxChanges, " BY service"))
 	if err != nil {
 		return err
 	}
@@ -186,8 +200,8 @@ func (db *DB) readSizes(ctx context.Context, h *histories, names string) error {
 	return nil
 }
 
-// readAllocations returns the rows of each service, oldest first. Only the newest is sure to have its labels.
-func (db *DB) readAllocations(ctx context.Context, names string) ([]allocation, error) {
+// readAllocations returns the rows of each service, oldest first. Only the newest has its labels.
+func (db *DB) readAllocations(ctx context.Context, names string, begin time.Time) ([]allocation, error) {
 	var (
 		allocations             []allocation
 		service                 proto.ColStr
@@ -196,29 +210,20 @@ func (db *DB) readAllocations(ctx context.Context, names string) ([]allocation, 
 		updated, since, arrived proto.ColInt64
 	)
 	labels := proto.NewMap(new(proto.ColStr), new(proto.ColStr))
-	sql := fmt.Sprintf("SELECT %s FROM %s WHERE service IN (%s) ORDER BY service, since, arrived_at, updated_at",
-		allocationColumns, db.table("service_allocations"), names)
+	table := db.table("service_allocations")
+	sql := fmt.Sprintf("SELECT %s FROM %s WHERE %s ORDER BY service DESC, since DESC, arrived_at DESC, updated_at DESC LIMIT %d BY service",
+		allocationColumns, table, rowsSince(table, "since", names, begin), maxChanges)
 	err := db.query(ctx, sql, func(i int) {
 		a := allocation{
 			service: service.Row(i), cpu: cpu[i], memory: memory[i], replicas: replicas[i], updated: updated[i], since: since[i], arrived: arrived[i],
 		}
-		if i+1 == service.Rows() || !bytes.Equal(service.RowBytes(i), service.RowBytes(i+1)) {
+		if len(allocations) == 0 || allocations[len(allocations)-1].service != a.service {
 			a.labels = labels.Row(i)
 		}
 		allocations = append(allocations, a)
 	}, &service, &cpu, &memory, &replicas, labels, &updated, &since, &arrived)
+	slices.Reverse(allocations)
 	return allocations, err
-}
-
-// forgetOldChanges keeps the sizes that signals count by, and the one before.
-func (h *histories) forgetOldChanges() {
-	begin := h.now.Add(-signalWindow)
-	for _, history := range h.found {
-		for len(history.Changes) > 1 && !history.Changes[1].Time.After(begin) {
-			history.Changes = history.Changes[1:]
-		}
-		history.Changes = history.Changes[max(0, len(history.Changes)-maxChanges):]
-	}
 }
 
 // readSignals reads one signal for each minute of the last day, and one for each slot before, as some services refuse requests

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
@@ -34,6 +35,21 @@ func (db *DB) NewestSizes(ctx context.Context, names []string) (map[string]model
 		found[service.Name] = service
 	}
 	return only(names, found), err
+}
+
+// SizesSince returns the size that each of the named services had at a time, and the later ones, oldest first.
+func (db *DB) SizesSince(ctx context.Context, names []string, begin time.Time) (map[string][]recommender.Change, error) {
+	h := histories{now: time.Now(), found: map[string]*model.History{}}
+	for batch := range slices.Chunk(validNames(names), longNamesPerQuery) {
+		if err := db.readSizesSince(ctx, &h, quoteTexts(batch), begin); err != nil {
+			return nil, err
+		}
+	}
+	changes := make(map[string][]recommender.Change, len(h.found))
+	for service, history := range h.found {
+		changes[service] = history.Changes
+	}
+	return changes, nil
 }
 
 // ListSizes returns a page of Services, ordered by name and starting after the given one. Only the last page is short.

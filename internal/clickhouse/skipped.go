@@ -69,3 +69,12 @@ func describeServices(example string, count int) string {
 	}
 	return text
 }
+
+// SignalKinds returns the metrics that the tables take for signals, or none if the user may not see the view that names them.
+func (db *DB) SignalKinds(ctx context.Context) (kinds []string, err error) {
+	found, err := db.inspect(ctx)
+	for kind := range strings.SplitSeq(found.signalKinds(), ", ") {
+		kinds = append(kinds, strings.Trim(kind, "'"))
+	}
+	return kinds, err
+}

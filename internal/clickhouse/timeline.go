@@ -25,7 +25,8 @@ const (
 func (db *DB) Sizes(ctx context.Context, service string, now time.Time) (*model.History, error) {
 	h := histories{now: now, found: map[string]*model.History{}}
 	name := quoteText(service)
-	err := cmp.Or(db.readSizes(ctx, &h, name), db.readSettings(ctx, &h, name), db.readTrouble(ctx, &h, name))
+	err := cmp.Or(db.readSizesSince(ctx, &h, name, time.Time{}), db.readSettings(ctx, &h, name), db.readTrouble(ctx, &h, name),
+		db.vetSignals(ctx, &h, []string{service}), db.readOffers(ctx, &h, []string{service}))
 	h.finish()
 	return h.history([]byte(service)), err
 }
@@ -102,8 +103,15 @@ func (db *DB) SignalsOf(ctx context.Context, service string, start, end time.Tim
 		s.Kill, s.Metric, s.Replica = s.Metric == model.MetricMemoryKill, model.ValidText(s.Metric, model.MaxNameLength), model.ValidText(s.Replica, model.MaxNameLength)
 		signals = append(signals, s)
 	}, &s.Time, &s.Metric, &s.Replica, &s.MemoryBytes)
+	cut = len(signals) == maxSignals
+	if err == nil && len(signals) > 0 {
+		var discarded discards
+		discarded, err = db.readDiscards(ctx, []string{service}, start)
+		err = new(histories).tolerate("signal_discards", err)
+		signals = slices.DeleteFunc(signals, func(s Signal) bool { return discarded.cover(service, s.Time) })
+	}
 	slices.SortFunc(signals, func(a, b Signal) int {
 		return cmp.Or(a.Time.Compare(b.Time), cmp.Compare(a.Metric, b.Metric), cmp.Compare(a.Replica, b.Replica))
 	})
-	return signals, len(signals) == maxSignals, err
+	return signals, cut, err
 }

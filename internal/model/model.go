@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
@@ -43,6 +44,27 @@ func MainService(service string, workload *tidemarkv1.Workload) (main string, is
 		return service, false
 	}
 	return strings.CutSuffix(service, ":"+workload.GetContainer())
+}
+
+// Tenant returns the part of a service's name before the first slash, or "" if it has none.
+func Tenant(service string) string { return service[:max(0, strings.IndexByte(service, '/'))] }
+
+// MayApply reports whether an agent in a cluster may act on a recommendation for a workload in a namespace. If the agent does not
+// know the name of its cluster, that is empty.
+//
+// Any source may leave the cluster out, also that of another cluster. Such a service therefore counts only if its tenant is this
+// cluster or that namespace, as tokens are scoped to tenants.
+func MayApply(r *tidemarkv1.Recommendation, cluster, namespace string) bool {
+	switch named, tenant := r.GetWorkload().GetCluster(), Tenant(r.GetService()); {
+	case r == nil || HasReason(r, reason.WorkloadTaken):
+		return false
+	case cluster == "":
+		return true
+	case named != "":
+		return named == cluster
+	default:
+		return tenant == cluster || tenant == namespace
+	}
 }
 
 // SameWorkload reports whether two sources may mean the same workload. A cluster or UID that one of them does not know matches any.

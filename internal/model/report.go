@@ -16,6 +16,11 @@ func ScalesDown(r *tidemarkv1.Recommendation) bool {
 		target.GetReplicas() > 0 && target.GetReplicas() < current.GetReplicas()
 }
 
+// HasReason reports whether one of a recommendation's reasons has a code.
+func HasReason(r *tidemarkv1.Recommendation, code string) bool {
+	return slices.ContainsFunc(r.GetReasons(), func(why *tidemarkv1.Reason) bool { return why.GetCode() == code })
+}
+
 // IsRescue is reason.IsRescue for a recommendation. Its triggers play no part: any evaluation may find an OOM kill, and one that a
 // signal has triggered may add memory for an ordinary reason.
 func IsRescue(r *tidemarkv1.Recommendation) bool {
@@ -27,7 +32,7 @@ func IsRescue(r *tidemarkv1.Recommendation) bool {
 func BrakedSizes(r *tidemarkv1.Recommendation) (current, target size.Size) {
 	current, target = SizeWithGroups(r), SizeFromAPI(r.GetTarget())
 	target.Replicas += current.Replicas - int64(r.GetCurrent().GetReplicas()) - lostGroupReplicas(r)
-	if slices.ContainsFunc(r.GetReasons(), func(why *tidemarkv1.Reason) bool { return why.GetCode() == reason.FollowsLoad }) {
+	if HasReason(r, reason.FollowsLoad) {
 		current.CPUMillis, target.CPUMillis = 0, 0
 	}
 	return current, target

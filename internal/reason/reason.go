@@ -79,6 +79,9 @@ const (
 	SettingTooSmall    = "SETTING_TOO_SMALL"    // The engine runs out of memory within a setting that does not follow the limit.
 	InitContainerFails = "INIT_CONTAINER_FAILS" // An init container is OOM-killed or keeps crashing, so a pod does not start.
 	NameCollision      = "NAME_COLLISION"       // Several workloads map to the service.
+	WorkloadTaken      = "WORKLOAD_TAKEN"       // Another service already is the service's workload. It comes with `NAME_COLLISION`.
+	UnlikelyLimit      = "UNLIKELY_LIMIT"       // A signal of the last day names a memory limit that the service has neither had nor been offered.
+	RowsMissing        = "ROWS_MISSING"         // The tables have suddenly lost the service, together with most of the fleet.
 	PolicyUncertain    = "POLICY_UNCERTAIN"     // Labels are missing or the name fits no pattern, so the policy may be the wrong one.
 	HoldInvalid        = "HOLD_INVALID"         // The label `tidemark.dev/hold-until` is not a date, and holds until it is corrected.
 	LabelsDropped      = "LABELS_DROPPED"       // Some labels are ignored, as they are too large or not UTF-8.

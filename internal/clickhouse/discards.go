@@ -1,0 +1,112 @@
+package clickhouse
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/recommender"
+)
+
+// This file has what keeps the signals of a faulty source from counting.
+
+// CountSignals returns how many signals each service has from start to end, discarded ones included.
+func (db *DB) CountSignals(ctx context.Context, start, end time.Time) (map[string]int64, error) {
+	var (
+		counts  = map[string]int64{}
+		service string
+		count   uint64
+	)
+	sql := fmt.Sprintf("SELECT service, uniqExact(ts, replica, metric_name) FROM %s WHERE toUnixTimestamp64Milli(ts) BETWEEN %d AND %d GROUP BY service",
+		db.table("recommendation_signals"), start.UnixMilli(), end.UnixMilli())
+	return counts, db.scan(ctx, sql, func() { counts[service] = int64(count) }, &service, &count)
+}
+
+// DiscardSignals makes reads leave out the signals that services have from start to end.
+func (db *DB) DiscardSignals(ctx context.Context, services []string, start, end time.Time) error {
+	var rows [][]any
+	for _, service := range services {
+		rows = append(rows, []any{service, start, end})
+	}
+	return db.insertRows(ctx, "signal_discards", "service, start_time, end_time", rows)
+}
+
+type period struct{ start, end time.Time }
+
+// discards holds the periods whose signals do not count, by service.
+type discards map[string][]period
+
+func (d discards) cover(service string, at time.Time) bool {
+	return slices.ContainsFunc(d[service], func(p period) bool { return !at.Before(p.start) && !at.After(p.end) })
+}
+
+func (db *DB) readDiscards(ctx context.Context, services []string, since time.Time) (discards, error) {
+	var (
+		found   = discards{}
+		service string
+		p       period
+	)
+	sql := fmt.Sprintf("SELECT service, start_time, end_time FROM %s WHERE %s AND end_time >= toDateTime(%d)",
+		db.table("signal_discards"), oneOf(services), max(0, since.Unix()))
+	return found, db.scan(ctx, sql, func() { found[service] = append(found[service], p) }, &service, &p.start, &p.end)
+}
+
+// vetSignals drops the discarded signals of services. It reads what was offered to those with a signal above their limit, as only
+// then that makes a difference.
+func (db *DB) vetSignals(ctx context.Context, h *histories, services []string) error {
+	services = slices.DeleteFunc(slices.Clone(services), func(service string) bool {
+		history := h.found[service]
+		return history == nil || len(history.Signals)+len(history.NearLimit)+len(history.Trouble) == 0
+	})
+	if len(services) == 0 {
+		return nil
+	}
+	discarded, err := db.readDiscards(ctx, services, h.now.Add(-signalWindow))
+	if err := h.tolerate("signal_discards", err); err != nil {
+		return err
+	}
+	for service := range discarded {
+		history := h.found[service]
+		isDiscarded := func(s recommender.Signal) bool { return discarded.cover(service, s.Time) }
+		history.Signals, history.NearLimit = slices.DeleteFunc(history.Signals, isDiscarded), slices.DeleteFunc(history.NearLimit, isDiscarded)
+		history.Trouble = slices.DeleteFunc(history.Trouble, func(t recommender.Trouble) bool { return discarded.cover(service, t.Time) })
+	}
+	return db.readOffers(ctx, h, slices.DeleteFunc(services, func(service string) bool { return !needsOffers(h.found[service]) }))
+}
+
+// needsOffers reports whether a signal of a service would count for less if nothing had been offered.
+func needsOffers(h *model.History) bool {
+	strict := h.History
+	strict.OffersKnown = true
+	isCut := func(s recommender.Signal) bool {
+		return s.MemoryBytes > unknownLimit && strict.MemoryAt(s) < s.MemoryBytes
+	}
+	return h.Limits.Known && (slices.ContainsFunc(h.Signals, isCut) || slices.ContainsFunc(h.NearLimit, isCut) ||
+		slices.ContainsFunc(h.Trouble, func(t recommender.Trouble) bool {
+			return t.Kind == recommender.TroubleThrashing && isCut(recommender.Signal{Time: t.Time, MemoryBytes: t.MemoryBytes})
+		}))
+}
+
+// readOffers reads the memory limits of past targets. If the table is forbidden, the offers stay unknown.
+func (db *DB) readOffers(ctx context.Context, h *histories, services []string) error {
+	if len(services) == 0 {
+		return nil
+	}
+	var (
+		service string
+		offer   recommender.Offer
+	)
+	sql := fmt.Sprintf(`SELECT service, min(written_at), toInt64(assumeNotNull(target_memory_limit_bytes)) AS bytes FROM %s
+		WHERE %s AND written_at >= toDateTime(%d) AND target_memory_limit_bytes > current_memory_limit_bytes GROUP BY service, bytes`,
+		db.table("service_recommendation_limits"), oneOf(services), h.now.Add(-signalWindow).Unix())
+	err := db.scan(ctx, sql, func() {
+		history := h.history([]byte(service))
+		history.Offers = append(history.Offers, offer)
+	}, &service, &offer.Time, &offer.MemoryBytes)
+	for _, service := range services {
+		h.history([]byte(service)).OffersKnown = err == nil
+	}
+	return h.tolerate("service_recommendation_limits", err)
+}

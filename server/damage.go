@@ -53,6 +53,9 @@ func (s *Server) checkDamage(ctx context.Context) error {
 			s.damage.holdUntil = time.Now().Add(model.MaxSilence)
 			s.worker.BlockScaleDowns(dataLost)
 			s.worker.EnforceHolds()
+			if s.ingest != nil {
+				s.ingest.ForgetSizes()
+			}
 		}
 	}
 	s.damage.tables = found

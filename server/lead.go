@@ -15,9 +15,9 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/server/queue"
-	"github.com/tidemark-project/tidemark/server/state"
 	"github.com/tidemark-project/tidemark/server/worker"
 )
 
@@ -207,7 +207,7 @@ func (s *Server) knows(service model.Service) bool {
 }
 
 func matches(latest *tidemarkv1.Recommendation, service model.Service) bool {
-	collides := len(latest.GetReasons()) > 0 && latest.GetReasons()[0].GetCode() == state.ReasonNameCollision
+	collides := model.HasReason(latest, reason.NameCollision) && !model.HasReason(latest, reason.WorkloadTaken)
 	return model.SizeFromAPI(latest.GetCurrent()) == service.Size && model.LimitsFromAPI(latest.GetCurrentLimits()) == service.Limits &&
 		maps.Equal(latest.GetLabels(), service.Labels) && proto.Equal(latest.GetWorkload(), service.Workload) && collides == (service.Conflict != "")
 }

@@ -164,8 +164,9 @@ func (l lease) Held() bool { return l.server.leaseHeld() }
 func (s *Server) register(servers ...*grpc.Server) {
 	runs := &api.Runs{Table: s.tables, Lease: lease{s}}
 	var ingest tidemarkv1.IngestServiceServer = tidemarkv1.UnimplementedIngestServiceServer{}
+	var signals tidemarkv1.SignalServiceServer = tidemarkv1.UnimplementedSignalServiceServer{}
 	if s.ingest != nil {
-		ingest = s.ingest
+		ingest, signals = s.ingest, s.ingest
 	}
 	var history tidemarkv1.HistoryServiceServer = tidemarkv1.UnimplementedHistoryServiceServer{}
 	if s.history != nil {
@@ -180,6 +181,7 @@ func (s *Server) register(servers ...*grpc.Server) {
 		tidemarkv1.RegisterPolicyServiceServer(server, &api.Policy{File: s.policyFile.Load, Policies: s.policies.Load, State: s.state})
 		tidemarkv1.RegisterHistoryServiceServer(server, history)
 		tidemarkv1.RegisterIngestServiceServer(server, ingest)
+		tidemarkv1.RegisterSignalServiceServer(server, signals)
 		healthpb.RegisterHealthServer(server, s.health)
 		reflection.Register(server)
 	}

@@ -20,6 +20,7 @@ import (
 	"github.com/tidemark-project/tidemark/server/internal/scope"
 	"github.com/tidemark-project/tidemark/server/queue"
 	"github.com/tidemark-project/tidemark/server/state"
+	"github.com/tidemark-project/tidemark/server/worker"
 )
 
 const (
@@ -134,10 +135,12 @@ func (s *Server) readComponents(ctx context.Context) {
 	}
 }
 
-// recheckAlerts evaluates the services that are being killed, crash or thrash. No signal says when that is over.
+// recheckAlerts evaluates the services that are being killed, crash or thrash, and those that wait for another service to go.
+// No signal says when that is over.
 func (s *Server) recheckAlerts(context.Context) {
+	codes := []string{reason.CrashLoop, reason.ChangeNotApplied, reason.Crashing, reason.ThrashingCap, reason.NameCollision}
 	for _, alert := range s.state.Alerts() {
-		if slices.Contains([]string{reason.CrashLoop, reason.ChangeNotApplied, reason.Crashing, reason.ThrashingCap}, alert.Code) {
+		if slices.Contains(codes, alert.Code) {
 			s.enqueue(queue.Periodic, alert.Service)
 		}
 	}
@@ -176,6 +179,7 @@ var (
 		reason.InitContainerFails: "a pod cannot start",
 		reason.SettingTooSmall:    "out of memory within its setting",
 		reason.ThrashingCap:       "thrashing",
+		reason.RowsMissing:        "missing from the tables",
 	}
 	warningTitles = map[string]string{
 		reason.HoldInvalid:     "held by an invalid label",
@@ -184,6 +188,7 @@ var (
 		reason.RepeatedCrashes: "repeated crashes",
 		reason.Evicted:         "evicted",
 		reason.Constrained:     "constrained",
+		reason.UnlikelyLimit:   "unlikely signal",
 	}
 )
 
@@ -220,7 +225,7 @@ func (s *Server) status() api.Status {
 		own = append(own, "evaluations wait for ClickHouse: "+outage.Error())
 	}
 	status := s.statusOf(own, s.state, s.queue.Stats(), &s.components)
-	status.Warnings, status.Rate = slices.Concat(input, status.Warnings), s.worker.Metrics.Rate()
+	status.Warnings, status.Rate = slices.Concat(input, s.ignoredInput(nil), status.Warnings), s.worker.Metrics.Rate()
 	return status
 }
 
@@ -236,7 +241,17 @@ func (s *Server) scopedStatus(ctx context.Context, services *state.State, stats 
 	if s.worker.Outage() != nil {
 		own = append(own, "evaluations wait for ClickHouse: "+detailsHidden)
 	}
-	return s.statusOf(own, services, stats, s.components.Within(scope.FromContext(ctx)))
+	tenants := scope.FromContext(ctx)
+	status := s.statusOf(own, services, stats, s.components.Within(tenants))
+	status.Warnings = append(s.ignoredInput(tenants), status.Warnings...)
+	return status
+}
+
+func (s *Server) ignoredInput(tenants *scope.Scope) []string {
+	if s.ingest == nil {
+		return nil
+	}
+	return s.ingest.Warnings(tenants)
 }
 
 // statusOf adds the problems of some services and components to the server's own.
@@ -250,6 +265,7 @@ func (s *Server) statusOf(texts []string, services *state.State, stats queue.Sta
 	if count, service, failure := services.FailedChanges(); count > 0 {
 		texts = append(texts, fmt.Sprintf("agents could not change %d services, such as %s: %s", count, service, failure))
 	}
+	texts = append(texts, worker.DescribeMassRescues(float64(s.config.Brake), services.Summaries())...)
 	if oldest := stats.Urgent.Oldest; !oldest.IsZero() && time.Since(oldest) > longWait {
 		texts = append(texts, fmt.Sprintf("a signal has waited for %s", time.Since(oldest).Round(time.Second)))
 	}

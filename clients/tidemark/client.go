@@ -25,7 +25,8 @@ const retries = `{"methodConfig": [{
 	"name": [
 		{"service": "tidemark.v1.RecommendationService"}, {"service": "tidemark.v1.QueueService"},
 		{"service": "tidemark.v1.RunService"}, {"service": "tidemark.v1.IngestService"}, {"service": "tidemark.v1.PolicyService"},
-		{"service": "tidemark.v1.FleetService"}, {"service": "tidemark.v1.HistoryService"}, {"service": "tidemark.v1.CallerService"}
+		{"service": "tidemark.v1.FleetService"}, {"service": "tidemark.v1.HistoryService"}, {"service": "tidemark.v1.CallerService"},
+		{"service": "tidemark.v1.SignalService"}
 	],
 	"retryPolicy": {
 		"maxAttempts": 5, "initialBackoff": "0.2s", "maxBackoff": "2s", "backoffMultiplier": 2,
@@ -43,6 +44,7 @@ type Client struct {
 	tidemarkv1.FleetServiceClient
 	tidemarkv1.HistoryServiceClient
 	tidemarkv1.CallerServiceClient
+	tidemarkv1.SignalServiceClient
 
 	conn *grpc.ClientConn
 }
@@ -78,6 +80,7 @@ func FromConn(conn *grpc.ClientConn) *Client {
 		FleetServiceClient:          tidemarkv1.NewFleetServiceClient(conn),
 		HistoryServiceClient:        tidemarkv1.NewHistoryServiceClient(conn),
 		CallerServiceClient:         tidemarkv1.NewCallerServiceClient(conn),
+		SignalServiceClient:         tidemarkv1.NewSignalServiceClient(conn),
 		conn:                        conn,
 	}
 }

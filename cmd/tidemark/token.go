@@ -20,6 +20,7 @@ type tokenCmd struct {
 
 	Tenant            []string `sep:"none" placeholder:"NAME,..." help:"Restrict the token to the services of these tenants. A tenant is the part of a service's name before the first slash."`
 	WorkloadNamespace []string `sep:"none" placeholder:"NAME,..." help:"Namespaces in which a source with --tenant may report workloads, or * for any. By default the names of the tenants."`
+	WorkloadCluster   []string `sep:"none" placeholder:"NAME,..." help:"Clusters in which it may report workloads, or * for any. By default any, but with --workload-namespace '*' those that the tenants are named after."`
 	WriteSecret       string   `type:"path" placeholder:"FILE" help:"Write the token to this new file, for the caller's --token-file, instead of printing it."`
 	AppendLine        string   `type:"path" placeholder:"FILE" help:"Append the token's line to this file, for the server's --tokens, instead of printing it."`
 }
@@ -31,7 +32,7 @@ func (*tokenCmd) Help() string {
   viewer    reads and watches, and may run evaluate and explain
   source    also writes sizes and usage, queues evaluations and runs schedules
   agent     what a viewer may, and reports the changes that it applied
-  operator  all of these, and delete
+  operator  all of these, delete and discard
 
 Example:
 
@@ -41,7 +42,9 @@ Example:
 // Run prints or writes a new token, and the line by which a server accepts it.
 func (c *tokenCmd) Run(stdout io.Writer) error {
 	token := rand.Text()
-	line, err := auth.Grant{Name: c.Name, Role: c.Role, Tenants: splitNames(c.Tenant), Namespaces: splitNames(c.WorkloadNamespace)}.Line(token)
+	line, err := auth.Grant{
+		Name: c.Name, Role: c.Role, Tenants: splitNames(c.Tenant), Namespaces: splitNames(c.WorkloadNamespace), Clusters: splitNames(c.WorkloadCluster),
+	}.Line(token)
 	if err != nil {
 		return err
 	}

@@ -29,7 +29,7 @@ const (
 // Config says which cluster a relay works in.
 type Config struct {
 	Cluster     *rest.Config
-	ClusterName string           // services that name another cluster are ignored
+	ClusterName string           // see model.MayApply
 	Namespaces  []string         // default: all
 	Monitor     *monitor.Monitor // may be nil
 	Logger      *slog.Logger
@@ -81,7 +81,7 @@ func (s *Services) Latest(service string) *tidemarkv1.Recommendation {
 
 // Put replaces the recommendation of a service, and reports whether it is for a workload of this cluster. Nil removes the service.
 func (s *Services) Put(service string, r *tidemarkv1.Recommendation) bool {
-	if w := r.GetWorkload(); w.GetName() == "" || w.GetCluster() != "" && w.GetCluster() != s.cluster {
+	if w := r.GetWorkload(); w.GetName() == "" || w.GetCluster() != "" && s.cluster == "" || !model.MayApply(r, s.cluster, w.GetNamespace()) {
 		s.store.Delete(service)
 		return false
 	}
@@ -95,6 +95,11 @@ func (s *Services) Of(w Workload) ([]*tidemarkv1.Recommendation, error) {
 	if len(found) == 0 {
 		return nil, fmt.Errorf("Tidemark has no recommendation for the %s: check that a source reports it, "+
 			"and the agent's --cluster-name, --service, --selector and token", w)
+	}
+	// Any source can leave the cluster out, so that must not take the workload from a service that names it.
+	isUnnamed := func(r *tidemarkv1.Recommendation) bool { return r.GetWorkload().GetCluster() == "" }
+	if named := slices.DeleteFunc(slices.Clone(found), isUnnamed); len(named) > 0 {
+		found = named
 	}
 	main, _ := model.MainService(found[0].GetService(), found[0].GetWorkload())
 	for _, r := range found {

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/server/api"
@@ -68,6 +69,7 @@ var rights = map[string]right{
 	tidemarkv1.IngestService_WriteSizes_FullMethodName:                   {[]Role{Source, Operator}, anyScope},
 	tidemarkv1.IngestService_ListSizes_FullMethodName:                    {Roles, anyScope},
 	tidemarkv1.IngestService_ReportComponent_FullMethodName:              {[]Role{Source, Agent, Operator}, anyScope},
+	tidemarkv1.SignalService_DiscardSignals_FullMethodName:               {[]Role{Operator}, anyScope},
 	tidemarkv1.PolicyService_GetPolicy_FullMethodName:                    {Roles, unscopedOnly},
 	tidemarkv1.PolicyService_GetServicePolicy_FullMethodName:             {Roles, anyScope},
 	tidemarkv1.FleetService_SearchServices_FullMethodName:                {Roles, anyScope},
@@ -86,6 +88,7 @@ const healthPrefix = "/grpc.health.v1.Health/"
 var changes = []string{
 	tidemarkv1.RecommendationService_ReportScaling_FullMethodName,
 	tidemarkv1.RecommendationService_DeleteService_FullMethodName,
+	tidemarkv1.SignalService_DiscardSignals_FullMethodName,
 }
 
 // scopeHeader records the scope with which a call began. It is forwarded to the leader, and can only make a call fail.
@@ -200,12 +203,21 @@ func LogChanges(log *slog.Logger) grpc.UnaryServerInterceptor {
 		response, err := handler(ctx, request)
 		if slices.Contains(changes, info.FullMethod) && status.Code(err) != codes.InvalidArgument { // agents check their role that way
 			who, _ := ctx.Value(callerKey{}).(caller)
-			service := ""
-			if named, ok := request.(interface{ GetService() string }); ok {
-				service = named.GetService()
-			}
-			log.Info("write request", "method", info.FullMethod, "caller", who.name, "service", service, "code", status.Code(err))
+			log.Info("write request", slices.Concat([]any{"method", info.FullMethod, "caller", who.name}, subjectOf(request), []any{"code", status.Code(err)})...)
 		}
 		return response, err
+	}
+}
+
+// subjectOf returns the attributes that say in the log what a request changes.
+func subjectOf(request any) []any {
+	switch r := request.(type) {
+	case *tidemarkv1.DiscardSignalsRequest:
+		end := cmp.Or(r.GetEndTime(), timestamppb.Now())
+		return []any{"services", strings.Join(r.GetServices(), " "), "start", r.GetStartTime().AsTime(), "end", end.AsTime(), "dry_run", r.GetDryRun()}
+	case interface{ GetService() string }:
+		return []any{"service", r.GetService()}
+	default:
+		return nil
 	}
 }

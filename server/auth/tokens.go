@@ -27,7 +27,7 @@ type Callers struct {
 }
 
 // Load reads a file of callers. Each line has a name, a role and the SHA-256 of a token in hexadecimal, and may go on with
-// tenants=a,b and namespaces=c,d. A word that begins with # starts a comment.
+// tenants=a,b, namespaces=c,d and clusters=e,f. A word that begins with # starts a comment.
 func Load(path string) (*Callers, error) {
 	c := &Callers{path: path}
 	return c, c.Reload()
@@ -127,7 +127,7 @@ func parseLine(line string) (hash tokenHash, who caller, err error) {
 var spacedSeparator = regexp.MustCompile(` ?([,=]) ?`)
 
 func parseScope(text string) (*scope.Scope, error) {
-	var tenants, namespaces []string
+	var tenants, namespaces, clusters []string
 	for option := range strings.FieldsSeq(spacedSeparator.ReplaceAllString(text, "$1")) {
 		key, list, _ := strings.Cut(option, "=")
 		switch strings.ToLower(key) {
@@ -135,11 +135,13 @@ func parseScope(text string) (*scope.Scope, error) {
 			tenants = append(tenants, strings.Split(list, ",")...)
 		case "namespaces", "namespace":
 			namespaces = append(namespaces, strings.Split(list, ",")...)
+		case "clusters", "cluster":
+			clusters = append(clusters, strings.Split(list, ",")...)
 		default:
-			return nil, errors.New("unknown text after the hash: write tenants=a,b or namespaces=a,b, or begin a comment with #")
+			return nil, errors.New("unknown text after the hash: write tenants=a,b, namespaces=a,b or clusters=a,b, or begin a comment with #")
 		}
 	}
-	return scope.New(tenants, namespaces)
+	return scope.New(tenants, namespaces, clusters...)
 }
 
 // Grant says what the holder of a token may do.
@@ -148,6 +150,7 @@ type Grant struct {
 	Role       Role
 	Tenants    []string // all if empty
 	Namespaces []string // of the tenants' workloads; by default the names of the tenants
+	Clusters   []string // of those workloads; by default any, or with the namespace "*" those that the tenants are named after
 }
 
 // Line returns the line for a token in the file that Load reads.
@@ -156,14 +159,17 @@ func (g Grant) Line(token string) (string, error) {
 		return "", fmt.Errorf("%.40q is not a valid name: write one word that does not begin with #, such as ci-deploy", g.Name)
 	}
 	line := fmt.Sprintf("%s %s %x", g.Name, g.Role, sha256.Sum256([]byte(token)))
-	if len(g.Tenants)+len(g.Namespaces) > 0 {
-		if _, err := scope.New(g.Tenants, g.Namespaces); err != nil {
+	if len(g.Tenants)+len(g.Namespaces)+len(g.Clusters) > 0 {
+		if _, err := scope.New(g.Tenants, g.Namespaces, g.Clusters...); err != nil {
 			return "", err
 		}
 		line += " tenants=" + strings.Join(g.Tenants, ",")
 	}
 	if len(g.Namespaces) > 0 {
 		line += " namespaces=" + strings.Join(g.Namespaces, ",")
+	}
+	if len(g.Clusters) > 0 {
+		line += " clusters=" + strings.Join(g.Clusters, ",")
 	}
 	_, _, err := parseLine(line)
 	return line, err

@@ -36,13 +36,14 @@ type State struct {
 
 	mu        sync.Mutex // guards all below
 	records   map[string]*record
-	summaries []*summary.Summary // of the records that are not deleted
-	names     []string           // of the records, sorted; nil when they have changed
-	log       []change           // by revision; only the newest change of a service counts
-	revision  int64              // of the newest change
-	began     int64              // the newest revision when the server began; tells servers apart in resume tokens
-	forgotten int64              // revision of the newest deletion that is no longer remembered
-	compacted time.Time          // when the log was
+	summaries []*summary.Summary  // of the records that are not deleted
+	claims    map[string][]*claim // of those records by path, oldest first
+	names     []string            // of the records, sorted; nil when they have changed
+	log       []change            // by revision; only the newest change of a service counts
+	revision  int64               // of the newest change
+	began     int64               // the newest revision when the server began; tells servers apart in resume tokens
+	forgotten int64               // revision of the newest deletion that is no longer remembered
+	compacted time.Time           // when the log was
 	changed   chan struct{}
 	watchers  int
 	evaluated int   // records that are neither pending nor deleted
@@ -64,7 +65,8 @@ type record struct {
 	pending    bool      // known, and not evaluated yet: watchers are not told
 	signal     time.Time // arrival of the newest signal that the latest evaluation has seen
 	summary    *summary.Summary
-	index      int // in State.summaries, unless it is deleted
+	claim      *claim // nil if it is deleted
+	index      int    // in State.summaries, unless it is deleted
 }
 
 type change struct {
@@ -84,7 +86,7 @@ type Answer struct {
 func New(save func(context.Context, []storage.Change) error) *State {
 	return &State{
 		save: save, writing: make(chan struct{}, 1), id: rand.Text()[:8],
-		records: map[string]*record{}, changed: make(chan struct{}), unsaved: map[string]bool{},
+		records: map[string]*record{}, claims: map[string][]*claim{}, changed: make(chan struct{}), unsaved: map[string]bool{},
 	}
 }
 
@@ -132,6 +134,7 @@ func (s *State) Add(services []storage.Service) {
 		}
 		s.records[service.Name] = added
 		s.addSummary(added)
+		s.setClaim(added, newClaim(service.Name, service.Workload))
 	}
 }
 
@@ -307,9 +310,12 @@ func (s *State) replace(c storage.Change) *record {
 		encoded: c.Encoded, revision: revision, relabelled: revision, deleted: c.Deleted,
 		summary: summary.New(c.Recommendation, c.Encoded, old.summary.Evaluation), index: old.index,
 		changing: isChanging(c.Recommendation), scaleDown: old.scaleDown.next(c.Recommendation, c.Deleted),
-		signal: old.signal, amended: old.amended,
+		signal: old.signal, amended: old.amended, claim: old.claim,
 	}
 	s.records[service] = r
+	if !r.deleted {
+		s.setClaim(r, newClaim(service, c.Recommendation.GetWorkload()))
+	}
 	switch {
 	case old.deleted && !r.deleted:
 		s.addSummary(r)
@@ -426,6 +432,14 @@ func (s *State) Has(service string) bool {
 	defer s.mu.Unlock()
 	r := s.records[service]
 	return r != nil && !r.deleted
+}
+
+// HasReason reports whether the latest recommendation of a service has a reason with the code.
+func (s *State) HasReason(service, code string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	r := s.records[service]
+	return r != nil && !r.deleted && r.summary.HasReason(code)
 }
 
 // HasSeen reports whether the latest evaluation of a service took into account what had arrived by then.

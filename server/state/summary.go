@@ -45,7 +45,21 @@ func (s *State) removeSummary(r *record) {
 	s.summaries[r.index] = s.summaries[last]
 	s.records[s.summaries[last].Service].index = r.index
 	s.summaries = slices.Delete(s.summaries, last, last+1)
+	s.setClaim(r, nil)
 	s.names = nil
+}
+
+// ForgetRescues stops counting the rescues that services have had, as their signals have been discarded.
+func (s *State) ForgetRescues(services []string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, service := range services {
+		if r := s.records[service]; r != nil && !r.deleted {
+			next := *r.summary
+			next.Rescued = 0
+			r.summary, s.summaries[r.index] = &next, &next
+		}
+	}
 }
 
 // Subset returns a read-only snapshot of some services, for counts and alerts.

@@ -15,8 +15,6 @@ import (
 )
 
 const (
-	// minPlaces is how many services may be scaled down within an hour, however small the fleet is.
-	minPlaces = 10
 	// startTimeout is how long a scale-down may wait for an agent while others wait for its place. It counts for five more
 	// minutes, so the next one has the place within the hour.
 	startTimeout = 54 * time.Minute
@@ -37,13 +35,16 @@ var braked = recommender.Reason{
 
 // Brake limits how many services are scaled down within any hour, so that wrong usage data cannot shrink a whole fleet.
 //
-// It has a fixed number of places. A service has one while its target is below its current size, because an agent may apply that
-// at any moment, and afterwards until state.ScaleDown.End. Other services wait in the order of their arrival.
+// Each of its budgets has a number of places. A service has one in all of its budgets while its target is below its current size,
+// because an agent may apply that at any moment, and afterwards until state.ScaleDown.End. Other services wait in the order of
+// their arrival.
 type Brake struct {
 	share float64 // of all services; 0 is no limit
 
 	mu       sync.Mutex
 	places   map[string]time.Time // until when each is kept, even if the state shows no scale-down
+	budgets  budgets              // as of the latest review
+	used     map[string]int       // places, by budget
 	waiting  list.List
 	elements map[string]*list.Element // of waiting
 	evicted  map[string]time.Time     // when services had to give up their place
@@ -52,9 +53,11 @@ type Brake struct {
 // NewBrake returns a brake that lets a share of the fleet be scaled down within an hour; 0 is no limit. Lowered says when services
 // were told to scale down before.
 func NewBrake(share float64, lowered map[string]time.Time) *Brake {
-	b := &Brake{share: share, places: map[string]time.Time{}, elements: map[string]*list.Element{}, evicted: map[string]time.Time{}}
+	b := &Brake{
+		share: share, places: map[string]time.Time{}, used: map[string]int{}, elements: map[string]*list.Element{}, evicted: map[string]time.Time{},
+	}
 	for service, at := range lowered {
-		b.places[service] = at.Add(time.Hour)
+		b.keep(service, at.Add(time.Hour))
 	}
 	return b
 }
@@ -62,7 +65,9 @@ func NewBrake(share float64, lowered map[string]time.Time) *Brake {
 // RestoreBrake fills the brake from the loaded state. It withdraws the scale-downs that do not fit, such as after a restart with
 // a lower --brake.
 func (w *Worker) RestoreBrake() {
-	excess := w.Brake.restore(w.State.ScaleDowns(time.Now().Add(-time.Hour)), w.State.HeldBy(reason.Brake), w.State.Evaluated())
+	// It is not stored how much usage a service has, so here any counts. New places wait for the evaluations.
+	budgets := newBudgets(w.Brake.share, w.State.Summaries(), func(s *state.Summary) bool { return s.Revision > 0 })
+	excess := w.Brake.restore(w.State.ScaleDowns(time.Now().Add(-time.Hour)), w.State.HeldBy(reason.Brake), budgets)
 	w.amend(excess, func(s subject, d *recommender.Decision) { d.Brake(s.policy(w.Policies()), braked) })
 	w.ReviewBrake()
 }
@@ -76,7 +81,14 @@ func (w *Worker) ReviewBrake() {
 		w.Brake.keepPlaces()
 		return
 	}
-	for _, service := range w.Brake.review(w.State.ScaleDowns(time.Now()), w.brakeCapacity(), w.State.Has) {
+	budgets := newBudgets(w.Brake.share, w.State.Summaries(), func(s *state.Summary) bool { return s.IsSizable })
+	scaleDowns := w.State.ScaleDowns(time.Now())
+	w.Brake.count(scaleDowns, budgets)
+	var changed []string
+	if w.isSoleLeader() {
+		changed = w.Brake.admitWaiting(w.State.Has)
+	}
+	for _, service := range append(changed, w.Brake.review(scaleDowns)...) {
 		if w.State.Has(service) {
 			_, _, _ = w.Queue.Enqueue(service, queue.Periodic) // refused only when the server stops
 		}
@@ -90,31 +102,31 @@ func (w *Worker) brake(service string, p *recommender.Policy, d *recommender.Dec
 	case !d.NeedsBrake():
 		w.Brake.leaveQueue(service)
 	case w.State.IsScalingDown(service) && !w.Brake.holds(service): // it keeps its place, even if there are too many now
-	case !w.Brake.admit(service, w.brakeCapacity()):
+	case !w.isSoleLeader():
+		w.Brake.joinQueue(service)
+		d.Brake(p, braked)
+	case !w.Brake.admit(service):
 		d.Brake(p, braked)
 	}
 }
 
-// brakeCapacity returns up to how many places may be given out now. A second leader would give out the same ones.
-func (w *Worker) brakeCapacity() int {
-	if w.IsSoleLeader != nil && !w.IsSoleLeader() {
-		return 0
-	}
-	return w.Brake.capacity(w.State.Evaluated())
-}
+// isSoleLeader reports whether places may be given out. A second leader would give out the same ones.
+func (w *Worker) isSoleLeader() bool { return w.IsSoleLeader == nil || w.IsSoleLeader() }
 
-func (b *Brake) capacity(fleet int) int { return max(minPlaces, int(b.share*float64(fleet))) }
-
-// admit reports whether a service has or gets a place. If not, it waits.
-func (b *Brake) admit(service string, capacity int) bool {
+// admit reports whether a service has or gets a place. If not, it waits. It overtakes nobody, as places become free only in a
+// review, which offers them to the waiting services.
+func (b *Brake) admit(service string) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if _, ok := b.evicted[service]; ok {
 		return false
 	}
 	// After a restart there are more places than the capacity, as a precaution. None of them may be used again.
-	_, hasPlace := b.places[service]
-	if len(b.places) > capacity || !hasPlace && (len(b.places) == capacity || b.waiting.Len() > 0) {
+	needed := 1
+	if _, hasPlace := b.places[service]; hasPlace {
+		needed = 0
+	}
+	if _, isShort := b.budgets.short(b.used, service, needed); isShort {
 		b.wait(service)
 		return false
 	}
@@ -128,6 +140,14 @@ func (b *Brake) holds(service string) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.elements[service] != nil || !b.evicted[service].IsZero()
+}
+
+func (b *Brake) joinQueue(service string) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if _, ok := b.evicted[service]; !ok {
+		b.wait(service)
+	}
 }
 
 func (b *Brake) leaveQueue(service string) {
@@ -146,23 +166,29 @@ func (b *Brake) keepPlaces() {
 }
 
 // restore takes over the places and the queue of the previous leader, and returns the open scale-downs that do not fit.
-func (b *Brake) restore(scaleDowns map[string]state.ScaleDown, waiting []string, fleet int) (excess []string) {
+func (b *Brake) restore(scaleDowns map[string]state.ScaleDown, waiting []string, budgets budgets) (excess []string) {
 	if b.share == 0 {
 		return nil
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	now, free := time.Now(), b.capacity(fleet)
+	now, used := time.Now(), map[string]int{}
 	var unstarted []string
 	for _, service := range oldestFirst(scaleDowns) {
 		b.places[service] = now.Add(catchUpTime)
 		if d := scaleDowns[service]; d.Begun || d.End.After(now) {
-			free--
+			budgets.use(used, service)
 		} else if d.Open {
 			unstarted = append(unstarted, service)
 		}
 	}
-	excess = unstarted[min(max(free, 0), len(unstarted)):]
+	for _, service := range unstarted {
+		if _, isShort := budgets.short(used, service, 1); isShort {
+			excess = append(excess, service)
+		} else {
+			budgets.use(used, service)
+		}
+	}
 	for _, service := range slices.Concat(waiting, excess) {
 		if _, ok := b.places[service]; ok {
 			b.evicted[service] = now
@@ -173,8 +199,8 @@ func (b *Brake) restore(scaleDowns map[string]state.ScaleDown, waiting []string,
 	return excess
 }
 
-// review returns the services that have got or lost a place, and need an evaluation.
-func (b *Brake) review(scaleDowns map[string]state.ScaleDown, capacity int, exists func(string) bool) (changed []string) {
+// count frees the places that have expired, and counts the others against the current budgets.
+func (b *Brake) count(scaleDowns map[string]state.ScaleDown, budgets budgets) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	now := time.Now()
@@ -182,16 +208,37 @@ func (b *Brake) review(scaleDowns map[string]state.ScaleDown, capacity int, exis
 	for service, d := range scaleDowns {
 		b.keep(service, d.End)
 	}
-	for b.waiting.Len() > 0 && len(b.places) < capacity {
-		service, _ := b.waiting.Front().Value.(string)
+	b.budgets, b.used = budgets, map[string]int{}
+	for service := range b.places {
+		budgets.use(b.used, service)
+	}
+}
+
+// admitWaiting gives the free places to waiting services, and returns those.
+func (b *Brake) admitWaiting(exists func(string) bool) (admitted []string) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for next := b.waiting.Front(); next != nil && b.used[fleetBudget] < b.budgets.capacity(fleetBudget); {
+		service, _ := next.Value.(string)
+		next = next.Next()
+		if _, isShort := b.budgets.short(b.used, service, 1); isShort {
+			continue
+		}
 		b.stopWaiting(service)
 		if exists(service) {
-			b.keep(service, now.Add(reservationTime))
-			changed = append(changed, service)
+			b.keep(service, time.Now().Add(reservationTime))
+			admitted = append(admitted, service)
 		}
 	}
+	return admitted
+}
+
+// review returns the services that may queue again or have lost their place, and need an evaluation.
+func (b *Brake) review(scaleDowns map[string]state.ScaleDown) (changed []string) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
 	for service, at := range b.evicted {
-		if _, ok := b.places[service]; !ok && now.Sub(at) >= retryDelay {
+		if _, ok := b.places[service]; !ok && time.Since(at) >= retryDelay {
 			delete(b.evicted, service)
 			changed = append(changed, service)
 		}
@@ -199,24 +246,43 @@ func (b *Brake) review(scaleDowns map[string]state.ScaleDown, capacity int, exis
 	return append(changed, b.evictStalled(scaleDowns)...)
 }
 
-// evictStalled takes as many places from stalled scale-downs as services are waiting for. b.mu must be held.
+// evictStalled takes as many places from stalled scale-downs as services are waiting for in their budgets. b.mu must be held.
 func (b *Brake) evictStalled(scaleDowns map[string]state.ScaleDown) (evicted []string) {
 	now := time.Now()
-	freesSoon := func(d state.ScaleDown) bool { return !d.Begun && d.End.Sub(now) <= time.Hour-startTimeout }
-	coming := map[bool]int{} // places that will be free, by whether that is soon
-	for service := range b.evicted {
-		if _, ok := b.places[service]; ok {
-			coming[freesSoon(scaleDowns[service])]++
+	stalled := maps.Clone(scaleDowns)
+	maps.DeleteFunc(stalled, func(service string, d state.ScaleDown) bool { return !isStalled(d) || !b.evicted[service].IsZero() })
+	if len(stalled) == 0 {
+		return nil
+	}
+	wanted := map[string]int{} // places, by the budget that lacks them
+	for service := range b.elements {
+		if budget, isShort := b.budgets.short(b.used, service, 1); isShort {
+			wanted[budget]++
 		}
 	}
-	maps.DeleteFunc(scaleDowns, func(service string, d state.ScaleDown) bool { return !isStalled(d) || !b.evicted[service].IsZero() })
-	for _, service := range oldestFirst(scaleDowns) {
-		soon, wanted := freesSoon(scaleDowns[service]), b.waiting.Len()-coming[true]
-		if !soon {
-			wanted -= coming[false]
+	// A place that is free only in an hour does not make up for one that could be free in minutes.
+	comingSoon, coming := map[string]int{}, map[string]int{}
+	freesSoon := func(service string) bool {
+		return !scaleDowns[service].Begun && scaleDowns[service].End.Sub(now) <= time.Hour-startTimeout
+	}
+	expect := func(service string) {
+		b.budgets.use(coming, service)
+		if freesSoon(service) {
+			b.budgets.use(comingSoon, service)
 		}
-		if wanted > 0 {
-			coming[soon]++
+	}
+	for service := range b.evicted {
+		if _, ok := b.places[service]; ok {
+			expect(service)
+		}
+	}
+	for _, service := range oldestFirst(stalled) {
+		expected := coming
+		if freesSoon(service) {
+			expected = comingSoon
+		}
+		if slices.ContainsFunc(b.budgets.of(service), func(budget string) bool { return wanted[budget] > expected[budget] }) {
+			expect(service)
 			b.evicted[service], b.places[service] = now, now // from here on, the state says how long it counts
 			evicted = append(evicted, service)
 		}
@@ -240,7 +306,11 @@ func oldestFirst(scaleDowns map[string]state.ScaleDown) []string {
 
 // keep gives a service a place, at least until the given time. b.mu must be held.
 func (b *Brake) keep(service string, until time.Time) {
-	if !until.Before(b.places[service]) {
+	before, hasPlace := b.places[service]
+	if !hasPlace {
+		b.budgets.use(b.used, service)
+	}
+	if !hasPlace || until.After(before) {
 		b.places[service] = until
 	}
 }

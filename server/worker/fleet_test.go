@@ -52,10 +52,11 @@ func BenchmarkHold(b *testing.B) {
 
 // BenchmarkBrake measures what the brake adds to a sweep in which 95,000 of 100,000 services wait.
 func BenchmarkBrake(b *testing.B) {
-	services, brake := shrinkingFleet(b).State.Names(), NewBrake(0.05, nil)
+	services, brake := shrinkingFleet(b).State.Summaries(), NewBrake(0.05, nil)
+	brake.count(nil, newBudgets(0.05, services, func(*state.Summary) bool { return true }))
 	for b.Loop() {
 		for _, service := range services {
-			brake.admit(service, brake.capacity(fleet))
+			brake.admit(service.Service)
 		}
 	}
 	require.Equal(b, 95_000, brake.waiting.Len())

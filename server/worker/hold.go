@@ -145,7 +145,7 @@ func (w *Worker) rescueFirst(service string, p *recommender.Policy, d *recommend
 		return
 	}
 	latest, _ := w.State.Get(service) // nil if it is new
-	isSeparate := slices.ContainsFunc(latest.GetReasons(), func(r *tidemarkv1.Reason) bool { return r.GetCode() == reason.RescueFirst })
+	isSeparate := model.HasReason(latest, reason.RescueFirst)
 	if isSeparate || model.IsRejection(latest.GetScalingReport().GetOutcome()) {
 		d.HoldScaleDown(p, recommender.Reason{
 			Code:    reason.RescueFirst,
@@ -154,13 +154,28 @@ func (w *Worker) rescueFirst(service string, p *recommender.Policy, d *recommend
 	}
 }
 
-// holdCollision keeps a service as it is while several workloads map to it.
-func holdCollision(conflict string, d *recommender.Decision) {
+// holdCollision keeps a service as it is while several workloads map to it, or its workload belongs to another service.
+func (w *Worker) holdCollision(service string, h *storage.History, d *recommender.Decision) {
+	switch owner := w.State.Owner(service, h.Workload); {
+	case owner != "":
+		other := "a service of another tenant"
+		if model.Tenant(owner) == model.Tenant(service) {
+			other = "the service " + owner
+		}
+		d.Reasons = []recommender.Reason{
+			{Code: reason.NameCollision, Message: "its workload already is " + other +
+				": delete the service that is outdated, or give each cluster a --cluster-name"},
+			{Code: reason.WorkloadTaken, Message: "agents ignore it"},
+		}
+	case h.Conflict != "":
+		d.Reasons = []recommender.Reason{{Code: reason.NameCollision, Message: h.Conflict +
+			"; tell them apart by {{.Kind}} or {{.Cluster}} in the source's --service-name, and give each cluster a --cluster-name"}}
+	default:
+		return
+	}
 	d.Recommended, d.RecommendedLimits = d.Current, d.CurrentLimits
 	d.Target, d.TargetLimits = d.Current, d.CurrentLimits
 	d.State, d.Groups = recommender.StateHeld, nil
-	d.Reasons = []recommender.Reason{{Code: reason.NameCollision, Message: conflict +
-		"; tell them apart by {{.Kind}} or {{.Cluster}} in the source's --service-name, and give each cluster a --cluster-name"}}
 }
 
 func addReason(d *recommender.Decision, why recommender.Reason) {

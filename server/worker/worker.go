@@ -57,6 +57,7 @@ type Worker struct {
 
 	pacer   pacer
 	blocked atomic.Pointer[recommender.Reason] // see BlockScaleDowns
+	lost    atomic.Int64                       // Unix time at which most of the fleet was found missing
 	waiting atomic.Int32                       // calls that wait for ClickHouse
 	outage  atomic.Pointer[error]              // why the latest of them failed
 }
@@ -133,9 +134,11 @@ func (w *Worker) tryBatch(ctx context.Context, batch map[string]*queue.Evaluatio
 		w.brake(service, policy, &decision)
 		recommendation := toAPI(service, history, policy, &decision)
 		recommendation.Triggers = TriggersToAPI(evaluation.Triggers)
-		answers[service] = state.Answer{
-			Recommendation: recommendation, Signal: history.SignalArrival, Epoch: epoch, Usage: summary.UsageOf(&history.History),
+		usage := summary.UsageOf(&history.History)
+		if decision.IsRescue() {
+			usage.Rescued = history.SignalArrival.UnixMilli()
 		}
+		answers[service] = state.Answer{Recommendation: recommendation, Signal: history.SignalArrival, Epoch: epoch, Usage: usage}
 	}
 	err = isolate(ctx, slices.Collect(maps.Keys(answers)), failures, func(services []string) error {
 		part := make([]state.Answer, 0, len(services))
@@ -147,7 +150,7 @@ func (w *Worker) tryBatch(ctx context.Context, batch map[string]*queue.Evaluatio
 	if err != nil {
 		return err
 	}
-	return isolate(ctx, gone, failures, func(services []string) error { return w.State.Delete(ctx, services...) })
+	return w.removeGone(ctx, gone, histories, epoch, failures)
 }
 
 type readFunc func(ctx context.Context, services []string) (map[string]*storage.History, error)
@@ -302,9 +305,7 @@ func (w *Worker) decide(service string, h *storage.History) (p *recommender.Poli
 	w.hold(s, policies, &d)
 	holdUncertain(s, policies, &d)
 	w.rescueFirst(service, p, &d)
-	if h.Conflict != "" {
-		holdCollision(h.Conflict, &d)
-	}
+	w.holdCollision(service, h, &d)
 	observes := p.Modes.Memory == recommender.ModeObserveOnly || p.Modes.Memory == recommender.ModeOff
 	if observes && h.Workload != nil && d.Target == d.Current { // no pod is replaced to repair an earlier resize
 		d.Disruption = recommender.DisruptionNone
@@ -352,20 +353,24 @@ func (w *Worker) finish(ctx context.Context, service string, evaluation *queue.E
 	}
 }
 
-// showFailure makes the recommendation of a service say why it cannot be evaluated, and withdraws its target: the service may
-// have another size by now, from which any old target could be a scale-down.
+// withdraw makes a recommendation say why its service cannot be evaluated, and withdraws its target: the service may have another
+// size by now, from which any old target could be a scale-down.
+func withdraw(r *tidemarkv1.Recommendation, why recommender.Reason) {
+	r.Target, r.TargetLimits = r.GetCurrent(), r.GetCurrentLimits()
+	for _, g := range r.GetGroups() {
+		g.Target = g.GetCurrent()
+	}
+	kept := slices.DeleteFunc(r.Reasons, func(r *tidemarkv1.Reason) bool {
+		return !reason.IsHold(r.GetCode()) && r.GetCode() != reason.WorkloadTaken
+	})
+	r.Reasons = append(reasonsToAPI([]recommender.Reason{why}), kept...)
+	r.State, r.EvaluateTime = tidemarkv1.RecommendationState_RECOMMENDATION_STATE_FAILED, timestamppb.Now()
+}
+
+// showFailure withdraws the target of a service whose evaluations keep failing.
 func (w *Worker) showFailure(ctx context.Context, service string, cause error) {
-	why := recommender.Reason{Code: reason.EvaluationFailed, Message: strings.ToValidUTF8(cause.Error(), "?")}
 	fail := func(r *tidemarkv1.Recommendation) bool {
-		r.Target, r.TargetLimits = r.GetCurrent(), r.GetCurrentLimits()
-		for _, g := range r.GetGroups() {
-			g.Target = g.GetCurrent()
-		}
-		kept := slices.DeleteFunc(r.Reasons, func(r *tidemarkv1.Reason) bool {
-			return !reason.IsHold(r.GetCode())
-		})
-		r.Reasons = append(reasonsToAPI([]recommender.Reason{why}), kept...)
-		r.State, r.EvaluateTime = tidemarkv1.RecommendationState_RECOMMENDATION_STATE_FAILED, timestamppb.Now()
+		withdraw(r, recommender.Reason{Code: reason.EvaluationFailed, Message: strings.ToValidUTF8(cause.Error(), "?")})
 		return true
 	}
 	epoch := w.State.Epoch()

@@ -183,8 +183,8 @@ func (*Controller) HeedsNeedsRestart() {}
 
 // Observe remembers the latest recommendation of a service, and reports whether it is for this cluster and these namespaces.
 func (k *Controller) Observe(service string, r *tidemarkv1.Recommendation) bool {
-	key, cluster := k.actuator.locate(r), r.GetWorkload().GetCluster()
-	if r == nil || !k.covers(key.namespace) || cluster != "" && k.options.Cluster != "" && cluster != k.options.Cluster {
+	key := k.actuator.locate(r)
+	if !k.covers(key.namespace) || !model.MayApply(r, k.options.Cluster, k.actuator.tenantOf(key.namespace)) {
 		if old := k.latest(service); old != nil {
 			k.recommendations.Delete(service)
 			k.enqueue(k.actuator.locate(old))
@@ -204,11 +204,21 @@ func (k *Controller) covers(namespace string) bool {
 	return namespace != "" && (len(k.options.Namespaces) == 0 || slices.Contains(k.options.Namespaces, namespace))
 }
 
+// checkCluster returns an error if a recommendation that Observe has accepted may still be for another cluster.
 func (k *Controller) checkCluster(r *tidemarkv1.Recommendation) error {
-	if k.options.Cluster != "" {
-		return nil // Observe has checked it
+	if k.options.Cluster == "" {
+		return k.actuator.checkCluster(r)
 	}
-	return k.actuator.checkCluster(r)
+	if r.GetWorkload().GetCluster() != "" {
+		return nil
+	}
+	items, _ := k.recommendations.ByIndex(byWorkload, k.actuator.locate(r).path()) // It fails only for an unknown index.
+	for _, item := range items {
+		if w := item.(*tidemarkv1.Recommendation).GetWorkload(); w.GetCluster() != "" {
+			return refuse("it names no cluster, and another service is the %s: give its source a --cluster-name, or delete it", model.DescribeWorkload(w))
+		}
+	}
+	return nil
 }
 
 func (k *Controller) latest(service string) *tidemarkv1.Recommendation {

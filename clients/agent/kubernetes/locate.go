@@ -64,6 +64,16 @@ func (a *Actuator) locate(r *tidemarkv1.Recommendation) workloadKey {
 	return key
 }
 
+// tenantOf returns the tenant whose services Actuator.Workload maps to a namespace, or else the name of the namespace.
+func (a *Actuator) tenantOf(namespace string) string {
+	pattern, _, _ := strings.Cut(a.Workload, "/")
+	prefix, suffix, ok := strings.Cut(pattern, "{tenant}")
+	if !ok {
+		return namespace
+	}
+	return strings.TrimSuffix(strings.TrimPrefix(namespace, prefix), suffix)
+}
+
 // checkCluster returns an error if an agent that does not know its cluster's name cannot tell that a workload is in it.
 func (a *Actuator) checkCluster(r *tidemarkv1.Recommendation) error {
 	w := a.reportedWorkload(r)

@@ -53,6 +53,7 @@ func TestWhoMayCallWhat(t *testing.T) {
 		"RecommendationService/GetSavings":           all,
 		"RecommendationService/ReportScaling":        "agent operator",
 		"RecommendationService/DeleteService":        "operator",
+		"SignalService/DiscardSignals":               "operator",
 		"CallerService/GetCaller":                    all,
 		"FleetService/SearchServices":                all,
 		"FleetService/ListTenants":                   all,

@@ -1,6 +1,7 @@
 package safety
 
 import (
+	"context"
 	"fmt"
 	"sync/atomic"
 	"testing"
@@ -93,5 +94,71 @@ func TestWatcherOfADeposedLeaderFollowsTheNewOne(t *testing.T) {
 		old.stopServer()
 		old.listener.Store(next.listener.Load())
 		old.await("the new leader's targets", func() bool { return changing() == 2 })
+	})
+}
+
+func TestNoTenantWidensTheBrakeForAnother(t *testing.T) {
+	for name, c := range map[string]struct {
+		idle, rightSized, withoutUsage int // services of the tenant shop
+		smallTenants                   int // with ten idle services each
+		bank, shop, small              int // scale-downs
+	}{
+		"services without usage":  {withoutUsage: 4000, bank: 15},
+		"services with usage":     {rightSized: 1000, bank: 15},
+		"a tenant that is idle":   {idle: 400, bank: 15, shop: 20},
+		"small tenants beside it": {rightSized: 1000, smallTenants: 8, bank: 15, small: 10},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				tables := idleFleet(t, 0)
+				add := func(prefix string, count int, cpuMillis, memoryBytes int64) {
+					for i := range count {
+						tables.SetSize(fmt.Sprint(prefix, i), large, nil)
+						if cpuMillis > 0 {
+							tables.SetUsage(fmt.Sprint(prefix, i), cpuMillis, memoryBytes)
+						}
+					}
+				}
+				add("bank/", 300, 400, gib)
+				add("shop/idle-", c.idle, 400, gib)
+				add("shop/busy-", c.rightSized, 6800, 27*gib)
+				add("shop/new-", c.withoutUsage, 0, 0)
+				for i := range c.smallTenants {
+					add(fmt.Sprint("small", i, "/"), 10, 400, gib)
+				}
+				s := newSite(t, tables)
+				for range 2 {
+					s.startServer()
+					time.Sleep(time.Minute)
+					counts := map[string]int{}
+					for r, err := range s.Recommendations(t.Context(), nil) {
+						require.NoError(t, err)
+						if current(r).Exceeds(target(r)) {
+							counts[r.GetService()[:4]]++
+						}
+					}
+					require.Equal(t, []int{c.bank, c.shop, c.small}, []int{counts["bank"], counts["shop"], counts["smal"]})
+				}
+			})
+		})
+	}
+}
+
+func TestWaitingServicesTakeNoTargetFromAnotherTenant(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		tables := idleFleet(t, 400)
+		tables.SetSize("bank/db", large, nil)
+		repeat(t, 15*time.Minute, func(context.Context) { tables.SetUsage("bank/db", 400, gib) })
+		for i := range 199 { // with these, bank has a budget of its own
+			tables.SetSize(fmt.Sprint("bank/busy-", i), large, nil)
+			tables.SetUsage(fmt.Sprint("bank/busy-", i), 6800, 27*gib)
+		}
+		tables.SetUsage("bank/db", 400, gib)
+		s := newSite(t, tables)
+		s.startServer()
+		for range 7 {
+			time.Sleep(10 * time.Minute)
+			require.Contains(t, s.scalingDown(), "bank/db")
+		}
 	})
 }

@@ -440,6 +440,59 @@ func (x *Rejection) GetMessage() string {
 	return ""
 }
 
+// Warning says that an item was accepted, but probably does not do what its writer means. The status shows it for an hour.
+type Warning struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
+	Message       string                 `protobuf:"bytes,2,opt,name=message,proto3" json:"message,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Warning) Reset() {
+	*x = Warning{}
+	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Warning) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Warning) ProtoMessage() {}
+
+func (x *Warning) ProtoReflect() protoreflect.Message {
+	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Warning.ProtoReflect.Descriptor instead.
+func (*Warning) Descriptor() ([]byte, []int) {
+	return file_tidemark_v1_ingest_service_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *Warning) GetService() string {
+	if x != nil {
+		return x.Service
+	}
+	return ""
+}
+
+func (x *Warning) GetMessage() string {
+	if x != nil {
+		return x.Message
+	}
+	return ""
+}
+
 // WriteSamplesRequest holds measurements. Send few large requests: each is one insert, which costs nearly the same with few rows.
 type WriteSamplesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -453,7 +506,7 @@ type WriteSamplesRequest struct {
 
 func (x *WriteSamplesRequest) Reset() {
 	*x = WriteSamplesRequest{}
-	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[3]
+	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -465,7 +518,7 @@ func (x *WriteSamplesRequest) String() string {
 func (*WriteSamplesRequest) ProtoMessage() {}
 
 func (x *WriteSamplesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[3]
+	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -478,7 +531,7 @@ func (x *WriteSamplesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteSamplesRequest.ProtoReflect.Descriptor instead.
 func (*WriteSamplesRequest) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_ingest_service_proto_rawDescGZIP(), []int{3}
+	return file_tidemark_v1_ingest_service_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *WriteSamplesRequest) GetSamples() []*Sample {
@@ -500,13 +553,15 @@ type WriteSamplesResponse struct {
 	state             protoimpl.MessageState `protogen:"open.v1"`
 	Rejections        []*Rejection           `protobuf:"bytes,1,rep,name=rejections,proto3" json:"rejections,omitempty"`
 	SettingRejections []*Rejection           `protobuf:"bytes,2,rep,name=setting_rejections,json=settingRejections,proto3" json:"setting_rejections,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// At most 100, such as for a metric that nothing reads.
+	Warnings      []*Warning `protobuf:"bytes,3,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *WriteSamplesResponse) Reset() {
 	*x = WriteSamplesResponse{}
-	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[4]
+	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -518,7 +573,7 @@ func (x *WriteSamplesResponse) String() string {
 func (*WriteSamplesResponse) ProtoMessage() {}
 
 func (x *WriteSamplesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[4]
+	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -531,7 +586,7 @@ func (x *WriteSamplesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteSamplesResponse.ProtoReflect.Descriptor instead.
 func (*WriteSamplesResponse) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_ingest_service_proto_rawDescGZIP(), []int{4}
+	return file_tidemark_v1_ingest_service_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *WriteSamplesResponse) GetRejections() []*Rejection {
@@ -544,6 +599,13 @@ func (x *WriteSamplesResponse) GetRejections() []*Rejection {
 func (x *WriteSamplesResponse) GetSettingRejections() []*Rejection {
 	if x != nil {
 		return x.SettingRejections
+	}
+	return nil
+}
+
+func (x *WriteSamplesResponse) GetWarnings() []*Warning {
+	if x != nil {
+		return x.Warnings
 	}
 	return nil
 }
@@ -576,7 +638,7 @@ type UsageSlot struct {
 
 func (x *UsageSlot) Reset() {
 	*x = UsageSlot{}
-	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[5]
+	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -588,7 +650,7 @@ func (x *UsageSlot) String() string {
 func (*UsageSlot) ProtoMessage() {}
 
 func (x *UsageSlot) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[5]
+	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -601,7 +663,7 @@ func (x *UsageSlot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageSlot.ProtoReflect.Descriptor instead.
 func (*UsageSlot) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_ingest_service_proto_rawDescGZIP(), []int{5}
+	return file_tidemark_v1_ingest_service_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *UsageSlot) GetService() string {
@@ -691,7 +753,7 @@ type WriteUsageRequest struct {
 
 func (x *WriteUsageRequest) Reset() {
 	*x = WriteUsageRequest{}
-	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[6]
+	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -703,7 +765,7 @@ func (x *WriteUsageRequest) String() string {
 func (*WriteUsageRequest) ProtoMessage() {}
 
 func (x *WriteUsageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[6]
+	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -716,7 +778,7 @@ func (x *WriteUsageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteUsageRequest.ProtoReflect.Descriptor instead.
 func (*WriteUsageRequest) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_ingest_service_proto_rawDescGZIP(), []int{6}
+	return file_tidemark_v1_ingest_service_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *WriteUsageRequest) GetSlots() []*UsageSlot {
@@ -728,15 +790,17 @@ func (x *WriteUsageRequest) GetSlots() []*UsageSlot {
 
 // WriteUsageResponse says that all slots are stored, except the rejected ones.
 type WriteUsageResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Rejections    []*Rejection           `protobuf:"bytes,1,rep,name=rejections,proto3" json:"rejections,omitempty"`
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Rejections []*Rejection           `protobuf:"bytes,1,rep,name=rejections,proto3" json:"rejections,omitempty"`
+	// At most 100.
+	Warnings      []*Warning `protobuf:"bytes,2,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *WriteUsageResponse) Reset() {
 	*x = WriteUsageResponse{}
-	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[7]
+	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -748,7 +812,7 @@ func (x *WriteUsageResponse) String() string {
 func (*WriteUsageResponse) ProtoMessage() {}
 
 func (x *WriteUsageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[7]
+	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -761,7 +825,7 @@ func (x *WriteUsageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteUsageResponse.ProtoReflect.Descriptor instead.
 func (*WriteUsageResponse) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_ingest_service_proto_rawDescGZIP(), []int{7}
+	return file_tidemark_v1_ingest_service_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *WriteUsageResponse) GetRejections() []*Rejection {
@@ -771,11 +835,19 @@ func (x *WriteUsageResponse) GetRejections() []*Rejection {
 	return nil
 }
 
+func (x *WriteUsageResponse) GetWarnings() []*Warning {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
+}
+
 // Allocation is the size that a service has.
 type Allocation struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Service string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
-	// With 0 replicas the service is deleted, unless it is asleep.
+	// With 0 replicas the service is deleted, unless it is asleep. Leave CPU and memory out then: with them, a deletion gets a
+	// warning, and is rejected if the service has never existed.
 	Size *Size `protobuf:"bytes,2,opt,name=size,proto3" json:"size,omitempty"`
 	// Absent if they are unknown. If they are known, a request of 0 means that the container has none.
 	Limits   *Limits           `protobuf:"bytes,3,opt,name=limits,proto3" json:"limits,omitempty"`
@@ -800,7 +872,7 @@ type Allocation struct {
 
 func (x *Allocation) Reset() {
 	*x = Allocation{}
-	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[8]
+	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -812,7 +884,7 @@ func (x *Allocation) String() string {
 func (*Allocation) ProtoMessage() {}
 
 func (x *Allocation) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[8]
+	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -825,7 +897,7 @@ func (x *Allocation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Allocation.ProtoReflect.Descriptor instead.
 func (*Allocation) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_ingest_service_proto_rawDescGZIP(), []int{8}
+	return file_tidemark_v1_ingest_service_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Allocation) GetService() string {
@@ -915,7 +987,7 @@ type WriteSizesRequest struct {
 
 func (x *WriteSizesRequest) Reset() {
 	*x = WriteSizesRequest{}
-	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[9]
+	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -927,7 +999,7 @@ func (x *WriteSizesRequest) String() string {
 func (*WriteSizesRequest) ProtoMessage() {}
 
 func (x *WriteSizesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[9]
+	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -940,7 +1012,7 @@ func (x *WriteSizesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteSizesRequest.ProtoReflect.Descriptor instead.
 func (*WriteSizesRequest) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_ingest_service_proto_rawDescGZIP(), []int{9}
+	return file_tidemark_v1_ingest_service_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *WriteSizesRequest) GetAllocations() []*Allocation {
@@ -952,15 +1024,17 @@ func (x *WriteSizesRequest) GetAllocations() []*Allocation {
 
 // WriteSizesResponse says that all sizes were taken, except the rejected ones.
 type WriteSizesResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Rejections    []*Rejection           `protobuf:"bytes,1,rep,name=rejections,proto3" json:"rejections,omitempty"`
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Rejections []*Rejection           `protobuf:"bytes,1,rep,name=rejections,proto3" json:"rejections,omitempty"`
+	// At most 100, such as for a size that is dated before the stored one.
+	Warnings      []*Warning `protobuf:"bytes,2,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *WriteSizesResponse) Reset() {
 	*x = WriteSizesResponse{}
-	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[10]
+	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -972,7 +1046,7 @@ func (x *WriteSizesResponse) String() string {
 func (*WriteSizesResponse) ProtoMessage() {}
 
 func (x *WriteSizesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[10]
+	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -985,12 +1059,19 @@ func (x *WriteSizesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteSizesResponse.ProtoReflect.Descriptor instead.
 func (*WriteSizesResponse) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_ingest_service_proto_rawDescGZIP(), []int{10}
+	return file_tidemark_v1_ingest_service_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *WriteSizesResponse) GetRejections() []*Rejection {
 	if x != nil {
 		return x.Rejections
+	}
+	return nil
+}
+
+func (x *WriteSizesResponse) GetWarnings() []*Warning {
+	if x != nil {
+		return x.Warnings
 	}
 	return nil
 }
@@ -1008,7 +1089,7 @@ type ListSizesRequest struct {
 
 func (x *ListSizesRequest) Reset() {
 	*x = ListSizesRequest{}
-	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[11]
+	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1020,7 +1101,7 @@ func (x *ListSizesRequest) String() string {
 func (*ListSizesRequest) ProtoMessage() {}
 
 func (x *ListSizesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[11]
+	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1033,7 +1114,7 @@ func (x *ListSizesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSizesRequest.ProtoReflect.Descriptor instead.
 func (*ListSizesRequest) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_ingest_service_proto_rawDescGZIP(), []int{11}
+	return file_tidemark_v1_ingest_service_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ListSizesRequest) GetPageToken() string {
@@ -1062,7 +1143,7 @@ type ListSizesResponse struct {
 
 func (x *ListSizesResponse) Reset() {
 	*x = ListSizesResponse{}
-	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[12]
+	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1074,7 +1155,7 @@ func (x *ListSizesResponse) String() string {
 func (*ListSizesResponse) ProtoMessage() {}
 
 func (x *ListSizesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[12]
+	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1087,7 +1168,7 @@ func (x *ListSizesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSizesResponse.ProtoReflect.Descriptor instead.
 func (*ListSizesResponse) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_ingest_service_proto_rawDescGZIP(), []int{12}
+	return file_tidemark_v1_ingest_service_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ListSizesResponse) GetAllocations() []*Allocation {
@@ -1127,7 +1208,7 @@ type Component struct {
 
 func (x *Component) Reset() {
 	*x = Component{}
-	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[13]
+	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1139,7 +1220,7 @@ func (x *Component) String() string {
 func (*Component) ProtoMessage() {}
 
 func (x *Component) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[13]
+	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1152,7 +1233,7 @@ func (x *Component) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Component.ProtoReflect.Descriptor instead.
 func (*Component) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_ingest_service_proto_rawDescGZIP(), []int{13}
+	return file_tidemark_v1_ingest_service_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Component) GetName() string {
@@ -1214,7 +1295,7 @@ type ReportComponentRequest struct {
 
 func (x *ReportComponentRequest) Reset() {
 	*x = ReportComponentRequest{}
-	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[14]
+	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1226,7 +1307,7 @@ func (x *ReportComponentRequest) String() string {
 func (*ReportComponentRequest) ProtoMessage() {}
 
 func (x *ReportComponentRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[14]
+	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1239,7 +1320,7 @@ func (x *ReportComponentRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportComponentRequest.ProtoReflect.Descriptor instead.
 func (*ReportComponentRequest) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_ingest_service_proto_rawDescGZIP(), []int{14}
+	return file_tidemark_v1_ingest_service_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ReportComponentRequest) GetComponent() *Component {
@@ -1258,7 +1339,7 @@ type ReportComponentResponse struct {
 
 func (x *ReportComponentResponse) Reset() {
 	*x = ReportComponentResponse{}
-	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[15]
+	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1270,7 +1351,7 @@ func (x *ReportComponentResponse) String() string {
 func (*ReportComponentResponse) ProtoMessage() {}
 
 func (x *ReportComponentResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[15]
+	mi := &file_tidemark_v1_ingest_service_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1283,7 +1364,7 @@ func (x *ReportComponentResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportComponentResponse.ProtoReflect.Descriptor instead.
 func (*ReportComponentResponse) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_ingest_service_proto_rawDescGZIP(), []int{15}
+	return file_tidemark_v1_ingest_service_proto_rawDescGZIP(), []int{16}
 }
 
 var File_tidemark_v1_ingest_service_proto protoreflect.FileDescriptor
@@ -1316,15 +1397,19 @@ const file_tidemark_v1_ingest_service_proto_rawDesc = "" +
 	"fromEngine\";\n" +
 	"\tRejection\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x05R\x05index\x12\x18\n" +
+	"\amessage\x18\x02 \x01(\tR\amessage\"=\n" +
+	"\aWarning\x12\x18\n" +
+	"\aservice\x18\x01 \x01(\tR\aservice\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\"\x98\x01\n" +
 	"\x13WriteSamplesRequest\x12>\n" +
 	"\asamples\x18\x01 \x03(\v2\x13.tidemark.v1.SampleB\x0f\xbaH\f\x92\x01\t\x10\xa0\x8d\x06\"\x03\xd8\x01\x03R\asamples\x12A\n" +
-	"\bsettings\x18\x02 \x03(\v2\x1a.tidemark.v1.MemorySettingB\t\xbaH\x06\x92\x01\x03\x10\xe8\aR\bsettings\"\x95\x01\n" +
+	"\bsettings\x18\x02 \x03(\v2\x1a.tidemark.v1.MemorySettingB\t\xbaH\x06\x92\x01\x03\x10\xe8\aR\bsettings\"\xc7\x01\n" +
 	"\x14WriteSamplesResponse\x126\n" +
 	"\n" +
 	"rejections\x18\x01 \x03(\v2\x16.tidemark.v1.RejectionR\n" +
 	"rejections\x12E\n" +
-	"\x12setting_rejections\x18\x02 \x03(\v2\x16.tidemark.v1.RejectionR\x11settingRejections\"\xf3\x03\n" +
+	"\x12setting_rejections\x18\x02 \x03(\v2\x16.tidemark.v1.RejectionR\x11settingRejections\x120\n" +
+	"\bwarnings\x18\x03 \x03(\v2\x14.tidemark.v1.WarningR\bwarnings\"\xf3\x03\n" +
 	"\tUsageSlot\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x129\n" +
 	"\n" +
@@ -1343,11 +1428,12 @@ const file_tidemark_v1_ingest_service_proto_rawDesc = "" +
 	"\x16_cpu_throttled_secondsB\x13\n" +
 	"\x11_page_cache_bytes\"L\n" +
 	"\x11WriteUsageRequest\x127\n" +
-	"\x05slots\x18\x01 \x03(\v2\x16.tidemark.v1.UsageSlotB\t\xbaH\x06\x92\x01\x03\x10\x90NR\x05slots\"L\n" +
+	"\x05slots\x18\x01 \x03(\v2\x16.tidemark.v1.UsageSlotB\t\xbaH\x06\x92\x01\x03\x10\x90NR\x05slots\"~\n" +
 	"\x12WriteUsageResponse\x126\n" +
 	"\n" +
 	"rejections\x18\x01 \x03(\v2\x16.tidemark.v1.RejectionR\n" +
-	"rejections\"\x8c\x04\n" +
+	"rejections\x120\n" +
+	"\bwarnings\x18\x02 \x03(\v2\x14.tidemark.v1.WarningR\bwarnings\"\x8c\x04\n" +
 	"\n" +
 	"Allocation\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12%\n" +
@@ -1367,11 +1453,12 @@ const file_tidemark_v1_ingest_service_proto_rawDesc = "" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"Y\n" +
 	"\x11WriteSizesRequest\x12D\n" +
-	"\vallocations\x18\x01 \x03(\v2\x17.tidemark.v1.AllocationB\t\xbaH\x06\x92\x01\x03\x10\xe8\aR\vallocations\"L\n" +
+	"\vallocations\x18\x01 \x03(\v2\x17.tidemark.v1.AllocationB\t\xbaH\x06\x92\x01\x03\x10\xe8\aR\vallocations\"~\n" +
 	"\x12WriteSizesResponse\x126\n" +
 	"\n" +
 	"rejections\x18\x01 \x03(\v2\x16.tidemark.v1.RejectionR\n" +
-	"rejections\"v\n" +
+	"rejections\x120\n" +
+	"\bwarnings\x18\x02 \x03(\v2\x14.tidemark.v1.WarningR\bwarnings\"v\n" +
 	"\x10ListSizesRequest\x12'\n" +
 	"\n" +
 	"page_token\x18\x01 \x01(\tB\b\xbaH\x05r\x03\x18\x80\bR\tpageToken\x129\n" +
@@ -1430,7 +1517,7 @@ func file_tidemark_v1_ingest_service_proto_rawDescGZIP() []byte {
 }
 
 var file_tidemark_v1_ingest_service_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_tidemark_v1_ingest_service_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
+var file_tidemark_v1_ingest_service_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
 var file_tidemark_v1_ingest_service_proto_goTypes = []any{
 	(SettingMode)(0),                // 0: tidemark.v1.SettingMode
 	(SizeOrigin)(0),                 // 1: tidemark.v1.SizeOrigin
@@ -1438,64 +1525,68 @@ var file_tidemark_v1_ingest_service_proto_goTypes = []any{
 	(*Sample)(nil),                  // 3: tidemark.v1.Sample
 	(*MemorySetting)(nil),           // 4: tidemark.v1.MemorySetting
 	(*Rejection)(nil),               // 5: tidemark.v1.Rejection
-	(*WriteSamplesRequest)(nil),     // 6: tidemark.v1.WriteSamplesRequest
-	(*WriteSamplesResponse)(nil),    // 7: tidemark.v1.WriteSamplesResponse
-	(*UsageSlot)(nil),               // 8: tidemark.v1.UsageSlot
-	(*WriteUsageRequest)(nil),       // 9: tidemark.v1.WriteUsageRequest
-	(*WriteUsageResponse)(nil),      // 10: tidemark.v1.WriteUsageResponse
-	(*Allocation)(nil),              // 11: tidemark.v1.Allocation
-	(*WriteSizesRequest)(nil),       // 12: tidemark.v1.WriteSizesRequest
-	(*WriteSizesResponse)(nil),      // 13: tidemark.v1.WriteSizesResponse
-	(*ListSizesRequest)(nil),        // 14: tidemark.v1.ListSizesRequest
-	(*ListSizesResponse)(nil),       // 15: tidemark.v1.ListSizesResponse
-	(*Component)(nil),               // 16: tidemark.v1.Component
-	(*ReportComponentRequest)(nil),  // 17: tidemark.v1.ReportComponentRequest
-	(*ReportComponentResponse)(nil), // 18: tidemark.v1.ReportComponentResponse
-	nil,                             // 19: tidemark.v1.Allocation.LabelsEntry
-	(*timestamppb.Timestamp)(nil),   // 20: google.protobuf.Timestamp
-	(*Size)(nil),                    // 21: tidemark.v1.Size
-	(*Limits)(nil),                  // 22: tidemark.v1.Limits
-	(*Workload)(nil),                // 23: tidemark.v1.Workload
+	(*Warning)(nil),                 // 6: tidemark.v1.Warning
+	(*WriteSamplesRequest)(nil),     // 7: tidemark.v1.WriteSamplesRequest
+	(*WriteSamplesResponse)(nil),    // 8: tidemark.v1.WriteSamplesResponse
+	(*UsageSlot)(nil),               // 9: tidemark.v1.UsageSlot
+	(*WriteUsageRequest)(nil),       // 10: tidemark.v1.WriteUsageRequest
+	(*WriteUsageResponse)(nil),      // 11: tidemark.v1.WriteUsageResponse
+	(*Allocation)(nil),              // 12: tidemark.v1.Allocation
+	(*WriteSizesRequest)(nil),       // 13: tidemark.v1.WriteSizesRequest
+	(*WriteSizesResponse)(nil),      // 14: tidemark.v1.WriteSizesResponse
+	(*ListSizesRequest)(nil),        // 15: tidemark.v1.ListSizesRequest
+	(*ListSizesResponse)(nil),       // 16: tidemark.v1.ListSizesResponse
+	(*Component)(nil),               // 17: tidemark.v1.Component
+	(*ReportComponentRequest)(nil),  // 18: tidemark.v1.ReportComponentRequest
+	(*ReportComponentResponse)(nil), // 19: tidemark.v1.ReportComponentResponse
+	nil,                             // 20: tidemark.v1.Allocation.LabelsEntry
+	(*timestamppb.Timestamp)(nil),   // 21: google.protobuf.Timestamp
+	(*Size)(nil),                    // 22: tidemark.v1.Size
+	(*Limits)(nil),                  // 23: tidemark.v1.Limits
+	(*Workload)(nil),                // 24: tidemark.v1.Workload
 }
 var file_tidemark_v1_ingest_service_proto_depIdxs = []int32{
-	20, // 0: tidemark.v1.Sample.sample_time:type_name -> google.protobuf.Timestamp
-	20, // 1: tidemark.v1.MemorySetting.change_time:type_name -> google.protobuf.Timestamp
+	21, // 0: tidemark.v1.Sample.sample_time:type_name -> google.protobuf.Timestamp
+	21, // 1: tidemark.v1.MemorySetting.change_time:type_name -> google.protobuf.Timestamp
 	0,  // 2: tidemark.v1.MemorySetting.mode:type_name -> tidemark.v1.SettingMode
 	3,  // 3: tidemark.v1.WriteSamplesRequest.samples:type_name -> tidemark.v1.Sample
 	4,  // 4: tidemark.v1.WriteSamplesRequest.settings:type_name -> tidemark.v1.MemorySetting
 	5,  // 5: tidemark.v1.WriteSamplesResponse.rejections:type_name -> tidemark.v1.Rejection
 	5,  // 6: tidemark.v1.WriteSamplesResponse.setting_rejections:type_name -> tidemark.v1.Rejection
-	20, // 7: tidemark.v1.UsageSlot.start_time:type_name -> google.protobuf.Timestamp
-	8,  // 8: tidemark.v1.WriteUsageRequest.slots:type_name -> tidemark.v1.UsageSlot
-	5,  // 9: tidemark.v1.WriteUsageResponse.rejections:type_name -> tidemark.v1.Rejection
-	21, // 10: tidemark.v1.Allocation.size:type_name -> tidemark.v1.Size
-	22, // 11: tidemark.v1.Allocation.limits:type_name -> tidemark.v1.Limits
-	23, // 12: tidemark.v1.Allocation.workload:type_name -> tidemark.v1.Workload
-	19, // 13: tidemark.v1.Allocation.labels:type_name -> tidemark.v1.Allocation.LabelsEntry
-	20, // 14: tidemark.v1.Allocation.change_time:type_name -> google.protobuf.Timestamp
-	1,  // 15: tidemark.v1.Allocation.origin:type_name -> tidemark.v1.SizeOrigin
-	11, // 16: tidemark.v1.WriteSizesRequest.allocations:type_name -> tidemark.v1.Allocation
-	5,  // 17: tidemark.v1.WriteSizesResponse.rejections:type_name -> tidemark.v1.Rejection
-	20, // 18: tidemark.v1.ListSizesRequest.since_time:type_name -> google.protobuf.Timestamp
-	11, // 19: tidemark.v1.ListSizesResponse.allocations:type_name -> tidemark.v1.Allocation
-	20, // 20: tidemark.v1.Component.report_time:type_name -> google.protobuf.Timestamp
-	2,  // 21: tidemark.v1.Component.kind:type_name -> tidemark.v1.ComponentKind
-	16, // 22: tidemark.v1.ReportComponentRequest.component:type_name -> tidemark.v1.Component
-	6,  // 23: tidemark.v1.IngestService.WriteSamples:input_type -> tidemark.v1.WriteSamplesRequest
-	9,  // 24: tidemark.v1.IngestService.WriteUsage:input_type -> tidemark.v1.WriteUsageRequest
-	12, // 25: tidemark.v1.IngestService.WriteSizes:input_type -> tidemark.v1.WriteSizesRequest
-	14, // 26: tidemark.v1.IngestService.ListSizes:input_type -> tidemark.v1.ListSizesRequest
-	17, // 27: tidemark.v1.IngestService.ReportComponent:input_type -> tidemark.v1.ReportComponentRequest
-	7,  // 28: tidemark.v1.IngestService.WriteSamples:output_type -> tidemark.v1.WriteSamplesResponse
-	10, // 29: tidemark.v1.IngestService.WriteUsage:output_type -> tidemark.v1.WriteUsageResponse
-	13, // 30: tidemark.v1.IngestService.WriteSizes:output_type -> tidemark.v1.WriteSizesResponse
-	15, // 31: tidemark.v1.IngestService.ListSizes:output_type -> tidemark.v1.ListSizesResponse
-	18, // 32: tidemark.v1.IngestService.ReportComponent:output_type -> tidemark.v1.ReportComponentResponse
-	28, // [28:33] is the sub-list for method output_type
-	23, // [23:28] is the sub-list for method input_type
-	23, // [23:23] is the sub-list for extension type_name
-	23, // [23:23] is the sub-list for extension extendee
-	0,  // [0:23] is the sub-list for field type_name
+	6,  // 7: tidemark.v1.WriteSamplesResponse.warnings:type_name -> tidemark.v1.Warning
+	21, // 8: tidemark.v1.UsageSlot.start_time:type_name -> google.protobuf.Timestamp
+	9,  // 9: tidemark.v1.WriteUsageRequest.slots:type_name -> tidemark.v1.UsageSlot
+	5,  // 10: tidemark.v1.WriteUsageResponse.rejections:type_name -> tidemark.v1.Rejection
+	6,  // 11: tidemark.v1.WriteUsageResponse.warnings:type_name -> tidemark.v1.Warning
+	22, // 12: tidemark.v1.Allocation.size:type_name -> tidemark.v1.Size
+	23, // 13: tidemark.v1.Allocation.limits:type_name -> tidemark.v1.Limits
+	24, // 14: tidemark.v1.Allocation.workload:type_name -> tidemark.v1.Workload
+	20, // 15: tidemark.v1.Allocation.labels:type_name -> tidemark.v1.Allocation.LabelsEntry
+	21, // 16: tidemark.v1.Allocation.change_time:type_name -> google.protobuf.Timestamp
+	1,  // 17: tidemark.v1.Allocation.origin:type_name -> tidemark.v1.SizeOrigin
+	12, // 18: tidemark.v1.WriteSizesRequest.allocations:type_name -> tidemark.v1.Allocation
+	5,  // 19: tidemark.v1.WriteSizesResponse.rejections:type_name -> tidemark.v1.Rejection
+	6,  // 20: tidemark.v1.WriteSizesResponse.warnings:type_name -> tidemark.v1.Warning
+	21, // 21: tidemark.v1.ListSizesRequest.since_time:type_name -> google.protobuf.Timestamp
+	12, // 22: tidemark.v1.ListSizesResponse.allocations:type_name -> tidemark.v1.Allocation
+	21, // 23: tidemark.v1.Component.report_time:type_name -> google.protobuf.Timestamp
+	2,  // 24: tidemark.v1.Component.kind:type_name -> tidemark.v1.ComponentKind
+	17, // 25: tidemark.v1.ReportComponentRequest.component:type_name -> tidemark.v1.Component
+	7,  // 26: tidemark.v1.IngestService.WriteSamples:input_type -> tidemark.v1.WriteSamplesRequest
+	10, // 27: tidemark.v1.IngestService.WriteUsage:input_type -> tidemark.v1.WriteUsageRequest
+	13, // 28: tidemark.v1.IngestService.WriteSizes:input_type -> tidemark.v1.WriteSizesRequest
+	15, // 29: tidemark.v1.IngestService.ListSizes:input_type -> tidemark.v1.ListSizesRequest
+	18, // 30: tidemark.v1.IngestService.ReportComponent:input_type -> tidemark.v1.ReportComponentRequest
+	8,  // 31: tidemark.v1.IngestService.WriteSamples:output_type -> tidemark.v1.WriteSamplesResponse
+	11, // 32: tidemark.v1.IngestService.WriteUsage:output_type -> tidemark.v1.WriteUsageResponse
+	14, // 33: tidemark.v1.IngestService.WriteSizes:output_type -> tidemark.v1.WriteSizesResponse
+	16, // 34: tidemark.v1.IngestService.ListSizes:output_type -> tidemark.v1.ListSizesResponse
+	19, // 35: tidemark.v1.IngestService.ReportComponent:output_type -> tidemark.v1.ReportComponentResponse
+	31, // [31:36] is the sub-list for method output_type
+	26, // [26:31] is the sub-list for method input_type
+	26, // [26:26] is the sub-list for extension type_name
+	26, // [26:26] is the sub-list for extension extendee
+	0,  // [0:26] is the sub-list for field type_name
 }
 
 func init() { file_tidemark_v1_ingest_service_proto_init() }
@@ -1504,14 +1595,14 @@ func file_tidemark_v1_ingest_service_proto_init() {
 		return
 	}
 	file_tidemark_v1_recommendation_proto_init()
-	file_tidemark_v1_ingest_service_proto_msgTypes[5].OneofWrappers = []any{}
+	file_tidemark_v1_ingest_service_proto_msgTypes[6].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tidemark_v1_ingest_service_proto_rawDesc), len(file_tidemark_v1_ingest_service_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   17,
+			NumMessages:   18,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -65,6 +65,7 @@ func newAPI(ctx context.Context, conn grpc.ClientConnInterface) (*jsonAPI, error
 		generated.RegisterQueueServiceHandlerClient(ctx, a.mux, tidemarkv1.NewQueueServiceClient(conn)),
 		generated.RegisterRecommendationServiceHandlerClient(ctx, a.mux, tidemarkv1.NewRecommendationServiceClient(conn)),
 		generated.RegisterRunServiceHandlerClient(ctx, a.mux, tidemarkv1.NewRunServiceClient(conn)),
+		generated.RegisterSignalServiceHandlerClient(ctx, a.mux, tidemarkv1.NewSignalServiceClient(conn)),
 		a.mux.HandlePath(http.MethodGet, csvPath, a.exportCSV),
 	)
 }

@@ -65,5 +65,8 @@ http:
     - selector: tidemark.v1.IngestService.ReportComponent
       post: /v1/components
       body: "*"
+    - selector: tidemark.v1.SignalService.DiscardSignals
+      post: /v1/signals:discard
+      body: "*"
     - selector: tidemark.v1.CallerService.GetCaller
       get: /v1/caller

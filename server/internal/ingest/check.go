@@ -7,9 +7,11 @@ import (
 	"strings"
 	"time"
 	"unicode"
+	"unicode/utf8"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
@@ -18,9 +20,8 @@ import (
 )
 
 const (
-	maxNameBytes     = 253
-	maxConflictBytes = 2000
-	maxSlotAge       = 600 * 24 * time.Hour // one insert may fill 100 weekly partitions
+	maxConflictLength = 2000
+	maxSlotAge        = 600 * 24 * time.Hour // one insert may fill 100 weekly partitions
 )
 
 // split returns the items that pass a check and are in the scope, and a rejection for each of the others.
@@ -29,7 +30,7 @@ func split[T interface{ GetService() string }](
 ) (valid []T, rejections []*tidemarkv1.Rejection) {
 	for i, item := range items {
 		if err := cmp.Or(check(item), tenants.Check(item.GetService())); err != nil {
-			rejections = append(rejections, &tidemarkv1.Rejection{Index: int32(i), Message: page.Shorten(err.Error(), page.MaxBytes/len(items))})
+			rejections = append(rejections, newRejection(i, len(items), err))
 		} else {
 			valid = append(valid, item)
 		}
@@ -37,12 +38,17 @@ func split[T interface{ GetService() string }](
 	return valid, rejections
 }
 
+// newRejection returns the rejection of one of so many items. It is short enough for all of them to fit into a response.
+func newRejection(index, items int, err error) *tidemarkv1.Rejection {
+	return &tidemarkv1.Rejection{Index: int32(index), Message: page.Shorten(err.Error(), page.MaxBytes/items)}
+}
+
 func checkSample(s *tidemarkv1.Sample) error {
 	if s.GetMetric() == "" {
 		return fmt.Errorf("metric is missing: write one such as memory_resident_bytes")
 	}
 	return cmp.Or(
-		checkService(s.GetService()), checkText("replica", s.GetReplica(), maxNameBytes), checkText("metric", s.GetMetric(), maxNameBytes),
+		checkService(s.GetService()), checkText("replica", s.GetReplica(), model.MaxNameLength), checkText("metric", s.GetMetric(), model.MaxNameLength),
 		checkTime("sample_time", s.GetSampleTime()), checkRange("value", s.GetValue(), size.MaxMemoryBytes),
 	)
 }
@@ -71,7 +77,7 @@ func checkSetting(s *tidemarkv1.MemorySetting) error {
 	}
 	return cmp.Or(
 		checkService(s.GetService()), checkTime("change_time", s.GetChangeTime()),
-		checkText("engine", s.GetEngine(), maxNameBytes), checkText("name", s.GetName(), maxNameBytes),
+		checkText("engine", s.GetEngine(), model.MaxNameLength), checkText("name", s.GetName(), model.MaxNameLength),
 		checkRange("bytes", s.GetBytes(), size.MaxMemoryBytes), checkBytes("bytes", s.GetBytes()),
 		checkRange("floor_bytes", s.GetFloorBytes(), size.MaxMemoryBytes), checkBytes("floor_bytes", s.GetFloorBytes()),
 		checkRange("limit_bytes", s.GetLimitBytes(), size.MaxMemoryBytes), checkBytes("limit_bytes", s.GetLimitBytes()),
@@ -85,21 +91,33 @@ func checkAllocation(tenants *scope.Scope, a *tidemarkv1.Allocation) error {
 	w := a.GetWorkload()
 	return cmp.Or(
 		checkService(a.GetService()), CheckSize(a.GetSize(), a.GetLimits()), checkTime("change_time", a.GetChangeTime()),
-		checkNamespace(tenants, w), tenants.CheckName(a.GetSource()),
-		checkText("source", a.GetSource(), maxNameBytes), checkText("conflict", a.GetConflict(), maxConflictBytes),
-		checkText("conflict_reporter", a.GetConflictReporter(), maxNameBytes),
-		checkText("workload.cluster", w.GetCluster(), maxNameBytes), checkText("workload.namespace", w.GetNamespace(), maxNameBytes),
-		checkText("workload.kind", w.GetKind(), maxNameBytes), checkText("workload.name", w.GetName(), maxNameBytes),
-		checkText("workload.container", w.GetContainer(), maxNameBytes), checkText("workload.uid", w.GetUid(), maxNameBytes),
+		checkWorkload(tenants, w), tenants.CheckName(a.GetSource()),
+		checkText("source", a.GetSource(), model.MaxNameLength), checkText("conflict", a.GetConflict(), maxConflictLength),
+		checkText("conflict_reporter", a.GetConflictReporter(), model.MaxNameLength),
+		checkText("workload.cluster", w.GetCluster(), model.MaxNameLength), checkText("workload.namespace", w.GetNamespace(), model.MaxNameLength),
+		checkText("workload.kind", w.GetKind(), model.MaxNameLength), checkText("workload.name", w.GetName(), model.MaxNameLength),
+		checkText("workload.container", w.GetContainer(), model.MaxNameLength), checkText("workload.uid", w.GetUid(), model.MaxNameLength),
 	)
 }
 
-// checkNamespace keeps a source from pointing agents at the workloads of other tenants.
-func checkNamespace(tenants *scope.Scope, w *tidemarkv1.Workload) error {
-	if w.GetNamespace() == "" && w.GetName() == "" { // agents go by the name of the service
+// checkWorkload keeps a source from pointing agents at the workloads of other tenants.
+func checkWorkload(tenants *scope.Scope, w *tidemarkv1.Workload) error {
+	if w.GetNamespace() == "" && w.GetName() == "" { // see checkImpliedWorkload
 		return nil
 	}
-	return tenants.CheckNamespace(w.GetNamespace())
+	return cmp.Or(tenants.CheckNamespace(w.GetNamespace()), tenants.CheckCluster(w.GetCluster(), w.GetNamespace()))
+}
+
+// checkImpliedWorkload does the same for a row without a workload, for which agents take the tenant as the namespace.
+func checkImpliedWorkload(tenants *scope.Scope, row model.Service) error {
+	if !row.Exists() || row.Workload.GetName() != "" {
+		return nil
+	}
+	namespace := model.Tenant(row.Name)
+	if err := cmp.Or(tenants.CheckNamespace(namespace), tenants.CheckCluster(row.Workload.GetCluster(), namespace)); err != nil {
+		return fmt.Errorf("there is no workload, so the service's name tells the namespace: %w", err)
+	}
+	return nil
 }
 
 // CheckSize returns an error if an amount is out of range, or a limit is below its request.
@@ -132,12 +150,12 @@ func checkService(name string) error {
 	if name == "" {
 		return fmt.Errorf("service is missing: write tenant/name, such as prod/orders-db")
 	}
-	return checkText("service", name, maxNameBytes)
+	return checkText("service", name, model.MaxNameLength)
 }
 
 func checkText(field, text string, most int) error {
-	if len(text) > most || strings.ContainsFunc(text, unicode.IsControl) {
-		return fmt.Errorf("%s is %.40q: write at most %d bytes, without control characters", field, text, most)
+	if len(text) > most && utf8.RuneCountInString(text) > most || strings.ContainsFunc(text, unicode.IsControl) {
+		return fmt.Errorf("%s is %.40q: write at most %d characters, without control characters", field, text, most)
 	}
 	return nil
 }

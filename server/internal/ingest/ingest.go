@@ -14,7 +14,6 @@ import (
 	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
-	"github.com/tidemark-project/tidemark/recommender/size"
 	"github.com/tidemark-project/tidemark/server/internal/page"
 	"github.com/tidemark-project/tidemark/server/internal/scope"
 	"github.com/tidemark-project/tidemark/server/queue"
@@ -38,6 +37,10 @@ type Tables interface {
 	SaveUsage(ctx context.Context, usage map[string][]recommender.Slot) error
 	SaveSizes(ctx context.Context, services []model.Service) error
 	NewestSizes(ctx context.Context, names []string) (map[string]model.Service, error)
+	SizesSince(ctx context.Context, names []string, begin time.Time) (map[string][]recommender.Change, error)
+	SignalKinds(ctx context.Context) ([]string, error)
+	CountSignals(ctx context.Context, start, end time.Time) (map[string]int64, error)
+	DiscardSignals(ctx context.Context, services []string, start, end time.Time) error
 	ListSizes(ctx context.Context, after string, since time.Time, limit int) ([]model.Service, error)
 	SaveComponent(ctx context.Context, component *tidemarkv1.Component) error
 	Components(ctx context.Context) ([]*tidemarkv1.Component, error)
@@ -45,16 +48,19 @@ type Tables interface {
 
 var _ Tables = (*clickhouse.DB)(nil)
 
-// Service implements IngestService.
+// Service implements IngestService and SignalService.
 type Service struct {
 	tidemarkv1.UnsafeIngestServiceServer
+	tidemarkv1.UnsafeSignalServiceServer
 
-	tables     Tables
-	worker     *worker.Worker
-	components *Components
-	claims     *claims
-	locks      serviceLocks
-	repeats    repeats
+	tables      Tables
+	worker      *worker.Worker
+	components  *Components
+	claims      *claims
+	locks       serviceLocks
+	repeats     repeats
+	mistakes    mistakes
+	signalKinds signalKinds
 }
 
 // New returns a service that has the worker evaluate what changes, and keeps the components up to date.
@@ -80,6 +86,7 @@ func (s *Service) Refresh(ctx context.Context) error {
 	}
 	s.components.update(reports...)
 	s.claims.expire()
+	s.mistakes.expire()
 	return nil
 }
 
@@ -109,7 +116,9 @@ func (s *Service) WriteSamples(ctx context.Context, request *tidemarkv1.WriteSam
 	for _, service := range urgent {
 		s.enqueue(service, queue.Signal)
 	}
-	return &tidemarkv1.WriteSamplesResponse{Rejections: rejections, SettingRejections: settingRejections}, nil
+	warner := &warner{service: s}
+	warner.checkSamples(ctx, samples)
+	return &tidemarkv1.WriteSamplesResponse{Rejections: rejections, SettingRejections: settingRejections, Warnings: warner.warnings}, nil
 }
 
 // saveSettings stores the valid settings, and enqueues their services.
@@ -134,157 +143,12 @@ func (s *Service) saveSettings(ctx context.Context, messages []*tidemarkv1.Memor
 // WriteUsage stores slots. They count from the next evaluation on.
 func (s *Service) WriteUsage(ctx context.Context, request *tidemarkv1.WriteUsageRequest) (*tidemarkv1.WriteUsageResponse, error) {
 	valid, rejections := split(scope.FromContext(ctx), request.GetSlots(), checkSlot)
-	usage := map[string][]recommender.Slot{}
+	usage, warner := map[string][]recommender.Slot{}, &warner{service: s}
 	for _, slot := range valid {
+		warner.checkSlot(slot)
 		usage[slot.GetService()] = append(usage[slot.GetService()], model.SlotFromAPI(slot))
 	}
-	return &tidemarkv1.WriteUsageResponse{Rejections: rejections}, s.tables.SaveUsage(ctx, usage)
-}
-
-// WriteSizes stores the sizes that differ from the newest ones, and enqueues their services.
-func (s *Service) WriteSizes(ctx context.Context, request *tidemarkv1.WriteSizesRequest) (*tidemarkv1.WriteSizesResponse, error) {
-	tenants := scope.FromContext(ctx)
-	valid, rejections := split(tenants, request.GetAllocations(), func(a *tidemarkv1.Allocation) error { return checkAllocation(tenants, a) })
-	response := &tidemarkv1.WriteSizesResponse{Rejections: rejections}
-	var (
-		reported []model.Service
-		names    []string
-		isNews   = map[string]bool{}
-	)
-	for _, allocation := range valid {
-		allocation.Labels = model.UsableLabels(allocation.GetLabels())
-		allocation.Source = tenants.Qualify(allocation.GetSource())
-		row := model.ServiceFromAPI(allocation)
-		if isNews[row.Name] || !s.repeats.has(row) || !s.worker.State.Has(row.Name) {
-			reported, names, isNews[row.Name] = append(reported, row), append(names, row.Name), true
-		}
-	}
-	if len(reported) == 0 {
-		return response, nil
-	}
-	unlock, err := s.locks.lock(ctx, names...)
-	if err != nil {
-		return nil, err
-	}
-	defer unlock()
-	newest, err := s.tables.NewestSizes(ctx, names)
-	if err != nil {
-		return nil, err
-	}
-	var changes []model.Service
-	for _, report := range reported {
-		stored := newest[report.Name]
-		row := s.claims.resolve(stored, report)
-		isForgotten := row.Exists() && !s.worker.State.Has(row.Name) // after a week without usage
-		if isForgotten || !stored.Equal(row) {
-			changes = append(changes, row)
-			newest[row.Name] = row
-		} else {
-			s.repeats.remember(stored) // saveSizes forgets it if it is one of the changes
-		}
-	}
-	if err := s.saveSizes(ctx, changes); err != nil {
-		return nil, err
-	}
-	for _, row := range changes {
-		if last := newest[row.Name]; last.Time.IsZero() { // one with a time may lie before others
-			s.repeats.remember(last)
-		}
-	}
-	return response, nil
-}
-
-// SaveReport stores the size and limits that an agent reports. All else stays as its source last wrote it. A size that was
-// applied is left to a source that watches the pods: by the time that the report arrives, they may have the next one.
-func (s *Service) SaveReport(ctx context.Context, reported model.Service, outcome tidemarkv1.ScalingOutcome) error {
-	isApplied := outcome == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_APPLIED
-	if isApplied && s.isRunning(s.repeats.watcher(reported.Name)) {
-		return nil
-	}
-	unlock, err := s.locks.lock(ctx, reported.Name)
-	if err != nil {
-		return err
-	}
-	defer unlock()
-	newest, err := s.tables.NewestSizes(ctx, []string{reported.Name})
-	if err != nil {
-		return err
-	}
-	stored := newest[reported.Name]
-	if !stored.Exists() || isApplied && s.isWatched(stored) {
-		return nil
-	}
-	row := rewritten(stored)
-	row.Size = FillSize(reported.Size, stored.Size)
-	row.Limits, row.Asleep = stored.Limits.Scaled(stored.Size, row.Size), row.Size.Replicas == 0
-	// Only a source makes limits known: one that does not know them does not report kills at the limit either.
-	if reported.Limits.Known && stored.Limits.Known {
-		row.Limits = reported.Limits
-	}
-	if stored.Equal(row) {
-		return nil
-	}
-	return s.saveSizes(ctx, []model.Service{row})
-}
-
-// SaveGroup stores the size that an agent has given to a group, unless a source watches the group's pods.
-func (s *Service) SaveGroup(ctx context.Context, reported model.Service) error {
-	unlock, err := s.locks.lock(ctx, reported.Name)
-	if err != nil {
-		return err
-	}
-	defer unlock()
-	newest, err := s.tables.NewestSizes(ctx, []string{reported.Name})
-	if err != nil {
-		return err
-	}
-	stored, row := newest[reported.Name], reported
-	if stored.Exists() {
-		row = rewritten(stored)
-		row.Size, row.Limits, row.Asleep = reported.Size, stored.Limits.Scaled(stored.Size, reported.Size), false
-	}
-	if s.isWatched(stored) || stored.Equal(row) {
-		return nil
-	}
-	return s.saveSizes(ctx, []model.Service{row})
-}
-
-// isWatched reports whether a running source sees every change of a service's pods.
-func (s *Service) isWatched(stored model.Service) bool { return s.isRunning(watcherOf(stored)) }
-
-func (s *Service) isRunning(source string) bool {
-	return source != "" && s.components.isRunning(source)
-}
-
-// watcherOf returns the source of a row if it watches the pods, and else "".
-func watcherOf(row model.Service) string {
-	if row.Workload.GetUid() == "" {
-		return ""
-	}
-	return row.Source
-}
-
-// FillSize returns a reported size with the known amounts in place of those that are 0.
-func FillSize(reported, known size.Size) size.Size {
-	for _, resource := range size.Resources {
-		reported.Set(resource, cmp.Or(reported.Get(resource), known.Get(resource)))
-	}
-	return reported
-}
-
-// saveSizes stores rows and enqueues their services. The evaluation removes those that are gone.
-func (s *Service) saveSizes(ctx context.Context, rows []model.Service) error {
-	for _, row := range rows {
-		s.repeats.forget(row.Name)
-	}
-	if err := s.tables.SaveSizes(ctx, rows); err != nil {
-		return err
-	}
-	s.worker.State.Add(slices.DeleteFunc(slices.Clone(rows), func(row model.Service) bool { return !row.Exists() }))
-	for _, row := range rows {
-		s.enqueue(row.Name, queue.Periodic)
-	}
-	return nil
+	return &tidemarkv1.WriteUsageResponse{Rejections: rejections, Warnings: warner.warnings}, s.tables.SaveUsage(ctx, usage)
 }
 
 func (s *Service) enqueue(service string, trigger queue.Trigger) {

@@ -84,6 +84,13 @@ func (s *Service) RememberSizes(rows []model.Service) {
 	}
 }
 
+// ForgetSizes has the next report of each service compared with the tables, which may have lost its row.
+func (s *Service) ForgetSizes() {
+	s.repeats.mu.Lock()
+	defer s.repeats.mu.Unlock()
+	clear(s.repeats.newest)
+}
+
 // NoticeSizes takes rows that anybody has written, so that the next report of a source corrects them.
 func (s *Service) NoticeSizes(rows []model.Service) {
 	for _, row := range rows {

@@ -33,21 +33,26 @@ var validName = regexp.MustCompile(`^[\pL\pN_][\pL\pM\pN_.:@+-]{0,252}$`)
 type Scope struct {
 	prefixes   []string // "tenant/", sorted
 	namespaces []string
+	clusters   []string // as given
 	owner      string
 	id         string
 }
 
-// New returns the scope of tenants whose workloads are in the given namespaces; "*" stands for any. Without namespaces, they
-// have the names of the tenants.
-func New(tenants, namespaces []string) (*Scope, error) {
+// New returns the scope of tenants whose workloads are in the given namespaces and clusters; "*" stands for any. Without
+// namespaces, they have the names of the tenants. For the default of clusters, see CheckCluster.
+func New(tenants, namespaces []string, clusters ...string) (*Scope, error) {
 	if len(tenants) == 0 {
-		return nil, errors.New("namespaces apply only to a token with tenants")
+		return nil, errors.New("namespaces and clusters apply only to a token with tenants")
 	}
 	if len(namespaces) == 0 {
 		namespaces = tenants
 	}
-	tenants, namespaces = sortedSet(tenants), sortedSet(namespaces)
-	s := &Scope{namespaces: namespaces, owner: strings.Join(tenants, ","), id: fingerprint(fmt.Sprint(tenants, namespaces))}
+	tenants, namespaces, clusters = sortedSet(tenants), sortedSet(namespaces), sortedSet(clusters)
+	id := fmt.Sprint(tenants, namespaces) // as in earlier releases, which may forward calls
+	if len(clusters) > 0 {
+		id += fmt.Sprint(clusters)
+	}
+	s := &Scope{namespaces: namespaces, clusters: clusters, owner: strings.Join(tenants, ","), id: fingerprint(id)}
 	for _, tenant := range tenants {
 		if !validName.MatchString(tenant) {
 			return nil, fmt.Errorf("%.20q is not a tenant: write the part of a service's name before the first slash, without wildcards", tenant)
@@ -59,6 +64,9 @@ func New(tenants, namespaces []string) (*Scope, error) {
 		if namespace != "*" && !validName.MatchString(namespace) {
 			return nil, fmt.Errorf("%.20q is not a namespace: write its name, or * for any", namespace)
 		}
+	}
+	if slices.Contains(clusters, "") {
+		return nil, errors.New("a cluster has no name: write its name, or * for any")
 	}
 	if len(s.owner) > maxOwnerBytes {
 		s.owner = "#" + fingerprint(s.owner)
@@ -115,6 +123,24 @@ func (s *Scope) CheckNamespace(namespace string) error {
 		return nil
 	}
 	return fmt.Errorf("no access to the namespace %.63q: %w; see `tidemark token --workload-namespace`", namespace, ErrDenied)
+}
+
+// CheckCluster returns ErrDenied unless the tenants may have workloads in a namespace of a cluster, which is "" if it has no name.
+//
+// If the scope lists no clusters, its namespaces limit it. With all namespaces, its tenants have to: each is then a cluster, a
+// namespace, or both with a hyphen between them.
+func (s *Scope) CheckCluster(cluster, namespace string) error {
+	isTenant := func(name string) bool { return slices.Contains(s.prefixes, name+"/") }
+	switch {
+	case s == nil || slices.Contains(s.clusters, cluster) || slices.Contains(s.clusters, "*"):
+		return nil
+	case len(s.clusters) > 0 && cluster == "":
+		return fmt.Errorf("workload.cluster is missing, which could mean any cluster: %w; give the source a --cluster-name", ErrDenied)
+	case len(s.clusters) > 0:
+	case cluster == "" || !slices.Contains(s.namespaces, "*") || isTenant(cluster) || isTenant(namespace) || isTenant(cluster+"-"+namespace):
+		return nil
+	}
+	return fmt.Errorf("no access to the cluster %.63q: %w; see `tidemark token --workload-cluster`", cluster, ErrDenied)
 }
 
 // Seek moves a position in the sorted names of all services past those of other tenants. It returns false at the end of the scope.

@@ -9,6 +9,8 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
+const slotsPerDay = int64(24 * time.Hour / recommender.SlotLength)
+
 // Evaluation is what the latest evaluation saw, which may have confirmed an older recommendation. It is not stored, so it is zero
 // until this server has evaluated the service.
 type Evaluation struct {
@@ -19,10 +21,12 @@ type Evaluation struct {
 // Usage summarizes the history of a service.
 type Usage struct {
 	HasUsage        bool // there is usage of CPU or memory
+	IsSizable       bool // there is a day of it, so that the service could be scaled down
 	PeakCPUMillis   int32
 	PeakMemoryBytes int64
 	Mean            savings.Amount // of all replicas together
 	OutOfMemory     int64          // Unix time in milliseconds of the latest OOM kill or rejection; 0 without any
+	Rescued         int64          // Unix time in milliseconds at which the signal behind the latest rescue arrived; 0 without any
 }
 
 // Evaluated returns a copy of the summary after an evaluation. One that has failed has no usage, and keeps the earlier one.
@@ -31,6 +35,7 @@ func (s *Summary) Evaluated(r *tidemarkv1.Recommendation, usage *Usage) *Summary
 	next.evaluateTime, next.dataTime = r.GetEvaluateTime().AsTime().UnixNano(), r.GetDataTime().AsTime().UnixNano()
 	if usage != nil {
 		next.Usage = *usage
+		next.Rescued = max(usage.Rescued, s.Rescued)
 	}
 	return &next
 }
@@ -55,7 +60,8 @@ func UsageOf(h *recommender.History) *Usage {
 	}
 	asleep := sleepingSlots(h)
 	usage := &Usage{
-		HasUsage: cpuSlots+memorySlots > 0, PeakCPUMillis: int32(peakCPU), PeakMemoryBytes: peakMemory,
+		HasUsage: cpuSlots+memorySlots > 0, IsSizable: max(cpuSlots, memorySlots)+asleep >= slotsPerDay,
+		PeakCPUMillis: int32(peakCPU), PeakMemoryBytes: peakMemory,
 		Mean: savings.Amount{CPUMillis: sum.CPUMillis / float64(max(cpuSlots+asleep, 1)), MemoryBytes: sum.MemoryBytes / float64(max(memorySlots+asleep, 1))},
 	}
 	if len(h.Signals) > 0 {

@@ -23,9 +23,9 @@ const outOfMemoryAttention = 24 * time.Hour
 
 // alertCodes are the reasons that need a person. Of several, the first one is the cause of the others.
 var alertCodes = []string{
-	reason.NameCollision, reason.OOMCap, reason.ChangeNotApplied, reason.CrashLoop,
+	reason.RowsMissing, reason.NameCollision, reason.OOMCap, reason.ChangeNotApplied, reason.CrashLoop,
 	reason.SettingTooSmall, reason.ThrashingCap, reason.InitContainerFails, reason.Crashing,
-	reason.HoldInvalid, reason.PolicyUncertain, reason.LabelsDropped, reason.RepeatedCrashes, reason.Evicted, reason.Constrained,
+	reason.HoldInvalid, reason.PolicyUncertain, reason.LabelsDropped, reason.UnlikelyLimit, reason.RepeatedCrashes, reason.Evicted, reason.Constrained,
 }
 
 // Summary describes one service. Once shared it never changes, so readers need no lock.

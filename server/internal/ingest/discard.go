@@ -1,0 +1,55 @@
+package ingest
+
+import (
+	"context"
+	"strings"
+	"time"
+
+	"github.com/tidemark-project/tidemark/internal/nameglob"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/server/internal/scope"
+	"github.com/tidemark-project/tidemark/server/queue"
+	"github.com/tidemark-project/tidemark/server/state"
+)
+
+// DiscardSignals has evaluations ignore the signals of some services and a period. The services need not exist at the moment.
+func (s *Service) DiscardSignals(ctx context.Context, request *tidemarkv1.DiscardSignalsRequest) (*tidemarkv1.DiscardSignalsResponse, error) {
+	filter, err := state.NewFilter(&tidemarkv1.Filter{Services: request.GetServices(), AllContainers: true})
+	if err != nil {
+		return nil, err
+	}
+	tenants := scope.FromContext(ctx)
+	for _, service := range request.GetServices() {
+		if err := tenants.Check(service); err != nil && !strings.ContainsAny(service, nameglob.Wildcards) {
+			return nil, err
+		}
+	}
+	filter.Restrict(tenants.Contains)
+	start, end := request.GetStartTime().AsTime(), time.Now() // Signals that are yet to come always count.
+	if request.GetEndTime() != nil && request.GetEndTime().AsTime().Before(end) {
+		end = request.GetEndTime().AsTime()
+	}
+	counts, err := s.tables.CountSignals(ctx, start, end)
+	if err != nil {
+		return nil, err
+	}
+	response := &tidemarkv1.DiscardSignalsResponse{}
+	var services []string
+	for service, count := range counts {
+		if filter.MatchesName(service) {
+			services = append(services, service)
+			response.Services, response.Signals = response.GetServices()+1, response.GetSignals()+count
+		}
+	}
+	if request.GetDryRun() {
+		return response, nil
+	}
+	if err := s.tables.DiscardSignals(ctx, services, start, end); err != nil {
+		return nil, err
+	}
+	s.worker.State.ForgetRescues(services)
+	for _, service := range services {
+		s.enqueue(service, queue.Manual)
+	}
+	return response, nil
+}

@@ -1,0 +1,280 @@
+package ingest
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/reason"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/size"
+	"github.com/tidemark-project/tidemark/server/internal/scope"
+	"github.com/tidemark-project/tidemark/server/queue"
+)
+
+const howToWriteReplicas = "write size.replicas, or asleep if it is scaled to zero, or no CPU and memory to delete it"
+
+var errNothingToDelete = errors.New("size.replicas is 0, which deletes a service, and this one has never existed: " + howToWriteReplicas)
+
+// WriteSizes stores the sizes that say something new, and enqueues their services.
+func (s *Service) WriteSizes(ctx context.Context, request *tidemarkv1.WriteSizesRequest) (*tidemarkv1.WriteSizesResponse, error) {
+	tenants := scope.FromContext(ctx)
+	unknown, err := s.findNothingToDelete(ctx, request.GetAllocations())
+	if err != nil {
+		return nil, err
+	}
+	response := &tidemarkv1.WriteSizesResponse{}
+	var reports []sizeReport
+	isNews := map[string]bool{}
+	for i, allocation := range request.GetAllocations() {
+		reject := func(err error) {
+			response.Rejections = append(response.Rejections, newRejection(i, len(request.GetAllocations()), err))
+		}
+		if err := cmp.Or(checkAllocation(tenants, allocation), tenants.Check(allocation.GetService()), unknown[allocation.GetService()]); err != nil {
+			reject(err)
+			continue
+		}
+		allocation.Labels = model.UsableLabels(allocation.GetLabels())
+		allocation.Source = tenants.Qualify(allocation.GetSource())
+		row := model.ServiceFromAPI(allocation)
+		if isNews[row.Name] || !s.repeats.has(row) || !s.isKnown(row.Name) {
+			reports, isNews[row.Name] = append(reports, sizeReport{row, reject}), true
+		} else {
+			s.mistakes.clear(lateSize, row.Name)
+		}
+	}
+	warner := &warner{service: s}
+	if len(reports) > 0 {
+		err = s.saveReported(ctx, slices.Collect(maps.Keys(isNews)), reports, warner)
+	}
+	slices.SortFunc(response.GetRejections(), func(a, b *tidemarkv1.Rejection) int { return cmp.Compare(a.GetIndex(), b.GetIndex()) })
+	response.Warnings = warner.warnings
+	return response, err
+}
+
+// sizeReport is an item of a request.
+type sizeReport struct {
+	model.Service
+	reject func(error)
+}
+
+// isKnown reports whether a service is neither forgotten, after a week without usage, nor missing from the tables.
+func (s *Service) isKnown(service string) bool {
+	return s.worker.State.Has(service) && !s.worker.State.HasReason(service, reason.RowsMissing)
+}
+
+// lacksReplicas reports whether a size deletes its service although it has CPU or memory, which is what leaving replicas out does.
+func lacksReplicas(s size.Size) bool { return s.Replicas == 0 && s != size.Size{} }
+
+// findNothingToDelete returns an error for each service that has never existed, and gets only sizes that lack replicas. For a
+// service that exists, a writer may mean the deletion.
+func (s *Service) findNothingToDelete(ctx context.Context, allocations []*tidemarkv1.Allocation) (map[string]error, error) {
+	found := map[string]error{}
+	for _, a := range allocations {
+		if _, ok := found[a.GetService()]; !ok && !s.worker.State.Has(a.GetService()) {
+			found[a.GetService()] = errNothingToDelete
+		}
+		if a.GetAsleep() || !lacksReplicas(model.SizeFromAPI(a.GetSize())) {
+			found[a.GetService()] = nil
+		}
+	}
+	maps.DeleteFunc(found, func(_ string, err error) bool { return err == nil })
+	stored, err := s.tables.NewestSizes(ctx, slices.Collect(maps.Keys(found)))
+	for service := range stored {
+		delete(found, service)
+	}
+	return found, err
+}
+
+// saveReported stores those of the reported sizes that differ from what their services had at their time.
+func (s *Service) saveReported(ctx context.Context, names []string, reported []sizeReport, warner *warner) error {
+	unlock, err := s.locks.lock(ctx, names...)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	newest, err := s.tables.NewestSizes(ctx, names)
+	if err != nil {
+		return err
+	}
+	past, err := s.readPast(ctx, reported, newest)
+	if err != nil {
+		return err
+	}
+	var changes []model.Service
+	ignored, deleted := map[string]model.Service{}, map[string]bool{} // by the last size of each service
+	for _, report := range reported {
+		stored := newest[report.Name]
+		row := s.claims.resolve(stored, report.Service)
+		if err := checkImpliedWorkload(scope.FromContext(ctx), row); err != nil { // only now, as it may keep the stored one
+			report.reject(err)
+			continue
+		}
+		delete(ignored, row.Name)
+		switch {
+		case stored.Equal(row) && (!row.Exists() || s.worker.State.Has(row.Name)):
+			s.repeats.remember(stored) // saveSizes forgets it if it is one of the changes
+		case past.endsAfter(row):
+			ignored[row.Name] = row
+			if past.add(row) {
+				changes = append(changes, row)
+			}
+		default:
+			changes, newest[row.Name] = append(changes, row), row
+			deleted[row.Name] = !row.Asleep && lacksReplicas(row.Size)
+		}
+	}
+	if err := s.saveSizes(ctx, changes); err != nil {
+		return err
+	}
+	for _, name := range names {
+		s.mistakes.clear(lateSize, name)
+		if row, ok := ignored[name]; ok && newest[name].Size != (size.Size{}) {
+			warner.warnOfLateSize(row, past.end(name))
+		}
+		isDeleted, isChanged := deleted[name]
+		if isDeleted {
+			warner.warn(sizeWithoutReplicas, name, "it was deleted by a size that has CPU or memory, but 0 replicas: "+howToWriteReplicas)
+		} else if isChanged {
+			s.mistakes.clear(sizeWithoutReplicas, name)
+		}
+		if last := newest[name]; isChanged && last.Time.IsZero() { // one with a time may lie before others
+			s.repeats.remember(last)
+		}
+	}
+	return nil
+}
+
+// pastSizes holds the stored sizes of the services that get a size with a time, oldest first.
+type pastSizes map[string][]recommender.Change
+
+func (s *Service) readPast(ctx context.Context, reported []sizeReport, newest map[string]model.Service) (pastSizes, error) {
+	var names []string
+	begin := time.Now()
+	for _, row := range reported {
+		// A stored size has the time of its arrival, and took effect no later.
+		if stored, ok := newest[row.Name]; ok && !row.Time.IsZero() && row.Time.Before(stored.Time.Add(time.Second)) {
+			names = append(names, row.Name)
+			if row.Time.Before(begin) {
+				begin = row.Time
+			}
+		}
+	}
+	return s.tables.SizesSince(ctx, names, begin)
+}
+
+func (p pastSizes) end(service string) time.Time { return p[service][len(p[service])-1].Time }
+
+// endsAfter reports whether a row is dated before the newest size of its service, so that it is only history.
+func (p pastSizes) endsAfter(row model.Service) bool {
+	return len(p[row.Name]) > 0 && !row.Time.IsZero() && row.Time.UnixMilli() < p.end(row.Name).UnixMilli()
+}
+
+// add inserts a row, and reports false instead if the service had that size at that time already.
+func (p pastSizes) add(row model.Service) bool {
+	changes := p[row.Name]
+	i := slices.IndexFunc(changes, func(c recommender.Change) bool { return c.Time.UnixMilli() > row.Time.UnixMilli() })
+	if i > 0 && changes[i-1].Size == row.Size && (changes[i-1].Limits == row.Limits || !row.Limits.Known) {
+		return false
+	}
+	p[row.Name] = slices.Insert(changes, i, recommender.Change{Time: row.Time, Size: row.Size, Limits: row.Limits})
+	return true
+}
+
+// SaveReport stores the size and limits that an agent reports. All else stays as its source last wrote it. A size that was
+// applied is left to a source that watches the pods: by the time that the report arrives, they may have the next one.
+func (s *Service) SaveReport(ctx context.Context, reported model.Service, outcome tidemarkv1.ScalingOutcome) error {
+	isApplied := outcome == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_APPLIED
+	if isApplied && s.isRunning(s.repeats.watcher(reported.Name)) {
+		return nil
+	}
+	unlock, err := s.locks.lock(ctx, reported.Name)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	newest, err := s.tables.NewestSizes(ctx, []string{reported.Name})
+	if err != nil {
+		return err
+	}
+	stored := newest[reported.Name]
+	if !stored.Exists() || isApplied && s.isWatched(stored) {
+		return nil
+	}
+	row := rewritten(stored)
+	row.Size = FillSize(reported.Size, stored.Size)
+	row.Limits, row.Asleep = stored.Limits.Scaled(stored.Size, row.Size), row.Size.Replicas == 0
+	// Only a source makes limits known: one that does not know them does not report kills at the limit either.
+	if reported.Limits.Known && stored.Limits.Known {
+		row.Limits = reported.Limits
+	}
+	if stored.Equal(row) {
+		return nil
+	}
+	return s.saveSizes(ctx, []model.Service{row})
+}
+
+// SaveGroup stores the size that an agent has given to a group, unless a source watches the group's pods.
+func (s *Service) SaveGroup(ctx context.Context, reported model.Service) error {
+	unlock, err := s.locks.lock(ctx, reported.Name)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	newest, err := s.tables.NewestSizes(ctx, []string{reported.Name})
+	if err != nil {
+		return err
+	}
+	stored, row := newest[reported.Name], reported
+	if stored.Exists() {
+		row = rewritten(stored)
+		row.Size, row.Limits, row.Asleep = reported.Size, stored.Limits.Scaled(stored.Size, reported.Size), false
+	}
+	if s.isWatched(stored) || stored.Equal(row) {
+		return nil
+	}
+	return s.saveSizes(ctx, []model.Service{row})
+}
+
+// isWatched reports whether a running source sees every change of a service's pods.
+func (s *Service) isWatched(stored model.Service) bool { return s.isRunning(watcherOf(stored)) }
+
+func (s *Service) isRunning(source string) bool {
+	return source != "" && s.components.isRunning(source)
+}
+
+// watcherOf returns the source of a row if it watches the pods, and else "".
+func watcherOf(row model.Service) string {
+	if row.Workload.GetUid() == "" {
+		return ""
+	}
+	return row.Source
+}
+
+// FillSize returns a reported size with the known amounts in place of those that are 0.
+func FillSize(reported, known size.Size) size.Size {
+	for _, resource := range size.Resources {
+		reported.Set(resource, cmp.Or(reported.Get(resource), known.Get(resource)))
+	}
+	return reported
+}
+
+// saveSizes stores rows and enqueues their services. The evaluation removes those that are gone.
+func (s *Service) saveSizes(ctx context.Context, rows []model.Service) error {
+	for _, row := range rows {
+		s.repeats.forget(row.Name)
+	}
+	if err := s.tables.SaveSizes(ctx, rows); err != nil {
+		return err
+	}
+	s.worker.State.Add(slices.DeleteFunc(slices.Clone(rows), func(row model.Service) bool { return !row.Exists() }))
+	for _, row := range rows {
+		s.enqueue(row.Name, queue.Periodic)
+	}
+	return nil
+}

@@ -53,7 +53,7 @@ var corrections = []func(*draft){
 	// Running out of memory comes first, as it lifts the guards against growth.
 	killed, nearLimit, changeNotApplied, crashLoop,
 	// Memory does not grow because it is filled, does not fall below its peak, and stays within the caps.
-	enoughMemory, memoryUsed, capMemory, memoryFollows,
+	enoughMemory, memoryUsed, limitAbovePeak, capMemory, memoryFollows,
 	// A scale-down that has hurt is reverted whatever the caps say. Only after that does trouble ask for more than there was.
 	memoryProbation, evicted, thrashing,
 	// A CPU limit hides need.
@@ -151,6 +151,8 @@ func newDraft(p *Policy, h History) *draft {
 	if d.followsLoad(size.CPU) && !d.cpuLimitMayFall() {
 		d.remarks = []Reason{{reason.FollowsLoad, "its CPU request follows the load, in place"}}
 	}
+	d.checkBursts()
+	d.useFineSteps()
 	if len(h.Usage) > 0 {
 		end := time.Unix(h.Usage[len(h.Usage)-1].Start+slotSeconds, 0)
 		d.DataTime = slices.MinFunc([]time.Time{end, h.Now}, time.Time.Compare)
@@ -226,7 +228,19 @@ func (d *draft) isUrgent(r size.Resource) bool {
 	return memory && r == size.Memory || cpu && r == size.CPU
 }
 
-// followsLoad reports whether a resource is resized often and in place. That is never memory, nor CPU that is coupled with it.
+// followsLoad reports whether a resource is resized often and in place. That is never a memory limit, nor CPU that is coupled
+// with memory.
 func (d *draft) followsLoad(r size.Resource) bool {
-	return r == size.CPU && d.history.traits.FollowsLoad && !d.policy.coupled()
+	return r == size.CPU && d.history.traits.FollowsLoad && !d.policy.coupled() || r == size.Memory && d.history.limitProtects
+}
+
+// useFineSteps gives the policy its fine step for each request that follows the load.
+func (d *draft) useFineSteps() {
+	for _, r := range size.Resources {
+		if step := d.policy.FineStep.Get(r); step > 0 && d.followsLoad(r) {
+			fine := *d.policy
+			fine.Step.Set(r, step)
+			d.policy = &fine
+		}
+	}
 }

@@ -15,7 +15,10 @@ import (
 const (
 	fullMemory        = 0.95                // of its size; a service that uses less has some memory free
 	fillTime          = 3 * 24 * time.Hour  // after which a service uses what it will use of another size
+	lastingTime       = time.Hour           // for which a cache stays full, unlike a spike
 	givenBackLifetime = 90 * 24 * time.Hour // how long a scale-down that had to be undone keeps the next one from being tried
+
+	cacheTrough = 0.85 // of its peak; a full cache varies no more than that
 
 	maxRaisesPerDay = 3
 	maxTakenBack    = 3 // times in a day, until attempts become rare
@@ -29,10 +32,15 @@ func enoughMemory(d *draft) {
 		return
 	}
 	switch {
+	case d.history.limitProtects: // Its request changes nothing that it could fill, and limitAbovePeak decides about the limit.
+		if limit := d.history.Limits.MemoryBytes; limit > 0 && d.Need.MemoryBytes > d.largestRequest(limit) {
+			d.Need.MemoryBytes = d.largestRequest(limit)
+			d.note(size.Memory, Amount(size.Memory, d.Need.MemoryBytes)+" is the most below its limit")
+		}
 	case float64(d.history.memoryPeakInWindow) <= fullMemory*float64(current):
 		d.Need.MemoryBytes = current
 		d.note(size.Memory, "it has "+Amount(size.Memory, current)+", which leaves some free")
-	case d.history.fillsMemory():
+	case d.history.fills(fullMemory):
 		capacity := d.history.capacity(size.Memory)
 		d.Need.MemoryBytes = min(d.Need.MemoryBytes, d.largestRequest(capacity))
 		d.note(size.Memory, "it has "+Amount(size.Memory, capacity)+", and fills whatever it gets")
@@ -45,9 +53,9 @@ func enoughMemory(d *draft) {
 	}
 }
 
-// fillsMemory reports whether a service filled within days what it got when it last got more memory: its use rose at least
-// half as much as its capacity. A container without a limit has nothing to fill.
-func (h *History) fillsMemory() bool {
+// fills reports whether a service filled a share of its memory within days of its last raise: its use rose at least half
+// as much as its capacity. A container without a limit has nothing to fill.
+func (h *History) fills(share float64) bool {
 	if h.unlimited(size.Memory) {
 		return false
 	}
@@ -59,9 +67,16 @@ func (h *History) fillsMemory() bool {
 		}
 		after := h.Since(raise.time)
 		before := float64(h.memoryPeak(h.Usage[:len(h.Usage)-len(after)])) // 0 if that was too long ago
-		filled := float64(h.memoryPeak(after[:min(len(after), int(fillTime/SlotLength))]))
+		early := after[:min(len(after), int(fillTime/SlotLength))]
+		filled := float64(h.memoryPeak(early))
+		// A spike that happens to follow a raise is no cache. One that has followed two raises in a row may be, and at first
+		// nobody can tell.
+		isRepeat := i > 0 && resizes[i-1].to > resizes[i-1].from && raise.time.Sub(resizes[i-1].time) < fillTime
+		if !isRepeat && h.Now.Sub(raise.time) > 2*lastingTime {
+			filled = min(filled, float64(lastingPeak(early))/cacheTrough)
+		}
 		growth := float64(raise.to-raise.from) / float64(raise.from)
-		if filled > fullMemory*float64(raise.to) && filled-before >= growth/2*before {
+		if filled > share*float64(raise.to) && filled-before >= growth/2*before {
 			return true
 		}
 		if len(after) >= int(fillTime/SlotLength) { // else it is too early to tell, and the raise before counts
@@ -69,6 +84,19 @@ func (h *History) fillsMemory() bool {
 		}
 	}
 	return false
+}
+
+// lastingPeak returns the highest memory usage that lasted for lastingTime.
+func lastingPeak(slots []Slot) (peak int64) {
+	const length = int(lastingTime / SlotLength)
+	for i := 0; i+length <= len(slots); i++ {
+		least := slots[i].MemoryBytes
+		for j := i + 1; j < i+length && least > peak; j++ {
+			least = min(least, slots[j].MemoryBytes)
+		}
+		peak = max(peak, least)
+	}
+	return peak
 }
 
 // filledLastRaise reports whether memory was full within days of the last change of its capacity.

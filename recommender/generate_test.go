@@ -26,6 +26,7 @@ var rules = map[string]recommender.Rule{
 	"usage":      usagerule.Rule{CPUPercentile: 0.98, CPUWindow: recommender.Window, CPUHeadroom: 0.1, MemoryHeadroom: 0.15},
 	"balanced":   policy.Profile("balanced"),
 	"live":       policy.Profile("live"),
+	"burstable":  policy.Profile("burstable"),
 	"two_window": twowindow.Default(),
 	"threshold":  threshold.Rule{CPU: threshold.Thresholds{Max: 0.8, Min: 0.2}, Memory: threshold.Thresholds{Max: 0.9}, Duration: 20 * time.Minute},
 	"external":   external.Rule{MaxAge: time.Hour},
@@ -106,7 +107,7 @@ func drawPolicy(t *rapid.T) *recommender.Policy {
 	}
 	wait := rapid.SampledFrom([]time.Duration{0, 0, time.Hour, 12 * time.Hour})
 	p := drawShape(t)
-	p.Rule = rules[rapid.SampledFrom([]string{"usage", "balanced", "live", "two_window", "threshold", "external"}).Draw(t, "rule")]
+	p.Rule = rules[rapid.SampledFrom([]string{"usage", "balanced", "live", "burstable", "two_window", "threshold", "external"}).Draw(t, "rule")]
 	p.MinChange, p.MaxChange = share("smallest change"), share("largest change")
 	p.CoolDown = recommender.Directions[time.Duration]{Up: wait.Draw(t, "cool-down up"), Down: wait.Draw(t, "cool-down down")}
 	mode := rapid.SampledFrom([]recommender.Mode{"", "", "", recommender.ModeUpOnly, recommender.ModeObserveOnly, recommender.ModeOff})

@@ -55,6 +55,13 @@ func TestEveryGuardIsNeeded(t *testing.T) {
 		"nearLimit": {policy: policy{Rule: fixed(usual)}, target: has(4, 10, 2), happens: func(h history) {
 			guaranteed(h).NearLimit = []recommender.Signal{{Time: noon, MemoryBytes: 8 * gib}}
 		}},
+		"limitAbovePeak": {
+			policy: policy{Rule: rules["burstable"]}, target: has(1, 11, 2), code: "LIMIT_ABOVE_PEAK", happens: func(h history) {
+				*h = *steady(has(1, 8, 2), 850, 15*gib/2)
+				h.Limits = size.Limits{Known: true, MemoryBytes: 9 * gib}
+				h.Changes[0].Limits = h.Limits
+			},
+		},
 		"unlikelyLimit": {policy: policy{Rule: fixed(usual)}, target: has(4, 10, 2), code: "UNLIKELY_LIMIT", happens: func(h history) {
 			kills(guaranteed(h), 64*gib, 1)
 			h.OffersKnown = true

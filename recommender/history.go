@@ -57,7 +57,8 @@ type History struct {
 	// Set by Decide.
 	traits             Traits
 	memoryPeakInWindow int64 // what MemoryPeak returns for the memory window
-	exitsWhenFull      bool  // a refusal is the exit of a runtime whose heap is full
+	limitProtects      bool
+	exitsWhenFull      bool // a refusal is the exit of a runtime whose heap is full
 }
 
 // Pods is what a source knows about the pods of a service. The zero value describes a service that has no workload.

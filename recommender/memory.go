@@ -11,12 +11,13 @@ import (
 
 // memoryUsed keeps a service at the memory that it has used, with some to spare if it has that.
 func memoryUsed(d *draft) {
-	peak, current := d.history.memoryPeakInWindow, d.Current.MemoryBytes
-	if peak > current && d.history.fillsMemory() {
+	window := d.history.requestWindow()
+	peak, current := d.history.MemoryPeak(d.history.Now.Add(-window)), d.Current.MemoryBytes
+	if peak > current && (d.history.limitProtects && !d.history.unlimited(size.Memory) || d.history.fills(fullMemory)) {
 		peak = min(peak, d.largestRequest(d.history.capacity(size.Memory)))
 	}
 	need := max(peak, min(current, int64(math.Ceil(float64(peak)/fullMemory))))
-	d.raise(size.Memory, need, reason.MemoryUsed, fmt.Sprintf("it used %s in the last %s", GiB(peak), d.history.DescribeWindow(d.history.traits.MemoryWindow)))
+	d.raise(size.Memory, need, reason.MemoryUsed, fmt.Sprintf("it used %s in the last %s", GiB(peak), d.history.DescribeWindow(window)))
 }
 
 // MemoryPeak returns the highest memory use of any replica since the given time. Values above the capacity count

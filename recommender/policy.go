@@ -32,6 +32,8 @@ type Policy struct {
 
 	// SoftMax is true, by resource, where nobody chose Max. Such a maximum stops growth, but scales no larger service down.
 	SoftMax [3]bool
+	// FineStep takes the place of Step for a request that follows the load, as that is cheap to change. It is 0 where somebody chose Step.
+	FineStep size.Size
 }
 
 // LimitsMode says what becomes of a limit that is above its request.

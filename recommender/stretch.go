@@ -131,7 +131,7 @@ func (t *timeline) noteStart(change *Change) {
 		t.started = 0
 	case !wakes && to.Replicas == 0:
 		return
-	case wakes || from.MemoryBytes != to.MemoryBytes:
+	case wakes || from.MemoryBytes != to.MemoryBytes && (!t.history.limitProtects || t.current.Limits.MemoryBytes != change.Limits.MemoryBytes):
 		t.started = at
 	case from.CPUMillis == to.CPUMillis:
 		return

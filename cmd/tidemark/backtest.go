@@ -38,7 +38,7 @@ type backtestCmd struct {
 	ClickHouse     clickhouse.Config `embed:"" group:"ClickHouse"`
 
 	Policy string   `type:"existingfile" placeholder:"FILE" help:"Policy file. By default the built-in policy."`
-	Rule   []string `default:"policy" placeholder:"NAME" help:"Rules to compare: policy (from the policy file), balanced, lean, live, stable, or the baselines window-3h, window-30h (highest usage plus 15 %) and static-2x (twice the mean usage)."`
+	Rule   []string `default:"policy" placeholder:"NAME" help:"Rules to compare: policy (from the policy file), balanced, lean, live, burstable, stable, or the baselines window-3h, window-30h (highest usage plus 15 %) and static-2x (twice the mean usage)."`
 
 	HTML   string `name:"html" type:"path" placeholder:"FILE" help:"Also write a report with charts to this file."`
 	Output string `short:"o" default:"table" enum:"table,wide,json" help:"Output format: table, wide (with the services that were sized worst) or json."`
@@ -131,7 +131,7 @@ func (c *backtestCmd) contenders(policies *policy.Set) ([]backtest.Contender, er
 		default:
 			named, err := policy.Parse("--rule", []byte("defaults: {rule: "+name+"}"))
 			if err != nil {
-				return nil, fmt.Errorf("--rule: unknown rule %q: use policy, balanced, lean, live, stable, window-3h, window-30h or static-2x", name)
+				return nil, fmt.Errorf("--rule: unknown rule %q: use policy, balanced, lean, live, burstable, stable, window-3h, window-30h or static-2x", name)
 			}
 			contenders = append(contenders, backtest.ByRule(name, nil, named.For("", nil).Rule, policyOf))
 		}

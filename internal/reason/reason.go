@@ -33,6 +33,8 @@ const (
 	PolicyMaximum     = "POLICY_MAXIMUM"      // The service needs more than the policy allows.
 	CPUPeak           = "CPU_PEAK"            // The CPU limit stays at half of a recurring one-minute peak.
 	FollowsLoad       = "FOLLOWS_LOAD"        // The CPU request follows the load in place, and does not count against the brake.
+	LimitAbovePeak    = "LIMIT_ABOVE_PEAK"    // The rule `burstable` keeps the memory limit well above the peak of 8 days.
+	NotBurstable      = "NOT_BURSTABLE"       // The rule `burstable` sizes memory as `live` does, as no limit above the request would protect the service.
 	Asleep            = "ASLEEP"              // The service has no replicas at the moment, and gets none.
 	IsGroup           = "IS_GROUP"            // The service is a group of another one, whose plan sets its size.
 	SignalObserved    = "SIGNAL_OBSERVED"     // A kind of signal that the policy only observes would change the size.

@@ -14,12 +14,21 @@ type Contender struct {
 	Params map[string]any
 	New    func(service *Service) Sizing
 
+	// MemoryLimitRatio, if it is not 0, gives a service whose limits are unknown a memory limit of so many times its first request.
+	MemoryLimitRatio float64
+
 	policies Policies // decide the limits, if the contender sizes as the server does
 }
 
 // Play replays a service. With [ByPolicy] and [ByRule], limits change as the server decides. With other contenders, they keep
 // their ratio to the requests.
 func (c Contender) Play(service *Service) Track {
+	if c.MemoryLimitRatio > 0 && !service.Limits.Known {
+		limited := *service
+		request := service.firstSize(service.Samples[0].Time - service.Samples[0].Seconds + warmupSeconds).MemoryBytes
+		limited.Limits = size.Limits{Known: true, MemoryBytes: int64(math.Ceil(c.MemoryLimitRatio * float64(request)))}
+		service = &limited
+	}
 	if c.policies == nil || !service.Limits.Known {
 		return Play(service, c.New(service))
 	}

@@ -235,7 +235,11 @@ func (r *replay) addToSlot(slot *recommender.Slot, sample Sample) {
 		var buffer [10]float64
 		sorted := append(buffer[:0], r.minutes...)
 		slices.Sort(sorted)
-		slot.CPUMillis = int64(math.Ceil(sorted[len(sorted)/2]))
+		median := sorted[len(sorted)/2]
+		if sample.Seconds > 60 { // The minutes within such samples vary too, so their median is not the higher of two.
+			median = (median + sorted[(len(sorted)-1)/2]) / 2
+		}
+		slot.CPUMillis = int64(math.Ceil(median))
 		slot.CPUPeakMillis = max(slot.CPUPeakMillis, int64(math.Ceil(use)))
 		slot.CPUTotalMillis = slot.CPUMillis * replicas
 		slot.CPUReplicas = int32(replicas)

@@ -22,6 +22,7 @@ type Result struct {
 	MemorySlack       *float64 `json:"mem_slack"`
 	CPUSlackMedian    *float64 `json:"cpu_slack_median"`
 	MemorySlackMedian *float64 `json:"mem_slack_median"`
+	MemoryLimitSlack  *float64 `json:"mem_limit_slack"` // the mean of the memory limit, or of the request without one
 
 	// The minutes in which more was needed than there was, and how often services were killed for lack of memory.
 	CPUShortMinutes    *float64 `json:"cpu_under_min_per_day"`
@@ -45,6 +46,7 @@ type Result struct {
 	UsedGibibyteHours float64 `json:"used_gib_hours"`
 
 	Worst []ServiceResult `json:"worst"` // those that had too little for longest
+	All   []ServiceResult `json:"-"`     // in the order of the recording, without their tracks
 	Fleet map[int64]Hour  `json:"-"`     // all services together, by the hour since 1970
 }
 
@@ -110,12 +112,16 @@ func compareWorst(a, b ServiceResult) int {
 func (r *Result) summarise(scores []*score) {
 	var resources [2]resourceScore
 	var slacks [2][]float64
+	var limitSlacks []float64
 	var resizes, kills int64
 	for _, s := range scores {
 		r.Services++
 		r.ServiceDays += float64(s.seconds) / daySeconds
 		resizes += s.resizes
 		kills += s.kills
+		if memory := &s.resources[size.Memory]; memory.samples > 0 {
+			limitSlacks = append(limitSlacks, memory.limitSlack/float64(memory.samples))
+		}
 		for i := range s.resources {
 			if s.resources[i].samples > 0 {
 				slacks[i] = append(slacks[i], s.resources[i].meanSlack())
@@ -134,7 +140,7 @@ func (r *Result) summarise(scores []*score) {
 	}
 	if memory.samples > 0 {
 		r.MemorySlack, r.MemorySlackMedian = new(mean(slacks[size.Memory])), new(median(slacks[size.Memory]))
-		r.MemoryShortMinutes = new(memory.shortMinutes())
+		r.MemoryShortMinutes, r.MemoryLimitSlack = new(memory.shortMinutes()), new(mean(limitSlacks))
 		r.Kills = new(1000 * float64(kills) / (float64(memory.seconds) / daySeconds))
 	}
 	r.CPUScaleDownHours, r.CPUDescents = summariseDescents(cpu.descents)

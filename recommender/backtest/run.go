@@ -82,7 +82,7 @@ func (t *tally) add(place int, track Track) {
 		t.fleet[hour] = sum
 	}
 	s.hours = nil
-	t.scores[place] = &s
+	s.service, t.scores[place] = track.Service, &s
 	t.worst = append(t.worst, newServiceResult(track, &s))
 	slices.SortFunc(t.worst, compareWorst)
 	t.worst = t.worst[:min(worstServices, len(t.worst))]
@@ -92,7 +92,8 @@ func (t *tally) result() Result {
 	result := Result{Worst: t.worst, Fleet: t.fleet}
 	var scores []*score
 	for _, place := range slices.Sorted(maps.Keys(t.scores)) {
-		scores = append(scores, t.scores[place])
+		s := t.scores[place]
+		scores, result.All = append(scores, s), append(result.All, newServiceResult(Track{Service: s.service}, s))
 	}
 	result.summarise(scores)
 	return result

@@ -1,6 +1,7 @@
 package backtest
 
 import (
+	"cmp"
 	"math"
 
 	"github.com/tidemark-project/tidemark/recommender/size"
@@ -8,6 +9,7 @@ import (
 
 // score is how well one service was sized.
 type score struct {
+	service      string
 	seconds      int64
 	shortSeconds int64 // in which any resource was too small
 	resizes      int64
@@ -22,6 +24,7 @@ type resourceScore struct {
 	seconds      int64
 	shortSeconds int64
 	slack        float64 // sum over the samples of the idle share of the size
+	limitSlack   float64 // the same of the memory limit, or of the request without one
 	had, used    float64 // amount times seconds
 	resizes      int64
 	descents     []float64 // hours until the size followed a fall of the demand
@@ -124,6 +127,9 @@ func (s *resourceScore) add(point *Point, r size.Resource) {
 	s.samples++
 	s.seconds += seconds
 	s.slack += max(0, had-use) / had
+	if limit := float64(cmp.Or(point.memoryLimit(), point.Size.MemoryBytes) * point.Size.Replicas); r == size.Memory {
+		s.limitSlack += max(0, limit-use) / limit
+	}
 	s.had += had * float64(seconds)
 	s.used += use * float64(seconds)
 	if use > had {

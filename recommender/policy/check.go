@@ -51,9 +51,13 @@ func check(r *yamlfile.Reader, path string, policy *recommender.Policy) {
 		c.require(rule.CPUPercentile >= 0.5 && rule.CPUPercentile <= 1, "must be from 50% to 100%", "rule.usage.cpu_percentile")
 		c.checkWindow(rule.CPUWindow, "rule.usage.cpu_window")
 	case usagerule.Live:
-		c.checkWindow(rule.CPUWindow, "rule.live.cpu_window")
-		c.require(len(policy.Catalogue) == 0 && policy.MemoryPerCore == 0,
-			"the rule live moves CPU alone: remove catalogue and memory_per_core, or choose another rule", "rule.live", "catalogue", "memory_per_core")
+		c.checkLive(rule, "live")
+	case usagerule.Burstable:
+		c.checkLive(rule.Live, "burstable")
+		c.require(rule.RequestWindow >= recommender.MinMemoryWindow && rule.RequestWindow <= min(recommender.Window, policy.Traits().MemoryWindow),
+			"must be from 3h to 8d, and at most the memory_window", "rule.burstable.request_window", "rule.burstable.memory_window")
+		c.require(rule.LimitHeadroom >= 0.1 && rule.LimitHeadroom <= 0.5,
+			"must be from 10% to 50%: for more room, set a higher limit, which stays", "rule.burstable.limit_headroom")
 	case twowindow.Rule:
 		c.checkTwoWindow(rule)
 	case threshold.Rule:
@@ -61,6 +65,12 @@ func check(r *yamlfile.Reader, path string, policy *recommender.Policy) {
 	case external.Rule:
 		c.require(rule.MaxAge > 0, "must be above 0, as older advice is not followed", "rule.external.max_age")
 	}
+}
+
+func (c checker) checkLive(rule usagerule.Live, name string) {
+	c.checkWindow(rule.CPUWindow, "rule."+name+".cpu_window")
+	c.require(len(c.policy.Catalogue) == 0 && c.policy.MemoryPerCore == 0,
+		"the rule "+name+" moves CPU alone: remove catalogue and memory_per_core, or choose another rule", "rule."+name, "catalogue", "memory_per_core")
 }
 
 // require notes a problem unless ok, at the first of the fields that the policy itself gives. What it inherits as a whole has

@@ -23,11 +23,14 @@ var profiles = []struct {
 }{
 	{"balanced", usagerule.Rule{CPUPercentile: 0.98, CPUWindow: recommender.Window, CPUHeadroom: 0.2, MemoryHeadroom: 0.15, SpikyMemoryHeadroom: 0.45}},
 	{"lean", usagerule.Rule{CPUPercentile: 0.9, CPUWindow: recommender.Window, CPUHeadroom: 0.15, MemoryHeadroom: 0.15, SpikyMemoryHeadroom: 0.45}},
-	{"live", usagerule.Live{CPUWindow: time.Hour, CPUHeadroom: 0.15, MemoryHeadroom: 0.15, SpikyMemoryHeadroom: 0.45}},
+	{"live", live},
+	{"burstable", usagerule.Burstable{Live: live, RequestWindow: 24 * time.Hour, RequestHeadroom: 0.15, LimitHeadroom: 0.5}},
 	{"stable", twowindow.Default()},
 	{"threshold", threshold.Rule{CPU: threshold.Thresholds{Max: 0.8, Min: 0.2}, Duration: 10 * time.Minute}},
 	{"external", external.Rule{MaxAge: external.DefaultMaxAge}},
 }
+
+var live = usagerule.Live{CPUWindow: time.Hour, CPUHeadroom: 0.2, MemoryHeadroom: 0.15, SpikyMemoryHeadroom: 0.45}
 
 // builtIn has the defaults for all that the file does not give.
 var builtIn = recommender.Policy{
@@ -37,6 +40,7 @@ var builtIn = recommender.Policy{
 	Max:       size.Size{CPUMillis: 64_000, MemoryBytes: 256 << 30},
 	SoftMax:   [3]bool{size.CPU: true, size.Memory: true},
 	Step:      size.Size{CPUMillis: 50, MemoryBytes: 64 << 20},
+	FineStep:  size.Size{CPUMillis: 5, MemoryBytes: 16 << 20},
 	MinChange: recommender.Directions[float64]{Down: 0.15},
 	CoolDown:  recommender.Directions[time.Duration]{Down: 12 * time.Hour},
 	Modes:     recommender.Modes{CPU: recommender.ModeEnforce, Memory: recommender.ModeEnforce, Replicas: recommender.ModeEnforce},
@@ -68,6 +72,15 @@ func setBuiltInMax(places map[string]yamlfile.Place, path string, p *recommender
 			p.Max.Set(r, 0) // the other resource bounds it
 		default:
 			p.Max.Set(r, builtIn.Max.Get(r))
+		}
+	}
+}
+
+// dropFineSteps lets the steps that the file gives apply to every rule.
+func dropFineSteps(places map[string]yamlfile.Place, path string, p *recommender.Policy) {
+	for _, r := range []size.Resource{size.CPU, size.Memory} {
+		if _, given := findPlace(places, path, "step."+strings.ToLower(r.String())); given {
+			p.FineStep.Set(r, 0)
 		}
 	}
 }

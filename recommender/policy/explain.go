@@ -1,6 +1,7 @@
 package policy
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 
@@ -26,10 +27,17 @@ func (s *Set) Explain(service string, labels map[string]string) []Value {
 
 func explain(policy *recommender.Policy, sourceOf func(field string) string) []Value {
 	var values []Value
-	unused := unused(policy)
-	for _, field := range leaves("", policyFields(policy)) {
-		if field.Name == "disruption" && policy.Traits().FollowsLoad {
-			values = append(values, Value{field.Name, string(recommender.DisruptionNone), sourceOf("rule.live")})
+	unused, traits, effective := unused(policy), policy.Traits(), *policy
+	if traits.FollowsLoad {
+		effective.Step.CPUMillis = cmp.Or(policy.FineStep.CPUMillis, policy.Step.CPUMillis)
+	}
+	if traits.RequestWindow > 0 {
+		effective.Step.MemoryBytes = cmp.Or(policy.FineStep.MemoryBytes, policy.Step.MemoryBytes)
+	}
+	for _, field := range leaves("", policyFields(&effective)) {
+		if field.Name == "disruption" && traits.FollowsLoad {
+			name, _, _ := parameters(policy.Rule)
+			values = append(values, Value{field.Name, string(recommender.DisruptionNone), sourceOf("rule." + name)})
 		} else if unused[field.Name] == "" && !isIdle(policy, field.Name) {
 			values = append(values, Value{field.Name, fmt.Sprint(field.To), sourceOf(field.Name)})
 		}

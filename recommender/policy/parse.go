@@ -42,6 +42,7 @@ func readSet(r *yamlfile.Reader, top yamlfile.Node, set *Set) {
 		{Name: "policies", To: &policies},
 	})
 	setBuiltInMax(r.Places, defaults.path, &defaults.policy)
+	dropFineSteps(r.Places, defaults.path, &defaults.policy)
 	check(r, defaults.path, &defaults.policy)
 	if policies.Node != nil {
 		for _, item := range r.Items(policies) {
@@ -67,6 +68,7 @@ func readEntry(r *yamlfile.Reader, n yamlfile.Node, defaults recommender.Policy)
 		{Name: "containers", To: list[containerGlob]{to: &e.containers, value: func(g *containerGlob) any { return g }}},
 	}, policyFields(&e.policy)...))
 	setBuiltInMax(r.Places, e.path, &e.policy)
+	dropFineSteps(r.Places, e.path, &e.policy)
 	check(r, e.path, &e.policy)
 	return e
 }

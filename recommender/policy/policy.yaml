@@ -16,6 +16,7 @@ defaults:
   #   balanced   rarely too small, few changes (the rule usage)
   #   lean       less idle CPU, for services that tolerate some throttling (the rule usage)
   #   live       the CPU request follows the load, memory is as in balanced; in place only, whatever disruption says
+  #   burstable  as live, and the memory request follows usage too, under a limit that stays above the peak
   #   stable     scales up to the peak of 30 hours, and CPU down when 3 hours allow it (the rule two_window)
   #   threshold  adds a replica while utilization is high, removes one while it is low
   #   external   follows an outside recommender
@@ -28,7 +29,7 @@ defaults:
   # cpu and memory here, scale-ups stop at 64 cores and 256Gi, and services that are already larger are not cut.
   #max: {replicas: 0}
 
-  # Sizes are multiples of this.
+  # Sizes are multiples of this. Unless you set it, requests that follow the load (live, burstable) move in steps of 5m and 16Mi.
   #step: {cpu: 50m, memory: 64Mi}
 
   # Smaller changes are skipped, larger ones are made in parts (0% is no maximum). A single value applies to both directions.
@@ -111,9 +112,20 @@ defaults:
     #rule:
       #live:
         #cpu_window: 1h # how far back the CPU peak is looked for
-        #cpu_headroom: 15% # added to that peak; CPU stays while from 0.5 to 1.5 times as much is left, whatever min_change says
+        #cpu_headroom: 20% # added to that peak; CPU stays while from 0.5 to 1.5 times as much is left, whatever min_change says
         #memory_headroom: 15%
         #spiky_memory_headroom: 45%
+        #memory_window: 8d
+
+  #- name: under-a-limit
+    #services: "batch/*"
+    #rule:
+      #burstable: # memory is sized as by live unless its limit is above its request
+        #cpu_window: 1h
+        #cpu_headroom: 20%
+        #request_window: 24h # how far back the peak for the memory request is looked for
+        #request_headroom: 15% # added to that peak; the request stays while from 0.5 to 1.5 times as much is left
+        #limit_headroom: 50% # added to the peak of the memory_window; the limit rises when less than half as much is left
         #memory_window: 8d
 
   #- name: by-two-windows

@@ -59,8 +59,20 @@ func TestExampleSaysWhatHoldsAnyway(t *testing.T) {
 		set, err := policy.Parse("policy.yaml", []byte(content))
 		require.NoError(t, err, name)
 		require.False(t, set.Hold)
-		require.Equal(t, policy.Default().For("a/b", nil), set.For("a/b", nil), name)
+		want := *policy.Default().For("a/b", nil)
+		if content != policy.Example { // A step that is given applies to every rule.
+			want.FineStep = size.Size{}
+		}
+		require.Equal(t, &want, set.For("a/b", nil), name)
 	}
+}
+
+func TestRequestsThatFollowTheLoadHaveFineStepsUnlessTheFileHasItsOwn(t *testing.T) {
+	set, err := policy.Parse("policy.yaml", []byte("defaults: {rule: burstable}\npolicies: [{name: own, services: own/*, step: {cpu: 100m}}]"))
+	require.NoError(t, err)
+	require.Contains(t, set.Explain("a/b", nil), policy.Value{Field: "step.cpu", Value: "5m", Source: "built in"})
+	require.Contains(t, set.Explain("own/b", nil), policy.Value{Field: "step.cpu", Value: "100m", Source: "policy, line 2"})
+	require.Contains(t, set.Explain("own/b", nil), policy.Value{Field: "step.memory", Value: "16Mi", Source: "built in"})
 }
 
 func TestBuiltInMaximumIsSoftAndYieldsToAMinimum(t *testing.T) {

@@ -33,6 +33,15 @@ func parameters(r recommender.Rule) (name string, values yamlfile.Fields, change
 			{Name: "spiky_memory_headroom", To: (*share)(&r.SpikyMemoryHeadroom)},
 			{Name: "memory_window", To: (*memoryWindow)(&r.MemoryWindow)},
 		}, func() recommender.Rule { return r }
+	case usagerule.Burstable:
+		return "burstable", yamlfile.Fields{
+			{Name: "cpu_window", To: (*duration)(&r.CPUWindow)},
+			{Name: "cpu_headroom", To: (*share)(&r.CPUHeadroom)},
+			{Name: "request_window", To: (*duration)(&r.RequestWindow)},
+			{Name: "request_headroom", To: (*share)(&r.RequestHeadroom)},
+			{Name: "limit_headroom", To: (*share)(&r.LimitHeadroom)},
+			{Name: "memory_window", To: (*memoryWindow)(&r.MemoryWindow)},
+		}, func() recommender.Rule { return r }
 	case twowindow.Rule:
 		return "two_window", yamlfile.Fields{
 			{Name: "small_window", To: (*duration)(&r.SmallWindow)},

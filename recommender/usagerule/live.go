@@ -37,18 +37,26 @@ func (r Live) needCPU(h *recommender.History, need *recommender.Need) {
 	for _, slot := range h.Since(h.Now.Add(-r.CPUWindow).Truncate(recommender.SlotLength)) {
 		peak = max(peak, slot.CPUMillis)
 	}
-	window := h.DescribeWindow(r.CPUWindow)
+	follow(h, need, size.CPU, peak, r.CPUWindow, r.CPUHeadroom)
+}
+
+// follow sets the need for a resource to a recent peak with headroom, unless the service has about that much.
+func follow(h *recommender.History, need *recommender.Need, r size.Resource, peak int64, length time.Duration, headroom float64) {
+	window := h.DescribeWindow(length)
 	if peak == 0 {
-		need.Set(size.CPU, 0, "no CPU usage data in the last "+window)
+		need.Set(r, 0, fmt.Sprintf("no %s usage data in the last %s", r, window))
 		return
 	}
-	amount := recommender.WithHeadroom(peak, r.CPUHeadroom)
-	why := fmt.Sprintf("in the last %s it used at most %s; with %.4g %% headroom, that is %s",
-		window, recommender.Cores(peak), 100*r.CPUHeadroom, recommender.Amount(size.CPU, amount))
-	least, most := recommender.WithHeadroom(peak, 0.5*r.CPUHeadroom), recommender.WithHeadroom(peak, 1.5*r.CPUHeadroom)
-	if has := h.Current.CPUMillis; has != amount && least <= has && has <= most {
-		amount = has
-		why += "; it has " + recommender.Cores(has) + ", which is close enough"
+	describe, used := recommender.Cores, "used_cpu_millis"
+	if r == size.Memory {
+		describe, used = recommender.GiB, "used_memory_bytes"
 	}
-	need.Set(size.CPU, amount, why, recommender.Value{Name: "used_cpu_millis", Value: float64(peak)})
+	amount := recommender.WithHeadroom(peak, headroom)
+	why := fmt.Sprintf("in the last %s it used at most %s; with %.4g %% headroom, that is %s", window, describe(peak), 100*headroom, recommender.Amount(r, amount))
+	least, most := recommender.WithHeadroom(peak, 0.5*headroom), recommender.WithHeadroom(peak, 1.5*headroom)
+	if has := h.Current.Get(r); has != amount && least <= has && has <= most {
+		amount = has
+		why += "; it has " + describe(has) + ", which is close enough"
+	}
+	need.Set(r, amount, why, recommender.Value{Name: used, Value: float64(peak)})
 }

@@ -38,6 +38,10 @@ func noisy(name string, random *rand.Rand, end time.Time, length, step time.Dura
 			Time: at.Unix(), Seconds: int64(step.Seconds()), CPUKnown: true, MemoryKnown: true,
 			CPUMillis: 1000 * math.Round(64*load*burst) / 64, MemoryBytes: math.Round((2 + load) * burst * (1 << 29)), // exact in binary
 		})
+		// A replay takes longer samples for the means of minutes that vary. The server sees only minutes, so here they are steady.
+		if last := len(service.Samples) - 1; step > time.Minute && last > 0 && !at.Equal(at.Truncate(recommender.SlotLength)) {
+			service.Samples[last].CPUMillis = service.Samples[last-1].CPUMillis
+		}
 	}
 	return service
 }

@@ -27,7 +27,7 @@ const (
 var ErrCannotSimulate = errors.New("cannot simulate")
 
 // Profiles returns the profiles that size CPU and memory from usage alone, so that any service can be simulated with them.
-func Profiles() []string { return []string{"balanced", "lean", "live", "stable"} }
+func Profiles() []string { return []string{"balanced", "lean", "live", "burstable", "stable"} }
 
 // Tables is what a simulation reads. *clickhouse.DB implements it.
 type Tables interface {

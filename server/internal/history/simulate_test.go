@@ -71,7 +71,7 @@ func TestSimulateAndPolicyOfAService(t *testing.T) {
 			code    codes.Code
 			message string
 		}{
-			{profile(orders, "thin"), codes.InvalidArgument, "balanced, lean, live, stable"},
+			{profile(orders, "thin"), codes.InvalidArgument, "balanced, lean, live, burstable, stable"},
 			{content(orders, "defaults:\n  mode: maybe"), codes.InvalidArgument, "policy.yaml:2:9"},
 			{content(orders, "defaults: {rule: external}"), codes.FailedPrecondition, "external recommender"},
 			{profile(young, "lean"), codes.FailedPrecondition, "too little history"},

@@ -11,6 +11,8 @@ type row struct {
 	Name        string     `json:"name"` // tells apart the settings of VPA
 	Ours        bool       `json:"ours"`
 	DominatedBy *dominance `json:"dominated_by,omitempty"`
+	// Differences has, for our profiles, how much more they have than VPA's defaults and than VPA in place, by measure.
+	Differences map[string]map[string]interval `json:"differences,omitempty"`
 }
 
 // dominance says which contenders of the other side are at least as good in all numbers that count, and better in one.
@@ -22,11 +24,15 @@ type dominance struct {
 	All        []string `json:"all"` // both resources and how often sizes change
 }
 
-// compare fills in by which of our profiles each of the others is dominated, and the reverse.
+// compare fills in by which of our profiles each of the others is dominated, and the reverse. The first two rows are VPA's
+// defaults and VPA in place.
 func compare(rows []*row) {
 	for _, r := range rows {
 		d := &dominance{CPU: []string{}, Memory: []string{}, CPUCalm: []string{}, MemoryCalm: []string{}, All: []string{}}
 		r.DominatedBy = d
+		if r.Ours {
+			r.Differences = map[string]map[string]interval{vpaKind: differences(r, rows[0]), inPlaceKind: differences(r, rows[1])}
+		}
 		for _, rival := range rows {
 			if rival.Ours == r.Ours {
 				continue

@@ -54,6 +54,7 @@ func run(ctx context.Context, stdout io.Writer, traces, out string) error {
 			return err
 		}
 		printProfiles(stdout, played)
+		printDifferences(stdout, played)
 		recordings = append(recordings, played)
 	}
 	for _, played := range recordings {
@@ -65,7 +66,7 @@ func run(ctx context.Context, stdout io.Writer, traces, out string) error {
 	return write(out, slices.Concat(recordings...))
 }
 
-// play replays a recording with all contenders.
+// play replays a recording with all contenders, and then with VPA in place, whose row is the second.
 func play(ctx context.Context, path string, all []contender) ([]*row, error) {
 	name := strings.TrimSuffix(path, ".csv.gz")
 	services := map[string]backtest.Service{}
@@ -75,21 +76,38 @@ func play(ctx context.Context, path string, all []contender) ([]*row, error) {
 			return nil, err
 		}
 	}
-	players := make([]backtest.Contender, len(all))
-	for i, c := range all {
-		players[i] = c.Contender
+	replay := func(all ...contender) (rows []*row, err error) {
+		players := make([]backtest.Contender, len(all))
+		for i, c := range all {
+			players[i] = c.Contender
+		}
+		results, err := backtest.Run(ctx, filepath.Base(name), backtest.Recording(path, services), players, nil)
+		for i, result := range results {
+			result.Recommender, result.Worst = all[i].kind, nil
+			rows = append(rows, &row{Result: result, Name: all[i].Name, Ours: all[i].ours})
+		}
+		return rows, err
 	}
-	results, err := backtest.Run(ctx, filepath.Base(name), backtest.Recording(path, services), players, nil)
+	rows, err := replay(all...)
 	if err != nil {
 		return nil, err
 	}
-	rows := make([]*row, len(results))
-	for i, result := range results {
-		result.Recommender, result.Worst = all[i].kind, nil
-		rows[i] = &row{Result: result, Name: all[i].Name, Ours: all[i].ours}
+	ours := rows[slices.IndexFunc(rows, func(r *row) bool { return r.Name == burstable })]
+	inPlace, err := replay(contender{vpaInPlace(sameRoom(rows[0], ours)), inPlaceKind, false})
+	if err != nil {
+		return nil, err
 	}
+	rows = slices.Insert(rows, 1, inPlace...)
 	compare(rows)
 	return rows, nil
+}
+
+// sameRoom returns the ratio of memory limit to request at which the limits of one contender would be as idle as those of another.
+func sameRoom(r, other *row) float64 {
+	if r.MemorySlack == nil {
+		return 1
+	}
+	return max(1, (1-*r.MemorySlack)/(1-*other.MemoryLimitSlack))
 }
 
 func exists(path string) bool {
@@ -108,6 +126,12 @@ func write(path string, rows []*row) error {
 	return os.WriteFile(path, append(content, '\n'), 0o644)
 }
 
+const (
+	burstable = "burstable"
+	// firstLimitRatio is how many times its first memory request a service has as its limit under that profile.
+	firstLimitRatio = 1.5
+)
+
 // contender is one way to size in the comparison.
 type contender struct {
 	backtest.Contender
@@ -119,9 +143,12 @@ type contender struct {
 // contenders returns VPA with its defaults, our profiles, and then all others.
 func contenders() []contender {
 	all := []contender{{vpa(vpaPercentile, vpaMargin), vpaKind, false}}
-	for _, name := range []string{"balanced", "live", "lean", "stable"} {
-		params := map[string]any{"profile": name}
-		all = append(all, contender{backtest.ByRule(name, params, policy.Profile(name), shipped), name, true})
+	for _, name := range []string{"balanced", "live", burstable, "lean", "stable"} {
+		profile := backtest.ByRule(name, map[string]any{"profile": name}, policy.Profile(name), shipped)
+		if name == burstable {
+			profile.MemoryLimitRatio = firstLimitRatio
+		}
+		all = append(all, contender{profile, name, true})
 	}
 	for _, percentile := range []float64{0.90, 0.95, 0.98, 0.99} {
 		for _, margin := range []float64{1.0, 1.15, 1.3, 1.5} {

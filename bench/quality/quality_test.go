@@ -87,6 +87,40 @@ func TestPodIsChangedWhenItIsOldAndTheChangesAddUp(t *testing.T) {
 	require.False(t, changes(&killed, 40))
 }
 
+func TestPodStaysOldWhenItIsResizedInPlace(t *testing.T) {
+	upper := size.Size{CPUMillis: 9000}
+	for inPlace, p := range map[bool]*pod{true: {inPlace: true}, false: {}} {
+		p.changes(&recommender.History{Now: at(10), Current: size.Size{CPUMillis: 1000}}, upper, size.Size{}, upper)
+		require.Equal(t, inPlace, p.changes(&recommender.History{Now: at(800), Current: size.Size{CPUMillis: 2000}}, upper, size.Size{}, upper))
+	}
+}
+
+func TestVPAIsNotBlindedByAZero(t *testing.T) {
+	service := &backtest.Service{}
+	for minute := 5; minute <= 3*1440; minute += 5 {
+		sample := backtest.Sample{Time: at(minute).Unix(), Seconds: 300, CPUMillis: 1000, MemoryBytes: 4e9, CPUKnown: true, MemoryKnown: true}
+		if minute%1440 == 5 {
+			sample.MemoryBytes = 0
+		}
+		service.Samples = append(service.Samples, sample)
+	}
+	requireTarget(t, vpa(vpaPercentile, vpaMargin).New(service)(&recommender.History{Now: at(3 * 1440), Current: size.Size{CPUMillis: 1, MemoryBytes: 1}}))
+}
+
+func TestIntervalIncludesZeroUnlessMostServicesAgree(t *testing.T) {
+	with := func(kills ...int64) *row {
+		r := &row{}
+		r.Kills = new(0.0)
+		for _, count := range kills {
+			r.All = append(r.All, service{Days: 10, Kills: count})
+		}
+		return r
+	}
+	none := with(0, 0, 0, 0, 0, 0, 0, 0)
+	require.True(t, differences(with(16, 0, 0, 0, 0, 0, 0, 0), none)["oom_per_1000_days"].includesZero())
+	require.Equal(t, interval{-200, -200}, differences(none, with(2, 2, 2, 2, 2, 2, 2, 2))["oom_per_1000_days"])
+}
+
 func TestDominance(t *testing.T) {
 	numbers := func(name string, ours bool, cpuSlack, cpuShort, memorySlack, memoryShort, resizes float64) *row {
 		r := &row{Name: name, Ours: ours}
@@ -109,7 +143,7 @@ func TestDominance(t *testing.T) {
 	compare([]*row{other, loser})
 	require.Equal(t, []string{"other"}, loser.DominatedBy.All)
 	var out bytes.Buffer
-	printProfiles(&out, []*row{other, b, loser})
+	printProfiles(&out, []*row{other, other, b, loser})
 	require.Regexp(t, `(?s)VPA's defaults +40.0%.*\nb .*nothing\nloser .*idle CPU, resizes\n`, out.String())
 }
 
@@ -142,7 +176,7 @@ func TestSmallRecording(t *testing.T) {
 		kinds[r.Recommender]++
 	}
 	require.Equal(t, map[string]int{
-		"balanced": 1, "lean": 1, "live": 1, "stable": 1, vpaKind: 16, "window-3h": 1, "window-30h": 1, "static-2x": 1,
+		"balanced": 1, "lean": 1, "live": 1, burstable: 1, "stable": 1, vpaKind: 16, inPlaceKind: 1, "window-3h": 1, "window-30h": 1, "static-2x": 1,
 	}, kinds)
 	require.Equal(t, "vpa p90 x1.15", rows[0].Name)
 }

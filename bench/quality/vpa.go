@@ -17,6 +17,7 @@ import (
 // The defaults of the Vertical Pod Autoscaler's recommender and updater.
 const (
 	vpaKind         = "vpa"
+	inPlaceKind     = "vpa-in-place"
 	vpaPercentile   = 0.90
 	vpaMargin       = 1.15
 	minCPUMillis    = 25
@@ -33,7 +34,16 @@ const (
 // vpa is the Vertical Pod Autoscaler: histograms, estimators and the handling of kills are its own code, with its defaults but
 // for the percentile and the margin. The percentile is that of the target of CPU and of memory; the upper bound, which may not
 // lie below the target, follows it. When a size takes effect is decided as its updater does, see pod.
-func vpa(percentile, margin float64) backtest.Contender {
+func vpa(percentile, margin float64) backtest.Contender { return vpaOf(percentile, margin, pod{}) }
+
+// vpaInPlace is the Vertical Pod Autoscaler with its defaults and in-place updates. Its memory limit is so many times its request.
+func vpaInPlace(ratio float64) backtest.Contender {
+	c := vpaOf(vpaPercentile, vpaMargin, pod{inPlace: true})
+	c.Name, c.MemoryLimitRatio, c.Params["memory_limit_ratio"] = inPlaceKind, ratio, ratio
+	return c
+}
+
+func vpaOf(percentile, margin float64, first pod) backtest.Contender {
 	upper := max(upperPercentile, percentile)
 	estimators := logic.CreatePodResourceRecommender(logic.RecommendationConfig{
 		SafetyMarginFraction: margin - 1,
@@ -48,7 +58,7 @@ func vpa(percentile, margin float64) backtest.Contender {
 			configure()
 			state := model.NewAggregateContainerState()
 			container := model.NewContainerState(nil, state)
-			v := vpaService{estimators: estimators, state: state, container: container, samples: service.Samples}
+			v := vpaService{estimators: estimators, state: state, container: container, samples: service.Samples, pod: first}
 			return v.size
 		},
 	}
@@ -74,8 +84,12 @@ func (v *vpaService) size(h *recommender.History) size.Size {
 		for ; v.kills < len(h.Signals) && h.Signals[v.kills].Time.Unix() < v.samples[0].Time; v.kills++ {
 			at := time.Unix(v.samples[0].Time, 0).UTC()
 			v.pod.kill(at)
+			request := h.Signals[v.kills].MemoryBytes
+			if h.Limits.Known {
+				request = h.Current.MemoryBytes
+			}
 			// It refuses kills that are older than a day, which these are not.
-			_ = v.container.RecordOOM(at, model.MemoryAmountFromBytes(float64(h.Signals[v.kills].MemoryBytes)))
+			_ = v.container.RecordOOM(at, model.MemoryAmountFromBytes(float64(request)))
 		}
 		v.samples = v.samples[1:]
 	}
@@ -101,7 +115,7 @@ func (v *vpaService) observe(s backtest.Sample) {
 		})
 		v.state.TotalSamplesCount += int(max(1, s.Seconds/60)) - 1
 	}
-	if s.MemoryKnown {
+	if s.MemoryKnown && s.MemoryBytes > 0 { // No running container uses none. At the start of a day, a 0 would hide all peaks of that day.
 		v.container.AddSample(&model.ContainerUsageSample{
 			MeasureStart: at, Usage: model.MemoryAmountFromBytes(s.MemoryBytes), Resource: model.ResourceMemory,
 		})
@@ -118,8 +132,9 @@ func amounts(of model.Resources) size.Size {
 // are, add up to 10 %; or when the container was killed for lack of memory within 10 minutes of its start and the size would
 // change. It is written anew because the original wants whole pods, which would take most of the time.
 type pod struct {
+	inPlace bool // a change makes no new pod
 	size    size.Size
-	started time.Time // when the pod got its size; a change makes a new pod
+	started time.Time // when the pod was made
 	killed  time.Time // when the container was killed last; it starts again at once
 	quick   bool      // that was soon after its start
 }
@@ -133,7 +148,7 @@ func (p *pod) kill(at time.Time) {
 }
 
 func (p *pod) changes(h *recommender.History, target, lower, upper size.Size) bool {
-	if h.Current != p.size {
+	if h.Current != p.size && (!p.inPlace || p.started.IsZero()) {
 		p.size, p.started = h.Current, h.Now
 	}
 	change := 0.0

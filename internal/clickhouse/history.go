@@ -169,8 +169,8 @@ func (db *DB) readSizes(ctx context.Context, h *histories, names string) error {
 
 // rowsSince returns the condition for the rows of services from a time on, and for the one before.
 func rowsSince(table, column, names string, begin time.Time) string {
-	return fmt.Sprintf(`service IN ((%[4]s) AS names) AND (%[2]s >= toDateTime(%[3]d) OR
-		(service, %[2]s) IN (SELECT service, max(%[2]s) FROM %[1]s WHERE service IN names AND %[2]s < toDateTime(%[3]d) GROUP BY service))`,
+	return fmt.Sprintf(`service IN (%[4]s) AND (%[2]s >= toDateTime(%[3]d) OR
+		(service, %[2]s) IN (SELECT service, max(%[2]s) FROM %[1]s WHERE service IN (%[4]s) AND %[2]s < toDateTime(%[3]d) GROUP BY service))`,
 		table, column, max(0, begin.Unix()), names)
 }
 

@@ -234,7 +234,8 @@ func TestServicesOfOtherClustersAreIgnored(t *testing.T) {
 	l.Advise(relaytest.Service, size.Size{Replicas: 3})
 	l.await(3)
 	twin("unnamed/db", "")
-	l.awaitError(codes.Unavailable, "both prod/db and unnamed/db")
+	l.Advise(relaytest.Service, size.Size{Replicas: 4}) // The workload stays with its first service.
+	l.await(4)
 }
 
 // A refusal would make the server withdraw the change that KEDA is making.

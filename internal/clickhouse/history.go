@@ -167,11 +167,13 @@ func (db *DB) readSizes(ctx context.Context, h *histories, names string) error {
 	return db.readSizesSince(ctx, h, names, h.now.Add(-signalWindow))
 }
 
-// rowsSince returns the condition for the rows of services from a time on, and for the one before.
+// rowsSince returns the condition for the rows of services from a time on, and for the one before. The time has the type of the
+// column: compared with a DateTime, ClickHouse's index skips the rows of the last second before it.
 func rowsSince(table, column, names string, begin time.Time) string {
-	return fmt.Sprintf(`service IN (%[4]s) AND (%[2]s >= toDateTime(%[3]d) OR
-		(service, %[2]s) IN (SELECT service, max(%[2]s) FROM %[1]s WHERE service IN (%[4]s) AND %[2]s < toDateTime(%[3]d) GROUP BY service))`,
-		table, column, max(0, begin.Unix()), names)
+	at := fmt.Sprintf("fromUnixTimestamp64Milli(toInt64(%d), 'UTC')", max(0, begin.UnixMilli()))
+	return fmt.Sprintf(`service IN (%[4]s) AND (%[2]s >= %[3]s OR
+		(service, %[2]s) IN (SELECT service, max(%[2]s) FROM %[1]s WHERE service IN (%[4]s) AND %[2]s < %[3]s GROUP BY service))`,
+		table, column, at, names)
 }
 
 // readSizesSince reads the size that the services had at a time, and up to maxChanges of the latest ones.

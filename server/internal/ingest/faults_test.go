@@ -108,9 +108,9 @@ func TestMassRescueIsAProblemUntilItsSignalsAreDiscarded(t *testing.T) {
 func TestSizeFromAClockThatIsBehindIsStoredOnceAndNamed(t *testing.T) {
 	s := start(t)
 	s.write(database("eu", 1024, 1024))
-	for range 3 {
+	for i := range 3 {
 		late := database("eu", 2048, 2048)
-		late.ChangeTime = ago(time.Hour)
+		late.ChangeTime = ago(time.Hour - time.Duration(i)*time.Minute)
 		response, err := s.Client.WriteSizes(t.Context(), &tidemarkv1.WriteSizesRequest{Allocations: []*tidemarkv1.Allocation{late}})
 		require.NoError(t, err)
 		require.Len(t, response.GetWarnings(), 1)
@@ -227,4 +227,14 @@ func TestEvaluationReadsOnlyTheSizesOfTheLast90Days(t *testing.T) {
 	require.NoError(t, err)
 	require.Len(t, histories["prod/db"].Changes, 1)
 	require.EqualValues(t, 1024*mib, histories["prod/db"].Current.MemoryBytes)
+
+	old := database("eu", 512, 2048)
+	old.Service, old.ChangeTime = "prod/old", timestamppb.New(time.Now().AddDate(-1, 0, 0).Truncate(time.Second).Add(123*time.Millisecond))
+	s.write(old)
+	for _, age := range []time.Duration{-time.Millisecond, 0, time.Millisecond, 900 * time.Millisecond, 2 * time.Second, 24 * time.Hour} {
+		histories, err := s.DB.Histories(t.Context(), []string{"prod/old"}, old.GetChangeTime().AsTime().Add(90*24*time.Hour+age))
+		require.NoError(t, err)
+		require.Contains(t, histories, "prod/old", age)
+		require.EqualValues(t, 2048*mib, histories["prod/old"].Limits.MemoryBytes, age)
+	}
 }

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -56,7 +57,7 @@ func toStatus(ctx context.Context, err error, log *slog.Logger) error {
 		return FieldError(filter.Field, filter.Description)
 	case errors.As(err, &invalid) && len(invalid.Violations) > 0:
 		first := invalid.Violations[0].Proto
-		return FieldError(protovalidate.FieldPathString(first.GetField()), first.GetMessage())
+		return FieldError(cmp.Or(protovalidate.FieldPathString(first.GetField()), "request"), first.GetMessage())
 	case errors.Is(err, scope.ErrNameTooLong):
 		return FieldError("name", err.Error())
 	case errors.Is(err, scope.ErrDenied):

@@ -301,8 +301,7 @@ func (k *Controller) apply(ctx context.Context, r *tidemarkv1.Recommendation, st
 		if plan.IsHeld(latest) {
 			return nil, nil, wait(plan.BlockedInterval, "its changes are on hold")
 		}
-		// If a scale-down was withdrawn halfway, the next recommendation may have its target as the current size.
-		if model.Differs(latest.GetTarget(), r.GetTarget()) || model.ScalesDown(r) && !model.ScalesDown(latest) {
+		if model.Differs(latest.GetTarget(), r.GetTarget()) {
 			return nil, nil, wait(plan.BlockedInterval, "a newer recommendation has another target")
 		}
 		s.Recommendation = proto.CloneOf(r)

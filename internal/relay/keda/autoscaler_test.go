@@ -60,12 +60,13 @@ func (l *lab) deployment(t require.TestingT) *appsv1.Deployment {
 }
 
 func (l *lab) awaitRolledOut() (replicas int32) {
-	l.Eventually(func(t *assert.CollectT) {
+	const patience = 8 * time.Minute // A rollout goes pod by pod, and the autoscaler keeps interrupting it.
+	require.EventuallyWithT(l.T, func(t *assert.CollectT) {
 		d := l.deployment(t)
 		replicas = *d.Spec.Replicas
 		assert.Equal(t, d.Generation, d.Status.ObservedGeneration)
 		assert.Equal(t, []int32{replicas, replicas, replicas}, []int32{d.Status.Replicas, d.Status.UpdatedReplicas, d.Status.ReadyReplicas})
-	})
+	}, patience, 50*time.Millisecond)
 	return replicas
 }
 

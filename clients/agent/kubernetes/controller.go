@@ -60,6 +60,7 @@ type Controller struct {
 	options  Options
 
 	recommendations cache.ThreadSafeStore // the latest of each service
+	retargeted      sync.Map              // the revision at which the target of a service last changed
 	queue           workqueue.TypedDelayingInterface[workloadKey]
 	groups          workqueue.TypedDelayingInterface[string] // services that have any
 	cgroups         *plan.Cgroups
@@ -187,9 +188,13 @@ func (k *Controller) Observe(service string, r *tidemarkv1.Recommendation) bool 
 	if !k.covers(key.namespace) || !model.MayApply(r, k.options.Cluster, k.actuator.tenantOf(key.namespace)) {
 		if old := k.latest(service); old != nil {
 			k.recommendations.Delete(service)
+			k.retargeted.Delete(service)
 			k.enqueue(k.actuator.locate(old))
 		}
 		return false
+	}
+	if old := k.latest(service); old != nil && model.Differs(old.GetTarget(), r.GetTarget()) {
+		k.retargeted.Store(service, r.GetRevision())
 	}
 	k.recommendations.Add(service, r)
 	k.follow(key.namespace)
@@ -301,7 +306,10 @@ func (k *Controller) apply(ctx context.Context, r *tidemarkv1.Recommendation, st
 		if plan.IsHeld(latest) {
 			return nil, nil, wait(plan.BlockedInterval, "its changes are on hold")
 		}
-		if model.Differs(latest.GetTarget(), r.GetTarget()) {
+		// After a scale-down was withdrawn halfway, a later recommendation may have its target again, as the current size.
+		retargeted, _ := k.retargeted.Load(r.GetService())
+		revision, _ := retargeted.(int64)
+		if revision > r.GetRevision() || model.Differs(latest.GetTarget(), r.GetTarget()) {
 			return nil, nil, wait(plan.BlockedInterval, "a newer recommendation has another target")
 		}
 		s.Recommendation = proto.CloneOf(r)

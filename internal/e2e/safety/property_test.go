@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -156,5 +157,9 @@ func runFaults(t *testing.T, seed uint64) {
 		repair.happen()
 	}
 	time.Sleep(100 * time.Minute)
-	p.locked(func() { require.GreaterOrEqual(t, len(p.lost), before+places/2) })
+	least := before + places/2
+	if !slices.ContainsFunc(s.list(), func(r *tidemarkv1.Recommendation) bool { return slices.Contains(codes(r), "BRAKE") }) {
+		least = min(least, fleet/2) // All have had their turn, except those that got more CPU and are in their cool-down.
+	}
+	p.locked(func() { require.GreaterOrEqual(t, len(p.lost), least) })
 }

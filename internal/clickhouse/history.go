@@ -24,10 +24,6 @@ const (
 	maxChanges = 10_000
 	// maxLimitsPerBucket is how many signals at different limits are read of one minute or slot. The highest are kept.
 	maxLimitsPerBucket = 8
-	// namesPerQuery bounds the memory of a query.
-	namesPerQuery = 500
-	// longNamesPerQuery is how many of the longest valid names fit into maxListBytes.
-	longNamesPerQuery = 100
 )
 
 // hasCPULimit reports whether a CPU limit is known, or shows as throttling.
@@ -45,12 +41,7 @@ func (db *DB) Histories(ctx context.Context, services []string, now time.Time) (
 		return nil, nil
 	}
 	h := histories{now: now, found: make(map[string]*model.History, len(services))}
-	services = validNames(services)
-	perQuery := namesPerQuery
-	if slices.ContainsFunc(services, func(name string) bool { return len(name) > maxListBytes/namesPerQuery }) {
-		perQuery = longNamesPerQuery
-	}
-	for batch := range slices.Chunk(services, perQuery) {
+	for _, batch := range nameBatches(services) {
 		names := quoteTexts(batch)
 		var reads errgroup.Group // a failure cancels no other read, as that would close its connection
 		for _, read := range []func(context.Context, *histories, string) error{

@@ -3,7 +3,6 @@ package clickhouse
 import (
 	"context"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/tidemark-project/tidemark/internal/model"
@@ -61,33 +60,4 @@ func (db *DB) queryReport(ctx context.Context, sql string, read func(), destinat
 	}
 	defer db.reports.Release(1)
 	return db.scan(ctx, sql, read, destinations...)
-}
-
-// maxListBytes lets a list of names fit twice into ClickHouse's default max_query_size of 256 KiB.
-const maxListBytes = 120 << 10
-
-// oneOf is the condition that a row is about one of the services, or about any if none is named. If the names do not fit into a
-// query, it also selects the services between them.
-func oneOf(services []string) string {
-	if len(services) == 0 {
-		return "true"
-	}
-	if list := quoteTexts(services); len(list) <= maxListBytes {
-		return "service IN (" + list + ")"
-	}
-	return "service BETWEEN " + quoteText(slices.Min(services)) + " AND " + quoteText(slices.Max(services))
-}
-
-// only drops what oneOf has selected beyond the services.
-func only[V any](services []string, found map[string]V) map[string]V {
-	if len(services) == 0 {
-		return found
-	}
-	kept := make(map[string]V, len(services))
-	for _, service := range services {
-		if value, ok := found[service]; ok {
-			kept[service] = value
-		}
-	}
-	return kept
 }

@@ -3,7 +3,6 @@ package clickhouse
 import (
 	"context"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/tidemark-project/tidemark/internal/model"
@@ -40,7 +39,7 @@ func (db *DB) NewestSizes(ctx context.Context, names []string) (map[string]model
 // SizesSince returns the size that each of the named services had at a time, and the later ones, oldest first.
 func (db *DB) SizesSince(ctx context.Context, names []string, begin time.Time) (map[string][]recommender.Change, error) {
 	h := histories{now: time.Now(), found: map[string]*model.History{}}
-	for batch := range slices.Chunk(validNames(names), longNamesPerQuery) {
+	for _, batch := range nameBatches(names) {
 		if err := db.readSizesSince(ctx, &h, quoteTexts(batch), begin); err != nil {
 			return nil, err
 		}
@@ -140,16 +139,6 @@ func updateTimes(services []model.Service, now time.Time) []time.Time {
 		times[i] = time.UnixMilli(row.millis)
 	}
 	return times
-}
-
-// hasValidName is ValidName in SQL.
-var hasValidName = fmt.Sprintf(`isValidUTF8(service) AND lengthUTF8(service) BETWEEN 1 AND %d AND NOT match(service, '\\p{Cc}')`, model.MaxNameLength)
-
-// validNames returns the valid names, sorted and each once. An invalid one may be too long for a query.
-func validNames(names []string) []string {
-	valid := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !model.ValidName(name) })
-	slices.Sort(valid)
-	return slices.Compact(valid)
 }
 
 // allocation is a row of service_allocations.

@@ -103,8 +103,9 @@ bench-sweep: build engine ## Measure evaluations of 100,000 services, including 
 	@cd bench && go run ./sweep --tidemark "$(CURDIR)/build/tidemark" --out "$(CURDIR)/build/bench/sweep.json"
 
 .PHONY: bench-fleet
-bench-fleet: build engine ## Measure CPU, memory and delays of 10,000 and 100,000 services in operation (30 to 50 minutes).
-	@cd bench && go run ./fleet --tidemark "$(CURDIR)/build/tidemark" --out "$(CURDIR)/build/bench/fleet.json" $(ARGS)
+bench-fleet: build engine released ## Measure 10,000 and 100,000 services in operation, in turn with the last release (about two hours).
+	@cd bench && go run ./fleet --tidemark "$(CURDIR)/build/tidemark" --release "$(lastword $(RELEASE_DIRS))/tidemark" \
+	  --out "$(CURDIR)/build/bench/fleet.json" $(ARGS)
 
 .PHONY: bench-console
 bench-console: build engine console-deps ## Measure the console in Chromium with 100,000 services. ARGS="--services 2000" is quicker.

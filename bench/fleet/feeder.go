@@ -24,6 +24,9 @@ const (
 	sendInterval   = 10 * time.Second
 	sizesPerCall   = 200
 	repeatInterval = time.Minute
+
+	cacheInterval   = 10 * time.Minute // a page cache is sent when it has changed by 5 %
+	settingInterval = 6 * time.Hour
 )
 
 // feeder is the fleet's source, and what its agent posts to.
@@ -52,11 +55,10 @@ func pace[T any](ctx context.Context, start time.Time, interval time.Duration, b
 
 // sendSamples sends three samples of each replica for each scrape from a time on.
 func (f *feeder) sendSamples(ctx context.Context, start time.Time) error {
-	clusters := (len(f.fleet.names) + clusterSize - 1) / clusterSize
-	callsPerScrape := clusters * int(scrapeInterval/sendInterval)
+	callsPerScrape := f.fleet.sources * int(scrapeInterval/sendInterval)
 	batches := slices.Collect(slices.Chunk(f.fleet.replicas, (len(f.fleet.replicas)+callsPerScrape-1)/callsPerScrape))
 	calls, ctx := errgroup.WithContext(ctx)
-	calls.SetLimit(clusters)
+	calls.SetLimit(f.fleet.sources)
 	_ = pace(ctx, start, scrapeInterval, batches, func(due time.Time, batch []replica) error {
 		at := timestamppb.New(due)
 		samples := make([]*tidemarkv1.Sample, 0, 3*len(batch))
@@ -69,9 +71,11 @@ func (f *feeder) sendSamples(ctx context.Context, start time.Time) error {
 				&tidemarkv1.Sample{Service: service, Replica: name, Metric: model.MetricMemory, SampleTime: at, Value: f.lag.mark(r, due, memory)},
 			)
 		}
+		request := &tidemarkv1.WriteSamplesRequest{Samples: samples}
+		f.addFacts(request, due, batch)
 		calls.Go(func() error {
 			defer f.samples.Add(int64(len(samples)))
-			if err := f.writeSamples(ctx, samples...); ctx.Err() == nil {
+			if err := f.write(ctx, request); ctx.Err() == nil {
 				return err
 			}
 			return nil
@@ -81,9 +85,44 @@ func (f *feeder) sendSamples(ctx context.Context, start time.Time) error {
 	return calls.Wait()
 }
 
+// addFacts adds the page caches and the settings that are due in a scrape. A release gets none.
+func (f *feeder) addFacts(request *tidemarkv1.WriteSamplesRequest, due time.Time, batch []replica) {
+	for _, r := range batch {
+		if f.fleet.isRelease || !isDatabase(r.service) {
+			continue
+		}
+		scrape := due.Unix()/int64(scrapeInterval.Seconds()) + int64(r.service/3)
+		if scrape%int64(cacheInterval/scrapeInterval) == 0 {
+			request.Samples = append(request.Samples, &tidemarkv1.Sample{
+				Service: f.fleet.names[r.service], Replica: r.name(), Metric: model.MetricPageCache, SampleTime: timestamppb.New(due), Value: cacheBytes,
+			})
+		}
+		if r.ordinal == 0 && scrape%int64(settingInterval/scrapeInterval) == 0 {
+			request.Settings = append(request.Settings, f.fleet.setting(r.service))
+		}
+	}
+}
+
+// sendCrashes has each database crash as often as it is OOM-killed.
+func (f *feeder) sendCrashes(ctx context.Context) error {
+	var databases []replica
+	for _, r := range f.fleet.replicas {
+		if isDatabase(r.service) && r.ordinal == 0 {
+			databases = append(databases, r)
+		}
+	}
+	return pace(ctx, time.Now(), killInterval, databases, func(_ time.Time, r replica) error {
+		return f.writeSamples(ctx, &tidemarkv1.Sample{Service: f.fleet.names[r.service], Replica: r.name(), Metric: model.MetricCrash, Value: 1})
+	})
+}
+
 func (f *feeder) writeSamples(ctx context.Context, samples ...*tidemarkv1.Sample) error {
-	response, err := f.client.WriteSamples(ctx, &tidemarkv1.WriteSamplesRequest{Samples: samples})
-	if rejections := response.GetRejections(); len(rejections) > 0 {
+	return f.write(ctx, &tidemarkv1.WriteSamplesRequest{Samples: samples})
+}
+
+func (f *feeder) write(ctx context.Context, request *tidemarkv1.WriteSamplesRequest) error {
+	response, err := f.client.WriteSamples(ctx, request)
+	if rejections := append(response.GetRejections(), response.GetSettingRejections()...); len(rejections) > 0 {
 		return fmt.Errorf("a sample is rejected: %s", rejections[0].GetMessage())
 	}
 	return err
@@ -93,7 +132,8 @@ func (f *feeder) writeSamples(ctx context.Context, samples ...*tidemarkv1.Sample
 func (f *feeder) repeatSizes(ctx context.Context) error {
 	names := slices.Clone(f.fleet.names)
 	shuffle(names)
-	return pace(ctx, time.Now(), repeatInterval, slices.Collect(slices.Chunk(names, sizesPerCall)), func(_ time.Time, batch []string) error {
+	batches := slices.Collect(slices.Chunk(names, min(sizesPerCall, len(names)/f.fleet.sources)))
+	return pace(ctx, time.Now(), repeatInterval, batches, func(_ time.Time, batch []string) error {
 		return f.writeSizes(ctx, batch...)
 	})
 }
@@ -106,9 +146,13 @@ func (f *feeder) writeSizes(ctx context.Context, names ...string) error {
 	return err
 }
 
-// report tells the server that the source is alive.
+// report tells the server that the sources are alive.
 func (f *feeder) report(ctx context.Context) error {
-	return pace(ctx, time.Now(), scrapeInterval, []string{sourceName}, func(_ time.Time, name string) error {
+	names := make([]string, f.fleet.sources)
+	for n := range names {
+		names[n] = f.fleet.sourceOf(n)
+	}
+	return pace(ctx, time.Now(), scrapeInterval, names, func(_ time.Time, name string) error {
 		_, err := f.client.ReportComponent(ctx, &tidemarkv1.ReportComponentRequest{Component: &tidemarkv1.Component{Name: name}})
 		return err
 	})

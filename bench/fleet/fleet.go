@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidemark-project/tidemark/bench/internal/testbed"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -16,8 +17,8 @@ import (
 const (
 	replicas       = 3
 	scrapeInterval = 30 * time.Second
-	cpuMillis      = 4000 // the request and the limit that each service starts with, like testbed.MemoryBytes
-	sourceName     = "source fleet"
+	cpuMillis      = 4000      // the request and the limit that each service starts with, like testbed.MemoryBytes
+	cacheBytes     = 256 << 20 // of each replica of a database
 )
 
 // replica is one replica of a service.
@@ -48,6 +49,7 @@ var (
 
 // fleet is the simulated services. The agent changes their sizes.
 type fleet struct {
+	setup
 	names    []string
 	replicas []replica // in the order of their nodes, on which those of one service lie apart
 
@@ -55,20 +57,40 @@ type fleet struct {
 	sizes map[string]*tidemarkv1.Allocation // each is replaced, never changed
 }
 
-func newFleet(services int) *fleet {
-	f := &fleet{sizes: map[string]*tidemarkv1.Allocation{}}
-	for n := range services {
-		name, tier := testbed.ServiceName(n), "silver"
+// isDatabase reports whether a service is of the third that has a page cache and a setting. databaseSQL says the same.
+func isDatabase(n int) bool { return n%3 == 0 }
+
+const databaseSQL = "n % 3 = 0"
+
+func (f *fleet) sourceOf(n int) string { return fmt.Sprint("source fleet-", n%f.sources) }
+
+// setting returns what a source reports of a database's engine.
+func (f *fleet) setting(n int) *tidemarkv1.MemorySetting {
+	return &tidemarkv1.MemorySetting{
+		Service: f.names[n], ChangeTime: timestamppb.New(started.AddDate(0, 0, -30)), Engine: "PostgreSQL", Name: "shared_buffers",
+		Bytes: 1 << 30, FloorBytes: 5 << 28, LimitBytes: testbed.MemoryBytes, Mode: tidemarkv1.SettingMode_SETTING_MODE_FIXED,
+	}
+}
+
+var started = time.Now()
+
+func newFleet(s setup) *fleet {
+	f := &fleet{setup: s, sizes: map[string]*tidemarkv1.Allocation{}}
+	for n := range s.services {
+		name, tier, kind := testbed.ServiceName(n), "silver", "Deployment"
+		if isDatabase(n) {
+			kind = "StatefulSet"
+		}
 		if n%10 == 0 {
 			tier = "gold"
 		}
 		f.names = append(f.names, name)
 		f.sizes[name] = &tidemarkv1.Allocation{
-			Service: name, Source: sourceName, Labels: map[string]string{"tier": tier},
+			Service: name, Source: f.sourceOf(n), Labels: map[string]string{"tier": tier},
 			Size:   &tidemarkv1.Size{CpuMillis: cpuMillis, MemoryBytes: testbed.MemoryBytes, Replicas: replicas},
 			Limits: &tidemarkv1.Limits{CpuMillis: cpuMillis, MemoryBytes: testbed.MemoryBytes},
 			Workload: &tidemarkv1.Workload{
-				Namespace: fmt.Sprint("tenant-", n%100), Kind: "StatefulSet", Name: fmt.Sprint("service-", n), Container: "main",
+				Namespace: fmt.Sprint("tenant-", n%100), Kind: kind, Name: fmt.Sprint("service-", n), Container: "main",
 				Uid: fmt.Sprintf("00000000-0000-4000-8000-%012d", n),
 			},
 		}

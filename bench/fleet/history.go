@@ -33,7 +33,7 @@ func writeHistory(ctx context.Context, b *testbed.Testbed, f *fleet) (end time.T
 	}
 	for from.Before(now) {
 		to := from.Add(max(recommender.SlotLength, min(24*time.Hour, now.Sub(from)/2).Truncate(recommender.SlotLength)))
-		if err := writeUsage(ctx, b, len(f.names), from, to); err != nil {
+		if err := writeUsage(ctx, b, f, from, to); err != nil {
 			return end, err
 		}
 		from = to
@@ -67,7 +67,13 @@ func writeSizes(ctx context.Context, b *testbed.Testbed, f *fleet) error {
 			return err
 		}
 	}
-	return nil
+	var settings []model.Setting
+	for n := range f.names {
+		if isDatabase(n) && !f.isRelease {
+			settings = append(settings, model.SettingFromAPI(f.setting(n), time.Now()))
+		}
+	}
+	return b.Tables.SaveSettings(ctx, settings)
 }
 
 // servicesSQL selects the number n and the name of each service, in the order of the tables.
@@ -76,20 +82,25 @@ func servicesSQL(services int) string {
 }
 
 // writeUsage writes what the views would have made of the samples between two times.
-func writeUsage(ctx context.Context, b *testbed.Testbed, services int, from, to time.Time) error {
+func writeUsage(ctx context.Context, b *testbed.Testbed, f *fleet, from, to time.Time) error {
+	services := len(f.names)
 	slots := fmt.Sprintf("%s ARRAY JOIN timeSlots(toDateTime(%d, 'UTC'), toUInt32(%d), 600) AS at", servicesSQL(services), from.Unix(), int(to.Sub(from).Seconds())-1)
 	const noise = "WITH cityHash64(n, at) / pow(2, 64) AS noise"
-	for _, sql := range []string{
+	statements := []string{
 		fmt.Sprintf(`INSERT INTO service_usage (service, slot, cpu_replicas, cpu_millis, cpu_total_millis, cpu_throttled_seconds, memory_replicas, memory_bytes, samples)
 			%[6]s SELECT service, at, %[1]d, toUInt32(1000 * %[2]s) AS cpu, cpu * %[1]d, toUInt16(20 * %[3]s), %[1]d, toUInt64(%[4]s), %[1]d * 60 FROM %[5]s`,
 			replicas, cpuSQL, throttledSQL, memorySQL, slots, noise),
 		fmt.Sprintf("INSERT INTO service_cpu_peaks %s SELECT service, at, toUInt32(1100 * %s), false FROM %s", noise, cpuSQL, slots),
-		fmt.Sprintf("INSERT INTO service_page_cache SELECT service, at, 1048576 FROM %s ARRAY JOIN timeSlots(toDateTime(%d, 'UTC'), toUInt32(%d), 3600) AS at",
-			servicesSQL(services), from.Unix(), int(to.Sub(from).Seconds())-1),
 		fmt.Sprintf(`INSERT INTO service_throttling_known
 			SELECT service, at, bitShiftLeft(toUInt64(1), 48) - 1 FROM %s ARRAY JOIN timeSlots(toDateTime(%d, 'UTC'), toUInt32(%d), 28800) AS at`,
 			servicesSQL(services), from.Unix(), int(to.Sub(from).Seconds())-1),
-	} {
+	}
+	if !f.isRelease {
+		statements = append(statements, fmt.Sprintf(
+			"INSERT INTO service_page_cache SELECT service, at, %d FROM %s ARRAY JOIN timeSlots(toDateTime(%d, 'UTC'), toUInt32(%d), 3600) AS at WHERE %s",
+			cacheBytes, servicesSQL(services), from.Unix(), int(to.Sub(from).Seconds())-1, databaseSQL))
+	}
+	for _, sql := range statements {
 		if err := b.SQL.Exec(ctx, sql+" SETTINGS max_block_size = 4096"); err != nil {
 			return err
 		}

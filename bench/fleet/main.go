@@ -20,12 +20,35 @@ import (
 // period is how often the cron source has each service evaluated by default.
 const period = 10 * time.Minute
 
-// result is what is written as JSON: the figures of the large fleet, and those of a fleet a tenth its size.
+// result is what is written as JSON: the figures of this build, and their ratios to those of the release.
 type result struct {
-	measurement
-	CostGrowth float64     `json:"cost_growth"` // cores per service, of the large fleet over those of the small one
-	Small      measurement `json:"small"`
+	fleets
+	CostGrowth float64 `json:"cost_growth"` // cores per service, of the large fleet over those of the small one
+
+	Release                 fleets  `json:"release"`
+	CoresOverRelease        float64 `json:"cores_over_release"`
+	SmallCoresOverRelease   float64 `json:"small_cores_over_release"`
+	SourcesCoresOverRelease float64 `json:"sources_cores_over_release"`
+	KillMedianOverRelease   float64 `json:"kill_median_over_release"`
 }
+
+// fleets holds the figures of the large fleet, of a fleet a tenth its size, and of that with many small sources.
+type fleets struct {
+	measurement
+	Small   measurement `json:"small"`
+	Sources measurement `json:"sources"`
+}
+
+// setup is one run: a program and a fleet.
+type setup struct {
+	program           string
+	isRelease         bool // it knows no page cache, settings or crashes
+	services, sources int
+	duration          time.Duration
+}
+
+// smallSources is how many sources share the small fleet in its second run.
+const smallSources = 100
 
 // measurement is what one fleet came to. Its cost is the sum of its components.
 type measurement struct {
@@ -40,6 +63,7 @@ type measurement struct {
 	Kills       int             `json:"kills"`
 	Resizes     int64           `json:"resizes"`
 	VPA         cost            `json:"vpa_model"`
+	Undone      string          `json:"undone,omitempty"` // work that the release did not keep up with
 }
 
 type cost struct {
@@ -49,6 +73,8 @@ type cost struct {
 
 func main() {
 	program := flag.String("tidemark", "tidemark", "the program to measure")
+	release := flag.String("release", "", "an earlier release to measure in turn, on the same fleets")
+	only := flag.String("only", "", "measure only this fleet: large, small or sources")
 	services := flag.Int("services", 100_000, "how many services the large fleet has")
 	duration := flag.Duration("duration", period, "how long each fleet is measured")
 	out := flag.String("out", "", "file for the result as JSON")
@@ -69,24 +95,56 @@ func main() {
 		return
 	}
 
-	var fleets []measurement
-	for _, size := range []int{*services, *services / 10} {
-		m, err := measure(context.Background(), *program, size, *duration)
-		if err == nil {
-			m.VPA, err = measureVPA(size, *duration)
+	var r result
+	for _, fleet := range []struct {
+		name              string
+		services, sources int
+		build, release    *measurement
+	}{
+		{"large", *services, (*services + clusterSize - 1) / clusterSize, &r.measurement, &r.Release.measurement},
+		{"small", *services / 10, (*services/10 + clusterSize - 1) / clusterSize, &r.Small, &r.Release.Small},
+		{"sources", *services / 10, min(smallSources, *services/10), &r.Sources, &r.Release.Sources},
+	} {
+		if *only != "" && *only != fleet.name {
+			continue
 		}
-		m.print()
+		vpa, err := measureVPA(fleet.services, *duration)
 		if err != nil {
 			log.Fatal(err)
 		}
-		fleets = append(fleets, m)
+		if *release != "" {
+			*fleet.release = mustMeasure(setup{*release, true, fleet.services, fleet.sources, *duration}, vpa)
+		}
+		*fleet.build = mustMeasure(setup{*program, false, fleet.services, fleet.sources, *duration}, vpa)
 	}
-	large, small := fleets[0], fleets[1]
-	r := result{measurement: large, Small: small, CostGrowth: large.Cores / float64(large.Services) / (small.Cores / float64(small.Services))}
+	r.CostGrowth = ratio(r.Cores*float64(r.Small.Services), r.Small.Cores*float64(r.Services))
+	r.CoresOverRelease, r.KillMedianOverRelease = ratio(r.Cores, r.Release.Cores), ratio(r.KillMedian, r.Release.KillMedian)
+	r.SmallCoresOverRelease, r.SourcesCoresOverRelease = ratio(r.Small.Cores, r.Release.Small.Cores), ratio(r.Sources.Cores, r.Release.Sources.Cores)
 	fmt.Printf("A service of the large fleet costs %.2f times as much CPU as one of the small fleet.\n", r.CostGrowth)
+	fmt.Printf("Over the release, the cores are %.2f (large), %.2f (small) and %.2f (small sources), and the median answer to a kill is %.2f.\n",
+		r.CoresOverRelease, r.SmallCoresOverRelease, r.SourcesCoresOverRelease, r.KillMedianOverRelease)
 	if err := testbed.Save(*out, r); err != nil {
 		log.Fatal(err)
 	}
+}
+
+// ratio returns 0 if the second figure was not measured.
+func ratio(figure, other float64) float64 {
+	if other == 0 {
+		return 0
+	}
+	return figure / other
+}
+
+func mustMeasure(s setup, vpa cost) measurement {
+	log.Printf("%s with %d services from %d sources", s.program, s.services, s.sources)
+	m, err := measure(context.Background(), s)
+	m.VPA = vpa
+	m.print()
+	if err != nil {
+		log.Fatal(err)
+	}
+	return m
 }
 
 func (m measurement) print() {
@@ -101,4 +159,7 @@ func (m measurement) print() {
 	_ = table.Flush()
 	fmt.Printf("%d samples, %d evaluations, %d resizes. Usage lags by at most %.0f s.\n", m.Samples, m.Evaluations, m.Resizes, m.UsageLag)
 	fmt.Printf("%d OOM kills reached the watcher in %.0f ms (median) and %.0f ms (p99).\n\n", m.Kills, m.KillMedian, m.KillP99)
+	if m.Undone != "" {
+		fmt.Printf("It left work undone, so its cost is too low: %s\n\n", m.Undone)
+	}
 }

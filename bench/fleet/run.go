@@ -28,8 +28,8 @@ type run struct {
 }
 
 // measure sets a fleet up, waits for the sweep with which a server begins, and measures what follows.
-func measure(ctx context.Context, program string, services int, duration time.Duration) (m measurement, err error) {
-	bed, err := testbed.New(ctx, program)
+func measure(ctx context.Context, s setup) (m measurement, err error) {
+	bed, err := testbed.New(ctx, s.program)
 	if err != nil {
 		return m, err
 	}
@@ -44,10 +44,10 @@ func measure(ctx context.Context, program string, services int, duration time.Du
 		return m, err
 	}
 	defer client.Close()
-	r := &run{bed: bed, feeder: &feeder{fleet: newFleet(services), client: client, lag: &usageLag{}}}
+	r := &run{bed: bed, feeder: &feeder{fleet: newFleet(s), client: client, lag: &usageLag{}}}
 	r.kills.waiting = map[string]kill{}
 
-	log.Printf("%d services: writing 8 days of history", services)
+	log.Print("writing 8 days of history")
 	nextScrape, err := writeHistory(ctx, bed, r.feeder.fleet)
 	if err != nil {
 		return m, fmt.Errorf("write the history: %w", err)
@@ -64,14 +64,17 @@ func measure(ctx context.Context, program string, services int, duration time.Du
 	group.Go(func() error { return r.feeder.sendSamples(ctx, nextScrape) })
 	group.Go(func() error { return r.feeder.repeatSizes(ctx) })
 	group.Go(func() error { return r.feeder.report(ctx) })
+	if !s.isRelease {
+		group.Go(func() error { return r.feeder.sendCrashes(ctx) })
+	}
 	group.Go(func() error { return r.feeder.lag.poll(ctx, bed) })
 	group.Go(func() error { return r.kills.watch(ctx, client) })
 	group.Go(func() error {
 		if err := r.awaitStatus(ctx, r.isSteady(nextScrape)); err != nil {
 			return err
 		}
-		log.Printf("%d services: measuring for %s", services, duration)
-		if m, err = r.measure(ctx, duration); err == nil {
+		log.Printf("measuring for %s", s.duration)
+		if m, err = r.measure(ctx, s.duration); err == nil {
 			stop()
 		}
 		return err
@@ -175,7 +178,11 @@ func (r *run) measure(ctx context.Context, duration time.Duration) (measurement,
 	}
 	m.Kills = len(delays)
 	m.KillMedian, m.KillP99 = 1000*delays[len(delays)/2].Seconds(), 1000*delays[len(delays)*99/100].Seconds()
-	return m, r.checkWork(ctx, m, elapsed)
+	err = r.checkWork(ctx, m, elapsed)
+	if err != nil && r.feeder.fleet.isRelease {
+		m.Undone, err = err.Error(), nil
+	}
+	return m, err
 }
 
 // checkWork returns an error if the figures are low because work was left undone.

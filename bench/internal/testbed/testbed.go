@@ -88,12 +88,13 @@ func findFreePorts(addresses ...*string) error {
 func (b *Testbed) startEngine(ctx context.Context) error {
 	b.Engine = b.Start("clickhouse", "--listen", b.engine, "--data", filepath.Join(b.directory, "data"))
 	for deadline := time.Now().Add(time.Minute); ; time.Sleep(100 * time.Millisecond) {
-		err := b.Tables.Apply(ctx, clickhouse.Schema{Database: "tidemark", SampleDays: 3, HistoryDays: 90})
+		// The program makes its own tables, as it may be an earlier release.
+		output, err := exec.CommandContext(ctx, b.program, "schema", "apply", "--clickhouse-addr", b.engine).CombinedOutput()
 		if err == nil {
 			return nil
 		}
 		if time.Now().After(deadline) {
-			return fmt.Errorf("the engine does not start: %w", err)
+			return fmt.Errorf("the engine does not start: %w: %s", err, output)
 		}
 	}
 }

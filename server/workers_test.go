@@ -40,7 +40,6 @@ func (s *slowTables) Histories(ctx context.Context, services []string, now time.
 	return s.Tables.Histories(ctx, services, now)
 }
 
-// The last batch of a sweep waits for more requests, as it is not full.
 func TestWorkersAndRetriesAreAsConfigured(t *testing.T) {
 	broken := errors.New("damaged data")
 	for name, test := range map[string]struct {
@@ -49,8 +48,8 @@ func TestWorkersAndRetriesAreAsConfigured(t *testing.T) {
 		err      error
 		reads    []string
 	}{
-		"default workers": {services: 1600, reads: []string{"500 at 0s", "500 at 0s", "500 at 1s", "100 at 3s"}},
-		"more workers":    {server.Config{Workers: 3, BatchSize: 2}, 7, nil, []string{"2 at 0s", "2 at 0s", "2 at 0s", "1 at 3s"}},
+		"default workers": {services: 1600, reads: []string{"500 at 0s", "500 at 0s", "500 at 1s", "100 at 1s"}},
+		"more workers":    {server.Config{Workers: 3, BatchSize: 2}, 7, nil, []string{"2 at 0s", "2 at 0s", "2 at 0s", "1 at 1s"}},
 		"default retries": {services: 1, err: broken, reads: []string{"1 at 0s", "1 at 2s", "1 at 5s", "1 at 10s", "1 at 19s"}},
 		"no retries":      {server.Config{MaxAttempts: 1}, 1, broken, []string{"1 at 0s"}},
 		"slower retries": {

@@ -8,22 +8,24 @@ import (
 )
 
 const (
-	// A routine request waits for others at most so many times as long as the last batch took, up to maxGather.
-	gatherFactor = 4
-	maxGather    = 3 * time.Second
+	// Over time, routine batches are so many times as far apart as one takes, up to maxGather.
+	gatherFactor = 40
+	maxGather    = 5 * time.Second
+	// maxCredit is how much of a quiet time is made up for by batches that do not wait.
+	maxCredit = time.Minute
 	// fullPoll is how soon a worker notices that a batch has become full.
-	fullPoll = 20 * time.Millisecond
+	fullPoll = 100 * time.Millisecond
 )
 
-// pacer lets routine requests gather into batches, as reading one service costs ClickHouse as much as reading a hundred more. A
-// full batch never waits, and urgent requests have a worker of their own.
+// pacer lets routine requests gather into batches when they keep coming, as reading one service costs ClickHouse as much as reading
+// a hundred more. A full batch never waits, and urgent requests have a worker of their own.
 type pacer struct {
 	once   sync.Once
 	taking chan struct{} // a lock; a mutex would stop the clock of testing/synctest
 
-	mu    sync.Mutex
-	asked time.Time     // of the newest routine request that was taken; those that wait came later
-	took  time.Duration // the latest batch that has ended
+	mu   sync.Mutex
+	due  time.Time     // of the next batch
+	took time.Duration // the latest batch that has ended
 }
 
 // take returns the next batch, when it is full or due.
@@ -37,18 +39,15 @@ func (p *pacer) take(q *queue.Queue, size int) map[string]*queue.Evaluation {
 	batch := q.Take(size)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for _, evaluation := range batch {
-		if !evaluation.Urgent() && evaluation.Since.After(p.asked) {
-			p.asked = evaluation.Since
-		}
-	}
+	credit := min(max(time.Since(p.due), 0), maxCredit)
+	p.due = time.Now().Add(min(gatherFactor*p.took, maxGather) - credit)
 	return batch
 }
 
 func (p *pacer) untilDue() time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return time.Until(p.asked.Add(min(gatherFactor*p.took, maxGather)))
+	return time.Until(p.due)
 }
 
 // finished notes how long a batch took.

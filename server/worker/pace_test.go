@@ -46,9 +46,9 @@ func TestRoutineRequestsShareReadsAndSignalsDoNotWait(t *testing.T) {
 		workers.Go(func() { w.Run(t.Context()) })
 		workers.Go(func() { w.RunUrgent(t.Context()) })
 		asked := map[string]time.Time{}
-		for i := range 100 {
+		for i := range 1000 {
 			service, trigger := fmt.Sprint("a/", i), queue.Periodic
-			if i == 55 {
+			if i == 555 {
 				trigger = queue.Signal
 			}
 			asked[service] = time.Now()
@@ -61,11 +61,12 @@ func TestRoutineRequestsShareReadsAndSignalsDoNotWait(t *testing.T) {
 		workers.Wait()
 
 		require.Len(t, readAt, len(asked))
-		require.LessOrEqual(t, reads, 15, "in ten seconds")
+		require.LessOrEqual(t, reads, 40, "in 100 seconds")
 		for service, at := range asked {
-			require.LessOrEqual(t, readAt[service].Sub(at), time.Second, service)
+			require.LessOrEqual(t, readAt[service].Sub(at), 5*time.Second, service)
 		}
 		require.Equal(t, asked["a/0"], readAt["a/0"], "the workers were idle")
-		require.Equal(t, asked["a/55"], readAt["a/55"], "a signal")
+		require.WithinDuration(t, asked["a/8"], readAt["a/8"], 250*time.Millisecond, "a few requests in a row do not wait")
+		require.Equal(t, asked["a/555"], readAt["a/555"], "a signal")
 	})
 }

@@ -57,7 +57,15 @@ func (db *DB) SaveComponent(ctx context.Context, c *tidemarkv1.Component) error 
 	if err := db.saveIdentity(ctx, c, reported); err != nil {
 		return err
 	}
-	return db.insertRows(ctx, "component_reports", componentColumns, [][]any{{c.GetName(), c.GetProblems(), c.GetWarnings(), c.GetStopped(), reported}})
+	rows := [][]any{{c.GetName(), c.GetProblems(), c.GetWarnings(), c.GetStopped(), reported}}
+	if c.GetStopped() { // its process waits to exit
+		return db.insertReports(ctx, rows)
+	}
+	return db.components.write(ctx, rows, db.insertReports)
+}
+
+func (db *DB) insertReports(ctx context.Context, rows [][]any) error {
+	return db.insertRows(ctx, "component_reports", componentColumns, rows)
 }
 
 // Components returns the newest report of each source and agent that has reported within the last hour, ordered by name.

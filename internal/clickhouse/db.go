@@ -20,6 +20,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/tidemark-project/tidemark/internal/input/textfile"
+	"github.com/tidemark-project/tidemark/internal/model"
 )
 
 const (
@@ -54,6 +55,8 @@ type DB struct {
 	killLock   *semaphore.Weighted // held from looking up an OOM kill until it is stored
 	identities savedIdentities
 	reports    *semaphore.Weighted // see maxReports
+	usage      gatherer[model.Sample]
+	components gatherer[[]any]
 }
 
 // Open prepares connections. It makes none, so ClickHouse may start later.

@@ -11,8 +11,16 @@ import (
 	"github.com/tidemark-project/tidemark/internal/model"
 )
 
-// SaveSamples stores measurements. An OOM kill is stored once, however often it is reported.
+// usageMetrics are those whose samples count only once a view has made usage of them, which happens once a minute.
+var usageMetrics = []string{model.MetricCPU, model.MetricThrottled, model.MetricMemory, model.MetricMemoryQueryPeak, model.MetricStarting, model.MetricPageCache}
+
+// SaveSamples stores measurements. An OOM kill is stored once, however often it is reported. While many calls come, those with
+// nothing but usage wait up to three seconds for each other.
 func (db *DB) SaveSamples(ctx context.Context, samples []model.Sample) error {
+	maySignal := func(s model.Sample) bool { return !slices.Contains(usageMetrics, s.Metric) }
+	if !slices.ContainsFunc(samples, maySignal) {
+		return db.usage.write(ctx, samples, db.insertSamples)
+	}
 	if !slices.ContainsFunc(samples, isKill) {
 		return db.insertSamples(ctx, samples)
 	}

@@ -1,0 +1,111 @@
+package clickhouse
+
+import (
+	"context"
+	"sync"
+	"time"
+)
+
+const (
+	// gatherGap is how closely calls have to follow each other to share an insert, and gatherLimit how long the first one waits.
+	gatherGap   = 500 * time.Millisecond
+	gatherLimit = 3 * time.Second
+	// gatherRows is the number of rows that is worth an insert of its own.
+	gatherRows = 20_000
+	// gatherPause is how long nobody waits after a wait was in vain, as it is for a writer that makes one call after the other.
+	gatherPause = 30 * time.Second
+	// minGathered is the number of calls from which a wait was not in vain. A few writers whose calls wait for each other cannot
+	// reach it, so they are not slowed down.
+	minGathered = 8
+)
+
+// gatherer lets the calls of many small writers share an insert, which costs ClickHouse nearly the same with few rows. It is for
+// rows that nobody waits for. Every call returns only after its rows are stored. The zero value is ready for use.
+type gatherer[Row any] struct {
+	mu       sync.Mutex
+	lastCall time.Time
+	paused   time.Time // until when
+	open     *gathering[Row]
+}
+
+// gathering is the rows of one insert.
+type gathering[Row any] struct {
+	rows  []Row
+	calls int
+	full  chan struct{} // closed when it has gatherRows
+	done  chan struct{} // closed when err is set
+	err   error
+}
+
+// write stores rows with insert, alone or together with those of other calls.
+func (g *gatherer[Row]) write(ctx context.Context, rows []Row, insert func(context.Context, []Row) error) error {
+	shared := g.join(ctx, rows, insert)
+	if shared == nil {
+		return insert(ctx, rows)
+	}
+	select {
+	case <-ctx.Done():
+		return ctx.Err()
+	case <-shared.done:
+	}
+	if shared.err != nil && !IsOutage(shared.err) && shared.calls > 1 { // the rows of another call may be to blame
+		return insert(ctx, rows)
+	}
+	return shared.err
+}
+
+// join adds rows to the open gathering, or opens one. It returns nil if waiting for others is not worth it.
+func (g *gatherer[Row]) join(ctx context.Context, rows []Row, insert func(context.Context, []Row) error) *gathering[Row] {
+	if len(rows) == 0 || len(rows) >= gatherRows {
+		return nil
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	isBusy := time.Since(g.lastCall) < gatherGap && time.Now().After(g.paused)
+	g.lastCall = time.Now()
+	if g.open == nil && !isBusy {
+		return nil
+	}
+	if g.open == nil {
+		g.open = &gathering[Row]{full: make(chan struct{}), done: make(chan struct{})}
+		go g.flush(context.WithoutCancel(ctx), g.open, insert) // the first caller may give up, and the others not
+	}
+	shared := g.open
+	shared.rows, shared.calls = append(shared.rows, rows...), shared.calls+1
+	if len(shared.rows) >= gatherRows {
+		close(shared.full)
+		g.open = nil
+	}
+	return shared
+}
+
+// flush inserts a gathering when it is full or due.
+func (g *gatherer[Row]) flush(ctx context.Context, shared *gathering[Row], insert func(context.Context, []Row) error) {
+	limit := time.Now().Add(gatherLimit)
+	for wait := g.closeIfDue(shared, limit); wait > 0; wait = g.closeIfDue(shared, limit) {
+		select {
+		case <-shared.full:
+		case <-time.After(wait):
+		}
+	}
+	shared.err = insert(ctx, shared.rows)
+	close(shared.done)
+}
+
+// closeIfDue returns how much longer a gathering takes calls. If that is no time, it has been closed.
+func (g *gatherer[Row]) closeIfDue(shared *gathering[Row], limit time.Time) time.Duration {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.open != shared {
+		return 0
+	}
+	wait := min(time.Until(limit), gatherGap-time.Since(g.lastCall))
+	if wait > 0 {
+		return wait
+	}
+	if shared.calls < minGathered {
+		g.paused = time.Now().Add(gatherPause)
+	}
+	g.open = nil
+	return 0
+}

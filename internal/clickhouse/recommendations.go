@@ -81,7 +81,7 @@ func (db *DB) saveLimits(ctx context.Context, changes []model.Change) error {
 	var rows [][]any
 	for _, change := range changes {
 		r := change.Recommendation
-		if change.Deleted || r.GetCurrentLimits() == nil && r.GetTargetLimits() == nil {
+		if change.Deleted || change.OnlyReport || r.GetCurrentLimits() == nil && r.GetTargetLimits() == nil {
 			continue
 		}
 		row := []any{r.GetService(), r.GetRevision()}
@@ -102,7 +102,7 @@ func (db *DB) saveLimits(ctx context.Context, changes []model.Change) error {
 func (db *DB) saveGroups(ctx context.Context, changes []model.Change) error {
 	var rows [][]any
 	for _, change := range changes {
-		if change.Deleted {
+		if change.Deleted || change.OnlyReport {
 			continue
 		}
 		r := change.Recommendation

@@ -74,6 +74,7 @@ type Change struct {
 	Recommendation *tidemarkv1.Recommendation
 	Encoded        []byte // the same, encoded
 	Deleted        bool
+	OnlyReport     bool // the revision is stored already, and only its scaling report is new
 }
 
 // Record is the latest recommendation of a service, as it was stored.

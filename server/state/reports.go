@@ -72,7 +72,7 @@ func (s *State) reportChanges(batch []*pendingReport) (changes []storage.Change)
 		r.ScalingReport = pending.report
 		old.scaleDown.followReport(r)
 		latest[pending.service] = r
-		changes = append(changes, storage.Change{Recommendation: r})
+		changes = append(changes, storage.Change{Recommendation: r, OnlyReport: !old.pending && !s.isUnsaved(pending.service)})
 	}
 	return changes
 }

@@ -67,18 +67,22 @@ func (db *DB) Create(ctx context.Context, schema Schema) error {
 	return nil
 }
 
-// wideMerges are the settings of the tables that get an insert every second or two. By default, ClickHouse writes a part of under a
-// megabyte again for each row that is added. Older servers may lack the first two, so some migrations limit the size of merges
-// instead. The third puts that limit back to ClickHouse's default of 150 GiB.
+// busyTables get an insert every few seconds.
+var busyTables = []string{
+	"prometheus_metrics", "service_allocations", "service_allocation_details", "service_settings", "component_reports",
+	"service_recommendations", "service_recommendation_history", "service_recommendation_limits", "service_recommendation_records",
+}
+
+// wideMerges are the settings of busyTables. By default, ClickHouse writes a part of under a megabyte again for every few rows that
+// are added. Older servers may lack the first two, so some migrations limit the size of merges instead. The third puts that limit
+// back to ClickHouse's default of 150 GiB.
 const wideMerges = "min_parts_to_merge_at_once = 10, merge_selector_base = 10, max_bytes_to_merge_at_max_space_in_pool = 161061273600"
 
 func (db *DB) widenMerges(ctx context.Context, schema Schema) error {
 	if _, known, err := db.hasVersion(ctx, 25, 3); err != nil || !known {
 		return err
 	}
-	for _, table := range []string{
-		"prometheus_metrics", "service_recommendations", "service_recommendation_history", "service_recommendation_limits", "service_recommendation_records",
-	} {
+	for _, table := range busyTables {
 		sql := fmt.Sprintf("ALTER TABLE %s.%s%s MODIFY SETTING %s", quoteName(schema.localDatabase()), table, schema.onCluster(), wideMerges)
 		if err := db.exec(ctx, sql); err != nil {
 			return err

@@ -2,7 +2,7 @@ CREATE TABLE IF NOT EXISTS {{.Database}}.service_page_cache{{.OnCluster}}
 (
     service String,
     hour    DateTime('UTC') CODEC(Delta, ZSTD(1)),
-    bytes   SimpleAggregateFunction(max, UInt64) CODEC(ZSTD(1))
+    bytes   SimpleAggregateFunction(max, UInt64) CODEC(NONE) -- as service_throttling_known.slots, and for its reason
 )
 ENGINE = {{.Replicated}}AggregatingMergeTree PARTITION BY toMonday(hour) ORDER BY (service, hour)
 TTL hour + INTERVAL {{.HistoryDays}} DAY SETTINGS ttl_only_drop_parts = 1, index_granularity = 1024

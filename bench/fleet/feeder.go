@@ -152,10 +152,17 @@ func (f *feeder) report(ctx context.Context) error {
 	for n := range names {
 		names[n] = f.fleet.sourceOf(n)
 	}
-	return pace(ctx, time.Now(), scrapeInterval, names, func(_ time.Time, name string) error {
-		_, err := f.client.ReportComponent(ctx, &tidemarkv1.ReportComponentRequest{Component: &tidemarkv1.Component{Name: name}})
-		return err
+	calls, ctx := errgroup.WithContext(ctx)
+	_ = pace(ctx, time.Now(), scrapeInterval, names, func(_ time.Time, name string) error {
+		calls.Go(func() error { // no source waits for another
+			if _, err := f.client.ReportComponent(ctx, &tidemarkv1.ReportComponentRequest{Component: &tidemarkv1.Component{Name: name}}); ctx.Err() == nil {
+				return err
+			}
+			return nil
+		})
+		return nil
 	})
+	return calls.Wait()
 }
 
 // sendKills reports OOM kills for some time, each of another service.

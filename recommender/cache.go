@@ -93,9 +93,9 @@ func (d *draft) nextProbe() (memory int64, whyNot string) {
 // probe takes a part of the page cache away.
 func (d *draft) probe(memory, cache int64) {
 	message := fmt.Sprintf("the policy probes whether it needs all %s of its page cache", GiB(cache))
-	d.Need.MemoryBytes, d.probes = memory, true
+	d.probes = true
 	d.because(size.Memory, reason.CacheProbe, message)
-	d.note(size.Memory, message+", with "+Amount(size.Memory, memory))
+	d.setNeed(size.Memory, memory, message+", with "+Amount(size.Memory, memory))
 	if d.history.Pods.Known && d.memoryLimitMayFall() {
 		d.whyRestart = "the kubelet lowers no limit into a page cache"
 	}

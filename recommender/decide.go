@@ -29,6 +29,12 @@ type Decision struct {
 	NeedsRestart bool
 
 	Groups []Group // the complete plan, if the policy has groups
+
+	// Provisional is what Recommended would be if the service were not too new for a scale-down, or zero if that is no different.
+	Provisional size.Size
+	// Withheld is true, by resource, where the recommended change should not be made by hand either: the policy forbids it, or the
+	// data are in doubt.
+	Withheld [3]bool
 }
 
 // State says how a decision ended.
@@ -66,6 +72,9 @@ var corrections = []func(*draft){
 	asleep, crashing, unsizedResources, unlikelyLimit,
 }
 
+// provisionalCorrections size a new service as if its history were long enough.
+var provisionalCorrections = append([]func(*draft){func(d *draft) { d.isProvisional = true }}, corrections...)
+
 // guardrails hold a recommended change back. All are asked, and their order is that of the reasons.
 var guardrails = []guardrail{
 	{holds: unknownSize},
@@ -91,6 +100,11 @@ func Decide(p *Policy, h *History) Decision {
 		return decideGroups(p, enforced)
 	}
 	d := decide(p, enforced, corrections, guardrails)
+	if slices.ContainsFunc(d.Reasons, func(r Reason) bool { return r.Code == reason.NewService }) {
+		if estimate := decide(p, enforced, provisionalCorrections, nil).Recommended; estimate != d.Recommended {
+			d.Provisional = estimate
+		}
+	}
 	if len(observed) > 0 {
 		d.noteObserved(observed, decide(p, h, corrections, guardrails))
 	}
@@ -119,18 +133,19 @@ type draft struct {
 	policy  *Policy
 	history *History
 
-	silent      []Step   // of the rule, about what it does not know
-	advised     bool     // what the rule says does not depend on use
-	maxReplicas int64    // of the rule
-	rescue      bool     // the service has run out of memory, or is about to
-	givesBack   bool     // a scale-down of memory is being undone
-	revertsCPU  bool     // a scale-down of the CPU limit is being undone
-	probes      bool     // memory is lowered by a small step, to find out whether the page cache is needed
-	whyRestart  string   // why a scale-down of memory needs a restart, if it does
-	explained   [3]bool  // by resource: a reason says why it needs what it does
-	held        []Reason // why something does not change, or not yet
-	limited     []Reason // why it gets less than the evidence asks for
-	remarks     []Reason // the least weighty reasons
+	silent        []Step   // of the rule, about what it does not know
+	advised       bool     // what the rule says does not depend on use
+	maxReplicas   int64    // of the rule
+	rescue        bool     // the service has run out of memory, or is about to
+	givesBack     bool     // a scale-down of memory is being undone
+	revertsCPU    bool     // a scale-down of the CPU limit is being undone
+	isProvisional bool     // a short history holds no scale-down
+	probes        bool     // memory is lowered by a small step, to find out whether the page cache is needed
+	whyRestart    string   // why a scale-down of memory needs a restart, if it does
+	explained     [3]bool  // by resource: a reason says why it needs what it does
+	held          []Reason // why something does not change, or not yet
+	limited       []Reason // why it gets less than the evidence asks for
+	remarks       []Reason // the least weighty reasons
 
 	neededLimits size.Limits // of resources whose limit is above the request and has to rise
 	cachedBudget *budget
@@ -163,22 +178,22 @@ func newDraft(p *Policy, h History) *draft {
 // raise makes the need for a resource at least the amount.
 func (d *draft) raise(r size.Resource, least int64, code, message string) {
 	if least > d.Need.Get(r) {
-		d.Need.Set(r, min(least, everySize().high.Get(r)))
+		least = min(least, everySize().high.Get(r))
 		d.State = StateOK
 		d.because(r, code, message)
-		d.note(r, message+", so it needs "+Amount(r, least))
+		d.setNeed(r, least, message+", so it needs "+Amount(r, least))
 	}
 }
 
 // keep makes the need for a resource what the service has, as too little is known to lower it.
 func (d *draft) keep(r size.Resource, code, message string) {
-	fitted := d.policy.fit(d.Need, d.Current, d.policy.bounds())
-	d.Need.Set(r, d.Current.Get(r))
-	if fitted.Get(r) == d.Current.Get(r) && d.explained[r] { // such as just after a rescue: nothing is held back
+	fitted, current := d.policy.fit(d.Need, d.Current, d.policy.bounds()), d.Current.Get(r)
+	if fitted.Get(r) == current && d.explained[r] { // such as just after a rescue: nothing is held back
+		d.setNeed(r, current, "rounded up to "+Amount(r, current))
 		return
 	}
 	d.held = append(d.held, Reason{code, fmt.Sprintf("no scale-down of %s: %s", r, message)})
-	d.note(r, "no scale-down: "+message)
+	d.setNeed(r, current, "no scale-down: "+message+", so it keeps "+Amount(r, current))
 }
 
 // holdMemory forbids a scale-down of memory, and gives the reason also if none was due.
@@ -194,24 +209,6 @@ func (d *draft) holdMemory(code, message string) {
 func (d *draft) because(r size.Resource, code, message string) {
 	d.explained[r] = true
 	d.Reasons = append(d.Reasons, Reason{code, message})
-}
-
-// note adds to what the steps say of a resource.
-func (d *draft) note(r size.Resource, text string) {
-	if step := d.step(r); step != nil {
-		step.Text += "; " + text
-	} else {
-		d.Steps = append(d.Steps, Step{Name: r.String(), Text: text})
-	}
-}
-
-// step returns what has been said of a resource, or nil.
-func (d *draft) step(r size.Resource) *Step {
-	i := slices.IndexFunc(d.Steps, func(s Step) bool { return s.Name == r.String() })
-	if i < 0 {
-		return nil
-	}
-	return &d.Steps[i]
 }
 
 // raises reports whether the recommended size has more of the resource than the service has.

@@ -34,21 +34,19 @@ func enoughMemory(d *draft) {
 	switch {
 	case d.history.limitProtects: // Its request changes nothing that it could fill, and limitAbovePeak decides about the limit.
 		if limit := d.history.Limits.MemoryBytes; limit > 0 && d.Need.MemoryBytes > d.largestRequest(limit) {
-			d.Need.MemoryBytes = d.largestRequest(limit)
-			d.note(size.Memory, Amount(size.Memory, d.Need.MemoryBytes)+" is the most below its limit")
+			d.setNeed(size.Memory, d.largestRequest(limit), "the most below its limit is "+Amount(size.Memory, d.largestRequest(limit)))
 		}
 	case float64(d.history.memoryPeakInWindow) <= fullMemory*float64(current):
-		d.Need.MemoryBytes = current
-		d.note(size.Memory, "it has "+Amount(size.Memory, current)+", which leaves some free")
+		d.setNeed(size.Memory, current, fmt.Sprintf("memory grows only when the peak passes %.0f %% of the request, and it is at %.0f %%, so it keeps %s",
+			100*fullMemory, 100*float64(d.history.memoryPeakInWindow)/float64(current), Amount(size.Memory, current)))
 	case d.history.fills(fullMemory):
 		capacity := d.history.capacity(size.Memory)
-		d.Need.MemoryBytes = min(d.Need.MemoryBytes, d.largestRequest(capacity))
-		d.note(size.Memory, "it has "+Amount(size.Memory, capacity)+", and fills whatever it gets")
+		most := min(d.Need.MemoryBytes, d.largestRequest(capacity))
+		d.setNeed(size.Memory, most, "it has "+Amount(size.Memory, capacity)+", and fills whatever it gets, so it needs no more than "+Amount(size.Memory, most))
 	case d.keepsLimit(size.Memory):
 		below := d.largestRequest(d.history.Limits.MemoryBytes)
 		if below < d.Need.MemoryBytes && d.history.memoryPeakInWindow <= times(fullMemory, below) {
-			d.Need.MemoryBytes = below
-			d.note(size.Memory, Amount(size.Memory, below)+" leaves some free too, and is below its limit")
+			d.setNeed(size.Memory, below, "a request below its limit leaves some free too, which is "+Amount(size.Memory, below))
 		}
 	}
 }

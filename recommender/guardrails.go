@@ -26,9 +26,9 @@ func (d *draft) applyGuardrails(guardrails []guardrail) {
 			}
 			if why := guardrail.holds(d, r); why.Code != "" {
 				d.held = append(d.held, why)
-				target.Set(r, d.Current.Get(r))
-				if d.policy.coupled() && r != size.Replicas {
-					target.CPUMillis, target.MemoryBytes = d.Current.CPUMillis, d.Current.MemoryBytes
+				for _, held := range d.policy.movingWith(r) {
+					target.Set(held, d.Current.Get(held))
+					d.withhold(held, why)
 				}
 			}
 		}

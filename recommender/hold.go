@@ -9,6 +9,9 @@ import (
 
 // Hold keeps the size as it is, whatever is recommended.
 func (d *Decision) Hold(why Reason) {
+	for _, r := range size.Resources {
+		d.withhold(r, why)
+	}
 	if d.Target != d.Current || slices.ContainsFunc(d.Groups, func(g Group) bool { return g.Target != g.Current }) {
 		d.Target, d.TargetLimits = d.Current, d.CurrentLimits
 		for i := range d.Groups {
@@ -22,6 +25,13 @@ func (d *Decision) Hold(why Reason) {
 // HoldScaleDown takes nothing away from the service, but lets resources rise. Where the policy couples CPU and memory, a change that
 // trades one for the other waits as a whole. A rescue cannot wait: it gets the next size that has enough of both.
 func (d *Decision) HoldScaleDown(p *Policy, why Reason) {
+	for _, r := range size.Resources {
+		if d.Recommended.Get(r) < d.Current.Get(r) {
+			for _, held := range p.movingWith(r) {
+				d.withhold(held, why)
+			}
+		}
+	}
 	if !d.Current.Exceeds(d.Target) && !slices.ContainsFunc(d.Groups, func(g Group) bool { return g.Current.Exceeds(g.Target) }) {
 		return
 	}
@@ -48,6 +58,11 @@ func (d *Decision) HoldScaleDown(p *Policy, why Reason) {
 		return
 	}
 	d.State, d.Reasons = StateHeld, slices.Insert(d.Reasons, 0, why)
+}
+
+// withhold notes that the recommended change of a resource is not to be made at all, if the reason says that.
+func (d *Decision) withhold(r size.Resource, why Reason) {
+	d.Withheld[r] = d.Withheld[r] || d.Recommended.Get(r) != d.Current.Get(r) && !reason.OnlyDelays(why.Code)
 }
 
 // NeedsBrake reports whether the target takes something away that counts against the server's brake. A CPU request that follows

@@ -147,6 +147,9 @@ func gaps(slots []Slot, now time.Time) []Slot {
 // newService keeps a service from falling until its habits are known. A memory window of more than 8 days is there for rare peaks,
 // so the history has to cover it.
 func newService(d *draft) {
+	if d.isProvisional {
+		return
+	}
 	h := d.history
 	wait, window := [2]time.Duration{newServiceCPU, newServiceMemory}, [2]time.Duration{Window, max(Window, h.traits.MemoryWindow)}
 	if window[size.Memory] > Window {
@@ -192,7 +195,9 @@ func (h *History) sleepBefore(before time.Time) (slept time.Time) {
 // asleep gives no replicas to a service that has none: whoever scaled it to zero also wakes it.
 func asleep(d *draft) {
 	if d.history.Asleep {
-		d.Need.Replicas = 0
+		if d.Need.Replicas != 0 {
+			d.setNeed(size.Replicas, 0, "it is asleep, so it gets no replicas")
+		}
 		d.remarks = append(d.remarks, Reason{reason.Asleep, "it has no replicas at the moment; CPU and memory are for its next ones"})
 	}
 }

@@ -76,10 +76,7 @@ func (d *draft) keepRescue(code, message string) {
 	if !d.explained[size.Memory] {
 		d.because(size.Memory, code, message)
 	}
-	if d.Need.MemoryBytes < d.Current.MemoryBytes {
-		d.Need.MemoryBytes = d.Current.MemoryBytes
-		d.note(size.Memory, "it was short of memory recently, so it is not scaled down")
-	}
+	d.keepAtLeast("it was short of memory recently")
 }
 
 // nearLimit raises memory before the kill. It may be a cache that fills whatever it gets, so nothing is restarted for that.
@@ -134,8 +131,7 @@ func capMemory(d *draft) {
 	}
 	request := max(d.largestRequest(most), d.requestFor(size.Memory, d.neededLimits.MemoryBytes))
 	if d.Need.MemoryBytes > request {
-		d.Need.MemoryBytes = request
-		d.note(size.Memory, "it fills whatever it gets, so it gets at most "+Amount(size.Memory, request))
+		d.setNeed(size.Memory, request, "it fills whatever it gets, so it gets at most "+Amount(size.Memory, request))
 	}
 }
 

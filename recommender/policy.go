@@ -61,6 +61,14 @@ func (p *Policy) coupled() bool {
 	return p.MemoryPerCore > 0 || len(p.Catalogue) > 0
 }
 
+// movingWith returns a resource together with those that cannot change without it.
+func (p *Policy) movingWith(r size.Resource) []size.Resource {
+	if p.coupled() && r != size.Replicas {
+		return []size.Resource{size.CPU, size.Memory}
+	}
+	return []size.Resource{r}
+}
+
 // Directions holds one value for changes upwards and one for changes downwards.
 type Directions[T any] struct{ Up, Down T }
 

@@ -19,12 +19,13 @@ func (d *draft) recommend() {
 	for _, r := range size.Resources {
 		if current := d.Current.Get(r); small[r] && d.Recommended.Get(r) != current {
 			d.Recommended.Set(r, current)
-			d.note(r, "too close to the current "+Amount(r, current)+" for a resize")
+			d.noteFit(r, "that is too close to the current size for a resize, so it keeps "+Amount(r, current))
 		} else {
 			d.explainFit(r, allowed)
 		}
 		if step := d.step(r); step != nil {
 			d.explainChange(r, step.Text)
+			d.conclude(r)
 			unit := [...]string{"cpu_millis", "memory_bytes", "replicas"}[r]
 			step.Values = append(step.Values,
 				Value{"needed_" + unit, float64(d.Need.Get(r))}, Value{"recommended_" + unit, float64(d.Recommended.Get(r))})
@@ -38,20 +39,25 @@ func (d *draft) recommend() {
 	}
 }
 
+// noteFit says how the need for a resource has become the recommended amount.
+func (d *draft) noteFit(r size.Resource, text string) {
+	addLine(&d.Steps, r, Line{text, d.Recommended.Get(r)})
+}
+
 // explainFit says why the policy gives more or less of a resource than the service needs.
 func (d *draft) explainFit(r size.Resource, allowed span) {
 	switch need, fitted := d.Need.Get(r), d.Recommended.Get(r); {
 	case fitted < need:
 		d.State = StateLimited
 		d.because(r, reason.PolicyMaximum, fmt.Sprintf("it needs %s, and the policy allows at most %s", Amount(r, need), Amount(r, fitted)))
-		d.note(r, "the policy allows at most "+Amount(r, fitted))
+		d.noteFit(r, "the policy allows at most "+Amount(r, fitted))
 	case fitted == need:
 	case fitted == allowed.low.Get(r):
-		d.note(r, "the policy gives at least "+Amount(r, fitted))
+		d.noteFit(r, "the policy gives at least "+Amount(r, fitted))
 	case d.policy.coupled() && r != size.Replicas:
-		d.note(r, "as CPU and memory go together, "+Amount(r, fitted))
+		d.noteFit(r, "as CPU and memory go together, "+Amount(r, fitted))
 	case Amount(r, fitted) != Amount(r, need):
-		d.note(r, "rounded up to "+Amount(r, fitted))
+		d.noteFit(r, "rounded up to "+Amount(r, fitted))
 	}
 }
 

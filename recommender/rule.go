@@ -52,45 +52,33 @@ type Need struct {
 	MaxReplicas int64  // how many the rule allows; 0 is no limit
 }
 
-// Set says how much of a resource is needed, and why: "in the last hour it used 2 cores; with 10 % headroom, that is 2.2".
+// Set says how much of a resource is needed, and why: "in the last hour it used 2 cores". A further call for the resource
+// continues that: "with 10 % headroom, that is 2.2 cores".
 func (n *Need) Set(r size.Resource, amount int64, why string, values ...Value) {
 	n.Size.Set(r, amount)
-	n.Steps = append(n.Steps, Step{Name: r.String(), Text: why, Values: values})
-}
-
-// Step is one step of the way to a decision, in words and numbers.
-type Step struct {
-	Name   string
-	Text   string
-	Values []Value
-}
-
-// resource returns the resource that the step is about, if it is about one.
-func (s Step) resource() (r size.Resource, ok bool) {
-	i := slices.IndexFunc(size.Resources[:], func(r size.Resource) bool { return r.String() == s.Name })
-	return size.Resource(i), i >= 0
-}
-
-// Value is a number of a step, in the unit its name says.
-type Value struct {
-	Name  string
-	Value float64
+	step := addLine(&n.Steps, r, Line{why, amount})
+	step.Values = append(step.Values, values...)
 }
 
 // askRule sets the need to what the rule says. What it does not know stays as it is.
 func (d *draft) askRule() {
 	need := d.policy.Rule.Need(d.history)
 	d.Need, d.State = d.Current, StateNoData
-	d.Steps, d.advised, d.maxReplicas = need.Steps, need.Advised, need.MaxReplicas
+	d.Steps, d.advised, d.maxReplicas = slices.Clone(need.Steps), need.Advised, need.MaxReplicas
 	for _, r := range size.Resources {
 		if amount := need.Size.Get(r); amount > 0 {
 			d.Need.Set(r, min(amount, everySize().high.Get(r)))
 			d.State = StateOK
 		}
 	}
-	for _, step := range need.Steps {
-		if r, ok := step.resource(); !ok || need.Size.Get(r) <= 0 {
-			d.silent = append(d.silent, step)
+	for i := range d.Steps {
+		step := &d.Steps[i]
+		r, ok := step.resource()
+		if !ok || need.Size.Get(r) <= 0 {
+			d.silent = append(d.silent, *step)
+		}
+		if ok && (len(step.Lines) == 0 || need.Size.Get(r) <= 0) { // A rule may make its steps without Need.Set.
+			step.Lines = []Line{{step.Text, d.Need.Get(r)}}
 		}
 	}
 }

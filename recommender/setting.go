@@ -196,7 +196,7 @@ func uselessRefusals(d *draft) {
 			advice += ", and memory to " + Amount(size.Memory, floor)
 		}
 		d.limited = append(d.limited, Reason{reason.SettingTooSmall, advice})
-		d.Need.MemoryBytes = max(d.Need.MemoryBytes, d.Current.MemoryBytes)
+		d.keepAtLeast("its setting has to rise")
 	}
 	if h.Now.Sub(last) < h.traits.MemoryWindow && d.Need.MemoryBytes < d.Current.MemoryBytes {
 		d.keep(size.Memory, reason.EngineSetting, fmt.Sprintf("%s, as `%s` was too small; it waits until %s", message, s.Name, Date(last.Add(h.traits.MemoryWindow))))

@@ -37,7 +37,7 @@ func thrashing(d *draft) {
 			reason.ThrashingCap,
 			fmt.Sprintf("%s, and gets no more, as %s; its data may be far larger than its memory: set a larger size yourself", message, whyNoMore),
 		})
-		d.Need.MemoryBytes = max(d.Need.MemoryBytes, d.Current.MemoryBytes)
+		d.keepAtLeast("it thrashes")
 		return
 	}
 	d.rescue, d.Disruption = true, DisruptionNone

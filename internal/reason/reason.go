@@ -96,6 +96,33 @@ const (
 // IsHold reports whether a code forbids every change, including the repair of an earlier resize.
 func IsHold(code string) bool { return code == Hold || code == HoldUntil || code == NameCollision }
 
+// OnlyDelays reports whether a code only says when or by whom a change may be made. Other holds object to the change itself.
+func OnlyDelays(code string) bool {
+	return slices.Contains([]string{ObserveOnly, CoolDown, OutsideHours, LargestChange, Brake, RescueFirst, NoRequest, TakenBack, LeaseLost}, code)
+}
+
+// Risk returns how a service suffers if it has a reason with the code, in a word or two, or else "".
+func Risk(code string) string {
+	switch code {
+	case KilledForMemory, CrashLoop, OOMCap, ChangeNotApplied:
+		return "OOM kills"
+	case RefusedForMemory, SettingTooSmall:
+		return "out of memory"
+	case NearMemoryLimit, NearLimitCap:
+		return "near its limit"
+	case Thrashing, ThrashingCap, Thrashed:
+		return "thrashing"
+	case CPUAtLimit:
+		return "throttling"
+	case EvictedForMemory, Evicted:
+		return "evictions"
+	case Crashing, RepeatedCrashes, InitContainerFails:
+		return "crashes"
+	default:
+		return ""
+	}
+}
+
 // IsOutOfMemory reports whether a code says that a service has run out of memory, or is about to.
 func IsOutOfMemory(code string) bool {
 	return slices.Contains([]string{KilledForMemory, RefusedForMemory, NearMemoryLimit, CrashLoop, Thrashing, EvictedForMemory, ScaleDownReverted}, code)

@@ -167,7 +167,11 @@ func readFile(ctx context.Context, path string, resource size.Resource, samples 
 
 func readRows(t *csvfile.Table, samples *sorter) error {
 	name, at := t.Require("service"), t.Require("ts_unix", "timestamp", "time", "ts")
-	columns := [2]int{t.Require("cpu_cores"), t.Require("mem_bytes", "memory_bytes")}
+	columns := [2]int{t.Column("cpu_cores"), t.Column("mem_bytes", "memory_bytes")}
+	if columns[0] < 0 || columns[1] < 0 && slices.ContainsFunc(t.Header, mayBeMemory) { // A misspelled column must not pass for none.
+		t.Require("cpu_cores")
+		t.Require("mem_bytes", "memory_bytes")
+	}
 	cache := t.Column("cache_bytes", "page_cache_bytes")
 	for t.Next() {
 		if t.Text(name) == "" {
@@ -193,6 +197,11 @@ func readRows(t *csvfile.Table, samples *sorter) error {
 		}
 	}
 	return t.Err()
+}
+
+// mayBeMemory reports whether the name of a column suggests that it has memory usage.
+func mayBeMemory(column string) bool {
+	return slices.ContainsFunc([]string{"mem", "byte", "rss", "ram", "gib", "mib", "working"}, func(part string) bool { return strings.Contains(strings.ToLower(column), part) })
 }
 
 // setSeconds says how long a stretch each sample speaks of: the time since the one before it. After a gap it is the median.

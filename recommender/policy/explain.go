@@ -25,6 +25,41 @@ func (s *Set) Explain(service string, labels map[string]string) []Value {
 	return explain(&entry.policy, func(field string) string { return source(s.places, entry.path, field) })
 }
 
+// Listed is a policy of a file.
+type Listed struct {
+	Policy    *recommender.Policy // shared; it must not be changed
+	Selectors []Value             // those of the fields services, labels and containers that it has
+	Values    []Value             // as from Explain
+}
+
+// List returns the policies in the order of the file. The last one has the defaults.
+func (s *Set) List() []Listed {
+	all := make([]Listed, len(s.entries))
+	for i, entry := range s.entries {
+		all[i] = Listed{&entry.policy, entry.selectorValues(), explain(&entry.policy, func(field string) string { return source(s.places, entry.path, field) })}
+	}
+	return all
+}
+
+func (e *entry) selectorValues() (values []Value) {
+	var services, labels, containers []string
+	for _, g := range e.services {
+		services = append(services, g.text)
+	}
+	for _, g := range e.labels {
+		labels = append(labels, g.name+"="+g.text)
+	}
+	for _, g := range e.containers {
+		containers = append(containers, g.text)
+	}
+	for i, globs := range [][]string{services, labels, containers} {
+		if len(globs) > 0 {
+			values = append(values, Value{Field: [...]string{"services", "labels", "containers"}[i], Value: strings.Join(globs, ", "), Source: "policy"})
+		}
+	}
+	return values
+}
+
 func explain(policy *recommender.Policy, sourceOf func(field string) string) []Value {
 	var values []Value
 	unused, traits, effective := unused(policy), policy.Traits(), *policy

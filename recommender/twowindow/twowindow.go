@@ -73,18 +73,18 @@ func (r Rule) needCPU(h *recommender.History, need *recommender.Need) {
 		trusted = large
 	}
 	current := h.Current.CPUMillis
-	why := fmt.Sprintf("in the last %s it used at most %s", h.DescribeWindow(trusted.window), recommender.Cores(trusted.peak))
+	need.Set(size.CPU, trusted.peak, fmt.Sprintf("in the last %s it used at most %s", h.DescribeWindow(trusted.window), recommender.Cores(trusted.peak)),
+		recommender.Value{Name: "used_cpu_millis", Value: float64(trusted.peak)})
+	keeps := ", so it keeps " + recommender.Amount(size.CPU, current)
 	switch {
 	case trusted.cpu == current:
-		why += fmt.Sprintf("; CPU stays while that is from %.4g to %.4g %% of it", 100*r.MinCPUUse, 100*r.MaxCPUUse)
+		need.Set(size.CPU, current, fmt.Sprintf("CPU stays while that is from %.4g to %.4g %% of it", 100*r.MinCPUUse, 100*r.MaxCPUUse)+keeps)
 	case trusted.cpu < current && h.ResizedSince(h.Now.Add(-r.SmallWindow)):
 		// It may have grown to a peak that the small window does not show.
-		trusted.cpu = current
-		why += fmt.Sprintf("; CPU is not scaled down within %.4g hours of a change", r.SmallWindow.Hours())
+		need.Set(size.CPU, current, fmt.Sprintf("CPU is not scaled down within %.4g hours of a change", r.SmallWindow.Hours())+keeps)
 	default:
-		why += fmt.Sprintf("; that is %.0f %% of %s", 100*r.targetCPUUse(), recommender.Amount(size.CPU, trusted.cpu))
+		need.Set(size.CPU, trusted.cpu, fmt.Sprintf("that is %.0f %% of %s", 100*r.targetCPUUse(), recommender.Amount(size.CPU, trusted.cpu)))
 	}
-	need.Set(size.CPU, trusted.cpu, why, recommender.Value{Name: "used_cpu_millis", Value: float64(trusted.peak)})
 }
 
 // estimate is what one of the windows says of CPU.
@@ -151,9 +151,9 @@ func (r Rule) needMemory(h *recommender.History, need *recommender.Need) {
 			why, headroom, used, amount = "that was too little", KilledMemoryHeadroom, had, short
 		}
 	}
-	need.Set(size.Memory, amount, fmt.Sprintf("in the last %s it used at most %s; as %s, with %.4g %% headroom, that is %s",
-		h.DescribeWindow(window), recommender.GiB(used), why, 100*headroom, recommender.Amount(size.Memory, amount)),
+	need.Set(size.Memory, used, fmt.Sprintf("in the last %s it used at most %s", h.DescribeWindow(window), recommender.GiB(used)),
 		recommender.Value{Name: "used_memory_bytes", Value: float64(used)})
+	need.Set(size.Memory, amount, fmt.Sprintf("as %s, with %.4g %% headroom, that is %s", why, 100*headroom, recommender.Amount(size.Memory, amount)))
 }
 
 func median(slots []recommender.Slot) int64 {

@@ -51,12 +51,10 @@ func follow(h *recommender.History, need *recommender.Need, r size.Resource, pea
 	if r == size.Memory {
 		describe, used = recommender.GiB, "used_memory_bytes"
 	}
-	amount := recommender.WithHeadroom(peak, headroom)
-	why := fmt.Sprintf("in the last %s it used at most %s; with %.4g %% headroom, that is %s", window, describe(peak), 100*headroom, recommender.Amount(r, amount))
+	need.Set(r, peak, fmt.Sprintf("in the last %s it used at most %s", window, describe(peak)), recommender.Value{Name: used, Value: float64(peak)})
+	amount := addHeadroom(need, r, headroom)
 	least, most := recommender.WithHeadroom(peak, 0.5*headroom), recommender.WithHeadroom(peak, 1.5*headroom)
 	if has := h.Current.Get(r); has != amount && least <= has && has <= most {
-		amount = has
-		why += "; it has " + describe(has) + ", which is close enough"
+		need.Set(r, has, fmt.Sprintf("the request stays while its headroom is from %.4g to %.4g %%, so it keeps %s", 50*headroom, 150*headroom, recommender.Amount(r, has)))
 	}
-	need.Set(r, amount, why, recommender.Value{Name: used, Value: float64(peak)})
 }

@@ -20,19 +20,19 @@ func (r Rule) needMemory(h *recommender.History, need *recommender.Need) {
 		need.Set(size.Memory, 0, "no memory usage data in the last "+h.DescribeWindow(window))
 		return
 	}
-	why := fmt.Sprintf("in the last %s it used at most %s", h.DescribeWindow(window), recommender.GiB(peak))
+	need.Set(size.Memory, peak, fmt.Sprintf("in the last %s it used at most %s", h.DescribeWindow(window), recommender.GiB(peak)),
+		recommender.Value{Name: "used_memory_bytes", Value: float64(peak)})
 	headroom := r.MemoryHeadroom
 	if r.SpikyMemoryHeadroom > headroom { // usage that has varied is more likely to exceed its peak
 		mean := meanMemory(h.Since(since), peak)
 		spikiness := min(1, (1-mean/float64(peak))/spikyFrom)
 		if more := math.Round(100*spikiness*(r.SpikyMemoryHeadroom-headroom)) / 100; more > 0 {
 			headroom += more
-			why += ", and " + recommender.GiB(int64(mean)) + " on average"
+			need.Set(size.Memory, peak, fmt.Sprintf("its average is %.1f %% below that, and spiky usage gets up to %.4g %% headroom instead of %.4g %%",
+				100*(1-mean/float64(peak)), 100*r.SpikyMemoryHeadroom, 100*r.MemoryHeadroom))
 		}
 	}
-	amount := recommender.WithHeadroom(peak, headroom)
-	need.Set(size.Memory, amount, fmt.Sprintf("%s; with %.4g %% headroom, that is %s", why, 100*headroom, recommender.Amount(size.Memory, amount)),
-		recommender.Value{Name: "used_memory_bytes", Value: float64(peak)})
+	addHeadroom(need, size.Memory, headroom)
 }
 
 // meanMemory returns the mean usage of the slots, or the peak if none is known. Values above the peak are wrong, and left out.

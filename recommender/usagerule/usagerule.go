@@ -56,11 +56,16 @@ func (r Rule) needCPU(h *recommender.History, need *recommender.Need) {
 		need.Set(size.CPU, 0, "its CPU usage is reported as 0, which no running service has")
 		return
 	}
-	amount := recommender.WithHeadroom(used, r.CPUHeadroom)
-	why += fmt.Sprintf("; with %.4g %% headroom, that is %s", 100*r.CPUHeadroom, recommender.Amount(size.CPU, amount))
+	need.Set(size.CPU, used, why, recommender.Value{Name: "used_cpu_millis", Value: float64(used)})
+	amount := addHeadroom(need, size.CPU, r.CPUHeadroom)
 	if has := h.Current.CPUMillis; used <= has && has < amount {
-		amount = has
-		why += "; it has " + recommender.Cores(has) + ", which is enough for that usage"
+		need.Set(size.CPU, has, "CPU grows only when that usage passes the request, so it keeps "+recommender.Amount(size.CPU, has))
 	}
-	need.Set(size.CPU, amount, why, recommender.Value{Name: "used_cpu_millis", Value: float64(used)})
+}
+
+// addHeadroom raises the need for a resource by a share of it, and returns the result.
+func addHeadroom(need *recommender.Need, r size.Resource, headroom float64) int64 {
+	amount := recommender.WithHeadroom(need.Size.Get(r), headroom)
+	need.Set(r, amount, fmt.Sprintf("with %.4g %% headroom, that is %s", 100*headroom, recommender.Amount(r, amount)))
+	return amount
 }

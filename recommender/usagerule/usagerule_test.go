@@ -45,7 +45,7 @@ func TestCPU(t *testing.T) {
 		"steady":                  {nil, 4000, 1100, "95 % of the time in the last 8 days it used at most 1 core; with 10 % headroom, that is 1.1 cores"},
 		"a burst":                 {[]int64{1000, 3000, 3000, 3000, 3000, 3000}, 1100, 1100, "95 % of the time in the last 8 days it used at most 1 core; with 10 % headroom, that is 1.1 cores"},
 		"an hour":                 {[]int64{3000, 2500, 3000, 2000, 3000, 3000}, 1100, 2200, "throughout the last hour it used at least 2 cores; with 10 % headroom, that is 2.2 cores"},
-		"headroom nearly used up": {nil, 1050, 1050, "95 % of the time in the last 8 days it used at most 1 core; with 10 % headroom, that is 1.1 cores; it has 1.1 cores, which is enough for that usage"},
+		"headroom nearly used up": {nil, 1050, 1050, "95 % of the time in the last 8 days it used at most 1 core; with 10 % headroom, that is 1.1 cores; CPU grows only when that usage passes the request, so it keeps 1.05 cores"},
 		"headroom used up":        {nil, 999, 1100, "95 % of the time in the last 8 days it used at most 1 core; with 10 % headroom, that is 1.1 cores"},
 		"said to be 0":            {make([]int64, 8*144), 4000, 0, "its CPU usage is reported as 0, which no running service has"},
 	} {

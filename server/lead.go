@@ -31,6 +31,7 @@ const (
 	groupsInterval   = time.Minute      // how soon groups follow new usage, or the end of an interval
 
 	componentsInterval = 5 * time.Second  // how soon the status shows what a source has reported to ClickHouse
+	totalsInterval     = 5 * time.Minute  // how soon the overview's chart shows the present hour
 	alertsInterval     = time.Minute      // how soon it shows that a crash loop is over
 	inputInterval      = 30 * time.Second // how soon it shows input that is skipped
 )
@@ -69,7 +70,16 @@ func (s *Server) lead(ctx context.Context) error {
 	if s.ingest != nil {
 		group.Go(func() error { every(ctx, componentsInterval, s.readComponents); return nil })
 	}
+	if s.overview != nil {
+		group.Go(func() error { every(ctx, totalsInterval, s.saveTotals); return nil })
+	}
 	return group.Wait()
+}
+
+func (s *Server) saveTotals(ctx context.Context) {
+	if err := s.overview.SaveTotals(ctx); err != nil && ctx.Err() == nil {
+		s.log.Warn("the totals for the overview's chart could not be stored", "error", err)
+	}
 }
 
 // load reads all recommendations and services, and enqueues the services, those with recent signals first. It waits until

@@ -172,6 +172,10 @@ func (s *Server) register(servers ...*grpc.Server) {
 	if s.history != nil {
 		history = s.history
 	}
+	var overview tidemarkv1.OverviewServiceServer = tidemarkv1.UnimplementedOverviewServiceServer{}
+	if s.overview != nil {
+		overview = s.overview
+	}
 	for _, server := range servers {
 		tidemarkv1.RegisterCallerServiceServer(server, serverauth.CallerService{})
 		tidemarkv1.RegisterRecommendationServiceServer(server, s.calls)
@@ -180,6 +184,7 @@ func (s *Server) register(servers ...*grpc.Server) {
 		tidemarkv1.RegisterRunServiceServer(server, runs)
 		tidemarkv1.RegisterPolicyServiceServer(server, &api.Policy{File: s.policyFile.Load, Policies: s.policies.Load, State: s.state})
 		tidemarkv1.RegisterHistoryServiceServer(server, history)
+		tidemarkv1.RegisterOverviewServiceServer(server, overview)
 		tidemarkv1.RegisterIngestServiceServer(server, ingest)
 		tidemarkv1.RegisterSignalServiceServer(server, signals)
 		healthpb.RegisterHealthServer(server, s.health)

@@ -17,6 +17,7 @@ import (
 	"github.com/tidemark-project/tidemark/server/internal/gateway"
 	"github.com/tidemark-project/tidemark/server/internal/history"
 	"github.com/tidemark-project/tidemark/server/internal/ingest"
+	"github.com/tidemark-project/tidemark/server/internal/overview"
 	"github.com/tidemark-project/tidemark/server/leader"
 	"github.com/tidemark-project/tidemark/server/queue"
 	"github.com/tidemark-project/tidemark/server/state"
@@ -43,8 +44,9 @@ type Server struct {
 	local      *bufconn.Listener      // for DialLocal
 	health     *health.Server
 	calls      *api.Recommendations
-	ingest     *ingest.Service  // nil if the tables take no samples
-	history    *history.Service // nil if the tables keep no history
+	ingest     *ingest.Service   // nil if the tables take no samples
+	history    *history.Service  // nil if the tables keep no history
+	overview   *overview.Service // nil likewise
 	components ingest.Components
 	ready      atomic.Bool // the state is loaded
 	start      time.Time
@@ -104,6 +106,9 @@ func New(config Config, tables Tables, log *slog.Logger) (*Server, error) {
 	}
 	if tables, ok := tables.(history.Tables); ok {
 		s.history = history.New(tables, s.state, s.policies.Load)
+	}
+	if tables, ok := tables.(overview.Tables); ok {
+		s.overview = overview.New(tables, s.state, s.policies.Load)
 	}
 	s.registerMetrics()
 	return s, nil

@@ -484,7 +484,11 @@ func (a *Agent) log(ctx context.Context, r *tidemarkv1.Recommendation, report *t
 	if len(r.GetGroups()) > 0 {
 		from, to = groupReplicas(r, (*tidemarkv1.Group).GetCurrent), groupReplicas(r, (*tidemarkv1.Group).GetTarget)
 	}
-	a.Logger.Log(ctx, level, text, "service", r.GetService(), "revision", r.GetRevision(), "from", from, "to", to, "reason", report.GetMessage())
+	why := report.GetMessage()
+	if reasons := r.GetReasons(); why == "" && len(reasons) > 0 {
+		why = reasons[0].GetMessage()
+	}
+	a.Logger.Log(ctx, level, text, "service", r.GetService(), "revision", r.GetRevision(), "from", from, "to", to, "reason", why)
 }
 
 func describe(size *tidemarkv1.Size) string {

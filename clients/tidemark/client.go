@@ -26,7 +26,7 @@ const retries = `{"methodConfig": [{
 		{"service": "tidemark.v1.RecommendationService"}, {"service": "tidemark.v1.QueueService"},
 		{"service": "tidemark.v1.RunService"}, {"service": "tidemark.v1.IngestService"}, {"service": "tidemark.v1.PolicyService"},
 		{"service": "tidemark.v1.FleetService"}, {"service": "tidemark.v1.HistoryService"}, {"service": "tidemark.v1.CallerService"},
-		{"service": "tidemark.v1.SignalService"}
+		{"service": "tidemark.v1.SignalService"}, {"service": "tidemark.v1.OverviewService"}
 	],
 	"retryPolicy": {
 		"maxAttempts": 5, "initialBackoff": "0.2s", "maxBackoff": "2s", "backoffMultiplier": 2,
@@ -45,6 +45,7 @@ type Client struct {
 	tidemarkv1.HistoryServiceClient
 	tidemarkv1.CallerServiceClient
 	tidemarkv1.SignalServiceClient
+	tidemarkv1.OverviewServiceClient
 
 	conn *grpc.ClientConn
 }
@@ -81,6 +82,7 @@ func FromConn(conn *grpc.ClientConn) *Client {
 		HistoryServiceClient:        tidemarkv1.NewHistoryServiceClient(conn),
 		CallerServiceClient:         tidemarkv1.NewCallerServiceClient(conn),
 		SignalServiceClient:         tidemarkv1.NewSignalServiceClient(conn),
+		OverviewServiceClient:       tidemarkv1.NewOverviewServiceClient(conn),
 		conn:                        conn,
 	}
 }

@@ -176,7 +176,7 @@ func (db *DB) checkTable(ctx context.Context, table string) error {
 	if !slices.Contains(serverRole.write, table) {
 		return nil
 	}
-	column := map[string]string{"service_runs": "schedule", "component_reports": "name", "component_identities": "name"}[table]
+	column := map[string]string{"service_runs": "schedule", "component_reports": "name", "component_identities": "name", "tenant_totals": "tenant"}[table]
 	return db.exec(ctx, fmt.Sprintf("INSERT INTO %s (%s) SELECT '' LIMIT 0", db.table(table), cmp.Or(column, "service")))
 }
 

@@ -39,6 +39,8 @@ type Config struct {
 	PasswordFile string   `name:"clickhouse-password-file" type:"path" placeholder:"FILE" help:"File that contains the password, read for each new connection."`
 	TLS          bool     `name:"clickhouse-tls" help:"Use TLS."`
 	CA           string   `name:"clickhouse-ca" type:"path" placeholder:"FILE" help:"Use TLS, with the CA certificates in this file instead of the system's."`
+
+	Dial func(context.Context) (net.Conn, error) `kong:"-"` // in place of the network; optional
 }
 
 // DB is a set of connections to ClickHouse. It may be used by several goroutines.
@@ -163,7 +165,7 @@ func (db *DB) call(ctx context.Context, query func(context.Context, *layout) err
 // worthCompressing reports whether the server is on another machine. On the same one, compression costs more than it saves.
 func worthCompressing(conn net.Conn) bool {
 	address, ok := conn.RemoteAddr().(*net.TCPAddr)
-	return !ok || !address.IP.IsLoopback()
+	return ok && !address.IP.IsLoopback()
 }
 
 // tlsConfig returns the settings for a new connection. It reads the CA file again, which may have been rotated. If that fails, or

@@ -33,10 +33,10 @@ var sourceTables = []string{"schema_migrations", "prometheus_metrics", "componen
 var serverRole = Role{
 	Name: "server", Purpose: "tidemark server, and schema check",
 	read: slices.Concat(historyTables, sourceTables, []string{
-		"service_recommendations", "service_recommendation_history", "service_recommendation_records", "service_runs",
+		"service_recommendations", "service_recommendation_history", "service_recommendation_records", "service_runs", "tenant_totals",
 	}),
 	write: slices.Concat(ingestTables, []string{
-		"service_recommendations", "service_recommendation_limits", "service_recommendation_groups", "service_runs", "signal_discards",
+		"service_recommendations", "service_recommendation_limits", "service_recommendation_groups", "service_runs", "signal_discards", "tenant_totals",
 	}),
 }
 

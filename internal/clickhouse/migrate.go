@@ -272,6 +272,7 @@ func (s storedSchema) changes(schema Schema) []change {
 		{"service_recommendation_limits", "written_at", schema.HistoryDays},
 		{"service_recommendation_records", "written_at", schema.HistoryDays},
 		{"service_recommendation_groups", "written_at", schema.HistoryDays},
+		{"tenant_totals", "hour", schema.HistoryDays},
 		{"service_advice", "toDateTime(arrived_at)", schema.HistoryDays},
 		{"service_group_advice", "toDateTime(arrived_at)", schema.HistoryDays},
 	} {

@@ -119,9 +119,12 @@ func (db *DB) connectTo(ctx context.Context, address string, login loginFunc) (*
 		return nil, err
 	}
 	conn := &serverConn{}
-	if db.tls != nil {
+	switch {
+	case db.config.Dial != nil:
+		conn.Conn, err = db.config.Dial(ctx)
+	case db.tls != nil:
 		conn.Conn, err = (&tls.Dialer{Config: db.tlsConfig()}).DialContext(ctx, "tcp", address)
-	} else {
+	default:
 		conn.Conn, err = new(net.Dialer).DialContext(ctx, "tcp", address)
 	}
 	if err != nil {
@@ -182,5 +185,14 @@ func (c *serverConn) SyscallConn() (syscall.RawConn, error) {
 	if encrypted, ok := conn.(*tls.Conn); ok {
 		conn = encrypted.NetConn()
 	}
-	return conn.(*net.TCPConn).SyscallConn()
+	if socket, ok := conn.(syscall.Conn); ok {
+		return socket.SyscallConn()
+	}
+	return noSocket{}, nil
 }
+
+// noSocket stands for the socket of a connection in memory, on which the driver finds nothing wrong.
+type noSocket struct{ syscall.RawConn }
+
+// Read implements syscall.RawConn.
+func (noSocket) Read(func(uintptr) bool) error { return nil }

@@ -17,7 +17,7 @@ const refreshesTable = "view_refreshes"
 // firstShardTables are not spread, so that a batch of recommendations is stored all or none.
 var firstShardTables = []string{
 	"service_recommendations", "service_recommendation_history", "service_recommendation_limits", "service_recommendation_groups",
-	"service_recommendation_records", "service_runs", "component_reports", "component_identities", "schema_migrations",
+	"service_recommendation_records", "service_runs", "component_reports", "component_identities", "tenant_totals", "schema_migrations",
 }
 
 // localDatabase returns the database that has the rows and the views.

@@ -52,3 +52,15 @@ func (db *DB) SaveUsage(ctx context.Context, usage map[string][]recommender.Slot
 		{Name: "samples", Data: samples},
 	})
 }
+
+// RefreshUsage has the views make usage of all samples now instead of within a minute, and waits for that.
+func (db *DB) RefreshUsage(ctx context.Context) error {
+	for view := range usageViews {
+		for _, command := range []string{"SYSTEM REFRESH VIEW ", "SYSTEM WAIT VIEW "} {
+			if err := db.exec(ctx, command+db.table(view)); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}

@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 	"math"
+	"slices"
 	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -50,6 +51,7 @@ func (r *Recommendations) GetSavings(
 	for _, service := range services {
 		addTo(response.GetTotal(), service)
 	}
+	response.Total.Provisional = provisionalTotal(services)
 	response.Services, response.PastPeriod = savings.Largest(services, pageSize(request.GetPageSize())), durationpb.New(covered)
 	return response, nil
 }
@@ -72,6 +74,19 @@ func addTo(total *tidemarkv1.TotalSavings, s *tidemarkv1.ServiceSavings) {
 	add(total.GetPast().GetAdded(), s.GetPast().GetAdded())
 	total.Past.Changes += s.GetPast().GetChanges()
 	total.Past.Delay = addDurations(total.GetPast().GetDelay(), s.GetPast().GetDelay())
+}
+
+// provisionalTotal sums the recommended sizes, with the provisional ones in their place. It returns nil if there are none.
+func provisionalTotal(services []*tidemarkv1.ServiceSavings) *tidemarkv1.Resources {
+	if !slices.ContainsFunc(services, func(s *tidemarkv1.ServiceSavings) bool { return s.GetProvisional() != nil }) {
+		return nil
+	}
+	var sum savings.Amount
+	for _, service := range services {
+		_, estimate := savings.Estimate(service)
+		sum = sum.Plus(savings.Total(estimate))
+	}
+	return sum.ToAPI()
 }
 
 // addDurations avoids time.Duration, which overflows at 292 years: 26 hours for each of 100,000 services.

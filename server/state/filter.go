@@ -29,10 +29,13 @@ type Filter struct {
 	globs     []string
 	selector  []requirement
 	states    []tidemarkv1.RecommendationState
-	minChange float64 // share of the present size
+	minChange changeShares
 
 	allContainers bool // the name of a service also selects its sidecars
 }
+
+// changeShares say how much the target and the recommended size differ from the current one, as shares of it.
+type changeShares struct{ target, recommended float64 }
 
 // requirement is a condition on one label.
 type requirement struct {
@@ -42,7 +45,8 @@ type requirement struct {
 
 // NewFilter reads a filter of the API.
 func NewFilter(f *tidemarkv1.Filter) (*Filter, error) {
-	filter := &Filter{states: f.GetStates(), minChange: f.GetMinChangePercent() / 100, allContainers: f.GetAllContainers()}
+	filter := &Filter{states: f.GetStates(), allContainers: f.GetAllContainers()}
+	filter.minChange = changeShares{f.GetMinChangePercent() / 100, f.GetMinRecommendedChangePercent() / 100}
 	if len(f.GetServices()) > 0 {
 		filter.names = map[string]bool{}
 	}
@@ -96,17 +100,19 @@ func (f *Filter) hasName(service string) bool {
 // Matches reports whether the filter selects a service.
 func (f *Filter) Matches(s *Summary) bool {
 	main, _ := s.Main()
-	return (f.allowed == nil || f.allowed(s.Service)) && f.matchesValues(s.Service, main, s.State, s.Change) && f.matchesLabels(s.Label)
+	change := changeShares{s.Change, s.RecommendedChange}
+	return (f.allowed == nil || f.allowed(s.Service)) && f.matchesValues(s.Service, main, s.State, change) && f.matchesLabels(s.Label)
 }
 
 func (f *Filter) matches(r *tidemarkv1.Recommendation) bool {
 	main, _ := model.MainService(r.GetService(), r.GetWorkload())
-	return f.matchesValues(r.GetService(), main, r.GetState(), summary.LargestChange(r)) && f.matchesLabels(labels.Set(r.GetLabels()).Lookup)
+	change := changeShares{summary.LargestChange(r), summary.LargestRecommendedChange(r)}
+	return f.matchesValues(r.GetService(), main, r.GetState(), change) && f.matchesLabels(labels.Set(r.GetLabels()).Lookup)
 }
 
-func (f *Filter) matchesValues(service, main string, state tidemarkv1.RecommendationState, change float64) bool {
+func (f *Filter) matchesValues(service, main string, state tidemarkv1.RecommendationState, change changeShares) bool {
 	return (f.selects(service) || f.allContainers && f.selects(main)) &&
-		(len(f.states) == 0 || slices.Contains(f.states, state)) && change >= f.minChange
+		(len(f.states) == 0 || slices.Contains(f.states, state)) && change.target >= f.minChange.target && change.recommended >= f.minChange.recommended
 }
 
 func (f *Filter) matchesLabels(lookup func(name string) (string, bool)) bool {
@@ -142,4 +148,4 @@ func (f *Filter) hidesFromWatch(r *tidemarkv1.Recommendation) bool {
 }
 
 // byValue reports whether the filter looks at recommendations, and not only at names and labels.
-func (f *Filter) byValue() bool { return len(f.states) > 0 || f.minChange > 0 }
+func (f *Filter) byValue() bool { return len(f.states) > 0 || f.minChange != changeShares{} }

@@ -462,7 +462,8 @@ func sameAnswer(a, b *tidemarkv1.Recommendation) bool {
 		proto.Equal(a.GetTarget(), b.GetTarget()) && a.GetState() == b.GetState() && a.GetPolicy() == b.GetPolicy() &&
 		a.GetDisruption() == b.GetDisruption() && maps.Equal(a.GetLabels(), b.GetLabels()) &&
 		proto.Equal(a.GetCurrentLimits(), b.GetCurrentLimits()) && proto.Equal(a.GetTargetLimits(), b.GetTargetLimits()) &&
-		proto.Equal(a.GetWorkload(), b.GetWorkload()) &&
+		proto.Equal(a.GetRecommendedLimits(), b.GetRecommendedLimits()) && proto.Equal(a.GetProvisional(), b.GetProvisional()) &&
+		slices.Equal(a.GetWithheld(), b.GetWithheld()) && proto.Equal(a.GetWorkload(), b.GetWorkload()) &&
 		slices.EqualFunc(a.GetGroups(), b.GetGroups(), func(a, b *tidemarkv1.Group) bool { return proto.Equal(a, b) }) &&
 		slices.EqualFunc(a.GetReasons(), b.GetReasons(), func(a, b *tidemarkv1.Reason) bool { return a.GetCode() == b.GetCode() })
 }

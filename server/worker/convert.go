@@ -39,7 +39,15 @@ func toAPI(service string, h *model.History, p *recommender.Policy, d *recommend
 		Recommended: model.SizeToAPI(d.Recommended), Target: model.SizeToAPI(d.Target),
 		Workload: h.Workload, CurrentLimits: model.LimitsToAPI(d.CurrentLimits), TargetLimits: model.LimitsToAPI(d.TargetLimits),
 		EvaluateTime: timestamppb.New(h.Now), Reasons: reasonsToAPI(d.Reasons), Groups: groupsToAPI(service, d.Groups),
-		NeedsRestart: d.NeedsRestart,
+		NeedsRestart: d.NeedsRestart, RecommendedLimits: model.LimitsToAPI(d.RecommendedLimits),
+	}
+	if d.Provisional != (size.Size{}) {
+		r.Provisional = model.SizeToAPI(d.Provisional)
+	}
+	for _, resource := range size.Resources {
+		if d.Withheld[resource] {
+			r.Withheld = append(r.Withheld, model.ResourceKey(resource))
+		}
 	}
 	if !d.DataTime.IsZero() {
 		r.DataTime = timestamppb.New(d.DataTime)
@@ -86,7 +94,11 @@ func stepsToAPI(steps []recommender.Step) []*tidemarkv1.Step {
 		for _, value := range step.Values {
 			values = append(values, &tidemarkv1.Value{Name: value.Name, Value: value.Value})
 		}
-		converted = append(converted, &tidemarkv1.Step{Name: step.Name, Text: step.Text, Values: values})
+		lines := make([]*tidemarkv1.StepLine, 0, len(step.Lines))
+		for _, line := range step.Lines {
+			lines = append(lines, &tidemarkv1.StepLine{Text: line.Text, Amount: line.Amount})
+		}
+		converted = append(converted, &tidemarkv1.Step{Name: step.Name, Text: step.Text, Values: values, Lines: lines})
 	}
 	return converted
 }

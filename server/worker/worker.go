@@ -338,9 +338,7 @@ func (w *Worker) Preview(ctx context.Context, service string) (*tidemarkv1.Recom
 	if w.Brake != nil && w.Brake.holds(service) {
 		decision.Brake(p, braked)
 	}
-	r := toAPI(service, history, p, &decision)
-	r.RecommendedLimits = model.LimitsToAPI(decision.RecommendedLimits)
-	return r, stepsToAPI(decision.Steps), nil
+	return toAPI(service, history, p, &decision), stepsToAPI(decision.Steps), nil
 }
 
 func (w *Worker) finish(ctx context.Context, service string, evaluation *queue.Evaluation, err error) {

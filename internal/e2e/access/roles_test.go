@@ -70,6 +70,9 @@ func TestWhoMayCallWhat(t *testing.T) {
 		"IngestService/WriteSizes":                   "source operator",
 		"IngestService/ListSizes":                    all,
 		"IngestService/ReportComponent":              "source agent operator",
+		"OverviewService/ListTotals":                 all,
+		"OverviewService/ListPolicies":               all,
+		"OverviewService/DiffPolicy":                 all,
 		"PolicyService/GetPolicy":                    all,
 	}
 	l := start(t, "viewer viewer", "source source", "agent agent", "operator operator")

@@ -64,6 +64,9 @@ func TestEveryCallStaysWithinItsTenants(t *testing.T) {
 		{"HistoryService/Simulate", `{"service": "NAME"}`, "too little history", denied},
 		{"PolicyService/GetServicePolicy", `{"service": "NAME"}`, "balanced", denied},
 		{"PolicyService/GetPolicy", `{}`, denied, ""},
+		{"OverviewService/ListTotals", `{}`, "{", ""},
+		{"OverviewService/ListPolicies", `{}`, `"services":1}`, ""},
+		{"OverviewService/DiffPolicy", `{}`, denied, ""},
 		{"SignalService/DiscardSignals", `{"services": ["NAME"], "start_time": "2020-01-01T00:00:00Z"}`, `"services":1,`, denied},
 		{"RecommendationService/DeleteService", `{"service": "NAME"}`, "{}", denied},
 	}

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/report/savings"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
@@ -93,6 +94,14 @@ func (w *Writer) row(s *tidemarkv1.ServiceSummary) (headings, cells []string) {
 	add("reasons", text(strings.Join(codes, " ")))
 	add("policy", text(r.GetPolicy()))
 	add("labels", text(strings.Join(labels, ",")))
+	// Later columns go last, as some scripts count them.
+	add("cpu_limit_cores", amount(r.GetCurrentLimits().GetCpuMillis(), 1000))
+	add("cpu_limit_recommended_cores", amount(r.GetRecommendedLimits().GetCpuMillis(), 1000))
+	add("memory_limit_gib", amount(r.GetCurrentLimits().GetMemoryBytes(), 1<<30))
+	add("memory_limit_recommended_gib", amount(r.GetRecommendedLimits().GetMemoryBytes(), 1<<30))
+	add("cpu_provisional_cores", amount(r.GetProvisional().GetCpuMillis(), 1000))
+	add("memory_provisional_gib", amount(r.GetProvisional().GetMemoryBytes(), 1<<30))
+	add("risks", strings.Join(model.Risks(r), ", "))
 	return headings, cells
 }
 

@@ -61,7 +61,9 @@ func Read(
 		services = append(services, &tidemarkv1.ServiceSavings{
 			Service: service, Current: recommendation.GetCurrent(), Recommended: recommendation.GetRecommended(),
 			Peak: &tidemarkv1.Size{CpuMillis: int32(peak.CPUMillis), MemoryBytes: peak.MemoryBytes},
-			Past: compare(earlier, begin, now),
+			Past: compare(earlier, begin, now), Provisional: recommendation.GetProvisional(),
+			CurrentLimits: recommendation.GetCurrentLimits(), RecommendedLimits: recommendation.GetRecommendedLimits(),
+			State: recommendation.GetState(), Policy: recommendation.GetPolicy(),
 		})
 	}
 	return services, now.Sub(begin), nil

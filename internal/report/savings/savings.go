@@ -57,12 +57,19 @@ func (p Prices) Weight(a Amount) float64 { return cmp.Or(p, Prices{Core: 8, GiB:
 type Sized interface {
 	GetCurrent() *tidemarkv1.Size
 	GetRecommended() *tidemarkv1.Size
+	GetProvisional() *tidemarkv1.Size
 }
 
 // Sizes returns the sizes of a message. Where nothing is recommended, the current amount stays: it is no saving.
 func Sizes(s Sized) (current, recommended size.Size) {
 	current = model.SizeFromAPI(s.GetCurrent())
 	return current, fill(model.SizeFromAPI(s.GetRecommended()), current)
+}
+
+// Estimate is like Sizes, but it returns the provisional size of a new service in place of the recommended one.
+func Estimate(s Sized) (current, estimate size.Size) {
+	current, recommended := Sizes(s)
+	return current, fill(model.SizeFromAPI(s.GetProvisional()), recommended)
 }
 
 func fill(recommended, current size.Size) size.Size {
@@ -82,7 +89,7 @@ func Saved(current, recommended size.Size) Amount {
 // Neither kind takes more than half of the places if the other needs them, too.
 func Largest[S Sized](services []S, places int) []S {
 	weight := func(s S) float64 {
-		saved := Saved(Sizes(s))
+		saved := Saved(Estimate(s))
 		return Prices{}.Weight(Amount{math.Abs(saved.CPUMillis), math.Abs(saved.MemoryBytes)})
 	}
 	slices.SortStableFunc(services, func(a, b S) int { return cmp.Compare(weight(b), weight(a)) })

@@ -3,16 +3,15 @@ package whatif
 import (
 	"cmp"
 	"context"
+	"maps"
 	"math"
 	"reflect"
 	"slices"
-	"sync"
 	"time"
-
-	"golang.org/x/sync/errgroup"
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/model"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/policy"
 	"github.com/tidemark-project/tidemark/recommender/size"
@@ -48,55 +47,94 @@ type Amounts struct {
 	Replicas    int64 `json:"replicas"`
 }
 
-// Compare reads the services whose policy differs and decides under both. It calls progress with the size of each
-// finished batch and the number of all those services.
+// Histories is what a comparison reads. *clickhouse.DB implements it.
+type Histories interface {
+	worker.MemoryPeaks
+	Histories(ctx context.Context, services []string, now time.Time) (map[string]*model.History, error)
+}
+
+// Comparison is two policy files.
+type Comparison struct{ Before, After *policy.Set }
+
+// Affects reports whether a service gets other rules.
+func (c Comparison) Affects(service string, workload *tidemarkv1.Workload, labels map[string]string) bool {
+	return c.Before.Hold != c.After.Hold ||
+		!sameRules(worker.PolicyFor(c.Before, service, workload, labels), worker.PolicyFor(c.After, service, workload, labels))
+}
+
+// Decide reads the histories of services, and decides for each under both files.
+func (c Comparison) Decide(ctx context.Context, tables Histories, services []string) ([]*tidemarkv1.PolicyChange, error) {
+	histories, err := tables.Histories(ctx, services, time.Now())
+	if err != nil {
+		return nil, err
+	}
+	if err := worker.AddOlderUsage(ctx, tables, histories, c.Before, c.After); err != nil {
+		return nil, err
+	}
+	var changes []*tidemarkv1.PolicyChange
+	for _, service := range slices.Sorted(maps.Keys(histories)) {
+		history := histories[service]
+		model.AddFacts(history)
+		old, wasShort := lastingSize(c.Before, service, history)
+		got, isShort := lastingSize(c.After, service, history)
+		changes = append(changes, &tidemarkv1.PolicyChange{
+			Service: service, Policy: worker.PolicyFor(c.After, service, history.Workload, history.Labels).Name,
+			Before: model.SizeToAPI(old), After: model.SizeToAPI(got), Short: isShort && !wasShort,
+		})
+	}
+	return changes, nil
+}
+
+// Compare makes the comparison for all services in ClickHouse. It calls progress with the size of each finished batch and the
+// number of all affected services.
 func Compare(ctx context.Context, db *clickhouse.DB, before, after *policy.Set, progress func(batch, total int)) (*Diff, error) {
 	services, err := db.Services(ctx, time.Time{})
 	if err != nil {
 		return nil, err
 	}
 	services = slices.DeleteFunc(services, func(s model.Service) bool { return !s.Exists() })
-	diff := &Diff{Services: len(services)}
+	diff, comparison := &Diff{Services: len(services)}, Comparison{before, after}
 	var affected []string
 	for _, service := range services {
-		old := worker.PolicyFor(before, service.Name, service.Workload, service.Labels)
-		if before.Hold != after.Hold || !sameRules(old, worker.PolicyFor(after, service.Name, service.Workload, service.Labels)) {
+		if comparison.Affects(service.Name, service.Workload, service.Labels) {
 			affected = append(affected, service.Name)
 		}
 	}
+	for batch := range slices.Chunk(affected, worker.MaxBatchSize) {
+		changes, err := comparison.Decide(ctx, db, batch)
+		if err != nil {
+			return nil, err
+		}
+		diff.add(changes)
+		progress(len(batch), len(affected))
+	}
+	diff.sort()
+	return diff, nil
+}
 
-	const batchSize, readers = 200, 4
-	now := time.Now()
-	var mu sync.Mutex
-	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(readers)
-	for batch := range slices.Chunk(affected, batchSize) {
-		group.Go(func() error {
-			histories, err := db.Histories(ctx, batch, now)
-			if err != nil {
-				return err
-			}
-			if err := worker.AddOlderUsage(ctx, db, histories, before, after); err != nil {
-				return err
-			}
-			changes := make([]Change, 0, len(histories))
-			for service, history := range histories {
-				changes = append(changes, compareService(service, history, before, after))
-			}
-			mu.Lock()
-			defer mu.Unlock()
-			diff.add(changes)
-			progress(len(batch), len(affected))
-			return nil
-		})
+// Ask is like Compare, but a server makes the comparison. Progress counts all its services.
+func Ask(ctx context.Context, client tidemarkv1.OverviewServiceClient, request *tidemarkv1.DiffPolicyRequest, progress func(batch, total int)) (*Diff, error) {
+	diff := &Diff{}
+	for {
+		page, err := client.DiffPolicy(ctx, request)
+		if err != nil {
+			return nil, err
+		}
+		diff.Services += int(page.GetServices())
+		diff.add(page.GetChanges())
+		progress(int(page.GetServices()), int(page.GetTotal()))
+		if page.GetNextPageToken() == "" {
+			diff.sort()
+			return diff, nil
+		}
+		request.PageToken = page.GetNextPageToken()
 	}
-	if err := group.Wait(); err != nil {
-		return nil, err
-	}
-	slices.SortFunc(diff.Changes, func(a, b Change) int {
+}
+
+func (d *Diff) sort() {
+	slices.SortFunc(d.Changes, func(a, b Change) int {
 		return cmp.Or(cmp.Compare(b.weight(), a.weight()), cmp.Compare(a.Service, b.Service))
 	})
-	return diff, nil
 }
 
 // sameRules reports whether two policies differ in their name at most.
@@ -104,16 +142,6 @@ func sameRules(a, b *recommender.Policy) bool {
 	renamed := *a
 	renamed.Name = b.Name
 	return reflect.DeepEqual(&renamed, b)
-}
-
-func compareService(service string, history *model.History, before, after *policy.Set) Change {
-	model.AddFacts(history)
-	old, wasShort := lastingSize(before, service, history)
-	got, isShort := lastingSize(after, service, history)
-	return Change{
-		Service: service, Policy: worker.PolicyFor(after, service, history.Workload, history.Labels).Name,
-		Before: Amounts(old), After: Amounts(got), Short: isShort && !wasShort,
-	}
 }
 
 // lastingSize returns the size that a service ends up with: the recommended one, as far as the policy allows applying it.
@@ -135,8 +163,12 @@ func lastingSize(set *policy.Set, service string, history *model.History) (size.
 }
 
 // add counts what some services get, and keeps those that change.
-func (d *Diff) add(changes []Change) {
-	for _, change := range changes {
+func (d *Diff) add(changes []*tidemarkv1.PolicyChange) {
+	for _, c := range changes {
+		change := Change{
+			Service: c.GetService(), Policy: c.GetPolicy(), Short: c.GetShort(),
+			Before: Amounts(model.SizeFromAPI(c.GetBefore())), After: Amounts(model.SizeFromAPI(c.GetAfter())),
+		}
 		d.Affected++
 		d.Before.add(change.Before)
 		d.After.add(change.After)

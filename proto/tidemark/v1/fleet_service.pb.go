@@ -167,6 +167,9 @@ const (
 	ServiceOrder_SERVICE_ORDER_SAVINGS ServiceOrder = 6
 	// The newest revision first.
 	ServiceOrder_SERVICE_ORDER_CHANGED ServiceOrder = 7
+	// What matters most first: services that need attention and have not been rescued, those that are throttled or thrash, other
+	// scale-ups, and the rest. Within each of these, the largest change comes first.
+	ServiceOrder_SERVICE_ORDER_PRIORITY ServiceOrder = 8
 )
 
 // Enum value maps for ServiceOrder.
@@ -180,6 +183,7 @@ var (
 		5: "SERVICE_ORDER_REPLICAS",
 		6: "SERVICE_ORDER_SAVINGS",
 		7: "SERVICE_ORDER_CHANGED",
+		8: "SERVICE_ORDER_PRIORITY",
 	}
 	ServiceOrder_value = map[string]int32{
 		"SERVICE_ORDER_UNSPECIFIED": 0,
@@ -190,6 +194,7 @@ var (
 		"SERVICE_ORDER_REPLICAS":    5,
 		"SERVICE_ORDER_SAVINGS":     6,
 		"SERVICE_ORDER_CHANGED":     7,
+		"SERVICE_ORDER_PRIORITY":    8,
 	}
 )
 
@@ -245,9 +250,13 @@ type SearchServicesRequest struct {
 	// How many rows to leave out before the page.
 	Skip int32 `protobuf:"varint,12,opt,name=skip,proto3" json:"skip,omitempty"`
 	// Read `peak` and `past` of the page's rows from ClickHouse, for this period of 1 to 90 days. Not with `nest_sidecars`.
-	Period        *durationpb.Duration `protobuf:"bytes,13,opt,name=period,proto3" json:"period,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Period *durationpb.Duration `protobuf:"bytes,13,opt,name=period,proto3" json:"period,omitempty"`
+	// Only services that are sized by the policy with this name.
+	Policy string `protobuf:"bytes,14,opt,name=policy,proto3" json:"policy,omitempty"`
+	// For `attention`, a service that has been rescued is not out of memory.
+	DiscountRescued bool `protobuf:"varint,15,opt,name=discount_rescued,json=discountRescued,proto3" json:"discount_rescued,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *SearchServicesRequest) Reset() {
@@ -371,6 +380,20 @@ func (x *SearchServicesRequest) GetPeriod() *durationpb.Duration {
 	return nil
 }
 
+func (x *SearchServicesRequest) GetPolicy() string {
+	if x != nil {
+		return x.Policy
+	}
+	return ""
+}
+
+func (x *SearchServicesRequest) GetDiscountRescued() bool {
+	if x != nil {
+		return x.DiscountRescued
+	}
+	return false
+}
+
 // SearchServicesResponse is a page of services.
 type SearchServicesResponse struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
@@ -466,7 +489,9 @@ type ServiceSummary struct {
 	MonthlySavings float64           `protobuf:"fixed64,5,opt,name=monthly_savings,json=monthlySavings,proto3" json:"monthly_savings,omitempty"`
 	Sidecars       []*ServiceSummary `protobuf:"bytes,6,rep,name=sidecars,proto3" json:"sidecars,omitempty"`
 	// Only if the request has a `period`.
-	Past          *PastSavings `protobuf:"bytes,7,opt,name=past,proto3" json:"past,omitempty"`
+	Past *PastSavings `protobuf:"bytes,7,opt,name=past,proto3" json:"past,omitempty"`
+	// Its attention is ATTENTION_OUT_OF_MEMORY, but it has got more memory since, and nothing else is wrong.
+	Rescued       bool `protobuf:"varint,8,opt,name=rescued,proto3" json:"rescued,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -548,6 +573,13 @@ func (x *ServiceSummary) GetPast() *PastSavings {
 		return x.Past
 	}
 	return nil
+}
+
+func (x *ServiceSummary) GetRescued() bool {
+	if x != nil {
+		return x.Rescued
+	}
+	return false
 }
 
 // ListTenantsRequest asks for a page of tenants.
@@ -695,9 +727,15 @@ type TenantSummary struct {
 	ScaleUps   int32 `protobuf:"varint,9,opt,name=scale_ups,json=scaleUps,proto3" json:"scale_ups,omitempty"`
 	ScaleDowns int32 `protobuf:"varint,10,opt,name=scale_downs,json=scaleDowns,proto3" json:"scale_downs,omitempty"`
 	// In the order of Attention, without counts of 0.
-	Attention     []*AttentionCount `protobuf:"bytes,11,rep,name=attention,proto3" json:"attention,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Attention []*AttentionCount `protobuf:"bytes,11,rep,name=attention,proto3" json:"attention,omitempty"`
+	// How many of those that are out of memory have been rescued, as in ServiceSummary.
+	Rescued int32 `protobuf:"varint,12,opt,name=rescued,proto3" json:"rescued,omitempty"`
+	// What today's replicas request less than they would with the oldest sizes of the last 90 days, whoever has resized them.
+	// Negative if they request more.
+	Saved            *Resources `protobuf:"bytes,13,opt,name=saved,proto3" json:"saved,omitempty"`
+	SavedMonthlyCost float64    `protobuf:"fixed64,14,opt,name=saved_monthly_cost,json=savedMonthlyCost,proto3" json:"saved_monthly_cost,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *TenantSummary) Reset() {
@@ -807,6 +845,27 @@ func (x *TenantSummary) GetAttention() []*AttentionCount {
 	return nil
 }
 
+func (x *TenantSummary) GetRescued() int32 {
+	if x != nil {
+		return x.Rescued
+	}
+	return 0
+}
+
+func (x *TenantSummary) GetSaved() *Resources {
+	if x != nil {
+		return x.Saved
+	}
+	return nil
+}
+
+func (x *TenantSummary) GetSavedMonthlyCost() float64 {
+	if x != nil {
+		return x.SavedMonthlyCost
+	}
+	return 0
+}
+
 // AttentionCount is how many services need one kind of attention.
 type AttentionCount struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -864,7 +923,7 @@ var File_tidemark_v1_fleet_service_proto protoreflect.FileDescriptor
 
 const file_tidemark_v1_fleet_service_proto_rawDesc = "" +
 	"\n" +
-	"\x1ftidemark/v1/fleet_service.proto\x12\vtidemark.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a tidemark/v1/recommendation.proto\x1a(tidemark/v1/recommendation_service.proto\"\xee\x04\n" +
+	"\x1ftidemark/v1/fleet_service.proto\x12\vtidemark.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a tidemark/v1/recommendation.proto\x1a(tidemark/v1/recommendation_service.proto\"\xbb\x05\n" +
 	"\x15SearchServicesRequest\x12+\n" +
 	"\x06filter\x18\x01 \x01(\v2\x13.tidemark.v1.FilterR\x06filter\x12\x1e\n" +
 	"\x05query\x18\x02 \x01(\tB\b\xbaH\x05r\x03\x18\x80\x04R\x05query\x12%\n" +
@@ -880,7 +939,9 @@ const file_tidemark_v1_fleet_service_proto_rawDesc = "" +
 	"\n" +
 	"page_token\x18\v \x01(\tB\b\xbaH\x05r\x03\x18\x80\x10R\tpageToken\x12\x1b\n" +
 	"\x04skip\x18\f \x01(\x05B\a\xbaH\x04\x1a\x02(\x00R\x04skip\x12F\n" +
-	"\x06period\x18\r \x01(\v2\x19.google.protobuf.DurationB\x13\xbaH\x10\xaa\x01\r\"\x05\b\x80\xce\xda\x032\x04\b\x80\xa3\x05R\x06periodB\t\n" +
+	"\x06period\x18\r \x01(\v2\x19.google.protobuf.DurationB\x13\xbaH\x10\xaa\x01\r\"\x05\b\x80\xce\xda\x032\x04\b\x80\xa3\x05R\x06period\x12 \n" +
+	"\x06policy\x18\x0e \x01(\tB\b\xbaH\x05r\x03\x18\xfd\x01R\x06policy\x12)\n" +
+	"\x10discount_rescued\x18\x0f \x01(\bR\x0fdiscountRescuedB\t\n" +
 	"\a_tenant\"\xe7\x01\n" +
 	"\x16SearchServicesResponse\x127\n" +
 	"\bservices\x18\x01 \x03(\v2\x1b.tidemark.v1.ServiceSummaryR\bservices\x12&\n" +
@@ -888,7 +949,7 @@ const file_tidemark_v1_fleet_service_proto_rawDesc = "" +
 	"\x05total\x18\x03 \x01(\x05R\x05total\x12\x1a\n" +
 	"\bcurrency\x18\x04 \x01(\tR\bcurrency\x12:\n" +
 	"\vpast_period\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\n" +
-	"pastPeriod\"\x8b\x03\n" +
+	"pastPeriod\"\xa5\x03\n" +
 	"\x0eServiceSummary\x12C\n" +
 	"\x0erecommendation\x18\x01 \x01(\v2\x1b.tidemark.v1.RecommendationR\x0erecommendation\x12%\n" +
 	"\x04peak\x18\x02 \x01(\v2\x11.tidemark.v1.SizeR\x04peak\x124\n" +
@@ -896,7 +957,8 @@ const file_tidemark_v1_fleet_service_proto_rawDesc = "" +
 	"\x12out_of_memory_time\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\x0foutOfMemoryTime\x12'\n" +
 	"\x0fmonthly_savings\x18\x05 \x01(\x01R\x0emonthlySavings\x127\n" +
 	"\bsidecars\x18\x06 \x03(\v2\x1b.tidemark.v1.ServiceSummaryR\bsidecars\x12,\n" +
-	"\x04past\x18\a \x01(\v2\x18.tidemark.v1.PastSavingsR\x04past\"W\n" +
+	"\x04past\x18\a \x01(\v2\x18.tidemark.v1.PastSavingsR\x04past\x12\x18\n" +
+	"\arescued\x18\b \x01(\bR\arescued\"W\n" +
 	"\x12ListTenantsRequest\x12$\n" +
 	"\tpage_size\x18\x01 \x01(\x05B\a\xbaH\x04\x1a\x02(\x00R\bpageSize\x12\x1b\n" +
 	"\x04skip\x18\x02 \x01(\x05B\a\xbaH\x04\x1a\x02(\x00R\x04skip\"\xaf\x01\n" +
@@ -904,7 +966,7 @@ const file_tidemark_v1_fleet_service_proto_rawDesc = "" +
 	"\atenants\x18\x01 \x03(\v2\x1a.tidemark.v1.TenantSummaryR\atenants\x12\x14\n" +
 	"\x05total\x18\x02 \x01(\x05R\x05total\x120\n" +
 	"\x05fleet\x18\x03 \x01(\v2\x1a.tidemark.v1.TenantSummaryR\x05fleet\x12\x1a\n" +
-	"\bcurrency\x18\x04 \x01(\tR\bcurrency\"\xed\x03\n" +
+	"\bcurrency\x18\x04 \x01(\tR\bcurrency\"\xe3\x04\n" +
 	"\rTenantSummary\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x1a\n" +
 	"\bservices\x18\x02 \x01(\x05R\bservices\x124\n" +
@@ -918,7 +980,10 @@ const file_tidemark_v1_fleet_service_proto_rawDesc = "" +
 	"\vscale_downs\x18\n" +
 	" \x01(\x05R\n" +
 	"scaleDowns\x129\n" +
-	"\tattention\x18\v \x03(\v2\x1b.tidemark.v1.AttentionCountR\tattention\"b\n" +
+	"\tattention\x18\v \x03(\v2\x1b.tidemark.v1.AttentionCountR\tattention\x12\x18\n" +
+	"\arescued\x18\f \x01(\x05R\arescued\x12,\n" +
+	"\x05saved\x18\r \x01(\v2\x16.tidemark.v1.ResourcesR\x05saved\x12,\n" +
+	"\x12saved_monthly_cost\x18\x0e \x01(\x01R\x10savedMonthlyCost\"b\n" +
 	"\x0eAttentionCount\x124\n" +
 	"\tattention\x18\x01 \x01(\x0e2\x16.tidemark.v1.AttentionR\tattention\x12\x1a\n" +
 	"\bservices\x18\x02 \x01(\x05R\bservices*\xc2\x01\n" +
@@ -934,7 +999,7 @@ const file_tidemark_v1_fleet_service_proto_rawDesc = "" +
 	"\x15DIRECTION_UNSPECIFIED\x10\x00\x12\x10\n" +
 	"\fDIRECTION_UP\x10\x01\x12\x12\n" +
 	"\x0eDIRECTION_DOWN\x10\x02\x12\x17\n" +
-	"\x13DIRECTION_UNCHANGED\x10\x03*\xe5\x01\n" +
+	"\x13DIRECTION_UNCHANGED\x10\x03*\x81\x02\n" +
 	"\fServiceOrder\x12\x1d\n" +
 	"\x19SERVICE_ORDER_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12SERVICE_ORDER_NAME\x10\x01\x12\x1b\n" +
@@ -943,7 +1008,8 @@ const file_tidemark_v1_fleet_service_proto_rawDesc = "" +
 	"\x14SERVICE_ORDER_MEMORY\x10\x04\x12\x1a\n" +
 	"\x16SERVICE_ORDER_REPLICAS\x10\x05\x12\x19\n" +
 	"\x15SERVICE_ORDER_SAVINGS\x10\x06\x12\x19\n" +
-	"\x15SERVICE_ORDER_CHANGED\x10\a2\xc5\x01\n" +
+	"\x15SERVICE_ORDER_CHANGED\x10\a\x12\x1a\n" +
+	"\x16SERVICE_ORDER_PRIORITY\x10\b2\xc5\x01\n" +
 	"\fFleetService\x12^\n" +
 	"\x0eSearchServices\x12\".tidemark.v1.SearchServicesRequest\x1a#.tidemark.v1.SearchServicesResponse\"\x03\x90\x02\x01\x12U\n" +
 	"\vListTenants\x12\x1f.tidemark.v1.ListTenantsRequest\x1a .tidemark.v1.ListTenantsResponse\"\x03\x90\x02\x01B\xb4\x01\n" +
@@ -1002,16 +1068,17 @@ var file_tidemark_v1_fleet_service_proto_depIdxs = []int32{
 	16, // 16: tidemark.v1.TenantSummary.used:type_name -> tidemark.v1.Resources
 	16, // 17: tidemark.v1.TenantSummary.recommended:type_name -> tidemark.v1.Resources
 	9,  // 18: tidemark.v1.TenantSummary.attention:type_name -> tidemark.v1.AttentionCount
-	0,  // 19: tidemark.v1.AttentionCount.attention:type_name -> tidemark.v1.Attention
-	3,  // 20: tidemark.v1.FleetService.SearchServices:input_type -> tidemark.v1.SearchServicesRequest
-	6,  // 21: tidemark.v1.FleetService.ListTenants:input_type -> tidemark.v1.ListTenantsRequest
-	4,  // 22: tidemark.v1.FleetService.SearchServices:output_type -> tidemark.v1.SearchServicesResponse
-	7,  // 23: tidemark.v1.FleetService.ListTenants:output_type -> tidemark.v1.ListTenantsResponse
-	22, // [22:24] is the sub-list for method output_type
-	20, // [20:22] is the sub-list for method input_type
-	20, // [20:20] is the sub-list for extension type_name
-	20, // [20:20] is the sub-list for extension extendee
-	0,  // [0:20] is the sub-list for field type_name
+	16, // 19: tidemark.v1.TenantSummary.saved:type_name -> tidemark.v1.Resources
+	0,  // 20: tidemark.v1.AttentionCount.attention:type_name -> tidemark.v1.Attention
+	3,  // 21: tidemark.v1.FleetService.SearchServices:input_type -> tidemark.v1.SearchServicesRequest
+	6,  // 22: tidemark.v1.FleetService.ListTenants:input_type -> tidemark.v1.ListTenantsRequest
+	4,  // 23: tidemark.v1.FleetService.SearchServices:output_type -> tidemark.v1.SearchServicesResponse
+	7,  // 24: tidemark.v1.FleetService.ListTenants:output_type -> tidemark.v1.ListTenantsResponse
+	23, // [23:25] is the sub-list for method output_type
+	21, // [21:23] is the sub-list for method input_type
+	21, // [21:21] is the sub-list for extension type_name
+	21, // [21:21] is the sub-list for extension extendee
+	0,  // [0:21] is the sub-list for field type_name
 }
 
 func init() { file_tidemark_v1_fleet_service_proto_init() }

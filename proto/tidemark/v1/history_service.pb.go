@@ -426,9 +426,11 @@ type PastRecommendation struct {
 	Recommended *Size                  `protobuf:"bytes,5,opt,name=recommended,proto3" json:"recommended,omitempty"`
 	Target      *Size                  `protobuf:"bytes,6,opt,name=target,proto3" json:"target,omitempty"`
 	// A message is empty if it was not stored.
-	Reasons       []*Reason `protobuf:"bytes,7,rep,name=reasons,proto3" json:"reasons,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Reasons []*Reason `protobuf:"bytes,7,rep,name=reasons,proto3" json:"reasons,omitempty"`
+	// Absent if they are unknown, and in ListChanges.
+	RecommendedLimits *Limits `protobuf:"bytes,8,opt,name=recommended_limits,json=recommendedLimits,proto3" json:"recommended_limits,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *PastRecommendation) Reset() {
@@ -506,6 +508,13 @@ func (x *PastRecommendation) GetTarget() *Size {
 func (x *PastRecommendation) GetReasons() []*Reason {
 	if x != nil {
 		return x.Reasons
+	}
+	return nil
+}
+
+func (x *PastRecommendation) GetRecommendedLimits() *Limits {
+	if x != nil {
+		return x.RecommendedLimits
 	}
 	return nil
 }
@@ -631,7 +640,9 @@ func (x *ListChangesRequest) GetPageSize() int32 {
 type ListChangesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// In each, `target` or `recommended` differs from `current`. Their reasons have codes only.
-	Changes       []*PastRecommendation `protobuf:"bytes,1,rep,name=changes,proto3" json:"changes,omitempty"`
+	Changes []*PastRecommendation `protobuf:"bytes,1,rep,name=changes,proto3" json:"changes,omitempty"`
+	// The latest recommended changes that were made: from `current` to `target`, at `change_time`, for the `reasons`.
+	Applied       []*PastRecommendation `protobuf:"bytes,2,rep,name=applied,proto3" json:"applied,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -669,6 +680,13 @@ func (*ListChangesResponse) Descriptor() ([]byte, []int) {
 func (x *ListChangesResponse) GetChanges() []*PastRecommendation {
 	if x != nil {
 		return x.Changes
+	}
+	return nil
+}
+
+func (x *ListChangesResponse) GetApplied() []*PastRecommendation {
+	if x != nil {
+		return x.Applied
 	}
 	return nil
 }
@@ -999,7 +1017,7 @@ const file_tidemark_v1_history_service_proto_rawDesc = "" +
 	"\vchange_time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"changeTime\x12%\n" +
 	"\x04size\x18\x02 \x01(\v2\x11.tidemark.v1.SizeR\x04size\x12+\n" +
-	"\x06limits\x18\x03 \x01(\v2\x13.tidemark.v1.LimitsR\x06limits\"\xc3\x02\n" +
+	"\x06limits\x18\x03 \x01(\v2\x13.tidemark.v1.LimitsR\x06limits\"\x87\x03\n" +
 	"\x12PastRecommendation\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x03R\brevision\x12;\n" +
@@ -1008,7 +1026,8 @@ const file_tidemark_v1_history_service_proto_rawDesc = "" +
 	"\acurrent\x18\x04 \x01(\v2\x11.tidemark.v1.SizeR\acurrent\x123\n" +
 	"\vrecommended\x18\x05 \x01(\v2\x11.tidemark.v1.SizeR\vrecommended\x12)\n" +
 	"\x06target\x18\x06 \x01(\v2\x11.tidemark.v1.SizeR\x06target\x12-\n" +
-	"\areasons\x18\a \x03(\v2\x13.tidemark.v1.ReasonR\areasons\"\x9a\x01\n" +
+	"\areasons\x18\a \x03(\v2\x13.tidemark.v1.ReasonR\areasons\x12B\n" +
+	"\x12recommended_limits\x18\b \x01(\v2\x13.tidemark.v1.LimitsR\x11recommendedLimits\"\x9a\x01\n" +
 	"\x06Signal\x12;\n" +
 	"\vsignal_time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"signalTime\x12\x16\n" +
@@ -1016,9 +1035,10 @@ const file_tidemark_v1_history_service_proto_rawDesc = "" +
 	"\areplica\x18\x03 \x01(\tR\areplica\x12!\n" +
 	"\fmemory_bytes\x18\x04 \x01(\x03R\vmemoryBytes\":\n" +
 	"\x12ListChangesRequest\x12$\n" +
-	"\tpage_size\x18\x01 \x01(\x05B\a\xbaH\x04\x1a\x02(\x00R\bpageSize\"P\n" +
+	"\tpage_size\x18\x01 \x01(\x05B\a\xbaH\x04\x1a\x02(\x00R\bpageSize\"\x8b\x01\n" +
 	"\x13ListChangesResponse\x129\n" +
-	"\achanges\x18\x01 \x03(\v2\x1f.tidemark.v1.PastRecommendationR\achanges\"\xdc\x01\n" +
+	"\achanges\x18\x01 \x03(\v2\x1f.tidemark.v1.PastRecommendationR\achanges\x129\n" +
+	"\aapplied\x18\x02 \x03(\v2\x1f.tidemark.v1.PastRecommendationR\aapplied\"\xdc\x01\n" +
 	"\x0fSimulateRequest\x12$\n" +
 	"\aservice\x18\x01 \x01(\tB\n" +
 	"\xbaH\ar\x05\x10\x01\x18\xfd\x01R\aservice\x12#\n" +
@@ -1108,26 +1128,28 @@ var file_tidemark_v1_history_service_proto_depIdxs = []int32{
 	15, // 17: tidemark.v1.PastRecommendation.recommended:type_name -> tidemark.v1.Size
 	15, // 18: tidemark.v1.PastRecommendation.target:type_name -> tidemark.v1.Size
 	17, // 19: tidemark.v1.PastRecommendation.reasons:type_name -> tidemark.v1.Reason
-	13, // 20: tidemark.v1.Signal.signal_time:type_name -> google.protobuf.Timestamp
-	5,  // 21: tidemark.v1.ListChangesResponse.changes:type_name -> tidemark.v1.PastRecommendation
-	12, // 22: tidemark.v1.SimulateRequest.period:type_name -> google.protobuf.Duration
-	4,  // 23: tidemark.v1.SimulateResponse.sizes:type_name -> tidemark.v1.SizePoint
-	13, // 24: tidemark.v1.SimulateResponse.start_time:type_name -> google.protobuf.Timestamp
-	13, // 25: tidemark.v1.SimulateResponse.end_time:type_name -> google.protobuf.Timestamp
-	11, // 26: tidemark.v1.SimulateResponse.simulated:type_name -> tidemark.v1.Score
-	11, // 27: tidemark.v1.SimulateResponse.baseline:type_name -> tidemark.v1.Score
-	11, // 28: tidemark.v1.SimulateResponse.actual:type_name -> tidemark.v1.Score
-	0,  // 29: tidemark.v1.HistoryService.GetHistory:input_type -> tidemark.v1.GetHistoryRequest
-	7,  // 30: tidemark.v1.HistoryService.ListChanges:input_type -> tidemark.v1.ListChangesRequest
-	9,  // 31: tidemark.v1.HistoryService.Simulate:input_type -> tidemark.v1.SimulateRequest
-	1,  // 32: tidemark.v1.HistoryService.GetHistory:output_type -> tidemark.v1.GetHistoryResponse
-	8,  // 33: tidemark.v1.HistoryService.ListChanges:output_type -> tidemark.v1.ListChangesResponse
-	10, // 34: tidemark.v1.HistoryService.Simulate:output_type -> tidemark.v1.SimulateResponse
-	32, // [32:35] is the sub-list for method output_type
-	29, // [29:32] is the sub-list for method input_type
-	29, // [29:29] is the sub-list for extension type_name
-	29, // [29:29] is the sub-list for extension extendee
-	0,  // [0:29] is the sub-list for field type_name
+	16, // 20: tidemark.v1.PastRecommendation.recommended_limits:type_name -> tidemark.v1.Limits
+	13, // 21: tidemark.v1.Signal.signal_time:type_name -> google.protobuf.Timestamp
+	5,  // 22: tidemark.v1.ListChangesResponse.changes:type_name -> tidemark.v1.PastRecommendation
+	5,  // 23: tidemark.v1.ListChangesResponse.applied:type_name -> tidemark.v1.PastRecommendation
+	12, // 24: tidemark.v1.SimulateRequest.period:type_name -> google.protobuf.Duration
+	4,  // 25: tidemark.v1.SimulateResponse.sizes:type_name -> tidemark.v1.SizePoint
+	13, // 26: tidemark.v1.SimulateResponse.start_time:type_name -> google.protobuf.Timestamp
+	13, // 27: tidemark.v1.SimulateResponse.end_time:type_name -> google.protobuf.Timestamp
+	11, // 28: tidemark.v1.SimulateResponse.simulated:type_name -> tidemark.v1.Score
+	11, // 29: tidemark.v1.SimulateResponse.baseline:type_name -> tidemark.v1.Score
+	11, // 30: tidemark.v1.SimulateResponse.actual:type_name -> tidemark.v1.Score
+	0,  // 31: tidemark.v1.HistoryService.GetHistory:input_type -> tidemark.v1.GetHistoryRequest
+	7,  // 32: tidemark.v1.HistoryService.ListChanges:input_type -> tidemark.v1.ListChangesRequest
+	9,  // 33: tidemark.v1.HistoryService.Simulate:input_type -> tidemark.v1.SimulateRequest
+	1,  // 34: tidemark.v1.HistoryService.GetHistory:output_type -> tidemark.v1.GetHistoryResponse
+	8,  // 35: tidemark.v1.HistoryService.ListChanges:output_type -> tidemark.v1.ListChangesResponse
+	10, // 36: tidemark.v1.HistoryService.Simulate:output_type -> tidemark.v1.SimulateResponse
+	34, // [34:37] is the sub-list for method output_type
+	31, // [31:34] is the sub-list for method input_type
+	31, // [31:31] is the sub-list for extension type_name
+	31, // [31:31] is the sub-list for extension extendee
+	0,  // [0:31] is the sub-list for field type_name
 }
 
 func init() { file_tidemark_v1_history_service_proto_init() }

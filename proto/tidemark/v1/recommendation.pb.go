@@ -506,14 +506,20 @@ type Recommendation struct {
 	// Until when an earlier scale-down of the service counts against the server's hourly budget (the brake). The service also
 	// counts while `target` is below `current`. Absent if it has never counted.
 	BrakeEndTime *timestamppb.Timestamp `protobuf:"bytes,19,opt,name=brake_end_time,json=brakeEndTime,proto3" json:"brake_end_time,omitempty"`
-	// The limits that go with `recommended`. Only in a preview, and absent if the current limits are unknown.
+	// The limits that go with `recommended`. Absent if the current limits are unknown.
 	RecommendedLimits *Limits `protobuf:"bytes,20,opt,name=recommended_limits,json=recommendedLimits,proto3" json:"recommended_limits,omitempty"`
 	// The replicas beside the service, if its policy has groups. `target` then equals `current`. Every group that exists or may be
 	// created is listed. Leave any other alone: an empty list is no plan, and removes nothing.
 	Groups []*Group `protobuf:"bytes,21,rep,name=groups,proto3" json:"groups,omitempty"`
 	// If `target` has less memory than `current`, that must not be applied to running replicas, but only to new ones: their heap would
 	// stay as it is, or their page cache is in the way. A watch shows such a target only with `heeds_needs_restart`.
-	NeedsRestart  bool `protobuf:"varint,22,opt,name=needs_restart,json=needsRestart,proto3" json:"needs_restart,omitempty"`
+	NeedsRestart bool `protobuf:"varint,22,opt,name=needs_restart,json=needsRestart,proto3" json:"needs_restart,omitempty"`
+	// What `recommended` would be if the service were not too new for a scale-down. It is an estimate from little usage, and never
+	// becomes a `target`. Absent if it would be no different.
+	Provisional *Size `protobuf:"bytes,23,opt,name=provisional,proto3" json:"provisional,omitempty"`
+	// The resources ("cpu", "memory", "replicas") whose recommended change should not be made by hand either: the policy forbids it,
+	// or the data are in doubt. Other holds, such as a cool-down or observe-only, only say when and by whom a change is made.
+	Withheld      []string `protobuf:"bytes,24,rep,name=withheld,proto3" json:"withheld,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -700,6 +706,20 @@ func (x *Recommendation) GetNeedsRestart() bool {
 		return x.NeedsRestart
 	}
 	return false
+}
+
+func (x *Recommendation) GetProvisional() *Size {
+	if x != nil {
+		return x.Provisional
+	}
+	return nil
+}
+
+func (x *Recommendation) GetWithheld() []string {
+	if x != nil {
+		return x.Withheld
+	}
+	return nil
 }
 
 // Group is a set of replicas beside a service, made from a template of its policy. A size without replicas is empty: the group
@@ -953,10 +973,13 @@ func (x *ScalingReport) GetConstraint() string {
 
 // Step is one step of the way to a recommendation, in words and numbers.
 type Step struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	Text          string                 `protobuf:"bytes,2,opt,name=text,proto3" json:"text,omitempty"`
-	Values        []*Value               `protobuf:"bytes,3,rep,name=values,proto3" json:"values,omitempty"`
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Name   string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Text   string                 `protobuf:"bytes,2,opt,name=text,proto3" json:"text,omitempty"`
+	Values []*Value               `protobuf:"bytes,3,rep,name=values,proto3" json:"values,omitempty"`
+	// The parts of `text`, if the step is about a resource. Each starts from the amount of the one before, and the last one has the
+	// recommended amount.
+	Lines         []*StepLine `protobuf:"bytes,4,rep,name=lines,proto3" json:"lines,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1012,6 +1035,67 @@ func (x *Step) GetValues() []*Value {
 	return nil
 }
 
+func (x *Step) GetLines() []*StepLine {
+	if x != nil {
+		return x.Lines
+	}
+	return nil
+}
+
+// StepLine is one rule that was applied to a resource.
+type StepLine struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Text  string                 `protobuf:"bytes,1,opt,name=text,proto3" json:"text,omitempty"`
+	// What the rule has left, in millicores, bytes or replicas. 0 means unknown.
+	Amount        int64 `protobuf:"varint,2,opt,name=amount,proto3" json:"amount,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StepLine) Reset() {
+	*x = StepLine{}
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StepLine) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StepLine) ProtoMessage() {}
+
+func (x *StepLine) ProtoReflect() protoreflect.Message {
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StepLine.ProtoReflect.Descriptor instead.
+func (*StepLine) Descriptor() ([]byte, []int) {
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *StepLine) GetText() string {
+	if x != nil {
+		return x.Text
+	}
+	return ""
+}
+
+func (x *StepLine) GetAmount() int64 {
+	if x != nil {
+		return x.Amount
+	}
+	return 0
+}
+
 // Value is a number of a step, in the unit its name says.
 type Value struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1023,7 +1107,7 @@ type Value struct {
 
 func (x *Value) Reset() {
 	*x = Value{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[8]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1035,7 +1119,7 @@ func (x *Value) String() string {
 func (*Value) ProtoMessage() {}
 
 func (x *Value) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[8]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1048,7 +1132,7 @@ func (x *Value) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Value.ProtoReflect.Descriptor instead.
 func (*Value) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{8}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Value) GetName() string {
@@ -1085,7 +1169,7 @@ const file_tidemark_v1_recommendation_proto_rawDesc = "" +
 	"\x04kind\x18\x03 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04name\x18\x04 \x01(\tR\x04name\x12\x1c\n" +
 	"\tcontainer\x18\x05 \x01(\tR\tcontainer\x12\x10\n" +
-	"\x03uid\x18\x06 \x01(\tR\x03uid\"\x9d\t\n" +
+	"\x03uid\x18\x06 \x01(\tR\x03uid\"\xee\t\n" +
 	"\x0eRecommendation\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x03R\brevision\x12+\n" +
@@ -1111,7 +1195,9 @@ const file_tidemark_v1_recommendation_proto_rawDesc = "" +
 	"\x0ebrake_end_time\x18\x13 \x01(\v2\x1a.google.protobuf.TimestampR\fbrakeEndTime\x12B\n" +
 	"\x12recommended_limits\x18\x14 \x01(\v2\x13.tidemark.v1.LimitsR\x11recommendedLimits\x12*\n" +
 	"\x06groups\x18\x15 \x03(\v2\x12.tidemark.v1.GroupR\x06groups\x12#\n" +
-	"\rneeds_restart\x18\x16 \x01(\bR\fneedsRestart\x1a9\n" +
+	"\rneeds_restart\x18\x16 \x01(\bR\fneedsRestart\x123\n" +
+	"\vprovisional\x18\x17 \x01(\v2\x11.tidemark.v1.SizeR\vprovisional\x12\x1a\n" +
+	"\bwithheld\x18\x18 \x03(\tR\bwithheld\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa4\x02\n" +
@@ -1138,11 +1224,15 @@ const file_tidemark_v1_recommendation_proto_rawDesc = "" +
 	"notStarted\x12\x1e\n" +
 	"\n" +
 	"constraint\x18\a \x01(\tR\n" +
-	"constraint\"Z\n" +
+	"constraint\"\x87\x01\n" +
 	"\x04Step\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04text\x18\x02 \x01(\tR\x04text\x12*\n" +
-	"\x06values\x18\x03 \x03(\v2\x12.tidemark.v1.ValueR\x06values\"1\n" +
+	"\x06values\x18\x03 \x03(\v2\x12.tidemark.v1.ValueR\x06values\x12+\n" +
+	"\x05lines\x18\x04 \x03(\v2\x15.tidemark.v1.StepLineR\x05lines\"6\n" +
+	"\bStepLine\x12\x12\n" +
+	"\x04text\x18\x01 \x01(\tR\x04text\x12\x16\n" +
+	"\x06amount\x18\x02 \x01(\x03R\x06amount\"1\n" +
 	"\x05Value\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x01R\x05value*\xfe\x01\n" +
@@ -1186,7 +1276,7 @@ func file_tidemark_v1_recommendation_proto_rawDescGZIP() []byte {
 }
 
 var file_tidemark_v1_recommendation_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_tidemark_v1_recommendation_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
+var file_tidemark_v1_recommendation_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
 var file_tidemark_v1_recommendation_proto_goTypes = []any{
 	(RecommendationState)(0),      // 0: tidemark.v1.RecommendationState
 	(Disruption)(0),               // 1: tidemark.v1.Disruption
@@ -1200,9 +1290,10 @@ var file_tidemark_v1_recommendation_proto_goTypes = []any{
 	(*Reason)(nil),                // 9: tidemark.v1.Reason
 	(*ScalingReport)(nil),         // 10: tidemark.v1.ScalingReport
 	(*Step)(nil),                  // 11: tidemark.v1.Step
-	(*Value)(nil),                 // 12: tidemark.v1.Value
-	nil,                           // 13: tidemark.v1.Recommendation.LabelsEntry
-	(*timestamppb.Timestamp)(nil), // 14: google.protobuf.Timestamp
+	(*StepLine)(nil),              // 12: tidemark.v1.StepLine
+	(*Value)(nil),                 // 13: tidemark.v1.Value
+	nil,                           // 14: tidemark.v1.Recommendation.LabelsEntry
+	(*timestamppb.Timestamp)(nil), // 15: google.protobuf.Timestamp
 }
 var file_tidemark_v1_recommendation_proto_depIdxs = []int32{
 	4,  // 0: tidemark.v1.Recommendation.current:type_name -> tidemark.v1.Size
@@ -1212,29 +1303,31 @@ var file_tidemark_v1_recommendation_proto_depIdxs = []int32{
 	0,  // 4: tidemark.v1.Recommendation.state:type_name -> tidemark.v1.RecommendationState
 	9,  // 5: tidemark.v1.Recommendation.reasons:type_name -> tidemark.v1.Reason
 	1,  // 6: tidemark.v1.Recommendation.disruption:type_name -> tidemark.v1.Disruption
-	13, // 7: tidemark.v1.Recommendation.labels:type_name -> tidemark.v1.Recommendation.LabelsEntry
+	14, // 7: tidemark.v1.Recommendation.labels:type_name -> tidemark.v1.Recommendation.LabelsEntry
 	2,  // 8: tidemark.v1.Recommendation.triggers:type_name -> tidemark.v1.Trigger
-	14, // 9: tidemark.v1.Recommendation.evaluate_time:type_name -> google.protobuf.Timestamp
-	14, // 10: tidemark.v1.Recommendation.data_time:type_name -> google.protobuf.Timestamp
+	15, // 9: tidemark.v1.Recommendation.evaluate_time:type_name -> google.protobuf.Timestamp
+	15, // 10: tidemark.v1.Recommendation.data_time:type_name -> google.protobuf.Timestamp
 	10, // 11: tidemark.v1.Recommendation.scaling_report:type_name -> tidemark.v1.ScalingReport
 	6,  // 12: tidemark.v1.Recommendation.workload:type_name -> tidemark.v1.Workload
 	5,  // 13: tidemark.v1.Recommendation.current_limits:type_name -> tidemark.v1.Limits
 	5,  // 14: tidemark.v1.Recommendation.target_limits:type_name -> tidemark.v1.Limits
-	14, // 15: tidemark.v1.Recommendation.brake_end_time:type_name -> google.protobuf.Timestamp
+	15, // 15: tidemark.v1.Recommendation.brake_end_time:type_name -> google.protobuf.Timestamp
 	5,  // 16: tidemark.v1.Recommendation.recommended_limits:type_name -> tidemark.v1.Limits
 	8,  // 17: tidemark.v1.Recommendation.groups:type_name -> tidemark.v1.Group
-	4,  // 18: tidemark.v1.Group.current:type_name -> tidemark.v1.Size
-	4,  // 19: tidemark.v1.Group.recommended:type_name -> tidemark.v1.Size
-	4,  // 20: tidemark.v1.Group.target:type_name -> tidemark.v1.Size
-	14, // 21: tidemark.v1.Group.change_time:type_name -> google.protobuf.Timestamp
-	3,  // 22: tidemark.v1.ScalingReport.outcome:type_name -> tidemark.v1.ScalingOutcome
-	14, // 23: tidemark.v1.ScalingReport.report_time:type_name -> google.protobuf.Timestamp
-	12, // 24: tidemark.v1.Step.values:type_name -> tidemark.v1.Value
-	25, // [25:25] is the sub-list for method output_type
-	25, // [25:25] is the sub-list for method input_type
-	25, // [25:25] is the sub-list for extension type_name
-	25, // [25:25] is the sub-list for extension extendee
-	0,  // [0:25] is the sub-list for field type_name
+	4,  // 18: tidemark.v1.Recommendation.provisional:type_name -> tidemark.v1.Size
+	4,  // 19: tidemark.v1.Group.current:type_name -> tidemark.v1.Size
+	4,  // 20: tidemark.v1.Group.recommended:type_name -> tidemark.v1.Size
+	4,  // 21: tidemark.v1.Group.target:type_name -> tidemark.v1.Size
+	15, // 22: tidemark.v1.Group.change_time:type_name -> google.protobuf.Timestamp
+	3,  // 23: tidemark.v1.ScalingReport.outcome:type_name -> tidemark.v1.ScalingOutcome
+	15, // 24: tidemark.v1.ScalingReport.report_time:type_name -> google.protobuf.Timestamp
+	13, // 25: tidemark.v1.Step.values:type_name -> tidemark.v1.Value
+	12, // 26: tidemark.v1.Step.lines:type_name -> tidemark.v1.StepLine
+	27, // [27:27] is the sub-list for method output_type
+	27, // [27:27] is the sub-list for method input_type
+	27, // [27:27] is the sub-list for extension type_name
+	27, // [27:27] is the sub-list for extension extendee
+	0,  // [0:27] is the sub-list for field type_name
 }
 
 func init() { file_tidemark_v1_recommendation_proto_init() }
@@ -1248,7 +1341,7 @@ func file_tidemark_v1_recommendation_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tidemark_v1_recommendation_proto_rawDesc), len(file_tidemark_v1_recommendation_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   10,
+			NumMessages:   11,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -583,8 +583,10 @@ type Filter struct {
 	// Also select the sidecars ("tenant/name:container") of the services that match. Without it, a watch gets only the sidecars
 	// that `services` names with a colon, and other calls treat sidecars like any service.
 	AllContainers bool `protobuf:"varint,5,opt,name=all_containers,json=allContainers,proto3" json:"all_containers,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// Like `min_change_percent`, but it also selects changes that are held back: it looks at `recommended` and `provisional` too.
+	MinRecommendedChangePercent float64 `protobuf:"fixed64,6,opt,name=min_recommended_change_percent,json=minRecommendedChangePercent,proto3" json:"min_recommended_change_percent,omitempty"`
+	unknownFields               protoimpl.UnknownFields
+	sizeCache                   protoimpl.SizeCache
 }
 
 func (x *Filter) Reset() {
@@ -650,6 +652,13 @@ func (x *Filter) GetAllContainers() bool {
 		return x.AllContainers
 	}
 	return false
+}
+
+func (x *Filter) GetMinRecommendedChangePercent() float64 {
+	if x != nil {
+		return x.MinRecommendedChangePercent
+	}
+	return 0
 }
 
 // ListRecommendationsRequest asks for a page of services.
@@ -1178,11 +1187,17 @@ type ServiceSavings struct {
 	Service string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
 	Current *Size                  `protobuf:"bytes,2,opt,name=current,proto3" json:"current,omitempty"`
 	// The most that a replica used within the period.
-	Peak          *Size        `protobuf:"bytes,3,opt,name=peak,proto3" json:"peak,omitempty"`
-	Recommended   *Size        `protobuf:"bytes,4,opt,name=recommended,proto3" json:"recommended,omitempty"`
-	Past          *PastSavings `protobuf:"bytes,5,opt,name=past,proto3" json:"past,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Peak        *Size        `protobuf:"bytes,3,opt,name=peak,proto3" json:"peak,omitempty"`
+	Recommended *Size        `protobuf:"bytes,4,opt,name=recommended,proto3" json:"recommended,omitempty"`
+	Past        *PastSavings `protobuf:"bytes,5,opt,name=past,proto3" json:"past,omitempty"`
+	// These are as in Recommendation.
+	CurrentLimits     *Limits             `protobuf:"bytes,6,opt,name=current_limits,json=currentLimits,proto3" json:"current_limits,omitempty"`
+	RecommendedLimits *Limits             `protobuf:"bytes,7,opt,name=recommended_limits,json=recommendedLimits,proto3" json:"recommended_limits,omitempty"`
+	Provisional       *Size               `protobuf:"bytes,8,opt,name=provisional,proto3" json:"provisional,omitempty"`
+	State             RecommendationState `protobuf:"varint,9,opt,name=state,proto3,enum=tidemark.v1.RecommendationState" json:"state,omitempty"`
+	Policy            string              `protobuf:"bytes,10,opt,name=policy,proto3" json:"policy,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *ServiceSavings) Reset() {
@@ -1250,14 +1265,51 @@ func (x *ServiceSavings) GetPast() *PastSavings {
 	return nil
 }
 
+func (x *ServiceSavings) GetCurrentLimits() *Limits {
+	if x != nil {
+		return x.CurrentLimits
+	}
+	return nil
+}
+
+func (x *ServiceSavings) GetRecommendedLimits() *Limits {
+	if x != nil {
+		return x.RecommendedLimits
+	}
+	return nil
+}
+
+func (x *ServiceSavings) GetProvisional() *Size {
+	if x != nil {
+		return x.Provisional
+	}
+	return nil
+}
+
+func (x *ServiceSavings) GetState() RecommendationState {
+	if x != nil {
+		return x.State
+	}
+	return RecommendationState_RECOMMENDATION_STATE_UNSPECIFIED
+}
+
+func (x *ServiceSavings) GetPolicy() string {
+	if x != nil {
+		return x.Policy
+	}
+	return ""
+}
+
 // TotalSavings compares what services have with what they use and should have, with all their replicas.
 type TotalSavings struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Services      int32                  `protobuf:"varint,1,opt,name=services,proto3" json:"services,omitempty"`
-	Current       *Resources             `protobuf:"bytes,2,opt,name=current,proto3" json:"current,omitempty"`
-	Peak          *Resources             `protobuf:"bytes,3,opt,name=peak,proto3" json:"peak,omitempty"`
-	Recommended   *Resources             `protobuf:"bytes,4,opt,name=recommended,proto3" json:"recommended,omitempty"`
-	Past          *PastSavings           `protobuf:"bytes,5,opt,name=past,proto3" json:"past,omitempty"`
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Services    int32                  `protobuf:"varint,1,opt,name=services,proto3" json:"services,omitempty"`
+	Current     *Resources             `protobuf:"bytes,2,opt,name=current,proto3" json:"current,omitempty"`
+	Peak        *Resources             `protobuf:"bytes,3,opt,name=peak,proto3" json:"peak,omitempty"`
+	Recommended *Resources             `protobuf:"bytes,4,opt,name=recommended,proto3" json:"recommended,omitempty"`
+	Past        *PastSavings           `protobuf:"bytes,5,opt,name=past,proto3" json:"past,omitempty"`
+	// Like `recommended`, with the provisional sizes of new services. Absent if none has one.
+	Provisional   *Resources `protobuf:"bytes,6,opt,name=provisional,proto3" json:"provisional,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1323,6 +1375,13 @@ func (x *TotalSavings) GetRecommended() *Resources {
 func (x *TotalSavings) GetPast() *PastSavings {
 	if x != nil {
 		return x.Past
+	}
+	return nil
+}
+
+func (x *TotalSavings) GetProvisional() *Resources {
+	if x != nil {
+		return x.Provisional
 	}
 	return nil
 }
@@ -1732,13 +1791,14 @@ const file_tidemark_v1_recommendation_service_proto_rawDesc = "" +
 	"\aservice\x18\x01 \x01(\tB\n" +
 	"\xbaH\ar\x05\x10\x01\x18\xfd\x01R\aservice\"`\n" +
 	"\x19GetRecommendationResponse\x12C\n" +
-	"\x0erecommendation\x18\x01 \x01(\v2\x1b.tidemark.v1.RecommendationR\x0erecommendation\"\x9d\x02\n" +
+	"\x0erecommendation\x18\x01 \x01(\v2\x1b.tidemark.v1.RecommendationR\x0erecommendation\"\xf4\x02\n" +
 	"\x06Filter\x12.\n" +
 	"\bservices\x18\x01 \x03(\tB\x12\xbaH\x0f\x92\x01\f\x10\x90N\"\ar\x05\x10\x01\x18\xfd\x01R\bservices\x12/\n" +
 	"\x0elabel_selector\x18\x02 \x01(\tB\b\xbaH\x05r\x03\x18\x80 R\rlabelSelector\x12K\n" +
 	"\x06states\x18\x03 \x03(\x0e2 .tidemark.v1.RecommendationStateB\x11\xbaH\x0e\x92\x01\v\x10\x10\"\a\x82\x01\x04\x10\x01 \x00R\x06states\x12>\n" +
 	"\x12min_change_percent\x18\x04 \x01(\x01B\x10\xbaH\r\x12\v@\x01)\x00\x00\x00\x00\x00\x00\x00\x00R\x10minChangePercent\x12%\n" +
-	"\x0eall_containers\x18\x05 \x01(\bR\rallContainers\"\x98\x01\n" +
+	"\x0eall_containers\x18\x05 \x01(\bR\rallContainers\x12U\n" +
+	"\x1emin_recommended_change_percent\x18\x06 \x01(\x01B\x10\xbaH\r\x12\v@\x01)\x00\x00\x00\x00\x00\x00\x00\x00R\x1bminRecommendedChangePercent\"\x98\x01\n" +
 	"\x1aListRecommendationsRequest\x12+\n" +
 	"\x06filter\x18\x01 \x01(\v2\x13.tidemark.v1.FilterR\x06filter\x12$\n" +
 	"\tpage_size\x18\x02 \x01(\x05B\a\xbaH\x04\x1a\x02(\x00R\bpageSize\x12'\n" +
@@ -1769,19 +1829,26 @@ const file_tidemark_v1_recommendation_service_proto_rawDesc = "" +
 	"\bservices\x18\x01 \x03(\v2\x1b.tidemark.v1.ServiceSavingsR\bservices\x12/\n" +
 	"\x05total\x18\x02 \x01(\v2\x19.tidemark.v1.TotalSavingsR\x05total\x12:\n" +
 	"\vpast_period\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\n" +
-	"pastPeriod\"\xe1\x01\n" +
+	"pastPeriod\"\xe6\x03\n" +
 	"\x0eServiceSavings\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12+\n" +
 	"\acurrent\x18\x02 \x01(\v2\x11.tidemark.v1.SizeR\acurrent\x12%\n" +
 	"\x04peak\x18\x03 \x01(\v2\x11.tidemark.v1.SizeR\x04peak\x123\n" +
 	"\vrecommended\x18\x04 \x01(\v2\x11.tidemark.v1.SizeR\vrecommended\x12,\n" +
-	"\x04past\x18\x05 \x01(\v2\x18.tidemark.v1.PastSavingsR\x04past\"\xf0\x01\n" +
+	"\x04past\x18\x05 \x01(\v2\x18.tidemark.v1.PastSavingsR\x04past\x12:\n" +
+	"\x0ecurrent_limits\x18\x06 \x01(\v2\x13.tidemark.v1.LimitsR\rcurrentLimits\x12B\n" +
+	"\x12recommended_limits\x18\a \x01(\v2\x13.tidemark.v1.LimitsR\x11recommendedLimits\x123\n" +
+	"\vprovisional\x18\b \x01(\v2\x11.tidemark.v1.SizeR\vprovisional\x126\n" +
+	"\x05state\x18\t \x01(\x0e2 .tidemark.v1.RecommendationStateR\x05state\x12\x16\n" +
+	"\x06policy\x18\n" +
+	" \x01(\tR\x06policy\"\xaa\x02\n" +
 	"\fTotalSavings\x12\x1a\n" +
 	"\bservices\x18\x01 \x01(\x05R\bservices\x120\n" +
 	"\acurrent\x18\x02 \x01(\v2\x16.tidemark.v1.ResourcesR\acurrent\x12*\n" +
 	"\x04peak\x18\x03 \x01(\v2\x16.tidemark.v1.ResourcesR\x04peak\x128\n" +
 	"\vrecommended\x18\x04 \x01(\v2\x16.tidemark.v1.ResourcesR\vrecommended\x12,\n" +
-	"\x04past\x18\x05 \x01(\v2\x18.tidemark.v1.PastSavingsR\x04past\"\xb4\x01\n" +
+	"\x04past\x18\x05 \x01(\v2\x18.tidemark.v1.PastSavingsR\x04past\x128\n" +
+	"\vprovisional\x18\x06 \x01(\v2\x16.tidemark.v1.ResourcesR\vprovisional\"\xb4\x01\n" +
 	"\vPastSavings\x12,\n" +
 	"\x05saved\x18\x01 \x01(\v2\x16.tidemark.v1.ResourcesR\x05saved\x12,\n" +
 	"\x05added\x18\x02 \x01(\v2\x16.tidemark.v1.ResourcesR\x05added\x12\x18\n" +
@@ -1885,8 +1952,8 @@ var file_tidemark_v1_recommendation_service_proto_goTypes = []any{
 	(RecommendationState)(0),             // 33: tidemark.v1.RecommendationState
 	(*durationpb.Duration)(nil),          // 34: google.protobuf.Duration
 	(*Size)(nil),                         // 35: tidemark.v1.Size
-	(ScalingOutcome)(0),                  // 36: tidemark.v1.ScalingOutcome
-	(*Limits)(nil),                       // 37: tidemark.v1.Limits
+	(*Limits)(nil),                       // 36: tidemark.v1.Limits
+	(ScalingOutcome)(0),                  // 37: tidemark.v1.ScalingOutcome
 }
 var file_tidemark_v1_recommendation_service_proto_depIdxs = []int32{
 	28, // 0: tidemark.v1.EnqueueRequest.trigger:type_name -> tidemark.v1.Trigger
@@ -1916,41 +1983,46 @@ var file_tidemark_v1_recommendation_service_proto_depIdxs = []int32{
 	35, // 24: tidemark.v1.ServiceSavings.peak:type_name -> tidemark.v1.Size
 	35, // 25: tidemark.v1.ServiceSavings.recommended:type_name -> tidemark.v1.Size
 	21, // 26: tidemark.v1.ServiceSavings.past:type_name -> tidemark.v1.PastSavings
-	22, // 27: tidemark.v1.TotalSavings.current:type_name -> tidemark.v1.Resources
-	22, // 28: tidemark.v1.TotalSavings.peak:type_name -> tidemark.v1.Resources
-	22, // 29: tidemark.v1.TotalSavings.recommended:type_name -> tidemark.v1.Resources
-	21, // 30: tidemark.v1.TotalSavings.past:type_name -> tidemark.v1.PastSavings
-	22, // 31: tidemark.v1.PastSavings.saved:type_name -> tidemark.v1.Resources
-	22, // 32: tidemark.v1.PastSavings.added:type_name -> tidemark.v1.Resources
-	34, // 33: tidemark.v1.PastSavings.delay:type_name -> google.protobuf.Duration
-	36, // 34: tidemark.v1.ReportScalingRequest.outcome:type_name -> tidemark.v1.ScalingOutcome
-	35, // 35: tidemark.v1.ReportScalingRequest.size:type_name -> tidemark.v1.Size
-	37, // 36: tidemark.v1.ReportScalingRequest.limits:type_name -> tidemark.v1.Limits
-	27, // 37: tidemark.v1.ReportScalingRequest.groups:type_name -> tidemark.v1.ReportScalingRequest.GroupsEntry
-	35, // 38: tidemark.v1.ReportScalingRequest.GroupsEntry.value:type_name -> tidemark.v1.Size
-	1,  // 39: tidemark.v1.RecommendationService.Enqueue:input_type -> tidemark.v1.EnqueueRequest
-	3,  // 40: tidemark.v1.RecommendationService.BatchEnqueue:input_type -> tidemark.v1.BatchEnqueueRequest
-	6,  // 41: tidemark.v1.RecommendationService.Evaluate:input_type -> tidemark.v1.EvaluateRequest
-	8,  // 42: tidemark.v1.RecommendationService.GetRecommendation:input_type -> tidemark.v1.GetRecommendationRequest
-	11, // 43: tidemark.v1.RecommendationService.ListRecommendations:input_type -> tidemark.v1.ListRecommendationsRequest
-	13, // 44: tidemark.v1.RecommendationService.WatchRecommendations:input_type -> tidemark.v1.WatchRecommendationsRequest
-	17, // 45: tidemark.v1.RecommendationService.GetSavings:input_type -> tidemark.v1.GetSavingsRequest
-	23, // 46: tidemark.v1.RecommendationService.ReportScaling:input_type -> tidemark.v1.ReportScalingRequest
-	25, // 47: tidemark.v1.RecommendationService.DeleteService:input_type -> tidemark.v1.DeleteServiceRequest
-	2,  // 48: tidemark.v1.RecommendationService.Enqueue:output_type -> tidemark.v1.EnqueueResponse
-	4,  // 49: tidemark.v1.RecommendationService.BatchEnqueue:output_type -> tidemark.v1.BatchEnqueueResponse
-	7,  // 50: tidemark.v1.RecommendationService.Evaluate:output_type -> tidemark.v1.EvaluateResponse
-	9,  // 51: tidemark.v1.RecommendationService.GetRecommendation:output_type -> tidemark.v1.GetRecommendationResponse
-	12, // 52: tidemark.v1.RecommendationService.ListRecommendations:output_type -> tidemark.v1.ListRecommendationsResponse
-	14, // 53: tidemark.v1.RecommendationService.WatchRecommendations:output_type -> tidemark.v1.WatchRecommendationsResponse
-	18, // 54: tidemark.v1.RecommendationService.GetSavings:output_type -> tidemark.v1.GetSavingsResponse
-	24, // 55: tidemark.v1.RecommendationService.ReportScaling:output_type -> tidemark.v1.ReportScalingResponse
-	26, // 56: tidemark.v1.RecommendationService.DeleteService:output_type -> tidemark.v1.DeleteServiceResponse
-	48, // [48:57] is the sub-list for method output_type
-	39, // [39:48] is the sub-list for method input_type
-	39, // [39:39] is the sub-list for extension type_name
-	39, // [39:39] is the sub-list for extension extendee
-	0,  // [0:39] is the sub-list for field type_name
+	36, // 27: tidemark.v1.ServiceSavings.current_limits:type_name -> tidemark.v1.Limits
+	36, // 28: tidemark.v1.ServiceSavings.recommended_limits:type_name -> tidemark.v1.Limits
+	35, // 29: tidemark.v1.ServiceSavings.provisional:type_name -> tidemark.v1.Size
+	33, // 30: tidemark.v1.ServiceSavings.state:type_name -> tidemark.v1.RecommendationState
+	22, // 31: tidemark.v1.TotalSavings.current:type_name -> tidemark.v1.Resources
+	22, // 32: tidemark.v1.TotalSavings.peak:type_name -> tidemark.v1.Resources
+	22, // 33: tidemark.v1.TotalSavings.recommended:type_name -> tidemark.v1.Resources
+	21, // 34: tidemark.v1.TotalSavings.past:type_name -> tidemark.v1.PastSavings
+	22, // 35: tidemark.v1.TotalSavings.provisional:type_name -> tidemark.v1.Resources
+	22, // 36: tidemark.v1.PastSavings.saved:type_name -> tidemark.v1.Resources
+	22, // 37: tidemark.v1.PastSavings.added:type_name -> tidemark.v1.Resources
+	34, // 38: tidemark.v1.PastSavings.delay:type_name -> google.protobuf.Duration
+	37, // 39: tidemark.v1.ReportScalingRequest.outcome:type_name -> tidemark.v1.ScalingOutcome
+	35, // 40: tidemark.v1.ReportScalingRequest.size:type_name -> tidemark.v1.Size
+	36, // 41: tidemark.v1.ReportScalingRequest.limits:type_name -> tidemark.v1.Limits
+	27, // 42: tidemark.v1.ReportScalingRequest.groups:type_name -> tidemark.v1.ReportScalingRequest.GroupsEntry
+	35, // 43: tidemark.v1.ReportScalingRequest.GroupsEntry.value:type_name -> tidemark.v1.Size
+	1,  // 44: tidemark.v1.RecommendationService.Enqueue:input_type -> tidemark.v1.EnqueueRequest
+	3,  // 45: tidemark.v1.RecommendationService.BatchEnqueue:input_type -> tidemark.v1.BatchEnqueueRequest
+	6,  // 46: tidemark.v1.RecommendationService.Evaluate:input_type -> tidemark.v1.EvaluateRequest
+	8,  // 47: tidemark.v1.RecommendationService.GetRecommendation:input_type -> tidemark.v1.GetRecommendationRequest
+	11, // 48: tidemark.v1.RecommendationService.ListRecommendations:input_type -> tidemark.v1.ListRecommendationsRequest
+	13, // 49: tidemark.v1.RecommendationService.WatchRecommendations:input_type -> tidemark.v1.WatchRecommendationsRequest
+	17, // 50: tidemark.v1.RecommendationService.GetSavings:input_type -> tidemark.v1.GetSavingsRequest
+	23, // 51: tidemark.v1.RecommendationService.ReportScaling:input_type -> tidemark.v1.ReportScalingRequest
+	25, // 52: tidemark.v1.RecommendationService.DeleteService:input_type -> tidemark.v1.DeleteServiceRequest
+	2,  // 53: tidemark.v1.RecommendationService.Enqueue:output_type -> tidemark.v1.EnqueueResponse
+	4,  // 54: tidemark.v1.RecommendationService.BatchEnqueue:output_type -> tidemark.v1.BatchEnqueueResponse
+	7,  // 55: tidemark.v1.RecommendationService.Evaluate:output_type -> tidemark.v1.EvaluateResponse
+	9,  // 56: tidemark.v1.RecommendationService.GetRecommendation:output_type -> tidemark.v1.GetRecommendationResponse
+	12, // 57: tidemark.v1.RecommendationService.ListRecommendations:output_type -> tidemark.v1.ListRecommendationsResponse
+	14, // 58: tidemark.v1.RecommendationService.WatchRecommendations:output_type -> tidemark.v1.WatchRecommendationsResponse
+	18, // 59: tidemark.v1.RecommendationService.GetSavings:output_type -> tidemark.v1.GetSavingsResponse
+	24, // 60: tidemark.v1.RecommendationService.ReportScaling:output_type -> tidemark.v1.ReportScalingResponse
+	26, // 61: tidemark.v1.RecommendationService.DeleteService:output_type -> tidemark.v1.DeleteServiceResponse
+	53, // [53:62] is the sub-list for method output_type
+	44, // [44:53] is the sub-list for method input_type
+	44, // [44:44] is the sub-list for extension type_name
+	44, // [44:44] is the sub-list for extension extendee
+	0,  // [0:44] is the sub-list for field type_name
 }
 
 func init() { file_tidemark_v1_recommendation_service_proto_init() }

@@ -66,6 +66,7 @@ func newAPI(ctx context.Context, conn grpc.ClientConnInterface) (*jsonAPI, error
 		generated.RegisterRecommendationServiceHandlerClient(ctx, a.mux, tidemarkv1.NewRecommendationServiceClient(conn)),
 		generated.RegisterRunServiceHandlerClient(ctx, a.mux, tidemarkv1.NewRunServiceClient(conn)),
 		generated.RegisterSignalServiceHandlerClient(ctx, a.mux, tidemarkv1.NewSignalServiceClient(conn)),
+		generated.RegisterOverviewServiceHandlerClient(ctx, a.mux, tidemarkv1.NewOverviewServiceClient(conn)),
 		a.mux.HandlePath(http.MethodGet, csvPath, a.exportCSV),
 	)
 }

@@ -42,6 +42,13 @@ http:
       get: /v1/policy
     - selector: tidemark.v1.PolicyService.GetServicePolicy
       get: /v1/policies/{service=**}
+    - selector: tidemark.v1.OverviewService.ListPolicies
+      get: /v1/policy:list
+    - selector: tidemark.v1.OverviewService.DiffPolicy
+      post: /v1/policy:diff
+      body: "*"
+    - selector: tidemark.v1.OverviewService.ListTotals
+      get: /v1/totals
     - selector: tidemark.v1.QueueService.GetStatus
       get: /v1/status
     - selector: tidemark.v1.QueueService.ListQueueItems

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"unique"
 
 	"golang.org/x/sync/semaphore"
 
@@ -35,8 +36,14 @@ type feed struct {
 	refreshed time.Time           // when the last complete read began
 	cursor    int64               // the newest revision that was read
 	services  map[string]*announced
-	news      []clickhouse.Revision // oldest first
-	pruned    int                   // the length of news after the last pruning
+	news      changeList // what was recommended
+	applied   changeList // what was made of it
+}
+
+// changeList holds the latest changes of each tenant.
+type changeList struct {
+	changes []clickhouse.Revision // oldest first
+	pruned  int                   // their number after the last pruning
 }
 
 // ListChanges returns the newest changes that the caller may see.
@@ -53,18 +60,8 @@ func (s *Service) ListChanges(ctx context.Context, request *tidemarkv1.ListChang
 			return nil, err
 		}
 	}
-	response := &tidemarkv1.ListChangesResponse{}
-	most := min(cmp.Or(int(request.GetPageSize()), defaultChanges), maxChanges)
-	visible, oldest := scope.FromContext(ctx), called.Add(-feedWindow).UnixMicro()
-	for _, r := range slices.Backward(f.news) {
-		if len(response.GetChanges()) == most || r.Number < oldest {
-			break
-		}
-		if visible.Contains(r.Service) {
-			response.Changes = append(response.Changes, toPast(r.ToAPI(), time.Now()))
-		}
-	}
-	return response, nil
+	most, visible := min(cmp.Or(int(request.GetPageSize()), defaultChanges), maxChanges), scope.FromContext(ctx)
+	return &tidemarkv1.ListChangesResponse{Changes: f.news.latest(visible, most), Applied: f.applied.latest(visible, most)}, nil
 }
 
 // Prefetch reads the latest revisions, so that the next call of ListChanges has few to read.
@@ -97,34 +94,66 @@ func (f *feed) add(r clickhouse.Revision) {
 		service = &announced{}
 		f.services[r.Service] = service
 	}
-	if service.update(&r) {
-		f.news = append(f.news, r)
+	if made, ok := service.applied(&r); ok {
+		f.applied.add(made)
 	}
-	if len(f.news) > f.pruned*3/2+1000 {
-		f.prune()
+	if service.update(&r) {
+		f.news.add(r)
 	}
 }
 
-// prune keeps a full page for each tenant, so that a busy one does not displace the others.
-func (f *feed) prune() {
-	counts := map[string]int{}
-	first, oldest := len(f.news), f.cursor-feedWindow.Microseconds()
-	for _, r := range slices.Backward(f.news) {
-		tenant := r.Service[:strings.IndexByte(r.Service, '/')+1]
-		if counts[tenant] < maxChanges && r.Number >= oldest && len(f.news)-first < maxFeedLength {
-			counts[tenant]++
-			first--
-			f.news[first] = r
+// latest returns the visible changes of the last day, the newest first.
+func (l *changeList) latest(visible *scope.Scope, most int) (changes []*tidemarkv1.PastRecommendation) {
+	now := time.Now()
+	for _, r := range slices.Backward(l.changes) {
+		if len(changes) == most || r.Number < now.Add(-feedWindow).UnixMicro() {
+			break
+		}
+		if visible.Contains(r.Service) {
+			changes = append(changes, toPast(r.ToAPI(), now))
 		}
 	}
-	f.news = slices.Delete(f.news, 0, first)
-	f.pruned = len(f.news)
+	return changes
+}
+
+// add appends a change. From time to time it drops all but a full page for each tenant, so that a busy one displaces no other.
+func (l *changeList) add(change clickhouse.Revision) {
+	l.changes = append(l.changes, change)
+	if len(l.changes) <= l.pruned*3/2+1000 {
+		return
+	}
+	counts := map[string]int{}
+	first, oldest := len(l.changes), change.Number-feedWindow.Microseconds()
+	for _, r := range slices.Backward(l.changes) {
+		tenant := r.Service[:strings.IndexByte(r.Service, '/')+1]
+		if counts[tenant] < maxChanges && r.Number >= oldest && len(l.changes)-first < maxFeedLength {
+			counts[tenant]++
+			first--
+			l.changes[first] = r
+		}
+	}
+	l.changes = slices.Delete(l.changes, 0, first)
+	l.pruned = len(l.changes)
 }
 
 // announced is what the feed has said about a service. Amounts of 0 have not been announced.
 type announced struct {
 	current, recommended, target size.Size
-	settled                      int64 // the revision since which no change is pending, or 0
+	settled                      int64  // the revision since which no change is pending, or 0
+	codes                        string // of the latest revision that asked for a change
+}
+
+// applied returns the change that a revision shows to have been made, as far as it had been asked for. Call it before update.
+func (a *announced) applied(r *clickhouse.Revision) (made clickhouse.Revision, ok bool) {
+	made = clickhouse.Revision{Service: r.Service, Number: r.Number, Current: a.current, Target: a.current, Codes: a.codes}
+	for _, resource := range size.Resources {
+		before, after := a.current.Get(resource), r.Current.Get(resource)
+		if wanted := cmp.Or(a.target.Get(resource), a.recommended.Get(resource)); wanted != 0 && cmp.Compare(after, before) == cmp.Compare(wanted, before) {
+			made.Target.Set(resource, after)
+		}
+	}
+	made.Recommended = made.Target
+	return made, made.Target != made.Current
 }
 
 // update notes the next revision, and reports whether it is news. Each resource counts by itself, as an autoscaler may change the
@@ -154,5 +183,8 @@ func (a *announced) update(r *clickhouse.Revision) (isNews bool) {
 		announce(&a.target, r.Target)
 	}
 	a.current = r.Current
+	if a.settled == 0 {
+		a.codes = unique.Make(r.Codes).Value() // Most services have the same.
+	}
 	return isNews
 }

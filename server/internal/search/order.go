@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/base64"
 	"fmt"
+	"math"
 	"strconv"
 	"strings"
 	"time"
@@ -17,6 +18,7 @@ import (
 const (
 	byName      = tidemarkv1.ServiceOrder_SERVICE_ORDER_NAME
 	byAttention = tidemarkv1.ServiceOrder_SERVICE_ORDER_ATTENTION
+	byPriority  = tidemarkv1.ServiceOrder_SERVICE_ORDER_PRIORITY
 	byChange    = tidemarkv1.ServiceOrder_SERVICE_ORDER_CHANGED
 
 	lastAttention = tidemarkv1.Attention_ATTENTION_MISCONFIGURED
@@ -51,8 +53,31 @@ func (o *order) key(s *summary.Summary) float64 {
 		return o.prices.Weight(savings.Saved(s.Current, s.Recommended))
 	case byChange:
 		return float64(s.Revision)
+	case byPriority:
+		return o.priority(s)
 	default:
 		return 0
+	}
+}
+
+// priority puts a service into its class, and within that orders it by the size of its change.
+func (o *order) priority(s *summary.Summary) float64 {
+	class := o.classOf(s)
+	saved := savings.Saved(s.Current, s.Recommended)
+	weight := o.prices.Weight(savings.Amount{CPUMillis: math.Abs(saved.CPUMillis), MemoryBytes: math.Abs(saved.MemoryBytes)})
+	return weight/(weight+1000) - float64(class) // The first term is below 1.
+}
+
+func (o *order) classOf(s *summary.Summary) int {
+	switch attention := s.OpenAttention(o.now); {
+	case attention != tidemarkv1.Attention_ATTENTION_UNSPECIFIED:
+		return int(attention)
+	case s.IsAtRisk():
+		return int(lastAttention) + 1
+	case s.Direction() == tidemarkv1.Direction_DIRECTION_UP:
+		return int(lastAttention) + 2
+	default:
+		return int(lastAttention) + 3
 	}
 }
 
@@ -75,7 +100,7 @@ func (o *order) rowsAfter(token string, services []*summary.Summary, sidecars ma
 	rows := make([]row, 0, len(services))
 	for _, service := range services {
 		r := row{service, o.key(service)}
-		if o.by == byAttention || o.by == byChange { // or a healthy main container would hide a sidecar's crash loop
+		if o.by == byAttention || o.by == byChange || o.by == byPriority { // or a healthy main container would hide a sidecar's crash loop
 			for _, sidecar := range sidecars[service.Service] {
 				r.key = max(r.key, o.key(sidecar))
 			}

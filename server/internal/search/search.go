@@ -94,9 +94,14 @@ func (s *Service) find(ctx context.Context, request *tidemarkv1.SearchServicesRe
 	}
 	filter.Restrict(scope.FromContext(ctx).Contains)
 	words := strings.Fields(strings.ToLower(request.GetQuery()))
+	attention := (*summary.Summary).Attention
+	if request.GetDiscountRescued() {
+		attention = (*summary.Summary).OpenAttention
+	}
 	matches := func(one *summary.Summary) bool {
 		return (request.Tenant == nil || savings.Tenant(one.Service) == request.GetTenant()) &&
-			(len(request.GetAttention()) == 0 || slices.Contains(request.GetAttention(), one.Attention(now))) &&
+			(len(request.GetAttention()) == 0 || slices.Contains(request.GetAttention(), attention(one, now))) &&
+			(request.GetPolicy() == "" || one.Policy() == request.GetPolicy()) &&
 			(request.GetDirection() == tidemarkv1.Direction_DIRECTION_UNSPECIFIED || one.Direction() == request.GetDirection()) &&
 			(request.GetReason() == "" || one.HasReason(request.GetReason())) &&
 			(len(words) == 0 || containsAll(strings.ToLower(one.Service), words)) &&
@@ -142,6 +147,7 @@ func (s *Service) toAPI(one *summary.Summary, sidecars []*summary.Summary, now t
 	}
 	service := &tidemarkv1.ServiceSummary{
 		Recommendation: recommendation, Attention: one.Attention(now), MonthlySavings: s.Prices.Cost(savings.Saved(one.Current, one.Recommended)),
+		Rescued: one.IsRescued(now),
 	}
 	if one.HasUsage {
 		service.Peak = &tidemarkv1.Size{CpuMillis: one.PeakCPUMillis, MemoryBytes: one.PeakMemoryBytes}

@@ -45,11 +45,11 @@ func (s *Service) ListTenants(ctx context.Context, request *tidemarkv1.ListTenan
 
 // sums is a TenantSummary in one allocation, as there may be a tenant for each service.
 type sums struct {
-	tenant                       string
-	services, usageUnknown       int32
-	requested, used, recommended savings.Amount
-	directions                   [tidemarkv1.Direction_DIRECTION_UNCHANGED + 1]int32
-	attention                    [lastAttention + 1]int32
+	tenant                              string
+	services, usageUnknown, rescued     int32
+	requested, used, recommended, saved savings.Amount
+	directions                          [tidemarkv1.Direction_DIRECTION_UNCHANGED + 1]int32
+	attention                           [lastAttention + 1]int32
 }
 
 func (s *sums) add(one *summary.Summary, now time.Time) {
@@ -57,6 +57,10 @@ func (s *sums) add(one *summary.Summary, now time.Time) {
 	s.requested = s.requested.Plus(savings.Total(one.Current))
 	s.recommended = s.recommended.Plus(savings.Total(one.Recommended))
 	s.used = s.used.Plus(one.Mean)
+	s.saved = s.saved.Plus(one.Saved)
+	if one.IsRescued(now) {
+		s.rescued++
+	}
 	if !one.HasUsage {
 		s.usageUnknown++
 	}
@@ -69,6 +73,7 @@ func (s *sums) toAPI(prices savings.Prices) *tidemarkv1.TenantSummary {
 		Tenant: s.tenant, Services: s.services, UsageUnknown: s.usageUnknown,
 		Requested: s.requested.ToAPI(), Used: s.used.ToAPI(), Recommended: s.recommended.ToAPI(),
 		RequestedMonthlyCost: prices.Cost(s.requested), RecommendedMonthlyCost: prices.Cost(s.recommended),
+		Rescued: s.rescued, Saved: s.saved.ToAPI(), SavedMonthlyCost: prices.Cost(s.saved),
 		ScaleUps: s.directions[tidemarkv1.Direction_DIRECTION_UP], ScaleDowns: s.directions[tidemarkv1.Direction_DIRECTION_DOWN],
 	}
 	for attention, count := range s.attention {

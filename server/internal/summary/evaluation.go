@@ -1,6 +1,7 @@
 package summary
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/tidemark-project/tidemark/internal/report/savings"
@@ -25,6 +26,9 @@ type Usage struct {
 	PeakCPUMillis   int32
 	PeakMemoryBytes int64
 	Mean            savings.Amount // of all replicas together
+	LastHour        savings.Amount // the same for the last hour
+	Saved           savings.Amount // by today's replicas, compared with the oldest size in the history
+	HasOutgrown     bool           // it has more memory than it had at OutOfMemory
 	OutOfMemory     int64          // Unix time in milliseconds of the latest OOM kill or rejection; 0 without any
 	Rescued         int64          // Unix time in milliseconds at which the signal behind the latest rescue arrived; 0 without any
 }
@@ -39,6 +43,9 @@ func (s *Summary) Evaluated(r *tidemarkv1.Recommendation, usage *Usage) *Summary
 	}
 	return &next
 }
+
+// IsEvaluated reports whether this server has evaluated the service.
+func (e *Evaluation) IsEvaluated() bool { return e.evaluateTime != 0 }
 
 // UsageOf summarizes a history. Time without replicas counts as no usage. It skips impossible values, which would spoil the
 // sums of the whole fleet.
@@ -64,10 +71,37 @@ func UsageOf(h *recommender.History) *Usage {
 		PeakCPUMillis: int32(peakCPU), PeakMemoryBytes: peakMemory,
 		Mean: savings.Amount{CPUMillis: sum.CPUMillis / float64(max(cpuSlots+asleep, 1)), MemoryBytes: sum.MemoryBytes / float64(max(memorySlots+asleep, 1))},
 	}
+	usage.LastHour, usage.Saved = lastHour(h), savedSinceFirst(h)
 	if len(h.Signals) > 0 {
-		usage.OutOfMemory = h.Signals[len(h.Signals)-1].Time.UnixMilli()
+		latest := h.Signals[len(h.Signals)-1]
+		usage.OutOfMemory, usage.HasOutgrown = latest.Time.UnixMilli(), cmp.Or(h.Limits.MemoryBytes, h.Current.MemoryBytes) > h.MemoryAt(latest)
 	}
 	return usage
+}
+
+// lastHour returns the mean usage of all replicas in the slots of the last hour.
+func lastHour(h *recommender.History) (mean savings.Amount) {
+	slots := h.Since(h.Now.Add(-time.Hour))
+	for i := range slots {
+		slot := &slots[i]
+		if total := max(slot.CPUTotalMillis, slot.CPUMillis); total <= size.MaxCPUMillis && slot.MemoryBytes >= 0 && slot.MemoryBytes <= size.MaxMemoryBytes {
+			mean.CPUMillis += float64(total) / float64(len(slots))
+			mean.MemoryBytes += float64(slot.MemoryBytes) * float64(slot.MemoryReplicas) / float64(len(slots))
+		}
+	}
+	return mean
+}
+
+// savedSinceFirst returns how much less the replicas request than they would with the oldest size. A request that was unknown or
+// missing then is left out.
+func savedSinceFirst(h *recommender.History) savings.Amount {
+	if len(h.Changes) == 0 {
+		return savings.Amount{}
+	}
+	first := h.Changes[0].Size
+	return savings.Saved(size.Size{
+		CPUMillis: cmp.Or(first.CPUMillis, h.Current.CPUMillis), MemoryBytes: cmp.Or(first.MemoryBytes, h.Current.MemoryBytes), Replicas: h.Current.Replicas,
+	}, h.Current)
 }
 
 // sleepingSlots returns in how many whole slots a service had no replicas, from its first usage on.

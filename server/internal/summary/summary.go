@@ -41,6 +41,9 @@ type Summary struct {
 	Revision             int64
 	Current, Recommended size.Size // as from savings.Sizes
 	Change               float64   // see LargestChange
+	RecommendedChange    float64   // see LargestRecommendedChange
+	policy               unique.Handle[string]
+	isAtRisk             bool // see model.Risks
 	encoded              []byte
 	Evaluation
 }
@@ -58,6 +61,7 @@ func New(r *tidemarkv1.Recommendation, encoded []byte, latest Evaluation) *Summa
 		encoded: encoded, mainLength: len(main), codes: unique.Make(strings.Join(codes, " ")), attention: attentionOf(r, codes),
 	}
 	s.Current, s.Recommended = savings.Sizes(r)
+	s.RecommendedChange, s.policy, s.isAtRisk = LargestRecommendedChange(r), unique.Make(r.GetPolicy()), len(model.Risks(r)) > 0
 	s.HasGroups = len(r.GetGroups()) > 0
 	for _, code := range alertCodes {
 		if i := slices.Index(codes, code); i >= 0 {
@@ -101,18 +105,26 @@ func attentionOf(r *tidemarkv1.Recommendation, codes []string) tidemarkv1.Attent
 }
 
 // LargestChange returns by how much the target changes the resource that it changes most, as a share of the current amount.
-func LargestChange(r *tidemarkv1.Recommendation) (largest float64) {
-	current, target := model.SizeWithGroups(r), model.SizeFromAPI(r.GetTarget())
+func LargestChange(r *tidemarkv1.Recommendation) float64 {
+	target := model.SizeFromAPI(r.GetTarget())
 	for _, g := range r.GetGroups() {
 		target.Replicas += int64(g.GetTarget().GetReplicas())
 	}
-	for _, resource := range size.Resources {
-		if from, to := current.Get(resource), target.Get(resource); to != 0 {
-			largest = max(largest, float64(max(to-from, from-to))/float64(max(from, 1)))
-		}
-	}
-	return largest
+	return model.LargestChange(model.SizeWithGroups(r), target)
 }
+
+// LargestRecommendedChange is like LargestChange, but it also counts changes that are held back or provisional.
+func LargestRecommendedChange(r *tidemarkv1.Recommendation) float64 {
+	recommended := model.SizeFromAPI(r.GetRecommended())
+	for _, g := range r.GetGroups() {
+		recommended.Replicas += int64(g.GetRecommended().GetReplicas())
+	}
+	provisional := model.LargestChange(model.SizeFromAPI(r.GetCurrent()), model.SizeFromAPI(r.GetProvisional()))
+	return max(LargestChange(r), model.LargestChange(model.SizeWithGroups(r), recommended), provisional)
+}
+
+// Policy returns the name of the service's policy.
+func (s *Summary) Policy() string { return s.policy.Value() }
 
 // Attention returns why somebody should look at the service.
 func (s *Summary) Attention(now time.Time) tidemarkv1.Attention {
@@ -121,6 +133,23 @@ func (s *Summary) Attention(now time.Time) tidemarkv1.Attention {
 	}
 	return s.attention
 }
+
+// IsRescued reports whether the service has recently run out of memory, has got what it needs since, and has no other trouble.
+func (s *Summary) IsRescued(now time.Time) bool {
+	return s.Attention(now) == tidemarkv1.Attention_ATTENTION_OUT_OF_MEMORY && s.attention == tidemarkv1.Attention_ATTENTION_UNSPECIFIED &&
+		s.HasOutgrown && s.Recommended.MemoryBytes <= s.Current.MemoryBytes
+}
+
+// OpenAttention is like Attention, but a service that has been rescued needs none.
+func (s *Summary) OpenAttention(now time.Time) tidemarkv1.Attention {
+	if s.IsRescued(now) {
+		return tidemarkv1.Attention_ATTENTION_UNSPECIFIED
+	}
+	return s.Attention(now)
+}
+
+// IsAtRisk reports whether the service suffers from its size, and should have more of something.
+func (s *Summary) IsAtRisk() bool { return s.isAtRisk && s.Recommended.Exceeds(s.Current) }
 
 // Direction compares the recommended size with the current one.
 func (s *Summary) Direction() tidemarkv1.Direction {

@@ -1,0 +1,54 @@
+package model
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/tidemark-project/tidemark/internal/reason"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+// ResourceKey returns how Recommendation.withheld names a resource.
+func ResourceKey(r size.Resource) string { return strings.ToLower(r.String()) }
+
+// LargestChange returns the largest difference of a resource between two sizes, as a share of its first amount. An amount of 0
+// in the second size is no change.
+func LargestChange(from, to size.Size) (largest float64) {
+	for _, r := range size.Resources {
+		if before, after := from.Get(r), to.Get(r); after != 0 {
+			largest = max(largest, float64(max(after-before, before-after))/float64(max(before, 1)))
+		}
+	}
+	return largest
+}
+
+// ManifestSize returns the requests and limits that belong in the manifest of a service: the recommended ones, as far as they are
+// not withheld.
+func ManifestSize(r *tidemarkv1.Recommendation) (size.Size, size.Limits) {
+	requests, limits := SizeFromAPI(r.GetCurrent()), LimitsFromAPI(r.GetCurrentLimits())
+	if r.GetState() == tidemarkv1.RecommendationState_RECOMMENDATION_STATE_FAILED {
+		return requests, limits
+	}
+	recommended := SizeFromAPI(r.GetRecommended())
+	for _, resource := range size.Resources {
+		if recommended.Get(resource) == 0 || slices.Contains(r.GetWithheld(), ResourceKey(resource)) {
+			continue
+		}
+		requests.Set(resource, recommended.Get(resource))
+		if resource != size.Replicas {
+			limits.Set(resource, LimitsFromAPI(r.GetRecommendedLimits()).Get(resource))
+		}
+	}
+	return requests, limits
+}
+
+// Risks returns how a service suffers, by the reasons of its recommendation.
+func Risks(r *tidemarkv1.Recommendation) (risks []string) {
+	for _, why := range r.GetReasons() {
+		if risk := reason.Risk(why.GetCode()); risk != "" && !slices.Contains(risks, risk) {
+			risks = append(risks, risk)
+		}
+	}
+	return risks
+}

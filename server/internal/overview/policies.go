@@ -1,0 +1,85 @@
+package overview
+
+import (
+	"context"
+
+	"github.com/tidemark-project/tidemark/internal/report/whatif"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender/policy"
+	"github.com/tidemark-project/tidemark/server/api"
+	"github.com/tidemark-project/tidemark/server/internal/page"
+	"github.com/tidemark-project/tidemark/server/internal/scope"
+	"github.com/tidemark-project/tidemark/server/state"
+	"github.com/tidemark-project/tidemark/server/worker"
+)
+
+// ListPolicies returns the policies in force, each with the number of the caller's services that it sizes.
+func (s *Service) ListPolicies(ctx context.Context, _ *tidemarkv1.ListPoliciesRequest) (*tidemarkv1.ListPoliciesResponse, error) {
+	visible, counts := scope.FromContext(ctx), map[string]int32{}
+	for _, one := range s.state.Summaries() {
+		if visible.Contains(one.Service) {
+			counts[one.Policy()]++
+		}
+	}
+	set := s.policies()
+	response := &tidemarkv1.ListPoliciesResponse{Hold: set.Hold}
+	for _, listed := range set.List() {
+		summary := &tidemarkv1.PolicySummary{
+			Name: listed.Policy.Name, Profile: policy.ProfileOf(listed.Policy.Rule), Settings: toSettings(listed.Values), Services: counts[listed.Policy.Name],
+		}
+		if visible == nil { // Selectors may name other tenants.
+			summary.Selectors = toSettings(listed.Selectors)
+		}
+		if visible == nil || summary.GetServices() > 0 {
+			response.Policies = append(response.Policies, summary)
+		}
+	}
+	return response, nil
+}
+
+func toSettings(values []policy.Value) (settings []*tidemarkv1.PolicySetting) {
+	for _, value := range values {
+		settings = append(settings, &tidemarkv1.PolicySetting{Name: value.Field, Value: value.Value, IsDefault: value.IsBuiltIn()})
+	}
+	return settings
+}
+
+// DiffPolicy decides for a page of services under two policy files. The token of a page is the last service on the page before.
+func (s *Service) DiffPolicy(ctx context.Context, request *tidemarkv1.DiffPolicyRequest) (*tidemarkv1.DiffPolicyResponse, error) {
+	after, err := parse("policy_file", request.GetPolicyFile())
+	if err != nil {
+		return nil, err
+	}
+	before := s.policies()
+	if request.BaselineFile != nil {
+		if before, err = parse("baseline_file", request.GetBaselineFile()); err != nil {
+			return nil, err
+		}
+	}
+	if err := s.comparing.Acquire(ctx, 1); err != nil {
+		return nil, err
+	}
+	defer s.comparing.Release(1)
+	services, more := s.state.List(&state.Filter{}, request.GetPageToken(), worker.MaxBatchSize)
+	response := &tidemarkv1.DiffPolicyResponse{Services: int32(len(services)), Total: int32(s.state.Len())}
+	if more {
+		response.NextPageToken = services[len(services)-1].GetService()
+	}
+	comparison := whatif.Comparison{Before: before, After: after}
+	var affected []string
+	for _, r := range services {
+		if comparison.Affects(r.GetService(), r.GetWorkload(), r.GetLabels()) {
+			affected = append(affected, r.GetService())
+		}
+	}
+	response.Changes, err = comparison.Decide(ctx, s.tables, affected)
+	return response, err
+}
+
+func parse(field string, content []byte) (*policy.Set, error) {
+	set, err := policy.Parse("policy.yaml", content)
+	if err != nil {
+		return nil, api.FieldError(field, page.Shorten(err.Error(), 1500))
+	}
+	return set, nil
+}

@@ -1,6 +1,7 @@
 package demo
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -11,9 +12,11 @@ import (
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/demo/fleet"
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/report/savings"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/policy"
+	"github.com/tidemark-project/tidemark/recommender/size"
 	"github.com/tidemark-project/tidemark/server/worker"
 )
 
@@ -28,6 +31,7 @@ type past struct {
 	sizes           []model.Service
 	signals         []model.Sample
 	settings        []model.Setting
+	totals          map[time.Time]map[string]clickhouse.Totals // by hour and tenant
 	recommendations []*tidemarkv1.Recommendation
 }
 
@@ -47,12 +51,12 @@ func (d *demo) saveHistory(ctx context.Context) (err error) {
 		return err
 	}
 	d.seedTime = time.Since(now)
-	d.say(plain, "%d services have 8 days of history: %d rows in %.1f s", len(d.fleet.Services), d.seedRows, d.seedTime.Seconds())
+	d.say(plain, "%d services have up to 8 days of history: %d rows in %.1f s", len(d.fleet.Services), d.seedRows, d.seedTime.Seconds())
 	return nil
 }
 
 func (d *demo) saveReplay(ctx context.Context, now time.Time) error {
-	var p past // saved at once, as the server's list of changes does not go back for older revisions
+	p := past{totals: map[time.Time]map[string]clickhouse.Totals{}} // saved at once, as the server's list of changes does not go back for older revisions
 	for batch := range slices.Chunk(d.fleet.All(), 250) {
 		usage := map[string][]recommender.Slot{}
 		for _, i := range batch {
@@ -90,6 +94,9 @@ func (p *past) replay(f *fleet.Fleet, i int, policies *policy.Set, now time.Time
 		slot := f.Slot(i, start)
 		h.Usage = append(h.Usage, slot)
 		h.Now = start.Add(recommender.SlotLength - time.Minute)
+		if start.Equal(start.Truncate(time.Hour)) {
+			p.addTotals(service.Name, slot, h.Current, cmp.Or(last.Recommended, h.Current))
+		}
 		if isNew || now.Sub(h.Now) < time.Minute {
 			continue
 		}
@@ -118,6 +125,16 @@ func (p *past) replay(f *fleet.Fleet, i int, policies *policy.Set, now time.Time
 	return h.Usage
 }
 
+// addTotals adds a service to the totals of the hour in which a slot begins.
+func (p *past) addTotals(service string, slot recommender.Slot, current, recommended size.Size) {
+	hour, tenant := time.Unix(slot.Start, 0), savings.Tenant(service)
+	if p.totals[hour] == nil {
+		p.totals[hour] = map[string]clickhouse.Totals{}
+	}
+	used := savings.Amount{CPUMillis: float64(slot.CPUTotalMillis), MemoryBytes: float64(slot.MemoryBytes) * float64(slot.MemoryReplicas)}
+	p.totals[hour][tenant] = p.totals[hour][tenant].Plus(clickhouse.Totals{Requested: savings.Total(current), Used: used, Recommended: savings.Total(recommended)})
+}
+
 func (p *past) save(ctx context.Context, tables *clickhouse.DB) error {
 	changes := make([]model.Change, len(p.recommendations))
 	for i, r := range p.recommendations {
@@ -128,6 +145,9 @@ func (p *past) save(ctx context.Context, tables *clickhouse.DB) error {
 		changes[i] = model.Change{Recommendation: r, Encoded: encoded}
 	}
 	if err := tables.SaveRecommendations(ctx, changes); err != nil {
+		return err
+	}
+	if err := tables.SaveTotals(ctx, p.totals); err != nil {
 		return err
 	}
 	if err := tables.SaveSettings(ctx, p.settings); err != nil {
@@ -156,6 +176,7 @@ func toAPI(service *fleet.Service, p *recommender.Policy, d *recommender.Decisio
 		Current: model.SizeToAPI(d.Current), Need: model.SizeToAPI(d.Need),
 		Recommended: model.SizeToAPI(d.Recommended), Target: model.SizeToAPI(d.Target),
 		CurrentLimits: model.LimitsToAPI(d.CurrentLimits), TargetLimits: model.LimitsToAPI(d.TargetLimits),
+		RecommendedLimits: model.LimitsToAPI(d.RecommendedLimits),
 	}
 	for _, why := range d.Reasons {
 		r.Reasons = append(r.Reasons, &tidemarkv1.Reason{Code: why.Code, Message: why.Message})

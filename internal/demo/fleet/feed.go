@@ -61,7 +61,9 @@ func (f *Fleet) History(i int, now time.Time) []recommender.Slot {
 	var slots []recommender.Slot
 	start := now.Add(-recommender.Window).Truncate(recommender.SlotLength)
 	for ; start.Before(now); start = start.Add(recommender.SlotLength) {
-		slots = append(slots, f.Slot(i, start))
+		if slot := f.Slot(i, start); slot.CPUReplicas+slot.MemoryReplicas > 0 { // A recording may begin later.
+			slots = append(slots, slot)
+		}
 	}
 	return slots
 }

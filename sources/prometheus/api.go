@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -62,7 +64,7 @@ func (p *Prometheus) ask(ctx context.Context, queries map[string]string, span pr
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 	values := strings.NewReplacer(
-		"$container", "cluster, namespace, pod, container", "$real", `pod!="", container!="", container!="POD"`,
+		"$container", "cluster, namespace, pod, container", "$real", `pod!="", container!="", container!="POD"`+p.namespaceMatcher(),
 		"$window", promDuration(window), "$age", fmt.Sprint(int64(window.Seconds())),
 		"$step", model.Duration(span.Step).String(), "$seconds", fmt.Sprint(span.Step.Seconds()),
 		"$pod", "cluster, namespace, pod", "$workload", "cluster, namespace, deployment, statefulset, daemonset, cronjob",
@@ -79,7 +81,7 @@ func (p *Prometheus) ask(ctx context.Context, queries map[string]string, span pr
 			}
 			failure, ok := errors.AsType[*promapi.Error](err)
 			if ok && !isOwnError(failure) {
-				return fmt.Errorf("%w: %s: check --prometheus-url and --prometheus-http-config", errUnreachable, failure.Msg)
+				return fmt.Errorf("%w: %s: check --prometheus-url and --prometheus-http-config", errUnreachable, describeForeign(failure))
 			}
 			if err != nil {
 				return fmt.Errorf("query Prometheus for %s: %w", name, err)
@@ -90,11 +92,42 @@ func (p *Prometheus) ask(ctx context.Context, queries map[string]string, span pr
 			p.renameClusterLabel(answer)
 			mu.Lock()
 			defer mu.Unlock()
-			answers[name] = answer
+			answers[name] = slices.DeleteFunc(answer, p.isOfOtherNamespace)
 			return nil
 		})
 	}
 	return answers, group.Wait()
+}
+
+// namespaceMatcher continues the selectors of cAdvisor's series, whose queries cost the most.
+func (p *Prometheus) namespaceMatcher() string {
+	if len(p.Namespaces) == 0 {
+		return ""
+	}
+	patterns := make([]string, len(p.Namespaces))
+	for i, namespace := range p.Namespaces {
+		patterns[i] = regexp.QuoteMeta(namespace)
+	}
+	return fmt.Sprintf(", namespace=~%q", strings.Join(patterns, "|"))
+}
+
+func (p *Prometheus) isOfOtherNamespace(series *model.SampleStream) bool {
+	namespace := string(series.Metric["namespace"])
+	return len(p.Namespaces) > 0 && namespace != "" && !slices.Contains(p.Namespaces, namespace)
+}
+
+// describeForeign says what has answered in place of Prometheus.
+func describeForeign(err *promapi.Error) string {
+	switch {
+	case err.Type == promapi.ErrBadResponse && strings.Contains(err.Msg, "<"):
+		return "the URL answers with a web page, such as a login page, and not with its API"
+	case strings.HasSuffix(err.Msg, "404"):
+		return err.Msg + ": there is no /api/v1/query below the URL"
+	case strings.HasSuffix(err.Msg, "401"), strings.HasSuffix(err.Msg, "403"):
+		return err.Msg + ": it requires a login"
+	default:
+		return err.Msg
+	}
 }
 
 // askOne runs one query for one moment. Errors call it by its name.

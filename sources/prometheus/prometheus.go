@@ -7,6 +7,7 @@ package prometheus
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"maps"
 	"slices"
@@ -16,6 +17,7 @@ import (
 
 	promapi "github.com/prometheus/client_golang/api/prometheus/v1"
 	metrics "github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/tidemark-project/tidemark/clients/monitor"
 	"github.com/tidemark-project/tidemark/internal/kube"
@@ -57,6 +59,7 @@ type Prometheus struct {
 	ServiceName  *template.Template // makes the name of a service from a Workload
 	ClusterName  string             // for series without the label cluster
 	ClusterLabel string             // the label that tells clusters apart, if it is not cluster
+	Namespaces   []string           // default: all
 	Engines      Engines            // default: the built-in ones
 	Interval     time.Duration      // how often to read usage and sizes
 	Backfill     time.Duration      // how far back missing history is read
@@ -88,22 +91,7 @@ func ParseServiceName(text string) (*template.Template, error) {
 
 // Run works until the context ends.
 func (p *Prometheus) Run(ctx context.Context) {
-	p.store = directStore{p.Tables}
-	if p.Server != nil {
-		p.store = &ingestStore{server: p.Server, client: ingest.Client{Server: p.Server}, monitor: p.Monitor}
-	}
-	p.catalog = newCatalog(p.Monitor.Name(), p.ServiceName)
-	p.cadvisor = &intervalMeter{measure: p.measureCadvisor, retryAfter: p.Interval}
-	p.kubeState = &intervalMeter{measure: p.measureState, retryAfter: p.Interval}
-	p.written = p.Monitor.Metrics().NewCounterVec(metrics.CounterOpts{
-		Name: "tidemark_source_written_samples_total", Help: "Samples of usage and signals that were written.",
-	}, []string{"metric"})
-
-	usage := &usageReader{Prometheus: p, cursor: p.newCursor("usage"), engines: p.newEngineReader()}
-	state := &stateReader{
-		Prometheus: p, cursor: p.newCursor("sizes"), signals: &signalReader{Prometheus: p, handled: map[candidate]time.Time{}},
-		series: &seriesChecker{Prometheus: p, checks: seriesChecks(0), lastSeen: map[hold]time.Time{}},
-	}
+	usage, state := p.newReaders()
 	poll.Retry(ctx, p.Logger, poll.Monitored(p.Monitor, "start", func(ctx context.Context) error { return p.resume(ctx, usage, state) }))
 	if ctx.Err() != nil {
 		return
@@ -126,6 +114,41 @@ func (p *Prometheus) Run(ctx context.Context) {
 	readers.Wait()
 }
 
+// ReadOnce is like Run, but it returns when it has reached the present, or with the first error that smaller queries do not avoid.
+func (p *Prometheus) ReadOnce(ctx context.Context) error {
+	usage, state := p.newReaders()
+	if err := p.resume(ctx, usage, state); err != nil {
+		return err
+	}
+	readers, ctx := errgroup.WithContext(ctx)
+	backfill, endBackfill := context.WithCancel(ctx)
+	defer endBackfill()
+	usage.endBackfill, state.backfill = endBackfill, backfill.Done()
+	readers.Go(func() error { return usage.finish(ctx, usage.poll) })
+	readers.Go(func() error { return state.finish(ctx, state.poll) })
+	return readers.Wait()
+}
+
+func (p *Prometheus) newReaders() (*usageReader, *stateReader) {
+	p.store = directStore{p.Tables}
+	if p.Server != nil {
+		p.store = &ingestStore{server: p.Server, client: ingest.Client{Server: p.Server}, monitor: p.Monitor}
+	}
+	p.catalog = newCatalog(p.Monitor.Name(), p.ServiceName)
+	p.cadvisor = &intervalMeter{measure: p.measureCadvisor, retryAfter: p.Interval}
+	p.kubeState = &intervalMeter{measure: p.measureState, retryAfter: p.Interval}
+	p.written = p.Monitor.Metrics().NewCounterVec(metrics.CounterOpts{
+		Name: "tidemark_source_written_samples_total", Help: "Samples of usage and signals that were written.",
+	}, []string{"metric"})
+
+	usage := &usageReader{Prometheus: p, cursor: p.newCursor("usage"), engines: p.newEngineReader()}
+	state := &stateReader{
+		Prometheus: p, cursor: p.newCursor("sizes"), signals: &signalReader{Prometheus: p, handled: map[candidate]time.Time{}},
+		series: &seriesChecker{Prometheus: p, checks: seriesChecks(0), lastSeen: map[hold]time.Time{}},
+	}
+	return usage, state
+}
+
 // resume finds out which services exist, and where the readers have to begin.
 func (p *Prometheus) resume(ctx context.Context, usage *usageReader, state *stateReader) error {
 	measuring, cancel := context.WithTimeout(ctx, killInterval)
@@ -135,6 +158,9 @@ func (p *Prometheus) resume(ctx context.Context, usage *usageReader, state *stat
 	f, err := p.readFleet(ctx, now, now)
 	if err != nil {
 		return err
+	}
+	if len(f.clusters) == 0 && len(p.Namespaces) > 0 {
+		return fmt.Errorf("there is no pod in the namespaces %q, or %w", p.Namespaces, errNoPods)
 	}
 	if len(f.clusters) == 0 {
 		return errNoPods
@@ -257,6 +283,18 @@ func (c *cursor) catchUp(ctx context.Context, read func(ctx context.Context, fro
 		}
 	}
 	return nil
+}
+
+// finish polls until that succeeds. It gives up after an error that has not made the rounds shorter.
+func (c *cursor) finish(ctx context.Context, poll func(context.Context) error) error {
+	for {
+		read, length := c.read, c.atOnce
+		err := poll(ctx)
+		isShorter := c.atOnce < length || c.read.After(read) && c.atOnce < historyAtOnce
+		if err == nil || ctx.Err() != nil || !isShorter {
+			return err
+		}
+	}
 }
 
 func earlier(a, b time.Time) time.Time {

@@ -15,6 +15,9 @@ import (
 // injected are containers that tools add to the pods of others. One is the main container only if it is alone, as in a gateway.
 var injected = []string{"cloud-sql-proxy", "consul-dataplane", "daprd", "istio-proxy", "kuma-sidecar", "linkerd-proxy", "vault-agent"}
 
+// IsInjected reports whether a container is known to be added to pods by a tool, so that no manifest has it.
+func IsInjected(container string) bool { return slices.Contains(injected, container) }
+
 // Resolve returns which of the workloads with the same service name is the service, or nil if there are none.
 //
 // One that runs jobs gives way to any other, then one that is asleep, then one that has opted out. If several still compete,
@@ -90,6 +93,11 @@ func (w *Workload) Allocations(name string, previous func(service string) *tidem
 		service, labels := name, w.labelsWith(facts)
 		if i > 0 {
 			service, labels = name+":"+container, w.labelsWith(PodFacts{Stateful: facts.Stateful, PodLevelResources: facts.PodLevelResources})
+		}
+		if slices.ContainsFunc(containers, func(c Container) bool { return c.Name == container && c.NativeSidecar }) {
+			marked := map[string]string{labelname.InitContainer: "true"}
+			maps.Copy(marked, labels)
+			labels = model.UsableLabels(marked)
 		}
 		r := currentResources(containers, container, previous(service))
 		allocations[i] = &tidemarkv1.Allocation{

@@ -28,6 +28,8 @@ const (
 
 	// Stateful is "true" if the pods of a workload that is no StatefulSet have data.
 	Stateful = OwnPrefix + "stateful"
+	// InitContainer is "true" for a sidecar that is listed among the init containers of its pods.
+	InitContainer = OwnPrefix + "init-container"
 	// PodLevelResources is "true" if the pods have requests or limits as a whole.
 	PodLevelResources = OwnPrefix + "pod-level-resources"
 	// InitKilled and InitCrashing name an init container that keeps a pod from starting.
@@ -44,7 +46,7 @@ const (
 // Derived are the labels that sources compute anew for each container.
 var Derived = []string{
 	Autoscaler, AutoscaledBy, AutoscalerFollows, CPUDataMissing, MemoryDataMissing, SharedDataMissing, PressureDataMissing,
-	Stateful, PodLevelResources, InitKilled, InitCrashing,
+	Stateful, PodLevelResources, InitKilled, InitCrashing, InitContainer,
 }
 
 // AddFacts adds to a history what those labels say.

@@ -59,12 +59,13 @@ type Kind struct {
 	// RestartsStuckResizes says that the operator restarts a pod whose resize the kubelet does not make at once.
 	RestartsStuckResizes bool
 
-	templateRef        Path
-	observedGeneration Path
-	updatedReplicas    Path       // in the custom workload
-	paused, rolling    conditions // any of them
-	ready, graceful    conditions // all of them
-	parts              []part
+	nameLabel, managedBy string // see Owner
+	templateRef          Path
+	observedGeneration   Path
+	updatedReplicas      Path       // in the custom workload
+	paused, rolling      conditions // any of them
+	ready, graceful      conditions // all of them
+	parts                []part
 }
 
 // part says where the size of some containers is.
@@ -155,6 +156,8 @@ func Parse(file string, data []byte) (*Kind, error) {
 	readFields(r, top, append(k.fields(), yamlfile.Fields{
 		{Name: "workload", To: &workload},
 		{Name: "pod_label", To: &word{&k.PodLabel, validation.IsQualifiedName}},
+		{Name: "name_label", To: &word{&k.nameLabel, validation.IsQualifiedName}},
+		{Name: "managed_by", To: &word{&k.managedBy, validation.IsValidLabelValue}},
 		{Name: "hash_label", To: &word{&k.HashLabel, isHashLabel}},
 		{Name: "shard_labels", To: &words{&k.ShardLabels, validation.IsQualifiedName}},
 		{Name: "template_ref", To: fixedPath{&k.templateRef}},

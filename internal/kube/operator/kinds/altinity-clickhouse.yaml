@@ -4,6 +4,7 @@ group: clickhouse.altinity.com
 versions: [v1]
 kind: ClickHouseInstallation
 plural: clickhouseinstallations
+name_label: clickhouse.altinity.com/chi
 shard_labels: [clickhouse.altinity.com/cluster, clickhouse.altinity.com/shard]
 paused:
   spec.stop: &yes ["true", "yes", "on", "1", enable, enabled]

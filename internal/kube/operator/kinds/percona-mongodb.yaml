@@ -3,6 +3,8 @@ group: psmdb.percona.com
 versions: [v1]
 kind: PerconaServerMongoDB
 plural: perconaservermongodbs
+name_label: app.kubernetes.io/instance
+managed_by: percona-server-mongodb-operator
 annotate: true
 derived_setting: wiredTigerCacheSizeGB
 observed_generation: status.observedGeneration

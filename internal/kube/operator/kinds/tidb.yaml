@@ -3,6 +3,8 @@ group: pingcap.com
 versions: [v1alpha1]
 kind: TidbCluster
 plural: tidbclusters
+name_label: app.kubernetes.io/instance
+managed_by: tidb-operator
 annotate: true
 paused:
   spec.paused: true

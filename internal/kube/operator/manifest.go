@@ -1,0 +1,65 @@
+package operator
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/tidemark-project/tidemark/internal/labelname"
+)
+
+// This file finds the place of a size in a manifest from what the server knows of a service, without the object.
+
+const managedByLabel = "app.kubernetes.io/managed-by"
+
+// Workload is what the server knows of the controller of a service's pods.
+type Workload struct {
+	Kind, Name string
+	Labels     map[string]string
+}
+
+// label returns a label under its own name, or under the one that kube-state-metrics gives it.
+func (w Workload) label(name string) string {
+	if value, ok := w.Labels[name]; ok {
+		return value
+	}
+	return w.Labels[labelname.ViaPrometheus(name)]
+}
+
+// ManagedBy returns the tool that the workload names as its manager, or "".
+func (w Workload) ManagedBy() string { return w.label(managedByLabel) }
+
+// Owner returns the first of the kinds, or else of the built-in ones, that a workload is or belongs to. The name is that of the
+// custom resource, and empty if the workload does not tell it.
+func (w Workload) Owner(kinds []*Kind) (kind *Kind, name string) {
+	for _, k := range slices.Concat(kinds, builtInKinds()) {
+		switch {
+		case k.Kind == w.Kind:
+			return k, w.Name
+		case k.WorkloadType().Kind == w.Kind, k.nameLabel != "" && w.label(k.nameLabel) != "" && (k.managedBy == "" || k.managedBy == w.ManagedBy()):
+			return k, w.label(k.nameLabel)
+		}
+	}
+	return nil, ""
+}
+
+// ResourcesPath returns where the custom resource has the requests and limits of a container, or nil if it has no field for them.
+func (k *Kind) ResourcesPath(w Workload, container string) Path {
+	for _, p := range k.parts {
+		differs := func(name string) bool { return w.label(name) != p.labels[name] }
+		if (p.container == "" || p.container == container) && !slices.ContainsFunc(slices.Collect(maps.Keys(p.labels)), differs) {
+			return p.resources.with(containerVariable, container)
+		}
+	}
+	return nil
+}
+
+// Keys returns the keys that lead through nested maps, and false if the path selects an item of a list.
+func (p Path) Keys() (keys []string, ok bool) {
+	for _, s := range p {
+		if s.value != "" {
+			return nil, false
+		}
+		keys = append(keys, s.key)
+	}
+	return keys, true
+}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/url"
 	"strings"
 
 	"google.golang.org/grpc"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/clients/tidemark"
 	"github.com/tidemark-project/tidemark/internal/input/secretfile"
+	"github.com/tidemark-project/tidemark/internal/input/yamlfile"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -45,7 +47,7 @@ func (f *clientFlags) forEach(ctx context.Context, services []string, call func(
 		var failures []error
 		for _, service := range services {
 			if err := call(client, service); err != nil {
-				failures = append(failures, f.explain(ctx, err))
+				failures = append(failures, f.explain(ctx, withSuggestion(ctx, client, service, err)))
 			}
 			if ctx.Err() != nil {
 				return ctx.Err()
@@ -53,6 +55,32 @@ func (f *clientFlags) forEach(ctx context.Context, services []string, call func(
 		}
 		return errors.Join(failures...)
 	})
+}
+
+// withSuggestion adds the service that was probably meant to an error about an unknown one.
+func withSuggestion(ctx context.Context, client *tidemark.Client, service string, err error) error {
+	if status.Code(err) != codes.NotFound {
+		return err
+	}
+	pattern := service // A name without a tenant selects it in all of them.
+	tenant, name, hasTenant := strings.Cut(service, "/")
+	if hasTenant {
+		pattern = tenant + "/*"
+	}
+	page, _ := client.ListRecommendations(ctx, &tidemarkv1.ListRecommendationsRequest{Filter: &tidemarkv1.Filter{Services: []string{pattern}}})
+	var known []string
+	for _, r := range page.GetRecommendations() {
+		known = append(known, strings.TrimPrefix(r.GetService(), tenant+"/"))
+	}
+	switch nearest := yamlfile.Nearest(name, known); {
+	case !hasTenant && len(known) > 0 && known[0] != service:
+		nearest = yamlfile.OneOf(known[:min(len(known), 3)])
+		return fmt.Errorf("%s; did you mean %s?", printable(status.Convert(err).Message()), printable(nearest))
+	case hasTenant && nearest != "" && nearest != name:
+		return fmt.Errorf("%s; did you mean %s?", printable(status.Convert(err).Message()), printable(tenant+"/"+nearest))
+	default:
+		return err
+	}
 }
 
 func (f *clientFlags) newClient() (*tidemark.Client, error) {
@@ -64,7 +92,8 @@ func (f *clientFlags) newClient() (*tidemark.Client, error) {
 		return tidemark.FromConn(conn), nil
 	}
 	options := []grpc.DialOption{grpc.WithUserAgent("tidemark/" + version)}
-	if f.TLS || f.TLSCA != "" || f.TLSCert != "" || f.TLSKey != "" {
+	address, isHTTPS := f.address()
+	if isHTTPS || f.TLS || f.TLSCA != "" || f.TLSCert != "" || f.TLSKey != "" {
 		option, err := tidemark.WithTLSFiles(f.TLSCA, f.TLSCert, f.TLSKey)
 		if err != nil {
 			return nil, err
@@ -86,7 +115,16 @@ func (f *clientFlags) newClient() (*tidemark.Client, error) {
 	} else if f.Token != "" {
 		options = append(options, tidemark.WithToken(strings.TrimSpace(f.Token))) // Secrets often end in a newline
 	}
-	return tidemark.NewClient(f.Server, options...)
+	return tidemark.NewClient(address, options...)
+}
+
+// address returns the gRPC target of --server, which may be written as a URL.
+func (f *clientFlags) address() (address string, isHTTPS bool) {
+	u, err := url.Parse(f.Server)
+	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" {
+		return f.Server, false
+	}
+	return u.Host, u.Scheme == "https"
 }
 
 // explain makes the error of a call readable.
@@ -131,6 +169,8 @@ func explainConnection(message string) string {
 		return cause + ": set --tls-ca to the CA of the server's certificate"
 	case strings.Contains(cause, "does not look like a TLS handshake"):
 		return cause + ": the server does not use TLS"
+	case strings.Contains(cause, "looked like an HTTP/1.1 header"):
+		return "this is an HTTP port, such as that of the console: write the gRPC port, 8433 by default"
 	case strings.Contains(cause, "server preface") && !strings.Contains(cause, "tls:"):
 		return cause + ": it may need --tls"
 	default:

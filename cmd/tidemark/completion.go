@@ -120,10 +120,14 @@ func (c *completeCmd) complete(ctx context.Context, command *kong.Node, flag *ko
 func (c *completeCmd) services(ctx context.Context, prefix string) []string {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
+	pattern := prefix + "*"
+	if !strings.Contains(prefix, "/") { // Such a pattern would only be for what follows the tenant.
+		pattern += "/*"
+	}
 	var names []string
 	_ = c.withClient(ctx, func(client *tidemark.Client) error { // an error leaves nothing to offer
 		page, err := client.ListRecommendations(ctx, &tidemarkv1.ListRecommendationsRequest{
-			Filter: &tidemarkv1.Filter{Services: []string{prefix + "*"}}, PageSize: 100,
+			Filter: &tidemarkv1.Filter{Services: []string{pattern, prefix + "*"}}, PageSize: 1000,
 		})
 		for _, recommendation := range page.GetRecommendations() {
 			names = append(names, recommendation.GetService())

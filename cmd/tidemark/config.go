@@ -182,7 +182,7 @@ func (c *config) Resolve(_ *kong.Context, _ *kong.Path, flag *kong.Flag) (any, e
 		}
 	}
 	s := c.settings[flag.Name]
-	if s.value == nil || c.isForOtherCommand(flag, s.value) {
+	if s.value == nil || c.isForOtherCommand(flag, s.value) || flag.Tag.Get("env") == "-" { // Such a flag is only for the command line.
 		return nil, nil
 	}
 	var on yamlfile.Bool

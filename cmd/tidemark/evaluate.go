@@ -4,14 +4,11 @@ import (
 	"context"
 	"errors"
 	"io"
-	"strings"
 	"sync"
 	"time"
 
 	"github.com/tidemark-project/tidemark/clients/tidemark"
-	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
-	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
 // evaluateCmd evaluates services now.
@@ -32,6 +29,28 @@ func (c *evaluateCmd) Run(ctx context.Context, stdout io.Writer, notes notes) er
 		return rows.print(response.GetRecommendation())
 	})
 	return errors.Join(rows.flush(), err)
+}
+
+// enqueueCmd asks for evaluations.
+type enqueueCmd struct {
+	Services []string `arg:"" name:"service" placeholder:"TENANT/NAME" help:"Services, such as prod/orders-db."`
+	clientFlags
+}
+
+// Run prints what has become of each request.
+func (c *enqueueCmd) Run(ctx context.Context, stdout io.Writer) error {
+	return c.forEach(ctx, c.Services, func(client *tidemark.Client, service string) error {
+		response, err := client.Enqueue(ctx, &tidemarkv1.EnqueueRequest{Service: service})
+		if err != nil {
+			return err
+		}
+		outcome := "queued"
+		if response.GetOutcome() == tidemarkv1.EnqueueOutcome_ENQUEUE_OUTCOME_MERGED {
+			outcome = "already queued"
+		}
+		printLine(stdout, "%s: %s", service, outcome)
+		return nil
+	})
 }
 
 // evaluate calls Evaluate, which waits out an outage of ClickHouse. If that takes a while, it prints the server's problems.
@@ -57,88 +76,4 @@ func evaluate(
 		}
 	})
 	return client.Evaluate(ctx, request)
-}
-
-// explainCmd shows how recommendations were computed.
-type explainCmd struct {
-	Services []string `arg:"" name:"service" placeholder:"TENANT/NAME" help:"Services, such as prod/orders-db."`
-	Output   string   `short:"o" default:"text" enum:"text,json,yaml" help:"Output format: ${enum}."`
-	clientFlags
-}
-
-// Run evaluates the services without publishing the answers, and prints the steps.
-func (c *explainCmd) Run(ctx context.Context, stdout io.Writer, notes notes) error {
-	return c.forEach(ctx, c.Services, func(client *tidemark.Client, service string) error {
-		response, err := evaluate(ctx, client, notes, &tidemarkv1.EvaluateRequest{Service: service, Preview: true})
-		if err != nil {
-			return err
-		}
-		if c.Output != "text" {
-			return printEncoded(stdout, c.Output, response)
-		}
-		return printExplanation(stdout, response)
-	})
-}
-
-func printExplanation(out io.Writer, response *tidemarkv1.EvaluateResponse) error {
-	r := response.GetRecommendation()
-	sizes := table{}
-	sizes.add("", "CPU", "MEMORY", "REPLICAS")
-	for _, row := range []struct {
-		name string
-		size *tidemarkv1.Size
-	}{
-		{"current", r.GetCurrent()}, {"needed", r.GetNeed()}, {"recommended", r.GetRecommended()}, {"target (to apply now)", r.GetTarget()},
-	} {
-		cells := []string{"  " + row.name}
-		for _, resource := range size.Resources {
-			cells = append(cells, formatAmount(resource, sizeOf(row.size).Get(resource)))
-		}
-		sizes.add(cells...)
-	}
-	if r.GetCurrentLimits() != nil {
-		sizes.add("  current limits", formatLimit(size.CPU, r.GetCurrentLimits()), formatLimit(size.Memory, r.GetCurrentLimits()))
-		sizes.add("  target limits", formatLimit(size.CPU, r.GetTargetLimits()), formatLimit(size.Memory, r.GetTargetLimits()))
-	}
-
-	printLine(out, "%s  %s, policy %s", r.GetService(), enumName(r.GetState(), statePrefix), r.GetPolicy())
-	if w := r.GetWorkload(); w != nil {
-		printLine(out, "  container %s of %s", w.GetContainer(), model.DescribeWorkload(w))
-	}
-	if err := sizes.flush(out); err != nil {
-		return err
-	}
-	if err := printGroups(out, r.GetGroups()); err != nil {
-		return err
-	}
-	var steps strings.Builder
-	for _, step := range response.GetSteps() {
-		printLine(&steps, "  %s: %s", step.GetName(), step.GetText())
-	}
-	for _, reason := range r.GetReasons() {
-		if !strings.Contains(steps.String(), printable(reason.GetMessage())) { // else a step has said so
-			printLine(&steps, "  %s: %s", reason.GetCode(), reason.GetMessage())
-		}
-	}
-	_, err := io.WriteString(out, steps.String())
-	return err
-}
-
-func printGroups(out io.Writer, groups []*tidemarkv1.Group) error {
-	rows := table{}
-	for i, g := range groups {
-		if i == 0 {
-			rows.add("  GROUP", "CURRENT", "RECOMMENDED", "TARGET", "STORAGE", "CHANGED")
-		}
-		cells := []string{"  " + g.GetName()}
-		for _, s := range []*tidemarkv1.Size{g.GetCurrent(), g.GetRecommended(), g.GetTarget()} {
-			if s.GetReplicas() == 0 {
-				cells = append(cells, "none")
-			} else {
-				cells = append(cells, formatSize(s))
-			}
-		}
-		rows.add(append(cells, formatAmount(size.Memory, g.GetStorageBytes()), age(g.GetChangeTime()))...)
-	}
-	return rows.flush(out)
 }

@@ -25,12 +25,15 @@ var version = "unknown"
 
 // cli is the command line.
 type cli struct {
+	Scan     scanCmd     `cmd:"" group:"ask" help:"Read a Prometheus once, and print what to resize. It needs no server."`
+	Export   exportCmd   `cmd:"" group:"ask" help:"Print the recommended sizes as Kustomize patches or Helm values."`
 	Get      getCmd      `cmd:"" group:"ask" help:"Show the recommendations for services."`
 	List     listCmd     `cmd:"" group:"ask" help:"List recommendations."`
 	Watch    watchCmd    `cmd:"" group:"ask" help:"Show recommendations as they change."`
 	Explain  explainCmd  `cmd:"" group:"ask" help:"Explain how the recommendation for a service was computed."`
 	Savings  savingsCmd  `cmd:"" group:"ask" help:"Compare current sizes with peak usage and recommended sizes."`
 	Evaluate evaluateCmd `cmd:"" group:"ask" help:"Evaluate services now and show the new recommendations."`
+	Enqueue  enqueueCmd  `cmd:"" group:"ask" help:"Ask for an evaluation of services, without waiting for it."`
 	Report   reportCmd   `cmd:"" group:"ask" help:"Report whether recommendations were applied."`
 	Delete   deleteCmd   `cmd:"" group:"ask" help:"Delete services that no longer exist."`
 	Discard  discardCmd  `cmd:"" group:"ask" help:"Discard the OOM kills and other signals that a faulty source has reported."`

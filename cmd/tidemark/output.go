@@ -135,11 +135,7 @@ func printEncoded(out io.Writer, format string, message proto.Message) error {
 		return err
 	}
 	if format == "yaml" {
-		encoded = unsafeInYAML.ReplaceAllFunc(encoded, func(char []byte) []byte { return fmt.Appendf(nil, `\u%04x`, bytes.Runes(char)[0]) })
-		document, err := yaml.JSONToYAML(encoded)
-		if err == nil {
-			document, err = printableYAML(document)
-		}
+		document, err := toYAML(encoded)
 		if err != nil {
 			return err
 		}
@@ -152,6 +148,16 @@ func printEncoded(out io.Writer, format string, message proto.Message) error {
 	}
 	_, err = fmt.Fprintln(jsonWriter{out}, line.String())
 	return err
+}
+
+// toYAML converts JSON, with its keys sorted.
+func toYAML(encoded []byte) ([]byte, error) {
+	encoded = unsafeInYAML.ReplaceAllFunc(encoded, func(char []byte) []byte { return fmt.Appendf(nil, `\u%04x`, bytes.Runes(char)[0]) })
+	document, err := yaml.JSONToYAML(encoded)
+	if err != nil {
+		return nil, err
+	}
+	return printableYAML(document)
 }
 
 // isHidden reports whether a terminal would obey or hide a character of JSON or YAML. Their line breaks are part of the syntax.

@@ -3,11 +3,10 @@ package main
 import (
 	"fmt"
 	"io"
-	"os"
 	"strings"
 
 	"github.com/tidemark-project/tidemark/internal/input/yamlfile"
-	"github.com/tidemark-project/tidemark/internal/tidbimport"
+	"github.com/tidemark-project/tidemark/internal/policyimport"
 	"github.com/tidemark-project/tidemark/recommender/policy"
 )
 
@@ -17,7 +16,7 @@ type policyCmd struct {
 	Explain policyExplainCmd `cmd:"" help:"Show the policy of a service, and where each value comes from."`
 	Init    policyInitCmd    `cmd:"" help:"Print an example policy file that explains every field."`
 	Diff    policyDiffCmd    `cmd:"" help:"Show how a new policy file would change the fleet."`
-	Import  policyImportCmd  `cmd:"" help:"Print the policies that replace TidbClusterAutoScaler manifests."`
+	Import  policyImportCmd  `cmd:"" help:"Print the policies that replace VerticalPodAutoscalers or TidbClusterAutoScalers."`
 }
 
 // policyCheckCmd checks files.
@@ -120,6 +119,14 @@ func (*policyInitCmd) Run(stdout io.Writer) error {
 	return err
 }
 
+// readInput reads a YAML file, or standard input for the name -.
+func readInput(file string) ([]byte, error) {
+	if file == "-" {
+		file = "/dev/stdin"
+	}
+	return yamlfile.ReadFile(file)
+}
+
 // policyImportCmd converts the manifests of another autoscaler.
 type policyImportCmd struct {
 	Files     []string `arg:"" name:"file" help:"Manifests in YAML or JSON, or - for standard input."`
@@ -128,13 +135,9 @@ type policyImportCmd struct {
 
 // Run prints a policy file, and notes what else has to be set up.
 func (c *policyImportCmd) Run(stdout io.Writer, notes notes) error {
-	importer := tidbimport.Importer{Namespace: c.Namespace}
+	importer := policyimport.Importer{Namespace: c.Namespace}
 	for _, file := range c.Files {
-		read := yamlfile.ReadFile
-		if file == "-" {
-			read = func(string) ([]byte, error) { return io.ReadAll(os.Stdin) }
-		}
-		data, err := read(file)
+		data, err := readInput(file)
 		if err != nil {
 			return err
 		}

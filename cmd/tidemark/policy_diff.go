@@ -3,8 +3,10 @@ package main
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -20,38 +22,38 @@ import (
 
 // policyDiffCmd compares what services get under two policy files.
 type policyDiffCmd struct {
-	File       string            `arg:"" help:"New policy file."`
+	File       string            `arg:"" help:"New policy file, or - for standard input."`
 	Policy     string            `placeholder:"FILE" help:"Policy file to compare with. By default the server's policy, or the built-in one if no server provides it."`
 	Output     string            `short:"o" default:"table" enum:"table,json" help:"Output format: table, or json with every service that changes."`
 	ClickHouse clickhouse.Config `embed:"" group:"ClickHouse"`
 	clientFlags
 }
 
+// Help implements kong.HelpProvider.
+func (*policyDiffCmd) Help() string {
+	return `The server makes the comparison. This command reads ClickHouse itself only if the flags name one, or if no server can.`
+}
+
 // Run reads the history of all services that get another policy, and decides for each under both files.
 func (c *policyDiffCmd) Run(ctx context.Context, stdout io.Writer, notes notes) error {
-	after, err := policy.Load(c.File)
+	after, err := readPolicyFile(c.File)
 	if err != nil {
 		return err
 	}
-	before, baseline, err := c.baseline(ctx, notes)
+	before, err := c.baseline(ctx, notes)
 	if err != nil {
 		return err
 	}
-	db, err := clickhouse.Open(c.ClickHouse)
-	if err != nil {
-		return err
-	}
-	defer db.Close()
-	progress := newProgressBar(-1)
-	diff, err := whatif.Compare(ctx, db, before, after, func(batch, total int) {
-		progress.ChangeMax(total)
-		_ = progress.Add(batch)
+	bar := newProgressBar(-1)
+	diff, err := c.compare(ctx, before, after, func(batch, total int) {
+		bar.ChangeMax(total)
+		_ = bar.Add(batch)
 	})
-	progress.Close()
+	bar.Close()
 	if err != nil {
 		return err
 	}
-	diff.Baseline = baseline
+	diff.Baseline = before.name
 	if c.Output == "json" {
 		return json.NewEncoder(jsonWriter{stdout}).Encode(diff)
 	}
@@ -59,29 +61,68 @@ func (c *policyDiffCmd) Run(ctx context.Context, stdout io.Writer, notes notes) 
 	if c.Policy != "" {
 		heading = notes.stderr // scripts that name both files rely on the output
 	}
-	printLine(heading, "Comparing %s with %s.", c.File, baseline)
+	printLine(heading, "Comparing %s with %s.", c.File, before.name)
 	return printDiff(stdout, diff)
 }
 
-// baseline returns the policies to compare with, and says which they are.
-func (c *policyDiffCmd) baseline(ctx context.Context, notes notes) (*policy.Set, string, error) {
+// policyFile is a valid policy file. The built-in policy has no content.
+type policyFile struct {
+	*policy.Set
+	name    string
+	content []byte
+}
+
+func readPolicyFile(name string) (policyFile, error) {
+	content, err := readInput(name)
+	if err != nil {
+		return policyFile{}, err
+	}
+	set, err := policy.Parse(name, content)
+	return policyFile{set, name, content}, err
+}
+
+// compare asks the server, or else reads ClickHouse.
+func (c *policyDiffCmd) compare(ctx context.Context, before, after policyFile, progress func(batch, total int)) (diff *whatif.Diff, err error) {
+	var fromServer error
+	if slices.Equal(c.ClickHouse.Addr, []string{"localhost:9000"}) && c.ClickHouse.Database == "tidemark" {
+		request := &tidemarkv1.DiffPolicyRequest{PolicyFile: after.content, BaselineFile: append([]byte{}, before.content...)}
+		fromServer = c.withClient(ctx, func(client *tidemark.Client) (err error) {
+			diff, err = whatif.Ask(ctx, client, request, progress)
+			return err
+		})
+		if fromServer == nil || ctx.Err() != nil {
+			return diff, fromServer
+		}
+	}
+	db, err := clickhouse.Open(c.ClickHouse)
+	if err == nil {
+		defer db.Close()
+		diff, err = whatif.Compare(ctx, db, before.Set, after.Set, progress)
+	}
+	if err != nil {
+		return nil, errors.Join(fromServer, err)
+	}
+	return diff, nil
+}
+
+// baseline returns the policies to compare with.
+func (c *policyDiffCmd) baseline(ctx context.Context, notes notes) (policyFile, error) {
 	if c.Policy != "" {
-		set, err := policy.Load(c.Policy)
-		return set, c.Policy, err
+		return readPolicyFile(c.Policy)
 	}
 	content, err := c.serverPolicy(ctx)
 	switch {
 	case ctx.Err() != nil:
-		return nil, "", ctx.Err()
+		return policyFile{}, ctx.Err()
 	case err != nil:
 		notes.printf("warning: cannot read the server's policy: %v. To compare with a file, use --policy.", err)
-		return policy.Default(), "the built-in policy, which may not be the one in force", nil
+		return policyFile{Set: policy.Default(), name: "the built-in policy, which may not be the one in force"}, nil
 	case len(content) == 0:
-		return policy.Default(), "the built-in policy, which the server at " + c.Server + " uses", nil
+		return policyFile{Set: policy.Default(), name: "the built-in policy, which the server at " + c.Server + " uses"}, nil
 	}
 	name := "the policy of the server at " + c.Server
 	set, err := policy.Parse(name, content)
-	return set, name, err
+	return policyFile{set, name, content}, err
 }
 
 func (c *policyDiffCmd) serverPolicy(ctx context.Context) (content []byte, err error) {

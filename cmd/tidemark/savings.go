@@ -36,7 +36,7 @@ func (c *savingsCmd) Run(ctx context.Context, command *kong.Context, stdout io.W
 	if c.Limit < 0 {
 		return fmt.Errorf("--limit %d is negative: write how many services to show", c.Limit)
 	}
-	request := &tidemarkv1.GetSavingsRequest{Filter: c.filter(), PageSize: c.Limit}
+	request := &tidemarkv1.GetSavingsRequest{Filter: c.reportFilter(), PageSize: c.Limit}
 	columns := savingsColumns
 	if c.For > 0 {
 		if days := time.Duration(c.For).Hours() / 24; days < 1 || days > 90 {
@@ -53,7 +53,7 @@ func (c *savingsCmd) Run(ctx context.Context, command *kong.Context, stdout io.W
 		if err != nil {
 			return err
 		}
-		rows := newPrinter(stdout, outputFlags{c.Output}, columns, nil)
+		rows := newPrinter(stdout, outputFlags{c.Output}, columns, wideSavingsColumns)
 		if rows.isEncoded() {
 			return printEncoded(stdout, c.Output, response)
 		}
@@ -102,7 +102,7 @@ func (c *savingsCmd) printCSV(ctx context.Context, client tidemarkv1.FleetServic
 		currency string
 		covered  time.Duration
 	)
-	request := &tidemarkv1.SearchServicesRequest{Filter: c.filter(), Period: durationpb.New(cmp.Or(time.Duration(c.For), recommender.Window))}
+	request := &tidemarkv1.SearchServicesRequest{Filter: c.reportFilter(), Period: durationpb.New(cmp.Or(time.Duration(c.For), recommender.Window))}
 	for page, err := range fleetcsv.Pages(ctx, client, request) {
 		if err != nil {
 			return err
@@ -135,14 +135,19 @@ func scaleResources(r *tidemarkv1.Resources, factor float64) *tidemarkv1.Resourc
 var savingsColumns = []column[*tidemarkv1.ServiceSavings]{
 	{"SERVICE", (*tidemarkv1.ServiceSavings).GetService},
 	{"CPU", savingsChange(size.CPU)},
-	{"PEAK", savingsPeak(size.CPU)},
+	{"PEAK CPU", savingsPeak(size.CPU)},
 	{"MEMORY", savingsChange(size.Memory)},
-	{"PEAK", savingsPeak(size.Memory)},
+	{"PEAK MEMORY", savingsPeak(size.Memory)},
 	{"REPLICAS", savingsChange(size.Replicas)},
-	{"ALL REPLICAS", func(s *tidemarkv1.ServiceSavings) string {
-		current, recommended := savings.Sizes(s)
-		return formatResources("%+.1f cores, %+.1f GiB", savings.Saved(recommended, current).ToAPI())
+	{"TOTAL CHANGE", func(s *tidemarkv1.ServiceSavings) string { return formatTotalChange(s) }},
+}
+
+var wideSavingsColumns = []column[*tidemarkv1.ServiceSavings]{
+	{"LIMITS", func(s *tidemarkv1.ServiceSavings) string {
+		return formatLimitChanges(s.GetCurrentLimits(), s.GetRecommendedLimits())
 	}},
+	{"STATE", func(s *tidemarkv1.ServiceSavings) string { return enumName(s.GetState(), statePrefix) }},
+	{"POLICY", func(s *tidemarkv1.ServiceSavings) string { return orDash(s.GetPolicy()) }},
 }
 
 var pastColumns = []column[*tidemarkv1.ServiceSavings]{
@@ -158,9 +163,7 @@ var pastColumns = []column[*tidemarkv1.ServiceSavings]{
 
 // savingsChange shows what a service has of a resource, and what it should have if that differs: "4→2".
 func savingsChange(resource size.Resource) func(*tidemarkv1.ServiceSavings) string {
-	return func(s *tidemarkv1.ServiceSavings) string {
-		return formatChange(&tidemarkv1.Recommendation{Current: s.GetCurrent(), Target: s.GetRecommended()}, resource)
-	}
+	return func(s *tidemarkv1.ServiceSavings) string { return formatEstimate(s, resource) }
 }
 
 func savingsPeak(resource size.Resource) func(*tidemarkv1.ServiceSavings) string {
@@ -201,7 +204,13 @@ func printTotal(stdout io.Writer, total *tidemarkv1.TotalSavings) error {
 		}
 		rows.add(row.name, formatTotal(row.current), formatTotal(row.peak), formatTotal(row.recommended), change)
 	}
-	return rows.flush(stdout)
+	if err := rows.flush(stdout); err != nil {
+		return err
+	}
+	if provisional := total.GetProvisional(); provisional != nil {
+		printLine(stdout, "%s With them, the total would be %s cores and %s GiB.", provisionalNote, formatTotal(provisional.GetCpuCores()), formatTotal(provisional.GetMemoryGib()))
+	}
+	return nil
 }
 
 // formatTotal prints cores or GiB, with decimals where they matter.

@@ -15,6 +15,7 @@ import (
 	"github.com/tidemark-project/tidemark/clients/monitor"
 	"github.com/tidemark-project/tidemark/clients/tidemark"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/sources/prometheus"
 )
 
@@ -41,6 +42,9 @@ func showProgress(out io.Writer) func(read, all time.Duration) {
 		}
 		bar.ChangeMax64(int64(all))
 		_ = bar.Set64(int64(read))
+		if all-read <= 2*recommender.SlotLength { // The rest is read as samples.
+			_ = bar.Finish()
+		}
 	}
 }
 

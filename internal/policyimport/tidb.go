@@ -1,15 +1,10 @@
-// Package tidbimport turns the manifests of the TiDB operator's TidbClusterAutoScaler, which was last in its release 1.6.1, into
-// policies with groups.
-package tidbimport
+package policyimport
 
 import (
-	"bufio"
-	"bytes"
 	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"maps"
 	"math"
 	"net"
@@ -19,26 +14,14 @@ import (
 	"strconv"
 	"strings"
 
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/apimachinery/pkg/util/validation"
-	kubeyaml "k8s.io/apimachinery/pkg/util/yaml"
 	strictjson "sigs.k8s.io/json"
-	"sigs.k8s.io/yaml"
 
-	"github.com/tidemark-project/tidemark/internal/input/textfile"
-	"github.com/tidemark-project/tidemark/recommender/policy"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-const kind = "TidbClusterAutoScaler"
-
-type manifest struct {
-	Kind     string            `json:"kind"`
-	Metadata metav1.ObjectMeta `json:"metadata"`
-	Spec     json.RawMessage   `json:"spec"`
-	Items    []manifest        `json:"items"` // of a list, as kubectl prints one
-}
+// This file imports the TiDB operator's TidbClusterAutoScaler, which was last in its release 1.6.1, as policies with groups.
 
 type spec struct {
 	Cluster struct {
@@ -81,53 +64,7 @@ type template struct {
 	Count   *int32          `json:"count"`
 }
 
-// Importer collects the policies of several manifests.
-type Importer struct {
-	Namespace string   // of manifests that name none
-	Notes     []string // what a person has to do or know besides
-
-	policies strings.Builder
-	services []string
-}
-
-// Add imports the autoscalers among the documents of a file. It skips other kinds.
-func (i *Importer) Add(data []byte) error {
-	documents := kubeyaml.NewYAMLReader(bufio.NewReader(textfile.Decode(bytes.NewReader(data))))
-	for number := 1; ; number++ {
-		document, err := documents.Read()
-		if errors.Is(err, io.EOF) {
-			return nil
-		}
-		if err == nil {
-			err = i.addDocument(document)
-		}
-		if err != nil {
-			return fmt.Errorf("document %d: %w", number, err)
-		}
-	}
-}
-
-func (i *Importer) addDocument(document []byte) error {
-	encoded, err := yaml.YAMLToJSONStrict(document)
-	if err != nil {
-		return err
-	}
-	var top manifest
-	if err := strictjson.UnmarshalCaseSensitivePreserveInts(encoded, &top); err != nil {
-		return fmt.Errorf("it is not a Kubernetes manifest: %w", err)
-	}
-	for _, m := range append(top.Items, top) {
-		if m.Kind != kind {
-			continue
-		}
-		if err := i.addManifest(m); err != nil {
-			return fmt.Errorf("%s %.80q: %w", kind, m.Metadata.Name, err)
-		}
-	}
-	return nil
-}
-
-func (i *Importer) addManifest(m manifest) error {
+func (i *Importer) addTiDB(m manifest) error {
 	var s spec
 	if len(m.Spec) == 0 {
 		return errors.New("it has no spec")
@@ -279,16 +216,4 @@ func groupName(original string, taken []string) string {
 		name = fmt.Sprintf("%s-%d", stem, number)
 	}
 	return name
-}
-
-// PolicyFile returns a valid policy file with all that was added.
-func (i *Importer) PolicyFile() (string, error) {
-	if len(i.services) == 0 {
-		return "", errors.New("there is no " + kind + ": pass the output of kubectl get tidbclusterautoscalers --all-namespaces -o yaml")
-	}
-	text := "policies:\n" + i.policies.String()
-	if _, err := policy.Parse("imported policies", []byte(text)); err != nil {
-		return "", err
-	}
-	return text, nil
 }

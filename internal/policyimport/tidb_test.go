@@ -1,4 +1,4 @@
-package tidbimport_test
+package policyimport_test
 
 import (
 	"strings"
@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/tidemark-project/tidemark/internal/tidbimport"
+	"github.com/tidemark-project/tidemark/internal/policyimport"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/external"
 	"github.com/tidemark-project/tidemark/recommender/policy"
@@ -41,7 +41,7 @@ spec:
 `
 
 func convert(text string) (*policy.Set, []string, error) {
-	importer := tidbimport.Importer{Namespace: "test"}
+	importer := policyimport.Importer{Namespace: "test"}
 	if err := importer.Add([]byte(text)); err != nil {
 		return nil, nil, err
 	}
@@ -100,7 +100,7 @@ func TestErrorsNameTheField(t *testing.T) {
 func FuzzImportedPoliciesHaveGroups(f *testing.F) {
 	f.Add(manifests)
 	f.Fuzz(func(t *testing.T, text string) {
-		importer := tidbimport.Importer{Namespace: "test"}
+		importer := policyimport.Importer{Namespace: "test"}
 		if importer.Add([]byte(text)) != nil {
 			return
 		}

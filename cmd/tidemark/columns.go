@@ -1,0 +1,231 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/reason"
+	"github.com/tidemark-project/tidemark/internal/report/savings"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+// This file formats recommendations for tables.
+
+const statePrefix = "RECOMMENDATION_STATE_"
+
+var recommendationColumns = []column[*tidemarkv1.Recommendation]{
+	{"SERVICE", (*tidemarkv1.Recommendation).GetService},
+	{"CPU", func(r *tidemarkv1.Recommendation) string { return formatChangeOrHeld(r, size.CPU) }},
+	{"MEMORY", func(r *tidemarkv1.Recommendation) string { return formatChangeOrHeld(r, size.Memory) }},
+	{"REPLICAS", func(r *tidemarkv1.Recommendation) string {
+		return formatChangeOrHeld(r, size.Replicas) + formatGroups(r)
+	}},
+	{"STATE", func(r *tidemarkv1.Recommendation) string {
+		if r.GetState() == tidemarkv1.RecommendationState_RECOMMENDATION_STATE_UNSPECIFIED {
+			return "GONE"
+		}
+		return enumName(r.GetState(), statePrefix)
+	}},
+	{"EVALUATED", func(r *tidemarkv1.Recommendation) string { return age(r.GetEvaluateTime()) }},
+	{"REASONS", reasonCodes},
+}
+
+var wideRecommendationColumns = []column[*tidemarkv1.Recommendation]{
+	{"NEED", func(r *tidemarkv1.Recommendation) string { return formatSize(r.GetNeed()) }},
+	{"RECOMMENDED", func(r *tidemarkv1.Recommendation) string { return formatSize(r.GetRecommended()) }},
+	{"POLICY", func(r *tidemarkv1.Recommendation) string { return orDash(r.GetPolicy()) }},
+	{"REVISION", func(r *tidemarkv1.Recommendation) string { return strconv.FormatInt(r.GetRevision(), 10) }},
+	{"REPORTED", func(r *tidemarkv1.Recommendation) string {
+		return enumName(r.GetScalingReport().GetOutcome(), outcomePrefix)
+	}},
+	{"LABELS", func(r *tidemarkv1.Recommendation) string {
+		labels := make([]string, 0, len(r.GetLabels()))
+		for _, name := range slices.Sorted(maps.Keys(r.GetLabels())) {
+			labels = append(labels, name+"="+r.GetLabels()[name])
+		}
+		return orDash(strings.Join(labels, ","))
+	}},
+	{"LIMITS", func(r *tidemarkv1.Recommendation) string {
+		return formatLimitChanges(r.GetCurrentLimits(), r.GetTargetLimits())
+	}},
+	{"CONTAINER", func(r *tidemarkv1.Recommendation) string { return orDash(r.GetWorkload().GetContainer()) }},
+	{"RECOMMENDED-LIMITS", func(r *tidemarkv1.Recommendation) string {
+		return formatLimitChanges(r.GetRecommendedLimits(), r.GetRecommendedLimits())
+	}},
+}
+
+func reasonCodes(r *tidemarkv1.Recommendation) string {
+	var codes []string
+	for _, why := range model.Reasons(r) {
+		code := why.GetCode()
+		if code == reason.Constrained {
+			code += "(" + model.Constraint(r) + ")"
+		}
+		if !slices.Contains(codes, code) { // CPU and memory often have the same
+			codes = append(codes, code)
+		}
+	}
+	return orDash(strings.Join(codes, ","))
+}
+
+// formatChange formats the current amount of a resource, and the target if that differs: "2→4".
+func formatChange(r *tidemarkv1.Recommendation, resource size.Resource) string {
+	current, target := sizeOf(r.GetCurrent()).Get(resource), sizeOf(r.GetTarget()).Get(resource)
+	if resource == size.Replicas && current == 0 && r.GetCurrent() != nil { // it is asleep
+		return "0"
+	}
+	if target == 0 || target == current {
+		return formatAmount(resource, current)
+	}
+	return formatAmount(resource, current) + "→" + formatAmount(resource, target)
+}
+
+// formatChangeOrHeld is like formatChange. Without a target, it shows in parentheses what is held back, "4→(2)", or provisional, "4→(~2)".
+func formatChangeOrHeld(r *tidemarkv1.Recommendation, resource size.Resource) string {
+	text := formatChange(r, resource)
+	if held := heldAmount(r, resource); held != "" {
+		text += "→(" + held + ")"
+	}
+	return text
+}
+
+func heldAmount(r *tidemarkv1.Recommendation, resource size.Resource) string {
+	current := sizeOf(r.GetCurrent()).Get(resource)
+	differs := func(s *tidemarkv1.Size) bool { return cmp.Or(sizeOf(s).Get(resource), current) != current }
+	switch {
+	case differs(r.GetTarget()):
+		return ""
+	case differs(r.GetRecommended()):
+		return formatAmount(resource, sizeOf(r.GetRecommended()).Get(resource))
+	case differs(r.GetProvisional()):
+		return "~" + formatAmount(resource, sizeOf(r.GetProvisional()).Get(resource))
+	default:
+		return ""
+	}
+}
+
+const provisionalNote = "Sizes with ~ are provisional: the service is too new to be scaled down."
+
+// legend remembers which marks a table has, to explain them below it.
+type legend struct{ held, provisional bool }
+
+func (l *legend) add(r *tidemarkv1.Recommendation) {
+	for _, resource := range size.Resources {
+		amount := heldAmount(r, resource)
+		l.held, l.provisional = l.held || amount != "", l.provisional || strings.HasPrefix(amount, "~")
+	}
+}
+
+func (l *legend) print(notes notes) {
+	if l.held {
+		notes.printf("Sizes in parentheses are recommended, but held back.")
+	}
+	if l.provisional {
+		notes.printf(provisionalNote)
+	}
+}
+
+// formatEstimate formats the current amount of a resource, and the recommended or provisional one if that differs: "4→2", "4→~2".
+func formatEstimate(s savings.Sized, resource size.Resource) string {
+	r := &tidemarkv1.Recommendation{Current: s.GetCurrent(), Recommended: s.GetRecommended(), Provisional: s.GetProvisional()}
+	if amount := heldAmount(r, resource); amount != "" {
+		return formatChange(r, resource) + "→" + amount
+	}
+	return formatChange(r, resource)
+}
+
+// formatTotalChange formats what all replicas of a service would get more or less: "-1.5 cores, +56Mi".
+func formatTotalChange(s savings.Sized) string {
+	saved := savings.Saved(savings.Estimate(s))
+	sign := func(saved float64) string {
+		if saved > 0 {
+			return "-"
+		}
+		return "+"
+	}
+	var parts []string
+	if saved.CPUMillis != 0 {
+		parts = append(parts, sign(saved.CPUMillis)+recommender.Amount(size.CPU, int64(math.Abs(saved.CPUMillis))))
+	}
+	if saved.MemoryBytes != 0 {
+		parts = append(parts, sign(saved.MemoryBytes)+formatAmount(size.Memory, int64(math.Abs(saved.MemoryBytes))))
+	}
+	return orDash(strings.Join(parts, ", "))
+}
+
+// formatGroups formats the groups that have or get replicas, to follow those of the base: "+small:3+large:0→1".
+func formatGroups(r *tidemarkv1.Recommendation) (text string) {
+	for _, g := range r.GetGroups() {
+		switch has, gets := g.GetCurrent().GetReplicas(), g.GetTarget().GetReplicas(); {
+		case has != gets:
+			text += fmt.Sprintf("+%s:%d→%d", g.GetName(), has, gets)
+		case has > 0:
+			text += fmt.Sprintf("+%s:%d", g.GetName(), has)
+		}
+	}
+	return text
+}
+
+// formatLimitChanges is like formatChange, for the limits of CPU and memory: "2/4Gi→5Gi".
+func formatLimitChanges(from, to *tidemarkv1.Limits) string {
+	var texts []string
+	for _, resource := range []size.Resource{size.CPU, size.Memory} {
+		text := formatLimit(resource, from)
+		if after := formatLimit(resource, to); after != text && to != nil {
+			text += "→" + after
+		}
+		texts = append(texts, text)
+	}
+	return strings.Join(texts, "/")
+}
+
+// formatLimit prints a limit, "none" if there is none, or a dash if that is not known.
+func formatLimit(resource size.Resource, limits *tidemarkv1.Limits) string {
+	amount := model.LimitsFromAPI(limits).Get(resource)
+	if limits != nil && amount == 0 {
+		return "none"
+	}
+	return formatAmount(resource, amount)
+}
+
+// formatAmount prints an amount for people: memory has at most two decimals, as in "6.5Gi".
+func formatAmount(resource size.Resource, amount int64) string {
+	switch {
+	case amount == 0: // not known
+		return "-"
+	case resource == size.Memory && amount >= 1<<30:
+		return strconv.FormatFloat(math.Round(100*float64(amount)/(1<<30))/100, 'f', -1, 64) + "Gi"
+	case resource == size.Memory && amount >= 1<<20:
+		return strconv.FormatFloat(math.Round(float64(amount)/(1<<20)), 'f', -1, 64) + "Mi"
+	default:
+		return resource.Format(amount)
+	}
+}
+
+// formatSize prints a size in one word: "1500m/6Gi/3".
+func formatSize(s *tidemarkv1.Size) string {
+	amounts := make([]string, len(size.Resources))
+	for i, resource := range size.Resources {
+		amounts[i] = formatAmount(resource, sizeOf(s).Get(resource))
+	}
+	return strings.Join(amounts, "/")
+}
+
+func sizeOf(s *tidemarkv1.Size) size.Size {
+	return size.Size{CPUMillis: int64(s.GetCpuMillis()), MemoryBytes: s.GetMemoryBytes(), Replicas: int64(s.GetReplicas())}
+}
+
+func orDash(text string) string {
+	if text == "" {
+		return "-"
+	}
+	return text
+}

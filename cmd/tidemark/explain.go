@@ -1,0 +1,134 @@
+package main
+
+import (
+	"context"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/tidemark-project/tidemark/clients/tidemark"
+	"github.com/tidemark-project/tidemark/internal/model"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+// explainCmd shows how recommendations were computed.
+type explainCmd struct {
+	Services []string `arg:"" name:"service" placeholder:"TENANT/NAME" help:"Services, such as prod/orders-db."`
+	Output   string   `short:"o" default:"text" enum:"text,json,yaml" help:"Output format: ${enum}."`
+	clientFlags
+}
+
+// Run evaluates the services without publishing the answers, and prints the steps.
+func (c *explainCmd) Run(ctx context.Context, stdout io.Writer, notes notes) error {
+	return c.forEach(ctx, c.Services, func(client *tidemark.Client, service string) error {
+		response, err := evaluate(ctx, client, notes, &tidemarkv1.EvaluateRequest{Service: service, Preview: true})
+		if err != nil {
+			return err
+		}
+		if c.Output != "text" {
+			return printEncoded(stdout, c.Output, response)
+		}
+		return printExplanation(stdout, response)
+	})
+}
+
+func printExplanation(out io.Writer, response *tidemarkv1.EvaluateResponse) error {
+	r := response.GetRecommendation()
+	sizes := table{}
+	sizes.add("", "CPU", "MEMORY", "REPLICAS")
+	for _, row := range []struct {
+		name string
+		size *tidemarkv1.Size
+	}{
+		{"current", r.GetCurrent()},
+		{"needed", r.GetNeed()},
+		{"recommended", r.GetRecommended()},
+		{"provisional (too new to apply)", r.GetProvisional()},
+		{"target (to apply now)", r.GetTarget()},
+	} {
+		if row.size == nil {
+			continue
+		}
+		cells := []string{"  " + row.name}
+		for _, resource := range size.Resources {
+			cells = append(cells, formatAmount(resource, sizeOf(row.size).Get(resource)))
+		}
+		sizes.add(cells...)
+	}
+	if r.GetCurrentLimits() != nil {
+		sizes.add("  current limits", formatLimit(size.CPU, r.GetCurrentLimits()), formatLimit(size.Memory, r.GetCurrentLimits()))
+		sizes.add("  recommended limits", formatLimit(size.CPU, r.GetRecommendedLimits()), formatLimit(size.Memory, r.GetRecommendedLimits()))
+		sizes.add("  target limits", formatLimit(size.CPU, r.GetTargetLimits()), formatLimit(size.Memory, r.GetTargetLimits()))
+	}
+
+	printLine(out, "%s  %s, policy %s", r.GetService(), enumName(r.GetState(), statePrefix), r.GetPolicy())
+	if w := r.GetWorkload(); w != nil {
+		printLine(out, "  container %s of %s", w.GetContainer(), model.DescribeWorkload(w))
+	}
+	if err := sizes.flush(out); err != nil {
+		return err
+	}
+	if err := printGroups(out, r.GetGroups()); err != nil {
+		return err
+	}
+	var steps table
+	var others []*tidemarkv1.Step
+	for _, step := range response.GetSteps() {
+		i := slices.IndexFunc(size.Resources[:], func(r size.Resource) bool { return r.String() == step.GetName() })
+		if i < 0 || len(step.GetLines()) == 0 {
+			others = append(others, step)
+		} else {
+			addLines(&steps, size.Resources[i], step.GetLines())
+		}
+	}
+	if err := steps.flush(out); err != nil {
+		return err
+	}
+	for _, step := range others {
+		printLine(out, "  %s: %s", step.GetName(), step.GetText())
+	}
+	for _, reason := range r.GetReasons() {
+		if !slices.ContainsFunc(response.GetSteps(), func(s *tidemarkv1.Step) bool { return strings.Contains(s.GetText(), reason.GetMessage()) }) {
+			printLine(out, "  %s: %s", reason.GetCode(), reason.GetMessage())
+		}
+	}
+	return nil
+}
+
+// addLines adds a row for each line of a step, with the amounts before and after it.
+func addLines(rows *table, resource size.Resource, lines []*tidemarkv1.StepLine) {
+	before := ""
+	for _, line := range lines {
+		after := "-"
+		if line.GetAmount() > 0 {
+			after = recommender.Amount(resource, line.GetAmount())
+		}
+		amounts := after
+		if before != "" && before != after {
+			amounts = before + " → " + after
+		}
+		rows.add("  "+resource.String()+":", amounts, line.GetText())
+		before = after
+	}
+}
+
+func printGroups(out io.Writer, groups []*tidemarkv1.Group) error {
+	rows := table{}
+	for i, g := range groups {
+		if i == 0 {
+			rows.add("  GROUP", "CURRENT", "RECOMMENDED", "TARGET", "STORAGE", "CHANGED")
+		}
+		cells := []string{"  " + g.GetName()}
+		for _, s := range []*tidemarkv1.Size{g.GetCurrent(), g.GetRecommended(), g.GetTarget()} {
+			if s.GetReplicas() == 0 {
+				cells = append(cells, "none")
+			} else {
+				cells = append(cells, formatSize(s))
+			}
+		}
+		rows.add(append(cells, formatAmount(size.Memory, g.GetStorageBytes()), age(g.GetChangeTime()))...)
+	}
+	return rows.flush(out)
+}

@@ -1,0 +1,112 @@
+package main
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/tidemark-project/tidemark/internal/testenv/stacktest"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/size"
+	"github.com/tidemark-project/tidemark/server"
+	"github.com/tidemark-project/tidemark/storage"
+)
+
+// startObserving runs a server that only observes. Each service has 4 cores and 8Gi, and uses 1 core and 2Gi.
+func startObserving(t *testing.T) {
+	t.Helper()
+	stack := stacktest.Start(t, server.Config{Policy: writePolicy(t, `
+defaults: {mode: observe-only, page_cache: ignore}
+policies: [{name: fixed-cpu, services: prod/cache, mode: {cpu: "off"}}]`)})
+	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
+	t.Setenv("TIDEMARK_SERVER", stack.Addr)
+	now := time.Now().Truncate(recommender.SlotLength)
+	for name, s := range map[string]struct {
+		kind, container string
+		age             time.Duration
+		labels          map[string]string
+	}{
+		"prod/cache": {kind: "Deployment", container: "main", age: recommender.Window},
+		"prod/kv-tikv": {"StatefulSet", "tikv", recommender.Window, map[string]string{
+			"app_kubernetes_io_managed_by": "tidb-operator", "app_kubernetes_io_instance": "kv", "app_kubernetes_io_component": "tikv",
+		}},
+		"prod/web":  {kind: "Rollout", container: "main", age: recommender.Window},
+		"lab/young": {kind: "Deployment", container: "main", age: 12 * time.Hour},
+	} {
+		var slots []recommender.Slot
+		for at := now.Add(-s.age); !at.After(now); at = at.Add(recommender.SlotLength) {
+			slots = append(slots, recommender.Slot{Start: at.Unix(), CPUMillis: 1000, CPUTotalMillis: 1000, CPUReplicas: 1, MemoryBytes: 2 << 30, MemoryReplicas: 1})
+		}
+		require.NoError(t, stack.DB.SaveUsage(t.Context(), map[string][]recommender.Slot{name: slots}))
+		namespace, workload, _ := strings.Cut(name, "/")
+		require.NoError(t, stack.DB.SaveSizes(t.Context(), []storage.Service{{
+			Name: name, Time: now.Add(-s.age), Labels: s.labels, Size: size.Size{CPUMillis: 4000, MemoryBytes: 8 << 30, Replicas: 1},
+			Limits:   size.Limits{Known: true, MemoryBytes: 8 << 30},
+			Workload: &tidemarkv1.Workload{Namespace: namespace, Kind: s.kind, Name: workload, Container: s.container},
+		}}))
+		_, err := stack.Client.Evaluate(t.Context(), &tidemarkv1.EvaluateRequest{Service: name})
+		require.NoError(t, err)
+	}
+}
+
+func TestObservingTeamGetsItsSizes(t *testing.T) {
+	startObserving(t)
+	web := httptest.NewServer(http.NotFoundHandler())
+	defer web.Close()
+	stricter := writePolicy(t, "defaults: {min: {cpu: 8}}")
+	for _, test := range []struct {
+		command     string
+		status      int
+		prints, not []string
+	}{
+		{command: "list --min-change 20", prints: []string{"4→(1200m)", "8Gi→(2.31Gi)", "4→(~1200m)", "held back", "provisional"}},
+		{command: "list -n lab -o wide", prints: []string{"lab/young", "1/2Gi"}, not: []string{"prod/"}},
+		{command: "list --reason off", prints: []string{"prod/cache"}, not: []string{"prod/web"}},
+		{command: "savings --min-change 20 -o wide", prints: []string{"-2.8 cores, -5.69Gi", "4→~1200m", "none/8Gi→2.31Gi", "the total would be 4.80 cores"}},
+		{command: "get prod/web -o json", prints: []string{`"recommendedLimits":{"memoryBytes":"2483027968"}`}},
+		{command: "explain prod/web", prints: []string{"2 GiB → 2.3 GiB", "2.3 GiB → 2.31 GiB", "recommended limits"}},
+		{command: "get web", status: 1, prints: []string{"did you mean prod/web?"}},
+		{command: "get prod/cachee", status: 1, prints: []string{"did you mean prod/cache?"}},
+		{command: "enqueue prod/web", prints: []string{"prod/web: queued"}},
+		{command: "__complete -- get pr", prints: []string{"prod/web\n"}},
+		{command: "list --server " + web.URL, status: 1, prints: []string{"this is an HTTP port"}},
+		{command: "policy diff " + stricter, prints: []string{"4 of 4 services differs"}},
+
+		// The policy of the cache does not size its CPU.
+		{command: "export prod/cache", prints: []string{"# prod/cache: memory from 8Gi to 2368Mi\n", `cpu: "4"`, "memory: 2368Mi"}, not: []string{"only observes"}},
+		{command: "export prod/kv-tikv", prints: []string{"kind: TidbCluster\nmetadata:\n  name: kv\n  namespace: prod\nspec:\n  tikv:\n    limits:\n      memory: 2368Mi\n"}},
+		{command: "export prod/web", prints: []string{"no patch reaches spec.template.spec.containers[name=main].resources of its Rollout"}, not: []string{"kind:"}},
+		{command: "export prod/web --format values", prints: []string{"\nresources:\n  limits:\n    memory: 2368Mi\n  requests:\n    cpu: 1200m\n    memory: 2368Mi\n"}},
+		{command: "export --check", status: 1, prints: []string{"a change is due for 3 of"}, not: []string{"young"}},
+		{command: "export --check --min-change 90", prints: []string{"No change is due"}, not: []string{"kind:"}},
+		{command: "export -n lab --all --no-namespace", prints: []string{"lab/young: unchanged", "memory: 8Gi"}, not: []string{"namespace"}},
+		{command: "export -n lap --check", status: 1, prints: []string{"no services match"}},
+	} {
+		status, stdout, stderr := command(t, strings.Fields(test.command)...)
+		output := stdout + stderr
+		assert.Equal(t, test.status, status, "%s: %s", test.command, output)
+		for _, text := range test.prints {
+			assert.Contains(t, output, text, test.command)
+		}
+		for _, text := range test.not {
+			assert.NotContains(t, output, text, test.command)
+		}
+	}
+}
+
+func TestScanPageKeepsNamesAsText(t *testing.T) {
+	const name = "a/<script>alert(1)</script>"
+	var page strings.Builder
+	require.NoError(t, newScanReport("<b>", []*tidemarkv1.ServiceSummary{{Recommendation: &tidemarkv1.Recommendation{
+		Service: name, Reasons: []*tidemarkv1.Reason{{Code: "CPU_AT_LIMIT", Message: name}},
+	}}}, "").printPage(&page))
+	require.Contains(t, page.String(), "throttling")
+	require.NotContains(t, page.String(), "<script>")
+	require.NotContains(t, page.String(), "<b>")
+}

@@ -1,0 +1,116 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"io"
+	"log/slog"
+	"slices"
+	"strings"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/tidemark-project/tidemark/clients/tidemark"
+	"github.com/tidemark-project/tidemark/internal/report/fleetcsv"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+// listCmd lists recommendations.
+type listCmd struct {
+	filterFlags
+	Namespace string   `short:"n" env:"-" placeholder:"TENANT" help:"Only the services of this tenant, which by default is their namespace."`
+	Reason    string   `env:"-" placeholder:"CODE" help:"Only services that have this reason, such as COOL_DOWN."`
+	Attention bool     `env:"-" help:"Only services that need attention."`
+	Sort      enumWord `env:"-" default:"NAME" enum:"NAME,PRIORITY,SAVINGS,CPU,MEMORY,REPLICAS,CHANGED" placeholder:"ORDER" help:"Sort by: ${enum}."`
+	Watch     bool     `short:"w" help:"Keep running and show changes."`
+	outputFlags
+	clientFlags
+}
+
+// Run prints a row for each service.
+func (c *listCmd) Run(ctx context.Context, stdout io.Writer, logger *slog.Logger, notes notes) error {
+	if c.Watch && c.isSearch() {
+		return errors.New("--watch cannot be combined with --namespace, --reason, --attention or --sort: for one tenant, write 'TENANT/*'")
+	}
+	if c.Watch {
+		return follow(ctx, c.clientFlags, c.outputFlags, c.filterFlags, stdout, logger, notes)
+	}
+	peaks := map[*tidemarkv1.Recommendation]*tidemarkv1.Size{}
+	rows := newPrinter(stdout, c.outputFlags, recommendationColumns, append(slices.Clone(wideRecommendationColumns),
+		column[*tidemarkv1.Recommendation]{"PEAK", func(r *tidemarkv1.Recommendation) string {
+			return formatAmount(size.CPU, sizeOf(peaks[r]).CPUMillis) + "/" + formatAmount(size.Memory, sizeOf(peaks[r]).MemoryBytes)
+		}}))
+	var legend legend
+	err := c.withClient(ctx, func(client *tidemark.Client) error {
+		return c.search(ctx, client, func(service *tidemarkv1.ServiceSummary) error {
+			r := service.GetRecommendation()
+			peaks[r] = service.GetPeak()
+			defer delete(peaks, r)
+			legend.add(r)
+			return rows.print(r)
+		})
+	})
+	if err != nil {
+		return errors.Join(rows.flush(), err)
+	}
+	if rows.isEmptyTable() && c.isSearch() {
+		notes.printf("No services match.")
+	} else if rows.isEmptyTable() {
+		notes.printf("%s", c.noMatch())
+	}
+	rows.addTitles()
+	err = rows.flush()
+	if !rows.isEncoded() {
+		legend.print(notes)
+	}
+	return err
+}
+
+// isSearch reports whether the flags ask for more than a filter can say.
+func (c *listCmd) isSearch() bool {
+	return c.Namespace != "" || c.Reason != "" || c.Attention || c.Sort != "NAME"
+}
+
+// search calls visit with each service that matches.
+func (c *listCmd) search(ctx context.Context, client *tidemark.Client, visit func(*tidemarkv1.ServiceSummary) error) error {
+	request := &tidemarkv1.SearchServicesRequest{
+		Filter: c.reportFilter(), Reason: strings.ToUpper(c.Reason), DiscountRescued: true,
+		Order: tidemarkv1.ServiceOrder(tidemarkv1.ServiceOrder_value["SERVICE_ORDER_"+string(c.Sort)]),
+	}
+	if c.Namespace != "" {
+		request.Tenant = &c.Namespace
+	}
+	for value := range tidemarkv1.Attention_name {
+		if c.Attention && value > 0 {
+			request.Attention = append(request.Attention, tidemarkv1.Attention(value))
+		}
+	}
+	for page, err := range fleetcsv.Pages(ctx, client, request) {
+		if status.Code(err) == codes.Unimplemented && !c.isSearch() { // Release 0.1.0 has no search.
+			return c.list(ctx, client, visit)
+		}
+		if err != nil {
+			return err
+		}
+		for _, service := range page.GetServices() {
+			if err := visit(service); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func (c *listCmd) list(ctx context.Context, client *tidemark.Client, visit func(*tidemarkv1.ServiceSummary) error) error {
+	for r, err := range client.Recommendations(ctx, c.filter()) {
+		if err == nil {
+			err = visit(&tidemarkv1.ServiceSummary{Recommendation: r})
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}

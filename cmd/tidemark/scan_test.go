@@ -1,0 +1,103 @@
+package main
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"os/exec"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+	"google.golang.org/protobuf/encoding/protojson"
+
+	"github.com/tidemark-project/tidemark/internal/testenv"
+	"github.com/tidemark-project/tidemark/internal/testenv/clickhousetest"
+	"github.com/tidemark-project/tidemark/internal/testenv/prometheustest"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+)
+
+// scanning runs a command that scans as a process, since one can open the engine only once. It must leave no file behind.
+func scanning(t *testing.T, args ...string) (status int, stdout, stderr string) {
+	t.Helper()
+	testenv.Slow(t)
+	clickhousetest.Require(t)
+	var out, errOut bytes.Buffer
+	directory := t.TempDir()
+	process := exec.CommandContext(t.Context(), os.Args[0], args...)
+	process.Dir, process.Stdout, process.Stderr = directory, &out, &errOut
+	process.Env = append(os.Environ(), "RUN_COMMAND=1", "XDG_CONFIG_HOME="+directory, "TMPDIR="+directory)
+	if err := process.Run(); !errors.As(err, new(*exec.ExitError)) {
+		require.NoError(t, err)
+	}
+	left, err := os.ReadDir(directory)
+	require.NoError(t, err)
+	require.Empty(t, left)
+	return process.ProcessState.ExitCode(), out.String(), errOut.String()
+}
+
+func TestScanGivesTheSizesOfAServer(t *testing.T) {
+	const gib = 1 << 30
+	started := time.Now().AddDate(0, 0, -30)
+	workload := func(namespace, name string, usedGiB float64) prometheustest.Workload {
+		return prometheustest.Workload{
+			Namespace: namespace, Name: name, Kind: "Deployment", Replicas: 2, Started: started,
+			CPU: 4, Memory: 8 * gib, MemoryLimit: 8 * gib, UsedCPU: 1, UsedMemory: usedGiB * gib,
+		}
+	}
+	killed := workload("shop", "orders", 7)
+	killed.Killed, killed.Restarts = time.Now().Add(-time.Hour), 1
+	cluster := prometheustest.NewCluster(workload("shop", "cart", 1), killed, workload("lab", "idle", 2))
+	address := prometheustest.Start(t, cluster, prometheustest.Config{History: 4 * 24 * time.Hour}).URL.String()
+	up := startUp(t, t.TempDir(), "--prometheus-url", address, "--brake", "off")
+
+	status, table, stderr := scanning(t, "scan", "--prometheus-url", address, "-n", "shop", "--cpu-price", "20")
+	require.Zero(t, status, stderr)
+	require.Regexp(t, `^SERVICE +RISK.*\nshop/orders +OOM kills +4→1200m .* 8Gi→9.63Gi .*\nshop/cart +- +4→1200m .*\n\nServices: 2 in all, 1 at risk`, table)
+	require.Contains(t, table, "That saves 224 USD a month.")
+
+	status, lines, stderr := scanning(t, "scan", "--prometheus-url", address, "-o", "json")
+	require.Zero(t, status, stderr)
+	sizes := func(r *tidemarkv1.Recommendation) string {
+		return formatSize(r.GetRecommended()) + formatLimitChanges(r.GetRecommendedLimits(), nil)
+	}
+	scanned := map[string]string{}
+	for line := range strings.Lines(lines) {
+		var service tidemarkv1.ServiceSummary
+		require.NoError(t, protojson.Unmarshal([]byte(line), &service))
+		scanned[service.GetRecommendation().GetService()] = sizes(service.GetRecommendation())
+	}
+	require.Len(t, scanned, 3)
+	require.EventuallyWithT(t, func(c *assert.CollectT) {
+		served := map[string]string{}
+		for service, r := range up.recommendations(t) {
+			served[service] = sizes(r)
+		}
+		assert.Equal(c, scanned, served)
+	}, 3*time.Minute, time.Second)
+
+	status, patches, stderr := scanning(t, "export", "--prometheus-url", address, "-n", "lab", "--check")
+	require.Equal(t, 1, status, stderr)
+	require.Contains(t, patches, "kind: Deployment\nmetadata:\n  name: idle\n  namespace: lab\n")
+}
+
+func TestScanNamesWhatIsWrongWithPrometheus(t *testing.T) {
+	for want, answer := range map[string]http.HandlerFunc{
+		"such as a login page":      func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "<html>Sign in</html>") },
+		"there is no /api/v1/query": http.NotFound,
+		"let it scrape kube-state-metrics": func(w http.ResponseWriter, _ *http.Request) {
+			fmt.Fprint(w, `{"status": "success", "data": {"resultType": "vector", "result": []}}`)
+		},
+	} {
+		other := httptest.NewServer(answer)
+		status, stdout, stderr := scanning(t, "scan", "--prometheus-url", other.URL)
+		other.Close()
+		require.Equal(t, []any{1, ""}, []any{status, stdout})
+		require.Contains(t, stderr, want)
+	}
+}

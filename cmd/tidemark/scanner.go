@@ -1,0 +1,129 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+	"google.golang.org/grpc/test/bufconn"
+	"k8s.io/apimachinery/pkg/util/validation"
+
+	"github.com/tidemark-project/tidemark/clients/monitor"
+	"github.com/tidemark-project/tidemark/clients/tidemark"
+	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/engine"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/server"
+)
+
+// scanFlags say what a scan reads, and how it sizes.
+type scanFlags struct {
+	Namespace []string `short:"n" env:"-" placeholder:"NAME" help:"Only these namespaces. By default all."`
+	Policy    string   `type:"path" placeholder:"FILE" group:"Prometheus" help:"Policy file for a scan. By default the built-in policy."`
+	prometheusFlags
+	ClusterName string `placeholder:"NAME" group:"Prometheus" help:"Name of the cluster, for series without the label cluster."`
+}
+
+// inMemoryBuffer is the size of the buffers that take the place of sockets.
+const inMemoryBuffer = 1 << 20
+
+// scan does what up does, until every service has been evaluated once, and then calls use with a client. The parts talk in
+// memory, and the tables are in a temporary directory. The config gives prices.
+func (f *scanFlags) scan(ctx context.Context, config server.Config, notes notes, use func(*tidemark.Client) error) error {
+	for _, namespace := range f.Namespace {
+		if len(validation.IsDNS1123Label(namespace)) > 0 {
+			return fmt.Errorf("--namespace: %.80q is not the name of a namespace: write one such as prod, without wildcards", namespace)
+		}
+	}
+	logger := slog.New(slog.NewTextHandler(notes.stderr, &slog.HandlerOptions{Level: slog.LevelError}))
+	source, err := (&sourcePrometheusCmd{prometheusFlags: f.prometheusFlags, ClusterName: f.ClusterName}).load(notes.stderr, logger)
+	if err != nil {
+		return err
+	}
+	source.Namespaces, source.Monitor = f.Namespace, monitor.New("source prometheus")
+	config.Policy, config.Listen, config.Listener, config.Insecure = f.Policy, "localhost:0", bufconn.Listen(inMemoryBuffer), true
+	var tables struct{ *clickhouse.DB } // opened after all settings have been checked
+	s, err := server.New(config, &tables, logger)
+	if err != nil {
+		return err
+	}
+	return withTemporaryTables(ctx, func(db *clickhouse.DB) error {
+		tables.DB, source.Tables = db, db
+		if err := source.ReadOnce(ctx); err != nil {
+			return err
+		}
+		if err := db.RefreshUsage(ctx); err != nil {
+			return err
+		}
+		state := source.Monitor.State()
+		for _, warning := range append(state.GetProblems(), state.GetWarnings()...) {
+			notes.printf("warning: %s", warning)
+		}
+		return whenEvaluated(ctx, s, use)
+	})
+}
+
+// withTemporaryTables runs the embedded ClickHouse without a port until use returns, and then deletes its data.
+func withTemporaryTables(ctx context.Context, use func(*clickhouse.DB) error) (err error) {
+	if err := engine.Install(ctx, slog.Default()); err != nil {
+		return err
+	}
+	directory, err := os.MkdirTemp("", "tidemark-scan-")
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, os.RemoveAll(directory)) }()
+	embedded, err := engine.Open(engine.Config{Directory: directory})
+	if err != nil {
+		return err
+	}
+	listener, served := bufconn.Listen(inMemoryBuffer), make(chan error, 1)
+	go func() { served <- embedded.Serve(listener) }()
+	defer func() { err = errors.Join(err, embedded.Close(), <-served) }()
+	db, err := clickhouse.Open(clickhouse.Config{Addr: []string{"memory:0"}, Dial: listener.DialContext, Database: "tidemark", User: "default"})
+	if err != nil {
+		return err
+	}
+	defer db.Close()
+	if err := db.Create(ctx, clickhouse.Schema{}); err != nil {
+		return err
+	}
+	return use(db)
+}
+
+// whenEvaluated runs a server until use has returned, which it calls after the first sweep.
+func whenEvaluated(ctx context.Context, s *server.Server, use func(*tidemark.Client) error) error {
+	running, stop := context.WithCancel(ctx)
+	defer stop()
+	parts, ctx := errgroup.WithContext(running)
+	parts.Go(func() error { return s.Run(ctx) })
+	parts.Go(func() error {
+		defer stop()
+		local := clientFlags{Server: "the scan", dial: s.DialLocal}
+		if err := waitForServer(ctx, local); err != nil {
+			return err
+		}
+		return local.withClient(ctx, func(client *tidemark.Client) error {
+			if err := waitForSweep(ctx, client); err != nil {
+				return err
+			}
+			return use(client)
+		})
+	})
+	return parts.Wait()
+}
+
+func waitForSweep(ctx context.Context, client *tidemark.Client) error {
+	pending := &tidemarkv1.Filter{States: []tidemarkv1.RecommendationState{tidemarkv1.RecommendationState_RECOMMENDATION_STATE_PENDING}}
+	for {
+		page, err := client.ListRecommendations(ctx, &tidemarkv1.ListRecommendationsRequest{Filter: pending, PageSize: 1})
+		if err != nil || len(page.GetRecommendations()) == 0 {
+			return err
+		}
+		pause(ctx, 100*time.Millisecond)
+	}
+}

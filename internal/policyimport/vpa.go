@@ -1,0 +1,289 @@
+package policyimport
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"k8s.io/apimachinery/pkg/api/resource"
+	"k8s.io/apimachinery/pkg/util/validation"
+	strictjson "sigs.k8s.io/json"
+
+	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/policy"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+// This file imports VerticalPodAutoscalers.
+
+type vpaSpec struct {
+	TargetRef struct {
+		APIVersion string `json:"apiVersion"`
+		Kind       string `json:"kind"`
+		Name       string `json:"name"`
+	} `json:"targetRef"`
+	UpdatePolicy struct {
+		UpdateMode           vpaMode `json:"updateMode"`
+		MinReplicas          int32   `json:"minReplicas"`
+		EvictionRequirements []struct {
+			Resources []string `json:"resources"`
+			Change    string   `json:"changeRequirement"`
+		} `json:"evictionRequirements"`
+	} `json:"updatePolicy"`
+	ResourcePolicy struct {
+		Containers []containerPolicy `json:"containerPolicies"`
+	} `json:"resourcePolicy"`
+}
+
+type containerPolicy struct {
+	Name      string                       `json:"containerName"`
+	Mode      vpaMode                      `json:"mode"`
+	Min       map[string]resource.Quantity `json:"minAllowed"`
+	Max       map[string]resource.Quantity `json:"maxAllowed"`
+	Resources []string                     `json:"controlledResources"` // nil means both
+	Values    string                       `json:"controlledValues"`
+}
+
+// vpaMode is a mode, which may be Off. Without quotes, YAML 1.1 reads that as false.
+type vpaMode string
+
+// UnmarshalJSON implements json.Unmarshaler.
+func (m *vpaMode) UnmarshalJSON(text []byte) error {
+	if string(text) == "false" {
+		text = []byte(`"Off"`)
+	}
+	return json.Unmarshal(text, (*string)(m))
+}
+
+var vpaResources = map[string]size.Resource{"cpu": size.CPU, "memory": size.Memory}
+
+// vpaImport converts one autoscaler.
+type vpaImport struct {
+	*Importer
+	service    string
+	modes      map[string]recommender.Mode // by resource, unless a container's policy turns it off
+	disruption recommender.Disruption
+}
+
+func (v *vpaImport) notef(format string, args ...any) {
+	if note := v.service + ": " + fmt.Sprintf(format, args...); !slices.Contains(v.Notes, note) {
+		v.Notes = append(v.Notes, note)
+	}
+}
+
+func (i *Importer) addVPA(m manifest) error {
+	var s vpaSpec
+	if len(m.Spec) == 0 {
+		return errors.New("it has no spec")
+	}
+	unknown, err := strictjson.UnmarshalStrict(m.Spec, &s)
+	if err != nil {
+		return fmt.Errorf("spec: %w", err)
+	}
+	namespace := cmp.Or(m.Metadata.Namespace, i.Namespace)
+	v := &vpaImport{Importer: i, service: namespace + "/" + s.TargetRef.Name}
+	if len(validation.IsDNS1123Subdomain(s.TargetRef.Name)) > 0 || len(validation.IsDNS1123Label(namespace)) > 0 {
+		return fmt.Errorf("spec.targetRef is %.80q: write the name of a workload, and its namespace in metadata", v.service)
+	}
+	if slices.Contains(i.services, v.service) {
+		return fmt.Errorf("spec.targetRef: another autoscaler is for %s too: import one of them", v.service)
+	}
+	for _, field := range unknown {
+		v.notef("%.200s has no equivalent, and is left out", strings.TrimPrefix(field.Error(), "unknown field "))
+	}
+	if err := v.readUpdatePolicy(&s); err != nil {
+		return fmt.Errorf("spec.updatePolicy.%w", err)
+	}
+	if err := v.writePolicies(s.TargetRef.Name, s.ResourcePolicy.Containers); err != nil {
+		return fmt.Errorf("spec.resourcePolicy.containerPolicies: %w", err)
+	}
+	i.services = append(i.services, v.service)
+	return nil
+}
+
+// readUpdatePolicy sets the modes and the disruption. Its errors begin with a field.
+func (v *vpaImport) readUpdatePolicy(s *vpaSpec) error {
+	update, mode := s.UpdatePolicy, recommender.ModeEnforce
+	v.disruption = recommender.DisruptionRolling
+	if update.MinReplicas == 1 {
+		v.disruption = recommender.DisruptionRestart
+	} else if update.MinReplicas > 2 {
+		v.notef("minReplicas: %d has no equivalent: a rollout needs two replicas", update.MinReplicas)
+	}
+	switch update.UpdateMode {
+	case "", "Auto", "Recreate", "InPlaceOrRecreate":
+	case "Off":
+		mode = recommender.ModeObserveOnly
+	case "InPlace":
+		v.disruption = recommender.DisruptionNone
+	case "Initial":
+		v.disruption = recommender.DisruptionNone
+		v.notef("updateMode: Initial has no equivalent: with disruption: none no pod is restarted, but running ones are resized in place")
+	default:
+		return fmt.Errorf("updateMode is %.40q: write Off, Initial, Recreate, InPlaceOrRecreate, InPlace or Auto", update.UpdateMode)
+	}
+	v.modes = map[string]recommender.Mode{"cpu": mode, "memory": mode}
+	for _, requirement := range update.EvictionRequirements {
+		if requirement.Change != "TargetHigherThanRequests" {
+			v.notef("the eviction requirement %.40q has no equivalent, and is left out", requirement.Change)
+			continue
+		}
+		v.notef("the eviction requirement TargetHigherThanRequests becomes the mode up-only, under which new pods are not smaller either")
+		for _, name := range requirement.Resources {
+			if v.modes[name] == recommender.ModeEnforce {
+				v.modes[name] = recommender.ModeUpOnly
+			}
+		}
+	}
+	return nil
+}
+
+// writePolicies writes a policy for each named container as a sidecar, one for all other sidecars, and one for the main container.
+func (v *vpaImport) writePolicies(workload string, containers []containerPolicy) error {
+	name, others := strings.ReplaceAll(v.service, "/", "."), containerPolicy{Name: "*"}
+	var named []containerPolicy
+	for i, c := range containers {
+		switch {
+		case slices.ContainsFunc(containers[:i], func(earlier containerPolicy) bool { return earlier.Name == c.Name }):
+			return fmt.Errorf("two are for %.80q: remove one", c.Name)
+		case c.Name == "*":
+			others = c
+		case len(validation.IsDNS1123Label(c.Name)) > 0:
+			return fmt.Errorf("containerName is %.80q: write the name of a container, or * for all", c.Name)
+		default:
+			named = append(named, c)
+		}
+	}
+	main := others
+	if i := guessMain(workload, named, len(named) < len(containers)); i >= 0 {
+		main = named[i]
+	}
+	if len(named) > 0 {
+		v.notef("the policy %s is for the main container, and has the settings for %q: check with tidemark explain which container that is", name, main.Name)
+	}
+	if err := v.writePolicy(name, "", main); err != nil {
+		return err
+	}
+	for _, c := range append(named, others) {
+		if err := v.writePolicy(name+"."+strings.Replace(c.Name, "*", "other-containers", 1), c.Name, c); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// guessMain returns which of the named containers probably requests the most memory, and -1 for none of them. An autoscaler does
+// not say that.
+func guessMain(workload string, named []containerPolicy, hasDefault bool) int {
+	resembles := func(c containerPolicy) bool {
+		return strings.Contains(workload, c.Name) || c.Name == "main" || c.Name == "app"
+	}
+	if i := slices.IndexFunc(named, resembles); i >= 0 || hasDefault {
+		return i
+	}
+	return slices.IndexFunc(named, func(c containerPolicy) bool { return c.Mode != "Off" && !kube.IsInjected(c.Name) })
+}
+
+// writePolicy writes the policy of the main container, or with a pattern that of sidecars.
+func (v *vpaImport) writePolicy(name, sidecars string, c containerPolicy) error {
+	fields, err := v.bounds(c)
+	if err != nil {
+		return fmt.Errorf("%s: %w", c.Name, err)
+	}
+	if c.Mode != "" && c.Mode != "Auto" && c.Mode != "Off" {
+		return fmt.Errorf("%s: mode is %.40q: write Auto or Off", c.Name, c.Mode)
+	}
+	modes := maps.Clone(v.modes)
+	for _, controlled := range c.Resources {
+		if _, ok := modes[controlled]; !ok {
+			return fmt.Errorf("%s: controlledResources has %.40q: write cpu, memory or both", c.Name, controlled)
+		}
+	}
+	for r := range modes {
+		if c.Mode == "Off" || c.Resources != nil && !slices.Contains(c.Resources, r) {
+			modes[r] = recommender.ModeOff
+		}
+	}
+	limits := recommender.LimitsRatio
+	switch c.Values {
+	case "", "RequestsAndLimits":
+	case "RequestsOnly":
+		limits = recommender.LimitsKeep
+		v.notef("controlledValues: RequestsOnly becomes limits: keep, under which a limit still rises when it hurts, and moves with a request that it equals")
+	default:
+		return fmt.Errorf("%s: controlledValues is %.40q: write RequestsAndLimits or RequestsOnly", c.Name, c.Values)
+	}
+	fmt.Fprintf(&v.policies, "  - name: %q\n    services: [%q]\n", name, v.service)
+	if sidecars != "" {
+		fmt.Fprintf(&v.policies, "    containers: [%q]\n", sidecars)
+	}
+	fmt.Fprintf(&v.policies, "%s    mode: {cpu: %q, memory: %q}\n    limits: %s\n    disruption: %s\n", fields, modes["cpu"], modes["memory"], limits, v.disruption)
+	return nil
+}
+
+// bounds returns the lines for min and max, as far as the container has any.
+func (v *vpaImport) bounds(c containerPolicy) (lines string, err error) {
+	least, err := v.readAmounts("minAllowed", c.Min)
+	if err != nil {
+		return "", err
+	}
+	most, err := v.readAmounts("maxAllowed", c.Max)
+	if err != nil {
+		return "", err
+	}
+	var step size.Size
+	builtIn := policy.Default().For("", nil)
+	for name, r := range vpaResources {
+		high := most.Get(r)
+		if high > 0 && high < least.Get(r) {
+			return "", fmt.Errorf("minAllowed.%s is above maxAllowed.%[1]s: lower it", name)
+		}
+		// A policy is invalid if the built-in minimum or step is above its maximum.
+		if high > 0 && high < builtIn.Min.Get(r) && least.Get(r) == 0 {
+			least.Set(r, high)
+		}
+		if high > 0 && high < builtIn.Step.Get(r) {
+			step.Set(r, min(high, builtIn.FineStep.Get(r)))
+		}
+	}
+	return sizeLine("min", least) + sizeLine("max", most) + sizeLine("step", step), nil
+}
+
+func (v *vpaImport) readAmounts(field string, quantities map[string]resource.Quantity) (amounts size.Size, err error) {
+	for _, name := range slices.Sorted(maps.Keys(quantities)) {
+		r, ok := vpaResources[name]
+		if !ok {
+			v.notef("%s.%.40s has no equivalent, and is left out", field, name)
+			continue
+		}
+		quantity := quantities[name]
+		parse := size.ParseMemory
+		if r == size.CPU {
+			parse = size.ParseCPU
+		}
+		amount, err := parse(quantity.String())
+		if err != nil {
+			return amounts, fmt.Errorf("%s.%s: %w", field, name, err)
+		}
+		amounts.Set(r, amount)
+	}
+	return amounts, nil
+}
+
+func sizeLine(field string, s size.Size) string {
+	var parts []string
+	for _, name := range slices.Sorted(maps.Keys(vpaResources)) {
+		if r := vpaResources[name]; s.Get(r) > 0 {
+			parts = append(parts, name+": "+r.Format(s.Get(r)))
+		}
+	}
+	if len(parts) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("    %s: {%s}\n", field, strings.Join(parts, ", "))
+}

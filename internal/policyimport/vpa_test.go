@@ -1,0 +1,69 @@
+package policyimport_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+const autoscalers = `
+kind: VerticalPodAutoscalerList
+items:
+- metadata: {name: orders-vpa, namespace: prod}
+  spec:
+    targetRef: {apiVersion: apps/v1, kind: StatefulSet, name: orders-db}
+    updatePolicy: {updateMode: InPlaceOrRecreate, minReplicas: 1}
+    recommenders: [{name: frugal}]
+    resourcePolicy:
+      containerPolicies:
+      - {containerName: istio-proxy, mode: Off}
+      - containerName: db
+        minAllowed: {cpu: 0.25, memory: 1G}
+        maxAllowed: {cpu: 4, memory: 28Gi, nvidia.com/gpu: 1}
+        controlledValues: RequestsOnly
+      - {containerName: "*", controlledResources: [memory], minAllowed: {memory: 100Mi}, maxAllowed: {cpu: 5m, memory: 100Mi}}
+---
+kind: VerticalPodAutoscaler
+metadata: {name: web}
+spec: {targetRef: {kind: Deployment, name: web}, updatePolicy: {updateMode: "Off"}}
+`
+
+func TestVerticalPodAutoscalersKeepTheirMeaning(t *testing.T) {
+	set, notes, err := convert(autoscalers)
+	require.NoError(t, err)
+
+	main := set.For("prod/orders-db", nil)
+	require.Equal(t, size.Size{CPUMillis: 250, MemoryBytes: 1e9}, main.Min)
+	require.Equal(t, size.Size{CPUMillis: 4000, MemoryBytes: 28 << 30}, main.Max)
+	require.Equal(t, []any{recommender.LimitsKeep, recommender.DisruptionRestart, recommender.ModeEnforce}, []any{main.Limits, main.Disruption, main.Modes.CPU})
+
+	proxy := set.ForSidecar("prod/orders-db", "istio-proxy", nil)
+	require.Equal(t, recommender.Modes{CPU: recommender.ModeOff, Memory: recommender.ModeOff, Replicas: recommender.ModeOff}, proxy.Modes)
+	other := set.ForSidecar("prod/orders-db", "backup", nil)
+	require.Equal(t, []any{recommender.ModeOff, recommender.ModeEnforce, recommender.LimitsRatio}, []any{other.Modes.CPU, other.Modes.Memory, other.Limits})
+	require.EqualValues(t, 100<<20, other.Max.MemoryBytes)
+
+	require.Equal(t, recommender.ModeObserveOnly, set.For("test/web", nil).Modes.Memory)
+	require.Equal(t, recommender.ModeObserveOnly, set.ForSidecar("test/web", "proxy", nil).Modes.Memory)
+	for _, named := range []string{"recommenders", "nvidia.com/gpu", "RequestsOnly", `settings for "db"`} {
+		require.Contains(t, strings.Join(notes, "\n"), named)
+	}
+}
+
+func TestWrongVerticalPodAutoscalersAreRefused(t *testing.T) {
+	for change, want := range map[[2]string]string{
+		{"InPlaceOrRecreate", "Sometimes"}:                  `updateMode is "Sometimes"`,
+		{"memory: 1G}", "memory: 100G}"}:                    "minAllowed.memory is above maxAllowed.memory",
+		{"memory: 1G}", "memory: much}"}:                    "quantities must match",
+		{"[memory]", "[disk]"}:                              `controlledResources has "disk"`,
+		{"name: orders-db", "name: 'a], b: ['"}:             "write the name of a workload",
+		{"containerName: db", "containerName: istio-proxy"}: "two are for",
+	} {
+		_, _, err := convert(strings.Replace(autoscalers, change[0], change[1], 1))
+		require.ErrorContains(t, err, want)
+	}
+}

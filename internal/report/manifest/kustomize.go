@@ -1,0 +1,132 @@
+package manifest
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+
+	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/kube/operator"
+	"github.com/tidemark-project/tidemark/internal/labelname"
+	"github.com/tidemark-project/tidemark/internal/model"
+)
+
+// workloadKinds are the kinds whose lists of containers Kustomize merges by name.
+var workloadKinds = map[string]struct {
+	apiVersion, podSpec string
+	hasReplicas         bool
+}{
+	"Deployment":  {"apps/v1", "spec.template.spec", true},
+	"StatefulSet": {"apps/v1", "spec.template.spec", true},
+	"ReplicaSet":  {"apps/v1", "spec.template.spec", true},
+	"DaemonSet":   {"apps/v1", "spec.template.spec", false},
+	"CronJob":     {"batch/v1", "spec.jobTemplate.spec.template.spec", false},
+}
+
+// Kustomize makes strategic merge patches.
+type Kustomize struct {
+	Operators     []*operator.Kind // besides the built-in ones
+	OmitNamespace bool             // for manifests that name none
+}
+
+// target is the object that a patch is for.
+type target struct{ apiVersion, kind, namespace, name string }
+
+// Patches returns one patch for each object. What no patch can change is first, in a document of comments, and is also returned as
+// one sentence for each service.
+func (k Kustomize) Patches(entries []Entry) (documents []Document, leftOut []string) {
+	var manual Document
+	places := map[target]int{}
+	for _, e := range sorted(entries) {
+		to, change, err := k.locate(e)
+		if err != nil && e.Change() > 0 {
+			leftOut = append(leftOut, fmt.Sprintf("%s is left out: %v", e.GetService(), err))
+			manual.Comments = slices.Concat(manual.Comments, e.comments(), []string{"  it is left out: " + err.Error()})
+		}
+		if err != nil {
+			continue
+		}
+		if _, ok := places[to]; !ok {
+			places[to], documents = len(documents), append(documents, Document{Object: k.newPatch(to)})
+		}
+		patch := &documents[places[to]]
+		patch.Comments = slices.Concat(patch.Comments, e.comments(), change(patch.Object))
+	}
+	if len(leftOut) > 0 {
+		documents = slices.Insert(documents, 0, manual)
+	}
+	return documents, leftOut
+}
+
+func (k Kustomize) newPatch(to target) map[string]any {
+	metadata := map[string]any{"name": to.name}
+	if !k.OmitNamespace {
+		metadata["namespace"] = to.namespace
+	}
+	return map[string]any{"apiVersion": to.apiVersion, "kind": to.kind, "metadata": metadata}
+}
+
+// edit adds the size of a service to a patch, and returns comments about what it could not add.
+type edit func(patch map[string]any) []string
+
+// locate returns the object that has the size of a service, or why no patch can change it.
+func (k Kustomize) locate(e Entry) (target, edit, error) {
+	w := e.GetWorkload()
+	if w == nil {
+		return target{}, nil, errors.New("no source has reported its workload; --format values needs none")
+	}
+	if _, isSidecar := model.MainService(e.GetService(), w); isSidecar && kube.IsInjected(w.GetContainer()) {
+		return target{}, nil, errors.New("its container is injected, so set its size where the injector reads it")
+	}
+	workload := operator.Workload{Kind: w.GetKind(), Name: w.GetName(), Labels: e.GetLabels()}
+	if kind, name := workload.Owner(k.Operators); kind != nil {
+		change, err := editResource(e, kind, workload, name)
+		return target{kind.Group + "/" + kind.Versions[0], kind.Kind, w.GetNamespace(), name}, change, err
+	}
+	kind, ok := workloadKinds[w.GetKind()]
+	if !ok || strings.Contains(workload.ManagedBy(), "operator") {
+		return target{}, nil, fmt.Errorf("%s belongs to an unknown operator; describe that with --operator, or use --format values", model.DescribeWorkload(w))
+	}
+	return target{kind.apiVersion, w.GetKind(), w.GetNamespace(), w.GetName()}, func(patch map[string]any) []string {
+		list := "containers"
+		if e.GetLabels()[labelname.InitContainer] == "true" {
+			list = "initContainers"
+		}
+		path := append(strings.Split(kind.podSpec, "."), list)
+		containers, _, _ := unstructured.NestedSlice(patch, path...)
+		set(patch, append(containers, map[string]any{"name": w.GetContainer(), "resources": e.resources()}), path...)
+		if e.changesReplicas() && kind.hasReplicas {
+			set(patch, e.Requests.Replicas, "spec", "replicas")
+		}
+		return nil
+	}, nil
+}
+
+// editResource returns the edit of an operator's custom resource.
+func editResource(e Entry, kind *operator.Kind, workload operator.Workload, name string) (edit, error) {
+	path := kind.ResourcesPath(workload, e.GetWorkload().GetContainer())
+	if path == nil {
+		return nil, fmt.Errorf("a %s has no field for this container", kind.Kind)
+	}
+	keys, ok := path.Keys()
+	if !ok || name == "" { // In a custom resource, Kustomize would replace a whole list.
+		return nil, fmt.Errorf("no patch reaches %s of its %s; --format values prints what to put there", path, kind.Kind)
+	}
+	return func(patch map[string]any) []string {
+		for list, amounts := range e.resources() { // The field may have other keys, as that of a TidbCluster does.
+			set(patch, amounts, append(keys[:len(keys):len(keys)], list)...)
+		}
+		if e.changesReplicas() {
+			return []string{"  the replicas are left out, as the operator may move or delete data for them"}
+		}
+		return nil
+	}, nil
+}
+
+// set puts a value into a patch. That cannot fail, as all fields on the way are maps that set has made.
+func set(patch map[string]any, value any, path ...string) {
+	_ = unstructured.SetNestedField(patch, value, path...)
+}

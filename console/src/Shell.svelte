@@ -10,6 +10,7 @@
   import { Query } from "./lib/query.svelte";
   import { route } from "./lib/router.svelte";
   import Overview from "./pages/overview/Overview.svelte";
+  import Policies from "./pages/Policies.svelte";
   import Queue from "./pages/Queue.svelte";
   import Schedules from "./pages/schedules/Schedules.svelte";
   import Service from "./pages/service/Service.svelte";
@@ -54,6 +55,8 @@
     <Overview status={status.data} />
   {:else if path === "/services" || path === "/services/"}
     <Services />
+  {:else if path === "/policies"}
+    <Policies />
   {:else if path === "/queue"}
     <Queue status={status.data} role={caller.data?.role} />
   {:else if path === "/schedules"}

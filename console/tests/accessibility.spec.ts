@@ -9,6 +9,7 @@ const pages = {
   "/services": "Services",
   "/services/shop/orders?profile=lean": "shop/orders",
   [`/services/${longName}`]: longName,
+  "/policies": "Policies",
   "/queue": "Queue",
   "/schedules": "Schedules",
 };

@@ -67,7 +67,7 @@ export const cells = (within: Locator, name: string): Locator =>
     .filter({ has: byRole("rowheader")(within.page(), name) })
     .getByRole("cell");
 
-export const serviceNames = (page: Page): Locator => table(page, "Services").getByRole("rowheader");
+export const serviceNames = (page: Page): Locator => table(page, "Services").getByRole("rowheader").getByRole("link");
 
 /** Waits until a page has all its data. */
 export async function loaded(page: Page, title: string): Promise<void> {

@@ -3,7 +3,7 @@ import { addServices, kill, orders, report } from "./fleet";
 
 test("the overview sums the fleet and its tenants", async ({ page, fleet }) => {
   await page.goto(fleet.url);
-  await expect(tile(page, "Services")).toContainText("6 1 should scale up, 2 down");
+  await expect(tile(page, /^Services/)).toContainText("6 1 should scale up, 2 down");
   await expect(tile(page, /^CPU/)).toContainText("35 → 16.2");
   await expect(tile(page, /^Memory/)).toContainText("116 GiB → 54.5 GiB");
   await expect(tile(page, /^Cost/)).toContainText("$932 → $433");
@@ -28,7 +28,7 @@ test("an OOM kill appears without a reload, and one click shows it with its reas
   await expect(page.getByText("No service needs attention")).toBeVisible();
 
   await kill(server, orders);
-  await expect(card(page, "Latest changes")).toContainText("4 GiB → 4.81 GiB");
+  await expect(card(page, "Proposed changes")).toContainText("4 GiB → 4.81 GiB");
   await link(card(page, "Needs attention"), "shop/orders").click();
   await expect(card(page, "Why this size")).toContainText("OOM-killed at a limit of 4 GiB");
   const memory = chart(page, "Memory");
@@ -46,6 +46,19 @@ test("an OOM kill appears without a reload, and one click shows it with its reas
   await expect(page).toHaveURL(/from=\d+&to=\d+/);
   await loaded(page, orders.name);
   await expect(mark).toBeVisible();
+
+  await link(page, "Overview").click();
+  await expect(card(page, "Applied changes")).toContainText("4 GiB → 4.81 GiB");
+  await expect(card(page, "Proposed changes")).toContainText("None in 24 hours");
+  await expect(card(page, "Needs attention")).toContainText(/1 rescued.*No service needs attention/s);
+  await expect(card(page, "Over time")).toContainText("resizes have added 1.63 GiB");
+});
+
+test("each policy shows its settings, and leads to its services", async ({ page, fleet }) => {
+  await page.goto(`${fleet.url}#/policies`);
+  await expect(card(page, "evaluating")).toContainText(/lab\/\*.*observe-only/s);
+  await link(card(page, "evaluating"), "1 service").click();
+  await expect(serviceNames(page)).toHaveText(["lab/warehouse"]);
 });
 
 test("an empty server says what to do, and then shows the first service", async ({ page, server }) => {

@@ -1,7 +1,8 @@
 import { button, cells, expect, exportCSV, heading, link, serviceNames, table, test } from "./fixtures";
 import { addServices } from "./fleet";
 
-const all = ["bank/ledger", "lab/warehouse", "shop/orders", "proxy", "shop/search", "trial/cache"];
+// Those that need attention come first, and then the largest changes.
+const all = ["shop/search", "trial/cache", "lab/warehouse", "bank/ledger", "shop/orders", "proxy"];
 
 test("the list shows sizes and savings, and sidecars under their workload", async ({ page, fleet }) => {
   await page.goto(`${fleet.url}#/services`);
@@ -26,7 +27,7 @@ test("each filter is in the URL, and the back button undoes it", async ({ page, 
   await page.goto(`${fleet.url}#/services`);
   for (const [role, name, value, query, names] of [
     ["combobox", "Attention", "Needs attention", "attention=any", ["shop/search", "trial/cache"]],
-    ["combobox", "State", "Held", "state=held", ["bank/ledger", "lab/warehouse"]],
+    ["combobox", "State", "Held", "state=held", ["lab/warehouse", "bank/ledger"]],
     ["combobox", "Change", "Scale up", "change=up", ["shop/search"]],
     ["combobox", "Reason", "Cool-down", "reason=COOL_DOWN", ["bank/ledger"]],
     ["textbox", "Tenant", "lab", "tenant=lab", ["lab/warehouse"]],
@@ -45,7 +46,7 @@ test("each filter is in the URL, and the back button undoes it", async ({ page, 
 test("search and order survive a reload and a visit to a service", async ({ page, fleet }) => {
   await page.goto(`${fleet.url}#/services`);
   await page.getByRole("searchbox").fill("L");
-  await expect(serviceNames(page)).toHaveText(["bank/ledger", "lab/warehouse", "trial/cache"]);
+  await expect(serviceNames(page)).toHaveText(["trial/cache", "lab/warehouse", "bank/ledger"]);
   const largestFirst = ["lab/warehouse", "bank/ledger", "trial/cache"];
   await link(page, "Memory request").click();
   await expect(serviceNames(page)).toHaveText(largestFirst);

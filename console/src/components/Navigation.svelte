@@ -13,7 +13,13 @@
 
   const { caller, status, onskip }: { caller?: GetCallerResponse; status: Query<GetStatusResponse>; onskip: () => void } =
     $props();
-  const pages = { "/": "Overview", "/services": "Services", "/queue": "Queue", "/schedules": "Schedules" };
+  const pages = {
+    "/": "Overview",
+    "/services": "Services",
+    "/policies": "Policies",
+    "/queue": "Queue",
+    "/schedules": "Schedules",
+  };
   const current = $derived(route.service ? "/services" : route.path);
 
   async function search() {

@@ -6,6 +6,7 @@ import {
   ListChangesResponseSchema,
   SimulateResponseSchema,
 } from "../gen/tidemark/v1/history_service_pb";
+import { ListPoliciesResponseSchema, ListTotalsResponseSchema } from "../gen/tidemark/v1/overview_service_pb";
 import { GetServicePolicyResponseSchema } from "../gen/tidemark/v1/policy_service_pb";
 import { GetStatusResponseSchema, ListQueueItemsResponseSchema } from "../gen/tidemark/v1/queue_service_pb";
 import {
@@ -90,6 +91,8 @@ export const api = {
   services: list(SearchServicesResponseSchema, "services"),
   tenants: list(ListTenantsResponseSchema, "tenants"),
   changes: list(ListChangesResponseSchema, "changes"),
+  totals: list(ListTotalsResponseSchema, "totals"),
+  policies: list(ListPoliciesResponseSchema, "policy:list"),
   queue: list(ListQueueItemsResponseSchema, "queue"),
   runs: list(ListRunsResponseSchema, "runs"),
   recommendation: ofService(GetRecommendationResponseSchema, "recommendations"),

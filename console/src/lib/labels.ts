@@ -62,6 +62,19 @@ export function reasonTitle(code: string): string {
 
 export const reasonText = (reason: Reason): string =>
   sentence(reason.message || meanings[reason.code] || reasonTitle(reason.code));
+
+/** Joins the texts of reasons, and says once what they say of both CPU and memory. */
+export function inOneText(reasons: Reason[]): string {
+  const resource = /\b(CPU|memory|replicas)\b/i;
+  const alike = Map.groupBy(reasons.map(reasonText), (text) => text.replace(resource, ""));
+  return [...alike.values()]
+    .map((texts) => {
+      const names = [...new Set(texts.map((text) => resource.exec(text)?.[0]))];
+      return texts[0]?.replace(resource, names.join(" and ").replace(" Memory", " memory"));
+    })
+    .join(". ");
+}
+
 export const isWait = (reason: Reason): boolean => reason.code in reasonGroups["Why a change waits"];
 export const isProblem = (reason: Reason): boolean => reason.code in reasonGroups["What the status also reports"];
 export const isLimit = (reason: Reason): boolean => reason.code === "POLICY_MAXIMUM";

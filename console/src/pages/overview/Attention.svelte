@@ -4,7 +4,7 @@
   import Card from "../../components/Card.svelte";
   import Empty from "../../components/Empty.svelte";
   import Loaded from "../../components/Loaded.svelte";
-  import { Attention, ServiceOrder, type AttentionCount, type ServiceSummary } from "../../gen/tidemark/v1/fleet_service_pb";
+  import { Attention, ServiceOrder, type ServiceSummary, type TenantSummary } from "../../gen/tidemark/v1/fleet_service_pb";
   import { api } from "../../lib/api";
   import { number, seconds, sentence } from "../../lib/format";
   import { attentions, byValue, isLimit, isOutOfMemory, isProblem, reasonText } from "../../lib/labels";
@@ -12,7 +12,15 @@
   import { memory, show } from "../../lib/resources";
   import { link, serviceLink } from "../../lib/router.svelte";
 
-  const { counts }: { counts: AttentionCount[] } = $props();
+  const { fleet }: { fleet?: TenantSummary } = $props();
+  const counts = $derived(
+    (fleet?.attention ?? [])
+      .map(({ attention, services }) => ({
+        attention,
+        services: services - (attention === Attention.OUT_OF_MEMORY ? (fleet?.rescued ?? 0) : 0),
+      }))
+      .filter(({ services }) => services > 0),
+  );
   // Each group has its own places, so that many of one kind do not hide the others.
   const groups = [
     [Attention.CRASH_LOOP],
@@ -21,7 +29,9 @@
   ];
   const found = new Query(async (signal) => {
     const pages = await Promise.all(
-      groups.map((attention) => api.services(signal, { attention, order: ServiceOrder.ATTENTION, page_size: 3 })),
+      groups.map((attention) =>
+        api.services(signal, { attention, order: ServiceOrder.ATTENTION, page_size: 3, discount_rescued: true }),
+      ),
     );
     return { services: pages.flatMap((page) => page.services), total: pages.reduce((sum, page) => sum + page.total, 0) };
   });
@@ -51,6 +61,7 @@
         <Badge {tone} text="{number(services)} {text.toLowerCase()}" />
       </a>
     {/each}
+    {#if fleet?.rescued}<Badge tone="good" text="{number(fleet.rescued)} rescued" />{/if}
   {/snippet}
   <Loaded query={found}>
     {#snippet children({ services, total })}

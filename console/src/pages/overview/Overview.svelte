@@ -14,6 +14,7 @@
   import Changes from "./Changes.svelte";
   import Tenants from "./Tenants.svelte";
   import Totals from "./Totals.svelte";
+  import Trend from "./Trend.svelte";
 
   const { status }: { status?: GetStatusResponse } = $props();
   /** The reasons that tend to hold back much of a fleet at once. */
@@ -56,7 +57,8 @@
   <Totals fleet={sums.data?.fleet} currency={sums.data?.currency ?? ""} />
   <div class="columns">
     <div class="stack">
-      <Attention counts={sums.data?.fleet?.attention ?? []} />
+      <Attention fleet={sums.data?.fleet} />
+      <Trend fleet={sums.data?.fleet} currency={sums.data?.currency ?? ""} />
       <Card title="Tenants">
         <Loaded query={sums}>
           {#snippet children({ tenants, currency, total, fleet })}

@@ -13,7 +13,10 @@
 </script>
 
 <div class="tiles">
-  <Tile title="Services" note={fleet ? `${number(fleet.scaleUps)} should scale up, ${number(fleet.scaleDowns)} down` : "–"}>
+  <Tile
+    title="Services, one for each container"
+    note={fleet ? `${number(fleet.scaleUps)} should scale up, ${number(fleet.scaleDowns)} down` : "–"}
+  >
     {fleet ? number(fleet.services) : "–"}
   </Tile>
   {#each sums as { title, field, format } (field)}

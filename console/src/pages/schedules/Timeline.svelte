@@ -38,7 +38,8 @@
           <a class="name" href={link("/schedules", { schedule, range: range?.key })}>{schedule}</a>
           <p class="small muted">
             {latest?.timing}
-            {#if latest?.nextSlotTime}· next <Ago time={seconds(latest.nextSlotTime)} />{/if}
+            {#if latest?.nextSlotTime}· {seconds(latest.nextSlotTime) < clock.now ? "next was due" : "next"}
+              <Ago time={seconds(latest.nextSlotTime)} />{/if}
           </p>
         </div>
         <div class="track">

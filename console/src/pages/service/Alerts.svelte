@@ -4,7 +4,7 @@
   import Notice from "../../components/Notice.svelte";
   import { ScalingOutcome, type Reason, type Recommendation } from "../../gen/tidemark/v1/recommendation_pb";
   import { duration, seconds, sentence } from "../../lib/format";
-  import { byValue, isLimit, isProblem, reasonText, reasonTitle } from "../../lib/labels";
+  import { byValue, inOneText, isLimit, isProblem, reasonTitle } from "../../lib/labels";
   import { memory } from "../../lib/resources";
   import { route } from "../../lib/router.svelte";
   import { oomKill, outcomes, type Event } from "./events";
@@ -34,7 +34,7 @@
 {/if}
 {#each Map.groupBy(reasons, ({ code }) => code) as [code, same] (code)}
   {const tone = $derived(same.some(isProblem) ? "bad" : same.some(isLimit) ? "warn" : "info")}
-  <Notice {tone} title="{tone === 'info' ? 'Held back: ' : ''}{reasonTitle(code)}">{same.map(reasonText).join(". ")}</Notice>
+  <Notice {tone} title="{tone === 'info' ? 'Held back: ' : ''}{reasonTitle(code)}">{inOneText(same)}</Notice>
 {/each}
 {#if report && report.outcome !== ScalingOutcome.APPLIED}
   <Notice

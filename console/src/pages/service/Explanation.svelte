@@ -18,7 +18,7 @@
   {#if !isPublished}<li class="small muted">
       The newest data change the recommendation. “Evaluate now” publishes what is explained here.
     </li>{/if}
-  {#each steps as { name, text }, i (i)}
+  {#each steps as { name, text, lines }, i (i)}
     {const resource = $derived(resources.find(({ key }) => key === name.toLowerCase()))}
     <li>
       <div class="row spread">
@@ -26,7 +26,9 @@
         {#if resource}<strong>{show(resource, preview.recommendation?.recommended)}</strong>{/if}
       </div>
       <ol class="small">
-        {#each text.split("; ") as part, j (j)}<li>{sentence(part).replace(/(\d) /g, "$1\u00a0")}</li>{/each}
+        {#each lines.length ? lines : [{ text }] as line, j (j)}<li>
+            {sentence(line.text).replace(/(\d) /g, "$1\u00a0")}
+          </li>{/each}
       </ol>
     </li>
   {/each}

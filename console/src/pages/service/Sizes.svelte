@@ -44,6 +44,7 @@
     if (changed(latest.current, latest.target).length) return ["Resize now", describeChange(latest.current, latest.target)];
     if (describeGroups(latest.groups, "target")) return ["Scale now", describeGroups(latest.groups, "target")];
     if (changed(latest.current, latest.recommended).length) return ["Held back", cost || "Agents keep the current size"];
+    if (latest.provisional) return ["Too new", `So far: ${describeChange(latest.current, latest.provisional)}`];
     if (latest.state === RecommendationState.NO_DATA) return ["None yet", "There are no data to go by"];
     if (latest.state === RecommendationState.LIMITED) return ["At its maximum", "It needs more than it may get"];
     if (latest.state === RecommendationState.HELD) return ["Held back", "Agents keep the current size"];

@@ -20,11 +20,15 @@
     return cpu || memory ? `  ${name}:\n${cpu}${memory}` : "";
   }
 
-  // Other reasons say when or by whom a size may be applied. These doubt the size itself.
-  const doubts = ["MEMORY_NEEDED", "MISSING_DATA", "UNLIKELY_USE", "UNLIKELY_KILLS", "POLICY_UNCERTAIN", "NAME_COLLISION"];
-  const isDoubted = $derived(changed(r.target, r.recommended).length > 0 && r.reasons.some(({ code }) => doubts.includes(code)));
-  const requests = $derived(section("requests", isDoubted ? r.target : r.recommended));
-  const text = $derived(`resources:\n${requests}${section("limits", isDoubted ? r.targetLimits : r.recommendedLimits)}`);
+  /** Takes each resource that is withheld from the current amounts. */
+  function allowed(current?: Amounts, recommended?: Amounts): Amounts {
+    const of = (key: string) => (r.withheld.includes(key) ? current : recommended);
+    return { cpuMillis: of("cpu")?.cpuMillis, memoryBytes: of("memory")?.memoryBytes };
+  }
+
+  const isDoubted = $derived(r.withheld.some((key) => key !== "replicas"));
+  const requests = $derived(section("requests", allowed(r.current, r.recommended)));
+  const text = $derived(`resources:\n${requests}${section("limits", allowed(r.currentLimits, r.recommendedLimits))}`);
 
   async function copy(): Promise<string> {
     try {
@@ -45,7 +49,7 @@
     {#if r.state === RecommendationState.HELD && !changed(r.current, r.recommended).length}<p class="padded divided small muted">
         This is the current size, as a change is held back.
       </p>{:else if isDoubted}<p class="padded divided small muted">
-        This leaves out the change that is held back, as it may be unsafe.
+        This leaves out a change that the policy forbids, or that may be unsafe.
       </p>{/if}
     {#if !r.recommendedLimits}<p class="padded divided small muted">
         No source has reported the limits. If there are any, scale them with the requests.

@@ -1,4 +1,4 @@
-// How uPlot draws a service's chart.
+// How uPlot draws the charts of a service and of the fleet.
 import uPlot from "uplot";
 import { date, minute, second } from "../../lib/format";
 import { memory, type Resource } from "../../lib/resources";
@@ -32,7 +32,7 @@ function timeLabel(time: number, step: number): string {
 
 interface Handlers {
   hover(time: number | undefined): void;
-  zoom(from: number, to: number): void;
+  zoom?(from: number, to: number): void;
 }
 
 export function createPlot(element: HTMLElement, resource: Resource, handlers: Handlers): uPlot {
@@ -78,7 +78,7 @@ export function createPlot(element: HTMLElement, resource: Resource, handlers: H
         (plot) => {
           const { left, width } = plot.select;
           plot.setSelect({ left: 0, top: 0, width: 0, height: 0 }, false);
-          if (width > 0) handlers.zoom(plot.posToVal(left, "x"), plot.posToVal(left + width, "x"));
+          if (width > 0) handlers.zoom?.(plot.posToVal(left, "x"), plot.posToVal(left + width, "x"));
         },
       ],
     },

@@ -1,7 +1,7 @@
 <script lang="ts">
   import { attentions, reasonCodes, reasonTitle, states } from "../../lib/labels";
   import { link, route } from "../../lib/router.svelte";
-  import { directions, isFiltered, orders } from "./search";
+  import { defaultOrder, directions, isFiltered, orders } from "./search";
 
   const reasons = reasonCodes.map((key) => ({ key, text: reasonTitle(key) })).sort((a, b) => a.text.localeCompare(b.text));
   const menus = [
@@ -52,6 +52,12 @@
       onchange={(e) => set("labels", e.currentTarget.value)}
     />
   </label>
+  {#if params.policy}
+    <label>
+      <span>Policy</span>
+      <input spellcheck="false" value={params.policy} onchange={(e) => set("policy", e.currentTarget.value)} />
+    </label>
+  {/if}
   {#each menus as { param, label, options } (param)}
     <label>
       <span>{label}</span>
@@ -64,7 +70,7 @@
   <label>
     <span>Sort by</span>
     <select
-      value={params.sort ?? "name"}
+      value={params.sort ?? defaultOrder}
       onchange={(e) => route.push({ sort: e.currentTarget.value, reverse: undefined, page: undefined })}
     >
       {#each orders as { key, text } (key)}<option value={key}>{text}</option>{/each}

@@ -5,11 +5,12 @@
   import type { ServiceSummary } from "../../gen/tidemark/v1/fleet_service_pb";
   import { money } from "../../lib/format";
   import { attentions, byValue, reasonText, reasonTitle, states } from "../../lib/labels";
-  import { amount, changed, cpu, groupReplicas, memory, replicas, show } from "../../lib/resources";
+  import { amount, changed, cpu, describeChange, groupReplicas, memory, replicas, show } from "../../lib/resources";
   import { route, serviceLink } from "../../lib/router.svelte";
+  import { defaultOrder } from "./search";
 
   const { services, currency }: { services: ServiceSummary[]; currency: string } = $props();
-  const sort = $derived(route.params.sort ?? "name");
+  const sort = $derived(route.params.sort ?? defaultOrder);
   const reversed = $derived(route.params.reverse === "1");
   const ascending = $derived((sort === "name") !== reversed);
 </script>
@@ -23,7 +24,7 @@
   </th>
 {/snippet}
 
-{#snippet row({ recommendation: r, peak, attention, monthlySavings }: ServiceSummary, kind: "main" | "sidecar")}
+{#snippet row({ recommendation: r, peak, attention, rescued, monthlySavings }: ServiceSummary, kind: "main" | "sidecar")}
   {#if r}
     {const reason = $derived(r.reasons[0])}
     <tr class={kind}>
@@ -31,15 +32,23 @@
         <a class="name" href={serviceLink(r.service)} aria-label={r.service}>
           {kind === "sidecar" ? r.workload?.container : r.service}
         </a>
+        <p class="narrow muted">{describeChange(r.current, r.recommended)}</p>
       </th>
-      <td><Badge {...attention ? byValue(attentions, attention) : byValue(states, r.state)} /></td>
+      <td>
+        {#if rescued}<Badge tone="good" text="Rescued" />
+        {:else}<Badge {...attention ? byValue(attentions, attention) : byValue(states, r.state)} />{/if}
+      </td>
       <td class="small muted reason" title={reason && reasonText(reason)}>{reason && reasonTitle(reason.code)}</td>
       {#each [memory, cpu] as resource (resource)}
         <td class="number">{show(resource, r.current)}</td>
         <td class="number muted">{show(resource, peak)}</td>
         <td class={["number", { muted: !changed(r.current, r.recommended).includes(resource) }]}>
-          {show(resource, r.recommended)}
-          <Delta from={amount(resource, r.current)} to={amount(resource, r.recommended)} />
+          {#if changed(r.recommended, r.provisional).includes(resource)}
+            <span title="Provisional: the service is too new to be scaled down">~{show(resource, r.provisional)}</span>
+          {:else}
+            {show(resource, r.recommended)}
+            <Delta from={amount(resource, r.current)} to={amount(resource, r.recommended)} />
+          {/if}
         </td>
       {/each}
       <td class="number">
@@ -95,6 +104,12 @@
   }
   .prose {
     min-width: 13em;
+  }
+  .narrow {
+    @media (width >= 720px) {
+      display: none;
+    }
+    font-weight: 400;
   }
   .reason {
     @media (width < 1200px) {

@@ -36,7 +36,7 @@
 
 <div class="row">
   <Title text="Services" />
-  <span class="muted" role="status">{found.data && count(found.data.total, "workload")}</span>
+  <span class="muted" role="status">{found.data && `${count(found.data.total, "workload")}, each with its sidecars`}</span>
   <Action run={download}><Icon name="download" /> Export CSV</Action>
 </div>
 

@@ -8,7 +8,10 @@ export const directions = [
   choice(Direction.UNCHANGED, "none", "No change"),
 ];
 
+export const defaultOrder = "priority";
+
 export const orders = [
+  choice(ServiceOrder.PRIORITY, defaultOrder, "Priority"),
   choice(ServiceOrder.NAME, "name", "Name"),
   choice(ServiceOrder.ATTENTION, "attention", "Attention"),
   choice(ServiceOrder.SAVINGS, "savings", "Savings"),
@@ -25,6 +28,7 @@ function filterFields(params: Params): Fields {
     query: params.q,
     tenant: params.tenant,
     reason: params.reason,
+    policy: params.policy,
     direction: byKey(directions, params.change)?.value,
     attention: params.attention === "any" ? attentions.map((a) => a.value) : byKey(attentions, params.attention)?.value,
     "filter.states": byKey(states, params.state)?.value,
@@ -36,5 +40,6 @@ export const isFiltered = (params: Params): boolean => Object.values(filterField
 
 /** Translates the parameters of the page's URL into a SearchServicesRequest. */
 export function searchFields(params: Params): Fields {
-  return { ...filterFields(params), order: byKey(orders, params.sort)?.value, reverse: params.reverse === "1" };
+  const order = byKey(orders, params.sort)?.value ?? ServiceOrder.PRIORITY;
+  return { ...filterFields(params), order, reverse: params.reverse === "1", discount_rescued: true };
 }

@@ -3,7 +3,7 @@
 image:
   registry: ""
   repository: "" # required; `make image` builds the image
-  tag: "" # by default the chart's appVersion
+  tag: "" # by default the chart's appVersion, which only a release has; `make image` prints the tag of another build
   digest: "" # sha256:..., in place of the tag
   pullPolicy: IfNotPresent
 imagePullSecrets: [] # [{name: registry-login}]

@@ -159,38 +159,45 @@ func (v *vpaImport) writePolicies(workload string, containers []containerPolicy)
 			named = append(named, c)
 		}
 	}
-	main := others
-	if i := guessMain(workload, named, len(named) < len(containers)); i >= 0 {
-		main = named[i]
-	}
-	if len(named) > 0 {
+	main, isKnown := findMain(workload, named, others)
+	modes := v.modes
+	if !isKnown {
+		// The settings of another container could starve the main one, or size it although its own mode is Off.
+		modes = map[string]recommender.Mode{"cpu": recommender.ModeObserveOnly, "memory": recommender.ModeObserveOnly}
+		v.notef("the policy %s only observes and has no bounds, as the names do not tell which container is the main one: "+
+			"see that with tidemark explain, and copy the settings from that container's policy", name)
+	} else if len(named) > 0 {
 		v.notef("the policy %s is for the main container, and has the settings for %q: check with tidemark explain which container that is", name, main.Name)
 	}
-	if err := v.writePolicy(name, "", main); err != nil {
+	if err := v.writePolicy(name, "", main, modes); err != nil {
 		return err
 	}
 	for _, c := range append(named, others) {
-		if err := v.writePolicy(name+"."+strings.Replace(c.Name, "*", "other-containers", 1), c.Name, c); err != nil {
+		if err := v.writePolicy(name+"."+strings.Replace(c.Name, "*", "other-containers", 1), c.Name, c, v.modes); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// guessMain returns which of the named containers probably requests the most memory, and -1 for none of them. An autoscaler does
-// not say that.
-func guessMain(workload string, named []containerPolicy, hasDefault bool) int {
-	resembles := func(c containerPolicy) bool {
-		return strings.Contains(workload, c.Name) || c.Name == "main" || c.Name == "app"
+// findMain returns the settings of the container that requests the most memory, if the names tell which that is. An autoscaler does
+// not say it.
+func findMain(workload string, named []containerPolicy, others containerPolicy) (main containerPolicy, ok bool) {
+	candidates := slices.DeleteFunc(slices.Clone(named), func(c containerPolicy) bool { return kube.IsInjected(c.Name) })
+	if len(candidates) == 0 {
+		return others, true
 	}
-	if i := slices.IndexFunc(named, resembles); i >= 0 || hasDefault {
-		return i
+	candidates = slices.DeleteFunc(candidates, func(c containerPolicy) bool {
+		return !strings.Contains(workload, c.Name) && c.Name != "main" && c.Name != "app"
+	})
+	if len(candidates) != 1 {
+		return containerPolicy{}, false
 	}
-	return slices.IndexFunc(named, func(c containerPolicy) bool { return c.Mode != "Off" && !kube.IsInjected(c.Name) })
+	return candidates[0], true
 }
 
 // writePolicy writes the policy of the main container, or with a pattern that of sidecars.
-func (v *vpaImport) writePolicy(name, sidecars string, c containerPolicy) error {
+func (v *vpaImport) writePolicy(name, sidecars string, c containerPolicy, modes map[string]recommender.Mode) error {
 	fields, err := v.bounds(c)
 	if err != nil {
 		return fmt.Errorf("%s: %w", c.Name, err)
@@ -198,7 +205,7 @@ func (v *vpaImport) writePolicy(name, sidecars string, c containerPolicy) error 
 	if c.Mode != "" && c.Mode != "Auto" && c.Mode != "Off" {
 		return fmt.Errorf("%s: mode is %.40q: write Auto or Off", c.Name, c.Mode)
 	}
-	modes := maps.Clone(v.modes)
+	modes = maps.Clone(modes)
 	for _, controlled := range c.Resources {
 		if _, ok := modes[controlled]; !ok {
 			return fmt.Errorf("%s: controlledResources has %.40q: write cpu, memory or both", c.Name, controlled)

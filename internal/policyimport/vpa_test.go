@@ -54,6 +54,27 @@ func TestVerticalPodAutoscalersKeepTheirMeaning(t *testing.T) {
 	}
 }
 
+func TestMainContainerNeverGetsTheSettingsOfAGuess(t *testing.T) {
+	const small = "maxAllowed: {cpu: 100m, memory: 128Mi}"
+	for containers, want := range map[string]recommender.Mode{
+		"{containerName: log-shipper, " + small + "}":                             recommender.ModeObserveOnly,
+		"{containerName: server, mode: Off}":                                      recommender.ModeObserveOnly,
+		"{containerName: server}, {containerName: '*', " + small + "}":            recommender.ModeObserveOnly,
+		"{containerName: proxy, " + small + "}, {containerName: web}":             recommender.ModeObserveOnly,
+		"{containerName: log-shipper, " + small + "}, {containerName: web}":       recommender.ModeEnforce,
+		"{containerName: istio-proxy, " + small + "}":                             recommender.ModeEnforce,
+		"{containerName: '*', minAllowed: {memory: 4Gi}, maxAllowed: {cpu: 200}}": recommender.ModeEnforce,
+	} {
+		set, notes, err := convert(`{kind: VerticalPodAutoscaler, metadata: {name: a},
+  spec: {targetRef: {name: web-proxy}, resourcePolicy: {containerPolicies: [` + containers + "]}}}")
+		require.NoError(t, err, containers)
+		main := set.For("test/web-proxy", nil)
+		require.Equal(t, []any{want, want}, []any{main.Modes.CPU, main.Modes.Memory}, containers)
+		require.Greater(t, main.Max.CPUMillis, int64(100), containers)
+		require.Equal(t, want == recommender.ModeObserveOnly, strings.Contains(strings.Join(notes, "\n"), "only observes"), containers)
+	}
+}
+
 func TestWrongVerticalPodAutoscalersAreRefused(t *testing.T) {
 	for change, want := range map[[2]string]string{
 		{"InPlaceOrRecreate", "Sometimes"}:                  `updateMode is "Sometimes"`,

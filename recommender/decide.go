@@ -35,6 +35,11 @@ type Decision struct {
 	// Withheld is true, by resource, where the recommended change should not be made by hand either: the policy forbids it, or the
 	// data are in doubt.
 	Withheld [3]bool
+	// Partial is the part of the way to Recommended that Policy.MaxChange allows at once, or zero if that is all of it.
+	Partial       size.Size
+	PartialLimits size.Limits
+	// SizesReplicas says that the policy decides the number of replicas, also if that stays as it is.
+	SizesReplicas bool
 }
 
 // State says how a decision ended.
@@ -121,6 +126,10 @@ func decide(p *Policy, h *History, corrections []func(*draft), guardrails []guar
 	d.recommend()
 	d.applyGuardrails(guardrails)
 	d.RecommendedLimits, d.TargetLimits = d.limitsFor(d.Recommended), d.limitsFor(d.Target)
+	if part := d.largestChange(d.Recommended); part != d.Recommended {
+		d.Partial, d.PartialLimits = part, d.limitsFor(part)
+	}
+	d.SizesReplicas = d.sizesReplicas()
 	d.NeedsRestart = d.whyRestart != "" && d.Target.MemoryBytes < d.Current.MemoryBytes
 	d.Reasons = append(d.Reasons, d.remarks...)
 	return d.Decision
@@ -214,6 +223,14 @@ func (d *draft) because(r size.Resource, code, message string) {
 // raises reports whether the recommended size has more of the resource than the service has.
 func (d *draft) raises(r size.Resource) bool {
 	return d.Recommended.Get(r) > d.Current.Get(r)
+}
+
+// sizesReplicas reports whether the rule or the bounds decide the replicas. It does not ask what the rule has said this time, as a
+// gap in the data would then hand them back to their owner.
+func (d *draft) sizesReplicas() bool {
+	p, h := d.policy, d.history
+	decides := h.traits.SizesReplicas || p.Min.Replicas > 0 || p.Max.Replicas > 0
+	return decides && p.Modes.Replicas != ModeOff && h.Autoscaler == Autoscaler{} && h.Current.Replicas > 0
 }
 
 // isUrgent reports whether a change of the resource brings something that the service cannot wait for.

@@ -90,6 +90,37 @@ func TestChangeComesWhenItsMessageSays(t *testing.T) {
 	}
 }
 
+func TestReplicasAreSizedOnlyByAPolicyThatDecidesThem(t *testing.T) {
+	type policy = recommender.Policy
+	for name, test := range map[string]struct {
+		policy     policy
+		autoscaler recommender.Autoscaler
+		replicas   int64
+		want       bool
+	}{
+		"usage":          {policy: policy{Rule: rules["usage"]}, replicas: 2},
+		"minimum":        {policy: policy{Rule: rules["usage"], Min: size.Size{Replicas: 2}}, replicas: 2, want: true},
+		"threshold":      {policy: policy{Rule: rules["threshold"]}, replicas: 2, want: true},
+		"without advice": {policy: policy{Rule: rules["external"]}, replicas: 2, want: true},
+		"off":            {policy: policy{Rule: rules["threshold"], Modes: recommender.Modes{Replicas: recommender.ModeOff}}, replicas: 2},
+		"autoscaled":     {policy: policy{Rule: rules["threshold"]}, autoscaler: recommender.Autoscaler{Name: "a", Follows: true}, replicas: 2},
+		"asleep":         {policy: policy{Rule: rules["threshold"]}},
+	} {
+		h := steady(has(1, 2, test.replicas), 500, gib)
+		h.Autoscaler, h.Asleep = test.autoscaler, test.replicas == 0
+		require.Equal(t, test.want, recommender.Decide(&test.policy, h).SizesReplicas, name)
+	}
+}
+
+func TestMissingRequestIsWithheldUnlessThePolicySetsIt(t *testing.T) {
+	for _, sets := range []bool{false, true} {
+		h := steady(has(0, 2, 1), 500, gib)
+		h.Limits.Known = true
+		d := recommender.Decide(&recommender.Policy{Rule: wantsCPU(1000), SetMissingRequests: sets}, h)
+		require.Equal(t, !sets, d.Withheld[size.CPU])
+	}
+}
+
 func TestObservedServiceIsRecommendedTheLimitsThatItWouldGet(t *testing.T) {
 	h := steady(has(1, 2, 1), 500, gib)
 	h.Limits = size.Limits{Known: true, MemoryBytes: 5 * gib}

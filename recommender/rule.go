@@ -26,6 +26,8 @@ type Traits struct {
 	RequestWindow time.Duration
 	// LimitHeadroom is how far such a limit is put above the peak of the MemoryWindow, as a share of it.
 	LimitHeadroom float64
+	// SizesReplicas says that the rule may ask for a number of replicas.
+	SizesReplicas bool
 }
 
 // The range of Traits.MemoryWindow.

@@ -98,7 +98,7 @@ func IsHold(code string) bool { return code == Hold || code == HoldUntil || code
 
 // OnlyDelays reports whether a code only says when or by whom a change may be made. Other holds object to the change itself.
 func OnlyDelays(code string) bool {
-	return slices.Contains([]string{ObserveOnly, CoolDown, OutsideHours, LargestChange, Brake, RescueFirst, NoRequest, TakenBack, LeaseLost}, code)
+	return slices.Contains([]string{ObserveOnly, CoolDown, OutsideHours, LargestChange, Brake, RescueFirst, TakenBack, LeaseLost}, code)
 }
 
 // Risk returns how a service suffers if it has a reason with the code, in a word or two, or else "".

@@ -20,6 +20,9 @@ type Rule struct {
 	MaxAge time.Duration
 }
 
+// Traits says that advice may be about replicas.
+func (Rule) Traits() recommender.Traits { return recommender.Traits{SizesReplicas: true} }
+
 // Need implements recommender.Rule.
 func (r Rule) Need(h *recommender.History) recommender.Need {
 	if why := r.checkAge(h); why != "" {

@@ -39,6 +39,9 @@ type Template struct {
 	MaxReplicas int64 // 0 means any number
 }
 
+// Traits says that the rule sizes replicas.
+func (Rule) Traits() recommender.Traits { return recommender.Traits{SizesReplicas: true} }
+
 // Need implements recommender.Rule.
 func (r Rule) Need(h *recommender.History) recommender.Need {
 	var need recommender.Need

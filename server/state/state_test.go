@@ -44,6 +44,18 @@ func TestOnlyChangesGetARevision(t *testing.T) {
 	require.Greater(t, put(3000, "it used 1.85 cores"), first)
 }
 
+func TestAnswerOfAnOlderReleaseIsReplaced(t *testing.T) {
+	s, _ := newState(t, "a/b")
+	for _, sizesReplicas := range []*bool{nil, new(false)} {
+		a := answer("a/b", 2000, nil)
+		a.SizesReplicas = sizesReplicas
+		require.NoError(t, s.Put(t.Context(), []state.Answer{a}))
+		r, err := s.Get("a/b")
+		require.NoError(t, err)
+		require.Equal(t, sizesReplicas, r.SizesReplicas)
+	}
+}
+
 func TestNothingIsShownThatWasNotSaved(t *testing.T) {
 	away := errors.New("away")
 	s := state.New(func(context.Context, []model.Change) error { return away })

@@ -2,6 +2,7 @@ package worker
 
 import (
 	"cmp"
+	"slices"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
@@ -40,14 +41,13 @@ func toAPI(service string, h *model.History, p *recommender.Policy, d *recommend
 		Workload: h.Workload, CurrentLimits: model.LimitsToAPI(d.CurrentLimits), TargetLimits: model.LimitsToAPI(d.TargetLimits),
 		EvaluateTime: timestamppb.New(h.Now), Reasons: reasonsToAPI(d.Reasons), Groups: groupsToAPI(service, d.Groups),
 		NeedsRestart: d.NeedsRestart, RecommendedLimits: model.LimitsToAPI(d.RecommendedLimits),
+		Withheld: withheldToAPI(d.Withheld), SizesReplicas: new(d.SizesReplicas),
 	}
 	if d.Provisional != (size.Size{}) {
 		r.Provisional = model.SizeToAPI(d.Provisional)
 	}
-	for _, resource := range size.Resources {
-		if d.Withheld[resource] {
-			r.Withheld = append(r.Withheld, model.ResourceKey(resource))
-		}
+	if d.Partial != (size.Size{}) {
+		r.Partial, r.PartialLimits = model.SizeToAPI(d.Partial), model.LimitsToAPI(d.PartialLimits)
 	}
 	if !d.DataTime.IsZero() {
 		r.DataTime = timestamppb.New(d.DataTime)
@@ -60,8 +60,12 @@ func restrictAPI(r *tidemarkv1.Recommendation, restrict func(subject, *recommend
 	d := recommender.Decision{
 		Current: model.SizeFromAPI(r.GetCurrent()), CurrentLimits: model.LimitsFromAPI(r.GetCurrentLimits()),
 		Target: model.SizeFromAPI(r.GetTarget()), TargetLimits: model.LimitsFromAPI(r.GetTargetLimits()),
-		Reasons: make([]recommender.Reason, 0, len(r.GetReasons())+1),
+		Recommended: model.SizeFromAPI(r.GetRecommended()), Reasons: make([]recommender.Reason, 0, len(r.GetReasons())+1),
 	}
+	for _, resource := range size.Resources {
+		d.Withheld[resource] = slices.Contains(r.GetWithheld(), model.ResourceKey(resource))
+	}
+	withheld := d.Withheld
 	for _, why := range r.GetReasons() {
 		d.Reasons = append(d.Reasons, recommender.Reason{Code: why.GetCode(), Message: why.GetMessage()})
 	}
@@ -69,15 +73,25 @@ func restrictAPI(r *tidemarkv1.Recommendation, restrict func(subject, *recommend
 		d.Groups = append(d.Groups, recommender.Group{Current: model.SizeFromAPI(g.GetCurrent()), Target: model.SizeFromAPI(g.GetTarget())})
 	}
 	restrict(subject{r.GetService(), r.GetWorkload(), r.GetLabels()}, &d)
-	if len(d.Reasons) == len(r.GetReasons()) { // every restriction gives a reason
+	if len(d.Reasons) == len(r.GetReasons()) && d.Withheld == withheld { // Every restriction of the target gives a reason.
 		return false
 	}
+	r.Withheld = withheldToAPI(d.Withheld)
 	r.Target, r.TargetLimits, r.Reasons = model.SizeToAPI(d.Target), model.LimitsToAPI(d.TargetLimits), reasonsToAPI(d.Reasons)
 	for i, g := range r.GetGroups() {
 		g.Target = model.SizeToAPI(d.Groups[i].Target)
 	}
 	r.State = cmp.Or(states[d.State], r.GetState())
 	return true
+}
+
+func withheldToAPI(withheld [3]bool) (keys []string) {
+	for _, resource := range size.Resources {
+		if withheld[resource] {
+			keys = append(keys, model.ResourceKey(resource))
+		}
+	}
+	return keys
 }
 
 func reasonsToAPI(reasons []recommender.Reason) (converted []*tidemarkv1.Reason) {

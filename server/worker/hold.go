@@ -12,6 +12,7 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/policy"
+	"github.com/tidemark-project/tidemark/recommender/size"
 	"github.com/tidemark-project/tidemark/storage"
 )
 
@@ -175,7 +176,7 @@ func (w *Worker) holdCollision(service string, h *storage.History, d *recommende
 	}
 	d.Recommended, d.RecommendedLimits = d.Current, d.CurrentLimits
 	d.Target, d.TargetLimits = d.Current, d.CurrentLimits
-	d.State, d.Groups = recommender.StateHeld, nil
+	d.State, d.Groups, d.Partial = recommender.StateHeld, nil, size.Size{}
 }
 
 func addReason(d *recommender.Decision, why recommender.Reason) {

@@ -519,7 +519,15 @@ type Recommendation struct {
 	Provisional *Size `protobuf:"bytes,23,opt,name=provisional,proto3" json:"provisional,omitempty"`
 	// The resources ("cpu", "memory", "replicas") whose recommended change should not be made by hand either: the policy forbids it,
 	// or the data are in doubt. Other holds, such as a cool-down or observe-only, only say when and by whom a change is made.
-	Withheld      []string `protobuf:"bytes,24,rep,name=withheld,proto3" json:"withheld,omitempty"`
+	Withheld []string `protobuf:"bytes,24,rep,name=withheld,proto3" json:"withheld,omitempty"`
+	// The part of the way to `recommended` that the policy's `max_change` allows at once, whatever holds it back. Absent if that is
+	// all of it.
+	Partial *Size `protobuf:"bytes,25,opt,name=partial,proto3" json:"partial,omitempty"`
+	// The limits that go with `partial`.
+	PartialLimits *Limits `protobuf:"bytes,26,opt,name=partial_limits,json=partialLimits,proto3" json:"partial_limits,omitempty"`
+	// Whether the policy sizes the replicas, and no autoscaler sets them. It is false while the service is asleep. Absent if the
+	// service has not been evaluated, or by a release that does not know `withheld` either.
+	SizesReplicas *bool `protobuf:"varint,27,opt,name=sizes_replicas,json=sizesReplicas,proto3,oneof" json:"sizes_replicas,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -720,6 +728,27 @@ func (x *Recommendation) GetWithheld() []string {
 		return x.Withheld
 	}
 	return nil
+}
+
+func (x *Recommendation) GetPartial() *Size {
+	if x != nil {
+		return x.Partial
+	}
+	return nil
+}
+
+func (x *Recommendation) GetPartialLimits() *Limits {
+	if x != nil {
+		return x.PartialLimits
+	}
+	return nil
+}
+
+func (x *Recommendation) GetSizesReplicas() bool {
+	if x != nil && x.SizesReplicas != nil {
+		return *x.SizesReplicas
+	}
+	return false
 }
 
 // Group is a set of replicas beside a service, made from a template of its policy. A size without replicas is empty: the group
@@ -1169,7 +1198,7 @@ const file_tidemark_v1_recommendation_proto_rawDesc = "" +
 	"\x04kind\x18\x03 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04name\x18\x04 \x01(\tR\x04name\x12\x1c\n" +
 	"\tcontainer\x18\x05 \x01(\tR\tcontainer\x12\x10\n" +
-	"\x03uid\x18\x06 \x01(\tR\x03uid\"\xee\t\n" +
+	"\x03uid\x18\x06 \x01(\tR\x03uid\"\x96\v\n" +
 	"\x0eRecommendation\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x03R\brevision\x12+\n" +
@@ -1197,10 +1226,14 @@ const file_tidemark_v1_recommendation_proto_rawDesc = "" +
 	"\x06groups\x18\x15 \x03(\v2\x12.tidemark.v1.GroupR\x06groups\x12#\n" +
 	"\rneeds_restart\x18\x16 \x01(\bR\fneedsRestart\x123\n" +
 	"\vprovisional\x18\x17 \x01(\v2\x11.tidemark.v1.SizeR\vprovisional\x12\x1a\n" +
-	"\bwithheld\x18\x18 \x03(\tR\bwithheld\x1a9\n" +
+	"\bwithheld\x18\x18 \x03(\tR\bwithheld\x12+\n" +
+	"\apartial\x18\x19 \x01(\v2\x11.tidemark.v1.SizeR\apartial\x12:\n" +
+	"\x0epartial_limits\x18\x1a \x01(\v2\x13.tidemark.v1.LimitsR\rpartialLimits\x12*\n" +
+	"\x0esizes_replicas\x18\x1b \x01(\bH\x00R\rsizesReplicas\x88\x01\x01\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa4\x02\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x11\n" +
+	"\x0f_sizes_replicas\"\xa4\x02\n" +
 	"\x05Group\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aservice\x18\x02 \x01(\tR\aservice\x12+\n" +
@@ -1315,19 +1348,21 @@ var file_tidemark_v1_recommendation_proto_depIdxs = []int32{
 	5,  // 16: tidemark.v1.Recommendation.recommended_limits:type_name -> tidemark.v1.Limits
 	8,  // 17: tidemark.v1.Recommendation.groups:type_name -> tidemark.v1.Group
 	4,  // 18: tidemark.v1.Recommendation.provisional:type_name -> tidemark.v1.Size
-	4,  // 19: tidemark.v1.Group.current:type_name -> tidemark.v1.Size
-	4,  // 20: tidemark.v1.Group.recommended:type_name -> tidemark.v1.Size
-	4,  // 21: tidemark.v1.Group.target:type_name -> tidemark.v1.Size
-	15, // 22: tidemark.v1.Group.change_time:type_name -> google.protobuf.Timestamp
-	3,  // 23: tidemark.v1.ScalingReport.outcome:type_name -> tidemark.v1.ScalingOutcome
-	15, // 24: tidemark.v1.ScalingReport.report_time:type_name -> google.protobuf.Timestamp
-	13, // 25: tidemark.v1.Step.values:type_name -> tidemark.v1.Value
-	12, // 26: tidemark.v1.Step.lines:type_name -> tidemark.v1.StepLine
-	27, // [27:27] is the sub-list for method output_type
-	27, // [27:27] is the sub-list for method input_type
-	27, // [27:27] is the sub-list for extension type_name
-	27, // [27:27] is the sub-list for extension extendee
-	0,  // [0:27] is the sub-list for field type_name
+	4,  // 19: tidemark.v1.Recommendation.partial:type_name -> tidemark.v1.Size
+	5,  // 20: tidemark.v1.Recommendation.partial_limits:type_name -> tidemark.v1.Limits
+	4,  // 21: tidemark.v1.Group.current:type_name -> tidemark.v1.Size
+	4,  // 22: tidemark.v1.Group.recommended:type_name -> tidemark.v1.Size
+	4,  // 23: tidemark.v1.Group.target:type_name -> tidemark.v1.Size
+	15, // 24: tidemark.v1.Group.change_time:type_name -> google.protobuf.Timestamp
+	3,  // 25: tidemark.v1.ScalingReport.outcome:type_name -> tidemark.v1.ScalingOutcome
+	15, // 26: tidemark.v1.ScalingReport.report_time:type_name -> google.protobuf.Timestamp
+	13, // 27: tidemark.v1.Step.values:type_name -> tidemark.v1.Value
+	12, // 28: tidemark.v1.Step.lines:type_name -> tidemark.v1.StepLine
+	29, // [29:29] is the sub-list for method output_type
+	29, // [29:29] is the sub-list for method input_type
+	29, // [29:29] is the sub-list for extension type_name
+	29, // [29:29] is the sub-list for extension extendee
+	0,  // [0:29] is the sub-list for field type_name
 }
 
 func init() { file_tidemark_v1_recommendation_proto_init() }
@@ -1335,6 +1370,7 @@ func file_tidemark_v1_recommendation_proto_init() {
 	if File_tidemark_v1_recommendation_proto != nil {
 		return
 	}
+	file_tidemark_v1_recommendation_proto_msgTypes[3].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -26,9 +26,10 @@
     return { cpuMillis: of("cpu")?.cpuMillis, memoryBytes: of("memory")?.memoryBytes };
   }
 
-  const isDoubted = $derived(r.withheld.some((key) => key !== "replicas"));
-  const requests = $derived(section("requests", allowed(r.current, r.recommended)));
-  const text = $derived(`resources:\n${requests}${section("limits", allowed(r.currentLimits, r.recommendedLimits))}`);
+  const isDoubted = $derived(!!r.partial || r.withheld.some((key) => key !== "replicas"));
+  const requests = $derived(section("requests", allowed(r.current, r.partial ?? r.recommended)));
+  const limits = $derived(section("limits", allowed(r.currentLimits, r.partialLimits ?? r.recommendedLimits)));
+  const text = $derived(`resources:\n${requests}${limits}`);
 
   async function copy(): Promise<string> {
     try {

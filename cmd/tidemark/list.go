@@ -20,7 +20,7 @@ import (
 // listCmd lists recommendations.
 type listCmd struct {
 	filterFlags
-	Namespace string   `short:"n" env:"-" placeholder:"TENANT" help:"Only the services of this tenant, which by default is their namespace."`
+	Namespace string   `short:"n" env:"-" config:"-" placeholder:"TENANT" help:"Only the services of this tenant, which by default is their namespace."`
 	Reason    string   `env:"-" placeholder:"CODE" help:"Only services that have this reason, such as COOL_DOWN."`
 	Attention bool     `env:"-" help:"Only services that need attention."`
 	Sort      enumWord `env:"-" default:"NAME" enum:"NAME,PRIORITY,SAVINGS,CPU,MEMORY,REPLICAS,CHANGED" placeholder:"ORDER" help:"Sort by: ${enum}."`
@@ -44,7 +44,11 @@ func (c *listCmd) Run(ctx context.Context, stdout io.Writer, logger *slog.Logger
 		}}))
 	var legend legend
 	err := c.withClient(ctx, func(client *tidemark.Client) error {
-		return c.search(ctx, client, func(service *tidemarkv1.ServiceSummary) error {
+		filter, err := c.reportFilter(ctx, client, notes)
+		if err != nil {
+			return err
+		}
+		return c.search(ctx, client, filter, func(service *tidemarkv1.ServiceSummary) error {
 			r := service.GetRecommendation()
 			peaks[r] = service.GetPeak()
 			defer delete(peaks, r)
@@ -74,9 +78,9 @@ func (c *listCmd) isSearch() bool {
 }
 
 // search calls visit with each service that matches.
-func (c *listCmd) search(ctx context.Context, client *tidemark.Client, visit func(*tidemarkv1.ServiceSummary) error) error {
+func (c *listCmd) search(ctx context.Context, client *tidemark.Client, filter *tidemarkv1.Filter, visit func(*tidemarkv1.ServiceSummary) error) error {
 	request := &tidemarkv1.SearchServicesRequest{
-		Filter: c.reportFilter(), Reason: strings.ToUpper(c.Reason), DiscountRescued: true,
+		Filter: filter, Reason: strings.ToUpper(c.Reason), DiscountRescued: true,
 		Order: tidemarkv1.ServiceOrder(tidemarkv1.ServiceOrder_value["SERVICE_ORDER_"+string(c.Sort)]),
 	}
 	if c.Namespace != "" {

@@ -36,7 +36,7 @@ func (c *savingsCmd) Run(ctx context.Context, command *kong.Context, stdout io.W
 	if c.Limit < 0 {
 		return fmt.Errorf("--limit %d is negative: write how many services to show", c.Limit)
 	}
-	request := &tidemarkv1.GetSavingsRequest{Filter: c.reportFilter(), PageSize: c.Limit}
+	request := &tidemarkv1.GetSavingsRequest{PageSize: c.Limit}
 	columns := savingsColumns
 	if c.For > 0 {
 		if days := time.Duration(c.For).Hours() / 24; days < 1 || days > 90 {
@@ -46,9 +46,14 @@ func (c *savingsCmd) Run(ctx context.Context, command *kong.Context, stdout io.W
 		columns = pastColumns
 	}
 	return c.withClient(ctx, func(client *tidemark.Client) error {
-		if c.Output == "csv" {
-			return c.printCSV(ctx, client, c.csvLimit(command), stdout, notes)
+		filter, err := c.reportFilter(ctx, client, notes)
+		if err != nil {
+			return err
 		}
+		if c.Output == "csv" {
+			return c.printCSV(ctx, client, filter, c.csvLimit(command), stdout, notes)
+		}
+		request.Filter = filter
 		response, err := client.GetSavings(ctx, request)
 		if err != nil {
 			return err
@@ -91,7 +96,9 @@ func (c *savingsCmd) csvLimit(command *kong.Context) int {
 }
 
 // printCSV prints the services of the table, in its order. It reads them by a search, as GetSavings has only one page.
-func (c *savingsCmd) printCSV(ctx context.Context, client tidemarkv1.FleetServiceClient, limit int, stdout io.Writer, notes notes) error {
+func (c *savingsCmd) printCSV(
+	ctx context.Context, client tidemarkv1.FleetServiceClient, filter *tidemarkv1.Filter, limit int, stdout io.Writer, notes notes,
+) error {
 	type row struct {
 		savings.Sized
 		service *tidemarkv1.ServiceSummary
@@ -102,7 +109,7 @@ func (c *savingsCmd) printCSV(ctx context.Context, client tidemarkv1.FleetServic
 		currency string
 		covered  time.Duration
 	)
-	request := &tidemarkv1.SearchServicesRequest{Filter: c.reportFilter(), Period: durationpb.New(cmp.Or(time.Duration(c.For), recommender.Window))}
+	request := &tidemarkv1.SearchServicesRequest{Filter: filter, Period: durationpb.New(cmp.Or(time.Duration(c.For), recommender.Window))}
 	for page, err := range fleetcsv.Pages(ctx, client, request) {
 		if err != nil {
 			return err

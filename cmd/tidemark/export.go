@@ -8,9 +8,15 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
+
+	"github.com/alecthomas/kong"
+	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/tidemark-project/tidemark/clients/tidemark"
 	"github.com/tidemark-project/tidemark/internal/kube/operator"
+	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/reason"
 	"github.com/tidemark-project/tidemark/internal/report/manifest"
 	"github.com/tidemark-project/tidemark/internal/report/savings"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -21,7 +27,7 @@ import (
 type exportCmd struct {
 	Services  []string `arg:"" optional:"" name:"service" help:"Services or patterns such as 'prod/*', each with its sidecars. By default all services."`
 	Selector  string   `short:"l" placeholder:"LABELS" help:"Only services with matching labels: tier=gold, 'tier in (gold, silver)', '!retired'."`
-	Cluster   string   `env:"-" placeholder:"NAME" help:"Only the workloads of this cluster."`
+	Cluster   string   `env:"-" config:"-" placeholder:"NAME" help:"Only the workloads of this cluster."`
 	Format    string   `env:"-" default:"kustomize" enum:"kustomize,values" help:"What to print: kustomize (strategic merge patches) or values (resources for Helm)."`
 	MinChange percent  `placeholder:"PERCENT" help:"Leave services as they are unless a request or a limit should change by at least this much, such as 20%."`
 	All       bool     `env:"-" help:"Also print the services that stay as they are. Use it for a file that replaces the last export."`
@@ -35,14 +41,17 @@ type exportCmd struct {
 
 // Help implements kong.HelpProvider.
 func (*exportCmd) Help() string {
-	return `It asks the server, or with --prometheus-url it makes a scan. It includes changes that only wait, as under observe-only or
-during a cool-down, and leaves out those that the policy forbids or whose data are in doubt. To use the patches, add their file to
-kustomization.yaml: "patches: [{path: tidemark.yaml}]".`
+	return `It asks the server, or with --prometheus-url on the command line it makes a scan. It includes changes that only wait, as under
+observe-only or during a cool-down, and leaves out those that the policy forbids or whose data are in doubt. To use the patches, add
+their file to kustomization.yaml: "patches: [{path: tidemark.yaml}]".`
 }
 
 // Run prints a YAML document for each object or service that should change.
-func (c *exportCmd) Run(ctx context.Context, stdout io.Writer, notes notes) error {
-	kustomize := manifest.Kustomize{OmitNamespace: c.NoNamespace}
+func (c *exportCmd) Run(ctx context.Context, command *kong.Context, stdout io.Writer, notes notes) error {
+	if err := c.chooseSource(command); err != nil {
+		return err
+	}
+	kustomize := manifest.Kustomize{OmitNamespace: c.NoNamespace, AllReplicas: c.All}
 	for _, name := range c.Operator {
 		kind, err := operator.Load(name)
 		if err != nil {
@@ -50,14 +59,18 @@ func (c *exportCmd) Run(ctx context.Context, stdout io.Writer, notes notes) erro
 		}
 		kustomize.Operators = append(kustomize.Operators, kind)
 	}
-	entries, err := c.read(ctx, notes)
+	recommendations, err := c.read(ctx, notes)
 	if err != nil {
 		return err
 	}
-	entries, due := c.choose(entries)
+	recommendations, err = c.usable(recommendations, notes)
+	if err != nil {
+		return err
+	}
+	entries, due := c.choose(manifest.NewEntries(recommendations))
 	documents := manifest.Values(entries)
 	if c.Format == "kustomize" {
-		if err := checkOneCluster(entries); err != nil {
+		if err := c.checkOnePlace(entries); err != nil {
 			return err
 		}
 		var leftOut []string
@@ -77,19 +90,34 @@ func (c *exportCmd) Run(ctx context.Context, stdout io.Writer, notes notes) erro
 	return nil
 }
 
-// read returns an entry for each selected service. That there is none is an error, or a misspelled name would pass every check.
-func (c *exportCmd) read(ctx context.Context, notes notes) (entries []manifest.Entry, err error) {
+// chooseSource keeps the URL of Prometheus only if it is on the command line. Elsewhere it is probably meant for a source, and a
+// scan would ignore the server's policy and holds.
+func (c *exportCmd) chooseSource(command *kong.Context) error {
+	if isTyped(command, "prometheus-url") {
+		if isTyped(command, "server") {
+			return errors.New("--server cannot be combined with --prometheus-url: export either asks a server or makes a scan")
+		}
+		return nil
+	}
+	c.URL = nil
+	for _, flag := range command.Flags() {
+		if flag.Group != nil && flag.Group.Key == "Prometheus" && isTyped(command, flag.Name) {
+			return fmt.Errorf("--%s is only for a scan: add --prometheus-url, or leave it out to ask the server", flag.Name)
+		}
+	}
+	return nil
+}
+
+// read returns the selected services. That there is none is an error, or a misspelled name would pass every check.
+func (c *exportCmd) read(ctx context.Context, notes notes) (selected []*tidemarkv1.Recommendation, err error) {
 	list := func(client *tidemark.Client) error {
 		for r, err := range client.Recommendations(ctx, &tidemarkv1.Filter{Services: c.Services, LabelSelector: c.Selector, AllContainers: true}) {
 			if err != nil {
 				return err
 			}
-			if r.GetCurrentLimits() != nil && r.GetRecommendedLimits() == nil && r.GetRecommended() != nil {
-				return fmt.Errorf("the server has no recommended limits for %s: upgrade it, or wait until it has evaluated all services", printable(r.GetService()))
-			}
 			namespace := cmp.Or(r.GetWorkload().GetNamespace(), savings.Tenant(r.GetService()))
 			if (len(c.Namespace) == 0 || slices.Contains(c.Namespace, namespace)) && (c.Cluster == "" || c.Cluster == r.GetWorkload().GetCluster()) {
-				entries = append(entries, manifest.NewEntry(r))
+				selected = append(selected, r)
 			}
 		}
 		return nil
@@ -99,10 +127,49 @@ func (c *exportCmd) read(ctx context.Context, notes notes) (entries []manifest.E
 	} else {
 		err = c.withClient(ctx, list)
 	}
-	if err == nil && len(entries) == 0 {
+	if err == nil && len(selected) == 0 {
 		err = errors.New("no services match: tidemark list or tidemark scan shows which there are")
 	}
-	return entries, err
+	return selected, err
+}
+
+// usable returns the services whose size can be exported, and names the others. A service without an evaluation is an error under
+// --check, which would pass for it, and under --all, which would drop its last export.
+func (c *exportCmd) usable(all []*tidemarkv1.Recommendation, notes notes) (usable []*tidemarkv1.Recommendation, err error) {
+	var colliding, unevaluated []string
+	for _, r := range all {
+		switch {
+		case model.HasReason(r, reason.NameCollision):
+			colliding = append(colliding, r.GetService())
+		case r.GetState() == tidemarkv1.RecommendationState_RECOMMENDATION_STATE_PENDING,
+			r.GetState() == tidemarkv1.RecommendationState_RECOMMENDATION_STATE_FAILED:
+			unevaluated = append(unevaluated, r.GetService())
+		case r.SizesReplicas == nil: // A server that has just been upgraded still has such recommendations too.
+			return nil, fmt.Errorf("%s was evaluated by an older release, which does not say what the policy forbids: "+
+				"upgrade the server, and wait until it has evaluated all services", printable(r.GetService()))
+		default:
+			usable = append(usable, r)
+		}
+	}
+	if len(colliding) > 0 {
+		notes.printf("Left out for a name collision, which tidemark explain describes: %s.", nameSome(colliding))
+	}
+	if len(unevaluated) > 0 && (c.Check || c.All) {
+		return nil, fmt.Errorf("the evaluation of %s is pending or has failed: see tidemark list --state PENDING,FAILED", nameSome(unevaluated))
+	}
+	if len(unevaluated) > 0 {
+		notes.printf("Left out, as the evaluation is pending or has failed: %s.", nameSome(unevaluated))
+	}
+	return usable, nil
+}
+
+// nameSome names the first few services, and counts the others.
+func nameSome(services []string) string {
+	const few = 3
+	if len(services) <= few {
+		return printable(strings.Join(services, ", "))
+	}
+	return nameSome(services[:few]) + " and " + grouped(len(services)-few) + " more"
 }
 
 // choose returns the entries to print, and how many of them change. Under --all, a change below --min-change is not made.
@@ -118,16 +185,21 @@ func (c *exportCmd) choose(entries []manifest.Entry) (chosen []manifest.Entry, d
 	return chosen, due
 }
 
-// checkOneCluster refuses workloads of several clusters, as a patch does not say which it is for.
-func checkOneCluster(entries []manifest.Entry) error {
-	var clusters []string
+// checkOnePlace refuses workloads of several clusters, as a patch does not say which it is for. Under --no-namespace, the same goes
+// for namespaces.
+func (c *exportCmd) checkOnePlace(entries []manifest.Entry) error {
+	clusters, namespaces := sets.New[string](), sets.New[string]()
 	for _, entry := range entries {
-		if w := entry.GetWorkload(); w != nil && !slices.Contains(clusters, w.GetCluster()) {
-			clusters = append(clusters, w.GetCluster())
+		if w := entry.GetWorkload(); w != nil {
+			clusters.Insert(w.GetCluster())
+			namespaces.Insert(w.GetNamespace())
 		}
 	}
 	if len(clusters) > 1 {
-		return fmt.Errorf("the services are in the clusters %q: choose one with --cluster or by a pattern", clusters)
+		return fmt.Errorf("the services are in the clusters %q: choose one with --cluster or by a pattern", sets.List(clusters))
+	}
+	if c.NoNamespace && len(namespaces) > 1 {
+		return fmt.Errorf("--no-namespace needs services of one namespace, but they are in %q: choose one with --namespace", sets.List(namespaces))
 	}
 	return nil
 }

@@ -1,6 +1,9 @@
 package main
 
 import (
+	"context"
+	"fmt"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -9,7 +12,10 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/encoding/prototext"
 
+	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/testenv/stacktest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
@@ -23,7 +29,9 @@ func startObserving(t *testing.T) {
 	t.Helper()
 	stack := stacktest.Start(t, server.Config{Policy: writePolicy(t, `
 defaults: {mode: observe-only, page_cache: ignore}
-policies: [{name: fixed-cpu, services: prod/cache, mode: {cpu: "off"}}]`)})
+policies:
+- {name: fixed-cpu, services: prod/cache, mode: {cpu: "off"}}
+- {name: careful, services: prod/careful, max_change: {down: 25%}, min: {replicas: 1}}`)})
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
 	t.Setenv("TIDEMARK_SERVER", stack.Addr)
 	now := time.Now().Truncate(recommender.SlotLength)
@@ -36,8 +44,9 @@ policies: [{name: fixed-cpu, services: prod/cache, mode: {cpu: "off"}}]`)})
 		"prod/kv-tikv": {"StatefulSet", "tikv", recommender.Window, map[string]string{
 			"app_kubernetes_io_managed_by": "tidb-operator", "app_kubernetes_io_instance": "kv", "app_kubernetes_io_component": "tikv",
 		}},
-		"prod/web":  {kind: "Rollout", container: "main", age: recommender.Window},
-		"lab/young": {kind: "Deployment", container: "main", age: 12 * time.Hour},
+		"prod/web":     {kind: "Rollout", container: "main", age: recommender.Window},
+		"prod/careful": {kind: "Deployment", container: "main", age: recommender.Window},
+		"lab/young":    {kind: "Deployment", container: "main", age: 12 * time.Hour},
 	} {
 		var slots []recommender.Slot
 		for at := now.Add(-s.age); !at.After(now); at = at.Add(recommender.SlotLength) {
@@ -59,16 +68,13 @@ func TestObservingTeamGetsItsSizes(t *testing.T) {
 	startObserving(t)
 	web := httptest.NewServer(http.NotFoundHandler())
 	defer web.Close()
+	t.Setenv("TIDEMARK_PROMETHEUS_URL", web.URL) // for a source
 	stricter := writePolicy(t, "defaults: {min: {cpu: 8}}")
-	for _, test := range []struct {
-		command     string
-		status      int
-		prints, not []string
-	}{
+	checkOutputs(t, []outputTest{
 		{command: "list --min-change 20", prints: []string{"4→(1200m)", "8Gi→(2.31Gi)", "4→(~1200m)", "held back", "provisional"}},
 		{command: "list -n lab -o wide", prints: []string{"lab/young", "1/2Gi"}, not: []string{"prod/"}},
 		{command: "list --reason off", prints: []string{"prod/cache"}, not: []string{"prod/web"}},
-		{command: "savings --min-change 20 -o wide", prints: []string{"-2.8 cores, -5.69Gi", "4→~1200m", "none/8Gi→2.31Gi", "the total would be 4.80 cores"}},
+		{command: "savings --min-change 20 -o wide", prints: []string{"-2.8 cores, -5.69Gi", "4→~1200m", "none/8Gi→2.31Gi", "the total would be 6.00 cores"}},
 		{command: "get prod/web -o json", prints: []string{`"recommendedLimits":{"memoryBytes":"2483027968"}`}},
 		{command: "explain prod/web", prints: []string{"2 GiB → 2.3 GiB", "2.3 GiB → 2.31 GiB", "recommended limits"}},
 		{command: "get web", status: 1, prints: []string{"did you mean prod/web?"}},
@@ -76,18 +82,95 @@ func TestObservingTeamGetsItsSizes(t *testing.T) {
 		{command: "enqueue prod/web", prints: []string{"prod/web: queued"}},
 		{command: "__complete -- get pr", prints: []string{"prod/web\n"}},
 		{command: "list --server " + web.URL, status: 1, prints: []string{"this is an HTTP port"}},
-		{command: "policy diff " + stricter, prints: []string{"4 of 4 services differs"}},
+		{command: "policy diff " + stricter, prints: []string{"5 of 5 services differs"}},
 
 		// The policy of the cache does not size its CPU.
 		{command: "export prod/cache", prints: []string{"# prod/cache: memory from 8Gi to 2368Mi\n", `cpu: "4"`, "memory: 2368Mi"}, not: []string{"only observes"}},
 		{command: "export prod/kv-tikv", prints: []string{"kind: TidbCluster\nmetadata:\n  name: kv\n  namespace: prod\nspec:\n  tikv:\n    limits:\n      memory: 2368Mi\n"}},
 		{command: "export prod/web", prints: []string{"no patch reaches spec.template.spec.containers[name=main].resources of its Rollout"}, not: []string{"kind:"}},
 		{command: "export prod/web --format values", prints: []string{"\nresources:\n  limits:\n    memory: 2368Mi\n  requests:\n    cpu: 1200m\n    memory: 2368Mi\n"}},
-		{command: "export --check", status: 1, prints: []string{"a change is due for 3 of"}, not: []string{"young"}},
+		{command: "export --check", status: 1, prints: []string{"a change is due for 4 of"}, not: []string{"young"}},
 		{command: "export --check --min-change 90", prints: []string{"No change is due"}, not: []string{"kind:"}},
-		{command: "export -n lab --all --no-namespace", prints: []string{"lab/young: unchanged", "memory: 8Gi"}, not: []string{"namespace"}},
+		{command: "export -n lab --all --no-namespace", prints: []string{"lab/young: unchanged", "memory: 8Gi"}, not: []string{"namespace", "replicas:"}},
+		{command: "export --all --no-namespace", status: 1, prints: []string{`they are in ["lab" "prod"]`}, not: []string{"kind:"}},
+		{command: "export prod/careful --all", prints: []string{"\n  replicas: 1\n"}},
+		{
+			command: "export prod/careful --min-change 50", not: []string{"replicas:"},
+			prints: []string{"memory from 8Gi to 6Gi (as far as max_change allows towards 2368Mi)", "limits:\n            memory: 6Gi\n", `cpu: "3"`},
+		},
+		{command: "export --policy " + stricter, status: 1, prints: []string{"--policy is only for a scan"}},
+		{command: "export --prometheus-url " + web.URL + " --server " + web.URL, status: 1, prints: []string{"--server cannot be combined"}},
 		{command: "export -n lap --check", status: 1, prints: []string{"no services match"}},
-	} {
+	})
+}
+
+// fixedServer lists the same recommendations whatever the filter, as a server does with fields that it does not know.
+type fixedServer struct {
+	tidemarkv1.UnimplementedRecommendationServiceServer
+	recommendations []*tidemarkv1.Recommendation
+}
+
+func (s *fixedServer) ListRecommendations(context.Context, *tidemarkv1.ListRecommendationsRequest) (*tidemarkv1.ListRecommendationsResponse, error) {
+	return &tidemarkv1.ListRecommendationsResponse{Recommendations: s.recommendations}, nil
+}
+
+// GetSavings returns the filter's min_change_percent as the number of services, so that the output shows it.
+func (*fixedServer) GetSavings(_ context.Context, request *tidemarkv1.GetSavingsRequest) (*tidemarkv1.GetSavingsResponse, error) {
+	return &tidemarkv1.GetSavingsResponse{Total: &tidemarkv1.TotalSavings{Services: int32(request.GetFilter().GetMinChangePercent())}}, nil
+}
+
+// serveFixed runs a fixedServer with recommendations in the text format, and returns the flag for it.
+func serveFixed(t *testing.T, recommendations ...string) string {
+	t.Helper()
+	fixed := &fixedServer{}
+	for _, text := range recommendations {
+		r := &tidemarkv1.Recommendation{}
+		require.NoError(t, prototext.Unmarshal([]byte(text), r))
+		fixed.recommendations = append(fixed.recommendations, r)
+	}
+	listener, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	served := grpc.NewServer()
+	tidemarkv1.RegisterRecommendationServiceServer(served, fixed)
+	go func() { _ = served.Serve(listener) }()
+	t.Cleanup(served.Stop)
+	return " --server " + listener.Addr().String()
+}
+
+func TestExportLeavesOutWhatCouldHarm(t *testing.T) {
+	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
+	container := func(service, name string, cpu int, more string) string {
+		return fmt.Sprintf(`service: %q workload {namespace: "a" kind: "Deployment" name: "web" container: %q}
+			current {cpu_millis: 500} recommended {cpu_millis: %d} sizes_replicas: false %s`, service, name, cpu, more)
+	}
+	main, pending := container("a/web", "main", 500, ""), `service: "a/new" state: RECOMMENDATION_STATE_PENDING`
+	sidecar := serveFixed(t, main, container("a/web:logs", "logs", 100, ""))
+	native := serveFixed(t, main, container("a/web:proxy", "proxy", 100, fmt.Sprintf(`labels {key: %q value: "true"}`, labelname.InitContainer)))
+	colliding := serveFixed(t, main, container("b/web", "twice", 500, `reasons {code: "NAME_COLLISION"}`))
+	unevaluated := serveFixed(t, main, container("a/bad", "stale", 100, "state: RECOMMENDATION_STATE_FAILED"), pending, pending, pending)
+	released := serveFixed(t, `service: "a/web" current {cpu_millis: 500} recommended {cpu_millis: 100}`)
+	checkOutputs(t, []outputTest{
+		{command: "export" + sidecar, prints: []string{"containers:\n      - name: main\n      - name: logs\n"}},
+		{command: "export --all" + native, prints: []string{"a native sidecar", `resources: {"requests":{"cpu":"100m"}}`}, not: []string{"name: proxy"}},
+		{command: "export --all" + colliding, prints: []string{"name: main", "name collision", "b/web"}, not: []string{"twice"}},
+		{command: "export" + unevaluated, prints: []string{"a/bad, a/new, a/new and 1 more"}, not: []string{"stale"}},
+		{command: "export --check" + unevaluated, status: 1, prints: []string{"a/bad"}},
+		{command: "export --all" + unevaluated, status: 1, prints: []string{"a/bad"}, not: []string{"kind:"}},
+		{command: "export --format values" + released, status: 1, prints: []string{"upgrade the server"}, not: []string{"100m"}},
+		{command: "list --min-change 20" + released, prints: []string{"--min-change leaves out changes that are held back"}},
+		{command: "savings --min-change 20 -o json" + released, prints: []string{`"services":20`, "upgrade it"}},
+	})
+}
+
+type outputTest struct {
+	command     string
+	status      int
+	prints, not []string
+}
+
+func checkOutputs(t *testing.T, tests []outputTest) {
+	t.Helper()
+	for _, test := range tests {
 		status, stdout, stderr := command(t, strings.Fields(test.command)...)
 		output := stdout + stderr
 		assert.Equal(t, test.status, status, "%s: %s", test.command, output)

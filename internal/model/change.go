@@ -24,20 +24,26 @@ func LargestChange(from, to size.Size) (largest float64) {
 }
 
 // ManifestSize returns the requests and limits that belong in the manifest of a service: the recommended ones, as far as they are
-// not withheld.
+// not withheld and max_change allows.
 func ManifestSize(r *tidemarkv1.Recommendation) (size.Size, size.Limits) {
 	requests, limits := SizeFromAPI(r.GetCurrent()), LimitsFromAPI(r.GetCurrentLimits())
 	if r.GetState() == tidemarkv1.RecommendationState_RECOMMENDATION_STATE_FAILED {
 		return requests, limits
 	}
-	recommended := SizeFromAPI(r.GetRecommended())
+	recommended, recommendedLimits := SizeFromAPI(r.GetRecommended()), LimitsFromAPI(r.GetRecommendedLimits())
+	if r.GetPartial() != nil {
+		recommended, recommendedLimits = SizeFromAPI(r.GetPartial()), LimitsFromAPI(r.GetPartialLimits())
+	}
+	if !r.GetSizesReplicas() { // An autoscaler that follows Tidemark would fight with the manifest.
+		recommended.Replicas = 0
+	}
 	for _, resource := range size.Resources {
 		if recommended.Get(resource) == 0 || slices.Contains(r.GetWithheld(), ResourceKey(resource)) {
 			continue
 		}
 		requests.Set(resource, recommended.Get(resource))
 		if resource != size.Replicas {
-			limits.Set(resource, LimitsFromAPI(r.GetRecommendedLimits()).Get(resource))
+			limits.Set(resource, recommendedLimits.Get(resource))
 		}
 	}
 	return requests, limits

@@ -28,7 +28,7 @@ spec:
   template:
     metadata: {labels: {app: web}}
     spec:
-      initContainers: [{name: logs, image: logs, restartPolicy: Always, resources: &before {requests: {cpu: 4, memory: 8Gi}, limits: {cpu: 4, memory: 8Gi}}}]
+      initContainers: [{name: certs, image: certs}, {name: logs, image: logs, restartPolicy: Always, resources: &before {requests: {cpu: 4, memory: 8Gi}, limits: {cpu: 4, memory: 8Gi}}}]
       containers: [{name: other, image: other}, {name: main, image: web, resources: *before}]
 ---
 apiVersion: batch/v1
@@ -76,6 +76,7 @@ func TestExportedPatchesApplyAndThenNoneIsDue(t *testing.T) {
 	patches, err := r.try("tidemark", "export", "--server", server.Target, "--check")
 	require.ErrorContains(t, err, "a change is due for 5")
 	require.ErrorContains(t, err, "default/no:istio-proxy is left out")
+	require.ErrorContains(t, err, "default/no:logs is left out")
 	directory := t.TempDir()
 	for name, content := range map[string]string{
 		"kustomization.yaml": "resources: [manifests.yaml]\npatches: [{path: tidemark.yaml}]\n", "manifests.yaml": manifests, "tidemark.yaml": patches,
@@ -85,13 +86,14 @@ func TestExportedPatchesApplyAndThenNoneIsDue(t *testing.T) {
 	r.run("kubectl", "apply", "-f", r.file(r.run("kubectl", "kustomize", directory)))
 	for object, path := range map[string]string{
 		"deployment/no":   `.spec.template.spec.containers[?(@.name=="main")]`,
-		"deployments/no":  ".spec.template.spec.initContainers[0]",
 		"cronjob/nightly": ".spec.jobTemplate.spec.template.spec.containers[0]",
 		"clusters/orders": ".spec",
 	} {
 		got := r.run("kubectl", "get", "--namespace=default", object, "-o=jsonpath={"+path+".resources.requests.memory} {"+path+".resources.limits.memory}")
 		assert.Equal(t, "9856Mi 9856Mi", got, object)
 	}
+	order := r.run("kubectl", "get", "--namespace=default", "deployment/no", "-o=jsonpath={.spec.template.spec.initContainers[*].name}")
+	assert.Equal(t, "certs logs", order)
 
 	require.NoError(t, server.SaveSizes(t.Context(), services))
 	for _, service := range services {

@@ -1,6 +1,7 @@
 package manifest
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -10,7 +11,6 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/kube/operator"
-	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
 )
 
@@ -30,6 +30,7 @@ var workloadKinds = map[string]struct {
 type Kustomize struct {
 	Operators     []*operator.Kind // besides the built-in ones
 	OmitNamespace bool             // for manifests that name none
+	AllReplicas   bool             // also replicas that stay as they are, if the policy sizes them
 }
 
 // target is the object that a patch is for.
@@ -44,7 +45,8 @@ func (k Kustomize) Patches(entries []Entry) (documents []Document, leftOut []str
 		to, change, err := k.locate(e)
 		if err != nil && e.Change() > 0 {
 			leftOut = append(leftOut, fmt.Sprintf("%s is left out: %v", e.GetService(), err))
-			manual.Comments = slices.Concat(manual.Comments, e.comments(), []string{"  it is left out: " + err.Error()})
+			resources, _ := json.Marshal(e.resources()) // Maps of strings cannot fail.
+			manual.Comments = slices.Concat(manual.Comments, e.comments(), []string{"  it is left out: " + err.Error(), "  resources: " + string(resources)})
 		}
 		if err != nil {
 			continue
@@ -90,15 +92,18 @@ func (k Kustomize) locate(e Entry) (target, edit, error) {
 	if !ok || strings.Contains(workload.ManagedBy(), "operator") {
 		return target{}, nil, fmt.Errorf("%s belongs to an unknown operator; describe that with --operator, or use --format values", model.DescribeWorkload(w))
 	}
+	// Kustomize moves the items of a patch to the front of their list, and init containers start in the order of theirs.
+	if isInitContainer(e.Recommendation) {
+		return target{}, nil, errors.New("it is a native sidecar, and a patch would make it start before the other init containers")
+	}
 	return target{kind.apiVersion, w.GetKind(), w.GetNamespace(), w.GetName()}, func(patch map[string]any) []string {
-		list := "containers"
-		if e.GetLabels()[labelname.InitContainer] == "true" {
-			list = "initContainers"
-		}
-		path := append(strings.Split(kind.podSpec, "."), list)
+		path := append(strings.Split(kind.podSpec, "."), "containers")
 		containers, _, _ := unstructured.NestedSlice(patch, path...)
+		if len(containers) == 0 && e.mainContainer != "" && e.mainContainer != w.GetContainer() {
+			containers = append(containers, map[string]any{"name": e.mainContainer}) // The first container is the default of kubectl.
+		}
 		set(patch, append(containers, map[string]any{"name": w.GetContainer(), "resources": e.resources()}), path...)
-		if e.changesReplicas() && kind.hasReplicas {
+		if kind.hasReplicas && (e.changesReplicas() || k.AllReplicas && e.GetSizesReplicas()) {
 			set(patch, e.Requests.Replicas, "spec", "replicas")
 		}
 		return nil

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -24,23 +25,47 @@ type Entry struct {
 	*tidemarkv1.Recommendation
 	Requests size.Size
 	Limits   size.Limits
+
+	mainContainer string // of its pod; empty if that is unknown, or an init container
 }
 
-// NewEntry returns the entry of a service, which may be its current size.
-func NewEntry(r *tidemarkv1.Recommendation) Entry {
-	requests, limits := model.ManifestSize(r)
-	return Entry{r, requests, limits}
+// NewEntries returns the entry of each service, which may be its current size.
+func NewEntries(recommendations []*tidemarkv1.Recommendation) (entries []Entry) {
+	containers := map[string]string{}
+	for _, r := range recommendations {
+		if !isInitContainer(r) {
+			containers[r.GetService()] = r.GetWorkload().GetContainer()
+		}
+	}
+	for _, r := range recommendations {
+		main, _ := model.MainService(r.GetService(), r.GetWorkload())
+		requests, limits := model.ManifestSize(r)
+		entries = append(entries, Entry{r, requests, limits, containers[main]})
+	}
+	return entries
+}
+
+func isInitContainer(r *tidemarkv1.Recommendation) bool {
+	return r.GetLabels()[labelname.InitContainer] == "true"
 }
 
 // Unchanged returns the entry with the current size.
 func (e Entry) Unchanged() Entry {
-	return Entry{e.Recommendation, model.SizeFromAPI(e.GetCurrent()), model.LimitsFromAPI(e.GetCurrentLimits())}
+	e.Requests, e.Limits = model.SizeFromAPI(e.GetCurrent()), model.LimitsFromAPI(e.GetCurrentLimits())
+	return e
 }
 
-// Change returns the largest change of a request, a limit or the replicas, as a share of the current amount.
+// Change returns the largest change of a request, a limit or the replicas, as a share of the current amount. Where
+// max_change allows only a part, the whole change counts, or a threshold above max_change would never be reached.
 func (e Entry) Change() float64 {
+	current, whole := model.SizeFromAPI(e.GetCurrent()), e.Requests
+	for _, r := range size.Resources {
+		if whole.Get(r) != current.Get(r) {
+			whole.Set(r, model.SizeFromAPI(e.GetRecommended()).Get(r))
+		}
+	}
 	amounts := func(l size.Limits) size.Size { return size.Size{CPUMillis: l.CPUMillis, MemoryBytes: l.MemoryBytes} }
-	return max(model.LargestChange(model.SizeFromAPI(e.GetCurrent()), e.Requests),
+	return max(model.LargestChange(current, whole),
 		model.LargestChange(amounts(model.LimitsFromAPI(e.GetCurrentLimits())), amounts(e.Limits)))
 }
 
@@ -67,12 +92,18 @@ func (e Entry) resources() map[string]any {
 
 // comments returns what changes, and why.
 func (e Entry) comments() []string {
-	current := model.SizeFromAPI(e.GetCurrent())
+	current, recommended := model.SizeFromAPI(e.GetCurrent()), model.SizeFromAPI(e.GetRecommended())
 	var changes []string
 	for _, r := range size.Resources {
-		if from, to := current.Get(r), e.Requests.Get(r); from != to {
-			changes = append(changes, fmt.Sprintf("%s from %s to %s", r, r.Format(from), r.Format(to)))
+		from, to := current.Get(r), e.Requests.Get(r)
+		if from == to {
+			continue
 		}
+		change := fmt.Sprintf("%s from %s to %s", r, r.Format(from), r.Format(to))
+		if to != recommended.Get(r) {
+			change += " (as far as max_change allows towards " + r.Format(recommended.Get(r)) + ")"
+		}
+		changes = append(changes, change)
 	}
 	if e.Change() == 0 {
 		return []string{e.GetService() + ": unchanged"}

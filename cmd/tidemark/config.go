@@ -182,7 +182,8 @@ func (c *config) Resolve(_ *kong.Context, _ *kong.Path, flag *kong.Flag) (any, e
 		}
 	}
 	s := c.settings[flag.Name]
-	if s.value == nil || c.isForOtherCommand(flag, s.value) || flag.Tag.Get("env") == "-" { // Such a flag is only for the command line.
+	// A flag has the tag config:"-" if its key means something else to the other commands that share the file.
+	if s.value == nil || c.isForOtherCommand(flag, s.value) || flag.Tag.Get("config") == "-" {
 		return nil, nil
 	}
 	var on yamlfile.Bool

@@ -53,6 +53,13 @@ func TestConfigFileSetsFlags(t *testing.T) {
 		{"period: wrong", "source cron --period 1w", "period", 7 * 24 * time.Hour},
 		{"for: 1.5h", "savings", "for", model.Duration(90 * time.Minute)},
 		{"namespace: [prod, 2024]", "source kubernetes", "namespace", []string{"prod", "2024"}},
+		{"namespace: [prod, lab]", "scan", "namespace", []string{"prod", "lab"}},
+		{"namespace: prod", "export", "namespace", []string{"prod"}},
+		{"namespace: [prod, lab]", "list", "namespace", ""},
+		{"cluster: clickhouse", "export", "cluster", ""},
+		{"replace: true", "restore", "replace", true},
+		{"cancel: true", "restore", "cancel", true},
+		{"prune: true", "restore", "prune", true},
 		{"label: {tier: 1}", "policy explain a/b", "label", map[string]string{"tier": "1"}},
 	} {
 		values, _, err := parseWithConfig(t, test.content, test.args)

@@ -8,7 +8,9 @@ import (
 	"net/http/httptest"
 	"os"
 	"os/exec"
+	"os/signal"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -25,6 +27,12 @@ import (
 // scanning runs a command that scans as a process, since one can open the engine only once. It must leave no file behind.
 func scanning(t *testing.T, args ...string) (status int, stdout, stderr string) {
 	t.Helper()
+	return scanningWith(t, func(*os.Process) {}, args...)
+}
+
+// scanningWith is like scanning, and calls a function once the process has started.
+func scanningWith(t *testing.T, started func(*os.Process), args ...string) (status int, stdout, stderr string) {
+	t.Helper()
 	testenv.Slow(t)
 	clickhousetest.Require(t)
 	var out, errOut bytes.Buffer
@@ -32,7 +40,9 @@ func scanning(t *testing.T, args ...string) (status int, stdout, stderr string) 
 	process := exec.CommandContext(t.Context(), os.Args[0], args...)
 	process.Dir, process.Stdout, process.Stderr = directory, &out, &errOut
 	process.Env = append(os.Environ(), "RUN_COMMAND=1", "XDG_CONFIG_HOME="+directory, "TMPDIR="+directory)
-	if err := process.Run(); !errors.As(err, new(*exec.ExitError)) {
+	require.NoError(t, process.Start())
+	started(process.Process)
+	if err := process.Wait(); !errors.As(err, new(*exec.ExitError)) {
 		require.NoError(t, err)
 	}
 	left, err := os.ReadDir(directory)
@@ -84,6 +94,23 @@ func TestScanGivesTheSizesOfAServer(t *testing.T) {
 	status, patches, stderr := scanning(t, "export", "--prometheus-url", address, "-n", "lab", "--check")
 	require.Equal(t, 1, status, stderr)
 	require.Contains(t, patches, "kind: Deployment\nmetadata:\n  name: idle\n  namespace: lab\n")
+}
+
+func TestScanCleansUpWhenItsTerminalCloses(t *testing.T) {
+	if signal.Ignored(syscall.SIGHUP) {
+		t.Skip("the tests run under nohup")
+	}
+	scanner := make(chan *os.Process, 1)
+	prometheus := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		assert.NoError(t, r.ParseForm()) // A server notices the end of a connection only after the body.
+		process := <-scanner
+		scanner <- process
+		_ = process.Signal(syscall.SIGHUP) // It may have ended after an earlier request.
+		<-r.Context().Done()
+	}))
+	defer prometheus.Close()
+	status, _, stderr := scanningWith(t, func(p *os.Process) { scanner <- p }, "scan", "--prometheus-url", prometheus.URL)
+	require.Equal(t, 1, status, stderr)
 }
 
 func TestScanNamesWhatIsWrongWithPrometheus(t *testing.T) {

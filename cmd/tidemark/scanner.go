@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"os/signal"
+	"syscall"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -22,7 +24,7 @@ import (
 
 // scanFlags say what a scan reads, and how it sizes.
 type scanFlags struct {
-	Namespace []string `short:"n" env:"-" placeholder:"NAME" help:"Only these namespaces. By default all."`
+	Namespace []string `short:"n" placeholder:"NAME" help:"Only these namespaces. By default all."`
 	Policy    string   `type:"path" placeholder:"FILE" group:"Prometheus" help:"Policy file for a scan. By default the built-in policy."`
 	prometheusFlags
 	ClusterName string `placeholder:"NAME" group:"Prometheus" help:"Name of the cluster, for series without the label cluster."`
@@ -38,6 +40,11 @@ func (f *scanFlags) scan(ctx context.Context, config server.Config, notes notes,
 		if len(validation.IsDNS1123Label(namespace)) > 0 {
 			return fmt.Errorf("--namespace: %.80q is not the name of a namespace: write one such as prod, without wildcards", namespace)
 		}
+	}
+	if !signal.Ignored(syscall.SIGHUP) { // A terminal that closes would leave the tables behind. Under nohup the scan goes on.
+		var stop context.CancelFunc
+		ctx, stop = signal.NotifyContext(ctx, syscall.SIGHUP)
+		defer stop()
 	}
 	logger := slog.New(slog.NewTextHandler(notes.stderr, &slog.HandlerOptions{Level: slog.LevelError}))
 	source, err := (&sourcePrometheusCmd{prometheusFlags: f.prometheusFlags, ClusterName: f.ClusterName}).load(notes.stderr, logger)

@@ -122,8 +122,8 @@ func TestScanNamesWhatIsWrongWithPrometheus(t *testing.T) {
 		},
 	} {
 		other := httptest.NewServer(answer)
+		t.Cleanup(other.Close)
 		status, stdout, stderr := scanning(t, "scan", "--prometheus-url", other.URL)
-		other.Close()
 		require.Equal(t, []any{1, ""}, []any{status, stdout})
 		require.Contains(t, stderr, want)
 	}

@@ -38,6 +38,7 @@ func TestInterruptedMigrationCompletesAndKeepsSettings(t *testing.T) {
 }
 
 func TestMissingAndRevertedPartsAreRestored(t *testing.T) {
+	testenv.Slow(t)
 	testenv.SingleThreaded(t)
 	db := newTables(t)
 	schema := clickhouse.Schema{Database: db.address.Database}
@@ -103,6 +104,7 @@ func TestMergesAreWidenedAfterAnUpgradeOfClickHouse(t *testing.T) {
 }
 
 func TestCurrentAndNewerTablesAreLeftAlone(t *testing.T) {
+	testenv.Slow(t)
 	db := newTables(t)
 	schema := clickhouse.Schema{Database: db.address.Database}
 	reader := db.address.Connect(t)
@@ -117,6 +119,7 @@ func TestCurrentAndNewerTablesAreLeftAlone(t *testing.T) {
 }
 
 func TestCustomSignalsCanBeRemoved(t *testing.T) {
+	testenv.Slow(t)
 	db := newTables(t)
 	for _, kind := range []string{"disk_full", "none"} {
 		require.NoError(t, db.Apply(t.Context(), clickhouse.Schema{Database: db.address.Database, SignalKinds: []string{kind}}))

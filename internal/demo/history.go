@@ -35,6 +35,8 @@ type past struct {
 	recommendations []*tidemarkv1.Recommendation
 }
 
+func newPast() *past { return &past{totals: map[time.Time]map[string]clickhouse.Totals{}} }
+
 // saveHistory writes the last 8 days. Recorded services keep the sizes that they really had.
 func (d *demo) saveHistory(ctx context.Context) (err error) {
 	now := time.Now()
@@ -56,7 +58,7 @@ func (d *demo) saveHistory(ctx context.Context) (err error) {
 }
 
 func (d *demo) saveReplay(ctx context.Context, now time.Time) error {
-	p := past{totals: map[time.Time]map[string]clickhouse.Totals{}} // saved at once, as the server's list of changes does not go back for older revisions
+	p := newPast() // saved at once, as the server's list of changes does not go back for older revisions
 	for batch := range slices.Chunk(d.fleet.All(), 250) {
 		usage := map[string][]recommender.Slot{}
 		for _, i := range batch {

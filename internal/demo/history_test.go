@@ -18,7 +18,7 @@ func TestScenarioHasItsServicesAtAnyTimeOfDay(t *testing.T) {
 	for n := range 40 {
 		now := time.Date(2026, time.March, 4, 0, 37*n, 7*n, 0, time.UTC)
 		d := demo{fleet: fleet.New(fleet.MakeUp(4, 1, now)), policies: policies}
-		var p past
+		p := newPast()
 		for i := range d.fleet.Services {
 			p.replay(d.fleet, i, policies, now)
 		}
@@ -38,7 +38,7 @@ func TestThrashingDatabaseIsHelped(t *testing.T) {
 	require.NoError(t, err)
 	now := time.Date(2026, time.March, 4, 15, 7, 0, 0, time.UTC)
 	f := fleet.New(fleet.MakeUp(6, 1, now))
-	var p past
+	p := newPast()
 	i := f.Find("shop/catalog-postgres")
 	p.replay(f, i, policies, now)
 	require.Len(t, p.signals, 1)
@@ -51,7 +51,7 @@ func TestPastFollowsThePolicies(t *testing.T) {
 	require.NoError(t, err)
 	now := time.Date(2026, time.March, 4, 15, 7, 0, 0, time.UTC)
 	f := fleet.New(fleet.MakeUp(300, 1, now))
-	var p past
+	p := newPast()
 	for i, service := range f.Services {
 		p.replay(f, i, policies, now)
 		require.False(t, f.Use(i, 0, now).Refuses, service.Name)

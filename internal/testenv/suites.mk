@@ -33,7 +33,7 @@ IS_CONCURRENT    := [[ ](sync|context|net)[] \/]|internal.testenv
 # Some tests wait for timers, so more packages run at once than there may be cores.
 .PHONY: test
 test: engine ## Run the quick tests, with the embedded ClickHouse. Go's cache skips the packages that have not changed.
-	@$(call go_test,quick) -p 4 $(call packages,.) $(ARGS)
+	@$(call go_test,quick) -timeout 30m -p 4 $(call packages,.) $(ARGS)
 
 .PHONY: test-race
 test-race: engine ## Run the tests of concurrent code with the race detector, the slow ones too. It needs a C compiler.

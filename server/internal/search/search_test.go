@@ -143,11 +143,11 @@ func TestTenantsAreSummedAndPriced(t *testing.T) {
 	want := &tidemarkv1.ListTenantsResponse{}
 	require.NoError(t, prototext.Unmarshal([]byte(`total: 3
 		tenants {
-			tenant: "b" services: 2 usage_unknown: 2 used {} scale_downs: 1 attention {attention: 1 services: 1}
+			tenant: "b" services: 2 usage_unknown: 2 used {} saved {} scale_downs: 1 attention {attention: 1 services: 1}
 			requested {cpu_cores: 10 memory_gib: 18} requested_monthly_cost: 118 recommended {cpu_cores: 4 memory_gib: 18} recommended_monthly_cost: 58
 		}
 		fleet {
-			services: 5 usage_unknown: 5 used {} scale_ups: 1 scale_downs: 2
+			services: 5 usage_unknown: 5 used {} saved {} scale_ups: 1 scale_downs: 2
 			attention: [{attention: 1 services: 1}, {attention: 2 services: 2}, {attention: 5 services: 1}]
 			requested {cpu_cores: 26 memory_gib: 44} requested_monthly_cost: 304 recommended {cpu_cores: 18 memory_gib: 44} recommended_monthly_cost: 224
 		}`), want))

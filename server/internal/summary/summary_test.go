@@ -22,7 +22,10 @@ func TestUsageSkipsMissingAndImpossibleValues(t *testing.T) {
 		{MemoryReplicas: 1, MemoryBytes: 60},
 		{CPUReplicas: 1, CPUMillis: math.MaxUint32, MemoryReplicas: 1, MemoryBytes: math.MaxInt64},
 	}})
-	want := &summary.Usage{HasUsage: true, PeakCPUMillis: 300, PeakMemoryBytes: 60, Mean: savings.Amount{CPUMillis: 300, MemoryBytes: 70}}
+	want := &summary.Usage{
+		HasUsage: true, PeakCPUMillis: 300, PeakMemoryBytes: 60,
+		Mean: savings.Amount{CPUMillis: 300, MemoryBytes: 70}, LastHour: savings.Amount{CPUMillis: 125, MemoryBytes: 35},
+	}
 	require.Equal(t, want, usage)
 }
 

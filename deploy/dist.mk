@@ -1,4 +1,4 @@
-# Release builds and archives; see docs/install.md. A platform is written OS_ARCH, as in linux_amd64.
+# Release builds and archives; see docs/operate/production.md. A platform is written OS_ARCH, as in linux_amd64.
 ACTIONLINT_VERSION := v1.7.12
 ACTIONLINT         := $(TOOLS)/actionlint/$(ACTIONLINT_VERSION)/actionlint
 

@@ -1,4 +1,4 @@
-# The container image, and the test that installs it; see docs/image.md.
+# The container image, and the test that installs it; see docs/start/kubernetes.md.
 IMAGE_DEBIAN_SUITE := trixie
 
 # The image's name. Its tag defaults to the version.

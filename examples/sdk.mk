@@ -1,4 +1,4 @@
-# The examples of docs/sdks.md and docs/embedding.md. The test runs the commands on those pages.
+# The examples of docs/api/clients.md. The test runs the commands on that page.
 MYPY_VERSION           := 1.20.0
 RUFF_VERSION           := 0.16.9
 TYPES_PROTOBUF_VERSION := 7.34.1.20260518
@@ -6,7 +6,7 @@ PYTHON_CHECKERS        := $(TOOLS)/python-checkers/$(MYPY_VERSION)-$(RUFF_VERSIO
 
 .PHONY: test-sdks
 test-sdks: lint-sdks ## Lint, generate, type-check and run the Go, TypeScript, Python and embedding examples.
-	@hash protoc grpc_python_plugin protoc-gen-mypy || { echo "install the Debian packages that docs/sdks.md lists" >&2; exit 1; }
+	@hash protoc grpc_python_plugin protoc-gen-mypy || { echo "install the Debian packages that docs/api/clients.md lists" >&2; exit 1; }
 	@$(MAKE) --no-print-directory e2e SUITE=sdk
 
 .PHONY: test-typescript

@@ -45,7 +45,7 @@ func run(ctx context.Context, stdout io.Writer, traces, out string) error {
 		return err
 	}
 	if len(paths) == 0 {
-		return fmt.Errorf("%s has no recordings (NAME.csv.gz): docs/benchmarks.md says where to get them, and TRACES=DIR where they are", traces)
+		return fmt.Errorf("%s has no recordings (NAME.csv.gz): docs/reference/evidence.md says where to get them, and TRACES=DIR where they are", traces)
 	}
 	var recordings [][]*row
 	for _, path := range paths {

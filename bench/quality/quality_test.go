@@ -148,7 +148,7 @@ func TestDominance(t *testing.T) {
 }
 
 func TestFailsWithoutRecordings(t *testing.T) {
-	require.ErrorContains(t, run(t.Context(), io.Discard, t.TempDir(), ""), "docs/benchmarks.md")
+	require.ErrorContains(t, run(t.Context(), io.Discard, t.TempDir(), ""), "docs/reference/evidence.md")
 }
 
 // A recording without memory is compared by CPU alone.

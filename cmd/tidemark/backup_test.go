@@ -108,7 +108,7 @@ func TestBackupUnderWritesRestoresEverything(t *testing.T) {
 		}
 		return nil
 	})
-	output := shell.Run(t, doctest.Blocks(t, "docs/backup.md", "On one machine")[0])
+	output := shell.Run(t, doctest.Blocks(t, "docs/operate/upgrades.md", "Backup")[0])
 	stopWriting()
 	require.NoError(t, writer.Wait())
 	require.Contains(t, output, "count()\n1\n")

@@ -18,7 +18,7 @@ const referenceHeader = `<!-- Generated from the command line by: make docs -->
 
 # Commands and flags
 
-Every flag can also come from the [environment or a config file](configuration.md).
+Every flag can also come from the [environment or a config file](formats.md#configuration).
 `
 
 func flagTable(flags []*kong.Flag) string {
@@ -71,7 +71,7 @@ func TestReferenceListsEveryFlag(t *testing.T) {
 		}
 		page += flagTable(flags)
 	}
-	doctest.Generated(t, "docs/flags.md", page)
+	doctest.Generated(t, "docs/reference/flags.md", page)
 }
 
 func TestManualNamesOnlyCommandsAndFlagsThatExist(t *testing.T) {

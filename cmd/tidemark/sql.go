@@ -29,7 +29,7 @@ type sqlCmd struct {
 
 // Help implements kong.HelpProvider.
 func (*sqlCmd) Help() string {
-	return `Try: tidemark sql 'SHOW TABLES'. docs/tables.md describes the tables and has examples.`
+	return `Try: tidemark sql 'SHOW TABLES'. docs/reference/tables.md describes the tables and has examples.`
 }
 
 // Run runs the statements in order, up to the first that fails.

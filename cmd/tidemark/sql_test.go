@@ -85,7 +85,7 @@ func TestSQLExamplesOfTheManualWork(t *testing.T) {
 	stack := stacktest.Start(t, server.Config{})
 	useClickHouse(t, stack.ClickHouse)
 	var queries []string
-	for _, block := range regexp.MustCompile("(?s)```sql\n(.*?)```").FindAllStringSubmatch(doctest.Read(t, "docs/tables.md"), -1) {
+	for _, block := range regexp.MustCompile("(?s)```sql\n(.*?)```").FindAllStringSubmatch(doctest.Read(t, "docs/reference/tables.md"), -1) {
 		if strings.HasPrefix(block[1], "INSERT") {
 			stdoutOf(t, "sql", block[1])
 		} else {
@@ -98,5 +98,5 @@ func TestSQLExamplesOfTheManualWork(t *testing.T) {
 		awaitStdout(t, "prod/orders", "sql", query)
 	}
 	shell := shellWithTidemark(t)
-	require.Contains(t, shell.Run(t, doctest.Blocks(t, "docs/tables.md", "Running SQL")[0]), `{"service":"prod/orders","labels":{}}`)
+	require.Contains(t, shell.Run(t, doctest.Blocks(t, "docs/reference/tables.md", "Running SQL")[0]), `{"service":"prod/orders","labels":{}}`)
 }

@@ -287,7 +287,7 @@ func (c *upCmd) greet(stdout io.Writer, consoleURL string) {
 		fmt.Fprintf(stdout, "Console: %s\n", consoleURL)
 	}
 	if c.URL == nil && !c.Kubernetes {
-		fmt.Fprintln(stdout, "It needs data: start it with --kubernetes or --prometheus-url, or send your own as described in docs/ingest.md.")
+		fmt.Fprintln(stdout, "It needs data: start it with --kubernetes or --prometheus-url, or send your own as described in docs/api/own-data.md.")
 	}
 	fmt.Fprintf(stdout, "Try in another terminal:\n  %s savings%s\n  %[1]s list%[2]s --min-change 20\n  %[1]s explain%[2]s SERVICE\n\n", os.Args[0], flags)
 }

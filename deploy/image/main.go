@@ -1,5 +1,5 @@
 // Command image builds Tidemark's container image and pushes it, without a container engine. `make image` and
-// `make image-push` run it; see docs/image.md.
+// `make image-push` run it; see docs/start/kubernetes.md.
 package main
 
 import (

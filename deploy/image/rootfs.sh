@@ -11,7 +11,7 @@ chmod 755 "$work" # when root runs apt, it downloads as another user
 root=$work/root
 
 "$(dirname "$0")/apt.sh" "$work" "$suite" "$arch" ||
-	{ echo "to build the image without apt, name a base image with BASE=; see docs/image.md" >&2; exit 1; }
+	{ echo "to build the image without apt, name a base image with BASE=; see docs/start/kubernetes.md" >&2; exit 1; }
 # This brings what libc6 depends on. The dependencies of the others serve only their scripts.
 apt-get -qq -c "$work/apt.conf" install --download-only --no-install-recommends libc6
 (cd "$work/archives/partial" && apt-get -qq -c "$work/apt.conf" download base-files ca-certificates tzdata && mv ./*.deb ..)

@@ -1,4 +1,4 @@
-// This example embeds the server, two built-in sources and a source of its own. See docs/embedding.md.
+// This example embeds the server, two built-in sources and a source of its own. See docs/api/clients.md.
 package main
 
 import (

@@ -1,5 +1,5 @@
 # MongoDB: WiredTiger's cache stays at 40 % of the limit.
-# The sidecar reads the limit from a file that the kubelet rewrites after a resize. Add your storage, and see docs/engines.md.
+# The sidecar reads the limit from a file that the kubelet rewrites after a resize. Add your storage, and see docs/guides/databases.md.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:

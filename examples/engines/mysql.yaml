@@ -1,5 +1,5 @@
 # MySQL and MariaDB (there the client is mariadb): the buffer pool stays at 60 % of the limit. The server rounds it to its chunks.
-# The sidecar reads the limit from a file that the kubelet rewrites after a resize. Add your storage, and see docs/engines.md.
+# The sidecar reads the limit from a file that the kubelet rewrites after a resize. Add your storage, and see docs/guides/databases.md.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:

@@ -1,5 +1,5 @@
 # Redis and Valkey: maxmemory stays at three quarters of the limit. Lowering it evicts keys at once, or makes writes fail.
-# The sidecar reads the limit from a file that the kubelet rewrites after a resize. Add your storage, and see docs/engines.md.
+# The sidecar reads the limit from a file that the kubelet rewrites after a resize. Add your storage, and see docs/guides/databases.md.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:

@@ -1,4 +1,4 @@
-// This example evaluates a service, and then prints every change of any recommendation. See docs/sdks.md.
+// This example evaluates a service, and then prints every change of any recommendation. See docs/api/clients.md.
 package main
 
 import (

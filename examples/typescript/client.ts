@@ -1,4 +1,4 @@
-// Evaluates a service, and then prints every change of any recommendation. See docs/sdks.md.
+// Evaluates a service, and then prints every change of any recommendation. See docs/api/clients.md.
 import { readFileSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import { create, equals } from "@bufbuild/protobuf";

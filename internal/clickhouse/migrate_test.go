@@ -38,7 +38,6 @@ func TestInterruptedMigrationCompletesAndKeepsSettings(t *testing.T) {
 }
 
 func TestMissingAndRevertedPartsAreRestored(t *testing.T) {
-	testenv.Slow(t)
 	testenv.SingleThreaded(t)
 	db := newTables(t)
 	schema := clickhouse.Schema{Database: db.address.Database}

@@ -63,7 +63,6 @@ func TestSchemaCanBeAppliedAgainWithOtherFlags(t *testing.T) {
 }
 
 func TestCheckNamesWhatIsWrong(t *testing.T) {
-	testenv.Slow(t)
 	testenv.SingleThreaded(t)
 	for sql, want := range map[string]string{
 		"DROP TABLE service_advice": "run `tidemark schema apply`",

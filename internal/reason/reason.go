@@ -1,5 +1,5 @@
 // Package reason declares the codes of a recommendation's reasons. Programs depend on them, so a code never changes.
-// docs/reasons.md and the console's reasons.json are generated from this file.
+// docs/reference/reasons.md and the console's reasons.json are generated from this file.
 package reason
 
 import (

@@ -43,6 +43,6 @@ func TestManualAndConsoleListEveryCode(t *testing.T) {
 	}
 	list, err := json.MarshalIndent(meanings, "", "  ")
 	require.NoError(t, err)
-	doctest.Generated(t, "docs/reasons.md", page)
+	doctest.Generated(t, "docs/reference/reasons.md", page)
 	doctest.Generated(t, "console/src/lib/reasons.json", string(list)+"\n")
 }

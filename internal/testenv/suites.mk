@@ -1,5 +1,6 @@
-# The test suites; see docs/testing.md.
+# The test suites; see CONTRIBUTING.md.
 GOTESTSUM_VERSION     := v1.13.0
+GRPCURL_VERSION       := 1.9.3
 # The first ClickHouse whose library can start its own TCP server.
 NATIVE_ENGINE_VERSION := 26.7.3-stable.1
 # What `make test-exporters` runs beside Debian's packages.
@@ -8,6 +9,7 @@ MONGODB_EXPORTER_VERSION   := v0.47.2
 MEMCACHED_EXPORTER_VERSION := v0.18.0
 
 GOTESTSUM     := $(TOOLS)/gotestsum/$(GOTESTSUM_VERSION)/gotestsum
+GRPCURL       := $(TOOLS)/grpcurl/$(GRPCURL_VERSION)/bin/grpcurl
 NATIVE_ENGINE := $(TOOLS)/chdb/$(NATIVE_ENGINE_VERSION)/node_modules/$(shell awk '$$1 == "$(HOST)" {print $$2}' $(ENGINES))/libchdb.so
 DATABASES     := $(TOOLS)/databases/$(NODE_DEBIAN_SUITE)
 EXPORTERS     := $(TOOLS)/exporters/$(MONGODB_VERSION)-$(MONGODB_EXPORTER_VERSION)-$(MEMCACHED_EXPORTER_VERSION)
@@ -67,7 +69,7 @@ BEFORE_chart     = $(HELM) lint --quiet --strict deploy/helm/tidemark --set imag
 FLAGS_chart      = -parallel=3 -cloudnative-pg "$(call module_dir,$(CLOUDNATIVE_PG))"
 NEEDS_compat     = build released $(BUF) $(APIDIFF) $(HELM)
 FLAGS_compat     = -parallel=4
-NEEDS_docs       = $(KUBE_APISERVER)
+NEEDS_docs       = $(KUBE_APISERVER) $(KUBECTL) $(GRPCURL)
 NEEDS_groups     = build $(KUBE_APISERVER)
 FLAGS_groups     = -parallel=8
 NEEDS_neighbours = build $(HELM) $(KUBE_APISERVER)
@@ -86,7 +88,7 @@ NODE_FLAGS = -v -tools $(NODE_TOOLS) -tidemark $(CURDIR)/build/tidemark -logs $(
 test_node = cd internal/e2e/node && $(call go_test,$1) . $(NODE_FLAGS)
 
 .PHONY: e2e
-e2e: export PATH := $(CURDIR)/build:$(dir $(HELM)):$(dir $(BUF)):$(dir $(APIDIFF)):$(PLUGINS):$(PYTHON_CHECKERS):$(PATH)
+e2e: export PATH := $(CURDIR)/build:$(dir $(HELM)):$(dir $(GRPCURL)):$(dir $(BUF)):$(dir $(APIDIFF)):$(PLUGINS):$(PYTHON_CHECKERS):$(PATH)
 e2e: engine $(NEEDS_$(SUITE)) ## Run the suite in a folder of internal/e2e, such as SUITE=access.
 	@test -d "internal/e2e/$(or $(SUITE),none)" || { echo "name a suite with SUITE=NAME: one of $(E2E)" >&2; exit 2; }
 	@$(BEFORE_$(SUITE))
@@ -95,7 +97,7 @@ e2e: engine $(NEEDS_$(SUITE)) ## Run the suite in a folder of internal/e2e, such
 .PHONY: test-chart test-compat test-docs test-neighbours test-node
 test-chart: ## Install the Helm chart and the example manifests on a real API server, and run their pods.
 test-compat: ## Check the APIs, flags, files, chart values, data and clients of every release against this build.
-test-docs: ## Check the manual, run the commands of getting-started, and run the dashboard's queries against Prometheus.
+test-docs: ## Check the manual, run the commands of the README and the guides, and run the dashboard's queries against Prometheus.
 test-neighbours: ## Run VPA's updater and admission controller, and KEDA's client, against their agents.
 test-node: ## Run all scenarios against a real kubelet in QEMU. ARGS="-run /leak" runs one.
 test-chart test-compat test-docs test-neighbours test-node: test-%:
@@ -135,10 +137,13 @@ audit: ## Fail if a test has run in none of the suites that wrote to RESULTS=DIR
 
 .PHONY: ci-tools
 ci-tools: engine released console-deps $(GOTESTSUM) $(GOLANGCI_LINT) $(ACTIONLINT) $(APIDIFF) $(PLUGINS) $(HTTP_PLUGINS) $(HELM) \
-  $(PYTHON_CHECKERS) $(KUBE_APISERVER) $(CNPG_MANAGER) $(NATIVE_SERVER) $(NODE_TOOLS)/disk.img
+  $(GRPCURL) $(PYTHON_CHECKERS) $(KUBE_APISERVER) $(CNPG_MANAGER) $(NATIVE_SERVER) $(NODE_TOOLS)/disk.img
 
 $(GOTESTSUM):
 	@GOBIN=$(@D) go install gotest.tools/gotestsum@$(GOTESTSUM_VERSION)
+
+$(GRPCURL):
+	@micromamba create -q -y -p $(abspath $(@D)/..) --override-channels -c conda-forge grpcurl=$(GRPCURL_VERSION) >&2
 
 $(DATABASES)/data.img: $(addprefix internal/e2e/node/testdata/,databases.sh Fill.java)
 	@echo "building the databases of the test node (once, 6 GB on disk)" >&2

@@ -1,5 +1,5 @@
 // Package testenv decides which tests run, and has the harnesses of tests below it. Tests skip through this package, so that
-// the command audit can tell a test that waits for its suite from one that never runs. docs/testing.md lists the suites.
+// the command audit can tell a test that waits for its suite from one that never runs. CONTRIBUTING.md lists the suites.
 package testenv
 
 import (
@@ -22,7 +22,7 @@ func Only(tb testing.TB, name string) {
 	tb.Helper()
 	if suite() != name {
 		tb.Attr(SuiteAttr, name)
-		tb.Skipf("it belongs to the suite %s: see docs/testing.md", name)
+		tb.Skipf("it belongs to the suite %s: see CONTRIBUTING.md", name)
 	}
 }
 
@@ -31,7 +31,7 @@ func Only(tb testing.TB, name string) {
 func Slow(tb testing.TB) {
 	tb.Helper()
 	if suite() == "quick" || testing.Short() {
-		tb.Skip("it is slow: see docs/testing.md for its suite")
+		tb.Skip("it is slow: see CONTRIBUTING.md for its suite")
 	}
 }
 

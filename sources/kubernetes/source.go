@@ -32,7 +32,7 @@ type Config struct {
 	ClusterName string
 	Namespaces  []string // default: all
 	ServiceName string   // a template; default: {{.Namespace}}/{{.Name}}
-	EngineFiles []string // descriptions of engines beside the built-in ones; see docs/engines.md
+	EngineFiles []string // descriptions of engines beside the built-in ones; see docs/reference/formats.md
 
 	ScrapeInterval      time.Duration            // default: 15 seconds
 	SkipUsage           bool                     // another source writes usage; kubelets are still read for signals

@@ -98,7 +98,7 @@ func (a *Actuator) inspectGroups(ctx context.Context, r *tidemarkv1.Recommendati
 
 func explainForbidden(err error) error {
 	if apierrors.IsForbidden(err) {
-		return refuse("%w: see the permissions for groups in docs/groups.md, or the chart's value agent.groups", err)
+		return refuse("%w: see the permissions for groups in docs/guides/replicas.md, or the chart's value agent.groups", err)
 	}
 	return err
 }

@@ -39,7 +39,7 @@ type memo struct {
 }
 
 // NewOperators enables kinds of custom resource. Each is the name of a built-in description, such as cloudnative-pg, or the path
-// of a file, which has a dot or a slash. docs/operators.md lists the names and describes the files.
+// of a file, which has a dot or a slash. docs/guides/resize.md lists the names.
 func NewOperators(client dynamic.Interface, kinds ...string) (*Operators, error) {
 	o := &Operators{client: client, memory: map[types.UID]memo{}}
 	for _, name := range kinds {

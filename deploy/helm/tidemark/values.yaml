@@ -1,4 +1,4 @@
-# With only the image set, this installs one pod that recommends sizes and changes nothing. docs/helm.md has the common setups.
+# With only the image set, this installs one pod that recommends sizes and changes nothing. docs/start/kubernetes.md has the common setups.
 
 image:
   registry: ""
@@ -17,13 +17,13 @@ commonLabels: {}
 # NAMESPACE/WORKLOAD. Set it from the start: a renamed service has no history.
 clusterName: ""
 
-# The policy file (docs/policies.md), as YAML or as text: --set-file policy=policy.yaml. Reloaded without a restart.
+# The policy file (docs/guides/policies.md), as YAML or as text: --set-file policy=policy.yaml. Reloaded without a restart.
 policy: {}
 #  defaults: {mode: up-only}
 #  policies:
 #    - {name: staging, services: "staging/*", mode: enforce}
 
-# Schedules (docs/schedules.md), as a list or as the text of a file. They replace sources.period. Reloaded without a restart,
+# Schedules (docs/guides/schedules.md), as a list or as the text of a file. They replace sources.period. Reloaded without a restart,
 # except when you add the first or remove the last.
 schedules: []
 #  - {name: nightly, cron: "0 3 * * *", time_zone: Europe/Berlin}
@@ -41,7 +41,7 @@ server:
   replicas: 1
   # Share of services that may scale down within an hour, or "off".
   brake: 5%
-  # Workers and retries (docs/production.md).
+  # Workers and retries (docs/operate/production.md).
   workers: 2
   batchSize: 500
   maxAttempts: 5
@@ -127,9 +127,9 @@ agent:
   namespaces: []
   # Only log what would change.
   dryRun: false
-  # The kinds of which the agent may create and delete copies, for policies with groups (docs/groups.md).
+  # The kinds of which the agent may create and delete copies, for policies with groups (docs/guides/replicas.md).
   groups: [] # [deployments, tidbclusters]
-  # Operators whose custom resources the agent changes, and gets the rights for (docs/operators.md): altinity-clickhouse,
+  # Operators whose custom resources the agent changes, and gets the rights for (docs/guides/resize.md): altinity-clickhouse,
   # argo-rollouts, cloudnative-pg, percona-mongodb, strimzi, tidb.
   operators: []
   # Descriptions of further kinds, by a name of your choice.
@@ -152,7 +152,7 @@ agent:
     requests: {cpu: 50m, memory: 64Mi}
     limits: {memory: 512Mi}
 
-# Be the recommender of the VerticalPodAutoscalers that name Tidemark (docs/vpa.md). VPA must be installed.
+# Be the recommender of the VerticalPodAutoscalers that name Tidemark (docs/guides/vpa.md). VPA must be installed.
 vpa:
   enabled: false
   # The only namespaces that it may read and write in. By default all.
@@ -163,7 +163,7 @@ vpa:
     requests: {cpu: 20m, memory: 64Mi}
     limits: {memory: 512Mi}
 
-# Be an external scaler of KEDA, at FULLNAME-keda.NAMESPACE.svc (docs/keda.md). KEDA must be installed.
+# Be an external scaler of KEDA, at FULLNAME-keda.NAMESPACE.svc (docs/guides/replicas.md). KEDA must be installed.
 keda:
   enabled: false
   # The only namespaces that it may read. By default all.
@@ -182,7 +182,7 @@ keda:
     limits: {memory: 512Mi}
 
 auth:
-  # Secret with the server's file `tokens`, and a token each under `operator`, `source` and `agent` (docs/security.md). Without a
+  # Secret with the server's file `tokens`, and a token each under `operator`, `source` and `agent` (docs/operate/security.md). Without a
   # server, the last two are enough. By default it is generated, with a `viewer` too.
   existingSecret: ""
   # Further lines for the generated file, as `tidemark token` prints them. They hold no secrets. Reloaded without a restart.

@@ -165,7 +165,7 @@ func TestPolicyMeansTheSameInValues(t *testing.T) {
 
 func TestValuesInTheManualRender(t *testing.T) {
 	r := newRelease(t)
-	page, err := os.ReadFile("../../../docs/helm.md")
+	page, err := os.ReadFile("../../../docs/start/kubernetes.md")
 	require.NoError(t, err)
 	blocks := regexp.MustCompile("(?s)```yaml\n(.*?)```").FindAllStringSubmatch(string(page), -1)
 	require.NotEmpty(t, blocks)

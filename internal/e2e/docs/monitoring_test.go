@@ -26,7 +26,8 @@ import (
 
 // TestMonitoring has a real Prometheus scrape a server with both sources, and an agent.
 func TestMonitoring(t *testing.T) {
-	shell, server := install(t)
+	r := install(t)
+	shell, server := r.Shell, r.httpAddr
 	agent := porttest.Reserve(t)
 	cluster := prometheustest.NewCluster(prometheustest.Workload{
 		Namespace: "prod", Kind: "StatefulSet", Name: "db", Replicas: 2, CPU: 2, Memory: 4 << 30, UsedCPU: 0.5, UsedMemory: 1 << 30,
@@ -78,7 +79,7 @@ func TestMonitoring(t *testing.T) {
 	t.Run("the reference lists every metric", func(t *testing.T) {
 		awaitData(t, "tidemark_source_services")
 		awaitData(t, "tidemark_source_written_samples_total")
-		doctest.Generated(t, "docs/metrics.md", metricsHeader+
+		doctest.Generated(t, "docs/reference/metrics.md", metricsHeader+
 			metricsTable(t, "Server", server, func(labels []string) bool { return !slices.Contains(labels, "component") })+
 			metricsTable(t, "Sources", server, func(labels []string) bool { return slices.Contains(labels, "component") })+
 			metricsTable(t, "Agents", agent, func([]string) bool { return true }))
@@ -86,7 +87,7 @@ func TestMonitoring(t *testing.T) {
 }
 
 const metricsHeader = "<!-- Generated from running components by: make docs -->\n\n# Metrics\n\n" +
-	"[Monitoring](monitoring.md) says where they are served. Each process also has the usual `go_*` and `process_*` metrics, and the\n" +
+	"[Monitoring](../operate/production.md#monitoring) says where they are served. Each process also has the usual `go_*` and `process_*` metrics, and the\n" +
 	"server `grpc_server_*`. Only a leader with services has `tidemark_fleet_*`. Sources have the label `component` only in `tidemark up`.\n"
 
 func metricsTable(t *testing.T, title, addr string, belongs func(labels []string) bool) string {

@@ -177,7 +177,7 @@ func (s *site) proxy() string {
 	return s.file("kubeconfig", fmt.Sprintf(`{current-context: c, contexts: [{name: c, context: {cluster: c}}], clusters: [{name: c, cluster: {server: %q}}]}`, front.URL))
 }
 
-// agentAccount has the permissions of examples/kubernetes, and those that docs/groups.md adds for the kind.
+// agentAccount has the permissions of examples/kubernetes, and those that docs/guides/replicas.md adds for the kind.
 func (s *site) agentAccount() *rest.Config {
 	manifest, err := os.ReadFile("../../../examples/kubernetes/base/rbac.yaml")
 	require.NoError(s.t, err)

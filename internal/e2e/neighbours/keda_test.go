@@ -81,7 +81,7 @@ func TestManifestsFitKEDAsCRDs(t *testing.T) {
 	l := relaytest.New(t, "Deployment")
 	defineKinds(l, kedaModule, "config/crd/bases/keda.sh_scaledobjects.yaml")
 	defineKinds(l, kedaModule, "config/crd/bases/keda.sh_clustertriggerauthentications.yaml")
-	object := fromManual(t, "keda.md", "(?s)```yaml\n(apiVersion: keda.sh.*?)```")[0]
+	object := fromManual(t, "guides/replicas.md", "(?s)```yaml\n(apiVersion: keda.sh.*?)```")[0]
 	l.Create("/apis/keda.sh/v1alpha1/namespaces/"+l.Namespace+"/scaledobjects", object)
 
 	rendered, err := exec.Command("helm", "template", "tidemark", "../../../deploy/helm/tidemark", "--namespace=tidemark",
@@ -93,6 +93,6 @@ func TestManifestsFitKEDAsCRDs(t *testing.T) {
 			l.Create("/apis/keda.sh/v1alpha1/clustertriggerauthentications", manifest)
 		}
 	}
-	named := fromManual(t, "keda.md", `kind: ClusterTriggerAuthentication, name: ([\w.-]+)`)[0]
+	named := fromManual(t, "guides/replicas.md", `kind: ClusterTriggerAuthentication, name: ([\w.-]+)`)[0]
 	l.Patch("/apis/keda.sh/v1alpha1/clustertriggerauthentications/"+named, "{}") // it exists
 }

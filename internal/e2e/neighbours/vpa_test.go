@@ -56,7 +56,7 @@ spec:
 		"--updater-interval="+updaterInterval.String(), "--use-admission-controller-status=false",
 		"--in-recommendation-bounds-eviction-lifetime-threshold=1s")
 	runAgent(l, "vpa")
-	l.Patch(path+"/db", fromManual(t, "vpa.md", `kubectl .*patch vpa .* -p '(.*)'`)[0])
+	l.Patch(path+"/db", fromManual(t, "guides/vpa.md", `kubectl .*patch vpa .* -p '(.*)'`)[0])
 	return l
 }
 

@@ -67,6 +67,7 @@ func TestInstall(t *testing.T) {
 	step("install", chartListsWorkloadsWithUsage)
 	step("console", consoleNeedsTheToken)
 	step("read-only", defaultsChangeNothing)
+	step("dry-run", dryRunOnlyLogs)
 	step("upgrade", upgradeKeepsDataAndRescuesRedis)
 	step("webhook", webhookSizesNewPod)
 	step("backup", restoreBringsBackTheBackup)
@@ -77,12 +78,10 @@ func TestInstall(t *testing.T) {
 func chartListsWorkloadsWithUsage(t *testing.T, s *installation) {
 	s.createVolume("chart")
 	begin := time.Now()
-	s.shell.Run(t, s.gettingStarted("helm install"))
+	s.shell.Run(t, s.guide("helm install"))
 	t.Logf("measured: helm install to ready: %.0f s", time.Since(begin).Seconds())
 
-	list := s.gettingStarted("tidemark list")
-	list.Output = s.service + " … tidemark/tidemark"
-	s.shell.Run(t, list)
+	s.shell.Run(t, s.guide("tidemark list"))
 	s.db.connect()
 	require.NoError(t, s.db.fill(0, 32))
 	s.awaitUsage(32)
@@ -95,8 +94,8 @@ func chartListsWorkloadsWithUsage(t *testing.T, s *installation) {
 }
 
 func consoleNeedsTheToken(t *testing.T, s *installation) {
-	token := strings.TrimSpace(s.shell.Run(t, s.gettingStarted("get secret")))
-	port, forward := freePort(), s.gettingStarted("port-forward")
+	token := strings.TrimSpace(s.shell.Run(t, s.guide("get secret")))
+	port, forward := freePort(), s.guide("port-forward")
 	forward.Script = strings.Replace(forward.Script, " 8434", " "+port+":8434", 1)
 	s.shell.Run(t, forward)
 	awaitHTTP(t, "http://"+loopback(port)+"/readyz")
@@ -140,12 +139,21 @@ func defaultsChangeNothing(t *testing.T, s *installation) {
 	require.Empty(t, s.kubectl("get", "mutatingwebhookconfigurations", "--output=name"))
 }
 
+func dryRunOnlyLogs(t *testing.T, s *installation) {
+	for _, text := range []string{"> values.yaml", "-f values.yaml", "logs deployment"} {
+		s.shell.Run(t, s.guide(text))
+	}
+	for _, version := range s.pods.all() {
+		require.Equal(t, redisLimit, version.limit())
+	}
+}
+
 func upgradeKeepsDataAndRescuesRedis(t *testing.T, s *installation) {
 	secrets := func() string { return s.bash("kubectl -n tidemark get secret tidemark-tokens -o jsonpath={.data}") }
 	tokens, rows, before := secrets(), s.rows(), s.awaitPod("Redis runs", pod.isRunning)
 
 	begin := time.Now()
-	s.shell.Run(t, s.gettingStarted("helm upgrade"))
+	s.shell.Run(t, s.guide("agent.dryRun=false"))
 	after, limit := s.awaitLimitAbove(redisLimit)
 	t.Logf("measured: helm upgrade to Redis running with %dMi: %.0f s", limit, time.Since(begin).Seconds())
 	require.Equal(t, before.UID, after.UID, "it is resized in place")
@@ -171,7 +179,7 @@ func webhookSizesNewPod(t *testing.T, s *installation) {
 }
 
 func restoreBringsBackTheBackup(t *testing.T, s *installation) {
-	blocks := doctest.Blocks(t, "docs/backup.md", "On Kubernetes")
+	blocks := doctest.Blocks(t, "docs/operate/upgrades.md", "Backup on Kubernetes")
 	before := s.rows()
 	s.shell.Run(t, blocks[0])
 	during := s.rows()
@@ -215,10 +223,10 @@ func exampleGetsData(t *testing.T, s *installation) {
 	await(t, "the agent watches", func() bool { return s.status().Watchers > 0 })
 }
 
-// gettingStarted returns the block of that page that has a command.
-func (s *installation) gettingStarted(command string) doctest.Block {
-	blocks := doctest.Blocks(s.t, "docs/getting-started.md", "On Kubernetes")
-	require.Len(s.t, blocks, 5, "each block of the page needs a step that runs it")
+// guide returns the first block of the guide to Kubernetes that has a text.
+func (s *installation) guide(command string) doctest.Block {
+	blocks := doctest.Blocks(s.t, "docs/start/kubernetes.md", "")
+	require.Len(s.t, blocks, 8, "each block of the page needs a step that runs it")
 	i := slices.IndexFunc(blocks, func(block doctest.Block) bool { return strings.Contains(block.Script, command) })
 	require.NotEqual(s.t, -1, i, "the page does not show %s", command)
 	return blocks[i]

@@ -26,7 +26,7 @@ func TestClients(t *testing.T) {
 	for _, language := range []string{"Go", "TypeScript", "Python"} {
 		t.Run(language, func(t *testing.T) {
 			t.Parallel()
-			p, blocks := project(t.TempDir()), doctest.Blocks(t, "docs/sdks.md", language)
+			p, blocks := project(t.TempDir()), doctest.Blocks(t, "docs/api/clients.md", language)
 			build, command, optional := blocks[0].Script, blocks[1].Script, blocks[2:]
 			p.run(t, build)
 			t.Run("watch", func(t *testing.T) { testWatch(t, p, command) })

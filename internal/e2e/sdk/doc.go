@@ -1,3 +1,3 @@
-// Package sdk uses Tidemark from projects outside the repository, by the commands in docs/sdks.md and docs/embedding.md.
+// Package sdk uses Tidemark from projects outside the repository, by the commands in docs/api/clients.md.
 // "make test-sdks" runs it.
 package sdk

@@ -24,7 +24,7 @@ const self = "example/self"
 func TestAnotherModuleEmbedsTheServer(t *testing.T) {
 	testenv.Only(t, "sdk")
 	p := project(t.TempDir())
-	p.run(t, doctest.Blocks(t, "docs/embedding.md", "Run the example")[0].Script)
+	p.run(t, doctest.Blocks(t, "docs/api/clients.md", "Embedding the server")[0].Script)
 
 	t.Run("embedded engine", func(t *testing.T) {
 		sizer, client := startSizer(t, p, "")

@@ -1,5 +1,5 @@
 // Package engines describes databases and runtimes whose memory is governed by a setting, such as a buffer pool or a heap: how to
-// recognize one, where the setting is, and what shows that it has run out. A description is a YAML file, see docs/engines.md. No
+// recognize one, where the setting is, and what shows that it has run out. A description is a YAML file, see docs/reference/formats.md. No
 // code knows the name of an engine.
 package engines
 

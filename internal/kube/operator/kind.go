@@ -1,5 +1,5 @@
 // Package operator describes the custom resources of operators: where they keep the size and the number of their pods, and how they
-// show a rollout. A description is a YAML file, see docs/operators.md. The package reads objects and makes patches, but does no I/O
+// show a rollout. A description is a YAML file, see docs/reference/formats.md. The package reads objects and makes patches, but does no I/O
 // with a cluster.
 package operator
 

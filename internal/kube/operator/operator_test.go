@@ -121,7 +121,7 @@ func TestSharedBuffersFollowOnlyAfterAnOptIn(t *testing.T) {
 }
 
 func TestDocsShowEveryBuiltInKindAndAValidExample(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/operators.md")
+	page, err := os.ReadFile("../../../docs/guides/resize.md")
 	require.NoError(t, err)
 	for _, name := range operator.Names() {
 		kind, err := operator.Load(name)
@@ -129,7 +129,10 @@ func TestDocsShowEveryBuiltInKindAndAValidExample(t *testing.T) {
 		assert.Contains(t, string(page), "| `"+name+"` | "+kind.Kind)
 		assert.Equal(t, name, operator.BuiltInFor(kind.WorkloadType().Kind).Name)
 	}
-	_, example, _ := strings.Cut(string(page), "```yaml\n")
+	formats, err := os.ReadFile("../../../docs/reference/formats.md")
+	require.NoError(t, err)
+	_, example, _ := strings.Cut(string(formats), "## Descriptions of operators")
+	_, example, _ = strings.Cut(example, "```yaml\n")
 	example, _, _ = strings.Cut(example, "```")
 	_, err = operator.Parse("example", []byte(example))
 	assert.NoError(t, err)

@@ -381,7 +381,7 @@ func (s *Scaler) answerFor(object types.NamespacedName) (answer, error) {
 	var warning error
 	if a.isTolerant && has.spec >= tolerantReplicas {
 		warning = fmt.Errorf("%s: the tolerance of its autoscaler is not 0, so that ignores changes of up to 10 %% and may keep the extra pods "+
-			"of a rollout: set it as in docs/keda.md, which takes Kubernetes 1.35", a)
+			"of a rollout: set it as in docs/guides/replicas.md, which takes Kubernetes 1.35", a)
 	}
 	s.config.Monitor.SetWarning(a.String(), warning)
 

@@ -3,10 +3,12 @@
 package doctest
 
 import (
+	"io"
 	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"syscall"
 	"testing"
@@ -41,7 +43,7 @@ func Read(tb testing.TB, name string) string {
 // Pages returns the pages that users read.
 func Pages(tb testing.TB) (pages []string) {
 	tb.Helper()
-	for _, pattern := range []string{"*.md", "docs/*.md", "examples/*/*.md", "deploy/helm/*/*.md"} {
+	for _, pattern := range []string{"*.md", "docs/*/*.md", "examples/*/*.md", "deploy/helm/*/*.md"} {
 		found, err := fs.Glob(os.DirFS(Path(".")), pattern)
 		require.NoError(tb, err)
 		pages = append(pages, found...)
@@ -58,11 +60,13 @@ func Generated(tb testing.TB, name, content string) {
 	require.Equal(tb, content, Read(tb, name), "%s is out of date: run make docs", name)
 }
 
-// Block is a ```sh block of a page.
+// Block is a ```sh block of a page. A ```yaml block that begins with the name of a file as a comment is the command that writes it.
 type Block struct {
 	Script string
 	Output string // of the ```text block after it, if there is one
 }
+
+var fileComment = regexp.MustCompile(`^# (\w+\.yaml)\n`)
 
 // Blocks returns the blocks under a second-level heading, or those of the whole page if the heading is empty.
 func Blocks(tb testing.TB, page, heading string) []Block {
@@ -77,6 +81,8 @@ func Blocks(tb testing.TB, page, heading string) []Block {
 		switch language, content, _ := strings.Cut(part, "\n"); {
 		case language == "sh":
 			blocks = append(blocks, Block{Script: content})
+		case language == "yaml" && fileComment.MatchString(content):
+			blocks = append(blocks, Block{Script: "cat > " + fileComment.FindStringSubmatch(content)[1] + " <<'EOF'\n" + content + "\nEOF"})
 		case language == "text" && len(blocks) > 0:
 			blocks[len(blocks)-1].Output = content
 		}
@@ -102,18 +108,16 @@ func (s Shell) command(tb testing.TB, script string) *exec.Cmd {
 }
 
 // Run runs a block, which must succeed, and returns what it printed. A block with an output is repeated until it prints that.
-// One that keeps running is stopped when the test ends.
+// One that keeps running is awaited until it has printed its output, and is stopped when the test ends.
 func (s Shell) Run(tb testing.TB, block Block) string {
 	tb.Helper()
+	run := func() ([]byte, error) { return s.command(tb, block.Script).CombinedOutput() }
 	if block.KeepsRunning() {
-		command := s.command(tb, "exec "+block.Script)
-		command.Stdout, command.Stderr = tb.Output(), tb.Output()
-		require.NoError(tb, command.Start())
-		tb.Cleanup(func() { _ = command.Wait() })
-		return ""
+		log := s.start(tb, block.Script)
+		run = func() ([]byte, error) { return os.ReadFile(log) }
 	}
 	for deadline := time.Now().Add(3 * time.Minute); ; time.Sleep(200 * time.Millisecond) {
-		output, err := s.command(tb, block.Script).CombinedOutput()
+		output, err := run()
 		if err == nil && shows(string(output), block.Output) {
 			return string(output)
 		}
@@ -121,6 +125,22 @@ func (s Shell) Run(tb testing.TB, block Block) string {
 			tb.Fatalf("%s\nerror: %v\nprinted:\n%s\nthe page shows:\n%s", block.Script, err, output, block.Output)
 		}
 	}
+}
+
+// start starts a command, and returns the file that has what it prints.
+func (s Shell) start(tb testing.TB, script string) string {
+	tb.Helper()
+	log, err := os.Create(filepath.Join(tb.TempDir(), "log"))
+	require.NoError(tb, err)
+	command := s.command(tb, "exec "+script)
+	command.Stdout = io.MultiWriter(log, tb.Output())
+	command.Stderr = command.Stdout
+	require.NoError(tb, command.Start())
+	tb.Cleanup(func() {
+		_ = command.Wait()
+		_ = log.Close()
+	})
+	return log.Name()
 }
 
 // shows reports whether the output contains what a page shows, apart from spacing and from what "…" leaves out.

@@ -1,7 +1,7 @@
 //go:build linux || darwin
 
 // Command nativeserver runs ClickHouse with its own TCP server until its standard input ends. It is the only peer for tests that
-// speaks the protocol as a real server does, and is not fit for anything else: see docs/clickhouse.md.
+// speaks the protocol as a real server does, and is not fit for anything else: see docs/operate/clickhouse.md.
 //
 //	nativeserver DIRECTORY HOST:PORT [SHARD_HOST:PORT...]
 //

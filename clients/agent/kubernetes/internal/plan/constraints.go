@@ -214,7 +214,7 @@ func (p *planner) checkInPlace(pod *replica, r Resource, has, amount Amount) *Ac
 		return constrain("custom resource", "it is not known what the operator allows: %v", p.Workload.Operated.Err)
 	case r == Memory && p.derivedSetting() != "":
 		return constrain(p.derivedSetting(), "the operator derives %s from the memory in its custom resource, so that falls only through the resource "+
-			"(docs/operators.md)", p.derivedSetting())
+			"(docs/guides/resize.md)", p.derivedSetting())
 	default:
 		return p.checkProbe(r)
 	}

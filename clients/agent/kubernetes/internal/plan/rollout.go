@@ -105,7 +105,7 @@ func HowToEnable(kind string) string {
 	if builtIn := operator.BuiltInFor(kind); builtIn != nil {
 		return "start the agent with --operator " + builtIn.Name
 	}
-	return "describe the kind for --operator (docs/operators.md)"
+	return "describe the kind for --operator (docs/reference/formats.md)"
 }
 
 // updateTemplate gives the size of the pods to the template if that restarts nothing. A request that follows the load would add a

@@ -1,0 +1,186 @@
+package docs_test
+
+import (
+	"net/http"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/tidemark-project/tidemark/internal/testenv"
+	"github.com/tidemark-project/tidemark/internal/testenv/doctest"
+	"github.com/tidemark-project/tidemark/internal/testenv/kubetest"
+	"github.com/tidemark-project/tidemark/internal/testenv/porttest"
+	"github.com/tidemark-project/tidemark/internal/testenv/prometheustest"
+)
+
+const (
+	quickstart = "docs/start/quickstart.md"
+	patience   = 3 * time.Minute
+)
+
+func TestMain(m *testing.M) { kubetest.Main(m) }
+
+// reader follows the manual, with free ports in place of the default ones.
+type reader struct {
+	doctest.Shell
+
+	httpAddr     string
+	replacements []string // pairs of what a page says and what the test uses
+}
+
+// install installs the program as the quickstart says.
+func install(t *testing.T) *reader {
+	t.Helper()
+	testenv.Only(t, "docs")
+	bin := t.TempDir()
+	for _, block := range doctest.Blocks(t, quickstart, "Install") {
+		doctest.Shell{Dir: doctest.Path("."), Env: []string{"GOBIN=" + bin}}.Run(t, block)
+	}
+	server, httpAddr, clickhouse := porttest.Reserve(t), porttest.Reserve(t), porttest.Reserve(t)
+	return &reader{
+		Shell: doctest.Shell{Dir: t.TempDir(), Env: []string{
+			"PATH=" + bin + ":" + os.Getenv("PATH"), "XDG_CONFIG_HOME=" + t.TempDir(),
+			"TIDEMARK_LISTEN=" + server, "TIDEMARK_SERVER=" + server, "TIDEMARK_HTTP_LISTEN=" + httpAddr, "TIDEMARK_CLICKHOUSE_LISTEN=" + clickhouse,
+		}},
+		httpAddr: httpAddr,
+		replacements: []string{
+			"localhost:8433", server, "localhost:8434", httpAddr, "--from-clickhouse", "--from-clickhouse --clickhouse-addr " + clickhouse,
+		},
+	}
+}
+
+// withoutNumbers is for outputs whose numbers depend on the time of day, such as those of the demo.
+func withoutNumbers(output string) string {
+	return regexp.MustCompile(`\d+(\.\d+)?`).ReplaceAllString(output, "…")
+}
+
+func (r *reader) run(t *testing.T, block doctest.Block) {
+	t.Helper()
+	if strings.Contains(block.Script, "backtest") {
+		block.Output = withoutNumbers(block.Output)
+	}
+	block.Script = strings.NewReplacer(r.replacements...).Replace(block.Script)
+	t.Logf("%s\n%s", block.Script, r.Run(t, block))
+}
+
+func (r *reader) follow(t *testing.T, page string) {
+	t.Helper()
+	for _, block := range doctest.Blocks(t, page, "") {
+		r.run(t, block)
+	}
+}
+
+func (r *reader) write(t *testing.T, name, content string) {
+	t.Helper()
+	require.NoError(t, os.WriteFile(filepath.Join(r.Dir, name), []byte(content), 0o600))
+}
+
+func awaitReady(t *testing.T, addr string) {
+	t.Helper()
+	require.Eventually(t, func() bool {
+		response, err := http.Get("http://" + addr + "/readyz")
+		return err == nil && response.Body.Close() == nil && response.StatusCode == http.StatusOK
+	}, patience, 100*time.Millisecond)
+}
+
+func TestQuickstart(t *testing.T) {
+	r := install(t)
+	for _, block := range doctest.Blocks(t, quickstart, "Rescue a service") {
+		r.run(t, block)
+		awaitReady(t, r.httpAddr)
+	}
+}
+
+// CI runs the README's make targets, and TestGuides its report.
+func TestREADMECallsTheDemo(t *testing.T) {
+	r := install(t)
+	blocks := doctest.Blocks(t, "README.md", "")
+	for _, target := range matches(`(?m)^(make \S+)`, blocks[0].Script) {
+		require.Contains(t, doctest.Read(t, ".ci/run"), target)
+	}
+	log := r.Run(t, doctest.Block{Script: "tidemark demo --free-ports --fleet 20 # keeps running", Output: "running until Ctrl-C … --server … the console"})
+	r.replacements = []string{"localhost:8433", matches(`--server (\S+)`, log)[0]}
+
+	calls := strings.Split(strings.ReplaceAll(blocks[1].Script, "\\\n", ""), "\n")
+	require.Len(t, calls, 3)
+	r.run(t, doctest.Block{Script: calls[0], Output: "ENQUEUE_OUTCOME_"})
+	r.run(t, doctest.Block{Script: calls[1], Output: withoutNumbers(blocks[1].Output)})
+	r.run(t, doctest.Block{Script: calls[2], Output: "snapshotBegin … shop/orders-postgres … resumeToken"})
+}
+
+// shop returns the cluster that the manual's examples are about.
+func shop() *prometheustest.Cluster {
+	const gib = 1 << 30
+	workload := func(kind, name string, memoryGiB, usedGiB float64) prometheustest.Workload {
+		return prometheustest.Workload{
+			Namespace: "shop", Kind: kind, Name: name, Replicas: 2, Started: time.Now().AddDate(0, 0, -30), NoCache: kind == "Deployment",
+			CPU: 4, Memory: memoryGiB * gib, MemoryLimit: memoryGiB * gib, UsedCPU: 1, UsedMemory: usedGiB * gib,
+		}
+	}
+	search := workload("Deployment", "search", 8, 6)
+	search.Killed, search.Restarts = time.Now().Add(-time.Hour), 1
+	return prometheustest.NewCluster(workload("Deployment", "cart", 8, 1), workload("StatefulSet", "orders-postgres", 16, 4), search)
+}
+
+// The guide to Kubernetes needs a node, so make test-install follows it.
+func TestGuides(t *testing.T) {
+	r := install(t)
+	prometheus := prometheustest.Start(t, shop(), prometheustest.Config{History: 9 * 24 * time.Hour}).URL.String()
+	r.replacements = append(r.replacements, "http://localhost:9090", prometheus)
+	r.write(t, "server.yaml", "policies: [{name: careful, services: shop/cart, mode: up-only}]")
+	r.write(t, "vpa.yaml", `
+apiVersion: autoscaling.k8s.io/v1
+kind: VerticalPodAutoscaler
+metadata: {name: orders, namespace: shop}
+spec:
+  targetRef: {apiVersion: apps/v1, kind: StatefulSet, name: orders}
+  updatePolicy: {updateMode: InPlaceOrRecreate}
+  resourcePolicy:
+    containerPolicies: [{containerName: "*", minAllowed: {memory: 1Gi}, maxAllowed: {cpu: 8, memory: 32Gi}}]`)
+	r.run(t, doctest.Block{Script: "tidemark up --policy server.yaml --prometheus-url " + prometheus + " # keeps running"})
+	awaitReady(t, r.httpAddr)
+
+	// The first page waits for all recommendations, and the last one adds a service.
+	for _, page := range []string{
+		"guides/collect", "start/first-report", "concepts/sizing", "guides/policies", "guides/databases", "guides/gitops", "guides/vpa",
+		"guides/replicas", "guides/schedules", "guides/console", "operate/troubleshooting", "api/grpc", "api/own-data",
+	} {
+		t.Run(page, func(t *testing.T) { r.follow(t, "docs/"+page+".md") })
+	}
+	t.Run("README", func(t *testing.T) {
+		blocks := doctest.Blocks(t, "README.md", "")
+		require.Len(t, blocks, 3)
+		require.Contains(t, blocks[2].Script, doctest.Blocks(t, quickstart, "Install")[0].Script)
+		_, blocks[2].Script, _ = strings.Cut(blocks[2].Script, "\n")
+		r.run(t, blocks[2])
+	})
+}
+
+func TestGuideToResizing(t *testing.T) {
+	r := install(t)
+	cluster := kubetest.Start(t)
+	namespace := cluster.Namespace(t)
+	r.Env = append(r.Env, "KUBECONFIG="+cluster.Kubeconfig)
+	r.replacements = append(r.replacements, " prod ", " "+namespace+" ")
+	cluster.RunPods(t, namespace).Need("db", 1100<<20, time.Second)
+	r.write(t, "db.yaml", `
+apiVersion: apps/v1
+kind: StatefulSet
+metadata: {name: db}
+spec:
+  selector: {matchLabels: {app: db}}
+  template:
+    metadata: {labels: {app: db}}
+    spec:
+      containers: [{name: db, image: postgres, resources: {limits: {cpu: 1, memory: 1Gi}}}]`)
+	r.run(t, doctest.Block{Script: "kubectl -n prod apply -f db.yaml"})
+	defer r.run(t, doctest.Block{Script: "kubectl -n prod delete -f db.yaml"}) // Other tests share the API server.
+	r.run(t, doctest.Block{Script: "tidemark up --kubernetes # keeps running"})
+	awaitReady(t, r.httpAddr)
+	r.follow(t, "docs/guides/resize.md")
+}

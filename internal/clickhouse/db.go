@@ -98,6 +98,7 @@ func Open(config Config) (*DB, error) {
 }
 
 // readDSN replaces an address that is a DSN by what it says. What it leaves out stays as the other flags have it.
+// Only its addresses, database, user, password, TLS and settings count. Its options for the pool, timeouts and compression are ignored.
 func (db *DB) readDSN() error {
 	dsn := strings.Join(db.config.Addr, ",") // a flag is split at commas
 	if !strings.Contains(dsn, "://") {

@@ -150,7 +150,10 @@ type storedSchema struct {
 	definitions map[string]string // the CREATE statement of each table and view, as ClickHouse prints it; with shards, of the local ones
 	catalog     string            // where the definitions are from: system.tables of this server, or of all
 
-	replicatedDatabase bool // the tables are in a database with the engine Replicated
+	// replicatedDatabase says that the tables are in a database with the engine Replicated. ClickHouse then sets up new replicas by
+	// itself, and one replica at a time computes usage. Samples that reach that replica more than two minutes late are left to the
+	// hourly view.
+	replicatedDatabase bool
 }
 
 func (s storedSchema) isReplicated() bool {

@@ -71,7 +71,7 @@ func (db *DB) Totals(ctx context.Context, tenants []string, since time.Time) ([]
 	return hours, err
 }
 
-// killsByHour counts OOM kills by the Unix time of their hour.
+// killsByHour counts OOM kills by the Unix time of their hour. Kills that were discarded count too.
 func (db *DB) killsByHour(ctx context.Context, tenants []string, since time.Time) (map[int64]uint64, error) {
 	ofTenants := "true"
 	if len(tenants) > 0 {

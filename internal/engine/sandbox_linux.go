@@ -31,6 +31,8 @@ var threadFiles = []string{"/proc/thread-self/schedstat", "/proc/thread-self/sta
 //
 // Grants alone are not enough. The embedded engine ignores user_files_path and remote_url_allow_hosts, needs no grant for
 // file(), hasColumnInTable() or disk(), and evaluates SQL in computed strings, which no check of a statement can see.
+//
+// Under Landlock, SQL can still tell whether a path exists, and open pipes that the process holds, such as a piped standard input.
 type sandbox struct {
 	ruleset int               // Landlock's; -1 if the kernel lacks it
 	filter  []unix.SockFilter // seccomp's; nil if the kernel lacks it

@@ -30,7 +30,8 @@ const (
 )
 
 // feed follows service_recommendation_history and keeps the revisions that are news. That depends on the revisions before them,
-// so a query would have to read the whole day for each call.
+// so a query would have to read the whole day for each call. After a restart the feed reads only the last day again, so a change
+// that has been pending for longer may be listed once more.
 type feed struct {
 	lock      *semaphore.Weighted // guards all below
 	refreshed time.Time           // when the last complete read began

@@ -1,4 +1,6 @@
 // Package scope restricts a caller to the services of some tenants.
+//
+// Revisions are counted across all tenants, so a scoped watch can tell that another tenant's recommendation has changed, but not which.
 package scope
 
 import (

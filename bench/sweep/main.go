@@ -1,5 +1,6 @@
 // Command sweep measures a whole evaluation of a fleet: the engine, the server, a source and a watcher run as processes of
-// their own on this machine, and every service has 8 days of history.
+// their own on this machine, and every service has 8 days of history. The tables are fully merged and no usage arrives, so a
+// fleet in operation is slower. The goal for share_of_read is 0.7.
 package main
 
 import (

@@ -80,6 +80,8 @@ type machine struct {
 }
 
 // losePower cuts the power at each of the moments, and checks after each start that nothing acknowledged is missing.
+// `tidemark up` runs on a loop-mounted ext4 image. After the kill it continues on a copy of the image, which lacks what was only in
+// the page cache. Without Linux, root, mkfs.ext4 or a loop device, losePower returns errNoDisk.
 func losePower(program string) (err error) {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM) // to unmount the disk
 	defer stop()

@@ -181,6 +181,7 @@ func (d *demo) runScenario(ctx context.Context) (err error) {
 		return err
 	}
 	if !d.Once {
+		// To see missed and replaced runs, pause this process for 45 seconds with kill -STOP and kill -CONT.
 		d.start("schedules", "source", "cron", "--server", d.serverAddress, "--schedules", d.path("schedules.yaml"))
 	}
 

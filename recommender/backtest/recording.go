@@ -77,7 +77,7 @@ const minMemoryBytes = 1 << 20
 //	prod/orders,1304290800,3.599,6366200000
 //	prod/orders,1304291100,3.616,
 //
-// An optional column cache_bytes has the page cache.
+// An optional column cache_bytes has the page cache. Other columns are ignored, and a repeated row counts once.
 //
 // The map has the labels and the provisioned size of each service, as [Services] returns them.
 func Recording(path string, services map[string]Service) Source {

@@ -138,7 +138,8 @@ func (s *State) Add(services []storage.Service) {
 	}
 }
 
-// Put saves the answers that differ from those before, and shows them to watchers.
+// Put saves the answers that differ from those before, and shows them to watchers. Saving all of them would write a row for every
+// service in each sweep. For the same reason, explanations are not stored but computed on request.
 func (s *State) Put(ctx context.Context, answers []Answer) error {
 	return s.write(ctx, func() ([]storage.Change, error) {
 		var changes []storage.Change

@@ -48,6 +48,7 @@ func (s *State) WatchChanges(
 }
 
 // follow sends the records after the cursor. Removals up to the revision known are left out, as the reader does not need them.
+// Each watcher has a cursor and no buffer, so a slow one costs the others nothing.
 func (s *State) follow(
 	ctx context.Context, filter *Filter, known, cursor int64, send func(*tidemarkv1.WatchRecommendationsResponse) error,
 ) error {

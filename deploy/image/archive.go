@@ -20,6 +20,8 @@ import (
 )
 
 // writeArchive writes an OCI image layout that also has Docker's manifest.json, so that readers of either format accept it.
+// Load it with `ctr -n k8s.io images import`, `kind load image-archive` or `docker load -i`, or copy it to a registry with
+// `skopeo copy oci-archive:FILE docker://IMAGE`.
 func writeArchive(output string, tag name.Tag, image v1.Image) error {
 	dir, err := os.MkdirTemp("", "image-")
 	if err != nil {

@@ -109,6 +109,8 @@ func (c *buildCmd) config() *v1.ConfigFile {
 	}
 }
 
+// baseLayers returns the files that the program runs on. Only the layers of a base image are used, not its settings. It must have
+// glibc, which rules out Alpine and static images, and CA certificates for TLS to public servers, which debian:13-slim lacks.
 func (c *buildCmd) baseLayers() ([]v1.Layer, error) {
 	if c.Base == "" {
 		layer, err := tarball.LayerFromFile(c.Rootfs, tarball.WithCompressionLevel(gzip.DefaultCompression), tarball.WithCompressedCaching)

@@ -26,7 +26,8 @@ const (
 	maxRequest = 64 << 10
 )
 
-// server is the gRPC service that KEDA calls.
+// server is the gRPC service that KEDA calls. It does not tell callers apart, so each can read the replicas of every ScaledObject
+// that the agent serves.
 type server struct {
 	externalscaler.UnimplementedExternalScalerServer
 

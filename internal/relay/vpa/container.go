@@ -214,7 +214,8 @@ func (c *container) kept(d dimension) int64 {
 }
 
 // status returns what to publish while some steps are to be made. Only those get a bound, which makes the updater act in its next
-// loop. The target is empty if VPA has nothing to set.
+// loop. Without a bound, the updater changes only a pod that is 12 hours old and 10 % off, or was OOM-killed soon after its start.
+// Under updateMode Off nothing acts on the status, so it shows Tidemark's target. The target is empty if VPA has nothing to set.
 func (c *container) status(steps map[dimension]step) containerStatus {
 	s := containerStatus{
 		Name: c.name, Target: corev1.ResourceList{}, LowerBound: corev1.ResourceList{}, UpperBound: corev1.ResourceList{}, UncappedTarget: corev1.ResourceList{},

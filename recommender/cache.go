@@ -118,8 +118,12 @@ func unknownCache(d *draft) {
 		}
 	}
 	if known < minCoverage*measured {
-		d.keep(size.Memory, reason.MissingData, fmt.Sprintf("its page cache is known for only %.0f %% of its last %.0f days; "+
-			"it waits until its source has reported that for 90 %%, or until its policy has page_cache: ignore", 100*known/measured, newServiceMemory.Hours()/24))
+		message := fmt.Sprintf("its page cache is known for only %.0f %% of its last %.0f days; it waits until its source has reported that for 90 %%",
+			100*known/measured, newServiceMemory.Hours()/24)
+		if !d.history.Pods.CacheMayBeShared {
+			message += ", or until its policy has page_cache: ignore"
+		}
+		d.keep(size.Memory, reason.MissingData, message)
 	}
 }
 
@@ -132,7 +136,11 @@ func restartForbidden(d *draft) {
 	if d.Current.Replicas == 1 {
 		needed = DisruptionRestart
 	}
+	remedy := "disruption: " + string(needed)
+	if d.history.traits.FollowsLoad {
+		remedy += ", and a rule that does not change everything in place"
+	}
 	if d.Disruption == DisruptionNone || needed == DisruptionRestart && d.Disruption != needed {
-		d.keep(size.Memory, reason.NeedsRestart, fmt.Sprintf("%s, so it would have to restart; it waits until its policy has disruption: %s", d.whyRestart, needed))
+		d.keep(size.Memory, reason.NeedsRestart, fmt.Sprintf("%s, so it would have to restart; it waits until its policy has %s", d.whyRestart, remedy))
 	}
 }

@@ -95,6 +95,7 @@ func TestPageCacheIsNeedWhereThereIsData(t *testing.T) {
 		"probed":              {11 << 10, 13952, changes{mode("probe")}, "CACHE_PROBE"},
 		"not probed blindly":  {11 << 10, 16 << 10, changes{mode("probe"), func(c *container) { c.Pods.PressureUnknown = true }}, "not probed"},
 		"not probed in place": {11 << 10, 16 << 10, changes{mode("probe"), func(c *container) { c.policy.Disruption = "none" }}, "NEEDS_RESTART"},
+		"not probed live":     {11 << 10, 16 << 10, changes{mode("probe"), func(c *container) { c.policy.Rule = rules["live"] }}, "and a rule that"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := newDatabase(16<<10, 4<<10, test.cache)

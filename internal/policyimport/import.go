@@ -20,6 +20,12 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/policy"
 )
 
+// withoutVPA is the last policy. The built-in one enforces, and would resize the workloads that VPA has left alone.
+const withoutVPA = `  - name: "without-vpa"
+    services: ["*/*"]
+    mode: observe-only
+`
+
 type manifest struct {
 	Kind     string            `json:"kind"`
 	Metadata metav1.ObjectMeta `json:"metadata"`
@@ -34,6 +40,7 @@ type Importer struct {
 
 	policies strings.Builder
 	services []string
+	hasVPA   bool
 }
 
 // Add imports the autoscalers among the documents of a file. It skips other kinds.
@@ -67,6 +74,7 @@ func (i *Importer) addDocument(document []byte) error {
 		var err error
 		switch kind {
 		case "VerticalPodAutoscaler":
+			i.hasVPA = true
 			err = i.addVPA(m)
 		case "TidbClusterAutoScaler":
 			err = i.addTiDB(m)
@@ -84,6 +92,9 @@ func (i *Importer) PolicyFile() (string, error) {
 		return "", errors.New("there is no TidbClusterAutoScaler and no VerticalPodAutoscaler: pass the output of kubectl get vpa --all-namespaces -o yaml")
 	}
 	text := "policies:\n" + i.policies.String()
+	if i.hasVPA {
+		text += withoutVPA
+	}
 	if _, err := policy.Parse("imported policies", []byte(text)); err != nil {
 		return "", err
 	}

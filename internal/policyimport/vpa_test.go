@@ -49,6 +49,7 @@ func TestVerticalPodAutoscalersKeepTheirMeaning(t *testing.T) {
 
 	require.Equal(t, recommender.ModeObserveOnly, set.For("test/web", nil).Modes.Memory)
 	require.Equal(t, recommender.ModeObserveOnly, set.ForSidecar("test/web", "proxy", nil).Modes.Memory)
+	require.Equal(t, recommender.ModeObserveOnly, set.For("prod/without-one", nil).Modes.Memory)
 	for _, named := range []string{"recommenders", "nvidia.com/gpu", "RequestsOnly", `settings for "db"`} {
 		require.Contains(t, strings.Join(notes, "\n"), named)
 	}

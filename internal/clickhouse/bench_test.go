@@ -51,7 +51,8 @@ func BenchmarkHistories(b *testing.B) {
 	}
 }
 
-// BenchmarkDrivers has both drivers read and write 100,000 rows, against sources and sinks that cost the engine little.
+// BenchmarkDrivers has both drivers read and write 100,000 rows, against sources and sinks that cost the engine little. Samples,
+// usage and the first load use ch-go, because it reads arrays for a tenth of the CPU time, and inserts for half of it.
 func BenchmarkDrivers(b *testing.B) {
 	const rows = 100_000
 	db, ctx := newTables(b), b.Context()

@@ -167,7 +167,7 @@ func TestValuesInTheManualRender(t *testing.T) {
 	r := newRelease(t)
 	page, err := os.ReadFile("../../../docs/start/kubernetes.md")
 	require.NoError(t, err)
-	blocks := regexp.MustCompile("(?s)```yaml\n(.*?)```").FindAllStringSubmatch(string(page), -1)
+	blocks := regexp.MustCompile("(?s)```yaml\n([^#].*?)```").FindAllStringSubmatch(string(page), -1)
 	require.NotEmpty(t, blocks)
 	for _, block := range blocks {
 		r.run("helm", "template", chart, "--set=image.repository=tidemark", "--values="+r.file(block[1]))

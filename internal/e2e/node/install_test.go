@@ -42,7 +42,7 @@ func TestInstall(t *testing.T) {
 	s := &installation{scenario: newScenario(t, c, "prod")}
 	require.NoError(t, os.Symlink(doctest.Path("deploy"), filepath.Join(s.dir, "deploy")))
 	s.shell = doctest.Shell{Dir: s.dir, Env: []string{
-		"IMAGE=tidemark", "TAG=" + *imageTag, "HOME=" + s.dir, "KUBECONFIG=" + filepath.Join(c.dir, "admin.kubeconfig"),
+		"REPOSITORY=tidemark", "TAG=" + *imageTag, "HOME=" + s.dir, "KUBECONFIG=" + filepath.Join(c.dir, "admin.kubeconfig"),
 		"PATH=" + filepath.Dir(*helm) + ":" + filepath.Dir(*binary) + ":" + os.Getenv("PATH"),
 	}}
 	for _, variable := range os.Environ() { // such as HELM_KUBEAPISERVER, which would name another cluster
@@ -140,7 +140,7 @@ func defaultsChangeNothing(t *testing.T, s *installation) {
 }
 
 func dryRunOnlyLogs(t *testing.T, s *installation) {
-	for _, text := range []string{"> values.yaml", "-f values.yaml", "logs deployment"} {
+	for _, text := range []string{"> policy.yaml", "agent.dryRun=true", "logs deployment"} {
 		s.shell.Run(t, s.guide(text))
 	}
 	for _, version := range s.pods.all() {
@@ -157,6 +157,7 @@ func upgradeKeepsDataAndRescuesRedis(t *testing.T, s *installation) {
 	after, limit := s.awaitLimitAbove(redisLimit)
 	t.Logf("measured: helm upgrade to Redis running with %dMi: %.0f s", limit, time.Since(begin).Seconds())
 	require.Equal(t, before.UID, after.UID, "it is resized in place")
+	require.Contains(t, s.bash("kubectl -n tidemark get configmap tidemark -o yaml"), "mode: up-only", "the policy outlasts the upgrade")
 	s.db.connect()
 	require.NoError(t, s.db.fill(0, redisLimit+8))
 	s.db.requireHolds(redisLimit + 8)

@@ -45,8 +45,10 @@ http:
     - selector: tidemark.v1.OverviewService.ListPolicies
       get: /v1/policy:list
     - selector: tidemark.v1.OverviewService.DiffPolicy
-      post: /v1/policy:diff
-      body: "*"
+      get: /v1/policy:diff
+      additional_bindings:
+        - post: /v1/policy:diff # a policy file is too long for the URL limits of proxies
+          body: "*"
     - selector: tidemark.v1.OverviewService.ListTotals
       get: /v1/totals
     - selector: tidemark.v1.QueueService.GetStatus

@@ -92,7 +92,42 @@ func local_request_OverviewService_ListPolicies_0(ctx context.Context, marshaler
 	return msg, metadata, err
 }
 
+var filter_OverviewService_DiffPolicy_0 = &utilities.DoubleArray{Encoding: map[string]int{}, Base: []int(nil), Check: []int(nil)}
+
 func request_OverviewService_DiffPolicy_0(ctx context.Context, marshaler runtime.Marshaler, client extTidemarkv1.OverviewServiceClient, req *http.Request, pathParams map[string]string) (proto.Message, runtime.ServerMetadata, error) {
+	var (
+		protoReq extTidemarkv1.DiffPolicyRequest
+		metadata runtime.ServerMetadata
+	)
+	if req.Body != nil {
+		_, _ = io.Copy(io.Discard, req.Body)
+	}
+	if err := req.ParseForm(); err != nil {
+		return nil, metadata, status.Errorf(codes.InvalidArgument, "%v", err)
+	}
+	if err := runtime.PopulateQueryParameters(&protoReq, req.Form, filter_OverviewService_DiffPolicy_0); err != nil {
+		return nil, metadata, status.Errorf(codes.InvalidArgument, "%v", err)
+	}
+	msg, err := client.DiffPolicy(ctx, &protoReq, grpc.Header(&metadata.HeaderMD), grpc.Trailer(&metadata.TrailerMD))
+	return msg, metadata, err
+}
+
+func local_request_OverviewService_DiffPolicy_0(ctx context.Context, marshaler runtime.Marshaler, server extTidemarkv1.OverviewServiceServer, req *http.Request, pathParams map[string]string) (proto.Message, runtime.ServerMetadata, error) {
+	var (
+		protoReq extTidemarkv1.DiffPolicyRequest
+		metadata runtime.ServerMetadata
+	)
+	if err := req.ParseForm(); err != nil {
+		return nil, metadata, status.Errorf(codes.InvalidArgument, "%v", err)
+	}
+	if err := runtime.PopulateQueryParameters(&protoReq, req.Form, filter_OverviewService_DiffPolicy_0); err != nil {
+		return nil, metadata, status.Errorf(codes.InvalidArgument, "%v", err)
+	}
+	msg, err := server.DiffPolicy(ctx, &protoReq)
+	return msg, metadata, err
+}
+
+func request_OverviewService_DiffPolicy_1(ctx context.Context, marshaler runtime.Marshaler, client extTidemarkv1.OverviewServiceClient, req *http.Request, pathParams map[string]string) (proto.Message, runtime.ServerMetadata, error) {
 	var (
 		protoReq extTidemarkv1.DiffPolicyRequest
 		metadata runtime.ServerMetadata
@@ -107,7 +142,7 @@ func request_OverviewService_DiffPolicy_0(ctx context.Context, marshaler runtime
 	return msg, metadata, err
 }
 
-func local_request_OverviewService_DiffPolicy_0(ctx context.Context, marshaler runtime.Marshaler, server extTidemarkv1.OverviewServiceServer, req *http.Request, pathParams map[string]string) (proto.Message, runtime.ServerMetadata, error) {
+func local_request_OverviewService_DiffPolicy_1(ctx context.Context, marshaler runtime.Marshaler, server extTidemarkv1.OverviewServiceServer, req *http.Request, pathParams map[string]string) (proto.Message, runtime.ServerMetadata, error) {
 	var (
 		protoReq extTidemarkv1.DiffPolicyRequest
 		metadata runtime.ServerMetadata
@@ -165,7 +200,7 @@ func RegisterOverviewServiceHandlerServer(ctx context.Context, mux *runtime.Serv
 		}
 		forward_OverviewService_ListPolicies_0(annotatedContext, mux, outboundMarshaler, w, req, resp, mux.GetForwardResponseOptions()...)
 	})
-	mux.Handle(http.MethodPost, pattern_OverviewService_DiffPolicy_0, func(w http.ResponseWriter, req *http.Request, pathParams map[string]string) {
+	mux.Handle(http.MethodGet, pattern_OverviewService_DiffPolicy_0, func(w http.ResponseWriter, req *http.Request, pathParams map[string]string) {
 		ctx, cancel := context.WithCancel(req.Context())
 		defer cancel()
 		var stream runtime.ServerTransportStream
@@ -184,6 +219,26 @@ func RegisterOverviewServiceHandlerServer(ctx context.Context, mux *runtime.Serv
 			return
 		}
 		forward_OverviewService_DiffPolicy_0(annotatedContext, mux, outboundMarshaler, w, req, resp, mux.GetForwardResponseOptions()...)
+	})
+	mux.Handle(http.MethodPost, pattern_OverviewService_DiffPolicy_1, func(w http.ResponseWriter, req *http.Request, pathParams map[string]string) {
+		ctx, cancel := context.WithCancel(req.Context())
+		defer cancel()
+		var stream runtime.ServerTransportStream
+		ctx = grpc.NewContextWithServerTransportStream(ctx, &stream)
+		inboundMarshaler, outboundMarshaler := runtime.MarshalerForRequest(mux, req)
+		annotatedContext, err := runtime.AnnotateIncomingContext(ctx, mux, req, "/tidemark.v1.OverviewService/DiffPolicy", runtime.WithHTTPPathPattern("/v1/policy:diff"))
+		if err != nil {
+			runtime.HTTPError(ctx, mux, outboundMarshaler, w, req, err)
+			return
+		}
+		resp, md, err := local_request_OverviewService_DiffPolicy_1(annotatedContext, inboundMarshaler, server, req, pathParams)
+		md.HeaderMD, md.TrailerMD = metadata.Join(md.HeaderMD, stream.Header()), metadata.Join(md.TrailerMD, stream.Trailer())
+		annotatedContext = runtime.NewServerMetadataContext(annotatedContext, md)
+		if err != nil {
+			runtime.HTTPError(annotatedContext, mux, outboundMarshaler, w, req, err)
+			return
+		}
+		forward_OverviewService_DiffPolicy_1(annotatedContext, mux, outboundMarshaler, w, req, resp, mux.GetForwardResponseOptions()...)
 	})
 
 	return nil
@@ -259,7 +314,7 @@ func RegisterOverviewServiceHandlerClient(ctx context.Context, mux *runtime.Serv
 		}
 		forward_OverviewService_ListPolicies_0(annotatedContext, mux, outboundMarshaler, w, req, resp, mux.GetForwardResponseOptions()...)
 	})
-	mux.Handle(http.MethodPost, pattern_OverviewService_DiffPolicy_0, func(w http.ResponseWriter, req *http.Request, pathParams map[string]string) {
+	mux.Handle(http.MethodGet, pattern_OverviewService_DiffPolicy_0, func(w http.ResponseWriter, req *http.Request, pathParams map[string]string) {
 		ctx, cancel := context.WithCancel(req.Context())
 		defer cancel()
 		inboundMarshaler, outboundMarshaler := runtime.MarshalerForRequest(mux, req)
@@ -276,6 +331,23 @@ func RegisterOverviewServiceHandlerClient(ctx context.Context, mux *runtime.Serv
 		}
 		forward_OverviewService_DiffPolicy_0(annotatedContext, mux, outboundMarshaler, w, req, resp, mux.GetForwardResponseOptions()...)
 	})
+	mux.Handle(http.MethodPost, pattern_OverviewService_DiffPolicy_1, func(w http.ResponseWriter, req *http.Request, pathParams map[string]string) {
+		ctx, cancel := context.WithCancel(req.Context())
+		defer cancel()
+		inboundMarshaler, outboundMarshaler := runtime.MarshalerForRequest(mux, req)
+		annotatedContext, err := runtime.AnnotateContext(ctx, mux, req, "/tidemark.v1.OverviewService/DiffPolicy", runtime.WithHTTPPathPattern("/v1/policy:diff"))
+		if err != nil {
+			runtime.HTTPError(ctx, mux, outboundMarshaler, w, req, err)
+			return
+		}
+		resp, md, err := request_OverviewService_DiffPolicy_1(annotatedContext, inboundMarshaler, client, req, pathParams)
+		annotatedContext = runtime.NewServerMetadataContext(annotatedContext, md)
+		if err != nil {
+			runtime.HTTPError(annotatedContext, mux, outboundMarshaler, w, req, err)
+			return
+		}
+		forward_OverviewService_DiffPolicy_1(annotatedContext, mux, outboundMarshaler, w, req, resp, mux.GetForwardResponseOptions()...)
+	})
 	return nil
 }
 
@@ -283,10 +355,12 @@ var (
 	pattern_OverviewService_ListTotals_0   = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1}, []string{"v1", "totals"}, ""))
 	pattern_OverviewService_ListPolicies_0 = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1}, []string{"v1", "policy"}, "list"))
 	pattern_OverviewService_DiffPolicy_0   = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1}, []string{"v1", "policy"}, "diff"))
+	pattern_OverviewService_DiffPolicy_1   = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1}, []string{"v1", "policy"}, "diff"))
 )
 
 var (
 	forward_OverviewService_ListTotals_0   = runtime.ForwardResponseMessage
 	forward_OverviewService_ListPolicies_0 = runtime.ForwardResponseMessage
 	forward_OverviewService_DiffPolicy_0   = runtime.ForwardResponseMessage
+	forward_OverviewService_DiffPolicy_1   = runtime.ForwardResponseMessage
 )

@@ -46,8 +46,7 @@ spec: {instances: 2, storage: {size: 1Gi}, resources: {requests: {cpu: "4", memo
 
 func TestExportedPatchesApplyAndThenNoneIsDue(t *testing.T) {
 	r := newRelease(t)
-	r.run("kubectl", "create", "-f", filepath.Join(*cloudNativePG, "config/crd/bases/postgresql.cnpg.io_clusters.yaml"))
-	r.run("kubectl", "wait", "--for=condition=Established", "crd/clusters.postgresql.cnpg.io")
+	r.createCRDs(filepath.Join(*cloudNativePG, "config/crd/bases/postgresql.cnpg.io_clusters.yaml"))
 	server := servertest.Listen(t)
 	var services []storage.Service
 	for name, w := range map[string][3]string{

@@ -16,8 +16,7 @@ import (
 
 // testVPAAndKEDA runs both agents with the chart's rights and certificates.
 func testVPAAndKEDA(t *testing.T, r *release, db *workload) {
-	r.kubectl("apply", "-f", "testdata/autoscaler-crds.yaml")
-	r.kubectl("wait", "--for=condition=Established", "--timeout=3m", "-f", "testdata/autoscaler-crds.yaml")
+	r.createCRDs("testdata/autoscaler-crds.yaml")
 	db.kubectl("apply", "-f", "testdata/autoscalers.yaml")
 	operator := r.inNewNamespace("restricted")
 	values := strings.ReplaceAll("vpa.enabled=true,vpa.namespaces={NS},keda.enabled=true,keda.namespaces={NS}", "NS", db.namespace)

@@ -90,6 +90,16 @@ func (r *release) kubectl(args ...string) string {
 	return r.run("kubectl", append(args, "--namespace", r.namespace)...)
 }
 
+// createCRDs returns when the API server serves them. kubectl fails instead of waiting while a new CRD has no conditions.
+func (r *release) createCRDs(path string) {
+	r.t.Helper()
+	r.run("kubectl", "apply", "--server-side", "-f", path)
+	require.EventuallyWithT(r.t, func(c *assert.CollectT) {
+		_, err := r.try("kubectl", "wait", "--for=condition=Established", "-f", path)
+		assert.NoError(c, err)
+	}, timeout, tick)
+}
+
 func (r *release) file(content string) string {
 	path := filepath.Join(r.t.TempDir(), "file.yaml")
 	require.NoError(r.t, os.WriteFile(path, []byte(content), 0o600))

@@ -17,12 +17,11 @@ var crashReasons = fmt.Sprintf("reason=~%q", anyOf(kube.CrashReasons))
 const (
 	datedCrashes   = "crashes"
 	undatedCrashes = "crashes without a time"
-	exitCodes      = "exit codes"
 )
 
 // crashQueries return, in steps of a minute, the containers that have crashed within the step. The value is the time of the crash,
 // or its exit code.
-func crashQueries() map[string]string {
+func crashQueries() (times map[string]string, exitCodes string) {
 	at := func(selector, offset string) string {
 		return "max by ($container) (" + withInit("last_over_time(kube_pod_container_status_"+selector+"[$window]"+offset+")") + ")"
 	}
@@ -34,9 +33,8 @@ func crashQueries() map[string]string {
 	dated := fmt.Sprintf("((%[1]s > time() - %[2]g unless %[1]s == %[3]s) and %[4]s)",
 		terminated, maxKillAge.Seconds(), at("last_terminated_timestamp", before), crashed)
 	undated := fmt.Sprintf("(time() + 0 * (%s > %s) and %s unless %s)", at("restarts_total", ""), at("restarts_total", before), crashed, terminated)
-	return map[string]string{
-		datedCrashes: dated, undatedCrashes: undated, exitCodes: fmt.Sprintf("%s and (%s or %s)", at("last_terminated_exitcode", ""), dated, undated),
-	}
+	times = map[string]string{datedCrashes: dated, undatedCrashes: undated}
+	return times, fmt.Sprintf("%s and (%s or %s)", at("last_terminated_exitcode", ""), dated, undated)
 }
 
 // readCrashes returns the signals for the crashes that Prometheus first showed between two times. It asks at whole minutes, so a crash
@@ -46,12 +44,18 @@ func (r *usageReader) readCrashes(ctx context.Context, f *fleet, from, to time.T
 	if span.Start.After(span.End) {
 		return nil, nil
 	}
-	answers, err := r.ask(ctx, crashQueries(), span, f.scrape.lookback())
+	const name = "exit codes"
+	times, exitCodes := crashQueries()
+	answers, err := r.ask(ctx, times, span, f.scrape.lookback())
+	if err != nil || len(answers[datedCrashes])+len(answers[undatedCrashes]) == 0 {
+		return nil, err
+	}
+	exits, err := r.ask(ctx, map[string]string{name: exitCodes}, span, f.scrape.lookback())
 	if err != nil {
 		return nil, err
 	}
 	var signals []model.Sample
-	codes := valuesOf(answers[exitCodes])
+	codes := valuesOf(exits[name])
 	for _, kind := range []string{datedCrashes, undatedCrashes} {
 		for at, seconds := range valuesOf(answers[kind]) {
 			s, crashed := f.byContainer[at.container], time.Unix(int64(seconds), 0)

@@ -137,7 +137,7 @@ func TestReleasesOfADeploymentConfigAreOneServiceAndSpansWidenAgain(t *testing.T
 		w.Kind, w.At = "DeploymentConfig", events{{released, func(w *workload) { w.Revision, w.Started = 1, released }}}.apply
 		w.MeasureEvery, w.DescribeEvery = 2*time.Minute, 2*time.Minute
 	}))
-	prom := prometheustest.Start(t, cluster, prometheustest.Config{History: 26 * time.Hour})
+	prom := prometheustest.Start(t, cluster, prometheustest.Config{History: 74 * time.Hour})
 	var mu sync.Mutex
 	var spans []time.Duration
 	address := proxy(t, prom.URL, func(response http.ResponseWriter, query url.Values) bool {
@@ -156,10 +156,10 @@ func TestReleasesOfADeploymentConfigAreOneServiceAndSpansWidenAgain(t *testing.T
 		return len(spans) == 1
 	})
 	s := newSite(t)
-	s.start(address, func(p *prometheus.Prometheus) { p.Backfill = 24 * time.Hour })
+	s.start(address, func(p *prometheus.Prometheus) { p.Backfill = 73 * time.Hour })
 	s.awaitServices("shop/web")
-	require.InDelta(t, 24*6, len(s.history("shop/web").Usage), 3)
+	require.InDelta(t, 73*6, len(s.history("shop/web").Usage), 3)
 	mu.Lock()
 	defer mu.Unlock()
-	require.Equal(t, []time.Duration{6 * time.Hour, 3 * time.Hour, 3 * time.Hour, 3 * time.Hour, 3 * time.Hour, 6 * time.Hour}, spans[:6])
+	require.Equal(t, []time.Duration{24 * time.Hour, 12 * time.Hour, 12 * time.Hour, 12 * time.Hour, 12 * time.Hour, 24 * time.Hour}, spans[:6])
 }

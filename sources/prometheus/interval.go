@@ -102,7 +102,7 @@ func (m *intervalMeter) last() scrapeInterval {
 func (p *Prometheus) measureCadvisor(ctx context.Context, from, to time.Time) (scrapeInterval, error) {
 	const name = "the scrape interval of cAdvisor"
 	const query = `max(idelta(container_cpu_usage_seconds_total{$real}[$window]) / (irate(container_cpu_usage_seconds_total{$real}[$window]) > 0))`
-	span := promapi.Range{Start: from, End: to, Step: max(to.Sub(from)/4, time.Minute).Truncate(time.Second)}
+	span := promapi.Range{Start: from, End: to, Step: max(min(to.Sub(from), historyAtOnce)/4, time.Minute).Truncate(time.Second)}
 	answers, err := p.ask(ctx, map[string]string{name: query}, span, 2*maxScrapeInterval)
 	if err != nil {
 		return 0, err

@@ -264,6 +264,10 @@ func (c *seriesChecker) check(ctx context.Context, f *fleet) error {
 	c.checked = f.to
 	checks, queries := seriesChecks(f.scrape), map[string]string{}
 	for _, check := range checks {
+		onlyWarns := !check.holdsCPU && !check.holdsMemory && check.label == ""
+		if onlyWarns && time.Since(f.to) > historyAtOnce { // a later round replaces its answer before anyone is warned
+			continue
+		}
 		queries[check.name+" ("+check.cost+")"] = check.lacking
 		if check.having != "" {
 			queries[check.name] = check.having

@@ -31,8 +31,12 @@ const (
 	killInterval = 5 * time.Second
 	// historyAfter is the age from which data are read as history: one value for ten minutes.
 	historyAfter = 20 * time.Minute
-	// historyAtOnce is how much history one round of queries covers at most.
+	// historyAtOnce is how much history one round of queries covers. Sizes that come and go within it are not seen.
 	historyAtOnce = 6 * time.Hour
+	// longestRound is how much usage of a small cluster one round covers, as each query has a fixed cost.
+	longestRound = 24 * time.Hour
+	// podTimeAtOnce bounds the pods of such a round, times its length.
+	podTimeAtOnce = 3000 * historyAtOnce
 	// widenAfter is after how many successes a round that had to be shortened is made longer again.
 	widenAfter = 4
 	// maxHistoryWait is how long the first sizes wait for the history of usage.
@@ -175,6 +179,8 @@ func (p *Prometheus) resume(ctx context.Context, usage *usageReader, state *stat
 	p.catalog.setPresent(f)
 
 	begin := now.Add(-p.Backfill).Truncate(recommender.SlotLength)
+	usage.longest = min(longestRound, max(historyAtOnce, podTimeAtOnce/time.Duration(max(1, len(f.pods))))).Truncate(time.Hour)
+	usage.atOnce = usage.longest
 	usage.stored, err = p.storedSlots(ctx, f, begin)
 	if err != nil {
 		return err
@@ -249,14 +255,15 @@ func (p *Prometheus) saveSamples(ctx context.Context, samples []model.Sample) er
 
 // cursor is a reader's position in time.
 type cursor struct {
-	read   time.Time     // everything before it has been read
-	atOnce time.Duration // how much history the next queries cover
-	streak int           // rounds of that length that have succeeded in a row
-	gauge  metrics.Gauge
+	read    time.Time     // everything before it has been read
+	atOnce  time.Duration // how much history the next queries cover
+	longest time.Duration // the most that atOnce becomes
+	streak  int           // rounds of that length that have succeeded in a row
+	gauge   metrics.Gauge
 }
 
 func (p *Prometheus) newCursor(task string) cursor {
-	return cursor{atOnce: historyAtOnce, gauge: p.Monitor.Metrics().NewGauge(metrics.GaugeOpts{
+	return cursor{atOnce: historyAtOnce, longest: historyAtOnce, gauge: p.Monitor.Metrics().NewGauge(metrics.GaugeOpts{
 		Name: "tidemark_source_read_timestamp_seconds", Help: "The time up to which Prometheus has been read.", ConstLabels: metrics.Labels{"task": task},
 	})}
 }
@@ -279,7 +286,7 @@ func (c *cursor) catchUp(ctx context.Context, read func(ctx context.Context, fro
 		}
 		c.streak++
 		if c.streak == widenAfter {
-			c.atOnce, c.streak = min(2*c.atOnce, historyAtOnce), 0
+			c.atOnce, c.streak = min(2*c.atOnce, c.longest), 0
 		}
 	}
 	return nil
@@ -290,7 +297,7 @@ func (c *cursor) finish(ctx context.Context, poll func(context.Context) error) e
 	for {
 		read, length := c.read, c.atOnce
 		err := poll(ctx)
-		isShorter := c.atOnce < length || c.read.After(read) && c.atOnce < historyAtOnce
+		isShorter := c.atOnce < length || c.read.After(read) && c.atOnce < c.longest
 		if err == nil || ctx.Err() != nil || !isShorter {
 			return err
 		}

@@ -8,7 +8,6 @@ import (
 	"maps"
 	"math"
 	"slices"
-	"strings"
 	"time"
 
 	promapi "github.com/prometheus/client_golang/api/prometheus/v1"
@@ -34,12 +33,6 @@ const (
 	activeMemory = "working sets without the series of active files"
 )
 
-// The answers that only history has.
-const (
-	cpuPeak    = "peaks of CPU usage"
-	cpuOfShort = "CPU usage of short-lived containers"
-)
-
 // usageQueries returns queries about containers, whose values are a step apart. Of two series of one container, such as those of
 // two Prometheus, the larger one counts.
 func usageQueries(scrape scrapeInterval, step time.Duration) map[string]string {
@@ -51,11 +44,13 @@ func usageQueries(scrape scrapeInterval, step time.Duration) map[string]string {
 		return fmt.Sprintf("max by ($container) (last_over_time(%s[%s]))", series, recent)
 	}
 	highest := func(series string) string {
+		if step >= scrape.lastScrape() {
+			return fmt.Sprintf("max by ($container) (max_over_time(%s[$step]))", series)
+		}
 		return fmt.Sprintf("max by ($container) (max_over_time(%[1]s[$step]) or last_over_time(%[1]s[%[2]s]))", series, recent)
 	}
-	minuteRate, scrapeRate := cpuRates(scrape)
 	queries := map[string]string{
-		model.MetricCPU: minuteRate + " or " + scrapeRate,
+		model.MetricCPU: cpuQuery(scrape),
 
 		// What the kernel cannot take back: the highest anonymous memory, and what else is in use besides the page cache, such as
 		// shared memory. Without the series of active files, the latter counts as page cache. Without anonymous memory, a part of
@@ -81,13 +76,7 @@ func usageQueries(scrape scrapeInterval, step time.Duration) map[string]string {
 		maps.Copy(queries, loadQueries(recent))
 		return queries
 	}
-	queries[model.MetricCPU] = fmt.Sprintf("max by ($container) (rate(%s[$step]))", cpu)
-	queries[cpuOfShort] = fmt.Sprintf("max by ($container) (deriv(%[1]s[$step]) and resets(%[1]s[$step]) == 0)", cpu)
-	queries[cpuPeak] = "max_over_time(" + minuteRate + "[$step:30s])"
-	if scrape.isSlow() {
-		queries[cpuPeak] = "max_over_time((" + minuteRate + " or " + scrapeRate + ")[$step:1m])"
-		queries[model.MetricCPU] += fmt.Sprintf(" or max by ($container) (irate(%[1]s[%[2]s]) and last_over_time(%[1]s[%[3]s]))", cpu, lookback, recent)
-	}
+	maps.Copy(queries, cpuHistoryQueries(scrape))
 	return queries
 }
 
@@ -96,23 +85,6 @@ func startingQuery(containers string, age time.Duration, lookback string) string
 	restarts := withInit("changes(kube_pod_container_status_restarts_total[" + promDuration(age) + "])")
 	return fmt.Sprintf(`1 + 0 * ((%[1]s and on ($pod) time() - last_over_time(kube_pod_created[%[2]s]) < %[3]g)
 		or (%[1]s and on ($container) %[4]s > 0))`, containers, lookback, age.Seconds(), restarts)
-}
-
-// cpuRates returns a query for the CPU usage of the last minute, and one for where that has fewer than two samples.
-func cpuRates(scrape scrapeInterval) (minuteRate, scrapeRate string) {
-	values := strings.NewReplacer(
-		"$cpu", "container_cpu_usage_seconds_total{$real}", "$minute", promDuration(time.Minute+min(time.Duration(scrape), 30*time.Second)),
-		"$recent", promDuration(scrape.lastScrape()), "$lookback", promDuration(scrape.lookback()),
-		"$shortest", fmt.Sprint(max(time.Duration(scrape), time.Minute).Seconds()),
-	)
-	// A container's first sample is all that it has used since it started. That is at its last termination, or after the creation
-	// of its pod.
-	const first = `max by ($container) (last_over_time($cpu[$recent]) and count_over_time($cpu[$lookback]) == 1)`
-	terminated := withInit("last_over_time(kube_pod_container_status_last_terminated_timestamp[$lookback])")
-	return values.Replace(`max by ($container) (rate($cpu[$minute]))`), values.Replace(`
-		max by ($container) (irate($cpu[$lookback]) and last_over_time($cpu[$recent]))
-		or ` + first + ` / clamp_min(time() - max by ($container) (` + terminated + `), $shortest)
-		or ` + first + ` / on ($pod) group_left clamp_min(time() - max by ($pod) (last_over_time(kube_pod_created[$lookback])), $shortest)`)
 }
 
 // usageReader reads usage: history in slots of ten minutes, and the present as samples.
@@ -336,24 +308,6 @@ func (f *fleet) slots(use map[string]prommodel.Matrix) map[string][]recommender.
 		}
 	}
 	return usage
-}
-
-// completeCPU corrects the CPU usage of a replica that ran for a part of a slot, and reports whether it ran at all. The rate is
-// that of the whole slot, which would make a job of two minutes five times too small.
-func completeCPU(used map[string]float64, w *workload) bool {
-	mean, hasMean := used[model.MetricCPU]
-	peak, hasPeak := used[cpuPeak]
-	_, hasMemory := used[model.MetricMemory]
-	switch {
-	case hasMean && w.RunsJobs():
-		mean = max(mean, used[cpuOfShort])
-	case !hasMean && hasPeak && hasMemory: // it has one sample
-		mean = peak
-	case !hasMean:
-		return hasMemory
-	}
-	used[model.MetricCPU], used[cpuPeak] = mean, max(peak, mean)
-	return true
 }
 
 // addUse adds what one replica used. Values that cannot be are left out, as the view does it with samples.

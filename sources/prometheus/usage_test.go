@@ -177,6 +177,36 @@ func TestHistoryHasPeaksAndStarts(t *testing.T) {
 	}
 }
 
+// Both pods use one core until about their first scrape, and then nothing. One of them is an hour old by then, as after an outage.
+func TestHistoryHasTheCPUBeforeAFirstScrape(t *testing.T) {
+	t.Parallel()
+	const scrape = 5 * time.Minute
+	seen := time.Now().Truncate(recommender.SlotLength).Add(-time.Hour)
+	appears := func(age time.Duration) func(*workload) {
+		return func(w *workload) {
+			w.MeasureEvery, w.UsedCPU, w.Started, w.ExtraCPUSeconds = scrape, 0, seen.Add(-age), max(scrape, age).Seconds()
+			w.CPULimit = 2 // peaks are read only for a limit
+			w.At = func(w *workload, now time.Time) {
+				if now.Before(seen) {
+					w.Replicas = 0
+				}
+			}
+		}
+	}
+	steady := database("steady", func(w *workload) { w.MeasureEvery = scrape })
+	cluster := prometheustest.NewCluster(steady, database("new", appears(0)), database("old", appears(time.Hour)))
+	s := newSite(t)
+	s.start(prometheustest.Start(t, cluster, prometheustest.Config{History: 3 * time.Hour}).URL)
+	s.awaitServices("shop/new", "shop/old", "shop/steady")
+	for _, service := range []string{"shop/new", "shop/old"} {
+		var peak int64
+		for _, slot := range s.history(service).Usage {
+			peak = max(peak, slot.CPUPeakMillis)
+		}
+		require.InDelta(t, 1000, peak, 100, service)
+	}
+}
+
 func TestRareScrapesLeaveNoGaps(t *testing.T) {
 	t.Parallel()
 	for name, every := range map[string]struct {

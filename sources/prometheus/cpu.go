@@ -1,0 +1,86 @@
+package prometheus
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/recommender"
+)
+
+// The answers that only history has.
+const (
+	cpuPeak          = "peaks of CPU usage"
+	cpuOfShort       = "CPU usage of short-lived containers"
+	cpuOfFirstSample = "CPU usage of new containers"
+)
+
+// cpuValues fills in the counter and the windows of a query for CPU usage.
+func cpuValues(scrape scrapeInterval) *strings.Replacer {
+	return strings.NewReplacer(
+		"$cpu", "container_cpu_usage_seconds_total{$real}", "$minute", promDuration(time.Minute+min(time.Duration(scrape), 30*time.Second)),
+		"$recent", promDuration(scrape.lastScrape()), "$lookback", promDuration(scrape.lookback()),
+		"$slot", promDuration(max(recommender.SlotLength, scrape.lastScrape())), "$whole", promDuration(recommender.SlotLength+scrape.lookback()),
+		"$shortest", fmt.Sprint(max(time.Duration(scrape), time.Minute).Seconds()),
+	)
+}
+
+// cpuQuery returns a query for the CPU usage of the last minute, or of the last scrape if the minute has fewer than two samples.
+func cpuQuery(scrape scrapeInterval) string {
+	// A container's first sample is all that it has used since it started. That is at its last termination, or after the creation
+	// of its pod.
+	const first = `max by ($container) (last_over_time($cpu[$recent]) and count_over_time($cpu[$lookback]) == 1)`
+	return cpuValues(scrape).Replace(`max by ($container) (rate($cpu[$minute]))
+		or max by ($container) (irate($cpu[$lookback]) and last_over_time($cpu[$recent]))
+		or ` + first + ` / clamp_min(time() - ` + lastTermination("$lookback") + `, $shortest)
+		or ` + first + ` / on ($pod) group_left clamp_min(time() - max by ($pod) (last_over_time(kube_pod_created[$lookback])), $shortest)`)
+}
+
+func lastTermination(window string) string {
+	return "max by ($container) (" + withInit("last_over_time(kube_pod_container_status_last_terminated_timestamp["+window+"])") + ")"
+}
+
+// cpuHistoryQueries returns the queries for the CPU usage of whole slots. A subquery reads each series by itself, as an
+// aggregation or a join at each of its steps would cost Prometheus ten times as much.
+func cpuHistoryQueries(scrape scrapeInterval) map[string]string {
+	queries := map[string]string{
+		model.MetricCPU: `max by ($container) (rate($cpu[$step]))`,
+		cpuOfShort:      `max by ($container) (deriv($cpu[$step]) and resets($cpu[$step]) == 0)`,
+		cpuPeak:         `max by ($container) (max_over_time(rate($cpu[$minute])[$step:30s]))`,
+	}
+	if scrape.isSlow() {
+		queries[model.MetricCPU] += ` or max by ($container) (irate($cpu[$lookback]) and last_over_time($cpu[$slot]))`
+		queries[cpuPeak] = `max by ($container) (max_over_time(irate($cpu[$lookback])[$step:1m]))`
+		// As in cpuQuery, a first sample is divided by the age that the container had then.
+		const scraped = `min by ($container) (min_over_time((time() * (count_over_time($cpu[$lookback]) == 1))[$step:1m]))`
+		queries[cpuOfFirstSample] = `max by ($container) (min_over_time($cpu[$step]) unless last_over_time($cpu[$lookback] offset $step))
+			/ clamp_min(` + scraped + ` - ` + lastTermination("$whole") + `
+				or ` + scraped + ` - on ($pod) group_left max by ($pod) (last_over_time(kube_pod_created[$whole])), $shortest)`
+	}
+	for name, query := range queries {
+		queries[name] = cpuValues(scrape).Replace(query)
+	}
+	return queries
+}
+
+// completeCPU corrects the CPU usage of a replica that ran for a part of a slot, and reports whether it ran at all. The rate is
+// that of the whole slot, which would make a job of two minutes five times too small.
+func completeCPU(used map[string]float64, w *workload) bool {
+	mean, hasMean := used[model.MetricCPU]
+	peak, hasPeak := used[cpuPeak]
+	if first, isNew := used[cpuOfFirstSample]; isNew {
+		peak, hasPeak = max(peak, first), true
+	}
+	_, hasMemory := used[model.MetricMemory]
+	switch {
+	case hasMean && w.RunsJobs():
+		mean = max(mean, used[cpuOfShort])
+	case !hasMean && hasPeak && hasMemory: // it has one sample
+		mean = peak
+	case !hasMean:
+		return hasMemory
+	}
+	used[model.MetricCPU], used[cpuPeak] = mean, max(peak, mean)
+	return true
+}

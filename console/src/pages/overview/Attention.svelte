@@ -103,6 +103,6 @@
     flex: 1 18em;
   }
   .kind {
-    width: 8.8em;
+    width: 9.6em;
   }
 </style>

@@ -48,6 +48,6 @@
     font-variant-numeric: tabular-nums;
   }
   .kind {
-    width: 9.4em;
+    width: 10em;
   }
 </style>

@@ -116,10 +116,12 @@ func TestREADMECallsTheDemo(t *testing.T) {
 // shop returns the cluster that the manual's examples are about.
 func shop() *prometheustest.Cluster {
 	const gib = 1 << 30
+	// Usage is rounded up to millicores, so the least error in a rate of exactly one core would show as 1001m.
+	const oneCore = 0.9995
 	workload := func(kind, name string, memoryGiB, usedGiB float64) prometheustest.Workload {
 		return prometheustest.Workload{
 			Namespace: "shop", Kind: kind, Name: name, Replicas: 2, Started: time.Now().AddDate(0, 0, -30), NoCache: kind == "Deployment",
-			CPU: 4, Memory: memoryGiB * gib, MemoryLimit: memoryGiB * gib, UsedCPU: 1, UsedMemory: usedGiB * gib,
+			CPU: 4, Memory: memoryGiB * gib, MemoryLimit: memoryGiB * gib, UsedCPU: oneCore, UsedMemory: usedGiB * gib,
 		}
 	}
 	search := workload("Deployment", "search", 8, 6)

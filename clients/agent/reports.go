@@ -15,6 +15,8 @@ import (
 
 const (
 	reportTimeout = 10 * time.Second
+	// reportSenders is how many reports are under way at once. A busy server lets them wait for each other to share an insert.
+	reportSenders = 16
 	// progressDelay delays reports of steps, as the next step may follow at once.
 	progressDelay = 2 * time.Second
 )
@@ -51,16 +53,24 @@ func (r *reports) add(report *tidemarkv1.ReportScalingRequest) {
 
 // run sends reports until the queue is shut down and everything has been tried once more, or ctx ends.
 func (r *reports) run(ctx context.Context) {
+	var senders sync.WaitGroup
+	for range reportSenders {
+		senders.Go(func() { r.sendQueued(ctx) })
+	}
+	senders.Wait()
+	for service := range r.waiting { // those that the server could not take before
+		r.send(ctx, service)
+	}
+}
+
+func (r *reports) sendQueued(ctx context.Context) {
 	for {
 		service, stopped := r.queue.Get()
 		if stopped {
-			break
+			return
 		}
 		r.send(ctx, service)
 		r.queue.Done(service)
-	}
-	for service := range r.waiting { // those that the server could not take before
-		r.send(ctx, service)
 	}
 }
 

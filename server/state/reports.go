@@ -22,11 +22,15 @@ type pendingReport struct {
 // Report keeps what an agent says it did with a recommendation. That changes no answer, so watchers are not told.
 //
 // Reports that arrive during a write share the next one. Otherwise the answer to an OOM kill would wait for an insert for each.
+// While changes are applied all the time, their reports wait up to four seconds for each other, as nothing is waiting for them.
 func (s *State) Report(ctx context.Context, service string, report *tidemarkv1.ScalingReport) error {
 	own := &pendingReport{service: service, report: report}
 	s.mu.Lock()
 	s.reports = append(s.reports, own)
 	s.mu.Unlock()
+	if report.GetOutcome() == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_APPLIED {
+		s.rounds.wait(ctx)
+	}
 
 	var batch []*pendingReport
 	var result error

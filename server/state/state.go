@@ -33,6 +33,7 @@ type State struct {
 	writing  chan struct{} // held from the choice of a revision until it is shown, so that no watcher misses one
 	id       string        // tells this process from others in resume tokens
 	reissued sync.Once
+	rounds   *rounds
 
 	mu        sync.Mutex // guards all below
 	records   map[string]*record
@@ -85,7 +86,7 @@ type Answer struct {
 // New returns an empty state that saves changes with save.
 func New(save func(context.Context, []storage.Change) error) *State {
 	return &State{
-		save: save, writing: make(chan struct{}, 1), id: rand.Text()[:8],
+		save: save, writing: make(chan struct{}, 1), id: rand.Text()[:8], rounds: newRounds(),
 		records: map[string]*record{}, claims: map[string][]*claim{}, changed: make(chan struct{}), unsaved: map[string]bool{},
 	}
 }

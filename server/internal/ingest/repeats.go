@@ -1,40 +1,44 @@
 package ingest
 
 import (
+	"cmp"
 	"hash/maphash"
 	"sync"
+	"time"
 	"unique"
 
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// repeats recognizes the sizes that sources repeat every minute. To look each of them up would cost more than all evaluations.
+// repeats recognizes the sizes that sources repeat every minute, and those that repeat all but the amounts. To look each of them
+// up would cost more than all evaluations.
 //
-// It has a hash of the newest row of each service that belongs to a source and is in no conflict. Whatever may have changed that
-// row removes the hash, so the next report is looked up again.
+// It knows the newest row of each service that belongs to a source and is in no conflict. Whatever may have changed that row
+// removes it, so the next report is looked up again.
 type repeats struct {
 	mu     sync.Mutex
 	newest map[string]known // by service
 }
 
 type known struct {
-	hash    uint64
+	size    size.Size
+	limits  size.Limits
+	arrived int64                 // Unix time in milliseconds
+	hash    uint64                // of the rest of the row
 	watcher unique.Handle[string] // the source, if it watches the pods; else ""
 }
 
 var seed = maphash.MakeSeed()
 
-// hashOf returns a hash of what Service.Equal compares, apart from the conflict.
+// hashOf returns a hash of what Service.Equal compares, apart from the size, the limits and the conflict.
 func hashOf(row model.Service) uint64 {
 	w := row.Workload
 	hash := maphash.Comparable(seed, struct {
-		size                size.Size
-		limits              size.Limits
 		asleep, hasWorkload bool
 		texts               [7]string
 	}{
-		row.Size, row.Limits, row.Asleep, w != nil,
+		row.Asleep, w != nil,
 		[...]string{row.Source, w.GetCluster(), w.GetNamespace(), w.GetKind(), w.GetName(), w.GetContainer(), w.GetUid()},
 	})
 	for name, value := range row.Labels {
@@ -45,10 +49,20 @@ func hashOf(row model.Service) uint64 {
 
 // has reports whether a row is known to equal the newest one of its service.
 func (r *repeats) has(row model.Service) bool {
+	newest, ok := r.recall(row)
+	return ok && newest.Size == row.Size && newest.Limits == row.Limits
+}
+
+// recall returns the newest row of a service, if it is known to differ from the given one in no more than size and limits.
+func (r *repeats) recall(row model.Service) (model.Service, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	newest, ok := r.newest[row.Name]
-	return ok && row.Conflict == "" && newest.hash == hashOf(row)
+	if !ok || row.Conflict != "" || newest.hash != hashOf(row) {
+		return model.Service{}, false
+	}
+	row.Size, row.Limits, row.Time, row.Origin = newest.size, newest.limits, time.UnixMilli(newest.arrived), ""
+	return row, true
 }
 
 // watcher returns the source that is known to watch the pods of a service, or "".
@@ -66,9 +80,10 @@ func (r *repeats) remember(row model.Service) {
 	if row.Source == "" || row.Conflict != "" || !row.Exists() {
 		return
 	}
+	arrived := cmp.Or(row.Time, time.Now())
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.newest[row.Name] = known{hashOf(row), unique.Make(watcherOf(row))}
+	r.newest[row.Name] = known{row.Size, row.Limits, arrived.UnixMilli(), hashOf(row), unique.Make(watcherOf(row))}
 }
 
 func (r *repeats) forget(service string) {

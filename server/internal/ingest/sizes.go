@@ -98,7 +98,7 @@ func (s *Service) saveReported(ctx context.Context, names []string, reported []s
 		return err
 	}
 	defer unlock()
-	newest, err := s.tables.NewestSizes(ctx, names)
+	newest, err := s.readNewest(ctx, names, reported)
 	if err != nil {
 		return err
 	}
@@ -148,6 +148,19 @@ func (s *Service) saveReported(ctx context.Context, names []string, reported []s
 		}
 	}
 	return nil
+}
+
+// readNewest returns the newest row of each of the named services. It asks ClickHouse unless all of them have only been resized.
+func (s *Service) readNewest(ctx context.Context, names []string, reported []sizeReport) (map[string]model.Service, error) {
+	newest := make(map[string]model.Service, len(names))
+	for _, report := range reported {
+		row, ok := s.repeats.recall(report.Service)
+		if !ok || !s.isKnown(report.Name) {
+			return s.tables.NewestSizes(ctx, names)
+		}
+		newest[report.Name] = row
+	}
+	return newest, nil
 }
 
 // pastSizes holds the stored sizes of the services that get a size with a time, oldest first.

@@ -71,7 +71,7 @@ func TestWorkersAndRetriesAreAsConfigured(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 				defer cancel()
 				require.NoError(t, s.Run(ctx))
-				require.Equal(t, test.reads, tables.reads)
+				require.ElementsMatch(t, test.reads, tables.reads) // workers that read at the same time come in any order
 			})
 		})
 	}

@@ -20,6 +20,8 @@ import (
 	"k8s.io/client-go/informers"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/cache"
+
+	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
 // Kubelet runs the pods of a namespace: they start at once, are ready, and get what their specs ask for.
@@ -27,6 +29,7 @@ type Kubelet struct {
 	tb        testing.TB
 	client    kubernetes.Interface
 	namespace string
+	delay     atomic.Int64 // see SetDelay
 
 	mu      sync.Mutex
 	refusal string              // the reason for which pods are not resized; empty if they are
@@ -55,6 +58,7 @@ func (c *Cluster) RunPods(tb testing.TB, namespace string) *Kubelet {
 	factory := informers.NewSharedInformerFactoryWithOptions(c.Client, time.Second, informers.WithNamespace(namespace))
 	pods := factory.Core().V1().Pods().Informer()
 	run := func(pod any) { // on a busy machine, events pile up; each outdated one would cost a call that fails
+		time.Sleep(time.Duration(k.delay.Load()))
 		if newest, exists, _ := pods.GetStore().Get(pod); exists {
 			k.run(ctx, newest.(*corev1.Pod).DeepCopy())
 		}
@@ -78,6 +82,9 @@ func (k *Kubelet) RefuseResizes(reason string) {
 	defer k.mu.Unlock()
 	k.refusal = reason
 }
+
+// SetDelay makes the kubelet as slow as on a busy node, so that it sees several changes of a pod at once.
+func (k *Kubelet) SetDelay(delay time.Duration) { k.delay.Store(int64(delay)) }
 
 // SetRoom says how much memory a container may ask for in a new pod. Others stay Pending, and seem to be so for an hour.
 func (k *Kubelet) SetRoom(bytes int64) {
@@ -165,7 +172,8 @@ func (k *Kubelet) setStatus(pod *corev1.Pod) {
 	if !k.isOld {
 		pod.Status.ObservedGeneration = pod.Generation
 	}
-	if len(pod.Status.ContainerStatuses) == 0 {
+	// The real kubelet resizes the running containers of a pod, and with them its cgroup, before it starts those that are down.
+	if len(pod.Status.ContainerStatuses) == 0 || refusal == "" && resizesRunning(pod) {
 		k.cgroups[pod.UID] = podLimit(pod)
 	}
 	isPending := false
@@ -185,7 +193,7 @@ func (k *Kubelet) setStatus(pod *corev1.Pod) {
 			case refusal != "":
 				isPending = true
 			default:
-				k.resizeLocked(pod, &container, status)
+				resize(&container, status)
 			}
 			if k.hasIDs {
 				status.ContainerID = fmt.Sprintf("containerd://%x", sha256.Sum256(fmt.Append(nil, pod.UID, status.Name, status.RestartCount)))
@@ -206,17 +214,22 @@ func justStarted() corev1.ContainerState {
 	return corev1.ContainerState{Running: &corev1.ContainerStateRunning{StartedAt: metav1.Now()}}
 }
 
-// resizeLocked gives a container the resources of its spec. k.mu must be held.
-func (k *Kubelet) resizeLocked(pod *corev1.Pod, container *corev1.Container, status *corev1.ContainerStatus) {
+// resizesRunning reports whether the spec of a pod has other resources for a container that runs.
+func resizesRunning(pod *corev1.Pod) bool {
+	return slices.ContainsFunc(slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers), func(container corev1.Container) bool {
+		status := kube.StatusOf(pod, container.Name)
+		return status.State.Running != nil && !sameResources(&container.Resources, status.Resources)
+	})
+}
+
+// resize gives a container the resources of its spec.
+func resize(container *corev1.Container, status *corev1.ContainerStatus) {
 	if status.State.Running == nil {
 		status.LastTerminationState, status.State = status.State, justStarted()
 		status.RestartCount++
-	} else {
-		k.cgroups[pod.UID] = podLimit(pod)
-		if restarts(container, status.Resources) {
-			status.State = justStarted()
-			status.RestartCount++
-		}
+	} else if restarts(container, status.Resources) {
+		status.State = justStarted()
+		status.RestartCount++
 	}
 	status.Resources = container.Resources.DeepCopy()
 }

@@ -248,7 +248,7 @@ func (k *Controller) recommendationsOf(w *plan.Workload) map[string]*tidemarkv1.
 
 // describe adds what only a Controller knows to a snapshot.
 func (k *Controller) describe(s *plan.Snapshot) {
-	s.Cgroups = k.cgroups.Stale()
+	s.Cgroups = k.cgroups.Stale(s.Pods, time.Now())
 	s.Agent.Started, s.Agent.Pause = k.status()
 	if k.admission != nil {
 		s.Agent.Webhook = plan.WebhookStarting

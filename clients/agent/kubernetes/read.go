@@ -108,7 +108,7 @@ func (s *step) readCluster(ctx context.Context) error {
 		return err
 	}
 	if s.controller != nil {
-		s.Cgroups = s.controller.cgroups.Stale()
+		s.Cgroups = s.controller.cgroups.Stale(s.Pods, time.Now())
 	}
 	if s.Workload.Resource() != nil {
 		s.Workload.Operated.Err = s.readMembers(ctx) // A rescue does without them.

@@ -1,6 +1,8 @@
 package kubernetes_test
 
 import (
+	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -12,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
+	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -51,16 +54,47 @@ func TestContainerKilledTwiceIsNudgedEachTime(t *testing.T) {
 }
 
 func TestSidecarThatDiesAtOnceIsRescuedInPlace(t *testing.T) {
+	for name, delay := range map[string]time.Duration{"idle node": 0, "busy node": 700 * time.Millisecond} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newLab(t).newSite().withWebhook().start()
+			s.addStatefulSet(1, nil)
+			before := s.pods()[0].UID
+			s.kubelet.Need("proxy", 100<<20, 0)
+			s.awaitPods(0)
+			s.kubelet.SetDelay(delay)
+			s.resize(s.memoryAdvice("proxy", 64, 128))
+			s.awaitPods(1)
+			require.Equal(t, before, s.pods()[0].UID)
+			require.Equal(t, []int64{2048}, s.memory("db"))
+		})
+	}
+}
+
+func TestRescueIsNotReportedAsMadeWhileTheWatchLags(t *testing.T) {
 	t.Parallel()
 	s := newLab(t).newSite().withWebhook().start()
-	s.addStatefulSet(1, nil)
-	before := s.pods()[0].UID
-	s.kubelet.Need("proxy", 100<<20, 0)
-	s.awaitPods(0)
-	s.resize(s.memoryAdvice("proxy", 64, 128))
+	s.crash(1, nil)
+	s.events <- s.memoryAdvice("db", 2048, 2048)
+	s.awaitIdle()
+	s.watchGate.Lock()
+	catchUp := sync.OnceFunc(s.watchGate.Unlock)
+	defer catchUp()
+
+	rescue := s.memoryAdvice("db", 2048, 3072)
+	rescue.Reasons = []*tidemarkv1.Reason{{Code: reason.KilledForMemory}}
+	var err error
+	require.Eventually(t, func() bool {
+		_, _, err = s.controller.ApplyWithLimits(t.Context(), rescue)
+		return err == nil || strings.Contains(err.Error(), "not in force yet")
+	}, patience, 100*time.Millisecond)
+	require.Zero(t, s.readyPods())
+	require.Error(t, err)
+
+	catchUp()
+	s.events <- rescue
+	s.awaitApplied()
 	s.awaitPods(1)
-	require.Equal(t, before, s.pods()[0].UID)
-	require.Equal(t, []int64{2048}, s.memory("db"))
 }
 
 func TestPodWhoseRuntimeIsKilledIsRepairedLikeAnyOther(t *testing.T) {

@@ -53,6 +53,7 @@ type site struct {
 	calls      atomic.Int64 // of the API server, except watches
 
 	watchDelay   time.Duration // until the API server gets a watch
+	watchGate    sync.RWMutex  // holds events back while it is locked
 	dropsWatches atomic.Bool   // the connection of each new watch ends before an answer
 
 	mu      sync.Mutex
@@ -171,6 +172,19 @@ type roundTripper func(*http.Request) (*http.Response, error)
 
 func (f roundTripper) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
 
+// gatedBody delivers nothing while its gate is locked.
+type gatedBody struct {
+	io.ReadCloser
+	gate *sync.RWMutex
+}
+
+func (b gatedBody) Read(buffer []byte) (int, error) {
+	n, err := b.ReadCloser.Read(buffer)
+	b.gate.RLock()
+	defer b.gate.RUnlock()
+	return n, err
+}
+
 // start runs an agent until stop is called or the test ends.
 func (s *site) start() *site {
 	config := rest.CopyConfig(s.agent)
@@ -182,6 +196,11 @@ func (s *site) start() *site {
 				return nil, io.EOF
 			} else {
 				time.Sleep(s.watchDelay)
+				response, err := next.RoundTrip(r)
+				if err == nil {
+					response.Body = gatedBody{response.Body, &s.watchGate}
+				}
+				return response, err
 			}
 			return next.RoundTrip(r)
 		})

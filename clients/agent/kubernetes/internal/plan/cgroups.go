@@ -19,8 +19,9 @@ import (
 // (kubernetes/kubernetes#138760). A status of "running" at the time of the patch proves nothing, as it lags the node by seconds.
 // The proof is that the memory limit in the status changes within one run of a container.
 type Cgroups struct {
-	mu    sync.Mutex
-	stale map[types.UID]Cgroup
+	mu          sync.Mutex
+	stale       map[types.UID]Cgroup
+	generations map[types.UID]int64 // of each pod when it was last observed
 }
 
 // Cgroup is what is known of one such pod.
@@ -35,18 +36,24 @@ type Cgroup struct {
 }
 
 // NewCgroups returns an empty tracker.
-func NewCgroups() *Cgroups { return &Cgroups{stale: map[types.UID]Cgroup{}} }
+func NewCgroups() *Cgroups {
+	return &Cgroups{stale: map[types.UID]Cgroup{}, generations: map[types.UID]int64{}}
+}
 
 // Observe takes a change of a pod. The first is nil for a new pod, and the second for one that is gone.
 func (g *Cgroups) Observe(old, pod *corev1.Pod, now time.Time) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	if pod != nil {
+		g.generations[pod.UID] = pod.Generation
+	}
 	if old != nil && pod != nil && old.UID == pod.UID {
 		g.updateLocked(old, pod, now)
 		return
 	}
 	if old != nil {
 		delete(g.stale, old.UID)
+		delete(g.generations, old.UID)
 	}
 	if pod != nil {
 		g.addLocked(pod, now)
@@ -116,11 +123,24 @@ func (g *Cgroups) CountNudge(pod *corev1.Pod, now time.Time) {
 	}
 }
 
-// Stale returns the cgroups that may be stale, by pod.
-func (g *Cgroups) Stale() map[types.UID]Cgroup {
+// Stale returns the cgroups of those pods whose limit may not be in force.
+//
+// Pods from the API server may be ahead of the informer. One that is down then counts as stale until its resize has been observed.
+// Otherwise its rescue would be reported as made only because the watch lags.
+func (g *Cgroups) Stale(pods []corev1.Pod, now time.Time) map[types.UID]Cgroup {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return maps.Clone(g.stale)
+	found := map[types.UID]Cgroup{}
+	for i := range pods {
+		pod := &pods[i]
+		observed, isWatched := g.generations[pod.UID]
+		if state, ok := g.stale[pod.UID]; ok {
+			found[pod.UID] = state
+		} else if isWatched && observed < pod.Generation && kube.Condition(pod, corev1.PodReady) == nil {
+			found[pod.UID] = Cgroup{since: now}
+		}
+	}
+	return found
 }
 
 // memoryLimits returns the limit of each container, or nil if one has none: then the pod's cgroup has none either.

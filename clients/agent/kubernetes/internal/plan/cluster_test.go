@@ -184,11 +184,12 @@ func (c *cluster) snapshot() *plan.Snapshot {
 	known := &plan.Constraints{ScaleUps: c.scaleUps}
 	s := &plan.Snapshot{
 		Service: plan.Service{Workload: c.workload(), Container: c.container(), Recommendation: c.recommendation},
-		Agent:   c.agent, History: c.history, Main: c.container(), IsReported: true, Constraints: known, Cgroups: c.cgroups.Stale(),
+		Agent:   c.agent, History: c.history, Main: c.container(), IsReported: true, Constraints: known,
 	}
 	for _, pod := range c.pods {
 		s.Pods = append(s.Pods, *pod.DeepCopy())
 	}
+	s.Cgroups = c.cgroups.Stale(s.Pods, c.now)
 	quantity := func(mebibytes int64) resource.Quantity { return *resource.NewQuantity(mebibytes*mi, resource.BinarySI) }
 	for i, memory := range c.nodes {
 		node := corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: fmt.Sprint(i)}}

@@ -70,6 +70,7 @@ func (db *DB) Create(ctx context.Context, schema Schema) error {
 // busyTables get an insert every few seconds.
 var busyTables = []string{
 	"prometheus_metrics", "service_allocations", "service_allocation_details", "service_settings", "component_reports",
+	"service_cpu_peaks", "service_throttling_known",
 	"service_recommendations", "service_recommendation_history", "service_recommendation_limits", "service_recommendation_records",
 }
 

@@ -42,26 +42,34 @@ func (db *DB) Histories(ctx context.Context, services []string, now time.Time) (
 	}
 	h := histories{now: now, found: make(map[string]*model.History, len(services))}
 	for _, batch := range nameBatches(services) {
-		names := quoteTexts(batch)
-		var reads errgroup.Group // a failure cancels no other read, as that would close its connection
-		for _, read := range []func(context.Context, *histories, string) error{
-			db.readUsage, db.readSizes, db.readSignals, db.readAdvice, db.readTrouble, db.readSettings,
-		} {
-			reads.Go(func() error { return read(ctx, &h, names) })
-		}
-		if err := reads.Wait(); err != nil {
-			return nil, err
-		}
-		if err := db.vetSignals(ctx, &h, batch); err != nil {
-			return nil, err
-		}
-		limited := slices.DeleteFunc(batch, func(name string) bool { return h.found[name] == nil || !hasCPULimit(h.found[name]) })
-		if err := db.readCPUPeaks(ctx, &h, limited); err != nil {
+		if err := db.readHistories(ctx, &h, batch); err != nil {
 			return nil, err
 		}
 	}
 	h.finish()
 	return h.found, nil
+}
+
+// readHistories reads one batch in two rounds of concurrent queries. The second adds to what the first has found.
+func (db *DB) readHistories(ctx context.Context, h *histories, services []string) error {
+	names := nameList(services)
+	var reads errgroup.Group // a failure cancels no other read, as that would close its connection
+	for _, read := range []func(context.Context, *histories, string) error{
+		db.readUsage, db.readSizes, db.readSignals, db.readAdvice, db.readTrouble, db.readSettings,
+	} {
+		reads.Go(func() error { return read(ctx, h, names) })
+	}
+	if err := reads.Wait(); err != nil {
+		return err
+	}
+	if err := db.vetSignals(ctx, h, services); err != nil {
+		return err
+	}
+	limited := slices.DeleteFunc(services, func(name string) bool { return h.found[name] == nil || !hasCPULimit(h.found[name]) })
+	reads.Go(func() error { return db.readCPUPeaks(ctx, h, limited) })
+	reads.Go(func() error { return db.readThrottlingKnown(ctx, h, names) })
+	reads.Go(func() error { return db.readPageCache(ctx, h, names) })
+	return reads.Wait()
 }
 
 // histories is filled by several queries at once.
@@ -101,56 +109,6 @@ func (h *histories) clamp(t time.Time) time.Time {
 		return h.now
 	}
 	return t
-}
-
-// readUsage reads the slots of each service as arrays, which costs a quarter less than rows.
-func (db *DB) readUsage(ctx context.Context, h *histories, names string) error {
-	var (
-		service                                   proto.ColStr
-		start, cpu                                proto.ColUInt32
-		cpuTotal, memory                          proto.ColUInt64
-		cpuReplicas, cpuThrottled, memoryReplicas proto.ColUInt16
-	)
-	slots := proto.NewArray(&start)
-	var order []uint64
-	sql := fmt.Sprintf(`SELECT service, groupArray(toUnixTimestamp(slot)), groupArray(cpu_replicas), groupArray(cpu_millis),
-			groupArray(cpu_total_millis), groupArray(cpu_throttled_seconds), groupArray(memory_replicas), groupArray(memory_bytes)
-		FROM %s FINAL WHERE service IN (%s) AND slot >= toDateTime(%d) GROUP BY service`,
-		db.table("service_usage"), names, h.now.Add(-recommender.Window).Unix())
-	err := db.query(ctx, sql, func(i int) {
-		begin, end := arrayBounds(slots.Offsets, i)
-		// Parts come in any order. Integers that hold a slot's start and its place sort several times faster than slots.
-		order = order[:0]
-		for at := begin; at < end; at++ {
-			order = append(order, uint64(start[at])<<32|uint64(at))
-		}
-		slices.Sort(order)
-		usage := make([]recommender.Slot, 0, end-begin)
-		for _, key := range order {
-			at := uint32(key)
-			usage = append(usage, recommender.Slot{
-				Start:            int64(start[at]),
-				CPUMillis:        int64(cpu[at]),
-				CPUTotalMillis:   int64(cpuTotal[at]),
-				MemoryBytes:      int64(memory[at]),
-				CPUReplicas:      int32(cpuReplicas[at]),
-				MemoryReplicas:   int32(memoryReplicas[at]),
-				ThrottledSeconds: int32(cpuThrottled[at]),
-			})
-		}
-		inferThrottlingKnown(usage)
-		h.mu.Lock()
-		h.history(service.RowBytes(i)).Usage = usage
-		h.mu.Unlock()
-	}, &service, slots, proto.NewArray(&cpuReplicas), proto.NewArray(&cpu), proto.NewArray(&cpuTotal),
-		proto.NewArray(&cpuThrottled), proto.NewArray(&memoryReplicas), proto.NewArray(&memory))
-	if err != nil {
-		return err
-	}
-	if err := db.readThrottlingKnown(ctx, h, names); err != nil {
-		return err
-	}
-	return db.readPageCache(ctx, h, names)
 }
 
 // readSizes reads the sizes that signals count by, and the one before.

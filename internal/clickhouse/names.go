@@ -3,6 +3,7 @@ package clickhouse
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/tidemark-project/tidemark/internal/model"
 )
@@ -34,6 +35,12 @@ func nameBatches(names []string) [][]string {
 		batches, rest = append(batches, rest[:count:count]), rest[count:]
 	}
 	return batches
+}
+
+// nameList returns valid names, which have no line breaks, as the right side of IN. ClickHouse takes longer to analyse 500 literals
+// than to read most tables, so they are one string.
+func nameList(names []string) string {
+	return `splitByChar('\n', ` + quoteText(strings.Join(names, "\n")) + ")"
 }
 
 // maxListBytes lets a list of names fit twice into ClickHouse's default max_query_size of 256 KiB.

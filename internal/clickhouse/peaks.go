@@ -27,7 +27,7 @@ func (db *DB) saveCPUPeaks(ctx context.Context, usage map[string][]recommender.S
 	return db.insertRows(ctx, "service_cpu_peaks", "service, slot, cpu_millis, starting", rows)
 }
 
-// readCPUPeaks sets CPUPeakMillis and Starting in the usage that has been read. No other query may be under way.
+// readCPUPeaks sets CPUPeakMillis and Starting in the usage that has been read.
 func (db *DB) readCPUPeaks(ctx context.Context, h *histories, services []string) error {
 	if len(services) == 0 {
 		return nil
@@ -40,8 +40,10 @@ func (db *DB) readCPUPeaks(ctx context.Context, h *histories, services []string)
 	slots := proto.NewArray(&start)
 	sql := fmt.Sprintf(`SELECT service, groupArray(toUnixTimestamp(slot)), groupArray(CAST(cpu_millis, 'UInt32')), groupArray(CAST(starting, 'UInt8'))
 		FROM %s WHERE service IN (%s) AND slot >= toDateTime(%d) GROUP BY service`,
-		db.table("service_cpu_peaks"), quoteTexts(services), h.now.Add(-recommender.Window).Unix())
+		db.table("service_cpu_peaks"), nameList(services), h.now.Add(-recommender.Window).Unix())
 	return db.query(ctx, sql, func(i int) {
+		h.mu.Lock()
+		defer h.mu.Unlock()
 		usage := h.history(service.RowBytes(i)).Usage
 		begin, end := arrayBounds(slots.Offsets, i)
 		for at, next := begin, 0; at < end; at++ {

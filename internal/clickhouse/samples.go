@@ -42,6 +42,13 @@ func (db *DB) insertSamples(ctx context.Context, samples []model.Sample) error {
 		at              = new(proto.ColDateTime64).WithPrecision(proto.PrecisionMilli)
 		value           proto.ColFloat64
 	)
+	nameBytes := 0
+	for i := range samples {
+		nameBytes += len(samples[i].Service)
+	}
+	service.Buf, service.Pos = make([]byte, 0, nameBytes), make([]proto.Position, 0, len(samples))
+	replica.Values, metric.Values = make([]string, 0, len(samples)), make([]string, 0, len(samples))
+	at.Data, value = make([]proto.DateTime64, 0, len(samples)), make(proto.ColFloat64, 0, len(samples))
 	for _, sample := range samples {
 		service.Append(sample.Service)
 		replica.Append(sample.Replica)

@@ -40,7 +40,7 @@ func (db *DB) NewestSizes(ctx context.Context, names []string) (map[string]model
 func (db *DB) SizesSince(ctx context.Context, names []string, begin time.Time) (map[string][]recommender.Change, error) {
 	h := histories{now: time.Now(), found: map[string]*model.History{}}
 	for _, batch := range nameBatches(names) {
-		if err := db.readSizesSince(ctx, &h, quoteTexts(batch), begin); err != nil {
+		if err := db.readSizesSince(ctx, &h, nameList(batch), begin); err != nil {
 			return nil, err
 		}
 	}

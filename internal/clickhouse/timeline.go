@@ -34,7 +34,8 @@ func (db *DB) Sizes(ctx context.Context, service string, now time.Time) (*model.
 // Slots returns the usage of a service in the slots that begin from start to end, oldest first.
 func (db *DB) Slots(ctx context.Context, service string, start, end time.Time) ([]recommender.Slot, error) {
 	h := histories{now: start.Add(recommender.Window), found: map[string]*model.History{}}
-	err := db.readUsage(ctx, &h, quoteText(service))
+	name := quoteText(service)
+	err := cmp.Or(db.readUsage(ctx, &h, name), db.readThrottlingKnown(ctx, &h, name), db.readPageCache(ctx, &h, name))
 	if err == nil {
 		err = db.readCPUPeaks(ctx, &h, []string{service})
 	}

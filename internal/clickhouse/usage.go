@@ -2,6 +2,9 @@ package clickhouse
 
 import (
 	"context"
+	"fmt"
+	"slices"
+	"sync"
 	"time"
 
 	"github.com/ClickHouse/ch-go/proto"
@@ -51,6 +54,52 @@ func (db *DB) SaveUsage(ctx context.Context, usage map[string][]recommender.Slot
 		{Name: "memory_bytes", Data: memory},
 		{Name: "samples", Data: samples},
 	})
+}
+
+// usageColumns hold the slots of a batch of services.
+type usageColumns struct {
+	start, cpu                                proto.ColUInt32
+	cpuTotal, memory                          proto.ColUInt64
+	cpuReplicas, cpuThrottled, memoryReplicas proto.ColUInt16
+}
+
+// spareUsageColumns saves each full batch 17 MB of garbage.
+var spareUsageColumns = sync.Pool{New: func() any { return new(usageColumns) }}
+
+// readUsage reads the slots of each service as arrays, which costs a quarter less than rows.
+func (db *DB) readUsage(ctx context.Context, h *histories, names string) error {
+	c := spareUsageColumns.Get().(*usageColumns)
+	defer spareUsageColumns.Put(c)
+	var (
+		service proto.ColStr
+		order   []uint64
+	)
+	slots := proto.NewArray(&c.start)
+	sql := fmt.Sprintf(`SELECT service, groupArray(toUnixTimestamp(slot)), groupArray(cpu_replicas), groupArray(cpu_millis),
+			groupArray(cpu_total_millis), groupArray(cpu_throttled_seconds), groupArray(memory_replicas), groupArray(memory_bytes)
+		FROM %s FINAL WHERE service IN (%s) AND slot >= toDateTime(%d) GROUP BY service`,
+		db.table("service_usage"), names, h.now.Add(-recommender.Window).Unix())
+	return db.query(ctx, sql, func(i int) {
+		begin, end := arrayBounds(slots.Offsets, i)
+		// Parts come in any order. Integers that hold a slot's start and its place sort several times faster than slots.
+		order = order[:0]
+		for at := begin; at < end; at++ {
+			order = append(order, uint64(c.start[at])<<32|uint64(at))
+		}
+		slices.Sort(order)
+		usage := make([]recommender.Slot, len(order))
+		for place, key := range order {
+			slot, at := &usage[place], uint32(key)
+			slot.Start, slot.ThrottledSeconds = int64(c.start[at]), int32(c.cpuThrottled[at])
+			slot.CPUMillis, slot.CPUTotalMillis, slot.CPUReplicas = int64(c.cpu[at]), int64(c.cpuTotal[at]), int32(c.cpuReplicas[at])
+			slot.MemoryBytes, slot.MemoryReplicas = int64(c.memory[at]), int32(c.memoryReplicas[at])
+		}
+		inferThrottlingKnown(usage)
+		h.mu.Lock()
+		h.history(service.RowBytes(i)).Usage = usage
+		h.mu.Unlock()
+	}, &service, slots, proto.NewArray(&c.cpuReplicas), proto.NewArray(&c.cpu), proto.NewArray(&c.cpuTotal),
+		proto.NewArray(&c.cpuThrottled), proto.NewArray(&c.memoryReplicas), proto.NewArray(&c.memory))
 }
 
 // RefreshUsage has the views make usage of all samples now instead of within a minute, and waits for that.

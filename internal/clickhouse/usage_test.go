@@ -98,6 +98,26 @@ func TestUsageOfOddSamples(t *testing.T) {
 	}
 }
 
+func TestServicesOfAnyNameAreReadByTheIndex(t *testing.T) {
+	tables := newTables(t)
+	require.NoError(t, tables.sql.Exec(t.Context(), `INSERT INTO service_usage (service, slot, cpu_replicas, cpu_millis)
+		SELECT concat('a/', toString(number)), toStartOfTenMinutes(now()), 1, 5 FROM numbers(50000)`))
+	names := []string{`a/1\n`, `a/2\`, `a/3', 'a/4`, "a/5?", "a/café"}
+	usage := map[string][]recommender.Slot{}
+	for i, name := range names {
+		usage[name] = []recommender.Slot{{Start: time.Now().Truncate(recommender.SlotLength).Unix(), CPUReplicas: 1, CPUMillis: int64(100 + i)}}
+	}
+	require.NoError(t, tables.SaveUsage(t.Context(), usage))
+
+	db := openAt(t, tables.address.Database, "clickhouse://default@"+tables.address.Addr+"?max_rows_to_read=20000")
+	histories, err := db.Histories(t.Context(), append(names, "a/6\na/7"), time.Now())
+	require.NoError(t, err)
+	require.Len(t, histories, len(usage))
+	for name, slots := range usage {
+		require.Equal(t, slots, histories[name].Usage, name)
+	}
+}
+
 func TestBackfillOfAnyLength(t *testing.T) {
 	db := newTables(t)
 	now := time.Now().Truncate(recommender.SlotLength).Add(-time.Minute) // at the start of a slot, the window touches nine days

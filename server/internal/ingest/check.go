@@ -28,6 +28,7 @@ const (
 func split[T interface{ GetService() string }](
 	tenants *scope.Scope, items []T, check func(T) error,
 ) (valid []T, rejections []*tidemarkv1.Rejection) {
+	valid = make([]T, 0, len(items))
 	for i, item := range items {
 		if err := cmp.Or(check(item), tenants.Check(item.GetService())); err != nil {
 			rejections = append(rejections, newRejection(i, len(items), err))

@@ -9,10 +9,10 @@ import (
 
 const (
 	// Over time, routine batches are so many times as far apart as one takes, up to maxGather.
-	gatherFactor = 40
-	maxGather    = 5 * time.Second
+	gatherFactor = 80
+	maxGather    = 10 * time.Second
 	// maxCredit is how much of a quiet time is made up for by batches that do not wait.
-	maxCredit = time.Minute
+	maxCredit = 2 * time.Minute
 	// fullPoll is how soon a worker notices that a batch has become full.
 	fullPoll = 100 * time.Millisecond
 )

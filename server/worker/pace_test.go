@@ -61,9 +61,9 @@ func TestRoutineRequestsShareReadsAndSignalsDoNotWait(t *testing.T) {
 		workers.Wait()
 
 		require.Len(t, readAt, len(asked))
-		require.LessOrEqual(t, reads, 40, "in 100 seconds")
+		require.LessOrEqual(t, reads, 26, "in 100 seconds")
 		for service, at := range asked {
-			require.LessOrEqual(t, readAt[service].Sub(at), 5*time.Second, service)
+			require.LessOrEqual(t, readAt[service].Sub(at), 10*time.Second, service)
 		}
 		require.Equal(t, asked["a/0"], readAt["a/0"], "the workers were idle")
 		require.WithinDuration(t, asked["a/8"], readAt["a/8"], 250*time.Millisecond, "a few requests in a row do not wait")

@@ -33,7 +33,7 @@ func (p *pacer) take(q *queue.Queue, size int) map[string]*queue.Evaluation {
 	p.once.Do(func() { p.taking = make(chan struct{}, 1) })
 	p.taking <- struct{}{}
 	defer func() { <-p.taking }()
-	for wait := p.untilDue(); wait > 0 && !q.IsReady(size); wait = p.untilDue() {
+	for wait := p.untilDue(q); wait > 0 && !q.IsReady(size); wait = p.untilDue(q) {
 		time.Sleep(min(wait, fullPoll))
 	}
 	batch := q.Take(size)
@@ -44,7 +44,12 @@ func (p *pacer) take(q *queue.Queue, size int) map[string]*queue.Evaluation {
 	return batch
 }
 
-func (p *pacer) untilDue() time.Duration {
+// untilDue returns how long the next batch may still gather. The time that a request has spent behind full batches counts, or the
+// last services of each sweep would wait once more.
+func (p *pacer) untilDue(q *queue.Queue) time.Duration {
+	if routine := q.Stats().Routine; routine.Waiting > 0 && time.Since(routine.Oldest) >= maxGather {
+		return 0
+	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return time.Until(p.due)

@@ -70,3 +70,26 @@ func TestRoutineRequestsShareReadsAndSignalsDoNotWait(t *testing.T) {
 		require.Equal(t, asked["a/555"], readAt["a/555"], "a signal")
 	})
 }
+
+func TestRestOfASweepDoesNotWaitAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var lastRead time.Time
+		w := &worker.Worker{
+			Queue: queue.New(), State: state.New(servertest.NewTables().SaveRecommendations), BatchSize: 10,
+			Policies: policy.Default, Metrics: worker.NewMetrics(prometheus.NewRegistry()), Log: slog.New(slog.DiscardHandler),
+			Read: func(_ context.Context, _ []string, now time.Time) (map[string]*storage.History, error) {
+				lastRead = now
+				time.Sleep(time.Second)
+				return nil, nil
+			},
+		}
+		for i := range 305 {
+			_, _, err := w.Queue.Enqueue(fmt.Sprint("a/", i), queue.Periodic)
+			require.NoError(t, err)
+		}
+		began := time.Now()
+		time.AfterFunc(time.Minute, w.Queue.ShutDown)
+		w.Run(t.Context())
+		require.Equal(t, 30*time.Second, lastRead.Sub(began))
+	})
+}

@@ -29,10 +29,11 @@ func (s *site) dump() map[string][]string {
 		case "component_reports":
 			columns = "name"
 		}
-		// Settings of deduplication, syncing and merges change. The rest of a definition has to stay.
-		const added = `, (\w*deduplication_window\w* = 0|\w*fsync\w* = 1|(min_parts_to_merge_at_once|merge_selector_base|max_bytes_to_merge_at_max_space_in_pool) = \d+)`
+		// Settings of deduplication, syncing, merges and blocks change, and samples lose the codec Gorilla. The rest of a definition has to stay.
+		const changed = `Gorilla\(8\), |, (min_compress_block_size = 8192|` +
+			`\w*deduplication_window\w* = 0|\w*fsync\w* = 1|(min_parts_to_merge_at_once|merge_selector_base|max_bytes_to_merge_at_max_space_in_pool) = \d+)`
 		definition := s.column("SELECT create_table_query FROM system.tables WHERE database = 'tidemark' AND name = '" + table + "'")[0]
-		tables[table] = append([]string{regexp.MustCompile(added).ReplaceAllString(definition, "")},
+		tables[table] = append([]string{regexp.MustCompile(changed).ReplaceAllString(definition, "")},
 			s.column(fmt.Sprintf("SELECT toString(tuple(%s)) FROM %s SETTINGS final = 1", columns, table))...)
 	}
 	return tables

@@ -127,7 +127,7 @@ func TestPodThatDiesAtOnceIsReplaced(t *testing.T) {
 			s.events <- r
 			for deadline := time.Now().Add(patience); s.readyPods() < int(test.replicas); time.Sleep(10 * time.Millisecond) {
 				require.GreaterOrEqual(t, len(s.pods()), int(test.replicas)-1, "one at a time")
-				require.True(t, time.Now().Before(deadline), "the pods do not become ready")
+				require.True(t, time.Now().Before(deadline), "the pods do not become ready: %s", s.options.Monitor.State().GetProblems())
 			}
 			s.awaitApplied()
 		})

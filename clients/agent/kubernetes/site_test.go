@@ -126,8 +126,19 @@ func (s *site) caBundle() string {
 
 func (s *site) awaitCertificate(before string) {
 	require.Eventually(s.t, func() bool { return s.caBundle() != before }, patience, 50*time.Millisecond)
+	s.awaitConfiguration()
 
-	// The API server sees configurations in order. So it uses the certificate once it calls a later webhook, which fails.
+	// An API server that admits a request during an update of a configuration can keep the old version in its cache until the next
+	// update. Parallel tests make that likely enough. After a second update, either version has the certificate.
+	touch := fmt.Appendf(nil, `{"metadata": {"annotations": {"touched": "%d"}}}`, time.Now().UnixNano())
+	_, err := s.Client.AdmissionregistrationV1().MutatingWebhookConfigurations().Patch(s.t.Context(), s.namespace, types.MergePatchType, touch, metav1.PatchOptions{})
+	require.NoError(s.t, err)
+	s.awaitConfiguration()
+}
+
+// awaitConfiguration waits until the API server has seen the webhook's configuration. It sees them in order, so it has once it calls
+// a later webhook, which fails.
+func (s *site) awaitConfiguration() {
 	failing := httptest.NewUnstartedServer(http.NotFoundHandler())
 	failing.Config.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, slog.LevelError)
 	failing.StartTLS()

@@ -35,7 +35,13 @@ func (db *DB) Sizes(ctx context.Context, service string, now time.Time) (*model.
 func (db *DB) Slots(ctx context.Context, service string, start, end time.Time) ([]recommender.Slot, error) {
 	h := histories{now: start.Add(recommender.Window), found: map[string]*model.History{}}
 	name := quoteText(service)
-	err := cmp.Or(db.readUsage(ctx, &h, name), db.readThrottlingKnown(ctx, &h, name), db.readPageCache(ctx, &h, name))
+	err := db.readUsage(ctx, &h, name)
+	if err == nil {
+		err = db.readThrottlingKnown(ctx, &h, name)
+	}
+	if err == nil {
+		err = db.readPageCache(ctx, &h, name)
+	}
 	if err == nil {
 		err = db.readCPUPeaks(ctx, &h, []string{service})
 	}

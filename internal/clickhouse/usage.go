@@ -63,7 +63,7 @@ type usageColumns struct {
 	cpuReplicas, cpuThrottled, memoryReplicas proto.ColUInt16
 }
 
-// spareUsageColumns saves each full batch 17 MB of garbage.
+// spareUsageColumns lets reads share buffers, which hold up to 17 MB for a full batch.
 var spareUsageColumns = sync.Pool{New: func() any { return new(usageColumns) }}
 
 // readUsage reads the slots of each service as arrays, which costs a quarter less than rows.

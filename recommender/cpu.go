@@ -179,34 +179,40 @@ type peak struct{ start, usage, limit int64 }
 // recurringPeak returns the peak that calls for the highest limit. The very highest is left out unless it belongs to a start, which
 // will come again. A peak that reached the limit of its time was cut by it, and may be as high as any earlier limit. Without that,
 // the limit would be halved every 8 days.
-func (h *History) recurringPeak() (recurring peak) {
-	var highest int64
-	for _, change := range h.Changes {
-		highest = max(highest, change.Limits.CPUMillis)
-	}
+func (h *History) recurringPeak() peak {
 	slots := h.Since(h.Now.Add(-Window))
-	peaks := make([]peak, 0, len(slots))
-	var first peak
-	for past, slots := range h.stretches(slots) {
-		for i := range slots {
-			p := peak{start: slots[i].Start, usage: max(slots[i].CPUPeakMillis, slots[i].CPUMillis)}
-			p.limit = (p.usage + 1) / 2
-			if float64(p.usage) >= atLimitFrom*float64(past.cpuLimit) {
-				p.limit = max(p.limit, min(past.cpuLimit, h.Limits.CPUMillis, highest/2))
-			}
-			if p.limit > first.limit {
-				first = p
-			}
-			if (!past.settled || slots[i].Starting) && p.limit > recurring.limit {
-				recurring = p
-			}
-			peaks = append(peaks, p)
-		}
-	}
-	for _, p := range peaks {
-		if distance := time.Duration(p.start-first.start) * time.Second; distance.Abs() >= peakDistance && p.limit > recurring.limit {
+	first, recurring := h.highestPeak(slots)
+	distance := int64(peakDistance / time.Second)
+	before, after := slots[:len(slots)-len(slotsFrom(slots, first.start-distance+1))], slotsFrom(slots, first.start+distance)
+	for _, distant := range [][]Slot{before, after} {
+		if p, _ := h.highestPeak(distant); p.limit > recurring.limit {
 			recurring = p
 		}
 	}
 	return recurring
+}
+
+// highestPeak returns the earliest peak that calls for the highest limit: of all the slots, and of those that belong to a start.
+func (h *History) highestPeak(slots []Slot) (ofAll, ofStarts peak) {
+	var highestLimit int64
+	for _, change := range h.Changes {
+		highestLimit = max(highestLimit, change.Limits.CPUMillis)
+	}
+	for past, slots := range h.stretches(slots) {
+		cutFrom, cutLimit := atLimitFrom*float64(past.cpuLimit), min(past.cpuLimit, h.Limits.CPUMillis, highestLimit/2)
+		for i := range slots {
+			usage := max(slots[i].CPUPeakMillis, slots[i].CPUMillis)
+			limit := (usage + 1) / 2
+			if float64(usage) >= cutFrom {
+				limit = max(limit, cutLimit)
+			}
+			if limit > ofAll.limit {
+				ofAll = peak{slots[i].Start, usage, limit}
+			}
+			if (!past.settled || slots[i].Starting) && limit > ofStarts.limit {
+				ofStarts = peak{slots[i].Start, usage, limit}
+			}
+		}
+	}
+	return ofAll, ofStarts
 }

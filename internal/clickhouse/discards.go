@@ -53,12 +53,10 @@ func (db *DB) readDiscards(ctx context.Context, services []string, since time.Ti
 	return found, db.scan(ctx, sql, func() { found[service] = append(found[service], p) }, &service, &p.start, &p.end)
 }
 
-// vetSignals drops the discarded signals of services. It reads what was offered to those with a signal above their limit, as only
-// then that makes a difference.
-func (db *DB) vetSignals(ctx context.Context, h *histories, services []string) error {
-	services = slices.DeleteFunc(slices.Clone(services), func(service string) bool {
-		history := h.found[service]
-		return history == nil || len(history.Signals)+len(history.NearLimit)+len(history.Trouble) == 0
+// dropDiscarded drops the discarded signals of services.
+func (db *DB) dropDiscarded(ctx context.Context, h *histories, services []string) error {
+	services = h.selectServices(services, func(history *model.History) bool {
+		return len(history.Signals)+len(history.NearLimit)+len(history.Trouble) > 0
 	})
 	if len(services) == 0 {
 		return nil
@@ -73,7 +71,7 @@ func (db *DB) vetSignals(ctx context.Context, h *histories, services []string) e
 		history.Signals, history.NearLimit = slices.DeleteFunc(history.Signals, isDiscarded), slices.DeleteFunc(history.NearLimit, isDiscarded)
 		history.Trouble = slices.DeleteFunc(history.Trouble, func(t recommender.Trouble) bool { return discarded.cover(service, t.Time) })
 	}
-	return db.readOffers(ctx, h, slices.DeleteFunc(services, func(service string) bool { return !needsOffers(h.found[service]) }))
+	return nil
 }
 
 // needsOffers reports whether a signal of a service would count for less if nothing had been offered.

@@ -54,18 +54,32 @@ func (db *DB) Histories(ctx context.Context, services []string, now time.Time) (
 func (db *DB) readHistories(ctx context.Context, h *histories, services []string) error {
 	names := nameList(services)
 	var reads errgroup.Group // a failure cancels no other read, as that would close its connection
-	for _, read := range []func(context.Context, *histories, string) error{
-		db.readUsage, db.readSizes, db.readSignals, db.readAdvice, db.readTrouble, db.readSettings,
-	} {
-		reads.Go(func() error { return read(ctx, h, names) })
-	}
+	var present presence
+	reads.Go(func() error { return db.readUsage(ctx, h, names) })
+	reads.Go(func() error { return db.readSizes(ctx, h, names) })
+	reads.Go(func() (err error) {
+		present, err = db.readPresence(ctx, services)
+		readSome := func(read func(context.Context, *histories, string) error, services []string) {
+			if len(services) > 0 {
+				reads.Go(func() error { return read(ctx, h, nameList(services)) })
+			}
+		}
+		readSome(db.readSignals, present.signals)
+		readSome(db.readTrouble, present.trouble)
+		readSome(db.readSettings, present.settings)
+		readSome(db.readAdvice, present.advice)
+		return err
+	})
 	if err := reads.Wait(); err != nil {
 		return err
 	}
-	if err := db.vetSignals(ctx, h, services); err != nil {
+	if err := db.dropDiscarded(ctx, h, present.discards); err != nil {
 		return err
 	}
-	limited := slices.DeleteFunc(services, func(name string) bool { return h.found[name] == nil || !hasCPULimit(h.found[name]) })
+	if err := db.readOffers(ctx, h, h.selectServices(services, needsOffers)); err != nil {
+		return err
+	}
+	limited := h.selectServices(services, hasCPULimit)
 	reads.Go(func() error { return db.readCPUPeaks(ctx, h, limited) })
 	reads.Go(func() error { return db.readThrottlingKnown(ctx, h, names) })
 	reads.Go(func() error { return db.readPageCache(ctx, h, names) })
@@ -101,6 +115,11 @@ func (h *histories) history(service []byte) *model.History {
 		h.found[string(service)] = history
 	}
 	return history
+}
+
+// selectServices returns those of the services whose history meets a condition. No query may be under way.
+func (h *histories) selectServices(services []string, meets func(*model.History) bool) []string {
+	return slices.DeleteFunc(slices.Clone(services), func(service string) bool { return h.found[service] == nil || !meets(h.found[service]) })
 }
 
 // clamp returns the time, or now if it lies in the future: clocks differ.

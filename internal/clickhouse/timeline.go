@@ -26,7 +26,7 @@ func (db *DB) Sizes(ctx context.Context, service string, now time.Time) (*model.
 	h := histories{now: now, found: map[string]*model.History{}}
 	name := quoteText(service)
 	err := cmp.Or(db.readSizesSince(ctx, &h, name, time.Time{}), db.readSettings(ctx, &h, name), db.readTrouble(ctx, &h, name),
-		db.vetSignals(ctx, &h, []string{service}), db.readOffers(ctx, &h, []string{service}))
+		db.dropDiscarded(ctx, &h, []string{service}), db.readOffers(ctx, &h, []string{service}))
 	h.finish()
 	return h.history([]byte(service)), err
 }

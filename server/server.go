@@ -22,6 +22,7 @@ import (
 	"github.com/tidemark-project/tidemark/server/queue"
 	"github.com/tidemark-project/tidemark/server/state"
 	"github.com/tidemark-project/tidemark/server/worker"
+	"github.com/tidemark-project/tidemark/storage"
 )
 
 // stopGrace is how long calls and evaluations may go on when the server stops.
@@ -55,6 +56,11 @@ type Server struct {
 
 	externalURL *url.URL     // nil without --external-url
 	consoleURL  atomic.Value // string
+}
+
+// recycler is implemented by the tables of [storage.Open], which can reuse the memory of histories.
+type recycler interface {
+	Recycle(map[string]*storage.History)
 }
 
 // New checks the settings and puts the parts together. Nothing runs yet.
@@ -97,6 +103,9 @@ func New(config Config, tables Tables, log *slog.Logger) (*Server, error) {
 		BatchSize: int(config.BatchSize), IsSoleLeader: s.leaseHeld,
 	}
 	s.worker.MemoryPeaks, _ = tables.(worker.MemoryPeaks)
+	if tables, ok := tables.(recycler); ok {
+		s.worker.Recycle = tables.Recycle
+	}
 	s.calls = &api.Recommendations{
 		Queue: s.queue, State: s.state, Worker: s.worker, History: tables, SaveSizes: tables.SaveSizes, Log: log,
 	}

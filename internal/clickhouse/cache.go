@@ -46,9 +46,9 @@ func (db *DB) readPageCache(ctx context.Context, h *histories, names string) err
 		if history == nil {
 			return
 		}
-		slots := history.Since(time.Unix(int64(hour[i]), 0))
-		for at := 0; at < len(slots) && slots[at].Start < int64(hour[i])+hourSeconds; at++ {
-			slots[at].CacheKnown, slots[at].CacheBytes = true, max(slots[at].CacheBytes, model.ValidSize(0, bytes[i], 0).MemoryBytes)
+		slots, cache := slotsWithin(history.Usage, int64(hour[i]), hourSeconds), model.ValidSize(0, bytes[i], 0).MemoryBytes
+		for at := range slots {
+			slots[at].CacheKnown, slots[at].CacheBytes = true, max(slots[at].CacheBytes, cache)
 		}
 	}, &service, &hour, &bytes))
 }

@@ -1,10 +1,8 @@
 package clickhouse
 
 import (
-	"cmp"
 	"context"
 	"fmt"
-	"sort"
 	"time"
 
 	"github.com/ClickHouse/ch-go/proto"
@@ -46,23 +44,14 @@ func (db *DB) readCPUPeaks(ctx context.Context, h *histories, services []string)
 		defer h.mu.Unlock()
 		usage := h.history(service.RowBytes(i)).Usage
 		begin, end := arrayBounds(slots.Offsets, i)
-		for at, next := begin, 0; at < end; at++ {
-			if place, ok := findSlot(usage, int64(start[at]), next); ok {
-				slot := &usage[place]
-				next = place + 1
+		for at := begin; at < end; at++ {
+			if same := slotsWithin(usage, int64(start[at]), 1); len(same) > 0 {
+				slot := &same[0]
 				slot.CPUPeakMillis = max(slot.CPUPeakMillis, model.ValidSize(peaks[at], 0, 0).CPUMillis)
 				slot.Starting = slot.Starting || starting[at] > 0
 			}
 		}
 	}, &service, slots, proto.NewArray(&peaks), proto.NewArray(&starting))
-}
-
-// findSlot returns the place of the slot that begins at a Unix time. It is usually the guess, as a part has its rows in order.
-func findSlot(usage []recommender.Slot, start int64, guess int) (place int, ok bool) {
-	if guess < len(usage) && usage[guess].Start == start {
-		return guess, true
-	}
-	return sort.Find(len(usage), func(i int) int { return cmp.Compare(start, usage[i].Start) })
 }
 
 // arrayBounds returns where the elements of a row lie in the data of an array column.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"sort"
 	"time"
 
 	"github.com/ClickHouse/ch-go/proto"
@@ -62,10 +61,10 @@ func (db *DB) readThrottlingKnown(ctx context.Context, h *histories, names strin
 }
 
 func markThrottlingKnown(usage []recommender.Slot, period int64, bits uint64) {
-	first := sort.Search(len(usage), func(i int) bool { return usage[i].Start >= period })
-	for i := first; i < len(usage) && usage[i].Start < period+periodSeconds; i++ {
-		if _, bit := slotBit(usage[i].Start); bits&bit != 0 {
-			usage[i].ThrottlingKnown = true
+	slots := slotsWithin(usage, period, periodSeconds)
+	for i := range slots {
+		if _, bit := slotBit(slots[i].Start); bits&bit != 0 {
+			slots[i].ThrottlingKnown = true
 		}
 	}
 }

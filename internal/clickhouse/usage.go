@@ -3,7 +3,6 @@ package clickhouse
 import (
 	"context"
 	"fmt"
-	"slices"
 	"sync"
 	"time"
 
@@ -72,7 +71,7 @@ func (db *DB) readUsage(ctx context.Context, h *histories, names string) error {
 	defer spareUsageColumns.Put(c)
 	var (
 		service proto.ColStr
-		order   []uint64
+		order   []int
 	)
 	slots := proto.NewArray(&c.start)
 	sql := fmt.Sprintf(`SELECT service, groupArray(toUnixTimestamp(slot)), groupArray(cpu_replicas), groupArray(cpu_millis),
@@ -81,15 +80,11 @@ func (db *DB) readUsage(ctx context.Context, h *histories, names string) error {
 		db.table("service_usage"), names, h.now.Add(-recommender.Window).Unix())
 	return db.query(ctx, sql, func(i int) {
 		begin, end := arrayBounds(slots.Offsets, i)
-		// Parts come in any order. Integers that hold a slot's start and its place sort several times faster than slots.
-		order = order[:0]
-		for at := begin; at < end; at++ {
-			order = append(order, uint64(c.start[at])<<32|uint64(at))
-		}
-		slices.Sort(order)
-		usage := make([]recommender.Slot, len(order))
-		for place, key := range order {
-			slot, at := &usage[place], uint32(key)
+		order = orderOf(order[:0], c.start[begin:end])
+		usage := newSlots(len(order))
+		for place, offset := range order {
+			slot, at := &usage[place], begin+offset
+			*slot = recommender.Slot{}
 			slot.Start, slot.ThrottledSeconds = int64(c.start[at]), int32(c.cpuThrottled[at])
 			slot.CPUMillis, slot.CPUTotalMillis, slot.CPUReplicas = int64(c.cpu[at]), int64(c.cpuTotal[at]), int32(c.cpuReplicas[at])
 			slot.MemoryBytes, slot.MemoryReplicas = int64(c.memory[at]), int32(c.memoryReplicas[at])

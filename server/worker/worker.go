@@ -54,6 +54,8 @@ type Worker struct {
 	MemoryPeaks MemoryPeaks
 	// IsSoleLeader, if set, returns false while another server may be leading too.
 	IsSoleLeader func() bool
+	// Recycle, if set, gets the histories of each batch once it is evaluated. Rules must then not keep any part of a history.
+	Recycle func(map[string]*storage.History)
 
 	pacer   pacer
 	blocked atomic.Pointer[recommender.Reason] // see BlockScaleDowns
@@ -114,6 +116,9 @@ func (w *Worker) tryBatch(ctx context.Context, batch map[string]*queue.Evaluatio
 	histories, err := readEach(ctx, w.readForPolicies, slices.Sorted(maps.Keys(batch)), failures)
 	if err != nil {
 		return err
+	}
+	if w.Recycle != nil {
+		defer w.Recycle(histories)
 	}
 	answers := map[string]state.Answer{}
 	var gone []string

@@ -220,6 +220,7 @@ func (b *Testbed) ReadAll(ctx context.Context, services int) error {
 			if err == nil && len(histories) != len(names) {
 				err = fmt.Errorf("%d of %d services have a history", len(histories), len(names))
 			}
+			b.Tables.Recycle(histories) // as the server does
 			return err
 		})
 	}

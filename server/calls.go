@@ -9,9 +9,6 @@ import (
 	middleware "github.com/grpc-ecosystem/go-grpc-middleware/v2"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/encoding"
-	"google.golang.org/grpc/mem"
-	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -72,28 +69,4 @@ func hideDatabaseErrors(ctx context.Context, request any, _ *grpc.UnaryServerInf
 		}
 	}
 	return response, err
-}
-
-// boundedCodec refuses requests with absurdly many items before it decodes them. An empty item takes two bytes on the wire and
-// over a hundred in memory, and gRPC decodes a request before it is authorized or validated.
-type boundedCodec struct{ encoding.CodecV2 }
-
-// Unmarshal implements encoding.CodecV2.
-func (c boundedCodec) Unmarshal(data mem.BufferSlice, message any) error {
-	const maxFields = 500_000
-	if data.Len() > 2*maxFields && countFields(data.Materialize()) > maxFields {
-		return errors.New("too many items: no call takes more than 100000")
-	}
-	return c.CodecV2.Unmarshal(data, message)
-}
-
-func countFields(encoded []byte) (count int) {
-	for {
-		_, _, length := protowire.ConsumeField(encoded)
-		if length < 0 {
-			return count
-		}
-		encoded = encoded[length:]
-		count++
-	}
 }

@@ -18,7 +18,17 @@ const Replacement = "\uFFFD"
 
 // ValidName reports whether the API can carry the name of a service, and a terminal can show it.
 func ValidName(name string) bool {
-	return utf8.ValidString(name) && name != "" && utf8.RuneCountInString(name) <= MaxNameLength && !strings.ContainsFunc(name, unicode.IsControl)
+	return utf8.ValidString(name) && name != "" && utf8.RuneCountInString(name) <= MaxNameLength && !HasControl(name)
+}
+
+// HasControl reports whether a text has a control character. Every sample is checked, so printable ASCII is not decoded.
+func HasControl(text string) bool {
+	for i := range len(text) {
+		if text[i] < ' ' || text[i] > '~' {
+			return strings.ContainsFunc(text[i:], unicode.IsControl)
+		}
+	}
+	return false
 }
 
 // ValidText returns valid UTF-8 of at most the given number of characters.

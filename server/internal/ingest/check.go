@@ -4,9 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"math"
-	"strings"
 	"time"
-	"unicode"
 	"unicode/utf8"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -155,7 +153,7 @@ func checkService(name string) error {
 }
 
 func checkText(field, text string, most int) error {
-	if len(text) > most && utf8.RuneCountInString(text) > most || strings.ContainsFunc(text, unicode.IsControl) {
+	if len(text) > most && utf8.RuneCountInString(text) > most || model.HasControl(text) {
 		return fmt.Errorf("%s is %.40q: write at most %d characters, without control characters", field, text, most)
 	}
 	return nil

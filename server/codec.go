@@ -1,0 +1,49 @@
+package server
+
+import (
+	"errors"
+
+	"google.golang.org/grpc/encoding"
+	"google.golang.org/grpc/mem"
+	"google.golang.org/protobuf/encoding/protowire"
+
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/server/internal/ingest"
+)
+
+const maxFields = 500_000
+
+var errTooManyItems = errors.New("too many items: no call takes more than 100000")
+
+// boundedCodec refuses requests with absurdly many items before it decodes them. An empty item takes two bytes on the wire and
+// over a hundred in memory, and gRPC decodes a request before it is authorized or validated.
+type boundedCodec struct{ encoding.CodecV2 }
+
+// Unmarshal implements encoding.CodecV2.
+func (c boundedCodec) Unmarshal(data mem.BufferSlice, message any) error {
+	samples, isSamples := message.(*tidemarkv1.WriteSamplesRequest)
+	if !isSamples && data.Len() <= 2*maxFields {
+		return c.CodecV2.Unmarshal(data, message)
+	}
+	whole := data.MaterializeToBuffer(mem.DefaultBufferPool())
+	defer whole.Free()
+	switch fields := countFields(whole.ReadOnlyData()); {
+	case fields > maxFields:
+		return errTooManyItems
+	case isSamples:
+		return ingest.UnmarshalSamples(whole.ReadOnlyData(), fields, samples)
+	default:
+		return c.CodecV2.Unmarshal(mem.BufferSlice{whole}, message)
+	}
+}
+
+func countFields(encoded []byte) (count int) {
+	for {
+		_, _, length := protowire.ConsumeField(encoded)
+		if length < 0 {
+			return count
+		}
+		encoded = encoded[length:]
+		count++
+	}
+}

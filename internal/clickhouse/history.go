@@ -55,7 +55,7 @@ func (db *DB) readHistories(ctx context.Context, h *histories, services []string
 	names := nameList(services)
 	var reads errgroup.Group // a failure cancels no other read, as that would close its connection
 	var present presence
-	reads.Go(func() error { return db.readUsage(ctx, h, names) })
+	reads.Go(func() error { return db.readUsage(ctx, h, services) })
 	reads.Go(func() error { return db.readSizes(ctx, h, names) })
 	reads.Go(func() (err error) {
 		present, err = db.readPresence(ctx, services)

@@ -43,6 +43,12 @@ func nameList(names []string) string {
 	return `splitByChar('\n', ` + quoteText(strings.Join(names, "\n")) + ")"
 }
 
+// selectPlace begins a query about valid names, which it calls names. Its first column is the place of a row's service among them,
+// which is cheaper than the name to send with each of half a million rows.
+func selectPlace(names []string) string {
+	return "WITH " + nameList(names) + " AS names SELECT CAST(transform(service, names, range(length(names)), 0), 'UInt32')"
+}
+
 // maxListBytes lets a list of names fit twice into ClickHouse's default max_query_size of 256 KiB.
 const maxListBytes = 120 << 10
 

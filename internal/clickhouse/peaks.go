@@ -30,36 +30,25 @@ func (db *DB) readCPUPeaks(ctx context.Context, h *histories, services []string)
 	if len(services) == 0 {
 		return nil
 	}
-	var (
-		service      proto.ColStr
-		start, peaks proto.ColUInt32
-		starting     proto.ColUInt8
-	)
-	slots := proto.NewArray(&start)
-	sql := fmt.Sprintf(`SELECT service, groupArray(toUnixTimestamp(slot)), groupArray(CAST(cpu_millis, 'UInt32')), groupArray(CAST(starting, 'UInt8'))
-		FROM %s WHERE service IN (%s) AND slot >= toDateTime(%d) GROUP BY service`,
-		db.table("service_cpu_peaks"), nameList(services), h.now.Add(-recommender.Window).Unix())
-	return db.query(ctx, sql, func(i int) {
-		h.mu.Lock()
-		defer h.mu.Unlock()
-		usage := h.history(service.RowBytes(i)).Usage
-		begin, end := arrayBounds(slots.Offsets, i)
-		for at := begin; at < end; at++ {
-			if same := slotsWithin(usage, int64(start[at]), 1); len(same) > 0 {
-				slot := &same[0]
-				slot.CPUPeakMillis = max(slot.CPUPeakMillis, model.ValidSize(peaks[at], 0, 0).CPUMillis)
-				slot.Starting = slot.Starting || starting[at] > 0
-			}
-		}
-	}, &service, slots, proto.NewArray(&peaks), proto.NewArray(&starting))
-}
-
-// arrayBounds returns where the elements of a row lie in the data of an array column.
-func arrayBounds(offsets proto.ColUInt64, row int) (begin, end int) {
-	if row > 0 {
-		begin = int(offsets[row-1])
+	usage := make([][]recommender.Slot, len(services))
+	h.mu.Lock()
+	for i, service := range services {
+		usage[i] = h.history([]byte(service)).Usage
 	}
-	return begin, int(offsets[row])
+	h.mu.Unlock()
+	var (
+		place, start, peak proto.ColUInt32
+		starting           proto.ColUInt8
+	)
+	sql := fmt.Sprintf("%s, toUnixTimestamp(slot), CAST(cpu_millis, 'UInt32'), CAST(starting, 'UInt8') FROM %s WHERE service IN names AND slot >= toDateTime(%d)",
+		selectPlace(services), db.table("service_cpu_peaks"), h.now.Add(-recommender.Window).Unix())
+	return db.query(ctx, sql, func(i int) { // needs no lock, as no other query touches these fields
+		if same := slotsWithin(usage[place[i]], int64(start[i]), 1); len(same) > 0 {
+			slot := &same[0]
+			slot.CPUPeakMillis = max(slot.CPUPeakMillis, model.ValidSize(peak[i], 0, 0).CPUMillis)
+			slot.Starting = slot.Starting || starting[i] > 0
+		}
+	}, &place, &start, &peak, &starting)
 }
 
 // MemoryPeaks returns what recommender.History.OlderUsage needs of the slots that begin from start on and before end: the two

@@ -18,15 +18,6 @@ const windowSlots = int(recommender.Window/recommender.SlotLength) + 2
 // spareSlots holds the usage of recycled histories. At 64 KB each, it would be most of the server's garbage.
 var spareSlots = sync.Pool{New: func() any { return new([windowSlots]recommender.Slot) }}
 
-// newSlots returns so many slots, which may hold old values.
-func newSlots(count int) []recommender.Slot {
-	if count < windowSlots/2 || count > windowSlots {
-		return make([]recommender.Slot, count)
-	}
-	spare, _ := spareSlots.Get().(*[windowSlots]recommender.Slot)
-	return spare[:count]
-}
-
 // Recycle lets later calls of Histories reuse the memory of these. They lose their usage, and nobody may have kept it.
 func (db *DB) Recycle(histories map[string]*model.History) {
 	for _, history := range histories {
@@ -37,29 +28,79 @@ func (db *DB) Recycle(histories map[string]*model.History) {
 	}
 }
 
-// orderOf appends the places of the starts in ascending order. ClickHouse sends a few runs of slots that follow each other, and
-// the runs in any order, so it is usually enough to sort those.
-func orderOf(order []int, starts []uint32) []int {
-	type run struct{ begin, end int }
-	runs := make([]run, 0, 16)
-	for at := range starts {
-		if at == 0 || int64(starts[at]) != int64(starts[at-1])+slotSeconds {
-			runs = append(runs, run{begin: at})
+// usageBuilder puts the rows of one service in order, and keeps the highest version of each slot. The rows come part by part, and
+// parts overlap.
+type usageBuilder struct {
+	first    int64                          // Unix time of the first slot of the window
+	window   *[windowSlots]recommender.Slot // those without a version hold old values
+	versions [windowSlots]uint64            // each plus 1, so that 0 means no row
+	others   map[int64]*versionedSlot       // those after the window, or at no multiple of ten minutes
+}
+
+type versionedSlot struct {
+	recommender.Slot
+	version uint64 // plus 1
+}
+
+var spareBuilders = sync.Pool{New: func() any { return new(usageBuilder) }}
+
+// newUsageBuilder returns a builder for the slots from a Unix time on.
+func newUsageBuilder(since int64) *usageBuilder {
+	b, _ := spareBuilders.Get().(*usageBuilder)
+	b.first = (since + slotSeconds - 1) / slotSeconds * slotSeconds
+	b.window, _ = spareSlots.Get().(*[windowSlots]recommender.Slot)
+	return b
+}
+
+// add returns a slot to fill, or nil if the builder has a higher version of it.
+func (b *usageBuilder) add(start int64, version uint64) *recommender.Slot {
+	slot, highest := b.find(start)
+	if version+1 < *highest {
+		return nil
+	}
+	*slot, *highest = recommender.Slot{Start: start}, version+1
+	return slot
+}
+
+func (b *usageBuilder) find(start int64) (slot *recommender.Slot, version *uint64) {
+	if place := (start - b.first) / slotSeconds; start%slotSeconds == 0 && place >= 0 && place < int64(windowSlots) {
+		return &b.window[place], &b.versions[place]
+	}
+	if b.others == nil {
+		b.others = map[int64]*versionedSlot{}
+	}
+	if b.others[start] == nil {
+		b.others[start] = &versionedSlot{}
+	}
+	return &b.others[start].Slot, &b.others[start].version
+}
+
+// finish returns the slots, oldest first. The builder must not be used afterwards.
+func (b *usageBuilder) finish() []recommender.Slot {
+	count := 0
+	for place := range b.versions {
+		if b.versions[place] == 0 {
+			continue
 		}
-		runs[len(runs)-1].end = at + 1
-	}
-	slices.SortFunc(runs, func(a, b run) int { return cmp.Compare(starts[a.begin], starts[b.begin]) })
-	overlaps := false
-	for i, r := range runs {
-		overlaps = overlaps || i > 0 && starts[r.begin] < starts[runs[i-1].end-1]
-		for at := r.begin; at < r.end; at++ {
-			order = append(order, at)
+		if count < place {
+			b.window[count] = b.window[place]
 		}
+		count++
 	}
-	if overlaps { // somebody has inserted slots that begin between two others
-		slices.SortFunc(order, func(a, b int) int { return cmp.Compare(starts[a], starts[b]) })
+	usage := b.window[:count]
+	if count < windowSlots/2 { // a short history should not hold the memory of a whole one
+		usage = slices.Clone(usage)
+		spareSlots.Put(b.window)
 	}
-	return order
+	for _, other := range b.others {
+		usage = append(usage, other.Slot)
+	}
+	if len(b.others) > 0 {
+		slices.SortFunc(usage, func(a, b recommender.Slot) int { return cmp.Compare(a.Start, b.Start) })
+	}
+	*b = usageBuilder{}
+	spareBuilders.Put(b)
+	return usage
 }
 
 // slotsWithin returns the slots that begin within so many seconds from a Unix time on. Without gaps, that takes no search.

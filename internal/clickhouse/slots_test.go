@@ -47,6 +47,23 @@ func TestUsageIsReadInOrderHoweverItWasWritten(t *testing.T) {
 	}
 }
 
+func TestUsageIsTheSameBeforeAndAfterAMerge(t *testing.T) {
+	db, ctx, now := newTables(t), t.Context(), time.Now()
+	require.NoError(t, db.sql.Exec(ctx, "SYSTEM STOP MERGES service_usage"))
+	random, first := rand.New(rand.NewPCG(1, 1)), now.Add(-time.Hour).Truncate(recommender.SlotLength)
+	for insert := range 12 {
+		// Few values of samples make ties. The slots are on time, in between and in the future.
+		require.NoError(t, db.sql.Exec(ctx, `INSERT INTO service_usage (service, slot, cpu_millis, samples)
+			SELECT 'a/b', toDateTime(? + number % 60 * 300), ? + number, cityHash64(number, ?) % 3 FROM numbers(120) WHERE cityHash64(?, number) % 3 = 0`,
+			first.Unix(), 1000*insert, random.Uint32(), random.Uint32()))
+	}
+	before := db.usage(t, "a/b", now)
+	require.Len(t, before, 60)
+	require.NoError(t, db.sql.Exec(ctx, "SYSTEM START MERGES service_usage"))
+	require.NoError(t, db.sql.Exec(ctx, "OPTIMIZE TABLE service_usage FINAL"))
+	require.Equal(t, db.usage(t, "a/b", now), before)
+}
+
 func TestRecycledHistoryLeavesNothingInAnother(t *testing.T) {
 	db, now := newTables(t), time.Now()
 	database, plain := window(now)[50:], window(now)

@@ -33,9 +33,12 @@ func (db *DB) Sizes(ctx context.Context, service string, now time.Time) (*model.
 
 // Slots returns the usage of a service in the slots that begin from start to end, oldest first.
 func (db *DB) Slots(ctx context.Context, service string, start, end time.Time) ([]recommender.Slot, error) {
+	if !model.ValidName(service) {
+		return nil, nil
+	}
 	h := histories{now: start.Add(recommender.Window), found: map[string]*model.History{}}
 	name := quoteText(service)
-	err := db.readUsage(ctx, &h, name)
+	err := db.readUsage(ctx, &h, []string{service})
 	if err == nil {
 		err = db.readThrottlingKnown(ctx, &h, name)
 	}

@@ -3,7 +3,6 @@ package clickhouse
 import (
 	"context"
 	"fmt"
-	"sync"
 	"time"
 
 	"github.com/ClickHouse/ch-go/proto"
@@ -55,46 +54,40 @@ func (db *DB) SaveUsage(ctx context.Context, usage map[string][]recommender.Slot
 	})
 }
 
-// usageColumns hold the slots of a batch of services.
-type usageColumns struct {
-	start, cpu                                proto.ColUInt32
-	cpuTotal, memory                          proto.ColUInt64
-	cpuReplicas, cpuThrottled, memoryReplicas proto.ColUInt16
-}
-
-// spareUsageColumns lets reads share buffers, which hold up to 17 MB for a full batch.
-var spareUsageColumns = sync.Pool{New: func() any { return new(usageColumns) }}
-
-// readUsage reads the slots of each service as arrays, which costs a quarter less than rows.
-func (db *DB) readUsage(ctx context.Context, h *histories, names string) error {
-	c := spareUsageColumns.Get().(*usageColumns)
-	defer spareUsageColumns.Put(c)
+// readUsage reads the slots of services. It does the work of FINAL and GROUP BY itself, which cost ClickHouse as much as the read.
+func (db *DB) readUsage(ctx context.Context, h *histories, services []string) error {
 	var (
-		service proto.ColStr
-		order   []int
+		place, start, cpu, samples                proto.ColUInt32
+		cpuTotal, memory, block                   proto.ColUInt64
+		cpuReplicas, cpuThrottled, memoryReplicas proto.ColUInt16
 	)
-	slots := proto.NewArray(&c.start)
-	sql := fmt.Sprintf(`SELECT service, groupArray(toUnixTimestamp(slot)), groupArray(cpu_replicas), groupArray(cpu_millis),
-			groupArray(cpu_total_millis), groupArray(cpu_throttled_seconds), groupArray(memory_replicas), groupArray(memory_bytes)
-		FROM %s FINAL WHERE service IN (%s) AND slot >= toDateTime(%d) GROUP BY service`,
-		db.table("service_usage"), names, h.now.Add(-recommender.Window).Unix())
-	return db.query(ctx, sql, func(i int) {
-		begin, end := arrayBounds(slots.Offsets, i)
-		order = orderOf(order[:0], c.start[begin:end])
-		usage := newSlots(len(order))
-		for place, offset := range order {
-			slot, at := &usage[place], begin+offset
-			*slot = recommender.Slot{}
-			slot.Start, slot.ThrottledSeconds = int64(c.start[at]), int32(c.cpuThrottled[at])
-			slot.CPUMillis, slot.CPUTotalMillis, slot.CPUReplicas = int64(c.cpu[at]), int64(c.cpuTotal[at]), int32(c.cpuReplicas[at])
-			slot.MemoryBytes, slot.MemoryReplicas = int64(c.memory[at]), int32(c.memoryReplicas[at])
+	since, builders := h.now.Add(-recommender.Window).Unix(), make([]*usageBuilder, len(services))
+	sql := fmt.Sprintf(`%s, toUnixTimestamp(slot), cpu_replicas, cpu_millis, cpu_total_millis, cpu_throttled_seconds, memory_replicas, memory_bytes,
+			samples, _block_number
+		FROM %s WHERE service IN names AND slot >= toDateTime(%d)`, selectPlace(services), db.table("service_usage"), since)
+	err := db.query(ctx, sql, func(i int) {
+		if builders[place[i]] == nil {
+			builders[place[i]] = newUsageBuilder(since)
 		}
-		inferThrottlingKnown(usage)
-		h.mu.Lock()
-		h.history(service.RowBytes(i)).Usage = usage
-		h.mu.Unlock()
-	}, &service, slots, proto.NewArray(&c.cpuReplicas), proto.NewArray(&c.cpu), proto.NewArray(&c.cpuTotal),
-		proto.NewArray(&c.cpuThrottled), proto.NewArray(&c.memoryReplicas), proto.NewArray(&c.memory))
+		// As in a merge, the row with most samples counts, and of those the one that was inserted last.
+		if slot := builders[place[i]].add(int64(start[i]), uint64(samples[i])<<32|uint64(uint32(block[i]))); slot != nil {
+			slot.CPUMillis, slot.CPUTotalMillis, slot.CPUReplicas = int64(cpu[i]), int64(cpuTotal[i]), int32(cpuReplicas[i])
+			slot.MemoryBytes, slot.MemoryReplicas, slot.ThrottledSeconds = int64(memory[i]), int32(memoryReplicas[i]), int32(cpuThrottled[i])
+		}
+	}, &place, &start, &cpuReplicas, &cpu, &cpuTotal, &cpuThrottled, &memoryReplicas, &memory, &samples, &block)
+	if err != nil {
+		return err
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for i, builder := range builders {
+		if builder != nil {
+			usage := builder.finish()
+			inferThrottlingKnown(usage)
+			h.history([]byte(services[i])).Usage = usage
+		}
+	}
+	return nil
 }
 
 // RefreshUsage has the views make usage of all samples now instead of within a minute, and waits for that.

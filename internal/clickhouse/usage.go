@@ -54,7 +54,7 @@ func (db *DB) SaveUsage(ctx context.Context, usage map[string][]recommender.Slot
 	})
 }
 
-// readUsage reads the slots of services. It does the work of FINAL and GROUP BY itself, which cost ClickHouse as much as the read.
+// readUsage reads the slots of services. It does the work of FINAL and GROUP BY itself, which would cost ClickHouse a third more.
 func (db *DB) readUsage(ctx context.Context, h *histories, services []string) error {
 	var (
 		place, start, cpu, samples                proto.ColUInt32

@@ -2,8 +2,8 @@
 // their own with default settings, while samples, sizes and OOM kills arrive through the API.
 //
 // The release and this build run in turn: with the large fleet, with a tenth of it, and with that tenth from many small sources.
-// A call of WriteSamples costs ClickHouse about the same however few samples it has, so many small sources cost more than a few
-// large ones. The small fleet costs much for its size, because its agent makes nearly as many changes and its batches are small.
+// An insert costs ClickHouse about the same however few samples it has, so the last case shows whether small calls share inserts.
+// The small fleet costs much for its size, because its agent makes nearly as many changes and its batches are small.
 //
 // The goals for 100,000 services on two cores are 1.5 cores, 3 GB, 120 s from a sample to its usage, and 500 ms (p99) from an OOM
 // kill to the watcher. A service should cost at most 1.2 times as much CPU as in the small fleet.

@@ -493,7 +493,8 @@ func (x *Warning) GetMessage() string {
 	return ""
 }
 
-// WriteSamplesRequest holds measurements. Send few large requests: each is one insert, which costs nearly the same with few rows.
+// WriteSamplesRequest holds measurements. Send few large requests, as an insert costs nearly the same with few rows. While many
+// small requests come, those with only usage wait up to three seconds to share an insert.
 type WriteSamplesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Each is checked on its own, so that a bad one does not fail the request.

@@ -167,17 +167,17 @@ func (db *DB) checkColumns(ctx context.Context, schema Schema) (problems []strin
 
 // checkTable checks that a table exists, and that the user has the grants that the server needs.
 func (db *DB) checkTable(ctx context.Context, table string) error {
-	if slices.Contains(serverRole.read, table) {
+	described := findTable(table)
+	if described.readers&roleServer != 0 {
 		var count uint64
 		if err := db.scanOne(ctx, fmt.Sprintf("SELECT count() FROM (SELECT * FROM %s LIMIT 0)", db.table(table)), &count); err != nil {
 			return err
 		}
 	}
-	if !slices.Contains(serverRole.write, table) {
+	if described.writers&roleServer == 0 {
 		return nil
 	}
-	column := map[string]string{"service_runs": "schedule", "component_reports": "name", "component_identities": "name", "tenant_totals": "tenant"}[table]
-	return db.exec(ctx, fmt.Sprintf("INSERT INTO %s (%s) SELECT '' LIMIT 0", db.table(table), cmp.Or(column, "service")))
+	return db.exec(ctx, fmt.Sprintf("INSERT INTO %s (%s) SELECT '' LIMIT 0", db.table(table), cmp.Or(described.key, "service")))
 }
 
 // checkView returns an error if a view is missing. Users who have rights table by table see none of the views, and need not.

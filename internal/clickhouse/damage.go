@@ -3,16 +3,9 @@ package clickhouse
 import (
 	"context"
 	"fmt"
-	"slices"
 
 	"github.com/ClickHouse/ch-go/proto"
 )
-
-// sizeAndSignalTables hold what may forbid a scale-down. A gap in the usage holds scale-downs by itself; a gap in these does not.
-var sizeAndSignalTables = []string{
-	"service_allocations", "service_allocation_details", "service_conflicts",
-	"recommendation_signals", "service_trouble", "service_settings", "service_advice", "service_group_advice",
-}
 
 // Damage describes a table with parts that ClickHouse could not read, and has detached.
 type Damage struct {
@@ -23,7 +16,7 @@ type Damage struct {
 }
 
 // LosesSizesOrSignals reports whether the missing rows may have forbidden a scale-down.
-func (d Damage) LosesSizesOrSignals() bool { return slices.Contains(sizeAndSignalTables, d.Table) }
+func (d Damage) LosesSizesOrSignals() bool { return findTable(d.Table).is(guarding) }
 
 // String returns the cause and the remedy in one line.
 func (d Damage) String() string {

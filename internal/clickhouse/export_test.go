@@ -78,3 +78,6 @@ var (
 	Scan       = (*DB).scan
 	InsertRows = (*DB).insertRows
 )
+
+// ExpiresBy returns the time from which the retention counts.
+func (t Table) ExpiresBy() string { return t.expiresBy }

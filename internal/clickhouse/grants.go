@@ -2,7 +2,6 @@ package clickhouse
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 )
 
@@ -10,48 +9,31 @@ import (
 type Role struct {
 	Name, Purpose string
 
-	read, write []string // tables
-	migrates    bool
+	id roleSet
 }
 
-// historyTables are read by Histories.
-var historyTables = []string{
-	"service_allocations", "service_allocation_details", "service_usage", "service_throttling_known", "service_cpu_peaks",
-	"recommendation_signals", "service_advice", "service_group_advice", "service_page_cache", "service_trouble", "service_settings",
-	"signal_discards", "service_recommendation_limits",
-}
+// roleSet says who reads or writes a table.
+type roleSet uint
 
-// ingestTables are written by a source that reports sizes and usage.
-var ingestTables = []string{
-	"service_allocations", "service_allocation_details", "prometheus_metrics", "service_usage", "service_throttling_known", "service_cpu_peaks",
-	"component_reports", "component_identities", "service_conflicts", "service_page_cache", "service_settings",
-}
-
-// sourceTables are read by such a source, beside historyTables.
-var sourceTables = []string{"schema_migrations", "prometheus_metrics", "component_reports", "component_identities", "service_conflicts"}
-
-var serverRole = Role{
-	Name: "server", Purpose: "tidemark server, and schema check",
-	read: slices.Concat(historyTables, sourceTables, []string{
-		"service_recommendations", "service_recommendation_history", "service_recommendation_records", "service_runs", "tenant_totals",
-	}),
-	write: slices.Concat(ingestTables, []string{
-		"service_recommendations", "service_recommendation_limits", "service_recommendation_groups", "service_runs", "signal_discards", "tenant_totals",
-	}),
-}
+const (
+	roleMigrate roleSet = 1 << iota
+	roleServer
+	rolePrometheus
+	roleClickHouse
+	roleExternal
+	roleWriter
+	roleReader
+)
 
 // Roles are all that there are.
 var Roles = []Role{
-	{Name: "migrate", Purpose: "tidemark schema apply; the views run with this user's rights, so keep the user", migrates: true},
-	serverRole,
-	{
-		Name: "source-prometheus", Purpose: "tidemark source prometheus, if it writes to ClickHouse",
-		read: slices.Concat(historyTables, sourceTables), write: ingestTables,
-	},
-	{Name: "source-clickhouse", Purpose: "tidemark source clickhouse", read: []string{"recommendation_signals"}},
-	{Name: "source-external", Purpose: "tidemark source external", write: []string{"service_advice", "service_group_advice"}},
-	{Name: "writer", Purpose: "your own writers of samples and sizes", write: []string{"prometheus_metrics", "service_allocations", "service_allocation_details"}},
-	{Name: "reader", Purpose: "tidemark backtest and policy diff", read: historyTables},
+	{"migrate", "tidemark schema apply; the views run with this user's rights, so keep the user", roleMigrate},
+	{"server", "tidemark server, and schema check", roleServer},
+	{"source-prometheus", "tidemark source prometheus, if it writes to ClickHouse", rolePrometheus},
+	{"source-clickhouse", "tidemark source clickhouse", roleClickHouse},
+	{"source-external", "tidemark source external", roleExternal},
+	{"writer", "your own writers of samples and sizes", roleWriter},
+	{"reader", "tidemark backtest and policy diff", roleReader},
 }
 
 // Privileges returns the least rights for a schema, each as it stands between GRANT and TO.
@@ -62,17 +44,19 @@ func (r Role) Privileges(s Schema) (privileges []string) {
 		databases = append(databases, quoteName(s.localDatabase()))
 	}
 	for _, database := range databases {
-		if r.migrates {
+		if r.id == roleMigrate {
 			add("CREATE DATABASE, CREATE TABLE, CREATE VIEW, ALTER, SELECT, INSERT ON %s.*", database)
 		}
-		for _, table := range r.read {
-			add("SELECT ON %s.%s", database, table)
-		}
-		for _, table := range r.write {
-			add("INSERT ON %s.%s", database, table)
+		for _, table := range Tables {
+			if table.readers&r.id != 0 {
+				add("SELECT ON %s.%s", database, table.Name)
+			}
+			if table.writers&r.id != 0 {
+				add("INSERT ON %s.%s", database, table.Name)
+			}
 		}
 	}
-	checks := r.migrates || r.Name == serverRole.Name
+	checks := r.id == roleMigrate || r.id == roleServer
 	if checks {
 		add("SELECT ON system.view_refreshes")
 		add("SELECT ON system.detached_parts")
@@ -84,16 +68,16 @@ func (r Role) Privileges(s Schema) (privileges []string) {
 		add("SELECT ON system.clusters")
 		add("SELECT ON system.replicas")
 	}
-	if r.migrates {
+	if r.id == roleMigrate {
 		add("CLUSTER ON *.*")
 		add("REMOTE ON *.*") // to find the tables of other servers
 	}
 	switch {
-	case s.Sharded && r.migrates:
+	case s.Sharded && r.id == roleMigrate:
 		add("DROP TABLE ON %s.*", databases[0]) // Distributed tables are replaced
 	case s.Sharded && checks:
 		add("SELECT ON %s.%s", databases[0], refreshesTable)
-	case !s.Sharded && len(r.read) > 0 && len(r.write) > 0:
+	case !s.Sharded && r.id&ingesters != 0:
 		add("SYSTEM SYNC REPLICA ON %s.*", databases[0])
 	}
 	return privileges

@@ -16,12 +16,6 @@ type layout struct {
 	settings chgo.Settings
 }
 
-// syncedTables are those in which a row that is missing changes a decision.
-var syncedTables = []string{
-	"service_allocations", "service_allocation_details", "recommendation_signals", "service_usage", "service_recommendations", "service_runs",
-	"service_advice", "service_group_advice", "service_page_cache", "service_trouble", "service_settings",
-}
-
 type unsyncedKey struct{}
 
 // unsynced marks the queries that must also work on a replica that cannot catch up, to find out why or to repair it.
@@ -45,7 +39,7 @@ func (db *DB) prepare(ctx context.Context) (*layout, error) {
 	}
 	r := db.replica.Load()
 	has := func(prefix string) bool {
-		return slices.ContainsFunc(syncedTables, func(table string) bool { return strings.HasPrefix(engines[table], prefix) }) ||
+		return slices.ContainsFunc(tableNames(synced), func(table string) bool { return strings.HasPrefix(engines[table], prefix) }) ||
 			strings.HasPrefix(engines["prometheus_metrics"], prefix)
 	}
 	// While sharded tables are being created, the one for refreshes may be the only one.
@@ -66,7 +60,7 @@ func (db *DB) prepare(ctx context.Context) (*layout, error) {
 	if len(engines) == 0 || has("Replicated") && ctx.Value(unsyncedKey{}) != nil {
 		return found, nil
 	}
-	for _, table := range syncedTables {
+	for _, table := range tableNames(synced) {
 		if readonly == 0 && strings.HasPrefix(engines[table], "Replicated") {
 			if err := db.sync(ctx, table); err != nil {
 				return nil, err

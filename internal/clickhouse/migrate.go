@@ -67,14 +67,7 @@ func (db *DB) Create(ctx context.Context, schema Schema) error {
 	return nil
 }
 
-// busyTables get an insert every few seconds.
-var busyTables = []string{
-	"prometheus_metrics", "service_allocations", "service_allocation_details", "service_settings", "component_reports",
-	"service_cpu_peaks", "service_throttling_known",
-	"service_recommendations", "service_recommendation_history", "service_recommendation_limits", "service_recommendation_records",
-}
-
-// wideMerges are the settings of busyTables. By default, ClickHouse writes a part of under a megabyte again for every few rows that
+// wideMerges are the settings of busy tables. By default, ClickHouse writes a part of under a megabyte again for every few rows that
 // are added. Older servers may lack the first two, so some migrations limit the size of merges instead. The third puts that limit
 // back to ClickHouse's default of 150 GiB.
 const wideMerges = "min_parts_to_merge_at_once = 10, merge_selector_base = 10, max_bytes_to_merge_at_max_space_in_pool = 161061273600"
@@ -83,7 +76,7 @@ func (db *DB) widenMerges(ctx context.Context, schema Schema) error {
 	if _, known, err := db.hasVersion(ctx, 25, 3); err != nil || !known {
 		return err
 	}
-	for _, table := range busyTables {
+	for _, table := range tableNames(busy) {
 		sql := fmt.Sprintf("ALTER TABLE %s.%s%s MODIFY SETTING %s", quoteName(schema.localDatabase()), table, schema.onCluster(), wideMerges)
 		if err := db.exec(ctx, sql); err != nil {
 			return err
@@ -260,30 +253,15 @@ type change struct{ problem, sql string }
 // changes returns where retention and signals differ from what the schema sets.
 func (s storedSchema) changes(schema Schema) []change {
 	var changes []change
-	for _, ttl := range []struct {
-		table, from string
-		days        int
-	}{
-		{"prometheus_metrics", "arrived_at", schema.SampleDays},
-		{"service_usage", "slot", schema.HistoryDays},
-		{"service_throttling_known", "period", schema.HistoryDays},
-		{"service_cpu_peaks", "slot", schema.HistoryDays},
-		{"service_page_cache", "hour", schema.HistoryDays},
-		{"service_trouble", "toDateTime(arrived_at)", schema.HistoryDays},
-		{"service_settings", "toDateTime(reported_at)", schema.HistoryDays},
-		{"recommendation_signals", "toDateTime(arrived_at)", schema.HistoryDays},
-		{"service_recommendation_history", "written_at", schema.HistoryDays},
-		{"service_recommendation_limits", "written_at", schema.HistoryDays},
-		{"service_recommendation_records", "written_at", schema.HistoryDays},
-		{"service_recommendation_groups", "written_at", schema.HistoryDays},
-		{"tenant_totals", "hour", schema.HistoryDays},
-		{"service_advice", "toDateTime(arrived_at)", schema.HistoryDays},
-		{"service_group_advice", "toDateTime(arrived_at)", schema.HistoryDays},
-	} {
-		if ttl.days > 0 && ttl.days != s.days(ttl.table) {
+	for _, table := range Tables {
+		days := schema.HistoryDays
+		if table.Name == "prometheus_metrics" {
+			days = schema.SampleDays
+		}
+		if table.expiresBy != "" && days > 0 && days != s.days(table.Name) {
 			changes = append(changes, change{
-				fmt.Sprintf("%s does not keep its rows for %d days", ttl.table, ttl.days),
-				fmt.Sprintf("ALTER TABLE %s.%s%s MODIFY TTL %s + INTERVAL %d DAY", quoteName(schema.localDatabase()), ttl.table, schema.onCluster(), ttl.from, ttl.days),
+				fmt.Sprintf("%s does not keep its rows for %d days", table.Name, days),
+				fmt.Sprintf("ALTER TABLE %s.%s%s MODIFY TTL %s + INTERVAL %d DAY", quoteName(schema.localDatabase()), table.Name, schema.onCluster(), table.expiresBy, days),
 			})
 		}
 	}

@@ -43,7 +43,7 @@ func (db *DB) joinReplicas(ctx context.Context, schema Schema, found storedSchem
 	sql := fmt.Sprintf(`SELECT name, toString(any(uuid)), any(create_table_query), uniqExact(uuid)
 		FROM (SELECT name, uuid, create_table_query FROM %s WHERE database = %s AND name IN (%s))
 		GROUP BY name HAVING count() < (SELECT count() FROM system.clusters WHERE cluster = %s) ORDER BY name`,
-		found.catalog, quoteText(schema.localDatabase()), quoteTexts(schema.tables()), quoteText(schema.Cluster))
+		found.catalog, quoteText(schema.localDatabase()), quoteTexts(tableNames()), quoteText(schema.Cluster))
 	err := db.scan(ctx, sql, func() {
 		if uuids > 1 && strings.Contains(definition, "{uuid}") {
 			split = name
@@ -88,7 +88,7 @@ func (db *DB) checkReplicas(ctx context.Context, schema Schema, note func(string
 		SELECT table, toUInt64(total_replicas), toUInt64(active_replicas), assumeNotNull(servers) FROM system.replicas
 		WHERE database = %s AND table IN (%s) AND engine LIKE 'Replicated%%' AND NOT is_readonly
 			AND (active_replicas < total_replicas OR servers NOT IN (0, total_replicas))
-		ORDER BY total_replicas, table LIMIT 1`, quoteText(cluster), quoteText(database), quoteTexts(schema.tables()))
+		ORDER BY total_replicas, table LIMIT 1`, quoteText(cluster), quoteText(database), quoteTexts(tableNames()))
 	err := db.scan(ctx, sql, func() {
 		counts := fmt.Sprintf("%s has total_replicas = %d, but its shard of the cluster %s has %d servers", table, total, cluster, servers)
 		drop := fmt.Sprintf("`SYSTEM DROP REPLICA 'NAME' FROM DATABASE %s`", quoteName(database))

@@ -11,13 +11,13 @@ import (
 	"github.com/tidemark-project/tidemark/internal/model"
 )
 
-// usageMetrics are those whose samples count only once a view has made usage of them, which happens once a minute.
-var usageMetrics = []string{model.MetricCPU, model.MetricThrottled, model.MetricMemory, model.MetricMemoryQueryPeak, model.MetricStarting, model.MetricPageCache}
-
 // SaveSamples stores measurements. An OOM kill is stored once, however often it is reported. While many calls come, those with
 // nothing but usage wait up to three seconds for each other.
 func (db *DB) SaveSamples(ctx context.Context, samples []model.Sample) error {
-	maySignal := func(s model.Sample) bool { return !slices.Contains(usageMetrics, s.Metric) }
+	maySignal := func(s model.Sample) bool {
+		metric, ok := model.FindMetric(s.Metric)
+		return metric.Signal || !ok
+	}
 	if !slices.ContainsFunc(samples, maySignal) {
 		return db.usage.write(ctx, samples, db.insertSamples)
 	}

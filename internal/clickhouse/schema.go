@@ -61,18 +61,6 @@ func (s Schema) Statements() []string {
 	return append(statements, s.distributedTables()...)
 }
 
-// tables returns the names of all tables, without views.
-func (s Schema) tables() (names []string) {
-	for version := range migrations {
-		for _, statement := range s.migration(version + 1) {
-			if table := createdTable(statement); table != "" && !strings.Contains(statement, "MATERIALIZED VIEW") {
-				names = append(names, table)
-			}
-		}
-	}
-	return names
-}
-
 // migration returns the statements that lead to a version from the one before.
 func (s Schema) migration(version int) []string {
 	text := s.render(path.Base(migrations[version-1]))
@@ -84,6 +72,7 @@ func (s Schema) render(name string) string {
 		"Database": quoteName(s.localDatabase()), "DatabaseText": quoteText(s.localDatabase()), "OnCluster": s.onCluster(), "Replicated": "",
 		"SampleDays": cmp.Or(s.SampleDays, 3), "HistoryDays": cmp.Or(s.HistoryDays, 90),
 		"SignalKinds": cmp.Or(s.storedSignals, s.signalKinds()), "UsageViews": usageViews,
+		// These two lists are a part of migration 7, so later tables and views do not join them.
 		"RepeatedTables": []string{"service_allocations", "service_allocation_details", "service_usage", "service_advice", "service_group_advice"},
 		"InsertViews": []string{
 			"recommendation_signals_view", "service_throttling_known_view", "service_cpu_peaks_view",

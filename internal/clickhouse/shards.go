@@ -14,12 +14,6 @@ import (
 // refreshesTable shows system.view_refreshes of all shards.
 const refreshesTable = "view_refreshes"
 
-// firstShardTables are not spread, so that a batch of recommendations is stored all or none.
-var firstShardTables = []string{
-	"service_recommendations", "service_recommendation_history", "service_recommendation_limits", "service_recommendation_groups",
-	"service_recommendation_records", "service_runs", "component_reports", "component_identities", "tenant_totals", "schema_migrations",
-}
-
 // localDatabase returns the database that has the rows and the views.
 func (s Schema) localDatabase() string {
 	if s.Sharded {
@@ -39,14 +33,13 @@ func (s Schema) distributedTables() []string {
 		fmt.Sprintf("CREATE OR REPLACE TABLE %s.%s%s (database String, view String, exception String)\nENGINE = Distributed(%s, system, view_refreshes)",
 			front, refreshesTable, s.onCluster(), quoteText(s.Cluster)),
 	}
-	tables := slices.DeleteFunc(s.tables(), func(table string) bool { return table == "schema_migrations" })
-	for _, table := range append(tables, "schema_migrations") { // last, as it shows that the tables are complete
+	for _, table := range Tables {
 		key := "CRC32(service)"
-		if slices.Contains(firstShardTables, table) {
+		if table.is(firstShard) {
 			key = "0"
 		}
 		statements = append(statements, fmt.Sprintf("CREATE OR REPLACE TABLE %s.%s%s AS %s.%[2]s\nENGINE = Distributed(%[5]s, %s, %[2]s, %[7]s)",
-			front, table, s.onCluster(), local, quoteText(s.Cluster), quoteText(s.localDatabase()), key))
+			front, table.Name, s.onCluster(), local, quoteText(s.Cluster), quoteText(s.localDatabase()), key))
 	}
 	return statements
 }
@@ -97,10 +90,10 @@ func (db *DB) checkCluster(ctx context.Context, schema Schema, found storedSchem
 
 // unreplicated returns one of Tidemark's tables that only this server has, or "".
 func (s storedSchema) unreplicated() string {
-	for _, table := range (Schema{Database: "any"}).tables() {
-		_, engine, _ := strings.Cut(s.definitions[table], " ENGINE = ")
+	for _, table := range Tables {
+		_, engine, _ := strings.Cut(s.definitions[table.Name], " ENGINE = ")
 		if engine != "" && !strings.HasPrefix(engine, "Replicated") && !strings.HasPrefix(engine, "Shared") {
-			return table
+			return table.Name
 		}
 	}
 	return ""

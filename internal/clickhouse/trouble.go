@@ -13,10 +13,6 @@ import (
 // maxTrouble is how many groups of each kind of trouble are read of a service. The newest are kept.
 const maxTrouble = 2000
 
-var troubleKinds = map[string]recommender.TroubleKind{
-	model.MetricCrash: recommender.TroubleCrash, model.MetricMemoryEviction: recommender.TroubleEviction, model.MetricMemoryPressure: recommender.TroubleThrashing,
-}
-
 // readTrouble reads crashes, evictions and thrashing. Some services have these all the time for months, so of each minute of the last
 // hour, each hour of the last two days and each day before, it reads only the first and the last: for each replica that crashed,
 // and for each limit at which any thrashed.
@@ -37,12 +33,13 @@ func (db *DB) readTrouble(ctx context.Context, h *histories, names string) error
 		reads                    float64
 	)
 	return h.tolerate("service_trouble", db.scan(ctx, sql, func() {
-		kind, ok := troubleKinds[metric]
-		if !ok {
+		described, _ := model.FindMetric(metric)
+		if described.Trouble == nil {
 			return
 		}
 		trouble := recommender.Trouble{
-			Kind: kind, Replica: model.ValidText(replica, model.MaxNameLength), MemoryBytes: model.AllocatedSize(0, bytes, 0).MemoryBytes, ReadsPerCPUSecond: reads,
+			Kind: *described.Trouble, Replica: model.ValidText(replica, model.MaxNameLength),
+			MemoryBytes: model.AllocatedSize(0, bytes, 0).MemoryBytes, ReadsPerCPUSecond: reads,
 		}
 		h.mu.Lock()
 		defer h.mu.Unlock()

@@ -18,23 +18,6 @@ type Sample struct {
 	Value   float64
 }
 
-// The metrics that usage and signals are made of.
-const (
-	MetricCPU             = "cpu_usage_cores"
-	MetricThrottled       = "cpu_throttled_seconds"     // since the last sample
-	MetricStarting        = "replica_starting"          // 1 while the replica is younger than recommender.StartTime
-	MetricMemory          = "memory_resident_bytes"     // what cannot be given back
-	MetricMemoryQueryPeak = "memory_query_peak_bytes"   // highest since the last sample
-	MetricMemoryKill      = "memory_kill_bytes"         // what the replica had when it was killed for lack of memory
-	MetricMemoryRefusal   = "memory_refusal_bytes"      // what the replica had when it refused requests for lack of memory
-	MetricMemoryNearLimit = "memory_near_limit_bytes"   // the limit that the replica's rising usage is about to reach
-	MetricMemoryEviction  = "memory_eviction"           // the usage above its request for which its node evicted the replica, or 1
-	MetricPageCache       = "memory_page_cache_bytes"   // what the kernel can take back; a sample holds for up to an hour
-	MetricMemoryPressure  = "memory_pressure_bytes"     // the limit at which the replica has been thrashing for about a minute
-	MetricDiskReads       = "disk_reads_per_cpu_second" // in that minute; it has the time of the MetricMemoryPressure
-	MetricCrash           = "replica_crash"             // 1 when the replica failed, for any reason but an OOM kill
-)
-
 // SampleToAPI returns the message for a sample.
 func SampleToAPI(s Sample) *tidemarkv1.Sample {
 	return &tidemarkv1.Sample{Service: s.Service, Replica: s.Replica, Metric: s.Metric, SampleTime: timestamppb.New(s.Time), Value: s.Value}

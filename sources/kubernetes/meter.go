@@ -14,9 +14,8 @@ const (
 	// maxGap is the longest time that a rate is averaged over, unless scrapes are rarer.
 	maxGap = 5 * time.Minute
 
-	// metricPressure is the share of the time in which a container waited for CPU. It is written above minPressure.
-	metricPressure = "cpu_pressure"
-	minPressure    = 0.2
+	// minPressure is the value above which model.MetricCPUPressure is written.
+	minPressure = 0.2
 )
 
 // meter turns the measurements of one run of a container into samples.
@@ -125,6 +124,6 @@ func addCPU(usage map[string]float64, before, now measurement, cpuLimit int64) {
 		usage[model.MetricThrottled] = 0
 	}
 	if pressure := (now.waitingSeconds - before.waitingSeconds) / seconds; both.includes(waitingSeries) && pressure > minPressure {
-		usage[metricPressure] = pressure
+		usage[model.MetricCPUPressure] = pressure
 	}
 }

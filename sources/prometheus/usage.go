@@ -19,13 +19,8 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-const (
-	// metricPressure is the share of the time in which a container waited for CPU, if that is more than a fifth. No rule reads
-	// it: it is for people, or a signal for who wants it (tidemark schema apply --signal).
-	metricPressure = "cpu_pressure"
-	// samplesAtOnce is how much time one round of queries for samples covers at most.
-	samplesAtOnce = 5 * time.Minute
-)
+// samplesAtOnce is how much time one round of queries for samples covers at most.
+const samplesAtOnce = 5 * time.Minute
 
 // The answers from which the page cache is computed.
 const (
@@ -69,7 +64,7 @@ func usageQueries(scrape scrapeInterval, step time.Duration) map[string]string {
 
 		model.MetricStarting: startingQuery(newest("container_cpu_cfs_periods_total{$real}"), recommender.StartTime+step, lookback),
 
-		metricPressure: `max by ($container) (rate(container_pressure_cpu_waiting_seconds_total{$real}[$window])) > 0.2`,
+		model.MetricCPUPressure: `max by ($container) (rate(container_pressure_cpu_waiting_seconds_total{$real}[$window])) > 0.2`,
 	}
 	if step < recommender.SlotLength {
 		queries[memoryWithoutCache] = fmt.Sprintf("0 * %s unless %s unless %s > 0", newest(workingSet), newest(activeCache), newest(rss))

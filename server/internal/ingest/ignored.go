@@ -29,11 +29,7 @@ const (
 	kindsInterval = 10 * time.Second
 )
 
-// metrics are the samples that something reads, beside custom kinds of signals.
-var metrics = slices.Concat([]string{
-	model.MetricCPU, model.MetricThrottled, model.MetricStarting, model.MetricMemory, model.MetricMemoryQueryPeak, model.MetricPageCache,
-	model.MetricDiskReads,
-}, signals)
+var metrics = model.MetricNames()
 
 // mistake is a kind of input that is accepted, but probably does not do what its writer means.
 type mistake int

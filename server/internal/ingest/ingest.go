@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"slices"
 	"time"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -22,12 +21,6 @@ import (
 )
 
 const pageSize = 500
-
-// signals are the metrics that cause an evaluation at once. Kinds added by `schema apply --signal` wait for the ClickHouse source.
-var signals = []string{
-	model.MetricMemoryKill, model.MetricMemoryRefusal, model.MetricMemoryNearLimit, model.MetricMemoryEviction,
-	model.MetricMemoryPressure, model.MetricCrash,
-}
 
 // Tables is what the service reads and writes. *clickhouse.DB implements it.
 type Tables interface {
@@ -102,7 +95,8 @@ func (s *Service) WriteSamples(ctx context.Context, request *tidemarkv1.WriteSam
 	now := time.Now()
 	for i, sample := range valid {
 		samples[i] = model.SampleFromAPI(sample, now)
-		if sample.GetValue() > 0 && slices.Contains(signals, sample.GetMetric()) {
+		metric, _ := model.FindMetric(sample.GetMetric()) // Custom kinds of signals wait for the ClickHouse source.
+		if metric.Signal && sample.GetValue() > 0 {
 			urgent = append(urgent, sample.GetService())
 		}
 	}

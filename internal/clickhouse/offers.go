@@ -1,0 +1,45 @@
+package clickhouse
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/recommender"
+)
+
+// needsOffers reports whether a signal of a service would count for less if nothing had been offered.
+func needsOffers(h *model.History) bool {
+	strict := h.History
+	strict.OffersKnown = true
+	isCut := func(s recommender.Signal) bool {
+		return s.MemoryBytes > unknownLimit && strict.MemoryAt(s) < s.MemoryBytes
+	}
+	return h.Limits.Known && (slices.ContainsFunc(h.Signals, isCut) || slices.ContainsFunc(h.NearLimit, isCut) ||
+		slices.ContainsFunc(h.Trouble, func(t recommender.Trouble) bool {
+			return t.Kind == recommender.TroubleThrashing && isCut(recommender.Signal{Time: t.Time, MemoryBytes: t.MemoryBytes})
+		}))
+}
+
+// readOffers reads the memory limits of past targets. If the table is forbidden, the offers stay unknown.
+func (db *DB) readOffers(ctx context.Context, h *histories, services []string) error {
+	if len(services) == 0 {
+		return nil
+	}
+	var (
+		service string
+		offer   recommender.Offer
+	)
+	sql := fmt.Sprintf(`SELECT service, min(written_at), toInt64(assumeNotNull(target_memory_limit_bytes)) AS bytes FROM %s
+		WHERE %s AND written_at >= toDateTime(%d) AND target_memory_limit_bytes > current_memory_limit_bytes GROUP BY service, bytes`,
+		db.table("service_recommendation_limits"), oneOf(services), h.now.Add(-signalWindow).Unix())
+	err := db.scan(ctx, sql, func() {
+		history := h.history([]byte(service))
+		history.Offers = append(history.Offers, offer)
+	}, &service, &offer.Time, &offer.MemoryBytes)
+	for _, service := range services {
+		h.history([]byte(service)).OffersKnown = err == nil
+	}
+	return h.tolerate("service_recommendation_limits", err)
+}

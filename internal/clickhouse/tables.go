@@ -1,0 +1,89 @@
+package clickhouse
+
+import "slices"
+
+// Table describes a table, apart from its columns, which the migrations have.
+type Table struct {
+	Name string
+
+	readers, writers roleSet
+	traits           trait
+	// expiresBy is the time from which the days of --history-days count, or those of --sample-days for samples. It is empty if the
+	// retention is fixed.
+	expiresBy string
+	// key is the column that says what a row is about, if that is not service.
+	key string
+}
+
+// trait is a set of the following.
+type trait uint
+
+const (
+	// busy tables get an insert every few seconds, and so have wideMerges.
+	busy trait = 1 << iota
+	// synced tables are those in which a missing row changes a decision. A replica catches up on them before it is read.
+	synced
+	// guarding tables hold what may forbid a scale-down. A gap in the usage holds scale-downs by itself; a gap in these does not.
+	guarding
+	// firstShard tables are not spread over shards, so that a batch of recommendations is stored all or none.
+	firstShard
+)
+
+const (
+	ingesters  = roleServer | rolePrometheus // report sizes and usage
+	evaluators = ingesters | roleReader      // call Histories
+
+	arrival = "toDateTime(arrived_at)"
+)
+
+// Tables are all that the migrations create. The last is schema_migrations, which shows that the others are complete.
+var Tables = []Table{
+	{Name: "prometheus_metrics", readers: ingesters, writers: ingesters | roleWriter, traits: busy, expiresBy: "arrived_at"},
+	{Name: "service_usage", readers: evaluators, writers: ingesters, traits: synced, expiresBy: "slot"},
+	{Name: "service_throttling_known", readers: evaluators, writers: ingesters, traits: busy, expiresBy: "period"},
+	{Name: "service_cpu_peaks", readers: evaluators, writers: ingesters, traits: busy, expiresBy: "slot"},
+	{Name: "service_page_cache", readers: evaluators, writers: ingesters, traits: synced, expiresBy: "hour"},
+
+	{Name: "recommendation_signals", readers: evaluators | roleClickHouse, traits: synced | guarding, expiresBy: arrival},
+	{Name: "service_trouble", readers: evaluators, traits: synced | guarding, expiresBy: arrival},
+	{Name: "service_settings", readers: evaluators, writers: ingesters, traits: busy | synced | guarding, expiresBy: "toDateTime(reported_at)"},
+	{Name: "service_advice", readers: evaluators, writers: roleExternal, traits: synced | guarding, expiresBy: arrival},
+	{Name: "service_group_advice", readers: evaluators, writers: roleExternal, traits: synced | guarding, expiresBy: arrival},
+	{Name: "signal_discards", readers: evaluators, writers: roleServer, traits: synced},
+
+	{Name: "service_allocations", readers: evaluators, writers: ingesters | roleWriter, traits: busy | synced | guarding},
+	{Name: "service_allocation_details", readers: evaluators, writers: ingesters | roleWriter, traits: busy | synced | guarding},
+	{Name: "service_conflicts", readers: ingesters, writers: ingesters, traits: guarding},
+
+	{Name: "service_recommendations", readers: roleServer, writers: roleServer, traits: busy | synced | firstShard},
+	{Name: "service_recommendation_history", readers: roleServer, traits: busy | firstShard, expiresBy: "written_at"},
+	{Name: "service_recommendation_records", readers: roleServer, traits: busy | firstShard, expiresBy: "written_at"},
+	{Name: "service_recommendation_limits", readers: evaluators, writers: roleServer, traits: busy | firstShard, expiresBy: "written_at"},
+	{Name: "service_recommendation_groups", writers: roleServer, traits: firstShard, expiresBy: "written_at"},
+
+	{Name: "service_runs", readers: roleServer, writers: roleServer, traits: synced | firstShard, key: "schedule"},
+	{Name: "tenant_totals", readers: roleServer, writers: roleServer, traits: firstShard, expiresBy: "hour", key: "tenant"},
+	{Name: "component_reports", readers: ingesters, writers: ingesters, traits: busy | firstShard, key: "name"},
+	{Name: "component_identities", readers: ingesters, writers: ingesters, traits: firstShard, key: "name"},
+	{Name: "schema_migrations", readers: ingesters, traits: firstShard},
+}
+
+func (t Table) is(wanted trait) bool { return t.traits&wanted != 0 }
+
+// findTable returns the description of a table, or the zero Table if it is not Tidemark's.
+func findTable(name string) Table {
+	if i := slices.IndexFunc(Tables, func(t Table) bool { return t.Name == name }); i >= 0 {
+		return Tables[i]
+	}
+	return Table{}
+}
+
+// tableNames returns the names of the tables that have one of the traits, or of all if none is given.
+func tableNames(traits ...trait) (names []string) {
+	for _, table := range Tables {
+		if len(traits) == 0 || slices.ContainsFunc(traits, table.is) {
+			names = append(names, table.Name)
+		}
+	}
+	return names
+}

@@ -1,0 +1,67 @@
+package model
+
+import "github.com/tidemark-project/tidemark/recommender"
+
+// The names of the metrics. Each has a row in Metrics.
+const (
+	MetricCPU             = "cpu_usage_cores"
+	MetricThrottled       = "cpu_throttled_seconds"     // since the last sample
+	MetricCPUPressure     = "cpu_pressure"              // the share of the time in which it waited for CPU; no rule reads it
+	MetricStarting        = "replica_starting"          // 1 while the replica is younger than recommender.StartTime
+	MetricMemory          = "memory_resident_bytes"     // what cannot be given back
+	MetricMemoryQueryPeak = "memory_query_peak_bytes"   // highest since the last sample
+	MetricMemoryKill      = "memory_kill_bytes"         // what the replica had when it was killed for lack of memory
+	MetricMemoryRefusal   = "memory_refusal_bytes"      // what the replica had when it refused requests for lack of memory
+	MetricMemoryNearLimit = "memory_near_limit_bytes"   // the limit that the replica's rising usage is about to reach
+	MetricMemoryEviction  = "memory_eviction"           // the usage above its request for which its node evicted the replica, or 1
+	MetricPageCache       = "memory_page_cache_bytes"   // what the kernel can take back; a sample holds for up to an hour
+	MetricMemoryPressure  = "memory_pressure_bytes"     // the limit at which the replica has been thrashing for about a minute
+	MetricDiskReads       = "disk_reads_per_cpu_second" // in that minute; it has the time of the MetricMemoryPressure
+	MetricCrash           = "replica_crash"             // 1 when the replica failed, for any reason but an OOM kill
+)
+
+// Metric describes a kind of sample.
+type Metric struct {
+	Name string
+	// Signal says that a sample above 0 has its service evaluated at once. Other samples may wait to share an insert.
+	Signal bool
+	// Trouble is what the recommender takes a sample for, or nil if it is no trouble.
+	Trouble *recommender.TroubleKind
+}
+
+// Metrics are all that Tidemark knows, beside the kinds of signals that `schema apply --signal` adds. Tests compare the views, the
+// manual and the console with them.
+var Metrics = []Metric{
+	{Name: MetricCPU},
+	{Name: MetricThrottled},
+	{Name: MetricCPUPressure},
+	{Name: MetricStarting},
+	{Name: MetricMemory},
+	{Name: MetricMemoryQueryPeak},
+	{Name: MetricPageCache},
+	{Name: MetricDiskReads},
+	{Name: MetricMemoryKill, Signal: true},
+	{Name: MetricMemoryRefusal, Signal: true},
+	{Name: MetricMemoryNearLimit, Signal: true},
+	{Name: MetricMemoryEviction, Signal: true, Trouble: new(recommender.TroubleEviction)},
+	{Name: MetricMemoryPressure, Signal: true, Trouble: new(recommender.TroubleThrashing)},
+	{Name: MetricCrash, Signal: true, Trouble: new(recommender.TroubleCrash)},
+}
+
+// FindMetric returns the description of a metric, or the zero Metric and false if it is unknown.
+func FindMetric(name string) (Metric, bool) {
+	for _, metric := range Metrics {
+		if metric.Name == name {
+			return metric, true
+		}
+	}
+	return Metric{}, false
+}
+
+// MetricNames returns the names of all Metrics.
+func MetricNames() (names []string) {
+	for _, metric := range Metrics {
+		names = append(names, metric.Name)
+	}
+	return names
+}

@@ -13,7 +13,6 @@ GOLANGCI_LINT_VERSION      := v2.15.0
 PROTOC_GEN_GO_VERSION      := v1.36.12
 PROTOC_GEN_GO_GRPC_VERSION := v1.6.2
 GRPC_GATEWAY_VERSION       := v2.29.0
-APIDIFF_VERSION            := v0.0.0-20260820142414-ca536658362e
 BUF_VERSION                := 1.75.0
 PROTOVALIDATE_VERSION      := v1.2.2
 GOOGLE_GAX_VERSION         := 5.0.8
@@ -28,7 +27,6 @@ KUBERNETES_VERSION         := $(shell sed -n 's|^\tk8s.io/kubernetes ||p' intern
 # Each tool lies under its version, so that a new version is a new target.
 TOOLS          := $(CURDIR)/.tools
 GOLANGCI_LINT  := $(TOOLS)/golangci-lint/$(GOLANGCI_LINT_VERSION)/golangci-lint
-APIDIFF        := $(TOOLS)/apidiff/$(APIDIFF_VERSION)/apidiff
 PLUGINS        := $(TOOLS)/protoc-gen/$(PROTOC_GEN_GO_VERSION)-$(PROTOC_GEN_GO_GRPC_VERSION)
 HTTP_PLUGINS   := $(TOOLS)/grpc-gateway/$(GRPC_GATEWAY_VERSION)
 BUF            := $(TOOLS)/buf/$(BUF_VERSION)/node_modules/.bin/buf
@@ -47,9 +45,10 @@ export TIDEMARK_KUBE_APISERVER := $(KUBE_APISERVER)
 # What `make breaking` compares the API with: the last commit of main that everybody has.
 AGAINST ?= $(shell git rev-parse -q --verify origin/main | grep -vx "$$(git rev-parse HEAD)" || git rev-parse -q --verify HEAD~1)
 # The releases that every build stays compatible with, oldest first, and their commits.
-RELEASES     := 0.1.0 0.2.0
+RELEASES     := 0.1.0 0.2.0 0.3.0
 COMMIT_0.1.0 := 41cfa5b
 COMMIT_0.2.0 := 86de13a
+COMMIT_0.3.0 := cb38abe
 RELEASE_DIRS := $(addprefix $(TOOLS)/releases/,$(RELEASES))
 export TIDEMARK_RELEASES := $(subst $() ,:,$(RELEASE_DIRS))
 # The buf module with what KEDA calls, which is no part of the API.
@@ -226,9 +225,6 @@ $(STATE_METRICS):
 
 $(BUF):
 	@npm install --silent --no-audit --no-fund --prefix $(TOOLS)/buf/$(BUF_VERSION) @bufbuild/buf@$(BUF_VERSION) >&2
-
-$(APIDIFF):
-	@GOBIN=$(@D) go install golang.org/x/exp/cmd/apidiff@$(APIDIFF_VERSION)
 
 $(GOLANGCI_LINT):
 	@echo "building golangci-lint (once, a few minutes)" >&2

@@ -85,10 +85,10 @@ func (f *feeder) sendSamples(ctx context.Context, start time.Time) error {
 	return calls.Wait()
 }
 
-// addFacts adds the page caches and the settings that are due in a scrape. A release gets none.
+// addFacts adds the page caches and the settings that are due in a scrape.
 func (f *feeder) addFacts(request *tidemarkv1.WriteSamplesRequest, due time.Time, batch []replica) {
 	for _, r := range batch {
-		if f.fleet.isRelease || !isDatabase(r.service) {
+		if !isDatabase(r.service) {
 			continue
 		}
 		scrape := due.Unix()/int64(scrapeInterval.Seconds()) + int64(r.service/3)

@@ -69,7 +69,7 @@ func writeSizes(ctx context.Context, b *testbed.Testbed, f *fleet) error {
 	}
 	var settings []model.Setting
 	for n := range f.names {
-		if isDatabase(n) && !f.isRelease {
+		if isDatabase(n) {
 			settings = append(settings, model.SettingFromAPI(f.setting(n), time.Now()))
 		}
 	}
@@ -94,11 +94,9 @@ func writeUsage(ctx context.Context, b *testbed.Testbed, f *fleet, from, to time
 		fmt.Sprintf(`INSERT INTO service_throttling_known
 			SELECT service, at, bitShiftLeft(toUInt64(1), 48) - 1 FROM %s ARRAY JOIN timeSlots(toDateTime(%d, 'UTC'), toUInt32(%d), 28800) AS at`,
 			servicesSQL(services), from.Unix(), int(to.Sub(from).Seconds())-1),
-	}
-	if !f.isRelease {
-		statements = append(statements, fmt.Sprintf(
+		fmt.Sprintf(
 			"INSERT INTO service_page_cache SELECT service, at, %d FROM %s ARRAY JOIN timeSlots(toDateTime(%d, 'UTC'), toUInt32(%d), 3600) AS at WHERE %s",
-			cacheBytes, servicesSQL(services), from.Unix(), int(to.Sub(from).Seconds())-1, databaseSQL))
+			cacheBytes, servicesSQL(services), from.Unix(), int(to.Sub(from).Seconds())-1, databaseSQL),
 	}
 	for _, sql := range statements {
 		if err := b.SQL.Exec(ctx, sql+" SETTINGS max_block_size = 4096"); err != nil {

@@ -49,7 +49,7 @@ type fleets struct {
 // setup is one run: a program and a fleet.
 type setup struct {
 	program           string
-	isRelease         bool // it knows no page cache, settings or crashes
+	isRelease         bool // work that it leaves undone is noted, and is no error
 	services, sources int
 	duration          time.Duration
 }

@@ -64,9 +64,7 @@ func measure(ctx context.Context, s setup) (m measurement, err error) {
 	group.Go(func() error { return r.feeder.sendSamples(ctx, nextScrape) })
 	group.Go(func() error { return r.feeder.repeatSizes(ctx) })
 	group.Go(func() error { return r.feeder.report(ctx) })
-	if !s.isRelease {
-		group.Go(func() error { return r.feeder.sendCrashes(ctx) })
-	}
+	group.Go(func() error { return r.feeder.sendCrashes(ctx) })
 	group.Go(func() error { return r.feeder.lag.poll(ctx, bed) })
 	group.Go(func() error { return r.kills.watch(ctx, client) })
 	group.Go(func() error {

@@ -67,7 +67,7 @@ FLAGS_access     = -race
 NEEDS_chart      = build released $(HELM) $(KUBE_APISERVER)
 BEFORE_chart     = $(HELM) lint --quiet --strict deploy/helm/tidemark --set image.repository=tidemark
 FLAGS_chart      = -parallel=3 -cloudnative-pg "$(call module_dir,$(CLOUDNATIVE_PG))"
-NEEDS_compat     = build released $(BUF) $(APIDIFF) $(HELM)
+NEEDS_compat     = build released $(BUF) $(HELM)
 FLAGS_compat     = -parallel=4
 NEEDS_docs       = $(KUBE_APISERVER) $(KUBECTL) $(GRPCURL)
 NEEDS_groups     = build $(KUBE_APISERVER)
@@ -88,7 +88,7 @@ NODE_FLAGS = -v -tools $(NODE_TOOLS) -tidemark $(CURDIR)/build/tidemark -logs $(
 test_node = cd internal/e2e/node && $(call go_test,$1) . $(NODE_FLAGS)
 
 .PHONY: e2e
-e2e: export PATH := $(CURDIR)/build:$(dir $(HELM)):$(dir $(GRPCURL)):$(dir $(BUF)):$(dir $(APIDIFF)):$(PLUGINS):$(PYTHON_CHECKERS):$(PATH)
+e2e: export PATH := $(CURDIR)/build:$(dir $(HELM)):$(dir $(GRPCURL)):$(dir $(BUF)):$(PLUGINS):$(PYTHON_CHECKERS):$(PATH)
 e2e: engine $(NEEDS_$(SUITE)) ## Run the suite in a folder of internal/e2e, such as SUITE=access.
 	@test -d "internal/e2e/$(or $(SUITE),none)" || { echo "name a suite with SUITE=NAME: one of $(E2E)" >&2; exit 2; }
 	@$(BEFORE_$(SUITE))
@@ -136,7 +136,7 @@ audit: ## Fail if a test has run in none of the suites that wrote to RESULTS=DIR
 	@go run ./internal/testenv/audit $(RESULTS) $(LEFT_OUT)
 
 .PHONY: ci-tools
-ci-tools: engine released console-deps $(GOTESTSUM) $(GOLANGCI_LINT) $(ACTIONLINT) $(APIDIFF) $(PLUGINS) $(HTTP_PLUGINS) $(HELM) \
+ci-tools: engine released console-deps $(GOTESTSUM) $(GOLANGCI_LINT) $(ACTIONLINT) $(PLUGINS) $(HTTP_PLUGINS) $(HELM) \
   $(GRPCURL) $(PYTHON_CHECKERS) $(KUBE_APISERVER) $(CNPG_MANAGER) $(NATIVE_SERVER) $(NODE_TOOLS)/disk.img
 
 $(GOTESTSUM):

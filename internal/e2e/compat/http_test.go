@@ -123,7 +123,7 @@ var pathParameter = regexp.MustCompile(`\{[^}]+\}`)
 
 // These commands print JSON that is not a message of the API.
 func TestJSONOfCommandsKeepsItsFields(t *testing.T) {
-	since(t, first, func(t *testing.T, released, current build) {
+	fields := func(t *testing.T, b build) (facts []string) {
 		usage := "service,ts_unix,cpu_cores,mem_bytes\n"
 		for slot := range 10 * 24 * 6 {
 			usage += fmt.Sprintf("prod/db,%d,0.5,500000000\n", 1_790_000_400+600*slot)
@@ -141,14 +141,13 @@ func TestJSONOfCommandsKeepsItsFields(t *testing.T) {
 			{"demo", "--once", "--json", "--fleet=50"},
 		}
 		for _, command := range commands {
-			fields := func(b build) []string {
-				var document any
-				require.NoError(t, json.Unmarshal([]byte(b.tool(t, b.binary, command...)), &document))
-				return shape(command[0], document)
-			}
-			before := fields(released)
-			require.Greater(t, len(before), 3)
-			assert.Empty(t, missing(before, fields(current)))
+			var document any
+			require.NoError(t, json.Unmarshal([]byte(b.tool(t, b.binary, command...)), &document))
+			found := shape(command[0], document)
+			require.Greater(t, len(found), 3)
+			facts = append(facts, found...)
 		}
-	})
+		return facts
+	}
+	compare(t, fields, func(t *testing.T, released, current []string) { assert.Empty(t, missing(released, current)) })
 }

@@ -15,6 +15,8 @@ import (
 	"github.com/prometheus/common/model"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"github.com/tidemark-project/tidemark/internal/testenv/doctest"
 )
 
 // tool runs a program in the sources of a build and returns its standard output.
@@ -29,21 +31,20 @@ func (b build) tool(t *testing.T, name string, args ...string) string {
 }
 
 func TestCommandLineIsCompatible(t *testing.T) {
-	since(t, first, func(t *testing.T, released, current build) {
-		describe := func(b build) []string {
-			overlay, err := json.Marshal(map[string]any{"Replace": map[string]string{
-				"cmd/tidemark/zz_describe.go": filepath.Join(current.sources, "internal/e2e/compat/testdata/describe.go"),
-			}})
-			require.NoError(t, err)
-			file := filepath.Join(t.TempDir(), "overlay.json")
-			require.NoError(t, os.WriteFile(file, overlay, 0o600))
-			return strings.Split(b.tool(t, "go", "run", "-overlay", file, "./cmd/tidemark"), "\n")
-		}
-		facts := describe(released)
-		require.Contains(t, facts, "tidemark up --data reads TIDEMARK_DATA")
+	describe := func(t *testing.T, b build) []string {
+		overlay, err := json.Marshal(map[string]any{"Replace": map[string]string{
+			"cmd/tidemark/zz_describe.go": doctest.Path("internal/e2e/compat/testdata/describe.go"),
+		}})
+		require.NoError(t, err)
+		file := filepath.Join(t.TempDir(), "overlay.json")
+		require.NoError(t, os.WriteFile(file, overlay, 0o600))
+		return strings.Split(b.tool(t, "go", "run", "-overlay", file, "./cmd/tidemark"), "\n")
+	}
+	compare(t, describe, func(t *testing.T, released, current []string) {
+		require.Contains(t, released, "tidemark up --data reads TIDEMARK_DATA")
 		// These defaults apply to new tables only, so the parser does not have them. TestReleasedSchemaIsUnchanged checks them.
 		retention := regexp.MustCompile(`^tidemark schema \w+ --(sample|history)-days defaults`)
-		require.Empty(t, missing(slices.DeleteFunc(facts, retention.MatchString), describe(current)))
+		require.Empty(t, missing(slices.DeleteFunc(released, retention.MatchString), current))
 	})
 }
 
@@ -69,29 +70,28 @@ func TestReleasedPoliciesAreAccepted(t *testing.T) {
 }
 
 func TestMetricsKeepTheirNamesTypesAndLabels(t *testing.T) {
-	since(t, first, func(t *testing.T, released, current build) {
-		scrape := func(b build) (series []string) {
-			s := newSite(t)
-			defer s.up(b).stop()
-			s.addService("prod/db")
-			s.addSignal("prod/db", "memory_kill_bytes")
-			s.await(raised, b, "get", "prod/db", "-o", "json")
-			s.run(b, "report", "prod/db", "--outcome", "applied")
-			s.await(`newest usage .* ago`, b, "status")
-			_, text := s.call(http.MethodGet, "/metrics", "")
-			parser := expfmt.NewTextParser(model.UTF8Validation)
-			families, err := parser.TextToMetricFamilies(strings.NewReader(text))
-			require.NoError(t, err)
-			for name, family := range families {
-				series = append(series, name+" is a "+family.GetType().String())
-				for _, label := range family.GetMetric()[0].GetLabel() {
-					series = append(series, name+" has the label "+label.GetName())
-				}
+	scrape := func(t *testing.T, b build) (series []string) {
+		s := newSite(t)
+		defer s.up(b).stop()
+		s.addService("prod/db")
+		s.addSignal("prod/db", "memory_kill_bytes")
+		s.await(raised, b, "get", "prod/db", "-o", "json")
+		s.run(b, "report", "prod/db", "--outcome", "applied")
+		s.await(`newest usage .* ago`, b, "status")
+		_, text := s.call(http.MethodGet, "/metrics", "")
+		parser := expfmt.NewTextParser(model.UTF8Validation)
+		families, err := parser.TextToMetricFamilies(strings.NewReader(text))
+		require.NoError(t, err)
+		for name, family := range families {
+			series = append(series, name+" is a "+family.GetType().String())
+			for _, label := range family.GetMetric()[0].GetLabel() {
+				series = append(series, name+" has the label "+label.GetName())
 			}
-			return series
 		}
-		before := scrape(released)
-		assert.Contains(t, before, "tidemark_queue_oldest_seconds has the label lane")
-		assert.Empty(t, missing(before, scrape(current)))
+		return series
+	}
+	compare(t, scrape, func(t *testing.T, released, current []string) {
+		assert.Contains(t, released, "tidemark_queue_oldest_seconds has the label lane")
+		assert.Empty(t, missing(released, current))
 	})
 }

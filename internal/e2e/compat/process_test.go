@@ -54,6 +54,15 @@ func since(t *testing.T, version string, test func(t *testing.T, released, curre
 	}
 }
 
+// compare reads something from this build once, and checks it against the same of each release.
+func compare[T any](t *testing.T, read func(*testing.T, build) T, check func(t *testing.T, released, current T)) {
+	releases, current := builds(t, "compat")
+	now := read(t, current)
+	for _, released := range releases {
+		t.Run(released.version, func(t *testing.T) { check(t, read(t, released), now) })
+	}
+}
+
 // site is an installation. Its processes get its addresses from the environment, and nothing else from the developer's.
 type site struct {
 	t                              *testing.T

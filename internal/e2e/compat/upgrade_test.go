@@ -26,7 +26,7 @@ func (s *site) dump() map[string][]string {
 		switch table { // A running product replaces the rows of these tables.
 		case "service_recommendations":
 			columns = "service"
-		case "component_reports":
+		case "component_reports", "component_identities":
 			columns = "name"
 		}
 		// Settings of deduplication, syncing, merges and blocks change, and samples lose the codec Gorilla. The rest of a definition has to stay.
@@ -56,6 +56,14 @@ func (s *site) fill(released build) (target string) {
 		s.run(released, "evaluate", "prod/limited")
 		s.exec("INSERT INTO service_group_advice VALUES ('prod/limited', 2, 'busy')")
 		s.exec("INSERT INTO service_recommendation_groups VALUES ('prod/limited', 1, 'small', 1, 2, 2, 1000, 1073741824, 0, now())")
+	}
+	if released.version != first && released.version != second {
+		s.addSignal("prod/limited", "memory_page_cache_bytes")
+		s.addSignal("prod/limited", "memory_eviction")
+		s.exec("INSERT INTO service_settings VALUES ('prod/limited', true, now(), 'redis', 'maxmemory', 1e8, 2e8, 1073741824, 'fixed', false, now())")
+		s.exec("INSERT INTO service_conflicts VALUES ('prod/limited', 'two sources report it', 'source eu', now())")
+		s.exec("INSERT INTO signal_discards VALUES ('prod/limited', now() - 7200, now() - 3600)")
+		s.exec("INSERT INTO tenant_totals VALUES ('prod', toStartOfHour(now() - 7200), 1000, 1e9, 500, 5e8, 600, 6e8, now())")
 	}
 	return s.recommendation(released, "get", "prod/db").GetTarget().String()
 }

@@ -64,6 +64,7 @@ type DB struct {
 // Open prepares connections. It makes none, so ClickHouse may start later.
 func Open(config Config) (*DB, error) {
 	db := &DB{config: config, idle: make(chan connection, maxConnections), killLock: semaphore.NewWeighted(1), reports: semaphore.NewWeighted(maxReports)}
+	db.usage.serviceOf = func(s model.Sample) string { return s.Service }
 	if err := db.readDSN(); err != nil {
 		return nil, err
 	}

@@ -6,6 +6,8 @@ import (
 
 	"github.com/ClickHouse/ch-go"
 	"github.com/ClickHouse/clickhouse-go/v2/lib/driver"
+
+	"github.com/tidemark-project/tidemark/internal/model"
 )
 
 // ExecOnEveryConnection opens all connections and runs a statement on each.
@@ -64,6 +66,11 @@ func (db *DB) Exec(ctx context.Context, sql string) error { return db.exec(ctx, 
 
 // Migration returns the statements of one migration.
 func (s Schema) Migration(version int) []string { return s.migration(version) }
+
+// GatherUsage is SaveSamples for usage with another insert, so that a test can run without a network in synctest.
+func (db *DB) GatherUsage(ctx context.Context, samples []model.Sample, insert func(context.Context, []model.Sample) error) error {
+	return db.usage.write(ctx, samples, insert)
+}
 
 // RootCAs returns what the next connection trusts.
 func (db *DB) RootCAs() *x509.CertPool { return db.tlsConfig().RootCAs }

@@ -2,8 +2,11 @@ package clickhouse
 
 import (
 	"context"
+	"maps"
 	"sync"
 	"time"
+
+	"google.golang.org/grpc/peer"
 )
 
 const (
@@ -21,25 +24,44 @@ const (
 
 // gatherer lets the calls of many small writers share an insert, which costs ClickHouse nearly the same with few rows. It is for
 // rows that nobody waits for. Every call returns only after its rows are stored. The zero value is ready for use.
+//
+// Two kinds of calls never wait: one whose deadline is near, and one that continues a series, in which a writer makes each call as
+// soon as the last has returned. Beside busy writers, every call of a series would otherwise take the whole gatherLimit.
 type gatherer[Row any] struct {
+	serviceOf func(Row) string // optional; see writer
+
 	mu       sync.Mutex
 	lastCall time.Time
 	paused   time.Time // until when
 	open     *gathering[Row]
+	returned map[writer]time.Time // when a writer's only call ended, if it had waited or continued a series
 }
+
+// writer is a guess at who makes a call, and has one field set. Neither is enough alone: a writer may go through many services, and
+// the writers behind a proxy or the HTTP API share a connection.
+type writer struct{ connection, service string }
 
 // gathering is the rows of one insert.
 type gathering[Row any] struct {
-	rows  []Row
-	calls int
-	full  chan struct{} // closed when it has gatherRows
-	done  chan struct{} // closed when err is set
-	err   error
+	rows    []Row
+	calls   int
+	callsBy map[writer]int
+	full    chan struct{} // closed when it has gatherRows
+	done    chan struct{} // closed when err is set
+	err     error
 }
 
 // write stores rows with insert, alone or together with those of other calls.
 func (g *gatherer[Row]) write(ctx context.Context, rows []Row, insert func(context.Context, []Row) error) error {
-	shared := g.join(ctx, rows, insert)
+	if len(rows) == 0 || len(rows) >= gatherRows || !canWait(ctx) {
+		return insert(ctx, rows)
+	}
+	writers := g.writersOf(ctx, rows[0])
+	if w, ok := g.continueSeries(writers); ok {
+		defer g.noteReturn(map[writer]int{w: 1})
+		return insert(ctx, rows)
+	}
+	shared := g.join(ctx, writers, rows, insert)
 	if shared == nil {
 		return insert(ctx, rows)
 	}
@@ -54,11 +76,53 @@ func (g *gatherer[Row]) write(ctx context.Context, rows []Row, insert func(conte
 	return shared.err
 }
 
-// join adds rows to the open gathering, or opens one. It returns nil if waiting for others is not worth it.
-func (g *gatherer[Row]) join(ctx context.Context, rows []Row, insert func(context.Context, []Row) error) *gathering[Row] {
-	if len(rows) == 0 || len(rows) >= gatherRows {
-		return nil
+// canWait reports whether a call has time for the longest wait, and as much again for the insert.
+func canWait(ctx context.Context) bool {
+	deadline, ok := ctx.Deadline()
+	return ctx.Err() == nil && (!ok || time.Until(deadline) >= 2*gatherLimit)
+}
+
+func (g *gatherer[Row]) writersOf(ctx context.Context, first Row) (writers []writer) {
+	if caller, ok := peer.FromContext(ctx); ok {
+		writers = append(writers, writer{connection: caller.Addr.String()})
 	}
+	if g.serviceOf != nil {
+		writers = append(writers, writer{service: g.serviceOf(first)})
+	}
+	return writers
+}
+
+// continueSeries returns the writer whose only call has just returned, if there is one. Each return counts for one further call.
+func (g *gatherer[Row]) continueSeries(writers []writer) (writer, bool) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for _, w := range writers {
+		isWaiting := g.open != nil && g.open.callsBy[w] > 0
+		if !isWaiting && time.Since(g.returned[w]) < gatherGap {
+			delete(g.returned, w)
+			return w, true
+		}
+	}
+	return writer{}, false
+}
+
+// noteReturn records that calls return now. A writer with several calls at once does not wait for each answer, so it has no series.
+func (g *gatherer[Row]) noteReturn(callsBy map[writer]int) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.returned == nil {
+		g.returned = map[writer]time.Time{}
+	}
+	maps.DeleteFunc(g.returned, func(_ writer, at time.Time) bool { return time.Since(at) >= gatherGap })
+	for w, calls := range callsBy {
+		if calls == 1 {
+			g.returned[w] = time.Now()
+		}
+	}
+}
+
+// join adds rows to the open gathering, or opens one. It returns nil if waiting for others is not worth it.
+func (g *gatherer[Row]) join(ctx context.Context, writers []writer, rows []Row, insert func(context.Context, []Row) error) *gathering[Row] {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	isBusy := time.Since(g.lastCall) < gatherGap && time.Now().After(g.paused)
@@ -67,11 +131,14 @@ func (g *gatherer[Row]) join(ctx context.Context, rows []Row, insert func(contex
 		return nil
 	}
 	if g.open == nil {
-		g.open = &gathering[Row]{full: make(chan struct{}), done: make(chan struct{})}
+		g.open = &gathering[Row]{callsBy: map[writer]int{}, full: make(chan struct{}), done: make(chan struct{})}
 		go g.flush(context.WithoutCancel(ctx), g.open, insert) // the first caller may give up, and the others not
 	}
 	shared := g.open
 	shared.rows, shared.calls = append(shared.rows, rows...), shared.calls+1
+	for _, w := range writers {
+		shared.callsBy[w]++
+	}
 	if len(shared.rows) >= gatherRows {
 		close(shared.full)
 		g.open = nil
@@ -89,6 +156,7 @@ func (g *gatherer[Row]) flush(ctx context.Context, shared *gathering[Row], inser
 		}
 	}
 	shared.err = insert(ctx, shared.rows)
+	g.noteReturn(shared.callsBy)
 	close(shared.done)
 }
 

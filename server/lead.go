@@ -131,7 +131,7 @@ func (s *Server) load(ctx context.Context) (newest time.Time, err error) {
 	if s.ingest != nil {
 		s.ingest.RememberSizes(services)
 	}
-	newest = s.noteServices(ctx, services)
+	newest = s.noteServices(ctx, s.state.Epoch(), services)
 	s.worker.EnforceHolds()
 	s.worker.RestoreBrake()
 	for _, signal := range signals {
@@ -157,6 +157,7 @@ func (s *Server) followServices(ctx context.Context, newest time.Time) {
 		if time.Since(reconciled) > reconcileAfter {
 			since = time.Time{}
 		}
+		epoch := s.state.Epoch()
 		services, err := s.tables.Services(ctx, since)
 		if err != nil {
 			if !clickhouse.IsOutage(err) && ctx.Err() == nil { // the workers report outages
@@ -173,7 +174,7 @@ func (s *Server) followServices(ctx context.Context, newest time.Time) {
 		} else {
 			services = slices.DeleteFunc(services, func(service model.Service) bool { return !service.Time.After(newest) && s.knows(service) })
 		}
-		if latest := s.noteServices(ctx, services); latest.After(newest) {
+		if latest := s.noteServices(ctx, epoch, services); latest.After(newest) {
 			newest = latest
 		}
 		for _, service := range services {
@@ -222,8 +223,9 @@ func matches(latest *tidemarkv1.Recommendation, service model.Service) bool {
 		maps.Equal(latest.GetLabels(), service.Labels) && proto.Equal(latest.GetWorkload(), service.Workload) && collides == (service.Conflict != "")
 }
 
-// noteServices makes services known, and forgets those that are gone. It returns the time of the newest size.
-func (s *Server) noteServices(ctx context.Context, services []model.Service) (newest time.Time) {
+// noteServices makes services known, and forgets those that are gone, unless the state has learned otherwise since epoch.
+// It returns the time of the newest size.
+func (s *Server) noteServices(ctx context.Context, epoch int64, services []model.Service) (newest time.Time) {
 	s.worker.EnforceHoldLabels(services)
 	var present []model.Service
 	var gone []string
@@ -240,10 +242,10 @@ func (s *Server) noteServices(ctx context.Context, services []model.Service) (ne
 	}
 	deleting, cancel := context.WithTimeout(ctx, time.Second) // a write that hangs must not delay the next hold label
 	defer cancel()
-	if err := s.state.Delete(deleting, gone...); err != nil {
-		s.enqueue(queue.Periodic, gone...) // the workers delete them
+	if err := s.state.DeleteAsOf(deleting, epoch, gone...); err != nil {
+		s.enqueue(queue.Periodic, gone...) // the workers read them again, and delete those that are still gone
 	}
-	s.state.Add(present)
+	s.state.AddAsOf(epoch, present)
 	return newest
 }
 

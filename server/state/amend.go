@@ -10,14 +10,22 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
-// ErrOutdated says that a service was amended while it was evaluated. Evaluate it again.
+// ErrOutdated says that a service was amended or recreated while it was evaluated. Evaluate it again.
 var ErrOutdated = errors.New("the evaluation is outdated")
 
-// Epoch returns the value for Answer.Epoch. Call it before reading anything that the answer depends on.
+// Epoch returns the value for Answer.Epoch, AddAsOf and DeleteAsOf. Call it before reading anything that they depend on. Each call
+// returns a higher value, which tells the state which of two reads began later.
 func (s *State) Epoch() int64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.epoch++
 	return s.epoch
+}
+
+// overtakeWritesLocked makes a write that is under way choose its changes again. s.mu must be held.
+func (s *State) overtakeWritesLocked() {
+	s.epoch++
+	s.amended = s.epoch
 }
 
 // Amend edits recommendations and shows them to watchers at once, without waiting for ClickHouse. It is for withdrawing changes,
@@ -38,7 +46,7 @@ func (s *State) Amend(services []string, edit func(*tidemarkv1.Recommendation) b
 func (s *State) outdate(services []string) []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.epoch++
+	s.overtakeWritesLocked()
 	var changing, steady []string
 	for _, service := range services {
 		r := s.records[service]
@@ -79,7 +87,7 @@ func (s *State) amend(services []string, edit func(*tidemarkv1.Recommendation) b
 		s.unsaved[service] = true
 	}
 	if s.revision != head {
-		s.epoch++ // a write that is under way has lower revisions, which watchers would skip
+		s.overtakeWritesLocked() // a write that is under way has lower revisions, which watchers would skip
 		s.notify()
 	}
 }

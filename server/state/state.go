@@ -49,7 +49,8 @@ type State struct {
 	watchers  int
 	evaluated int   // records that are neither pending nor deleted
 	issued    int64 // the newest revision, shown or not
-	epoch     int64 // rises with each amendment
+	epoch     int64 // a logical clock; see Epoch
+	amended   int64 // the epoch of the latest amendment
 	reports   []*pendingReport
 	unsaved   map[string]bool // services whose amendment is not in ClickHouse yet
 }
@@ -60,6 +61,7 @@ type record struct {
 	revision   int64      // of the latest answer or deletion; 0 before the first one
 	relabelled int64      // revision at which its labels changed
 	amended    int64      // answers from an earlier epoch are outdated
+	observed   int64      // epoch of the newest read that found the service, or found it gone
 	scaleDown  *ScaleDown // nil if there is no recent one
 	changing   bool       // the target is not the current size
 	deleted    bool
@@ -111,32 +113,44 @@ func (s *State) Load(saved []storage.Record) (damaged []string) {
 }
 
 // Add makes services known. They have no recommendation until they are evaluated.
-func (s *State) Add(services []storage.Service) {
+func (s *State) Add(services []storage.Service) { s.AddAsOf(s.Epoch(), services) }
+
+// AddAsOf is Add for services that were read after Epoch returned epoch. It ignores those that a later read has found gone.
+func (s *State) AddAsOf(epoch int64, services []storage.Service) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, service := range services {
 		old := s.records[service.Name]
+		if old != nil && epoch < old.observed {
+			continue
+		}
 		if old != nil && !old.deleted {
+			old.observed = epoch
 			continue
 		}
-		size, limits := model.SizeToAPI(service.Size), model.LimitsToAPI(service.Limits)
-		pending := &tidemarkv1.Recommendation{
-			Service: service.Name, Labels: service.Labels, Current: size, Target: size,
-			Workload: service.Workload, CurrentLimits: limits, TargetLimits: limits,
-			State: tidemarkv1.RecommendationState_RECOMMENDATION_STATE_PENDING,
-		}
-		encoded, err := proto.Marshal(pending)
-		if err != nil { // a name that is no text, which ClickHouse is asked to replace
-			continue
-		}
-		added := &record{encoded: encoded, pending: true, amended: s.epoch, summary: summary.New(pending, encoded, summary.Evaluation{})}
-		if old != nil { // some watchers may not have heard of its deletion yet
-			added.revision, added.relabelled, added.scaleDown = old.revision, old.relabelled, old.scaleDown
-		}
-		s.records[service.Name] = added
-		s.addSummary(added)
-		s.setClaim(added, newClaim(service.Name, service.Workload))
+		s.addLocked(epoch, service)
 	}
+}
+
+// addLocked adds a service that is unknown or deleted. s.mu must be held.
+func (s *State) addLocked(epoch int64, service storage.Service) {
+	size, limits := model.SizeToAPI(service.Size), model.LimitsToAPI(service.Limits)
+	pending := &tidemarkv1.Recommendation{
+		Service: service.Name, Labels: service.Labels, Current: size, Target: size,
+		Workload: service.Workload, CurrentLimits: limits, TargetLimits: limits,
+		State: tidemarkv1.RecommendationState_RECOMMENDATION_STATE_PENDING,
+	}
+	encoded, err := proto.Marshal(pending)
+	if err != nil { // a name that is no text, which ClickHouse is asked to replace
+		return
+	}
+	added := &record{encoded: encoded, pending: true, amended: s.amended, observed: epoch, summary: summary.New(pending, encoded, summary.Evaluation{})}
+	if old := s.records[service.Name]; old != nil { // some watchers may not have heard of its deletion yet
+		added.revision, added.relabelled, added.scaleDown = old.revision, old.relabelled, old.scaleDown
+	}
+	s.records[service.Name] = added
+	s.addSummary(added)
+	s.setClaim(added, newClaim(service.Name, service.Workload))
 }
 
 // Put saves the answers that differ from those before, and shows them to watchers. Saving all of them would write a row for every
@@ -168,6 +182,7 @@ func (s *State) Put(ctx context.Context, answers []Answer) error {
 			if r := s.records[answer.GetService()]; r != nil && !r.deleted {
 				r.summary, r.signal = r.summary.Evaluated(answer.Recommendation, answer.Usage), answer.Signal
 				s.summaries[r.index] = r.summary
+				r.observed = max(r.observed, answer.Epoch)
 			}
 		}
 	})
@@ -175,11 +190,22 @@ func (s *State) Put(ctx context.Context, answers []Answer) error {
 
 // Delete forgets services that are gone. It ignores unknown ones.
 func (s *State) Delete(ctx context.Context, services ...string) error {
+	if err := s.DeleteAsOf(ctx, s.Epoch(), services...); !errors.Is(err, ErrOutdated) {
+		return err
+	}
+	return nil // a service came back during the call
+}
+
+// DeleteAsOf is Delete for services that were found gone after Epoch returned epoch. A service that has been added or evaluated
+// since then may have been recreated, so it stays. DeleteAsOf then deletes the others and returns ErrOutdated.
+func (s *State) DeleteAsOf(ctx context.Context, epoch int64, services ...string) error {
 	if len(services) == 0 {
 		return nil // without waiting for other writes
 	}
-	return s.write(ctx, func() ([]storage.Change, error) {
-		var changes []storage.Change
+	var outdated error
+	var changes []storage.Change
+	err := s.write(ctx, func() ([]storage.Change, error) {
+		changes = nil
 		for _, service := range services {
 			old, before, err := s.find(service)
 			if errors.Is(err, ErrNotFound) {
@@ -187,8 +213,11 @@ func (s *State) Delete(ctx context.Context, services ...string) error {
 			} else if err != nil {
 				return nil, err
 			}
+			if err := s.beginDeletion(service, epoch); err != nil {
+				outdated = err
+				continue
+			}
 			if old.pending { // nobody was told of it
-				s.drop(service)
 				continue
 			}
 			before.Revision = 0
@@ -198,7 +227,21 @@ func (s *State) Delete(ctx context.Context, services ...string) error {
 			changes = append(changes, storage.Change{Recommendation: before, Deleted: true})
 		}
 		return changes, nil
-	}, nil)
+	}, func() {
+		// A service may come back while its deletion is saved. Watchers hear of the deletion, as ClickHouse has it, and the service
+		// is pending until its next evaluation.
+		for _, c := range changes {
+			r := c.Recommendation
+			if old := s.records[r.GetService()]; old.deleted && epoch < old.observed {
+				outdated = ErrOutdated
+				s.addLocked(old.observed, storage.Service{
+					Name: r.GetService(), Labels: r.GetLabels(), Workload: r.GetWorkload(),
+					Size: model.SizeFromAPI(r.GetCurrent()), Limits: model.LimitsFromAPI(r.GetCurrentLimits()),
+				})
+			}
+		}
+	})
+	return cmp.Or(err, outdated)
 }
 
 // write saves what choose returns and then shows it. Changes without a revision get a new one. All of that happens under
@@ -247,7 +290,7 @@ func (s *State) encodeAndSave(ctx context.Context, changes []storage.Change) (er
 func (s *State) publish(changes []storage.Change, epoch int64, shown func()) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if epoch != s.epoch {
+	if epoch < s.amended {
 		for _, c := range changes {
 			s.unsaved[c.Recommendation.GetService()] = true // ClickHouse has something else than is shown
 		}
@@ -312,7 +355,7 @@ func (s *State) replace(c storage.Change) *record {
 		encoded: c.Encoded, revision: revision, relabelled: revision, deleted: c.Deleted,
 		summary: summary.New(c.Recommendation, c.Encoded, old.summary.Evaluation), index: old.index,
 		changing: isChanging(c.Recommendation), scaleDown: old.scaleDown.next(c.Recommendation, c.Deleted),
-		signal: old.signal, amended: old.amended, claim: old.claim,
+		signal: old.signal, amended: old.amended, observed: old.observed, claim: old.claim,
 	}
 	s.records[service] = r
 	if !r.deleted {
@@ -339,11 +382,19 @@ func (s *State) isUnsaved(service string) bool {
 	return s.unsaved[service]
 }
 
-// drop forgets a service that was never evaluated.
-func (s *State) drop(service string) {
+// beginDeletion notes that a known service was found gone, and forgets it at once if it was never evaluated. It returns ErrOutdated if
+// the service was found after epoch.
+func (s *State) beginDeletion(service string, epoch int64) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	r := s.records[service]
+	if epoch < r.observed {
+		return ErrOutdated
+	}
+	r.observed = epoch
+	if !r.pending {
+		return nil
+	}
 	s.removeSummary(r)
 	delete(s.unsaved, service)
 	if r.revision > 0 {
@@ -351,6 +402,7 @@ func (s *State) drop(service string) {
 	} else {
 		delete(s.records, service)
 	}
+	return nil
 }
 
 // compact drops changes that newer ones have replaced, and old deletions. s.mu must be held.

@@ -58,7 +58,7 @@ func (w *Worker) removeGone(ctx context.Context, gone []string, histories map[st
 			return err
 		}
 	}
-	return isolate(ctx, gone, failures, func(services []string) error { return w.State.Delete(ctx, services...) })
+	return isolate(ctx, gone, failures, func(services []string) error { return w.State.DeleteAsOf(ctx, epoch, services...) })
 }
 
 // published returns the latest recommendation of a service, or nil if it has none yet.

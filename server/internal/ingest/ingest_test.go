@@ -153,26 +153,15 @@ func TestRepeatedSizeCorrectsWhatOthersHaveWritten(t *testing.T) {
 	_, err := s.Client.DeleteService(t.Context(), &tidemarkv1.DeleteServiceRequest{Service: "prod/db"})
 	require.NoError(t, err)
 	s.write(database("eu", 128, 512))
-	// A poll of the table that has read the deletion removes the service again, until the next poll finds the new row.
-	awaitMemory := func(mebibytes int64) {
-		require.EventuallyWithT(t, func(c *assert.CollectT) {
-			response, err := s.Client.Evaluate(t.Context(), &tidemarkv1.EvaluateRequest{Service: "prod/db"})
-			require.NoError(c, err)
-			require.Equal(c, mebibytes*mib, response.GetRecommendation().GetCurrent().GetMemoryBytes())
-		}, patience, tick)
-	}
-	awaitMemory(128)
+	require.EqualValues(t, 128, memory())
 
 	require.NoError(t, s.ClickHouse.Open(t).Exec(t.Context(),
 		"INSERT INTO service_allocations (service, cpu_millis, memory_bytes, replicas) SELECT 'prod/db', 100, 1073741824, 1"))
-	awaitMemory(1024)
-	require.EventuallyWithT(t, func(c *assert.CollectT) {
-		_, err := s.Client.WriteSizes(t.Context(), &tidemarkv1.WriteSizesRequest{Allocations: []*tidemarkv1.Allocation{database("eu", 128, 512)}})
-		require.NoError(c, err)
-		response, err := s.Client.Evaluate(t.Context(), &tidemarkv1.EvaluateRequest{Service: "prod/db"})
-		require.NoError(c, err)
-		require.EqualValues(c, 128*mib, response.GetRecommendation().GetCurrent().GetMemoryBytes())
-	}, patience, tick)
+	require.EqualValues(t, 1024, memory())
+	for deadline := time.Now().Add(patience); memory() != 128; time.Sleep(tick) {
+		require.Less(t, time.Now(), deadline)
+		s.write(database("eu", 128, 512))
+	}
 }
 
 func TestBadItemsAreRejectedAndTheOthersStored(t *testing.T) {

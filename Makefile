@@ -53,12 +53,12 @@ RELEASE_DIRS := $(addprefix $(TOOLS)/releases/,$(RELEASES))
 export TIDEMARK_RELEASES := $(subst $() ,:,$(RELEASE_DIRS))
 # The buf module with what KEDA calls, which is no part of the API.
 SCALER_PROTO := internal/relay/keda
-# Which packages `make test`, `make test-race`, `make fuzz` and `make lint` look at.
+# Which packages `make test`, `make test-plain`, `make test-race`, `make fuzz` and `make lint` look at.
 PKG ?= ./...
 # What `make demo`, the test suites and some benchmarks are given.
 ARGS ?=
 # Recorded usage of real services, for `make bench-quality`.
-TRACES ?= ../shared/traces
+TRACES ?=
 # How long each fuzz target runs in `make fuzz`.
 FUZZTIME ?= 10s
 
@@ -95,6 +95,7 @@ docs: engine ## Generate the reference pages: flags, policy fields, metrics and 
 
 .PHONY: bench-quality
 bench-quality: ## Compare our profiles with VPA's defaults on the recorded usage in TRACES.
+	@test -n "$(TRACES)" || { echo "name the recordings with TRACES=DIR: docs/reference/evidence.md says where to get them" >&2; exit 2; }
 	@cd bench && go run ./quality --traces "$(abspath $(TRACES))" --out "$(CURDIR)/build/bench/quality.json"
 
 .PHONY: bench-sweep
@@ -134,6 +135,21 @@ lint: $(GOLANGCI_LINT) $(BUF) ## Check the code and the API for style, common mi
 	@$(BUF) format --diff --exit-code proto
 	@$(BUF) lint $(SCALER_PROTO)
 	@$(BUF) format --diff --exit-code $(SCALER_PROTO)
+
+# The Go modules beside the main one. Their code from before LINTED_SINCE was not all written for the linter.
+MODULES       = $(patsubst %/go.mod,%,$(shell git ls-files --cached --others --exclude-standard '*/go.mod'))
+LINTED_SINCE := $(COMMIT_0.3.0)
+
+# `go list -export` compiles without linking. The linter takes minutes to analyze a module's dependencies, so it does not start on a
+# module without new code, where it would report nothing.
+.PHONY: lint-modules
+lint-modules: $(GOLANGCI_LINT) ## Compile every other Go module with its tests, and lint its new code.
+	@for module in $(MODULES); do \
+	  echo "$$module"; cd "$(CURDIR)/$$module"; \
+	  go list -export -test ./... >/dev/null; \
+	  new=$$(git diff --name-only $(LINTED_SINCE) -- '*.go' && git ls-files --others --exclude-standard '*.go'); \
+	  if [[ -n $$new ]]; then $(GOLANGCI_LINT) run --new-from-rev $(LINTED_SINCE); fi; \
+	done
 
 .PHONY: generate
 generate: $(BUF) $(PLUGINS) $(HTTP_PLUGINS) ## Generate the Go code and the OpenAPI description of the API.

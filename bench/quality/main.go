@@ -27,10 +27,13 @@ import (
 )
 
 func main() {
-	traces := flag.String("traces", "../../shared/traces", "folder of recorded usage")
+	traces := flag.String("traces", "", "folder of recorded usage (required)")
 	out := flag.String("out", "", "file for the results, as JSON")
 	flag.Parse()
 	log.SetFlags(0)
+	if *traces == "" {
+		log.Fatal("name the recordings with --traces DIR: docs/reference/evidence.md says where to get them")
+	}
 	debug.SetGCPercent(400) // almost nothing outlives a decision, and there are millions
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()

@@ -21,6 +21,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/stacktest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
@@ -29,6 +30,7 @@ import (
 
 // An outside recommender's advice passes through the real server and engine to three agents, of which the last applies it.
 func TestOutsideAdviceReachesAgents(t *testing.T) {
+	testenv.Concurrent(t)
 	dir := t.TempDir()
 	t.Setenv("XDG_CONFIG_HOME", dir)
 	file := func(name, content string) string {
@@ -97,6 +99,7 @@ func TestOutsideAdviceReachesAgents(t *testing.T) {
 }
 
 func TestConstraintIsNamedUntilTheRecommendationChanges(t *testing.T) {
+	testenv.Concurrent(t)
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
 	stack := stacktest.Start(t, server.Config{})
 	t.Setenv("TIDEMARK_SERVER", stack.Addr)

@@ -12,10 +12,13 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/tidemark-project/tidemark/internal/testenv"
 )
 
 // The agent runs a program for a service that was killed, unless it is paused, and the server hears what became of it.
 func TestAgentRunsAProgram(t *testing.T) {
+	testenv.Concurrent(t)
 	server := startServer(t)
 	server.Kill("prod/users")
 	server.Evaluate(t, "prod/users")

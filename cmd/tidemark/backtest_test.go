@@ -20,7 +20,6 @@ import (
 )
 
 func TestBacktestOfAFile(t *testing.T) {
-	testenv.SingleThreaded(t)
 	var usage strings.Builder
 	usage.WriteString("service,ts_unix,cpu_cores,mem_bytes\n")
 	for i := range 3 * 288 {
@@ -54,7 +53,6 @@ func TestBacktestOfAFile(t *testing.T) {
 }
 
 func TestBacktestOfClickHouse(t *testing.T) {
-	testenv.SingleThreaded(t)
 	address := clickhousetest.Migrated(t)
 	db := address.Connect(t)
 	require.NoError(t, db.SaveSizes(t.Context(), []model.Service{
@@ -80,6 +78,7 @@ func TestBacktestOfClickHouse(t *testing.T) {
 }
 
 func TestBacktestScalesSidecarsDownOnlyIfAPolicyNamesThem(t *testing.T) {
+	testenv.Concurrent(t)
 	rows := []byte("service,ts_unix,cpu_cores,mem_bytes\n")
 	for i := range 5 * 144 {
 		rows = fmt.Appendf(rows, "prod/orders:proxy,%d,0.5,\n", 1_772_452_800+600*i)
@@ -119,7 +118,6 @@ func writeUsage(t *testing.T, row string) string {
 }
 
 func TestBacktestWarnsOfDoubtfulInput(t *testing.T) {
-	testenv.SingleThreaded(t)
 	const usage, header = "db,%d,1,1Gi", "service,prov_cpu_cores,prov_mem_bytes,Tier\n"
 	const services = header + "db,2,2Gi,gold"
 	policy := writePolicy(t, "policies: [{name: gold, labels: {tier: gold}}]")

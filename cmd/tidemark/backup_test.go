@@ -66,6 +66,7 @@ func rowsOf(t *testing.T, script string) string {
 }
 
 func TestBackupUnderWritesRestoresEverything(t *testing.T) {
+	testenv.Concurrent(t)
 	shell := shellWithTidemark(t)
 	data := filepath.Join(shell.Dir, "tidemark-data")
 	up := upOn(t, data)
@@ -134,6 +135,7 @@ func TestBackupUnderWritesRestoresEverything(t *testing.T) {
 }
 
 func TestFirstBackupRestoresBesideARunningServer(t *testing.T) {
+	testenv.Concurrent(t)
 	data := t.TempDir()
 	up := upOn(t, data)
 	rowsOf(t, "CREATE TABLE old ENGINE = Log AS SELECT 'kept' AS s")

@@ -10,8 +10,6 @@ import (
 	"github.com/alecthomas/kong"
 	"github.com/prometheus/common/model"
 	"github.com/stretchr/testify/require"
-
-	"github.com/tidemark-project/tidemark/internal/testenv"
 )
 
 // parseWithConfig parses a command line with a config file, and returns the command's flags by name.
@@ -37,7 +35,6 @@ func parseWithConfig(t *testing.T, content, args string) (values map[string]any,
 }
 
 func TestConfigFileSetsFlags(t *testing.T) {
-	testenv.SingleThreaded(t)
 	t.Setenv("TIDEMARK_VERSION", "1.2.3") // as deployment scripts do
 	for _, test := range []struct {
 		content, args, flag string
@@ -73,7 +70,6 @@ func TestConfigFileSetsFlags(t *testing.T) {
 }
 
 func TestMistakesInConfigFileAreNamed(t *testing.T) {
-	testenv.SingleThreaded(t)
 	for content, want := range map[string]string{
 		"sample_days: 30":           "c.yaml:1:1: no command has a flag --sample_days: did you mean sample-days?",
 		"TIDEMARK_TOKENS: t":        "did you mean tokens?",
@@ -92,7 +88,6 @@ func TestMistakesInConfigFileAreNamed(t *testing.T) {
 }
 
 func TestServingCommandUsesASecuritySettingOrWarns(t *testing.T) {
-	testenv.SingleThreaded(t)
 	for _, command := range []string{"server", "up", "clickhouse", "demo"} {
 		for _, name := range []string{"tokens", "token-file", "tls-cert", "tls-client-ca", "tls-ca", "clickhouse-password-file"} {
 			values, warnings, err := parseWithConfig(t, name+": /secret", command)

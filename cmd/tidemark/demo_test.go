@@ -31,6 +31,7 @@ func demoProcess(t *testing.T, args ...string) *exec.Cmd {
 
 // TestDemo runs the whole product: engine, server, sources and agent.
 func TestDemo(t *testing.T) {
+	testenv.Concurrent(t)
 	process := demoProcess(t, "--once", "--json", "--fleet", "30", "--poll-interval", "1s")
 	var stdout, stderr bytes.Buffer
 	process.Stdout, process.Stderr = &stdout, &stderr

@@ -20,6 +20,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/stacktest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
@@ -35,6 +36,7 @@ spec:
 
 // From an imported manifest and a recommender that wants client certificates, to the webhook, a program and the tables.
 func TestTiDBAdviceCountsAGroup(t *testing.T) {
+	testenv.Concurrent(t)
 	dir := t.TempDir()
 	t.Setenv("XDG_CONFIG_HOME", dir)
 	file := func(name, content string) string {

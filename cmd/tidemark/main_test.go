@@ -47,6 +47,7 @@ func startServer(t *testing.T) *servertest.Server {
 }
 
 func TestCommands(t *testing.T) {
+	testenv.Concurrent(t)
 	server := startServer(t)
 	server.Kill("prod/users")
 	server.SetSize("new/empty", size.Size{CPUMillis: 1000, MemoryBytes: 1 << 30, Replicas: 1}, nil)
@@ -121,7 +122,6 @@ func TestEncodedOutput(t *testing.T) {
 
 // TestSettings finds a flag on the command line, in the environment and in the config file, in this order.
 func TestSettings(t *testing.T) {
-	testenv.SingleThreaded(t)
 	server := startServer(t)
 	file := filepath.Join(os.Getenv("XDG_CONFIG_HOME"), "tidemark", "config.yaml")
 	require.NoError(t, os.MkdirAll(filepath.Dir(file), 0o700))
@@ -166,6 +166,7 @@ func (o *output) String() string {
 }
 
 func TestWatchUntilInterrupted(t *testing.T) {
+	testenv.Concurrent(t)
 	server := startServer(t)
 	ctx, interrupt := context.WithCancel(t.Context())
 	var stdout, stderr output

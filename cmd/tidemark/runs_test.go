@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -74,6 +75,7 @@ func TestSavingsAreShown(t *testing.T) {
 }
 
 func TestSchedulesAreFollowed(t *testing.T) {
+	testenv.Concurrent(t)
 	startServer(t)
 	file := filepath.Join(t.TempDir(), "schedules.yaml")
 	require.NoError(t, os.WriteFile(file, []byte("schedules: [{name: fast, every: 1s}]"), 0o600))

@@ -52,6 +52,7 @@ func scanningWith(t *testing.T, started func(*os.Process), args ...string) (stat
 }
 
 func TestScanGivesTheSizesOfAServer(t *testing.T) {
+	testenv.Concurrent(t)
 	const gib = 1 << 30
 	started := time.Now().AddDate(0, 0, -30)
 	workload := func(namespace, name string, usedGiB float64) prometheustest.Workload {
@@ -97,6 +98,7 @@ func TestScanGivesTheSizesOfAServer(t *testing.T) {
 }
 
 func TestScanCleansUpWhenItsTerminalCloses(t *testing.T) {
+	testenv.Concurrent(t)
 	if signal.Ignored(syscall.SIGHUP) {
 		t.Skip("the tests run under nohup")
 	}

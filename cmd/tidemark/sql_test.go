@@ -8,7 +8,6 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/clickhousetest"
 	"github.com/tidemark-project/tidemark/internal/testenv/doctest"
 	"github.com/tidemark-project/tidemark/internal/testenv/stacktest"
@@ -30,7 +29,6 @@ func stdoutOf(t *testing.T, args ...string) string {
 }
 
 func TestSQLPrintsEveryTypeSafely(t *testing.T) {
-	testenv.SingleThreaded(t)
 	useClickHouse(t, clickhousetest.Start(t))
 	for _, test := range []struct{ value, table, csv, json string }{
 		{`map('a/b', [1, NULL])`, `{'a/b':[1,NULL]}`, `"{'a/b':[1,NULL]}"`, `{"a/b":[1,null]}`},
@@ -50,7 +48,6 @@ func TestSQLPrintsEveryTypeSafely(t *testing.T) {
 }
 
 func TestSQLStatementsAndErrors(t *testing.T) {
-	testenv.SingleThreaded(t)
 	useClickHouse(t, clickhousetest.Start(t))
 	t.Setenv("TIDEMARK_OUTPUT", "wide")    // meant for other commands
 	t.Setenv("TIDEMARK_DATA", t.TempDir()) // the address wins, as in up
@@ -81,7 +78,6 @@ func TestSQLStatementsAndErrors(t *testing.T) {
 }
 
 func TestSQLExamplesOfTheManualWork(t *testing.T) {
-	testenv.SingleThreaded(t)
 	stack := stacktest.Start(t, server.Config{})
 	useClickHouse(t, stack.ClickHouse)
 	var queries []string

@@ -25,7 +25,6 @@ import (
 )
 
 func TestUpUsesOrRefusesEveryFlagOfServer(t *testing.T) {
-	testenv.SingleThreaded(t)
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
 	parse := func(args ...string) (*cli, *kong.Context) {
 		var flags cli
@@ -54,7 +53,6 @@ func TestUpUsesOrRefusesEveryFlagOfServer(t *testing.T) {
 }
 
 func TestBadSettingsAreRefusedBeforeAnythingIsOpened(t *testing.T) {
-	testenv.SingleThreaded(t)
 	t.Chdir(t.TempDir())
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
 	t.Setenv("TIDEMARK_DATA", "data")
@@ -107,6 +105,7 @@ func (e *everything) greeting(t *testing.T) (clickhouse string, flags []string) 
 }
 
 func TestUpWithTokensTLSAndPassword(t *testing.T) {
+	testenv.Concurrent(t)
 	testenv.Slow(t)
 	clickhousetest.Require(t)
 	t.Chdir(t.TempDir())

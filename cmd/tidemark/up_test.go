@@ -82,6 +82,7 @@ func (c grownCluster) WriteHistory(out io.Writer, from, to time.Time) error {
 
 // TestUp goes from a Prometheus to recommendations, and on through a kill, an outage and a restart.
 func TestUp(t *testing.T) {
+	testenv.Concurrent(t)
 	const count, old, gib = 300, 14, 1 << 30 // workloads repeat after 14, and their history takes most of the time
 	workloads := make([]prometheustest.Workload, count)
 	for i := range workloads {

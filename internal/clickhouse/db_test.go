@@ -115,6 +115,7 @@ func TestOnlyTransientErrorsAreOutages(t *testing.T) {
 }
 
 func TestOutagesPass(t *testing.T) {
+	testenv.Concurrent(t)
 	tables := newTables(t)
 	router := &router{to: tables.address.Addr}
 	router.start(t, porttest.Reserve(t))
@@ -178,6 +179,7 @@ func TestConnectionsAreEncrypted(t *testing.T) {
 }
 
 func TestAQueryEndsWithItsContext(t *testing.T) {
+	testenv.Concurrent(t)
 	silent, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	defer silent.Close()
@@ -192,6 +194,7 @@ func TestAQueryEndsWithItsContext(t *testing.T) {
 }
 
 func TestQueriesMayEndAtAnyMoment(t *testing.T) {
+	testenv.Concurrent(t)
 	db := newTables(t)
 	for i := range 300 {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Duration(i)*10*time.Microsecond)
@@ -207,7 +210,6 @@ func TestQueriesMayEndAtAnyMoment(t *testing.T) {
 }
 
 func TestConfigIsChecked(t *testing.T) {
-	testenv.SingleThreaded(t)
 	notPEM := filepath.Join(t.TempDir(), "ca.pem")
 	require.NoError(t, os.WriteFile(notPEM, []byte("x"), 0o600))
 	huge := filepath.Join(t.TempDir(), "huge")

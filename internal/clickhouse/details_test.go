@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
@@ -61,6 +62,7 @@ func TestLimitsFollowTheirSizes(t *testing.T) {
 }
 
 func TestNoReaderSeesARequestWithOtherLimits(t *testing.T) {
+	testenv.Concurrent(t)
 	db := newTables(t)
 	save := func(n int64) error {
 		return db.SaveSizes(t.Context(), []model.Service{{Name: "a/b", Size: gib(100, n, 1), Limits: memoryLimit(n + 1)}})

@@ -16,10 +16,12 @@ import (
 	"google.golang.org/grpc/peer"
 
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/synctest"
 )
 
 func TestSmallWritersShareInsertsAndReturnAfterTheirs(t *testing.T) {
+	testenv.Concurrent(t)
 	db := newTables(t)
 	require.NoError(t, db.sql.Exec(t.Context(), "SYSTEM STOP MERGES prometheus_metrics"))
 	count := func(sql string, args ...any) (n uint64) {
@@ -50,6 +52,7 @@ func TestSmallWritersShareInsertsAndReturnAfterTheirs(t *testing.T) {
 
 // The other writers make ten calls a second over one connection, so a shared insert is always open.
 func TestWriterBesideBusyOnesNeitherFailsNorKeepsWaiting(t *testing.T) {
+	testenv.Concurrent(t)
 	const calls, otherCalls, sharedPort, ownPort = 10, 600, 1, 2
 	for name, test := range map[string]struct {
 		timeout, pause time.Duration

@@ -38,7 +38,6 @@ func TestInterruptedMigrationCompletesAndKeepsSettings(t *testing.T) {
 }
 
 func TestMissingAndRevertedPartsAreRestored(t *testing.T) {
-	testenv.SingleThreaded(t)
 	db := newTables(t)
 	schema := clickhouse.Schema{Database: db.address.Database}
 	for _, damage := range [][]string{
@@ -67,7 +66,6 @@ func TestApplyFailsOnAMissingColumn(t *testing.T) {
 }
 
 func TestMigrationFindsZeroThrottlingInEarlierSamples(t *testing.T) {
-	testenv.SingleThreaded(t)
 	address := clickhousetest.Start(t)
 	db := &tables{DB: address.Connect(t), sql: address.Open(t)}
 	schema := clickhouse.Schema{Database: address.Database}
@@ -85,7 +83,6 @@ func TestMigrationFindsZeroThrottlingInEarlierSamples(t *testing.T) {
 }
 
 func TestMergesAreWidenedAfterAnUpgradeOfClickHouse(t *testing.T) {
-	testenv.SingleThreaded(t)
 	address := clickhousetest.Start(t)
 	db := &tables{DB: address.Connect(t), sql: address.Open(t)}
 	schema := clickhouse.Schema{Database: address.Database}

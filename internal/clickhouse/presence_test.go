@@ -8,10 +8,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
 func TestRareRowsAreReadAloneInABatchAndBesideAMissingTable(t *testing.T) {
+	testenv.Concurrent(t)
 	db, ctx, now := newTables(t), t.Context(), time.Now()
 	names := []string{"a/quiet", "a/killed", "a/crashed", "a/set", "a/advised", "a/group", "a/discarded"}
 	for _, name := range names {

@@ -60,6 +60,7 @@ func asReplica(e *clickhousetest.Engine, name string) backend {
 }
 
 func TestReplicas(t *testing.T) {
+	testenv.Concurrent(t)
 	engines := replicas(t)
 	const synced = "SYSTEM SYNC REPLICA tidemark.service_recommendations LIGHTWEIGHT"
 
@@ -177,7 +178,6 @@ func TestSamplesThatBecomeVisibleLateBecomeUsage(t *testing.T) {
 }
 
 func TestAFinishedDayBecomesOnePart(t *testing.T) {
-	testenv.SingleThreaded(t)
 	db := newTables(t)
 	const table = "service_recommendation_history"
 	require.NoError(t, db.sql.Exec(t.Context(), "ALTER TABLE "+table+" MODIFY SETTING min_age_to_force_merge_seconds = 1"))

@@ -9,7 +9,6 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/model"
-	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/clickhousetest"
 )
 
@@ -17,7 +16,6 @@ import (
 const noSamples = "there are no samples yet: write them into prometheus_metrics"
 
 func TestSchemaCanBeAppliedAgainWithOtherFlags(t *testing.T) {
-	testenv.SingleThreaded(t)
 	db := newTables(t)
 	schema := clickhouse.Schema{Database: db.address.Database}
 	check := func() []string {
@@ -64,7 +62,6 @@ func TestSchemaCanBeAppliedAgainWithOtherFlags(t *testing.T) {
 }
 
 func TestCheckNamesWhatIsWrong(t *testing.T) {
-	testenv.SingleThreaded(t)
 	for sql, want := range map[string]string{
 		"DROP TABLE service_advice": "run `tidemark schema apply`",
 		"ALTER TABLE service_usage DROP COLUMN bad_samples": "service_usage.bad_samples is missing and has to be UInt16: " +

@@ -83,7 +83,6 @@ func asUsage(service string, slots []recommender.Slot) *tidemarkv1.WriteUsageReq
 }
 
 func TestStorageDoesNotChangeTheDecision(t *testing.T) {
-	testenv.SingleThreaded(t)
 	stack, db := startServer(t)
 	now := time.Now()
 	created := recommender.Change{Time: now.AddDate(0, 0, -20), Size: gib(1000, 1, 1)}
@@ -121,6 +120,7 @@ func TestStorageDoesNotChangeTheDecision(t *testing.T) {
 
 // A new field of History fails this test until it is set here, and then until it is stored.
 func TestEveryFieldOfAHistoryIsStored(t *testing.T) {
+	testenv.Concurrent(t)
 	db := newTables(t)
 	now := time.Now().Add(-time.Hour).Truncate(recommender.SlotLength)
 	change := recommender.Change{
@@ -230,6 +230,7 @@ func TestStatusNamesSkippedServices(t *testing.T) {
 }
 
 func TestQueryErrorHarmsOnlyItsService(t *testing.T) {
+	testenv.Concurrent(t)
 	for name, statements := range map[string][]string{
 		"read": {
 			"ALTER TABLE service_advice DROP COLUMN message",

@@ -6,6 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/clickhousetest"
 )
 
@@ -20,6 +21,7 @@ func (v *values) Row(row []*string) error {
 }
 
 func TestSessionKeepsItsSettingsWhenTheDriverDropsTheConnection(t *testing.T) {
+	testenv.Concurrent(t)
 	session, err := clickhousetest.Start(t).Connect(t).NewSession()
 	require.NoError(t, err)
 	defer session.Close()

@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
@@ -65,6 +66,7 @@ func TestUsageIsTheSameBeforeAndAfterAMerge(t *testing.T) {
 }
 
 func TestRecycledHistoryLeavesNothingInAnother(t *testing.T) {
+	testenv.Concurrent(t)
 	db, now := newTables(t), time.Now()
 	database, plain := window(now)[50:], window(now)
 	database = slices.Delete(database, 200, 300)

@@ -24,30 +24,56 @@ RESULTS ?=
 go_test = TIDEMARK_SUITE=$1 $(if $(RESULTS),$(GOTESTSUM) --format pkgname --hide-summary skipped --jsonfile "$$(mktemp $(abspath $(RESULTS))/$1.XXXXXX.json)" --,go test) -vet=off
 race_test = CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 $(call go_test,$1) -race -shuffle=on -timeout 30m
 
-# $(call packages,WITH,WITHOUT) lists the packages outside internal/e2e that have tests, and that import something that matches the
-# first pattern and nothing that matches the second. So a new package joins its suites by what it imports.
-packages = $$(go list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}} {{.Imports}} {{.TestImports}} {{.XTestImports}}{{end}}' $(PKG) | \
-  awk '$$1 !~ "/internal/e2e/" && /$1/ && !/$(or $2,^$$)/ {print $$1}')
-NEEDS_KUBE       := testenv.(kubetest|relaytest)
-NEEDS_PROMETHEUS := testenv.prometheustest
-IS_CONCURRENT    := [[ ](sync|context|net)[] \/]|internal.testenv
+# $(call packages,PATTERN) lists the folders in PKG, outside internal/e2e, that have tests and an import that matches the pattern.
+packages = $(shell go list -e -f '{{if or .Error .TestGoFiles .XTestGoFiles}}{{.ImportPath}} {{.Imports}} {{.TestImports}} {{.XTestImports}}{{end}}' $(PKG) | \
+  awk '$$1 !~ "/internal/e2e/" && /$1/ {sub("github.com/tidemark-project/tidemark", ".", $$1); print $$1}')
+# $(call containing,PATTERN,FOLDERS) keeps the folders with a Go file that matches the pattern.
+containing = $(sort $(patsubst %/,%,$(dir $(shell grep -lE '$1' /dev/null $(addsuffix /*.go,$2)))))
+
+# Each test belongs to one of test-kube, test-race and test-plain, and a new package finds its suite by what it contains. The race
+# detector gets the packages that start goroutines or servers: whole, unless they mark their tests with testenv.Concurrent.
+IS_CONCURRENT   := ^[[:space:]]+go [a-z]|\.(Go|AfterFunc)\b|(synctest|stacktest)\.|servertest\.(Start|Listen)|httptest\.New[A-Za-z]*Server
+IS_MARKED       := ^[[:space:]]+testenv\.Concurrent
+KUBE_PACKAGES    = $(call packages,testenv.(kubetest|relaytest))
+OTHER_PACKAGES   = $(filter-out $(KUBE_PACKAGES),$(call packages,.))
+MARKED_PACKAGES  = $(call containing,$(IS_MARKED),$(OTHER_PACKAGES))
+RACE_PACKAGES    = $(filter-out $(MARKED_PACKAGES),$(call containing,$(IS_CONCURRENT),$(OTHER_PACKAGES)))
+PLAIN_PACKAGES   = $(filter-out $(RACE_PACKAGES),$(OTHER_PACKAGES))
+MARKED_TESTS     = $(shell awk -F '[^[:alnum:]_]' '/^func / {name = $$2} /$(IS_MARKED)/ {print name}' /dev/null $(addsuffix /*_test.go,$(MARKED_PACKAGES)))
+
+# $(call run_on,FOLDERS,COMMAND) runs tests, unless PKG leaves the suite no folder.
+run_on = $(if $1,$2 $1 $(ARGS),true)
 
 # Some tests wait for timers, so more packages run at once than there may be cores.
 .PHONY: test
 test: engine ## Run the quick tests, with the embedded ClickHouse. Go's cache skips the packages that have not changed.
 	@$(call go_test,quick) -timeout 30m -p 4 $(call packages,.) $(ARGS)
 
+.PHONY: test-plain
+test-plain: engine ## Run the quick and slow tests that need no race detector. Some need Prometheus on the PATH.
+	@$(call run_on,$(PLAIN_PACKAGES),$(call go_test,plain) -shuffle=on -timeout 30m)
+
 .PHONY: test-race
-test-race: engine ## Run the tests of concurrent code with the race detector, the slow ones too. It needs a C compiler.
-	@$(call race_test,race) $(call packages,$(IS_CONCURRENT),$(NEEDS_KUBE)|$(NEEDS_PROMETHEUS)) $(ARGS)
+test-race: engine ## Run the quick and slow tests of concurrent code with the race detector. It needs a C compiler and Prometheus.
+	@status=0; \
+	  $(call run_on,$(RACE_PACKAGES),$(call race_test,race)) || status=1; \
+	  $(call run_on,$(MARKED_PACKAGES),$(call race_test,race) -run '^($(subst $() ,|,$(MARKED_TESTS)))$$') || status=1; \
+	  exit $$status
 
 .PHONY: test-kube
 test-kube: engine $(KUBE_APISERVER) ## Run the tests that need a Kubernetes API server, with the race detector.
-	@$(call race_test,kube) -parallel=8 $(call packages,$(NEEDS_KUBE)) $(ARGS)
+	@$(call race_test,kube) -parallel=8 $(KUBE_PACKAGES) $(ARGS)
 
 .PHONY: test-prometheus
-test-prometheus: engine ## Run the tests that need Prometheus (on the PATH), with the race detector.
-	@$(call race_test,prometheus) $(call packages,$(NEEDS_PROMETHEUS),$(NEEDS_KUBE)) $(ARGS)
+test-prometheus: ## Run test-plain and test-race on the packages that need Prometheus.
+	@$(MAKE) --no-print-directory test-plain test-race PKG="$(call packages,testenv.prometheustest)"
+
+TARGET ?= test
+
+.PHONY: deflake
+deflake: ## Repeat tests until they fail: make deflake TARGET=test-race PKG=./server ARGS="-run NAME".
+	@run=1; while GOFLAGS="$$GOFLAGS -count=1" $(MAKE) --no-print-directory $(TARGET); do run=$$((run + 1)); done; \
+	  echo "run $$run failed" >&2; exit 1
 
 .PHONY: test-native
 test-native: build engine released $(NATIVE_SERVER) ## Run the storage contract, two shards and the migrations against ClickHouse's own TCP server.
@@ -123,9 +149,8 @@ test-source-scale: build engine $(KUBE_APISERVER) ## Measure the memory of the K
 	@$(call go_test,source-scale) -v -count=1 -timeout 30m -run TenThousandPods ./sources/kubernetes
 
 .PHONY: test-bench
-test-bench: ## Check and test the benchmarks and the API server for tests, which are separate modules.
-	@cd internal/testenv/kubedev && go vet ./...
-	@cd bench && go vet ./... && $(call go_test,bench) ./...
+test-bench: ## Test the benchmarks, which are a separate module.
+	@cd bench && $(call go_test,bench) ./...
 
 .PHONY: test-all
 test-all: ## Run every suite, also those that CI leaves out. It takes hours, and comes before each release.

@@ -35,13 +35,13 @@ func Slow(tb testing.TB) {
 	}
 }
 
-// SingleThreaded skips a test in the suites that repeat `make test` with the race detector. It is for tests that take seconds and
-// run nothing concurrently, such as a computation, a command that exits or a series of SQL statements. The detector would only make
-// them slower.
-func SingleThreaded(tb testing.TB) {
+// Concurrent gives a test to `make test-race`, in a package whose other tests mostly compute or run SQL. The race detector would
+// only make those slower, so once a package has such a call, its tests without one run in `make test-plain`. Call it in the test
+// function itself, where make looks for it.
+func Concurrent(tb testing.TB) {
 	tb.Helper()
-	if suite() == "race" || suite() == "prometheus" {
-		tb.Skip("it runs nothing concurrently: make test runs it")
+	if suite() == "plain" {
+		tb.Skip("it is concurrent: make test-race runs it")
 	}
 }
 

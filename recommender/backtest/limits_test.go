@@ -5,6 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/backtest"
 	"github.com/tidemark-project/tidemark/recommender/policy"
@@ -12,6 +13,7 @@ import (
 )
 
 func TestKillsHappenAtTheLimitThatThePolicyDecides(t *testing.T) {
+	testenv.Concurrent(t)
 	for name, test := range map[string]struct {
 		limits             size.Limits
 		kills, least, most int64 // and the bounds of the last limit

@@ -12,7 +12,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/recommender/backtest"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
@@ -101,7 +100,6 @@ func TestVariantsGiveThePlainResult(t *testing.T) {
 }
 
 func TestLargeRecordingIsSortedThroughATemporaryFile(t *testing.T) {
-	testenv.SingleThreaded(t)
 	const each = 360_000
 	content := []byte(header)
 	for at := each; at > 0; at-- {

@@ -23,6 +23,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/clients/monitor"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/synctest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
@@ -221,6 +222,7 @@ func (f *fleet) states(t testing.TB) string {
 }
 
 func TestWhatARunDoes(t *testing.T) {
+	testenv.Concurrent(t)
 	for _, test := range []struct {
 		name, schedule string
 		broken         int // services that fail, from the first on
@@ -259,6 +261,7 @@ func TestWhatARunDoes(t *testing.T) {
 }
 
 func TestTimeoutsAndOutagesCountAgainstTheBackoffLimit(t *testing.T) {
+	testenv.Concurrent(t)
 	for _, test := range []struct {
 		name, limit  string
 		take         time.Duration
@@ -293,6 +296,7 @@ func TestTimeoutsAndOutagesCountAgainstTheBackoffLimit(t *testing.T) {
 }
 
 func TestWhatHappensWhenARunIsLongerThanItsPeriod(t *testing.T) {
+	testenv.Concurrent(t)
 	for policy, states := range map[string]string{
 		"allow":                          "COMPLETE 6/6, COMPLETE 6/6, COMPLETE 6/6, COMPLETE 6/6, COMPLETE 6/6, RUNNING, RUNNING",
 		"forbid":                         "COMPLETE 6/6, SKIPPED, COMPLETE 6/6, SKIPPED, RUNNING, SKIPPED",
@@ -314,6 +318,7 @@ func TestWhatHappensWhenARunIsLongerThanItsPeriod(t *testing.T) {
 
 // TestBadFileChangesNothing edits the schedules while they are followed.
 func TestBadFileChangesNothing(t *testing.T) {
+	testenv.Concurrent(t)
 	synctest.Test(t, func(t *testing.T) {
 		f := newFleet(t, 1, "every: 10s, starting_deadline: 2s")
 		p := f.start(t)
@@ -335,6 +340,7 @@ func TestBadFileChangesNothing(t *testing.T) {
 }
 
 func TestEditedScheduleStartsNothingBeforeItIsDue(t *testing.T) {
+	testenv.Concurrent(t)
 	for _, after := range []string{`cron: "@hourly"`, `cron: "5 * * * *"`, "every: 20m"} {
 		t.Run(after, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -357,6 +363,7 @@ func TestEditedScheduleStartsNothingBeforeItIsDue(t *testing.T) {
 // TestEverySlotIsAccountedForOnce has two processes run one schedule while they are killed or stopped, the server goes away, and the
 // schedule is suspended, at any moment.
 func TestEverySlotIsAccountedForOnce(t *testing.T) {
+	testenv.Concurrent(t)
 	rapid.Check(t, func(rt *rapid.T) {
 		const period = 30 * time.Second
 		parallelism := rapid.IntRange(1, 3).Draw(rt, "parallelism")

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/synctest"
 	"github.com/tidemark-project/tidemark/server"
 	"github.com/tidemark-project/tidemark/server/servertest"
@@ -38,6 +39,7 @@ func (f *fleet) restartServer(t *testing.T, pause time.Duration) {
 }
 
 func TestAnotherSourceFinishesTheRunOfOneThatIsGone(t *testing.T) {
+	testenv.Concurrent(t)
 	for _, test := range []struct {
 		name, schedule  string
 		end             func(*process)
@@ -95,6 +97,7 @@ func TestAnotherSourceFinishesTheRunOfOneThatIsGone(t *testing.T) {
 }
 
 func TestConcurrencyPolicyCountsALostRunAsActive(t *testing.T) {
+	testenv.Concurrent(t)
 	for policy, states := range map[string]string{
 		"allow":   "COMPLETE 10/10, RUNNING, RUNNING",
 		"forbid":  "RUNNING, SKIPPED",
@@ -115,6 +118,7 @@ func TestConcurrencyPolicyCountsALostRunAsActive(t *testing.T) {
 }
 
 func TestSourceThatComesBackLeavesItsRunToTheNewOwner(t *testing.T) {
+	testenv.Concurrent(t)
 	synctest.Test(t, func(t *testing.T) {
 		f, first := midRun(t, `cron: "@hourly"`)
 		before := f.runs(t)[0].GetSource()
@@ -136,6 +140,7 @@ func TestSourceThatComesBackLeavesItsRunToTheNewOwner(t *testing.T) {
 }
 
 func TestOnlyADeadSourceLosesItsRunToAnOutage(t *testing.T) {
+	testenv.Concurrent(t)
 	for name, outage := range map[string]func(*testing.T, *fleet){
 		"server": func(t *testing.T, f *fleet) { f.restartServer(t, 5*time.Minute) },
 		"ClickHouse": func(_ *testing.T, f *fleet) {

@@ -10,7 +10,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/sources/cron"
 )
 
@@ -18,7 +17,6 @@ import (
 // that change together it takes one.
 func clockChanges(t *testing.T, check func(zone *time.Location, change time.Time, forward time.Duration)) {
 	t.Helper()
-	testenv.SingleThreaded(t)
 	root, err := exec.Command("go", "env", "GOROOT").Output() // A binary that is built with -trimpath does not know it.
 	require.NoError(t, err)
 	archive, err := zip.OpenReader(filepath.Join(strings.TrimSpace(string(root)), "lib", "time", "zoneinfo.zip"))

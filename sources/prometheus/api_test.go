@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/prometheustest"
 	"github.com/tidemark-project/tidemark/sources/prometheus"
 )
@@ -79,6 +80,7 @@ func TestIncompleteAnswersOfPrometheusAreErrors(t *testing.T) {
 
 // A proxy that asks for a password, or a Prometheus that is still starting, answers every query like this.
 func TestOtherAnswersThanThoseOfPrometheusAreOneOutage(t *testing.T) {
+	testenv.Concurrent(t)
 	for _, status := range []int{http.StatusOK, http.StatusUnauthorized, http.StatusNotFound, http.StatusServiceUnavailable} {
 		t.Run(http.StatusText(status), func(t *testing.T) {
 			t.Parallel()

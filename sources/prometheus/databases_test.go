@@ -12,12 +12,14 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/prometheustest"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/sources/prometheus"
 )
 
 func TestCachesThrashingAndCrashesAreReported(t *testing.T) {
+	testenv.Concurrent(t)
 	t.Parallel()
 	begin := time.Now().Truncate(time.Second)
 	full := func(reads, bytes float64) func(*workload) {
@@ -69,6 +71,7 @@ func TestCachesThrashingAndCrashesAreReported(t *testing.T) {
 }
 
 func TestEnginesReportTheirSettingsAndRefusals(t *testing.T) {
+	testenv.Concurrent(t)
 	t.Parallel()
 	bothWays(t, func(t *testing.T, s *site) {
 		const setting, refusals = `redis_memory_max_bytes{container="exporter"}`, `redis_errors_total{container="exporter",err="OOM"}`

@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tidemark-project/tidemark/internal/labelname"
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/prometheustest"
 )
 
@@ -114,6 +115,7 @@ func TestQuietClusterLacksNothingAndNeedsOnlyExactNames(t *testing.T) {
 }
 
 func TestRestartOfUnknownCauseHoldsMemoryAfterItsPodIsGone(t *testing.T) {
+	testenv.Concurrent(t)
 	t.Parallel()
 	const reason = "kube_pod_container_status_last_terminated_reason"
 	killed, replaced := time.Now().Add(-100*time.Minute), time.Now().Add(-80*time.Minute)

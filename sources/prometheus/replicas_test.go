@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/prometheustest"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
@@ -76,6 +77,7 @@ func TestHistoryShowsWhenWorkloadsSleep(t *testing.T) {
 }
 
 func TestWorkloadsWakeUpAndJobsAreKilled(t *testing.T) {
+	testenv.Concurrent(t)
 	t.Parallel()
 	cluster := prometheustest.NewCluster(database("web"), database("export", func(w *workload) { w.Kind, w.Finished = "CronJob", "Completed" }))
 	prom := prometheustest.Start(t, cluster, prometheustest.Config{})

@@ -20,6 +20,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/prometheustest"
 	"github.com/tidemark-project/tidemark/recommender/size"
 	"github.com/tidemark-project/tidemark/sources/prometheus"
@@ -121,6 +122,7 @@ func TestKillCountsAtTheLimitInForce(t *testing.T) {
 }
 
 func TestCrashLoopIsRescuedWhileUsageQueriesFail(t *testing.T) {
+	testenv.Concurrent(t)
 	t.Parallel()
 	cluster := prometheustest.NewCluster(database("loop", func(w *workload) { w.Down = true }), database("evicted"))
 	prom := prometheustest.Start(t, cluster, prometheustest.Config{})
@@ -151,6 +153,7 @@ func TestCrashLoopIsRescuedWhileUsageQueriesFail(t *testing.T) {
 }
 
 func TestKillRightAfterAResizeCountsByTheAgentsReport(t *testing.T) {
+	testenv.Concurrent(t)
 	t.Parallel()
 	cluster := prometheustest.NewCluster(database("redis"), database("forks"))
 	prom := prometheustest.Start(t, cluster, prometheustest.Config{})

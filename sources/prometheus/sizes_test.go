@@ -10,6 +10,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/clients/monitor"
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/prometheustest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
@@ -47,6 +48,7 @@ func TestEachContainerIsAService(t *testing.T) {
 }
 
 func TestSizesFollowTheClusterAndTheAgent(t *testing.T) {
+	testenv.Concurrent(t)
 	t.Parallel()
 	cluster := prometheustest.NewCluster(database("orders", func(w *workload) { w.Kind, w.SideCar = "Deployment", true }), database("users"))
 	prom := prometheustest.Start(t, cluster, prometheustest.Config{})
@@ -155,6 +157,7 @@ func TestWorkloadsWithOneNameAreHeldUntilTheyAreRenamed(t *testing.T) {
 }
 
 func TestTwoSourcesDoNotShareAService(t *testing.T) {
+	testenv.Concurrent(t)
 	t.Parallel()
 	prod := prometheustest.Start(t, prometheustest.NewCluster(database("api"), database("prod")), prometheustest.Config{})
 	bothWays(t, func(t *testing.T, s *site) {
@@ -175,6 +178,7 @@ func TestTwoSourcesDoNotShareAService(t *testing.T) {
 }
 
 func TestKubernetesSourceOwnsSizesAndKills(t *testing.T) {
+	testenv.Concurrent(t)
 	t.Parallel()
 	killed := time.Now().Add(-time.Minute)
 	kill := func(w *workload) { w.At = events{{killed, oomKill(killed)}}.apply }

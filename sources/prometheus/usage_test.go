@@ -14,12 +14,14 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/prometheustest"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/sources/prometheus"
 )
 
 func TestUsageHasNoGapsAfterOutagesAndRestarts(t *testing.T) {
+	testenv.Concurrent(t)
 	t.Parallel()
 	cluster := prometheustest.NewCluster(database("orders", func(w *workload) {
 		w.Kind, w.Replicas, w.SideCar, w.NoCache, w.At = "Deployment", 2, true, false, nil

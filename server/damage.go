@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -75,4 +76,22 @@ func (s *Server) blockScaleDowns(why recommender.Reason) (changed bool) {
 		why = dataLost
 	}
 	return s.worker.BlockScaleDowns(why)
+}
+
+// checkOptionalTables shows missing tables as a problem. It returns missing rights as warnings, since the grants of an earlier
+// release stay valid.
+func (s *Server) checkOptionalTables(ctx context.Context) (warnings []string) {
+	tables, ok := s.tables.(interface {
+		CheckOptional(context.Context) (missing, forbidden []string, err error)
+	})
+	if !ok {
+		return nil
+	}
+	missing, forbidden, _ := tables.CheckOptional(ctx) // checkHealth reports outages
+	var problem error
+	if len(missing) > 0 {
+		problem = errors.New(strings.Join(missing, "\n"))
+	}
+	s.SetProblem("tables", problem)
+	return forbidden
 }

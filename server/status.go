@@ -146,7 +146,7 @@ func (s *Server) recheckAlerts(context.Context) {
 	}
 }
 
-// checkInput looks for input that is skipped, and for policies that select by a label which no service has.
+// checkInput looks for input that is skipped, for tables that cannot be used, and for policies that select by a label which no service has.
 func (s *Server) checkInput(ctx context.Context) {
 	var warnings []string
 	if tables, ok := s.tables.(interface {
@@ -157,6 +157,7 @@ func (s *Server) checkInput(ctx context.Context) {
 			warnings = []string{"skipped services cannot be listed: " + err.Error()}
 		}
 	}
+	warnings = append(warnings, s.checkOptionalTables(ctx)...)
 	for _, name := range s.policies.Load().LabelNames() {
 		if s.state.Len() > 0 && !s.state.HasLabel(name) && !s.state.HasLabel(labelname.ViaPrometheus(name)) {
 			warnings = append(warnings, fmt.Sprintf(

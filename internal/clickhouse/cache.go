@@ -27,7 +27,7 @@ func (db *DB) savePageCache(ctx context.Context, usage map[string][]recommender.
 			rows = append(rows, []any{service, time.Unix(hour, 0), uint64(bytes)})
 		}
 	}
-	return db.insertRows(ctx, "service_page_cache", "service, hour, bytes", rows)
+	return db.insertOptional(ctx, "service_page_cache", "service, hour, bytes", rows)
 }
 
 // readPageCache sets CacheBytes and CacheKnown in the usage that has been read.
@@ -39,7 +39,7 @@ func (db *DB) readPageCache(ctx context.Context, h *histories, names string) err
 	)
 	sql := fmt.Sprintf("SELECT service, toUnixTimestamp(hour), CAST(bytes, 'UInt64') FROM %s WHERE service IN (%s) AND hour > toDateTime(%d)",
 		db.table("service_page_cache"), names, h.now.Add(-recommender.Window).Unix()-hourSeconds)
-	return h.tolerate("service_page_cache", db.query(ctx, sql, func(i int) {
+	return db.tolerateRead(h, "service_page_cache", db.query(ctx, sql, func(i int) {
 		h.mu.Lock()
 		defer h.mu.Unlock()
 		history := h.found[string(service.RowBytes(i))]

@@ -2,6 +2,7 @@ package clickhouse
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync"
 	"time"
@@ -40,7 +41,7 @@ func (db *DB) saveIdentity(ctx context.Context, c *tidemarkv1.Component, reporte
 	}
 	err := db.insertRows(ctx, "component_identities", "name, kind, public_name, reported_at", [][]any{{c.GetName(), row.kind, row.publicName, reported}})
 	if err != nil {
-		return err
+		return db.tolerate("component_identities", err)
 	}
 	saved.mu.Lock()
 	defer saved.mu.Unlock()
@@ -70,6 +71,14 @@ func (db *DB) insertReports(ctx context.Context, rows [][]any) error {
 
 // Components returns the newest report of each source and agent that has reported within the last hour, ordered by name.
 func (db *DB) Components(ctx context.Context) ([]*tidemarkv1.Component, error) {
+	components, err := db.readComponents(ctx, "SELECT name, kind, public_name FROM "+db.table("component_identities")+" FINAL")
+	if errors.Is(err, ErrSetup) {
+		return db.readComponents(ctx, "SELECT '' AS name, '' AS kind, '' AS public_name")
+	}
+	return components, err
+}
+
+func (db *DB) readComponents(ctx context.Context, identities string) ([]*tidemarkv1.Component, error) {
 	var (
 		components         []*tidemarkv1.Component
 		name               string
@@ -79,8 +88,8 @@ func (db *DB) Components(ctx context.Context) ([]*tidemarkv1.Component, error) {
 		reported           time.Time
 	)
 	sql := fmt.Sprintf(`SELECT %s, kind, public_name FROM (SELECT * FROM %s FINAL WHERE reported_at >= toDateTime(%d)) AS reports
-		LEFT JOIN (SELECT name, kind, public_name FROM %s FINAL) AS identities USING name ORDER BY name`,
-		componentColumns, db.table("component_reports"), time.Now().Add(-time.Hour).Unix(), db.table("component_identities"))
+		LEFT JOIN (%s) AS identities USING name ORDER BY name`,
+		componentColumns, db.table("component_reports"), time.Now().Add(-time.Hour).Unix(), identities)
 	err := db.scan(ctx, sql, func() {
 		components = append(components, &tidemarkv1.Component{
 			Name: model.ValidText(name, model.MaxNameLength), Problems: validProblems(problems), Warnings: validProblems(warnings),

@@ -2,7 +2,6 @@ package clickhouse
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -19,7 +18,7 @@ func (db *DB) saveReporters(ctx context.Context, services []model.Service, now t
 			rows = append(rows, []any{s.Name, model.ValidText(s.Conflict, model.MaxProblemLength), s.ConflictReporter, now})
 		}
 	}
-	return db.insertRows(ctx, "service_conflicts", "service, conflict, reporter, reported_at", rows)
+	return db.insertOptional(ctx, "service_conflicts", "service, conflict, reporter, reported_at", rows)
 }
 
 // readReporters fills in ConflictReporter. Conflicts are rare, so this usually costs no query.
@@ -41,8 +40,5 @@ func (db *DB) readReporters(ctx context.Context, services []model.Service) error
 			s.ConflictReporter = model.ValidText(reporter, model.MaxNameLength)
 		}
 	}, &service, &conflict, &reporter)
-	if errors.Is(err, ErrSetup) { // A backtest also reads older tables, or has no right to this one. It needs no reporters.
-		return nil
-	}
-	return err
+	return db.tolerate("service_conflicts", err)
 }

@@ -12,6 +12,7 @@ import (
 	"net"
 	"os"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -59,6 +60,8 @@ type DB struct {
 	reports    *semaphore.Weighted // see maxReports
 	usage      gatherer[model.Sample]
 	components gatherer[[]any]
+	failing    sync.Map // by the name of a table; see tolerate
+	suspects   sync.Map // likewise; see tolerateRead
 }
 
 // Open prepares connections. It makes none, so ClickHouse may start later.
@@ -149,7 +152,7 @@ func (db *DB) call(ctx context.Context, query func(context.Context, *layout) err
 		var l *layout
 		l, err = db.prepare(ctx)
 		if used = db.replica.Load(); err == nil {
-			err = query(ctx, l)
+			err = query(ctx, l.forContext(ctx))
 		}
 		if !errors.Is(err, errNewReplica) {
 			break

@@ -55,14 +55,12 @@ func (db *DB) readDiscards(ctx context.Context, services []string, since time.Ti
 
 // dropDiscarded drops the discarded signals of services.
 func (db *DB) dropDiscarded(ctx context.Context, h *histories, services []string) error {
-	services = h.selectServices(services, func(history *model.History) bool {
-		return len(history.Signals)+len(history.NearLimit)+len(history.Trouble) > 0
-	})
+	services = h.selectServices(services, func(*model.History) bool { return true })
 	if len(services) == 0 {
 		return nil
 	}
 	discarded, err := db.readDiscards(ctx, services, h.now.Add(-signalWindow))
-	if err := h.tolerate("signal_discards", err); err != nil {
+	if err := db.tolerateRead(h, "signal_discards", err); err != nil {
 		return err
 	}
 	for service := range discarded {

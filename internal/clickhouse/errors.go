@@ -22,6 +22,8 @@ var (
 	ErrAway = errors.New("ClickHouse is unavailable")
 	// ErrSetup says that ClickHouse answers, but a table, a column or a right is missing. The text says what to do.
 	ErrSetup = errors.New("ClickHouse is not set up")
+	// errForbidden is the ErrSetup for a missing right.
+	errForbidden = fmt.Errorf("%w", ErrSetup)
 	// ErrQuery says that ClickHouse has rejected a query for a reason that is not known to be temporary. The rows of one service may
 	// be the cause, so the same query may succeed for others.
 	ErrQuery = errors.New("ClickHouse query failed")
@@ -98,7 +100,7 @@ func (db *DB) explain(err error) error {
 	case proto.ErrUnknownIdentifier, proto.ErrNoSuchColumnInTable:
 		return fmt.Errorf("%w: %s: `tidemark schema check` says what differs", ErrSetup, message)
 	case proto.ErrAccessDenied:
-		return fmt.Errorf("%w: %s: run %s", ErrSetup, message, db.grant(message))
+		return fmt.Errorf("%w: %s: run %s", errForbidden, message, db.grant(message))
 	case proto.ErrReadonly:
 		return fmt.Errorf("%w: the user %s may only read: %s", ErrSetup, db.config.User, message)
 	case proto.ErrUnknownUser, proto.ErrWrongPassword, proto.ErrRequiredPassword, proto.ErrAuthenticationFailed:

@@ -3,7 +3,6 @@ package clickhouse
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -47,6 +46,7 @@ func (db *DB) Histories(ctx context.Context, services []string, now time.Time) (
 		}
 	}
 	h.finish()
+	db.holdForTables(&h)
 	return h.found, nil
 }
 
@@ -92,19 +92,7 @@ type histories struct {
 	mu    sync.Mutex
 	found map[string]*model.History
 
-	unreadable string // see tolerate
-}
-
-// tolerate lets a read go on without a table that is missing or forbidden, as after an upgrade whose grants have not been applied
-// yet. Rescues then continue, and no memory is scaled down.
-func (h *histories) tolerate(table string, err error) error {
-	if !errors.Is(err, ErrSetup) {
-		return err
-	}
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.unreadable = max(h.unreadable, table)
-	return nil
+	unreadable sync.Map // by the name of a table; see tolerateRead
 }
 
 // history returns the history of a service, to be filled. The name is only valid until the next row. h.mu must be held.
@@ -261,9 +249,6 @@ func (h *histories) finish() {
 		slices.SortFunc(history.Trouble, func(a, b recommender.Trouble) int {
 			return cmp.Or(a.Time.Compare(b.Time), cmp.Compare(a.Replica, b.Replica), cmp.Compare(a.MemoryBytes, b.MemoryBytes))
 		})
-		if h.unreadable != "" {
-			model.SetUnreadable(history, "ClickHouse table "+h.unreadable)
-		}
 	}
 }
 
@@ -281,7 +266,7 @@ func (db *DB) readAdvice(ctx context.Context, h *histories, names string) error 
 			UNION ALL SELECT service, arrived_at, 0, 0, replicas, message, 1 FROM %s)
 		WHERE service IN (%s) AND arrived_at >= toDateTime(%d) GROUP BY service`,
 		db.table("service_advice"), db.table("service_group_advice"), names, h.now.Add(-recommender.Window).Unix())
-	return db.scan(ctx, sql, func() {
+	err := db.scan(ctx, sql, func() {
 		h.mu.Lock()
 		defer h.mu.Unlock()
 		h.history([]byte(service)).Advice = &recommender.Advice{
@@ -289,4 +274,5 @@ func (db *DB) readAdvice(ctx context.Context, h *histories, names string) error 
 			Message: strings.ToValidUTF8(message[:min(len(message), maxMessageBytes)], model.Replacement),
 		}
 	}, &service, &arrived, &cpu, &memory, &replicas, &message, &forGroup)
+	return cmp.Or(db.tolerateRead(h, "service_advice", err), db.tolerateRead(h, "service_group_advice", err))
 }

@@ -16,6 +16,16 @@ type layout struct {
 	settings chgo.Settings
 }
 
+// forContext returns the layout with the settings that a context asks for.
+func (l *layout) forContext(ctx context.Context) *layout {
+	if ctx.Value(skipViewsKey{}) == nil {
+		return l
+	}
+	settings := maps.Clone(l.settings)
+	settings["ignore_materialized_views_with_dropped_target_table"] = 1
+	return &layout{sharded: l.sharded, settings: settings}
+}
+
 type unsyncedKey struct{}
 
 // unsynced marks the queries that must also work on a replica that cannot catch up, to find out why or to repair it.

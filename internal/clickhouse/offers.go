@@ -41,5 +41,5 @@ func (db *DB) readOffers(ctx context.Context, h *histories, services []string) e
 	for _, service := range services {
 		h.history([]byte(service)).OffersKnown = err == nil
 	}
-	return h.tolerate("service_recommendation_limits", err)
+	return db.tolerateRead(h, "service_recommendation_limits", err)
 }

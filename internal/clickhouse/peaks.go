@@ -22,7 +22,7 @@ func (db *DB) saveCPUPeaks(ctx context.Context, usage map[string][]recommender.S
 			}
 		}
 	}
-	return db.insertRows(ctx, "service_cpu_peaks", "service, slot, cpu_millis, starting", rows)
+	return db.insertOptional(ctx, "service_cpu_peaks", "service, slot, cpu_millis, starting", rows)
 }
 
 // readCPUPeaks sets CPUPeakMillis and Starting in the usage that has been read.
@@ -42,13 +42,13 @@ func (db *DB) readCPUPeaks(ctx context.Context, h *histories, services []string)
 	)
 	sql := fmt.Sprintf("%s, toUnixTimestamp(slot), CAST(cpu_millis, 'UInt32'), CAST(starting, 'UInt8') FROM %s WHERE service IN names AND slot >= toDateTime(%d)",
 		selectPlace(services), db.table("service_cpu_peaks"), h.now.Add(-recommender.Window).Unix())
-	return db.query(ctx, sql, func(i int) { // needs no lock, as no other query touches these fields
+	return db.tolerateRead(h, "service_cpu_peaks", db.query(ctx, sql, func(i int) { // needs no lock, as no other query touches these fields
 		if same := slotsWithin(usage[place[i]], int64(start[i]), 1); len(same) > 0 {
 			slot := &same[0]
 			slot.CPUPeakMillis = max(slot.CPUPeakMillis, model.ValidSize(peak[i], 0, 0).CPUMillis)
 			slot.Starting = slot.Starting || starting[i] > 0
 		}
-	}, &place, &start, &peak, &starting)
+	}, &place, &start, &peak, &starting))
 }
 
 // MemoryPeaks returns what recommender.History.OlderUsage needs of the slots that begin from start on and before end: the two

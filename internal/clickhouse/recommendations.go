@@ -40,7 +40,7 @@ func (db *DB) LoweredSince(ctx context.Context, since time.Time) (map[string]tim
 			OR target_memory_bytes < current_memory_bytes OR target_replicas < current_replicas)
 		GROUP BY service`, db.table("service_recommendation_history"), since.Unix(), since.UnixMicro(), stateDeleted, reason.FollowsLoad)
 	err := db.scan(ctx, sql, func() { lowered[service] = time.UnixMicro(first) }, &service, &first)
-	return lowered, err
+	return lowered, db.tolerate("service_recommendation_history", err)
 }
 
 const stateDeleted = "DELETED"
@@ -73,7 +73,7 @@ func (db *DB) SaveRecommendations(ctx context.Context, changes []model.Change) e
 	for _, name := range []string{"current", "need", "recommended", "target"} {
 		columns += fmt.Sprintf(", %s_cpu_millis, %[1]s_memory_bytes, %[1]s_replicas", name)
 	}
-	return db.insertRows(ctx, "service_recommendations", columns, rows)
+	return db.insertThroughViews(ctx, func(ctx context.Context) error { return db.insertRows(ctx, "service_recommendations", columns, rows) })
 }
 
 // saveLimits stores the known limits of recommendations for queries in SQL. The server reads them from the encoded record.
@@ -95,7 +95,7 @@ func (db *DB) saveLimits(ctx context.Context, changes []model.Change) error {
 		rows = append(rows, row)
 	}
 	const columns = "service, revision, current_cpu_limit_millis, current_memory_limit_bytes, target_cpu_limit_millis, target_memory_limit_bytes"
-	return db.insertRows(ctx, "service_recommendation_limits", columns, rows)
+	return db.insertOptional(ctx, "service_recommendation_limits", columns, rows)
 }
 
 // saveGroups does the same for their groups.
@@ -115,5 +115,5 @@ func (db *DB) saveGroups(ctx context.Context, changes []model.Change) error {
 		}
 	}
 	const columns = "service, revision, name, current_replicas, recommended_replicas, target_replicas, target_cpu_millis, target_memory_bytes, storage_bytes"
-	return db.insertRows(ctx, "service_recommendation_groups", columns, rows)
+	return db.insertOptional(ctx, "service_recommendation_groups", columns, rows)
 }

@@ -56,13 +56,14 @@ func (db *DB) insertSamples(ctx context.Context, samples []model.Sample) error {
 		at.Append(sample.Time)
 		value.Append(sample.Value)
 	}
-	return db.insert(ctx, "prometheus_metrics", proto.Input{
+	rows := proto.Input{
 		{Name: "service", Data: service},
 		{Name: "replica", Data: replica},
 		{Name: "metric_name", Data: metric},
 		{Name: "ts", Data: at},
 		{Name: "value", Data: value},
-	})
+	}
+	return db.insertThroughViews(ctx, func(ctx context.Context) error { return db.insert(ctx, "prometheus_metrics", rows) })
 }
 
 // Signals returns the services with signals that arrived within the lookback.

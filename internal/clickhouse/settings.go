@@ -25,7 +25,9 @@ func (db *DB) SaveSettings(ctx context.Context, settings []model.Setting) error 
 		})
 	}
 	const columns = "service, from_engine, since, engine_name, setting_name, bytes, floor_bytes, limit_bytes, mode, read_at_start, reported_at"
-	return db.insertRows(ctx, "service_settings", columns, rows)
+	err := db.insertThroughViews(ctx, func(ctx context.Context) error { return db.insertRows(ctx, "service_settings", columns, rows) })
+	_ = db.tolerate("service_settings", err) // The caller needs the error all the same, to send the settings again.
+	return err
 }
 
 func (db *DB) readSettings(ctx context.Context, h *histories, names string) error {
@@ -39,7 +41,7 @@ func (db *DB) readSettings(ctx context.Context, h *histories, names string) erro
 		s                           recommender.Setting
 	)
 	valid := func(bytes uint64) int64 { return model.AllocatedSize(0, bytes, 0).MemoryBytes }
-	return h.tolerate("service_settings", db.scan(ctx, sql, func() {
+	return db.tolerateRead(h, "service_settings", db.scan(ctx, sql, func() {
 		s.Time, s.Engine, s.Name = h.clamp(s.Time), model.ValidText(engine, model.MaxNameLength), model.ValidText(name, model.MaxNameLength)
 		s.Bytes, s.FloorBytes, s.LimitBytes, s.Mode = valid(bytes), valid(floor), valid(limit), recommender.SettingMode(mode)
 		if s.Mode != recommender.SettingFixed && s.Mode != recommender.SettingFollows {

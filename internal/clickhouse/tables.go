@@ -27,6 +27,13 @@ const (
 	guarding
 	// firstShard tables are not spread over shards, so that a batch of recommendations is stored all or none.
 	firstShard
+	// required tables are those without which no OOM kill is answered. All others are optional.
+	required
+	// holdsCPU and holdsMemory say what is not scaled down while an optional table cannot be used. Advice needs neither, as its rule
+	// changes nothing without it.
+	holdsCPU
+	holdsMemory
+	holdsAll = holdsCPU | holdsMemory
 )
 
 const (
@@ -38,37 +45,40 @@ const (
 
 // Tables are all that the migrations create. The last is schema_migrations, which shows that the others are complete.
 var Tables = []Table{
-	{Name: "prometheus_metrics", readers: ingesters, writers: ingesters | roleWriter, traits: busy, expiresBy: "arrived_at"},
-	{Name: "service_usage", readers: evaluators, writers: ingesters, traits: synced, expiresBy: "slot"},
-	{Name: "service_throttling_known", readers: evaluators, writers: ingesters, traits: busy, expiresBy: "period"},
-	{Name: "service_cpu_peaks", readers: evaluators, writers: ingesters, traits: busy, expiresBy: "slot"},
-	{Name: "service_page_cache", readers: evaluators, writers: ingesters, traits: synced, expiresBy: "hour"},
+	{Name: "prometheus_metrics", readers: ingesters, writers: ingesters | roleWriter, traits: required | busy, expiresBy: "arrived_at"},
+	{Name: "service_usage", readers: evaluators, writers: ingesters, traits: required | synced, expiresBy: "slot"},
+	{Name: "service_throttling_known", readers: evaluators, writers: ingesters, traits: holdsCPU | busy, expiresBy: "period"},
+	{Name: "service_cpu_peaks", readers: evaluators, writers: ingesters, traits: holdsCPU | busy, expiresBy: "slot"},
+	{Name: "service_page_cache", readers: evaluators, writers: ingesters, traits: holdsMemory | synced, expiresBy: "hour"},
 
-	{Name: "recommendation_signals", readers: evaluators | roleClickHouse, traits: synced | guarding, expiresBy: arrival},
-	{Name: "service_trouble", readers: evaluators, traits: synced | guarding, expiresBy: arrival},
-	{Name: "service_settings", readers: evaluators, writers: ingesters, traits: busy | synced | guarding, expiresBy: "toDateTime(reported_at)"},
+	{Name: "recommendation_signals", readers: evaluators | roleClickHouse, traits: required | synced | guarding, expiresBy: arrival},
+	{Name: "service_trouble", readers: evaluators, traits: holdsMemory | synced | guarding, expiresBy: arrival},
+	{Name: "service_settings", readers: evaluators, writers: ingesters, traits: holdsMemory | busy | synced | guarding, expiresBy: "toDateTime(reported_at)"},
 	{Name: "service_advice", readers: evaluators, writers: roleExternal, traits: synced | guarding, expiresBy: arrival},
 	{Name: "service_group_advice", readers: evaluators, writers: roleExternal, traits: synced | guarding, expiresBy: arrival},
-	{Name: "signal_discards", readers: evaluators, writers: roleServer, traits: synced},
+	{Name: "signal_discards", readers: evaluators, writers: roleServer, traits: holdsAll | synced},
 
-	{Name: "service_allocations", readers: evaluators, writers: ingesters | roleWriter, traits: busy | synced | guarding},
-	{Name: "service_allocation_details", readers: evaluators, writers: ingesters | roleWriter, traits: busy | synced | guarding},
+	{Name: "service_allocations", readers: evaluators, writers: ingesters | roleWriter, traits: required | busy | synced | guarding},
+	{Name: "service_allocation_details", readers: evaluators, writers: ingesters | roleWriter, traits: required | busy | synced | guarding},
 	{Name: "service_conflicts", readers: ingesters, writers: ingesters, traits: guarding},
 
-	{Name: "service_recommendations", readers: roleServer, writers: roleServer, traits: busy | synced | firstShard},
-	{Name: "service_recommendation_history", readers: roleServer, traits: busy | firstShard, expiresBy: "written_at"},
+	{Name: "service_recommendations", readers: roleServer, writers: roleServer, traits: required | busy | synced | firstShard},
+	{Name: "service_recommendation_history", readers: roleServer, traits: holdsAll | busy | firstShard, expiresBy: "written_at"},
 	{Name: "service_recommendation_records", readers: roleServer, traits: busy | firstShard, expiresBy: "written_at"},
-	{Name: "service_recommendation_limits", readers: evaluators, writers: roleServer, traits: busy | firstShard, expiresBy: "written_at"},
+	{Name: "service_recommendation_limits", readers: evaluators, writers: roleServer, traits: holdsMemory | busy | firstShard, expiresBy: "written_at"},
 	{Name: "service_recommendation_groups", writers: roleServer, traits: firstShard, expiresBy: "written_at"},
 
 	{Name: "service_runs", readers: roleServer, writers: roleServer, traits: synced | firstShard, key: "schedule"},
 	{Name: "tenant_totals", readers: roleServer, writers: roleServer, traits: firstShard, expiresBy: "hour", key: "tenant"},
 	{Name: "component_reports", readers: ingesters, writers: ingesters, traits: busy | firstShard, key: "name"},
 	{Name: "component_identities", readers: ingesters, writers: ingesters, traits: firstShard, key: "name"},
-	{Name: "schema_migrations", readers: ingesters, traits: firstShard},
+	{Name: "schema_migrations", readers: ingesters, traits: required | firstShard},
 }
 
 func (t Table) is(wanted trait) bool { return t.traits&wanted != 0 }
+
+// IsOptional reports whether rescues continue while the table is missing or forbidden.
+func (t Table) IsOptional() bool { return !t.is(required) }
 
 // findTable returns the description of a table, or the zero Table if it is not Tidemark's.
 func findTable(name string) Table {

@@ -42,7 +42,9 @@ func TestMigrationsAndManualAgreeWithTheTables(t *testing.T) {
 		}
 		require.Regexp(t, "(?m)^\\|[^|]*`"+name+"`.*\\| "+keptFor+" \\|$", manual)
 	}
+	required := regexp.MustCompile(`Rescues need only [^.]+`).FindString(manual)
 	for _, table := range clickhouse.Tables {
+		require.Equal(t, !table.IsOptional(), strings.Contains(required, "`"+table.Name+"`"), table.Name)
 		described[table.Name] = table.ExpiresBy()
 	}
 	require.Equal(t, created, described)

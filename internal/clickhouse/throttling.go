@@ -39,7 +39,7 @@ func (db *DB) saveThrottlingKnown(ctx context.Context, usage map[string][]recomm
 			rows = append(rows, []any{service, time.Unix(period, 0), bits})
 		}
 	}
-	return db.insertRows(ctx, "service_throttling_known", "service, period, slots", rows)
+	return db.insertOptional(ctx, "service_throttling_known", "service, period, slots", rows)
 }
 
 // readThrottlingKnown sets ThrottlingKnown in the usage that has been read.
@@ -51,13 +51,13 @@ func (db *DB) readThrottlingKnown(ctx context.Context, h *histories, names strin
 	)
 	sql := fmt.Sprintf("SELECT service, toUnixTimestamp(period), CAST(slots, 'UInt64') FROM %s WHERE service IN (%s) AND period > toDateTime(%d)",
 		db.table("service_throttling_known"), names, h.now.Add(-recommender.Window).Unix()-periodSeconds)
-	return db.query(ctx, sql, func(i int) {
+	return db.tolerateRead(h, "service_throttling_known", db.query(ctx, sql, func(i int) {
 		h.mu.Lock()
 		defer h.mu.Unlock()
 		if history := h.found[string(service.RowBytes(i))]; history != nil {
 			markThrottlingKnown(history.Usage, int64(period[i]), bits[i])
 		}
-	}, &service, &period, &bits)
+	}, &service, &period, &bits))
 }
 
 func markThrottlingKnown(usage []recommender.Slot, period int64, bits uint64) {

@@ -28,6 +28,7 @@ func (db *DB) Sizes(ctx context.Context, service string, now time.Time) (*model.
 	err := cmp.Or(db.readSizesSince(ctx, &h, name, time.Time{}), db.readSettings(ctx, &h, name), db.readTrouble(ctx, &h, name),
 		db.dropDiscarded(ctx, &h, []string{service}), db.readOffers(ctx, &h, []string{service}))
 	h.finish()
+	db.holdForTables(&h)
 	return h.history([]byte(service)), err
 }
 
@@ -117,7 +118,7 @@ func (db *DB) SignalsOf(ctx context.Context, service string, start, end time.Tim
 	if err == nil && len(signals) > 0 {
 		var discarded discards
 		discarded, err = db.readDiscards(ctx, []string{service}, start)
-		err = new(histories).tolerate("signal_discards", err)
+		err = db.tolerateRead(new(histories), "signal_discards", err)
 		signals = slices.DeleteFunc(signals, func(s Signal) bool { return discarded.cover(service, s.Time) })
 	}
 	slices.SortFunc(signals, func(a, b Signal) int {

@@ -32,7 +32,7 @@ func (db *DB) readTrouble(ctx context.Context, h *histories, names string) error
 		bytes                    uint64
 		reads                    float64
 	)
-	return h.tolerate("service_trouble", db.scan(ctx, sql, func() {
+	return db.tolerateRead(h, "service_trouble", db.scan(ctx, sql, func() {
 		described, _ := model.FindMetric(metric)
 		if described.Trouble == nil {
 			return

@@ -141,3 +141,24 @@ func TestPodsOfOperatorsAndDeploymentConfigsAreToldApart(t *testing.T) {
 	}
 	require.Empty(t, l.wantStored("prod/web", 2, 64*mib).GetLabels()[labelname.Stateful])
 }
+
+func TestSettingThatCannotBeStoredBlocksNothingAndIsSentLater(t *testing.T) {
+	t.Parallel()
+	l := newLab(t)
+	sql := l.stack.ClickHouse.Open(t)
+	require.NoError(t, sql.Exec(t.Context(), "RENAME TABLE service_settings TO away"))
+	java := container("java", 128*mib)
+	java.Args = []string{"java", "-Xmx64m"}
+	l.addStatefulSet("db", java)
+	l.setStates(running("a", hourAgo), running("b", hourAgo))
+	l.start()
+	l.wantMemory("prod/db:java", 128*mib)
+	l.setStates(killed("a", hourAgo, in(0)), running("b", hourAgo))
+	l.wantReason("KILLED_FOR_MEMORY", "128 MiB")
+
+	require.NoError(t, sql.Exec(t.Context(), "RENAME TABLE away TO service_settings"))
+	require.Eventually(t, func() bool {
+		h, err := l.stack.DB.Sizes(t.Context(), "prod/db:java", time.Now())
+		return err == nil && len(h.Settings) > 0
+	}, timeout, tick)
+}

@@ -147,6 +147,7 @@ func (l *lab) start() {
 
 func (l *lab) WriteSamples(ctx context.Context, r *tidemarkv1.WriteSamplesRequest, _ ...grpc.CallOption) (*tidemarkv1.WriteSamplesResponse, error) {
 	response, err := l.stack.Client.WriteSamples(ctx, r)
+	assert.Empty(l.t, response.GetWarnings())
 	assert.Empty(l.t, response.GetRejections())
 	l.mu.Lock()
 	defer l.mu.Unlock()

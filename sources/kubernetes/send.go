@@ -54,6 +54,9 @@ func (s *source) send(ctx context.Context) {
 	loops.Go(func() {
 		poll.Repeat(ctx, min(usageInterval, s.ScrapeInterval), s.Logger, poll.Monitored(s.Monitor, "usage", s.sendUsage))
 	})
+	loops.Go(func() {
+		poll.Repeat(ctx, sizesInterval, s.Logger, poll.Monitored(s.Monitor, "settings", s.sendSettings))
+	})
 	sendSignals := poll.Monitored(s.Monitor, "signals", s.sendSignals)
 	for {
 		poll.Retry(ctx, s.Logger, sendSignals)
@@ -73,6 +76,11 @@ func (s *source) loadSizes(ctx context.Context) error {
 func (s *source) sendSizes(ctx context.Context) error {
 	for {
 		batch := s.nextSizes()
+		var services []string
+		for _, a := range batch {
+			services = append(services, a.GetService())
+		}
+		s.trySettings(ctx, services)
 		if err := s.writeSizes(ctx, batch); err != nil || len(batch) < sizesPerCall {
 			return err
 		}
@@ -98,9 +106,6 @@ func (s *source) nextSizes() []*tidemarkv1.Allocation {
 }
 
 func (s *source) writeSizes(ctx context.Context, batch []*tidemarkv1.Allocation) error {
-	if err := s.writeSettings(ctx); err != nil { // a size causes an evaluation, which must know the floor
-		return err
-	}
 	rejected, err := s.client.WriteSizes(ctx, batch)
 	if err != nil {
 		return err
@@ -164,6 +169,11 @@ func (s *source) wakeSignals() {
 // sendSignals writes signals, after the sizes that the server needs to evaluate them.
 func (s *source) sendSignals(ctx context.Context) error {
 	samples, sizes := s.nextSignals()
+	var services []string
+	for _, sample := range samples {
+		services = append(services, sample.Service)
+	}
+	s.trySettings(ctx, services)
 	if err := s.writeSizes(ctx, slices.Collect(maps.Values(sizes))); err != nil {
 		return err
 	}

@@ -41,10 +41,33 @@ func (s *source) queueSettingLocked(known *service, setting model.Setting) {
 	}
 }
 
-func (s *source) writeSettings(ctx context.Context) error {
+// settingsWait is how long sizes and signals wait for the settings of their services.
+const settingsWait = time.Second
+
+// trySettings writes the unsent settings of services that are about to be evaluated, as the evaluation should know them. A rescue
+// must not depend on that, so a failure is left to sendSettings, which reports it and tries again.
+func (s *source) trySettings(ctx context.Context, services []string) {
+	var settings []model.Setting
+	s.mu.Lock()
+	for _, service := range services {
+		if setting, ok := s.unsentSettings[service]; ok {
+			settings = append(settings, setting)
+		}
+	}
+	s.mu.Unlock()
+	ctx, cancel := context.WithTimeout(ctx, settingsWait)
+	defer cancel()
+	_ = s.writeSettings(ctx, settings)
+}
+
+func (s *source) sendSettings(ctx context.Context) error {
 	s.mu.Lock()
 	settings := slices.Collect(maps.Values(s.unsentSettings))
 	s.mu.Unlock()
+	return s.writeSettings(ctx, settings)
+}
+
+func (s *source) writeSettings(ctx context.Context, settings []model.Setting) error {
 	rejections, err := s.client.WriteSettings(ctx, settings)
 	if err != nil || len(settings) == 0 {
 		return err

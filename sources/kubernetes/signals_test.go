@@ -192,11 +192,13 @@ func TestUsageFollowsCAdvisorsClockAndSurvivesResets(t *testing.T) {
 		l.measure(hourAgo.Add(time.Duration(100+i)*30*time.Second), map[string]float64{
 			"memory_rss": 10 * mib, "memory_working_set_bytes": 100 * mib, "memory_total_active_file_bytes": 70 * mib,
 			"cpu_usage_seconds_total": counter, "cpu_cfs_periods_total": 10 * counter, "cpu_cfs_throttled_periods_total": counter,
+			"pressure_cpu_waiting_seconds_total": counter / 2,
 		})
 	}
 	l.wantSamples("prod/db", model.MetricMemory, 30*mib, 30*mib, 30*mib, 30*mib)
 	l.wantSamples("prod/db", model.MetricCPU, 0.5, 2)
 	l.wantSamples("prod/db", model.MetricThrottled, 3, 3)
+	l.wantSamples("prod/db", model.MetricCPUPressure, 0.25, 1)
 }
 
 func TestRisingMemorySignalsBesidePrometheus(t *testing.T) {

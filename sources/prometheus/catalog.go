@@ -61,16 +61,24 @@ func (c *catalog) refresh(ctx context.Context, from store) error {
 		return err
 	}
 	components, err := from.components(ctx)
-	if err != nil {
-		return err
-	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, s := range sizes {
 		c.sizes[s.Name], c.sizesTime = s, later(c.sizesTime, s.Time)
 		delete(c.unconfirmed, s.Name)
 	}
+	known := c.others
 	c.others = map[string]*tidemarkv1.Component{}
+	// Signals must not wait for the reports of components. Without those, every other source counts as alive, or this one would
+	// take over or delete its services.
+	if err != nil {
+		maps.Copy(c.others, known)
+		for _, s := range c.sizes {
+			if s.Source != "" && s.Source != c.source && c.others[s.Source] == nil {
+				c.others[s.Source] = &tidemarkv1.Component{Name: s.Source}
+			}
+		}
+	}
 	for _, component := range components {
 		if component.GetName() != c.source && model.IsAlive(component) {
 			c.others[component.GetName()] = component

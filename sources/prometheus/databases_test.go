@@ -10,11 +10,13 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/prometheustest"
 	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/size"
 	"github.com/tidemark-project/tidemark/sources/prometheus"
 )
 
@@ -165,4 +167,39 @@ func TestReleasesOfADeploymentConfigAreOneServiceAndSpansWidenAgain(t *testing.T
 	mu.Lock()
 	defer mu.Unlock()
 	require.Equal(t, []time.Duration{24 * time.Hour, 12 * time.Hour, 12 * time.Hour, 12 * time.Hour, 12 * time.Hour, 24 * time.Hour}, spans[:6])
+}
+
+func TestMissingOptionalTablesBlockNothingAndSettingsAreSentLater(t *testing.T) {
+	t.Parallel()
+	bothWays(t, func(t *testing.T, s *site) {
+		sql := s.ClickHouse.Open(t)
+		for _, table := range clickhouse.Tables {
+			if table.IsOptional() {
+				require.NoError(t, sql.Exec(t.Context(), "RENAME TABLE "+table.Name+" TO away_"+table.Name))
+			}
+		}
+		other := model.Service{Name: "shop/other", Source: "source kubernetes", Size: size.Size{MemoryBytes: gib, Replicas: 1}}
+		require.NoError(t, s.DB.SaveSizes(t.Context(), []model.Service{other}))
+		exited := time.Now().Add(-5 * time.Minute)
+		cluster := prometheustest.NewCluster(
+			database("redis", func(w *workload) {
+				w.At = func(w *workload, now time.Time) {
+					w.Series = map[string]float64{
+						`redis_memory_max_bytes{container="exporter"}`:                 100 * mib,
+						`redis_errors_total{container="exporter",err="OOM"}`:           float64(now.Unix()),
+						`container_pressure_cpu_waiting_seconds_total{container="db"}`: float64(now.Unix()) / 2,
+					}
+				}
+			}),
+			database("killed", func(w *workload) { w.At = events{{exited, oomKill(exited)}}.apply }))
+		prom := prometheustest.Start(t, cluster, prometheustest.Config{History: 30 * time.Minute})
+		s.start(prom.URL, func(p *prometheus.Prometheus) { p.Backfill = 20 * time.Minute })
+		s.awaitKills("shop/killed", 1)
+		s.awaitServices("shop/redis", "shop/killed", "shop/other")
+		eventually(t, "refusals", func() bool { return len(s.history("shop/redis").Signals) > 0 })
+		eventually(t, "CPU pressure", func() bool { return len(s.samples("shop/redis", model.MetricCPUPressure, time.Time{})) > 0 })
+
+		require.NoError(t, sql.Exec(t.Context(), "RENAME TABLE away_service_settings TO service_settings"))
+		eventually(t, "the setting", func() bool { return len(s.history("shop/redis").Settings) > 0 })
+	})
 }

@@ -36,6 +36,8 @@ type engineReader struct {
 	read     map[*engines.Engine]time.Time // up to when
 	settings map[string]*runningEngine     // by service
 	limits   map[containerID]sighted
+	// saveErr is why settings could not be stored in this poll. Each further try would delay the signals by its retries.
+	saveErr error
 }
 
 type runningEngine struct {
@@ -69,7 +71,7 @@ func (r *engineReader) poll(ctx context.Context) {
 			}
 		}
 	}
-	r.limits = limits
+	r.limits, r.saveErr = limits, nil
 	maps.DeleteFunc(r.settings, func(service string, _ *runningEngine) bool { return f.services[service] == nil })
 	for _, engine := range r.set {
 		if !now.After(r.read[engine]) {
@@ -106,14 +108,12 @@ func (r *engineReader) readEngine(ctx context.Context, f *fleet, engine *engines
 			counters = append(counters, answers[queryName(engine, i)]...)
 		}
 	}
-	if err := r.saveSettings(ctx, f, engine, settings, now); err != nil {
-		return err
-	}
+	settingsErr := r.saveSettings(ctx, f, engine, settings, now) // Refusals count without the settings.
 	if err := r.saveSamples(ctx, r.refusals(f, engine, counters, settings, span)); err != nil {
 		return err
 	}
 	r.read[engine] = now
-	return nil
+	return settingsErr
 }
 
 func queryName(engine *engines.Engine, i int) string {
@@ -146,13 +146,19 @@ func (r *engineReader) saveSettings(ctx context.Context, f *fleet, engine *engin
 			due = append(due, written)
 		}
 	}
-	if err := r.store.saveSettings(ctx, due); err != nil {
-		return err
+	if len(due) == 0 {
+		return nil
+	}
+	if r.saveErr == nil {
+		r.saveErr = r.store.saveSettings(ctx, due)
 	}
 	for _, setting := range due {
+		if r.saveErr != nil {
+			setting.LastSeen = time.Time{} // so that it is due again
+		}
 		r.settings[setting.Service] = &runningEngine{engine, setting}
 	}
-	return nil
+	return r.saveErr
 }
 
 // refusals returns a signal for each step in which a counter of refusals has risen. Some counters are absent until their first

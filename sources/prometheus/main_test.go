@@ -52,7 +52,11 @@ func newSite(t *testing.T) *site {
 	t.Helper()
 	prometheustest.Require(t)
 	s := &site{Stack: stacktest.Start(t, server.Config{}), t: t}
+	sql := s.ClickHouse.Open(t)
 	t.Cleanup(func() {
+		var sent []string
+		assert.NoError(t, sql.QueryRow(context.Background(), "SELECT groupUniqArray(toString(metric_name)) FROM prometheus_metrics").Scan(&sent))
+		assert.Subset(t, model.MetricNames(), sent, "other metrics cause a warning, and share no inserts")
 		if t.Failed() {
 			t.Log(s.log.String())
 		}

@@ -75,6 +75,8 @@ func (s *Service) Refresh(ctx context.Context) error {
 	reports, err := s.tables.Components(ctx)
 	if err != nil {
 		s.components.restartGrace() // nobody can report meanwhile
+	}
+	if err != nil && !errors.Is(err, clickhouse.ErrSetup) { // Their table is optional.
 		return err
 	}
 	s.components.update(reports...)
@@ -83,12 +85,10 @@ func (s *Service) Refresh(ctx context.Context) error {
 	return nil
 }
 
-// WriteSamples stores settings and samples, and enqueues the services that have a signal among them.
+// WriteSamples stores settings and samples, and enqueues the services that have a signal among them. If the settings cannot be
+// stored, the call fails so that it is repeated, but its signals are answered.
 func (s *Service) WriteSamples(ctx context.Context, request *tidemarkv1.WriteSamplesRequest) (*tidemarkv1.WriteSamplesResponse, error) {
-	settingRejections, err := s.saveSettings(ctx, request.GetSettings())
-	if err != nil {
-		return nil, err
-	}
+	settingRejections, settingsErr := s.saveSettings(ctx, request.GetSettings())
 	valid, rejections := split(scope.FromContext(ctx), request.GetSamples(), checkSample)
 	samples := make([]model.Sample, len(valid))
 	var urgent []string
@@ -112,7 +112,7 @@ func (s *Service) WriteSamples(ctx context.Context, request *tidemarkv1.WriteSam
 	}
 	warner := &warner{service: s}
 	warner.checkSamples(ctx, samples)
-	return &tidemarkv1.WriteSamplesResponse{Rejections: rejections, SettingRejections: settingRejections, Warnings: warner.warnings}, nil
+	return &tidemarkv1.WriteSamplesResponse{Rejections: rejections, SettingRejections: settingRejections, Warnings: warner.warnings}, settingsErr
 }
 
 // saveSettings stores the valid settings, and enqueues their services.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"strings"
 	"time"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -13,43 +14,69 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
-// discardCmd has the signals of a faulty source ignored.
+// discardCmd has the input of a faulty source ignored.
 type discardCmd struct {
 	Services []string `arg:"" name:"service" help:"Services or patterns such as 'prod/*', with their sidecars."`
 	Since    moment   `required:"" placeholder:"TIME" help:"Start of the period: a time such as 2026-12-24T18:00:00Z, or a duration before now such as 2h."`
 	Until    moment   `placeholder:"TIME" help:"End of the period. By default now."`
-	DryRun   bool     `help:"Only count the signals."`
+	Usage    bool     `help:"Also discard CPU and memory usage, by whole slots of ten minutes. The gap can hold scale-downs, and may hide a true peak."`
+	DryRun   bool     `help:"Only count the input."`
 	clientFlags
 }
 
 // Help says what follows.
 func (*discardCmd) Help() string {
-	return `Targets that the signals have raised are withdrawn at once. Services that already got more memory are scaled down as their
-policy and the brake allow. Stop the source first, as later signals count. The token needs the role operator.
+	return `It takes back signals, settings of engines, outside advice, and the page cache of each hour that the period touches.
+Targets that they have raised are withdrawn at once. Services that already got more memory are scaled down as their
+policy and the brake allow. Stop the source first, as later input counts. The token needs the role operator.
 
 Example:
 
   tidemark discard 'prod/*' --since 2h`
 }
 
-// Run prints how many signals were discarded.
+// Run prints how much input was discarded.
 func (c *discardCmd) Run(ctx context.Context, stdout io.Writer) error {
 	return c.withClient(ctx, func(client *tidemark.Client) error {
 		response, err := client.DiscardSignals(ctx, &tidemarkv1.DiscardSignalsRequest{
-			Services: c.Services, StartTime: c.Since.time, EndTime: c.Until.time, DryRun: c.DryRun,
+			Services: c.Services, StartTime: c.Since.time, EndTime: c.Until.time, Usage: c.Usage, DryRun: c.DryRun,
 		})
-		switch {
-		case err != nil:
+		if err != nil {
 			return err
-		case response.GetSignals() == 0:
-			printLine(stdout, "These services have no signals in this period.")
+		}
+		switch {
+		case response.GetServices() == 0:
+			printLine(stdout, "These services have nothing to discard in this period.")
 		case c.DryRun:
-			printLine(stdout, "Would discard %d signals of %d services.", response.GetSignals(), response.GetServices())
+			printLine(stdout, "Would discard %s of %d services.", describeDiscarded(response), response.GetServices())
 		default:
-			printLine(stdout, "Discarded %d signals of %d services.", response.GetSignals(), response.GetServices())
+			printLine(stdout, "Discarded %s of %d services.", describeDiscarded(response), response.GetServices())
+		}
+		switch {
+		case response.GetWarning() != "":
+			printLine(stdout, "Warning: %s", response.GetWarning())
+		case !c.Usage:
+			printLine(stdout, "CPU and memory usage still counts. If that was wrong too, add --usage.")
+		case response.GetUsageSlots() == 0:
+			printLine(stdout, "No usage was found. A server of release 0.3.0 ignores --usage.")
 		}
 		return nil
 	})
+}
+
+func describeDiscarded(r *tidemarkv1.DiscardSignalsResponse) string {
+	var parts []string
+	add := func(count int64, what string) {
+		if count > 0 {
+			parts = append(parts, fmt.Sprint(count, " ", what))
+		}
+	}
+	add(r.GetSignals(), "signals")
+	add(r.GetSettings(), "settings")
+	add(r.GetAdvice(), "pieces of advice")
+	add(r.GetPageCacheHours(), "hours of page cache")
+	add(r.GetUsageSlots(), "slots of usage")
+	return strings.Join(parts, ", ")
 }
 
 // moment is a flag with a time, or with how long ago that was.

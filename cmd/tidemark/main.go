@@ -36,7 +36,7 @@ type cli struct {
 	Enqueue  enqueueCmd  `cmd:"" group:"ask" help:"Ask for an evaluation of services, without waiting for it."`
 	Report   reportCmd   `cmd:"" group:"ask" help:"Report whether recommendations were applied."`
 	Delete   deleteCmd   `cmd:"" group:"ask" help:"Delete services that no longer exist."`
-	Discard  discardCmd  `cmd:"" group:"ask" help:"Discard the OOM kills and other signals that a faulty source has reported."`
+	Discard  discardCmd  `cmd:"" group:"ask" help:"Discard the signals, settings and other input that a faulty source has reported."`
 
 	Status statusCmd `cmd:"" group:"operate" help:"Show the status of the server. Exits with 1 if there are problems."`
 	Queue  queueCmd  `cmd:"" group:"operate" help:"List services that are waiting for an evaluation, being evaluated or failing."`

@@ -43,7 +43,7 @@ func (db *DB) readPageCache(ctx context.Context, h *histories, names string) err
 		h.mu.Lock()
 		defer h.mu.Unlock()
 		history := h.found[string(service.RowBytes(i))]
-		if history == nil {
+		if history == nil || len(h.discards) > 0 && h.discards.overlap(service.Row(i), AllButUsage, int64(hour[i]), hourSeconds) {
 			return
 		}
 		slots, cache := slotsWithin(history.Usage, int64(hour[i]), hourSeconds), model.ValidSize(0, bytes[i], 0).MemoryBytes

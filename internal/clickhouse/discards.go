@@ -2,72 +2,219 @@ package clickhouse
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"maps"
 	"slices"
+	"strings"
 	"time"
 
-	"github.com/tidemark-project/tidemark/internal/model"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
-// This file has what keeps the signals of a faulty source from counting.
+// This file has what keeps the input of a faulty source from counting. The rows stay, and reads leave them out before they merge or
+// limit any.
 
-// CountSignals returns how many signals each service has from start to end, discarded ones included.
-func (db *DB) CountSignals(ctx context.Context, start, end time.Time) (map[string]int64, error) {
-	var (
-		counts  = map[string]int64{}
-		service string
-		count   uint64
-	)
-	sql := fmt.Sprintf("SELECT service, uniqExact(ts, replica, metric_name) FROM %s WHERE toUnixTimestamp64Milli(ts) BETWEEN %d AND %d GROUP BY service",
-		db.table("recommendation_signals"), start.UnixMilli(), end.UnixMilli())
-	return counts, db.scan(ctx, sql, func() { counts[service] = int64(count) }, &service, &count)
+// Extent says which input a discard takes back. Each includes those before it.
+type Extent int
+
+// The extents. A row of signal_discards without details has the first.
+const (
+	OnlySignals Extent = iota // with crashes, evictions and thrashing
+	AllButUsage               // also settings, page cache and advice
+	AllInput
+)
+
+// Discard is a period whose input does not count. It includes both ends.
+type Discard struct {
+	Start, End time.Time
+	Extent     Extent
+
+	made time.Time
 }
 
-// DiscardSignals makes reads leave out the signals that services have from start to end.
-func (db *DB) DiscardSignals(ctx context.Context, services []string, start, end time.Time) error {
-	var rows [][]any
-	for _, service := range services {
-		rows = append(rows, []any{service, start, end})
+// Discardable returns those of the selected services that have input which a discard covers, and counts it. What has been
+// discarded before counts too. If the details of the discard cannot be stored, its extent is lowered to signals, with a warning.
+func (db *DB) Discardable(ctx context.Context, d *Discard, selects func(service string) bool) ([]string, *tidemarkv1.DiscardSignalsResponse, error) {
+	counts, services := &tidemarkv1.DiscardSignalsResponse{}, map[string]bool{}
+	if err := db.checkTable(ctx, "signal_discard_details"); errors.Is(err, ErrSetup) && d.Extent != AllInput {
+		d.Extent, counts.Warning = OnlySignals, "only signals can be discarded, as signal_discard_details cannot be used: "+err.Error()
+	} else if err != nil {
+		return nil, nil, err
 	}
-	return db.insertRows(ctx, "signal_discards", "service, start_time, end_time", rows)
+	within := func(column string) string {
+		return fmt.Sprintf("toUnixTimestamp64Milli(%s) BETWEEN %d AND %d", column, d.Start.UnixMilli(), d.End.UnixMilli())
+	}
+	overlaps := func(column string, seconds int64) string {
+		return fmt.Sprintf("%s BETWEEN toDateTime(%d) AND toDateTime(%d)", column, d.Start.Unix()/seconds*seconds, d.End.Unix())
+	}
+	for _, input := range []struct {
+		extent     Extent
+		count      *int64
+		key, where string
+		tables     []string
+	}{
+		{OnlySignals, &counts.Signals, "ts, replica, metric_name", within("ts"), []string{"recommendation_signals"}},
+		{AllButUsage, &counts.Settings, "from_engine, since", within("reported_at") + " OR " + within("since"), []string{"service_settings", "service_setting_reports"}},
+		{AllButUsage, &counts.PageCacheHours, "hour", overlaps("hour", hourSeconds), []string{"service_page_cache"}},
+		{AllButUsage, &counts.Advice, "arrived_at", within("arrived_at"), []string{"service_advice", "service_group_advice"}},
+		// The newest samples have not become usage yet.
+		{AllInput, &counts.UsageSlots, "slot", overlaps("slot", slotSeconds), []string{"service_usage", "prometheus_metrics"}},
+	} {
+		if input.extent > d.Extent {
+			continue
+		}
+		var (
+			parts   []string
+			service string
+			count   int64
+		)
+		for _, table := range input.tables {
+			parts = append(parts, fmt.Sprintf("SELECT service, %s FROM %s WHERE %s", input.key, db.table(table), input.where))
+		}
+		sql := fmt.Sprintf("SELECT service, toInt64(uniqExact(%s)) FROM (%s) GROUP BY service", input.key, strings.Join(parts, " UNION ALL "))
+		err := db.scan(ctx, sql, func() {
+			if selects(service) {
+				services[service] = true
+				*input.count += count
+			}
+		}, &service, &count)
+		if errors.Is(err, ErrSetup) && findTable(input.tables[0]).IsOptional() {
+			counts.Warning = "some input cannot be looked for: " + err.Error()
+		} else if err != nil {
+			return nil, nil, err
+		}
+	}
+	counts.Services = int32(len(services))
+	return slices.Sorted(maps.Keys(services)), counts, nil
 }
 
-type period struct{ start, end time.Time }
-
-// discards holds the periods whose signals do not count, by service.
-type discards map[string][]period
-
-func (d discards) cover(service string, at time.Time) bool {
-	return slices.ContainsFunc(d[service], func(p period) bool { return !at.Before(p.start) && !at.After(p.end) })
+// SaveDiscard makes reads leave out the input of services that a discard covers.
+func (db *DB) SaveDiscard(ctx context.Context, services []string, d Discard) error {
+	var periods, details [][]any
+	now := time.Now() // the clock that dates the reports of settings
+	for _, service := range services {
+		periods = append(periods, []any{service, d.Start, d.End})
+		if d.Extent > OnlySignals {
+			details = append(details, []any{service, d.Start, d.End, d.Extent == AllInput, now})
+		}
+	}
+	if err := db.insertRows(ctx, "signal_discard_details", "service, start_time, end_time, with_usage, discarded_at", details); err != nil {
+		return err
+	}
+	return db.insertRows(ctx, "signal_discards", "service, start_time, end_time", periods)
 }
 
-func (db *DB) readDiscards(ctx context.Context, services []string, since time.Time) (discards, error) {
-	var (
-		found   = discards{}
-		service string
-		p       period
-	)
-	sql := fmt.Sprintf("SELECT service, start_time, end_time FROM %s WHERE %s AND end_time >= toDateTime(%d)",
-		db.table("signal_discards"), oneOf(services), max(0, since.Unix()))
-	return found, db.scan(ctx, sql, func() { found[service] = append(found[service], p) }, &service, &p.start, &p.end)
-}
+// discards holds the discards of some services.
+type discards map[string][]Discard
 
-// dropDiscarded drops the discarded signals of services.
-func (db *DB) dropDiscarded(ctx context.Context, h *histories, services []string) error {
-	services = h.selectServices(services, func(*model.History) bool { return true })
+// readDiscards sets h.discards, which the reads of input need.
+func (db *DB) readDiscards(ctx context.Context, h *histories, services []string) error {
+	h.discards = discards{}
 	if len(services) == 0 {
 		return nil
 	}
-	discarded, err := db.readDiscards(ctx, services, h.now.Add(-signalWindow))
-	if err := db.tolerateRead(h, "signal_discards", err); err != nil {
-		return err
+	var (
+		service   string
+		d         Discard
+		withUsage bool
+	)
+	sql := fmt.Sprintf("SELECT service, start_time, end_time FROM %s WHERE %s", db.table("signal_discards"), oneOf(services))
+	err := db.scan(ctx, sql, func() { h.discards[service] = append(h.discards[service], d) }, &service, &d.Start, &d.End)
+	if err != nil || len(h.discards) == 0 {
+		return db.tolerateRead(h, "signal_discards", err)
 	}
-	for service := range discarded {
+	sql = "SELECT service, start_time, end_time, with_usage, discarded_at FROM " + db.discardDetails(services)
+	err = db.scan(ctx, sql, func() {
+		d.Extent = AllButUsage
+		if withUsage {
+			d.Extent = AllInput
+		}
+		h.discards[service] = append(h.discards[service], d)
+	}, &service, &d.Start, &d.End, &withUsage, &d.made)
+	if errors.Is(err, errForbidden) { // Under the grants of release 0.3.0, no discard has details.
+		return nil
+	}
+	return db.tolerateRead(h, "signal_discard_details", err)
+}
+
+// discardDetails returns the table and the condition for the details that count: those whose row of signal_discards exists.
+func (db *DB) discardDetails(services []string) string {
+	return fmt.Sprintf("%s WHERE (service, start_time, end_time) IN (SELECT service, start_time, end_time FROM %s WHERE %s)",
+		db.table("signal_discard_details"), db.table("signal_discards"), oneOf(services))
+}
+
+// noneDiscarded is what discards.condition returns if no discard has the extent.
+const noneDiscarded = "(false)"
+
+// condition returns the SQL that says whether a row is covered by a discard of at least an extent. In covers, d.1 and d.2 are the
+// ends of the period and d.3 is when it was discarded, all in milliseconds.
+func (all discards) condition(extent Extent, covers string) string {
+	services := map[string][]string{} // by their periods, which most share
+	for service, discards := range all {
+		var periods []string
+		for _, d := range discards {
+			if d.Extent >= extent {
+				periods = append(periods, fmt.Sprintf("(%d, %d, %d)", d.Start.UnixMilli(), d.End.UnixMilli(), max(0, d.made.UnixMilli())))
+			}
+		}
+		if list := strings.Join(periods, ", "); list != "" {
+			services[list] = append(services[list], service)
+		}
+	}
+	conditions := []string{"false"}
+	for periods, names := range services {
+		conditions = append(conditions, fmt.Sprintf("service IN (%s) AND arrayExists(d -> %s, [%s])", nameList(names), covers, periods))
+	}
+	return "(" + strings.Join(conditions, " OR ") + ")"
+}
+
+// inPeriod is the argument of discards.condition for rows that go by one column of times.
+func inPeriod(column string) string {
+	return "toUnixTimestamp64Milli(" + column + ") BETWEEN d.1 AND d.2"
+}
+
+// overlap reports whether a discard of at least an extent overlaps the slot or the hour, as seconds says, that has a Unix time.
+func (all discards) overlap(service string, extent Extent, at, seconds int64) bool {
+	return slices.ContainsFunc(all[service], func(d Discard) bool {
+		return d.Extent >= extent && d.Start.Unix()/seconds <= at/seconds && at/seconds <= d.End.Unix()/seconds
+	})
+}
+
+// dropDiscardedUsage drops slots, before anything is added to them. No query may be under way.
+func (h *histories) dropDiscardedUsage() {
+	for service := range h.discards {
 		history := h.found[service]
-		isDiscarded := func(s recommender.Signal) bool { return discarded.cover(service, s.Time) }
-		history.Signals, history.NearLimit = slices.DeleteFunc(history.Signals, isDiscarded), slices.DeleteFunc(history.NearLimit, isDiscarded)
-		history.Trouble = slices.DeleteFunc(history.Trouble, func(t recommender.Trouble) bool { return discarded.cover(service, t.Time) })
+		if history == nil || len(history.Usage) == 0 {
+			continue
+		}
+		isDiscarded := func(slot recommender.Slot) bool {
+			return h.discards.overlap(service, AllInput, slot.Start, slotSeconds)
+		}
+		// A service with an old size and no recent usage is deleted. Wrong usage still shows that it exists.
+		if newest := history.Usage[len(history.Usage)-1]; isDiscarded(newest) && newest.Start > history.SizeArrival.Unix() {
+			history.SizeArrival = time.Unix(newest.Start, 0)
+		}
+		history.Usage = slices.DeleteFunc(history.Usage, isDiscarded)
+		for i := range history.Usage {
+			history.Usage[i].ThrottlingKnown = false
+		}
+		inferThrottlingKnown(history.Usage)
 	}
-	return nil
+}
+
+// readKeptSlots runs a query on slots from a time on, which leaves out the discarded ones by itself and so needs no other. It gets
+// the conditions that the usage of a slot is kept, and its page cache. If discards cannot be read, it runs again and keeps all.
+func (db *DB) readKeptSlots(services []string, since time.Time, read func(usageKept, cacheKept string) error) error {
+	kept := func(where string, seconds int64) string {
+		return fmt.Sprintf(`(service, intDiv(toUInt32(slot), %d)) NOT IN (SELECT service,
+				arrayJoin(range(intDiv(greatest(toUInt32(start_time), %d), %[1]d), intDiv(toUInt32(end_time), %[1]d) + 1)) FROM %[3]s AND %s)`,
+			seconds, max(0, since.Unix()), db.discardDetails(services), where)
+	}
+	err := read(kept("with_usage", slotSeconds), kept("true", hourSeconds))
+	if errors.Is(err, ErrSetup) {
+		return read("true", "true")
+	}
+	return err
 }

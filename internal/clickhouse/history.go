@@ -54,11 +54,16 @@ func (db *DB) Histories(ctx context.Context, services []string, now time.Time) (
 func (db *DB) readHistories(ctx context.Context, h *histories, services []string) error {
 	names := nameList(services)
 	var reads errgroup.Group // a failure cancels no other read, as that would close its connection
-	var present presence
 	reads.Go(func() error { return db.readUsage(ctx, h, services) })
 	reads.Go(func() error { return db.readSizes(ctx, h, names) })
-	reads.Go(func() (err error) {
-		present, err = db.readPresence(ctx, services)
+	reads.Go(func() error {
+		present, err := db.readPresence(ctx, services)
+		if err != nil {
+			return err
+		}
+		if err := db.readDiscards(ctx, h, present.discards); err != nil {
+			return err
+		}
 		readSome := func(read func(context.Context, *histories, string) error, services []string) {
 			if len(services) > 0 {
 				reads.Go(func() error { return read(ctx, h, nameList(services)) })
@@ -68,14 +73,12 @@ func (db *DB) readHistories(ctx context.Context, h *histories, services []string
 		readSome(db.readTrouble, present.trouble)
 		readSome(db.readSettings, present.settings)
 		readSome(db.readAdvice, present.advice)
-		return err
+		return nil
 	})
 	if err := reads.Wait(); err != nil {
 		return err
 	}
-	if err := db.dropDiscarded(ctx, h, present.discards); err != nil {
-		return err
-	}
+	h.dropDiscardedUsage()
 	if err := db.readOffers(ctx, h, h.selectServices(services, needsOffers)); err != nil {
 		return err
 	}
@@ -92,6 +95,7 @@ type histories struct {
 	mu    sync.Mutex
 	found map[string]*model.History
 
+	discards   discards // of the batch that is being read
 	unreadable sync.Map // by the name of a table; see tolerateRead
 }
 
@@ -185,15 +189,17 @@ func (db *DB) readAllocations(ctx context.Context, names string, begin time.Time
 }
 
 // readSignals reads one signal for each minute of the last day, and one for each slot before, as some services refuse requests
-// all the time for months. OOM kills and signals near the limit stay apart if their limits differ.
+// all the time for months. OOM kills and signals near the limit stay apart if their limits differ. Of discarded signals only
+// the arrival is read, or the ClickHouse source would keep asking for their evaluation.
 func (db *DB) readSignals(ctx context.Context, h *histories, names string) error {
 	sql := fmt.Sprintf(`SELECT service, metric_name, max(millis), toUnixTimestamp64Milli(max(arrived)),
 			arraySlice((maxMap([bytes], [millis]) AS by_limit).1, -%[1]d), arraySlice(by_limit.2, -%[1]d), arraySlice(minMap([bytes], [millis]).2, -%[1]d)
 		FROM (
-			SELECT service, metric_name, toUnixTimestamp64Milli(ts) AS millis, max(arrived_at) AS arrived, %s AS bytes
+			SELECT service, metric_name, toUnixTimestamp64Milli(ts) AS millis, max(arrived_at) AS arrived, %s AS discarded, if(discarded, 0, %s) AS bytes
 			FROM %s WHERE service IN (%s) AND ts >= toDateTime(%d) GROUP BY service, ts, replica, metric_name)
-		GROUP BY service, metric_name, intDiv(millis, if(millis < %d, 600000, 60000)) ORDER BY max(millis)`,
-		maxLimitsPerBucket, firstKnownLimit, db.table("recommendation_signals"), names, h.now.Add(-signalWindow).Unix(), h.now.Add(-24*time.Hour).UnixMilli())
+		GROUP BY service, metric_name, discarded, intDiv(millis, if(millis < %d, 600000, 60000)) ORDER BY max(millis)`,
+		maxLimitsPerBucket, h.discards.condition(OnlySignals, inPeriod("ts")), firstKnownLimit, db.table("recommendation_signals"), names,
+		h.now.Add(-signalWindow).Unix(), h.now.Add(-24*time.Hour).UnixMilli())
 	var (
 		service, metric string
 		latest, arrived int64
@@ -247,7 +253,7 @@ func (h *histories) finish() {
 		slices.SortFunc(history.Signals, byTime)
 		slices.SortFunc(history.NearLimit, byTime)
 		slices.SortFunc(history.Trouble, func(a, b recommender.Trouble) int {
-			return cmp.Or(a.Time.Compare(b.Time), cmp.Compare(a.Replica, b.Replica), cmp.Compare(a.MemoryBytes, b.MemoryBytes))
+			return cmp.Or(a.Time.Compare(b.Time), cmp.Compare(a.Replica, b.Replica), cmp.Compare(a.MemoryBytes, b.MemoryBytes), cmp.Compare(a.Kind, b.Kind))
 		})
 	}
 }
@@ -264,8 +270,9 @@ func (db *DB) readAdvice(ctx context.Context, h *histories, names string) error 
 			argMax(memory_bytes, arrived_at), argMax(replicas, arrived_at), argMax(message, arrived_at), argMax(for_group, arrived_at)
 		FROM (SELECT service, arrived_at, cpu_millis, memory_bytes, replicas, message, 0 AS for_group FROM %s
 			UNION ALL SELECT service, arrived_at, 0, 0, replicas, message, 1 FROM %s)
-		WHERE service IN (%s) AND arrived_at >= toDateTime(%d) GROUP BY service`,
-		db.table("service_advice"), db.table("service_group_advice"), names, h.now.Add(-recommender.Window).Unix())
+		WHERE service IN (%s) AND arrived_at >= toDateTime(%d) AND NOT %s GROUP BY service`,
+		db.table("service_advice"), db.table("service_group_advice"), names, h.now.Add(-recommender.Window).Unix(),
+		h.discards.condition(AllButUsage, inPeriod("arrived_at")))
 	err := db.scan(ctx, sql, func() {
 		h.mu.Lock()
 		defer h.mu.Unlock()

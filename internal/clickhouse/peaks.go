@@ -65,13 +65,15 @@ func (db *DB) MemoryPeaks(ctx context.Context, services []string, start, end tim
 		memory   uint64
 		replicas uint16
 	)
-	sql := fmt.Sprintf(`SELECT service, peak.2, peak.1, peak.3 FROM (
+	err := db.readKeptSlots(services, start, func(kept, _ string) error {
+		sql := fmt.Sprintf(`SELECT service, peak.2, peak.1, peak.3 FROM (
 			SELECT service, arrayPartialReverseSort(2, groupArray((memory_bytes, toUnixTimestamp(slot), memory_replicas))) AS slots
-			FROM %s FINAL WHERE %s AND slot >= toDateTime(%d) AND slot < toDateTime(%d) AND memory_replicas > 0 GROUP BY service, toDate(slot))
+			FROM %s FINAL WHERE %s AND slot >= toDateTime(%d) AND slot < toDateTime(%d) AND memory_replicas > 0 AND %s GROUP BY service, toDate(slot))
 		ARRAY JOIN arraySlice(slots, 1, 2) AS peak ORDER BY service, peak.2`,
-		db.table("service_usage"), oneOf(services), start.Unix(), end.Unix())
-	err := db.scan(ctx, sql, func() {
-		peaks[service] = append(peaks[service], recommender.Slot{Start: int64(slot), MemoryBytes: model.ValidSize(0, memory, 0).MemoryBytes, MemoryReplicas: int32(replicas)})
-	}, &service, &slot, &memory, &replicas)
+			db.table("service_usage"), oneOf(services), start.Unix(), end.Unix(), kept)
+		return db.scan(ctx, sql, func() {
+			peaks[service] = append(peaks[service], recommender.Slot{Start: int64(slot), MemoryBytes: model.ValidSize(0, memory, 0).MemoryBytes, MemoryReplicas: int32(replicas)})
+		}, &service, &slot, &memory, &replicas)
+	})
 	return only(services, peaks), err
 }

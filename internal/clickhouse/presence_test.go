@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/recommender"
@@ -24,7 +25,7 @@ func TestRareRowsAreReadAloneInABatchAndBesideAMissingTable(t *testing.T) {
 		{Service: "a/discarded", Metric: model.MetricMemoryKill, Time: now, Value: 1 << 30},
 		{Service: "a/crashed", Metric: model.MetricCrash, Time: now, Value: 1},
 	}))
-	require.NoError(t, db.DiscardSignals(ctx, []string{"a/discarded"}, now.Add(-time.Minute), now.Add(time.Minute)))
+	require.NoError(t, db.SaveDiscard(ctx, []string{"a/discarded"}, clickhouse.Discard{Start: now.Add(-time.Minute), End: now.Add(time.Minute)}))
 	require.NoError(t, db.SaveSettings(ctx, []model.Setting{{Service: "a/set", Setting: recommender.Setting{Engine: "Redis", Name: "maxmemory"}}}))
 	require.NoError(t, db.SaveAdvice(ctx, []model.Advice{{Service: "a/advised"}, {Service: "a/group", Advice: recommender.Advice{ForGroup: true}}}))
 	want := map[string]string{

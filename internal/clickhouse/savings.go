@@ -18,11 +18,13 @@ func (db *DB) Peaks(ctx context.Context, services []string, since time.Time) (ma
 		cpu     uint32
 		memory  uint64
 	)
-	sql := fmt.Sprintf("SELECT service, max(cpu_millis), max(memory_bytes) FROM %s FINAL WHERE slot >= toDateTime(%d) AND %s GROUP BY service",
-		db.table("service_usage"), since.Unix(), oneOf(services))
-	err := db.queryReport(ctx, sql, func() {
-		peaks[service] = model.ValidSize(cpu, memory, 0)
-	}, &service, &cpu, &memory)
+	err := db.readKeptSlots(services, since, func(kept, _ string) error {
+		sql := fmt.Sprintf("SELECT service, max(cpu_millis), max(memory_bytes) FROM %s FINAL WHERE slot >= toDateTime(%d) AND %s AND %s GROUP BY service",
+			db.table("service_usage"), since.Unix(), oneOf(services), kept)
+		return db.queryReport(ctx, sql, func() {
+			peaks[service] = model.ValidSize(cpu, memory, 0)
+		}, &service, &cpu, &memory)
+	})
 	return only(services, peaks), err
 }
 

@@ -30,18 +30,35 @@ func (db *DB) SaveSettings(ctx context.Context, settings []model.Setting) error 
 	return err
 }
 
+// readSettings reads the newest report of each setting that is not discarded. A discard covers the reports that were made in its
+// period, whatever time they claim, and those that claim a time in it. The latter count again when a source repeats them after the
+// discard, since a true setting keeps its time for as long as it is in force.
 func (db *DB) readSettings(ctx context.Context, h *histories, names string) error {
+	discarded := h.discards.condition(AllButUsage, inPeriod("reported_at")+" OR "+inPeriod("since")+" AND toUnixTimestamp64Milli(reported_at) <= d.3")
+	where := fmt.Sprintf("WHERE service IN (%s) AND NOT %s", names, discarded)
+	if discarded != noneDiscarded {
+		err := db.readSettingsFrom(ctx, h, fmt.Sprintf(
+			"(SELECT * FROM (SELECT * FROM %s UNION ALL SELECT * FROM %s) %s ORDER BY reported_at DESC LIMIT 1 BY service, from_engine, since)",
+			db.table("service_settings"), db.table("service_setting_reports"), where))
+		if err == nil || db.tolerateRead(h, "service_setting_reports", err) != nil {
+			return err
+		}
+	}
+	return db.tolerateRead(h, "service_settings", db.readSettingsFrom(ctx, h, db.table("service_settings")+" FINAL "+where))
+}
+
+func (db *DB) readSettingsFrom(ctx context.Context, h *histories, rows string) error {
 	sql := fmt.Sprintf(`SELECT * FROM (
 			SELECT service, from_engine, since, reported_at, engine_name, setting_name, bytes, floor_bytes, limit_bytes, mode, read_at_start
-			FROM %s FINAL WHERE service IN (%s) ORDER BY since DESC LIMIT %d BY service, from_engine)
-		ORDER BY since`, db.table("service_settings"), names, maxSettings)
+			FROM %s ORDER BY since DESC LIMIT %d BY service, from_engine)
+		ORDER BY since`, rows, maxSettings)
 	var (
 		service, engine, name, mode string
 		bytes, floor, limit         uint64
 		s                           recommender.Setting
 	)
 	valid := func(bytes uint64) int64 { return model.AllocatedSize(0, bytes, 0).MemoryBytes }
-	return db.tolerateRead(h, "service_settings", db.scan(ctx, sql, func() {
+	return db.scan(ctx, sql, func() {
 		s.Time, s.Engine, s.Name = h.clamp(s.Time), model.ValidText(engine, model.MaxNameLength), model.ValidText(name, model.MaxNameLength)
 		s.Bytes, s.FloorBytes, s.LimitBytes, s.Mode = valid(bytes), valid(floor), valid(limit), recommender.SettingMode(mode)
 		if s.Mode != recommender.SettingFixed && s.Mode != recommender.SettingFollows {
@@ -51,5 +68,5 @@ func (db *DB) readSettings(ctx context.Context, h *histories, names string) erro
 		defer h.mu.Unlock()
 		history := h.history([]byte(service))
 		history.Settings = append(history.Settings, s)
-	}, &service, &s.FromEngine, &s.Time, &s.LastSeen, &engine, &name, &bytes, &floor, &limit, &mode, &s.ReadAtStart))
+	}, &service, &s.FromEngine, &s.Time, &s.LastSeen, &engine, &name, &bytes, &floor, &limit, &mode, &s.ReadAtStart)
 }

@@ -35,6 +35,9 @@ func fill(t *testing.T, db *clickhouse.DB, now time.Time) (names []string) {
 			require.NoError(t, db.SaveSamples(t.Context(), []model.Sample{{Service: name, Metric: model.MetricMemoryKill, Time: now, Value: 4 << 30}}))
 		}
 	}
+	discard := clickhouse.Discard{Start: now.Add(-time.Hour), End: now, Extent: clickhouse.AllInput}
+	require.NoError(t, db.SaveSettings(t.Context(), []model.Setting{{Service: names[3]}, {Service: names[4]}}))
+	require.NoError(t, db.SaveDiscard(t.Context(), names[3:5], discard))
 	return names
 }
 
@@ -75,6 +78,19 @@ func TestShards(t *testing.T) {
 		require.NoError(t, err)
 		require.Empty(t, problems)
 		require.ErrorContains(t, sharded.DB.Apply(t.Context(), clickhouse.Schema{HistoryDays: 5}), "add --cluster NAME")
+	})
+
+	t.Run("discards apply on each shard", func(t *testing.T) {
+		since := now.Add(-time.Hour)
+		peaks, err := sharded.DB.MemoryPeaks(t.Context(), names, since, now)
+		require.NoError(t, err)
+		require.Len(t, peaks, len(names)-2)
+		_, err = sharded.DB.Series(t.Context(), names[4], since, now, 60)
+		require.NoError(t, err)
+		services, counts, err := sharded.DB.Discardable(t.Context(), &clickhouse.Discard{Start: since, End: now, Extent: clickhouse.AllInput}, model.ValidName)
+		require.NoError(t, err)
+		require.Empty(t, counts.GetWarning())
+		require.ElementsMatch(t, names, services)
 	})
 
 	t.Run("each shard computes usage from its samples", func(t *testing.T) {

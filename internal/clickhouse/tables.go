@@ -54,9 +54,11 @@ var Tables = []Table{
 	{Name: "recommendation_signals", readers: evaluators | roleClickHouse, traits: required | synced | guarding, expiresBy: arrival},
 	{Name: "service_trouble", readers: evaluators, traits: holdsMemory | synced | guarding, expiresBy: arrival},
 	{Name: "service_settings", readers: evaluators, writers: ingesters, traits: holdsMemory | busy | synced | guarding, expiresBy: "toDateTime(reported_at)"},
+	{Name: "service_setting_reports", readers: evaluators, traits: holdsMemory | busy | synced, expiresBy: "toDateTime(reported_at)"},
 	{Name: "service_advice", readers: evaluators, writers: roleExternal, traits: synced | guarding, expiresBy: arrival},
 	{Name: "service_group_advice", readers: evaluators, writers: roleExternal, traits: synced | guarding, expiresBy: arrival},
 	{Name: "signal_discards", readers: evaluators, writers: roleServer, traits: holdsAll | synced},
+	{Name: "signal_discard_details", readers: evaluators, writers: roleServer, traits: holdsAll | synced},
 
 	{Name: "service_allocations", readers: evaluators, writers: ingesters | roleWriter, traits: required | busy | synced | guarding},
 	{Name: "service_allocation_details", readers: evaluators, writers: ingesters | roleWriter, traits: required | busy | synced | guarding},

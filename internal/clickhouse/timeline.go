@@ -25,8 +25,14 @@ const (
 func (db *DB) Sizes(ctx context.Context, service string, now time.Time) (*model.History, error) {
 	h := histories{now: now, found: map[string]*model.History{}}
 	name := quoteText(service)
-	err := cmp.Or(db.readSizesSince(ctx, &h, name, time.Time{}), db.readSettings(ctx, &h, name), db.readTrouble(ctx, &h, name),
-		db.dropDiscarded(ctx, &h, []string{service}), db.readOffers(ctx, &h, []string{service}))
+	present, err := db.readPresence(ctx, []string{service})
+	err = cmp.Or(err, db.readDiscards(ctx, &h, present.discards), db.readSizesSince(ctx, &h, name, time.Time{}), db.readOffers(ctx, &h, []string{service}))
+	if err == nil && len(present.settings) > 0 {
+		err = db.readSettings(ctx, &h, name)
+	}
+	if err == nil && len(present.trouble) > 0 {
+		err = db.readTrouble(ctx, &h, name)
+	}
 	h.finish()
 	db.holdForTables(&h)
 	return h.history([]byte(service)), err
@@ -39,7 +45,8 @@ func (db *DB) Slots(ctx context.Context, service string, start, end time.Time) (
 	}
 	h := histories{now: start.Add(recommender.Window), found: map[string]*model.History{}}
 	name := quoteText(service)
-	err := db.readUsage(ctx, &h, []string{service})
+	err := cmp.Or(db.readDiscards(ctx, &h, []string{service}), db.readUsage(ctx, &h, []string{service}))
+	h.dropDiscardedUsage()
 	if err == nil {
 		err = db.readThrottlingKnown(ctx, &h, name)
 	}
@@ -72,16 +79,24 @@ type Series struct {
 
 // Series returns the samples in the slots that begin from start to end: the highest in each step of so many seconds. Its cost grows
 // with the number of slots, as the table is ordered by slot first.
-func (db *DB) Series(ctx context.Context, service string, start, end time.Time, step int64) ([]Series, error) {
+func (db *DB) Series(ctx context.Context, service string, start, end time.Time, step int64) (all []Series, err error) {
+	err = db.readKeptSlots([]string{service}, start, func(usageKept, cacheKept string) error {
+		all, err = db.readSeries(ctx, service, start, end, step, fmt.Sprintf("if(metric_name = '%s', %s, %s)", model.MetricPageCache, cacheKept, usageKept))
+		return err
+	})
+	return all, err
+}
+
+func (db *DB) readSeries(ctx context.Context, service string, start, end time.Time, step int64, kept string) ([]Series, error) {
 	// Samples count as in service_usage_view.
 	sql := fmt.Sprintf(`WITH metric_name = '%s' AS is_cpu,
 			maxMap([toInt64(intDiv(toUnixTimestamp(least(ts, arrived_at)), %d) * %[2]d)], [toInt64(if(is_cpu, ceil(1000 * value), value))]) AS steps
 		SELECT metric_name, steps.1, steps.2 FROM %s
 		WHERE slot BETWEEN toDateTime(%d) AND toDateTime(%d) AND service = %s AND metric_name IN ('%[1]s', '%[7]s', '%[8]s', '%[9]s')
-			AND value >= if(is_cpu OR metric_name = '%[9]s', 0, 1) AND value < if(is_cpu, 10000, %d)
+			AND value >= if(is_cpu OR metric_name = '%[9]s', 0, 1) AND value < if(is_cpu, 10000, %d) AND %s
 		GROUP BY metric_name, replica ORDER BY max(value) DESC, replica LIMIT %d BY metric_name`,
 		model.MetricCPU, step, db.table("prometheus_metrics"), start.Unix(), end.Unix(), quoteText(service),
-		model.MetricMemory, model.MetricMemoryQueryPeak, model.MetricPageCache, size.MaxMemoryBytes, maxSeries)
+		model.MetricMemory, model.MetricMemoryQueryPeak, model.MetricPageCache, size.MaxMemoryBytes, kept, maxSeries)
 	var (
 		all    []Series
 		series Series
@@ -105,22 +120,29 @@ type Signal struct {
 
 // SignalsOf returns the signals of a service, each once and oldest first. If there are too many, the oldest are cut, and OOM kills last.
 func (db *DB) SignalsOf(ctx context.Context, service string, start, end time.Time) (signals []Signal, cut bool, err error) {
+	signals, cut, err = db.readSignalsOf(ctx, service, start, end, nil)
+	if err != nil || len(signals) == 0 {
+		return nil, false, err
+	}
+	var h histories
+	if err := db.readDiscards(ctx, &h, []string{service}); err != nil || len(h.discards) == 0 {
+		return signals, cut, err
+	}
+	return db.readSignalsOf(ctx, service, start, end, h.discards)
+}
+
+func (db *DB) readSignalsOf(ctx context.Context, service string, start, end time.Time, discarded discards) (signals []Signal, cut bool, err error) {
 	sql := fmt.Sprintf(`SELECT ts, metric_name, replica, toInt64(%s) FROM %s
-		WHERE service = %s AND ts BETWEEN fromUnixTimestamp64Milli(toInt64(%d)) AND fromUnixTimestamp64Milli(toInt64(%d)) AND memory_bytes < %d
+		WHERE service = %s AND ts BETWEEN fromUnixTimestamp64Milli(toInt64(%d)) AND fromUnixTimestamp64Milli(toInt64(%d)) AND memory_bytes < %d AND NOT %s
 		GROUP BY ts, replica, metric_name ORDER BY metric_name = '%s' DESC, ts DESC LIMIT %d`, firstKnownLimit,
-		db.table("recommendation_signals"), quoteText(service), start.UnixMilli(), end.UnixMilli(), maxSignalValue, model.MetricMemoryKill, maxSignals)
+		db.table("recommendation_signals"), quoteText(service), start.UnixMilli(), end.UnixMilli(), maxSignalValue,
+		discarded.condition(OnlySignals, inPeriod("ts")), model.MetricMemoryKill, maxSignals)
 	var s Signal
 	err = db.scan(ctx, sql, func() {
 		s.Kill, s.Metric, s.Replica = s.Metric == model.MetricMemoryKill, model.ValidText(s.Metric, model.MaxNameLength), model.ValidText(s.Replica, model.MaxNameLength)
 		signals = append(signals, s)
 	}, &s.Time, &s.Metric, &s.Replica, &s.MemoryBytes)
 	cut = len(signals) == maxSignals
-	if err == nil && len(signals) > 0 {
-		var discarded discards
-		discarded, err = db.readDiscards(ctx, []string{service}, start)
-		err = db.tolerateRead(new(histories), "signal_discards", err)
-		signals = slices.DeleteFunc(signals, func(s Signal) bool { return discarded.cover(service, s.Time) })
-	}
 	slices.SortFunc(signals, func(a, b Signal) int {
 		return cmp.Or(a.Time.Compare(b.Time), cmp.Compare(a.Metric, b.Metric), cmp.Compare(a.Replica, b.Replica))
 	})

@@ -21,11 +21,12 @@ func (db *DB) readTrouble(ctx context.Context, h *histories, names string) error
 		FROM (
 			SELECT service, replica, toUnixTimestamp64Milli(ts) AS millis, toString(if(metric_name = '%[3]s', '%[2]s', metric_name)) AS kind,
 				toUInt64(maxIf(value, metric_name != '%[3]s')) AS bytes, maxIf(value, metric_name = '%[3]s') AS reads
-			FROM %[4]s WHERE service IN (%[5]s) AND ts >= toDateTime(%[6]d) GROUP BY service, replica, ts, kind HAVING bytes > 0)
+			FROM %[4]s WHERE service IN (%[5]s) AND ts >= toDateTime(%[6]d) AND NOT %[10]s GROUP BY service, replica, ts, kind HAVING bytes > 0)
 		GROUP BY service, kind, crashed, if(kind = '%[2]s', bytes, 0), intDiv(millis, multiIf(millis > %[7]d, 60000, millis > %[8]d, 3600000, 86400000))
 		ORDER BY latest DESC LIMIT %[9]d BY service, kind`,
 		model.MetricCrash, model.MetricMemoryPressure, model.MetricDiskReads, db.table("service_trouble"), names,
-		h.now.Add(-signalWindow).Unix(), h.now.Add(-time.Hour).UnixMilli(), h.now.Add(-48*time.Hour).UnixMilli(), maxTrouble)
+		h.now.Add(-signalWindow).Unix(), h.now.Add(-time.Hour).UnixMilli(), h.now.Add(-48*time.Hour).UnixMilli(), maxTrouble,
+		h.discards.condition(OnlySignals, inPeriod("ts")))
 	var (
 		service, metric, replica string
 		first, latest            int64

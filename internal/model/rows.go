@@ -14,7 +14,7 @@ import (
 type History struct {
 	recommender.History
 	Labels        map[string]string    // of its newest size
-	SizeArrival   time.Time            // of its newest size
+	SizeArrival   time.Time            // of its newest size, or of later usage that is discarded
 	SignalArrival time.Time            // of its newest signal of any kind; zero without any
 	Workload      *tidemarkv1.Workload // nil if no source has reported it
 	Conflict      string               // names the workloads if several map to this service

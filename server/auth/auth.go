@@ -217,7 +217,7 @@ func subjectOf(request any) []any {
 	switch r := request.(type) {
 	case *tidemarkv1.DiscardSignalsRequest:
 		end := cmp.Or(r.GetEndTime(), timestamppb.Now())
-		return []any{"services", strings.Join(r.GetServices(), " "), "start", r.GetStartTime().AsTime(), "end", end.AsTime(), "dry_run", r.GetDryRun()}
+		return []any{"services", strings.Join(r.GetServices(), " "), "start", r.GetStartTime().AsTime(), "end", end.AsTime(), "dry_run", r.GetDryRun(), "usage", r.GetUsage()}
 	case interface{ GetService() string }:
 		return []any{"service", r.GetService()}
 	default:

@@ -23,17 +23,20 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// DiscardSignalsRequest selects signals.
+// DiscardSignalsRequest selects input.
 type DiscardSignalsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Names or patterns, as in a Filter. They include the sidecars of their services.
 	Services []string `protobuf:"bytes,1,rep,name=services,proto3" json:"services,omitempty"`
-	// The period is that of the signals' own times.
+	// Signals go by their own times, advice by its arrival, and settings by either. The page cache goes by whole hours.
 	StartTime *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=start_time,json=startTime,proto3" json:"start_time,omitempty"`
 	// Default, and at the latest: now.
 	EndTime *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=end_time,json=endTime,proto3" json:"end_time,omitempty"`
-	// Only count the signals.
-	DryRun        bool `protobuf:"varint,4,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	// Only count the input.
+	DryRun bool `protobuf:"varint,4,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	// Also discard CPU and memory usage, throttling and peaks, by whole slots of ten minutes. The gap can hold scale-downs, and may hide
+	// a true peak.
+	Usage         bool `protobuf:"varint,5,opt,name=usage,proto3" json:"usage,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -96,11 +99,25 @@ func (x *DiscardSignalsRequest) GetDryRun() bool {
 	return false
 }
 
+func (x *DiscardSignalsRequest) GetUsage() bool {
+	if x != nil {
+		return x.Usage
+	}
+	return false
+}
+
 // DiscardSignalsResponse counts what was selected, including what had been discarded before.
 type DiscardSignalsResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Services      int32                  `protobuf:"varint,1,opt,name=services,proto3" json:"services,omitempty"`
-	Signals       int64                  `protobuf:"varint,2,opt,name=signals,proto3" json:"signals,omitempty"`
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Services       int32                  `protobuf:"varint,1,opt,name=services,proto3" json:"services,omitempty"`
+	Signals        int64                  `protobuf:"varint,2,opt,name=signals,proto3" json:"signals,omitempty"`
+	Settings       int64                  `protobuf:"varint,3,opt,name=settings,proto3" json:"settings,omitempty"`
+	PageCacheHours int64                  `protobuf:"varint,4,opt,name=page_cache_hours,json=pageCacheHours,proto3" json:"page_cache_hours,omitempty"`
+	// Answers of outside recommenders.
+	Advice     int64 `protobuf:"varint,5,opt,name=advice,proto3" json:"advice,omitempty"`
+	UsageSlots int64 `protobuf:"varint,6,opt,name=usage_slots,json=usageSlots,proto3" json:"usage_slots,omitempty"`
+	// Says what was left out because a table or a right is missing.
+	Warning       string `protobuf:"bytes,7,opt,name=warning,proto3" json:"warning,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -149,22 +166,64 @@ func (x *DiscardSignalsResponse) GetSignals() int64 {
 	return 0
 }
 
+func (x *DiscardSignalsResponse) GetSettings() int64 {
+	if x != nil {
+		return x.Settings
+	}
+	return 0
+}
+
+func (x *DiscardSignalsResponse) GetPageCacheHours() int64 {
+	if x != nil {
+		return x.PageCacheHours
+	}
+	return 0
+}
+
+func (x *DiscardSignalsResponse) GetAdvice() int64 {
+	if x != nil {
+		return x.Advice
+	}
+	return 0
+}
+
+func (x *DiscardSignalsResponse) GetUsageSlots() int64 {
+	if x != nil {
+		return x.UsageSlots
+	}
+	return 0
+}
+
+func (x *DiscardSignalsResponse) GetWarning() string {
+	if x != nil {
+		return x.Warning
+	}
+	return ""
+}
+
 var File_tidemark_v1_signal_service_proto protoreflect.FileDescriptor
 
 const file_tidemark_v1_signal_service_proto_rawDesc = "" +
 	"\n" +
-	" tidemark/v1/signal_service.proto\x12\vtidemark.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xca\x02\n" +
+	" tidemark/v1/signal_service.proto\x12\vtidemark.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xe0\x02\n" +
 	"\x15DiscardSignalsRequest\x120\n" +
 	"\bservices\x18\x01 \x03(\tB\x14\xbaH\x11\x92\x01\x0e\b\x01\x10\xe8\a\"\ar\x05\x10\x01\x18\xfd\x01R\bservices\x12H\n" +
 	"\n" +
 	"start_time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampB\r\xbaH\n" +
 	"\xc8\x01\x01\xb2\x01\x048\x012\x00R\tstartTime\x125\n" +
 	"\bend_time\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\aendTime\x12\x17\n" +
-	"\adry_run\x18\x04 \x01(\bR\x06dryRun:e\xbaHb\x1a`\n" +
-	"\x06period\x12\x1dend_time is before start_time\x1a7!has(this.end_time) || this.end_time >= this.start_time\"N\n" +
+	"\adry_run\x18\x04 \x01(\bR\x06dryRun\x12\x14\n" +
+	"\x05usage\x18\x05 \x01(\bR\x05usage:e\xbaHb\x1a`\n" +
+	"\x06period\x12\x1dend_time is before start_time\x1a7!has(this.end_time) || this.end_time >= this.start_time\"\xe7\x01\n" +
 	"\x16DiscardSignalsResponse\x12\x1a\n" +
 	"\bservices\x18\x01 \x01(\x05R\bservices\x12\x18\n" +
-	"\asignals\x18\x02 \x01(\x03R\asignals2j\n" +
+	"\asignals\x18\x02 \x01(\x03R\asignals\x12\x1a\n" +
+	"\bsettings\x18\x03 \x01(\x03R\bsettings\x12(\n" +
+	"\x10page_cache_hours\x18\x04 \x01(\x03R\x0epageCacheHours\x12\x16\n" +
+	"\x06advice\x18\x05 \x01(\x03R\x06advice\x12\x1f\n" +
+	"\vusage_slots\x18\x06 \x01(\x03R\n" +
+	"usageSlots\x12\x18\n" +
+	"\awarning\x18\a \x01(\tR\awarning2j\n" +
 	"\rSignalService\x12Y\n" +
 	"\x0eDiscardSignals\x12\".tidemark.v1.DiscardSignalsRequest\x1a#.tidemark.v1.DiscardSignalsResponseB\xb5\x01\n" +
 	"\x0fcom.tidemark.v1B\x12SignalServiceProtoP\x01ZAgithub.com/tidemark-project/tidemark/proto/tidemark/v1;tidemarkv1\xa2\x02\x03TXX\xaa\x02\vTidemark.V1\xca\x02\vTidemark\\V1\xe2\x02\x17Tidemark\\V1\\GPBMetadata\xea\x02\fTidemark::V1b\x06proto3"

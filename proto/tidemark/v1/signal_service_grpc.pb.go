@@ -28,8 +28,8 @@ const (
 //
 // SignalService corrects what a faulty source has reported.
 type SignalServiceClient interface {
-	// DiscardSignals has evaluations and charts ignore the OOM kills and other signals of some services and a period, and evaluates
-	// those services. It needs the role operator, is logged, and is safe to repeat.
+	// DiscardSignals has evaluations and charts ignore the signals, settings, page cache and advice of some services and a period, and
+	// evaluates those services. It needs the role operator, is logged, and is safe to repeat.
 	DiscardSignals(ctx context.Context, in *DiscardSignalsRequest, opts ...grpc.CallOption) (*DiscardSignalsResponse, error)
 }
 
@@ -57,8 +57,8 @@ func (c *signalServiceClient) DiscardSignals(ctx context.Context, in *DiscardSig
 //
 // SignalService corrects what a faulty source has reported.
 type SignalServiceServer interface {
-	// DiscardSignals has evaluations and charts ignore the OOM kills and other signals of some services and a period, and evaluates
-	// those services. It needs the role operator, is logged, and is safe to repeat.
+	// DiscardSignals has evaluations and charts ignore the signals, settings, page cache and advice of some services and a period, and
+	// evaluates those services. It needs the role operator, is logged, and is safe to repeat.
 	DiscardSignals(context.Context, *DiscardSignalsRequest) (*DiscardSignalsResponse, error)
 	mustEmbedUnimplementedSignalServiceServer()
 }

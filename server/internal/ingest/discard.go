@@ -5,6 +5,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/nameglob"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/server/internal/scope"
@@ -12,7 +13,7 @@ import (
 	"github.com/tidemark-project/tidemark/server/state"
 )
 
-// DiscardSignals has evaluations ignore the signals of some services and a period. The services need not exist at the moment.
+// DiscardSignals has evaluations ignore the input of some services and a period. The services need not exist at the moment.
 func (s *Service) DiscardSignals(ctx context.Context, request *tidemarkv1.DiscardSignalsRequest) (*tidemarkv1.DiscardSignalsResponse, error) {
 	filter, err := state.NewFilter(&tidemarkv1.Filter{Services: request.GetServices(), AllContainers: true})
 	if err != nil {
@@ -29,22 +30,21 @@ func (s *Service) DiscardSignals(ctx context.Context, request *tidemarkv1.Discar
 	if request.GetEndTime() != nil && request.GetEndTime().AsTime().Before(end) {
 		end = request.GetEndTime().AsTime()
 	}
-	counts, err := s.tables.CountSignals(ctx, start, end)
+	discard := clickhouse.Discard{Start: start, End: end, Extent: clickhouse.AllButUsage}
+	if request.GetUsage() {
+		discard.Extent = clickhouse.AllInput
+	}
+	services, response, err := s.tables.Discardable(ctx, &discard, filter.MatchesName)
 	if err != nil {
 		return nil, err
 	}
-	response := &tidemarkv1.DiscardSignalsResponse{}
-	var services []string
-	for service, count := range counts {
-		if filter.MatchesName(service) {
-			services = append(services, service)
-			response.Services, response.Signals = response.GetServices()+1, response.GetSignals()+count
-		}
+	if response.GetWarning() != "" && tenants != nil { // It quotes ClickHouse.
+		response.Warning = "not all input can be discarded: the details need a token for all tenants"
 	}
 	if request.GetDryRun() {
 		return response, nil
 	}
-	if err := s.tables.DiscardSignals(ctx, services, start, end); err != nil {
+	if err := s.tables.SaveDiscard(ctx, services, discard); err != nil {
 		return nil, err
 	}
 	s.worker.State.ForgetRescues(services)

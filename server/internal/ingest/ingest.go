@@ -32,8 +32,8 @@ type Tables interface {
 	NewestSizes(ctx context.Context, names []string) (map[string]model.Service, error)
 	SizesSince(ctx context.Context, names []string, begin time.Time) (map[string][]recommender.Change, error)
 	SignalKinds(ctx context.Context) ([]string, error)
-	CountSignals(ctx context.Context, start, end time.Time) (map[string]int64, error)
-	DiscardSignals(ctx context.Context, services []string, start, end time.Time) error
+	Discardable(ctx context.Context, d *clickhouse.Discard, selects func(service string) bool) ([]string, *tidemarkv1.DiscardSignalsResponse, error)
+	SaveDiscard(ctx context.Context, services []string, d clickhouse.Discard) error
 	ListSizes(ctx context.Context, after string, since time.Time, limit int) ([]model.Service, error)
 	SaveComponent(ctx context.Context, component *tidemarkv1.Component) error
 	Components(ctx context.Context) ([]*tidemarkv1.Component, error)

@@ -11,27 +11,31 @@ const (
 	maxGrowth            = 8   // times the capacity before the first raise; beyond that it is a leak, which needs a person
 	maxGrowthWithoutKill = 2   // times the capacity that a person or a kill last set; caches fill whatever they get
 	busyMemory           = 0.6 // of the capacity; no rule raises it for less usage than that
+	mostHeadroom         = 1.5 // times the usage; no profile asks for more
 )
 
-// budget says how far memory may be raised for OOM kills and before them. It is computed anew for each decision, by going through
+// budget says how far memory may be raised, whatever asks for it. It is computed anew for each decision, by going through
 // the signals and changes in their order. All amounts are capacities.
 //
-// A series of raises begins with a kill, or with a raise before one. It ends when a person sets a size, or after 8 days without a kill.
+// A series of raises begins with a kill, or with any raise of ours. It ends when a person sets a size, or after 8 days without a kill.
 type budget struct {
 	policy  *Policy
 	history *History
+	advised bool // the rule passes on what somebody has asked for
 
-	capacity int64 // at the point that the replay has reached
-	anchor   int64 // what a person or a kill last set
-	floor    int64 // what all kills so far demand
-	nearAt   int64 // the limit of the latest near-limit signal
-	thrashAt int64 // the limit at which it last thrashed
+	capacity int64  // at the point that the replay has reached
+	anchor   int64  // what a person or a kill last set
+	floor    int64  // what all kills so far demand
+	nearAt   int64  // the limit of the latest near-limit signal
+	thrashAt int64  // the limit at which it last thrashed
+	lowered  resize // the scale-down from the highest capacity within the last 8 days
 	series
 }
 
 // series is a series of raises. The zero value means that none is under way.
 type series struct {
-	base      int64     // before its first raise
+	base      int64 // before its first raise
+	begun     time.Time
 	renewed   time.Time // its beginning, or its latest kill
 	killedAt  int64     // the highest capacity at a kill
 	loopUntil time.Time // a kill at a higher capacity before then is a crash loop
@@ -39,15 +43,16 @@ type series struct {
 }
 
 // budget returns the budget as it is now.
-func (d *draft) budget() *budget {
-	if d.cachedBudget == nil {
-		d.cachedBudget = newBudget(d.policy, d.history)
+func (f *facts) budget() *budget {
+	if f.cachedBudget == nil {
+		f.cachedBudget = newBudget(f)
 	}
-	return d.cachedBudget
+	return f.cachedBudget
 }
 
-func newBudget(p *Policy, h *History) *budget {
-	b := &budget{policy: p, history: h, capacity: h.capacity(size.Memory)}
+func newBudget(f *facts) *budget {
+	h := f.history
+	b := &budget{policy: f.policy, history: h, advised: f.rule.Advised, capacity: h.capacity(size.Memory)}
 	changes := h.chosenChanges()
 	if len(changes) > 0 {
 		b.capacity = changes[0].capacity(size.Memory)
@@ -94,29 +99,41 @@ func (h *History) replayTime(signal Signal, changes []Change) time.Time {
 	return signal.Time
 }
 
-// cap returns the most that the series may reach. One raise is always allowed, however coarse the policy's sizes are.
+// cap returns the most that any evidence may ask for. A series ends after 8 days, but a wrong setting may be reported for ever. So
+// only kills take a service beyond eight times its anchor.
 func (b *budget) cap() int64 {
-	if b.base == 0 {
-		return size.MaxMemoryBytes
+	return min(b.seriesCap(), b.grownFrom(b.anchor))
+}
+
+// seriesCap returns the most that the series may reach.
+func (b *budget) seriesCap() int64 { return b.grownFrom(b.base) }
+
+// grownFrom returns how far raises may take a capacity. One raise is always allowed, however coarse the policy's sizes are.
+func (b *budget) grownFrom(capacity int64) int64 {
+	if capacity == 0 {
+		return uncapped
 	}
-	return max(b.policy.roundMemoryDown(maxGrowth*b.base), b.policy.roundUp(size.Memory, times(oomBumpRatio, b.base)))
+	return max(b.policy.roundMemoryDown(maxGrowth*capacity), b.policy.roundUp(size.Memory, times(clearance, capacity)))
 }
 
 // capWithoutKill returns the most that the service may get until it is killed.
 func (b *budget) capWithoutKill() int64 {
-	return min(b.cap(), b.policy.roundMemoryDown(maxGrowthWithoutKill*b.anchor))
+	return min(b.seriesCap(), b.policy.roundMemoryDown(maxGrowthWithoutKill*b.anchor))
 }
 
 func (b *budget) expire(now time.Time) {
 	if now.Sub(b.renewed) > Window {
 		b.series = series{}
 	}
+	if now.Sub(b.lowered.time) > Window {
+		b.lowered = resize{}
+	}
 }
 
 // begin begins a series unless one is under way.
 func (b *budget) begin(base int64, at time.Time) {
 	if b.base == 0 {
-		b.series = series{base: base, renewed: at}
+		b.series = series{base: base, begun: at, renewed: at}
 	}
 }
 
@@ -125,54 +142,45 @@ func (b *budget) addKill(signal Signal) {
 	had := b.history.MemoryAt(signal)
 	b.begin(max(had, b.capacity), signal.Time)
 	b.renewed = signal.Time
-	b.floor = max(b.floor, had, min(times(oomBumpRatio, had), b.cap()))
+	b.floor = max(b.floor, had, min(times(clearance, had), b.seriesCap()))
 	restarts := signal.Kill || b.history.exitsWhenFull // and waits longer each time, so small raises would take very long
 	if restarts && had > b.killedAt && !nearly(had, b.killedAt) && !signal.Time.After(b.loopUntil) {
-		b.doubled = min(2*had, b.cap())
+		b.doubled = min(2*had, b.seriesCap())
 	}
 	b.killedAt, b.loopUntil = max(b.killedAt, had), signal.Time.Add(crashLoopWindow)
 }
 
-// addChange finds out who made a change. Unless the source knows, it was a person if Decide would not have asked for it.
+// addChange moves the caps as the cause of a change demands.
 func (b *budget) addChange(change Change) {
 	from, to := b.capacity, change.capacity(size.Memory)
-	b.capacity = to
-	within := func(most int64) bool {
-		return to <= most || to == change.Size.MemoryBytes+b.policy.limitGap(size.Memory) && change.Size.MemoryBytes <= most
+	if to == from {
+		return
 	}
-	isForUsage := to > from && within(b.policy.roundUp(size.Memory, from+from/2)) && b.wasBusy(change.Time, from)
-	// In a crash loop, kills and sizes may be reported out of order, so the kill behind a raise need not have come yet.
-	isForKill := change.Time.Before(b.loopUntil) && !isForUsage || from < b.floor && within(b.policy.roundUp(size.Memory, 2*b.floor))
-	isForThrashing := to > from && from >= b.floor && nearly(b.thrashAt, from) && within(b.policy.roundUp(size.Memory, times(thrashingBumpRatio, from)))
-	switch {
-	case to == from:
-	case change.Origin == OriginOwner:
+	switch b.causeOf(&change) {
+	case byPerson:
 		b.anchor, b.series = to, series{}
-	case to < from && to >= b.floor:
+	case byScaleDown:
 		b.anchor = min(b.anchor, to)
-	case isForThrashing:
-		b.begin(from, change.Time)
-	case to > from && within(b.cap()) && isForKill:
+	case byRevert:
+		b.anchor = to
+		if b.begun.After(b.lowered.time.Add(-rolloutTime)) || !b.isWithin(&change, b.seriesCap()) { // It counted from a size that was too small.
+			b.series = series{}
+		}
+	case byKill:
 		b.anchor = to
 		if b.killedAt > 0 {
 			b.loopUntil = change.Time.Add(crashLoopWindow)
 		}
-	case within(b.cap()) && isForUsage:
+	case byUsage:
 		b.begin(from, change.Time)
-		if !within(b.capWithoutKill()) { // it grows slowly, so it is no cache
+		if !b.isWithin(&change, b.capWithoutKill()) { // it grows slowly, so it is no cache
 			b.anchor = to
 		}
-	default:
-		b.anchor, b.series = to, series{}
+	case byOtherFloor:
+		b.begin(from, change.Time)
 	}
-}
-
-// wasBusy reports whether the usage before a time may have been the reason to raise a capacity.
-func (b *budget) wasBusy(before time.Time, capacity int64) bool {
-	if nearly(b.nearAt, capacity) || b.history.Now.Sub(before) > Window-24*time.Hour { // that usage is no longer known
-		return true
+	if to < from && from >= b.lowered.from {
+		b.lowered = resize{change.Time, from, to}
 	}
-	return slices.ContainsFunc(b.history.Usage, func(slot Slot) bool {
-		return slot.Start <= before.Unix() && slot.MemoryBytes > times(busyMemory, capacity)
-	})
+	b.capacity = to
 }

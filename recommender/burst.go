@@ -16,19 +16,19 @@ import (
 func (h *History) LimitProtects() bool { return h.limitProtects }
 
 // checkBursts decides whether the limit protects the service, and says why if the rule asks for that in vain.
-func (d *draft) checkBursts() {
-	h := d.history
+func (f *facts) checkBursts() {
+	h := f.history
 	var whyNot string
 	switch {
-	case h.traits.RequestWindow == 0 || d.Current.MemoryBytes == 0:
+	case h.traits.RequestWindow == 0 || f.history.Current.MemoryBytes == 0:
 		return
-	case d.policy.coupled():
+	case f.policy.coupled():
 		whyNot = "its policy couples CPU and memory"
 	case !h.Limits.Known:
 		whyNot = "no source has reported its limits"
-	case d.keepsLimit(size.Memory) && h.limitFellWithRequest():
+	case f.keepsLimit(size.Memory) && h.limitFellWithRequest():
 		whyNot = "its limit has fallen with its request within the last 8 days; use an agent that sets limits"
-	case h.unlimited(size.Memory), d.keepsLimit(size.Memory):
+	case h.unlimited(size.Memory), f.keepsLimit(size.Memory):
 		h.limitProtects = true
 		return
 	case h.bursts(size.Memory):
@@ -36,35 +36,35 @@ func (d *draft) checkBursts() {
 	default:
 		whyNot = "its memory limit equals its request, as in a Guaranteed pod, whose QoS class cannot change in place; give it a higher limit"
 	}
-	d.remarks = append(d.remarks, Reason{reason.NotBurstable, "memory is sized as by the rule live: " + whyNot})
+	f.whyNotBurstable = whyNot
 }
 
 // limitAbovePeak raises a limit that protects a service before the peak of the memory window reaches it. Like the request of
 // any other service, it does not grow because a cache fills it.
-func limitAbovePeak(d *draft) {
-	h := d.history
+func limitAbovePeak(f *facts) []Floor {
+	h := f.history
 	limit, peak := h.Limits.MemoryBytes, min(h.memoryPeakInWindow, h.Limits.MemoryBytes)
 	full := 1 / (1 + h.traits.LimitHeadroom/2)
 	if !h.limitProtects || limit == 0 || peak <= times(full, limit) {
-		return
+		return nil
 	}
-	most, sinceRaise := d.budget().capWithoutKill(), h.Now.Sub(h.lastCapacityChange())
-	if sinceRaise >= fillTime && !d.rescue && h.hasNeared(peak) {
-		most = d.budget().cap()
+	floor := Floor{
+		Resource: size.Memory, Amount: WithHeadroom(peak, h.traits.LimitHeadroom), Limit: true, cap: max(limit, f.budget().capWithoutKill()),
+		Cause: Reason{reason.LimitAbovePeak, fmt.Sprintf("it used %s of its limit of %s in the last %s",
+			GiB(peak), Amount(size.Memory, limit), h.DescribeWindow(h.traits.MemoryWindow))},
+		End: h.leavesWindow(h.traits.MemoryWindow, func(slot *Slot) bool { return slot.MemoryBytes >= peak }),
 	}
-	need := min(WithHeadroom(peak, h.traits.LimitHeadroom), most)
-	switch {
-	case d.rescue: // It gets a higher limit anyway, and no second change has to follow.
+	switch sinceRaise, fills := h.Now.Sub(h.lastCapacityChange()), h.fills(full); {
+	case sinceRaise >= fillTime && !fills && h.hasNeared(peak):
+		floor.cap = f.budget().cap()
+	case f.isOutOfMemory() || f.isNearLimit(): // It gets a higher limit anyway, and no second change has to follow.
 	case sinceRaise < lastingTime: // It is too early to tell whether it fills the last raise.
-		return
-	case h.fills(full):
-		d.note(size.Memory, "its limit stays at "+Amount(size.Memory, limit)+", as it fills whatever it gets")
-		return
+		return nil
+	case fills:
+		floor.Amount = limit
+		floor.Cause.Message += ", but it fills whatever it gets"
 	}
-	if need > limit {
-		d.raiseCapacity(size.Memory, need, reason.LimitAbovePeak, fmt.Sprintf("it used %s of its limit of %s in the last %s",
-			GiB(peak), Amount(size.Memory, limit), h.DescribeWindow(h.traits.MemoryWindow)))
-	}
+	return []Floor{floor}
 }
 
 // hasNeared reports whether usage came near a peak on each of the last days. A service that grows does that. A job that fills

@@ -3,6 +3,7 @@ package recommender
 import (
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/tidemark-project/tidemark/internal/reason"
 	"github.com/tidemark-project/tidemark/recommender/size"
@@ -19,9 +20,9 @@ const (
 )
 
 // keepsCache reports whether the page cache counts as need.
-func (d *draft) keepsCache() bool {
-	h := d.history
-	switch mode := d.policy.PageCache; {
+func (f *facts) keepsCache() bool {
+	h := f.history
+	switch mode := f.policy.PageCache; {
 	case h.Pods.CacheMayBeShared, mode == PageCacheKeep, mode == PageCacheProbe:
 		return true
 	case mode == PageCacheIgnore:
@@ -33,81 +34,94 @@ func (d *draft) keepsCache() bool {
 	}
 }
 
-// pageCache keeps memory above the peak of resident memory plus page cache. It raises nothing, as a cache fills any limit.
-func pageCache(d *draft) {
-	h, current := d.history, d.Current.MemoryBytes
-	if d.Need.MemoryBytes >= current || !d.keepsCache() {
-		return
+// pageCache keeps memory above the peak of resident memory plus page cache, or a step below the present size if the policy probes.
+func pageCache(f *facts) []Floor {
+	floor, cache := f.wholeCache()
+	if floor.Amount == 0 || f.policy.PageCache != PageCacheProbe {
+		return []Floor{floor}
 	}
-	var peak, cache int64
-	slots := h.Since(h.Now.Add(-h.traits.MemoryWindow))
-	for i := range slots {
-		if total := min(slots[i].MemoryBytes, h.memoryPeakInWindow) + slots[i].CacheBytes; total > peak {
-			peak, cache = total, slots[i].CacheBytes
-		}
+	step, whyNot := f.probeSize()
+	next := f.history.lastResize(size.Memory).Add(probeInterval)
+	switch {
+	case whyNot != "":
+		floor.Cause.Message += "; " + whyNot
+	case step >= floor.Amount:
+	case f.history.Now.Before(next):
+		floor.Cause.Message += "; there is no probe before " + Date(next)
+		floor.End = next
+	case f.probeNeedsRestart() && f.restartRemedy() != "":
+		return []Floor{f.holdForRestart("the kubelet lowers no limit into a page cache")}
+	default:
+		floor.Amount, floor.End = step, time.Time{}
+		floor.Cause = Reason{reason.CacheProbe, fmt.Sprintf("the policy probes in small steps whether it needs all %s of its page cache", GiB(cache))}
 	}
-	if cache == 0 {
-		return
-	}
-	need := min(current, WithHeadroom(peak, cacheHeadroom))
-	message := fmt.Sprintf("kept: %s of page cache is in use", GiB(cache))
-	if need <= d.Need.MemoryBytes {
-		return
-	}
-	isLowerFloor := func(r Reason) bool { return r.Code == reason.EngineSetting || r.Code == reason.MemoryUsed }
-	d.Reasons = slices.DeleteFunc(d.Reasons, isLowerFloor) // the steps still tell of those
-	if d.policy.PageCache == PageCacheProbe {
-		step, whyNot := d.nextProbe()
-		switch {
-		case whyNot != "":
-			message += "; " + whyNot
-		case step < need:
-			d.probe(max(step, d.Need.MemoryBytes), cache)
-			return
-		}
-	}
-	d.raise(size.Memory, need, reason.PageCache, message)
+	return []Floor{floor}
 }
 
-// nextProbe returns the memory to try next, or why there is no step now. Without the signal for thrashing, nothing would undo one.
-func (d *draft) nextProbe() (memory int64, whyNot string) {
-	h, current := d.history, d.Current.MemoryBytes
-	memory = d.policy.roundUp(size.Memory, times(1-probeStep, current))
-	if memory >= current {
-		memory, _ = d.policy.neighbours(size.Memory, current)
+// wholeCache returns the floor that keeps all of the page cache, and the size of the cache. That floor raises nothing, as a cache
+// fills any limit.
+func (f *facts) wholeCache() (floor Floor, cache int64) {
+	if !f.keepsCache() {
+		return Floor{}, 0
 	}
-	switch next := h.lastResize(size.Memory).Add(probeInterval); {
+	h, window := f.history, min(f.history.traits.MemoryWindow, Window)
+	total := func(slot *Slot) int64 { return min(slot.MemoryBytes, h.memoryPeakInWindow) + slot.CacheBytes }
+	peak, slots := &Slot{}, h.Since(h.Now.Add(-window))
+	for i := range slots {
+		if total(&slots[i]) > total(peak) {
+			peak = &slots[i]
+		}
+	}
+	cache = peak.CacheBytes
+	if cache == 0 {
+		return Floor{}, 0
+	}
+	message := fmt.Sprintf("kept: %s of page cache is in use", GiB(cache))
+	at := time.Unix(peak.Start, 0)
+	if limit := h.changeAt(at).Limits.MemoryBytes; limit > 0 && cache > max(limit, h.changeAt(at.Add(SlotLength+rolloutTime)).Limits.MemoryBytes) {
+		message = fmt.Sprintf("kept: a page cache of %s was reported on %s, which is more than its limit of %s", GiB(cache), Date(at), Amount(size.Memory, limit))
+		cache = limit
+	}
+	need := min(h.Current.MemoryBytes, WithHeadroom(total(peak), cacheHeadroom))
+	end := h.leavesWindow(window, func(slot *Slot) bool { return WithHeadroom(total(slot), cacheHeadroom) >= need })
+	return Floor{Resource: size.Memory, Amount: need, Cause: Reason{reason.PageCache, message}, End: end}, cache
+}
+
+// probeSize returns the memory to try next, or why nothing is probed. Without the signal for thrashing, nothing would undo a step.
+func (f *facts) probeSize() (memory int64, whyNot string) {
+	h, current := f.history, f.history.Current.MemoryBytes
+	memory = f.policy.roundUp(size.Memory, times(1-probeStep, current))
+	if memory >= current {
+		memory, _ = f.policy.neighbours(size.Memory, current)
+	}
+	switch {
 	case h.Pods.PressureUnknown, h.Pods.CacheMayBeShared:
 		return 0, "it is not probed, as its source lacks series that show whether a step hurts"
-	case d.policy.Signals.Pressure == ModeObserveOnly:
+	case f.policy.Signals.Pressure == ModeObserveOnly:
 		return 0, "it is not probed while the policy only observes pressure"
 	case memory < times(1-maxProbeStep, current):
 		return 0, "it is not probed, as the policy's next smaller size is too far away"
-	case h.Now.Before(next):
-		return 0, "the next probe is on " + Date(next)
 	default:
 		return memory, ""
 	}
 }
 
-// probe takes a part of the page cache away.
-func (d *draft) probe(memory, cache int64) {
-	message := fmt.Sprintf("the policy probes whether it needs all %s of its page cache", GiB(cache))
-	d.probes = true
-	d.because(size.Memory, reason.CacheProbe, message)
-	d.setNeed(size.Memory, memory, message+", with "+Amount(size.Memory, memory))
-	if d.history.Pods.Known && d.memoryLimitMayFall() {
-		d.whyRestart = "the kubelet lowers no limit into a page cache"
+// probes reports whether the need takes a part of the page cache away.
+func (d *draft) probes() bool {
+	if d.highestFloor(size.Memory, func(f *Floor) bool { return f.Cause.Code == reason.CacheProbe }) == nil {
+		return false
 	}
+	whole, _ := d.wholeCache()
+	return d.Need.MemoryBytes < whole.Amount
 }
 
 // unknownCache holds a scale-down until the page cache has been measured for as long as a new service waits. A database that has
 // just started has a small cache, whatever it needs.
-func unknownCache(d *draft) {
-	if d.Need.MemoryBytes >= d.Current.MemoryBytes || !d.keepsCache() {
-		return
+func unknownCache(f *facts) []Floor {
+	if !f.ruleSizes(size.Memory) || !f.keepsCache() {
+		return nil
 	}
-	slots := d.history.Usage
+	slots := f.history.Usage
 	var measured, known float64
 	for _, slot := range slots[max(0, len(slots)-int(newServiceMemory/SlotLength)):] {
 		if slot.MemoryReplicas > 0 {
@@ -120,27 +134,10 @@ func unknownCache(d *draft) {
 	if known < minCoverage*measured {
 		message := fmt.Sprintf("its page cache is known for only %.0f %% of its last %.0f days; it waits until its source has reported that for 90 %%",
 			100*known/measured, newServiceMemory.Hours()/24)
-		if !d.history.Pods.CacheMayBeShared {
+		if !f.history.Pods.CacheMayBeShared {
 			message += ", or until its policy has page_cache: ignore"
 		}
-		d.keep(size.Memory, reason.MissingData, message)
+		return []Floor{f.hold(size.Memory, Reason{reason.MissingData, message}, time.Time{})}
 	}
-}
-
-// restartForbidden holds a scale-down of memory that needs a restart which the policy does not allow.
-func restartForbidden(d *draft) {
-	if d.whyRestart == "" || d.Need.MemoryBytes >= d.Current.MemoryBytes || d.history.Asleep {
-		return
-	}
-	needed := DisruptionRolling
-	if d.Current.Replicas == 1 {
-		needed = DisruptionRestart
-	}
-	remedy := "disruption: " + string(needed)
-	if d.history.traits.FollowsLoad {
-		remedy += ", and a rule that does not change everything in place"
-	}
-	if d.Disruption == DisruptionNone || needed == DisruptionRestart && d.Disruption != needed {
-		d.keep(size.Memory, reason.NeedsRestart, fmt.Sprintf("%s, so it would have to restart; it waits until its policy has %s", d.whyRestart, remedy))
-	}
+	return nil
 }

@@ -24,75 +24,88 @@ func (h *History) bursts(r size.Resource) bool { return h.Limits.Get(r) > h.Curr
 func (h *History) unlimited(r size.Resource) bool { return h.Limits.Known && h.Limits.Get(r) == 0 }
 
 // keepsLimit reports whether the limit of a resource stays where it is when the request moves.
-func (d *draft) keepsLimit(r size.Resource) bool {
-	return d.history.bursts(r) && d.policy.Limits != LimitsRatio
+func (f *facts) keepsLimit(r size.Resource) bool {
+	return f.history.bursts(r) && f.policy.Limits != LimitsRatio
 }
 
 // memoryLimitMayFall reports whether a smaller memory request leaves a replica less to use.
-func (d *draft) memoryLimitMayFall() bool {
-	return !d.keepsLimit(size.Memory) && !d.history.unlimited(size.Memory)
+func (f *facts) memoryLimitMayFall() bool {
+	return !f.keepsLimit(size.Memory) && !f.history.unlimited(size.Memory)
 }
 
 // cpuLimitMayFall reports whether a smaller CPU request takes the limit down too. Where limits are unknown, measured throttling shows
 // that there is one.
-func (d *draft) cpuLimitMayFall() bool {
-	h := d.history
+func (f *facts) cpuLimitMayFall() bool {
+	h := f.history
 	if h.Limits.Known {
-		return !h.unlimited(size.CPU) && !d.keepsLimit(size.CPU)
+		return !h.unlimited(size.CPU) && !f.keepsLimit(size.CPU)
 	}
 	return slices.ContainsFunc(h.Usage, func(slot Slot) bool { return slot.ThrottledSeconds > 0 })
 }
 
-// raiseCapacity makes sure that a replica can use at least the amount. If that raises a limit, the request rises by the same
-// factor, so an agent that knows only requests and keeps the ratio arrives at that limit too.
-func (d *draft) raiseCapacity(r size.Resource, least int64, code, message string) {
-	capacity := d.history.capacity(r)
-	if least <= capacity && d.keepsLimit(r) {
+// allowedLimit returns the limit that the policy gives for one that is needed.
+func (f *facts) allowedLimit(r size.Resource, needed int64) int64 {
+	return min(f.policy.roundUp(r, needed), max(f.policy.bounds().high.Get(r), f.history.capacity(r)))
+}
+
+// limitFloor returns the highest floor that raises a limit which does not move with its request, or nil.
+func (d *draft) limitFloor(r size.Resource) *Floor {
+	return d.highestFloor(r, func(f *Floor) bool { return f.Limit && d.keepsLimit(r) && d.asksForMore(f) })
+}
+
+// raiseLimit notes the limit that the floors ask for, as far as the policy allows it.
+func (d *draft) raiseLimit(r size.Resource) {
+	floor := d.limitFloor(r)
+	if floor == nil {
 		return
 	}
-	if d.keepsLimit(r) {
-		least = d.raiseLimit(r, least)
-		if least > capacity {
-			message += "; the limit rises to " + Amount(r, least)
+	d.neededLimits.Set(r, d.allowedLimit(r, floor.Amount))
+	if d.neededLimits.Get(r) < floor.Amount {
+		d.limited = append(d.limited, Reason{reason.PolicyMaximum, fmt.Sprintf("it needs a limit of %s, and the policy allows at most %s",
+			Amount(r, floor.Amount), Amount(r, d.policy.Max.Get(r)))})
+	}
+}
+
+// nameRaisedLimits adds each new limit to the reason that has raised it. The limit is known only once the request is, as it has to
+// stay above that.
+func (d *draft) nameRaisedLimits() {
+	for _, r := range size.Resources {
+		floor, limit := d.limitFloor(r), d.RecommendedLimits.Get(r)
+		if floor == nil || limit <= d.CurrentLimits.Get(r) {
+			continue
+		}
+		if i := slices.Index(d.Reasons, floor.Cause); i >= 0 {
+			d.Reasons[i].Message += "; the limit rises to " + Amount(r, limit)
 		}
 	}
-	request := d.requestFor(r, least)
-	if request > d.Need.Get(r) {
-		d.raise(r, request, code, message)
-	} else if least > capacity && (d.history.Limits.Known || r == size.Memory) {
-		d.because(r, code, message)
-		d.note(r, message)
-	}
 }
 
-// raiseLimit notes the limit that is needed, and returns it as the policy allows it.
-func (d *draft) raiseLimit(r size.Resource, least int64) int64 {
-	most := max(d.policy.bounds().high.Get(r), d.history.capacity(r))
-	if least > most {
-		d.limited = append(d.limited, Reason{reason.PolicyMaximum, fmt.Sprintf("it needs a limit of %s, and the policy allows at most %s",
-			Amount(r, least), Amount(r, d.policy.Max.Get(r)))})
-	}
-	limit := min(d.policy.roundUp(r, least), most)
-	d.neededLimits.Set(r, max(d.neededLimits.Get(r), limit))
-	return limit
-}
-
-// requestFor returns the request that has today's ratio to a capacity.
-func (d *draft) requestFor(r size.Resource, capacity int64) int64 {
-	if !d.history.bursts(r) {
+// requestFor returns the request that has today's ratio to a capacity. A rounding error of the ratio must not cost a whole step.
+func (f *facts) requestFor(r size.Resource, capacity int64) int64 {
+	if !f.history.bursts(r) {
 		return capacity
 	}
-	return int64(math.Ceil(float64(d.Current.Get(r)) * (float64(capacity) / float64(d.history.capacity(r)))))
+	return int64(math.Ceil(float64(f.history.Current.Get(r))*(float64(capacity)/float64(f.history.capacity(r))) - 1e-3))
 }
 
 // largestRequest returns the highest memory request that takes the limit no higher than a capacity, but at least the current one.
-func (d *draft) largestRequest(capacity int64) int64 {
+func (f *facts) largestRequest(capacity int64) int64 {
 	const r = size.Memory
-	request := d.requestFor(r, capacity)
-	if d.keepsLimit(r) {
-		request = max(capacity, d.history.capacity(r)) - 1
+	request := f.requestFor(r, capacity)
+	if f.keepsLimit(r) {
+		request = max(capacity, f.history.capacity(r)) - 1
 	}
-	return max(d.policy.roundMemoryDown(request), d.Current.Get(r))
+	return max(f.policy.roundMemoryDown(request), f.history.Current.Get(r))
+}
+
+// reachable returns the highest memory capacity up to a cap that the service can get, but at least the current one. A limit that
+// keeps its ratio moves in larger steps than its request.
+func (f *facts) reachable(most int64) int64 {
+	h := f.history
+	if h.bursts(size.Memory) && !f.keepsLimit(size.Memory) && h.Current.MemoryBytes > 0 {
+		return int64(float64(f.largestRequest(most)) / float64(h.Current.MemoryBytes) * float64(h.Limits.MemoryBytes))
+	}
+	return max(most, h.capacity(size.Memory))
 }
 
 // limitsFor returns the limits that go with new requests. A pod stays in its QoS class.

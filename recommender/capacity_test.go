@@ -88,6 +88,14 @@ func drawLimits(t *rapid.T, h *recommender.History) {
 	for i := range h.Signals {
 		h.Signals[i].MemoryBytes = max(1, memory*h.Signals[i].MemoryBytes)
 	}
+	for i := range h.NearLimit {
+		h.NearLimit[i].MemoryBytes *= max(1, memory)
+	}
+	for i := range h.Trouble {
+		if h.Trouble[i].Kind == recommender.TroubleThrashing {
+			h.Trouble[i].MemoryBytes *= max(1, memory)
+		}
+	}
 }
 
 func TestLimitsKeepTheQoSClassAndMoveOnlyWithRequests(t *testing.T) {

@@ -22,22 +22,27 @@ const (
 
 // cpuAtLimit doubles the CPU of a service that was throttled, or used all it had for half an hour: what it would have used cannot be
 // seen. It lowers none that is at its limit now, whatever it used before.
-func cpuAtLimit(d *draft) {
-	if d.step(size.CPU) == nil || d.history.unlimited(size.CPU) { // the rule does not size CPU, or nothing hides the need
-		return
+func cpuAtLimit(f *facts) (floors []Floor) {
+	if !f.limitHidesCPU() {
+		return nil
 	}
-	d.noteThrottling()
-	if d.Need.CPUMillis < d.Current.CPUMillis && d.history.isBusy() {
-		d.keep(size.CPU, reason.CPUAtLimit, "it was at its CPU limit for most of the last hour")
+	if end := f.history.busyUntil(); !end.IsZero() {
+		floors = append(floors, f.hold(size.CPU, Reason{reason.CPUAtLimit, "it was at its CPU limit for most of the last hour"}, end))
 	}
-	worst := d.history.worstShortage()
+	worst, end := f.history.worstShortage()
+	if worst.limit == 0 {
+		return floors
+	}
 	when := "for 30 minutes"
 	if worst.longest < atLimitSlots {
 		when = "on " + Date(time.Unix(worst.end-slotSeconds, 0))
 	}
-	d.raiseCapacity(size.CPU, atLimitFactor*worst.limit, reason.CPUAtLimit,
-		fmt.Sprintf("it was throttled at its CPU limit of %s %s", Amount(size.CPU, worst.limit), when))
+	cause := Reason{reason.CPUAtLimit, fmt.Sprintf("it was throttled at its CPU limit of %s %s", Amount(size.CPU, worst.limit), when)}
+	return append(floors, Floor{Resource: size.CPU, Amount: atLimitFactor * worst.limit, Limit: true, Cause: cause, End: end})
 }
+
+// limitHidesCPU reports whether the rule sizes CPU by a usage that a limit may have cut off.
+func (f *facts) limitHidesCPU() bool { return f.ruleSizes(size.CPU) && !f.history.unlimited(size.CPU) }
 
 // noteThrottling names the latest throttling of the last hour in the steps, whether or not it raises anything.
 func (d *draft) noteThrottling() {
@@ -53,22 +58,27 @@ func (d *draft) noteThrottling() {
 			}
 		}
 	}
-	if text != "" {
+	if text != "" && d.limitHidesCPU() {
 		d.note(size.CPU, text)
 	}
 }
 
-// isBusy reports whether the service was at its limit for at least half of the last hour.
-func (h *History) isBusy() bool {
-	busy := 0
-	for past, slots := range h.stretches(complete(h.Since(h.Now.Add(-time.Hour-SlotLength)), h.Now)) {
+// busyUntil returns until when it stays true that the service was at its limit for at least half of the last hour. It returns the
+// zero time if that is not true now.
+func (h *History) busyUntil() time.Time {
+	const window = time.Hour + SlotLength
+	var busy []int64
+	for past, slots := range h.stretches(complete(h.Since(h.Now.Add(-window)), h.Now)) {
 		for i := range slots {
 			if slots[i].atLimit(past.cpuLimit) {
-				busy++
+				busy = append(busy, slots[i].Start)
 			}
 		}
 	}
-	return busy >= atLimitSlots
+	if len(busy) < atLimitSlots {
+		return time.Time{}
+	}
+	return time.Unix(busy[len(busy)-atLimitSlots], 0).Add(window)
 }
 
 // shortage is a time in which CPU was at its limit, more than 30 minutes after a start.
@@ -82,11 +92,11 @@ type shortage struct {
 	passed       bool  // it ended at the same limit
 }
 
-// worstShortage returns the shortage with the highest limit among those that call for more CPU.
+// worstShortage returns the shortage with the highest limit among those that call for more CPU, and until when it does.
 //
 // Many services are at their limit while they start, and a raise starts them again. So a start does not count if it ended without a
 // raise, or took at most twice as long as one that did. After a raise, it has to last half an hour.
-func (h *History) worstShortage() (worst shortage) {
+func (h *History) worstShortage() (worst shortage, end time.Time) {
 	var counting []shortage
 	longestStart := 0
 	for _, s := range h.shortages() {
@@ -100,12 +110,15 @@ func (h *History) worstShortage() (worst shortage) {
 		}
 	}
 	for _, s := range counting {
-		isOver := len(counting) == 1 && s.longest < atLimitSlots && h.Now.Sub(time.Unix(s.end, 0)) > briefLifetime
-		if s.limit >= worst.limit && !isOver {
-			worst = s
+		lifetime := Window
+		if len(counting) == 1 && s.longest < atLimitSlots {
+			lifetime = briefLifetime
+		}
+		if until := time.Unix(s.end, 0).Add(lifetime); s.limit >= worst.limit && !h.Now.After(until) {
+			worst, end = s, until
 		}
 	}
-	return worst
+	return worst, end
 }
 
 // shortages returns those of the last 8 days, oldest first. The slot that is not over counts once it has been throttled enough.
@@ -160,17 +173,18 @@ func neverThrottled(slots []Slot) bool {
 
 // cpuPeak keeps a CPU limit that moves with the request at half of a recurring one-minute peak. A percentile of ten-minute medians
 // does not see the start of a JVM, which would never end under a limit made for its idle time.
-func cpuPeak(d *draft) {
-	h := d.history
-	if d.step(size.CPU) == nil || h.Limits.CPUMillis == 0 || d.keepsLimit(size.CPU) {
-		return
+func cpuPeak(f *facts) []Floor {
+	h := f.history
+	if !f.ruleSizes(size.CPU) || h.Limits.CPUMillis == 0 || f.keepsLimit(size.CPU) {
+		return nil
 	}
 	peak := h.recurringPeak()
-	message := fmt.Sprintf("its CPU limit stays at half of its recurring one-minute peak of %s", Cores(peak.usage))
+	message := "its CPU limit has to cover half of its recurring one-minute peak of " + Cores(peak.usage)
 	if peak.limit > (peak.usage+1)/2 {
-		message = fmt.Sprintf("its one-minute peaks are cut off by its CPU limit, which stays at %s", Amount(size.CPU, peak.limit))
+		message = "its one-minute peaks are cut off by its CPU limit, which has to be at least " + Amount(size.CPU, peak.limit)
 	}
-	d.raise(size.CPU, d.requestFor(size.CPU, peak.limit), reason.CPUPeak, message)
+	end := h.leavesWindow(Window, func(slot *Slot) bool { return max(slot.CPUPeakMillis, slot.CPUMillis) >= peak.usage })
+	return []Floor{{Resource: size.CPU, Amount: peak.limit, Limit: true, Cause: Reason{reason.CPUPeak, message}, End: end}}
 }
 
 // peak is the highest CPU usage of a slot, and the limit that it calls for.

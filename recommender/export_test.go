@@ -1,6 +1,7 @@
 package recommender
 
 import (
+	"math/rand/v2"
 	"reflect"
 	"runtime"
 	"slices"
@@ -12,20 +13,43 @@ func nameOf(function any) string {
 	return name[strings.LastIndex(name, ".")+1:]
 }
 
-// Guards returns the names of all corrections and guardrails.
-func Guards() (names []string) {
-	for _, correct := range corrections {
-		names = append(names, nameOf(correct))
+func (g guardrail) name() string {
+	if g.delays != nil {
+		return nameOf(g.delays)
 	}
-	for _, g := range guardrails {
-		names = append(names, nameOf(g.holds))
+	return nameOf(g.holds)
+}
+
+// Guards returns the names of all caps, floors, remarks and guardrails.
+func Guards() (names []string) {
+	for _, stage := range slices.Concat(allStages.caps, allStages.remarks) {
+		names = append(names, nameOf(stage))
+	}
+	for _, find := range allStages.floors {
+		names = append(names, nameOf(find))
+	}
+	for _, g := range allStages.guardrails {
+		names = append(names, g.name())
 	}
 	return names
 }
 
+func without[F any](name string, functions []F) []F {
+	return slices.DeleteFunc(slices.Clone(functions), func(f F) bool { return nameOf(f) == name })
+}
+
 // DecideWithout is Decide without one of the Guards.
 func DecideWithout(name string, p *Policy, h *History) Decision {
-	return decide(p, h,
-		slices.DeleteFunc(slices.Clone(corrections), func(correct func(*draft)) bool { return nameOf(correct) == name }),
-		slices.DeleteFunc(slices.Clone(guardrails), func(g guardrail) bool { return nameOf(g.holds) == name }))
+	return decide(p, h, &stages{
+		caps: without(name, allStages.caps), floors: without(name, allStages.floors), remarks: without(name, allStages.remarks),
+		guardrails: slices.DeleteFunc(slices.Clone(guardrails), func(g guardrail) bool { return g.name() == name }),
+	})
+}
+
+// DecideShuffled is Decide with the floors found in another order.
+func DecideShuffled(seed uint64, p *Policy, h *History) Decision {
+	s := allStages
+	s.floors = slices.Clone(s.floors)
+	rand.New(rand.NewPCG(seed, 0)).Shuffle(len(s.floors), reflect.Swapper(s.floors))
+	return decide(p, h, &s)
 }

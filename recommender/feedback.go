@@ -13,10 +13,10 @@ import (
 // A rule alone would chase its own changes, as usage often depends on the size. Each guard in this file ends one such loop.
 
 const (
-	fullMemory        = 0.95                // of its size; a service that uses less has some memory free
-	fillTime          = 3 * 24 * time.Hour  // after which a service uses what it will use of another size
-	lastingTime       = time.Hour           // for which a cache stays full, unlike a spike
-	givenBackLifetime = 90 * 24 * time.Hour // how long a scale-down that had to be undone keeps the next one from being tried
+	fullMemory  = 0.95               // of its size; a service that uses less has some memory free
+	fillTime    = 3 * 24 * time.Hour // after which a service uses what it will use of another size
+	lastingTime = time.Hour          // for which a cache stays full, unlike a spike
+	week        = 7 * day
 
 	cacheTrough = 0.85 // of its peak; a full cache varies no more than that
 
@@ -24,31 +24,25 @@ const (
 	maxTakenBack    = 3 // times in a day, until attempts become rare
 )
 
-// enoughMemory keeps a service at what it has, if the rule wants more because of its use although some is free. Many databases
-// fill a share of whatever they get: if that were a reason to raise, they would grow without end.
-func enoughMemory(d *draft) {
-	current := d.Current.MemoryBytes
-	if d.Need.MemoryBytes <= current || d.rescue || d.advised {
-		return
-	}
+// enoughMemory returns less than the rule's need if the service has memory free, and a sentence that ends before that amount. Many
+// databases fill a share of whatever they get: if that were a reason to raise, they would grow without end.
+func (f *facts) enoughMemory(need int64) (enough int64, why string) {
+	h := f.history
+	current, capacity := h.Current.MemoryBytes, h.capacity(size.Memory)
+	belowLimit := min(need, f.largestRequest(capacity))
 	switch {
-	case d.history.limitProtects: // Its request changes nothing that it could fill, and limitAbovePeak decides about the limit.
-		if limit := d.history.Limits.MemoryBytes; limit > 0 && d.Need.MemoryBytes > d.largestRequest(limit) {
-			d.setNeed(size.Memory, d.largestRequest(limit), "the most below its limit is "+Amount(size.Memory, d.largestRequest(limit)))
-		}
-	case float64(d.history.memoryPeakInWindow) <= fullMemory*float64(current):
-		d.setNeed(size.Memory, current, fmt.Sprintf("memory grows only when the peak passes %.0f %% of the request, and it is at %.0f %%, so it keeps %s",
-			100*fullMemory, 100*float64(d.history.memoryPeakInWindow)/float64(current), Amount(size.Memory, current)))
-	case d.history.fills(fullMemory):
-		capacity := d.history.capacity(size.Memory)
-		most := min(d.Need.MemoryBytes, d.largestRequest(capacity))
-		d.setNeed(size.Memory, most, "it has "+Amount(size.Memory, capacity)+", and fills whatever it gets, so it needs no more than "+Amount(size.Memory, most))
-	case d.keepsLimit(size.Memory):
-		below := d.largestRequest(d.history.Limits.MemoryBytes)
-		if below < d.Need.MemoryBytes && d.history.memoryPeakInWindow <= times(fullMemory, below) {
-			d.setNeed(size.Memory, below, "a request below its limit leaves some free too, which is "+Amount(size.Memory, below))
-		}
+	case h.limitProtects && h.unlimited(size.Memory):
+	case h.limitProtects: // Its request changes nothing that it could fill, and limitAbovePeak decides about the limit.
+		return belowLimit, "the most below its limit is"
+	case float64(h.memoryPeakInWindow) <= fullMemory*float64(current):
+		return current, fmt.Sprintf("usage raises memory only when the peak passes %.0f %% of the request, and it is at %.0f %%, which leaves",
+			100*fullMemory, 100*float64(h.memoryPeakInWindow)/float64(current))
+	case h.fills(fullMemory):
+		return belowLimit, "it has " + Amount(size.Memory, capacity) + ", and fills whatever it gets, so its usage asks for no more than"
+	case f.keepsLimit(size.Memory) && h.memoryPeakInWindow <= times(fullMemory, belowLimit):
+		return belowLimit, "a request below its limit leaves some free too, which is"
 	}
+	return need, ""
 }
 
 // fills reports whether a service filled a share of its memory within days of its last raise: its use rose at least half
@@ -107,27 +101,28 @@ func (h *History) filledLastRaise() bool {
 
 // memoryFollows gives back what was taken from a service that uses less because it has less, and takes nothing from it again.
 // Many databases size their caches by the memory they have: they would shrink without end.
-func memoryFollows(d *draft) {
-	const code = reason.MemoryFollows
-	if !d.memoryLimitMayFall() {
-		return
+func memoryFollows(f *facts) (floors []Floor) {
+	h := f.history
+	if !f.memoryLimitMayFall() {
+		return nil
 	}
-	if had := d.history.followedFrom(); had > 0 {
-		d.givesBack = true // a part of it would soon be taken away again
-		d.raise(size.Memory, had, code, "memory usage fell with the last scale-down, as that of a cache does")
+	if had := h.followedFrom(); had > 0 { // This is urgent, as a part of the memory would soon be taken away again.
+		floors = append(floors, Floor{
+			Resource: size.Memory, Amount: had, End: h.lastResize(size.Memory).Add(h.scaled(week)), Urgent: true, cap: uncapped,
+			Cause: Reason{reason.MemoryFollows, "memory usage fell with the last scale-down, as that of a cache does"},
+		})
 	}
-	if d.Need.MemoryBytes >= d.Current.MemoryBytes {
-		return
+	if end := f.lastGivenBack().Add(h.scaled(SignalLifetime)); h.Now.Before(end) {
+		cause := Reason{reason.MemoryFollows, "an earlier scale-down had to be reverted; there is no new attempt before " + Date(end)}
+		floors = append(floors, f.hold(size.Memory, cause, end))
 	}
-	if until := d.lastGivenBack().Add(d.history.scaled(givenBackLifetime)); d.history.Now.Before(until) {
-		d.keep(size.Memory, code, "an earlier scale-down had to be reverted; the next attempt is on "+Date(until))
-	}
+	return floors
 }
 
 // followedFrom returns the memory that the service had a week ago, if it has had less for some days now, and its highest use has
 // fallen by the same share.
 func (h *History) followedFrom() int64 {
-	weekAgo, last := h.Now.Add(-h.scaled(7*24*time.Hour)), h.lastResize(size.Memory)
+	weekAgo, last := h.Now.Add(-h.scaled(week)), h.lastResize(size.Memory)
 	var had int64
 	for _, change := range h.Changes {
 		if !change.Time.After(weekAgo) {
@@ -156,17 +151,17 @@ func (h *History) scaled(length time.Duration) time.Duration {
 
 // lastGivenBack returns when the service last got back, within the window, at least half of the memory that it had lost, or the
 // zero time. It leaves out the scale-downs that probation has reverted, which knows why and for how long.
-func (d *draft) lastGivenBack() time.Time {
-	most := d.policy.bounds().high.MemoryBytes
-	resizes := capacityChanges(d.history.chosenChanges())
-	failed := failures(resizes, d.history.memoryHarm)
+func (f *facts) lastGivenBack() time.Time {
+	most := f.policy.bounds().high.MemoryBytes
+	resizes := capacityChanges(f.history.chosenChanges())
+	failed := failures(resizes, f.history.memoryHarm)
 	for i, raise := range slices.Backward(resizes) {
 		for _, left := range resizes[:i] {
-			if slices.ContainsFunc(failed, func(f failure) bool { return !f.time.Before(left.time) && f.time.Before(raise.time) }) {
+			if slices.ContainsFunc(failed, func(x failure) bool { return !x.time.Before(left.time) && x.time.Before(raise.time) }) {
 				continue
 			}
 			lost, gained := min(left.from, most)-raise.from, raise.to-raise.from
-			if lost > 0 && gained >= lost/2 && raise.time.Sub(left.time) < d.history.scaled(Window) {
+			if lost > 0 && gained >= lost/2 && raise.time.Sub(left.time) < f.history.scaled(Window) {
 				return raise.time
 			}
 		}
@@ -176,9 +171,9 @@ func (d *draft) lastGivenBack() time.Time {
 
 // tooManyRaises ends the loop of a service whose starts look like load. If the policy raises step by step, what counts is how
 // often CPU was doubled.
-func tooManyRaises(d *draft, r size.Resource) Reason {
+func tooManyRaises(d *draft, r size.Resource) (Reason, time.Time) {
 	if r != size.CPU || !d.raises(r) || d.followsLoad(r) {
-		return Reason{}
+		return Reason{}, time.Time{}
 	}
 	raises := slices.DeleteFunc(d.history.resizes(size.CPU), func(change resize) bool {
 		return change.to < change.from || d.history.Now.Sub(change.time) >= 24*time.Hour
@@ -191,18 +186,19 @@ func tooManyRaises(d *draft, r size.Resource) Reason {
 			count = int(math.Log2(float64(d.Current.CPUMillis) / float64(least)))
 		}
 		if count >= maxRaisesPerDay { // until this raise is a day old
+			end := d.earliest(r, raise.time.Add(day))
 			return Reason{reason.TooManyRaises, fmt.Sprintf("CPU was scaled up from %s within a day, and may be scaled up again on %s",
-				Amount(r, least), Date(d.earliest(r, raise.time.Add(24*time.Hour))))}
+				Amount(r, least), Date(end))}, end
 		}
 	}
-	return Reason{}
+	return Reason{}, time.Time{}
 }
 
 // revertBackoff waits longer and longer to ask again for what a service got several times today and soon lost again, unless it was
 // killed meanwhile. Some platforms round sizes or undo changes, and each attempt may restart the service.
-func revertBackoff(d *draft, r size.Resource) Reason {
+func revertBackoff(d *draft, r size.Resource) (Reason, time.Time) {
 	if r == size.Replicas || d.followsLoad(r) { // these go up and down all the time
-		return Reason{}
+		return Reason{}, time.Time{}
 	}
 	var reverts []time.Time
 	current, resizes := d.Current.Get(r), d.history.resizes(r)
@@ -214,7 +210,7 @@ func revertBackoff(d *draft, r size.Resource) Reason {
 		}
 	}
 	if len(reverts) < maxTakenBack {
-		return Reason{}
+		return Reason{}, time.Time{}
 	}
 	last, until := reverts[len(reverts)-1], time.Time{}
 	for times := maxTakenBack; times <= len(reverts); times++ { // each backoff ends early when its first revert is a day old
@@ -223,20 +219,22 @@ func revertBackoff(d *draft, r size.Resource) Reason {
 	}
 	killed := slices.ContainsFunc(d.history.Signals, func(s Signal) bool { return s.Time.After(last) })
 	if killed || !d.history.Now.Before(until) {
-		return Reason{}
+		return Reason{}, time.Time{}
 	}
+	end := d.earliest(r, until)
 	return Reason{reason.TakenBack, fmt.Sprintf("%s was changed %d times within a day, and reverted to %s each time; the next attempt is on %s",
-		r, len(reverts), Amount(r, current), Date(d.earliest(r, until)))}
+		r, len(reverts), Amount(r, current), Date(end))}, end
 }
 
 // autoscaledSize keeps the replicas that an autoscaler sets, and a request by whose utilization it does. A smaller request would
 // save nothing: it makes more replicas, each of which uses less again.
-func autoscaledSize(d *draft) {
+func autoscaledSize(f *facts) (floors []Floor) {
 	for _, r := range size.Resources {
-		if why := d.history.Autoscaler.controls(r); why != "" && d.Need.Get(r) < d.Current.Get(r) {
-			d.keep(r, reason.Autoscaled, why)
+		if why := f.history.Autoscaler.controls(r); why != "" && f.ruleSizes(r) {
+			floors = append(floors, f.hold(r, Reason{reason.Autoscaled, why}, time.Time{}))
 		}
 	}
+	return floors
 }
 
 // autoscaler holds the other changes that an autoscaler would answer with one of its own. Only memory may still rise.

@@ -152,9 +152,13 @@ func (p *Policy) roundUp(r size.Resource, amount int64) int64 {
 	return higher
 }
 
-// roundMemoryDown returns the largest step or catalogue entry up to the given amount, or 0.
+// roundMemoryDown returns the largest step or catalogue entry up to the given amount, or 0. Like roundUp, it leaves an amount beyond
+// the catalogue as it is, so that the policy is named as what limits the service.
 func (p *Policy) roundMemoryDown(amount int64) int64 {
 	lower, _ := p.neighbours(size.Memory, amount+1)
+	if _, above := p.neighbours(size.Memory, amount); above == math.MaxInt64 {
+		return amount
+	}
 	return lower
 }
 

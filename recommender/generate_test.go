@@ -1,6 +1,7 @@
 package recommender_test
 
 import (
+	"slices"
 	"time"
 
 	"pgregory.net/rapid"
@@ -41,7 +42,7 @@ func drawSize(t *rapid.T, name string) size.Size {
 }
 
 // drawHistory draws up to 8 days in which everything happens that is no fault of whoever measures: sizes and loads change,
-// usage exceeds the size, and CPU is throttled.
+// usage exceeds the size, CPU is throttled, and memory is short in every way.
 func drawHistory(t *rapid.T) *recommender.History {
 	h := &recommender.History{Now: noon.Add(time.Duration(rapid.IntRange(1, 539).Draw(t, "seconds")) * time.Second)}
 	slots := rapid.SampledFrom([]int{1, 20, 200, 500, 1152, 1152}).Draw(t, "slots")
@@ -85,7 +86,75 @@ func drawHistory(t *rapid.T) *recommender.History {
 		at := h.Now.Add(-time.Duration(rapid.IntRange(0, 30*24).Draw(t, "signal age")) * time.Hour)
 		h.Signals = append(h.Signals, recommender.Signal{Time: at, Kill: rapid.Bool().Draw(t, "kill"), MemoryBytes: sizeAt(h, at).MemoryBytes})
 	}
+	slices.SortFunc(h.Signals, func(a, b recommender.Signal) int { return a.Time.Compare(b.Time) })
+	drawTrouble(t, h)
+	drawDatabase(t, h)
 	return h
+}
+
+// drawTimes draws when something has happened, oldest first. Nothing expires within the next minutes.
+func drawTimes(t *rapid.T, h *recommender.History, name string) (times []time.Time) {
+	ages := []time.Duration{time.Minute, 5 * time.Minute, 40 * time.Minute, 3 * time.Hour, 17 * time.Hour, 5 * day, 20 * day}
+	for range rapid.SampledFrom([]int{0, 0, 0, 1, 3}).Draw(t, name) {
+		times = append(times, h.Now.Add(-rapid.SampledFrom(ages).Draw(t, "age of "+name)))
+	}
+	slices.SortFunc(times, time.Time.Compare)
+	return times
+}
+
+// drawTrouble adds near-limit signals, crashes, evictions and thrashing.
+func drawTrouble(t *rapid.T, h *recommender.History) {
+	for _, at := range drawTimes(t, h, "near-limit signals") {
+		h.NearLimit = append(h.NearLimit, recommender.Signal{Time: at, MemoryBytes: sizeAt(h, at).MemoryBytes})
+	}
+	for _, at := range drawTimes(t, h, "crashes") {
+		h.Trouble = append(h.Trouble, recommender.Trouble{Kind: recommender.TroubleCrash, Time: at, Replica: "db-0"})
+	}
+	for _, at := range drawTimes(t, h, "evictions") {
+		used := sizeAt(h, at).MemoryBytes * rapid.SampledFrom([]int64{0, 5, 12}).Draw(t, "quarters of the request") / 4
+		h.Trouble = append(h.Trouble, recommender.Trouble{Kind: recommender.TroubleEviction, Time: at, MemoryBytes: used})
+	}
+	for _, at := range drawTimes(t, h, "thrashing") {
+		h.Trouble = append(h.Trouble, recommender.Trouble{
+			Kind: recommender.TroubleThrashing, Time: at, MemoryBytes: sizeAt(h, at).MemoryBytes,
+			ReadsPerCPUSecond: rapid.SampledFrom([]float64{0, 100, 900}).Draw(t, "reads"),
+		})
+	}
+	slices.SortStableFunc(h.Trouble, func(a, b recommender.Trouble) int { return a.Time.Compare(b.Time) })
+}
+
+// drawDatabase adds a page cache, and the settings of an engine.
+func drawDatabase(t *rapid.T, h *recommender.History) {
+	h.Pods = rapid.SampledFrom([]recommender.Pods{{}, {Known: true}, {Known: true, Stateful: true}}).Draw(t, "pods")
+	if share := rapid.SampledFrom([]float64{0, 0.2, 1}).Draw(t, "page cache by free memory"); share > 0 {
+		for i := range h.Usage {
+			slot := &h.Usage[i]
+			free := max(0, sizeAt(h, time.Unix(slot.Start, 0)).MemoryBytes-slot.MemoryBytes)
+			slot.CacheKnown, slot.CacheBytes = true, int64(share*float64(free))
+		}
+	}
+	for _, at := range drawTimes(t, h, "settings") {
+		bytes := sizeAt(h, at).MemoryBytes * rapid.SampledFrom([]int64{1, 3, 8}).Draw(t, "quarters of the memory") / 4
+		h.Settings = append(h.Settings, recommender.Setting{
+			Time: at, LastSeen: h.Now, Engine: "redis", Name: "maxmemory", Bytes: bytes, FloorBytes: bytes * 5 / 4,
+			Mode:        rapid.SampledFrom([]recommender.SettingMode{"", recommender.SettingFixed, recommender.SettingFollows}).Draw(t, "mode"),
+			ReadAtStart: rapid.Bool().Draw(t, "read at the start"), FromEngine: rapid.Bool().Draw(t, "from the engine"),
+		})
+	}
+}
+
+// drawService draws a policy and a history with every kind of fact.
+func drawService(t *rapid.T) (*recommender.Policy, *recommender.History) {
+	p, h := drawPolicy(t), drawHistory(t)
+	if rapid.IntRange(0, 3).Draw(t, "limits are known") < 3 {
+		drawLimits(t, h)
+	}
+	p.Limits = rapid.SampledFrom([]recommender.LimitsMode{"", "", recommender.LimitsRatio}).Draw(t, "limits")
+	p.PageCache = rapid.SampledFrom([]recommender.PageCacheMode{"", "keep", "ignore", "probe"}).Draw(t, "page_cache")
+	p.Disruption = rapid.SampledFrom([]recommender.Disruption{"rolling", "restart", "none"}).Draw(t, "disruption")
+	h.Autoscaler = rapid.SampledFrom([]recommender.Autoscaler{{}, {}, {}, {Name: "web", ByCPU: true}, {Name: "web", ByMemory: true}}).Draw(t, "autoscaler")
+	h.MissingSeries = rapid.SampledFrom([][2]string{{}, {}, {}, {size.CPU: "throttled"}, {size.Memory: "restarts"}}).Draw(t, "missing series")
+	return p, h
 }
 
 // sizeAt returns what the service had at the time.

@@ -64,12 +64,12 @@ func (h *History) GroupReplicas(name string) int64 {
 	return 0
 }
 
-// baseCorrections are those that still matter for a base: its owner should learn that it runs out of memory.
-var baseCorrections = []func(*draft){killed, nearLimit, crashLoop}
+// baseStages are those that still matter for a base: its owner should learn that it runs out of memory.
+var baseStages = stages{floors: []floorFunc{killed, nearLimit}, remarks: []func(*draft){crashLoop}, guardrails: []guardrail{{holds: baseKept}}}
 
 // keepGroup is the decision for a service that is a group of another one.
 func keepGroup(p *Policy, h *History) Decision {
-	d := newDraft(p, *h)
+	d := newDraft(&facts{policy: p, history: h})
 	d.Need, d.Recommended, d.Target, d.RecommendedLimits, d.TargetLimits = h.Current, h.Current, h.Current, h.Limits, h.Limits
 	d.State, d.Disruption = StateOK, DisruptionNone
 	d.Reasons = []Reason{{reason.IsGroup, fmt.Sprintf("it is the group %.80q of another service, whose plan sets its size", h.Group)}}
@@ -79,7 +79,7 @@ func keepGroup(p *Policy, h *History) Decision {
 // decideGroups is Decide for a policy with groups.
 func decideGroups(p *Policy, h *History) Decision {
 	base := &Policy{Rule: unchanged{}, Step: p.Step, Disruption: p.Disruption, Limits: p.Limits}
-	plan := &plan{Decision: decide(base, h, baseCorrections, []guardrail{{holds: baseKept}}), policy: p, history: h}
+	plan := &plan{Decision: decide(base, h, &baseStages), policy: p, history: h}
 	plan.listGroups()
 	need := plan.askPlanner()
 	plan.applyBounds(need)
@@ -273,13 +273,16 @@ func (p *plan) applyGuardrails() {
 		if g.Recommended == g.Current {
 			continue
 		}
-		d := &draft{policy: &Policy{Modes: p.policy.Modes, LowerHours: p.policy.LowerHours}, history: &History{Now: p.history.Now, Autoscaler: p.history.Autoscaler}}
+		d := &draft{facts: &facts{
+			policy: &Policy{Modes: p.policy.Modes, LowerHours: p.policy.LowerHours}, history: &History{Now: p.history.Now, Autoscaler: p.history.Autoscaler},
+		}}
 		d.Current.Replicas, d.Recommended.Replicas = 1, 2
 		if g.Current.Exceeds(g.Recommended) {
 			d.Recommended.Replicas = 0
 		}
-		for _, why := range []Reason{mode(d, size.Replicas), autoscaler(d, size.Replicas), p.interval(d), hours(d, size.Replicas)} {
-			if why.Code != "" {
+		for _, guardrail := range []guardrail{{holds: mode}, {holds: autoscaler}, {delays: p.interval}, {delays: hours}} {
+			if why, end := guardrail.ask(d, size.Replicas); why.Code != "" {
+				p.expireAt(end)
 				p.hold(why)
 				g.Target = g.Current
 			}
@@ -299,14 +302,15 @@ func (p *plan) hold(why Reason) {
 }
 
 // interval counts from the last change of any group. If each had its own, it would be skipped whenever a template is full or empty.
-func (p *plan) interval(d *draft) Reason {
+func (p *plan) interval(d *draft, r size.Resource) (Reason, time.Time) {
 	var last time.Time
 	for _, h := range p.history.Groups {
 		last = later(last, h.LastScaling())
 	}
-	until := last.Add(byDirection(d, size.Replicas, p.policy.Groups.Interval))
+	until := last.Add(byDirection(d, r, p.policy.Groups.Interval))
 	if last.IsZero() || !p.history.Now.Before(until) {
-		return Reason{}
+		return Reason{}, time.Time{}
 	}
-	return Reason{reason.CoolDown, "its groups may change again on " + Date(d.earliest(size.Replicas, until))}
+	end := d.earliest(r, until)
+	return Reason{reason.CoolDown, "its groups may change again on " + Date(end)}, end
 }

@@ -1,6 +1,7 @@
 package recommender
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"slices"
@@ -13,7 +14,15 @@ import (
 // guardrail says why a resource must stay as it is for now, or nothing. It is asked about resources that would change.
 type guardrail struct {
 	holds        func(d *draft, r size.Resource) Reason
-	passesUrgent bool // it does not hold back memory that a service cannot wait for
+	delays       func(d *draft, r size.Resource) (why Reason, end time.Time) // instead of holds, if time alone ends the wait
+	passesUrgent bool                                                        // it does not hold back what a service cannot wait for
+}
+
+func (g guardrail) ask(d *draft, r size.Resource) (why Reason, end time.Time) {
+	if g.delays != nil {
+		return g.delays(d, r)
+	}
+	return g.holds(d, r), time.Time{}
 }
 
 // applyGuardrails sets the target: what the guardrails let pass of the recommended change.
@@ -24,22 +33,27 @@ func (d *draft) applyGuardrails(guardrails []guardrail) {
 			if d.Recommended.Get(r) == d.Current.Get(r) || guardrail.passesUrgent && d.isUrgent(r) {
 				continue
 			}
-			if why := guardrail.holds(d, r); why.Code != "" {
+			if why, end := guardrail.ask(d, r); why.Code != "" {
 				d.held = append(d.held, why)
 				for _, held := range d.policy.movingWith(r) {
 					target.Set(held, d.Current.Get(held))
-					d.withhold(held, why)
+					d.holdBack(held, why, end)
 				}
 			}
 		}
 	}
 	d.Target = d.largestChange(target)
 	if d.Target != target {
-		d.held = append(d.held, Reason{reason.LargestChange, "the policy allows a part of the change at once; " +
-			"if it is applied on " + Date(d.history.Now) + ", the next may follow on " + Date(d.nextPart(target))})
+		why := Reason{reason.LargestChange, "the policy allows a part of the change at once; " +
+			"if it is applied on " + Date(d.history.Now) + ", the next may follow on " + Date(d.nextPart(target))}
+		d.held = append(d.held, why)
+		for _, r := range size.Resources {
+			if d.Target.Get(r) > target.Get(r) {
+				d.listFloor(r, d.Target.Get(r), why, time.Time{})
+			}
+		}
 	}
-	rescued := d.isUrgent(size.Memory) && d.Target.MemoryBytes > d.Current.MemoryBytes
-	if rescued || len(d.held) == 0 { // beside a rescue it matters little what is held back
+	if d.IsRescue() || len(d.held) == 0 { // beside a rescue it matters little what is held back
 		d.Reasons = append(d.Reasons, d.held...)
 		return
 	}
@@ -73,63 +87,77 @@ func neededMemory(d *draft, r size.Resource) Reason {
 		Amount(size.Memory, d.Need.MemoryBytes))}
 }
 
-func mode(d *draft, r size.Resource) Reason {
+func mode(d *draft, r size.Resource) (why Reason) {
 	switch mode := d.policy.Modes.Of(r); {
 	case mode == ModeOff:
-		return Reason{reason.Off, fmt.Sprintf("the policy does not size %s, until its mode is set to enforce", r)}
+		why = Reason{reason.Off, fmt.Sprintf("the policy does not size %s, until its mode is set to enforce", r)}
 	case mode == ModeObserveOnly:
-		return Reason{reason.ObserveOnly, fmt.Sprintf("the policy only observes %s, until its mode is set to enforce", r)}
+		why = Reason{reason.ObserveOnly, fmt.Sprintf("the policy only observes %s, until its mode is set to enforce", r)}
 	case mode == ModeUpOnly && !d.raises(r):
-		return Reason{reason.UpOnly, fmt.Sprintf("the policy does not scale %s down until its mode is set to enforce", r)}
+		why = Reason{reason.UpOnly, fmt.Sprintf("the policy does not scale %s down until its mode is set to enforce", r)}
 	default:
 		return Reason{}
 	}
+	why.Message = cmp.Or(d.policy.ModeMessages[r], why.Message)
+	return why
 }
 
-func coolDown(d *draft, r size.Resource) Reason {
-	until := d.coolDownEnd(r)
+func coolDown(d *draft, r size.Resource) (Reason, time.Time) {
+	until := d.coolDownEnd(r, byDirection(d, r, d.policy.CoolDown))
 	if !d.history.Now.Before(until) {
-		return Reason{}
+		return Reason{}, time.Time{}
 	}
-	return Reason{reason.CoolDown, fmt.Sprintf("%s may change again on %s", r, Date(d.earliest(r, until)))}
+	end := d.earliest(r, until)
+	return Reason{reason.CoolDown, fmt.Sprintf("%s may change again on %s", r, Date(end))}, end
 }
 
-func (d *draft) coolDownEnd(r size.Resource) time.Time {
-	last := d.history.lastResize(r)
-	if r != size.Replicas && !d.followsLoad(size.CPU) { // a change of CPU or of memory restarts the service
-		last = later(d.history.lastResize(size.CPU), d.history.lastResize(size.Memory))
+func (f *facts) coolDownEnd(r size.Resource, length time.Duration) time.Time {
+	last := f.history.lastResize(r)
+	if r != size.Replicas && !f.followsLoad(size.CPU) { // a change of CPU or of memory restarts the service
+		last = later(f.history.lastResize(size.CPU), f.history.lastResize(size.Memory))
 	}
-	if last.IsZero() || d.followsLoad(r) {
+	if last.IsZero() || f.followsLoad(r) {
 		return time.Time{}
 	}
-	return last.Add(byDirection(d, r, d.policy.CoolDown))
+	return last.Add(length)
 }
 
-func hours(d *draft, r size.Resource) Reason {
+func hours(d *draft, r size.Resource) (Reason, time.Time) {
 	allowed := slices.ContainsFunc(d.policy.LowerHours, func(h Hours) bool { return h.Contain(d.history.Now) })
 	if allowed || len(d.policy.LowerHours) == 0 || d.raises(r) {
-		return Reason{}
+		return Reason{}, time.Time{}
 	}
-	return Reason{reason.OutsideHours, fmt.Sprintf("the policy allows a scale-down of %s only at certain hours, next on %s",
-		r, Date(d.earliest(r, d.history.Now)))}
+	end := d.earliest(r, d.history.Now)
+	return Reason{reason.OutsideHours, fmt.Sprintf("the policy allows a scale-down of %s only at certain hours, next on %s", r, Date(end))}, end
 }
 
-// earliest returns the first full minute from t on at which the cool-down and the hours allow the change. Messages name that time, so
-// that they promise none at which the next guardrail takes over. Until a size is recommended, it assumes a scale-down.
+// earliest returns the first full minute from t on at which the cool-down and the hours allow the recommended change. Messages name
+// that time, so that they promise none at which the next guardrail takes over.
 func (d *draft) earliest(r size.Resource, t time.Time) time.Time {
-	if !d.isUrgent(r) {
-		t = later(t, d.coolDownEnd(r))
+	switch {
+	case d.isUrgent(r):
+		return nextMinute(t)
+	case d.raises(r):
+		return nextMinute(later(t, d.coolDownEnd(r, d.policy.CoolDown.Up)))
+	default:
+		return d.earliestScaleDown(r, t)
 	}
-	t = t.Add(time.Minute - 1).Truncate(time.Minute)
-	if d.raises(r) || len(d.policy.LowerHours) == 0 {
+}
+
+// earliestScaleDown is like earliest, for a scale-down.
+func (f *facts) earliestScaleDown(r size.Resource, t time.Time) time.Time {
+	t = nextMinute(later(t, f.coolDownEnd(r, f.policy.CoolDown.Down)))
+	if len(f.policy.LowerHours) == 0 {
 		return t
 	}
 	var starts []time.Time
-	for _, hours := range d.policy.LowerHours {
+	for _, hours := range f.policy.LowerHours {
 		starts = append(starts, hours.next(t))
 	}
 	return slices.MinFunc(starts, time.Time.Compare)
 }
+
+func nextMinute(t time.Time) time.Time { return t.Add(time.Minute - 1).Truncate(time.Minute) }
 
 // nextPart returns when a change that is made in parts continues, if the target is applied now.
 func (d *draft) nextPart(whole size.Size) time.Time {

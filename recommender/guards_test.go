@@ -70,10 +70,10 @@ func TestEveryGuardIsNeeded(t *testing.T) {
 			resized(h, has(4, 6, 2), sizes{5 * hour: usual})
 			kills(h, 6*gib, 1)
 		}},
-		"crashLoop":    {policy: policy{Rule: fixed(usual)}, happens: func(h history) { kills(h, 8*gib, 3) }, target: has(4, 10, 2), code: "CRASH_LOOP"},
-		"enoughMemory": {happens: func(h history) { *h = *steady(usual, 4000, 15*gib/2); h.Limits.Known = true }, target: usual},
-		"memoryUsed":   {policy: policy{Rule: fixed(has(4, 1, 2))}, target: has(4, 3, 2)},
-		"capMemory": {policy: policy{Rule: fixed(has(4, 64, 2))}, target: has(4, 64, 2), code: "OOM_CAP", happens: func(h history) {
+		"crashLoop":  {policy: policy{Rule: fixed(usual)}, happens: func(h history) { kills(h, 8*gib, 3) }, target: has(4, 10, 2), code: "CRASH_LOOP"},
+		"capMemory":  {happens: func(h history) { *h = *steady(usual, 4000, 15*gib/2); h.Limits.Known = true }, target: usual},
+		"memoryUsed": {policy: policy{Rule: fixed(has(4, 1, 2))}, target: has(4, 3, 2)},
+		"oomCap": {policy: policy{Rule: fixed(has(4, 64, 2))}, target: has(4, 64, 2), code: "OOM_CAP", happens: func(h history) {
 			resized(h, usual, sizes{50 * minute: has(4, 10, 2), 40 * minute: has(4, 20, 2), 30 * minute: has(4, 40, 2), 20 * minute: has(4, 64, 2)})
 			for i, change := range guaranteed(h).Changes {
 				h.Signals = append(h.Signals, recommender.Signal{Time: noon.Add(time.Duration(10*i-51) * minute), Kill: true, MemoryBytes: change.Size.MemoryBytes})

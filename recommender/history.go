@@ -88,6 +88,8 @@ type Change struct {
 	Size   size.Size // no replicas: the service was stopped
 	Limits size.Limits
 	Origin Origin
+	// MemoryCause is the Adjustment.Cause of the target that a raise of memory has followed. If it is empty, the cause is guessed.
+	MemoryCause string
 }
 
 // Offer is a memory limit in a target, and when it first was there.
@@ -161,6 +163,26 @@ func (s *Slot) atLimit(had int64) bool {
 // Since returns the slots that begin at the given time or later.
 func (h *History) Since(since time.Time) []Slot {
 	return slotsFrom(h.Usage, since.Unix())
+}
+
+// lastSlot returns the newest slot since the given time that meets a condition, or nil.
+func (h *History) lastSlot(since time.Time, meets func(*Slot) bool) *Slot {
+	for _, slots := range [][]Slot{h.Since(since), slotsFrom(h.OlderUsage, since.Unix())} {
+		for i := len(slots) - 1; i >= 0; i-- {
+			if meets(&slots[i]) {
+				return &slots[i]
+			}
+		}
+	}
+	return nil
+}
+
+// leavesWindow returns when the newest slot that meets a condition leaves a window, or the zero time if none is in it.
+func (h *History) leavesWindow(window time.Duration, meets func(*Slot) bool) time.Time {
+	if slot := h.lastSlot(h.Now.Add(-window), meets); slot != nil {
+		return time.Unix(slot.Start, 0).Add(window)
+	}
+	return time.Time{}
 }
 
 // slotsFrom returns the slots that begin at the given Unix time or later.

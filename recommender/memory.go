@@ -10,14 +10,72 @@ import (
 )
 
 // memoryUsed keeps a service at the memory that it has used, with some to spare if it has that.
-func memoryUsed(d *draft) {
-	window := d.history.requestWindow()
-	peak, current := d.history.MemoryPeak(d.history.Now.Add(-window)), d.Current.MemoryBytes
-	if peak > current && (d.history.limitProtects && !d.history.unlimited(size.Memory) || d.history.fills(fullMemory)) {
-		peak = min(peak, d.largestRequest(d.history.capacity(size.Memory)))
+func memoryUsed(f *facts) []Floor {
+	h, window := f.history, f.history.requestWindow()
+	used, current := h.MemoryPeak(h.Now.Add(-window)), h.Current.MemoryBytes
+	floor := Floor{
+		Resource: size.Memory, Amount: max(used, min(current, int64(math.Ceil(float64(used)/fullMemory)))),
+		Cause: Reason{reason.MemoryUsed, fmt.Sprintf("it used %s in the last %s", GiB(used), h.DescribeWindow(window))},
+		End:   h.leavesWindow(window, func(slot *Slot) bool { return slot.MemoryBytes == used }),
 	}
-	need := max(peak, min(current, int64(math.Ceil(float64(peak)/fullMemory))))
-	d.raise(size.Memory, need, reason.MemoryUsed, fmt.Sprintf("it used %s in the last %s", GiB(peak), d.history.DescribeWindow(window)))
+	switch {
+	case used <= current:
+	case h.limitProtects && !h.unlimited(size.Memory), h.fills(fullMemory):
+		floor.cap = h.capacity(size.Memory)
+	default:
+		floor.cap = f.usageCap()
+	}
+	return []Floor{floor}
+}
+
+// capMemory lowers the memory that the rule asks for. A leak or a cache would otherwise get around the caps, as both use all that
+// they have.
+func capMemory(d *draft) {
+	need := d.Need.MemoryBytes
+	if need <= d.Current.MemoryBytes || d.rule.Advised {
+		return
+	}
+	most, why := need, ""
+	if !d.isOutOfMemory() {
+		most, why = d.enoughMemory(need)
+	}
+	if capacity := d.usageCap(); capacity != uncapped && d.largestRequest(capacity) < most {
+		most, why = d.largestRequest(capacity), atCap
+	}
+	if d.isNearLimit() { // Usage is rising, so memory that was free at its last peak proves nothing.
+		if request := d.largestRequest(d.budget().capWithoutKill()); request > most {
+			most, why = request, atCap
+		}
+	}
+	if most < need {
+		d.setNeed(size.Memory, most, why+" "+Amount(size.Memory, most))
+	}
+}
+
+const atCap = "a cache or a leak fills whatever it gets, so raises for usage stop at"
+
+// usageCap returns the capacity at which raises for usage stop. Without a limit there is nothing to fill, and a request that
+// stayed below the usage would only mislead the scheduler.
+func (f *facts) usageCap() int64 {
+	switch h := f.history; {
+	case h.Limits.MemoryBytes == 0:
+		return uncapped
+	case !f.rule.Advised && !f.isOutOfMemory() && h.filledLastRaise():
+		return max(f.budget().capWithoutKill(), h.Limits.MemoryBytes)
+	default:
+		return max(f.budget().cap(), f.budget().lowered.from) // The usage may be from before a scale-down.
+	}
+}
+
+// DescribeMemoryPeak prints for sentences what MemoryPeak returns, and names a higher value that it has left out.
+func (h *History) DescribeMemoryPeak(since time.Time) string {
+	peak := h.MemoryPeak(since)
+	odd := h.lastSlot(since, func(slot *Slot) bool { return slot.MemoryBytes > peak })
+	if odd == nil || GiB(odd.MemoryBytes) == GiB(peak) {
+		return GiB(peak)
+	}
+	return fmt.Sprintf("%s, apart from one peak of %s on %s, which is ignored until usage passes its size a second time",
+		GiB(peak), GiB(odd.MemoryBytes), Date(time.Unix(odd.Start, 0)))
 }
 
 // MemoryPeak returns the highest memory use of any replica since the given time. Values above the capacity count

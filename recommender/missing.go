@@ -22,15 +22,16 @@ const (
 const untilMeasured = "; it waits until all replicas have reported usage for the last 3 hours, and for 90 % of the last 8 days"
 
 // missingData keeps a service from falling while a part of its usage is not known. A silent replica is not an idle one.
-func missingData(d *draft) {
+func missingData(f *facts) (floors []Floor) {
 	for _, r := range size.Resources {
-		if d.Need.Get(r) >= d.Current.Get(r) {
+		if !f.ruleSizes(r) {
 			continue
 		}
-		if missing := d.history.missingFor(r); missing != "" {
-			d.keep(r, reason.MissingData, missing)
+		if missing := f.history.missingFor(r); missing != "" {
+			floors = append(floors, f.hold(r, Reason{reason.MissingData, missing}, time.Time{}))
 		}
 	}
+	return floors
 }
 
 // missingFor says which missing data forbid scaling a resource down, and until when. Replicas depend on both CPU and memory.
@@ -146,20 +147,18 @@ func gaps(slots []Slot, now time.Time) []Slot {
 
 // newService keeps a service from falling until its habits are known. A memory window of more than 8 days is there for rare peaks,
 // so the history has to cover it.
-func newService(d *draft) {
-	if d.isProvisional {
-		return
-	}
-	h := d.history
+func newService(f *facts) (floors []Floor) {
+	h := f.history
 	wait, window := [2]time.Duration{newServiceCPU, newServiceMemory}, [2]time.Duration{Window, max(Window, h.traits.MemoryWindow)}
 	if window[size.Memory] > Window {
 		wait[size.Memory] = window[size.Memory] - 2*24*time.Hour // the oldest days may have expired, or be known only by their peaks
 	}
 	for _, r := range []size.Resource{size.CPU, size.Memory} {
-		if until := h.knownSince(window[r]).Add(wait[r]); d.Need.Get(r) < d.Current.Get(r) && h.Now.Before(until) {
-			d.keep(r, reason.NewService, d.tooNew(r, until))
+		if until := h.knownSince(window[r]).Add(wait[r]); f.ruleSizes(r) && h.Now.Before(until) {
+			floors = append(floors, f.hold(r, Reason{reason.NewService, f.tooNew(r, until)}, until))
 		}
 	}
+	return floors
 }
 
 // knownSince returns when the usage in a window begins, or the zero time without any. A job that runs at least once in each window
@@ -202,8 +201,8 @@ func asleep(d *draft) {
 	}
 }
 
-func (d *draft) tooNew(r size.Resource, until time.Time) string {
-	return "the service is new and has too little history; it waits until " + Date(d.earliest(r, until))
+func (f *facts) tooNew(r size.Resource, until time.Time) string {
+	return "the service is new and has too little history; it waits until " + Date(f.earliestScaleDown(r, until))
 }
 
 // unknownUsage lets no maximum scale a service down while nobody can tell what that would do.
@@ -223,9 +222,12 @@ func unknownUsage(d *draft, r size.Resource) Reason {
 // unlikelyUse keeps a fleet from growing to its maximum when its use is suddenly reported in another unit, such as millicores.
 func unlikelyUse(d *draft, r size.Resource) Reason {
 	has, need := d.history.capacity(r), d.Need.Get(r)
+	if r == size.Memory && d.raises(r) { // A cap may have cut the need to a likely one.
+		need = max(need, d.rule.Size.MemoryBytes, d.history.MemoryPeak(d.history.Now.Add(-d.history.requestWindow())))
+	}
 	cpu := r == size.CPU && need >= max(16_000, 10*has)
 	memory := r == size.Memory && need >= max(64<<30, 100*has)
-	if !cpu && !memory || has == 0 || d.advised {
+	if !cpu && !memory || has == 0 || d.rule.Advised {
 		return Reason{}
 	}
 	return Reason{reason.UnlikelyUse, fmt.Sprintf("it has %s and seems to need %s; samples must be in cores and bytes. "+

@@ -18,9 +18,13 @@ const (
 )
 
 const (
-	oomBumpRatio       = 1.2  // of what a replica had that was killed or refused requests
+	// SignalLifetime is how long kills, refusals, thrashing and failed scale-downs count. A History should reach back that far.
+	SignalLifetime = 90 * day
+
+	clearance          = 1.2  // of a size that has hurt
 	nearLimitBumpRatio = 1.25 // of a limit that usage is about to reach
 
+	rescueLifetime    = day              // for which memory is not scaled down after a kill
 	nearLimitLifetime = time.Hour        // after that, the usage shows what is needed
 	crashLoopWindow   = 30 * time.Minute // in which kills belong to one loop
 	crashLoopKills    = 3                // in that window, until the loop is named
@@ -32,106 +36,124 @@ const (
 )
 
 // killed gives a service more memory than a replica had that was killed or refused requests.
-func killed(d *draft) {
-	h := d.history
-	var most int64
-	var worst Signal
-	for _, signal := range h.Signals {
-		if had := h.MemoryAt(signal); had >= most {
-			most, worst = had, signal
-		}
-	}
-	if most == 0 {
-		return
+func killed(f *facts) []Floor {
+	h := f.history
+	worst := h.worstSignal()
+	if worst.MemoryBytes == 0 {
+		return nil
 	}
 	code, what := reason.RefusedForMemory, "rejected requests as out of memory"
 	if worst.Kill {
 		code, what = reason.KilledForMemory, "was OOM-killed"
 	}
-	at := Amount(size.Memory, most)
+	at := Amount(size.Memory, worst.MemoryBytes)
 	if h.Limits.MemoryBytes > 0 {
 		at = "a limit of " + at
 	}
-	message := fmt.Sprintf("it %s at %s on %s", what, at, Date(worst.Time))
+	cause := Reason{code, fmt.Sprintf("it %s at %s on %s", what, at, Date(worst.Time))}
+	floor := clearOf(size.Memory, worst.MemoryBytes, cause, worst.Time.Add(SignalLifetime))
+	floor.Urgent, floor.cap = true, uncapped
+	if !h.Limits.Known { // It is a guess which size a kill belongs to, and doubling would multiply the error.
+		return []Floor{floor}
+	}
 
-	need, capacity := times(oomBumpRatio, most), h.capacity(size.Memory)
-	if h.Limits.Known { // otherwise it is a guess which size a kill belongs to, and doubling would multiply the error
-		budget := d.budget()
-		need = budget.floor
-		if need > capacity && budget.doubled > need {
-			need = budget.doubled
-			message += ", within 30 minutes of the last raise"
-		}
+	budget := f.budget()
+	floor.Amount, floor.notable = budget.floor, h.Now.Sub(worst.Time) < rescueLifetime
+	if f.asksForMore(&floor) && budget.doubled > floor.Amount {
+		floor.Amount, floor.End = budget.doubled, budget.renewed.Add(Window)
+		floor.Cause.Message += ", within 30 minutes of the last raise"
 	}
-	d.rescue = need > capacity
-	d.raiseCapacity(size.Memory, need, code, message)
-	if h.Limits.Known && h.Now.Sub(worst.Time) < 24*time.Hour {
-		d.keepRescue(code, message)
+	if floor.Amount <= budget.seriesCap() { // A higher amount is from an earlier series, whose cap it has kept.
+		floor.cap = budget.seriesCap()
 	}
+	mayFall := f.policy.roundUp(size.Memory, f.resolve(floor).request) < h.Current.MemoryBytes
+	if floor.notable && mayFall {
+		return []Floor{floor, f.afterRescue(cause, worst.Time.Add(rescueLifetime))}
+	}
+	return []Floor{floor}
 }
 
-// keepRescue makes the memory that a service has just got what it needs: its usage does not show yet what would be enough.
-func (d *draft) keepRescue(code, message string) {
-	d.State = StateOK
-	if !d.explained[size.Memory] {
-		d.because(size.Memory, code, message)
+// worstSignal returns the latest kill or refusal at the highest capacity, with the capacity that it counts at.
+func (h *History) worstSignal() (worst Signal) {
+	for _, signal := range h.Signals {
+		if had := h.MemoryAt(signal); had >= worst.MemoryBytes {
+			worst = Signal{Time: signal.Time, Kill: signal.Kill, MemoryBytes: had}
+		}
 	}
-	d.keepAtLeast("it was short of memory recently")
+	return worst
+}
+
+// afterRescue returns a floor at the memory that a service has just got. Its usage does not show yet what would be enough.
+func (f *facts) afterRescue(cause Reason, end time.Time) Floor {
+	return Floor{Resource: size.Memory, Amount: f.history.Current.MemoryBytes, Cause: cause, End: end, notable: true}
 }
 
 // nearLimit raises memory before the kill. It may be a cache that fills whatever it gets, so nothing is restarted for that.
-func nearLimit(d *draft) {
-	h := d.history
-	if d.rescue || h.unlimited(size.Memory) {
-		return
+func nearLimit(f *facts) []Floor {
+	h := f.history
+	signal, capacity := h.lastNearLimit(), h.capacity(size.Memory)
+	if signal.MemoryBytes == 0 {
+		return nil
 	}
-	capacity := h.capacity(size.Memory)
-	for _, signal := range slices.Backward(h.NearLimit) {
-		if h.Now.Sub(signal.Time) > nearLimitLifetime {
-			return
-		}
-		had := h.MemoryAt(signal)
-		message := fmt.Sprintf("its memory usage was rising towards the limit of %s on %s", Amount(size.Memory, had), Date(signal.Time))
-		if !nearly(had, capacity) {
-			if had < capacity {
-				d.keepRescue(reason.NearMemoryLimit, message)
-			}
-			continue
-		}
-		need := min(times(nearLimitBumpRatio, capacity), d.budget().capWithoutKill())
-		if need <= capacity {
-			d.because(size.Memory, reason.NearLimitCap, message+"; it may be a cache, so only an OOM kill raises it further")
-			return
-		}
-		d.rescue, d.Disruption = true, DisruptionNone
-		d.raiseCapacity(size.Memory, need, reason.NearMemoryLimit, message)
-		return
+	message := fmt.Sprintf("its memory usage was rising towards the limit of %s on %s", Amount(size.Memory, signal.MemoryBytes), Date(signal.Time))
+	cause, end := Reason{reason.NearMemoryLimit, message}, signal.Time.Add(nearLimitLifetime)
+	if !nearly(signal.MemoryBytes, capacity) {
+		return []Floor{f.afterRescue(cause, end)}
 	}
+	most := f.budget().capWithoutKill()
+	if f.reachable(most) <= capacity {
+		return []Floor{f.afterRescue(Reason{reason.NearLimitCap, message + "; it may be a cache, so that signal raises it no further"}, end)}
+	}
+	return []Floor{{
+		Resource: size.Memory, Amount: times(nearLimitBumpRatio, capacity), Limit: true, Cause: cause, End: end, Urgent: true, InPlace: true, cap: most,
+	}}
 }
 
-// capMemory keeps what usage asks for within the budget too. A leak or a cache would otherwise get around it, as both use all
-// that they have.
-func capMemory(d *draft) {
+// lastNearLimit returns the latest near-limit signal in force at the present limit, or else at a lower one, with the capacity that
+// it counts at.
+func (h *History) lastNearLimit() (last Signal) {
+	capacity := h.capacity(size.Memory)
+	for _, signal := range slices.Backward(h.NearLimit) {
+		if h.Now.Sub(signal.Time) > nearLimitLifetime || h.unlimited(size.Memory) {
+			break
+		}
+		signal.MemoryBytes = h.MemoryAt(signal)
+		if nearly(signal.MemoryBytes, capacity) {
+			return signal
+		}
+		if signal.MemoryBytes < capacity && last.MemoryBytes == 0 {
+			last = signal
+		}
+	}
+	return last
+}
+
+// isOutOfMemory reports whether a kill or a refusal still awaits its raise.
+func (f *facts) isOutOfMemory() bool {
+	h := f.history
+	if h.Limits.Known {
+		return len(h.Signals) > 0 && f.budget().floor > h.capacity(size.Memory)
+	}
+	return times(clearance, h.worstSignal().MemoryBytes) > h.capacity(size.Memory)
+}
+
+// isNearLimit reports whether a near-limit signal still awaits its raise.
+func (f *facts) isNearLimit() bool {
+	capacity := f.history.capacity(size.Memory)
+	return nearly(f.history.lastNearLimit().MemoryBytes, capacity) && f.budget().capWithoutKill() > capacity
+}
+
+// oomCap names a service that is still killed although its raises have reached their cap.
+func oomCap(d *draft) {
 	h := d.history
-	if !h.Limits.Known || len(h.Signals) == 0 && d.Need.MemoryBytes <= d.Current.MemoryBytes {
+	if !h.Limits.Known || len(h.Signals) == 0 {
 		return
 	}
 	budget, capacity := d.budget(), h.capacity(size.Memory)
-	most := budget.cap()
-	if capacity >= most && times(oomBumpRatio, budget.killedAt) > capacity {
-		d.limited = append(d.limited, Reason{ReasonOOMCap, fmt.Sprintf(
+	if capacity >= d.reachable(budget.seriesCap()) && times(clearance, budget.killedAt) > capacity {
+		d.limited = slices.Insert(d.limited, 0, Reason{ReasonOOMCap, fmt.Sprintf(
 			"it ran out of memory at %s after raises from %s, and gets no more: look for a leak, or set a larger size yourself",
 			Amount(size.Memory, budget.killedAt), Amount(size.Memory, budget.base))})
-	}
-	if d.advised || h.unlimited(size.Memory) {
-		return
-	}
-	if budget.floor <= capacity && (d.rescue || h.filledLastRaise()) {
-		most = budget.capWithoutKill()
-	}
-	request := max(d.largestRequest(most), d.requestFor(size.Memory, d.neededLimits.MemoryBytes))
-	if d.Need.MemoryBytes > request {
-		d.setNeed(size.Memory, request, "it fills whatever it gets, so it gets at most "+Amount(size.Memory, request))
 	}
 }
 
@@ -150,7 +172,8 @@ func changeNotApplied(d *draft) {
 		}
 		isGuess := signal.MemoryBytes < leastLimit && signal.Time.Before(last.Add(rolloutTime))
 		if had := h.MemoryAt(signal); had < capacity && !nearly(had, capacity) && !isGuess {
-			d.held = append(d.held, Reason{ReasonChangeNotApplied, fmt.Sprintf("a replica ran out of memory with %s on %s, although the service should have %s",
+			d.held = slices.Insert(d.held, 0, Reason{ReasonChangeNotApplied, fmt.Sprintf(
+				"a replica ran out of memory with %s on %s, although the service should have %s",
 				Amount(size.Memory, had), Date(signal.Time), Amount(size.Memory, capacity))})
 			return
 		}
@@ -165,7 +188,7 @@ func crashLoop(d *draft) {
 		return
 	}
 	latest, capacity := kills[len(kills)-1], h.capacity(size.Memory)
-	isRaised := capacity > 0 && capacity >= times(oomBumpRatio, h.MemoryAt(latest))
+	isRaised := capacity > 0 && capacity >= times(clearance, h.MemoryAt(latest))
 	if h.Now.Sub(latest.Time) < restartTime && !isRaised {
 		message := fmt.Sprintf("it was OOM-killed at least %d times in the 30 minutes before %s", len(kills), Date(h.Now))
 		if h.Pods.PodLevelResources {
@@ -179,7 +202,7 @@ func crashLoop(d *draft) {
 // Some exporters repeat an old kill in every sample. Sources that report limits do not, and the budget bounds their services.
 func unlikelyKills(d *draft, r size.Resource) Reason {
 	peak := d.history.memoryPeakInWindow
-	if r != size.Memory || !d.raises(r) || !d.rescue || d.history.Limits.Known || peak == 0 || 4*peak > d.Current.MemoryBytes {
+	if r != size.Memory || !d.raises(r) || !d.isUrgent(r) || d.history.Limits.Known || peak == 0 || 4*peak > d.Current.MemoryBytes {
 		return Reason{}
 	}
 	begin := d.history.Now.Add(-10 * time.Minute)

@@ -34,6 +34,8 @@ type Policy struct {
 	SoftMax [3]bool
 	// FineStep takes the place of Step for a request that follows the load, as that is cheap to change. It is 0 where somebody chose Step.
 	FineStep size.Size
+	// ModeMessages explains, by resource, a mode that nobody chose, and says what lifts it.
+	ModeMessages [3]string
 }
 
 // LimitsMode says what becomes of a limit that is above its request.

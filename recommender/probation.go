@@ -11,11 +11,7 @@ import (
 
 // Every scale-down is on probation. If trouble follows that it can have caused, the size before comes back at once. The next
 // attempt waits for a Window, and then stays clear of the size that hurt.
-const (
-	probationTime   = day
-	clearance       = 1.2 // of the size that hurt
-	failureLifetime = 90 * day
-)
+const probationTime = day
 
 // failure is a scale-down that has hurt.
 type failure struct {
@@ -43,25 +39,27 @@ func failures(resizes []resize, harmOf func(scaleDown resize) harm) (found []fai
 }
 
 // memoryProbation reverts a scale-down of memory that was followed by an OOM kill, a refusal, thrashing, an eviction or a new crash loop.
-func memoryProbation(d *draft) {
-	h := d.history
+func memoryProbation(f *facts) []Floor {
+	h := f.history
 	if len(h.Signals) == 0 && len(h.Trouble) == 0 {
-		return
+		return nil
 	}
-	capacities := capacityChanges(h.chosenChanges())
-	reverts := d.probation(size.Memory, h.capacity(size.Memory), capacities, h.memoryHarm, d.raiseCapacity)
-	if d.keepsLimit(size.Memory) { // a lower request under the same limit can cause only evictions
-		reverts = d.probation(size.Memory, d.Current.MemoryBytes, h.resizes(size.Memory), h.evictionHarm, d.raise) || reverts
+	floors := h.probation(size.Memory, h.capacity(size.Memory), capacityChanges(h.chosenChanges()), h.memoryHarm)
+	if f.keepsLimit(size.Memory) { // a lower request under the same limit can cause only evictions
+		for _, floor := range h.probation(size.Memory, h.Current.MemoryBytes, h.resizes(size.Memory), h.evictionHarm) {
+			floor.Limit = false
+			floors = append(floors, floor)
+		}
 	}
-	d.rescue = d.rescue || reverts
+	return floors
 }
 
 // cpuProbation reverts a scale-down of the CPU limit that was followed by heavy throttling. CPU that follows the load is meant to
 // go up and down, and cpuAtLimit raises it.
-func cpuProbation(d *draft) {
-	h := d.history
-	if len(h.Changes) < 2 || d.step(size.CPU) == nil || d.followsLoad(size.CPU) || h.unlimited(size.CPU) {
-		return
+func cpuProbation(f *facts) []Floor {
+	h := f.history
+	if len(h.Changes) < 2 || !f.ruleSizes(size.CPU) || f.followsLoad(size.CPU) || h.unlimited(size.CPU) {
+		return nil
 	}
 	limits := resizesOf(h.Changes, func(c Change) int64 {
 		if c.Limits.Known {
@@ -70,14 +68,12 @@ func cpuProbation(d *draft) {
 		return c.Size.CPUMillis
 	})
 	harmOf := func(scaleDown resize) harm { return h.cpuHarm(scaleDown, limits) }
-	d.revertsCPU = d.probation(size.CPU, h.capacity(size.CPU), limits, harmOf, d.raiseCapacity)
+	return h.probation(size.CPU, h.capacity(size.CPU), limits, harmOf)
 }
 
-// probation applies what failed scale-downs demand of an amount that the service has, and reports whether that reverts one.
-func (d *draft) probation(
-	r size.Resource, has int64, resizes []resize, harmOf func(resize) harm, raise func(r size.Resource, least int64, code, message string),
-) (reverts bool) {
-	h, wait, lifetime := d.history, Window, failureLifetime
+// probation returns what failed scale-downs demand of a limit that the service has. The way back to an earlier size has no cap.
+func (h *History) probation(r size.Resource, has int64, resizes []resize, harmOf func(resize) harm) (floors []Floor) {
+	wait, lifetime := Window, SignalLifetime
 	if r == size.Memory {
 		wait, lifetime = h.scaled(wait), h.scaled(lifetime)
 	}
@@ -87,17 +83,24 @@ func (d *draft) probation(
 		isRetried := slices.ContainsFunc(resizes, func(later resize) bool {
 			return later.to < later.from && later.time.After(f.noticed) && later != f.resize
 		})
+		floor := Floor{Resource: r, Amount: min(has, f.from), Limit: true, End: f.noticed.Add(wait)}
 		switch age := h.Now.Sub(f.noticed); {
 		case age < wait && has < f.from && !isRetried:
-			reverts = true
-			raise(r, f.from, reason.ScaleDownReverted, message)
+			floor.Amount, floor.Cause, floor.Urgent, floor.cap = f.from, Reason{reason.ScaleDownReverted, message}, true, uncapped
 		case age < wait:
-			raise(r, min(has, f.from), reason.ScaleDownFailed, message+"; the next attempt is on "+Date(f.noticed.Add(wait)))
+			floor.Cause = Reason{reason.ScaleDownFailed, message + "; there is no new attempt before " + Date(floor.End)}
 		case age < lifetime:
-			raise(r, min(has, f.from, times(clearance, f.to)), reason.ScaleDownFailed, message+"; it stays clear of that size until "+Date(f.noticed.Add(lifetime)))
+			end := f.noticed.Add(lifetime)
+			floor = clearOf(r, f.to, Reason{reason.ScaleDownFailed, message + "; it stays clear of that size until " + Date(end)}, end)
+			floor.Amount = min(floor.Amount, has, f.from)
+		default:
+			continue
+		}
+		if len(floors) == 0 || floor.Amount > floors[len(floors)-1].Amount { // An older failure that asks for no more adds nothing.
+			floors = append(floors, floor)
 		}
 	}
-	return reverts
+	return floors
 }
 
 // memoryHarm returns the trouble that a scale-down of the memory capacity can have caused.

@@ -20,7 +20,8 @@ func TestKilledServiceGetsMoreMemoryAtOnce(t *testing.T) {
 		h, p := drawHistory(t), drawPolicy(t)
 		p.Modes = recommender.Modes{} // who only looks on rescues nobody
 		had := h.Current.MemoryBytes
-		h.Signals = append(h.Signals, recommender.Signal{Time: h.Now.Add(-time.Second), Kill: rapid.Bool().Draw(t, "killed"), MemoryBytes: had})
+		isKill := rapid.Bool().Draw(t, "killed") || len(h.Settings) > 0 // More memory does not end the refusals of a fixed setting.
+		h.Signals = append(h.Signals, recommender.Signal{Time: h.Now.Add(-time.Second), Kill: isKill, MemoryBytes: had})
 
 		d := recommender.Decide(p, h)
 
@@ -287,6 +288,11 @@ func TestAskedAgainTheAnswerStays(t *testing.T) {
 		h.Now = h.Now.Add(time.Minute)
 
 		again := recommender.Decide(p, h)
+		if len(h.Trouble)+len(h.NearLimit)+len(h.Settings) > 0 && d.Target.MemoryBytes != d.Current.MemoryBytes {
+			// These are judged by the present size. Back at a size at which it has just thrashed, for example, it gets more.
+			require.GreaterOrEqual(t, again.Target.MemoryBytes, d.Target.MemoryBytes, "%+v\n%+v", d, again)
+			return
+		}
 		require.Equal(t, d.Target, again.Target, "%+v\n%+v", d, again)
 	})
 }

@@ -1,18 +1,20 @@
 package recommender
 
 import (
+	"cmp"
 	"fmt"
 	"math"
+	"time"
 
 	"github.com/tidemark-project/tidemark/internal/reason"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// recommend fits the need into what the policy allows.
-func (d *draft) recommend() {
+// fitNeed fits the need into what the policy allows.
+func (d *draft) fitNeed() {
 	allowed := d.policy.bounds()
-	if d.maxReplicas > 0 {
-		allowed.high.Replicas = min(allowed.high.Replicas, max(allowed.low.Replicas, d.maxReplicas))
+	if d.rule.MaxReplicas > 0 {
+		allowed.high.Replicas = min(allowed.high.Replicas, max(allowed.low.Replicas, d.rule.MaxReplicas))
 	}
 	d.Recommended = d.policy.fit(d.Need, d.Current, allowed)
 	small := d.smallChanges(allowed)
@@ -23,8 +25,14 @@ func (d *draft) recommend() {
 		} else {
 			d.explainFit(r, allowed)
 		}
+		d.Adjustments[r] = d.adjustment(r)
+		if least := allowed.low.Get(r); least > d.Need.Get(r) && d.Recommended.Get(r) >= least {
+			d.listFloor(r, least, Reason{reason.PolicySize, "the policy gives at least " + Amount(r, least)}, time.Time{})
+		}
 		if step := d.step(r); step != nil {
-			d.explainChange(r, step.Text)
+			if !d.explained[r] && d.Recommended.Get(r) != d.Current.Get(r) {
+				d.because(r, d.ruleCause(r), step.Text)
+			}
 			d.conclude(r)
 			unit := [...]string{"cpu_millis", "memory_bytes", "replicas"}[r]
 			step.Values = append(step.Values,
@@ -66,7 +74,7 @@ func (d *draft) smallChanges(allowed span) (small [3]bool) {
 	for _, r := range []size.Resource{size.CPU, size.Memory} {
 		current, change := d.Current.Get(r), d.Recommended.Get(r)-d.Current.Get(r)
 		share := math.Abs(float64(change)) / float64(current)
-		isExempt := d.isUrgent(r) || d.probes && r == size.Memory || d.followsLoad(r) || !allowed.contains(r, current)
+		isExempt := d.isUrgent(r) || r == size.Memory && d.probes() || d.followsLoad(r) || !allowed.contains(r, current)
 		small[r] = change == 0 || share < byDirection(d, r, d.policy.MinChange) && !isExempt
 	}
 	if d.policy.coupled() && small[size.CPU] != small[size.Memory] {
@@ -75,16 +83,28 @@ func (d *draft) smallChanges(allowed span) (small [3]bool) {
 	return small
 }
 
-// explainChange gives what has been said of a resource as the reason for its change, if there is no other yet.
-func (d *draft) explainChange(r size.Resource, text string) {
-	current, need, recommended := d.Current.Get(r), d.Need.Get(r), d.Recommended.Get(r)
-	switch {
-	case d.explained[r] || current == recommended:
-	case need > current:
-		d.because(r, [...]string{reason.NeedsMoreCPU, reason.NeedsMoreMemory, reason.NeedsMoreReplicas}[r], text)
-	case need < current && recommended < current:
-		d.because(r, [...]string{reason.NeedsLessCPU, reason.NeedsLessMemory, reason.NeedsLessReplicas}[r], text)
+// adjustment describes the recommended change of a resource.
+func (d *draft) adjustment(r size.Resource) Adjustment {
+	if d.Recommended.Get(r) == d.Current.Get(r) {
+		return Adjustment{}
+	}
+	a := Adjustment{Cause: d.ruleCause(r), Temporary: d.isTemporary(r)}
+	urgent := d.highestFloor(r, func(f *Floor) bool { return f.Urgent })
+	deciding := d.highestFloor(r, func(f *Floor) bool { return f.Decides && d.asksForMore(f) })
+	if floor := cmp.Or(urgent, deciding); floor != nil && d.raises(r) {
+		a.Cause, a.Urgent = floor.Cause.Code, floor.Urgent
+	}
+	return a
+}
+
+// ruleCause returns the code for a change that no floor asks for.
+func (d *draft) ruleCause(r size.Resource) string {
+	switch current, need := d.Current.Get(r), d.Need.Get(r); {
+	case need > current && d.raises(r):
+		return [...]string{reason.NeedsMoreCPU, reason.NeedsMoreMemory, reason.NeedsMoreReplicas}[r]
+	case need < current && !d.raises(r):
+		return [...]string{reason.NeedsLessCPU, reason.NeedsLessMemory, reason.NeedsLessReplicas}[r]
 	default:
-		d.because(r, reason.PolicySize, text)
+		return reason.PolicySize
 	}
 }

@@ -62,11 +62,11 @@ func (n *Need) Set(r size.Resource, amount int64, why string, values ...Value) {
 	step.Values = append(step.Values, values...)
 }
 
-// askRule sets the need to what the rule says. What it does not know stays as it is.
-func (d *draft) askRule() {
-	need := d.policy.Rule.Need(d.history)
+// applyRule sets the need to what the rule says. What it does not know stays as it is.
+func (d *draft) applyRule() {
+	need := d.rule
 	d.Need, d.State = d.Current, StateNoData
-	d.Steps, d.advised, d.maxReplicas = slices.Clone(need.Steps), need.Advised, need.MaxReplicas
+	d.Steps = slices.Clone(need.Steps)
 	for _, r := range size.Resources {
 		if amount := need.Size.Get(r); amount > 0 {
 			d.Need.Set(r, min(amount, everySize().high.Get(r)))
@@ -75,6 +75,7 @@ func (d *draft) askRule() {
 	}
 	for i := range d.Steps {
 		step := &d.Steps[i]
+		step.Lines, step.Values = slices.Clone(step.Lines), slices.Clip(step.Values) // Another draft may start from the same steps.
 		r, ok := step.resource()
 		if !ok || need.Size.Get(r) <= 0 {
 			d.silent = append(d.silent, *step)
@@ -85,7 +86,7 @@ func (d *draft) askRule() {
 	}
 }
 
-// addNoDataReasons says why the rule does not know what is needed, unless a correction has said that.
+// addNoDataReasons says why the rule does not know what is needed, unless a floor has said that.
 func (d *draft) addNoDataReasons() {
 	for _, step := range d.silent {
 		if r, ok := step.resource(); !ok || !d.explained[r] {

@@ -94,21 +94,21 @@ func settingAt(settings []Setting, t time.Time) Setting {
 }
 
 // readSettings finds the setting in force, and takes the refusals out of the history that more memory would not have prevented.
-func (d *draft) readSettings() {
-	h := d.history
+func (f *facts) readSettings() {
+	h := f.history
 	settings := h.EffectiveSettings()
 	if len(settings) == 0 {
 		return
 	}
-	d.setting = settings[len(settings)-1]
-	if d.setting.Mode == "" && h.hasFollowed(settings) {
-		d.setting.Mode = SettingFollows
+	f.setting = settings[len(settings)-1]
+	if f.setting.Mode == "" && h.hasFollowed(settings) {
+		f.setting.Mode = SettingFollows
 	}
-	h.exitsWhenFull = d.setting.ReadAtStart
+	h.exitsWhenFull = f.setting.ReadAtStart
 	drop(&h.Signals, func(signal Signal) bool {
 		isUseless := !signal.Kill && !mayHelp(settings, signal.Time, h.MemoryAt(signal))
 		if isUseless {
-			d.uselessRefusals = append(d.uselessRefusals, signal)
+			f.uselessRefusals = append(f.uselessRefusals, signal)
 		}
 		return isUseless
 	})
@@ -149,56 +149,56 @@ func (s *Setting) describe() string {
 }
 
 // fixedSetting keeps the memory that an engine may use, although it has not touched it yet. The overhead is an estimate, so it only
-// holds a scale-down. Memory is raised if the setting itself does not fit.
-func fixedSetting(d *draft) {
-	s, capacity := &d.setting, d.history.capacity(size.Memory)
+// holds a scale-down. Memory is raised if the setting itself does not fit, unless it is so large that its unit must be wrong.
+func fixedSetting(f *facts) []Floor {
+	h, s := f.history, &f.setting
 	if s.Bytes == 0 || s.Mode == SettingFollows {
-		return
+		return nil
 	}
-	floor := max(s.Bytes, s.FloorBytes)
-	message := fmt.Sprintf("%s, and with its overhead %s may use %s", s.describe(), s.Engine, Amount(size.Memory, floor))
-	if s.Bytes > capacity && floor <= maxGrowth*capacity && !d.history.unlimited(size.Memory) {
-		d.raiseCapacity(size.Memory, floor, reason.EngineSetting, message)
+	need, capacity := max(s.Bytes, s.FloorBytes), h.capacity(size.Memory)
+	message := fmt.Sprintf("%s, and with its overhead %s may use %s", s.describe(), s.Engine, Amount(size.Memory, need))
+	floors := []Floor{{Resource: size.Memory, Amount: min(need, h.Current.MemoryBytes), Cause: Reason{reason.EngineSetting, message}}}
+	switch {
+	case s.Bytes <= capacity || h.unlimited(size.Memory):
+	case need > maxGrowth*capacity:
+		floors[0].Cause.Message += ", which is too far above its size to be believed"
+	default:
+		floors[0].Amount, floors[0].Limit = need, true
 	}
-	d.raise(size.Memory, min(floor, d.Current.MemoryBytes), reason.EngineSetting, message)
+	return floors
 }
 
 // followingSetting keeps a setting that is a share of the limit above the memory in use. A heap of a quarter of the limit would
 // otherwise shrink to a quarter of what it holds.
-func followingSetting(d *draft) {
-	s := &d.setting
-	if s.Mode != SettingFollows || !d.memoryLimitMayFall() {
-		return
+func followingSetting(f *facts) []Floor {
+	h, s := f.history, &f.setting
+	if s.Mode != SettingFollows || !f.memoryLimitMayFall() || s.Bytes == 0 || s.LimitBytes == 0 {
+		return nil
 	}
-	if s.ReadAtStart {
-		d.whyRestart = fmt.Sprintf("`%s` follows the limit only when %s starts", s.Name, s.Engine)
-	}
-	if s.Bytes == 0 || s.LimitBytes == 0 {
-		return
-	}
-	share, peak := min(1, float64(s.Bytes)/float64(s.LimitBytes)), d.history.memoryPeakInWindow
-	limit := min(float64(peak)/share, float64(d.history.capacity(size.Memory)))
-	d.raise(size.Memory, min(d.requestFor(size.Memory, int64(limit)), d.Current.MemoryBytes), reason.EngineSetting,
-		fmt.Sprintf("`%s` is %.0f %% of the limit, and has to cover the %s that it used", s.Name, 100*share, GiB(peak)))
+	share, peak := min(1, float64(s.Bytes)/float64(s.LimitBytes)), h.memoryPeakInWindow
+	limit := min(float64(peak)/share, float64(h.capacity(size.Memory)))
+	message := fmt.Sprintf("`%s` is %.0f %% of the limit, and has to cover the %s that it used", s.Name, 100*share, GiB(peak))
+	return []Floor{{Resource: size.Memory, Amount: int64(limit), Limit: true, Cause: Reason{reason.EngineSetting, message}}}
 }
 
 // uselessRefusals names a setting that is too small for the service, and keeps the memory that a larger one will need.
-func uselessRefusals(d *draft) {
-	h, s := d.history, &d.setting
-	if len(d.uselessRefusals) == 0 {
-		return
+func uselessRefusals(f *facts) (floors []Floor) {
+	h, s := f.history, &f.setting
+	if len(f.uselessRefusals) == 0 {
+		return nil
 	}
-	last := d.uselessRefusals[len(d.uselessRefusals)-1].Time
+	last := f.uselessRefusals[len(f.uselessRefusals)-1].Time
 	message := "it ran out of memory on " + Date(last)
 	if then := settingAt(h.EffectiveSettings(), last); h.Now.Sub(last) < refusalLifetime && then.Bytes == s.Bytes {
-		advice := fmt.Sprintf("%s: %s, so more memory would not help; raise it to %s or more", message, s.describe(), Amount(size.Memory, times(oomBumpRatio, s.Bytes)))
-		if floor := times(oomBumpRatio, s.FloorBytes); floor > h.capacity(size.Memory) {
-			advice += ", and memory to " + Amount(size.Memory, floor)
+		advice := fmt.Sprintf("%s: %s, so more memory would not help; raise it to %s or more", message, s.describe(), Amount(size.Memory, times(clearance, s.Bytes)))
+		if need := times(clearance, s.FloorBytes); need > h.capacity(size.Memory) {
+			advice += ", and memory to " + Amount(size.Memory, need)
 		}
-		d.limited = append(d.limited, Reason{reason.SettingTooSmall, advice})
-		d.keepAtLeast("its setting has to rise")
+		floors = append(floors, f.cannotRaise(Reason{reason.SettingTooSmall, advice}, last.Add(refusalLifetime)))
 	}
-	if h.Now.Sub(last) < h.traits.MemoryWindow && d.Need.MemoryBytes < d.Current.MemoryBytes {
-		d.keep(size.Memory, reason.EngineSetting, fmt.Sprintf("%s, as `%s` was too small; it waits until %s", message, s.Name, Date(last.Add(h.traits.MemoryWindow))))
+	if end := last.Add(h.traits.MemoryWindow); h.Now.Before(end) {
+		cause := Reason{reason.EngineSetting, fmt.Sprintf("%s, as `%s` was too small; it waits until %s", message, s.Name, Date(end))}
+		floors = append(floors, f.hold(size.Memory, cause, end))
 	}
+	return floors
 }

@@ -67,13 +67,6 @@ func (d *draft) setNeed(r size.Resource, amount int64, why string) {
 	d.note(r, why)
 }
 
-// keepAtLeast undoes a scale-down of memory, for a service that cannot get the raise it would need.
-func (d *draft) keepAtLeast(why string) {
-	if current := d.Current.MemoryBytes; d.Need.MemoryBytes < current {
-		d.setNeed(size.Memory, current, why+", so it keeps "+Amount(size.Memory, current))
-	}
-}
-
 // conclude ends the step of a resource with the recommended amount, unless it ends with that already.
 func (d *draft) conclude(r size.Resource) {
 	step, recommended := d.step(r), d.Recommended.Get(r)

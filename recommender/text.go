@@ -8,7 +8,7 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// Cores prints CPU that was used for sentences, rounded: "4.1 cores".
+// Cores prints CPU that was used for sentences, rounded: "4.1 cores", "40 millicores".
 func Cores(millis int64) string {
 	return cores(millis, 1)
 }
@@ -33,6 +33,12 @@ func Amount(r size.Resource, amount int64) string {
 }
 
 func cores(millis int64, decimals int) string {
+	switch {
+	case millis == 1:
+		return "1 millicore"
+	case millis > 0 && millis < 100: // In cores, these would be rounded beyond recognition.
+		return strconv.FormatInt(millis, 10) + " millicores"
+	}
 	text := number(float64(millis)/1000, decimals)
 	if text == "1" {
 		return "1 core"

@@ -19,44 +19,46 @@ const (
 
 // thrashing raises memory in place while the page cache is too small for the data in use. That data may be far larger than any
 // limit, so the raises stop at twice the size that a person or a kill last set, unless each of them has helped.
-func thrashing(d *draft) {
-	h := d.history
+func thrashing(f *facts) []Floor {
+	h := f.history
 	capacity := h.capacity(size.Memory)
 	current := h.thrashingAt(capacity, h.Now.Add(-thrashingLifetime), h.Now)
-	if len(current) == 0 || d.rescue || h.unlimited(size.Memory) {
-		return
+	if len(current) == 0 || h.unlimited(size.Memory) {
+		return nil
 	}
-	message := fmt.Sprintf("it was thrashing at its limit of %s on %s", Amount(size.Memory, capacity), Date(current[len(current)-1].Time))
-	budget := d.budget()
-	most, whyNoMore := min(budget.cap(), d.policy.roundMemoryDown(maxGrowth*budget.anchor)), "its raises have reached eight times its size"
+	last := current[len(current)-1].Time
+	message, end := fmt.Sprintf("it was thrashing at its limit of %s on %s", Amount(size.Memory, capacity), Date(last)), last.Add(thrashingLifetime)
+	budget := f.budget()
+	most, whyNoMore := budget.cap(), "its raises have reached eight times its size"
 	if useless := h.uselessRaise(budget.anchor); useless != "" && most > capacity {
 		most, whyNoMore = budget.capWithoutKill(), useless
 	}
-	if most <= capacity {
-		d.limited = append(d.limited, Reason{
-			reason.ThrashingCap,
-			fmt.Sprintf("%s, and gets no more, as %s; its data may be far larger than its memory: set a larger size yourself", message, whyNoMore),
-		})
-		d.keepAtLeast("it thrashes")
-		return
+	if f.reachable(most) <= capacity {
+		message += ", and gets no more for that, as " + whyNoMore + "; its data may be far larger than its memory: set a larger size yourself"
+		return []Floor{f.cannotRaise(Reason{reason.ThrashingCap, message}, end)}
 	}
-	d.rescue, d.Disruption = true, DisruptionNone
-	d.raiseCapacity(size.Memory, min(times(thrashingBumpRatio, capacity), most), reason.Thrashing, message)
+	return []Floor{{
+		Resource: size.Memory, Amount: times(thrashingBumpRatio, capacity), Limit: true, Cause: Reason{reason.Thrashing, message}, End: end,
+		Urgent: true, InPlace: true, cap: most,
+	}}
 }
 
 // thrashedAt keeps memory clear of the highest limit at which the service has thrashed, for as long as a failed scale-down does.
-func thrashedAt(d *draft) {
-	h := d.history
+func thrashedAt(f *facts) []Floor {
+	h, lifetime := f.history, f.history.scaled(SignalLifetime)
 	var worst Trouble
-	for _, t := range h.troubleOf(TroubleThrashing, h.Now.Add(-h.scaled(failureLifetime)), h.Now) {
+	for _, t := range h.troubleOf(TroubleThrashing, h.Now.Add(-lifetime), h.Now) {
 		if had := h.MemoryAt(t.signal()); had >= worst.MemoryBytes {
 			worst = Trouble{Time: t.Time, MemoryBytes: had}
 		}
 	}
-	if worst.MemoryBytes > 0 {
-		d.raiseCapacity(size.Memory, min(h.capacity(size.Memory), times(clearance, worst.MemoryBytes)), reason.Thrashed,
-			fmt.Sprintf("it thrashed at a limit of %s on %s", Amount(size.Memory, worst.MemoryBytes), Date(worst.Time)))
+	if worst.MemoryBytes == 0 {
+		return nil
 	}
+	cause := Reason{reason.Thrashed, fmt.Sprintf("it thrashed at a limit of %s on %s", Amount(size.Memory, worst.MemoryBytes), Date(worst.Time))}
+	floor := clearOf(size.Memory, worst.MemoryBytes, cause, worst.Time.Add(lifetime))
+	floor.Amount = min(floor.Amount, h.capacity(size.Memory))
+	return []Floor{floor}
 }
 
 // thrashingAt returns the thrashing at a capacity between two times.

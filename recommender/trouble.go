@@ -3,7 +3,6 @@ package recommender
 import (
 	"cmp"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/tidemark-project/tidemark/internal/reason"
@@ -52,36 +51,42 @@ func (h *History) recentTrouble(kind TroubleKind) []Trouble {
 
 // evicted raises the request to what the kubelet saw when it evicted a replica. Scrapes often miss that peak, and the kubelet
 // evicts first those pods that use more than they request.
-func evicted(d *draft) {
-	h := d.history
-	evictions := h.recentTrouble(TroubleEviction)
-	if len(evictions) == 0 {
-		return
+func evicted(f *facts) []Floor {
+	h := f.history
+	var worst Trouble
+	var most int64
+	for _, eviction := range h.recentTrouble(TroubleEviction) {
+		if need := min(h.evictedAt(eviction), cmp.Or(h.Limits.MemoryBytes, uncapped)); need >= most {
+			worst, most = eviction, need
+		}
 	}
-	worst := slices.MaxFunc(evictions, func(a, b Trouble) int { return cmp.Compare(a.MemoryBytes, b.MemoryBytes) })
-	need := worst.MemoryBytes
-	if request := h.changeAt(worst.Time).Size.MemoryBytes; request > 0 { // one wrong sample must not ask for a whole node
-		need = min(need, maxGrowth*request)
+	if most == 0 {
+		return nil
 	}
-	if h.Limits.MemoryBytes > 0 {
-		need = min(need, h.Limits.MemoryBytes)
-	}
-	d.rescue = d.rescue || need > d.Current.MemoryBytes
-	d.raise(size.Memory, need, reason.EvictedForMemory,
-		fmt.Sprintf("its node ran out of memory and evicted a replica that used %s on %s", GiB(worst.MemoryBytes), Date(worst.Time)))
+	message := fmt.Sprintf("its node ran out of memory and evicted a replica that used %s on %s", GiB(worst.MemoryBytes), Date(worst.Time))
+	return []Floor{{
+		Resource: size.Memory, Amount: most, Cause: Reason{reason.EvictedForMemory, message}, End: worst.Time.Add(h.traits.MemoryWindow), Urgent: true,
+	}}
+}
+
+// evictedAt returns the usage that an eviction counts at. One wrong sample must not ask for a whole node, nor raise the request to
+// each new limit in turn.
+func (h *History) evictedAt(eviction Trouble) int64 {
+	had := h.changeAt(eviction.Time)
+	return min(eviction.MemoryBytes, cmp.Or(maxGrowth*had.Size.MemoryBytes, uncapped), cmp.Or(had.Limits.MemoryBytes, uncapped))
 }
 
 // pastTrouble holds a scale-down of memory for as long as trouble is within the memory window. A runtime whose heap is full, for
 // example, exits far below its limit, so its usage says that it has too much.
-func pastTrouble(d *draft) {
-	h := d.history
-	if len(h.Trouble) == 0 {
-		return
-	}
+func pastTrouble(f *facts) (floors []Floor) {
+	h := f.history
 	hold := func(code, what string, all []Trouble) {
 		if len(all) > 0 {
 			last := all[len(all)-1].Time
-			d.holdMemory(code, fmt.Sprintf("%s, last on %s; memory is not scaled down before %s", what, Date(last), Date(last.Add(h.traits.MemoryWindow))))
+			end := last.Add(h.traits.MemoryWindow)
+			floor := f.hold(size.Memory, Reason{code, fmt.Sprintf("%s, last on %s; memory is not scaled down before %s", what, Date(last), Date(end))}, end)
+			floor.notable = true
+			floors = append(floors, floor)
 		}
 	}
 	if crashes := h.recentTrouble(TroubleCrash); !repeatedAt(crashes).IsZero() {
@@ -89,6 +94,7 @@ func pastTrouble(d *draft) {
 	}
 	hold(reason.Evicted, "a node that ran out of memory evicted a replica", h.recentTrouble(TroubleEviction))
 	hold(reason.Thrashed, "it thrashed", h.recentTrouble(TroubleThrashing))
+	return floors
 }
 
 // repeatedAt returns when crashes began to repeat, or the zero time. One crash of each replica at about the same time is no

@@ -72,6 +72,7 @@ const (
 const (
 	CrashLoop          = "CRASH_LOOP"           // OOM kills continue, and no scale-up has followed the latest one.
 	OOMCap             = "OOM_CAP"              // Scale-ups for OOM kills have reached eight times the size.
+	MemoryCap          = "MEMORY_CAP"           // A setting or an eviction asks for more memory, but scale-ups have reached eight times the size.
 	ChangeNotApplied   = "CHANGE_NOT_APPLIED"   // A replica was OOM-killed with less memory than it should have by now.
 	Constrained        = "CONSTRAINED"          // An agent has applied only as much as a quota, a LimitRange, a node or an operator allows. It comes from the agent's report.
 	Crashing           = "CRASHING"             // A replica keeps crashing, without an OOM kill.

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
 // ForSidecar returns the policy of a container beside the main one. Service and labels are those of the main container.
@@ -28,15 +29,18 @@ func (s *Set) ForSidecar(service, container string, labels map[string]string) *r
 	if main.Traits().FollowsLoad { // a restart for the sidecar would restart the main container too
 		p.Disruption = recommender.DisruptionNone
 	}
-	for _, mode := range []*recommender.Mode{&p.Modes.CPU, &p.Modes.Memory} {
-		if named == nil && *mode == recommender.ModeEnforce {
+	for i, mode := range []*recommender.Mode{size.CPU: &p.Modes.CPU, size.Memory: &p.Modes.Memory} {
+		switch r := size.Resource(i); {
+		case len(main.Groups.Templates) > 0:
+			*mode = recommender.ModeObserveOnly
+			p.ModeMessages[r] = fmt.Sprintf("the policy of its workload has groups, so its %s stays until its owner changes it", r)
+		case named == nil && *mode == recommender.ModeEnforce:
 			*mode = recommender.ModeUpOnly
+			p.ModeMessages[r] = fmt.Sprintf("no policy names this sidecar, so its %s is not scaled down until one has containers: [%.63s]", r, container)
 		}
 	}
 	p.Modes.Replicas, p.Min.Replicas, p.Max.Replicas, p.Groups.Templates = recommender.ModeOff, 0, 0, nil
-	if len(main.Groups.Templates) > 0 { // a base stays as its owner declared it
-		p.Modes.CPU, p.Modes.Memory = recommender.ModeObserveOnly, recommender.ModeObserveOnly
-	}
+	p.ModeMessages[size.Replicas] = "a sidecar has the replicas of its workload"
 	return &p
 }
 

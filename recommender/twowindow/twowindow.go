@@ -151,7 +151,11 @@ func (r Rule) needMemory(h *recommender.History, need *recommender.Need) {
 			why, headroom, used, amount = "that was too little", KilledMemoryHeadroom, had, short
 		}
 	}
-	need.Set(size.Memory, used, fmt.Sprintf("in the last %s it used at most %s", h.DescribeWindow(window), recommender.GiB(used)),
+	described := recommender.GiB(used)
+	if used == peak {
+		described = h.DescribeMemoryPeak(since)
+	}
+	need.Set(size.Memory, used, fmt.Sprintf("in the last %s it used at most %s", h.DescribeWindow(window), described),
 		recommender.Value{Name: "used_memory_bytes", Value: float64(used)})
 	need.Set(size.Memory, amount, fmt.Sprintf("as %s, with %.4g %% headroom, that is %s", why, 100*headroom, recommender.Amount(size.Memory, amount)))
 }

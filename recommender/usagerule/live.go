@@ -47,11 +47,11 @@ func follow(h *recommender.History, need *recommender.Need, r size.Resource, pea
 		need.Set(r, 0, fmt.Sprintf("no %s usage data in the last %s", r, window))
 		return
 	}
-	describe, used := recommender.Cores, "used_cpu_millis"
+	described, used := recommender.Cores(peak), "used_cpu_millis"
 	if r == size.Memory {
-		describe, used = recommender.GiB, "used_memory_bytes"
+		described, used = h.DescribeMemoryPeak(h.Now.Add(-length)), "used_memory_bytes"
 	}
-	need.Set(r, peak, fmt.Sprintf("in the last %s it used at most %s", window, describe(peak)), recommender.Value{Name: used, Value: float64(peak)})
+	need.Set(r, peak, fmt.Sprintf("in the last %s it used at most %s", window, described), recommender.Value{Name: used, Value: float64(peak)})
 	amount := addHeadroom(need, r, headroom)
 	least, most := recommender.WithHeadroom(peak, 0.5*headroom), recommender.WithHeadroom(peak, 1.5*headroom)
 	if has := h.Current.Get(r); has != amount && least <= has && has <= most {

@@ -20,7 +20,7 @@ func (r Rule) needMemory(h *recommender.History, need *recommender.Need) {
 		need.Set(size.Memory, 0, "no memory usage data in the last "+h.DescribeWindow(window))
 		return
 	}
-	need.Set(size.Memory, peak, fmt.Sprintf("in the last %s it used at most %s", h.DescribeWindow(window), recommender.GiB(peak)),
+	need.Set(size.Memory, peak, fmt.Sprintf("in the last %s it used at most %s", h.DescribeWindow(window), h.DescribeMemoryPeak(since)),
 		recommender.Value{Name: "used_memory_bytes", Value: float64(peak)})
 	headroom := r.MemoryHeadroom
 	if r.SpikyMemoryHeadroom > headroom { // usage that has varied is more likely to exceed its peak

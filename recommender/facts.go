@@ -1,0 +1,73 @@
+package recommender
+
+import (
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+// facts is all that a floor may depend on: the policy, the history, and what follows from those two alone. It holds no other floor
+// and no part of the decision, so the order in which floors are found cannot matter.
+type facts struct {
+	policy  *Policy
+	history *History
+	rule    Need // what the policy's rule asks for
+
+	setting         Setting  // in force; the zero value if there is none
+	uselessRefusals []Signal // those that more memory would not have prevented; they are not among the history's signals
+	whyNotBurstable string   // why the limit does not protect the service, although the rule asks for that
+
+	cachedBudget *budget
+}
+
+func newFacts(p *Policy, h History) *facts {
+	f := &facts{policy: p.withRoomFor(h.Current), history: &h}
+	h.traits = p.Traits()
+	h.memoryPeakInWindow = h.MemoryPeak(h.Now.Add(-h.traits.MemoryWindow))
+	f.readSettings()
+	f.checkBursts()
+	f.useFineSteps()
+	f.rule = p.Rule.Need(&h)
+	return f
+}
+
+// ruleSizes reports whether the rule sizes a resource, also if it lacks the data at the moment.
+func (f *facts) ruleSizes(r size.Resource) bool {
+	return f.rule.Size.Get(r) > 0 || findStep(f.rule.Steps, r) != nil
+}
+
+// sizesReplicas reports whether the rule or the bounds decide the replicas. It does not ask what the rule has said this time, as a
+// gap in the data would then hand them back to their owner.
+func (f *facts) sizesReplicas() bool {
+	p, h := f.policy, f.history
+	decides := h.traits.SizesReplicas || p.Min.Replicas > 0 || p.Max.Replicas > 0
+	return decides && p.Modes.Replicas != ModeOff && h.Autoscaler == Autoscaler{} && h.Current.Replicas > 0
+}
+
+// allowedDisruption returns what the policy and its rule allow a change to do.
+func (f *facts) allowedDisruption() Disruption {
+	if f.history.traits.FollowsLoad {
+		return DisruptionNone
+	}
+	return f.policy.Disruption
+}
+
+// followsLoad reports whether a resource is resized often and in place. That is never a memory limit, nor CPU that is coupled
+// with memory.
+func (f *facts) followsLoad(r size.Resource) bool {
+	return r == size.CPU && f.history.traits.FollowsLoad && !f.policy.coupled() || r == size.Memory && f.history.limitProtects
+}
+
+// isTemporary reports whether changes of a resource are temporary: see [Adjustment].
+func (f *facts) isTemporary(r size.Resource) bool {
+	return r == size.CPU && f.followsLoad(r) && !f.cpuLimitMayFall()
+}
+
+// useFineSteps gives the policy its fine step for each request that follows the load.
+func (f *facts) useFineSteps() {
+	for _, r := range size.Resources {
+		if step := f.policy.FineStep.Get(r); step > 0 && f.followsLoad(r) {
+			fine := *f.policy
+			fine.Step.Set(r, step)
+			f.policy = &fine
+		}
+	}
+}

@@ -1,0 +1,254 @@
+package recommender
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/tidemark-project/tidemark/internal/reason"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+// Floor is the least that a service should have of a resource, for one cause. A reason not to scale down is a floor at the present
+// size.
+type Floor struct {
+	Resource size.Resource
+	Amount   int64 // in a Decision, within the caps
+	Limit    bool  // the amount is a limit, and not a request; in a Decision, only if the service has a limit
+	Cause    Reason
+	// End is when the floor ends at the latest, unless new evidence renews it. It is zero if the floor lasts as long as its cause.
+	End     time.Time
+	Urgent  bool // the service cannot wait for the amount; in a Decision, only while it has less
+	InPlace bool // the cause is too uncertain to restart a replica for it
+	// Decides marks the floor that keeps the resource from being smaller. No floor has it if the rule asks for more than all of them.
+	Decides bool
+
+	kind    floorKind
+	notable bool  // the cause is among the reasons even if the floor changes nothing
+	cap     int64 // the memory capacity at which its raises stop; 0 means budget.cap
+	request int64 // that satisfies it; set by resolve
+}
+
+// floorKind says what a floor means for the state of a decision.
+type floorKind int
+
+const (
+	kindNeed    floorKind = iota // the service needs the amount
+	kindHold                     // too little is known to scale down, which makes the state StateHeld
+	kindLimited                  // the service needs more but cannot get it, which makes the state StateLimited
+)
+
+// uncapped is the cap of a floor to which none applies.
+const uncapped = size.MaxMemoryBytes
+
+// floorFunc returns the floors that follow from one kind of evidence. Floors without an amount are ignored, unless they are notable.
+type floorFunc func(*facts) []Floor
+
+// floorFuncs find all floors. Their order means nothing.
+var floorFuncs = []floorFunc{
+	killed, nearLimit, thrashing, thrashedAt, evicted, pastTrouble, memoryProbation,
+	memoryUsed, limitAbovePeak, memoryFollows, pageCache, unknownCache,
+	fixedSetting, followingSetting, uselessRefusals, restartForbidden,
+	cpuAtLimit, cpuPeak, cpuProbation,
+	autoscaledSize, missingData, newService,
+}
+
+// findFloors returns the floors in force.
+func (f *facts) findFloors(funcs []floorFunc) (floors []Floor) {
+	for _, find := range funcs {
+		floors = append(floors, find(f)...)
+	}
+	return slices.DeleteFunc(floors, func(floor Floor) bool { return floor.Amount <= 0 && !floor.notable })
+}
+
+// hold returns a floor that forbids a scale-down.
+func (f *facts) hold(r size.Resource, cause Reason, end time.Time) Floor {
+	return Floor{Resource: r, Amount: f.history.Current.Get(r), Cause: cause, End: end, kind: kindHold}
+}
+
+// cannotRaise returns a floor at the present memory of a service that is short of it, and that only a person can help.
+func (f *facts) cannotRaise(cause Reason, end time.Time) Floor {
+	return Floor{Resource: size.Memory, Amount: f.history.Current.MemoryBytes, Cause: cause, End: end, kind: kindLimited, notable: true}
+}
+
+// clearOf returns a floor that keeps a limit clear of one that has hurt.
+func clearOf(r size.Resource, hurt int64, cause Reason, end time.Time) Floor {
+	return Floor{Resource: r, Amount: times(clearance, hurt), Limit: true, Cause: cause, End: end}
+}
+
+// asksForMore reports whether a floor is above what the service has.
+func (f *facts) asksForMore(floor *Floor) bool {
+	if floor.Limit {
+		return floor.Amount > f.history.capacity(floor.Resource)
+	}
+	return floor.Amount > f.history.Current.Get(floor.Resource)
+}
+
+// resolve cuts a floor to its cap, and finds the request that satisfies it. If the floor raises a limit, the request rises by the
+// same factor, so an agent that knows only requests and keeps the ratio arrives at that limit too.
+func (f *facts) resolve(floor Floor) Floor {
+	h, r := f.history, floor.Resource
+	floor.Amount = min(floor.Amount, everySize().high.Get(r))
+	floor.Limit = floor.Limit && h.Limits.Get(r) > 0
+	if r == size.Memory && floor.cap != uncapped && f.asksForMore(&floor) {
+		floor = f.cutToCap(floor)
+	}
+	switch {
+	case !floor.Limit:
+		floor.request = floor.Amount
+	case !f.keepsLimit(r):
+		floor.request = f.requestFor(r, floor.Amount)
+	case f.asksForMore(&floor): // Otherwise the limit satisfies it, whatever the request.
+		floor.request = f.requestFor(r, f.allowedLimit(r, floor.Amount))
+	}
+	floor.Urgent = floor.Urgent && f.asksForMore(&floor)
+	return floor
+}
+
+// cutToCap returns a floor of memory within its cap.
+func (f *facts) cutToCap(floor Floor) Floor {
+	most := cmp.Or(floor.cap, f.budget().cap())
+	if floor.Limit {
+		most = f.reachable(most)
+	} else {
+		most = f.largestRequest(most)
+	}
+	if floor.Amount <= most {
+		return floor
+	}
+	floor.Amount = most
+	if floor.cap != 0 {
+		floor.Cause.Message += ", but raises for that have a cap"
+		return floor
+	}
+	floor.Cause.Message += ", but raises for that stop at eight times its earlier size"
+	if f.asksForMore(&floor) {
+		return floor
+	}
+	return f.cannotRaise(Reason{reason.MemoryCap, floor.Cause.Message + ": check its source, or set a larger size yourself"}, floor.End)
+}
+
+// compareFloors puts the floors of each resource together, with the one first that asks for most, or else lasts longest.
+func compareFloors(a, b Floor) int {
+	never := time.Unix(1<<40, 0)
+	return cmp.Or(
+		cmp.Compare(a.Resource, b.Resource), cmp.Compare(b.request, a.request), cmp.Compare(b.Amount, a.Amount),
+		cmp.Or(b.End, never).Compare(cmp.Or(a.End, never)), cmp.Compare(a.Cause.Code, b.Cause.Code), cmp.Compare(a.Cause.Message, b.Cause.Message),
+	)
+}
+
+// applyFloors raises the rule's need for each resource to the highest floor, within the caps.
+func (d *draft) applyFloors(floors []Floor) {
+	for _, floor := range floors {
+		d.Floors = append(d.Floors, d.resolve(floor))
+	}
+	slices.SortFunc(d.Floors, compareFloors)
+	for _, r := range []size.Resource{size.Memory, size.CPU, size.Replicas} { // The reasons for memory weigh most.
+		d.markDeciding(r)
+		d.applyNeeds(r)
+		d.raiseLimit(r)
+		isUrgent := d.highestFloor(r, func(f *Floor) bool { return f.Urgent }) != nil
+		if isUrgent && d.highestFloor(r, func(f *Floor) bool { return f.Urgent && !f.InPlace }) == nil {
+			d.Disruption = DisruptionNone
+		}
+	}
+	for _, r := range size.Resources {
+		d.applyHold(r)
+	}
+	d.Floors = slices.DeleteFunc(d.Floors, func(f Floor) bool { return f.Amount <= 0 }) // These are at a size that is unknown.
+}
+
+// highestFloor returns the highest floor of a resource that meets a condition, or nil.
+func (d *Decision) highestFloor(r size.Resource, meets func(*Floor) bool) *Floor {
+	for i := range d.Floors {
+		if floor := &d.Floors[i]; floor.Resource == r && meets(floor) {
+			return floor
+		}
+	}
+	return nil
+}
+
+// markDeciding marks the floor that sets the request, or else one that sets a limit above the request.
+func (d *draft) markDeciding(r size.Resource) {
+	setsRequest := d.highestFloor(r, func(f *Floor) bool { return f.request >= d.Need.Get(r) })
+	if floor := cmp.Or(setsRequest, d.limitFloor(r)); floor != nil {
+		floor.Decides = true
+		d.expireAt(floor.End)
+	}
+}
+
+// applyNeeds applies the floors that are no holds. The highest gives a reason, and so does each that tells of a shortage.
+func (d *draft) applyNeeds(r size.Resource) {
+	byRule := d.Need.Get(r)
+	for i := range d.Floors {
+		floor := &d.Floors[i]
+		if floor.Resource != r || floor.kind == kindHold {
+			continue
+		}
+		isHighest := floor.request > d.Need.Get(r)
+		isShortage := floor.Urgent || floor.Limit && d.asksForMore(floor) || floor.request > byRule && reason.Risk(floor.Cause.Code) != ""
+		if isHighest {
+			d.setNeed(r, floor.request, d.describeNeed(floor))
+		}
+		switch {
+		case floor.kind == kindLimited:
+			d.limited = append(d.limited, floor.Cause)
+		case slices.Contains(d.Reasons, floor.Cause):
+		case isHighest || isShortage || floor.notable:
+			d.State, d.Reasons = StateOK, append(d.Reasons, floor.Cause)
+			d.explained[r] = d.explained[r] || isHighest || isShortage || byRule <= d.Current.Get(r)
+		}
+	}
+}
+
+// describeNeed returns the line of a step in which a floor sets the need.
+func (d *draft) describeNeed(floor *Floor) string {
+	link := ", so it needs "
+	switch {
+	case floor.kind == kindLimited:
+		link = "; until then it keeps "
+	case floor.request != floor.Amount:
+		link = ", so it needs a request of "
+	}
+	return floor.Cause.Message + link + Amount(floor.Resource, floor.request)
+}
+
+// applyHold undoes a scale-down that a hold forbids. The hold that lasts longest gives the reason.
+func (d *draft) applyHold(r size.Resource) {
+	hold, current := d.highestFloor(r, func(f *Floor) bool { return f.kind == kindHold }), d.Current.Get(r)
+	switch {
+	case hold == nil || d.Need.Get(r) >= current:
+	case d.explained[r] && d.policy.fit(d.Need, d.Current, d.policy.bounds()).Get(r) == current: // as after a rescue: nothing is held back
+		d.setNeed(r, current, "rounded up to "+Amount(r, current))
+	default:
+		d.held = append(d.held, Reason{hold.Cause.Code, fmt.Sprintf("no scale-down of %s: %s", r, hold.Cause.Message)})
+		d.setNeed(r, current, "no scale-down: "+hold.Cause.Message+", so it keeps "+Amount(r, current))
+	}
+	for i := range d.Floors {
+		floor := &d.Floors[i]
+		if floor.Resource == r && floor.notable && !hasCode(slices.Concat(d.limited, d.Reasons, d.held), floor.Cause.Code) {
+			d.remarks = append(d.remarks, floor.Cause)
+		}
+	}
+}
+
+// listFloor lists what a later stage keeps a request from falling below, such as the policy's minimum or a cool-down. That is
+// more than the need, so the highest floor then decides.
+func (d *Decision) listFloor(r size.Resource, request int64, cause Reason, end time.Time) {
+	// Copies of a Decision share the list, so it is not changed in place.
+	d.Floors = append(slices.Clip(d.Floors), Floor{Resource: r, Amount: request, Cause: cause, End: end, request: request})
+	slices.SortFunc(d.Floors, compareFloors)
+	for i := range d.Floors {
+		if d.Floors[i].Resource == r {
+			d.Floors[i].Decides = i == 0 || d.Floors[i-1].Resource != r
+		}
+	}
+}
+
+// expireAt notes a time at which the decision may change by itself. The zero time means never.
+func (d *Decision) expireAt(t time.Time) {
+	if !t.IsZero() && (d.Expires.IsZero() || t.Before(d.Expires)) {
+		d.Expires = t
+	}
+}

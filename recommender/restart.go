@@ -1,0 +1,48 @@
+package recommender
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/tidemark-project/tidemark/internal/reason"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+// Some scale-downs of memory must not be applied to a running replica.
+
+// settingNeedsRestart reports whether a running engine would keep its share of the old limit.
+func (f *facts) settingNeedsRestart() bool {
+	return f.setting.Mode == SettingFollows && f.setting.ReadAtStart && f.memoryLimitMayFall()
+}
+
+// probeNeedsRestart reports whether a probe would lower a pod's limit into its page cache, which the kubelet refuses.
+func (f *facts) probeNeedsRestart() bool { return f.history.Pods.Known && f.memoryLimitMayFall() }
+
+// restartForbidden holds a scale-down of memory if the engine would have to restart for it, and the policy does not allow that.
+func restartForbidden(f *facts) []Floor {
+	if !f.settingNeedsRestart() || f.restartRemedy() == "" {
+		return nil
+	}
+	return []Floor{f.holdForRestart(fmt.Sprintf("`%s` follows the limit only when %s starts", f.setting.Name, f.setting.Engine))}
+}
+
+func (f *facts) holdForRestart(why string) Floor {
+	message := fmt.Sprintf("%s, so it would have to restart; it waits until its policy has %s", why, f.restartRemedy())
+	return f.hold(size.Memory, Reason{reason.NeedsRestart, message}, time.Time{})
+}
+
+// restartRemedy returns what the policy lacks to allow a restart of the service, or "" if it lacks nothing.
+func (f *facts) restartRemedy() string {
+	h, needed := f.history, DisruptionRolling
+	if h.Current.Replicas == 1 {
+		needed = DisruptionRestart
+	}
+	switch allowed := f.allowedDisruption(); {
+	case h.Asleep, allowed == DisruptionRestart, allowed != DisruptionNone && needed == DisruptionRolling:
+		return ""
+	case h.traits.FollowsLoad:
+		return "disruption: " + string(needed) + ", and a rule that does not change everything in place"
+	default:
+		return "disruption: " + string(needed)
+	}
+}

@@ -508,18 +508,3 @@ func decode(encoded []byte) (*tidemarkv1.Recommendation, error) {
 	r := new(tidemarkv1.Recommendation)
 	return r, proto.Unmarshal(encoded, r)
 }
-
-// sameAnswer compares what people and agents act on. What a service needs moves a little with every evaluation, and so do
-// the numbers in sentences. An answer without sizes_replicas is from an older release, and export refuses it until it is replaced.
-func sameAnswer(a, b *tidemarkv1.Recommendation) bool {
-	return proto.Equal(a.GetCurrent(), b.GetCurrent()) && proto.Equal(a.GetRecommended(), b.GetRecommended()) &&
-		proto.Equal(a.GetTarget(), b.GetTarget()) && a.GetState() == b.GetState() && a.GetPolicy() == b.GetPolicy() &&
-		a.GetDisruption() == b.GetDisruption() && maps.Equal(a.GetLabels(), b.GetLabels()) &&
-		proto.Equal(a.GetCurrentLimits(), b.GetCurrentLimits()) && proto.Equal(a.GetTargetLimits(), b.GetTargetLimits()) &&
-		proto.Equal(a.GetRecommendedLimits(), b.GetRecommendedLimits()) && proto.Equal(a.GetProvisional(), b.GetProvisional()) &&
-		proto.Equal(a.GetPartial(), b.GetPartial()) && proto.Equal(a.GetPartialLimits(), b.GetPartialLimits()) &&
-		a.GetSizesReplicas() == b.GetSizesReplicas() && (a.SizesReplicas == nil) == (b.SizesReplicas == nil) &&
-		slices.Equal(a.GetWithheld(), b.GetWithheld()) && proto.Equal(a.GetWorkload(), b.GetWorkload()) &&
-		slices.EqualFunc(a.GetGroups(), b.GetGroups(), func(a, b *tidemarkv1.Group) bool { return proto.Equal(a, b) }) &&
-		slices.EqualFunc(a.GetReasons(), b.GetReasons(), func(a, b *tidemarkv1.Reason) bool { return a.GetCode() == b.GetCode() })
-}

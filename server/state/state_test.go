@@ -3,13 +3,17 @@ package state_test
 import (
 	"context"
 	"errors"
+	"slices"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/testenv/synctest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/server/servertest"
 	"github.com/tidemark-project/tidemark/server/state"
@@ -145,4 +149,55 @@ func TestSignalsAreSeenByEvaluationsThatReadThem(t *testing.T) {
 	require.NoError(t, s.Put(t.Context(), []state.Answer{a}))
 	require.True(t, s.HasSeen("a/b", arrival))
 	require.False(t, s.HasSeen("a/b", arrival.Add(time.Millisecond)))
+}
+
+// setField gives a field some value that an empty message does not have.
+func setField(m protoreflect.Message, field protoreflect.FieldDescriptor) {
+	switch {
+	case field.IsMap():
+		m.Mutable(field).Map().Set(protoreflect.ValueOf("tier").MapKey(), protoreflect.ValueOf("gold"))
+	case field.IsList():
+		list := m.Mutable(field).List()
+		list.Append(list.NewElement())
+	case field.Message() != nil:
+		setField(m.Mutable(field).Message(), field.Message().Fields().Get(0))
+	default:
+		m.Set(field, protoreflect.ValueOf(map[protoreflect.Kind]any{
+			protoreflect.BoolKind: true, protoreflect.StringKind: "other", protoreflect.EnumKind: protoreflect.EnumNumber(3),
+			protoreflect.Int32Kind: int32(7), protoreflect.Int64Kind: int64(7),
+		}[field.Kind()]))
+	}
+}
+
+func TestChangeOfAnyFieldReachesAWatcherUnlessItDrifts(t *testing.T) {
+	drifting := []protoreflect.Name{"revision", "scaling_report", "brake_end_time", "triggers", "evaluate_time", "data_time", "need"}
+	fields := new(tidemarkv1.Recommendation).ProtoReflect().Descriptor().Fields()
+	for i := 1; i < fields.Len(); i++ { // The first field is the service's name.
+		synctest.Test(t, func(t *testing.T) {
+			s, _ := newState(t, "a/b")
+			require.NoError(t, s.Put(t.Context(), []state.Answer{answer("a/b", 2000, nil)}))
+			field, changed := fields.Get(i), answer("a/b", 2000, nil)
+			setField(changed.ProtoReflect(), field)
+			seen := make(chan *tidemarkv1.Recommendation, 2)
+			go func() {
+				_ = s.Watch(t.Context(), &state.Filter{}, "", func(response *tidemarkv1.WatchRecommendationsResponse) error {
+					if r := response.GetRecommendation(); r != nil {
+						seen <- proto.CloneOf(r)
+					}
+					return nil
+				})
+			}()
+			<-seen
+
+			require.NoError(t, s.Put(t.Context(), []state.Answer{changed}))
+			time.Sleep(time.Second)
+
+			if slices.Contains(drifting, field.Name()) {
+				require.Empty(t, seen, field.Name())
+				return
+			}
+			require.Len(t, seen, 1, field.Name())
+			require.True(t, (<-seen).ProtoReflect().Get(field).Equal(changed.ProtoReflect().Get(field)), field.Name())
+		})
+	}
 }

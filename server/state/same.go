@@ -1,0 +1,37 @@
+package state
+
+import (
+	"slices"
+
+	"google.golang.org/protobuf/reflect/protoreflect"
+
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+)
+
+// comparedFields are all fields of a recommendation but those that are known to drift, so a change of a new field is published.
+var comparedFields = fieldsExcept(
+	"revision", "scaling_report", "brake_end_time", // The state sets these.
+	"triggers", "evaluate_time", "data_time", "need", // These move with every evaluation.
+	"reasons", // So do the numbers in their messages. Their codes are compared.
+)
+
+func fieldsExcept(names ...protoreflect.Name) (fields []protoreflect.FieldDescriptor) {
+	all := new(tidemarkv1.Recommendation).ProtoReflect().Descriptor().Fields()
+	for i := range all.Len() {
+		if !slices.Contains(names, all.Get(i).Name()) {
+			fields = append(fields, all.Get(i))
+		}
+	}
+	return fields
+}
+
+// sameAnswer reports whether two recommendations agree in all that people and agents act on.
+func sameAnswer(a, b *tidemarkv1.Recommendation) bool {
+	x, y := a.ProtoReflect(), b.ProtoReflect()
+	for _, field := range comparedFields {
+		if has := x.Has(field); has != y.Has(field) || has && !x.Get(field).Equal(y.Get(field)) {
+			return false
+		}
+	}
+	return slices.EqualFunc(a.GetReasons(), b.GetReasons(), func(a, b *tidemarkv1.Reason) bool { return a.GetCode() == b.GetCode() })
+}

@@ -174,6 +174,7 @@ var (
 	problemTitles = map[string]string{
 		reason.NameCollision:      "name collision",
 		reason.OOMCap:             "OOM kills despite eight times the memory",
+		reason.MemoryCap:          "asks for more than eight times the memory",
 		reason.ChangeNotApplied:   "resize did not take",
 		reason.CrashLoop:          "crash loop",
 		reason.Crashing:           "crash loop",

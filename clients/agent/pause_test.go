@@ -76,3 +76,24 @@ func TestWithdrawnScaleDownStopsAlthoughTheWatchLags(t *testing.T) {
 		require.Equal(t, []string{"prod/other"}, actuator.services())
 	})
 }
+
+func TestAdjustmentsAndNotReasonsSayWhatIsUrgent(t *testing.T) {
+	revert := advice("prod/revert", 3, 1000, 4000)
+	revert.Adjustments = []*tidemarkv1.Adjustment{{Resource: "cpu", Cause: "SCALE_DOWN_REVERTED", Urgent: true}}
+	routine := rescue("prod/routine", 3) // Its reasons name a kill that has had its raise.
+	routine.Adjustments = []*tidemarkv1.Adjustment{{Resource: "memory", Cause: "NEEDS_MORE_MEMORY"}}
+	for r, isUrgent := range map[*tidemarkv1.Recommendation]bool{revert: true, routine: false} {
+		actuator := &recorder{answer: func(*tidemarkv1.Recommendation) error {
+			return &agent.Error{Err: errors.New("next pod"), Outcome: deferred, RetryAfter: time.Second}
+		}}
+		run(t, actuator, func(c *agent.Config) { c.MaxChangesPerMinute = 1 }, func(t *testing.T, s *server, _ *agent.Agent) {
+			s.recommend(advice("prod/begun", 1, 2000, 1000))
+			s.recommend(advice("prod/queued", 2, 1000, 2000))
+			s.away.Store(true)
+			s.recommend(r)
+			actuator.taken()
+			time.Sleep(40 * time.Second)
+			require.Equal(t, isUrgent, slices.Contains(actuator.services(), r.GetService()), r.GetService())
+		})
+	}
+}

@@ -21,18 +21,50 @@ func HasReason(r *tidemarkv1.Recommendation, code string) bool {
 	return slices.ContainsFunc(r.GetReasons(), func(why *tidemarkv1.Reason) bool { return why.GetCode() == code })
 }
 
-// IsRescue is reason.IsRescue for a recommendation. Its triggers play no part: any evaluation may find an OOM kill, and one that a
-// signal has triggered may add memory for an ordinary reason.
+// IsRescue reports whether a target adds something that the service cannot wait for. A rescue goes ahead of all other changes, and
+// continues while the server is away. Triggers play no part: any evaluation may find an OOM kill, and one that a signal has
+// triggered may add memory for an ordinary reason.
 func IsRescue(r *tidemarkv1.Recommendation) bool {
-	return reason.IsRescue(r.GetCurrent().GetMemoryBytes(), r.GetTarget().GetMemoryBytes(), r.GetReasons(), (*tidemarkv1.Reason).GetCode)
+	return slices.ContainsFunc(size.Resources[:], func(resource size.Resource) bool { return IsUrgent(r, resource) })
 }
 
-// BrakedSizes returns the current size and the target as the brake sees them: without a CPU request that follows the load, and with
+// IsUrgent reports whether a target raises a resource, and the service cannot wait for that. Releases up to 0.3.0 say that only by
+// the codes of their reasons.
+func IsUrgent(r *tidemarkv1.Recommendation, resource size.Resource) bool {
+	if SizeFromAPI(r.GetTarget()).Get(resource) <= SizeFromAPI(r.GetCurrent()).Get(resource) {
+		return false
+	}
+	if a := Adjustment(r, resource); a != nil {
+		return a.GetUrgent()
+	}
+	return resource == size.Memory && slices.ContainsFunc(r.GetReasons(), func(why *tidemarkv1.Reason) bool { return reason.IsOutOfMemory(why.GetCode()) })
+}
+
+// IsTemporary reports whether another change of a resource will soon replace the present one. Between changes, and from releases up
+// to 0.3.0, only the code of a reason says that.
+func IsTemporary(r *tidemarkv1.Recommendation, resource size.Resource) bool {
+	if a := Adjustment(r, resource); a != nil {
+		return a.GetTemporary()
+	}
+	return resource == size.CPU && HasReason(r, reason.FollowsLoad)
+}
+
+// Adjustment returns what a recommendation says about its change of a resource, or nil.
+func Adjustment(r *tidemarkv1.Recommendation, resource size.Resource) *tidemarkv1.Adjustment {
+	for _, a := range r.GetAdjustments() {
+		if a.GetResource() == ResourceKey(resource) {
+			return a
+		}
+	}
+	return nil
+}
+
+// BrakedSizes returns the current size and the target as the brake sees them: without a temporary change of CPU, and with
 // the replicas of groups. What one group gains does not make up for what another loses.
 func BrakedSizes(r *tidemarkv1.Recommendation) (current, target size.Size) {
 	current, target = SizeWithGroups(r), SizeFromAPI(r.GetTarget())
 	target.Replicas += current.Replicas - int64(r.GetCurrent().GetReplicas()) - lostGroupReplicas(r)
-	if HasReason(r, reason.FollowsLoad) {
+	if IsTemporary(r, size.CPU) {
 		current.CPUMillis, target.CPUMillis = 0, 0
 	}
 	return current, target

@@ -19,7 +19,7 @@ const (
 	NearMemoryLimit   = "NEAR_MEMORY_LIMIT"   // Memory usage was rising towards the limit.
 	NearLimitCap      = "NEAR_LIMIT_CAP"      // Scale-ups before an OOM kill have reached twice the size.
 	MemoryUsed        = "MEMORY_USED"         // Memory stays above the peak usage of the `memory_window`, 8 days by default.
-	MemoryFollows     = "MEMORY_FOLLOWS"      // Usage fell with the last scale-down, as that of a cache does.
+	MemoryFollows     = "MEMORY_FOLLOWS"      // Usage fell with the last scale-down, as that of a cache does, or somebody has undone a scale-down.
 	EvictedForMemory  = "EVICTED_FOR_MEMORY"  // A node evicted a replica that used more memory than it requested.
 	Thrashing         = "THRASHING"           // The page cache is too small for the data in use.
 	PageCache         = "PAGE_CACHE"          // Memory stays above resident memory plus page cache.
@@ -124,13 +124,8 @@ func Risk(code string) string {
 	}
 }
 
-// IsOutOfMemory reports whether a code says that a service has run out of memory, or is about to.
+// IsOutOfMemory reports whether a code says that a service has run out of memory, or is about to. Releases up to 0.3.0 have no
+// other way to say or to see that a raise of memory is urgent.
 func IsOutOfMemory(code string) bool {
 	return slices.Contains([]string{KilledForMemory, RefusedForMemory, NearMemoryLimit, CrashLoop, Thrashing, EvictedForMemory, ScaleDownReverted}, code)
-}
-
-// IsRescue reports whether a change adds memory because the service has run out of it, or is about to. A rescue goes ahead of all
-// other changes, and continues while the server is away. The function code returns the code of a reason.
-func IsRescue[Reason any](currentBytes, targetBytes int64, reasons []Reason, code func(Reason) string) bool {
-	return targetBytes > currentBytes && slices.ContainsFunc(reasons, func(r Reason) bool { return IsOutOfMemory(code(r)) })
 }

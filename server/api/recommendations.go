@@ -139,12 +139,15 @@ func (r *Recommendations) Evaluate(ctx context.Context, request *tidemarkv1.Eval
 	ctx, cancel := context.WithTimeout(ctx, evaluateTimeout)
 	defer cancel()
 	if request.GetPreview() {
-		recommendation, steps, err := r.Worker.Preview(ctx, service)
-		published, _ := r.State.Get(service) // nil if there is none yet
-		if model.Constraint(published) != "" && proto.Equal(published.GetTarget(), recommendation.GetTarget()) {
-			steps = append(steps, &tidemarkv1.Step{Name: "constraint", Text: published.GetScalingReport().GetMessage()})
+		response, err := r.Worker.Explain(ctx, service)
+		if err != nil {
+			return nil, err
 		}
-		return &tidemarkv1.EvaluateResponse{Recommendation: recommendation, Steps: steps}, err
+		published, _ := r.State.Get(service) // nil if there is none yet
+		if model.Constraint(published) != "" && proto.Equal(published.GetTarget(), response.GetRecommendation().GetTarget()) {
+			response.Steps = append(response.Steps, &tidemarkv1.Step{Name: "constraint", Text: published.GetScalingReport().GetMessage()})
+		}
+		return response, nil
 	}
 	if err := r.Worker.Find(ctx, service); err != nil {
 		return nil, err

@@ -73,6 +73,9 @@ func withoutRestart(r *tidemarkv1.Recommendation) *tidemarkv1.Recommendation {
 	if r.TargetLimits != nil {
 		r.TargetLimits.MemoryBytes = r.GetCurrentLimits().GetMemoryBytes()
 	}
+	r.Adjustments = slices.DeleteFunc(r.Adjustments, func(a *tidemarkv1.Adjustment) bool {
+		return a.GetResource() == "memory" || a.GetResource() == "cpu" && r.GetTarget().GetCpuMillis() == current.GetCpuMillis()
+	})
 	r.Reasons = slices.Insert(r.Reasons, 0, &tidemarkv1.Reason{
 		Code: reason.NeedsRestart, Message: "no scale-down for this client: it needs a restart, and the watch does not have heeds_needs_restart",
 	})

@@ -50,6 +50,8 @@ type Queue struct {
 	mu    sync.Mutex // never held while work is called, as work calls the order, which locks mu
 	items map[string]*item
 	tally tally // of the items
+	// timers are those of EnqueueAt. The workqueue can neither postpone nor cancel a delay, and these may last for months.
+	timers map[string]*time.Timer
 }
 
 // item is a service that waits, runs, backs off or was given up.
@@ -85,7 +87,7 @@ func New() *Queue { return NewWithRetries(DefaultRetries()) }
 // NewWithRetries returns an empty queue. All fields of the retries must be above 0.
 func NewWithRetries(retries Retries) *Queue {
 	q := &Queue{done: make(chan struct{}), taking: make(chan struct{}, 1), maxAttempts: retries.MaxAttempts, items: map[string]*item{}}
-	q.order = newUrgentFirst(q)
+	q.order, q.timers = newUrgentFirst(q), map[string]*time.Timer{}
 	base := workqueue.NewTypedWithConfig(workqueue.TypedQueueConfig[string]{Queue: q.order})
 	delaying := workqueue.NewTypedDelayingQueueWithConfig(workqueue.TypedDelayingQueueConfig[string]{Queue: base})
 	q.work = workqueue.NewTypedRateLimitingQueueWithConfig(
@@ -124,6 +126,20 @@ func (q *Queue) Enqueue(service string, trigger Trigger) (evaluation *Evaluation
 		q.work.Add(service)
 	}
 	return evaluation, merged, nil
+}
+
+// EnqueueAt asks for a periodic evaluation at a later time, in place of the one that the last call asked for. The zero time only
+// cancels that one.
+func (q *Queue) EnqueueAt(service string, at time.Time) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if timer := q.timers[service]; timer != nil {
+		timer.Stop()
+		delete(q.timers, service)
+	}
+	if !at.IsZero() && !q.isShutDown() {
+		q.timers[service] = time.AfterFunc(time.Until(at), func() { _, _, _ = q.Enqueue(service, Periodic) }) // It fails only at the shut-down.
+	}
 }
 
 func (i *item) request(since time.Time, triggers ...Trigger) *Evaluation {
@@ -236,6 +252,7 @@ func (q *Queue) Finish(service string, err error) (gaveUp bool) {
 
 // Forget drops what is remembered of a service that is gone.
 func (q *Queue) Forget(service string) {
+	q.EnqueueAt(service, time.Time{})
 	q.mu.Lock()
 	if i := q.items[service]; i != nil && i.next == nil && i.running == nil {
 		q.tally.remove(i)
@@ -254,6 +271,9 @@ func (q *Queue) ShutDown() {
 		return
 	}
 	close(q.done)
+	for _, timer := range q.timers {
+		timer.Stop()
+	}
 	for _, i := range q.items {
 		if i.next != nil {
 			i.next.err = ErrShutDown

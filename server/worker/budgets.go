@@ -1,10 +1,7 @@
 package worker
 
 import (
-	"fmt"
 	"maps"
-	"slices"
-	"time"
 
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/server/state"
@@ -75,33 +72,4 @@ func (b budgets) short(used map[string]int, service string, free int) (budget st
 		}
 	}
 	return "", false
-}
-
-// DescribeMassRescues returns a sentence if more than the brake's share of the fleet was rescued within the last hour, or else one
-// for each tenant where that is so. A faulty source is then more likely than so many services that run out of memory. A share of 0
-// turns the check off.
-func DescribeMassRescues(share float64, all []*state.Summary) (sentences []string) {
-	if share == 0 {
-		return nil
-	}
-	b, rescued := newBudgets(share, all, func(*state.Summary) bool { return true }), map[string]int{}
-	hourAgo := time.Now().Add(-time.Hour).UnixMilli()
-	for _, service := range all {
-		if service.Rescued > hourAgo {
-			b.use(rescued, service.Service)
-		}
-	}
-	describe := func(budget, pattern string) string {
-		return fmt.Sprintf("%d of the %d services in %q were offered more memory for signals within an hour: "+
-			"if a source is at fault, stop it and run `tidemark discard`", rescued[budget], b.services[budget], pattern)
-	}
-	if rescued[fleetBudget] > b.capacity(fleetBudget) {
-		return []string{describe(fleetBudget, "*")}
-	}
-	for _, tenant := range slices.Sorted(maps.Keys(rescued)) {
-		if tenant != smallTenantsBudget && rescued[tenant] > b.capacity(tenant) {
-			sentences = append(sentences, describe(tenant, tenant+"/*"))
-		}
-	}
-	return sentences
 }

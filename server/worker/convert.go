@@ -41,7 +41,7 @@ func toAPI(service string, h *model.History, p *recommender.Policy, d *recommend
 		Workload: h.Workload, CurrentLimits: model.LimitsToAPI(d.CurrentLimits), TargetLimits: model.LimitsToAPI(d.TargetLimits),
 		EvaluateTime: timestamppb.New(h.Now), Reasons: reasonsToAPI(d.Reasons), Groups: groupsToAPI(service, d.Groups),
 		NeedsRestart: d.NeedsRestart, RecommendedLimits: model.LimitsToAPI(d.RecommendedLimits),
-		Withheld: withheldToAPI(d.Withheld), SizesReplicas: new(d.SizesReplicas),
+		Withheld: withheldToAPI(d.Withheld), SizesReplicas: new(d.SizesReplicas), Adjustments: adjustmentsToAPI(d),
 	}
 	if d.Provisional != (size.Size{}) {
 		r.Provisional = model.SizeToAPI(d.Provisional)
@@ -64,6 +64,8 @@ func restrictAPI(r *tidemarkv1.Recommendation, restrict func(subject, *recommend
 	}
 	for _, resource := range size.Resources {
 		d.Withheld[resource] = slices.Contains(r.GetWithheld(), model.ResourceKey(resource))
+		a := model.Adjustment(r, resource)
+		d.Adjustments[resource] = recommender.Adjustment{Cause: a.GetCause(), Urgent: a.GetUrgent(), Temporary: a.GetTemporary()}
 	}
 	withheld := d.Withheld
 	for _, why := range r.GetReasons() {
@@ -76,7 +78,7 @@ func restrictAPI(r *tidemarkv1.Recommendation, restrict func(subject, *recommend
 	if len(d.Reasons) == len(r.GetReasons()) && d.Withheld == withheld { // Every restriction of the target gives a reason.
 		return false
 	}
-	r.Withheld = withheldToAPI(d.Withheld)
+	r.Withheld, r.Adjustments = withheldToAPI(d.Withheld), adjustmentsToAPI(&d)
 	r.Target, r.TargetLimits, r.Reasons = model.SizeToAPI(d.Target), model.LimitsToAPI(d.TargetLimits), reasonsToAPI(d.Reasons)
 	for i, g := range r.GetGroups() {
 		g.Target = model.SizeToAPI(d.Groups[i].Target)
@@ -92,6 +94,29 @@ func withheldToAPI(withheld [3]bool) (keys []string) {
 		}
 	}
 	return keys
+}
+
+func adjustmentsToAPI(d *recommender.Decision) (converted []*tidemarkv1.Adjustment) {
+	for _, r := range size.Resources {
+		if a := d.Adjustment(r); a.Cause != "" {
+			converted = append(converted, &tidemarkv1.Adjustment{Resource: model.ResourceKey(r), Cause: a.Cause, Urgent: a.Urgent, Temporary: a.Temporary})
+		}
+	}
+	return converted
+}
+
+func floorsToAPI(floors []recommender.Floor) []*tidemarkv1.Floor {
+	converted := make([]*tidemarkv1.Floor, len(floors))
+	for i, floor := range floors {
+		converted[i] = &tidemarkv1.Floor{
+			Resource: model.ResourceKey(floor.Resource), Amount: floor.Amount, Limit: floor.Limit, Urgent: floor.Urgent, Decides: floor.Decides,
+			Cause: &tidemarkv1.Reason{Code: floor.Cause.Code, Message: floor.Cause.Message},
+		}
+		if !floor.End.IsZero() {
+			converted[i].EndTime = timestamppb.New(floor.End)
+		}
+	}
+	return converted
 }
 
 func reasonsToAPI(reasons []recommender.Reason) (converted []*tidemarkv1.Reason) {

@@ -78,11 +78,15 @@ func (w *Worker) amend(services []string, restrict func(subject, *recommender.De
 // hold applies the holds of the policy file, of labels and of BlockScaleDowns.
 func (w *Worker) hold(s subject, policies *policy.Set, d *recommender.Decision) {
 	reasons := labelHold(s.labels)
+	end, _ := time.Parse(time.DateOnly, s.labels[HoldUntilLabel]) // It is zero unless the label is a date.
+	if policies.Hold || len(reasons) > 1 {                        // These holds last until somebody ends or corrects them.
+		end = time.Time{}
+	}
 	if policies.Hold {
 		reasons = []recommender.Reason{{Code: reason.Hold, Message: "all changes are on hold while the policy file has hold: true"}}
 	}
 	for _, why := range reasons {
-		d.Hold(why)
+		d.HoldUntil(why, end)
 		addReason(d, why) // the Kubernetes agent also repairs resizes while the target is the current size
 	}
 	if why := w.blocker(); why.Code != "" {
@@ -150,7 +154,7 @@ func (w *Worker) rescueFirst(service string, p *recommender.Policy, d *recommend
 	if isSeparate || model.IsRejection(latest.GetScalingReport().GetOutcome()) {
 		d.HoldScaleDown(p, recommender.Reason{
 			Code:    reason.RescueFirst,
-			Message: "scale-down deferred until the service has more memory, as the agent's last change did not succeed",
+			Message: "scale-down deferred until the service has its urgent raise, as the agent's last change did not succeed",
 		})
 	}
 }
@@ -176,7 +180,7 @@ func (w *Worker) holdCollision(service string, h *storage.History, d *recommende
 	}
 	d.Recommended, d.RecommendedLimits = d.Current, d.CurrentLimits
 	d.Target, d.TargetLimits = d.Current, d.CurrentLimits
-	d.State, d.Groups, d.Partial = recommender.StateHeld, nil, size.Size{}
+	d.State, d.Groups, d.Floors, d.Partial = recommender.StateHeld, nil, nil, size.Size{}
 }
 
 func addReason(d *recommender.Decision, why recommender.Reason) {

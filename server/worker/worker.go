@@ -129,6 +129,7 @@ func (w *Worker) tryBatch(ctx context.Context, batch map[string]*queue.Evaluatio
 		history := histories[service]
 		if history == nil || isGone(history) {
 			gone = append(gone, service)
+			w.Queue.EnqueueAt(service, time.Time{})
 			continue
 		}
 		policy, decision, err := w.decide(service, history)
@@ -140,9 +141,8 @@ func (w *Worker) tryBatch(ctx context.Context, batch map[string]*queue.Evaluatio
 		recommendation := toAPI(service, history, policy, &decision)
 		recommendation.Triggers = TriggersToAPI(evaluation.Triggers)
 		usage := summary.UsageOf(&history.History)
-		if decision.IsRescue() {
-			usage.Rescued = history.SignalArrival.UnixMilli()
-		}
+		usage.Rescued = w.raiseTime(service, history, policy, &decision)
+		w.wakeAfter(service, history.Now, decision.Expires)
 		answers[service] = state.Answer{Recommendation: recommendation, Signal: history.SignalArrival, Epoch: epoch, Usage: usage}
 	}
 	err = isolate(ctx, slices.Collect(maps.Keys(answers)), failures, func(services []string) error {
@@ -156,6 +156,15 @@ func (w *Worker) tryBatch(ctx context.Context, batch map[string]*queue.Evaluatio
 		return err
 	}
 	return w.removeGone(ctx, gone, histories, epoch, failures)
+}
+
+// wakeAfter has a service evaluated again just after its decision expires, so that it need not wait for a sweep.
+func (w *Worker) wakeAfter(service string, now, expires time.Time) {
+	var at time.Time
+	if !expires.Before(now) {
+		at = expires.Add(time.Second) // Some floors include their last second.
+	}
+	w.Queue.EnqueueAt(service, at)
 }
 
 type readFunc func(ctx context.Context, services []string) (map[string]*storage.History, error)
@@ -326,24 +335,32 @@ func PolicyFor(policies *policy.Set, service string, workload *tidemarkv1.Worklo
 	return policies.For(service, labels)
 }
 
-// Preview says how big a service should be, and how that comes about. Nothing is stored or shown to others.
-func (w *Worker) Preview(ctx context.Context, service string) (*tidemarkv1.Recommendation, []*tidemarkv1.Step, error) {
+// Explain says how big a service should be, and how that comes about. Nothing is stored or shown to others.
+func (w *Worker) Explain(ctx context.Context, service string) (*tidemarkv1.EvaluateResponse, error) {
 	histories, err := w.readForPolicies(ctx, []string{service})
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	history := histories[service]
 	if history == nil || !history.Exists() {
-		return nil, nil, notFound(service, history)
+		return nil, notFound(service, history)
 	}
 	p, decision, err := w.decide(service, history)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	if w.Brake != nil && w.Brake.holds(service) {
 		decision.Brake(p, braked)
 	}
-	return toAPI(service, history, p, &decision), stepsToAPI(decision.Steps), nil
+	return &tidemarkv1.EvaluateResponse{
+		Recommendation: toAPI(service, history, p, &decision), Steps: stepsToAPI(decision.Steps), Floors: floorsToAPI(decision.Floors),
+	}, nil
+}
+
+// Preview is like Explain, without the floors.
+func (w *Worker) Preview(ctx context.Context, service string) (*tidemarkv1.Recommendation, []*tidemarkv1.Step, error) {
+	response, err := w.Explain(ctx, service)
+	return response.GetRecommendation(), response.GetSteps(), err
 }
 
 func (w *Worker) finish(ctx context.Context, service string, evaluation *queue.Evaluation, err error) {
@@ -359,7 +376,7 @@ func (w *Worker) finish(ctx context.Context, service string, evaluation *queue.E
 // withdraw makes a recommendation say why its service cannot be evaluated, and withdraws its target: the service may have another
 // size by now, from which any old target could be a scale-down.
 func withdraw(r *tidemarkv1.Recommendation, why recommender.Reason) {
-	r.Target, r.TargetLimits = r.GetCurrent(), r.GetCurrentLimits()
+	r.Target, r.TargetLimits, r.Adjustments = r.GetCurrent(), r.GetCurrentLimits(), nil
 	for _, g := range r.GetGroups() {
 		g.Target = g.GetCurrent()
 	}

@@ -11,8 +11,8 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/model"
-	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
 // dimension is CPU in millicores, or memory in bytes.
@@ -177,14 +177,13 @@ func (c *container) allowed(d dimension, amount int64) int64 {
 // checkDisruption returns an error if VPA might do more to the pods than the recommendation allows.
 func (c *container) checkDisruption() error {
 	a, r := c.autoscaler, c.recommendation
-	isOutOfMemory := slices.ContainsFunc(r.GetReasons(), func(why *tidemarkv1.Reason) bool { return reason.IsOutOfMemory(why.GetCode()) })
 	evictsOnlyPod := len(c.replicas) == 1 && r.GetCurrent().GetReplicas() == 1 && a.spec.UpdatePolicy.MinReplicas == 1
 	switch {
 	case !a.mayEvict() || r.GetCurrent().GetReplicas() == 0:
 		return nil
 	case r.GetDisruption() < tidemarkv1.Disruption_DISRUPTION_ROLLING:
 		return fmt.Errorf("this change must not restart pods, which the updateMode %s may do: use InPlace or Initial", a.mode())
-	case r.GetDisruption() == tidemarkv1.Disruption_DISRUPTION_ROLLING && evictsOnlyPod && !isOutOfMemory:
+	case r.GetDisruption() == tidemarkv1.Disruption_DISRUPTION_ROLLING && evictsOnlyPod && !model.IsUrgent(r, size.Memory):
 		return errors.New("with minReplicas 1 VPA may evict the only pod: write `disruption: restart` in the policy to allow that")
 	default:
 		return nil

@@ -528,6 +528,8 @@ type Recommendation struct {
 	// Whether the policy sizes the replicas, and no autoscaler sets them. It is false while the service is asleep. Absent if the
 	// service has not been evaluated, or by a release that does not know `withheld` either.
 	SizesReplicas *bool `protobuf:"varint,27,opt,name=sizes_replicas,json=sizesReplicas,proto3,oneof" json:"sizes_replicas,omitempty"`
+	// One entry for each resource that `target` changes. Releases up to 0.3.0 leave it empty.
+	Adjustments   []*Adjustment `protobuf:"bytes,28,rep,name=adjustments,proto3" json:"adjustments,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -751,6 +753,187 @@ func (x *Recommendation) GetSizesReplicas() bool {
 	return false
 }
 
+func (x *Recommendation) GetAdjustments() []*Adjustment {
+	if x != nil {
+		return x.Adjustments
+	}
+	return nil
+}
+
+// Adjustment describes how a target changes one resource.
+type Adjustment struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// "cpu", "memory" or "replicas".
+	Resource string `protobuf:"bytes,1,opt,name=resource,proto3" json:"resource,omitempty"`
+	// The code of the reason that asks for the change, such as "KILLED_FOR_MEMORY".
+	Cause string `protobuf:"bytes,2,opt,name=cause,proto3" json:"cause,omitempty"`
+	// The service cannot wait for this raise. Apply it before other changes, and without restarting a healthy replica.
+	Urgent bool `protobuf:"varint,3,opt,name=urgent,proto3" json:"urgent,omitempty"`
+	// Another change will soon replace this one. Apply it in place, and keep it out of templates.
+	Temporary     bool `protobuf:"varint,4,opt,name=temporary,proto3" json:"temporary,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Adjustment) Reset() {
+	*x = Adjustment{}
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Adjustment) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Adjustment) ProtoMessage() {}
+
+func (x *Adjustment) ProtoReflect() protoreflect.Message {
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Adjustment.ProtoReflect.Descriptor instead.
+func (*Adjustment) Descriptor() ([]byte, []int) {
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *Adjustment) GetResource() string {
+	if x != nil {
+		return x.Resource
+	}
+	return ""
+}
+
+func (x *Adjustment) GetCause() string {
+	if x != nil {
+		return x.Cause
+	}
+	return ""
+}
+
+func (x *Adjustment) GetUrgent() bool {
+	if x != nil {
+		return x.Urgent
+	}
+	return false
+}
+
+func (x *Adjustment) GetTemporary() bool {
+	if x != nil {
+		return x.Temporary
+	}
+	return false
+}
+
+// Floor is the least that a service should have of a resource, for one cause. A reason not to scale down is a floor at the current
+// size. A service gets the highest of its floors, or what its rule asks for if that is more.
+type Floor struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// "cpu", "memory" or "replicas".
+	Resource string `protobuf:"bytes,1,opt,name=resource,proto3" json:"resource,omitempty"`
+	// In millicores, bytes or replicas. It is within the caps on memory, but may be above the policy's maximum.
+	Amount int64 `protobuf:"varint,2,opt,name=amount,proto3" json:"amount,omitempty"`
+	// The amount is a limit, and not a request.
+	Limit bool    `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`
+	Cause *Reason `protobuf:"bytes,4,opt,name=cause,proto3" json:"cause,omitempty"`
+	// When it ends at the latest, unless new evidence renews it. Absent if it lasts as long as its cause.
+	EndTime *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=end_time,json=endTime,proto3" json:"end_time,omitempty"`
+	// The service has less, and cannot wait.
+	Urgent bool `protobuf:"varint,6,opt,name=urgent,proto3" json:"urgent,omitempty"`
+	// This floor keeps the resource from being smaller. Of several with the same amount, that is the one that lasts longest. No
+	// floor decides if the rule asks for more than all of them.
+	Decides       bool `protobuf:"varint,7,opt,name=decides,proto3" json:"decides,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Floor) Reset() {
+	*x = Floor{}
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Floor) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Floor) ProtoMessage() {}
+
+func (x *Floor) ProtoReflect() protoreflect.Message {
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Floor.ProtoReflect.Descriptor instead.
+func (*Floor) Descriptor() ([]byte, []int) {
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *Floor) GetResource() string {
+	if x != nil {
+		return x.Resource
+	}
+	return ""
+}
+
+func (x *Floor) GetAmount() int64 {
+	if x != nil {
+		return x.Amount
+	}
+	return 0
+}
+
+func (x *Floor) GetLimit() bool {
+	if x != nil {
+		return x.Limit
+	}
+	return false
+}
+
+func (x *Floor) GetCause() *Reason {
+	if x != nil {
+		return x.Cause
+	}
+	return nil
+}
+
+func (x *Floor) GetEndTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.EndTime
+	}
+	return nil
+}
+
+func (x *Floor) GetUrgent() bool {
+	if x != nil {
+		return x.Urgent
+	}
+	return false
+}
+
+func (x *Floor) GetDecides() bool {
+	if x != nil {
+		return x.Decides
+	}
+	return false
+}
+
 // Group is a set of replicas beside a service, made from a template of its policy. A size without replicas is empty: the group
 // does not exist, or is to be removed.
 type Group struct {
@@ -773,7 +956,7 @@ type Group struct {
 
 func (x *Group) Reset() {
 	*x = Group{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[4]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -785,7 +968,7 @@ func (x *Group) String() string {
 func (*Group) ProtoMessage() {}
 
 func (x *Group) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[4]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -798,7 +981,7 @@ func (x *Group) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Group.ProtoReflect.Descriptor instead.
 func (*Group) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{4}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Group) GetName() string {
@@ -863,7 +1046,7 @@ type Reason struct {
 
 func (x *Reason) Reset() {
 	*x = Reason{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[5]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -875,7 +1058,7 @@ func (x *Reason) String() string {
 func (*Reason) ProtoMessage() {}
 
 func (x *Reason) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[5]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -888,7 +1071,7 @@ func (x *Reason) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reason.ProtoReflect.Descriptor instead.
 func (*Reason) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{5}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Reason) GetCode() string {
@@ -923,7 +1106,7 @@ type ScalingReport struct {
 
 func (x *ScalingReport) Reset() {
 	*x = ScalingReport{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[6]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -935,7 +1118,7 @@ func (x *ScalingReport) String() string {
 func (*ScalingReport) ProtoMessage() {}
 
 func (x *ScalingReport) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[6]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -948,7 +1131,7 @@ func (x *ScalingReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScalingReport.ProtoReflect.Descriptor instead.
 func (*ScalingReport) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{6}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ScalingReport) GetRevision() int64 {
@@ -1015,7 +1198,7 @@ type Step struct {
 
 func (x *Step) Reset() {
 	*x = Step{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[7]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1027,7 +1210,7 @@ func (x *Step) String() string {
 func (*Step) ProtoMessage() {}
 
 func (x *Step) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[7]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1040,7 +1223,7 @@ func (x *Step) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Step.ProtoReflect.Descriptor instead.
 func (*Step) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{7}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Step) GetName() string {
@@ -1083,7 +1266,7 @@ type StepLine struct {
 
 func (x *StepLine) Reset() {
 	*x = StepLine{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[8]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1095,7 +1278,7 @@ func (x *StepLine) String() string {
 func (*StepLine) ProtoMessage() {}
 
 func (x *StepLine) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[8]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1108,7 +1291,7 @@ func (x *StepLine) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepLine.ProtoReflect.Descriptor instead.
 func (*StepLine) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{8}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *StepLine) GetText() string {
@@ -1136,7 +1319,7 @@ type Value struct {
 
 func (x *Value) Reset() {
 	*x = Value{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[9]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1148,7 +1331,7 @@ func (x *Value) String() string {
 func (*Value) ProtoMessage() {}
 
 func (x *Value) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[9]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1161,7 +1344,7 @@ func (x *Value) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Value.ProtoReflect.Descriptor instead.
 func (*Value) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{9}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Value) GetName() string {
@@ -1198,7 +1381,7 @@ const file_tidemark_v1_recommendation_proto_rawDesc = "" +
 	"\x04kind\x18\x03 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04name\x18\x04 \x01(\tR\x04name\x12\x1c\n" +
 	"\tcontainer\x18\x05 \x01(\tR\tcontainer\x12\x10\n" +
-	"\x03uid\x18\x06 \x01(\tR\x03uid\"\x96\v\n" +
+	"\x03uid\x18\x06 \x01(\tR\x03uid\"\xd1\v\n" +
 	"\x0eRecommendation\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x03R\brevision\x12+\n" +
@@ -1229,11 +1412,26 @@ const file_tidemark_v1_recommendation_proto_rawDesc = "" +
 	"\bwithheld\x18\x18 \x03(\tR\bwithheld\x12+\n" +
 	"\apartial\x18\x19 \x01(\v2\x11.tidemark.v1.SizeR\apartial\x12:\n" +
 	"\x0epartial_limits\x18\x1a \x01(\v2\x13.tidemark.v1.LimitsR\rpartialLimits\x12*\n" +
-	"\x0esizes_replicas\x18\x1b \x01(\bH\x00R\rsizesReplicas\x88\x01\x01\x1a9\n" +
+	"\x0esizes_replicas\x18\x1b \x01(\bH\x00R\rsizesReplicas\x88\x01\x01\x129\n" +
+	"\vadjustments\x18\x1c \x03(\v2\x17.tidemark.v1.AdjustmentR\vadjustments\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x11\n" +
-	"\x0f_sizes_replicas\"\xa4\x02\n" +
+	"\x0f_sizes_replicas\"t\n" +
+	"\n" +
+	"Adjustment\x12\x1a\n" +
+	"\bresource\x18\x01 \x01(\tR\bresource\x12\x14\n" +
+	"\x05cause\x18\x02 \x01(\tR\x05cause\x12\x16\n" +
+	"\x06urgent\x18\x03 \x01(\bR\x06urgent\x12\x1c\n" +
+	"\ttemporary\x18\x04 \x01(\bR\ttemporary\"\xe5\x01\n" +
+	"\x05Floor\x12\x1a\n" +
+	"\bresource\x18\x01 \x01(\tR\bresource\x12\x16\n" +
+	"\x06amount\x18\x02 \x01(\x03R\x06amount\x12\x14\n" +
+	"\x05limit\x18\x03 \x01(\bR\x05limit\x12)\n" +
+	"\x05cause\x18\x04 \x01(\v2\x13.tidemark.v1.ReasonR\x05cause\x125\n" +
+	"\bend_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\aendTime\x12\x16\n" +
+	"\x06urgent\x18\x06 \x01(\bR\x06urgent\x12\x18\n" +
+	"\adecides\x18\a \x01(\bR\adecides\"\xa4\x02\n" +
 	"\x05Group\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aservice\x18\x02 \x01(\tR\aservice\x12+\n" +
@@ -1309,7 +1507,7 @@ func file_tidemark_v1_recommendation_proto_rawDescGZIP() []byte {
 }
 
 var file_tidemark_v1_recommendation_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_tidemark_v1_recommendation_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
+var file_tidemark_v1_recommendation_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
 var file_tidemark_v1_recommendation_proto_goTypes = []any{
 	(RecommendationState)(0),      // 0: tidemark.v1.RecommendationState
 	(Disruption)(0),               // 1: tidemark.v1.Disruption
@@ -1319,14 +1517,16 @@ var file_tidemark_v1_recommendation_proto_goTypes = []any{
 	(*Limits)(nil),                // 5: tidemark.v1.Limits
 	(*Workload)(nil),              // 6: tidemark.v1.Workload
 	(*Recommendation)(nil),        // 7: tidemark.v1.Recommendation
-	(*Group)(nil),                 // 8: tidemark.v1.Group
-	(*Reason)(nil),                // 9: tidemark.v1.Reason
-	(*ScalingReport)(nil),         // 10: tidemark.v1.ScalingReport
-	(*Step)(nil),                  // 11: tidemark.v1.Step
-	(*StepLine)(nil),              // 12: tidemark.v1.StepLine
-	(*Value)(nil),                 // 13: tidemark.v1.Value
-	nil,                           // 14: tidemark.v1.Recommendation.LabelsEntry
-	(*timestamppb.Timestamp)(nil), // 15: google.protobuf.Timestamp
+	(*Adjustment)(nil),            // 8: tidemark.v1.Adjustment
+	(*Floor)(nil),                 // 9: tidemark.v1.Floor
+	(*Group)(nil),                 // 10: tidemark.v1.Group
+	(*Reason)(nil),                // 11: tidemark.v1.Reason
+	(*ScalingReport)(nil),         // 12: tidemark.v1.ScalingReport
+	(*Step)(nil),                  // 13: tidemark.v1.Step
+	(*StepLine)(nil),              // 14: tidemark.v1.StepLine
+	(*Value)(nil),                 // 15: tidemark.v1.Value
+	nil,                           // 16: tidemark.v1.Recommendation.LabelsEntry
+	(*timestamppb.Timestamp)(nil), // 17: google.protobuf.Timestamp
 }
 var file_tidemark_v1_recommendation_proto_depIdxs = []int32{
 	4,  // 0: tidemark.v1.Recommendation.current:type_name -> tidemark.v1.Size
@@ -1334,35 +1534,38 @@ var file_tidemark_v1_recommendation_proto_depIdxs = []int32{
 	4,  // 2: tidemark.v1.Recommendation.recommended:type_name -> tidemark.v1.Size
 	4,  // 3: tidemark.v1.Recommendation.target:type_name -> tidemark.v1.Size
 	0,  // 4: tidemark.v1.Recommendation.state:type_name -> tidemark.v1.RecommendationState
-	9,  // 5: tidemark.v1.Recommendation.reasons:type_name -> tidemark.v1.Reason
+	11, // 5: tidemark.v1.Recommendation.reasons:type_name -> tidemark.v1.Reason
 	1,  // 6: tidemark.v1.Recommendation.disruption:type_name -> tidemark.v1.Disruption
-	14, // 7: tidemark.v1.Recommendation.labels:type_name -> tidemark.v1.Recommendation.LabelsEntry
+	16, // 7: tidemark.v1.Recommendation.labels:type_name -> tidemark.v1.Recommendation.LabelsEntry
 	2,  // 8: tidemark.v1.Recommendation.triggers:type_name -> tidemark.v1.Trigger
-	15, // 9: tidemark.v1.Recommendation.evaluate_time:type_name -> google.protobuf.Timestamp
-	15, // 10: tidemark.v1.Recommendation.data_time:type_name -> google.protobuf.Timestamp
-	10, // 11: tidemark.v1.Recommendation.scaling_report:type_name -> tidemark.v1.ScalingReport
+	17, // 9: tidemark.v1.Recommendation.evaluate_time:type_name -> google.protobuf.Timestamp
+	17, // 10: tidemark.v1.Recommendation.data_time:type_name -> google.protobuf.Timestamp
+	12, // 11: tidemark.v1.Recommendation.scaling_report:type_name -> tidemark.v1.ScalingReport
 	6,  // 12: tidemark.v1.Recommendation.workload:type_name -> tidemark.v1.Workload
 	5,  // 13: tidemark.v1.Recommendation.current_limits:type_name -> tidemark.v1.Limits
 	5,  // 14: tidemark.v1.Recommendation.target_limits:type_name -> tidemark.v1.Limits
-	15, // 15: tidemark.v1.Recommendation.brake_end_time:type_name -> google.protobuf.Timestamp
+	17, // 15: tidemark.v1.Recommendation.brake_end_time:type_name -> google.protobuf.Timestamp
 	5,  // 16: tidemark.v1.Recommendation.recommended_limits:type_name -> tidemark.v1.Limits
-	8,  // 17: tidemark.v1.Recommendation.groups:type_name -> tidemark.v1.Group
+	10, // 17: tidemark.v1.Recommendation.groups:type_name -> tidemark.v1.Group
 	4,  // 18: tidemark.v1.Recommendation.provisional:type_name -> tidemark.v1.Size
 	4,  // 19: tidemark.v1.Recommendation.partial:type_name -> tidemark.v1.Size
 	5,  // 20: tidemark.v1.Recommendation.partial_limits:type_name -> tidemark.v1.Limits
-	4,  // 21: tidemark.v1.Group.current:type_name -> tidemark.v1.Size
-	4,  // 22: tidemark.v1.Group.recommended:type_name -> tidemark.v1.Size
-	4,  // 23: tidemark.v1.Group.target:type_name -> tidemark.v1.Size
-	15, // 24: tidemark.v1.Group.change_time:type_name -> google.protobuf.Timestamp
-	3,  // 25: tidemark.v1.ScalingReport.outcome:type_name -> tidemark.v1.ScalingOutcome
-	15, // 26: tidemark.v1.ScalingReport.report_time:type_name -> google.protobuf.Timestamp
-	13, // 27: tidemark.v1.Step.values:type_name -> tidemark.v1.Value
-	12, // 28: tidemark.v1.Step.lines:type_name -> tidemark.v1.StepLine
-	29, // [29:29] is the sub-list for method output_type
-	29, // [29:29] is the sub-list for method input_type
-	29, // [29:29] is the sub-list for extension type_name
-	29, // [29:29] is the sub-list for extension extendee
-	0,  // [0:29] is the sub-list for field type_name
+	8,  // 21: tidemark.v1.Recommendation.adjustments:type_name -> tidemark.v1.Adjustment
+	11, // 22: tidemark.v1.Floor.cause:type_name -> tidemark.v1.Reason
+	17, // 23: tidemark.v1.Floor.end_time:type_name -> google.protobuf.Timestamp
+	4,  // 24: tidemark.v1.Group.current:type_name -> tidemark.v1.Size
+	4,  // 25: tidemark.v1.Group.recommended:type_name -> tidemark.v1.Size
+	4,  // 26: tidemark.v1.Group.target:type_name -> tidemark.v1.Size
+	17, // 27: tidemark.v1.Group.change_time:type_name -> google.protobuf.Timestamp
+	3,  // 28: tidemark.v1.ScalingReport.outcome:type_name -> tidemark.v1.ScalingOutcome
+	17, // 29: tidemark.v1.ScalingReport.report_time:type_name -> google.protobuf.Timestamp
+	15, // 30: tidemark.v1.Step.values:type_name -> tidemark.v1.Value
+	14, // 31: tidemark.v1.Step.lines:type_name -> tidemark.v1.StepLine
+	32, // [32:32] is the sub-list for method output_type
+	32, // [32:32] is the sub-list for method input_type
+	32, // [32:32] is the sub-list for extension type_name
+	32, // [32:32] is the sub-list for extension extendee
+	0,  // [0:32] is the sub-list for field type_name
 }
 
 func init() { file_tidemark_v1_recommendation_proto_init() }
@@ -1377,7 +1580,7 @@ func file_tidemark_v1_recommendation_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tidemark_v1_recommendation_proto_rawDesc), len(file_tidemark_v1_recommendation_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   11,
+			NumMessages:   13,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

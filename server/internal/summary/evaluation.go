@@ -30,7 +30,7 @@ type Usage struct {
 	Saved           savings.Amount // by today's replicas, compared with the oldest size in the history
 	HasOutgrown     bool           // it has more memory than it had at OutOfMemory
 	OutOfMemory     int64          // Unix time in milliseconds of the latest OOM kill or rejection; 0 without any
-	Rescued         int64          // Unix time in milliseconds at which the signal behind the latest rescue arrived; 0 without any
+	Rescued         int64          // Unix time in milliseconds of the latest raise that counts for the alarm; 0 without any
 }
 
 // Evaluated returns a copy of the summary after an evaluation. One that has failed has no usage, and keeps the earlier one.

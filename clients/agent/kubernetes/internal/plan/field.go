@@ -221,7 +221,7 @@ func (p *planner) carryNote(has, gets Size) []Write {
 	return []Write{p.setNote(&kube.Note{Size: size.requirements(), Template: gets.requirements(), Origin: origin})}
 }
 
-// followRescue gives the field the memory that the pods have got in place, once that is an ordinary change and allowed. It does
+// followRescue gives the field the raise that the pods have got in place, once that is an ordinary change and allowed. It does
 // not repeat that after a revert.
 func (p *planner) followRescue() *Action {
 	f, _ := p.findField()
@@ -230,7 +230,8 @@ func (p *planner) followRescue() *Action {
 	}
 	noted, declared := SizeOf(p.note.Size), SizeOf(f.declared)
 	isReverted := p.note.Origin != nil && SizeOf(*p.note.Origin) == declared
-	if noted[Memory].Request <= declared[Memory].Request || isReverted || !noted.Has(p.current) || !noted.Has(p.target) {
+	isRaised := noted[Memory].Request > declared[Memory].Request || noted[CPU].Request > declared[CPU].Request && !p.followsLoad()
+	if !isRaised || isReverted || !noted.Has(p.current) || !noted.Has(p.target) {
 		return nil
 	}
 	if remaining := rescueDelay - p.since(p.note.Time.Time); remaining > 0 {

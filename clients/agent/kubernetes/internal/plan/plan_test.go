@@ -182,6 +182,21 @@ func TestFieldFollowsARescueOnlyWhereAnOrdinaryChangeWouldChangeIt(t *testing.T)
 	}
 }
 
+func TestUrgentCPUComesInPlaceAndThenReachesTheField(t *testing.T) {
+	c := newCluster(t, func(c *cluster) { c.kind, c.switchover = postgres, true })
+	c.recommend(2000, 1024, rolling).Adjustments = []*tidemarkv1.Adjustment{{Resource: "cpu", Cause: reason.ScaleDownReverted, Urgent: true}}
+	c.run(time.Minute)
+	require.Zero(t, c.disruptions)
+	for _, pod := range c.pods {
+		require.EqualValues(t, 2000, pod.Spec.Containers[0].Resources.Requests.Cpu().MilliValue())
+	}
+	require.EqualValues(t, 500, c.template.Requests.Cpu().MilliValue())
+
+	c.confirm()
+	c.run(15 * time.Minute)
+	require.EqualValues(t, 2000, c.template.Requests.Cpu().MilliValue())
+}
+
 func TestRescuedSizeOutlastsARevertOfTheFieldButNotAPersonsChange(t *testing.T) {
 	for memory, want := range map[int64]int64{1024: 1280, 1200: 1200} {
 		c := newCluster(t, func(c *cluster) { c.kind, c.switchover = postgres, true })

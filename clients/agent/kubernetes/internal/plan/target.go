@@ -9,6 +9,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
 // chooseTarget decides which part of the recommendation is applied, by which route, and what each pod should get.
@@ -92,7 +93,7 @@ func (p *planner) isShort(pod *replica) bool {
 // replace another halfway.
 func (p *planner) followsLoad() bool {
 	r := p.Recommendation
-	return r.GetTarget().GetMemoryBytes() == r.GetCurrent().GetMemoryBytes() && HasReason(r, reason.FollowsLoad)
+	return r.GetTarget().GetMemoryBytes() == r.GetCurrent().GetMemoryBytes() && model.IsTemporary(r, size.CPU)
 }
 
 func (p *planner) raises(r Resource) bool { return p.target[r].Request > p.current[r].Request }

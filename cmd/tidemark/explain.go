@@ -94,7 +94,36 @@ func printExplanation(out io.Writer, response *tidemarkv1.EvaluateResponse) erro
 			printLine(out, "  %s: %s", reason.GetCode(), reason.GetMessage())
 		}
 	}
-	return nil
+	return printFloors(out, response.GetFloors())
+}
+
+// printFloors lists the floors in force, and marks the one that decides each resource.
+func printFloors(out io.Writer, floors []*tidemarkv1.Floor) error {
+	if len(floors) == 0 {
+		return nil
+	}
+	var rows table
+	rows.add("    FLOOR", "AT LEAST", "UNTIL", "CAUSE")
+	for _, resource := range size.Resources {
+		for _, floor := range floors {
+			if floor.GetResource() != model.ResourceKey(resource) {
+				continue
+			}
+			mark, name, until := " ", resource.String(), "its cause ends"
+			if floor.GetDecides() {
+				mark = "*"
+			}
+			if floor.GetLimit() {
+				name += " limit"
+			}
+			if floor.GetEndTime() != nil {
+				until = recommender.Date(floor.GetEndTime().AsTime())
+			}
+			rows.add("  "+mark+" "+name, recommender.Amount(resource, floor.GetAmount()), until, floor.GetCause().GetCode()+": "+floor.GetCause().GetMessage())
+		}
+	}
+	printLine(out, "  A floor with * decides. Where none has it, the rule asks for more than all of them.")
+	return rows.flush(out)
 }
 
 // addLines adds a row for each line of a step, with the amounts before and after it.

@@ -24,6 +24,15 @@ test("a service's page shows its sizes, the explanation and the policy", async (
   await expect(page.getByText("The recommendation is unchanged")).toBeVisible();
 });
 
+test("it lists the floors, and marks the one that decides", async ({ page, fleet }) => {
+  const floor = (text: string | RegExp) => table(page, "Floors").getByRole("row").filter({ hasText: text });
+  await page.goto(`${fleet.url}#/services/lab/warehouse`);
+  await expect(floor(/^\s*Memory.*Decides/s)).toHaveText(/32 GiB\s*Observe only.*Its cause ends/s);
+  await expect(floor("Memory peak")).toHaveText(/10\.53 GiB\s*Memory peak\s*It used 10 GiB.*\d+ \w+ \d\d:\d\d/s);
+  await page.goto(`${fleet.url}#/services/bank/ledger`);
+  await expect(floor("Decides").first()).toHaveText(/Cool-down.*\d+ \w+ \d\d:\d\d\s*$/s);
+});
+
 test("usage is drawn, and the legend hides it", async ({ page, fleet }) => {
   await page.goto(`${fleet.url}#/services/shop/orders`);
   const memory = chart(page, "Memory");

@@ -19,6 +19,7 @@
   import { eventsOf } from "./events";
   import Events from "./Events.svelte";
   import Explanation from "./Explanation.svelte";
+  import Floors from "./Floors.svelte";
   import Groups from "./Groups.svelte";
   import History from "./History.svelte";
   import Policy from "./Policy.svelte";
@@ -120,6 +121,7 @@
   <div class="columns">
     <div class="stack past">
       <History {service} {range} {history} {events} {latest} profiles={policy.data?.profiles ?? []} />
+      {#if preview.data?.floors.length}<Floors floors={preview.data.floors} />{/if}
       {#if history.data}<div class="events"><Events {events} thinned={history.data.thinned} /></div>{/if}
     </div>
     <div class="stack">

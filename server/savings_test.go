@@ -57,3 +57,20 @@ func TestSavingsTellWhatAdviceWouldHaveChanged(t *testing.T) {
 		require.InEpsilon(t, 2*share*2*(float64(needed.GetMemoryBytes())/(1<<30)-8), small.GetAdded().GetMemoryGib(), 0.01)
 	})
 }
+
+func TestMemoryThatIsNeededAboveTheMaximumIsNoSaving(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := startWithPolicy(t, "defaults: {max: {memory: 5Gi}}")
+		s.SetSize("prod/large", size.Size{CPUMillis: 4000, MemoryBytes: 16 << 30, Replicas: 1}, nil)
+		s.SetUsage("prod/large", 3000, 14<<30)
+		require.EqualValues(t, 16<<30, s.Evaluate(t, "prod/large").GetTarget().GetMemoryBytes())
+		time.Sleep(time.Minute)
+
+		response, err := recommendations(s).GetSavings(t.Context(), &tidemarkv1.GetSavingsRequest{})
+
+		require.NoError(t, err)
+		require.EqualValues(t, 16<<30, response.GetServices()[0].GetRecommended().GetMemoryBytes())
+		require.InDelta(t, 16, response.GetTotal().GetRecommended().GetMemoryGib(), 1e-9)
+		require.Zero(t, response.GetTotal().GetPast().GetSaved().GetMemoryGib())
+	})
+}

@@ -63,6 +63,24 @@ func (f *filterFlags) filter() *tidemarkv1.Filter {
 	return filter
 }
 
+// restrictTo selects only the services of a tenant, if one is given.
+func (f *filterFlags) restrictTo(tenant string) error {
+	if tenant == "" {
+		return nil
+	}
+	if len(f.Services) == 0 {
+		f.Services = []string{"*"}
+	}
+	for i, service := range f.Services {
+		if !strings.Contains(service, "/") {
+			f.Services[i] = tenant + "/" + service
+		} else if !strings.HasPrefix(service, tenant+"/") {
+			return fmt.Errorf("%q is not in --namespace %s: leave out the flag, or the part before the slash", service, tenant)
+		}
+	}
+	return nil
+}
+
 // reportFilter is like filter, but it also selects changes that are held back. A watch may feed a scaler, and a report does not.
 func (f *filterFlags) reportFilter(ctx context.Context, client *tidemark.Client, notes notes) (*tidemarkv1.Filter, error) {
 	filter := f.filter()

@@ -63,6 +63,8 @@ func TestSavingsAreShown(t *testing.T) {
 		{[]string{"savings"}, []string{"prod/users", "8Gi→", "ALL 3 SERVICES", "CPU (cores)", "memory (GiB)"}},
 		{[]string{"savings", "prod/orders", "-n", "5"}, []string{"prod/orders", "ALL 1 SERVICES"}},
 		{[]string{"savings", "--for", "2d", "-n", "1"}, []string{"SOONER", "and 2 more", "services had on average"}},
+		{[]string{"savings", "--namespace", "prod", "orders"}, []string{"prod/orders", "ALL 1 SERVICES"}},
+		{[]string{"savings", "--namespace", "none"}, []string{"No services match"}},
 		{[]string{"savings", "none/*"}, []string{"No services match"}},
 		{[]string{"savings", "-o", "json"}, []string{`"total":{"services":3`}},
 	} {

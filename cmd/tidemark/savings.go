@@ -8,6 +8,7 @@ import (
 	"math"
 	"os"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/alecthomas/kong"
@@ -25,10 +26,28 @@ import (
 // savingsCmd compares what services have with what they use and should have.
 type savingsCmd struct {
 	filterFlags
-	For    model.Duration `placeholder:"DURATION" help:"Look back this far, from 1d to 90d, and show what would have been saved or added by applying every recommendation at once."`
-	Limit  int32          `short:"n" default:"20" help:"Maximum number of services to show. CSV has all of them unless this is given."`
-	Output string         `short:"o" default:"table" enum:"table,wide,json,yaml,csv" help:"Output format: table, wide, json, yaml or csv."`
+	Namespace string         `env:"-" config:"-" placeholder:"TENANT" help:"Only the services of this tenant, which by default is their namespace."`
+	For       model.Duration `placeholder:"DURATION" help:"Look back this far, from 1d to 90d, and show what would have been saved or added by applying every recommendation at once."`
+	Limit     rowLimit       `short:"n" default:"20" help:"Maximum number of services to show. CSV has all of them unless this is given."`
+	Output    string         `short:"o" default:"table" enum:"table,wide,json,yaml,csv" help:"Output format: table, wide, json, yaml or csv."`
 	clientFlags
+}
+
+// rowLimit is the value of -n, which people who know kubectl take for a namespace.
+type rowLimit int32
+
+// Decode implements kong.MapperValue.
+func (l *rowLimit) Decode(ctx *kong.DecodeContext) error {
+	token, err := ctx.Scan.PopValue("number")
+	if err != nil {
+		return err
+	}
+	limit, err := strconv.ParseInt(token.String(), 0, 32)
+	if err != nil {
+		return fmt.Errorf("%q is not a number of services: -n is short for --limit here, so write --namespace for a namespace", token.String())
+	}
+	*l = rowLimit(limit)
+	return nil
 }
 
 // Run prints a row for each of the services with the largest differences, and then the totals.
@@ -36,7 +55,10 @@ func (c *savingsCmd) Run(ctx context.Context, command *kong.Context, stdout io.W
 	if c.Limit < 0 {
 		return fmt.Errorf("--limit %d is negative: write how many services to show", c.Limit)
 	}
-	request := &tidemarkv1.GetSavingsRequest{PageSize: c.Limit}
+	if err := c.restrictTo(c.Namespace); err != nil {
+		return err
+	}
+	request := &tidemarkv1.GetSavingsRequest{PageSize: int32(c.Limit)}
 	columns := savingsColumns
 	if c.For > 0 {
 		if days := time.Duration(c.For).Hours() / 24; days < 1 || days > 90 {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/reason"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
@@ -29,7 +30,7 @@ func (db *DB) Peaks(ctx context.Context, services []string, since time.Time) (ma
 }
 
 // PastRecommendations returns the recommendations of each service since the given time and the one before, oldest first.
-// Without names these are all services.
+// Without names these are all services. Memory that a service needs above its policy's maximum counts as recommended.
 func (db *DB) PastRecommendations(ctx context.Context, services []string, since time.Time) (map[string][]model.Past, error) {
 	past := map[string][]model.Past{}
 	var (
@@ -39,11 +40,11 @@ func (db *DB) PastRecommendations(ctx context.Context, services []string, since 
 		memory, recommendedMemory                          uint64
 	)
 	sql := fmt.Sprintf(`SELECT service, revision, current_cpu_millis, current_memory_bytes, current_replicas,
-			recommended_cpu_millis, recommended_memory_bytes, if(state = '%s', 0, recommended_replicas)
+			recommended_cpu_millis, if(has(reasons, '%[5]s'), current_memory_bytes, recommended_memory_bytes), if(state = '%[1]s', 0, recommended_replicas)
 		FROM %s WHERE %s AND (written_at >= toDateTime(%d)
 			OR (service, revision) IN (SELECT service, max(revision) FROM %[2]s WHERE %[3]s AND written_at < toDateTime(%[4]d) GROUP BY service))
 		ORDER BY service, revision`,
-		stateDeleted, db.table("service_recommendation_history"), oneOf(services), since.Unix())
+		stateDeleted, db.table("service_recommendation_history"), oneOf(services), since.Unix(), reason.MemoryNeeded)
 	err := db.queryReport(ctx, sql, func() {
 		past[service] = append(past[service], model.Past{
 			Time: time.UnixMicro(revision), Current: model.ValidSize(cpu, memory, replicas),

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
@@ -268,6 +269,9 @@ func (rows *recommendationRows) add(change storage.Change) {
 	row := revisionRow{written: time.Now(), Past: storage.Past{
 		Time: time.UnixMicro(r.GetRevision()), Current: model.SizeFromAPI(r.GetCurrent()), Recommended: model.SizeFromAPI(r.GetRecommended()),
 	}}
+	if model.HasReason(r, reason.MemoryNeeded) {
+		row.Recommended.MemoryBytes = row.Current.MemoryBytes
+	}
 	if change.Deleted {
 		row.Recommended.Replicas = 0
 	} else {

@@ -5,9 +5,11 @@ import (
 	"context"
 	"time"
 
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
@@ -52,6 +54,7 @@ func Read(
 		}
 	}
 	for _, recommendation := range recommendations {
+		recommendation = withNeededMemory(recommendation)
 		service := recommendation.GetService()
 		peak, earlier := peaks[service], past[service]
 		if len(earlier) == 0 { // it has been the same for longer than the history is kept
@@ -67,6 +70,23 @@ func Read(
 		})
 	}
 	return services, now.Sub(begin), nil
+}
+
+// withNeededMemory returns a recommendation with the memory that Sizes and Estimate count, for a message that has no reasons.
+func withNeededMemory(r *tidemarkv1.Recommendation) *tidemarkv1.Recommendation {
+	if !model.HasReason(r, reason.MemoryNeeded) {
+		return r
+	}
+	current, estimate := Estimate(r)
+	r = proto.CloneOf(r)
+	r.Recommended.MemoryBytes = current.MemoryBytes
+	if r.RecommendedLimits != nil {
+		r.RecommendedLimits.MemoryBytes = r.GetCurrentLimits().GetMemoryBytes()
+	}
+	if r.Provisional != nil {
+		r.Provisional.MemoryBytes = estimate.MemoryBytes
+	}
+	return r
 }
 
 // compare returns what would have been different if every recommendation of a service had been followed at once. Each held

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
@@ -60,16 +61,25 @@ type Sized interface {
 	GetProvisional() *tidemarkv1.Size
 }
 
-// Sizes returns the sizes of a message. Where nothing is recommended, the current amount stays: it is no saving.
+// Sizes returns the sizes of a message. Where nothing is recommended, the current amount stays: it is no saving. Nor is memory
+// that the service needs above its policy's maximum, as that is never taken.
 func Sizes(s Sized) (current, recommended size.Size) {
 	current = model.SizeFromAPI(s.GetCurrent())
-	return current, fill(model.SizeFromAPI(s.GetRecommended()), current)
+	recommended = fill(model.SizeFromAPI(s.GetRecommended()), current)
+	if r, ok := s.(*tidemarkv1.Recommendation); ok && model.HasReason(r, reason.MemoryNeeded) {
+		recommended.MemoryBytes = current.MemoryBytes
+	}
+	return current, recommended
 }
 
 // Estimate is like Sizes, but it returns the provisional size of a new service in place of the recommended one.
 func Estimate(s Sized) (current, estimate size.Size) {
 	current, recommended := Sizes(s)
-	return current, fill(model.SizeFromAPI(s.GetProvisional()), recommended)
+	estimate = fill(model.SizeFromAPI(s.GetProvisional()), recommended)
+	if estimate.MemoryBytes == s.GetRecommended().GetMemoryBytes() { // It may be the same maximum.
+		estimate.MemoryBytes = recommended.MemoryBytes
+	}
+	return current, estimate
 }
 
 func fill(recommended, current size.Size) size.Size {

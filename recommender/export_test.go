@@ -53,3 +53,12 @@ func DecideShuffled(seed uint64, p *Policy, h *History) Decision {
 	rand.New(rand.NewPCG(seed, 0)).Shuffle(len(s.floors), reflect.Swapper(s.floors))
 	return decide(p, h, &s)
 }
+
+// FloorsByFunction returns the floors that each function finds, before the caps.
+func FloorsByFunction(p *Policy, h *History) map[string][]Floor {
+	floors := map[string][]Floor{}
+	for _, find := range floorFuncs {
+		floors[nameOf(find)] = newFacts(p, *h).findFloors([]floorFunc{find})
+	}
+	return floors
+}

@@ -46,7 +46,7 @@ const (
 	Hold          = "HOLD"            // The policy file has `hold: true`.
 	HoldUntil     = "HOLD_UNTIL"      // The service has the label `tidemark.dev/hold-until`.
 	Brake         = "BRAKE"           // The hourly budget of scale-downs is used up.
-	RescueFirst   = "RESCUE_FIRST"    // An agent could not apply the scale-down, so more memory comes without it.
+	RescueFirst   = "RESCUE_FIRST"    // An agent could not apply the scale-down, so the rescue comes without it.
 	Off           = "OFF"             // The policy's mode is `off`.
 	ObserveOnly   = "OBSERVE_ONLY"    // The policy's mode is `observe-only`.
 	UpOnly        = "UP_ONLY"         // The policy's mode is `up-only`.

@@ -18,7 +18,7 @@ import (
 
 const (
 	// signalWindow is how long a kill is remembered.
-	signalWindow = 90 * 24 * time.Hour
+	signalWindow = recommender.SignalLifetime
 	// maxChanges is a week of changes every minute. With all there are, a decision may take minutes.
 	maxChanges = 10_000
 	// maxLimitsPerBucket is how many signals at different limits are read of one minute or slot. The highest are kept.
@@ -82,7 +82,8 @@ func (db *DB) readHistories(ctx context.Context, h *histories, services []string
 	if err := db.readOffers(ctx, h, h.selectServices(services, needsOffers)); err != nil {
 		return err
 	}
-	limited := h.selectServices(services, hasCPULimit)
+	limited, raised := h.selectServices(services, hasCPULimit), h.selectServices(services, hasMemoryRaise)
+	reads.Go(func() error { return db.readCauses(ctx, h, raised) })
 	reads.Go(func() error { return db.readCPUPeaks(ctx, h, limited) })
 	reads.Go(func() error { return db.readThrottlingKnown(ctx, h, names) })
 	reads.Go(func() error { return db.readPageCache(ctx, h, names) })

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/ClickHouse/ch-go/proto"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/reason"
@@ -47,10 +48,11 @@ const stateDeleted = "DELETED"
 
 // SaveRecommendations stores changes, all or none.
 func (db *DB) SaveRecommendations(ctx context.Context, changes []model.Change) error {
-	if err := db.saveLimits(ctx, changes); err != nil {
-		return err
-	}
-	if err := db.saveGroups(ctx, changes); err != nil {
+	var sideTables errgroup.Group // Each insert waits for the disk, and a rescue waits for all of them.
+	sideTables.Go(func() error { return db.saveLimits(ctx, changes) })
+	sideTables.Go(func() error { return db.saveGroups(ctx, changes) })
+	sideTables.Go(func() error { return db.saveAdjustments(ctx, changes) })
+	if err := sideTables.Wait(); err != nil {
 		return err
 	}
 	rows := make([][]any, len(changes))

@@ -68,6 +68,7 @@ var Tables = []Table{
 	{Name: "service_recommendation_history", readers: roleServer, traits: holdsAll | busy | firstShard, expiresBy: "written_at"},
 	{Name: "service_recommendation_records", readers: roleServer, traits: busy | firstShard, expiresBy: "written_at"},
 	{Name: "service_recommendation_limits", readers: evaluators, writers: roleServer, traits: holdsMemory | busy | firstShard, expiresBy: "written_at"},
+	{Name: adjustmentsTable, readers: evaluators, writers: roleServer, traits: busy | firstShard, expiresBy: "written_at"},
 	{Name: "service_recommendation_groups", writers: roleServer, traits: firstShard, expiresBy: "written_at"},
 
 	{Name: "service_runs", readers: roleServer, writers: roleServer, traits: synced | firstShard, key: "schedule"},

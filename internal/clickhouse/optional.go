@@ -76,7 +76,10 @@ func (db *DB) insertThroughViews(ctx context.Context, insert func(context.Contex
 	if !errors.Is(err, ErrSetup) || db.checkTable(ctx, "recommendation_signals") != nil {
 		return err
 	}
-	return insert(context.WithValue(ctx, skipViewsKey{}, true))
+	if insert(context.WithValue(ctx, skipViewsKey{}, true)) != nil {
+		return err // It names the cause, while the second error may only say that the user cannot change settings.
+	}
+	return nil
 }
 
 // CheckOptional returns a sentence for each optional table that is missing, and for each to which the server lacks a right. It costs

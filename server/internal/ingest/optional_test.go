@@ -107,7 +107,8 @@ func TestEachOptionalTableHoldsOnlyItsScaleDownsAndNoRescue(t *testing.T) {
 	s.addIdle("prod/idle")
 	for _, table := range optionalTables() {
 		target := s.rescueWithout(table)
-		require.Equal(t, holds[table], held{target.GetCpuMillis() == 2000, target.GetMemoryBytes() == 4096*mib})
+		got := held{target.GetCpuMillis() == 2000, target.GetMemoryBytes() == 4096*mib}
+		require.Equal(t, holds[table], got)
 	}
 }
 

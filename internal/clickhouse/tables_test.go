@@ -14,6 +14,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/testenv"
 )
 
 func readProjectFile(t *testing.T, path string) string {
@@ -80,6 +81,7 @@ func TestViewsManualAndConsoleAgreeWithTheMetrics(t *testing.T) {
 
 // The tests of both sources check that they send only model.Metrics.
 func TestAllMetricsButSignalsShareInserts(t *testing.T) {
+	testenv.Concurrent(t)
 	db := newTables(t)
 	require.NoError(t, db.sql.Exec(t.Context(), "SYSTEM STOP MERGES prometheus_metrics"))
 	usage := slices.DeleteFunc(slices.Clone(model.Metrics), func(m model.Metric) bool { return m.Signal })

@@ -44,6 +44,8 @@ type History struct {
 	Autoscaler Autoscaler
 	// MissingSeries names, for CPU and for memory, a series that the source lacks and that a scale-down would need.
 	MissingSeries [2]string
+	// MissingTables is the same for a table that cannot be read.
+	MissingTables [2]string
 
 	Trouble  []Trouble // oldest first, as far back as the signals go
 	Settings []Setting // of the engine that the service runs, oldest first

@@ -39,6 +39,9 @@ func (h *History) missingFor(r size.Resource) string {
 	if r == size.Replicas {
 		return cmp.Or(h.missingFor(size.CPU), h.missingFor(size.Memory))
 	}
+	if table := h.MissingTables[r]; table != "" {
+		return fmt.Sprintf("the ClickHouse table %s cannot be used; it waits until that is repaired, as tidemark status describes", table)
+	}
 	if series := h.MissingSeries[r]; series != "" {
 		return fmt.Sprintf("its source lacks the series %.200q; it waits until that arrives", series)
 	}

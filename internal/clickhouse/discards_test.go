@@ -197,7 +197,7 @@ func TestEarlierGrantsDiscardSignalsAndHoldNothing(t *testing.T) {
 	model.AddFacts(h)
 	require.Empty(t, h.Signals)
 	require.Len(t, h.Settings, 1)
-	require.Zero(t, h.MissingSeries)
+	require.Zero(t, h.MissingTables)
 	require.NoError(t, second(db.MemoryPeaks(ctx, names, now, now)))
 	missing, forbidden, err := db.CheckOptional(ctx)
 	require.NoError(t, err)

@@ -51,10 +51,10 @@ func (db *DB) holdForTables(h *histories) {
 
 func (t Table) hold(h *model.History) {
 	if t.is(holdsCPU) {
-		model.SetUnreadable(h, size.CPU, "ClickHouse table "+t.Name)
+		h.MissingTables[size.CPU] = t.Name
 	}
 	if t.is(holdsMemory) {
-		model.SetUnreadable(h, size.Memory, "ClickHouse table "+t.Name)
+		h.MissingTables[size.Memory] = t.Name
 	}
 }
 

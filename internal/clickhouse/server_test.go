@@ -124,9 +124,10 @@ func TestEveryFieldOfAHistoryIsStored(t *testing.T) {
 	db := newTables(t)
 	now := time.Now().Add(-time.Hour).Truncate(recommender.SlotLength)
 	change := recommender.Change{
-		Time: now.Add(-time.Hour), Size: gib(1000, 2, 3), Origin: recommender.OriginOwner,
+		Time: now.Add(-time.Hour), Size: gib(1000, 2, 3), Origin: recommender.OriginOwner, MemoryCause: "THRASHING",
 		Limits: size.Limits{Known: true, CPUMillis: 4000, MemoryBytes: 5 << 30},
 	}
+	first := recommender.Change{Time: now.Add(-2 * time.Hour), Size: gib(1000, 1, 3)}
 	asleep := recommender.Change{Time: now, Size: gib(1000, 2, 0), Limits: change.Limits}
 	labels := map[string]string{
 		labelname.Autoscaler: "hpa", labelname.AutoscaledBy: "cpu,memory", labelname.CPUDataMissing: "a", labelname.MemoryDataMissing: "b",
@@ -136,7 +137,7 @@ func TestEveryFieldOfAHistoryIsStored(t *testing.T) {
 		labelname.PodLevelResources: "true", labelname.InitKilled: "restore",
 	}
 	want := recommender.History{
-		Now: now, Current: asleep.Size, Limits: change.Limits, Changes: []recommender.Change{change, asleep}, Asleep: true,
+		Now: now, Current: asleep.Size, Limits: change.Limits, Changes: []recommender.Change{first, change, asleep}, Asleep: true,
 		Autoscaler: recommender.Autoscaler{Name: "hpa", ByCPU: true, ByMemory: true, Follows: true}, MissingSeries: [2]string{"a", "b"},
 		OlderUsage: []recommender.Slot{{Start: now.Add(-2 * recommender.Window).Unix(), MemoryBytes: 1, MemoryReplicas: 2}},
 		Usage: []recommender.Slot{{
@@ -165,10 +166,12 @@ func TestEveryFieldOfAHistoryIsStored(t *testing.T) {
 	forGroup := recommender.Advice{Time: now, Size: size.Size{Replicas: 2}, Message: "busy", ForGroup: true}
 	for _, part := range []any{want, change, change.Size, change.Limits, want.Usage[0], want.Signals[0], forGroup, want.Autoscaler, want.Settings[0], want.Pods} {
 		for field, value := range reflect.ValueOf(part).Fields() {
-			require.False(t, field.IsExported() && value.IsZero(), "%T.%s is not set", part, field.Name)
+			isStored := field.IsExported() && field.Name != "MissingTables"
+			require.False(t, isStored && value.IsZero(), "%T.%s is not set", part, field.Name)
 		}
 	}
 	require.NoError(t, db.SaveSizes(t.Context(), []model.Service{
+		{Name: "a/b", Time: first.Time, Size: first.Size},
 		{Name: "a/b", Time: change.Time, Size: change.Size, Limits: change.Limits, Origin: change.Origin},
 		{Name: "a/b", Time: asleep.Time, Size: asleep.Size, Limits: asleep.Limits, Asleep: true, Labels: labels, Workload: &tidemarkv1.Workload{Name: "b"}},
 	}))
@@ -184,6 +187,9 @@ func TestEveryFieldOfAHistoryIsStored(t *testing.T) {
 	}))
 	require.NoError(t, db.SaveRecommendations(t.Context(), []model.Change{{Recommendation: &tidemarkv1.Recommendation{
 		Service: "a/b", Revision: 1, CurrentLimits: &tidemarkv1.Limits{MemoryBytes: 5 << 30}, TargetLimits: &tidemarkv1.Limits{MemoryBytes: 6 << 30},
+	}}, {Recommendation: &tidemarkv1.Recommendation{
+		Service: "a/b", Revision: first.Time.UnixMicro(), Current: model.SizeToAPI(first.Size), Target: model.SizeToAPI(change.Size),
+		Adjustments: []*tidemarkv1.Adjustment{{Resource: "memory", Cause: change.MemoryCause}},
 	}}}))
 	for range 2 { // a repeat adds nothing
 		require.NoError(t, db.SaveSettings(t.Context(), []model.Setting{{Service: "a/b", Setting: want.Settings[0]}}))

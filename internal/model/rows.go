@@ -18,20 +18,12 @@ type History struct {
 	SignalArrival time.Time            // of its newest signal of any kind; zero without any
 	Workload      *tidemarkv1.Workload // nil if no source has reported it
 	Conflict      string               // names the workloads if several map to this service
-
-	unreadable [2]string // for CPU and for memory, a table with facts that could not be read
 }
-
-// SetUnreadable notes that a table with facts about CPU or memory could not be read. AddFacts then holds a scale-down.
-func SetUnreadable(h *History, r size.Resource, table string) { h.unreadable[r] = table }
 
 // AddFacts completes the input of the recommender with what the labels and the workload say.
 func AddFacts(h *History) {
 	h.Pods = PodsOf(h.Workload)
 	labelname.AddFacts(&h.History, h.Labels)
-	for r, table := range h.unreadable {
-		h.MissingSeries[r] = cmp.Or(h.MissingSeries[r], table)
-	}
 }
 
 // PodsOf returns what the kind of a workload tells about its pods. The workload may be nil.

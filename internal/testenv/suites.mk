@@ -49,9 +49,13 @@ run_on = $(if $1,$2 $1 $(ARGS),true)
 test: engine ## Run the quick tests, with the embedded ClickHouse. Go's cache skips the packages that have not changed.
 	@$(call go_test,quick) -timeout 30m -p 4 $(call packages,.) $(ARGS)
 
+# After `make test` has written to RESULTS, test-plain runs only the tests that were skipped there, wholly or in part.
+SKIPPED_TESTS = $(sort $(shell sed -nE 's/.*"Action":"skip".*"Test":"([[:alnum:]_]+).*/\1/p' /dev/null $(RESULTS)/quick.*.json 2>/dev/null))
+ONLY_SKIPPED  = $(if $(and $(RESULTS),$(SKIPPED_TESTS)),-run '^($(subst $() ,|,$(SKIPPED_TESTS)))$$')
+
 .PHONY: test-plain
 test-plain: engine ## Run the quick and slow tests that need no race detector. Some need Prometheus on the PATH.
-	@$(call run_on,$(PLAIN_PACKAGES),$(call go_test,plain) -shuffle=on -timeout 30m)
+	@$(call run_on,$(PLAIN_PACKAGES),$(call go_test,plain) -shuffle=on -timeout 30m $(ONLY_SKIPPED))
 
 .PHONY: test-race
 test-race: engine ## Run the quick and slow tests of concurrent code with the race detector. It needs a C compiler and Prometheus.

@@ -39,6 +39,7 @@ func TestSchemaCanBeAppliedAgainWithOtherFlags(t *testing.T) {
 		"service_page_cache does not keep its rows for 200 days" + remedy,
 		"service_trouble does not keep its rows for 200 days" + remedy,
 		"service_settings does not keep its rows for 200 days" + remedy,
+		"service_setting_reports does not keep its rows for 200 days" + remedy,
 		"service_cpu_peaks does not keep its rows for 200 days" + remedy,
 		"service_recommendation_adjustments does not keep its rows for 200 days" + remedy,
 		"tenant_totals does not keep its rows for 200 days" + remedy,

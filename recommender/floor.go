@@ -178,7 +178,7 @@ func (d *draft) markDeciding(r size.Resource) {
 	}
 }
 
-// applyNeeds applies the floors that are no holds. The highest gives a reason, and so does each that tells of a shortage.
+// applyNeeds applies the floors that are no holds. Each of the highest gives a reason, and so does each that tells of a shortage.
 func (d *draft) applyNeeds(r size.Resource) {
 	byRule := d.Need.Get(r)
 	for i := range d.Floors {
@@ -186,9 +186,9 @@ func (d *draft) applyNeeds(r size.Resource) {
 		if floor.Resource != r || floor.kind == kindHold {
 			continue
 		}
-		isHighest := floor.request > d.Need.Get(r)
+		isHighest := floor.request > byRule && floor.request >= d.Need.Get(r)
 		isShortage := floor.Urgent || floor.Limit && d.asksForMore(floor) || floor.request > byRule && reason.Risk(floor.Cause.Code) != ""
-		if isHighest {
+		if floor.request > d.Need.Get(r) {
 			d.setNeed(r, floor.request, d.describeNeed(floor))
 		}
 		switch {

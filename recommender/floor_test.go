@@ -97,6 +97,14 @@ func TestThrashingGetsItsRaiseWhateverElseHappens(t *testing.T) {
 	}
 }
 
+func TestFailedProbeEndsAtTheSizeBeforeWithAllItsReasons(t *testing.T) {
+	c := newDatabase(1024, 100, 924)
+	c.set(896, 896, "")
+	c.thrash(0)
+	require.EqualValues(t, 1024, c.apply())
+	require.Subset(t, reasonCodes(c.decide()), []string{"SCALE_DOWN_FAILED", "THRASHED", "PAGE_CACHE"})
+}
+
 func TestListedFloorsAreTrueOfTheAnswer(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		p, h := drawService(t)

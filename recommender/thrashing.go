@@ -38,9 +38,22 @@ func thrashing(f *facts) []Floor {
 		return []Floor{f.cannotRaise(Reason{reason.ThrashingCap, message}, end)}
 	}
 	return []Floor{{
-		Resource: size.Memory, Amount: times(thrashingBumpRatio, capacity), Limit: true, Cause: Reason{reason.Thrashing, message}, End: end,
+		Resource: size.Memory, Amount: h.thrashingNeed(last), Limit: true, Cause: Reason{reason.Thrashing, message}, End: end,
 		Urgent: true, InPlace: true, cap: most,
 	}}
+}
+
+// thrashingNeed returns the limit for a service that thrashed at the given time. Just after a scale-down, the limit before is known to
+// be enough. Otherwise each failed probe would leave a database larger than it was.
+func (h *History) thrashingNeed(at time.Time) int64 {
+	capacity := h.capacity(size.Memory)
+	need := times(thrashingBumpRatio, capacity)
+	if resizes := capacityChanges(h.chosenChanges()); len(resizes) > 0 {
+		if last := resizes[len(resizes)-1]; last.from > capacity && last.to == capacity && at.Sub(last.time) <= probationTime {
+			return min(need, last.from)
+		}
+	}
+	return need
 }
 
 // thrashedAt keeps memory clear of the highest limit at which the service has thrashed, for as long as a failed scale-down does.

@@ -42,7 +42,9 @@ func TestWrongSettingOfAFleetIsAProblemUntilItIsDiscarded(t *testing.T) {
 	s, fleet := stack{stacktest.Start(t, server.Config{Brake: 0.05}), t}, fleetOf(11)
 	s.write(fleet...)
 	s.reportSetting(7680, nil, fleet...)
-	hasAlarm := func() bool { return strings.Contains(s.problems(), `11 of the 11 services in "*" were offered more memory`) }
+	hasAlarm := func() bool {
+		return strings.Contains(s.problems(), `11 of the 11 services in "*" were offered more memory`)
+	}
 	require.Eventually(t, hasAlarm, time.Minute, 50*time.Millisecond)
 	s.Restart(t)
 	require.Eventually(t, hasAlarm, time.Minute, 50*time.Millisecond)

@@ -41,7 +41,7 @@ func (db *DB) LoweredSince(ctx context.Context, since time.Time) (map[string]tim
 			OR target_memory_bytes < current_memory_bytes OR target_replicas < current_replicas)
 		GROUP BY service`, db.table("service_recommendation_history"), since.Unix(), since.UnixMicro(), stateDeleted, reason.FollowsLoad)
 	err := db.scan(ctx, sql, func() { lowered[service] = time.UnixMicro(first) }, &service, &first)
-	if err != nil && db.checkTable(ctx, "service_recommendations") != nil { // More is wrong than one optional table.
+	if err != nil && db.checkTable(ctx, "recommendation_signals") != nil { // More is wrong than one optional table.
 		return nil, err
 	}
 	return lowered, db.tolerate("service_recommendation_history", err)

@@ -44,6 +44,10 @@ type Decision struct {
 	Floors []Floor
 	// Adjustments describes the recommended change of each resource. It is zero for a resource that should stay as it is.
 	Adjustments [3]Adjustment
+	// Lasting is zero unless a part of the CPU in Current, Recommended or Target is temporary. Provisional and Partial have no such part.
+	Lasting LastingCPU
+	// StartupBoost is that of the policy, if the policy enforces CPU.
+	StartupBoost StartupBoost
 	// Expires is when a deciding floor or a guardrail's wait ends, so that the service should be evaluated again. It is zero if none does.
 	Expires time.Time
 }

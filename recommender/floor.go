@@ -21,6 +21,8 @@ type Floor struct {
 	End     time.Time
 	Urgent  bool // the service cannot wait for the amount; in a Decision, only while it has less
 	InPlace bool // the cause is too uncertain to restart a replica for it
+	// Temporary says that what the floor adds to the lasting CPU is given back when it ends.
+	Temporary bool
 	// Decides marks the floor that keeps the resource from being smaller. No floor has it if the rule asks for more than all of them.
 	Decides bool
 

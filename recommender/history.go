@@ -29,6 +29,10 @@ type History struct {
 	Signals []Signal  // oldest first
 	Advice  *Advice   // the newest of an outside recommender, if there is one
 
+	// Original is the owner's size from before Changes: the last one with OriginOwner, or else the service's first. It is zero if
+	// Changes has all sizes.
+	Original Change
+
 	Limits    size.Limits // beside Current
 	NearLimit []Signal    // when memory usage was about to reach the limit, oldest first
 
@@ -72,6 +76,8 @@ type Pods struct {
 	PressureUnknown  bool // the source cannot see thrashing
 	SettingFollows   bool // the owner says that the engine's setting follows the memory limit
 
+	SlowCPUResize bool // a change of CPU takes a restart or a new pod, or is applied by something that sets no limits
+
 	PodLevelResources bool   // the pod has requests or limits as a whole
 	FailingInit       string // the name of an init container that keeps a pod from starting
 	InitKilled        bool   // that container was OOM-killed
@@ -82,6 +88,9 @@ type Autoscaler struct {
 	Name            string
 	ByCPU, ByMemory bool // it scales by usage as a share of that request
 	Follows         bool // it sets the replicas that Tidemark asks for
+
+	CPUPercent, MemoryPercent int64 // the share of that request which it aims at; 0 if that is unknown
+	MinReplicas, MaxReplicas  int64 // 0 if they are unknown
 }
 
 // Change is a size that the service got.
@@ -92,6 +101,11 @@ type Change struct {
 	Origin Origin
 	// MemoryCause is the Adjustment.Cause of the target that a raise of memory has followed. If it is empty, the cause is guessed.
 	MemoryCause string
+	// CPUCause is the same for a change of the CPU request or limit, in either direction.
+	CPUCause string
+	// LastingCPU is the Decision.Lasting.Target of that target. It is zero if no part of the CPU is temporary, and it is read only
+	// where the CPU differs from that of the change before.
+	LastingCPU CPU
 }
 
 // Offer is a memory limit in a target, and when it first was there.

@@ -25,6 +25,10 @@ type Policy struct {
 	Disruption Disruption
 	PageCache  PageCacheMode
 
+	// SurgeWindow is how long a service keeps the CPU that it got for a surge of load. 0 means an hour.
+	SurgeWindow  time.Duration
+	StartupBoost StartupBoost
+
 	Groups Groups // with templates, the service keeps its size and gets more replicas beside it
 
 	Limits             LimitsMode
@@ -36,6 +40,13 @@ type Policy struct {
 	FineStep size.Size
 	// ModeMessages explains, by resource, a mode that nobody chose, and says what lifts it.
 	ModeMessages [3]string
+}
+
+// StartupBoost is the CPU that a container gets for its start. It has either a factor or an amount. The zero value is no boost.
+type StartupBoost struct {
+	Factor    float64       // multiplies the request and the limit
+	CPUMillis int64         // is added to the request and the limit
+	Duration  time.Duration // for which the boost stays after the pod has become ready
 }
 
 // LimitsMode says what becomes of a limit that is above its request.

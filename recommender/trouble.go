@@ -9,7 +9,7 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// Trouble is something that happened to a replica, and that may come from too little memory although it was no OOM kill.
+// Trouble is something that happened to a replica, and that may come from too little memory or CPU although it was no OOM kill.
 type Trouble struct {
 	Kind    TroubleKind
 	Time    time.Time
@@ -20,6 +20,8 @@ type Trouble struct {
 	MemoryBytes int64
 	// ReadsPerCPUSecond is how often a replica that thrashed read from disk for each second of CPU that it used. 0 means unknown.
 	ReadsPerCPUSecond float64
+	// CPUMillis is the amount that a shortage of CPU names: see its kind.
+	CPUMillis int64
 }
 
 // TroubleKind says what happened.
@@ -31,6 +33,17 @@ const (
 	TroubleEviction                     // the kubelet evicted the pod to free memory
 	TroubleThrashing                    // the page cache was too small for the data in use
 )
+
+// The shortages of CPU, the gravest last.
+const (
+	TroubleNearCPULimit = TroubleThrashing + 1 + iota // it used CPUMillis, which is more than 90 % of its limit
+	TroubleStarved                                    // it mostly waited for CPU on a busy node, above its request of CPUMillis
+	TroubleThrottled                                  // it was busy, and throttled for a quarter of the time at a limit of CPUMillis
+	TroubleSaturated                                  // the same, for more than half of the time
+)
+
+// IsCPU reports whether the kind is a shortage of CPU.
+func (k TroubleKind) IsCPU() bool { return k >= TroubleNearCPULimit && k <= TroubleSaturated }
 
 func (t Trouble) signal() Signal { return Signal{Time: t.Time, MemoryBytes: t.MemoryBytes} }
 

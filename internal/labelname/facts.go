@@ -2,6 +2,7 @@ package labelname
 
 import (
 	"cmp"
+	"strconv"
 	"strings"
 
 	"github.com/tidemark-project/tidemark/recommender"
@@ -16,6 +17,16 @@ const (
 	AutoscaledBy = OwnPrefix + "autoscaled-by"
 	// AutoscalerFollows is "true" if that autoscaler takes the number of replicas from Tidemark.
 	AutoscalerFollows = OwnPrefix + "autoscaler-follows"
+	// AutoscalerCPUPercent and AutoscalerMemoryPercent are the utilization that it aims at, such as "70".
+	AutoscalerCPUPercent    = OwnPrefix + "autoscaler-cpu-percent"
+	AutoscalerMemoryPercent = OwnPrefix + "autoscaler-memory-percent"
+	// AutoscalerMin and AutoscalerMax are the bounds of its replicas.
+	AutoscalerMin = OwnPrefix + "autoscaler-min"
+	AutoscalerMax = OwnPrefix + "autoscaler-max"
+
+	// SlowCPUResize says why the service cannot get temporary CPU: "restart" if a resize restarts the container, or "vpa" if a
+	// VerticalPodAutoscaler applies its sizes.
+	SlowCPUResize = OwnPrefix + "slow-cpu-resize"
 
 	// CPUDataMissing and MemoryDataMissing name a series without which a scale-down of the resource is not safe.
 	CPUDataMissing    = OwnPrefix + "cpu-data-missing"
@@ -47,6 +58,7 @@ const (
 var Derived = []string{
 	Autoscaler, AutoscaledBy, AutoscalerFollows, CPUDataMissing, MemoryDataMissing, SharedDataMissing, PressureDataMissing,
 	Stateful, PodLevelResources, InitKilled, InitCrashing, InitContainer,
+	AutoscalerCPUPercent, AutoscalerMemoryPercent, AutoscalerMin, AutoscalerMax, SlowCPUResize,
 }
 
 // AddFacts adds to a history what those labels say.
@@ -54,12 +66,25 @@ func AddFacts(h *recommender.History, labels map[string]string) {
 	by := strings.ToLower(labels[AutoscaledBy])
 	h.Autoscaler = recommender.Autoscaler{Name: labels[Autoscaler], ByCPU: strings.Contains(by, "cpu"), ByMemory: strings.Contains(by, "memory")}
 	h.Autoscaler.Follows = labels[AutoscalerFollows] == "true"
+	if h.Autoscaler != (recommender.Autoscaler{}) {
+		h.Autoscaler.CPUPercent, h.Autoscaler.MemoryPercent = number(labels[AutoscalerCPUPercent]), number(labels[AutoscalerMemoryPercent])
+		h.Autoscaler.MinReplicas, h.Autoscaler.MaxReplicas = number(labels[AutoscalerMin]), number(labels[AutoscalerMax])
+	}
 	h.MissingSeries[size.CPU], h.MissingSeries[size.Memory] = labels[CPUDataMissing], labels[MemoryDataMissing]
 	h.Group = cmp.Or(h.Group, labels[Group])
 	h.Pods = recommender.Pods{
 		Known: h.Pods.Known, Stateful: h.Pods.Stateful || labels[Stateful] == "true", SettingFollows: labels[SettingFollows] == "true",
 		CacheMayBeShared: labels[SharedDataMissing] != "", PressureUnknown: labels[PressureDataMissing] != "",
-		PodLevelResources: labels[PodLevelResources] == "true",
-		FailingInit:       cmp.Or(labels[InitKilled], labels[InitCrashing]), InitKilled: labels[InitKilled] != "",
+		PodLevelResources: labels[PodLevelResources] == "true", SlowCPUResize: h.Pods.SlowCPUResize || labels[SlowCPUResize] != "",
+		FailingInit: cmp.Or(labels[InitKilled], labels[InitCrashing]), InitKilled: labels[InitKilled] != "",
 	}
+}
+
+// number returns the value of a label, or 0 for unknown if it is no positive number.
+func number(text string) int64 {
+	n, err := strconv.ParseInt(text, 10, 32)
+	if err != nil {
+		return 0
+	}
+	return max(n, 0)
 }

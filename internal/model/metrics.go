@@ -5,7 +5,7 @@ import "github.com/tidemark-project/tidemark/recommender"
 // The names of the metrics. Each has a row in Metrics.
 const (
 	MetricCPU             = "cpu_usage_cores"
-	MetricThrottled       = "cpu_throttled_seconds"     // since the last sample
+	MetricThrottled       = "cpu_throttled_seconds"     // of wall time, since the last sample
 	MetricCPUPressure     = "cpu_pressure"              // the share of the time in which it waited for CPU; no rule reads it
 	MetricStarting        = "replica_starting"          // 1 while the replica is younger than recommender.StartTime
 	MetricMemory          = "memory_resident_bytes"     // what cannot be given back
@@ -18,6 +18,11 @@ const (
 	MetricMemoryPressure  = "memory_pressure_bytes"     // the limit at which the replica has been thrashing for about a minute
 	MetricDiskReads       = "disk_reads_per_cpu_second" // in that minute; it has the time of the MetricMemoryPressure
 	MetricCrash           = "replica_crash"             // 1 when the replica failed, for any reason but an OOM kill
+
+	MetricCPUNearLimit = "cpu_near_limit_cores" // the usage of a replica that is above 90 % of its limit
+	MetricCPUThrottled = "cpu_throttled_cores"  // the limit at which a replica above 80 % of it is throttled for a quarter of the time
+	MetricCPUSaturated = "cpu_saturated_cores"  // the same, for more than half of the time
+	MetricCPUStarved   = "cpu_starved_cores"    // the request above which a replica mostly waits for CPU, without being throttled
 )
 
 // Metric describes a kind of sample.
@@ -46,6 +51,24 @@ var Metrics = []Metric{
 	{Name: MetricMemoryEviction, Signal: true, Trouble: new(recommender.TroubleEviction)},
 	{Name: MetricMemoryPressure, Signal: true, Trouble: new(recommender.TroubleThrashing)},
 	{Name: MetricCrash, Signal: true, Trouble: new(recommender.TroubleCrash)},
+	{Name: MetricCPUNearLimit, Signal: true, Trouble: new(recommender.TroubleNearCPULimit)},
+	{Name: MetricCPUThrottled, Signal: true, Trouble: new(recommender.TroubleThrottled)},
+	{Name: MetricCPUSaturated, Signal: true, Trouble: new(recommender.TroubleSaturated)},
+	{Name: MetricCPUStarved, Signal: true, Trouble: new(recommender.TroubleStarved)},
+}
+
+// IsSurge reports whether the metric is a shortage of CPU, with a value in cores. Load comes to many services at once, so such
+// signals wait behind the others.
+func (m Metric) IsSurge() bool { return m.Trouble != nil && m.Trouble.IsCPU() }
+
+// MetricOf returns the name of the metric that reports a kind of trouble.
+func MetricOf(kind recommender.TroubleKind) string {
+	for _, metric := range Metrics {
+		if metric.Trouble != nil && *metric.Trouble == kind {
+			return metric.Name
+		}
+	}
+	return ""
 }
 
 // FindMetric returns the description of a metric, or the zero Metric and false if it is unknown.

@@ -21,17 +21,37 @@ func HasReason(r *tidemarkv1.Recommendation, code string) bool {
 	return slices.ContainsFunc(r.GetReasons(), func(why *tidemarkv1.Reason) bool { return why.GetCode() == code })
 }
 
-// IsRescue reports whether a target adds something that the service cannot wait for. A rescue goes ahead of all other changes, and
+// IsRescue reports whether a target adds something lasting that the service cannot wait for. A rescue goes ahead of all other changes, and
 // continues while the server is away. Triggers play no part: any evaluation may find an OOM kill, and one that a signal has
 // triggered may add memory for an ordinary reason.
 func IsRescue(r *tidemarkv1.Recommendation) bool {
-	return slices.ContainsFunc(size.Resources[:], func(resource size.Resource) bool { return IsUrgent(r, resource) })
+	return slices.ContainsFunc(size.Resources[:], func(resource size.Resource) bool { return IsUrgent(r, resource) && !IsTemporary(r, resource) })
+}
+
+// IsSurge reports whether a target adds temporary CPU that the service cannot wait for. That waits behind rescues, and goes ahead
+// of all other changes.
+func IsSurge(r *tidemarkv1.Recommendation) bool {
+	return IsUrgent(r, size.CPU) && IsTemporary(r, size.CPU)
+}
+
+// HasChange reports whether a target differs from the current size, also if only in its CPU limit. Groups do not count.
+func HasChange(r *tidemarkv1.Recommendation) bool {
+	return Differs(r.GetCurrent(), r.GetTarget()) || CPULimitChange(r) != 0
+}
+
+// CPULimitChange returns by how many millicores a temporary adjustment moves the CPU limit. It may do so without the request.
+func CPULimitChange(r *tidemarkv1.Recommendation) int32 {
+	if !Adjustment(r, size.CPU).GetTemporary() {
+		return 0
+	}
+	return r.GetTargetLimits().GetCpuMillis() - r.GetCurrentLimits().GetCpuMillis()
 }
 
 // IsUrgent reports whether a target raises a resource, and the service cannot wait for that. Releases up to 0.3.0 say that only by
 // the codes of their reasons.
 func IsUrgent(r *tidemarkv1.Recommendation, resource size.Resource) bool {
-	if SizeFromAPI(r.GetTarget()).Get(resource) <= SizeFromAPI(r.GetCurrent()).Get(resource) {
+	raisesLimit := resource == size.CPU && CPULimitChange(r) > 0
+	if SizeFromAPI(r.GetTarget()).Get(resource) <= SizeFromAPI(r.GetCurrent()).Get(resource) && !raisesLimit {
 		return false
 	}
 	if a := Adjustment(r, resource); a != nil {

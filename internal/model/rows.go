@@ -28,7 +28,7 @@ func AddFacts(h *History) {
 
 // PodsOf returns what the kind of a workload tells about its pods. The workload may be nil.
 func PodsOf(w *tidemarkv1.Workload) recommender.Pods {
-	return recommender.Pods{Known: w != nil, Stateful: w.GetKind() == "StatefulSet"}
+	return recommender.Pods{Known: w != nil, Stateful: w.GetKind() == "StatefulSet", SlowCPUResize: w.GetKind() == "CronJob" || w.GetKind() == "Job"}
 }
 
 // Exists reports whether the service has replicas or is asleep.

@@ -29,6 +29,12 @@ const (
 	ScaleDownFailed   = "SCALE_DOWN_FAILED"   // The size stays clear of one that has hurt.
 	PodLevelResources = "POD_LEVEL_RESOURCES" // The pod has requests or limits as a whole, which are not sized.
 	CPUAtLimit        = "CPU_AT_LIMIT"        // CPU was throttled or at its limit.
+	NearCPULimit      = "NEAR_CPU_LIMIT"      // CPU usage has passed 90 % of the limit.
+	CPUStarved        = "CPU_STARVED"         // A replica mostly waited for CPU above its request, as its node was busy.
+	CPUUsed           = "CPU_USED"            // CPU stays above the recent usage.
+	CPUThrottled      = "CPU_THROTTLED"       // A CPU limit that has throttled for 5 % of the last hour is not lowered.
+	CPUGivenBack      = "CPU_GIVEN_BACK"      // The service gives temporary CPU back, and keeps at least what it had before.
+	OwnersSize        = "OWNERS_SIZE"         // A person has raised the size, or undone a scale-down.
 	PolicySize        = "POLICY_SIZE"         // The policy's minimum, catalogue or ratio asks for the change.
 	PolicyMaximum     = "POLICY_MAXIMUM"      // The service needs more than the policy allows.
 	CPUPeak           = "CPU_PEAK"            // The CPU limit stays at half of a recurring one-minute peak.
@@ -73,6 +79,7 @@ const (
 	CrashLoop          = "CRASH_LOOP"           // OOM kills continue, and no scale-up has followed the latest one.
 	OOMCap             = "OOM_CAP"              // Scale-ups for OOM kills have reached eight times the size.
 	MemoryCap          = "MEMORY_CAP"           // A setting or an eviction asks for more memory, but scale-ups have reached eight times the size.
+	CPUShortage        = "CPU_SHORTAGE"         // The service has been short of CPU for ten minutes at the same size. The message names what keeps it from getting more.
 	ChangeNotApplied   = "CHANGE_NOT_APPLIED"   // A replica was OOM-killed with less memory than it should have by now.
 	Constrained        = "CONSTRAINED"          // An agent has applied only as much as a quota, a LimitRange, a node or an operator allows. It comes from the agent's report.
 	Crashing           = "CRASHING"             // A replica keeps crashing, without an OOM kill.
@@ -115,6 +122,8 @@ func Risk(code string) string {
 		return "thrashing"
 	case CPUAtLimit:
 		return "throttling"
+	case CPUStarved:
+		return "waiting for CPU"
 	case EvictedForMemory, Evicted:
 		return "evictions"
 	case Crashing, RepeatedCrashes, InitContainerFails:

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidemark-project/tidemark/internal/model"
@@ -42,6 +43,10 @@ func toAPI(service string, h *model.History, p *recommender.Policy, d *recommend
 		EvaluateTime: timestamppb.New(h.Now), Reasons: reasonsToAPI(d.Reasons), Groups: groupsToAPI(service, d.Groups),
 		NeedsRestart: d.NeedsRestart, RecommendedLimits: model.LimitsToAPI(d.RecommendedLimits),
 		Withheld: withheldToAPI(d.Withheld), SizesReplicas: new(d.SizesReplicas), Adjustments: adjustmentsToAPI(d),
+		LastingCpu: model.LastingToAPI(d.Lasting),
+	}
+	if boost := d.StartupBoost; boost != (recommender.StartupBoost{}) {
+		r.StartupBoost = &tidemarkv1.StartupBoost{Factor: boost.Factor, CpuMillis: int32(boost.CPUMillis), Duration: durationpb.New(boost.Duration)}
 	}
 	if d.Provisional != (size.Size{}) {
 		r.Provisional = model.SizeToAPI(d.Provisional)
@@ -61,6 +66,7 @@ func restrictAPI(r *tidemarkv1.Recommendation, restrict func(subject, *recommend
 		Current: model.SizeFromAPI(r.GetCurrent()), CurrentLimits: model.LimitsFromAPI(r.GetCurrentLimits()),
 		Target: model.SizeFromAPI(r.GetTarget()), TargetLimits: model.LimitsFromAPI(r.GetTargetLimits()),
 		Recommended: model.SizeFromAPI(r.GetRecommended()), Reasons: make([]recommender.Reason, 0, len(r.GetReasons())+1),
+		RecommendedLimits: model.LimitsFromAPI(r.GetRecommendedLimits()), Lasting: model.LastingFromAPI(r.GetLastingCpu()),
 	}
 	for _, resource := range size.Resources {
 		d.Withheld[resource] = slices.Contains(r.GetWithheld(), model.ResourceKey(resource))
@@ -78,7 +84,7 @@ func restrictAPI(r *tidemarkv1.Recommendation, restrict func(subject, *recommend
 	if len(d.Reasons) == len(r.GetReasons()) && d.Withheld == withheld { // Every restriction of the target gives a reason.
 		return false
 	}
-	r.Withheld, r.Adjustments = withheldToAPI(d.Withheld), adjustmentsToAPI(&d)
+	r.Withheld, r.Adjustments, r.LastingCpu = withheldToAPI(d.Withheld), adjustmentsToAPI(&d), model.LastingToAPI(d.Lasting)
 	r.Target, r.TargetLimits, r.Reasons = model.SizeToAPI(d.Target), model.LimitsToAPI(d.TargetLimits), reasonsToAPI(d.Reasons)
 	for i, g := range r.GetGroups() {
 		g.Target = model.SizeToAPI(d.Groups[i].Target)
@@ -110,7 +116,7 @@ func floorsToAPI(floors []recommender.Floor) []*tidemarkv1.Floor {
 	for i, floor := range floors {
 		converted[i] = &tidemarkv1.Floor{
 			Resource: model.ResourceKey(floor.Resource), Amount: floor.Amount, Limit: floor.Limit, Urgent: floor.Urgent, Decides: floor.Decides,
-			Cause: &tidemarkv1.Reason{Code: floor.Cause.Code, Message: floor.Cause.Message},
+			Cause: &tidemarkv1.Reason{Code: floor.Cause.Code, Message: floor.Cause.Message}, Temporary: floor.Temporary,
 		}
 		if !floor.End.IsZero() {
 			converted[i].EndTime = timestamppb.New(floor.End)

@@ -9,6 +9,7 @@ package tidemarkv1
 import (
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
+	durationpb "google.golang.org/protobuf/types/known/durationpb"
 	timestamppb "google.golang.org/protobuf/types/known/timestamppb"
 	reflect "reflect"
 	sync "sync"
@@ -500,8 +501,8 @@ type Recommendation struct {
 	Workload *Workload `protobuf:"bytes,16,opt,name=workload,proto3" json:"workload,omitempty"`
 	// The limits beside `current`. Absent if they are unknown.
 	CurrentLimits *Limits `protobuf:"bytes,17,opt,name=current_limits,json=currentLimits,proto3" json:"current_limits,omitempty"`
-	// The limits to apply with `target`. A limit changes only together with its request. If this is absent, limits keep their
-	// ratio to the requests.
+	// The limits to apply with `target`. A limit changes only together with its request, except in a temporary adjustment of
+	// CPU. If this is absent, limits keep their ratio to the requests.
 	TargetLimits *Limits `protobuf:"bytes,18,opt,name=target_limits,json=targetLimits,proto3" json:"target_limits,omitempty"`
 	// Until when an earlier scale-down of the service counts against the server's hourly budget (the brake). The service also
 	// counts while `target` is below `current`. Absent if it has never counted.
@@ -528,8 +529,13 @@ type Recommendation struct {
 	// Whether the policy sizes the replicas, and no autoscaler sets them. It is false while the service is asleep. Absent if the
 	// service has not been evaluated, or by a release that does not know `withheld` either.
 	SizesReplicas *bool `protobuf:"varint,27,opt,name=sizes_replicas,json=sizesReplicas,proto3,oneof" json:"sizes_replicas,omitempty"`
-	// One entry for each resource that `target` changes. Releases up to 0.3.0 leave it empty.
-	Adjustments   []*Adjustment `protobuf:"bytes,28,rep,name=adjustments,proto3" json:"adjustments,omitempty"`
+	// One entry for each resource that `target` or `target_limits` changes. Releases up to 0.3.0 leave it empty.
+	Adjustments []*Adjustment `protobuf:"bytes,28,rep,name=adjustments,proto3" json:"adjustments,omitempty"`
+	// Present while a part of the CPU in `current`, `recommended` or `target` is temporary. Put these amounts into templates,
+	// manifests and reports, and also apply them if you cannot change CPU in place.
+	LastingCpu *LastingCpu `protobuf:"bytes,29,opt,name=lasting_cpu,json=lastingCpu,proto3" json:"lasting_cpu,omitempty"`
+	// More CPU for a new pod, until it is ready. Absent unless the policy asks for that and enforces CPU.
+	StartupBoost  *StartupBoost `protobuf:"bytes,30,opt,name=startup_boost,json=startupBoost,proto3" json:"startup_boost,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -760,6 +766,200 @@ func (x *Recommendation) GetAdjustments() []*Adjustment {
 	return nil
 }
 
+func (x *Recommendation) GetLastingCpu() *LastingCpu {
+	if x != nil {
+		return x.LastingCpu
+	}
+	return nil
+}
+
+func (x *Recommendation) GetStartupBoost() *StartupBoost {
+	if x != nil {
+		return x.StartupBoost
+	}
+	return nil
+}
+
+// The CPU of a recommendation without what the service gets only for a surge of load.
+type LastingCpu struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// What the service returns to.
+	Current       *Cpu `protobuf:"bytes,1,opt,name=current,proto3" json:"current,omitempty"`
+	Recommended   *Cpu `protobuf:"bytes,2,opt,name=recommended,proto3" json:"recommended,omitempty"`
+	Target        *Cpu `protobuf:"bytes,3,opt,name=target,proto3" json:"target,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LastingCpu) Reset() {
+	*x = LastingCpu{}
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LastingCpu) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LastingCpu) ProtoMessage() {}
+
+func (x *LastingCpu) ProtoReflect() protoreflect.Message {
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LastingCpu.ProtoReflect.Descriptor instead.
+func (*LastingCpu) Descriptor() ([]byte, []int) {
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *LastingCpu) GetCurrent() *Cpu {
+	if x != nil {
+		return x.Current
+	}
+	return nil
+}
+
+func (x *LastingCpu) GetRecommended() *Cpu {
+	if x != nil {
+		return x.Recommended
+	}
+	return nil
+}
+
+func (x *LastingCpu) GetTarget() *Cpu {
+	if x != nil {
+		return x.Target
+	}
+	return nil
+}
+
+// The CPU of one replica.
+type Cpu struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	RequestMillis int32                  `protobuf:"varint,1,opt,name=request_millis,json=requestMillis,proto3" json:"request_millis,omitempty"`
+	// 0 if there is no limit, or if it is unknown.
+	LimitMillis   int32 `protobuf:"varint,2,opt,name=limit_millis,json=limitMillis,proto3" json:"limit_millis,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Cpu) Reset() {
+	*x = Cpu{}
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Cpu) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Cpu) ProtoMessage() {}
+
+func (x *Cpu) ProtoReflect() protoreflect.Message {
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Cpu.ProtoReflect.Descriptor instead.
+func (*Cpu) Descriptor() ([]byte, []int) {
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *Cpu) GetRequestMillis() int32 {
+	if x != nil {
+		return x.RequestMillis
+	}
+	return 0
+}
+
+func (x *Cpu) GetLimitMillis() int32 {
+	if x != nil {
+		return x.LimitMillis
+	}
+	return 0
+}
+
+// The CPU that a container gets for its start. Either `factor` or `cpu_millis` is set.
+type StartupBoost struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Multiplies the request and the limit.
+	Factor float64 `protobuf:"fixed64,1,opt,name=factor,proto3" json:"factor,omitempty"`
+	// Is added to the request and the limit.
+	CpuMillis int32 `protobuf:"varint,2,opt,name=cpu_millis,json=cpuMillis,proto3" json:"cpu_millis,omitempty"`
+	// How long the container keeps the boost after its pod has become ready.
+	Duration      *durationpb.Duration `protobuf:"bytes,3,opt,name=duration,proto3" json:"duration,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StartupBoost) Reset() {
+	*x = StartupBoost{}
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StartupBoost) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StartupBoost) ProtoMessage() {}
+
+func (x *StartupBoost) ProtoReflect() protoreflect.Message {
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StartupBoost.ProtoReflect.Descriptor instead.
+func (*StartupBoost) Descriptor() ([]byte, []int) {
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *StartupBoost) GetFactor() float64 {
+	if x != nil {
+		return x.Factor
+	}
+	return 0
+}
+
+func (x *StartupBoost) GetCpuMillis() int32 {
+	if x != nil {
+		return x.CpuMillis
+	}
+	return 0
+}
+
+func (x *StartupBoost) GetDuration() *durationpb.Duration {
+	if x != nil {
+		return x.Duration
+	}
+	return nil
+}
+
 // Adjustment describes how a target changes one resource.
 type Adjustment struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -777,7 +977,7 @@ type Adjustment struct {
 
 func (x *Adjustment) Reset() {
 	*x = Adjustment{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[4]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -789,7 +989,7 @@ func (x *Adjustment) String() string {
 func (*Adjustment) ProtoMessage() {}
 
 func (x *Adjustment) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[4]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -802,7 +1002,7 @@ func (x *Adjustment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Adjustment.ProtoReflect.Descriptor instead.
 func (*Adjustment) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{4}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Adjustment) GetResource() string {
@@ -850,14 +1050,16 @@ type Floor struct {
 	Urgent bool `protobuf:"varint,6,opt,name=urgent,proto3" json:"urgent,omitempty"`
 	// This floor keeps the resource from being smaller. Of several with the same amount, that is the one that lasts longest. No
 	// floor decides if the rule asks for more than all of them.
-	Decides       bool `protobuf:"varint,7,opt,name=decides,proto3" json:"decides,omitempty"`
+	Decides bool `protobuf:"varint,7,opt,name=decides,proto3" json:"decides,omitempty"`
+	// What the floor adds to the lasting size is applied in place, and given back when the floor ends.
+	Temporary     bool `protobuf:"varint,8,opt,name=temporary,proto3" json:"temporary,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Floor) Reset() {
 	*x = Floor{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[5]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -869,7 +1071,7 @@ func (x *Floor) String() string {
 func (*Floor) ProtoMessage() {}
 
 func (x *Floor) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[5]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -882,7 +1084,7 @@ func (x *Floor) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Floor.ProtoReflect.Descriptor instead.
 func (*Floor) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{5}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Floor) GetResource() string {
@@ -934,6 +1136,13 @@ func (x *Floor) GetDecides() bool {
 	return false
 }
 
+func (x *Floor) GetTemporary() bool {
+	if x != nil {
+		return x.Temporary
+	}
+	return false
+}
+
 // Group is a set of replicas beside a service, made from a template of its policy. A size without replicas is empty: the group
 // does not exist, or is to be removed.
 type Group struct {
@@ -956,7 +1165,7 @@ type Group struct {
 
 func (x *Group) Reset() {
 	*x = Group{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[6]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -968,7 +1177,7 @@ func (x *Group) String() string {
 func (*Group) ProtoMessage() {}
 
 func (x *Group) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[6]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -981,7 +1190,7 @@ func (x *Group) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Group.ProtoReflect.Descriptor instead.
 func (*Group) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{6}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Group) GetName() string {
@@ -1046,7 +1255,7 @@ type Reason struct {
 
 func (x *Reason) Reset() {
 	*x = Reason{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[7]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1058,7 +1267,7 @@ func (x *Reason) String() string {
 func (*Reason) ProtoMessage() {}
 
 func (x *Reason) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[7]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1071,7 +1280,7 @@ func (x *Reason) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reason.ProtoReflect.Descriptor instead.
 func (*Reason) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{7}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Reason) GetCode() string {
@@ -1106,7 +1315,7 @@ type ScalingReport struct {
 
 func (x *ScalingReport) Reset() {
 	*x = ScalingReport{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[8]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1118,7 +1327,7 @@ func (x *ScalingReport) String() string {
 func (*ScalingReport) ProtoMessage() {}
 
 func (x *ScalingReport) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[8]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1131,7 +1340,7 @@ func (x *ScalingReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScalingReport.ProtoReflect.Descriptor instead.
 func (*ScalingReport) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{8}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ScalingReport) GetRevision() int64 {
@@ -1198,7 +1407,7 @@ type Step struct {
 
 func (x *Step) Reset() {
 	*x = Step{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[9]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1210,7 +1419,7 @@ func (x *Step) String() string {
 func (*Step) ProtoMessage() {}
 
 func (x *Step) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[9]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1223,7 +1432,7 @@ func (x *Step) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Step.ProtoReflect.Descriptor instead.
 func (*Step) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{9}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Step) GetName() string {
@@ -1266,7 +1475,7 @@ type StepLine struct {
 
 func (x *StepLine) Reset() {
 	*x = StepLine{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[10]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1278,7 +1487,7 @@ func (x *StepLine) String() string {
 func (*StepLine) ProtoMessage() {}
 
 func (x *StepLine) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[10]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1291,7 +1500,7 @@ func (x *StepLine) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepLine.ProtoReflect.Descriptor instead.
 func (*StepLine) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{10}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *StepLine) GetText() string {
@@ -1319,7 +1528,7 @@ type Value struct {
 
 func (x *Value) Reset() {
 	*x = Value{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[11]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1331,7 +1540,7 @@ func (x *Value) String() string {
 func (*Value) ProtoMessage() {}
 
 func (x *Value) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[11]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1344,7 +1553,7 @@ func (x *Value) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Value.ProtoReflect.Descriptor instead.
 func (*Value) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{11}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Value) GetName() string {
@@ -1365,7 +1574,7 @@ var File_tidemark_v1_recommendation_proto protoreflect.FileDescriptor
 
 const file_tidemark_v1_recommendation_proto_rawDesc = "" +
 	"\n" +
-	" tidemark/v1/recommendation.proto\x12\vtidemark.v1\x1a\x1fgoogle/protobuf/timestamp.proto\"d\n" +
+	" tidemark/v1/recommendation.proto\x12\vtidemark.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"d\n" +
 	"\x04Size\x12\x1d\n" +
 	"\n" +
 	"cpu_millis\x18\x01 \x01(\x05R\tcpuMillis\x12!\n" +
@@ -1381,7 +1590,7 @@ const file_tidemark_v1_recommendation_proto_rawDesc = "" +
 	"\x04kind\x18\x03 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04name\x18\x04 \x01(\tR\x04name\x12\x1c\n" +
 	"\tcontainer\x18\x05 \x01(\tR\tcontainer\x12\x10\n" +
-	"\x03uid\x18\x06 \x01(\tR\x03uid\"\xd1\v\n" +
+	"\x03uid\x18\x06 \x01(\tR\x03uid\"\xcb\f\n" +
 	"\x0eRecommendation\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x03R\brevision\x12+\n" +
@@ -1413,17 +1622,33 @@ const file_tidemark_v1_recommendation_proto_rawDesc = "" +
 	"\apartial\x18\x19 \x01(\v2\x11.tidemark.v1.SizeR\apartial\x12:\n" +
 	"\x0epartial_limits\x18\x1a \x01(\v2\x13.tidemark.v1.LimitsR\rpartialLimits\x12*\n" +
 	"\x0esizes_replicas\x18\x1b \x01(\bH\x00R\rsizesReplicas\x88\x01\x01\x129\n" +
-	"\vadjustments\x18\x1c \x03(\v2\x17.tidemark.v1.AdjustmentR\vadjustments\x1a9\n" +
+	"\vadjustments\x18\x1c \x03(\v2\x17.tidemark.v1.AdjustmentR\vadjustments\x128\n" +
+	"\vlasting_cpu\x18\x1d \x01(\v2\x17.tidemark.v1.LastingCpuR\n" +
+	"lastingCpu\x12>\n" +
+	"\rstartup_boost\x18\x1e \x01(\v2\x19.tidemark.v1.StartupBoostR\fstartupBoost\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x11\n" +
-	"\x0f_sizes_replicas\"t\n" +
+	"\x0f_sizes_replicas\"\x96\x01\n" +
+	"\n" +
+	"LastingCpu\x12*\n" +
+	"\acurrent\x18\x01 \x01(\v2\x10.tidemark.v1.CpuR\acurrent\x122\n" +
+	"\vrecommended\x18\x02 \x01(\v2\x10.tidemark.v1.CpuR\vrecommended\x12(\n" +
+	"\x06target\x18\x03 \x01(\v2\x10.tidemark.v1.CpuR\x06target\"O\n" +
+	"\x03Cpu\x12%\n" +
+	"\x0erequest_millis\x18\x01 \x01(\x05R\rrequestMillis\x12!\n" +
+	"\flimit_millis\x18\x02 \x01(\x05R\vlimitMillis\"|\n" +
+	"\fStartupBoost\x12\x16\n" +
+	"\x06factor\x18\x01 \x01(\x01R\x06factor\x12\x1d\n" +
+	"\n" +
+	"cpu_millis\x18\x02 \x01(\x05R\tcpuMillis\x125\n" +
+	"\bduration\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\bduration\"t\n" +
 	"\n" +
 	"Adjustment\x12\x1a\n" +
 	"\bresource\x18\x01 \x01(\tR\bresource\x12\x14\n" +
 	"\x05cause\x18\x02 \x01(\tR\x05cause\x12\x16\n" +
 	"\x06urgent\x18\x03 \x01(\bR\x06urgent\x12\x1c\n" +
-	"\ttemporary\x18\x04 \x01(\bR\ttemporary\"\xe5\x01\n" +
+	"\ttemporary\x18\x04 \x01(\bR\ttemporary\"\x83\x02\n" +
 	"\x05Floor\x12\x1a\n" +
 	"\bresource\x18\x01 \x01(\tR\bresource\x12\x16\n" +
 	"\x06amount\x18\x02 \x01(\x03R\x06amount\x12\x14\n" +
@@ -1431,7 +1656,8 @@ const file_tidemark_v1_recommendation_proto_rawDesc = "" +
 	"\x05cause\x18\x04 \x01(\v2\x13.tidemark.v1.ReasonR\x05cause\x125\n" +
 	"\bend_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\aendTime\x12\x16\n" +
 	"\x06urgent\x18\x06 \x01(\bR\x06urgent\x12\x18\n" +
-	"\adecides\x18\a \x01(\bR\adecides\"\xa4\x02\n" +
+	"\adecides\x18\a \x01(\bR\adecides\x12\x1c\n" +
+	"\ttemporary\x18\b \x01(\bR\ttemporary\"\xa4\x02\n" +
 	"\x05Group\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aservice\x18\x02 \x01(\tR\aservice\x12+\n" +
@@ -1507,7 +1733,7 @@ func file_tidemark_v1_recommendation_proto_rawDescGZIP() []byte {
 }
 
 var file_tidemark_v1_recommendation_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_tidemark_v1_recommendation_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
+var file_tidemark_v1_recommendation_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
 var file_tidemark_v1_recommendation_proto_goTypes = []any{
 	(RecommendationState)(0),      // 0: tidemark.v1.RecommendationState
 	(Disruption)(0),               // 1: tidemark.v1.Disruption
@@ -1517,16 +1743,20 @@ var file_tidemark_v1_recommendation_proto_goTypes = []any{
 	(*Limits)(nil),                // 5: tidemark.v1.Limits
 	(*Workload)(nil),              // 6: tidemark.v1.Workload
 	(*Recommendation)(nil),        // 7: tidemark.v1.Recommendation
-	(*Adjustment)(nil),            // 8: tidemark.v1.Adjustment
-	(*Floor)(nil),                 // 9: tidemark.v1.Floor
-	(*Group)(nil),                 // 10: tidemark.v1.Group
-	(*Reason)(nil),                // 11: tidemark.v1.Reason
-	(*ScalingReport)(nil),         // 12: tidemark.v1.ScalingReport
-	(*Step)(nil),                  // 13: tidemark.v1.Step
-	(*StepLine)(nil),              // 14: tidemark.v1.StepLine
-	(*Value)(nil),                 // 15: tidemark.v1.Value
-	nil,                           // 16: tidemark.v1.Recommendation.LabelsEntry
-	(*timestamppb.Timestamp)(nil), // 17: google.protobuf.Timestamp
+	(*LastingCpu)(nil),            // 8: tidemark.v1.LastingCpu
+	(*Cpu)(nil),                   // 9: tidemark.v1.Cpu
+	(*StartupBoost)(nil),          // 10: tidemark.v1.StartupBoost
+	(*Adjustment)(nil),            // 11: tidemark.v1.Adjustment
+	(*Floor)(nil),                 // 12: tidemark.v1.Floor
+	(*Group)(nil),                 // 13: tidemark.v1.Group
+	(*Reason)(nil),                // 14: tidemark.v1.Reason
+	(*ScalingReport)(nil),         // 15: tidemark.v1.ScalingReport
+	(*Step)(nil),                  // 16: tidemark.v1.Step
+	(*StepLine)(nil),              // 17: tidemark.v1.StepLine
+	(*Value)(nil),                 // 18: tidemark.v1.Value
+	nil,                           // 19: tidemark.v1.Recommendation.LabelsEntry
+	(*timestamppb.Timestamp)(nil), // 20: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 21: google.protobuf.Duration
 }
 var file_tidemark_v1_recommendation_proto_depIdxs = []int32{
 	4,  // 0: tidemark.v1.Recommendation.current:type_name -> tidemark.v1.Size
@@ -1534,38 +1764,44 @@ var file_tidemark_v1_recommendation_proto_depIdxs = []int32{
 	4,  // 2: tidemark.v1.Recommendation.recommended:type_name -> tidemark.v1.Size
 	4,  // 3: tidemark.v1.Recommendation.target:type_name -> tidemark.v1.Size
 	0,  // 4: tidemark.v1.Recommendation.state:type_name -> tidemark.v1.RecommendationState
-	11, // 5: tidemark.v1.Recommendation.reasons:type_name -> tidemark.v1.Reason
+	14, // 5: tidemark.v1.Recommendation.reasons:type_name -> tidemark.v1.Reason
 	1,  // 6: tidemark.v1.Recommendation.disruption:type_name -> tidemark.v1.Disruption
-	16, // 7: tidemark.v1.Recommendation.labels:type_name -> tidemark.v1.Recommendation.LabelsEntry
+	19, // 7: tidemark.v1.Recommendation.labels:type_name -> tidemark.v1.Recommendation.LabelsEntry
 	2,  // 8: tidemark.v1.Recommendation.triggers:type_name -> tidemark.v1.Trigger
-	17, // 9: tidemark.v1.Recommendation.evaluate_time:type_name -> google.protobuf.Timestamp
-	17, // 10: tidemark.v1.Recommendation.data_time:type_name -> google.protobuf.Timestamp
-	12, // 11: tidemark.v1.Recommendation.scaling_report:type_name -> tidemark.v1.ScalingReport
+	20, // 9: tidemark.v1.Recommendation.evaluate_time:type_name -> google.protobuf.Timestamp
+	20, // 10: tidemark.v1.Recommendation.data_time:type_name -> google.protobuf.Timestamp
+	15, // 11: tidemark.v1.Recommendation.scaling_report:type_name -> tidemark.v1.ScalingReport
 	6,  // 12: tidemark.v1.Recommendation.workload:type_name -> tidemark.v1.Workload
 	5,  // 13: tidemark.v1.Recommendation.current_limits:type_name -> tidemark.v1.Limits
 	5,  // 14: tidemark.v1.Recommendation.target_limits:type_name -> tidemark.v1.Limits
-	17, // 15: tidemark.v1.Recommendation.brake_end_time:type_name -> google.protobuf.Timestamp
+	20, // 15: tidemark.v1.Recommendation.brake_end_time:type_name -> google.protobuf.Timestamp
 	5,  // 16: tidemark.v1.Recommendation.recommended_limits:type_name -> tidemark.v1.Limits
-	10, // 17: tidemark.v1.Recommendation.groups:type_name -> tidemark.v1.Group
+	13, // 17: tidemark.v1.Recommendation.groups:type_name -> tidemark.v1.Group
 	4,  // 18: tidemark.v1.Recommendation.provisional:type_name -> tidemark.v1.Size
 	4,  // 19: tidemark.v1.Recommendation.partial:type_name -> tidemark.v1.Size
 	5,  // 20: tidemark.v1.Recommendation.partial_limits:type_name -> tidemark.v1.Limits
-	8,  // 21: tidemark.v1.Recommendation.adjustments:type_name -> tidemark.v1.Adjustment
-	11, // 22: tidemark.v1.Floor.cause:type_name -> tidemark.v1.Reason
-	17, // 23: tidemark.v1.Floor.end_time:type_name -> google.protobuf.Timestamp
-	4,  // 24: tidemark.v1.Group.current:type_name -> tidemark.v1.Size
-	4,  // 25: tidemark.v1.Group.recommended:type_name -> tidemark.v1.Size
-	4,  // 26: tidemark.v1.Group.target:type_name -> tidemark.v1.Size
-	17, // 27: tidemark.v1.Group.change_time:type_name -> google.protobuf.Timestamp
-	3,  // 28: tidemark.v1.ScalingReport.outcome:type_name -> tidemark.v1.ScalingOutcome
-	17, // 29: tidemark.v1.ScalingReport.report_time:type_name -> google.protobuf.Timestamp
-	15, // 30: tidemark.v1.Step.values:type_name -> tidemark.v1.Value
-	14, // 31: tidemark.v1.Step.lines:type_name -> tidemark.v1.StepLine
-	32, // [32:32] is the sub-list for method output_type
-	32, // [32:32] is the sub-list for method input_type
-	32, // [32:32] is the sub-list for extension type_name
-	32, // [32:32] is the sub-list for extension extendee
-	0,  // [0:32] is the sub-list for field type_name
+	11, // 21: tidemark.v1.Recommendation.adjustments:type_name -> tidemark.v1.Adjustment
+	8,  // 22: tidemark.v1.Recommendation.lasting_cpu:type_name -> tidemark.v1.LastingCpu
+	10, // 23: tidemark.v1.Recommendation.startup_boost:type_name -> tidemark.v1.StartupBoost
+	9,  // 24: tidemark.v1.LastingCpu.current:type_name -> tidemark.v1.Cpu
+	9,  // 25: tidemark.v1.LastingCpu.recommended:type_name -> tidemark.v1.Cpu
+	9,  // 26: tidemark.v1.LastingCpu.target:type_name -> tidemark.v1.Cpu
+	21, // 27: tidemark.v1.StartupBoost.duration:type_name -> google.protobuf.Duration
+	14, // 28: tidemark.v1.Floor.cause:type_name -> tidemark.v1.Reason
+	20, // 29: tidemark.v1.Floor.end_time:type_name -> google.protobuf.Timestamp
+	4,  // 30: tidemark.v1.Group.current:type_name -> tidemark.v1.Size
+	4,  // 31: tidemark.v1.Group.recommended:type_name -> tidemark.v1.Size
+	4,  // 32: tidemark.v1.Group.target:type_name -> tidemark.v1.Size
+	20, // 33: tidemark.v1.Group.change_time:type_name -> google.protobuf.Timestamp
+	3,  // 34: tidemark.v1.ScalingReport.outcome:type_name -> tidemark.v1.ScalingOutcome
+	20, // 35: tidemark.v1.ScalingReport.report_time:type_name -> google.protobuf.Timestamp
+	18, // 36: tidemark.v1.Step.values:type_name -> tidemark.v1.Value
+	17, // 37: tidemark.v1.Step.lines:type_name -> tidemark.v1.StepLine
+	38, // [38:38] is the sub-list for method output_type
+	38, // [38:38] is the sub-list for method input_type
+	38, // [38:38] is the sub-list for extension type_name
+	38, // [38:38] is the sub-list for extension extendee
+	0,  // [0:38] is the sub-list for field type_name
 }
 
 func init() { file_tidemark_v1_recommendation_proto_init() }
@@ -1580,7 +1816,7 @@ func file_tidemark_v1_recommendation_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tidemark_v1_recommendation_proto_rawDesc), len(file_tidemark_v1_recommendation_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   13,
+			NumMessages:   16,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

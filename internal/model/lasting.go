@@ -1,0 +1,59 @@
+package model
+
+import (
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+// Lasting returns a recommendation as it would be without temporary CPU. That is a copy if anything differs.
+func Lasting(r *tidemarkv1.Recommendation) *tidemarkv1.Recommendation {
+	lasting := r.GetLastingCpu()
+	if lasting == nil {
+		return r
+	}
+	r = proto.CloneOf(r)
+	r.LastingCpu = nil
+	setCPU(r.GetCurrent(), r.GetCurrentLimits(), lasting.GetCurrent())
+	setCPU(r.GetRecommended(), r.GetRecommendedLimits(), lasting.GetRecommended())
+	setCPU(r.GetTarget(), r.GetTargetLimits(), lasting.GetTarget())
+	switch a := Adjustment(r, size.CPU); {
+	case proto.Equal(lasting.GetTarget(), lasting.GetCurrent()):
+		r.Adjustments = slices.DeleteFunc(r.Adjustments, func(other *tidemarkv1.Adjustment) bool { return other == a })
+	case a.GetTemporary():
+		a.Temporary, a.Urgent = false, false
+	}
+	return r
+}
+
+func setCPU(requests *tidemarkv1.Size, limits *tidemarkv1.Limits, cpu *tidemarkv1.Cpu) {
+	if requests != nil {
+		requests.CpuMillis = cpu.GetRequestMillis()
+	}
+	if limits != nil {
+		limits.CpuMillis = cpu.GetLimitMillis()
+	}
+}
+
+// LastingToAPI converts the lasting CPU of a decision. It returns nil if nothing is temporary.
+func LastingToAPI(l recommender.LastingCPU) *tidemarkv1.LastingCpu {
+	if l == (recommender.LastingCPU{}) {
+		return nil
+	}
+	convert := func(c recommender.CPU) *tidemarkv1.Cpu {
+		return &tidemarkv1.Cpu{RequestMillis: int32(c.RequestMillis), LimitMillis: int32(c.LimitMillis)}
+	}
+	return &tidemarkv1.LastingCpu{Current: convert(l.Current), Recommended: convert(l.Recommended), Target: convert(l.Target)}
+}
+
+// LastingFromAPI is the reverse of LastingToAPI.
+func LastingFromAPI(l *tidemarkv1.LastingCpu) recommender.LastingCPU {
+	convert := func(c *tidemarkv1.Cpu) recommender.CPU {
+		return recommender.CPU{RequestMillis: int64(c.GetRequestMillis()), LimitMillis: int64(c.GetLimitMillis())}
+	}
+	return recommender.LastingCPU{Current: convert(l.GetCurrent()), Recommended: convert(l.GetRecommended()), Target: convert(l.GetTarget())}
+}

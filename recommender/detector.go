@@ -1,0 +1,67 @@
+package recommender
+
+import (
+	"time"
+)
+
+// The thresholds of a shortage of CPU.
+const (
+	nearCPULimit = 0.9 // of the limit; usage above it is near the limit
+	busyCPU      = 0.8 // of the limit; throttling at lower usage comes from short bursts, and not from load
+
+	throttledShare = 0.25 // of wall time
+	saturatedShare = 0.5
+	starvedShare   = 0.5
+)
+
+// CPUSignalInterval is how long a source waits before it repeats a signal of CPU for the same size.
+const CPUSignalInterval = 10 * time.Minute
+
+// CPUSample is what the counters of a container say about the time between two measurements.
+type CPUSample struct {
+	Time        time.Time // its end
+	Size        CPU       // that the container had; after a raise within the sample, the smaller one
+	UsageMillis int64
+	// Throttled is the share of wall time in which the limit held the container back: throttled periods times the length of a
+	// period, divided by the length of the sample.
+	Throttled float64
+	// Stalled is the share of wall time in which all of its runnable tasks waited for CPU: the kernel's pressure "full".
+	Stalled float64
+}
+
+// shortage returns the gravest shortage that the sample shows, if there is one.
+func (s *CPUSample) shortage() (Trouble, bool) {
+	request, limit := s.Size.RequestMillis, s.Size.LimitMillis
+	isAbove := func(share float64) bool { return limit > 0 && float64(s.UsageMillis) > share*float64(limit) }
+	switch {
+	case isAbove(busyCPU) && s.Throttled > saturatedShare:
+		return Trouble{Kind: TroubleSaturated, Time: s.Time, CPUMillis: limit}, true
+	case isAbove(busyCPU) && s.Throttled >= throttledShare:
+		return Trouble{Kind: TroubleThrottled, Time: s.Time, CPUMillis: limit}, true
+	// The kernel counts throttled time as pressure too, and a larger request would not cure that part.
+	case request > 0 && request != limit && s.UsageMillis > request && s.Stalled-s.Throttled > starvedShare:
+		return Trouble{Kind: TroubleStarved, Time: s.Time, CPUMillis: request}, true
+	case isAbove(nearCPULimit):
+		return Trouble{Kind: TroubleNearCPULimit, Time: s.Time, CPUMillis: min(s.UsageMillis, limit)}, true
+	default:
+		return Trouble{}, false
+	}
+}
+
+// CPUDetector turns the samples of one container into signals. Sources and backtests share it. The zero value is ready to use.
+type CPUDetector struct {
+	last Trouble
+	size CPU // at the last signal
+}
+
+// Add takes the next sample, and returns a signal if one is due: once for each size and CPUSignalInterval, unless the shortage
+// has become graver.
+func (d *CPUDetector) Add(sample CPUSample) (Trouble, bool) {
+	signal, ok := sample.shortage()
+	isRepeat := sample.Size == d.size && signal.Kind <= d.last.Kind && sample.Time.Sub(d.last.Time) < CPUSignalInterval
+	if !ok || isRepeat {
+		return Trouble{}, false
+	}
+	d.last, d.size = signal, sample.Size
+	return signal, true
+}

@@ -26,6 +26,8 @@ type Autoscaler struct {
 	Name    string
 	Follows bool // it has ReplicasMetric among its metrics, so it takes the replicas from Tidemark
 
+	MinReplicas, MaxReplicas int32
+
 	requests []scalingRequest
 }
 
@@ -38,7 +40,10 @@ type scalingRequest struct {
 // ReadAutoscaler reads a HorizontalPodAutoscaler. It relies on the API server, which gives one without metrics a metric for the
 // utilization of CPU.
 func ReadAutoscaler(hpa *autoscalingv2.HorizontalPodAutoscaler) Autoscaler {
-	a := Autoscaler{Name: hpa.Name}
+	a := Autoscaler{Name: hpa.Name, MinReplicas: 1, MaxReplicas: hpa.Spec.MaxReplicas}
+	if hpa.Spec.MinReplicas != nil {
+		a.MinReplicas = *hpa.Spec.MinReplicas
+	}
 	for _, metric := range hpa.Spec.Metrics {
 		if metric.External != nil && IsReplicasMetric(metric.External.Metric.Name) {
 			a.Follows = true

@@ -57,7 +57,7 @@ SCALER_PROTO := internal/relay/keda
 PKG ?= ./...
 # What `make demo`, the test suites and some benchmarks are given.
 ARGS ?=
-# Recorded usage of real services, for `make bench-quality`.
+# Recorded usage of real services, for `make bench-quality` and `make bench-elastic`.
 TRACES ?=
 # How long each fuzz target runs in `make fuzz`.
 FUZZTIME ?= 10s
@@ -98,6 +98,11 @@ bench-quality: ## Compare our profiles with VPA's defaults on the recorded usage
 	@test -n "$(TRACES)" || { echo "name the recordings with TRACES=DIR: docs/reference/evidence.md says where to get them" >&2; exit 2; }
 	@cd bench && go run ./quality --traces "$(abspath $(TRACES))" --out "$(CURDIR)/build/bench/quality.json"
 
+.PHONY: bench-elastic
+bench-elastic: ## Play the CPU demand in TRACES under a limit, against our rules and others. ARGS="--jitter 1" throttles at low usage.
+	@test -n "$(TRACES)" || { echo "name the recordings with TRACES=DIR: docs/reference/evidence.md says where to get them" >&2; exit 2; }
+	@cd bench && go run ./elastic --traces "$(abspath $(TRACES))" --out "$(CURDIR)/build/bench/elastic.json" $(ARGS)
+
 .PHONY: bench-sweep
 bench-sweep: build engine ## Measure evaluations of 100,000 services, including ClickHouse, and the delay of signals.
 	@cd bench && go run ./sweep --tidemark "$(CURDIR)/build/tidemark" --out "$(CURDIR)/build/bench/sweep.json"
@@ -130,7 +135,7 @@ fuzz: ## Fuzz each parser for FUZZTIME.
 .PHONY: lint
 lint: $(GOLANGCI_LINT) $(BUF) ## Check the code and the API for style, common mistakes and forbidden imports.
 	@$(GOLANGCI_LINT) run $(PKG)
-	@cd bench && $(GOLANGCI_LINT) run ./fleet ./soak ./internal/...
+	@cd bench && $(GOLANGCI_LINT) run ./elastic ./fleet ./soak ./internal/...
 	@$(BUF) lint
 	@$(BUF) format --diff --exit-code proto
 	@$(BUF) lint $(SCALER_PROTO)

@@ -2,7 +2,7 @@
 // them: how much lies idle, for how long there is too little, how often sizes change.
 //
 // Package backtest plays all in the same way. Each profile has the whole policy that it ships with. The others are the Kubernetes
-// Vertical Pod Autoscaler (its own code; see vpa.go), the highest use of 3 and of 30 hours with its margin, and twice the mean use.
+// Vertical Pod Autoscaler (its own code; see package vpa), the highest use of 3 and of 30 hours with its margin, and twice the mean use.
 package main
 
 import (
@@ -20,6 +20,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tidemark-project/tidemark/bench/internal/vpa"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/backtest"
 	"github.com/tidemark-project/tidemark/recommender/policy"
@@ -96,7 +97,7 @@ func play(ctx context.Context, path string, all []contender) ([]*row, error) {
 		return nil, err
 	}
 	ours := rows[slices.IndexFunc(rows, func(r *row) bool { return r.Name == burstable })]
-	inPlace, err := replay(contender{vpaInPlace(sameRoom(rows[0], ours)), inPlaceKind, false})
+	inPlace, err := replay(contender{vpa.InPlace(sameRoom(rows[0], ours)), inPlaceKind, false})
 	if err != nil {
 		return nil, err
 	}
@@ -130,7 +131,9 @@ func write(path string, rows []*row) error {
 }
 
 const (
-	burstable = "burstable"
+	vpaKind     = "vpa"
+	inPlaceKind = vpa.InPlaceName
+	burstable   = "burstable"
 	// firstLimitRatio is how many times its first memory request a service has as its limit under that profile.
 	firstLimitRatio = 1.5
 )
@@ -145,7 +148,7 @@ type contender struct {
 
 // contenders returns VPA with its defaults, our profiles, and then all others.
 func contenders() []contender {
-	all := []contender{{vpa(vpaPercentile, vpaMargin), vpaKind, false}}
+	all := []contender{{vpa.Contender(vpa.Percentile, vpa.Margin), vpaKind, false}}
 	for _, name := range []string{"balanced", "live", burstable, "lean", "stable"} {
 		profile := backtest.ByRule(name, map[string]any{"profile": name}, policy.Profile(name), shipped)
 		if name == burstable {
@@ -155,8 +158,8 @@ func contenders() []contender {
 	}
 	for _, percentile := range []float64{0.90, 0.95, 0.98, 0.99} {
 		for _, margin := range []float64{1.0, 1.15, 1.3, 1.5} {
-			if percentile != vpaPercentile || margin != vpaMargin {
-				all = append(all, contender{vpa(percentile, margin), vpaKind, false})
+			if percentile != vpa.Percentile || margin != vpa.Margin {
+				all = append(all, contender{vpa.Contender(percentile, margin), vpaKind, false})
 			}
 		}
 	}
@@ -176,5 +179,5 @@ func shipped(service *backtest.Service) *recommender.Policy {
 }
 
 func vpaMinimum(*backtest.Service) *recommender.Policy {
-	return &recommender.Policy{Min: size.Size{CPUMillis: minCPUMillis, MemoryBytes: minMemoryMiB << 20}}
+	return &recommender.Policy{Min: size.Size{CPUMillis: vpa.MinCPUMillis, MemoryBytes: vpa.MinMemoryMiB << 20}}
 }

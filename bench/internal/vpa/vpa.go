@@ -1,4 +1,5 @@
-package main
+// Package vpa runs the estimators of the Kubernetes Vertical Pod Autoscaler on recorded usage.
+package vpa
 
 import (
 	"fmt"
@@ -14,14 +15,15 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
+// InPlaceName is the name of the contender that InPlace returns.
+const InPlaceName = "vpa-in-place"
+
 // The defaults of the Vertical Pod Autoscaler's recommender and updater.
 const (
-	vpaKind         = "vpa"
-	inPlaceKind     = "vpa-in-place"
-	vpaPercentile   = 0.90
-	vpaMargin       = 1.15
-	minCPUMillis    = 25
-	minMemoryMiB    = 250
+	Percentile      = 0.90
+	Margin          = 1.15
+	MinCPUMillis    = 25
+	MinMemoryMiB    = 250
 	lowerPercentile = 0.50
 	upperPercentile = 0.95
 	confidence      = 24 * time.Hour
@@ -31,44 +33,53 @@ const (
 	quickKill   = 10 * time.Minute // --evict-after-oom-threshold
 )
 
-// vpa is the Vertical Pod Autoscaler: histograms, estimators and the handling of kills are its own code, with its defaults but
+// Contender is the Vertical Pod Autoscaler: histograms, estimators and the handling of kills are its own code, with its defaults but
 // for the percentile and the margin. The percentile is that of the target of CPU and of memory; the upper bound, which may not
 // lie below the target, follows it. When a size takes effect is decided as its updater does, see pod.
-func vpa(percentile, margin float64) backtest.Contender { return vpaOf(percentile, margin, pod{}) }
+func Contender(percentile, margin float64) backtest.Contender {
+	return contenderOf(percentile, margin, pod{})
+}
 
-// vpaInPlace is the Vertical Pod Autoscaler with its defaults and in-place updates. Its memory limit is so many times its request.
-func vpaInPlace(ratio float64) backtest.Contender {
-	c := vpaOf(vpaPercentile, vpaMargin, pod{inPlace: true})
-	c.Name, c.MemoryLimitRatio, c.Params["memory_limit_ratio"] = inPlaceKind, ratio, ratio
+// InPlace is the Vertical Pod Autoscaler with its defaults and in-place updates. Its memory limit is so many times its request.
+func InPlace(ratio float64) backtest.Contender {
+	c := contenderOf(Percentile, Margin, pod{inPlace: true})
+	c.Name, c.MemoryLimitRatio, c.Params["memory_limit_ratio"] = InPlaceName, ratio, ratio
 	return c
 }
 
-func vpaOf(percentile, margin float64, first pod) backtest.Contender {
+func contenderOf(percentile, margin float64, first pod) backtest.Contender {
+	return backtest.Contender{
+		Name: fmt.Sprintf("vpa p%.0f x%.2f", 100*percentile, margin), Params: map[string]any{"percentile": percentile, "margin": margin},
+		New: func(service *backtest.Service) backtest.Sizing {
+			v := newAutoscaler(percentile, margin, first)
+			v.samples = service.Samples
+			return v.Size
+		},
+	}
+}
+
+// NewInPlace returns an autoscaler with the defaults and in-place updates. It sees only the usage that is passed to Observe.
+func NewInPlace() *Autoscaler { return newAutoscaler(Percentile, Margin, pod{inPlace: true}) }
+
+func newAutoscaler(percentile, margin float64, first pod) *Autoscaler {
 	upper := max(upperPercentile, percentile)
 	estimators := logic.CreatePodResourceRecommender(logic.RecommendationConfig{
 		SafetyMarginFraction: margin - 1,
-		PodMinCPUMillicores:  minCPUMillis, PodMinMemoryMb: minMemoryMiB,
+		PodMinCPUMillicores:  MinCPUMillis, PodMinMemoryMb: MinMemoryMiB,
 		TargetCPUPercentile: percentile, LowerBoundCPUPercentile: lowerPercentile, UpperBoundCPUPercentile: upper,
 		TargetMemoryPercentile: percentile, LowerBoundMemoryPercentile: lowerPercentile, UpperBoundMemoryPercentile: upper,
 		ConfidenceIntervalCPU: confidence, ConfidenceIntervalMemory: confidence,
 	})
-	return backtest.Contender{
-		Name: fmt.Sprintf("vpa p%.0f x%.2f", 100*percentile, margin), Params: map[string]any{"percentile": percentile, "margin": margin},
-		New: func(service *backtest.Service) backtest.Sizing {
-			configure()
-			state := model.NewAggregateContainerState()
-			container := model.NewContainerState(nil, state)
-			v := vpaService{estimators: estimators, state: state, container: container, samples: service.Samples, pod: first}
-			return v.size
-		},
-	}
+	configure()
+	state := model.NewAggregateContainerState()
+	return &Autoscaler{estimators: estimators, state: state, container: model.NewContainerState(nil, state), pod: first}
 }
 
 // configure makes the constants that all histograms share, before several goroutines would.
 var configure = sync.OnceFunc(func() { model.GetAggregationsConfig() })
 
-// vpaService is the Vertical Pod Autoscaler for a service, which is one pod with one container.
-type vpaService struct {
+// Autoscaler is the Vertical Pod Autoscaler for a service, which is one pod with one container.
+type Autoscaler struct {
 	estimators logic.PodResourceRecommender
 	state      *model.AggregateContainerState
 	container  *model.ContainerState
@@ -77,10 +88,10 @@ type vpaService struct {
 	pod        pod
 }
 
-// size keeps the size unless the updater would give the pod another.
-func (v *vpaService) size(h *recommender.History) size.Size {
+// Size keeps the size unless the updater would give the pod another.
+func (v *Autoscaler) Size(h *recommender.History) size.Size {
 	for len(v.samples) > 0 && v.samples[0].Time <= h.Now.Unix() {
-		v.observe(v.samples[0])
+		v.Observe(v.samples[0])
 		for ; v.kills < len(h.Signals) && h.Signals[v.kills].Time.Unix() < v.samples[0].Time; v.kills++ {
 			at := time.Unix(v.samples[0].Time, 0).UTC()
 			v.pod.kill(at)
@@ -104,10 +115,10 @@ func (v *vpaService) size(h *recommender.History) size.Size {
 	return target
 }
 
-// observe adds a sample, which stands for as many of the Vertical Pod Autoscaler's as it has minutes. Its weight is the same
+// Observe adds a sample, which stands for as many of the Vertical Pod Autoscaler's as it has minutes. Its weight is the same
 // whether it is added once or for each of them, since all are as long; only their number, which the confidence depends on, has
 // to be told.
-func (v *vpaService) observe(s backtest.Sample) {
+func (v *Autoscaler) Observe(s backtest.Sample) {
 	at := time.Unix(s.Time, 0).UTC()
 	if s.CPUKnown {
 		v.container.AddSample(&model.ContainerUsageSample{

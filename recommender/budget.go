@@ -24,7 +24,8 @@ type budget struct {
 	advised bool // the rule passes on what somebody has asked for
 
 	capacity int64  // at the point that the replay has reached
-	anchor   int64  // what a person or a kill last set
+	owners   int64  // what a person last chose
+	anchor   int64  // what a person or a kill last set, and never less than the owner's size
 	floor    int64  // what all kills so far demand
 	nearAt   int64  // the limit of the latest near-limit signal
 	thrashAt int64  // the limit at which it last thrashed
@@ -34,7 +35,7 @@ type budget struct {
 
 // series is a series of raises. The zero value means that none is under way.
 type series struct {
-	base      int64 // before its first raise
+	base      int64 // before its first raise, or the owner's size if that is more
 	begun     time.Time
 	renewed   time.Time // its beginning, or its latest kill
 	killedAt  int64     // the highest capacity at a kill
@@ -57,7 +58,11 @@ func newBudget(f *facts) *budget {
 	if len(changes) > 0 {
 		b.capacity = changes[0].capacity(size.Memory)
 	}
-	b.anchor = b.capacity
+	b.owners = b.capacity
+	if len(changes) > 0 && changes[0].Origin != OriginOwner {
+		b.owners = max(b.owners, h.Original.capacity(size.Memory))
+	}
+	b.anchor = b.owners
 
 	type event struct {
 		time  time.Time
@@ -133,7 +138,7 @@ func (b *budget) expire(now time.Time) {
 // begin begins a series unless one is under way.
 func (b *budget) begin(base int64, at time.Time) {
 	if b.base == 0 {
-		b.series = series{base: base, begun: at, renewed: at}
+		b.series = series{base: max(base, b.owners), begun: at, renewed: at}
 	}
 }
 
@@ -159,6 +164,9 @@ func (b *budget) addChange(change Change) {
 	switch b.causeOf(&change) {
 	case byPerson:
 		b.anchor, b.series = to, series{}
+		if change.Origin == OriginOwner || to > b.owners {
+			b.owners = to
+		}
 	case byScaleDown:
 		b.anchor = min(b.anchor, to)
 	case byRevert:
@@ -182,5 +190,5 @@ func (b *budget) addChange(change Change) {
 	if to < from && from >= b.lowered.from {
 		b.lowered = resize{change.Time, from, to}
 	}
-	b.capacity = to
+	b.capacity, b.anchor = to, max(b.anchor, b.owners)
 }

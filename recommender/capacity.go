@@ -15,6 +15,14 @@ import (
 
 func (c *Change) capacity(r size.Resource) int64 { return cmp.Or(c.Limits.Get(r), c.Size.Get(r)) }
 
+// cpuLimit returns the CPU limit, which is 0 if there is none. If limits are unknown, the request stands in for it.
+func (c *Change) cpuLimit() int64 {
+	if c.Limits.Known {
+		return c.Limits.CPUMillis
+	}
+	return c.Size.CPUMillis
+}
+
 func (h *History) capacity(r size.Resource) int64 { return cmp.Or(h.Limits.Get(r), h.Current.Get(r)) }
 
 // bursts reports whether the limit of a resource is above its request.
@@ -40,7 +48,8 @@ func (f *facts) cpuLimitMayFall() bool {
 	if h.Limits.Known {
 		return !h.unlimited(size.CPU) && !f.keepsLimit(size.CPU)
 	}
-	return slices.ContainsFunc(h.Usage, func(slot Slot) bool { return slot.ThrottledSeconds > 0 })
+	return slices.ContainsFunc(h.Usage, func(slot Slot) bool { return slot.ThrottledSeconds > 0 }) ||
+		slices.ContainsFunc(h.Trouble, func(t Trouble) bool { return t.Kind.IsCPU() && t.Kind != TroubleStarved })
 }
 
 // allowedLimit returns the limit that the policy gives for one that is needed.
@@ -49,8 +58,14 @@ func (f *facts) allowedLimit(r size.Resource, needed int64) int64 {
 }
 
 // limitFloor returns the highest floor that raises a limit which does not move with its request, or nil.
-func (d *draft) limitFloor(r size.Resource) *Floor {
-	return d.highestFloor(r, func(f *Floor) bool { return f.Limit && d.keepsLimit(r) && d.asksForMore(f) })
+func (d *draft) limitFloor(r size.Resource) (highest *Floor) {
+	for i := range d.Floors {
+		floor := &d.Floors[i]
+		if floor.Resource == r && floor.Limit && d.keepsLimit(r) && d.asksForMore(floor) && (highest == nil || floor.Amount > highest.Amount) {
+			highest = floor
+		}
+	}
+	return highest
 }
 
 // raiseLimit notes the limit that the floors ask for, as far as the policy allows it.
@@ -111,11 +126,17 @@ func (f *facts) reachable(most int64) int64 {
 // limitsFor returns the limits that go with new requests. A pod stays in its QoS class.
 func (d *draft) limitsFor(requests size.Size) size.Limits {
 	limits := d.CurrentLimits.Scaled(d.Current, requests)
+	if requests.CPUMillis == d.lastingCPU.RequestMillis && requests.CPUMillis != d.Current.CPUMillis { // The ratio may have a rounding error.
+		limits.CPUMillis = d.lastingCPU.LimitMillis
+	}
 	for _, r := range []size.Resource{size.CPU, size.Memory} {
 		if !d.keepsLimit(r) {
 			continue
 		}
 		limit := max(d.CurrentLimits.Get(r), min(d.neededLimits.Get(r), limits.Get(r)))
+		if r == size.CPU && d.temporaryLimit > 0 && d.heldBy[r].Code == "" {
+			limit = d.temporaryLimit
+		}
 		if request := requests.Get(r); limit <= request {
 			limit = request + d.policy.limitGap(r)
 		}

@@ -107,7 +107,7 @@ func TestLimitsKeepTheQoSClassAndMoveOnlyWithRequests(t *testing.T) {
 
 		for _, r := range []size.Resource{size.CPU, size.Memory} {
 			switch limit, target := h.Limits.Get(r), d.TargetLimits.Get(r); {
-			case limit == 0 || d.Target.Get(r) == h.Current.Get(r):
+			case limit == 0 || d.Target.Get(r) == h.Current.Get(r) && !d.Adjustment(r).Temporary:
 				require.Equal(t, limit, target, "%+v", d)
 			case limit == h.Current.Get(r):
 				require.Equal(t, d.Target.Get(r), target, "%+v", d)

@@ -25,6 +25,8 @@ const (
 // cannot pass for a person.
 func (b *budget) causeOf(change *Change) changeCause {
 	switch to := change.capacity(size.Memory); {
+	case to < b.capacity && change.MemoryCause != "": // Whoever has applied it, it follows our recommendation.
+		return byScaleDown
 	case change.Origin == OriginOwner, to < b.capacity && to < b.floor:
 		return byPerson
 	case to < b.capacity:

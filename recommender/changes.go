@@ -13,9 +13,9 @@ type resize struct {
 	from, to int64
 }
 
-// resizes returns the changes of a resource, oldest first. A service that is stopped and started again has not changed.
+// resizes returns the lasting changes of a resource, oldest first. A service that is stopped and started again has not changed.
 func (h *History) resizes(r size.Resource) []resize {
-	return resizesOf(h.Changes, func(c Change) int64 { return c.Size.Get(r) })
+	return resizesOf(h.lastingChanges(), func(c Change) int64 { return c.Size.Get(r) })
 }
 
 // capacityChanges is like resizes, for the capacity of memory.
@@ -55,6 +55,16 @@ func (h *History) ResizedSince(since time.Time) bool {
 // lastResize returns when the resource changed for the last time, or the zero time.
 func (h *History) lastResize(r size.Resource) time.Time {
 	return lastOf(h.resizes(r))
+}
+
+// lastCPUChange returns when the CPU request or limit changed for the last time, also temporarily, or the zero time.
+func (h *History) lastCPUChange() time.Time {
+	for i := len(h.Changes) - 1; i > 0; i-- {
+		if h.Changes[i].cpu() != h.Changes[i-1].cpu() {
+			return h.Changes[i].Time
+		}
+	}
+	return time.Time{}
 }
 
 // lastCapacityChange returns when the capacity of memory changed for the last time, or the zero time.

@@ -303,7 +303,7 @@ func TestOldCrashLoopIsNotBlamedOnAScaleDown(t *testing.T) {
 
 func TestThrottlingOnProbationBringsTheCPULimitBack(t *testing.T) {
 	c := newDatabase(640, 512, 0)
-	c.Current.CPUMillis, c.Limits.CPUMillis = 4000, 4000
+	c.Current.CPUMillis, c.Limits.CPUMillis, c.Pods.SlowCPUResize = 4000, 4000, true
 	c.Changes[0].Size, c.Changes[0].Limits = c.Current, c.Limits
 	throttle(&c.History, 0, 0)
 	cpu := func() int64 { c.apply(); return c.Limits.CPUMillis }

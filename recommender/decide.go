@@ -1,6 +1,7 @@
 package recommender
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -21,7 +22,7 @@ type Decision struct {
 
 	CurrentLimits     size.Limits
 	RecommendedLimits size.Limits // beside Recommended
-	TargetLimits      size.Limits // a limit changes only together with its request
+	TargetLimits      size.Limits // a limit changes only together with its request, unless the change is temporary
 	Disruption        Disruption  // what the change may do: that of the policy, or less
 
 	// NeedsRestart says that a lower memory limit in Target must not be applied to running replicas.
@@ -101,15 +102,15 @@ var allStages = stages{
 var guardrails = []guardrail{
 	{holds: unknownSize},
 	{holds: neededMemory},
-	{holds: unknownUsage, passesUrgent: true},
+	{holds: unknownUsage, passesRescue: true},
 	{holds: mode},
-	{holds: autoscaler, passesUrgent: true},
-	{holds: unlikelyUse, passesUrgent: true},
+	{holds: autoscaler, passesRescue: true},
+	{holds: unlikelyUse, passesRescue: true},
 	{holds: unlikelyKills},
-	{delays: tooManyRaises, passesUrgent: true},
-	{delays: revertBackoff},
-	{delays: coolDown, passesUrgent: true},
-	{delays: hours, passesUrgent: true},
+	{delays: tooManyRaises, passesRescue: true, passesSurge: true},
+	{delays: revertBackoff, passesSurge: true},
+	{delays: coolDown, passesRescue: true, passesSurge: true},
+	{delays: hours, passesRescue: true, passesSurge: true},
 }
 
 // Decide says how big the service should be. The package's documentation describes the stages.
@@ -123,7 +124,9 @@ func Decide(p *Policy, h *History) Decision {
 	}
 	d := decide(p, enforced, &allStages)
 	if len(observed) > 0 {
-		d.noteObserved(observed, decide(p, h, &allStages))
+		enforcing := *p
+		enforcing.Signals = SignalModes{}
+		d.noteObserved(observed, decide(&enforcing, h, &allStages))
 	}
 	return d
 }
@@ -131,23 +134,32 @@ func Decide(p *Policy, h *History) Decision {
 func decide(p *Policy, h *History, s *stages) Decision {
 	f := newFacts(p, *h)
 	floors := f.findFloors(s.floors)
+	d := s.findTarget(f, floors)
+	if d.isSurging() || d.isElastic && d.followsLoad(size.CPU) && d.raisesCPULimit() {
+		d.noteLasting(&s.findTarget(f.withoutSurge(floors)).Decision)
+	}
+	d.nameRaisedLimits()
+	d.noteShortage()
+	d.SizesReplicas, d.StartupBoost = f.sizesReplicas(), f.startupBoost()
+	d.NeedsRestart = d.Target.MemoryBytes < d.Current.MemoryBytes && (f.settingNeedsRestart() || d.probes() && f.probeNeedsRestart())
+	d.Reasons = append(d.Reasons, d.remarks...)
+	return d.Decision
+}
+
+// findTarget returns a draft with all sizes and limits.
+func (s *stages) findTarget(f *facts, floors []Floor) *draft {
 	d := s.recommend(f, floors)
 	d.applyGuardrails(s.guardrails)
-	d.RecommendedLimits, d.TargetLimits = d.limitsFor(d.Recommended), d.limitsFor(d.Target)
-	d.nameRaisedLimits()
 	if part := d.largestChange(d.Recommended); part != d.Recommended {
 		d.Partial, d.PartialLimits = part, d.limitsFor(part)
 	}
 	if hasCode(d.Reasons, reason.NewService) {
-		others := slices.DeleteFunc(floors, func(floor Floor) bool { return floor.Cause.Code == reason.NewService })
+		others := slices.DeleteFunc(slices.Clone(floors), func(floor Floor) bool { return floor.Cause.Code == reason.NewService })
 		if estimate := s.recommend(f, others).Recommended; estimate != d.Recommended {
 			d.Provisional = estimate
 		}
 	}
-	d.SizesReplicas = f.sizesReplicas()
-	d.NeedsRestart = d.Target.MemoryBytes < d.Current.MemoryBytes && (f.settingNeedsRestart() || d.probes() && f.probeNeedsRestart())
-	d.Reasons = append(d.Reasons, d.remarks...)
-	return d.Decision
+	return d
 }
 
 // recommend returns a draft with the size that the rule and the floors ask for.
@@ -178,14 +190,16 @@ type draft struct {
 	limited   []Reason // why it gets less than the evidence asks for
 	remarks   []Reason // the least weighty reasons
 
-	neededLimits size.Limits // of resources whose limit is above the request and has to rise
+	neededLimits   size.Limits // of resources whose limit is above the request and has to rise
+	temporaryLimit int64       // of CPU, while that moves without its request
+	heldBy         [3]Reason   // by resource: the first guardrail that holds its change back
 }
 
 func newDraft(f *facts) *draft {
 	h := f.history
 	d := &draft{facts: f}
 	d.Current, d.CurrentLimits, d.Disruption = h.Current, h.Limits, f.allowedDisruption()
-	if f.isTemporary(size.CPU) {
+	if f.requestFollowsLoad() {
 		d.remarks = append(d.remarks, Reason{reason.FollowsLoad, "its CPU request follows the load, in place"})
 	}
 	if f.whyNotBurstable != "" {
@@ -205,8 +219,35 @@ func (d *draft) because(r size.Resource, code, message string) {
 
 // raises reports whether the recommended size has more of the resource than the service has.
 func (d *draft) raises(r size.Resource) bool {
-	return d.Recommended.Get(r) > d.Current.Get(r)
+	return d.direction(r, d.Recommended, d.RecommendedLimits) > 0
 }
+
+// changes reports whether the recommended size has another amount of the resource than the service has.
+func (d *Decision) changes(r size.Resource) bool {
+	return d.direction(r, d.Recommended, d.RecommendedLimits) != 0
+}
+
+// direction compares the amount of a resource in a size with the current one. Where the CPU request is the same, its limit counts.
+func (d *Decision) direction(r size.Resource, to size.Size, limits size.Limits) int {
+	if r == size.CPU && to.CPUMillis == d.Current.CPUMillis && limits.Known {
+		return cmp.Compare(limits.CPUMillis, d.CurrentLimits.CPUMillis)
+	}
+	return cmp.Compare(to.Get(r), d.Current.Get(r))
+}
+
+func (d *draft) raisesCPULimit() bool {
+	return d.RecommendedLimits.CPUMillis > d.CurrentLimits.CPUMillis || d.raises(size.CPU) && d.cpuLimitMayFall()
+}
+
+// isRescue is like isUrgent, but leaves out temporary floors.
+func (d *draft) isRescue(r size.Resource) bool {
+	isSurge := r == size.CPU && d.isElastic && d.highestFloor(r, func(f *Floor) bool { return f.Urgent && !f.Temporary }) == nil
+	return d.isUrgent(r) && !isSurge
+}
+
+// isSurge reports whether the recommended change of a resource answers a surge of load, or gives back what that has added. A rule
+// that follows the load has its own exemptions.
+func (d *draft) isSurge(r size.Resource) bool { return d.Adjustments[r].Temporary && !d.followsLoad(r) }
 
 // isUrgent reports whether the recommended change of the resource brings something that the service cannot wait for.
 func (d *draft) isUrgent(r size.Resource) bool {

@@ -14,18 +14,22 @@
 //
 // A floor sees only the policy and the history (facts.go), and lives in the file of its subject:
 //
-//	oom.go       OOM kills and raises before them
-//	trouble.go   crashes and evictions
-//	thrashing.go a page cache that is too small
-//	probation.go scale-downs that have hurt
-//	memory.go    memory that was used
-//	burst.go     a memory limit that stays above rare peaks
-//	cache.go     the page cache
-//	setting.go   the size that an engine is configured to use
-//	restart.go   scale-downs that need a restart
-//	cpu.go       throttling and short peaks under a CPU limit
-//	feedback.go  usage that depends on the size, and other controllers that answer a change
-//	missing.go   usage that is missing, too short, or in the wrong unit
+//	oom.go        OOM kills and raises before them
+//	trouble.go    crashes and evictions
+//	thrashing.go  a page cache that is too small
+//	probation.go  scale-downs that have hurt
+//	memory.go     memory that was used
+//	burst.go      a memory limit that stays above rare peaks
+//	cache.go      the page cache
+//	setting.go    the size that an engine is configured to use
+//	restart.go    scale-downs that need a restart
+//	surge.go      temporary CPU for a shortage; lasting.go tells it from the rest
+//	cpu.go        lasting CPU for throttling and short peaks
+//	present.go    scale-downs that would go against the last minutes
+//	owner.go      the size that a person chose
+//	autoscaler.go what is left to an autoscaler
+//	feedback.go   usage that depends on the size
+//	missing.go    usage that is missing, too short, or in the wrong unit
 //
 // Under a policy with groups the service keeps its size, and a [Planner] says how many replicas there are beside it (groups.go).
 package recommender

@@ -15,17 +15,22 @@ type facts struct {
 	uselessRefusals []Signal // those that more memory would not have prevented; they are not among the history's signals
 	whyNotBurstable string   // why the limit does not protect the service, although the rule asks for that
 
-	cachedBudget *budget
+	isElastic  bool // the service can get temporary CPU
+	lastingCPU CPU  // the current CPU without its temporary part
+
+	cachedBudget    *budget
+	cachedOwnersCPU CPU
 }
 
 func newFacts(p *Policy, h History) *facts {
 	f := &facts{policy: p.withRoomFor(h.Current), history: &h}
-	h.traits = p.Traits()
+	h.traits, h.lasting = p.Traits(), withoutTemporaryCPU(h.Changes)
 	h.memoryPeakInWindow = h.MemoryPeak(h.Now.Add(-h.traits.MemoryWindow))
 	f.readSettings()
 	f.checkBursts()
 	f.useFineSteps()
 	f.rule = p.Rule.Need(&h)
+	f.findLastingCPU()
 	return f
 }
 
@@ -56,9 +61,17 @@ func (f *facts) followsLoad(r size.Resource) bool {
 	return r == size.CPU && f.history.traits.FollowsLoad && !f.policy.coupled() || r == size.Memory && f.history.limitProtects
 }
 
-// isTemporary reports whether changes of a resource are temporary: see [Adjustment].
-func (f *facts) isTemporary(r size.Resource) bool {
-	return r == size.CPU && f.followsLoad(r) && !f.cpuLimitMayFall()
+// requestFollowsLoad reports whether the CPU request follows the load without taking a limit with it. A lower request then costs
+// the service nothing, so every change of it is temporary.
+func (f *facts) requestFollowsLoad() bool { return f.followsLoad(size.CPU) && !f.cpuLimitMayFall() }
+
+// startupBoost returns the policy's boost, if it allows more CPU and pods can give that back.
+func (f *facts) startupBoost() StartupBoost {
+	boost, mode := f.policy.StartupBoost, f.policy.Modes.CPU
+	if boost.Factor <= 1 && boost.CPUMillis == 0 || mode == ModeOff || mode == ModeObserveOnly || f.history.Pods.SlowCPUResize {
+		return StartupBoost{}
+	}
+	return boost
 }
 
 // useFineSteps gives the policy its fine step for each request that follows the load.

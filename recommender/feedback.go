@@ -225,35 +225,3 @@ func revertBackoff(d *draft, r size.Resource) (Reason, time.Time) {
 	return Reason{reason.TakenBack, fmt.Sprintf("%s was changed %d times within a day, and reverted to %s each time; the next attempt is on %s",
 		r, len(reverts), Amount(r, current), Date(end))}, end
 }
-
-// autoscaledSize keeps the replicas that an autoscaler sets, and a request by whose utilization it does. A smaller request would
-// save nothing: it makes more replicas, each of which uses less again.
-func autoscaledSize(f *facts) (floors []Floor) {
-	for _, r := range size.Resources {
-		if why := f.history.Autoscaler.controls(r); why != "" && f.ruleSizes(r) {
-			floors = append(floors, f.hold(r, Reason{reason.Autoscaled, why}, time.Time{}))
-		}
-	}
-	return floors
-}
-
-// autoscaler holds the other changes that an autoscaler would answer with one of its own. Only memory may still rise.
-func autoscaler(d *draft, r size.Resource) Reason {
-	why := d.history.Autoscaler.controls(r)
-	if why == "" || r == size.Memory && d.raises(r) {
-		return Reason{}
-	}
-	return Reason{reason.Autoscaled, fmt.Sprintf("no change of %s: %s", r, why)}
-}
-
-// controls says how a resource depends on the autoscaler, or nothing.
-func (a Autoscaler) controls(r size.Resource) string {
-	switch {
-	case r == size.Replicas && a != Autoscaler{} && !a.Follows:
-		return fmt.Sprintf("the autoscaler %.80q sets them, until it is removed", a.Name)
-	case r == size.CPU && a.ByCPU, r == size.Memory && a.ByMemory:
-		return fmt.Sprintf("the autoscaler %.80q sets the replicas by the utilization of this request, until its target is an averageValue", a.Name)
-	default:
-		return ""
-	}
-}

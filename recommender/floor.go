@@ -52,8 +52,8 @@ var floorFuncs = []floorFunc{
 	killed, nearLimit, thrashing, thrashedAt, evicted, pastTrouble, memoryProbation,
 	memoryUsed, limitAbovePeak, memoryFollows, pageCache, unknownCache,
 	fixedSetting, followingSetting, uselessRefusals, restartForbidden,
-	cpuAtLimit, cpuPeak, cpuProbation,
-	autoscaledSize, missingData, newService,
+	surge, beforeSurge, cpuUsed, cpuThrottled, cpuAtLimit, raisedForThrottling, cpuStarved, cpuPeak, cpuProbation,
+	raisedByOwner, unhealthy, autoscaledSize, missingData, newService,
 }
 
 // findFloors returns the floors in force.
@@ -66,7 +66,12 @@ func (f *facts) findFloors(funcs []floorFunc) (floors []Floor) {
 
 // hold returns a floor that forbids a scale-down.
 func (f *facts) hold(r size.Resource, cause Reason, end time.Time) Floor {
-	return Floor{Resource: r, Amount: f.history.Current.Get(r), Cause: cause, End: end, kind: kindHold}
+	return Floor{Resource: r, Amount: f.history.Current.Get(r), Cause: cause, End: end, Temporary: r == size.CPU && f.hasTemporaryCPU(), kind: kindHold}
+}
+
+// holdLasting is like hold, but lets the service give temporary CPU back.
+func (f *facts) holdLasting(r size.Resource, cause Reason, end time.Time) Floor {
+	return Floor{Resource: r, Amount: f.lastingSize().Get(r), Cause: cause, End: end, kind: kindHold}
 }
 
 // cannotRaise returns a floor at the present memory of a service that is short of it, and that only a person can help.
@@ -87,8 +92,8 @@ func (f *facts) asksForMore(floor *Floor) bool {
 	return floor.Amount > f.history.Current.Get(floor.Resource)
 }
 
-// resolve cuts a floor to its cap, and finds the request that satisfies it. If the floor raises a limit, the request rises by the
-// same factor, so an agent that knows only requests and keeps the ratio arrives at that limit too.
+// resolve cuts a floor to its cap, and finds the request that satisfies it. If a lasting floor raises a limit, the request rises
+// by the same factor, so an agent that knows only requests and keeps the ratio arrives at that limit too.
 func (f *facts) resolve(floor Floor) Floor {
 	h, r := f.history, floor.Resource
 	floor.Amount = min(floor.Amount, everySize().high.Get(r))
@@ -101,7 +106,10 @@ func (f *facts) resolve(floor Floor) Floor {
 		floor.request = floor.Amount
 	case !f.keepsLimit(r):
 		floor.request = f.requestFor(r, floor.Amount)
-	case f.asksForMore(&floor): // Otherwise the limit satisfies it, whatever the request.
+	case !f.asksForMore(&floor): // The limit satisfies it, whatever the request.
+	case floor.Temporary:
+		floor.request = h.Current.Get(r)
+	default:
 		floor.request = f.requestFor(r, f.allowedLimit(r, floor.Amount))
 	}
 	floor.Urgent = floor.Urgent && f.asksForMore(&floor)
@@ -150,7 +158,7 @@ func (d *draft) applyFloors(floors []Floor) {
 		d.markDeciding(r)
 		d.applyNeeds(r)
 		d.raiseLimit(r)
-		isUrgent := d.highestFloor(r, func(f *Floor) bool { return f.Urgent }) != nil
+		isUrgent := d.highestFloor(r, func(f *Floor) bool { return f.Urgent && !f.Temporary }) != nil
 		if isUrgent && d.highestFloor(r, func(f *Floor) bool { return f.Urgent && !f.InPlace }) == nil {
 			d.Disruption = DisruptionNone
 		}
@@ -158,6 +166,7 @@ func (d *draft) applyFloors(floors []Floor) {
 	for _, r := range size.Resources {
 		d.applyHold(r)
 	}
+	d.findTemporaryLimit()
 	d.Floors = slices.DeleteFunc(d.Floors, func(f Floor) bool { return f.Amount <= 0 }) // These are at a size that is unknown.
 }
 
@@ -218,14 +227,14 @@ func (d *draft) describeNeed(floor *Floor) string {
 
 // applyHold undoes a scale-down that a hold forbids. The hold that lasts longest gives the reason.
 func (d *draft) applyHold(r size.Resource) {
-	hold, current := d.highestFloor(r, func(f *Floor) bool { return f.kind == kindHold }), d.Current.Get(r)
-	switch {
-	case hold == nil || d.Need.Get(r) >= current:
+	hold := d.highestFloor(r, func(f *Floor) bool { return f.kind == kindHold })
+	switch current := d.Current.Get(r); {
+	case hold == nil || d.Need.Get(r) >= hold.Amount:
 	case d.explained[r] && d.policy.fit(d.Need, d.Current, d.policy.bounds()).Get(r) == current: // as after a rescue: nothing is held back
 		d.setNeed(r, current, "rounded up to "+Amount(r, current))
 	default:
 		d.held = append(d.held, Reason{hold.Cause.Code, fmt.Sprintf("no scale-down of %s: %s", r, hold.Cause.Message)})
-		d.setNeed(r, current, "no scale-down: "+hold.Cause.Message+", so it keeps "+Amount(r, current))
+		d.setNeed(r, hold.Amount, "no scale-down: "+hold.Cause.Message+", so it keeps "+Amount(r, hold.Amount))
 	}
 	for i := range d.Floors {
 		floor := &d.Floors[i]

@@ -72,6 +72,12 @@ func TestFurtherSignOfShortageLowersNoTarget(t *testing.T) {
 			signs[name](c)
 			requireNoLess(name, &c.History, size.Memory)
 		}
+		for _, kind := range cpuShortages {
+			if c := (&container{History: *h}); c.Pods.Known { // The first signal of any other service turns its raises into temporary ones.
+				c.signalCPU(kind, h.Current.CPUMillis)
+				requireNoLess("a shortage of CPU", &c.History, size.CPU)
+			}
+		}
 		h.Usage = append(h.Usage, recommender.Slot{Start: noon.Unix(), ThrottlingKnown: true})
 		before = recommender.Decide(p, h)
 		h.Usage[len(h.Usage)-1].ThrottledSeconds = 400
@@ -125,7 +131,8 @@ func TestListedFloorsAreTrueOfTheAnswer(t *testing.T) {
 				decide[r]++
 				require.True(t, floor.End.IsZero() || !d.Expires.IsZero() && !d.Expires.After(floor.End), "%+v", d)
 			}
-			if first := deciding(d, r); first.Decides && first.Limit == floor.Limit {
+			// A temporary floor may set a limit alone, while a lower one sets the request.
+			if first := deciding(d, r); first.Decides && first.Limit == floor.Limit && (first.Temporary || !floor.Temporary) {
 				require.LessOrEqual(t, floor.Amount, first.Amount, "%+v", d)
 			}
 		}
@@ -146,6 +153,7 @@ func TestListedFloorsAreTrueOfTheAnswer(t *testing.T) {
 
 func TestUrgencyIsByResource(t *testing.T) {
 	revertCPU := func(c *container) {
+		c.Pods.SlowCPUResize = true
 		resized(&c.History, has(16, 8, 3), map[time.Duration]size.Size{5 * time.Hour: has(4, 8, 3)})
 		throttle(guaranteed(&c.History), 1, 400)
 	}
@@ -202,4 +210,19 @@ func TestSentencesAgreeWithTheNumbers(t *testing.T) {
 		happens(c)
 		require.Contains(t, reasons(c.decide()), says)
 	}
+}
+
+func TestLastingCPUIsNeverMoreThanTheTarget(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		p, h := drawService(t)
+		d := recommender.Decide(p, h)
+		for _, restrict := range []func(){func() {}, func() { d.Brake(p, recommender.Reason{}) }, func() { d.Hold(recommender.Reason{}) }} {
+			restrict()
+			require.LessOrEqual(t, d.Lasting.Target.RequestMillis, d.Target.CPUMillis, "%+v", d)
+			require.LessOrEqual(t, d.Lasting.Target.LimitMillis, d.TargetLimits.CPUMillis, "%+v", d)
+			if d.Adjustment(size.CPU) == (recommender.Adjustment{}) {
+				require.Equal(t, d.Lasting.Current, d.Lasting.Target, "%+v", d)
+			}
+		}
+	})
 }

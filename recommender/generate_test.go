@@ -143,16 +143,40 @@ func drawDatabase(t *rapid.T, h *recommender.History) {
 	}
 }
 
+var cpuShortages = []recommender.TroubleKind{
+	recommender.TroubleNearCPULimit, recommender.TroubleStarved, recommender.TroubleThrottled, recommender.TroubleSaturated,
+}
+
+// drawSurge adds shortages of CPU, and says who made the last change.
+func drawSurge(t *rapid.T, h *recommender.History) {
+	for _, at := range drawTimes(t, h, "shortages of CPU") {
+		kind := rapid.SampledFrom(cpuShortages).Draw(t, "kind of shortage")
+		h.Trouble = append(h.Trouble, recommender.Trouble{Kind: kind, Time: at, CPUMillis: sizeAt(h, at).CPUMillis})
+	}
+	slices.SortStableFunc(h.Trouble, func(a, b recommender.Trouble) int { return a.Time.Compare(b.Time) })
+	switch last := &h.Changes[len(h.Changes)-1]; rapid.SampledFrom([]string{"", "", "temporary", "owner", "slow"}).Draw(t, "last change") {
+	case "temporary":
+		last.CPUCause, last.LastingCPU = "CPU_AT_LIMIT", cpu(last.Size.CPUMillis/2, last.Limits.CPUMillis/2)
+	case "owner":
+		last.Origin = recommender.OriginOwner
+	case "slow":
+		h.Pods.SlowCPUResize = true
+	}
+}
+
 // drawService draws a policy and a history with every kind of fact.
 func drawService(t *rapid.T) (*recommender.Policy, *recommender.History) {
 	p, h := drawPolicy(t), drawHistory(t)
 	if rapid.IntRange(0, 3).Draw(t, "limits are known") < 3 {
 		drawLimits(t, h)
 	}
+	drawSurge(t, h)
 	p.Limits = rapid.SampledFrom([]recommender.LimitsMode{"", "", recommender.LimitsRatio}).Draw(t, "limits")
 	p.PageCache = rapid.SampledFrom([]recommender.PageCacheMode{"", "keep", "ignore", "probe"}).Draw(t, "page_cache")
 	p.Disruption = rapid.SampledFrom([]recommender.Disruption{"rolling", "restart", "none"}).Draw(t, "disruption")
-	h.Autoscaler = rapid.SampledFrom([]recommender.Autoscaler{{}, {}, {}, {Name: "web", ByCPU: true}, {Name: "web", ByMemory: true}}).Draw(t, "autoscaler")
+	h.Autoscaler = rapid.SampledFrom([]recommender.Autoscaler{
+		{}, {}, {}, {Name: "web", ByCPU: true}, {Name: "web", ByMemory: true}, {Name: "web", ByCPU: true, CPUPercent: 70, MinReplicas: 2, MaxReplicas: 4},
+	}).Draw(t, "autoscaler")
 	h.MissingSeries = rapid.SampledFrom([][2]string{{}, {}, {}, {size.CPU: "throttled"}, {size.Memory: "restarts"}}).Draw(t, "missing series")
 	return p, h
 }

@@ -15,7 +15,8 @@ import (
 type guardrail struct {
 	holds        func(d *draft, r size.Resource) Reason
 	delays       func(d *draft, r size.Resource) (why Reason, end time.Time) // instead of holds, if time alone ends the wait
-	passesUrgent bool                                                        // it does not hold back what a service cannot wait for
+	passesRescue bool                                                        // it does not hold back a lasting raise that the service cannot wait for
+	passesSurge  bool                                                        // it does not hold back temporary CPU, in either direction
 }
 
 func (g guardrail) ask(d *draft, r size.Resource) (why Reason, end time.Time) {
@@ -30,7 +31,7 @@ func (d *draft) applyGuardrails(guardrails []guardrail) {
 	target := d.Recommended
 	for _, r := range size.Resources {
 		for _, guardrail := range guardrails {
-			if d.Recommended.Get(r) == d.Current.Get(r) || guardrail.passesUrgent && d.isUrgent(r) {
+			if !d.changes(r) || guardrail.passesRescue && d.isRescue(r) || guardrail.passesSurge && d.isSurge(r) {
 				continue
 			}
 			if why, end := guardrail.ask(d, r); why.Code != "" {
@@ -38,11 +39,13 @@ func (d *draft) applyGuardrails(guardrails []guardrail) {
 				for _, held := range d.policy.movingWith(r) {
 					target.Set(held, d.Current.Get(held))
 					d.holdBack(held, why, end)
+					d.heldBy[held] = cmp.Or(d.heldBy[held], why)
 				}
 			}
 		}
 	}
 	d.Target = d.largestChange(target)
+	d.TargetLimits = d.limitsFor(d.Target)
 	if d.Target != target {
 		why := Reason{reason.LargestChange, "the policy allows a part of the change at once; " +
 			"if it is applied on " + Date(d.history.Now) + ", the next may follow on " + Date(d.nextPart(target))}
@@ -53,7 +56,7 @@ func (d *draft) applyGuardrails(guardrails []guardrail) {
 			}
 		}
 	}
-	if d.IsRescue() || len(d.held) == 0 { // beside a rescue it matters little what is held back
+	if d.IsUrgent() || len(d.held) == 0 { // beside an urgent raise it matters little what is held back
 		d.Reasons = append(d.Reasons, d.held...)
 		return
 	}
@@ -93,6 +96,8 @@ func mode(d *draft, r size.Resource) (why Reason) {
 		why = Reason{reason.Off, fmt.Sprintf("the policy does not size %s, until its mode is set to enforce", r)}
 	case mode == ModeObserveOnly:
 		why = Reason{reason.ObserveOnly, fmt.Sprintf("the policy only observes %s, until its mode is set to enforce", r)}
+	case mode == ModeUpOnly && d.policy.ModeMessages[r] != "" && d.isSurge(r): // Nobody chose the mode, and each surge would stay for good.
+		return Reason{}
 	case mode == ModeUpOnly && !d.raises(r):
 		why = Reason{reason.UpOnly, fmt.Sprintf("the policy does not scale %s down until its mode is set to enforce", r)}
 	default:
@@ -193,7 +198,7 @@ func (d *draft) largestChange(target size.Size) size.Size {
 		current, wanted := d.Current.Get(r), target.Get(r)
 		lower, higher := d.policy.neighbours(r, current)
 		switch share := byDirection(d, r, d.policy.MaxChange); {
-		case share == 0 || current == 0 || d.isUrgent(r):
+		case share == 0 || current == 0 || d.isUrgent(r) || d.isSurge(r):
 		case wanted > current:
 			goal.Set(r, min(wanted, max(higher, int64(float64(current)*(1+share)))))
 		case wanted < current:

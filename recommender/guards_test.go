@@ -86,6 +86,29 @@ func TestEveryGuardIsNeeded(t *testing.T) {
 			}
 		}},
 		"cpuAtLimit": {policy: policy{Rule: fixed(usual)}, happens: func(h history) { throttle(h, 1, 400) }, target: has(8, 8, 2)},
+		"surge": {policy: policy{Rule: fixed(usual)}, target: has(8, 8, 2), happens: func(h history) {
+			h.Trouble = []recommender.Trouble{{Kind: recommender.TroubleThrottled, Time: noon, CPUMillis: 4000}}
+		}},
+		"beforeSurge": {policy: policy{Rule: fixed(has(2, 8, 2))}, target: usual, happens: func(h history) {
+			resized(h, usual, sizes{2 * hour: has(8, 8, 2)})
+			h.Changes[1].LastingCPU = cpu(4000, 0)
+		}},
+		"cpuUsed":      {policy: policy{Rule: fixed(has(0.5, 8, 2))}, target: has(1, 8, 2)},
+		"cpuThrottled": {policy: policy{Rule: fixed(has(2, 8, 2))}, happens: func(h history) { throttle(h, 6, 120) }, target: usual},
+		"raisedForThrottling": {policy: policy{Rule: fixed(has(2, 8, 2))}, target: usual, happens: func(h history) {
+			resized(h, has(2, 8, 2), sizes{115 * minute: usual})
+			h.Usage[len(h.Usage)-12].ThrottledSeconds = 300
+		}},
+		"cpuStarved": {policy: policy{Rule: fixed(usual)}, target: has(8, 8, 2), happens: func(h history) {
+			h.Trouble, h.Pods.SlowCPUResize = []recommender.Trouble{{Kind: recommender.TroubleStarved, Time: noon, CPUMillis: 4000}}, true
+		}},
+		"raisedByOwner": {policy: policy{Rule: fixed(has(2, 4, 2))}, target: usual, happens: func(h history) {
+			resized(h, has(2, 4, 2), sizes{7 * day: usual})
+			h.Changes[1].Origin = recommender.OriginOwner
+		}},
+		"unhealthy": {policy: policy{Rule: fixed(has(2, 8, 1))}, target: usual, happens: func(h history) {
+			h.Trouble = []recommender.Trouble{{Time: noon.Add(-5 * minute)}, {Time: noon}}
+		}},
 		"cpuPeak": {policy: policy{Rule: fixed(has(1, 8, 2))}, target: has(1.5, 8, 2), happens: func(h history) {
 			guaranteed(h).Usage[10].CPUPeakMillis, h.Usage[500].CPUPeakMillis = 3000, 3000
 		}},

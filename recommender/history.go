@@ -62,7 +62,8 @@ type History struct {
 
 	// Set by Decide.
 	traits             Traits
-	memoryPeakInWindow int64 // what MemoryPeak returns for the memory window
+	memoryPeakInWindow int64    // what MemoryPeak returns for the memory window
+	lasting            []Change // see lastingChanges
 	limitProtects      bool
 	exitsWhenFull      bool // a refusal is the exit of a runtime whose heap is full
 }
@@ -99,9 +100,9 @@ type Change struct {
 	Size   size.Size // no replicas: the service was stopped
 	Limits size.Limits
 	Origin Origin
-	// MemoryCause is the Adjustment.Cause of the target that a raise of memory has followed. If it is empty, the cause is guessed.
+	// MemoryCause is the Adjustment.Cause of the target that a change of memory has followed. If it is empty, the cause is guessed.
 	MemoryCause string
-	// CPUCause is the same for a change of the CPU request or limit, in either direction.
+	// CPUCause is the same for a change of the CPU request or limit.
 	CPUCause string
 	// LastingCPU is the Decision.Lasting.Target of that target. It is zero if no part of the CPU is temporary, and it is read only
 	// where the CPU differs from that of the change before.
@@ -132,7 +133,7 @@ type Slot struct {
 	MemoryBytes      int64
 	CPUReplicas      int32 // how many replicas CPU is known of
 	MemoryReplicas   int32 // how many replicas memory is known of
-	ThrottledSeconds int32
+	ThrottledSeconds int32 // of wall time
 	ThrottlingKnown  bool  // if not, use near the size is taken for a sign that CPU is at its limit
 	CacheKnown       bool  // the page cache was measured
 	CacheBytes       int64 // the largest page cache of any replica; it is no part of MemoryBytes
@@ -166,6 +167,9 @@ func (s *Slot) replicas(r size.Resource) int32 {
 	}
 	return s.MemoryReplicas
 }
+
+// cpuPeak returns the highest CPU sample of any replica, as far as that is known.
+func (s *Slot) cpuPeak() int64 { return max(s.CPUPeakMillis, s.CPUMillis) }
 
 // atLimit reports whether the service used all the CPU it had, and would have used more. Without a limit, many use as much as
 // they have, and more: only throttling can tell.

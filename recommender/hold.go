@@ -16,8 +16,8 @@ func (d *Decision) HoldUntil(why Reason, end time.Time) {
 	for _, r := range size.Resources {
 		d.holdBack(r, why, end)
 	}
-	if d.Target != d.Current || slices.ContainsFunc(d.Groups, func(g Group) bool { return g.Target != g.Current }) {
-		d.Target, d.TargetLimits = d.Current, d.CurrentLimits
+	if d.Changes() || slices.ContainsFunc(d.Groups, func(g Group) bool { return g.Target != g.Current }) {
+		d.Target, d.TargetLimits, d.Lasting.Target = d.Current, d.CurrentLimits, d.Lasting.Current
 		for i := range d.Groups {
 			d.Groups[i].Target = d.Groups[i].Current
 		}
@@ -30,13 +30,14 @@ func (d *Decision) HoldUntil(why Reason, end time.Time) {
 // trades one for the other waits as a whole. A rescue cannot wait: it gets the next size that has enough of both.
 func (d *Decision) HoldScaleDown(p *Policy, why Reason) {
 	for _, r := range size.Resources {
-		if d.Recommended.Get(r) < d.Current.Get(r) {
+		if d.direction(r, d.Recommended, d.RecommendedLimits) < 0 {
 			for _, held := range p.movingWith(r) {
 				d.holdBack(held, why, time.Time{})
 			}
 		}
 	}
-	if !d.Current.Exceeds(d.Target) && !slices.ContainsFunc(d.Groups, func(g Group) bool { return g.Current.Exceeds(g.Target) }) {
+	lowersLimit := d.TargetLimits.CPUMillis < d.CurrentLimits.CPUMillis
+	if !d.Current.Exceeds(d.Target) && !lowersLimit && !slices.ContainsFunc(d.Groups, func(g Group) bool { return g.Current.Exceeds(g.Target) }) {
 		return
 	}
 	for i, g := range d.Groups {
@@ -56,8 +57,10 @@ func (d *Decision) HoldScaleDown(p *Policy, why Reason) {
 			d.TargetLimits.Set(r, scaled.Get(r))
 		}
 	}
-	d.Target = target
-	if d.IsRescue() { // that stays the main reason
+	d.Target, d.TargetLimits.CPUMillis = target, max(d.TargetLimits.CPUMillis, d.CurrentLimits.CPUMillis)
+	d.Lasting.Target = d.Lasting.Target.atLeast(d.Lasting.Current)
+	d.keepInPlace()
+	if d.IsUrgent() { // that stays the main reason
 		d.Reasons = append(d.Reasons, why)
 		return
 	}
@@ -67,7 +70,7 @@ func (d *Decision) HoldScaleDown(p *Policy, why Reason) {
 // holdBack notes that the recommended change of a resource waits, or is not to be made at all if the reason says that. What holds a
 // scale-down back is a floor at the present size.
 func (d *Decision) holdBack(r size.Resource, why Reason, end time.Time) {
-	if d.Recommended.Get(r) == d.Current.Get(r) {
+	if !d.changes(r) {
 		return
 	}
 	d.Withheld[r] = d.Withheld[r] || !reason.OnlyDelays(why.Code)
@@ -94,18 +97,19 @@ func (d *Decision) Brake(p *Policy, why Reason) {
 	if !d.NeedsBrake() {
 		return
 	}
-	cpu, limit, isTemporary := d.Target.CPUMillis, d.TargetLimits.CPUMillis, d.Adjustment(size.CPU).Temporary
+	cpu, limit, lasting, isTemporary := d.Target.CPUMillis, d.TargetLimits.CPUMillis, d.Lasting, d.Adjustment(size.CPU).Temporary
 	d.HoldScaleDown(p, why)
 	if isTemporary {
-		d.Target.CPUMillis, d.TargetLimits.CPUMillis = cpu, limit
+		d.Target.CPUMillis, d.TargetLimits.CPUMillis, d.Lasting = cpu, limit, lasting
+		d.keepInPlace()
 	}
 }
 
 // Adjustment describes how the target changes a resource. It is zero if the target leaves the resource as it is. A decision that
 // was restored from the answer of an earlier release has no Adjustments, so the codes of its reasons stand in for them.
 func (d *Decision) Adjustment(r size.Resource) Adjustment {
-	target, current := d.Target.Get(r), d.Current.Get(r)
-	if target == 0 || target == current {
+	direction := d.direction(r, d.Target, d.TargetLimits)
+	if d.Target.Get(r) == 0 || direction == 0 {
 		return Adjustment{}
 	}
 	a := d.Adjustments[r]
@@ -113,11 +117,29 @@ func (d *Decision) Adjustment(r size.Resource) Adjustment {
 		a.Urgent = r == size.Memory && slices.ContainsFunc(d.Reasons, func(why Reason) bool { return reason.IsOutOfMemory(why.Code) })
 		a.Temporary = r == size.CPU && hasCode(d.Reasons, reason.FollowsLoad)
 	}
-	a.Urgent = a.Urgent && target > current
+	a.Urgent = a.Urgent && direction > 0
 	return a
 }
 
-// IsRescue reports whether the target adds something that the service cannot wait for, such as memory after an OOM kill.
-func (d *Decision) IsRescue() bool {
+// IsUrgent reports whether the target adds something that the service cannot wait for.
+func (d *Decision) IsUrgent() bool {
 	return slices.ContainsFunc(size.Resources[:], func(r size.Resource) bool { return d.Adjustment(r).Urgent })
+}
+
+// IsRescue reports whether the target adds something urgent and lasting, such as memory after an OOM kill.
+func (d *Decision) IsRescue() bool {
+	return slices.ContainsFunc(size.Resources[:], func(r size.Resource) bool { return d.Adjustment(r).Urgent && !d.Adjustment(r).Temporary })
+}
+
+// Changes reports whether the target differs from the current size. A CPU limit may change without its request.
+func (d *Decision) Changes() bool {
+	return d.Target != d.Current || d.TargetLimits.CPUMillis != d.CurrentLimits.CPUMillis
+}
+
+// Applied returns the entry of History.Changes for a service that has got the target, without its time.
+func (d *Decision) Applied() Change {
+	return Change{
+		Size: d.Target, Limits: d.TargetLimits, LastingCPU: d.Lasting.Target,
+		CPUCause: d.Adjustment(size.CPU).Cause, MemoryCause: d.Adjustment(size.Memory).Cause,
+	}
 }

@@ -2,9 +2,16 @@ package recommender
 
 import (
 	"cmp"
+	"slices"
+	"sort"
+	"time"
 
+	"github.com/tidemark-project/tidemark/internal/reason"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
+
+// CPU has a lasting part, and may have a temporary one on top. While it has that, every change of CPU is temporary, and none goes
+// below the lasting part. Cool-downs, probation and backoffs see only the lasting sizes.
 
 // CPU is the request and the limit of a replica. A limit of 0 is none, or unknown.
 type CPU struct{ RequestMillis, LimitMillis int64 }
@@ -13,19 +20,197 @@ func cpuOf(s size.Size, limits size.Limits) CPU { return CPU{s.CPUMillis, limits
 
 func (c CPU) capacity() int64 { return cmp.Or(c.LimitMillis, c.RequestMillis) }
 
+func (c *Change) cpu() CPU { return cpuOf(c.Size, c.Limits) }
+
+func (c CPU) exceeds(other CPU) bool {
+	return c.RequestMillis > other.RequestMillis || c.LimitMillis > other.LimitMillis
+}
+
+func (c CPU) atLeast(other CPU) CPU {
+	return CPU{max(c.RequestMillis, other.RequestMillis), max(c.LimitMillis, other.LimitMillis)}
+}
+
+// atMost also takes over whether there is a limit at all.
+func (c CPU) atMost(other CPU) CPU {
+	return CPU{min(c.RequestMillis, other.RequestMillis), min(cmp.Or(c.LimitMillis, other.LimitMillis), other.LimitMillis)}
+}
+
+// amountFor returns the amount that a floor compares with.
+func (c CPU) amountFor(floor *Floor) int64 {
+	if floor.Limit {
+		return c.capacity()
+	}
+	return c.RequestMillis
+}
+
 // LastingCPU is the CPU of a decision without its temporary part. It is what belongs in templates and reports.
 type LastingCPU struct{ Current, Recommended, Target CPU }
 
-// Changes reports whether the target differs from the current size. A CPU limit may change without its request.
-func (d *Decision) Changes() bool {
-	return d.Target != d.Current || d.TargetLimits.CPUMillis != d.CurrentLimits.CPUMillis
+// withoutTemporaryCPU returns the changes with their lasting CPU.
+func withoutTemporaryCPU(changes []Change) []Change {
+	if !slices.ContainsFunc(changes, func(c Change) bool { return c.LastingCPU != CPU{} }) {
+		return changes
+	}
+	var had, lasting CPU
+	changes = slices.Clone(changes)
+	for i := range changes {
+		c := &changes[i]
+		if c.cpu() != had {
+			had, lasting = c.cpu(), cmp.Or(c.LastingCPU, c.cpu()).atMost(c.cpu())
+		}
+		c.Size.CPUMillis, c.Limits.CPUMillis = lasting.RequestMillis, lasting.LimitMillis
+	}
+	return changes
 }
 
-// Applied returns the entry of History.Changes for a service that has got the target, without its time.
-func (d *Decision) Applied() Change {
-	c := Change{Size: d.Target, Limits: d.TargetLimits, CPUCause: d.Adjustment(size.CPU).Cause, LastingCPU: d.Lasting.Target}
-	if d.Target.MemoryBytes > d.Current.MemoryBytes {
-		c.MemoryCause = d.Adjustment(size.Memory).Cause
+// lastingChanges returns the Changes with their lasting CPU.
+func (h *History) lastingChanges() []Change {
+	if h.lasting == nil {
+		return withoutTemporaryCPU(h.Changes)
 	}
-	return c
+	return h.lasting
+}
+
+// changesDuring returns the range of the Changes that were in force at some moment from one time until another.
+func (h *History) changesDuring(begin, end time.Time) (first, after int) {
+	first = max(0, sort.Search(len(h.Changes), func(i int) bool { return h.Changes[i].Time.After(begin) })-1)
+	after = sort.Search(len(h.Changes), func(i int) bool { return !h.Changes[i].Time.Before(end) })
+	return first, min(len(h.Changes), max(first+1, after))
+}
+
+// hadTemporaryCPU reports whether a part of the CPU was temporary at some moment from one time until another.
+func (h *History) hadTemporaryCPU(begin, end time.Time) bool {
+	first, after := h.changesDuring(begin, end)
+	return !slices.EqualFunc(h.Changes[first:after], h.lastingChanges()[first:after], func(a, b Change) bool { return a.cpu() == b.cpu() })
+}
+
+// findLastingCPU decides whether the service can get temporary CPU, and how much of its present CPU is lasting. What it has had
+// throughout the last 8 days is no surge any more.
+func (f *facts) findLastingCPU() {
+	h, p := f.history, f.policy
+	current := cpuOf(h.Current, h.Limits)
+	isTemporary := h.hadTemporaryCPU(h.Now, h.Now)
+	hasOptedIn := h.Pods.Known || isTemporary || slices.ContainsFunc(h.Trouble, func(t Trouble) bool { return t.Kind.IsCPU() && h.Now.Sub(t.Time) < Window })
+	f.isElastic = hasOptedIn && !h.Pods.SlowCPUResize && !p.coupled() && p.Signals.CPU != ModeObserveOnly && f.ruleSizes(size.CPU) && current.RequestMillis > 0
+	f.lastingCPU = current
+	if !f.isElastic || !isTemporary {
+		return
+	}
+	first, after := h.changesDuring(h.Now.Add(-Window), h.Now)
+	for _, change := range h.Changes[first:after] {
+		f.lastingCPU = change.cpu().atMost(f.lastingCPU)
+	}
+	f.lastingCPU = f.lastingCPU.atLeast(h.lasting[len(h.lasting)-1].cpu()).atMost(current)
+	if f.requestFollowsLoad() {
+		f.lastingCPU = f.underLastingLimit(current.RequestMillis)
+	}
+}
+
+// underLastingLimit returns the lasting CPU with a request that follows the load, as far as that fits under the lasting limit.
+func (f *facts) underLastingLimit(request int64) CPU {
+	limit := f.lastingCPU.LimitMillis
+	if limit > 0 && request >= limit {
+		return f.lastingCPU
+	}
+	return CPU{request, limit}
+}
+
+func (f *facts) hasTemporaryCPU() bool {
+	return f.lastingCPU != cpuOf(f.history.Current, f.history.Limits)
+}
+
+func (f *facts) hasTemporaryLimit() bool {
+	return !f.history.unlimited(size.CPU) && f.lastingCPU.capacity() < f.history.capacity(size.CPU)
+}
+
+// lastingSize returns the current size without temporary CPU.
+func (f *facts) lastingSize() size.Size {
+	lasting := f.history.Current
+	lasting.CPUMillis = f.lastingCPU.RequestMillis
+	return lasting
+}
+
+// beforeSurge ends the giving back of temporary CPU at the lasting size. Anything less is a scale-down, which follows on its own.
+func beforeSurge(f *facts) []Floor {
+	if !f.hasTemporaryCPU() || f.requestFollowsLoad() {
+		return nil
+	}
+	return []Floor{{Resource: size.CPU, Amount: f.lastingCPU.RequestMillis, Cause: Reason{reason.LastingCPU, "it keeps the CPU that it had before the surge"}}}
+}
+
+// isSurging reports whether the service has temporary CPU, or a floor asks for some.
+func (d *draft) isSurging() bool {
+	return d.hasTemporaryCPU() || d.highestFloor(size.CPU, func(f *Floor) bool { return f.Temporary && d.asksForMore(f) }) != nil
+}
+
+// isTemporary reports whether the recommended change of a resource is temporary: see [Adjustment].
+func (d *draft) isTemporary(r size.Resource) bool {
+	switch {
+	case r != size.CPU:
+		return false
+	case d.requestFollowsLoad():
+		return true
+	default:
+		return d.Recommended.CPUMillis >= d.lastingCPU.RequestMillis && (d.isSurging() || d.isElastic && d.followsLoad(r))
+	}
+}
+
+// findTemporaryLimit notes what the floors ask of a CPU limit that moves without its request.
+func (d *draft) findTemporaryLimit() {
+	if !d.keepsLimit(size.CPU) || !d.isSurging() {
+		return
+	}
+	current := d.CurrentLimits.CPUMillis
+	d.temporaryLimit = max(d.lastingCPU.LimitMillis, d.neededLimits.CPUMillis)
+	for _, floor := range d.Floors {
+		switch {
+		case floor.Resource != size.CPU:
+		case floor.kind == kindHold && floor.Temporary:
+			d.temporaryLimit = max(d.temporaryLimit, current)
+		case floor.Limit && floor.Amount > d.lastingCPU.LimitMillis:
+			d.temporaryLimit = max(d.temporaryLimit, min(current, d.policy.roundUp(size.CPU, floor.Amount)))
+			d.expireAt(floor.End)
+		}
+	}
+}
+
+// withoutSurge returns the facts and floors of the service as if it had its lasting CPU, and could get no temporary CPU.
+func (f *facts) withoutSurge(floors []Floor) (*facts, []Floor) {
+	lasting, h := *f, *f.history
+	h.Current, h.Limits.CPUMillis = f.lastingSize(), f.lastingCPU.LimitMillis
+	lasting.history, lasting.isElastic = &h, false
+	if f.hasTemporaryCPU() {
+		lasting.rule = f.policy.Rule.Need(&h)
+	}
+	floors = slices.Clone(floors)
+	for i := range floors {
+		if floor := &floors[i]; floor.Temporary {
+			floor.Amount = min(floor.Amount, f.lastingCPU.amountFor(floor))
+		}
+	}
+	return &lasting, floors
+}
+
+// noteLasting says which part of the decision is lasting, given the decision without the surge.
+func (d *draft) noteLasting(without *Decision) {
+	target := cpuOf(d.Target, d.TargetLimits)
+	d.Lasting = LastingCPU{Current: d.lastingCPU, Recommended: cpuOf(without.Recommended, without.RecommendedLimits), Target: d.lastingCPU.atMost(target)}
+	switch {
+	case d.requestFollowsLoad():
+		d.Lasting.Target = d.underLastingLimit(target.RequestMillis)
+	case !d.hasTemporaryCPU() && !d.followsLoad(size.CPU):
+		d.Lasting.Target = cpuOf(without.Target, without.TargetLimits).atLeast(d.lastingCPU).atMost(target)
+	}
+	d.Provisional, d.Partial, d.PartialLimits = without.Provisional, without.Partial, without.PartialLimits
+	if d.Lasting == (LastingCPU{cpuOf(d.Current, d.CurrentLimits), cpuOf(d.Recommended, d.RecommendedLimits), target}) {
+		d.Lasting, d.Adjustments[size.CPU].Temporary = LastingCPU{}, d.requestFollowsLoad() && d.changes(size.CPU)
+	}
+	d.keepInPlace()
+}
+
+// keepInPlace forbids restarts if the target changes nothing but temporary CPU. Agents up to 0.3.0 know no other way to be told.
+func (d *Decision) keepInPlace() {
+	if d.Adjustment(size.CPU).Temporary && d.Lasting.Target == d.Lasting.Current && d.Target.MemoryBytes == d.Current.MemoryBytes {
+		d.Disruption = DisruptionNone
+	}
 }

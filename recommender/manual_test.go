@@ -43,6 +43,13 @@ func manualCases() map[string]manualCase {
 	uses := func(memory int64) func(*container) {
 		return func(c *container) { c.Usage = steady(c.Current, 1000, memory).Usage }
 	}
+	short := func(kind recommender.TroubleKind, millis int64) func(*container) {
+		return func(c *container) { c.signalCPU(kind, millis) }
+	}
+	hadCores := func(c *container, cores float64, ago time.Duration) {
+		resized(&c.History, has(cores, 8, 3), map[time.Duration]size.Size{ago: c.Current})
+		guaranteed(&c.History)
+	}
 	isNew := func(c *container) { c.Usage = c.Since(noon.Add(-time.Hour)) }
 	return map[string]manualCase{
 		"A replica is OOM-killed":         {8 * gib, 0, (*container).kill},
@@ -90,14 +97,29 @@ func manualCases() map[string]manualCase {
 			c.report(setting{Mode: "follows", ReadAtStart: true})
 			c.policy.Disruption = "none"
 		}},
-		"CPU is [throttled]":        {4000, 0, throttled(1)},
-		"CPU is throttled for":      {4000, 0, throttled(3)},
-		"CPU was at its limit":      {4000, 0, throttled(3)},
-		"A one-minute":              {10_000, slot, func(c *container) { c.Usage[10].CPUPeakMillis, c.Usage[len(c.Usage)-1].CPUPeakMillis = 10_000, 10_000 }},
-		"The CPU usage of a new":    {4000, time.Hour, isNew},
-		"The memory usage of a new": {8 * gib, time.Hour, isNew},
-		"[Data are missing]":        {8 * gib, 0, func(c *container) { c.Usage = c.Usage[:1000] }},
-		"An [autoscaler]":           {4000, 0, func(c *container) { c.Autoscaler = recommender.Autoscaler{Name: "web", ByCPU: true} }},
+		"CPU is throttled in one":           {4000, 0, throttled(1)},
+		"CPU is throttled for":              {4000, 0, throttled(3)},
+		"CPU usage passes":                  {3800, 0, short(recommender.TroubleNearCPULimit, 3800)},
+		"A busy replica is throttled for a": {4000, 0, short(recommender.TroubleThrottled, 4000)},
+		"A busy replica is throttled for more": {16_000, 0, func(c *container) {
+			c.Original.Size.CPUMillis, c.Original.Limits.CPUMillis = 16_000, 16_000
+			c.signalCPU(recommender.TroubleSaturated, 4000)
+		}},
+		"A slot is throttled at lower": {4000, 0, func(c *container) { throttled(1)(c); c.Pods.Known = true }},
+		"A replica mostly waits":       {4000, 0, short(recommender.TroubleStarved, 4000)},
+		"A replica waits like that":    {4000, 0, func(c *container) { c.signalCPU(recommender.TroubleStarved, 4000); c.Pods.SlowCPUResize = true }},
+		"A service has temporary":      {2000, 0, func(c *container) { hadCores(c, 2, time.Hour); c.Changes[1].LastingCPU = cpu(2000, 2000) }},
+		"A limit is raised within":     {4000, time.Minute, func(c *container) { hadCores(c, 3, time.Minute); throttled(1)(c) }},
+		"CPU was used.":                {1000, 0, func(*container) {}},
+		"CPU was used under":           {1000, 0, func(*container) {}},
+		"A limit has throttled":        {4000, 0, throttled(1)},
+		"Replicas keep crashing":       {4000, 0, func(c *container) { kills(&c.History, 8*gib, 2); c.kill() }},
+		"A person raises":              {4000, day, func(c *container) { hadCores(c, 2, day); c.Changes[1].Origin = recommender.OriginOwner }},
+		"A one-minute":                 {10_000, slot, func(c *container) { c.Usage[10].CPUPeakMillis, c.Usage[len(c.Usage)-1].CPUPeakMillis = 10_000, 10_000 }},
+		"The CPU usage of a new":       {4000, time.Hour, isNew},
+		"The memory usage of a new":    {8 * gib, time.Hour, isNew},
+		"[Data are missing]":           {8 * gib, 0, func(c *container) { c.Usage = c.Usage[:1000] }},
+		"An [autoscaler]":              {4000, 0, func(c *container) { c.Autoscaler = recommender.Autoscaler{Name: "web", ByCPU: true} }},
 	}
 }
 
@@ -106,6 +128,10 @@ func effectOf(floor recommender.Floor, current size.Size) string {
 	switch {
 	case floor.Amount <= current.Get(floor.Resource):
 		return "keeps"
+	case floor.Temporary && floor.Urgent:
+		return "urgent temporary raise"
+	case floor.Temporary:
+		return "temporary raise"
 	case floor.Urgent && floor.InPlace:
 		return "urgent raise in place"
 	case floor.Urgent:

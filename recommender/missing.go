@@ -158,7 +158,7 @@ func newService(f *facts) (floors []Floor) {
 	}
 	for _, r := range []size.Resource{size.CPU, size.Memory} {
 		if until := h.knownSince(window[r]).Add(wait[r]); f.ruleSizes(r) && h.Now.Before(until) {
-			floors = append(floors, f.hold(r, Reason{reason.NewService, f.tooNew(r, until)}, until))
+			floors = append(floors, f.holdLasting(r, Reason{reason.NewService, f.tooNew(r, until)}, until))
 		}
 	}
 	return floors
@@ -227,6 +227,9 @@ func unlikelyUse(d *draft, r size.Resource) Reason {
 	has, need := d.history.capacity(r), d.Need.Get(r)
 	if r == size.Memory && d.raises(r) { // A cap may have cut the need to a likely one.
 		need = max(need, d.rule.Size.MemoryBytes, d.history.MemoryPeak(d.history.Now.Add(-d.history.requestWindow())))
+	}
+	if r == size.CPU { // Floors of CPU count from its size, and not from its usage.
+		need = d.rule.Size.CPUMillis
 	}
 	cpu := r == size.CPU && need >= max(16_000, 10*has)
 	memory := r == size.Memory && need >= max(64<<30, 100*has)

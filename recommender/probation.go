@@ -55,20 +55,15 @@ func memoryProbation(f *facts) []Floor {
 }
 
 // cpuProbation reverts a scale-down of the CPU limit that was followed by heavy throttling. CPU that follows the load is meant to
-// go up and down, and cpuAtLimit raises it.
+// go up and down.
 func cpuProbation(f *facts) []Floor {
 	h := f.history
 	if len(h.Changes) < 2 || !f.ruleSizes(size.CPU) || f.followsLoad(size.CPU) || h.unlimited(size.CPU) {
 		return nil
 	}
-	limits := resizesOf(h.Changes, func(c Change) int64 {
-		if c.Limits.Known {
-			return c.Limits.CPUMillis
-		}
-		return c.Size.CPUMillis
-	})
-	harmOf := func(scaleDown resize) harm { return h.cpuHarm(scaleDown, limits) }
-	return h.probation(size.CPU, h.capacity(size.CPU), limits, harmOf)
+	limits := h.lastingCPULimits()
+	harmOf := func(scaleDown resize) harm { return f.cpuHarm(scaleDown, limits) }
+	return h.probation(size.CPU, f.lastingCPU.capacity(), limits, harmOf)
 }
 
 // probation returns what failed scale-downs demand of a limit that the service has. The way back to an earlier size has no cap.
@@ -141,7 +136,8 @@ func (h *History) evictionHarm(scaleDown resize) harm {
 //
 // Throttling is known for a Window only. Of an older scale-down, it shows in what followed: the limit came back within the
 // probation, and stayed for a Window.
-func (h *History) cpuHarm(scaleDown resize, limits []resize) harm {
+func (f *facts) cpuHarm(scaleDown resize, limits []resize) harm {
+	h := f.history
 	const what = "it was heavily throttled"
 	end, following := scaleDown.time.Add(probationTime), limits[slices.Index(limits, scaleDown)+1:]
 	if h.Now.Sub(scaleDown.time) > Window {
@@ -149,6 +145,9 @@ func (h *History) cpuHarm(scaleDown resize, limits []resize) harm {
 			return harm{}
 		}
 		back := following[0].time
+		if raise := h.changeAt(back); raise.CPUCause != reason.ScaleDownReverted && h.changeAt(scaleDown.time).CPUCause != "" {
+			return harm{} // Causes were stored then, and the raise had another.
+		}
 		if slices.ContainsFunc(following, func(r resize) bool { return r.to < r.from && r.time.Sub(back) < Window-time.Hour }) {
 			return harm{}
 		}
@@ -161,7 +160,7 @@ func (h *History) cpuHarm(scaleDown resize, limits []resize) harm {
 		if slot.Start >= end.Unix() {
 			break
 		}
-		if slot.ThrottledSeconds >= atLimitThrottled && !slot.Starting {
+		if slot.ThrottledSeconds >= atLimitThrottled && !slot.Starting && !f.isLeftToSurge(&slot) {
 			return harm{time.Unix(slot.Start, 0), what}
 		}
 	}

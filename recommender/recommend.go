@@ -16,7 +16,11 @@ func (d *draft) fitNeed() {
 	if d.rule.MaxReplicas > 0 {
 		allowed.high.Replicas = min(allowed.high.Replicas, max(allowed.low.Replicas, d.rule.MaxReplicas))
 	}
-	d.Recommended = d.policy.fit(d.Need, d.Current, allowed)
+	known := d.Current // This needs no rounding.
+	if d.Need.CPUMillis <= d.lastingCPU.RequestMillis {
+		known = d.lastingSize()
+	}
+	d.Recommended = d.policy.fit(d.Need, known, allowed)
 	small := d.smallChanges(allowed)
 	for _, r := range size.Resources {
 		if current := d.Current.Get(r); small[r] && d.Recommended.Get(r) != current {
@@ -25,7 +29,11 @@ func (d *draft) fitNeed() {
 		} else {
 			d.explainFit(r, allowed)
 		}
+		d.RecommendedLimits = d.limitsFor(d.Recommended)
 		d.Adjustments[r] = d.adjustment(r)
+		if d.Adjustments[r].Cause == reason.CPUGivenBack {
+			d.because(r, reason.CPUGivenBack, "it gives back temporary CPU that it no longer needs")
+		}
 		if least := allowed.low.Get(r); least > d.Need.Get(r) && d.Recommended.Get(r) >= least {
 			d.listFloor(r, least, Reason{reason.PolicySize, "the policy gives at least " + Amount(r, least)}, time.Time{})
 		}
@@ -39,7 +47,7 @@ func (d *draft) fitNeed() {
 				Value{"needed_" + unit, float64(d.Need.Get(r))}, Value{"recommended_" + unit, float64(d.Recommended.Get(r))})
 		}
 	}
-	if d.State == StateNoData && d.Recommended != d.Current {
+	if d.State == StateNoData && (d.Recommended != d.Current || d.changes(size.CPU)) {
 		d.State = StateOK
 	}
 	if len(d.limited) > 0 {
@@ -74,7 +82,8 @@ func (d *draft) smallChanges(allowed span) (small [3]bool) {
 	for _, r := range []size.Resource{size.CPU, size.Memory} {
 		current, change := d.Current.Get(r), d.Recommended.Get(r)-d.Current.Get(r)
 		share := math.Abs(float64(change)) / float64(current)
-		isExempt := d.isUrgent(r) || r == size.Memory && d.probes() || d.followsLoad(r) || !allowed.contains(r, current)
+		isBack := d.Recommended.Get(r) == d.lastingSize().Get(r)
+		isExempt := isBack || d.isUrgent(r) || r == size.Memory && d.probes() || d.followsLoad(r) || !allowed.contains(r, current)
 		small[r] = change == 0 || share < byDirection(d, r, d.policy.MinChange) && !isExempt
 	}
 	if d.policy.coupled() && small[size.CPU] != small[size.Memory] {
@@ -85,14 +94,17 @@ func (d *draft) smallChanges(allowed span) (small [3]bool) {
 
 // adjustment describes the recommended change of a resource.
 func (d *draft) adjustment(r size.Resource) Adjustment {
-	if d.Recommended.Get(r) == d.Current.Get(r) {
+	if !d.changes(r) {
 		return Adjustment{}
 	}
 	a := Adjustment{Cause: d.ruleCause(r), Temporary: d.isTemporary(r)}
 	urgent := d.highestFloor(r, func(f *Floor) bool { return f.Urgent })
 	deciding := d.highestFloor(r, func(f *Floor) bool { return f.Decides && d.asksForMore(f) })
-	if floor := cmp.Or(urgent, deciding); floor != nil && d.raises(r) {
+	if floor := cmp.Or(urgent, deciding, d.limitFloor(r)); floor != nil && d.raises(r) {
 		a.Cause, a.Urgent = floor.Cause.Code, floor.Urgent
+	}
+	if a.Temporary && d.hasTemporaryCPU() && !d.raises(r) && (!d.requestFollowsLoad() || d.RecommendedLimits.CPUMillis < d.CurrentLimits.CPUMillis) {
+		a.Cause = reason.CPUGivenBack
 	}
 	return a
 }

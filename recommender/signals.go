@@ -11,12 +11,13 @@ import (
 
 // SignalModes holds the mode of each kind of signal. A service is sized as if it had no signals of a kind that is ModeObserveOnly.
 // With any other mode they count.
-// Kill is also the mode of evictions, and Pressure that of thrashing.
-type SignalModes struct{ Kill, Refusal, NearLimit, Pressure Mode }
+// Kill is also the mode of evictions, and Pressure that of thrashing. A service whose signals of CPU are only observed gets no
+// temporary CPU.
+type SignalModes struct{ Kill, Refusal, NearLimit, Pressure, CPU Mode }
 
 // split returns the history without the signals that are only observed, and the names of the kinds that it has left out.
 func (m SignalModes) split(h *History) (enforced *History, observed []string) {
-	if !slices.Contains([]Mode{m.Kill, m.Refusal, m.NearLimit, m.Pressure}, ModeObserveOnly) {
+	if !slices.Contains([]Mode{m.Kill, m.Refusal, m.NearLimit, m.Pressure, m.CPU}, ModeObserveOnly) {
 		return h, nil
 	}
 	rest := *h
@@ -30,6 +31,7 @@ func (m SignalModes) split(h *History) (enforced *History, observed []string) {
 		{"rejected requests", m.Refusal, func() bool { return drop(&rest.Signals, func(s Signal) bool { return !s.Kill }) }},
 		{"usage near the limit", m.NearLimit, func() bool { return drop(&rest.NearLimit, func(Signal) bool { return true }) }},
 		{"thrashing", m.Pressure, func() bool { return drop(&rest.Trouble, func(t Trouble) bool { return t.Kind == TroubleThrashing }) }},
+		{"shortages of CPU", m.CPU, func() bool { return drop(&rest.Trouble, func(t Trouble) bool { return t.Kind.IsCPU() }) }},
 	} {
 		if kind.mode == ModeObserveOnly && kind.drop() {
 			observed = append(observed, kind.name)
@@ -61,8 +63,12 @@ func (d *Decision) noteObserved(kinds []string, would Decision) {
 }
 
 func describeSize(s size.Size, limits size.Limits) string {
-	if limits.MemoryBytes > s.MemoryBytes {
-		return fmt.Sprintf("%s, with a memory limit of %s", s, size.FormatMemory(limits.MemoryBytes))
+	text := s.String()
+	if limits.CPUMillis > s.CPUMillis {
+		text += ", with a CPU limit of " + size.FormatCPU(limits.CPUMillis)
 	}
-	return s.String()
+	if limits.MemoryBytes > s.MemoryBytes {
+		text += ", with a memory limit of " + size.FormatMemory(limits.MemoryBytes)
+	}
+	return text
 }

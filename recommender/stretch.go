@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tidemark-project/tidemark/internal/reason"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
@@ -72,10 +73,7 @@ func (t *timeline) enter(slots []Slot) int {
 	if happened {
 		t.pass(end)
 	}
-	t.cpuLimit = t.current.Size.CPUMillis
-	if t.current.Limits.Known {
-		t.cpuLimit = t.current.Limits.CPUMillis
-	}
+	t.cpuLimit = t.current.cpuLimit()
 	t.mostCPU = math.MaxInt64
 	if had := t.current.capacity(size.CPU); had > 0 {
 		t.mostCPU = int64(atLimitTo * float64(had))
@@ -129,7 +127,7 @@ func (t *timeline) noteStart(change *Change) {
 	switch {
 	case wakes && to.Replicas > 0 && t.endsSoon():
 		t.started = 0
-	case !wakes && to.Replicas == 0:
+	case !wakes && (to.Replicas == 0 || t.isInPlace(change)):
 		return
 	case wakes || from.MemoryBytes != to.MemoryBytes && (!t.history.limitProtects || t.current.Limits.MemoryBytes != change.Limits.MemoryBytes):
 		t.started = at
@@ -141,6 +139,20 @@ func (t *timeline) noteStart(change *Change) {
 		t.started = at
 	}
 	t.afterRaise = change.capacity(size.CPU) > t.current.capacity(size.CPU)
+}
+
+// isInPlace reports whether the next change is known to have restarted nothing. Sources report the starts of pods that have a CPU
+// limit.
+func (t *timeline) isInPlace(change *Change) bool {
+	isTemporary := change.LastingCPU != CPU{} || change.CPUCause == reason.CPUGivenBack
+	if isTemporary && change.Size.MemoryBytes == t.current.Size.MemoryBytes {
+		return true
+	}
+	if !t.history.Pods.Known || change.Limits.CPUMillis == 0 {
+		return false
+	}
+	slots := t.history.Since(change.Time.Truncate(SlotLength))
+	return !slices.ContainsFunc(slots[:min(len(slots), 2)], func(s Slot) bool { return s.Starting })
 }
 
 // endsSoon reports whether the next change begins a short run.

@@ -33,7 +33,8 @@ const (
 	CPUStarved        = "CPU_STARVED"         // A replica mostly waited for CPU above its request, as its node was busy.
 	CPUUsed           = "CPU_USED"            // CPU stays above the recent usage.
 	CPUThrottled      = "CPU_THROTTLED"       // A CPU limit that has throttled for 5 % of the last hour is not lowered.
-	CPUGivenBack      = "CPU_GIVEN_BACK"      // The service gives temporary CPU back, and keeps at least what it had before.
+	CPUGivenBack      = "CPU_GIVEN_BACK"      // The service gives temporary CPU back.
+	LastingCPU        = "LASTING_CPU"         // Giving temporary CPU back ends at the size before the surge.
 	OwnersSize        = "OWNERS_SIZE"         // A person has raised the size, or undone a scale-down.
 	PolicySize        = "POLICY_SIZE"         // The policy's minimum, catalogue or ratio asks for the change.
 	PolicyMaximum     = "POLICY_MAXIMUM"      // The service needs more than the policy allows.
@@ -71,6 +72,7 @@ const (
 	BaseKept      = "BASE_KEPT"       // The policy has groups, so the service itself stays as its owner declared it.
 	NeedsRestart  = "NEEDS_RESTART"   // The change would restart replicas, and the policy does not allow that.
 	Thrashed      = "THRASHED"        // The service has thrashed. Memory stays for its `memory_window`, and then clear of that limit.
+	ReplicasDown  = "REPLICAS_DOWN"   // Replicas keep crashing or cannot start, which holds a scale-down of CPU and replicas.
 	TakenBack     = "TAKEN_BACK"      // Something keeps reverting the change.
 )
 

@@ -46,6 +46,10 @@ func check(r *yamlfile.Reader, path string, policy *recommender.Policy) {
 	})
 	c.checkGroups()
 	c.require(policy.MinChange.Down < 1, "no scale-down reaches 100%: write less, or mode: up-only", "min_change.down")
+	c.require(policy.SurgeWindow >= recommender.MinSurgeWindow && policy.SurgeWindow <= recommender.MaxSurgeWindow, "must be from 1m to 1d", "surge_window")
+	c.require(policy.StartupBoost.Factor == 0 || policy.StartupBoost.CPUMillis == 0,
+		"a boost has either a factor or an amount: write factor: 1 or cpu: 0", "startup_boost.cpu", "startup_boost.factor")
+	c.require(policy.StartupBoost.Duration <= recommender.StartTime, "must be at most 30m, after which usage counts as load", "startup_boost.duration")
 	switch rule := policy.Rule.(type) {
 	case usagerule.Rule:
 		c.require(rule.CPUPercentile >= 0.5 && rule.CPUPercentile <= 1, "must be from 50% to 100%", "rule.usage.cpu_percentile")

@@ -46,11 +46,13 @@ var builtIn = recommender.Policy{
 	Modes:     recommender.Modes{CPU: recommender.ModeEnforce, Memory: recommender.ModeEnforce, Replicas: recommender.ModeEnforce},
 	Signals: recommender.SignalModes{
 		Kill: recommender.ModeEnforce, Refusal: recommender.ModeEnforce, NearLimit: recommender.ModeEnforce, Pressure: recommender.ModeEnforce,
+		CPU: recommender.ModeEnforce,
 	},
-	PageCache:  recommender.PageCacheAuto,
-	Disruption: recommender.DisruptionRolling,
-	Limits:     recommender.LimitsKeep,
-	Groups:     recommender.Groups{Interval: recommender.Directions[time.Duration]{Up: 300 * time.Second, Down: 500 * time.Second}},
+	SurgeWindow: recommender.DefaultSurgeWindow,
+	PageCache:   recommender.PageCacheAuto,
+	Disruption:  recommender.DisruptionRolling,
+	Limits:      recommender.LimitsKeep,
+	Groups:      recommender.Groups{Interval: recommender.Directions[time.Duration]{Up: 300 * time.Second, Down: 500 * time.Second}},
 }
 
 // setBuiltInMax gives a policy the built-in maximum of each resource for which the file has none. A minimum above it raises it to twice

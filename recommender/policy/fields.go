@@ -35,7 +35,14 @@ func policyFields(p *recommender.Policy) yamlfile.Fields {
 			{Name: "refusal", To: signalMode(&p.Signals.Refusal)},
 			{Name: "near_limit", To: signalMode(&p.Signals.NearLimit)},
 			{Name: "pressure", To: signalMode(&p.Signals.Pressure)},
+			{Name: "cpu", To: signalMode(&p.Signals.CPU)},
 		}}},
+		{Name: "surge_window", To: (*duration)(&p.SurgeWindow)},
+		{Name: "startup_boost", To: yamlfile.Fields{
+			{Name: "factor", To: (*factor)(&p.StartupBoost.Factor)},
+			{Name: "cpu", To: (*cpu)(&p.StartupBoost.CPUMillis)},
+			{Name: "duration", To: (*duration)(&p.StartupBoost.Duration)},
+		}},
 		{Name: "disruption", To: choice[recommender.Disruption]{&p.Disruption, []recommender.Disruption{
 			recommender.DisruptionNone, recommender.DisruptionRolling, recommender.DisruptionRestart,
 		}}},

@@ -45,9 +45,15 @@ defaults:
   # enforce, observe-only (computed and shown, never applied), up-only or off. A single value applies to all three.
   #mode: {cpu: enforce, memory: enforce, replicas: enforce}
 
-  # Whether OOM kills and evictions, requests rejected as out of memory, usage near the limit, and thrashing (pressure) count:
-  # enforce or observe-only (a reason says what they would change). A single value applies to all four.
-  #signals: {kill: enforce, refusal: enforce, near_limit: enforce, pressure: enforce}
+  # Whether OOM kills and evictions, requests rejected as out of memory, memory near the limit, thrashing (pressure) and shortages
+  # of CPU count: enforce or observe-only (a reason says what they would change). A single value applies to all five.
+  #signals: {kill: enforce, refusal: enforce, near_limit: enforce, pressure: enforce, cpu: enforce}
+
+  # How long a service keeps the CPU that it got for a surge of load, from 1m to 1d.
+  #surge_window: 1h
+
+  # More CPU for a new pod, until it has been ready for the duration: a factor, or an amount to add.
+  #startup_boost: {factor: 1, cpu: 0, duration: 0s}
 
   # Whether a scale-down may take memory that the page cache uses: keep (no), ignore (yes), auto (keep for StatefulSets, databases of
   # operators and pods with a persistent volume), or probe (15% a day, with a restart, until a step hurts and is undone).

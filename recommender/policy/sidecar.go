@@ -55,6 +55,7 @@ var inherited = map[string]func(sidecar, main *recommender.Policy){
 	"signals.refusal":    func(sidecar, main *recommender.Policy) { sidecar.Signals.Refusal = main.Signals.Refusal },
 	"signals.near_limit": func(sidecar, main *recommender.Policy) { sidecar.Signals.NearLimit = main.Signals.NearLimit },
 	"signals.pressure":   func(sidecar, main *recommender.Policy) { sidecar.Signals.Pressure = main.Signals.Pressure },
+	"signals.cpu":        func(sidecar, main *recommender.Policy) { sidecar.Signals.CPU = main.Signals.CPU },
 }
 
 // ExplainSidecar is like Explain, for the policy that ForSidecar returns.

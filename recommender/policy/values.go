@@ -60,6 +60,25 @@ func parseShare(text string) (float64, error) {
 	return value, nil
 }
 
+// factor multiplies an amount. It holds 1, which changes nothing, as 0.
+type factor float64
+
+func (f *factor) Set(text string) error { return assign(f, text, parseFactor) }
+func (f *factor) String() string        { return strconv.FormatFloat(max(1, float64(*f)), 'f', -1, 64) }
+
+func parseFactor(text string) (float64, error) {
+	const most = 100
+	value, err := strconv.ParseFloat(text, 64)
+	switch {
+	case err != nil || math.IsNaN(value) || value < 1 || value > most:
+		return 0, fmt.Errorf("%.40q is not a factor: write a number from 1 to %d, such as 3", text, most)
+	case value == 1:
+		return 0, nil
+	default:
+		return value, nil
+	}
+}
+
 type duration time.Duration
 
 const day = 24 * time.Hour

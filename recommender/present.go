@@ -1,0 +1,124 @@
+package recommender
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/tidemark-project/tidemark/internal/reason"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+// No scale-down goes against what a service shows at present. A rule looks at days, in which the last minutes hardly count.
+
+const (
+	presentTime   = 10 * time.Minute // whose usage a request has to cover
+	calmShare     = 0.05             // of the surge window; a limit that throttles for longer is not lowered
+	worthLowering = 0.75             // of a limit that follows the load; it stays until this share of it is enough
+)
+
+// overlapping returns the slots that reach into a time before now.
+func (h *History) overlapping(length time.Duration) []Slot {
+	return h.Since(h.Now.Add(-length - SlotLength + time.Second))
+}
+
+// highestIn returns the highest value of the slots that reach into a time before now, and until when that slot does.
+func (h *History) highestIn(length time.Duration, value func(*Slot) int64) (highest int64, until time.Time) {
+	slots := h.overlapping(length)
+	for i := range slots {
+		if v := value(&slots[i]); v >= highest {
+			highest, until = v, time.Unix(slots[i].Start, 0).Add(SlotLength+length)
+		}
+	}
+	return highest, until
+}
+
+// perReplica returns what the busiest replica would have used of a slot's CPU if there had been only so many.
+func (s *Slot) perReplica(replicas int64) int64 {
+	if replicas <= 0 || int64(s.CPUReplicas) <= replicas {
+		return s.CPUMillis
+	}
+	return max(s.CPUMillis, s.CPUTotalMillis/replicas)
+}
+
+// cpuUsed keeps the request at the usage of the last minutes, and a limit above the highest sample of the surge window.
+func cpuUsed(f *facts) []Floor {
+	h, window := f.history, f.policy.surgeWindow()
+	if !f.ruleSizes(size.CPU) {
+		return nil
+	}
+	used, end := h.highestIn(min(presentTime, window), func(s *Slot) int64 { return s.perReplica(h.Current.Replicas) })
+	floors := []Floor{{
+		Resource: size.CPU, Amount: min(used, h.Current.CPUMillis), End: end, Temporary: f.hasTemporaryCPU(),
+		Cause: Reason{reason.CPUUsed, "a replica needs " + Cores(used) + " for the load of the last minutes"},
+	}}
+	if !f.cpuLimitMayFall() && !f.hasTemporaryLimit() {
+		return floors
+	}
+	peak, end := h.highestIn(window, (*Slot).cpuPeak)
+	peak = max(peak, used)
+	amount, limit := times(peakHeadroom, peak), h.capacity(size.CPU)
+	message := fmt.Sprintf("its CPU limit stays well above its peak of %s in the last %s", Cores(peak), h.DescribeWindow(window))
+	if amount > times(worthLowering, limit) && (amount > f.lastingCPU.capacity() || f.followsLoad(size.CPU)) {
+		amount = limit
+	}
+	return append(floors, Floor{Resource: size.CPU, Amount: amount, Limit: true, Cause: Reason{reason.CPUUsed, message}, End: end, Temporary: f.hasTemporaryCPU()})
+}
+
+// cpuThrottled keeps a limit that throttles already, however low the usage is.
+func cpuThrottled(f *facts) []Floor {
+	h, window := f.history, f.policy.surgeWindow()
+	if !f.limitHidesCPU() {
+		return nil
+	}
+	slots, seconds := h.overlapping(window), 0.0
+	for i := len(slots) - 1; i >= 0; i-- {
+		seconds += float64(slots[i].ThrottledSeconds)
+		if !slots[i].ThrottlingKnown && slots[i].atLimit(h.capacity(size.CPU)) {
+			seconds += float64(atLimitThrottled)
+		}
+		if seconds >= calmShare*max(window, SlotLength).Seconds() {
+			return []Floor{{
+				Resource: size.CPU, Amount: h.capacity(size.CPU), Limit: true, Temporary: f.hasTemporaryCPU(),
+				Cause: Reason{reason.CPUThrottled, "it was at its CPU limit for at least 5 % of the last " + h.DescribeWindow(window)},
+				End:   time.Unix(slots[i].Start, 0).Add(SlotLength + window),
+			}}
+		}
+	}
+	return nil
+}
+
+// unhealthy keeps the CPU and the replicas of a service whose replicas crash, as those use next to nothing. It also keeps the
+// replicas of one that is short of CPU, whose usage hides the demand.
+func unhealthy(f *facts) (floors []Floor) {
+	h := f.history
+	hold := func(r size.Resource, cause Reason, end time.Time) {
+		if f.ruleSizes(r) {
+			floors = append(floors, f.hold(r, cause, end))
+		}
+	}
+	for _, r := range []size.Resource{size.CPU, size.Replicas} {
+		if h.Pods.FailingInit != "" {
+			hold(r, Reason{reason.ReplicasDown, "an init container keeps a pod from starting; it waits until the pod runs"}, time.Time{})
+		} else if end := h.crashingUntil(); !end.IsZero() {
+			hold(r, Reason{reason.ReplicasDown, "replicas keep crashing, so usage says little; it waits until " + Date(end)}, end)
+		}
+	}
+	if signals := f.cpuSignals(h.Now.Add(-2 * CPUSignalInterval)); len(signals) > 0 {
+		end := signals[len(signals)-1].Time.Add(2 * CPUSignalInterval)
+		hold(size.Replicas, Reason{reason.CPUUsed, "a replica was short of CPU; it waits until " + Date(end)}, end)
+	}
+	return floors
+}
+
+// crashingUntil returns until when the service counts as crashing, which is an hour after repeated crashes or OOM kills at the
+// latest. It returns the zero time if it does not count so now.
+func (h *History) crashingUntil() (end time.Time) {
+	since := h.Now.Add(-time.Hour)
+	if crashes := h.troubleOf(TroubleCrash, since, h.Now); !repeatedAt(crashes).IsZero() {
+		end = crashes[len(crashes)-1].Time.Add(time.Hour)
+	}
+	if kills := h.killsSince(since); len(kills) >= crashLoopKills {
+		end = later(end, kills[len(kills)-1].Time.Add(time.Hour))
+	}
+	return end
+}

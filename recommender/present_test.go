@@ -1,0 +1,103 @@
+package recommender_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/tidemark-project/tidemark/recommender"
+)
+
+func TestNoScaleDownOfCPUGoesAgainstThePresent(t *testing.T) {
+	last := func(p *loadedPod) *recommender.Slot { return &p.Usage[len(p.Usage)-1] }
+	for name, test := range map[string]struct {
+		limit, want int64
+		happens     func(*loadedPod)
+	}{
+		"nothing is amiss":      {8000, 1000, func(*loadedPod) {}},
+		"busy for a slot":       {8000, 3000, func(p *loadedPod) { last(p).CPUMillis = 2400 }},
+		"busy, without a limit": {0, 2400, func(p *loadedPod) { last(p).CPUMillis = 2400 }},
+		"scaled in just now":    {8000, 3000, func(p *loadedPod) { last(p).CPUReplicas, last(p).CPUTotalMillis = 3, 2400 }},
+		"throttled often":       {8000, 8000, func(p *loadedPod) { throttle(&p.History, 6, 30) }},
+		"throttled rarely":      {8000, 1000, func(p *loadedPod) { throttle(&p.History, 6, 21) }},
+		"crashing":              {0, 8000, func(p *loadedPod) { signs["crash"](&p.container); signs["crash"](&p.container) }},
+		"OOM-killed in a loop":  {0, 8000, func(p *loadedPod) { kills(&p.History, gib, 3) }},
+		"unable to start":       {0, 8000, func(p *loadedPod) { p.Pods.FailingInit = "restore" }},
+	} {
+		p := newLoadedPod(t, "balanced", 8000, test.limit)
+		test.happens(p)
+		require.Equal(t, test.want, p.decide().Recommended.CPUMillis, name)
+	}
+}
+
+func TestNoReplicaIsRemovedFromAServiceInTrouble(t *testing.T) {
+	for name, happens := range map[string]func(*container){
+		"crashes":      func(c *container) { signs["crash"](c); signs["crash"](c) },
+		"OOM kills":    func(c *container) { kills(&c.History, gib, 3) },
+		"short of CPU": func(c *container) { c.signalCPU(recommender.TroubleThrottled, 4000) },
+	} {
+		c := &container{History: *steady(has(4, 1, 3), 50, gib/10), policy: *shipped(t, "threshold")}
+		require.EqualValues(t, 2, c.decide().Target.Replicas)
+		happens(c)
+		require.EqualValues(t, 3, c.decide().Target.Replicas, name)
+	}
+}
+
+func (c *container) signalCPU(kind recommender.TroubleKind, millis int64) {
+	c.Trouble = append(c.Trouble, recommender.Trouble{Kind: kind, Time: c.Now, CPUMillis: millis})
+}
+
+func TestAutoscalerIsLeftOnlyWhatItCanDo(t *testing.T) {
+	for name, test := range map[string]struct {
+		least, most  int64 // replicas; it has 2
+		demand       int64
+		before, want recommender.CPU
+	}{
+		"idle at its minimum":    {2, 9, 800, cpu(8000, 0), cpu(1800, 0)},
+		"idle above its minimum": {1, 9, 800, cpu(8000, 0), cpu(8000, 0)},
+		"idle, unknown bounds":   {0, 0, 800, cpu(8000, 0), cpu(8000, 0)},
+		"idle, and it is fixed":  {2, 2, 800, cpu(8000, 0), cpu(1000, 0)},
+		"short at its minimum":   {2, 9, 1500, cpu(1000, 1000), cpu(1000, 1000)},
+		"short at its maximum":   {1, 2, 1500, cpu(1000, 1000), cpu(2000, 2000)},
+		"short of a limit":       {1, 9, 1500, cpu(1000, 1200), cpu(1000, 2400)},
+	} {
+		p := newLoadedPod(t, "balanced", test.before.RequestMillis, test.before.LimitMillis)
+		p.Current.Replicas = 2
+		p.Autoscaler = recommender.Autoscaler{Name: "web", ByCPU: true, CPUPercent: 50, MinReplicas: test.least, MaxReplicas: test.most}
+		require.Equal(t, test.want, p.run(time.Minute, test.demand), name)
+	}
+}
+
+func TestWayBackToTheOwnersMemoryHasNoCap(t *testing.T) {
+	for name, test := range map[string]struct {
+		sign   func(*container)
+		origin recommender.Origin
+		want   int64
+	}{
+		"near the limit":       {(*container).approachLimit, "", 2 * 8192},
+		"OOM kills":            {(*container).kill, "", 8 * 8192},
+		"the owner chose less": {(*container).approachLimit, recommender.OriginOwner, 2 * 256},
+	} {
+		c := newContainer(8192, 8192)
+		c.wait(5 * day)
+		c.set(256, 256, test.origin)
+		c.wait(20 * day)
+		for range 30 {
+			test.sign(c)
+			c.apply()
+			c.wait(time.Minute)
+		}
+		require.Equal(t, test.want*mib, c.Limits.MemoryBytes, name)
+	}
+}
+
+func TestWhatAPersonAddsStaysFor8Days(t *testing.T) {
+	for _, origin := range []recommender.Origin{recommender.OriginOwner, ""} {
+		p := newLoadedPod(t, "balanced", 4000, 4000)
+		require.Equal(t, cpu(1000, 1000), p.run(time.Hour, 800))
+		p.resize(p.Changes[0].Size, p.Changes[0].Limits, origin)
+		require.Equal(t, cpu(4000, 4000), p.run(8*day-time.Hour, 800))
+		require.Equal(t, cpu(1000, 1000), p.run(2*time.Hour, 800))
+	}
+}

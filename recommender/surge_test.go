@@ -1,0 +1,311 @@
+package recommender_test
+
+import (
+	"cmp"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"pgregory.net/rapid"
+
+	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/policy"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+const sampleTime = 30 * time.Second
+
+// loadedPod is a pod with a source and an agent. It has used 800m for 8 days.
+type loadedPod struct {
+	container
+	detector recommender.CPUDetector
+
+	burst      int64 // it is throttled for a third of the time while its limit is lower, whatever it uses
+	isStarved  bool  // it gets little more than its request
+	hasNoAgent bool
+
+	due     time.Time // its next evaluation
+	applied []recommender.Decision
+}
+
+func cpu(request, limit int64) recommender.CPU {
+	return recommender.CPU{RequestMillis: request, LimitMillis: limit}
+}
+
+func newLoadedPod(t require.TestingT, rule string, request, limit int64) *loadedPod {
+	p := &loadedPod{container: container{policy: *shipped(t, rule)}}
+	p.History = *steady(size.Size{CPUMillis: request, MemoryBytes: gib, Replicas: 1}, 800, gib*85/100)
+	p.Limits = size.Limits{Known: true, CPUMillis: limit, MemoryBytes: gib}
+	p.Changes[0].Limits, p.Pods.Known = p.Limits, true
+	throttle(&p.History, 0, 0)
+	return p
+}
+
+func (p *loadedPod) cpu() recommender.CPU { return cpu(p.Current.CPUMillis, p.Limits.CPUMillis) }
+
+// wasGiven says that the owner gave the pod more than it has had for the last ten days.
+func (p *loadedPod) wasGiven(millis int64) {
+	first := p.Changes[0]
+	first.Time, first.Size.CPUMillis, first.Limits.CPUMillis = noon.Add(-20*day), millis, millis
+	p.Changes = slices.Insert(p.Changes, 0, first)
+}
+
+// run plays a demand for some time, and returns the CPU that the pod has then.
+func (p *loadedPod) run(length time.Duration, demand int64) recommender.CPU {
+	for end := p.Now.Add(length); p.Now.Before(end); {
+		signal, ok := p.detector.Add(p.sample(demand))
+		if ok {
+			p.Trouble = append(p.Trouble, signal)
+		}
+		if ok || !p.Now.Before(p.due) {
+			p.evaluate()
+		}
+	}
+	return p.cpu()
+}
+
+func (p *loadedPod) sample(demand int64) recommender.CPUSample {
+	s := recommender.CPUSample{Time: p.Now.Add(sampleTime), Size: p.cpu(), UsageMillis: min(demand, cmp.Or(p.Limits.CPUMillis, demand))}
+	switch share := p.Current.CPUMillis * 11 / 10; {
+	case p.isStarved && share < s.UsageMillis:
+		s.UsageMillis, s.Stalled = share, 0.9
+	case s.UsageMillis < demand:
+		s.Throttled, s.Stalled = 0.9, 0.85
+	case p.Limits.CPUMillis < p.burst:
+		s.Throttled = 1.0 / 3
+	}
+	p.use(gib * 85 / 100)
+	newest := &p.Usage[len(p.Usage)-1]
+	newest.CPUPeakMillis = max(newest.CPUPeakMillis, s.UsageMillis)
+	newest.CPUMillis, newest.ThrottlingKnown = newest.CPUPeakMillis, true
+	newest.ThrottledSeconds += int32(s.Throttled * sampleTime.Seconds())
+	p.Now = s.Time
+	return s
+}
+
+func (p *loadedPod) evaluate() {
+	d := p.decide()
+	p.due = slices.MinFunc([]time.Time{p.Now.Add(slot), cmp.Or(d.Expires, p.Now.Add(slot))}, time.Time.Compare)
+	if d.Changes() && !p.hasNoAgent {
+		change := d.Applied()
+		change.Time = p.Now
+		p.Changes, p.Current, p.Limits = append(p.Changes, change), d.Target, d.TargetLimits
+		p.applied, p.due = append(p.applied, d), p.Now
+	}
+}
+
+func TestSurgeIsAnsweredInAMinuteAndGivenBack(t *testing.T) {
+	for name, test := range map[string]struct {
+		rule           string
+		before, during recommender.CPU
+		happens        func(*loadedPod)
+	}{
+		"Guaranteed":        {"balanced", cpu(1000, 1000), cpu(4000, 4000), nil},
+		"live":              {"live", cpu(1000, 1000), cpu(4000, 4000), nil},
+		"an odd size":       {"balanced", cpu(1013, 1013), cpu(4100, 4100), nil},
+		"a higher limit":    {"balanced", cpu(1000, 1500), cpu(1000, 6000), nil},
+		"a ratio":           {"balanced", cpu(1000, 1333), cpu(4000, 5332), func(p *loadedPod) { p.policy.Limits = recommender.LimitsRatio }},
+		"a busy neighbour":  {"balanced", cpu(1000, 0), cpu(4000, 0), func(p *loadedPod) { p.isStarved = true }},
+		"no pods":           {"balanced", cpu(1000, 1000), cpu(4000, 4000), func(p *loadedPod) { p.Pods.Known = false }},
+		"a sidecar":         {"balanced", cpu(1000, 1000), cpu(4000, 4000), func(p *loadedPod) { p.policy = *policy.Default().ForSidecar("a/b", "proxy", nil) }},
+		"a new service":     {"lean", cpu(1000, 1000), cpu(4000, 4000), func(p *loadedPod) { p.Usage = p.Since(noon.Add(-12 * time.Hour)) }},
+		"a rescue just now": {"balanced", cpu(1000, 1000), cpu(4000, 4000), func(p *loadedPod) { p.kill(); p.evaluate(); p.applied = nil }},
+		"a cautious policy": {"balanced", cpu(1000, 1000), cpu(4000, 4000), func(p *loadedPod) {
+			p.policy.CoolDown.Up, p.policy.MaxChange = 30*day, recommender.Directions[float64]{Up: 0.1, Down: 0.1}
+			p.policy.LowerHours = []recommender.Hours{{Days: [7]bool{3: true}, To: time.Hour, Zone: time.UTC}}
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			p := newLoadedPod(t, test.rule, test.before.RequestMillis, test.before.LimitMillis)
+			if test.happens != nil {
+				test.happens(p)
+			}
+			for range 4 { // more often than a day has lasting raises, or than the backoff allows
+				require.Equal(t, test.during, p.run(time.Minute, 3200))
+				require.Equal(t, test.during, p.run(9*time.Minute, 3200))
+				require.Equal(t, test.during, p.run(45*time.Minute, 800))
+				require.NotContains(t, reasonCodes(p.decide()), "NEEDS_LESS_CPU")
+				require.Equal(t, test.before, p.run(35*time.Minute, 800), "%+v", p.decide())
+			}
+			for _, d := range p.applied {
+				require.True(t, d.Adjustment(size.CPU).Temporary && !d.NeedsBrake() && !d.IsRescue(), "%+v", d)
+				require.Equal(t, recommender.DisruptionNone, d.Disruption)
+				require.Equal(t, []recommender.CPU{test.before, test.before}, []recommender.CPU{d.Lasting.Current, d.Lasting.Target})
+				if test.rule != "live" {
+					require.Equal(t, test.before, d.Lasting.Recommended, "%+v", d)
+				}
+			}
+			require.Zero(t, p.decide().Lasting)
+		})
+	}
+}
+
+func TestLimitAboveARequestThatFollowsTheLoadReturns(t *testing.T) {
+	p := newLoadedPod(t, "live", 1000, 1500)
+	require.Equal(t, cpu(3600, 6000), p.run(30*time.Minute, 3200))
+	require.Equal(t, cpu(960, 1500), p.run(2*time.Hour, 800))
+}
+
+func TestSaturationBringsTheOwnersSizeForTenMinutes(t *testing.T) {
+	for name, forget := range map[string]func(*loadedPod){
+		"a week ago": func(*loadedPod) {},
+		"months ago": func(p *loadedPod) { p.Original, p.Changes = p.Changes[0], p.Changes[1:] },
+		"through Git": func(p *loadedPod) {
+			p.Changes[1].Origin, p.Changes[1].CPUCause = recommender.OriginOwner, "NEEDS_LESS_CPU"
+		},
+	} {
+		p := newLoadedPod(t, "balanced", 1000, 1000)
+		p.wasGiven(16_000)
+		forget(p)
+		require.Equal(t, cpu(16_000, 16_000), p.run(sampleTime, 4000), name)
+		require.Equal(t, cpu(5000, 5000), p.run(11*time.Minute, 4000), name)
+	}
+	p := newLoadedPod(t, "balanced", 1000, 1000)
+	p.wasGiven(16_000)
+	p.Changes[1].Origin = recommender.OriginOwner
+	require.Equal(t, cpu(2000, 2000), p.run(sampleTime, 4000), "the owner has chosen the smaller size")
+}
+
+func TestThrottlingAtLowUsageDoublesTheLimitForADay(t *testing.T) {
+	p := newLoadedPod(t, "balanced", 1000, 1500)
+	p.burst = 2500
+	require.Equal(t, cpu(1000, 3000), p.run(20*time.Minute, 800))
+	p.burst = 0
+	require.Equal(t, cpu(1000, 3000), p.run(23*time.Hour, 800))
+	require.Equal(t, cpu(1000, 1500), p.run(time.Hour, 800))
+	require.Empty(t, p.Trouble)
+}
+
+func TestLoadThatStaysFor8DaysIsLasting(t *testing.T) {
+	p := newLoadedPod(t, "balanced", 1000, 1000)
+	p.run(7*day, 3200)
+	require.Equal(t, recommender.LastingCPU{Current: cpu(1000, 1000), Recommended: cpu(3850, 3850), Target: cpu(1000, 1000)}, p.decide().Lasting)
+	require.Equal(t, cpu(4000, 4000), p.run(2*day, 3200))
+	require.Zero(t, p.decide().Lasting)
+}
+
+func TestServiceThatStaysShortIsNamedWithTheCause(t *testing.T) {
+	for cause, test := range map[string]struct {
+		happens func(*loadedPod)
+		gets    int64
+	}{
+		"eight times":             {func(*loadedPod) {}, 8000},
+		"allows at most 3 cores":  {func(p *loadedPod) { p.policy.Max.CPUMillis, p.policy.SoftMax = 3000, [3]bool{} }, 3000},
+		"only observes CPU":       {func(p *loadedPod) { p.policy.Modes.CPU = recommender.ModeObserveOnly }, 1000},
+		"has not been applied":    {func(p *loadedPod) { p.hasNoAgent = true }, 1000},
+		"the autoscaler \"web\" ": {func(p *loadedPod) { p.Autoscaler = recommender.Autoscaler{Name: "web", ByCPU: true} }, 1000},
+	} {
+		p := newLoadedPod(t, "balanced", 1000, 1000)
+		test.happens(p)
+		p.run(5*time.Minute, 50_000)
+		require.NotContains(t, reasonCodes(p.decide()), "CPU_SHORTAGE", cause)
+		for _, length := range []time.Duration{10 * time.Minute, 5 * time.Hour} {
+			require.Equal(t, cpu(test.gets, test.gets), p.run(length, 50_000), cause)
+			d := p.decide()
+			require.Contains(t, reasonCodes(d), "CPU_SHORTAGE", cause)
+			require.Contains(t, d.Reasons[slices.Index(reasonCodes(d), "CPU_SHORTAGE")].Message, cause)
+		}
+	}
+}
+
+func TestWithoutResizesInPlaceNothingIsTemporary(t *testing.T) {
+	for name, happens := range map[string]func(*loadedPod){
+		"a resize restarts": func(p *loadedPod) { p.Pods.SlowCPUResize = true },
+		"observed signals":  func(p *loadedPod) { p.policy.Signals.CPU = recommender.ModeObserveOnly },
+		"coupled":           func(p *loadedPod) { p.policy.MemoryPerCore = gib },
+	} {
+		p := newLoadedPod(t, "balanced", 1000, 1000)
+		p.wasGiven(9000)
+		happens(p)
+		require.Equal(t, cpu(1000, 1000), p.run(2*time.Minute, 3200), name)
+		require.Equal(t, cpu(5000, 5000), p.run(10*time.Minute, 3200), name)
+		p.run(20*time.Hour, 800)
+		require.EqualValues(t, 5000, p.decide().Recommended.CPUMillis, name)
+		require.Len(t, p.applied, 1, name)
+		require.Zero(t, p.applied[0].Lasting, name)
+		require.Equal(t, recommender.Adjustment{Cause: "CPU_AT_LIMIT"}, p.applied[0].Adjustment(size.CPU), name)
+	}
+}
+
+func TestShortageThatNobodyAnswersReachesManifests(t *testing.T) {
+	p := newLoadedPod(t, "balanced", 1000, 1000)
+	p.hasNoAgent = true
+	p.run(30*time.Minute, 3200)
+	require.Equal(t, cpu(1000, 1000), p.decide().Lasting.Recommended)
+	p.run(3*day, 800)
+	d := p.decide()
+	require.Equal(t, []any{int64(2000), recommender.LastingCPU{}}, []any{d.Recommended.CPUMillis, d.Lasting})
+}
+
+func TestHoldsKeepTemporaryCPU(t *testing.T) {
+	for name, holds := range map[string]func(*loadedPod){
+		"missing data": func(p *loadedPod) { p.MissingSeries[size.CPU] = "container_cpu_cfs_periods_total" },
+		"up-only":      func(p *loadedPod) { p.policy.Modes.CPU = recommender.ModeUpOnly },
+	} {
+		for _, limit := range []int64{1000, 1500} {
+			p := newLoadedPod(t, "balanced", 1000, limit)
+			holds(p)
+			during := p.run(10*time.Minute, 3200)
+			require.Equal(t, 4*limit, during.LimitMillis, name)
+			require.Equal(t, during, p.run(3*time.Hour, 800), name)
+		}
+	}
+}
+
+func TestBoostedStartNeedsNoFloor(t *testing.T) {
+	p := newLoadedPod(t, "balanced", 8000, 8000)
+	for _, start := range []int{100, 500} {
+		p.Usage[start].Starting, p.Usage[start].CPUPeakMillis = true, 6000
+	}
+	require.EqualValues(t, 3000, p.decide().Target.CPUMillis)
+	p.policy.StartupBoost.Factor = 6
+	require.EqualValues(t, 1000, p.decide().Target.CPUMillis)
+	require.Equal(t, p.policy.StartupBoost, p.decide().StartupBoost)
+	p.policy.Modes.CPU = recommender.ModeObserveOnly
+	require.EqualValues(t, 3000, p.decide().Recommended.CPUMillis)
+	require.Zero(t, p.decide().StartupBoost)
+}
+
+func TestAnyLoadLeavesTheLastingSizeAndStaysUnderTheCap(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		p := newLoadedPod(t, "balanced", 1000, rapid.SampledFrom([]int64{1000, 1500}).Draw(t, "limit"))
+		before := p.cpu()
+		for range 6 {
+			p.isStarved = before.LimitMillis > 1000 && rapid.Bool().Draw(t, "starved")
+			has := p.run(time.Duration(rapid.IntRange(1, 16).Draw(t, "samples"))*sampleTime, rapid.Int64Range(1, 20_000).Draw(t, "demand"))
+			require.LessOrEqual(t, has.LimitMillis, 8*before.LimitMillis)
+			require.Equal(t, before.LimitMillis == 1000, has.RequestMillis == has.LimitMillis, "it stays in its QoS class")
+		}
+		require.Equal(t, before, p.run(90*time.Minute, 800), "%+v", p.decide())
+	})
+}
+
+func TestDetectorTellsShortagesFromBursts(t *testing.T) {
+	type sample = recommender.CPUSample
+	const none = recommender.TroubleCrash
+	// Most of these were measured on a real node.
+	for name, test := range map[string]struct {
+		sample sample
+		want   recommender.TroubleKind
+	}{
+		"idle":                {sample{Size: cpu(150, 150), UsageMillis: 5, Throttled: 0.02, Stalled: 0.04}, none},
+		"bursty":              {sample{Size: cpu(100, 100), UsageMillis: 12, Throttled: 0.1, Stalled: 0.09}, none},
+		"throttled in bursts": {sample{Size: cpu(100, 1000), UsageMillis: 700, Throttled: 0.6, Stalled: 0.55}, none},
+		"near its limit":      {sample{Size: cpu(600, 600), UsageMillis: 560, Throttled: 0.12}, recommender.TroubleNearCPULimit},
+		"just keeping up":     {sample{Size: cpu(600, 600), UsageMillis: 500, Throttled: 0.4}, recommender.TroubleThrottled},
+		"saturated":           {sample{Size: cpu(300, 300), UsageMillis: 266, Throttled: 0.73, Stalled: 0.73}, recommender.TroubleSaturated},
+		"alone":               {sample{Size: cpu(50, 0), UsageMillis: 220, Stalled: 0.06}, none},
+		"starved":             {sample{Size: cpu(50, 0), UsageMillis: 73, Stalled: 0.93}, recommender.TroubleStarved},
+		"cured":               {sample{Size: cpu(400, 0), UsageMillis: 213, Stalled: 0.31}, none},
+	} {
+		var detector recommender.CPUDetector
+		var kinds []recommender.TroubleKind
+		for _, minutes := range []time.Duration{0, 9, 10} {
+			test.sample.Time = noon.Add(minutes * time.Minute)
+			signal, _ := detector.Add(test.sample)
+			kinds = append(kinds, signal.Kind)
+		}
+		require.Equal(t, []recommender.TroubleKind{test.want, none, test.want}, kinds, name)
+	}
+}

@@ -8,6 +8,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"k8s.io/apimachinery/pkg/api/resource"
 	"k8s.io/apimachinery/pkg/util/validation"
@@ -38,6 +39,7 @@ type vpaSpec struct {
 	ResourcePolicy struct {
 		Containers []containerPolicy `json:"containerPolicies"`
 	} `json:"resourcePolicy"`
+	StartupBoost startupBoost `json:"startupBoost"`
 }
 
 type containerPolicy struct {
@@ -47,6 +49,17 @@ type containerPolicy struct {
 	Max       map[string]resource.Quantity `json:"maxAllowed"`
 	Resources []string                     `json:"controlledResources"` // nil means both
 	Values    string                       `json:"controlledValues"`
+
+	StartupBoost startupBoost `json:"startupBoost"` // it replaces that of the pod
+}
+
+type startupBoost struct {
+	CPU *struct {
+		Type     string            `json:"type"`
+		Factor   int32             `json:"factor"`
+		Quantity resource.Quantity `json:"quantity"`
+		Seconds  int32             `json:"durationSeconds"`
+	} `json:"cpu"`
 }
 
 // vpaMode is a mode, which may be Off. Without quotes, YAML 1.1 reads that as false.
@@ -68,6 +81,7 @@ type vpaImport struct {
 	service    string
 	modes      map[string]recommender.Mode // by resource, unless a container's policy turns it off
 	disruption recommender.Disruption
+	boost      startupBoost // of the pod
 }
 
 func (v *vpaImport) notef(format string, args ...any) {
@@ -86,7 +100,7 @@ func (i *Importer) addVPA(m manifest) error {
 		return fmt.Errorf("spec: %w", err)
 	}
 	namespace := cmp.Or(m.Metadata.Namespace, i.Namespace)
-	v := &vpaImport{Importer: i, service: namespace + "/" + s.TargetRef.Name}
+	v := &vpaImport{Importer: i, service: namespace + "/" + s.TargetRef.Name, boost: s.StartupBoost}
 	if len(validation.IsDNS1123Subdomain(s.TargetRef.Name)) > 0 || len(validation.IsDNS1123Label(namespace)) > 0 {
 		return fmt.Errorf("spec.targetRef is %.80q: write the name of a workload, and its namespace in metadata", v.service)
 	}
@@ -98,6 +112,9 @@ func (i *Importer) addVPA(m manifest) error {
 	}
 	if err := v.readUpdatePolicy(&s); err != nil {
 		return fmt.Errorf("spec.updatePolicy.%w", err)
+	}
+	if _, err := v.boostLine(v.boost); err != nil {
+		return fmt.Errorf("spec.%w", err)
 	}
 	if err := v.writePolicies(s.TargetRef.Name, s.ResourcePolicy.Containers); err != nil {
 		return fmt.Errorf("spec.resourcePolicy.containerPolicies: %w", err)
@@ -216,6 +233,14 @@ func (v *vpaImport) writePolicy(name, sidecars string, c containerPolicy, modes 
 			modes[r] = recommender.ModeOff
 		}
 	}
+	boost, err := v.boostLine(cmp.Or(c.StartupBoost, v.boost))
+	if err != nil {
+		return fmt.Errorf("%s: %w", c.Name, err)
+	}
+	if boost != "" && (modes["cpu"] == recommender.ModeOff || modes["cpu"] == recommender.ModeObserveOnly) {
+		v.notef("startupBoost has no effect until the mode of CPU is enforce or up-only")
+	}
+	fields += boost
 	limits := recommender.LimitsRatio
 	switch c.Values {
 	case "", "RequestsAndLimits":
@@ -231,6 +256,35 @@ func (v *vpaImport) writePolicy(name, sidecars string, c containerPolicy, modes 
 	}
 	fmt.Fprintf(&v.policies, "%s    mode: {cpu: %q, memory: %q}\n    limits: %s\n    disruption: %s\n", fields, modes["cpu"], modes["memory"], limits, v.disruption)
 	return nil
+}
+
+// boostLine returns the line for startup_boost, or "" if there is no boost. Its errors begin with a field.
+func (v *vpaImport) boostLine(boost startupBoost) (string, error) {
+	const mostFactor, mostSeconds = 100, int32(recommender.StartTime / time.Second)
+	var amount string
+	cpu := boost.CPU
+	switch {
+	case cpu == nil, cpu.Type == "Factor" && cpu.Factor == 1:
+		return "", nil
+	case cpu.Seconds < 0:
+		return "", fmt.Errorf("startupBoost.cpu.durationSeconds is %d: write 0 or more", cpu.Seconds)
+	case cpu.Type == "Factor" && (cpu.Factor < 1 || cpu.Factor > mostFactor):
+		return "", fmt.Errorf("startupBoost.cpu.factor is %d: write a number from 1 to %d", cpu.Factor, mostFactor)
+	case cpu.Type == "Factor":
+		amount = fmt.Sprint("factor: ", cpu.Factor)
+	case cpu.Type == "Quantity":
+		millis, err := size.ParseCPU(cpu.Quantity.String())
+		if err != nil || millis == 0 {
+			return "", fmt.Errorf("startupBoost.cpu.quantity is %.40q: write the CPU to add, such as 500m", cpu.Quantity.String())
+		}
+		amount = "cpu: " + size.FormatCPU(millis)
+	default:
+		return "", fmt.Errorf("startupBoost.cpu.type is %.40q: write Factor or Quantity", cpu.Type)
+	}
+	if cpu.Seconds > mostSeconds {
+		v.notef("durationSeconds: %d becomes %d, which is the longest that a boost stays", cpu.Seconds, mostSeconds)
+	}
+	return fmt.Sprintf("    startup_boost: {%s, duration: %ds}\n", amount, min(cpu.Seconds, mostSeconds)), nil
 }
 
 // bounds returns the lines for min and max, as far as the container has any.

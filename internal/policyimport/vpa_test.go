@@ -3,6 +3,7 @@ package policyimport_test
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -86,6 +87,28 @@ func TestWrongVerticalPodAutoscalersAreRefused(t *testing.T) {
 		{"containerName: db", "containerName: istio-proxy"}: "two are for",
 	} {
 		_, _, err := convert(strings.Replace(autoscalers, change[0], change[1], 1))
+		require.ErrorContains(t, err, want)
+	}
+}
+
+func TestStartupBoostOfAContainerReplacesThatOfThePod(t *testing.T) {
+	const autoscaler = `{kind: VerticalPodAutoscaler, metadata: {name: a}, spec: {targetRef: {name: web},
+  startupBoost: {cpu: {type: Factor, factor: 3}},
+  resourcePolicy: {containerPolicies: [
+    {containerName: web, startupBoost: {cpu: {type: Quantity, quantity: 500m, durationSeconds: 10}}},
+    {containerName: istio-proxy, startupBoost: {cpu: {type: Factor, factor: 1}}}]}}}`
+	set, _, err := convert(autoscaler)
+	require.NoError(t, err)
+	require.Equal(t, recommender.StartupBoost{CPUMillis: 500, Duration: 10 * time.Second}, set.For("test/web", nil).StartupBoost)
+	require.Equal(t, recommender.StartupBoost{Factor: 3}, set.ForSidecar("test/web", "logs", nil).StartupBoost)
+	require.Zero(t, set.ForSidecar("test/web", "istio-proxy", nil).StartupBoost)
+
+	for want, edit := range map[string][2]string{
+		"spec.startupBoost.cpu.factor is 0": {"factor: 3", "factor: 0"},
+		"web: startupBoost.cpu.type is":     {"Quantity", "Amount"},
+		"web: startupBoost.cpu.quantity is": {"500m", "-1"},
+	} {
+		_, _, err := convert(strings.Replace(autoscaler, edit[0], edit[1], 1))
 		require.ErrorContains(t, err, want)
 	}
 }

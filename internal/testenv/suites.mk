@@ -139,7 +139,7 @@ test-node-smoke: $(NODE_TOOLS)/disk.img build engine ## Run only the first of th
 
 .PHONY: test-databases test-exporters
 test-databases: $(NODE_TOOLS)/disk.img $(DATABASES)/data.img $(STATE_METRICS) build engine ## Run PostgreSQL, MariaDB, Redis and a JVM on the real node.
-	@$(call test_node,databases) -count=1 -timeout 60m -databases $(DATABASES) -kube-state-metrics $(STATE_METRICS) -run TestDatabases $(ARGS)
+	@$(call test_node,databases) -count=1 -timeout 90m -databases $(DATABASES) -kube-state-metrics $(STATE_METRICS) -run TestDatabases $(ARGS)
 
 test-exporters: $(NODE_TOOLS)/disk.img $(DATABASES)/data.img $(EXPORTERS)/mongodb ## Check the descriptions of engines against real ones and their exporters.
 	@$(call test_node,databases) -count=1 -databases $(DATABASES) -exporters $(EXPORTERS) -run TestExporters $(ARGS)

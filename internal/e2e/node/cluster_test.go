@@ -59,7 +59,7 @@ func startCluster(t *testing.T, image string, drives ...string) *cluster {
 	})
 	c := &cluster{
 		dir: dir, token: rand.Text(), image: image,
-		apiPort: freePort(), kubeletPort: freePort(), shellPort: freePort(), podPorts: make(chan string, 16),
+		apiPort: freePort(), kubeletPort: freePort(), shellPort: freePort(), podPorts: make(chan string, 24),
 	}
 	c.writeCredentials(t)
 	c.startControlPlane(t)

@@ -23,11 +23,11 @@ type site struct {
 	drives chan string // unused devices, each with its own copy of the data
 }
 
-// TestDatabases judges by the engines' answers and their reads from disk. Queries a second are too noisy on an emulated CPU, and
-// are only logged.
+// TestDatabases judges by the engines' answers and their reads from disk. Queries a second are noisy on an emulated CPU, so a
+// scenario that judges by them measures first what its database can serve.
 func TestDatabases(t *testing.T) {
 	testenv.Only(t, "databases")
-	site := &site{drives: make(chan string, 11)}
+	site := &site{drives: make(chan string, 15)}
 	drives := []string{"readonly=on,file=" + *databasesDir + "/programs.img"}
 	for i := range cap(site.drives) {
 		drives = append(drives, "snapshot=on,throttling.iops-total=500,file="+*databasesDir+"/data.img")
@@ -39,16 +39,28 @@ func TestDatabases(t *testing.T) {
 
 	var shared errgroup.Group
 	shared.SetLimit(*together)
+	run := func(name string, test func(*testing.T, *database)) {
+		t.Run(name, func(t *testing.T) {
+			s := newScenario(t, site.cluster, name)
+			s.volumes = ", {name: programs, hostPath: {path: /programs}}"
+			test(t, &database{scenario: s, site: site})
+		})
+	}
 	share := func(name string, test func(*testing.T, *database)) {
 		shared.Go(func() error {
-			t.Run(name, func(t *testing.T) {
-				s := newScenario(t, site.cluster, name)
-				s.volumes = ", {name: programs, hostPath: {path: /programs}}"
-				test(t, &database{scenario: s, site: site})
-			})
+			run(name, test)
 			return nil
 		})
 	}
+
+	// Each of these needs most of the node's only core, apart from the first.
+	share("cpu-idle", rareQueriesRaiseNothing)
+	run("cpu-boost", boostedJVMStartsFaster)
+	run("cpu-starved", starvedDatabaseRecovers)
+	run("cpu-prometheus", prometheusAloneAnswersSurge)
+	run("cpu-surge", surgeIsAnsweredAndGivenBack)
+	require.NoError(t, shared.Wait())
+
 	for _, lru := range []struct{ name, enabled string }{{"mglru", "y"}, {"classic", "n"}} {
 		site.mustShell(t, "echo "+lru.enabled+" >/sys/kernel/mm/lru_gen/enabled")
 		share("postgres-grows-"+lru.name, growingHotSetIsFollowed)
@@ -70,12 +82,18 @@ type database struct {
 	*scenario
 	site *site
 	port string
+
+	guaranteedCPU int // its request and limit in millicores; with 0, it has a small request and no limit
 }
 
 // container returns the container db, which has the programs of all engines.
 func (d *database) container(limit int, script string) string {
+	resources := memory(limit, limit)
+	if d.guaranteedCPU > 0 {
+		resources = fmt.Sprintf("{requests: {cpu: %dm, memory: %dMi}, limits: {cpu: %[1]dm, memory: %[2]dMi}}", d.guaranteedCPU, limit)
+	}
 	return fmt.Sprintf(`{name: db, image: "localhost/redis:1", command: [sh, -c, %q], resources: %s, securityContext: {privileged: true},
-        volumeMounts: [{name: programs, mountPath: /usr}, {name: need, mountPath: /need}]}`, script, memory(limit, limit))
+        volumeMounts: [{name: programs, mountPath: /usr}, {name: need, mountPath: /need}]}`, script, resources)
 }
 
 // createWithData creates a database that mounts a drive itself. Its cache so ends with it, as that of a persistent volume does.
@@ -85,9 +103,9 @@ func (d *database) createWithData(limit int, command string) {
 		"echo db:x:999:999::/:/bin/sh >>/etc/passwd && exec busybox su db -c 'exec %s --port=%s'", <-d.site.drives, command, d.port)))
 }
 
-// upWithPolicy starts a Tidemark that sizes only memory, and evaluates often.
+// upWithPolicy starts a Tidemark that evaluates often.
 func (d *database) upWithPolicy(defaults string, flags ...string) {
-	policy := writeFile(d.t, d.dir, "policy.yaml", "defaults: {mode: {cpu: off}, "+defaults+"}")
+	policy := writeFile(d.t, d.dir, "policy.yaml", "defaults: {"+defaults+"}")
 	d.up(append(flags, "--period=20s", "--policy", policy)...)
 }
 

@@ -336,13 +336,13 @@ func seedHistory(t *testing.T, s *scenario, size *tidemarkv1.Size, uses, cache i
 	require.NoError(t, err)
 	require.Empty(t, sizes.GetRejections())
 
-	replicas := size.GetReplicas()
+	replicas, cpu := size.GetReplicas(), max(10, size.GetCpuMillis()*4/5)
 	var slots []*tidemarkv1.UsageSlot
 	for at := begin; time.Since(at) > slot; at = at.Add(slot) {
 		slots = append(slots, &tidemarkv1.UsageSlot{
 			Service: s.service, StartTime: timestamppb.New(at), MemoryBytes: uses << 20, MemoryReplicas: replicas,
 			PageCacheBytes: new(cache << 20),
-			CpuMillis:      10, CpuTotalMillis: 10 * int64(replicas), CpuReplicas: replicas,
+			CpuMillis:      cpu, CpuTotalMillis: int64(cpu * replicas), CpuReplicas: replicas,
 		})
 	}
 	usage, err := client.WriteUsage(t.Context(), &tidemarkv1.WriteUsageRequest{Slots: slots})

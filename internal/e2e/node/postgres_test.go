@@ -46,16 +46,25 @@ func (d *database) scan(amount int) {
 }
 
 // throughput is the result of some seconds of load.
-type throughput struct{ queriesPerSecond, readsPerQuery float64 }
+type throughput struct {
+	queriesPerSecond, readsPerQuery float64
+	share                           float64 // of the queries that were asked; clients drop those that are late
+}
 
 func (p throughput) String() string {
 	return fmt.Sprintf("%.2f reads a query, %.0f queries a second", p.readsPerQuery, p.queriesPerSecond)
 }
 
-var processed = regexp.MustCompile(`actually processed: (\d+)`)
+var (
+	processed = regexp.MustCompile(`actually processed: (\d+)`)
+	skipped   = regexp.MustCompile(`transactions skipped: (\d+)`)
+)
 
 // load asks 20 times a second, for ten seconds, for 50 random rows of the first so many MiB.
-func (d *database) load(hot int) throughput {
+func (d *database) load(hot int) throughput { return d.loadAt(hot, 20) }
+
+// loadAt is like load, at another rate.
+func (d *database) loadAt(hot int, rate float64) throughput {
 	const seconds = 10
 	var script, keys strings.Builder
 	for i := range 50 {
@@ -64,14 +73,18 @@ func (d *database) load(hot int) throughput {
 	}
 	fmt.Fprintf(&script, "select sum(abalance) from accounts where aid in (%s)\n", keys.String()[1:])
 	pgbench := command(d.dir, inside("PGOPTIONS=-c plan_cache_mode=force_generic_plan -c enable_bitmapscan=off", "pgbench", "-n", "-f", "-",
-		"-h", "127.0.0.1", "-p", d.port, "-U", "postgres", "-M", "prepared", "-c", "3", "-R", "20", "-L", "500", "-T", strconv.Itoa(seconds), "postgres")...)
+		"-h", "127.0.0.1", "-p", d.port, "-U", "postgres", "-M", "prepared", "-c", "3", "-R", fmt.Sprint(rate), "-L", "500", "-T", strconv.Itoa(seconds), "postgres")...)
 	pgbench.Stdin = strings.NewReader(script.String())
 	before := d.reads()
 	report, err := output(pgbench)
 	require.NoError(d.t, err)
 	queries, err := strconv.ParseFloat(processed.FindStringSubmatch(report)[1], 64)
 	require.NoError(d.t, err)
-	return throughput{queries / seconds, float64(d.reads()-before) / max(queries, 1)}
+	dropped := 0.0
+	if match := skipped.FindStringSubmatch(report); match != nil {
+		dropped, _ = strconv.ParseFloat(match[1], 64)
+	}
+	return throughput{queries / seconds, float64(d.reads()-before) / max(queries, 1), queries / max(queries+dropped, 1)}
 }
 
 var readsOfData = regexp.MustCompile(`(?m)^\d+:(\d+) .* rios=(\d+)`)

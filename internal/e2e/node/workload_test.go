@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	corev1 "k8s.io/api/core/v1"
 )
 
 // All amounts of memory in these tests are in MiB.
@@ -101,7 +102,12 @@ func (s *scenario) peak(p pod) int {
 	return bytes >> 20
 }
 
-func (p pod) cgroupDir() string { return "/sys/fs/cgroup/kubepods/burstable/pod" + string(p.UID) }
+func (p pod) cgroupDir() string {
+	if p.Status.QOSClass == corev1.PodQOSGuaranteed {
+		return "/sys/fs/cgroup/kubepods/pod" + string(p.UID)
+	}
+	return "/sys/fs/cgroup/kubepods/burstable/pod" + string(p.UID)
+}
 
 // awaitLimitAbove waits until the kernel allows the running container db more than the amount.
 func (s *scenario) awaitLimitAbove(amount int) (p pod, limit int) {

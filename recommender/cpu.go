@@ -205,7 +205,7 @@ func (s *shortage) add(past *stretch, slot *Slot, limit int64) {
 		s.run = 0
 	}
 	s.run++
-	s.longest, s.end, s.limit = max(s.longest, s.run), slot.Start+slotSeconds, limit
+	s.longest, s.end, s.limit = max(s.longest, s.run), slot.Start+slotSeconds, max(s.limit, limit)
 	s.throttled = s.throttled || slot.ThrottledSeconds >= atLimitThrottled && !slot.Starting
 	s.inStart, s.afterRaise = past.starting, past.afterRaise
 }

@@ -57,7 +57,7 @@ func cpuUsed(f *facts) []Floor {
 	peak, end := h.highestIn(window, (*Slot).cpuPeak)
 	peak = max(peak, used)
 	amount, limit := times(peakHeadroom, peak), h.capacity(size.CPU)
-	message := fmt.Sprintf("its CPU limit stays well above its peak of %s in the last %s", Cores(peak), h.DescribeWindow(window))
+	message := fmt.Sprintf("it used up to %s in the last %s, and a lower CPU limit has to leave 25 %% of headroom", Cores(peak), h.DescribeWindow(window))
 	if amount > times(worthLowering, limit) && (amount > f.lastingCPU.capacity() || f.followsLoad(size.CPU)) {
 		amount = limit
 	}

@@ -4,8 +4,11 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"sort"
 	"time"
+
+	"github.com/ClickHouse/ch-go/proto"
 
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/recommender"
@@ -21,23 +24,32 @@ const (
 	clockTolerance = 2 * time.Minute
 )
 
+// saveAdjustments stores a row for each adjustment. CPU also has one, without a cause, while a part of it is temporary and when its
+// target has ended.
 func (db *DB) saveAdjustments(ctx context.Context, changes []model.Change) error {
 	var rows [][]any
 	for _, change := range changes {
 		r := change.Recommendation
 		for _, resource := range size.Resources {
 			a := model.Adjustment(r, resource)
-			if a == nil || change.Deleted || change.OnlyReport {
+			var lasting recommender.LastingCPU
+			hasRow := a != nil
+			if resource == size.CPU {
+				lasting, hasRow = model.LastingFromAPI(r.GetLastingCpu()), hasRow || r.GetLastingCpu() != nil || change.EndsCPUTarget
+			}
+			if !hasRow || change.Deleted || change.OnlyReport {
 				continue
 			}
 			rows = append(rows, []any{
-				r.GetService(), r.GetRevision(), a.GetResource(), a.GetCause(), a.GetUrgent(), a.GetTemporary(),
+				r.GetService(), r.GetRevision(), model.ResourceKey(resource), a.GetCause(), a.GetUrgent(), a.GetTemporary(),
 				uint64(model.SizeFromAPI(r.GetCurrent()).Get(resource)), uint64(model.SizeFromAPI(r.GetTarget()).Get(resource)),
 				uint64(model.LimitsFromAPI(r.GetCurrentLimits()).Get(resource)), uint64(model.LimitsFromAPI(r.GetTargetLimits()).Get(resource)),
+				uint64(lasting.Current.RequestMillis), uint64(lasting.Recommended.RequestMillis), uint64(lasting.Target.RequestMillis), uint64(lasting.Target.LimitMillis),
 			})
 		}
 	}
-	const columns = "service, revision, resource, cause, urgent, is_temporary, current_request, target_request, current_limit, target_limit"
+	const columns = "service, revision, resource, cause, urgent, is_temporary, current_request, target_request, current_limit, target_limit, " +
+		"lasting_current_request, lasting_recommended_request, lasting_target_request, lasting_target_limit"
 	return db.insertOptional(ctx, adjustmentsTable, columns, rows)
 }
 
@@ -82,4 +94,41 @@ func (db *DB) readCauses(ctx context.Context, h *histories, services []string) e
 			}
 		}
 	}, &service, &revision, &cause, &request, &limit))
+}
+
+// needsCPUCauses reports whether the CPU of a service has changed, or is about to. The read then shows whether the table can be used.
+func needsCPUCauses(h *model.History) bool {
+	current := model.CPUOf(h.Current, h.Limits)
+	return hasCPUTrouble(h) || slices.ContainsFunc(h.Changes, func(c recommender.Change) bool { return model.CPUOf(c.Size, c.Limits) != current })
+}
+
+// readCPUCauses gives each change of CPU the cause and the lasting part of the target that it has followed.
+func (db *DB) readCPUCauses(ctx context.Context, h *histories, services []string) error {
+	if len(services) == 0 {
+		return nil
+	}
+	var (
+		place            proto.ColUInt32
+		revision         proto.ColInt64
+		cause            = new(proto.ColStr).LowCardinality()
+		requests, limits [3]proto.ColUInt64
+	)
+	targets := make([][]model.CPUTarget, len(services))
+	sql := fmt.Sprintf(`%s, revision, cause, current_request, current_limit, target_request, target_limit, lasting_target_request, lasting_target_limit
+		FROM %s WHERE resource = 'cpu' AND service IN names AND written_at >= toDateTime(%d) AND (cause != '' OR lasting_target_request = 0)`,
+		selectPlace(services), db.table(adjustmentsTable), h.now.Add(-signalWindow).Unix())
+	err := db.query(ctx, sql, func(row int) {
+		cpu := func(i int) recommender.CPU {
+			return recommender.CPU{RequestMillis: int64(requests[i][row]), LimitMillis: int64(limits[i][row])}
+		}
+		target := model.CPUTarget{Time: time.UnixMicro(revision[row]), Cause: cause.Row(row), Current: cpu(0), Target: cpu(1), Lasting: cpu(2)}
+		targets[place[row]] = append(targets[place[row]], target)
+	}, &place, &revision, cause, &requests[0], &limits[0], &requests[1], &limits[1], &requests[2], &limits[2])
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for i, service := range services {
+		slices.SortFunc(targets[i], func(a, b model.CPUTarget) int { return a.Time.Compare(b.Time) })
+		model.AddCPUCauses(h.found[service].Changes, targets[i])
+	}
+	return db.tolerateRead(h, adjustmentsTable, err)
 }

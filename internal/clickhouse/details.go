@@ -120,6 +120,18 @@ func detailsOf(a *allocation, all []details) details {
 	return inherited
 }
 
+// ownersSize returns the last size that an owner has set before a time, given the details of a service, newest first. Without one it
+// returns the first size. Details have no replicas, so those are always the first size's.
+func ownersSize(first recommender.Change, all []details, before int64) recommender.Change {
+	for _, d := range all {
+		if d.updated < before && recommender.Origin(d.origin) == recommender.OriginOwner {
+			d.requests.Replicas = first.Size.Replicas
+			return recommender.Change{Time: time.UnixMilli(d.updated), Size: d.requests, Limits: d.limits, Origin: recommender.OriginOwner}
+		}
+	}
+	return first
+}
+
 // addTo fills in a service. Anybody may have written the texts.
 func (d *details) addTo(service *model.Service) {
 	service.Limits, service.Origin = d.limits, recommender.Origin(d.origin)

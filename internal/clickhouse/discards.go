@@ -21,7 +21,7 @@ type Extent int
 
 // The extents. A row of signal_discards without details has the first.
 const (
-	OnlySignals Extent = iota // with crashes, evictions and thrashing
+	OnlySignals Extent = iota // with all kinds of trouble
 	AllButUsage               // also settings, page cache and advice
 	AllInput
 )

@@ -25,8 +25,11 @@ const (
 	maxLimitsPerBucket = 8
 )
 
-// hasCPULimit reports whether a CPU limit is known, or shows as throttling.
+// hasCPULimit reports whether a CPU limit is known, or shows as throttling or in a signal.
 func hasCPULimit(h *model.History) bool {
+	if hasCPUTrouble(h) {
+		return true
+	}
 	if h.Limits.Known {
 		return h.Limits.CPUMillis > 0
 	}
@@ -83,6 +86,8 @@ func (db *DB) readHistories(ctx context.Context, h *histories, services []string
 		return err
 	}
 	limited, raised := h.selectServices(services, hasCPULimit), h.selectServices(services, hasMemoryRaise)
+	resized := h.selectServices(services, needsCPUCauses)
+	reads.Go(func() error { return db.readCPUCauses(ctx, h, resized) })
 	reads.Go(func() error { return db.readCauses(ctx, h, raised) })
 	reads.Go(func() error { return db.readCPUPeaks(ctx, h, limited) })
 	reads.Go(func() error { return db.readThrottlingKnown(ctx, h, names) })
@@ -96,6 +101,7 @@ type histories struct {
 	mu    sync.Mutex
 	found map[string]*model.History
 
+	cut        []string // services with more than maxChanges sizes
 	discards   discards // of the batch that is being read
 	unreadable sync.Map // by the name of a table; see tolerateRead
 }
@@ -123,18 +129,33 @@ func (h *histories) clamp(t time.Time) time.Time {
 	return t
 }
 
-// readSizes reads the sizes that signals count by, and the one before.
+// readSizes reads the sizes that signals count by, the one before, and the owner's from before those.
 func (db *DB) readSizes(ctx context.Context, h *histories, names string) error {
-	return db.readSizesSince(ctx, h, names, h.now.Add(-signalWindow))
+	h.cut = nil
+	if err := db.readSizesSince(ctx, h, names, h.now.Add(-signalWindow)); err != nil || len(h.cut) == 0 {
+		return err
+	}
+	// The oldest rows of these services were cut off, and the owner's size with them.
+	short := histories{now: h.now, found: map[string]*model.History{}}
+	err := db.readSizesSince(ctx, &short, nameList(h.cut), h.now)
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for service, other := range short.found {
+		if history := h.found[service]; other.Original.Time.Before(history.Changes[0].Time) {
+			history.Original = other.Original
+		}
+	}
+	return err
 }
 
-// rowsSince returns the condition for the rows of services from a time on, and for the one before. The time has the type of the
-// column: compared with a DateTime, ClickHouse's index skips the rows of the last second before it.
-func rowsSince(table, column, names string, begin time.Time) string {
+// rowsSince returns the condition for the rows of services from a time on, and for the earlier ones whose times a list of
+// aggregates picks. The time has the type of the column: compared with a DateTime, ClickHouse's index skips the rows of the last
+// second before it.
+func rowsSince(table, column, earlier, names string, begin time.Time) string {
 	at := fmt.Sprintf("fromUnixTimestamp64Milli(toInt64(%d), 'UTC')", max(0, begin.UnixMilli()))
 	return fmt.Sprintf(`service IN (%[4]s) AND (%[2]s >= %[3]s OR
-		(service, %[2]s) IN (SELECT service, max(%[2]s) FROM %[1]s WHERE service IN (%[4]s) AND %[2]s < %[3]s GROUP BY service))`,
-		table, column, at, names)
+		(service, %[2]s) IN (SELECT service, arrayJoin([%[5]s]) FROM %[1]s WHERE service IN (%[4]s) AND %[2]s < %[3]s GROUP BY service))`,
+		table, column, at, names, earlier)
 }
 
 // readSizesSince reads the size that the services had at a time, and up to maxChanges of the latest ones.
@@ -143,7 +164,8 @@ func (db *DB) readSizesSince(ctx context.Context, h *histories, names string, be
 	if err != nil {
 		return err
 	}
-	where := rowsSince(db.table("service_allocation_details"), "updated_at", names, begin)
+	earlier := fmt.Sprintf("min(updated_at), max(updated_at), maxIf(updated_at, origin = '%s')", recommender.OriginOwner)
+	where := rowsSince(db.table("service_allocation_details"), "updated_at", earlier, names, begin)
 	found, err := db.readDetails(ctx, where, fmt.Sprint("LIMIT ", maxChanges, " BY service"))
 	if err != nil {
 		return err
@@ -153,8 +175,17 @@ func (db *DB) readSizesSince(ctx context.Context, h *histories, names string, be
 	for i, a := range allocations {
 		history := h.history([]byte(a.service))
 		d := detailsOf(&a, found[a.service])
-		history.AddChange(recommender.Change{Time: h.clamp(time.UnixMilli(a.since)), Size: a.size(), Limits: d.limits, Origin: recommender.Origin(d.origin)})
-		if i+1 == len(allocations) || allocations[i+1].service != a.service {
+		change := recommender.Change{Time: h.clamp(time.UnixMilli(a.since)), Size: a.size(), Limits: d.limits, Origin: recommender.Origin(d.origin)}
+		isNewest := i+1 == len(allocations) || allocations[i+1].service != a.service
+		if !isNewest && allocations[i+1].since < begin.UnixMilli() {
+			history.Original = ownersSize(cmp.Or(history.Original, change), found[a.service], allocations[i+1].since)
+			continue
+		}
+		history.AddChange(change)
+		if first := i + 1 - maxChanges; first >= 0 && allocations[first].service == a.service {
+			h.cut = append(h.cut, a.service)
+		}
+		if isNewest {
 			newest := a.toService(d)
 			history.Labels, history.SizeArrival = newest.Labels, newest.Time
 			history.Workload, history.Conflict, history.Asleep = newest.Workload, newest.Conflict, newest.Asleep
@@ -175,7 +206,7 @@ func (db *DB) readAllocations(ctx context.Context, names string, begin time.Time
 	labels := proto.NewMap(new(proto.ColStr), new(proto.ColStr))
 	table := db.table("service_allocations")
 	sql := fmt.Sprintf("SELECT %s FROM %s WHERE %s ORDER BY service DESC, since DESC, arrived_at DESC, updated_at DESC LIMIT %d BY service",
-		allocationColumns, table, rowsSince(table, "since", names, begin), maxChanges)
+		allocationColumns, table, rowsSince(table, "since", "min(since), max(since)", names, begin), maxChanges)
 	err := db.query(ctx, sql, func(i int) {
 		a := allocation{
 			service: service.Row(i), cpu: cpu[i], memory: memory[i], replicas: replicas[i], updated: updated[i], since: since[i], arrived: arrived[i],
@@ -190,17 +221,18 @@ func (db *DB) readAllocations(ctx context.Context, names string, begin time.Time
 }
 
 // readSignals reads one signal for each minute of the last day, and one for each slot before, as some services refuse requests
-// all the time for months. OOM kills and signals near the limit stay apart if their limits differ. Of discarded signals only
-// the arrival is read, or the ClickHouse source would keep asking for their evaluation.
+// all the time for months. OOM kills and signals near the limit stay apart if their limits differ. Of discarded signals and
+// shortages of CPU only the arrival is read, or the ClickHouse source would keep asking for their evaluation.
 func (db *DB) readSignals(ctx context.Context, h *histories, names string) error {
 	sql := fmt.Sprintf(`SELECT service, metric_name, max(millis), toUnixTimestamp64Milli(max(arrived)),
 			arraySlice((maxMap([bytes], [millis]) AS by_limit).1, -%[1]d), arraySlice(by_limit.2, -%[1]d), arraySlice(minMap([bytes], [millis]).2, -%[1]d)
 		FROM (
 			SELECT service, metric_name, toUnixTimestamp64Milli(ts) AS millis, max(arrived_at) AS arrived, %s AS discarded, if(discarded, 0, %s) AS bytes
-			FROM %s WHERE service IN (%s) AND ts >= toDateTime(%d) GROUP BY service, ts, replica, metric_name)
-		GROUP BY service, metric_name, discarded, intDiv(millis, if(millis < %d, 600000, 60000)) ORDER BY max(millis)`,
+			FROM %s WHERE service IN (%s) AND ts >= toDateTime(%d) AND NOT (%s AND toUnixTimestamp64Milli(arrived_at) < %d)
+			GROUP BY service, ts, replica, metric_name)
+		GROUP BY service, metric_name, discarded, if(%[7]s, 0, intDiv(millis, if(millis < %[8]d, 600000, 60000))) ORDER BY max(millis)`,
 		maxLimitsPerBucket, h.discards.condition(OnlySignals, inPeriod("ts")), firstKnownLimit, db.table("recommendation_signals"), names,
-		h.now.Add(-signalWindow).Unix(), h.now.Add(-24*time.Hour).UnixMilli())
+		h.now.Add(-signalWindow).Unix(), isSurge, h.now.Add(-24*time.Hour).UnixMilli())
 	var (
 		service, metric string
 		latest, arrived int64
@@ -211,8 +243,12 @@ func (db *DB) readSignals(ctx context.Context, h *histories, names string) error
 		h.mu.Lock()
 		defer h.mu.Unlock()
 		history := h.history([]byte(service))
-		if arrived := time.UnixMilli(arrived); arrived.After(history.SignalArrival) {
-			history.SignalArrival = arrived
+		newest := &history.SignalArrival
+		if described, _ := model.FindMetric(metric); described.IsSurge() {
+			newest = &history.SurgeArrival
+		}
+		if arrived := time.UnixMilli(arrived); arrived.After(*newest) {
+			*newest = arrived
 		}
 		for i, limit := range limits {
 			signal := recommender.Signal{Time: h.clamp(time.UnixMilli(times[i])), Kill: metric == model.MetricMemoryKill, MemoryBytes: int64(limit)}

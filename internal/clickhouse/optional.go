@@ -50,6 +50,7 @@ func (db *DB) holdForTables(h *histories) {
 }
 
 func (t Table) hold(h *model.History) {
+	h.CausesUnknown = h.CausesUnknown || t.Name == adjustmentsTable
 	if t.is(holdsCPU) {
 		h.MissingTables[size.CPU] = t.Name
 	}

@@ -2,6 +2,7 @@ package clickhouse
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -28,19 +29,26 @@ func (db *DB) Recommendations(ctx context.Context, yield func(model.Record)) err
 	}, &service, &revision, state, &record)
 }
 
-// LoweredSince returns the services that were told to have less of something since the given time, and when first. A CPU request
-// that follows the load does not count.
+// LoweredSince returns the services that were told to have less of something since the given time, and when first. A temporary
+// change of CPU does not count.
 func (db *DB) LoweredSince(ctx context.Context, since time.Time) (map[string]time.Time, error) {
 	lowered := map[string]time.Time{}
 	var (
 		service string
 		first   int64
 	)
-	sql := fmt.Sprintf(`SELECT service, min(revision) FROM %s
-		WHERE written_at >= toDateTime(%d) AND revision >= %d AND state != '%s' AND (target_cpu_millis < current_cpu_millis AND NOT has(reasons, '%s')
-			OR target_memory_bytes < current_memory_bytes OR target_replicas < current_replicas)
-		GROUP BY service`, db.table("service_recommendation_history"), since.Unix(), since.UnixMicro(), stateDeleted, reason.FollowsLoad)
-	err := db.scan(ctx, sql, func() { lowered[service] = time.UnixMicro(first) }, &service, &first)
+	read := func(isTemporary string) error {
+		sql := fmt.Sprintf(`SELECT service, min(revision) FROM %s
+			WHERE written_at >= toDateTime(%d) AND revision >= %d AND state != '%s' AND (target_cpu_millis < current_cpu_millis AND NOT (has(reasons, '%s') OR %s)
+				OR target_memory_bytes < current_memory_bytes OR target_replicas < current_replicas)
+			GROUP BY service`, db.table("service_recommendation_history"), since.Unix(), since.UnixMicro(), stateDeleted, reason.FollowsLoad, isTemporary)
+		return db.scan(ctx, sql, func() { lowered[service] = time.UnixMicro(first) }, &service, &first)
+	}
+	err := read(fmt.Sprintf(`(service, revision) IN (SELECT service, revision FROM %s
+		WHERE resource = 'cpu' AND %s AND is_temporary AND lasting_target_request >= lasting_current_request)`, db.table(adjustmentsTable), writtenSince(since)))
+	if errors.Is(err, ErrSetup) {
+		err = read("false")
+	}
 	if err != nil && db.checkTable(ctx, "recommendation_signals") != nil { // More is wrong than one optional table.
 		return nil, err
 	}

@@ -66,20 +66,22 @@ func (db *DB) insertSamples(ctx context.Context, samples []model.Sample) error {
 	return db.insertThroughViews(ctx, func(ctx context.Context) error { return db.insert(ctx, "prometheus_metrics", rows) })
 }
 
-// Signals returns the services with signals that arrived within the lookback.
+// Signals returns the services with signals that arrived within the lookback, shortages of CPU last.
 func (db *DB) Signals(ctx context.Context, lookback time.Duration) ([]model.Arrival, error) {
 	var (
 		arrivals []model.Arrival
 		service  string
 		newest   int64
+		surge    bool
 	)
-	sql := fmt.Sprintf(`SELECT service, toUnixTimestamp64Milli(max(arrived_at)) FROM %s
-		WHERE arrived_at >= now64(3) - INTERVAL %d MILLISECOND GROUP BY service`, db.table("recommendation_signals"), lookback.Milliseconds())
+	sql := fmt.Sprintf(`SELECT service, toUnixTimestamp64Milli(max(arrived_at)), CAST(%s, 'Bool') AS surge FROM %s
+		WHERE arrived_at >= now64(3) - INTERVAL %d MILLISECOND GROUP BY service, surge ORDER BY surge`,
+		isSurge, db.table("recommendation_signals"), lookback.Milliseconds())
 	err := db.scan(ctx, sql, func() {
 		if model.ValidName(service) {
-			arrivals = append(arrivals, model.Arrival{Service: service, Time: time.UnixMilli(newest)})
+			arrivals = append(arrivals, model.Arrival{Service: service, Time: time.UnixMilli(newest), Surge: surge})
 		}
-	}, &service, &newest)
+	}, &service, &newest, &surge)
 	return arrivals, err
 }
 

@@ -3,10 +3,12 @@ package clickhouse
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/reason"
+	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
@@ -51,7 +53,28 @@ func (db *DB) PastRecommendations(ctx context.Context, services []string, since 
 			Recommended: model.ValidSize(recommendedCPU, recommendedMemory, recommendedReplicas),
 		})
 	}, &service, &revision, &cpu, &memory, &replicas, &recommendedCPU, &recommendedMemory, &recommendedReplicas)
+	if err == nil {
+		err = db.dropTemporaryCPU(ctx, services, since, past)
+	}
 	return only(services, past), err
+}
+
+// dropTemporaryCPU gives past recommendations their lasting CPU. The one in force at since may be older, and CPU is temporary
+// for 8 days at most.
+func (db *DB) dropTemporaryCPU(ctx context.Context, services []string, since time.Time, past map[string][]model.Past) error {
+	var (
+		service                                string
+		revision, actual, current, recommended int64
+	)
+	sql := fmt.Sprintf(`SELECT service, revision, toInt64(current_request), toInt64(lasting_current_request), toInt64(lasting_recommended_request) FROM %s
+		WHERE resource = 'cpu' AND %s AND %s AND lasting_current_request > 0`, db.table(adjustmentsTable), oneOf(services), writtenSince(since.Add(-recommender.Window)))
+	return db.tolerateRead(&histories{}, adjustmentsTable, db.queryReport(ctx, sql, func() {
+		all, at := past[service], time.UnixMicro(revision)
+		i, _ := slices.BinarySearchFunc(all, at, func(p model.Past, at time.Time) int { return p.Time.Compare(at) })
+		for ; i < len(all) && all[i].Time.Equal(at); i++ { // Each report of an agent repeats the revision.
+			all[i].Current.CPUMillis, all[i].Recommended.CPUMillis = current, model.SavingsCPU(actual, current, recommended)
+		}
+	}, &service, &revision, &actual, &current, &recommended))
 }
 
 // maxReports is how many of the queries above run at once. They may take many seconds, and evaluations need the other connections.

@@ -125,20 +125,24 @@ func TestEveryFieldOfAHistoryIsStored(t *testing.T) {
 	now := time.Now().Add(-time.Hour).Truncate(recommender.SlotLength)
 	change := recommender.Change{
 		Time: now.Add(-time.Hour), Size: gib(1000, 2, 3), Origin: recommender.OriginOwner, MemoryCause: "THRASHING",
-		Limits: size.Limits{Known: true, CPUMillis: 4000, MemoryBytes: 5 << 30},
+		Limits:   size.Limits{Known: true, CPUMillis: 4000, MemoryBytes: 5 << 30},
+		CPUCause: "CPU_AT_LIMIT", LastingCPU: recommender.CPU{RequestMillis: 500, LimitMillis: 2000},
 	}
-	first := recommender.Change{Time: now.Add(-2 * time.Hour), Size: gib(1000, 1, 3)}
+	original := recommender.Change{Time: now.Add(-200 * 24 * time.Hour), Size: gib(8000, 1, 3)}
+	first := recommender.Change{Time: now.Add(-100 * 24 * time.Hour), Size: gib(500, 1, 3)}
 	asleep := recommender.Change{Time: now, Size: gib(1000, 2, 0), Limits: change.Limits}
 	labels := map[string]string{
 		labelname.Autoscaler: "hpa", labelname.AutoscaledBy: "cpu,memory", labelname.CPUDataMissing: "a", labelname.MemoryDataMissing: "b",
 		labelname.Group:             "small",
 		labelname.AutoscalerFollows: "true",
 		labelname.Stateful:          "true", labelname.SharedDataMissing: "c", labelname.PressureDataMissing: "d", labelname.SettingFollows: "true",
-		labelname.PodLevelResources: "true", labelname.InitKilled: "restore",
+		labelname.PodLevelResources: "true", labelname.InitKilled: "restore", labelname.SlowCPUResize: "vpa",
+		labelname.AutoscalerCPUPercent: "70", labelname.AutoscalerMemoryPercent: "80", labelname.AutoscalerMin: "2", labelname.AutoscalerMax: "9",
 	}
 	want := recommender.History{
 		Now: now, Current: asleep.Size, Limits: change.Limits, Changes: []recommender.Change{first, change, asleep}, Asleep: true,
-		Autoscaler: recommender.Autoscaler{Name: "hpa", ByCPU: true, ByMemory: true, Follows: true}, MissingSeries: [2]string{"a", "b"},
+		Autoscaler: recommender.Autoscaler{Name: "hpa", ByCPU: true, ByMemory: true, Follows: true, CPUPercent: 70, MemoryPercent: 80, MinReplicas: 2, MaxReplicas: 9},
+		Original:   original, MissingSeries: [2]string{"a", "b"},
 		OlderUsage: []recommender.Slot{{Start: now.Add(-2 * recommender.Window).Unix(), MemoryBytes: 1, MemoryReplicas: 2}},
 		Usage: []recommender.Slot{{
 			Start: now.Unix(), CPUMillis: 1, CPUTotalMillis: 2, MemoryBytes: 3, CPUReplicas: 4, MemoryReplicas: 5, ThrottledSeconds: 6, ThrottlingKnown: true,
@@ -158,7 +162,7 @@ func TestEveryFieldOfAHistoryIsStored(t *testing.T) {
 		}},
 		Pods: recommender.Pods{
 			Known: true, Stateful: true, CacheMayBeShared: true, PressureUnknown: true, SettingFollows: true, PodLevelResources: true,
-			FailingInit: "restore", InitKilled: true,
+			FailingInit: "restore", InitKilled: true, SlowCPUResize: true,
 		},
 		Advice: &recommender.Advice{Time: now, Size: gib(7, 8, 9), Message: "because"},
 		Group:  "small", Groups: map[string]*recommender.History{}, // those are stored as services of their own
@@ -171,6 +175,7 @@ func TestEveryFieldOfAHistoryIsStored(t *testing.T) {
 		}
 	}
 	require.NoError(t, db.SaveSizes(t.Context(), []model.Service{
+		{Name: "a/b", Time: original.Time, Size: original.Size},
 		{Name: "a/b", Time: first.Time, Size: first.Size},
 		{Name: "a/b", Time: change.Time, Size: change.Size, Limits: change.Limits, Origin: change.Origin},
 		{Name: "a/b", Time: asleep.Time, Size: asleep.Size, Limits: asleep.Limits, Asleep: true, Labels: labels, Workload: &tidemarkv1.Workload{Name: "b"}},
@@ -188,8 +193,9 @@ func TestEveryFieldOfAHistoryIsStored(t *testing.T) {
 	require.NoError(t, db.SaveRecommendations(t.Context(), []model.Change{{Recommendation: &tidemarkv1.Recommendation{
 		Service: "a/b", Revision: 1, CurrentLimits: &tidemarkv1.Limits{MemoryBytes: 5 << 30}, TargetLimits: &tidemarkv1.Limits{MemoryBytes: 6 << 30},
 	}}, {Recommendation: &tidemarkv1.Recommendation{
-		Service: "a/b", Revision: first.Time.UnixMicro(), Current: model.SizeToAPI(first.Size), Target: model.SizeToAPI(change.Size),
-		Adjustments: []*tidemarkv1.Adjustment{{Resource: "memory", Cause: change.MemoryCause}},
+		Service: "a/b", Revision: change.Time.UnixMicro(), Current: model.SizeToAPI(first.Size), Target: model.SizeToAPI(change.Size),
+		Adjustments: []*tidemarkv1.Adjustment{{Resource: "memory", Cause: change.MemoryCause}, {Resource: "cpu", Cause: change.CPUCause}},
+		LastingCpu:  model.LastingToAPI(recommender.LastingCPU{Target: change.LastingCPU}),
 	}}}))
 	for range 2 { // a repeat adds nothing
 		require.NoError(t, db.SaveSettings(t.Context(), []model.Setting{{Service: "a/b", Setting: want.Settings[0]}}))

@@ -52,7 +52,7 @@ var Tables = []Table{
 	{Name: "service_page_cache", readers: evaluators, writers: ingesters, traits: holdsMemory | synced, expiresBy: "hour"},
 
 	{Name: "recommendation_signals", readers: evaluators | roleClickHouse, traits: required | synced | guarding, expiresBy: arrival},
-	{Name: "service_trouble", readers: evaluators, traits: holdsMemory | synced | guarding, expiresBy: arrival},
+	{Name: "service_trouble", readers: evaluators, traits: holdsAll | synced | guarding, expiresBy: arrival},
 	{Name: "service_settings", readers: evaluators, writers: ingesters, traits: holdsMemory | busy | synced | guarding, expiresBy: "toDateTime(reported_at)"},
 	{Name: "service_setting_reports", readers: evaluators, traits: holdsMemory | busy | synced, expiresBy: "toDateTime(reported_at)"},
 	{Name: "service_advice", readers: evaluators, writers: roleExternal, traits: synced | guarding, expiresBy: arrival},
@@ -68,7 +68,7 @@ var Tables = []Table{
 	{Name: "service_recommendation_history", readers: roleServer, traits: holdsAll | busy | firstShard, expiresBy: "written_at"},
 	{Name: "service_recommendation_records", readers: roleServer, traits: busy | firstShard, expiresBy: "written_at"},
 	{Name: "service_recommendation_limits", readers: evaluators, writers: roleServer, traits: holdsMemory | busy | firstShard, expiresBy: "written_at"},
-	{Name: adjustmentsTable, readers: evaluators, writers: roleServer, traits: busy | firstShard, expiresBy: "written_at"},
+	{Name: adjustmentsTable, readers: evaluators, writers: roleServer, traits: busy | synced | firstShard, expiresBy: "written_at"},
 	{Name: "service_recommendation_groups", writers: roleServer, traits: firstShard, expiresBy: "written_at"},
 
 	{Name: "service_runs", readers: roleServer, writers: roleServer, traits: synced | firstShard, key: "schedule"},

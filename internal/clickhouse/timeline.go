@@ -33,6 +33,9 @@ func (db *DB) Sizes(ctx context.Context, service string, now time.Time) (*model.
 	if err == nil && len(present.trouble) > 0 {
 		err = db.readTrouble(ctx, &h, name)
 	}
+	if err == nil {
+		err = db.readCPUCauses(ctx, &h, h.selectServices(validNames([]string{service}), needsCPUCauses))
+	}
 	h.finish()
 	db.holdForTables(&h)
 	return h.history([]byte(service)), err
@@ -116,9 +119,11 @@ func (db *DB) readSeries(ctx context.Context, service string, start, end time.Ti
 type Signal struct {
 	recommender.Signal
 	Metric, Replica string
+	CPUMillis       int64 // of a shortage of CPU
 }
 
-// SignalsOf returns the signals of a service, each once and oldest first. If there are too many, the oldest are cut, and OOM kills last.
+// SignalsOf returns the signals of a service, each once and oldest first. If there are too many, the oldest are cut: shortages of
+// CPU first, and OOM kills last.
 func (db *DB) SignalsOf(ctx context.Context, service string, start, end time.Time) (signals []Signal, cut bool, err error) {
 	signals, cut, err = db.readSignalsOf(ctx, service, start, end, nil)
 	if err != nil || len(signals) == 0 {
@@ -134,17 +139,34 @@ func (db *DB) SignalsOf(ctx context.Context, service string, start, end time.Tim
 func (db *DB) readSignalsOf(ctx context.Context, service string, start, end time.Time, discarded discards) (signals []Signal, cut bool, err error) {
 	sql := fmt.Sprintf(`SELECT ts, metric_name, replica, toInt64(%s) FROM %s
 		WHERE service = %s AND ts BETWEEN fromUnixTimestamp64Milli(toInt64(%d)) AND fromUnixTimestamp64Milli(toInt64(%d)) AND memory_bytes < %d AND NOT %s
-		GROUP BY ts, replica, metric_name ORDER BY metric_name = '%s' DESC, ts DESC LIMIT %d`, firstKnownLimit,
+		GROUP BY ts, replica, metric_name ORDER BY metric_name = '%s' DESC, %s, ts DESC LIMIT %d`, firstKnownLimit,
 		db.table("recommendation_signals"), quoteText(service), start.UnixMilli(), end.UnixMilli(), maxSignalValue,
-		discarded.condition(OnlySignals, inPeriod("ts")), model.MetricMemoryKill, maxSignals)
+		discarded.condition(OnlySignals, inPeriod("ts")), model.MetricMemoryKill, isSurge, maxSignals)
 	var s Signal
 	err = db.scan(ctx, sql, func() {
 		s.Kill, s.Metric, s.Replica = s.Metric == model.MetricMemoryKill, model.ValidText(s.Metric, model.MaxNameLength), model.ValidText(s.Replica, model.MaxNameLength)
 		signals = append(signals, s)
 	}, &s.Time, &s.Metric, &s.Replica, &s.MemoryBytes)
 	cut = len(signals) == maxSignals
-	slices.SortFunc(signals, func(a, b Signal) int {
-		return cmp.Or(a.Time.Compare(b.Time), cmp.Compare(a.Metric, b.Metric), cmp.Compare(a.Replica, b.Replica))
-	})
+	slices.SortFunc(signals, compareSignals)
+	if err == nil && len(signals) > 0 {
+		err = db.addCPUAmounts(ctx, service, signals)
+	}
 	return signals, cut, err
+}
+
+func compareSignals(a, b Signal) int {
+	return cmp.Or(a.Time.Compare(b.Time), cmp.Compare(a.Metric, b.Metric), cmp.Compare(a.Replica, b.Replica))
+}
+
+// addCPUAmounts sets CPUMillis in sorted signals, unless service_trouble cannot be read.
+func (db *DB) addCPUAmounts(ctx context.Context, service string, signals []Signal) error {
+	sql := fmt.Sprintf("SELECT ts, metric_name, replica, toInt64(round(1000 * value)) FROM %s WHERE service = %s AND %s AND ts BETWEEN toDateTime(%d) AND toDateTime(%d)",
+		db.table("service_trouble"), quoteText(service), isSurge, signals[0].Time.Unix(), signals[len(signals)-1].Time.Unix()+1)
+	var s Signal
+	return db.tolerateRead(&histories{}, "service_trouble", db.scan(ctx, sql, func() {
+		if i, ok := slices.BinarySearchFunc(signals, s, compareSignals); ok {
+			signals[i].CPUMillis = s.CPUMillis
+		}
+	}, &s.Time, &s.Metric, &s.Replica, &s.CPUMillis))
 }

@@ -13,24 +13,46 @@ import (
 // maxTrouble is how many groups of each kind of trouble are read of a service. The newest are kept.
 const maxTrouble = 2000
 
-// readTrouble reads crashes, evictions and thrashing. Some services have these all the time for months, so of each minute of the last
-// hour, each hour of the last two days and each day before, it reads only the first and the last: for each replica that crashed,
-// and for each limit at which any thrashed.
+// isSurge is the condition that a row is a shortage of CPU.
+var isSurge = "metric_name IN (" + metricList(model.Metric.IsSurge) + ")"
+
+// metricList returns the names of some of model.Metrics as a list in SQL.
+func metricList(selects func(model.Metric) bool) string {
+	var names []string
+	for _, metric := range model.Metrics {
+		if selects(metric) {
+			names = append(names, metric.Name)
+		}
+	}
+	return quoteTexts(names)
+}
+
+func hasCPUTrouble(h *model.History) bool {
+	return slices.ContainsFunc(h.Trouble, func(t recommender.Trouble) bool { return t.Kind.IsCPU() })
+}
+
+// readTrouble reads crashes, evictions and thrashing, and the shortages of CPU of 8 days. Some services have these all the time for
+// months, so it reads only two of each minute of the last hour (two hours for CPU), each hour of the last two days and each day
+// before. For each kind of shortage of CPU, those are the highest and the last. Otherwise they are the first and the last: for each
+// replica that crashed, and for each limit at which any thrashed.
 func (db *DB) readTrouble(ctx context.Context, h *histories, names string) error {
-	sql := fmt.Sprintf(`SELECT service, kind, if(kind = '%[1]s', replica, '') AS crashed, min(millis), max(millis) AS latest, max(bytes), avg(reads)
+	sql := fmt.Sprintf(`SELECT service, kind, if(kind = '%[1]s', replica, '') AS crashed, if(is_cpu, argMax(millis, (amount, millis)), min(millis)),
+			max(millis) AS latest, max(amount), argMax(amount, (millis, amount)), avg(reads)
 		FROM (
-			SELECT service, replica, toUnixTimestamp64Milli(ts) AS millis, toString(if(metric_name = '%[3]s', '%[2]s', metric_name)) AS kind,
-				toUInt64(maxIf(value, metric_name != '%[3]s')) AS bytes, maxIf(value, metric_name = '%[3]s') AS reads
-			FROM %[4]s WHERE service IN (%[5]s) AND ts >= toDateTime(%[6]d) AND NOT %[10]s GROUP BY service, replica, ts, kind HAVING bytes > 0)
-		GROUP BY service, kind, crashed, if(kind = '%[2]s', bytes, 0), intDiv(millis, multiIf(millis > %[7]d, 60000, millis > %[8]d, 3600000, 86400000))
+			SELECT service, replica, toUnixTimestamp64Milli(ts) AS millis, toString(if(metric_name = '%[3]s', '%[2]s', metric_name)) AS kind, %[11]s AS is_cpu,
+				toUInt64(maxIf(if(is_cpu, round(1000 * value), value), metric_name != '%[3]s')) AS amount, maxIf(value, metric_name = '%[3]s') AS reads
+			FROM %[4]s WHERE service IN (%[5]s) AND ts >= toDateTime(%[6]d) AND (NOT is_cpu OR ts >= toDateTime(%[12]d)) AND NOT %[10]s
+			GROUP BY service, replica, ts, kind, is_cpu HAVING amount > 0)
+		GROUP BY service, kind, is_cpu, crashed, if(kind = '%[2]s', amount, 0),
+			intDiv(millis, multiIf(millis > %[7]d - is_cpu * 3600000, 60000, millis > %[8]d, 3600000, 86400000))
 		ORDER BY latest DESC LIMIT %[9]d BY service, kind`,
 		model.MetricCrash, model.MetricMemoryPressure, model.MetricDiskReads, db.table("service_trouble"), names,
 		h.now.Add(-signalWindow).Unix(), h.now.Add(-time.Hour).UnixMilli(), h.now.Add(-48*time.Hour).UnixMilli(), maxTrouble,
-		h.discards.condition(OnlySignals, inPeriod("ts")))
+		h.discards.condition(OnlySignals, inPeriod("ts")), isSurge, h.now.Add(-recommender.Window).Unix())
 	var (
 		service, metric, replica string
-		first, latest            int64
-		bytes                    uint64
+		times                    [2]int64
+		amounts                  [2]uint64 // the highest and the last
 		reads                    float64
 	)
 	return db.tolerateRead(h, "service_trouble", db.scan(ctx, sql, func() {
@@ -38,16 +60,18 @@ func (db *DB) readTrouble(ctx context.Context, h *histories, names string) error
 		if described.Trouble == nil {
 			return
 		}
-		trouble := recommender.Trouble{
-			Kind: *described.Trouble, Replica: model.ValidText(replica, model.MaxNameLength),
-			MemoryBytes: model.AllocatedSize(0, bytes, 0).MemoryBytes, ReadsPerCPUSecond: reads,
-		}
+		trouble := recommender.Trouble{Kind: *described.Trouble, Replica: model.ValidText(replica, model.MaxNameLength), ReadsPerCPUSecond: reads}
 		h.mu.Lock()
 		defer h.mu.Unlock()
 		history := h.history([]byte(service))
-		for _, millis := range slices.Compact([]int64{first, latest}) {
+		for i, millis := range slices.Compact(times[:]) {
 			trouble.Time = h.clamp(time.UnixMilli(millis))
+			if described.IsSurge() {
+				trouble.CPUMillis = int64(amounts[i])
+			} else {
+				trouble.MemoryBytes = model.AllocatedSize(0, amounts[0], 0).MemoryBytes
+			}
 			history.Trouble = append(history.Trouble, trouble)
 		}
-	}, &service, &metric, &replica, &first, &latest, &bytes, &reads))
+	}, &service, &metric, &replica, &times[0], &times[1], &amounts[0], &amounts[1], &reads))
 }

@@ -24,8 +24,9 @@ func LargestChange(from, to size.Size) (largest float64) {
 }
 
 // ManifestSize returns the requests and limits that belong in the manifest of a service: the recommended ones, as far as they are
-// not withheld and max_change allows.
+// not withheld and max_change allows, and without temporary CPU.
 func ManifestSize(r *tidemarkv1.Recommendation) (size.Size, size.Limits) {
+	r = Lasting(r)
 	requests, limits := SizeFromAPI(r.GetCurrent()), LimitsFromAPI(r.GetCurrentLimits())
 	if r.GetState() == tidemarkv1.RecommendationState_RECOMMENDATION_STATE_FAILED {
 		return requests, limits

@@ -57,3 +57,21 @@ func LastingFromAPI(l *tidemarkv1.LastingCpu) recommender.LastingCPU {
 	}
 	return recommender.LastingCPU{Current: convert(l.GetCurrent()), Recommended: convert(l.GetRecommended()), Target: convert(l.GetTarget())}
 }
+
+// SavingsCPU returns the recommended CPU request that savings count, given the actual request and the lasting ones. To keep a
+// part of what a service has for a surge is neither a saving nor a cost.
+func SavingsCPU(actual, current, recommended int64) int64 {
+	if current < recommended && recommended <= actual {
+		return current
+	}
+	return recommended
+}
+
+// ForSavings is like Lasting, with the recommended CPU of SavingsCPU.
+func ForSavings(r *tidemarkv1.Recommendation) *tidemarkv1.Recommendation {
+	cpu, lasting := LastingFromAPI(r.GetLastingCpu()), Lasting(r)
+	if asked := cpu.Recommended.RequestMillis; SavingsCPU(int64(r.GetCurrent().GetCpuMillis()), cpu.Current.RequestMillis, asked) != asked {
+		setCPU(lasting.GetRecommended(), lasting.GetRecommendedLimits(), r.GetLastingCpu().GetCurrent())
+	}
+	return lasting
+}

@@ -82,9 +82,11 @@ func Adjustment(r *tidemarkv1.Recommendation, resource size.Resource) *tidemarkv
 // BrakedSizes returns the current size and the target as the brake sees them: without a temporary change of CPU, and with
 // the replicas of groups. What one group gains does not make up for what another loses.
 func BrakedSizes(r *tidemarkv1.Recommendation) (current, target size.Size) {
+	followsLoad := IsTemporary(r, size.CPU) && (r.GetLastingCpu() == nil || HasReason(r, reason.FollowsLoad))
+	r = Lasting(r)
 	current, target = SizeWithGroups(r), SizeFromAPI(r.GetTarget())
 	target.Replicas += current.Replicas - int64(r.GetCurrent().GetReplicas()) - lostGroupReplicas(r)
-	if IsTemporary(r, size.CPU) {
+	if followsLoad {
 		current.CPUMillis, target.CPUMillis = 0, 0
 	}
 	return current, target

@@ -15,14 +15,26 @@ type History struct {
 	recommender.History
 	Labels        map[string]string    // of its newest size
 	SizeArrival   time.Time            // of its newest size, or of later usage that is discarded
-	SignalArrival time.Time            // of its newest signal of any kind; zero without any
+	SignalArrival time.Time            // of its newest signal of any kind but a shortage of CPU; zero without any
+	SurgeArrival  time.Time            // of its newest shortage of CPU, if that was within a day
 	Workload      *tidemarkv1.Workload // nil if no source has reported it
 	Conflict      string               // names the workloads if several map to this service
+	// CausesUnknown says that the causes of changes cannot be stored or read. Temporary CPU would then pass for a person's raise.
+	CausesUnknown bool
+}
+
+// LastArrival returns when the newest signal of any kind arrived.
+func (h *History) LastArrival() time.Time {
+	if h.SurgeArrival.After(h.SignalArrival) {
+		return h.SurgeArrival
+	}
+	return h.SignalArrival
 }
 
 // AddFacts completes the input of the recommender with what the labels and the workload say.
 func AddFacts(h *History) {
 	h.Pods = PodsOf(h.Workload)
+	h.Pods.SlowCPUResize = h.Pods.SlowCPUResize || h.CausesUnknown
 	labelname.AddFacts(&h.History, h.Labels)
 }
 
@@ -45,10 +57,11 @@ func (h *History) AddChange(next recommender.Change) {
 	h.Current, h.Limits = next.Size, next.Limits
 }
 
-// Arrival says when the newest signal of a service arrived.
+// Arrival says when the newest signal of a service arrived. Its shortages of CPU have an Arrival of their own.
 type Arrival struct {
 	Service string
 	Time    time.Time
+	Surge   bool // the signal is a shortage of CPU
 }
 
 // Advice is what an outside recommender says about a service.
@@ -69,6 +82,7 @@ type Change struct {
 	Encoded        []byte // the same, encoded
 	Deleted        bool
 	OnlyReport     bool // the revision is stored already, and only its scaling report is new
+	EndsCPUTarget  bool // the revision before may have had temporary CPU, or a change of CPU that was not made
 }
 
 // Record is the latest recommendation of a service, as it was stored.
@@ -79,7 +93,7 @@ type Record struct {
 	Encoded  []byte // a tidemarkv1.Recommendation; valid until the function that gets it returns
 }
 
-// Past is an earlier recommendation. It held until the next one of the same service.
+// Past is an earlier recommendation, without temporary CPU. It held until the next one of the same service.
 type Past struct {
 	Time        time.Time
 	Current     size.Size

@@ -34,6 +34,7 @@ type storage interface {
 	server.Tables
 	SetUsage(service string, cpuMillis, memoryBytes int64)
 	Kill(service string)
+	Surge(service string, kind recommender.TroubleKind, cpuMillis int64)
 	Fail(err error)
 }
 
@@ -94,6 +95,11 @@ func (e *engine) Kill(service string) {
 	limit := history(e.t, e, service).Limits.MemoryBytes
 	kill := model.Sample{Service: service, Metric: model.MetricMemoryKill, Time: time.Now(), Value: float64(limit)}
 	require.NoError(e.t, e.SaveSamples(e.t.Context(), []model.Sample{kill}))
+}
+
+func (e *engine) Surge(service string, kind recommender.TroubleKind, cpuMillis int64) {
+	signal := model.Sample{Service: service, Metric: model.MetricOf(kind), Time: time.Now(), Value: float64(cpuMillis) / 1000}
+	require.NoError(e.t, e.SaveSamples(e.t.Context(), []model.Sample{signal}))
 }
 
 // now is when the tests began. Their margins of an hour allow for slow machines and for another server's clock.
@@ -373,6 +379,40 @@ func TestFailedCallsReadAndWriteNothing(t *testing.T) {
 	})
 }
 
+func TestTemporaryCPUIsNeitherAScaleDownNorASaving(t *testing.T) {
+	contract(t, func(t *testing.T, s storage) {
+		for service, lastingTarget := range map[string]int64{"a/back": 2000, "a/lower": 1000} {
+			target, cpu := cores(4), recommender.CPU{RequestMillis: lastingTarget}
+			target.CPUMillis = 3000
+			c := change(service, hoursAgo(2), target)
+			c.Recommendation.Adjustments = []*tidemarkv1.Adjustment{{Resource: "cpu", Cause: "CPU_GIVEN_BACK", Temporary: true}}
+			c.Recommendation.LastingCpu = model.LastingToAPI(recommender.LastingCPU{
+				Current: recommender.CPU{RequestMillis: 2000}, Recommended: recommender.CPU{RequestMillis: 2500}, Target: cpu,
+			})
+			require.NoError(t, s.SaveRecommendations(t.Context(), []model.Change{c}))
+			require.NoError(t, s.SaveSizes(t.Context(), []model.Service{
+				{Name: service, Size: cores(4), Limits: limit(4), Time: hoursAgo(3)}, {Name: service, Size: target, Limits: limit(4), Time: hoursAgo(1)},
+			}))
+			s.Surge(service, recommender.TroubleStarved, 150)
+			h := history(t, s, service)
+			require.Equal(t, "CPU_GIVEN_BACK", h.Changes[1].CPUCause)
+			require.Equal(t, cpu, h.Changes[1].LastingCPU)
+			require.EqualValues(t, 150, h.Trouble[0].CPUMillis)
+		}
+		require.Equal(t, []string{"a/lower"}, slices.Collect(maps.Keys(must(s.LoweredSince(t.Context(), hoursAgo(3)))(t))))
+		past := must(s.PastRecommendations(t.Context(), nil, hoursAgo(3)))(t)["a/back"][0]
+		require.EqualValues(t, 2000, past.Current.CPUMillis)
+		require.Equal(t, past.Current, past.Recommended)
+
+		s.Kill("a/lower")
+		var surges []bool
+		for _, arrival := range must(s.Signals(t.Context(), time.Hour))(t) {
+			surges = append(surges, arrival.Surge)
+		}
+		require.Equal(t, []bool{false, true, true}, surges)
+	})
+}
+
 // The tests above run one after the other on the same two engines, each in a database of its own.
 func TestContractHoldsOnShards(t *testing.T) {
 	if os.Getenv("TIDEMARK_CLICKHOUSE_ADDR") != "" {
@@ -383,6 +423,7 @@ func TestContractHoldsOnShards(t *testing.T) {
 	for _, test := range []func(*testing.T){
 		TestSizesBecomeAHistory, TestSleepingServiceExistsUntilItIsDeleted, TestInvalidRowsHarmNoOtherService, TestManyOfTheLongestNamesAreRead,
 		TestLabelsAreCompleteOrMarked, TestUsageAndOOMKills, TestRecommendationsAreOrderedByRevision, TestRunsKeepTheirHighestRevision,
+		TestTemporaryCPUIsNeitherAScaleDownNorASaving,
 	} {
 		t.Run("", test)
 	}

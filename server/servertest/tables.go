@@ -31,9 +31,10 @@ type Tables struct {
 }
 
 type serviceRows struct {
-	sizes []sizeRow // oldest first; never empty
-	usage []recommender.Slot
-	kills []recommender.Signal
+	sizes  []sizeRow // oldest first; never empty
+	usage  []recommender.Slot
+	kills  []recommender.Signal
+	surges []recommender.Trouble
 }
 
 type sizeRow struct {
@@ -44,6 +45,7 @@ type sizeRow struct {
 type recommendationRows struct {
 	latest    storage.Record
 	revisions []revisionRow // oldest first
+	targets   []model.CPUTarget
 }
 
 type revisionRow struct {
@@ -144,6 +146,14 @@ func (t *Tables) Kill(service string) {
 	rows.kills = append(rows.kills, recommender.Signal{Time: time.Now(), Kill: true, MemoryBytes: limit})
 }
 
+// Surge says that a replica of a service is short of CPU. The kind says what the amount is.
+func (t *Tables) Surge(service string, kind recommender.TroubleKind, cpuMillis int64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	rows := t.services[service]
+	rows.surges = append(rows.surges, recommender.Trouble{Kind: kind, Time: time.Now(), CPUMillis: cpuMillis})
+}
+
 // Histories implements server.Tables.
 func (t *Tables) Histories(ctx context.Context, services []string, now time.Time) (map[string]*storage.History, error) {
 	found := map[string]*storage.History{}
@@ -151,6 +161,9 @@ func (t *Tables) Histories(ctx context.Context, services []string, now time.Time
 		for _, service := range services {
 			if rows := t.services[service]; rows != nil && model.ValidName(service) {
 				found[service] = rows.history(now)
+				if past := t.recommendations[service]; past != nil {
+					model.AddCPUCauses(found[service].Changes, past.targets)
+				}
 			}
 		}
 	})
@@ -168,6 +181,11 @@ func (r *serviceRows) history(now time.Time) *storage.History {
 	}
 	if len(r.kills) > 0 {
 		h.SignalArrival = r.kills[len(r.kills)-1].Time
+	}
+	for _, surge := range r.surges {
+		if now.Sub(surge.Time) <= recommender.Window {
+			h.Trouble, h.SurgeArrival = append(h.Trouble, surge), surge.Time
+		}
 	}
 	return h
 }
@@ -199,15 +217,19 @@ func (t *Tables) SaveSizes(ctx context.Context, services []storage.Service) erro
 
 // Signals implements server.Tables.
 func (t *Tables) Signals(ctx context.Context, lookback time.Duration) (arrivals []storage.Arrival, err error) {
+	var surges []storage.Arrival
 	err = t.call(ctx, func() {
 		for name, rows := range t.services {
 			if n := len(rows.kills); n > 0 && time.Since(rows.kills[n-1].Time) <= lookback && model.ValidName(name) {
 				arrivals = append(arrivals, storage.Arrival{Service: name, Time: rows.kills[n-1].Time})
 			}
+			if n := len(rows.surges); n > 0 && time.Since(rows.surges[n-1].Time) <= lookback && model.ValidName(name) {
+				surges = append(surges, storage.Arrival{Service: name, Time: rows.surges[n-1].Time, Surge: true})
+			}
 		}
 	})
 	slices.SortFunc(arrivals, func(a, b storage.Arrival) int { return cmp.Compare(a.Service, b.Service) })
-	return arrivals, err
+	return append(arrivals, surges...), err
 }
 
 // Peaks implements server.Tables.
@@ -266,8 +288,12 @@ func (rows *recommendationRows) add(change storage.Change) {
 	if r.GetRevision() >= rows.latest.Revision {
 		rows.latest = storage.Record{Service: r.GetService(), Revision: r.GetRevision(), Deleted: change.Deleted, Encoded: slices.Clone(change.Encoded)}
 	}
+	if target, ok := change.CPUTarget(); ok {
+		rows.targets = append(rows.targets, target)
+	}
+	lasting := model.ForSavings(r)
 	row := revisionRow{written: time.Now(), Past: storage.Past{
-		Time: time.UnixMicro(r.GetRevision()), Current: model.SizeFromAPI(r.GetCurrent()), Recommended: model.SizeFromAPI(r.GetRecommended()),
+		Time: time.UnixMicro(r.GetRevision()), Current: model.SizeFromAPI(lasting.GetCurrent()), Recommended: model.SizeFromAPI(lasting.GetRecommended()),
 	}}
 	if model.HasReason(r, reason.MemoryNeeded) {
 		row.Recommended.MemoryBytes = row.Current.MemoryBytes

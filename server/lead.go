@@ -135,7 +135,11 @@ func (s *Server) load(ctx context.Context) (newest time.Time, err error) {
 	s.worker.EnforceHolds()
 	s.worker.RestoreBrake()
 	for _, signal := range signals {
-		s.enqueue(queue.Signal, signal.Service)
+		if signal.Surge {
+			s.enqueue(queue.Surge, signal.Service)
+		} else {
+			s.enqueue(queue.Signal, signal.Service)
+		}
 	}
 	s.enqueue(queue.Periodic, s.state.Names()...)
 	s.calls.LastSweep.Store(time.Now().Unix())

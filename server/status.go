@@ -33,6 +33,7 @@ const (
 	// maxAlerts is how many services the status names for each kind of problem.
 	maxAlerts = 10
 
+	raiseHeld     = "its raise is held"
 	detailsHidden = "the details need a token for all tenants"
 )
 
@@ -135,10 +136,10 @@ func (s *Server) readComponents(ctx context.Context) {
 	}
 }
 
-// recheckAlerts evaluates the services that are being killed, crash or thrash, and those that wait for another service to go.
-// No signal says when that is over.
+// recheckAlerts evaluates the services that are being killed, crash, thrash or lack CPU, and those that wait for another service
+// to go. No signal says when that is over.
 func (s *Server) recheckAlerts(context.Context) {
-	codes := []string{reason.CrashLoop, reason.ChangeNotApplied, reason.Crashing, reason.ThrashingCap, reason.NameCollision}
+	codes := []string{reason.CrashLoop, reason.ChangeNotApplied, reason.Crashing, reason.ThrashingCap, reason.CPUShortage, reason.NameCollision}
 	for _, alert := range s.state.Alerts() {
 		if slices.Contains(codes, alert.Code) {
 			s.enqueue(queue.Periodic, alert.Service)
@@ -181,6 +182,7 @@ var (
 		reason.InitContainerFails: "a pod cannot start",
 		reason.SettingTooSmall:    "out of memory within its setting",
 		reason.ThrashingCap:       "thrashing",
+		reason.CPUShortage:        "short of CPU",
 		reason.RowsMissing:        "missing from the tables",
 	}
 	warningTitles = map[string]string{
@@ -191,6 +193,9 @@ var (
 		reason.Evicted:         "evicted",
 		reason.Constrained:     "constrained",
 		reason.UnlikelyLimit:   "unlikely signal",
+
+		reason.CPUAtLimit: raiseHeld, reason.CPUStarved: raiseHeld, reason.Thrashing: raiseHeld,
+		reason.KilledForMemory: raiseHeld, reason.RefusedForMemory: raiseHeld, reason.EvictedForMemory: raiseHeld,
 	}
 )
 

@@ -116,18 +116,22 @@ func (r *Recommendations) enqueue(request *tidemarkv1.EnqueueRequest) (tidemarkv
 	if request.GetSignalTime() != nil && r.State.HasSeen(request.GetService(), request.GetSignalTime().AsTime()) {
 		return tidemarkv1.EnqueueOutcome_ENQUEUE_OUTCOME_UP_TO_DATE, nil
 	}
-	_, merged, err := r.request(request.GetService(), request.GetTrigger())
+	trigger := triggers[request.GetTrigger()]
+	if trigger == queue.Signal && request.GetSurge() {
+		trigger = queue.Surge
+	}
+	_, merged, err := r.request(request.GetService(), trigger)
 	if merged {
 		return tidemarkv1.EnqueueOutcome_ENQUEUE_OUTCOME_MERGED, err
 	}
 	return tidemarkv1.EnqueueOutcome_ENQUEUE_OUTCOME_QUEUED, err
 }
 
-func (r *Recommendations) request(service string, trigger tidemarkv1.Trigger) (evaluation *queue.Evaluation, merged bool, err error) {
-	if trigger == tidemarkv1.Trigger_TRIGGER_PERIODIC {
+func (r *Recommendations) request(service string, trigger queue.Trigger) (evaluation *queue.Evaluation, merged bool, err error) {
+	if trigger == queue.Periodic {
 		r.LastSweep.Store(time.Now().Unix())
 	}
-	return r.Queue.Enqueue(service, triggers[trigger])
+	return r.Queue.Enqueue(service, trigger)
 }
 
 // Evaluate queues an evaluation and waits for it, or computes a preview.
@@ -152,7 +156,7 @@ func (r *Recommendations) Evaluate(ctx context.Context, request *tidemarkv1.Eval
 	if err := r.Worker.Find(ctx, service); err != nil {
 		return nil, err
 	}
-	evaluation, _, err := r.request(service, request.GetTrigger())
+	evaluation, _, err := r.request(service, triggers[request.GetTrigger()])
 	if err != nil {
 		return nil, err
 	}
@@ -289,7 +293,11 @@ func (r *Recommendations) saveSize(
 	ctx context.Context, request *tidemarkv1.ReportScalingRequest, recommendation *tidemarkv1.Recommendation,
 ) error {
 	had, applied := model.SizeFromAPI(recommendation.GetCurrent()), model.SizeFromAPI(request.GetSize())
+	limits := request.GetLimits()
 	if request.GetSize() == nil && request.GetRevision() == recommendation.GetRevision() {
+		if model.CPULimitChange(recommendation) != 0 && !model.Differs(recommendation.GetCurrent(), recommendation.GetTarget()) {
+			limits = cmp.Or(limits, recommendation.GetTargetLimits())
+		}
 		target := model.SizeFromAPI(recommendation.GetTarget())
 		for _, resource := range size.Resources {
 			if target.Get(resource) != had.Get(resource) {
@@ -297,10 +305,10 @@ func (r *Recommendations) saveSize(
 			}
 		}
 	}
-	if ingest.FillSize(applied, had) == had && (request.GetLimits() == nil || proto.Equal(request.GetLimits(), recommendation.GetCurrentLimits())) {
+	if ingest.FillSize(applied, had) == had && (limits == nil || proto.Equal(limits, recommendation.GetCurrentLimits())) {
 		return nil
 	}
-	reported := storage.Service{Name: request.GetService(), Size: applied, Limits: model.LimitsFromAPI(request.GetLimits())}
+	reported := storage.Service{Name: request.GetService(), Size: applied, Limits: model.LimitsFromAPI(limits)}
 	if r.SaveReport != nil {
 		return r.SaveReport(ctx, reported, request.GetOutcome())
 	}
@@ -310,6 +318,9 @@ func (r *Recommendations) saveSize(
 		return err
 	}
 	reported.Size, reported.Labels = ingest.FillSize(applied, stored.Current), stored.Labels
+	if reported.HasDetails() { // It then inherits none.
+		reported.Workload, reported.Conflict = stored.Workload, stored.Conflict
+	}
 	return r.SaveSizes(ctx, []storage.Service{reported})
 }
 

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/server/internal/scope"
@@ -66,7 +67,9 @@ func withoutRestart(r *tidemarkv1.Recommendation) *tidemarkv1.Recommendation {
 		return r
 	}
 	r = proto.CloneOf(r)
-	if r.GetTarget().GetCpuMillis() <= current.GetCpuMillis() { // the policy may couple it with memory
+	// The policy may couple CPU with memory, but not while any CPU is temporary.
+	keepsCPU := r.GetTarget().GetCpuMillis() <= current.GetCpuMillis() && r.GetLastingCpu() == nil && model.CPULimitChange(r) == 0
+	if keepsCPU {
 		r.Target.CpuMillis, r.TargetLimits = current.GetCpuMillis(), proto.CloneOf(r.GetCurrentLimits())
 	}
 	r.Target.MemoryBytes, r.NeedsRestart, r.State = current.GetMemoryBytes(), false, tidemarkv1.RecommendationState_RECOMMENDATION_STATE_HELD
@@ -74,8 +77,11 @@ func withoutRestart(r *tidemarkv1.Recommendation) *tidemarkv1.Recommendation {
 		r.TargetLimits.MemoryBytes = r.GetCurrentLimits().GetMemoryBytes()
 	}
 	r.Adjustments = slices.DeleteFunc(r.Adjustments, func(a *tidemarkv1.Adjustment) bool {
-		return a.GetResource() == "memory" || a.GetResource() == "cpu" && r.GetTarget().GetCpuMillis() == current.GetCpuMillis()
+		return a.GetResource() == "memory" || a.GetResource() == "cpu" && keepsCPU
 	})
+	if r.GetLastingCpu() != nil && model.HasChange(r) && !model.HasChange(model.Lasting(r)) { // Only temporary CPU is left.
+		r.Disruption = tidemarkv1.Disruption_DISRUPTION_NONE
+	}
 	r.Reasons = slices.Insert(r.Reasons, 0, &tidemarkv1.Reason{
 		Code: reason.NeedsRestart, Message: "no scale-down for this client: it needs a restart, and the watch does not have heeds_needs_restart",
 	})

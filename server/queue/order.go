@@ -2,26 +2,47 @@ package queue
 
 import (
 	"container/list"
+	"slices"
 	"sync/atomic"
 )
 
 // routineShare is how often a routine evaluation goes first although urgent ones wait: every so many times.
 const routineShare = 4
 
+// priority names a lane. Lower ones go first.
+type priority int
+
+const (
+	urgent priority = iota
+	surging
+	routine
+)
+
+func (e *Evaluation) priority() priority {
+	switch {
+	case slices.Contains(e.Triggers, Signal), slices.Contains(e.Triggers, Manual):
+		return urgent
+	case slices.Contains(e.Triggers, Surge):
+		return surging
+	default:
+		return routine
+	}
+}
+
 // urgentFirst is the order in which services are given out, with now and then one of the sweep in between. The workqueue
 // calls it under its own lock.
 type urgentFirst struct {
-	queue           *Queue
-	urgent, routine list.List
-	places          map[string]place
-	pops            int
-	urgentWaiting   atomic.Int64  // the length of urgent, for those who do not hold the lock
-	urgentCame      chan struct{} // has a value after urgent has grown
+	queue      *Queue
+	lanes      [routine + 1]list.List
+	waiting    [routine + 1]atomic.Int64 // their lengths, for those who do not hold the lock
+	places     map[string]place
+	pops       int
+	urgentCame chan struct{} // has a value after the urgent lane has grown
 }
 
 // place is where a service waits.
 type place struct {
-	lane    *list.List
+	lane    priority
 	element *list.Element
 }
 
@@ -29,47 +50,56 @@ func newUrgentFirst(q *Queue) *urgentFirst {
 	return &urgentFirst{queue: q, places: map[string]place{}, urgentCame: make(chan struct{}, 1)}
 }
 
+func (o *urgentFirst) waits(lane priority) bool { return o.waiting[lane].Load() > 0 }
+
 // Push adds a service at the end of its lane.
 func (o *urgentFirst) Push(service string) {
-	lane := &o.routine
-	if o.queue.isUrgent(service) {
-		lane = &o.urgent
+	lane := o.queue.priorityOf(service)
+	o.places[service] = place{lane, o.lanes[lane].PushBack(service)}
+	o.waiting[lane].Add(1)
+	if lane == urgent {
 		select {
 		case o.urgentCame <- struct{}{}:
 		default:
 		}
 	}
-	o.places[service] = place{lane, lane.PushBack(service)}
-	o.urgentWaiting.Store(int64(o.urgent.Len()))
 }
 
-// Touch moves a service to the urgent lane when somebody has asked for it.
+// Touch moves a service to an earlier lane when a new trigger calls for that.
 func (o *urgentFirst) Touch(service string) {
-	if p := o.places[service]; p.lane == &o.routine && o.queue.isUrgent(service) {
-		o.routine.Remove(p.element)
-		o.Push(service)
+	if p := o.places[service]; o.queue.priorityOf(service) < p.lane {
+		o.Push(o.remove(p))
 	}
 }
 
 // Pop takes the next service out.
 func (o *urgentFirst) Pop() string {
 	o.pops++
-	lane := &o.urgent
-	if lane.Len() == 0 || o.pops%routineShare == 0 && o.routine.Len() > 0 {
-		lane = &o.routine
+	lane := urgent
+	if o.pops%routineShare == 0 && o.waits(routine) {
+		lane = routine
 	}
-	service, _ := lane.Remove(lane.Front()).(string)
+	for !o.waits(lane) {
+		lane++
+	}
+	return o.remove(place{lane, o.lanes[lane].Front()})
+}
+
+func (o *urgentFirst) remove(p place) string {
+	service, _ := o.lanes[p.lane].Remove(p.element).(string)
 	delete(o.places, service)
-	o.urgentWaiting.Store(int64(o.urgent.Len()))
+	o.waiting[p.lane].Add(-1)
 	return service
 }
 
 // Len returns how many services wait.
-func (o *urgentFirst) Len() int { return o.urgent.Len() + o.routine.Len() }
+func (o *urgentFirst) Len() int { return len(o.places) }
 
-func (q *Queue) isUrgent(service string) bool {
+func (q *Queue) priorityOf(service string) priority {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	i := q.items[service]
-	return i != nil && i.next != nil && i.next.Urgent()
+	if i := q.items[service]; i != nil && i.next != nil {
+		return i.next.priority()
+	}
+	return routine
 }

@@ -13,7 +13,7 @@ import (
 	"k8s.io/client-go/util/workqueue"
 )
 
-// Trigger says why a service is evaluated. Larger ones are more urgent.
+// Trigger says why a service is evaluated.
 type Trigger int
 
 // The triggers.
@@ -21,6 +21,8 @@ const (
 	Periodic Trigger = iota
 	Manual
 	Signal
+	// Surge is a signal of a shortage of CPU. Load comes to many services at once, so it waits behind Manual and Signal.
+	Surge
 )
 
 // Retries says how a service is tried again after a failure.
@@ -114,7 +116,7 @@ func (q *Queue) Enqueue(service string, trigger Trigger) (evaluation *Evaluation
 		q.tally.remove(i)
 	}
 	merged = i.next != nil
-	backsOff := merged && i.attempts > 0 && (trigger == Periodic || trigger == Signal && slices.Contains(i.next.Triggers, Signal))
+	backsOff := merged && i.attempts > 0 && (trigger == Periodic || trigger != Manual && slices.Contains(i.next.Triggers, trigger))
 	if !merged && i.running == nil {
 		i.attempts = 0 // it had been given up
 	}
@@ -158,10 +160,25 @@ func (i *item) request(since time.Time, triggers ...Trigger) *Evaluation {
 }
 
 // Take blocks until a service waits, and returns a batch of up to limit services. The batch ends with the last urgent service
-// that waits, so that its answer comes soon. After the shut-down Take returns nothing. Finish must be called for each service.
+// of its priority, so that its answer comes soon. After the shut-down Take returns nothing. Finish must be called for each service.
 func (q *Queue) Take(limit int) map[string]*Evaluation {
 	q.taking <- struct{}{}
 	defer func() { <-q.taking }()
+	return q.takeLocked(limit)
+}
+
+// TakeUrgent is like Take, but returns nothing if others have taken all that AwaitUrgent has seen.
+func (q *Queue) TakeUrgent(limit int) map[string]*Evaluation {
+	q.taking <- struct{}{}
+	defer func() { <-q.taking }()
+	if !q.order.waits(urgent) {
+		return nil
+	}
+	return q.takeLocked(limit)
+}
+
+// takeLocked returns the next batch. q.taking must be held.
+func (q *Queue) takeLocked(limit int) map[string]*Evaluation {
 	batch := map[string]*Evaluation{}
 	for len(batch) == 0 || len(batch) < limit && q.work.Len() > 0 {
 		service, shutDown := q.work.Get()
@@ -174,7 +191,7 @@ func (q *Queue) Take(limit int) map[string]*Evaluation {
 			continue
 		}
 		batch[service] = evaluation
-		if evaluation.Urgent() && q.order.urgentWaiting.Load() == 0 {
+		if evaluation.Urgent() && !q.order.waits(evaluation.priority()) {
 			break
 		}
 	}
@@ -183,15 +200,15 @@ func (q *Queue) Take(limit int) map[string]*Evaluation {
 
 // IsReady reports whether waiting for more requests is pointless: a whole batch or an urgent service waits, or the queue is shut down.
 func (q *Queue) IsReady(limit int) bool {
-	return q.work.Len() >= limit || q.order.urgentWaiting.Load() > 0 || q.work.ShuttingDown()
+	return q.work.Len() >= limit || q.order.waits(urgent) || q.order.waits(surging) || q.work.ShuttingDown()
 }
 
-// AwaitUrgent blocks until an urgent service waits. It returns false once the queue is shut down.
+// AwaitUrgent blocks until an urgent service waits for more than a Surge. It returns false once the queue is shut down.
 func (q *Queue) AwaitUrgent() bool {
 	for {
 		select {
 		case <-q.order.urgentCame:
-			if q.order.urgentWaiting.Load() > 0 {
+			if q.order.waits(urgent) {
 				return true
 			}
 		case <-q.done:

@@ -265,3 +265,31 @@ func TestShutDownLeavesNobodyWaiting(t *testing.T) {
 		})
 	}
 }
+
+func TestSurgesWaitBehindKillsAndBeforeTheSweep(t *testing.T) {
+	q := queue.New()
+	defer q.ShutDown()
+	for i := range 10_000 {
+		enqueue(t, q, fmt.Sprint(i), queue.Periodic)
+	}
+	for i := 8000; i < 10_000; i++ {
+		enqueue(t, q, fmt.Sprint(i), queue.Surge)
+	}
+	require.Empty(t, q.TakeUrgent(500), "one worker stays free")
+	enqueue(t, q, "9999", queue.Signal)
+	enqueue(t, q, "9999", queue.Surge)
+	require.Equal(t, []string{"9999"}, take(q, 500))
+	for range 6 {
+		for service := range q.Take(500) {
+			q.Finish(service, nil)
+		}
+	}
+	require.Zero(t, q.Stats().Urgent.Waiting)
+	require.Equal(t, 8000-2000/3, q.Stats().Routine.Waiting, "every fourth place is the sweep's")
+
+	for i := 8000; i < 10_000; i++ { // their new sizes
+		enqueue(t, q, fmt.Sprint(i), queue.Periodic)
+	}
+	enqueue(t, q, "9998", queue.Signal)
+	require.Equal(t, []string{"9998"}, take(q, 500))
+}

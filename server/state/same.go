@@ -5,7 +5,9 @@ import (
 
 	"google.golang.org/protobuf/reflect/protoreflect"
 
+	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
 // comparedFields are all fields of a recommendation but those that are known to drift, so a change of a new field is published.
@@ -34,4 +36,10 @@ func sameAnswer(a, b *tidemarkv1.Recommendation) bool {
 		}
 	}
 	return slices.EqualFunc(a.GetReasons(), b.GetReasons(), func(a, b *tidemarkv1.Reason) bool { return a.GetCode() == b.GetCode() })
+}
+
+// endsCPUTarget reports whether an answer replaces one with temporary CPU, or with a change of CPU that was not made. If that were
+// not stored, a person's later change could pass for the old target.
+func endsCPUTarget(before, next *tidemarkv1.Recommendation) bool {
+	return before.GetLastingCpu() != nil || model.Adjustment(before, size.CPU) != nil && before.GetTarget().GetCpuMillis() != next.GetCurrent().GetCpuMillis()
 }

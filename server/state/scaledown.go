@@ -65,7 +65,7 @@ func (d *ScaleDown) next(r *tidemarkv1.Recommendation, deleted bool) *ScaleDown 
 	if r.GetBrakeEndTime() != nil {
 		next.End = r.GetBrakeEndTime().AsTime()
 	}
-	if d != nil && d.Open && open && !d.hasLost(model.SizeWithGroups(r)) {
+	if d != nil && d.Open && open && !d.hasLost(model.SizeWithGroups(model.Lasting(r))) {
 		next.Since, next.Begun = d.Since, d.Begun
 	}
 	if report := r.GetScalingReport(); open && report.GetRevision() == r.GetRevision() {
@@ -85,7 +85,7 @@ func (d *ScaleDown) follow(r *tidemarkv1.Recommendation) {
 	}
 	closes := d.Open && !isScaleDown(r)
 	switch {
-	case d.hasLost(model.SizeWithGroups(r)), closes && d.Begun:
+	case d.hasLost(model.SizeWithGroups(model.Lasting(r))), closes && d.Begun:
 		countFor(r, afterLoss)
 	case closes && d.Refused:
 		countFor(r, afterRefusal)
@@ -129,5 +129,5 @@ func isScaleDown(r *tidemarkv1.Recommendation) bool {
 }
 
 func isChanging(r *tidemarkv1.Recommendation) bool {
-	return model.SizeFromAPI(r.GetCurrent()) != model.SizeFromAPI(r.GetTarget()) || model.ChangesGroups(r)
+	return model.SizeFromAPI(r.GetCurrent()) != model.SizeFromAPI(r.GetTarget()) || model.CPULimitChange(r) != 0 || model.ChangesGroups(r)
 }

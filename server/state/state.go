@@ -174,7 +174,8 @@ func (s *State) Put(ctx context.Context, answers []Answer) error {
 			old.scaleDown.follow(answer.Recommendation)
 			answer.Revision = 0                              // watchers may be past that of a failed attempt
 			answer.ScalingReport = before.GetScalingReport() // one may have come while the service was evaluated
-			changes = append(changes, storage.Change{Recommendation: answer.Recommendation})
+			ends := endsCPUTarget(before, answer.Recommendation) || s.isUnsaved(answer.GetService())
+			changes = append(changes, storage.Change{Recommendation: answer.Recommendation, EndsCPUTarget: ends})
 		}
 		return changes, nil
 	}, func() {

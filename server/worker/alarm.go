@@ -42,6 +42,8 @@ func (w *Worker) raiseTime(service string, h *storage.History, p *recommender.Po
 // isRoutine reports whether a raise only follows the load, as those of a whole fleet do every morning.
 func isRoutine(p *recommender.Policy, d *recommender.Decision, r size.Resource) bool {
 	switch {
+	case d.Adjustment(r).Temporary:
+		return p.Traits().FollowsLoad || d.Lasting.Target.RequestMillis <= d.Current.CPUMillis
 	case d.Adjustment(r).Urgent:
 		return false
 	case r == size.CPU:

@@ -31,6 +31,7 @@ var (
 		queue.Periodic: tidemarkv1.Trigger_TRIGGER_PERIODIC,
 		queue.Manual:   tidemarkv1.Trigger_TRIGGER_MANUAL,
 		queue.Signal:   tidemarkv1.Trigger_TRIGGER_SIGNAL,
+		queue.Surge:    tidemarkv1.Trigger_TRIGGER_SIGNAL,
 	}
 )
 
@@ -157,7 +158,9 @@ func SizeFromAPI(s *tidemarkv1.Size) size.Size {
 func TriggersToAPI(triggers []queue.Trigger) []tidemarkv1.Trigger {
 	converted := make([]tidemarkv1.Trigger, 0, len(triggers))
 	for _, trigger := range triggers {
-		converted = append(converted, apiTriggers[trigger])
+		if !slices.Contains(converted, apiTriggers[trigger]) {
+			converted = append(converted, apiTriggers[trigger])
+		}
 	}
 	return converted
 }

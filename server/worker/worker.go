@@ -77,10 +77,11 @@ func (w *Worker) Run(ctx context.Context) {
 	}
 }
 
-// RunUrgent takes a batch only when an urgent service waits, so that a signal need not wait for the batches of other workers.
+// RunUrgent takes a batch only when a person or a signal waits, so that they need not wait for the batches of other workers. It
+// leaves surges to those, and so stays free for an OOM kill.
 func (w *Worker) RunUrgent(ctx context.Context) {
 	for w.Queue.AwaitUrgent() {
-		if batch := w.Queue.Take(w.batchSize()); len(batch) > 0 {
+		if batch := w.Queue.TakeUrgent(w.batchSize()); len(batch) > 0 {
 			w.evaluate(ctx, batch)
 		}
 	}
@@ -141,9 +142,12 @@ func (w *Worker) tryBatch(ctx context.Context, batch map[string]*queue.Evaluatio
 		recommendation := toAPI(service, history, policy, &decision)
 		recommendation.Triggers = TriggersToAPI(evaluation.Triggers)
 		usage := summary.UsageOf(&history.History)
+		if lasting := decision.Lasting.Current.RequestMillis; lasting > 0 { // Temporary CPU takes nothing from the savings.
+			usage.Saved.CPUMillis += float64((history.Current.CPUMillis - lasting) * history.Current.Replicas)
+		}
 		usage.Rescued = w.raiseTime(service, history, policy, &decision)
 		w.wakeAfter(service, history.Now, decision.Expires)
-		answers[service] = state.Answer{Recommendation: recommendation, Signal: history.SignalArrival, Epoch: epoch, Usage: usage}
+		answers[service] = state.Answer{Recommendation: recommendation, Signal: history.LastArrival(), Epoch: epoch, Usage: usage}
 	}
 	err = isolate(ctx, slices.Collect(maps.Keys(answers)), failures, func(services []string) error {
 		part := make([]state.Answer, 0, len(services))
@@ -299,7 +303,7 @@ func isGone(h *storage.History) bool {
 		longAgo = h.Now.Add(-forgetAsleepAfter)
 	}
 	resized := h.Changes[len(h.Changes)-1].Time
-	heard := slices.MaxFunc([]time.Time{resized, h.SizeArrival, h.SignalArrival}, time.Time.Compare)
+	heard := slices.MaxFunc([]time.Time{resized, h.SizeArrival, h.LastArrival()}, time.Time.Compare)
 	return len(h.Since(longAgo)) == 0 && heard.Before(longAgo)
 }
 
@@ -321,7 +325,7 @@ func (w *Worker) decide(service string, h *storage.History) (p *recommender.Poli
 	w.rescueFirst(service, p, &d)
 	w.holdCollision(service, h, &d)
 	observes := p.Modes.Memory == recommender.ModeObserveOnly || p.Modes.Memory == recommender.ModeOff
-	if observes && h.Workload != nil && d.Target == d.Current { // no pod is replaced to repair an earlier resize
+	if observes && h.Workload != nil && !d.Changes() { // no pod is replaced to repair an earlier resize
 		d.Disruption = recommender.DisruptionNone
 	}
 	return p, d, nil
@@ -377,6 +381,9 @@ func (w *Worker) finish(ctx context.Context, service string, evaluation *queue.E
 // size by now, from which any old target could be a scale-down.
 func withdraw(r *tidemarkv1.Recommendation, why recommender.Reason) {
 	r.Target, r.TargetLimits, r.Adjustments = r.GetCurrent(), r.GetCurrentLimits(), nil
+	if lasting := r.GetLastingCpu(); lasting != nil {
+		lasting.Target = lasting.GetCurrent()
+	}
 	for _, g := range r.GetGroups() {
 		g.Target = g.GetCurrent()
 	}

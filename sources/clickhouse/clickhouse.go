@@ -58,7 +58,7 @@ func (c *ClickHouse) poll(ctx context.Context) error {
 	requests := make([]*tidemarkv1.EnqueueRequest, len(signals))
 	for i, signal := range signals {
 		requests[i] = &tidemarkv1.EnqueueRequest{
-			Service: signal.Service, Trigger: tidemarkv1.Trigger_TRIGGER_SIGNAL, SignalTime: timestamppb.New(signal.Time),
+			Service: signal.Service, Trigger: tidemarkv1.Trigger_TRIGGER_SIGNAL, SignalTime: timestamppb.New(signal.Time), Surge: signal.Surge,
 		}
 	}
 	queued, err := poll.Enqueue(ctx, c.Server, c.Logger, requests)
@@ -74,7 +74,9 @@ func (c *ClickHouse) observe(ctx context.Context, signals []model.Arrival) error
 	previews, ctx := errgroup.WithContext(ctx)
 	previews.SetLimit(16)
 	for _, signal := range signals {
-		observed[signal.Service] = signal.Time
+		if signal.Time.After(observed[signal.Service]) {
+			observed[signal.Service] = signal.Time
+		}
 		if signal.Time.After(c.observed[signal.Service]) {
 			previews.Go(func() error { return c.preview(ctx, signal.Service) })
 		}
@@ -105,7 +107,7 @@ func (c *ClickHouse) preview(ctx context.Context, service string) error {
 	for _, why := range r.GetReasons() {
 		reasons = append(reasons, why.GetMessage())
 	}
-	if model.IsRescue(r) {
+	if model.IsRescue(r) || model.IsSurge(r) {
 		level, message = slog.LevelWarn, "a signal will have this effect at the next sweep: to prevent that, write signals: observe-only in the policy"
 	}
 	c.Logger.Log(ctx, level, message, "service", service,

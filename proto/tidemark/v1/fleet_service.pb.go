@@ -38,7 +38,7 @@ const (
 	Attention_ATTENTION_FAILED Attention = 3
 	// An agent has failed or refused to apply the target.
 	Attention_ATTENTION_NOT_APPLIED Attention = 4
-	// It needs more than its policy allows.
+	// It needs more than its policy allows, stays short of CPU, or suffers while its raise is held back.
 	Attention_ATTENTION_LIMITED Attention = 5
 	// Its name or labels are wrong; the reasons say how.
 	Attention_ATTENTION_MISCONFIGURED Attention = 6

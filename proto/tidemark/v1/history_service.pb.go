@@ -360,7 +360,9 @@ type SizePoint struct {
 	// With 0 replicas the service was deleted or asleep.
 	Size *Size `protobuf:"bytes,2,opt,name=size,proto3" json:"size,omitempty"`
 	// Absent if they are unknown.
-	Limits        *Limits `protobuf:"bytes,3,opt,name=limits,proto3" json:"limits,omitempty"`
+	Limits *Limits `protobuf:"bytes,3,opt,name=limits,proto3" json:"limits,omitempty"`
+	// Present if a part of the CPU was temporary: what the service would have had without it.
+	LastingCpu    *Cpu `protobuf:"bytes,4,opt,name=lasting_cpu,json=lastingCpu,proto3" json:"lasting_cpu,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -416,6 +418,13 @@ func (x *SizePoint) GetLimits() *Limits {
 	return nil
 }
 
+func (x *SizePoint) GetLastingCpu() *Cpu {
+	if x != nil {
+		return x.LastingCpu
+	}
+	return nil
+}
+
 // PastRecommendation is a revision of a Recommendation.
 type PastRecommendation struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
@@ -429,8 +438,10 @@ type PastRecommendation struct {
 	Reasons []*Reason `protobuf:"bytes,7,rep,name=reasons,proto3" json:"reasons,omitempty"`
 	// Absent if they are unknown, and in ListChanges.
 	RecommendedLimits *Limits `protobuf:"bytes,8,opt,name=recommended_limits,json=recommendedLimits,proto3" json:"recommended_limits,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// See Recommendation. Absent in ListChanges.
+	LastingCpu    *LastingCpu `protobuf:"bytes,9,opt,name=lasting_cpu,json=lastingCpu,proto3" json:"lasting_cpu,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PastRecommendation) Reset() {
@@ -519,6 +530,13 @@ func (x *PastRecommendation) GetRecommendedLimits() *Limits {
 	return nil
 }
 
+func (x *PastRecommendation) GetLastingCpu() *LastingCpu {
+	if x != nil {
+		return x.LastingCpu
+	}
+	return nil
+}
+
 // Signal is a sample that triggered an evaluation, such as an OOM kill.
 type Signal struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
@@ -527,7 +545,9 @@ type Signal struct {
 	Metric  string `protobuf:"bytes,2,opt,name=metric,proto3" json:"metric,omitempty"`
 	Replica string `protobuf:"bytes,3,opt,name=replica,proto3" json:"replica,omitempty"`
 	// The memory limit that the replica had. 0 if it is unknown.
-	MemoryBytes   int64 `protobuf:"varint,4,opt,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"`
+	MemoryBytes int64 `protobuf:"varint,4,opt,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"`
+	// The value of a shortage of CPU, such as "cpu_throttled_cores".
+	CpuMillis     int32 `protobuf:"varint,5,opt,name=cpu_millis,json=cpuMillis,proto3" json:"cpu_millis,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -586,6 +606,13 @@ func (x *Signal) GetReplica() string {
 func (x *Signal) GetMemoryBytes() int64 {
 	if x != nil {
 		return x.MemoryBytes
+	}
+	return 0
+}
+
+func (x *Signal) GetCpuMillis() int32 {
+	if x != nil {
+		return x.CpuMillis
 	}
 	return 0
 }
@@ -1012,12 +1039,14 @@ const file_tidemark_v1_history_service_proto_rawDesc = "" +
 	"\vchange_time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"changeTime\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
-	"\x05bytes\x18\x03 \x01(\x03R\x05bytes\"\x9c\x01\n" +
+	"\x05bytes\x18\x03 \x01(\x03R\x05bytes\"\xcf\x01\n" +
 	"\tSizePoint\x12;\n" +
 	"\vchange_time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"changeTime\x12%\n" +
 	"\x04size\x18\x02 \x01(\v2\x11.tidemark.v1.SizeR\x04size\x12+\n" +
-	"\x06limits\x18\x03 \x01(\v2\x13.tidemark.v1.LimitsR\x06limits\"\x87\x03\n" +
+	"\x06limits\x18\x03 \x01(\v2\x13.tidemark.v1.LimitsR\x06limits\x121\n" +
+	"\vlasting_cpu\x18\x04 \x01(\v2\x10.tidemark.v1.CpuR\n" +
+	"lastingCpu\"\xc1\x03\n" +
 	"\x12PastRecommendation\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x03R\brevision\x12;\n" +
@@ -1027,13 +1056,17 @@ const file_tidemark_v1_history_service_proto_rawDesc = "" +
 	"\vrecommended\x18\x05 \x01(\v2\x11.tidemark.v1.SizeR\vrecommended\x12)\n" +
 	"\x06target\x18\x06 \x01(\v2\x11.tidemark.v1.SizeR\x06target\x12-\n" +
 	"\areasons\x18\a \x03(\v2\x13.tidemark.v1.ReasonR\areasons\x12B\n" +
-	"\x12recommended_limits\x18\b \x01(\v2\x13.tidemark.v1.LimitsR\x11recommendedLimits\"\x9a\x01\n" +
+	"\x12recommended_limits\x18\b \x01(\v2\x13.tidemark.v1.LimitsR\x11recommendedLimits\x128\n" +
+	"\vlasting_cpu\x18\t \x01(\v2\x17.tidemark.v1.LastingCpuR\n" +
+	"lastingCpu\"\xb9\x01\n" +
 	"\x06Signal\x12;\n" +
 	"\vsignal_time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"signalTime\x12\x16\n" +
 	"\x06metric\x18\x02 \x01(\tR\x06metric\x12\x18\n" +
 	"\areplica\x18\x03 \x01(\tR\areplica\x12!\n" +
-	"\fmemory_bytes\x18\x04 \x01(\x03R\vmemoryBytes\":\n" +
+	"\fmemory_bytes\x18\x04 \x01(\x03R\vmemoryBytes\x12\x1d\n" +
+	"\n" +
+	"cpu_millis\x18\x05 \x01(\x05R\tcpuMillis\":\n" +
 	"\x12ListChangesRequest\x12$\n" +
 	"\tpage_size\x18\x01 \x01(\x05B\a\xbaH\x04\x1a\x02(\x00R\bpageSize\"\x8b\x01\n" +
 	"\x13ListChangesResponse\x129\n" +
@@ -1105,7 +1138,9 @@ var file_tidemark_v1_history_service_proto_goTypes = []any{
 	(*ScalingReport)(nil),         // 14: tidemark.v1.ScalingReport
 	(*Size)(nil),                  // 15: tidemark.v1.Size
 	(*Limits)(nil),                // 16: tidemark.v1.Limits
-	(*Reason)(nil),                // 17: tidemark.v1.Reason
+	(*Cpu)(nil),                   // 17: tidemark.v1.Cpu
+	(*Reason)(nil),                // 18: tidemark.v1.Reason
+	(*LastingCpu)(nil),            // 19: tidemark.v1.LastingCpu
 }
 var file_tidemark_v1_history_service_proto_depIdxs = []int32{
 	12, // 0: tidemark.v1.GetHistoryRequest.period:type_name -> google.protobuf.Duration
@@ -1123,33 +1158,35 @@ var file_tidemark_v1_history_service_proto_depIdxs = []int32{
 	13, // 12: tidemark.v1.SizePoint.change_time:type_name -> google.protobuf.Timestamp
 	15, // 13: tidemark.v1.SizePoint.size:type_name -> tidemark.v1.Size
 	16, // 14: tidemark.v1.SizePoint.limits:type_name -> tidemark.v1.Limits
-	13, // 15: tidemark.v1.PastRecommendation.change_time:type_name -> google.protobuf.Timestamp
-	15, // 16: tidemark.v1.PastRecommendation.current:type_name -> tidemark.v1.Size
-	15, // 17: tidemark.v1.PastRecommendation.recommended:type_name -> tidemark.v1.Size
-	15, // 18: tidemark.v1.PastRecommendation.target:type_name -> tidemark.v1.Size
-	17, // 19: tidemark.v1.PastRecommendation.reasons:type_name -> tidemark.v1.Reason
-	16, // 20: tidemark.v1.PastRecommendation.recommended_limits:type_name -> tidemark.v1.Limits
-	13, // 21: tidemark.v1.Signal.signal_time:type_name -> google.protobuf.Timestamp
-	5,  // 22: tidemark.v1.ListChangesResponse.changes:type_name -> tidemark.v1.PastRecommendation
-	5,  // 23: tidemark.v1.ListChangesResponse.applied:type_name -> tidemark.v1.PastRecommendation
-	12, // 24: tidemark.v1.SimulateRequest.period:type_name -> google.protobuf.Duration
-	4,  // 25: tidemark.v1.SimulateResponse.sizes:type_name -> tidemark.v1.SizePoint
-	13, // 26: tidemark.v1.SimulateResponse.start_time:type_name -> google.protobuf.Timestamp
-	13, // 27: tidemark.v1.SimulateResponse.end_time:type_name -> google.protobuf.Timestamp
-	11, // 28: tidemark.v1.SimulateResponse.simulated:type_name -> tidemark.v1.Score
-	11, // 29: tidemark.v1.SimulateResponse.baseline:type_name -> tidemark.v1.Score
-	11, // 30: tidemark.v1.SimulateResponse.actual:type_name -> tidemark.v1.Score
-	0,  // 31: tidemark.v1.HistoryService.GetHistory:input_type -> tidemark.v1.GetHistoryRequest
-	7,  // 32: tidemark.v1.HistoryService.ListChanges:input_type -> tidemark.v1.ListChangesRequest
-	9,  // 33: tidemark.v1.HistoryService.Simulate:input_type -> tidemark.v1.SimulateRequest
-	1,  // 34: tidemark.v1.HistoryService.GetHistory:output_type -> tidemark.v1.GetHistoryResponse
-	8,  // 35: tidemark.v1.HistoryService.ListChanges:output_type -> tidemark.v1.ListChangesResponse
-	10, // 36: tidemark.v1.HistoryService.Simulate:output_type -> tidemark.v1.SimulateResponse
-	34, // [34:37] is the sub-list for method output_type
-	31, // [31:34] is the sub-list for method input_type
-	31, // [31:31] is the sub-list for extension type_name
-	31, // [31:31] is the sub-list for extension extendee
-	0,  // [0:31] is the sub-list for field type_name
+	17, // 15: tidemark.v1.SizePoint.lasting_cpu:type_name -> tidemark.v1.Cpu
+	13, // 16: tidemark.v1.PastRecommendation.change_time:type_name -> google.protobuf.Timestamp
+	15, // 17: tidemark.v1.PastRecommendation.current:type_name -> tidemark.v1.Size
+	15, // 18: tidemark.v1.PastRecommendation.recommended:type_name -> tidemark.v1.Size
+	15, // 19: tidemark.v1.PastRecommendation.target:type_name -> tidemark.v1.Size
+	18, // 20: tidemark.v1.PastRecommendation.reasons:type_name -> tidemark.v1.Reason
+	16, // 21: tidemark.v1.PastRecommendation.recommended_limits:type_name -> tidemark.v1.Limits
+	19, // 22: tidemark.v1.PastRecommendation.lasting_cpu:type_name -> tidemark.v1.LastingCpu
+	13, // 23: tidemark.v1.Signal.signal_time:type_name -> google.protobuf.Timestamp
+	5,  // 24: tidemark.v1.ListChangesResponse.changes:type_name -> tidemark.v1.PastRecommendation
+	5,  // 25: tidemark.v1.ListChangesResponse.applied:type_name -> tidemark.v1.PastRecommendation
+	12, // 26: tidemark.v1.SimulateRequest.period:type_name -> google.protobuf.Duration
+	4,  // 27: tidemark.v1.SimulateResponse.sizes:type_name -> tidemark.v1.SizePoint
+	13, // 28: tidemark.v1.SimulateResponse.start_time:type_name -> google.protobuf.Timestamp
+	13, // 29: tidemark.v1.SimulateResponse.end_time:type_name -> google.protobuf.Timestamp
+	11, // 30: tidemark.v1.SimulateResponse.simulated:type_name -> tidemark.v1.Score
+	11, // 31: tidemark.v1.SimulateResponse.baseline:type_name -> tidemark.v1.Score
+	11, // 32: tidemark.v1.SimulateResponse.actual:type_name -> tidemark.v1.Score
+	0,  // 33: tidemark.v1.HistoryService.GetHistory:input_type -> tidemark.v1.GetHistoryRequest
+	7,  // 34: tidemark.v1.HistoryService.ListChanges:input_type -> tidemark.v1.ListChangesRequest
+	9,  // 35: tidemark.v1.HistoryService.Simulate:input_type -> tidemark.v1.SimulateRequest
+	1,  // 36: tidemark.v1.HistoryService.GetHistory:output_type -> tidemark.v1.GetHistoryResponse
+	8,  // 37: tidemark.v1.HistoryService.ListChanges:output_type -> tidemark.v1.ListChangesResponse
+	10, // 38: tidemark.v1.HistoryService.Simulate:output_type -> tidemark.v1.SimulateResponse
+	36, // [36:39] is the sub-list for method output_type
+	33, // [33:36] is the sub-list for method input_type
+	33, // [33:33] is the sub-list for extension type_name
+	33, // [33:33] is the sub-list for extension extendee
+	0,  // [0:33] is the sub-list for field type_name
 }
 
 func init() { file_tidemark_v1_history_service_proto_init() }

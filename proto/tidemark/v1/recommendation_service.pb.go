@@ -89,7 +89,9 @@ type EnqueueRequest struct {
 	Trigger Trigger `protobuf:"varint,2,opt,name=trigger,proto3,enum=tidemark.v1.Trigger" json:"trigger,omitempty"`
 	// When the signal arrived in recommendation_signals. A service whose latest evaluation has read it is not evaluated again.
 	// Leave it out for anything that is not in that table.
-	SignalTime    *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=signal_time,json=signalTime,proto3" json:"signal_time,omitempty"`
+	SignalTime *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=signal_time,json=signalTime,proto3" json:"signal_time,omitempty"`
+	// The signal is a shortage of CPU. It waits behind other signals and people, and goes before the sweep. Only for TRIGGER_SIGNAL.
+	Surge         bool `protobuf:"varint,4,opt,name=surge,proto3" json:"surge,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -143,6 +145,13 @@ func (x *EnqueueRequest) GetSignalTime() *timestamppb.Timestamp {
 		return x.SignalTime
 	}
 	return nil
+}
+
+func (x *EnqueueRequest) GetSurge() bool {
+	if x != nil {
+		return x.Surge
+	}
+	return false
 }
 
 // EnqueueResponse says what became of a request.
@@ -1532,7 +1541,8 @@ type ReportScalingRequest struct {
 	Message string `protobuf:"bytes,5,opt,name=message,proto3" json:"message,omitempty"`
 	// The agent's name.
 	Agent string `protobuf:"bytes,6,opt,name=agent,proto3" json:"agent,omitempty"`
-	// The limits that the service has now. Default: they have kept their ratio to the requests.
+	// The limits that the service has now. Default: they have kept their ratio to the requests. If a revision that changes
+	// only the CPU limit was applied and `size` is absent, they are its `target_limits`.
 	Limits *Limits `protobuf:"bytes,7,opt,name=limits,proto3" json:"limits,omitempty"`
 	// The sizes that groups of the recommendation have now, by name. An empty size means that the group is removed. There is no
 	// default: a group that is left out stays as it is recorded.
@@ -1770,13 +1780,14 @@ var File_tidemark_v1_recommendation_service_proto protoreflect.FileDescriptor
 
 const file_tidemark_v1_recommendation_service_proto_rawDesc = "" +
 	"\n" +
-	"(tidemark/v1/recommendation_service.proto\x12\vtidemark.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x17google/rpc/status.proto\x1a tidemark/v1/recommendation.proto\"\xad\x01\n" +
+	"(tidemark/v1/recommendation_service.proto\x12\vtidemark.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x17google/rpc/status.proto\x1a tidemark/v1/recommendation.proto\"\xc3\x01\n" +
 	"\x0eEnqueueRequest\x12$\n" +
 	"\aservice\x18\x01 \x01(\tB\n" +
 	"\xbaH\ar\x05\x10\x01\x18\xfd\x01R\aservice\x128\n" +
 	"\atrigger\x18\x02 \x01(\x0e2\x14.tidemark.v1.TriggerB\b\xbaH\x05\x82\x01\x02\x10\x01R\atrigger\x12;\n" +
 	"\vsignal_time\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
-	"signalTime\"H\n" +
+	"signalTime\x12\x14\n" +
+	"\x05surge\x18\x04 \x01(\bR\x05surge\"H\n" +
 	"\x0fEnqueueResponse\x125\n" +
 	"\aoutcome\x18\x01 \x01(\x0e2\x1b.tidemark.v1.EnqueueOutcomeR\aoutcome\"`\n" +
 	"\x13BatchEnqueueRequest\x12I\n" +

@@ -158,6 +158,7 @@ func (s *Service) addSizesAndSignals(ctx context.Context, q query, now time.Time
 	for i, signal := range stored {
 		signals[i] = &tidemarkv1.Signal{
 			SignalTime: timestamppb.New(earlier(signal.Time, q.end)), Metric: signal.Metric, Replica: signal.Replica, MemoryBytes: signal.MemoryBytes,
+			CpuMillis: int32(signal.CPUMillis),
 		}
 	}
 	response.Signals = thinSignals(q, signals)
@@ -175,12 +176,20 @@ func (s *Service) addSizesAndSignals(ctx context.Context, q query, now time.Time
 // sizePoints returns the size in force at the start of a query, and the changes until its end.
 func sizePoints(q query, changes []recommender.Change) []*tidemarkv1.SizePoint {
 	var points []*tidemarkv1.SizePoint
+	var cpu recommender.CPU
+	var lasting *tidemarkv1.Cpu
 	for i, change := range changes {
+		if next := model.CPUOf(change.Size, change.Limits); next != cpu {
+			cpu, lasting = next, nil
+			if change.LastingCPU != cpu {
+				lasting = model.LastingToAPI(recommender.LastingCPU{Current: change.LastingCPU}).GetCurrent()
+			}
+		}
 		if change.Time.After(q.end) || i+1 < len(changes) && !changes[i+1].Time.After(q.start) {
 			continue
 		}
 		points = append(points, &tidemarkv1.SizePoint{
-			ChangeTime: timestamppb.New(change.Time), Size: model.SizeToAPI(change.Size), Limits: model.LimitsToAPI(change.Limits),
+			ChangeTime: timestamppb.New(change.Time), Size: model.SizeToAPI(change.Size), Limits: model.LimitsToAPI(change.Limits), LastingCpu: lasting,
 		})
 	}
 	return points
@@ -231,6 +240,6 @@ func toPast(r *tidemarkv1.Recommendation, now time.Time) *tidemarkv1.PastRecomme
 	return &tidemarkv1.PastRecommendation{
 		Service: r.GetService(), Revision: r.GetRevision(), ChangeTime: timestamppb.New(earlier(time.UnixMicro(r.GetRevision()), now)),
 		Current: r.GetCurrent(), Recommended: r.GetRecommended(), Target: r.GetTarget(), Reasons: r.GetReasons(),
-		RecommendedLimits: r.GetRecommendedLimits(),
+		RecommendedLimits: r.GetRecommendedLimits(), LastingCpu: r.GetLastingCpu(),
 	}
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/tidemark-project/tidemark/server/internal/page"
 )
 
-// maxListBytes is the share of each list with texts: recommendations, reports, OOM kills and other signals.
-const maxListBytes = page.MaxBytes / 4
+// maxListBytes is the share of each list with texts: recommendations, reports, OOM kills, shortages of CPU and other signals.
+const maxListBytes = page.MaxBytes / 5
 
 // thin returns at most q.points of the items, which are ordered by time. It keeps the first, the newest, and in each interval between
 // them the largest by each measure. Intervals are aligned to the epoch, so that the next call picks the same items.
@@ -73,18 +73,21 @@ func thinReports(q query, reports []*tidemarkv1.ScalingReport) []*tidemarkv1.Sca
 	})
 }
 
-// thinSignals gives other signals the room that OOM kills leave.
+// thinSignals gives other signals the room that OOM kills leave, and shortages of CPU the rest.
 func thinSignals(q query, signals []*tidemarkv1.Signal) []*tidemarkv1.Signal {
-	var kills, others, kept []*tidemarkv1.Signal
+	var kills, others, surges, kept []*tidemarkv1.Signal
 	for _, signal := range signals {
-		if signal.GetMetric() == model.MetricMemoryKill {
+		switch metric, _ := model.FindMetric(signal.GetMetric()); {
+		case metric.Name == model.MetricMemoryKill:
 			kills = append(kills, signal)
-		} else {
+		case metric.IsSurge():
+			surges = append(surges, signal)
+		default:
 			others = append(others, signal)
 		}
 	}
-	for _, list := range [][]*tidemarkv1.Signal{kills, others} {
-		list = thin(q, list, (*tidemarkv1.Signal).GetSignalTime, (*tidemarkv1.Signal).GetMemoryBytes)
+	for _, list := range [][]*tidemarkv1.Signal{kills, others, surges} {
+		list = thin(q, list, (*tidemarkv1.Signal).GetSignalTime, func(s *tidemarkv1.Signal) int64 { return max(s.GetMemoryBytes(), int64(s.GetCpuMillis())) })
 		q.points -= len(list)
 		kept = append(kept, list...)
 	}

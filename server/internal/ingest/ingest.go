@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -91,12 +92,14 @@ func (s *Service) WriteSamples(ctx context.Context, request *tidemarkv1.WriteSam
 	settingRejections, settingsErr := s.saveSettings(ctx, request.GetSettings())
 	valid, rejections := split(scope.FromContext(ctx), request.GetSamples(), checkSample)
 	samples := make([]model.Sample, len(valid))
-	var urgent []string
+	var urgent, surging []string
 	now := time.Now()
 	for i, sample := range valid {
 		samples[i] = model.SampleFromAPI(sample, now)
 		metric, _ := model.FindMetric(sample.GetMetric()) // Custom kinds of signals wait for the ClickHouse source.
-		if metric.Signal && sample.GetValue() > 0 {
+		if metric.IsSurge() && sample.GetValue() > 0 {
+			surging = append(surging, sample.GetService())
+		} else if metric.Signal && sample.GetValue() > 0 {
 			urgent = append(urgent, sample.GetService())
 		}
 	}
@@ -104,11 +107,14 @@ func (s *Service) WriteSamples(ctx context.Context, request *tidemarkv1.WriteSam
 		return nil, err
 	}
 	// A service without a size is evaluated when it gets one.
-	if err := s.worker.Find(ctx, urgent...); err != nil && !errors.Is(err, state.ErrNotFound) {
+	if err := s.worker.Find(ctx, slices.Concat(urgent, surging)...); err != nil && !errors.Is(err, state.ErrNotFound) {
 		return nil, err
 	}
 	for _, service := range urgent {
 		s.enqueue(service, queue.Signal)
+	}
+	for _, service := range surging {
+		s.enqueue(service, queue.Surge)
 	}
 	warner := &warner{service: s}
 	warner.checkSamples(ctx, samples)

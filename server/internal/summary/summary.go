@@ -3,6 +3,7 @@ package summary
 
 import (
 	"cmp"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -24,8 +25,15 @@ const outOfMemoryAttention = 24 * time.Hour
 // alertCodes are the reasons that need a person. Of several, the first one is the cause of the others.
 var alertCodes = []string{
 	reason.RowsMissing, reason.NameCollision, reason.OOMCap, reason.ChangeNotApplied, reason.CrashLoop,
-	reason.SettingTooSmall, reason.ThrashingCap, reason.MemoryCap, reason.InitContainerFails, reason.Crashing,
+	reason.SettingTooSmall, reason.ThrashingCap, reason.MemoryCap, reason.InitContainerFails, reason.Crashing, reason.CPUShortage,
 	reason.HoldInvalid, reason.PolicyUncertain, reason.LabelsDropped, reason.UnlikelyLimit, reason.RepeatedCrashes, reason.Evicted, reason.Constrained,
+}
+
+// shortages are the reasons which say that a service suffers, each with the resource that it lacks. They need a person while the raise
+// is held back.
+var shortages = map[string]size.Resource{
+	reason.CPUShortage: size.CPU, reason.CPUAtLimit: size.CPU, reason.CPUStarved: size.CPU,
+	reason.KilledForMemory: size.Memory, reason.RefusedForMemory: size.Memory, reason.Thrashing: size.Memory, reason.EvictedForMemory: size.Memory,
 }
 
 // Summary describes one service. Once shared it never changes, so readers need no lock.
@@ -69,6 +77,12 @@ func New(r *tidemarkv1.Recommendation, encoded []byte, latest Evaluation) *Summa
 			break
 		}
 	}
+	if short := heldShortage(r); short != nil && (s.Alert == nil || s.Alert.GetCode() == reason.CPUShortage) {
+		s.Alert = cmp.Or(s.Alert, proto.CloneOf(short))
+		if hold := reasons[0].GetMessage(); !strings.Contains(s.Alert.GetMessage(), hold) {
+			s.Alert.Message += "; " + hold
+		}
+	}
 	if s.Alert != nil && s.Alert.Code != reason.Constrained && model.Constraint(r) != "" { // It may be why the kills go on.
 		s.Alert.Message += "; it is constrained (" + model.Constraint(r) + ")"
 	}
@@ -76,6 +90,21 @@ func New(r *tidemarkv1.Recommendation, encoded []byte, latest Evaluation) *Summa
 		s.Failure = cmp.Or(r.GetScalingReport().GetMessage(), "no reason was given")
 	}
 	return s
+}
+
+// heldShortage returns the reason which says that a service suffers, if the raise that would end that is held back.
+func heldShortage(r *tidemarkv1.Recommendation) *tidemarkv1.Reason {
+	for _, why := range r.GetReasons() {
+		resource, ok := shortages[why.GetCode()]
+		raises := func(s *tidemarkv1.Size, limits *tidemarkv1.Limits) bool {
+			return model.SizeFromAPI(s).Get(resource) > model.SizeFromAPI(r.GetCurrent()).Get(resource) ||
+				model.LimitsFromAPI(limits).Get(resource) > model.LimitsFromAPI(r.GetCurrentLimits()).Get(resource)
+		}
+		if ok && raises(r.GetRecommended(), r.GetRecommendedLimits()) && !raises(r.GetTarget(), r.GetTargetLimits()) {
+			return why
+		}
+	}
+	return nil
 }
 
 // outcomeOf returns what an agent did with this revision.
@@ -99,6 +128,8 @@ func attentionOf(r *tidemarkv1.Recommendation, codes []string) tidemarkv1.Attent
 		return tidemarkv1.Attention_ATTENTION_LIMITED
 	case has(reason.NameCollision), has(reason.HoldInvalid), has(reason.PolicyUncertain), has(reason.LabelsDropped):
 		return tidemarkv1.Attention_ATTENTION_MISCONFIGURED
+	case has(reason.CPUShortage), heldShortage(r) != nil:
+		return tidemarkv1.Attention_ATTENTION_LIMITED
 	default:
 		return tidemarkv1.Attention_ATTENTION_UNSPECIFIED
 	}
@@ -110,7 +141,8 @@ func LargestChange(r *tidemarkv1.Recommendation) float64 {
 	for _, g := range r.GetGroups() {
 		target.Replicas += int64(g.GetTarget().GetReplicas())
 	}
-	return model.LargestChange(model.SizeWithGroups(r), target)
+	limit := math.Abs(float64(model.CPULimitChange(r))) / float64(max(r.GetCurrentLimits().GetCpuMillis(), 1))
+	return max(model.LargestChange(model.SizeWithGroups(r), target), limit)
 }
 
 // LargestRecommendedChange is like LargestChange, but it also counts changes that are held back or provisional.
@@ -119,7 +151,7 @@ func LargestRecommendedChange(r *tidemarkv1.Recommendation) float64 {
 	for _, g := range r.GetGroups() {
 		recommended.Replicas += int64(g.GetRecommended().GetReplicas())
 	}
-	provisional := model.LargestChange(model.SizeFromAPI(r.GetCurrent()), model.SizeFromAPI(r.GetProvisional()))
+	provisional := model.LargestChange(model.SizeFromAPI(model.Lasting(r).GetCurrent()), model.SizeFromAPI(r.GetProvisional()))
 	return max(LargestChange(r), model.LargestChange(model.SizeWithGroups(r), recommended), provisional)
 }
 

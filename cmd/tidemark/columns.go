@@ -23,7 +23,7 @@ const statePrefix = "RECOMMENDATION_STATE_"
 
 var recommendationColumns = []column[*tidemarkv1.Recommendation]{
 	{"SERVICE", (*tidemarkv1.Recommendation).GetService},
-	{"CPU", func(r *tidemarkv1.Recommendation) string { return formatChangeOrHeld(r, size.CPU) }},
+	{"CPU", formatCPU},
 	{"MEMORY", func(r *tidemarkv1.Recommendation) string { return formatChangeOrHeld(r, size.Memory) }},
 	{"REPLICAS", func(r *tidemarkv1.Recommendation) string {
 		return formatChangeOrHeld(r, size.Replicas) + formatGroups(r)
@@ -93,6 +93,22 @@ func formatChangeOrHeld(r *tidemarkv1.Recommendation, resource size.Resource) st
 	text := formatChange(r, resource)
 	if held := heldAmount(r, resource); held != "" {
 		text += "→(" + held + ")"
+	}
+	return text
+}
+
+// formatCPU is like formatChangeOrHeld. It marks temporary CPU, and adds a limit that moves without its request. The cell stays one
+// word: "1→2,temporary", "500m,limit:1→2,temporary".
+func formatCPU(r *tidemarkv1.Recommendation) string {
+	text, lasting := formatChangeOrHeld(r, size.CPU), model.Lasting(r)
+	request, limit := r.GetTarget().GetCpuMillis(), r.GetTargetLimits().GetCpuMillis()
+	extraRequest, extraLimit := request > lasting.GetTarget().GetCpuMillis(), limit > lasting.GetTargetLimits().GetCpuMillis()
+	if model.CPULimitChange(r) != 0 && request == r.GetCurrent().GetCpuMillis() || extraLimit && !extraRequest {
+		change, _, _ := strings.Cut(formatLimitChanges(r.GetCurrentLimits(), r.GetTargetLimits()), "/")
+		text += ",limit:" + change
+	}
+	if extraRequest || extraLimit {
+		text += ",temporary"
 	}
 	return text
 }

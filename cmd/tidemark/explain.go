@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"slices"
 	"strings"
@@ -70,6 +71,7 @@ func printExplanation(out io.Writer, response *tidemarkv1.EvaluateResponse) erro
 	if err := sizes.flush(out); err != nil {
 		return err
 	}
+	printTemporaryCPU(out, r)
 	if err := printGroups(out, r.GetGroups()); err != nil {
 		return err
 	}
@@ -97,6 +99,25 @@ func printExplanation(out io.Writer, response *tidemarkv1.EvaluateResponse) erro
 	return printFloors(out, response.GetFloors())
 }
 
+// printTemporaryCPU says what a service has without a surge, and what it gets for a start.
+func printTemporaryCPU(out io.Writer, r *tidemarkv1.Recommendation) {
+	if lasting := model.Lasting(r); lasting != r {
+		printLine(out, "  without temporary CPU: request %s, limit %s", formatChangeOrHeld(lasting, size.CPU), formatLimit(size.CPU, lasting.GetTargetLimits()))
+	}
+	boost := r.GetStartupBoost()
+	if boost == nil {
+		return
+	}
+	amount, until := fmt.Sprintf("%g times the CPU", boost.GetFactor()), "a new pod is ready"
+	if boost.GetCpuMillis() > 0 {
+		amount = recommender.Amount(size.CPU, int64(boost.GetCpuMillis())) + " more"
+	}
+	if d := boost.GetDuration().AsDuration(); d > 0 {
+		until = d.String() + " after " + until
+	}
+	printLine(out, "  startup boost: %s, until %s", amount, until)
+}
+
 // printFloors lists the floors in force, and marks the one that decides each resource.
 func printFloors(out io.Writer, floors []*tidemarkv1.Floor) error {
 	if len(floors) == 0 {
@@ -115,6 +136,9 @@ func printFloors(out io.Writer, floors []*tidemarkv1.Floor) error {
 			}
 			if floor.GetLimit() {
 				name += " limit"
+			}
+			if floor.GetTemporary() {
+				name += " (temporary)"
 			}
 			if floor.GetEndTime() != nil {
 				until = recommender.Date(floor.GetEndTime().AsTime())

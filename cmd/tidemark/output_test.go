@@ -131,3 +131,27 @@ func TestCommandsGiveHints(t *testing.T) {
 	require.Contains(t, stdout, "client ")
 	require.Contains(t, stderr, "server version unknown")
 }
+
+func TestTemporaryCPUIsShown(t *testing.T) {
+	answer := func(request, limit, targetRequest, targetLimit int32) *tidemarkv1.Recommendation {
+		lasting := &tidemarkv1.Cpu{RequestMillis: 500, LimitMillis: 1000}
+		return &tidemarkv1.Recommendation{
+			Current: &tidemarkv1.Size{CpuMillis: request}, CurrentLimits: &tidemarkv1.Limits{CpuMillis: limit},
+			Target: &tidemarkv1.Size{CpuMillis: targetRequest}, TargetLimits: &tidemarkv1.Limits{CpuMillis: targetLimit},
+			LastingCpu:  &tidemarkv1.LastingCpu{Current: lasting, Recommended: lasting, Target: lasting},
+			Adjustments: []*tidemarkv1.Adjustment{{Resource: "cpu", Temporary: true}}, StartupBoost: &tidemarkv1.StartupBoost{Factor: 3},
+		}
+	}
+	for cell, r := range map[string]*tidemarkv1.Recommendation{
+		"500m→1,temporary":         answer(500, 1000, 1000, 1000),
+		"500m,limit:1→2,temporary": answer(500, 1000, 500, 2000),
+		"500m,limit:2,temporary":   answer(500, 2000, 500, 2000),
+		"500m,limit:2→1":           answer(500, 2000, 500, 1000),
+	} {
+		require.Equal(t, cell, formatCPU(r))
+		var out strings.Builder
+		floors := []*tidemarkv1.Floor{{Resource: "cpu", Limit: true, Temporary: true}}
+		require.NoError(t, printExplanation(&out, &tidemarkv1.EvaluateResponse{Recommendation: r, Floors: floors}))
+		require.Regexp(t, `(?s)without temporary CPU: request 500m, limit 1\n.*boost: 3 times the CPU, until a new pod is ready.*CPU limit \(temporary\)`, out.String())
+	}
+}

@@ -59,6 +59,9 @@ func (c *scanCmd) Run(ctx context.Context, stdout io.Writer, notes notes) error 
 	if err != nil {
 		return err
 	}
+	for _, service := range services {
+		service.Recommendation = model.ForSavings(service.GetRecommendation())
+	}
 	switch c.Output {
 	case "json":
 		for _, service := range services {

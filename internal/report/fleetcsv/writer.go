@@ -52,7 +52,7 @@ func (w *Writer) Flush() error {
 
 func (w *Writer) row(s *tidemarkv1.ServiceSummary) (headings, cells []string) {
 	add := func(heading, cell string) { headings, cells = append(headings, heading), append(cells, cell) }
-	r := s.GetRecommendation()
+	r := model.ForSavings(s.GetRecommendation())
 	saved := savings.Saved(savings.Sizes(r))
 	add("service", text(r.GetService()))
 	add("tenant", text(savings.Tenant(r.GetService())))

@@ -40,7 +40,7 @@ func NewEntries(recommendations []*tidemarkv1.Recommendation) (entries []Entry) 
 	for _, r := range recommendations {
 		main, _ := model.MainService(r.GetService(), r.GetWorkload())
 		requests, limits := model.ManifestSize(r)
-		entries = append(entries, Entry{r, requests, limits, containers[main]})
+		entries = append(entries, Entry{model.Lasting(r), requests, limits, containers[main]})
 	}
 	return entries
 }

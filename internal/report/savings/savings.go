@@ -62,11 +62,15 @@ type Sized interface {
 }
 
 // Sizes returns the sizes of a message. Where nothing is recommended, the current amount stays: it is no saving. Nor is memory
-// that the service needs above its policy's maximum, as that is never taken.
+// that the service needs above its policy's maximum, as that is never taken. Temporary CPU is left out.
 func Sizes(s Sized) (current, recommended size.Size) {
+	r, ok := s.(*tidemarkv1.Recommendation)
+	if ok {
+		s = model.ForSavings(r)
+	}
 	current = model.SizeFromAPI(s.GetCurrent())
 	recommended = fill(model.SizeFromAPI(s.GetRecommended()), current)
-	if r, ok := s.(*tidemarkv1.Recommendation); ok && model.HasReason(r, reason.MemoryNeeded) {
+	if model.HasReason(r, reason.MemoryNeeded) {
 		recommended.MemoryBytes = current.MemoryBytes
 	}
 	return current, recommended

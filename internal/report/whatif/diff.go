@@ -149,9 +149,12 @@ func sameRules(a, b *recommender.Policy) bool {
 func lastingSize(set *policy.Set, service string, history *model.History) (size.Size, bool) {
 	p := worker.PolicyFor(set, service, history.Workload, history.Labels)
 	decision := recommender.Decide(p, &history.History)
-	lasting := decision.Recommended
+	has, lasting := history.Current, decision.Recommended
+	if cpu := decision.Lasting; cpu != (recommender.LastingCPU{}) {
+		has.CPUMillis, lasting.CPUMillis = cpu.Current.RequestMillis, cpu.Recommended.RequestMillis
+	}
 	for _, r := range size.Resources {
-		current := history.Current.Get(r)
+		current := has.Get(r)
 		switch mode := p.Modes.Of(r); {
 		case set.Hold || mode == recommender.ModeOff || mode == recommender.ModeObserveOnly:
 			lasting.Set(r, current)

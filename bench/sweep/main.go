@@ -1,6 +1,8 @@
 // Command sweep measures a whole evaluation of a fleet: the engine, the server, a source and a watcher run as processes of
 // their own on this machine, and every service has 8 days of history. The tables are fully merged and no usage arrives, so a
 // fleet in operation is slower. The goal for share_of_read is 0.7.
+//
+// With --surges it measures how soon so many services are answered that run out of CPU at once, and fails above 10 seconds.
 package main
 
 import (
@@ -48,9 +50,24 @@ func main() {
 	program := flag.String("tidemark", "tidemark", "the program to measure")
 	services := flag.Int("services", 100_000, "how many services the large fleet has")
 	out := flag.String("out", "", "file for the result as JSON")
+	surges := flag.Int("surges", 0, "measure only how soon so many simultaneous shortages of CPU are answered")
 	flag.Parse()
 	log.SetFlags(log.Ltime)
 
+	if *surges != 0 {
+		if *surges < 2 || *surges > *services {
+			log.Fatal("--surges must be from 2 to --services")
+		}
+		r, err := measureSurge(*program, *services, *surges)
+		if err != nil {
+			log.Fatal(err)
+		}
+		report(*out, r)
+		if r.LastAnswer > milliseconds(surgeGoal) {
+			log.Fatalf("the last answer took more than %s", surgeGoal)
+		}
+		return
+	}
 	small, err := measure(*program, smallFleet)
 	if err != nil {
 		log.Fatal(err)
@@ -66,12 +83,16 @@ func main() {
 		SignalP99:       milliseconds(large.signalP99), PollInterval: milliseconds(pollInterval),
 		ReadPerS: large.readRate, ShareOfRead: large.steadyRate / large.readRate,
 	}
+	report(*out, r)
+}
+
+func report(file string, r any) {
 	text, err := json.MarshalIndent(r, "", "  ")
 	if err != nil {
 		log.Fatal(err)
 	}
 	fmt.Println(string(text))
-	if err := testbed.Save(*out, r); err != nil {
+	if err := testbed.Save(file, r); err != nil {
 		log.Fatal(err)
 	}
 }
@@ -154,10 +175,11 @@ type watcher struct {
 	last     time.Time
 	sent     map[string]time.Time // signals that are not answered yet
 	answered []time.Duration
+	raised   map[string]int64 // the CPU that services were offered for a surge
 }
 
 func watch(ctx context.Context, client *tidemark.Client) *watcher {
-	w := &watcher{seen: map[string]bool{}, sent: map[string]time.Time{}}
+	w := &watcher{seen: map[string]bool{}, sent: map[string]time.Time{}, raised: map[string]int64{}}
 	go func() {
 		for event, err := range client.Watch(ctx, nil) {
 			if err != nil {
@@ -180,6 +202,9 @@ func (w *watcher) hear(r *tidemarkv1.Recommendation) {
 	}
 	w.last = now
 	w.seen[r.GetService()] = true
+	if model.IsSurge(r) {
+		w.raised[r.GetService()] = int64(r.GetTarget().GetCpuMillis())
+	}
 	sent, waits := w.sent[r.GetService()]
 	killed := slices.ContainsFunc(r.GetReasons(), func(reason *tidemarkv1.Reason) bool { return reason.GetCode() == "KILLED_FOR_MEMORY" })
 	if waits && killed {

@@ -179,10 +179,25 @@ func (p *plan) askPlanner() GroupNeed {
 	if need.Missing != "" {
 		p.held = append(p.held, Reason{reason.MissingData, "no scale-in: " + need.Missing})
 	}
+	if end := p.crashingUntil(); !end.IsZero() && need.Replicas < p.history.GroupReplicas(need.Group) {
+		p.hold(Reason{reason.ReplicasDown, "its replicas keep crashing, so no group is scaled in before " + Date(end)})
+		p.expireAt(end)
+		return GroupNeed{}
+	}
 	if g := p.group(need.Group); g != nil {
 		p.recommend(g, need.Replicas)
 	}
 	return need
+}
+
+// crashingUntil returns until when the base or any group counts as crashing, or the zero time. Replicas that crash use little, so
+// their usage says nothing about the load.
+func (p *plan) crashingUntil() time.Time {
+	end := p.history.crashingUntil()
+	for _, group := range p.history.Groups {
+		end = later(end, group.crashingUntil())
+	}
+	return end
 }
 
 func (p *plan) group(name string) *Group {

@@ -74,6 +74,14 @@ func TestGroupPlans(t *testing.T) {
 			h.Usage[i].MemoryBytes = 7 * gib
 		}
 	}
+	getBusy := func(h history) {
+		h.Usage = append(h.Usage, recommender.Slot{Start: noon.Unix(), CPUMillis: 900, CPUTotalMillis: 900, CPUReplicas: 1})
+	}
+	crash := func(h history, ago time.Duration) {
+		for i := range time.Duration(5) {
+			h.Trouble = append(h.Trouble, recommender.Trouble{Kind: recommender.TroubleCrash, Time: noon.Add((i-5)*time.Minute - ago), Replica: "a"})
+		}
+	}
 	for name, test := range map[string]struct {
 		policy      string
 		history     history
@@ -85,6 +93,16 @@ func TestGroupPlans(t *testing.T) {
 		"counts a group's cores":   {history: fleet(3.5, 1, 0), want: "small=1 large=0"},
 		"counts a group's load":    {history: fleet(3.5, 1, 0), happens: func(h history) { h.Groups["small"] = steady(has(1, 4, 1), 900, gib) }, want: "small=2 large=0", first: "NEEDS_MORE_REPLICAS"},
 		"opens the next":           {history: fleet(5, 2, 0), want: "small=2 large=1", first: "NEEDS_MORE_REPLICAS"},
+		"adds several":             {history: fleet(4.5, 0, 0), want: "small=2 large=0", first: "NEEDS_MORE_REPLICAS"},
+		"fills one at a time":      {history: fleet(9, 0, 0), want: "small=2 large=0", first: "NEEDS_MORE_REPLICAS"},
+		"several large ones":       {history: fleet(9, 2, 0), want: "small=2 large=2", first: "NEEDS_MORE_REPLICAS"},
+		"up to the maximum":        {policy: "max: {replicas: 3}", history: fleet(9, 0, 0), want: "small=1 large=0", first: "POLICY_MAXIMUM"},
+		"the base is busy again":   {history: fleet(0.1, 1, 0), happens: getBusy, want: "small=1 large=0"},
+		"a group is busy again":    {history: fleet(0.1, 1, 0), happens: func(h history) { getBusy(h.Groups["small"]) }, want: "small=1 large=0"},
+		"the base crashes":         {history: fleet(0.1, 1, 0), happens: func(h history) { crash(h, 0) }, want: "small=1 large=0", first: "REPLICAS_DOWN"},
+		"another group crashes":    {history: fleet(0.1, 1, 1), happens: func(h history) { crash(h.Groups["small"], 0) }, want: "small=1 large=1", first: "REPLICAS_DOWN"},
+		"crashes are over":         {history: fleet(0.1, 1, 0), happens: func(h history) { crash(h, 5*time.Hour) }, want: "small=0 large=0", first: "NEEDS_LESS_REPLICAS"},
+		"advice during crashes":    {policy: outside, history: fleet(2, 3, 0), happens: func(h history) { advise(0, 0)(h); crash(h, 0) }, want: "small=3", first: "REPLICAS_DOWN"},
 		"all are full":             {history: fleet(13, 2, 2), want: "small=2 large=2", first: "POLICY_MAXIMUM"},
 		"empties the last first":   {history: fleet(0.1, 2, 1), want: "small=2 large=0", first: "NEEDS_LESS_REPLICAS"},
 		"never shrinks the base":   {history: fleet(0.1, 0, 0), want: "small=0 large=0"},

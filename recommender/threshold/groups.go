@@ -1,6 +1,7 @@
 package threshold
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -10,7 +11,7 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// Plan implements recommender.Planner. It adds one replica to the first template that has room, or removes one from the last
+// Plan implements recommender.Planner. It adds replicas to the first template that has room, or removes one from the last
 // group that has any.
 //
 // CPU is the usage of base and groups together, as a share of what they have now. The load does not depend on how many replicas
@@ -28,9 +29,9 @@ func (r Rule) Plan(h *recommender.History, groups recommender.Groups) recommende
 	why := fmt.Sprintf("in the last %.0f minutes it used %s, groups included", end.Sub(begin).Minutes(), describe(l.cpu, l.memory))
 	switch {
 	case l.cpu.above():
-		return addReplica(h, groups, r.CPUTemplates, why)
+		return l.addReplicas(h, firstWithRoom(h, groups, r.CPUTemplates), l.cpu, why)
 	case l.memory.above() && !l.hasChanged:
-		return addReplica(h, groups, r.MemoryTemplates, why)
+		return l.addReplicas(h, firstWithRoom(h, groups, r.MemoryTemplates), l.memory, why)
 	}
 	last := r.lastFilled(h, groups)
 	if last == "" || r.CPU.Min == 0 && r.Memory.Min == 0 || !l.isLowWithout(h.Groups[last].Current) {
@@ -53,15 +54,27 @@ func choice(groups recommender.Groups, names []string) []string {
 	return names
 }
 
-// addReplica asks for one more in the first group that has room, or else in the last one.
-func addReplica(h *recommender.History, groups recommender.Groups, names []string, why string) recommender.GroupNeed {
-	var name string
-	for _, name = range choice(groups, names) {
-		if template, _ := groups.Template(name); template.MaxReplicas == 0 || h.GroupReplicas(name) < template.MaxReplicas {
+// firstWithRoom returns the first template that has room, or else the last one.
+func firstWithRoom(h *recommender.History, groups recommender.Groups, names []string) (template recommender.Template) {
+	for _, name := range choice(groups, names) {
+		template, _ = groups.Template(name)
+		if template.MaxReplicas == 0 || h.GroupReplicas(name) < template.MaxReplicas {
 			break
 		}
 	}
-	return recommender.GroupNeed{Group: name, Replicas: h.GroupReplicas(name) + 1, Why: why + "; it needs one more replica in the group " + name}
+	return template
+}
+
+// addReplicas asks for as many replicas of a template as the usage needs. What does not fit is left to the next plan.
+func (l load) addReplicas(h *recommender.History, template recommender.Template, u use, why string) recommender.GroupNeed {
+	replica := size.Size{CPUMillis: cmp.Or(template.CPUMillis, h.Current.CPUMillis), MemoryBytes: cmp.Or(template.MemoryBytes, h.Current.MemoryBytes)}
+	has := h.GroupReplicas(template.Name)
+	added := u.missingReplicas(h, float64(l.capacity.Get(u.resource))/float64(replica.Get(u.resource)))
+	if has < template.MaxReplicas {
+		added = min(added, template.MaxReplicas-has)
+	}
+	why += fmt.Sprintf("; it needs %s in the group %s", moreReplicas(added), template.Name)
+	return recommender.GroupNeed{Group: template.Name, Replicas: has + added, Why: why}
 }
 
 // lastFilled returns the group that loses the next replica, or "". Groups that no threshold fills go first.
@@ -101,11 +114,14 @@ func (r Rule) loadOf(h *recommender.History, begin, end time.Time) load {
 		memory: use{Thresholds: r.Memory, resource: size.Memory, least: 1e9, known: true},
 	}
 	cpu, memory := make([]int64, count), make([]float64, count)
+	var newestCPU float64
 	add := func(name string, member *recommender.History) (cpuSlots, memorySlots int) {
 		has, complete := member.Current, 0
 		l.capacity.CPUMillis += has.Replicas * has.CPUMillis
 		l.capacity.MemoryBytes += has.Replicas * has.MemoryBytes
 		l.hasChanged = l.hasChanged || member.LastScaling().After(begin) || member.ResizedSince(begin)
+		cpuMillis, memoryShare := newestUsage(member, begin)
+		newestCPU, l.memory.newest = newestCPU+cpuMillis, max(l.memory.newest, memoryShare)
 		most := mostReplicas(member, begin)
 		for _, slot := range slotsIn(member, begin, end) {
 			i := int(time.Unix(slot.Start, 0).Sub(begin) / recommender.SlotLength)
@@ -133,6 +149,8 @@ func (r Rule) loadOf(h *recommender.History, begin, end time.Time) load {
 		l.memory.add(memory[i], 1, 0)
 	}
 	l.cpu.known, l.memory.known = cpuSlots == count, memorySlots == count
+	l.cpu.newest = newestCPU / float64(l.capacity.CPUMillis)
+	l.cpu.saturated = !l.hasChanged && isSaturated(h, slotsIn(h, begin, end))
 	return l
 }
 

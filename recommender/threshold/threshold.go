@@ -1,4 +1,4 @@
-// Package threshold adds a replica when use has been above a threshold for a while, and removes one when it has been below
+// Package threshold adds replicas when use has been above a threshold for a while, and removes one when it has been below
 // another. It is the rule of the TiDB operator's TidbClusterAutoScaler. Under a policy with groups it changes those (groups.go).
 // Otherwise it changes the service's own replicas, and the intervals between changes are the policy's cool-downs.
 package threshold
@@ -6,6 +6,8 @@ package threshold
 import (
 	"cmp"
 	"fmt"
+	"math"
+	"slices"
 	"strings"
 	"time"
 
@@ -13,7 +15,7 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// Rule says when a service gets one replica more or less. CPU is that of all replicas together, memory that of the replica
+// Rule says when a service gets more replicas, or one fewer. CPU is that of all replicas together, memory that of the replica
 // which uses most.
 type Rule struct {
 	CPU, Memory Thresholds
@@ -26,7 +28,7 @@ type Rule struct {
 
 // Thresholds are shares of what the service has. 0 means none.
 type Thresholds struct {
-	Max float64 // a replica is added while use is above
+	Max float64 // while use is above, as many replicas are added as bring it down to this
 	Min float64 // a replica is removed while use is below
 }
 
@@ -69,16 +71,23 @@ func (r Rule) replicas(h *recommender.History) (replicas int64, why string) {
 		return 0, fmt.Sprintf("its usage in the last %.0f minutes is not known", end.Sub(begin).Minutes())
 	}
 	why = fmt.Sprintf("in the last %.0f minutes it used %s", end.Sub(begin).Minutes(), describe(cpu, memory))
-	needsMore := cpu.above() || memory.above()
+	added := max(cpu.missingReplicas(h, float64(current.Replicas)), memory.missingReplicas(h, float64(current.Replicas)))
 	needsLess := (r.CPU.Min > 0 || r.Memory.Min > 0) && cpu.allowsOneLess(current.Replicas) && memory.allowsOneLess(current.Replicas)
 	switch {
-	case needsMore:
-		return current.Replicas + 1, why + "; it needs one more replica"
+	case added > 0:
+		return current.Replicas + added, why + "; it needs " + moreReplicas(added)
 	case needsLess:
 		return current.Replicas - 1, why + "; one replica fewer is enough"
 	default:
 		return current.Replicas, why
 	}
+}
+
+func moreReplicas(count int64) string {
+	if count == 1 {
+		return "one more replica"
+	}
+	return fmt.Sprintf("%d more replicas", count)
 }
 
 // window returns the time whose usage counts. It ends with the last slot that is over.
@@ -111,8 +120,10 @@ type use struct {
 
 	resource    size.Resource
 	least, most float64
-	known       bool // in every slot
-	complete    bool // of every replica in every slot
+	newest      float64 // also of the slot that is not over; it only holds a scale-in
+	saturated   bool    // a limit has hidden how much more was needed
+	known       bool    // in every slot
+	complete    bool    // of every replica in every slot
 }
 
 func (r Rule) uses(h *recommender.History, begin, end time.Time) (cpu, memory use) {
@@ -126,7 +137,34 @@ func (r Rule) uses(h *recommender.History, begin, end time.Time) (cpu, memory us
 		cpu.add(float64(total)/float64(had.Replicas*had.CPUMillis), int64(slot.CPUReplicas), had.Replicas)
 		memory.add(float64(slot.MemoryBytes)/float64(had.MemoryBytes), int64(slot.MemoryReplicas), had.Replicas)
 	}
+	newestCPU, newestMemory := newestUsage(h, begin)
+	cpu.newest, memory.newest = newestCPU/float64(had.Replicas*had.CPUMillis), newestMemory
+	cpu.saturated = isSaturated(h, slots)
 	return cpu, memory
+}
+
+// newestUsage returns the last known CPU usage of all replicas in millicores, and the share of its memory that the fullest one used.
+// Early in a slot only some replicas have reported, so the others are taken to use as much as those.
+func newestUsage(h *recommender.History, since time.Time) (cpuMillis, memoryShare float64) {
+	has := h.Current
+	for _, slot := range h.Since(since) {
+		if slot.CPUReplicas > 0 {
+			each := float64(slot.CPUTotalMillis) / float64(max(1, min(int64(slot.CPUReplicas), has.Replicas)))
+			cpuMillis = float64(has.Replicas) * min(each, float64(slot.CPUMillis))
+		}
+		if slot.MemoryReplicas > 0 && has.Replicas > 0 && has.MemoryBytes > 0 {
+			memoryShare = float64(slot.MemoryBytes) / float64(has.MemoryBytes)
+		}
+	}
+	return cpuMillis, memoryShare
+}
+
+// isSaturated reports whether, in each slot, the replicas together used more than 90 % of their CPU limits and were mostly throttled.
+func isSaturated(h *recommender.History, slots []recommender.Slot) bool {
+	limits := float64(h.Current.Replicas * cmp.Or(h.Limits.CPUMillis, h.Current.CPUMillis))
+	return len(slots) > 0 && !slices.ContainsFunc(slots, func(slot recommender.Slot) bool {
+		return float64(slot.CPUTotalMillis) <= 0.9*limits || float64(slot.ThrottledSeconds) <= recommender.SlotLength.Seconds()/2
+	})
 }
 
 func (u *use) add(share float64, seen, replicas int64) {
@@ -137,13 +175,62 @@ func (u *use) add(share float64, seen, replicas int64) {
 
 func (u use) above() bool { return u.known && u.Max > 0 && u.least > u.Max }
 
+// missingReplicas returns how many replicas bring the usage that has lasted down to the upper threshold. The present capacity is
+// counted in such replicas. It at least doubles if a limit hides the demand.
+func (u use) missingReplicas(h *recommender.History, capacity float64) int64 {
+	if !u.above() {
+		return 0
+	}
+	if u.growsInVain(h) {
+		return 1
+	}
+	growth := u.least/u.Max - 1
+	if u.saturated {
+		growth = max(growth, 1)
+	}
+	const roundingError = 1e-9
+	return int64(max(1, min(math.Ceil(growth*capacity-roundingError), float64(size.MaxReplicas))))
+}
+
+// growsInVain reports whether the replicas have grown eightfold since usage was last within the upper threshold. A busy loop or a
+// cache fills any number of replicas, and a policy need not have a maximum, so steps in proportion would multiply them without end.
+func (u use) growsInVain(h *recommender.History) bool {
+	const maxGrowth = 8
+	var since time.Time
+	for _, slot := range slices.Backward(h.Usage) {
+		since = time.Unix(slot.Start, 0)
+		used := size.Size{CPUMillis: slot.CPUMillis, MemoryBytes: slot.MemoryBytes}.Get(u.resource)
+		if used > 0 && float64(used) <= u.Max*float64(h.Current.Get(u.resource)) {
+			break
+		}
+	}
+	had, has := replicasAt(h, since), h.Current.Replicas
+	if had == 0 && len(h.Changes) > 0 { // Usage may be older than the first known size.
+		had = h.Changes[0].Size.Replicas
+	}
+	for _, group := range h.Groups {
+		had, has = had+replicasAt(group, since), has+group.Current.Replicas
+	}
+	return had > 0 && has >= maxGrowth*had
+}
+
+func replicasAt(h *recommender.History, at time.Time) int64 {
+	for _, change := range slices.Backward(h.Changes) {
+		if !change.Time.After(at) {
+			return change.Size.Replicas
+		}
+	}
+	return 0
+}
+
 func (u use) allowsOneLess(replicas int64) bool {
 	return u.complete && u.isLow(float64(replicas), float64(replicas-1))
 }
 
 // isLow reports whether use is below the lower threshold, and would not be above the upper one if less capacity were left.
 func (u use) isLow(capacity, left float64) bool {
-	return (u.Min == 0 || u.most < u.Min) && u.most*capacity <= cmp.Or(u.Max, 1)*left
+	most := max(u.most, u.newest)
+	return (u.Min == 0 || most < u.Min) && most*capacity <= cmp.Or(u.Max, 1)*left
 }
 
 // describe says what was used: "45 to 60 % of its CPU and 30 % of its memory".
@@ -154,9 +241,16 @@ func describe(uses ...use) string {
 		if least != most {
 			most = least + " to " + most
 		}
-		if use.known {
-			parts = append(parts, fmt.Sprintf("%s %% of its %s", most, use.resource))
+		part := fmt.Sprintf("%s %% of its %s", most, use.resource)
+		switch {
+		case !use.known:
+			continue
+		case use.saturated:
+			part += " (throttled at its limit)"
+		case use.most < use.Min && use.newest >= use.Min:
+			part += fmt.Sprintf(" (now %.0f %%)", 100*use.newest)
 		}
+		parts = append(parts, part)
 	}
 	return strings.Join(parts, " and ")
 }

@@ -40,6 +40,19 @@ func TestReplicas(t *testing.T) {
 		want    int64
 	}{
 		"CPU above":                       {history(3, 0.9, 0.5), nil, 4},
+		"CPU far above":                   {history(3, 2, 0.5), nil, 8},
+		"exactly twice the threshold":     {history(3, 1.6, 0.5), nil, 6},
+		"memory asks for more than CPU":   {history(20, 0.82, 1), nil, 23},
+		"only what has lasted counts":     {history(3, 0.9, 0.5), newest(func(s *recommender.Slot) { s.CPUMillis, s.CPUTotalMillis = 9000, 27000 }), 4},
+		"a limit hides the demand":        {history(3, 1, 0.5), throttled, 6},
+		"throttled below the limit":       {history(3, 0.85, 0.5), throttled, 4},
+		"a busy loop fills any number":    {history(24, 1.6, 0.5), grewFromThree, 25},
+		"so does a cache":                 {history(24, 0.5, 0.99), grewFromThree, 25},
+		"earlier replicas have helped":    {history(24, 1.6, 0.5), func(h *recommender.History) { grewFromThree(h); h.Usage[len(h.Usage)-3].CPUMillis = 2000 }, 48},
+		"still idle":                      {history(3, 0.1, 0.5), lately(3, 0.1, 0.5), 2},
+		"busy again":                      {history(3, 0.1, 0.5), lately(3, 0.9, 0.5), 3},
+		"the first to report is busy":     {history(3, 0.1, 0.5), lately(1, 0.5, 0.5), 3},
+		"memory has just filled":          {history(3, 0.1, 0.5), lately(3, 0.1, 0.8), 3},
 		"CPU in between":                  {history(3, 0.5, 0.5), nil, 3},
 		"CPU below":                       {history(3, 0.1, 0.5), nil, 2},
 		"memory above":                    {history(3, 0.1, 0.95), nil, 4},
@@ -63,6 +76,26 @@ func TestReplicas(t *testing.T) {
 			want.Replicas = test.want
 			require.Equal(t, want, d.Target, "%+v", d)
 		})
+	}
+}
+
+// lately adds a slot that is not over, with the usage of so many replicas.
+func lately(replicas int64, cpu, memory float64) func(*recommender.History) {
+	return func(h *recommender.History) {
+		slot := history(replicas, cpu, memory).Usage[0]
+		slot.Start = noon.Unix()
+		h.Now, h.Usage = noon.Add(3*time.Minute), append(h.Usage, slot)
+	}
+}
+
+func grewFromThree(h *recommender.History) {
+	h.Changes[0].Size.Replicas = 3
+	h.Changes = append(h.Changes, recommender.Change{Time: noon.Add(-time.Hour), Size: h.Current})
+}
+
+func throttled(h *recommender.History) {
+	for i := range h.Usage {
+		h.Usage[i].ThrottledSeconds = 500
 	}
 }
 

@@ -53,7 +53,7 @@ func TestGroupsFollowTheLoadWhoeverIsKilled(t *testing.T) {
 			s.mu.Unlock()
 
 			s.load.Store(threeMore)
-			out := []string{"POST small 1", "PUT small 2", "POST large 1"}
+			out := []string{"POST small 2", "POST large 1"}
 			s.awaitWrites(out...)
 			group := s.await(s.service+".large", "IS_GROUP")
 			assert.Equal(t, group.GetCurrent().String(), group.GetTarget().String())
@@ -71,7 +71,7 @@ func TestGroupsFollowTheLoadWhoeverIsKilled(t *testing.T) {
 			defer s.mu.Unlock()
 			// An empty group may be deleted after the next step.
 			steps := slices.DeleteFunc(slices.Clone(s.writes), func(w write) bool { return strings.HasPrefix(w.text, "DELETE") })
-			require.Len(t, steps, 6)
+			require.Len(t, steps, 5)
 			for i, want := range append(out, "PUT large 0", "PUT small 1", "PUT small 0") {
 				assert.Equal(t, want, steps[i].text)
 				if i > 0 {

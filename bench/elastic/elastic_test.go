@@ -87,3 +87,19 @@ func TestWrongInputIsNamed(t *testing.T) {
 		require.ErrorContains(t, c.run(io.Discard), want)
 	}
 }
+
+func TestFourfoldLoadIsServedAndGivenBack(t *testing.T) {
+	for _, profile := range []string{"balanced", "live"} {
+		for _, offset := range []int{0, 125, 490} {
+			t.Run(fmt.Sprint(profile, offset), func(t *testing.T) {
+				begin := 8*day + offset
+				end := begin + 30*minute
+				p := &pod{demand: slices.Concat(steady(1000, begin), steady(4000, end-begin), steady(1000, 2*hour)), limit: 1200, phase: 65}
+				p.run(byProfile(profile))
+				require.Less(t, p.limits[(begin+counterAge+tick)/tick], 2000.0, "no source has seen the load yet")
+				require.GreaterOrEqual(t, slices.Min(p.limits[(begin+90)/tick:end/tick]), 4000.0, "%v", p.resizes)
+				require.LessOrEqual(t, slices.Max(p.limits[(end+90*minute)/tick:]), 1500.0, "%v", p.resizes)
+			})
+		}
+	}
+}

@@ -33,10 +33,7 @@ func (c Contender) Play(service *Service) Track {
 		return Play(service, c.New(service))
 	}
 	policy := c.policies(service)
-	return play(service, func(h *recommender.History) allocation {
-		decision := recommender.Decide(policy, h)
-		return allocation{decision.Target, decision.TargetLimits}
-	})
+	return play(service, func(h *recommender.History) target { return decide(policy, h) })
 }
 
 // Policies says by which policy a service is sized.

@@ -39,16 +39,16 @@ func (f Fork) Actual() ServiceResult {
 // Play scores the sizes that a policy would have chosen after the fork. It fails only if the context ends.
 //
 // Recorded signals, trouble and throttling recur unless the simulated limit is higher than the real one was. Usage above a lower limit is an
-// OOM kill too. Replicas follow the record until the policy changes them.
+// OOM kill too, or is throttled. Replicas follow the record until the policy changes them.
 func (f Fork) Play(ctx context.Context, policy *recommender.Policy) (ServiceResult, error) {
 	b := f.branch()
-	b.sizing = func(h *recommender.History) allocation {
+	b.sizing = func(h *recommender.History) target {
 		if ctx.Err() != nil {
-			return allocation{h.Current, h.Limits}
+			return target{allocation: b.current()}
 		}
-		decision := recommender.Decide(policy, h)
-		b.ownsReplicas = b.ownsReplicas || decision.Target.Replicas != h.Current.Replicas
-		return allocation{decision.Target, decision.TargetLimits}
+		wanted := decide(policy, h)
+		b.ownsReplicas = b.ownsReplicas || wanted.size.Replicas != h.Current.Replicas
+		return wanted
 	}
 	first := len(b.history.Changes) - 1
 	for _, slot := range f.Past.Since(f.At) {
@@ -107,8 +107,8 @@ type branch struct {
 }
 
 type recordedSignal struct {
-	recommender.Signal
-	repeat func(recommender.Signal) // adds it to the simulated history
+	time   time.Time
+	repeat func() bool // adds it to the simulated history and returns true, unless the simulated size prevents it
 }
 
 // branch returns a replay that knows what happened before the fork.
@@ -121,14 +121,14 @@ func (f Fork) branch() *branch {
 	if last.Time.After(f.At) { // usage was backfilled
 		last.Time = f.At
 	}
-	h.Current, h.Limits = last.Size, last.Limits
+	h.Current, h.Limits, h.Original = last.Size, last.Limits, f.Past.Original
 	h.Autoscaler, h.MissingSeries, h.Pods, h.Settings = f.Past.Autoscaler, f.Past.MissingSeries, f.Past.Pods, f.Past.Settings
 	add := func(signal recommender.Signal, repeat func(recommender.Signal)) {
 		signal.MemoryBytes = f.Past.MemoryAt(signal)
 		if signal.Time.Before(f.At) {
 			repeat(signal)
 		} else {
-			b.signals = append(b.signals, recordedSignal{signal, repeat})
+			b.signals = append(b.signals, recordedSignal{signal.Time, func() bool { return b.repeatMemory(signal, repeat) }})
 		}
 	}
 	for _, signal := range f.Past.Signals {
@@ -138,6 +138,10 @@ func (f Fork) branch() *branch {
 		add(signal, func(s recommender.Signal) { h.NearLimit = append(h.NearLimit, s) })
 	}
 	for _, trouble := range f.Past.Trouble {
+		if trouble.Kind.IsCPU() && !trouble.Time.Before(f.At) {
+			b.signals = append(b.signals, recordedSignal{trouble.Time, func() bool { return b.repeatCPU(trouble) }})
+			continue
+		}
 		signal := recommender.Signal{Time: trouble.Time}
 		if trouble.Kind != recommender.TroubleThrashing { // its bytes, if any, are no limit
 			add(signal, func(recommender.Signal) { h.Trouble = append(h.Trouble, trouble) })
@@ -149,34 +153,71 @@ func (f Fork) branch() *branch {
 			h.Trouble = append(h.Trouble, trouble)
 		})
 	}
-	slices.SortStableFunc(b.signals, func(a, b recordedSignal) int { return a.Time.Compare(b.Time) })
+	slices.SortStableFunc(b.signals, func(a, b recordedSignal) int { return a.time.Compare(b.time) })
 	return b
 }
 
 // playSignals lets time pass, and repeats the recorded signals that the simulated limit would not have prevented.
 func (b *branch) playSignals(until int64) {
-	for ; len(b.signals) > 0 && b.signals[0].Time.Unix() <= until; b.signals = b.signals[1:] {
+	for ; len(b.signals) > 0 && b.signals[0].time.Unix() <= until; b.signals = b.signals[1:] {
 		signal := b.signals[0]
-		b.advance(signal.Time.Unix())
-		capacity := cmp.Or(b.history.Limits.MemoryBytes, b.history.Current.MemoryBytes)
-		if capacity-capacity/100 > signal.MemoryBytes { // reporters round limits
-			continue
+		b.advance(signal.time.Unix())
+		if signal.repeat() {
+			b.ask(signal.time.Unix())
 		}
-		signal.repeat(recommender.Signal{Time: signal.Time.Truncate(time.Second), Kill: signal.Kill, MemoryBytes: capacity})
-		if signal.Kill {
-			b.kills++
-			b.overLimit = true
-		}
-		b.ask(signal.Time.Unix())
 	}
 	b.advance(until)
 }
 
+// exceeds reports whether a simulated limit is higher than that of a signal. Reporters round limits.
+func exceeds(simulated, reported int64) bool { return simulated-simulated/100 > reported }
+
+func (b *branch) repeatMemory(signal recommender.Signal, record func(recommender.Signal)) bool {
+	capacity := cmp.Or(b.history.Limits.MemoryBytes, b.history.Current.MemoryBytes)
+	if exceeds(capacity, signal.MemoryBytes) {
+		return false
+	}
+	record(recommender.Signal{Time: signal.Time.Truncate(time.Second), Kill: signal.Kill, MemoryBytes: capacity})
+	if signal.Kill {
+		b.kills++
+		b.overLimit = true
+	}
+	return true
+}
+
+func (b *branch) repeatCPU(signal recommender.Trouble) bool {
+	h := &b.history
+	has := cmp.Or(h.Limits.CPUMillis, h.Current.CPUMillis)
+	switch signal.Kind {
+	case recommender.TroubleNearCPULimit: // It names the usage, which no limit has hidden.
+		return b.detect(signal.Time.Unix(), signal.CPUMillis)
+	case recommender.TroubleStarved:
+		has = h.Current.CPUMillis
+	}
+	if exceeds(has, signal.CPUMillis) {
+		return false
+	}
+	signal.Time, signal.CPUMillis = signal.Time.Truncate(time.Second), has
+	h.Trouble = append(h.Trouble, signal)
+	return true
+}
+
 func (b *branch) playSlot(slot recommender.Slot, actual *Point) {
 	h := &b.history
+	b.playSignals(slot.Start)
+	// Under the real CPU limit or a higher one, the record says what happened.
+	hasLessCPU := h.Limits.CPUMillis > 0 && h.Limits.CPUMillis < cmp.Or(actual.Limits.CPUMillis, math.MaxInt64)
+	var cpu servedCPU
+	if hasLessCPU && actual.Sample.CPUKnown && h.Current.Replicas > 0 {
+		demand := actual.Sample
+		if !b.ownsReplicas { // They follow the record only at the end of the slot.
+			demand.CPUMillis = float64(slot.CPUMillis * h.Current.Replicas)
+		}
+		cpu = b.serveCPU(demand, b.playSignals)
+	}
 	b.playSignals(actual.Sample.Time - 1)
 	b.follow(actual)
-	point := Point{actual.Sample, h.Current, b.wanted.size, h.Limits}
+	point := Point{actual.Sample, h.Current, b.wanted.size, h.Limits, cpu.shortSeconds}
 	b.points = append(b.points, point)
 
 	growth := float64(h.Current.Replicas) / float64(actual.Size.Replicas)
@@ -185,6 +226,10 @@ func (b *branch) playSlot(slot recommender.Slot, actual *Point) {
 	slot.CPUReplicas, slot.MemoryReplicas = int32(math.Round(float64(slot.CPUReplicas)*growth)), int32(math.Round(float64(slot.MemoryReplicas)*growth))
 	if point.capacity(size.CPU) > actual.capacity(size.CPU) {
 		slot.ThrottledSeconds = 0
+	}
+	if hasLessCPU {
+		slot.CPUMillis, slot.CPUPeakMillis = min(slot.CPUMillis, h.Limits.CPUMillis), min(slot.CPUPeakMillis, h.Limits.CPUMillis)
+		slot.ThrottledSeconds = max(slot.ThrottledSeconds, int32(cpu.throttledSeconds))
 	}
 	h.Usage = append(h.Usage, slot)
 
@@ -199,7 +244,7 @@ func (b *branch) playSlot(slot recommender.Slot, actual *Point) {
 
 // follow takes from the real size what the policy does not decide: replicas, and requests and limits that were unknown.
 func (b *branch) follow(actual *Point) {
-	current := allocation{b.history.Current, b.history.Limits}
+	current := b.current()
 	next := current
 	for _, r := range size.Resources {
 		if next.size.Get(r) == 0 || r == size.Replicas && !b.ownsReplicas {
@@ -210,7 +255,7 @@ func (b *branch) follow(actual *Point) {
 		next.limits = actual.Limits.Scaled(actual.Size, next.size)
 	}
 	if next != current {
-		b.resize(actual.Sample.Time-1, next)
+		b.resize(actual.Sample.Time-1, target{allocation: next})
 	}
 }
 

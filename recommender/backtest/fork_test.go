@@ -67,3 +67,38 @@ func TestForkCountsTheKillsThatWouldHaveHappened(t *testing.T) {
 		})
 	}
 }
+
+func TestForkAnswersTheSurgesThatWouldHaveHappened(t *testing.T) {
+	at := time.Date(2026, 5, 3, 0, 0, 0, 0, time.UTC)
+	saturated := func(h *recommender.History) {
+		h.Trouble = []recommender.Trouble{{Kind: recommender.TroubleSaturated, Time: at.Add(time.Hour), CPUMillis: 4000}}
+	}
+	for name, test := range map[string]struct {
+		minimum       size.Size
+		happens       func(*recommender.History)
+		during, after int64
+	}{
+		"a signal recurs":                 {size.Size{CPUMillis: 4000}, saturated, 8000, 4000},
+		"more memory does not prevent it": {size.Size{CPUMillis: 4000, MemoryBytes: 8 * gib}, saturated, 8000, 4000},
+		"a higher limit does":             {size.Size{CPUMillis: 5000}, saturated, 5000, 5000},
+		"usage exceeds the lowered limit": {size.Size{}, func(h *recommender.History) { h.Since(at.Add(time.Hour))[0].CPUMillis = 2000 }, 4000, 1250},
+	} {
+		t.Run(name, func(t *testing.T) {
+			h := &recommender.History{Now: at.Add(4 * time.Hour), Current: size.Size{CPUMillis: 4000, MemoryBytes: 4 * gib, Replicas: 1}}
+			h.Limits = size.Limits{Known: true, CPUMillis: 4000, MemoryBytes: 4 * gib}
+			h.Changes = []recommender.Change{{Time: at.AddDate(0, 0, -9), Size: h.Current, Limits: h.Limits}}
+			for start := h.Changes[0].Time.Unix(); start < h.Now.Unix(); start += 600 {
+				h.Usage = append(h.Usage, recommender.Slot{
+					Start: start, CPUMillis: 1000, CPUReplicas: 1, MemoryBytes: 3 * gib, MemoryReplicas: 1, ThrottlingKnown: true,
+				})
+			}
+			test.happens(h)
+			p := *policy.Default().For("", nil)
+			p.Min = test.minimum
+			result, err := backtest.Fork{Past: h, At: at}.Play(t.Context(), &p)
+			require.NoError(t, err)
+			points := result.Track.Points
+			require.Equal(t, []int64{test.during, test.after}, []int64{points[6].Limits.CPUMillis, points[23].Limits.CPUMillis}, result.Track.Changes)
+		})
+	}
+}

@@ -54,6 +54,54 @@ func TestLimitsOfBaselinesKeepTheirRatio(t *testing.T) {
 	require.Equal(t, size.Limits{Known: true, CPUMillis: 2000, MemoryBytes: 6 * gib}, track.Changes[1].Limits)
 }
 
+// surging returns a service that uses one core, and four for half an hour at noon of its fourth day.
+func surging(limit int64) *backtest.Service {
+	service := recorded(4, size.Size{CPUMillis: 1250, MemoryBytes: gib}, func(at int64) (float64, float64) {
+		if at > 84*hour && at <= 84*hour+1800 {
+			return 4000, 0.8 * gib
+		}
+		return 1000, 0.8 * gib
+	})
+	service.Limits = size.Limits{Known: true, CPUMillis: limit, MemoryBytes: gib}
+	return service
+}
+
+func TestCPULimitHidesDemand(t *testing.T) {
+	for limit, want := range map[int64]struct{ peak, throttled, signals int64 }{0: {4000, 0, 0}, 1500: {1500, 1800, 3}, 4200: {4000, 0, 3}} {
+		var seen *recommender.History
+		backtest.Play(surging(limit), func(h *recommender.History) size.Size {
+			seen = h
+			return h.Current
+		})
+		var peak, throttled int64
+		for _, slot := range seen.Usage {
+			peak, throttled = max(peak, slot.CPUPeakMillis), throttled+int64(slot.ThrottledSeconds)
+		}
+		require.Equal(t, []int64{want.peak, want.throttled, want.signals}, []int64{peak, throttled, int64(len(seen.Trouble))}, "limit %d", limit)
+	}
+}
+
+func TestSurgeGetsCPUAndGivesItBack(t *testing.T) {
+	testenv.Concurrent(t)
+	for name, test := range map[string]struct{ limit, request, shortMinutes int64 }{
+		"with its request": {1250, 5000, 1},
+		"the limit alone":  {2500, 1250, 30},
+	} {
+		t.Run(name, func(t *testing.T) {
+			contender := backtest.ByPolicy("default", nil, func(*backtest.Service) *recommender.Policy { return policy.Default().For("", nil) })
+			source := func(yield func(*backtest.Service, error) bool) { yield(surging(test.limit), nil) }
+			results, err := backtest.Run(t.Context(), "test", source, []backtest.Contender{contender}, nil)
+			require.NoError(t, err)
+			result := results[0].Worst[0]
+			during, after := result.Track.Points[84*hour/300], result.Track.Points[86*hour/300]
+			require.Equal(t, []int64{test.request, 5000}, []int64{during.Size.CPUMillis, during.Limits.CPUMillis}, result.Track.Changes)
+			require.Equal(t, []int64{1250, test.limit}, []int64{after.Size.CPUMillis, after.Limits.CPUMillis}, result.Track.Changes)
+			require.InDelta(t, test.shortMinutes, *result.CPUShortMinutes*result.Days, 0.01)
+			require.GreaterOrEqual(t, results[0].CPUResizes*result.Days, 2.0)
+		})
+	}
+}
+
 const limitsHeader = "service,prov_cpu_cores,prov_mem_bytes,limit_cpu_cores,limit_mem_bytes\n"
 
 func TestLimitColumns(t *testing.T) {

@@ -8,7 +8,9 @@
 // taken to use an equal part. The first size is what the owner had provisioned, or else what covers the peak of the first day.
 //
 // A size is a request. A service is OOM-killed above its memory limit, or above its request if the limits are unknown.
-// CPU is known never to be throttled, as for a live service whose source reports throttling of 0.
+//
+// A CPU limit cuts usage off. Demand above it is throttled all the time and lost, and demand below it is never throttled. Signals
+// come from the sources' own detector, so temporary CPU follows half a minute after a shortage begins, also within a sample.
 package backtest
 
 import (
@@ -25,6 +27,7 @@ const (
 	slotSeconds     = int64(recommender.SlotLength / time.Second)
 	questionSeconds = 600
 	changeSeconds   = 300
+	signalSeconds   = 30 // from a shortage to temporary CPU: a scrape, the age of its counters, and a resize in place
 	warmupSeconds   = 24 * 3600
 )
 
@@ -44,6 +47,8 @@ type Point struct {
 	Size   size.Size
 	Wanted size.Size
 	Limits size.Limits // beside Size
+
+	cpuShortSeconds int64 // under a CPU limit, how long demand was above the request, which may have risen to Size meanwhile
 }
 
 // memoryLimit returns the usage above which a replica is OOM-killed, or 0 if it never is.
@@ -65,30 +70,45 @@ type allocation struct {
 	limits size.Limits
 }
 
+// target is an allocation that was asked for, with what a policy has said about its CPU.
+type target struct {
+	allocation
+
+	cpu        recommender.Adjustment
+	lastingCPU recommender.CPU
+}
+
+func decide(policy *recommender.Policy, h *recommender.History) target {
+	d := recommender.Decide(policy, h)
+	return target{allocation{d.Target, d.TargetLimits}, d.Adjustment(size.CPU), d.Lasting.Target}
+}
+
+// withCPUOf returns the target with the CPU of another.
+func (t target) withCPUOf(other target) target {
+	t.size.CPUMillis, t.limits.CPUMillis = other.size.CPUMillis, other.limits.CPUMillis
+	t.cpu, t.lastingCPU = other.cpu, other.lastingCPU
+	return t
+}
+
 // Play replays a service whose limits keep their ratio to the requests. [Contender.Play] lets a policy decide them.
 func Play(service *Service, sizing Sizing) Track {
-	return play(service, func(h *recommender.History) allocation {
+	return play(service, func(h *recommender.History) target {
 		wanted := sizing(h)
-		return allocation{wanted, h.Limits.Scaled(h.Current, wanted)}
+		return target{allocation: allocation{wanted, h.Limits.Scaled(h.Current, wanted)}}
 	})
 }
 
-func play(service *Service, sizing func(*recommender.History) allocation) Track {
+func play(service *Service, sizing func(*recommender.History) target) Track {
 	first := service.Samples[0]
 	begin := first.Time - first.Seconds
-	r := replay{sizing: sizing, unlimited: service.Behave == nil, question: first.Time, delay: changeSeconds}
+	r := replay{sizing: sizing, throttlingKnown: service.Behave == nil || service.Limits.CPUMillis > 0, question: first.Time, delay: changeSeconds}
 	r.history.Pods, r.history.Settings = service.Pods, service.Settings
 	labelname.AddFacts(&r.history, service.Labels)
-	r.resize(begin, allocation{service.firstSize(begin + warmupSeconds), service.Limits})
+	r.resize(begin, target{allocation: allocation{service.firstSize(begin + warmupSeconds), service.Limits}})
 	points := make([]Point, 0, len(service.Samples))
 	for _, sample := range service.Samples {
-		r.advance(sample.Time - 1) // what happens at the time of the sample comes after it
-		if service.Behave != nil {
-			sample = service.Behave(sample, r.history.Current, r.started())
-		}
-		point := Point{sample, r.history.Current, r.wanted.size, r.history.Limits}
+		point := r.playSample(service, sample)
 		points = append(points, point)
-		r.observe(sample)
 		killed := r.checkMemory(&point)
 		r.advance(sample.Time)
 		justAsked := r.question == sample.Time+questionSeconds
@@ -128,19 +148,43 @@ func (s *Service) firstSize(until int64) size.Size {
 
 // replay is a service under way.
 type replay struct {
-	sizing    func(*recommender.History) allocation
-	unlimited bool // the service uses as much CPU as it needs, whatever its size, so it is never throttled
-	history   recommender.History
-	minutes   []float64 // the highest CPU sample of each minute of the newest slot that has one
-	minute    int64     // the last of them, counted from 1970
-	question  int64     // when the next one is due
-	wanted    allocation
+	sizing          func(*recommender.History) target
+	throttlingKnown bool // false if Service.Behave may hold CPU back unseen
+	detector        recommender.CPUDetector
+	signalled       bool  // by the detector, since the last question
+	restarted       int64 // by the last change that was not made in place
+	history         recommender.History
+	minutes         []float64 // the highest CPU sample of each minute of the newest slot that has one
+	minute          int64     // the last of them, counted from 1970
+	question        int64     // when the next one is due
+	wanted          target
 
 	// One change is under way at a time; of what is wanted meanwhile, the latest waits for it.
-	change  allocation
+	change  target
 	delay   int64 // seconds until a change takes effect
 	due     int64 // 0 when no change is under way
-	waiting allocation
+	waiting target
+}
+
+func (r *replay) current() allocation { return allocation{r.history.Current, r.history.Limits} }
+
+// playSample lets the time of a sample pass, and records the usage. What happens in its last second comes after it.
+func (r *replay) playSample(service *Service, sample Sample) Point {
+	isLimited := r.history.Limits.CPUMillis > 0 && sample.CPUKnown
+	if isLimited {
+		r.advance(sample.Time - sample.Seconds)
+	} else {
+		r.advance(sample.Time - 1)
+	}
+	if service.Behave != nil {
+		sample = service.Behave(sample, r.history.Current, r.started())
+	}
+	cpu := servedCPU{millis: sample.CPUMillis}
+	if isLimited {
+		cpu = r.serveCPU(sample, r.advance)
+	}
+	r.observe(sample, cpu)
+	return Point{sample, r.history.Current, r.wanted.size, r.history.Limits, cpu.shortSeconds}
 }
 
 // advance lets time pass: changes take effect and questions are asked.
@@ -157,22 +201,37 @@ func (r *replay) ask(now int64) {
 	h.Now = time.Unix(now, 0).UTC()
 	recent := h.Since(h.Now.Add(-recommender.Window))
 	h.OlderUsage, h.Usage = append(h.OlderUsage, h.Usage[:len(h.Usage)-len(recent)]...), recent
-	r.wanted = r.sizing(h)
+	r.wanted, r.signalled = r.sizing(h), false
 	for _, resource := range size.Resources {
 		if r.wanted.size.Get(resource) == 0 {
 			r.wanted.size.Set(resource, h.Current.Get(resource))
 		}
 	}
+	if r.wanted.cpu.Temporary && h.Limits.CPUMillis > 0 && r.delay > signalSeconds {
+		r.resizeCPUInPlace(now)
+	}
 	r.startChange(now, r.wanted)
 }
 
-func (r *replay) startChange(now int64, wanted allocation) {
-	current := allocation{r.history.Current, r.history.Limits}
+// resizeCPUInPlace applies the wanted CPU ahead of a change that is under way, and keeps that change from undoing it.
+func (r *replay) resizeCPUInPlace(now int64) {
+	to := target{allocation: r.current()}.withCPUOf(r.wanted)
+	if to.allocation == r.current() {
+		return
+	}
+	r.record(now, to)
+	r.change = r.change.withCPUOf(to)
+	if r.change.allocation == to.allocation {
+		r.due, r.waiting = 0, target{}
+	}
+}
+
+func (r *replay) startChange(now int64, wanted target) {
 	switch {
-	case r.due == 0 && wanted != current:
+	case r.due == 0 && wanted.allocation != r.current():
 		r.change, r.due = wanted, now+r.delay
-	case r.due > 0 && (wanted == current || wanted == r.change):
-		r.waiting = allocation{}
+	case r.due > 0 && (wanted.allocation == r.current() || wanted.allocation == r.change.allocation):
+		r.waiting = target{}
 	case r.due > 0:
 		r.waiting = wanted
 	}
@@ -181,25 +240,32 @@ func (r *replay) startChange(now int64, wanted allocation) {
 func (r *replay) finishChanges(until int64) {
 	for r.due > 0 && r.due <= until {
 		now, next := r.due, r.waiting
-		r.due, r.waiting = 0, allocation{}
+		r.due, r.waiting = 0, target{}
 		r.resize(now, r.change)
-		if next != (allocation{}) {
+		if next != (target{}) {
 			r.startChange(now, next)
 		}
 	}
 }
 
-func (r *replay) resize(now int64, to allocation) {
-	r.history.Current, r.history.Limits = to.size, to.limits
-	r.history.Changes = append(r.history.Changes, recommender.Change{Time: time.Unix(now, 0).UTC(), Size: to.size, Limits: to.limits})
-	if r.wanted == (allocation{}) {
+func (r *replay) resize(now int64, to target) {
+	r.record(now, to)
+	r.restarted = now
+	if r.wanted == (target{}) {
 		r.wanted = to
 	}
 }
 
+func (r *replay) record(now int64, to target) {
+	r.history.Current, r.history.Limits = to.size, to.limits
+	r.history.Changes = append(r.history.Changes, recommender.Change{
+		Time: time.Unix(now, 0).UTC(), Size: to.size, Limits: to.limits, CPUCause: to.cpu.Cause, LastingCPU: to.lastingCPU,
+	})
+}
+
 // started returns when the service began to run with its size, or was killed after that.
 func (r *replay) started() int64 {
-	started := r.history.Changes[len(r.history.Changes)-1].Time.Unix()
+	started := r.restarted
 	if n := len(r.history.Signals); n > 0 {
 		started = max(started, r.history.Signals[n-1].Time.Unix())
 	}
@@ -207,7 +273,8 @@ func (r *replay) started() int64 {
 }
 
 // observe adds a sample to the slot of its time, as the server does. One that is as long as a slot or longer fills those that it covers.
-func (r *replay) observe(sample Sample) {
+func (r *replay) observe(sample Sample, cpu servedCPU) {
+	sample.CPUMillis = cpu.millis
 	last := sample.Time
 	if sample.Seconds >= slotSeconds {
 		last--
@@ -215,10 +282,14 @@ func (r *replay) observe(sample Sample) {
 	for at := last - (sample.Seconds-1)/slotSeconds*slotSeconds; at <= last; at += slotSeconds {
 		start := at / slotSeconds * slotSeconds
 		if usage := r.history.Usage; len(usage) == 0 || usage[len(usage)-1].Start != start {
-			r.history.Usage = append(usage, recommender.Slot{Start: start, ThrottlingKnown: r.unlimited})
+			r.history.Usage = append(usage, recommender.Slot{Start: start, ThrottlingKnown: r.throttlingKnown})
 			r.minutes = r.minutes[:0]
 		}
-		r.addToSlot(&r.history.Usage[len(r.history.Usage)-1], sample)
+		slot := &r.history.Usage[len(r.history.Usage)-1]
+		r.addToSlot(slot, sample)
+		throttled := min(cpu.throttledSeconds, slotSeconds-int64(slot.ThrottledSeconds))
+		slot.ThrottledSeconds += int32(throttled)
+		cpu.throttledSeconds -= throttled
 	}
 }
 
@@ -251,6 +322,53 @@ func (r *replay) addToSlot(slot *recommender.Slot, sample Sample) {
 	if sample.CacheKnown {
 		slot.CacheKnown, slot.CacheBytes = true, max(slot.CacheBytes, int64(sample.CacheBytes/float64(replicas)))
 	}
+}
+
+// servedCPU is what a CPU limit has made of the demand in a sample.
+type servedCPU struct {
+	millis           float64 // the highest usage of all replicas together
+	throttledSeconds int64
+	shortSeconds     int64 // with demand above the request
+}
+
+// serveCPU plays a sample under a CPU limit. It calls advance to let time pass in short steps, as each may end with a signal. The
+// answer to a signal in the last step is left to the next sample, since this one is judged by the size at its end.
+func (r *replay) serveCPU(sample Sample, advance func(until int64)) (served servedCPU) {
+	h := &r.history
+	for from := sample.Time - sample.Seconds; from < sample.Time; from += signalSeconds {
+		advance(from)
+		if r.signalled {
+			r.ask(from)
+		}
+		seconds := min(signalSeconds, sample.Time-from)
+		advance(from + seconds - 1)
+		replicas := float64(h.Current.Replicas)
+		demand, limit := sample.CPUMillis/replicas, float64(h.Limits.CPUMillis)
+		served.millis = max(served.millis, replicas*min(demand, limit))
+		if demand > limit {
+			served.throttledSeconds += seconds
+		}
+		if demand > float64(h.Current.CPUMillis) {
+			served.shortSeconds += seconds
+		}
+		r.detect(from+seconds-1, int64(math.Ceil(demand)))
+	}
+	return served
+}
+
+// detect shows the detector a replica with a demand for CPU, and reports whether that gave a signal.
+func (r *replay) detect(now, demandMillis int64) bool {
+	h := &r.history
+	has := recommender.CPU{RequestMillis: h.Current.CPUMillis, LimitMillis: h.Limits.CPUMillis}
+	sample := recommender.CPUSample{Time: time.Unix(now, 0).UTC(), Size: has, UsageMillis: min(demandMillis, has.LimitMillis)}
+	if demandMillis > has.LimitMillis {
+		sample.Throttled = 1
+	}
+	signal, ok := r.detector.Add(sample)
+	if ok {
+		h.Trouble, r.signalled = append(h.Trouble, signal), true
+	}
+	return ok
 }
 
 // checkMemory reports whether the service was killed, as the sample did not fit into its memory.

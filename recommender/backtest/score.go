@@ -65,9 +65,7 @@ func judgeFrom(track *Track, from int64) score {
 			continue
 		}
 		s.seconds += point.Sample.Seconds
-		if point.short(size.CPU) || point.short(size.Memory) {
-			s.shortSeconds += point.Sample.Seconds
-		}
+		s.shortSeconds += max(point.shortSeconds(size.CPU), point.shortSeconds(size.Memory))
 		if killed && !wasKilled {
 			s.kills++
 		}
@@ -82,10 +80,12 @@ func judgeFrom(track *Track, from int64) score {
 			continue
 		}
 		s.resizes++
-		for r := range s.resources {
-			if resource := size.Resource(r); change.Size.Get(resource) != track.Changes[i-1].Size.Get(resource) {
-				s.resources[r].resizes++
-			}
+		before := &track.Changes[i-1]
+		if change.Size.CPUMillis != before.Size.CPUMillis || before.Limits.Known && change.Limits.CPUMillis != before.Limits.CPUMillis {
+			s.resources[size.CPU].resizes++
+		}
+		if change.Size.MemoryBytes != before.Size.MemoryBytes {
+			s.resources[size.Memory].resizes++
 		}
 	}
 	for r := range s.resources {
@@ -99,10 +99,16 @@ func (p *Point) had(r size.Resource) float64 {
 	return float64(p.Size.Get(r)) * float64(p.Size.Replicas)
 }
 
-// short reports whether the service needed more of a resource than it had.
-func (p *Point) short(r size.Resource) bool {
-	use, known := p.Sample.use(r)
-	return known && use > p.had(r)
+// shortSeconds returns for how long the service needed more of a resource than it had.
+func (p *Point) shortSeconds(r size.Resource) int64 {
+	switch use, known := p.Sample.use(r); {
+	case r == size.CPU && p.cpuShortSeconds > 0:
+		return p.cpuShortSeconds
+	case known && use > p.had(r):
+		return p.Sample.Seconds
+	default:
+		return 0
+	}
 }
 
 func (p *Point) hour() Hour {
@@ -132,9 +138,7 @@ func (s *resourceScore) add(point *Point, r size.Resource) {
 	}
 	s.had += had * float64(seconds)
 	s.used += use * float64(seconds)
-	if use > had {
-		s.shortSeconds += seconds
-	}
+	s.shortSeconds += point.shortSeconds(r)
 }
 
 // A descent begins when the highest demand of 3 hours comes to lie below half of the size. It counts when the demand then

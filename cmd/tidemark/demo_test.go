@@ -43,6 +43,8 @@ func TestDemo(t *testing.T) {
 	require.Contains(t, result.Reasons, "REFUSED_FOR_MEMORY")
 	require.GreaterOrEqual(t, result.To.GetMemoryBytes(), result.From.GetMemoryBytes()*12/10)
 	require.LessOrEqual(t, result.Stages.Evaluated, result.SignalToAgentMillis)
+	require.GreaterOrEqual(t, result.Surge.ToLimitMillis, 3*result.Surge.FromLimitMillis)
+	require.Regexp(t, `(?s)throttled at its CPU limit.*in place; it will return to.*serves all of its load`, stderr.String())
 	require.Regexp(t, `(?s)open the console: http://.*is OOM-killed.*KILLED_FOR_MEMORY.*/#/services/shop/orders-postgres`, stderr.String())
 }
 

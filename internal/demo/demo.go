@@ -166,7 +166,7 @@ func (d *demo) play(ctx context.Context) error {
 	return d.runScenario(ctx)
 }
 
-// runScenario waits for the first sweep. Then one service rejects requests, and others are OOM-killed.
+// runScenario waits for the first sweep. Then one service rejects requests, one runs out of CPU, and others are OOM-killed.
 func (d *demo) runScenario(ctx context.Context) (err error) {
 	var background sync.WaitGroup
 	defer background.Wait()
@@ -190,6 +190,9 @@ func (d *demo) runScenario(ctx context.Context) (err error) {
 		return errors.New("no service of the fleet is suitable for the out-of-memory scenario")
 	}
 	if d.result, err = d.runOutOfMemory(ctx, services[0], rejection); err != nil {
+		return err
+	}
+	if d.result.Surge, err = d.surge(ctx); err != nil {
 		return err
 	}
 	if len(services) > 1 {
@@ -263,6 +266,7 @@ func (d *demo) resize(response http.ResponseWriter, request *http.Request) {
 		return
 	}
 	d.resizes.Add(1)
+	d.showTemporaryCPU(r)
 	d.resizing.Lock()
 	defer d.resizing.Unlock()
 	d.fleet.Resize(i, row.Size, row.Limits)
@@ -312,6 +316,9 @@ func (d *demo) invite(killed string) {
 	d.say(dim, "  kill -9 %d     the server and ClickHouse: services keep their sizes, and nothing is lost", d.pid("tidemark"))
 	d.say(dim, "  $EDITOR %s", d.path("policy.yaml"))
 	d.say(bold, "the console:  %s", d.consoleURL(""))
+	if surge := d.result.Surge; surge != nil {
+		d.say(bold, "the surge:    %s", d.consoleURL("/services/"+surge.Service))
+	}
 	d.say(bold, "the OOM kill: %s", d.consoleURL("/services/"+killed))
 }
 

@@ -80,6 +80,7 @@ func (p *past) replay(f *fleet.Fleet, i int, policies *policy.Set, now time.Time
 	rules := policyFor(policies, service)
 	h := recommender.History{Now: now.Add(-recommender.Window).Truncate(recommender.SlotLength)}
 	h.Pods = model.PodsOf(service.Workload)
+	h.Pods.SlowCPUResize = true // Past evaluations are too far apart to give temporary CPU back.
 	if setting := service.Setting; setting.Bytes > 0 {
 		setting.Time, setting.LastSeen = h.Now, now
 		h.Settings, p.settings = []recommender.Setting{setting}, append(p.settings, model.Setting{Service: service.Name, Setting: setting})
@@ -118,7 +119,7 @@ func (p *past) replay(f *fleet.Fleet, i int, policies *policy.Set, now time.Time
 			p.recommendations = append(p.recommendations, toAPI(service, rules, &decision, h.Now))
 		}
 		last = decision
-		if decision.Target != decision.Current && !isPinned(service) {
+		if decision.Changes() && !isPinned(service) {
 			h.Now = h.Now.Add(time.Second)
 			f.Resize(i, decision.Target, decision.TargetLimits)
 			recordSize()

@@ -17,3 +17,8 @@ policies:
   - name: trial-plan
     services: ["trial/*"]
     max: {cpu: 1500m}
+
+  # By default, a service keeps the CPU for a surge for an hour.
+  - name: short-surges
+    services: ["shop/checkout-*"]
+    surge_window: 2m

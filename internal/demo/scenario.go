@@ -13,7 +13,7 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// Result is what --json prints. It describes the service that rejected requests.
+// Result is what --json prints. Except for Surge, it describes the service that rejected requests.
 type Result struct {
 	Services            int              `json:"services"`
 	Service             string           `json:"service"`
@@ -25,6 +25,7 @@ type Result struct {
 	PollIntervalMillis  int64            `json:"poll_interval_ms"`
 	SeedRows            int64            `json:"seed_rows"`
 	SeedMillis          int64            `json:"seed_ms"`
+	Surge               *Surge           `json:"surge,omitempty"`
 }
 
 // Stages says when something was done, in milliseconds since the signal was sent.

@@ -57,9 +57,11 @@ type Fleet struct {
 
 // state is what changes about a service.
 type state struct {
-	size      size.Size
-	limits    size.Limits
-	minMemory float64 // bytes
+	size       size.Size
+	limits     size.Limits
+	minMemory  float64 // bytes
+	surgeCores float64
+	surgeEnd   time.Time
 }
 
 // New returns a fleet of services that have their initial sizes.
@@ -92,6 +94,12 @@ func (f *Fleet) Size(i int) size.Size { return f.state(i).size }
 // MemoryLimit returns how much memory a replica can use now.
 func (f *Fleet) MemoryLimit(i int) int64 { return f.state(i).limit(size.Memory) }
 
+// CPU returns the CPU request and limit that a replica has now.
+func (f *Fleet) CPU(i int) recommender.CPU {
+	state := f.state(i)
+	return recommender.CPU{RequestMillis: state.size.CPUMillis, LimitMillis: state.limit(size.CPU)}
+}
+
 // Resize gives a service other requests and limits. It keeps its replicas.
 func (f *Fleet) Resize(i int, to size.Size, limits size.Limits) {
 	f.mu.Lock()
@@ -107,9 +115,19 @@ func (f *Fleet) FillMemory(i int, bytes float64) {
 	f.states[i].minMemory = bytes
 }
 
+// Surge makes each replica of a service want at least so many cores until a time.
+func (f *Fleet) Surge(i int, cores float64, end time.Time) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.states[i].surgeCores, f.states[i].surgeEnd = cores, end
+}
+
 // Use returns what a replica uses of what it has.
 func (f *Fleet) Use(i, replica int, at time.Time) Use {
 	use, state := f.Services[i].Demand(replica, at), f.state(i)
+	if at.Before(state.surgeEnd) {
+		use.CPUCores = max(use.CPUCores, state.surgeCores)
+	}
 	use.CPUCores = min(use.CPUCores, float64(state.limit(size.CPU))/1000)
 	use.MemoryBytes = max(use.MemoryBytes, state.minMemory)
 	if limit := float64(state.limit(size.Memory)); use.MemoryBytes >= limit {

@@ -40,6 +40,9 @@ var (
 // PinnedLabel marks a service that its platform refuses to resize.
 const PinnedLabel = "pinned"
 
+// SurgingService is the made-up service whose limits equal its requests, and which the demo gives a surge of load.
+const SurgingService = "shop/checkout-postgres"
+
 // load is a part of the highest use that a service ever has: from 0 to 1.
 type load struct{ cpu, memory float64 }
 
@@ -54,6 +57,7 @@ type workload struct {
 	cpuFactor, memoryFactor float64       // its requests, as multiples of that
 	slack                   load          // the share of the size that fits which it never uses
 	burstable               bool          // the memory limit is above the request
+	guaranteed              bool          // the CPU limit equals the request
 	growth                  float64       // by what share its memory usage has grown each day
 	spikeAgo                time.Duration // when its memory usage was a third higher for half an hour; 0 is never
 	data                    float64       // on disk, as a multiple of the memory that fits
@@ -73,6 +77,10 @@ var examples = []workload{
 	{
 		tenant: "shop", name: "catalog-postgres", database: postgres, cores: 4, gib: 16, replicas: 2, cpuFactor: 1, memoryFactor: 1,
 		slack: load{memory: 0.65}, data: 10, hotAgo: 20 * time.Hour,
+	},
+	{
+		tenant: "shop", name: "checkout-postgres", database: postgres, cores: 2, gib: 8, replicas: 2, cpuFactor: 1, memoryFactor: 1,
+		guaranteed: true,
 	},
 }
 
@@ -128,6 +136,9 @@ func (w workload) mainContainer(seed uint64, now time.Time) Service {
 	cores, bytes := float64(w.cores), float64(w.gib<<30)
 	has := size.Size{CPUMillis: int64(1000 * cores * w.cpuFactor), MemoryBytes: int64(bytes * w.memoryFactor), Replicas: w.replicas}
 	limits := size.Limits{Known: true, CPUMillis: has.CPUMillis * 3 / 2, MemoryBytes: has.MemoryBytes}
+	if w.guaranteed {
+		limits.CPUMillis = has.CPUMillis
+	}
 	if w.burstable {
 		limits.MemoryBytes = has.MemoryBytes * 3 / 2
 	}

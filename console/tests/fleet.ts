@@ -5,8 +5,10 @@ type Amounts = [cores: number, gib: number];
 
 interface Service {
   name: string;
-  /** The CPU limit is 16 cores, and the memory limit equals the request. */
+  /** The memory limit equals the request. */
   requests: Amounts;
+  /** In cores. The default is 16. */
+  cpuLimit?: number;
   /** The requests until two hours ago, if they were different. */
   before?: Amounts;
   usage?: Amounts;
@@ -35,13 +37,13 @@ const services: Service[] = [
 const [minute, hour, day] = [60_000, 3_600_000, 86_400_000];
 const amounts = ([cores, gib]: Amounts) => ({ cpuMillis: cores * 1000, memoryBytes: gib * 2 ** 30 });
 
-function allocation({ name: service, replicas = 1, labels }: Service, requests: Amounts, ago = 0) {
+function allocation({ name: service, replicas = 1, cpuLimit = 16, labels }: Service, requests: Amounts, ago = 0) {
   const [, namespace, name, container = "main"] = /^(\w+)\/(\w+)(?::(\w+))?$/.exec(service) ?? [];
   return {
     service,
     labels,
     size: { ...amounts(requests), replicas },
-    limits: amounts([16, requests[1]]),
+    limits: amounts([cpuLimit, requests[1]]),
     workload: name && { kind: "Deployment", namespace, name, container },
     changeTime: ago ? new Date(Date.now() - ago) : undefined,
   };
@@ -88,6 +90,15 @@ export async function kill(server: Server, { name, requests }: Service, replica 
   await server.call("samples", {
     samples: [{ service: name, replica, metric: "memory_kill_bytes", value: amounts(requests).memoryBytes }],
   });
+}
+
+/** Reports that a replica was throttled at its CPU limit, so many minutes ago. */
+export async function throttle(server: Server, { name: service, cpuLimit: value }: Service, minutes = [0]): Promise<void> {
+  const sample = { service, replica: "orders-1", metric: "cpu_saturated_cores", value };
+  await server.call("samples", {
+    samples: minutes.map((ago) => ({ ...sample, sampleTime: new Date(Date.now() - ago * minute) })),
+  });
+  await server.call("evaluations", { service });
 }
 
 /** Reports an hourly run in each state. The server itself replaces the first of the two running ones. */

@@ -3,11 +3,18 @@
   import type { Tone } from "../lib/labels";
   import Icon from "./Icon.svelte";
 
-  const { tone, title, role, children }: { tone: Tone; title: string; role?: "alert"; children?: Snippet } = $props();
+  interface Props {
+    tone: Tone;
+    title: string;
+    icon?: "clock";
+    role?: "alert";
+    children?: Snippet;
+  }
+  const { tone, title, icon, role, children }: Props = $props();
 </script>
 
 <div class="notice {tone}" {role}>
-  <span><Icon name={tone === "info" ? "pause" : "alert"} /></span>
+  <span><Icon name={icon ?? (tone === "info" ? "pause" : "alert")} /></span>
   <p><strong>{title}</strong> {@render children?.()}</p>
 </div>
 

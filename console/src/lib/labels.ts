@@ -44,6 +44,8 @@ const meanings: Record<string, string> = Object.assign({}, ...Object.values(reas
 const titles: Record<string, string> = {
   KILLED_FOR_MEMORY: "OOM kill",
   REFUSED_FOR_MEMORY: "Rejected requests",
+  CPU_SHORTAGE: "Short of CPU",
+  OWNERS_SIZE: "Owner's size",
   COOL_DOWN: "Cool-down",
   IS_GROUP: "Group of another service",
   MEMORY_FOLLOWS: "Behaves like a cache",
@@ -78,7 +80,14 @@ export function inOneText(reasons: Reason[]): string {
 export const isWait = (reason: Reason): boolean => reason.code in reasonGroups["Why a change waits"];
 export const isProblem = (reason: Reason): boolean => reason.code in reasonGroups["What the status also reports"];
 export const isLimit = (reason: Reason): boolean => reason.code === "POLICY_MAXIMUM";
+export const isCPUShortage = (reason: Reason): boolean => reason.code === "CPU_SHORTAGE";
 export const isOutOfMemory = (reason: Reason): boolean => ["KILLED_FOR_MEMORY", "REFUSED_FOR_MEMORY"].includes(reason.code);
+
+/** Says why a service needs attention. The API counts a shortage of CPU as limited. */
+export const attentionLabel = (attention: Attention, r: Recommendation | undefined): Label =>
+  attention === Attention.LIMITED && r?.reasons.some(isCPUShortage)
+    ? { text: reasonTitle("CPU_SHORTAGE"), tone: "bad" }
+    : byValue(attentions, attention);
 
 /** Returns the reasons that hold a change back or need a person. The first reason of a held service does, whatever its code. */
 export const obstacles = ({ state, reasons }: Recommendation): Reason[] =>

@@ -1,4 +1,4 @@
-import type { Group, Recommendation } from "../gen/tidemark/v1/recommendation_pb";
+import type { Cpu, Group, Recommendation } from "../gen/tidemark/v1/recommendation_pb";
 import * as format from "./format";
 
 /** A size, limits or usage. */
@@ -35,6 +35,23 @@ export const describeChange = (from: Amounts | undefined, to: Amounts | undefine
   changed(from, to)
     .map((resource) => `${resource.name} ${show(resource, from, "none")} → ${show(resource, to)}`)
     .join(", ");
+
+/** Like describeChange, but it also names a CPU limit that changes without its request. */
+export function describeProposal(r: Recommendation, to: "target" | "recommended"): string {
+  const limits = r[`${to}Limits`];
+  const isLimitAlone = !changed(r.current, r[to]).includes(cpu) && changed(r.currentLimits, limits).includes(cpu);
+  const limit = isLimitAlone ? `CPU limit ${show(cpu, r.currentLimits, "none")} → ${show(cpu, limits)}` : "";
+  return [describeChange(r.current, r[to]), limit].filter(Boolean).join(", ");
+}
+
+/** Says what temporary CPU returns to: "limit returns to 2 cores". It is empty if all of the CPU is lasting. */
+export function describeReturn(size: Amounts | undefined, limits: Amounts | undefined, lasting: Cpu | undefined): string {
+  if (!lasting) return "";
+  const request = lasting.requestMillis < amount(cpu, size) ? cpu.format(lasting.requestMillis) : "";
+  const limit = lasting.limitMillis < amount(cpu, limits) ? cpu.format(lasting.limitMillis) : "";
+  if (request && request === limit) return `request and limit return to ${request}`;
+  return [request && `request returns to ${request}`, limit && `limit returns to ${limit}`].filter(Boolean).join(", and the ");
+}
 
 /** Lists the groups whose target or recommended size is not the current one: "Group small: 1 → 2 replicas". */
 export const describeGroups = (groups: Group[], to: "target" | "recommended"): string =>

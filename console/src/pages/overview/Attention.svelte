@@ -7,7 +7,16 @@
   import { Attention, ServiceOrder, type ServiceSummary, type TenantSummary } from "../../gen/tidemark/v1/fleet_service_pb";
   import { api } from "../../lib/api";
   import { number, seconds, sentence } from "../../lib/format";
-  import { attentions, byValue, isLimit, isOutOfMemory, isProblem, reasonText } from "../../lib/labels";
+  import {
+    attentionLabel,
+    attentions,
+    byValue,
+    isCPUShortage,
+    isLimit,
+    isOutOfMemory,
+    isProblem,
+    reasonText,
+  } from "../../lib/labels";
   import { Query } from "../../lib/query.svelte";
   import { memory, show } from "../../lib/resources";
   import { link, serviceLink } from "../../lib/router.svelte";
@@ -48,7 +57,8 @@
         : `A replica ran out of memory. The request is now ${show(memory, r?.current, "unknown")}`;
       return { text, time: seconds(outOfMemoryTime) };
     }
-    const reason = reasons.find(attention === Attention.LIMITED ? isLimit : isProblem) ?? reasons[0];
+    const limit = reasons.find(isCPUShortage) ?? reasons.find(isLimit);
+    const reason = (attention === Attention.LIMITED ? limit : reasons.find(isProblem)) ?? reasons[0];
     return { text: reason ? reasonText(reason) : "", time: attention === Attention.CRASH_LOOP ? seconds(outOfMemoryTime) : 0 };
   }
 </script>
@@ -70,7 +80,7 @@
           {const service = $derived(summary.recommendation?.service ?? "")}
           {const { text, time } = $derived(describe(summary))}
           <li class="linked">
-            <span class="kind"><Badge {...byValue(attentions, summary.attention)} /></span>
+            <span class="kind"><Badge {...attentionLabel(summary.attention, summary.recommendation)} /></span>
             <div>
               <div class="row spread">
                 <a class="name" href={serviceLink(service)}>{service}</a> <span class="small muted"><Ago {time} /></span>
@@ -82,7 +92,7 @@
       </ul>
       {#if total === 0}
         <Empty title="No service needs attention">
-          OOM kills, crash loops, failures and services at their maximum appear here.
+          OOM kills, crash loops, failures, shortages of CPU and services at their maximum appear here.
         </Empty>
       {:else if total > services.length}
         <div class="padded divided small">

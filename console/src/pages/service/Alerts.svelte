@@ -5,9 +5,9 @@
   import { ScalingOutcome, type Reason, type Recommendation } from "../../gen/tidemark/v1/recommendation_pb";
   import { duration, seconds, sentence } from "../../lib/format";
   import { byValue, inOneText, isLimit, isProblem, reasonTitle } from "../../lib/labels";
-  import { memory } from "../../lib/resources";
+  import { describeReturn, memory } from "../../lib/resources";
   import { route } from "../../lib/router.svelte";
-  import { oomKill, outcomes, type Event } from "./events";
+  import { oomKill, outcomes, surge, type Event } from "./events";
   import { around, day } from "./range";
 
   const { latest, reasons, events, lastKill }: { lastKill: number; latest: Recommendation; reasons: Reason[]; events: Event[] } =
@@ -17,6 +17,8 @@
   const resize = $derived(
     kill && events.findLast(({ title, time, marks }) => title === "Resized" && marks.includes(memory) && time >= kill.time),
   );
+  const returns = $derived(describeReturn(latest.current, latest.currentLimits, latest.lastingCpu?.current));
+  const lastSurge = $derived(events.find(({ title }) => title === surge));
   const report = $derived(latest.scalingReport?.revision === latest.revision ? latest.scalingReport : undefined);
 </script>
 
@@ -30,6 +32,12 @@
     {kill.text}, <Ago time={kill.time} />.
     {#if resize}Resized {duration(Math.ceil(resize.time - kill.time))} later: {resize.text}.{/if}
     <a href={route.with(around(kill.time))}>Zoom in</a>
+  </Notice>
+{/if}
+{#if returns}
+  <Notice tone="info" icon="clock" title="Temporary CPU">
+    After the surge, the {returns}.
+    {#if lastSurge}<a href={route.with(around(lastSurge.time))}>Zoom in</a>{/if}
   </Notice>
 {/if}
 {#each Map.groupBy(reasons, ({ code }) => code) as [code, same] (code)}

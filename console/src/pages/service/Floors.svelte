@@ -27,7 +27,7 @@
     </thead>
     <tbody>
       {#each groups as { resource, rows } (resource.key)}
-        {#each rows as { amount, limit, cause, endTime, decides, urgent }, i (i)}
+        {#each rows as { amount, limit, cause, endTime, decides, urgent, temporary }, i (i)}
           {const end = $derived(seconds(endTime))}
           <tr>
             <th scope="row">{resource.name}{limit ? " limit" : ""}</th>
@@ -36,6 +36,7 @@
               <div class="row">
                 {cause && reasonTitle(cause.code)}
                 {#if decides}<Badge text="Decides" tone="info" />{/if}
+                {#if temporary}<Badge text="Temporary" tone="plain" />{/if}
                 {#if urgent}<Badge text="Urgent" tone="bad" />{/if}
               </div>
               <div class="small muted">{cause && reasonText(cause)}</div>

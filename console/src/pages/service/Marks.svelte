@@ -2,14 +2,15 @@
 <script lang="ts">
   import { dateTime } from "../../lib/format";
   import { route } from "../../lib/router.svelte";
-  import { oomKill, type Event } from "./events";
+  import { oomKill, surge, type Event } from "./events";
   import { between, clamp } from "./range";
 
   const { events, start, end, width }: { events: Event[]; start: number; end: number; width: number } = $props();
   const id = $props.id();
   const share = (time: number) => clamp((time - start) / (end - start), 0, 1);
-  const rank = (event: Event) => (event.title === oomKill ? 0 : event.tone === "bad" ? 1 : 2);
-  const halfWidth = (event: Event) => (event.title === oomKill ? 35 : 12);
+  const rank = (event: Event) => (event.title === oomKill ? 0 : event.tone === "bad" ? 1 : event.title === surge ? 2 : 3);
+  const hasLabel = (event: Event) => event.title === oomKill || event.title === surge;
+  const halfWidth = (event: Event) => (hasLabel(event) ? 35 : 12);
 
   // Events whose marks would overlap share that of the most serious one.
   const marks = $derived.by(() => {
@@ -33,14 +34,14 @@
   {const percent = $derived(100 * share(lead.time))}
   <span class="rule {lead.tone}" style:left="{percent}%"></span>
   <a
-    class={[lead.tone, { kill: lead.title === oomKill }]}
+    class={[lead.tone, { labelled: hasLabel(lead) }]}
     style:left="min({percent}%, 100% - {halfWidth(lead) - 12}px)"
     href={route.with(between(Math.min(...times) - margin, Math.max(...times) + margin))}
     aria-label="{title} at {dateTime(lead.time)}"
     aria-describedby="{id}-{i}"
     onkeydown={(event) => event.key === "Escape" && event.currentTarget.blur()}
   >
-    <span>{kills ? title : ""}</span>
+    <span>{hasLabel(lead) ? title : ""}</span>
   </a>
   <div class="card padded small" role="tooltip" id="{id}-{i}" style:left="{percent}%" style:translate="-{percent}%">
     {#each all.slice(0, 4) as event, j (j)}
@@ -73,14 +74,14 @@
     text-decoration: none;
     pointer-events: auto;
   }
-  a:not(.kill) span {
+  a:not(.labelled) span {
     width: 8px;
     height: 8px;
     border-radius: 1px;
     background: var(--tone);
     rotate: 45deg;
   }
-  .kill span {
+  .labelled span {
     padding: 1px 8px;
     border-radius: 5px;
     background: var(--tone);

@@ -10,7 +10,7 @@
   import { Attention } from "../../gen/tidemark/v1/fleet_service_pb";
   import { api, containersOf } from "../../lib/api";
   import { seconds, sentence } from "../../lib/format";
-  import { attentions, byValue, obstacles, states } from "../../lib/labels";
+  import { attentionLabel, byValue, obstacles, states } from "../../lib/labels";
   import { noteChange } from "../../lib/live";
   import { Query } from "../../lib/query.svelte";
   import { changed, mainService } from "../../lib/resources";
@@ -86,7 +86,7 @@
     <div>
       <div class="row">
         <Title text={service} />
-        {#if latest}<Badge {...attention ? byValue(attentions, attention) : byValue(states, latest.state)} />{/if}
+        {#if latest}<Badge {...attention ? attentionLabel(attention, latest) : byValue(states, latest.state)} />{/if}
       </div>
       <p class="small muted facts">
         {#if latest?.workload}

@@ -7,9 +7,9 @@
   import { money, seconds } from "../../lib/format";
   import {
     amount,
-    changed,
     describeChange,
     describeGroups,
+    describeProposal,
     memory,
     replicas,
     resources,
@@ -41,9 +41,9 @@
   const [verdict, detail] = $derived.by(() => {
     if (!latest.revision) return ["None yet", "The service waits for its first evaluation"];
     if (latest.state === RecommendationState.FAILED) return ["Unknown", "Evaluations fail"];
-    if (changed(latest.current, latest.target).length) return ["Resize now", describeChange(latest.current, latest.target)];
+    if (describeProposal(latest, "target")) return ["Resize now", describeProposal(latest, "target")];
     if (describeGroups(latest.groups, "target")) return ["Scale now", describeGroups(latest.groups, "target")];
-    if (changed(latest.current, latest.recommended).length) return ["Held back", cost || "Agents keep the current size"];
+    if (describeProposal(latest, "recommended")) return ["Held back", cost || "Agents keep the current size"];
     if (latest.provisional) return ["Too new", `So far: ${describeChange(latest.current, latest.provisional)}`];
     if (latest.state === RecommendationState.NO_DATA) return ["None yet", "There are no data to go by"];
     if (latest.state === RecommendationState.LIMITED) return ["At its maximum", "It needs more than it may get"];

@@ -20,15 +20,17 @@
     return cpu || memory ? `  ${name}:\n${cpu}${memory}` : "";
   }
 
-  /** Takes each resource that is withheld from the current amounts. */
-  function allowed(current?: Amounts, recommended?: Amounts): Amounts {
-    const of = (key: string) => (r.withheld.includes(key) ? current : recommended);
-    return { cpuMillis: of("cpu")?.cpuMillis, memoryBytes: of("memory")?.memoryBytes };
+  /** Takes each resource that is withheld from the current amounts, and leaves temporary CPU out. */
+  function allowed(field: "requestMillis" | "limitMillis", current?: Amounts, recommended?: Amounts, partial?: Amounts): Amounts {
+    const has = { ...current, cpuMillis: r.lastingCpu?.current?.[field] ?? current?.cpuMillis };
+    const gets = partial ?? { ...recommended, cpuMillis: r.lastingCpu?.recommended?.[field] ?? recommended?.cpuMillis };
+    const of = (key: string) => (r.withheld.includes(key) ? has : gets);
+    return { cpuMillis: of("cpu").cpuMillis, memoryBytes: of("memory").memoryBytes };
   }
 
   const isDoubted = $derived(!!r.partial || r.withheld.some((key) => key !== "replicas"));
-  const requests = $derived(section("requests", allowed(r.current, r.partial ?? r.recommended)));
-  const limits = $derived(section("limits", allowed(r.currentLimits, r.partialLimits ?? r.recommendedLimits)));
+  const requests = $derived(section("requests", allowed("requestMillis", r.current, r.recommended, r.partial)));
+  const limits = $derived(section("limits", allowed("limitMillis", r.currentLimits, r.recommendedLimits, r.partialLimits)));
   const text = $derived(`resources:\n${requests}${limits}`);
 
   async function copy(): Promise<string> {
@@ -52,6 +54,7 @@
       </p>{:else if isDoubted}<p class="padded divided small muted">
         This leaves out a change that the policy forbids, or that may be unsafe.
       </p>{/if}
+    {#if r.lastingCpu}<p class="padded divided small muted">This leaves out temporary CPU.</p>{/if}
     {#if !r.recommendedLimits}<p class="padded divided small muted">
         No source has reported the limits. If there are any, scale them with the requests.
       </p>{/if}

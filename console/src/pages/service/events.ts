@@ -2,7 +2,18 @@ import type { GetHistoryResponse, PastRecommendation, Signal, SizePoint } from "
 import { ScalingOutcome } from "../../gen/tidemark/v1/recommendation_pb";
 import { seconds, sentence } from "../../lib/format";
 import { byValue, choice, isWait, reasonText, type Tone } from "../../lib/labels";
-import { amount, changed, describeChange, memory, replicas, resources, show, type Resource } from "../../lib/resources";
+import {
+  amount,
+  changed,
+  cpu,
+  describeChange,
+  describeReturn,
+  memory,
+  replicas,
+  resources,
+  show,
+  type Resource,
+} from "../../lib/resources";
 
 /** Something that happened to a service. */
 export interface Event {
@@ -16,6 +27,8 @@ export interface Event {
 }
 
 export const oomKill = "OOM kill";
+/** The title of every shortage of CPU. */
+export const surge = "Surge";
 /** The title of a change of replicas alone. */
 export const scaled = "Scaled";
 
@@ -35,8 +48,22 @@ const signalKinds = new Map<string, { title: string; tone: Tone; verb: string }>
   ["replica_crash", { title: "Crash", tone: "warn", verb: "exited with an error" }],
 ]);
 
+/** What a replica did, in words that the signal's amount of CPU follows. */
+const surgeKinds = new Map([
+  ["cpu_near_limit_cores", "was near its CPU limit, using"],
+  ["cpu_throttled_cores", "was throttled at a limit of"],
+  ["cpu_saturated_cores", "was throttled most of the time at a limit of"],
+  ["cpu_starved_cores", "waited for CPU on a busy node, with a request of"],
+]);
+
 function ofSignal(signal: Signal): Event {
   const time = seconds(signal.signalTime);
+  const replica = signal.replica ? `Replica ${signal.replica}` : "A replica";
+  const shortage = surgeKinds.get(signal.metric);
+  if (shortage) {
+    const text = `${replica} ${shortage} ${show(cpu, signal, "an unknown amount")}`;
+    return { time, title: surge, tone: "warn", text, reasons: [], marks: [cpu] };
+  }
   const known = signalKinds.get(signal.metric);
   const { title, tone, verb } = known ?? { title: "Signal", tone: "plain", verb: `reported ${signal.metric}` };
   const limit = known && signal.memoryBytes ? ` at a limit of ${show(memory, signal)}` : "";
@@ -44,7 +71,7 @@ function ofSignal(signal: Signal): Event {
     time,
     title,
     tone,
-    text: `${signal.replica ? `Replica ${signal.replica}` : "A replica"} ${verb}${limit}`,
+    text: `${replica} ${verb}${limit}`,
     reasons: [],
     marks: known ? [memory] : [],
   };
@@ -74,11 +101,12 @@ function ofResize(before: SizePoint, after: SizePoint, recommendations: PastReco
   const wasAskedFor = asked && changed(after.size, asked.target).length === 0;
   const isRevert = wasAskedFor && asked.reasons.some(({ code }) => code === "SCALE_DOWN_REVERTED");
   const title = changes.every(({ resource }) => resource === replicas) ? scaled : "Resized";
+  const returns = changes.some(({ resource }) => resource === cpu) && describeReturn(after.size, after.limits, after.lastingCpu);
   return {
     time,
     title: isRevert ? "Reverted" : title,
     tone: isRevert ? "warn" : "info",
-    text: changes.map(({ text }) => text).join(", "),
+    text: changes.map(({ text }) => text).join(", ") + (returns ? ` (temporary: the ${returns})` : ""),
     reasons: wasAskedFor ? asked.reasons.filter((reason) => !isWait(reason)).map(reasonText) : [],
     marks: changes.map(({ resource }) => resource),
   };

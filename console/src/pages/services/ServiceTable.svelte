@@ -4,8 +4,8 @@
   import Table from "../../components/Table.svelte";
   import type { ServiceSummary } from "../../gen/tidemark/v1/fleet_service_pb";
   import { money } from "../../lib/format";
-  import { attentions, byValue, reasonText, reasonTitle, states } from "../../lib/labels";
-  import { amount, changed, cpu, describeChange, groupReplicas, memory, replicas, show } from "../../lib/resources";
+  import { attentionLabel, byValue, reasonText, reasonTitle, states } from "../../lib/labels";
+  import { amount, changed, cpu, describeProposal, groupReplicas, memory, replicas, show } from "../../lib/resources";
   import { route, serviceLink } from "../../lib/router.svelte";
   import { defaultOrder } from "./search";
 
@@ -32,11 +32,11 @@
         <a class="name" href={serviceLink(r.service)} aria-label={r.service}>
           {kind === "sidecar" ? r.workload?.container : r.service}
         </a>
-        <p class="narrow muted">{describeChange(r.current, r.recommended)}</p>
+        <p class="narrow muted">{describeProposal(r, "recommended")}</p>
       </th>
       <td>
         {#if rescued}<Badge tone="good" text="Rescued" />
-        {:else}<Badge {...attention ? byValue(attentions, attention) : byValue(states, r.state)} />{/if}
+        {:else}<Badge {...attention ? attentionLabel(attention, r) : byValue(states, r.state)} />{/if}
       </td>
       <td class="small muted reason" title={reason && reasonText(reason)}>{reason && reasonTitle(reason.code)}</td>
       {#each [memory, cpu] as resource (resource)}

@@ -6,6 +6,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -51,7 +52,8 @@ type Config struct {
 	Name string
 	// MaxChangesPerMinute is the maximum number of services that begin to change within a minute; 0 for no limit.
 	// Services that are running out of memory are counted separately, so that no other change delays them. An attempt that
-	// fails or is refused does not count, and is repeated only when no first attempt needs the token.
+	// fails or is refused does not count, and is repeated only when no first attempt needs the token. Surges of CPU have 50 times
+	// the limit to themselves, and so has giving that CPU back.
 	MaxChangesPerMinute int
 	// StopFile is the path of a file that pauses the agent while it exists.
 	StopFile string
@@ -72,6 +74,8 @@ type Agent struct {
 
 	changes    allowance
 	rescues    allowance // for services that are running out of memory
+	surges     allowance
+	giveBacks  allowance // for other changes of only temporary CPU
 	backoff    workqueue.TypedRateLimiter[string]
 	controller Controller // nil if the actuator is not one
 	relay      Relay      // likewise
@@ -87,20 +91,10 @@ type Agent struct {
 	services map[string]*service // those that have to change, by name
 }
 
-// queue holds names of services.
-type queue = workqueue.TypedDelayingInterface[string]
-
-// allowance is a rate limit, and the queues of the services that count against it. Each queue has its own workers.
-type allowance struct {
-	limiter *limiter
-	first   queue // services that have not been tried
-	retries queue // services whose last attempt failed or was refused
-	steps   queue // services whose change has begun, and needs no further token of the limiter
-}
-
 // service is a service that has to change.
 type service struct {
 	recommendation *tidemarkv1.Recommendation // the newest; nil when there is nothing left to do
+	surge          *tidemarkv1.Recommendation // the part of it that goes first; see surgeOf
 	queue          queue                      // where it waits; its entries in other queues are stale
 	busy           bool                       // an attempt is under way, perhaps with an older recommendation
 	tried          bool                       // with the newest recommendation
@@ -118,8 +112,10 @@ func New(config Config) *Agent {
 		services: make(map[string]*service),
 	}
 	// Changes are evenly spaced, so that a scale-up never waits for the next minute. OOM kills come in bursts.
-	a.changes = a.newAllowance(1)
-	a.rescues = a.newAllowance(max(1, config.MaxChangesPerMinute/2))
+	a.changes = a.newAllowance(config.MaxChangesPerMinute, 1)
+	a.rescues = a.newAllowance(config.MaxChangesPerMinute, max(1, config.MaxChangesPerMinute/2))
+	a.surges = a.newAllowance(temporaryRate*config.MaxChangesPerMinute, temporaryRate*config.MaxChangesPerMinute/2)
+	a.giveBacks = a.newAllowance(temporaryRate*config.MaxChangesPerMinute, 1)
 	a.controller, _ = config.Actuator.(Controller)
 	a.relay, _ = config.Actuator.(Relay)
 	if a.relay != nil {
@@ -132,16 +128,6 @@ func New(config Config) *Agent {
 	}
 	a.sizes = newSizes(sizer, config.Name, a.reports, config.Logger)
 	return a
-}
-
-func (a *Agent) newAllowance(burst int) allowance {
-	ordered := workqueue.NewTypedWithConfig(workqueue.TypedQueueConfig[string]{Queue: newGrowthFirst(a.grows)})
-	return allowance{
-		limiter: newLimiter(a.MaxChangesPerMinute, burst),
-		first:   workqueue.NewTypedDelayingQueueWithConfig(workqueue.TypedDelayingQueueConfig[string]{Queue: ordered}),
-		retries: workqueue.NewTypedDelayingQueue[string](),
-		steps:   workqueue.NewTypedDelayingQueue[string](),
-	}
 }
 
 // Run follows recommendations and applies them until ctx ends or the server refuses the agent, and returns why. It must be
@@ -159,7 +145,7 @@ func (a *Agent) Run(ctx context.Context) error {
 	if a.controller != nil {
 		group.Go(func() error { return a.controller.Run(ctx, a.pauseReason) })
 	}
-	for _, w := range []allowance{a.changes, a.rescues} {
+	for _, w := range []allowance{a.changes, a.rescues, a.surges, a.giveBacks} {
 		group.Go(func() error { return a.work(ctx, w.first, w.limiter, 0) })
 		group.Go(func() error { return a.work(ctx, w.retries, w.limiter, w.limiter.pause) })
 		group.Go(func() error { return a.work(ctx, w.steps, newLimiter(0, 0), 0) })
@@ -195,7 +181,7 @@ func (a *Agent) follow(ctx context.Context) error {
 		case err != nil:
 			return err
 		case event.Recommendation != nil:
-			a.update(event.Recommendation.GetService(), event.Recommendation)
+			a.update(event.Recommendation.GetService(), a.viewOf(event.Recommendation))
 		case event.Removed != "":
 			a.update(event.Removed, nil)
 		case event.Synced:
@@ -246,7 +232,7 @@ func (a *Agent) updateLocked(name string, r *tidemarkv1.Recommendation) {
 		s = &service{}
 		a.services[name] = s
 	}
-	s.recommendation, s.tried, s.reported = r, false, nil
+	s.recommendation, s.surge, s.tried, s.reported = r, surgeOf(r), false, nil
 	s.queue = a.firstQueue(s)
 	queue := s.queue
 	if r == nil && !s.busy {
@@ -266,35 +252,12 @@ func (a *Agent) confirmsChange(r *tidemarkv1.Recommendation) bool {
 	defer a.mu.Unlock()
 	s := a.services[r.GetService()]
 	mayHaveBegun := s != nil && (s.tried || a.relay != nil) // another autoscaler goes on while a new revision waits for the rate limit
-	return a.controller != nil && mayHaveBegun && !model.Differs(r.GetCurrent(), s.recommendation.GetTarget()) &&
-		model.SameGroupTargets(r, s.recommendation)
-}
-
-// firstQueue returns where a service waits with a new recommendation. That does not put a failing service ahead of others, unless
-// it is a rescue.
-func (a *Agent) firstQueue(s *service) queue {
-	switch {
-	case model.IsRescue(s.recommendation):
-		return a.rescues.first
-	case s.failing:
-		return a.changes.retries
-	default:
-		return a.changes.first
+	if a.controller == nil || !mayHaveBegun {
+		return false
 	}
-}
-
-// nextQueue returns the queue for a service's next attempt, given the queue of its last one. The service stays under the rate limit
-// until its change has begun. Otherwise all services that failed during an outage of the receiver would change at once afterwards.
-// Rescues keep to their own queues, because each pod is one step, and no step may wait behind those of scale-downs.
-func (a *Agent) nextQueue(s *service, from queue) queue {
-	queues := a.changes
-	if model.IsRescue(s.recommendation) {
-		queues = a.rescues
-	}
-	if !s.failing || from == queues.steps {
-		return queues.steps
-	}
-	return queues.retries
+	begun := s.recommendation
+	lacksLimit := model.CPULimitChange(begun) != 0 && r.GetCurrentLimits().GetCpuMillis() != begun.GetTargetLimits().GetCpuMillis()
+	return !lacksLimit && !model.Differs(r.GetCurrent(), begun.GetTarget()) && model.SameGroupTargets(r, begun)
 }
 
 // wantsChange reports whether a service has to get another size, and has not got it already.
@@ -303,7 +266,7 @@ func (a *Agent) wantsChange(r *tidemarkv1.Recommendation) bool {
 	if report.GetRevision() == r.GetRevision() && report.GetOutcome() == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_APPLIED {
 		return false
 	}
-	return model.Differs(r.GetCurrent(), r.GetTarget()) || a.Groups && model.ChangesGroups(r)
+	return model.HasChange(r) || a.Groups && model.ChangesGroups(r)
 }
 
 // pending returns the recommendation that a service has yet to get, or nil.
@@ -321,7 +284,7 @@ func (a *Agent) grows(name string) bool {
 	r := a.pending(name)
 	current, target := r.GetCurrent(), r.GetTarget()
 	return target.GetCpuMillis() > current.GetCpuMillis() || target.GetMemoryBytes() > current.GetMemoryBytes() ||
-		target.GetReplicas() > current.GetReplicas() || model.ChangesGroups(r) && !model.ScalesDown(r)
+		target.GetReplicas() > current.GetReplicas() || model.CPULimitChange(r) > 0 || model.ChangesGroups(r) && !model.ScalesDown(r)
 }
 
 // work starts the attempts of a queue within a rate limit. It dequeues a service only when an attempt can start, so that it picks
@@ -336,7 +299,7 @@ func (a *Agent) work(ctx context.Context, queue queue, limiter *limiter, freeFor
 		if err != nil {
 			return err
 		}
-		r := a.begin(name, queue)
+		r, part := a.begin(name, queue)
 		queue.Done(name)
 		if r == nil {
 			limiter.giveBack(token)
@@ -344,7 +307,7 @@ func (a *Agent) work(ctx context.Context, queue queue, limiter *limiter, freeFor
 			continue
 		}
 		attempts.Go(func() {
-			if outcome := a.apply(ctx, r, queue); model.IsRejection(outcome) {
+			if outcome := a.apply(ctx, r, part, queue); model.IsRejection(outcome) {
 				limiter.fail(token)
 			}
 			<-busy
@@ -377,29 +340,36 @@ func (a *Agent) next(ctx context.Context, queue queue, limiter *limiter, freeFor
 	}
 }
 
-// begin returns what to apply to a service, or nil if another worker changes it or it waits in another queue.
-func (a *Agent) begin(name string, queue queue) *tidemarkv1.Recommendation {
+// begin returns the recommendation of a service and the part of it to apply now, or nil if another worker changes the service or it
+// waits in another queue.
+func (a *Agent) begin(name string, queue queue) (r, part *tidemarkv1.Recommendation) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	s := a.services[name]
 	if s == nil || s.busy || s.queue != queue {
-		return nil
+		return nil, nil
 	}
 	s.busy, s.tried = true, true
-	return s.recommendation
+	return s.recommendation, cmp.Or(s.surge, s.recommendation)
 }
 
 // apply makes one attempt, reports its outcome, and queues the next attempt if one is needed.
-func (a *Agent) apply(ctx context.Context, r *tidemarkv1.Recommendation, from queue) tidemarkv1.ScalingOutcome {
-	size, limits, err := a.callActuator(ctx, r)
+func (a *Agent) apply(ctx context.Context, r, part *tidemarkv1.Recommendation, from queue) tidemarkv1.ScalingOutcome {
+	size, limits, err := a.callActuator(ctx, part)
 	if err != nil && ctx.Err() != nil {
 		return tidemarkv1.ScalingOutcome_SCALING_OUTCOME_UNSPECIFIED // the next agent tries again
 	}
 	var groups map[string]*tidemarkv1.Size
-	if err == nil && a.Groups && model.ChangesGroups(r) {
+	if err == nil && a.Groups && model.ChangesGroups(part) {
 		groups = model.GroupTargets(r)
 	} else if err == nil && size == nil {
-		size = r.GetTarget()
+		size = part.GetTarget()
+	}
+	if err == nil && a.controller == nil && (r.GetLastingCpu() != nil || model.CPULimitChange(r) != 0) {
+		limits = part.GetTargetLimits() // The server would assume that they have kept their ratio.
+	}
+	if part != r {
+		err = a.afterSurge(r, err)
 	}
 	report, retryAfter := explain(err)
 	report.Service, report.Revision, report.Agent = r.GetService(), r.GetRevision(), a.Name
@@ -481,6 +451,9 @@ func (a *Agent) log(ctx context.Context, r *tidemarkv1.Recommendation, report *t
 		text = "dry run: " + text
 	}
 	from, to := describe(r.GetCurrent()), describe(r.GetTarget())
+	if model.CPULimitChange(r) != 0 {
+		to += fmt.Sprintf(", a CPU limit of %dm", r.GetTargetLimits().GetCpuMillis())
+	}
 	if len(r.GetGroups()) > 0 {
 		from, to = groupReplicas(r, (*tidemarkv1.Group).GetCurrent), groupReplicas(r, (*tidemarkv1.Group).GetTarget)
 	}

@@ -30,6 +30,7 @@ const (
 // environment: TIDEMARK_TARGET_SERVICE, _CPU_MILLIS, _MEMORY_BYTES and _REPLICAS, without what is not known, and without replicas
 // that do not change. So are its limits, _CPU_LIMIT_MILLIS and _MEMORY_LIMIT_BYTES, if it has any, and its workload: _CLUSTER,
 // _NAMESPACE, _KIND, _WORKLOAD, _CONTAINER and _UID. If it has groups, _GROUPS has the replicas of each: "small=3 large=0".
+// While a part of the CPU is temporary, _LASTING_CPU_MILLIS and _LASTING_CPU_LIMIT_MILLIS have the target without that part.
 //
 // Exit status 0 means that the service has its target, 75 that the program must run again later, and 77 that the recommendation
 // is refused for good. After any other status the program is run again. The end of its standard error is reported.
@@ -38,7 +39,12 @@ type Exec struct {
 	Command []string
 	// Timeout bounds one run.
 	Timeout time.Duration
+	// TemporaryCPU says that the program changes the CPU of pods in place. See InPlaceResizer.
+	TemporaryCPU bool
 }
+
+// AppliesTemporaryCPU implements InPlaceResizer.
+func (e *Exec) AppliesTemporaryCPU() bool { return e.TemporaryCPU }
 
 // Check returns an error if there is no such program.
 func (e *Exec) Check() error {
@@ -83,22 +89,19 @@ func (e *Exec) Apply(ctx context.Context, r *tidemarkv1.Recommendation) (*tidema
 // targetVariables returns the target for the environment of a program. It omits unknown values, or scripts might scale to zero.
 // It also omits unchanged replicas, which an autoscaler may have changed since they were reported.
 func targetVariables(r *tidemarkv1.Recommendation) []string {
-	target := r.GetTarget()
+	target, limits, lasting := r.GetTarget(), r.GetTargetLimits(), r.GetLastingCpu().GetTarget()
 	variables := []string{"TIDEMARK_TARGET_SERVICE=" + r.GetService()}
-	if cpu := target.GetCpuMillis(); cpu > 0 {
-		variables = append(variables, fmt.Sprintf("TIDEMARK_TARGET_CPU_MILLIS=%d", cpu))
-	}
-	if memory := target.GetMemoryBytes(); memory > 0 {
-		variables = append(variables, fmt.Sprintf("TIDEMARK_TARGET_MEMORY_BYTES=%d", memory))
+	for name, amount := range map[string]int64{
+		"CPU_MILLIS": int64(target.GetCpuMillis()), "CPU_LIMIT_MILLIS": int64(limits.GetCpuMillis()),
+		"MEMORY_BYTES": target.GetMemoryBytes(), "MEMORY_LIMIT_BYTES": limits.GetMemoryBytes(),
+		"LASTING_CPU_MILLIS": int64(lasting.GetRequestMillis()), "LASTING_CPU_LIMIT_MILLIS": int64(lasting.GetLimitMillis()),
+	} {
+		if amount > 0 {
+			variables = append(variables, fmt.Sprintf("TIDEMARK_TARGET_%s=%d", name, amount))
+		}
 	}
 	if replicas := target.GetReplicas(); replicas > 0 && replicas != r.GetCurrent().GetReplicas() {
 		variables = append(variables, fmt.Sprintf("TIDEMARK_TARGET_REPLICAS=%d", replicas))
-	}
-	if cpu := r.GetTargetLimits().GetCpuMillis(); cpu > 0 {
-		variables = append(variables, fmt.Sprintf("TIDEMARK_TARGET_CPU_LIMIT_MILLIS=%d", cpu))
-	}
-	if memory := r.GetTargetLimits().GetMemoryBytes(); memory > 0 {
-		variables = append(variables, fmt.Sprintf("TIDEMARK_TARGET_MEMORY_LIMIT_BYTES=%d", memory))
 	}
 	if len(r.GetGroups()) > 0 {
 		variables = append(variables, "TIDEMARK_TARGET_GROUPS="+groupReplicas(r, (*tidemarkv1.Group).GetTarget))

@@ -1,6 +1,71 @@
 package agent
 
-import "container/list"
+import (
+	"container/list"
+
+	"k8s.io/client-go/util/workqueue"
+
+	"github.com/tidemark-project/tidemark/internal/model"
+)
+
+// queue holds names of services.
+type queue = workqueue.TypedDelayingInterface[string]
+
+// allowance is a rate limit, and the queues of the services that count against it. Each queue has its own workers.
+type allowance struct {
+	limiter *limiter
+	first   queue // services that have not been tried
+	retries queue // services whose last attempt failed or was refused
+	steps   queue // services whose change has begun, and needs no further token of the limiter
+}
+
+func (a *Agent) newAllowance(perMinute, burst int) allowance {
+	ordered := workqueue.NewTypedWithConfig(workqueue.TypedQueueConfig[string]{Queue: newGrowthFirst(a.grows)})
+	return allowance{
+		limiter: newLimiter(perMinute, burst),
+		first:   workqueue.NewTypedDelayingQueueWithConfig(workqueue.TypedDelayingQueueConfig[string]{Queue: ordered}),
+		retries: workqueue.NewTypedDelayingQueue[string](),
+		steps:   workqueue.NewTypedDelayingQueue[string](),
+	}
+}
+
+// allowanceOf returns the allowance of a service's change. Each kind keeps to its own queues and workers, because each pod is one
+// step, and no step may wait behind those of less urgent changes.
+func (a *Agent) allowanceOf(s *service) allowance {
+	switch {
+	case model.IsRescue(s.recommendation):
+		return a.rescues
+	case s.surge != nil:
+		return a.surges
+	case isOnlyTemporary(s.recommendation):
+		return a.giveBacks
+	default:
+		return a.changes
+	}
+}
+
+// firstQueue returns where a service waits with a new recommendation. That does not put a failing service ahead of others, unless
+// it is urgent.
+func (a *Agent) firstQueue(s *service) queue {
+	queues := a.allowanceOf(s)
+	if s.failing && queues != a.rescues && queues != a.surges {
+		return queues.retries
+	}
+	return queues.first
+}
+
+// nextQueue returns the queue for a service's next attempt, given the queue of its last one. The service stays under the rate limit
+// until its change has begun. Otherwise all services that failed during an outage of the receiver would change at once afterwards.
+func (a *Agent) nextQueue(s *service, from queue) queue {
+	switch queues := a.allowanceOf(s); {
+	case from != queues.first && from != queues.retries && from != queues.steps: // Only its surge has had a turn.
+		return queues.first
+	case !s.failing || from == queues.steps:
+		return queues.steps
+	default:
+		return queues.retries
+	}
+}
 
 // growthFirst is the order in which services are changed: those that get more first, each kind in the order of arrival. The
 // workqueue calls it under its own lock.

@@ -54,7 +54,8 @@ func (a *Agent) waitWhilePaused(ctx context.Context) error {
 // are dropped, so the server has to confirm each step of a scale-down.
 func (a *Agent) isUpToDate(ctx context.Context, r *tidemarkv1.Recommendation) bool {
 	isSynced := a.awaySince.Load() == nil
-	if !model.ScalesDown(r) {
+	lowersLimit := model.CPULimitChange(r) < 0
+	if !model.ScalesDown(r) && !lowersLimit {
 		return isSynced || r == nil || model.IsRescue(r)
 	}
 	if !isSynced {
@@ -68,6 +69,9 @@ func (a *Agent) isUpToDate(ctx context.Context, r *tidemarkv1.Recommendation) bo
 		a.Monitor.SetWarning("scale-downs", nil)
 	default:
 		a.Monitor.SetWarning("scale-downs", fmt.Errorf("scale-downs wait until the server confirms them: %w", err))
+	}
+	if lowersLimit && latest.GetRecommendation().GetTargetLimits().GetCpuMillis() > r.GetTargetLimits().GetCpuMillis() {
+		return false
 	}
 	// A proxy may route only the calls that earlier agents made.
 	return status.Code(err) == codes.Unimplemented ||

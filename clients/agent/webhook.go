@@ -13,6 +13,7 @@ import (
 
 	"google.golang.org/protobuf/encoding/protojson"
 
+	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -32,7 +33,12 @@ type Webhook struct {
 	Timeout time.Duration
 	// Transport sends the requests. By default it is http.DefaultTransport. Redirects are never followed.
 	Transport http.RoundTripper
+	// TemporaryCPU says that the receiver changes the CPU of pods in place. See InPlaceResizer.
+	TemporaryCPU bool
 }
+
+// AppliesTemporaryCPU implements InPlaceResizer.
+func (w *Webhook) AppliesTemporaryCPU() bool { return w.TemporaryCPU }
 
 // Check returns an error if the webhook cannot work.
 func (w *Webhook) Check() error {
@@ -85,6 +91,9 @@ func (w *Webhook) Apply(ctx context.Context, r *tidemarkv1.Recommendation) (*tid
 func idempotencyKey(r *tidemarkv1.Recommendation) string {
 	t := r.GetTarget()
 	key := fmt.Sprintf("%s@%d/%d-%d-%d", r.GetService(), r.GetRevision(), t.GetCpuMillis(), t.GetMemoryBytes(), t.GetReplicas())
+	if model.CPULimitChange(r) != 0 {
+		key += fmt.Sprintf("-%d", r.GetTargetLimits().GetCpuMillis())
+	}
 	for _, g := range r.GetGroups() {
 		key += fmt.Sprintf("+%d", g.GetTarget().GetReplicas())
 	}

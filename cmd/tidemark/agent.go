@@ -32,7 +32,7 @@ type agentFlags struct {
 	Service             []string `placeholder:"SERVICE" help:"Only these services or patterns such as 'prod/*'."`
 	Selector            string   `short:"l" placeholder:"LABELS" help:"Only services with matching labels: tier=gold, 'tier in (gold, silver)', '!retired'."`
 	Name                string   `help:"Name of the agent in its reports. By default the host name."`
-	MaxChangesPerMinute int      `default:"60" help:"Maximum number of services to start changing per minute, scale-ups first. Scale-ups for OOM kills count separately, and failed attempts not at all. 0 for no limit."`
+	MaxChangesPerMinute int      `default:"60" help:"Maximum number of services to start changing per minute, scale-ups first. Scale-ups for OOM kills count separately, and failed attempts not at all. Temporary CPU has 50 times the limit. 0 for no limit."`
 	StopFile            string   `type:"path" placeholder:"PATH" help:"Pause while this file exists. SIGHUP also pauses, until the next SIGHUP."`
 	clientFlags
 	monitorFlags
@@ -96,6 +96,7 @@ type agentWebhookCmd struct {
 	HTTPConfig    string        `name:"webhook-http-config" type:"path" placeholder:"FILE" help:"HTTP client settings as for promtool: tls_config, authorization, oauth2, proxy_url and so on."`
 	Timeout       time.Duration `default:"10s" help:"Timeout of each request."`
 	AllContainers bool          `help:"Also apply the recommendations of sidecars (tenant/name:container)."`
+	TemporaryCPU  bool          `name:"temporary-cpu" help:"Also apply the temporary CPU of Kubernetes workloads. That must restart nothing."`
 	agentFlags
 }
 
@@ -110,7 +111,7 @@ requests are signed with HMAC-SHA256 in the header Tidemark-Signature.`
 
 // Run posts until it is stopped.
 func (c *agentWebhookCmd) Run(ctx context.Context, logger *slog.Logger) error {
-	webhook := &agent.Webhook{URL: c.URL, Header: http.Header{}, SecretFiles: c.SecretFile, Timeout: c.Timeout}
+	webhook := &agent.Webhook{URL: c.URL, Header: http.Header{}, SecretFiles: c.SecretFile, Timeout: c.Timeout, TemporaryCPU: c.TemporaryCPU}
 	for _, header := range c.Header {
 		name, value, found := strings.Cut(header, ":")
 		if !found {
@@ -139,6 +140,7 @@ type agentExecCmd struct {
 	Program       []string      `arg:"" help:"The program and its arguments, after --."`
 	Timeout       time.Duration `default:"30s" help:"Timeout of each run."`
 	AllContainers bool          `help:"Also apply the recommendations of sidecars (tenant/name:container)."`
+	TemporaryCPU  bool          `name:"temporary-cpu" help:"Also apply the temporary CPU of Kubernetes workloads. That must restart nothing."`
 	agentFlags
 }
 
@@ -148,7 +150,8 @@ func (*agentExecCmd) Help() string {
 variables TIDEMARK_TARGET_SERVICE, TIDEMARK_TARGET_CPU_MILLIS, TIDEMARK_TARGET_MEMORY_BYTES and TIDEMARK_TARGET_REPLICAS. Resources
 without a variable are not changed. Where they are known, limits are in TIDEMARK_TARGET_CPU_LIMIT_MILLIS and _MEMORY_LIMIT_BYTES,
 and the workload is in TIDEMARK_TARGET_CLUSTER, _NAMESPACE, _KIND, _WORKLOAD, _CONTAINER and _UID. If the policy has groups,
-TIDEMARK_TARGET_GROUPS has the replicas of each, as in "small=3 large=0".
+TIDEMARK_TARGET_GROUPS has the replicas of each, as in "small=3 large=0". While a part of the CPU is temporary,
+TIDEMARK_TARGET_LASTING_CPU_MILLIS and _LASTING_CPU_LIMIT_MILLIS have what belongs in templates.
 
 It exits with 0 when the service has that size, with 75 to be run again later, and with 77 to refuse the recommendation for
 good. After any other status it is run again until a newer recommendation replaces this one. Its standard error is reported.
@@ -158,7 +161,7 @@ good. After any other status it is run again until a newer recommendation replac
 
 // Run runs the program again and again until it is stopped.
 func (c *agentExecCmd) Run(ctx context.Context, logger *slog.Logger) error {
-	program := &agent.Exec{Command: c.Program, Timeout: c.Timeout}
+	program := &agent.Exec{Command: c.Program, Timeout: c.Timeout, TemporaryCPU: c.TemporaryCPU}
 	if err := program.Check(); err != nil {
 		return err
 	}

@@ -254,7 +254,7 @@ func (s *Scaler) Observe(service string, r *tidemarkv1.Recommendation) bool {
 	} else {
 		delete(s.changes, service)
 	}
-	return isOurs && (!changeOf(r).isEmpty() || !model.Differs(r.GetCurrent(), r.GetTarget()))
+	return isOurs && (!changeOf(r).isEmpty() || !model.HasChange(r))
 }
 
 // Apply implements agent.Actuator. It has the metric ask for a change, and succeeds once the workload has the replicas.

@@ -105,14 +105,14 @@ func (v *Recommender) podChanged(before, after *pod) {
 	}
 }
 
-// Observe implements agent.Controller. A service is the agent's to change if VPA acts on it, and its change is not just one of replicas.
+// Observe implements agent.Controller. A service is the agent's to change if VPA acts on it, and its change is one of requests.
 func (v *Recommender) Observe(service string, r *tidemarkv1.Recommendation) bool {
 	before := v.Latest(service)
 	isHere := v.Put(service, r)
 	v.queue.Add(relay.WorkloadOf(before))
 	v.queue.Add(relay.WorkloadOf(r))
-	onlyReplicas := model.Differs(r.GetCurrent(), r.GetTarget()) && !cpu.changes(r) && !memory.changes(r)
-	return isHere && !onlyReplicas && v.acting(relay.WorkloadOf(r)) != nil
+	changesNoRequest := model.HasChange(r) && !cpu.changes(r) && !memory.changes(r)
+	return isHere && !changesNoRequest && v.acting(relay.WorkloadOf(r)) != nil
 }
 
 // acting returns the autoscaler that changes a workload's pods, or nil. Of several, VPA takes the oldest.

@@ -1,0 +1,76 @@
+package agent
+
+import (
+	"errors"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/tidemark-project/tidemark/internal/model"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+// temporaryRate is how many times MaxChangesPerMinute applies to surges, and again to giving their CPU back. Load comes to many
+// services at once, and these changes restart nothing.
+const temporaryRate = 50
+
+// InPlaceResizer is an Actuator that may be able to change the CPU of pods without restarting them. Others get the recommendations
+// of Kubernetes workloads without temporary CPU. A service outside Kubernetes opts in by sending the signals of CPU instead.
+type InPlaceResizer interface {
+	Actuator
+	// AppliesTemporaryCPU reports whether it does.
+	AppliesTemporaryCPU() bool
+}
+
+// viewOf returns a recommendation as the actuator should see it.
+func (a *Agent) viewOf(r *tidemarkv1.Recommendation) *tidemarkv1.Recommendation {
+	if resizer, ok := a.Actuator.(InPlaceResizer); ok && resizer.AppliesTemporaryCPU() || r.GetWorkload() == nil {
+		return r
+	}
+	return model.Lasting(r)
+}
+
+// isOnlyTemporary reports whether a target changes nothing but temporary CPU.
+func isOnlyTemporary(r *tidemarkv1.Recommendation) bool {
+	return r.GetLastingCpu() != nil && !model.HasChange(model.Lasting(r)) && !model.ChangesGroups(r)
+}
+
+// surgeOf returns the surge of a recommendation, or nil. That is a copy if the target also changes memory, replicas or groups,
+// because those have to wait for the rate limit of ordinary changes.
+func surgeOf(r *tidemarkv1.Recommendation) *tidemarkv1.Recommendation {
+	if !model.IsSurge(r) || model.IsRescue(r) {
+		return nil
+	}
+	surge := proto.CloneOf(r)
+	surge.Target.MemoryBytes, surge.Target.Replicas = r.GetCurrent().GetMemoryBytes(), r.GetCurrent().GetReplicas()
+	if !model.Differs(surge.GetTarget(), r.GetTarget()) && !model.ChangesGroups(r) {
+		return r
+	}
+	if surge.GetTargetLimits() != nil {
+		surge.TargetLimits.MemoryBytes = r.GetCurrentLimits().GetMemoryBytes()
+	}
+	if lasting := surge.GetLastingCpu(); lasting != nil {
+		lasting.Target = lasting.GetCurrent()
+	}
+	surge.Adjustments = []*tidemarkv1.Adjustment{model.Adjustment(surge, size.CPU)}
+	surge.Groups, surge.NeedsRestart, surge.Disruption = nil, false, tidemarkv1.Disruption_DISRUPTION_NONE
+	return surge
+}
+
+// afterSurge turns the result of an attempt at only the surge of a target into that of the whole target. The rest is next once the
+// surge is done, or if it will take long.
+func (a *Agent) afterSurge(whole *tidemarkv1.Recommendation, err error) error {
+	const deferred = tidemarkv1.ScalingOutcome_SCALING_OUTCOME_DEFERRED
+	switch report, retryAfter := explain(err); {
+	case err == nil:
+		err = errors.New("it has its temporary CPU, and the rest of the change follows")
+	case report.GetOutcome() == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_FAILED, report.GetOutcome() == deferred && retryAfter <= progressDelay:
+		return err
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if s := a.services[whole.GetService()]; s.recommendation == whole {
+		s.surge = nil
+	}
+	return &Error{Err: err, Outcome: deferred, NotStarted: model.ScalesDown(whole), Delegated: isDelegated(err)}
+}

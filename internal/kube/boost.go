@@ -1,7 +1,10 @@
 package kube
 
 import (
+	"bytes"
 	"encoding/json"
+
+	corev1 "k8s.io/api/core/v1"
 )
 
 // BoostPrefix and the name of a container form the annotation of a pod that holds the container's Boost.
@@ -15,6 +18,9 @@ type Boost struct {
 
 	BoostedRequest int64 `json:"boostedRequest"`
 	BoostedLimit   int64 `json:"boostedLimit,omitempty"`
+
+	// Seconds is how long the boost stays after the pod has become ready.
+	Seconds int64 `json:"seconds,omitempty"`
 }
 
 // ReadBoost returns the boost of a container from its pod's annotations, or nil if there is no well-formed one.
@@ -33,4 +39,25 @@ func ReadBoost(annotations map[string]string, container string) *Boost {
 // IsIn reports whether a container still has the boost, which may be nil.
 func (b *Boost) IsIn(r Resources) bool {
 	return b != nil && r.CPURequest == b.BoostedRequest && r.CPULimit == b.BoostedLimit
+}
+
+// ActiveBoost returns the boost in the spec of a pod's container, or nil. The annotation outlasts the boost, and a surge may bring
+// the same amounts again, so a boost is over once anybody has resized the container's CPU.
+func ActiveBoost(pod *corev1.Pod, container *corev1.Container) *Boost {
+	boost := ReadBoost(pod.Annotations, container.Name)
+	if boost == nil || !boost.IsIn(ResourcesOf(&container.Resources)) {
+		return nil
+	}
+	for _, entry := range pod.ManagedFields {
+		if entry.Subresource != "resize" || entry.FieldsV1 == nil {
+			continue
+		}
+		// A resize owns nothing but the resources of containers, so all up to the next key is about this one.
+		_, fields, _ := bytes.Cut(entry.FieldsV1.GetRawBytes(), []byte(`"k:{\"name\":\"`+container.Name+`\"}"`))
+		fields, _, _ = bytes.Cut(fields, []byte(`"k:{`))
+		if bytes.Contains(fields, []byte(`"f:cpu"`)) {
+			return nil
+		}
+	}
+	return boost
 }

@@ -23,6 +23,10 @@ type Note struct {
 	Previous *corev1.ResourceRequirements `json:"previous,omitempty"`
 	Rollback *Rollback                    `json:"rollback,omitempty"`
 	Failure  *Failure                     `json:"failure,omitempty"`
+	// Temporary says that running pods may have temporary CPU beyond Size, which new pods do not start with.
+	Temporary bool `json:"temporary,omitempty"`
+	// TemporaryFailure is a kubelet's refusal to add such CPU, or to take back a Boost.
+	TemporaryFailure *Failure `json:"temporaryFailure,omitempty"`
 }
 
 // Rollback is what the pod template had before a rollout of the agent that has not finished.

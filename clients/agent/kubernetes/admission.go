@@ -1,11 +1,14 @@
 package kubernetes
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"net/http"
 	"slices"
 	"sync/atomic"
@@ -20,15 +23,19 @@ import (
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/kube/operator"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
 const (
 	admissionTimeout = 10 * time.Second
 	maxReviewBytes   = 8 << 20
+	// maxBoostRefusal is how long boosted pods may fail to be created until the next one gets no boost. That covers what the agent
+	// cannot check, such as the rules of a policy engine.
+	maxBoostRefusal = 5 * time.Second
 )
 
-// admission is the mutating webhook that gives new pods the noted size. It needs nothing from Tidemark's server, and never
-// refuses a pod.
+// admission is the mutating webhook that gives new pods the noted size and their startup boost. It does not call Tidemark's
+// server, and never refuses a pod.
 type admission struct {
 	*Controller
 
@@ -61,7 +68,8 @@ func (a *admission) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	request := review.Request
 	response := &admissionv1.AdmissionResponse{UID: request.UID, Allowed: true}
-	patch, err := a.mutate(r.Context(), request)
+	timeout, _ := time.ParseDuration(r.URL.Query().Get("timeout")) // The API server says how long it waits.
+	patch, err := a.mutate(r.Context(), request, time.Now().Add(cmp.Or(timeout, admissionTimeout)/2))
 	if err != nil {
 		a.actuator.Logger.DebugContext(r.Context(), "admitted a pod unchanged", "namespace", request.Namespace, "error", err)
 	} else if patch != nil {
@@ -77,8 +85,8 @@ func (a *admission) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	_ = json.NewEncoder(w).Encode(admissionv1.AdmissionReview{TypeMeta: review.TypeMeta, Response: response}) // the caller may be gone
 }
 
-// mutate returns the patch for a new pod, or nil.
-func (a *admission) mutate(ctx context.Context, request *admissionv1.AdmissionRequest) ([]byte, error) {
+// mutate returns the patch for a new pod, or nil. It gives up on a boost at a deadline, so that the pod still gets its noted size.
+func (a *admission) mutate(ctx context.Context, request *admissionv1.AdmissionRequest, deadline time.Time) ([]byte, error) {
 	_, pause := a.status()
 	if request.Kind.Kind != "Pod" || request.Operation != admissionv1.Create || !a.covers(request.Namespace) || plan.IsStopped(pause) {
 		return nil, nil
@@ -89,7 +97,7 @@ func (a *admission) mutate(ctx context.Context, request *admissionv1.AdmissionRe
 	}
 	pod.Namespace = request.Namespace
 	key := a.actuator.Operators.ownerOf(&pod)
-	if key.kind == "" || pod.Spec.Resources != nil || !a.mayHaveNotes(key) {
+	if key.kind == "" || pod.Spec.Resources != nil || !a.mayHaveNotes(key) && !a.wantsBoost(key) {
 		return nil, nil
 	}
 	isJob := key.kind == plan.Job
@@ -106,12 +114,75 @@ func (a *admission) mutate(ctx context.Context, request *admissionv1.AdmissionRe
 	if err != nil || w.OptedOut() || !isJob && !w.Owns(&pod) {
 		return nil, err
 	}
+	before := pod.DeepCopy()
+	for _, container := range kube.LongRunning(&pod.Spec) {
+		if boost := kube.ActiveBoost(&pod, container); boost != nil { // The webhook is called again after another has changed the pod.
+			container.Resources = plan.Size{plan.CPU: {Request: boost.Request, Limit: boost.Limit}}.ApplyTo(container.Resources)
+			delete(pod.Annotations, kube.BoostPrefix+container.Name)
+		}
+		container.Resources = w.Admit(container)
+	}
+	boosting, cancel := context.WithDeadline(ctx, deadline)
+	defer cancel()
+	if err := a.boost(boosting, w, &pod); err != nil {
+		a.actuator.Logger.WarnContext(ctx, "a pod starts without its boost", "workload", w.String(), "error", err)
+	}
+	if len(boostedContainers(&pod)) > 0 && (request.DryRun == nil || !*request.DryRun) {
+		a.boosted.LoadOrStore(key, time.Now())
+	}
+	return patchBetween(before, &pod)
+}
+
+// wantsBoost reports whether a container of a workload has a startup boost in its recommendation.
+func (a *admission) wantsBoost(key workloadKey) bool {
+	items, _ := a.recommendations.ByIndex(byWorkload, key.path()) // It fails only for an unknown index.
+	return slices.ContainsFunc(items, func(r any) bool { return r.(*tidemarkv1.Recommendation).GetStartupBoost() != nil })
+}
+
+// boost adds the startup boosts to a new pod, if the agent watches its workload and so can take them back.
+func (a *admission) boost(ctx context.Context, w *plan.Workload, pod *corev1.Pod) error {
+	if since, ok := a.boosted.Load(keyOf(w)); ok && time.Since(since.(time.Time)) > maxBoostRefusal {
+		return errors.New("the API server has not created the last pods that had one")
+	}
+	recommendations := a.recommendationsOf(w)
+	for _, container := range kube.LongRunning(&pod.Spec) {
+		r := recommendations[container.Name]
+		if r.GetStartupBoost() == nil || !a.cachesOf(w.Namespace).watches(w.Kind) {
+			continue
+		}
+		s := a.actuator.stepFor(a.Controller, plan.Service{Workload: w, Container: container.Name, Recommendation: r})
+		if err := s.readCluster(ctx); err != nil {
+			return err
+		}
+		if boost := plan.Boost(&s.Snapshot, pod, time.Now()); boost != nil {
+			text, _ := json.Marshal(boost) // It has only numbers.
+			metav1.SetMetaDataAnnotation(&pod.ObjectMeta, kube.BoostPrefix+container.Name, string(text))
+			container.Resources = plan.Size{plan.CPU: {Request: boost.BoostedRequest, Limit: boost.BoostedLimit}}.ApplyTo(container.Resources)
+		}
+	}
+	return nil
+}
+
+func boostedContainers(pod *corev1.Pod) (names []string) {
+	for _, container := range kube.LongRunning(&pod.Spec) {
+		if kube.ActiveBoost(pod, container) != nil {
+			names = append(names, container.Name)
+		}
+	}
+	return names
+}
+
+// patchBetween returns the JSON patch for the resources and annotations that have changed in a pod, or nil.
+func patchBetween(before, pod *corev1.Pod) ([]byte, error) {
 	var patch []operator.Operation
 	for _, container := range kube.LongRunning(&pod.Spec) {
-		if gets, differs := w.Admit(container); differs {
+		if !plan.SameResources(container.Resources, plan.FindContainer(&before.Spec, container.Name).Resources) {
 			list, index := plan.ContainerPath(&pod.Spec, container.Name)
-			patch = append(patch, operator.Operation{Op: "add", Path: fmt.Sprintf("/spec/%s/%d/resources", list, index), Value: gets})
+			patch = append(patch, operator.Operation{Op: "add", Path: fmt.Sprintf("/spec/%s/%d/resources", list, index), Value: container.Resources})
 		}
+	}
+	if !maps.Equal(before.Annotations, pod.Annotations) {
+		patch = append(patch, operator.Operation{Op: "add", Path: "/metadata/annotations", Value: pod.Annotations})
 	}
 	if len(patch) == 0 {
 		return nil, nil
@@ -145,7 +216,7 @@ func (a *admission) checkCalled(pod *corev1.Pod) {
 	if !a.isRegistered() || a.cachesOf(pod.Namespace) == nil || a.namespace(pod.Namespace).reachesWebhook() || time.Since(pod.CreationTimestamp.Time) > time.Minute {
 		return
 	}
-	if key := a.actuator.Operators.ownerOf(pod); key.kind != "" && a.mayHaveNotes(key) {
+	if key := a.actuator.Operators.ownerOf(pod); key.kind != "" && (a.mayHaveNotes(key) || a.wantsBoost(key)) {
 		a.options.Monitor.SetWarning(webhookSubject(pod.Namespace), fmt.Errorf("the API server has created the pod %s/%s without calling the admission webhook, "+
 			"so new pods start with the size of their template: check the webhook's namespaceSelector, and that the control plane may reach its port; "+
 			"private GKE clusters open only 443 and 10250", pod.Namespace, pod.Name))

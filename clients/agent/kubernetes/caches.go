@@ -17,6 +17,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/kube/operator"
 	"github.com/tidemark-project/tidemark/internal/kube/watch"
 )
@@ -53,6 +54,7 @@ func (k *Controller) startCaches(ctx context.Context, running *sync.WaitGroup, n
 				byWorkload:           func(object any) ([]string, error) { return []string{c.keyOf(object).path()}, nil },
 				cache.NamespaceIndex: cache.MetaNamespaceIndexFunc,
 				byNode:               nodeOf,
+				byBoost:              boostedNamespace,
 			},
 			Subject: subject, Remedy: "apply examples/kubernetes/base/rbac.yaml",
 			Report: func(err error) { k.options.Monitor.SetProblem(subject, err) }, Logger: k.actuator.Logger,
@@ -75,6 +77,19 @@ func nodeOf(object any) ([]string, error) {
 		return []string{pod.Spec.NodeName}, nil
 	}
 	return nil, nil
+}
+
+func boostedNamespace(object any) ([]string, error) {
+	if pod, ok := object.(*corev1.Pod); ok && len(boostedContainers(pod)) > 0 {
+		return []string{pod.Namespace}, nil
+	}
+	return nil, nil
+}
+
+// watches reports whether the workloads of a kind are reconciled. The caches may be nil.
+func (c *caches) watches(kind string) bool {
+	builtIn, ok := builtInKinds[kind]
+	return c != nil && (!ok || c.informers[builtIn] != nil)
 }
 
 // podsBeside returns all pods on the nodes of some. The caches may be nil.
@@ -117,8 +132,13 @@ func (c *caches) serve(ctx context.Context, n *namespace) {
 
 // OnAdd implements cache.ResourceEventHandler.
 func (c *caches) OnAdd(object any, isInitial bool) {
-	if pod, ok := object.(*corev1.Pod); ok && !isInitial {
+	pod, isPod := object.(*corev1.Pod)
+	if isPod && !isInitial {
 		c.controller.admission.checkCalled(pod)
+		c.controller.boosted.Delete(c.keyOf(pod))
+	}
+	if isPod && len(boostedContainers(pod)) > 0 && c.controller.covers(pod.Namespace) {
+		c.controller.follow(pod.Namespace) // The boost has to end even if no recommendation arrives.
 	}
 	c.OnUpdate(nil, object)
 }
@@ -204,7 +224,10 @@ func strip(object runtime.Object) runtime.Object {
 		stripMeta(&object.ObjectMeta)
 		stripSpec(&object.Spec)
 		stripStatus(object)
-		object.Annotations = nil
+		maps.DeleteFunc(object.Annotations, func(key, _ string) bool { return !strings.HasPrefix(key, kube.BoostPrefix) })
+		if len(object.Annotations) == 0 {
+			object.Annotations = nil
+		}
 	}
 	return object
 }

@@ -28,6 +28,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes"
 	"github.com/tidemark-project/tidemark/internal/testenv"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
 // This file is for `make test-cnpg`. The operator and its webhooks are real. No PostgreSQL runs: the test binds the claims, completes
@@ -50,6 +51,9 @@ func TestCloudNativePG(t *testing.T) {
 	startCloudNativePG(t)
 	for name, test := range map[string]func(*testing.T){
 		"a rescue deletes no pod":           rescueDeletesNoInstance,
+		"a surge deletes no pod":            surgeDeletesNoInstance,
+		"nor under the agent of 0.3.0":      releasedAgentRestartsNothingForASurge,
+		"a boost deletes no pod":            boostDeletesNoInstance,
 		"a rescued size survives a revert":  rescuedSizeSurvivesARevert,
 		"a quota that fits one raise":       quotaCostsNoInstance,
 		"a quota that shrinks in a rollout": refusedInstanceGetsTheEarlierSize,
@@ -89,12 +93,8 @@ func rescuedSizeSurvivesARevert(t *testing.T) {
 	d.requireDeclared("2Gi")
 
 	// Ten minutes later the field follows, and the operator switches over.
-	pods, note := d.podUIDs(), map[string]any{}
-	require.NoError(t, json.Unmarshal([]byte(d.get().GetAnnotations()["size.tidemark.dev/postgres"]), &note))
-	note["time"] = metav1.NewTime(time.Now().Add(-11 * time.Minute))
-	text, err := json.Marshal(note)
-	require.NoError(t, err)
-	d.patch(fmt.Sprintf(`{"metadata": {"annotations": {"size.tidemark.dev/postgres": %q}}}`, text))
+	pods := d.podUIDs()
+	d.ageNote()
 	d.recommend(0, 3, 3)
 	d.awaitReplaced(pods)
 	d.requireDeclared("3Gi")
@@ -107,6 +107,60 @@ func rescuedSizeSurvivesARevert(t *testing.T) {
 		require.Equal(t, "1 3Gi 2 3Gi", describe(resourcesOf(pod, "postgres")))
 		require.EqualValues(t, 1, pod.Generation, "it has started with that")
 	}
+}
+
+// ageNote makes the note old enough for the field to follow it.
+func (d *database) ageNote() {
+	note := map[string]any{}
+	require.NoError(d.t, json.Unmarshal([]byte(d.get().GetAnnotations()["size.tidemark.dev/postgres"]), &note))
+	note["time"] = metav1.NewTime(time.Now().Add(-11 * time.Minute))
+	text, err := json.Marshal(note)
+	require.NoError(d.t, err)
+	d.patch(fmt.Sprintf(`{"metadata": {"annotations": {"size.tidemark.dev/postgres": %q}}}`, text))
+}
+
+// requireSurgeInPlace sends a surge to the agent of a site, lets it last, and ends it.
+func (d *database) requireSurgeInPlace(s *site) {
+	pods, generation := d.podUIDs(), d.get().GetGeneration()
+	s.events <- d.recommend(0, 2, 2, temporarily(1000, 2000, 2000, 4000))
+	s.awaitApplied()
+	d.ageNote()
+	s.events <- d.recommend(0, 2, 2, temporarily(2000, 4000, 2000, 4000), allowing(rolling))
+	s.awaitEvents()
+	d.awaitHealthy()
+	d.awaitResources("postgres", "2 2Gi 4 2Gi")
+
+	s.events <- d.recommend(0, 2, 2, temporarily(2000, 4000, 1000, 2000))
+	s.awaitApplied()
+	d.awaitResources("postgres", "1 2Gi 2 2Gi")
+	d.awaitHealthy()
+	require.Equal(d.t, generation, d.get().GetGeneration())
+	require.Equal(d.t, pods, d.podUIDs())
+	for _, pod := range d.pods() {
+		require.Zero(d.t, pod.Status.ContainerStatuses[0].RestartCount)
+	}
+}
+
+func surgeDeletesNoInstance(t *testing.T) {
+	d, s := newClusterAndSite(t, switchover)
+	d.requireSurgeInPlace(s)
+}
+
+func releasedAgentRestartsNothingForASurge(t *testing.T) {
+	d, s := newClusterAndSite(t, switchover)
+	s.stop()
+	d.runOperator(nil, nil, os.Getenv("TIDEMARK_RELEASED_AGENT"), "agent", "kubernetes", "--server", s.address, "--namespace", d.namespace, "--operator", d.kind)
+	d.requireSurgeInPlace(s)
+}
+
+func boostDeletesNoInstance(t *testing.T) {
+	d := newCluster(t, switchover)
+	d.recommend(0, 2, 2, func(r *tidemarkv1.Recommendation) { r.StartupBoost = &tidemarkv1.StartupBoost{Factor: 2} })
+	require.Contains(t, d.deletePod().Annotations, "boost.tidemark.dev/postgres")
+	pods := d.podUIDs()
+	d.awaitHealthy()
+	d.awaitResources("postgres", "1 2Gi 2 2Gi")
+	require.Equal(t, pods, d.podUIDs())
 }
 
 func quotaCostsNoInstance(t *testing.T) {
@@ -210,6 +264,11 @@ func (d *database) replaceInstance(name string) corev1.Pod {
 
 // newCluster returns a healthy Cluster of three instances, after merge patches. Its agent has the webhook.
 func newCluster(t *testing.T, patches ...string) *database {
+	d, _ := newClusterAndSite(t, patches...)
+	return d
+}
+
+func newClusterAndSite(t *testing.T, patches ...string) (*database, *site) {
 	d := newResource(t, postgres)
 	for _, patch := range patches {
 		d.patch(patch)
@@ -226,7 +285,7 @@ func newCluster(t *testing.T, patches ...string) *database {
 	s.options.Namespaces = []string{d.namespace}
 	d.controller = s.start().controller.Controller
 	d.awaitHealthy()
-	return d
+	return d, s
 }
 
 // playInstances does what volumes, Jobs and instance managers would. What fails is done in the next round.

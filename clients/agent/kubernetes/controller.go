@@ -33,6 +33,7 @@ const (
 	// These are indexes.
 	byWorkload = "workload"
 	byNode     = "node"
+	byBoost    = "boost" // the namespaces of pods that have a startup boost
 )
 
 // Options configure a Controller.
@@ -61,6 +62,7 @@ type Controller struct {
 
 	recommendations cache.ThreadSafeStore // the latest of each service
 	retargeted      sync.Map              // the revision at which the target of a service last changed
+	boosted         sync.Map              // by workloadKey, since when the webhook has boosted pods of which none was created
 	queue           workqueue.TypedDelayingInterface[workloadKey]
 	groups          workqueue.TypedDelayingInterface[string] // services that have any
 	cgroups         *plan.Cgroups
@@ -182,6 +184,15 @@ func (k *Controller) enqueue(key workloadKey) {
 // HeedsNeedsRestart implements agent.Restarter.
 func (*Controller) HeedsNeedsRestart() {}
 
+// AppliesTemporaryCPU implements agent.InPlaceResizer.
+func (*Controller) AppliesTemporaryCPU() bool { return true }
+
+// hasOtherTarget reports whether a newer recommendation replaces the target of an older one, also if only in the CPU limit.
+func hasOtherTarget(older, newer *tidemarkv1.Recommendation) bool {
+	movesLimit := model.CPULimitChange(older) != 0 || model.CPULimitChange(newer) != 0
+	return model.Differs(older.GetTarget(), newer.GetTarget()) || movesLimit && older.GetTargetLimits().GetCpuMillis() != newer.GetTargetLimits().GetCpuMillis()
+}
+
 // Observe remembers the latest recommendation of a service, and reports whether it is for this cluster and these namespaces.
 func (k *Controller) Observe(service string, r *tidemarkv1.Recommendation) bool {
 	key := k.actuator.locate(r)
@@ -189,11 +200,12 @@ func (k *Controller) Observe(service string, r *tidemarkv1.Recommendation) bool 
 		if old := k.latest(service); old != nil {
 			k.recommendations.Delete(service)
 			k.retargeted.Delete(service)
+			k.boosted.Delete(k.actuator.locate(old))
 			k.enqueue(k.actuator.locate(old))
 		}
 		return false
 	}
-	if old := k.latest(service); old != nil && model.Differs(old.GetTarget(), r.GetTarget()) {
+	if old := k.latest(service); old != nil && hasOtherTarget(old, r) {
 		k.retargeted.Store(service, r.GetRevision())
 	}
 	k.recommendations.Add(service, r)
@@ -369,10 +381,10 @@ func (s *step) join(others error, text string) error {
 	}
 }
 
-// findServices returns the containers of a workload that have a recommendation or a note, from the caches.
+// findServices returns the containers of a workload that have a recommendation, a note or a boost, from the caches.
 func (k *Controller) findServices(ctx context.Context, key workloadKey) (services []plan.Service, err error) {
 	from := k.cachesOf(key.namespace)
-	if kind, ok := builtInKinds[key.kind]; from == nil || ok && from.informers[kind] == nil {
+	if !from.watches(key.kind) {
 		return nil, nil
 	}
 	w, err := from.getWorkload(ctx, key)
@@ -385,6 +397,9 @@ func (k *Controller) findServices(ctx context.Context, key workloadKey) (service
 	pods, err := from.listPods(ctx, w)
 	recommendations := k.recommendationsOf(w)
 	containers := slices.AppendSeq(w.NotedContainers(), maps.Keys(recommendations))
+	for i := range pods {
+		containers = append(containers, boostedContainers(&pods[i])...)
+	}
 	slices.Sort(containers)
 	for _, container := range slices.Compact(containers) {
 		services = append(services, plan.Service{Workload: w, Container: container, Pods: pods, Recommendation: recommendations[container]})

@@ -58,6 +58,9 @@ type Actuator struct {
 // HeedsNeedsRestart implements agent.Restarter.
 func (*Actuator) HeedsNeedsRestart() {}
 
+// AppliesTemporaryCPU implements agent.InPlaceResizer.
+func (*Actuator) AppliesTemporaryCPU() bool { return true }
+
 // Apply takes the next step towards the target of a recommendation. It succeeds when nothing is left to do.
 func (a *Actuator) Apply(ctx context.Context, r *tidemarkv1.Recommendation) (*tidemarkv1.Size, error) {
 	if err := a.checkCluster(r); err != nil {

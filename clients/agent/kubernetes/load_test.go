@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"google.golang.org/protobuf/proto"
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -115,4 +116,42 @@ func TestNewAgentDoesNotNudgeAPodThatGotOnlyCPU(t *testing.T) {
 	s.events <- l.memoryAdvice("db", 2048, 2048)
 	s.awaitIdle()
 	l.requireSize(1, resources("1500m", "2Gi", "2", "2Gi"))
+}
+
+// temporarily moves the CPU request and limit as the server does for a surge. The lasting ones are one core and two.
+func temporarily(request, limit, toRequest, toLimit int32) func(*tidemarkv1.Recommendation) {
+	return func(r *tidemarkv1.Recommendation) {
+		r.Current, r.CurrentLimits = proto.CloneOf(r.GetCurrent()), proto.CloneOf(r.GetCurrentLimits())
+		r.Current.CpuMillis, r.CurrentLimits.CpuMillis, r.Target.CpuMillis, r.TargetLimits.CpuMillis = request, limit, toRequest, toLimit
+		lasting := &tidemarkv1.Cpu{RequestMillis: 1000, LimitMillis: 2000}
+		r.LastingCpu = &tidemarkv1.LastingCpu{Current: lasting, Recommended: lasting, Target: lasting}
+		if toLimit != limit {
+			r.Disruption, r.Adjustments = none, []*tidemarkv1.Adjustment{{Resource: "cpu", Temporary: true, Urgent: toLimit > limit}}
+		}
+	}
+}
+
+func TestCPULimitRisesAndReturnsWithoutItsRequest(t *testing.T) {
+	t.Parallel()
+	s := newLab(t).newSite().withWebhook().start()
+	s.addStatefulSet(2, nil)
+	recommend := func(from, to int32) {
+		r := s.memoryAdvice("db", 2048, 2048)
+		temporarily(1000, from, 1000, to)(r)
+		s.events <- r
+	}
+	recommend(2000, 4000)
+	require.EqualValues(t, 4000, s.awaitApplied().GetLimits().GetCpuMillis())
+	s.requireSize(2, resources("1", "2Gi", "4", "2Gi"))
+
+	recommend(4000, 4000)
+	s.deletePod()
+	s.awaitResources("db", "1 2Gi 4 2Gi")
+	before := s.pods()
+	require.EqualValues(t, 2, before[0].Generation, "it has started with the lasting size")
+
+	recommend(4000, 2000)
+	require.EqualValues(t, 2000, s.awaitApplied().GetLimits().GetCpuMillis())
+	s.requireSize(2, resources("1", "2Gi", "2", "2Gi"))
+	s.requireUndisturbed(before)
 }

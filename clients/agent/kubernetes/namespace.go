@@ -154,6 +154,9 @@ func (k *Controller) runNamespaces(ctx context.Context) error {
 	for {
 		k.mu.Lock()
 		wanted := append(k.recommendations.ListIndexFuncValues(cache.NamespaceIndex), k.options.Namespaces...)
+		if cluster != nil {
+			wanted = append(wanted, cluster.informers[podKind].ListIndexFuncValues(byBoost)...)
+		}
 		for name, n := range k.namespaces {
 			if n.stop == nil {
 				ctx, cancel := context.WithCancel(ctx)

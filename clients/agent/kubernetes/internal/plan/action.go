@@ -40,6 +40,7 @@ const (
 	ResizedPod      Event = "Resized"
 	TookBackResize  Event = "TookBackResize"
 	SizedNewPod     Event = "SizedNewPod"
+	EndedBoost      Event = "EndedBoost"
 	Nudged          Event = "Nudged"
 	Replaced        Event = "Replaced"
 	Restored        Event = "Restored"

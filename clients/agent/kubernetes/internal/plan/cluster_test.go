@@ -1,6 +1,7 @@
 package plan_test
 
 import (
+	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -62,22 +63,26 @@ type cluster struct {
 	sharedBuffers  int64
 	fieldOwner     string
 
-	nodes            []int64 // their memory
-	hidden           int64   // what pods that the agent cannot see take of each
-	quota            int64   // of requests; limitQuota is of limits
-	limitQuota       int64
-	quotaScope       *corev1.ScopeSelector
-	least, most      int64                        // of a LimitRange
-	kubeletRefuses   func(pod *corev1.Pod) string // the reason for which a resize is not made, or ""
-	need             map[string]int64             // by pod; with less it is OOM-killed
-	agent            plan.Agent
-	scaleUps         map[types.UID]time.Time
-	cgroups          *plan.Cgroups
-	recommendation   *tidemarkv1.Recommendation
-	isApplying       bool
-	pods             []*corev1.Pod
-	generation, uids int // of the template and of pods
-	history          plan.History
+	nodes                    []int64 // their memory
+	hidden                   int64   // what pods that the agent cannot see take of each
+	freeCPU, cpuQuota        int64   // in millicores: what each kubelet has for these pods, and a quota of requests
+	restartsForCPU, onDelete bool
+	starting                 bool // new pods do not become ready
+	autoscalers              []kube.Autoscaler
+	quota                    int64 // of requests; limitQuota is of limits
+	limitQuota               int64
+	quotaScope               *corev1.ScopeSelector
+	least, most              int64                        // of a LimitRange
+	kubeletRefuses           func(pod *corev1.Pod) string // the reason for which a resize is not made, or ""
+	need                     map[string]int64             // by pod; with less it is OOM-killed
+	agent                    plan.Agent
+	scaleUps                 map[types.UID]time.Time
+	cgroups                  *plan.Cgroups
+	recommendation           *tidemarkv1.Recommendation
+	isApplying               bool
+	pods                     []*corev1.Pod
+	generation, uids         int // of the template and of pods
+	history                  plan.History
 
 	last        plan.Action  // of the latest step that applied the recommendation
 	writes      []plan.Write // that have succeeded
@@ -127,6 +132,9 @@ func (c *cluster) rescue(pod string, need, memory int64, disruption tidemarkv1.D
 // confirm does what a source and the server do when the pods have the target.
 func (c *cluster) confirm() {
 	r := c.recommendation
+	if lasting := r.GetLastingCpu(); lasting != nil {
+		lasting.Current, r.Adjustments = lasting.GetTarget(), nil
+	}
 	r.Current, r.CurrentLimits, r.Reasons, c.isApplying = r.GetTarget(), r.GetTargetLimits(), nil, false
 }
 
@@ -181,7 +189,12 @@ func (c *cluster) step(mode plan.Mode) plan.Action {
 }
 
 func (c *cluster) snapshot() *plan.Snapshot {
-	known := &plan.Constraints{ScaleUps: c.scaleUps}
+	known := &plan.Constraints{ScaleUps: c.scaleUps, Horizontal: c.autoscalers}
+	if c.cpuQuota > 0 {
+		quota := corev1.ResourceQuota{ObjectMeta: metav1.ObjectMeta{Name: "cores"}}
+		quota.Spec.Hard, quota.Status.Used = resources(c.cpuQuota, 0, 0, 0).Requests, resources(c.requestedCPU(), 0, 0, 0).Requests
+		known.Quotas = append(known.Quotas, quota)
+	}
 	s := &plan.Snapshot{
 		Service: plan.Service{Workload: c.workload(), Container: c.container(), Recommendation: c.recommendation},
 		Agent:   c.agent, History: c.history, Main: c.container(), IsReported: true, Constraints: known,
@@ -225,6 +238,9 @@ func (c *cluster) podSpec() corev1.PodSpec {
 	if c.restarts {
 		spec.Containers[0].ResizePolicy = []corev1.ContainerResizePolicy{{ResourceName: "memory", RestartPolicy: corev1.RestartContainer}}
 	}
+	if c.restartsForCPU {
+		spec.Containers[0].ResizePolicy = []corev1.ContainerResizePolicy{{ResourceName: "cpu", RestartPolicy: corev1.RestartContainer}}
+	}
 	if c.kind == postgres {
 		spec.InitContainers = []corev1.Container{{Name: "init", Resources: *c.template.DeepCopy()}}
 	} else if c.initMemory > 0 {
@@ -252,6 +268,9 @@ func (c *cluster) workload() *plan.Workload {
 	}
 	set := &appsv1.StatefulSet{ObjectMeta: meta, Status: appsv1.StatefulSetStatus{UpdatedReplicas: updated, UpdateRevision: fmt.Sprint(isRolling), CurrentRevision: "false"}}
 	set.Spec = appsv1.StatefulSetSpec{Replicas: new(int32(c.replicas)), Template: template, PodManagementPolicy: appsv1.ParallelPodManagement}
+	if c.onDelete {
+		set.Spec.UpdateStrategy.Type = appsv1.OnDeleteStatefulSetStrategyType
+	}
 	if c.deletesVolumes {
 		set.Spec.VolumeClaimTemplates = make([]corev1.PersistentVolumeClaim, 1)
 		set.Spec.PersistentVolumeClaimRetentionPolicy = &appsv1.StatefulSetPersistentVolumeClaimRetentionPolicy{WhenScaled: "Delete"}
@@ -332,9 +351,13 @@ func (c *cluster) write(write plan.Write) error {
 			*pod = *before
 			return err
 		}
+		owned := `"f:memory": {}`
+		if cpuOf(before) != cpuOf(pod) || len(pod.ManagedFields) > 0 && bytes.Contains(pod.ManagedFields[0].FieldsV1.GetRawBytes(), []byte("f:cpu")) {
+			owned += `, "f:cpu": {}`
+		}
 		pod.ManagedFields = []metav1.ManagedFieldsEntry{{
 			Manager: kube.AgentFieldManager, Subresource: "resize", Time: new(metav1.NewTime(c.now)),
-			FieldsV1: metav1.NewFieldsV1(`{"k:{\"name\":\"` + c.container() + `\"}": {"f:memory": {}}}`),
+			FieldsV1: metav1.NewFieldsV1(`{"k:{\"name\":\"` + c.container() + `\"}": {` + owned + `}}`),
 		}}
 	case plan.EvictPod:
 		c.replace(c.pod(write.Pod.Name))
@@ -408,7 +431,7 @@ func (c *cluster) memory() []int64 {
 
 // nextMemory returns what a new pod would request.
 func (c *cluster) nextMemory() int64 {
-	gets, _ := c.workload().Admit(&c.podSpec().Containers[0])
+	gets := c.workload().Admit(&c.podSpec().Containers[0])
 	return memoryOf(gets)
 }
 
@@ -417,7 +440,7 @@ func (c *cluster) play() {
 	for _, pod := range c.pods {
 		c.playKubelet(pod)
 	}
-	if i := slices.IndexFunc(c.pods, c.isOutdated); i >= 0 && c.countReady() >= c.replicas {
+	if i := slices.IndexFunc(c.pods, c.isOutdated); i >= 0 && !c.onDelete && c.countReady() >= c.replicas {
 		c.replace(c.pods[i])
 	}
 	c.drain(fmt.Sprint("db-", c.replicas))
@@ -442,10 +465,11 @@ func (c *cluster) create(name string) {
 		Labels: map[string]string{"generation": fmt.Sprint(c.generation)},
 	}}
 	if c.agent.Webhook == plan.WebhookRegistered {
-		pod.Spec.Containers[0].Resources, _ = c.workload().Admit(&pod.Spec.Containers[0])
+		pod.Spec.Containers[0].Resources = c.workload().Admit(&pod.Spec.Containers[0])
+		c.boost(pod)
 	}
 	c.pods = append(c.pods, pod)
-	if c.admit(pod, 0, 0) != nil {
+	if c.admit(pod, 0, 0) != nil || c.cpuQuota > 0 && c.requestedCPU() > c.cpuQuota {
 		c.drain(name)
 	}
 }
@@ -466,8 +490,13 @@ func (c *cluster) room(pod *corev1.Pod, node string) (requested, used int64) {
 
 // schedule prefers the node with the pod's number, which is the only one for a DaemonSet.
 func (c *cluster) schedule(pod *corev1.Pod, ordinal int) {
+	message := "Insufficient memory"
 	for i := range c.nodes {
 		node := (ordinal + i) % len(c.nodes)
+		if c.lackOfCPU(pod, fmt.Sprint(node)) != "" {
+			message = "Insufficient cpu"
+			continue
+		}
 		if requested, used := c.room(pod, fmt.Sprint(node)); requested+used <= c.nodes[node]*mi && (i == 0 || c.kind != plan.DaemonSet) {
 			pod.Spec.NodeName, pod.Status.Conditions = fmt.Sprint(node), nil
 			pod.Status.ContainerStatuses = []corev1.ContainerStatus{{Name: c.container(), Resources: pod.Spec.Containers[0].Resources.DeepCopy()}}
@@ -476,7 +505,7 @@ func (c *cluster) schedule(pod *corev1.Pod, ordinal int) {
 		}
 	}
 	pod.Status.Conditions = []corev1.PodCondition{{
-		Type: corev1.PodScheduled, Status: corev1.ConditionFalse, Message: "Insufficient memory", LastTransitionTime: pod.CreationTimestamp,
+		Type: corev1.PodScheduled, Status: corev1.ConditionFalse, Message: message, LastTransitionTime: pod.CreationTimestamp,
 	}}
 }
 
@@ -492,6 +521,9 @@ func (c *cluster) playKubelet(pod *corev1.Pod) {
 		if requested, used := c.room(pod, pod.Spec.NodeName); requested+used > c.nodes[node]*mi {
 			obstacle.Reason = map[bool]string{true: corev1.PodReasonInfeasible, false: corev1.PodReasonDeferred}[requested > c.nodes[node]*mi]
 			obstacle.Message = fmt.Sprintf("Node didn't have enough resource: memory, requested: %d, used: %d, capacity: %d", requested, used, c.nodes[node]*mi)
+		}
+		if message := c.lackOfCPU(pod, pod.Spec.NodeName); message != "" {
+			obstacle.Reason, obstacle.Message = corev1.PodReasonDeferred, message
 		}
 		if obstacle.Reason == corev1.PodReasonError {
 			obstacle.Type = corev1.PodResizeInProgress
@@ -516,5 +548,10 @@ func (c *cluster) playKubelet(pod *corev1.Pod) {
 		return
 	}
 	status.State = corev1.ContainerState{Running: &corev1.ContainerStateRunning{}}
-	pod.Status.Conditions = append(pod.Status.Conditions, corev1.PodCondition{Type: corev1.PodReady, Status: corev1.ConditionTrue})
+	if i := slices.IndexFunc(before, func(c corev1.PodCondition) bool { return c.Type == corev1.PodReady }); i >= 0 {
+		pod.Status.Conditions = append(pod.Status.Conditions, before[i])
+	} else if !c.starting {
+		ready := corev1.PodCondition{Type: corev1.PodReady, Status: corev1.ConditionTrue, LastTransitionTime: metav1.NewTime(c.now)}
+		pod.Status.Conditions = append(pod.Status.Conditions, ready)
+	}
 }

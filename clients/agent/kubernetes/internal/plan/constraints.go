@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"math"
-	"slices"
 	"sort"
 	"time"
 
@@ -103,7 +102,7 @@ func (p *planner) unit(r Resource) int64 {
 	switch {
 	case r == Memory:
 		return 1 << 20
-	case p.hasWholeCores():
+	case p.hasWholeCores() && !p.seesExtraCPU: // A kubelet that has pinned the cores grants no extra CPU at all.
 		return core
 	default:
 		return 1
@@ -261,12 +260,7 @@ const core = 1000
 // hasWholeCores reports whether the kubelet's static CPU manager may have given the container cores of its own, which it would lose
 // with a fraction. No API says whether a node has that policy.
 func (p *planner) hasWholeCores() bool {
-	pod := p.model()
-	isBurstable := func(container corev1.Container) bool {
-		size := SizeOf(container.Resources)
-		return slices.ContainsFunc(size[:], func(a Amount) bool { return a.Limit == 0 || a.Request != a.Limit })
-	}
-	return pod.size[CPU].Request%core == 0 && !slices.ContainsFunc(slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers), isBurstable)
+	return p.model().size[CPU].Request%core == 0 && p.model().isGuaranteed()
 }
 
 // keepWholeCores rounds the target up to whole cores for such a container.

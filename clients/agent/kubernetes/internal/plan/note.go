@@ -35,8 +35,8 @@ func (w *Workload) NotedContainers() (containers []string) {
 	return containers
 }
 
-// Admit returns the resources that a container of a new pod gets from its note, and whether those are others than it has.
-func (w *Workload) Admit(container *corev1.Container) (corev1.ResourceRequirements, bool) {
+// Admit returns the resources that a container of a new pod gets from its note.
+func (w *Workload) Admit(container *corev1.Container) corev1.ResourceRequirements {
 	note, has := w.NoteOf(container.Name), SizeOf(container.Resources)
 	gets := has
 	switch {
@@ -46,11 +46,14 @@ func (w *Workload) Admit(container *corev1.Container) (corev1.ResourceRequiremen
 	case w.IsCustom() && w.rollingOut: // While a canary waits for promotion, the stable pods come from an earlier template.
 		gets[Memory] = has.grownTo(has.overlaid(SizeOf(note.Size)))[Memory]
 	}
-	return gets.ApplyTo(container.Resources), gets != has
+	return gets.ApplyTo(container.Resources)
 }
 
 func (p *planner) setNote(note *kube.Note) Write {
 	note.Time = metav1.NewTime(p.now)
+	if p.note != nil {
+		note.Temporary, note.TemporaryFailure = p.note.Temporary, p.extraFailure()
+	}
 	return SetNote{note}
 }
 
@@ -137,7 +140,7 @@ func (p *planner) awaitsNote(pod *replica) bool {
 	if p.note == nil || p.note.Rollback != nil || !pod.ownResize.IsZero() || !pod.otherResize.IsZero() || pod.size.Has(SizeOf(p.note.Size)) {
 		return false
 	}
-	return p.note.FromTemplate(pod.container.Resources) || p.note.Previous != nil && pod.size == SizeOf(*p.note.Previous)
+	return p.note.FromTemplate(pod.size.ApplyTo(pod.container.Resources)) || p.note.Previous != nil && pod.size == SizeOf(*p.note.Previous)
 }
 
 // sizeNewPod gives a new pod the noted size. Before it has started, a resize would not reach its cgroup. Pods that shrink or restart
@@ -148,6 +151,9 @@ func (p *planner) sizeNewPod() *Action {
 			return nil
 		}
 		size, obstacle := p.fitPod(pod, pod.size.overlaid(SizeOf(p.note.Size)))
+		if pod.boost != nil && !size[CPU].exceeds(pod.cpu) {
+			size[CPU] = pod.size[CPU]
+		}
 		if why := pod.restartReason(size); why != "" {
 			if p.since(p.note.Time.Time) < rescueDelay || p.checkRestart(why) != nil || p.checkSteady() != nil {
 				return nil

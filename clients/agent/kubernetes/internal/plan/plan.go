@@ -110,6 +110,10 @@ type planner struct {
 	field           *field       // nil unless the change goes through a custom resource
 	whyInPlace      string       // why it does not
 
+	temporary          temporaryCPU // what the snapshot's recommendation, current and target leave out
+	temporaryRemainder *Action      // why pods get less of that
+	seesExtraCPU       bool         // see withExtraCPU
+
 	history          History
 	revisit          time.Duration // when to look again without an event
 	needsConstraints bool
@@ -122,16 +126,18 @@ type planner struct {
 //  3. A target gets as much as is allowed, each resource on its own, and the rest is named (constraints.go).
 //  4. A resize in place is no way around the owner or the kubelet (checkInPlace, checkGranted).
 //  5. No volume is deleted unless the user has opted in (chooseReplicas).
+//  6. Temporary CPU and startup boosts stay in running pods, and restart nothing (temporary.go, boost.go).
 func Next(s *Snapshot, now time.Time) Action {
 	p := newPlanner(s, now)
 	p.observeMissingPod()
-	if s.Mode == Applying {
+	if s.Mode == Applying && !p.temporary.isAlone {
 		p.chooseTarget()
 	}
 	var (
 		awake    = !s.Workload.IsAsleep()
 		applying = s.Mode == Applying && awake
-		inPlace  = applying && p.field == nil
+		lasting  = applying && !p.temporary.isAlone
+		inPlace  = lasting && p.field == nil
 		watching = s.Mode != Applying && awake && !IsHeld(s.Recommendation)
 		known    = watching && s.Recommendation != nil
 		upkeep   = known || applying && s.Agent.watches() && !s.Agent.DryRun
@@ -140,6 +146,7 @@ func Next(s *Snapshot, now time.Time) Action {
 		applies bool
 		decide  func() *Action
 	}{
+		{awake && !s.Agent.DryRun, p.endBoost},
 		{s.Mode == Applying, p.checkVerticalAutoscaler},
 		{s.Mode == Applying && !awake, p.noteNextPods},
 
@@ -150,27 +157,30 @@ func Next(s *Snapshot, now time.Time) Action {
 		// More is safe at any time, and may be what a rollout or a pod that is down waits for.
 		{inPlace, p.grow},
 
-		// The note follows what kubelets and people do, and the pods follow the note.
+		// The note follows what kubelets and people do, and the pods follow the note. Temporary CPU comes on top.
 		{applying || known, p.unnoteRefusedSize},
 		{upkeep, p.adoptSize},
 		{upkeep, p.sizeNewPod},
+		{applying || known, p.applyTemporaryCPU},
+		{upkeep && p.temporary.isActive, p.noteLastingCPU},
 		{upkeep, p.repairCgroup},
 		{upkeep, p.removeVoidNote},
 		{applying || known, p.endRollout},
 
 		// The rest takes something away or restarts pods, so it waits until nothing else happens to the workload.
 		{known && s.Mode == Watching, p.followRescue},
-		{applying && !inPlace, func() *Action { return p.changeField(p.field) }},
+		{lasting && !inPlace, func() *Action { return p.changeField(p.field) }},
 		{inPlace && !p.isRescued(), p.checkQuiet},
 		{inPlace, p.addReplicasFirst},
 		{inPlace, p.awaitResizes},
 		{inPlace, p.shrink},
 		{inPlace, p.noteTarget},
-		{applying, p.awaitCgroups},
+		{lasting, p.awaitCgroups},
 		{inPlace, p.moveToLargerNodes},
 		{inPlace, p.updateTemplate},
-		{applying, p.scale},
+		{lasting, p.scale},
 		{inPlace && !p.isRescued(), p.awaitPods},
+		{applying && p.temporary.isActive, p.awaitTemporaryCPU},
 		{s.Mode == Applying, p.explainRemainder},
 	} {
 		if !rule.applies {
@@ -184,9 +194,10 @@ func Next(s *Snapshot, now time.Time) Action {
 }
 
 func newPlanner(s *Snapshot, now time.Time) *planner {
-	r := s.Recommendation
+	lasting, r := *s, model.Lasting(s.Recommendation)
+	lasting.Recommendation = r
 	p := &planner{
-		Snapshot: s, now: now, note: s.Workload.NoteOf(s.Container), history: s.History, revisit: Never, replicas: s.Workload.replicas,
+		Snapshot: &lasting, now: now, note: s.Workload.NoteOf(s.Container), history: s.History, revisit: Never, replicas: s.Workload.replicas,
 		current: SizeFromAPI(r.GetCurrent(), r.GetCurrentLimits()), target: SizeFromAPI(r.GetTarget(), r.GetTargetLimits()),
 	}
 	p.history.wasNoted = p.history.wasNoted || p.note != nil
@@ -200,6 +211,7 @@ func newPlanner(s *Snapshot, now time.Time) *planner {
 		}
 	}
 	slices.SortStableFunc(p.pods, func(a, b *replica) int { return b.killTime().Compare(a.killTime()) })
+	p.hideExtraCPU(s.Recommendation)
 	p.roundCPU()
 	p.keepWholeCores()
 	return p
@@ -223,8 +235,11 @@ func (p *planner) conclude(action Action) Action {
 }
 
 // mayWrite reports whether a pause allows an action that no recommendation has asked for. An outage of the server does not stop a
-// restore, and repairs go on for as long as rescues do.
+// restore or the end of a boost, and repairs go on for as long as rescues do.
 func (p *planner) mayWrite(action *Action) bool {
+	if action.Event == EndedBoost {
+		return !IsStopped(p.Agent.Pause)
+	}
 	if action.Event == Restored { // A new agent first waits to hear of holds.
 		return !IsStopped(p.Agent.Pause) && (p.Recommendation != nil || !p.isStarting())
 	}
@@ -264,19 +279,19 @@ func (p *planner) resultingSize() Size {
 	case len(p.pods) == 0:
 		return p.target.requests()
 	default:
-		return cmp.Or(p.findPod(func(pod *replica) bool { return pod.size.Has(p.target) }), p.pods[0]).size
+		return cmp.Or(p.findPod(func(pod *replica) bool { return pod.size.Has(p.target) }), p.pods[0]).reportedSize()
 	}
 }
 
 // SmallestSize returns the lowest requests among the pods of a service, or nil if it has none. If the agent watches, new pods that
-// are about to get the noted size do not count.
+// are about to get the noted size or temporary CPU do not count.
 func SmallestSize(s *Snapshot) (smallest *tidemarkv1.Size) {
 	p := newPlanner(s, time.Time{})
 	for _, pod := range p.pods {
-		if s.Workload.IsAsleep() || s.Agent.watches() && p.awaitsNote(pod) {
+		if s.Workload.IsAsleep() || s.Agent.watches() && (p.awaitsNote(pod) || p.temporary.isWanted && pod.ownResize.IsZero() && pod.otherResize.IsZero()) {
 			continue
 		}
-		size, _ := pod.size.ToAPI(s.Workload)
+		size, _ := pod.reportedSize().ToAPI(s.Workload)
 		smallest = cmp.Or(smallest, size)
 		smallest.CpuMillis, smallest.MemoryBytes = min(smallest.CpuMillis, size.CpuMillis), min(smallest.MemoryBytes, size.MemoryBytes)
 	}

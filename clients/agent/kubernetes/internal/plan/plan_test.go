@@ -217,7 +217,7 @@ func TestStablePodOfACanaryGetsTheRescuedMemory(t *testing.T) {
 	c.rescue("db-1", 1100, 1280, rolling)
 	c.run(time.Minute)
 	c.generation++ // Pods of two templates run.
-	gets, _ := c.workload().Admit(&corev1.Container{Name: container, Resources: resources(200, 0, 900, 900)})
+	gets := c.workload().Admit(&corev1.Container{Name: container, Resources: resources(200, 0, 900, 900)})
 	require.Equal(t, plan.SizeOf(resources(200, 0, 1280, 1280)), plan.SizeOf(gets))
 }
 

@@ -24,13 +24,17 @@ type replica struct {
 	constraint *Action // what has cut that, or nil
 	totals     []Size  // see total
 
+	cpu      Amount      // in its spec
+	hasExtra bool        // a part of that is temporary or a boost, and is left out of the sizes above
+	boost    *kube.Boost // nil unless it still has one
+
 	ownResize, otherResize time.Time // see lastResizes
 }
 
 func newReplica(pod *corev1.Pod, container string) *replica {
 	r := &replica{Pod: pod, container: FindContainer(&pod.Spec, container), status: kube.StatusOf(pod, container)}
 	r.size, r.granted = SizeOf(r.container.Resources), SizeOf(*cmp.Or(r.status.Resources, &r.container.Resources))
-	r.wanted = r.size
+	r.wanted, r.cpu, r.boost = r.size, r.size[CPU], kube.ActiveBoost(pod, r.container)
 	r.ownResize, r.otherResize = lastResizes(pod, container)
 	return r
 }
@@ -54,7 +58,42 @@ func ContainerPath(spec *corev1.PodSpec, name string) (list string, index int) {
 	return "containers", slices.IndexFunc(spec.Containers, hasName)
 }
 
+// hide says which part of the pod's CPU is lasting.
+func (r *replica) hide(lasting Amount) {
+	r.hasExtra, r.size[CPU], r.wanted[CPU], r.granted[CPU] = true, lasting, lasting, r.grantedCPU().atMost(lasting)
+}
+
+// grantedCPU includes extra CPU.
+func (r *replica) grantedCPU() Amount {
+	return SizeOf(*cmp.Or(r.status.Resources, &r.container.Resources))[CPU]
+}
+
+func (r *replica) awaitsExtraCPU() bool { return r.hasExtra && r.cpu.exceeds(r.grantedCPU()) }
+
+// reportedSize is the size that the server should know: with temporary CPU, and without a boost.
+func (r *replica) reportedSize() Size {
+	if r.boost != nil {
+		return r.size
+	}
+	return Size{CPU: r.cpu, Memory: r.size[Memory]}
+}
+
+func (r *replica) isGuaranteed() bool {
+	return !slices.ContainsFunc(slices.Concat(r.Spec.InitContainers, r.Spec.Containers), func(container corev1.Container) bool {
+		size := SizeOf(container.Resources)
+		return slices.ContainsFunc(size[:], func(a Amount) bool { return a.Limit == 0 || a.Request != a.Limit })
+	})
+}
+
+func (r *replica) resizeCPU(amount Amount) ResizePod {
+	return ResizePod{r.Pod, r.container.Name, Size{CPU: amount}.ApplyTo(r.container.Resources)}
+}
+
+// resize gives the pod a lasting size. It keeps temporary CPU unless the lasting CPU falls, and a boost unless that changes.
 func (r *replica) resize(size Size) ResizePod {
+	if r.hasExtra && (size[CPU] == r.size[CPU] || r.boost == nil && size[CPU].exceeds(r.cpu)) {
+		size[CPU] = size[CPU].atLeast(r.cpu)
+	}
 	return ResizePod{r.Pod, r.container.Name, size.ApplyTo(r.container.Resources)}
 }
 

@@ -43,6 +43,12 @@ func (p *planner) grow() *Action {
 			return alone
 		}
 	}
+	if rejected == nil {
+		return nil
+	}
+	if action := p.applyTemporaryCPU(); action != nil { // It does not wait for what follows.
+		return action
+	}
 	switch err := rejected.Rejection(p.Rejections); {
 	case !isImpossibleInPlace(err):
 		return rejected

@@ -95,7 +95,8 @@ func (p *planner) observeMissingPod() {
 	case p.history.missingSince.IsZero() && p.Agent.watches():
 		p.history.missingSince = p.now
 	}
-	if (p.note != nil || p.Workload.Operated != nil) && (p.lacksPod() || p.findPod((*replica).findsNoRoom) != nil) {
+	hasExtra := p.findPod(func(pod *replica) bool { return pod.hasExtra }) != nil
+	if (p.note != nil || p.Workload.Operated != nil || hasExtra) && (p.lacksPod() || p.findPod((*replica).findsNoRoom) != nil) {
 		p.revisitAfter(2 * PollInterval)
 	}
 }
@@ -137,10 +138,10 @@ func (p *planner) isStranded(pod *replica, from time.Time) bool {
 	return (scaleUps != nil || waited >= 2*maxPending) && p.since(scaleUps[pod.UID]) > maxNodeStart
 }
 
-// restoreReplica helps a replica that cannot start. New pods first get the last size that ran. If that is not enough, running pods
-// give back what the agent has added to that size, and only then do new pods fall back to the template.
+// restoreReplica helps a replica that cannot start. Extra CPU goes first, and then new pods get the last size that ran. If that is
+// not enough, running pods give back what the agent has added to that size, and only then do new pods fall back to the template.
 func (p *planner) restoreReplica() *Action {
-	return cmp.Or(p.unlessRejected(p.restoreField()), p.giveBack(), p.unlessRejected(p.restoreNote()))
+	return cmp.Or(p.yieldExtraCPU(), p.unlessRejected(p.restoreField()), p.giveBack(), p.unlessRejected(p.restoreNote()))
 }
 
 var namesSize = regexp.MustCompile(`(?i)cpu|memory|resources`)

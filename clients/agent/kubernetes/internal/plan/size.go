@@ -60,6 +60,22 @@ type Amount struct{ Request, Limit int64 }
 
 func (a Amount) exceeds(other Amount) bool { return a.Request > other.Request || a.Limit > other.Limit }
 
+func (a Amount) atLeast(other Amount) Amount {
+	return Amount{max(a.Request, other.Request), max(a.Limit, other.Limit)}
+}
+
+func (a Amount) atMost(other Amount) Amount {
+	return Amount{min(a.Request, other.Request), min(a.Limit, other.Limit)}
+}
+
+// movedTo is like Size.resized, but a limit may move without its request.
+func (a Amount) movedTo(target Amount) Amount {
+	if a.Limit > 0 && target.Request > 0 && target.Limit >= target.Request {
+		return target
+	}
+	return Size{CPU: a}.resized(Size{CPU: target})[CPU]
+}
+
 // Size is the amount of each Resource, without nudges.
 type Size [2]Amount
 

@@ -22,6 +22,9 @@ func (p *planner) takeBackResize() *Action {
 		if !pod.isBlocked() {
 			return nil
 		}
+		if action := p.settleExtraCPU(pod); action != nil {
+			return action
+		}
 		obstacle, targetCPU, resource := pod.obstacle(), p.target[CPU].Request, p.Workload.Resource()
 		noRoom := fmt.Sprintf("the node of the pod %s had no room (%s)", pod.Name, obstacle.Message)
 		isUnwanted := targetCPU > 0 && pod.size[CPU].Request > max(targetCPU, pod.granted[CPU].Request)
@@ -83,29 +86,41 @@ func takeBackNote(note *kube.Note, size Size) {
 	}
 }
 
-// memoryShortage matches the kubelet's message about a deferred resize. Nothing else tells an agent that sees only some namespaces
-// how much of a node is free.
-var memoryShortage = regexp.MustCompile(`memory, requested: (\d+), used: (\d+), capacity: (\d+)`)
+// shortageMessage matches what the kubelet says of a resize that does not fit. Nothing else tells an agent that sees only some
+// namespaces how much of a node is free.
+var shortageMessage = regexp.MustCompile(`(cpu|memory), requested: (\d+), used: (\d+), capacity: (\d+)`)
 
-// fitFreeMemory returns as much of a blocked resize as the kubelet says is free, or else what the pod has.
-func (p *planner) fitFreeMemory(pod *replica) Size {
-	match := memoryShortage.FindStringSubmatch(pod.obstacle().Message)
-	if match == nil {
-		return pod.granted
+// shortage returns how much of a resource the node of a blocked pod lacks, if the kubelet says so.
+func (r *replica) shortage(resource Resource) (missing int64, ok bool) {
+	match := shortageMessage.FindStringSubmatch(r.obstacle().Message)
+	if match == nil || match[1] != resource.String() {
+		return 0, false
 	}
 	number := func(i int) int64 {
 		n, _ := strconv.ParseInt(match[i], 10, 64) // It is the largest possible if there are too many digits.
 		return n
 	}
-	most := pod.size[Memory].Request - max(1, number(1)+number(2)-number(3))
-	size, _ := p.fit(pod.granted, pod.size, func(r Resource, amount Amount) *Action {
-		if r == Memory && amount.Request > max(most, pod.granted[r].Request) {
+	return max(1, number(2)+number(3)-number(4)), true
+}
+
+// fitFreeMemory returns as much of a blocked resize as the kubelet says is free, or else what the pod has.
+func (p *planner) fitFreeMemory(pod *replica) Size {
+	if missing, ok := pod.shortage(Memory); ok {
+		return p.fitBelow(pod.granted, pod.size, Memory, missing)
+	}
+	return pod.granted
+}
+
+// fitBelow cuts a resize by what is missing of a resource. If that cuts nothing, it returns the size before.
+func (p *planner) fitBelow(has, asked Size, lacking Resource, missing int64) Size {
+	size, _ := p.fit(has, asked, func(r Resource, amount Amount) *Action {
+		if r == lacking && amount.Request > max(asked[r].Request-missing, has[r].Request) {
 			return refuse("the node has no room")
 		}
 		return nil
 	})
-	if size == pod.size {
-		return pod.granted
+	if size == asked {
+		return has
 	}
 	return size
 }
@@ -135,7 +150,7 @@ func (p *planner) cannotLowerLimit(pod *replica) bool {
 		return status.Resources != nil && Memory.in(other.Resources.Limits) > grantedLimit(status) || !killTime(status).Before(since)
 	}
 	return pod.obstacle().Reason == corev1.PodReasonError && Memory.in(pod.container.Resources.Limits) < grantedLimit(pod.status) &&
-		(p.since(since) > maxLimitError || slices.ContainsFunc(kube.LongRunning(&pod.Spec), needsMore))
+		(p.since(since) > maxLimitError || pod.awaitsExtraCPU() || slices.ContainsFunc(kube.LongRunning(&pod.Spec), needsMore))
 }
 
 // keepLimit takes back a lower memory limit. The request stays lower unless it has to equal the limit.

@@ -21,7 +21,9 @@ func (p *planner) chooseTarget() {
 	p.chooseReplicas()
 	for _, pod := range p.pods {
 		if p.field == nil {
-			pod.wanted, pod.constraint = p.fitPod(pod, p.resized(pod.size, p.targetOf(pod)))
+			want := p.resized(pod.size, p.targetOf(pod))
+			want[CPU] = p.chooseCPU(pod, want[CPU])
+			pod.wanted, pod.constraint = p.fitPod(pod, want)
 		}
 	}
 }
@@ -93,7 +95,7 @@ func (p *planner) isShort(pod *replica) bool {
 // replace another halfway.
 func (p *planner) followsLoad() bool {
 	r := p.Recommendation
-	return r.GetTarget().GetMemoryBytes() == r.GetCurrent().GetMemoryBytes() && model.IsTemporary(r, size.CPU)
+	return r.GetTarget().GetMemoryBytes() == r.GetCurrent().GetMemoryBytes() && (model.IsTemporary(r, size.CPU) || p.temporary.keepInPlace)
 }
 
 func (p *planner) raises(r Resource) bool { return p.target[r].Request > p.current[r].Request }
@@ -127,20 +129,31 @@ func (p *planner) checkVerticalAutoscaler() *Action {
 	}
 }
 
-// keepAutoscaled removes CPU from the target if a HorizontalPodAutoscaler scales by its utilization, and memory if it would
-// shrink. Otherwise the autoscaler would respond to smaller pods with more replicas, which then need even less, and so on.
+// findAutoscaler returns a HorizontalPodAutoscaler that forbids a change of a request, or nil. One that scales by its utilization
+// would respond to smaller pods with more replicas, which then need even less, and so on. So the request falls only at the minimum
+// of replicas, and CPU rises only at the maximum.
+func (p *planner) findAutoscaler(r Resource, from, to int64) *kube.Autoscaler {
+	for _, a := range p.constraints().Horizontal {
+		isAtBound := to < from && p.Workload.replicas <= a.MinReplicas || to > from && p.Workload.replicas >= a.MaxReplicas
+		if a.ScalesBy(r.name(), p.Container) && !isAtBound {
+			return &a
+		}
+	}
+	return nil
+}
+
+// keepAutoscaled removes from the target what an autoscaler forbids. Memory may always rise.
 func (p *planner) keepAutoscaled() {
-	autoscalers := p.constraints().Horizontal
 	for _, r := range resources {
-		i := slices.IndexFunc(autoscalers, func(a kube.Autoscaler) bool { return a.ScalesBy(r.name(), p.Container) })
-		if i < 0 || r == Memory && !p.lowers(r) {
+		autoscaler := p.findAutoscaler(r, p.current[r].Request, p.target[r].Request)
+		if autoscaler == nil || r == Memory && !p.lowers(r) {
 			continue
 		}
 		var kept Size
 		kept[r], p.target[r] = p.target[r], Amount{}
 		if p.findPod(func(pod *replica) bool { return !pod.size.Has(kept) }) != nil || p.Workload.IsAsleep() && !p.nextSize().Has(kept) {
 			p.remainder = cmp.Or(p.remainder, refuse("the HorizontalPodAutoscaler %s scales by the utilization of %s, which is therefore not changed: "+
-				"use averageValue instead of averageUtilization", autoscalers[i].Name, r))
+				"use averageValue instead of averageUtilization", autoscaler.Name, r))
 		}
 	}
 }

@@ -1,0 +1,83 @@
+package plan
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+// Boost returns as much of the recommendation's startup boost as the container can have in a pod that is being admitted. It returns
+// nil if that is nothing, or if the boost could not be taken back in place.
+func Boost(s *Snapshot, admitted *corev1.Pod, now time.Time) *kube.Boost {
+	p, pod, policy := newPlanner(s, now), newReplica(admitted, s.Container), s.Recommendation.GetStartupBoost()
+	newPods := max(1, p.countMissing())
+	p.pods = []*replica{pod}
+	if !p.mayBoost(pod) {
+		return nil
+	}
+	boosted := func(millis int64) int64 {
+		return int64(min(math.Round(float64(millis)*max(1, policy.GetFactor()))+float64(policy.GetCpuMillis()), float64(size.MaxCPUMillis)))
+	}
+	p.target = Size{CPU: pod.cpu.movedTo(Amount{boosted(pod.cpu.Request), boosted(pod.cpu.Limit)})}
+	fitting, _ := p.fit(Size{CPU: pod.cpu}, p.target, func(_ Resource, amount Amount) *Action {
+		return cmp.Or(p.checkLimitRanges(pod, CPU, amount), p.checkQuotas(nil, newPods, CPU, pod.cpu, amount),
+			p.checkLargestNode(Size{CPU: amount, Memory: pod.size[Memory]}))
+	})
+	gets := fitting[CPU]
+	if pod.isGuaranteed() && gets.Request%core == 0 { // The kubelet might pin whole cores, and would not give them back.
+		gets = Amount{gets.Request - 1, gets.Limit - 1}
+	}
+	if !gets.exceeds(pod.cpu) {
+		return nil
+	}
+	return &kube.Boost{
+		Request: pod.cpu.Request, Limit: pod.cpu.Limit, BoostedRequest: gets.Request, BoostedLimit: gets.Limit,
+		Seconds: int64(policy.GetDuration().AsDuration().Seconds()),
+	}
+}
+
+func (p *planner) mayBoost(pod *replica) bool {
+	w := p.Workload
+	switch {
+	case pod.cpu.Request == 0, w.Kind == CronJob, w.CheckOwnership() != nil, pod.Spec.Resources != nil, p.constraints().Vertical != nil:
+		return false
+	case pod.Spec.NodeName != "": // Without the scheduler, a pod that does not fit fails instead of waiting.
+		return false
+	case restartsFor(pod.container, CPU), p.hasWholeCores(), p.extraFailure() != nil:
+		return false
+	case pod.Spec.OS != nil && pod.Spec.OS.Name == corev1.Windows, pod.Spec.NodeSelector[corev1.LabelOSStable] == string(corev1.Windows):
+		return false
+	default:
+		return w.Operated == nil || w.Resource() != nil && !w.Resource().Kind.RestartsStuckResizes
+	}
+}
+
+// endBoost takes back the boost of the next pod that has started, or that finds no node with it. The pod's annotation has all that
+// it takes, so this needs no recommendation.
+func (p *planner) endBoost() *Action {
+	return p.firstAction(func(pod *replica) *Action {
+		why := "it has started"
+		switch ready := kube.Condition(pod.Pod, corev1.PodReady); {
+		case pod.boost == nil:
+			return nil
+		case pod.findsNoRoom():
+			why = pod.describeNoRoom()
+		case ready == nil:
+			return nil
+		default:
+			if remaining := time.Duration(pod.boost.Seconds)*time.Second - p.since(ready.LastTransitionTime.Time); remaining > 0 {
+				p.revisitAfter(remaining)
+				return nil
+			}
+		}
+		p.revisitAfter(BlockedInterval) // in case the API server rejects it
+		change := Size{CPU: pod.cpu}.describeChange(Size{CPU: pod.size[CPU]})
+		return write(EndedBoost, NextStepDelay, fmt.Sprintf("ended the startup boost of the pod %s, as %s: %s", pod.Name, why, change), pod.resizeCPU(pod.size[CPU]))
+	})
+}

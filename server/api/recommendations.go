@@ -282,8 +282,12 @@ func (r *Recommendations) ReportScaling(
 		NotStarted: request.GetNotStarted(), Constraint: request.GetConstraint(), ReportTime: timestamppb.Now(),
 	})
 	addsMemory := recommendation.GetTarget().GetMemoryBytes() > recommendation.GetCurrent().GetMemoryBytes()
-	if err == nil && addsMemory && model.ScalesDown(recommendation) && model.IsRejection(request.GetOutcome()) {
-		_, _, err = r.Queue.Enqueue(request.GetService(), queue.Manual) // a rescue is offered again without the scale-down
+	if err == nil && (addsMemory || model.IsSurge(recommendation)) && model.ScalesDown(recommendation) && model.IsRejection(request.GetOutcome()) {
+		trigger := queue.Surge
+		if addsMemory {
+			trigger = queue.Manual
+		}
+		_, _, err = r.Queue.Enqueue(request.GetService(), trigger) // an urgent raise is offered again without the scale-down
 	}
 	return &tidemarkv1.ReportScalingResponse{}, err
 }

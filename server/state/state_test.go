@@ -164,7 +164,7 @@ func setField(m protoreflect.Message, field protoreflect.FieldDescriptor) {
 	default:
 		m.Set(field, protoreflect.ValueOf(map[protoreflect.Kind]any{
 			protoreflect.BoolKind: true, protoreflect.StringKind: "other", protoreflect.EnumKind: protoreflect.EnumNumber(3),
-			protoreflect.Int32Kind: int32(7), protoreflect.Int64Kind: int64(7),
+			protoreflect.Int32Kind: int32(7), protoreflect.Int64Kind: int64(7), protoreflect.DoubleKind: 7.0,
 		}[field.Kind()]))
 	}
 }

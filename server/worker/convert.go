@@ -90,6 +90,9 @@ func restrictAPI(r *tidemarkv1.Recommendation, restrict func(subject, *recommend
 	for i, g := range r.GetGroups() {
 		g.Target = model.SizeToAPI(d.Groups[i].Target)
 	}
+	if d.Disruption == recommender.DisruptionNone { // Only temporary CPU is left.
+		r.Disruption = disruptions[d.Disruption]
+	}
 	r.State = cmp.Or(states[d.State], r.GetState())
 	return true
 }

@@ -144,9 +144,9 @@ func holdUncertain(s subject, policies *policy.Set, d *recommender.Decision) {
 	}
 }
 
-// rescueFirst separates a rescue from the scale-down of another resource, once an agent could not apply them together.
+// rescueFirst separates an urgent raise from the scale-down of another resource, once an agent could not apply them together.
 func (w *Worker) rescueFirst(service string, p *recommender.Policy, d *recommender.Decision) {
-	if !d.IsRescue() || !d.Current.Exceeds(d.Target) {
+	if !d.IsUrgent() || !d.Current.Exceeds(d.Target) {
 		return
 	}
 	latest, _ := w.State.Get(service) // nil if it is new

@@ -3,9 +3,13 @@ package kube
 import (
 	"regexp"
 	"slices"
+	"strconv"
+	"strings"
 
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
 	corev1 "k8s.io/api/core/v1"
+
+	"github.com/tidemark-project/tidemark/internal/labelname"
 )
 
 const (
@@ -35,6 +39,7 @@ type Autoscaler struct {
 type scalingRequest struct {
 	resource  corev1.ResourceName
 	container string // empty for all
+	percent   int32  // that it aims at; 0 if unknown
 }
 
 // ReadAutoscaler reads a HorizontalPodAutoscaler. It relies on the API server, which gives one without metrics a metric for the
@@ -49,10 +54,10 @@ func ReadAutoscaler(hpa *autoscalingv2.HorizontalPodAutoscaler) Autoscaler {
 			a.Follows = true
 		}
 		if all := metric.Resource; all != nil && all.Target.AverageUtilization != nil {
-			a.requests = append(a.requests, scalingRequest{resource: all.Name})
+			a.AddAim(all.Name, "", *all.Target.AverageUtilization)
 		}
 		if one := metric.ContainerResource; one != nil && one.Target.AverageUtilization != nil {
-			a.requests = append(a.requests, scalingRequest{one.Name, one.Container})
+			a.AddAim(one.Name, one.Container, *one.Target.AverageUtilization)
 		}
 	}
 	return a
@@ -61,5 +66,55 @@ func ReadAutoscaler(hpa *autoscalingv2.HorizontalPodAutoscaler) Autoscaler {
 // ScalesBy reports whether the autoscaler compares usage with a container's request of a resource. If that request changes, so does
 // the number of replicas.
 func (a Autoscaler) ScalesBy(resource corev1.ResourceName, container string) bool {
-	return slices.Contains(a.requests, scalingRequest{resource: resource}) || slices.Contains(a.requests, scalingRequest{resource, container})
+	return len(a.aims(resource, container)) > 0
+}
+
+// AddAim notes that the autoscaler aims at a utilization of a request. The container is empty for all, and the percentage 0 if unknown.
+func (a *Autoscaler) AddAim(resource corev1.ResourceName, container string, percent int32) {
+	a.requests = append(a.requests, scalingRequest{resource, container, percent})
+}
+
+func (a Autoscaler) aims(resource corev1.ResourceName, container string) (percents []int32) {
+	for _, r := range a.requests {
+		if r.resource == resource && (r.container == "" || r.container == container) {
+			percents = append(percents, r.percent)
+		}
+	}
+	return percents
+}
+
+// AutoscalerLabels returns the labels that tell of a container's autoscalers. Of several, the first by name gives the name and the
+// metrics of all count, but nobody knows whose bounds hold. Of several aims, the lowest adds replicas first.
+func AutoscalerLabels(autoscalers []Autoscaler, container string) map[string]string {
+	if len(autoscalers) == 0 {
+		return nil
+	}
+	first := slices.MinFunc(autoscalers, func(a, b Autoscaler) int { return strings.Compare(a.Name, b.Name) })
+	labels := map[string]string{labelname.Autoscaler: first.Name}
+	setNumber := func(name string, n int32) {
+		if n > 0 && len(autoscalers) == 1 {
+			labels[name] = strconv.Itoa(int(n))
+		}
+	}
+	setNumber(labelname.AutoscalerMin, first.MinReplicas)
+	setNumber(labelname.AutoscalerMax, first.MaxReplicas)
+	var by []string
+	for resource, name := range map[corev1.ResourceName]string{"cpu": labelname.AutoscalerCPUPercent, "memory": labelname.AutoscalerMemoryPercent} {
+		var aims []int32
+		for _, a := range autoscalers {
+			aims = append(aims, a.aims(resource, container)...)
+		}
+		if len(aims) > 0 {
+			by = append(by, string(resource))
+			setNumber(name, slices.Min(aims))
+		}
+	}
+	if len(by) > 0 {
+		slices.Sort(by)
+		labels[labelname.AutoscaledBy] = strings.Join(by, ",")
+	}
+	if !slices.ContainsFunc(autoscalers, func(a Autoscaler) bool { return !a.Follows }) {
+		labels[labelname.AutoscalerFollows] = "true"
+	}
+	return labels
 }

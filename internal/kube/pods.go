@@ -30,6 +30,9 @@ func ContainersOf(spec *corev1.PodSpec) []Container {
 	var containers []Container
 	for i, c := range LongRunning(spec) {
 		containers = append(containers, Container{Name: c.Name, Resources: ResourcesOf(&c.Resources), NativeSidecar: i >= len(spec.Containers)})
+		if slices.Contains(c.ResizePolicy, corev1.ContainerResizePolicy{ResourceName: corev1.ResourceCPU, RestartPolicy: corev1.RestartContainer}) {
+			containers[i].SlowCPUResize = ResizeByRestart
+		}
 	}
 	return containers
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
@@ -95,11 +96,13 @@ func (w *Workload) Allocations(name string, previous func(service string) *tidem
 			service, labels = name+":"+container, w.labelsWith(PodFacts{Stateful: facts.Stateful, PodLevelResources: facts.PodLevelResources})
 		}
 		if slices.ContainsFunc(containers, func(c Container) bool { return c.Name == container && c.NativeSidecar }) {
-			marked := map[string]string{labelname.InitContainer: "true"}
-			maps.Copy(marked, labels)
-			labels = model.UsableLabels(marked)
+			labels = withLabel(labels, labelname.InitContainer, "true")
 		}
-		r := currentResources(containers, container, previous(service))
+		before := previous(service)
+		if cause := w.slowCPUResize(containers, container, before); cause != "" {
+			labels = withLabel(labels, labelname.SlowCPUResize, cause)
+		}
+		r := w.currentResources(containers, container, before)
 		allocations[i] = &tidemarkv1.Allocation{
 			Service: service, Workload: w.ToAPI(container), Labels: labels, Asleep: w.Replicas == 0,
 			Size:   &tidemarkv1.Size{CpuMillis: int32(min(r.CPURequest, size.MaxCPUMillis)), MemoryBytes: r.MemoryRequest, Replicas: w.Replicas},
@@ -109,10 +112,33 @@ func (w *Workload) Allocations(name string, previous func(service string) *tidem
 	return allocations
 }
 
-// facts returns what holds for any of the workload's pods. A pod without a time of creation only stands in for those to come, so a
-// workload that has no other stays as stateful as it was.
+func withLabel(labels map[string]string, name, value string) map[string]string {
+	marked := map[string]string{name: value}
+	maps.Copy(marked, labels)
+	return model.UsableLabels(marked)
+}
+
+// hasRealPods reports whether a pod has a time of creation. One without only stands in for those to come.
+func (w *Workload) hasRealPods() bool {
+	return slices.ContainsFunc(w.Pods, func(p Pod) bool { return !p.Created.IsZero() })
+}
+
+// slowCPUResize returns why any replica of a container cannot get temporary CPU. Without pods, that stays as it was.
+func (w *Workload) slowCPUResize(containers []Container, name string, previous *tidemarkv1.Allocation) string {
+	for _, c := range containers {
+		if c.Name == name && c.SlowCPUResize != "" {
+			return c.SlowCPUResize
+		}
+	}
+	if w.hasRealPods() {
+		return ""
+	}
+	return previous.GetLabels()[labelname.SlowCPUResize]
+}
+
+// facts returns what holds for any of the workload's pods. A workload without pods stays as stateful as it was.
 func (w *Workload) facts(previous *tidemarkv1.Allocation) (all PodFacts) {
-	if !slices.ContainsFunc(w.Pods, func(p Pod) bool { return !p.Created.IsZero() }) {
+	if !w.hasRealPods() {
 		all.Stateful = previous.GetLabels()[labelname.Stateful] == "true"
 	}
 	for _, p := range w.Pods {
@@ -172,12 +198,22 @@ func (c Container) weight() int64 {
 	}
 }
 
-func currentResources(containers []Container, name string, previous *tidemarkv1.Allocation) Resources {
-	i := slices.IndexFunc(containers, func(c Container) bool { return c.Name == name && c.Matches(previous) })
-	if i < 0 {
-		i = slices.IndexFunc(containers, func(c Container) bool { return c.Name == name })
+func (w *Workload) currentResources(containers []Container, name string, previous *tidemarkv1.Allocation) Resources {
+	had := recommender.CPU{RequestMillis: int64(previous.GetSize().GetCpuMillis()), LimitMillis: int64(previous.GetLimits().GetCpuMillis())}
+	var sizes []Resources
+	for _, c := range containers {
+		if c.Name != name {
+			continue
+		}
+		if c.MayBeBoosted && c.HasMoreCPU(had) && !w.RunsJobs() { // The pods of a job may all end while they count as starting.
+			c.CPURequest, c.CPULimit = had.RequestMillis, had.LimitMillis
+		}
+		if c.Matches(previous) {
+			return c.Resources
+		}
+		sizes = append(sizes, c.Resources)
 	}
-	return containers[i].Resources
+	return sizes[0]
 }
 
 // Exists reports whether a service has replicas or is asleep. The allocation may be nil.

@@ -59,6 +59,9 @@ type Container struct {
 	Resources
 	NativeSidecar bool  // an init container that keeps running
 	MemoryUsage   int64 // 0 if unknown
+
+	SlowCPUResize string // the value of labelname.SlowCPUResize
+	MayBeBoosted  bool   // it is starting, and the source cannot tell whether more CPU than its service has is a Boost
 }
 
 // Resources are in millicores and bytes. 0 means that the container has no such request or limit.

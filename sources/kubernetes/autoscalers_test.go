@@ -40,6 +40,9 @@ func TestLabelsNameTheRequestsThatAnAutoscalerScalesBy(t *testing.T) {
 		for service, by := range map[string]string{"prod/db": test.main, "prod/db:log": test.sidecar} {
 			l.wantLabel(service, labelname.Autoscaler, name)
 			l.wantLabel(service, labelname.AutoscaledBy, by)
+			l.wantLabel(service, labelname.AutoscalerMin, "1")
+			l.wantLabel(service, labelname.AutoscalerMax, "3")
+			l.wantLabel(service, labelname.AutoscalerCPUPercent, map[string]string{"cpu": "80", "cpu,memory": "70"}[by])
 		}
 		require.NoError(t, autoscalers.Delete(t.Context(), name, metav1.DeleteOptions{}))
 		l.wantLabel("prod/db", labelname.Autoscaler, "")

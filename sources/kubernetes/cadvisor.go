@@ -3,6 +3,7 @@ package kubernetes
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"io"
 	"path"
 	"strings"
@@ -26,6 +27,7 @@ const (
 	oomEventsSeries
 	cpuSeries
 	waitingSeries
+	stalledSeries
 	periodsSeries
 	throttledSeries
 	cpuPeriodSeries
@@ -46,6 +48,7 @@ var seriesByName = map[string]series{
 	"container_oom_events_total":                      oomEventsSeries,
 	"container_cpu_usage_seconds_total":               cpuSeries,
 	"container_pressure_cpu_waiting_seconds_total":    waitingSeries,
+	"container_pressure_cpu_stalled_seconds_total":    stalledSeries,
 	"container_cpu_cfs_periods_total":                 periodsSeries,
 	"container_cpu_cfs_throttled_periods_total":       throttledSeries,
 	"container_spec_cpu_period":                       cpuPeriodSeries,
@@ -76,10 +79,11 @@ type measurement struct {
 	has  series
 
 	rss, workingSet, activeFile, usage, cache, memoryLimit float64
+	periodSeconds                                          float64
 
 	// Counters.
-	cpuSeconds, waitingSeconds, periods, throttledPeriods, oomEvents float64
-	memoryWaitSeconds, ioWaitSeconds, reads, readBytes               float64
+	cpuSeconds, waitingSeconds, periods, throttledPeriods, oomEvents   float64
+	stalledSeconds, memoryWaitSeconds, ioWaitSeconds, reads, readBytes float64
 }
 
 func (m *measurement) set(s series, value float64) {
@@ -99,6 +103,10 @@ func (m *measurement) set(s series, value float64) {
 		m.cpuSeconds += value // may be per CPU
 	case waitingSeries:
 		m.waitingSeconds = value
+	case stalledSeries:
+		m.stalledSeconds = value
+	case cpuPeriodSeries:
+		m.periodSeconds = value / 1e6
 	case periodsSeries:
 		m.periods = value
 	case throttledSeries:
@@ -170,6 +178,24 @@ func (m *measurement) loadSince(before *measurement, limit int64) kube.DiskLoad 
 		MemoryWaitSeconds: m.memoryWaitSeconds - before.memoryWaitSeconds, IOWaitSeconds: m.ioWaitSeconds - before.ioWaitSeconds,
 		Reads: m.reads - before.reads, ReadBytes: m.readBytes - before.readBytes,
 	}
+}
+
+// cpuSince returns the load since an earlier measurement, and false if the counters were reset. What either lacks is 0.
+func (m *measurement) cpuSince(before *measurement) (kube.CPULoad, bool) {
+	rate := func(s series, increase float64) float64 {
+		if !(before.has & m.has).includes(s) {
+			return 0
+		}
+		return increase / m.time.Sub(before.time).Seconds()
+	}
+	// The kernel counts periods only while a container is active, so the throttled share of them says nothing about wall time.
+	period := cmp.Or(m.periodSeconds, kube.DefaultCPUPeriod.Seconds())
+	load := kube.CPULoad{
+		From: before.time, To: m.time, Cores: rate(cpuSeries, m.cpuSeconds-before.cpuSeconds),
+		Throttled: min(1, rate(throttledSeries, period*(m.throttledPeriods-before.throttledPeriods))),
+		Stalled:   min(1, rate(stalledSeries, m.stalledSeconds-before.stalledSeconds)),
+	}
+	return load, m.cpuSeconds >= before.cpuSeconds && m.periods >= before.periods && m.throttledPeriods >= before.throttledPeriods
 }
 
 // scrape holds the measurements of a node, by the ID of a container or the UID of a pod. Names would not do: for a while,

@@ -102,7 +102,7 @@ func (s *source) handle(before, after any) {
 		c.touch(o.target)
 	case *node:
 		if c.kubelets[o.name] == nil {
-			c.kubelets[o.name] = &kubelet{}
+			c.kubelets[o.name] = newKubelet()
 		}
 		c.kubelets[o.name].node = o
 	}
@@ -122,6 +122,11 @@ func (c *cluster) setPod(p *pod) []*signal {
 	c.replicasOf.add(p.controller.Ref, r)
 	c.replicasOn.add(p.node, r)
 	c.touch(p.controller.Ref)
+	for i, container := range p.containers {
+		if k := c.kubelets[p.node]; k != nil && container.reported.HasMoreCPU(r.containers[i].reported.CPU()) {
+			k.attendToCPU(0) // to see soon whether the raise is enough
+		}
+	}
 	signals := r.update(p, time.Now())
 	c.attend(r)
 	return signals

@@ -14,6 +14,7 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/time/rate"
 	utilnet "k8s.io/apimachinery/pkg/util/net"
 	"k8s.io/client-go/rest"
 
@@ -27,6 +28,14 @@ const (
 	scrapeTimeout  = 40 * time.Second
 	// attentiveInterval is how often a node is scraped while one of its pods needs attention.
 	attentiveInterval = 5 * time.Second
+
+	// cpuAttention is for how long that is after the first sign of a shortage of CPU, and after a raise: two samples of cAdvisor.
+	cpuAttention = 40 * time.Second
+	// A node earns one such time in each attentionRefill, and saves up to maxAttention, of which first signs leave attentionForRaises.
+	// So however restless its pods are, it is scraped only about a quarter more often.
+	attentionRefill    = 5 * time.Minute
+	maxAttention       = 8
+	attentionForRaises = 3
 )
 
 // kubelet is the state of the scrapes of a node.
@@ -42,6 +51,18 @@ type kubelet struct {
 	missing   series // for any container in the last scrape
 
 	attentiveUntil time.Time
+	attention      *rate.Limiter
+}
+
+func newKubelet() *kubelet {
+	return &kubelet{attention: rate.NewLimiter(rate.Every(attentionRefill), maxAttention)}
+}
+
+// attendToCPU has the node scraped more often for a while, unless that would leave less than a reserve of its budget.
+func (k *kubelet) attendToCPU(reserve float64) {
+	if time.Until(k.attentiveUntil) < cpuAttention/2 && k.attention.Tokens() >= reserve+1 && k.attention.Allow() {
+		k.attentiveUntil = time.Now().Add(cpuAttention)
+	}
 }
 
 // newKubeletClient returns a client with the credentials for the API server. It connects to kubelets directly, because the API
@@ -211,8 +232,9 @@ func (s *source) takeScrape(k *kubelet, result scrape, err error) {
 			}
 			k.missing |= s.checkSeriesLocked(r, i, m)
 			if m != nil {
-				signals, isNew := r.measure(i, *m, s.started)
-				if isNew {
+				signals, before := r.measure(i, *m, s.started)
+				if before != nil {
+					s.checkCPULocked(k, r, i, before, m)
 					s.addUsageLocked(r, i, m.time, r.usage(i, s.ScrapeInterval))
 				}
 				s.addSignalsLocked(signals)

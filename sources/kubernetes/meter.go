@@ -31,9 +31,10 @@ type meter struct {
 	childKill  *signal // waits for the container to outlive it
 }
 
-// measure takes a measurement of a running container, and returns its signals and whether it is new. Of a container that started
-// before the source, earlier kills of child processes are ignored: nobody knows their time.
-func (r *replica) measure(container int, now measurement, sourceStart time.Time) (signals []*signal, isNew bool) {
+// measure takes a measurement of a running container, and returns its signals of memory and the measurement before it, which is nil
+// if this one is not new. Of a container that started before the source, earlier kills of child processes are ignored: nobody
+// knows their time.
+func (r *replica) measure(container int, now measurement, sourceStart time.Time) (signals []*signal, previous *measurement) {
 	c, state := &r.containers[container], &r.states[container]
 	m := &state.meter
 	if m.run != c.running.id {
@@ -45,7 +46,7 @@ func (r *replica) measure(container int, now measurement, sourceStart time.Time)
 		}
 	}
 	if !now.time.After(m.last.time) { // cAdvisor has not measured again
-		return nil, false
+		return nil, nil
 	}
 	before := m.last
 	m.last = now
@@ -74,7 +75,7 @@ func (r *replica) measure(container int, now measurement, sourceStart time.Time)
 	if risk != kube.RiskNone || m.childKill != nil {
 		r.attentiveUntil = time.Now().Add(kube.RaiseHorizon)
 	}
-	return signals, true
+	return signals, &before
 }
 
 // usage returns by metric what a container has used since the last time, or nil if that was too recently. Any measurement of a
@@ -98,10 +99,13 @@ func (r *replica) usage(container int, scrapeInterval time.Duration) map[string]
 	m.peak, m.hasSampled = 0, true
 	if isDue {
 		m.sampled = now
-		if elapsed <= max(maxGap, 2*scrapeInterval) {
+		from := before.time
+		if elapsed > max(maxGap, 2*scrapeInterval) { // as in the first sample of a container that is older than the source
+			from = now.time
+		} else if !r.states[container].cpu.wasBoosted(from) { // usage with a boost would look like a shortage at the size without it
 			addCPU(usage, before, now, c.CPULimit)
 		}
-		if c.CPULimit > 0 && before.time.Sub(c.running.started) < recommender.StartTime {
+		if c.CPULimit > 0 && from.Sub(c.running.started) < recommender.StartTime {
 			usage[model.MetricStarting] = 1
 		}
 	}
@@ -110,16 +114,16 @@ func (r *replica) usage(container int, scrapeInterval time.Duration) map[string]
 
 // addCPU adds what the counters of CPU say about the time between two measurements.
 func addCPU(usage map[string]float64, before, now measurement, cpuLimit int64) {
-	wasReset := now.cpuSeconds < before.cpuSeconds || now.periods < before.periods || now.throttledPeriods < before.throttledPeriods
-	if wasReset {
+	load, ok := now.cpuSince(&before)
+	if !ok {
 		return
 	}
 	seconds, both := now.time.Sub(before.time).Seconds(), before.has&now.has
 	if both.includes(cpuSeries) {
-		usage[model.MetricCPU] = (now.cpuSeconds - before.cpuSeconds) / seconds
+		usage[model.MetricCPU] = load.Cores
 	}
 	if both.includes(periodsSeries | throttledSeries) {
-		usage[model.MetricThrottled] = seconds * (now.throttledPeriods - before.throttledPeriods) / max(1, now.periods-before.periods)
+		usage[model.MetricThrottled] = seconds * load.Throttled
 	} else if !now.canBeThrottled(cpuLimit) {
 		usage[model.MetricThrottled] = 0
 	}

@@ -13,6 +13,7 @@ import (
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/version"
 	resourcehelper "k8s.io/component-helpers/resource"
 
 	"github.com/tidemark-project/tidemark/internal/kube"
@@ -45,6 +46,8 @@ type container struct {
 
 	reported     kube.Resources // from the status, or the spec if that has none
 	memoryLimit  int64          // from the spec, unless the kubelet has deferred or refused it
+	isReported   bool           // the status has resources
+	boost        *kube.Boost    // from the annotations; it may have ended
 	hasStarted   bool
 	isActuating  bool           // the kubelet has allocated the memory in the spec, and applies it in this very sync
 	running      containerRun   // zero while it is down
@@ -98,6 +101,7 @@ type ownerRef struct {
 type node struct {
 	name    string
 	address string // of the kubelet; empty if the node has none of the wanted types
+	isOld   bool   // its kubelet is from before Kubernetes resized in place by default
 }
 
 // strip returns a *pod, endedPod, *controller, *autoscaler or *node, or nil if the object does not matter.
@@ -136,7 +140,8 @@ func (s *source) strip(object any) any {
 	case *autoscalingv2.HorizontalPodAutoscaler:
 		return c.stripAutoscaler(o)
 	case *corev1.Node:
-		return &node{name: o.Name, address: c.kubeletAddress(o)}
+		release, err := version.ParseGeneric(o.Status.NodeInfo.KubeletVersion)
+		return &node{name: o.Name, address: c.kubeletAddress(o), isOld: err == nil && release.LessThan(version.MajorMinor(1, 33))}
 	}
 	return nil
 }
@@ -216,6 +221,13 @@ func (s *source) stripPod(o *corev1.Pod, owner ownerRef) *pod {
 		if status := kube.StatusOf(o, spec.Name); status.Name != "" {
 			c.setStatus(&status)
 		}
+		if kube.IsSizedByVPA(o.Annotations) {
+			c.SlowCPUResize = kube.ResizeByVPA
+		}
+		c.boost = kube.ReadBoost(o.Annotations, spec.Name)
+		if c.boost.IsIn(spec.Resources) { // so it may be a surge to the same size
+			c.boost = kube.ActiveBoost(o, specs[i])
+		}
 		c.evictedUsage = kube.UsageAtEviction(o, spec.Name)
 		c.crashes = slices.DeleteFunc(c.crashes, func(crash crash) bool { return wasStopped(o, specs[i], crash.containerRun, p.resized) })
 		if isPending {
@@ -239,6 +251,7 @@ func (c *container) setStatus(status *corev1.ContainerStatus) {
 	if status.Resources != nil && len(status.Resources.Requests) > 0 {
 		c.reported = kube.ResourcesOf(status.Resources)
 	}
+	c.isReported = status.Resources != nil
 	c.hasStarted = status.ContainerID != ""
 	c.isActuating = status.AllocatedResources.Memory().Value() == c.MemoryRequest && c.reported.MemoryRequest != c.MemoryRequest
 	if running := status.State.Running; running != nil {

@@ -22,11 +22,13 @@ type replica struct {
 	states         []containerState // in the order of the pod's containers, which never changes
 	limits         limitHistory
 	sawEviction    bool
+	onlyBoosted    bool      // it had a startup boost, and has had no resize but the end of that
 	attentiveUntil time.Time // its node is scraped more often until then
 }
 
 type containerState struct {
-	resources  kube.Resources // after the last complete resize
+	resources  kube.Resources // after the last complete resize, without a startup boost
+	cpu        cpuState
 	lastKill   time.Time
 	lastCrash  time.Time
 	childKills string // the last run in which a child process was killed
@@ -49,10 +51,16 @@ type signal struct {
 func newReplica(p *pod) *replica {
 	r := &replica{pod: p, states: make([]containerState, len(p.containers))}
 	for i, c := range p.containers {
-		r.states[i].resources = c.reported
-		if limit := c.reported.MemoryLimit; limit > 0 { // during a resize, the status may show the new request beside the old limit
-			r.states[i].resources.MemoryRequest = min(c.reported.MemoryRequest, limit)
+		applied := c.reported
+		if limit := applied.MemoryLimit; limit > 0 { // during a resize, the status may show the new request beside the old limit
+			applied.MemoryRequest = min(applied.MemoryRequest, limit)
 		}
+		if c.boost.IsIn(applied) {
+			r.states[i].cpu.boost, r.onlyBoosted = c.boost, p.resized.IsZero()
+		} else if c.boost != nil {
+			r.states[i].cpu.boostEnd = p.resized.Add(slowResize)
+		}
+		r.states[i].setResources(applied, c.boost, time.Now())
 	}
 	return r
 }
@@ -70,8 +78,13 @@ func (r *replica) update(p *pod, now time.Time) []*signal {
 	var signals []*signal
 	for i, c := range p.containers {
 		before, state := &previous.containers[i], &r.states[i]
+		if c.CPU() != before.CPU() {
+			state.cpu.patched = now
+		}
 		if !p.resizing || p.resized.IsZero() || c.reported == c.Resources {
-			state.resources = c.Resources
+			had := state.resources
+			state.setResources(c.Resources, c.boost, now)
+			r.onlyBoosted = r.onlyBoosted && state.resources == had
 		}
 		for _, killed := range c.kills {
 			// A container that has lost a child process is marked as OOMKilled however it ends later.

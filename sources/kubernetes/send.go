@@ -33,7 +33,7 @@ const (
 	ownerTimeout = time.Minute
 )
 
-// sample is usage that waits to be sent.
+// sample is usage or a signal of CPU that waits to be sent.
 type sample struct {
 	replica   *replica
 	container int
@@ -56,6 +56,9 @@ func (s *source) send(ctx context.Context) {
 	})
 	loops.Go(func() {
 		poll.Repeat(ctx, sizesInterval, s.Logger, poll.Monitored(s.Monitor, "settings", s.sendSettings))
+	})
+	loops.Go(func() {
+		poll.Repeat(ctx, sizesInterval, s.Logger, poll.Monitored(s.Monitor, "CPU signals", s.sendCPUSignals))
 	})
 	sendSignals := poll.Monitored(s.Monitor, "signals", s.sendSignals)
 	for {
@@ -269,34 +272,43 @@ func (s *source) addUsageLocked(r *replica, container int, at time.Time, usage m
 	for metric, value := range usage {
 		s.usage = append(s.usage, sample{r, container, metric, at.UnixMilli(), value})
 	}
-	if excess := len(s.usage) - maxUsage; excess > 0 {
-		s.usage = s.usage[excess:]
-		s.metrics.dropped.Add(float64(excess))
-	}
+	s.usage = s.keepNewest(s.usage, maxUsage)
+}
+
+func (s *source) keepNewest(buffer []sample, most int) []sample {
+	excess := max(0, len(buffer)-most)
+	s.metrics.dropped.Add(float64(excess))
+	return buffer[excess:]
 }
 
 func (s *source) sendUsage(ctx context.Context) error {
+	_, err := s.sendBuffer(ctx, &s.usage)
+	return err
+}
+
+// sendBuffer writes the samples of a buffer that s.mu guards, and returns those of the last call.
+func (s *source) sendBuffer(ctx context.Context, buffer *[]sample) ([]model.Sample, error) {
 	for {
-		taken, batch := s.nextUsage()
+		taken, batch := s.nextSamples(buffer)
 		if err := s.writeSamples(ctx, batch); err != nil {
 			s.mu.Lock()
-			s.usage = slices.Concat(taken, s.usage)
+			*buffer = slices.Concat(taken, *buffer)
 			s.mu.Unlock()
-			return err
+			return nil, err
 		}
 		if len(taken) < ingest.SamplesPerCall {
-			return nil
+			return batch, nil
 		}
 	}
 }
 
-// nextUsage takes the oldest usage out of the buffer, and returns it with the messages for what belongs to a service.
-func (s *source) nextUsage() (taken []sample, batch []model.Sample) {
+// nextSamples takes the oldest samples out of a buffer, and returns them with the messages for what belongs to a service.
+func (s *source) nextSamples(buffer *[]sample) (taken []sample, batch []model.Sample) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.refreshLocked()
-	n := min(len(s.usage), ingest.SamplesPerCall)
-	taken, s.usage = s.usage[:n], s.usage[n:]
+	n := min(len(*buffer), ingest.SamplesPerCall)
+	taken, *buffer = (*buffer)[:n], (*buffer)[n:]
 	for _, u := range taken {
 		if known := s.serviceOfLocked(u.replica, u.container); known != nil {
 			batch = append(batch, model.Sample{

@@ -227,10 +227,7 @@ func (s *source) labelsLocked(w *kube.Workload, previous *tidemarkv1.Allocation)
 func (s *source) addFactsLocked(a *tidemarkv1.Allocation, ref kube.Ref, previous *tidemarkv1.Allocation) {
 	container := a.GetWorkload().GetContainer()
 	facts := s.cluster.missingDataLabels(ref, container, previous.GetLabels())
-	facts[labelname.Autoscaler], facts[labelname.AutoscaledBy] = s.cluster.autoscalerOf(ref, container)
-	if s.cluster.autoscalersFollow(ref) {
-		facts[labelname.AutoscalerFollows] = "true"
-	}
+	maps.Copy(facts, s.cluster.autoscalerLabels(ref, container))
 	maps.DeleteFunc(facts, func(_, value string) bool { return value == "" })
 	if len(facts) > 0 {
 		labels := maps.Clone(a.GetLabels()) // the containers share them

@@ -47,7 +47,7 @@ func TestEachLongRunningContainerIsAService(t *testing.T) {
 	assert.EqualValues(t, 256*mib, app.GetLimits().GetMemoryBytes())
 	assert.Equal(t, map[string]string{
 		"kind": "deployment", "app.kubernetes.io/name": "shop", "app_kubernetes_io_name": "shop", "tidemark.dev/autoscaler": "by-cpu",
-		"tidemark.dev/autoscaled-by": "cpu",
+		"tidemark.dev/autoscaled-by": "cpu", "tidemark.dev/autoscaler-cpu-percent": "80", "tidemark.dev/autoscaler-min": "1", "tidemark.dev/autoscaler-max": "3",
 	}, app.GetLabels())
 	assert.Empty(t, l.config.Monitor.State().GetProblems())
 

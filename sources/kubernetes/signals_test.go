@@ -197,7 +197,7 @@ func TestUsageFollowsCAdvisorsClockAndSurvivesResets(t *testing.T) {
 	}
 	l.wantSamples("prod/db", model.MetricMemory, 30*mib, 30*mib, 30*mib, 30*mib)
 	l.wantSamples("prod/db", model.MetricCPU, 0.5, 2)
-	l.wantSamples("prod/db", model.MetricThrottled, 3, 3)
+	l.wantSamples("prod/db", model.MetricThrottled, 1.5, 6)
 	l.wantSamples("prod/db", model.MetricCPUPressure, 0.25, 1)
 }
 

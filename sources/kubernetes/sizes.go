@@ -23,6 +23,9 @@ func (s *source) withPodsLocked(w kube.Workload, set *serviceSet) (_ *kube.Workl
 	top, replicas := s.cluster.controllers[w.Ref], s.cluster.liveReplicas(w.Ref)
 	for _, r := range replicas {
 		if p := r.toPod(); !top.awaitsAgent(p) {
+			if k := s.cluster.kubelets[r.node]; k != nil && k.isOld {
+				r.markRestarts(p)
+			}
 			w.Pods = append(w.Pods, p)
 		}
 	}
@@ -46,6 +49,15 @@ func (s *source) withPodsLocked(w kube.Workload, set *serviceSet) (_ *kube.Workl
 	}
 	w.Pods = []kube.Pod{{Containers: containers}}
 	return &w, hasAll
+}
+
+// markRestarts marks the containers that an old kubelet cannot resize in place. With the feature gate, it reports their resources.
+func (r *replica) markRestarts(p kube.Pod) {
+	for i, c := range r.containers {
+		if c.running.id != "" && !c.isReported {
+			p.Containers[i].SlowCPUResize = kube.ResizeByRestart
+		}
+	}
 }
 
 // servicesOf returns the existing services of a workload by container. Other sources do not know its UID.
@@ -135,7 +147,7 @@ func (s *source) originLocked(known *service, a *tidemarkv1.Allocation, ref kube
 	hasSize := func(c kube.Container) bool { return c.Name == a.GetWorkload().GetContainer() && c.Matches(a) }
 	resizer := ""
 	for _, r := range s.cluster.liveReplicas(ref) {
-		if resizer != kube.AgentFieldManager && r.resizer != "" && slices.ContainsFunc(r.toPod().Containers, hasSize) {
+		if resizer != kube.AgentFieldManager && r.resizer != "" && !r.onlyBoosted && slices.ContainsFunc(r.toPod().Containers, hasSize) {
 			resizer = r.resizer
 		}
 	}

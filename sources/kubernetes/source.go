@@ -81,8 +81,8 @@ func (c *Config) scopes() []string {
 	return slices.Compact(slices.Sorted(slices.Values(c.Namespaces)))
 }
 
-// source is a running source. Informers and scrapes change its state, and three loops send it: signals, sizes and usage each
-// have their own, so that an OOM kill never waits for bulk data.
+// source is a running source. Informers and scrapes change its state, and loops send it: signals of CPU, other signals, sizes
+// and usage each have their own, so that an OOM kill never waits for bulk data.
 type source struct {
 	Config
 
@@ -105,6 +105,7 @@ type source struct {
 	unsentSettings map[string]model.Setting // by service
 	repeated       time.Time                // when all sizes were last queued
 	signals        []*signal
+	cpuSignals     []sample
 	usage          []sample
 }
 

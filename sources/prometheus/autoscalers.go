@@ -1,30 +1,34 @@
 package prometheus
 
 import (
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
 
 	"github.com/prometheus/common/model"
+	corev1 "k8s.io/api/core/v1"
 
 	"github.com/tidemark-project/tidemark/internal/kube"
-	"github.com/tidemark-project/tidemark/internal/labelname"
 )
 
 // autoscaler is a HorizontalPodAutoscaler.
 type autoscaler struct {
-	target          kube.Ref // without a name if its series is missing
-	hasMetrics      bool
-	byCPU, byMemory bool // by usage as a share of the request
-	follows         bool // it takes the replicas from Tidemark
+	kube.Autoscaler
+
+	target     kube.Ref // without a name if its series is missing
+	hasMetrics bool
 }
 
 // autoscalersQuery returns every series that tells something of an autoscaler.
 func autoscalersQuery(scrape scrapeInterval) string {
 	const by = "max by (cluster, namespace, horizontalpodautoscaler"
+	bound := func(name string) string {
+		return fmt.Sprintf(`label_replace(%s) (%s), "bound", %q, "", "")`, by, scrape.current("kube_horizontalpodautoscaler_spec_"+name+"_replicas"), name)
+	}
 	return by + ", scaletargetref_kind, scaletargetref_name) (" + scrape.current("kube_horizontalpodautoscaler_info") + ")" +
 		" or " + by + ", metric_name, metric_target_type) (" + scrape.current("kube_horizontalpodautoscaler_spec_target_metric") + ")" +
-		" or " + by + ") (" + scrape.current("kube_horizontalpodautoscaler_spec_max_replicas") + ")"
+		" or " + bound("min") + " or " + bound("max")
 }
 
 // addAutoscalers labels the workloads that have an autoscaler.
@@ -34,32 +38,41 @@ func (f *fleet) addAutoscalers(matrix model.Matrix) {
 		m := series.Metric
 		ref := f.ref(m, "", "horizontalpodautoscaler")
 		if autoscalers[ref] == nil {
-			autoscalers[ref] = &autoscaler{}
+			autoscalers[ref] = &autoscaler{Autoscaler: kube.Autoscaler{Name: ref.Name}}
 		}
 		a := autoscalers[ref]
 		if m["scaletargetref_name"] != "" {
 			a.target = f.ref(m, string(m["scaletargetref_kind"]), "scaletargetref_name")
 		}
 		if m["metric_name"] != "" {
-			isUtilization := strings.EqualFold(string(m["metric_target_type"]), "utilization")
 			a.hasMetrics = true
-			a.follows = a.follows || kube.IsReplicasMetric(string(m["metric_name"]))
-			a.byCPU = a.byCPU || isUtilization && m["metric_name"] == "cpu"
-			a.byMemory = a.byMemory || isUtilization && m["metric_name"] == "memory"
+			a.Follows = a.Follows || kube.IsReplicasMetric(string(m["metric_name"]))
+		}
+		switch value := int32(last(series)); {
+		case strings.EqualFold(string(m["metric_target_type"]), "utilization"):
+			a.AddAim(corev1.ResourceName(m["metric_name"]), "", value)
+		case m["bound"] == "min":
+			a.MinReplicas = value
+		case m["bound"] == "max":
+			a.MaxReplicas = value
 		}
 	}
 	for _, ref := range slices.SortedFunc(maps.Keys(autoscalers), func(a, b kube.Ref) int { return strings.Compare(a.Name, b.Name) }) {
 		f.addAutoscaler(ref, autoscalers[ref])
 	}
+	for _, w := range f.workloads {
+		maps.Copy(w.Labels, kube.AutoscalerLabels(w.autoscalers, ""))
+	}
 }
 
 func (f *fleet) addAutoscaler(ref kube.Ref, a *autoscaler) {
 	if !a.hasMetrics {
-		a.byCPU, a.byMemory = true, true
+		a.AddAim(corev1.ResourceCPU, "", 0)
+		a.AddAim(corev1.ResourceMemory, "", 0)
 	}
 	if a.target.Name != "" {
 		if w := f.workloads[a.target]; w != nil {
-			w.setAutoscaler(ref.Name, a)
+			w.addAutoscaler(a)
 		}
 		return
 	}
@@ -72,34 +85,19 @@ func (f *fleet) addAutoscaler(ref kube.Ref, a *autoscaler) {
 	names := []string{ref.Name, strings.TrimSuffix(ref.Name, "-hpa"), strings.TrimPrefix(ref.Name, "keda-hpa-")}
 	named := slices.DeleteFunc(slices.Clone(candidates), func(w *workload) bool { return !slices.Contains(names, w.Name) })
 	for _, w := range named {
-		w.setAutoscaler(ref.Name, a)
+		w.addAutoscaler(a)
 		w.lacks(missingAutoscalerInfo)
 	}
-	if len(named) == 0 && (a.byCPU || a.byMemory) {
+	missing := missingAutoscalerTarget(a)
+	if len(named) == 0 && (missing.holdsCPU || missing.holdsMemory) {
 		for _, w := range candidates {
-			w.lacks(missingAutoscalerTarget(a))
+			w.lacks(missing)
 		}
 	}
 }
 
-// setAutoscaler sets the labels. Of several autoscalers the first gives the name, and the metrics of all count.
-func (w *workload) setAutoscaler(name string, a *autoscaler) {
-	if w.Labels[labelname.Autoscaler] == "" {
-		w.Labels[labelname.Autoscaler], w.Labels[labelname.AutoscalerFollows] = name, "true"
-	}
-	if !a.follows {
-		delete(w.Labels, labelname.AutoscalerFollows)
-	}
-	var by []string
-	if a.byCPU || strings.Contains(w.Labels[labelname.AutoscaledBy], "cpu") {
-		by = append(by, "cpu")
-	}
-	if a.byMemory || strings.Contains(w.Labels[labelname.AutoscaledBy], "memory") {
-		by = append(by, "memory")
-	}
-	if len(by) > 0 {
-		w.Labels[labelname.AutoscaledBy] = strings.Join(by, ",")
-	}
+func (w *workload) addAutoscaler(a *autoscaler) {
+	w.autoscalers = append(w.autoscalers, a.Autoscaler)
 	if !a.hasMetrics {
 		w.lacks(missingAutoscalerMetrics)
 	}

@@ -55,6 +55,12 @@ func TestServicesKnowTheirAutoscaler(t *testing.T) {
 	for _, test := range tests {
 		await(test.name, test.want)
 	}
+	for service, want := range map[string][4]string{"cpu/cpu": {"50", "", "2", "20"}, "both/both": {"50", "50", "2", "20"}, "no-metrics/no-metrics": {"", "", "2", "20"}} {
+		labels := s.sizes()[service].Labels
+		assert.Equal(t, want, [4]string{
+			labels[labelname.AutoscalerCPUPercent], labels[labelname.AutoscalerMemoryPercent], labels[labelname.AutoscalerMin], labels[labelname.AutoscalerMax],
+		}, service)
+	}
 	eventually(t, "warnings", func() bool {
 		warnings := strings.Join(s.warnings(), "\n")
 		return strings.Contains(warnings, info) && strings.Contains(warnings, target)

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/recommender"
 )
@@ -35,6 +36,24 @@ func cpuQuery(scrape scrapeInterval) string {
 		or max by ($container) (irate($cpu[$lookback]) and last_over_time($cpu[$recent]))
 		or ` + first + ` / clamp_min(time() - ` + lastTermination("$lookback") + `, $shortest)
 		or ` + first + ` / on ($pod) group_left clamp_min(time() - max by ($pod) (last_over_time(kube_pod_created[$lookback])), $shortest)`)
+}
+
+// throttledShare returns a query for the share of wall time in which containers were throttled, from a rate of $throttled periods.
+// The share of all periods would not do, as the kernel counts those only while a container is active.
+func throttledShare(rate string) string {
+	return fmt.Sprintf(`clamp_max(max by ($container) (%[1]s) * max by ($container) (last_over_time(container_spec_cpu_period{$real}[$window]) > 0) / 1e6
+		or max by ($container) (%[1]s) * %[2]g, 1)`,
+		strings.ReplaceAll(rate, "$throttled", "container_cpu_cfs_throttled_periods_total{$real}"), kube.DefaultCPUPeriod.Seconds())
+}
+
+// throttledQuery returns a query for the throttled seconds of each step. A sample covers no more time than in cpuQuery, or else
+// throttling would seem to go on for minutes after a raise.
+func throttledQuery(scrape scrapeInterval, step time.Duration) string {
+	rate := "rate($throttled[$window])"
+	if step < recommender.SlotLength {
+		rate = cpuValues(scrape).Replace("rate($throttled[$minute]) or (irate($throttled[$lookback]) and last_over_time($throttled[$recent]))")
+	}
+	return "$seconds * " + throttledShare(rate)
 }
 
 func lastTermination(window string) string {

@@ -38,6 +38,8 @@ const (
 	duplicates    = "duplicates of workloads"
 	claims        = "volumes"
 	failingInits  = "failures of init containers"
+	startingPods  = "starting pods"
+	sizedByVPA    = "pods that VPA has sized"
 )
 
 // queries returns the queries that read kube-state-metrics.
@@ -83,6 +85,8 @@ func (f *fleet) queries() map[string]string {
 		labels:       strings.Join(workloadLabels, " or "),
 		autoscalers:  autoscalersQuery(f.scrape),
 		duplicates:   duplicatesQuery(f.scrape),
+		startingPods: startingPodsQuery(f.scrape),
+		sizedByVPA:   "max by ($pod) (" + current(`kube_pod_annotations{annotation_vpa_updates=~".*memory request.*"}`) + ")",
 		claims:       `max by ($pod) (last_over_time(kube_pod_spec_volumes_persistentvolumeclaims_info[$window]))`,
 		failingInits: fmt.Sprintf(`max by ($container, reason) ((%s == 1 or %s == 1 or (%s == 1 and on ($container) %s >= %d)) unless on ($container) %s == 1)`,
 			current(`kube_pod_init_container_status_terminated_reason{reason="OOMKilled"}`),
@@ -147,12 +151,13 @@ type fleet struct {
 
 type workload struct {
 	kube.Workload
-	name      string          // of its main service; set by catalog.assign
-	pods      []podID         // also those that have ended
-	oldestPod time.Time       // when it was created
-	changes   []replicaChange // oldest first; may be empty if the span is short
-	missing   []missingSeries
-	recalled  *model.Service // one of the stored services that its pod is made from, if it is
+	name        string          // of its main service; set by catalog.assign
+	pods        []podID         // also those that have ended
+	oldestPod   time.Time       // when it was created
+	changes     []replicaChange // oldest first; may be empty if the span is short
+	autoscalers []kube.Autoscaler
+	missing     []missingSeries
+	recalled    *model.Service // one of the stored services that its pod is made from, if it is
 
 	labeled         bool // it has a series of labels
 	declared        bool // it has its declaringSeries
@@ -166,6 +171,7 @@ type pod struct {
 	live                bool
 	firstLive, lastLive time.Time // within the window; known only if its workload counts pods
 	listed              bool      // kube_pod_container_info names its containers
+	wasRaised           bool      // its CPU, in place; known only while it starts
 	containers          map[string]*kube.Container
 	facts               kube.PodFacts
 }
@@ -200,6 +206,7 @@ func (p *Prometheus) readFleet(ctx context.Context, from, to time.Time) (*fleet,
 	}
 	f.markInitContainers(answers[inits])
 	f.addFacts(answers)
+	f.markBoosts(answers[startingPods], p.catalog.getPresent())
 	f.merged = f.findMergedClusters(answers[duplicates])
 	if err := p.countPods(ctx, f); err != nil {
 		return nil, err
@@ -315,9 +322,14 @@ func (f *fleet) markInitContainers(matrix prommodel.Matrix) {
 	})
 }
 
-// addFacts notes which pods have a persistent volume, or an init container that keeps them from starting.
+// addFacts notes which pods have a persistent volume, sizes from VPA, or an init container that keeps them from starting.
 func (f *fleet) addFacts(answers map[string]prommodel.Matrix) {
 	f.eachPod(answers[claims], func(p *pod, _ *prommodel.SampleStream) { p.facts.Stateful = true })
+	f.eachPod(answers[sizedByVPA], func(p *pod, _ *prommodel.SampleStream) {
+		for _, c := range p.containers {
+			c.SlowCPUResize = kube.ResizeByVPA
+		}
+	})
 	f.eachPod(answers[failingInits], func(p *pod, series *prommodel.SampleStream) {
 		switch name := string(series.Metric["container"]); {
 		case p.containers[name] != nil || !p.live: // a native sidecar is a service of its own

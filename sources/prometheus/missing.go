@@ -49,7 +49,8 @@ var (
 
 func missingAutoscalerTarget(a *autoscaler) missingSeries {
 	return missingSeries{
-		name: missingAutoscalerInfo.name, cost: "an autoscaler may belong to any workload of its namespace", holdsCPU: a.byCPU, holdsMemory: a.byMemory,
+		name: missingAutoscalerInfo.name, cost: "an autoscaler may belong to any workload of its namespace",
+		holdsCPU: a.ScalesBy("cpu", ""), holdsMemory: a.ScalesBy("memory", ""),
 	}
 }
 

@@ -1,7 +1,8 @@
 // Package prometheus copies usage, sizes and OOM kills of Kubernetes workloads from Prometheus.
 //
 // Two readers move forward in time, each at its own pace: one for usage, and one for sizes and signals. So a usage query that is
-// slow or fails does not delay an OOM kill. They share a catalog, which maps containers to services.
+// slow or fails does not delay an OOM kill. A third looks for shortages of CPU. They share a catalog, which maps containers to
+// services.
 package prometheus
 
 import (
@@ -115,10 +116,16 @@ func (p *Prometheus) Run(ctx context.Context) {
 	readers.Go(func() {
 		poll.Repeat(ctx, interval, p.Logger.With("task", "sizes"), poll.Monitored(p.Monitor, "sizes", state.poll))
 	})
+	readers.Go(func() {
+		<-backfill.Done()
+		surges := &surgeReader{Prometheus: p}
+		poll.Repeat(ctx, p.Interval/2, p.Logger.With("task", "CPU signals"), poll.Monitored(p.Monitor, "CPU signals", surges.poll))
+	})
 	readers.Wait()
 }
 
 // ReadOnce is like Run, but it returns when it has reached the present, or with the first error that smaller queries do not avoid.
+// It writes no signals of CPU, whose effect is temporary.
 func (p *Prometheus) ReadOnce(ctx context.Context) error {
 	usage, state := p.newReaders()
 	if err := p.resume(ctx, usage, state); err != nil {

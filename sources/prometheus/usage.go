@@ -56,10 +56,8 @@ func usageQueries(scrape scrapeInterval, step time.Duration) map[string]string {
 		totalMemory:  fmt.Sprintf("%s or %s + %s", highest("container_memory_usage_bytes{$real}"), highest("container_memory_cache{$real}"), newest(rss)),
 		activeMemory: highest(workingSet) + " unless " + newest(activeCache),
 
-		// Only the periods are there in every installation. Without a limit nothing is throttled.
-		model.MetricThrottled: `$seconds * max by ($container) (increase(container_cpu_cfs_throttled_periods_total{$real}[$window]))
-			/ (max by ($container) (increase(container_cpu_cfs_periods_total{$real}[$window])) > 0)
-			or 0 * ` + newest(cpu) + ` unless max by ($container) (` +
+		// Without a limit nothing is throttled.
+		model.MetricThrottled: throttledQuery(scrape, step) + ` or 0 * ` + newest(cpu) + ` unless max by ($container) (` +
 			withInit(`last_over_time(kube_pod_container_resource_limits{resource="cpu"}[`+promDuration(maxScrapeInterval)+"])") + ")",
 
 		model.MetricStarting: startingQuery(newest("container_cpu_cfs_periods_total{$real}"), recommender.StartTime+step, lookback),
@@ -75,11 +73,13 @@ func usageQueries(scrape scrapeInterval, step time.Duration) map[string]string {
 	return queries
 }
 
-// startingQuery returns 1 for those of some containers that are younger than the given age.
+// startingQuery returns 1 for those of some containers that are younger than the given age. A container may start long
+// after its pod was created, as when that has waited for a node.
 func startingQuery(containers string, age time.Duration, lookback string) string {
 	restarts := withInit("changes(kube_pod_container_status_restarts_total[" + promDuration(age) + "])")
+	started := withInit("last_over_time(kube_pod_container_state_started[" + lookback + "])")
 	return fmt.Sprintf(`1 + 0 * ((%[1]s and on ($pod) time() - last_over_time(kube_pod_created[%[2]s]) < %[3]g)
-		or (%[1]s and on ($container) %[4]s > 0))`, containers, lookback, age.Seconds(), restarts)
+		or (%[1]s and on ($container) (%[4]s > 0 or time() - %[5]s < %[3]g)))`, containers, lookback, age.Seconds(), restarts, started)
 }
 
 // usageReader reads usage: history in slots of ten minutes, and the present as samples.

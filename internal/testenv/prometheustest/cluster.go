@@ -37,8 +37,10 @@ type Workload struct {
 	At         func(w *Workload, t time.Time)
 	OldKubelet bool // nothing is told of the kinds of memory, and there is no page cache
 
-	CPULimit        float64 // 0 for none
-	ExtraCPUSeconds float64 // used since the start, on top of UsedCPU
+	CPULimit                  float64 // 0 for none
+	Periods, ThrottledPeriods float64 // in a second; by default it is active in 10
+	Stalled                   float64 // the share of the time; 0 if the series is missing
+	ExtraCPUSeconds           float64 // used since the start, on top of UsedCPU
 	// Finished is why the containers have ended for good, such as Completed or OOMKilled. The pods stay. Those of a CronJob belong
 	// to the run that began at Started.
 	Finished   string
@@ -219,8 +221,11 @@ func (w *Workload) measure(f output, now time.Time, timestamp string) {
 			labels := fmt.Sprintf(`%s,pod=%q,container=%q`, w.scope(), pod, container.name)
 			f.add("container_cpu_usage_seconds_total", labels, container.cpu*seconds+w.ExtraCPUSeconds, timestamp)
 			if w.CPULimit > 0 && !container.isOther {
-				f.add("container_cpu_cfs_periods_total", labels, 10*seconds, timestamp)
-				f.add("container_cpu_cfs_throttled_periods_total", labels, 0, timestamp)
+				f.add("container_cpu_cfs_periods_total", labels, cmp.Or(w.Periods, 10)*seconds, timestamp)
+				f.add("container_cpu_cfs_throttled_periods_total", labels, w.ThrottledPeriods*seconds, timestamp)
+			}
+			if w.Stalled > 0 {
+				f.add("container_pressure_cpu_stalled_seconds_total", labels, w.Stalled*seconds, timestamp)
 			}
 			if w.OldKubelet {
 				f.add("container_memory_working_set_bytes", labels, container.memory, timestamp)
@@ -356,6 +361,8 @@ func (w *Workload) describeAutoscaler(f output, timestamp string) {
 	}
 	labels := fmt.Sprintf("%s,horizontalpodautoscaler=%q", w.scope(), w.Autoscaler.Name)
 	f.add("kube_horizontalpodautoscaler_info", fmt.Sprintf("%s,scaletargetref_kind=%q,scaletargetref_name=%q", labels, w.Kind, w.Name), 1, timestamp)
+	f.add("kube_horizontalpodautoscaler_spec_min_replicas", labels, 2, timestamp)
+	f.add("kube_horizontalpodautoscaler_spec_max_replicas", labels, 20, timestamp)
 	for metric, kind := range w.Autoscaler.Metrics {
 		f.add("kube_horizontalpodautoscaler_spec_target_metric", fmt.Sprintf("%s,metric_name=%q,metric_target_type=%q", labels, metric, kind), 50, timestamp)
 	}

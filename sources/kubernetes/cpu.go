@@ -1,0 +1,82 @@
+package kubernetes
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/model"
+)
+
+// firstSign is by how much the share of time that a container is throttled or stalled rises in the sample in which a surge begins.
+// Only the next sample can show the shortage in full.
+const firstSign = 0.1
+
+// cpuState follows the CPU of a container.
+type cpuState struct {
+	watch    kube.CPUWatch
+	patched  time.Time   // when the spec last changed
+	boost    *kube.Boost // nil once it has ended
+	boostEnd time.Time
+	waited   float64 // the share of the last sample in which it was throttled or stalled
+}
+
+// wasBoosted reports whether the container has had its startup boost at or after a time.
+func (c *cpuState) wasBoosted(since time.Time) bool {
+	return c.boost != nil || since.Before(c.boostEnd)
+}
+
+// setResources takes what the kubelet has applied to a container, and the boost in its pod's annotations.
+func (s *containerState) setResources(applied kube.Resources, boost *kube.Boost, now time.Time) {
+	if !now.After(s.meter.last.time) { // the node's clock is ahead
+		now = s.meter.last.time.Add(time.Millisecond)
+	}
+	switch {
+	case s.cpu.boost == nil: // No boost begins in a pod that exists.
+	case boost.IsIn(applied):
+		applied.CPURequest, applied.CPULimit = boost.Request, boost.Limit
+	default:
+		s.cpu.boost, s.cpu.boostEnd = nil, now
+	}
+	s.resources = applied
+	s.cpu.watch.SetSize(applied.CPU(), s.cpu.patched, now)
+}
+
+// checkCPULocked queues a signal if a container was short of CPU between two measurements.
+func (s *source) checkCPULocked(k *kubelet, r *replica, container int, before, now *measurement) {
+	state := &r.states[container].cpu
+	load, ok := now.cpuSince(before)
+	if !ok || !before.has.includes(cpuSeries) || now.time.Sub(before.time) > maxGap {
+		return
+	}
+	if !r.live || r.controller.Kind == jobKind || state.wasBoosted(before.time) {
+		return
+	}
+	waited := max(load.Throttled, load.Stalled)
+	if waited > state.waited+firstSign {
+		k.attendToCPU(attentionForRaises)
+	}
+	state.waited = waited
+	if shortage, ok := state.watch.Add(load); ok {
+		signal := sample{r, container, model.MetricOf(shortage.Kind), shortage.Time.UnixMilli(), float64(shortage.CPUMillis) / 1000}
+		s.cpuSignals = s.keepNewest(append(s.cpuSignals, signal), maxSignals)
+	}
+}
+
+// sendCPUSignals writes all signals of CPU in one call.
+func (s *source) sendCPUSignals(ctx context.Context) error {
+	s.mu.Lock()
+	oldest := time.Now().Add(-kube.MaxCPUSignalAge).UnixMilli()
+	s.cpuSignals = slices.DeleteFunc(s.cpuSignals, func(signal sample) bool { return signal.unixMilli < oldest })
+	isEmpty := len(s.cpuSignals) == 0
+	s.mu.Unlock()
+	if isEmpty {
+		return nil
+	}
+	sent, err := s.sendBuffer(ctx, &s.cpuSignals)
+	if len(sent) > 0 {
+		s.Logger.InfoContext(ctx, "sent signals of CPU", "count", len(sent), "first", sent[0].Service, "metric", sent[0].Metric, "value", sent[0].Value)
+	}
+	return err
+}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
 	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -270,6 +271,25 @@ func TestLastingCPUThatFellDuringASurgeIsReached(t *testing.T) {
 	c.run(time.Minute)
 	c.requireCPU(less)
 	require.Equal(t, less, c.nextCPU())
+}
+
+func TestRequestFollowsTheLoadUnderATemporaryLimit(t *testing.T) {
+	for name, change := range map[string]func(*cluster){"OnDelete": func(c *cluster) { c.onDelete = true }, "CloudNativePG": underPostgres} {
+		t.Run(name, func(t *testing.T) {
+			has := cpu{500, 1000}
+			c := clusterWith(t, has, change)
+			for _, target := range []cpu{{800, 2000}, {600, 2000}, {900, 4000}, {700, 1000}} {
+				r := c.surge(has, target)
+				r.LastingCpu = &tidemarkv1.LastingCpu{Current: cpu{has[0], 1000}.toAPI(), Target: cpu{target[0], 1000}.toAPI()}
+				r.Reasons = []*tidemarkv1.Reason{{Code: reason.FollowsLoad}}
+				c.run(time.Minute)
+				c.requireCPU(target)
+				require.Equal(t, cpu{target[0], 1000}, c.nextCPU())
+				has = target
+			}
+			require.Zero(t, c.disruptions+c.generation)
+		})
+	}
 }
 
 func TestGivingBackKeepsWhatTheOwnerAddedDuringTheSurge(t *testing.T) {

@@ -25,6 +25,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
 const (
@@ -202,7 +203,7 @@ func (w *watcher) hear(r *tidemarkv1.Recommendation) {
 	}
 	w.last = now
 	w.seen[r.GetService()] = true
-	if model.IsSurge(r) {
+	if model.IsUrgent(r, size.CPU) { // For the busiest services, the raise is lasting.
 		w.raised[r.GetService()] = int64(r.GetTarget().GetCpuMillis())
 	}
 	sent, waits := w.sent[r.GetService()]

@@ -92,7 +92,10 @@ func (db *DB) readHistories(ctx context.Context, h *histories, services []string
 	reads.Go(func() error { return db.readCPUPeaks(ctx, h, limited) })
 	reads.Go(func() error { return db.readThrottlingKnown(ctx, h, names) })
 	reads.Go(func() error { return db.readPageCache(ctx, h, names) })
-	return reads.Wait()
+	if err := reads.Wait(); err != nil {
+		return err
+	}
+	return db.readFollowed(ctx, h, h.selectServices(services, hasOwnersScaleDown))
 }
 
 // histories is filled by several queries at once.

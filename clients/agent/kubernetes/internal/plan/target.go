@@ -131,10 +131,13 @@ func (p *planner) checkVerticalAutoscaler() *Action {
 
 // findAutoscaler returns a HorizontalPodAutoscaler that forbids a change of a request, or nil. One that scales by its utilization
 // would respond to smaller pods with more replicas, which then need even less, and so on. So the request falls only at the minimum
-// of replicas, and CPU rises only at the maximum.
+// of replicas, and CPU rises only at the maximum, or to undo the harm of such a fall.
 func (p *planner) findAutoscaler(r Resource, from, to int64) *kube.Autoscaler {
+	if to > from && model.IsUrgent(p.Recommendation, size.CPU) {
+		return nil
+	}
 	for _, a := range p.constraints().Horizontal {
-		isAtBound := to < from && p.Workload.replicas <= a.MinReplicas || to > from && p.Workload.replicas >= a.MaxReplicas
+		isAtBound := (to < from || p.temporary.isForBursts) && p.Workload.replicas <= a.MinReplicas || to > from && p.Workload.replicas >= a.MaxReplicas
 		if a.ScalesBy(r.name(), p.Container) && !isAtBound {
 			return &a
 		}

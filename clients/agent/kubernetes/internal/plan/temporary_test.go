@@ -324,6 +324,17 @@ func TestTemporaryCPUMakesRoomForANewReplica(t *testing.T) {
 	}
 }
 
+func TestThrottlingAfterAScaleDownIsAnsweredUnderAnAutoscaler(t *testing.T) {
+	for _, adjustment := range []*tidemarkv1.Adjustment{
+		{Resource: "cpu", Cause: "CPU_AT_LIMIT"}, {Resource: "cpu", Cause: "SCALE_DOWN_REVERTED", Urgent: true},
+	} {
+		c := newCluster(t, autoscaled(3, 9))
+		c.recommend(900, 1024, none).Adjustments = []*tidemarkv1.Adjustment{adjustment}
+		c.run(time.Minute)
+		c.requireCPU(cpu{900})
+	}
+}
+
 func TestRequestMovesOnlyWhereItsAutoscalerCannotAct(t *testing.T) {
 	for _, test := range []struct{ least, most, target, want int32 }{{3, 9, 200, 200}, {3, 9, 900, 500}, {1, 3, 900, 900}, {1, 3, 200, 500}} {
 		c := newCluster(t, autoscaled(test.least, test.most))

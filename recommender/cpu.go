@@ -265,7 +265,7 @@ func (f *facts) recurringPeak() peak {
 // highestPeak returns the earliest peak that calls for the highest limit: of all the slots, and of those that belong to a start.
 // A start that has a boost needs no floor.
 func (f *facts) highestPeak(slots []Slot) (ofAll, ofStarts peak) {
-	h, isBoosted := f.history, f.history.Pods.Known && f.startupBoost() != StartupBoost{}
+	h, isBoosted := f.history, f.history.Pods.Known && f.startupBoost() != StartupBoost{} && !f.mayHavePinnedCores()
 	var highestLimit int64
 	for _, change := range h.lastingChanges() {
 		highestLimit = max(highestLimit, change.Limits.CPUMillis)

@@ -74,6 +74,13 @@ func (f *facts) startupBoost() StartupBoost {
 	return boost
 }
 
+// mayHavePinnedCores reports whether a pod may be Guaranteed with whole cores. The agent gives it no startup boost, because a kubelet
+// that has pinned them would not take that back.
+func (f *facts) mayHavePinnedCores() bool {
+	cpu := f.lastingCPU
+	return cpu.RequestMillis%1000 == 0 && cpu.RequestMillis == cpu.LimitMillis && f.history.Current.MemoryBytes == f.history.Limits.MemoryBytes
+}
+
 // useFineSteps gives the policy its fine step for each request that follows the load.
 func (f *facts) useFineSteps() {
 	for _, r := range size.Resources {

@@ -254,7 +254,7 @@ func TestHoldsKeepTemporaryCPU(t *testing.T) {
 }
 
 func TestBoostedStartNeedsNoFloor(t *testing.T) {
-	p := newLoadedPod(t, "balanced", 8000, 8000)
+	p := newLoadedPod(t, "balanced", 7500, 7500)
 	for _, start := range []int{100, 500} {
 		p.Usage[start].Starting, p.Usage[start].CPUPeakMillis = true, 6000
 	}
@@ -265,6 +265,8 @@ func TestBoostedStartNeedsNoFloor(t *testing.T) {
 	p.policy.Modes.CPU = recommender.ModeObserveOnly
 	require.EqualValues(t, 3000, p.decide().Recommended.CPUMillis)
 	require.Zero(t, p.decide().StartupBoost)
+	p.policy.Modes.CPU, p.Current.CPUMillis, p.Limits.CPUMillis = recommender.ModeEnforce, 8000, 8000
+	require.EqualValues(t, 3000, p.decide().Target.CPUMillis, "whole cores get no boost")
 }
 
 func TestAnyLoadLeavesTheLastingSizeAndStaysUnderTheCap(t *testing.T) {

@@ -54,6 +54,10 @@ func (d *database) cpuRequests() (requests []int) {
 func (d *database) createQuietPostgres() {
 	d.createPostgres(cpuMemory)
 	d.warm(cpuHotSet)
+	d.seedQuietWeek()
+}
+
+func (d *database) seedQuietWeek() {
 	seedHistory(d.t, d.scenario, &tidemarkv1.Size{CpuMillis: int32(cmp.Or(d.guaranteedCPU, 50)), MemoryBytes: cpuMemory << 20, Replicas: 1},
 		residentMiB, cpuMemory-residentMiB)
 }
@@ -120,11 +124,12 @@ func surgeIsAnsweredAndGivenBack(t *testing.T, d *database) {
 
 func prometheusAloneAnswersSurge(t *testing.T, d *database) {
 	d.guaranteedCPU = smallCPU
-	d.up()
-	d.createQuietPostgres()
+	d.createPostgres(cpuMemory)
+	d.warm(cpuHotSet)
 	most := d.mostQueries()
 	time.Sleep(20 * time.Second) // until the kubelet's samples no longer show that load
-	start(t, d.dir, "source", *binary, "source", "prometheus", "--server", d.server, "--prometheus-url", d.cluster.startPrometheus(t))
+	d.up("--prometheus-url", d.cluster.startPrometheus(t))
+	d.seedQuietWeek()
 	d.awaitWorkload()
 	d.startAgent()
 	require.Equal(t, []int{smallCPU}, d.cpuRequests())

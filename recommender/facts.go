@@ -15,8 +15,9 @@ type facts struct {
 	uselessRefusals []Signal // those that more memory would not have prevented; they are not among the history's signals
 	whyNotBurstable string   // why the limit does not protect the service, although the rule asks for that
 
-	isElastic  bool // the service can get temporary CPU
-	lastingCPU CPU  // the current CPU without its temporary part
+	isElastic   bool // the service can get temporary CPU
+	lastingCPU  CPU  // the current CPU without its temporary part
+	lastingRule Need // what the rule would ask for with that
 
 	cachedBudget    *budget
 	cachedOwnersCPU CPU

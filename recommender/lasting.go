@@ -92,7 +92,7 @@ func (f *facts) findLastingCPU() {
 	isTemporary := h.hadTemporaryCPU(h.Now, h.Now)
 	hasOptedIn := h.Pods.Known || isTemporary || slices.ContainsFunc(h.Trouble, func(t Trouble) bool { return t.Kind.IsCPU() && h.Now.Sub(t.Time) < Window })
 	f.isElastic = hasOptedIn && !h.Pods.SlowCPUResize && !p.coupled() && p.Signals.CPU != ModeObserveOnly && f.ruleSizes(size.CPU) && current.RequestMillis > 0
-	f.lastingCPU = current
+	f.lastingCPU, f.lastingRule = current, f.rule
 	if !f.isElastic || !isTemporary {
 		return
 	}
@@ -104,6 +104,18 @@ func (f *facts) findLastingCPU() {
 	if f.requestFollowsLoad() {
 		f.lastingCPU = f.underLastingLimit(current.RequestMillis)
 	}
+	// A rule keeps a size that is just enough, but would choose one with more headroom. That difference would never be given back.
+	f.lastingRule = p.Rule.Need(f.lastingHistory())
+	if f.lastingRule.Size.CPUMillis == f.lastingCPU.RequestMillis {
+		f.rule = f.lastingRule
+	}
+}
+
+// lastingHistory returns the history as if the service had only its lasting CPU now.
+func (f *facts) lastingHistory() *History {
+	h := *f.history
+	h.Current, h.Limits.CPUMillis = f.lastingSize(), f.lastingCPU.LimitMillis
+	return &h
 }
 
 // underLastingLimit returns the lasting CPU with a request that follows the load, as far as that fits under the lasting limit.
@@ -176,12 +188,8 @@ func (d *draft) findTemporaryLimit() {
 
 // withoutSurge returns the facts and floors of the service as if it had its lasting CPU, and could get no temporary CPU.
 func (f *facts) withoutSurge(floors []Floor) (*facts, []Floor) {
-	lasting, h := *f, *f.history
-	h.Current, h.Limits.CPUMillis = f.lastingSize(), f.lastingCPU.LimitMillis
-	lasting.history, lasting.isElastic = &h, false
-	if f.hasTemporaryCPU() {
-		lasting.rule = f.policy.Rule.Need(&h)
-	}
+	lasting := *f
+	lasting.history, lasting.rule, lasting.isElastic = f.lastingHistory(), f.lastingRule, false
 	floors = slices.Clone(floors)
 	for i := range floors {
 		if floor := &floors[i]; floor.Temporary {
@@ -202,7 +210,9 @@ func (d *draft) noteLasting(without *Decision) {
 		d.Lasting.Target = cpuOf(without.Target, without.TargetLimits).atLeast(d.lastingCPU).atMost(target)
 	}
 	d.Provisional, d.Partial, d.PartialLimits = without.Provisional, without.Partial, without.PartialLimits
-	if d.Lasting == (LastingCPU{cpuOf(d.Current, d.CurrentLimits), cpuOf(d.Recommended, d.RecommendedLimits), target}) {
+	// A surge stays one even if a lasting raise covers it, or else it would queue among OOM kills.
+	isUrgentSurge := d.isUrgent(size.CPU) && !d.isRescue(size.CPU)
+	if !isUrgentSurge && d.Lasting == (LastingCPU{cpuOf(d.Current, d.CurrentLimits), cpuOf(d.Recommended, d.RecommendedLimits), target}) {
 		d.Lasting, d.Adjustments[size.CPU].Temporary = LastingCPU{}, d.requestFollowsLoad() && d.changes(size.CPU)
 	}
 	d.keepInPlace()

@@ -57,8 +57,13 @@ func cpuUsed(f *facts) []Floor {
 	peak, end := h.highestIn(window, (*Slot).cpuPeak)
 	peak = max(peak, used)
 	amount, limit := times(peakHeadroom, peak), h.capacity(size.CPU)
-	message := fmt.Sprintf("it used up to %s in the last %s, and a lower CPU limit has to leave 25 %% of headroom", Cores(peak), h.DescribeWindow(window))
-	if amount > times(worthLowering, limit) && (amount > f.lastingCPU.capacity() || f.followsLoad(size.CPU)) {
+	message := fmt.Sprintf("it used up to %s in the last %s, and a lower CPU limit has to leave room above that", Cores(peak), h.DescribeWindow(window))
+	switch lasting := f.lastingCPU.capacity(); {
+	case amount > times(worthLowering, limit) && f.followsLoad(size.CPU):
+		amount = limit
+	case peak <= times(nearCPULimit, lasting): // This peak would not have raised the lasting limit either.
+		amount = min(amount, lasting)
+	case amount > times(worthLowering, limit):
 		amount = limit
 	}
 	return append(floors, Floor{Resource: size.CPU, Amount: amount, Limit: true, Cause: Reason{reason.CPUUsed, message}, End: end, Temporary: f.hasTemporaryCPU()})

@@ -103,6 +103,7 @@ func TestSurgeIsAnsweredInAMinuteAndGivenBack(t *testing.T) {
 	}{
 		"Guaranteed":        {"balanced", cpu(1000, 1000), cpu(4000, 4000), nil},
 		"live":              {"live", cpu(1000, 1000), cpu(4000, 4000), nil},
+		"a tight size":      {"balanced", cpu(900, 900), cpu(3600, 3600), nil},
 		"an odd size":       {"balanced", cpu(1013, 1013), cpu(4100, 4100), nil},
 		"a higher limit":    {"balanced", cpu(1000, 1500), cpu(1000, 6000), nil},
 		"a ratio":           {"balanced", cpu(1000, 1333), cpu(4000, 5332), func(p *loadedPod) { p.policy.Limits = recommender.LimitsRatio }},
@@ -144,7 +145,7 @@ func TestSurgeIsAnsweredInAMinuteAndGivenBack(t *testing.T) {
 func TestLimitAboveARequestThatFollowsTheLoadReturns(t *testing.T) {
 	p := newLoadedPod(t, "live", 1000, 1500)
 	require.Equal(t, cpu(3600, 6000), p.run(30*time.Minute, 3200))
-	require.Equal(t, cpu(960, 1500), p.run(2*time.Hour, 800))
+	require.Equal(t, cpu(1000, 1500), p.run(2*time.Hour, 800))
 }
 
 func TestSaturationBringsTheOwnersSizeForTenMinutes(t *testing.T) {
@@ -236,6 +237,11 @@ func TestShortageThatNobodyAnswersReachesManifests(t *testing.T) {
 	p.run(3*day, 800)
 	d := p.decide()
 	require.Equal(t, []any{int64(2000), recommender.LastingCPU{}}, []any{d.Recommended.CPUMillis, d.Lasting})
+
+	p.run(time.Minute, 3200)
+	d = p.decide()
+	require.Equal(t, cpu(2000, 2000), d.Lasting.Target)
+	require.True(t, d.IsUrgent() && !d.IsRescue(), "a new surge waits behind OOM kills")
 }
 
 func TestHoldsKeepTemporaryCPU(t *testing.T) {

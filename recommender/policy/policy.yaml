@@ -18,7 +18,7 @@ defaults:
   #   live       the CPU request follows the load, memory is as in balanced; in place only, whatever disruption says
   #   burstable  as live, and the memory request follows usage too, under a limit that stays above the peak
   #   stable     scales up to the peak of 30 hours, and CPU down when 3 hours allow it (the rule two_window)
-  #   threshold  adds a replica while utilization is high, removes one while it is low
+  #   threshold  adds replicas while utilization is high, removes one while it is low
   #   external   follows an outside recommender
   rule: balanced
 

@@ -48,8 +48,17 @@ func (f *facts) cpuLimitMayFall() bool {
 	if h.Limits.Known {
 		return !h.unlimited(size.CPU) && !f.keepsLimit(size.CPU)
 	}
-	return slices.ContainsFunc(h.Usage, func(slot Slot) bool { return slot.ThrottledSeconds > 0 }) ||
-		slices.ContainsFunc(h.Trouble, func(t Trouble) bool { return t.Kind.IsCPU() && t.Kind != TroubleStarved })
+	return f.showsCPULimit
+}
+
+// showsCPULimit reports whether the service was throttled, or has signalled that it is near a limit.
+func (h *History) showsCPULimit() bool {
+	for i := range h.Usage {
+		if h.Usage[i].ThrottledSeconds > 0 {
+			return true
+		}
+	}
+	return slices.ContainsFunc(h.Trouble, func(t Trouble) bool { return t.Kind.IsCPU() && t.Kind != TroubleStarved })
 }
 
 // allowedLimit returns the limit that the policy gives for one that is needed.

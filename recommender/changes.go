@@ -15,18 +15,19 @@ type resize struct {
 
 // resizes returns the lasting changes of a resource, oldest first. A service that is stopped and started again has not changed.
 func (h *History) resizes(r size.Resource) []resize {
-	return resizesOf(h.lastingChanges(), func(c Change) int64 { return c.Size.Get(r) })
+	return resizesOf(h.lastingChanges(), func(c *Change) int64 { return c.Size.Get(r) })
 }
 
 // capacityChanges is like resizes, for the capacity of memory.
 func capacityChanges(changes []Change) []resize {
-	return resizesOf(changes, func(c Change) int64 { return c.capacity(size.Memory) })
+	return resizesOf(changes, func(c *Change) int64 { return c.capacity(size.Memory) })
 }
 
-func resizesOf(changes []Change, amountOf func(Change) int64) []resize {
+func resizesOf(changes []Change, amountOf func(*Change) int64) []resize {
 	var resizes []resize
 	var before int64
-	for _, change := range changes {
+	for i := range changes {
+		change := &changes[i]
 		amount := amountOf(change)
 		if amount == 0 || amount == before {
 			continue

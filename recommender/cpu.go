@@ -49,10 +49,13 @@ func cpuAtLimit(f *facts) []Floor {
 // raisedForThrottling keeps a raise that came within a throttled slot. If the raise has restarted the replicas, that slot looks like
 // a start, and no longer counts for cpuAtLimit.
 func raisedForThrottling(f *facts) []Floor {
+	if !f.limitHidesCPU() {
+		return nil
+	}
 	h := f.history
 	for _, raise := range slices.Backward(h.lastingCPULimits()) {
 		end := raise.time.Add(briefLifetime)
-		if !f.limitHidesCPU() || raise.to < raise.from || !h.Now.Before(end) {
+		if raise.to < raise.from || !h.Now.Before(end) {
 			break
 		}
 		if slots := h.Since(raise.time.Truncate(SlotLength)); len(slots) > 0 && slots[0].ThrottledSeconds >= atLimitThrottled {
@@ -89,7 +92,7 @@ func (f *facts) isLeftToSurge(slot *Slot) bool {
 
 // lastingCPULimits returns the lasting changes of the CPU limit.
 func (h *History) lastingCPULimits() []resize {
-	return resizesOf(h.lastingChanges(), func(c Change) int64 { return c.cpuLimit() })
+	return resizesOf(h.lastingChanges(), (*Change).cpuLimit)
 }
 
 // lowestCPULimit returns the limit that the throttling of a slot belongs to: the lowest one that the service had in it.

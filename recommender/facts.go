@@ -15,9 +15,10 @@ type facts struct {
 	uselessRefusals []Signal // those that more memory would not have prevented; they are not among the history's signals
 	whyNotBurstable string   // why the limit does not protect the service, although the rule asks for that
 
-	isElastic   bool // the service can get temporary CPU
-	lastingCPU  CPU  // the current CPU without its temporary part
-	lastingRule Need // what the rule would ask for with that
+	showsCPULimit bool // its limits are unknown, but it must have one for CPU
+	isElastic     bool // the service can get temporary CPU
+	lastingCPU    CPU  // the current CPU without its temporary part
+	lastingRule   Need // what the rule would ask for with that
 
 	cachedBudget    *budget
 	cachedOwnersCPU CPU
@@ -27,6 +28,7 @@ func newFacts(p *Policy, h History) *facts {
 	f := &facts{policy: p.withRoomFor(h.Current), history: &h}
 	h.traits, h.lasting = p.Traits(), withoutTemporaryCPU(h.Changes)
 	h.memoryPeakInWindow = h.MemoryPeak(h.Now.Add(-h.traits.MemoryWindow))
+	f.showsCPULimit = !h.Limits.Known && h.showsCPULimit()
 	f.readSettings()
 	f.checkBursts()
 	f.useFineSteps()

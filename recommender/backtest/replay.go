@@ -74,13 +74,14 @@ type allocation struct {
 type target struct {
 	allocation
 
-	cpu        recommender.Adjustment
-	lastingCPU recommender.CPU
+	cpu         recommender.Adjustment
+	lastingCPU  recommender.CPU
+	memoryCause string // without it, a raise would pass for a person's
 }
 
 func decide(policy *recommender.Policy, h *recommender.History) target {
 	d := recommender.Decide(policy, h)
-	return target{allocation{d.Target, d.TargetLimits}, d.Adjustment(size.CPU), d.Lasting.Target}
+	return target{allocation{d.Target, d.TargetLimits}, d.Adjustment(size.CPU), d.Lasting.Target, d.Adjustment(size.Memory).Cause}
 }
 
 // withCPUOf returns the target with the CPU of another.
@@ -259,7 +260,7 @@ func (r *replay) resize(now int64, to target) {
 func (r *replay) record(now int64, to target) {
 	r.history.Current, r.history.Limits = to.size, to.limits
 	r.history.Changes = append(r.history.Changes, recommender.Change{
-		Time: time.Unix(now, 0).UTC(), Size: to.size, Limits: to.limits, CPUCause: to.cpu.Cause, LastingCPU: to.lastingCPU,
+		Time: time.Unix(now, 0).UTC(), Size: to.size, Limits: to.limits, CPUCause: to.cpu.Cause, LastingCPU: to.lastingCPU, MemoryCause: to.memoryCause,
 	})
 }
 

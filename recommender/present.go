@@ -54,7 +54,12 @@ func cpuUsed(f *facts) []Floor {
 	if !f.cpuLimitMayFall() && !f.hasTemporaryLimit() {
 		return floors
 	}
-	peak, end := h.highestIn(window, (*Slot).cpuPeak)
+	peak, end := h.highestIn(window, func(s *Slot) int64 {
+		if s.Starting && !f.hasTemporaryCPU() { // A start is no load, and has a floor of its own.
+			return s.CPUMillis
+		}
+		return s.cpuPeak()
+	})
 	peak = max(peak, used)
 	amount, limit := times(peakHeadroom, peak), h.capacity(size.CPU)
 	message := fmt.Sprintf("it used up to %s in the last %s, and a lower CPU limit has to leave room above that", Cores(peak), h.DescribeWindow(window))

@@ -46,15 +46,22 @@ func noisy(name string, random *rand.Rand, end time.Time, length, step time.Dura
 	return service
 }
 
-// store writes the samples, sizes and OOM kills of a replay up to the given time, as a source and an agent would have.
-func store(t *testing.T, db *clickhouse.DB, track backtest.Track, until time.Time) {
+// store writes the samples, sizes and signals of a replay up to the given time, as a source and an agent would have.
+func store(t *testing.T, db *clickhouse.DB, track backtest.Track, shortages []recommender.Trouble, until time.Time) {
 	var samples []model.Sample
+	for _, s := range shortages {
+		samples = append(samples, model.Sample{Service: track.Service, Replica: "a", Metric: model.MetricOf(s.Kind), Time: s.Time, Value: float64(s.CPUMillis) / 1000})
+	}
 	for _, point := range track.Points[:len(track.Points)-1] {
 		add := func(metric string, at int64, value float64) {
 			samples = append(samples, model.Sample{Service: track.Service, Replica: "a", Metric: metric, Time: time.Unix(at, 0), Value: value})
 		}
-		add(model.MetricCPU, point.Sample.Time, point.Sample.CPUMillis/1000)
-		add(model.MetricThrottled, point.Sample.Time, 0)
+		used, throttled := point.Sample.CPUMillis, 0.0
+		if limit := float64(point.Limits.CPUMillis); limit > 0 && used > limit {
+			used, throttled = limit, float64(point.Sample.Seconds)
+		}
+		add(model.MetricCPU, point.Sample.Time, used/1000)
+		add(model.MetricThrottled, point.Sample.Time, throttled)
 		add(model.MetricMemory, point.Sample.Time, point.Sample.MemoryBytes)
 		if limit := float64(point.Size.MemoryBytes); point.Sample.MemoryBytes > limit {
 			add(model.MetricMemoryKill, point.Sample.Time-1, limit)
@@ -88,15 +95,16 @@ func TestBacktestAndServerGiveTheSameSizesForTheSameSamples(t *testing.T) {
 	for _, tenant := range []string{"balanced", "lean", "live", "stable", "short", "long"} {
 		for i, times := range []struct{ length, step time.Duration }{{day, 30 * time.Second}, {3 * day, 2 * time.Minute}, {11 * day, 5 * time.Minute}} {
 			service := noisy(fmt.Sprint(tenant, "/", i), random, now, times.length, times.step)
+			var shortages []recommender.Trouble
 			track := backtest.Play(service, func(h *recommender.History) size.Size {
 				decision := recommender.Decide(policyOf(service), h)
 				if h.Now.Equal(now) {
-					needed[service.Name] = decision.Need
+					needed[service.Name], shortages = decision.Need, h.Trouble
 				}
 				return decision.Target
 			})
 			wanted[service.Name] = track.Points[len(track.Points)-1].Wanted
-			store(t, db, track, now)
+			store(t, db, track, shortages, now)
 		}
 	}
 	for _, view := range []string{"service_usage_view", "service_usage_late_view"} {

@@ -78,8 +78,8 @@ func TestGroupPlans(t *testing.T) {
 		h.Usage = append(h.Usage, recommender.Slot{Start: noon.Unix(), CPUMillis: 900, CPUTotalMillis: 900, CPUReplicas: 1})
 	}
 	crash := func(h history, ago time.Duration) {
-		for i := range time.Duration(5) {
-			h.Trouble = append(h.Trouble, recommender.Trouble{Kind: recommender.TroubleCrash, Time: noon.Add((i-5)*time.Minute - ago), Replica: "a"})
+		for i := range 5 {
+			h.Trouble = append(h.Trouble, recommender.Trouble{Kind: recommender.TroubleCrash, Time: noon.Add(time.Duration(i-5)*time.Minute - ago), Replica: "a"})
 		}
 	}
 	for name, test := range map[string]struct {

@@ -309,8 +309,8 @@ func TestDetectorTellsShortagesFromBursts(t *testing.T) {
 	} {
 		var detector recommender.CPUDetector
 		var kinds []recommender.TroubleKind
-		for _, minutes := range []time.Duration{0, 9, 10} {
-			test.sample.Time = noon.Add(minutes * time.Minute)
+		for _, after := range []time.Duration{0, 9 * time.Minute, 10 * time.Minute} {
+			test.sample.Time = noon.Add(after)
 			signal, _ := detector.Add(test.sample)
 			kinds = append(kinds, signal.Kind)
 		}

@@ -37,6 +37,7 @@ func TestCommittedExportIsNotTheOwnersChoice(t *testing.T) {
 
 		require.NoError(t, err)
 		change := histories[service].Changes[1]
-		require.Equal(t, test.causes, [2]string{change.CPUCause, change.MemoryCause}, service)
+		causes := [2]string{change.CPUCause, change.MemoryCause}
+		require.Equal(t, test.causes, causes, service)
 	}
 }

@@ -38,6 +38,7 @@ func TestInterruptedMigrationCompletesAndKeepsSettings(t *testing.T) {
 }
 
 func TestMissingAndRevertedPartsAreRestored(t *testing.T) {
+	testenv.Slow(t)
 	db := newTables(t)
 	schema := clickhouse.Schema{Database: db.address.Database}
 	for _, damage := range [][]string{

@@ -9,6 +9,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/clickhousetest"
 )
 
@@ -64,6 +65,7 @@ func TestSchemaCanBeAppliedAgainWithOtherFlags(t *testing.T) {
 }
 
 func TestCheckNamesWhatIsWrong(t *testing.T) {
+	testenv.Slow(t)
 	for sql, want := range map[string]string{
 		"DROP TABLE service_advice": "run `tidemark schema apply`",
 		"ALTER TABLE service_usage DROP COLUMN bad_samples": "service_usage.bad_samples is missing and has to be UInt16: " +

@@ -83,6 +83,7 @@ func asUsage(service string, slots []recommender.Slot) *tidemarkv1.WriteUsageReq
 }
 
 func TestStorageDoesNotChangeTheDecision(t *testing.T) {
+	testenv.Slow(t)
 	stack, db := startServer(t)
 	now := time.Now()
 	created := recommender.Change{Time: now.AddDate(0, 0, -20), Size: gib(1000, 1, 1)}
@@ -280,6 +281,7 @@ func TestQueryErrorHarmsOnlyItsService(t *testing.T) {
 
 // A replica fetches a part after newer ones have been read.
 func TestSizeThatBecomesVisibleLateIsNoticed(t *testing.T) {
+	testenv.Slow(t)
 	t.Parallel()
 	stack, db := startServer(t)
 	isKnown := func(service string) func() bool {

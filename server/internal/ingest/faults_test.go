@@ -12,6 +12,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/reason"
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/clickhousetest"
 	"github.com/tidemark-project/tidemark/internal/testenv/stacktest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -65,6 +66,7 @@ func TestSignalCountsAtMostAtALimitThatTheServiceHadOrWasOffered(t *testing.T) {
 }
 
 func TestMassRescueIsAProblemUntilItsSignalsAreDiscarded(t *testing.T) {
+	testenv.Slow(t)
 	s := stack{stacktest.Start(t, server.Config{Brake: 0.05}), t}
 	fleet := fleetOf(13)
 	s.write(fleet...)
@@ -171,6 +173,7 @@ func TestNamesAreLimitedInCharacters(t *testing.T) {
 }
 
 func TestServerDeletesNothingWhenMostOfItsFleetIsMissing(t *testing.T) {
+	testenv.Slow(t)
 	s, fleet := start(t), fleetOf(10)
 	s.write(fleet...)
 	sweep := func() (missing int) {

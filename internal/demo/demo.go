@@ -176,7 +176,7 @@ func (d *demo) runScenario(ctx context.Context) (err error) {
 	platform := httptest.NewServer(http.HandlerFunc(d.resize))
 	defer platform.Close()
 	d.start("agent", "agent", "webhook", platform.URL, "--server", d.serverAddress, "--max-changes-per-minute", "0", "--all-containers",
-		"--name", "demo")
+		"--temporary-cpu", "--name", "demo")
 	if err := d.waitForSweep(ctx); err != nil {
 		return err
 	}

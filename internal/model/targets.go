@@ -29,8 +29,8 @@ type CPUTarget struct {
 	Lasting         recommender.CPU // of Target; zero if nothing is temporary
 }
 
-// CPUTarget returns the target of a change, and whether it is one for AddCPUCauses.
-func (c Change) CPUTarget() (CPUTarget, bool) {
+// CPUTargetOf returns the target of a change, and whether it is one for AddCPUCauses.
+func CPUTargetOf(c Change) (CPUTarget, bool) {
 	r := c.Recommendation
 	t := CPUTarget{
 		Time: time.UnixMicro(r.GetRevision()), Cause: Adjustment(r, size.CPU).GetCause(), Lasting: LastingFromAPI(r.GetLastingCpu()).Target,

@@ -288,7 +288,7 @@ func (rows *recommendationRows) add(change storage.Change) {
 	if r.GetRevision() >= rows.latest.Revision {
 		rows.latest = storage.Record{Service: r.GetService(), Revision: r.GetRevision(), Deleted: change.Deleted, Encoded: slices.Clone(change.Encoded)}
 	}
-	if target, ok := change.CPUTarget(); ok {
+	if target, ok := model.CPUTargetOf(change); ok {
 		rows.targets = append(rows.targets, target)
 	}
 	lasting := model.ForSavings(r)

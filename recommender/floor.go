@@ -52,8 +52,8 @@ var floorFuncs = []floorFunc{
 	killed, nearLimit, thrashing, thrashedAt, evicted, pastTrouble, memoryProbation,
 	memoryUsed, limitAbovePeak, memoryFollows, pageCache, unknownCache,
 	fixedSetting, followingSetting, uselessRefusals, restartForbidden,
-	surge, beforeSurge, cpuUsed, cpuThrottled, cpuAtLimit, raisedForThrottling, cpuStarved, cpuPeak, cpuProbation,
-	raisedByOwner, unhealthy, autoscaledSize, missingData, newService,
+	surge, beyondSurgeCap, beforeSurge, cpuUsed, cpuThrottled, cpuAtLimit, raisedForThrottling, cpuStarved, cpuPeak, cpuProbation,
+	raisedByOwner, replicasUsed, unhealthy, autoscaledSize, missingData, newService,
 }
 
 // findFloors returns the floors in force.

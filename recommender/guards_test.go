@@ -89,6 +89,12 @@ func TestEveryGuardIsNeeded(t *testing.T) {
 		"surge": {policy: policy{Rule: fixed(usual)}, target: has(8, 8, 2), happens: func(h history) {
 			h.Trouble = []recommender.Trouble{{Kind: recommender.TroubleThrottled, Time: noon, CPUMillis: 4000}}
 		}},
+		"beyondSurgeCap": {policy: policy{Rule: fixed(usual)}, target: has(40, 8, 2), happens: func(h history) {
+			resized(h, usual, sizes{2 * hour: has(32, 8, 2)})
+			throttle(guaranteed(h), 6, 400)
+			h.Changes[1].LastingCPU = cpu(4000, 4000)
+		}},
+		"replicasUsed": {policy: policy{Rule: fixed(has(1, 8, 1))}, target: has(1, 8, 2)},
 		"beforeSurge": {policy: policy{Rule: fixed(has(2, 8, 2))}, target: usual, happens: func(h history) {
 			resized(h, usual, sizes{2 * hour: has(8, 8, 2)})
 			h.Changes[1].LastingCPU = cpu(4000, 0)

@@ -74,6 +74,22 @@ func cpuUsed(f *facts) []Floor {
 	return append(floors, Floor{Resource: size.CPU, Amount: amount, Limit: true, Cause: Reason{reason.CPUUsed, message}, End: end, Temporary: f.hasTemporaryCPU()})
 }
 
+// replicasUsed keeps as many replicas as the load of the last minutes fills, each with the CPU that it is going to have.
+func replicasUsed(f *facts) []Floor {
+	h := f.history
+	each := h.capacity(size.CPU)
+	if !f.ruleSizes(size.Replicas) || each == 0 {
+		return nil
+	}
+	if asked := f.rule.Size.CPUMillis; asked > 0 && !f.keepsLimit(size.CPU) {
+		busiest, _ := h.highestIn(presentTime, func(s *Slot) int64 { return s.CPUMillis })
+		each = max(asked, min(busiest, each))
+	}
+	used, end := h.highestIn(presentTime, func(s *Slot) int64 { return s.CPUTotalMillis })
+	message := fmt.Sprintf("its replicas together used %s in the last minutes, and each has %s", Cores(used), Amount(size.CPU, each))
+	return []Floor{{Resource: size.Replicas, Amount: min(ceilDiv(used, each), h.Current.Replicas), Cause: Reason{reason.CPUUsed, message}, End: end}}
+}
+
 // cpuThrottled keeps a limit that throttles already, however low the usage is.
 func cpuThrottled(f *facts) []Floor {
 	h, window := f.history, f.policy.surgeWindow()

@@ -7,6 +7,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/external"
+	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
 func TestNoScaleDownOfCPUGoesAgainstThePresent(t *testing.T) {
@@ -41,6 +43,19 @@ func TestNoReplicaIsRemovedFromAServiceInTrouble(t *testing.T) {
 		require.EqualValues(t, 2, c.decide().Target.Replicas)
 		happens(c)
 		require.EqualValues(t, 3, c.decide().Target.Replicas, name)
+	}
+}
+
+func TestAdviceRemovesNoReplicaThatTheLoadFills(t *testing.T) {
+	for name, test := range map[string]struct{ advice, want size.Size }{
+		"fewer":             {size.Size{Replicas: 2}, has(2, 8, 5)},
+		"fewer and larger":  {size.Size{CPUMillis: 5000, Replicas: 2}, has(5, 8, 2)},
+		"fewer and smaller": {size.Size{CPUMillis: 500, Replicas: 2}, has(1.5, 8, 6)},
+		"spare ones":        {size.Size{Replicas: 5}, has(2, 8, 5)},
+	} {
+		h := steady(has(2, 8, 6), 1500, gib)
+		h.Advice = &recommender.Advice{Time: noon, Size: test.advice}
+		require.Equal(t, test.want, recommender.Decide(&recommender.Policy{Rule: external.Rule{MaxAge: time.Hour}}, h).Target, name)
 	}
 }
 

@@ -24,6 +24,7 @@ const (
 	peakHeadroom   = 1.25             // times the highest sample
 	shortageFactor = 2                // times the CPU that was too little
 	probeTime      = 10 * time.Minute // for which a saturated service gets the owner's size
+	growthInterval = time.Hour        // of throttling, between two raises beyond the cap of signals
 	burstLifetime  = day              // of a raise for throttling at low usage; with less, the limit would swing all day
 )
 
@@ -117,6 +118,22 @@ func (f *facts) surgeCap() CPU {
 	return CPU{most(owners.RequestMillis), most(owners.capacity())}
 }
 
+// beyondSurgeCap lets real growth go on, slowly, once signals have reached their cap. A rule raises CPU only when usage passes the
+// request, and a limit that equals the request prevents that. The service would stay throttled for good.
+func beyondSurgeCap(f *facts) []Floor {
+	h := f.history
+	limit := h.capacity(size.CPU)
+	if !f.isElastic || !f.limitHidesCPU() || limit < f.surgeCap().LimitMillis {
+		return nil
+	}
+	slots := complete(h.Since(later(h.lastCPUChange(), h.Now.Truncate(SlotLength).Add(-growthInterval))), h.Now)
+	if len(slots) < int(growthInterval/SlotLength) || slices.ContainsFunc(slots, func(slot Slot) bool { return !slot.atLimit(limit) }) {
+		return nil
+	}
+	cause := Reason{reason.CPUAtLimit, fmt.Sprintf("it was throttled at its CPU limit of %s throughout the last hour", Amount(size.CPU, limit))}
+	return []Floor{{Resource: size.CPU, Amount: times(peakHeadroom, limit), Limit: true, Cause: cause, InPlace: true, Temporary: true}}
+}
+
 // withoutCovered leaves out each floor that another one makes pointless, by being as high, as urgent and lasting as long.
 func withoutCovered(floors []Floor) (left []Floor) {
 	slices.SortStableFunc(floors, compareFloors)
@@ -148,7 +165,7 @@ func (d *draft) noteShortage() {
 	case d.policy.roundUp(size.CPU, d.history.capacity(size.CPU)+1) > most:
 		why = "the policy allows at most " + Amount(size.CPU, most)
 	case d.Current.CPUMillis >= d.surgeCap().RequestMillis || d.history.capacity(size.CPU) >= d.surgeCap().LimitMillis:
-		why = "signals raise it no further than eight times the size that its owner gave it: look for a busy loop, or set a larger size yourself"
+		why = "beyond eight times the size that its owner gave it, its CPU grows only slowly: look for a busy loop, or set a larger size yourself"
 	default: // It is starting, or its raise is about to come.
 		return
 	}

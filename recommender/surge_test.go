@@ -186,12 +186,25 @@ func TestLoadThatStaysFor8DaysIsLasting(t *testing.T) {
 	require.Zero(t, p.decide().Lasting)
 }
 
+func TestGrowthBeyondTheCapOfSignalsGoesOnSlowly(t *testing.T) {
+	for _, rule := range []string{"balanced", "lean"} {
+		p := newLoadedPod(t, rule, 1000, 1000)
+		require.Equal(t, cpu(8000, 8000), p.run(time.Hour, 14_000), rule)
+		d := p.decide()
+		require.Contains(t, reasonCodes(d), "CPU_SHORTAGE", rule)
+		require.Contains(t, reasons(d), "eight times", rule)
+
+		require.Equal(t, cpu(10_000, 10_000), p.run(time.Hour, 14_000), rule)
+		require.Equal(t, cpu(15_650, 15_650), p.run(5*time.Hour, 14_000), rule)
+		require.Equal(t, cpu(1000, 1000), p.decide().Lasting.Target, rule)
+	}
+}
+
 func TestServiceThatStaysShortIsNamedWithTheCause(t *testing.T) {
 	for cause, test := range map[string]struct {
 		happens func(*loadedPod)
 		gets    int64
 	}{
-		"eight times":             {func(*loadedPod) {}, 8000},
 		"allows at most 3 cores":  {func(p *loadedPod) { p.policy.Max.CPUMillis, p.policy.SoftMax = 3000, [3]bool{} }, 3000},
 		"only observes CPU":       {func(p *loadedPod) { p.policy.Modes.CPU = recommender.ModeObserveOnly }, 1000},
 		"has not been applied":    {func(p *loadedPod) { p.hasNoAgent = true }, 1000},

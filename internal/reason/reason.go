@@ -31,7 +31,7 @@ const (
 	CPUAtLimit        = "CPU_AT_LIMIT"        // CPU was throttled or at its limit.
 	NearCPULimit      = "NEAR_CPU_LIMIT"      // CPU usage has passed 90 % of the limit.
 	CPUStarved        = "CPU_STARVED"         // A replica mostly waited for CPU above its request, as its node was busy.
-	CPUUsed           = "CPU_USED"            // CPU stays above the recent usage.
+	CPUUsed           = "CPU_USED"            // CPU and replicas stay above the recent usage.
 	CPUThrottled      = "CPU_THROTTLED"       // A CPU limit that has throttled for 5 % of the last hour is not lowered.
 	CPUGivenBack      = "CPU_GIVEN_BACK"      // The service gives temporary CPU back.
 	LastingCPU        = "LASTING_CPU"         // Giving temporary CPU back ends at the size before the surge.

@@ -91,7 +91,7 @@ func (d *database) surge(most float64, within time.Duration) {
 	require.Equal(d.t, before.container("db").ContainerID, d.pods.live()[0].container("db").ContainerID, "it has not restarted")
 }
 
-func surgeIsAnsweredAndGivenBack(t *testing.T, d *database) {
+func surgeAfterARescueIsAnswered(t *testing.T, d *database) {
 	d.guaranteedCPU = smallCPU
 	d.up("--policy", writeFile(t, d.dir, "policy.yaml", "defaults: {surge_window: 2m}"))
 	d.createQuietPostgres()
@@ -111,9 +111,12 @@ func surgeIsAnsweredAndGivenBack(t *testing.T, d *database) {
 	require.Equal(t, []int{smallCPU}, d.cpuRequests())
 
 	d.surge(most, 90*time.Second)
+}
 
-	// Peaks are kept by slots of ten minutes, so the window counts from the end of this one.
-	quiet := time.Now()
+// awaitGivenBack waits until the database has its small CPU again. Peaks are kept by slots of ten minutes, so the surge window
+// counts from the end of the present one.
+func (d *database) awaitGivenBack() {
+	t, quiet := d.t, time.Now()
 	for d.cpuLimit() != smallCPU {
 		require.Less(t, time.Since(quiet), 15*time.Minute, "it has not given the CPU back: %v", d.evaluate())
 		time.Sleep(5 * time.Second)

@@ -3,9 +3,11 @@
 package node
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -58,7 +60,18 @@ func TestDatabases(t *testing.T) {
 	run("cpu-boost", boostedJVMStartsFaster)
 	run("cpu-starved", starvedDatabaseRecovers)
 	run("cpu-prometheus", prometheusAloneAnswersSurge)
-	run("cpu-surge", surgeIsAnsweredAndGivenBack)
+	var givingBack sync.WaitGroup // That takes up to a quarter of an hour, and leaves the core to the other scenarios.
+	defer givingBack.Wait()
+	surging, endSurge := context.WithCancel(t.Context())
+	givingBack.Go(func() {
+		defer endSurge()
+		run("cpu-surge", func(t *testing.T, d *database) {
+			surgeAfterARescueIsAnswered(t, d)
+			endSurge()
+			d.awaitGivenBack()
+		})
+	})
+	<-surging.Done()
 	require.NoError(t, shared.Wait())
 
 	for _, lru := range []struct{ name, enabled string }{{"mglru", "y"}, {"classic", "n"}} {

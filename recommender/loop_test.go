@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
@@ -14,6 +15,7 @@ import (
 // Nothing feeds itself: these services use more because they have more, or because they have just been given more.
 
 func TestServiceThatFillsItsMemoryDoesNotGrowWithoutEnd(t *testing.T) {
+	testenv.Slow(t)
 	rapid.Check(t, func(t *rapid.T) {
 		share := rapid.Float64Range(0.5, 1.3).Draw(t, "share of its size that it fills")
 		filling := time.Duration(rapid.IntRange(0, 24).Draw(t, "hours until it is full")) * time.Hour
@@ -32,6 +34,7 @@ func TestServiceThatFillsItsMemoryDoesNotGrowWithoutEnd(t *testing.T) {
 }
 
 func TestServiceThatUsesAShareOfItsMemoryDoesNotShrinkWithoutEnd(t *testing.T) {
+	testenv.Slow(t)
 	rapid.Check(t, func(t *rapid.T) {
 		share := rapid.Float64Range(0.2, 0.95).Draw(t, "share of its size that it uses")
 		has := size.Size{CPUMillis: 4000, MemoryBytes: 64 * gib, Replicas: 2}
@@ -47,6 +50,7 @@ func TestServiceThatUsesAShareOfItsMemoryDoesNotShrinkWithoutEnd(t *testing.T) {
 }
 
 func TestServiceThatIsBusyStartingDoesNotGrowWithoutEnd(t *testing.T) {
+	testenv.Slow(t)
 	rapid.Check(t, func(t *rapid.T) {
 		starting := time.Duration(rapid.IntRange(1, 48).Draw(t, "slots until it has started")) * slot
 		s := newService(drawUsePolicy(t), size.Size{CPUMillis: 1000, MemoryBytes: 8 * gib, Replicas: 2})

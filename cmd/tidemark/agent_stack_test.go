@@ -30,6 +30,7 @@ import (
 
 // An outside recommender's advice passes through the real server and engine to three agents, of which the last applies it.
 func TestOutsideAdviceReachesAgents(t *testing.T) {
+	testenv.Slow(t)
 	testenv.Concurrent(t)
 	dir := t.TempDir()
 	t.Setenv("XDG_CONFIG_HOME", dir)

@@ -36,6 +36,7 @@ spec:
 
 // From an imported manifest and a recommender that wants client certificates, to the webhook, a program and the tables.
 func TestTiDBAdviceCountsAGroup(t *testing.T) {
+	testenv.Slow(t)
 	testenv.Concurrent(t)
 	dir := t.TempDir()
 	t.Setenv("XDG_CONFIG_HOME", dir)

@@ -243,6 +243,7 @@ func TestStatusNamesSkippedServices(t *testing.T) {
 }
 
 func TestQueryErrorHarmsOnlyItsService(t *testing.T) {
+	testenv.Slow(t)
 	testenv.Concurrent(t)
 	for name, statements := range map[string][]string{
 		"read": {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
@@ -57,6 +58,7 @@ func TestConstantShortageOfCPUIsReadBrieflyAndIsNoRefusal(t *testing.T) {
 }
 
 func TestOwnersSizeOutlastsTheOtherSizes(t *testing.T) {
+	testenv.Slow(t)
 	db, now := newTables(t), time.Now().Truncate(time.Second)
 	var rows []model.Service
 	add := func(service string, hours int, millis int64, origin recommender.Origin) recommender.Change {

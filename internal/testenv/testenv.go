@@ -27,7 +27,7 @@ func Only(tb testing.TB, name string) {
 }
 
 // Slow skips a test in `make test`, and under -short. It is for tests that run another process, such as a server, or that compute
-// for half a minute. `make test` does not use -short, because property tests would then try a fifth of their cases.
+// for more than about five seconds. `make test` does not use -short, because property tests would then try a fifth of their cases.
 func Slow(tb testing.TB) {
 	tb.Helper()
 	if suite() == "quick" || testing.Short() {

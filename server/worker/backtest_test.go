@@ -12,6 +12,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/clickhousetest"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/backtest"
@@ -78,6 +79,7 @@ func store(t *testing.T, db *clickhouse.DB, track backtest.Track, shortages []re
 }
 
 func TestBacktestAndServerGiveTheSameSizesForTheSameSamples(t *testing.T) {
+	testenv.Slow(t)
 	address := clickhousetest.Migrated(t)
 	db := address.Connect(t)
 	policies, err := policy.Parse("policy.yaml", []byte(`policies:

@@ -363,6 +363,7 @@ func TestEditedScheduleStartsNothingBeforeItIsDue(t *testing.T) {
 // TestEverySlotIsAccountedForOnce has two processes run one schedule while they are killed or stopped, the server goes away, and the
 // schedule is suspended, at any moment.
 func TestEverySlotIsAccountedForOnce(t *testing.T) {
+	testenv.Slow(t)
 	testenv.Concurrent(t)
 	rapid.Check(t, func(rt *rapid.T) {
 		const period = 30 * time.Second

@@ -16,6 +16,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/clickhousetest"
 	"github.com/tidemark-project/tidemark/internal/testenv/stacktest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -237,6 +238,7 @@ func TestRevisionWithoutUsableRecordShowsItsCodes(t *testing.T) {
 }
 
 func TestFloodOfEventsIsThinnedAroundTheLargestAndNewest(t *testing.T) {
+	testenv.Slow(t)
 	s := start(t, server.Config{})
 	var sizes []model.Service
 	var revisions []*tidemarkv1.Recommendation

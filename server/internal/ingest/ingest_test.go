@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/clickhousetest"
 	"github.com/tidemark-project/tidemark/internal/testenv/stacktest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -86,6 +87,7 @@ func (s stack) status() *tidemarkv1.GetStatusResponse {
 func (s stack) problems() string { return strings.Join(s.status().GetProblems(), "\n") }
 
 func TestKillsRaiseMemoryWithoutAPollUntilTheStatusNamesALeak(t *testing.T) {
+	testenv.Slow(t)
 	s := start(t)
 	limit := int64(128)
 	for _, want := range []int64{192, 384, 768, 1024} {

@@ -11,6 +11,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -96,6 +97,7 @@ func TestNoChangeCostsAReplica(t *testing.T) {
 }
 
 func TestRescueRestartsNoHealthyPod(t *testing.T) {
+	testenv.Slow(t)
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		c := drawCluster(t)
@@ -168,6 +170,7 @@ func TestTargetIsCutOnlyByANamedConstraint(t *testing.T) {
 }
 
 func TestInPlaceIsNoWayAroundTheOwnerOrTheKubelet(t *testing.T) {
+	testenv.Slow(t)
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		c := drawCluster(t)

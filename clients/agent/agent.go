@@ -172,11 +172,9 @@ func (a *Agent) follow(ctx context.Context) error {
 			return err
 		}
 	}
-	watch := a.Client.Watch
-	if _, ok := a.Actuator.(Restarter); ok {
-		watch = a.Client.WatchWithRestarts
-	}
-	for event, err := range watch(ctx, a.Filter) {
+	_, isRestarter := a.Actuator.(Restarter)
+	request := &tidemarkv1.WatchRecommendationsRequest{Filter: a.Filter, HeedsNeedsRestart: isRestarter, AppliesTemporaryCpu: a.appliesTemporaryCPU()}
+	for event, err := range a.Client.WatchWith(ctx, request) {
 		switch {
 		case err != nil:
 			return err

@@ -63,19 +63,20 @@ func (a *Agent) isUpToDate(ctx context.Context, r *tidemarkv1.Recommendation) bo
 	}
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
-	latest, err := a.Client.GetRecommendation(ctx, &tidemarkv1.GetRecommendationRequest{Service: r.GetService()})
+	response, err := a.Client.GetRecommendation(ctx, &tidemarkv1.GetRecommendationRequest{Service: r.GetService()})
 	switch status.Code(err) {
 	case codes.OK, codes.NotFound, codes.Unimplemented:
 		a.Monitor.SetWarning("scale-downs", nil)
 	default:
 		a.Monitor.SetWarning("scale-downs", fmt.Errorf("scale-downs wait until the server confirms them: %w", err))
 	}
-	if lowersLimit && latest.GetRecommendation().GetTargetLimits().GetCpuMillis() > r.GetTargetLimits().GetCpuMillis() {
+	latest := a.viewOf(response.GetRecommendation())
+	if lowersLimit && latest.GetTargetLimits().GetCpuMillis() > r.GetTargetLimits().GetCpuMillis() {
 		return false
 	}
 	// A proxy may route only the calls that earlier agents made.
 	return status.Code(err) == codes.Unimplemented ||
-		!model.Differs(latest.GetRecommendation().GetTarget(), r.GetTarget()) && model.SameGroupTargets(latest.GetRecommendation(), r)
+		!model.Differs(latest.GetTarget(), r.GetTarget()) && model.SameGroupTargets(latest, r)
 }
 
 // isPaused reports whether nothing may be changed, and logs when that changes.

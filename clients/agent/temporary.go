@@ -22,9 +22,15 @@ type InPlaceResizer interface {
 	AppliesTemporaryCPU() bool
 }
 
-// viewOf returns a recommendation as the actuator should see it.
+func (a *Agent) appliesTemporaryCPU() bool {
+	resizer, ok := a.Actuator.(InPlaceResizer)
+	return ok && resizer.AppliesTemporaryCPU()
+}
+
+// viewOf returns a recommendation as the actuator should see it. The server leaves temporary CPU out only of a watch, and not of
+// that of a Restarter.
 func (a *Agent) viewOf(r *tidemarkv1.Recommendation) *tidemarkv1.Recommendation {
-	if resizer, ok := a.Actuator.(InPlaceResizer); ok && resizer.AppliesTemporaryCPU() || r.GetWorkload() == nil {
+	if a.appliesTemporaryCPU() || r.GetWorkload() == nil {
 		return r
 	}
 	return model.Lasting(r)

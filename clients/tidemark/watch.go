@@ -45,16 +45,18 @@ type Event struct {
 //
 // The loop ends only with an error: that of ctx, or one that retries cannot fix, such as a missing permission.
 func (c *Client) Watch(ctx context.Context, filter *tidemarkv1.Filter) iter.Seq2[Event, error] {
-	return c.watch(ctx, &tidemarkv1.WatchRecommendationsRequest{Filter: filter})
+	return c.WatchWith(ctx, &tidemarkv1.WatchRecommendationsRequest{Filter: filter})
 }
 
 // WatchWithRestarts is like Watch, for a caller that heeds Recommendation.NeedsRestart or applies nothing. Watch yields such a
-// recommendation without its scale-down.
+// recommendation without its scale-down, and those of Kubernetes workloads without temporary CPU.
 func (c *Client) WatchWithRestarts(ctx context.Context, filter *tidemarkv1.Filter) iter.Seq2[Event, error] {
-	return c.watch(ctx, &tidemarkv1.WatchRecommendationsRequest{Filter: filter, HeedsNeedsRestart: true})
+	return c.WatchWith(ctx, &tidemarkv1.WatchRecommendationsRequest{Filter: filter, HeedsNeedsRestart: true})
 }
 
-func (c *Client) watch(ctx context.Context, request *tidemarkv1.WatchRecommendationsRequest) iter.Seq2[Event, error] {
+// WatchWith is like Watch, for a request that also says what the caller can apply, such as AppliesTemporaryCpu. The request's
+// resume token is ignored, as the client keeps its own.
+func (c *Client) WatchWith(ctx context.Context, request *tidemarkv1.WatchRecommendationsRequest) iter.Seq2[Event, error] {
 	return func(yield func(Event, error) bool) {
 		w := watch{client: c, request: request, revisions: make(map[string]int64), delays: backoff.ExponentialBackOff{
 			InitialInterval: 100 * time.Millisecond, Multiplier: 2, MaxInterval: 5 * time.Second, RandomizationFactor: 0.5,

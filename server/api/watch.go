@@ -52,11 +52,26 @@ func (r *Recommendations) WatchRecommendations(
 		if synced := event.GetSynced(); synced != nil && scopeID != "" {
 			synced.ResumeToken += "@" + scopeID
 		}
-		if r := event.GetRecommendation(); r.GetNeedsRestart() && !request.GetHeedsNeedsRestart() {
-			event = &tidemarkv1.WatchRecommendationsResponse{Event: &tidemarkv1.WatchRecommendationsResponse_Recommendation{Recommendation: withoutRestart(r)}}
+		if r := safeFor(request, event.GetRecommendation()); r != event.GetRecommendation() {
+			event = &tidemarkv1.WatchRecommendationsResponse{Event: &tidemarkv1.WatchRecommendationsResponse_Recommendation{Recommendation: r}}
 		}
 		return stream.Send(event)
 	})
+}
+
+// safeFor returns a recommendation, which may be nil, without the changes that a client would apply in a harmful way. A script
+// that writes each target into a pod template, for example, would roll its pods for every step of a surge.
+func safeFor(client *tidemarkv1.WatchRecommendationsRequest, r *tidemarkv1.Recommendation) *tidemarkv1.Recommendation {
+	if client.GetHeedsNeedsRestart() {
+		return r
+	}
+	if r.GetWorkload() != nil && !client.GetAppliesTemporaryCpu() {
+		r = model.Lasting(r)
+	}
+	if r.GetNeedsRestart() {
+		r = withoutRestart(r)
+	}
+	return r
 }
 
 // withoutRestart returns a recommendation without its scale-down, for a client that would apply it to running replicas. A JVM, for

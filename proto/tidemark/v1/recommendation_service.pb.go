@@ -806,8 +806,11 @@ type WatchRecommendationsRequest struct {
 	ChangesOnly bool `protobuf:"varint,3,opt,name=changes_only,json=changesOnly,proto3" json:"changes_only,omitempty"`
 	// The client heeds Recommendation.needs_restart, or applies nothing. Others are sent no scale-down of memory that needs a restart.
 	HeedsNeedsRestart bool `protobuf:"varint,4,opt,name=heeds_needs_restart,json=heedsNeedsRestart,proto3" json:"heeds_needs_restart,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// The client changes the CPU of pods in place. A client with neither this nor `heeds_needs_restart` might restart them, so it is
+	// sent the recommendations of Kubernetes workloads without temporary CPU.
+	AppliesTemporaryCpu bool `protobuf:"varint,5,opt,name=applies_temporary_cpu,json=appliesTemporaryCpu,proto3" json:"applies_temporary_cpu,omitempty"`
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
 }
 
 func (x *WatchRecommendationsRequest) Reset() {
@@ -864,6 +867,13 @@ func (x *WatchRecommendationsRequest) GetChangesOnly() bool {
 func (x *WatchRecommendationsRequest) GetHeedsNeedsRestart() bool {
 	if x != nil {
 		return x.HeedsNeedsRestart
+	}
+	return false
+}
+
+func (x *WatchRecommendationsRequest) GetAppliesTemporaryCpu() bool {
+	if x != nil {
+		return x.AppliesTemporaryCpu
 	}
 	return false
 }
@@ -1827,12 +1837,13 @@ const file_tidemark_v1_recommendation_service_proto_rawDesc = "" +
 	"page_token\x18\x03 \x01(\tB\b\xbaH\x05r\x03\x18\x80\bR\tpageToken\"\x8c\x01\n" +
 	"\x1bListRecommendationsResponse\x12E\n" +
 	"\x0frecommendations\x18\x01 \x03(\v2\x1b.tidemark.v1.RecommendationR\x0frecommendations\x12&\n" +
-	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\xca\x01\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\xfe\x01\n" +
 	"\x1bWatchRecommendationsRequest\x12+\n" +
 	"\x06filter\x18\x01 \x01(\v2\x13.tidemark.v1.FilterR\x06filter\x12+\n" +
 	"\fresume_token\x18\x02 \x01(\tB\b\xbaH\x05r\x03\x18\x80\x02R\vresumeToken\x12!\n" +
 	"\fchanges_only\x18\x03 \x01(\bR\vchangesOnly\x12.\n" +
-	"\x13heeds_needs_restart\x18\x04 \x01(\bR\x11heedsNeedsRestart\"\xfe\x01\n" +
+	"\x13heeds_needs_restart\x18\x04 \x01(\bR\x11heedsNeedsRestart\x122\n" +
+	"\x15applies_temporary_cpu\x18\x05 \x01(\bR\x13appliesTemporaryCpu\"\xfe\x01\n" +
 	"\x1cWatchRecommendationsResponse\x12E\n" +
 	"\x0erecommendation\x18\x01 \x01(\v2\x1b.tidemark.v1.RecommendationH\x00R\x0erecommendation\x12\x1a\n" +
 	"\aremoved\x18\x02 \x01(\tH\x00R\aremoved\x12C\n" +

@@ -69,3 +69,28 @@ func TestSurgeIsAnsweredAndGivenBackAfterARestart(t *testing.T) {
 	require.EqualValues(t, 2000, history.GetSizes()[1].GetLastingCpu().GetRequestMillis())
 	require.Nil(t, history.GetSizes()[2].GetLastingCpu())
 }
+
+func TestTemporaryCPUOfPodsReachesOnlyWatchersThatResizeInPlace(t *testing.T) {
+	s := start(t)
+	for service, workload := range map[string]*tidemarkv1.Workload{"prod/pods": {Namespace: "prod", Kind: "Deployment", Name: "pods"}, "prod/vm": nil} {
+		s.write(&tidemarkv1.Allocation{
+			Service: service, Workload: workload, ChangeTime: ago(time.Hour),
+			Size: &tidemarkv1.Size{CpuMillis: 1000, MemoryBytes: 1024 * mib, Replicas: 1}, Limits: &tidemarkv1.Limits{CpuMillis: 1000},
+		})
+		require.Empty(t, s.send(&tidemarkv1.Sample{Service: service, Metric: model.MetricCPUThrottled, Value: 1}))
+		require.True(t, model.IsSurge(s.evaluate(service)))
+	}
+	for request, podsGet := range map[*tidemarkv1.WatchRecommendationsRequest]int32{
+		{}: 1000, {AppliesTemporaryCpu: true}: 2000, {HeedsNeedsRestart: true}: 2000,
+	} {
+		targets := map[string]int32{}
+		for event, err := range s.Client.WatchWith(t.Context(), request) {
+			require.NoError(t, err)
+			if event.Synced {
+				break
+			}
+			targets[event.Recommendation.GetService()] = event.Recommendation.GetTargetLimits().GetCpuMillis()
+		}
+		require.Equal(t, map[string]int32{"prod/pods": podsGet, "prod/vm": 2000}, targets, request)
+	}
+}

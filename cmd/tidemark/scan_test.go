@@ -100,7 +100,7 @@ func TestScanGivesTheSizesOfAServer(t *testing.T) {
 func TestScanCleansUpWhenItsTerminalCloses(t *testing.T) {
 	testenv.Concurrent(t)
 	if signal.Ignored(syscall.SIGHUP) {
-		t.Skip("the tests run under nohup")
+		testenv.Unsupported(t, "the tests run under nohup")
 	}
 	scanner := make(chan *os.Process, 1)
 	prometheus := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {

@@ -200,6 +200,15 @@ func TestGrowthBeyondTheCapOfSignalsGoesOnSlowly(t *testing.T) {
 	}
 }
 
+func TestOtherPodsAlsoOutgrowTheCapOfSignals(t *testing.T) {
+	for name, limit := range map[string]int64{"a higher limit": 1500, "no limit, on a busy node": 0} {
+		p := newLoadedPod(t, "balanced", 1000, limit)
+		p.isStarved = limit == 0
+		p.run(8*time.Hour, 14_000)
+		require.EqualValues(t, 14_000, p.sample(14_000).UsageMillis, name)
+	}
+}
+
 func TestServiceThatStaysShortIsNamedWithTheCause(t *testing.T) {
 	for cause, test := range map[string]struct {
 		happens func(*loadedPod)

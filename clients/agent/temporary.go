@@ -27,8 +27,8 @@ func (a *Agent) appliesTemporaryCPU() bool {
 	return ok && resizer.AppliesTemporaryCPU()
 }
 
-// viewOf returns a recommendation as the actuator should see it. The server leaves temporary CPU out only of a watch, and not of
-// that of a Restarter.
+// viewOf returns a recommendation as the actuator should see it. The server always includes temporary CPU in the answer
+// of GetRecommendation and in a Restarter's watch, so the agent has to remove it as well.
 func (a *Agent) viewOf(r *tidemarkv1.Recommendation) *tidemarkv1.Recommendation {
 	if a.appliesTemporaryCPU() || r.GetWorkload() == nil {
 		return r

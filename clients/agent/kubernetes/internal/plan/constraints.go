@@ -258,21 +258,8 @@ func (p *planner) checkProbe(r Resource) *Action {
 const core = 1000
 
 // hasWholeCores reports whether the kubelet's static CPU manager may have given the container cores of its own, which it would lose
-// with a fraction. No API says whether a node has that policy.
+// with a fraction. The server knows whether it has, and rounds its targets. The agent does not, so the amounts that it chooses itself,
+// by a cut or a boost, keep the cores whole.
 func (p *planner) hasWholeCores() bool {
 	return p.model().size[CPU].Request%core == 0 && p.model().isGuaranteed()
-}
-
-// keepWholeCores rounds the target up to whole cores for such a container.
-func (p *planner) keepWholeCores() {
-	target := p.target[CPU].Request
-	if target%core == 0 || !p.hasWholeCores() {
-		return
-	}
-	cores := (target/core + 1) * core
-	if p.lowers(CPU) {
-		p.remainder = constrain("whole cores", "it gets %s of cpu instead of %s: a Guaranteed pod may have whole cores to itself, "+
-			"so they stay whole; set `step: {cpu: 1}` in its policy, or give it a fraction once", CPU.quantity(cores), CPU.quantity(target))
-	}
-	p.target[CPU] = Amount{cores, cores}
 }

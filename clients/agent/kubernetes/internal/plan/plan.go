@@ -213,7 +213,6 @@ func newPlanner(s *Snapshot, now time.Time) *planner {
 	slices.SortStableFunc(p.pods, func(a, b *replica) int { return b.killTime().Compare(a.killTime()) })
 	p.hideExtraCPU(s.Recommendation)
 	p.roundCPU()
-	p.keepWholeCores()
 	return p
 }
 

@@ -245,14 +245,29 @@ func TestKilledPodWhoseResizeIsDeferredIsNotEvicted(t *testing.T) {
 	require.Contains(t, c.step(plan.Pending).Problem, "did not take")
 }
 
-func TestWholeCoresOfAGuaranteedPodStayWhole(t *testing.T) {
-	for _, test := range []struct{ has, limit, target, want int64 }{
-		{4000, 4000, 1300, 2000}, {2000, 2000, 150, 1000}, {2000, 2000, 2100, 3000}, {1500, 1500, 1300, 1300}, {2000, 4000, 1300, 1300},
+func TestGuaranteedPodWithWholeCoresGetsAFractionOnlyAsItsTarget(t *testing.T) {
+	for name, test := range map[string]struct {
+		target, quota, want int64
+		kubelet             string
+		outcome             plan.Outcome
+	}{
+		"less":                  {400, 0, 400, "", plan.Done},
+		"more":                  {2100, 0, 2100, "", plan.Done},
+		"cut to a quota":        {5000, 10500, 3000, "", plan.Refuse},
+		"pinned by its kubelet": {400, 0, 2000, corev1.PodReasonInfeasible, plan.Refuse},
 	} {
-		c := newCluster(t, func(c *cluster) { c.template = resources(test.has, test.limit, 1024, 1024) })
-		c.recommend(int32(test.target), 1024, none)
-		c.run(time.Minute)
-		require.Equal(t, test.want, c.pods[0].Spec.Containers[0].Resources.Requests.Cpu().MilliValue())
+		t.Run(name, func(t *testing.T) {
+			c := newCluster(t, func(c *cluster) {
+				c.template, c.cpuQuota, c.kubeletRefuses = resources(2000, 2000, 1024, 1024), test.quota, refusing(test.kubelet)
+			})
+			c.recommend(int32(test.target), 1024, none)
+			for c.run(5 * time.Second); c.last.Outcome == plan.Change || c.last.Outcome == plan.Wait; c.run(5 * time.Second) {
+				require.Less(t, c.now.Sub(c.recommendation.GetEvaluateTime().AsTime()), time.Minute, c.last.Reason)
+			}
+			require.Equal(t, test.outcome, c.last.Outcome, c.last.Reason)
+			c.requireCPU(cpu{test.want, test.want})
+			require.Equal(t, cpu{test.want, test.want}, c.nextCPU())
+		})
 	}
 }
 

@@ -67,6 +67,7 @@ type cluster struct {
 	hidden                   int64   // what pods that the agent cannot see take of each
 	freeCPU, cpuQuota        int64   // in millicores: what each kubelet has for these pods, and a quota of requests
 	restartsForCPU, onDelete bool
+	strategy                 appsv1.StatefulSetUpdateStrategyType
 	starting                 bool // new pods do not become ready
 	autoscalers              []kube.Autoscaler
 	quota                    int64 // of requests; limitQuota is of limits
@@ -268,6 +269,7 @@ func (c *cluster) workload() *plan.Workload {
 	}
 	set := &appsv1.StatefulSet{ObjectMeta: meta, Status: appsv1.StatefulSetStatus{UpdatedReplicas: updated, UpdateRevision: fmt.Sprint(isRolling), CurrentRevision: "false"}}
 	set.Spec = appsv1.StatefulSetSpec{Replicas: new(int32(c.replicas)), Template: template, PodManagementPolicy: appsv1.ParallelPodManagement}
+	set.Spec.UpdateStrategy.Type = c.strategy
 	if c.onDelete {
 		set.Spec.UpdateStrategy.Type = appsv1.OnDeleteStatefulSetStrategyType
 	}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/tidemark-project/tidemark/clients/agent"
@@ -340,5 +341,25 @@ func TestRescueIsNotDoneWhileAPodIsBeingReplaced(t *testing.T) {
 		}
 		c.run(time.Minute)
 		require.Equal(t, slices.Repeat([]int64{1600}, replicas), c.memory())
+	}
+}
+
+func TestUnknownUpdateStrategyCountsAsAllAtOnce(t *testing.T) {
+	for _, test := range []struct {
+		strategy   appsv1.StatefulSetUpdateStrategyType
+		disruption tidemarkv1.Disruption
+		template   int64
+		reason     string
+	}{
+		{"RollingUpdate", rolling, 512, ""},
+		{"Recreate", rolling, 1024, "all of them at once"},
+		{"BlueGreen", rolling, 1024, "all of them at once"},
+		{"Recreate", restart, 512, ""},
+	} {
+		c := newCluster(t, func(c *cluster) { c.strategy = test.strategy })
+		c.recommend(500, 512, test.disruption).NeedsRestart = true
+		c.run(time.Minute)
+		require.Equal(t, test.template, memoryOf(c.template), test.strategy)
+		require.Contains(t, c.last.Reason, test.reason)
 	}
 }

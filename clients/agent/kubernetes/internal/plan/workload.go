@@ -83,6 +83,7 @@ func NewWorkload(object runtime.Object) *Workload {
 			}
 			w.allAtOnce = isAll(rolling.MaxUnavailable, w.replicas)
 		}
+		w.allAtOnce = w.allAtOnce || !w.onDelete && !isRollingUpdate(string(o.Spec.UpdateStrategy.Type))
 		w.ordered, w.minReadySeconds = o.Spec.PodManagementPolicy != appsv1.ParallelPodManagement, o.Spec.MinReadySeconds
 		if o.Spec.Ordinals != nil {
 			w.firstOrdinal = o.Spec.Ordinals.Start
@@ -95,7 +96,7 @@ func NewWorkload(object runtime.Object) *Workload {
 		w.replicas, w.updated, w.seen = *o.Spec.Replicas, o.Status.UpdatedReplicas, o.Status.ObservedGeneration >= o.Generation
 		w.paused, w.rollingOut, w.createError = o.Spec.Paused, o.Status.Replicas > w.updated, CreateError(o)
 		rolling := o.Spec.Strategy.RollingUpdate
-		w.allAtOnce = o.Spec.Strategy.Type == appsv1.RecreateDeploymentStrategyType || rolling != nil && isAll(rolling.MaxUnavailable, w.replicas)
+		w.allAtOnce = !isRollingUpdate(string(o.Spec.Strategy.Type)) || rolling != nil && isAll(rolling.MaxUnavailable, w.replicas)
 		if rolling != nil {
 			unavailable, _ := intstr.GetScaledValueFromIntOrPercent(rolling.MaxUnavailable, int(w.replicas), false) // The API server has checked it.
 			w.needsSurge = unavailable == 0
@@ -128,6 +129,10 @@ func CreateError(d *appsv1.Deployment) string {
 	}
 	return ""
 }
+
+// isRollingUpdate reports whether an update strategy is known to replace a few pods at a time. Kubernetes adds strategies, such as
+// Recreate for StatefulSets, so any other has to count as replacing all at once.
+func isRollingUpdate(strategy string) bool { return strategy == "" || strategy == "RollingUpdate" }
 
 // isAll reports whether a number or a share of replicas is all of them, where there are several.
 func isAll(most *intstr.IntOrString, replicas int32) bool {

@@ -100,7 +100,7 @@ type planner struct {
 
 	now       time.Time
 	note      *kube.Note // nil if there is none, or it is void
-	pods      []*replica // the one that was OOM-killed last is first
+	pods      []*replica // the one that was OOM-killed last is first, and otherwise the leader is last
 	otherPods int        // those that are terminating or lack the container
 
 	current, target Size         // of the recommendation; the target leaves out what must stay
@@ -210,7 +210,7 @@ func newPlanner(s *Snapshot, now time.Time) *planner {
 			p.pods = append(p.pods, newReplica(pod, s.Container))
 		}
 	}
-	slices.SortStableFunc(p.pods, func(a, b *replica) int { return b.killTime().Compare(a.killTime()) })
+	slices.SortStableFunc(p.pods, func(a, b *replica) int { return cmp.Or(b.killTime().Compare(a.killTime()), leaderLast(a, b)) })
 	p.hideExtraCPU(s.Recommendation)
 	p.roundCPU()
 	return p

@@ -1,6 +1,7 @@
 package plan_test
 
 import (
+	"maps"
 	"slices"
 	"testing"
 	"time"
@@ -8,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/tidemark-project/tidemark/clients/agent"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
@@ -362,4 +364,63 @@ func TestUnknownUpdateStrategyCountsAsAllAtOnce(t *testing.T) {
 		require.Equal(t, test.template, memoryOf(c.template), test.strategy)
 		require.Contains(t, c.last.Reason, test.reason)
 	}
+}
+
+// resized returns the pods that the agent has resized, in order.
+func (c *cluster) resized() (names []string) {
+	for _, write := range c.writes {
+		if resize, ok := write.(plan.ResizePod); ok {
+			names = append(names, resize.Pod.Name)
+		}
+	}
+	return names
+}
+
+func (c *cluster) label(pod, text string) {
+	set, err := labels.ConvertSelectorToLabelsMap(text)
+	require.NoError(c.t, err)
+	maps.Copy(c.pod(pod).Labels, set)
+}
+
+func TestLeaderIsScaledDownLast(t *testing.T) {
+	for leader, others := range map[string]string{
+		"role=primary":                                  "role=replica",
+		"spilo-role=master":                             "spilo-role=replica",
+		"role=standby_leader":                           "role=replica",
+		"cnpg.io/instanceRole=primary":                  "cnpg.io/instanceRole=replica",
+		"postgres-operator.crunchydata.com/role=master": "",
+		"mysql.percona.com/primary=true":                "",
+		"mysql.oracle.com/cluster-role=PRIMARY":         "mysql.oracle.com/cluster-role=SECONDARY",
+		"redisfailovers-role=master":                    "redisfailovers-role=slave",
+		"kubeblocks.io/role=leader":                     "kubeblocks.io/role=follower",
+		"moco.cybozu.com/role=primary":                  "moco.cybozu.com/role=replica",
+		"vault-active=true":                             "vault-active=false,inactive=true,follows=leader",
+		"role=master,isMaster=true":                     "role=master",
+	} {
+		t.Run(leader, func(t *testing.T) {
+			c := newCluster(t, nil)
+			c.label("db-0", leader)
+			c.label("db-1", others)
+			c.label("db-2", others)
+			c.recommend(500, 512, rolling)
+			c.run(time.Minute)
+			require.Equal(t, []string{"db-1", "db-2", "db-0"}, c.resized())
+		})
+	}
+}
+
+func TestLeaderRestartsLastAlsoIfItWasKilledOnceOrTheRoleMoves(t *testing.T) {
+	c := newCluster(t, func(c *cluster) { c.restarts, c.replicas = true, 4 })
+	c.need["db-1"] = 1100
+	c.play()
+	clear(c.need)
+	c.run(2 * time.Hour)
+	c.label("db-1", "role=primary")
+	c.recommend(500, 2048, rolling)
+	c.run(10 * time.Second)
+	require.Equal(t, []string{"db-0", "db-2"}, c.resized())
+	c.label("db-1", "role=replica")
+	c.label("db-3", "role=primary")
+	c.run(time.Minute)
+	require.Equal(t, []string{"db-0", "db-2", "db-1", "db-3"}, c.resized())
 }

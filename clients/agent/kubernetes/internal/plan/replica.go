@@ -3,7 +3,9 @@ package plan
 import (
 	"bytes"
 	"cmp"
+	"regexp"
 	"slices"
+	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -23,6 +25,7 @@ type replica struct {
 	wanted     Size    // by the change that is being applied
 	constraint *Action // what has cut that, or nil
 	totals     []Size  // see total
+	leaderRank int     // see leaderLabels
 
 	cpu      Amount      // in its spec
 	hasExtra bool        // a part of that is temporary or a boost, and is left out of the sizes above
@@ -36,6 +39,7 @@ func newReplica(pod *corev1.Pod, container string) *replica {
 	r.size, r.granted = SizeOf(r.container.Resources), SizeOf(*cmp.Or(r.status.Resources, &r.container.Resources))
 	r.wanted, r.cpu, r.boost = r.size, r.size[CPU], kube.ActiveBoost(pod, r.container)
 	r.ownResize, r.otherResize = lastResizes(pod, container)
+	r.leaderRank = r.leaderLabels()
 	return r
 }
 
@@ -96,6 +100,27 @@ func (r *replica) resize(size Size) ResizePod {
 	}
 	return ResizePod{r.Pod, r.container.Name, size.ApplyTo(r.container.Resources)}
 }
+
+// Operators and charts label the leader in one of two ways: with a role, as in spilo-role=master and cnpg.io/instanceRole=primary, or
+// with a flag, as in isMaster=true, vault-active=true and mysql.percona.com/primary=true.
+var (
+	roleName   = regexp.MustCompile(`(?i)(role|state|status|mode|type)$`)
+	leaderRole = regexp.MustCompile(`(?i)^(standby[-_])?(primary|master|leader|active)$`)
+	leaderFlag = regexp.MustCompile(`(?i)(^|[-_./])(is)?(primary|master|leader|active)$`)
+)
+
+// leaderLabels counts the labels that call the pod a leader. The leader has the most: the template may give such a label to all pods.
+func (r *replica) leaderLabels() (count int) {
+	for name, value := range r.Labels {
+		if leaderRole.MatchString(value) && roleName.MatchString(name) || strings.EqualFold(value, "true") && leaderFlag.MatchString(name) {
+			count++
+		}
+	}
+	return count
+}
+
+// leaderLast orders pods so that restarting one after the other moves the role only once.
+func leaderLast(a, b *replica) int { return cmp.Compare(a.leaderRank, b.leaderRank) }
 
 func (r *replica) isReady() bool { return kube.Condition(r.Pod, corev1.PodReady) != nil }
 

@@ -59,12 +59,13 @@ func (p *planner) grow() *Action {
 	}
 }
 
-// shrink resizes the next pod that loses something or restarts, when all others are well.
+// shrink resizes the next pod that loses something or restarts, when all others are well. The leader goes last.
 func (p *planner) shrink() *Action {
-	pod := p.findPod(func(pod *replica) bool { return pod.size != pod.wanted })
-	if pod == nil {
+	remaining := slices.DeleteFunc(slices.Clone(p.pods), func(pod *replica) bool { return pod.size == pod.wanted })
+	if len(remaining) == 0 {
 		return nil
 	}
+	pod := slices.MinFunc(remaining, leaderLast)
 	if obstacle := cmp.Or(p.checkScaleDown(), p.checkSteady()); obstacle != nil {
 		return obstacle
 	}

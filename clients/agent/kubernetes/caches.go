@@ -92,16 +92,15 @@ func (c *caches) watches(kind string) bool {
 	return c != nil && (!ok || c.informers[builtIn] != nil)
 }
 
-// podsBeside returns all pods on the nodes of some. The caches may be nil.
-func (c *caches) podsBeside(pods []corev1.Pod) (found []*corev1.Pod) {
-	isDone := map[string]bool{}
-	for i := range pods {
-		if node := pods[i].Spec.NodeName; c != nil && !isDone[node] {
-			isDone[node] = true
-			objects, _ := c.informers[podKind].ByIndex(byNode, node) // It fails only for an unknown index.
-			for _, object := range objects {
-				found = append(found, object.(*corev1.Pod))
-			}
+// podsOn returns all pods on some nodes. The caches may be nil.
+func (c *caches) podsOn(nodes map[string]bool) (found []*corev1.Pod) {
+	if c == nil {
+		return nil
+	}
+	for node := range nodes {
+		objects, _ := c.informers[podKind].ByIndex(byNode, node) // It fails only for an unknown index.
+		for _, object := range objects {
+			found = append(found, object.(*corev1.Pod))
 		}
 	}
 	return found

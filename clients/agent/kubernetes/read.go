@@ -181,7 +181,6 @@ func (s *step) readNodes(ctx context.Context) error {
 	nodes, k := &nodeList{}, s.controller
 	if k != nil {
 		nodes = cmp.Or(k.nodes.Load(), nodes)
-		s.Constraints.Neighbours = k.cachesOf(s.Workload.Namespace).podsBeside(s.Pods)
 	}
 	isUnknown := func(pod corev1.Pod) bool { return pod.Spec.NodeName != "" && !nodes.names[pod.Spec.NodeName] }
 	if age := time.Since(nodes.time); age > time.Minute || age > plan.PollInterval && slices.ContainsFunc(s.Pods, isUnknown) {
@@ -202,6 +201,16 @@ func (s *step) readNodes(ctx context.Context) error {
 		}
 	}
 	s.Constraints.Nodes = nodes.items
+	used := nodes.names // A DaemonSet also needs room on a node whose pod is being replaced.
+	if s.Workload.Kind != plan.DaemonSet {
+		used = map[string]bool{}
+		for i := range s.Pods {
+			used[s.Pods[i].Spec.NodeName] = true
+		}
+	}
+	if k != nil {
+		s.Constraints.Neighbours = k.cachesOf(s.Workload.Namespace).podsOn(used)
+	}
 	return nil
 }
 

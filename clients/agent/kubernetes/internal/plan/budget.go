@@ -21,6 +21,7 @@ type budget struct {
 	name       string // such as "ResourceQuota team"
 	key        string // such as "limits.memory"
 	node       string // empty for a quota
+	isVacant   bool   // the node waits for its pod of a DaemonSet
 	resource   Resource
 	hard, free int64
 }
@@ -58,7 +59,8 @@ func (b *budget) refuse() *Action {
 	return action
 }
 
-// budgetsOf returns the quotas of a resource that apply to the workload's pods, and then the nodes that those run on.
+// budgetsOf returns the quotas of a resource that apply to the workload's pods, and then the nodes that those run on or, for a
+// DaemonSet, are about to.
 func (p *planner) budgetsOf(r Resource) []*budget {
 	if p.budgets[r] != nil {
 		return p.budgets[r]
@@ -76,6 +78,9 @@ func (p *planner) budgetsOf(r Resource) []*budget {
 	for _, pod := range p.pods {
 		taken[pod.Spec.NodeName] += pod.total(r, pod.size[r]).Request
 	}
+	isOwn := p.ownNodes()
+	lacksPod := p.Workload.Kind == DaemonSet && len(isOwn) < int(p.Workload.replicas)
+	mayRunOn := nodeFilter(&corev1.Pod{Spec: p.Workload.Template.Spec}) // A pod of a DaemonSet has an affinity to its own node.
 	for _, pod := range known.Neighbours {
 		if !p.Workload.Owns(pod) && !kube.HasFinished(pod) {
 			taken[pod.Spec.NodeName] += r.in(podresource.PodRequests(pod, podresource.PodResourcesOptions{UseStatusResources: true}))
@@ -83,8 +88,10 @@ func (p *planner) budgetsOf(r Resource) []*budget {
 	}
 	for i := range known.Nodes {
 		name, hard := known.Nodes[i].Name, r.in(known.Nodes[i].Status.Allocatable)
-		if used, ok := taken[name]; ok && hard > 0 {
-			budgets = append(budgets, &budget{name: "node " + name, key: "allocatable " + r.String(), node: name, resource: r, hard: hard, free: hard - used})
+		if hard > 0 && (isOwn[name] || lacksPod && mayRunOn(&known.Nodes[i])) {
+			budgets = append(budgets, &budget{
+				name: "node " + name, key: "allocatable " + r.String(), node: name, isVacant: !isOwn[name], resource: r, hard: hard, free: hard - taken[name],
+			})
 		}
 	}
 	p.budgets[r] = budgets
@@ -168,11 +175,15 @@ func (p *planner) checkNodes(r Resource, has, amount Amount, want Size) *Action 
 	if amount.Request <= has.Request {
 		return nil
 	}
-	if p.findPod(func(pod *replica) bool { return pod.Spec.NodeName != "" }) == nil {
+	if len(p.ownNodes()) == 0 {
 		return p.checkLargestNode(want)
 	}
 	for _, b := range p.budgetsOf(r) {
-		if more := b.growth(p.pods, amount, anyPod); b.node != "" && more > 0 && more > b.free {
+		more := b.growth(p.pods, amount, anyPod)
+		if b.isVacant {
+			more = b.usage(p.model(), amount)
+		}
+		if b.node != "" && more > 0 && more > b.free {
 			return b.refuse()
 		}
 	}
@@ -195,19 +206,11 @@ func (p *planner) checkLargestNode(size Size) *Action {
 	if nodes == nil || !p.Agent.LargestNode.isBelow(needs) {
 		return nil
 	}
-	affinity := nodeaffinity.GetRequiredNodeAffinity(pod.Pod)
-	isLasting := func(taint *corev1.Taint) bool { // Others say that a node is not ready, or cordoned.
-		return taint.Effect != corev1.TaintEffectPreferNoSchedule && !strings.HasPrefix(taint.Key, "node.kubernetes.io/")
-	}
-	isOwn := map[string]bool{}
-	for _, pod := range p.pods {
-		isOwn[pod.Spec.NodeName] = true
-	}
+	isOwn, mayRunOn := p.ownNodes(), nodeFilter(pod.Pod)
 	largest, description := Size{}, "there is no node for it"
 	for i := range nodes {
 		node := &nodes[i]
-		_, isTainted := scheduling.FindMatchingUntoleratedTaint(klog.Background(), node.Spec.Taints, pod.Spec.Tolerations, isLasting, true)
-		if isWanted, err := affinity.Match(node); isTainted || err == nil && !isWanted || isOwn[node.Name] {
+		if isOwn[node.Name] || !mayRunOn(node) {
 			continue
 		}
 		has := SizeOf(corev1.ResourceRequirements{Requests: node.Status.Allocatable})
@@ -219,6 +222,30 @@ func (p *planner) checkLargestNode(size Size) *Action {
 		}
 	}
 	return constrain("largest node", "a pod would need %s, but %s; if an autoscaler adds larger nodes, pass --largest-node", needs, description)
+}
+
+// ownNodes returns the names of the nodes that have a pod of the workload.
+func (p *planner) ownNodes() map[string]bool {
+	nodes := map[string]bool{}
+	for _, pod := range p.pods {
+		if pod.Spec.NodeName != "" {
+			nodes[pod.Spec.NodeName] = true
+		}
+	}
+	return nodes
+}
+
+// nodeFilter returns a function that reports whether the affinity and the tolerations of a pod allow a node.
+func nodeFilter(pod *corev1.Pod) func(*corev1.Node) bool {
+	affinity := nodeaffinity.GetRequiredNodeAffinity(pod)
+	isLasting := func(taint *corev1.Taint) bool { // Others say that a node is not ready, or cordoned.
+		return taint.Effect != corev1.TaintEffectPreferNoSchedule && !strings.HasPrefix(taint.Key, "node.kubernetes.io/")
+	}
+	return func(node *corev1.Node) bool {
+		_, isTainted := scheduling.FindMatchingUntoleratedTaint(klog.Background(), node.Spec.Taints, pod.Spec.Tolerations, isLasting, true)
+		isWanted, err := affinity.Match(node)
+		return !isTainted && (isWanted || err != nil)
+	}
 }
 
 // checkNewPod refuses if the API server would not admit one more pod of a size.

@@ -24,7 +24,7 @@ type Constraints struct {
 	LimitRanges []corev1.LimitRange
 	Quotas      []corev1.ResourceQuota
 	Nodes       []corev1.Node // nil if they are unknown
-	Neighbours  []*corev1.Pod // those that the agent knows of on the nodes of the workload's pods
+	Neighbours  []*corev1.Pod // those that the agent knows of on the nodes of the workload's pods; for a DaemonSet, on all
 	// ScaleUps says when a cluster autoscaler began to add a node, by the pod that waits for it. It is nil if that is unknown.
 	ScaleUps map[types.UID]time.Time
 

@@ -424,3 +424,35 @@ func TestLeaderRestartsLastAlsoIfItWasKilledOnceOrTheRoleMoves(t *testing.T) {
 	c.run(time.Minute)
 	require.Equal(t, []string{"db-0", "db-2", "db-1", "db-3"}, c.resized())
 }
+
+func TestDaemonSetStaysWithinANodeWhosePodIsBeingReplaced(t *testing.T) {
+	gone := func(s *plan.Snapshot) { s.Pods = slices.Delete(s.Pods, 1, 2) }
+	for name, test := range map[string]struct {
+		change func(*plan.Snapshot)
+		next   int64
+	}{
+		"it is gone":                         {gone, 1500},
+		"it is terminating":                  {func(s *plan.Snapshot) { s.Pods[1].DeletionTimestamp = &s.Pods[1].CreationTimestamp }, 1500},
+		"its successor is not scheduled yet": {func(s *plan.Snapshot) { s.Pods[1].Spec.NodeName, s.Pods[1].Status = "", corev1.PodStatus{} }, 1500},
+		"another pod is on the node": {func(s *plan.Snapshot) {
+			gone(s)
+			s.Constraints.Neighbours = []*corev1.Pod{{Spec: corev1.PodSpec{NodeName: "1", Containers: []corev1.Container{{Resources: resources(0, 0, 300, 0)}}}}}
+		}, 1200},
+		"a smaller node is not for it": {func(s *plan.Snapshot) {
+			gone(s)
+			s.Constraints.Nodes[1].Spec.Taints = []corev1.Taint{{Key: "gpu", Effect: corev1.TaintEffectNoSchedule}}
+		}, 2048},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := newCluster(t, func(c *cluster) { c.kind, c.nodes = plan.DaemonSet, []int64{4096, 1500, 4096} })
+			c.recommend(500, 2048, rolling)
+			s := c.snapshot()
+			s.Mode = plan.Applying
+			test.change(s)
+			for _, write := range plan.Next(s, c.now).Writes {
+				require.NoError(t, c.write(write))
+			}
+			require.Equal(t, test.next, c.nextMemory())
+		})
+	}
+}

@@ -11,6 +11,10 @@ import (
 // NotePrefix and the name of a container form the annotation of a workload that holds the container's Note.
 const NotePrefix = "size.tidemark.dev/"
 
+// InitPrefix and the name of an init container form an annotation of a pod that no template describes. It lists the resources in which
+// the webhook has made that container follow the main one, as in "cpu,memory".
+const InitPrefix = "init.tidemark.dev/"
+
 // Note records the size that the agent has applied to a container, so that new pods get it too.
 type Note struct {
 	Size corev1.ResourceRequirements `json:"size"`
@@ -23,6 +27,11 @@ type Note struct {
 	Previous *corev1.ResourceRequirements `json:"previous,omitempty"`
 	Rollback *Rollback                    `json:"rollback,omitempty"`
 	Failure  *Failure                     `json:"failure,omitempty"`
+	// Main says that this is the workload's main container, so the init containers that were declared with its size get Size too.
+	Main bool `json:"main,omitempty"`
+	// OwnInit has the exceptions, indexed like the result of FollowingInit: init containers with a size of their own, which equals
+	// Template only because the agent has written that.
+	OwnInit map[string][2]bool `json:"ownInit,omitempty"`
 	// Temporary says that running pods may have temporary CPU beyond Size, which new pods do not start with.
 	Temporary bool `json:"temporary,omitempty"`
 	// TemporaryFailure is a kubelet's refusal to add such CPU, or to take back a Boost.

@@ -120,8 +120,8 @@ func (a *admission) mutate(ctx context.Context, request *admissionv1.AdmissionRe
 			container.Resources = plan.Size{plan.CPU: {Request: boost.Request, Limit: boost.Limit}}.ApplyTo(container.Resources)
 			delete(pod.Annotations, kube.BoostPrefix+container.Name)
 		}
-		container.Resources = w.Admit(container)
 	}
+	w.AdmitPod(&pod)
 	boosting, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
 	if err := a.boost(boosting, w, &pod); err != nil {
@@ -175,8 +175,9 @@ func boostedContainers(pod *corev1.Pod) (names []string) {
 // patchBetween returns the JSON patch for the resources and annotations that have changed in a pod, or nil.
 func patchBetween(before, pod *corev1.Pod) ([]byte, error) {
 	var patch []operator.Operation
-	for _, container := range kube.LongRunning(&pod.Spec) {
-		if !plan.SameResources(container.Resources, plan.FindContainer(&before.Spec, container.Name).Resources) {
+	had := slices.Concat(before.Spec.InitContainers, before.Spec.Containers)
+	for i, container := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
+		if !plan.SameResources(container.Resources, had[i].Resources) {
 			list, index := plan.ContainerPath(&pod.Spec, container.Name)
 			patch = append(patch, operator.Operation{Op: "add", Path: fmt.Sprintf("/spec/%s/%d/resources", list, index), Value: container.Resources})
 		}

@@ -223,7 +223,9 @@ func strip(object runtime.Object) runtime.Object {
 		stripMeta(&object.ObjectMeta)
 		stripSpec(&object.Spec)
 		stripStatus(object)
-		maps.DeleteFunc(object.Annotations, func(key, _ string) bool { return !strings.HasPrefix(key, kube.BoostPrefix) })
+		maps.DeleteFunc(object.Annotations, func(key, _ string) bool {
+			return !strings.HasPrefix(key, kube.BoostPrefix) && !strings.HasPrefix(key, kube.InitPrefix)
+		})
 		if len(object.Annotations) == 0 {
 			object.Annotations = nil
 		}

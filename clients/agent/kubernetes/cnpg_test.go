@@ -188,7 +188,7 @@ func refusedInstanceGetsTheEarlierSize(t *testing.T) {
 func memoryStaysAboveSharedBuffers(t *testing.T) {
 	d := newCluster(t, `{"spec": {"postgresql": {"parameters": {"shared_buffers": "1536MB"}}}}`)
 	pods := d.podUIDs()
-	d.awaitRefused(d.recommend(0, 2, 1), "for an init container, so less would free nothing")
+	d.awaitRefused(d.recommend(0, 2, 1), "shared_buffers")
 	d.awaitRefused(d.recommend(0, 2, 1, allowing(restart)), "shared_buffers")
 	require.Equal(t, pods, d.podUIDs())
 	require.Equal(t, []int64{2048, 2048, 2048}, d.memory("postgres"))

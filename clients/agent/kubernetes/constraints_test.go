@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -134,4 +135,47 @@ func TestNextPodsOfACronJobGetItsSize(t *testing.T) {
 		require.NoError(t, err)
 		assert.Equal(t, test.want, describe(resourcesOf(*pod, "db")), job)
 	}
+}
+
+// withFollower gives the service an init container of its size, between two others.
+func withFollower(set *appsv1.StatefulSet) {
+	spec := &set.Spec.Template.Spec
+	spec.InitContainers = []corev1.Container{
+		{Name: "wait", Image: "wait", Resources: spec.Containers[0].Resources},
+		{Name: "prepare", Image: "db", Resources: spec.Containers[1].Resources},
+		{Name: "check", Image: "check", Resources: spec.Containers[0].Resources},
+	}
+}
+
+func describeInit(spec corev1.PodSpec) (all []string) {
+	for _, init := range spec.InitContainers {
+		all = append(all, init.Name+" "+describe(init.Resources))
+	}
+	return all
+}
+
+func TestInitContainerOfTheNextPodFollowsOnlyTheMainContainer(t *testing.T) {
+	t.Parallel()
+	s := newLab(t).newSite().withWebhook().start()
+	s.addStatefulSet(1, withFollower)
+	s.resize(s.memoryAdvice("db", 2048, 1024))
+	s.awaitApplied()
+	s.resize(s.memoryAdvice("proxy", 64, 32)) // The running pod still reserves 2Gi.
+	s.awaitApplied()
+	pod := s.deletePod()
+	require.Equal(t, []string{"wait 100m 64Mi 200m 64Mi", "prepare 1 1Gi 2 1Gi", "check 100m 64Mi 200m 64Mi"}, describeInit(pod.Spec))
+	require.Equal(t, "100m 32Mi 200m 32Mi", describe(resourcesOf(pod, "proxy")))
+}
+
+func TestInitContainerOfTheTemplateFollowsWithinALimitRange(t *testing.T) {
+	t.Parallel()
+	l := newLab(t)
+	l.addStatefulSet(1, func(set *appsv1.StatefulSet) {
+		withFollower(set)
+		set.Spec.UpdateStrategy.Type = appsv1.OnDeleteStatefulSetStrategyType
+	})
+	l.post("/api/v1", "limitranges", "{metadata: {name: range}, spec: {limits: [{type: Pod, min: {memory: 1600Mi}, max: {memory: 8Gi}}]}}")
+	l.awaitRefusal("maximum memory", nil)
+	require.ErrorContains(t, l.apply(l.advice(none, 1000, 1, 1, 1), force), "has a minimum of 1600Mi for each Pod")
+	require.Equal(t, []string{"wait 100m 64Mi 200m 64Mi", "prepare 1 1536Mi 2 1536Mi", "check 100m 64Mi 200m 64Mi"}, describeInit(l.deletePod().Spec))
 }

@@ -380,3 +380,11 @@ func (d *database) addTemplateDeployment() {
 	require.NoError(d.t, err)
 	d.patch(`{"spec": {"template": null, "workloadRef": {"apiVersion": "apps/v1", "kind": "Deployment", "name": "template"}}}`)
 }
+
+func TestOperatorsFieldOfAnInitContainerFollows(t *testing.T) {
+	t.Parallel()
+	d := newDatabase(t, products["rollout"], `{"spec": {"template": {"spec": {"initContainers": [
+		{"name": "prepare", "image": "db", "resources": {"requests": {"cpu": "100m", "memory": "2Gi"}, "limits": {"cpu": "1", "memory": "2Gi"}}}]}}}}`)
+	d.await(d.recommend(0, 2, 1), patched)
+	require.Equal(t, map[string]any{"cpu": "100m", "memory": "1Gi"}, valueAt(d.get().Object, "/spec/template/spec/initContainers/0/resources/requests"))
+}

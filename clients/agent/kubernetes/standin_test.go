@@ -25,6 +25,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/dynamic"
@@ -367,6 +368,11 @@ func (d *database) makePods() {
 		template := corev1.PodTemplateSpec{
 			ObjectMeta: metav1.ObjectMeta{Name: d.template, Labels: labels},
 			Spec:       corev1.PodSpec{Containers: []corev1.Container{{Name: d.container, Image: "db", Resources: d.declared()}}},
+		}
+		if init, _, _ := unstructured.NestedSlice(owner.Object, "spec", "template", "spec", "initContainers"); init != nil {
+			var withInit corev1.PodSpec
+			require.NoError(d.t, runtime.DefaultUnstructuredConverter.FromUnstructured(map[string]any{"initContainers": init}, &withInit))
+			template.Spec.InitContainers = withInit.InitContainers
 		}
 		meta, selector := metav1.ObjectMeta{Name: name, Labels: labels, OwnerReferences: controlledBy(owner)}, &metav1.LabelSelector{MatchLabels: labels}
 		if d.workload == "StatefulSet" {

@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/types/known/durationpb"
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/tidemark-project/tidemark/clients/agent"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
@@ -21,7 +22,7 @@ func (c *cluster) boost(pod *corev1.Pod) {
 		return
 	}
 	if boost := plan.Boost(c.snapshot(), pod, c.now); boost != nil {
-		pod.Annotations = map[string]string{kube.BoostPrefix + c.container(): string(c.convert(boost, new(any)))}
+		metav1.SetMetaDataAnnotation(&pod.ObjectMeta, kube.BoostPrefix+c.container(), string(c.convert(boost, new(any))))
 		has := &pod.Spec.Containers[0].Resources
 		*has = plan.Size{plan.CPU: {Request: boost.BoostedRequest, Limit: boost.BoostedLimit}}.ApplyTo(*has)
 	}

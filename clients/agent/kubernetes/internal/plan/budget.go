@@ -135,7 +135,7 @@ func (p *planner) checkRoom(pod *replica, r Resource, has, amount Amount) *Actio
 	}
 	for _, b := range p.budgetsOf(r) {
 		free := b.free
-		if next := b.usage(pod, p.nextSize()[r]); b.node == "" && next > 0 {
+		if next := b.usage(p.successor(pod), p.nextSize()[r]); b.node == "" && next > 0 {
 			free -= next * max(0, min(p.countMissing(), free/next))
 		}
 		outgrowsNode := p.Workload.Kind == DaemonSet && b.usage(pod, amount) > b.hard // Every node gets a pod of this size.
@@ -259,18 +259,27 @@ func (p *planner) checkNewPod(size Size) (obstacle *Action) {
 // total returns the request and the limit of the whole pod if the container has an amount. A pod reserves the sum of its containers,
 // or its largest init container if that is more.
 func (r *replica) total(resource Resource, amount Amount) Amount {
-	const huge = 1 << 48
 	if r.totals == nil {
-		with := func(amount int64) Size {
-			pod := &corev1.Pod{Spec: r.Spec}
-			pod.Spec.Containers, pod.Spec.InitContainers = slices.Clone(r.Spec.Containers), slices.Clone(r.Spec.InitContainers)
-			FindContainer(&pod.Spec, r.container.Name).Resources = Size{{amount, amount}, {amount, amount}}.requirements()
-			var options podresource.PodResourcesOptions
-			requests, limits := podresource.PodRequests(pod, options), podresource.PodLimits(pod, options)
-			return Size{CPU: {CPU.in(requests), CPU.in(limits)}, Memory: {Memory.in(requests), Memory.in(limits)}}
-		}
-		r.totals = []Size{with(0), with(huge)}
+		r.totals = r.totalsWithout(nil)
 	}
 	least, most := r.totals[0][resource], r.totals[1][resource]
 	return Amount{max(least.Request, most.Request-huge+amount.Request), max(least.Limit, most.Limit-huge+amount.Limit)}
+}
+
+const huge = 1 << 48
+
+// totalsWithout returns the size of the whole pod if the container has nothing, and if it has a huge amount. Followers do not count.
+func (r *replica) totalsWithout(following followers) (totals []Size) {
+	pod := &corev1.Pod{Spec: r.Spec}
+	pod.Spec.Containers, pod.Spec.InitContainers = slices.Clone(r.Spec.Containers), slices.Clone(r.Spec.InitContainers)
+	for i, init := range pod.Spec.InitContainers {
+		pod.Spec.InitContainers[i].Resources = follow(init.Resources, corev1.ResourceRequirements{}, following[init.Name])
+	}
+	for _, amount := range []int64{0, huge} {
+		FindContainer(&pod.Spec, r.container.Name).Resources = Size{{amount, amount}, {amount, amount}}.requirements()
+		var options podresource.PodResourcesOptions
+		requests, limits := podresource.PodRequests(pod, options), podresource.PodLimits(pod, options)
+		totals = append(totals, Size{CPU: {CPU.in(requests), CPU.in(limits)}, Memory: {Memory.in(requests), Memory.in(limits)}})
+	}
+	return totals
 }

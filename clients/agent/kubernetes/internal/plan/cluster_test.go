@@ -56,8 +56,9 @@ type cluster struct {
 	replicas       int
 	template       corev1.ResourceRequirements
 	annotations    map[string]string
-	initMemory     int64 // of an init container; CloudNativePG's has the size of the template
-	restarts       bool  // the container restarts when its memory is resized
+	initMemory     int64                        // of an init container; CloudNativePG's has the size of the template
+	init           *corev1.ResourceRequirements // of another one, in the template
+	restarts       bool                         // the container restarts when its memory is resized
 	deletesVolumes bool
 	switchover     bool
 	sharedBuffers  int64
@@ -247,6 +248,9 @@ func (c *cluster) podSpec() corev1.PodSpec {
 	} else if c.initMemory > 0 {
 		spec.InitContainers = []corev1.Container{{Name: "init", Resources: resources(0, 0, c.initMemory, c.initMemory)}}
 	}
+	if c.init != nil {
+		spec.InitContainers = append(spec.InitContainers, corev1.Container{Name: "prepare", Resources: *c.init.DeepCopy()})
+	}
 	return spec
 }
 
@@ -372,6 +376,10 @@ func (c *cluster) write(write plan.Write) error {
 		var template corev1.PodTemplateSpec
 		c.convert(write.Template, &template)
 		c.setTemplate(template.Spec.Containers[0].Resources)
+		for _, init := range template.Spec.InitContainers {
+			require.Equal(c.t, "prepare", init.Name)
+			c.init = &init.Resources
+		}
 		maps.Copy(c.annotations, write.Annotations)
 	case plan.SetReplicas:
 		c.replicas = int(write.Replicas)
@@ -467,7 +475,7 @@ func (c *cluster) create(name string) {
 		Labels: map[string]string{"generation": fmt.Sprint(c.generation)},
 	}}
 	if c.agent.Webhook == plan.WebhookRegistered {
-		pod.Spec.Containers[0].Resources = c.workload().Admit(&pod.Spec.Containers[0])
+		c.workload().AdmitPod(pod)
 		c.boost(pod)
 	}
 	c.pods = append(c.pods, pod)

@@ -112,8 +112,8 @@ func (p *planner) unit(r Resource) int64 {
 // fitPod cuts a resize of a pod in place. Pods that were OOM-killed come first in p.pods, and get their share before the others.
 func (p *planner) fitPod(pod *replica, want Size) (Size, *Action) {
 	return p.fit(pod.size, want, func(r Resource, amount Amount) *Action {
-		return cmp.Or(p.checkNotFailed(pod, r, want[r]), p.checkLimitRanges(pod, r, amount), p.checkInPlace(pod, r, pod.size[r], amount),
-			p.checkRoom(pod, r, pod.size[r], amount))
+		return cmp.Or(p.checkNotFailed(pod, r, want[r]), p.checkLimitRanges(pod, r, amount), p.checkLimitRanges(p.successor(pod), r, amount),
+			p.checkInPlace(pod, r, pod.size[r], amount), p.checkRoom(pod, r, pod.size[r], amount))
 	})
 }
 
@@ -147,12 +147,12 @@ func (p *planner) fitSuccessors(pods []*replica, has, want Size) (Size, *Action)
 // model returns a pod like the next one, with any sidecars that are injected.
 func (p *planner) model() *replica {
 	if len(p.pods) > 0 {
-		return p.pods[0]
+		return p.successor(p.pods[0])
 	}
 	if p.templateContainer() == nil {
 		return newReplica(&corev1.Pod{Spec: corev1.PodSpec{Containers: []corev1.Container{{Name: p.Container}}}}, p.Container)
 	}
-	return newReplica(&corev1.Pod{Spec: p.Workload.Template.Spec}, p.Container)
+	return p.successor(newReplica(&corev1.Pod{Spec: p.Workload.Template.Spec}, p.Container))
 }
 
 func (p *planner) checkLimitRanges(pod *replica, r Resource, amount Amount) *Action {
@@ -192,7 +192,8 @@ func (p *planner) checkGranted(r Resource, has, amount Amount) *Action {
 	return wait(BlockedInterval, "the node of the pod %s has not granted it", pod.Name)
 }
 
-// checkInPlace stops a decrease without a new template or field that would free nothing, or get around the workload's owner.
+// checkInPlace stops a decrease without a new template or field that would free nothing even in the next pod, or get around the
+// workload's owner.
 func (p *planner) checkInPlace(pod *replica, r Resource, has, amount Amount) *Action {
 	if !has.exceeds(amount) {
 		return nil
@@ -201,10 +202,9 @@ func (p *planner) checkInPlace(pod *replica, r Resource, has, amount Amount) *Ac
 	if container := p.templateContainer(); container != nil {
 		declared = SizeOf(container.Resources)[r]
 	}
-	total := pod.total(r, amount)
-	switch {
-	case amount.Request < has.Request && total.Request == pod.total(r, Amount{Request: amount.Request + 1}).Request:
-		return constrain("init container", "its pods reserve %s for an init container, so less would free nothing", r.quantity(total.Request))
+	switch next := p.successor(pod); {
+	case amount.Request < has.Request && next.total(r, amount).Request == next.total(r, Amount{Request: amount.Request + 1}).Request:
+		return p.refuseForInit(pod, r)
 	case amount.Limit < has.Limit && resource != nil && resource.Kind.RestartsStuckResizes:
 		return constrain(resource.String(), "the operator restarts a pod whose limit the kubelet cannot lower at once")
 	case !declared.exceeds(amount):

@@ -198,7 +198,7 @@ func (p *planner) changeField(f *field) *Action {
 	if has.isAbove(gets) && p.replicas > p.Workload.replicas {
 		return p.scale() // Smaller pods count on them.
 	}
-	patch := p.patchField(f.Field, f.SetResources(gets.requirements()), record{From: has.requirements(), To: gets.requirements()})
+	patch := p.patchField(f.Field, p.setFields(f, gets), record{From: has.requirements(), To: gets.requirements()})
 	return write(ChangedField, PollInterval, fmt.Sprintf("changed %s, so that the operator replaces the pods: %s", f, has.describeChange(gets)),
 		slices.Concat(p.probes(has, gets), []Write{patch}, p.carryNote(has, gets))...)
 }
@@ -206,12 +206,16 @@ func (p *planner) changeField(f *field) *Action {
 // carryNote keeps memory that was added in place in the note when the field gets it too. If the field is ever reverted, new pods
 // would otherwise have the size that was killed.
 func (p *planner) carryNote(has, gets Size) []Write {
-	if p.note == nil {
-		return nil
-	}
-	origin, size := cmp.Or(p.note.Origin, &p.note.Template), SizeOf(p.note.Size)
-	if !gets[Memory].exceeds(SizeOf(*origin)[Memory]) {
+	note := cmp.Or(p.note, &kube.Note{})
+	origin, size := cmp.Or(note.Origin, &note.Template), SizeOf(note.Size)
+	switch {
+	case p.note != nil && gets[Memory].exceeds(SizeOf(*origin)[Memory]):
+	case len(p.findOwnInit(gets.requirements())) > 0: // Only a note can say that they do not follow.
+		return []Write{p.setNote(&kube.Note{Size: gets.requirements(), Template: gets.requirements()})}
+	case p.note != nil:
 		return []Write{SetNote{}}
+	default:
+		return nil
 	}
 	for _, r := range resources {
 		if gets[r] != has[r] {

@@ -49,8 +49,19 @@ func (w *Workload) Admit(container *corev1.Container) corev1.ResourceRequirement
 	return gets.ApplyTo(container.Resources)
 }
 
+// AdmitPod gives a new pod the noted sizes, in its containers and in the init containers that follow the main one.
+func (w *Workload) AdmitPod(pod *corev1.Pod) {
+	for _, container := range kube.LongRunning(&pod.Spec) {
+		gets := w.Admit(container)
+		if note := w.NoteOf(container.Name); note != nil && note.Main {
+			w.admitInit(pod, container, gets)
+		}
+		container.Resources = gets
+	}
+}
+
 func (p *planner) setNote(note *kube.Note) Write {
-	note.Time = metav1.NewTime(p.now)
+	note.Time, note.Main, note.OwnInit = metav1.NewTime(p.now), p.isMain(), p.findOwnInit(note.Template)
 	if p.note != nil {
 		note.Temporary, note.TemporaryFailure = p.note.Temporary, p.extraFailure()
 	}

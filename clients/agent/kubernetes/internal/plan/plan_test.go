@@ -68,7 +68,7 @@ func TestDecisions(t *testing.T) {
 			}
 		}, func(c *cluster) { c.recommend(900, 2048, none) }, []int64{2048, 2048, 2048}, 2048, "900m of cpu is not tried again", 0},
 
-		"an init container is a floor":     {func(c *cluster) { c.initMemory = 800 }, lower, []int64{800, 800, 800}, 800, "would free nothing", 0},
+		"an init container is a floor":     {func(c *cluster) { c.initMemory = 800 }, lower, []int64{800, 800, 800}, 800, "init container init, so less would free nothing: lower", 0},
 		"a derived setting is a floor":     {func(c *cluster) { c.kind = mongo }, lower, []int64{1024, 1024, 1024}, 1024, "derives wiredTigerCacheSizeGB", 0},
 		"a primary is not deleted":         {func(c *cluster) { c.kind = postgres }, raise, []int64{2048, 2048, 2048}, 2048, "", 0},
 		"a primary may be switched over":   {func(c *cluster) { c.kind, c.switchover = postgres, true }, raise, []int64{2048, 2048, 2048}, 2048, "", 3},

@@ -33,12 +33,15 @@ func drawCluster(t *rapid.T) *cluster {
 		c.template = resources(500, 0, 1024, limit)
 		c.restarts, c.switchover, c.deletesVolumes = rapid.Bool().Draw(t, "restarts"), rapid.Bool().Draw(t, "switchover"), rapid.Bool().Draw(t, "volumes")
 		c.initMemory = rapid.SampledFrom([]int64{0, 800}).Draw(t, "init")
+		if c.kind != postgres && rapid.Bool().Draw(t, "following init") {
+			c.init = new(c.template)
+		}
 		if c.kind == postgres {
 			c.sharedBuffers = rapid.SampledFrom([]int64{128, 900}).Draw(t, "shared_buffers")
 		}
 		c.quota, c.limitQuota = maybe("quota", int64(c.replicas)*1024), maybe("quota of limits", int64(c.replicas)*limit)
 		c.most, c.least = maybe("maximum", limit), rapid.SampledFrom([]int64{0, 700}).Draw(t, "minimum")
-		if c.kind != postgres && !c.restarts { // Such pods cannot give back what they took of a node whose room was unknown.
+		if c.kind != postgres && c.init == nil && !c.restarts { // Such pods cannot give back what they took of a node whose room was unknown.
 			c.hidden = rapid.SampledFrom([]int64{0, 0, 300}).Draw(t, "hidden")
 		}
 		nodes, each := c.replicas, int64(1024)
@@ -184,8 +187,8 @@ func TestInPlaceIsNoWayAroundTheOwnerOrTheKubelet(t *testing.T) {
 				has := memoryOf(pod.Spec.Containers[0].Resources)
 				require.GreaterOrEqual(t, has, c.sharedBuffers)
 				require.True(t, c.kind != mongo || has >= 1024, "the cache size follows only the field")
-				if len(pod.Spec.InitContainers) > 0 && len(pod.ManagedFields) > 0 {
-					require.GreaterOrEqual(t, has, min(memoryOf(pod.Spec.InitContainers[0].Resources), memoryOf(c.template)), "less frees nothing")
+				if c.kind != postgres && len(pod.ManagedFields) > 0 { // The init container of CloudNativePG follows.
+					require.GreaterOrEqual(t, has, min(c.initMemory, memoryOf(c.template)), "less frees nothing")
 				}
 				isRefused := func(r corev1.PodCondition) bool {
 					return r.Reason != "" && c.now.Sub(r.LastTransitionTime.Time) > 30*time.Second

@@ -25,6 +25,7 @@ type replica struct {
 	wanted     Size    // by the change that is being applied
 	constraint *Action // what has cut that, or nil
 	totals     []Size  // see total
+	nextTotals []Size  // see successor
 	leaderRank int     // see leaderLabels
 
 	cpu      Amount      // in its spec

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -207,11 +208,14 @@ func (p *planner) restoreNote() *Action {
 	return write(Restored, PollInterval, describeFailure(note.Size, note.Failure), append(writes, p.revertResizes(note)...)...)
 }
 
-// shrinkPending gives less to a pod that has no node. Requests cannot be removed in place, and such a pod has never run, so it may
-// also be evicted.
+// shrinkPending gives less to a pod that has no node. Requests cannot be removed in place, nor those of init containers changed.
+// Such a pod has never run, so it may also be evicted.
 func (p *planner) shrinkPending(pod *replica, size Size) Write {
 	size = pod.size.overlaid(size)
-	if resize := pod.resize(size); size != pod.size && !isImpossibleInPlace(p.Rejections[resize.ID()]) {
+	keepsMore := func(r Resource) bool {
+		return pod.total(r, size[r]).Request > p.successor(pod).total(r, size[r]).Request
+	}
+	if resize := pod.resize(size); size != pod.size && !slices.ContainsFunc(resources, keepsMore) && !isImpossibleInPlace(p.Rejections[resize.ID()]) {
 		return resize
 	}
 	return EvictPod{Pod: pod.Pod}
@@ -242,7 +246,7 @@ func (p *planner) restoreField() *Action {
 	if failure == nil {
 		failure = p.newFailure(bad, why, retryRollout)
 		restored := record{From: bad.requirements(), To: good.requirements(), Failure: failure}
-		writes = append([]Write{p.patchField(f.Field, f.SetResources(restored.To), restored)}, writes...)
+		writes = append([]Write{p.patchField(f.Field, p.setFields(f, good), restored)}, writes...)
 	}
 	return write(Restored, PollInterval, fmt.Sprintf("%s: %s", f, describeFailure(good.requirements(), failure)), writes...)
 }

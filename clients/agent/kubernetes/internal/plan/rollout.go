@@ -152,22 +152,22 @@ func (p *planner) changeTemplate(gets Size) []Write {
 	return []Write{template, p.setNote(note)}
 }
 
-// setTemplate returns the agent's part of the template. It repeats the other containers that the agent has changed, as server-side
-// apply would otherwise remove their resources.
+// setTemplate returns the agent's part of the template: the container and its followers. It repeats the other containers that the agent
+// has changed, as server-side apply would otherwise remove their resources.
 func (p *planner) setTemplate(gets corev1.ResourceRequirements, revision string) SetTemplate {
-	lists := map[string][]any{}
-	for _, container := range kube.LongRunning(&p.Workload.Template.Spec) {
+	lists, spec, following := map[string][]any{}, &p.Workload.Template.Spec, p.ownFollowers()
+	for _, container := range slices.Concat(spec.InitContainers, spec.Containers) {
 		isOwn := func(entry metav1.ManagedFieldsEntry) bool {
 			return entry.Manager == kube.AgentFieldManager && managesContainer(entry, container.Name)
 		}
-		has := container.Resources
+		has := follow(container.Resources, gets, following[container.Name])
 		if container.Name == p.Container {
 			has = gets
-		} else if !slices.ContainsFunc(p.Workload.ManagedFields, isOwn) {
+		} else if SameResources(has, container.Resources) && !slices.ContainsFunc(p.Workload.ManagedFields, isOwn) {
 			continue
 		}
 		has.Claims = nil
-		list, _ := ContainerPath(&p.Workload.Template.Spec, container.Name)
+		list, _ := ContainerPath(spec, container.Name)
 		lists[list] = append(lists[list], map[string]any{"name": container.Name, "resources": has})
 	}
 	template := map[string]any{"spec": lists}

@@ -206,7 +206,13 @@ func (k *Controller) mayHaveNotes(key workloadKey) bool {
 		return false
 	}
 	objects, _ := informer.ByIndex(index, value) // It fails only for an unknown index.
-	return slices.ContainsFunc(objects, func(object any) bool { return len(plan.NewWorkload(object.(runtime.Object)).NotedContainers()) > 0 })
+	return slices.ContainsFunc(objects, func(object any) bool {
+		enabled := k.actuator.Operators.enabled()
+		w := plan.NewWorkload(object.(runtime.Object), enabled...)
+		k.actuator.addNotes(w)
+		owner, _ := w.FindOwner(enabled)
+		return len(w.NotedContainers()) > 0 || owner != nil && w.StrictOperator != "" // The caches lack custom resources.
+	})
 }
 
 func webhookSubject(namespace string) string { return "the webhook in " + namespace }

@@ -186,9 +186,10 @@ func (c *caches) getWorkload(ctx context.Context, key workloadKey) (*plan.Worklo
 		return nil, apierrors.NewNotFound(appsv1.Resource(key.kind), key.name)
 	}
 	w := plan.NewWorkload(object.(runtime.Object))
-	if kind, _ := actuator.Operators.findKind(w); kind != nil {
+	if kind, _ := w.FindOwner(actuator.Operators.enabled()); kind != nil {
 		return actuator.getWorkload(ctx, key)
 	}
+	actuator.addNotes(w)
 	return w, nil
 }
 
@@ -202,6 +203,8 @@ func (c *caches) listPods(_ context.Context, w *plan.Workload) ([]corev1.Pod, er
 	return pods, err
 }
 
+var ownsSelector = metav1.NewFieldsV1(`{"f:spec":{"f:selector":{}}}`)
+
 // strip reduces an object to what the agent reads from its caches.
 func strip(object runtime.Object) runtime.Object {
 	stripWorkload := func(meta *metav1.ObjectMeta, template *corev1.PodTemplateSpec) {
@@ -210,8 +213,13 @@ func strip(object runtime.Object) runtime.Object {
 		stripSpec(&template.Spec)
 	}
 	switch object := object.(type) {
-	case *appsv1.StatefulSet:
+	case *appsv1.StatefulSet: // Its labels and its creator may show an operator.
+		labels, entries := object.Labels, object.ManagedFields
 		stripWorkload(&object.ObjectMeta, &object.Spec.Template)
+		object.Labels = labels
+		if i := slices.IndexFunc(entries, plan.IsCreator); i >= 0 {
+			object.ManagedFields = []metav1.ManagedFieldsEntry{{Manager: entries[i].Manager, FieldsV1: ownsSelector}}
+		}
 		object.Spec.VolumeClaimTemplates = nil
 	case *appsv1.Deployment:
 		stripWorkload(&object.ObjectMeta, &object.Spec.Template)

@@ -158,35 +158,6 @@ func (s *step) evict(ctx context.Context, pod *corev1.Pod, dryRun []string) erro
 	return err
 }
 
-func (s *step) setNote(ctx context.Context, note *kube.Note) error {
-	var value *string
-	if note != nil {
-		text, err := json.Marshal(note)
-		if err != nil {
-			return err
-		}
-		value = new(string(text))
-	}
-	annotation, uid, resource := kube.NotePrefix+s.Container, s.Workload.UID, s.Workload.Resource()
-	if s.Workload.IsCustom() {
-		uid = resource.GetUID()
-	}
-	patch := object{"metadata": object{"uid": uid, "annotations": object{annotation: value}}}
-	var err error
-	switch {
-	case !s.Workload.IsCustom():
-		err = s.patchWorkload(ctx, types.MergePatchType, patch, s.options(noteManager))
-	case resource.Kind.Annotate:
-		err = s.actuator.Operators.patch(ctx, resource, resource.Unstructured, types.MergePatchType, patch, s.options(noteManager))
-	case !s.actuator.DryRun:
-		s.actuator.Operators.remember(uid, annotation, value)
-	}
-	if err != nil {
-		return fmt.Errorf("note the size on the workload: %w", err)
-	}
-	return nil
-}
-
 func (s *step) setTemplate(ctx context.Context, write plan.SetTemplate) error {
 	w, options := s.Workload, s.options(fieldManager)
 	options.Force = &s.actuator.ForceConflicts
@@ -235,7 +206,7 @@ func (s *step) patchField(ctx context.Context, write plan.PatchField) error {
 	case err != nil:
 		return fmt.Errorf("change %s: %w", write.Field, err)
 	case !resource.Kind.Annotate && !s.actuator.DryRun:
-		operators.remember(resource.GetUID(), write.Annotation, &write.Record)
+		operators.remember(resource, write.Annotation, &write.Record)
 	}
 	return nil
 }

@@ -18,6 +18,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"sync/atomic"
 	"time"
 
 	"k8s.io/client-go/dynamic"
@@ -53,6 +54,8 @@ type Actuator struct {
 	// present nodes count as the largest.
 	LargestNode *tidemarkv1.Size
 	Logger      *slog.Logger
+
+	notes atomic.Pointer[memory] // see rememberedNotes
 }
 
 // HeedsNeedsRestart implements agent.Restarter.

@@ -116,6 +116,11 @@ func resources(requestCPU, requestMemory, limitCPU, limitMemory string) corev1.R
 // addStatefulSet makes the service as helm would, and waits until its status, which the agent reads too, shows its pods ready.
 func (l *lab) addStatefulSet(replicas int32, change func(*appsv1.StatefulSet)) {
 	l.t.Helper()
+	l.addStatefulSetBy("helm", replicas, change)
+}
+
+func (l *lab) addStatefulSetBy(manager string, replicas int32, change func(*appsv1.StatefulSet)) {
+	l.t.Helper()
 	set := &appsv1.StatefulSet{
 		ObjectMeta: metav1.ObjectMeta{Name: "db"},
 		Spec: appsv1.StatefulSetSpec{
@@ -126,7 +131,7 @@ func (l *lab) addStatefulSet(replicas int32, change func(*appsv1.StatefulSet)) {
 	if change != nil {
 		change(set)
 	}
-	_, err := l.Client.AppsV1().StatefulSets(l.namespace).Create(l.t.Context(), set, metav1.CreateOptions{FieldManager: "helm"})
+	_, err := l.Client.AppsV1().StatefulSets(l.namespace).Create(l.t.Context(), set, metav1.CreateOptions{FieldManager: manager})
 	require.NoError(l.t, err)
 	require.Eventually(l.t, func() bool {
 		set, err := l.Client.AppsV1().StatefulSets(l.namespace).Get(l.t.Context(), "db", metav1.GetOptions{})

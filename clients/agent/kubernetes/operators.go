@@ -4,10 +4,8 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -27,21 +25,13 @@ import (
 type Operators struct {
 	client dynamic.Interface
 	kinds  []*operator.Kind
-
-	mu     sync.Mutex
-	memory map[types.UID]memo // of resources that must not be annotated
-}
-
-// memo holds the annotations that a resource would have. They are forgotten a day after the last change.
-type memo struct {
-	annotations map[string]string
-	changed     time.Time
+	memory memory // by the UID of resources that must not be annotated
 }
 
 // NewOperators enables kinds of custom resource. Each is the name of a built-in description, such as cloudnative-pg, or the path
 // of a file, which has a dot or a slash. docs/guides/resize.md lists the names.
 func NewOperators(client dynamic.Interface, kinds ...string) (*Operators, error) {
-	o := &Operators{client: client, memory: map[types.UID]memo{}}
+	o := &Operators{client: client}
 	for _, name := range kinds {
 		kind, err := operator.Load(name)
 		if err != nil {
@@ -70,23 +60,12 @@ func (o *Operators) hasWorkloadKind(kind string) bool {
 	return slices.ContainsFunc(o.enabled(), func(k *operator.Kind) bool { return k.WorkloadType().Kind == kind })
 }
 
-// remember keeps an annotation of a resource in memory. A nil value removes it.
-func (o *Operators) remember(uid types.UID, annotation string, value *string) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	annotations := merged(o.memory[uid].annotations) // Snapshots share the map.
-	delete(annotations, annotation)
-	if value != nil {
-		annotations[annotation] = *value
-	}
-	o.memory[uid] = memo{annotations, time.Now()}
+func (o *Operators) remember(resource *operator.Resource, annotation string, value *string) {
+	o.memory.set(string(resource.GetUID()), annotation, value, 24*time.Hour)
 }
 
 func (o *Operators) remembered(resource *operator.Resource) map[string]string {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	maps.DeleteFunc(o.memory, func(_ types.UID, m memo) bool { return time.Since(m.changed) > 24*time.Hour })
-	return o.memory[resource.GetUID()].annotations
+	return o.memory.get(string(resource.GetUID()))
 }
 
 // ownerOf returns the workload that makes a pod. It is empty unless that is of a built-in or an enabled kind.
@@ -97,27 +76,9 @@ func (o *Operators) ownerOf(pod *corev1.Pod) workloadKey {
 	return workloadKey{}
 }
 
-// findOwner returns an owner of a type, or nil. Not every operator marks itself as the controller.
-func findOwner(owners []metav1.OwnerReference, t operator.Type) *metav1.OwnerReference {
-	if i := slices.IndexFunc(owners, t.Is); i >= 0 {
-		return &owners[i]
-	}
-	return nil
-}
-
-// findKind returns the owner of a workload that is of an enabled kind, or nil.
-func (o *Operators) findKind(w *plan.Workload) (*operator.Kind, *metav1.OwnerReference) {
-	for _, kind := range o.enabled() {
-		if owner := findOwner(w.OwnerReferences, kind.Type); owner != nil {
-			return kind, owner
-		}
-	}
-	return nil, nil
-}
-
 // addResource reads the custom resource that owns a workload of a built-in kind, if its kind is enabled.
 func (o *Operators) addResource(ctx context.Context, w *plan.Workload, object runtime.Object) error {
-	kind, owner := o.findKind(w)
+	kind, owner := w.FindOwner(o.enabled())
 	if kind == nil {
 		return nil
 	}
@@ -139,7 +100,7 @@ func (o *Operators) setResource(w *plan.Workload, object runtime.Object, resourc
 
 func (o *Operators) readOwner(ctx context.Context, kind *operator.Kind, namespace string, owner *metav1.OwnerReference) (*operator.Resource, error) {
 	object, err := o.get(ctx, kind.Type, namespace, owner.Name)
-	if apierrors.IsNotFound(err) || err == nil && object.GetUID() != owner.UID {
+	if apierrors.IsNotFound(err) || err == nil && owner.UID != "" && object.GetUID() != owner.UID {
 		return nil, refuse("its owner, the %s %s, is gone or not served as %s", owner.Kind, owner.Name, strings.Join(kind.Versions, " or "))
 	}
 	if err != nil {
@@ -202,11 +163,12 @@ func (o *Operators) resourceOf(ctx context.Context, kind *operator.Kind, object 
 	if kind.Workload == nil {
 		return o.newResource(ctx, kind, object)
 	}
-	owner := findOwner(object.GetOwnerReferences(), kind.Type)
-	if owner == nil {
+	owners := object.GetOwnerReferences()
+	i := slices.IndexFunc(owners, kind.Is)
+	if i < 0 {
 		return nil, refuse("the %s %s belongs to no %s, so the agent does not know where its size is set", object.GetKind(), object.GetName(), kind.Kind)
 	}
-	return o.readOwner(ctx, kind, object.GetNamespace(), owner)
+	return o.readOwner(ctx, kind, object.GetNamespace(), &owners[i])
 }
 
 // get reads an object in the first version that the API server serves.

@@ -3,6 +3,7 @@ ALTINITY       := github.com/altinity/clickhouse-operator@v0.0.0-20260924113527-
 ARGO_ROLLOUTS  := github.com/argoproj/argo-rollouts@v1.9.0
 CLOUDNATIVE_PG := github.com/cloudnative-pg/cloudnative-pg@v1.30.2
 PERCONA        := github.com/percona/percona-server-mongodb-operator@v1.21.2
+ZALANDO        := github.com/zalando/postgres-operator@v1.15.1
 
 # A directory with the CRDs of TidbCluster, KafkaNodePool and StrimziPodSet. Without it, those kinds are skipped.
 CRDS ?=
@@ -39,6 +40,6 @@ test-cnpg: $(KUBE_APISERVER) $(CNPG_MANAGER) $(RELEASED_AGENT) ## Test the agent
 .PHONY: test-operators
 test-operators: $(KUBE_APISERVER) $(ROLLOUTS_CONTROLLER) $(CLICKHOUSE_OPERATOR) ## Test the agent with the other operators' real CRDs and programs. CRDS=DIR adds TiDB and Strimzi.
 	@crds="$(call module_dir,$(ALTINITY))/deploy/operator/parts:$(call module_dir,$(ARGO_ROLLOUTS))/manifests/crds"; \
-	  crds+=":$(call module_dir,$(PERCONA))/config/crd/bases$(addprefix :,$(abspath $(CRDS)))"; \
+	  crds+=":$(call module_dir,$(PERCONA))/config/crd/bases:$(call module_dir,$(ZALANDO))/manifests$(addprefix :,$(abspath $(CRDS)))"; \
 	  TIDEMARK_OPERATOR_CRDS=$$crds TIDEMARK_ARGO_ROLLOUTS=$(ROLLOUTS_CONTROLLER) TIDEMARK_CLICKHOUSE_OPERATOR=$(CLICKHOUSE_OPERATOR) \
 	  $(call go_test,operators) -v -count=1 -timeout 30m -parallel=4 ./clients/agent/kubernetes -run Operator $(ARGS) $(OWN_NETWORK)

@@ -293,7 +293,8 @@ func TestOperatorThatIsNotInstalledHarmsNoService(t *testing.T) {
 func TestOperatorsReplicasChangeOnlyWhereThatIsSafe(t *testing.T) {
 	for name, want := range map[string]string{
 		"own kind": "/spec/shards", "tidb": "/spec/tidb/replicas", "mongos": "/spec/sharding/mongos/size", "rollout": "/spec/replicas",
-		"tikv": "moves data", "pd": "quorum", "mongod": "quorum", "kafka": "partitions", "clickhouse": "the layout",
+		"spilo": "/spec/numberOfInstances",
+		"tikv":  "moves data", "pd": "quorum", "mongod": "quorum", "kafka": "partitions", "clickhouse": "the layout",
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -387,4 +388,56 @@ func TestOperatorsFieldOfAnInitContainerFollows(t *testing.T) {
 		{"name": "prepare", "image": "db", "resources": {"requests": {"cpu": "100m", "memory": "2Gi"}, "limits": {"cpu": "1", "memory": "2Gi"}}}]}}}}`)
 	d.await(d.recommend(0, 2, 1), patched)
 	require.Equal(t, map[string]any{"cpu": "100m", "memory": "1Gi"}, valueAt(d.get().Object, "/spec/template/spec/initContainers/0/resources/requests"))
+}
+
+func (l *lab) statefulSet() *appsv1.StatefulSet {
+	set, err := l.Client.AppsV1().StatefulSets(l.namespace).Get(l.t.Context(), "db", metav1.GetOptions{})
+	require.NoError(l.t, err)
+	return set
+}
+
+func TestOperatorWithoutAnOwnerReferenceKeepsItsStatefulSet(t *testing.T) {
+	for name, test := range map[string]struct {
+		creator string
+		labels  map[string]string
+		remedy  string
+	}{
+		"described":     {"restore", products["spilo"].labels, "--operator zalando-postgres"},
+		"field manager": {"cache-operator", nil, "describe the kind"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newLab(t).newSite().withWebhook()
+			s.actuator.ForceConflicts = true
+			s.start().addStatefulSetBy(test.creator, 2, func(set *appsv1.StatefulSet) {
+				set.Labels, set.Spec.UpdateStrategy.Type = test.labels, appsv1.OnDeleteStatefulSetStrategyType
+				set.Annotations = map[string]string{"size.tidemark.dev/db": `{"size": {}, "template": {}}`} // of an earlier release
+			})
+			s.grow()
+			s.requireSuccessor("3Gi")
+			s.awaitPods(2)
+			r := s.memoryAdvice("db", 3072, 3072)
+			r.Current.Replicas, r.Target.Replicas = 2, 3
+			require.Contains(t, s.awaitReport(r).GetMessage(), test.remedy)
+			require.EqualValues(t, 1, s.statefulSet().Generation)
+			require.Empty(t, s.statefulSet().Annotations)
+		})
+	}
+}
+
+func TestOperatorsResourceHasTheNoteThatItsStatefulSetMustNotHave(t *testing.T) {
+	t.Parallel()
+	d := newDatabase(t, products["spilo"])
+	require.EqualValues(t, 3, d.awaitApplied(d.recommend(0, 2, 3, allowing(none))))
+	require.Empty(t, d.statefulSet().Annotations)
+
+	s := d.newSite().withWebhook() // Another agent has only the resource.
+	var err error
+	s.actuator.Operators, err = kubernetes.NewOperators(dynamic.NewForConfigOrDie(d.agent), d.kind)
+	require.NoError(t, err)
+	s.start()
+	pod := d.deletePod()
+	require.Equal(t, describe(resources("1", "3Gi", "2", "3Gi")), describe(resourcesOf(pod, "postgres")))
+	require.EqualValues(t, 1, pod.Generation, "it was not resized")
+	d.requireDeclared("2Gi")
 }

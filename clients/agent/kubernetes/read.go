@@ -22,6 +22,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
 	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/kube/operator"
 )
 
 // builtInKind says how to reach the objects of a kind.
@@ -59,8 +60,10 @@ func (a *Actuator) getWorkload(ctx context.Context, key workloadKey) (*plan.Work
 	if err != nil {
 		return nil, err
 	}
-	w := plan.NewWorkload(found)
-	return w, a.Operators.addResource(ctx, w, found)
+	w := plan.NewWorkload(found, a.Operators.enabled()...)
+	err = a.Operators.addResource(ctx, w, found)
+	a.addNotes(w)
+	return w, err
 }
 
 func (a *Actuator) listPods(ctx context.Context, w *plan.Workload) ([]corev1.Pod, error) {
@@ -272,11 +275,14 @@ func (s *step) readSiblings(ctx context.Context) error {
 	}
 	resource := s.Workload.Resource()
 	return meta.EachListItem(list, func(item runtime.Object) error {
-		w := plan.NewWorkload(item)
-		if owner := findOwner(w.OwnerReferences, resource.Kind.Type); owner == nil || owner.UID != resource.GetUID() || w.UID == s.Workload.UID {
+		w := plan.NewWorkload(item, resource.Kind)
+		_, owner := w.FindOwner([]*operator.Kind{resource.Kind})
+		if owner == nil || owner.Name != resource.GetName() || owner.UID != "" && owner.UID != resource.GetUID() || w.UID == s.Workload.UID {
 			return nil
 		}
 		s.Constraints.Siblings = append(s.Constraints.Siblings, w)
-		return s.actuator.Operators.setResource(w, item, resource)
+		err := s.actuator.Operators.setResource(w, item, resource)
+		s.actuator.addNotes(w)
+		return err
 	})
 }

@@ -110,6 +110,13 @@ var products = map[string]product{
 		"", "db", "/spec/template/spec/containers/1/resources",
 		`{"phase": "Progressing"}`,
 	},
+	"spilo": {
+		"zalando-postgres", "StatefulSet",
+		[]string{"db"},
+		2,
+		map[string]string{"application": "spilo", "cluster-name": "db"},
+		"", "postgres", "/spec/resources", `{"PostgresClusterStatus": "Updating"}`,
+	},
 	"own kind": {
 		ownKind, "Cache", []string{"db"}, 2, nil, "", "cache", "/spec/pod/resources", `{"conditions": [{"type": "Ready", "status": "False"}]}`,
 	},
@@ -375,6 +382,9 @@ func (d *database) makePods() {
 			template.Spec.InitContainers = withInit.InitContainers
 		}
 		meta, selector := metav1.ObjectMeta{Name: name, Labels: labels, OwnerReferences: controlledBy(owner)}, &metav1.LabelSelector{MatchLabels: labels}
+		if d.description.NameIn(labels) != "" {
+			meta.OwnerReferences = nil
+		}
 		if d.workload == "StatefulSet" {
 			set := &appsv1.StatefulSet{ObjectMeta: meta, Spec: appsv1.StatefulSetSpec{Replicas: new(int32(d.replicas)), Selector: selector, Template: template}}
 			_, err := apps.StatefulSets(d.namespace).Create(ctx, set, metav1.CreateOptions{})

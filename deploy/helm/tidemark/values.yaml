@@ -130,7 +130,7 @@ agent:
   # The kinds of which the agent may create and delete copies, for policies with groups (docs/guides/replicas.md).
   groups: [] # [deployments, tidbclusters]
   # Operators whose custom resources the agent changes, and gets the rights for (docs/guides/resize.md): altinity-clickhouse,
-  # argo-rollouts, cloudnative-pg, percona-mongodb, strimzi, tidb.
+  # argo-rollouts, cloudnative-pg, percona-mongodb, strimzi, tidb, zalando-postgres.
   operators: []
   # Descriptions of further kinds, by a name of your choice.
   customOperators: {}

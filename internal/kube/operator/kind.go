@@ -58,8 +58,11 @@ type Kind struct {
 	DerivedSetting string
 	// RestartsStuckResizes says that the operator restarts a pod whose resize the kubelet does not make at once.
 	RestartsStuckResizes bool
+	// RecreatesWorkloads says that the operator deletes a StatefulSet that has an annotation which it does not expect.
+	RecreatesWorkloads bool
 
-	nameLabel, managedBy string // see Owner
+	nameLabel, managedBy string            // see Owner
+	workloadLabels       map[string]string // see NameIn
 	templateRef          Path
 	observedGeneration   Path
 	updatedReplicas      Path       // in the custom workload
@@ -96,6 +99,15 @@ func (k *Kind) WorkloadType() Type {
 	return k.Type
 }
 
+// NameIn returns the name of the custom resource that a StatefulSet with some labels belongs to, or "". It is for operators that
+// set no owner reference.
+func (k *Kind) NameIn(workloadLabels map[string]string) string {
+	if len(k.workloadLabels) == 0 || !(Workload{Labels: workloadLabels}).has(k.workloadLabels) {
+		return ""
+	}
+	return workloadLabels[k.nameLabel]
+}
+
 // Names returns the names of the built-in descriptions.
 func Names() []string {
 	files, _ := fs.Glob(builtIn, "kinds/*.yaml") // fails only for a malformed pattern
@@ -113,6 +125,9 @@ var builtInKinds = sync.OnceValue(func() (kinds []*Kind) {
 	}
 	return kinds
 })
+
+// BuiltIn returns the built-in descriptions.
+func BuiltIn() []*Kind { return slices.Clone(builtInKinds()) }
 
 // BuiltInFor returns the built-in description that covers a kind of workload or of owner, or nil.
 func BuiltInFor(kind string) *Kind {
@@ -152,11 +167,12 @@ func Parse(file string, data []byte) (*Kind, error) {
 		return nil, r.Err()
 	}
 	k := &Kind{Name: file}
-	var workload, parts yamlfile.Node
+	var workload, labels, parts yamlfile.Node
 	readFields(r, top, append(k.fields(), yamlfile.Fields{
 		{Name: "workload", To: &workload},
 		{Name: "pod_label", To: &word{&k.PodLabel, validation.IsQualifiedName}},
 		{Name: "name_label", To: &word{&k.nameLabel, validation.IsQualifiedName}},
+		{Name: "workload_labels", To: &labels},
 		{Name: "managed_by", To: &word{&k.managedBy, validation.IsValidLabelValue}},
 		{Name: "hash_label", To: &word{&k.HashLabel, isHashLabel}},
 		{Name: "shard_labels", To: &words{&k.ShardLabels, validation.IsQualifiedName}},
@@ -170,8 +186,13 @@ func Parse(file string, data []byte) (*Kind, error) {
 		{Name: "graceful", To: &k.graceful},
 		{Name: "derived_setting", To: &k.DerivedSetting},
 		{Name: "restarts_stuck_resizes", To: (*yamlfile.Bool)(&k.RestartsStuckResizes)},
+		{Name: "recreates_workloads", To: (*yamlfile.Bool)(&k.RecreatesWorkloads)},
 		{Name: "parts", To: &parts},
 	}...), "group", "versions", "kind", "plural", "parts")
+	k.workloadLabels = readLabels(r, labels)
+	if labels.Node != nil && k.nameLabel == "" {
+		r.Failf(labels, "needs the label with the name of the resource: add name_label")
+	}
 	if workload.Node != nil {
 		k.Workload = &Type{}
 		readFields(r, workload, k.Workload.fields(), "group", "versions", "kind", "plural")
@@ -216,15 +237,7 @@ func readPart(r *yamlfile.Reader, n yamlfile.Node) part {
 			{Name: "path", To: &p.setting.path}, {Name: "share", To: (*yamlfile.Percent)(&p.setting.share)}, {Name: "suffix", To: &p.setting.suffix},
 		}, "path", "suffix")
 	}
-	if labels.Node != nil {
-		p.labels = map[string]string{}
-		for _, pair := range r.Pairs(labels, "app.kubernetes.io/component") {
-			var name, value string
-			r.Read(pair.Key, &word{&name, validation.IsQualifiedName})
-			r.Read(pair.Value, &word{&value, validation.IsValidLabelValue})
-			p.labels[name] = value
-		}
-	}
+	p.labels = readLabels(r, labels)
 	if r.Failures() > failures {
 		return p
 	}
@@ -242,6 +255,20 @@ func readPart(r *yamlfile.Reader, n yamlfile.Node) part {
 		r.Failf(setting, "begin its path with spec")
 	}
 	return p
+}
+
+func readLabels(r *yamlfile.Reader, n yamlfile.Node) map[string]string {
+	if n.Node == nil {
+		return nil
+	}
+	labels := map[string]string{}
+	for _, pair := range r.Pairs(n, "app.kubernetes.io/component") {
+		var name, value string
+		r.Read(pair.Key, &word{&name, validation.IsQualifiedName})
+		r.Read(pair.Value, &word{&value, validation.IsValidLabelValue})
+		labels[name] = value
+	}
+	return labels
 }
 
 // readFields reads a map that must have some of its fields.
@@ -299,7 +326,7 @@ func (w *words) ReadYAML(r *yamlfile.Reader, n yamlfile.Node) {
 // HashLabelSuffix ends every Kind.HashLabel, so that caches can drop other labels.
 const HashLabelSuffix = "template-hash"
 
-var kindPattern = regexp.MustCompile(`^[A-Z][A-Za-z0-9]*$`)
+var kindPattern = regexp.MustCompile(`^[A-Za-z][A-Za-z0-9]*$`) // A few kinds are in lower case.
 
 func isKind(name string) []string {
 	if !kindPattern.MatchString(name) {

@@ -1,7 +1,6 @@
 package operator
 
 import (
-	"maps"
 	"slices"
 
 	"github.com/tidemark-project/tidemark/internal/labelname"
@@ -25,6 +24,16 @@ func (w Workload) label(name string) string {
 	return w.Labels[labelname.ViaPrometheus(name)]
 }
 
+// has reports whether the workload has all of some labels.
+func (w Workload) has(labels map[string]string) bool {
+	for name, value := range labels {
+		if w.label(name) != value {
+			return false
+		}
+	}
+	return true
+}
+
 // ManagedBy returns the tool that the workload names as its manager, or "".
 func (w Workload) ManagedBy() string { return w.label(managedByLabel) }
 
@@ -32,10 +41,11 @@ func (w Workload) ManagedBy() string { return w.label(managedByLabel) }
 // custom resource, and empty if the workload does not tell it.
 func (w Workload) Owner(kinds []*Kind) (kind *Kind, name string) {
 	for _, k := range slices.Concat(kinds, builtInKinds()) {
+		isLabelled := k.nameLabel != "" && w.label(k.nameLabel) != "" && w.has(k.workloadLabels) && (k.managedBy == "" || k.managedBy == w.ManagedBy())
 		switch {
 		case k.Kind == w.Kind:
 			return k, w.Name
-		case k.WorkloadType().Kind == w.Kind, k.nameLabel != "" && w.label(k.nameLabel) != "" && (k.managedBy == "" || k.managedBy == w.ManagedBy()):
+		case k.WorkloadType().Kind == w.Kind, isLabelled:
 			return k, w.label(k.nameLabel)
 		}
 	}
@@ -45,8 +55,7 @@ func (w Workload) Owner(kinds []*Kind) (kind *Kind, name string) {
 // ResourcesPath returns where the custom resource has the requests and limits of a container, or nil if it has no field for them.
 func (k *Kind) ResourcesPath(w Workload, container string) Path {
 	for _, p := range k.parts {
-		differs := func(name string) bool { return w.label(name) != p.labels[name] }
-		if (p.container == "" || p.container == container) && !slices.ContainsFunc(slices.Collect(maps.Keys(p.labels)), differs) {
+		if (p.container == "" || p.container == container) && w.has(p.labels) {
 			return p.resources.with(containerVariable, container)
 		}
 	}

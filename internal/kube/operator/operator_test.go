@@ -36,7 +36,8 @@ func TestMistakesInADescriptionAreExplained(t *testing.T) {
 		header + part + "ready: {'status.a[name=$item].b': x}":              "has a variable",
 		header + part + "paused: spec.paused":                               "write fields, such as {status.phase: ...}",
 		header + part + "workload: {kind: PodSet}":                          "workload: group is missing",
-		strings.ToLower(header) + part:                                      "write it as in a manifest",
+		header + part + "workload_labels: {app: cache}":                     "add name_label",
+		strings.Replace(header, "Cache", "my-cache", 1) + part:              "write it as in a manifest",
 		header + part + "hash_label: hash":                                  "must end in template-hash",
 		strings.Replace(header, "example.com", "example.com/v1", 1) + part:  `kind.yaml:1:8: group: "example.com/v1" is not valid`,
 	} {

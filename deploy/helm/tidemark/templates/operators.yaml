@@ -6,6 +6,7 @@ cloudnative-pg: {group: postgresql.cnpg.io, plural: clusters}
 percona-mongodb: {group: psmdb.percona.com, plural: perconaservermongodbs}
 strimzi: {group: kafka.strimzi.io, plural: kafkanodepools, workload: {group: core.strimzi.io, plural: strimzipodsets}}
 tidb: {group: pingcap.com, plural: tidbclusters}
+zalando-postgres: {group: acid.zalan.do, plural: postgresqls}
 {{- end }}
 
 {{- define "tidemark.rules.operators" -}}

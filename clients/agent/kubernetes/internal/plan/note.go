@@ -181,10 +181,11 @@ func (p *planner) sizeNewPod() *Action {
 	})
 }
 
-// adoptSize notes a size that the pods have got without the note. A note that somebody has removed is not written again.
+// adoptSize notes a size that the pods have got without the note. A note that somebody has removed is not written again, unlike one
+// that the agent has had only in memory.
 func (p *planner) adoptSize() *Action {
-	pod := p.unnotedPod()
-	if pod == nil || p.note == nil && p.history.wasNoted {
+	pod, isInMemory := p.unnotedPod(), p.Workload.StrictOperator != "" && p.Workload.Resource() == nil
+	if pod == nil || p.note == nil && p.history.wasNoted && !isInMemory {
 		return nil
 	}
 	note := p.draftNote(pod.size)

@@ -12,7 +12,6 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/tidemark-project/tidemark/internal/kube"
-	"github.com/tidemark-project/tidemark/internal/kube/operator"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -60,7 +59,7 @@ func (p *planner) rollOut(why string) *Action {
 			return refuse("its pods were replaced, but do not have the size of the template: no node had room, or a webhook changes them")
 		}
 	}
-	obstacle := cmp.Or(p.checkTemplateKept(), p.checkScaleDown(), w.checkStrategy(why), p.checkController(), p.checkRestart(need), p.checkRescueOver(need))
+	obstacle := cmp.Or(p.checkTemplateKept(), p.checkScaleDown(), p.checkController(), w.checkStrategy(why), p.checkRestart(need), p.checkRescueOver(need))
 	if obstacle == nil && !w.rollingOut && p.countReady() > 0 { // Otherwise there is nothing to lose.
 		obstacle = p.checkDisruptionBudgets(need)
 	}
@@ -88,24 +87,6 @@ func (w *Workload) checkStrategy(why string) *Action {
 	default:
 		return nil
 	}
-}
-
-// checkController refuses if something else makes the workload, and would change back its template or replicas.
-func (p *planner) checkController() *Action {
-	owner := metav1.GetControllerOfNoCopy(p.Workload)
-	if owner == nil || p.Agent.ForceConflicts {
-		return nil
-	}
-	return refuse("it is managed by the %s %s, which would undo the change: set the size there, %s, or start the agent with --force-conflicts",
-		owner.Kind, owner.Name, HowToEnable(owner.Kind))
-}
-
-// HowToEnable tells how the agent can resize the pods of a kind of custom resource.
-func HowToEnable(kind string) string {
-	if builtIn := operator.BuiltInFor(kind); builtIn != nil {
-		return "start the agent with --operator " + builtIn.Name
-	}
-	return "describe the kind for --operator (docs/reference/formats.md)"
 }
 
 // updateTemplate gives the size of the pods to the template if that restarts nothing. A request that follows the load would add a

@@ -40,6 +40,9 @@ type Workload struct {
 	Selector *metav1.LabelSelector // nil if it is unknown
 	Template corev1.PodTemplateSpec
 	Operated *Operated // nil unless it belongs to a custom resource of an enabled kind
+	// StrictOperator names an operator that may delete the StatefulSet, or replace its pods, when it finds a change. The agent then
+	// writes nothing to it, and keeps its notes elsewhere.
+	StrictOperator string
 
 	replicas        int32
 	deletesVolumes  bool // of the replicas that are removed
@@ -71,7 +74,7 @@ type Operated struct {
 }
 
 // NewWorkload describes an object of a built-in kind. It returns nil for any other.
-func NewWorkload(object runtime.Object) *Workload {
+func NewWorkload(object runtime.Object, enabled ...*operator.Kind) *Workload {
 	switch o := object.(type) {
 	case *appsv1.StatefulSet:
 		w := newWorkload(StatefulSet, o.ObjectMeta, o.Spec.Selector, o.Spec.Template)
@@ -88,7 +91,7 @@ func NewWorkload(object runtime.Object) *Workload {
 		if o.Spec.Ordinals != nil {
 			w.firstOrdinal = o.Spec.Ordinals.Start
 		}
-		w.deletesVolumes = kube.DeletesVolumes(o)
+		w.deletesVolumes, w.StrictOperator = kube.DeletesVolumes(o), w.findStrictOperator(enabled)
 		w.rollingOut = !w.onDelete && o.Status.CurrentRevision != o.Status.UpdateRevision && w.updated < w.replicas-w.partition
 		return w
 	case *appsv1.Deployment:

@@ -59,6 +59,9 @@ type Error struct {
 	NotStarted bool
 	// Constraint names what has kept a refused change from all or part of its target, such as "ResourceQuota team".
 	Constraint string
+	// Remainder is the refusal, with a Constraint, in which a deferred change is going to end. The agent reports it if the part that
+	// was applied starts a cool-down before then.
+	Remainder *Error
 }
 
 func (e *Error) Error() string { return e.Err.Error() }

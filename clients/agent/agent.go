@@ -82,6 +82,7 @@ type Agent struct {
 	updating   sync.Mutex // keeps a recheck from overtaking a newer recommendation
 	attempts   *prometheus.CounterVec
 	reports    *reports
+	remainders *remainders // nil in a dry run
 	sizes      *sizes
 	paused     atomic.Bool               // by TogglePause
 	awaySince  atomic.Pointer[time.Time] // when the server was lost; nil while it is there
@@ -125,6 +126,8 @@ func New(config Config) *Agent {
 	sizer, _ := config.Actuator.(Sizer)
 	if config.DryRun {
 		sizer = nil
+	} else {
+		a.remainders = &remainders{reports: a.reports, agent: config.Name, services: map[string]*remainder{}}
 	}
 	a.sizes = newSizes(sizer, config.Name, a.reports, config.Logger)
 	return a
@@ -217,11 +220,13 @@ func (a *Agent) updateLocked(name string, r *tidemarkv1.Recommendation) {
 	}
 	if a.wantsChange(r) {
 		a.sizes.watch(name, nil)
+		a.remainders.observe(name, r)
 	} else {
 		a.sizes.watch(name, r)
 		if a.confirmsChange(r) {
 			return
 		}
+		a.remainders.observe(name, r)
 		r = nil
 	}
 	a.mu.Lock()
@@ -383,6 +388,9 @@ func (a *Agent) apply(ctx context.Context, r, part *tidemarkv1.Recommendation, f
 		if !a.DryRun && !isDelegated(err) {
 			a.reports.add(report)
 		}
+	}
+	if !isOnlyTemporary(r) { // Temporary CPU starts no cool-down.
+		a.remainders.record(r.GetService(), err)
 	}
 	switch {
 	case next == nil:

@@ -179,3 +179,15 @@ func TestInitContainerOfTheTemplateFollowsWithinALimitRange(t *testing.T) {
 	require.ErrorContains(t, l.apply(l.advice(none, 1000, 1, 1, 1), force), "has a minimum of 1600Mi for each Pod")
 	require.Equal(t, []string{"wait 100m 64Mi 200m 64Mi", "prepare 1 1536Mi 2 1536Mi", "check 100m 64Mi 200m 64Mi"}, describeInit(l.deletePod().Spec))
 }
+
+func TestFirstStepOfAChangeNamesWhatWillBeLeft(t *testing.T) {
+	t.Parallel()
+	l := newLab(t)
+	l.addStatefulSet(2, nil)
+	l.post("/api/v1", "limitranges", "{metadata: {name: floor}, spec: {limits: [{type: Pod, min: {cpu: 1100m}, max: {memory: 8Gi}}]}}")
+	l.awaitRefusal("maximum memory", nil)
+	step, _ := errors.AsType[*agent.Error](l.step(l.advice(none, 200, 1, 2, 2), nil))
+	require.ErrorContains(t, step, "in place: memory from 2Gi to 1Gi")
+	require.Equal(t, "LimitRange floor", step.Remainder.Constraint)
+	require.ErrorContains(t, step.Remainder, "of cpu instead of 200m")
+}

@@ -185,6 +185,9 @@ func (s *step) apply(ctx context.Context) (*tidemarkv1.Size, *tidemarkv1.Limits,
 		if action.Outcome == plan.Refuse {
 			details.Outcome, details.Constraint = refused, action.Constraint
 		}
+		if rest := action.Remainder; rest != nil {
+			details.Remainder = &agent.Error{Err: fmt.Errorf("%s: %s", s.Workload, rest.Reason), Outcome: refused, Constraint: rest.Constraint}
+		}
 		if details.Constraint != "" && !s.IsReported {
 			partial = plan.SmallestSize(&s.Snapshot)
 		}

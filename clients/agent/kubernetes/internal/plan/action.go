@@ -60,6 +60,7 @@ type Action struct {
 
 	Constraint string  // what has cut the target, such as "LimitRange small"
 	budget     *budget // if that is one
+	Remainder  *Action // the refusal with a Constraint in which a change that is under way will end, or nil
 	Cause      error   // of a refusal because something could not be read
 	Delegated  bool    // see agent.Error
 	NotStarted bool    // likewise

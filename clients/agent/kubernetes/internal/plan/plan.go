@@ -221,6 +221,9 @@ func (p *planner) conclude(action Action) Action {
 	if p.Mode == Applying {
 		action.NotStarted = action.Outcome == Wait && model.ScalesDown(p.Recommendation) && !p.hasBegunScaleDown()
 		action.Size = p.resultingSize()
+		if remainder := p.explainRemainder(); action.Outcome != Refuse && remainder != nil && remainder.Constraint != "" {
+			action.Remainder = remainder
+		}
 	} else {
 		if len(action.Writes) > 0 && !p.mayWrite(&action) {
 			action = *wait(PollInterval, "the agent is paused")

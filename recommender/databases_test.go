@@ -17,12 +17,12 @@ func cache(h *recommender.History, bytes int64) {
 	}
 }
 
-// newDatabase returns a StatefulSet of three replicas that has used the same for 8 days. Amounts are in MiB.
+// newDatabase returns a StatefulSet of three replicas that has used the same for 8 days, and has no memory setting. Amounts are in MiB.
 func newDatabase(limit, resident, cached int64) *container {
 	c := newContainer(limit, limit)
 	c.History = *steady(size.Size{CPUMillis: 100, MemoryBytes: limit * mib, Replicas: 3}, 80, resident*mib)
 	c.Limits = size.Limits{Known: true, MemoryBytes: limit * mib}
-	c.Changes[0].Limits, c.Pods = c.Limits, recommender.Pods{Known: true, Stateful: true}
+	c.Changes[0].Limits, c.Pods = c.Limits, recommender.Pods{Known: true, Stateful: true, StatedSetting: "none"}
 	cache(&c.History, cached*mib)
 	return c
 }
@@ -119,8 +119,11 @@ func TestThrashingIsRaisedInPlaceWhileThatHelps(t *testing.T) {
 	}{
 		"each raise helps": {func(limit int64) float64 { return 1e6 / float64(limit) }, []int64{1536, 2304, 3456, 5184, 7808, 8192, 8192}, "eight times"},
 		"none helps":       {func(int64) float64 { return 900 }, []int64{1536, 2048, 2048}, "did not help"},
-		"only the first":   {func(limit int64) float64 { return 1e6 / float64(min(limit, 1536)) }, []int64{1536, 2304, 2304}, "did not help"},
-		"nobody knows":     {func(int64) float64 { return 0 }, []int64{1536, 2048, 2048}, "does not tell"},
+		"only the first":   {func(limit int64) float64 { return 1e6 / float64(min(limit, 1536)) }, []int64{1536, 2304, 3456, 3456}, "from 1.5 GiB to 3.38 GiB did not help"},
+		"each helps too little to show": {
+			func(limit int64) float64 { return 600 - float64(limit)/12 }, []int64{1536, 2048, 3072, 4608, 6912, 8192, 8192}, "eight times",
+		},
+		"nobody knows": {func(int64) float64 { return 0 }, []int64{1536, 2048, 2048}, "does not tell"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := newDatabase(1024, 100, 924)
@@ -268,6 +271,8 @@ func TestTroubleOnProbationBringsTheSizeBack(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			late := newDatabase(4096, 512, 0)
 			late.apply()
+			late.idle(time.Hour)
+			late.Starts = []time.Time{late.Now}
 			late.idle(25 * time.Hour)
 			hurt(late)
 			require.Less(t, late.apply(), int64(1100), "after its probation, trouble gets the usual answer")
@@ -287,6 +292,92 @@ func TestTroubleOnProbationBringsTheSizeBack(t *testing.T) {
 			require.EqualValues(t, 768, c.apply())
 		})
 	}
+}
+
+func TestProbationLastsUntilAReplicaHasStartedAndRunForADay(t *testing.T) {
+	for name, test := range map[string]struct {
+		starts   []time.Duration // after the scale-down
+		fails    time.Duration
+		outside  bool // of Kubernetes
+		reverted bool
+	}{
+		"first restart after a week":   {nil, 7 * day, false, true},
+		"first restart after 2 months": {[]time.Duration{60*day - 2*time.Hour}, 60 * day, false, true},
+		"started before the resize":    {[]time.Duration{-time.Hour, 10 * time.Minute}, 7 * day, false, true},
+		"replaced for the scale-down":  {[]time.Duration{25 * time.Minute}, 35 * day, false, false},
+		"tried long ago":               {[]time.Duration{3 * day, 30 * day}, 30 * day, false, false},
+		"nobody reports starts":        {nil, 7 * day, true, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := newDatabase(8192, 1536, 0)
+			c.Pods.Known = !test.outside
+			require.EqualValues(t, 1792, c.apply())
+			for _, after := range test.starts {
+				c.Starts = append(c.Starts, c.Now.Add(after))
+			}
+			c.idle(test.fails)
+			c.addTrouble(recommender.TroubleCrash, "a", 0)
+			c.wait(10 * time.Second)
+			c.addTrouble(recommender.TroubleCrash, "a", 0)
+			d := c.decide()
+			require.Equal(t, test.reverted, d.IsRescue(), "%+v", d)
+			require.Equal(t, test.reverted, c.apply() == 8192)
+			c.idle(7 * day)
+			require.Equal(t, test.reverted, c.apply() == 8192, "the verdict stays")
+		})
+	}
+}
+
+func TestARaiseThatWasNotUsedOrDidNotHelpLeavesNoFloor(t *testing.T) {
+	for name, test := range map[string]struct {
+		cacheAfter int64
+		goesOn     bool
+		want       int64
+	}{
+		"used":         {1200, false, 1536},
+		"not used":     {900, false, 1216},
+		"did not help": {1436, true, 128},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := newDatabase(1024, 100, 924)
+			c.thrash(900)
+			require.EqualValues(t, 1536, c.apply())
+			c.idle(slot)
+			c.Usage[len(c.Usage)-1].CacheBytes = test.cacheAfter * mib
+			if test.goesOn {
+				c.thrash(900)
+				require.EqualValues(t, 2048, c.apply())
+				c.idle(time.Minute)
+				c.thrash(900)
+				c.policy.PageCache = recommender.PageCacheIgnore // so that only thrashing could keep the memory
+			}
+			c.idle(day)
+			require.Equal(t, test.want, c.apply(), "%+v", c.decide())
+		})
+	}
+}
+
+func TestDirectReadsNameTheSettingAndKeepMemory(t *testing.T) {
+	c := newDatabase(512, 125, 0)
+	c.report(recommender.Setting{Bytes: 32 * mib})
+	c.Trouble = []recommender.Trouble{{Kind: recommender.TroubleDirectReads, Time: c.Now, LostPercent: 44}}
+	d := c.decide()
+	require.Equal(t, recommender.StateLimited, d.State)
+	require.Equal(t, d.Current, d.Target)
+	require.Contains(t, reasons(d), "it lost 44 % of its time")
+	require.Contains(t, reasons(d), "`maxmemory` is 32 MiB: raise that")
+	c.idle(2 * time.Hour)
+	require.Less(t, c.apply(), int64(512))
+}
+
+func TestWhatTheSourceOfUsageLacksCountsBesideTheLabels(t *testing.T) {
+	c := newDatabase(4096, 512, 2560)
+	c.Pods.Stateful, c.Current.CPUMillis, c.Limits.CPUMillis = false, 2000, 2000
+	c.Changes[0].Size, c.Changes[0].Limits = c.Current, c.Limits
+	require.Equal(t, "100m CPU, 640Mi, 3 replicas", c.decide().Target.String())
+	c.addTrouble(recommender.TroubleSharedUnknown, "", 0)
+	c.addTrouble(recommender.TroubleThrottlingUnknown, "", 0)
+	require.Equal(t, "2 CPU, 4Gi, 3 replicas", c.decide().Target.String())
 }
 
 func TestOldCrashLoopIsNotBlamedOnAScaleDown(t *testing.T) {

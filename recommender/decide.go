@@ -30,7 +30,8 @@ type Decision struct {
 
 	Groups []Group // the complete plan, if the policy has groups
 
-	// Provisional is what Recommended would be if the service were not too new for a scale-down, or zero if that is no different.
+	// Provisional is what Recommended would be if the service were not too new for a scale-down, and if an unknown memory setting were
+	// none. It is zero if that is no different.
 	Provisional size.Size
 	// Withheld is true, by resource, where the recommended change should not be made by hand either: the policy forbids it, or the
 	// data are in doubt.
@@ -140,6 +141,7 @@ func decide(p *Policy, h *History, s *stages) Decision {
 	}
 	d.nameRaisedLimits()
 	d.noteShortage()
+	d.noteSideEffects()
 	d.SizesReplicas, d.StartupBoost = f.sizesReplicas(), f.startupBoost()
 	d.NeedsRestart = d.Target.MemoryBytes < d.Current.MemoryBytes && (f.settingNeedsRestart() || d.probes() && f.probeNeedsRestart())
 	d.Reasons = append(d.Reasons, d.remarks...)
@@ -153,13 +155,18 @@ func (s *stages) findTarget(f *facts, floors []Floor) *draft {
 	if part := d.largestChange(d.Recommended); part != d.Recommended {
 		d.Partial, d.PartialLimits = part, d.limitsFor(part)
 	}
-	if hasCode(d.Reasons, reason.NewService) {
-		others := slices.DeleteFunc(slices.Clone(floors), func(floor Floor) bool { return floor.Cause.Code == reason.NewService })
+	if slices.ContainsFunc(d.Reasons, isProvisional) {
+		others := slices.DeleteFunc(slices.Clone(floors), func(floor Floor) bool { return isProvisional(floor.Cause) })
 		if estimate := s.recommend(f, others).Recommended; estimate != d.Recommended {
 			d.Provisional = estimate
 		}
 	}
 	return d
+}
+
+// isProvisional reports whether reports show the size that a hold keeps a service from.
+func isProvisional(hold Reason) bool {
+	return hold.Code == reason.NewService || hold.Code == reason.SettingUnknown
 }
 
 // recommend returns a draft with the size that the rule and the floors ask for.

@@ -11,9 +11,10 @@ type facts struct {
 	history *History
 	rule    Need // what the policy's rule asks for
 
-	setting         Setting  // in force; the zero value if there is none
-	uselessRefusals []Signal // those that more memory would not have prevented; they are not among the history's signals
-	whyNotBurstable string   // why the limit does not protect the service, although the rule asks for that
+	settings        []Setting // those that count, oldest first
+	setting         Setting   // in force; the zero value if there is none
+	uselessRefusals []Signal  // those that more memory would not have prevented; they are not among the history's signals
+	whyNotBurstable string    // why the limit does not protect the service, although the rule asks for that
 
 	showsCPULimit bool // its limits are unknown, but it must have one for CPU
 	isElastic     bool // the service can get temporary CPU
@@ -29,9 +30,11 @@ func newFacts(p *Policy, h History) *facts {
 	h.traits, h.lasting = p.Traits(), withoutTemporaryCPU(h.Changes)
 	h.memoryPeakInWindow = h.MemoryPeak(h.Now.Add(-h.traits.MemoryWindow))
 	f.showsCPULimit = !h.Limits.Known && h.showsCPULimit()
+	h.noteGaps()
 	f.readSettings()
 	f.checkBursts()
 	f.useFineSteps()
+	f.useWholeCores()
 	f.rule = p.Rule.Need(&h)
 	f.findLastingCPU()
 	return f
@@ -81,7 +84,7 @@ func (f *facts) startupBoost() StartupBoost {
 // that has pinned them would not take that back.
 func (f *facts) mayHavePinnedCores() bool {
 	cpu := f.lastingCPU
-	return cpu.RequestMillis%1000 == 0 && cpu.RequestMillis == cpu.LimitMillis && f.history.Current.MemoryBytes == f.history.Limits.MemoryBytes
+	return cpu.RequestMillis%core == 0 && cpu.RequestMillis == cpu.LimitMillis && f.history.Current.MemoryBytes == f.history.Limits.MemoryBytes
 }
 
 // useFineSteps gives the policy its fine step for each request that follows the load.

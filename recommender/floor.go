@@ -49,11 +49,11 @@ type floorFunc func(*facts) []Floor
 
 // floorFuncs find all floors. Their order means nothing.
 var floorFuncs = []floorFunc{
-	killed, nearLimit, thrashing, thrashedAt, evicted, pastTrouble, memoryProbation,
+	killed, nearLimit, thrashing, thrashedAt, directReads, evicted, pastTrouble, memoryProbation,
 	memoryUsed, limitAbovePeak, memoryFollows, pageCache, unknownCache,
-	fixedSetting, followingSetting, uselessRefusals, restartForbidden,
+	fixedSetting, followingSetting, unknownSetting, uselessRefusals, restartForbidden,
 	surge, beyondSurgeCap, beforeSurge, cpuUsed, cpuThrottled, cpuAtLimit, raisedForThrottling, cpuStarved, cpuPeak, cpuProbation,
-	raisedByOwner, replicasUsed, unhealthy, autoscaledSize, missingData, newService,
+	raisedByOwner, replicasUsed, unhealthy, autoscaledSize, reservedByInit, copiedTemplate, missingData, newService,
 }
 
 // findFloors returns the floors in force.

@@ -125,7 +125,7 @@ func drawTrouble(t *rapid.T, h *recommender.History) {
 
 // drawDatabase adds a page cache, and the settings of an engine.
 func drawDatabase(t *rapid.T, h *recommender.History) {
-	h.Pods = rapid.SampledFrom([]recommender.Pods{{}, {Known: true}, {Known: true, Stateful: true}}).Draw(t, "pods")
+	h.Pods = rapid.SampledFrom([]recommender.Pods{{}, {Known: true}, {Known: true, Stateful: true}, {Known: true, Stateful: true, StatedSetting: "none"}}).Draw(t, "pods")
 	if share := rapid.SampledFrom([]float64{0, 0.2, 1}).Draw(t, "page cache by free memory"); share > 0 {
 		for i := range h.Usage {
 			slot := &h.Usage[i]

@@ -138,6 +138,16 @@ func TestEveryGuardIsNeeded(t *testing.T) {
 		"followingSetting": {policy: policy{Rule: fixed(has(4, 3, 2))}, target: has(4, 4, 2), happens: func(h history) {
 			h.Settings = []recommender.Setting{{LastSeen: noon, Bytes: 4 * gib, Mode: recommender.SettingFollows}}
 		}},
+		"unknownSetting": {policy: policy{Rule: fixed(has(4, 3, 2))}, target: usual, code: "SETTING_UNKNOWN", happens: func(h history) {
+			h.Pods = recommender.Pods{Known: true, Engine: "Redis"}
+		}},
+		"directReads": {policy: policy{Rule: fixed(has(4, 3, 2))}, target: usual, code: "DIRECT_READS", happens: func(h history) {
+			h.Trouble = []recommender.Trouble{{Kind: recommender.TroubleDirectReads, Time: noon}}
+		}},
+		"reservedByInit": {policy: policy{Rule: fixed(has(4, 3, 2))}, target: has(4, 6, 2), happens: func(h history) {
+			h.Pods.Reserved[size.Memory] = recommender.Reservation{InitContainer: "restore", Amount: 6 * gib}
+		}},
+		"copiedTemplate": {policy: policy{Rule: fixed(has(2, 3, 2))}, target: usual, happens: func(h history) { h.Pods.CopiedTo = "web-primary" }},
 		"uselessRefusals": {policy: policy{Rule: fixed(has(4, 3, 2))}, target: usual, code: "SETTING_TOO_SMALL", happens: func(h history) {
 			h.Settings = []recommender.Setting{{LastSeen: noon, Bytes: gib, Mode: recommender.SettingFixed}}
 			h.Signals = []recommender.Signal{{Time: noon, MemoryBytes: 8 * gib}}

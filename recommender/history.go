@@ -54,6 +54,9 @@ type History struct {
 	Trouble  []Trouble // oldest first, as far back as the signals go
 	Settings []Setting // of the engine that the service runs, oldest first
 	Pods     Pods
+	// Starts are slots in which a replica was starting, oldest first and as far back as the signals go. The last of each hour is enough,
+	// and they matter only after a scale-down of memory.
+	Starts []time.Time
 
 	// Groups are the sizes and usage of the service's groups by name, those that were removed included.
 	Groups map[string]*History
@@ -66,22 +69,6 @@ type History struct {
 	lasting            []Change // see lastingChanges
 	limitProtects      bool
 	exitsWhenFull      bool // a refusal is the exit of a runtime whose heap is full
-}
-
-// Pods is what a source knows about the pods of a service. The zero value describes a service that has no workload.
-type Pods struct {
-	Known    bool // the service is a container of a workload
-	Stateful bool // they have data: the workload is a StatefulSet or an operator's, or they have a persistent volume
-
-	CacheMayBeShared bool // the source cannot tell shared memory from the page cache, and reports both as cache
-	PressureUnknown  bool // the source cannot see thrashing
-	SettingFollows   bool // the owner says that the engine's setting follows the memory limit
-
-	SlowCPUResize bool // a change of CPU takes a restart or a new pod, or is applied by something that sets no limits
-
-	PodLevelResources bool   // the pod has requests or limits as a whole
-	FailingInit       string // the name of an init container that keeps a pod from starting
-	InitKilled        bool   // that container was OOM-killed
 }
 
 // Autoscaler is what sets the replicas of a service, such as a HorizontalPodAutoscaler. The zero value means that there is none.

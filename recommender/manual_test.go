@@ -88,11 +88,15 @@ func manualCases() map[string]manualCase {
 			uses(7 * gib)(c)
 			c.policy.Rule, c.Current.MemoryBytes = rules["burstable"], 4*gib
 		}},
-		"A [page cache]":        {5 * gib, slot, func(c *container) { cache(&c.History, 3*gib) }},
-		"The policy [probes]":   {8 * gib, 0, func(c *container) { cache(&c.History, 6*gib); c.policy.PageCache = "probe" }},
-		"An engine has a fixed": {15 * gib, 0, func(c *container) { c.report(setting{Bytes: 12 * gib}) }},
-		"A setting is a share":  {4 * gib, 0, func(c *container) { c.report(setting{Bytes: 4 * gib, Mode: "follows"}) }},
-		"An engine has refused": {8 * gib, 0, func(c *container) { c.report(setting{Bytes: gib, Mode: "fixed"}); c.refuse() }},
+		"A [page cache]":             {5 * gib, slot, func(c *container) { cache(&c.History, 3*gib) }},
+		"The policy [probes]":        {8 * gib, 0, func(c *container) { cache(&c.History, 6*gib); c.policy.PageCache = "probe" }},
+		"An engine has a fixed":      {15 * gib, 0, func(c *container) { c.report(setting{Bytes: 12 * gib}) }},
+		"A setting is unknown":       {8 * gib, 0, func(c *container) { c.Pods = recommender.Pods{Known: true, Engine: "Redis"} }},
+		"A replica waits for direct": {8 * gib, 0, func(c *container) { c.addTrouble(recommender.TroubleDirectReads, "", 0) }},
+		"An init container":          {6 * gib, 0, func(c *container) { c.Pods.Reserved[size.Memory].Amount = 6 * gib }},
+		"A canary":                   {4000, 0, func(c *container) { c.Pods.CopiedTo = "web-primary" }},
+		"A setting is a share":       {4 * gib, 0, func(c *container) { c.report(setting{Bytes: 4 * gib, Mode: "follows"}) }},
+		"An engine has refused":      {8 * gib, 0, func(c *container) { c.report(setting{Bytes: gib, Mode: "fixed"}); c.refuse() }},
 		"A scale-down needs a restart": {8 * gib, 0, func(c *container) {
 			c.report(setting{Mode: "follows", ReadAtStart: true})
 			c.policy.Disruption = "none"

@@ -34,6 +34,15 @@ func missingData(f *facts) (floors []Floor) {
 	return floors
 }
 
+// noteGaps adds what the source of the usage has lacked within a day. Another source may report the size and the labels, and lack nothing.
+func (h *History) noteGaps() {
+	lacks := func(kind TroubleKind) bool { return len(h.troubleOf(kind, h.Now.Add(-day), h.Now)) > 0 }
+	h.Pods.CacheMayBeShared = h.Pods.CacheMayBeShared || lacks(TroubleSharedUnknown)
+	if lacks(TroubleThrottlingUnknown) && !h.Pods.PinnedCores && !h.unlimited(size.CPU) {
+		h.MissingSeries[size.CPU] = cmp.Or(h.MissingSeries[size.CPU], "container_cpu_cfs_throttled_periods_total")
+	}
+}
+
 // missingFor says which missing data forbid scaling a resource down, and until when. Replicas depend on both CPU and memory.
 func (h *History) missingFor(r size.Resource) string {
 	if r == size.Replicas {

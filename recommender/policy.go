@@ -25,6 +25,11 @@ type Policy struct {
 	Disruption Disruption
 	PageCache  PageCacheMode
 
+	// MemorySetting is that of services whose workload states none.
+	MemorySetting StatedSetting
+	// ForSidecar marks the policy of a container beside the main one. The data and the annotations of its workload are not about it.
+	ForSidecar bool
+
 	// SurgeWindow is how long a service keeps the CPU that it got for a surge of load. 0 means an hour.
 	SurgeWindow  time.Duration
 	StartupBoost StartupBoost

@@ -13,6 +13,30 @@ import (
 // attempt waits for a Window, and then stays clear of the size that hurt.
 const probationTime = day
 
+// probationEnd returns when a replica has run for a day since it started with a lower memory limit. That is in the future if none has
+// started. A runtime reads its limit when it starts, and a resize in place starts nothing, so a smaller heap may first be tried weeks later.
+func (h *History) probationEnd(scaleDown resize) time.Time {
+	first := h.Now
+	note := func(started time.Time) {
+		if started.After(scaleDown.time) && started.Before(first) {
+			first = started
+		}
+	}
+	for _, slot := range h.Starts {
+		// A replica counts as starting for StartTime. In an earlier slot, it has started before the scale-down.
+		if slot.Sub(scaleDown.time) > StartTime-SlotLength {
+			note(slot)
+		}
+	}
+	for _, crash := range h.troubleOf(TroubleCrash, scaleDown.time, h.Now) {
+		note(crash.Time)
+	}
+	for _, kill := range h.killsSince(scaleDown.time) {
+		note(kill.Time)
+	}
+	return first.Add(probationTime)
+}
+
 // failure is a scale-down that has hurt.
 type failure struct {
 	resize
@@ -101,7 +125,11 @@ func (h *History) probation(r size.Resource, has int64, resizes []resize, harmOf
 // memoryHarm returns the trouble that a scale-down of the memory capacity can have caused.
 func (h *History) memoryHarm(scaleDown resize) harm {
 	// A size is recorded when the last replica has it, so a signal at the new limit may come before.
-	begin, end := scaleDown.time.Add(-rolloutTime), scaleDown.time.Add(probationTime)
+	begin, crashesEnd := scaleDown.time.Add(-rolloutTime), h.probationEnd(scaleDown)
+	end := crashesEnd
+	if !h.Pods.Known && len(h.Starts) == 0 { // Nobody reports its starts, and only a crash points to one.
+		end = scaleDown.time.Add(probationTime)
+	}
 	for _, signal := range h.Signals {
 		if !signal.Time.After(begin) || signal.Time.After(end) || !nearly(h.MemoryAt(signal), scaleDown.to) {
 			continue
@@ -114,7 +142,7 @@ func (h *History) memoryHarm(scaleDown resize) harm {
 	if thrashing := h.thrashingAt(scaleDown.to, begin, end); len(thrashing) > 0 {
 		return harm{thrashing[0].Time, "it thrashed"}
 	}
-	loop := repeatedAt(h.troubleOf(TroubleCrash, scaleDown.time, end))
+	loop := repeatedAt(h.troubleOf(TroubleCrash, scaleDown.time, crashesEnd))
 	isNew := repeatedAt(h.troubleOf(TroubleCrash, scaleDown.time.Add(-probationTime), scaleDown.time)).IsZero()
 	if had := h.changeAt(loop); !loop.IsZero() && isNew && had.capacity(size.Memory) <= scaleDown.to {
 		return harm{loop, "it began to crash"}

@@ -26,7 +26,7 @@ type Setting struct {
 	LastSeen time.Time
 
 	Engine, Name string // for people
-	Bytes        int64  // 0 if the engine has no such maximum, or if it follows the limit with an unknown share
+	Bytes        int64  // 0 is no maximum if the engine reports it or the mode is fixed, and is otherwise unknown
 	FloorBytes   int64  // with what the engine needs beside it
 	LimitBytes   int64  // the replica's memory limit at the time; 0 if it had none or that is unknown
 	Mode         SettingMode
@@ -96,11 +96,11 @@ func settingAt(settings []Setting, t time.Time) Setting {
 // readSettings finds the setting in force, and takes the refusals out of the history that more memory would not have prevented.
 func (f *facts) readSettings() {
 	h := f.history
-	settings := h.EffectiveSettings()
+	settings := f.withStatedSetting(h.EffectiveSettings())
 	if len(settings) == 0 {
 		return
 	}
-	f.setting = settings[len(settings)-1]
+	f.settings, f.setting = settings, settings[len(settings)-1]
 	if f.setting.Mode == "" && h.hasFollowed(settings) {
 		f.setting.Mode = SettingFollows
 	}
@@ -189,7 +189,7 @@ func uselessRefusals(f *facts) (floors []Floor) {
 	}
 	last := f.uselessRefusals[len(f.uselessRefusals)-1].Time
 	message := "it ran out of memory on " + Date(last)
-	if then := settingAt(h.EffectiveSettings(), last); h.Now.Sub(last) < refusalLifetime && then.Bytes == s.Bytes {
+	if then := settingAt(f.settings, last); h.Now.Sub(last) < refusalLifetime && then.Bytes == s.Bytes {
 		advice := fmt.Sprintf("%s: %s, so more memory would not help; raise it to %s or more", message, s.describe(), Amount(size.Memory, times(clearance, s.Bytes)))
 		if need := times(clearance, s.FloorBytes); need > h.capacity(size.Memory) {
 			advice += ", and memory to " + Amount(size.Memory, need)

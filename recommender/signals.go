@@ -30,7 +30,9 @@ func (m SignalModes) split(h *History) (enforced *History, observed []string) {
 		{"evictions", m.Kill, func() bool { return drop(&rest.Trouble, func(t Trouble) bool { return t.Kind == TroubleEviction }) }},
 		{"rejected requests", m.Refusal, func() bool { return drop(&rest.Signals, func(s Signal) bool { return !s.Kill }) }},
 		{"usage near the limit", m.NearLimit, func() bool { return drop(&rest.NearLimit, func(Signal) bool { return true }) }},
-		{"thrashing", m.Pressure, func() bool { return drop(&rest.Trouble, func(t Trouble) bool { return t.Kind == TroubleThrashing }) }},
+		{"thrashing", m.Pressure, func() bool {
+			return drop(&rest.Trouble, func(t Trouble) bool { return t.Kind == TroubleThrashing || t.Kind == TroubleDirectReads })
+		}},
 		{"shortages of CPU", m.CPU, func() bool { return drop(&rest.Trouble, func(t Trouble) bool { return t.Kind.IsCPU() }) }},
 	} {
 		if kind.mode == ModeObserveOnly && kind.drop() {

@@ -22,6 +22,8 @@ type Trouble struct {
 	ReadsPerCPUSecond float64
 	// CPUMillis is the amount that a shortage of CPU names: see its kind.
 	CPUMillis int64
+	// LostPercent is the share of the time that direct reads have cost.
+	LostPercent int64
 }
 
 // TroubleKind says what happened.
@@ -40,6 +42,13 @@ const (
 	TroubleStarved                                    // it mostly waited for CPU on a busy node, above its request of CPUMillis
 	TroubleThrottled                                  // it was busy, and throttled for a quarter of the time at a limit of CPUMillis
 	TroubleSaturated                                  // the same, for more than half of the time
+)
+
+// What no size would cure.
+const (
+	TroubleDirectReads       = TroubleSaturated + 1 + iota // it lost much time to reads that bypass the page cache
+	TroubleSharedUnknown                                   // the source of its usage could not tell shared memory from the page cache
+	TroubleThrottlingUnknown                               // that source could not see throttling
 )
 
 // IsCPU reports whether the kind is a shortage of CPU.
@@ -106,7 +115,7 @@ func pastTrouble(f *facts) (floors []Floor) {
 		hold(reason.RepeatedCrashes, fmt.Sprintf("it crashed at least %d times", len(crashes)), crashes)
 	}
 	hold(reason.Evicted, "a node that ran out of memory evicted a replica", h.recentTrouble(TroubleEviction))
-	hold(reason.Thrashed, "it thrashed", h.recentTrouble(TroubleThrashing))
+	hold(reason.Thrashed, "it thrashed", h.provenThrashing(h.traits.MemoryWindow))
 	return floors
 }
 
@@ -135,22 +144,5 @@ func crashing(d *draft) {
 				crash.Replica, crashLoopKills, Date(crash.Time))})
 			return
 		}
-	}
-}
-
-const podLevelResources = "its pods have pod-level resources (spec.resources), which Tidemark does not size: change those, or move them to the containers"
-
-// unsizedResources names the resources of a pod that belong to no service, so that nothing raises them.
-func unsizedResources(d *draft) {
-	switch pods := d.history.Pods; {
-	case pods.InitKilled:
-		d.remarks = append(d.remarks, Reason{reason.InitContainerFails, fmt.Sprintf(
-			"the init container %.63q was OOM-killed, so a pod does not start; Tidemark does not size init containers: raise its memory limit", pods.FailingInit)})
-	case pods.FailingInit != "":
-		d.remarks = append(d.remarks, Reason{reason.InitContainerFails, fmt.Sprintf(
-			"the init container %.63q keeps crashing, so a pod does not start: see its logs", pods.FailingInit)})
-	}
-	if d.history.Pods.PodLevelResources {
-		d.remarks = append(d.remarks, Reason{reason.PodLevelResources, podLevelResources})
 	}
 }

@@ -139,7 +139,7 @@ func (s *Server) readComponents(ctx context.Context) {
 // recheckAlerts evaluates the services that are being killed, crash, thrash or lack CPU, and those that wait for another service
 // to go. No signal says when that is over.
 func (s *Server) recheckAlerts(context.Context) {
-	codes := []string{reason.CrashLoop, reason.ChangeNotApplied, reason.Crashing, reason.ThrashingCap, reason.CPUShortage, reason.NameCollision}
+	codes := []string{reason.CrashLoop, reason.ChangeNotApplied, reason.Crashing, reason.ThrashingCap, reason.DirectReads, reason.CPUShortage, reason.NameCollision}
 	for _, alert := range s.state.Alerts() {
 		if slices.Contains(codes, alert.Code) {
 			s.enqueue(queue.Periodic, alert.Service)
@@ -181,6 +181,7 @@ var (
 		reason.Crashing:           "crash loop",
 		reason.InitContainerFails: "a pod cannot start",
 		reason.SettingTooSmall:    "out of memory within its setting",
+		reason.DirectReads:        "waits for direct reads",
 		reason.ThrashingCap:       "thrashing",
 		reason.CPUShortage:        "short of CPU",
 		reason.RowsMissing:        "missing from the tables",

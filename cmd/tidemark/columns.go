@@ -128,7 +128,7 @@ func heldAmount(r *tidemarkv1.Recommendation, resource size.Resource) string {
 	}
 }
 
-const provisionalNote = "Sizes with ~ are provisional: the service is too new to be scaled down."
+const provisionalNote = "Sizes with ~ are provisional: the service is too new to be scaled down, or its memory setting is unknown."
 
 // legend remembers which marks a table has, to explain them below it.
 type legend struct{ held, provisional bool }

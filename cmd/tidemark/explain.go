@@ -46,7 +46,7 @@ func printExplanation(out io.Writer, response *tidemarkv1.EvaluateResponse) erro
 		{"current", r.GetCurrent()},
 		{"needed", r.GetNeed()},
 		{"recommended", r.GetRecommended()},
-		{"provisional (too new to apply)", r.GetProvisional()},
+		{"provisional (not to apply yet)", r.GetProvisional()},
 		{"target (to apply now)", r.GetTarget()},
 	} {
 		if row.size == nil {

@@ -67,6 +67,9 @@ func (c *exportCmd) Run(ctx context.Context, command *kong.Context, stdout io.Wr
 	if err != nil {
 		return err
 	}
+	if note := describeUnknownSettings(recommendations); note != "" {
+		notes.printf("%s", note)
+	}
 	entries, due := c.choose(manifest.NewEntries(recommendations))
 	documents := manifest.Values(entries)
 	if c.Format == "kustomize" {

@@ -43,6 +43,7 @@ policies:
 		"prod/cache": {kind: "Deployment", container: "main", age: recommender.Window},
 		"prod/kv-tikv": {"StatefulSet", "tikv", recommender.Window, map[string]string{
 			"app_kubernetes_io_managed_by": "tidb-operator", "app_kubernetes_io_instance": "kv", "app_kubernetes_io_component": "tikv",
+			"tidemark.dev/memory-setting": "none",
 		}},
 		"prod/web":     {kind: "Rollout", container: "main", age: recommender.Window},
 		"prod/careful": {kind: "Deployment", container: "main", age: recommender.Window},
@@ -149,7 +150,10 @@ func TestExportLeavesOutWhatCouldHarm(t *testing.T) {
 	colliding := serveFixed(t, main, container("b/web", "twice", 500, `reasons {code: "NAME_COLLISION"}`))
 	unevaluated := serveFixed(t, main, container("a/bad", "stale", 100, "state: RECOMMENDATION_STATE_FAILED"), pending, pending, pending)
 	released := serveFixed(t, `service: "a/web" current {cpu_millis: 500} recommended {cpu_millis: 100}`)
+	unknown := serveFixed(t, `service: "a/db" sizes_replicas: false reasons {code: "SETTING_UNKNOWN"}
+		current {memory_bytes: 8589934592 replicas: 2} recommended {memory_bytes: 8589934592 replicas: 2} provisional {memory_bytes: 2147483648 replicas: 2}`)
 	checkOutputs(t, []outputTest{
+		{command: "export" + unknown, prints: []string{"of a/db is unknown, which keeps up to 12", "tidemark.dev/memory-setting"}, not: []string{"kind:"}},
 		{command: "export" + sidecar, prints: []string{"containers:\n      - name: main\n      - name: logs\n"}},
 		{command: "export --all" + native, prints: []string{"a native sidecar", `resources: {"requests":{"cpu":"100m"}}`}, not: []string{"name: proxy"}},
 		{command: "export --all" + colliding, prints: []string{"name: main", "name collision", "b/web"}, not: []string{"twice"}},

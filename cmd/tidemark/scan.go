@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/tidemark-project/tidemark/clients/tidemark"
+	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/reason"
 	"github.com/tidemark-project/tidemark/internal/report/fleetcsv"
@@ -143,9 +144,11 @@ func summarize(services []*tidemarkv1.ServiceSummary, currency string) (sentence
 		money                  float64
 		provisional, withheld  int
 		unknown                int
+		all                    []*tidemarkv1.Recommendation
 	)
 	for _, service := range services {
 		r := service.GetRecommendation()
+		all = append(all, r)
 		current, better := savings.Sizes(r)
 		requested, recommended = requested.Plus(savings.Total(current)), recommended.Plus(savings.Total(better))
 		money += service.GetMonthlySavings()
@@ -170,6 +173,9 @@ func summarize(services []*tidemarkv1.ServiceSummary, currency string) (sentence
 	if provisional > 0 {
 		sentences = append(sentences, provisionalNote+" They are not in these sums.")
 	}
+	if note := describeUnknownSettings(all); note != "" {
+		sentences = append(sentences, note)
+	}
 	if withheld > 0 {
 		sentences = append(sentences, fmt.Sprintf("The policy or doubtful data forbid a change of %s of them, which export leaves out.", grouped(withheld)))
 	}
@@ -177,6 +183,24 @@ func summarize(services []*tidemarkv1.ServiceSummary, currency string) (sentence
 		sentences = append(sentences, fmt.Sprintf("For %s of them, data are missing to scale down; -o json has the reasons.", grouped(unknown)))
 	}
 	return sentences
+}
+
+// describeUnknownSettings says how much memory unknown settings keep, and what would free it. It returns "" if they keep none.
+func describeUnknownSettings(all []*tidemarkv1.Recommendation) string {
+	var (
+		services []string
+		kept     savings.Amount
+	)
+	for _, r := range all {
+		if model.HasReason(r, reason.SettingUnknown) && r.GetProvisional() != nil {
+			services, kept = append(services, r.GetService()), kept.Plus(savings.Saved(savings.Estimate(r)))
+		}
+	}
+	if len(services) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("The memory setting of %s is unknown, which keeps up to %s GiB. State it with the annotation %s, or with "+
+		"memory_setting in a policy: none, an amount such as 2Gi, or a share such as 50%%.", nameSome(services), formatTotal(kept.GiB()), labelname.MemorySetting)
 }
 
 func (r *scanReport) print(out io.Writer) error {

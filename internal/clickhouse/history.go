@@ -87,6 +87,8 @@ func (db *DB) readHistories(ctx context.Context, h *histories, services []string
 	}
 	limited, raised := h.selectServices(services, hasCPULimit), h.selectServices(services, hasMemoryRaise)
 	resized := h.selectServices(services, needsCPUCauses)
+	tried := h.selectServices(services, needsStarts)
+	reads.Go(func() error { return db.readStarts(ctx, h, tried) })
 	reads.Go(func() error { return db.readCPUCauses(ctx, h, resized) })
 	reads.Go(func() error { return db.readCauses(ctx, h, raised) })
 	reads.Go(func() error { return db.readCPUPeaks(ctx, h, limited) })

@@ -1,8 +1,10 @@
 package clickhouse
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/ClickHouse/ch-go/proto"
@@ -49,6 +51,37 @@ func (db *DB) readCPUPeaks(ctx context.Context, h *histories, services []string)
 			slot.Starting = slot.Starting || starting[i] > 0
 		}
 	}, &place, &start, &peak, &starting))
+}
+
+// needsStarts reports whether a service has had both trouble and a scale-down of memory.
+func needsStarts(h *model.History) bool {
+	hasTrouble := len(h.Signals) > 0 || slices.ContainsFunc(h.Trouble, func(t recommender.Trouble) bool {
+		return t.Kind == recommender.TroubleCrash || t.Kind == recommender.TroubleThrashing
+	})
+	return hasTrouble && !slices.IsSortedFunc(h.Changes, func(a, b recommender.Change) int {
+		return cmp.Compare(cmp.Or(a.Limits.MemoryBytes, a.Size.MemoryBytes), cmp.Or(b.Limits.MemoryBytes, b.Size.MemoryBytes))
+	})
+}
+
+// readStarts reads the last slot of each hour in which a replica was starting.
+func (db *DB) readStarts(ctx context.Context, h *histories, services []string) error {
+	if len(services) == 0 {
+		return nil
+	}
+	var (
+		service string
+		start   uint32
+	)
+	overlaps := fmt.Sprintf("1000 * toInt64(slot) BETWEEN d.1 - %d AND d.2", recommender.SlotLength.Milliseconds()-1)
+	sql := fmt.Sprintf(`SELECT service, toUnixTimestamp(max(slot)) AS last FROM %s
+		WHERE service IN (%s) AND slot >= toDateTime(%d) AND starting AND NOT %s GROUP BY service, toStartOfHour(slot) ORDER BY last`,
+		db.table("service_cpu_peaks"), nameList(services), h.now.Add(-signalWindow).Unix(), h.discards.condition(AllInput, overlaps))
+	return db.tolerateRead(h, "service_cpu_peaks", db.scan(ctx, sql, func() {
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		history := h.history([]byte(service))
+		history.Starts = append(history.Starts, time.Unix(int64(start), 0))
+	}, &service, &start))
 }
 
 // MemoryPeaks returns what recommender.History.OlderUsage needs of the slots that begin from start on and before end: the two

@@ -131,17 +131,19 @@ func TestEveryFieldOfAHistoryIsStored(t *testing.T) {
 	}
 	original := recommender.Change{Time: now.Add(-200 * 24 * time.Hour), Size: gib(8000, 1, 3)}
 	first := recommender.Change{Time: now.Add(-100 * 24 * time.Hour), Size: gib(500, 1, 3)}
-	asleep := recommender.Change{Time: now, Size: gib(1000, 2, 0), Limits: change.Limits}
+	asleep := recommender.Change{Time: now, Size: gib(1000, 2, 0), Limits: size.Limits{Known: true, CPUMillis: 4000, MemoryBytes: 4 << 30}}
 	labels := map[string]string{
 		labelname.Autoscaler: "hpa", labelname.AutoscaledBy: "cpu,memory", labelname.CPUDataMissing: "a", labelname.MemoryDataMissing: "b",
 		labelname.Group:             "small",
 		labelname.AutoscalerFollows: "true",
 		labelname.Stateful:          "true", labelname.SharedDataMissing: "c", labelname.PressureDataMissing: "d", labelname.SettingFollows: "true",
-		labelname.PodLevelResources: "true", labelname.InitKilled: "restore", labelname.SlowCPUResize: "vpa",
+		labelname.PodLevelResources: "true", labelname.InitKilled: "restore", labelname.SlowCPUResize: labelname.PinnedCores,
+		labelname.Engine: "jvm", labelname.SettingIsDefault: "true", labelname.MemorySetting: "50%", labelname.CPUReadAtStart: "GOMAXPROCS",
+		labelname.InitFollows: "setup", labelname.InitReservesCPU: "restore=200", labelname.InitReservesMemory: "restore=300", labelname.CopiedTo: "primary",
 		labelname.AutoscalerCPUPercent: "70", labelname.AutoscalerMemoryPercent: "80", labelname.AutoscalerMin: "2", labelname.AutoscalerMax: "9",
 	}
 	want := recommender.History{
-		Now: now, Current: asleep.Size, Limits: change.Limits, Changes: []recommender.Change{first, change, asleep}, Asleep: true,
+		Now: now, Current: asleep.Size, Limits: asleep.Limits, Changes: []recommender.Change{first, change, asleep}, Asleep: true,
 		Autoscaler: recommender.Autoscaler{Name: "hpa", ByCPU: true, ByMemory: true, Follows: true, CPUPercent: 70, MemoryPercent: 80, MinReplicas: 2, MaxReplicas: 9},
 		Original:   original, MissingSeries: [2]string{"a", "b"},
 		OlderUsage: []recommender.Slot{{Start: now.Add(-2 * recommender.Window).Unix(), MemoryBytes: 1, MemoryReplicas: 2}},
@@ -163,8 +165,11 @@ func TestEveryFieldOfAHistoryIsStored(t *testing.T) {
 		}},
 		Pods: recommender.Pods{
 			Known: true, Stateful: true, CacheMayBeShared: true, PressureUnknown: true, SettingFollows: true, PodLevelResources: true,
-			FailingInit: "restore", InitKilled: true, SlowCPUResize: true,
+			FailingInit: "restore", InitKilled: true, SlowCPUResize: true, PinnedCores: true, CPUReadAtStart: "GOMAXPROCS",
+			Engine: "jvm", SettingIsDefault: true, StatedSetting: "50%", FollowingInit: "setup", CopiedTo: "primary",
+			Reserved: [2]recommender.Reservation{{InitContainer: "restore", Amount: 200}, {InitContainer: "restore", Amount: 300}},
 		},
+		Starts: []time.Time{now},
 		Advice: &recommender.Advice{Time: now, Size: gib(7, 8, 9), Message: "because"},
 		Group:  "small", Groups: map[string]*recommender.History{}, // those are stored as services of their own
 	}

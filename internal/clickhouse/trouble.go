@@ -31,7 +31,7 @@ func hasCPUTrouble(h *model.History) bool {
 	return slices.ContainsFunc(h.Trouble, func(t recommender.Trouble) bool { return t.Kind.IsCPU() })
 }
 
-// readTrouble reads crashes, evictions and thrashing, and the shortages of CPU of 8 days. Some services have these all the time for
+// readTrouble reads crashes, evictions and thrashing, and the other trouble of 8 days. Some services have these all the time for
 // months, so it reads only two of each minute of the last hour (two hours for CPU), each hour of the last two days and each day
 // before. For each kind of shortage of CPU, those are the highest and the last. Otherwise they are the first and the last: for each
 // replica that crashed, and for each limit at which any thrashed.
@@ -41,14 +41,15 @@ func (db *DB) readTrouble(ctx context.Context, h *histories, names string) error
 		FROM (
 			SELECT service, replica, toUnixTimestamp64Milli(ts) AS millis, toString(if(metric_name = '%[3]s', '%[2]s', metric_name)) AS kind, %[11]s AS is_cpu,
 				toUInt64(maxIf(if(is_cpu, round(1000 * value), value), metric_name != '%[3]s')) AS amount, maxIf(value, metric_name = '%[3]s') AS reads
-			FROM %[4]s WHERE service IN (%[5]s) AND ts >= toDateTime(%[6]d) AND (NOT is_cpu OR ts >= toDateTime(%[12]d)) AND NOT %[10]s
+			FROM %[4]s WHERE service IN (%[5]s) AND ts >= toDateTime(%[6]d) AND (metric_name IN (%[13]s) OR ts >= toDateTime(%[12]d)) AND NOT %[10]s
 			GROUP BY service, replica, ts, kind, is_cpu HAVING amount > 0)
 		GROUP BY service, kind, is_cpu, crashed, if(kind = '%[2]s', amount, 0),
 			intDiv(millis, multiIf(millis > %[7]d - is_cpu * 3600000, 60000, millis > %[8]d, 3600000, 86400000))
 		ORDER BY latest DESC LIMIT %[9]d BY service, kind`,
 		model.MetricCrash, model.MetricMemoryPressure, model.MetricDiskReads, db.table("service_trouble"), names,
 		h.now.Add(-signalWindow).Unix(), h.now.Add(-time.Hour).UnixMilli(), h.now.Add(-48*time.Hour).UnixMilli(), maxTrouble,
-		h.discards.condition(OnlySignals, inPeriod("ts")), isSurge, h.now.Add(-recommender.Window).Unix())
+		h.discards.condition(OnlySignals, inPeriod("ts")), isSurge, h.now.Add(-recommender.Window).Unix(),
+		quoteTexts([]string{model.MetricCrash, model.MetricMemoryEviction, model.MetricMemoryPressure, model.MetricDiskReads}))
 	var (
 		service, metric, replica string
 		times                    [2]int64
@@ -66,9 +67,12 @@ func (db *DB) readTrouble(ctx context.Context, h *histories, names string) error
 		history := h.history([]byte(service))
 		for i, millis := range slices.Compact(times[:]) {
 			trouble.Time = h.clamp(time.UnixMilli(millis))
-			if described.IsSurge() {
+			switch {
+			case described.IsSurge():
 				trouble.CPUMillis = int64(amounts[i])
-			} else {
+			case trouble.Kind == recommender.TroubleDirectReads:
+				trouble.LostPercent = int64(min(amounts[i], 100))
+			default:
 				trouble.MemoryBytes = model.AllocatedSize(0, amounts[0], 0).MemoryBytes
 			}
 			history.Trouble = append(history.Trouble, trouble)

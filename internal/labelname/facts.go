@@ -24,9 +24,11 @@ const (
 	AutoscalerMin = OwnPrefix + "autoscaler-min"
 	AutoscalerMax = OwnPrefix + "autoscaler-max"
 
-	// SlowCPUResize says why the service cannot get temporary CPU: "restart" if a resize restarts the container, or "vpa" if a
-	// VerticalPodAutoscaler applies its sizes.
+	// SlowCPUResize says why the service cannot get temporary CPU: "restart" if a resize restarts the container, "vpa" if a
+	// VerticalPodAutoscaler applies its sizes, or PinnedCores.
 	SlowCPUResize = OwnPrefix + "slow-cpu-resize"
+	// CPUReadAtStart names a variable that gets the CPU limit when the container starts, and bounds the cores that its program uses.
+	CPUReadAtStart = OwnPrefix + "cpu-read-at-start"
 
 	// CPUDataMissing and MemoryDataMissing name a series without which a scale-down of the resource is not safe.
 	CPUDataMissing    = OwnPrefix + "cpu-data-missing"
@@ -47,6 +49,24 @@ const (
 	InitKilled   = OwnPrefix + "init-killed"
 	InitCrashing = OwnPrefix + "init-crashing"
 
+	// InitFollows lists the init containers that were declared with the container's size.
+	InitFollows = OwnPrefix + "init-follows"
+	// InitReservesCPU and InitReservesMemory are the name of another init container, "=", and the millicores or bytes below which a
+	// lower request of the container frees nothing.
+	InitReservesCPU    = OwnPrefix + "init-reserves-cpu"
+	InitReservesMemory = OwnPrefix + "init-reserves-memory"
+
+	// CopiedTo names the workload that gets this one's template after a canary.
+	CopiedTo = OwnPrefix + "copied-to"
+	// PodsDiffer is "true" if the conflict of a service is between the pods of its workload.
+	PodsDiffer = OwnPrefix + "pods-differ"
+
+	// Engine names the engine of which the container shows signs.
+	Engine = OwnPrefix + "engine"
+	// SettingIsDefault is "true" if the setting that the source reports is that engine's default.
+	SettingIsDefault = OwnPrefix + "setting-is-default"
+	// MemorySetting is what the owner says about its setting. Sources copy it from the annotation of the same name.
+	MemorySetting = OwnPrefix + "memory-setting"
 	// SettingFollows is "true" if the engine's setting follows the memory limit. The workload's owner sets it, not a source.
 	SettingFollows = OwnPrefix + "setting-follows-limit"
 
@@ -54,11 +74,15 @@ const (
 	Group = OwnPrefix + "group"
 )
 
+// PinnedCores is the value of SlowCPUResize for a container that has cores of its own.
+const PinnedCores = "pinned-cores"
+
 // Derived are the labels that sources compute anew for each container.
 var Derived = []string{
 	Autoscaler, AutoscaledBy, AutoscalerFollows, CPUDataMissing, MemoryDataMissing, SharedDataMissing, PressureDataMissing,
 	Stateful, PodLevelResources, InitKilled, InitCrashing, InitContainer,
 	AutoscalerCPUPercent, AutoscalerMemoryPercent, AutoscalerMin, AutoscalerMax, SlowCPUResize,
+	CPUReadAtStart, InitFollows, InitReservesCPU, InitReservesMemory, CopiedTo, PodsDiffer, Engine, SettingIsDefault, MemorySetting,
 }
 
 // AddFacts adds to a history what those labels say.
@@ -77,7 +101,16 @@ func AddFacts(h *recommender.History, labels map[string]string) {
 		CacheMayBeShared: labels[SharedDataMissing] != "", PressureUnknown: labels[PressureDataMissing] != "",
 		PodLevelResources: labels[PodLevelResources] == "true", SlowCPUResize: h.Pods.SlowCPUResize || labels[SlowCPUResize] != "",
 		FailingInit: cmp.Or(labels[InitKilled], labels[InitCrashing]), InitKilled: labels[InitKilled] != "",
+		Engine: labels[Engine], SettingIsDefault: labels[SettingIsDefault] == "true", StatedSetting: labels[MemorySetting], CopiedTo: labels[CopiedTo],
+		PinnedCores: labels[SlowCPUResize] == PinnedCores, CPUReadAtStart: labels[CPUReadAtStart], FollowingInit: labels[InitFollows],
+		Reserved: [2]recommender.Reservation{reservation(labels[InitReservesCPU]), reservation(labels[InitReservesMemory])},
 	}
+}
+
+func reservation(text string) recommender.Reservation {
+	name, amount, _ := strings.Cut(text, "=")
+	n, _ := strconv.ParseUint(amount, 10, 50) // 0 if it is no number
+	return recommender.Reservation{InitContainer: name, Amount: int64(n)}
 }
 
 // number returns the value of a label, or 0 for unknown if it is no positive number.

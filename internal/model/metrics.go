@@ -17,12 +17,17 @@ const (
 	MetricPageCache       = "memory_page_cache_bytes"   // what the kernel can take back; a sample holds for up to an hour
 	MetricMemoryPressure  = "memory_pressure_bytes"     // the limit at which the replica has been thrashing for about a minute
 	MetricDiskReads       = "disk_reads_per_cpu_second" // in that minute; it has the time of the MetricMemoryPressure
+	MetricDirectReads     = "direct_reads_percent"      // of the time, lost to reads that bypass the page cache
 	MetricCrash           = "replica_crash"             // 1 when the replica failed, for any reason but an OOM kill
 
 	MetricCPUNearLimit = "cpu_near_limit_cores" // the usage of a replica that is above 90 % of its limit
 	MetricCPUThrottled = "cpu_throttled_cores"  // the limit at which a replica above 80 % of it is throttled for a quarter of the time
 	MetricCPUSaturated = "cpu_saturated_cores"  // the same, for more than half of the time
 	MetricCPUStarved   = "cpu_starved_cores"    // the request above which a replica mostly waits for CPU, without being throttled
+
+	// A source that writes only the usage of a service has no labels to say what that lacks. It repeats these with 1, several times a day.
+	MetricSharedUnknown     = "shared_memory_unknown"  // the page cache includes shared memory
+	MetricThrottlingUnknown = "cpu_throttling_unknown" // the replica has a CPU limit, and its throttling is not measured
 )
 
 // Metric describes a kind of sample.
@@ -45,6 +50,9 @@ var Metrics = []Metric{
 	{Name: MetricMemoryQueryPeak},
 	{Name: MetricPageCache},
 	{Name: MetricDiskReads},
+	{Name: MetricSharedUnknown, Trouble: new(recommender.TroubleSharedUnknown)},
+	{Name: MetricThrottlingUnknown, Trouble: new(recommender.TroubleThrottlingUnknown)},
+	{Name: MetricDirectReads, Signal: true, Trouble: new(recommender.TroubleDirectReads)},
 	{Name: MetricMemoryKill, Signal: true},
 	{Name: MetricMemoryRefusal, Signal: true},
 	{Name: MetricMemoryNearLimit, Signal: true},

@@ -25,9 +25,13 @@ const (
 	PageCache         = "PAGE_CACHE"          // Memory stays above resident memory plus page cache.
 	CacheProbe        = "CACHE_PROBE"         // The policy tries whether the service does as well with less page cache.
 	EngineSetting     = "ENGINE_SETTING"      // Memory covers what the engine is configured to use.
-	ScaleDownReverted = "SCALE_DOWN_REVERTED" // Trouble followed a scale-down within a day, so the size before comes back.
+	ScaleDownReverted = "SCALE_DOWN_REVERTED" // Trouble followed a scale-down that was on probation, so the size before comes back.
 	ScaleDownFailed   = "SCALE_DOWN_FAILED"   // The size stays clear of one that has hurt.
 	PodLevelResources = "POD_LEVEL_RESOURCES" // The pod has requests or limits as a whole, which are not sized.
+	InitReserves      = "INIT_RESERVES"       // A lower request would free nothing, as the pod reserves it for an init container.
+	InitFollows       = "INIT_FOLLOWS"        // An init container has the same size and follows a scale-down, so only new pods reserve less.
+	PinnedCores       = "PINNED_CORES"        // The container has cores of its own, so its CPU is whole cores.
+	CPUReadAtStart    = "CPU_READ_AT_START"   // A variable such as `GOMAXPROCS` keeps a running replica from using a raise of CPU.
 	CPUAtLimit        = "CPU_AT_LIMIT"        // CPU was throttled or at its limit.
 	NearCPULimit      = "NEAR_CPU_LIMIT"      // CPU usage has passed 90 % of the limit.
 	CPUStarved        = "CPU_STARVED"         // A replica mostly waited for CPU above its request, as its node was busy.
@@ -50,30 +54,32 @@ const (
 
 // Why a change waits.
 const (
-	Hold          = "HOLD"            // The policy file has `hold: true`.
-	HoldUntil     = "HOLD_UNTIL"      // The service has the label `tidemark.dev/hold-until`.
-	Brake         = "BRAKE"           // The hourly budget of scale-downs is used up.
-	RescueFirst   = "RESCUE_FIRST"    // An agent could not apply the scale-down, so the rescue comes without it.
-	Off           = "OFF"             // The policy's mode is `off`.
-	ObserveOnly   = "OBSERVE_ONLY"    // The policy's mode is `observe-only`.
-	UpOnly        = "UP_ONLY"         // The policy's mode is `up-only`.
-	CoolDown      = "COOL_DOWN"       // The last change is too recent.
-	OutsideHours  = "OUTSIDE_HOURS"   // The policy allows no scale-down at this time.
-	LargestChange = "LARGEST_CHANGE"  // The policy allows only a part of the change at once.
-	MissingData   = "MISSING_DATA"    // Too much usage data is missing for a scale-down.
-	NewService    = "NEW_SERVICE"     // The history is too short for a scale-down.
-	SizeUnknown   = "SIZE_UNKNOWN"    // No source has reported the current size.
-	NoRequest     = "NO_REQUEST"      // The container has no request.
-	MemoryNeeded  = "MEMORY_NEEDED"   // The service needs memory that it has above the policy's maximum.
-	UnlikelyUse   = "UNLIKELY_USE"    // Usage is so high that it is probably in the wrong unit.
-	UnlikelyKills = "UNLIKELY_KILLS"  // An exporter probably repeats one OOM kill.
-	TooManyRaises = "TOO_MANY_RAISES" // CPU was scaled up three times within a day.
-	Autoscaled    = "AUTOSCALED"      // An autoscaler sets the replicas, or scales by the utilization of the request.
-	BaseKept      = "BASE_KEPT"       // The policy has groups, so the service itself stays as its owner declared it.
-	NeedsRestart  = "NEEDS_RESTART"   // The change would restart replicas, and the policy does not allow that.
-	Thrashed      = "THRASHED"        // The service has thrashed. Memory stays for its `memory_window`, and then clear of that limit.
-	ReplicasDown  = "REPLICAS_DOWN"   // Replicas keep crashing or cannot start, which holds a scale-down of CPU and replicas.
-	TakenBack     = "TAKEN_BACK"      // Something keeps reverting the change.
+	Hold           = "HOLD"            // The policy file has `hold: true`.
+	HoldUntil      = "HOLD_UNTIL"      // The service has the label `tidemark.dev/hold-until`.
+	Brake          = "BRAKE"           // The hourly budget of scale-downs is used up.
+	RescueFirst    = "RESCUE_FIRST"    // An agent could not apply the scale-down, so the rescue comes without it.
+	Off            = "OFF"             // The policy's mode is `off`.
+	ObserveOnly    = "OBSERVE_ONLY"    // The policy's mode is `observe-only`.
+	UpOnly         = "UP_ONLY"         // The policy's mode is `up-only`.
+	CoolDown       = "COOL_DOWN"       // The last change is too recent.
+	OutsideHours   = "OUTSIDE_HOURS"   // The policy allows no scale-down at this time.
+	LargestChange  = "LARGEST_CHANGE"  // The policy allows only a part of the change at once.
+	MissingData    = "MISSING_DATA"    // Too much usage data is missing for a scale-down.
+	SettingUnknown = "SETTING_UNKNOWN" // The container has data or shows signs of an engine, and its memory setting is unknown.
+	TemplateCopied = "TEMPLATE_COPIED" // The workload runs as a canary, and its template is copied to another one.
+	NewService     = "NEW_SERVICE"     // The history is too short for a scale-down.
+	SizeUnknown    = "SIZE_UNKNOWN"    // No source has reported the current size.
+	NoRequest      = "NO_REQUEST"      // The container has no request.
+	MemoryNeeded   = "MEMORY_NEEDED"   // The service needs memory that it has above the policy's maximum.
+	UnlikelyUse    = "UNLIKELY_USE"    // Usage is so high that it is probably in the wrong unit.
+	UnlikelyKills  = "UNLIKELY_KILLS"  // An exporter probably repeats one OOM kill.
+	TooManyRaises  = "TOO_MANY_RAISES" // CPU was scaled up three times within a day.
+	Autoscaled     = "AUTOSCALED"      // An autoscaler sets the replicas, or scales by the utilization of the request.
+	BaseKept       = "BASE_KEPT"       // The policy has groups, so the service itself stays as its owner declared it.
+	NeedsRestart   = "NEEDS_RESTART"   // The change would restart replicas, and the policy does not allow that.
+	Thrashed       = "THRASHED"        // The service has thrashed. Memory stays for its `memory_window`, and then clear of that limit.
+	ReplicasDown   = "REPLICAS_DOWN"   // Replicas keep crashing or cannot start, which holds a scale-down of CPU and replicas.
+	TakenBack      = "TAKEN_BACK"      // Something keeps reverting the change.
 )
 
 // What the status also reports.
@@ -89,8 +95,10 @@ const (
 	Evicted            = "EVICTED"              // A node has evicted a replica to free memory within the `memory_window`, which holds a scale-down of memory.
 	ThrashingCap       = "THRASHING_CAP"        // The service thrashes, and its raises have not helped or have reached eight times the size.
 	SettingTooSmall    = "SETTING_TOO_SMALL"    // The engine runs out of memory within a setting that does not follow the limit.
+	DirectReads        = "DIRECT_READS"         // The service loses much time to reads that bypass the page cache, as with a small buffer pool under direct I/O.
 	InitContainerFails = "INIT_CONTAINER_FAILS" // An init container is OOM-killed or keeps crashing, so a pod does not start.
 	NameCollision      = "NAME_COLLISION"       // Several workloads map to the service.
+	PodsDiffer         = "PODS_DIFFER"          // The pods of a custom resource have different roles and sizes. It comes with `NAME_COLLISION`.
 	WorkloadTaken      = "WORKLOAD_TAKEN"       // Another service already is the service's workload. It comes with `NAME_COLLISION`.
 	UnlikelyLimit      = "UNLIKELY_LIMIT"       // A signal of the last day names a memory limit that the service has neither had nor been offered.
 	RowsMissing        = "ROWS_MISSING"         // The tables have suddenly lost the service, together with most of the fleet.
@@ -122,6 +130,8 @@ func Risk(code string) string {
 		return "near its limit"
 	case Thrashing, ThrashingCap, Thrashed:
 		return "thrashing"
+	case DirectReads:
+		return "waiting for disk"
 	case CPUAtLimit:
 		return "throttling"
 	case CPUStarved:

@@ -49,6 +49,7 @@ func policyFields(p *recommender.Policy) yamlfile.Fields {
 		{Name: "page_cache", To: choice[recommender.PageCacheMode]{&p.PageCache, []recommender.PageCacheMode{
 			recommender.PageCacheAuto, recommender.PageCacheKeep, recommender.PageCacheIgnore, recommender.PageCacheProbe,
 		}}},
+		{Name: "memory_setting", To: &p.MemorySetting},
 		{Name: "groups", To: groupFields(&p.Groups)},
 		{Name: "limits", To: choice[recommender.LimitsMode]{&p.Limits, []recommender.LimitsMode{recommender.LimitsKeep, recommender.LimitsRatio}}},
 		{Name: "set_missing_requests", To: (*yamlfile.Bool)(&p.SetMissingRequests)},

@@ -52,7 +52,7 @@ func isIdle(p *recommender.Policy, field string) bool {
 		return strings.HasPrefix(field, "groups.") || field == "rule.threshold.cpu.templates" || field == "rule.threshold.memory.templates"
 	}
 	top, _, _ := strings.Cut(field, ".")
-	return slices.Contains([]string{"catalogue", "memory_per_core", "min_change", "max_change", "cool_down", "page_cache", "set_missing_requests"}, top) ||
+	return slices.Contains([]string{"catalogue", "memory_per_core", "min_change", "max_change", "cool_down", "page_cache", "memory_setting", "set_missing_requests"}, top) ||
 		slices.Contains([]string{"min.cpu", "min.memory", "max.cpu", "max.memory", "mode.cpu", "mode.memory", "rule.threshold.templates"}, field)
 }
 

@@ -59,6 +59,10 @@ defaults:
   # operators and pods with a persistent volume), or probe (15% a day, with a restart, until a step hurts and is undone).
   #page_cache: auto
 
+  # How much memory the cache or heap of an engine is configured to use: auto (as a source reads it; while it is unknown, the limit of
+  # a database does not fall), none, an amount, or a share of the limit such as 50%. The annotation tidemark.dev/memory-setting wins.
+  #memory_setting: auto
+
   # What a change may do: none (in place only), rolling (restart one replica at a time), restart (also the only replica).
   #disruption: rolling
 

@@ -39,6 +39,7 @@ func (s *Set) ForSidecar(service, container string, labels map[string]string) *r
 			p.ModeMessages[r] = fmt.Sprintf("no policy names this sidecar, so its %s is not scaled down until one has containers: [%.63s]", r, container)
 		}
 	}
+	p.ForSidecar = true
 	p.Modes.Replicas, p.Min.Replicas, p.Max.Replicas, p.Groups.Templates = recommender.ModeOff, 0, 0, nil
 	p.ModeMessages[size.Replicas] = "a sidecar has the replicas of its workload"
 	return &p

@@ -172,6 +172,11 @@ func (w *Worker) holdCollision(service string, h *storage.History, d *recommende
 				": delete the service that is outdated, or give each cluster a --cluster-name"},
 			{Code: reason.WorkloadTaken, Message: "agents ignore it"},
 		}
+	case h.Conflict != "" && h.Labels[labelname.PodsDiffer] != "":
+		d.Reasons = []recommender.Reason{
+			{Code: reason.NameCollision, Message: h.Conflict + ", so no size fits them all: size them yourself, or give them the same memory"},
+			{Code: reason.PodsDiffer, Message: "nothing is changed meanwhile, not even after an OOM kill"},
+		}
 	case h.Conflict != "":
 		d.Reasons = []recommender.Reason{{Code: reason.NameCollision, Message: h.Conflict +
 			"; tell them apart by {{.Kind}} or {{.Cluster}} in the source's --service-name, and give each cluster a --cluster-name"}}

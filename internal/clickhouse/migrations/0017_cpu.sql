@@ -12,7 +12,7 @@ ALTER TABLE {{.Database}}.service_recommendation_adjustments{{.OnCluster}} ADD C
 ALTER TABLE {{.Database}}.trouble_signals_view{{.OnCluster}} MODIFY QUERY
 SELECT service, ts, replica, metric_name, toUInt64(0) AS memory_bytes, arrived_at
 FROM {{.Database}}.service_trouble
-WHERE metric_name IN ({{.TroubleKinds}}) AND metric_name != 'memory_eviction';
+WHERE metric_name IN ({{.TroubleSignals}}) AND metric_name != 'memory_eviction';
 
 ALTER TABLE {{.Database}}.service_trouble_view{{.OnCluster}} MODIFY QUERY
 SELECT service, least(sample.ts, now64(3)) AS ts, replica, metric_name, value, now64(3) AS arrived_at

@@ -271,7 +271,8 @@ type MemorySetting struct {
 	// For people, such as "Redis" and "maxmemory".
 	Engine string `protobuf:"bytes,3,opt,name=engine,proto3" json:"engine,omitempty"`
 	Name   string `protobuf:"bytes,4,opt,name=name,proto3" json:"name,omitempty"`
-	// 0 if the engine has no such maximum, or if it follows the limit with an unknown share.
+	// 0 says that the engine has no such maximum, if `from_engine` is set or the mode is fixed. Otherwise it says that the setting is
+	// unknown, which keeps the memory limit of a container on Kubernetes.
 	Bytes int64 `protobuf:"varint,5,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	// The setting plus what the engine needs beside it. Default: `bytes`.
 	FloorBytes int64 `protobuf:"varint,6,opt,name=floor_bytes,json=floorBytes,proto3" json:"floor_bytes,omitempty"`

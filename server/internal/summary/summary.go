@@ -25,7 +25,7 @@ const outOfMemoryAttention = 24 * time.Hour
 // alertCodes are the reasons that need a person. Of several, the first one is the cause of the others.
 var alertCodes = []string{
 	reason.RowsMissing, reason.NameCollision, reason.OOMCap, reason.ChangeNotApplied, reason.CrashLoop,
-	reason.SettingTooSmall, reason.ThrashingCap, reason.MemoryCap, reason.InitContainerFails, reason.Crashing, reason.CPUShortage,
+	reason.SettingTooSmall, reason.ThrashingCap, reason.DirectReads, reason.MemoryCap, reason.InitContainerFails, reason.Crashing, reason.CPUShortage,
 	reason.HoldInvalid, reason.PolicyUncertain, reason.LabelsDropped, reason.UnlikelyLimit, reason.RepeatedCrashes, reason.Evicted, reason.Constrained,
 }
 

@@ -44,6 +44,9 @@
     if (describeProposal(latest, "target")) return ["Resize now", describeProposal(latest, "target")];
     if (describeGroups(latest.groups, "target")) return ["Scale now", describeGroups(latest.groups, "target")];
     if (describeProposal(latest, "recommended")) return ["Held back", cost || "Agents keep the current size"];
+    if (latest.provisional && latest.reasons.some((reason) => reason.code === "SETTING_UNKNOWN")) {
+      return ["Setting unknown", `Without one: ${describeChange(latest.current, latest.provisional)}`];
+    }
     if (latest.provisional) return ["Too new", `So far: ${describeChange(latest.current, latest.provisional)}`];
     if (latest.state === RecommendationState.NO_DATA) return ["None yet", "There are no data to go by"];
     if (latest.state === RecommendationState.LIMITED) return ["At its maximum", "It needs more than it may get"];

@@ -45,6 +45,7 @@ const signalKinds = new Map<string, { title: string; tone: Tone; verb: string }>
   ["memory_near_limit_bytes", { title: "Near the limit", tone: "warn", verb: "was about to run out of memory" }],
   ["memory_eviction", { title: "Eviction", tone: "warn", verb: "was evicted under node memory pressure" }],
   ["memory_pressure_bytes", { title: "Thrashing", tone: "warn", verb: "had too little page cache, and waited for its disk" }],
+  ["direct_reads_percent", { title: "Direct reads", tone: "warn", verb: "lost much time to reads that bypass the page cache" }],
   ["replica_crash", { title: "Crash", tone: "warn", verb: "exited with an error" }],
 ]);
 

@@ -1,0 +1,118 @@
+package recommender
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tidemark-project/tidemark/internal/reason"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+const core = 1000
+
+// Pods is what a source knows about the pods of a service. The zero value describes a service that has no workload.
+type Pods struct {
+	Known    bool // the service is a container of a workload
+	Stateful bool // they have data: the workload is a StatefulSet or an operator's, or they have a persistent volume
+
+	CacheMayBeShared bool   // the source cannot tell shared memory from the page cache, and reports both as cache
+	PressureUnknown  bool   // the source cannot see thrashing
+	SettingFollows   bool   // the owner says that the engine's setting follows the memory limit
+	Engine           string // of which the container shows signs
+	SettingIsDefault bool   // nothing in its spec sets it, so its setting is the engine's default
+	StatedSetting    string // the workload's annotation; see [StatedSetting.Set]
+
+	SlowCPUResize  bool   // a change of CPU takes a restart or a new pod, or is applied by something that sets no limits
+	PinnedCores    bool   // the kubelet has given the container cores of its own, which it would lose with a fraction
+	CPUReadAtStart string // a variable that tells the program its cores, and keeps its value until a restart
+
+	PodLevelResources bool   // the pod has requests or limits as a whole
+	FailingInit       string // the name of an init container that keeps a pod from starting
+	InitKilled        bool   // that container was OOM-killed
+	FollowingInit     string // the names of the init containers that were declared with the container's size, and follow it
+	// Reserved is, for CPU and for memory, the request below which a pod would reserve no less.
+	Reserved [2]Reservation
+
+	CopiedTo string // the name of a workload that gets this one's template, and so its size
+}
+
+// Reservation is what a pod reserves for an init container with a size of its own, beyond the requests of its other containers.
+type Reservation struct {
+	InitContainer string
+	Amount        int64
+}
+
+// reservedByInit keeps a request where less would free nothing, as a pod reserves the request of its largest init container.
+func reservedByInit(f *facts) (floors []Floor) {
+	for i, reserved := range f.history.Pods.Reserved {
+		if r := size.Resource(i); reserved.Amount > 0 && f.ruleSizes(r) {
+			message := fmt.Sprintf("its pods reserve %s for the init container %.63q, so less would free nothing until that requests less, "+
+				"or has the same resources as this container", Amount(r, reserved.Amount), reserved.InitContainer)
+			floors = append(floors, Floor{Resource: r, Amount: min(reserved.Amount, f.lastingSize().Get(r)), Cause: Reason{reason.InitReserves, message}})
+		}
+	}
+	return floors
+}
+
+// copiedTemplate keeps the size of a workload that runs only to try a release. Its usage is not that of the pods that will get its size.
+func copiedTemplate(f *facts) (floors []Floor) {
+	copied := f.history.Pods.CopiedTo
+	for _, r := range size.Resources {
+		if copied != "" && f.ruleSizes(r) {
+			message := fmt.Sprintf("its template is copied to the workload %.253q, as after a canary, so it waits for you to give it the size "+
+				"that is recommended for that one", copied)
+			floors = append(floors, f.holdLasting(r, Reason{reason.TemplateCopied, message}, time.Time{}))
+		}
+	}
+	return floors
+}
+
+// useWholeCores gives a container with pinned cores a policy whose steps of CPU are whole cores. A catalogue stays as it is.
+func (f *facts) useWholeCores() {
+	if f.history.Pods.PinnedCores {
+		whole := *f.policy
+		whole.Step.CPUMillis, whole.Min.CPUMillis = ceilDiv(max(whole.Step.CPUMillis, 1), core)*core, ceilDiv(whole.Min.CPUMillis, core)*core
+		if whole.Max.CPUMillis > 0 {
+			whole.Max.CPUMillis = max(whole.Max.CPUMillis/core*core, whole.Min.CPUMillis, core)
+		}
+		f.policy = &whole
+	}
+}
+
+// noteSideEffects says what the recommended change means for the rest of the pod.
+func (d *draft) noteSideEffects() {
+	pods, limit := &d.history.Pods, d.RecommendedLimits.CPUMillis
+	if pods.PinnedCores && d.ruleSizes(size.CPU) && d.Recommended.CPUMillis > d.Need.CPUMillis {
+		d.remarks = append(d.remarks, Reason{reason.PinnedCores, "it may have cores of its own, which a fraction would cost it, so it gets whole cores"})
+	}
+	if pods.CPUReadAtStart != "" && ceilDiv(limit, core) > ceilDiv(d.lastingCPU.LimitMillis, core) {
+		d.remarks = append(d.remarks, Reason{reason.CPUReadAtStart, fmt.Sprintf(
+			"the variable %.63q keeps its value until a restart, so a running replica cannot use the further cores", pods.CPUReadAtStart)})
+	}
+	if pods.FollowingInit != "" && (d.Recommended.CPUMillis < d.lastingCPU.RequestMillis || d.Recommended.MemoryBytes < d.Current.MemoryBytes) {
+		d.remarks = append(d.remarks, Reason{reason.InitFollows, fmt.Sprintf(
+			"the init container %.200q has the same size and has to follow; only new pods reserve less", pods.FollowingInit)})
+	}
+}
+
+const podLevelResources = "its pods have pod-level resources (spec.resources), which Tidemark does not size: change those, or move them to the containers"
+
+// unsizedResources names the resources of a pod that belong to no service, so that nothing raises them.
+func unsizedResources(d *draft) {
+	switch pods := d.history.Pods; {
+	case pods.InitKilled && slices.Contains(strings.Split(pods.FollowingInit, ","), pods.FailingInit) && pods.Reserved[size.Memory].InitContainer != pods.FailingInit:
+		d.remarks = append(d.remarks, Reason{reason.InitContainerFails, fmt.Sprintf(
+			"the init container %.63q was OOM-killed, so a pod does not start; the next pod gives it the memory of this container", pods.FailingInit)})
+	case pods.InitKilled:
+		d.remarks = append(d.remarks, Reason{reason.InitContainerFails, fmt.Sprintf(
+			"the init container %.63q was OOM-killed, so a pod does not start; Tidemark does not measure init containers: raise its memory limit", pods.FailingInit)})
+	case pods.FailingInit != "":
+		d.remarks = append(d.remarks, Reason{reason.InitContainerFails, fmt.Sprintf(
+			"the init container %.63q keeps crashing, so a pod does not start: see its logs", pods.FailingInit)})
+	}
+	if d.history.Pods.PodLevelResources {
+		d.remarks = append(d.remarks, Reason{reason.PodLevelResources, podLevelResources})
+	}
+}

@@ -25,6 +25,7 @@ type kubernetesFlags struct {
 	Namespace      []string      `placeholder:"NAME" group:"Kubernetes" help:"Namespace to watch. Can be repeated. By default all."`
 	ClusterName    string        `placeholder:"NAME" group:"Kubernetes" help:"Name of the cluster, if one server has several. Give its agent the same."`
 	ScrapeInterval time.Duration `default:"15s" group:"Kubernetes" help:"How often to scrape each kubelet."`
+	SkipConfigMaps bool          `group:"Kubernetes" help:"Read no ConfigMaps. Memory settings in them are then unknown, which keeps the memory limits of those databases."`
 
 	KubeletAddressTypes []corev1.NodeAddressType `default:"InternalIP,ExternalIP,Hostname" enum:"InternalIP,ExternalIP,Hostname,InternalDNS,ExternalDNS" placeholder:"TYPE" group:"Kubernetes" help:"Types of node address to reach kubelets at, by preference."`
 
@@ -75,7 +76,7 @@ func (c *sourceKubernetesCmd) load(logger *slog.Logger) (*kubernetes.Config, err
 	cluster.UserAgent = "tidemark-source/" + version
 	config := &kubernetes.Config{
 		Cluster: cluster, ClusterName: c.ClusterName, Namespaces: c.Namespace, ServiceName: c.ServiceName, EngineFiles: c.Engine,
-		ScrapeInterval: c.ScrapeInterval, SkipUsage: c.SkipUsage, KubeletAddressTypes: c.KubeletAddressTypes,
+		ScrapeInterval: c.ScrapeInterval, SkipUsage: c.SkipUsage, SkipConfigMaps: c.SkipConfigMaps, KubeletAddressTypes: c.KubeletAddressTypes,
 		KubeletCAFile: c.KubeletCA, KubeletInsecureTLS: c.KubeletInsecureTLS, Logger: logger,
 	}
 	return config, config.Validate()

@@ -9,6 +9,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
+
+	"github.com/tidemark-project/tidemark/internal/labelname"
 )
 
 // LongRunning returns the containers of a pod that keep running, native sidecars included.
@@ -32,6 +34,21 @@ func ContainersOf(spec *corev1.PodSpec) []Container {
 		containers = append(containers, Container{Name: c.Name, Resources: ResourcesOf(&c.Resources), NativeSidecar: i >= len(spec.Containers)})
 		if slices.Contains(c.ResizePolicy, corev1.ContainerResizePolicy{ResourceName: corev1.ResourceCPU, RestartPolicy: corev1.RestartContainer}) {
 			containers[i].SlowCPUResize = ResizeByRestart
+		}
+		for _, v := range c.Env {
+			if v.ValueFrom != nil && v.ValueFrom.ResourceFieldRef != nil && strings.HasSuffix(v.ValueFrom.ResourceFieldRef.Resource, ".cpu") {
+				containers[i].CPUReadAtStart = v.Name
+			}
+		}
+	}
+	return containers
+}
+
+// InitsOf returns the names and resources of the init containers that run once.
+func InitsOf(spec *corev1.PodSpec) (containers []Container) {
+	for i := range spec.InitContainers {
+		if c := &spec.InitContainers[i]; !slices.Contains(LongRunning(spec), c) {
+			containers = append(containers, Container{Name: c.Name, Resources: ResourcesOf(&c.Resources)})
 		}
 	}
 	return containers
@@ -138,18 +155,19 @@ func IsCrash(end *corev1.ContainerStateTerminated) bool {
 	return end != nil && !wasKilled && end.FinishedAt.Unix() > 0 && slices.Contains(CrashReasons, end.Reason)
 }
 
-// HasData reports whether the pods of a kind of controller have data, also without a persistent volume. A custom resource that
-// owns its pods itself is an operator's, which replaces a StatefulSet.
-func HasData(controllerKind string) bool {
-	return !slices.Contains([]string{"ReplicaSet", "ReplicationController", DeploymentConfig, "DaemonSet", "Job"}, controllerKind)
+// FactsOfKind returns what the kind of its controller tells about a pod. A custom resource that owns its pods itself is an operator's,
+// which replaces a StatefulSet. So those pods have data, also without a persistent volume.
+func FactsOfKind(controllerKind string) PodFacts {
+	hasData := !slices.Contains([]string{"ReplicaSet", "ReplicationController", DeploymentConfig, "DaemonSet", "Job"}, controllerKind)
+	return PodFacts{Stateful: hasData, HasCustomOwner: hasData && controllerKind != "StatefulSet"}
 }
 
 // FactsOf returns the facts about a pod whose controller is of a kind.
 func FactsOf(o *corev1.Pod, controllerKind string) PodFacts {
-	facts := PodFacts{
-		Stateful:          HasData(controllerKind) || slices.ContainsFunc(o.Spec.Volumes, func(v corev1.Volume) bool { return v.PersistentVolumeClaim != nil }),
-		PodLevelResources: o.Spec.Resources != nil && len(o.Spec.Resources.Limits)+len(o.Spec.Resources.Requests) > 0,
-	}
+	facts := FactsOfKind(controllerKind)
+	facts.Stateful = facts.Stateful || slices.ContainsFunc(o.Spec.Volumes, func(v corev1.Volume) bool { return v.PersistentVolumeClaim != nil })
+	facts.PodLevelResources = o.Spec.Resources != nil && len(o.Spec.Resources.Limits)+len(o.Spec.Resources.Requests) > 0
+	facts.MemorySetting = o.Annotations[labelname.MemorySetting]
 	for _, status := range o.Status.InitContainerStatuses {
 		end := cmp.Or(status.State.Terminated, status.LastTerminationState.Terminated)
 		_, _, wasKilled := OOMKill(end)

@@ -2,7 +2,6 @@ package kube
 
 import (
 	"cmp"
-	"maps"
 	"slices"
 	"strings"
 
@@ -88,23 +87,23 @@ func (w *Workload) Allocations(name string, previous func(service string) *tidem
 			names = append(names, c.Name)
 		}
 	}
-	facts := w.facts(previous(name))
+	mainLabels := previous(name).GetLabels()
+	common, main := w.podLabels(mainLabels)
+	conflict := w.differingPods(names[0], previous(name))
+	if conflict != "" {
+		common[labelname.PodsDiffer] = "true"
+	}
 	allocations := make([]*tidemarkv1.Allocation, len(names))
 	for i, container := range names {
-		service, labels := name, w.labelsWith(facts)
+		service := name
 		if i > 0 {
-			service, labels = name+":"+container, w.labelsWith(PodFacts{Stateful: facts.Stateful, PodLevelResources: facts.PodLevelResources})
-		}
-		if slices.ContainsFunc(containers, func(c Container) bool { return c.Name == container && c.NativeSidecar }) {
-			labels = withLabel(labels, labelname.InitContainer, "true")
+			service, main = name+":"+container, nil
 		}
 		before := previous(service)
-		if cause := w.slowCPUResize(containers, container, before); cause != "" {
-			labels = withLabel(labels, labelname.SlowCPUResize, cause)
-		}
+		labels := w.withFacts(common, main, w.containerLabels(containers, container, before.GetLabels()), w.initLabels(container, names[0], mainLabels))
 		r := w.currentResources(containers, container, before)
 		allocations[i] = &tidemarkv1.Allocation{
-			Service: service, Workload: w.ToAPI(container), Labels: labels, Asleep: w.Replicas == 0,
+			Service: service, Workload: w.ToAPI(container), Labels: labels, Asleep: w.Replicas == 0, Conflict: conflict,
 			Size:   &tidemarkv1.Size{CpuMillis: int32(min(r.CPURequest, size.MaxCPUMillis)), MemoryBytes: r.MemoryRequest, Replicas: w.Replicas},
 			Limits: &tidemarkv1.Limits{CpuMillis: int32(min(r.CPULimit, size.MaxCPUMillis)), MemoryBytes: r.MemoryLimit},
 		}
@@ -112,59 +111,13 @@ func (w *Workload) Allocations(name string, previous func(service string) *tidem
 	return allocations
 }
 
-func withLabel(labels map[string]string, name, value string) map[string]string {
-	marked := map[string]string{name: value}
-	maps.Copy(marked, labels)
-	return model.UsableLabels(marked)
-}
-
 // hasRealPods reports whether a pod has a time of creation. One without only stands in for those to come.
 func (w *Workload) hasRealPods() bool {
 	return slices.ContainsFunc(w.Pods, func(p Pod) bool { return !p.Created.IsZero() })
 }
 
-// slowCPUResize returns why any replica of a container cannot get temporary CPU. Without pods, that stays as it was.
-func (w *Workload) slowCPUResize(containers []Container, name string, previous *tidemarkv1.Allocation) string {
-	for _, c := range containers {
-		if c.Name == name && c.SlowCPUResize != "" {
-			return c.SlowCPUResize
-		}
-	}
-	if w.hasRealPods() {
-		return ""
-	}
-	return previous.GetLabels()[labelname.SlowCPUResize]
-}
-
-// facts returns what holds for any of the workload's pods. A workload without pods stays as stateful as it was.
-func (w *Workload) facts(previous *tidemarkv1.Allocation) (all PodFacts) {
-	if !w.hasRealPods() {
-		all.Stateful = previous.GetLabels()[labelname.Stateful] == "true"
-	}
-	for _, p := range w.Pods {
-		all.Stateful, all.PodLevelResources = all.Stateful || p.Stateful, all.PodLevelResources || p.PodLevelResources
-		all.KilledInit, all.CrashingInit = max(all.KilledInit, p.KilledInit), max(all.CrashingInit, p.CrashingInit)
-	}
-	all.Stateful = all.Stateful && w.Kind != "StatefulSet" // which needs no label
-	return all
-}
-
-// labelsWith returns the labels of a service with some facts about its pods.
-func (w *Workload) labelsWith(facts PodFacts) map[string]string {
-	if facts == (PodFacts{}) {
-		return w.serviceLabels()
-	}
-	labels := map[string]string{labelname.InitKilled: facts.KilledInit, labelname.InitCrashing: facts.CrashingInit}
-	maps.DeleteFunc(labels, func(_, value string) bool { return value == "" })
-	maps.Copy(labels, w.serviceLabels())
-	if facts.Stateful {
-		labels[labelname.Stateful] = "true"
-	}
-	if facts.PodLevelResources {
-		labels[labelname.PodLevelResources] = "true"
-	}
-	return model.UsableLabels(labels)
-}
+// MainContainer returns the container that would be the main one if nothing were known of the service.
+func MainContainer(containers []Container) string { return mainContainer(containers, nil) }
 
 // mainContainer returns the container that the service has been so far, or else the one that requests or uses the most memory.
 func mainContainer(containers []Container, previous *tidemarkv1.Allocation) string {

@@ -31,6 +31,10 @@ type Workload struct {
 	HasJobs  bool              // its pods belong to Jobs; a CronJob need not say so
 	OptedOut bool              // it gives way to another workload with the same service name
 	Pods     []Pod             // neither finished nor being deleted
+
+	Template      []Container // those of its pod template with the init containers, if the source sees that
+	MemorySetting string      // its annotation labelname.MemorySetting
+	CopiedTo      string      // the name of its Ref.Copy, if it has one
 }
 
 // RunsJobs reports whether the workload's pods end by themselves.
@@ -38,15 +42,20 @@ func (w *Workload) RunsJobs() bool { return w.HasJobs || w.Kind == "CronJob" }
 
 // Pod is a replica of a workload.
 type Pod struct {
-	Created    time.Time
-	Containers []Container // without init containers that run once
+	Name           string
+	Created        time.Time
+	Containers     []Container // without init containers that run once
+	Inits          []Container // those
+	ResizedByAgent bool        // false if that is unknown
 	PodFacts
 }
 
 // PodFacts are what matters about a pod beside its containers. They become labels of its services.
 type PodFacts struct {
 	Stateful                 bool // see HasData
+	HasCustomOwner           bool // its own controller is a custom resource
 	PodLevelResources        bool
+	MemorySetting            string // its annotation labelname.MemorySetting
 	KilledInit, CrashingInit string // an init container that keeps it from starting
 }
 
@@ -60,13 +69,21 @@ type Container struct {
 	NativeSidecar bool  // an init container that keeps running
 	MemoryUsage   int64 // 0 if unknown
 
-	SlowCPUResize string // the value of labelname.SlowCPUResize
-	MayBeBoosted  bool   // it is starting, and the source cannot tell whether more CPU than its service has is a Boost
+	SlowCPUResize    string // the value of labelname.SlowCPUResize
+	CPUReadAtStart   string // the value of labelname.CPUReadAtStart
+	Engine           string // of which it shows signs
+	SettingIsDefault bool
+	MayBeBoosted     bool // it is starting, and the source cannot tell whether more CPU than its service has is a Boost
 }
 
 // Resources are in millicores and bytes. 0 means that the container has no such request or limit.
 type Resources struct {
 	CPURequest, MemoryRequest, CPULimit, MemoryLimit int64
+}
+
+// HasWholeCores reports whether a kubelet may give a container cores of its own, provided that its pod is Guaranteed.
+func (r Resources) HasWholeCores() bool {
+	return r.CPURequest > 0 && r.CPURequest%1000 == 0 && r.CPULimit == r.CPURequest && r.MemoryLimit > 0 && r.MemoryLimit == r.MemoryRequest
 }
 
 // WorkloadOf returns the workload of the pods that have a controller, and false if they are not a service: nobody would replace

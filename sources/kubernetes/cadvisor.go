@@ -38,6 +38,12 @@ const (
 	ioWaitSeries
 	readsSeries
 	readBytesSeries
+	swapSeries
+	memoryStallSeries
+	ioStallSeries
+	systemSeries
+	writesSeries
+	majorFaultsSeries
 )
 
 var seriesByName = map[string]series{
@@ -54,9 +60,15 @@ var seriesByName = map[string]series{
 	"container_spec_cpu_period":                       cpuPeriodSeries,
 	"container_spec_cpu_quota":                        cpuQuotaSeries,
 	"container_memory_usage_bytes":                    usageSeries,
+	"container_memory_swap":                           swapSeries,
 	"container_memory_cache":                          cacheSeries,
 	"container_pressure_memory_waiting_seconds_total": memoryWaitSeries,
 	"container_pressure_io_waiting_seconds_total":     ioWaitSeries,
+	"container_pressure_memory_stalled_seconds_total": memoryStallSeries,
+	"container_pressure_io_stalled_seconds_total":     ioStallSeries,
+	"container_cpu_system_seconds_total":              systemSeries,
+	"container_fs_writes_total":                       writesSeries,
+	"container_memory_failures_total":                 majorFaultsSeries,
 	"container_fs_reads_total":                        readsSeries,
 	"container_fs_reads_bytes_total":                  readBytesSeries,
 }
@@ -78,12 +90,13 @@ type measurement struct {
 	time time.Time
 	has  series
 
-	rss, workingSet, activeFile, usage, cache, memoryLimit float64
-	periodSeconds                                          float64
+	rss, workingSet, activeFile, usage, cache, swap, memoryLimit float64
+	periodSeconds                                                float64
 
 	// Counters.
-	cpuSeconds, waitingSeconds, periods, throttledPeriods, oomEvents   float64
-	stalledSeconds, memoryWaitSeconds, ioWaitSeconds, reads, readBytes float64
+	cpuSeconds, waitingSeconds, periods, throttledPeriods, oomEvents       float64
+	stalledSeconds, memoryWaitSeconds, ioWaitSeconds, reads, readBytes     float64
+	memoryStallSeconds, ioStallSeconds, systemSeconds, writes, majorFaults float64
 }
 
 func (m *measurement) set(s series, value float64) {
@@ -113,12 +126,24 @@ func (m *measurement) set(s series, value float64) {
 		m.throttledPeriods = value
 	case usageSeries:
 		m.usage = value
+	case swapSeries:
+		m.swap = value
 	case cacheSeries:
 		m.cache = value
 	case memoryWaitSeries:
 		m.memoryWaitSeconds = value
 	case ioWaitSeries:
 		m.ioWaitSeconds = value
+	case memoryStallSeries:
+		m.memoryStallSeconds = value
+	case ioStallSeries:
+		m.ioStallSeconds = value
+	case systemSeries:
+		m.systemSeconds = value
+	case writesSeries:
+		m.writes += value // per device
+	case majorFaultsSeries:
+		m.majorFaults = value // twice, for the scopes container and hierarchy
 	case readsSeries:
 		m.reads += value // per device
 	case readBytesSeries:
@@ -176,7 +201,9 @@ func (m *measurement) loadSince(before *measurement, limit int64) kube.DiskLoad 
 	return kube.DiskLoad{
 		Seconds: m.time.Sub(before.time).Seconds(), UsageBytes: m.total(), LimitBytes: limit, CPUSeconds: m.cpuSeconds - before.cpuSeconds,
 		MemoryWaitSeconds: m.memoryWaitSeconds - before.memoryWaitSeconds, IOWaitSeconds: m.ioWaitSeconds - before.ioWaitSeconds,
-		Reads: m.reads - before.reads, ReadBytes: m.readBytes - before.readBytes,
+		MemoryStallSeconds: m.memoryStallSeconds - before.memoryStallSeconds, IOStallSeconds: m.ioStallSeconds - before.ioStallSeconds,
+		SystemSeconds: m.systemSeconds - before.systemSeconds, Reads: m.reads - before.reads, ReadBytes: m.readBytes - before.readBytes,
+		Writes: m.writes - before.writes, MajorFaults: m.majorFaults - before.majorFaults,
 	}
 }
 
@@ -216,7 +243,8 @@ func parseScrape(body io.Reader, now time.Time) (scrape, error) {
 	var chunk bytes.Buffer
 	lines := bufio.NewScanner(body)
 	for lines.Scan() {
-		if name, _, _ := bytes.Cut(lines.Bytes(), []byte("{")); seriesByName[string(name)] != 0 {
+		name, labels, _ := bytes.Cut(lines.Bytes(), []byte("{"))
+		if kind := seriesByName[string(name)]; kind != 0 && (kind != majorFaultsSeries || bytes.Contains(labels, []byte(`"pgmajfault"`))) {
 			chunk.Write(lines.Bytes())
 			chunk.WriteByte('\n')
 		}
@@ -229,7 +257,21 @@ func parseScrape(body io.Reader, now time.Time) (scrape, error) {
 	if err := lines.Err(); err != nil {
 		return nil, err
 	}
-	return result, result.add(&chunk, now)
+	err := result.add(&chunk, now)
+	result.dropConstantPressure()
+	return result, err
+}
+
+// dropConstantPressure takes the series of pressure for missing if nothing on the node has ever waited, not even for CPU.
+func (s scrape) dropConstantPressure() {
+	for _, m := range s {
+		if m.waitingSeconds+m.memoryWaitSeconds+m.ioWaitSeconds > 0 {
+			return
+		}
+	}
+	for _, m := range s {
+		m.has &^= memoryWaitSeries | ioWaitSeries
+	}
 }
 
 // add reads lines of series to their end.

@@ -36,9 +36,11 @@ type cluster struct {
 	controllers map[kube.Ref]*controller
 	autoscalers map[kube.Ref]*autoscaler
 	kubelets    map[string]*kubelet // by node
+	configs     map[kube.Ref]*engineConfig
 
 	replicasOf    index[kube.Ref, *replica] // by direct controller
 	replicasOn    index[string, *replica]   // by node
+	replicasWith  index[kube.Ref, *replica] // by the objects that may have their settings
 	replicaSetsOf index[kube.Ref, kube.Ref]
 	jobsOf        index[kube.Ref, kube.Ref]
 	autoscalersOf index[kube.Ref, kube.Ref]
@@ -52,8 +54,8 @@ type cluster struct {
 func newCluster() *cluster {
 	return &cluster{
 		replicas: map[string]*replica{}, controllers: map[kube.Ref]*controller{}, kubelets: map[string]*kubelet{},
-		autoscalers: map[kube.Ref]*autoscaler{},
-		replicasOf:  index[kube.Ref, *replica]{}, replicasOn: index[string, *replica]{}, replicaSetsOf: index[kube.Ref, kube.Ref]{},
+		autoscalers: map[kube.Ref]*autoscaler{}, configs: map[kube.Ref]*engineConfig{}, replicasWith: index[kube.Ref, *replica]{},
+		replicasOf: index[kube.Ref, *replica]{}, replicasOn: index[string, *replica]{}, replicaSetsOf: index[kube.Ref, kube.Ref]{},
 		jobsOf: index[kube.Ref, kube.Ref]{}, autoscalersOf: index[kube.Ref, kube.Ref]{},
 		lastRun: map[kube.Ref]time.Time{}, pausing: map[kube.Ref]bool{}, changed: map[kube.Ref]time.Time{},
 	}
@@ -80,6 +82,8 @@ func (s *source) handle(before, after any) {
 		c.touch(o.target)
 		delete(c.autoscalers, o.ref)
 		c.autoscalersOf.remove(o.target, o.ref)
+	case *engineConfig:
+		c.setConfig(o.ref, nil)
 	case *node:
 		if after == nil {
 			delete(c.kubelets, o.name)
@@ -100,6 +104,8 @@ func (s *source) handle(before, after any) {
 		c.autoscalers[o.ref] = o
 		c.autoscalersOf.add(o.target, o.ref)
 		c.touch(o.target)
+	case *engineConfig:
+		c.setConfig(o.ref, o)
 	case *node:
 		if c.kubelets[o.name] == nil {
 			c.kubelets[o.name] = newKubelet()
@@ -121,6 +127,12 @@ func (c *cluster) setPod(p *pod) []*signal {
 	}
 	c.replicasOf.add(p.controller.Ref, r)
 	c.replicasOn.add(p.node, r)
+	for _, ref := range p.configsOf() {
+		c.replicasWith.add(ref, r)
+	}
+	if p.operator != nil {
+		p.operator.start()
+	}
 	c.touch(p.controller.Ref)
 	for i, container := range p.containers {
 		if k := c.kubelets[p.node]; k != nil && container.reported.HasMoreCPU(r.containers[i].reported.CPU()) {
@@ -137,6 +149,9 @@ func (c *cluster) removePod(uid string) {
 		delete(c.replicas, uid)
 		c.replicasOf.remove(r.controller.Ref, r)
 		c.replicasOn.remove(r.node, r)
+		for _, ref := range r.configsOf() {
+			c.replicasWith.remove(ref, r)
+		}
 		c.touch(r.controller.Ref)
 		if r.job != nil && r.live { // it has run until now, whether or not it goes on
 			c.endRun(r.job.owner.Ref, time.Now())
@@ -148,6 +163,9 @@ func (c *cluster) removePod(uid string) {
 func (c *cluster) touch(controller kube.Ref) {
 	if ref, ok := c.workloadOf(controller); ok {
 		c.changed[ref] = time.Now()
+	}
+	if original, ok := controller.Original(); ok {
+		c.changed[original] = time.Now()
 	}
 }
 
@@ -194,6 +212,10 @@ func (c *cluster) workload(ref kube.Ref) *kube.Workload {
 		return nil
 	}
 	w := &kube.Workload{Ref: ref, UID: top.uid, Labels: kube.Labels(ref.Kind, top.labels), Replicas: top.replicas, OptedOut: top.optedOut}
+	w.MemorySetting, w.Template = top.memorySetting, slices.Concat(top.template, top.templateInits)
+	if _, mayBeCopy := ref.Copy().Original(); mayBeCopy && c.controllers[ref.Copy()] != nil && c.controllers[ref.Copy()].isOwned && !top.isOwned {
+		w.CopiedTo = ref.Copy().Name
+	}
 	if c.runsJobs(ref) {
 		w.HasJobs, w.Replicas = true, c.jobReplicas(top)
 	}

@@ -19,15 +19,21 @@ import (
 func newLabWith(t *testing.T, change func(*corev1.PodSpec)) *lab {
 	t.Helper()
 	l := newLab(t)
-	set := &appsv1.StatefulSet{ObjectMeta: metav1.ObjectMeta{Name: "db"}}
-	set.Spec.Selector, set.Spec.Template = l.template("db", container("db", 128*mib))
-	change(&set.Spec.Template.Spec)
-	_, err := l.Client.AppsV1().StatefulSets(l.namespace).Create(t.Context(), set, metav1.CreateOptions{})
-	require.NoError(t, err)
-	l.setStates(running("a", hourAgo))
+	l.addStatefulSetWith(change)
 	l.start()
 	l.wantMemory("prod/db", 128*mib)
 	return l
+}
+
+// addStatefulSetWith adds the StatefulSet db, whose pod is changed first and has been running for an hour.
+func (l *lab) addStatefulSetWith(change func(*corev1.PodSpec)) {
+	l.t.Helper()
+	set := &appsv1.StatefulSet{ObjectMeta: metav1.ObjectMeta{Name: "db"}}
+	set.Spec.Selector, set.Spec.Template = l.template("db", container("db", 128*mib))
+	change(&set.Spec.Template.Spec)
+	_, err := l.Client.AppsV1().StatefulSets(l.namespace).Create(l.t.Context(), set, metav1.CreateOptions{})
+	require.NoError(l.t, err)
+	l.setStates(running("a", hourAgo))
 }
 
 func (l *lab) wantReason(code, text string) (r *tidemarkv1.Recommendation) {

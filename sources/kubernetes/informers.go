@@ -19,9 +19,12 @@ import (
 // optional are the resources that the source can do without, and what that costs.
 var optional = map[string]string{
 	"horizontalpodautoscalers": "autoscaled workloads are not recognized",
+	"configmaps":               "memory settings in them are unknown, which keeps the memory limits of those databases; --skip-config-maps ends this warning",
 	"cronjobs":                 "CronJobs are left out",
 	"jobs":                     "workloads that run Jobs are left out",
 }
+
+const grantRemedy = "grant that as in examples/kubernetes/base/source-rbac.yaml"
 
 // informer watches one resource in one scope.
 type informer struct {
@@ -51,6 +54,9 @@ func (s *source) newInformers() (*informer, error) {
 			s.newInformer(batch, "jobs", namespace, &batchv1.Job{}),
 			s.newInformer(client.AutoscalingV2().RESTClient(), "horizontalpodautoscalers", namespace, &autoscalingv2.HorizontalPodAutoscaler{}),
 		}
+		if !s.SkipConfigMaps {
+			s.informers[namespace] = append(s.informers[namespace], s.newInformer(core, "configmaps", namespace, &corev1.ConfigMap{}))
+		}
 	}
 	return s.newInformer(core, "nodes", corev1.NamespaceAll, &corev1.Node{}), nil
 }
@@ -63,7 +69,7 @@ func (s *source) newInformer(client rest.Interface, resource, namespace string, 
 	}
 	i.Informer = watch.New(watch.Config{
 		Client: watch.RESTClient(client, resource, namespace, ""), Example: example, Logger: s.Logger,
-		Subject: subject, Remedy: "grant that as in examples/kubernetes/base/source-rbac.yaml",
+		Subject: subject, Remedy: grantRemedy,
 		Strip: watch.KeepValue(func(object runtime.Object) any { return s.strip(object) }), Handler: watch.OnChange(s.handle),
 		Report: func(err error) {
 			if err != nil && i.isOptional() && !errors.Is(err, watch.ErrUnreachable) {

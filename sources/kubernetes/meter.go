@@ -68,8 +68,10 @@ func (r *replica) measure(container int, now measurement, sourceStart time.Time)
 		signals = append(signals, &signal{replica: r, container: container, metric: model.MetricMemoryNearLimit, time: now.time, value: limit})
 	}
 	if before.has != 0 && now.time.Sub(before.time) <= maxGap { // not since the start, of which nobody knows when it was slow
-		if reads, thrashes := m.thrashing.Add(now.loadSince(&before, limit)); thrashes && limit == kube.WithoutNudges(c.MemoryLimit) && r.live {
-			signals = append(signals, &signal{replica: r, container: container, metric: model.MetricMemoryPressure, time: now.time, value: limit, reads: reads})
+		shortage, ok := m.thrashing.Add(now.loadSince(&before, limit))
+		if ok && limit == kube.WithoutNudges(c.MemoryLimit) && r.live {
+			metric, value := shortage.Signal(limit)
+			signals = append(signals, &signal{replica: r, container: container, metric: metric, time: now.time, value: value, reads: shortage.ReadsPerCPUSecond})
 		}
 	}
 	if risk != kube.RiskNone || m.childKill != nil {
@@ -83,7 +85,7 @@ func (r *replica) measure(container int, now measurement, sourceStart time.Time)
 func (r *replica) usage(container int, scrapeInterval time.Duration) map[string]float64 {
 	c, m := &r.containers[container], &r.states[container].meter
 	before, now := m.sampled, m.last
-	m.peak = max(m.peak, now.memory())
+	m.peak = max(m.peak, now.memory()+int64(now.swap)) // What is swapped out is still needed.
 	elapsed := now.time.Sub(before.time)
 	isDue := elapsed >= usageStep || r.controller.Kind == jobKind
 	if !isDue && m.hasSampled {
@@ -105,7 +107,7 @@ func (r *replica) usage(container int, scrapeInterval time.Duration) map[string]
 		} else if !r.states[container].cpu.wasBoosted(from) { // usage with a boost would look like a shortage at the size without it
 			addCPU(usage, before, now, c.CPULimit)
 		}
-		if c.CPULimit > 0 && from.Sub(c.running.started) < recommender.StartTime {
+		if from.Sub(c.running.started) < recommender.StartTime {
 			usage[model.MetricStarting] = 1
 		}
 	}

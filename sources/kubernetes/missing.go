@@ -27,15 +27,16 @@ var neededSeries = []struct {
 	{throttledSeries, labelname.CPUDataMissing, "throttling goes unseen, so CPU under a limit is not scaled down"},
 	{activeFileSeries, labelname.SharedDataMissing, "shared memory cannot be told from the page cache, so that is kept for every service"},
 	{usageSeries, "", "the page cache is unknown, so the memory of services with data is not scaled down"},
-	{memoryWaitSeries, labelname.PressureDataMissing, "thrashing goes unseen; it takes Kubernetes 1.34 and cgroup v2"},
-	{ioWaitSeries, labelname.PressureDataMissing, "thrashing goes unseen; it takes Kubernetes 1.34 and cgroup v2"},
+	{memoryWaitSeries, labelname.PressureDataMissing, "thrashing goes unseen; " + kube.PressureRemedy},
+	{ioWaitSeries, labelname.PressureDataMissing, "thrashing goes unseen; " + kube.PressureRemedy},
 	{rssSeries, "", "the working set stands in for it, so a rise towards the limit may go unseen"},
 	{memoryLimitSeries, "", "a resize of a container that is down cannot be confirmed, so its OOM kills count at the earlier limit"},
 }
 
-// coverage is which series cAdvisor lacks for a container.
+// coverage is which series cAdvisor lacks for a container, and what follows from that.
 type coverage struct {
 	missing  series
+	isPinned bool // it may have cores of its own
 	isKnown  bool
 	absences uint8 // scrapes in a row without the container
 }
@@ -43,8 +44,11 @@ type coverage struct {
 // checkSeriesLocked notes which series a scrape lacks for a running container. Its measurement is nil if it lacks all.
 func (s *source) checkSeriesLocked(r *replica, container int, m *measurement) series {
 	c, state := &r.containers[container], &r.states[container].coverage
-	missing := workingSetSeries | cpuSeries
+	missing, isPinned := workingSetSeries|cpuSeries, state.isPinned
 	if m != nil {
+		// Since 1.33, the kubelet sets no quota for pinned cores. Before, nothing shows them.
+		k := s.cluster.kubelets[r.node]
+		isPinned = r.isGuaranteed && c.HasWholeCores() && (!m.canBeThrottled(c.CPULimit) || k != nil && k.isOld)
 		missing, state.absences = ^m.has, 0
 		if !m.canBeThrottled(c.CPULimit) {
 			missing &^= periodsSeries | throttledSeries
@@ -61,25 +65,28 @@ func (s *source) checkSeriesLocked(r *replica, container int, m *measurement) se
 	if s.SkipUsage {
 		missing &= oomEventsSeries | rssSeries | memoryLimitSeries | activeFileSeries | memoryWaitSeries | ioWaitSeries
 	}
-	if !state.isKnown || state.missing != missing {
-		state.missing, state.isKnown = missing, true
+	if !state.isKnown || state.missing != missing || state.isPinned != isPinned {
+		state.missing, state.isPinned, state.isKnown = missing, isPinned, true
 		s.cluster.touch(r.controller.Ref)
 	}
 	return missing
 }
 
-// missingDataLabels returns the labels that hold the scale-downs of a container. While none of its replicas is measured, as during
-// sleep, they stay as they were.
-func (c *cluster) missingDataLabels(ref kube.Ref, container string, previous map[string]string) map[string]string {
+// measuredLabels returns the labels that hold the scale-downs of a container, or keep its cores whole. While none of its replicas is
+// measured, as during sleep, they stay as they were.
+func (c *cluster) measuredLabels(ref kube.Ref, container string, previous map[string]string) map[string]string {
 	var all coverage
 	for _, r := range c.liveReplicas(ref) {
 		for i, state := range r.states {
 			if r.containers[i].Name == container && state.coverage.isKnown {
-				all.missing, all.isKnown = all.missing|state.coverage.missing, true
+				all.missing, all.isPinned, all.isKnown = all.missing|state.coverage.missing, all.isPinned || state.coverage.isPinned, true
 			}
 		}
 	}
 	labels := map[string]string{}
+	if all.isPinned || !all.isKnown && previous[labelname.SlowCPUResize] == labelname.PinnedCores {
+		labels[labelname.SlowCPUResize] = labelname.PinnedCores
+	}
 	for _, needed := range neededSeries {
 		switch {
 		case needed.label == "" || labels[needed.label] != "":

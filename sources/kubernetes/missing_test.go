@@ -36,7 +36,7 @@ func allSeries(changes map[string]float64) map[string]float64 {
 		"memory_working_set_bytes": mib, "memory_rss": mib, "memory_total_active_file_bytes": 0, "spec_memory_limit_bytes": 128 * mib,
 		"oom_events_total": 0, "cpu_usage_seconds_total": 0, "cpu_cfs_periods_total": 0, "cpu_cfs_throttled_periods_total": 0,
 		"spec_cpu_period": 1e5, "spec_cpu_quota": 1e6, "memory_usage_bytes": mib,
-		"pressure_memory_waiting_seconds_total": 0, "pressure_io_waiting_seconds_total": 0,
+		"pressure_memory_waiting_seconds_total": 0, "pressure_io_waiting_seconds_total": 1,
 	}
 	maps.Copy(values, changes)
 	return values

@@ -2,6 +2,7 @@ package kubernetes
 
 import (
 	"bytes"
+	"cmp"
 	"net"
 	"slices"
 	"strconv"
@@ -19,6 +20,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/kube/engines"
 	"github.com/tidemark-project/tidemark/internal/labelname"
+	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
 const deploymentConfigAnnotation = "openshift.io/deployment-config.name"
@@ -30,7 +32,10 @@ type pod struct {
 	labels          map[string]string // only Tidemark's
 	created         time.Time
 	containers      []container
-	memoryLimit     int64 // what the pod's cgroup should have
+	inits           []kube.Container // those that run once
+	isGuaranteed    bool
+	operator        *operatorWatch // nil unless its controller may have its setting
+	memoryLimit     int64          // what the pod's cgroup should have
 	facts           kube.PodFacts
 
 	live     bool      // neither finished nor being deleted
@@ -49,12 +54,12 @@ type container struct {
 	isReported   bool           // the status has resources
 	boost        *kube.Boost    // from the annotations; it may have ended
 	hasStarted   bool
-	isActuating  bool           // the kubelet has allocated the memory in the spec, and applies it in this very sync
-	running      containerRun   // zero while it is down
-	kills        []containerRun // oldest first
-	crashes      []crash        // oldest first
-	evictedUsage int64          // what the kubelet saw, if that was above the request
-	engine       *engines.Spec  // nil if it runs none that is described
+	isActuating  bool               // the kubelet has allocated the memory in the spec, and applies it in this very sync
+	running      containerRun       // zero while it is down
+	kills        []containerRun     // oldest first
+	crashes      []crash            // oldest first
+	evictedUsage int64              // what the kubelet saw, if that was above the request
+	engineSigns  *engines.Container // nil if its spec says nothing about engines
 }
 
 // crash is a run that has failed for another reason than an OOM kill.
@@ -82,7 +87,10 @@ type controller struct {
 	deleted         bool      // it only waits for finalizers
 	suspended       bool      // only a CronJob
 	finished        time.Time // only a Job
+	isOwned         bool      // it has a controller
+	memorySetting   string
 	template        []kube.Container
+	templateInits   []kube.Container
 	templateByAgent bool
 	notes           map[string]note // by container
 }
@@ -104,7 +112,7 @@ type node struct {
 	isOld   bool   // its kubelet is from before Kubernetes resized in place by default
 }
 
-// strip returns a *pod, endedPod, *controller, *autoscaler or *node, or nil if the object does not matter.
+// strip returns a *pod, endedPod, *controller, *autoscaler, *engineConfig or *node, or nil if the object does not matter.
 func (s *source) strip(object any) any {
 	c := &s.Config
 	switch o := object.(type) {
@@ -139,6 +147,8 @@ func (s *source) strip(object any) any {
 		return c.stripJob(o)
 	case *autoscalingv2.HorizontalPodAutoscaler:
 		return c.stripAutoscaler(o)
+	case *corev1.ConfigMap:
+		return s.stripConfigMap(o)
 	case *corev1.Node:
 		release, err := version.ParseGeneric(o.Status.NodeInfo.KubeletVersion)
 		return &node{name: o.Name, address: c.kubeletAddress(o), isOld: err == nil && release.LessThan(version.MajorMinor(1, 33))}
@@ -165,7 +175,8 @@ func (c *Config) stripController(object metav1.Object, kind string, replicas int
 	stripped := &controller{
 		ref: c.ref(object, kind, object.GetName()), uid: string(object.GetUID()), labels: object.GetLabels(), replicas: replicas,
 		optedOut: kube.OptsOut(object.GetAnnotations()), template: kube.ContainersOf(template), templateByAgent: manager == kube.AgentFieldManager,
-		notes: map[string]note{}, deleted: object.GetDeletionTimestamp() != nil,
+		notes: map[string]note{}, deleted: object.GetDeletionTimestamp() != nil, isOwned: metav1.GetControllerOfNoCopy(object) != nil,
+		memorySetting: object.GetAnnotations()[labelname.MemorySetting], templateInits: kube.InitsOf(template),
 	}
 	for _, container := range stripped.template {
 		if n := kube.ReadNote(object.GetAnnotations(), container.Name); n != nil {
@@ -206,8 +217,9 @@ func (s *source) stripPod(o *corev1.Pod, owner ownerRef) *pod {
 	p := &pod{
 		uid: string(o.UID), name: o.Name, node: o.Spec.NodeName, controller: owner, created: o.CreationTimestamp.Time,
 		labels: map[string]string{}, memoryLimit: limits.Memory().Value(), evicted: kube.MemoryEviction(o),
-		live: kube.IsLive(o), facts: kube.FactsOf(o, owner.Kind),
-		resizing: isPending || kube.Condition(o, corev1.PodResizeInProgress) != nil || o.Status.ObservedGeneration < o.Generation,
+		live: kube.IsLive(o), facts: kube.FactsOf(o, owner.Kind), inits: kube.InitsOf(&o.Spec), operator: s.operatorOf(o),
+		isGuaranteed: o.Status.QOSClass == corev1.PodQOSGuaranteed,
+		resizing:     isPending || kube.Condition(o, corev1.PodResizeInProgress) != nil || o.Status.ObservedGeneration < o.Generation,
 	}
 	p.resizer, p.resized = lastChangeOfResources(o, "resize")
 	for name, value := range o.Labels {
@@ -217,9 +229,16 @@ func (s *source) stripPod(o *corev1.Pod, owner ownerRef) *pod {
 	}
 	specs := kube.LongRunning(&o.Spec)
 	for i, spec := range kube.ContainersOf(&o.Spec) {
-		c := container{Container: spec, reported: spec.Resources, memoryLimit: spec.MemoryLimit, engine: s.engines.Match(specs[i])}
+		c := container{Container: spec, reported: spec.Resources, memoryLimit: spec.MemoryLimit, engineSigns: s.engines.Read(&o.Spec, specs[i])}
 		if status := kube.StatusOf(o, spec.Name); status.Name != "" {
-			c.setStatus(&status)
+			c.setStatus(&status, s.engines)
+		}
+		for _, init := range p.inits { // One that has the container's memory gets more only together with it.
+			status := kube.StatusOf(o, init.Name)
+			end := cmp.Or(status.State.Terminated, status.LastTerminationState.Terminated)
+			if started, killed, ok := kube.OOMKill(end); ok && kube.FollowingInit(init.Resources, spec.Resources)[size.Memory] {
+				c.kills = append(c.kills, containerRun{end.ContainerID, started, killed, end.ExitCode})
+			}
 		}
 		if kube.IsSizedByVPA(o.Annotations) {
 			c.SlowCPUResize = kube.ResizeByVPA
@@ -247,7 +266,7 @@ func wasStopped(o *corev1.Pod, spec *corev1.Container, run containerRun, resized
 	return isResize || o.DeletionTimestamp != nil || o.Status.Reason != "" || kube.Condition(o, corev1.DisruptionTarget) != nil
 }
 
-func (c *container) setStatus(status *corev1.ContainerStatus) {
+func (c *container) setStatus(status *corev1.ContainerStatus, described engines.Set) {
 	if status.Resources != nil && len(status.Resources.Requests) > 0 {
 		c.reported = kube.ResourcesOf(status.Resources)
 	}
@@ -264,7 +283,7 @@ func (c *container) setStatus(status *corev1.ContainerStatus) {
 		}
 		if kube.IsCrash(end) {
 			run := containerRun{end.ContainerID, end.StartedAt.Time, end.FinishedAt.Time, end.ExitCode}
-			c.crashes = append(c.crashes, crash{run, c.engine.RanOutOfMemory(end)})
+			c.crashes = append(c.crashes, crash{run, described.RanOutOfMemory(c.engineSigns, end)})
 		}
 	}
 }

@@ -34,6 +34,7 @@ type containerState struct {
 	childKills string // the last run in which a child process was killed
 	meter      meter
 	coverage   coverage
+	configured *configured // nil unless a ConfigMap has given it a setting
 }
 
 // signal is a sample that calls for an evaluation at once.
@@ -183,7 +184,7 @@ func (s *signal) decide() {
 
 // toPod returns the sizes that the pod has. A resize counts when the kubelet has applied it.
 func (r *replica) toPod() kube.Pod {
-	p := kube.Pod{Created: r.created, PodFacts: r.facts}
+	p := kube.Pod{Name: r.name, Created: r.created, Inits: r.inits, ResizedByAgent: r.resizer == kube.AgentFieldManager, PodFacts: r.facts}
 	for i, c := range r.containers {
 		c.Resources, c.MemoryUsage = r.states[i].resources, r.states[i].meter.last.memory()
 		p.Containers = append(p.Containers, c.Container)

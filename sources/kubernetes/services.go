@@ -1,6 +1,7 @@
 package kubernetes
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -185,7 +186,7 @@ func (s *source) updateSetLocked(name string) (isFinal bool) {
 		w, isFinal = s.withPodsLocked(*w, set)
 		w.Labels = s.labelsLocked(w, set.previous(name))
 		for _, a := range w.Allocations(name, set.previous) {
-			a.Conflict, a.Source = conflict, s.name
+			a.Conflict, a.Source = cmp.Or(conflict, a.GetConflict()), s.name
 			s.addFactsLocked(a, w.Ref, set.previous(a.GetService()))
 			current[a.GetService()] = true
 			s.setAllocationLocked(set, a, w.Ref)
@@ -223,10 +224,10 @@ func (s *source) labelsLocked(w *kube.Workload, previous *tidemarkv1.Allocation)
 	return model.UsableLabels(labels)
 }
 
-// addFactsLocked adds the labels about missing series and autoscalers that apply to a service.
+// addFactsLocked adds the labels about missing series, pinned cores and autoscalers that apply to a service.
 func (s *source) addFactsLocked(a *tidemarkv1.Allocation, ref kube.Ref, previous *tidemarkv1.Allocation) {
 	container := a.GetWorkload().GetContainer()
-	facts := s.cluster.missingDataLabels(ref, container, previous.GetLabels())
+	facts := s.cluster.measuredLabels(ref, container, previous.GetLabels())
 	maps.Copy(facts, s.cluster.autoscalerLabels(ref, container))
 	maps.DeleteFunc(facts, func(_, value string) bool { return value == "" })
 	if len(facts) > 0 {

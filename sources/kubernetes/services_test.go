@@ -29,7 +29,7 @@ func TestEachLongRunningContainerIsAService(t *testing.T) {
 	l := newLab(t)
 	web := &appsv1.Deployment{ObjectMeta: metav1.ObjectMeta{Name: "web", Labels: map[string]string{"app.kubernetes.io/name": "shop"}}}
 	web.Spec.Selector, web.Spec.Template = l.template("web", container("cache", 64*mib), container("app", 256*mib))
-	web.Spec.Template.Spec.InitContainers = []corev1.Container{container("migrate", 512*mib), container("log", 512*mib)}
+	web.Spec.Template.Spec.InitContainers = []corev1.Container{container("migrate", 1024*mib), container("log", 512*mib)}
 	web.Spec.Template.Spec.InitContainers[1].RestartPolicy = new(corev1.ContainerRestartPolicyAlways)
 	_, err := l.Client.AppsV1().Deployments(l.namespace).Create(t.Context(), web, metav1.CreateOptions{})
 	require.NoError(t, err)
@@ -46,6 +46,7 @@ func TestEachLongRunningContainerIsAService(t *testing.T) {
 	assert.EqualValues(t, 8050, app.GetSize().GetCpuMillis())
 	assert.EqualValues(t, 256*mib, app.GetLimits().GetMemoryBytes())
 	assert.Equal(t, map[string]string{
+		labelname.InitFollows: "migrate", labelname.InitReservesMemory: fmt.Sprint("migrate=", (1024-512-64)*mib), // It has the CPU of the main container.
 		"kind": "deployment", "app.kubernetes.io/name": "shop", "app_kubernetes_io_name": "shop", "tidemark.dev/autoscaler": "by-cpu",
 		"tidemark.dev/autoscaled-by": "cpu", "tidemark.dev/autoscaler-cpu-percent": "80", "tidemark.dev/autoscaler-min": "1", "tidemark.dev/autoscaler-max": "3",
 	}, app.GetLabels())

@@ -3,26 +3,43 @@ package kubernetes
 import (
 	"context"
 	"maps"
+	"math"
 	"slices"
 	"time"
 
 	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/kube/engines"
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/recommender"
 )
 
-// noteSettingLocked queues the setting of a service's engine if the server has to be told. Of several replicas, the one that claims
-// the most counts. Without any, the setting stays as it was.
+// noteSettingLocked queues the setting of a service's engine if the server has to be told. Of several replicas, one whose setting is
+// unknown counts, and otherwise the one that claims the most. Without any, the setting stays as it was.
 func (s *source) noteSettingLocked(known *service, ref kube.Ref) {
+	a := known.allocation
+	_, isSidecar := model.MainService(a.GetService(), a.GetWorkload())
+	claim := func(s recommender.Setting) int64 {
+		if s.Bytes == 0 && s.Mode != recommender.SettingFixed {
+			return math.MaxInt64
+		}
+		return s.FloorBytes
+	}
 	var highest *model.Setting
 	for _, r := range s.cluster.liveReplicas(ref) {
-		for i, c := range r.containers {
-			if c.Name != known.allocation.GetWorkload().GetContainer() || c.engine == nil {
-				continue
-			}
-			setting := c.engine.Setting(kube.WithoutNudges(r.states[i].resources.MemoryLimit))
-			if highest == nil || setting.FloorBytes > highest.FloorBytes {
-				highest = &model.Setting{Service: known.allocation.GetService(), Setting: setting}
-			}
+		i := slices.IndexFunc(r.containers, func(c container) bool { return c.Name == a.GetWorkload().GetContainer() })
+		if i < 0 {
+			continue
+		}
+		spec := s.engineLocked(r, i)
+		if spec == nil {
+			continue
+		}
+		setting := r.setting(i, spec)
+		if isSidecar && spec.FromConfigMap && setting.Bytes > setting.LimitBytes { // It probably shares the files of the main container.
+			setting = spec.Unknown(setting.LimitBytes)
+		}
+		if highest == nil || claim(setting) > claim(highest.Setting) {
+			highest = &model.Setting{Service: a.GetService(), Setting: setting}
 		}
 	}
 	if highest == nil {
@@ -33,6 +50,35 @@ func (s *source) noteSettingLocked(known *service, ref kube.Ref) {
 		known.setting = &model.Setting{}
 	}
 	s.queueSettingLocked(known, *highest)
+}
+
+// configured is the highest setting that ConfigMaps have given to one run of a container.
+type configured struct {
+	run     string
+	setting recommender.Setting
+}
+
+// setting returns the setting of a container's engine. A running engine keeps what its ConfigMap had when it started. So a lower value
+// counts only from the next run on, and the value is unknown if the source has not seen the one before a change.
+func (r *replica) setting(container int, spec *engines.Spec) recommender.Setting {
+	run, state := r.containers[container].running, &r.states[container]
+	limit := kube.WithoutNudges(state.resources.MemoryLimit)
+	setting, before := spec.Setting(limit), state.configured
+	switch {
+	case run.id == "":
+	case before != nil && before.run == run.id:
+		if setting.Bytes > before.setting.Bytes {
+			before.setting = setting
+		} else if before.setting.Mode != recommender.SettingFollows && (setting.Bytes > 0 || setting.Mode == recommender.SettingFixed) {
+			setting = before.setting
+			setting.LimitBytes = limit
+		}
+	case spec.Changed.After(run.started) && spec.Changed.After(r.created):
+		return spec.Unknown(limit)
+	case spec.FromConfigMap:
+		state.configured = &configured{run.id, setting}
+	}
+	return setting
 }
 
 func (s *source) queueSettingLocked(known *service, setting model.Setting) {

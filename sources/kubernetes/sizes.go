@@ -26,6 +26,11 @@ func (s *source) withPodsLocked(w kube.Workload, set *serviceSet) (_ *kube.Workl
 			if k := s.cluster.kubelets[r.node]; k != nil && k.isOld {
 				r.markRestarts(p)
 			}
+			for i := range p.Containers {
+				if spec := s.engineLocked(r, i); spec != nil {
+					p.Containers[i].Engine, p.Containers[i].SettingIsDefault = spec.Name(), spec.IsDefault()
+				}
+			}
 			w.Pods = append(w.Pods, p)
 		}
 	}

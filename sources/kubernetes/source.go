@@ -35,6 +35,7 @@ type Config struct {
 	EngineFiles []string // descriptions of engines beside the built-in ones; see docs/reference/formats.md
 
 	ScrapeInterval      time.Duration            // default: 15 seconds
+	SkipConfigMaps      bool                     // settings of engines are not read from ConfigMaps
 	SkipUsage           bool                     // another source writes usage; kubelets are still read for signals
 	KubeletAddressTypes []corev1.NodeAddressType // by preference; default: InternalIP, ExternalIP, Hostname
 	KubeletCAFile       string                   // default: the CA of the API server
@@ -91,6 +92,7 @@ type source struct {
 	client      ingest.Client
 	serviceName *template.Template
 	engines     engines.Set
+	operators   []*operatorWatch
 	started     time.Time
 	metrics     metrics
 	signaled    chan struct{}
@@ -136,6 +138,9 @@ func Run(ctx context.Context, config Config) error {
 	if err != nil {
 		return err
 	}
+	if err := s.newOperatorWatches(); err != nil {
+		return err
+	}
 
 	var running sync.WaitGroup
 	defer running.Wait()
@@ -144,6 +149,9 @@ func Run(ctx context.Context, config Config) error {
 		for _, informer := range informers {
 			running.Go(func() { informer.Run(ctx) })
 		}
+	}
+	for _, operator := range s.operators {
+		running.Go(func() { operator.run(ctx) })
 	}
 	running.Go(func() { s.scrapeKubelets(ctx, kubelets) })
 	s.send(ctx)

@@ -1,9 +1,9 @@
 package prometheus
 
 import (
-	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	prommodel "github.com/prometheus/common/model"
 
@@ -62,69 +62,41 @@ func (r *usageReader) filterPageCache(use map[string]prommodel.Matrix) map[conta
 	return filters
 }
 
-// The answers to loadQueries. Each is a rate per second.
-const (
-	memoryWait = "memory pressure"
-	ioWait     = "I/O pressure"
-	reads      = "reads from disk"
-	readBytes  = "bytes read from disk"
-)
+// gapInterval is how often the source says again what the usage of a service lacks.
+const gapInterval = 6 * time.Hour
 
-// loadQueries returns queries for what tells thrashing. They leave out the containers without any memory pressure, which are nearly all.
-func loadQueries(recent string) map[string]string {
-	rate := func(series string) string {
-		return fmt.Sprintf("(irate(%[1]s{$real}[$window]) and last_over_time(%[1]s{$real}[%[2]s]))", series, recent)
+// gaps returns samples that say what the usage lacks, for the services whose labels are those of another source. It takes the answer
+// unknownThrottling out of use, and has to come before addPageCache. The returned function notes that the samples are stored.
+func (r *usageReader) gaps(f *fleet, use map[string]prommodel.Matrix, to time.Time) (samples []model.Sample, stored func()) {
+	due := map[gap]bool{}
+	for answer, metric := range map[string]string{activeMemory: model.MetricSharedUnknown, unknownThrottling: model.MetricThrottlingUnknown} {
+		for _, series := range use[answer] {
+			s := f.byContainer[containerOf(series.Metric)]
+			if s != nil && s.yielded && !due[gap{s.Name, metric}] && to.Sub(r.gapsSent[gap{s.Name, metric}]) >= gapInterval {
+				due[gap{s.Name, metric}], samples = true, append(samples, model.Sample{Service: s.Name, Metric: metric, Time: to, Value: 1})
+			}
+		}
 	}
-	waiting := "max by ($container) " + rate("container_pressure_memory_waiting_seconds_total") + " > 0"
-	ofDevices := func(series string) string {
-		return "sum by ($container) (max by ($container, device) " + rate(series) + ") and " + waiting
-	}
-	return map[string]string{
-		memoryWait: waiting, ioWait: "max by ($container) " + rate("container_pressure_io_waiting_seconds_total") + " and " + waiting,
-		reads: ofDevices("container_fs_reads_total"), readBytes: ofDevices("container_fs_reads_bytes_total"),
+	delete(use, unknownThrottling)
+	return samples, func() {
+		maps.DeleteFunc(r.gapsSent, func(_ gap, sent time.Time) bool { return to.Sub(sent) >= gapInterval })
+		for key := range due {
+			r.gapsSent[key] = to
+		}
 	}
 }
 
-// thrashingSignals takes the answers to loadQueries out of use. It returns the signals for the containers that thrash, and the
-// detectors for the next read. A container that is absent from a step starts anew.
-func (r *usageReader) thrashingSignals(f *fleet, use map[string]prommodel.Matrix) (signals []model.Sample, detectors map[containerID]kube.ThrashingDetector) {
-	waiting, rates := use[memoryWait], map[string]map[moment]float64{}
-	for _, name := range []string{ioWait, reads, readBytes, totalMemory, model.MetricCPU} {
-		if len(waiting) > 0 {
-			rates[name] = valuesOf(use[name])
+type gap struct{ service, metric string }
+
+// addSwap replaces the answer swappedMemory by adding it to the memory in use. What is swapped out is still needed.
+func addSwap(use map[string]prommodel.Matrix) {
+	swapped := valuesOf(use[swappedMemory])
+	delete(use, swappedMemory)
+	for _, series := range use[model.MetricMemory] {
+		for i, point := range series.Values {
+			series.Values[i].Value += prommodel.SampleValue(swapped[moment{containerOf(series.Metric), point.Timestamp}])
 		}
 	}
-	maps.DeleteFunc(use, func(name string, _ prommodel.Matrix) bool {
-		return slices.Contains([]string{memoryWait, ioWait, reads, readBytes}, name)
-	})
-	detectors = map[containerID]kube.ThrashingDetector{}
-	seconds := r.Interval.Seconds()
-	for _, series := range waiting {
-		id := containerOf(series.Metric)
-		s, detector, previous := f.byContainer[id], r.thrashing[id], r.read
-		if s == nil || s.yielded {
-			continue
-		}
-		for _, point := range series.Values {
-			at, now := moment{id, point.Timestamp}, point.Timestamp.Time()
-			if now.Sub(previous) > r.Interval {
-				detector = kube.ThrashingDetector{}
-			}
-			previous = now
-			load := kube.DiskLoad{
-				Seconds: seconds, UsageBytes: int64(rates[totalMemory][at]), LimitBytes: f.memoryLimit(id), CPUSeconds: seconds * rates[model.MetricCPU][at],
-				MemoryWaitSeconds: seconds * float64(point.Value), IOWaitSeconds: seconds * rates[ioWait][at],
-				Reads: seconds * rates[reads][at], ReadBytes: seconds * rates[readBytes][at],
-			}
-			if perCPUSecond, thrashes := detector.Add(load); thrashes {
-				signals = append(signals,
-					model.Sample{Service: s.Name, Replica: id.pod.name, Metric: model.MetricMemoryPressure, Time: now, Value: float64(load.LimitBytes)},
-					model.Sample{Service: s.Name, Replica: id.pod.name, Metric: model.MetricDiskReads, Time: now, Value: perCPUSecond})
-			}
-		}
-		detectors[id] = detector
-	}
-	return signals, detectors
 }
 
 // memoryLimit returns the limit in the spec of a container, or 0.

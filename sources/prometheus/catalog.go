@@ -1,6 +1,7 @@
 package prometheus
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -203,6 +204,7 @@ func (c *catalog) assign(f *fleet) {
 	for name, candidates := range byName {
 		if chosen, conflict := c.resolveLocked(f, name, candidates); chosen != nil {
 			c.addServicesLocked(f, name, f.workloads[chosen.Ref], conflict)
+			f.addPredecessors(name, candidates)
 		}
 	}
 }
@@ -239,7 +241,13 @@ func (c *catalog) resolveLocked(f *fleet, name string, candidates []*kube.Worklo
 		return only(func(w *kube.Workload) bool { return model.SameWorkload(w.ToAPI(""), other) })
 	}
 	if present := c.present.services[name]; f.isHistory && present != nil {
-		chosen, _ = kube.Resolve(same(present.Workload), nil)
+		// The history belongs to the name, also where each release is a workload of its own.
+		now := present.workload.Ref
+		if present.Conflict == "" {
+			chosen, _ = kube.Resolve(only(func(w *kube.Workload) bool { return isPredecessor(w.Ref, now) }), c.previousLocked(name))
+		} else {
+			chosen, _ = kube.Resolve(same(present.Workload), nil)
+		}
 		return chosen, present.Conflict
 	}
 	if existing := only(func(w *kube.Workload) bool { return f.workloads[w.Ref].exists }); len(existing) > 0 {
@@ -281,7 +289,7 @@ func (c *catalog) addServicesLocked(f *fleet, name string, w *workload, conflict
 	w.Labels = c.labelsLocked(f, w, stored)
 	for _, allocation := range w.Allocations(name, c.previousLocked) {
 		s := &service{Service: model.ServiceFromAPI(allocation), workload: w, yielded: yielded}
-		s.Source, s.Conflict, s.ConflictReporter = c.source, conflict, reporter
+		s.Source, s.Conflict, s.ConflictReporter = c.source, cmp.Or(conflict, s.Conflict), reporter
 		limitsKnown := f.limitsKnown[w.Cluster]
 		if w.recalled != nil {
 			limitsKnown = w.recalled.Limits.Known
@@ -295,6 +303,40 @@ func (c *catalog) addServicesLocked(f *fleet, name string, w *workload, conflict
 		}
 		for _, id := range w.pods {
 			f.byContainer[containerID{id, s.Workload.GetContainer()}] = s
+		}
+	}
+}
+
+// isPredecessor reports whether a workload with the same service name as another one is that one, or an earlier release of it.
+func isPredecessor(earlier, now kube.Ref) bool {
+	return earlier.Cluster == now.Cluster && earlier.Namespace == now.Namespace && earlier.Kind == now.Kind
+}
+
+// addPredecessors gives a service the history of all pods that had its name within the span, although their workload or their main
+// container was called otherwise.
+func (f *fleet) addPredecessors(name string, candidates []*kube.Workload) {
+	main := f.services[name]
+	if !f.isHistory || main == nil || main.Conflict != "" {
+		return
+	}
+	for _, w := range candidates {
+		for _, id := range f.workloads[w.Ref].pods {
+			containers := f.pods[id].containerList()
+			if !isPredecessor(w.Ref, main.workload.Ref) || len(containers) == 0 {
+				continue
+			}
+			own := main.Workload.GetContainer()
+			if f.pods[id].containers[own] == nil {
+				own = kube.MainContainer(containers)
+			}
+			for _, c := range containers {
+				if sidecar := f.services[name+":"+c.Name]; sidecar != nil {
+					f.byContainer[containerID{id, c.Name}] = sidecar
+				}
+			}
+			if f.byContainer[containerID{id, own}] == nil {
+				f.byContainer[containerID{id, own}] = main
+			}
 		}
 	}
 }

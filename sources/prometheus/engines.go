@@ -28,6 +28,13 @@ func LoadEngines(files ...string) (Engines, error) {
 	return Engines{set}, err
 }
 
+func (e Engines) orBuiltIn() engines.Set {
+	if e.set == nil {
+		return engines.BuiltIn()
+	}
+	return e.set
+}
+
 // engineReader reads what engines and their exporters say: how much memory they are configured to use, and that they refuse
 // requests. It reads that also for the services of another source, which cannot know it.
 type engineReader struct {
@@ -52,11 +59,7 @@ type sighted struct {
 }
 
 func (p *Prometheus) newEngineReader() *engineReader {
-	r := &engineReader{Prometheus: p, set: p.Engines.set, read: map[*engines.Engine]time.Time{}, settings: map[string]*runningEngine{}}
-	if r.set == nil {
-		r.set = engines.BuiltIn()
-	}
-	return r
+	return &engineReader{Prometheus: p, set: p.Engines.orBuiltIn(), read: map[*engines.Engine]time.Time{}, settings: map[string]*runningEngine{}}
 }
 
 // poll reads each engine once an interval. The query of a user's description may be wrong, so a failure stops nothing else.

@@ -14,33 +14,42 @@ import (
 	prommodel "github.com/prometheus/common/model"
 
 	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/kube/engines"
+	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
 // The answers to fleet.queries.
 const (
-	clusters      = "clusters"
-	podOwners     = "owners of pods"
-	setOwners     = "owners of replica sets"
-	jobOwners     = "owners of jobs"
-	presentOwners = "present owners"
-	livePods      = "live pods"
-	podStarts     = "starts of pods"
-	phases        = "phases of pods"
-	containers    = "containers"
-	inits         = "init containers"
-	requests      = "requests"
-	limits        = "limits"
-	declarations  = "workloads"
-	labels        = "labels"
-	autoscalers   = "autoscalers"
-	duplicates    = "duplicates of workloads"
-	claims        = "volumes"
-	failingInits  = "failures of init containers"
-	startingPods  = "starting pods"
-	sizedByVPA    = "pods that VPA has sized"
+	clusters         = "clusters"
+	podOwners        = "owners of pods"
+	setOwners        = "owners of replica sets"
+	jobOwners        = "owners of jobs"
+	presentOwners    = "present owners"
+	livePods         = "live pods"
+	podStarts        = "starts of pods"
+	phases           = "phases of pods"
+	containers       = "containers"
+	inits            = "init containers"
+	requests         = "requests"
+	limits           = "limits"
+	declarations     = "workloads"
+	labels           = "labels"
+	autoscalers      = "autoscalers"
+	duplicates       = "duplicates of workloads"
+	claims           = "volumes"
+	failingInits     = "failures of init containers"
+	startingPods     = "starting pods"
+	sizedByVPA       = "pods that VPA has sized"
+	statedSettings   = "annotations with memory settings"
+	pinningNodes     = "pods on nodes that pin cores"
+	deploymentOwners = "owners of Deployments"
 )
+
+// settingAnnotation is labelname.MemorySetting as kube-state-metrics exports it, if it is in --metric-annotations-allowlist.
+const settingAnnotation = "annotation_tidemark_dev_memory_setting"
 
 // queries returns the queries that read kube-state-metrics.
 func (f *fleet) queries() map[string]string {
@@ -56,10 +65,11 @@ func (f *fleet) queries() map[string]string {
 	if f.isHistory { // a workload that was deleted within the span has a history too
 		declared = inWindow
 	}
-	var workloadLabels []string
+	var workloadLabels, annotations []string
 	for _, kind := range slices.Sorted(maps.Keys(declaringSeries)) {
 		series := "kube_" + strings.ToLower(kind) + "_labels"
 		workloadLabels = append(workloadLabels, "("+current(series)+" or on ($workload) "+inWindow(series)+")")
+		annotations = append(annotations, current("kube_"+strings.ToLower(kind)+"_annotations{"+settingAnnotation+`!=""}`))
 	}
 	return map[string]string{
 		clusters: fmt.Sprintf("count by (cluster) (%s) or (count by (cluster) (%s) unless count by (cluster) (%s))",
@@ -75,7 +85,7 @@ func (f *fleet) queries() map[string]string {
 		livePods:   livePodsQuery(f.scrape, `pod!=""`),
 		podStarts:  `max by ($pod) (last_over_time(kube_pod_created[$window]))`,
 		phases:     `count by (cluster) (last_over_time(kube_pod_status_phase{phase=~"Running|Failed|Succeeded"}[$window]))`,
-		containers: latest("$container", "kube_pod_container_info"),
+		containers: latest("$container, image_spec, image", "kube_pod_container_info"),
 		// Without the series of its kind, the value of an init container is 0.
 		inits: latest("$container, restart_policy", "kube_pod_init_container_info") +
 			" or on ($container) 0 * max by ($container) (last_over_time(kube_pod_init_container_resource_requests[$window]))",
@@ -87,7 +97,11 @@ func (f *fleet) queries() map[string]string {
 		duplicates:   duplicatesQuery(f.scrape),
 		startingPods: startingPodsQuery(f.scrape),
 		sizedByVPA:   "max by ($pod) (" + current(`kube_pod_annotations{annotation_vpa_updates=~".*memory request.*"}`) + ")",
-		claims:       `max by ($pod) (last_over_time(kube_pod_spec_volumes_persistentvolumeclaims_info[$window]))`,
+		statedSettings: fmt.Sprintf("max by ($workload, %[1]s) (%[2]s) or max by ($pod, %[1]s) (%[3]s)",
+			settingAnnotation, strings.Join(annotations, " or "), current("kube_pod_annotations{"+settingAnnotation+`!=""}`)),
+		pinningNodes:     fmt.Sprintf("max by ($pod) (%s and on (cluster, node) %s > 0)", current("kube_pod_info"), inWindow("kubelet_cpu_manager_pinning_requests_total")),
+		deploymentOwners: "max by (cluster, namespace, deployment, owner_name) (" + declared("kube_deployment_owner") + ")",
+		claims:           `max by ($pod) (last_over_time(kube_pod_spec_volumes_persistentvolumeclaims_info[$window]))`,
 		failingInits: fmt.Sprintf(`max by ($container, reason) ((%s == 1 or %s == 1 or (%s == 1 and on ($container) %s >= %d)) unless on ($container) %s == 1)`,
 			current(`kube_pod_init_container_status_terminated_reason{reason="OOMKilled"}`),
 			current(`kube_pod_init_container_status_last_terminated_reason{reason="OOMKilled"}`),
@@ -173,6 +187,7 @@ type pod struct {
 	listed              bool      // kube_pod_container_info names its containers
 	wasRaised           bool      // its CPU, in place; known only while it starts
 	containers          map[string]*kube.Container
+	inits               []kube.Container // those that run once
 	facts               kube.PodFacts
 }
 
@@ -198,7 +213,8 @@ func (p *Prometheus) readFleet(ctx context.Context, from, to time.Time) (*fleet,
 	f.eachPod(answers[livePods], func(p *pod, _ *prommodel.SampleStream) { p.live = true })
 	f.addLabels(answers[labels])
 	f.addAutoscalers(answers[autoscalers])
-	f.addContainers(answers)
+	f.addContainers(answers, p.Engines.orBuiltIn())
+	f.findCopies(answers[deploymentOwners])
 
 	// Sizes and kills must not depend on cAdvisor. The usage reader reports its failures.
 	if memory, err := p.askCadvisor(ctx, "memory", measuredQuery, to, max(3*p.Interval, 2*time.Duration(p.cadvisor.last()))); err == nil {
@@ -270,10 +286,20 @@ func (p *pod) container(series *prommodel.SampleStream) *kube.Container {
 	return p.containers[name]
 }
 
-func (f *fleet) addContainers(answers map[string]prommodel.Matrix) {
+func (p *pod) containerList() (containers []kube.Container) {
+	for _, name := range slices.Sorted(maps.Keys(p.containers)) {
+		containers = append(containers, *p.containers[name])
+	}
+	return containers
+}
+
+func (f *fleet) addContainers(answers map[string]prommodel.Matrix, described engines.Set) {
 	f.eachPod(answers[containers], func(p *pod, series *prommodel.SampleStream) {
 		p.listed = true
-		p.container(series)
+		c := p.container(series)
+		if named := described.ByImage(string(cmp.Or(series.Metric["image_spec"], series.Metric["image"]))); len(named) > 0 {
+			c.Engine = named[0].Name
+		}
 	})
 	requestsKnown := map[string]bool{}
 	f.eachPod(answers[requests], func(p *pod, series *prommodel.SampleStream) {
@@ -311,18 +337,20 @@ func (f *fleet) addUsage(memory prommodel.Matrix) {
 	}
 }
 
-// markInitContainers keeps native sidecars, and removes the init containers that run once.
+// markInitContainers keeps native sidecars, and sets the init containers that run once aside.
 func (f *fleet) markInitContainers(matrix prommodel.Matrix) {
 	f.eachPod(matrix, func(p *pod, series *prommodel.SampleStream) {
 		if series.Metric["restart_policy"] == "Always" {
 			p.container(series).NativeSidecar = true
-		} else {
-			delete(p.containers, string(series.Metric["container"]))
+		} else if c := p.containers[string(series.Metric["container"])]; c != nil {
+			p.inits = append(p.inits, *c)
+			delete(p.containers, c.Name)
 		}
 	})
 }
 
-// addFacts notes which pods have a persistent volume, sizes from VPA, or an init container that keeps them from starting.
+// addFacts notes which pods have a persistent volume, a stated setting, sizes from VPA, pinned cores, or an init container that keeps them
+// from starting.
 func (f *fleet) addFacts(answers map[string]prommodel.Matrix) {
 	f.eachPod(answers[claims], func(p *pod, _ *prommodel.SampleStream) { p.facts.Stateful = true })
 	f.eachPod(answers[sizedByVPA], func(p *pod, _ *prommodel.SampleStream) {
@@ -330,6 +358,20 @@ func (f *fleet) addFacts(answers map[string]prommodel.Matrix) {
 			c.SlowCPUResize = kube.ResizeByVPA
 		}
 	})
+	f.eachPod(answers[pinningNodes], func(p *pod, _ *prommodel.SampleStream) {
+		for _, c := range p.containers {
+			if c.HasWholeCores() {
+				c.SlowCPUResize = labelname.PinnedCores
+			}
+		}
+	})
+	for _, series := range answers[statedSettings] {
+		if p := f.pods[podOf(series.Metric)]; p != nil {
+			p.facts.MemorySetting = string(series.Metric[settingAnnotation])
+		} else if w := f.workloads[f.subjectOf(series.Metric)]; w != nil {
+			w.MemorySetting = string(series.Metric[settingAnnotation])
+		}
+	}
 	f.eachPod(answers[failingInits], func(p *pod, series *prommodel.SampleStream) {
 		switch name := string(series.Metric["container"]); {
 		case p.containers[name] != nil || !p.live: // a native sidecar is a service of its own
@@ -346,10 +388,8 @@ func (f *fleet) addPods(w *workload) {
 	var live, ended []kube.Pod
 	for _, id := range w.pods {
 		p := f.pods[id]
-		replica := kube.Pod{Created: p.created, PodFacts: p.facts}
-		for _, name := range slices.Sorted(maps.Keys(p.containers)) {
-			replica.Containers = append(replica.Containers, *p.containers[name])
-		}
+		replica := kube.Pod{Name: id.name, Created: p.created, Containers: p.containerList(), Inits: p.inits, PodFacts: p.facts}
+		slices.SortFunc(p.inits, func(a, b kube.Container) int { return cmp.Compare(a.Name, b.Name) })
 		if p.live {
 			live = append(live, replica)
 		} else if len(replica.Containers) > 0 {
@@ -381,6 +421,19 @@ func (f *fleet) servicesOf(id containerID) []*service {
 		}
 	}
 	return services
+}
+
+// leaderOf returns the container whose memory an init container follows, and any other container itself.
+func (f *fleet) leaderOf(id containerID) containerID {
+	p := cmp.Or(f.pods[id.pod], &pod{})
+	for _, init := range p.inits {
+		for _, c := range p.containerList() {
+			if init.Name == id.name && kube.FollowingInit(init.Resources, c.Resources)[size.Memory] {
+				return containerID{id.pod, c.Name}
+			}
+		}
+	}
+	return id
 }
 
 // find returns a workload, or nil.

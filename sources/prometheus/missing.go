@@ -10,6 +10,7 @@ import (
 
 	prommodel "github.com/prometheus/common/model"
 
+	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/recommender"
@@ -118,6 +119,8 @@ func (w *workload) allPods(condition func(podID) bool) bool {
 	return len(w.pods) > 0 && !slices.ContainsFunc(w.pods, func(id podID) bool { return !condition(id) })
 }
 
+const unknownThrottling = "throttling is unknown"
+
 // seriesCheck finds the containers that lack a series although another series shows that they should have it. So what is absent
 // in a healthy cluster, such as the limit of a container that has none, is not missing.
 type seriesCheck struct {
@@ -134,6 +137,9 @@ func seriesChecks(state scrapeInterval) []seriesCheck {
 		return "max by ($container) (" + withInit("last_over_time("+selector+"[$window])") + ")"
 	}
 	measured := func(name string) string { return seen(name + "{$real}") }
+	pressure := func(of string) string {
+		return "last_over_time(container_pressure_" + of + "_waiting_seconds_total{$real}[$window])"
+	}
 	var (
 		cpu, memory = measured("container_cpu_usage_seconds_total"), measured("container_memory_working_set_bytes")
 		periods     = measured("container_cpu_cfs_periods_total")
@@ -154,7 +160,6 @@ func seriesChecks(state scrapeInterval) []seriesCheck {
 			state.current(`kube_pod_status_phase{phase="Running"}`), old, seen("kube_pod_container_status_running"))
 		guaranteed = `max by ($pod) (last_over_time(kube_pod_status_qos_class{qos_class="Guaranteed"}[$window]) == 1)`
 	)
-	const throttling = "throttling is unknown"
 	return []seriesCheck{
 		{
 			missingSeries: missingSeries{name: "container_cpu_usage_seconds_total", cost: "CPU usage is unknown", holdsCPU: true},
@@ -186,10 +191,10 @@ func seriesChecks(state scrapeInterval) []seriesCheck {
 		{
 			missingSeries: missingSeries{
 				name: "container_pressure_{memory,io}_waiting_seconds_total", label: labelname.PressureDataMissing,
-				cost: "thrashing goes unseen; it takes Kubernetes 1.34 and cgroup v2",
+				cost: "thrashing goes unseen; " + kube.PressureRemedy,
 			},
-			lacking: fmt.Sprintf("%s unless (%s and %s)", memory,
-				measured("container_pressure_memory_waiting_seconds_total"), measured("container_pressure_io_waiting_seconds_total")),
+			lacking: fmt.Sprintf("%s unless (%s and max by ($container) (%s and on (cluster, instance) (%s > 0 or %s > 0 or %[3]s > 0)))", memory,
+				measured("container_pressure_memory_waiting_seconds_total"), pressure("io"), pressure("cpu"), pressure("memory")),
 		},
 		{
 			missingSeries: missingSeries{name: "container_fs_reads_total and container_fs_reads_bytes_total", cost: "thrashing goes unseen", label: labelname.PressureDataMissing},
@@ -202,11 +207,11 @@ func seriesChecks(state scrapeInterval) []seriesCheck {
 			lacking:       memory + " unless " + measured("container_oom_events_total"),
 		},
 		{
-			missingSeries: missingSeries{name: "container_cpu_cfs_throttled_periods_total", cost: throttling, holdsCPU: true},
+			missingSeries: missingSeries{name: "container_cpu_cfs_throttled_periods_total", cost: unknownThrottling, holdsCPU: true},
 			lacking:       cpu + " and " + cpuLimit + " unless " + measured("container_cpu_cfs_throttled_periods_total"),
 		},
 		{
-			missingSeries: missingSeries{name: "container_cpu_cfs_periods_total", cost: throttling, holdsCPU: true},
+			missingSeries: missingSeries{name: "container_cpu_cfs_periods_total", cost: unknownThrottling, holdsCPU: true},
 			lacking:       cpu + " and " + cpuLimit + " unless " + periods,
 		},
 		{
@@ -302,6 +307,8 @@ func (c *seriesChecker) hold(f *fleet) {
 			isHeld := check.holdsCPU && stored.Labels[labelname.CPUDataMissing] == check.name ||
 				check.holdsMemory && stored.Labels[labelname.MemoryDataMissing] == check.name || stored.Labels[check.label] == check.name
 			switch {
+			case check.cost == unknownThrottling && s.Labels[labelname.SlowCPUResize] == labelname.PinnedCores: // They have no quota.
+				continue
 			case lacking[name] && check.having != "":
 				c.lastSeen[key] = f.to
 			case lacking[name]:

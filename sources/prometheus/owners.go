@@ -86,7 +86,7 @@ func (f *fleet) addPod(id podID, controller kube.Ref, controllers map[kube.Ref]k
 		return
 	}
 	w.pods, w.HasJobs = append(w.pods, id), controller.Kind == "Job"
-	f.pods[id] = &pod{containers: map[string]*kube.Container{}, facts: kube.PodFacts{Stateful: kube.HasData(controller.Kind)}}
+	f.pods[id] = &pod{containers: map[string]*kube.Container{}, facts: kube.FactsOfKind(controller.Kind)}
 	switch {
 	case isExported:
 	case controller.Kind == "ReplicaSet":
@@ -116,4 +116,21 @@ func (f *fleet) ownerByName(controller kube.Ref) kube.Ref {
 		return kube.Ref{}
 	}
 	return owner
+}
+
+// findCopies notes the workloads whose template is copied to another one. Where kube-state-metrics does not say who owns a workload,
+// the names have to do.
+func (f *fleet) findCopies(owners model.Matrix) {
+	isOwned := map[kube.Ref]bool{}
+	for _, series := range owners {
+		owner := series.Metric["owner_name"]
+		isOwned[f.subjectOf(series.Metric)] = owner != "" && owner != "<none>"
+	}
+	for ref := range f.workloads {
+		original, isCopy := ref.Original()
+		owned, isKnown := isOwned[ref]
+		if w := f.workloads[original]; isCopy && w != nil && (owned || !isKnown) && !isOwned[original] {
+			w.CopiedTo = ref.Name
+		}
+	}
 }

@@ -152,7 +152,7 @@ func (p *Prometheus) newReaders() (*usageReader, *stateReader) {
 		Name: "tidemark_source_written_samples_total", Help: "Samples of usage and signals that were written.",
 	}, []string{"metric"})
 
-	usage := &usageReader{Prometheus: p, cursor: p.newCursor("usage"), engines: p.newEngineReader()}
+	usage := &usageReader{Prometheus: p, cursor: p.newCursor("usage"), engines: p.newEngineReader(), gapsSent: map[gap]time.Time{}}
 	state := &stateReader{
 		Prometheus: p, cursor: p.newCursor("sizes"), signals: &signalReader{Prometheus: p, handled: map[candidate]time.Time{}},
 		series: &seriesChecker{Prometheus: p, checks: seriesChecks(0), lastSeen: map[hold]time.Time{}},

@@ -157,7 +157,7 @@ type kill struct {
 func (r *stateReader) queueSignals(f *fleet, signals []signal) map[string][]kill {
 	kills := map[string][]kill{}
 	for _, signal := range signals {
-		for _, s := range f.servicesOf(signal.container) {
+		for _, s := range f.servicesOf(f.leaderOf(signal.container)) {
 			// Old kills are history, which the other source may not have. Storage drops those that it has.
 			if s.yielded && (signal.kind != datedKills || time.Since(signal.time) < historyAfter) {
 				continue

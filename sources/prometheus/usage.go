@@ -28,6 +28,8 @@ const (
 	activeMemory = "working sets without the series of active files"
 )
 
+const swappedMemory = "swap"
+
 // usageQueries returns queries about containers, whose values are a step apart. Of two series of one container, such as those of
 // two Prometheus, the larger one counts.
 func usageQueries(scrape scrapeInterval, step time.Duration) map[string]string {
@@ -44,6 +46,7 @@ func usageQueries(scrape scrapeInterval, step time.Duration) map[string]string {
 		}
 		return fmt.Sprintf("max by ($container) (max_over_time(%[1]s[$step]) or last_over_time(%[1]s[%[2]s]))", series, recent)
 	}
+	cpuLimit := "max by ($container) (" + withInit(`last_over_time(kube_pod_container_resource_limits{resource="cpu"}[`+promDuration(maxScrapeInterval)+"])") + ")"
 	queries := map[string]string{
 		model.MetricCPU: cpuQuery(scrape),
 
@@ -53,20 +56,20 @@ func usageQueries(scrape scrapeInterval, step time.Duration) map[string]string {
 		model.MetricMemory: fmt.Sprintf("(%[1]s > 0) + clamp_min(%[2]s - %[3]s - %[4]s, 0)"+
 			" or (%[5]s - min by ($container) (min_over_time(%[6]s[%[7]s]))) > 0 or %[1]s > 0 or %[5]s",
 			highest(rss), newest(workingSet), newest(activeCache), newest(rss), highest(workingSet), activeCache, recent),
-		totalMemory:  fmt.Sprintf("%s or %s + %s", highest("container_memory_usage_bytes{$real}"), highest("container_memory_cache{$real}"), newest(rss)),
-		activeMemory: highest(workingSet) + " unless " + newest(activeCache),
+		totalMemory:   fmt.Sprintf("%s or %s + %s", highest("container_memory_usage_bytes{$real}"), highest("container_memory_cache{$real}"), newest(rss)),
+		activeMemory:  highest(workingSet) + " unless " + newest(activeCache),
+		swappedMemory: newest("container_memory_swap{$real}") + " > 0",
 
 		// Without a limit nothing is throttled.
-		model.MetricThrottled: throttledQuery(scrape, step) + ` or 0 * ` + newest(cpu) + ` unless max by ($container) (` +
-			withInit(`last_over_time(kube_pod_container_resource_limits{resource="cpu"}[`+promDuration(maxScrapeInterval)+"])") + ")",
+		model.MetricThrottled: throttledQuery(scrape, step) + " or 0 * " + newest(cpu) + " unless " + cpuLimit,
+		unknownThrottling:     newest(cpu) + " and " + cpuLimit + " unless " + newest("container_cpu_cfs_throttled_periods_total{$real}"),
 
-		model.MetricStarting: startingQuery(newest("container_cpu_cfs_periods_total{$real}"), recommender.StartTime+step, lookback),
+		model.MetricStarting: startingQuery(newest(cpu), recommender.StartTime+step, lookback),
 
 		model.MetricCPUPressure: `max by ($container) (rate(container_pressure_cpu_waiting_seconds_total{$real}[$window])) > 0.2`,
 	}
 	if step < recommender.SlotLength {
 		queries[memoryWithoutCache] = fmt.Sprintf("0 * %s unless %s unless %s > 0", newest(workingSet), newest(activeCache), newest(rss))
-		maps.Copy(queries, loadQueries(recent))
 		return queries
 	}
 	maps.Copy(queries, cpuHistoryQueries(scrape))
@@ -92,6 +95,7 @@ type usageReader struct {
 	trends      map[containerID]kube.MemoryTrend
 	caches      map[containerID]kube.CacheFilter
 	thrashing   map[containerID]kube.ThrashingDetector
+	gapsSent    map[gap]time.Time
 	engines     *engineReader
 	unclaimed   []containerSample // of pods that kube-state-metrics has not shown yet
 }
@@ -160,10 +164,13 @@ func (r *usageReader) readHistory(ctx context.Context, from, to time.Time) error
 		if err != nil {
 			return err
 		}
-		if err := r.saveSamples(ctx, crashes); err != nil { // first, as stored usage says that a time has been read
+		gaps, gapsStored := r.gaps(f, use, to)
+		if err := r.saveSamples(ctx, append(crashes, gaps...)); err != nil { // first, as stored usage says that a time has been read
 			return err
 		}
+		gapsStored()
 		f.addPageCache(use)
+		addSwap(use)
 		if err := r.store.SaveUsage(ctx, f.slots(use)); err != nil {
 			return err
 		}
@@ -188,21 +195,28 @@ func (r *usageReader) readSamples(ctx context.Context, now time.Time) error {
 	if err != nil {
 		return err
 	}
-	use, err := r.ask(ctx, usageQueries(scrape, r.Interval), promapi.Range{Start: r.read.Add(r.Interval), End: to, Step: r.Interval}, scrape.lookback())
+	span := promapi.Range{Start: r.read.Add(r.Interval), End: to, Step: r.Interval}
+	use, err := r.ask(ctx, usageQueries(scrape, r.Interval), span, scrape.lookback())
+	if err != nil {
+		return err
+	}
+	loads, err := r.readLoads(ctx, span, scrape)
 	if err != nil {
 		return err
 	}
 	signals, trends := r.nearLimitSignals(f, use, to)
 	delete(use, memoryWithoutCache)
-	pressure, thrashing := r.thrashingSignals(f, use)
+	pressure, thrashing := r.thrashingSignals(f, loads, use)
+	gaps, gapsStored := r.gaps(f, use, to)
 	f.addPageCache(use)
+	addSwap(use)
 	caches := r.filterPageCache(use)
 	crashes, err := r.readCrashes(ctx, f, r.read, to)
 	if err != nil {
 		return err
 	}
 	samples, unclaimed := f.samples(use, r.unclaimed)
-	samples = append(samples, crashes...)
+	samples = slices.Concat(gaps, samples, crashes)
 	if to.Equal(now) {
 		if err := f.checkUsage(slices.Concat(use[model.MetricCPU], use[model.MetricMemory])); err != nil {
 			return err
@@ -212,6 +226,7 @@ func (r *usageReader) readSamples(ctx context.Context, now time.Time) error {
 	if err := r.saveSamples(ctx, samples); err != nil {
 		return err
 	}
+	gapsStored()
 	r.trends, r.thrashing, r.caches = trends, thrashing, caches
 	r.unclaimed = slices.DeleteFunc(unclaimed, func(s containerSample) bool { return to.Sub(s.Timestamp.Time()) > f.scrape.lastScrape()+r.Interval })
 	r.advance(to)

@@ -108,6 +108,9 @@ sources:
     kubeletCAConfigMap: ""
     # For kubelets that sign their own certificates, as with kubeadm and kind.
     kubeletInsecureTLS: false
+    # Lets the source read ConfigMaps, to find the memory settings of databases. It keeps only amounts of them, and never reads a Secret.
+    # Without this, the memory limit of such a database does not fall until you state its setting.
+    readConfigMaps: true
     extraArgs: []
   prometheus:
     # Take usage, with its history, from a Prometheus that scrapes the kubelets and kube-state-metrics.

@@ -20,6 +20,13 @@ rules:
   - apiGroups: [batch]
     resources: [cronjobs, jobs]
     verbs: [list, watch]
+  # Optional: to find the memory settings of databases. Without it, their memory limits do not fall until you state the settings.
+  - apiGroups: [""]
+    resources: [configmaps]
+    verbs: [list, watch]
+  - apiGroups: [postgresql.cnpg.io]
+    resources: [clusters]
+    verbs: [list, watch]
   # Optional: to leave alone what an autoscaler depends on.
   - apiGroups: [autoscaling]
     resources: [horizontalpodautoscalers]

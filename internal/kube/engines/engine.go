@@ -4,6 +4,7 @@
 package engines
 
 import (
+	"cmp"
 	"embed"
 	"fmt"
 	"io/fs"
@@ -31,14 +32,18 @@ type Engine struct {
 	// ExitCode is that of an engine that has run out of memory, or 0.
 	ExitCode int32
 
-	setting                             string
-	programs, images                    []string
-	options, shortOptions, shareOptions []string
-	unit, overheadBytes                 int64
-	defaultShare, overheadShare         float64
-	reloads                             reloads
-	exitOption                          string
-	exitMessages                        []string
+	setting                     string
+	programs, images, variables []string
+	options                     []*option
+	isRuntime                   bool
+	runsOn                      string
+	runtime                     *Engine // the one that runsOn names
+	unit, overheadBytes         int64
+	decimalUnits                []string
+	defaultShare, overheadShare float64
+	reloads                     reloads
+	exitOption                  string
+	exitMessages                []string
 }
 
 // reloads says when a running engine takes another value of its setting.
@@ -50,19 +55,14 @@ const (
 	withLimit reloads = "with-limit"
 )
 
-// Set is a list of descriptions. Of several that match a container, the first counts.
+// Set is a list of descriptions. Of several that match a container equally well, the first counts.
 type Set []*Engine
 
 // BuiltIn returns the descriptions that come with Tidemark.
-var BuiltIn = sync.OnceValue(func() (set Set) {
-	files, _ := fs.Glob(descriptions, "descriptions/*.yaml") // fails only for a malformed pattern
-	for _, file := range files {
-		data, _ := descriptions.ReadFile(file)
-		engine, err := Parse(file, data)
-		if err != nil {
-			panic(err)
-		}
-		set = append(set, engine)
+var BuiltIn = sync.OnceValue(func() Set {
+	set, err := Load(nil)
+	if err != nil {
+		panic(err)
 	}
 	return set
 })
@@ -79,16 +79,57 @@ func Load(files []string) (Set, error) {
 		if err != nil {
 			return nil, err
 		}
-		if set.has(engine.Name) {
+		if set.find(engine.Name) != nil {
 			return nil, fmt.Errorf("%s: an earlier file describes %q too: give each engine its own name", file, engine.Name)
 		}
 		set = append(set, engine)
 	}
-	return append(set, slices.DeleteFunc(slices.Clone(BuiltIn()), func(e *Engine) bool { return set.has(e.Name) })...), nil
+	builtIn, _ := fs.Glob(descriptions, "descriptions/*.yaml") // fails only for a malformed pattern
+	for _, file := range builtIn {
+		data, _ := descriptions.ReadFile(file)
+		engine, err := Parse(file, data)
+		if err != nil {
+			return nil, err
+		}
+		if set.find(engine.Name) == nil {
+			set = append(set, engine)
+		}
+	}
+	for i, e := range set {
+		if runtime := set.find(e.runsOn); runtime != nil && runtime.runsOn == "" {
+			e.inherit(runtime)
+		} else if e.runsOn != "" {
+			return nil, fmt.Errorf("%s: runs_on: %q is no engine that runs by itself: write one such as `the JVM`", slices.Concat(files, builtIn)[i], e.runsOn)
+		}
+	}
+	return set, nil
 }
 
-func (s Set) has(name string) bool {
-	return slices.ContainsFunc(s, func(e *Engine) bool { return strings.EqualFold(e.Name, name) })
+// inherit gives an engine what its description leaves to its runtime.
+func (e *Engine) inherit(runtime *Engine) {
+	e.runtime, e.setting, e.reloads = runtime, cmp.Or(e.setting, runtime.setting), runtime.reloads
+	e.exitMessages = slices.Concat(e.exitMessages, runtime.exitMessages)
+	if e.ExitCode == 0 {
+		e.ExitCode, e.exitOption = runtime.ExitCode, runtime.exitOption
+	}
+	if e.overheadShare == 0 && e.overheadBytes == 0 {
+		e.overheadShare, e.overheadBytes = runtime.overheadShare, runtime.overheadBytes
+	}
+}
+
+func (s Set) find(name string) *Engine {
+	if i := slices.IndexFunc(s, func(e *Engine) bool { return strings.EqualFold(e.Name, name) }); i >= 0 {
+		return s[i]
+	}
+	return nil
+}
+
+// nameOf returns what messages call the setting if it is given by an option, which may be nil.
+func (e *Engine) nameOf(o *option) string {
+	if o == nil || o == o.engine.options[0] && !o.isShare && o.engine.runsOn == "" {
+		return e.setting
+	}
+	return o.name
 }
 
 // IsNamed reports whether a container has a name that the engine's programs or images have.
@@ -108,11 +149,13 @@ func (e *Engine) Reported(bytes, limit int64) recommender.Setting {
 
 func (e *Engine) newSetting(name string, bytes, limit int64) recommender.Setting {
 	s := recommender.Setting{Engine: e.Name, Name: name, LimitBytes: limit, ReadAtStart: e.reloads == never}
-	if bytes >= 1<<20 && bytes <= size.MaxMemoryBytes { // engines say "no maximum" with 0, or with the largest number
+	if isPlausible(bytes) { // engines say "no maximum" with 0, or with the largest number
 		s.Bytes, s.FloorBytes = bytes, min(recommender.WithHeadroom(bytes, e.overheadShare)+e.overheadBytes, size.MaxMemoryBytes)
 	}
 	return s
 }
+
+func isPlausible(bytes int64) bool { return bytes >= 1<<20 && bytes <= size.MaxMemoryBytes }
 
 // Parse reads a description. The error lists all problems, each with the name of the file and a position.
 func Parse(file string, data []byte) (*Engine, error) {
@@ -122,15 +165,19 @@ func Parse(file string, data []byte) (*Engine, error) {
 		return nil, r.Err()
 	}
 	e := &Engine{unit: 1, reloads: onCommand}
+	var options, short, shares words
 	if !top.IsNull() {
-		r.Read(top, e.fields())
+		r.Read(top, e.fields(&options, &short, &shares))
+	}
+	for _, name := range slices.Concat(options, short, shares) {
+		e.options = append(e.options, &option{engine: e, name: name, key: keyOf(name), isShare: slices.Contains(shares, name), identifies: !slices.Contains(short, name)})
 	}
 	switch {
 	case r.Failures() > 0:
-	case e.Name == "" || e.setting == "":
+	case e.Name == "" || e.setting == "" && e.runsOn == "":
 		r.Failf(top, "name or setting is missing: write both, such as `name: Redis` and `setting: maxmemory`")
-	case len(e.programs)+len(e.images)+len(e.options)+len(e.shareOptions)+len(e.SettingQueries)+len(e.RefusalQueries) == 0:
-		r.Failf(top, "nothing identifies the engine: write programs, images, options or series")
+	case len(e.programs)+len(e.images)+len(e.variables)+len(options)+len(shares)+len(e.SettingQueries)+len(e.RefusalQueries) == 0:
+		r.Failf(top, "nothing identifies the engine: write programs, images, variables, options or series")
 	}
 	if err := r.Err(); err != nil {
 		return nil, err
@@ -138,16 +185,20 @@ func Parse(file string, data []byte) (*Engine, error) {
 	return e, nil
 }
 
-func (e *Engine) fields() yamlfile.Fields {
+func (e *Engine) fields(options, short, shares *words) yamlfile.Fields {
 	return yamlfile.Fields{
 		{Name: "name", To: (*line)(&e.Name)},
 		{Name: "programs", To: (*words)(&e.programs)},
 		{Name: "images", To: (*words)(&e.images)},
+		{Name: "variables", To: (*words)(&e.variables)},
+		{Name: "runtime", To: (*yamlfile.Bool)(&e.isRuntime)},
+		{Name: "runs_on", To: (*line)(&e.runsOn)},
 		{Name: "setting", To: (*line)(&e.setting)},
-		{Name: "options", To: (*words)(&e.options)},
-		{Name: "short_options", To: (*words)(&e.shortOptions)},
-		{Name: "share_options", To: (*words)(&e.shareOptions)},
+		{Name: "options", To: options},
+		{Name: "short_options", To: short},
+		{Name: "share_options", To: shares},
 		{Name: "unit", To: (*amount)(&e.unit)},
+		{Name: "decimal_units", To: (*words)(&e.decimalUnits)},
 		{Name: "default_share", To: (*yamlfile.Percent)(&e.defaultShare)},
 		{Name: "reloads", To: &e.reloads},
 		{Name: "overhead", To: yamlfile.Fields{{Name: "share", To: (*yamlfile.Percent)(&e.overheadShare)}, {Name: "plus", To: (*amount)(&e.overheadBytes)}}},
@@ -194,7 +245,7 @@ type words texts
 func (w *words) ReadYAML(r *yamlfile.Reader, n yamlfile.Node) {
 	(*texts)(w).ReadYAML(r, n)
 	for _, word := range *w {
-		if word != "" && (strings.ContainsFunc(word, isSeparator) || normalize(word) == "") {
+		if word != "" && (strings.ContainsFunc(word, isSeparator) || keyOf(word) == "") {
 			r.Failf(n, "%.40q is not one word: write a list, such as [redis-server, valkey-server]", word)
 		}
 	}
@@ -203,7 +254,7 @@ func (w *words) ReadYAML(r *yamlfile.Reader, n yamlfile.Node) {
 type amount int64
 
 func (a *amount) UnmarshalText(text []byte) error {
-	bytes, ok := parseAmount(string(text), 1)
+	bytes, ok := parseAmount(string(text), 1, nil)
 	if !ok || bytes < 1 || bytes > size.MaxMemoryBytes {
 		return fmt.Errorf("%.40q is no amount of memory: write one such as 8Ki or 32Mi", text)
 	}

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	corev1 "k8s.io/api/core/v1"
 	"sigs.k8s.io/yaml"
@@ -14,11 +15,33 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube/engines"
 )
 
+// pod is the spec of a pod whose first container is read, and the ConfigMaps that exist.
+type pod struct {
+	corev1.PodSpec `json:",inline"`
+
+	ConfigMaps map[string]map[string]string `json:"configMaps"`
+	HasData    bool                         `json:"hasData"`
+	Forbidden  bool                         `json:"forbidden"`
+}
+
+func (p *pod) match(set engines.Set) *engines.Spec {
+	return set.Match(set.Read(&p.PodSpec, &p.Containers[0]), p.HasData, func(name string) (*engines.ConfigMap, bool) {
+		if data, ok := p.ConfigMaps[name]; ok && !p.Forbidden {
+			return set.ReadConfigMap(data, nil), false
+		}
+		return nil, !p.Forbidden
+	}, nil)
+}
+
+func parsePod(t *testing.T, text string) (p *pod) {
+	t.Helper()
+	require.NoError(t, yaml.UnmarshalStrict([]byte(text), &p), text)
+	return p
+}
+
 func match(t *testing.T, set engines.Set, container string) *engines.Spec {
 	t.Helper()
-	var c corev1.Container
-	require.NoError(t, yaml.UnmarshalStrict([]byte(container), &c))
-	return set.Match(&c)
+	return parsePod(t, "containers: ["+container+"]").match(set)
 }
 
 // describe prints the setting under a limit of 1 GiB.
@@ -44,7 +67,7 @@ func TestSettingsAreReadFromTheSpec(t *testing.T) {
 		`{args: [redis-server, --maxmemory, 100mb, --maxmemory-policy, noeviction]}`:           "Redis maxmemory=100",
 		`{command: [sh, -c, "exec valkey-server --save '' --maxmemory '2gb'"]}`:                "Redis maxmemory=2048",
 		`{image: stack, env: [{name: REDIS_ARGS, value: "--maxmemory 268435456"}]}`:            "Redis maxmemory=256",
-		`{args: [--maxmemory, $(MAX)], env: [{name: MAX, value: 64M}]}`:                        "Redis maxmemory=64",
+		`{args: [--maxmemory, $(MAX)], env: [{name: MAX, value: 64M}]}`:                        "Redis maxmemory=61",
 		`{command: [sh, -c, "redis-server --maxmemory $((LIMIT / 2))"], env: [` + limit + `]}`: "Redis maxmemory=0 follows at start",
 
 		`{image: "postgres:17", args: [-c, shared_buffers=256MB]}`: "PostgreSQL shared_buffers=256 fixed at start",
@@ -62,10 +85,52 @@ func TestSettingsAreReadFromTheSpec(t *testing.T) {
 
 		`{command: [/usr/bin/java, -Xms64m, -Xmx128m, "-XX:MaxRAMPercentage=50"]}`:           "the JVM -Xmx=128 fixed at start",
 		`{image: app, env: [{name: JAVA_TOOL_OPTIONS, value: "-XX:MaxRAMPercentage=75.0"}]}`: "the JVM -XX:MaxRAMPercentage=768 follows at start",
-		`{image: kafka, env: [{name: KAFKA_HEAP_OPTS, value: "-Xmx2G -Xms2G"}]}`:             "the JVM -Xmx=2048 fixed at start",
+		`{image: kafka, env: [{name: KAFKA_HEAP_OPTS, value: "-Xmx2G -Xms2G"}]}`:             "Kafka -Xmx=2048 fixed at start",
 		`{command: [java, -jar, app.jar, postgres]}`:                                         "the JVM -Xmx=256 follows at start",
+		`{image: app, env: [{name: JAVA_TOOL_OPTIONS, value: "-javaagent:/agent.jar"}]}`:     "the JVM -Xmx=256 follows at start",
+		`{args: [java, -Xmx512m], env: [{name: JAVA_TOOL_OPTIONS, value: -Xmx900m}]}`:        "the JVM -Xmx=512 fixed at start",
+		`{args: [java, -Xms900m]}`: "the JVM -Xmx=0 at start",
+		`{args: [java], env: [{name: JAVA_OPTS, valueFrom: {secretKeyRef: {name: a, key: b}}}]}`:    "the JVM -Xmx=0 at start",
+		`{image: "strimzi/kafka:1.0", env: [{name: STRIMZI_DYNAMIC_HEAP_PERCENTAGE, value: "50"}]}`: "Kafka STRIMZI_DYNAMIC_HEAP_PERCENTAGE=512 follows at start",
+		`{image: "apache/kafka", env: [{name: JAVA_TOOL_OPTIONS, value: -Da=b}]}`:                   "Kafka -Xmx=0 at start",
+		`{image: "elasticsearch:9.1.0", env: [{name: ES_JAVA_OPTS, value: -Da=b}]}`:                 "Elasticsearch -Xmx=512 follows at start",
+		`{image: zookeeper, env: [{name: ZOO_HEAP_SIZE, value: "768"}]}`:                            "a Java server ZOO_HEAP_SIZE=768 fixed at start",
+
+		`{image: "pingcap/tikv:v8.5.2"}`:     "TiKV storage.block-cache.capacity=460 follows at start",
+		`{command: [/tidb-server]}`:          "TiDB tidb_server_memory_limit=819 follows at start",
+		`{image: "rabbitmq:4.1-management"}`: "RabbitMQ vm_memory_high_watermark.absolute=0",
+
+		`{image: app, env: [{name: NODE_OPTIONS, value: --max_old_space_size=700}]}`: "Node.js --max-old-space-size=700 fixed at start",
+		`{command: [node, server.js]}`:       "Node.js --max-old-space-size=512 follows at start",
+		`{image: csi, args: [--mode, node]}`: "none",
+
+		`{env: [{name: GOMEMLIMIT, value: 900MiB}]}`:                                                                                       "Go GOMEMLIMIT=900 fixed at start",
+		`{env: [{name: GOMEMLIMIT, valueFrom: {resourceFieldRef: {resource: limits.memory}}}]}`:                                            "Go GOMEMLIMIT=1024 follows at start",
+		`{image: postgres, env: [{name: GOMEMLIMIT, value: 100MiB}]}`:                                                                      "PostgreSQL shared_buffers=0 at start",
+		`{image: spilo-18, env: [{name: SPILO_CONFIGURATION, value: '{"postgresql":{"parameters":{"shared_buffers":"512MB","a":"b"}}}'}]}`: "PostgreSQL shared_buffers=512 fixed at start",
+
+		`{image: redis, args: [--maxmemory, "0"]}`:  "Redis maxmemory=0 fixed",
+		`{image: dragonfly, args: [--maxmemory=0]}`: "Redis maxmemory=0",
+		`{image: redis, args: [--maxmemory, $(MAX)], env: [{name: MAX, valueFrom: {secretKeyRef: {name: a, key: b}}}]}`: "Redis maxmemory=0",
+
+		`{image: redis, command: [sh, -c, "mount /data && exec postgres -c shared_buffers=16MB"]}`: "PostgreSQL shared_buffers=16 fixed at start",
+		`{image: redis, command: [sh, -c, "echo starting node 1; start.sh"]}`:                      "Redis maxmemory=0",
+
+		`{image: elasticsearch, env: [{name: ES_JAVA_OPTS, value: -Xmx600m}, {name: CLI_JAVA_OPTS, value: -Xmx64m}]}`: "Elasticsearch -Xmx=600 fixed at start",
+		`{env: [{name: A, value: "-XX:MaxRAMPercentage=75"}, {name: B, value: -Xmx64m}]}`:                             "the JVM -Xmx=0 at start",
+		`{args: [java, -Xmx256m, "-XX:MaxDirectMemorySize=700m"]}`:                                                    "the JVM -Xmx=0 at start",
+		`{args: [java, -Xmx256m, -Xms256m, "-XX:MaxDirectMemorySize=64m"]}`:                                           "the JVM -Xmx=256 fixed at start",
+		`{args: [cockroach, --cache=50%], env: [{name: GOMEMLIMIT, value: 100MiB}]}`:                                  "Go GOMEMLIMIT=0 at start",
+		`{args: [postgres, -c, shared_buffers=256MB, -c, effective_cache_size=768MB]}`:                                "PostgreSQL shared_buffers=256 fixed at start",
+		`{args: [java], env: [{name: JAVA_XMX, value: 900m}]}`:                                                        "the JVM -Xmx=0 at start",
+		`{image: mongo, envFrom: [{secretRef: {name: mongodb-config}}]}`:                                              "MongoDB wiredTigerCacheSizeGB=0",
+
+		`{image: graphdb, env: [{name: DB_PAGECACHE_SIZE, value: 5G}]}`:                            "an engine =0",
+		`{image: broker, args: [--memory, 6G]}`:                                                    "an engine =0",
+		`{image: app, env: [{name: DOTNET_GCHeapHardLimit, value: "200000000"}]}`:                  "an engine =0",
+		`{image: app, env: [{name: HEAP_DUMP_PATH, value: /tmp}, {name: CACHE_TTL, value: "60"}]}`: "none",
 	} {
-		require.Equal(t, want, describe(match(t, engines.BuiltIn(), container)), container)
+		assert.Equal(t, want, describe(match(t, engines.BuiltIn(), container)), container)
 	}
 }
 
@@ -81,9 +146,14 @@ func TestOnlyAnExitForAFullHeapCounts(t *testing.T) {
 		{plain, corev1.ContainerStateTerminated{ExitCode: 3}, false},
 		{plain, corev1.ContainerStateTerminated{ExitCode: 1, Message: `Exception in thread "main" java.lang.OutOfMemoryError: Java heap space`}, true},
 		{plain, corev1.ContainerStateTerminated{ExitCode: 1, Message: "java.lang.OutOfMemoryError: unable to create native thread"}, false},
+		{`{image: elasticsearch}`, corev1.ContainerStateTerminated{ExitCode: 3}, true},
+		{`{image: kafka}`, corev1.ContainerStateTerminated{ExitCode: 3}, false},
+		{`{image: kafka, env: [{name: KAFKA_OPTS, value: "-XX:+ExitOnOutOfMemoryError"}]}`, corev1.ContainerStateTerminated{ExitCode: 3}, true},
+		{`{image: node}`, corev1.ContainerStateTerminated{ExitCode: 134, Message: "Allocation failed - JavaScript heap out of memory"}, true},
 		{`{image: nginx}`, corev1.ContainerStateTerminated{ExitCode: 3}, false},
 	} {
-		require.Equal(t, test.want, match(t, engines.BuiltIn(), test.container).RanOutOfMemory(&test.end), "%+v", test)
+		set, p := engines.BuiltIn(), parsePod(t, "containers: ["+test.container+"]")
+		require.Equal(t, test.want, set.RanOutOfMemory(set.Read(&p.PodSpec, &p.Containers[0]), &test.end), "%+v", test)
 	}
 }
 
@@ -94,9 +164,9 @@ func load(t *testing.T, description string) (engines.Set, error) {
 }
 
 func TestUsersAddAndReplaceDescriptions(t *testing.T) {
-	set, err := load(t, "{name: Node.js, programs: node, setting: the heap, options: [--max-old-space-size], unit: 1Mi, reloads: never}")
+	set, err := load(t, "{name: Ledger, programs: ledger, setting: the cache, options: [--ledger-cache], unit: 1Mi, reloads: never}")
 	require.NoError(t, err)
-	require.Equal(t, "Node.js the heap=700 fixed at start", describe(match(t, set, `{env: [{name: NODE_OPTIONS, value: --max-old-space-size=700}]}`)))
+	require.Equal(t, "Ledger the cache=700 fixed at start", describe(match(t, set, `{env: [{name: OPTIONS, value: --ledger-cache=700}]}`)))
 	require.Len(t, set, len(engines.BuiltIn())+1)
 
 	set, err = load(t, "{name: redis, setting: maxmemory, options: [--maxmemory], overhead: {share: 100%}}")
@@ -110,6 +180,7 @@ func TestMistakesInADescriptionAreNamed(t *testing.T) {
 	for description, want := range map[string]string{
 		"":                                    "name or setting is missing",
 		valid:                                 "nothing identifies the engine",
+		valid + "images: a\nruns_on: Kafka":   "no engine that runs by itself",
 		valid + "option: [a]":                 "3:1: option: unknown field",
 		valid + "options: a b":                "is not one word",
 		valid + "default_share: 0.5":          "no percentage",
@@ -137,7 +208,8 @@ func FuzzParse(f *testing.F) {
 		if err != nil {
 			return
 		}
-		if spec := (engines.Set{engine}).Match(&corev1.Container{Args: []string{arguments}, Env: []corev1.EnvVar{{Name: "A", Value: arguments}}}); spec != nil {
+		p := pod{PodSpec: corev1.PodSpec{Containers: []corev1.Container{{Args: []string{arguments}, Env: []corev1.EnvVar{{Name: "A", Value: arguments}}}}}}
+		if spec := p.match(engines.Set{engine}); spec != nil {
 			s := spec.Setting(1 << 30)
 			require.True(t, 0 <= s.Bytes && s.Bytes <= s.FloorBytes, "%+v", s)
 		}

@@ -2,165 +2,226 @@ package engines
 
 import (
 	"cmp"
-	"math"
-	"path"
-	"regexp"
+	"maps"
 	"slices"
-	"strconv"
 	"strings"
-	"unicode"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
-// Spec is what the command, arguments and environment of a container say about its engine. It keeps none of their text, which may
-// have secrets.
+// Spec is the engine that a container runs, and its setting as far as that can be read with certainty.
 type Spec struct {
-	engine  *Engine
-	option  string  // that has the value, if it is not the engine's usual one
-	bytes   int64   // of a fixed value
-	share   float64 // of the limit
-	derived bool    // the value is computed from the limit, in a way that is unknown
-	exits   bool    // the engine's exit code means that it has run out of memory
+	// Changed is when the ConfigMaps last changed, if the setting is from one. A running engine may still have the value before.
+	Changed time.Time
+	// FromConfigMap says that the setting is not in the pod's own spec.
+	FromConfigMap bool
+
+	engine   *Engine
+	claims   []claim  // any of them may be in force; none if the setting is unknown
+	hints    []string // of caches that a program on a runtime may have beside the heap
+	mayRaise bool     // a claim above the limit is in force for certain
+	derived  bool     // the value is computed from the limit, in a way that is unknown
+	isOwn    bool     // the engine is the container's own, and not one that its command only names
 }
 
-// Match returns the engine that a container runs, or nil. It has one of the engine's programs, images or options.
-func (s Set) Match(c *corev1.Container) *Spec {
-	command := commandOf(c)
-	image, _, _ := strings.Cut(path.Base(c.Image), ":")
-	image, _, _ = strings.Cut(image, "@")
-	var named *Spec
+// undescribed stands for an engine of which a container only has a hint.
+var (
+	undescribed       = &Engine{Name: "an engine", unit: 1, reloads: onCommand}
+	undescribedOption = &option{engine: undescribed}
+)
+
+// evidence is all that is known of a container, with its ConfigMaps.
+type evidence struct {
+	Container
+
+	variables, files []mention // from ConfigMaps
+	amounts          map[string]string
+	changed          time.Time
+	fileCount        int
+	hasData          bool
+	isIncomplete     bool // a ConfigMap or a Secret that cannot be read may have the setting
+}
+
+// Match returns the engine that a container runs, or nil if it shows no sign of one. The container may be nil. find returns a
+// ConfigMap, or nil and whether that is because it does not exist. operator is what its custom resource says, or nil.
+func (s Set) Match(c *Container, hasData bool, find func(name string) (m *ConfigMap, isAbsent bool), operator *ConfigMap) *Spec {
+	if c == nil {
+		return nil
+	}
+	all := &evidence{Container: *c, amounts: map[string]string{}, isIncomplete: c.hasSecret, hasData: hasData, files: slices.Clone(c.scripts)}
+	for _, ref := range c.references {
+		m, isAbsent := find(ref.configMap)
+		all.isIncomplete = all.isIncomplete || m == nil && (!isAbsent || !ref.optional)
+		all.addConfigMap(m, ref)
+	}
+	all.addConfigMap(operator, reference{})
+	var specs []*Spec
 	for _, e := range s {
-		isNamed := slices.Contains(e.images, image) ||
-			slices.ContainsFunc(command.words[command.firstArgument:], func(word string) bool { return slices.Contains(e.programs, path.Base(word)) })
-		options := e.options
-		if isNamed {
-			options = slices.Concat(options, e.shortOptions)
+		if spec := all.specOf(e); spec != nil {
+			specs = append(specs, spec)
 		}
-		hasExitOption := e.exitOption != "" && slices.Contains(command.words, e.exitOption)
-		spec := &Spec{engine: e, exits: e.ExitCode != 0 && (e.exitOption == "" || hasExitOption)}
-		if spec.read(command, options) { // an option says more than a name, which a client of the engine may have too
+	}
+	if len(specs) == 0 && len(all.hints) > 0 {
+		return &Spec{engine: undescribed}
+	}
+	if len(specs) == 0 {
+		return nil
+	}
+	others := slices.Clone(specs)
+	specs = slices.DeleteFunc(specs, func(runtime *Spec) bool {
+		return slices.ContainsFunc(others, func(other *Spec) bool { return other.isOwn && other.engine.runtime == runtime.engine })
+	})
+	return slices.MaxFunc(specs, func(a, b *Spec) int {
+		const anyLimit = 1 << 32
+		return cmp.Or(cmp.Compare(a.rank(), b.rank()), cmp.Compare(a.Setting(anyLimit).Bytes, b.Setting(anyLimit).Bytes))
+	})
+}
+
+// rank says which of several engines counts. A container may have options for a helper, such as GOMEMLIMIT beside a database, and
+// those say nothing about the database.
+func (s *Spec) rank() int {
+	switch {
+	case len(s.claims) == 0 && s.isOwn:
+		return 3
+	case len(s.claims) == 0:
+		return 0
+	case s.claims[0].option != nil:
+		return 2
+	default:
+		return 1
+	}
+}
+
+func (all *evidence) addConfigMap(m *ConfigMap, ref reference) {
+	if m == nil {
+		return
+	}
+	if !ref.asVariables {
+		all.fileCount += cmp.Or(len(ref.keys), m.size)
+	}
+	for _, key := range slices.Sorted(maps.Keys(m.entries)) {
+		e := m.entries[key]
+		switch {
+		case ref.keys != nil && !slices.Contains(ref.keys, key):
+			continue
+		case ref.asVariables:
+			all.add(signs{engines: e.engines, hints: e.hints})
+			all.variables, all.amounts[cmp.Or(ref.variable, key)] = append(all.variables, e.mentions...), e.amount
+		default:
+			all.files, all.isIncomplete = append(all.files, e.mentions...), all.isIncomplete || e.isBinary
+		}
+		if m.Changed.After(all.changed) && (len(e.mentions) > 0 || e.amount != "" && ref.asVariables) {
+			all.changed = m.Changed
+		}
+	}
+}
+
+// specOf returns what the evidence says about one engine, or nil if there is no sign of it.
+func (all *evidence) specOf(e *Engine) *Spec {
+	identifies := func(m mention) bool { return m.engine == e && m.identifies && !m.hasPrefix && m.value != "" }
+	spec := &Spec{engine: e}
+	spec.isOwn = slices.Contains(all.engines, e) || slices.ContainsFunc(slices.Concat(all.arguments, all.mentions, all.variables), identifies)
+	isNamed := slices.Contains(all.engines, e) || slices.Contains(all.programs, e) || slices.Contains(all.exitOptions, e)
+	if !isNamed && !spec.isOwn {
+		if slices.ContainsFunc(all.files, identifies) { // The file may as well be a template for other pods.
 			return spec
 		}
-		if named == nil && (isNamed || hasExitOption) {
-			named, spec.share = spec, e.defaultShare
-		}
+		return nil
 	}
-	return named
-}
-
-// read takes the setting from a command, and reports whether that has one. An amount wins over a share, and a later one over an earlier.
-func (s *Spec) read(c command, options []string) (found bool) {
-	for _, value := range c.values(s.engine.shareOptions) {
-		if share, err := strconv.ParseFloat(value.text, 64); err == nil && share > 0 && share <= 100 {
-			if share >= 1 { // some engines take a percentage, and others a fraction
-				share /= 100
-			}
-			s.option, s.share, found = value.option, share, true
-		}
+	own := func(mentions []mention) []mention {
+		return slices.DeleteFunc(slices.Clone(mentions), func(m mention) bool { return m.engine != e && m.engine != e.runtime })
 	}
-	for _, value := range c.values(options) {
-		bytes, ok := parseAmount(value.text, s.engine.unit)
-		isComputed := strings.HasPrefix(value.text, "$")
-		if ok || isComputed {
-			s.option, s.share, s.bytes, s.derived, found = "", 0, bytes, isComputed && c.knowsLimit, true
-		}
+	// An amount on the command line wins in every engine. Of all other places, any may be the one that counts.
+	mentions := own(all.arguments)
+	if !slices.ContainsFunc(mentions, func(m mention) bool { return !m.isShare && m.value != "" }) {
+		elsewhere := own(slices.Concat(all.variables, all.files))
+		mentions, spec.FromConfigMap = slices.Concat(own(all.mentions), mentions, elsewhere), len(elsewhere) > 0
 	}
-	return found
-}
-
-// Setting returns the engine's setting under a memory limit, which is 0 if there is none.
-func (s *Spec) Setting(limit int64) recommender.Setting {
-	e := s.engine
-	setting := e.newSetting(cmp.Or(s.option, e.setting), s.bytes+int64(s.share*float64(limit)), limit)
+	isCertain := spec.read(mentions, all) && (!spec.FromConfigMap || !all.isIncomplete)
+	hasNoMaximum := len(spec.claims) > 0 && !slices.ContainsFunc(spec.claims, func(c claim) bool { return c.bytes > 0 || c.share > 0 })
+	// The image of a database may start its runtime with any setting.
+	mayHaveDefault := !all.isIncomplete && len(all.hints) == 0 && (!e.isRuntime || !all.hasData || slices.Contains(all.programs, e))
 	switch {
-	case s.share > 0 || s.derived:
+	case !isCertain, hasNoMaximum && (!isNamed || all.isIncomplete):
+		spec.claims = nil
+	case len(spec.claims) == 0 && e.defaultShare > 0 && mayHaveDefault:
+		spec.claims = []claim{{share: e.defaultShare}}
+	}
+	if spec.FromConfigMap {
+		spec.Changed = all.changed
+	}
+	if e.isRuntime || e.runtime != nil {
+		spec.hints = all.hints
+	}
+	// Charts mount the files of all roles into every pod.
+	spec.mayRaise = e.reloads != withLimit && (len(own(all.files)) == 0 || all.fileCount == 1 || !spec.FromConfigMap)
+	return spec
+}
+
+// read takes the claims from some mentions, and reports whether it could read all.
+func (s *Spec) read(mentions []mention, all *evidence) (isCertain bool) {
+	for _, m := range mentions {
+		value := expand(m.value, all.amounts)
+		c, ok := m.claim(value)
+		if !ok {
+			s.derived = strings.HasPrefix(value, "$") && all.knowsLimit
+			return false
+		}
+		s.FromConfigMap = s.FromConfigMap || value != m.value
+		if c.bytes > 0 || c.share > 0 || s.engine.defaultShare == 0 { // An engine with a default takes 0 for that.
+			s.claims = append(s.claims, c)
+		}
+	}
+	return true
+}
+
+// Name returns the name of the engine.
+func (s *Spec) Name() string { return s.engine.Name }
+
+// IsDefault reports whether the setting is the engine's default.
+func (s *Spec) IsDefault() bool { return len(s.claims) > 0 && s.claims[0].option == nil }
+
+// Unknown returns the setting of the engine without a value.
+func (s *Spec) Unknown(limit int64) recommender.Setting {
+	return s.engine.newSetting(s.engine.setting, 0, limit)
+}
+
+// Setting returns the engine's setting under a memory limit, which is 0 if there is none. Of several values the highest counts. That may
+// be too high, which does no harm unless it would raise the limit.
+func (s *Spec) Setting(limit int64) recommender.Setting {
+	e, setting := s.engine, s.Unknown(limit)
+	follows := s.derived
+	if len(s.claims) > 0 {
+		bytes := func(c claim) int64 { return c.bytes + int64(c.share*float64(limit)) }
+		highest := slices.MaxFunc(s.claims, func(a, b claim) int { return cmp.Compare(bytes(a), bytes(b)) })
+		differ := slices.ContainsFunc(s.claims, func(c claim) bool { return bytes(c) != bytes(highest) })
+		hidesAmount := highest.share > 0 && slices.ContainsFunc(s.claims, func(c claim) bool { return c.bytes > 0 }) // which a lower limit would pass
+		hasLargerCache := slices.ContainsFunc(s.hints, func(value string) bool {
+			c, ok := undescribedOption.claim(value)
+			return ok && bytes(c) > bytes(highest) && c.share < 1 && strings.Trim(value, "0123456789") != "" // A bare number may count anything.
+		})
+		if hidesAmount || hasLargerCache || limit > 0 && bytes(highest) > limit && (differ || !s.mayRaise) {
+			return setting
+		}
+		setting, follows = e.newSetting(e.nameOf(highest.option), bytes(highest), limit), highest.share > 0
+		if e.reloads == never || setting.Bytes == 0 {
+			setting.Mode = recommender.SettingFixed
+		}
+	}
+	if follows {
 		setting.Mode, setting.ReadAtStart = recommender.SettingFollows, e.reloads != withLimit
-	case e.reloads == never && s.bytes > 0:
-		setting.Mode = recommender.SettingFixed
 	}
 	return setting
 }
 
-// RanOutOfMemory reports whether the engine has exited for lack of memory within its setting. The spec may be nil.
-func (s *Spec) RanOutOfMemory(end *corev1.ContainerStateTerminated) bool {
-	if s == nil {
-		return false
-	}
-	return s.exits && end.ExitCode == s.engine.ExitCode ||
-		slices.ContainsFunc(s.engine.exitMessages, func(message string) bool { return strings.Contains(end.Message, message) })
-}
-
-// command is the words of a container's environment, and then of its command and arguments. Those may be a script for a shell.
-type command struct {
-	words         []string
-	firstArgument int
-	knowsLimit    bool // a variable has the memory limit
-}
-
-var variable = regexp.MustCompile(`\$(\w+|\(\w+\)|\{\w+\})`)
-
-func commandOf(container *corev1.Container) (c command) {
-	const longestValue = 4 << 10 // variables that refer to each other could otherwise grow exponentially
-	values := map[string]string{}
-	expand := func(text string) string {
-		return variable.ReplaceAllStringFunc(text, func(reference string) string { return cmp.Or(values[strings.Trim(reference, "$(){}")], reference) })
-	}
-	for _, v := range container.Env {
-		if from := v.ValueFrom; from != nil {
-			c.knowsLimit = c.knowsLimit || from.ResourceFieldRef != nil && strings.HasSuffix(from.ResourceFieldRef.Resource, ".memory")
-			continue
-		}
-		value := expand(v.Value[:min(len(v.Value), longestValue)])
-		values[v.Name] = value[:min(len(value), longestValue)]
-		c.words = append(append(c.words, v.Name), strings.FieldsFunc(values[v.Name], isSeparator)...)
-	}
-	c.firstArgument = len(c.words)
-	for _, argument := range slices.Concat(container.Command, container.Args) {
-		c.words = append(c.words, strings.FieldsFunc(expand(argument), isSeparator)...)
-	}
-	return c
-}
-
-func isSeparator(r rune) bool { return unicode.IsSpace(r) || strings.ContainsRune(`"';&|\`, r) }
-
-type value struct{ option, text string }
-
-// values returns what follows any of the options, by option and then in the order of the words: in the same word, after "=", or as the next word.
-func (c command) values(options []string) (found []value) {
-	for _, option := range options {
-		name := normalize(option)
-		for i, word := range c.words {
-			rest, ok := strings.CutPrefix(normalize(word), name)
-			if ok && rest == "" && i+1 < len(c.words) {
-				rest = c.words[i+1]
-			}
-			if ok {
-				found = append(found, value{option, strings.TrimPrefix(rest, "=")})
-			}
-		}
-	}
-	return found
-}
-
-// normalize makes the spellings of an option equal: --innodb-buffer-pool-size and innodb_buffer_pool_size.
-func normalize(option string) string {
-	return strings.ReplaceAll(strings.TrimLeft(option, "-"), "_", "-")
-}
-
-var amountPattern = regexp.MustCompile(`^(\d+(?:\.\d+)?)(?:([kmgt])i?)?(b?)$`)
-
-// parseAmount reads an amount as engines write it. Their prefixes are powers of 1024, and a bare number counts units.
-func parseAmount(text string, unit int64) (bytes int64, ok bool) {
-	parts := amountPattern.FindStringSubmatch(strings.ToLower(text))
-	if parts == nil {
-		return 0, false
-	}
-	if parts[2] != "" || parts[3] != "" {
-		unit = map[string]int64{"": 1, "k": 1 << 10, "m": 1 << 20, "g": 1 << 30, "t": 1 << 40}[parts[2]]
-	}
-	number, _ := strconv.ParseFloat(parts[1], 64) // only digits match
-	return int64(min(number*float64(unit), math.MaxInt64/4)), true
+// RanOutOfMemory reports whether an engine of a container has exited for lack of memory within its setting. The container may be nil.
+func (s Set) RanOutOfMemory(c *Container, end *corev1.ContainerStateTerminated) bool {
+	return c != nil && slices.ContainsFunc(s, func(e *Engine) bool {
+		hasOption := e.exitOption == "" || slices.Contains(c.exitOptions, e) || slices.Contains(c.exitOptions, e.runtime)
+		hasMessage := slices.ContainsFunc(e.exitMessages, func(message string) bool { return strings.Contains(end.Message, message) })
+		return (hasMessage || hasOption && e.ExitCode != 0 && end.ExitCode == e.ExitCode) && (&evidence{Container: *c}).specOf(e) != nil
+	})
 }

@@ -89,6 +89,7 @@ type setting struct {
 	path   Path
 	share  float64 // 0 if it keeps the share that it has, which takes SettingAnnotation
 	suffix string  // after the number of MiB
+	unset  string  // what the engine takes if the resource has no value
 }
 
 // WorkloadType returns the kind that sources report as the workload, unless that is a StatefulSet or a Deployment.
@@ -235,6 +236,7 @@ func readPart(r *yamlfile.Reader, n yamlfile.Node) part {
 	if setting.Node != nil {
 		readFields(r, setting, yamlfile.Fields{
 			{Name: "path", To: &p.setting.path}, {Name: "share", To: (*yamlfile.Percent)(&p.setting.share)}, {Name: "suffix", To: &p.setting.suffix},
+			{Name: "default", To: &p.setting.unset},
 		}, "path", "suffix")
 	}
 	p.labels = readLabels(r, labels)

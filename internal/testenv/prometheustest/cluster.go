@@ -54,6 +54,7 @@ type Workload struct {
 	ExitCode   int
 	// Reads is how often each replica reads ReadBytes from disk in a second. It then waits for memory and I/O half of the time.
 	Reads, ReadBytes float64
+	NoPSI            bool               // the series of pressure stay at 0
 	Series           map[string]float64 // further ones of each pod, by their name and labels, such as up{container="exporter"}
 	ClusterLabel     string             // the name of the label for Cluster, if it is not cluster
 }
@@ -239,7 +240,11 @@ func (w *Workload) measure(f output, now time.Time, timestamp string) {
 			f.add("container_memory_total_active_file_bytes", labels, container.inFile, timestamp)
 			f.add("container_memory_usage_bytes", labels, container.memory+container.inFile, timestamp)
 			f.add("container_pressure_memory_waiting_seconds_total", labels, min(w.Reads, 0.5)*seconds, timestamp)
-			f.add("container_pressure_io_waiting_seconds_total", labels, min(w.Reads, 0.5)*seconds, timestamp)
+			waited := 1 + min(w.Reads, 0.5)*seconds
+			if w.NoPSI {
+				waited = 0
+			}
+			f.add("container_pressure_io_waiting_seconds_total", labels, waited, timestamp)
 			f.add("container_fs_reads_total", labels+`,device="/dev/vdb"`, w.Reads*seconds, timestamp)
 			f.add("container_fs_reads_bytes_total", labels+`,device="/dev/vdb"`, w.Reads*w.ReadBytes*seconds, timestamp)
 		}

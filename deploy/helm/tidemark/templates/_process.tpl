@@ -76,6 +76,7 @@ flags:
   {{- include "tidemark.namingFlags" $ | nindent 2 }}
   namespace: {{ join "," .namespaces | quote }}
   kubelet-insecure-tls: {{ .kubeletInsecureTLS }}
+  skip-config-maps: {{ not .readConfigMaps }}
   {{- if .kubeletCASecret }}
   kubelet-ca: /etc/tidemark/kubelet-ca/ca.crt
   {{- else if .kubeletCAConfigMap }}

@@ -3,6 +3,11 @@
 - {apiGroups: [apps], resources: [deployments, replicasets, statefulsets, daemonsets], verbs: [list, watch]}
 - {apiGroups: [batch], resources: [cronjobs, jobs], verbs: [list, watch]}
 - {apiGroups: [autoscaling], resources: [horizontalpodautoscalers], verbs: [list, watch]}
+# Reads the memory settings of databases.
+- {apiGroups: [postgresql.cnpg.io], resources: [clusters], verbs: [list, watch]}
+{{- if .Values.sources.kubernetes.readConfigMaps }}
+- {apiGroups: [""], resources: [configmaps], verbs: [list, watch]}
+{{- end }}
 {{- end }}
 
 {{- define "tidemark.rules.kubelets" -}}

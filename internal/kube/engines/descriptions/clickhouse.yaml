@@ -3,6 +3,8 @@ name: ClickHouse
 programs: [clickhouse-server]
 images: [clickhouse, clickhouse-server]
 setting: max_server_memory_usage
+options: [max_server_memory_usage]
+share_options: [max_server_memory_usage_to_ram_ratio]
 default_share: 90%
 reloads: with-limit
 series:

@@ -1,10 +1,12 @@
 # A JVM reads the size of its heap once. Its series are those of Micrometer and of the JMX exporter, old and new.
 name: the JVM
 programs: [java]
-images: [amazoncorretto, eclipse-temurin, openjdk]
+images: [amazoncorretto, eclipse-temurin, ibm-semeru-runtimes, jetty, "openjdk*", sapmachine, tomcat, "zulu-openjdk*"]
+variables: [JAVA_TOOL_OPTIONS, JDK_JAVA_OPTIONS, _JAVA_OPTIONS, "*JAVA_OPTS*", "*JVM_OPTS", "*JVM_ARGS", CATALINA_OPTS, JAVA_HOME, "SPRING_*"]
+runtime: true
 setting: -Xmx
 options: [-Xmx, "-XX:MaxHeapSize"]
-share_options: ["-XX:MaxRAMPercentage"]
+share_options: ["-XX:MaxRAMPercentage", JAVA_MAX_MEM_RATIO]
 default_share: 25%
 reloads: never
 overhead: {share: 25%, plus: 128Mi}

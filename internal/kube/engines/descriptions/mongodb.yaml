@@ -3,8 +3,8 @@ name: MongoDB
 programs: [mongod]
 images: [mongo, mongodb, mongodb-community-server, percona-server-mongodb]
 setting: wiredTigerCacheSizeGB
-options: [--wiredTigerCacheSizeGB]
-share_options: [--wiredTigerCacheSizePct]
+options: [--wiredTigerCacheSizeGB, cacheSizeGB]
+share_options: [--wiredTigerCacheSizePct, cacheSizePct]
 unit: 1Gi
 default_share: 50%
 reloads: on-command

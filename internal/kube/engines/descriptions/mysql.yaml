@@ -1,7 +1,7 @@
 # MySQL and MariaDB touch their buffer pool only as they fill it. The series is that of mysqld_exporter.
 name: MySQL
 programs: [mysqld, mariadbd]
-images: [mysql, mariadb, percona-server, percona-xtradb-cluster]
+images: [mysql, mariadb, percona-server, percona-xtradb-cluster, mysql-server, community-server]
 setting: innodb_buffer_pool_size
 options: [--innodb-buffer-pool-size]
 reloads: on-command

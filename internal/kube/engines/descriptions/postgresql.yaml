@@ -1,7 +1,8 @@
 # PostgreSQL relies on the page cache beside its buffers. The series are those of postgres_exporter and of CloudNativePG.
 name: PostgreSQL
-programs: [postgres]
-images: [postgres, postgresql, postgis, timescaledb]
+programs: [postgres, patroni]
+images: [postgres, postgresql, postgresql-repmgr, postgis, pgvector, "timescaledb*", "spilo*", "crunchy-postgres*", percona-distribution-postgresql]
+variables: [PGDATA, SPILO_CONFIGURATION]
 setting: shared_buffers
 options: [shared_buffers]
 unit: 8Ki

@@ -4,6 +4,7 @@ programs: [redis-server, valkey-server]
 images: [redis, redis-stack-server, valkey]
 setting: maxmemory
 options: [--maxmemory]
+decimal_units: [k, m, g]
 reloads: on-command
 overhead: {share: 25%, plus: 32Mi}
 series:

@@ -167,6 +167,27 @@ func (p *planner) setFields(f *field, size Size) []operator.Operation {
 	return patch
 }
 
+// replaceKilledInit evicts a pod that does not start because a follower is OOM-killed, once its successor would give that more. The pod
+// has never served, and no resize reaches an init container.
+func (p *planner) replaceKilledInit() *Action {
+	if p.note == nil || p.Agent.Webhook != WebhookRegistered && SizeOf(p.note.Template) != SizeOf(p.note.Size) {
+		return nil
+	}
+	return p.firstAction(func(pod *replica) *Action {
+		eviction := EvictPod{Pod: pod.Pod, NeedsWebhook: SizeOf(p.note.Template) != SizeOf(p.note.Size)}
+		if pod.hasStarted() || pod.CreationTimestamp.After(p.note.Time.Time) || p.Rejections[eviction.ID()] != nil {
+			return nil
+		}
+		for _, init := range pod.Spec.InitContainers {
+			wasKilled := !killTime(kube.StatusOf(pod.Pod, init.Name)).IsZero()
+			if wasKilled && p.ownFollowers()[init.Name][Memory] && SizeOf(init.Resources)[Memory].Limit < SizeOf(p.note.Size)[Memory].Limit {
+				return write(Replaced, PollInterval, "replaced the pod "+pod.Name+", whose init container "+init.Name+" was OOM-killed", eviction)
+			}
+		}
+		return nil
+	})
+}
+
 // refuseForInit names the init container whose own request a pod reserves anyway.
 func (p *planner) refuseForInit(pod *replica, r Resource) *Action {
 	name, largest, following := "", int64(0), p.followersIn(pod)

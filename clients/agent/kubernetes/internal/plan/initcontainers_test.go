@@ -7,9 +7,12 @@ import (
 
 	"github.com/stretchr/testify/require"
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
 	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/reason"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
 func withFollower(c *cluster) { c.init = new(c.template) }
@@ -107,6 +110,30 @@ func TestInitContainerFollowsTheTemplateAndItsRollback(t *testing.T) {
 	c.run(2 * time.Minute)
 	require.Equal(t, plan.SizeOf(resources(500, 0, 1024, 1024)), plan.SizeOf(*c.init))
 	require.Equal(t, []int64{1024, 1024, 1024}, c.memory())
+}
+
+func TestPodWhoseFollowerIsKilledIsReplacedAfterTheRaise(t *testing.T) {
+	c := newCluster(t, withFollower)
+	c.change(500, 512)
+	c.nextInit()
+	stuck := c.pod("db-0")
+	stuck.Status.Conditions, stuck.Status.ContainerStatuses[0].State = nil, corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{Reason: "PodInitializing"}}
+	stuck.Status.InitContainerStatuses = []corev1.ContainerStatus{{Name: "prepare", State: corev1.ContainerState{
+		Terminated: &corev1.ContainerStateTerminated{Reason: kube.OOMKilled, FinishedAt: metav1.NewTime(c.now)},
+	}}}
+	c.step(plan.Watching)
+	require.NotNil(t, c.pod("db-0"), "its successor would be killed too")
+
+	r := c.recommend(500, 1024, none)
+	r.Current, r.CurrentLimits = plan.SizeOf(stuck.Spec.Containers[0].Resources).ToAPI(c.workload())
+	r.Reasons = []*tidemarkv1.Reason{{Code: reason.ScaleDownReverted}}
+	for range 6 {
+		c.step(plan.Applying)
+	}
+	require.Nil(t, c.pod("db-0"))
+	c.run(time.Minute)
+	require.EqualValues(t, 1024, memoryOf(c.pod("db-0").Spec.InitContainers[0].Resources))
+	require.Zero(t, c.disruptions)
 }
 
 func TestInitContainerGetsNoBoost(t *testing.T) {

@@ -163,6 +163,7 @@ func Next(s *Snapshot, now time.Time) Action {
 		{upkeep, p.sizeNewPod},
 		{applying || known, p.applyTemporaryCPU},
 		{upkeep && p.temporary.isActive, p.noteLastingCPU},
+		{upkeep, p.replaceKilledInit},
 		{upkeep, p.repairCgroup},
 		{upkeep, p.removeVoidNote},
 		{applying || known, p.endRollout},

@@ -1,0 +1,141 @@
+package kube
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/tidemark-project/tidemark/internal/labelname"
+	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+// This file turns the facts about a workload's pods into the labels of its services.
+
+// podLabels returns the labels that hold for all containers, and those that are only about the main one. A workload without pods stays
+// as stateful as it was.
+func (w *Workload) podLabels(previous map[string]string) (all, main map[string]string) {
+	var facts PodFacts
+	if !w.hasRealPods() {
+		facts.Stateful = previous[labelname.Stateful] == "true"
+	}
+	for _, p := range w.Pods {
+		facts.Stateful, facts.PodLevelResources = facts.Stateful || p.Stateful, facts.PodLevelResources || p.PodLevelResources
+		facts.KilledInit, facts.CrashingInit = max(facts.KilledInit, p.KilledInit), max(facts.CrashingInit, p.CrashingInit)
+		facts.MemorySetting = cmp.Or(p.MemorySetting, facts.MemorySetting)
+	}
+	all = map[string]string{labelname.CopiedTo: w.CopiedTo}
+	if facts.Stateful && w.Kind != "StatefulSet" { // which needs no label
+		all[labelname.Stateful] = "true"
+	}
+	if facts.PodLevelResources {
+		all[labelname.PodLevelResources] = "true"
+	}
+	return all, map[string]string{
+		labelname.InitKilled: facts.KilledInit, labelname.InitCrashing: facts.CrashingInit,
+		labelname.MemorySetting: model.ValidText(cmp.Or(w.MemorySetting, facts.MemorySetting), model.MaxNameLength),
+	}
+}
+
+// containerLabels returns what holds for any replica of a container. Without pods, that stays as it was.
+func (w *Workload) containerLabels(containers []Container, name string, previous map[string]string) map[string]string {
+	labels, isDefault := map[string]string{}, w.hasRealPods()
+	for _, c := range containers {
+		if c.Name != name {
+			continue
+		}
+		for label, value := range map[string]string{labelname.SlowCPUResize: c.SlowCPUResize, labelname.CPUReadAtStart: c.CPUReadAtStart, labelname.Engine: c.Engine} {
+			labels[label] = cmp.Or(labels[label], value)
+		}
+		if c.NativeSidecar {
+			labels[labelname.InitContainer] = "true"
+		}
+		isDefault = isDefault && c.SettingIsDefault
+	}
+	if isDefault {
+		labels[labelname.SettingIsDefault] = "true"
+	}
+	if !w.hasRealPods() {
+		for _, label := range []string{labelname.SlowCPUResize, labelname.Engine, labelname.SettingIsDefault} {
+			labels[label] = cmp.Or(labels[label], previous[label])
+		}
+	}
+	return labels
+}
+
+// reservesLabels name the init container whose request a pod reserves, for CPU and for memory.
+var reservesLabels = [2]string{size.CPU: labelname.InitReservesCPU, size.Memory: labelname.InitReservesMemory}
+
+// initLabels returns what the init containers of the newest pod mean for the size of a container. They follow only the main one, whose
+// previous labels are given.
+func (w *Workload) initLabels(name, main string, previous map[string]string) map[string]string {
+	var (
+		pod       = slices.MaxFunc(w.Pods, func(a, b Pod) int { return a.Created.Compare(b.Created) })
+		labels    = map[string]string{}
+		following []string
+		reserved  [2]int64
+	)
+	for _, init := range pod.Inits {
+		var follows [2]bool
+		beyond := [2]int64{init.CPURequest, init.MemoryRequest}
+		for _, c := range pod.Containers {
+			if c.Name == main {
+				follows = w.follows(init, c, previous)
+			}
+			if c.Name != name {
+				beyond = [2]int64{beyond[size.CPU] - c.CPURequest, beyond[size.Memory] - c.MemoryRequest}
+			}
+		}
+		if name == main && follows != [2]bool{} {
+			following = append(following, init.Name)
+		}
+		for r, label := range reservesLabels {
+			if !follows[r] && beyond[r] > reserved[r] {
+				reserved[r], labels[label] = beyond[r], fmt.Sprintf("%s=%d", init.Name, beyond[r])
+			}
+		}
+	}
+	labels[labelname.InitFollows] = strings.Join(following, ",")
+	return labels
+}
+
+// follows reports in which resources an init container follows the main container. A resize in place changes only the latter, so without
+// a template it goes on following once it has.
+func (w *Workload) follows(init, main Container, previous map[string]string) [2]bool {
+	follows := FollowingInit(w.declared(init), w.declared(main))
+	if len(w.Template) == 0 && slices.Contains(strings.Split(previous[labelname.InitFollows], ","), init.Name) {
+		for r, label := range reservesLabels {
+			follows[r] = follows[r] || !strings.HasPrefix(previous[label], init.Name+"=")
+		}
+	}
+	return follows
+}
+
+// declared returns the resources that a container has in the template, or else its own.
+func (w *Workload) declared(c Container) Resources {
+	if i := slices.IndexFunc(w.Template, func(other Container) bool { return other.Name == c.Name }); i >= 0 {
+		return w.Template[i].Resources
+	}
+	return c.Resources
+}
+
+// withFacts returns the labels of the workload's services together with those facts that have a value.
+func (w *Workload) withFacts(facts ...map[string]string) map[string]string {
+	labels := map[string]string{}
+	for _, some := range facts {
+		maps.Copy(labels, some)
+	}
+	maps.DeleteFunc(labels, func(_, value string) bool { return value == "" })
+	own := w.serviceLabels()
+	if len(labels) == 0 {
+		return own // Services share them.
+	}
+	for name, value := range own {
+		if _, isFact := labels[name]; !isFact {
+			labels[name] = value
+		}
+	}
+	return model.UsableLabels(labels)
+}

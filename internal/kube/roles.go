@@ -1,0 +1,62 @@
+package kube
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tidemark-project/tidemark/internal/labelname"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+// A size has to come from the usage of all the pods that will get it, and of no others. This file finds workloads for which that fails.
+
+// copySuffix ends the name of the workload to which a tool for canary releases copies a template.
+const copySuffix = "-primary"
+
+// Copy returns the workload that would be the copy of this one. If that exists and has a controller, it serves the traffic, and this
+// one runs only to try a release.
+func (r Ref) Copy() Ref {
+	r.Name += copySuffix
+	return r
+}
+
+// Original is the reverse of Copy. It returns false if the name is not that of a copy.
+func (r Ref) Original() (original Ref, ok bool) {
+	r.Name, ok = strings.CutSuffix(r.Name, copySuffix)
+	return r, ok && (r.Kind == "Deployment" || r.Kind == "DaemonSet")
+}
+
+// rolloutTime is how long the pods of a workload are taken to differ only because they are being replaced.
+const rolloutTime = time.Hour
+
+// differingPods describes two pods of a custom resource that differ in memory for good, such as a data server and an arbiter, or returns
+// "". Pods also differ while an agent resizes them. So once a service has a size, only pods with different kinds of names count.
+func (w *Workload) differingPods(container string, previous *tidemarkv1.Allocation) string {
+	memory := func(p Pod) int64 {
+		if i := slices.IndexFunc(p.Containers, func(c Container) bool { return c.Name == container }); i >= 0 {
+			return WithoutNudges(p.Containers[i].MemoryRequest)
+		}
+		return 0
+	}
+	role := func(p Pod) string { return p.Name[:max(0, strings.LastIndexByte(p.Name, '-'))] }
+	isNew := func(p Pod) bool { return time.Since(p.Created) < rolloutTime }
+	pods := slices.DeleteFunc(slices.Clone(w.Pods), func(p Pod) bool { return !p.HasCustomOwner || memory(p) == 0 })
+	slices.SortFunc(pods, func(a, b Pod) int { return cmp.Or(cmp.Compare(memory(a), memory(b)), cmp.Compare(a.Name, b.Name)) })
+	if len(pods) == 0 || memory(pods[0]) == memory(pods[len(pods)-1]) {
+		return ""
+	}
+	least, most := pods[0], pods[len(pods)-1]
+	differs := role(least) != role(most) || !slices.ContainsFunc(pods, isNew)
+	if Exists(previous) {
+		differs = previous.GetLabels()[labelname.PodsDiffer] != "" || role(least) != role(most) && !least.ResizedByAgent && !most.ResizedByAgent
+	}
+	if !differs {
+		return ""
+	}
+	return fmt.Sprintf("the pod %s of the %s %s has %s, and %s has %s", most.Name, w.Kind, w.Name,
+		size.FormatMemory(memory(most)), least.Name, size.FormatMemory(memory(least)))
+}

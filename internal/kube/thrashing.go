@@ -1,0 +1,150 @@
+package kube
+
+import (
+	"math"
+	"time"
+
+	"github.com/tidemark-project/tidemark/internal/model"
+)
+
+// PressureRemedy says what the series of pressure need. Without PSI, some kubelets have them all the same, and they stay at 0.
+const PressureRemedy = "it takes Kubernetes 1.34, cgroup v2 and a kernel with PSI turned on (psi=1)"
+
+// Every full cache has misses, so thrashing is judged by what they cost. The thresholds separate the loads in testdata/loads.csv.
+const (
+	thrashingTime = 45 * time.Second
+	fullLimit     = 0.9
+	minReadRate   = 10 // per second
+
+	// A container that loses this share of its time is short of memory.
+	minLostTime = 0.15
+	// One with little to do loses little time, however slow its requests are. It counts if that is this share of its working time.
+	minLostWork, minLostTimeOfIdle = 0.4, 0.03
+	// Without any memory pressure, the kernel has evicted nothing for the reads.
+	minMemoryPressure = 0.001
+	// Reads that have fallen to this share within thrashingTime end by themselves, as those of a cache that is warming up do.
+	fallingReads = 0.7
+
+	// Engines read pages of up to 16 KiB, and the kernel reads ahead of a scan in blocks of 128 KiB or more.
+	pageBytes, scanBytes = 16 << 10, 128 << 10
+	// Reclaim takes about a quarter of the time that a scan spends in the kernel. Beyond this share, it waits for pages that it has lost.
+	mostReclaim = 0.4
+
+	directReadsInterval = 10 * time.Minute
+)
+
+// DiskLoad is what a container has read and waited for in some time. A counter that a source lacks is 0.
+type DiskLoad struct {
+	Seconds                float64
+	UsageBytes, LimitBytes int64 // at its end; the usage includes the page cache
+
+	MemoryWaitSeconds, IOWaitSeconds   float64 // in which some of its tasks waited
+	MemoryStallSeconds, IOStallSeconds float64 // in which all of them did
+	CPUSeconds, SystemSeconds          float64 // the latter is the kernel's part
+	Reads, ReadBytes, Writes           float64
+	MajorFaults                        float64
+}
+
+func (l *DiskLoad) add(next DiskLoad) {
+	l.Seconds += next.Seconds
+	l.UsageBytes, l.LimitBytes = next.UsageBytes, next.LimitBytes
+	l.MemoryWaitSeconds += next.MemoryWaitSeconds
+	l.IOWaitSeconds += next.IOWaitSeconds
+	l.MemoryStallSeconds += next.MemoryStallSeconds
+	l.IOStallSeconds += next.IOStallSeconds
+	l.CPUSeconds += next.CPUSeconds
+	l.SystemSeconds += next.SystemSeconds
+	l.Reads += next.Reads
+	l.ReadBytes += next.ReadBytes
+	l.Writes += next.Writes
+	l.MajorFaults += next.MajorFaults
+}
+
+func (l *DiskLoad) isFull() bool {
+	usage, limit := float64(l.UsageBytes), float64(l.LimitBytes)
+	return limit > 0 && usage >= fullLimit*limit && usage <= 1.01*limit // Above it, the limit is out of date.
+}
+
+// lostSeconds estimates the time that reads have cost, without those of scans. While other tasks run, one that waits for the disk loses
+// only its part, which is taken to be a quarter. Memory pressure counts twice, as the kernel works about as long to fill a page as to
+// reclaim one.
+func (l *DiskLoad) lostSeconds() float64 {
+	waited := l.IOStallSeconds + (l.IOWaitSeconds-l.IOStallSeconds)/4
+	return (waited*l.Reads/(l.Reads+l.Writes) + 2*l.MemoryWaitSeconds) * (1 - l.scanShare())
+}
+
+// scanShare returns the share of the reads that may belong to a scan, which no cache would save. No counter tells them apart, so it
+// follows from their mean size. But reads of any size are no scan if the container waits for pages that the kernel has evicted, or
+// if page faults cause them, as the kernel reads a mapped file ahead of a scan before it faults.
+func (l *DiskLoad) scanShare() float64 {
+	inKernel := l.Seconds - l.IOStallSeconds
+	if l.SystemSeconds > 0 && l.CPUSeconds > l.SystemSeconds {
+		inKernel *= l.SystemSeconds / l.CPUSeconds
+	}
+	if l.MemoryStallSeconds > mostReclaim*inKernel {
+		return 0
+	}
+	return max(0, min(1-l.MajorFaults/l.Reads, (l.ReadBytes/l.Reads-pageBytes)/(scanBytes-pageBytes)))
+}
+
+func (l *DiskLoad) isCostly() bool {
+	lost := l.lostSeconds()
+	return lost >= minLostTime*l.Seconds || lost >= minLostTimeOfIdle*l.Seconds && l.CPUSeconds > 0 && lost >= minLostWork*(lost+l.CPUSeconds)
+}
+
+// ReadShortage is a time in which a container has lost much of its time to reads from disk.
+type ReadShortage struct {
+	// IsDirect says that the reads bypass the page cache, so that a higher limit alone would not help. Otherwise it thrashes.
+	IsDirect          bool
+	LostShare         float64 // of the time
+	ReadsPerCPUSecond float64 // while it thrashes; 0 if that is unknown
+}
+
+// Signal returns the metric and the value that report the shortage of a container with a memory limit.
+func (s ReadShortage) Signal(limit int64) (metric string, value int64) {
+	if s.IsDirect {
+		return model.MetricDirectReads, int64(math.Ceil(100 * s.LostShare))
+	}
+	return model.MetricMemoryPressure, limit
+}
+
+// ThrashingDetector decides when one container has too little memory for the data in use.
+type ThrashingDetector struct {
+	first, sum  DiskLoad // since it began to read, or since the last decision
+	directPause float64  // seconds until direct reads are reported again
+}
+
+// Add takes the load since the last call. It reports a shortage about once a minute while the container thrashes, and every ten minutes
+// while its direct reads are costly. Pressure varies too much from one scrape to the next, so its average counts.
+func (d *ThrashingDetector) Add(load DiskLoad) (ReadShortage, bool) {
+	d.directPause -= load.Seconds
+	reads := load.Reads >= minReadRate*load.Seconds && load.Seconds > 0
+	if !reads || d.sum.Seconds == 0 || load.LimitBytes != d.sum.LimitBytes || load.isFull() && !d.first.isFull() {
+		d.first, d.sum = load, DiskLoad{}
+	}
+	if !reads {
+		return ReadShortage{}, false
+	}
+	d.sum.add(load)
+	if d.sum.Seconds < thrashingTime.Seconds() {
+		return ReadShortage{}, false
+	}
+	sum := d.sum
+	d.sum = DiskLoad{}
+	if !sum.isCostly() || load.Reads/load.Seconds < fallingReads*d.first.Reads/d.first.Seconds {
+		return ReadShortage{}, false
+	}
+	shortage := ReadShortage{LostShare: min(1, sum.lostSeconds()/sum.Seconds)}
+	if sum.MemoryWaitSeconds > minMemoryPressure*sum.Seconds {
+		if sum.CPUSeconds > 0 {
+			shortage.ReadsPerCPUSecond = sum.Reads / sum.CPUSeconds
+		}
+		return shortage, sum.isFull() && d.first.isFull()
+	}
+	isKept := float64(sum.UsageBytes-d.first.UsageBytes) > (sum.ReadBytes-d.first.ReadBytes)/4 // by a cache or a pool that has room
+	if isKept || sum.UsageBytes == 0 || sum.LimitBytes == 0 || d.directPause > 0 {
+		return ReadShortage{}, false
+	}
+	shortage.IsDirect, d.directPause = true, directReadsInterval.Seconds()
+	return shortage, true
+}

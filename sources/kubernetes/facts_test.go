@@ -1,0 +1,94 @@
+package kubernetes_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/tidemark-project/tidemark/internal/labelname"
+	"github.com/tidemark-project/tidemark/internal/model"
+)
+
+func TestOnlyCoresWithoutAQuotaArePinned(t *testing.T) {
+	t.Parallel()
+	l := newLabWith(t, func(spec *corev1.PodSpec) {
+		setCPU(spec, "2", "2")
+		limit := &corev1.EnvVarSource{ResourceFieldRef: &corev1.ResourceFieldSelector{Resource: "limits.cpu"}}
+		spec.Containers[0].Env = []corev1.EnvVar{{Name: "GOMAXPROCS", ValueFrom: limit}}
+	})
+	l.wantLabel("prod/db", labelname.CPUReadAtStart, "GOMAXPROCS")
+	pinned := allSeries(nil)
+	delete(pinned, "spec_cpu_quota")
+	l.measure(in(-10), pinned)
+	l.wantLabel("prod/db", labelname.SlowCPUResize, labelname.PinnedCores)
+	l.measure(in(0), allSeries(nil))
+	l.wantLabel("prod/db", labelname.SlowCPUResize, "")
+}
+
+func TestPressureThatIsAlwaysZeroIsMissing(t *testing.T) {
+	t.Parallel()
+	l := newRunningLab(t)
+	l.measure(in(-10), allSeries(map[string]float64{"pressure_io_waiting_seconds_total": 0}))
+	l.wantLabel("prod/db", labelname.PressureDataMissing, "container_pressure_memory_waiting_seconds_total")
+	l.wantWarning("psi=1")
+	l.measure(in(0), allSeries(nil))
+	l.wantLabel("prod/db", labelname.PressureDataMissing, "")
+}
+
+func TestSwapIsUsageButNoPageCache(t *testing.T) {
+	t.Parallel()
+	l := newRunningLab(t)
+	l.measure(in(0), allSeries(map[string]float64{"memory_swap": 90 * mib, "memory_usage_bytes": 3 * mib}))
+	l.wantSamples("prod/db", model.MetricMemory, 91*mib)
+	l.wantSamples("prod/db", model.MetricPageCache, 2*mib)
+}
+
+func TestDirectReadsAreNamedInTheStatus(t *testing.T) {
+	t.Parallel()
+	l := newLabWith(t, func(spec *corev1.PodSpec) {
+		spec.Containers[0].Args = []string{"mariadbd", "--innodb-buffer-pool-size=32M"}
+	})
+	begin := in(-60)
+	for i := 0.0; i < 5; i++ {
+		l.measure(begin.Add(time.Duration(15*i)*time.Second), allSeries(map[string]float64{
+			"memory_usage_bytes": 60 * mib, "cpu_usage_seconds_total": 5 * i, "fs_reads_total": 4500 * i, "fs_reads_bytes_total": 4500 * 16384 * i,
+			"pressure_io_waiting_seconds_total": 6 * i, "pressure_io_stalled_seconds_total": 6 * i,
+		}))
+	}
+	r := l.wantReason("DIRECT_READS", "it lost 40 % of its time")
+	require.Contains(t, r.GetReasons()[0].GetMessage(), "`innodb_buffer_pool_size` is 32 MiB")
+	require.EqualValues(t, 128*mib, r.GetTarget().GetMemoryBytes())
+}
+
+func TestKillOfAnInitContainerThatFollowsRaisesTheMainContainer(t *testing.T) {
+	t.Parallel()
+	l := newLabWith(t, func(spec *corev1.PodSpec) { spec.InitContainers = []corev1.Container{container("migrate", 128*mib)} })
+	status := killed("i", in(-5), in(0))
+	status.Name = "migrate"
+	l.setStatus(func(pod *corev1.Pod) { pod.Status.InitContainerStatuses = []corev1.ContainerStatus{status} })
+	require.EqualValues(t, 192*mib, l.wantReason("KILLED_FOR_MEMORY", "128 MiB").GetTarget().GetMemoryBytes())
+	l.wantReason("INIT_CONTAINER_FAILS", "the next pod gives it the memory of this container")
+}
+
+func TestCanaryIsToldFromItsCopyByTheOwner(t *testing.T) {
+	t.Parallel()
+	l := newLab(t)
+	l.start()
+	for _, name := range []string{"web", "web-primary", "db", "db-primary"} {
+		deployment := &appsv1.Deployment{ObjectMeta: metav1.ObjectMeta{Name: name}}
+		deployment.Spec.Selector, deployment.Spec.Template = l.template(name, container("app", 64*mib))
+		if name == "web-primary" {
+			l.wantMemory("prod/web", 64*mib)
+			deployment.OwnerReferences = []metav1.OwnerReference{*customOwner("Canary", "web")}
+		}
+		_, err := l.Client.AppsV1().Deployments(l.namespace).Create(t.Context(), deployment, metav1.CreateOptions{})
+		require.NoError(t, err)
+	}
+	l.wantLabel("prod/web", labelname.CopiedTo, "web-primary")
+	l.wantMemory("prod/db-primary", 64*mib)
+	l.wantLabel("prod/db", labelname.CopiedTo, "")
+}

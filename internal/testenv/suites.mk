@@ -137,9 +137,12 @@ test-chart test-compat test-docs test-neighbours test-node: test-%:
 test-node-smoke: $(NODE_TOOLS)/disk.img build engine ## Run only the first of them, which needs fewer tools.
 	@$(call test_node,node) -run /redis-killed-twice $(ARGS)
 
-.PHONY: test-databases test-exporters
+.PHONY: test-databases record-loads test-exporters
 test-databases: $(NODE_TOOLS)/disk.img $(DATABASES)/data.img $(STATE_METRICS) build engine ## Run PostgreSQL, MariaDB, Redis and a JVM on the real node.
 	@$(call test_node,databases) -count=1 -timeout 90m -databases $(DATABASES) -kube-state-metrics $(STATE_METRICS) -run TestDatabases $(ARGS)
+
+record-loads: $(NODE_TOOLS)/disk.img $(DATABASES)/data.img ## Record the kernel's counters under many loads, for the tests of thrashing.
+	@$(call test_node,databases) -count=1 -timeout 90m -databases $(DATABASES) -run TestRecordLoads -recording $(CURDIR)/internal/kube/testdata/loads.csv $(ARGS)
 
 test-exporters: $(NODE_TOOLS)/disk.img $(DATABASES)/data.img $(EXPORTERS)/mongodb ## Check the descriptions of engines against real ones and their exporters.
 	@$(call test_node,databases) -count=1 -databases $(DATABASES) -exporters $(EXPORTERS) -run TestExporters $(ARGS)
@@ -174,7 +177,7 @@ $(GOTESTSUM):
 $(GRPCURL):
 	@micromamba create -q -y -p $(abspath $(@D)/..) --override-channels -c conda-forge grpcurl=$(GRPCURL_VERSION) >&2
 
-$(DATABASES)/data.img: $(addprefix internal/e2e/node/testdata/,databases.sh Fill.java)
+$(DATABASES)/data.img: $(addprefix internal/e2e/node/testdata/,databases.sh Fill.java reader.c latency.c)
 	@echo "building the databases of the test node (once, 6 GB on disk)" >&2
 	@$< $(DATABASES) $(NODE_DEBIAN_SUITE) >&2
 

@@ -11,6 +11,7 @@ import (
 	"net"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -170,6 +171,9 @@ func (c *cluster) startNode(t *testing.T, drives []string) {
 		"-append", "console=ttyS0 loglevel=3 panic=1 log_buf_len=4M highres=off mitigations=off tsc=reliable no_timer_check nowatchdog "+
 			"norandmaps init_on_alloc=0 apparmor=0 ipv6.disable=1",
 		"-netdev", network, "-device", "virtio-net-pci,netdev=net,romfile=")
+	if *databasesDir != "" {
+		qemu = slices.Insert(qemu, 1, "--preload", *databasesDir+"/latency.so")
+	}
 	for _, drive := range drives {
 		qemu = append(qemu, "-drive", "format=raw,if=virtio,"+drive)
 	}

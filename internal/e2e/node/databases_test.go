@@ -14,40 +14,60 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/protobuf/encoding/protojson"
+	corev1 "k8s.io/api/core/v1"
 
 	"github.com/tidemark-project/tidemark/internal/testenv"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
-// site is a node with real engines, and with drives for their data that serve 500 reads a second.
+// site is a node with real engines, and with drives for their data.
 type site struct {
 	*cluster
-	drives chan string // unused devices, each with its own copy of the data
+	drives map[string]chan string // unused devices of each kind, each with its own copy of the data
+}
+
+// startSite starts a node with drives of the given kinds.
+func startSite(t *testing.T, kinds ...string) *site {
+	s := &site{drives: map[string]chan string{}}
+	drives := []string{"readonly=on,file=" + *databasesDir + "/programs.img"}
+	for i, kind := range kinds {
+		drives = append(drives, "snapshot=on,"+fmt.Sprintf(kind, *databasesDir))
+		if s.drives[kind] == nil {
+			s.drives[kind] = make(chan string, len(kinds))
+		}
+		s.drives[kind] <- fmt.Sprintf("/dev/vd%c", 'd'+i)
+	}
+	s.cluster = startCluster(t, "", drives...)
+	s.kubectl(t, "", "create", "namespace", "tidemark")
+	s.mustShell(t, "mkdir /programs && mount -t ext4 -o ro /dev/vdc /programs")
+	return s
+}
+
+// run runs a scenario whose database has a drive of the given kind.
+func (s *site) run(t *testing.T, name, drive string, test func(*testing.T, *database)) {
+	t.Run(name, func(t *testing.T) {
+		scenario := newScenario(t, s.cluster, name)
+		scenario.volumes = ", {name: programs, hostPath: {path: /programs}}"
+		test(t, &database{scenario: scenario, drives: s.drives[drive]})
+	})
+}
+
+// lrus are the kernel's two ways of choosing the pages to evict.
+var lrus = []struct{ name, enabled string }{{"mglru", "y"}, {"classic", "n"}}
+
+func (s *site) useLRU(t *testing.T, enabled string) {
+	s.mustShell(t, "echo "+enabled+" >/sys/kernel/mm/lru_gen/enabled")
 }
 
 // TestDatabases judges by the engines' answers and their reads from disk. Queries a second are noisy on an emulated CPU, so a
 // scenario that judges by them measures first what its database can serve.
 func TestDatabases(t *testing.T) {
 	testenv.Only(t, "databases")
-	site := &site{drives: make(chan string, 15)}
-	drives := []string{"readonly=on,file=" + *databasesDir + "/programs.img"}
-	for i := range cap(site.drives) {
-		drives = append(drives, "snapshot=on,throttling.iops-total=500,file="+*databasesDir+"/data.img")
-		site.drives <- fmt.Sprintf("/dev/vd%c", 'd'+i)
-	}
-	site.cluster = startCluster(t, "", drives...)
-	site.kubectl(t, "", "create", "namespace", "tidemark")
-	site.mustShell(t, "mkdir /programs && mount -t ext4 -o ro /dev/vdc /programs")
+	site := startSite(t, append(slices.Repeat([]string{limitedDrive}, 15), cloudDrive, cloudDrive, cloudDrive, remoteDrive)...)
 
 	var shared errgroup.Group
 	shared.SetLimit(*together)
-	run := func(name string, test func(*testing.T, *database)) {
-		t.Run(name, func(t *testing.T) {
-			s := newScenario(t, site.cluster, name)
-			s.volumes = ", {name: programs, hostPath: {path: /programs}}"
-			test(t, &database{scenario: s, site: site})
-		})
-	}
+	run := func(name string, test func(*testing.T, *database)) { site.run(t, name, limitedDrive, test) }
 	share := func(name string, test func(*testing.T, *database)) {
 		shared.Go(func() error {
 			run(name, test)
@@ -73,9 +93,13 @@ func TestDatabases(t *testing.T) {
 	})
 	<-surging.Done()
 	require.NoError(t, shared.Wait())
+	site.run(t, "cost-skewed", cloudDrive, skewedWritesAreRaisedWhileThatHelps)
+	site.run(t, "cost-healthy", remoteDrive, healthyDatabaseIsNotRaised)
+	site.run(t, "cost-mapped", cloudDrive, mappedFileIsRaised)
+	site.run(t, "cost-direct", cloudDrive, smallPoolUnderDirectIOIsNamed)
 
-	for _, lru := range []struct{ name, enabled string }{{"mglru", "y"}, {"classic", "n"}} {
-		site.mustShell(t, "echo "+lru.enabled+" >/sys/kernel/mm/lru_gen/enabled")
+	for _, lru := range lrus {
+		site.useLRU(t, lru.enabled)
 		share("postgres-grows-"+lru.name, growingHotSetIsFollowed)
 		share("postgres-probe-"+lru.name, harmfulProbeIsUndone)
 		share("postgres-huge-"+lru.name, uselessRaisesStop)
@@ -86,6 +110,7 @@ func TestDatabases(t *testing.T) {
 	share("redis", redisIsHelpedOnlyIfItsSettingFollows)
 	share("jvm-share", followingHeapIsRescued)
 	share("jvm-fixed", fixedHeapIsNamed)
+	share("jvm-restart", heapThatFailsAtALateRestartGetsItsMemoryBack)
 	share("mariadb", untouchedPoolIsKept)
 	require.NoError(t, shared.Wait())
 }
@@ -93,8 +118,8 @@ func TestDatabases(t *testing.T) {
 // database is a scenario with a real engine.
 type database struct {
 	*scenario
-	site *site
-	port string
+	drives chan string
+	port   string
 
 	guaranteedCPU int // its request and limit in millicores; with 0, it has a small request and no limit
 }
@@ -109,11 +134,16 @@ func (d *database) container(limit int, script string) string {
         volumeMounts: [{name: programs, mountPath: /usr}, {name: need, mountPath: /need}]}`, script, resources)
 }
 
-// createWithData creates a database that mounts a drive itself. Its cache so ends with it, as that of a persistent volume does.
+// createOnDrive creates a container that mounts a drive itself. Its cache so ends with it, as that of a persistent volume does.
+func (d *database) createOnDrive(limit int, script string) {
+	d.create("StatefulSet", 1, d.container(limit, fmt.Sprintf("mkdir /data && busybox mount -t ext4 -o noatime %s /data && %s", <-d.drives, script)))
+}
+
+// createWithData creates a database that listens at d.port.
 func (d *database) createWithData(limit int, command string) {
 	d.port = <-d.cluster.podPorts
-	d.create("StatefulSet", 1, d.container(limit, fmt.Sprintf("mkdir /data && busybox mount -t ext4 -o noatime %s /data && rm -f /data/pg/postmaster.pid && "+
-		"echo db:x:999:999::/:/bin/sh >>/etc/passwd && exec busybox su db -c 'exec %s --port=%s'", <-d.site.drives, command, d.port)))
+	d.createOnDrive(limit, fmt.Sprintf("rm -f /data/pg/postmaster.pid && echo db:x:999:999::/:/bin/sh >>/etc/passwd && "+
+		"exec busybox su db -c 'exec %s --port=%s'", command, d.port))
 }
 
 // upWithPolicy starts a Tidemark that evaluates often.
@@ -165,19 +195,14 @@ func (d *database) limits() (limits []int) {
 
 func untouchedPoolIsKept(t *testing.T, d *database) {
 	d.upWithPolicy("")
-	d.createWithData(1024, "/usr/sbin/mariadbd --no-defaults --datadir=/data/maria --socket=/tmp/socket --pid-file=/tmp/pid --skip-grant-tables "+
-		"--skip-name-resolve --innodb-buffer-pool-size=320M --innodb-log-file-size=16M --innodb-buffer-pool-load-at-startup=0")
-	query := func(sql string) (string, error) {
-		return output(command(d.dir, inside("mariadb", "--no-defaults", "--skip-ssl", "-h127.0.0.1", "-P"+d.port, "-uroot", "-BNe", sql)...))
-	}
-	await(t, "MariaDB answers", func() bool { _, err := query("select 1"); return err == nil })
+	d.createMariaDB(1024, "--innodb-buffer-pool-size=320M")
 	d.seed(1024, 165, 0)
 	d.startAgent()
 	p := d.awaitPod("it is scaled down", func(p pod) bool { return p.limit() < 1024 && !p.isResizing() })
 	t.Logf("measured: 1024Mi to %dMi", p.limit())
 	require.Equal(t, []int{1024, 512}, d.limits())
 
-	rows, err := query("select count(filler) from test.t")
+	rows, err := d.mariaDB("select count(filler) from test.t")
 	require.NoError(t, err)
 	require.Equal(t, "1000000\n", rows)
 	require.Zero(t, d.cgroup(p, "db").kills)
@@ -189,8 +214,7 @@ func (d *database) createJVM(limit int, heap string) {
 }
 
 func followingHeapIsRescued(t *testing.T, d *database) {
-	d.upWithPolicy("", append(d.sourceFlags(), "--kubernetes")...)
-	d.startAgent()
+	d.upWithAgent()
 	d.createJVM(256, "-XX:MaxRAMPercentage=50")
 	crashed := d.first("the JVM exits", func(p pod) bool {
 		return p.container("db").RestartCount > 0 || p.container("db").State.Terminated != nil
@@ -216,4 +240,29 @@ func fixedHeapIsNamed(t *testing.T, d *database) {
 	d.awaitPod("it exits again", func(p pod) bool { return p.container("db").RestartCount > restarts && !p.isRunning() })
 	require.EqualValues(t, 512<<20, d.evaluate().GetRecommended().GetMemoryBytes())
 	require.Equal(t, []int{512}, d.limits())
+}
+
+// Nothing in the pod shows the heap, and its exit looks like any crash.
+func heapThatFailsAtALateRestartGetsItsMemoryBack(t *testing.T, d *database) {
+	const before, lowered, week = 1024, 384, 7 * 24 * time.Hour
+	d.upWithPolicy("")
+	d.create("StatefulSet", 1, d.container(before, "echo 150 >/need/jvm; j=java; $j -Xint -XX:+UseSerialGC -cp /usr/share/fill Fill /need/jvm"))
+	d.awaitPod("the JVM holds its data", func(p pod) bool { return d.cgroup(p, "db").used >= 150 })
+	d.resize(lowered)
+	d.writeSize(time.Now().Add(-2*week), &tidemarkv1.Size{CpuMillis: 50, MemoryBytes: before << 20, Replicas: 1})
+	d.writeSize(time.Now().Add(-week), &tidemarkv1.Size{CpuMillis: 50, MemoryBytes: lowered << 20, Replicas: 1})
+	d.startSource()
+	d.startAgent()
+	require.EqualValues(t, lowered<<20, d.evaluate().GetTarget().GetMemoryBytes())
+
+	running := d.pods.live()[0]
+	d.cluster.shell(t, fmt.Sprintf("echo 1 >%s/%s/cgroup.kill", running.cgroupDir(), strings.TrimPrefix(running.container("db").ContainerID, "containerd://")))
+	failed := d.first("the new JVM fails", func(p pod) bool {
+		return slices.ContainsFunc([]corev1.ContainerState{p.container("db").State, p.container("db").LastTerminationState}, func(s corev1.ContainerState) bool {
+			return s.Terminated != nil && s.Terminated.ExitCode == 1
+		})
+	})
+	patched := d.first("the pod is patched", func(p pod) bool { return p.seen.After(running.seen) && p.limit() == before })
+	measured(t, "first failure of the JVM to the patch", patched.seen.Sub(failed.seen), 5*time.Second)
+	d.awaitPod("the JVM holds its data again", func(p pod) bool { return d.cgroup(p, "db").used >= 150 && d.cgroup(p, "db").limit == before })
 }

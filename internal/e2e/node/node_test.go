@@ -299,6 +299,7 @@ func replicasScaleDownOneAtATime(t *testing.T, s *scenario) {
 	const replicas, limit, uses = 3, 256, 40
 	s.up()
 	s.create("StatefulSet", replicas, hog("db", uses, memory(limit, limit)))
+	s.kubectl("annotate", "statefulset/db", "tidemark.dev/memory-setting=none")
 	s.awaitPod("the last replica runs", func(p pod) bool { return p.Name == "db-2" && p.isRunning() })
 	before := s.pods.live()
 	seedHistory(t, s, &tidemarkv1.Size{CpuMillis: 50, MemoryBytes: limit << 20, Replicas: replicas}, uses, 0)
@@ -323,18 +324,26 @@ func replicasScaleDownOneAtATime(t *testing.T, s *scenario) {
 	}
 }
 
+func (s *scenario) connect() *tidemark.Client {
+	client, err := tidemark.NewClient(s.server, grpc.WithTransportCredentials(insecure.NewCredentials()))
+	require.NoError(s.t, err)
+	s.t.Cleanup(func() { client.Close() })
+	return client
+}
+
+func (s *scenario) writeSize(since time.Time, size *tidemarkv1.Size) {
+	sizes, err := s.connect().WriteSizes(s.t.Context(), &tidemarkv1.WriteSizesRequest{Allocations: []*tidemarkv1.Allocation{{
+		Service: s.service, ChangeTime: timestamppb.New(since), Size: size,
+	}}})
+	require.NoError(s.t, err)
+	require.Empty(s.t, sizes.GetRejections())
+}
+
 // seedHistory writes a week of steady usage.
 func seedHistory(t *testing.T, s *scenario, size *tidemarkv1.Size, uses, cache int64) {
-	client, err := tidemark.NewClient(s.server, grpc.WithTransportCredentials(insecure.NewCredentials()))
-	require.NoError(t, err)
-	defer client.Close()
 	const slot = 10 * time.Minute
 	begin := time.Now().Add(-7 * 24 * time.Hour).Truncate(slot)
-	sizes, err := client.WriteSizes(t.Context(), &tidemarkv1.WriteSizesRequest{Allocations: []*tidemarkv1.Allocation{{
-		Service: s.service, ChangeTime: timestamppb.New(begin), Size: size,
-	}}})
-	require.NoError(t, err)
-	require.Empty(t, sizes.GetRejections())
+	s.writeSize(begin, size)
 
 	replicas, cpu := size.GetReplicas(), max(10, size.GetCpuMillis()*4/5)
 	var slots []*tidemarkv1.UsageSlot
@@ -345,7 +354,7 @@ func seedHistory(t *testing.T, s *scenario, size *tidemarkv1.Size, uses, cache i
 			CpuMillis:      cpu, CpuTotalMillis: int64(cpu * replicas), CpuReplicas: replicas,
 		})
 	}
-	usage, err := client.WriteUsage(t.Context(), &tidemarkv1.WriteUsageRequest{Slots: slots})
+	usage, err := s.connect().WriteUsage(t.Context(), &tidemarkv1.WriteUsageRequest{Slots: slots})
 	require.NoError(t, err)
 	require.Empty(t, usage.GetRejections())
 }

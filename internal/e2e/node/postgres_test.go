@@ -5,6 +5,7 @@ package node
 import (
 	"fmt"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -22,8 +23,17 @@ const (
 
 // createPostgres creates a PostgreSQL with 1.5 GiB of data, and waits until it answers.
 func (d *database) createPostgres(limit int) {
-	d.createWithData(limit, "postgres -D /data/pg -h 0.0.0.0 -k /tmp -c shared_buffers=16MB -c max_connections=20 -c jit=off -c fsync=off "+
-		"-c autovacuum=off -c max_parallel_workers_per_gather=0 -c dynamic_shared_memory_type=posix")
+	d.createPostgresWith(limit, "-c shared_buffers=16MB -c fsync=off -c autovacuum=off")
+}
+
+// createDurablePostgres creates one for writes.
+func (d *database) createDurablePostgres(limit int) {
+	d.createPostgresWith(limit, "-c shared_buffers=32MB -c max_wal_size=256MB")
+}
+
+func (d *database) createPostgresWith(limit int, flags string) {
+	d.createWithData(limit, "postgres -D /data/pg -h 0.0.0.0 -k /tmp -c max_connections=20 -c jit=off -c max_parallel_workers_per_gather=0 "+
+		"-c dynamic_shared_memory_type=posix -c synchronize_seqscans=off "+flags)
 	d.awaitPostgres()
 }
 
@@ -39,6 +49,11 @@ func (d *database) sql(statement string) error {
 // warm reads the first so many MiB of the data in order.
 func (d *database) warm(amount int) {
 	require.NoError(d.t, d.sql(fmt.Sprintf("set enable_seqscan = off; select sum(abalance) from accounts where aid <= %d", amount*rowsPerMiB)))
+}
+
+// fillCache reads the last so many MiB of the data, which no load needs.
+func (d *database) fillCache(amount int) {
+	require.NoError(d.t, d.sql(fmt.Sprintf("set enable_seqscan = off; select sum(abalance) from accounts where aid > %d", (1500-amount)*rowsPerMiB)))
 }
 
 func (d *database) scan(amount int) {
@@ -65,16 +80,15 @@ func (d *database) load(hot int) throughput { return d.loadAt(hot, 20) }
 
 // loadAt is like load, at another rate.
 func (d *database) loadAt(hot int, rate float64) throughput {
-	const seconds = 10
-	var script, keys strings.Builder
-	for i := range 50 {
-		fmt.Fprintf(&script, "\\set k%d random(1, %d)\n", i, hot*rowsPerMiB)
-		fmt.Fprintf(&keys, ",:k%d", i)
-	}
-	fmt.Fprintf(&script, "select sum(abalance) from accounts where aid in (%s)\n", keys.String()[1:])
-	pgbench := command(d.dir, inside("PGOPTIONS=-c plan_cache_mode=force_generic_plan -c enable_bitmapscan=off", "pgbench", "-n", "-f", "-",
-		"-h", "127.0.0.1", "-p", d.port, "-U", "postgres", "-M", "prepared", "-c", "3", "-R", fmt.Sprint(rate), "-L", "500", "-T", strconv.Itoa(seconds), "postgres")...)
-	pgbench.Stdin = strings.NewReader(script.String())
+	return d.pgbench(transaction(50, uniform(hot)), "-c", "3", "-R", fmt.Sprint(rate), "-L", "500")
+}
+
+func (d *database) pgbench(script string, flags ...string) throughput {
+	pgbench := command(d.dir, inside(slices.Concat([]string{
+		"PGOPTIONS=-c plan_cache_mode=force_generic_plan -c enable_bitmapscan=off", "pgbench", "-n", "-f", "-",
+		"-h", "127.0.0.1", "-p", d.port, "-U", "postgres", "-M", "prepared", "-T", fmt.Sprint(loadTime.Seconds()),
+	}, flags, []string{"postgres"})...)...)
+	pgbench.Stdin = strings.NewReader(script)
 	before := d.reads()
 	report, err := output(pgbench)
 	require.NoError(d.t, err)
@@ -84,7 +98,7 @@ func (d *database) loadAt(hot int, rate float64) throughput {
 	if match := skipped.FindStringSubmatch(report); match != nil {
 		dropped, _ = strconv.ParseFloat(match[1], 64)
 	}
-	return throughput{queries / seconds, float64(d.reads()-before) / max(queries, 1), queries / max(queries+dropped, 1)}
+	return throughput{queries / loadTime.Seconds(), float64(d.reads()-before) / max(queries, 1), queries / max(queries+dropped, 1)}
 }
 
 var readsOfData = regexp.MustCompile(`(?m)^\d+:(\d+) .* rios=(\d+)`)
@@ -102,16 +116,9 @@ func (d *database) reads() (reads int) {
 }
 
 // loadUntil keeps up the load until a condition holds, and returns the last result.
-func (d *database) loadUntil(hot int, what string, condition func(throughput) bool) (last throughput) {
+func (d *database) loadUntil(hot int, what string, condition func(throughput) bool) throughput {
 	d.t.Helper()
-	for begin := time.Now(); ; {
-		last = d.load(hot)
-		d.t.Logf("%s: limits %v: %s", time.Now().Format(time.TimeOnly), d.limits(), last)
-		if condition(last) {
-			return last
-		}
-		require.Less(d.t, time.Since(begin), 2*patience, "gave up waiting until %s", what)
-	}
+	return d.runUntil(func() throughput { return d.load(hot) }, what, condition)
 }
 
 func fullCacheIsKept(t *testing.T, d *database) {
@@ -155,8 +162,7 @@ func smallDatabaseShrinks(t *testing.T, d *database) {
 
 func growingHotSetIsFollowed(t *testing.T, d *database) {
 	const limit, hot = 128, 192
-	d.upWithPolicy("", append(d.sourceFlags(), "--kubernetes")...)
-	d.startAgent()
+	d.upWithAgent()
 	d.createPostgres(limit)
 	before := d.pods.live()[0]
 	for begin := time.Now(); time.Since(begin) < 80*time.Second; {
@@ -176,8 +182,7 @@ func growingHotSetIsFollowed(t *testing.T, d *database) {
 
 func uselessRaisesStop(t *testing.T, d *database) {
 	const limit, data = 64, 1490
-	d.upWithPolicy("", append(d.sourceFlags(), "--kubernetes")...)
-	d.startAgent()
+	d.upWithAgent()
 	d.createPostgres(limit)
 	begin := time.Now()
 	d.loadUntil(data, "status names it", func(throughput) bool { return d.problem("thrashing") != "" })

@@ -61,6 +61,12 @@ func (s *scenario) run(kind string, containers ...string) pod {
 	return running
 }
 
+// resize gives the running container db another amount in place.
+func (s *scenario) resize(amount int) {
+	s.kubectl("patch", "pod/db-0", "--subresource=resize", "--patch", "spec: {containers: [{name: db, resources: "+memory(amount, amount)+"}]}")
+	s.awaitPod("the resize is in force", func(p pod) bool { return s.cgroup(p, "db").limit == amount && !p.isResizing() })
+}
+
 // replace deletes a pod and returns its successor as it was created.
 func (s *scenario) replace(old pod) pod {
 	s.t.Helper()

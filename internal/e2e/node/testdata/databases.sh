@@ -1,6 +1,6 @@
 #!/bin/bash
 # databases.sh DIRECTORY DEBIAN_SUITE unpacks real engines and their exporters into DIRECTORY/root, and makes two drives for the node:
-# programs.img, which pods mount as /usr, and data.img. It installs nothing on the host, and needs user namespaces.
+# programs.img, which pods mount as /usr, and data.img. It installs nothing on the host, and needs gcc and user namespaces.
 set -euo pipefail
 HERE=$(cd "$(dirname "$0")" && pwd)
 LAB=$1 SUITE=$2
@@ -45,8 +45,10 @@ make_data() {
 	inside postgres --single -D /data/pg -c fsync=off -c wal_level=minimal -c max_wal_senders=0 postgres >/dev/null <<END
 create table accounts as select aid, aid / 100000 + 1 bid, 0 abalance, ''::char(84) filler from generate_series(1, 10000000) aid
 alter table accounts add primary key (aid)
+create table history (aid int, filler text)
 vacuum (freeze, analyze)
 END
+	ln "$ROOT/data/pg/base/5/$(ls -S "$ROOT/data/pg/base/5" | head -n 1)" "$ROOT/data/blocks" # 1 GiB, for reader.c
 	echo 'host all all all trust' >>"$ROOT/data/pg/pg_hba.conf"
 	inside mariadb-install-db --no-defaults --force --basedir=/usr --datadir=/data/maria --innodb-log-file-size=16M >/dev/null
 	inside mariadbd --no-defaults --bootstrap --datadir=/data/maria --innodb-log-file-size=16M <<END
@@ -67,5 +69,8 @@ drive() {
 fetch
 complete_tree
 make_data
+gcc -O1 -static -s -o "$ROOT/usr/bin/reader" "$HERE/reader.c"
+gcc -O1 -shared -fPIC -o "$LAB/latency.so" "$HERE/latency.c"
 drive programs /usr 2G
-drive data /data 3G
+drive data /data 5G
+for microseconds in 500 1000 5000; do ln -f "$LAB/data.img" "$LAB/data-${microseconds}us.img"; done

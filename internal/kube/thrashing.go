@@ -41,6 +41,7 @@ type DiskLoad struct {
 	MemoryWaitSeconds, IOWaitSeconds   float64 // in which some of its tasks waited
 	MemoryStallSeconds, IOStallSeconds float64 // in which all of them did
 	CPUSeconds, SystemSeconds          float64 // the latter is the kernel's part
+	CPUStallSeconds                    float64 // in which all of its tasks waited for a CPU
 	Reads, ReadBytes, Writes           float64
 	MajorFaults                        float64
 }
@@ -54,6 +55,7 @@ func (l *DiskLoad) add(next DiskLoad) {
 	l.IOStallSeconds += next.IOStallSeconds
 	l.CPUSeconds += next.CPUSeconds
 	l.SystemSeconds += next.SystemSeconds
+	l.CPUStallSeconds += next.CPUStallSeconds
 	l.Reads += next.Reads
 	l.ReadBytes += next.ReadBytes
 	l.Writes += next.Writes
@@ -70,7 +72,16 @@ func (l *DiskLoad) isFull() bool {
 // reclaim one.
 func (l *DiskLoad) lostSeconds() float64 {
 	waited := l.IOStallSeconds + (l.IOWaitSeconds-l.IOStallSeconds)/4
-	return (waited*l.Reads/(l.Reads+l.Writes) + 2*l.MemoryWaitSeconds) * (1 - l.scanShare())
+	return (waited*l.Reads/(l.Reads+l.Writes) + 2*l.MemoryWaitSeconds*l.runningShare()) * (1 - l.scanShare())
+}
+
+// runningShare returns the share of its runnable time in which the container ran. On a busy node, a task often loses its CPU while it
+// reclaims memory, and the kernel counts that wait as memory pressure.
+func (l *DiskLoad) runningShare() float64 {
+	if l.CPUSeconds <= 0 || l.CPUStallSeconds <= 0 {
+		return 1
+	}
+	return l.CPUSeconds / (l.CPUSeconds + l.CPUStallSeconds)
 }
 
 // scanShare returns the share of the reads that may belong to a scan, which no cache would save. No counter tells them apart, so it
@@ -81,15 +92,16 @@ func (l *DiskLoad) scanShare() float64 {
 	if l.SystemSeconds > 0 && l.CPUSeconds > l.SystemSeconds {
 		inKernel *= l.SystemSeconds / l.CPUSeconds
 	}
-	if l.MemoryStallSeconds > mostReclaim*inKernel {
+	if l.MemoryStallSeconds*l.runningShare() > mostReclaim*inKernel {
 		return 0
 	}
 	return max(0, min(1-l.MajorFaults/l.Reads, (l.ReadBytes/l.Reads-pageBytes)/(scanBytes-pageBytes)))
 }
 
+// isCostly leaves out the time in which the container waited for a CPU, or thrashing would go unnoticed on a busy node.
 func (l *DiskLoad) isCostly() bool {
 	lost := l.lostSeconds()
-	return lost >= minLostTime*l.Seconds || lost >= minLostTimeOfIdle*l.Seconds && l.CPUSeconds > 0 && lost >= minLostWork*(lost+l.CPUSeconds)
+	return lost >= minLostTime*max(l.Seconds-l.CPUStallSeconds, l.Seconds/10) || lost >= minLostTimeOfIdle*l.Seconds && l.CPUSeconds > 0 && lost >= minLostWork*(lost+l.CPUSeconds)
 }
 
 // ReadShortage is a time in which a container has lost much of its time to reads from disk.

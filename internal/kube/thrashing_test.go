@@ -1,6 +1,7 @@
 package kube_test
 
 import (
+	"cmp"
 	"encoding/csv"
 	"fmt"
 	"os"
@@ -25,7 +26,7 @@ func recordedLoads(t *testing.T) map[[3]string][]kube.DiskLoad {
 	loads := map[[3]string][]kube.DiskLoad{}
 	for _, row := range rows[1:] {
 		get := func(column string) float64 {
-			value, err := strconv.ParseFloat(row[slices.Index(rows[0], column)], 64)
+			value, err := strconv.ParseFloat(cmp.Or(row[slices.Index(rows[0], column)], "0"), 64) // Not all loads have every column.
 			require.NoError(t, err)
 			return value
 		}
@@ -35,6 +36,7 @@ func recordedLoads(t *testing.T) map[[3]string][]kube.DiskLoad {
 			MemoryWaitSeconds: get("memory_wait_seconds"), MemoryStallSeconds: get("memory_stall_seconds"),
 			IOWaitSeconds: get("io_wait_seconds"), IOStallSeconds: get("io_stall_seconds"), CPUSeconds: get("cpu_seconds"), SystemSeconds: get("system_seconds"),
 			Reads: get("reads"), ReadBytes: get("read_kib") * 1024, Writes: get("writes"), MajorFaults: get("major_faults"),
+			CPUStallSeconds: get("cpu_stall_seconds"),
 		})
 	}
 	return loads
@@ -64,7 +66,7 @@ func TestRecordedLoadsAreJudgedByTheirCost(t *testing.T) {
 		"small-pool-direct 512": "direct", "direct 128": "direct",
 	}
 	loads := recordedLoads(t)
-	require.Len(t, loads, 2*26)
+	require.Len(t, loads, 2*26+1)
 	for key, samples := range loads {
 		if key[1] == "mglru" && strings.HasPrefix(key[0], "blocks-") && key[2] == "128" {
 			continue // MGLRU counts no wait for these pages, so they look like a scan beside a healthy load. The guide names that limit.

@@ -203,7 +203,7 @@ func (m *measurement) loadSince(before *measurement, limit int64) kube.DiskLoad 
 		MemoryWaitSeconds: m.memoryWaitSeconds - before.memoryWaitSeconds, IOWaitSeconds: m.ioWaitSeconds - before.ioWaitSeconds,
 		MemoryStallSeconds: m.memoryStallSeconds - before.memoryStallSeconds, IOStallSeconds: m.ioStallSeconds - before.ioStallSeconds,
 		SystemSeconds: m.systemSeconds - before.systemSeconds, Reads: m.reads - before.reads, ReadBytes: m.readBytes - before.readBytes,
-		Writes: m.writes - before.writes, MajorFaults: m.majorFaults - before.majorFaults,
+		Writes: m.writes - before.writes, MajorFaults: m.majorFaults - before.majorFaults, CPUStallSeconds: m.stalledSeconds - before.stalledSeconds,
 	}
 }
 

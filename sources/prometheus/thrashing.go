@@ -20,6 +20,7 @@ const (
 	ioStall     = "container_pressure_io_stalled_seconds_total"
 	memoryWait  = "container_pressure_memory_waiting_seconds_total"
 	memoryStall = "container_pressure_memory_stalled_seconds_total"
+	cpuStall    = "container_pressure_cpu_stalled_seconds_total"
 	systemCPU   = "container_cpu_system_seconds_total"
 	majorFaults = `container_memory_failures_total{failure_type="pgmajfault"}`
 	reads       = "container_fs_reads_total"
@@ -41,7 +42,7 @@ func (r *usageReader) readLoads(ctx context.Context, span promapi.Range, scrape 
 		return nil, err
 	}
 	queries := map[string]string{}
-	for _, series := range []string{ioWait, ioStall, memoryWait, memoryStall, systemCPU, majorFaults} {
+	for _, series := range []string{ioWait, ioStall, memoryWait, memoryStall, cpuStall, systemCPU, majorFaults} {
 		queries[series] = rate("$container", series) + " and " + waiting
 	}
 	for _, series := range []string{reads, readBytes, writes} {
@@ -77,7 +78,7 @@ func (r *usageReader) thrashingSignals(f *fleet, answers, use map[string]prommod
 			shortage, ok := detector.Add(kube.DiskLoad{
 				Seconds: r.Interval.Seconds(), UsageBytes: int64(rates[totalMemory][at]), LimitBytes: f.memoryLimit(id),
 				MemoryWaitSeconds: increase(memoryWait), IOWaitSeconds: increase(ioWait), MemoryStallSeconds: increase(memoryStall), IOStallSeconds: increase(ioStall),
-				CPUSeconds: increase(model.MetricCPU), SystemSeconds: increase(systemCPU), MajorFaults: increase(majorFaults),
+				CPUSeconds: increase(model.MetricCPU), SystemSeconds: increase(systemCPU), CPUStallSeconds: increase(cpuStall), MajorFaults: increase(majorFaults),
 				Reads: increase(reads), ReadBytes: increase(readBytes), Writes: increase(writes),
 			})
 			if ok {

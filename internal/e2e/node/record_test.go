@@ -53,6 +53,13 @@ func recordedLoads() []recordedLoad {
 	reader := func(how string, amount, block int) func(*database, int) {
 		return func(d *database, limit int) { d.createReader(limit, how, amount, block) }
 	}
+	onBusyNode := func(d *database, limit int) { // It gets a third of the core.
+		d.createPostgres(limit)
+		neighbour := newScenario(d.t, d.cluster, d.namespace+"-neighbour")
+		neighbour.volumes = d.volumes
+		neighbour.create("Deployment", 1, strings.Replace(d.container(32, "while :; do :; done"), "cpu: 50m", "cpu: 100m", 1))
+		neighbour.awaitPod("the neighbour runs", pod.isRunning)
+	}
 	watch := (*database).watchReader
 	mariaDB := func(flags string) func(*database, int) {
 		return func(d *database, limit int) { d.createMariaDB(limit, flags) }
@@ -63,6 +70,7 @@ func recordedLoads() []recordedLoad {
 		{"warm-up", remoteDrive, []int{256}, 7, full(0), bench(transaction(50, uniform(100)))},
 		{"scan-fast", fastDrive, []int{128}, 2, postgres, scan},
 		{"scan-narrow", narrowDrive, []int{128}, 2, postgres, scan},
+		{"scan-busy", limitedDrive, []int{128}, 3, onBusyNode, func(d *database) throughput { return d.scanOnly(128) }},
 		{"blocks-64k", limitedDrive, []int{128, 192}, 3, reader("random", 176, 64), watch},
 		{"blocks-1m", narrowDrive, []int{128}, 4, reader("random", 176, 1024), watch},
 		{"mapped", cloudDrive, []int{128, 192}, 3, reader("map", 176, 4), watch},
@@ -147,6 +155,7 @@ var counters = []struct {
 	{"memory_stall_seconds", `memory.pressure:full.*total=(\d+)`, 1e6, 3, true},
 	{"io_wait_seconds", `io.pressure:some.*total=(\d+)`, 1e6, 3, true},
 	{"io_stall_seconds", `io.pressure:full.*total=(\d+)`, 1e6, 3, true},
+	{"cpu_stall_seconds", `cpu.pressure:full.*total=(\d+)`, 1e6, 3, true},
 	{"reads", `rios=(\d+)`, 1, 0, true},
 	{"read_kib", `rbytes=(\d+)`, 1 << 10, 0, true},
 	{"writes", `wios=(\d+)`, 1, 0, true},

@@ -31,6 +31,8 @@ func (b *budget) causeOf(change *Change) changeCause {
 		return byPerson
 	case to < b.capacity:
 		return byScaleDown
+	case b.history.isPlanned(size.Memory, change.Time), reason.IsPlanned(change.MemoryCause):
+		return byPerson
 	case !b.isWithin(change, b.grownFrom(cmp.Or(b.base, b.capacity))): // Something without a cap asked for more than the stored cause.
 		return b.guessCause(change)
 	}

@@ -50,7 +50,8 @@ type Decision struct {
 	Lasting LastingCPU
 	// StartupBoost is that of the policy, if the policy enforces CPU.
 	StartupBoost StartupBoost
-	// Expires is when a deciding floor or a guardrail's wait ends, so that the service should be evaluated again. It is zero if none does.
+	// Expires is when a deciding floor or a guardrail's wait ends, or a plan begins, so that the service should be evaluated again. It
+	// is zero if none does.
 	Expires time.Time
 }
 
@@ -93,7 +94,7 @@ type stages struct {
 }
 
 var allStages = stages{
-	caps:       []func(*draft){capMemory, asleep},
+	caps:       []func(*draft){capMemory, capToPins, asleep},
 	floors:     floorFuncs,
 	remarks:    []func(*draft){changeNotApplied, crashLoop, oomCap, crashing, unsizedResources, unlikelyLimit},
 	guardrails: guardrails,
@@ -108,10 +109,10 @@ var guardrails = []guardrail{
 	{holds: autoscaler, passesRescue: true},
 	{holds: unlikelyUse, passesRescue: true},
 	{holds: unlikelyKills},
-	{delays: tooManyRaises, passesRescue: true, passesSurge: true},
+	{delays: tooManyRaises, passesRescue: true, passesSurge: true, passesPlan: true},
 	{delays: revertBackoff, passesSurge: true},
-	{delays: coolDown, passesRescue: true, passesSurge: true},
-	{delays: hours, passesRescue: true, passesSurge: true},
+	{delays: coolDown, passesRescue: true, passesSurge: true, passesPlan: true},
+	{delays: hours, passesRescue: true, passesSurge: true, passesPlan: true},
 }
 
 // Decide says how big the service should be. The package's documentation describes the stages.
@@ -142,6 +143,7 @@ func decide(p *Policy, h *History, s *stages) Decision {
 	d.nameRaisedLimits()
 	d.noteShortage()
 	d.noteSideEffects()
+	d.expireAtNextPlan(p, h)
 	d.SizesReplicas, d.StartupBoost = f.sizesReplicas(), f.startupBoost()
 	d.NeedsRestart = d.Target.MemoryBytes < d.Current.MemoryBytes && (f.settingNeedsRestart() || d.probes() && f.probeNeedsRestart())
 	d.Reasons = append(d.Reasons, d.remarks...)

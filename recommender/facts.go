@@ -11,6 +11,8 @@ type facts struct {
 	history *History
 	rule    Need // what the policy's rule asks for
 
+	pins [3]*Pin // by resource
+
 	settings        []Setting // those that count, oldest first
 	setting         Setting   // in force; the zero value if there is none
 	uselessRefusals []Signal  // those that more memory would not have prevented; they are not among the history's signals
@@ -31,12 +33,15 @@ func newFacts(p *Policy, h History) *facts {
 	h.memoryPeakInWindow = h.MemoryPeak(h.Now.Add(-h.traits.MemoryWindow))
 	f.showsCPULimit = !h.Limits.Known && h.showsCPULimit()
 	h.noteGaps()
+	f.findPins()
 	f.readSettings()
 	f.checkBursts()
 	f.useFineSteps()
 	f.useWholeCores()
+	f.findPlannedResizes()
 	f.rule = p.Rule.Need(&h)
 	f.findLastingCPU()
+	f.returnFromPlans()
 	return f
 }
 
@@ -49,7 +54,7 @@ func (f *facts) ruleSizes(r size.Resource) bool {
 // gap in the data would then hand them back to their owner.
 func (f *facts) sizesReplicas() bool {
 	p, h := f.policy, f.history
-	decides := h.traits.SizesReplicas || p.Min.Replicas > 0 || p.Max.Replicas > 0
+	decides := h.traits.SizesReplicas || p.Min.Replicas > 0 || p.Max.Replicas > 0 || f.plansReplicas()
 	return decides && p.Modes.Replicas != ModeOff && h.Autoscaler == Autoscaler{} && h.Current.Replicas > 0
 }
 

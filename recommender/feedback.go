@@ -129,7 +129,9 @@ func (h *History) followedFrom() int64 {
 			had = change.Size.MemoryBytes
 		}
 	}
-	if h.Current.MemoryBytes >= had || last.After(h.Now.Add(-h.scaled(fillTime))) {
+	// Usage that falls with the end of a sale is no sign of a cache.
+	isPlanned := func(c resize) bool { return (c.to == had || c.time.After(weekAgo)) && h.isPlanned(size.Memory, c.time) }
+	if h.Current.MemoryBytes >= had || slices.ContainsFunc(h.resizes(size.Memory), isPlanned) || last.After(h.Now.Add(-h.scaled(fillTime))) {
 		return 0
 	}
 	slots := h.Since(h.Now.Add(-h.scaled(Window)))
@@ -156,6 +158,9 @@ func (f *facts) lastGivenBack() time.Time {
 	resizes := capacityChanges(f.history.chosenChanges())
 	failed := failures(resizes, f.history.memoryHarm)
 	for i, raise := range slices.Backward(resizes) {
+		if f.history.isPlanned(size.Memory, raise.time) {
+			continue
+		}
 		for _, left := range resizes[:i] {
 			if slices.ContainsFunc(failed, func(x failure) bool { return !x.time.Before(left.time) && x.time.Before(raise.time) }) {
 				continue
@@ -175,7 +180,7 @@ func tooManyRaises(d *draft, r size.Resource) (Reason, time.Time) {
 	if r != size.CPU || !d.raises(r) || d.followsLoad(r) {
 		return Reason{}, time.Time{}
 	}
-	raises := slices.DeleteFunc(d.history.resizes(size.CPU), func(change resize) bool {
+	raises := slices.DeleteFunc(d.history.unplannedResizes(size.CPU), func(change resize) bool {
 		return change.to < change.from || d.history.Now.Sub(change.time) >= 24*time.Hour
 	})
 	least := d.Current.CPUMillis
@@ -205,6 +210,9 @@ func revertBackoff(d *draft, r size.Resource) (Reason, time.Time) {
 	for i := 1; i < len(resizes); i++ {
 		given, taken := resizes[i-1], resizes[i]
 		isBack := taken.to == current && (given.to > current) == d.raises(r)
+		if d.isPlanned(r) && !d.wasPlannedAt(r, taken.time) { // An earlier plan has ended.
+			continue
+		}
 		if isBack && taken.time.Sub(given.time) < time.Hour && d.history.Now.Sub(taken.time) < 24*time.Hour {
 			reverts = append(reverts, taken.time)
 		}

@@ -53,7 +53,7 @@ var floorFuncs = []floorFunc{
 	memoryUsed, limitAbovePeak, memoryFollows, pageCache, unknownCache,
 	fixedSetting, followingSetting, unknownSetting, uselessRefusals, restartForbidden,
 	surge, beyondSurgeCap, beforeSurge, cpuUsed, cpuThrottled, cpuAtLimit, raisedForThrottling, cpuStarved, cpuPeak, cpuProbation,
-	raisedByOwner, replicasUsed, unhealthy, autoscaledSize, reservedByInit, copiedTemplate, missingData, newService,
+	pinned, minHours, raisedByOwner, replicasUsed, unhealthy, autoscaledSize, reservedByInit, copiedTemplate, missingData, newService,
 }
 
 // findFloors returns the floors in force.
@@ -61,7 +61,7 @@ func (f *facts) findFloors(funcs []floorFunc) (floors []Floor) {
 	for _, find := range funcs {
 		floors = append(floors, find(f)...)
 	}
-	return slices.DeleteFunc(floors, func(floor Floor) bool { return floor.Amount <= 0 && !floor.notable })
+	return slices.DeleteFunc(f.withoutOverruled(floors), func(floor Floor) bool { return floor.Amount <= 0 && !floor.notable })
 }
 
 // hold returns a floor that forbids a scale-down.

@@ -79,8 +79,12 @@ func keepGroup(p *Policy, h *History) Decision {
 // decideGroups is Decide for a policy with groups.
 func decideGroups(p *Policy, h *History) Decision {
 	base := &Policy{Rule: unchanged{}, Step: p.Step, Disruption: p.Disruption, Limits: p.Limits}
-	plan := &plan{Decision: decide(base, h, &baseStages), policy: p, history: h}
+	unpinned := *h
+	unpinned.Pins = nil
+	plan := &plan{Decision: decide(base, &unpinned, &baseStages), policy: p, history: h}
 	plan.listGroups()
+	plan.findBounds()
+	plan.expireAtNextPlan(p, h)
 	need := plan.askPlanner()
 	plan.applyBounds(need)
 	plan.applyGuardrails()
@@ -107,6 +111,27 @@ type plan struct {
 	policy  *Policy
 	history *History
 	held    []Reason
+
+	low, high int64 // the replicas of base and groups together
+	isPlanned bool  // a pin or a minimum for certain hours asks for another number of them
+}
+
+// findBounds notes what the policy and the pins allow.
+func (p *plan) findBounds() {
+	p.low, p.high = p.policy.Min.Replicas, cmp.Or(p.policy.Max.Replicas, size.MaxReplicas)
+	h := History{Now: p.history.Now, Pins: p.history.Pins, Asleep: p.history.Asleep}
+	f := &facts{policy: p.policy, history: &h}
+	f.findPins()
+	for _, floor := range append(pinned(f), minHours(f)...) {
+		if floor.Resource == size.Replicas {
+			p.low, p.Reasons = max(p.low, min(floor.Amount, p.high)), append(p.Reasons, floor.Cause)
+			p.isPlanned = p.isPlanned || p.total() < p.low
+			p.expireAt(floor.End)
+		}
+	}
+	if f.exactPin(size.Replicas) != nil {
+		p.high, p.isPlanned = p.low, p.total() != p.low
+	}
 }
 
 // listGroups lists a group for each template, and then those that still exist although their template is gone.
@@ -231,7 +256,7 @@ func (p *plan) applyBounds(need GroupNeed) {
 	if p.history.Asleep || p.Current.Replicas == 0 {
 		return
 	}
-	low, high := p.policy.Min.Replicas, cmp.Or(p.policy.Max.Replicas, size.MaxReplicas)
+	low, high := p.low, p.high
 	var order []*Group
 	for i := range p.Groups {
 		g := &p.Groups[i]
@@ -295,7 +320,11 @@ func (p *plan) applyGuardrails() {
 		if g.Current.Exceeds(g.Recommended) {
 			d.Recommended.Replicas = 0
 		}
-		for _, guardrail := range []guardrail{{holds: mode}, {holds: autoscaler}, {delays: p.interval}, {delays: hours}} {
+		guardrails := []guardrail{{holds: mode}, {holds: autoscaler}}
+		if !p.isPlanned {
+			guardrails = append(guardrails, guardrail{delays: p.interval}, guardrail{delays: hours})
+		}
+		for _, guardrail := range guardrails {
 			if why, end := guardrail.ask(d, size.Replicas); why.Code != "" {
 				p.expireAt(end)
 				p.hold(why)

@@ -17,6 +17,12 @@ type guardrail struct {
 	delays       func(d *draft, r size.Resource) (why Reason, end time.Time) // instead of holds, if time alone ends the wait
 	passesRescue bool                                                        // it does not hold back a lasting raise that the service cannot wait for
 	passesSurge  bool                                                        // it does not hold back temporary CPU, in either direction
+	passesPlan   bool                                                        // it does not hold back what a pin or a minimum for certain hours asks for
+}
+
+// passes reports whether the guardrail is not asked about the recommended change of a resource.
+func (g guardrail) passes(d *draft, r size.Resource) bool {
+	return g.passesRescue && d.isRescue(r) || g.passesSurge && d.isSurge(r) || g.passesPlan && d.isPlanned(r)
 }
 
 func (g guardrail) ask(d *draft, r size.Resource) (why Reason, end time.Time) {
@@ -31,7 +37,7 @@ func (d *draft) applyGuardrails(guardrails []guardrail) {
 	target := d.Recommended
 	for _, r := range size.Resources {
 		for _, guardrail := range guardrails {
-			if !d.changes(r) || guardrail.passesRescue && d.isRescue(r) || guardrail.passesSurge && d.isSurge(r) {
+			if !d.changes(r) || guardrail.passes(d, r) {
 				continue
 			}
 			if why, end := guardrail.ask(d, r); why.Code != "" {
@@ -117,9 +123,10 @@ func coolDown(d *draft, r size.Resource) (Reason, time.Time) {
 }
 
 func (f *facts) coolDownEnd(r size.Resource, length time.Duration) time.Time {
-	last := f.history.lastResize(r)
+	lastResize := func(r size.Resource) time.Time { return lastOf(f.history.unplannedResizes(r)) }
+	last := lastResize(r)
 	if r != size.Replicas && !f.followsLoad(size.CPU) { // a change of CPU or of memory restarts the service
-		last = later(f.history.lastResize(size.CPU), f.history.lastResize(size.Memory))
+		last = later(lastResize(size.CPU), lastResize(size.Memory))
 	}
 	if last.IsZero() || f.followsLoad(r) {
 		return time.Time{}
@@ -140,7 +147,7 @@ func hours(d *draft, r size.Resource) (Reason, time.Time) {
 // that time, so that they promise none at which the next guardrail takes over.
 func (d *draft) earliest(r size.Resource, t time.Time) time.Time {
 	switch {
-	case d.isUrgent(r):
+	case d.isUrgent(r), d.isPlanned(r):
 		return nextMinute(t)
 	case d.raises(r):
 		return nextMinute(later(t, d.coolDownEnd(r, d.policy.CoolDown.Up)))
@@ -191,14 +198,14 @@ func byDirection[T any](d *draft, r size.Resource, values Directions[T]) T {
 }
 
 // largestChange returns as much of the way to the target as the policy allows at once. One step is always allowed, as a
-// service could else never change. A rescue is made at once.
+// service could else never change. A rescue and a planned change are made at once.
 func (d *draft) largestChange(target size.Size) size.Size {
 	goal, near := target, span{}
 	for _, r := range size.Resources {
 		current, wanted := d.Current.Get(r), target.Get(r)
 		lower, higher := d.policy.neighbours(r, current)
 		switch share := byDirection(d, r, d.policy.MaxChange); {
-		case share == 0 || current == 0 || d.isUrgent(r) || d.isSurge(r):
+		case share == 0 || current == 0 || d.isUrgent(r) || d.isSurge(r) || d.isPlanned(r):
 		case wanted > current:
 			goal.Set(r, min(wanted, max(higher, int64(float64(current)*(1+share)))))
 		case wanted < current:

@@ -179,6 +179,12 @@ func TestEveryGuardIsNeeded(t *testing.T) {
 			policy: policy{Rule: fixed(has(2, 4, 2))}, target: has(2, 8, 2), code: "MISSING_DATA",
 			happens: func(h history) { h.MissingSeries[size.Memory] = "kube_pod_container_status_restarts_total" },
 		},
+		"pinned":    {policy: policy{Rule: fixed(usual)}, target: has(6, 8, 2), happens: func(h history) { h.Pins = []recommender.Pin{{Size: has(6, 0, 0)}} }},
+		"capToPins": {policy: policy{Rule: fixed(usual)}, target: has(2, 8, 2), happens: func(h history) { h.Pins = []recommender.Pin{{Size: has(2, 0, 0)}} }},
+		"minHours": {
+			policy: policy{Rule: fixed(usual), MinHours: []recommender.Minimum{{Hours: daily(8, 18), Size: has(0, 0, 5)}}}, target: has(4, 8, 5),
+			happens: func(history) {},
+		},
 		"newService": {policy: policy{Rule: fixed(has(2, 4, 2))}, happens: func(h history) { h.Usage = h.Since(noon.Add(-2 * day)) }, target: has(2, 8, 2)},
 		"asleep": {policy: policy{Rule: fixed(usual)}, target: has(4, 8, 0), recommended: has(4, 8, 0), happens: func(h history) {
 			resized(h, usual, sizes{minute: has(4, 8, 0)})

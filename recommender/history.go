@@ -27,6 +27,7 @@ type History struct {
 	Changes []Change  // its sizes, oldest first, as far back as the signals go; the last one is Current
 	Usage   []Slot    // oldest first, at most one for each ten minutes
 	Signals []Signal  // oldest first
+	Pins    []Pin     // by their start, as far back as the signals go, and those that begin later
 	Advice  *Advice   // the newest of an outside recommender, if there is one
 
 	// Original is the owner's size from before Changes: the last one with OriginOwner, or else the service's first. It is zero if
@@ -65,8 +66,9 @@ type History struct {
 
 	// Set by Decide.
 	traits             Traits
-	memoryPeakInWindow int64    // what MemoryPeak returns for the memory window
-	lasting            []Change // see lastingChanges
+	memoryPeakInWindow int64          // what MemoryPeak returns for the memory window
+	lasting            []Change       // see lastingChanges
+	planned            [3][]time.Time // by resource: the changes that have followed a plan, oldest first
 	limitProtects      bool
 	exitsWhenFull      bool // a refusal is the exit of a runtime whose heap is full
 }

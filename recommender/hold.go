@@ -76,18 +76,25 @@ func (d *Decision) holdBack(r size.Resource, why Reason, end time.Time) {
 	d.Withheld[r] = d.Withheld[r] || !reason.OnlyDelays(why.Code)
 	d.expireAt(end)
 	isListed := d.highestFloor(r, func(f *Floor) bool { return f.Cause.Code == why.Code }) != nil
-	isExempt := why.Code == reason.Brake && d.Adjustment(r).Temporary
+	isExempt := why.Code == reason.Brake && d.skipsBrake(r)
 	if d.Recommended.Get(r) < d.Current.Get(r) && !isListed && !isExempt {
 		d.listFloor(r, d.Current.Get(r), why, end)
 	}
 }
 
-// NeedsBrake reports whether the target takes something away that counts against the server's brake. A temporary change
-// does not.
+// skipsBrake reports whether the target's change of a resource does not count against the server's brake.
+func (d *Decision) skipsBrake(r size.Resource) bool {
+	return d.Adjustment(r).Temporary || d.Adjustment(r).Cause == reason.Pinned
+}
+
+// NeedsBrake reports whether the target takes something away that counts against the server's brake. A temporary change and one
+// for a pin do not.
 func (d *Decision) NeedsBrake() bool {
 	target := d.Target
-	if d.Adjustment(size.CPU).Temporary {
-		target.CPUMillis = d.Current.CPUMillis
+	for _, r := range size.Resources {
+		if d.skipsBrake(r) {
+			target.Set(r, d.Current.Get(r))
+		}
 	}
 	return d.Current.Exceeds(target) || slices.ContainsFunc(d.Groups, func(g Group) bool { return g.Target.Replicas < g.Current.Replicas })
 }
@@ -97,12 +104,19 @@ func (d *Decision) Brake(p *Policy, why Reason) {
 	if !d.NeedsBrake() {
 		return
 	}
-	cpu, limit, lasting, isTemporary := d.Target.CPUMillis, d.TargetLimits.CPUMillis, d.Lasting, d.Adjustment(size.CPU).Temporary
+	before := *d
 	d.HoldScaleDown(p, why)
-	if isTemporary {
-		d.Target.CPUMillis, d.TargetLimits.CPUMillis, d.Lasting = cpu, limit, lasting
-		d.keepInPlace()
+	for _, r := range size.Resources {
+		if before.skipsBrake(r) {
+			d.Target.Set(r, before.Target.Get(r))
+			d.TargetLimits.Set(r, before.TargetLimits.Get(r))
+			d.Disruption = before.Disruption
+		}
 	}
+	if before.skipsBrake(size.CPU) {
+		d.Lasting = before.Lasting
+	}
+	d.keepInPlace()
 }
 
 // Adjustment describes how the target changes a resource. It is zero if the target leaves the resource as it is. A decision that

@@ -56,6 +56,24 @@ func (h Hours) next(t time.Time) time.Time {
 	return t
 }
 
+// end returns the first time after t that lies outside the hours, or the zero time if they cover all of the week. They contain t.
+func (h Hours) end(t time.Time) time.Time {
+	t = t.In(h.Zone).Truncate(time.Minute)
+	for limit := t.Add(8 * day); t.Before(limit); {
+		next := t.Add(day - (timeOfDay(t)-h.To+day)%day)
+		if _, clockChange := t.ZoneBounds(); clockChange.After(t) && clockChange.Before(next) {
+			next = clockChange
+		}
+		if start, end, ok := h.shifted(t); ok && !t.Before(start) && t.Before(end) {
+			next = end
+		}
+		if t = next; !h.Contain(t) {
+			return t
+		}
+	}
+	return time.Time{}
+}
+
 func timeOfDay(t time.Time) time.Duration {
 	return time.Duration(t.Hour())*time.Hour + time.Duration(t.Minute())*time.Minute
 }

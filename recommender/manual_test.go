@@ -118,13 +118,17 @@ func manualCases() map[string]manualCase {
 			c.Changes[1].LastingCPU = cpu(500, 500)
 			throttled(6)(c)
 		}},
-		"All replicas together":     {1, 0, func(c *container) { c.policy.Rule = fixed(has(4, 8, 1)) }},
-		"A limit is raised within":  {4000, time.Minute, func(c *container) { hadCores(c, 3, time.Minute); throttled(1)(c) }},
-		"CPU was used.":             {1000, 0, func(*container) {}},
-		"CPU was used under":        {1000, 0, func(*container) {}},
-		"A limit has throttled":     {4000, 0, throttled(1)},
-		"Replicas keep crashing":    {4000, 0, func(c *container) { kills(&c.History, 8*gib, 2); c.kill() }},
-		"A person raises":           {4000, day, func(c *container) { hadCores(c, 2, day); c.Changes[1].Origin = recommender.OriginOwner }},
+		"All replicas together":    {1, 0, func(c *container) { c.policy.Rule = fixed(has(4, 8, 1)) }},
+		"A limit is raised within": {4000, time.Minute, func(c *container) { hadCores(c, 3, time.Minute); throttled(1)(c) }},
+		"CPU was used.":            {1000, 0, func(*container) {}},
+		"CPU was used under":       {1000, 0, func(*container) {}},
+		"A limit has throttled":    {4000, 0, throttled(1)},
+		"Replicas keep crashing":   {4000, 0, func(c *container) { kills(&c.History, 8*gib, 2); c.kill() }},
+		"A person raises":          {4000, day, func(c *container) { hadCores(c, 2, day); c.Changes[1].Origin = recommender.OriginOwner }},
+		"A person [pins]":          {16 * gib, 0, func(c *container) { c.Pins = []recommender.Pin{{Size: has(0, 16, 0)}} }},
+		"The policy has a [minimum": {16 * gib, 0, func(c *container) {
+			c.policy.MinHours = []recommender.Minimum{{Hours: daily(0, 0), Size: has(0, 16, 0)}}
+		}},
 		"A one-minute":              {10_000, slot, func(c *container) { c.Usage[10].CPUPeakMillis, c.Usage[len(c.Usage)-1].CPUPeakMillis = 10_000, 10_000 }},
 		"The CPU usage of a new":    {4000, time.Hour, isNew},
 		"The memory usage of a new": {8 * gib, time.Hour, isNew},

@@ -71,7 +71,7 @@ func (h *History) lastOwnersRaise(r size.Resource) (last resize) {
 			cause, wouldHaveCause = change.MemoryCause, areCausesStored && change.capacity(r) > before.capacity(r)
 		}
 		from, to := before.Size.Get(r), change.Size.Get(r)
-		if from > 0 && to > from && cause == "" && (change.Origin == OriginOwner || change.Origin == "" && wouldHaveCause) {
+		if from > 0 && to > from && cause == "" && (change.Origin == OriginOwner || change.Origin == "" && wouldHaveCause && !h.isPlanned(r, change.Time)) {
 			last = resize{change.Time, from, to}
 		}
 		areCausesStored = areCausesStored || change.CPUCause != "" || change.MemoryCause != ""

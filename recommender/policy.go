@@ -12,6 +12,7 @@ type Policy struct {
 	Rule Rule
 
 	Min, Max      size.Size   // memory that a service has and needs is not taken away, even above Max
+	MinHours      []Minimum   // higher minimums at certain hours
 	Step          size.Size   // sizes are multiples of it
 	Catalogue     []size.Size // the only pairs of CPU and memory there are, smallest first
 	MemoryPerCore int64       // bytes; CPU and memory move together, in steps of CPU

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/tidemark-project/tidemark/internal/reason"
@@ -20,7 +21,7 @@ func (d *draft) fitNeed() {
 	if d.Need.CPUMillis <= d.lastingCPU.RequestMillis {
 		known = d.lastingSize()
 	}
-	d.Recommended = d.policy.fit(d.Need, known, allowed)
+	d.Recommended = d.policy.fit(d.Need, d.withPinnedAmounts(known), allowed)
 	small := d.smallChanges(allowed)
 	for _, r := range size.Resources {
 		if current := d.Current.Get(r); small[r] && d.Recommended.Get(r) != current {
@@ -83,7 +84,7 @@ func (d *draft) smallChanges(allowed span) (small [3]bool) {
 		current, change := d.Current.Get(r), d.Recommended.Get(r)-d.Current.Get(r)
 		share := math.Abs(float64(change)) / float64(current)
 		isBack := d.Recommended.Get(r) == d.lastingSize().Get(r)
-		isExempt := isBack || d.isUrgent(r) || r == size.Memory && d.probes() || d.followsLoad(r) || !allowed.contains(r, current)
+		isExempt := isBack || d.isUrgent(r) || d.isPlanned(r) || r == size.Memory && d.probes() || d.followsLoad(r) || !allowed.contains(r, current)
 		small[r] = change == 0 || share < byDirection(d, r, d.policy.MinChange) && !isExempt
 	}
 	if d.policy.coupled() && small[size.CPU] != small[size.Memory] {
@@ -105,6 +106,9 @@ func (d *draft) adjustment(r size.Resource) Adjustment {
 	}
 	if a.Temporary && d.hasTemporaryCPU() && !d.raises(r) && (!d.requestFollowsLoad() || d.RecommendedLimits.CPUMillis < d.CurrentLimits.CPUMillis) {
 		a.Cause = reason.CPUGivenBack
+	}
+	if !d.raises(r) && slices.ContainsFunc(d.policy.movingWith(r), func(r size.Resource) bool { return d.exactPin(r) != nil }) {
+		a.Cause = reason.Pinned
 	}
 	return a
 }

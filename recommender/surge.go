@@ -160,6 +160,8 @@ func (d *draft) noteShortage() {
 		why = "its raise is held back: " + d.heldBy[size.CPU].Message
 	case d.raises(size.CPU):
 		why = "its raise has not been applied"
+	case d.exactPin(size.CPU) != nil:
+		why = "its CPU is pinned"
 	case !d.ruleSizes(size.CPU):
 		why = "its rule does not size CPU"
 	case d.policy.roundUp(size.CPU, d.history.capacity(size.CPU)+1) > most:

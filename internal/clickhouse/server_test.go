@@ -176,7 +176,7 @@ func TestEveryFieldOfAHistoryIsStored(t *testing.T) {
 	forGroup := recommender.Advice{Time: now, Size: size.Size{Replicas: 2}, Message: "busy", ForGroup: true}
 	for _, part := range []any{want, change, change.Size, change.Limits, want.Usage[0], want.Signals[0], forGroup, want.Autoscaler, want.Settings[0], want.Pods} {
 		for field, value := range reflect.ValueOf(part).Fields() {
-			isStored := field.IsExported() && field.Name != "MissingTables"
+			isStored := field.IsExported() && field.Name != "MissingTables" && field.Name != "Pins" // The server adds those.
 			require.False(t, isStored && value.IsZero(), "%T.%s is not set", part, field.Name)
 		}
 	}

@@ -79,15 +79,22 @@ func Adjustment(r *tidemarkv1.Recommendation, resource size.Resource) *tidemarkv
 	return nil
 }
 
-// BrakedSizes returns the current size and the target as the brake sees them: without a temporary change of CPU, and with
-// the replicas of groups. What one group gains does not make up for what another loses.
+// BrakedSizes returns the current size and the target as the brake sees them: without a temporary change of CPU or one for a pin,
+// and with the replicas of groups. What one group gains does not make up for what another loses.
 func BrakedSizes(r *tidemarkv1.Recommendation) (current, target size.Size) {
 	followsLoad := IsTemporary(r, size.CPU) && (r.GetLastingCpu() == nil || HasReason(r, reason.FollowsLoad))
+	var isPinned [3]bool
+	for _, resource := range size.Resources {
+		isPinned[resource] = Adjustment(r, resource).GetCause() == reason.Pinned
+	}
 	r = Lasting(r)
 	current, target = SizeWithGroups(r), SizeFromAPI(r.GetTarget())
 	target.Replicas += current.Replicas - int64(r.GetCurrent().GetReplicas()) - lostGroupReplicas(r)
-	if followsLoad {
-		current.CPUMillis, target.CPUMillis = 0, 0
+	for _, resource := range size.Resources {
+		if resource == size.CPU && followsLoad || isPinned[resource] {
+			current.Set(resource, 0)
+			target.Set(resource, 0)
+		}
 	}
 	return current, target
 }

@@ -40,6 +40,8 @@ const (
 	CPUGivenBack      = "CPU_GIVEN_BACK"      // The service gives temporary CPU back.
 	LastingCPU        = "LASTING_CPU"         // Giving temporary CPU back ends at the size before the surge.
 	OwnersSize        = "OWNERS_SIZE"         // A person has raised the size, or undone a scale-down.
+	Pinned            = "PINNED"              // A person has given the service a size with `tidemark pin` or `tidemark undo`.
+	MinHours          = "MIN_HOURS"           // The policy has a minimum for these hours.
 	PolicySize        = "POLICY_SIZE"         // The policy's minimum, catalogue or ratio asks for the change.
 	PolicyMaximum     = "POLICY_MAXIMUM"      // The service needs more than the policy allows.
 	CPUPeak           = "CPU_PEAK"            // The CPU limit stays at half of a recurring one-minute peak.
@@ -54,7 +56,7 @@ const (
 
 // Why a change waits.
 const (
-	Hold           = "HOLD"            // The policy file has `hold: true`.
+	Hold           = "HOLD"            // A person has run `tidemark hold`, or the policy file has `hold: true`.
 	HoldUntil      = "HOLD_UNTIL"      // The service has the label `tidemark.dev/hold-until`.
 	Brake          = "BRAKE"           // The hourly budget of scale-downs is used up.
 	RescueFirst    = "RESCUE_FIRST"    // An agent could not apply the scale-down, so the rescue comes without it.
@@ -107,12 +109,24 @@ const (
 	LabelsDropped      = "LABELS_DROPPED"       // Some labels are ignored, as they are too large or not UTF-8.
 	ConfigInvalid      = "CONFIG_INVALID"       // The server cannot read its policy file, tokens or certificate.
 	DataLost           = "DATA_LOST"            // ClickHouse has lost sizes or signals, and sources get three minutes to repeat them.
+	OverridesUnknown   = "OVERRIDES_UNKNOWN"    // The table of holds and pins cannot be read.
 	LeaseLost          = "LEASE_LOST"           // The server cannot renew its Lease, so there may be a second leader.
 	EvaluationFailed   = "EVALUATION_FAILED"    // Evaluations of the service keep failing.
 )
 
 // IsHold reports whether a code forbids every change, including the repair of an earlier resize.
 func IsHold(code string) bool { return code == Hold || code == HoldUntil || code == NameCollision }
+
+// IsWait reports whether a code says that a change waits.
+func IsWait(code string) bool {
+	return OnlyDelays(code) || IsHold(code) || slices.Contains([]string{
+		Off, UpOnly, MissingData, SettingUnknown, TemplateCopied, NewService, SizeUnknown, NoRequest, MemoryNeeded, UnlikelyUse, UnlikelyKills,
+		TooManyRaises, Autoscaled, BaseKept, NeedsRestart, Thrashed, ReplicasDown, PolicyUncertain, ConfigInvalid, DataLost, OverridesUnknown,
+	}, code)
+}
+
+// IsPlanned reports whether a code says that a person has asked for a size at a time.
+func IsPlanned(code string) bool { return code == Pinned || code == MinHours }
 
 // OnlyDelays reports whether a code only says when or by whom a change may be made. Other holds object to the change itself.
 func OnlyDelays(code string) bool {

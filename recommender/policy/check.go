@@ -45,6 +45,7 @@ func check(r *yamlfile.Reader, path string, policy *recommender.Policy) {
 		return cmp.Or(cmp.Compare(a.CPUMillis, b.CPUMillis), cmp.Compare(a.MemoryBytes, b.MemoryBytes))
 	})
 	c.checkGroups()
+	c.checkMinHours()
 	c.require(policy.MinChange.Down < 1, "no scale-down reaches 100%: write less, or mode: up-only", "min_change.down")
 	c.require(policy.SurgeWindow >= recommender.MinSurgeWindow && policy.SurgeWindow <= recommender.MaxSurgeWindow, "must be from 1m to 1d", "surge_window")
 	c.require(policy.StartupBoost.Factor == 0 || policy.StartupBoost.CPUMillis == 0,
@@ -124,6 +125,21 @@ func (c checker) checkBounds() bool {
 		crossed = crossed || !ok
 	}
 	return crossed
+}
+
+func (c checker) checkMinHours() {
+	for i, minimum := range c.policy.MinHours {
+		item := fmt.Sprintf("min_hours[%d]", i)
+		isWrong := slices.ContainsFunc([]string{"cpu", "memory", "replicas"}, func(name string) bool { return c.Places[c.path+"."+item+"."+name].Wrong })
+		c.require(minimum.Size != size.Size{} || isWrong, "asks for nothing: write cpu, memory or replicas", item)
+		c.require(len(c.policy.Groups.Templates) == 0 || minimum.Size.CPUMillis+minimum.Size.MemoryBytes == 0,
+			"a service with groups keeps its CPU and memory: write only replicas in min_hours, or min_hours: []", item, "groups.templates")
+		for _, r := range size.Resources {
+			name, low, high := strings.ToLower(r.String()), minimum.Size.Get(r), c.policy.Max.Get(r)
+			c.require(low <= high || high == 0, fmt.Sprintf("the minimum %s of %s is above the maximum %s (%s): change one of them",
+				r.Format(low), item, r.Format(high), source(c.Places, c.path, "max."+name)), item+"."+name, "max."+name)
+		}
+	}
 }
 
 // bounds names what limits CPU and memory, for problems with everything that has to lie in between.

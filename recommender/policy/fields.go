@@ -17,6 +17,7 @@ func policyFields(p *recommender.Policy) yamlfile.Fields {
 	return yamlfile.Fields{
 		{Name: "rule", To: rule{&p.Rule}},
 		{Name: "min", To: sizeFields(&p.Min)},
+		{Name: "min_hours", To: list[recommender.Minimum]{to: &p.MinHours, empty: recommender.Minimum{Hours: always}, value: minimumFields}},
 		{Name: "max", To: sizeFields(&p.Max)},
 		{Name: "step", To: shapeFields(&p.Step)},
 		{Name: "catalogue", To: list[size.Size]{to: &p.Catalogue, value: func(s *size.Size) any { return shapeFields(s) }}},
@@ -24,7 +25,7 @@ func policyFields(p *recommender.Policy) yamlfile.Fields {
 		{Name: "min_change", To: directions((*share)(&p.MinChange.Up), (*share)(&p.MinChange.Down))},
 		{Name: "max_change", To: directions((*share)(&p.MaxChange.Up), (*share)(&p.MaxChange.Down))},
 		{Name: "cool_down", To: directions((*duration)(&p.CoolDown.Up), (*duration)(&p.CoolDown.Down))},
-		{Name: "lower_hours", To: list[recommender.Hours]{to: &p.LowerHours, empty: always, value: hourFields}},
+		{Name: "lower_hours", To: list[recommender.Hours]{to: &p.LowerHours, empty: always, value: func(h *recommender.Hours) any { return hourFields(h) }}},
 		{Name: "mode", To: alike{yamlfile.Fields{
 			{Name: "cpu", To: mode(&p.Modes.CPU)},
 			{Name: "memory", To: mode(&p.Modes.Memory)},
@@ -81,7 +82,11 @@ func signalMode(m *recommender.Mode) choice[recommender.Mode] {
 // always are the hours that a list entry without fields means.
 var always = recommender.Hours{Days: [7]bool{true, true, true, true, true, true, true}, Zone: time.UTC}
 
-func hourFields(h *recommender.Hours) any {
+func minimumFields(m *recommender.Minimum) any {
+	return append(hourFields(&m.Hours), sizeFields(&m.Size)...)
+}
+
+func hourFields(h *recommender.Hours) yamlfile.Fields {
 	return yamlfile.Fields{
 		{Name: "days", To: (*days)(&h.Days)},
 		{Name: "from", To: (*clock)(&h.From)},

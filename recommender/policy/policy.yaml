@@ -39,6 +39,9 @@ defaults:
   # How long after a change the next scale-up or scale-down may follow. A scale-up after an OOM kill does not wait.
   #cool_down: {up: 0s, down: 12h}
 
+  # Higher minimums at certain hours, each with the fields of lower_hours and of min. They begin without a cool-down.
+  #min_hours: []
+
   # When services may be scaled down. An empty list means always.
   #lower_hours: []
 
@@ -83,6 +86,8 @@ defaults:
     #services: ["prod/orders-*", prod/billing] # globs of tenant/name, of which one must match
     #labels: {tier: gold} # globs of label values, which must all match
     #min: {cpu: 2, memory: 8Gi}
+    #min_hours:
+      #- {days: mon-fri, from: "07:30", to: "19:00", zone: Europe/Berlin, cpu: 4, replicas: 3}
     #max_change: {down: 50%}
     #lower_hours:
       #- {from: "22:00", to: "06:00", zone: Europe/Berlin} # every night; the default zone is UTC

@@ -35,7 +35,7 @@ type temporaryCPU struct {
 	isWanted    bool // the target has some
 	isAlone     bool // the target changes nothing else
 	keepInPlace bool // a lasting change of CPU beside it must not replace pods now
-	isForBursts bool // the raise answers throttling at low usage, which no autoscaler sees
+	isForBursts bool // the raise answers throttling at low usage or a plan, which no autoscaler sees
 }
 
 // hideExtraCPU takes the extra CPU out of the sizes of the pods. The recommendation is the whole one.
@@ -48,7 +48,8 @@ func (p *planner) hideExtraCPU(r *tidemarkv1.Recommendation) {
 	t.isWanted = t.target != p.target[CPU] || movesOnlyLimit && t.target.exceeds(t.current)
 	t.isAlone = isStated && !model.Differs(p.Recommendation.GetCurrent(), p.Recommendation.GetTarget())
 	t.keepInPlace = model.IsSurge(r) || model.IsTemporary(r, size.CPU) && HasReason(r, reason.FollowsLoad)
-	t.isForBursts = model.Adjustment(r, size.CPU).GetCause() == reason.CPUAtLimit && !model.IsSurge(r)
+	cause := model.Adjustment(r, size.CPU).GetCause()
+	t.isForBursts = (cause == reason.CPUAtLimit || reason.IsPlanned(cause)) && !model.IsSurge(r)
 
 	var declared Amount
 	if container := p.templateContainer(); container != nil {

@@ -1,0 +1,268 @@
+package recommender_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"pgregory.net/rapid"
+
+	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+func memoryOf(mebibytes int64) size.Size { return size.Size{MemoryBytes: mebibytes * mib} }
+
+// pin adds a pin that begins now. A length of 0 is no end.
+func (c *container) pin(pin recommender.Pin, length time.Duration) {
+	pin.Start, pin.Author, pin.Reason = c.Now, "ann", "sale"
+	if length > 0 {
+		pin.End = c.Now.Add(length)
+	}
+	c.Pins = append(c.Pins, pin)
+}
+
+func daily(from, to time.Duration) recommender.Hours {
+	return recommender.Hours{Days: [7]bool{true, true, true, true, true, true, true}, From: from * time.Hour, To: to * time.Hour, Zone: time.UTC}
+}
+
+func TestPinForASaleEndsOnTimeAndLeavesNothing(t *testing.T) {
+	c := newDatabase(8192, 2048, 0)
+	require.EqualValues(t, 2368, c.apply())
+	c.idle(time.Hour)
+	c.pin(recommender.Pin{Size: memoryOf(16384), AtLeast: true}, 3*time.Hour)
+	d := c.decide()
+	require.Contains(t, reasons(d), "it is pinned to at least 16 GiB by ann until 3 May 16:00 UTC (sale)")
+	require.Equal(t, c.Pins[0].End, d.Expires)
+	require.EqualValues(t, 16384, c.apply())
+	c.idle(2 * time.Hour)
+	require.EqualValues(t, 16384, c.apply())
+
+	c.idle(9*time.Hour + time.Minute) // The cool-down counts from the scale-down, and the raise did not repair that.
+	require.EqualValues(t, 2368, c.apply())
+	c.idle(5 * day)
+	require.EqualValues(t, 2368, c.apply())
+}
+
+func TestPinSkipsWaitsButNotThePolicy(t *testing.T) {
+	for name, test := range map[string]struct {
+		change func(*container)
+		memory int64
+		code   string
+	}{
+		"no step":     {func(*container) {}, 3000, "PINNED"},
+		"cool-down":   {func(c *container) { c.had(16, time.Minute) }, 3000, "PINNED"},
+		"max_change":  {func(c *container) { c.policy.MaxChange.Down = 0.1 }, 3000, "PINNED"},
+		"min_change":  {func(c *container) { c.policy.MinChange.Down = 0.9 }, 3000, "PINNED"},
+		"lower_hours": {func(c *container) { c.policy.LowerHours = []recommender.Hours{daily(1, 2)} }, 3000, "PINNED"},
+		"no usage":    {func(c *container) { c.Usage = nil }, 3000, "PINNED"},
+		"min":         {func(c *container) { c.policy.Min.MemoryBytes = 4 * gib }, 4096, "PINNED"},
+		"min_hours": {func(c *container) {
+			c.policy.MinHours = []recommender.Minimum{{Hours: daily(8, 18), Size: memoryOf(5120)}}
+		}, 5120, "MIN_HOURS"},
+		"catalogue": {func(c *container) { c.policy.Catalogue = []size.Size{pair(1, 2), pair(1, 4), pair(2, 8)} }, 4096, "PINNED"},
+		"mode":      {func(c *container) { c.policy.Modes.Memory = recommender.ModeUpOnly }, 8192, "UP_ONLY"},
+		"disruption": {func(c *container) {
+			c.report(recommender.Setting{Mode: "follows", ReadAtStart: true})
+			c.policy.Disruption = recommender.DisruptionNone
+		}, 8192, "NEEDS_RESTART"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := newDatabase(8192, 2048, 0)
+			test.change(c)
+			c.pin(recommender.Pin{Size: memoryOf(3000)}, 0)
+			require.Contains(t, reasonCodes(c.decide()), test.code)
+			require.Equal(t, test.memory, c.apply())
+			c.wait(time.Minute)
+			require.Equal(t, test.memory, c.apply())
+		})
+	}
+}
+
+func TestOnlyAPinsScaleDownSkipsTheBrake(t *testing.T) {
+	c := newDatabase(8192, 2048, 0)
+	c.pin(recommender.Pin{Size: memoryOf(4096)}, 0)
+	d := c.decide()
+	require.False(t, d.NeedsBrake())
+
+	c.History.Current.CPUMillis, c.Changes[0].Size.CPUMillis = 4000, 4000
+	d = c.decide()
+	require.True(t, d.NeedsBrake())
+	d.Brake(&c.policy, recommender.Reason{Code: "BRAKE"})
+	require.Equal(t, has(4, 4, 3), d.Target)
+	require.Equal(t, 4*gib, d.TargetLimits.MemoryBytes)
+}
+
+func TestPinTakesBackNoRescueAndNoResizeByHand(t *testing.T) {
+	for name, happens := range map[string]func(*container){
+		"kill": signs["kill"], "refusal": signs["refusal"], "near the limit": signs["near the limit"], "thrashing": signs["thrashing"],
+		"by hand": func(c *container) {
+			c.resize(has(0.1, 9, 3), size.Limits{Known: true, MemoryBytes: 9 * gib}, recommender.OriginOwner)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := newDatabase(4096, 2048, 0)
+			c.pin(recommender.Pin{Size: memoryOf(4096)}, 0)
+			c.idle(time.Hour)
+			happens(c)
+			raised := c.apply()
+			require.Greater(t, raised, int64(4096))
+			c.idle(20 * day)
+			require.Equal(t, raised, c.apply())
+			require.Contains(t, reasons(c.decide()), "to which it was raised since")
+		})
+	}
+}
+
+func TestPinBelowTheKnownNeedHasToBeForced(t *testing.T) {
+	c := newDatabase(4096, 2048, 0)
+	c.kill()
+	require.EqualValues(t, 4928, c.apply())
+	c.idle(2 * day)
+	needs, _ := recommender.Pin{Size: memoryOf(4096)}.Objections(&c.policy, &c.History)
+	require.Len(t, needs, 1)
+	require.Contains(t, needs[0], "OOM-killed at a limit of 4 GiB")
+	needs, _ = recommender.Pin{Size: memoryOf(1024), AtLeast: true}.Objections(&c.policy, &c.History)
+	require.Empty(t, needs)
+	needs, _ = recommender.Pin{Size: has(500, 0, 0), AtLeast: true}.Objections(&c.policy, &c.History)
+	require.Contains(t, needs[0], "500m")
+
+	c.pin(recommender.Pin{Size: memoryOf(4096), Forced: c.Now}, 0)
+	require.EqualValues(t, 4096, c.apply())
+	c.idle(time.Hour)
+	require.EqualValues(t, 4096, c.apply())
+	c.kill()
+	require.EqualValues(t, 4928, c.apply())
+
+	c = newDatabase(8192, 2048, 0)
+	c.Pods.StatedSetting = ""
+	for memory, want := range map[int64]string{4096: "itself would not scale memory down", 16384: "after the pin"} {
+		needs, doubts := recommender.Pin{Size: memoryOf(memory)}.Objections(&c.policy, &c.History)
+		require.Empty(t, needs)
+		require.Contains(t, doubts[0], want)
+	}
+}
+
+func TestPinThatBeganLastDecides(t *testing.T) {
+	c := newDatabase(8192, 2048, 0)
+	c.pin(recommender.Pin{Size: memoryOf(4096)}, 0)
+	c.Pins = append(c.Pins, recommender.Pin{Size: memoryOf(16384), AtLeast: true, Start: noon.Add(time.Hour), End: noon.Add(2 * time.Hour)})
+	require.Equal(t, c.Pins[1].Start, c.decide().Expires)
+	for _, want := range []int64{4096, 16384, 4096} {
+		require.Equal(t, want, c.apply())
+		c.idle(time.Hour)
+	}
+}
+
+func TestPinnedCPUGetsNoSurge(t *testing.T) {
+	p := newLoadedPod(t, "balanced", 1000, 1000)
+	p.pin(recommender.Pin{Size: has(1, 0, 0)}, time.Hour)
+	require.Equal(t, cpu(1000, 1000), p.run(50*time.Minute, 3000))
+	require.Contains(t, reasons(p.decide()), "its CPU is pinned")
+	require.Greater(t, p.run(20*time.Minute, 3000).LimitMillis, int64(3000))
+
+	p = newLoadedPod(t, "balanced", 1000, 1000)
+	p.pin(recommender.Pin{Size: has(2, 0, 0), AtLeast: true}, 0)
+	require.Greater(t, p.run(10*time.Minute, 3000).LimitMillis, int64(3000))
+	require.Equal(t, cpu(2000, 2000), p.run(3*time.Hour, 500))
+}
+
+func TestUndoFindsTheLastLastingChangeOfOurs(t *testing.T) {
+	c := newDatabase(8192, 2048, 0)
+	var targets []recommender.PastTarget
+	follow := func() {
+		d := c.decide()
+		targets = append(targets, recommender.PastTarget{Time: c.Now, Current: d.Current, Target: d.Target})
+		c.apply()
+	}
+	undo := func() recommender.Pin {
+		pin, _ := recommender.Undo(&c.policy, &c.History, targets)
+		return pin
+	}
+	require.Zero(t, undo())
+	follow()
+	c.idle(time.Hour)
+	c.resize(size.Size{CPUMillis: 100, MemoryBytes: 2368 * mib, Replicas: 5}, c.Limits, "") // an autoscaler
+	want := recommender.Pin{Size: memoryOf(8192), Limits: size.Limits{MemoryBytes: 8 * gib}}
+	require.Equal(t, want, undo())
+
+	c.pin(want, 0)
+	follow()
+	require.Equal(t, 8*gib, c.Limits.MemoryBytes)
+	require.Equal(t, want, undo(), "a second undo")
+	c.idle(30 * day)
+	require.EqualValues(t, 8192, c.apply())
+
+	c, targets = newContainer(64, 128), nil // Its limit does not fall with its request.
+	c.kill()
+	follow()
+	require.EqualValues(t, 192*mib, c.Limits.MemoryBytes)
+	pin := undo()
+	pin.Forced = c.Now
+	c.pin(pin, 0)
+	require.EqualValues(t, 128, c.apply())
+	require.EqualValues(t, 64*mib, c.Current.MemoryBytes)
+}
+
+func TestMinimumForCertainHoursComesAndGoesEveryDay(t *testing.T) {
+	c := newDatabase(2368, 2048, 0)
+	c.policy.MinHours = []recommender.Minimum{{Hours: daily(14, 20), Size: has(2, 8, 6)}}
+	c.policy.CoolDown.Up, c.policy.MaxChange.Up = day, 0.1
+	usual := c.Current
+	idleUntil := func(end time.Time) {
+		last := &c.Usage[len(c.Usage)-1]
+		last.CPUReplicas, last.MemoryReplicas = int32(c.Current.Replicas), int32(c.Current.Replicas)
+		c.idle(end.Sub(c.Now))
+	}
+	for today := range 4 {
+		begin := noon.Add(time.Duration(today)*day + 2*time.Hour)
+		require.False(t, c.decide().Expires.After(begin))
+		idleUntil(begin.Add(-time.Second))
+		require.Equal(t, begin, c.decide().Expires)
+		require.Equal(t, usual, c.decide().Target)
+		idleUntil(begin)
+		require.Equal(t, begin.Add(6*time.Hour), c.decide().Expires)
+		c.apply()
+		require.Equal(t, has(2, 8, 6), c.Current)
+		idleUntil(begin.Add(6 * time.Hour))
+		c.apply()
+		require.Equal(t, usual, c.Current, reasons(c.decide()))
+	}
+}
+
+func TestMinimumEndsWithItsHours(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		zone, err := time.LoadLocation(rapid.SampledFrom([]string{"UTC", "America/New_York", "Australia/Lord_Howe"}).Draw(t, "zone"))
+		require.NoError(t, err)
+		clock := rapid.Map(rapid.IntRange(0, 95), func(n int) time.Duration { return time.Duration(n) * 15 * time.Minute })
+		hours := recommender.Hours{Days: [7]bool{true, rapid.Bool().Draw(t, "monday"), 6: true}, From: clock.Draw(t, "from"), To: clock.Draw(t, "to"), Zone: zone}
+		now, err := time.Parse(time.DateOnly, rapid.SampledFrom([]string{"2026-03-08", "2026-10-03", "2026-11-01"}).Draw(t, "change of the clocks"))
+		require.NoError(t, err)
+		now = now.Add(clock.Draw(t, "now"))
+		next := now
+		for hours.Contain(next) == hours.Contain(now) && next.Sub(now) < 15*day {
+			next = next.Add(15 * time.Minute)
+		}
+		p := &recommender.Policy{Rule: fixed(has(1, 1, 1)), MinHours: []recommender.Minimum{{Hours: hours, Size: has(0, 0, 3)}}}
+		h := &recommender.History{Now: now, Current: has(1, 1, 1)}
+		require.Equal(t, next.UTC(), recommender.Decide(p, h).Expires.UTC())
+	})
+}
+
+func TestPinnedResourceGetsItsAmountOrAReason(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		p, h := drawService(t)
+		r := rapid.SampledFrom(size.Resources[:]).Draw(t, "resource")
+		pin := recommender.Pin{Start: h.Now, Forced: h.Now.Add(time.Second), AtLeast: rapid.Bool().Draw(t, "at least")}
+		pin.Size.Set(r, drawSize(t, "pin").Get(r))
+		h.Pins = []recommender.Pin{pin}
+		d := recommender.Decide(p, h)
+		require.Contains(t, reasonCodes(d), "PINNED")
+		amount, gets := pin.Size.Get(r), d.Target.Get(r)
+		isBounded := len(p.Catalogue) > 0 || p.MemoryPerCore > 0 || amount < p.Min.Get(r) || p.Max.Get(r) > 0 && amount > p.Max.Get(r)
+		if gets == amount || pin.AtLeast && gets > amount || isBounded || h.Pods.PinnedCores {
+			return
+		}
+		require.Regexp(t, "OFF|OBSERVE_ONLY|UP_ONLY|AUTOSCALED|NEEDS_RESTART|UNLIKELY|POLICY_MAXIMUM|MEMORY_NEEDED", reasonCodes(d), "%s gets %d", r, gets)
+	})
+}

@@ -13,6 +13,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/server/api"
+	"github.com/tidemark-project/tidemark/server/internal/overrideapi"
 	"github.com/tidemark-project/tidemark/server/internal/scope"
 )
 
@@ -24,6 +25,10 @@ func (s *Server) checkReady(method string) error {
 	if s.ready.Load() || !strings.HasPrefix(method, "/tidemark.") ||
 		method == tidemarkv1.QueueService_GetStatus_FullMethodName || method == tidemarkv1.CallerService_GetCaller_FullMethodName {
 		return nil
+	}
+	if strings.HasPrefix(method, "/"+tidemarkv1.OverrideService_ServiceDesc.ServiceName) {
+		return api.Error(codes.Unavailable, tidemarkv1.ErrorReason_ERROR_REASON_NOT_READY,
+			"the server is loading its state from ClickHouse: "+overrideapi.OutageHint)
 	}
 	return errNotReady
 }

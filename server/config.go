@@ -58,7 +58,8 @@ type Config struct {
 }
 
 // Tables is what the server reads and writes. [storage.Open] returns the implementation on ClickHouse. Any other must be safe for
-// concurrent use, and wrap [storage.ErrUnavailable] during an outage. The server then has no IngestService and no HistoryService.
+// concurrent use, and wrap [storage.ErrUnavailable] during an outage. The server then has no IngestService, HistoryService
+// or OverrideService.
 type Tables interface {
 	// Histories returns the sizes, signals and the last recommender.Window of usage of the services, and leaves unknown ones out.
 	Histories(ctx context.Context, services []string, now time.Time) (map[string]*storage.History, error)

@@ -70,6 +70,13 @@ func (s *Server) lead(ctx context.Context) error {
 	if s.ingest != nil {
 		group.Go(func() error { every(ctx, componentsInterval, s.readComponents); return nil })
 	}
+	if s.overrides != nil {
+		group.Go(func() error { wait.Until(s.overrides.Enforce, enforceInterval, ctx.Done()); return nil })
+		group.Go(func() error {
+			every(ctx, overridesInterval, func(ctx context.Context) { _ = s.refreshOverrides(ctx) }) // checkHealth reports outages
+			return nil
+		})
+	}
 	if s.overview != nil {
 		group.Go(func() error { every(ctx, totalsInterval, s.saveTotals); return nil })
 	}
@@ -133,6 +140,9 @@ func (s *Server) load(ctx context.Context) (newest time.Time, err error) {
 	}
 	newest = s.noteServices(ctx, s.state.Epoch(), services)
 	s.worker.EnforceHolds()
+	if err := s.loadOverrides(ctx); err != nil {
+		return newest, err
+	}
 	s.worker.RestoreBrake()
 	for _, signal := range signals {
 		if signal.Surge {

@@ -176,15 +176,21 @@ func (s *Server) register(servers ...*grpc.Server) {
 	if s.overview != nil {
 		overview = s.overview
 	}
+	var overrides tidemarkv1.OverrideServiceServer = tidemarkv1.UnimplementedOverrideServiceServer{}
+	if s.overrides != nil {
+		overrides = s.overrides
+	}
+	status := &api.Queue{Queue: s.queue, State: s.state, Status: s.status, ScopedStatus: s.scopedStatus, ListOverrides: s.calls.ListOverrides}
 	for _, server := range servers {
 		tidemarkv1.RegisterCallerServiceServer(server, serverauth.CallerService{})
 		tidemarkv1.RegisterRecommendationServiceServer(server, s.calls)
-		tidemarkv1.RegisterQueueServiceServer(server, &api.Queue{Queue: s.queue, State: s.state, Status: s.status, ScopedStatus: s.scopedStatus})
+		tidemarkv1.RegisterQueueServiceServer(server, status)
 		tidemarkv1.RegisterFleetServiceServer(server, s.fleetService())
 		tidemarkv1.RegisterRunServiceServer(server, runs)
 		tidemarkv1.RegisterPolicyServiceServer(server, &api.Policy{File: s.policyFile.Load, Policies: s.policies.Load, State: s.state})
 		tidemarkv1.RegisterHistoryServiceServer(server, history)
 		tidemarkv1.RegisterOverviewServiceServer(server, overview)
+		tidemarkv1.RegisterOverrideServiceServer(server, overrides)
 		tidemarkv1.RegisterIngestServiceServer(server, ingest)
 		tidemarkv1.RegisterSignalServiceServer(server, signals)
 		healthpb.RegisterHealthServer(server, s.health)

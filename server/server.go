@@ -17,6 +17,7 @@ import (
 	"github.com/tidemark-project/tidemark/server/internal/gateway"
 	"github.com/tidemark-project/tidemark/server/internal/history"
 	"github.com/tidemark-project/tidemark/server/internal/ingest"
+	"github.com/tidemark-project/tidemark/server/internal/overrideapi"
 	"github.com/tidemark-project/tidemark/server/internal/overview"
 	"github.com/tidemark-project/tidemark/server/leader"
 	"github.com/tidemark-project/tidemark/server/queue"
@@ -45,9 +46,10 @@ type Server struct {
 	local      *bufconn.Listener      // for DialLocal
 	health     *health.Server
 	calls      *api.Recommendations
-	ingest     *ingest.Service   // nil if the tables take no samples
-	history    *history.Service  // nil if the tables keep no history
-	overview   *overview.Service // nil likewise
+	ingest     *ingest.Service      // nil if the tables take no samples
+	history    *history.Service     // nil if the tables keep no history
+	overview   *overview.Service    // nil likewise
+	overrides  *overrideapi.Service // nil if the tables keep no holds and pins
 	components ingest.Components
 	ready      atomic.Bool // the state is loaded
 	start      time.Time
@@ -113,8 +115,13 @@ func New(config Config, tables Tables, log *slog.Logger) (*Server, error) {
 		s.ingest = ingest.New(tables, s.worker, &s.components)
 		s.calls.SaveReport, s.calls.SaveGroup = s.ingest.SaveReport, s.ingest.SaveGroup
 	}
+	if tables, ok := tables.(overrideapi.Tables); ok {
+		s.overrides = overrideapi.New(tables, s.worker, &s.components)
+		s.calls.ListOverrides = s.overrides.ListOverrides
+	}
 	if tables, ok := tables.(history.Tables); ok {
 		s.history = history.New(tables, s.state, s.policies.Load)
+		s.history.ListOverrides = s.calls.ListOverrides
 	}
 	if tables, ok := tables.(overview.Tables); ok {
 		s.overview = overview.New(tables, s.state, s.policies.Load)

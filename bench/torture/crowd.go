@@ -68,6 +68,7 @@ func newCrowd(ctx context.Context, s *site) (*crowd, error) {
 	callers.Go(func() { every(calling, 100*time.Millisecond, c.sendSample) })
 	callers.Go(func() { every(calling, 500*time.Millisecond, c.sendSize) })
 	callers.Go(func() { every(calling, 2*time.Second, c.sendKill) })
+	callers.Go(func() { every(calling, 2*time.Second, c.sendPin) })
 	return c, nil
 }
 

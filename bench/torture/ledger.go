@@ -26,6 +26,7 @@ type ledger struct {
 	samples  []int64 // their values, which are all different
 	sizes    []int64 // their CPU, likewise
 	killed   []string
+	pinned   []string
 }
 
 // every repeats a call with a timeout and a rising number until ctx ends.
@@ -105,13 +106,29 @@ func (c *crowd) sendSize(ctx context.Context, number int) {
 	}
 }
 
+// sendPin pins each of the services that are not killed at most once.
+func (c *crowd) sendPin(ctx context.Context, number int) {
+	if number >= askedServices {
+		return
+	}
+	service := serviceName(number)
+	_, err := c.client.Pin(ctx, &tidemarkv1.PinRequest{
+		Terms: &tidemarkv1.OverrideTerms{Services: service}, Size: &tidemarkv1.Size{MemoryBytes: 2 * memoryBytes},
+	})
+	if !c.failed(ctx, err) {
+		c.ledger.mu.Lock()
+		defer c.ledger.mu.Unlock()
+		c.ledger.pinned = append(c.ledger.pinned, service)
+	}
+}
+
 // check returns what was acknowledged, and is missing in the recommendations or the tables.
 func (l *ledger) check(ctx context.Context, latest map[string]*tidemarkv1.Recommendation) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	log.Printf("acknowledged: %d requests, %d samples, %d sizes, %d OOM kills", l.accepted, len(l.samples), len(l.sizes), len(l.killed))
+	log.Printf("acknowledged: %d requests, %d samples, %d sizes, %d OOM kills, %d pins", l.accepted, len(l.samples), len(l.sizes), len(l.killed), len(l.pinned))
 	var problems []error
-	if min(l.accepted, len(l.samples), len(l.sizes), len(l.killed)) == 0 {
+	if min(l.accepted, len(l.samples), len(l.sizes), len(l.killed), len(l.pinned)) == 0 {
 		problems = append(problems, errors.New("of one kind nothing was acknowledged"))
 	}
 	for service, asked := range l.requests {
@@ -122,6 +139,11 @@ func (l *ledger) check(ctx context.Context, latest map[string]*tidemarkv1.Recomm
 	for _, service := range l.killed {
 		if target := latest[service].GetTarget().GetMemoryBytes(); target <= memoryBytes {
 			problems = append(problems, fmt.Errorf("%s was OOM-killed, and its target is still %d bytes", service, target))
+		}
+	}
+	for _, service := range l.pinned {
+		if target := latest[service].GetTarget().GetMemoryBytes(); target != 2*memoryBytes {
+			problems = append(problems, fmt.Errorf("%s was pinned, and its target is %d bytes", service, target))
 		}
 	}
 	conn, err := driver.Open(&driver.Options{Addr: []string{engineAddress}, Auth: driver.Auth{Database: "tidemark"}})

@@ -61,6 +61,7 @@ var facts = []struct {
 	{"refusals", writeSignal(model.MetricMemoryRefusal), []string{"SELECT replica FROM recommendation_signals WHERE metric_name = 'memory_refusal_bytes'"}},
 	{"crashes", writeSignal(model.MetricCrash), []string{"SELECT replica FROM service_trouble"}},
 	{"settings", writeSetting, []string{"SELECT setting_name FROM service_settings"}},
+	{"holds", writeHold, []string{"SELECT reason FROM service_overrides"}},
 	{"reports", writeReport, []string{
 		`SELECT extract(record, 'report (\\d+);') FROM service_recommendations`,
 		`SELECT extract(record, 'report (\\d+);') FROM service_recommendation_records`,
@@ -304,6 +305,11 @@ func writeSetting(ctx context.Context, client *tidemark.Client, number int64) er
 		{Service: resizedService, ChangeTime: timestamppb.Now(), Engine: "redis", Name: fmt.Sprint(number), Bytes: 1 << 30},
 	}})
 	return rejected(response.GetSettingRejections(), err)
+}
+
+func writeHold(ctx context.Context, client *tidemark.Client, number int64) error {
+	_, err := client.Hold(ctx, &tidemarkv1.HoldRequest{Terms: &tidemarkv1.OverrideTerms{Services: serviceName(int(number)), Reason: fmt.Sprint(number)}})
+	return err
 }
 
 // addServices adds a service for each report of a round, as a second report would replace the first.

@@ -86,7 +86,9 @@ func (a *Agent) isPaused(ctx context.Context) bool {
 	if a.wasPaused.Swap(isPaused) != isPaused {
 		if isPaused {
 			a.Logger.WarnContext(ctx, "paused: nothing is changed", "reason", reason)
+			a.Monitor.SetWarning("pause", fmt.Errorf("it is paused, so it changes nothing: %s", reason))
 		} else {
+			a.Monitor.SetWarning("pause", nil)
 			a.Logger.InfoContext(ctx, "resumed")
 		}
 	}

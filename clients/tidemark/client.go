@@ -18,7 +18,7 @@ import (
 )
 
 // retries repeats calls for about three seconds while the server is unavailable, which is how long a restart takes. All methods
-// are safe to repeat. Watch has retries of its own.
+// are safe to repeat. Watch has retries of its own, and a person's hold or pin should fail at once.
 const retries = `{"methodConfig": [{
 	"name": [{"service": "tidemark.v1.RecommendationService", "method": "WatchRecommendations"}]
 }, {
@@ -26,7 +26,8 @@ const retries = `{"methodConfig": [{
 		{"service": "tidemark.v1.RecommendationService"}, {"service": "tidemark.v1.QueueService"},
 		{"service": "tidemark.v1.RunService"}, {"service": "tidemark.v1.IngestService"}, {"service": "tidemark.v1.PolicyService"},
 		{"service": "tidemark.v1.FleetService"}, {"service": "tidemark.v1.HistoryService"}, {"service": "tidemark.v1.CallerService"},
-		{"service": "tidemark.v1.SignalService"}, {"service": "tidemark.v1.OverviewService"}
+		{"service": "tidemark.v1.SignalService"}, {"service": "tidemark.v1.OverviewService"},
+		{"service": "tidemark.v1.OverrideService", "method": "ListOverrides"}
 	],
 	"retryPolicy": {
 		"maxAttempts": 5, "initialBackoff": "0.2s", "maxBackoff": "2s", "backoffMultiplier": 2,
@@ -46,6 +47,7 @@ type Client struct {
 	tidemarkv1.CallerServiceClient
 	tidemarkv1.SignalServiceClient
 	tidemarkv1.OverviewServiceClient
+	tidemarkv1.OverrideServiceClient
 
 	conn *grpc.ClientConn
 }
@@ -83,6 +85,7 @@ func FromConn(conn *grpc.ClientConn) *Client {
 		CallerServiceClient:         tidemarkv1.NewCallerServiceClient(conn),
 		SignalServiceClient:         tidemarkv1.NewSignalServiceClient(conn),
 		OverviewServiceClient:       tidemarkv1.NewOverviewServiceClient(conn),
+		OverrideServiceClient:       tidemarkv1.NewOverrideServiceClient(conn),
 		conn:                        conn,
 	}
 }

@@ -71,6 +71,7 @@ var Tables = []Table{
 	{Name: adjustmentsTable, readers: evaluators, writers: roleServer, traits: busy | synced | firstShard, expiresBy: "written_at"},
 	{Name: "service_recommendation_groups", writers: roleServer, traits: firstShard, expiresBy: "written_at"},
 
+	{Name: overridesTable, readers: roleServer, writers: roleServer, traits: synced | guarding | firstShard, key: "id"},
 	{Name: "service_runs", readers: roleServer, writers: roleServer, traits: synced | firstShard, key: "schedule"},
 	{Name: "tenant_totals", readers: roleServer, writers: roleServer, traits: firstShard, expiresBy: "hour", key: "tenant"},
 	{Name: "component_reports", readers: ingesters, writers: ingesters, traits: busy | firstShard, key: "name"},

@@ -71,16 +71,22 @@ func ServiceToAPI(s Service) *tidemarkv1.Allocation {
 	allocation := &tidemarkv1.Allocation{
 		Service: s.Name, Size: SizeToAPI(s.Size), Limits: LimitsToAPI(s.Limits),
 		Labels: s.Labels, Workload: s.Workload, Source: s.Source, Conflict: s.Conflict, ConflictReporter: s.ConflictReporter, Asleep: s.Asleep,
+		Origin: OriginToAPI(s.Origin),
 	}
 	if !s.Time.IsZero() {
 		allocation.ChangeTime = timestamppb.New(s.Time)
 	}
-	for converted, origin := range origins {
-		if origin == s.Origin {
-			allocation.Origin = converted
+	return allocation
+}
+
+// OriginToAPI returns the origin as the API has it.
+func OriginToAPI(origin recommender.Origin) tidemarkv1.SizeOrigin {
+	for converted, other := range origins {
+		if other == origin {
+			return converted
 		}
 	}
-	return allocation
+	return tidemarkv1.SizeOrigin_SIZE_ORIGIN_UNSPECIFIED
 }
 
 // MinMemoryBytes is the smallest memory request or limit. Lower values are probably not in bytes.

@@ -16,8 +16,11 @@ import (
 	"github.com/tidemark-project/tidemark/server/worker"
 )
 
-// statusListBytes bounds each of the three lists of a status.
-const statusListBytes = page.MaxBytes / 3
+const (
+	// statusListBytes bounds each of the three long lists of a status.
+	statusListBytes = page.MaxBytes / 3
+	statusOverrides = 20
+)
 
 var itemStates = map[queue.State]tidemarkv1.ItemState{
 	queue.Waiting:    tidemarkv1.ItemState_ITEM_STATE_WAITING,
@@ -35,7 +38,12 @@ type Queue struct {
 	Status func() Status
 	// ScopedStatus returns the status for a token with tenants, given their part of the state and the queue.
 	ScopedStatus func(context.Context, *state.State, queue.Stats) Status
+	// ListOverrides, if set, adds holds and pins to the status.
+	ListOverrides ListOverrides
 }
+
+// ListOverrides is that call of OverrideService.
+type ListOverrides func(context.Context, *tidemarkv1.ListOverridesRequest) (*tidemarkv1.ListOverridesResponse, error)
 
 // Status is what GetStatus returns besides the numbers of the queue and the state.
 type Status struct {
@@ -73,6 +81,13 @@ func (q *Queue) GetStatus(ctx context.Context, _ *tidemarkv1.GetStatusRequest) (
 	response.Running, response.BackingOff, response.Failed = int32(stats.Running), int32(stats.BackingOff), int32(stats.Failed)
 	if !status.UsageTime.IsZero() {
 		response.UsageTime = timestamppb.New(status.UsageTime)
+	}
+	if q.ListOverrides != nil {
+		listed, err := q.ListOverrides(ctx, &tidemarkv1.ListOverridesRequest{PageSize: statusOverrides})
+		if err != nil {
+			return nil, err
+		}
+		response.Overrides, response.TotalOverrides = listed.GetOverrides(), listed.GetTotal()
 	}
 	return response, nil
 }

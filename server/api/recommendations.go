@@ -59,6 +59,8 @@ type Recommendations struct {
 	SaveReport func(context.Context, storage.Service, tidemarkv1.ScalingOutcome) error
 	// SaveGroup does the same for the size of a group, which may be new or gone.
 	SaveGroup func(context.Context, storage.Service) error
+	// ListOverrides, if set, adds holds and pins to a preview.
+	ListOverrides ListOverrides
 
 	watchers watchers
 }
@@ -150,6 +152,10 @@ func (r *Recommendations) Evaluate(ctx context.Context, request *tidemarkv1.Eval
 		published, _ := r.State.Get(service) // nil if there is none yet
 		if model.Constraint(published) != "" && proto.Equal(published.GetTarget(), response.GetRecommendation().GetTarget()) {
 			response.Steps = append(response.Steps, &tidemarkv1.Step{Name: "constraint", Text: published.GetScalingReport().GetMessage()})
+		}
+		if r.ListOverrides != nil {
+			listed, _ := r.ListOverrides(ctx, &tidemarkv1.ListOverridesRequest{Services: service}) // It fails only for a service that is unknown.
+			response.Overrides = listed.GetOverrides()
 		}
 		return response, nil
 	}

@@ -70,10 +70,16 @@ var rights = map[string]right{
 	tidemarkv1.IngestService_ListSizes_FullMethodName:                    {Roles, anyScope},
 	tidemarkv1.IngestService_ReportComponent_FullMethodName:              {[]Role{Source, Agent, Operator}, anyScope},
 	tidemarkv1.SignalService_DiscardSignals_FullMethodName:               {[]Role{Operator}, anyScope},
+	tidemarkv1.OverrideService_Hold_FullMethodName:                       {[]Role{Operator}, anyScope},
+	tidemarkv1.OverrideService_Pin_FullMethodName:                        {[]Role{Operator}, anyScope},
+	tidemarkv1.OverrideService_Undo_FullMethodName:                       {[]Role{Operator}, anyScope},
+	tidemarkv1.OverrideService_Release_FullMethodName:                    {[]Role{Operator}, anyScope},
+	tidemarkv1.OverrideService_ListOverrides_FullMethodName:              {Roles, anyScope},
 	tidemarkv1.PolicyService_GetPolicy_FullMethodName:                    {Roles, unscopedOnly},
 	tidemarkv1.PolicyService_GetServicePolicy_FullMethodName:             {Roles, anyScope},
 	tidemarkv1.FleetService_SearchServices_FullMethodName:                {Roles, anyScope},
 	tidemarkv1.FleetService_ListTenants_FullMethodName:                   {Roles, anyScope},
+	tidemarkv1.FleetService_ListAlerts_FullMethodName:                    {Roles, anyScope},
 	tidemarkv1.HistoryService_GetHistory_FullMethodName:                  {Roles, anyScope},
 	tidemarkv1.HistoryService_ListChanges_FullMethodName:                 {Roles, anyScope},
 	tidemarkv1.HistoryService_Simulate_FullMethodName:                    {Roles, anyScope},
@@ -92,6 +98,10 @@ var changes = []string{
 	tidemarkv1.RecommendationService_ReportScaling_FullMethodName,
 	tidemarkv1.RecommendationService_DeleteService_FullMethodName,
 	tidemarkv1.SignalService_DiscardSignals_FullMethodName,
+	tidemarkv1.OverrideService_Hold_FullMethodName,
+	tidemarkv1.OverrideService_Pin_FullMethodName,
+	tidemarkv1.OverrideService_Undo_FullMethodName,
+	tidemarkv1.OverrideService_Release_FullMethodName,
 }
 
 // scopeHeader records the scope with which a call began. It is forwarded to the leader, and can only make a call fail.
@@ -218,6 +228,12 @@ func subjectOf(request any) []any {
 	case *tidemarkv1.DiscardSignalsRequest:
 		end := cmp.Or(r.GetEndTime(), timestamppb.Now())
 		return []any{"services", strings.Join(r.GetServices(), " "), "start", r.GetStartTime().AsTime(), "end", end.AsTime(), "dry_run", r.GetDryRun(), "usage", r.GetUsage()}
+	case *tidemarkv1.ReleaseRequest:
+		return []any{"services", r.GetServices(), "author", r.GetAuthor(), "dry_run", r.GetDryRun()}
+	case interface {
+		GetTerms() *tidemarkv1.OverrideTerms
+	}:
+		return []any{"services", r.GetTerms().GetServices(), "author", r.GetTerms().GetAuthor(), "dry_run", r.GetTerms().GetDryRun()}
 	case interface{ GetService() string }:
 		return []any{"service", r.GetService()}
 	default:

@@ -39,9 +39,11 @@ func (w *Worker) raiseTime(service string, h *storage.History, p *recommender.Po
 	return since
 }
 
-// isRoutine reports whether a raise only follows the load, as those of a whole fleet do every morning.
+// isRoutine reports whether a raise only follows the load or a plan, as those of a whole fleet do every morning.
 func isRoutine(p *recommender.Policy, d *recommender.Decision, r size.Resource) bool {
 	switch {
+	case reason.IsPlanned(d.Adjustment(r).Cause):
+		return true
 	case d.Adjustment(r).Temporary:
 		return p.Traits().FollowsLoad || d.Lasting.Target.RequestMillis <= d.Current.CPUMillis
 	case d.Adjustment(r).Urgent:

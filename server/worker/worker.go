@@ -52,6 +52,8 @@ type Worker struct {
 	BatchSize int
 	// MemoryPeaks, if set, serves memory windows of more than 8 days.
 	MemoryPeaks MemoryPeaks
+	// Overrides, if set, returns the holds and pins of people.
+	Overrides func() Overrides
 	// IsSoleLeader, if set, returns false while another server may be leading too.
 	IsSoleLeader func() bool
 	// Recycle, if set, gets the histories of each batch once it is evaluated. Rules must then not keep any part of a history.
@@ -133,7 +135,7 @@ func (w *Worker) tryBatch(ctx context.Context, batch map[string]*queue.Evaluatio
 			w.Queue.EnqueueAt(service, time.Time{})
 			continue
 		}
-		policy, decision, err := w.decide(service, history)
+		policy, decision, err := w.decide(service, history, w.overrides())
 		if err != nil {
 			failures[service] = err
 			continue
@@ -308,7 +310,7 @@ func isGone(h *storage.History) bool {
 }
 
 // decide says how big a service should be. If a rule panics, only this service fails.
-func (w *Worker) decide(service string, h *storage.History) (p *recommender.Policy, d recommender.Decision, err error) {
+func (w *Worker) decide(service string, h *storage.History, overrides Overrides) (p *recommender.Policy, d recommender.Decision, err error) {
 	defer func() {
 		if cause := recover(); cause != nil {
 			err = fmt.Errorf("a fault in the rules: %v", cause)
@@ -319,8 +321,10 @@ func (w *Worker) decide(service string, h *storage.History) (p *recommender.Poli
 	s := subject{service, h.Workload, h.Labels}
 	p = s.policy(policies)
 	model.AddFacts(h)
+	h.Pins = overrides.Pins(service, h.Now)
 	d = recommender.Decide(p, &h.History)
 	w.hold(s, policies, &d)
+	holdForOverrides(s, p, overrides, &d)
 	holdUncertain(s, policies, &d)
 	w.rescueFirst(service, p, &d)
 	w.holdCollision(service, h, &d)
@@ -349,7 +353,7 @@ func (w *Worker) Explain(ctx context.Context, service string) (*tidemarkv1.Evalu
 	if history == nil || !history.Exists() {
 		return nil, notFound(service, history)
 	}
-	p, decision, err := w.decide(service, history)
+	p, decision, err := w.decide(service, history, w.overrides())
 	if err != nil {
 		return nil, err
 	}

@@ -67,6 +67,12 @@ func TestEveryCallStaysWithinItsTenants(t *testing.T) {
 		{"OverviewService/ListTotals", `{}`, "{", ""},
 		{"OverviewService/ListPolicies", `{}`, `"services":1}`, ""},
 		{"OverviewService/DiffPolicy", `{}`, denied, ""},
+		{"FleetService/ListAlerts", `{}`, "shop/db", ""},
+		{"OverrideService/Hold", `{"terms": {"services": "NAME"}}`, `"totalServices":1`, denied},
+		{"OverrideService/Pin", `{"terms": {"services": "NAME"}, "force": true}`, `"totalServices":1`, denied},
+		{"OverrideService/Undo", `{"terms": {"services": "NAME"}}`, "no lasting change", denied},
+		{"OverrideService/ListOverrides", `{"services": "NAME"}`, `"total":2`, denied},
+		{"OverrideService/Release", `{"services": "NAME"}`, `"totalOverrides":2`, denied},
 		{"SignalService/DiscardSignals", `{"services": ["NAME"], "start_time": "2020-01-01T00:00:00Z"}`, `"services":1,`, denied},
 		{"RecommendationService/DeleteService", `{"service": "NAME"}`, "{}", denied},
 	}

@@ -45,8 +45,12 @@ const (
 	ErrorReason_ERROR_REASON_PERMISSION_DENIED ErrorReason = 8
 	// A fault in the server; its log says more.
 	ErrorReason_ERROR_REASON_INTERNAL ErrorReason = 9
-	// There are too many watchers or components; the message names the limit.
+	// There are too many watchers, components or overrides; the message names the limit.
 	ErrorReason_ERROR_REASON_LIMIT_EXCEEDED ErrorReason = 10
+	// A pin is below what a service is known to need. Repeat the call with `force` to make it anyway.
+	ErrorReason_ERROR_REASON_BELOW_NEED ErrorReason = 11
+	// There is no change to undo, no present size to pin, or no override to release.
+	ErrorReason_ERROR_REASON_NOTHING_TO_DO ErrorReason = 12
 )
 
 // Enum value maps for ErrorReason.
@@ -63,6 +67,8 @@ var (
 		8:  "ERROR_REASON_PERMISSION_DENIED",
 		9:  "ERROR_REASON_INTERNAL",
 		10: "ERROR_REASON_LIMIT_EXCEEDED",
+		11: "ERROR_REASON_BELOW_NEED",
+		12: "ERROR_REASON_NOTHING_TO_DO",
 	}
 	ErrorReason_value = map[string]int32{
 		"ERROR_REASON_UNSPECIFIED":          0,
@@ -76,6 +82,8 @@ var (
 		"ERROR_REASON_PERMISSION_DENIED":    8,
 		"ERROR_REASON_INTERNAL":             9,
 		"ERROR_REASON_LIMIT_EXCEEDED":       10,
+		"ERROR_REASON_BELOW_NEED":           11,
+		"ERROR_REASON_NOTHING_TO_DO":        12,
 	}
 )
 
@@ -110,7 +118,7 @@ var File_tidemark_v1_error_reason_proto protoreflect.FileDescriptor
 
 const file_tidemark_v1_error_reason_proto_rawDesc = "" +
 	"\n" +
-	"\x1etidemark/v1/error_reason.proto\x12\vtidemark.v1*\xfe\x02\n" +
+	"\x1etidemark/v1/error_reason.proto\x12\vtidemark.v1*\xbb\x03\n" +
 	"\vErrorReason\x12\x1c\n" +
 	"\x18ERROR_REASON_UNSPECIFIED\x10\x00\x12!\n" +
 	"\x1dERROR_REASON_INVALID_ARGUMENT\x10\x01\x12\"\n" +
@@ -123,7 +131,9 @@ const file_tidemark_v1_error_reason_proto_rawDesc = "" +
 	"\x1eERROR_REASON_PERMISSION_DENIED\x10\b\x12\x19\n" +
 	"\x15ERROR_REASON_INTERNAL\x10\t\x12\x1f\n" +
 	"\x1bERROR_REASON_LIMIT_EXCEEDED\x10\n" +
-	"B\xb3\x01\n" +
+	"\x12\x1b\n" +
+	"\x17ERROR_REASON_BELOW_NEED\x10\v\x12\x1e\n" +
+	"\x1aERROR_REASON_NOTHING_TO_DO\x10\fB\xb3\x01\n" +
 	"\x0fcom.tidemark.v1B\x10ErrorReasonProtoP\x01ZAgithub.com/tidemark-project/tidemark/proto/tidemark/v1;tidemarkv1\xa2\x02\x03TXX\xaa\x02\vTidemark.V1\xca\x02\vTidemark\\V1\xe2\x02\x17Tidemark\\V1\\GPBMetadata\xea\x02\fTidemark::V1b\x06proto3"
 
 var (

@@ -112,7 +112,9 @@ type GetHistoryResponse struct {
 	// Some sizes, recommendations, signals or reports were left out. The largest and the newest are kept.
 	Thinned bool `protobuf:"varint,8,opt,name=thinned,proto3" json:"thinned,omitempty"`
 	// How much memory its engine was configured to use. Begins with the setting that was in force at `start_time`, if there was one.
-	Settings      []*SettingPoint `protobuf:"bytes,9,rep,name=settings,proto3" json:"settings,omitempty"`
+	Settings []*SettingPoint `protobuf:"bytes,9,rep,name=settings,proto3" json:"settings,omitempty"`
+	// The holds and pins that were made or in force in the period.
+	Overrides     []*Override `protobuf:"bytes,10,rep,name=overrides,proto3" json:"overrides,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -206,6 +208,13 @@ func (x *GetHistoryResponse) GetThinned() bool {
 func (x *GetHistoryResponse) GetSettings() []*SettingPoint {
 	if x != nil {
 		return x.Settings
+	}
+	return nil
+}
+
+func (x *GetHistoryResponse) GetOverrides() []*Override {
+	if x != nil {
+		return x.Overrides
 	}
 	return nil
 }
@@ -362,7 +371,9 @@ type SizePoint struct {
 	// Absent if they are unknown.
 	Limits *Limits `protobuf:"bytes,3,opt,name=limits,proto3" json:"limits,omitempty"`
 	// Present if a part of the CPU was temporary: what the service would have had without it.
-	LastingCpu    *Cpu `protobuf:"bytes,4,opt,name=lasting_cpu,json=lastingCpu,proto3" json:"lasting_cpu,omitempty"`
+	LastingCpu *Cpu `protobuf:"bytes,4,opt,name=lasting_cpu,json=lastingCpu,proto3" json:"lasting_cpu,omitempty"`
+	// Where the size came from, if its source could tell.
+	Origin        SizeOrigin `protobuf:"varint,5,opt,name=origin,proto3,enum=tidemark.v1.SizeOrigin" json:"origin,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -423,6 +434,13 @@ func (x *SizePoint) GetLastingCpu() *Cpu {
 		return x.LastingCpu
 	}
 	return nil
+}
+
+func (x *SizePoint) GetOrigin() SizeOrigin {
+	if x != nil {
+		return x.Origin
+	}
+	return SizeOrigin_SIZE_ORIGIN_UNSPECIFIED
 }
 
 // PastRecommendation is a revision of a Recommendation.
@@ -1004,14 +1022,14 @@ var File_tidemark_v1_history_service_proto protoreflect.FileDescriptor
 
 const file_tidemark_v1_history_service_proto_rawDesc = "" +
 	"\n" +
-	"!tidemark/v1/history_service.proto\x12\vtidemark.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a tidemark/v1/recommendation.proto\"\xde\x01\n" +
+	"!tidemark/v1/history_service.proto\x12\vtidemark.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a tidemark/v1/ingest_service.proto\x1a\"tidemark/v1/override_service.proto\x1a tidemark/v1/recommendation.proto\"\xde\x01\n" +
 	"\x11GetHistoryRequest\x12$\n" +
 	"\aservice\x18\x01 \x01(\tB\n" +
 	"\xbaH\ar\x05\x10\x01\x18\xfd\x01R\aservice\x12D\n" +
 	"\x06period\x18\x02 \x01(\v2\x19.google.protobuf.DurationB\x11\xbaH\x0e\xaa\x01\v\"\x05\b\x80\xce\xda\x032\x02\b<R\x06period\x125\n" +
 	"\bend_time\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\aendTime\x12&\n" +
 	"\n" +
-	"max_points\x18\x04 \x01(\x05B\a\xbaH\x04\x1a\x02(\x00R\tmaxPoints\"\xe4\x03\n" +
+	"max_points\x18\x04 \x01(\x05B\a\xbaH\x04\x1a\x02(\x00R\tmaxPoints\"\x99\x04\n" +
 	"\x12GetHistoryResponse\x129\n" +
 	"\n" +
 	"start_time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\tstartTime\x125\n" +
@@ -1022,7 +1040,9 @@ const file_tidemark_v1_history_service_proto_rawDesc = "" +
 	"\asignals\x18\x06 \x03(\v2\x13.tidemark.v1.SignalR\asignals\x124\n" +
 	"\areports\x18\a \x03(\v2\x1a.tidemark.v1.ScalingReportR\areports\x12\x18\n" +
 	"\athinned\x18\b \x01(\bR\athinned\x125\n" +
-	"\bsettings\x18\t \x03(\v2\x19.tidemark.v1.SettingPointR\bsettings\"\x91\x02\n" +
+	"\bsettings\x18\t \x03(\v2\x19.tidemark.v1.SettingPointR\bsettings\x123\n" +
+	"\toverrides\x18\n" +
+	" \x03(\v2\x15.tidemark.v1.OverrideR\toverrides\"\x91\x02\n" +
 	"\n" +
 	"UsagePoint\x129\n" +
 	"\n" +
@@ -1039,14 +1059,15 @@ const file_tidemark_v1_history_service_proto_rawDesc = "" +
 	"\vchange_time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"changeTime\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
-	"\x05bytes\x18\x03 \x01(\x03R\x05bytes\"\xcf\x01\n" +
+	"\x05bytes\x18\x03 \x01(\x03R\x05bytes\"\x80\x02\n" +
 	"\tSizePoint\x12;\n" +
 	"\vchange_time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"changeTime\x12%\n" +
 	"\x04size\x18\x02 \x01(\v2\x11.tidemark.v1.SizeR\x04size\x12+\n" +
 	"\x06limits\x18\x03 \x01(\v2\x13.tidemark.v1.LimitsR\x06limits\x121\n" +
 	"\vlasting_cpu\x18\x04 \x01(\v2\x10.tidemark.v1.CpuR\n" +
-	"lastingCpu\"\xc1\x03\n" +
+	"lastingCpu\x12/\n" +
+	"\x06origin\x18\x05 \x01(\x0e2\x17.tidemark.v1.SizeOriginR\x06origin\"\xc1\x03\n" +
 	"\x12PastRecommendation\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x03R\brevision\x12;\n" +
@@ -1136,11 +1157,13 @@ var file_tidemark_v1_history_service_proto_goTypes = []any{
 	(*durationpb.Duration)(nil),   // 12: google.protobuf.Duration
 	(*timestamppb.Timestamp)(nil), // 13: google.protobuf.Timestamp
 	(*ScalingReport)(nil),         // 14: tidemark.v1.ScalingReport
-	(*Size)(nil),                  // 15: tidemark.v1.Size
-	(*Limits)(nil),                // 16: tidemark.v1.Limits
-	(*Cpu)(nil),                   // 17: tidemark.v1.Cpu
-	(*Reason)(nil),                // 18: tidemark.v1.Reason
-	(*LastingCpu)(nil),            // 19: tidemark.v1.LastingCpu
+	(*Override)(nil),              // 15: tidemark.v1.Override
+	(*Size)(nil),                  // 16: tidemark.v1.Size
+	(*Limits)(nil),                // 17: tidemark.v1.Limits
+	(*Cpu)(nil),                   // 18: tidemark.v1.Cpu
+	(SizeOrigin)(0),               // 19: tidemark.v1.SizeOrigin
+	(*Reason)(nil),                // 20: tidemark.v1.Reason
+	(*LastingCpu)(nil),            // 21: tidemark.v1.LastingCpu
 }
 var file_tidemark_v1_history_service_proto_depIdxs = []int32{
 	12, // 0: tidemark.v1.GetHistoryRequest.period:type_name -> google.protobuf.Duration
@@ -1153,40 +1176,42 @@ var file_tidemark_v1_history_service_proto_depIdxs = []int32{
 	6,  // 7: tidemark.v1.GetHistoryResponse.signals:type_name -> tidemark.v1.Signal
 	14, // 8: tidemark.v1.GetHistoryResponse.reports:type_name -> tidemark.v1.ScalingReport
 	3,  // 9: tidemark.v1.GetHistoryResponse.settings:type_name -> tidemark.v1.SettingPoint
-	13, // 10: tidemark.v1.UsagePoint.start_time:type_name -> google.protobuf.Timestamp
-	13, // 11: tidemark.v1.SettingPoint.change_time:type_name -> google.protobuf.Timestamp
-	13, // 12: tidemark.v1.SizePoint.change_time:type_name -> google.protobuf.Timestamp
-	15, // 13: tidemark.v1.SizePoint.size:type_name -> tidemark.v1.Size
-	16, // 14: tidemark.v1.SizePoint.limits:type_name -> tidemark.v1.Limits
-	17, // 15: tidemark.v1.SizePoint.lasting_cpu:type_name -> tidemark.v1.Cpu
-	13, // 16: tidemark.v1.PastRecommendation.change_time:type_name -> google.protobuf.Timestamp
-	15, // 17: tidemark.v1.PastRecommendation.current:type_name -> tidemark.v1.Size
-	15, // 18: tidemark.v1.PastRecommendation.recommended:type_name -> tidemark.v1.Size
-	15, // 19: tidemark.v1.PastRecommendation.target:type_name -> tidemark.v1.Size
-	18, // 20: tidemark.v1.PastRecommendation.reasons:type_name -> tidemark.v1.Reason
-	16, // 21: tidemark.v1.PastRecommendation.recommended_limits:type_name -> tidemark.v1.Limits
-	19, // 22: tidemark.v1.PastRecommendation.lasting_cpu:type_name -> tidemark.v1.LastingCpu
-	13, // 23: tidemark.v1.Signal.signal_time:type_name -> google.protobuf.Timestamp
-	5,  // 24: tidemark.v1.ListChangesResponse.changes:type_name -> tidemark.v1.PastRecommendation
-	5,  // 25: tidemark.v1.ListChangesResponse.applied:type_name -> tidemark.v1.PastRecommendation
-	12, // 26: tidemark.v1.SimulateRequest.period:type_name -> google.protobuf.Duration
-	4,  // 27: tidemark.v1.SimulateResponse.sizes:type_name -> tidemark.v1.SizePoint
-	13, // 28: tidemark.v1.SimulateResponse.start_time:type_name -> google.protobuf.Timestamp
-	13, // 29: tidemark.v1.SimulateResponse.end_time:type_name -> google.protobuf.Timestamp
-	11, // 30: tidemark.v1.SimulateResponse.simulated:type_name -> tidemark.v1.Score
-	11, // 31: tidemark.v1.SimulateResponse.baseline:type_name -> tidemark.v1.Score
-	11, // 32: tidemark.v1.SimulateResponse.actual:type_name -> tidemark.v1.Score
-	0,  // 33: tidemark.v1.HistoryService.GetHistory:input_type -> tidemark.v1.GetHistoryRequest
-	7,  // 34: tidemark.v1.HistoryService.ListChanges:input_type -> tidemark.v1.ListChangesRequest
-	9,  // 35: tidemark.v1.HistoryService.Simulate:input_type -> tidemark.v1.SimulateRequest
-	1,  // 36: tidemark.v1.HistoryService.GetHistory:output_type -> tidemark.v1.GetHistoryResponse
-	8,  // 37: tidemark.v1.HistoryService.ListChanges:output_type -> tidemark.v1.ListChangesResponse
-	10, // 38: tidemark.v1.HistoryService.Simulate:output_type -> tidemark.v1.SimulateResponse
-	36, // [36:39] is the sub-list for method output_type
-	33, // [33:36] is the sub-list for method input_type
-	33, // [33:33] is the sub-list for extension type_name
-	33, // [33:33] is the sub-list for extension extendee
-	0,  // [0:33] is the sub-list for field type_name
+	15, // 10: tidemark.v1.GetHistoryResponse.overrides:type_name -> tidemark.v1.Override
+	13, // 11: tidemark.v1.UsagePoint.start_time:type_name -> google.protobuf.Timestamp
+	13, // 12: tidemark.v1.SettingPoint.change_time:type_name -> google.protobuf.Timestamp
+	13, // 13: tidemark.v1.SizePoint.change_time:type_name -> google.protobuf.Timestamp
+	16, // 14: tidemark.v1.SizePoint.size:type_name -> tidemark.v1.Size
+	17, // 15: tidemark.v1.SizePoint.limits:type_name -> tidemark.v1.Limits
+	18, // 16: tidemark.v1.SizePoint.lasting_cpu:type_name -> tidemark.v1.Cpu
+	19, // 17: tidemark.v1.SizePoint.origin:type_name -> tidemark.v1.SizeOrigin
+	13, // 18: tidemark.v1.PastRecommendation.change_time:type_name -> google.protobuf.Timestamp
+	16, // 19: tidemark.v1.PastRecommendation.current:type_name -> tidemark.v1.Size
+	16, // 20: tidemark.v1.PastRecommendation.recommended:type_name -> tidemark.v1.Size
+	16, // 21: tidemark.v1.PastRecommendation.target:type_name -> tidemark.v1.Size
+	20, // 22: tidemark.v1.PastRecommendation.reasons:type_name -> tidemark.v1.Reason
+	17, // 23: tidemark.v1.PastRecommendation.recommended_limits:type_name -> tidemark.v1.Limits
+	21, // 24: tidemark.v1.PastRecommendation.lasting_cpu:type_name -> tidemark.v1.LastingCpu
+	13, // 25: tidemark.v1.Signal.signal_time:type_name -> google.protobuf.Timestamp
+	5,  // 26: tidemark.v1.ListChangesResponse.changes:type_name -> tidemark.v1.PastRecommendation
+	5,  // 27: tidemark.v1.ListChangesResponse.applied:type_name -> tidemark.v1.PastRecommendation
+	12, // 28: tidemark.v1.SimulateRequest.period:type_name -> google.protobuf.Duration
+	4,  // 29: tidemark.v1.SimulateResponse.sizes:type_name -> tidemark.v1.SizePoint
+	13, // 30: tidemark.v1.SimulateResponse.start_time:type_name -> google.protobuf.Timestamp
+	13, // 31: tidemark.v1.SimulateResponse.end_time:type_name -> google.protobuf.Timestamp
+	11, // 32: tidemark.v1.SimulateResponse.simulated:type_name -> tidemark.v1.Score
+	11, // 33: tidemark.v1.SimulateResponse.baseline:type_name -> tidemark.v1.Score
+	11, // 34: tidemark.v1.SimulateResponse.actual:type_name -> tidemark.v1.Score
+	0,  // 35: tidemark.v1.HistoryService.GetHistory:input_type -> tidemark.v1.GetHistoryRequest
+	7,  // 36: tidemark.v1.HistoryService.ListChanges:input_type -> tidemark.v1.ListChangesRequest
+	9,  // 37: tidemark.v1.HistoryService.Simulate:input_type -> tidemark.v1.SimulateRequest
+	1,  // 38: tidemark.v1.HistoryService.GetHistory:output_type -> tidemark.v1.GetHistoryResponse
+	8,  // 39: tidemark.v1.HistoryService.ListChanges:output_type -> tidemark.v1.ListChangesResponse
+	10, // 40: tidemark.v1.HistoryService.Simulate:output_type -> tidemark.v1.SimulateResponse
+	38, // [38:41] is the sub-list for method output_type
+	35, // [35:38] is the sub-list for method input_type
+	35, // [35:35] is the sub-list for extension type_name
+	35, // [35:35] is the sub-list for extension extendee
+	0,  // [0:35] is the sub-list for field type_name
 }
 
 func init() { file_tidemark_v1_history_service_proto_init() }
@@ -1194,6 +1219,8 @@ func file_tidemark_v1_history_service_proto_init() {
 	if File_tidemark_v1_history_service_proto != nil {
 		return
 	}
+	file_tidemark_v1_ingest_service_proto_init()
+	file_tidemark_v1_override_service_proto_init()
 	file_tidemark_v1_recommendation_proto_init()
 	file_tidemark_v1_history_service_proto_msgTypes[2].OneofWrappers = []any{}
 	file_tidemark_v1_history_service_proto_msgTypes[9].OneofWrappers = []any{

@@ -30,7 +30,7 @@ const (
 //
 // HistoryService shows the past of services, and what another policy would have made of it.
 type HistoryServiceClient interface {
-	// GetHistory returns the usage, sizes, recommendations, signals and agents' reports of one service.
+	// GetHistory returns the usage, sizes, recommendations, signals, agents' reports, holds and pins of one service.
 	GetHistory(ctx context.Context, in *GetHistoryRequest, opts ...grpc.CallOption) (*GetHistoryResponse, error)
 	// ListChanges returns the recommendations of the last 24 hours that asked for another size, the newest first. One that
 	// repeats a pending change is left out.
@@ -83,7 +83,7 @@ func (c *historyServiceClient) Simulate(ctx context.Context, in *SimulateRequest
 //
 // HistoryService shows the past of services, and what another policy would have made of it.
 type HistoryServiceServer interface {
-	// GetHistory returns the usage, sizes, recommendations, signals and agents' reports of one service.
+	// GetHistory returns the usage, sizes, recommendations, signals, agents' reports, holds and pins of one service.
 	GetHistory(context.Context, *GetHistoryRequest) (*GetHistoryResponse, error)
 	// ListChanges returns the recommendations of the last 24 hours that asked for another size, the newest first. One that
 	// repeats a pending change is left out.

@@ -146,9 +146,12 @@ type GetStatusResponse struct {
 	// What deserves a look, although answers can be trusted.
 	Warnings []string `protobuf:"bytes,15,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	// The sources and agents that have reported within the last hour. Their problems and warnings are also in the lists above.
-	Components    []*Component `protobuf:"bytes,16,rep,name=components,proto3" json:"components,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Components []*Component `protobuf:"bytes,16,rep,name=components,proto3" json:"components,omitempty"`
+	// The newest 20 of the holds and pins that are in force or begin later.
+	Overrides      []*Override `protobuf:"bytes,17,rep,name=overrides,proto3" json:"overrides,omitempty"`
+	TotalOverrides int32       `protobuf:"varint,18,opt,name=total_overrides,json=totalOverrides,proto3" json:"total_overrides,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *GetStatusResponse) Reset() {
@@ -291,6 +294,20 @@ func (x *GetStatusResponse) GetComponents() []*Component {
 		return x.Components
 	}
 	return nil
+}
+
+func (x *GetStatusResponse) GetOverrides() []*Override {
+	if x != nil {
+		return x.Overrides
+	}
+	return nil
+}
+
+func (x *GetStatusResponse) GetTotalOverrides() int32 {
+	if x != nil {
+		return x.TotalOverrides
+	}
+	return 0
 }
 
 // QueueLane says how many services wait in one of the two queues, and since when.
@@ -555,8 +572,8 @@ var File_tidemark_v1_queue_service_proto protoreflect.FileDescriptor
 
 const file_tidemark_v1_queue_service_proto_rawDesc = "" +
 	"\n" +
-	"\x1ftidemark/v1/queue_service.proto\x12\vtidemark.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a tidemark/v1/ingest_service.proto\x1a tidemark/v1/recommendation.proto\"\x12\n" +
-	"\x10GetStatusRequest\"\xc5\x05\n" +
+	"\x1ftidemark/v1/queue_service.proto\x12\vtidemark.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a tidemark/v1/ingest_service.proto\x1a\"tidemark/v1/override_service.proto\x1a tidemark/v1/recommendation.proto\"\x12\n" +
+	"\x10GetStatusRequest\"\xa3\x06\n" +
 	"\x11GetStatusResponse\x12\x1a\n" +
 	"\bproblems\x18\x01 \x03(\tR\bproblems\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12\x16\n" +
@@ -579,7 +596,9 @@ const file_tidemark_v1_queue_service_proto_rawDesc = "" +
 	"\bwarnings\x18\x0f \x03(\tR\bwarnings\x126\n" +
 	"\n" +
 	"components\x18\x10 \x03(\v2\x16.tidemark.v1.ComponentR\n" +
-	"components\x1a7\n" +
+	"components\x123\n" +
+	"\toverrides\x18\x11 \x03(\v2\x15.tidemark.v1.OverrideR\toverrides\x12'\n" +
+	"\x0ftotal_overrides\x18\x12 \x01(\x05R\x0etotalOverrides\x1a7\n" +
 	"\tHeldEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x05R\x05value:\x028\x01\"b\n" +
@@ -638,7 +657,8 @@ var file_tidemark_v1_queue_service_proto_goTypes = []any{
 	nil,                            // 7: tidemark.v1.GetStatusResponse.HeldEntry
 	(*timestamppb.Timestamp)(nil),  // 8: google.protobuf.Timestamp
 	(*Component)(nil),              // 9: tidemark.v1.Component
-	(Trigger)(0),                   // 10: tidemark.v1.Trigger
+	(*Override)(nil),               // 10: tidemark.v1.Override
+	(Trigger)(0),                   // 11: tidemark.v1.Trigger
 }
 var file_tidemark_v1_queue_service_proto_depIdxs = []int32{
 	8,  // 0: tidemark.v1.GetStatusResponse.start_time:type_name -> google.protobuf.Timestamp
@@ -647,21 +667,22 @@ var file_tidemark_v1_queue_service_proto_depIdxs = []int32{
 	3,  // 3: tidemark.v1.GetStatusResponse.routine:type_name -> tidemark.v1.QueueLane
 	7,  // 4: tidemark.v1.GetStatusResponse.held:type_name -> tidemark.v1.GetStatusResponse.HeldEntry
 	9,  // 5: tidemark.v1.GetStatusResponse.components:type_name -> tidemark.v1.Component
-	8,  // 6: tidemark.v1.QueueLane.oldest_time:type_name -> google.protobuf.Timestamp
-	0,  // 7: tidemark.v1.QueueItem.state:type_name -> tidemark.v1.ItemState
-	10, // 8: tidemark.v1.QueueItem.triggers:type_name -> tidemark.v1.Trigger
-	8,  // 9: tidemark.v1.QueueItem.enqueue_time:type_name -> google.protobuf.Timestamp
-	0,  // 10: tidemark.v1.ListQueueItemsRequest.states:type_name -> tidemark.v1.ItemState
-	4,  // 11: tidemark.v1.ListQueueItemsResponse.items:type_name -> tidemark.v1.QueueItem
-	1,  // 12: tidemark.v1.QueueService.GetStatus:input_type -> tidemark.v1.GetStatusRequest
-	5,  // 13: tidemark.v1.QueueService.ListQueueItems:input_type -> tidemark.v1.ListQueueItemsRequest
-	2,  // 14: tidemark.v1.QueueService.GetStatus:output_type -> tidemark.v1.GetStatusResponse
-	6,  // 15: tidemark.v1.QueueService.ListQueueItems:output_type -> tidemark.v1.ListQueueItemsResponse
-	14, // [14:16] is the sub-list for method output_type
-	12, // [12:14] is the sub-list for method input_type
-	12, // [12:12] is the sub-list for extension type_name
-	12, // [12:12] is the sub-list for extension extendee
-	0,  // [0:12] is the sub-list for field type_name
+	10, // 6: tidemark.v1.GetStatusResponse.overrides:type_name -> tidemark.v1.Override
+	8,  // 7: tidemark.v1.QueueLane.oldest_time:type_name -> google.protobuf.Timestamp
+	0,  // 8: tidemark.v1.QueueItem.state:type_name -> tidemark.v1.ItemState
+	11, // 9: tidemark.v1.QueueItem.triggers:type_name -> tidemark.v1.Trigger
+	8,  // 10: tidemark.v1.QueueItem.enqueue_time:type_name -> google.protobuf.Timestamp
+	0,  // 11: tidemark.v1.ListQueueItemsRequest.states:type_name -> tidemark.v1.ItemState
+	4,  // 12: tidemark.v1.ListQueueItemsResponse.items:type_name -> tidemark.v1.QueueItem
+	1,  // 13: tidemark.v1.QueueService.GetStatus:input_type -> tidemark.v1.GetStatusRequest
+	5,  // 14: tidemark.v1.QueueService.ListQueueItems:input_type -> tidemark.v1.ListQueueItemsRequest
+	2,  // 15: tidemark.v1.QueueService.GetStatus:output_type -> tidemark.v1.GetStatusResponse
+	6,  // 16: tidemark.v1.QueueService.ListQueueItems:output_type -> tidemark.v1.ListQueueItemsResponse
+	15, // [15:17] is the sub-list for method output_type
+	13, // [13:15] is the sub-list for method input_type
+	13, // [13:13] is the sub-list for extension type_name
+	13, // [13:13] is the sub-list for extension extendee
+	0,  // [0:13] is the sub-list for field type_name
 }
 
 func init() { file_tidemark_v1_queue_service_proto_init() }
@@ -670,6 +691,7 @@ func file_tidemark_v1_queue_service_proto_init() {
 		return
 	}
 	file_tidemark_v1_ingest_service_proto_init()
+	file_tidemark_v1_override_service_proto_init()
 	file_tidemark_v1_recommendation_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{

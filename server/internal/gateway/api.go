@@ -67,7 +67,10 @@ func newAPI(ctx context.Context, conn grpc.ClientConnInterface) (*jsonAPI, error
 		generated.RegisterRunServiceHandlerClient(ctx, a.mux, tidemarkv1.NewRunServiceClient(conn)),
 		generated.RegisterSignalServiceHandlerClient(ctx, a.mux, tidemarkv1.NewSignalServiceClient(conn)),
 		generated.RegisterOverviewServiceHandlerClient(ctx, a.mux, tidemarkv1.NewOverviewServiceClient(conn)),
+		generated.RegisterOverrideServiceHandlerClient(ctx, a.mux, tidemarkv1.NewOverrideServiceClient(conn)),
 		a.mux.HandlePath(http.MethodGet, csvPath, a.exportCSV),
+		a.mux.HandlePath(http.MethodGet, alertMetricsPath, a.alertMetrics),
+		a.mux.HandlePath(http.MethodGet, sizeMetricsPath, a.sizeMetrics),
 	)
 }
 

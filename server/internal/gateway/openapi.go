@@ -42,18 +42,21 @@ func buildOpenAPI(prefix, version string) ([]byte, error) {
 	paths := generated.Paths
 	paths["/v1/recommendations:watch"]["get"]["produces"] = []string{streamContentType, "application/json"}
 
-	export := maps.Clone(paths[searchPath]["get"])
-	export["operationId"] = "ExportServices"
-	export["summary"] = "ExportServices returns all pages of SearchServices as a CSV file."
-	export["produces"] = []string{"text/csv", "application/json"}
-	export["parameters"] = slices.DeleteFunc(slices.Clone(export["parameters"].([]any)), func(parameter any) bool {
-		return slices.Contains([]any{"pageSize", "pageToken", "skip", "nestSidecars"}, parameter.(object)["name"])
-	})
-	export["responses"] = object{
-		"200":     object{"description": "One row for each service.", "schema": object{"type": "file"}},
-		"default": export["responses"].(object)["default"],
+	for _, derived := range derivedRoutes {
+		route := maps.Clone(paths[derived.like]["get"])
+		route["operationId"], route["summary"] = derived.id, derived.id+" "+derived.summary
+		route["produces"] = []string{derived.mediaType, "application/json"}
+		if parameters, ok := route["parameters"].([]any); ok {
+			route["parameters"] = slices.DeleteFunc(slices.Clone(parameters), func(parameter any) bool {
+				return slices.Contains([]any{"pageSize", "pageToken", "skip", "nestSidecars"}, parameter.(object)["name"])
+			})
+		}
+		route["responses"] = object{
+			"200":     object{"description": "A successful response.", "schema": object{"type": "file"}},
+			"default": route["responses"].(object)["default"],
+		}
+		paths[derived.path] = map[string]object{"get": route}
 	}
-	paths[csvPath] = map[string]object{"get": export}
 
 	return json.MarshalIndent(object{
 		"swagger":  "2.0",

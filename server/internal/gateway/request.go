@@ -33,6 +33,13 @@ const (
 //go:embed routes.yaml
 var routesYAML []byte
 
+// derivedRoutes return what another route does, in another format and with all pages.
+var derivedRoutes = []struct{ path, like, id, summary, mediaType string }{
+	{csvPath, searchPath, "ExportServices", "returns all pages of SearchServices as a CSV file.", "text/csv"},
+	{alertMetricsPath, alertsPath, "GetAlertMetrics", "returns ListAlerts as metrics for Prometheus.", "text/plain"},
+	{sizeMetricsPath, recommendationsPath, "GetSizeMetrics", "returns the sizes of ListRecommendations as metrics for Prometheus.", "text/plain"},
+}
+
 // queryRoutes returns the RPCs that take their fields from the URL, by HTTP method and pattern.
 func queryRoutes() (map[string]protoreflect.MethodDescriptor, error) {
 	var file struct {
@@ -55,7 +62,9 @@ func queryRoutes() (map[string]protoreflect.MethodDescriptor, error) {
 			routes["DELETE "+rule.Delete] = method
 		}
 	}
-	routes["GET "+csvPath] = routes["GET "+searchPath]
+	for _, derived := range derivedRoutes {
+		routes["GET "+derived.path] = routes["GET "+derived.like]
+	}
 	return routes, nil
 }
 

@@ -29,6 +29,8 @@ http:
       get: /v1/services
     - selector: tidemark.v1.FleetService.ListTenants
       get: /v1/tenants
+    - selector: tidemark.v1.FleetService.ListAlerts
+      get: /v1/alerts
     - selector: tidemark.v1.HistoryService.GetHistory
       get: /v1/history/{service=**}
     - selector: tidemark.v1.HistoryService.ListChanges
@@ -76,6 +78,20 @@ http:
       body: "*"
     - selector: tidemark.v1.SignalService.DiscardSignals
       post: /v1/signals:discard
+      body: "*"
+    - selector: tidemark.v1.OverrideService.ListOverrides
+      get: /v1/overrides
+    - selector: tidemark.v1.OverrideService.Hold
+      post: /v1/overrides:hold
+      body: "*"
+    - selector: tidemark.v1.OverrideService.Pin
+      post: /v1/overrides:pin
+      body: "*"
+    - selector: tidemark.v1.OverrideService.Undo
+      post: /v1/overrides:undo
+      body: "*"
+    - selector: tidemark.v1.OverrideService.Release
+      post: /v1/overrides:release
       body: "*"
     - selector: tidemark.v1.CallerService.GetCaller
       get: /v1/caller

@@ -48,6 +48,9 @@ type Tables interface {
 type Service struct {
 	tidemarkv1.UnsafeHistoryServiceServer
 
+	// ListOverrides, if set, adds the decisions of people to a history.
+	ListOverrides api.ListOverrides
+
 	tables              Tables
 	state               *state.State
 	policies            func() *policy.Set
@@ -111,6 +114,7 @@ func (s *Service) GetHistory(ctx context.Context, request *tidemarkv1.GetHistory
 	}
 
 	response := &tidemarkv1.GetHistoryResponse{StartTime: timestamppb.New(q.start), EndTime: timestamppb.New(q.end)}
+	response.Overrides = s.readOverrides(ctx, q)
 	var thinnedSizes, thinnedRecommendations bool
 	reads, ctx := errgroup.WithContext(ctx)
 	reads.Go(func() (err error) {
@@ -130,6 +134,20 @@ func (s *Service) GetHistory(ctx context.Context, request *tidemarkv1.GetHistory
 	}
 	response.Thinned = thinnedSizes || thinnedRecommendations
 	return response, nil
+}
+
+// readOverrides returns the holds and pins that were made or in force within the time of a query, oldest first.
+func (s *Service) readOverrides(ctx context.Context, q query) []*tidemarkv1.Override {
+	if s.ListOverrides == nil {
+		return nil
+	}
+	listed, _ := s.ListOverrides(ctx, &tidemarkv1.ListOverridesRequest{Services: q.service, Ended: true}) // It fails only for a service that is unknown.
+	overrides := slices.DeleteFunc(listed.GetOverrides(), func(o *tidemarkv1.Override) bool {
+		end := cmp.Or(o.GetReleased().GetSignTime(), o.GetEndTime())
+		return o.GetCreated().GetSignTime().AsTime().After(q.horizon) || end != nil && end.AsTime().Before(q.start)
+	})
+	slices.Reverse(overrides)
+	return overrides
 }
 
 func (s *Service) readSizes(ctx context.Context, service string, now time.Time) (*model.History, error) {
@@ -190,6 +208,7 @@ func sizePoints(q query, changes []recommender.Change) []*tidemarkv1.SizePoint {
 		}
 		points = append(points, &tidemarkv1.SizePoint{
 			ChangeTime: timestamppb.New(change.Time), Size: model.SizeToAPI(change.Size), Limits: model.LimitsToAPI(change.Limits), LastingCpu: lasting,
+			Origin: model.OriginToAPI(change.Origin),
 		})
 	}
 	return points

@@ -1,0 +1,106 @@
+package clickhouse
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+const (
+	maxReasonLength = 500 // as in the API
+
+	overridesTable  = "service_overrides"
+	overrideColumns = "id, kind, service, pattern, tenants, cpu_millis, memory_bytes, replicas, cpu_limit_millis, memory_limit_bytes, at_least, forced, " +
+		"start_time, end_time, created_at, author, token, reason, released_at, release_author, release_token, release_reason"
+)
+
+// IsForbidden reports whether an error says that the user lacks a right.
+func IsForbidden(err error) bool { return errors.Is(err, errForbidden) }
+
+// SaveOverrides stores overrides with one insert. One that has been released replaces the row with the same ID.
+func (db *DB) SaveOverrides(ctx context.Context, overrides []*model.Override) error {
+	orNull := func(t time.Time) *time.Time {
+		if t.IsZero() {
+			return nil
+		}
+		return &t
+	}
+	rows := make([][]any, len(overrides))
+	for i, o := range overrides {
+		rows[i] = []any{
+			o.ID, o.Kind, o.Service, o.Pattern, o.Tenants, uint32(o.Size.CPUMillis), uint64(o.Size.MemoryBytes), uint32(o.Size.Replicas),
+			uint32(o.Limits.CPUMillis), uint64(o.Limits.MemoryBytes), o.AtLeast, o.Forced, o.Start, orNull(o.End),
+			o.Created.Time, o.Created.Author, o.Created.Token, o.Created.Reason,
+			orNull(o.Released.Time), o.Released.Author, o.Released.Token, o.Released.Reason,
+		}
+	}
+	return db.insertRows(ctx, overridesTable, overrideColumns, rows)
+}
+
+// OverridesVersion returns a text that changes whenever a row is added or deleted.
+func (db *DB) OverridesVersion(ctx context.Context) (version string, err error) {
+	err = db.scanOne(ctx, "SELECT toString((count(), max(arrived_at))) FROM "+db.table(overridesTable), &version)
+	return version, err
+}
+
+// Overrides returns the valid overrides that had not ended at a time.
+func (db *DB) Overrides(ctx context.Context, since time.Time) ([]*model.Override, error) {
+	var (
+		overrides               []*model.Override
+		row                     model.Override
+		cpu, replicas, cpuLimit uint32
+		memory, memoryLimit     uint64
+		end, released           *time.Time
+	)
+	sql := fmt.Sprintf("SELECT %s FROM %s FINAL WHERE ifNull(end_time >= toDateTime(%[3]d), true) AND ifNull(released_at >= toDateTime(%[3]d), true)",
+		overrideColumns, db.table(overridesTable), since.Unix())
+	err := db.scan(ctx, sql, func() {
+		o := row
+		o.Size = model.AllocatedSize(cpu, memory, replicas)
+		if limits := model.AllocatedSize(cpuLimit, memoryLimit, 0); limits != (size.Size{}) {
+			o.Limits = size.Limits{Known: true, CPUMillis: limits.CPUMillis, MemoryBytes: limits.MemoryBytes}
+		}
+		if end != nil {
+			o.End = *end
+		}
+		if released != nil {
+			o.Released.Time = *released
+		}
+		for _, text := range []*string{&o.ID, &o.Service, &o.Pattern, &o.Created.Author, &o.Created.Token, &o.Released.Author, &o.Released.Token} {
+			*text = model.ValidText(*text, model.MaxNameLength)
+		}
+		for _, text := range []*string{&o.Created.Reason, &o.Released.Reason} {
+			*text = model.ValidText(*text, maxReasonLength)
+		}
+		for i, tenant := range o.Tenants {
+			o.Tenants[i] = model.ValidText(tenant, model.MaxNameLength)
+		}
+		if o.IsValid() {
+			overrides = append(overrides, &o)
+		}
+		row.Tenants, end, released = nil, nil, nil
+	}, &row.ID, &row.Kind, &row.Service, &row.Pattern, &row.Tenants, &cpu, &memory, &replicas, &cpuLimit, &memoryLimit, &row.AtLeast, &row.Forced,
+		&row.Start, &end, &row.Created.Time, &row.Created.Author, &row.Created.Token, &row.Created.Reason,
+		&released, &row.Released.Author, &row.Released.Token, &row.Released.Reason)
+	return overrides, err
+}
+
+// PastTargets returns the changes that agents were told to make, by service.
+func (db *DB) PastTargets(ctx context.Context, services []string) (map[string][]recommender.PastTarget, error) {
+	targets := map[string][]recommender.PastTarget{}
+	for _, batch := range nameBatches(services) {
+		changes := " AND (target_cpu_millis, target_memory_bytes, target_replicas) != (current_cpu_millis, current_memory_bytes, current_replicas)"
+		err := db.readRevisions(ctx, oneOf(batch)+changes, func(r Revision) {
+			targets[r.Service] = append(targets[r.Service], recommender.PastTarget{Time: time.UnixMicro(r.Number), Current: r.Current, Target: r.Target})
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+	return targets, nil
+}

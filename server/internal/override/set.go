@@ -1,0 +1,141 @@
+// Package override keeps the holds and pins of people in memory, in step with their table.
+package override
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/reason"
+	"github.com/tidemark-project/tidemark/recommender"
+)
+
+// Set is a snapshot of overrides. Neither it nor they ever change. A nil Set is empty.
+type Set struct {
+	all        []*model.Override            // by their start, and then by their creation
+	byService  map[string][]*model.Override // in that order
+	patterns   []*model.Override            // likewise
+	unreadable bool                         // the table may have others
+}
+
+// NewSet returns a set. Of overrides with the same ID, the last one counts.
+func NewSet(overrides []*model.Override) *Set {
+	s, seen := &Set{byService: map[string][]*model.Override{}}, map[string]bool{}
+	for _, o := range slices.Backward(overrides) {
+		if !seen[o.ID] {
+			s.all, seen[o.ID] = append(s.all, o), true
+		}
+	}
+	slices.SortFunc(s.all, func(a, b *model.Override) int {
+		return cmp.Or(a.Start.Compare(b.Start), a.Created.Time.Compare(b.Created.Time), cmp.Compare(a.ID, b.ID))
+	})
+	for _, o := range s.all {
+		if o.Service == "" {
+			s.patterns = append(s.patterns, o)
+		} else {
+			s.byService[o.Service] = append(s.byService[o.Service], o)
+		}
+	}
+	return s
+}
+
+// All returns the overrides by their start. The caller must not change the list.
+func (s *Set) All() []*model.Override {
+	if s == nil {
+		return nil
+	}
+	return s.all
+}
+
+// With returns a set that also has some overrides, or has them in place of those with the same IDs.
+func (s *Set) With(overrides []*model.Override) *Set {
+	next := NewSet(slices.Concat(s.All(), overrides))
+	next.unreadable = s.IsIncomplete()
+	return next
+}
+
+// IsIncomplete reports whether there may be other overrides, as their table cannot be read.
+func (s *Set) IsIncomplete() bool { return s != nil && s.unreadable }
+
+// Hold returns the reason and the end of the longest hold in force, or an empty reason.
+func (s *Set) Hold(service, main string, now time.Time) (why recommender.Reason, end time.Time) {
+	var longest *model.Override
+	for _, o := range s.Of(service, main) {
+		isLonger := longest == nil || !longest.End.IsZero() && (o.End.IsZero() || o.End.After(longest.End))
+		if o.Kind == model.KindHold && o.IsInForce(now) && isLonger {
+			longest = o
+		}
+	}
+	if longest == nil {
+		return why, end
+	}
+	// Agents of every release know this code, and then leave earlier resizes unrepaired too.
+	return recommender.Reason{Code: reason.Hold, Message: "all changes are put on hold" + longest.Describe()}, longest.End
+}
+
+// Of returns the overrides for a service, also those that have ended. Main differs from service for a sidecar.
+func (s *Set) Of(service, main string) (found []*model.Override) {
+	if s == nil {
+		return nil
+	}
+	lists := [3][]*model.Override{s.patterns, s.byService[service]}
+	if main != service {
+		lists[2] = s.byService[main]
+	}
+	for _, list := range lists {
+		for _, o := range list {
+			if o.Covers(service, main) {
+				found = append(found, o)
+			}
+		}
+	}
+	return found
+}
+
+// Pins returns what recommender.History needs.
+func (s *Set) Pins(service string, now time.Time) (pins []recommender.Pin) {
+	if s == nil {
+		return nil
+	}
+	for _, o := range s.byService[service] {
+		if o.Kind == model.KindHold {
+			continue
+		}
+		pin := o.Pin()
+		if o.HasEnded(now) && pin.End.After(now) {
+			pin.End = now
+		}
+		pins = append(pins, pin)
+	}
+	return pins
+}
+
+// Changes returns the overrides that are in force in only one of two sets, each at its time.
+func Changes(before *Set, then time.Time, after *Set, now time.Time) (changed []*model.Override) {
+	if before == after {
+		for _, o := range after.All() {
+			if o.IsInForce(then) != o.IsInForce(now) {
+				changed = append(changed, o)
+			}
+		}
+		return changed
+	}
+	wasInForce := map[string]*model.Override{}
+	for _, o := range before.All() {
+		if o.IsInForce(then) {
+			wasInForce[o.ID] = o
+		}
+	}
+	for _, o := range after.All() {
+		if o.IsInForce(now) && wasInForce[o.ID] == nil {
+			changed = append(changed, o)
+		} else if o.IsInForce(now) {
+			delete(wasInForce, o.ID)
+		}
+	}
+	for _, o := range wasInForce {
+		changed = append(changed, o)
+	}
+	return changed
+}

@@ -1,0 +1,150 @@
+package overrideapi
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/reason"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender/size"
+	"github.com/tidemark-project/tidemark/server/internal/override"
+	"github.com/tidemark-project/tidemark/server/internal/scope"
+	"github.com/tidemark-project/tidemark/server/state"
+)
+
+// This file says in words what a call does, and what stands against it.
+
+// holdEffects names the changes that a hold withdraws. Services that have one come first.
+func holdEffects(services []*state.Summary) (effects []*tidemarkv1.OverrideEffect) {
+	services = slices.Clone(services)
+	slices.SortStableFunc(services, func(a, b *state.Summary) int { return cmp.Compare(b.Change, a.Change) })
+	for _, one := range services[:min(len(services), maxListed)] {
+		r, err := one.Recommendation()
+		if err != nil {
+			continue
+		}
+		effect := &tidemarkv1.OverrideEffect{Service: one.Service, Current: r.GetCurrent(), Target: r.GetCurrent(), Summary: "no change was pending"}
+		if change := describeChange(r); change != "" {
+			effect.Summary = "this change is withdrawn: " + change
+		}
+		effects = append(effects, effect)
+	}
+	return effects
+}
+
+// sizesOf returns the current size and the target, each with the replicas of groups.
+func sizesOf(r *tidemarkv1.Recommendation) (current, target size.Size) {
+	current, target = model.SizeWithGroups(r), model.SizeFromAPI(r.GetTarget())
+	for _, g := range r.GetGroups() {
+		target.Replicas += int64(g.GetTarget().GetReplicas())
+	}
+	return current, target
+}
+
+// describeChange says what a target changes, or returns "".
+func describeChange(r *tidemarkv1.Recommendation) string {
+	current, target := sizesOf(r)
+	return model.DescribeChange(current, target, model.LimitsFromAPI(r.GetCurrentLimits()), model.LimitsFromAPI(r.GetTargetLimits()))
+}
+
+func newEffect(r *tidemarkv1.Recommendation) *tidemarkv1.OverrideEffect {
+	effect := &tidemarkv1.OverrideEffect{Service: r.GetService(), Current: r.GetCurrent(), Target: r.GetTarget(), Summary: "its size stays"}
+	if change := describeChange(r); change != "" {
+		effect.Summary = "the target changes " + change
+	}
+	return effect
+}
+
+// pinEffect says what a pin would do if it began now.
+func (s *Service) pinEffect(pin model.Override, h *model.History) (*tidemarkv1.OverrideEffect, error) {
+	main, _ := model.MainService(pin.Service, h.Workload)
+	pin.Start, pin.Created.Time = h.Now, h.Now
+	r, err := s.worker.PreviewWith(pin.Service, h, override.NewSet(append(s.store.Set().Of(pin.Service, main), &pin)))
+	if err != nil {
+		return nil, err
+	}
+	effect := newEffect(r)
+	current, target := sizesOf(r)
+	var missed size.Size
+	for _, resource := range size.Resources {
+		if amount, gets := pin.Size.Get(resource), target.Get(resource); amount > gets || amount > 0 && amount < gets && !pin.AtLeast {
+			missed.Set(resource, amount)
+		}
+	}
+	if missed != (size.Size{}) {
+		effect.Obstacles = append(effect.Obstacles, fmt.Sprintf("it does not get %s: %s", model.DescribeAmounts(missed), whyNotPinned(r)))
+	}
+	if current.CPUMillis == target.CPUMillis && current.MemoryBytes == target.MemoryBytes {
+		return effect, nil
+	}
+	if r.GetDisruption() == tidemarkv1.Disruption_DISRUPTION_NONE {
+		effect.Obstacles = append(effect.Obstacles, "its policy allows no restart, so only replicas that can be resized in place get the size")
+	}
+	if r.GetNeedsRestart() {
+		effect.Obstacles = append(effect.Obstacles, "its replicas have to restart for less memory")
+	}
+	if latest, _ := s.worker.State.Get(pin.Service); model.IsRejection(latest.GetScalingReport().GetOutcome()) {
+		effect.Obstacles = append(effect.Obstacles, "an agent could not apply an earlier target: "+latest.GetScalingReport().GetMessage())
+	}
+	return effect, nil
+}
+
+// whyNotPinned returns the reasons that keep a service from its pin.
+func whyNotPinned(r *tidemarkv1.Recommendation) string {
+	var messages []string
+	for _, why := range r.GetReasons() {
+		if code := why.GetCode(); reason.IsWait(code) || reason.IsOutOfMemory(code) || code == reason.PolicyMaximum || code == reason.MinHours || code == reason.IsGroup {
+			messages = append(messages, why.GetMessage())
+		}
+	}
+	switch {
+	case len(messages) > 0:
+		return strings.Join(messages, "; ")
+	case len(r.GetGroups()) > 0:
+		return "its policy has groups, so only those change, within their templates"
+	case r.GetCurrent().GetReplicas() == 0:
+		return "it has no replicas at the moment, and gets none"
+	default:
+		return "the nearest size that its policy allows is " + model.DescribeAmounts(model.SizeFromAPI(r.GetRecommended()))
+	}
+}
+
+// releaseEffect says what follows when only some overrides are left.
+func (s *Service) releaseEffect(service string, h *model.History, left *override.Set) (*tidemarkv1.OverrideEffect, error) {
+	r, err := s.worker.PreviewWith(service, h, left)
+	if err != nil {
+		return nil, err
+	}
+	effect := newEffect(r)
+	for _, why := range r.GetReasons() {
+		if code := why.GetCode(); reason.IsWait(code) || code == reason.Pinned {
+			effect.Obstacles = append(effect.Obstacles, why.GetMessage())
+		}
+	}
+	return effect, nil
+}
+
+// agentWarnings says whether an agent is there to apply a pin.
+func (s *Service) agentWarnings(tenants *scope.Scope) (warnings []string) {
+	const maxWarnings = 5
+	isRunning := false
+	for _, c := range s.components.List() {
+		name, isVisible := tenants.Reveal(c.GetName())
+		if _, owner := scope.Split(c.GetName()); model.IsSource(c) || !model.IsAlive(c) || c.GetStopped() || !isVisible && owner != "" {
+			continue
+		}
+		isRunning = true
+		for _, problem := range slices.Concat(c.GetProblems(), c.GetWarnings()) {
+			if isVisible && len(warnings) < maxWarnings {
+				warnings = append(warnings, name+": "+problem)
+			}
+		}
+	}
+	if !isRunning {
+		return []string{"No agent is running, so a size changes only if an export or a program of yours applies the target."}
+	}
+	return warnings
+}

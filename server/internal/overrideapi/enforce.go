@@ -1,0 +1,79 @@
+package overrideapi
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"github.com/tidemark-project/tidemark/internal/reason"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/server/internal/override"
+	"github.com/tidemark-project/tidemark/server/internal/scope"
+	"github.com/tidemark-project/tidemark/server/queue"
+	"github.com/tidemark-project/tidemark/server/state"
+	"github.com/tidemark-project/tidemark/server/worker"
+)
+
+// evaluationTimeout is how long a call waits for the new recommendations. Its overrides are in force either way.
+const evaluationTimeout = 3 * time.Second
+
+// Refresh reads the table if it has changed. Call Enforce afterwards.
+func (s *Service) Refresh(ctx context.Context) error {
+	return s.store.Refresh(ctx, func() bool {
+		return slices.ContainsFunc(s.worker.State.Summaries(), func(one *state.Summary) bool {
+			return one.HasReason(reason.Pinned) || one.HasReason(reason.OverridesUnknown) || one.HasReason(reason.Hold) && !s.worker.Policies().Hold
+		})
+	})
+}
+
+// Enforce withdraws what the overrides forbid that have begun since its last call, and has the services of those and of the ones that
+// have ended evaluated. It needs no ClickHouse. Call it every second.
+func (s *Service) Enforce() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	set, now := s.store.Set(), time.Now()
+	var services []*state.Summary
+	if set.IsIncomplete() != s.enforced.IsIncomplete() {
+		services = s.worker.State.Summaries()
+	} else if changed := override.Changes(s.enforced, s.enforcedAt, set, now); len(changed) > 0 {
+		services = s.covered(override.NewSet(changed), nil)
+	}
+	s.enforced, s.enforcedAt = set, now
+	s.worker.EnforceOverrides(names(services))
+	for _, one := range services {
+		trigger := queue.Manual
+		if len(services) > worker.MaxBatchSize && one.Alert == nil { // A whole fleet must not queue ahead of the next OOM kill.
+			trigger = queue.Periodic
+		}
+		_, _, _ = s.worker.Queue.Enqueue(one.Service, trigger) // refused only when the server stops
+	}
+}
+
+// covered returns the services of some tenants to which one of the overrides applies, by name.
+func (s *Service) covered(set *override.Set, tenants *scope.Scope) []*state.Summary {
+	services := slices.DeleteFunc(s.worker.State.Summaries(), func(one *state.Summary) bool {
+		main, _ := one.Main()
+		return !tenants.Contains(one.Service) || len(set.Of(one.Service, main)) == 0
+	})
+	slices.SortFunc(services, func(a, b *state.Summary) int { return cmp.Compare(a.Service, b.Service) })
+	return services
+}
+
+// awaitEvaluations waits until the services of some effects have their new recommendations, so that the caller can read those.
+func (s *Service) awaitEvaluations(ctx context.Context, effects []*tidemarkv1.OverrideEffect) {
+	ctx, cancel := context.WithTimeout(ctx, evaluationTimeout)
+	defer cancel()
+	var evaluations []*queue.Evaluation
+	for _, effect := range effects {
+		if evaluation, _, err := s.worker.Queue.Enqueue(effect.GetService(), queue.Manual); err == nil {
+			evaluations = append(evaluations, evaluation)
+		}
+	}
+	for _, evaluation := range evaluations {
+		select {
+		case <-evaluation.Done():
+		case <-ctx.Done():
+		}
+	}
+}

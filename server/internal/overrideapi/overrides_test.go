@@ -1,0 +1,168 @@
+package overrideapi_test
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/tidemark-project/tidemark/clients/tidemark"
+	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/reason"
+	"github.com/tidemark-project/tidemark/internal/testenv/clickhousetest"
+	"github.com/tidemark-project/tidemark/internal/testenv/stacktest"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/size"
+	"github.com/tidemark-project/tidemark/server"
+)
+
+func TestMain(m *testing.M) { clickhousetest.Main(m) }
+
+// overruled is a server on real tables, whose services have 4 cores and 8 GiB, and use a quarter of that.
+type overruled struct {
+	*stacktest.Stack
+
+	t *testing.T
+}
+
+func (s overruled) add(services ...string) {
+	now := time.Now().Truncate(recommender.SlotLength)
+	var slots []recommender.Slot
+	for at := now.Add(-4 * 24 * time.Hour); !at.After(now); at = at.Add(recommender.SlotLength) {
+		slots = append(slots, recommender.Slot{Start: at.Unix(), CPUMillis: 1000, CPUTotalMillis: 1000, CPUReplicas: 1, MemoryBytes: 2 << 30, MemoryReplicas: 1})
+	}
+	usage := map[string][]recommender.Slot{}
+	var sizes []model.Service
+	for _, service := range services {
+		usage[service] = slots
+		sizes = append(sizes, model.Service{Name: service, Time: now.Add(-5 * 24 * time.Hour), Size: size.Size{CPUMillis: 4000, MemoryBytes: 8 << 30, Replicas: 1}})
+		if main, container, ok := strings.Cut(service, ":"); ok {
+			sizes[len(sizes)-1].Workload = &tidemarkv1.Workload{Namespace: "shop", Name: main, Container: container}
+		}
+	}
+	require.NoError(s.t, s.DB.SaveUsage(s.t.Context(), usage))
+	require.NoError(s.t, s.DB.SaveSizes(s.t.Context(), sizes))
+	for _, service := range services {
+		_, err := s.Client.Evaluate(s.t.Context(), &tidemarkv1.EvaluateRequest{Service: service})
+		require.NoError(s.t, err)
+	}
+}
+
+func (s overruled) get(service string) *tidemarkv1.Recommendation {
+	response, err := s.Client.GetRecommendation(s.t.Context(), &tidemarkv1.GetRecommendationRequest{Service: service})
+	require.NoError(s.t, err)
+	return response.GetRecommendation()
+}
+
+func (s overruled) await(service, code string, has bool) {
+	s.t.Helper()
+	require.Eventually(s.t, func() bool { return model.HasReason(s.get(service), code) == has }, time.Minute, 20*time.Millisecond, "%s %s %v", service, code, has)
+}
+
+func TestHoldsAndPinsBeginAndEndOnTime(t *testing.T) {
+	s := overruled{stacktest.Start(t, server.Config{}), t}
+	s.add("shop/db", "shop/db:log", "shop/web")
+	soon := func(services string) *tidemarkv1.OverrideTerms {
+		return &tidemarkv1.OverrideTerms{
+			Services: services, StartTime: timestamppb.New(time.Now().Add(3 * time.Second)),
+			End: &tidemarkv1.OverrideTerms_Duration{Duration: durationpb.New(3 * time.Second)},
+		}
+	}
+	_, err := s.Client.Hold(t.Context(), &tidemarkv1.HoldRequest{Terms: soon("shop/db")})
+	require.NoError(t, err)
+	pinned, err := s.Client.Pin(t.Context(), &tidemarkv1.PinRequest{Terms: soon("shop/*"), Size: &tidemarkv1.Size{MemoryBytes: 16 << 30}})
+	require.NoError(t, err)
+	require.EqualValues(t, 2, pinned.GetResult().GetTotalServices(), "no sidecar")
+	pin := pinned.GetResult().GetOverrides()[0]
+
+	s.await("shop/db:log", reason.Hold, true)
+	s.await("shop/web", reason.Pinned, true)
+	require.False(t, time.Now().Before(pin.GetStartTime().AsTime()))
+	s.await("shop/web", reason.Pinned, false)
+	require.False(t, time.Now().Before(pin.GetEndTime().AsTime()))
+	s.await("shop/db", reason.Hold, false)
+	require.True(t, model.ScalesDown(s.get("shop/db")))
+}
+
+func TestPinSkipsTheBrakeAndUsesNoneOfIt(t *testing.T) {
+	s := overruled{stacktest.Start(t, server.Config{Brake: 0.05}), t}
+	for i := range 12 {
+		s.add(fmt.Sprint("shop/", i))
+	}
+	require.True(t, model.HasReason(s.get("shop/11"), reason.Brake))
+	_, err := s.Client.Pin(t.Context(), &tidemarkv1.PinRequest{
+		Terms: &tidemarkv1.OverrideTerms{Services: "shop/11"}, Size: &tidemarkv1.Size{MemoryBytes: 4 << 30},
+	})
+	require.NoError(t, err)
+	for range 2 {
+		s.await("shop/11", reason.Pinned, true)
+		require.Equal(t, size.Size{CPUMillis: 4000, MemoryBytes: 4 << 30, Replicas: 1}, model.SizeFromAPI(s.get("shop/11").GetTarget()))
+		require.True(t, model.ScalesDown(s.get("shop/0")))
+		s.Restart(t)
+	}
+}
+
+func TestStoredDecisionCountsBeforeAnyEvaluation(t *testing.T) {
+	s := overruled{stacktest.Start(t, server.Config{}), t}
+	s.add("shop/db", "shop/web", "shop/other")
+	s.Stop() // as if it had died right after these writes
+	now := time.Now().Add(time.Millisecond)
+	require.NoError(t, s.DB.SaveOverrides(t.Context(), []*model.Override{
+		{ID: "a", Kind: model.KindHold, Pattern: "*/db", Start: now, Created: model.Signature{Time: now, Reason: "not text: \xff"}},
+		{ID: "b", Kind: model.KindPin, Service: "shop/web", Size: size.Size{CPUMillis: 4000, MemoryBytes: 8 << 30}, Start: now, Created: model.Signature{Time: now}},
+		{ID: "c", Kind: "unknown", Service: "shop/other", Start: now, Created: model.Signature{Time: now}},
+	}))
+	s.Restart(t)
+	for service, scalesDown := range map[string]bool{"shop/db": false, "shop/web": false, "shop/other": true} {
+		require.Equal(t, scalesDown, model.ScalesDown(s.get(service)), service)
+	}
+
+	require.NoError(t, s.ClickHouse.Open(t).Exec(t.Context(), "TRUNCATE TABLE service_overrides")) // as a restore may
+	s.await("shop/db", reason.Hold, false)
+}
+
+func TestWithoutTheirTableDecisionsFailAndNothingIsScaledDown(t *testing.T) {
+	e, schema := clickhousetest.NewEngine(t), clickhouse.Schema{Database: "tidemark"}
+	e.Start(t)
+	require.NoError(t, e.Connect(t).Create(t.Context(), schema))
+	s := overruled{stacktest.StartOn(t, server.Config{}, e.Address), t}
+	s.add("shop/db", "shop/web")
+	hold := func() error {
+		_, err := s.Client.Hold(t.Context(), &tidemarkv1.HoldRequest{Terms: &tidemarkv1.OverrideTerms{Services: "shop/db"}})
+		return err
+	}
+	restartWith := func(grants []string) {
+		e.Stop()
+		e.Grants = grants
+		e.Start(t)
+		s.Restart(t)
+	}
+	earlier := slices.DeleteFunc(append(clickhouse.Roles[1].Privileges(schema), "SHOW DATABASES ON *.*"), func(grant string) bool {
+		return strings.HasSuffix(grant, ".service_overrides")
+	})
+
+	restartWith(earlier) // of release 0.3.0
+	require.ErrorContains(t, hold(), "GRANT")
+	require.True(t, model.ScalesDown(s.get("shop/web")))
+
+	e.Stop()
+	require.Equal(t, tidemarkv1.ErrorReason_ERROR_REASON_DATABASE_UNAVAILABLE, tidemark.Reason(hold()))
+	require.ErrorContains(t, hold(), "`hold: true` in the server's policy file")
+	require.True(t, model.ScalesDown(s.get("shop/db")))
+
+	restartWith(nil)
+	require.NoError(t, hold())
+	restartWith(earlier) // Now a hold is known to exist.
+	require.True(t, model.HasReason(s.get("shop/web"), reason.OverridesUnknown))
+	require.False(t, model.ScalesDown(s.get("shop/web")) || model.ScalesDown(s.get("shop/db")))
+	status, err := s.Client.GetStatus(t.Context(), &tidemarkv1.GetStatusRequest{})
+	require.NoError(t, err)
+	require.Contains(t, fmt.Sprint(status.GetProblems()), "holds and pins cannot be read")
+}

@@ -1,0 +1,256 @@
+// Package overrideapi implements OverrideService, and puts overrides into force when they begin and end.
+package overrideapi
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc/codes"
+
+	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/nameglob"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/server/api"
+	"github.com/tidemark-project/tidemark/server/auth"
+	"github.com/tidemark-project/tidemark/server/internal/ingest"
+	"github.com/tidemark-project/tidemark/server/internal/override"
+	"github.com/tidemark-project/tidemark/server/internal/scope"
+	"github.com/tidemark-project/tidemark/server/state"
+	"github.com/tidemark-project/tidemark/server/worker"
+)
+
+const (
+	// maxListed is how many overrides and effects a result has.
+	maxListed = 50
+	// maxPerService and maxPatterns bound the overrides that have not ended: of one service, and of the patterns of one set of tenants.
+	maxPerService, maxPatterns = 50, 100
+	// saveTimeout is how long a person waits for a ClickHouse that does not answer.
+	saveTimeout = 10 * time.Second
+	// maxAhead is how far in the future an override may begin or end.
+	maxAhead = 5 * 365 * 24 * time.Hour
+
+	// OutageHint ends the error of a call that fails because ClickHouse is away.
+	OutageHint = "to stop all changes meanwhile, write `hold: true` in the server's policy file, which needs no ClickHouse"
+)
+
+// Tables is what the service reads and writes. *clickhouse.DB implements it.
+type Tables interface {
+	override.Table
+	PastTargets(ctx context.Context, services []string) (map[string][]recommender.PastTarget, error)
+}
+
+// Service implements OverrideService.
+type Service struct {
+	tidemarkv1.UnsafeOverrideServiceServer
+
+	tables     Tables
+	store      *override.Store
+	worker     *worker.Worker
+	components *ingest.Components
+
+	mu         sync.Mutex    // guards the two below, and is held while they are put into force
+	enforced   *override.Set // see Enforce
+	enforcedAt time.Time
+}
+
+// New returns the service, and has the worker heed its overrides.
+func New(tables Tables, w *worker.Worker, components *ingest.Components) *Service {
+	s := &Service{tables: tables, store: override.NewStore(tables), worker: w, components: components}
+	w.Overrides = func() worker.Overrides { return s.store.Set() }
+	return s
+}
+
+// Hold stops every change of some services.
+func (s *Service) Hold(ctx context.Context, request *tidemarkv1.HoldRequest) (*tidemarkv1.HoldResponse, error) {
+	hold, services, err := s.readTerms(ctx, request.GetTerms(), model.KindHold)
+	if err != nil {
+		return nil, err
+	}
+	hold.ID = newID()
+	if hold.Service == "" {
+		hold.Tenants = scope.FromContext(ctx).Tenants()
+	}
+	result := &tidemarkv1.OverrideResult{TotalServices: int32(len(services)), Effects: holdEffects(services)}
+	result.Warnings = []string{"A hold also stops rescues after an OOM kill; a pin does not. An agent finishes the step that it is in."}
+	err = s.commit(ctx, request.GetTerms().GetDryRun(), result, func(set *override.Set) ([]*model.Override, error) {
+		return []*model.Override{&hold}, checkRoom(set, &hold)
+	})
+	return &tidemarkv1.HoldResponse{Result: result}, err
+}
+
+func newID() string { return strings.ToLower(rand.Text()[:12]) }
+
+// sign returns the signature of the caller.
+func sign(ctx context.Context, author, reason string) model.Signature {
+	caller, _ := auth.CallerService{}.GetCaller(ctx, nil) // It does not fail.
+	return model.Signature{Time: time.Now().Truncate(time.Millisecond), Author: author, Token: caller.GetName(), Reason: reason}
+}
+
+// readTerms returns an override without an ID, and the services that it is for, by name.
+func (s *Service) readTerms(ctx context.Context, terms *tidemarkv1.OverrideTerms, kind string) (model.Override, []*state.Summary, error) {
+	o := model.Override{Kind: kind, Pattern: terms.GetServices(), Created: sign(ctx, terms.GetAuthor(), terms.GetReason())}
+	var err error
+	if o.Start, o.End, err = readPeriod(terms, o.Created.Time); err != nil {
+		return o, nil, err
+	}
+	tenants := scope.FromContext(ctx)
+	isName, err := s.isName(tenants, o.Pattern)
+	if err != nil {
+		return o, nil, err
+	}
+	if isName {
+		o.Service = o.Pattern
+	}
+	services := slices.DeleteFunc(s.worker.State.Summaries(), func(one *state.Summary) bool {
+		main, isSidecar := one.Main()
+		if kind != model.KindHold { // A size is for one program.
+			main = one.Service
+			if isSidecar && !strings.Contains(o.Pattern, ":") {
+				return true
+			}
+		}
+		return !tenants.Contains(one.Service) || !o.Covers(one.Service, main)
+	})
+	slices.SortFunc(services, func(a, b *state.Summary) int { return cmp.Compare(a.Service, b.Service) })
+	switch {
+	case len(services) > 0:
+		return o, services, nil
+	case isName:
+		return o, nil, fmt.Errorf("%w: %q", state.ErrNotFound, o.Pattern)
+	default:
+		return o, nil, api.FieldError("services", fmt.Sprintf("%q matches no service: `tidemark list` shows all", o.Pattern))
+	}
+}
+
+// isName reports whether a text is the name of a service, and not a pattern. It fails if the text reaches beyond the caller's tenants.
+func (s *Service) isName(tenants *scope.Scope, text string) (bool, error) {
+	if !strings.ContainsAny(text, nameglob.Wildcards) || tenants.Contains(text) && s.worker.State.Has(text) {
+		return true, tenants.Check(text)
+	}
+	if err := nameglob.Check(text); err != nil {
+		return false, api.FieldError("services", err.Error())
+	}
+	if hasOneTenant(text) {
+		return false, tenants.Check(text)
+	}
+	return false, nil
+}
+
+func hasOneTenant(pattern string) bool {
+	tenant := model.Tenant(pattern)
+	return tenant != "" && !strings.ContainsAny(tenant, nameglob.Wildcards)
+}
+
+// readPeriod returns when an override begins, and when it ends or the zero time.
+func readPeriod(terms *tidemarkv1.OverrideTerms, now time.Time) (start, end time.Time, err error) {
+	const clockSkew = time.Minute // between the caller and this server
+	start = now
+	if asked := terms.GetStartTime(); asked != nil {
+		switch at := asked.AsTime().Truncate(time.Millisecond); {
+		case at.Before(now.Add(-clockSkew)):
+			return start, end, api.FieldError("start_time", describeTime(at)+" is in the past: leave it out to begin now")
+		case at.After(now.Add(maxAhead)):
+			return start, end, api.FieldError("start_time", describeTime(at)+" is more than five years away")
+		case at.After(now):
+			start = at
+		}
+	}
+	field := "end_time"
+	switch {
+	case terms.GetEndTime() != nil:
+		end = terms.GetEndTime().AsTime().Truncate(time.Millisecond)
+	case terms.GetDuration() != nil:
+		field, end = "duration", start.Add(terms.GetDuration().AsDuration()).Truncate(time.Millisecond)
+	default:
+		return start, end, nil
+	}
+	switch {
+	case field == "duration" && !end.After(start):
+		err = api.FieldError(field, "must be above 0")
+	case !end.After(now):
+		err = api.FieldError(field, describeTime(end)+" is in the past: write a later time, or a duration")
+	case !end.After(start):
+		err = api.FieldError(field, describeTime(end)+" is not after the start, "+describeTime(start))
+	case end.After(now.Add(maxAhead)):
+		err = api.FieldError(field, "it would end in more than five years: leave the end out, and it lasts until it is released")
+	}
+	return start, end, err
+}
+
+func describeTime(t time.Time) string { return t.UTC().Format(time.RFC3339) }
+
+// checkRoom fails if the subject of a new override has too many, as every evaluation goes through them.
+func checkRoom(set *override.Set, o *model.Override) error {
+	others, most, subject := set.Of(o.Service, o.Service), maxPerService, o.Service
+	if o.Service == "" {
+		others, most, subject = set.All(), maxPatterns, "patterns"
+	}
+	count := 0
+	for _, other := range others {
+		if other.Service == o.Service && slices.Equal(other.Tenants, o.Tenants) && !other.HasEnded(o.Created.Time) {
+			count++
+		}
+	}
+	if count < most {
+		return nil
+	}
+	return api.Error(codes.ResourceExhausted, tidemarkv1.ErrorReason_ERROR_REASON_LIMIT_EXCEEDED,
+		fmt.Sprintf("there are already %d holds and pins for %s: release some", count, subject))
+}
+
+// commit stores the overrides that choose returns, puts them into force and lists them in the result. A dry run only lists them.
+func (s *Service) commit(ctx context.Context, isDryRun bool, result *tidemarkv1.OverrideResult, choose func(*override.Set) ([]*model.Override, error)) error {
+	var chosen []*model.Override
+	remember := func(set *override.Set) (_ []*model.Override, err error) {
+		chosen, err = choose(set)
+		return chosen, err
+	}
+	err := s.withClickHouse(ctx, func() error {
+		if isDryRun {
+			_, err := remember(s.store.Set())
+			return err
+		}
+		// A caller who hangs up must not leave a row that is stored, but not in force.
+		saving, cancel := context.WithTimeout(context.WithoutCancel(ctx), saveTimeout)
+		defer cancel()
+		return s.store.Save(saving, remember)
+	})
+	if err != nil {
+		return err
+	}
+	result.TotalOverrides = int32(len(chosen))
+	for _, o := range chosen[:min(len(chosen), maxListed)] {
+		result.Overrides = append(result.Overrides, toAPI(scope.FromContext(ctx), o))
+	}
+	if !isDryRun {
+		s.Enforce()
+		s.awaitEvaluations(ctx, result.GetEffects())
+	}
+	return nil
+}
+
+// withClickHouse makes a call unless ClickHouse is known to be away, and says in its error what a person can do then.
+func (s *Service) withClickHouse(ctx context.Context, call func() error) error {
+	err := s.worker.Outage()
+	if !errors.Is(err, clickhouse.ErrAway) {
+		err = call()
+	}
+	if !clickhouse.IsOutage(err) && !errors.Is(err, context.DeadlineExceeded) {
+		return err
+	}
+	cause := err.Error()
+	if scope.FromContext(ctx) != nil { // ClickHouse's message may quote any service.
+		cause = "ClickHouse cannot be used"
+	}
+	return api.Error(codes.Unavailable, tidemarkv1.ErrorReason_ERROR_REASON_DATABASE_UNAVAILABLE,
+		fmt.Sprintf("the decision could not be stored (%.500s): %s", cause, OutageHint))
+}

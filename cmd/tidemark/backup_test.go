@@ -84,6 +84,7 @@ func TestBackupUnderWritesRestoresEverything(t *testing.T) {
 		SYSTEM STOP MERGES pending;
 		ALTER TABLE pending UPDATE n = 42 WHERE 1 SETTINGS mutations_sync = 0`)
 	awaitStdout(t, "1Gi→1.25Gi", "get", "prod/db")
+	awaitStdout(t, "is pinned", "pin", "prod/db", "--cpu", "present", "--reason", "sale")
 	revision := rowsOf(t, "SELECT max(revision) FROM service_recommendation_history")
 	dump := `SET asterisk_include_materialized_columns = 1;
 		SELECT create_table_query FROM system.tables WHERE database IN ('tidemark', 'my db', 'default') ORDER BY ALL;
@@ -131,6 +132,7 @@ func TestBackupUnderWritesRestoresEverything(t *testing.T) {
 	require.Equal(t, "1,0", rowsOf(t, "SELECT count() > 0, count() % 10 FROM prometheus_metrics WHERE service = 'busy'"), "whole inserts")
 	require.Equal(t, "0", rowsOf(t, "SELECT count() - uniqExact(replica) FROM recommendation_signals"), "no signal twice")
 	awaitStdout(t, "1Gi→1.25Gi", "evaluate", "prod/db")
+	awaitStdout(t, "sale", "overrides")
 	awaitStdout(t, "42", "sql", "SELECT n FROM pending")
 }
 

@@ -68,6 +68,7 @@ func printExplanation(out io.Writer, response *tidemarkv1.EvaluateResponse) erro
 	if w := r.GetWorkload(); w != nil {
 		printLine(out, "  container %s of %s", w.GetContainer(), model.DescribeWorkload(w))
 	}
+	printOverrides(out, response.GetOverrides(), 0)
 	if err := sizes.flush(out); err != nil {
 		return err
 	}

@@ -24,14 +24,20 @@ import (
 	"github.com/tidemark-project/tidemark/storage"
 )
 
-// startObserving runs a server that only observes. Each service has 4 cores and 8Gi, and uses 1 core and 2Gi.
+// startObserving runs a fleet that is only observed.
 func startObserving(t *testing.T) {
 	t.Helper()
-	stack := stacktest.Start(t, server.Config{Policy: writePolicy(t, `
+	startFleet(t, `
 defaults: {mode: observe-only, page_cache: ignore}
 policies:
 - {name: fixed-cpu, services: prod/cache, mode: {cpu: "off"}}
-- {name: careful, services: prod/careful, max_change: {down: 25%}, min: {replicas: 1}}`)})
+- {name: careful, services: prod/careful, max_change: {down: 25%}, min: {replicas: 1}}`)
+}
+
+// startFleet runs a server with a policy file. Each service has 4 cores and 8Gi, and uses 1 core and 2Gi.
+func startFleet(t *testing.T, policies string) {
+	t.Helper()
+	stack := stacktest.Start(t, server.Config{Policy: writePolicy(t, policies)})
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
 	t.Setenv("TIDEMARK_SERVER", stack.Addr)
 	now := time.Now().Truncate(recommender.SlotLength)

@@ -31,12 +31,19 @@ type cli struct {
 	List     listCmd     `cmd:"" group:"ask" help:"List recommendations."`
 	Watch    watchCmd    `cmd:"" group:"ask" help:"Show recommendations as they change."`
 	Explain  explainCmd  `cmd:"" group:"ask" help:"Explain how the recommendation for a service was computed."`
+	History  historyCmd  `cmd:"" group:"ask" help:"List the changes, signals, holds and pins of a service."`
 	Savings  savingsCmd  `cmd:"" group:"ask" help:"Compare current sizes with peak usage and recommended sizes."`
 	Evaluate evaluateCmd `cmd:"" group:"ask" help:"Evaluate services now and show the new recommendations."`
 	Enqueue  enqueueCmd  `cmd:"" group:"ask" help:"Ask for an evaluation of services, without waiting for it."`
 	Report   reportCmd   `cmd:"" group:"ask" help:"Report whether recommendations were applied."`
 	Delete   deleteCmd   `cmd:"" group:"ask" help:"Delete services that no longer exist."`
 	Discard  discardCmd  `cmd:"" group:"ask" help:"Discard the signals, settings and other input that a faulty source has reported."`
+
+	Hold      holdCmd      `cmd:"" group:"decide" help:"Stop all changes of a service, a pattern or the fleet."`
+	Pin       pinCmd       `cmd:"" group:"decide" help:"Give services a size, or keep the present one."`
+	Undo      undoCmd      `cmd:"" group:"decide" help:"Bring back the size from before Tidemark's last change, and pin it."`
+	Release   releaseCmd   `cmd:"" group:"decide" help:"End holds and pins."`
+	Overrides overridesCmd `cmd:"" group:"decide" aliases:"holds,pins" help:"List holds and pins."`
 
 	Status statusCmd `cmd:"" group:"operate" help:"Show the status of the server. Exits with 1 if there are problems."`
 	Queue  queueCmd  `cmd:"" group:"operate" help:"List services that are waiting for an evaluation, being evaluated or failing."`
@@ -148,6 +155,7 @@ func newParser(flags *cli, options ...kong.Option) (*kong.Kong, error) {
 		kong.PostBuild(adaptServerFlagsToUp),
 		kong.ExplicitGroups([]kong.Group{
 			{Key: "ask", Title: "Recommendations:"},
+			{Key: "decide", Title: "Overruling Tidemark:"},
 			{Key: "operate", Title: "Operations:"},
 			{Key: "run", Title: "Components:"},
 			{Key: "set-up", Title: "Setup and testing:"},

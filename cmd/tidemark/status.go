@@ -81,6 +81,10 @@ func printStatus(out io.Writer, s *tidemarkv1.GetStatusResponse) error {
 		fmt.Fprintln(out, "sources and agents")
 	}
 	err := components.flush(out)
+	if len(s.GetOverrides()) > 0 {
+		fmt.Fprintln(out, "holds and pins")
+		printOverrides(out, s.GetOverrides(), int(s.GetTotalOverrides()))
+	}
 	if len(s.GetWarnings()) > 0 {
 		fmt.Fprintln(out, "warnings")
 	}

@@ -97,7 +97,7 @@ FLAGS_access     = -race
 NEEDS_chart      = build released $(HELM) $(KUBE_APISERVER)
 BEFORE_chart     = $(HELM) lint --quiet --strict deploy/helm/tidemark --set image.repository=tidemark
 FLAGS_chart      = -parallel=3 -cloudnative-pg "$(call module_dir,$(CLOUDNATIVE_PG))"
-NEEDS_compat     = build released $(BUF) $(HELM)
+NEEDS_compat     = build released $(BUF) $(HELM) $(KUBE_APISERVER)
 FLAGS_compat     = -parallel=4
 NEEDS_docs       = $(KUBE_APISERVER) $(KUBECTL) $(GRPCURL)
 NEEDS_groups     = build $(KUBE_APISERVER)

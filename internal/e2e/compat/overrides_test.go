@@ -1,0 +1,85 @@
+package compat
+
+import (
+	"fmt"
+	"os"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/tidemark-project/tidemark/internal/testenv/kubetest"
+)
+
+func TestMain(m *testing.M) { kubetest.Main(m) }
+
+func TestAgentsOfThisBuildAndOfTheLastReleaseObeyAPerson(t *testing.T) {
+	releases, current := builds(t, "compat")
+	for _, agent := range []build{releases[len(releases)-1], current} {
+		t.Run(agent.version, func(t *testing.T) {
+			t.Parallel()
+			obeyAPerson(t, agent, current)
+		})
+	}
+}
+
+func obeyAPerson(t *testing.T, agent, current build) {
+	s, cluster := newSite(t), kubetest.Start(t)
+	namespace := cluster.Namespace(t)
+	kubelet, service := cluster.RunPods(t, namespace), namespace+"/db"
+	require.NoError(t, cluster.Client.AppsV1().RESTClient().Post().Namespace(namespace).Resource("deployments").SetHeader("Content-Type", "application/yaml").
+		Body([]byte(`{apiVersion: apps/v1, kind: Deployment, metadata: {name: db}, spec: {replicas: 2, selector: {matchLabels: {app: db}},
+template: {metadata: {labels: {app: db}}, spec: {containers: [{name: main, image: app, resources: {requests: {cpu: 4, memory: 4Gi}, limits: {memory: 4Gi}}}]}}}}`)).
+		Do(t.Context()).Error())
+	requireSize := func(t require.TestingT, want string) {
+		pods, err := cluster.Client.CoreV1().Pods(namespace).List(s.t.Context(), metav1.ListOptions{})
+		require.NoError(t, err)
+		require.Len(t, pods.Items, 2)
+		for _, pod := range pods.Items {
+			resources := pod.Spec.Containers[0].Resources
+			require.Equal(t, want, fmt.Sprint(resources.Requests.Cpu(), " ", resources.Requests.Memory(), " ", resources.Limits.Memory()))
+		}
+	}
+	// awaitSize also waits until the server has seen the size.
+	awaitSize := func(want, shown string) {
+		t.Helper()
+		began := time.Now()
+		s.eventually(func(t *assert.CollectT) { requireSize(t, want) })
+		t.Logf("%s after %.1f s", want, time.Since(began).Seconds())
+		s.await(`(?m)^  current +`+shown, current, "explain", service)
+	}
+	inCluster := []string{"kubernetes", "--kubeconfig", cluster.Kubeconfig, "--namespace", namespace}
+
+	server := s.up(current)
+	s.start(current, append([]string{"source"}, append(inCluster, "--skip-usage")...)...)
+	s.await(service, current, "list")
+	s.exec("INSERT INTO service_usage SELECT ?, toStartOfTenMinutes(now()) - 600 * number, 2, 500, 1000, 0, 2, 5e8, 0, 20 FROM numbers(1000)", service)
+	s.await("4Gi→576Mi", current, "evaluate", service)
+	require.Contains(t, s.run(current, "hold", service), "withdrawn: CPU from 4 cores to 0.6 cores")
+	held := s.recommendation(current, "get", service)
+	require.Equal(t, held.GetCurrent().String(), held.GetTarget().String())
+	s.start(agent, append([]string{"agent"}, inCluster...)...).await("following the recommendations")
+	time.Sleep(2 * time.Second)
+	requireSize(t, "4 4Gi 4Gi")
+
+	s.run(current, "release", service)
+	awaitSize("600m 576Mi 576Mi", "600m +576Mi")
+	require.NotContains(t, s.run(current, "undo", service, "--reason", "too slow"), "No agent")
+	awaitSize("4 4Gi 4Gi", "4 +4Gi")
+	require.NoError(t, server.signal(os.Kill))
+	server.stop()
+	s.up(current)
+	s.await("PINNED", current, "evaluate", service, "-o", "json")
+	time.Sleep(2 * time.Second)
+	requireSize(t, "4 4Gi 4Gi")
+
+	s.run(current, "pin", service, "--cpu", "6", "--at-least", "--for", "20s")
+	awaitSize("6 4Gi 4Gi", "6 +4Gi")
+	awaitSize("4 4Gi 4Gi", "4 +4Gi")
+
+	kubelet.Need("main", 4500<<20, 0)
+	awaitSize("4 4928Mi 4928Mi", `4 +4\.81Gi`)
+	require.Regexp(t, `(?s)held until.*released.*resize +Tidemark.*pinned back to 4 cores and 4 GiB.*too slow.*OOM-killed at 4 GiB`, s.run(current, "history", service))
+}

@@ -117,10 +117,15 @@ test("a page of another origin can neither read nor write", async ({ context, se
   expect(await send("v1/sizes", write)).toBe("blocked");
   await send("v1/sizes", { ...write, mode: "no-cors" }); // needs no preflight, so only the server can refuse it
   expect(await server.call("sizes")).toEqual({});
+  await addServices(server, orders);
+  for (const verb of ["hold", "pin"]) {
+    await send(`v1/overrides:${verb}`, { ...write, body: JSON.stringify({ terms: { services: "*" } }), mode: "no-cors" });
+  }
+  expect(await server.call("overrides")).toEqual({});
   await foreign.setContent(`<iframe src="${server.url}"></iframe>`);
   expect(await foreign.frames()[1]?.title()).not.toContain("Tidemark");
 
   await foreign.goto(server.url); // the same request works from the console's origin
   await send("v1/sizes", write);
-  expect((await server.call("sizes")).allocations).toHaveLength(1);
+  expect((await server.call("sizes")).allocations).toHaveLength(2);
 });

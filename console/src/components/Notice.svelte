@@ -6,16 +6,18 @@
   interface Props {
     tone: Tone;
     title: string;
-    icon?: "clock";
+    icon?: "clock" | "pause";
     role?: "alert";
+    actions?: Snippet;
     children?: Snippet;
   }
-  const { tone, title, icon, role, children }: Props = $props();
+  const { tone, title, icon, role, actions, children }: Props = $props();
 </script>
 
 <div class="notice {tone}" {role}>
   <span><Icon name={icon ?? (tone === "info" ? "pause" : "alert")} /></span>
   <p><strong>{title}</strong> {@render children?.()}</p>
+  {#if actions}<div class="actions small">{@render actions()}</div>{/if}
 </div>
 
 <style>
@@ -30,6 +32,9 @@
   span {
     padding-top: 2px;
     color: var(--tone);
+  }
+  .actions {
+    margin: -5px -8px -5px auto;
   }
   strong {
     margin-right: 6px;

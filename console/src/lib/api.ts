@@ -6,6 +6,7 @@ import {
   ListChangesResponseSchema,
   SimulateResponseSchema,
 } from "../gen/tidemark/v1/history_service_pb";
+import { HoldResponseSchema, ListOverridesResponseSchema } from "../gen/tidemark/v1/override_service_pb";
 import { ListPoliciesResponseSchema, ListTotalsResponseSchema } from "../gen/tidemark/v1/overview_service_pb";
 import { GetServicePolicyResponseSchema } from "../gen/tidemark/v1/policy_service_pb";
 import { GetStatusResponseSchema, ListQueueItemsResponseSchema } from "../gen/tidemark/v1/queue_service_pb";
@@ -28,6 +29,8 @@ export class ApiError extends Error {
     message: string,
     /** The HTTP status, or 0 if no answer came from Tidemark. */
     readonly status: number,
+    /** That of the API's ErrorInfo, such as "BELOW_NEED". */
+    readonly reason = "",
   ) {
     super(message);
   }
@@ -64,10 +67,10 @@ export async function send(path: string, { fields = {}, body, signal, token = se
   });
   if (response.ok) return response;
 
-  const status: { message?: string } = await response.json().catch(() => ({}));
+  const status: { message?: string; details?: { reason?: string }[] } = await response.json().catch(() => ({}));
   if (!status.message) throw new ApiError(`a proxy answers with the status ${response.status}`, 0);
   if (response.status === 401 && token === session.token) session.signOut(token ? "rejected" : "no token");
-  throw new ApiError(status.message, response.status);
+  throw new ApiError(status.message, response.status, status.details?.[0]?.reason);
 }
 
 async function call<D extends DescMessage>(schema: D, path: string, options: Call): Promise<MessageShape<D>> {
@@ -94,6 +97,7 @@ export const api = {
   totals: list(ListTotalsResponseSchema, "totals"),
   policies: list(ListPoliciesResponseSchema, "policy:list"),
   queue: list(ListQueueItemsResponseSchema, "queue"),
+  overrides: list(ListOverridesResponseSchema, "overrides"),
   runs: list(ListRunsResponseSchema, "runs"),
   recommendation: ofService(GetRecommendationResponseSchema, "recommendations"),
   history: ofService(GetHistoryResponseSchema, "history"),
@@ -103,6 +107,8 @@ export const api = {
     call(EvaluateResponseSchema, "evaluations", { signal, body: { service, preview: true } }),
   evaluate: (service: string) => call(EvaluateResponseSchema, "evaluations", { body: { service } }),
   enqueue: (service: string) => call(EnqueueResponseSchema, "queue", { body: { service } }),
+  /** Holds, pins, undoes or releases. All four responses have the same field. */
+  decide: (verb: string, body: object, signal?: AbortSignal) => call(HoldResponseSchema, `overrides:${verb}`, { body, signal }),
   checkToken: (token: string) => call(GetCallerResponseSchema, "caller", { token }),
 };
 

@@ -1,8 +1,10 @@
 <script lang="ts">
   import Card from "../../components/Card.svelte";
+  import Decision from "../../components/Decision.svelte";
   import Loaded from "../../components/Loaded.svelte";
   import NoServices from "../../components/NoServices.svelte";
   import Notice from "../../components/Notice.svelte";
+  import Overrides from "../../components/Overrides.svelte";
   import Pager from "../../components/Pager.svelte";
   import Title from "../../components/Title.svelte";
   import type { GetStatusResponse } from "../../gen/tidemark/v1/queue_service_pb";
@@ -19,7 +21,12 @@
   const { status }: { status?: GetStatusResponse } = $props();
   /** The reasons that tend to hold back much of a fleet at once. */
   const holds = [
-    { reason: "HOLD", tone: "warn", title: "On hold", text: "The policy file stops all changes, even after an OOM kill." },
+    {
+      reason: "HOLD",
+      tone: "warn",
+      title: "Changes are held",
+      text: "A person or the policy file stops them, even after an OOM kill.",
+    },
     { reason: "BRAKE", tone: "info", title: "Brake", text: "The hourly budget of scale-downs is used up." },
     {
       reason: "NEW_SERVICE",
@@ -28,13 +35,22 @@
       text: "Scale-downs need a day of usage for CPU, and three for memory.",
     },
   ] as const;
+  const caller = new Query((signal) => api.caller(signal), { seconds: 60, onChange: false });
+  const isOperator = $derived(caller.data?.role === "operator");
+  const decisions = new Query((signal) => api.overrides(signal, { page_size: 5 }));
+  let isHolding = $state(false);
   const pageSize = 15;
   const sums = new Query((signal) => api.tenants(signal, { page_size: pageSize, skip: (pageNumber() - 1) * pageSize }));
 </script>
 
-<Title text="Overview" />
+<div class="row spread">
+  <Title text="Overview" />
+  {#if isOperator}<button class="button" onclick={() => (isHolding = true)}>Hold services</button>{/if}
+</div>
+{#if isHolding}<Decision verb="hold" onclose={() => (isHolding = false)} />{/if}
 
 {#each status?.problems ?? [] as problem, i (i)}<Notice tone="bad" title="Problem">{sentence(problem)}</Notice>{/each}
+<Overrides overrides={decisions.data?.overrides ?? []} total={decisions.data?.total ?? 0} {isOperator} />
 {#each holds as { reason, tone, title, text } (reason)}
   {#if status?.held[reason]}
     <Notice {tone} {title}>

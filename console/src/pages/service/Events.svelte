@@ -26,7 +26,7 @@
         </div>
       </li>
     {:else}
-      <li class="muted">No OOM kills, surges, resizes or new recommendations in this time range.</li>
+      <li class="muted">No OOM kills, surges, resizes, decisions or new recommendations in this time range.</li>
     {/each}
   </ol>
   {#if listed.length > shown}<div class="padded divided small">

@@ -3,15 +3,19 @@
   import Ago from "../../components/Ago.svelte";
   import Badge from "../../components/Badge.svelte";
   import Card from "../../components/Card.svelte";
+  import Decision from "../../components/Decision.svelte";
   import Empty from "../../components/Empty.svelte";
   import Loaded from "../../components/Loaded.svelte";
+  import Overrides from "../../components/Overrides.svelte";
   import Tabs from "../../components/Tabs.svelte";
   import Title from "../../components/Title.svelte";
   import { Attention } from "../../gen/tidemark/v1/fleet_service_pb";
+  import type { Reason } from "../../gen/tidemark/v1/recommendation_pb";
   import { api, containersOf } from "../../lib/api";
   import { seconds, sentence } from "../../lib/format";
   import { attentionLabel, byValue, obstacles, states } from "../../lib/labels";
   import { noteChange } from "../../lib/live";
+  import { isHold, type Verb } from "../../lib/overrides";
   import { Query } from "../../lib/query.svelte";
   import { changed, mainService } from "../../lib/resources";
   import { link, route, serviceLink } from "../../lib/router.svelte";
@@ -47,6 +51,15 @@
   const isPublished = $derived(
     !latest || !fresh || (latest.state === fresh.state && !changed(latest.recommended, fresh.recommended).length),
   );
+
+  const caller = new Query((signal) => api.caller(signal), { seconds: 60, onChange: false });
+  const isOperator = $derived(caller.data?.role === "operator");
+  const decisions = new Query((signal) => api.overrides(signal, { services: service }));
+  const overrides = $derived(decisions.data?.overrides ?? []);
+  const verbs: Verb[] = ["hold", "pin", "undo"];
+  let deciding = $state<Verb>();
+  // A person's hold has a notice of its own.
+  const isShown = ({ code }: Reason) => code !== "HOLD" || !overrides.some(isHold);
 
   const main = $derived(latest ? mainService(latest) : service);
   const containers = new Query((signal) => api.services(signal, containersOf(main)), { seconds: 30 });
@@ -99,18 +112,24 @@
     <div class="row actions">
       {#if containerTabs.length > 1}<Tabs label="Containers" tabs={containerTabs} />{/if}
       <Action primary run={evaluate}>Evaluate now</Action>
+      {#each isOperator ? verbs : [] as verb (verb)}
+        <button class="button" onclick={() => (deciding = verb)}>{sentence(verb)}</button>
+      {/each}
     </div>
   </div>
+
+  {#if deciding}<Decision verb={deciding} {service} onclose={() => (deciding = undefined)} />{/if}
 
   <Loaded query={published} height={93}>
     {#if latest}
       <div class="stack">
+        <Overrides {overrides} total={overrides.length} {service} {isOperator} />
         <!-- Numbers and times in the messages of a published recommendation are as old as its revision. -->
         <Alerts
           lastKill={seconds(summary?.outOfMemoryTime)}
           {latest}
           {events}
-          reasons={obstacles(isPublished && fresh ? fresh : latest)}
+          reasons={obstacles(isPublished && fresh ? fresh : latest).filter(isShown)}
         />
         <Sizes {latest} {summary} usage={history.data?.usage ?? []} currency={containers.data?.currency} />
         {#if latest.groups.length}<Groups groups={latest.groups} />{/if}

@@ -1,7 +1,10 @@
 import type { GetHistoryResponse, PastRecommendation, Signal, SizePoint } from "../../gen/tidemark/v1/history_service_pb";
+import { SizeOrigin } from "../../gen/tidemark/v1/ingest_service_pb";
+import type { Override, Signature } from "../../gen/tidemark/v1/override_service_pb";
 import { ScalingOutcome } from "../../gen/tidemark/v1/recommendation_pb";
 import { seconds, sentence } from "../../lib/format";
 import { byValue, choice, isWait, reasonText, type Tone } from "../../lib/labels";
+import { describeKind, describePeriod, isHold, signer, subjectOf } from "../../lib/overrides";
 import {
   amount,
   changed,
@@ -90,6 +93,11 @@ function describeResize(resource: Resource, before: SizePoint, after: SizePoint)
   return Object.entries({ request, limit }).flatMap(([name, change]) => (change ? [`${resource.name} ${name} ${change}`] : []));
 }
 
+const origins = new Map([
+  [SizeOrigin.OWNER, ", by its owner"],
+  [SizeOrigin.TEMPLATE, ", as new pods have the size of their template"],
+]);
+
 function ofResize(before: SizePoint, after: SizePoint, recommendations: PastRecommendation[]): Event {
   const time = seconds(after.changeTime);
   // Without replicas a service is asleep or deleted, and a deleted one may have no requests.
@@ -107,15 +115,40 @@ function ofResize(before: SizePoint, after: SizePoint, recommendations: PastReco
     time,
     title: isRevert ? "Reverted" : title,
     tone: isRevert ? "warn" : "info",
-    text: changes.map(({ text }) => text).join(", ") + (returns ? ` (temporary: the ${returns})` : ""),
+    text:
+      changes.map(({ text }) => text).join(", ") +
+      (returns ? ` (temporary: the ${returns})` : "") +
+      (origins.get(after.origin) ?? ""),
     reasons: wasAskedFor ? asked.reasons.filter((reason) => !isWait(reason)).map(reasonText) : [],
     marks: changes.map(({ resource }) => resource),
   };
 }
 
+/** Returns the decisions about a hold or a pin, and its start and end if they lie before a time. */
+function ofOverride(override: Override, now: number): Event[] {
+  const { created, released } = override;
+  const what = describeKind(override) + (override.service ? "" : ` (${subjectOf(override)})`);
+  const event = (time: number, title: string, text: string, signature?: Signature): Event => ({
+    time,
+    title,
+    tone: "info",
+    text: text + (signer(signature) && `, by ${signer(signature)}`),
+    reasons: signature?.reason ? [signature.reason] : [],
+    marks: [],
+  });
+  const [made, start, end] = [seconds(created?.signTime), seconds(override.startTime), seconds(override.endTime)];
+  const events = [event(made, isHold(override) ? "Hold" : "Pin", `${what} ${describePeriod(override, made)}`, created)];
+  const last = seconds(released?.signTime) || now;
+  if (start > made && start < last) events.push(event(start, "Began", what));
+  if (released) events.push(event(last, "Released", `Was: ${what}`, released));
+  else if (end && end <= now) events.push(event(end, "Ended", `Was: ${what}`));
+  return events;
+}
+
 /** Returns the events within a history's time range, the newest first. */
-export function eventsOf({ startTime, signals, sizes, recommendations, reports }: GetHistoryResponse): Event[] {
-  const events = signals.map(ofSignal);
+export function eventsOf(history: GetHistoryResponse): Event[] {
+  const { startTime, endTime, signals, sizes, recommendations, reports, overrides } = history;
+  const events = [...signals.map(ofSignal), ...overrides.flatMap((override) => ofOverride(override, seconds(endTime)))];
   for (const { changeTime, current, recommended, reasons } of recommendations) {
     const text = describeChange(current, recommended);
     if (text)

@@ -44,7 +44,9 @@
         <td class="number muted">{show(resource, peak)}</td>
         <td class={["number", { muted: !changed(r.current, r.recommended).includes(resource) }]}>
           {#if changed(r.recommended, r.provisional).includes(resource)}
-            <span title="Provisional: the service is too new to be scaled down, or its memory setting is unknown">~{show(resource, r.provisional)}</span>
+            <span title="Provisional: the service is too new to be scaled down, or its memory setting is unknown">
+              ~{show(resource, r.provisional)}
+            </span>
           {:else}
             {show(resource, r.recommended)}
             <Delta from={amount(resource, r.current)} to={amount(resource, r.recommended)} />

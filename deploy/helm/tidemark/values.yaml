@@ -235,6 +235,11 @@ serviceMonitor:
   labels: {}
   interval: 30s
   relabelings: []
+  # Series that name services: those that need attention, and nine with the sizes of each. They are scraped with a token.
+  serviceAlerts: true
+  serviceSizes: false
+  # The key of that token in the Secret of tokens. By default it is `viewer`; with auth.existingSecret, nothing is scraped until you name one.
+  tokenKey: ""
 prometheusRule:
   enabled: false
   labels: {}

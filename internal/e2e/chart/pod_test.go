@@ -3,6 +3,7 @@ package chart
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
@@ -285,9 +286,16 @@ func (p *pod) connect(w http.ResponseWriter, r *http.Request) {
 	_, _ = io.Copy(client, backend)
 }
 
-func get(t require.TestingT, config *tls.Config, url string) string {
+func get(t require.TestingT, config *tls.Config, url string) string { return getAs(t, config, "", url) }
+
+func getAs(t require.TestingT, config *tls.Config, token, url string) string {
+	request, err := http.NewRequestWithContext(context.Background(), http.MethodGet, url, nil)
+	require.NoError(t, err)
+	if token != "" {
+		request.Header.Set("Authorization", "Bearer "+token)
+	}
 	client := http.Client{Transport: &http.Transport{TLSClientConfig: config, DisableKeepAlives: true}, Timeout: timeout}
-	response, err := client.Get(url)
+	response, err := client.Do(request)
 	require.NoError(t, err)
 	defer response.Body.Close()
 	body, err := io.ReadAll(response.Body)

@@ -66,12 +66,13 @@ func (r *release) defineMonitoringKinds() {
 }
 
 // checkMonitoring scrapes what the ServiceMonitor selects, in the way that it says.
-func (r *release) checkMonitoring(pods int) {
+func (r *release) checkMonitoring(targets int) {
 	var monitor struct {
 		Selector  metav1.LabelSelector
 		Endpoints []struct {
-			Port, Scheme string
-			TLSConfig    *struct {
+			Port, Scheme, Path string
+			Authorization      struct{ Credentials struct{ Name, Key string } }
+			TLSConfig          *struct {
 				ServerName string
 				CA         struct{ Secret struct{ Name, Key string } }
 			}
@@ -88,12 +89,16 @@ func (r *release) checkMonitoring(pods int) {
 		}
 		for _, service := range services.Items {
 			for _, address := range endpoints(&service, endpoint.Port) {
-				assert.Contains(r.t, get(r.t, config, cmp.Or(endpoint.Scheme, "http")+"://"+address+"/metrics"), "tidemark_")
+				var token []byte
+				if c := endpoint.Authorization.Credentials; c.Name != "" {
+					token = r.secret(c.Name)[c.Key]
+				}
+				assert.Contains(r.t, getAs(r.t, config, string(token), cmp.Or(endpoint.Scheme, "http")+"://"+address+cmp.Or(endpoint.Path, "/metrics")), "tidemark_")
 				scraped++
 			}
 		}
 	}
-	assert.Equal(r.t, pods, scraped)
+	assert.Equal(r.t, targets, scraped)
 }
 
 func TestAlertsSeeOnlyTheirRelease(t *testing.T) {
@@ -120,4 +125,31 @@ tests:
     promql_expr_test: [{expr: count(ALERTS) or vector(0), eval_time: 10m, exp_samples: [{value: %d}]}]
 `, r.file(string(rule.Spec)), test.leaderNamespace, test.firing)))
 	}
+}
+
+func TestAlertsNameTheServiceOnce(t *testing.T) {
+	prometheustest.Require(t)
+	r := newRelease(t)
+	manifest := r.run("helm", "template", r.name, chart, "--show-only=templates/monitoring.yaml", "--set=image.repository=tidemark,prometheusRule.enabled=true")
+	var rule struct{ Spec json.RawMessage }
+	require.NoError(t, yaml.Unmarshal([]byte(manifest), &rule))
+	r.run("promtool", "test", "rules", r.file(fmt.Sprintf(`
+rule_files: [%s]
+tests:
+  - input_series:
+      - &leader {series: 'tidemark_leader{namespace="%[2]s",instance="a"}', values: 1+0x40}
+      - &count {series: 'tidemark_service_problems{namespace="%[2]s",instance="a",reason="OOM_CAP"}', values: 1+0x40}
+      - {series: 'tidemark_service_attention_omitted{namespace="%[2]s",instance="a"}', values: 0+0x40}
+      - {series: 'tidemark_service_attention{namespace="%[2]s",instance="a",service="shop/db",reason="OOM_CAP"}', values: 1+0x40}
+      - {series: 'tidemark_service_attention{namespace="%[2]s",instance="b",service="shop/db",reason="OOM_CAP"}', values: 1+0x40}
+      - {series: 'tidemark_service_attention{namespace="%[2]s",instance="a",service="shop/web",cause="limited"}', values: 1+0x40}
+    promql_expr_test:
+      - expr: count by (alertname, service) (ALERTS{alertstate="firing"})
+        eval_time: 40m
+        exp_samples:
+          - {labels: '{alertname="TidemarkCrashLoop",service="shop/db"}', value: 1}
+          - {labels: '{alertname="TidemarkServiceNeedsAttention",service="shop/web"}', value: 1}
+  - input_series: [*leader, *count]
+    promql_expr_test: [{expr: count(ALERTS), eval_time: 10m, exp_samples: [{value: 1}]}]
+`, r.file(string(rule.Spec)), r.namespace)))
 }

@@ -147,7 +147,7 @@ func testSeveralServers(t *testing.T, r *release, db *workload) {
 	follower.await("agent kubernetes", "status")
 	r.eventually(func(t *assert.CollectT) { assert.NotContains(t, follower.exec(t, "status"), "warnings") })
 	assert.Contains(t, follower.exec(t, "sql", "SELECT service FROM service_allocations"), db.service)
-	r.checkMonitoring(6)
+	r.checkMonitoring(8)
 
 	r.install(append(values, "--no-hooks", "schedules[0].name=second")...)
 	assert.Equal(t, cron.PodTemplateSpec, r.deployments()["tidemark-source-cron"].Spec.Template)

@@ -147,10 +147,10 @@ spec:
 	r.run(t, doctest.Block{Script: "tidemark up --policy server.yaml --prometheus-url " + prometheus + " # keeps running"})
 	awaitReady(t, r.httpAddr)
 
-	// The first page waits for all recommendations, and the last one adds a service.
+	// The first page waits for all recommendations, and the last two change the fleet.
 	for _, page := range []string{
 		"guides/collect", "start/first-report", "concepts/sizing", "guides/policies", "guides/databases", "guides/gitops", "guides/vpa",
-		"guides/replicas", "guides/schedules", "guides/console", "operate/troubleshooting", "api/grpc", "api/own-data",
+		"guides/replicas", "guides/schedules", "guides/console", "operate/troubleshooting", "api/grpc", "api/own-data", "guides/on-call",
 	} {
 		t.Run(page, func(t *testing.T) { r.follow(t, "docs/"+page+".md") })
 	}

@@ -2,6 +2,7 @@ package prometheustest
 
 import (
 	"bufio"
+	"cmp"
 	"fmt"
 	"io"
 	"net/http"
@@ -42,7 +43,7 @@ type Config struct {
 	Twice   bool          // it has every series twice, as if there were two of it
 	Relabel string        // metric_relabel_configs, as YAML in one line
 	Flags   []string      // of the program
-	Targets []string      // further addresses to scrape
+	Targets []string      // further addresses to scrape, each perhaps with a path
 }
 
 // Exporter is what Prometheus scrapes, such as a Cluster.
@@ -97,7 +98,8 @@ func Start(tb testing.TB, cluster Exporter, config Config) *Server {
 			job, strings.TrimPrefix(exporter.URL, "http://"), config.Relabel)
 	}
 	for _, target := range config.Targets {
-		text += fmt.Sprintf("- {job_name: %q, static_configs: [{targets: [%[1]q]}]}\n", target)
+		address, path, _ := strings.Cut(target, "/")
+		text += fmt.Sprintf("- {job_name: %q, metrics_path: %q, static_configs: [{targets: [%q]}]}\n", target, "/"+cmp.Or(path, "metrics"), address)
 	}
 	if config.Rules {
 		text += "rule_files: [rules.yaml]\n"

@@ -38,12 +38,24 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: Something needs attention. `tidemark status` says what, or the server's log if clients cannot connect.
+      # The series that name services come from /v1/metrics/alerts. Where that is not scraped, the second part counts them.
       - alert: TidemarkCrashLoop
-        expr: tidemark_service_problems{reason=~"CRASH_LOOP|OOM_CAP|CRASHING|INIT_CONTAINER_FAILS|SETTING_TOO_SMALL"} > 0 and on (instance) tidemark_leader == 1
+        expr: >-
+          max without (instance, pod) (tidemark_service_attention{reason=~"CRASH_LOOP|OOM_CAP|CRASHING|INIT_CONTAINER_FAILS|SETTING_TOO_SMALL"})
+          or (tidemark_service_problems{reason=~"CRASH_LOOP|OOM_CAP|CRASHING|INIT_CONTAINER_FAILS|SETTING_TOO_SMALL"} > 0
+          and on (instance) tidemark_leader == 1 unless on (instance) tidemark_service_attention_omitted == 0)
         for: 5m
         labels: {severity: ticket}
         annotations:
-          summary: Services keep crashing or running out of memory ({{ $labels.reason }}), and no raise ends that. `tidemark status` names them.
+          summary: >-
+            {{ if $labels.tenant }}{{ $labels.service }}{{ else }}A service that `tidemark status` names{{ end }} keeps crashing or running
+            out of memory ({{ $labels.reason }}), and no raise ends that.
+      - alert: TidemarkServiceNeedsAttention
+        expr: max without (instance, pod) (tidemark_service_attention{reason!~"CRASH_LOOP|OOM_CAP|CRASHING|INIT_CONTAINER_FAILS|SETTING_TOO_SMALL"})
+        for: 30m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.service }} needs attention ({{ $labels.cause }}). `tidemark explain {{ $labels.service }}` says why."
       - alert: TidemarkAgentPaused
         expr: tidemark_agent_paused == 1
         for: 15m

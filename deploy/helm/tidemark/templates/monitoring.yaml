@@ -23,9 +23,29 @@ spec:
       interval: {{ .interval }}
       relabelings: {{ toJson .relabelings }}
     {{- if $.Values.server.enabled }}
+    {{- $paths := list "/metrics" }}
+    {{- $tokenKey := .tokenKey | default (ternary "" "viewer" (not (empty $.Values.auth.existingSecret))) }}
+    {{- if and .serviceAlerts $tokenKey }}
+      {{- $paths = append $paths "/v1/metrics/alerts" }}
+    {{- end }}
+    {{- if .serviceSizes }}
+      {{- $_ := required "serviceMonitor.serviceSizes needs serviceMonitor.tokenKey: name a key of auth.existingSecret that has a token" $tokenKey }}
+      {{- $paths = append $paths "/v1/metrics/sizes" }}
+    {{- end }}
+    {{- $monitor := . }}
+    {{- range $path := $paths }}
     - port: http
-      interval: {{ .interval }}
-      relabelings: {{ toJson .relabelings }}
+      interval: {{ $monitor.interval }}
+      {{- if eq $path "/metrics" }}
+      relabelings: {{ toJson $monitor.relabelings }}
+      {{- else }}
+      path: {{ $path }}
+      # The label service is Tidemark's, and not the name of the Service that is scraped.
+      honorLabels: true
+      authorization:
+        credentials: {name: {{ include "tidemark.tokensSecret" $ | quote }}, key: {{ quote $tokenKey }}}
+      relabelings: {{ concat (list (dict "sourceLabels" (list "__metrics_path__") "targetLabel" "metrics_path")) $monitor.relabelings | toJson }}
+      {{- end }}
       {{- if $.Values.tls.enabled }}
       scheme: https
       tlsConfig:
@@ -35,6 +55,7 @@ spec:
           secret: {name: {{ include "tidemark.tlsSecret" $ | quote }}, key: {{ quote . }}}
         {{- end }}
       {{- end }}
+    {{- end }}
     {{- end }}
 {{- end }}
 {{- end }}

@@ -1,6 +1,7 @@
 package kube
 
 import (
+	"cmp"
 	"math"
 	"time"
 
@@ -75,6 +76,9 @@ func (l *DiskLoad) lostSeconds() float64 {
 	return (waited*l.Reads/(l.Reads+l.Writes) + 2*l.MemoryWaitSeconds*l.runningShare()) * (1 - l.scanShare())
 }
 
+// readsPerWork returns the reads for each second of CPU, if that is known. Reads per second also fall when a neighbour takes the CPU.
+func (l *DiskLoad) readsPerWork() float64 { return l.Reads / cmp.Or(l.CPUSeconds, l.Seconds) }
+
 // runningShare returns the share of its runnable time in which the container ran. On a busy node, a task often loses its CPU while it
 // reclaims memory, and the kernel counts that wait as memory pressure.
 func (l *DiskLoad) runningShare() float64 {
@@ -143,7 +147,7 @@ func (d *ThrashingDetector) Add(load DiskLoad) (ReadShortage, bool) {
 	}
 	sum := d.sum
 	d.sum = DiskLoad{}
-	if !sum.isCostly() || load.Reads/load.Seconds < fallingReads*d.first.Reads/d.first.Seconds {
+	if !sum.isCostly() || load.readsPerWork() < fallingReads*d.first.readsPerWork() {
 		return ReadShortage{}, false
 	}
 	shortage := ReadShortage{LostShare: min(1, sum.lostSeconds()/sum.Seconds)}

@@ -96,7 +96,10 @@ func TestOnlyThrashingIsReported(t *testing.T) {
 		"a cold start": {func(step int, l *kube.DiskLoad) {
 			l.LimitBytes, l.UsageBytes, l.MemoryWaitSeconds = 1<<30, int64(step+1)<<26, 0
 		}, 0},
-		"a cache that warms":   {func(step int, l *kube.DiskLoad) { l.Reads /= float64(int(1) << step) }, 0},
+		"a cache that warms": {func(step int, l *kube.DiskLoad) { l.Reads /= float64(int(1) << step) }, 0},
+		"a neighbour takes its CPU": {func(step int, l *kube.DiskLoad) {
+			l.CPUSeconds, l.Reads = l.CPUSeconds/float64(1+step), l.Reads/float64(1+step)
+		}, 4},
 		"a disk that keeps up": {func(_ int, l *kube.DiskLoad) { l.IOWaitSeconds, l.MemoryWaitSeconds = 0.7, 0.3 }, 0},
 		"writes":               {func(_ int, l *kube.DiskLoad) { l.Writes, l.MemoryWaitSeconds = 20*l.Reads, 0.1 }, 0},
 		"bursts":               {func(step int, l *kube.DiskLoad) { l.Reads *= float64(step % 3) }, 0},

@@ -235,7 +235,9 @@ func readPart(r *yamlfile.Reader, n yamlfile.Node) part {
 	}, "resources")
 	if setting.Node != nil {
 		readFields(r, setting, yamlfile.Fields{
-			{Name: "path", To: &p.setting.path}, {Name: "share", To: (*yamlfile.Percent)(&p.setting.share)}, {Name: "suffix", To: &p.setting.suffix},
+			{Name: "path", To: &p.setting.path},
+			{Name: "share", To: (*yamlfile.Percent)(&p.setting.share)},
+			{Name: "suffix", To: &p.setting.suffix},
 			{Name: "default", To: &p.setting.unset},
 		}, "path", "suffix")
 	}

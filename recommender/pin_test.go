@@ -22,8 +22,9 @@ func (c *container) pin(pin recommender.Pin, length time.Duration) {
 	c.Pins = append(c.Pins, pin)
 }
 
-func daily(from, to time.Duration) recommender.Hours {
-	return recommender.Hours{Days: [7]bool{true, true, true, true, true, true, true}, From: from * time.Hour, To: to * time.Hour, Zone: time.UTC}
+func daily(from, to int) recommender.Hours {
+	days := [7]bool{true, true, true, true, true, true, true}
+	return recommender.Hours{Days: days, From: time.Duration(from) * time.Hour, To: time.Duration(to) * time.Hour, Zone: time.UTC}
 }
 
 func TestPinForASaleEndsOnTimeAndLeavesNothing(t *testing.T) {
@@ -85,7 +86,7 @@ func TestOnlyAPinsScaleDownSkipsTheBrake(t *testing.T) {
 	d := c.decide()
 	require.False(t, d.NeedsBrake())
 
-	c.History.Current.CPUMillis, c.Changes[0].Size.CPUMillis = 4000, 4000
+	c.Current.CPUMillis, c.Changes[0].Size.CPUMillis = 4000, 4000
 	d = c.decide()
 	require.True(t, d.NeedsBrake())
 	d.Brake(&c.policy, recommender.Reason{Code: "BRAKE"})
@@ -196,12 +197,12 @@ func TestUndoFindsTheLastLastingChangeOfOurs(t *testing.T) {
 	c, targets = newContainer(64, 128), nil // Its limit does not fall with its request.
 	c.kill()
 	follow()
-	require.EqualValues(t, 192*mib, c.Limits.MemoryBytes)
+	require.Equal(t, 192*mib, c.Limits.MemoryBytes)
 	pin := undo()
 	pin.Forced = c.Now
 	c.pin(pin, 0)
 	require.EqualValues(t, 128, c.apply())
-	require.EqualValues(t, 64*mib, c.Current.MemoryBytes)
+	require.Equal(t, 64*mib, c.Current.MemoryBytes)
 }
 
 func TestMinimumForCertainHoursComesAndGoesEveryDay(t *testing.T) {

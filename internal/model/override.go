@@ -127,4 +127,3 @@ func signatureToAPI(s Signature) *tidemarkv1.Signature {
 	}
 	return &tidemarkv1.Signature{SignTime: timestamppb.New(s.Time), Author: s.Author, Token: s.Token, Reason: s.Reason}
 }
-

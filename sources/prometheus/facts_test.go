@@ -57,10 +57,17 @@ func TestFactsAboutPodsBecomeLabels(t *testing.T) {
 	s.awaitKills("shop/migrating", 1)
 	sizes := s.sizes()
 	for _, want := range [][3]string{
-		{"image", labelname.Engine, "TiDB"}, {"stated", labelname.MemorySetting, "50%"}, {"pod", labelname.MemorySetting, "none"},
-		{"pinned", labelname.SlowCPUResize, labelname.PinnedCores}, {"pinned", labelname.CPUDataMissing, ""}, {"shared", labelname.SlowCPUResize, ""},
-		{"init", labelname.InitFollows, "restore"}, {"init", labelname.InitReservesMemory, "restore=104857600"},
-		{"web", labelname.CopiedTo, "web-primary"}, {"web-primary", labelname.CopiedTo, ""}, {"web", labelname.PressureDataMissing, ""},
+		{"image", labelname.Engine, "TiDB"},
+		{"stated", labelname.MemorySetting, "50%"},
+		{"pod", labelname.MemorySetting, "none"},
+		{"pinned", labelname.SlowCPUResize, labelname.PinnedCores},
+		{"pinned", labelname.CPUDataMissing, ""},
+		{"shared", labelname.SlowCPUResize, ""},
+		{"init", labelname.InitFollows, "restore"},
+		{"init", labelname.InitReservesMemory, "restore=104857600"},
+		{"web", labelname.CopiedTo, "web-primary"},
+		{"web-primary", labelname.CopiedTo, ""},
+		{"web", labelname.PressureDataMissing, ""},
 	} {
 		assert.Equal(t, want[2], sizes["shop/"+want[0]].Labels[want[1]], want)
 	}

@@ -3,6 +3,7 @@ package access
 import (
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -28,7 +29,8 @@ func TestNoPatternReachesBeyondItsToken(t *testing.T) {
 	outside := func() (all []string) {
 		for _, service := range others {
 			listed := must(l.admin.ListOverrides(t.Context(), &tidemarkv1.ListOverridesRequest{Services: service}))
-			all = append(all, fmt.Sprint(l.evaluate(service).GetReasons(), listed))
+			latest := must(l.admin.GetRecommendation(t.Context(), &tidemarkv1.GetRecommendationRequest{Service: service})) // A call waits for it.
+			all = append(all, fmt.Sprint(latest.GetRecommendation().GetReasons(), listed))
 		}
 		return all
 	}
@@ -51,8 +53,11 @@ func TestNoPatternReachesBeyondItsToken(t *testing.T) {
 		note(client.ListOverrides(t.Context(), &tidemarkv1.ListOverridesRequest{Services: pattern}))
 		require.Equal(rt, before, outside())
 		note(client.Release(t.Context(), &tidemarkv1.ReleaseRequest{Services: pattern, All: true}))
-		require.NotRegexp(rt, "bank|shopping|wide", strings.ReplaceAll(strings.Join(answers, " "), pattern, ""))
+		require.NotRegexp(rt, "bank|shopping|wide", strings.ReplaceAll(strings.Join(answers, " "), strconv.Quote(pattern), ""))
 	})
+	for _, service := range others {
+		l.evaluate(service)
+	}
 	require.Equal(t, before, outside())
 }
 
@@ -87,7 +92,9 @@ func TestSeriesNameOnlyTheCallersServicesAndAreBounded(t *testing.T) {
 	}
 	const odd = "shop/a\"b\\"
 	allocations[0].Service = odd
-	require.Empty(t, l.write(l.admin, allocations...))
+	for batch := range slices.Chunk(allocations, 1000) {
+		require.Empty(t, l.write(l.admin, batch...))
+	}
 	require.Eventually(t, func() bool {
 		return must(l.admin.ListAlerts(t.Context(), &tidemarkv1.ListAlertsRequest{})).GetOmitted() == 100
 	}, timeout, time.Second)

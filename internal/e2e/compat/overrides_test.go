@@ -10,7 +10,9 @@ import (
 	"github.com/stretchr/testify/require"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/testenv/kubetest"
+	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
 func TestMain(m *testing.M) { kubetest.Main(m) }
@@ -39,7 +41,8 @@ template: {metadata: {labels: {app: db}}, spec: {containers: [{name: main, image
 		require.Len(t, pods.Items, 2)
 		for _, pod := range pods.Items {
 			resources := pod.Spec.Containers[0].Resources
-			require.Equal(t, want, fmt.Sprint(resources.Requests.Cpu(), " ", resources.Requests.Memory(), " ", resources.Limits.Memory()))
+			request, limit := kube.WithoutNudges(resources.Requests.Memory().Value()), kube.WithoutNudges(resources.Limits.Memory().Value())
+			require.Equal(t, want, fmt.Sprint(resources.Requests.Cpu(), " ", size.FormatMemory(request), " ", size.FormatMemory(limit)))
 		}
 	}
 	// awaitSize also waits until the server has seen the size.
@@ -79,7 +82,7 @@ template: {metadata: {labels: {app: db}}, spec: {containers: [{name: main, image
 	awaitSize("6 4Gi 4Gi", "6 +4Gi")
 	awaitSize("4 4Gi 4Gi", "4 +4Gi")
 
-	kubelet.Need("main", 4500<<20, 0)
+	kubelet.Need("main", 4500<<20, time.Second)
 	awaitSize("4 4928Mi 4928Mi", `4 +4\.81Gi`)
 	require.Regexp(t, `(?s)held until.*released.*resize +Tidemark.*pinned back to 4 cores and 4 GiB.*too slow.*OOM-killed at 4 GiB`, s.run(current, "history", service))
 }

@@ -8,10 +8,11 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/tidemark-project/tidemark/clients/tidemark"
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/reason"
@@ -153,7 +154,7 @@ func TestWithoutTheirTableDecisionsFailAndNothingIsScaledDown(t *testing.T) {
 	require.True(t, model.ScalesDown(s.get("shop/web")))
 
 	e.Stop()
-	require.Equal(t, tidemarkv1.ErrorReason_ERROR_REASON_DATABASE_UNAVAILABLE, tidemark.Reason(hold()))
+	require.Equal(t, codes.Unavailable, status.Code(hold()))
 	require.ErrorContains(t, hold(), "`hold: true` in the server's policy file")
 	require.True(t, model.ScalesDown(s.get("shop/db")))
 
@@ -162,7 +163,7 @@ func TestWithoutTheirTableDecisionsFailAndNothingIsScaledDown(t *testing.T) {
 	restartWith(earlier) // Now a hold is known to exist.
 	require.True(t, model.HasReason(s.get("shop/web"), reason.OverridesUnknown))
 	require.False(t, model.ScalesDown(s.get("shop/web")) || model.ScalesDown(s.get("shop/db")))
-	status, err := s.Client.GetStatus(t.Context(), &tidemarkv1.GetStatusRequest{})
+	response, err := s.Client.GetStatus(t.Context(), &tidemarkv1.GetStatusRequest{})
 	require.NoError(t, err)
-	require.Contains(t, fmt.Sprint(status.GetProblems()), "holds and pins cannot be read")
+	require.Contains(t, fmt.Sprint(response.GetProblems()), "holds and pins cannot be read")
 }

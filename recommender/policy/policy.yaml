@@ -87,7 +87,7 @@ defaults:
     #labels: {tier: gold} # globs of label values, which must all match
     #min: {cpu: 2, memory: 8Gi}
     #min_hours:
-      #- {days: mon-fri, from: "07:30", to: "19:00", zone: Europe/Berlin, cpu: 4, replicas: 3}
+      #- {days: mon-fri, from: "07:30", to: "19:00", zone: Europe/Berlin, cpu: 4, memory: 16Gi, replicas: 3}
     #max_change: {down: 50%}
     #lower_hours:
       #- {from: "22:00", to: "06:00", zone: Europe/Berlin} # every night; the default zone is UTC

@@ -53,17 +53,20 @@ func redisIsHelpedOnlyIfItsSettingFollows(t *testing.T, d *database) {
         resources: %s, volumeMounts: [{name: programs, mountPath: /usr}, {name: limit, mountPath: /limit}]}`, script, memory(32, 32)))
 	d.kubectl("label", "statefulset/db", "tidemark.dev/setting-follows-limit=true")
 	d.awaitPod("the pod has the sidecar", func(p pod) bool { return len(p.Spec.Containers) == 2 && p.isRunning() })
-	await(t, "the sidecar has set maxmemory", func() bool {
+	// With the label, the last refusal counts, so the next raise may come before or after the first write to the new pod.
+	follows := func() bool {
 		answer, _ := output(command(d.dir, inside("redis-cli", "-p", db.port, "config", "get", "maxmemory")...))
-		return strings.Contains(answer, fmt.Sprint(raised<<20*3/4))
-	})
+		return strings.Contains(answer, fmt.Sprint(d.pods.live()[0].limit()<<20*3/4))
+	}
+	await(t, "the sidecar has set maxmemory", follows)
 	db.connect()
-	require.ErrorContains(t, db.fill(0, data), "OOM")
 	begin = time.Now()
 	await(t, "the writes succeed", func() bool {
 		time.Sleep(2 * time.Second)
 		return db.fill(0, data) == nil
 	})
+	require.Greater(t, d.pods.live()[0].limit(), raised)
+	await(t, "maxmemory has followed", follows)
 	measured(t, fmt.Sprintf("refusals to successful writes, with the limits %v", d.limits()), time.Since(begin), patience)
 	require.Zero(t, db.requireHolds(data).kills)
 }

@@ -136,7 +136,8 @@ func TestAlertsNameTheServiceOnce(t *testing.T) {
 	r.run("promtool", "test", "rules", r.file(fmt.Sprintf(`
 rule_files: [%s]
 tests:
-  - input_series:
+  - interval: 1m
+    input_series:
       - &leader {series: 'tidemark_leader{namespace="%[2]s",instance="a"}', values: 1+0x40}
       - &count {series: 'tidemark_service_problems{namespace="%[2]s",instance="a",reason="OOM_CAP"}', values: 1+0x40}
       - {series: 'tidemark_service_attention_omitted{namespace="%[2]s",instance="a"}', values: 0+0x40}
@@ -149,7 +150,8 @@ tests:
         exp_samples:
           - {labels: '{alertname="TidemarkCrashLoop",service="shop/db"}', value: 1}
           - {labels: '{alertname="TidemarkServiceNeedsAttention",service="shop/web"}', value: 1}
-  - input_series: [*leader, *count]
+  - interval: 1m
+    input_series: [*leader, *count]
     promql_expr_test: [{expr: count(ALERTS), eval_time: 10m, exp_samples: [{value: 1}]}]
 `, r.file(string(rule.Spec)), r.namespace)))
 }

@@ -98,6 +98,11 @@ type Change struct {
 	LastingCPU CPU
 }
 
+// cause returns the stored cause of the change of a resource, or "".
+func (c Change) cause(r size.Resource) string {
+	return [...]string{size.CPU: c.CPUCause, size.Memory: c.MemoryCause, size.Replicas: ""}[r]
+}
+
 // Offer is a memory limit in a target, and when it first was there.
 type Offer struct {
 	Time        time.Time

@@ -77,12 +77,15 @@ func (f *facts) pinnedAmount(r size.Resource) int64 {
 	most := f.policy.roundUp(r, amount)
 	isReached := h.changeAt(pin.Start).Size.Get(r) <= most
 	for _, change := range h.resizes(r) {
-		switch origin := h.changeAt(change.time).Origin; {
+		origin, cause := h.changeAt(change.time).Origin, h.changeAt(change.time).cause(r)
+		wasReplaced := slices.ContainsFunc(h.Pins, func(p Pin) bool { return p.Size.Get(r) > 0 && p.Start.After(pin.Start) && p.isInForce(change.time) })
+		isUnexplained := cause == "" && origin != OriginTemplate && !wasReplaced && !h.isPlanned(r, change.time)
+		switch {
 		case !change.time.After(pin.Start):
 			continue
 		case change.to < change.from:
 			raised = min(raised, change.to)
-		case origin == OriginOwner, isReached && origin != OriginTemplate && !h.isPlanned(r, change.time):
+		case origin == OriginOwner, isReached && (isUnexplained || reason.IsOutOfMemory(cause)):
 			raised = change.to
 		}
 		isReached = isReached || change.to <= most

@@ -115,6 +115,82 @@ func TestPinTakesBackNoRescueAndNoResizeByHand(t *testing.T) {
 	}
 }
 
+func TestPinKeepsNoOrdinaryRaise(t *testing.T) {
+	c := newDatabase(4096, 2048, 0)
+	c.pin(recommender.Pin{Size: memoryOf(4096)}, 0)
+	c.resize(has(0.1, 6, 3), size.Limits{Known: true, MemoryBytes: 6 * gib}, "") // pending when the pin began
+	c.Changes[len(c.Changes)-1].MemoryCause = "NEEDS_MORE_MEMORY"
+	require.EqualValues(t, 4096, c.applyWithCause())
+	c.idle(time.Hour)
+	c.kill()
+	require.EqualValues(t, 6144, c.applyWithCause(), "a kill undoes the scale-down")
+	c.idle(20 * day)
+	require.EqualValues(t, 6144, c.applyWithCause())
+
+	c = newDatabase(4096, 2048, 0)
+	c.pin(recommender.Pin{Size: has(0, 0, 3)}, 0)
+	c.idle(time.Hour)
+	c.pin(recommender.Pin{Size: has(0, 0, 5), AtLeast: true}, time.Hour)
+	c.resize(has(0.1, 4, 7), c.Limits, "")
+	c.idle(2 * time.Hour)
+	require.EqualValues(t, 3, c.decide().Target.Replicas, "after a sale")
+}
+
+func TestPinOfOneResourceLeavesTheOtherItsWaits(t *testing.T) {
+	c := newDatabase(16384, 2048, 0)
+	c.Current.CPUMillis, c.Changes[0].Size.CPUMillis = 2000, 2000
+	c.policy.Catalogue = []size.Size{pair(2, 4), pair(2, 16), pair(4, 32)}
+	c.pin(recommender.Pin{Size: has(2, 0, 0)}, 0)
+	d := c.decide()
+	require.Equal(t, 4*gib, d.Target.MemoryBytes)
+	require.True(t, d.NeedsBrake())
+	c.policy.LowerHours = []recommender.Hours{daily(1, 2)}
+	require.EqualValues(t, 16384, c.apply())
+	c.pin(recommender.Pin{Size: has(4, 0, 0)}, 0)
+	require.EqualValues(t, 32768, c.apply())
+}
+
+func TestUndoTakesBackOneWholeChangeOfOurs(t *testing.T) {
+	follow := func(c *container, wait time.Duration, target size.Size, steps ...size.Size) (targets []recommender.PastTarget) {
+		for _, step := range append(steps, target) {
+			targets = append(targets, recommender.PastTarget{Time: c.Now, Current: c.Current, Target: target})
+			c.idle(wait)
+			c.resize(step, c.Limits, "")
+		}
+		return targets
+	}
+	for name, test := range map[string]struct {
+		happens func(*container) []recommender.PastTarget
+		want    size.Size
+	}{
+		"in steps": {func(c *container) []recommender.PastTarget {
+			return follow(c, time.Hour, has(0.1, 8, 1), has(0.1, 8, 2))
+		}, has(0, 0, 3)},
+		"late": {func(c *container) []recommender.PastTarget { return follow(c, 20*day, has(0.1, 4, 3)) }, has(0, 8, 0)},
+		"the last of two": {func(c *container) []recommender.PastTarget {
+			return append(follow(c, time.Hour, has(0.1, 6, 2)), follow(c, time.Hour, has(0.1, 4, 2))...)
+		}, has(0, 6, 0)},
+		"pinned right after it": {func(c *container) []recommender.PastTarget {
+			targets := follow(c, time.Minute, has(0.1, 4, 2))
+			c.wait(30 * time.Second)
+			c.pin(recommender.Pin{Size: c.Current}, 0)
+			return targets
+		}, has(0, 8, 3)},
+		"raised by hand since": {func(c *container) []recommender.PastTarget {
+			targets := append(follow(c, time.Hour, has(0.1, 8, 2)), follow(c, time.Hour, has(0.1, 4, 2))...)
+			c.resize(has(0.1, 32, 2), c.Limits, recommender.OriginOwner)
+			return targets
+		}, size.Size{}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := newDatabase(8192, 2048, 0)
+			targets := test.happens(c)
+			pin, _ := recommender.Undo(&c.policy, &c.History, targets)
+			require.Equal(t, test.want, pin.Size)
+		})
+	}
+}
+
 func TestPinBelowTheKnownNeedHasToBeForced(t *testing.T) {
 	c := newDatabase(4096, 2048, 0)
 	c.kill()

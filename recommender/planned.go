@@ -15,6 +15,9 @@ import (
 // lateResize is how long after the end of a plan a change may still follow it.
 const lateResize = time.Hour
 
+// clockSkew is how long before the start of a pin a change that follows it may be dated, if its cause is not stored.
+const clockSkew = 10 * time.Second
+
 // Minimum is the least size at certain hours. Amounts of 0 ask for nothing.
 type Minimum struct {
 	Hours Hours
@@ -83,10 +86,13 @@ func (f *facts) followsPlan(r size.Resource, change resize) bool {
 		return change.from < min(amount, change.to) && change.to <= f.policy.roundUp(r, amount)
 	}
 	latest, earliest := change.time.Add(resizeTime), change.time.Add(-lateResize) // Sizes are dated by another clock.
+	cause := f.history.changeAt(change.time).cause(r)
 	for _, pin := range f.history.Pins {
 		amount := pin.Size.Get(r)
 		lowersTo := !pin.AtLeast && amount > 0 && amount <= change.to && change.to < change.from
-		wasInForce := pin.isInForce(change.time) || pin.isInForce(pin.Start) && pin.Start.Before(latest) && pin.Start.After(change.time)
+		early := pin.Start.Sub(change.time)
+		isMisdated := early > 0 && (early < clockSkew && cause == "" || early < resizeTime && reason.IsPlanned(cause))
+		wasInForce := pin.isInForce(change.time) || pin.isInForce(pin.Start) && isMisdated
 		isLate := !pin.End.IsZero() && pin.End.After(earliest) && pin.End.Before(latest) && change.to == amount
 		if (wasInForce || isLate) && (raisesTo(amount) || lowersTo) {
 			return true
@@ -140,8 +146,15 @@ func (f *facts) plansReplicas() bool {
 
 // isPlanned reports whether a plan asks for the recommended change of a resource.
 func (d *draft) isPlanned(r size.Resource) bool {
-	return slices.ContainsFunc(d.policy.movingWith(r), func(r size.Resource) bool {
-		return d.exactPin(r) != nil || d.highestFloor(r, func(f *Floor) bool { return reason.IsPlanned(f.Cause.Code) && d.asksForMore(f) }) != nil
+	return d.followsPin(r) || slices.ContainsFunc(d.policy.movingWith(r), func(r size.Resource) bool {
+		return d.highestFloor(r, func(f *Floor) bool { return reason.IsPlanned(f.Cause.Code) && d.asksForMore(f) }) != nil
+	})
+}
+
+// followsPin reports whether a resource is pinned, or has to move because another one changes for its pin.
+func (d *draft) followsPin(r size.Resource) bool {
+	return slices.ContainsFunc(d.policy.movingWith(r), func(other size.Resource) bool {
+		return d.exactPin(other) != nil && (other == r || d.policy.roundUp(other, d.pinnedAmount(other)) != d.Current.Get(other))
 	})
 }
 

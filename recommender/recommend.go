@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"math"
-	"slices"
 	"time"
 
 	"github.com/tidemark-project/tidemark/internal/reason"
@@ -107,7 +106,7 @@ func (d *draft) adjustment(r size.Resource) Adjustment {
 	if a.Temporary && d.hasTemporaryCPU() && !d.raises(r) && (!d.requestFollowsLoad() || d.RecommendedLimits.CPUMillis < d.CurrentLimits.CPUMillis) {
 		a.Cause = reason.CPUGivenBack
 	}
-	if !d.raises(r) && slices.ContainsFunc(d.policy.movingWith(r), func(r size.Resource) bool { return d.exactPin(r) != nil }) {
+	if !d.raises(r) && d.followsPin(r) {
 		a.Cause = reason.Pinned
 	}
 	return a

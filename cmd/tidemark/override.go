@@ -203,7 +203,8 @@ type releaseCmd struct {
 // Help says what a pattern releases.
 func (*releaseCmd) Help() string {
 	return `It ends the holds and pins of a service, or those that were made with a pattern, also if they begin later. So release '*'
-ends a hold of the fleet, and leaves the pins of single services. The token needs the role operator.`
+ends a hold of the fleet, and leaves the pins of single services. Where there is a hold, the pins stay until you release again.
+The token needs the role operator.`
 }
 
 // Run prints what has ended, and what follows.

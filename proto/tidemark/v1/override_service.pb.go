@@ -528,7 +528,7 @@ func (x *UndoResponse) GetResult() *OverrideResult {
 type ReleaseRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Selects the overrides of this service, or those that were made with this pattern. So "*" ends a hold of the fleet, and no pin of a
-	// single service.
+	// single service. If that selects a hold, the pins stay until the next call.
 	Services string `protobuf:"bytes,1,opt,name=services,proto3" json:"services,omitempty"`
 	// Also selects the overrides of each service that the pattern matches.
 	All bool `protobuf:"varint,2,opt,name=all,proto3" json:"all,omitempty"`

@@ -110,6 +110,34 @@ func TestPinSkipsTheBrakeAndUsesNoneOfIt(t *testing.T) {
 	}
 }
 
+func TestReleaseEndsOnlyTheCallersHoldFirst(t *testing.T) {
+	s := overruled{stacktest.Start(t, server.Config{}), t}
+	s.add("shop/db", "lab/db")
+	now := time.Now()
+	require.NoError(t, s.DB.SaveOverrides(t.Context(), []*model.Override{
+		{ID: "lab", Kind: model.KindHold, Pattern: "*", Tenants: []string{"lab"}, Start: now, Created: model.Signature{Time: now}},
+	}))
+	s.Restart(t)
+	terms := &tidemarkv1.OverrideTerms{Services: "*"}
+	_, err := s.Client.Hold(t.Context(), &tidemarkv1.HoldRequest{Terms: terms})
+	require.NoError(t, err)
+	_, err = s.Client.Pin(t.Context(), &tidemarkv1.PinRequest{Terms: terms, Size: &tidemarkv1.Size{MemoryBytes: 16 << 30}})
+	require.NoError(t, err)
+
+	release := &tidemarkv1.ReleaseRequest{Services: "*"}
+	released, err := s.Client.Release(t.Context(), release)
+	require.NoError(t, err)
+	require.Contains(t, released.GetResult().GetWarnings()[0], "release again")
+	s.await("shop/db", reason.Hold, false)
+	s.await("shop/db", reason.Pinned, true)
+	_, err = s.Client.Release(t.Context(), release)
+	require.NoError(t, err)
+	s.await("shop/db", reason.Pinned, false)
+	_, err = s.Client.Release(t.Context(), release)
+	require.ErrorContains(t, err, "--id lab")
+	require.True(t, model.HasReason(s.get("lab/db"), reason.Hold))
+}
+
 func TestStoredDecisionCountsBeforeAnyEvaluation(t *testing.T) {
 	s := overruled{stacktest.Start(t, server.Config{}), t}
 	s.add("shop/db", "shop/web", "shop/other")

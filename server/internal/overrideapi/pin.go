@@ -45,6 +45,9 @@ func (s *Service) Pin(ctx context.Context, request *tidemarkv1.PinRequest) (*tid
 					pin.Size.Set(r, presentAmount(h, r))
 				}
 			}
+			if lasting := recommender.Decide(p, h).Lasting.Current.RequestMillis; asked.CPUMillis == 0 && lasting > 0 && lasting < pin.Size.CPUMillis {
+				return pin, "the pin keeps temporary CPU too, as only " + recommender.Amount(size.CPU, lasting) + " would have lasted", nil
+			}
 			return pin, "", nil
 		})
 	return &tidemarkv1.PinResponse{Result: result}, err
@@ -108,7 +111,7 @@ func (s *Service) Undo(ctx context.Context, request *tidemarkv1.UndoRequest) (*t
 		}
 		return err
 	}
-	result, err := s.pinEach(ctx, base, services, request.GetTerms().GetDryRun(), "has had no lasting change by Tidemark in the last 90 days: pin a size instead",
+	result, err := s.pinEach(ctx, base, services, request.GetTerms().GetDryRun(), "has had no lasting change by Tidemark in the last 90 days, or was resized since: pin a size instead",
 		func(service string, p *recommender.Policy, h *recommender.History) (recommender.Pin, string, error) {
 			if err := readTargets(service); err != nil {
 				return recommender.Pin{}, "", err

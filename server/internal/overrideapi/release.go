@@ -25,9 +25,11 @@ func (s *Service) Release(ctx context.Context, request *tidemarkv1.ReleaseReques
 		return nil, err
 	}
 	signature := sign(ctx, request.GetAuthor(), request.GetReason())
+	isGeneral := !request.GetAll() && request.GetId() == ""
+	staying := 0
 	choose := func(set *override.Set) (released []*model.Override, err error) {
 		for _, o := range set.All() {
-			if !o.HasEnded(signature.Time) && selects(request, o) && mayRelease(tenants, o) {
+			if !o.HasEnded(signature.Time) && selects(request, o) && mayRelease(tenants, o) && (!isGeneral || !isOthersHold(tenants, o)) {
 				ended := *o
 				ended.Released = signature
 				released = append(released, &ended)
@@ -35,6 +37,11 @@ func (s *Service) Release(ctx context.Context, request *tidemarkv1.ReleaseReques
 		}
 		if len(released) == 0 {
 			return nil, s.nothingToRelease(ctx, request)
+		}
+		// A pin does nothing under a hold, so whoever ends the hold is waiting for the pin.
+		if holds := slices.DeleteFunc(slices.Clone(released), func(o *model.Override) bool { return o.Kind != model.KindHold }); isGeneral && len(holds) > 0 {
+			staying = len(released) - len(holds)
+			return holds, nil
 		}
 		return released, nil
 	}
@@ -44,6 +51,9 @@ func (s *Service) Release(ctx context.Context, request *tidemarkv1.ReleaseReques
 	}
 	services := names(s.covered(override.NewSet(released), tenants))
 	result := &tidemarkv1.OverrideResult{TotalServices: int32(len(services))}
+	if staying > 0 {
+		result.Warnings = []string{"Only the hold ends. To end the pins as well, release again."}
+	}
 	// A service whose rows cannot be read must not keep a hold from ending.
 	_ = s.withClickHouse(ctx, func() error {
 		ctx, cancel := context.WithTimeout(ctx, saveTimeout)
@@ -77,6 +87,11 @@ func selects(request *tidemarkv1.ReleaseRequest, o *model.Override) bool {
 	}
 }
 
+// isOthersHold reports whether the pattern of a hold meant other tenants than it does in a scope.
+func isOthersHold(tenants *scope.Scope, o *model.Override) bool {
+	return o.Service == "" && !hasOneTenant(o.Pattern) && !slices.Equal(o.Tenants, tenants.Tenants())
+}
+
 // mayRelease reports whether all that an override can apply to lies within a scope.
 func mayRelease(tenants *scope.Scope, o *model.Override) bool {
 	switch {
@@ -103,6 +118,8 @@ func (s *Service) nothingToRelease(ctx context.Context, request *tidemarkv1.Rele
 	case len(others) == 0 || request.GetId() != "":
 	case others[0].Service != "" && selects(&tidemarkv1.ReleaseRequest{Services: request.GetServices(), All: true}, others[0]):
 		message += fmt.Sprintf(", but its services have %d: add --all to end those", len(others))
+	case mayRelease(tenants, others[0]) && isOthersHold(tenants, others[0]):
+		message += fmt.Sprintf(", but a token for other tenants holds %q: to end that, release that pattern with --id %s", others[0].Pattern, others[0].ID)
 	case mayRelease(tenants, others[0]):
 		message += fmt.Sprintf(", but the %s of %q applies: release that", others[0].Kind, others[0].Pattern)
 	default:

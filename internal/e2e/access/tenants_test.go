@@ -72,7 +72,7 @@ func TestEveryCallStaysWithinItsTenants(t *testing.T) {
 		{"OverrideService/Pin", `{"terms": {"services": "NAME"}, "force": true}`, `"totalServices":1`, denied},
 		{"OverrideService/Undo", `{"terms": {"services": "NAME"}}`, "no lasting change", denied},
 		{"OverrideService/ListOverrides", `{"services": "NAME"}`, `"total":2`, denied},
-		{"OverrideService/Release", `{"services": "NAME"}`, `"totalOverrides":2`, denied},
+		{"OverrideService/Release", `{"services": "NAME", "all": true}`, `"totalOverrides":2`, denied},
 		{"SignalService/DiscardSignals", `{"services": ["NAME"], "start_time": "2020-01-01T00:00:00Z"}`, `"services":1,`, denied},
 		{"RecommendationService/DeleteService", `{"service": "NAME"}`, "{}", denied},
 	}

@@ -48,7 +48,7 @@ alter table accounts add primary key (aid)
 create table history (aid int, filler text)
 vacuum (freeze, analyze)
 END
-	ln "$ROOT/data/pg/base/5/$(ls -S "$ROOT/data/pg/base/5" | head -n 1)" "$ROOT/data/blocks" # 1 GiB, for reader.c
+	ln "$(find "$ROOT/data/pg/base/5" -type f -printf '%s %p\n' | sort -n | tail -n 1 | cut -d ' ' -f 2-)" "$ROOT/data/blocks" # 1 GiB, for reader.c
 	echo 'host all all all trust' >>"$ROOT/data/pg/pg_hba.conf"
 	inside mariadb-install-db --no-defaults --force --basedir=/usr --datadir=/data/maria --innodb-log-file-size=16M >/dev/null
 	inside mariadbd --no-defaults --bootstrap --datadir=/data/maria --innodb-log-file-size=16M <<END

@@ -186,6 +186,7 @@ func (s *Server) register(servers ...*grpc.Server) {
 		tidemarkv1.RegisterRecommendationServiceServer(server, s.calls)
 		tidemarkv1.RegisterQueueServiceServer(server, status)
 		tidemarkv1.RegisterFleetServiceServer(server, s.fleetService())
+		tidemarkv1.RegisterAlertServiceServer(server, s.fleetService())
 		tidemarkv1.RegisterRunServiceServer(server, runs)
 		tidemarkv1.RegisterPolicyServiceServer(server, &api.Policy{File: s.policyFile.Load, Policies: s.policies.Load, State: s.state})
 		tidemarkv1.RegisterHistoryServiceServer(server, history)

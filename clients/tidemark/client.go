@@ -27,7 +27,7 @@ const retries = `{"methodConfig": [{
 		{"service": "tidemark.v1.RunService"}, {"service": "tidemark.v1.IngestService"}, {"service": "tidemark.v1.PolicyService"},
 		{"service": "tidemark.v1.FleetService"}, {"service": "tidemark.v1.HistoryService"}, {"service": "tidemark.v1.CallerService"},
 		{"service": "tidemark.v1.SignalService"}, {"service": "tidemark.v1.OverviewService"},
-		{"service": "tidemark.v1.OverrideService", "method": "ListOverrides"}
+		{"service": "tidemark.v1.OverrideService", "method": "ListOverrides"}, {"service": "tidemark.v1.AlertService"}
 	],
 	"retryPolicy": {
 		"maxAttempts": 5, "initialBackoff": "0.2s", "maxBackoff": "2s", "backoffMultiplier": 2,
@@ -48,6 +48,7 @@ type Client struct {
 	tidemarkv1.SignalServiceClient
 	tidemarkv1.OverviewServiceClient
 	tidemarkv1.OverrideServiceClient
+	tidemarkv1.AlertServiceClient
 
 	conn *grpc.ClientConn
 }
@@ -86,6 +87,7 @@ func FromConn(conn *grpc.ClientConn) *Client {
 		SignalServiceClient:         tidemarkv1.NewSignalServiceClient(conn),
 		OverviewServiceClient:       tidemarkv1.NewOverviewServiceClient(conn),
 		OverrideServiceClient:       tidemarkv1.NewOverrideServiceClient(conn),
+		AlertServiceClient:          tidemarkv1.NewAlertServiceClient(conn),
 		conn:                        conn,
 	}
 }

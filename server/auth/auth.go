@@ -79,7 +79,7 @@ var rights = map[string]right{
 	tidemarkv1.PolicyService_GetServicePolicy_FullMethodName:             {Roles, anyScope},
 	tidemarkv1.FleetService_SearchServices_FullMethodName:                {Roles, anyScope},
 	tidemarkv1.FleetService_ListTenants_FullMethodName:                   {Roles, anyScope},
-	tidemarkv1.FleetService_ListAlerts_FullMethodName:                    {Roles, anyScope},
+	tidemarkv1.AlertService_ListAlerts_FullMethodName:                    {Roles, anyScope},
 	tidemarkv1.HistoryService_GetHistory_FullMethodName:                  {Roles, anyScope},
 	tidemarkv1.HistoryService_ListChanges_FullMethodName:                 {Roles, anyScope},
 	tidemarkv1.HistoryService_Simulate_FullMethodName:                    {Roles, anyScope},

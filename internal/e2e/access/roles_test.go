@@ -59,7 +59,7 @@ func TestWhoMayCallWhat(t *testing.T) {
 		"OverrideService/Undo":                       "operator",
 		"OverrideService/Release":                    "operator",
 		"OverrideService/ListOverrides":              all,
-		"FleetService/ListAlerts":                    all,
+		"AlertService/ListAlerts":                    all,
 		"CallerService/GetCaller":                    all,
 		"FleetService/SearchServices":                all,
 		"FleetService/ListTenants":                   all,

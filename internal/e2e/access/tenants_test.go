@@ -67,7 +67,7 @@ func TestEveryCallStaysWithinItsTenants(t *testing.T) {
 		{"OverviewService/ListTotals", `{}`, "{", ""},
 		{"OverviewService/ListPolicies", `{}`, `"services":1}`, ""},
 		{"OverviewService/DiffPolicy", `{}`, denied, ""},
-		{"FleetService/ListAlerts", `{}`, "shop/db", ""},
+		{"AlertService/ListAlerts", `{}`, "shop/db", ""},
 		{"OverrideService/Hold", `{"terms": {"services": "NAME"}}`, `"totalServices":1`, denied},
 		{"OverrideService/Pin", `{"terms": {"services": "NAME"}, "force": true}`, `"totalServices":1`, denied},
 		{"OverrideService/Undo", `{"terms": {"services": "NAME"}}`, "no lasting change", denied},

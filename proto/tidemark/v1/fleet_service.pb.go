@@ -225,158 +225,6 @@ func (ServiceOrder) EnumDescriptor() ([]byte, []int) {
 	return file_tidemark_v1_fleet_service_proto_rawDescGZIP(), []int{2}
 }
 
-// ListAlertsRequest asks for the services that need attention.
-type ListAlertsRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *ListAlertsRequest) Reset() {
-	*x = ListAlertsRequest{}
-	mi := &file_tidemark_v1_fleet_service_proto_msgTypes[0]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *ListAlertsRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*ListAlertsRequest) ProtoMessage() {}
-
-func (x *ListAlertsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_fleet_service_proto_msgTypes[0]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use ListAlertsRequest.ProtoReflect.Descriptor instead.
-func (*ListAlertsRequest) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_fleet_service_proto_rawDescGZIP(), []int{0}
-}
-
-// ListAlertsResponse lists up to 1,000 services, in the order of Attention. If there are more, each tenant gets an equal part.
-type ListAlertsResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Alerts        []*Alert               `protobuf:"bytes,1,rep,name=alerts,proto3" json:"alerts,omitempty"`
-	Omitted       int32                  `protobuf:"varint,2,opt,name=omitted,proto3" json:"omitted,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *ListAlertsResponse) Reset() {
-	*x = ListAlertsResponse{}
-	mi := &file_tidemark_v1_fleet_service_proto_msgTypes[1]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *ListAlertsResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*ListAlertsResponse) ProtoMessage() {}
-
-func (x *ListAlertsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_fleet_service_proto_msgTypes[1]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use ListAlertsResponse.ProtoReflect.Descriptor instead.
-func (*ListAlertsResponse) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_fleet_service_proto_rawDescGZIP(), []int{1}
-}
-
-func (x *ListAlertsResponse) GetAlerts() []*Alert {
-	if x != nil {
-		return x.Alerts
-	}
-	return nil
-}
-
-func (x *ListAlertsResponse) GetOmitted() int32 {
-	if x != nil {
-		return x.Omitted
-	}
-	return 0
-}
-
-// Alert says why one service needs attention.
-type Alert struct {
-	state     protoimpl.MessageState `protogen:"open.v1"`
-	Service   string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
-	Attention Attention              `protobuf:"varint,2,opt,name=attention,proto3,enum=tidemark.v1.Attention" json:"attention,omitempty"`
-	// The code of the reason that needs a person, if there is one.
-	Reason        string `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *Alert) Reset() {
-	*x = Alert{}
-	mi := &file_tidemark_v1_fleet_service_proto_msgTypes[2]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *Alert) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*Alert) ProtoMessage() {}
-
-func (x *Alert) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_fleet_service_proto_msgTypes[2]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use Alert.ProtoReflect.Descriptor instead.
-func (*Alert) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_fleet_service_proto_rawDescGZIP(), []int{2}
-}
-
-func (x *Alert) GetService() string {
-	if x != nil {
-		return x.Service
-	}
-	return ""
-}
-
-func (x *Alert) GetAttention() Attention {
-	if x != nil {
-		return x.Attention
-	}
-	return Attention_ATTENTION_UNSPECIFIED
-}
-
-func (x *Alert) GetReason() string {
-	if x != nil {
-		return x.Reason
-	}
-	return ""
-}
-
 // SearchServicesRequest asks for a page of services.
 type SearchServicesRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
@@ -413,7 +261,7 @@ type SearchServicesRequest struct {
 
 func (x *SearchServicesRequest) Reset() {
 	*x = SearchServicesRequest{}
-	mi := &file_tidemark_v1_fleet_service_proto_msgTypes[3]
+	mi := &file_tidemark_v1_fleet_service_proto_msgTypes[0]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -425,7 +273,7 @@ func (x *SearchServicesRequest) String() string {
 func (*SearchServicesRequest) ProtoMessage() {}
 
 func (x *SearchServicesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_fleet_service_proto_msgTypes[3]
+	mi := &file_tidemark_v1_fleet_service_proto_msgTypes[0]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -438,7 +286,7 @@ func (x *SearchServicesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SearchServicesRequest.ProtoReflect.Descriptor instead.
 func (*SearchServicesRequest) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_fleet_service_proto_rawDescGZIP(), []int{3}
+	return file_tidemark_v1_fleet_service_proto_rawDescGZIP(), []int{0}
 }
 
 func (x *SearchServicesRequest) GetFilter() *Filter {
@@ -564,7 +412,7 @@ type SearchServicesResponse struct {
 
 func (x *SearchServicesResponse) Reset() {
 	*x = SearchServicesResponse{}
-	mi := &file_tidemark_v1_fleet_service_proto_msgTypes[4]
+	mi := &file_tidemark_v1_fleet_service_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -576,7 +424,7 @@ func (x *SearchServicesResponse) String() string {
 func (*SearchServicesResponse) ProtoMessage() {}
 
 func (x *SearchServicesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_fleet_service_proto_msgTypes[4]
+	mi := &file_tidemark_v1_fleet_service_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -589,7 +437,7 @@ func (x *SearchServicesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SearchServicesResponse.ProtoReflect.Descriptor instead.
 func (*SearchServicesResponse) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_fleet_service_proto_rawDescGZIP(), []int{4}
+	return file_tidemark_v1_fleet_service_proto_rawDescGZIP(), []int{1}
 }
 
 func (x *SearchServicesResponse) GetServices() []*ServiceSummary {
@@ -650,7 +498,7 @@ type ServiceSummary struct {
 
 func (x *ServiceSummary) Reset() {
 	*x = ServiceSummary{}
-	mi := &file_tidemark_v1_fleet_service_proto_msgTypes[5]
+	mi := &file_tidemark_v1_fleet_service_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -662,7 +510,7 @@ func (x *ServiceSummary) String() string {
 func (*ServiceSummary) ProtoMessage() {}
 
 func (x *ServiceSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_fleet_service_proto_msgTypes[5]
+	mi := &file_tidemark_v1_fleet_service_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -675,7 +523,7 @@ func (x *ServiceSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceSummary.ProtoReflect.Descriptor instead.
 func (*ServiceSummary) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_fleet_service_proto_rawDescGZIP(), []int{5}
+	return file_tidemark_v1_fleet_service_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *ServiceSummary) GetRecommendation() *Recommendation {
@@ -747,7 +595,7 @@ type ListTenantsRequest struct {
 
 func (x *ListTenantsRequest) Reset() {
 	*x = ListTenantsRequest{}
-	mi := &file_tidemark_v1_fleet_service_proto_msgTypes[6]
+	mi := &file_tidemark_v1_fleet_service_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -759,7 +607,7 @@ func (x *ListTenantsRequest) String() string {
 func (*ListTenantsRequest) ProtoMessage() {}
 
 func (x *ListTenantsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_fleet_service_proto_msgTypes[6]
+	mi := &file_tidemark_v1_fleet_service_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -772,7 +620,7 @@ func (x *ListTenantsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTenantsRequest.ProtoReflect.Descriptor instead.
 func (*ListTenantsRequest) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_fleet_service_proto_rawDescGZIP(), []int{6}
+	return file_tidemark_v1_fleet_service_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *ListTenantsRequest) GetPageSize() int32 {
@@ -805,7 +653,7 @@ type ListTenantsResponse struct {
 
 func (x *ListTenantsResponse) Reset() {
 	*x = ListTenantsResponse{}
-	mi := &file_tidemark_v1_fleet_service_proto_msgTypes[7]
+	mi := &file_tidemark_v1_fleet_service_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -817,7 +665,7 @@ func (x *ListTenantsResponse) String() string {
 func (*ListTenantsResponse) ProtoMessage() {}
 
 func (x *ListTenantsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_fleet_service_proto_msgTypes[7]
+	mi := &file_tidemark_v1_fleet_service_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -830,7 +678,7 @@ func (x *ListTenantsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTenantsResponse.ProtoReflect.Descriptor instead.
 func (*ListTenantsResponse) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_fleet_service_proto_rawDescGZIP(), []int{7}
+	return file_tidemark_v1_fleet_service_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *ListTenantsResponse) GetTenants() []*TenantSummary {
@@ -892,7 +740,7 @@ type TenantSummary struct {
 
 func (x *TenantSummary) Reset() {
 	*x = TenantSummary{}
-	mi := &file_tidemark_v1_fleet_service_proto_msgTypes[8]
+	mi := &file_tidemark_v1_fleet_service_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -904,7 +752,7 @@ func (x *TenantSummary) String() string {
 func (*TenantSummary) ProtoMessage() {}
 
 func (x *TenantSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_fleet_service_proto_msgTypes[8]
+	mi := &file_tidemark_v1_fleet_service_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -917,7 +765,7 @@ func (x *TenantSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantSummary.ProtoReflect.Descriptor instead.
 func (*TenantSummary) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_fleet_service_proto_rawDescGZIP(), []int{8}
+	return file_tidemark_v1_fleet_service_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *TenantSummary) GetTenant() string {
@@ -1029,7 +877,7 @@ type AttentionCount struct {
 
 func (x *AttentionCount) Reset() {
 	*x = AttentionCount{}
-	mi := &file_tidemark_v1_fleet_service_proto_msgTypes[9]
+	mi := &file_tidemark_v1_fleet_service_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1041,7 +889,7 @@ func (x *AttentionCount) String() string {
 func (*AttentionCount) ProtoMessage() {}
 
 func (x *AttentionCount) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_fleet_service_proto_msgTypes[9]
+	mi := &file_tidemark_v1_fleet_service_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1054,7 +902,7 @@ func (x *AttentionCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttentionCount.ProtoReflect.Descriptor instead.
 func (*AttentionCount) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_fleet_service_proto_rawDescGZIP(), []int{9}
+	return file_tidemark_v1_fleet_service_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *AttentionCount) GetAttention() Attention {
@@ -1075,15 +923,7 @@ var File_tidemark_v1_fleet_service_proto protoreflect.FileDescriptor
 
 const file_tidemark_v1_fleet_service_proto_rawDesc = "" +
 	"\n" +
-	"\x1ftidemark/v1/fleet_service.proto\x12\vtidemark.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a tidemark/v1/recommendation.proto\x1a(tidemark/v1/recommendation_service.proto\"\x13\n" +
-	"\x11ListAlertsRequest\"Z\n" +
-	"\x12ListAlertsResponse\x12*\n" +
-	"\x06alerts\x18\x01 \x03(\v2\x12.tidemark.v1.AlertR\x06alerts\x12\x18\n" +
-	"\aomitted\x18\x02 \x01(\x05R\aomitted\"o\n" +
-	"\x05Alert\x12\x18\n" +
-	"\aservice\x18\x01 \x01(\tR\aservice\x124\n" +
-	"\tattention\x18\x02 \x01(\x0e2\x16.tidemark.v1.AttentionR\tattention\x12\x16\n" +
-	"\x06reason\x18\x03 \x01(\tR\x06reason\"\xbb\x05\n" +
+	"\x1ftidemark/v1/fleet_service.proto\x12\vtidemark.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a tidemark/v1/recommendation.proto\x1a(tidemark/v1/recommendation_service.proto\"\xbb\x05\n" +
 	"\x15SearchServicesRequest\x12+\n" +
 	"\x06filter\x18\x01 \x01(\v2\x13.tidemark.v1.FilterR\x06filter\x12\x1e\n" +
 	"\x05query\x18\x02 \x01(\tB\b\xbaH\x05r\x03\x18\x80\x04R\x05query\x12%\n" +
@@ -1169,12 +1009,10 @@ const file_tidemark_v1_fleet_service_proto_rawDesc = "" +
 	"\x16SERVICE_ORDER_REPLICAS\x10\x05\x12\x19\n" +
 	"\x15SERVICE_ORDER_SAVINGS\x10\x06\x12\x19\n" +
 	"\x15SERVICE_ORDER_CHANGED\x10\a\x12\x1a\n" +
-	"\x16SERVICE_ORDER_PRIORITY\x10\b2\x99\x02\n" +
+	"\x16SERVICE_ORDER_PRIORITY\x10\b2\xc5\x01\n" +
 	"\fFleetService\x12^\n" +
 	"\x0eSearchServices\x12\".tidemark.v1.SearchServicesRequest\x1a#.tidemark.v1.SearchServicesResponse\"\x03\x90\x02\x01\x12U\n" +
-	"\vListTenants\x12\x1f.tidemark.v1.ListTenantsRequest\x1a .tidemark.v1.ListTenantsResponse\"\x03\x90\x02\x01\x12R\n" +
-	"\n" +
-	"ListAlerts\x12\x1e.tidemark.v1.ListAlertsRequest\x1a\x1f.tidemark.v1.ListAlertsResponse\"\x03\x90\x02\x01B\xb4\x01\n" +
+	"\vListTenants\x12\x1f.tidemark.v1.ListTenantsRequest\x1a .tidemark.v1.ListTenantsResponse\"\x03\x90\x02\x01B\xb4\x01\n" +
 	"\x0fcom.tidemark.v1B\x11FleetServiceProtoP\x01ZAgithub.com/tidemark-project/tidemark/proto/tidemark/v1;tidemarkv1\xa2\x02\x03TXX\xaa\x02\vTidemark.V1\xca\x02\vTidemark\\V1\xe2\x02\x17Tidemark\\V1\\GPBMetadata\xea\x02\fTidemark::V1b\x06proto3"
 
 var (
@@ -1190,64 +1028,57 @@ func file_tidemark_v1_fleet_service_proto_rawDescGZIP() []byte {
 }
 
 var file_tidemark_v1_fleet_service_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_tidemark_v1_fleet_service_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
+var file_tidemark_v1_fleet_service_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
 var file_tidemark_v1_fleet_service_proto_goTypes = []any{
 	(Attention)(0),                 // 0: tidemark.v1.Attention
 	(Direction)(0),                 // 1: tidemark.v1.Direction
 	(ServiceOrder)(0),              // 2: tidemark.v1.ServiceOrder
-	(*ListAlertsRequest)(nil),      // 3: tidemark.v1.ListAlertsRequest
-	(*ListAlertsResponse)(nil),     // 4: tidemark.v1.ListAlertsResponse
-	(*Alert)(nil),                  // 5: tidemark.v1.Alert
-	(*SearchServicesRequest)(nil),  // 6: tidemark.v1.SearchServicesRequest
-	(*SearchServicesResponse)(nil), // 7: tidemark.v1.SearchServicesResponse
-	(*ServiceSummary)(nil),         // 8: tidemark.v1.ServiceSummary
-	(*ListTenantsRequest)(nil),     // 9: tidemark.v1.ListTenantsRequest
-	(*ListTenantsResponse)(nil),    // 10: tidemark.v1.ListTenantsResponse
-	(*TenantSummary)(nil),          // 11: tidemark.v1.TenantSummary
-	(*AttentionCount)(nil),         // 12: tidemark.v1.AttentionCount
-	(*Filter)(nil),                 // 13: tidemark.v1.Filter
-	(*durationpb.Duration)(nil),    // 14: google.protobuf.Duration
-	(*Recommendation)(nil),         // 15: tidemark.v1.Recommendation
-	(*Size)(nil),                   // 16: tidemark.v1.Size
-	(*timestamppb.Timestamp)(nil),  // 17: google.protobuf.Timestamp
-	(*PastSavings)(nil),            // 18: tidemark.v1.PastSavings
-	(*Resources)(nil),              // 19: tidemark.v1.Resources
+	(*SearchServicesRequest)(nil),  // 3: tidemark.v1.SearchServicesRequest
+	(*SearchServicesResponse)(nil), // 4: tidemark.v1.SearchServicesResponse
+	(*ServiceSummary)(nil),         // 5: tidemark.v1.ServiceSummary
+	(*ListTenantsRequest)(nil),     // 6: tidemark.v1.ListTenantsRequest
+	(*ListTenantsResponse)(nil),    // 7: tidemark.v1.ListTenantsResponse
+	(*TenantSummary)(nil),          // 8: tidemark.v1.TenantSummary
+	(*AttentionCount)(nil),         // 9: tidemark.v1.AttentionCount
+	(*Filter)(nil),                 // 10: tidemark.v1.Filter
+	(*durationpb.Duration)(nil),    // 11: google.protobuf.Duration
+	(*Recommendation)(nil),         // 12: tidemark.v1.Recommendation
+	(*Size)(nil),                   // 13: tidemark.v1.Size
+	(*timestamppb.Timestamp)(nil),  // 14: google.protobuf.Timestamp
+	(*PastSavings)(nil),            // 15: tidemark.v1.PastSavings
+	(*Resources)(nil),              // 16: tidemark.v1.Resources
 }
 var file_tidemark_v1_fleet_service_proto_depIdxs = []int32{
-	5,  // 0: tidemark.v1.ListAlertsResponse.alerts:type_name -> tidemark.v1.Alert
-	0,  // 1: tidemark.v1.Alert.attention:type_name -> tidemark.v1.Attention
-	13, // 2: tidemark.v1.SearchServicesRequest.filter:type_name -> tidemark.v1.Filter
-	0,  // 3: tidemark.v1.SearchServicesRequest.attention:type_name -> tidemark.v1.Attention
-	1,  // 4: tidemark.v1.SearchServicesRequest.direction:type_name -> tidemark.v1.Direction
-	2,  // 5: tidemark.v1.SearchServicesRequest.order:type_name -> tidemark.v1.ServiceOrder
-	14, // 6: tidemark.v1.SearchServicesRequest.period:type_name -> google.protobuf.Duration
-	8,  // 7: tidemark.v1.SearchServicesResponse.services:type_name -> tidemark.v1.ServiceSummary
-	14, // 8: tidemark.v1.SearchServicesResponse.past_period:type_name -> google.protobuf.Duration
-	15, // 9: tidemark.v1.ServiceSummary.recommendation:type_name -> tidemark.v1.Recommendation
-	16, // 10: tidemark.v1.ServiceSummary.peak:type_name -> tidemark.v1.Size
-	0,  // 11: tidemark.v1.ServiceSummary.attention:type_name -> tidemark.v1.Attention
-	17, // 12: tidemark.v1.ServiceSummary.out_of_memory_time:type_name -> google.protobuf.Timestamp
-	8,  // 13: tidemark.v1.ServiceSummary.sidecars:type_name -> tidemark.v1.ServiceSummary
-	18, // 14: tidemark.v1.ServiceSummary.past:type_name -> tidemark.v1.PastSavings
-	11, // 15: tidemark.v1.ListTenantsResponse.tenants:type_name -> tidemark.v1.TenantSummary
-	11, // 16: tidemark.v1.ListTenantsResponse.fleet:type_name -> tidemark.v1.TenantSummary
-	19, // 17: tidemark.v1.TenantSummary.requested:type_name -> tidemark.v1.Resources
-	19, // 18: tidemark.v1.TenantSummary.used:type_name -> tidemark.v1.Resources
-	19, // 19: tidemark.v1.TenantSummary.recommended:type_name -> tidemark.v1.Resources
-	12, // 20: tidemark.v1.TenantSummary.attention:type_name -> tidemark.v1.AttentionCount
-	19, // 21: tidemark.v1.TenantSummary.saved:type_name -> tidemark.v1.Resources
-	0,  // 22: tidemark.v1.AttentionCount.attention:type_name -> tidemark.v1.Attention
-	6,  // 23: tidemark.v1.FleetService.SearchServices:input_type -> tidemark.v1.SearchServicesRequest
-	9,  // 24: tidemark.v1.FleetService.ListTenants:input_type -> tidemark.v1.ListTenantsRequest
-	3,  // 25: tidemark.v1.FleetService.ListAlerts:input_type -> tidemark.v1.ListAlertsRequest
-	7,  // 26: tidemark.v1.FleetService.SearchServices:output_type -> tidemark.v1.SearchServicesResponse
-	10, // 27: tidemark.v1.FleetService.ListTenants:output_type -> tidemark.v1.ListTenantsResponse
-	4,  // 28: tidemark.v1.FleetService.ListAlerts:output_type -> tidemark.v1.ListAlertsResponse
-	26, // [26:29] is the sub-list for method output_type
-	23, // [23:26] is the sub-list for method input_type
-	23, // [23:23] is the sub-list for extension type_name
-	23, // [23:23] is the sub-list for extension extendee
-	0,  // [0:23] is the sub-list for field type_name
+	10, // 0: tidemark.v1.SearchServicesRequest.filter:type_name -> tidemark.v1.Filter
+	0,  // 1: tidemark.v1.SearchServicesRequest.attention:type_name -> tidemark.v1.Attention
+	1,  // 2: tidemark.v1.SearchServicesRequest.direction:type_name -> tidemark.v1.Direction
+	2,  // 3: tidemark.v1.SearchServicesRequest.order:type_name -> tidemark.v1.ServiceOrder
+	11, // 4: tidemark.v1.SearchServicesRequest.period:type_name -> google.protobuf.Duration
+	5,  // 5: tidemark.v1.SearchServicesResponse.services:type_name -> tidemark.v1.ServiceSummary
+	11, // 6: tidemark.v1.SearchServicesResponse.past_period:type_name -> google.protobuf.Duration
+	12, // 7: tidemark.v1.ServiceSummary.recommendation:type_name -> tidemark.v1.Recommendation
+	13, // 8: tidemark.v1.ServiceSummary.peak:type_name -> tidemark.v1.Size
+	0,  // 9: tidemark.v1.ServiceSummary.attention:type_name -> tidemark.v1.Attention
+	14, // 10: tidemark.v1.ServiceSummary.out_of_memory_time:type_name -> google.protobuf.Timestamp
+	5,  // 11: tidemark.v1.ServiceSummary.sidecars:type_name -> tidemark.v1.ServiceSummary
+	15, // 12: tidemark.v1.ServiceSummary.past:type_name -> tidemark.v1.PastSavings
+	8,  // 13: tidemark.v1.ListTenantsResponse.tenants:type_name -> tidemark.v1.TenantSummary
+	8,  // 14: tidemark.v1.ListTenantsResponse.fleet:type_name -> tidemark.v1.TenantSummary
+	16, // 15: tidemark.v1.TenantSummary.requested:type_name -> tidemark.v1.Resources
+	16, // 16: tidemark.v1.TenantSummary.used:type_name -> tidemark.v1.Resources
+	16, // 17: tidemark.v1.TenantSummary.recommended:type_name -> tidemark.v1.Resources
+	9,  // 18: tidemark.v1.TenantSummary.attention:type_name -> tidemark.v1.AttentionCount
+	16, // 19: tidemark.v1.TenantSummary.saved:type_name -> tidemark.v1.Resources
+	0,  // 20: tidemark.v1.AttentionCount.attention:type_name -> tidemark.v1.Attention
+	3,  // 21: tidemark.v1.FleetService.SearchServices:input_type -> tidemark.v1.SearchServicesRequest
+	6,  // 22: tidemark.v1.FleetService.ListTenants:input_type -> tidemark.v1.ListTenantsRequest
+	4,  // 23: tidemark.v1.FleetService.SearchServices:output_type -> tidemark.v1.SearchServicesResponse
+	7,  // 24: tidemark.v1.FleetService.ListTenants:output_type -> tidemark.v1.ListTenantsResponse
+	23, // [23:25] is the sub-list for method output_type
+	21, // [21:23] is the sub-list for method input_type
+	21, // [21:21] is the sub-list for extension type_name
+	21, // [21:21] is the sub-list for extension extendee
+	0,  // [0:21] is the sub-list for field type_name
 }
 
 func init() { file_tidemark_v1_fleet_service_proto_init() }
@@ -1257,14 +1088,14 @@ func file_tidemark_v1_fleet_service_proto_init() {
 	}
 	file_tidemark_v1_recommendation_proto_init()
 	file_tidemark_v1_recommendation_service_proto_init()
-	file_tidemark_v1_fleet_service_proto_msgTypes[3].OneofWrappers = []any{}
+	file_tidemark_v1_fleet_service_proto_msgTypes[0].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tidemark_v1_fleet_service_proto_rawDesc), len(file_tidemark_v1_fleet_service_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   10,
+			NumMessages:   7,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -21,7 +21,6 @@ const _ = grpc.SupportPackageIsVersion9
 const (
 	FleetService_SearchServices_FullMethodName = "/tidemark.v1.FleetService/SearchServices"
 	FleetService_ListTenants_FullMethodName    = "/tidemark.v1.FleetService/ListTenants"
-	FleetService_ListAlerts_FullMethodName     = "/tidemark.v1.FleetService/ListAlerts"
 )
 
 // FleetServiceClient is the client API for FleetService service.
@@ -34,8 +33,6 @@ type FleetServiceClient interface {
 	SearchServices(ctx context.Context, in *SearchServicesRequest, opts ...grpc.CallOption) (*SearchServicesResponse, error)
 	// ListTenants sums requests, usage and recommendations by tenant, the one with the largest requests first.
 	ListTenants(ctx context.Context, in *ListTenantsRequest, opts ...grpc.CallOption) (*ListTenantsResponse, error)
-	// ListAlerts names the services that need attention, apart from those that have been rescued.
-	ListAlerts(ctx context.Context, in *ListAlertsRequest, opts ...grpc.CallOption) (*ListAlertsResponse, error)
 }
 
 type fleetServiceClient struct {
@@ -66,16 +63,6 @@ func (c *fleetServiceClient) ListTenants(ctx context.Context, in *ListTenantsReq
 	return out, nil
 }
 
-func (c *fleetServiceClient) ListAlerts(ctx context.Context, in *ListAlertsRequest, opts ...grpc.CallOption) (*ListAlertsResponse, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(ListAlertsResponse)
-	err := c.cc.Invoke(ctx, FleetService_ListAlerts_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
-}
-
 // FleetServiceServer is the server API for FleetService service.
 // All implementations must embed UnimplementedFleetServiceServer
 // for forward compatibility.
@@ -86,8 +73,6 @@ type FleetServiceServer interface {
 	SearchServices(context.Context, *SearchServicesRequest) (*SearchServicesResponse, error)
 	// ListTenants sums requests, usage and recommendations by tenant, the one with the largest requests first.
 	ListTenants(context.Context, *ListTenantsRequest) (*ListTenantsResponse, error)
-	// ListAlerts names the services that need attention, apart from those that have been rescued.
-	ListAlerts(context.Context, *ListAlertsRequest) (*ListAlertsResponse, error)
 	mustEmbedUnimplementedFleetServiceServer()
 }
 
@@ -103,9 +88,6 @@ func (UnimplementedFleetServiceServer) SearchServices(context.Context, *SearchSe
 }
 func (UnimplementedFleetServiceServer) ListTenants(context.Context, *ListTenantsRequest) (*ListTenantsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListTenants not implemented")
-}
-func (UnimplementedFleetServiceServer) ListAlerts(context.Context, *ListAlertsRequest) (*ListAlertsResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method ListAlerts not implemented")
 }
 func (UnimplementedFleetServiceServer) mustEmbedUnimplementedFleetServiceServer() {}
 func (UnimplementedFleetServiceServer) testEmbeddedByValue()                      {}
@@ -164,24 +146,6 @@ func _FleetService_ListTenants_Handler(srv interface{}, ctx context.Context, dec
 	return interceptor(ctx, in, info, handler)
 }
 
-func _FleetService_ListAlerts_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(ListAlertsRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(FleetServiceServer).ListAlerts(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: FleetService_ListAlerts_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(FleetServiceServer).ListAlerts(ctx, req.(*ListAlertsRequest))
-	}
-	return interceptor(ctx, in, info, handler)
-}
-
 // FleetService_ServiceDesc is the grpc.ServiceDesc for FleetService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -196,10 +160,6 @@ var FleetService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ListTenants",
 			Handler:    _FleetService_ListTenants_Handler,
-		},
-		{
-			MethodName: "ListAlerts",
-			Handler:    _FleetService_ListAlerts_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -59,6 +59,7 @@ func newAPI(ctx context.Context, conn grpc.ClientConnInterface) (*jsonAPI, error
 	return a, errors.Join(
 		generated.RegisterCallerServiceHandlerClient(ctx, a.mux, tidemarkv1.NewCallerServiceClient(conn)),
 		generated.RegisterFleetServiceHandlerClient(ctx, a.mux, tidemarkv1.NewFleetServiceClient(conn)),
+		generated.RegisterAlertServiceHandlerClient(ctx, a.mux, tidemarkv1.NewAlertServiceClient(conn)),
 		generated.RegisterHistoryServiceHandlerClient(ctx, a.mux, tidemarkv1.NewHistoryServiceClient(conn)),
 		generated.RegisterIngestServiceHandlerClient(ctx, a.mux, tidemarkv1.NewIngestServiceClient(conn)),
 		generated.RegisterPolicyServiceHandlerClient(ctx, a.mux, tidemarkv1.NewPolicyServiceClient(conn)),

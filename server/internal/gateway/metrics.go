@@ -35,7 +35,7 @@ func (s scrape) serve(w http.ResponseWriter, r *http.Request) {
 }
 
 func (a *jsonAPI) alertMetrics(w http.ResponseWriter, r *http.Request, _ map[string]string) {
-	response, err := tidemarkv1.NewFleetServiceClient(a.backend).ListAlerts(withToken(r), &tidemarkv1.ListAlertsRequest{})
+	response, err := tidemarkv1.NewAlertServiceClient(a.backend).ListAlerts(withToken(r), &tidemarkv1.ListAlertsRequest{})
 	if err != nil {
 		writeError(w, err)
 		return

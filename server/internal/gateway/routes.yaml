@@ -29,7 +29,7 @@ http:
       get: /v1/services
     - selector: tidemark.v1.FleetService.ListTenants
       get: /v1/tenants
-    - selector: tidemark.v1.FleetService.ListAlerts
+    - selector: tidemark.v1.AlertService.ListAlerts
       get: /v1/alerts
     - selector: tidemark.v1.HistoryService.GetHistory
       get: /v1/history/{service=**}

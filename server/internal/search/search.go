@@ -1,4 +1,4 @@
-// Package search implements FleetService on snapshots of the state.
+// Package search implements FleetService and AlertService on snapshots of the state.
 package search
 
 import (
@@ -31,9 +31,10 @@ const (
 	timeout = 30 * time.Second
 )
 
-// Service implements FleetService.
+// Service implements FleetService and AlertService.
 type Service struct {
 	tidemarkv1.UnsafeFleetServiceServer
+	tidemarkv1.UnsafeAlertServiceServer
 
 	State    *state.State
 	History  savings.History

@@ -22,7 +22,7 @@ func TestComponentsHaveOnlyTheRightsTheyNeed(t *testing.T) {
 	kubelets := []string{"nodes: list watch", "nodes/metrics: get"}
 	source := append([]string{
 		"pods: list watch", "deployments replicasets statefulsets daemonsets: list watch", "horizontalpodautoscalers: list watch",
-		"cronjobs jobs: list watch",
+		"cronjobs jobs: list watch", "clusters: list watch", "configmaps: list watch",
 	}, kubelets...)
 
 	r.install()
@@ -52,6 +52,10 @@ func TestComponentsHaveOnlyTheRightsTheyNeed(t *testing.T) {
 	} {
 		assert.ElementsMatch(t, test.want, r.rights(test.account, test.namespace), "%s in %s", test.account, test.namespace)
 	}
+
+	r.install("--no-hooks", "clickhouse.addresses={db:9000}", "agent.namespaces={"+prod+"}", "sources.kubernetes.readConfigMaps=false")
+	r.awaitRBAC()
+	assert.NotContains(t, r.rights("tidemark-source-kubernetes", prod), "configmaps: list watch")
 
 	without := r.rights("tidemark-agent", prod)
 	r.install("--no-hooks", "clickhouse.addresses={db:9000}", "agent.namespaces={"+prod+"}", "agent.groups={deployments,tidbclusters}")

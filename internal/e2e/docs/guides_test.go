@@ -126,7 +126,9 @@ func shop() *prometheustest.Cluster {
 	}
 	search := workload("Deployment", "search", 8, 6)
 	search.Killed, search.Restarts = time.Now().Add(-time.Hour), 1
-	return prometheustest.NewCluster(workload("Deployment", "cart", 8, 1), workload("StatefulSet", "orders-postgres", 16, 4), search)
+	postgres := workload("StatefulSet", "orders-postgres", 16, 4)
+	postgres.Series = map[string]float64{`kube_pod_annotations{annotation_tidemark_dev_memory_setting="2Gi"}`: 1}
+	return prometheustest.NewCluster(workload("Deployment", "cart", 8, 1), postgres, search)
 }
 
 // The guide to Kubernetes needs a node, so make test-install follows it.

@@ -168,7 +168,7 @@ func (a *watchedActuator) Apply(ctx context.Context, r *tidemarkv1.Recommendatio
 
 // SetPolicy writes the policy file, with further lines at the top and further fields of the defaults.
 func (l *Lab) SetPolicy(top, defaults string) {
-	text := top + "\ndefaults: {rule: {external: {max_age: 1h}}, cool_down: {up: 0s, down: 0s}, " + defaults + "}\n"
+	text := top + "\ndefaults: {rule: {external: {max_age: 1h}}, cool_down: {up: 0s, down: 0s}, memory_setting: none, " + defaults + "}\n"
 	require.NoError(l.T, os.WriteFile(l.policy+".new", []byte(text), 0o600))
 	require.NoError(l.T, os.Rename(l.policy+".new", l.policy))
 }

@@ -35,7 +35,7 @@ func TestSimulateAndPolicyOfAService(t *testing.T) {
 	s.saveSizes(model.Service{Name: sidecar, Size: sized(4000, 4*gib), Workload: &tidemarkv1.Workload{Container: "proxy"}},
 		model.Service{Name: young, Size: sized(4000, 4*gib)})
 	slots := steady(s.hour.Add(-6*day), s.hour)
-	for i := 0; i < len(slots); i += 24 {
+	for i := 12; i < len(slots); i += 24 { // hours from the simulation's start, as a peak just before it would keep its CPU
 		slots[i].CPUMillis = 2000
 	}
 	s.saveUsage(orders, slots)

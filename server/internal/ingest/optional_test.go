@@ -102,6 +102,7 @@ func TestEachOptionalTableHoldsOnlyItsScaleDownsAndNoRescue(t *testing.T) {
 		"service_throttling_known": {cpu: true}, "service_cpu_peaks": {cpu: true},
 		"service_page_cache": {memory: true}, "service_trouble": {true, true}, "service_settings": {memory: true},
 		"service_recommendation_limits": {memory: true}, "service_recommendation_history": {true, true}, "signal_discards": {true, true},
+		"service_overrides": {true, true},
 	}
 	s := start(t)
 	s.addIdle("prod/idle")

@@ -25,6 +25,8 @@ const (
 	minMemoryPressure = 0.001
 	// Reads that have fallen to this share within thrashingTime end by themselves, as those of a cache that is warming up do.
 	fallingReads = 0.7
+	// Reads that jump by this factor belong to a new load, such as one after a scan. It is watched for a thrashingTime of its own.
+	risingReads = 2
 
 	// Engines read pages of up to 16 KiB, and the kernel reads ahead of a scan in blocks of 128 KiB or more.
 	pageBytes, scanBytes = 16 << 10, 128 << 10
@@ -127,6 +129,7 @@ func (s ReadShortage) Signal(limit int64) (metric string, value int64) {
 // ThrashingDetector decides when one container has too little memory for the data in use.
 type ThrashingDetector struct {
 	first, sum  DiskLoad // since it began to read, or since the last decision
+	mostReads   float64  // the highest readsPerWork in that time
 	directPause float64  // seconds until direct reads are reported again
 }
 
@@ -135,19 +138,21 @@ type ThrashingDetector struct {
 func (d *ThrashingDetector) Add(load DiskLoad) (ReadShortage, bool) {
 	d.directPause -= load.Seconds
 	reads := load.Reads >= minReadRate*load.Seconds && load.Seconds > 0
-	if !reads || d.sum.Seconds == 0 || load.LimitBytes != d.sum.LimitBytes || load.isFull() && !d.first.isFull() {
-		d.first, d.sum = load, DiskLoad{}
+	isNew := d.sum.Seconds == 0 || load.LimitBytes != d.sum.LimitBytes || load.isFull() && !d.first.isFull()
+	if !reads || isNew || load.readsPerWork() > risingReads*d.sum.readsPerWork() {
+		d.first, d.sum, d.mostReads = load, DiskLoad{}, 0
 	}
 	if !reads {
 		return ReadShortage{}, false
 	}
 	d.sum.add(load)
+	d.mostReads = max(d.mostReads, load.readsPerWork())
 	if d.sum.Seconds < thrashingTime.Seconds() {
 		return ReadShortage{}, false
 	}
 	sum := d.sum
 	d.sum = DiskLoad{}
-	if !sum.isCostly() || load.readsPerWork() < fallingReads*d.first.readsPerWork() {
+	if !sum.isCostly() || load.readsPerWork() < max(fallingReads*d.first.readsPerWork(), d.mostReads/risingReads) {
 		return ReadShortage{}, false
 	}
 	shortage := ReadShortage{LostShare: min(1, sum.lostSeconds()/sum.Seconds)}

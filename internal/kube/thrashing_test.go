@@ -97,6 +97,13 @@ func TestOnlyThrashingIsReported(t *testing.T) {
 			l.LimitBytes, l.UsageBytes, l.MemoryWaitSeconds = 1<<30, int64(step+1)<<26, 0
 		}, 0},
 		"a cache that warms": {func(step int, l *kube.DiskLoad) { l.Reads /= float64(int(1) << step) }, 0},
+		"a cache that warms after a scan": {func(step int, l *kube.DiskLoad) {
+			if l.Reads /= []float64{8, 1, 1, 4, 100}[min(step, 4)]; step == 0 {
+				l.ReadBytes = l.Reads * (128 << 10)
+			} else {
+				l.ReadBytes = l.Reads * 9000
+			}
+		}, 0},
 		"a neighbour takes its CPU": {func(step int, l *kube.DiskLoad) {
 			l.CPUSeconds, l.Reads = l.CPUSeconds/float64(1+step), l.Reads/float64(1+step)
 		}, 4},

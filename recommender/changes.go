@@ -106,11 +106,16 @@ func (h *History) chosenChanges() []Change {
 	return chosen
 }
 
-// isUndone reports whether the change after the i-th one went back to a capacity within an hour.
+// isUndone reports whether the next change of memory after the i-th change went back to a capacity within an hour.
 func (h *History) isUndone(i int, capacity int64) bool {
-	if i+1 == len(h.Changes) {
-		return false
+	change := &h.Changes[i]
+	for _, next := range h.Changes[i+1:] {
+		if next.Time.Sub(change.Time) >= time.Hour {
+			break
+		}
+		if to := next.capacity(size.Memory); to != change.capacity(size.Memory) {
+			return to == capacity
+		}
 	}
-	next := h.Changes[i+1]
-	return next.capacity(size.Memory) == capacity && next.Time.Sub(h.Changes[i].Time) < time.Hour
+	return false
 }

@@ -207,6 +207,10 @@ func slotsFrom(slots []Slot, from int64) []Slot {
 	case slots[last].Start < from:
 		return nil
 	}
+	// Without gaps, the place follows from the time. A service that is resized all day asks thousands of times.
+	if first := int((from - slots[0].Start + slotSeconds - 1) / slotSeconds); first > 0 && first < len(slots) && slots[first].Start >= from && slots[first-1].Start < from {
+		return slots[first:]
+	}
 	first, _ := slices.BinarySearchFunc(slots, from, func(slot Slot, start int64) int {
 		return cmp.Compare(slot.Start, start)
 	})

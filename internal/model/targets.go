@@ -19,6 +19,8 @@ const (
 	earlySize = 10 * time.Minute
 	// lateSize is how long after its end a target may still take effect.
 	lateSize = time.Hour
+	// CPUTargetLifetime is how long after a target a person may still apply it.
+	CPUTargetLifetime = recommender.Window
 )
 
 // CPUTarget is what a recommendation has asked of a service's CPU. One without a cause only ends the target before it.
@@ -47,8 +49,20 @@ func CPUOf(s size.Size, limits size.Limits) recommender.CPU {
 
 // AddCPUCauses sets CPUCause and LastingCPU in the changes that have followed one of the targets. Both lists are oldest first.
 func AddCPUCauses(changes []recommender.Change, targets []CPUTarget) {
-	var previous recommender.Change // the last change of CPU
-	followed := 0
+	new(CPUCauses).Add(changes, targets)
+}
+
+// CPUCauses is how far AddCPUCauses has come, so that it can go on later without the earlier changes.
+type CPUCauses struct {
+	cause    string // of the last change of CPU
+	lasting  recommender.CPU
+	followed time.Time // the last target that a change has followed
+}
+
+// Add is AddCPUCauses for changes that begin with the last one of the previous call. It needs the targets from CPUTargetLifetime
+// before the second change on.
+func (s *CPUCauses) Add(changes []recommender.Change, targets []CPUTarget) {
+	followed := sort.Search(len(targets), func(k int) bool { return !targets[k].Time.Before(s.followed) })
 	for i := 1; i < len(changes); i++ {
 		c := &changes[i]
 		step := cpuStep{c.Time, CPUOf(changes[i-1].Size, changes[i-1].Limits), CPUOf(c.Size, c.Limits), c.Origin == recommender.OriginOwner}
@@ -56,14 +70,15 @@ func AddCPUCauses(changes []recommender.Change, targets []CPUTarget) {
 			continue
 		}
 		if isSameCPU(step.from, step.to) && !step.byOwner {
-			c.CPUCause, c.LastingCPU = previous.CPUCause, previous.LastingCPU
+			c.CPUCause, c.LastingCPU = s.cause, s.lasting
 		} else if k := step.findTarget(targets, followed); k >= 0 {
 			c.CPUCause, c.LastingCPU, followed = targets[k].Cause, targets[k].lastingPart(step.to), k
+			s.followed = targets[k].Time
 			if isSameCPU(step.to, targets[k].Lasting) && isRaise(step.to, step.from) && isRaise(targets[k].Current, targets[k].Target) {
 				c.CPUCause = reason.CPUGivenBack // A new pod has started without the temporary part.
 			}
 		}
-		previous = *c
+		s.cause, s.lasting = c.CPUCause, c.LastingCPU
 	}
 }
 
@@ -80,7 +95,7 @@ func (s cpuStep) findTarget(targets []CPUTarget, followed int) int {
 	after := func(d time.Duration) int {
 		return sort.Search(len(targets), func(k int) bool { return targets[k].Time.After(s.time.Add(d)) })
 	}
-	oldest, next := after(-recommender.Window), after(0)
+	oldest, next := after(-CPUTargetLifetime), after(0)
 	first := after(-lateSize) - 1
 	if s.byOwner {
 		first = next - 1

@@ -59,9 +59,9 @@ func raisesMemory(changes []recommender.Change, i int) bool {
 	return i > 0 && capacity(&changes[i]) > capacity(&changes[i-1])
 }
 
-func hasMemoryRaise(h *model.History) bool {
-	for i := range h.Changes {
-		if raisesMemory(h.Changes, i) {
+func (l *changeList) raisesMemory() bool {
+	for i := l.known + 1; i < len(l.changes); i++ {
+		if raisesMemory(l.changes, i) {
 			return true
 		}
 	}
@@ -70,22 +70,21 @@ func hasMemoryRaise(h *model.History) bool {
 
 // readCauses gives each raise of memory the cause of the latest target that it has followed: one of the last 8 days with the same
 // request or limit. Without the table, the recommender guesses the causes.
-func (db *DB) readCauses(ctx context.Context, h *histories, services []string) error {
-	if len(services) == 0 {
+func (db *DB) readCauses(ctx context.Context, h *histories, lists []*changeList, from time.Time) error {
+	if len(lists) == 0 {
 		return nil
 	}
 	var (
-		service, cause           string
+		place                    uint32
+		cause                    string
 		revision, request, limit int64
 	)
-	sql := fmt.Sprintf(`SELECT service, revision, cause, toInt64(target_request), toInt64(target_limit) FROM %s
-		WHERE resource = 'memory' AND %s AND written_at >= toDateTime(%d)
+	sql := fmt.Sprintf(`%s, revision, cause, toInt64(target_request), toInt64(target_limit) FROM %s
+		WHERE resource = 'memory' AND service IN names AND written_at >= toDateTime(%d)
 			AND if(target_limit > 0, target_limit > current_limit, target_request > current_request)
-		ORDER BY service, revision`, db.table(adjustmentsTable), oneOf(services), h.now.Add(-signalWindow).Unix())
+		ORDER BY service, revision`, selectPlace(namesOf(lists)), db.table(adjustmentsTable), max(0, from.Unix()))
 	return db.tolerateRead(h, adjustmentsTable, db.scan(ctx, sql, func() {
-		h.mu.Lock()
-		defer h.mu.Unlock()
-		changes, offered := h.history([]byte(service)).Changes, time.UnixMicro(revision)
+		changes, offered := lists[place].changes, time.UnixMicro(revision)
 		first := sort.Search(len(changes), func(i int) bool { return offered.Sub(changes[i].Time) < clockTolerance })
 		for i := first; i < len(changes) && changes[i].Time.Sub(offered) < recommender.Window; i++ {
 			if raisesMemory(changes, i) && (changes[i].Size.MemoryBytes == request || limit > 0 && changes[i].Limits.MemoryBytes == limit) {
@@ -93,18 +92,25 @@ func (db *DB) readCauses(ctx context.Context, h *histories, services []string) e
 				return
 			}
 		}
-	}, &service, &revision, &cause, &request, &limit))
+	}, &place, &revision, &cause, &request, &limit))
 }
 
-// needsCPUCauses reports whether the CPU of a service has changed, or is about to. The read then shows whether the table can be used.
-func needsCPUCauses(h *model.History) bool {
-	current := model.CPUOf(h.Current, h.Limits)
-	return hasCPUTrouble(h) || slices.ContainsFunc(h.Changes, func(c recommender.Change) bool { return model.CPUOf(c.Size, c.Limits) != current })
+func (l *changeList) changesCPU() bool {
+	first := model.CPUOf(l.changes[l.known].Size, l.changes[l.known].Limits)
+	return slices.ContainsFunc(l.changes[l.known:], func(c recommender.Change) bool { return model.CPUOf(c.Size, c.Limits) != first })
+}
+
+// checkCPUCauses finds out whether the causes of CPU could be read, for services whose CPU is about to change for the first time.
+func (db *DB) checkCPUCauses(ctx context.Context, h *histories, services []string) error {
+	if len(services) == 0 {
+		return nil
+	}
+	return db.tolerateRead(h, adjustmentsTable, db.scan(ctx, "SELECT lasting_target_limit FROM "+db.table(adjustmentsTable)+" LIMIT 0", func() {}))
 }
 
 // readCPUCauses gives each change of CPU the cause and the lasting part of the target that it has followed.
-func (db *DB) readCPUCauses(ctx context.Context, h *histories, services []string) error {
-	if len(services) == 0 {
+func (db *DB) readCPUCauses(ctx context.Context, h *histories, lists []*changeList, from time.Time) error {
+	if len(lists) == 0 {
 		return nil
 	}
 	var (
@@ -113,10 +119,10 @@ func (db *DB) readCPUCauses(ctx context.Context, h *histories, services []string
 		cause            = new(proto.ColStr).LowCardinality()
 		requests, limits [3]proto.ColUInt64
 	)
-	targets := make([][]model.CPUTarget, len(services))
+	targets := make([][]model.CPUTarget, len(lists))
 	sql := fmt.Sprintf(`%s, revision, cause, current_request, current_limit, target_request, target_limit, lasting_target_request, lasting_target_limit
 		FROM %s WHERE resource = 'cpu' AND service IN names AND written_at >= toDateTime(%d) AND (cause != '' OR lasting_target_request = 0)`,
-		selectPlace(services), db.table(adjustmentsTable), h.now.Add(-signalWindow).Unix())
+		selectPlace(namesOf(lists)), db.table(adjustmentsTable), max(0, from.Unix()))
 	err := db.query(ctx, sql, func(row int) {
 		cpu := func(i int) recommender.CPU {
 			return recommender.CPU{RequestMillis: int64(requests[i][row]), LimitMillis: int64(limits[i][row])}
@@ -124,11 +130,12 @@ func (db *DB) readCPUCauses(ctx context.Context, h *histories, services []string
 		target := model.CPUTarget{Time: time.UnixMicro(revision[row]), Cause: cause.Row(row), Current: cpu(0), Target: cpu(1), Lasting: cpu(2)}
 		targets[place[row]] = append(targets[place[row]], target)
 	}, &place, &revision, cause, &requests[0], &limits[0], &requests[1], &limits[1], &requests[2], &limits[2])
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	for i, service := range services {
+	for i, list := range lists {
 		slices.SortFunc(targets[i], func(a, b model.CPUTarget) int { return a.Time.Compare(b.Time) })
-		model.AddCPUCauses(h.found[service].Changes, targets[i])
+		last := max(list.known, list.settledCount()-1)
+		list.cpuCauses.Add(list.changes[list.known:last+1], targets[i])
+		later := list.cpuCauses
+		later.Add(list.changes[last:], targets[i])
 	}
 	return db.tolerateRead(h, adjustmentsTable, err)
 }

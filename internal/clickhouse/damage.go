@@ -2,9 +2,8 @@ package clickhouse
 
 import (
 	"context"
+	"errors"
 	"fmt"
-
-	"github.com/ClickHouse/ch-go/proto"
 )
 
 // Damage describes a table with parts that ClickHouse could not read, and has detached.
@@ -33,20 +32,35 @@ func (d Damage) String() string {
 // system.detached_parts, which the grants of earlier releases lack.
 func (db *DB) Damage(ctx context.Context) ([]Damage, error) {
 	databases := []string{db.config.Database, Schema{Database: db.config.Database, Sharded: true}.localDatabase()}
+	found, err := db.brokenParts(ctx, databases, "false")
+	if errors.Is(err, errForbidden) {
+		return nil, nil
+	} else if err != nil || len(found) == 0 {
+		return found, err
+	}
+	// A replica fetches a broken part again. Any other table may have a part that covers its numbers, but lacks its rows. So has a
+	// replica that has found it nowhere.
+	isFetched := fmt.Sprintf(`(database, table, name) IN (
+		SELECT broken.database, broken.table, broken.name FROM system.detached_parts AS broken
+		JOIN system.parts AS part ON broken.database = part.database AND broken.table = part.table AND broken.partition_id = part.partition_id
+		WHERE part.database IN (%[1]s) AND part.active AND part.min_block_number <= broken.min_block_number AND part.max_block_number >= broken.max_block_number
+			AND (part.database, part.table) IN (SELECT database, table FROM system.replicas WHERE database IN (%[1]s) AND lost_part_count = 0))`,
+		quoteTexts(databases))
+	if lost, err := db.brokenParts(ctx, databases, isFetched); !errors.Is(err, errForbidden) {
+		return lost, err
+	}
+	return found, nil
+}
+
+// brokenParts lists the broken parts by table, apart from those that meet a condition.
+func (db *DB) brokenParts(ctx context.Context, databases []string, isHarmless string) ([]Damage, error) {
 	sql := fmt.Sprintf(`SELECT database, table, count(),
 			arrayStringConcat(arraySort(groupArrayIf(concat(', DROP DETACHED PART \'', name, '\''), match(name, '^[\\w-]+_try\\d+$'))))
-		FROM system.detached_parts WHERE database IN (%s) AND startsWith(name, 'broken') GROUP BY database, table ORDER BY database, table`,
-		quoteTexts(databases))
+		FROM system.detached_parts WHERE database IN (%s) AND startsWith(name, 'broken') AND NOT %s GROUP BY database, table ORDER BY database, table`,
+		quoteTexts(databases), isHarmless)
 	var found []Damage
 	var d Damage
-	err := db.call(ctx, func(ctx context.Context, l *layout) error {
-		found = nil
-		err := db.scanRows(ctx, l.settings, sql, func() { found = append(found, d) }, &d.Database, &d.Table, &d.Parts, &d.renamed)
-		if exception, ok := asException(err); ok && exception.Code == proto.ErrAccessDenied {
-			return nil
-		}
-		return err
-	})
+	err := db.scan(ctx, sql, func() { found = append(found, d) }, &d.Database, &d.Table, &d.Parts, &d.renamed)
 	return found, err
 }
 

@@ -25,7 +25,7 @@ import (
 )
 
 const (
-	maxConnections = 8
+	maxConnections = 12 // two workers take up to ten, and an OOM kill must not wait for one
 	dialTimeout    = 5 * time.Second
 	queryTimeout   = time.Minute // of a query whose context has no deadline
 	loginDatabase  = "system"    // exists before ours does
@@ -60,8 +60,12 @@ type DB struct {
 	reports    *semaphore.Weighted // see maxReports
 	usage      gatherer[model.Sample]
 	components gatherer[[]any]
-	failing    sync.Map // by the name of a table; see tolerate
-	suspects   sync.Map // likewise; see tolerateRead
+
+	settledSizes   settledCache[settledSizes]
+	settledSignals settledCache[settledSignals]
+
+	failing  sync.Map // by the name of a table; see tolerate
+	suspects sync.Map // likewise; see tolerateRead
 }
 
 // Open prepares connections. It makes none, so ClickHouse may start later.

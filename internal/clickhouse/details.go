@@ -1,10 +1,15 @@
 package clickhouse
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"maps"
+	"slices"
 	"sort"
 	"time"
+
+	"github.com/ClickHouse/ch-go/proto"
 
 	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -15,13 +20,21 @@ import (
 // details is a row of service_allocation_details, which holds what service_allocations has no columns for. ClickHouse has no
 // transactions, so details are written before their allocation and read after it. Whoever sees a request then sees its limits.
 type details struct {
+	exist    bool
 	updated  int64     // milliseconds
+	arrived  int64     // milliseconds
 	requests size.Size // without replicas
 	limits   size.Limits
-	workload workload
+	origin   recommender.Origin
+	asleep   bool
 
-	origin, source, conflict string
-	asleep                   bool
+	description *description // nil if it has not been read
+}
+
+// description holds the texts of details.
+type description struct {
+	workload         workload
+	source, conflict string
 }
 
 type workload struct{ cluster, namespace, kind, name, container, uid string }
@@ -38,56 +51,94 @@ func detailRow(s *model.Service, updated time.Time) []any {
 	}
 }
 
-// readDetails returns the details that the clauses of a query select, by service and newest first.
-func (db *DB) readDetails(ctx context.Context, where, limit string) (map[string][]details, error) {
-	var (
-		found               = map[string][]details{}
-		row                 details
-		service             string
-		updated             time.Time
-		known               bool
-		cpu, cpuLimit       uint32
-		memory, memoryLimit uint64
-	)
-	w := &row.workload
-	sql := fmt.Sprintf("SELECT %s FROM %s WHERE %s ORDER BY service DESC, updated_at DESC, arrived_at DESC %s",
-		detailColumns, db.table("service_allocation_details"), where, limit)
-	err := db.scan(ctx, sql, func() {
-		row.updated, row.requests, row.limits = updated.UnixMilli(), model.AllocatedSize(cpu, memory, 0), size.Limits{}
-		limits := model.AllocatedSize(cpuLimit, memoryLimit, 0)
-		if known && limits.CPUMillis == int64(cpuLimit) && uint64(limits.MemoryBytes) == memoryLimit { // impossible ones are unknown
-			row.limits = size.Limits{Known: true, CPUMillis: limits.CPUMillis, MemoryBytes: limits.MemoryBytes}
-		}
-		found[service] = append(found[service], row)
-	}, &service, &updated, &cpu, &memory, &known, &cpuLimit, &memoryLimit,
-		&w.cluster, &w.namespace, &w.kind, &w.name, &w.container, &w.uid, &row.origin, &row.source, &row.conflict, &row.asleep)
+// detailNumbers and detailTexts are what a detailReader takes.
+const (
+	detailNumbers = "toUnixTimestamp64Milli(updated_at), toUnixTimestamp64Milli(arrived_at), cpu_millis, memory_bytes, limits_known, " +
+		"cpu_limit_millis, memory_limit_bytes, asleep, origin"
+	detailTexts = "[cluster, namespace, kind, name, container, uid, source, conflict]"
+)
+
+// detailReader holds a block of details.
+type detailReader struct {
+	updated, arrived    proto.ColInt64
+	cpu, cpuLimit       proto.ColUInt32
+	memory, memoryLimit proto.ColUInt64
+	known, asleep       proto.ColBool
+	origin              proto.ColStr
+	texts               *proto.ColArr[string]
+}
+
+func newDetailReader() *detailReader { return &detailReader{texts: new(proto.ColStr).Array()} }
+
+// columns returns the column that says what a row is about, and then those for detailNumbers and detailTexts.
+func (r *detailReader) columns(key proto.ColResult) []proto.ColResult {
+	return []proto.ColResult{key, &r.updated, &r.arrived, &r.cpu, &r.memory, &r.known, &r.cpuLimit, &r.memoryLimit, &r.asleep, &r.origin, r.texts}
+}
+
+func (r *detailReader) row(i int) details {
+	d := details{
+		exist: true, updated: r.updated[i], arrived: r.arrived[i], requests: model.AllocatedSize(r.cpu[i], r.memory[i], 0),
+		origin: recommender.Origin(r.origin.Row(i)), asleep: r.asleep[i],
+	}
+	limits := model.AllocatedSize(r.cpuLimit[i], r.memoryLimit[i], 0)
+	if r.known[i] && limits.CPUMillis == int64(r.cpuLimit[i]) && uint64(limits.MemoryBytes) == r.memoryLimit[i] { // impossible ones are unknown
+		d.limits = size.Limits{Known: true, CPUMillis: limits.CPUMillis, MemoryBytes: limits.MemoryBytes}
+	}
+	if t := r.texts.Row(i); len(t) > 0 {
+		d.description = &description{workload{t[0], t[1], t[2], t[3], t[4], t[5]}, t[6], t[7]}
+	}
+	return d
+}
+
+func sortDetails(all []details) {
+	slices.SortFunc(all, func(a, b details) int {
+		return cmp.Or(cmp.Compare(a.updated, b.updated), cmp.Compare(a.arrived, b.arrived))
+	})
+}
+
+// readDetailsWhere returns the details that meet a condition, by service and oldest first.
+func (db *DB) readDetailsWhere(ctx context.Context, where string) (map[string][]details, error) {
+	var service proto.ColStr
+	found, reader := map[string][]details{}, newDetailReader()
+	sql := fmt.Sprintf("SELECT service, %s, %s FROM %s WHERE %s", detailNumbers, detailTexts, db.table("service_allocation_details"), where)
+	err := db.query(ctx, sql, func(i int) {
+		name := service.Row(i)
+		found[name] = append(found[name], reader.row(i))
+	}, reader.columns(&service)...)
+	for _, all := range found {
+		sortDetails(all)
+	}
 	return found, err
 }
 
-// readNewestDetails returns enough details for detailsOf, given the newest allocation of each service.
-func (db *DB) readNewestDetails(ctx context.Context, allocations []allocation) (map[string][]details, error) {
-	names := make([]string, len(allocations))
-	for i, a := range allocations {
-		names[i] = a.service
+// readDetailsOf returns the details of the newest allocation of each service.
+func (db *DB) readDetailsOf(ctx context.Context, newest map[string]allocation) (map[string]details, error) {
+	if len(newest) == 0 {
+		return nil, nil
 	}
-	found, err := db.readDetails(ctx, oneOf(names), "LIMIT 1 BY service")
+	found, err := db.readDetailsWhere(ctx, fmt.Sprintf("(service, updated_at) IN (SELECT service, max(updated_at) FROM %s WHERE %s GROUP BY service)",
+		db.table("service_allocation_details"), oneOf(slices.Collect(maps.Keys(newest)))))
 	if err != nil {
 		return nil, err
 	}
 	var ahead []string // their next allocation is being written, or its insert has failed
-	for _, a := range allocations {
-		if newest := found[a.service]; len(newest) > 0 && newest[0].updated >= a.since && !newest[0].belongTo(&a) {
-			ahead = append(ahead, a.service)
+	for service, a := range newest {
+		if last := found[service]; len(last) > 0 && last[0].updated >= min(a.since, a.updated) && !last[len(last)-1].belongTo(&a) {
+			ahead = append(ahead, service)
 		}
 	}
-	if len(ahead) == 0 {
-		return found, nil
+	if len(ahead) > 0 {
+		all, err := db.readDetailsWhere(ctx, oneOf(ahead))
+		if err != nil {
+			return nil, err
+		}
+		maps.Copy(found, all)
 	}
-	all, err := db.readDetails(ctx, oneOf(ahead), "")
-	for _, service := range ahead {
-		found[service] = all[service]
+	result := make(map[string]details, len(newest))
+	for service, a := range newest {
+		result[service] = detailsOf(&a, found[service])
 	}
-	return found, err
+	return result, nil
 }
 
 func (d *details) belongTo(a *allocation) bool {
@@ -96,35 +147,32 @@ func (d *details) belongTo(a *allocation) bool {
 	return d.updated == a.updated && d.requests == requests
 }
 
-// detailsOf returns the details of an allocation, given those of its service, newest first. An allocation without its own
+// detailsOf returns the details of an allocation, given those of its service, oldest first. An allocation without its own
 // inherits the ones before it. Its limits then keep their ratio to the requests, as agents that report no limits do that.
 func detailsOf(a *allocation, all []details) details {
 	upTo := func(millis int64) []details {
-		return all[sort.Search(len(all), func(i int) bool { return all[i].updated <= millis }):]
+		return all[:sort.Search(len(all), func(i int) bool { return all[i].updated > millis })]
 	}
-	for _, d := range upTo(a.updated) {
-		if d.belongTo(a) {
-			return d
-		}
-		if d.updated < a.updated {
-			break
+	for own := upTo(a.updated); len(own) > 0 && own[len(own)-1].updated == a.updated; own = own[:len(own)-1] {
+		if d := &own[len(own)-1]; d.belongTo(a) {
+			return *d
 		}
 	}
-	earlier := upTo(a.since)
+	earlier := upTo(min(a.since, a.arrived)) // see supersedeFuture
 	if len(earlier) == 0 {
 		return details{}
 	}
-	inherited := earlier[0]
+	inherited := earlier[len(earlier)-1]
 	inherited.limits, inherited.origin = inherited.limits.Scaled(inherited.requests, a.size()), ""
 	inherited.asleep = false // for a writer that gives no details, 0 replicas mean gone
 	return inherited
 }
 
-// ownersSize returns the last size that an owner has set before a time, given the details of a service, newest first. Without one it
+// ownersSize returns the last size that an owner has set before a time, given the details of a service, oldest first. Without one it
 // returns the first size. Details have no replicas, so those are always the first size's.
 func ownersSize(first recommender.Change, all []details, before int64) recommender.Change {
-	for _, d := range all {
-		if d.updated < before && recommender.Origin(d.origin) == recommender.OriginOwner {
+	for _, d := range slices.Backward(all) {
+		if d.updated < before && d.origin == recommender.OriginOwner {
 			d.requests.Replicas = first.Size.Replicas
 			return recommender.Change{Time: time.UnixMilli(d.updated), Size: d.requests, Limits: d.limits, Origin: recommender.OriginOwner}
 		}
@@ -134,10 +182,14 @@ func ownersSize(first recommender.Change, all []details, before int64) recommend
 
 // addTo fills in a service. Anybody may have written the texts.
 func (d *details) addTo(service *model.Service) {
-	service.Limits, service.Origin = d.limits, recommender.Origin(d.origin)
+	service.Limits, service.Origin = d.limits, d.origin
 	service.Asleep = d.asleep && service.Size.Replicas == 0
-	service.Source, service.Conflict = model.ValidText(d.source, model.MaxNameLength), model.ValidText(d.conflict, model.MaxProblemLength)
-	if w := d.workload; w != (workload{}) {
+	texts := d.description
+	if texts == nil {
+		return
+	}
+	service.Source, service.Conflict = model.ValidText(texts.source, model.MaxNameLength), model.ValidText(texts.conflict, model.MaxProblemLength)
+	if w := texts.workload; w != (workload{}) {
 		name := func(text string) string { return model.ValidText(text, model.MaxNameLength) }
 		service.Workload = &tidemarkv1.Workload{
 			Cluster: name(w.cluster), Namespace: name(w.namespace), Kind: name(w.kind), Name: name(w.name), Container: name(w.container), Uid: name(w.uid),

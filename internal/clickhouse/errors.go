@@ -20,6 +20,10 @@ import (
 var (
 	// ErrAway says that ClickHouse cannot be reached, or cannot run the query at the moment.
 	ErrAway = errors.New("ClickHouse is unavailable")
+	// ErrSlow is the ErrAway for a query that has reached a time limit. A smaller one may succeed.
+	ErrSlow error = slowError{}
+	// ErrTooLarge says that histories take too much memory together; see Bounded.
+	ErrTooLarge = errors.New("the histories are too large for one batch")
 	// ErrSetup says that ClickHouse answers, but a table, a column or a right is missing. The text says what to do.
 	ErrSetup = errors.New("ClickHouse is not set up")
 	// errForbidden is the ErrSetup for a missing right.
@@ -29,12 +33,17 @@ var (
 	ErrQuery = errors.New("ClickHouse query failed")
 )
 
+type slowError struct{}
+
+func (slowError) Error() string { return "ClickHouse is too slow" }
+func (slowError) Unwrap() error { return ErrAway }
+
 // transientCodes are the errors that pass without a change to the query or its rows.
 var transientCodes = []proto.Error{
 	// Overload
 	proto.ErrTooManySimultaneousQueries, proto.ErrServerOverloaded, proto.ErrNoFreeConnection, proto.ErrCannotScheduleTask,
-	proto.ErrQuotaExceeded, proto.ErrTimeoutExceeded, proto.ErrTooSlow, proto.ErrDeadlockAvoided, proto.ErrReceivedErrorTooManyRequests,
-	proto.ErrMemoryLimitExceeded, proto.ErrCannotAllocateMemory,
+	proto.ErrQuotaExceeded, proto.ErrDeadlockAvoided, proto.ErrReceivedErrorTooManyRequests,
+	proto.ErrCannotAllocateMemory,
 	// Merges that lag behind
 	proto.ErrTooManyParts, proto.ErrTooManyMutations, proto.ErrPartIsTemporarilyLocked,
 	// Replication and Keeper
@@ -71,6 +80,16 @@ func IsOutage(err error) bool {
 	return errors.Is(err, ErrAway) || errors.Is(err, ErrSetup)
 }
 
+// memoryError says that the server as a whole lacks the memory for a query.
+type memoryError string
+
+func (e memoryError) Error() string { return string(e) }
+
+// IsOverload reports whether a query has taken too much time or memory, so that a smaller one may succeed.
+func IsOverload(err error) bool {
+	return errors.Is(err, ErrSlow) || errors.Is(err, ErrTooLarge) || errors.Is(err, context.DeadlineExceeded) || errors.As(err, new(memoryError))
+}
+
 // explain says what an error means and what to do.
 func (db *DB) explain(err error) error {
 	var network net.Error
@@ -95,6 +114,8 @@ func (db *DB) explain(err error) error {
 	case proto.ErrAttemptToReadAfterEOF, proto.ErrCannotReadAllData, proto.ErrChecksumDoesntMatch, proto.ErrCorruptedData,
 		proto.ErrCannotDecompress:
 		return fmt.Errorf("%w: damaged data: %s", ErrQuery, message)
+	case proto.ErrTimeoutExceeded, proto.ErrTooSlow:
+		return fmt.Errorf("%w: %s", ErrSlow, message)
 	case proto.ErrUnknownTable, proto.ErrUnknownDatabase:
 		return fmt.Errorf("%w: %s: run `tidemark schema apply`", ErrSetup, message)
 	case proto.ErrUnknownIdentifier, proto.ErrNoSuchColumnInTable:
@@ -105,6 +126,9 @@ func (db *DB) explain(err error) error {
 		return fmt.Errorf("%w: the user %s may only read: %s", ErrSetup, db.config.User, message)
 	case proto.ErrUnknownUser, proto.ErrWrongPassword, proto.ErrRequiredPassword, proto.ErrAuthenticationFailed:
 		return fmt.Errorf("%w: %s: see --clickhouse-user and --clickhouse-password-file", ErrSetup, message)
+	}
+	if exception.Code == proto.ErrMemoryLimitExceeded && !queryTooLarge.MatchString(message) {
+		return fmt.Errorf("%w: %w", ErrAway, memoryError(message))
 	}
 	if errors.As(err, new(loginError)) || slices.Contains(transientCodes, exception.Code) && !queryTooLarge.MatchString(message) {
 		return fmt.Errorf("%w: %s", ErrAway, message)

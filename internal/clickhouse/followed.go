@@ -6,7 +6,6 @@ import (
 	"iter"
 	"time"
 
-	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/reason"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
@@ -31,30 +30,30 @@ func ownersScaleDowns(changes []recommender.Change) iter.Seq2[*recommender.Chang
 	}
 }
 
-func hasOwnersScaleDown(h *model.History) bool {
-	for range ownersScaleDowns(h.Changes) {
+func (l *changeList) hasOwnersScaleDown() bool {
+	for range ownersScaleDowns(l.changes[l.known:]) {
 		return true
 	}
 	return false
 }
 
 // readFollowed gives a cause to each scale-down by a person to a request that was recommended before.
-func (db *DB) readFollowed(ctx context.Context, h *histories, services []string) error {
+func (db *DB) readFollowed(ctx context.Context, h *histories, lists []*changeList) error {
 	const table = "service_recommendation_history"
-	if len(services) == 0 {
+	if len(lists) == 0 {
 		return nil
 	}
 	var (
-		service     string
+		place       uint32
 		revision    int64
 		recommended size.Size
 	)
-	sql := fmt.Sprintf(`SELECT service, min(revision),
+	sql := fmt.Sprintf(`%s, min(revision),
 			toInt64(if(recommended_cpu_millis < current_cpu_millis, recommended_cpu_millis, 0)) AS cpu,
 			toInt64(if(recommended_memory_bytes < current_memory_bytes, recommended_memory_bytes, 0)) AS bytes
-		FROM %s WHERE %s AND cpu + bytes > 0 GROUP BY service, cpu, bytes`, db.table(table), oneOf(services))
+		FROM %s WHERE service IN names AND cpu + bytes > 0 GROUP BY service, cpu, bytes`, selectPlace(namesOf(lists)), db.table(table))
 	return db.tolerateRead(h, table, db.scan(ctx, sql, func() {
-		for change, r := range ownersScaleDowns(h.history([]byte(service)).Changes) {
+		for change, r := range ownersScaleDowns(lists[place].changes[lists[place].known:]) {
 			switch {
 			case change.Size.Get(r) != recommended.Get(r) || change.Time.Before(time.UnixMicro(revision)):
 			case r == size.CPU:
@@ -63,5 +62,5 @@ func (db *DB) readFollowed(ctx context.Context, h *histories, services []string)
 				change.MemoryCause = reason.NeedsLessMemory
 			}
 		}
-	}, &service, &revision, &recommended.CPUMillis, &recommended.MemoryBytes))
+	}, &place, &revision, &recommended.CPUMillis, &recommended.MemoryBytes))
 }

@@ -67,6 +67,7 @@ func (r Role) Privileges(s Schema) (privileges []string) {
 	if checks {
 		add("SELECT ON system.clusters")
 		add("SELECT ON system.replicas")
+		add("SELECT ON system.parts")
 	}
 	if r.id == roleMigrate {
 		add("CLUSTER ON *.*")

@@ -18,11 +18,17 @@ type layout struct {
 
 // forContext returns the layout with the settings that a context asks for.
 func (l *layout) forContext(ctx context.Context) *layout {
-	if ctx.Value(skipViewsKey{}) == nil {
+	var setting string
+	switch {
+	case ctx.Value(skipViewsKey{}) != nil:
+		setting = "ignore_materialized_views_with_dropped_target_table"
+	case ctx.Value(materializedKey{}) != nil:
+		setting = "insert_allow_materialized_columns"
+	default:
 		return l
 	}
 	settings := maps.Clone(l.settings)
-	settings["ignore_materialized_views_with_dropped_target_table"] = 1
+	settings[setting] = 1
 	return &layout{sharded: l.sharded, settings: settings}
 }
 

@@ -138,3 +138,17 @@ func TestEveryServerOfAClusterHasToSucceed(t *testing.T) {
 	require.ErrorContains(t, answer("Int64", "243, 'disk full'"), "the server b failed: disk full")
 	require.ErrorContains(t, answer("Nullable(Int64)", "NULL, NULL"), "the server b did not finish in time")
 }
+
+// RESTORE loads definitions as ATTACH does.
+func TestViewsRefreshAfterTheyAreLoadedAgain(t *testing.T) {
+	db := newTables(t)
+	for _, view := range []string{"service_usage_view", "service_usage_late_view", "missed_usage_view"} {
+		for _, statement := range []string{"DETACH VIEW ", "ATTACH TABLE ", "SYSTEM REFRESH VIEW ", "SYSTEM WAIT VIEW "} {
+			require.NoError(t, db.sql.Exec(t.Context(), statement+view), statement+view)
+		}
+	}
+	var withSetOperations []string
+	require.NoError(t, db.sql.QueryRow(t.Context(), `SELECT groupArray(name) FROM system.tables
+		WHERE database = currentDatabase() AND match(create_table_query, ' (UNION|INTERSECT|EXCEPT) (ALL|DISTINCT|SELECT|WITH)')`).Scan(&withSetOperations))
+	require.Empty(t, withSetOperations)
+}

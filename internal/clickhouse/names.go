@@ -40,13 +40,24 @@ func nameBatches(names []string) [][]string {
 // nameList returns valid names, which have no line breaks, as the right side of IN. ClickHouse takes about 4 ms to analyse 500
 // literals in each query, so the names are one string.
 func nameList(names []string) string {
+	if len(names) == 1 {
+		return "[" + quoteText(names[0]) + "]"
+	}
 	return `splitByChar('\n', ` + quoteText(strings.Join(names, "\n")) + ")"
 }
 
 // selectPlace begins a query about valid names, which it calls names. Its first column is the place of a row's service among them,
 // which is cheaper than the name to send with each of half a million rows.
 func selectPlace(names []string) string {
-	return "WITH " + nameList(names) + " AS names SELECT CAST(transform(service, names, range(length(names)), 0), 'UInt32')"
+	return "WITH " + nameList(names) + " AS names SELECT " + placeAmong(names)
+}
+
+// placeAmong returns the SQL for that place. A single service is often one that somebody waits for, and each function takes time to plan.
+func placeAmong(names []string) string {
+	if len(names) == 1 {
+		return "toUInt32(0)"
+	}
+	return "CAST(transform(service, names, range(length(names)), 0), 'UInt32')"
 }
 
 // maxListBytes lets a list of names fit twice into ClickHouse's default max_query_size of 256 KiB.

@@ -74,6 +74,7 @@ func (s Schema) render(name string) string {
 		"SignalKinds": cmp.Or(s.storedSignals, s.signalKinds()), "UsageViews": usageViews,
 		"TroubleKinds":   metricList(func(m model.Metric) bool { return m.Trouble != nil }),
 		"TroubleSignals": metricList(func(m model.Metric) bool { return m.Trouble != nil && m.Signal }),
+		"SizeTables":     []string{"service_allocations", "service_allocation_details"},
 		// These two lists are a part of migration 7, so later tables and views do not join them.
 		"RepeatedTables": []string{"service_allocations", "service_allocation_details", "service_usage", "service_advice", "service_group_advice"},
 		"InsertViews": []string{

@@ -7,19 +7,19 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/recommender"
-	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
 // maxMessageBytes is the longest message of an outside recommender that is read.
 const maxMessageBytes = 300
 
-// newestOfEach ends a query on service_allocations that selects the current row of each service.
-const newestOfEach = "ORDER BY service, since DESC, arrived_at DESC, updated_at DESC LIMIT 1 BY service"
-
 // Services returns the newest size of each service, if it became known after the given time; of all, if that is zero. To
 // follow changes, call it again with the latest Time that it returned. A service may then come twice.
 func (db *DB) Services(ctx context.Context, since time.Time) ([]model.Service, error) {
-	return db.newestSizes(ctx, "true", since, "")
+	services, hasFuture, err := db.newestSizes(ctx, "true", since, 0)
+	if hasFuture && !since.IsZero() && db.supersedeFuture(ctx) == nil { // Anybody may have written a size since.
+		services, _, err = db.newestSizes(ctx, "true", since, 0)
+	}
+	return services, err
 }
 
 // NewestSizes returns the newest size of each of the named services that has one, deleted services included.
@@ -29,7 +29,7 @@ func (db *DB) NewestSizes(ctx context.Context, names []string) (map[string]model
 	if len(names) == 0 {
 		return found, nil
 	}
-	services, err := db.newestSizes(ctx, oneOf(names), time.Time{}, "")
+	services, _, err := db.newestSizes(ctx, oneOf(names), time.Time{}, 0)
 	for _, service := range services {
 		found[service.Name] = service
 	}
@@ -38,55 +38,71 @@ func (db *DB) NewestSizes(ctx context.Context, names []string) (map[string]model
 
 // SizesSince returns the size that each of the named services had at a time, and the later ones, oldest first.
 func (db *DB) SizesSince(ctx context.Context, names []string, begin time.Time) (map[string][]recommender.Change, error) {
-	h := histories{now: time.Now(), found: map[string]*model.History{}}
+	changes := map[string][]recommender.Change{}
 	for _, batch := range nameBatches(names) {
-		if err := db.readSizesSince(ctx, &h, nameList(batch), begin); err != nil {
+		lists, err := db.readSizesSince(ctx, batch, begin, time.Now())
+		if err != nil {
 			return nil, err
 		}
-	}
-	changes := make(map[string][]recommender.Change, len(h.found))
-	for service, history := range h.found {
-		changes[service] = history.Changes
+		for _, list := range lists {
+			changes[list.service] = list.changes
+		}
 	}
 	return changes, nil
 }
 
 // ListSizes returns a page of Services, ordered by name and starting after the given one. Only the last page is short.
 func (db *DB) ListSizes(ctx context.Context, after string, since time.Time, limit int) ([]model.Service, error) {
-	return db.newestSizes(ctx, "service > "+quoteText(after), since, fmt.Sprint("ORDER BY service LIMIT ", limit))
+	services, _, err := db.newestSizes(ctx, "service > "+quoteText(after), since, limit)
+	return services, err
 }
 
-// newestSizes returns the newest size of the services that match a condition, if it arrived after since. page ends the query.
-func (db *DB) newestSizes(ctx context.Context, where string, since time.Time, page string) ([]model.Service, error) {
-	table := db.table("service_allocations")
-	isNew := "true"
-	if !since.IsZero() {
-		isNew = fmt.Sprintf("arrived_at > fromUnixTimestamp64Milli(toInt64(%d))", since.UnixMilli())
-		where += fmt.Sprintf(" AND service IN (SELECT service FROM %s WHERE %s)", table, isNew)
+// newestRows returns the query for columns of the newest row of each service that a query on the projection selects.
+func (db *DB) newestRows(columns, where, having string) string {
+	return fmt.Sprintf(`SELECT %[2]s FROM %[1]s WHERE (service, since) IN (SELECT service, max(since) FROM %[1]s WHERE %[3]s GROUP BY service HAVING %[4]s)
+		ORDER BY service, arrived_at DESC, updated_at DESC LIMIT 1 BY service`, db.table("service_allocations"), columns, where, having)
+}
+
+// newestSizes returns the newest size of the services that match a condition, if it arrived after since, and whether any is dated in
+// the future. A limit of 0 is none.
+func (db *DB) newestSizes(ctx context.Context, where string, since time.Time, limit int) (services []model.Service, hasFuture bool, err error) {
+	having, isNew, page := hasValidName, "true", ""
+	if limit > 0 {
+		page = fmt.Sprint(" ORDER BY service LIMIT ", limit)
 	}
-	sql := fmt.Sprintf("SELECT %s FROM (SELECT *, since, arrived_at FROM %s WHERE %s %s) WHERE %s AND %s %s",
-		allocationColumns, table, where, newestOfEach, hasValidName, isNew, page)
+	if since.IsZero() {
+		having += page
+	} else {
+		where += fmt.Sprintf(" AND service IN (SELECT service FROM %s WHERE arrived_at > %s)", db.table("service_allocations"), instant(since))
+		isNew = "greatest(arrived_at, since) > " + instant(since)
+	}
+	sql := fmt.Sprintf("SELECT service, %s, labels, now64(3) FROM (%s) WHERE %s%s",
+		allocationNumbers, db.newestRows("*, since, arrived_at", where, having), isNew, page)
 	var (
-		allocations []allocation
-		a           allocation
+		names  []string
+		newest = map[string]allocation{}
+		name   string
+		a      allocation
+		now    time.Time
 	)
-	err := db.scan(ctx, sql, func() { allocations = append(allocations, a) },
-		&a.service, &a.cpu, &a.memory, &a.replicas, &a.labels, &a.updated, &a.since, &a.arrived)
-	if err != nil || len(allocations) == 0 {
-		return nil, err
-	}
-	found, err := db.readNewestDetails(ctx, allocations)
+	err = db.scan(ctx, sql, func() {
+		names, newest[name], hasFuture = append(names, name), a, hasFuture || a.since > now.UnixMilli()
+	}, &name, &a.cpu, &a.memory, &a.replicas, &a.updated, &a.since, &a.arrived, &a.labels, &now)
 	if err != nil {
-		return nil, err
+		return nil, false, err
 	}
-	services := make([]model.Service, 0, len(allocations))
-	for _, a := range allocations {
-		services = append(services, a.toService(detailsOf(&a, found[a.service])))
+	found, err := db.readDetailsOf(ctx, newest)
+	if err != nil {
+		return nil, false, err
+	}
+	for _, name := range names {
+		a := newest[name]
+		services = append(services, a.toService(name, found[name], now))
 	}
 	if err := db.readReporters(ctx, services); err != nil {
-		return nil, err
+		return nil, false, err
 	}
-	return services, nil
+	return services, hasFuture, nil
 }
 
 // SaveSizes stores sizes that services got. A Time that is zero or in the future means now, by ClickHouse's clock. Of several sizes
@@ -98,8 +114,8 @@ func (db *DB) SaveSizes(ctx context.Context, services []model.Service) error {
 	if len(services) == 0 {
 		return nil
 	}
-	var now time.Time
-	if err := db.scanOne(ctx, "SELECT now64(3, 'UTC')", &now); err != nil {
+	var now, lastArrival time.Time
+	if err := db.scanOne(ctx, "SELECT now64(3, 'UTC'), max(arrived_at) FROM "+db.table("service_allocations"), &now, &lastArrival); err != nil {
 		return err
 	}
 	var allocationRows, detailRows [][]any
@@ -116,7 +132,11 @@ func (db *DB) SaveSizes(ctx context.Context, services []model.Service) error {
 	if err := db.insertRows(ctx, "service_allocation_details", detailColumns, detailRows); err != nil {
 		return err
 	}
-	return db.insertRows(ctx, "service_allocations", "service, cpu_millis, memory_bytes, replicas, labels, updated_at", allocationRows)
+	err := db.insertRows(ctx, "service_allocations", "service, cpu_millis, memory_bytes, replicas, labels, updated_at", allocationRows)
+	if err != nil || lastArrival.Sub(now) < time.Second {
+		return err
+	}
+	return db.supersedeFuture(ctx)
 }
 
 // updateTimes returns updated_at for each size. Those of one service all differ, as the time ties a row to its details.
@@ -139,28 +159,4 @@ func updateTimes(services []model.Service, now time.Time) []time.Time {
 		times[i] = time.UnixMilli(row.millis)
 	}
 	return times
-}
-
-// allocation is a row of service_allocations.
-type allocation struct {
-	service                 string
-	cpu, replicas           uint32
-	memory                  uint64
-	labels                  map[string]string
-	updated, since, arrived int64 // milliseconds
-}
-
-// allocationColumns are what an allocation holds. A row may be seen a little later than it says that it arrived.
-const allocationColumns = `service, cpu_millis, memory_bytes, replicas, labels, toUnixTimestamp64Milli(updated_at), toUnixTimestamp64Milli(since),
-	toUnixTimestamp64Milli(least(arrived_at, now64(3) - INTERVAL 1 SECOND))`
-
-// toService returns the row with its details.
-func (a *allocation) toService(d details) model.Service {
-	service := model.Service{Name: a.service, Size: a.size(), Labels: model.UsableLabels(a.labels), Time: time.UnixMilli(a.arrived)}
-	d.addTo(&service)
-	return service
-}
-
-func (a *allocation) size() size.Size {
-	return model.AllocatedSize(a.cpu, a.memory, a.replicas)
 }

@@ -3,6 +3,7 @@ package clickhouse
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/tidemark-project/tidemark/internal/model"
@@ -16,16 +17,29 @@ const maxSettings = 100
 func (db *DB) SaveSettings(ctx context.Context, settings []model.Setting) error {
 	var rows [][]any
 	now := time.Now()
+	future, err := db.readFutureSettings(ctx, settings, now)
+	if err != nil {
+		_ = db.tolerate("service_settings", err)
+		return err
+	}
 	for _, s := range settings {
 		if s.Time.Unix() <= 0 || s.Time.After(now.Add(time.Hour)) { // or it would stay the newest
 			s.Time = now
 		}
-		rows = append(rows, []any{
-			s.Service, s.FromEngine, s.Time, s.Engine, s.Name, uint64(s.Bytes), uint64(s.FloorBytes), uint64(s.LimitBytes), string(s.Mode), s.ReadAtStart, now,
-		})
+		add := func(since, reported time.Time) {
+			rows = append(rows, []any{
+				s.Service, s.FromEngine, since, s.Engine, s.Name, uint64(s.Bytes), uint64(s.FloorBytes), uint64(s.LimitBytes), string(s.Mode), s.ReadAtStart, reported,
+			})
+		}
+		add(s.Time, now)
+		for _, row := range future[s.Service] { // A setting that is in force now replaces those from a clock that was ahead.
+			if row.fromEngine == s.FromEngine && !s.Time.After(now) && (row.since.After(now) || row.since.UnixMilli() == s.Time.UnixMilli()) {
+				add(row.since, slices.MaxFunc([]time.Time{now, row.reported.Add(time.Millisecond)}, time.Time.Compare))
+			}
+		}
 	}
 	const columns = "service, from_engine, since, engine_name, setting_name, bytes, floor_bytes, limit_bytes, mode, read_at_start, reported_at"
-	err := db.insertThroughViews(ctx, func(ctx context.Context) error { return db.insertRows(ctx, "service_settings", columns, rows) })
+	err = db.insertThroughViews(ctx, func(ctx context.Context) error { return db.insertRows(ctx, "service_settings", columns, rows) })
 	_ = db.tolerate("service_settings", err) // The caller needs the error all the same, to send the settings again.
 	return err
 }

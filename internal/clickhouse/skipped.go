@@ -42,19 +42,24 @@ func (db *DB) Skipped(ctx context.Context) ([]string, error) {
 	for i, fault := range allocationFaults {
 		fmt.Fprintf(&cases, "%s, %d, ", fault.condition, i+1)
 	}
-	sql := fmt.Sprintf(`SELECT %s AS fault, count(), substring(min(service), 1, 1024) FROM (
-			SELECT service, cpu_millis, memory_bytes, replicas FROM %s WHERE service IN (SELECT service FROM %[2]s WHERE %[1]s > 0) %[3]s)
-		WHERE replicas > 0 AND fault > 0 GROUP BY fault ORDER BY fault`,
-		"multiIf("+cases.String()+"0)", db.table("service_allocations"), newestOfEach)
+	fault := "multiIf(" + cases.String() + "0)"
+	// The projection knows the extremes of each service, which is enough to tell that it has never had a fault.
+	suspects := fmt.Sprintf(`service IN (SELECT service FROM (
+			SELECT service, cpu AS cpu_millis, most AS replicas, arrayJoin([high, low]) AS memory_bytes FROM (
+				SELECT service, max(cpu_millis) AS cpu, max(replicas) AS most, max(memory_bytes) AS high, minIf(memory_bytes, memory_bytes > 0) AS low
+				FROM %s GROUP BY service))
+		WHERE %s > 0)`, db.table("service_allocations"), fault)
+	sql := fmt.Sprintf("SELECT %s AS fault, count(), substring(min(service), 1, 1024) FROM (%s) WHERE replicas > 0 AND fault > 0 GROUP BY fault ORDER BY fault",
+		fault, db.newestRows("service, cpu_millis, memory_bytes, replicas", suspects, "true"))
 	var (
 		sentences []string
-		fault     uint8
+		kind      uint8
 		count     uint64
 		example   string
 	)
 	err := db.scan(ctx, sql, func() {
-		sentences = append(sentences, describeServices(example, int(count))+" in service_allocations "+allocationFaults[fault-1].text)
-	}, &fault, &count, &example)
+		sentences = append(sentences, describeServices(example, int(count))+" in service_allocations "+allocationFaults[kind-1].text)
+	}, &kind, &count, &example)
 	return sentences, err
 }
 

@@ -24,17 +24,30 @@ const (
 // It has no Changes if the service is unknown.
 func (db *DB) Sizes(ctx context.Context, service string, now time.Time) (*model.History, error) {
 	h := histories{now: now, found: map[string]*model.History{}}
-	name := quoteText(service)
-	present, err := db.readPresence(ctx, []string{service})
-	err = cmp.Or(err, db.readDiscards(ctx, &h, present.discards), db.readSizesSince(ctx, &h, name, time.Time{}), db.readOffers(ctx, &h, []string{service}))
+	services := validNames([]string{service})
+	if len(services) == 0 {
+		return h.history([]byte(service)), nil
+	}
+	lists, err := db.readSizesSince(ctx, services, time.Time{}, now)
+	if err == nil {
+		err = db.completeSizes(ctx, &h, lists, now.Add(-signalWindow))
+	}
+	if err != nil {
+		return nil, err
+	}
+	for _, list := range lists {
+		list.addTo(&h)
+	}
+	present, err := db.readPresence(ctx, services, now)
+	err = cmp.Or(err, db.readDiscards(ctx, &h, present.discards), db.readOffers(ctx, &h, services))
 	if err == nil && len(present.settings) > 0 {
-		err = db.readSettings(ctx, &h, name)
+		err = db.readSettings(ctx, &h, nameList(services))
 	}
 	if err == nil && len(present.trouble) > 0 {
-		err = db.readTrouble(ctx, &h, name)
+		err = db.readTrouble(ctx, &h, nameList(services), now.Add(-signalWindow))
 	}
 	if err == nil {
-		err = db.readCPUCauses(ctx, &h, h.selectServices(validNames([]string{service}), needsCPUCauses))
+		err = db.checkCPUCauses(ctx, &h, h.selectServices(services, hasCPUTrouble))
 	}
 	h.finish()
 	db.holdForTables(&h)

@@ -35,7 +35,7 @@ func hasCPUTrouble(h *model.History) bool {
 // months, so it reads only two of each minute of the last hour (two hours for CPU), each hour of the last two days and each day
 // before. For each kind of shortage of CPU, those are the highest and the last. Otherwise they are the first and the last: for each
 // replica that crashed, and for each limit at which any thrashed.
-func (db *DB) readTrouble(ctx context.Context, h *histories, names string) error {
+func (db *DB) readTrouble(ctx context.Context, h *histories, names string, from time.Time) error {
 	sql := fmt.Sprintf(`SELECT service, kind, if(kind = '%[1]s', replica, '') AS crashed, if(is_cpu, argMax(millis, (amount, millis)), min(millis)),
 			max(millis) AS latest, max(amount), argMax(amount, (millis, amount)), avg(reads)
 		FROM (
@@ -47,7 +47,7 @@ func (db *DB) readTrouble(ctx context.Context, h *histories, names string) error
 			intDiv(millis, multiIf(millis > %[7]d - is_cpu * 3600000, 60000, millis > %[8]d, 3600000, 86400000))
 		ORDER BY latest DESC LIMIT %[9]d BY service, kind`,
 		model.MetricCrash, model.MetricMemoryPressure, model.MetricDiskReads, db.table("service_trouble"), names,
-		h.now.Add(-signalWindow).Unix(), h.now.Add(-time.Hour).UnixMilli(), h.now.Add(-48*time.Hour).UnixMilli(), maxTrouble,
+		from.Unix(), h.now.Add(-time.Hour).UnixMilli(), h.now.Add(-48*time.Hour).UnixMilli(), maxTrouble,
 		h.discards.condition(OnlySignals, inPeriod("ts")), isSurge, h.now.Add(-recommender.Window).Unix(),
 		quoteTexts([]string{model.MetricCrash, model.MetricMemoryEviction, model.MetricMemoryPressure, model.MetricDiskReads}))
 	var (

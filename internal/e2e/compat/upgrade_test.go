@@ -29,8 +29,10 @@ func (s *site) dump() map[string][]string {
 		case "component_reports", "component_identities":
 			columns = "name"
 		}
-		// Settings of deduplication, syncing, merges and blocks change, and samples lose the codec Gorilla. The rest of a definition has to stay.
-		const changed = `Gorilla\(8\), |, (min_compress_block_size = 8192|` +
+		// Settings of deduplication, syncing, merges and blocks change, samples lose the codec Gorilla, and sizes get a projection. The
+		// rest of a definition has to stay.
+		const changed = `Gorilla\(8\), |, (min_compress_block_size = 8192|PROJECTION weeks \(.*? GROUP BY service, toMonday\(\w+\)\)|` +
+			`lightweight_mutation_projection_mode = 'rebuild'|` +
 			`\w*deduplication_window\w* = 0|\w*fsync\w* = 1|(min_parts_to_merge_at_once|merge_selector_base|max_bytes_to_merge_at_max_space_in_pool) = \d+)`
 		definition := s.column("SELECT create_table_query FROM system.tables WHERE database = 'tidemark' AND name = '" + table + "'")[0]
 		tables[table] = append([]string{regexp.MustCompile(changed).ReplaceAllString(definition, "")},
@@ -78,6 +80,9 @@ func (s *site) requireWhole(current build, before map[string][]string, target st
 		assert.Greater(s.t, len(rows), 1, "the release wrote nothing to %s", table)
 		assert.Empty(s.t, missing(rows, after[table]), table)
 	}
+	s.eventually(func(t *assert.CollectT) {
+		assert.Empty(t, s.column("SELECT name FROM system.parts WHERE active AND table LIKE 'service_allocation%' AND empty(projections)"))
+	})
 	s.await("no problems found", current, append([]string{"schema", "check"}, schemaFlags...)...)
 	require.Equal(s.t, target, s.recommendation(current, "get", "prod/db").GetTarget().String())
 	require.Equal(s.t, target, s.recommendation(current, "evaluate", "prod/db").GetTarget().String())

@@ -38,13 +38,23 @@ func (c *Components) update(reports ...*tidemarkv1.Component) {
 		c.reports = map[string]*tidemarkv1.Component{}
 	}
 	for _, report := range reports {
-		if !report.GetReportTime().AsTime().Before(c.reports[report.GetName()].GetReportTime().AsTime()) {
+		if replaces(report, c.reports[report.GetName()]) {
 			c.reports[report.GetName()] = report
 		}
 	}
 	maps.DeleteFunc(c.reports, func(_ string, report *tidemarkv1.Component) bool {
 		return time.Since(report.GetReportTime().AsTime()) > forgetAfter
 	})
+}
+
+// replaces reports whether a report counts in place of another, which may be nil. One from a clock that was ahead does not hide
+// those that are made for now.
+func replaces(report, other *tidemarkv1.Component) bool {
+	at, otherAt, soon := report.GetReportTime().AsTime(), other.GetReportTime().AsTime(), time.Now().Add(time.Minute)
+	if at.After(soon) != otherAt.After(soon) {
+		return otherAt.After(soon) || !model.IsAlive(other)
+	}
+	return !at.Before(otherAt)
 }
 
 // checkRoom returns ErrTooManyComponents if the owner of a name has too many others.

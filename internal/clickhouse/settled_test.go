@@ -1,0 +1,200 @@
+package clickhouse_test
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/reason"
+	"github.com/tidemark-project/tidemark/internal/testenv"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/policy"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+const oneDay = 24 * time.Hour
+
+// restless is the whole past of a service whose CPU, replicas or sleep change all day.
+type restless struct {
+	sizes   []model.Service
+	targets []model.CPUTarget
+	samples []model.Sample
+}
+
+func newRestless(random *rand.Rand, name string, now time.Time) (r restless) {
+	current := model.Service{
+		Name: name, Size: gib(2000, 4, 2), Limits: size.Limits{Known: true, CPUMillis: 4000, MemoryBytes: 4 << 30}, Labels: map[string]string{"team": name},
+		Workload: &tidemarkv1.Workload{Namespace: "a", Kind: "Deployment", Name: name},
+	}
+	kind, hasCauses, isGuaranteed := random.IntN(3), random.IntN(2) == 0, random.IntN(2) == 0
+	begin := now.Add(-time.Duration(20+random.IntN(69)) * oneDay)
+	for at := begin; at.Before(now); at = at.Add(time.Duration(20+random.IntN(200)) * time.Minute) {
+		before := model.CPUOf(current.Size, current.Limits)
+		current.Time, current.Origin = at, ""
+		switch {
+		case random.IntN(150) == 0:
+			current.Size.MemoryBytes, current.Origin = (2+random.Int64N(6))<<30, recommender.OriginOwner
+			current.Limits.MemoryBytes = current.Size.MemoryBytes
+		case kind == 0:
+			current.Size.Replicas = 1 + random.Int64N(8)
+		case kind == 1:
+			current.Size.Replicas = 1 - min(1, current.Size.Replicas)
+		default:
+			if current.Size.CPUMillis = 500 + 100*random.Int64N(30); isGuaranteed {
+				current.Limits.CPUMillis = current.Size.CPUMillis
+			}
+		}
+		current.Asleep = current.Size.Replicas == 0
+		if cpu := model.CPUOf(current.Size, current.Limits); hasCauses && cpu != before {
+			r.targets = append(r.targets, model.CPUTarget{Time: at.Add(-time.Second), Cause: reason.NeedsMoreCPU, Current: before, Target: cpu})
+		}
+		r.sizes = append(r.sizes, current)
+	}
+	for at, metric := begin, []string{"", model.MetricCrash, model.MetricMemoryRefusal}[random.IntN(3)]; metric != "" && at.Before(now); at = at.Add(37 * time.Minute) {
+		r.samples = append(r.samples, model.Sample{Service: name, Replica: "0", Metric: metric, Time: at, Value: 4 << 30})
+	}
+	return r
+}
+
+func (t *tables) saveRestless(tb testing.TB, r restless, now time.Time) {
+	tb.Helper()
+	name := r.sizes[0].Name
+	require.NoError(tb, t.SaveSizes(tb.Context(), r.sizes))
+	require.NoError(tb, t.SaveSamples(tb.Context(), r.samples))
+	batch, err := t.sql.PrepareBatch(tb.Context(),
+		"INSERT INTO service_recommendation_adjustments (service, revision, resource, cause, current_request, current_limit, target_request, target_limit, written_at)")
+	require.NoError(tb, err)
+	for _, target := range r.targets {
+		require.NoError(tb, batch.Append(name, target.Time.UnixMicro(), "cpu", target.Cause, uint64(target.Current.RequestMillis),
+			uint64(target.Current.LimitMillis), uint64(target.Target.RequestMillis), uint64(target.Target.LimitMillis), target.Time))
+	}
+	require.NoError(tb, batch.Send())
+	var usage []recommender.Slot
+	for at := now.Add(-recommender.Window).Truncate(recommender.SlotLength); at.Before(now); at = at.Add(recommender.SlotLength) {
+		usage = append(usage, recommender.Slot{Start: at.Unix(), CPUMillis: 400, CPUTotalMillis: 400, CPUReplicas: 1, MemoryBytes: 1 << 30, MemoryReplicas: 1})
+	}
+	require.NoError(tb, t.SaveUsage(tb.Context(), map[string][]recommender.Slot{name: usage}))
+}
+
+func TestBoundedReadGivesTheAnswerOfTheWholeHistory(t *testing.T) {
+	testenv.Slow(t)
+	db, now, random := newTables(t), time.Now().Truncate(time.Second), rand.New(rand.NewPCG(7, 1))
+	pasts, names := map[string]restless{}, []string{}
+	for i := range 16 {
+		name := fmt.Sprint("a/", i)
+		pasts[name], names = newRestless(random, name, now), append(names, name)
+		db.saveRestless(t, pasts[name], now)
+	}
+	// The second read uses what the first has left in the cache, and some of that has expired by the third.
+	for _, at := range []time.Time{now, now, now.Add(11 * time.Hour)} {
+		bounded, err := db.Histories(t.Context(), names, at)
+		require.NoError(t, err)
+		fresh, err := db.address.Connect(t).Histories(t.Context(), names, at)
+		require.NoError(t, err)
+		for name, past := range pasts {
+			h := bounded[name]
+			require.Equal(t, fresh[name].History, h.History, "%s: a server that has just started reads the same", name)
+			require.Equal(t, []string{name, name}, []string{h.Labels["team"], h.Workload.GetName()})
+			require.Less(t, len(h.Changes), 260)
+
+			whole := *h
+			whole.Changes = nil
+			for _, s := range past.sizes {
+				whole.AddChange(recommender.Change{Time: s.Time, Size: s.Size, Limits: s.Limits, Origin: s.Origin})
+			}
+			model.AddCPUCauses(whole.Changes, past.targets)
+			model.AddFacts(h)
+			model.AddFacts(&whole)
+			for _, profile := range []string{"balanced", "burstable", "stable"} {
+				p := &recommender.Policy{Rule: policy.Profile(profile)}
+				require.Equal(t, recommender.Decide(p, &whole.History), recommender.Decide(p, &h.History), "%s under %s", name, profile)
+			}
+		}
+	}
+}
+
+func TestOldRowsCountAsSoonAsTheyAreWrittenOrDeleted(t *testing.T) {
+	db, now := newTables(t), time.Now()
+	exec := func(sql string) { require.NoError(t, db.sql.Exec(t.Context(), sql)) }
+	read := func() (mostMemory int64, kills int) {
+		histories, err := db.Histories(t.Context(), []string{"a/b"}, now)
+		require.NoError(t, err)
+		for _, change := range histories["a/b"].Changes {
+			mostMemory = max(mostMemory, change.Size.MemoryBytes>>30)
+		}
+		return mostMemory, len(histories["a/b"].Signals)
+	}
+	expect := func(mostMemory int64, kills int) {
+		t.Helper()
+		for range 2 {
+			memory, count := read()
+			require.Equal(t, []any{mostMemory, kills}, []any{memory, count})
+		}
+	}
+	exec("INSERT INTO service_allocations SELECT 'a/b', 100, 1073741824, 1 + number % 3, map(), now() - 3600 * number FROM numbers(1000)")
+	exec("INSERT INTO service_trouble (service, ts, metric_name, value) SELECT 'a/b', now() - 3600 * number, 'replica_crash', 1 FROM numbers(1000)")
+	expect(1, 0)
+
+	exec("INSERT INTO service_allocations SELECT 'a/b', 100, 8 * 1073741824, 1, map(), now() - INTERVAL 20 DAY - 77")
+	kill := model.Sample{Service: "a/b", Metric: model.MetricMemoryKill, Time: now.Add(-30 * oneDay), Value: 1 << 30}
+	require.NoError(t, db.SaveSamples(t.Context(), []model.Sample{kill}))
+	expect(8, 1)
+
+	exec("DELETE FROM service_allocations WHERE memory_bytes > 1073741824")
+	require.NoError(t, db.SaveDiscard(t.Context(), []string{"a/b"}, clickhouse.Discard{Start: kill.Time.Add(-time.Second), End: kill.Time.Add(time.Second)}))
+	expect(1, 0)
+}
+
+// ClickHouse refuses every query that reads more than a fifth of the sizes.
+func TestYearsOfSizesAreNotRead(t *testing.T) {
+	db := newTables(t)
+	const rows = "toDateTime64(now() - 3600 * intDiv(number, 10), 3) AS at FROM numbers(500000) SETTINGS max_block_size = 500000"
+	for _, sql := range []string{
+		`INSERT INTO service_allocation_details (service, cpu_millis, memory_bytes, name, origin, updated_at)
+			SELECT concat('a/', toString(number % 10)), 100 + number % 7, 1073741824, 'b', if(intDiv(number, 10) = 40000, 'owner', ''), ` + rows,
+		`INSERT INTO service_allocations (service, cpu_millis, memory_bytes, replicas, updated_at)
+			SELECT concat('a/', toString(number % 10)), 100 + number % 7, 1073741824, 1, ` + rows,
+	} {
+		require.NoError(t, db.sql.Exec(t.Context(), sql))
+	}
+	limited, err := clickhouse.Open(clickhouse.Config{
+		Addr:     []string{"clickhouse://" + db.address.Addr + "?max_rows_to_read=100000"},
+		Database: db.address.Database, User: db.address.Username, Password: db.address.Password,
+	})
+	require.NoError(t, err)
+	defer limited.Close()
+
+	services, err := limited.Services(t.Context(), time.Time{})
+	require.NoError(t, err)
+	require.Len(t, services, 10)
+	require.Equal(t, []any{gib(103, 1, 1), "b"}, []any{services[3].Size, services[3].Workload.GetName()})
+	skipped, err := limited.Skipped(t.Context())
+	require.NoError(t, err)
+	require.Empty(t, skipped)
+	histories, err := limited.Histories(t.Context(), []string{"a/0", "a/1", "a/2", "a/3"}, time.Now())
+	require.NoError(t, err)
+	require.Equal(t, recommender.OriginOwner, histories["a/3"].Original.Origin)
+	require.WithinDuration(t, time.Now().Add(-40000*time.Hour), histories["a/3"].Original.Time, time.Hour)
+}
+
+func TestBoundedHistoriesRefuseToTakeTooMuchMemory(t *testing.T) {
+	testenv.Slow(t)
+	db := newTables(t)
+	require.NoError(t, db.sql.Exec(t.Context(), `INSERT INTO service_allocations
+		SELECT concat('a/', toString(number % 60)), 100, 1073741824, 1 + intDiv(number, 60) % 2, map(), now() - intDiv(number, 60) * 60 FROM numbers(600000)`))
+	var names []string
+	for i := range 60 {
+		names = append(names, fmt.Sprint("a/", i))
+	}
+	_, err := db.Histories(clickhouse.Bounded(t.Context()), names, time.Now())
+	require.ErrorIs(t, err, clickhouse.ErrTooLarge)
+	histories, err := db.Histories(clickhouse.Bounded(t.Context()), names[:30], time.Now())
+	require.NoError(t, err)
+	require.Len(t, histories, 30)
+}

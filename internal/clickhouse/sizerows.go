@@ -1,0 +1,194 @@
+package clickhouse
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/ClickHouse/ch-go/proto"
+
+	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+// This file reads the rows of service_allocations and service_allocation_details. Those tables keep their rows for ever, so what is
+// asked about all rows of a service is worded so that the projection weeks answers it.
+
+// maxSizeRows is how many of the newest rows are read of a service: one a minute, for as long as signals count.
+const maxSizeRows = int(signalWindow / time.Minute)
+
+// sizeIndex is what the projection tells about the rows of a service.
+type sizeIndex struct {
+	service string
+	rows    int
+	earlier int   // the rows before the week that was asked about
+	newest  int64 // the highest since, in milliseconds
+}
+
+// weekOf returns the Monday of a time as a date in SQL.
+func weekOf(t time.Time) string {
+	return fmt.Sprintf("toMonday(toDateTime(%d, 'UTC'))", max(0, t.Unix()))
+}
+
+// instant returns a time with the type of the columns. Compared with a DateTime, ClickHouse's index skips the rows of the last second
+// before it.
+func instant(t time.Time) string {
+	return fmt.Sprintf("fromUnixTimestamp64Milli(toInt64(%d), 'UTC')", max(0, t.UnixMilli()))
+}
+
+// readSizeIndex returns the services that have sizes, in the order of their names.
+func (db *DB) readSizeIndex(ctx context.Context, services []string, begin time.Time) ([]sizeIndex, error) {
+	var (
+		found     = make([]sizeIndex, len(services))
+		place     proto.ColUInt32
+		isEarlier proto.ColUInt8
+		rows      proto.ColUInt64
+		newest    proto.ColInt64
+	)
+	sql := fmt.Sprintf(`%s, toUInt8(toMonday(since) < %s) AS is_earlier, count(), toUnixTimestamp64Milli(max(since))
+		FROM %s WHERE service IN names GROUP BY service, is_earlier`, selectPlace(services), weekOf(begin), db.table("service_allocations"))
+	err := db.query(ctx, sql, func(i int) {
+		index := &found[place[i]]
+		index.service, index.rows, index.newest = services[place[i]], index.rows+int(rows[i]), max(index.newest, newest[i])
+		index.earlier += int(isEarlier[i]) * int(rows[i])
+	}, &place, &isEarlier, &rows, &newest)
+	return slices.DeleteFunc(found, func(index sizeIndex) bool { return index.rows == 0 }), err
+}
+
+// sizeQuery asks for the rows of some services.
+type sizeQuery struct {
+	services []sizeIndex
+	from     time.Time // zero for all rows
+	// withEarlier begins at the Monday of from, and adds the first and the last row before that, and the last details of an owner.
+	withEarlier bool
+	limit       int // of all rows, in no order; 0 for none
+}
+
+func (q sizeQuery) names() []string {
+	names := make([]string, len(q.services))
+	for i, index := range q.services {
+		names[i] = index.service
+	}
+	return names
+}
+
+// sql returns the query on one of the two tables. The columns may use is_newest, as only the newest row needs its texts.
+func (q sizeQuery) sql(table, timeColumn, columns, picksEarlier string) string {
+	newest := make([]string, len(q.services))
+	for i, index := range q.services {
+		newest[i] = strconv.FormatInt(index.newest, 10)
+	}
+	lowest := newest[0]
+	if len(newest) > 1 {
+		lowest = fmt.Sprintf("CAST('[%s]', 'Array(Int64)')[place + 1]", strings.Join(newest, ","))
+	}
+	with := fmt.Sprintf("WITH %s AS names, %s AS place, toUnixTimestamp64Milli(%s) >= %s AS is_newest ",
+		nameList(q.names()), placeAmong(q.names()), timeColumn, lowest)
+	rows := fmt.Sprintf("SELECT place, %s FROM %s WHERE service IN names", columns, table)
+	from := instant(q.from)
+	if q.withEarlier {
+		from = fmt.Sprintf("toDateTime64(%s, 3, 'UTC')", weekOf(q.from))
+	}
+	sql := with + rows
+	if !q.from.IsZero() {
+		sql += fmt.Sprintf(" AND %s >= %s", timeColumn, from)
+	}
+	if slices.ContainsFunc(q.services, func(index sizeIndex) bool { return index.rows > maxSizeRows }) {
+		sql += fmt.Sprintf(" ORDER BY service DESC, %s DESC, arrived_at DESC LIMIT %d BY service", timeColumn, maxSizeRows)
+	}
+	if q.limit > 0 {
+		sql += fmt.Sprint(" LIMIT ", q.limit)
+	}
+	if q.withEarlier {
+		sql += fmt.Sprintf(" UNION ALL %s AND (service, %s) IN (SELECT service, arrayJoin([%s]) FROM %s WHERE service IN names AND toMonday(%[2]s) < %[5]s GROUP BY service)",
+			rows, timeColumn, picksEarlier, table, weekOf(q.from))
+	}
+	return sql
+}
+
+// sizeRows are the rows of one service, oldest first.
+type sizeRows struct {
+	allocations []allocation
+	details     []details
+}
+
+// readSizeRows returns the rows of each service of the query. Details are read after their allocations, as they are written before.
+func (db *DB) readSizeRows(ctx context.Context, q sizeQuery) ([]sizeRows, error) {
+	found := make([]sizeRows, len(q.services))
+	if err := db.readAllocations(ctx, q, found); err != nil {
+		return nil, err
+	}
+	for i, rows := range found {
+		newest, count := q.services[i].newest, len(rows.allocations)
+		isAskedFor := q.withEarlier || newest >= q.from.UnixMilli()
+		if isAskedFor && (count == 0 || rows.allocations[count-1].since < newest) { // Another row would pass for one without labels.
+			return nil, fmt.Errorf("%w: sizes were deleted while they were read", ErrAway)
+		}
+	}
+	return found, db.readDetails(ctx, q, found)
+}
+
+func (db *DB) readAllocations(ctx context.Context, q sizeQuery, found []sizeRows) error {
+	var (
+		place, cpu, replicas    proto.ColUInt32
+		memory                  proto.ColUInt64
+		updated, since, arrived proto.ColInt64
+	)
+	labels := proto.NewMap(new(proto.ColStr), new(proto.ColStr))
+	sql := q.sql(db.table("service_allocations"), "since", allocationNumbers+", if(is_newest, labels, map())", "min(since), max(since)")
+	err := db.query(ctx, sql, func(i int) {
+		a := allocation{cpu: cpu[i], memory: memory[i], replicas: replicas[i], updated: updated[i], since: since[i], arrived: arrived[i]}
+		if a.since >= q.services[place[i]].newest {
+			a.labels = labels.Row(i)
+		}
+		found[place[i]].allocations = append(found[place[i]].allocations, a)
+	}, &place, &cpu, &memory, &replicas, &updated, &since, &arrived, labels)
+	for _, rows := range found {
+		slices.SortFunc(rows.allocations, func(a, b allocation) int {
+			return cmp.Or(cmp.Compare(a.since, b.since), cmp.Compare(a.arrived, b.arrived), cmp.Compare(a.updated, b.updated))
+		})
+	}
+	return err
+}
+
+func (db *DB) readDetails(ctx context.Context, q sizeQuery, found []sizeRows) error {
+	var place proto.ColUInt32
+	reader := newDetailReader()
+	picks := fmt.Sprintf("min(updated_at), max(updated_at), maxIf(updated_at, origin = '%s')", recommender.OriginOwner)
+	sql := q.sql(db.table("service_allocation_details"), "updated_at", detailNumbers+", if(is_newest, "+detailTexts+", [])", picks)
+	err := db.query(ctx, sql, func(i int) {
+		found[place[i]].details = append(found[place[i]].details, reader.row(i))
+	}, reader.columns(&place)...)
+	for _, rows := range found {
+		sortDetails(rows.details)
+	}
+	return err
+}
+
+// allocation is a row of service_allocations.
+type allocation struct {
+	cpu, replicas           uint32
+	memory                  uint64
+	updated, since, arrived int64 // milliseconds
+	labels                  map[string]string
+}
+
+// allocationNumbers are what an allocation holds beside its labels.
+const allocationNumbers = "cpu_millis, memory_bytes, replicas, toUnixTimestamp64Milli(updated_at), toUnixTimestamp64Milli(since), toUnixTimestamp64Milli(arrived_at)"
+
+// toService returns the row with its details. A row may be seen a little later than it says that it arrived, so its time is at most
+// a second before now.
+func (a *allocation) toService(name string, d details, now time.Time) model.Service {
+	service := model.Service{Name: name, Size: a.size(), Labels: model.UsableLabels(a.labels), Time: time.UnixMilli(min(a.arrived, now.UnixMilli()-1000))}
+	d.addTo(&service)
+	return service
+}
+
+func (a *allocation) size() size.Size {
+	return model.AllocatedSize(a.cpu, a.memory, a.replicas)
+}

@@ -39,10 +39,11 @@ const (
 
 // problems are reasons not to trust answers, by subject.
 type problems struct {
-	mu    sync.Mutex
-	texts map[string]string
-	usage time.Time // of the newest row
-	input []string  // warnings about input that is skipped or matches nothing
+	mu       sync.Mutex
+	texts    map[string]string
+	warnings map[string]string // unless their subject has a problem
+	usage    time.Time         // of the newest row
+	input    []string          // warnings about input that is skipped or matches nothing
 }
 
 // SetProblem shows a problem in the status, in place of the previous one with the same subject. A nil error clears it.
@@ -61,6 +62,24 @@ func (s *Server) SetProblem(subject string, err error) {
 	if text := err.Error(); p.texts[subject] != text {
 		p.texts[subject] = text
 		s.log.Warn("the status has a new problem", "problem", text)
+	}
+}
+
+// SetWarning is like SetProblem, for what needs a person soon. Tokens with tenants do not see it.
+func (s *Server) SetWarning(subject string, err error) {
+	p := &s.problems
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if err == nil || p.texts[subject] != "" {
+		delete(p.warnings, subject)
+		return
+	}
+	if p.warnings == nil {
+		p.warnings = map[string]string{}
+	}
+	if text := err.Error(); p.warnings[subject] != text {
+		p.warnings[subject] = text
+		s.log.Warn("the status has a new warning", "warning", text)
 	}
 }
 
@@ -227,12 +246,15 @@ func (s *Server) status() api.Status {
 	for _, text := range slices.Sorted(maps.Values(s.problems.texts)) {
 		own = append(own, strings.Split(text, "\n")...) // a policy file may have several errors
 	}
-	input := s.problems.input
+	input := slices.Concat(slices.Sorted(maps.Values(s.problems.warnings)), s.problems.input)
 	s.problems.mu.Unlock()
 	if outage := s.worker.Outage(); outage != nil {
 		own = append(own, "evaluations wait for ClickHouse: "+outage.Error())
 	}
 	status := s.statusOf(own, s.state, s.queue.Stats(), &s.components)
+	if slowness := s.worker.Slowness(); slowness != "" {
+		status.Warnings = append([]string{slowness}, status.Warnings...)
+	}
 	status.Warnings, status.Rate = slices.Concat(input, s.ignoredInput(nil), status.Warnings), s.worker.Metrics.Rate()
 	return status
 }

@@ -60,6 +60,7 @@ type Queue struct {
 type item struct {
 	next      *Evaluation // that waits, or nil
 	running   *Evaluation // or nil
+	isLent    bool        // see Lend
 	attempts  int         // failures in a row
 	lastError error
 	index     int // in its lane of the tally, while it waits
@@ -121,13 +122,48 @@ func (q *Queue) Enqueue(service string, trigger Trigger) (evaluation *Evaluation
 		i.attempts = 0 // it had been given up
 	}
 	evaluation = i.request(time.Now(), trigger)
+	overtakes := i.isLent && evaluation.priority() < i.running.priority()
+	if overtakes {
+		i.request(evaluation.Since, i.running.Triggers...)
+		go i.running.follow(evaluation)
+		i.running, i.isLent = nil, false
+	}
 	q.tally.add(i)
 	q.mu.Unlock()
 
-	if !backsOff {
+	if !backsOff || overtakes {
 		q.work.Add(service)
 	}
+	if overtakes {
+		q.work.Done(service)
+	}
 	return evaluation, merged, nil
+}
+
+// follow ends an evaluation with another one that has taken its place.
+func (e *Evaluation) follow(other *Evaluation) {
+	<-other.done
+	e.err = other.err
+	close(e.done)
+}
+
+// Lend lets a more urgent request take its service out of a batch that was taken, so that it need not wait while the others are read.
+// Reclaim must be called before an answer is stored, and before Finish.
+func (q *Queue) Lend(batch map[string]*Evaluation) { q.setLent(batch, true) }
+
+// Reclaim ends Lend, and deletes the services that were taken out from the batch.
+func (q *Queue) Reclaim(batch map[string]*Evaluation) { q.setLent(batch, false) }
+
+func (q *Queue) setLent(batch map[string]*Evaluation, isLent bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for service, evaluation := range batch {
+		if i := q.items[service]; i != nil && i.running == evaluation {
+			i.isLent = isLent
+		} else {
+			delete(batch, service)
+		}
+	}
 }
 
 // EnqueueAt asks for a periodic evaluation at a later time, in place of the one that the last call asked for. The zero time only

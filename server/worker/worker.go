@@ -54,12 +54,15 @@ type Worker struct {
 	MemoryPeaks MemoryPeaks
 	// Overrides, if set, returns the holds and pins of people.
 	Overrides func() Overrides
+	// Refusal, if set, returns why a service must not be scaled down although its tables allow it, or the zero Reason.
+	Refusal func(service string) recommender.Reason
 	// IsSoleLeader, if set, returns false while another server may be leading too.
 	IsSoleLeader func() bool
 	// Recycle, if set, gets the histories of each batch once it is evaluated. Rules must then not keep any part of a history.
 	Recycle func(map[string]*storage.History)
 
 	pacer   pacer
+	limit   batchLimit
 	blocked atomic.Pointer[recommender.Reason] // see BlockScaleDowns
 	lost    atomic.Int64                       // Unix time at which most of the fleet was found missing
 	waiting atomic.Int32                       // calls that wait for ClickHouse
@@ -89,7 +92,7 @@ func (w *Worker) RunUrgent(ctx context.Context) {
 	}
 }
 
-func (w *Worker) batchSize() int { return cmp.Or(w.BatchSize, MaxBatchSize) }
+func (w *Worker) batchSize() int { return w.limit.of(cmp.Or(w.BatchSize, MaxBatchSize)) }
 
 // evaluate answers a batch. After an outage it begins anew, as what it had read is out of date.
 func (w *Worker) evaluate(ctx context.Context, batch map[string]*queue.Evaluation) {
@@ -98,10 +101,16 @@ func (w *Worker) evaluate(ctx context.Context, batch map[string]*queue.Evaluatio
 		for {
 			failures = map[string]error{}
 			if err := w.tryBatch(ctx, batch, failures); !errors.Is(err, state.ErrOutdated) {
-				return err
+				return w.blame(ctx, err)
 			}
 		}
 	})
+	if tooMuch, ok := errors.AsType[overload](err); ok && len(batch) > 1 {
+		w.limit.halve(len(batch), tooMuch.cause)
+		w.evaluateInParts(ctx, batch)
+		return
+	}
+	w.Queue.Reclaim(batch)
 	if ctx.Err() != nil {
 		err = queue.ErrShutDown
 	}
@@ -113,13 +122,31 @@ func (w *Worker) evaluate(ctx context.Context, batch map[string]*queue.Evaluatio
 	}
 }
 
-// tryBatch reads, decides and stores. Services that cannot be evaluated are added to the failures, and harm no others.
+// evaluateInParts answers a batch that was too much at once.
+func (w *Worker) evaluateInParts(ctx context.Context, batch map[string]*queue.Evaluation) {
+	w.Queue.Lend(batch)
+	for rest := slices.Sorted(maps.Keys(batch)); len(rest) > 0; {
+		count := min(len(rest), w.batchSize(), (len(batch)+1)/2)
+		part := make(map[string]*queue.Evaluation, count)
+		for _, service := range rest[:count] {
+			part[service] = batch[service]
+		}
+		w.evaluate(ctx, part)
+		rest = rest[count:]
+	}
+}
+
+// tryBatch reads, decides and stores. Services that cannot be evaluated are added to the failures, and harm no others. Those that get
+// a signal while the batch is read leave it, and are answered on their own.
 func (w *Worker) tryBatch(ctx context.Context, batch map[string]*queue.Evaluation, failures map[string]error) error {
-	epoch := w.State.Epoch()
-	histories, err := readEach(ctx, w.readForPolicies, slices.Sorted(maps.Keys(batch)), failures)
+	epoch, began := w.State.Epoch(), time.Now()
+	w.Queue.Lend(batch)
+	histories, err := readEach(clickhouse.Bounded(ctx), w.readForPolicies, slices.Sorted(maps.Keys(batch)), failures)
 	if err != nil {
 		return err
 	}
+	w.limit.noteRead(len(batch), cmp.Or(w.BatchSize, MaxBatchSize), time.Since(began))
+	w.Queue.Reclaim(batch)
 	if w.Recycle != nil {
 		defer w.Recycle(histories)
 	}
@@ -210,7 +237,7 @@ func isolate(ctx context.Context, services []string, failures map[string]error, 
 		return nil
 	}
 	err := call(services)
-	if err == nil || clickhouse.IsOutage(err) || errors.Is(err, state.ErrOutdated) || ctx.Err() != nil {
+	if err == nil || clickhouse.IsOutage(err) || clickhouse.IsOverload(err) || errors.Is(err, state.ErrOutdated) || ctx.Err() != nil {
 		return err
 	}
 	if len(services) == 1 {

@@ -113,6 +113,7 @@ func New(config Config, tables Tables, log *slog.Logger) (*Server, error) {
 	}
 	if tables, ok := tables.(ingest.Tables); ok {
 		s.ingest = ingest.New(tables, s.worker, &s.components)
+		s.worker.Refusal = s.ingest.Refusal
 		s.calls.SaveReport, s.calls.SaveGroup = s.ingest.SaveReport, s.ingest.SaveGroup
 	}
 	if tables, ok := tables.(overrideapi.Tables); ok {

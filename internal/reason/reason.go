@@ -109,6 +109,7 @@ const (
 	LabelsDropped      = "LABELS_DROPPED"       // Some labels are ignored, as they are too large or not UTF-8.
 	ConfigInvalid      = "CONFIG_INVALID"       // The server cannot read its policy file, tokens or certificate.
 	DataLost           = "DATA_LOST"            // ClickHouse has lost sizes or signals, and sources get three minutes to repeat them.
+	SizeRefused        = "SIZE_REFUSED"         // The server has refused the latest size from the service's source, so it may have another size or a hold by now.
 	OverridesUnknown   = "OVERRIDES_UNKNOWN"    // The table of holds and pins cannot be read.
 	LeaseLost          = "LEASE_LOST"           // The server cannot renew its Lease, so there may be a second leader.
 	EvaluationFailed   = "EVALUATION_FAILED"    // Evaluations of the service keep failing.
@@ -122,6 +123,7 @@ func IsWait(code string) bool {
 	return OnlyDelays(code) || IsHold(code) || slices.Contains([]string{
 		Off, UpOnly, MissingData, SettingUnknown, TemplateCopied, NewService, SizeUnknown, NoRequest, MemoryNeeded, UnlikelyUse, UnlikelyKills,
 		TooManyRaises, Autoscaled, BaseKept, NeedsRestart, Thrashed, ReplicasDown, PolicyUncertain, ConfigInvalid, DataLost, OverridesUnknown,
+		SizeRefused,
 	}, code)
 }
 

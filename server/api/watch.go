@@ -52,11 +52,20 @@ func (r *Recommendations) WatchRecommendations(
 		if synced := event.GetSynced(); synced != nil && scopeID != "" {
 			synced.ResumeToken += "@" + scopeID
 		}
-		if r := safeFor(request, event.GetRecommendation()); r != event.GetRecommendation() {
+		if r := withinScope(scope.FromContext(ctx), safeFor(request, event.GetRecommendation())); r != event.GetRecommendation() {
 			event = &tidemarkv1.WatchRecommendationsResponse{Event: &tidemarkv1.WatchRecommendationsResponse_Recommendation{Recommendation: r}}
 		}
 		return stream.Send(event)
 	})
+}
+
+// withinScope hides a workload that the token of its source may not have. If the doubt is about the cluster, an agent that works only
+// for the service's tenant still sees it: whoever gave it that token has put the tenant there.
+func withinScope(watcher *scope.Scope, r *tidemarkv1.Recommendation) *tidemarkv1.Recommendation {
+	if where := r.GetLabels()[model.LabelOutOfScope]; where == "" || where == model.OtherCluster && len(watcher.Tenants()) == 1 {
+		return r
+	}
+	return model.HideWorkload(r)
 }
 
 // safeFor returns a recommendation, which may be nil, without the changes that a client would apply in a harmful way. A script

@@ -142,7 +142,7 @@ func (c *Callers) Authorize(ctx context.Context) (context.Context, error) {
 		return nil, api.Error(codes.Unauthenticated, tidemarkv1.ErrorReason_ERROR_REASON_UNAUTHENTICATED,
 			"unknown token: it has no valid line in the server's --tokens file")
 	}
-	return who.authorize(ctx)
+	return who.authorize(scope.WithToken(ctx, who.name))
 }
 
 // As returns an auth.AuthFunc that gives a role to every call, without a token.

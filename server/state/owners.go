@@ -16,6 +16,14 @@ type claim struct {
 	cluster, kind, container, uid string
 }
 
+// claimOf returns nil for a service whose source may not have its workload. It would take that from its true owner.
+func claimOf(service string, w *tidemarkv1.Workload, labels map[string]string) *claim {
+	if labels[model.LabelOutOfScope] != "" {
+		return nil
+	}
+	return newClaim(service, w)
+}
+
 func newClaim(service string, w *tidemarkv1.Workload) *claim {
 	main, _ := model.MainService(service, w)
 	c := &claim{service: service, main: main, path: main, cluster: w.GetCluster(), kind: w.GetKind(), container: w.GetContainer(), uid: w.GetUid()}

@@ -150,7 +150,7 @@ func (s *State) addLocked(epoch int64, service storage.Service) {
 	}
 	s.records[service.Name] = added
 	s.addSummary(added)
-	s.setClaim(added, newClaim(service.Name, service.Workload))
+	s.setClaim(added, claimOf(service.Name, service.Workload, service.Labels))
 }
 
 // Put saves the answers that differ from those before, and shows them to watchers. Saving all of them would write a row for every
@@ -360,7 +360,7 @@ func (s *State) replace(c storage.Change) *record {
 	}
 	s.records[service] = r
 	if !r.deleted {
-		s.setClaim(r, newClaim(service, c.Recommendation.GetWorkload()))
+		s.setClaim(r, claimOf(service, c.Recommendation.GetWorkload(), c.Recommendation.GetLabels()))
 	}
 	switch {
 	case old.deleted && !r.deleted:

@@ -75,7 +75,7 @@ func (w *Worker) amend(services []string, restrict func(subject, *recommender.De
 	w.State.Amend(services, func(r *tidemarkv1.Recommendation) bool { return restrictAPI(r, restrict) })
 }
 
-// hold applies the holds of the policy file, of labels and of BlockScaleDowns.
+// hold applies the holds of the policy file, of labels, of BlockScaleDowns and of Refusal.
 func (w *Worker) hold(s subject, policies *policy.Set, d *recommender.Decision) {
 	reasons := labelHold(s.labels)
 	end, _ := time.Parse(time.DateOnly, s.labels[HoldUntilLabel]) // It is zero unless the label is a date.
@@ -90,6 +90,12 @@ func (w *Worker) hold(s subject, policies *policy.Set, d *recommender.Decision) 
 		addReason(d, why) // the Kubernetes agent also repairs resizes while the target is the current size
 	}
 	if why := w.blocker(); why.Code != "" {
+		d.HoldScaleDown(s.policy(policies), why)
+	}
+	if w.Refusal == nil {
+		return
+	}
+	if why := w.Refusal(s.name); why.Code != "" {
 		d.HoldScaleDown(s.policy(policies), why)
 	}
 }
@@ -161,7 +167,11 @@ func (w *Worker) rescueFirst(service string, p *recommender.Policy, d *recommend
 
 // holdCollision keeps a service as it is while several workloads map to it, or its workload belongs to another service.
 func (w *Worker) holdCollision(service string, h *storage.History, d *recommender.Decision) {
-	switch owner := w.State.Owner(service, h.Workload); {
+	var owner string
+	if h.Labels[model.LabelOutOfScope] == "" {
+		owner = w.State.Owner(service, h.Workload)
+	}
+	switch {
 	case owner != "":
 		other := "a service of another tenant"
 		if model.Tenant(owner) == model.Tenant(service) {

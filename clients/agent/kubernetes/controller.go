@@ -196,7 +196,7 @@ func hasOtherTarget(older, newer *tidemarkv1.Recommendation) bool {
 // Observe remembers the latest recommendation of a service, and reports whether it is for this cluster and these namespaces.
 func (k *Controller) Observe(service string, r *tidemarkv1.Recommendation) bool {
 	key := k.actuator.locate(r)
-	if !k.covers(key.namespace) || !model.MayApply(r, k.options.Cluster, k.actuator.tenantOf(key.namespace)) {
+	if !k.covers(key.namespace) || model.IsHiddenKind(key.kind) || !model.MayApply(r, k.options.Cluster, k.actuator.tenantOf(key.namespace)) {
 		if old := k.latest(service); old != nil {
 			k.recommendations.Delete(service)
 			k.retargeted.Delete(service)

@@ -189,28 +189,60 @@ func TestSourceNamesOnlyItsOwnClustersAndNamespaces(t *testing.T) {
 	in := func(cluster string) *tidemarkv1.Allocation {
 		return oversized("eu/db", &tidemarkv1.Workload{Cluster: cluster, Namespace: "prod", Name: "db"})
 	}
-	for caller, want := range map[string][]int32{"cluster": {1, 2}, "listed": {0, 2, 3}, "team": nil} {
-		var rejected []int32
-		for _, rejection := range l.write(l.as(caller), in("eu"), in("eu-1"), in("main"), in("")) {
-			require.Contains(t, rejection.GetMessage(), "cluster")
-			rejected = append(rejected, rejection.GetIndex())
+	// report returns for each size whether it is refused, or else where its workload is out of scope.
+	report := func(caller string, allocations ...*tidemarkv1.Allocation) (results []string) {
+		for _, a := range allocations {
+			if rejections := l.write(l.as(caller), a); len(rejections) > 0 {
+				require.Contains(t, rejections[0].GetMessage(), "cluster")
+				results = append(results, "refused")
+			} else {
+				results = append(results, l.evaluate(a.GetService()).GetLabels()[model.LabelOutOfScope])
+			}
 		}
-		require.Equal(t, want, rejected, caller)
+		return results
+	}
+	for caller, want := range map[string][]string{"cluster": {"", "cluster", "cluster", ""}, "listed": {"refused", "", "refused", "refused"}, "team": {"", "", "", ""}} {
+		require.Equal(t, want, report(caller, in("eu"), in("eu-1"), in("main"), in("")), caller)
 	}
 
-	named := l.as("named")
-	require.Empty(t, l.write(named,
+	require.Equal(t, []string{"", ""}, report("named",
 		oversized("shop/db", &tidemarkv1.Workload{Cluster: "main", Namespace: "shop", Name: "db"}),
 		oversized("us-bank/db", &tidemarkv1.Workload{Cluster: "us", Namespace: "bank", Name: "db"})))
 
-	// Without a workload's name, agents would look in the namespace eu.
-	team := l.as("team")
-	l.evaluate("eu/db")
-	rejections := l.write(team, oversized("eu/web", nil), oversized("eu/web", &tidemarkv1.Workload{Namespace: "prod"}),
-		oversized("eu/db", nil), &tidemarkv1.Allocation{Service: "eu/db", Source: "script"}, oversized("eu/db", nil))
-	require.Len(t, rejections, 3, "a script may still resize and delete a service that has a workload")
-	require.EqualValues(t, 4, rejections[2].GetIndex())
-	require.Contains(t, rejections[1].GetMessage(), `the service's name tells the namespace: no access to the namespace "eu"`)
+	// Without a workload's name, agents would look in the namespace eu. A script keeps the workload that a source has reported.
+	require.Equal(t, []string{"namespace", "namespace", "", ""},
+		report("team", oversized("eu/web", nil), oversized("eu/web", &tidemarkv1.Workload{Namespace: "prod"}), in("eu"), oversized("eu/db", nil)))
+	cleaned := oversized("eu/db", nil)
+	cleaned.Labels = map[string]string{model.LabelOutOfScope: ""}
+	require.Equal(t, []string{"cluster", "cluster"}, report("cluster", in("main"), cleaned))
+}
+
+func TestServiceIsNotScaledDownWhileItsSizesAreRefused(t *testing.T) {
+	l := start(t, "pods source tenants=shop", "other source tenants=bank")
+	in := func(namespace string) *tidemarkv1.Allocation {
+		a := oversized("shop/db", &tidemarkv1.Workload{Namespace: namespace, Kind: "Deployment", Name: "db"})
+		a.Source, a.ChangeTime = "source kubernetes", nil
+		return a
+	}
+	warnings := func(client *tidemark.Client) string {
+		return strings.Join(must(client.GetStatus(t.Context(), &tidemarkv1.GetStatusRequest{})).GetWarnings(), "\n")
+	}
+	l.idle("shop/db")
+	require.Empty(t, l.write(l.as("pods"), in("shop")))
+	require.Len(t, l.write(l.as("other"), in("shop")), 1)
+	require.True(t, model.ScalesDown(l.evaluate("shop/db")), "another tenant cannot hold it")
+	require.Contains(t, warnings(l.admin), `sizes from the token "other" are refused`)
+	require.NotContains(t, warnings(l.as("pods")), "other")
+
+	require.Len(t, l.write(l.as("pods"), in("shop-prod")), 1)
+	held := l.evaluate("shop/db")
+	require.False(t, model.ScalesDown(held))
+	require.True(t, model.HasReason(held, reason.SizeRefused))
+	require.Contains(t, warnings(l.as("pods")), `shop/db: its size from the token "pods" is refused: no access to the namespace "shop-prod"`)
+
+	require.Empty(t, l.write(l.as("pods"), in("shop")))
+	require.True(t, model.ScalesDown(l.evaluate("shop/db")))
+	require.NotContains(t, warnings(l.admin), `"pods"`)
 }
 
 func TestWorkloadBelongsToItsFirstService(t *testing.T) {

@@ -99,26 +99,6 @@ func checkAllocation(tenants *scope.Scope, a *tidemarkv1.Allocation) error {
 	)
 }
 
-// checkWorkload keeps a source from pointing agents at the workloads of other tenants.
-func checkWorkload(tenants *scope.Scope, w *tidemarkv1.Workload) error {
-	if w.GetNamespace() == "" && w.GetName() == "" { // see checkImpliedWorkload
-		return nil
-	}
-	return cmp.Or(tenants.CheckNamespace(w.GetNamespace()), tenants.CheckCluster(w.GetCluster(), w.GetNamespace()))
-}
-
-// checkImpliedWorkload does the same for a row without a workload, for which agents take the tenant as the namespace.
-func checkImpliedWorkload(tenants *scope.Scope, row model.Service) error {
-	if !row.Exists() || row.Workload.GetName() != "" {
-		return nil
-	}
-	namespace := model.Tenant(row.Name)
-	if err := cmp.Or(tenants.CheckNamespace(namespace), tenants.CheckCluster(row.Workload.GetCluster(), namespace)); err != nil {
-		return fmt.Errorf("there is no workload, so the service's name tells the namespace: %w", err)
-	}
-	return nil
-}
-
 // CheckSize returns an error if an amount is out of range, or a limit is below its request.
 func CheckSize(s *tidemarkv1.Size, l *tidemarkv1.Limits) error {
 	return cmp.Or(

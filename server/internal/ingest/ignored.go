@@ -31,7 +31,7 @@ const (
 
 var metrics = model.MetricNames()
 
-// mistake is a kind of input that is accepted, but probably does not do what its writer means.
+// mistake is a kind of input that does not fail its call, but probably does not do what its writer means.
 type mistake int
 
 const (
@@ -40,6 +40,9 @@ const (
 	slotWithoutReplicas
 	sizeWithoutReplicas
 	lateSize
+	refusedSize
+	refusedOtherSize // of a service that is unknown or out of scope
+	otherCluster
 )
 
 // mistakes remembers recent mistakes for the status. The zero value is ready for concurrent use.

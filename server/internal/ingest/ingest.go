@@ -54,6 +54,7 @@ type Service struct {
 	locks       serviceLocks
 	repeats     repeats
 	mistakes    mistakes
+	refusals    refusals
 	signalKinds signalKinds
 }
 
@@ -83,6 +84,7 @@ func (s *Service) Refresh(ctx context.Context) error {
 	s.components.update(reports...)
 	s.claims.expire()
 	s.mistakes.expire()
+	s.refusals.expire()
 	return nil
 }
 

@@ -24,9 +24,10 @@ type repeats struct {
 type known struct {
 	size    size.Size
 	limits  size.Limits
-	arrived int64                 // Unix time in milliseconds
-	hash    uint64                // of the rest of the row
-	watcher unique.Handle[string] // the source, if it watches the pods; else ""
+	arrived int64  // Unix time in milliseconds
+	hash    uint64 // of the rest of the row
+	source  unique.Handle[string]
+	watches bool // the source watches the pods
 }
 
 var seed = maphash.MakeSeed()
@@ -69,8 +70,18 @@ func (r *repeats) recall(row model.Service) (model.Service, bool) {
 func (r *repeats) watcher(service string) string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	if newest := r.newest[service]; newest.watches {
+		return newest.source.Value()
+	}
+	return ""
+}
+
+// source returns the source that a service is known to belong to, or "".
+func (r *repeats) source(service string) string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
 	if newest, ok := r.newest[service]; ok {
-		return newest.watcher.Value()
+		return newest.source.Value()
 	}
 	return ""
 }
@@ -83,7 +94,7 @@ func (r *repeats) remember(row model.Service) {
 	arrived := cmp.Or(row.Time, time.Now())
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.newest[row.Name] = known{row.Size, row.Limits, arrived.UnixMilli(), hashOf(row), unique.Make(watcherOf(row))}
+	r.newest[row.Name] = known{row.Size, row.Limits, arrived.UnixMilli(), hashOf(row), unique.Make(row.Source), watcherOf(row) != ""}
 }
 
 func (r *repeats) forget(service string) {

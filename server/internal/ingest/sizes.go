@@ -32,7 +32,9 @@ func (s *Service) WriteSizes(ctx context.Context, request *tidemarkv1.WriteSizes
 	var reports []sizeReport
 	isNews := map[string]bool{}
 	for i, allocation := range request.GetAllocations() {
+		source := tenants.Qualify(allocation.GetSource())
 		reject := func(err error) {
+			s.refuse(ctx, allocation.GetService(), source, err)
 			response.Rejections = append(response.Rejections, newRejection(i, len(request.GetAllocations()), err))
 		}
 		if err := cmp.Or(checkAllocation(tenants, allocation), tenants.Check(allocation.GetService()), unknown[allocation.GetService()]); err != nil {
@@ -40,12 +42,15 @@ func (s *Service) WriteSizes(ctx context.Context, request *tidemarkv1.WriteSizes
 			continue
 		}
 		allocation.Labels = model.UsableLabels(allocation.GetLabels())
-		allocation.Source = tenants.Qualify(allocation.GetSource())
+		allocation.Source = source
 		row := model.ServiceFromAPI(allocation)
+		row = withScopeLabel(row, outOfScope(tenants, row))
+		s.warnOfOtherCluster(ctx, row)
 		if isNews[row.Name] || !s.repeats.has(row) || !s.isKnown(row.Name) {
 			reports, isNews[row.Name] = append(reports, sizeReport{row, reject}), true
 		} else {
 			s.mistakes.clear(lateSize, row.Name)
+			s.accept(row)
 		}
 	}
 	warner := &warner{service: s}
@@ -106,15 +111,16 @@ func (s *Service) saveReported(ctx context.Context, names []string, reported []s
 	if err != nil {
 		return err
 	}
-	var changes []model.Service
+	var changes, accepted []model.Service
 	ignored, deleted := map[string]model.Service{}, map[string]bool{} // by the last size of each service
 	for _, report := range reported {
 		stored := newest[report.Name]
-		row := s.claims.resolve(stored, report.Service)
+		row := keepScopeLabel(stored, s.claims.resolve(stored, report.Service))
 		if err := checkImpliedWorkload(scope.FromContext(ctx), row); err != nil { // only now, as it may keep the stored one
 			report.reject(err)
 			continue
 		}
+		accepted = append(accepted, report.Service)
 		delete(ignored, row.Name)
 		switch {
 		case stored.Equal(row) && (!row.Exists() || s.worker.State.Has(row.Name)):
@@ -131,6 +137,9 @@ func (s *Service) saveReported(ctx context.Context, names []string, reported []s
 	}
 	if err := s.saveSizes(ctx, changes); err != nil {
 		return err
+	}
+	for _, row := range accepted {
+		s.accept(row)
 	}
 	for _, name := range names {
 		s.mistakes.clear(lateSize, name)

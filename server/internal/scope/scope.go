@@ -93,6 +93,19 @@ func FromContext(ctx context.Context) *Scope {
 	return s
 }
 
+type tokenKey struct{}
+
+// WithToken returns a context that carries the name of the caller's token.
+func WithToken(ctx context.Context, name string) context.Context {
+	return context.WithValue(ctx, tokenKey{}, name)
+}
+
+// Token returns the name of the caller's token, or "" if it has none.
+func Token(ctx context.Context) string {
+	name, _ := ctx.Value(tokenKey{}).(string)
+	return name
+}
+
 // ID is the same for equal scopes, on every server. It is empty for the unrestricted scope.
 func (s *Scope) ID() string {
 	if s == nil {
@@ -126,6 +139,9 @@ func (s *Scope) CheckNamespace(namespace string) error {
 	}
 	return fmt.Errorf("no access to the namespace %.63q: %w; see `tidemark token --workload-namespace`", namespace, ErrDenied)
 }
+
+// ListsClusters reports whether the scope says in which clusters its workloads are.
+func (s *Scope) ListsClusters() bool { return s != nil && len(s.clusters) > 0 }
 
 // CheckCluster returns ErrDenied unless the tenants may have workloads in a namespace of a cluster, which is "" if it has no name.
 //

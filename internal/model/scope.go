@@ -1,0 +1,36 @@
+package model
+
+import (
+	"cmp"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+)
+
+// LabelOutOfScope is the label that the server gives a service if a Kubernetes agent would look for its workload where the token of
+// its source may have none. Its value is OtherNamespace or OtherCluster.
+const LabelOutOfScope = "tidemark.dev/out-of-scope"
+
+const (
+	// OtherNamespace says that the service has no workload, and that its tenant is none of the token's namespaces.
+	OtherNamespace = "namespace"
+	// OtherCluster says that the token does not name the workload's cluster.
+	OtherCluster = "cluster"
+
+	// hiddenKind begins the kind of a hidden workload. No kind in Kubernetes has a slash.
+	hiddenKind = "OutOfScope/"
+)
+
+// HideWorkload returns a recommendation whose workload no Kubernetes agent finds. Agents of earlier releases know no other way to be
+// told: without a workload, they would derive one from the service's name.
+func HideWorkload(r *tidemarkv1.Recommendation) *tidemarkv1.Recommendation {
+	r = proto.CloneOf(r)
+	r.Workload = cmp.Or(r.GetWorkload(), &tidemarkv1.Workload{})
+	r.Workload.Kind, r.Workload.Name = hiddenKind+r.GetWorkload().GetKind(), cmp.Or(r.GetWorkload().GetName(), r.GetService())
+	return r
+}
+
+// IsHiddenKind reports whether a kind is one that HideWorkload has made.
+func IsHiddenKind(kind string) bool { return strings.HasPrefix(kind, hiddenKind) }

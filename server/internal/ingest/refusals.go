@@ -1,0 +1,91 @@
+package ingest
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"sync"
+	"time"
+
+	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/reason"
+	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/server/internal/page"
+	"github.com/tidemark-project/tidemark/server/internal/scope"
+	"github.com/tidemark-project/tidemark/server/queue"
+)
+
+// A size that is refused may have said that the service is larger now, or on hold. The call succeeds all the same, and its caller
+// may not look at the rejections. So the status shows them, and the service is not scaled down on what was known before.
+
+// refusals remembers the services whose latest size was refused. The zero value is ready for concurrent use.
+type refusals struct {
+	mu       sync.Mutex
+	services map[string]refusal
+}
+
+type refusal struct {
+	source, text string
+	time         time.Time
+}
+
+// refuse notes that a size was not stored.
+func (s *Service) refuse(ctx context.Context, service, source string, cause error) {
+	tenants := scope.FromContext(ctx)
+	why := page.Shorten(cause.Error(), model.MaxProblemLength/2)
+	if !tenants.Contains(service) || !s.worker.State.Has(service) { // The name may be anything, and must not crowd out others.
+		subject := tokenOf(ctx)
+		if own := tenants.Tenants(); len(own) == 1 { // Then that tenant sees it too.
+			subject = own[0] + "/*"
+		}
+		s.mistakes.add(refusedOtherSize, subject, fmt.Sprintf("sizes from %s are refused: %s", tokenOf(ctx), why))
+		return
+	}
+	text := fmt.Sprintf("its size from %s is refused: %s", tokenOf(ctx), why)
+	s.mistakes.add(refusedSize, service, text)
+	if owner := s.repeats.source(service); owner != "" && source != "" && owner != source {
+		return
+	}
+	s.refusals.mu.Lock()
+	_, isKnown := s.refusals.services[service]
+	if s.refusals.services == nil {
+		s.refusals.services = map[string]refusal{}
+	}
+	s.refusals.services[service] = refusal{source, text, time.Now()}
+	s.refusals.mu.Unlock()
+	if !isKnown {
+		s.enqueue(service, queue.Periodic)
+	}
+}
+
+// accept ends the refusal of a service's size. That of a caller without a name ends with the next size from anybody.
+func (s *Service) accept(row model.Service) {
+	s.refusals.mu.Lock()
+	last, isOver := s.refusals.services[row.Name]
+	isOver = isOver && (last.source == "" || last.source == row.Source || row.Source == s.repeats.source(row.Name) && row.Source != "")
+	if isOver {
+		delete(s.refusals.services, row.Name)
+	}
+	s.refusals.mu.Unlock()
+	if isOver {
+		s.mistakes.clear(refusedSize, row.Name)
+		s.enqueue(row.Name, queue.Periodic)
+	}
+}
+
+// Refusal returns why a service must not be scaled down, or the zero Reason.
+func (s *Service) Refusal(service string) recommender.Reason {
+	s.refusals.mu.Lock()
+	defer s.refusals.mu.Unlock()
+	last, ok := s.refusals.services[service]
+	if !ok {
+		return recommender.Reason{}
+	}
+	return recommender.Reason{Code: reason.SizeRefused, Message: "no scale-down until its source reports a valid size, as " + last.text}
+}
+
+func (r *refusals) expire() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	maps.DeleteFunc(r.services, func(_ string, last refusal) bool { return time.Since(last.time) > recommender.Window })
+}

@@ -38,6 +38,11 @@ func TestPolicyDiffSaysWhatItComparesWith(t *testing.T) {
 	other := writePolicy(t, "defaults: {min: {cpu: 8}}")
 	require.Contains(t, diff(stack.Addr, "--policy", other), other+".\nThe policy of 1 of 1 services differs: 1 get smaller")
 
+	bare := stacktest.Start(t, server.Config{})
+	require.NoError(t, bare.DB.SaveSizes(t.Context(), []model.Service{{Name: "prod/db", Size: size.Size{CPUMillis: 1000, MemoryBytes: 1 << 30, Replicas: 1}}}))
+	stdoutOf(t, "evaluate", "prod/db", "--server", bare.Addr)
+	require.Regexp(t, `(?s)which the server at .* uses.* 1 get larger`, stdoutOf(t, "policy", "diff", file, "--server", bare.Addr), "it needs no ClickHouse")
+
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	older := grpc.NewServer() // it has no PolicyService

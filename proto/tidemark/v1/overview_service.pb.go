@@ -368,7 +368,7 @@ type DiffPolicyRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The content of the new file.
 	PolicyFile []byte `protobuf:"bytes,1,opt,name=policy_file,json=policyFile,proto3" json:"policy_file,omitempty"`
-	// The content of the file to compare with. Default: the policies in force.
+	// The content of the file to compare with. Default: the policies in force. Empty content stands for the built-in policy.
 	BaselineFile []byte `protobuf:"bytes,2,opt,name=baseline_file,json=baselineFile,proto3,oneof" json:"baseline_file,omitempty"`
 	// The next_page_token of the page before.
 	PageToken     string `protobuf:"bytes,3,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`

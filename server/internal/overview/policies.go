@@ -51,7 +51,9 @@ func (s *Service) DiffPolicy(ctx context.Context, request *tidemarkv1.DiffPolicy
 		return nil, err
 	}
 	before := s.policies()
-	if request.BaselineFile != nil {
+	if request.BaselineFile != nil && len(request.GetBaselineFile()) == 0 {
+		before = policy.Default()
+	} else if request.BaselineFile != nil {
 		if before, err = parse("baseline_file", request.GetBaselineFile()); err != nil {
 			return nil, err
 		}

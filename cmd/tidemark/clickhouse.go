@@ -81,6 +81,7 @@ func (c *clickhouseCmd) serve(ctx context.Context, flag string, logger *slog.Log
 	if err := engine.Install(ctx, logger); err != nil {
 		return err
 	}
+	limitHeap(heapShareBesideEngine)
 	embedded, err := engine.Open(engine.Config{Directory: c.Data, User: c.User, Password: c.password})
 	if err != nil {
 		return err

@@ -123,6 +123,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	for _, warning := range flags.config.warnings {
 		logger.WarnContext(ctx, "a security setting may be missing", "cause", warning)
 	}
+	limitHeap(heapShare)
 	err = command.Run()
 	if ctx.Err() != nil && errors.Is(err, context.Canceled) {
 		if group := command.Selected().ClosestGroup(); group != nil && group.Key == "run" {

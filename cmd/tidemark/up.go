@@ -134,6 +134,7 @@ func (c *upCmd) Run(ctx context.Context, stdout io.Writer, logger *slog.Logger) 
 		go func() {
 			for ctx.Err() == nil {
 				s.SetProblem("disk", c.checkDisk())
+				s.SetWarning("disk", engine.CheckDiskReserve(c.engine().Data))
 				if datadir.Dir(c.Data).Address() == "" { // the disk was full
 					claim.Announce(address)
 				}

@@ -81,6 +81,13 @@ func TestFullDiskShowsInStatusBeforeWritesFail(t *testing.T) {
 	require.False(t, full())
 
 	filler := filepath.Join(data, "filler")
+	require.NoError(t, os.WriteFile(filler, make([]byte, 19<<20), 0o600))
+	require.Eventually(t, func() bool {
+		_, stdout, stderr := command(t, "status", "--server", up.server)
+		return strings.Contains(stdout+stderr, "is filling up")
+	}, time.Minute, 100*time.Millisecond)
+	require.False(t, full())
+
 	require.NoError(t, os.WriteFile(filler, make([]byte, 24<<20), 0o600))
 	require.Eventually(t, full, time.Minute, 100*time.Millisecond)
 	require.NoError(t, insert())

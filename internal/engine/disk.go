@@ -25,3 +25,16 @@ func CheckDisk(directory string) error {
 	}
 	return nil
 }
+
+// CheckDiskReserve returns an error if the file system of a directory is filling up: less than 40 % and less than 20 GiB are
+// free. Merges need room for a copy of the parts that they replace.
+func CheckDiskReserve(directory string) error {
+	var disk syscall.Statfs_t
+	_ = syscall.Statfs(directory, &disk) // CheckDisk reports an error, and a disk of no size needs no reserve.
+	free, total := disk.Bavail*blockSize(&disk), disk.Blocks*blockSize(&disk)
+	if reserve := min(total/5*2, 20<<30); free < reserve {
+		return fmt.Errorf("the disk of %s is filling up (less than %d MiB free): enlarge it, or shorten the retention with `tidemark schema apply`",
+			directory, reserve>>20)
+	}
+	return nil
+}

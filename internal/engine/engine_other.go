@@ -22,6 +22,9 @@ func Install(context.Context, *slog.Logger) error { return errUnsupported }
 // CheckDisk has nothing to check without an engine.
 func CheckDisk(string) error { return nil }
 
+// CheckDiskReserve has nothing to check either.
+func CheckDiskReserve(string) error { return nil }
+
 func openEngine(string, Config) (*engine, error) { return nil, ErrNoLibrary }
 
 func (*engine) close() {}

@@ -1,0 +1,23 @@
+package main
+
+import (
+	"os"
+	"runtime/debug"
+
+	"github.com/KimMachineGun/automemlimit/memlimit"
+)
+
+// These are the shares of a container's memory limit that Go's heap may take before garbage is collected more often. The embedded
+// ClickHouse reads the limit by itself, and refuses queries that would exceed it.
+const (
+	heapShare             = 0.85
+	heapShareBesideEngine = 0.45
+)
+
+// limitHeap ties Go's soft memory limit to that of the container, unless GOMEMLIMIT sets one. Otherwise the heap grows to twice what
+// is in use, whatever the container may have.
+func limitHeap(share float64) {
+	if limit, err := memlimit.FromCgroup(); err == nil && os.Getenv("GOMEMLIMIT") == "" {
+		debug.SetMemoryLimit(int64(share * float64(limit)))
+	}
+}

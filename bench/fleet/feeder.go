@@ -27,6 +27,7 @@ const (
 
 	cacheInterval   = 10 * time.Minute // a page cache is sent when it has changed by 5 %
 	settingInterval = 6 * time.Hour
+	surgeInterval   = 24 * time.Hour
 )
 
 // feeder is the fleet's source, and what its agent posts to.
@@ -73,6 +74,7 @@ func (f *feeder) sendSamples(ctx context.Context, start time.Time) error {
 		}
 		request := &tidemarkv1.WriteSamplesRequest{Samples: samples}
 		f.addFacts(request, due, batch)
+		f.addOccasional(request, due, batch)
 		calls.Go(func() error {
 			defer f.samples.Add(int64(len(samples)))
 			if err := f.write(ctx, request); ctx.Err() == nil {
@@ -101,6 +103,38 @@ func (f *feeder) addFacts(request *tidemarkv1.WriteSamplesRequest, due time.Time
 			request.Settings = append(request.Settings, f.fleet.setting(r.service))
 		}
 	}
+}
+
+// addOccasional adds what sources send of some replicas with each scrape: that one is young, as after a daily release, and that it
+// waits for CPU on a busy node.
+func (f *feeder) addOccasional(request *tidemarkv1.WriteSamplesRequest, due time.Time, batch []replica) {
+	at := timestamppb.New(due)
+	for _, r := range batch {
+		add := func(metric string, value float64) {
+			request.Samples = append(request.Samples, &tidemarkv1.Sample{Service: f.fleet.names[r.service], Replica: r.name(), Metric: metric, SampleTime: at, Value: value})
+		}
+		if r.service%48 == 1 {
+			add(model.MetricStarting, 1)
+		}
+		if (r.service+r.ordinal)%20 == 2 {
+			add(model.MetricCPUPressure, 0.3)
+		}
+	}
+}
+
+// sendSurges has each service run into its CPU limit once a day. The sources
+// of the release have no such signals.
+func (f *feeder) sendSurges(ctx context.Context) error {
+	if f.fleet.isRelease {
+		return nil
+	}
+	names := slices.Clone(f.fleet.names)
+	shuffle(names)
+	slices.Reverse(names) // The OOM kills begin at the other end.
+	return pace(ctx, time.Now(), surgeInterval, names, func(_ time.Time, name string) error {
+		limit := f.fleet.sizesOf(name)[0].GetLimits().GetCpuMillis()
+		return f.writeSamples(ctx, &tidemarkv1.Sample{Service: name, Replica: "surging", Metric: model.MetricCPUThrottled, Value: float64(limit) / 1000})
+	})
 }
 
 // sendCrashes has each database crash as often as it is OOM-killed.

@@ -23,7 +23,6 @@ const sampleWindow = 2 * time.Hour
 // It writes in the order of time, so that parts overlap as those of a fleet in operation do. The engine merges what it chooses to.
 func writeHistory(ctx context.Context, b *testbed.Testbed, f *fleet) (end time.Time, err error) {
 	now := time.Now().Truncate(recommender.SlotLength)
-	from := now.Add(-recommender.Window)
 	end = now.Add(-sampleWindow)
 	if err := writeSizes(ctx, b, f); err != nil {
 		return end, err
@@ -31,28 +30,43 @@ func writeHistory(ctx context.Context, b *testbed.Testbed, f *fleet) (end time.T
 	if err := b.SQL.Exec(ctx, "SYSTEM STOP VIEWS"); err != nil { // until the engine is restarted
 		return end, err
 	}
-	for from.Before(now) {
-		to := from.Add(max(recommender.SlotLength, min(24*time.Hour, now.Sub(from)/2).Truncate(recommender.SlotLength)))
-		if err := writeUsage(ctx, b, f, from, to); err != nil {
-			return end, err
-		}
-		from = to
+	if err := writeAllUsage(ctx, b, len(f.names), recommender.Window, now); err != nil {
+		return end, err
 	}
 	log.Print("writing samples")
 	if end, err = writeSamples(ctx, b, len(f.names), end); err != nil {
 		return end, err
 	}
+	if err := awaitMerges(ctx, b); err != nil {
+		return end, err
+	}
+	return writeSamples(ctx, b, len(f.names), end)
+}
+
+// writeAllUsage writes the usage of some time before now, in ever smaller pieces.
+func writeAllUsage(ctx context.Context, b *testbed.Testbed, services int, length time.Duration, now time.Time) error {
+	for from := now.Add(-length); from.Before(now); {
+		to := from.Add(max(recommender.SlotLength, min(24*time.Hour, now.Sub(from)/2).Truncate(recommender.SlotLength)))
+		if err := writeUsage(ctx, b, services, from, to); err != nil {
+			return err
+		}
+		from = to
+	}
+	return nil
+}
+
+func awaitMerges(ctx context.Context, b *testbed.Testbed) error {
 	log.Print("waiting for merges")
 	for idle := 0; idle < 5; time.Sleep(time.Second) {
 		var merges uint64
 		if err := b.SQL.QueryRow(ctx, "SELECT count() FROM system.merges").Scan(&merges); err != nil {
-			return end, err
+			return err
 		}
 		if idle++; merges > 0 {
 			idle = 0
 		}
 	}
-	return writeSamples(ctx, b, len(f.names), end)
+	return nil
 }
 
 func writeSizes(ctx context.Context, b *testbed.Testbed, f *fleet) error {
@@ -82,8 +96,7 @@ func servicesSQL(services int) string {
 }
 
 // writeUsage writes what the views would have made of the samples between two times.
-func writeUsage(ctx context.Context, b *testbed.Testbed, f *fleet, from, to time.Time) error {
-	services := len(f.names)
+func writeUsage(ctx context.Context, b *testbed.Testbed, services int, from, to time.Time) error {
 	slots := fmt.Sprintf("%s ARRAY JOIN timeSlots(toDateTime(%d, 'UTC'), toUInt32(%d), 600) AS at", servicesSQL(services), from.Unix(), int(to.Sub(from).Seconds())-1)
 	const noise = "WITH cityHash64(n, at) / pow(2, 64) AS noise"
 	statements := []string{

@@ -5,6 +5,9 @@
 // An insert costs ClickHouse about the same however few samples it has, so the last case shows whether small calls share inserts.
 // The small fleet costs much for its size, because its agent makes nearly as many changes and its batches are small.
 //
+// Last, both start on a tenth of the large fleet that is 8 and then 90 days old, and make two sweeps; see past.go. The old fleet should
+// cost at most twice the CPU and 1.3 times the memory of the young one, and stay within the chart's memory limit.
+//
 // The goals for 100,000 services on two cores are 1.5 cores, 3 GB, 120 s from a sample to its usage, and 500 ms (p99) from an OOM
 // kill to the watcher. A service should cost at most 1.2 times as much CPU as in the small fleet.
 package main
@@ -37,6 +40,9 @@ type result struct {
 	SmallCoresOverRelease   float64 `json:"small_cores_over_release"`
 	SourcesCoresOverRelease float64 `json:"sources_cores_over_release"`
 	KillMedianOverRelease   float64 `json:"kill_median_over_release"`
+
+	OldSweepOverYoung float64 `json:"old_sweep_over_young"`
+	OldBytesOverYoung float64 `json:"old_bytes_over_young"`
 }
 
 // fleets holds the figures of the large fleet, of a fleet a tenth its size, and of that with many small sources.
@@ -44,6 +50,9 @@ type fleets struct {
 	measurement
 	Small   measurement `json:"small"`
 	Sources measurement `json:"sources"`
+
+	Young agedMeasurement `json:"young"`
+	Old   agedMeasurement `json:"old"`
 }
 
 // setup is one run: a program and a fleet.
@@ -81,7 +90,8 @@ type cost struct {
 func main() {
 	program := flag.String("tidemark", "tidemark", "the program to measure")
 	release := flag.String("release", "", "an earlier release to measure in turn, on the same fleets")
-	only := flag.String("only", "", "measure only this fleet: large, small or sources")
+	only := flag.String("only", "", "measure only this fleet: large, small, sources or old")
+	days := flag.Int("days", 90, "the age of the old fleet")
 	services := flag.Int("services", 100_000, "how many services the large fleet has")
 	duration := flag.Duration("duration", period, "how long each fleet is measured")
 	out := flag.String("out", "", "file for the result as JSON")
@@ -124,6 +134,9 @@ func main() {
 		}
 		*fleet.build = mustMeasure(setup{*program, false, fleet.services, fleet.sources, *duration}, vpa)
 	}
+	if *only == "" || *only == "old" {
+		r.measureAges(*program, *release, *services/10, *days)
+	}
 	r.CostGrowth = ratio(r.Cores*float64(r.Small.Services), r.Small.Cores*float64(r.Services))
 	r.CoresOverRelease, r.KillMedianOverRelease = ratio(r.Cores, r.Release.Cores), ratio(r.KillMedian, r.Release.KillMedian)
 	r.SmallCoresOverRelease, r.SourcesCoresOverRelease = ratio(r.Small.Cores, r.Release.Small.Cores), ratio(r.Sources.Cores, r.Release.Sources.Cores)
@@ -133,6 +146,23 @@ func main() {
 	if err := testbed.Save(*out, r); err != nil {
 		log.Fatal(err)
 	}
+}
+
+// measureAges measures a young and an old fleet. The release may be empty.
+func (r *result) measureAges(program, release string, services, days int) {
+	const timeout = 10 * time.Minute
+	for _, age := range []struct {
+		days           int
+		build, release *agedMeasurement
+	}{{youngDays, &r.Young, &r.Release.Young}, {days, &r.Old, &r.Release.Old}} {
+		if release != "" {
+			*age.release = mustMeasureAged(agedSetup{release, true, services, age.days, timeout})
+		}
+		*age.build = mustMeasureAged(agedSetup{program, false, services, age.days, timeout})
+	}
+	r.OldSweepOverYoung, r.OldBytesOverYoung = ratio(r.Old.SweepMillis, r.Young.SweepMillis), ratio(float64(r.Old.PeakBytes), float64(r.Young.PeakBytes))
+	fmt.Printf("The old fleet takes %.2f times the CPU and %.2f times the memory of the young one, and %.0f %% of the chart's limit.\n",
+		r.OldSweepOverYoung, r.OldBytesOverYoung, 100*float64(r.Old.PeakBytes)/chartLimit)
 }
 
 // ratio returns 0 if the second figure was not measured.

@@ -65,6 +65,7 @@ func measure(ctx context.Context, s setup) (m measurement, err error) {
 	group.Go(func() error { return r.feeder.repeatSizes(ctx) })
 	group.Go(func() error { return r.feeder.report(ctx) })
 	group.Go(func() error { return r.feeder.sendCrashes(ctx) })
+	group.Go(func() error { return r.feeder.sendSurges(ctx) })
 	group.Go(func() error { return r.feeder.lag.poll(ctx, bed) })
 	group.Go(func() error { return r.kills.watch(ctx, client) })
 	group.Go(func() error {
@@ -93,7 +94,11 @@ func (r *run) start(ctx context.Context, webhook string) error {
 	}
 	r.processes["source cron"] = r.bed.Start("source", "cron")
 	r.processes["source clickhouse"] = r.bed.Start("source", "clickhouse")
-	r.processes["agent"] = r.bed.Start("agent", "webhook", webhook)
+	agent := []string{"webhook", webhook}
+	if !r.feeder.fleet.isRelease {
+		agent = append(agent, "--temporary-cpu")
+	}
+	r.processes["agent"] = r.bed.Start("agent", agent...)
 	return nil
 }
 

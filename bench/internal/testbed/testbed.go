@@ -128,6 +128,9 @@ func (b *Testbed) Start(command string, args ...string) *exec.Cmd {
 	return process
 }
 
+// Path returns the path of a file that is deleted with the testbed.
+func (b *Testbed) Path(name string) string { return filepath.Join(b.directory, name) }
+
 // LastLines returns the end of what each process has printed.
 func (b *Testbed) LastLines() string {
 	var text strings.Builder
@@ -200,12 +203,17 @@ func Sweep(ctx context.Context, client *tidemark.Client, services int) error {
 			return err
 		}
 	}
+	return AwaitSweep(ctx, client, services)
+}
+
+// AwaitSweep returns when the queue is empty.
+func AwaitSweep(ctx context.Context, client *tidemark.Client, services int) error {
 	for {
 		status, err := client.GetStatus(ctx, &tidemarkv1.GetStatusRequest{})
 		if err != nil || status.GetRoutine().GetWaiting()+status.GetUrgent().GetWaiting()+status.GetRunning() == 0 {
 			return err
 		}
-		time.Sleep(time.Duration(services) * time.Microsecond) // a status of many services takes longer
+		time.Sleep(max(time.Duration(services)*time.Microsecond, 20*time.Millisecond)) // a status of many services takes longer
 	}
 }
 

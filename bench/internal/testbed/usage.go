@@ -15,6 +15,8 @@ type Usage struct {
 	CPUSeconds    float64 // since its start
 	ResidentBytes int64
 	PeakBytes     int64 // the highest ResidentBytes since its start
+	// AnonymousBytes is ResidentBytes without the pages of files, which the kernel can take back.
+	AnonymousBytes int64
 }
 
 // UsageOf returns the usage of a running process.
@@ -31,7 +33,7 @@ func UsageOf(pid int) (Usage, error) {
 		return Usage{}, fmt.Errorf("the process %d has ended", pid)
 	}
 	status, err := process.NewStatus()
-	return Usage{CPUSeconds: stat.CPUTime(), ResidentBytes: int64(status.VmRSS), PeakBytes: int64(status.VmHWM)}, err
+	return Usage{CPUSeconds: stat.CPUTime(), ResidentBytes: int64(status.VmRSS), PeakBytes: int64(status.VmHWM), AnonymousBytes: int64(status.RssAnon)}, err
 }
 
 // Metrics returns the counters and gauges that a process serves at an address, each summed over its labels.

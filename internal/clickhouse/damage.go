@@ -56,7 +56,7 @@ func (db *DB) Damage(ctx context.Context) ([]Damage, error) {
 func (db *DB) brokenParts(ctx context.Context, databases []string, isHarmless string) ([]Damage, error) {
 	sql := fmt.Sprintf(`SELECT database, table, count(),
 			arrayStringConcat(arraySort(groupArrayIf(concat(', DROP DETACHED PART \'', name, '\''), match(name, '^[\\w-]+_try\\d+$'))))
-		FROM system.detached_parts WHERE database IN (%s) AND startsWith(name, 'broken') AND NOT %s GROUP BY database, table ORDER BY database, table`,
+		FROM system.detached_parts WHERE database IN (%s) AND startsWith(name, 'broken') AND NOT (%s) GROUP BY database, table ORDER BY database, table`,
 		quoteTexts(databases), isHarmless)
 	var found []Damage
 	var d Damage

@@ -16,14 +16,14 @@ import (
 // materializedKey marks a statement that writes MATERIALIZED columns.
 type materializedKey struct{}
 
-// supersedeFuture copies the sizes that have recently been written after one that is dated in the future. The number of a row's
+// supersedeFuture copies the sizes that have been written after one that is dated in the future. The number of a row's
 // block tells the order of the inserts, whatever the clock said.
 func (db *DB) supersedeFuture(ctx context.Context) error {
 	sql := fmt.Sprintf(`INSERT INTO %[1]s (service, cpu_millis, memory_bytes, replicas, labels, updated_at, since)
 		SELECT service, present.1, present.2, present.3, present.4, present.5, last + INTERVAL 1 MILLISECOND FROM (
 			SELECT service, max(since) AS last, argMax(_block_number, (since, arrived_at)) AS last_block,
 				argMaxIf((cpu_millis, memory_bytes, replicas, labels, updated_at, _block_number), (since, arrived_at, updated_at), since <= now64(3)) AS present
-			FROM %[1]s WHERE arrived_at > now64(3) - INTERVAL 10 MINUTE AND service IN (SELECT service FROM %[1]s WHERE arrived_at > now64(3))
+			FROM %[1]s WHERE since > now64(3) - INTERVAL 90 DAY AND service IN (SELECT service FROM %[1]s WHERE arrived_at > now64(3))
 			GROUP BY service)
 		WHERE last > now64(3) AND present.6 > last_block`, db.table("service_allocations"))
 	return db.exec(context.WithValue(ctx, materializedKey{}, true), sql)
@@ -36,8 +36,11 @@ func withoutSuperseded(rows []allocation) []allocation {
 		if rows[i].since <= rows[i].arrived {
 			continue
 		}
-		if original := slices.IndexFunc(rows[:i], func(a allocation) bool { return a.updated == rows[i].updated }); original >= 0 {
-			rows, i = slices.Concat(rows[:original+1], rows[i+1:]), original+1
+		for k, row := range slices.Backward(rows[:i]) {
+			if row.since <= row.arrived && row.updated == rows[i].updated && row.size() == rows[i].size() {
+				rows, i = slices.Concat(rows[:k+1], rows[i+1:]), k+1
+				break
+			}
 		}
 	}
 	return rows
@@ -47,6 +50,7 @@ func withoutSuperseded(rows []allocation) []allocation {
 type futureSetting struct {
 	fromEngine      bool
 	since, reported time.Time
+	present         time.Time // the since of the newest row that is not in the future
 }
 
 func (db *DB) readFutureSettings(ctx context.Context, settings []model.Setting, now time.Time) (map[string][]futureSetting, error) {
@@ -59,7 +63,9 @@ func (db *DB) readFutureSettings(ctx context.Context, settings []model.Setting, 
 		service string
 		row     futureSetting
 	)
-	sql := fmt.Sprintf("SELECT service, from_engine, since, max(reported_at) FROM %s WHERE %s AND greatest(since, reported_at) > %s GROUP BY ALL",
-		db.table("service_settings"), oneOf(services), instant(now.Add(time.Second)))
-	return found, db.scan(ctx, sql, func() { found[service] = append(found[service], row) }, &service, &row.fromEngine, &row.since, &row.reported)
+	sql := fmt.Sprintf(`SELECT service, from_engine, row.1, row.2, present FROM (
+			SELECT service, from_engine, groupArrayIf((since, reported_at), greatest(since, reported_at) > %[3]s) AS rows, maxIf(since, since <= %[3]s) AS present
+			FROM %[1]s WHERE %[2]s GROUP BY service, from_engine)
+		ARRAY JOIN rows AS row`, db.table("service_settings"), oneOf(services), instant(now.Add(time.Second)))
+	return found, db.scan(ctx, sql, func() { found[service] = append(found[service], row) }, &service, &row.fromEngine, &row.since, &row.reported, &row.present)
 }

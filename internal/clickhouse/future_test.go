@@ -63,6 +63,9 @@ func TestSizeForNowReplacesThoseFromAClockThatWasAhead(t *testing.T) {
 	var rows uint64
 	require.NoError(t, db.sql.QueryRow(t.Context(), "SELECT count() FROM service_allocations").Scan(&rows))
 	require.EqualValues(t, 6, rows, "one copy for each of the two sizes")
+
+	require.NoError(t, db.SaveSizes(t.Context(), []model.Service{{Name: "a/b", Size: gib(100, 1, 1), Time: time.Now().Add(-time.Hour)}}))
+	expect(1, 2, 16, 8) // A late size stays history.
 }
 
 func TestSettingAndAdviceForNowReplaceThoseFromAClockThatWasAhead(t *testing.T) {
@@ -74,6 +77,8 @@ func TestSettingAndAdviceForNowReplaceThoseFromAClockThatWasAhead(t *testing.T) 
 		require.NoError(t, db.sql.Exec(t.Context(), sql))
 	}
 	setting := recommender.Setting{Time: time.Now().Add(-time.Minute), Engine: "Redis", Name: "maxmemory", Bytes: 8 << 30}
+	require.NoError(t, db.SaveSettings(t.Context(), []model.Setting{{Service: "a/b", Setting: setting}}))
+	setting.Time, setting.Bytes = time.Now().Add(-time.Hour), 2<<30
 	require.NoError(t, db.SaveSettings(t.Context(), []model.Setting{{Service: "a/b", Setting: setting}}))
 	require.NoError(t, db.SaveAdvice(t.Context(), []model.Advice{{Service: "a/b", Advice: recommender.Advice{Size: gib(700, 0, 0)}}}))
 

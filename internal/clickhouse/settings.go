@@ -32,9 +32,12 @@ func (db *DB) SaveSettings(ctx context.Context, settings []model.Setting) error 
 			})
 		}
 		add(s.Time, now)
-		for _, row := range future[s.Service] { // A setting that is in force now replaces those from a clock that was ahead.
-			if row.fromEngine == s.FromEngine && !s.Time.After(now) && (row.since.After(now) || row.since.UnixMilli() == s.Time.UnixMilli()) {
-				add(row.since, slices.MaxFunc([]time.Time{now, row.reported.Add(time.Millisecond)}, time.Time.Compare))
+		for i := range future[s.Service] { // A setting that is in force now replaces those from a clock that was ahead.
+			row := &future[s.Service][i]
+			isInForce := row.fromEngine == s.FromEngine && !s.Time.After(now) && s.Time.UnixMilli() >= row.present.UnixMilli()
+			if isInForce && (row.since.After(now) || row.since.UnixMilli() == s.Time.UnixMilli()) {
+				row.present, row.reported = s.Time, slices.MaxFunc([]time.Time{now, row.reported.Add(time.Millisecond)}, time.Time.Compare)
+				add(row.since, row.reported)
 			}
 		}
 	}

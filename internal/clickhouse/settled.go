@@ -12,8 +12,9 @@ import (
 )
 
 // Sizes and signals count for 90 days, but little of them can decide anything once they are settled. This file keeps that little in
-// memory, so that the rest is read once a day and not in each evaluation. An entry is used only while the tables have as many
-// settled rows as it was made from, so rows that are written or deleted later count at once.
+// memory, so that the rest is read once a day and not in each evaluation. An entry is used only while the tables have the
+// settled rows that it was made from, so sizes and signals that are written or deleted later count at once. Only details that are
+// added to a settled size wait for the next day.
 
 const (
 	// settledLifetime is how long an entry is used.
@@ -72,7 +73,7 @@ func (c *settledCache[T]) put(service string, until time.Time, value *T) {
 
 // settledSizes is what a changeList needs to go on after the settled rows.
 type settledSizes struct {
-	rows      int // of service_allocations
+	checksum  uint64 // of the rows of service_allocations
 	changes   []recommender.Change
 	original  recommender.Change
 	cpuCauses model.CPUCauses
@@ -95,7 +96,7 @@ func (l *changeList) settle(rows sizeRows) *settledSizes {
 	}
 	earlier := rows.details[:len(rows.details)-len(recent.details)]
 	return &settledSizes{
-		rows: l.rowsBefore(recent), changes: slices.Clone(condensed), original: l.original, cpuCauses: l.cpuCauses,
+		checksum: l.checksumBefore(recent), changes: slices.Clone(condensed), original: l.original, cpuCauses: l.cpuCauses,
 		details: slices.Clone(earlier[max(0, len(earlier)-1):]),
 	}
 }

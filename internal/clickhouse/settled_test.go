@@ -146,6 +146,9 @@ func TestOldRowsCountAsSoonAsTheyAreWrittenOrDeleted(t *testing.T) {
 	require.NoError(t, db.SaveSamples(t.Context(), []model.Sample{kill}))
 	expect(8, 1)
 
+	exec("ALTER TABLE service_allocations UPDATE memory_bytes = 6 * 1073741824 WHERE memory_bytes > 1073741824 SETTINGS mutations_sync = 1")
+	expect(6, 1)
+
 	exec("DELETE FROM service_allocations WHERE memory_bytes > 1073741824")
 	require.NoError(t, db.SaveDiscard(t.Context(), []string{"a/b"}, clickhouse.Discard{Start: kill.Time.Add(-time.Second), End: kill.Time.Add(time.Second)}))
 	expect(1, 0)

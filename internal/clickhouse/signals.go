@@ -22,7 +22,10 @@ func signalsSettledAt(now time.Time) time.Time {
 
 // settledSignals are the signals and the trouble of a service before signalsSettledAt.
 type settledSignals struct {
-	rows, discards              int // that they were made from
+	// They were made from so many rows, and with these discards.
+	rows     int
+	discards []Discard
+
 	signals, nearLimit          []recommender.Signal
 	trouble                     []recommender.Trouble
 	signalArrival, surgeArrival time.Time
@@ -32,7 +35,7 @@ type settledSignals struct {
 func (db *DB) readAllSignals(ctx context.Context, h *histories, present *presence) error {
 	until, cached := signalsSettledAt(h.now), map[string]*settledSignals{}
 	for service, rows := range present.settledRows {
-		if s := db.settledSignals.get(service, until); s != nil && s.rows == rows && s.discards == len(h.discards[service]) {
+		if s := db.settledSignals.get(service, until); s != nil && s.rows == rows && slices.Equal(s.discards, h.discards[service]) {
 			cached[service] = s
 		}
 	}
@@ -58,7 +61,7 @@ func (db *DB) readAllSignals(ctx context.Context, h *histories, present *presenc
 	for service, rows := range present.settledRows {
 		if cached[service] == nil && rows >= manySettledSignals {
 			cached[service] = takeSettled(h.history([]byte(service)), until)
-			cached[service].rows, cached[service].discards = rows, len(h.discards[service])
+			cached[service].rows, cached[service].discards = rows, h.discards[service]
 			if !h.hasUnreadable() {
 				db.settledSignals.put(service, until, cached[service])
 			}

@@ -24,10 +24,18 @@ const maxSizeRows = int(signalWindow / time.Minute)
 
 // sizeIndex is what the projection tells about the rows of a service.
 type sizeIndex struct {
-	service string
-	rows    int
-	earlier int   // the rows before the week that was asked about
-	newest  int64 // the highest since, in milliseconds
+	service  string
+	rows     int
+	earlier  int    // the rows before the week that was asked about
+	newest   int64  // the highest since, in milliseconds
+	checksum uint64 // the sum of allocation.checksum
+}
+
+// checksumSQL is allocation.checksum as the projection has it.
+const checksumSQL = "toUInt64(toUnixTimestamp64Milli(arrived_at)) + cpu_millis + memory_bytes + replicas"
+
+func (a *allocation) checksum() uint64 {
+	return uint64(a.arrived) + uint64(a.cpu) + a.memory + uint64(a.replicas)
 }
 
 // weekOf returns the Monday of a time as a date in SQL.
@@ -44,19 +52,20 @@ func instant(t time.Time) string {
 // readSizeIndex returns the services that have sizes, in the order of their names.
 func (db *DB) readSizeIndex(ctx context.Context, services []string, begin time.Time) ([]sizeIndex, error) {
 	var (
-		found     = make([]sizeIndex, len(services))
-		place     proto.ColUInt32
-		isEarlier proto.ColUInt8
-		rows      proto.ColUInt64
-		newest    proto.ColInt64
+		found          = make([]sizeIndex, len(services))
+		place          proto.ColUInt32
+		isEarlier      proto.ColUInt8
+		rows, checksum proto.ColUInt64
+		newest         proto.ColInt64
 	)
-	sql := fmt.Sprintf(`%s, toUInt8(toMonday(since) < %s) AS is_earlier, count(), toUnixTimestamp64Milli(max(since))
-		FROM %s WHERE service IN names GROUP BY service, is_earlier`, selectPlace(services), weekOf(begin), db.table("service_allocations"))
+	sql := fmt.Sprintf(`%s, toUInt8(toMonday(since) < %s) AS is_earlier, count(), toUnixTimestamp64Milli(max(since)), sum(%s)
+		FROM %s WHERE service IN names GROUP BY service, is_earlier`, selectPlace(services), weekOf(begin), checksumSQL, db.table("service_allocations"))
 	err := db.query(ctx, sql, func(i int) {
 		index := &found[place[i]]
 		index.service, index.rows, index.newest = services[place[i]], index.rows+int(rows[i]), max(index.newest, newest[i])
 		index.earlier += int(isEarlier[i]) * int(rows[i])
-	}, &place, &isEarlier, &rows, &newest)
+		index.checksum += checksum[i]
+	}, &place, &isEarlier, &rows, &newest, &checksum)
 	return slices.DeleteFunc(found, func(index sizeIndex) bool { return index.rows == 0 }), err
 }
 

@@ -107,6 +107,9 @@ func (db *DB) readFewSizes(ctx context.Context, h *histories, service string, be
 		return len(rows) == 0, err
 	}
 	q.services[0].rows, q.services[0].newest, q.limit = len(rows), rows[len(rows)-1].since, 0
+	for i := range rows {
+		q.services[0].checksum += rows[i].checksum()
+	}
 	if err := db.readDetails(ctx, q, found); err != nil {
 		return false, err
 	}
@@ -142,7 +145,7 @@ func (db *DB) readRecentSizes(ctx context.Context, h *histories, indexes []sizeI
 	for i, index := range indexes {
 		until := settledAt(index.service, h.now)
 		settled, recent := db.settledSizes.get(index.service, until), found[i].from(until)
-		if settled == nil || len(recent.allocations) == 0 || index.rowsBefore(recent) != settled.rows {
+		if settled == nil || len(recent.allocations) == 0 || index.checksumBefore(recent) != settled.checksum {
 			outdated = append(outdated, index)
 			continue
 		}
@@ -232,9 +235,15 @@ func (r sizeRows) from(t time.Time) sizeRows {
 	}
 }
 
-// rowsBefore returns how many rows a service has before its recent ones. Those may include rows that are newer than the index.
-func (index sizeIndex) rowsBefore(recent sizeRows) int {
-	return index.rows - sort.Search(len(recent.allocations), func(i int) bool { return recent.allocations[i].since > index.newest })
+// checksumBefore returns the checksum of a service's rows before its recent ones. Those may include rows that are newer than the index.
+func (index sizeIndex) checksumBefore(recent sizeRows) uint64 {
+	checksum := index.checksum
+	for i := range recent.allocations {
+		if a := &recent.allocations[i]; a.since <= index.newest {
+			checksum -= a.checksum()
+		}
+	}
+	return checksum
 }
 
 // changeList is the sizes of a service while they are read.

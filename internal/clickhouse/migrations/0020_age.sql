@@ -8,6 +8,7 @@ ALTER TABLE {{$.Database}}.{{$table}}{{$.OnCluster}} MODIFY SETTING lightweight_
 ALTER TABLE {{.Database}}.service_allocations{{.OnCluster}} ADD PROJECTION IF NOT EXISTS weeks
 (
     SELECT service, toMonday(since), count(), min(since), max(since),
+        sum(toUInt64(toUnixTimestamp64Milli(arrived_at)) + cpu_millis + memory_bytes + replicas),
         max(cpu_millis), max(replicas), max(memory_bytes), minIf(memory_bytes, memory_bytes > 0)
     GROUP BY service, toMonday(since)
 );

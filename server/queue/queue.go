@@ -122,12 +122,7 @@ func (q *Queue) Enqueue(service string, trigger Trigger) (evaluation *Evaluation
 		i.attempts = 0 // it had been given up
 	}
 	evaluation = i.request(time.Now(), trigger)
-	overtakes := i.isLent && evaluation.priority() < i.running.priority()
-	if overtakes {
-		i.request(evaluation.Since, i.running.Triggers...)
-		go i.running.follow(evaluation)
-		i.running, i.isLent = nil, false
-	}
+	overtakes := i.overtake()
 	q.tally.add(i)
 	q.mu.Unlock()
 
@@ -138,6 +133,17 @@ func (q *Queue) Enqueue(service string, trigger Trigger) (evaluation *Evaluation
 		q.work.Done(service)
 	}
 	return evaluation, merged, nil
+}
+
+// overtake takes a service out of the batch that it is lent to if a more urgent request waits, and reports whether it has. The caller
+// must then tell the workqueue that the service is done.
+func (i *item) overtake() bool {
+	if !i.isLent || i.next == nil || i.next.priority() >= i.running.priority() {
+		return false
+	}
+	go i.running.follow(i.request(i.next.Since, i.running.Triggers...))
+	i.running, i.isLent = nil, false
+	return true
 }
 
 // follow ends an evaluation with another one that has taken its place.
@@ -155,14 +161,28 @@ func (q *Queue) Lend(batch map[string]*Evaluation) { q.setLent(batch, true) }
 func (q *Queue) Reclaim(batch map[string]*Evaluation) { q.setLent(batch, false) }
 
 func (q *Queue) setLent(batch map[string]*Evaluation, isLent bool) {
+	var overtaken []string
 	q.mu.Lock()
-	defer q.mu.Unlock()
 	for service, evaluation := range batch {
-		if i := q.items[service]; i != nil && i.running == evaluation {
-			i.isLent = isLent
-		} else {
+		i := q.items[service]
+		if i == nil || i.running != evaluation {
+			delete(batch, service)
+			continue
+		}
+		i.isLent = isLent
+		if i.next == nil {
+			continue
+		}
+		q.tally.remove(i)
+		if i.overtake() {
+			overtaken = append(overtaken, service)
 			delete(batch, service)
 		}
+		q.tally.add(i)
+	}
+	q.mu.Unlock()
+	for _, service := range overtaken {
+		q.work.Done(service) // Enqueue has added it again.
 	}
 }
 

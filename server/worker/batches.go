@@ -15,6 +15,8 @@ const (
 	slowRead = 15 * time.Second
 	// growAfter is how long batches stay small before twice their size is tried.
 	growAfter = time.Minute
+	// limitLifetime is when a limit ends anyway, as batches that are never full do not show whether larger ones would succeed.
+	limitLifetime = time.Hour
 	// probeTimeout is how long ClickHouse may take to say that it knows nothing about probeService.
 	probeTimeout = 10 * time.Second
 	probeService = "tidemark/is-clickhouse-there"
@@ -55,13 +57,22 @@ func (l *batchLimit) noteRead(size, most int, took time.Duration) {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.size == 0 || time.Since(l.changed) < growAfter || took*time.Duration(2*l.size) > slowRead/2*time.Duration(size) && took > time.Second {
+	if l.size == 0 {
 		return
 	}
-	l.size, l.changed = 2*l.size, time.Now()
-	if l.size >= most {
+	twice := took * time.Duration(2*l.size) / time.Duration(max(1, size))
+	if time.Since(l.changed) >= growAfter && size >= l.size/2 && twice <= slowRead/2 {
+		l.size, l.changed = 2*l.size, time.Now()
+	}
+	if l.size >= most || time.Since(l.changed) >= limitLifetime {
 		l.size = 0
 	}
+}
+
+func (l *batchLimit) end() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.size = 0
 }
 
 // Slowness says why batches are small although ClickHouse answers, or returns "".

@@ -99,7 +99,12 @@ func TestBatchThatTimesOutIsSplitAndLaterOnesStaySmaller(t *testing.T) {
 		require.NoError(t, f.Outage())
 		require.Contains(t, f.Slowness(), "evaluated 125 at a time")
 
-		time.Sleep(10 * time.Minute)
+		for range 10 { // Single services say nothing about whole batches.
+			time.Sleep(time.Minute)
+			_, _, err := f.Queue.Enqueue("a/1", queue.Manual)
+			require.NoError(t, err)
+		}
+		time.Sleep(time.Second)
 		done = f.sweep(t)
 		time.Sleep(time.Minute)
 		require.Equal(t, 500, done())
@@ -147,6 +152,7 @@ func TestServiceThatIsTooSlowByItselfHarmsNoOther(t *testing.T) {
 		time.Sleep(10 * time.Minute)
 		require.Equal(t, 499, done())
 		require.Equal(t, 1, f.Queue.Stats().Failed)
+		require.Empty(t, f.Slowness())
 		require.NoError(t, f.Outage())
 	})
 }
@@ -159,6 +165,19 @@ func TestClickHouseThatAnswersNothingIsAnOutage(t *testing.T) {
 		time.Sleep(10 * time.Minute)
 		require.ErrorIs(t, f.Outage(), clickhouse.ErrAway)
 		require.Empty(t, f.Slowness())
+		require.Zero(t, f.Queue.Stats().Failed)
+	})
+}
+
+func TestWriteThatTimesOutIsAnOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newSlowFleet(t, func([]string) time.Duration { return 0 })
+		f.State = state.New(func(context.Context, []model.Change) error { return clickhouse.ErrSlow })
+		f.State.Add([]model.Service{{Name: "a/1", Size: size.Size{Replicas: 1}}})
+		f.sweep(t)
+		f.run(t)
+		time.Sleep(10 * time.Minute)
+		require.ErrorIs(t, f.Outage(), clickhouse.ErrAway)
 		require.Zero(t, f.Queue.Stats().Failed)
 	})
 }

@@ -101,7 +101,7 @@ func (w *Worker) evaluate(ctx context.Context, batch map[string]*queue.Evaluatio
 		for {
 			failures = map[string]error{}
 			if err := w.tryBatch(ctx, batch, failures); !errors.Is(err, state.ErrOutdated) {
-				return w.blame(ctx, err)
+				return err
 			}
 		}
 	})
@@ -109,6 +109,8 @@ func (w *Worker) evaluate(ctx context.Context, batch map[string]*queue.Evaluatio
 		w.limit.halve(len(batch), tooMuch.cause)
 		w.evaluateInParts(ctx, batch)
 		return
+	} else if ok { // One service was to blame, and not the size of its batches.
+		w.limit.end()
 	}
 	w.Queue.Reclaim(batch)
 	if ctx.Err() != nil {
@@ -143,7 +145,7 @@ func (w *Worker) tryBatch(ctx context.Context, batch map[string]*queue.Evaluatio
 	w.Queue.Lend(batch)
 	histories, err := readEach(clickhouse.Bounded(ctx), w.readForPolicies, slices.Sorted(maps.Keys(batch)), failures)
 	if err != nil {
-		return err
+		return w.blame(ctx, err)
 	}
 	w.limit.noteRead(len(batch), cmp.Or(w.BatchSize, MaxBatchSize), time.Since(began))
 	w.Queue.Reclaim(batch)

@@ -80,7 +80,7 @@ func checkLabels(labels map[string]string) (cause string) {
 // labelRank is lowest for the labels that are dropped last.
 func labelRank(name string) int {
 	switch {
-	case name == holdLabel, name == LabelsMissing:
+	case name == holdLabel, name == LabelsMissing, name == LabelOutOfScope:
 		return 0
 	case strings.HasPrefix(name, labelname.OwnPrefix):
 		return 1

@@ -70,6 +70,11 @@ func (w *Worker) EnforceHoldLabels(services []storage.Service) {
 	})
 }
 
+// EnforceRefusal does the same for a service for which Refusal has just begun to return a reason.
+func (w *Worker) EnforceRefusal(service string) {
+	w.amend([]string{service}, func(s subject, d *recommender.Decision) { w.hold(s, w.Policies(), d) })
+}
+
 // amend restricts published recommendations in the same way as fresh decisions.
 func (w *Worker) amend(services []string, restrict func(subject, *recommender.Decision)) {
 	w.State.Amend(services, func(r *tidemarkv1.Recommendation) bool { return restrictAPI(r, restrict) })
@@ -97,6 +102,7 @@ func (w *Worker) hold(s subject, policies *policy.Set, d *recommender.Decision) 
 	}
 	if why := w.Refusal(s.name); why.Code != "" {
 		d.HoldScaleDown(s.policy(policies), why)
+		addReason(d, why) // The next server learns of the refusal from it.
 	}
 }
 

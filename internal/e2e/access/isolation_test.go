@@ -215,6 +215,16 @@ func TestSourceNamesOnlyItsOwnClustersAndNamespaces(t *testing.T) {
 	cleaned := oversized("eu/db", nil)
 	cleaned.Labels = map[string]string{model.LabelOutOfScope: ""}
 	require.Equal(t, []string{"cluster", "cluster"}, report("cluster", in("main"), cleaned))
+	for _, workload := range []*tidemarkv1.Workload{in("main").GetWorkload(), nil} {
+		require.Empty(t, l.write(l.as("cluster"), &tidemarkv1.Allocation{Service: "eu/db", Workload: workload}))
+		require.Equal(t, []string{"cluster"}, report("cluster", oversized("eu/db", nil)), "after a deletion")
+	}
+	crowded := in("main")
+	crowded.Labels = map[string]string{}
+	for i := range 4000 {
+		crowded.Labels[fmt.Sprint("tidemark.dev/a", i)] = ""
+	}
+	require.Equal(t, []string{"cluster"}, report("cluster", crowded))
 }
 
 func TestServiceIsNotScaledDownWhileItsSizesAreRefused(t *testing.T) {
@@ -234,11 +244,20 @@ func TestServiceIsNotScaledDownWhileItsSizesAreRefused(t *testing.T) {
 	require.Contains(t, warnings(l.admin), `sizes from the token "other" are refused`)
 	require.NotContains(t, warnings(l.as("pods")), "other")
 
-	require.Len(t, l.write(l.as("pods"), in("shop-prod")), 1)
+	labelled := in("shop")
+	labelled.Labels = map[string]string{"tier": "gold"}
+	require.Len(t, l.write(l.as("pods"), labelled, in("shop-prod")), 1)
+	published := must(l.admin.GetRecommendation(t.Context(), &tidemarkv1.GetRecommendationRequest{Service: "shop/db"}))
+	require.False(t, model.ScalesDown(published.GetRecommendation()))
 	held := l.evaluate("shop/db")
 	require.False(t, model.ScalesDown(held))
 	require.True(t, model.HasReason(held, reason.SizeRefused))
 	require.Contains(t, warnings(l.as("pods")), `shop/db: its size from the token "pods" is refused: no access to the namespace "shop-prod"`)
+	l.Restart(t)
+	require.Eventually(t, func() bool {
+		response, _ := l.admin.Evaluate(t.Context(), &tidemarkv1.EvaluateRequest{Service: "shop/db"})
+		return model.HasReason(response.GetRecommendation(), reason.SizeRefused)
+	}, timeout, tick)
 
 	require.Empty(t, l.write(l.as("pods"), in("shop")))
 	require.True(t, model.ScalesDown(l.evaluate("shop/db")))

@@ -46,30 +46,42 @@ func (s *Service) refuse(ctx context.Context, service, source string, cause erro
 	if owner := s.repeats.source(service); owner != "" && source != "" && owner != source {
 		return
 	}
-	s.refusals.mu.Lock()
-	_, isKnown := s.refusals.services[service]
-	if s.refusals.services == nil {
-		s.refusals.services = map[string]refusal{}
-	}
-	s.refusals.services[service] = refusal{source, text, time.Now()}
-	s.refusals.mu.Unlock()
-	if !isKnown {
+	if isNew := s.refusals.add(service, refusal{source, text, time.Now()}); isNew {
+		s.worker.EnforceRefusal(service)
 		s.enqueue(service, queue.Periodic)
 	}
 }
 
+func (r *refusals) add(service string, last refusal) (isNew bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.services == nil {
+		r.services = map[string]refusal{}
+	}
+	_, isKnown := r.services[service]
+	r.services[service] = last
+	return !isKnown
+}
+
+// recallRefusal goes on with a refusal that a stored recommendation names.
+func (s *Service) recallRefusal(service string) {
+	if s.worker.State.HasReason(service, reason.SizeRefused) {
+		s.refusals.add(service, refusal{text: "its size was refused before the server started", time: time.Now()})
+	}
+}
+
 // accept ends the refusal of a service's size. That of a caller without a name ends with the next size from anybody.
-func (s *Service) accept(row model.Service) {
+func (s *Service) accept(service, source string) {
 	s.refusals.mu.Lock()
-	last, isOver := s.refusals.services[row.Name]
-	isOver = isOver && (last.source == "" || last.source == row.Source || row.Source == s.repeats.source(row.Name) && row.Source != "")
+	last, isOver := s.refusals.services[service]
+	isOver = isOver && (last.source == "" || last.source == source || source != "" && source == s.repeats.source(service))
 	if isOver {
-		delete(s.refusals.services, row.Name)
+		delete(s.refusals.services, service)
 	}
 	s.refusals.mu.Unlock()
 	if isOver {
-		s.mistakes.clear(refusedSize, row.Name)
-		s.enqueue(row.Name, queue.Periodic)
+		s.mistakes.clear(refusedSize, service)
+		s.enqueue(service, queue.Periodic)
 	}
 }
 

@@ -107,6 +107,7 @@ func (r *repeats) forget(service string) {
 func (s *Service) RememberSizes(rows []model.Service) {
 	for _, row := range rows {
 		s.repeats.remember(row)
+		s.recallRefusal(row.Name)
 	}
 }
 

@@ -39,7 +39,7 @@ func outOfScope(tenants *scope.Scope, row model.Service) string {
 		namespace = model.Tenant(row.Name)
 	}
 	switch {
-	case !row.Exists():
+	case !row.Exists() && row.Workload.GetName() == "":
 		return ""
 	case tenants.CheckNamespace(namespace) != nil:
 		return model.OtherNamespace
@@ -64,12 +64,17 @@ func withScopeLabel(row model.Service, value string) model.Service {
 	return row
 }
 
-// keepScopeLabel gives a row that has taken over the stored workload the stored label too. Another token may have reported it.
-func keepScopeLabel(stored, row model.Service) model.Service {
-	if row.Workload.GetName() == "" || row.Workload != stored.Workload {
+// keepScopeLabel gives a row that has taken over the stored workload the stored label too, as another token may have reported it. A
+// deletion may have lost its labels.
+func keepScopeLabel(tenants *scope.Scope, stored, row model.Service) model.Service {
+	switch {
+	case row.Workload.GetName() == "" || row.Workload != stored.Workload:
 		return row
+	case stored.Exists():
+		return withScopeLabel(row, stored.Labels[model.LabelOutOfScope])
+	default:
+		return withScopeLabel(row, outOfScope(tenants, row))
 	}
-	return withScopeLabel(row, stored.Labels[model.LabelOutOfScope])
 }
 
 // tokenOf names the token of a call for the status.
@@ -83,7 +88,7 @@ func tokenOf(ctx context.Context) string {
 // warnOfOtherCluster says why the central agent of a cluster leaves a service alone. Only the status has it, as sources show the
 // warnings of a response as their own.
 func (s *Service) warnOfOtherCluster(ctx context.Context, row model.Service) {
-	if row.Labels[model.LabelOutOfScope] != model.OtherCluster {
+	if row.Labels[model.LabelOutOfScope] != model.OtherCluster || !row.Exists() {
 		s.mistakes.clear(otherCluster, row.Name)
 		return
 	}

@@ -30,11 +30,12 @@ func (s *Service) WriteSizes(ctx context.Context, request *tidemarkv1.WriteSizes
 	}
 	response := &tidemarkv1.WriteSizesResponse{}
 	var reports []sizeReport
-	isNews := map[string]bool{}
+	isNews, lastRefused := map[string]bool{}, map[string]int{}
 	for i, allocation := range request.GetAllocations() {
 		source := tenants.Qualify(allocation.GetSource())
 		reject := func(err error) {
 			s.refuse(ctx, allocation.GetService(), source, err)
+			lastRefused[allocation.GetService()] = max(lastRefused[allocation.GetService()], i)
 			response.Rejections = append(response.Rejections, newRejection(i, len(request.GetAllocations()), err))
 		}
 		if err := cmp.Or(checkAllocation(tenants, allocation), tenants.Check(allocation.GetService()), unknown[allocation.GetService()]); err != nil {
@@ -50,7 +51,6 @@ func (s *Service) WriteSizes(ctx context.Context, request *tidemarkv1.WriteSizes
 			reports, isNews[row.Name] = append(reports, sizeReport{row, reject}), true
 		} else {
 			s.mistakes.clear(lateSize, row.Name)
-			s.accept(row)
 		}
 	}
 	warner := &warner{service: s}
@@ -58,6 +58,11 @@ func (s *Service) WriteSizes(ctx context.Context, request *tidemarkv1.WriteSizes
 		err = s.saveReported(ctx, slices.Collect(maps.Keys(isNews)), reports, warner)
 	}
 	slices.SortFunc(response.GetRejections(), func(a, b *tidemarkv1.Rejection) int { return cmp.Compare(a.GetIndex(), b.GetIndex()) })
+	for i, allocation := range request.GetAllocations() {
+		if last, isRefused := lastRefused[allocation.GetService()]; err == nil && (!isRefused || last < i) {
+			s.accept(allocation.GetService(), allocation.GetSource())
+		}
+	}
 	response.Warnings = warner.warnings
 	return response, err
 }
@@ -111,16 +116,15 @@ func (s *Service) saveReported(ctx context.Context, names []string, reported []s
 	if err != nil {
 		return err
 	}
-	var changes, accepted []model.Service
+	var changes []model.Service
 	ignored, deleted := map[string]model.Service{}, map[string]bool{} // by the last size of each service
 	for _, report := range reported {
 		stored := newest[report.Name]
-		row := keepScopeLabel(stored, s.claims.resolve(stored, report.Service))
+		row := keepScopeLabel(scope.FromContext(ctx), stored, s.claims.resolve(stored, report.Service))
 		if err := checkImpliedWorkload(scope.FromContext(ctx), row); err != nil { // only now, as it may keep the stored one
 			report.reject(err)
 			continue
 		}
-		accepted = append(accepted, report.Service)
 		delete(ignored, row.Name)
 		switch {
 		case stored.Equal(row) && (!row.Exists() || s.worker.State.Has(row.Name)):
@@ -137,9 +141,6 @@ func (s *Service) saveReported(ctx context.Context, names []string, reported []s
 	}
 	if err := s.saveSizes(ctx, changes); err != nil {
 		return err
-	}
-	for _, row := range accepted {
-		s.accept(row)
 	}
 	for _, name := range names {
 		s.mistakes.clear(lateSize, name)

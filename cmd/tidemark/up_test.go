@@ -175,7 +175,7 @@ func TestBrokenPartsAreNamedAndHoldScaleDowns(t *testing.T) {
 	rowsOf(t, fmt.Sprintf(`SYSTEM STOP MERGES service_allocations;
 		INSERT INTO service_allocations (service, replicas) SELECT 'lost', 1 FROM numbers(%d)
 		SETTINGS max_block_size = 1, min_insert_block_size_rows = 1, min_insert_block_size_bytes = 1`, parts))
-	paths := strings.Fields(rowsOf(t, "SELECT path FROM system.parts WHERE table = 'service_allocations' AND min_block_number > 1"))
+	paths := strings.Fields(rowsOf(t, "SELECT path FROM system.parts WHERE table = 'service_allocations' ORDER BY min_block_number OFFSET 1"))
 	require.Len(t, paths, parts)
 	up.stop(t)
 	for _, path := range paths {

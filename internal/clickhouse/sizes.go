@@ -69,13 +69,14 @@ func (h *histories) checkBound() error {
 	return nil
 }
 
-// splitByRows returns parts with about rowsPerRead rows, if a share of the rows is read.
+// splitByRows returns parts with about rowsPerRead rows, if a share of the rows is read. Their names fit four times into a query, as
+// that is how often a shard gets them.
 func splitByRows(indexes []sizeIndex, share float64) (parts [][]sizeIndex) {
-	first, rows := 0, 0.0
+	first, rows, bytes := 0, 0.0, 0
 	for i, index := range indexes {
-		rows += share * float64(index.rows-index.earlier)
-		if rows >= rowsPerRead || i == len(indexes)-1 {
-			parts, first, rows = append(parts, indexes[first:i+1]), i+1, 0
+		rows, bytes = rows+share*float64(index.rows-index.earlier), bytes+len(quoteText(index.service))
+		if rows >= rowsPerRead || bytes >= maxListBytes/3 || i == len(indexes)-1 {
+			parts, first, rows, bytes = append(parts, indexes[first:i+1]), i+1, 0, 0
 		}
 	}
 	return parts

@@ -74,7 +74,7 @@ func TestOwnersSizeOutlastsTheOtherSizes(t *testing.T) {
 	add("a/owner", 6000, 900, "")
 	add("a/owner", 9000, 8000, recommender.OriginOwner)
 	for i := range 10_000 {
-		rows = append(rows, model.Service{Name: "a/restless", Time: now.Add(-time.Duration(i+1) * time.Second), Size: gib(500, 1, 1)})
+		rows = append(rows, model.Service{Name: "a/restless", Time: now.Add(-time.Duration(i+1) * time.Second), Size: gib(500, 1, int64(1+i%2))})
 	}
 	for service := range want {
 		add(service, 5000, 500, "")
@@ -83,6 +83,6 @@ func TestOwnersSizeOutlastsTheOtherSizes(t *testing.T) {
 	for service, original := range want {
 		h := db.historyAt(t, service, now)
 		require.Equal(t, original, h.Original, service)
-		require.Len(t, h.Changes, 1, service)
+		require.Len(t, h.Changes, max(1, map[string]int{"a/restless": 10_000}[service]), service)
 	}
 }

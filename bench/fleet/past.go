@@ -24,7 +24,7 @@ func sizesSQL(services int, from, to time.Time) string {
 	const request = "toUInt32(if(is_job, 1000, 500 + cityHash64(n, %s) %% 400 * 5))"
 	return fmt.Sprintf(`(SELECT n, service, is_job, toDateTime64(k * step + phase, 3, 'UTC') AS at, %s AS cpu, %s AS cpu_before,
 			if(is_job, k %% 2, %d) AS replicas, toUInt64(%d) AS memory
-		FROM (SELECT n, service, intDiv(n, 7) %% 100 AS kind, kind >= 90 AS is_job, multiIf(kind >= 98, 450, is_job, 1800, 6646) AS step, cityHash64(n) %% step AS phase
+		FROM (SELECT n, service, (37 * n + intDiv(n, 100)) %% 100 AS kind, kind >= 90 AS is_job, multiIf(kind >= 98, 450, is_job, 1800, 6646) AS step, cityHash64(n) %% step AS phase
 			FROM %s)
 		ARRAY JOIN range(toUInt64(ceil((%d - phase) / step)), toUInt64(ceil((%d - phase) / step))) AS k)`,
 		fmt.Sprintf(request, "k"), fmt.Sprintf(request, "toUInt64(k - 1)"), replicas, testbed.MemoryBytes, servicesSQL(services), from.Unix(), to.Unix())

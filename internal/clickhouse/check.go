@@ -231,7 +231,7 @@ func (db *DB) checkWriters(ctx context.Context, note func(string, ...any)) error
 	sql := fmt.Sprintf("SELECT service FROM %s WHERE arrived_at > now() - INTERVAL 30 DAY GROUP BY service HAVING count() > %d ORDER BY service LIMIT 1",
 		db.table("service_allocations"), maxChanges)
 	err := db.scan(ctx, sql, func() {
-		note("service_allocations has more than %d rows of %.253s in 30 days, and all are read: write one only when its size changes", maxChanges, service)
+		note("service_allocations has more than %d rows of %.253s in 30 days, which slows its evaluations: write one only when its size changes", maxChanges, service)
 	}, &service)
 	if err != nil {
 		return err

@@ -28,7 +28,8 @@ func (db *DB) query(ctx context.Context, sql string, read func(i int), columns .
 	for i, column := range columns {
 		results[i].Data = column
 	}
-	return db.do(ctx, ch.Query{Body: sql, Result: results, OnResult: func(_ context.Context, block proto.Block) error {
+	// The comment spares the embedded engine a second query for the columns of an empty result.
+	return db.do(ctx, ch.Query{Body: sql + " -- rows or nothing", Result: results, OnResult: func(_ context.Context, block proto.Block) error {
 		for i := range block.Rows {
 			read(i)
 		}

@@ -98,9 +98,13 @@ func sortDetails(all []details) {
 
 // readDetailsWhere returns the details that meet a condition, by service and oldest first.
 func (db *DB) readDetailsWhere(ctx context.Context, where string) (map[string][]details, error) {
+	return db.readDetailsFrom(ctx, db.table("service_allocation_details")+" WHERE "+where)
+}
+
+func (db *DB) readDetailsFrom(ctx context.Context, rows string) (map[string][]details, error) {
 	var service proto.ColStr
 	found, reader := map[string][]details{}, newDetailReader()
-	sql := fmt.Sprintf("SELECT service, %s, %s FROM %s WHERE %s", detailNumbers, detailTexts, db.table("service_allocation_details"), where)
+	sql := fmt.Sprintf("SELECT service, %s, %s FROM %s", detailNumbers, detailTexts, rows)
 	err := db.query(ctx, sql, func(i int) {
 		name := service.Row(i)
 		found[name] = append(found[name], reader.row(i))
@@ -121,6 +125,22 @@ func (db *DB) readDetailsOf(ctx context.Context, newest map[string]allocation) (
 	if err != nil {
 		return nil, err
 	}
+	return db.matchDetails(ctx, newest, found)
+}
+
+// readAllDetails is readDetailsOf for all services.
+func (db *DB) readAllDetails(ctx context.Context, newest map[string]allocation) (map[string]details, error) {
+	const columns = "updated_at, arrived_at, cpu_millis, memory_bytes, limits_known, cpu_limit_millis, memory_limit_bytes, asleep, origin, " +
+		"cluster, namespace, kind, name, container, uid, source, conflict"
+	found, err := db.readDetailsFrom(ctx, "("+db.allNewestRows("service_allocation_details", columns)+")")
+	if err != nil {
+		return nil, err
+	}
+	return db.matchDetails(ctx, newest, found)
+}
+
+// matchDetails returns the details of the newest allocation of each service, given its newest details.
+func (db *DB) matchDetails(ctx context.Context, newest map[string]allocation, found map[string][]details) (map[string]details, error) {
 	var ahead []string // their next allocation is being written, or its insert has failed
 	for service, a := range newest {
 		if last := found[service]; len(last) > 0 && last[0].updated >= min(a.since, a.updated) && !last[len(last)-1].belongTo(&a) {

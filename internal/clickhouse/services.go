@@ -3,6 +3,7 @@ package clickhouse
 import (
 	"context"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/tidemark-project/tidemark/internal/model"
@@ -15,8 +16,11 @@ const maxMessageBytes = 300
 // Services returns the newest size of each service, if it became known after the given time; of all, if that is zero. To
 // follow changes, call it again with the latest Time that it returned. A service may then come twice.
 func (db *DB) Services(ctx context.Context, since time.Time) ([]model.Service, error) {
+	if since.IsZero() {
+		return db.allNewestSizes(ctx)
+	}
 	services, hasFuture, err := db.newestSizes(ctx, "true", since, 0)
-	if hasFuture && !since.IsZero() && db.supersedeFuture(ctx) == nil { // Anybody may have written a size since.
+	if hasFuture && db.supersedeFuture(ctx) == nil { // Anybody may have written a size since.
 		services, _, err = db.newestSizes(ctx, "true", since, 0)
 	}
 	return services, err
@@ -63,6 +67,23 @@ func (db *DB) newestRows(columns, where, having string) string {
 		ORDER BY service, arrived_at DESC, updated_at DESC LIMIT 1 BY service`, db.table("service_allocations"), columns, where, having)
 }
 
+// allNewestRows returns the query for the newest row of each service, as the projection newest has it. That is slower than newestRows
+// for a few services, but it does not read a thousand rows for each.
+func (db *DB) allNewestRows(table, columns string) string {
+	fields := strings.Split(columns, ", ")
+	for i, name := range fields {
+		fields[i] = fmt.Sprintf("row.%d AS %s", i+1, name)
+	}
+	return fmt.Sprintf("SELECT service, %s FROM (SELECT service, max((%s)) AS row FROM %s GROUP BY service)", strings.Join(fields, ", "), columns, db.table(table))
+}
+
+// allNewestSizes is newestSizes for all services.
+func (db *DB) allNewestSizes(ctx context.Context) ([]model.Service, error) {
+	rows := db.allNewestRows("service_allocations", "since, arrived_at, updated_at, cpu_millis, memory_bytes, replicas, labels")
+	services, _, err := db.readNewest(ctx, "("+rows+") WHERE "+hasValidName+" ORDER BY service", db.readAllDetails)
+	return services, err
+}
+
 // newestSizes returns the newest size of the services that match a condition, if it arrived after since, and whether any is dated in
 // the future. A limit of 0 is none.
 func (db *DB) newestSizes(ctx context.Context, where string, since time.Time, limit int) (services []model.Service, hasFuture bool, err error) {
@@ -76,8 +97,14 @@ func (db *DB) newestSizes(ctx context.Context, where string, since time.Time, li
 		where += fmt.Sprintf(" AND service IN (SELECT service FROM %s WHERE arrived_at > %s)", db.table("service_allocations"), instant(since))
 		isNew = "greatest(arrived_at, since) > " + instant(since)
 	}
-	sql := fmt.Sprintf("SELECT service, %s, labels, now64(3) FROM (%s) WHERE %s%s",
-		allocationNumbers, db.newestRows("*, since, arrived_at", where, having), isNew, page)
+	return db.readNewest(ctx, fmt.Sprintf("(%s) WHERE %s%s", db.newestRows("*, since, arrived_at", where, having), isNew, page), db.readDetailsOf)
+}
+
+type readDetailsFunc func(ctx context.Context, newest map[string]allocation) (map[string]details, error)
+
+// readNewest returns the services of rows of which each is the newest of its service.
+func (db *DB) readNewest(ctx context.Context, rows string, readDetails readDetailsFunc) (services []model.Service, hasFuture bool, err error) {
+	sql := fmt.Sprintf("SELECT service, %s, labels, now64(3) FROM %s", allocationNumbers, rows)
 	var (
 		names  []string
 		newest = map[string]allocation{}
@@ -91,7 +118,7 @@ func (db *DB) newestSizes(ctx context.Context, where string, since time.Time, li
 	if err != nil {
 		return nil, false, err
 	}
-	found, err := db.readDetailsOf(ctx, newest)
+	found, err := readDetails(ctx, newest)
 	if err != nil {
 		return nil, false, err
 	}

@@ -39,20 +39,18 @@ func (db *DB) readAllSignals(ctx context.Context, h *histories, present *presenc
 			cached[service] = s
 		}
 	}
-	var reads errgroup.Group
-	readSome := func(read func(context.Context, *histories, string, time.Time) error, services []string) {
-		others := slices.DeleteFunc(slices.Clone(services), func(service string) bool { return cached[service] != nil })
-		begin := h.now.Add(-signalWindow)
-		if len(others) > 0 {
-			reads.Go(func() error { return read(ctx, h, nameList(others), begin) })
+	isCached := func(service string) bool { return cached[service] != nil }
+	readSome := func(read readSignalsFunc, services []string) error {
+		all := slices.DeleteFunc(slices.Clone(services), isCached)
+		recent := slices.DeleteFunc(slices.Clone(services), func(service string) bool { return !isCached(service) })
+		if err := readInParts(ctx, h, read, all, h.now.Add(-signalWindow), present.recentRows, present.settledRows); err != nil {
+			return err
 		}
-		if len(others) < len(services) {
-			recent := slices.DeleteFunc(slices.Clone(services), func(service string) bool { return cached[service] == nil })
-			reads.Go(func() error { return read(ctx, h, nameList(recent), until) })
-		}
+		return readInParts(ctx, h, read, recent, until, present.recentRows)
 	}
-	readSome(db.readSignals, present.signals)
-	readSome(db.readTrouble, present.trouble)
+	var reads errgroup.Group
+	reads.Go(func() error { return readSome(db.readSignals, present.signals) })
+	reads.Go(func() error { return readSome(db.readTrouble, present.trouble) })
 	if err := reads.Wait(); err != nil {
 		return err
 	}
@@ -69,6 +67,28 @@ func (db *DB) readAllSignals(ctx context.Context, h *histories, present *presenc
 		if s := cached[service]; s != nil {
 			s.addTo(h.history([]byte(service)))
 		}
+	}
+	return nil
+}
+
+type readSignalsFunc func(ctx context.Context, h *histories, names string, from time.Time) error
+
+// readInParts reads the signals of a few services after the other if they have many rows, which is the sum of their counts. ClickHouse
+// needs up to 700 bytes for each row, and all services of a tenant may crash all day.
+func readInParts(ctx context.Context, h *histories, read readSignalsFunc, services []string, from time.Time, counts ...map[string]int) error {
+	slices.Sort(services)
+	first, rows := 0, 0
+	for i, service := range services {
+		for _, count := range counts {
+			rows += count[service]
+		}
+		if rows < rowsPerRead && i < len(services)-1 {
+			continue
+		}
+		if err := read(ctx, h, nameList(services[first:i+1]), from); err != nil {
+			return err
+		}
+		first, rows = i+1, 0
 	}
 	return nil
 }
@@ -111,17 +131,19 @@ func (s *settledSignals) addTo(h *model.History) {
 
 // readSignals reads one signal for each minute of the last day, and one for each slot before, as some services refuse requests
 // all the time for months. OOM kills and signals near the limit stay apart if their limits differ. Of discarded signals and
-// shortages of CPU only the arrival is read, or the ClickHouse source would keep asking for their evaluation.
+// of trouble only the arrival is read, or the ClickHouse source would keep asking for their evaluation.
 func (db *DB) readSignals(ctx context.Context, h *histories, names string, from time.Time) error {
 	sql := fmt.Sprintf(`SELECT service, metric_name, max(millis), toUnixTimestamp64Milli(max(arrived)),
 			arraySlice((maxMap([bytes], [millis]) AS by_limit).1, -%[1]d), arraySlice(by_limit.2, -%[1]d), arraySlice(minMap([bytes], [millis]).2, -%[1]d)
 		FROM (
-			SELECT service, metric_name, toUnixTimestamp64Milli(ts) AS millis, max(arrived_at) AS arrived, %s AS discarded, if(discarded, 0, %s) AS bytes
-			FROM %s WHERE service IN (%s) AND ts >= toDateTime(%d) AND NOT (%s AND toUnixTimestamp64Milli(arrived_at) < %d)
-			GROUP BY service, ts, replica, metric_name)
-		GROUP BY service, metric_name, discarded, if(%[7]s, 0, intDiv(millis, if(millis < %[8]d, 600000, 60000))) ORDER BY max(millis)`,
+			WITH memory_bytes = 0 AND metric_name IN (%[9]s) AS only_calls
+			SELECT service, metric_name, if(only_calls, 0, toUnixTimestamp64Milli(ts)) AS millis, max(arrived_at) AS arrived, %[2]s AS discarded,
+				if(discarded, 0, %[3]s) AS bytes
+			FROM %[4]s WHERE service IN (%[5]s) AND ts >= toDateTime(%[6]d) AND NOT (%[7]s AND toUnixTimestamp64Milli(arrived_at) < %[8]d)
+			GROUP BY service, millis, if(only_calls, '', replica), metric_name, discarded)
+		GROUP BY service, metric_name, discarded, intDiv(millis, if(millis < %[8]d, 600000, 60000)) ORDER BY max(millis)`,
 		maxLimitsPerBucket, h.discards.condition(OnlySignals, inPeriod("ts")), firstKnownLimit, db.table("recommendation_signals"), names,
-		from.Unix(), isSurge, h.now.Add(-24*time.Hour).UnixMilli())
+		from.Unix(), isSurge, h.now.Add(-24*time.Hour).UnixMilli(), metricList(func(m model.Metric) bool { return m.Trouble != nil }))
 	var (
 		service, metric string
 		latest, arrived int64

@@ -10,6 +10,10 @@
             <max_threads>{{.MaxThreads}}</max_threads>
             <!-- Reads are small, and handing them to other threads takes longer than they do. -->
             <local_filesystem_read_method>pread</local_filesystem_read_method>
+            <!-- Compiling an expression takes a tenth of a second, for which an OOM kill may have to wait, and gains less. -->
+            <compile_expressions>0</compile_expressions>
+            <compile_aggregate_expressions>0</compile_aggregate_expressions>
+            <compile_sort_description>0</compile_sort_description>
             <constraints>
                 <!-- Other dialects are translated after checkStatement has seen the text. -->
                 <dialect><const/></dialect>

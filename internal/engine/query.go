@@ -20,9 +20,12 @@ import (
 // progressInterval is how often the client of a query that has nothing to say hears that it goes on.
 const progressInterval = 200 * time.Millisecond
 
-// rowsOnly ends a SELECT whose client needs no names and types of columns if there are no rows. The engine gives none then, and
-// to ask it costs as much as the query.
-const rowsOnly = "-- rows only"
+// These end a SELECT whose client needs no names and types of columns if there are no rows. The engine gives none then, and
+// to ask it costs as much as the query. clickhouse-go takes a result without any column for an error, and ch-go one with a wrong one.
+const (
+	rowsOnly      = "-- rows only"
+	rowsOrNothing = "-- rows or nothing"
+)
 
 var errCancelled = errors.New("query was cancelled")
 
@@ -82,8 +85,8 @@ func (c *conn) run(q query) error {
 	if sent.Blocks == 0 {
 		header := []byte{0, 0} // no columns, no rows
 		if isSelect && strings.HasSuffix(sql, rowsOnly) {
-			header = []byte("\x01\x00\x01_\x05UInt8") // one column, no rows: drivers take a result without any for an error
-		} else if isSelect {
+			header = []byte("\x01\x00\x01_\x05UInt8") // one column, no rows
+		} else if isSelect && !strings.HasSuffix(sql, rowsOrNothing) {
 			if header, err = c.header(strings.TrimRight(sql, "; \n")); err != nil {
 				return err
 			}

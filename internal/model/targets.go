@@ -93,7 +93,8 @@ type cpuStep struct {
 // back to a lasting target from before that one undoes our change.
 func (s cpuStep) findTarget(targets []CPUTarget, followed int) int {
 	after := func(d time.Duration) int {
-		return sort.Search(len(targets), func(k int) bool { return targets[k].Time.After(s.time.Add(d)) })
+		t := s.time.Add(d)
+		return sort.Search(len(targets), func(k int) bool { return targets[k].Time.After(t) })
 	}
 	oldest, next := after(-CPUTargetLifetime), after(0)
 	first := after(-lateSize) - 1

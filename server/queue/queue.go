@@ -220,7 +220,14 @@ func (i *item) request(since time.Time, triggers ...Trigger) *Evaluation {
 func (q *Queue) Take(limit int) map[string]*Evaluation {
 	q.taking <- struct{}{}
 	defer func() { <-q.taking }()
-	return q.takeLocked(limit)
+	return q.takeLocked(limit, surging)
+}
+
+// TakeWithSurges is like Take, but fills a batch of surges up with routine services.
+func (q *Queue) TakeWithSurges(limit int) map[string]*Evaluation {
+	q.taking <- struct{}{}
+	defer func() { <-q.taking }()
+	return q.takeLocked(limit, urgent)
 }
 
 // TakeUrgent is like Take, but returns nothing if others have taken all that AwaitUrgent has seen.
@@ -230,11 +237,11 @@ func (q *Queue) TakeUrgent(limit int) map[string]*Evaluation {
 	if !q.order.waits(urgent) {
 		return nil
 	}
-	return q.takeLocked(limit)
+	return q.takeLocked(limit, urgent)
 }
 
-// takeLocked returns the next batch. q.taking must be held.
-func (q *Queue) takeLocked(limit int) map[string]*Evaluation {
+// takeLocked returns the next batch, which ends with the last service of a priority up to the given one. q.taking must be held.
+func (q *Queue) takeLocked(limit int, endsWith priority) map[string]*Evaluation {
 	batch := map[string]*Evaluation{}
 	for len(batch) == 0 || len(batch) < limit && q.work.Len() > 0 {
 		service, shutDown := q.work.Get()
@@ -247,17 +254,21 @@ func (q *Queue) takeLocked(limit int) map[string]*Evaluation {
 			continue
 		}
 		batch[service] = evaluation
-		if evaluation.Urgent() && !q.order.waits(evaluation.priority()) {
+		if lane := evaluation.priority(); lane <= endsWith && !q.order.waits(lane) {
 			break
 		}
 	}
 	return batch
 }
 
-// IsReady reports whether waiting for more requests is pointless: a whole batch or an urgent service waits, or the queue is shut down.
+// IsReady reports whether waiting for more requests is pointless: a whole batch waits or an urgent service for more than a
+// Surge, or the queue is shut down.
 func (q *Queue) IsReady(limit int) bool {
-	return q.work.Len() >= limit || q.order.waits(urgent) || q.order.waits(surging) || q.work.ShuttingDown()
+	return q.work.Len() >= limit || q.order.waits(urgent) || q.work.ShuttingDown()
 }
+
+// HasSurge reports whether a service waits because of a Surge.
+func (q *Queue) HasSurge() bool { return q.order.waits(surging) }
 
 // AwaitUrgent blocks until an urgent service waits for more than a Surge. It returns false once the queue is shut down.
 func (q *Queue) AwaitUrgent() bool {

@@ -93,3 +93,59 @@ func TestRestOfASweepDoesNotWaitAgain(t *testing.T) {
 		require.Equal(t, 30*time.Second, lastRead.Sub(began))
 	})
 }
+
+func TestFewSurgesDoNotWaitAndManyShareTheReadsOfASweep(t *testing.T) {
+	for name, c := range map[string]struct {
+		every, longestWait time.Duration
+		mostReads          int
+	}{
+		"a few": {20 * time.Second, 300 * time.Millisecond, 70},
+		"many":  {500 * time.Millisecond, 3300 * time.Millisecond, 85},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				var (
+					mu     sync.Mutex
+					reads  int
+					readAt = map[string]time.Time{}
+				)
+				w := &worker.Worker{
+					Queue: queue.New(), State: state.New(servertest.NewTables().SaveRecommendations), BatchSize: 25,
+					Policies: policy.Default, Metrics: worker.NewMetrics(prometheus.NewRegistry()), Log: slog.New(slog.DiscardHandler),
+					Read: func(_ context.Context, services []string, now time.Time) (map[string]*storage.History, error) {
+						mu.Lock()
+						reads++
+						for _, service := range services {
+							readAt[service] = now
+						}
+						mu.Unlock()
+						time.Sleep(250 * time.Millisecond)
+						return nil, nil
+					},
+				}
+				var workers sync.WaitGroup
+				workers.Go(func() { w.Run(t.Context()) })
+				workers.Go(func() { w.Run(t.Context()) })
+				surged := map[string]time.Time{}
+				for i := range 1200 {
+					service, trigger := fmt.Sprint("a/", i), queue.Periodic
+					if i%int(c.every/(100*time.Millisecond)) == 0 {
+						trigger, surged[service] = queue.Surge, time.Now()
+					}
+					_, _, err := w.Queue.Enqueue(service, trigger)
+					require.NoError(t, err)
+					time.Sleep(100 * time.Millisecond)
+				}
+				time.Sleep(time.Minute)
+				w.Queue.ShutDown()
+				workers.Wait()
+
+				require.Len(t, readAt, 1200)
+				require.LessOrEqual(t, reads, c.mostReads, "of which the sweep alone needs 48")
+				for service, at := range surged {
+					require.LessOrEqual(t, readAt[service].Sub(at), c.longestWait, service)
+				}
+			})
+		})
+	}
+}

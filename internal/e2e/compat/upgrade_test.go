@@ -31,7 +31,7 @@ func (s *site) dump() map[string][]string {
 		}
 		// Settings of deduplication, syncing, merges and blocks change, samples lose the codec Gorilla, and sizes get a projection. The
 		// rest of a definition has to stay.
-		const changed = `Gorilla\(8\), |, (min_compress_block_size = 8192|PROJECTION weeks \(.*? GROUP BY service, toMonday\(\w+\)\)|` +
+		const changed = `Gorilla\(8\), |, (min_compress_block_size = 8192|PROJECTION \w+ \(.*? GROUP BY service(, toMonday\(\w+\))?\)|` +
 			`lightweight_mutation_projection_mode = 'rebuild'|` +
 			`\w*deduplication_window\w* = 0|\w*fsync\w* = 1|(min_parts_to_merge_at_once|merge_selector_base|max_bytes_to_merge_at_max_space_in_pool) = \d+)`
 		definition := s.column("SELECT create_table_query FROM system.tables WHERE database = 'tidemark' AND name = '" + table + "'")[0]

@@ -27,6 +27,7 @@ type Floor struct {
 	Decides bool
 
 	kind    floorKind
+	slides  bool  // each slot of usage renews it
 	notable bool  // the cause is among the reasons even if the floor changes nothing
 	cap     int64 // the memory capacity at which its raises stop; 0 means budget.cap
 	request int64 // that satisfies it; set by resolve
@@ -185,7 +186,10 @@ func (d *draft) markDeciding(r size.Resource) {
 	setsRequest := d.highestFloor(r, func(f *Floor) bool { return f.request >= d.Need.Get(r) })
 	if floor := cmp.Or(setsRequest, d.limitFloor(r)); floor != nil {
 		floor.Decides = true
-		d.expireAt(floor.End)
+		// A fifth of a fleet would be due at the end of each slot, for a scale-down that can wait for the sweep.
+		if floor.Temporary || !floor.slides {
+			d.expireAt(floor.End)
+		}
 	}
 }
 

@@ -129,7 +129,8 @@ func TestListedFloorsAreTrueOfTheAnswer(t *testing.T) {
 			require.True(t, floor.End.IsZero() || !floor.End.Before(h.Now), "%+v", floor)
 			if floor.Decides {
 				decide[r]++
-				require.True(t, floor.End.IsZero() || !d.Expires.IsZero() && !d.Expires.After(floor.End), "%+v", d)
+				isRecentLoad := !floor.Temporary && (floor.Cause.Code == "CPU_USED" || floor.Cause.Code == "CPU_THROTTLED")
+				require.True(t, floor.End.IsZero() || isRecentLoad || !d.Expires.IsZero() && !d.Expires.After(floor.End), "%+v", d)
 			}
 			// A temporary floor may set a limit alone, while a lower one sets the request.
 			if first := deciding(d, r); first.Decides && first.Limit == floor.Limit && (first.Temporary || !floor.Temporary) {

@@ -48,7 +48,7 @@ func cpuUsed(f *facts) []Floor {
 	}
 	used, end := h.highestIn(min(presentTime, window), func(s *Slot) int64 { return s.perReplica(h.Current.Replicas) })
 	floors := []Floor{{
-		Resource: size.CPU, Amount: min(used, h.Current.CPUMillis), End: end, Temporary: f.hasTemporaryCPU(),
+		Resource: size.CPU, Amount: min(used, h.Current.CPUMillis), End: end, Temporary: f.hasTemporaryCPU(), slides: true,
 		Cause: Reason{reason.CPUUsed, "a replica needs " + Cores(used) + " for the load of the last minutes"},
 	}}
 	if !f.cpuLimitMayFall() && !f.hasTemporaryLimit() {
@@ -71,7 +71,9 @@ func cpuUsed(f *facts) []Floor {
 	case amount > times(worthLowering, limit):
 		amount = limit
 	}
-	return append(floors, Floor{Resource: size.CPU, Amount: amount, Limit: true, Cause: Reason{reason.CPUUsed, message}, End: end, Temporary: f.hasTemporaryCPU()})
+	return append(floors, Floor{
+		Resource: size.CPU, Amount: amount, Limit: true, Cause: Reason{reason.CPUUsed, message}, End: end, Temporary: f.hasTemporaryCPU(), slides: true,
+	})
 }
 
 // replicasUsed keeps as many replicas as the load of the last minutes fills, each with the CPU that it is going to have.
@@ -87,7 +89,7 @@ func replicasUsed(f *facts) []Floor {
 	}
 	used, end := h.highestIn(presentTime, func(s *Slot) int64 { return s.CPUTotalMillis })
 	message := fmt.Sprintf("its replicas together used %s in the last minutes, and each has %s", Cores(used), Amount(size.CPU, each))
-	return []Floor{{Resource: size.Replicas, Amount: min(ceilDiv(used, each), h.Current.Replicas), Cause: Reason{reason.CPUUsed, message}, End: end}}
+	return []Floor{{Resource: size.Replicas, Amount: min(ceilDiv(used, each), h.Current.Replicas), Cause: Reason{reason.CPUUsed, message}, End: end, slides: true}}
 }
 
 // cpuThrottled keeps a limit that throttles already, however low the usage is.
@@ -104,7 +106,7 @@ func cpuThrottled(f *facts) []Floor {
 		}
 		if seconds >= calmShare*max(window, SlotLength).Seconds() {
 			return []Floor{{
-				Resource: size.CPU, Amount: h.capacity(size.CPU), Limit: true, Temporary: f.hasTemporaryCPU(),
+				Resource: size.CPU, Amount: h.capacity(size.CPU), Limit: true, Temporary: f.hasTemporaryCPU(), slides: true,
 				Cause: Reason{reason.CPUThrottled, "it was at its CPU limit for at least 5 % of the last " + h.DescribeWindow(window)},
 				End:   time.Unix(slots[i].Start, 0).Add(SlotLength + window),
 			}}

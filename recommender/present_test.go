@@ -33,6 +33,16 @@ func TestNoScaleDownOfCPUGoesAgainstThePresent(t *testing.T) {
 	}
 }
 
+func TestRecentLoadAloneAsksForNoEvaluationBeforeTheNextSweep(t *testing.T) {
+	p := newLoadedPod(t, "balanced", 8000, 0)
+	p.Usage[len(p.Usage)-1].CPUMillis = 2400
+
+	d := p.decide()
+
+	require.Equal(t, "CPU_USED", deciding(d, size.CPU).Cause.Code)
+	require.True(t, d.Expires.IsZero() || d.Expires.After(deciding(d, size.CPU).End), d.Expires)
+}
+
 func TestNoReplicaIsRemovedFromAServiceInTrouble(t *testing.T) {
 	for name, happens := range map[string]func(*container){
 		"crashes":      func(c *container) { signs["crash"](c); signs["crash"](c) },

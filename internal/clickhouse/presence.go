@@ -11,8 +11,8 @@ import (
 // presence says which services of a batch have rows in the tables where most have none.
 type presence struct {
 	signals, trouble, settings, advice, discards []string
-	// These count the signals and the trouble of each service before signalsSettledAt, and from then on.
-	settledRows, recentRows map[string]int
+	// settledRows counts the signals and the trouble before signalsSettledAt.
+	settledRows map[string]int
 }
 
 // readPresence asks all these tables in one query. The queries that summarize their rows cost ClickHouse more to plan than that,
@@ -20,38 +20,37 @@ type presence struct {
 //
 // If a table is missing or forbidden, all services count as present everywhere, so that the read of each table meets its own error.
 func (db *DB) readPresence(ctx context.Context, services []string, now time.Time) (presence, error) {
-	p := presence{settledRows: map[string]int{}, recentRows: map[string]int{}}
-	counts, none := "count(), countIf(ts < "+instant(signalsSettledAt(now))+")", "toUInt64(0), toUInt64(0)"
+	p := presence{settledRows: map[string]int{}}
+	settled := "countIf(ts < " + instant(signalsSettledAt(now)) + ")"
 	tables := []struct {
-		name, counts string
-		services     *[]string
+		name, count string
+		services    *[]string
 	}{
-		{"recommendation_signals", counts, &p.signals},
-		{"service_trouble", counts, &p.trouble},
-		{"service_settings", none, &p.settings},
-		{"service_advice", none, &p.advice},
-		{"service_group_advice", none, &p.advice},
-		{"signal_discards", none, &p.discards},
+		{"recommendation_signals", settled, &p.signals},
+		{"service_trouble", settled, &p.trouble},
+		{"service_settings", "0", &p.settings},
+		{"service_advice", "0", &p.advice},
+		{"service_group_advice", "0", &p.advice},
+		{"signal_discards", "0", &p.discards},
 	}
 	selects := make([]string, len(tables))
 	for i, table := range tables {
-		selects[i] = fmt.Sprintf("SELECT %d, service, %s FROM %s WHERE service IN names GROUP BY service", i, table.counts, db.table(table.name))
+		selects[i] = fmt.Sprintf("SELECT %d, service, toInt64(%s) FROM %s WHERE service IN names GROUP BY service", i, table.count, db.table(table.name))
 	}
 	var (
-		table         uint8
-		service       string
-		rows, settled uint64
+		table   uint8
+		service string
+		rows    int64
 	)
 	sql := "WITH " + nameList(services) + " AS names " + strings.Join(selects, " UNION ALL ")
 	err := db.scan(ctx, sql, func() {
 		*tables[table].services = append(*tables[table].services, service)
-		p.recentRows[service] += int(rows - settled)
-		if settled > 0 {
-			p.settledRows[service] += int(settled)
+		if rows > 0 {
+			p.settledRows[service] += int(rows)
 		}
-	}, &table, &service, &rows, &settled)
+	}, &table, &service, &rows)
 	if errors.Is(err, ErrSetup) {
-		return presence{signals: services, trouble: services, settings: services, advice: services, discards: services}, nil
+		return presence{services, services, services, services, services, nil}, nil
 	} else if err != nil {
 		return presence{}, err
 	}

@@ -52,8 +52,9 @@ type Queue struct {
 	mu    sync.Mutex // never held while work is called, as work calls the order, which locks mu
 	items map[string]*item
 	tally tally // of the items
-	// timers are those of EnqueueAt. The workqueue can neither postpone nor cancel a delay, and these may last for months.
-	timers map[string]*time.Timer
+	// The requests of EnqueueAt. The workqueue can neither postpone nor cancel a delay, and these may last for months.
+	wakeUps  map[int64]*wakeUp // by Unix time in nanoseconds
+	wakeUpOf map[string]*wakeUp
 }
 
 // item is a service that waits, runs, backs off or was given up.
@@ -90,7 +91,7 @@ func New() *Queue { return NewWithRetries(DefaultRetries()) }
 // NewWithRetries returns an empty queue. All fields of the retries must be above 0.
 func NewWithRetries(retries Retries) *Queue {
 	q := &Queue{done: make(chan struct{}), taking: make(chan struct{}, 1), maxAttempts: retries.MaxAttempts, items: map[string]*item{}}
-	q.order, q.timers = newUrgentFirst(q), map[string]*time.Timer{}
+	q.order, q.wakeUps, q.wakeUpOf = newUrgentFirst(q), map[int64]*wakeUp{}, map[string]*wakeUp{}
 	base := workqueue.NewTypedWithConfig(workqueue.TypedQueueConfig[string]{Queue: q.order})
 	delaying := workqueue.NewTypedDelayingQueueWithConfig(workqueue.TypedDelayingQueueConfig[string]{Queue: base})
 	q.work = workqueue.NewTypedRateLimitingQueueWithConfig(
@@ -183,20 +184,6 @@ func (q *Queue) setLent(batch map[string]*Evaluation, isLent bool) {
 	q.mu.Unlock()
 	for _, service := range overtaken {
 		q.work.Done(service) // Enqueue has added it again.
-	}
-}
-
-// EnqueueAt asks for a periodic evaluation at a later time, in place of the one that the last call asked for. The zero time only
-// cancels that one.
-func (q *Queue) EnqueueAt(service string, at time.Time) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	if timer := q.timers[service]; timer != nil {
-		timer.Stop()
-		delete(q.timers, service)
-	}
-	if !at.IsZero() && !q.isShutDown() {
-		q.timers[service] = time.AfterFunc(time.Until(at), func() { _, _, _ = q.Enqueue(service, Periodic) }) // It fails only at the shut-down.
 	}
 }
 
@@ -355,8 +342,8 @@ func (q *Queue) ShutDown() {
 		return
 	}
 	close(q.done)
-	for _, timer := range q.timers {
-		timer.Stop()
+	for _, w := range q.wakeUps {
+		w.timer.Stop()
 	}
 	for _, i := range q.items {
 		if i.next != nil {

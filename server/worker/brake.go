@@ -88,7 +88,9 @@ func (w *Worker) ReviewBrake() {
 	if w.isSoleLeader() {
 		changed = w.Brake.admitWaiting(w.State.Has)
 	}
-	for _, service := range append(changed, w.Brake.review(scaleDowns)...) {
+	changed = append(changed, w.Brake.review(scaleDowns)...)
+	slices.Sort(changed) // Neighbours are read faster.
+	for _, service := range changed {
 		if w.State.Has(service) {
 			_, _, _ = w.Queue.Enqueue(service, queue.Periodic) // refused only when the server stops
 		}

@@ -57,6 +57,8 @@
     </merge_tree>
     <!-- With the engine's default of 2, two views that run keep the third waiting, and all merges. -->
     <background_schedule_pool_size>8</background_schedule_pool_size>
+    <!-- Two large merges would keep the small ones waiting, while each further part slows every query down. -->
+    <background_merges_mutations_scheduling_policy>shortest_task_first</background_merges_mutations_scheduling_policy>
     {{with .Shards}}
     <remote_servers>
         <shards>{{range .}}<shard><replica><host>{{.Addr}}</host><port>{{.Port}}</port></replica></shard>{{end}}</shards>

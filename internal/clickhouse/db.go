@@ -64,6 +64,8 @@ type DB struct {
 	settledSizes   settledCache[settledSizes]
 	settledSignals settledCache[settledSignals]
 
+	unsuperseded atomic.Pointer[error] // why supersedeFuture has failed in the latest poll that needed it
+
 	failing  sync.Map // by the name of a table; see tolerate
 	suspects sync.Map // likewise; see tolerateRead
 }

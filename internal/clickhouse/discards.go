@@ -175,6 +175,11 @@ func inPeriod(column string) string {
 	return "toUnixTimestamp64Milli(" + column + ") BETWEEN d.1 AND d.2"
 }
 
+// cover reports whether a signal at a Unix time in milliseconds is discarded.
+func (all discards) cover(service string, millis int64) bool {
+	return slices.ContainsFunc(all[service], func(d Discard) bool { return d.Start.UnixMilli() <= millis && millis <= d.End.UnixMilli() })
+}
+
 // overlap reports whether a discard of at least an extent overlaps the slot or the hour, as seconds says, that has a Unix time.
 func (all discards) overlap(service string, extent Extent, at, seconds int64) bool {
 	return slices.ContainsFunc(all[service], func(d Discard) bool {

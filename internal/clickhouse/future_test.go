@@ -68,6 +68,20 @@ func TestSizeForNowReplacesThoseFromAClockThatWasAhead(t *testing.T) {
 	expect(1, 2, 16, 8) // A late size stays history.
 }
 
+func TestSizesFromTheFutureAreNamedIfTheServerMayNotReplaceThem(t *testing.T) {
+	db := newTables(t)
+	db.plantSize(t, time.Hour)
+	reader := db.limited(t, "readonly=2")
+
+	services, err := reader.Services(t.Context(), time.Now())
+	require.NoError(t, err)
+	require.Len(t, services, 1)
+	skipped, err := reader.Skipped(t.Context())
+	require.NoError(t, err)
+	require.Len(t, skipped, 1)
+	require.Contains(t, skipped[0], "dated in the future")
+}
+
 func TestSettingAndAdviceForNowReplaceThoseFromAClockThatWasAhead(t *testing.T) {
 	db := newTables(t)
 	for _, sql := range []string{

@@ -20,9 +20,16 @@ func (db *DB) Services(ctx context.Context, since time.Time) ([]model.Service, e
 		return db.allNewestSizes(ctx)
 	}
 	services, hasFuture, err := db.newestSizes(ctx, "true", since, 0)
-	if hasFuture && db.supersedeFuture(ctx) == nil { // Anybody may have written a size since.
-		services, _, err = db.newestSizes(ctx, "true", since, 0)
+	if !hasFuture {
+		db.unsuperseded.Store(nil)
+		return services, err
 	}
+	if err := db.supersedeFuture(ctx); err != nil { // Anybody may have written a size since.
+		db.unsuperseded.Store(&err) // The other services must still be followed.
+		return services, nil
+	}
+	db.unsuperseded.Store(nil)
+	services, _, err = db.newestSizes(ctx, "true", since, 0)
 	return services, err
 }
 

@@ -154,6 +154,17 @@ func TestOldRowsCountAsSoonAsTheyAreWrittenOrDeleted(t *testing.T) {
 	expect(1, 0)
 }
 
+// limited connects with settings that make ClickHouse refuse costly queries.
+func (t *tables) limited(tb testing.TB, settings string) *clickhouse.DB {
+	tb.Helper()
+	db, err := clickhouse.Open(clickhouse.Config{
+		Addr: []string{"clickhouse://" + t.address.Addr + "?" + settings}, Database: t.address.Database, User: t.address.Username, Password: t.address.Password,
+	})
+	require.NoError(tb, err)
+	tb.Cleanup(func() { db.Close() })
+	return db
+}
+
 // ClickHouse refuses every query that reads more than a fifth of the sizes.
 func TestYearsOfSizesAreNotRead(t *testing.T) {
 	db := newTables(t)
@@ -166,12 +177,7 @@ func TestYearsOfSizesAreNotRead(t *testing.T) {
 	} {
 		require.NoError(t, db.sql.Exec(t.Context(), sql))
 	}
-	limited, err := clickhouse.Open(clickhouse.Config{
-		Addr:     []string{"clickhouse://" + db.address.Addr + "?max_rows_to_read=100000"},
-		Database: db.address.Database, User: db.address.Username, Password: db.address.Password,
-	})
-	require.NoError(t, err)
-	defer limited.Close()
+	limited := db.limited(t, "max_rows_to_read=100000")
 
 	services, err := limited.Services(t.Context(), time.Time{})
 	require.NoError(t, err)
@@ -200,4 +206,43 @@ func TestBoundedHistoriesRefuseToTakeTooMuchMemory(t *testing.T) {
 	histories, err := db.Histories(clickhouse.Bounded(t.Context()), names[:30], time.Now())
 	require.NoError(t, err)
 	require.Len(t, histories, 30)
+}
+
+func TestStartReadsAboutOneRowForEachService(t *testing.T) {
+	db := newTables(t)
+	const rows = "toDateTime64(now() - 3600 * intDiv(number, 50), 3) FROM numbers(100000) SETTINGS max_block_size = 100000"
+	for _, sql := range []string{
+		"INSERT INTO service_allocation_details (service, cpu_millis, name, updated_at) SELECT concat('a/', toString(number % 50)), 1 + number, toString(number), " + rows,
+		"INSERT INTO service_allocations SELECT concat('a/', toString(number % 50)), 1 + number, 0, 1, map('n', toString(number)), " + rows,
+	} {
+		require.NoError(t, db.sql.Exec(t.Context(), sql))
+	}
+
+	services, err := db.limited(t, "max_rows_to_read=200").Services(t.Context(), time.Time{})
+
+	require.NoError(t, err)
+	require.Len(t, services, 50)
+	for _, s := range services {
+		n := fmt.Sprint(s.Size.CPUMillis - 1)
+		require.Equal(t, []string{"a/" + n, n, n}, []string{s.Name, s.Labels["n"], s.Workload.GetName()})
+	}
+}
+
+func TestSignalsOfManyServicesThatCrashAllDayTakeLittleMemory(t *testing.T) {
+	db := newTables(t)
+	require.NoError(t, db.sql.Exec(t.Context(), `INSERT INTO service_trouble
+		SELECT concat('a/', toString(number % 20)), now() - 300 * intDiv(number, 20) AS at, 'pod-0', 'replica_crash', 1, now() FROM numbers(500000)`))
+	var names []string
+	for i := range 20 {
+		names = append(names, fmt.Sprint("a/", i))
+	}
+
+	histories, err := db.limited(t, "max_memory_usage=50000000").Histories(t.Context(), names, time.Now())
+
+	require.NoError(t, err)
+	for _, name := range names {
+		trouble := histories[name].Trouble
+		require.InDelta(t, 280, len(trouble), 10, "two of each day and of each recent hour, and all of the last")
+		require.WithinDuration(t, time.Now().Add(-25000*5*time.Minute), trouble[0].Time, 10*time.Minute)
+	}
 }

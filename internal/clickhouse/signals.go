@@ -1,8 +1,10 @@
 package clickhouse
 
 import (
+	"cmp"
 	"context"
-	"fmt"
+	"maps"
+	"math"
 	"slices"
 	"time"
 
@@ -39,18 +41,20 @@ func (db *DB) readAllSignals(ctx context.Context, h *histories, present *presenc
 			cached[service] = s
 		}
 	}
-	isCached := func(service string) bool { return cached[service] != nil }
-	readSome := func(read readSignalsFunc, services []string) error {
-		all := slices.DeleteFunc(slices.Clone(services), isCached)
-		recent := slices.DeleteFunc(slices.Clone(services), func(service string) bool { return !isCached(service) })
-		if err := readInParts(ctx, h, read, all, h.now.Add(-signalWindow), present.recentRows, present.settledRows); err != nil {
-			return err
-		}
-		return readInParts(ctx, h, read, recent, until, present.recentRows)
-	}
 	var reads errgroup.Group
-	reads.Go(func() error { return readSome(db.readSignals, present.signals) })
-	reads.Go(func() error { return readSome(db.readTrouble, present.trouble) })
+	readSome := func(read func(context.Context, *histories, []string, time.Time) error, services []string) {
+		services = validNames(services)
+		all := slices.DeleteFunc(slices.Clone(services), func(service string) bool { return cached[service] != nil })
+		recent := slices.DeleteFunc(services, func(service string) bool { return cached[service] == nil })
+		if len(all) > 0 {
+			reads.Go(func() error { return read(ctx, h, all, h.now.Add(-signalWindow)) })
+		}
+		if len(recent) > 0 {
+			reads.Go(func() error { return read(ctx, h, recent, until) })
+		}
+	}
+	readSome(db.readSignals, present.signals)
+	readSome(db.readTrouble, present.trouble)
 	if err := reads.Wait(); err != nil {
 		return err
 	}
@@ -67,28 +71,6 @@ func (db *DB) readAllSignals(ctx context.Context, h *histories, present *presenc
 		if s := cached[service]; s != nil {
 			s.addTo(h.history([]byte(service)))
 		}
-	}
-	return nil
-}
-
-type readSignalsFunc func(ctx context.Context, h *histories, names string, from time.Time) error
-
-// readInParts reads the signals of a few services after the other if they have many rows, which is the sum of their counts. ClickHouse
-// needs up to 700 bytes for each row, and all services of a tenant may crash all day.
-func readInParts(ctx context.Context, h *histories, read readSignalsFunc, services []string, from time.Time, counts ...map[string]int) error {
-	slices.Sort(services)
-	first, rows := 0, 0
-	for i, service := range services {
-		for _, count := range counts {
-			rows += count[service]
-		}
-		if rows < rowsPerRead && i < len(services)-1 {
-			continue
-		}
-		if err := read(ctx, h, nameList(services[first:i+1]), from); err != nil {
-			return err
-		}
-		first, rows = i+1, 0
 	}
 	return nil
 }
@@ -132,50 +114,100 @@ func (s *settledSignals) addTo(h *model.History) {
 // readSignals reads one signal for each minute of the last day, and one for each slot before, as some services refuse requests
 // all the time for months. OOM kills and signals near the limit stay apart if their limits differ. Of discarded signals and
 // of trouble only the arrival is read, or the ClickHouse source would keep asking for their evaluation.
-func (db *DB) readSignals(ctx context.Context, h *histories, names string, from time.Time) error {
-	sql := fmt.Sprintf(`SELECT service, metric_name, max(millis), toUnixTimestamp64Milli(max(arrived)),
-			arraySlice((maxMap([bytes], [millis]) AS by_limit).1, -%[1]d), arraySlice(by_limit.2, -%[1]d), arraySlice(minMap([bytes], [millis]).2, -%[1]d)
-		FROM (
-			WITH memory_bytes = 0 AND metric_name IN (%[9]s) AS only_calls
-			SELECT service, metric_name, if(only_calls, 0, toUnixTimestamp64Milli(ts)) AS millis, max(arrived_at) AS arrived, %[2]s AS discarded,
-				if(discarded, 0, %[3]s) AS bytes
-			FROM %[4]s WHERE service IN (%[5]s) AND ts >= toDateTime(%[6]d) AND NOT (%[7]s AND toUnixTimestamp64Milli(arrived_at) < %[8]d)
-			GROUP BY service, millis, if(only_calls, '', replica), metric_name, discarded)
-		GROUP BY service, metric_name, discarded, intDiv(millis, if(millis < %[8]d, 600000, 60000)) ORDER BY max(millis)`,
-		maxLimitsPerBucket, h.discards.condition(OnlySignals, inPeriod("ts")), firstKnownLimit, db.table("recommendation_signals"), names,
-		from.Unix(), isSurge, h.now.Add(-24*time.Hour).UnixMilli(), metricList(func(m model.Metric) bool { return m.Trouble != nil }))
-	var (
-		service, metric string
-		latest, arrived int64
-		limits          []uint64 // ascending
-		times, firsts   []int64  // the latest and the first at each limit
-	)
-	return db.scan(ctx, sql, func() {
-		h.mu.Lock()
-		defer h.mu.Unlock()
-		history := h.history([]byte(service))
-		newest := &history.SignalArrival
-		if described, _ := model.FindMetric(metric); described.IsSurge() {
-			newest = &history.SurgeArrival
+func (db *DB) readSignals(ctx context.Context, h *histories, services []string, from time.Time) error {
+	dayAgo := h.now.Add(-24 * time.Hour)
+	q := momentQuery{"recommendation_signals", "toFloat64(memory_bytes)", "arrived_at >= " + instant(dayAgo) + " OR NOT " + isSurge, services, from}
+	found := make([]serviceSignals, len(services))
+	err := db.readMoments(ctx, h, q, func(place uint32, m *moment) { found[place].add(m, dayAgo.UnixMilli()) })
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for i := range found {
+		if s := &found[i]; s.signalArrival != 0 || s.surgeArrival != 0 {
+			s.addTo(h, h.history([]byte(services[i])))
 		}
-		if arrived := time.UnixMilli(arrived); arrived.After(*newest) {
-			*newest = arrived
+	}
+	return err
+}
+
+// serviceSignals holds the signals of a service while they are read. All times are in milliseconds.
+type serviceSignals struct {
+	signalArrival, surgeArrival int64
+	buckets                     []signalBucket // by period
+}
+
+// signalBucket is the signals of one kind in a minute or a slot.
+type signalBucket struct {
+	metric         string
+	period, latest int64
+	limits         map[int64][2]int64 // the first and the latest time of each
+}
+
+func (s *serviceSignals) add(m *moment, dayAgo int64) {
+	// Of the reports of one signal, the first that knows the limit counts.
+	rank := func(row signalRow) int64 {
+		if row.value <= unknownLimit {
+			return math.MaxInt64/2 + row.arrived
 		}
+		return row.arrived
+	}
+	slices.SortFunc(m.rows, func(a, b signalRow) int {
+		return cmp.Or(cmp.Compare(a.metric, b.metric), cmp.Compare(rank(a), rank(b)))
+	})
+	period := m.millis / time.Minute.Milliseconds()
+	if m.millis < dayAgo {
+		period = m.millis / recommender.SlotLength.Milliseconds()
+	}
+	for i, row := range m.rows {
+		if described, _ := model.FindMetric(row.metric); described.IsSurge() {
+			s.surgeArrival = max(s.surgeArrival, row.arrived)
+		} else {
+			s.signalArrival = max(s.signalArrival, row.arrived)
+		}
+		isRepeat := i > 0 && m.rows[i-1].metric == row.metric
+		if row.value == 0 || isRepeat || m.discarded { // Without a value, it only calls for an evaluation, or readTrouble has the value.
+			continue
+		}
+		bucket, limit := s.bucket(row.metric, period), int64(min(row.value, 1<<62))
+		bucket.latest, bucket.limits[limit] = m.millis, [2]int64{cmp.Or(bucket.limits[limit][0], m.millis), m.millis}
+	}
+}
+
+// bucket returns a bucket of the latest period.
+func (s *serviceSignals) bucket(metric string, period int64) *signalBucket {
+	for i := len(s.buckets) - 1; i >= 0 && s.buckets[i].period == period; i-- {
+		if s.buckets[i].metric == metric {
+			return &s.buckets[i]
+		}
+	}
+	s.buckets = append(s.buckets, signalBucket{metric: metric, period: period, limits: map[int64][2]int64{}})
+	return &s.buckets[len(s.buckets)-1]
+}
+
+func (s *serviceSignals) addTo(h *histories, history *model.History) {
+	if s.signalArrival != 0 {
+		history.SignalArrival = time.UnixMilli(s.signalArrival)
+	}
+	if s.surgeArrival != 0 {
+		history.SurgeArrival = time.UnixMilli(s.surgeArrival)
+	}
+	slices.SortStableFunc(s.buckets, func(a, b signalBucket) int { return cmp.Compare(a.latest, b.latest) })
+	for _, bucket := range s.buckets {
+		limits := slices.Sorted(maps.Keys(bucket.limits))
+		limits = limits[max(0, len(limits)-maxLimitsPerBucket):]
 		for i, limit := range limits {
-			signal := recommender.Signal{Time: h.clamp(time.UnixMilli(times[i])), Kill: metric == model.MetricMemoryKill, MemoryBytes: int64(limit)}
-			first := h.clamp(time.UnixMilli(firsts[i]))
+			first, latest := h.clamp(time.UnixMilli(bucket.limits[limit][0])), h.clamp(time.UnixMilli(bucket.limits[limit][1]))
+			signal := recommender.Signal{Time: latest, Kill: bucket.metric == model.MetricMemoryKill, MemoryBytes: limit}
 			switch {
-			case limit == 0: // it only calls for an evaluation, or readTrouble has its value
-			case metric == model.MetricMemoryNearLimit:
+			case bucket.metric == model.MetricMemoryNearLimit:
 				history.NearLimit = appendSignal(history.NearLimit, signal, first)
 			case signal.Kill:
 				history.Signals = appendSignal(history.Signals, signal, first)
 			case i == len(limits)-1: // of refusals, the highest stands for all
-				signal.Time = h.clamp(time.UnixMilli(latest))
+				signal.Time = h.clamp(time.UnixMilli(bucket.latest))
 				history.Signals = append(history.Signals, signal)
 			}
 		}
-	}, &service, &metric, &latest, &arrived, &limits, &times, &firsts)
+	}
 }
 
 // appendSignal appends the latest of several signals at one limit, and their first too unless they continue earlier ones. A raise

@@ -16,8 +16,8 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// This file reads the rows of service_allocations and service_allocation_details. Those tables keep their rows for ever, so what each
-// evaluation asks about all rows of a service is worded so that the projection weeks answers it.
+// This file reads the rows of service_allocations and service_allocation_details. Those tables keep their rows for ever, so what is
+// asked about all rows of a service is worded so that the projection weeks answers it.
 
 // maxSizeRows is how many of the newest rows are read of a service: one a minute, for as long as signals count.
 const maxSizeRows = int(signalWindow / time.Minute)

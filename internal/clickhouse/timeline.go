@@ -44,7 +44,7 @@ func (db *DB) Sizes(ctx context.Context, service string, now time.Time) (*model.
 		err = db.readSettings(ctx, &h, nameList(services))
 	}
 	if err == nil && len(present.trouble) > 0 {
-		err = db.readTrouble(ctx, &h, nameList(services), now.Add(-signalWindow))
+		err = db.readTrouble(ctx, &h, services, now.Add(-signalWindow))
 	}
 	if err == nil {
 		err = db.checkCPUCauses(ctx, &h, h.selectServices(services, hasCPUTrouble))

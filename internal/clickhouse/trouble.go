@@ -1,8 +1,10 @@
 package clickhouse
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -35,47 +37,135 @@ func hasCPUTrouble(h *model.History) bool {
 // months, so it reads only two of each minute of the last hour (two hours for CPU), each hour of the last two days and each day
 // before. For each kind of shortage of CPU, those are the highest and the last. Otherwise they are the first and the last: for each
 // replica that crashed, and for each limit at which any thrashed.
-func (db *DB) readTrouble(ctx context.Context, h *histories, names string, from time.Time) error {
-	sql := fmt.Sprintf(`SELECT service, kind, if(kind = '%[1]s', replica, '') AS crashed, if(is_cpu, argMax(millis, (amount, millis)), min(millis)),
-			max(millis) AS latest, max(amount), argMax(amount, (millis, amount)), avg(reads)
-		FROM (
-			SELECT service, replica, toUnixTimestamp64Milli(ts) AS millis, toString(if(metric_name = '%[3]s', '%[2]s', metric_name)) AS kind, %[11]s AS is_cpu,
-				toUInt64(maxIf(if(is_cpu, round(1000 * value), value), metric_name != '%[3]s')) AS amount, maxIf(value, metric_name = '%[3]s') AS reads
-			FROM %[4]s WHERE service IN (%[5]s) AND ts >= toDateTime(%[6]d) AND (metric_name IN (%[13]s) OR ts >= toDateTime(%[12]d)) AND NOT %[10]s
-			GROUP BY service, replica, ts, kind, is_cpu HAVING amount > 0)
-		GROUP BY service, kind, is_cpu, crashed, if(kind = '%[2]s', amount, 0),
-			intDiv(millis, multiIf(millis > %[7]d - is_cpu * 3600000, 60000, millis > %[8]d, 3600000, 86400000))
-		ORDER BY latest DESC LIMIT %[9]d BY service, kind`,
-		model.MetricCrash, model.MetricMemoryPressure, model.MetricDiskReads, db.table("service_trouble"), names,
-		from.Unix(), h.now.Add(-time.Hour).UnixMilli(), h.now.Add(-48*time.Hour).UnixMilli(), maxTrouble,
-		h.discards.condition(OnlySignals, inPeriod("ts")), isSurge, h.now.Add(-recommender.Window).Unix(),
-		quoteTexts([]string{model.MetricCrash, model.MetricMemoryEviction, model.MetricMemoryPressure, model.MetricDiskReads}))
-	var (
-		service, metric, replica string
-		times                    [2]int64
-		amounts                  [2]uint64 // the highest and the last
-		reads                    float64
-	)
-	return db.tolerateRead(h, "service_trouble", db.scan(ctx, sql, func() {
-		described, _ := model.FindMetric(metric)
-		if described.Trouble == nil {
-			return
+func (db *DB) readTrouble(ctx context.Context, h *histories, services []string, from time.Time) error {
+	lasting := quoteTexts([]string{model.MetricCrash, model.MetricMemoryEviction, model.MetricMemoryPressure, model.MetricDiskReads})
+	q := momentQuery{"service_trouble", "value", fmt.Sprintf("metric_name IN (%s) OR ts >= %s", lasting, instant(h.now.Add(-recommender.Window))), services, from}
+	found := make([]troubleGroups, len(services))
+	err := db.readMoments(ctx, h, q, func(place uint32, m *moment) {
+		if !m.discarded {
+			found[place].add(m, h.now)
 		}
-		trouble := recommender.Trouble{Kind: *described.Trouble, Replica: model.ValidText(replica, model.MaxNameLength), ReadsPerCPUSecond: reads}
-		h.mu.Lock()
-		defer h.mu.Unlock()
-		history := h.history([]byte(service))
-		for i, millis := range slices.Compact(times[:]) {
+	})
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for i := range found {
+		if len(found[i].groups) > 0 {
+			history := h.history([]byte(services[i]))
+			history.Trouble = append(history.Trouble, found[i].toTrouble(h)...)
+		}
+	}
+	return db.tolerateRead(h, "service_trouble", err)
+}
+
+// troubleGroups holds the trouble of a service while it is read.
+type troubleGroups struct {
+	groups []troubleGroup
+	places map[troubleKey]int
+}
+
+type troubleKey struct {
+	kind           recommender.TroubleKind
+	replica        string // of a crash
+	limit          uint64 // of thrashing
+	length, period int64
+}
+
+// troubleGroup is the reports that two stand for. Amounts of CPU are in millicores, and times in milliseconds.
+type troubleGroup struct {
+	troubleKey
+	first, latest int64 // of CPU, the first is that of the highest amount
+	highest, last uint64
+	reads         float64 // the sum
+	count         int
+}
+
+func (g *troubleGroups) add(m *moment, now time.Time) {
+	highest := func(metric string) (value float64) {
+		for _, row := range m.rows {
+			if row.metric == metric {
+				value = max(value, row.value)
+			}
+		}
+		return value
+	}
+	for i, row := range m.rows {
+		described, _ := model.FindMetric(row.metric)
+		if described.Trouble == nil || slices.ContainsFunc(m.rows[:i], func(earlier signalRow) bool { return earlier.metric == row.metric }) {
+			continue
+		}
+		value, reads := highest(row.metric), 0.0
+		if described.IsSurge() {
+			value = math.RoundToEven(1000 * value)
+		}
+		if !(value >= 1 && value < maxSignalValue) {
+			continue
+		}
+		key := newTroubleKey(*described.Trouble, m.millis, now)
+		switch row.metric {
+		case model.MetricCrash:
+			key.replica = m.replica
+		case model.MetricMemoryPressure:
+			key.limit, reads = uint64(value), highest(model.MetricDiskReads)
+		}
+		g.group(key).add(m.millis, uint64(value), reads)
+	}
+}
+
+func newTroubleKey(kind recommender.TroubleKind, millis int64, now time.Time) troubleKey {
+	length, age := 24*time.Hour, now.Sub(time.UnixMilli(millis))
+	switch {
+	case age < time.Hour, age < 2*time.Hour && kind.IsCPU():
+		length = time.Minute
+	case age < 48*time.Hour:
+		length = time.Hour
+	}
+	return troubleKey{kind: kind, length: length.Milliseconds(), period: millis / length.Milliseconds()}
+}
+
+func (g *troubleGroups) group(key troubleKey) *troubleGroup {
+	place, ok := g.places[key]
+	if !ok {
+		if g.places == nil {
+			g.places = map[troubleKey]int{}
+		}
+		place, g.places[key] = len(g.groups), len(g.groups)
+		g.groups = append(g.groups, troubleGroup{troubleKey: key})
+	}
+	return &g.groups[place]
+}
+
+// add takes reports in the order of time.
+func (g *troubleGroup) add(millis int64, amount uint64, reads float64) {
+	if g.count == 0 || g.kind.IsCPU() && amount >= g.highest {
+		g.first = millis
+	}
+	if millis > g.latest || amount > g.last {
+		g.last = amount
+	}
+	g.latest, g.highest, g.reads, g.count = millis, max(g.highest, amount), g.reads+reads, g.count+1
+}
+
+func (g *troubleGroups) toTrouble(h *histories) (all []recommender.Trouble) {
+	slices.SortStableFunc(g.groups, func(a, b troubleGroup) int { return cmp.Compare(b.latest, a.latest) })
+	counts := map[recommender.TroubleKind]int{}
+	for _, group := range g.groups {
+		if counts[group.kind]++; counts[group.kind] > maxTrouble {
+			continue
+		}
+		trouble := recommender.Trouble{Kind: group.kind, Replica: model.ValidText(group.replica, model.MaxNameLength), ReadsPerCPUSecond: group.reads / float64(group.count)}
+		amounts := []uint64{group.highest, group.last}
+		for i, millis := range slices.Compact([]int64{group.first, group.latest}) {
 			trouble.Time = h.clamp(time.UnixMilli(millis))
 			switch {
-			case described.IsSurge():
+			case group.kind.IsCPU():
 				trouble.CPUMillis = int64(amounts[i])
-			case trouble.Kind == recommender.TroubleDirectReads:
+			case group.kind == recommender.TroubleDirectReads:
 				trouble.LostPercent = int64(min(amounts[i], 100))
 			default:
-				trouble.MemoryBytes = model.AllocatedSize(0, amounts[0], 0).MemoryBytes
+				trouble.MemoryBytes = model.AllocatedSize(0, group.highest, 0).MemoryBytes
 			}
-			history.Trouble = append(history.Trouble, trouble)
+			all = append(all, trouble)
 		}
-	}, &service, &metric, &replica, &times[0], &times[1], &amounts[0], &amounts[1], &reads))
+	}
+	return all
 }

@@ -13,6 +13,12 @@ ALTER TABLE {{.Database}}.service_allocations{{.OnCluster}} ADD PROJECTION IF NO
     GROUP BY service, toMonday(since)
 );
 
+ALTER TABLE {{.Database}}.service_allocation_details{{.OnCluster}} ADD PROJECTION IF NOT EXISTS weeks
+(
+    SELECT service, toMonday(updated_at), min(updated_at), max(updated_at), maxIf(updated_at, origin = 'owner')
+    GROUP BY service, toMonday(updated_at)
+);
+
 -- A server starts from these, which have one row for each service in each part.
 ALTER TABLE {{.Database}}.service_allocations{{.OnCluster}} ADD PROJECTION IF NOT EXISTS newest
 (
@@ -21,15 +27,16 @@ ALTER TABLE {{.Database}}.service_allocations{{.OnCluster}} ADD PROJECTION IF NO
 
 ALTER TABLE {{.Database}}.service_allocation_details{{.OnCluster}} ADD PROJECTION IF NOT EXISTS newest
 (
-    SELECT service, max(updated_at), max((updated_at, arrived_at, cpu_millis, memory_bytes, limits_known, cpu_limit_millis, memory_limit_bytes, asleep, origin,
+    SELECT service, max((updated_at, arrived_at, cpu_millis, memory_bytes, limits_known, cpu_limit_millis, memory_limit_bytes, asleep, origin,
         cluster, namespace, kind, name, container, uid, source, conflict))
     GROUP BY service
 );
 
 -- This goes on in the background. Meanwhile, queries read the rows.
-ALTER TABLE {{.Database}}.service_allocations{{.OnCluster}} MATERIALIZE PROJECTION weeks, MATERIALIZE PROJECTION newest SETTINGS mutations_sync = 0;
+{{range $table := .SizeTables -}}
+ALTER TABLE {{$.Database}}.{{$table}}{{$.OnCluster}} MATERIALIZE PROJECTION weeks, MATERIALIZE PROJECTION newest SETTINGS mutations_sync = 0;
 
-ALTER TABLE {{.Database}}.service_allocation_details{{.OnCluster}} MATERIALIZE PROJECTION newest SETTINGS mutations_sync = 0;
+{{end -}}
 
 -- ClickHouse cannot refresh a view with a UNION after RESTORE or ATTACH. So this view computes only the newest slots, and the next
 -- one all that are older.

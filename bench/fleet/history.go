@@ -55,6 +55,18 @@ func writeAllUsage(ctx context.Context, b *testbed.Testbed, services int, length
 	return nil
 }
 
+// projectDisk scales the size of samples and usage from the time that they cover to the longest for which they are kept. ClickHouse
+// drops samples by the day and usage by the week.
+func projectDisk(ctx context.Context, b *testbed.Testbed) (bytes int64, err error) {
+	const sql = `WITH (SELECT max(arrived_at) - min(arrived_at) FROM prometheus_metrics) / 86400 AS sample_days,
+			(SELECT max(slot) - min(slot) FROM service_usage) / 86400 AS usage_days
+		SELECT toInt64(assumeNotNull(sum(bytes_on_disk * multiIf(table = 'prometheus_metrics', (3 + 1) / sample_days,
+			table IN ('service_usage', 'service_cpu_peaks', 'service_throttling_known', 'service_page_cache'), (90 + 7) / usage_days, 1))))
+		FROM system.parts WHERE active AND database = 'tidemark'`
+	err = b.SQL.QueryRow(ctx, sql).Scan(&bytes)
+	return bytes, err
+}
+
 func awaitMerges(ctx context.Context, b *testbed.Testbed) error {
 	log.Print("waiting for merges")
 	for idle := 0; idle < 5; time.Sleep(time.Second) {

@@ -13,6 +13,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"flag"
@@ -58,7 +59,7 @@ type fleets struct {
 // setup is one run: a program and a fleet.
 type setup struct {
 	program           string
-	isRelease         bool // work that it leaves undone is noted, and is no error
+	isRelease         bool // its sources and agent know no CPU signals
 	services, sources int
 	duration          time.Duration
 }
@@ -73,13 +74,14 @@ type measurement struct {
 	KillMedian  float64         `json:"kill_median_ms"` // from the call to the watcher
 	KillP99     float64         `json:"kill_p99_ms"`
 	UsageLag    float64         `json:"usage_lag_s"` // the longest time from a sample to its usage
+	DiskBytes   int64           `json:"disk_bytes"`  // when the tables have reached their retention
 	Components  map[string]cost `json:"components"`
 	Samples     int64           `json:"samples"`
 	Evaluations int64           `json:"evaluations"`
 	Kills       int             `json:"kills"`
 	Resizes     int64           `json:"resizes"`
 	VPA         cost            `json:"vpa_model"`
-	Undone      string          `json:"undone,omitempty"` // work that the release did not keep up with
+	Undone      string          `json:"undone,omitempty"` // work that it did not keep up with
 }
 
 type cost struct {
@@ -146,6 +148,9 @@ func main() {
 	if err := testbed.Save(*out, r); err != nil {
 		log.Fatal(err)
 	}
+	if undone := cmp.Or(r.Undone, r.Small.Undone, r.Sources.Undone); undone != "" {
+		log.Fatalf("This build left work undone, so its figures are too low; on a slow machine, try fewer --services: %s", undone)
+	}
 }
 
 // measureAges measures a young and an old fleet. The release may be empty.
@@ -195,6 +200,7 @@ func (m measurement) print() {
 	row("VPA's model", m.VPA)
 	_ = table.Flush()
 	fmt.Printf("%d samples, %d evaluations, %d resizes. Usage lags by at most %.0f s.\n", m.Samples, m.Evaluations, m.Resizes, m.UsageLag)
+	fmt.Printf("At this rate, the tables grow to %.1f GB.\n", float64(m.DiskBytes)/1e9)
 	fmt.Printf("%d OOM kills reached the watcher in %.0f ms (median) and %.0f ms (p99).\n\n", m.Kills, m.KillMedian, m.KillP99)
 	if m.Undone != "" {
 		fmt.Printf("It left work undone, so its cost is too low: %s\n\n", m.Undone)

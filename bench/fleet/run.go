@@ -25,7 +25,13 @@ type run struct {
 	feeder    *feeder
 	kills     killDelays
 	processes map[string]*exec.Cmd
+	undone    error
 }
+
+// patience is how long a server may take to catch up. If it takes longer, the machine is too slow for the fleet.
+const patience = 20 * time.Minute
+
+var errLate = errors.New("the server takes too long")
 
 // measure sets a fleet up, waits for the sweep with which a server begins, and measures what follows.
 func measure(ctx context.Context, s setup) (m measurement, err error) {
@@ -69,7 +75,9 @@ func measure(ctx context.Context, s setup) (m measurement, err error) {
 	group.Go(func() error { return r.feeder.lag.poll(ctx, bed) })
 	group.Go(func() error { return r.kills.watch(ctx, client) })
 	group.Go(func() error {
-		if err := r.awaitStatus(ctx, r.isSteady(nextScrape)); err != nil {
+		if err := r.awaitStatus(ctx, r.isSteady(nextScrape)); errors.Is(err, errLate) {
+			r.undone = fmt.Errorf("it had not caught up %s after its start", patience)
+		} else if err != nil {
 			return err
 		}
 		log.Printf("measuring for %s", s.duration)
@@ -103,14 +111,15 @@ func (r *run) start(ctx context.Context, webhook string) error {
 }
 
 func (r *run) awaitStatus(ctx context.Context, isAwaited func(*tidemarkv1.GetStatusResponse) bool) error {
-	ctx, cancel := context.WithTimeout(ctx, 20*time.Minute)
+	asking, cancel := context.WithTimeout(ctx, patience+time.Minute)
 	defer cancel()
-	for ; ; time.Sleep(3 * time.Second) {
-		status, err := r.feeder.client.GetStatus(ctx, &tidemarkv1.GetStatusRequest{})
+	for began := time.Now(); time.Since(began) < patience; time.Sleep(3 * time.Second) {
+		status, err := r.feeder.client.GetStatus(asking, &tidemarkv1.GetStatusRequest{})
 		if err != nil || isAwaited(status) {
 			return err
 		}
 	}
+	return errLate
 }
 
 // isSteady returns whether the first sweep is over, and the feeder has made up for the time that the start took.
@@ -181,11 +190,13 @@ func (r *run) measure(ctx context.Context, duration time.Duration) (measurement,
 	}
 	m.Kills = len(delays)
 	m.KillMedian, m.KillP99 = 1000*delays[len(delays)/2].Seconds(), 1000*delays[len(delays)*99/100].Seconds()
-	err = r.checkWork(ctx, m, elapsed)
-	if err != nil && r.feeder.fleet.isRelease {
-		m.Undone, err = err.Error(), nil
+	if m.DiskBytes, err = projectDisk(ctx, r.bed); err != nil {
+		return m, err
 	}
-	return m, err
+	if undone := errors.Join(r.undone, r.checkWork(ctx, m, elapsed)); undone != nil {
+		m.Undone = undone.Error()
+	}
+	return m, nil
 }
 
 // checkWork returns an error if the figures are low because work was left undone.

@@ -128,6 +128,9 @@ func (db *DB) readCPUCauses(ctx context.Context, h *histories, lists []*changeLi
 			return recommender.CPU{RequestMillis: int64(requests[i][row]), LimitMillis: int64(limits[i][row])}
 		}
 		target := model.CPUTarget{Time: time.UnixMicro(revision[row]), Cause: cause.Row(row), Current: cpu(0), Target: cpu(1), Lasting: cpu(2)}
+		if targets[place[row]] == nil {
+			targets[place[row]] = make([]model.CPUTarget, 0, len(lists[place[row]].changes))
+		}
 		targets[place[row]] = append(targets[place[row]], target)
 	}, &place, &revision, cause, &requests[0], &limits[0], &requests[1], &limits[1], &requests[2], &limits[2])
 	for i, list := range lists {

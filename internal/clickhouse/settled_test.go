@@ -208,6 +208,32 @@ func TestBoundedHistoriesRefuseToTakeTooMuchMemory(t *testing.T) {
 	require.Len(t, histories, 30)
 }
 
+func TestBusyServiceKeepsItsLabelsAndWorkloadWhenItsSizesAreCached(t *testing.T) {
+	db := newTables(t)
+	const rows = "toDateTime64(now() - 3600 * number, 3) AS at, at FROM numbers(1000) SETTINGS insert_allow_materialized_columns = 1"
+	for _, sql := range []string{
+		"INSERT INTO service_allocation_details (service, cpu_millis, name, updated_at, arrived_at) SELECT 'a/b', 1 + number, toString(number), " + rows,
+		"INSERT INTO service_allocations (service, cpu_millis, replicas, labels, updated_at, arrived_at) SELECT 'a/b', 1 + number, 1, map('n', toString(number)), " + rows,
+	} {
+		require.NoError(t, db.sql.Exec(t.Context(), sql))
+	}
+	expect := func(label, workload string, at time.Time) {
+		t.Helper()
+		for range 2 {
+			h := db.historyAt(t, "a/b", at)
+			require.Equal(t, []string{label, workload}, []string{h.Labels["n"], h.Workload.GetName()})
+		}
+	}
+	expect("0", "0", time.Now())
+
+	require.NoError(t, db.sql.Exec(t.Context(), "INSERT INTO service_allocations VALUES ('a/b', 7, 0, 1, {'n': 'plain'}, now64(3))"))
+	expect("plain", "0", time.Now())
+
+	db.plantSize(t, time.Minute)
+	require.NoError(t, db.SaveSizes(t.Context(), []model.Service{{Name: "a/b", Size: gib(100, 16, 1), Labels: map[string]string{"n": "copy"}}}))
+	expect("copy", "0", time.Now().Add(2*time.Minute))
+}
+
 func TestStartReadsAboutOneRowForEachService(t *testing.T) {
 	db := newTables(t)
 	const rows = "toDateTime64(now() - 3600 * intDiv(number, 50), 3) FROM numbers(100000) SETTINGS max_block_size = 100000"

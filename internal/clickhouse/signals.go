@@ -46,9 +46,14 @@ func (db *DB) readAllSignals(ctx context.Context, h *histories, present *presenc
 		services = validNames(services)
 		all := slices.DeleteFunc(slices.Clone(services), func(service string) bool { return cached[service] != nil })
 		recent := slices.DeleteFunc(services, func(service string) bool { return cached[service] == nil })
-		if len(all) > 0 {
-			reads.Go(func() error { return read(ctx, h, all, h.now.Add(-signalWindow)) })
-		}
+		reads.Go(func() error {
+			for _, part := range splitBySignals(all, present.settledRows) {
+				if err := read(ctx, h, part, h.now.Add(-signalWindow)); err != nil {
+					return err
+				}
+			}
+			return nil
+		})
 		if len(recent) > 0 {
 			reads.Go(func() error { return read(ctx, h, recent, until) })
 		}
@@ -73,6 +78,17 @@ func (db *DB) readAllSignals(ctx context.Context, h *histories, present *presenc
 		}
 	}
 	return nil
+}
+
+// splitBySignals returns parts with a bounded number of rows, as ClickHouse holds a block of each week while it puts them in order.
+func splitBySignals(services []string, counts map[string]int) (parts [][]string) {
+	first, rows := 0, 0
+	for i, service := range services {
+		if rows += counts[service]; rows >= 4*rowsPerRead || i == len(services)-1 {
+			parts, first, rows = append(parts, services[first:i+1]), i+1, 0
+		}
+	}
+	return parts
 }
 
 // takeSettled removes what happened before a time from a history, and returns it condensed.

@@ -76,6 +76,9 @@ type sizeQuery struct {
 	// withEarlier begins at the Monday of from, and adds the first and the last row before that, and the last details of an owner.
 	withEarlier bool
 	limit       int // of all rows, in no order; 0 for none
+	// textsFrom is the arrival, in milliseconds, before which no row is read with its texts. ClickHouse unpacks those of a thousand
+	// rows to get at one, unless it can tell that a whole part is too old.
+	textsFrom int64
 }
 
 func (q sizeQuery) names() []string {
@@ -86,8 +89,23 @@ func (q sizeQuery) names() []string {
 	return names
 }
 
-// sql returns the query on one of the two tables. The columns may use is_newest, as only the newest row needs its texts.
-func (q sizeQuery) sql(table, timeColumn, columns, picksEarlier string) string {
+// sizeTable says how to read one of the two tables.
+type sizeTable struct {
+	name, timeColumn        string
+	numbers, texts, noTexts string // Only the newest row needs its texts.
+	picksEarlier            string // the times of the rows that count of those before the query's week
+}
+
+var (
+	allocationsTable = sizeTable{"service_allocations", "since", allocationNumbers, "labels", "map()", "min(since), max(since)"}
+	detailsTable     = sizeTable{
+		"service_allocation_details", "updated_at", detailNumbers, detailTexts, "[]",
+		fmt.Sprintf("min(updated_at), max(updated_at), maxIf(updated_at, origin = '%s')", recommender.OriginOwner),
+	}
+)
+
+// sizeSQL returns a query on one of the two tables.
+func (db *DB) sizeSQL(q sizeQuery, t sizeTable) string {
 	newest := make([]string, len(q.services))
 	for i, index := range q.services {
 		newest[i] = strconv.FormatInt(index.newest, 10)
@@ -97,27 +115,34 @@ func (q sizeQuery) sql(table, timeColumn, columns, picksEarlier string) string {
 		lowest = fmt.Sprintf("CAST('[%s]', 'Array(Int64)')[place + 1]", strings.Join(newest, ","))
 	}
 	with := fmt.Sprintf("WITH %s AS names, %s AS place, toUnixTimestamp64Milli(%s) >= %s AS is_newest ",
-		nameList(q.names()), placeAmong(q.names()), timeColumn, lowest)
-	rows := fmt.Sprintf("SELECT place, %s FROM %s WHERE service IN names", columns, table)
+		nameList(q.names()), placeAmong(q.names()), t.timeColumn, lowest)
+	rowsWith := func(texts string) string {
+		return fmt.Sprintf("SELECT place, %s, %s FROM %s WHERE service IN names", t.numbers, texts, db.table(t.name))
+	}
+	rows := rowsWith(fmt.Sprintf("if(is_newest, %s, %s)", t.texts, t.noTexts))
 	from := instant(q.from)
 	if q.withEarlier {
 		from = fmt.Sprintf("toDateTime64(%s, 3, 'UTC')", weekOf(q.from))
 	}
-	sql := with + rows
+	var rest string
 	if !q.from.IsZero() {
-		sql += fmt.Sprintf(" AND %s >= %s", timeColumn, from)
+		rest = fmt.Sprintf(" AND %s >= %s", t.timeColumn, from)
 	}
 	if slices.ContainsFunc(q.services, func(index sizeIndex) bool { return index.rows > maxSizeRows }) {
-		sql += fmt.Sprintf(" ORDER BY service DESC, %s DESC, arrived_at DESC LIMIT %d BY service", timeColumn, maxSizeRows)
+		rest += fmt.Sprintf(" ORDER BY service DESC, %s DESC, arrived_at DESC LIMIT %d BY service", t.timeColumn, maxSizeRows)
 	}
 	if q.limit > 0 {
-		sql += fmt.Sprint(" LIMIT ", q.limit)
+		rest += fmt.Sprint(" LIMIT ", q.limit)
 	}
-	if q.withEarlier {
-		sql += fmt.Sprintf(" UNION ALL %s AND (service, %s) IN (SELECT service, arrayJoin([%s]) FROM %s WHERE service IN names AND toMonday(%[2]s) < %[5]s GROUP BY service)",
-			rows, timeColumn, picksEarlier, table, weekOf(q.from))
+	switch {
+	case q.withEarlier:
+		return fmt.Sprintf("%s%s%s UNION ALL %[2]s AND (service, %[4]s) IN (SELECT service, arrayJoin([%s]) FROM %s WHERE service IN names AND toMonday(%[4]s) < %[7]s GROUP BY service)",
+			with, rows, rest, t.timeColumn, t.picksEarlier, db.table(t.name), weekOf(q.from))
+	case q.textsFrom != 0:
+		return fmt.Sprintf("%s%s AND arrived_at >= %s%s UNION ALL %s AND arrived_at < %[3]s%[4]s", with, rows, instant(time.UnixMilli(q.textsFrom)), rest, rowsWith(t.noTexts))
+	default:
+		return with + rows + rest
 	}
-	return sql
 }
 
 // sizeRows are the rows of one service, oldest first.
@@ -129,6 +154,11 @@ type sizeRows struct {
 // readSizeRows returns the rows of each service of the query. Details are read after their allocations, as they are written before.
 func (db *DB) readSizeRows(ctx context.Context, q sizeQuery) ([]sizeRows, error) {
 	found := make([]sizeRows, len(q.services))
+	for i, index := range q.services {
+		if q.withEarlier || q.from.IsZero() {
+			found[i].allocations = make([]allocation, 0, min(index.rows-index.earlier, maxSizeRows)+2)
+		}
+	}
 	if err := db.readAllocations(ctx, q, found); err != nil {
 		return nil, err
 	}
@@ -149,8 +179,7 @@ func (db *DB) readAllocations(ctx context.Context, q sizeQuery, found []sizeRows
 		updated, since, arrived proto.ColInt64
 	)
 	labels := proto.NewMap(new(proto.ColStr), new(proto.ColStr))
-	sql := q.sql(db.table("service_allocations"), "since", allocationNumbers+", if(is_newest, labels, map())", "min(since), max(since)")
-	err := db.query(ctx, sql, func(i int) {
+	err := db.query(ctx, db.sizeSQL(q, allocationsTable), func(i int) {
 		a := allocation{cpu: cpu[i], memory: memory[i], replicas: replicas[i], updated: updated[i], since: since[i], arrived: arrived[i]}
 		if a.since >= q.services[place[i]].newest {
 			a.labels = labels.Row(i)
@@ -168,10 +197,12 @@ func (db *DB) readAllocations(ctx context.Context, q sizeQuery, found []sizeRows
 func (db *DB) readDetails(ctx context.Context, q sizeQuery, found []sizeRows) error {
 	var place proto.ColUInt32
 	reader := newDetailReader()
-	picks := fmt.Sprintf("min(updated_at), max(updated_at), maxIf(updated_at, origin = '%s')", recommender.OriginOwner)
-	sql := q.sql(db.table("service_allocation_details"), "updated_at", detailNumbers+", if(is_newest, "+detailTexts+", [])", picks)
-	err := db.query(ctx, sql, func(i int) {
-		found[place[i]].details = append(found[place[i]].details, reader.row(i))
+	err := db.query(ctx, db.sizeSQL(q, detailsTable), func(i int) {
+		rows := &found[place[i]]
+		if rows.details == nil {
+			rows.details = make([]details, 0, len(rows.allocations)+1)
+		}
+		rows.details = append(rows.details, reader.row(i))
 	}, reader.columns(&place)...)
 	for _, rows := range found {
 		sortDetails(rows.details)

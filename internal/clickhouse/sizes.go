@@ -19,7 +19,9 @@ const (
 	// maxChanges is a week of changes every minute. With all there are, a decision may take minutes.
 	maxChanges = 10_000
 	// rowsPerRead bounds the memory of reading sizes, at about 400 bytes for each row.
-	rowsPerRead = 80_000
+	rowsPerRead = 40_000
+	// recentRowsPerRead is the same for the rows that are read in each evaluation. It lets a batch of busy services share one query.
+	recentRowsPerRead = 120_000
 	// fewRows are read whole, as that costs less than looking for those that count.
 	fewRows = 100
 )
@@ -46,14 +48,14 @@ func (db *DB) readSizes(ctx context.Context, h *histories, services []string) er
 		}
 	}
 	const recentShare = float64(recommender.SettledAfter+settledLifetime) / float64(signalWindow)
-	for _, part := range splitByRows(cached, recentShare) {
+	for _, part := range splitByRows(cached, recentShare, recentRowsPerRead) {
 		outdated, err := db.readRecentSizes(ctx, h, part)
 		if err := cmp.Or(err, h.checkBound()); err != nil {
 			return err
 		}
 		others = append(others, outdated...)
 	}
-	for _, part := range splitByRows(others, 1) {
+	for _, part := range splitByRows(others, 1, rowsPerRead) {
 		if err := cmp.Or(db.readAllSizes(ctx, h, part, begin), h.checkBound()); err != nil {
 			return err
 		}
@@ -69,13 +71,13 @@ func (h *histories) checkBound() error {
 	return nil
 }
 
-// splitByRows returns parts with about rowsPerRead rows, if a share of the rows is read. Their names fit four times into a query, as
+// splitByRows returns parts with about so many rows, if a share of the rows is read. Their names fit four times into a query, as
 // that is how often a shard gets them.
-func splitByRows(indexes []sizeIndex, share float64) (parts [][]sizeIndex) {
+func splitByRows(indexes []sizeIndex, share, most float64) (parts [][]sizeIndex) {
 	first, rows, bytes := 0, 0.0, 0
 	for i, index := range indexes {
 		rows, bytes = rows+share*float64(index.rows-index.earlier), bytes+len(quoteText(index.service))
-		if rows >= rowsPerRead || bytes >= maxListBytes/3 || i == len(indexes)-1 {
+		if rows >= most || bytes >= maxListBytes/3 || i == len(indexes)-1 {
 			parts, first, rows, bytes = append(parts, indexes[first:i+1]), i+1, 0, 0
 		}
 	}
@@ -138,7 +140,8 @@ func (db *DB) addAllSizes(ctx context.Context, h *histories, indexes []sizeIndex
 // readRecentSizes adds the later sizes to those in the cache. It returns the services whose earlier rows have changed.
 func (db *DB) readRecentSizes(ctx context.Context, h *histories, indexes []sizeIndex) (outdated []sizeIndex, err error) {
 	from := h.now.Add(-recommender.SettledAfter - settledLifetime)
-	found, err := db.readSizeRows(ctx, sizeQuery{services: indexes, from: from})
+	calmest := slices.MinFunc(indexes, func(a, b sizeIndex) int { return cmp.Compare(a.newest, b.newest) })
+	found, err := db.readSizeRows(ctx, sizeQuery{services: indexes, from: from, textsFrom: calmest.newest})
 	if err != nil {
 		return nil, err
 	}
@@ -146,7 +149,9 @@ func (db *DB) readRecentSizes(ctx context.Context, h *histories, indexes []sizeI
 	for i, index := range indexes {
 		until := settledAt(index.service, h.now)
 		settled, recent := db.settledSizes.get(index.service, until), found[i].from(until)
-		if settled == nil || len(recent.allocations) == 0 || index.checksumBefore(recent) != settled.checksum {
+		// Only a copy by supersedeFuture can have arrived before its time, and so lack its labels.
+		hasNewest := len(recent.allocations) > 0 && recent.allocations[len(recent.allocations)-1].arrived >= calmest.newest
+		if settled == nil || !hasNewest || index.checksumBefore(recent) != settled.checksum {
 			outdated = append(outdated, index)
 			continue
 		}
@@ -213,7 +218,7 @@ func (db *DB) readSizesSince(ctx context.Context, services []string, begin, now 
 		return nil, err
 	}
 	var lists []*changeList
-	for _, part := range splitByRows(indexes, 1) {
+	for _, part := range splitByRows(indexes, 1, rowsPerRead) {
 		found, err := db.readSizeRows(ctx, queryFrom(part, begin))
 		if err != nil {
 			return nil, err

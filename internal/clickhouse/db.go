@@ -64,7 +64,7 @@ type DB struct {
 	settledSizes   settledCache[settledSizes]
 	settledSignals settledCache[settledSignals]
 
-	unsuperseded atomic.Pointer[error] // why supersedeFuture has failed in the latest poll that needed it
+	unsuperseded atomic.Pointer[error] // why supersedeFuture has failed in the latest poll, if it has
 
 	failing  sync.Map // by the name of a table; see tolerate
 	suspects sync.Map // likewise; see tolerateRead

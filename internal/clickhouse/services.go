@@ -20,16 +20,14 @@ func (db *DB) Services(ctx context.Context, since time.Time) ([]model.Service, e
 		return db.allNewestSizes(ctx)
 	}
 	services, hasFuture, err := db.newestSizes(ctx, "true", since, 0)
-	if !hasFuture {
-		db.unsuperseded.Store(nil)
-		return services, err
+	var failure error // Skipped reports it, as the other services must still be followed.
+	if hasFuture {
+		failure = db.supersedeFuture(ctx) // Anybody may have written a size since.
 	}
-	if err := db.supersedeFuture(ctx); err != nil { // Anybody may have written a size since.
-		db.unsuperseded.Store(&err) // The other services must still be followed.
-		return services, nil
+	db.unsuperseded.Store(&failure)
+	if hasFuture && failure == nil {
+		services, _, err = db.newestSizes(ctx, "true", since, 0)
 	}
-	db.unsuperseded.Store(nil)
-	services, _, err = db.newestSizes(ctx, "true", since, 0)
 	return services, err
 }
 

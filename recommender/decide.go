@@ -51,7 +51,7 @@ type Decision struct {
 	// StartupBoost is that of the policy, if the policy enforces CPU.
 	StartupBoost StartupBoost
 	// Expires is when a deciding floor or a guardrail's wait ends, or a plan begins, so that the service should be evaluated again. It
-	// is zero if none does. Floors from the load of the last minutes count only while a part of the CPU is temporary.
+	// is zero if none does. Floors from the load of the last minutes count only if they are temporary.
 	Expires time.Time
 }
 

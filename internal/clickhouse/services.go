@@ -82,10 +82,16 @@ func (db *DB) allNewestRows(table, columns string) string {
 	return fmt.Sprintf("SELECT service, %s FROM (SELECT service, max((%s)) AS row FROM %s GROUP BY service)", strings.Join(fields, ", "), columns, db.table(table))
 }
 
-// allNewestSizes is newestSizes for all services.
+// allNewestSizes is newestSizes for all services. While ClickHouse is still building the projection, as after an upgrade, a query that
+// is worded for it takes ten times as long as the other.
 func (db *DB) allNewestSizes(ctx context.Context) ([]model.Service, error) {
+	brief, cancel := context.WithTimeout(ctx, queryTimeout/2)
+	defer cancel()
 	rows := db.allNewestRows("service_allocations", "since, arrived_at, updated_at, cpu_millis, memory_bytes, replicas, labels")
-	services, _, err := db.readNewest(ctx, "("+rows+") WHERE "+hasValidName+" ORDER BY service", db.readAllDetails)
+	services, _, err := db.readNewest(brief, "("+rows+") WHERE "+hasValidName+" ORDER BY service", db.readAllDetails)
+	if IsOverload(err) {
+		services, _, err = db.newestSizes(ctx, "true", time.Time{}, 0)
+	}
 	return services, err
 }
 

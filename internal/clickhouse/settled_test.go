@@ -272,3 +272,24 @@ func TestSignalsOfManyServicesThatCrashAllDayTakeLittleMemory(t *testing.T) {
 		require.WithinDuration(t, time.Now().Add(-25000*5*time.Minute), trouble[0].Time, 10*time.Minute)
 	}
 }
+
+func TestOnlyTheNewestCrashesOfEverNewReplicasAreKept(t *testing.T) {
+	db := newTables(t)
+	require.NoError(t, db.sql.Exec(t.Context(), "INSERT INTO service_trouble SELECT 'a/b', now() - 60 * number, toString(number), 'replica_crash', 1, now() FROM numbers(10000)"))
+
+	trouble := db.historyAt(t, "a/b", time.Now()).Trouble
+
+	require.Len(t, trouble, 2000)
+	require.Equal(t, []string{"1999", "0"}, []string{trouble[0].Replica, trouble[1999].Replica})
+}
+
+func TestServerStartsWhileItsProjectionIsTooSlow(t *testing.T) {
+	db := newTables(t)
+	require.NoError(t, db.SaveSizes(t.Context(), []model.Service{{Name: "a/b", Size: gib(100, 2, 1)}}))
+	db.address.Addr = startProxy(t, backend{addr: db.address.Addr, queries: map[string]string{" ORDER BY service -- rows": " AND sleep(3) = 0 -- rows"}}).addr
+
+	services, err := db.limited(t, "max_execution_time=2").Services(t.Context(), time.Time{})
+
+	require.NoError(t, err)
+	require.Len(t, services, 1)
+}

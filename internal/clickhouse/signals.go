@@ -3,7 +3,6 @@ package clickhouse
 import (
 	"cmp"
 	"context"
-	"maps"
 	"math"
 	"slices"
 	"time"
@@ -16,6 +15,9 @@ import (
 
 // maxLimitsPerBucket is how many signals at different limits are read of one minute or slot. The highest are kept.
 const maxLimitsPerBucket = 8
+
+// signalsPerRead is how many settled rows one query reads.
+const signalsPerRead = 160_000
 
 // signalsSettledAt returns the midnight before which signals and trouble are settled. Few services have many, so all share it.
 func signalsSettledAt(now time.Time) time.Time {
@@ -80,11 +82,11 @@ func (db *DB) readAllSignals(ctx context.Context, h *histories, present *presenc
 	return nil
 }
 
-// splitBySignals returns parts with a bounded number of rows, as ClickHouse holds a block of each week while it puts them in order.
+// splitBySignals returns parts with about signalsPerRead rows, as ClickHouse holds a block of each week while it puts them in order.
 func splitBySignals(services []string, counts map[string]int) (parts [][]string) {
 	first, rows := 0, 0
 	for i, service := range services {
-		if rows += counts[service]; rows >= 4*rowsPerRead || i == len(services)-1 {
+		if rows += counts[service]; rows >= signalsPerRead || i == len(services)-1 {
 			parts, first, rows = append(parts, services[first:i+1]), i+1, 0
 		}
 	}
@@ -132,7 +134,10 @@ func (s *settledSignals) addTo(h *model.History) {
 // of trouble only the arrival is read, or the ClickHouse source would keep asking for their evaluation.
 func (db *DB) readSignals(ctx context.Context, h *histories, services []string, from time.Time) error {
 	dayAgo := h.now.Add(-24 * time.Hour)
-	q := momentQuery{"recommendation_signals", "toFloat64(memory_bytes)", "arrived_at >= " + instant(dayAgo) + " OR NOT " + isSurge, services, from}
+	q := momentQuery{
+		table: "recommendation_signals", value: "toFloat64(memory_bytes)", services: services, from: from,
+		where: "arrived_at >= " + instant(dayAgo) + " OR NOT " + isSurge,
+	}
 	found := make([]serviceSignals, len(services))
 	err := db.readMoments(ctx, h, q, func(place uint32, m *moment) { found[place].add(m, dayAgo.UnixMilli()) })
 	h.mu.Lock()
@@ -155,7 +160,19 @@ type serviceSignals struct {
 type signalBucket struct {
 	metric         string
 	period, latest int64
-	limits         map[int64][2]int64 // the first and the latest time of each
+	limits         []signalsAtLimit // the highest, ascending
+}
+
+type signalsAtLimit struct{ bytes, first, latest int64 }
+
+// add takes signals in the order of time.
+func (b *signalBucket) add(millis, limit int64) {
+	i, isKnown := slices.BinarySearchFunc(b.limits, limit, func(at signalsAtLimit, limit int64) int { return cmp.Compare(at.bytes, limit) })
+	if !isKnown {
+		b.limits = slices.Insert(b.limits, i, signalsAtLimit{bytes: limit, first: millis})
+	}
+	b.latest, b.limits[i].latest = millis, millis
+	b.limits = b.limits[max(0, len(b.limits)-maxLimitsPerBucket):]
 }
 
 func (s *serviceSignals) add(m *moment, dayAgo int64) {
@@ -183,8 +200,7 @@ func (s *serviceSignals) add(m *moment, dayAgo int64) {
 		if row.value == 0 || isRepeat || m.discarded { // Without a value, it only calls for an evaluation, or readTrouble has the value.
 			continue
 		}
-		bucket, limit := s.bucket(row.metric, period), int64(min(row.value, 1<<62))
-		bucket.latest, bucket.limits[limit] = m.millis, [2]int64{cmp.Or(bucket.limits[limit][0], m.millis), m.millis}
+		s.bucket(row.metric, period).add(m.millis, int64(min(row.value, 1<<62)))
 	}
 }
 
@@ -195,7 +211,7 @@ func (s *serviceSignals) bucket(metric string, period int64) *signalBucket {
 			return &s.buckets[i]
 		}
 	}
-	s.buckets = append(s.buckets, signalBucket{metric: metric, period: period, limits: map[int64][2]int64{}})
+	s.buckets = append(s.buckets, signalBucket{metric: metric, period: period})
 	return &s.buckets[len(s.buckets)-1]
 }
 
@@ -208,17 +224,15 @@ func (s *serviceSignals) addTo(h *histories, history *model.History) {
 	}
 	slices.SortStableFunc(s.buckets, func(a, b signalBucket) int { return cmp.Compare(a.latest, b.latest) })
 	for _, bucket := range s.buckets {
-		limits := slices.Sorted(maps.Keys(bucket.limits))
-		limits = limits[max(0, len(limits)-maxLimitsPerBucket):]
-		for i, limit := range limits {
-			first, latest := h.clamp(time.UnixMilli(bucket.limits[limit][0])), h.clamp(time.UnixMilli(bucket.limits[limit][1]))
-			signal := recommender.Signal{Time: latest, Kill: bucket.metric == model.MetricMemoryKill, MemoryBytes: limit}
+		for i, limit := range bucket.limits {
+			first, latest := h.clamp(time.UnixMilli(limit.first)), h.clamp(time.UnixMilli(limit.latest))
+			signal := recommender.Signal{Time: latest, Kill: bucket.metric == model.MetricMemoryKill, MemoryBytes: limit.bytes}
 			switch {
 			case bucket.metric == model.MetricMemoryNearLimit:
 				history.NearLimit = appendSignal(history.NearLimit, signal, first)
 			case signal.Kill:
 				history.Signals = appendSignal(history.Signals, signal, first)
-			case i == len(limits)-1: // of refusals, the highest stands for all
+			case i == len(bucket.limits)-1: // of refusals, the highest stands for all
 				signal.Time = h.clamp(time.UnixMilli(bucket.latest))
 				history.Signals = append(history.Signals, signal)
 			}

@@ -136,10 +136,13 @@ func (db *DB) sizeSQL(q sizeQuery, t sizeTable) string {
 	}
 	switch {
 	case q.withEarlier:
-		return fmt.Sprintf("%s%s%s UNION ALL %[2]s AND (service, %[4]s) IN (SELECT service, arrayJoin([%s]) FROM %s WHERE service IN names AND toMonday(%[4]s) < %[7]s GROUP BY service)",
-			with, rows, rest, t.timeColumn, t.picksEarlier, db.table(t.name), weekOf(q.from))
+		picks := fmt.Sprintf("SELECT service, arrayJoin([%s]) FROM %s WHERE service IN names AND toMonday(%s) < %s GROUP BY service",
+			t.picksEarlier, db.table(t.name), t.timeColumn, weekOf(q.from))
+		return with + rows + rest + " UNION ALL " + rows + fmt.Sprintf(" AND (service, %s) IN (%s)", t.timeColumn, picks)
 	case q.textsFrom != 0:
-		return fmt.Sprintf("%s%s AND arrived_at >= %s%s UNION ALL %s AND arrived_at < %[3]s%[4]s", with, rows, instant(time.UnixMilli(q.textsFrom)), rest, rowsWith(t.noTexts))
+		arrival := instant(time.UnixMilli(q.textsFrom))
+		newer, older := rows+" AND arrived_at >= "+arrival+rest, rowsWith(t.noTexts)+" AND arrived_at < "+arrival+rest
+		return with + newer + " UNION ALL " + older
 	default:
 		return with + rows + rest
 	}

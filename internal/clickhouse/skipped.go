@@ -61,8 +61,8 @@ func (db *DB) Skipped(ctx context.Context) ([]string, error) {
 		sentences = append(sentences, describeServices(example, int(count))+" in service_allocations "+allocationFaults[kind-1].text)
 	}, &kind, &count, &example)
 	if failure := db.unsuperseded.Load(); failure != nil && *failure != nil {
-		sentences = append(sentences, "sizes in service_allocations are dated in the future and hide those that are written after them. "+
-			"Let the server set insert_allow_materialized_columns, or delete them: "+(*failure).Error())
+		sentences = append(sentences, "sizes in service_allocations are dated in the future and hide those that are written after them, "+
+			"because the server cannot replace them: "+(*failure).Error())
 	}
 	return sentences, err
 }

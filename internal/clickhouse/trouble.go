@@ -39,7 +39,10 @@ func hasCPUTrouble(h *model.History) bool {
 // replica that crashed, and for each limit at which any thrashed.
 func (db *DB) readTrouble(ctx context.Context, h *histories, services []string, from time.Time) error {
 	lasting := quoteTexts([]string{model.MetricCrash, model.MetricMemoryEviction, model.MetricMemoryPressure, model.MetricDiskReads})
-	q := momentQuery{"service_trouble", "value", fmt.Sprintf("metric_name IN (%s) OR ts >= %s", lasting, instant(h.now.Add(-recommender.Window))), services, from}
+	q := momentQuery{
+		table: "service_trouble", value: "value", services: services, from: from,
+		where: fmt.Sprintf("metric_name IN (%s) OR ts >= %s", lasting, instant(h.now.Add(-recommender.Window))),
+	}
 	found := make([]troubleGroups, len(services))
 	err := db.readMoments(ctx, h, q, func(place uint32, m *moment) {
 		if !m.discarded {
@@ -61,6 +64,7 @@ func (db *DB) readTrouble(ctx context.Context, h *histories, services []string, 
 type troubleGroups struct {
 	groups []troubleGroup
 	places map[troubleKey]int
+	pruned int // how many groups the last pruning has left
 }
 
 type troubleKey struct {
@@ -123,15 +127,29 @@ func newTroubleKey(kind recommender.TroubleKind, millis int64, now time.Time) tr
 }
 
 func (g *troubleGroups) group(key troubleKey) *troubleGroup {
+	if len(g.groups) >= 2*max(maxTrouble, g.pruned) || g.places == nil { // Each crash may have another replica.
+		g.prune()
+	}
 	place, ok := g.places[key]
 	if !ok {
-		if g.places == nil {
-			g.places = map[troubleKey]int{}
-		}
 		place, g.places[key] = len(g.groups), len(g.groups)
 		g.groups = append(g.groups, troubleGroup{troubleKey: key})
 	}
 	return &g.groups[place]
+}
+
+// prune keeps the newest groups of each kind.
+func (g *troubleGroups) prune() {
+	slices.SortStableFunc(g.groups, func(a, b troubleGroup) int { return cmp.Compare(b.latest, a.latest) })
+	counts := map[recommender.TroubleKind]int{}
+	g.groups = slices.DeleteFunc(g.groups, func(group troubleGroup) bool {
+		counts[group.kind]++
+		return counts[group.kind] > maxTrouble
+	})
+	g.places, g.pruned = map[troubleKey]int{}, len(g.groups)
+	for i, group := range g.groups {
+		g.places[group.troubleKey] = i
+	}
 }
 
 // add takes reports in the order of time.
@@ -146,12 +164,8 @@ func (g *troubleGroup) add(millis int64, amount uint64, reads float64) {
 }
 
 func (g *troubleGroups) toTrouble(h *histories) (all []recommender.Trouble) {
-	slices.SortStableFunc(g.groups, func(a, b troubleGroup) int { return cmp.Compare(b.latest, a.latest) })
-	counts := map[recommender.TroubleKind]int{}
+	g.prune()
 	for _, group := range g.groups {
-		if counts[group.kind]++; counts[group.kind] > maxTrouble {
-			continue
-		}
 		trouble := recommender.Trouble{Kind: group.kind, Replica: model.ValidText(group.replica, model.MaxNameLength), ReadsPerCPUSecond: group.reads / float64(group.count)}
 		amounts := []uint64{group.highest, group.last}
 		for i, millis := range slices.Compact([]int64{group.first, group.latest}) {

@@ -127,7 +127,15 @@ func (w *Worker) evaluate(ctx context.Context, batch map[string]*queue.Evaluatio
 // evaluateInParts answers a batch that was too much at once.
 func (w *Worker) evaluateInParts(ctx context.Context, batch map[string]*queue.Evaluation) {
 	w.Queue.Lend(batch)
-	for rest := slices.Sorted(maps.Keys(batch)); len(rest) > 0; {
+	var urgent, routine []string
+	for _, service := range slices.Sorted(maps.Keys(batch)) {
+		if batch[service].Urgent() {
+			urgent = append(urgent, service)
+		} else {
+			routine = append(routine, service)
+		}
+	}
+	for rest := slices.Concat(urgent, routine); len(rest) > 0; {
 		count := min(len(rest), w.batchSize(), (len(batch)+1)/2)
 		part := make(map[string]*queue.Evaluation, count)
 		for _, service := range rest[:count] {

@@ -62,8 +62,8 @@ func TestMissingAndRevertedPartsAreRestored(t *testing.T) {
 
 func TestApplyFailsOnAMissingColumn(t *testing.T) {
 	db := newTables(t)
-	require.NoError(t, db.sql.Exec(t.Context(), "ALTER TABLE service_allocations DROP COLUMN labels"))
-	require.ErrorContains(t, db.Apply(t.Context(), clickhouse.Schema{Database: db.address.Database}), "service_allocations.labels is missing")
+	require.NoError(t, db.sql.Exec(t.Context(), "ALTER TABLE service_advice DROP COLUMN message"))
+	require.ErrorContains(t, db.Apply(t.Context(), clickhouse.Schema{Database: db.address.Database}), "service_advice.message is missing")
 }
 
 func TestMigrationFindsZeroThrottlingInEarlierSamples(t *testing.T) {

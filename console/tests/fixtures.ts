@@ -81,7 +81,13 @@ export async function exportCSV(page: Page): Promise<string[]> {
   return Buffer.concat(chunks).toString().trim().split(/\r?\n/);
 }
 
-export async function signIn(page: Page, token: string): Promise<void> {
+export async function submitToken(page: Page, token: string): Promise<void> {
   await page.getByLabel("Token").fill(token);
   await button(page, "Sign in").click();
+}
+
+/** Signs in and waits until that is done. The console keeps a token only once the server has accepted it. */
+export async function signIn(page: Page, token: string): Promise<void> {
+  await submitToken(page, token);
+  await expect(button(page, "Sign in")).toHaveCount(0);
 }

@@ -1,7 +1,21 @@
 import { once } from "node:events";
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
-import { button, card, expect, exportCSV, heading, link, loaded, serviceNames, signIn, table, test, tile } from "./fixtures";
+import {
+  button,
+  card,
+  expect,
+  exportCSV,
+  heading,
+  link,
+  loaded,
+  serviceNames,
+  signIn,
+  submitToken,
+  table,
+  test,
+  tile,
+} from "./fixtures";
 import { addFleet, addRuns, addServices, kill, orders, report } from "./fleet";
 
 test("a viewer signs in, and is signed out when the token is revoked", async ({ page, server }) => {
@@ -11,7 +25,7 @@ test("a viewer signs in, and is signed out when the token is revoked", async ({ 
   const urls: string[] = [];
   page.on("request", (request) => urls.push(request.url()));
   await page.goto(`${server.url}#/services/shop/orders`);
-  await signIn(page, "wrong");
+  await submitToken(page, "wrong");
   await expect(page.getByRole("alert")).toContainText("does not know this token");
   await signIn(page, token);
   await loaded(page, orders.name);

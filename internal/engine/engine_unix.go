@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"os"
 	"runtime"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -57,6 +58,9 @@ func openEngine(path string, config Config) (*engine, error) {
 	if started.Load() {
 		return nil, errors.New("a process can open the embedded ClickHouse only once")
 	}
+	if err := limitThreadCaches(); err != nil {
+		return nil, err
+	}
 	handle, err := purego.Dlopen(path, purego.RTLD_NOW|purego.RTLD_LOCAL)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w: set CHDB_LIB_PATH to a working libchdb.so, or %s", ErrNoLibrary, err, useOwnServer)
@@ -95,6 +99,14 @@ func openEngine(path string, config Config) (*engine, error) {
 	e.arguments = []string{"clickhouse", "--path=" + config.Directory, "--config-file=" + e.config.Name()}
 	e.stop = preferQueries()
 	return e, nil
+}
+
+// limitThreadCaches configures jemalloc, which reads its options when the library is loaded. By default, each of the engine's dozens
+// of threads keeps the blocks of up to 32 KiB that it has freed, also while it is idle. That doubles the memory of an engine that
+// has been busy, and saves no CPU time that can be measured. Options that the user has set come later, and so win.
+func limitThreadCaches() error {
+	const name = "JE_MALLOC_CONF"
+	return os.Setenv(name, strings.TrimSuffix("tcache_max:1024,"+os.Getenv(name), ","))
 }
 
 func writeConfig(file *os.File, config Config) error {

@@ -3,6 +3,7 @@ package clickhouse
 import (
 	"context"
 	"crypto/x509"
+	"maps"
 
 	"github.com/ClickHouse/ch-go"
 	"github.com/ClickHouse/clickhouse-go/v2/lib/driver"
@@ -88,3 +89,8 @@ var (
 
 // ExpiresBy returns the time from which the retention counts.
 func (t Table) ExpiresBy() string { return t.expiresBy }
+
+// ShareSettled copies the settled sizes that another connection has read.
+func (db *DB) ShareSettled(other *DB) {
+	db.settledSizes.entries = maps.Clone(other.settledSizes.entries)
+}

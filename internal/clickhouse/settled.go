@@ -22,6 +22,8 @@ const (
 	// These are the numbers of settled rows from which a service gets an entry. With entries, signals take queries of their own.
 	manySettledSizes   = 32
 	manySettledSignals = 256
+	// maxLead is how far details may be dated after their arrival. A service whose writer's clock is further ahead gets no entry.
+	maxLead = 24 * time.Hour
 )
 
 // settledAt returns the time before which the sizes of a service are settled. It moves once a day, at another hour for each service,
@@ -91,7 +93,8 @@ func (l *changeList) settle(rows sizeRows) *settledSizes {
 	}
 	condensed := slices.Clip(recommender.Condense(l.changes[:count]))
 	l.changes = slices.Concat(condensed, l.changes[count:])
-	if len(condensed) > maxSettledChanges || len(recent.allocations) == 0 {
+	isAhead := func(d details) bool { return d.updated-d.arrived > maxLead.Milliseconds() }
+	if len(condensed) > maxSettledChanges || len(recent.allocations) == 0 || slices.ContainsFunc(recent.details, isAhead) {
 		return nil
 	}
 	earlier := rows.details[:len(rows.details)-len(recent.details)]

@@ -192,6 +192,41 @@ func TestYearsOfSizesAreNotRead(t *testing.T) {
 	require.WithinDuration(t, time.Now().Add(-40000*time.Hour), histories["a/3"].Original.Time, time.Hour)
 }
 
+// Each part costs a thousand rows of each service, unless ClickHouse can skip it whole.
+func TestOldPartsAreNotReadAgain(t *testing.T) {
+	db, names := newTables(t), []string{"a/0", "a/1", "a/2", "a/3"}
+	require.NoError(t, db.sql.Exec(t.Context(), "SYSTEM STOP MERGES service_allocations"))
+	for week := range 12 {
+		require.NoError(t, db.sql.Exec(t.Context(), fmt.Sprintf(`INSERT INTO service_allocations (service, cpu_millis, replicas, updated_at, arrived_at)
+			SELECT concat('a/', toString(number %% 4)), 100, 1 + intDiv(number, 4) %% 2, toDateTime64(now() - 3600 * (intDiv(number, 4) + 168 * %d), 3) AS at, at
+			FROM numbers(4 * 168) SETTINGS insert_allow_materialized_columns = 1`, week)))
+	}
+	limited, now := db.limited(t, "max_rows_to_read=3000"), time.Now()
+	_, err := limited.Histories(t.Context(), names, now)
+	require.ErrorContains(t, err, "Limit for rows", "the first read needs all parts")
+
+	whole, err := db.Histories(t.Context(), names, now)
+	require.NoError(t, err)
+	limited.ShareSettled(db.DB)
+	recent, err := limited.Histories(t.Context(), names, now)
+	require.NoError(t, err)
+	require.Equal(t, whole["a/3"].Changes, recent["a/3"].Changes)
+}
+
+func TestDetailsOfAWriterWhoseClockWasAheadCountOnEveryRead(t *testing.T) {
+	db := newTables(t)
+	for _, sql := range []string{
+		"INSERT INTO service_allocations SELECT 'a/b', 100, 1073741824, 1 + number % 3, map(), now() - 3600 * number FROM numbers(1000)",
+		`INSERT INTO service_allocation_details (service, cpu_millis, memory_bytes, name, updated_at, arrived_at)
+			SELECT 'a/b', 100, 1073741824, 'ahead', now() - INTERVAL 2 DAY, now() - INTERVAL 30 DAY SETTINGS insert_allow_materialized_columns = 1`,
+	} {
+		require.NoError(t, db.sql.Exec(t.Context(), sql))
+	}
+	for range 2 {
+		require.Equal(t, "ahead", db.historyAt(t, "a/b", time.Now()).Workload.GetName())
+	}
+}
+
 func TestBoundedHistoriesRefuseToTakeTooMuchMemory(t *testing.T) {
 	testenv.Slow(t)
 	db := newTables(t)

@@ -77,7 +77,8 @@ type sizeQuery struct {
 	withEarlier bool
 	limit       int // of all rows, in no order; 0 for none
 	// textsFrom is the arrival, in milliseconds, before which no row is read with its texts. ClickHouse unpacks those of a thousand
-	// rows to get at one, unless it can tell that a whole part is too old.
+	// rows to get at one, unless it can tell that a whole part is too old. It can tell that only by the arrival, so such a query
+	// also leaves out the rows that have arrived more than maxLead before from.
 	textsFrom int64
 }
 
@@ -141,6 +142,7 @@ func (db *DB) sizeSQL(q sizeQuery, t sizeTable) string {
 		return with + rows + rest + " UNION ALL " + rows + fmt.Sprintf(" AND (service, %s) IN (%s)", t.timeColumn, picks)
 	case q.textsFrom != 0:
 		arrival := instant(time.UnixMilli(q.textsFrom))
+		rest = " AND arrived_at >= " + instant(q.from.Add(-maxLead)) + rest
 		newer, older := rows+" AND arrived_at >= "+arrival+rest, rowsWith(t.noTexts)+" AND arrived_at < "+arrival+rest
 		return with + newer + " UNION ALL " + older
 	default:

@@ -22,7 +22,7 @@ const (
 	// These are the numbers of settled rows from which a service gets an entry. With entries, signals take queries of their own.
 	manySettledSizes   = 32
 	manySettledSignals = 256
-	// maxLead is how far details may be dated after their arrival. A service whose writer's clock is further ahead gets no entry.
+	// maxLead is how far a row may be dated after its arrival. A service gets no entry while it has rows of a clock that was further ahead.
 	maxLead = 24 * time.Hour
 )
 
@@ -93,8 +93,7 @@ func (l *changeList) settle(rows sizeRows) *settledSizes {
 	}
 	condensed := slices.Clip(recommender.Condense(l.changes[:count]))
 	l.changes = slices.Concat(condensed, l.changes[count:])
-	isAhead := func(d details) bool { return d.updated-d.arrived > maxLead.Milliseconds() }
-	if len(condensed) > maxSettledChanges || len(recent.allocations) == 0 || slices.ContainsFunc(recent.details, isAhead) {
+	if len(condensed) > maxSettledChanges || len(recent.allocations) == 0 || recent.areAhead() {
 		return nil
 	}
 	earlier := rows.details[:len(rows.details)-len(recent.details)]
@@ -102,6 +101,12 @@ func (l *changeList) settle(rows sizeRows) *settledSizes {
 		checksum: l.checksumBefore(recent), changes: slices.Clone(condensed), original: l.original, cpuCauses: l.cpuCauses,
 		details: slices.Clone(earlier[max(0, len(earlier)-1):]),
 	}
+}
+
+// areAhead reports whether a row is dated more than maxLead after its arrival.
+func (r sizeRows) areAhead() bool {
+	return slices.ContainsFunc(r.allocations, func(a allocation) bool { return a.since-a.arrived > maxLead.Milliseconds() }) ||
+		slices.ContainsFunc(r.details, func(d details) bool { return d.updated-d.arrived > maxLead.Milliseconds() })
 }
 
 // resume returns a list with the settled changes.

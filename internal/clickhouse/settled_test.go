@@ -213,17 +213,20 @@ func TestOldPartsAreNotReadAgain(t *testing.T) {
 	require.Equal(t, whole["a/3"].Changes, recent["a/3"].Changes)
 }
 
-func TestDetailsOfAWriterWhoseClockWasAheadCountOnEveryRead(t *testing.T) {
+func TestRowsOfAClockThatWasAheadCountOnEveryRead(t *testing.T) {
 	db := newTables(t)
+	const ahead = "now() - INTERVAL 2 DAY, now() - INTERVAL 30 DAY SETTINGS insert_allow_materialized_columns = 1"
 	for _, sql := range []string{
-		"INSERT INTO service_allocations SELECT 'a/b', 100, 1073741824, 1 + number % 3, map(), now() - 3600 * number FROM numbers(1000)",
-		`INSERT INTO service_allocation_details (service, cpu_millis, memory_bytes, name, updated_at, arrived_at)
-			SELECT 'a/b', 100, 1073741824, 'ahead', now() - INTERVAL 2 DAY, now() - INTERVAL 30 DAY SETTINGS insert_allow_materialized_columns = 1`,
+		`INSERT INTO service_allocations SELECT arrayJoin(['a/b', 'a/c']), 100, 1073741824, 1 + number % 3, map(), now() - 3600 * (72 + number) FROM numbers(1000)`,
+		"INSERT INTO service_allocations VALUES ('a/b', 100, 1073741824, 7, {}, now())",
+		"INSERT INTO service_allocation_details (service, cpu_millis, memory_bytes, name, updated_at, arrived_at) SELECT 'a/b', 100, 1073741824, 'ahead', " + ahead,
+		"INSERT INTO service_allocations (service, cpu_millis, memory_bytes, replicas, since, arrived_at) SELECT 'a/c', 100, 1073741824, 9, " + ahead,
 	} {
 		require.NoError(t, db.sql.Exec(t.Context(), sql))
 	}
 	for range 2 {
 		require.Equal(t, "ahead", db.historyAt(t, "a/b", time.Now()).Workload.GetName())
+		require.EqualValues(t, 9, db.historyAt(t, "a/c", time.Now()).Current.Replicas)
 	}
 }
 

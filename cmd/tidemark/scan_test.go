@@ -119,6 +119,10 @@ func TestScanNamesWhatIsWrongWithPrometheus(t *testing.T) {
 	for want, answer := range map[string]http.HandlerFunc{
 		"such as a login page":      func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "<html>Sign in</html>") },
 		"there is no /api/v1/query": http.NotFound,
+		"billing is disabled": func(w http.ResponseWriter, _ *http.Request) {
+			http.Error(w, `{"error": {"code": 400, "message": "billing is disabled"}}`, http.StatusBadRequest)
+		},
+		"no org id": func(w http.ResponseWriter, _ *http.Request) { http.Error(w, "no org id", http.StatusUnauthorized) },
 		"let it scrape kube-state-metrics": func(w http.ResponseWriter, _ *http.Request) {
 			fmt.Fprint(w, `{"status": "success", "data": {"resultType": "vector", "result": []}}`)
 		},

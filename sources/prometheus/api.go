@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/api"
@@ -28,17 +29,49 @@ func NewAPI(address *url.URL, configFile string) (promapi.API, error) {
 	if err != nil {
 		return nil, err
 	}
-	client, err := api.NewClient(api.Config{Address: address.String(), RoundTripper: complete{web.Transport}})
+	client, err := api.NewClient(api.Config{Address: address.String(), RoundTripper: &complete{RoundTripper: web.Transport}})
 	if err != nil {
 		return nil, err
 	}
 	return promapi.NewAPI(client), nil
 }
 
-// complete asks for all there is, or else an error. Prometheus itself ignores these parameters.
-type complete struct{ http.RoundTripper }
+// complete asks Thanos and VictoriaMetrics for all there is, or else an error. Prometheus ignores those parameters, but some managed
+// services reject them. So a server that has never taken them is asked again without, and gets no more if that helps.
+type complete struct {
+	http.RoundTripper
+	isTaken, isRejected atomic.Bool
+}
 
-func (c complete) RoundTrip(request *http.Request) (*http.Response, error) {
+func (c *complete) RoundTrip(request *http.Request) (*http.Response, error) {
+	if c.isRejected.Load() && !c.isTaken.Load() {
+		return c.RoundTripper.RoundTrip(request)
+	}
+	response, err := c.RoundTripper.RoundTrip(withExtensions(request))
+	if err != nil {
+		return nil, err
+	}
+	if response.StatusCode == http.StatusOK {
+		c.isTaken.Store(true)
+	}
+	if response.StatusCode != http.StatusBadRequest || c.isTaken.Load() {
+		return response, nil
+	}
+	_ = response.Body.Close()
+	again := request.Clone(request.Context())
+	if request.GetBody != nil {
+		if again.Body, err = request.GetBody(); err != nil {
+			return nil, err
+		}
+	}
+	response, err = c.RoundTripper.RoundTrip(again)
+	if err == nil && response.StatusCode == http.StatusOK {
+		c.isRejected.Store(true)
+	}
+	return response, err
+}
+
+func withExtensions(request *http.Request) *http.Request {
 	request = request.Clone(request.Context())
 	query := request.URL.Query()
 	query.Set("partial_response", "false") // Thanos
@@ -47,7 +80,7 @@ func (c complete) RoundTrip(request *http.Request) (*http.Response, error) {
 	query.Set("latency_offset", "1ms")      // it hides the newest 30 seconds otherwise
 	query.Set("nocache", "1")
 	request.URL.RawQuery = query.Encode()
-	return c.RoundTripper.RoundTrip(request)
+	return request
 }
 
 const (
@@ -124,10 +157,19 @@ func describeForeign(err *promapi.Error) string {
 	case strings.HasSuffix(err.Msg, "404"):
 		return err.Msg + ": there is no /api/v1/query below the URL"
 	case strings.HasSuffix(err.Msg, "401"), strings.HasSuffix(err.Msg, "403"):
-		return err.Msg + ": it requires a login"
+		return err.Msg + quoteBody(err.Detail) + ": it requires a login"
 	default:
-		return err.Msg
+		return err.Msg + quoteBody(err.Detail)
 	}
+}
+
+// quoteBody returns the beginning of a server's explanation, unless that is a web page.
+func quoteBody(body string) string {
+	body = strings.Join(strings.Fields(body), " ")
+	if body == "" || body[0] == '<' {
+		return ""
+	}
+	return fmt.Sprintf(", with the answer %.300q", body)
 }
 
 // askOne runs one query for one moment. Errors call it by its name.
@@ -158,6 +200,12 @@ func withInit(query string) string {
 		return query
 	}
 	return "(" + query + " or " + strings.ReplaceAll(query, "kube_pod_container_", "kube_pod_init_container_") + ")"
+}
+
+// changed returns a query that is above 0 for the series whose value has changed within a window. The function changes would not do,
+// as VictoriaMetrics also counts the first sample of a series, so that every new pod would seem to have restarted.
+func changed(series, window string) string {
+	return withInit(fmt.Sprintf("(max_over_time(%[1]s[%[2]s]) - min_over_time(%[1]s[%[2]s]))", series, window))
 }
 
 // isOwnError tells an error of Prometheus from that of a proxy, a login page or a Prometheus that is still starting.

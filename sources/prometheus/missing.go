@@ -155,7 +155,7 @@ func seriesChecks(state scrapeInterval) []seriesCheck {
 		newID = `count by ($container) (count by ($container, id) (last_over_time(container_memory_working_set_bytes{$real}[$window]))) > 1`
 		// The kubelet forgets some terminations, so an old restart shows only that the whole cluster lacks the reason.
 		restarted = fmt.Sprintf("((%s > 0) unless on (cluster) %s) or (max by ($container) (%s) > 0) or %s or ((%s)%s unless %s)",
-			restarts, reason, withInit("changes(kube_pod_container_status_restarts_total[$window])"), timestamp, newID, old, restarts)
+			restarts, reason, changed("kube_pod_container_status_restarts_total", "$window"), timestamp, newID, old, restarts)
 		running = fmt.Sprintf("max by ($pod) (%s == 1%s unless on ($pod) %s == 0)",
 			state.current(`kube_pod_status_phase{phase="Running"}`), old, seen("kube_pod_container_status_running"))
 		guaranteed = `max by ($pod) (last_over_time(kube_pod_status_qos_class{qos_class="Guaranteed"}[$window]) == 1)`

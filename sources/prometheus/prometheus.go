@@ -7,7 +7,6 @@ package prometheus
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
@@ -38,8 +37,6 @@ const (
 	longestRound = 24 * time.Hour
 	// podTimeAtOnce bounds the pods of such a round, times its length.
 	podTimeAtOnce = 3000 * historyAtOnce
-	// widenAfter is after how many successes a round that had to be shortened is made longer again.
-	widenAfter = 4
 	// maxHistoryWait is how long the first sizes wait for the history of usage.
 	maxHistoryWait = 5 * time.Minute
 	// sampledServices is how many services stand for all when the source looks for the end of the stored usage.
@@ -258,57 +255,6 @@ func (p *Prometheus) saveSamples(ctx context.Context, samples []model.Sample) er
 		p.written.WithLabelValues(sample.Metric).Inc()
 	}
 	return nil
-}
-
-// cursor is a reader's position in time.
-type cursor struct {
-	read    time.Time     // everything before it has been read
-	atOnce  time.Duration // how much history the next queries cover
-	longest time.Duration // the most that atOnce becomes
-	streak  int           // rounds of that length that have succeeded in a row
-	gauge   metrics.Gauge
-}
-
-func (p *Prometheus) newCursor(task string) cursor {
-	return cursor{atOnce: historyAtOnce, longest: historyAtOnce, gauge: p.Monitor.Metrics().NewGauge(metrics.GaugeOpts{
-		Name: "tidemark_source_read_timestamp_seconds", Help: "The time up to which Prometheus has been read.", ConstLabels: metrics.Labels{"task": task},
-	})}
-}
-
-func (c *cursor) advance(to time.Time) {
-	c.read = to
-	c.gauge.Set(float64(to.Unix()))
-}
-
-// catchUp reads whole slots until the cursor is near the present. The function must advance the cursor. It halves the length of
-// a round after a failure, and doubles it again after a few successes, as one hour with many pods says little about the others.
-func (c *cursor) catchUp(ctx context.Context, read func(ctx context.Context, from, to time.Time) error) error {
-	for time.Since(c.read) >= historyAfter {
-		from := c.read.Truncate(recommender.SlotLength)
-		if err := read(ctx, from, earlier(from.Add(c.atOnce), time.Now().Truncate(recommender.SlotLength))); err != nil {
-			if !errors.Is(err, errUnreachable) { // it may be too much for Prometheus
-				c.atOnce, c.streak = max((c.atOnce/2).Truncate(recommender.SlotLength), recommender.SlotLength), 0
-			}
-			return err
-		}
-		c.streak++
-		if c.streak == widenAfter {
-			c.atOnce, c.streak = min(2*c.atOnce, c.longest), 0
-		}
-	}
-	return nil
-}
-
-// finish polls until that succeeds. It gives up after an error that has not made the rounds shorter.
-func (c *cursor) finish(ctx context.Context, poll func(context.Context) error) error {
-	for {
-		read, length := c.read, c.atOnce
-		err := poll(ctx)
-		isShorter := c.atOnce < length || c.read.After(read) && c.atOnce < c.longest
-		if err == nil || ctx.Err() != nil || !isShorter {
-			return err
-		}
-	}
 }
 
 func earlier(a, b time.Time) time.Time {

@@ -50,6 +50,9 @@ func (c *inputChecks) warn(service, warning string) {
 }
 
 func (c *inputChecks) checkPolicy(service *backtest.Service) {
+	if service.Container == "" && len(c.policies.MainContainers(service.Name, service.Labels)) > 0 {
+		c.warn(service.Name, "a policy selects by the main container, which --services does not name in the column container")
+	}
 	if policyFor(c.policies, service).Name != c.defaultName {
 		c.matched = true
 		return

@@ -73,8 +73,9 @@ func loadPolicies(file string) (*policy.Set, error) {
 
 // policyExplainCmd explains the policy of a service.
 type policyExplainCmd struct {
-	Service string            `arg:"" placeholder:"TENANT/NAME" help:"The service, or SERVICE:CONTAINER for a sidecar."`
-	Label   map[string]string `placeholder:"NAME=VALUE" help:"Label of the service."`
+	Service   string            `arg:"" placeholder:"TENANT/NAME" help:"The service, or SERVICE:CONTAINER for a sidecar."`
+	Label     map[string]string `placeholder:"NAME=VALUE" help:"Label of the service."`
+	Container string            `env:"-" placeholder:"NAME" help:"Name of its main container, by which a policy with include_main selects."`
 	policyFlag
 }
 
@@ -87,7 +88,7 @@ func (c *policyExplainCmd) Run(stdout io.Writer) error {
 	if set.Hold {
 		fmt.Fprintln(stdout, "No service is changed while the file has hold: true.")
 	}
-	found, values := set.For(c.Service, c.Label), set.Explain(c.Service, c.Label)
+	found, values := set.ForMain(c.Service, c.Container, c.Label), set.ExplainMain(c.Service, c.Container, c.Label)
 	main, container, isSidecar := strings.Cut(c.Service, ":")
 	if isSidecar {
 		printLine(stdout, "This assumes that %s is a sidecar of %s. Any other service of that name has the policy %s.", container, main, found.Name)
@@ -98,7 +99,11 @@ func (c *policyExplainCmd) Run(stdout io.Writer) error {
 		without = ", without any --label,"
 	}
 	printLine(stdout, "%s%s has the policy %s.", c.Service, without, found.Name)
-	if err := set.Uncertain(main, container, c.Label, false); err != nil {
+	err = set.UncertainMain(main, c.Container, c.Label, false)
+	if isSidecar {
+		err = set.Uncertain(main, container, c.Label, false)
+	}
+	if err != nil {
 		printLine(stdout, "It is not scaled down: %v.", err)
 	}
 	fmt.Fprintln(stdout)
@@ -149,7 +154,7 @@ func (c *policyImportCmd) Run(stdout io.Writer, notes notes) error {
 	if err != nil {
 		return err
 	}
-	for _, note := range importer.Notes {
+	for _, note := range importer.Notes() {
 		notes.printf("%s", note)
 	}
 	_, err = io.WriteString(stdout, text)

@@ -18,6 +18,9 @@ func OptsOut(annotations map[string]string) bool {
 	return ok && value != "false"
 }
 
+// VPAWorkloadAnnotation on a VerticalPodAutoscaler names the workload as KIND/NAME, where targetRef is a custom resource that owns it.
+const VPAWorkloadAnnotation = "tidemark.dev/workload"
+
 // volumesAnnotation with the value "true" allows removing replicas whose volumes are deleted with them.
 const volumesAnnotation = "tidemark.dev/delete-volumes"
 

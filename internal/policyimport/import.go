@@ -8,6 +8,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"io"
 	"strings"
 
@@ -20,12 +21,6 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/policy"
 )
 
-// withoutVPA is the last policy. The built-in one enforces, and would resize the workloads that VPA has left alone.
-const withoutVPA = `  - name: "without-vpa"
-    services: ["*/*"]
-    mode: observe-only
-`
-
 type manifest struct {
 	Kind     string            `json:"kind"`
 	Metadata metav1.ObjectMeta `json:"metadata"`
@@ -35,12 +30,60 @@ type manifest struct {
 
 // Importer collects the policies of several manifests.
 type Importer struct {
-	Namespace string   // of manifests that name none
-	Notes     []string // what a person has to do or know besides
+	Namespace string // of manifests that name none
 
-	policies strings.Builder
-	services []string
-	hasVPA   bool
+	policies strings.Builder // those of TiDB
+	services map[string]bool
+	vpas     merged[vpaPolicy]
+	notes    merged[string]
+}
+
+// merged lists the services that each value is for, in the order of the values' first use.
+type merged[V comparable] struct {
+	values   []V
+	services map[V][]string
+}
+
+// add must be called for one service after the other.
+func (m *merged[V]) add(value V, service string) {
+	if m.services == nil {
+		m.services = map[V][]string{}
+	}
+	services := m.services[value]
+	if len(services) == 0 {
+		m.values = append(m.values, value)
+	}
+	if len(services) == 0 || services[len(services)-1] != service {
+		m.services[value] = append(services, service)
+	}
+}
+
+// claim reports whether no earlier autoscaler is for a service.
+func (i *Importer) claim(service string) bool {
+	if i.services == nil {
+		i.services = map[string]bool{}
+	}
+	isNew := !i.services[service]
+	i.services[service] = true
+	return isNew
+}
+
+// Notes returns what a person has to do or know besides. Services with the same note share it.
+func (i *Importer) Notes() (notes []string) {
+	for _, note := range i.notes.values {
+		notes = append(notes, strings.Join(i.notes.services[note], ", ")+": "+note)
+	}
+	return notes
+}
+
+// policyName returns a valid name that begins with some words. One that is too long ends in a checksum instead.
+func policyName(words ...string) string {
+	const longest, checksumLength = 63, len("-01234567")
+	name := strings.ReplaceAll(strings.Join(words, "."), "/", ".")
+	if len(name) <= longest {
+		return name
+	}
+	return fmt.Sprintf("%s-%08x", name[:longest-checksumLength], crc32.ChecksumIEEE([]byte(name)))
 }
 
 // Add imports the autoscalers among the documents of a file. It skips other kinds.
@@ -74,7 +117,6 @@ func (i *Importer) addDocument(document []byte) error {
 		var err error
 		switch kind {
 		case "VerticalPodAutoscaler":
-			i.hasVPA = true
 			err = i.addVPA(m)
 		case "TidbClusterAutoScaler":
 			err = i.addTiDB(m)
@@ -91,10 +133,7 @@ func (i *Importer) PolicyFile() (string, error) {
 	if len(i.services) == 0 {
 		return "", errors.New("there is no TidbClusterAutoScaler and no VerticalPodAutoscaler: pass the output of kubectl get vpa --all-namespaces -o yaml")
 	}
-	text := "policies:\n" + i.policies.String()
-	if i.hasVPA {
-		text += withoutVPA
-	}
+	text := "policies:\n" + i.policies.String() + i.vpaPolicies()
 	if _, err := policy.Parse("imported policies", []byte(text)); err != nil {
 		return "", err
 	}

@@ -97,7 +97,7 @@ func (i *Importer) addTiDB(m manifest) error {
 
 // addComponent adds the policy of a service. Its errors begin with a field.
 func (i *Importer) addComponent(service string, c *component) error {
-	if slices.Contains(i.services, service) {
+	if !i.claim(service) {
 		return fmt.Errorf("rules: another autoscaler is for %s too: import one of them", service)
 	}
 	convert := i.convertRules
@@ -108,8 +108,7 @@ func (i *Importer) addComponent(service string, c *component) error {
 	if err != nil {
 		return err
 	}
-	i.services = append(i.services, service)
-	fmt.Fprintf(&i.policies, "  - name: %q\n    services: [%q]\n    rule:%s\n    groups:\n      templates:\n", strings.ReplaceAll(service, "/", "."), service, rule)
+	fmt.Fprintf(&i.policies, "  - name: %q\n    services: [%q]\n    rule:%s\n    groups:\n      templates:\n", policyName(service), service, rule)
 	for _, template := range templates {
 		fmt.Fprintf(&i.policies, "        - {%s}\n", template)
 	}
@@ -128,7 +127,7 @@ func (i *Importer) convertExternal(service string, c *component) (rule string, t
 		address.Scheme = "https"
 		tls = fmt.Sprintf(" --external-http-config FILE, whose tls_config names ca.crt, tls.crt and tls.key of the Secret %s/%s", secret.Namespace, secret.Name)
 	}
-	i.Notes = append(i.Notes, fmt.Sprintf("%s also needs: tidemark source external %[1]s --tidb --url %s%s", service, &address, tls))
+	i.notes.add(fmt.Sprintf("it also needs tidemark source external %s --tidb --url %s%s", service, &address, tls), service)
 	return " external", []string{fmt.Sprintf("name: external, max_replicas: %d", c.External.MaxReplicas)}, nil
 }
 
@@ -158,7 +157,7 @@ func (i *Importer) convertRules(service string, c *component) (rule string, temp
 			return "", nil, fmt.Errorf("rules.cpu.resource_types has %.40q: write names from resources", original)
 		}
 		if t.Count != nil && *t.Count <= 0 {
-			i.Notes = append(i.Notes, fmt.Sprintf("%s: %.40q is left out, as its count is 0", service, original))
+			i.notes.add(fmt.Sprintf("%.40q is left out, as its count is 0", original), service)
 			continue
 		}
 		fields, err := t.fields()

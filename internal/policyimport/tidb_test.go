@@ -50,7 +50,7 @@ func convert(text string) (*policy.Set, []string, error) {
 		return nil, nil, err
 	}
 	set, err := policy.Parse("imported", []byte(file))
-	return set, importer.Notes, err
+	return set, importer.Notes(), err
 }
 
 func TestImportKeepsTheMeaning(t *testing.T) {

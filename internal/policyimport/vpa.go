@@ -85,9 +85,7 @@ type vpaImport struct {
 }
 
 func (v *vpaImport) notef(format string, args ...any) {
-	if note := v.service + ": " + fmt.Sprintf(format, args...); !slices.Contains(v.Notes, note) {
-		v.Notes = append(v.Notes, note)
-	}
+	v.notes.add(fmt.Sprintf(format, args...), v.service)
 }
 
 func (i *Importer) addVPA(m manifest) error {
@@ -100,12 +98,24 @@ func (i *Importer) addVPA(m manifest) error {
 		return fmt.Errorf("spec: %w", err)
 	}
 	namespace := cmp.Or(m.Metadata.Namespace, i.Namespace)
-	v := &vpaImport{Importer: i, service: namespace + "/" + s.TargetRef.Name, boost: s.StartupBoost}
-	if len(validation.IsDNS1123Subdomain(s.TargetRef.Name)) > 0 || len(validation.IsDNS1123Label(namespace)) > 0 {
+	workload := s.TargetRef.Name
+	annotation, isAnnotated := m.Metadata.Annotations[kube.VPAWorkloadAnnotation]
+	if isAnnotated {
+		_, workload, _ = strings.Cut(annotation, "/")
+		if len(validation.IsDNS1123Subdomain(workload)) > 0 {
+			return fmt.Errorf("the annotation %s is %.80q: write a kind and a name, such as StatefulSet/orders", kube.VPAWorkloadAnnotation, annotation)
+		}
+	}
+	v := &vpaImport{Importer: i, service: namespace + "/" + workload, boost: s.StartupBoost}
+	if len(validation.IsDNS1123Subdomain(workload)) > 0 || len(validation.IsDNS1123Label(namespace)) > 0 {
 		return fmt.Errorf("spec.targetRef is %.80q: write the name of a workload, and its namespace in metadata", v.service)
 	}
-	if slices.Contains(i.services, v.service) {
+	if !i.claim(v.service) {
 		return fmt.Errorf("spec.targetRef: another autoscaler is for %s too: import one of them", v.service)
+	}
+	if group, _, _ := strings.Cut(s.TargetRef.APIVersion, "/"); strings.Contains(group, ".") && !isAnnotated {
+		v.notef("the target is the custom resource %.63q; if that owns a StatefulSet or Deployment of another name, the policy selects nothing: "+
+			"annotate the VPA with %s: StatefulSet/NAME, and import it again", s.TargetRef.Kind, kube.VPAWorkloadAnnotation)
 	}
 	for _, field := range unknown {
 		v.notef("%.200s has no equivalent, and is left out", strings.TrimPrefix(field.Error(), "unknown field "))
@@ -116,10 +126,9 @@ func (i *Importer) addVPA(m manifest) error {
 	if _, err := v.boostLine(v.boost); err != nil {
 		return fmt.Errorf("spec.%w", err)
 	}
-	if err := v.writePolicies(s.TargetRef.Name, s.ResourcePolicy.Containers); err != nil {
+	if err := v.addPolicies(s.ResourcePolicy.Containers); err != nil {
 		return fmt.Errorf("spec.resourcePolicy.containerPolicies: %w", err)
 	}
-	i.services = append(i.services, v.service)
 	return nil
 }
 
@@ -160,9 +169,9 @@ func (v *vpaImport) readUpdatePolicy(s *vpaSpec) error {
 	return nil
 }
 
-// writePolicies writes a policy for each named container as a sidecar, one for all other sidecars, and one for the main container.
-func (v *vpaImport) writePolicies(workload string, containers []containerPolicy) error {
-	name, others := strings.ReplaceAll(v.service, "/", "."), containerPolicy{Name: "*"}
+// addPolicies adds a policy for each named container, and one for all others. An autoscaler does not say which is the main one.
+func (v *vpaImport) addPolicies(containers []containerPolicy) error {
+	others := containerPolicy{Name: "*"}
 	var named []containerPolicy
 	for i, c := range containers {
 		switch {
@@ -176,45 +185,15 @@ func (v *vpaImport) writePolicies(workload string, containers []containerPolicy)
 			named = append(named, c)
 		}
 	}
-	main, isKnown := findMain(workload, named, others)
-	modes := v.modes
-	if !isKnown {
-		// The settings of another container could starve the main one, or size it although its own mode is Off.
-		modes = map[string]recommender.Mode{"cpu": recommender.ModeObserveOnly, "memory": recommender.ModeObserveOnly}
-		v.notef("the policy %s only observes and has no bounds, as the names do not tell which container is the main one: "+
-			"see that with tidemark explain, and copy the settings from that container's policy", name)
-	} else if len(named) > 0 {
-		v.notef("the policy %s is for the main container, and has the settings for %q: check with tidemark explain which container that is", name, main.Name)
-	}
-	if err := v.writePolicy(name, "", main, modes); err != nil {
-		return err
-	}
 	for _, c := range append(named, others) {
-		if err := v.writePolicy(name+"."+strings.Replace(c.Name, "*", "other-containers", 1), c.Name, c, v.modes); err != nil {
+		if err := v.addPolicy(c); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// findMain returns the settings of the container that requests the most memory, if the names tell which that is. An autoscaler does
-// not say it.
-func findMain(workload string, named []containerPolicy, others containerPolicy) (main containerPolicy, ok bool) {
-	candidates := slices.DeleteFunc(slices.Clone(named), func(c containerPolicy) bool { return kube.IsInjected(c.Name) })
-	if len(candidates) == 0 {
-		return others, true
-	}
-	candidates = slices.DeleteFunc(candidates, func(c containerPolicy) bool {
-		return !strings.Contains(workload, c.Name) && c.Name != "main" && c.Name != "app"
-	})
-	if len(candidates) != 1 {
-		return containerPolicy{}, false
-	}
-	return candidates[0], true
-}
-
-// writePolicy writes the policy of the main container, or with a pattern that of sidecars.
-func (v *vpaImport) writePolicy(name, sidecars string, c containerPolicy, modes map[string]recommender.Mode) error {
+func (v *vpaImport) addPolicy(c containerPolicy) error {
 	fields, err := v.bounds(c)
 	if err != nil {
 		return fmt.Errorf("%s: %w", c.Name, err)
@@ -222,7 +201,7 @@ func (v *vpaImport) writePolicy(name, sidecars string, c containerPolicy, modes 
 	if c.Mode != "" && c.Mode != "Auto" && c.Mode != "Off" {
 		return fmt.Errorf("%s: mode is %.40q: write Auto or Off", c.Name, c.Mode)
 	}
-	modes = maps.Clone(modes)
+	modes := maps.Clone(v.modes)
 	for _, controlled := range c.Resources {
 		if _, ok := modes[controlled]; !ok {
 			return fmt.Errorf("%s: controlledResources has %.40q: write cpu, memory or both", c.Name, controlled)
@@ -250,11 +229,8 @@ func (v *vpaImport) writePolicy(name, sidecars string, c containerPolicy, modes 
 	default:
 		return fmt.Errorf("%s: controlledValues is %.40q: write RequestsAndLimits or RequestsOnly", c.Name, c.Values)
 	}
-	fmt.Fprintf(&v.policies, "  - name: %q\n    services: [%q]\n", name, v.service)
-	if sidecars != "" {
-		fmt.Fprintf(&v.policies, "    containers: [%q]\n", sidecars)
-	}
-	fmt.Fprintf(&v.policies, "%s    mode: {cpu: %q, memory: %q}\n    limits: %s\n    disruption: %s\n", fields, modes["cpu"], modes["memory"], limits, v.disruption)
+	fields += fmt.Sprintf("    mode: {cpu: %q, memory: %q}\n    limits: %s\n    disruption: %s\n", modes["cpu"], modes["memory"], limits, v.disruption)
+	v.vpas.add(vpaPolicy{c.Name, fields}, v.service)
 	return nil
 }
 

@@ -1,6 +1,7 @@
 package policyimport_test
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -37,7 +38,7 @@ func TestVerticalPodAutoscalersKeepTheirMeaning(t *testing.T) {
 	set, notes, err := convert(autoscalers)
 	require.NoError(t, err)
 
-	main := set.For("prod/orders-db", nil)
+	main := set.ForMain("prod/orders-db", "db", nil)
 	require.Equal(t, size.Size{CPUMillis: 250, MemoryBytes: 1e9}, main.Min)
 	require.Equal(t, size.Size{CPUMillis: 4000, MemoryBytes: 28 << 30}, main.Max)
 	require.Equal(t, []any{recommender.LimitsKeep, recommender.DisruptionRestart, recommender.ModeEnforce}, []any{main.Limits, main.Disruption, main.Modes.CPU})
@@ -51,30 +52,64 @@ func TestVerticalPodAutoscalersKeepTheirMeaning(t *testing.T) {
 	require.Equal(t, recommender.ModeObserveOnly, set.For("test/web", nil).Modes.Memory)
 	require.Equal(t, recommender.ModeObserveOnly, set.ForSidecar("test/web", "proxy", nil).Modes.Memory)
 	require.Equal(t, recommender.ModeObserveOnly, set.For("prod/without-one", nil).Modes.Memory)
-	for _, named := range []string{"recommenders", "nvidia.com/gpu", "RequestsOnly", `settings for "db"`} {
+	for _, named := range []string{"recommenders", "nvidia.com/gpu", "RequestsOnly"} {
 		require.Contains(t, strings.Join(notes, "\n"), named)
 	}
 }
 
-func TestMainContainerNeverGetsTheSettingsOfAGuess(t *testing.T) {
-	const small = "maxAllowed: {cpu: 100m, memory: 128Mi}"
-	for containers, want := range map[string]recommender.Mode{
-		"{containerName: log-shipper, " + small + "}":                             recommender.ModeObserveOnly,
-		"{containerName: server, mode: Off}":                                      recommender.ModeObserveOnly,
-		"{containerName: server}, {containerName: '*', " + small + "}":            recommender.ModeObserveOnly,
-		"{containerName: proxy, " + small + "}, {containerName: web}":             recommender.ModeObserveOnly,
-		"{containerName: log-shipper, " + small + "}, {containerName: web}":       recommender.ModeEnforce,
-		"{containerName: istio-proxy, " + small + "}":                             recommender.ModeEnforce,
-		"{containerName: '*', minAllowed: {memory: 4Gi}, maxAllowed: {cpu: 200}}": recommender.ModeEnforce,
-	} {
-		set, notes, err := convert(`{kind: VerticalPodAutoscaler, metadata: {name: a},
-  spec: {targetRef: {name: web-proxy}, resourcePolicy: {containerPolicies: [` + containers + "]}}}")
-		require.NoError(t, err, containers)
-		main := set.For("test/web-proxy", nil)
-		require.Equal(t, []any{want, want}, []any{main.Modes.CPU, main.Modes.Memory}, containers)
-		require.Greater(t, main.Max.CPUMillis, int64(100), containers)
-		require.Equal(t, want == recommender.ModeObserveOnly, strings.Contains(strings.Join(notes, "\n"), "only observes"), containers)
+func TestContainerGetsItsOwnSettingsWhetherItIsTheMainOneOrNot(t *testing.T) {
+	set, notes, err := convert(`{kind: VerticalPodAutoscaler, metadata: {name: a}, spec: {targetRef: {name: backups}, resourcePolicy: {containerPolicies: [
+  {containerName: "*", maxAllowed: {memory: 8Gi}}, {containerName: manager, maxAllowed: {memory: 2Gi}}, {containerName: logs, mode: Off}]}}}`)
+	require.NoError(t, err)
+	require.Empty(t, notes)
+	for _, find := range []func(service, container string, labels map[string]string) *recommender.Policy{set.ForMain, set.ForSidecar} {
+		require.EqualValues(t, 2<<30, find("test/backups", "manager", nil).Max.MemoryBytes)
+		require.EqualValues(t, 8<<30, find("test/backups", "server", nil).Max.MemoryBytes)
+		require.Equal(t, recommender.ModeEnforce, find("test/backups", "manager", nil).Modes.Memory)
+		require.Equal(t, recommender.ModeOff, find("test/backups", "logs", nil).Modes.Memory)
 	}
+	require.NoError(t, set.UncertainMain("test/backups", "server", nil, false))
+	require.ErrorContains(t, set.UncertainMain("test/backups", "", nil, false), "if its main container is manager or logs")
+}
+
+func TestAutoscalersOfAWholeClusterAreImported(t *testing.T) {
+	for name, test := range map[string]struct {
+		count, policies int
+		memory          func(i int) int
+	}{
+		"equal ones share policies": {2500, 3, func(int) int { return 512 }},
+		"all differ":                {900, 900, func(i int) int { return 512 + i }},
+	} {
+		var text strings.Builder
+		service := func(i int) string { return fmt.Sprintf("%s-%d", strings.Repeat("long", 15), i) }
+		for i := range test.count {
+			fmt.Fprintf(&text, `{kind: VerticalPodAutoscaler, metadata: {name: a}, spec: {targetRef: {name: %s}, updatePolicy: {updateMode: Initial},
+  resourcePolicy: {containerPolicies: [{containerName: "*", minAllowed: {memory: %dMi}}]}}}`+"\n---\n", service(i), test.memory(i))
+		}
+		set, notes, err := convert(text.String())
+		require.NoError(t, err, name)
+		require.Len(t, notes, 1, name)
+		require.Len(t, set.List(), test.policies+2, "%s: beside those for the other workloads and the defaults", name)
+		for i := range test.count {
+			require.EqualValues(t, test.memory(i)<<20, set.ForMain("test/"+service(i), "app", nil).Min.MemoryBytes, name)
+		}
+	}
+}
+
+func TestTargetThatIsACustomResourceIsMappedOrNamed(t *testing.T) {
+	const autoscaler = `{kind: VerticalPodAutoscaler, metadata: {name: a, annotations: {%s}},
+  spec: {targetRef: {apiVersion: monitoring.coreos.com/v1, kind: Prometheus, name: main}}}`
+	_, notes, err := convert(fmt.Sprintf(autoscaler, ""))
+	require.NoError(t, err)
+	require.Contains(t, strings.Join(notes, "\n"), `test/main: the target is the custom resource "Prometheus"`)
+
+	set, notes, err := convert(fmt.Sprintf(autoscaler, "tidemark.dev/workload: StatefulSet/prometheus-main"))
+	require.NoError(t, err)
+	require.Empty(t, notes)
+	require.Equal(t, recommender.ModeEnforce, set.ForMain("test/prometheus-main", "prometheus", nil).Modes.Memory)
+
+	_, _, err = convert(fmt.Sprintf(autoscaler, "tidemark.dev/workload: prometheus-main"))
+	require.ErrorContains(t, err, "write a kind and a name")
 }
 
 func TestWrongVerticalPodAutoscalersAreRefused(t *testing.T) {
@@ -99,7 +134,7 @@ func TestStartupBoostOfAContainerReplacesThatOfThePod(t *testing.T) {
     {containerName: istio-proxy, startupBoost: {cpu: {type: Factor, factor: 1}}}]}}}`
 	set, _, err := convert(autoscaler)
 	require.NoError(t, err)
-	require.Equal(t, recommender.StartupBoost{CPUMillis: 500, Duration: 10 * time.Second}, set.For("test/web", nil).StartupBoost)
+	require.Equal(t, recommender.StartupBoost{CPUMillis: 500, Duration: 10 * time.Second}, set.ForMain("test/web", "web", nil).StartupBoost)
 	require.Equal(t, recommender.StartupBoost{Factor: 3}, set.ForSidecar("test/web", "logs", nil).StartupBoost)
 	require.Zero(t, set.ForSidecar("test/web", "istio-proxy", nil).StartupBoost)
 

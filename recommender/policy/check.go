@@ -231,6 +231,8 @@ func checkMatch(r *yamlfile.Reader, n yamlfile.Node, e *entry, earlier []*entry)
 	}
 	c := checker{r, e.path, &e.policy}
 	c.require(e.policy.Name != builtIn.Name, "is reserved for the defaults: choose another one", "name")
+	c.require(!e.includesMain || len(e.containers) > 0 || wrongMatch, "needs containers: without those, a policy is for main containers anyway", "include_main")
+	c.require(!e.includesMain || len(e.policy.Groups.Templates) == 0, "cannot be combined with groups, which belong to a whole workload", "include_main")
 	// Comparing every selector with every other one is quadratic, and aliases let a small file have very many.
 	const maxCompared = 5000
 	compared := e.selectors()

@@ -21,14 +21,19 @@ func (v Value) IsBuiltIn() bool { return strings.HasSuffix(v.Source, "built in")
 
 // Explain returns every value of the policy of a service that has an effect.
 func (s *Set) Explain(service string, labels map[string]string) []Value {
-	entry := s.find(service, labels)
+	return s.ExplainMain(service, "", labels)
+}
+
+// ExplainMain is like Explain, for the policy that ForMain returns.
+func (s *Set) ExplainMain(service, container string, labels map[string]string) []Value {
+	entry := s.find(service, container, labels)
 	return explain(&entry.policy, func(field string) string { return source(s.places, entry.path, field) })
 }
 
 // Listed is a policy of a file.
 type Listed struct {
 	Policy    *recommender.Policy // shared; it must not be changed
-	Selectors []Value             // those of the fields services, labels and containers that it has
+	Selectors []Value             // those of the fields services, labels, containers and include_main that it has
 	Values    []Value             // as from Explain
 }
 
@@ -56,6 +61,9 @@ func (e *entry) selectorValues() (values []Value) {
 		if len(globs) > 0 {
 			values = append(values, Value{Field: [...]string{"services", "labels", "containers"}[i], Value: strings.Join(globs, ", "), Source: "policy"})
 		}
+	}
+	if e.includesMain {
+		values = append(values, Value{Field: "include_main", Value: "true", Source: "policy"})
 	}
 	return values
 }

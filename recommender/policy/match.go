@@ -91,6 +91,10 @@ func (e *entry) matchContainer(container string) bool {
 	return slices.ContainsFunc(e.containers, func(g containerGlob) bool { return g.match(container) })
 }
 
+func (e *entry) matchMain(container string) bool {
+	return len(e.containers) == 0 || e.includesMain && e.matchContainer(container)
+}
+
 func (e *entry) match(service string, labels map[string]string) bool {
 	if !e.matchService(service) {
 		return false
@@ -137,11 +141,33 @@ func (s *Set) LabelNames() []string { return s.labelNames }
 // policy selects by a label that is absent, or the name is not of the form tenant/name and resembles one of its patterns. Such a
 // service should not be scaled down. For a sidecar the arguments are those of ForSidecar; otherwise container is empty.
 func (s *Set) Uncertain(service, container string, labels map[string]string, labelsMissing bool) error {
+	if container != "" {
+		if err := s.uncertain(service, labels, labelsMissing, func(e *entry) bool { return e.matchContainer(container) }); err != nil {
+			return err
+		}
+	}
+	// A sidecar follows its workload's policy in part.
+	return s.uncertain(service, labels, labelsMissing, func(e *entry) bool { return e.matchMain("") })
+}
+
+// UncertainMain is like Uncertain, with the arguments of ForMain. It also fails if a policy selects by the name of the main container,
+// and that is unknown.
+func (s *Set) UncertainMain(service, container string, labels map[string]string, labelsMissing bool) error {
+	if container == "" {
+		if names := s.MainContainers(service, labels); len(names) > 0 {
+			return fmt.Errorf("it has another policy if its main container is %s, but that name is unknown: let the source report the "+
+				"workload, or pass --container to policy explain", strings.Join(names, " or "))
+		}
+	}
+	return s.uncertain(service, labels, labelsMissing, func(e *entry) bool { return e.matchMain(container) })
+}
+
+func (s *Set) uncertain(service string, labels map[string]string, labelsMissing bool, isForContainer func(*entry) bool) error {
 	if !labelsMissing && strings.Count(service, "/") == 1 {
 		return nil
 	}
 	for _, e := range s.entries {
-		if container == "" && len(e.containers) > 0 || container != "" && !e.matchContainer(container) {
+		if !isForContainer(e) {
 			continue
 		}
 		if e.match(service, labels) {
@@ -150,9 +176,6 @@ func (s *Set) Uncertain(service, container string, labels map[string]string, lab
 		if err := e.uncertain(service, labels, labelsMissing); err != nil {
 			return err
 		}
-	}
-	if container != "" { // a sidecar follows its workload's policy in part
-		return s.Uncertain(service, "", labels, labelsMissing)
 	}
 	return nil
 }

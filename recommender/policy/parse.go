@@ -66,6 +66,7 @@ func readEntry(r *yamlfile.Reader, n yamlfile.Node, defaults recommender.Policy)
 		{Name: "services", To: list[serviceGlob]{to: &e.services, value: func(g *serviceGlob) any { return g }}},
 		{Name: "labels", To: &e.labels},
 		{Name: "containers", To: list[containerGlob]{to: &e.containers, value: func(g *containerGlob) any { return g }}},
+		{Name: "include_main", To: (*yamlfile.Bool)(&e.includesMain)},
 	}, policyFields(&e.policy)...))
 	setBuiltInMax(r.Places, e.path, &e.policy)
 	dropFineSteps(r.Places, e.path, &e.policy)

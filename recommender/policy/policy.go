@@ -22,7 +22,9 @@ type entry struct {
 	services   []serviceGlob   // any of them must match
 	labels     labelGlobs      // all of them must match
 	containers []containerGlob // if there are any, the policy is only for those sidecars of the services
-	policy     recommender.Policy
+	// includesMain says that a container that is named need not be a sidecar.
+	includesMain bool
+	policy       recommender.Policy
 }
 
 // Load reads a policy file. Its error lists every problem as "file:line:column: field: what is wrong: remedy".
@@ -42,13 +44,18 @@ func Default() *Set {
 // For returns the policy of a service: the first that matches its name and labels, or else the defaults. It is shared and
 // must not be changed.
 func (s *Set) For(service string, labels map[string]string) *recommender.Policy {
-	return &s.find(service, labels).policy
+	return s.ForMain(service, "", labels)
 }
 
-func (s *Set) find(service string, labels map[string]string) *entry {
+// ForMain is like For, for a service whose main container has a known name. Policies with include_main select by that name.
+func (s *Set) ForMain(service, container string, labels map[string]string) *recommender.Policy {
+	return &s.find(service, container, labels).policy
+}
+
+func (s *Set) find(service, container string, labels map[string]string) *entry {
 	last := len(s.entries) - 1
 	for _, entry := range s.entries[:last] {
-		if len(entry.containers) == 0 && entry.match(service, labels) {
+		if entry.matchMain(container) && entry.match(service, labels) {
 			return entry
 		}
 	}

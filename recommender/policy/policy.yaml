@@ -110,6 +110,12 @@ defaults:
     #containers: [istio-proxy, "log-*"]
     #max: {cpu: 2, memory: 1Gi}
 
+  # With include_main, it is for these containers also where they are the main one.
+  #- name: operators
+    #containers: manager
+    #include_main: true
+    #min: {memory: 512Mi}
+
   # Rules with parameters, all of which are optional. Windows are multiples of 10m, up to 8d; memory_window from 3h to 90d.
   #- name: by-usage
     #services: "web/*"

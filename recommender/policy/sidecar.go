@@ -65,7 +65,7 @@ func (s *Set) ExplainSidecar(service, container string, labels map[string]string
 	return explain(s.ForSidecar(service, container, labels), func(field string) string {
 		switch {
 		case inherited[field] != nil && !s.gives(named, field):
-			return "workload: " + source(s.places, s.find(service, labels).path, field)
+			return "workload: " + source(s.places, s.find(service, "", labels).path, field)
 		case named == nil || strings.HasSuffix(field, ".replicas"):
 			return "built in"
 		default:
@@ -110,5 +110,20 @@ func (e *entry) coversContainers(other *entry) bool {
 			return false
 		}
 	}
-	return len(other.containers) > 0 || len(e.containers) == 0
+	return len(e.containers) == 0 || len(other.containers) > 0 && (e.includesMain || !other.includesMain)
+}
+
+// MainContainers returns the names and globs of main containers for which a service has another policy than For returns.
+func (s *Set) MainContainers(service string, labels map[string]string) (names []string) {
+	for _, e := range s.entries {
+		if !e.includesMain || e.matchMain("") || !e.match(service, labels) {
+			continue
+		}
+		for _, g := range e.containers {
+			if s.find(service, g.text, labels) == e {
+				names = append(names, g.text)
+			}
+		}
+	}
+	return names
 }

@@ -41,7 +41,7 @@ func (p *Policy) GetServicePolicy(ctx context.Context, request *tidemarkv1.GetSe
 		return nil, err
 	}
 	set := p.Policies()
-	found, values := worker.PolicyFor(set, service, r.GetWorkload(), r.GetLabels()), set.Explain(service, r.GetLabels())
+	found, values := worker.PolicyFor(set, service, r.GetWorkload(), r.GetLabels()), set.ExplainMain(service, r.GetWorkload().GetContainer(), r.GetLabels())
 	if main, isSidecar := model.MainService(service, r.GetWorkload()); isSidecar {
 		values = set.ExplainSidecar(main, r.GetWorkload().GetContainer(), r.GetLabels())
 	}

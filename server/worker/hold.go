@@ -136,12 +136,12 @@ func labelHold(labels map[string]string) []recommender.Reason {
 // holdUncertain lets only a rescue pass if the service may be meant to have another policy.
 func holdUncertain(s subject, policies *policy.Set, d *recommender.Decision) {
 	main, isSidecar := model.MainService(s.name, s.workload)
-	container := ""
+	check := policies.UncertainMain
 	if isSidecar {
-		container = s.workload.GetContainer()
+		check = policies.Uncertain
 	}
 	cause, labelsMissing := s.labels[model.LabelsMissing]
-	if err := policies.Uncertain(main, container, s.labels, labelsMissing); err != nil {
+	if err := check(main, s.workload.GetContainer(), s.labels, labelsMissing); err != nil {
 		why := recommender.Reason{Code: reason.PolicyUncertain, Message: err.Error()}
 		if d.IsRescue() {
 			d.HoldScaleDown(s.policy(policies), why)

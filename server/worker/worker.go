@@ -377,7 +377,7 @@ func PolicyFor(policies *policy.Set, service string, workload *tidemarkv1.Worklo
 	if main, isSidecar := model.MainService(service, workload); isSidecar {
 		return policies.ForSidecar(main, workload.GetContainer(), labels)
 	}
-	return policies.For(service, labels)
+	return policies.ForMain(service, workload.GetContainer(), labels)
 }
 
 // Explain says how big a service should be, and how that comes about. Nothing is stored or shown to others.

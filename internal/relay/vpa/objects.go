@@ -18,12 +18,8 @@ import (
 	"github.com/tidemark-project/tidemark/internal/relay"
 )
 
-const (
-	// workloadAnnotation names the workload as KIND/NAME where targetRef is a custom resource that owns it.
-	workloadAnnotation = "tidemark.dev/workload"
-	// boostPrefix begins the annotations of a pod to which VPA has given extra CPU for its start.
-	boostPrefix = "vpaCpuStartupBoost/"
-)
+// boostPrefix begins the annotations of a pod to which VPA has given extra CPU for its start.
+const boostPrefix = "vpaCpuStartupBoost/"
 
 var autoscalerResource = schema.GroupVersionResource{Group: "autoscaling.k8s.io", Version: "v1", Resource: "verticalpodautoscalers"}
 
@@ -103,11 +99,11 @@ func stripAutoscaler(o *unstructured.Unstructured) (*autoscaler, relay.Workload)
 		a.invalid = fmt.Errorf("its spec cannot be read: %w", err)
 	}
 	a.workload = relay.Workload{Namespace: a.Namespace, Kind: a.spec.TargetRef.Kind, Name: a.spec.TargetRef.Name}
-	if text, ok := o.GetAnnotations()[workloadAnnotation]; ok {
+	if text, ok := o.GetAnnotations()[kube.VPAWorkloadAnnotation]; ok {
 		if kind, name, _ := strings.Cut(text, "/"); kind != "" && name != "" {
 			a.workload.Kind, a.workload.Name = kind, name
 		} else {
-			a.invalid = fmt.Errorf("its annotation %s is %.80q: write a kind and a name, such as StatefulSet/db", workloadAnnotation, text)
+			a.invalid = fmt.Errorf("its annotation %s is %.80q: write a kind and a name, such as StatefulSet/db", kube.VPAWorkloadAnnotation, text)
 		}
 	}
 	return a, a.workload

@@ -31,7 +31,8 @@ type exportCmd struct {
 	Format    string   `env:"-" default:"kustomize" enum:"kustomize,values" help:"What to print: kustomize (strategic merge patches) or values (resources for Helm)."`
 	MinChange percent  `placeholder:"PERCENT" help:"Leave services as they are unless a request or a limit should change by at least this much, such as 20%."`
 	All       bool     `env:"-" help:"Also print the services that stay as they are. Use it for a file that replaces the last export."`
-	Check     bool     `env:"-" help:"Exit with 1 if a change is due."`
+	Check     bool     `env:"-" help:"Exit with 1 if a change is due. With --write, change no file, and exit with 1 if one would change or a service is left out."`
+	Write     string   `env:"-" config:"-" placeholder:"DIR" help:"Change the amounts in the YAML files below this directory, instead of printing patches."`
 
 	NoNamespace bool     `env:"-" help:"Leave the namespace out of patches, for manifests that name none."`
 	Operator    []string `placeholder:"FILE" help:"Description of an operator that is not built in."`
@@ -43,7 +44,10 @@ type exportCmd struct {
 func (*exportCmd) Help() string {
 	return `It asks the server, or with --prometheus-url on the command line it makes a scan. It includes changes that only wait, as under
 observe-only or during a cool-down, and leaves out those that the policy forbids or whose data are in doubt. To use the patches, add
-their file to kustomization.yaml: "patches: [{path: tidemark.yaml}]".`
+their file to kustomization.yaml: "patches: [{path: tidemark.yaml}]".
+
+--write finds manifests by their kind and name. Mark any other resources block, as in Helm values, with a comment such as
+"# tidemark: shop/cart". It changes no file if a match is ambiguous.`
 }
 
 // Run prints a YAML document for each object or service that should change.
@@ -59,6 +63,9 @@ func (c *exportCmd) Run(ctx context.Context, command *kong.Context, stdout io.Wr
 		}
 		kustomize.Operators = append(kustomize.Operators, kind)
 	}
+	if err := c.checkWriteFlags(command); err != nil {
+		return err
+	}
 	recommendations, err := c.read(ctx, notes)
 	if err != nil {
 		return err
@@ -70,7 +77,12 @@ func (c *exportCmd) Run(ctx context.Context, command *kong.Context, stdout io.Wr
 	if note := describeUnknownSettings(recommendations); note != "" {
 		notes.printf("%s", note)
 	}
-	entries, due := c.choose(manifest.NewEntries(recommendations))
+	all := manifest.NewEntries(recommendations)
+	entries, due := c.choose(all)
+	if c.Write != "" {
+		return c.write(all, entries, kustomize.Operators, stdout, notes)
+	}
+	noteDeepCuts(entries, notes)
 	documents := manifest.Values(entries)
 	if c.Format == "kustomize" {
 		if err := c.checkOnePlace(entries); err != nil {
@@ -164,6 +176,18 @@ func (c *exportCmd) usable(all []*tidemarkv1.Recommendation, notes notes) (usabl
 		notes.printf("Left out, as the evaluation is pending or has failed: %s.", nameSome(unevaluated))
 	}
 	return usable, nil
+}
+
+func noteDeepCuts(entries []manifest.Entry, notes notes) {
+	var services []string
+	for _, entry := range entries {
+		if len(entry.DeepCuts()) > 0 {
+			services = append(services, entry.GetService())
+		}
+	}
+	if len(services) > 0 {
+		notes.printf("A limit of %s falls by more than half. Check that it is enough for a start, or take smaller steps with max_change.", nameSome(services))
+	}
 }
 
 // nameSome names the first few services, and counts the others.

@@ -1,6 +1,7 @@
 package operator
 
 import (
+	"iter"
 	"slices"
 
 	"github.com/tidemark-project/tidemark/internal/labelname"
@@ -71,4 +72,15 @@ func (p Path) Keys() (keys []string, ok bool) {
 		keys = append(keys, s.key)
 	}
 	return keys, true
+}
+
+// Steps yields the key of each step, and with it the value by which the step selects an item of a list, or "".
+func (p Path) Steps() iter.Seq2[string, string] {
+	return func(yield func(key, value string) bool) {
+		for _, s := range p {
+			if !yield(s.key, s.value) {
+				return
+			}
+		}
+	}
 }

@@ -1,4 +1,5 @@
-// Package manifest turns recommendations into what belongs in Git: Kustomize patches, or resources for Helm values.
+// Package manifest turns recommendations into what belongs in Git: Kustomize patches, resources for Helm values, or changes of the
+// files that are there.
 package manifest
 
 import (
@@ -26,7 +27,8 @@ type Entry struct {
 	Requests size.Size
 	Limits   size.Limits
 
-	mainContainer string // of its pod; empty if that is unknown, or an init container
+	writtenLimits size.Limits // those that are replaced in a file, which may differ from the current ones
+	mainContainer string      // of its pod; empty if that is unknown, or an init container
 }
 
 // NewEntries returns the entry of each service, which may be its current size.
@@ -40,7 +42,7 @@ func NewEntries(recommendations []*tidemarkv1.Recommendation) (entries []Entry) 
 	for _, r := range recommendations {
 		main, _ := model.MainService(r.GetService(), r.GetWorkload())
 		requests, limits := model.ManifestSize(r)
-		entries = append(entries, Entry{model.Lasting(r), requests, limits, containers[main]})
+		entries = append(entries, Entry{Recommendation: model.Lasting(r), Requests: requests, Limits: limits, mainContainer: containers[main]})
 	}
 	return entries
 }
@@ -108,16 +110,35 @@ func (e Entry) comments() []string {
 	if e.Change() == 0 {
 		return []string{e.GetService() + ": unchanged"}
 	}
-	comments := []string{e.GetService() + ": " + cmp.Or(strings.Join(changes, ", "), "a higher limit")}
+	return append([]string{e.GetService() + ": " + cmp.Or(strings.Join(changes, ", "), "another limit")}, e.Explanation()...)
+}
+
+// Explanation returns indented lines with what a reviewer should look at, and then the reasons.
+func (e Entry) Explanation() (lines []string) {
+	for _, cut := range e.DeepCuts() {
+		lines = append(lines, "  caution: "+cut)
+	}
 	for _, why := range e.GetReasons() {
 		if !reason.OnlyDelays(why.GetCode()) {
-			comments = append(comments, "  "+why.GetMessage())
+			lines = append(lines, "  "+why.GetMessage())
 		}
 	}
 	if !e.Limits.Known {
-		comments = append(comments, "  no source has reported its limits: if there are any, scale them with the requests")
+		lines = append(lines, "  no source has reported its limits: if there are any, scale them with the requests")
 	}
-	return comments
+	return lines
+}
+
+// DeepCuts names the limits that fall by more than half. No agent reverts a size in Git that turns out to be too small, and the
+// history may lack the service's start or its busiest day.
+func (e Entry) DeepCuts() (cuts []string) {
+	for _, r := range []size.Resource{size.CPU, size.Memory} {
+		from, to := max(model.LimitsFromAPI(e.GetCurrentLimits()).Get(r), e.writtenLimits.Get(r)), e.Limits.Get(r)
+		if to > 0 && 2*to < from {
+			cuts = append(cuts, fmt.Sprintf("the %s limit falls by more than half, from %s to %s", r, r.Format(from), r.Format(to)))
+		}
+	}
+	return cuts
 }
 
 // Values returns a document for each entry, with the field resources that most Helm charts have.

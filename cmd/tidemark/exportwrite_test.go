@@ -1,0 +1,193 @@
+package main
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+// resized is a container that should go from 2 cores and 4Gi, which is also its limit, to 500m and 1Gi.
+func resized(service, kind, container, more string) string {
+	namespace, name, _ := strings.Cut(strings.Split(service, ":")[0], "/")
+	return fmt.Sprintf(`service: %q workload {namespace: %q kind: %q name: %q container: %q} sizes_replicas: false
+		current {cpu_millis: 2000 memory_bytes: 4294967296 replicas: 2} recommended {cpu_millis: 500 memory_bytes: 1073741824 replicas: 2}
+		current_limits {memory_bytes: 4294967296} recommended_limits {memory_bytes: 1073741824} %s`, service, namespace, kind, name, container, more)
+}
+
+const (
+	oldAmounts = "{requests: {cpu: 2, memory: 4096Mi}, limits: {memory: 4Gi}}"
+	newAmounts = "{requests: {cpu: 500m, memory: 1Gi}, limits: {memory: 1Gi}}"
+)
+
+func deployment(metadata, podSpec string) string {
+	return "kind: Deployment\nmetadata: {" + metadata + "}\nspec:\n  replicas: 2\n  template:\n    spec:\n      " + strings.ReplaceAll(podSpec, "\n", "\n      ") + "\n"
+}
+
+// In the files of these tests, RESIZED stands for amounts that have to change, and KEPT for amounts that must stay.
+func TestExportEditsARepository(t *testing.T) {
+	const main = "containers:\n- name: main\n  resources: "
+	web := resized("shop/web", "Deployment", "main", "")
+	for name, test := range map[string]struct {
+		services []string
+		files    map[string]string
+		flags    string
+		status   int
+		prints   []string
+	}{
+		"a manifest is found by kind, name and namespace": {
+			services: []string{web},
+			files: map[string]string{
+				"all.yml": deployment("name: web, namespace: lab", main+"KEPT") + "---\n" + deployment("name: web", main+"RESIZED # mine") +
+					"---\n" + strings.Replace(deployment("name: web", main+"KEPT"), "Deployment", "StatefulSet", 1),
+				"overlay/env.yaml":        deployment("name: web", "containers:\n- name: main\n  env: []"),
+				"chart/templates/a.yaml":  "{{- if .Values.web }}\nkind: Deployment\n{{- end }}\n",
+				".git/not-part-of-it.yml": deployment("name: web", main+"KEPT"),
+			},
+			prints: []string{"all.yml:19: shop/web: requests.cpu from 2 to 500m, requests.memory from 4096Mi to 1Gi", "caution: the memory limit falls by more than half"},
+		},
+		"init containers of the same size follow, and native sidecars have their own": {
+			services: []string{web, resized("shop/web:proxy", "Deployment", "proxy", "")},
+			files: map[string]string{"web.yaml": deployment("name: web", main+"RESIZED\ninitContainers:\n- {name: migrate, resources: RESIZED}\n"+
+				"- {name: proxy, restartPolicy: Always, resources: RESIZED}\n- {name: logs, restartPolicy: Always, resources: KEPT}")},
+			prints: []string{"the init container migrate follows"},
+		},
+		"custom resources are found, also with lists": {
+			services: []string{resized("shop/db", "Cluster", "postgres", ""), resized("shop/api", "Rollout", "main", "")},
+			files: map[string]string{
+				"db.yaml":    "{apiVersion: postgresql.cnpg.io/v1, kind: Cluster, metadata: {name: db}, spec: {resources: RESIZED}}",
+				"other.yaml": "{apiVersion: cluster.x-k8s.io/v1, kind: Cluster, metadata: {name: db}, spec: {resources: KEPT}}",
+				"api.yaml":   "apiVersion: argoproj.io/v1alpha1\n" + strings.Replace(deployment("name: api", main+"RESIZED"), "Deployment", "Rollout", 1),
+			},
+		},
+		"a marker wins over a manifest": {
+			services: []string{web, resized("shop/cart", "Deployment", "main", "")},
+			files: map[string]string{
+				"base.yaml":   deployment("name: web", main+"KEPT"),
+				"values.yaml": "web:\n  # tidemark: shop/web\n  # It is slow.\n  resources: RESIZED\ncart:\n  mainResources: RESIZED #tidemark: shop/cart\n",
+			},
+		},
+		"a marker takes only the block that it is at": {
+			services: []string{web, resized("shop/cart", "Deployment", "main", ""), resized("shop/old", "Deployment", "main", ""), resized("shop/mesh", "Deployment", "main", "")},
+			files: map[string]string{
+				"values.yaml": "resources:\n  web: RESIZED # tidemark: shop/web\n  other: KEPT\n# resources: # tidemark: shop/old\ninitResources: KEPT\n" +
+					"proxy:\n  resources: {cpu: {request: 2}} # tidemark: shop/mesh\n",
+				"cart.yaml":     deployment("name: cart", main+"KEPT"),
+				"template.yaml": "{{- if .a }}\nresources: KEPT # tidemark: shop/cart\n{{- end }}\n",
+			},
+			prints: []string{"shop/old is left out: no file has", "shop/mesh is left out: its marker is misplaced", "template.yaml marks it, but is a template"},
+		},
+		"what cannot be placed is named": {
+			services: []string{
+				web, resized("shop/lost", "Deployment", "main", ""), resized("shop/shared", "Deployment", "main", ""),
+				resized("shop/flux", "Deployment", "main", ""), resized("shop/astray", "Deployment", "main", ""),
+			},
+			files: map[string]string{
+				"web.yaml":    deployment("name: web", main+"RESIZED"),
+				"tabs.yaml":   "metadata:\n\tname: lost\n",
+				"astray.yaml": "# tidemark: shop/astray\n" + deployment("name: astray", main+"KEPT"),
+				"values.yaml": "a: {resources: &big KEPT} # tidemark: shop/shared\nb: {resources: *big}\nc:\n  resources: KEPT # tidemark: shop/wbe\n" +
+					"d:\n  resources: # tidemark: shop/flux\n    requests:\n      cpu: ${CPU}\n",
+			},
+			prints: []string{
+				`shop/lost is left out: no file has the Deployment "lost"`, `"# tidemark: shop/lost"`, "line 1 is shared through a YAML anchor",
+				"tabs.yaml has its name", `line 8 has "${CPU}"`, "values.yaml:4 is marked for shop/wbe", "astray.yaml:1: the marker of shop/astray belongs",
+			},
+		},
+		"two blocks for a service stop all changes": {
+			services: []string{web, resized("shop/cart", "Deployment", "main", "")},
+			files: map[string]string{
+				"cart.yaml": deployment("name: cart", main+"KEPT"), "a.yaml": deployment("name: web", main+"KEPT"), "b.yaml": deployment("name: web", main+"KEPT"),
+			},
+			status: 1, prints: []string{"ambiguous", "a.yaml:9", "b.yaml:9"},
+		},
+		"so does a base of two namespaces, even if one of them stays as it is": {
+			services: []string{web, strings.ReplaceAll(resized("lab/web", "Deployment", "main", ""), "500 ", "2000 ") + ` withheld: "memory"`},
+			files:    map[string]string{"base.yaml": deployment("name: web", main+"KEPT")},
+			status:   1, prints: []string{"base.yaml:9 matches [lab/web shop/web]"},
+		},
+		"a check changes nothing": {
+			services: []string{web}, files: map[string]string{"web.yaml": deployment("name: web", main+"KEPT")}, flags: " --check",
+			status: 1, prints: []string{"the files of 1 of the services would change"},
+		},
+		"a directory without the services is an error": {
+			services: []string{web}, files: map[string]string{"a.yaml": "a: b"}, status: 1, prints: []string{"has any of the services"},
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Setenv("XDG_CONFIG_HOME", t.TempDir())
+			t.Chdir(t.TempDir())
+			for path, content := range test.files {
+				require.NoError(t, os.MkdirAll(filepath.Dir(path), 0o755))
+				require.NoError(t, os.WriteFile(path, []byte(strings.NewReplacer("RESIZED", oldAmounts, "KEPT", oldAmounts).Replace(content)), 0o640))
+			}
+			command := "export --write ." + test.flags + serveFixed(t, test.services...)
+			again := outputTest{command: command, status: test.status}
+			if test.status == 0 {
+				again.prints = []string{"No file has been changed"}
+			}
+			for _, run := range []outputTest{{command: command, status: test.status, prints: test.prints}, again} {
+				checkOutputs(t, []outputTest{run})
+				for path, content := range test.files {
+					got, err := os.ReadFile(path)
+					require.NoError(t, err)
+					require.Equal(t, strings.NewReplacer("RESIZED", newAmounts, "KEPT", oldAmounts).Replace(content), string(got), path)
+					info, err := os.Stat(path)
+					require.NoError(t, err)
+					require.EqualValues(t, 0o640, info.Mode().Perm())
+				}
+			}
+		})
+	}
+}
+
+func TestExportWritesOnlyWhatIsDue(t *testing.T) {
+	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
+	web, held := resized("shop/web", "Deployment", "main", ""), resized("shop/web", "Deployment", "main", `withheld: "memory"`)
+	sizesReplicas := strings.NewReplacer("sizes_replicas: false", "sizes_replicas: true")
+	scaled := strings.Replace(sizesReplicas.Replace(web), "1073741824 replicas: 2", "1073741824 replicas: 3", 1)
+	applied := strings.NewReplacer("2000 ", "500 ", "4294967296", "1073741824").Replace(web)
+	marked := func(resources string) string { return "# tidemark: shop/web\nresources:" + resources + "\n" }
+	pod := func(resources, more string) string {
+		return deployment("name: web", "containers: [{name: main, resources: "+resources+"}]"+more)
+	}
+	withReplicas := func(replicas, manifest string) string {
+		return strings.Replace(manifest, "replicas: 2", "replicas: "+replicas, 1)
+	}
+	for name, test := range map[string]struct{ service, flags, before, after, prints string }{
+		"an empty block gets all amounts, as it may switch a chart's preset off": {
+			held, "", marked(" {}"), marked("\n  requests:\n    cpu: 500m\n    memory: 4Gi\n  limits:\n    memory: 4Gi"), "requests.cpu set to 500m",
+		},
+		"a patch gets only those that change": {held, "", marked(" {requests: {cpu: 2}}"), marked(" {requests: {cpu: 500m}}"), "from 2 to 500m"},
+		"a request that followed its limit is written out": {
+			web, "", marked(" {limits: {memory: 4Gi}}"), marked(" {requests: {cpu: 500m, memory: 1Gi}, limits: {memory: 1Gi}}"), "set to 1Gi",
+		},
+		"memory that a person has raised in Git stays": {
+			held, " --all", marked(" {requests: {cpu: 2, memory: 8Gi}}"), marked(" {requests: {cpu: 500m, memory: 8Gi}}"), "has other amounts of memory",
+		},
+		"what an agent has applied is left out": {applied, "", marked(" " + oldAmounts), marked(" " + oldAmounts), "No file has been changed"},
+		"unless all is asked for":               {applied, " --all", marked(" " + oldAmounts), marked(" " + newAmounts), "falls by more than half, from 4Gi"},
+		"replicas are written":                  {scaled, "", pod(oldAmounts, ""), withReplicas("3", pod(newAmounts, "")), "replicas from 2 to 3"},
+		"but not over a variable": {
+			scaled, "", withReplicas("${N}", pod(oldAmounts, "")), withReplicas("${N}", pod(newAmounts, "")), "should have 3 replicas",
+		},
+		"an init container follows in the resource that it shares": {
+			web, "", pod(oldAmounts, "\ninitContainers: [{name: a, resources: {requests: {cpu: 2, memory: 64Mi}}}, {name: b}]"),
+			pod(newAmounts, "\ninitContainers: [{name: a, resources: {requests: {cpu: 500m, memory: 64Mi}}}, {name: b}]"), "the init container a follows",
+		},
+	} {
+		path := filepath.Join(t.TempDir(), "a.yaml")
+		require.NoError(t, os.WriteFile(path, []byte(test.before), 0o600))
+		checkOutputs(t, []outputTest{{command: "export --write " + path + test.flags + serveFixed(t, test.service), prints: []string{test.prints}}})
+		got, err := os.ReadFile(path)
+		require.NoError(t, err)
+		require.Equal(t, test.after, string(got), name)
+	}
+	checkOutputs(t, []outputTest{
+		{command: "export --write . --format values", status: 1, prints: []string{"--format cannot be combined"}},
+		{command: "export --write missing", status: 1, prints: []string{"--write: stat missing"}},
+	})
+}

@@ -108,7 +108,7 @@ bench-sweep: build engine ## Measure evaluations of 100,000 services, including 
 	@cd bench && go run ./sweep --tidemark "$(CURDIR)/build/tidemark" --out "$(CURDIR)/build/bench/sweep.json"
 
 .PHONY: bench-fleet
-bench-fleet: build engine released ## Measure 10,000 and 100,000 services in operation, in turn with the last release (about 90 minutes).
+bench-fleet: build engine released ## Measure 10,000 and 100,000 services in operation, in turn with the last release (two hours; ARGS="--services 50000" on slow cores).
 	@cd bench && go run ./fleet --tidemark "$(CURDIR)/build/tidemark" --release "$(lastword $(RELEASE_DIRS))/tidemark" \
 	  --out "$(CURDIR)/build/bench/fleet.json" $(ARGS)
 

@@ -142,9 +142,20 @@ func main() {
 	r.CostGrowth = ratio(r.Cores*float64(r.Small.Services), r.Small.Cores*float64(r.Services))
 	r.CoresOverRelease, r.KillMedianOverRelease = ratio(r.Cores, r.Release.Cores), ratio(r.KillMedian, r.Release.KillMedian)
 	r.SmallCoresOverRelease, r.SourcesCoresOverRelease = ratio(r.Small.Cores, r.Release.Small.Cores), ratio(r.Sources.Cores, r.Release.Sources.Cores)
-	fmt.Printf("A service of the large fleet costs %.2f times as much CPU as one of the small fleet.\n", r.CostGrowth)
-	fmt.Printf("Over the release, the cores are %.2f (large), %.2f (small) and %.2f (small sources), and the median answer to a kill is %.2f.\n",
-		r.CoresOverRelease, r.SmallCoresOverRelease, r.SourcesCoresOverRelease, r.KillMedianOverRelease)
+	for _, figure := range []struct {
+		name  string
+		ratio float64
+	}{
+		{"CPU for a service, of the large fleet over the small one", r.CostGrowth},
+		{"Cores of the large fleet over the release", r.CoresOverRelease},
+		{"Cores of the small fleet over the release", r.SmallCoresOverRelease},
+		{"Cores with small sources over the release", r.SourcesCoresOverRelease},
+		{"Median answer to a kill over the release", r.KillMedianOverRelease},
+	} {
+		if figure.ratio > 0 {
+			fmt.Printf("%s: %.2f\n", figure.name, figure.ratio)
+		}
+	}
 	if err := testbed.Save(*out, r); err != nil {
 		log.Fatal(err)
 	}

@@ -54,7 +54,8 @@ server:
   # Of the container and the Service. http serves the console, the HTTP API, metrics and probes.
   ports: {grpc: 8433, http: 8434}
   extraArgs: []
-  # Includes the embedded ClickHouse, which sizes itself by the memory limit.
+  # Includes the embedded ClickHouse, which sizes itself by the memory limit. The memory is for up to 10,000 services, which need 350m:
+  # see Capacity in docs/operate/production.md.
   resources:
     requests: {cpu: 250m, memory: 1Gi}
     limits: {memory: 2Gi}
@@ -63,7 +64,7 @@ server:
 persistence:
   enabled: true # with false, the data is lost with the pod
   existingClaim: ""
-  size: 10Gi
+  size: 10Gi # for up to 10,000 services
   # These three cannot change once the claim exists.
   storageClass: "" # by default the cluster's; "-" for none
   volumeName: "" # a PersistentVolume that you created

@@ -122,12 +122,8 @@ func (f *feeder) addOccasional(request *tidemarkv1.WriteSamplesRequest, due time
 	}
 }
 
-// sendSurges has each service run into its CPU limit once a day. The sources
-// of the release have no such signals.
+// sendSurges has each service run into its CPU limit once a day.
 func (f *feeder) sendSurges(ctx context.Context) error {
-	if f.fleet.isRelease {
-		return nil
-	}
 	names := slices.Clone(f.fleet.names)
 	shuffle(names)
 	slices.Reverse(names) // The OOM kills begin at the other end.

@@ -59,7 +59,6 @@ type fleets struct {
 // setup is one run: a program and a fleet.
 type setup struct {
 	program           string
-	isRelease         bool // its sources and agent know no CPU signals
 	services, sources int
 	duration          time.Duration
 }
@@ -132,9 +131,9 @@ func main() {
 			log.Fatal(err)
 		}
 		if *release != "" {
-			*fleet.release = mustMeasure(setup{*release, true, fleet.services, fleet.sources, *duration}, vpa)
+			*fleet.release = mustMeasure(setup{*release, fleet.services, fleet.sources, *duration}, vpa)
 		}
-		*fleet.build = mustMeasure(setup{*program, false, fleet.services, fleet.sources, *duration}, vpa)
+		*fleet.build = mustMeasure(setup{*program, fleet.services, fleet.sources, *duration}, vpa)
 	}
 	if *only == "" || *only == "old" {
 		r.measureAges(*program, *release, *services/10, *days)

@@ -61,9 +61,6 @@ func pastStatements(s agedSetup, from, to time.Time) []string {
 				recommended_cpu_millis, recommended_memory_bytes, recommended_replicas, target_cpu_millis, target_memory_bytes, target_replicas, written_at)
 			SELECT service, toUnixTimestamp64Micro(at) - 5000000, 'OK', 'default', cpu_before, memory, replicas, cpu, memory, replicas, cpu, memory, replicas, at
 			FROM `+sizes+" WHERE NOT is_job")
-	if s.isRelease {
-		return statements
-	}
 	return append(statements, fmt.Sprintf(`INSERT INTO service_recommendation_adjustments
 			(service, revision, resource, cause, current_request, target_request, current_limit, target_limit, written_at)
 		SELECT service, toUnixTimestamp64Micro(at) - 5000000, 'cpu', if(cpu > cpu_before, 'NEEDS_MORE_CPU', 'NEEDS_LESS_CPU'), cpu_before, cpu, %d, %[1]d, at

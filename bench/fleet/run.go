@@ -102,11 +102,7 @@ func (r *run) start(ctx context.Context, webhook string) error {
 	}
 	r.processes["source cron"] = r.bed.Start("source", "cron")
 	r.processes["source clickhouse"] = r.bed.Start("source", "clickhouse")
-	agent := []string{"webhook", webhook}
-	if !r.feeder.fleet.isRelease {
-		agent = append(agent, "--temporary-cpu")
-	}
-	r.processes["agent"] = r.bed.Start("agent", agent...)
+	r.processes["agent"] = r.bed.Start("agent", "webhook", webhook, "--temporary-cpu")
 	return nil
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/ClickHouse/clickhouse-go/v2/lib/driver"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	"k8s.io/apimachinery/pkg/util/version"
 
 	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/clickhousetest"
@@ -22,10 +23,15 @@ import (
 )
 
 // The releases that tests name because they lack something.
-const first, second = "0.1.0", "0.2.0"
+const first, second, third = "0.1.0", "0.2.0", "0.3.0"
 
 // build is one version of Tidemark.
 type build struct{ version, sources, binary string }
+
+// isAfter reports whether a release is newer than one of those above.
+func (b build) isAfter(release string) bool {
+	return version.MustParse(b.version).GreaterThan(version.MustParse(release))
+}
 
 // builds returns the releases, oldest first, and the build under test. It makes the test a parallel one of a suite.
 func builds(t *testing.T, suite string) (releases []build, current build) {

@@ -59,13 +59,21 @@ func (s *site) fill(released build) (target string) {
 		s.exec("INSERT INTO service_group_advice VALUES ('prod/limited', 2, 'busy')")
 		s.exec("INSERT INTO service_recommendation_groups VALUES ('prod/limited', 1, 'small', 1, 2, 2, 1000, 1073741824, 0, now())")
 	}
-	if released.version != first && released.version != second {
+	if released.isAfter(second) {
 		s.addSignal("prod/limited", "memory_page_cache_bytes")
 		s.addSignal("prod/limited", "memory_eviction")
 		s.exec("INSERT INTO service_settings VALUES ('prod/limited', true, now(), 'redis', 'maxmemory', 1e8, 2e8, 1073741824, 'fixed', false, now())")
 		s.exec("INSERT INTO service_conflicts VALUES ('prod/limited', 'two sources report it', 'source eu', now())")
 		s.exec("INSERT INTO signal_discards VALUES ('prod/limited', now() - 7200, now() - 3600)")
 		s.exec("INSERT INTO tenant_totals VALUES ('prod', toStartOfHour(now() - 7200), 1000, 1e9, 500, 5e8, 600, 6e8, now())")
+	}
+	if released.isAfter(third) {
+		s.run(released, "discard", "prod/limited", "--since=1m")
+		s.addService("prod/held")
+		s.addService("prod/pinned")
+		s.await("(?s)prod/held.*prod/pinned", released, "list")
+		s.run(released, "hold", "prod/held", "--reason=a migration")
+		s.run(released, "pin", "prod/pinned", "--memory=3Gi", "--for=24h")
 	}
 	return s.recommendation(released, "get", "prod/db").GetTarget().String()
 }
@@ -89,6 +97,10 @@ func (s *site) requireWhole(current build, before map[string][]string, target st
 	require.Contains(s.t, s.run(current, "runs"), "often")
 	require.Regexp(s.t, `"usage".*"sizes".*KILLED_FOR_MEMORY.*memory_kill_bytes`, s.mustCall(http.MethodGet, "/v1/history/prod/db", ""))
 	require.Regexp(s.t, raised, s.mustCall(http.MethodGet, "/v1/changes", ""))
+	if _, hasOverrides := before["service_overrides"]; hasOverrides {
+		require.Regexp(s.t, "prod/held.*a migration", s.run(current, "overrides"))
+		require.EqualValues(s.t, 3<<30, s.recommendation(current, "evaluate", "prod/pinned").GetTarget().GetMemoryBytes())
+	}
 	s.addService("prod/new")
 	s.addSignal("prod/new", "disk_full")
 	require.Equal(s.t, []string{"disk_full"}, s.column("SELECT metric_name FROM recommendation_signals WHERE service = 'prod/new'"))

@@ -44,6 +44,12 @@ func (s Schema) Validate() error {
 //go:embed migrations/*.sql
 var migrationFiles embed.FS
 
+// Snapshot is what all migrations lead to on one server, as a script. Tests create their tables from it, which takes a third of the
+// statements. Servers always run the migrations.
+//
+//go:embed schema.sql
+var Snapshot string
+
 var (
 	migrations, _ = fs.Glob(migrationFiles, "migrations/*.sql") // sorted, so the first is version 1
 	templates     = template.Must(template.ParseFS(migrationFiles, migrations...))

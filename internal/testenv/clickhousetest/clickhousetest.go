@@ -20,6 +20,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 
 	"github.com/ClickHouse/clickhouse-go/v2"
@@ -127,21 +128,38 @@ func Main(m *testing.M, options ...goleak.Option) {
 var (
 	// start starts the server of this process, which can have only one, and returns its address.
 	start = sync.OnceValues(func() (string, error) {
-		server, err := engine.Open(engine.Config{Deduplicate: true})
+		directory, err := makeDirectory()
 		if err != nil {
 			return "", err
 		}
+		server, err := engine.Open(engine.Config{Directory: directory, Deduplicate: true})
+		if err != nil {
+			return "", errors.Join(err, os.RemoveAll(directory))
+		}
 		listener, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
-			return "", errors.Join(err, server.Close())
+			return "", errors.Join(err, server.Close(), os.RemoveAll(directory))
 		}
 		served := make(chan error, 1)
 		go func() { served <- server.Serve(listener) }()
-		stop = func() error { return errors.Join(server.Close(), <-served) }
+		stop = func() error { return errors.Join(server.Close(), <-served, os.RemoveAll(directory)) }
 		return listener.Addr().String(), nil
 	})
 	stop = func() error { return nil }
 )
+
+// makeDirectory returns a new directory for the engine's data. Each insert creates and removes many small files, which is cheaper in
+// memory than on a disk. But a container may have as little as 64 MiB there.
+func makeDirectory() (string, error) {
+	const memory, neededBytes, pattern = "/dev/shm", 4 << 30, "tidemark-clickhouse-"
+	var space syscall.Statfs_t
+	if err := syscall.Statfs(memory, &space); err == nil && space.Bavail*uint64(space.Bsize) >= neededBytes {
+		if directory, err := os.MkdirTemp(memory, pattern); err == nil {
+			return directory, nil
+		}
+	}
+	return os.MkdirTemp("", pattern)
+}
 
 // stopAfter stops ClickHouse when the tests have run.
 type stopAfter struct{ tests *testing.M }

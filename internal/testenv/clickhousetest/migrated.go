@@ -3,6 +3,7 @@ package clickhousetest
 import (
 	"context"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -15,8 +16,17 @@ import (
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 )
 
-// idle holds the names of migrated databases that no test uses. The migrations take many times longer than emptying the tables.
+// idle holds the names of migrated databases that no test uses. Creating the tables takes many times longer than emptying them.
 var idle = make(chan string, 64)
+
+var syncSetting = regexp.MustCompile(`(fsync_after_insert|fsync_part_directory) = 1`)
+
+// SnapshotStatements returns the statements of clickhouse.Snapshot for another database.
+func SnapshotStatements(database string) []string {
+	script := strings.NewReplacer(" tidemark.", " "+database+".", "'tidemark'", "'"+database+"'").Replace(clickhouse.Snapshot)
+	statements := strings.Split(strings.TrimSuffix(script, ";\n"), ";\n\n")
+	return append([]string{"CREATE DATABASE IF NOT EXISTS " + database}, statements...)
+}
 
 // Connect returns Tidemark's client of the database, until the test ends.
 func (a Address) Connect(tb testing.TB) *clickhouse.DB {
@@ -45,10 +55,10 @@ func Migrated(tb testing.TB) Address {
 	default:
 		db.name = newDatabaseName()
 		address.Database = db.name
-		require.NoError(tb, address.Connect(tb).Create(tb.Context(), clickhouse.Schema{}))
-		// No test here loses power, so none has to wait for the disk.
-		db.forEach("ALTER TABLE %s RESET SETTING fsync_after_insert, fsync_part_directory",
-			"SELECT name FROM system.tables WHERE database = '$db' AND create_table_query LIKE '%fsync_after_insert%'")
+		for _, statement := range SnapshotStatements(db.name) {
+			// No test here loses power, so none has to wait for the disk.
+			db.exec(syncSetting.ReplaceAllString(statement, "$1 = 0"))
+		}
 	}
 	definitions := db.definitions()
 	tb.Cleanup(func() {

@@ -49,6 +49,14 @@ func TestOrderOfFloorsChangesNothing(t *testing.T) {
 	})
 }
 
+// isTradedFor reports whether a decision picks a size of the catalogue that has more of a resource, and less of the other one.
+func isTradedFor(p *recommender.Policy, d recommender.Decision, r size.Resource) bool {
+	if len(p.Catalogue) == 0 || d.Target.Get(r) <= d.Current.Get(r) {
+		return false
+	}
+	return d.Target.CPUMillis < d.Current.CPUMillis || d.Target.MemoryBytes < d.Current.MemoryBytes
+}
+
 func TestFurtherSignOfShortageLowersNoTarget(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		p, h := drawService(t)
@@ -61,6 +69,11 @@ func TestFurtherSignOfShortageLowersNoTarget(t *testing.T) {
 			after := recommender.Decide(p, h)
 			for _, r := range size.Resources {
 				if r != short && isCoupled { // A coupled size may trade one resource for the other.
+					continue
+				}
+				if isTradedFor(p, before, r) { // A sign that holds the other resource ends the trade, and with it the surplus.
+					needed := min(before.Target.Get(r), max(before.Current.Get(r), before.Need.Get(r)))
+					require.GreaterOrEqual(t, after.Target.Get(r), needed, "%s: %+v\n%+v", sign, before, after)
 					continue
 				}
 				require.GreaterOrEqual(t, after.Target.Get(r), before.Target.Get(r), "%s: %+v\n%+v", sign, before, after)

@@ -14,6 +14,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/tidemark-project/tidemark/clients/agent"
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -94,6 +95,7 @@ const podSpec = `{
   containers: [{name: db, image: db, resources: {requests: {cpu: 1, memory: 2Gi}, limits: {cpu: 2, memory: 2Gi}}}]}`
 
 func TestDaemonSetIsResizedInPlace(t *testing.T) {
+	testenv.Only(t, "kubedev") // which runs the controller of DaemonSets
 	t.Parallel()
 	s := newLab(t).newSite().withWebhook().start()
 	s.post("/apis/apps/v1", "daemonsets", fmt.Sprintf(`

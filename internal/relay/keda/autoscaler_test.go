@@ -15,6 +15,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/tidemark-project/tidemark/internal/relay/keda/externalscaler"
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/relaytest"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
@@ -71,6 +72,7 @@ func (l *lab) awaitRolledOut() (replicas int32) {
 }
 
 func TestRolloutUnderTheRealAutoscalerKeepsItsReplicas(t *testing.T) {
+	testenv.Only(t, "kubedev") // which runs the controller of autoscalers
 	// Beyond 18 replicas no value of the metric is outside the tolerance around one more pod, so those stay.
 	for _, c := range []struct{ replicas, surge, most int32 }{{10, 1, 10}, {18, 1, 18}, {25, 1, 26}, {12, 0, 12}, {25, 0, 26}} {
 		replicas := c.replicas
@@ -99,6 +101,7 @@ func TestRolloutUnderTheRealAutoscalerKeepsItsReplicas(t *testing.T) {
 }
 
 func TestRealAutoscalerFollowsTidemarkAndKeepsAPersonsNumber(t *testing.T) {
+	testenv.Only(t, "kubedev") // which runs the controller of autoscalers
 	l := newLab(t, "Deployment")
 	awaitRounds := l.runAutoscaler()
 	l.Advise(relaytest.Service, size.Size{Replicas: 4})
@@ -115,6 +118,7 @@ func TestRealAutoscalerFollowsTidemarkAndKeepsAPersonsNumber(t *testing.T) {
 }
 
 func TestRealAutoscalerRemovesNoReplicaWhileAPodCannotBeCreated(t *testing.T) {
+	testenv.Only(t, "kubedev") // which runs the controller of autoscalers
 	l := newLab(t, "Deployment")
 	l.Scale("Deployment", 24)
 	l.awaitRolledOut()

@@ -1,8 +1,8 @@
 // Package kubetest gives tests a real Kubernetes API server, with the controllers of StatefulSets and Deployments.
 //
-// It is the program that the variable TIDEMARK_KUBE_APISERVER names, see internal/testenv/kubedev; `make test-kube` builds it and sets
-// the variable. Without it and in `make test`, tests are skipped. A process of tests starts one server for
-// all its tests, each of which works in a namespace of its own. A package that uses this one must have
+// It is the program that the variable TIDEMARK_KUBE_APISERVER names: internal/testenv/controlplane under `make test-kube`, and
+// internal/testenv/kubedev under `make test-kubedev`. Without it and in `make test`, tests are skipped. A process of tests starts one
+// server for all its tests, each of which works in a namespace of its own. A package that uses this one must have
 //
 //	func TestMain(m *testing.M) { kubetest.Main(m) }
 //

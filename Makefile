@@ -1,4 +1,4 @@
-# Everything a contributor needs. Tools are pinned here and installed by make itself into .tools, which git ignores.
+# Everything a contributor needs. Make installs the tools itself, as internal/testenv/tools.mk describes.
 SHELL := bash
 .SHELLFLAGS := -eu -o pipefail -c
 .DEFAULT_GOAL := help
@@ -9,51 +9,21 @@ SHELL := bash
 export CGO_ENABLED := 0
 export GOFLAGS     := $(filter-out -trimpath,$(shell go env GOFLAGS)) -trimpath
 
-GOLANGCI_LINT_VERSION      := v2.15.0
-PROTOC_GEN_GO_VERSION      := v1.36.12
-PROTOC_GEN_GO_GRPC_VERSION := v1.6.2
-GRPC_GATEWAY_VERSION       := v2.29.0
-BUF_VERSION                := 1.75.0
-PROTOVALIDATE_VERSION      := v1.2.2
-GOOGLE_GAX_VERSION         := 5.0.8
-UPLOT_VERSION              := 1.6.32
-KUBE_STATE_METRICS_VERSION := v2.20.0
-# What the node of `make test-node` runs.
-NODE_KUBERNETES_VERSION    := 1.34.3
-NODE_DEBIAN_SUITE          := trixie
-# As required by the module internal/testenv/kubedev.
-KUBERNETES_VERSION         := $(shell sed -n 's|^\tk8s.io/kubernetes ||p' internal/testenv/kubedev/go.mod)
-
-# Each tool lies under its version, so that a new version is a new target.
-TOOLS          := $(CURDIR)/.tools
-GOLANGCI_LINT  := $(TOOLS)/golangci-lint/$(GOLANGCI_LINT_VERSION)/golangci-lint
-PLUGINS        := $(TOOLS)/protoc-gen/$(PROTOC_GEN_GO_VERSION)-$(PROTOC_GEN_GO_GRPC_VERSION)
-HTTP_PLUGINS   := $(TOOLS)/grpc-gateway/$(GRPC_GATEWAY_VERSION)
-BUF            := $(TOOLS)/buf/$(BUF_VERSION)/node_modules/.bin/buf
-KUBE_APISERVER := $(TOOLS)/kube-apiserver/$(KUBERNETES_VERSION)/kubedev
-NODE_TOOLS     := $(TOOLS)/node/$(NODE_KUBERNETES_VERSION)-$(NODE_DEBIAN_SUITE)
-STATE_METRICS  := $(TOOLS)/kube-state-metrics/$(KUBE_STATE_METRICS_VERSION)/kube-state-metrics
-
-# The embedded ClickHouse engine; any process of ours that needs it looks here first.
-ENGINES    := internal/engine/libchdb/packages.txt
-engine_path = $(addprefix $(TOOLS)/chdb/,$(shell awk '$$1 == "$1" {print $$3 "/node_modules/" $$2 "/libchdb.so"}' $(ENGINES)))
-HOST       := $(shell go env GOHOSTOS)_$(shell go env GOHOSTARCH)
-CHDB       := $(call engine_path,$(HOST))
-export CHDB_LIB_PATH := $(CHDB)
-export TIDEMARK_KUBE_APISERVER := $(KUBE_APISERVER)
+PROTOVALIDATE_VERSION := v1.2.2
+GOOGLE_GAX_VERSION    := 5.0.8
+UPLOT_VERSION         := 1.6.32
 
 # What `make breaking` compares the API with: the last commit of main that everybody has.
 AGAINST ?= $(shell git rev-parse -q --verify origin/main | grep -vx "$$(git rev-parse HEAD)" || git rev-parse -q --verify HEAD~1)
 # The releases that every build stays compatible with, oldest first, and their commits.
-RELEASES     := 0.1.0 0.2.0 0.3.0
+RELEASES     := 0.1.0 0.2.0 0.3.0 0.4.0
 COMMIT_0.1.0 := 41cfa5b
 COMMIT_0.2.0 := 86de13a
 COMMIT_0.3.0 := cb38abe
-RELEASE_DIRS := $(addprefix $(TOOLS)/releases/,$(RELEASES))
-export TIDEMARK_RELEASES := $(subst $() ,:,$(RELEASE_DIRS))
+COMMIT_0.4.0 := 0e2d16d
 # The buf module with what KEDA calls, which is no part of the API.
 SCALER_PROTO := internal/relay/keda
-# Which packages `make test`, `make test-plain`, `make test-race`, `make fuzz` and `make lint` look at.
+# Which packages `make test`, `make test-slow`, `make test-race`, `make fuzz` and `make lint` look at.
 PKG ?= ./...
 # What `make demo`, the test suites and some benchmarks are given.
 ARGS ?=
@@ -64,6 +34,7 @@ FUZZTIME ?= 10s
 
 VERSION := $(shell git describe --tags --always --dirty 2>/dev/null || echo unknown)
 
+include internal/testenv/tools.mk
 include clients/agent/kubernetes/operators.mk
 include deploy/chart.mk
 include deploy/dist.mk
@@ -89,8 +60,8 @@ demo: build engine ## Run everything on a simulated fleet. ARGS="--once --json" 
 
 .PHONY: docs
 docs: export UPDATE_DOCS := 1
-docs: engine ## Generate the reference pages: flags, policy fields, metrics and reason codes.
-	@go test -count=1 -run 'ListsEvery|ListEvery' ./cmd/tidemark ./recommender/policy ./internal/reason
+docs: engine ## Generate the reference pages: flags, policy fields, metrics and reason codes; and schema.sql.
+	@go test -count=1 -run 'ListsEvery|ListEvery' ./cmd/tidemark ./recommender/policy ./internal/reason ./internal/clickhouse
 	@$(MAKE) --no-print-directory test-docs ARGS="-run 'Monitoring|Alerts'"
 
 .PHONY: bench-quality
@@ -122,11 +93,11 @@ bench-console: build engine console-deps ## Measure the console in Chromium with
 	@cd bench && go run ./console --tidemark "$(CURDIR)/build/tidemark" --out "$(CURDIR)/build/bench/console.json" $(ARGS)
 
 .PHONY: torture
-torture: build engine $(KUBE_APISERVER) ## Cut the power, kill servers and ClickHouse again and again, and check that nothing is lost.
+torture: build engine $(KUBEDEV) ## Cut the power, kill servers and ClickHouse again and again, and check that nothing is lost.
 	@cd bench && go run ./torture --tidemark "$(CURDIR)/build/tidemark" $(ARGS)
 
 .PHONY: soak
-soak: build engine $(KUBE_APISERVER) ## Create and delete workloads for 30 minutes, and check that nothing grows.
+soak: build engine $(KUBEDEV) ## Create and delete workloads for 30 minutes, and check that nothing grows.
 	@cd bench && $(call go_test,soak) -v -count=1 -timeout 0 ./soak -tidemark "$(CURDIR)/build/tidemark" $(ARGS)
 
 .PHONY: fuzz
@@ -140,7 +111,6 @@ fuzz: ## Fuzz each parser for FUZZTIME.
 .PHONY: lint
 lint: $(GOLANGCI_LINT) $(BUF) ## Check the code and the API for style, common mistakes and forbidden imports.
 	@$(GOLANGCI_LINT) run $(PKG)
-	@cd bench && $(GOLANGCI_LINT) run ./elastic ./fleet ./scan ./soak ./internal/...
 	@$(BUF) lint
 	@$(BUF) format --diff --exit-code proto
 	@$(BUF) lint $(SCALER_PROTO)
@@ -148,23 +118,32 @@ lint: $(GOLANGCI_LINT) $(BUF) ## Check the code and the API for style, common mi
 
 # The Go modules beside the main one. Their code from before LINTED_SINCE was not all written for the linter.
 MODULES       = $(patsubst %/go.mod,%,$(shell git ls-files --cached --others --exclude-standard '*/go.mod'))
-LINTED_SINCE := $(COMMIT_0.3.0)
+LINTED_SINCE := $(COMMIT_$(lastword $(RELEASES)))
 
-# `go list -export` compiles without linking. The linter takes minutes to analyze a module's dependencies, so it does not start on a
-# module without new code, where it would report nothing.
+# The linter takes minutes to analyze a module's dependencies, so it does not start on a module without new code, where it would
+# report nothing. Such a module can still be broken by a change to the main one, if it uses that. `go list -export` then compiles it
+# without linking.
 .PHONY: lint-modules
-lint-modules: $(GOLANGCI_LINT) ## Compile every other Go module with its tests, and lint its new code.
+lint-modules: $(GOLANGCI_LINT) ## Lint the new code of every other Go module, and compile those that use the main one.
 	@for module in $(MODULES); do \
-	  echo "$$module"; cd "$(CURDIR)/$$module"; \
-	  go list -export -test ./... >/dev/null; \
+	  cd "$(CURDIR)/$$module"; \
 	  new=$$(git diff --name-only $(LINTED_SINCE) -- '*.go' && git ls-files --others --exclude-standard '*.go'); \
-	  if [[ -n $$new ]]; then $(GOLANGCI_LINT) run --new-from-rev $(LINTED_SINCE); fi; \
+	  if [[ -n $$new ]]; then \
+	    echo "linting $$module"; $(GOLANGCI_LINT) run --new-from-rev $(LINTED_SINCE); \
+	  elif grep -q 'github.com/tidemark-project/tidemark =>' go.mod; then \
+	    echo "compiling $$module"; go list -export -test ./... >/dev/null; \
+	  fi; \
 	done
 
+.PHONY: lint-scripts
+lint-scripts: ## Check the shell scripts and the example alerts. It needs shellcheck and promtool on the PATH.
+	@shellcheck --external-sources --source-path=SCRIPTDIR .ci/run $$(git ls-files '*.sh')
+	@promtool check rules examples/prometheus/alerts.yaml
+
 .PHONY: generate
-generate: $(BUF) $(PLUGINS) $(HTTP_PLUGINS) ## Generate the Go code and the OpenAPI description of the API.
-	@PATH="$(PLUGINS):$(HTTP_PLUGINS):$$PATH" $(BUF) generate
-	@PATH="$(PLUGINS):$$PATH" $(BUF) generate --template $(SCALER_PROTO)/buf.gen.yaml
+generate: $(BUF) $(GO_PLUGINS) $(HTTP_PLUGINS) ## Generate the Go code and the OpenAPI description of the API.
+	@PATH="$(dir $(GO_PLUGINS)):$(dir $(HTTP_PLUGINS)):$$PATH" $(BUF) generate
+	@PATH="$(dir $(GO_PLUGINS)):$$PATH" $(BUF) generate --template $(SCALER_PROTO)/buf.gen.yaml
 
 GENERATED := proto server/internal/gateway/generated $(SCALER_PROTO)/externalscaler
 
@@ -218,47 +197,6 @@ vendor-uplot: ## Update the chart library of the backtest report from its pinned
 	@npm install --silent --no-audit --no-fund --prefix $(TOOLS)/vendor uplot@$(UPLOT_VERSION)
 	@install -m 644 -t recommender/backtest/html/uplot $(addprefix $(TOOLS)/vendor/node_modules/uplot/,LICENSE dist/uPlot.iife.min.js dist/uPlot.min.css)
 
-.PHONY: engine
-engine: $(CHDB) ## Download the embedded ClickHouse for the demo and the tests.
-
-.PHONY: released
-released: $(addsuffix /tidemark,$(RELEASE_DIRS)) ## Unpack each release into .tools/releases and build it there.
-
 .PHONY: clean
 clean: ## Remove everything that was built, but keep the tools.
 	@rm -rf build dist
-
-# The flags set the version that it reports, as in the released one.
-$(KUBE_APISERVER): $(wildcard internal/testenv/kubedev/*.go internal/testenv/kubedev/go.*)
-	@echo "building kube-apiserver (once, a few minutes)" >&2
-	@version=$(KUBERNETES_VERSION); minor=$${version#v1.}; package=k8s.io/component-base/version; \
-	  cd internal/testenv/kubedev && nice go build -o $@ -ldflags "-s -w -X $$package.gitVersion=$$version -X $$package.gitMajor=1 -X $$package.gitMinor=$${minor%%.*}" .
-
-$(TOOLS)/releases/%/tidemark:
-	@git cat-file -e $(COMMIT_$*) || { echo "the commit $(COMMIT_$*) is missing: run git fetch --unshallow" >&2; exit 1; }
-	@rm -rf $(@D) && mkdir -p $(@D)
-	@git archive $(COMMIT_$*) | tar -x -C $(@D)
-	@go build -C $(@D) -buildvcs=false -ldflags "-X main.version=$*" -o tidemark ./cmd/tidemark
-
-$(NODE_TOOLS)/disk.img: $(addprefix internal/e2e/node/testdata/,build.sh guest-init.sh hog.c)
-	@echo "building the test node (once, 1.4 GB on disk)" >&2
-	@$< $(NODE_TOOLS) $(NODE_KUBERNETES_VERSION) $(NODE_DEBIAN_SUITE) >&2
-
-# Without optimization, which compiles faster.
-$(STATE_METRICS):
-	@echo "building kube-state-metrics (once, a few minutes)" >&2
-	@GOBIN=$(@D) nice go install -gcflags='all=-N -l -dwarf=false' -ldflags='-s -w' k8s.io/kube-state-metrics/v2@$(KUBE_STATE_METRICS_VERSION)
-
-$(BUF):
-	@npm install --silent --no-audit --no-fund --prefix $(TOOLS)/buf/$(BUF_VERSION) @bufbuild/buf@$(BUF_VERSION) >&2
-
-$(GOLANGCI_LINT):
-	@echo "building golangci-lint (once, a few minutes)" >&2
-	@GOBIN=$(@D) go install github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$(GOLANGCI_LINT_VERSION)
-
-$(HTTP_PLUGINS):
-	@GOBIN=$@ go install github.com/grpc-ecosystem/grpc-gateway/v2/protoc-gen-{grpc-gateway,openapiv2}@$(GRPC_GATEWAY_VERSION)
-
-$(PLUGINS):
-	@GOBIN=$@ go install google.golang.org/grpc/cmd/protoc-gen-go-grpc@$(PROTOC_GEN_GO_GRPC_VERSION)
-	@GOBIN=$@ go install google.golang.org/protobuf/cmd/protoc-gen-go@$(PROTOC_GEN_GO_VERSION)

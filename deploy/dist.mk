@@ -1,6 +1,6 @@
 # Release builds and archives; see docs/operate/production.md. A platform is written OS_ARCH, as in linux_amd64.
-ACTIONLINT_VERSION := v1.7.12
-ACTIONLINT         := $(TOOLS)/actionlint/$(ACTIONLINT_VERSION)/actionlint
+ACTIONLINT_VERSION := 1.7.12
+ACTIONLINT         := $(TOOLS)/actionlint/$(ACTIONLINT_VERSION)/bin/actionlint
 
 ALL_PLATFORMS := $(shell awk '/^[a-z]/ {print $$1}' $(ENGINES))
 # What `make dist` builds archives for.
@@ -57,7 +57,7 @@ build/release/%/THIRD_PARTY_LICENSES: $(CHDB) FORCE
 define ENGINE_RULES
 $(call engine_path,$1):
 	@echo "fetching the ClickHouse engine for $1" >&2
-	@go run ./internal/engine/libchdb/fetch $1 $$@
+	@$$(once); go run ./internal/engine/libchdb/fetch $1 $$@
 
 build/release/$1/libchdb.so: $(call engine_path,$1) FORCE
 	@mkdir -p $$(@D) && rm -f $$@ && { ln $$< $$@ 2>/dev/null || cp $$< $$@; }
@@ -65,4 +65,4 @@ endef
 $(foreach p,$(ALL_PLATFORMS),$(eval $(call ENGINE_RULES,$p)))
 
 $(ACTIONLINT):
-	@GOBIN=$(@D) go install github.com/rhysd/actionlint/cmd/actionlint@$(ACTIONLINT_VERSION)
+	@$(once); $(call conda,actionlint=$(ACTIONLINT_VERSION))

@@ -24,15 +24,12 @@ image-push: $(patsubst %,$(IMAGE_TAR),$(ARCHES)) ## Build the image for ARCHES a
 	@$(IMAGE_TOOL) push --image '$(IMAGE)' --version $(VERSION) $^
 
 .PHONY: test-image
-test-image: $(GOLANGCI_LINT) ## Lint and test the image builder, which is a separate module.
-	@cd deploy/image && $(GOLANGCI_LINT) run && $(call go_test,image) .
+test-image: ## Test the image builder, which is a separate module.
+	@cd deploy/image && $(call go_test,image) .
 
 .PHONY: test-install
-test-install: test-image test-chart test-install-node ## Test the image and the chart, and install them on a real node.
-
-.PHONY: test-install-node
-test-install-node: override IMAGE = tidemark
-test-install-node: $(subst %,amd64,$(IMAGE_TAR)) $(NODE_TOOLS)/disk.img $(HELM)
+test-install: override IMAGE = tidemark
+test-install: $(subst %,amd64,$(IMAGE_TAR)) $(NODE_TOOLS)/disk.img $(HELM) ## Install the image with the chart on a real node.
 	@$(call test_node,install) -run TestInstall -timeout 60m -tidemark $(CURDIR)/build/release/linux_amd64/tidemark \
 	  -image $(CURDIR)/$< -tag $(VERSION) -helm $(HELM) $(ARGS)
 

@@ -3,6 +3,7 @@ MYPY_VERSION           := 1.20.0
 RUFF_VERSION           := 0.16.9
 TYPES_PROTOBUF_VERSION := 7.34.1.20260518
 PYTHON_CHECKERS        := $(TOOLS)/python-checkers/$(MYPY_VERSION)-$(RUFF_VERSION)-$(TYPES_PROTOBUF_VERSION)/bin
+RUFF                   := $(PYTHON_CHECKERS)/ruff
 
 .PHONY: test-sdks
 test-sdks: lint-sdks ## Lint, generate, type-check and run the Go, TypeScript, Python and embedding examples.
@@ -15,14 +16,12 @@ test-typescript: ## Generate, type-check and run only the TypeScript example.
 
 # The console's linters also check the TypeScript example, which keeps them out of the package.json that users copy.
 .PHONY: lint-sdks
-lint-sdks: console/node_modules/.package-lock.json $(PYTHON_CHECKERS)
+lint-sdks: console/node_modules/.package-lock.json $(RUFF)
 	@console/node_modules/.bin/eslint --max-warnings 0 --config console/eslint.config.js examples/typescript/*.ts
 	@console/node_modules/.bin/prettier --check --log-level warn --print-width 120 examples/typescript/*.ts
-	@$(PYTHON_CHECKERS)/ruff check --quiet --no-cache examples/python/*.py
-	@$(PYTHON_CHECKERS)/ruff format --quiet --no-cache --diff examples/python/*.py
+	@$(RUFF) check --quiet --no-cache examples/python/*.py
+	@$(RUFF) format --quiet --no-cache --diff examples/python/*.py
 
 # Debian has neither ruff nor the type stubs of protobuf.
-$(PYTHON_CHECKERS):
-	@command -v micromamba >/dev/null || { echo "install micromamba: it fetches mypy and ruff from conda-forge" >&2; exit 1; }
-	@micromamba create -y -p $(@D) --override-channels -c conda-forge \
-	  python=3.12 mypy=$(MYPY_VERSION) ruff=$(RUFF_VERSION) types-protobuf=$(TYPES_PROTOBUF_VERSION) >/dev/null
+$(RUFF):
+	@$(once); $(call conda,python=3.12 mypy=$(MYPY_VERSION) ruff=$(RUFF_VERSION) types-protobuf=$(TYPES_PROTOBUF_VERSION))

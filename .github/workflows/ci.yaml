@@ -5,22 +5,29 @@ on:
     branches: [main]
   pull_request:
   workflow_call:
+    inputs:
+      all:
+        description: Run every suite, and not only the gate.
+        type: boolean
+        default: false
 
 permissions:
   contents: read
 
 concurrency:
-  group: ci-${{ github.ref }}
+  group: ci-${{ github.ref }}-${{ inputs.all && 'all' || 'gate' }}
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
   test:
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
+    timeout-minutes: ${{ inputs.all && 360 || 60 }}
     # .ci/run needs Debian and root. Some tests mount file systems, and some wait for orphaned processes to be reaped.
     container:
       image: node:20-bookworm
-      options: --init --privileged --shm-size 1g
+      options: --init --privileged --shm-size 8g
+    env:
+      XDG_CACHE_HOME: /cache
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
@@ -35,9 +42,7 @@ jobs:
           init-shell: none
       - uses: actions/cache@v4
         with:
-          path: .tools
-          key: tools-${{ hashFiles('Makefile', '**/*.mk', 'internal/engine/libchdb/packages.txt', 'internal/testenv/kubedev/*', 'internal/e2e/node/testdata/*') }}
-      # The checkout is newer than the cache, so make would build the API server and the node again. The key covers their inputs.
-      - run: if test -d .tools; then find .tools -name kubedev -type f -exec touch {} + -o -name disk.img -exec touch {} +; fi
+          path: /cache/tidemark/tools
+          key: tools-${{ inputs.all && 'all' || 'gate' }}-${{ hashFiles('Makefile', '**/*.mk', 'internal/engine/libchdb/packages.txt', 'internal/testenv/kubedev/*', 'internal/e2e/node/testdata/*') }}
       - run: git config --system --add safe.directory "$GITHUB_WORKSPACE"
-      - run: bash .ci/run
+      - run: ${{ inputs.all && 'make test-all' || 'bash .ci/run' }}

@@ -16,6 +16,8 @@ env:
 jobs:
   ci:
     uses: ./.github/workflows/ci.yaml
+    with:
+      all: true
     permissions:
       contents: read
 

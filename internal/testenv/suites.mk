@@ -1,19 +1,4 @@
-# The test suites; see CONTRIBUTING.md.
-GOTESTSUM_VERSION     := v1.13.0
-GRPCURL_VERSION       := 1.9.3
-# The first ClickHouse whose library can start its own TCP server.
-NATIVE_ENGINE_VERSION := 26.7.3-stable.1
-# What `make test-exporters` runs beside Debian's packages.
-MONGODB_VERSION            := 8.3.7
-MONGODB_EXPORTER_VERSION   := v0.47.2
-MEMCACHED_EXPORTER_VERSION := v0.18.0
-
-GOTESTSUM     := $(TOOLS)/gotestsum/$(GOTESTSUM_VERSION)/gotestsum
-GRPCURL       := $(TOOLS)/grpcurl/$(GRPCURL_VERSION)/bin/grpcurl
-NATIVE_ENGINE := $(TOOLS)/chdb/$(NATIVE_ENGINE_VERSION)/node_modules/$(shell awk '$$1 == "$(HOST)" {print $$2}' $(ENGINES))/libchdb.so
-DATABASES     := $(TOOLS)/databases/$(NODE_DEBIAN_SUITE)
-EXPORTERS     := $(TOOLS)/exporters/$(MONGODB_VERSION)-$(MONGODB_EXPORTER_VERSION)-$(MEMCACHED_EXPORTER_VERSION)
-NATIVE_SERVER := $(dir $(NATIVE_ENGINE))nativeserver
+# The test suites. CONTRIBUTING.md says when to run each, and .ci/run which of them are the gate.
 
 # Property tests use a fixed seed. RAPID_SEED=0 picks a random one.
 export RAPID_SEED ?= 1
@@ -30,32 +15,49 @@ packages = $(shell go list -e -f '{{if or .Error .TestGoFiles .XTestGoFiles}}{{.
 # $(call containing,PATTERN,FOLDERS) keeps the folders with a Go file that matches the pattern.
 containing = $(sort $(patsubst %/,%,$(dir $(shell grep -lE '$1' /dev/null $(addsuffix /*.go,$2)))))
 
-# Each test belongs to one of test-kube, test-race and test-plain, and a new package finds its suite by what it contains. The race
-# detector gets the packages that start goroutines or servers: whole, unless they mark their tests with testenv.Concurrent.
+# A new package finds its suites by what it contains. One that needs Kubernetes belongs to test-kube, and any other to test and
+# test-slow. The race detector also gets those that start goroutines or servers: whole, unless they mark their tests with
+# testenv.Concurrent.
 IS_CONCURRENT   := ^[[:space:]]+go [a-z]|\.(Go|AfterFunc)\b|(synctest|stacktest)\.|servertest\.(Start|Listen)|httptest\.New[A-Za-z]*Server
 IS_MARKED       := ^[[:space:]]+testenv\.Concurrent
 KUBE_PACKAGES    = $(call packages,testenv.(kubetest|relaytest))
 OTHER_PACKAGES   = $(filter-out $(KUBE_PACKAGES),$(call packages,.))
 MARKED_PACKAGES  = $(call containing,$(IS_MARKED),$(OTHER_PACKAGES))
 RACE_PACKAGES    = $(filter-out $(MARKED_PACKAGES),$(call containing,$(IS_CONCURRENT),$(OTHER_PACKAGES)))
-PLAIN_PACKAGES   = $(filter-out $(RACE_PACKAGES),$(OTHER_PACKAGES))
 MARKED_TESTS     = $(shell awk -F '[^[:alnum:]_]' '/^func / {name = $$2} /$(IS_MARKED)/ {print name}' /dev/null $(addsuffix /*_test.go,$(MARKED_PACKAGES)))
 
 # $(call run_on,FOLDERS,COMMAND) runs tests, unless PKG leaves the suite no folder.
 run_on = $(if $1,$2 $1 $(ARGS),true)
 
-# Some tests wait for timers, so more packages run at once than there may be cores.
+# The packages that need Kubernetes take long to link and have few quick tests, so they are left out unless PKG names them.
+QUICK_PACKAGES = $(if $(filter ./...,$(PKG)),$(OTHER_PACKAGES),$(call packages,.))
+
+# Some tests wait for timers, so more packages run at once than there may be cores. Collecting garbage less often saves the
+# compiler and the tests CPU time.
 .PHONY: test
 test: engine ## Run the quick tests, with the embedded ClickHouse. Go's cache skips the packages that have not changed.
-	@$(call go_test,quick) -timeout 30m -p 4 $(call packages,.) $(ARGS)
+	@GOGC=400 $(call go_test,quick) -timeout 30m -p 4 $(QUICK_PACKAGES) $(ARGS)
 
-# After `make test` has written to RESULTS, test-plain runs only the tests that were skipped there, wholly or in part.
-SKIPPED_TESTS = $(sort $(shell sed -nE 's/.*"Action":"skip".*"Test":"([[:alnum:]_]+).*/\1/p' /dev/null $(RESULTS)/quick.*.json 2>/dev/null))
-ONLY_SKIPPED  = $(if $(and $(RESULTS),$(SKIPPED_TESTS)),-run '^($(subst $() ,|,$(SKIPPED_TESTS)))$$')
+# After `make test` has written to RESULTS, test-slow runs only the tests that were skipped there, wholly or in part.
+# $(call skipped,FIELD,PATTERN) lists their packages or their names.
+skipped = $(if $(RESULTS),$(sort $(shell cat /dev/null $(RESULTS)/quick.*.json 2>/dev/null | \
+  sed -nE '/"Action":"skip".*"Test":/ s|.*"$1":"$2.*|\1|p')))
+SKIPPED_PACKAGES = $(call skipped,Package,([^"]+))
+SKIPPED_TESTS    = $(call skipped,Test,([[:alnum:]_]+))
+ONLY_SKIPPED     = $(if $(SKIPPED_TESTS),-run '^($(subst $() ,|,$(SKIPPED_TESTS)))$$')
 
-.PHONY: test-plain
-test-plain: engine ## Run the quick and slow tests that need no race detector. Some need Prometheus on the PATH.
-	@$(call run_on,$(PLAIN_PACKAGES),$(call go_test,plain) -shuffle=on -timeout 30m $(ONLY_SKIPPED))
+.PHONY: test-slow
+test-slow: engine ## Run the slow tests too, except those that need Kubernetes. Some need Prometheus on the PATH.
+	@$(call run_on,$(or $(SKIPPED_PACKAGES),$(OTHER_PACKAGES)),$(call go_test,slow) -shuffle=on -timeout 30m -p 3 $(ONLY_SKIPPED))
+
+# With one seed, a property always sees the same cases.
+SECOND_SEED := 264132
+
+.PHONY: test-seeds
+test-seeds: engine ## Run the property tests with a second seed, and the quick tests in a random order.
+	@$(MAKE) --no-print-directory test ARGS="-shuffle=on $(ARGS)"
+	@RAPID_SEED=$(SECOND_SEED) $(call go_test,seeds) -timeout 30m $(call packages,pgregory.net.rapid) $(ARGS)
+	@$(MAKE) --no-print-directory test-access RAPID_SEED=$(SECOND_SEED)
 
 .PHONY: test-race
 test-race: engine ## Run the quick and slow tests of concurrent code with the race detector. It needs a C compiler and Prometheus.
@@ -64,13 +66,21 @@ test-race: engine ## Run the quick and slow tests of concurrent code with the ra
 	  $(call run_on,$(MARKED_PACKAGES),$(call race_test,race) -run '^($(subst $() ,|,$(MARKED_TESTS)))$$') || status=1; \
 	  exit $$status
 
+.PHONY: test-race-core
+test-race-core: ## Run test-race on the queue, the state and the workers.
+	@$(MAKE) --no-print-directory test-race PKG="./server/queue ./server/state ./server/worker"
+
 .PHONY: test-kube
-test-kube: engine $(KUBE_APISERVER) ## Run the tests that need a Kubernetes API server, with the race detector.
-	@$(call race_test,kube) -parallel=8 $(KUBE_PACKAGES) $(ARGS)
+test-kube: engine controlplane ## Run the tests that need an API server, on a released Kubernetes from conda-forge.
+	@$(call run_on,$(KUBE_PACKAGES),$(ON_RELEASED_KUBERNETES) $(call go_test,kube) -shuffle=on -timeout 30m -parallel=8)
+
+.PHONY: test-kubedev
+test-kubedev: engine $(KUBEDEV) ## Run them on a newer Kubernetes with more controllers, and with the race detector.
+	@$(call run_on,$(KUBE_PACKAGES),$(call race_test,kubedev) -parallel=8)
 
 .PHONY: test-prometheus
-test-prometheus: ## Run test-plain and test-race on the packages that need Prometheus.
-	@$(MAKE) --no-print-directory test-plain test-race PKG="$(call packages,testenv.prometheustest)"
+test-prometheus: ## Run test-slow and test-race on the packages that need Prometheus.
+	@$(MAKE) --no-print-directory test-slow test-race PKG="$(call packages,testenv.prometheustest)"
 
 TARGET ?= test
 
@@ -90,25 +100,25 @@ test-clickhouse: ## Run the storage contract on your ClickHouse: ADDR=HOST:PORT 
 	@test -n "$$ADDR" || { echo "name the server: make test-clickhouse ADDR=localhost:9000" >&2; exit 2; }
 	@TIDEMARK_CLICKHOUSE_ADDR="$$ADDR" TIDEMARK_CLICKHOUSE_CLUSTER="$${CLUSTER:-}" go test -count=1 -timeout 30m -v -run /clickhouse -skip OnShards ./server/servertest
 
-# Each folder of internal/e2e is a suite. NEEDS_ has its tools, FLAGS_ its flags, and BEFORE_ a check to run first.
+# Each folder of internal/e2e is a suite. NEEDS_ has its tools, ENV_ its variables, FLAGS_ its flags, and BEFORE_ a check to run first.
 E2E := $(notdir $(wildcard internal/e2e/*))
-NEEDS_access     = $(KUBE_APISERVER)
-FLAGS_access     = -race
-NEEDS_chart      = build released $(HELM) $(KUBE_APISERVER)
+NEEDS_access     = controlplane
+ENV_access       = $(ON_RELEASED_KUBERNETES)
+NEEDS_chart      = build released $(HELM) $(KUBEDEV)
 BEFORE_chart     = $(HELM) lint --quiet --strict deploy/helm/tidemark --set image.repository=tidemark
 FLAGS_chart      = -parallel=3 -cloudnative-pg "$(call module_dir,$(CLOUDNATIVE_PG))"
-NEEDS_compat     = build released $(BUF) $(HELM) $(KUBE_APISERVER)
+NEEDS_compat     = build released $(BUF) $(HELM) controlplane
+ENV_compat       = $(ON_RELEASED_KUBERNETES)
 FLAGS_compat     = -parallel=4
-NEEDS_docs       = $(KUBE_APISERVER) $(KUBECTL) $(GRPCURL)
-NEEDS_groups     = build $(KUBE_APISERVER)
+NEEDS_docs       = $(KUBEDEV) $(KUBECTL) $(GRPCURL)
+NEEDS_groups     = build $(KUBEDEV)
 FLAGS_groups     = -parallel=8
-NEEDS_neighbours = build $(HELM) $(KUBE_APISERVER)
+NEEDS_neighbours = build $(HELM) $(KUBEDEV)
 BEFORE_neighbours = go build -C internal/e2e/neighbours -o $(CURDIR)/build/vpa-updater k8s.io/autoscaler/vertical-pod-autoscaler/pkg/updater
 FLAGS_neighbours = -parallel=4
 NEEDS_node       = build released $(NODE_TOOLS)/disk.img $(STATE_METRICS)
 FLAGS_node       = $(NODE_FLAGS) -kube-state-metrics $(STATE_METRICS)
-FLAGS_safety     = -race
-NEEDS_sdk        = $(BUF) $(PLUGINS)
+NEEDS_sdk        = $(BUF) $(GO_PLUGINS)
 BEFORE_compat    = for release in $(RELEASE_DIRS); do \
   $(BUF) breaking --against $$release; \
   for scaler in $$(find $$release/internal -name externalscaler); do $(BUF) breaking $(SCALER_PROTO) --against $$(dirname $$scaler); done; \
@@ -118,19 +128,25 @@ NODE_FLAGS = -v -tools $(NODE_TOOLS) -tidemark $(CURDIR)/build/tidemark -logs $(
 test_node = cd internal/e2e/node && $(call go_test,$1) . $(NODE_FLAGS)
 
 .PHONY: e2e
-e2e: export PATH := $(CURDIR)/build:$(dir $(HELM)):$(dir $(GRPCURL)):$(dir $(BUF)):$(PLUGINS):$(PYTHON_CHECKERS):$(PATH)
+e2e: export PATH := $(CURDIR)/build:$(dir $(HELM)):$(dir $(GRPCURL)):$(dir $(BUF)):$(dir $(GO_PLUGINS)):$(PYTHON_CHECKERS):$(PATH)
 e2e: engine $(NEEDS_$(SUITE)) ## Run the suite in a folder of internal/e2e, such as SUITE=access.
 	@test -d "internal/e2e/$(or $(SUITE),none)" || { echo "name a suite with SUITE=NAME: one of $(E2E)" >&2; exit 2; }
 	@$(BEFORE_$(SUITE))
-	@cd internal/e2e/$(SUITE) && $(if $(filter -race,$(FLAGS_$(SUITE))),CGO_ENABLED=1) $(call go_test,$(SUITE)) -count=1 -timeout 30m . $(FLAGS_$(SUITE)) $(ARGS)
+	@cd internal/e2e/$(SUITE) && $(ENV_$(SUITE)) $(if $(filter -race,$(ARGS)),CGO_ENABLED=1) \
+	  $(call go_test,$(SUITE)) -count=1 -timeout 30m . $(FLAGS_$(SUITE)) $(ARGS)
 
-.PHONY: test-chart test-compat test-docs test-neighbours test-node
+E2E_TARGETS := $(addprefix test-,access chart compat docs groups neighbours node safety)
+
+.PHONY: $(E2E_TARGETS)
+test-access: ## Check roles, tokens and TLS. ARGS=-race adds the race detector, as in any of these suites.
 test-chart: ## Install the Helm chart and the example manifests on a real API server, and run their pods.
 test-compat: ## Check the APIs, flags, files, chart values, data and clients of every release against this build.
 test-docs: ## Check the manual, run the commands of the README and the guides, and run the dashboard's queries against Prometheus.
+test-groups: ## Resize groups while processes are killed. TIDEMARK_TIDB_CRD=FILE uses TiDB's own CRD.
 test-neighbours: ## Run VPA's updater and admission controller, and KEDA's client, against their agents.
 test-node: ## Run all scenarios against a real kubelet in QEMU. ARGS="-run /leak" runs one.
-test-chart test-compat test-docs test-neighbours test-node: test-%:
+test-safety: ## Check the brake and holds through restarts and outages.
+$(E2E_TARGETS): test-%:
 	@$(MAKE) --no-print-directory e2e SUITE=$*
 
 .PHONY: test-node-smoke
@@ -142,17 +158,17 @@ test-databases: $(NODE_TOOLS)/disk.img $(DATABASES)/data.img $(STATE_METRICS) bu
 	@$(call test_node,databases) -count=1 -timeout 90m -databases $(DATABASES) -kube-state-metrics $(STATE_METRICS) -run TestDatabases $(ARGS)
 
 record-loads: $(NODE_TOOLS)/disk.img $(DATABASES)/data.img ## Record the kernel's counters under many loads, for the tests of thrashing.
-	@$(call test_node,databases) -count=1 -timeout 90m -databases $(DATABASES) -run TestRecordLoads -recording $(CURDIR)/internal/kube/testdata/loads.csv $(ARGS)
+	@$(call test_node,record-loads) -count=1 -timeout 90m -databases $(DATABASES) -run TestRecordLoads -recording $(CURDIR)/internal/kube/testdata/loads.csv $(ARGS)
 
-test-exporters: $(NODE_TOOLS)/disk.img $(DATABASES)/data.img $(EXPORTERS)/mongodb ## Check the descriptions of engines against real ones and their exporters.
+test-exporters: $(NODE_TOOLS)/disk.img $(DATABASES)/data.img $(EXPORTERS)/mongodb/bin/mongod ## Check the descriptions of engines against real ones and their exporters.
 	@$(call test_node,databases) -count=1 -databases $(DATABASES) -exporters $(EXPORTERS) -run TestExporters $(ARGS)
 
-.PHONY: test-safety
-test-safety: ## Check the brake and holds under 200 sequences of restarts, outages and absent agents.
+.PHONY: test-sequences
+test-sequences: engine ## Check the brake and holds under 200 sequences of restarts, outages and absent agents.
 	@$(call go_test,safety) -count=1 -timeout 60m ./internal/e2e/safety -run AbsentAgents -seeds 200
 
 .PHONY: test-source-scale
-test-source-scale: build engine $(KUBE_APISERVER) ## Measure the memory of the Kubernetes source and agent with 10,000 pods (minutes).
+test-source-scale: build engine $(KUBEDEV) ## Measure the memory of the Kubernetes source and agent with 10,000 pods (minutes).
 	@$(call go_test,source-scale) -v -count=1 -timeout 30m -run TenThousandPods ./sources/kubernetes
 
 .PHONY: test-bench
@@ -160,36 +176,13 @@ test-bench: ## Test the benchmarks, which are a separate module.
 	@cd bench && $(call go_test,bench) ./...
 
 .PHONY: test-all
-test-all: ## Run every suite, also those that CI leaves out. It takes hours, and comes before each release.
+test-all: ## Run every suite, also those outside the gate. It takes hours, and comes before each release.
 	@.ci/run --all
 
+# record-loads is always left out, because it writes the input of other tests.
 .PHONY: audit
-audit: ## Fail if a test has run in none of the suites that wrote to RESULTS=DIR. LEFT_OUT="SUITE..." excuses those suites.
-	@go run ./internal/testenv/audit $(RESULTS) $(LEFT_OUT)
+audit: ## Fail if a test has run in none of the suites that wrote to the folders in RESULTS=DIR. LEFT_OUT="SUITE..." excuses those suites.
+	@go run ./internal/testenv/audit $(RESULTS) record-loads $(LEFT_OUT)
 
-.PHONY: ci-tools
-ci-tools: engine released console-deps $(GOTESTSUM) $(GOLANGCI_LINT) $(ACTIONLINT) $(PLUGINS) $(HTTP_PLUGINS) $(HELM) \
-  $(GRPCURL) $(PYTHON_CHECKERS) $(KUBE_APISERVER) $(CNPG_MANAGER) $(NATIVE_SERVER) $(NODE_TOOLS)/disk.img
-
-$(GOTESTSUM):
-	@GOBIN=$(@D) go install gotest.tools/gotestsum@$(GOTESTSUM_VERSION)
-
-$(GRPCURL):
-	@micromamba create -q -y -p $(abspath $(@D)/..) --override-channels -c conda-forge grpcurl=$(GRPCURL_VERSION) >&2
-
-$(DATABASES)/data.img: $(addprefix internal/e2e/node/testdata/,databases.sh Fill.java reader.c latency.c)
-	@echo "building the databases of the test node (once, 6 GB on disk)" >&2
-	@$< $(DATABASES) $(NODE_DEBIAN_SUITE) >&2
-
-$(EXPORTERS)/mongodb:
-	@GOBIN=$(@D) go install github.com/percona/mongodb_exporter@$(MONGODB_EXPORTER_VERSION)
-	@GOBIN=$(@D) go install github.com/prometheus/memcached_exporter/cmd/memcached_exporter@$(MEMCACHED_EXPORTER_VERSION)
-	@micromamba create -q -y -p $@ --override-channels -c conda-forge mongodb=$(MONGODB_VERSION)
-
-$(NATIVE_ENGINE):
-	@echo "fetching ClickHouse $(NATIVE_ENGINE_VERSION)" >&2
-	@npm install --silent --no-audit --no-fund --ignore-scripts --prefix $(TOOLS)/chdb/$(NATIVE_ENGINE_VERSION) \
-	  @chdb/$(notdir $(@D))@$(NATIVE_ENGINE_VERSION) >&2
-
-$(NATIVE_SERVER): internal/testenv/nativeserver/main.go | $(NATIVE_ENGINE)
-	@go build -o $@ ./internal/testenv/nativeserver
+.PHONY: gotestsum
+gotestsum: $(GOTESTSUM)

@@ -36,14 +36,9 @@ func Slow(tb testing.TB) {
 }
 
 // Concurrent gives a test to `make test-race`, in a package whose other tests mostly compute or run SQL. The race detector would
-// only make those slower, so once a package has such a call, its tests without one run in `make test-plain`. Call it in the test
+// only make those slower, so once a package has such a call, its tests without one never run with the detector. Call it in the test
 // function itself, where make looks for it.
-func Concurrent(tb testing.TB) {
-	tb.Helper()
-	if suite() == "plain" {
-		tb.Skip("it is concurrent: make test-race runs it")
-	}
-}
+func Concurrent(testing.TB) {}
 
 // Require skips a test if an error says that one of its tools is missing. Under make, which provides the tools, the test fails.
 func Require(tb testing.TB, missing error) {

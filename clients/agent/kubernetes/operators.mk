@@ -16,15 +16,15 @@ CLICKHOUSE_OPERATOR := $(TOOLS)/operators/$(notdir $(ALTINITY))/operator
 # `go install` refuses a module that replaces others.
 $(ROLLOUTS_CONTROLLER):
 	@echo "building the controller of Argo Rollouts (once, several minutes)" >&2
-	@nice go build -C "$(call module_dir,$(ARGO_ROLLOUTS))" -o $@ ./cmd/rollouts-controller
+	@$(once); nice go build -C "$(call module_dir,$(ARGO_ROLLOUTS))" -o $@ ./cmd/rollouts-controller
 
 $(CLICKHOUSE_OPERATOR):
 	@echo "building Altinity's operator (once, a few minutes)" >&2
-	@nice go build -C "$(call module_dir,$(ALTINITY))" -mod=readonly -o $@ ./cmd/operator
+	@$(once); nice go build -C "$(call module_dir,$(ALTINITY))" -mod=readonly -o $@ ./cmd/operator
 
 $(CNPG_MANAGER):
 	@echo "building CloudNativePG (once, a few minutes)" >&2
-	@nice go build -C "$(call module_dir,$(CLOUDNATIVE_PG))" -mod=readonly -ldflags='-s -w' -o $@ ./cmd/manager
+	@$(once); nice go build -C "$(call module_dir,$(CLOUDNATIVE_PG))" -mod=readonly -ldflags='-s -w' -o $@ ./cmd/manager
 
 # The operators listen on all addresses, so the tests get a network of their own, with nothing but loopback.
 OWN_NETWORK := -exec 'unshare --map-root-user --net sh -c "ip link set lo up && exec $$0 $$@"'
@@ -33,12 +33,12 @@ OWN_NETWORK := -exec 'unshare --map-root-user --net sh -c "ip link set lo up && 
 RELEASED_AGENT := $(TOOLS)/releases/0.3.0/tidemark
 
 .PHONY: test-cnpg
-test-cnpg: $(KUBE_APISERVER) $(CNPG_MANAGER) $(RELEASED_AGENT) ## Test the agent with the real CloudNativePG operator.
+test-cnpg: $(KUBEDEV) $(CNPG_MANAGER) $(RELEASED_AGENT) ## Test the agent with the real CloudNativePG operator.
 	@TIDEMARK_OPERATOR_CRDS="$(call module_dir,$(CLOUDNATIVE_PG))/config/crd/bases" TIDEMARK_CNPG=$(CNPG_MANAGER) TIDEMARK_RELEASED_AGENT=$(RELEASED_AGENT) \
 	  $(call go_test,cnpg) -count=1 -timeout 20m -parallel=8 ./clients/agent/kubernetes -run CloudNativePG $(ARGS) $(OWN_NETWORK)
 
 .PHONY: test-operators
-test-operators: $(KUBE_APISERVER) $(ROLLOUTS_CONTROLLER) $(CLICKHOUSE_OPERATOR) ## Test the agent with the other operators' real CRDs and programs. CRDS=DIR adds TiDB and Strimzi.
+test-operators: $(KUBEDEV) $(ROLLOUTS_CONTROLLER) $(CLICKHOUSE_OPERATOR) ## Test the agent with the other operators' real CRDs and programs. CRDS=DIR adds TiDB and Strimzi.
 	@crds="$(call module_dir,$(ALTINITY))/deploy/operator/parts:$(call module_dir,$(ARGO_ROLLOUTS))/manifests/crds"; \
 	  crds+=":$(call module_dir,$(PERCONA))/config/crd/bases:$(call module_dir,$(ZALANDO))/manifests$(addprefix :,$(abspath $(CRDS)))"; \
 	  TIDEMARK_OPERATOR_CRDS=$$crds TIDEMARK_ARGO_ROLLOUTS=$(ROLLOUTS_CONTROLLER) TIDEMARK_CLICKHOUSE_OPERATOR=$(CLICKHOUSE_OPERATOR) \

@@ -1,3 +1,3 @@
 // Package groups tests groups from usage to the cluster: with the real server, source and agent as processes, the real engine,
-// and a real API server. `make e2e SUITE=groups` runs it.
+// and a real API server. `make test-groups` runs it.
 package groups

@@ -90,7 +90,7 @@ func recordedLoads() []recordedLoad {
 
 // TestRecordLoads records what the kernel counts under many loads, without Tidemark. The tests of internal/kube replay that.
 func TestRecordLoads(t *testing.T) {
-	testenv.Only(t, "databases")
+	testenv.Only(t, "record-loads")
 	file, err := os.OpenFile(*recording, os.O_CREATE|os.O_WRONLY|os.O_TRUNC, 0o600)
 	require.NoError(t, err)
 	defer file.Close()

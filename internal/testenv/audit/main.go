@@ -2,8 +2,8 @@
 //
 //	audit RESULTS [SUITE...]
 //
-// RESULTS is a directory with the output of go test -json for each suite that has run. The suites after it were left out on purpose,
-// which excuses their tests: those in the folder internal/e2e/SUITE, and those that name the suite with testenv.Only.
+// RESULTS has a folder for each suite that has run, with the output of go test -json. The suites after it were left out on purpose,
+// which excuses the tests that belong to them: those that name the suite with testenv.Only, and those in the suite's own folder.
 package main
 
 import (
@@ -51,7 +51,7 @@ func audit(out io.Writer, sources, results fs.FS, leftOut []string) error {
 	if err != nil {
 		return err
 	}
-	files, err := fs.Glob(results, "*.json")
+	files, err := fs.Glob(results, "*/*.json")
 	if err != nil {
 		return err
 	}
@@ -67,7 +67,7 @@ func audit(out io.Writer, sources, results fs.FS, leftOut []string) error {
 		switch {
 		case r.hasRun:
 			ran++
-		case slices.Contains(leftOut, cmp.Or(r.suite, strings.TrimPrefix(id.Package, module+"/internal/e2e/"))):
+		case slices.Contains(leftOut, cmp.Or(r.suite, suiteOfFolder(id.Package))):
 			excused++
 		case r.unsupported != "":
 			unsupported = append(unsupported, name+": "+r.unsupported)
@@ -81,9 +81,24 @@ func audit(out io.Writer, sources, results fs.FS, leftOut []string) error {
 	}
 	if len(lost) > 0 {
 		slices.Sort(lost)
-		return fmt.Errorf("these tests have run in no suite: give each one in internal/testenv/suites.mk\n  %s", strings.Join(lost, "\n  "))
+		return fmt.Errorf("these tests have run in no suite: give each one in internal/testenv/suites.mk and .ci/run\n  %s", strings.Join(lost, "\n  "))
 	}
 	return nil
+}
+
+// suiteOfFolder returns the suite that runs a whole package, or "" if the package is tested with the rest of the main module.
+func suiteOfFolder(pkg string) string {
+	folder := strings.TrimPrefix(pkg, module+"/")
+	if suite, ok := strings.CutPrefix(folder, "internal/e2e/"); ok {
+		return suite
+	}
+	if folder == "deploy/image" {
+		return "image"
+	}
+	if strings.HasPrefix(folder+"/", "bench/") {
+		return "bench"
+	}
+	return ""
 }
 
 var testName = regexp.MustCompile(`^(Test|Fuzz)($|[^a-z])`)

@@ -1,0 +1,153 @@
+# The tools that make installs. They are kept in the user's cache, so that all clones share them, and .tools is a link to that.
+# Each lies under its version, or under a checksum of its inputs, since the times of files differ from clone to clone. A new version
+# is thus a new target, and two branches never overwrite each other's tools.
+GOLANGCI_LINT_VERSION      := 2.12.2
+GOTESTSUM_VERSION          := v1.13.0
+GRPCURL_VERSION            := 1.9.3
+PROTOC_GEN_GO_VERSION      := v1.36.12
+PROTOC_GEN_GO_GRPC_VERSION := v1.6.2
+GRPC_GATEWAY_VERSION       := v2.29.0
+BUF_VERSION                := 1.75.0
+# The released Kubernetes of the gate and of the real node.
+KUBERNETES_VERSION         := 1.34.3
+ETCD_VERSION               := 3.4.16
+# The newer Kubernetes that kubedev is compiled from.
+KUBEDEV_VERSION            := $(shell sed -n 's|^\tk8s.io/kubernetes ||p' internal/testenv/kubedev/go.mod)
+# The first ClickHouse whose library can start its own TCP server.
+NATIVE_ENGINE_VERSION      := 26.7.3-stable.1
+# What the real node runs, and `make test-exporters` beside Debian's packages.
+NODE_DEBIAN_SUITE          := trixie
+KUBE_STATE_METRICS_VERSION := v2.20.0
+MONGODB_VERSION            := 8.3.7
+MONGODB_EXPORTER_VERSION   := v0.47.2
+MEMCACHED_EXPORTER_VERSION := v0.18.0
+
+HOST       := $(shell go env GOHOSTOS)_$(shell go env GOHOSTARCH)
+USER_CACHE := $(or $(XDG_CACHE_HOME),$(HOME)/$(if $(filter darwin_%,$(HOST)),Library/Caches,.cache))
+TOOLS      := $(USER_CACHE)/tidemark/tools
+
+# $(call checksum,FILES) names a tool that is made of files of this repository.
+checksum = $(firstword $(shell cat $1 | cksum))
+
+NODE_INPUTS      := $(addprefix internal/e2e/node/testdata/,build.sh guest-init.sh hog.c) deploy/image/apt.sh
+DATABASES_INPUTS := $(addprefix internal/e2e/node/testdata/,databases.sh Fill.java reader.c latency.c) deploy/image/apt.sh
+KUBEDEV_INPUTS   := $(sort $(wildcard internal/testenv/kubedev/*.go internal/testenv/kubedev/go.*))
+
+GOLANGCI_LINT := $(TOOLS)/golangci-lint/$(GOLANGCI_LINT_VERSION)/bin/golangci-lint
+GOTESTSUM     := $(TOOLS)/gotestsum/$(GOTESTSUM_VERSION)/gotestsum
+GRPCURL       := $(TOOLS)/grpcurl/$(GRPCURL_VERSION)/bin/grpcurl
+GO_PLUGINS    := $(TOOLS)/protoc-gen/$(PROTOC_GEN_GO_VERSION)-$(PROTOC_GEN_GO_GRPC_VERSION)/protoc-gen-go
+HTTP_PLUGINS  := $(TOOLS)/grpc-gateway/$(GRPC_GATEWAY_VERSION)/protoc-gen-openapiv2
+BUF           := $(TOOLS)/buf/$(BUF_VERSION)/node_modules/.bin/buf
+KUBERNETES    := $(TOOLS)/kubernetes/$(KUBERNETES_VERSION)-$(ETCD_VERSION)/bin/kube-apiserver
+KUBEDEV       := $(TOOLS)/kube-apiserver/$(KUBEDEV_VERSION)-$(call checksum,$(KUBEDEV_INPUTS))/kubedev
+NODE_TOOLS    := $(TOOLS)/node/$(KUBERNETES_VERSION)-$(NODE_DEBIAN_SUITE)-$(call checksum,$(NODE_INPUTS))
+STATE_METRICS := $(TOOLS)/kube-state-metrics/$(KUBE_STATE_METRICS_VERSION)/kube-state-metrics
+DATABASES     := $(TOOLS)/databases/$(NODE_DEBIAN_SUITE)-$(call checksum,$(DATABASES_INPUTS))
+EXPORTERS     := $(TOOLS)/exporters/$(MONGODB_VERSION)-$(MONGODB_EXPORTER_VERSION)-$(MEMCACHED_EXPORTER_VERSION)
+
+# The embedded ClickHouse engine; any process of ours that needs it looks here first.
+ENGINES    := internal/engine/libchdb/packages.txt
+engine_path = $(addprefix $(TOOLS)/chdb/,$(shell awk '$$1 == "$1" {print $$3 "/node_modules/" $$2 "/libchdb.so"}' $(ENGINES)))
+CHDB       := $(call engine_path,$(HOST))
+export CHDB_LIB_PATH := $(CHDB)
+
+NATIVE_ENGINE := $(TOOLS)/native-clickhouse/$(NATIVE_ENGINE_VERSION)/node_modules/$(shell awk '$$1 == "$(HOST)" {print $$2}' $(ENGINES))/libchdb.so
+NATIVE_SERVER := $(dir $(NATIVE_ENGINE))nativeserver-$(call checksum,internal/testenv/nativeserver/main.go)
+
+RELEASE_DIRS := $(addprefix $(TOOLS)/releases/,$(RELEASES))
+export TIDEMARK_RELEASES := $(subst $() ,:,$(RELEASE_DIRS))
+
+# Tests start the API server that this variable names. It is kubedev, unless a suite puts $(ON_RELEASED_KUBERNETES) before its command.
+export TIDEMARK_KUBE_APISERVER := $(KUBEDEV)
+ON_RELEASED_KUBERNETES := TIDEMARK_KUBE_APISERVER=$(CURDIR)/build/controlplane TIDEMARK_KUBERNETES_BIN=$(dir $(KUBERNETES))
+
+# $(once) begins the recipe of a tool, on the same line. Another clone may be installing the same tool just now, so it waits for
+# that one, and then ends the recipe if the tool is there. macOS has no flock, and goes without.
+once = mkdir -p $(TOOLS)/.locks; exec 9>$(TOOLS)/.locks/$(subst /,-,$(@:$(TOOLS)/%=%)); \
+  if command -v flock >/dev/null; then flock 9; fi; if test -e $@; then exit 0; fi
+
+# $(call conda,PACKAGES) installs packages of conda-forge for a target that is one of their programs, PREFIX/bin/NAME.
+conda = command -v micromamba >/dev/null || { echo "install micromamba: it fetches $(@F) from conda-forge" >&2; exit 1; }; \
+  rm -rf $(abspath $(@D)/..); micromamba create -q -y -p $(abspath $(@D)/..) --override-channels -c conda-forge $1 >&2
+
+# A .tools that is a folder holds an older checkout's own copies of the tools, which nothing uses any more.
+.PHONY: .tools
+.tools:
+	@if [[ ! $@ -ef $(TOOLS) ]]; then mkdir -p $(TOOLS) && rm -rf $@ && ln -s $(TOOLS) $@; fi
+
+.PHONY: engine
+engine: .tools $(CHDB) ## Download the embedded ClickHouse for the demo and the tests.
+
+.PHONY: released
+released: .tools $(addsuffix /tidemark,$(RELEASE_DIRS)) ## Unpack each release into .tools/releases and build it there.
+
+.PHONY: controlplane
+controlplane: $(KUBERNETES)
+	@go build -o build/controlplane ./internal/testenv/controlplane
+
+$(KUBERNETES):
+	@$(once); $(call conda,kubernetes-server=$(KUBERNETES_VERSION) etcd=$(ETCD_VERSION))
+
+# The flags set the version that it reports, as in the released one.
+$(KUBEDEV):
+	@echo "building kubedev, which contains kube-apiserver (once, a few minutes)" >&2
+	@$(once); version=$(KUBEDEV_VERSION); minor=$${version#v1.}; package=k8s.io/component-base/version; \
+	  nice go build -C internal/testenv/kubedev -o $@ \
+	    -ldflags "-s -w -X $$package.gitVersion=$$version -X $$package.gitMajor=1 -X $$package.gitMinor=$${minor%%.*}" .
+
+$(TOOLS)/releases/%/tidemark:
+	@git cat-file -e $(COMMIT_$*) || { echo "the commit $(COMMIT_$*) is missing: run git fetch --unshallow" >&2; exit 1; }
+	@$(once); rm -rf $(@D); mkdir -p $(@D); \
+	  git archive $(COMMIT_$*) | tar -x -C $(@D); \
+	  go build -C $(@D) -buildvcs=false -ldflags "-X main.version=$*" -o tidemark ./cmd/tidemark
+
+$(NODE_TOOLS)/disk.img:
+	@echo "building the test node (once, 1.4 GB on disk)" >&2
+	@$(once); $(firstword $(NODE_INPUTS)) $(NODE_TOOLS) $(KUBERNETES_VERSION) $(NODE_DEBIAN_SUITE) >&2
+
+$(DATABASES)/data.img:
+	@echo "building the databases of the test node (once, 6 GB on disk)" >&2
+	@$(once); $(firstword $(DATABASES_INPUTS)) $(DATABASES) $(NODE_DEBIAN_SUITE) >&2
+
+$(EXPORTERS)/mongodb/bin/mongod:
+	@$(once); export GOBIN=$(EXPORTERS); \
+	  go install github.com/percona/mongodb_exporter@$(MONGODB_EXPORTER_VERSION); \
+	  go install github.com/prometheus/memcached_exporter/cmd/memcached_exporter@$(MEMCACHED_EXPORTER_VERSION); \
+	  $(call conda,mongodb=$(MONGODB_VERSION))
+
+# Without optimization, which compiles faster.
+$(STATE_METRICS):
+	@echo "building kube-state-metrics (once, a few minutes)" >&2
+	@$(once); GOBIN=$(@D) nice go install -gcflags='all=-N -l -dwarf=false' -ldflags='-s -w' k8s.io/kube-state-metrics/v2@$(KUBE_STATE_METRICS_VERSION)
+
+$(NATIVE_ENGINE):
+	@echo "fetching ClickHouse $(NATIVE_ENGINE_VERSION)" >&2
+	@$(once); npm install --silent --no-audit --no-fund --ignore-scripts --prefix $(TOOLS)/native-clickhouse/$(NATIVE_ENGINE_VERSION) \
+	  @chdb/$(notdir $(@D))@$(NATIVE_ENGINE_VERSION) >&2
+
+$(NATIVE_SERVER): | $(NATIVE_ENGINE)
+	@$(once); go build -o $@ ./internal/testenv/nativeserver
+
+$(BUF):
+	@$(once); npm install --silent --no-audit --no-fund --prefix $(TOOLS)/buf/$(BUF_VERSION) @bufbuild/buf@$(BUF_VERSION) >&2
+
+$(GOLANGCI_LINT):
+	@$(once); $(call conda,golangci-lint=$(GOLANGCI_LINT_VERSION))
+
+$(GRPCURL):
+	@$(once); $(call conda,grpcurl=$(GRPCURL_VERSION))
+
+$(GOTESTSUM):
+	@$(once); GOBIN=$(@D) go install gotest.tools/gotestsum@$(GOTESTSUM_VERSION)
+
+# Each of these two targets is the plugin that is installed last.
+$(HTTP_PLUGINS):
+	@$(once); export GOBIN=$(@D); \
+	  go install github.com/grpc-ecosystem/grpc-gateway/v2/protoc-gen-grpc-gateway@$(GRPC_GATEWAY_VERSION); \
+	  go install github.com/grpc-ecosystem/grpc-gateway/v2/protoc-gen-openapiv2@$(GRPC_GATEWAY_VERSION)
+
+$(GO_PLUGINS):
+	@$(once); export GOBIN=$(@D); \
+	  go install google.golang.org/grpc/cmd/protoc-gen-go-grpc@$(PROTOC_GEN_GO_GRPC_VERSION); \
+	  go install google.golang.org/protobuf/cmd/protoc-gen-go@$(PROTOC_GEN_GO_VERSION)

@@ -321,10 +321,12 @@ func TestClusterIsWatchedOnceWhereThatIsAllowed(t *testing.T) {
 	t.Parallel()
 	l := newLab(t)
 	l.addStatefulSet(1, nil)
-	var watches, reviews atomic.Int32
+	var watches, fallbacks, reviews atomic.Int32
 	l.agent = l.hookedAgent(func(r *http.Request) {
-		if r.URL.Query().Has("watch") {
+		if r.URL.Query().Has("sendInitialEvents") {
 			watches.Add(1)
+		} else if r.URL.Query().Has("watch") {
+			fallbacks.Add(1) // An API server that cannot stream lists refuses each of those above.
 		} else if strings.HasSuffix(r.URL.Path, "accessreviews") {
 			reviews.Add(1)
 		}
@@ -337,6 +339,7 @@ func TestClusterIsWatchedOnceWhereThatIsAllowed(t *testing.T) {
 	s.start().resize(s.memoryAdvice("db", 2048, 1024)) // The pods of the other tests may fill the node.
 	s.awaitApplied()
 	require.EqualValues(t, 5, watches.Load(), "pods, and four kinds of workload")
+	require.Contains(t, []int32{0, 5}, fallbacks.Load())
 	require.Less(t, reviews.Load(), int32(20))
 }
 

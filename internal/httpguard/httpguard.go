@@ -1,0 +1,197 @@
+// Package httpguard has the transport that all HTTP clients use. It keeps a login at the server that it is for, and bounds the size
+// and the time of an answer.
+//
+// The checks of http.Client are not enough for the former. It keeps the header Authorization for other ports, for subdomains and
+// for plain HTTP, and it knows nothing of other headers, of client certificates, or of transports that add a login to each request.
+package httpguard
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"strconv"
+	"strings"
+	"time"
+)
+
+const (
+	defaultBytes = 1 << 20
+	defaultTime  = 30 * time.Second
+
+	// maxErrorBytes is where the body of an answer is cut whose status is not 2xx.
+	maxErrorBytes = 1 << 20
+	// maxErrorLength bounds the errors of net/http, which quote a malformed header in full.
+	maxErrorLength = 1000
+)
+
+// Limits say what a client accepts from a server. Headers are bounded by the transport below, by default at 10 MiB.
+type Limits struct {
+	// Bytes bounds the body of an answer after decompression. By default it is 1 MiB.
+	Bytes int64
+	// DecodedBytes bounds an estimate of the memory that the body takes once it is decoded as JSON. By default there is no bound.
+	DecodedBytes int64
+	// Time bounds a request from its start to the end of the answer, with all its redirects. By default it is 30 seconds.
+	Time time.Duration
+
+	Redirects Redirects
+
+	allowsWatches bool
+}
+
+// Transport sends requests within limits. It leaves following redirects to an http.Client, and fails for those that are not allowed.
+type Transport struct {
+	base      http.RoundTripper
+	anonymous http.RoundTripper // nil if there is no way to send a request without the login
+	limits    Limits
+
+	// largeAnswer is held while a large answer is read, so that concurrent requests do not multiply the limits.
+	largeAnswer chan struct{}
+}
+
+// New returns a transport that sends requests with base, or with http.DefaultTransport if that is nil. Any other base may add a login,
+// so it follows no redirects to other servers. If base is a Transport itself, the limits replace its own.
+func New(base http.RoundTripper, limits Limits) *Transport {
+	if base == nil {
+		return NewWithAnonymous(http.DefaultTransport, http.DefaultTransport, limits)
+	}
+	if guarded, ok := base.(*Transport); ok {
+		limits.Redirects = max(limits.Redirects, guarded.limits.Redirects)
+		return NewWithAnonymous(guarded.base, guarded.anonymous, limits)
+	}
+	return NewWithAnonymous(base, nil, limits)
+}
+
+// NewWithAnonymous is like New, and follows redirects to other servers with a second transport, which must have no login.
+func NewWithAnonymous(base, anonymous http.RoundTripper, limits Limits) *Transport {
+	limits.Bytes = cmp.Or(limits.Bytes, defaultBytes)
+	limits.Time = cmp.Or(limits.Time, defaultTime)
+	return &Transport{base: base, anonymous: anonymous, limits: limits, largeAnswer: make(chan struct{}, 1)}
+}
+
+// Kubernetes guards the transport to an API server. Pass it to the method Wrap of a rest.Config.
+//
+// The API server itself ends a request after a minute. The largest list that is read in one piece is that of all nodes, which has
+// about 50 MiB for the 5,000 nodes that Kubernetes supports. In a watch, the size applies to each event.
+func Kubernetes(base http.RoundTripper) http.RoundTripper {
+	return New(base, Limits{Bytes: 256 << 20, Time: 2 * time.Minute, Redirects: SameServer, allowsWatches: true})
+}
+
+// exchange is what a request passes on to the one that follows its redirect.
+type exchange struct {
+	deadline time.Time
+	// hasLeft says that a redirect has led to another server. That server chooses where the next one leads, so the login is not
+	// sent again even if that is the first server.
+	hasLeft bool
+}
+
+type exchangeKey struct{}
+
+func (t *Transport) exchangeOf(request *http.Request) exchange {
+	if request.Response != nil && request.Response.Request != nil {
+		if previous, ok := request.Response.Request.Context().Value(exchangeKey{}).(exchange); ok {
+			return previous
+		}
+	}
+	return exchange{deadline: time.Now().Add(t.limits.Time)}
+}
+
+// RoundTrip implements http.RoundTripper.
+func (t *Transport) RoundTrip(request *http.Request) (*http.Response, error) {
+	state := t.exchangeOf(request)
+	ctx, cancel := context.WithCancelCause(request.Context())
+	timer := time.AfterFunc(time.Until(state.deadline), func() { cancel(timeoutError{t.limits.Time}) })
+	finish := func() {
+		timer.Stop()
+		cancel(nil)
+	}
+
+	response, err := t.send(request.WithContext(ctx), state)
+	if err != nil {
+		err = explain(ctx, err)
+		finish()
+		return nil, err
+	}
+	// The text after the code is the server's, of any length, and errors quote it.
+	response.Status = strings.TrimSpace(fmt.Sprint(response.StatusCode, " ", http.StatusText(response.StatusCode)))
+	answer := &body{source: response.Body, transport: t, ctx: ctx, finish: finish, isError: response.StatusCode/100 != 2}
+	if response.Body == nil { // http.Client accepts that from the transports of tests.
+		answer.source = http.NoBody
+	}
+	response.Body = answer
+
+	state, err = t.checkRedirect(request, response, state)
+	if err != nil {
+		_ = answer.Close()
+		return nil, err
+	}
+	response.Request = request.WithContext(context.WithValue(request.Context(), exchangeKey{}, state))
+
+	if t.isWatch(request) && !answer.isError {
+		answer.isWatch = true
+		timer.Stop()
+		// Informers ask the server to end a watch after some minutes. One that goes on has stalled, and the cache would go stale.
+		if seconds, err := strconv.ParseUint(request.URL.Query().Get("timeoutSeconds"), 10, 31); err == nil && seconds > 0 {
+			timer.Reset(time.Duration(seconds)*time.Second + t.limits.Time)
+		}
+	}
+	if !answer.isWatch {
+		answer.announced = response.ContentLength
+	}
+	return response, nil
+}
+
+func (t *Transport) isWatch(request *http.Request) bool {
+	return t.limits.allowsWatches && request.URL.Query().Get("watch") == "true"
+}
+
+func (t *Transport) send(request *http.Request, state exchange) (*http.Response, error) {
+	if state.hasLeft {
+		return t.anonymous.RoundTrip(withoutLogin(request))
+	}
+	return t.base.RoundTrip(request)
+}
+
+// CloseIdleConnections closes those of the transports below.
+func (t *Transport) CloseIdleConnections() {
+	closeIdleConnections(t.base)
+	closeIdleConnections(t.anonymous)
+}
+
+func closeIdleConnections(transport http.RoundTripper) {
+	switch transport := transport.(type) {
+	case interface{ CloseIdleConnections() }:
+		transport.CloseIdleConnections()
+	case interface{ WrappedRoundTripper() http.RoundTripper }: // as in client-go
+		closeIdleConnections(transport.WrappedRoundTripper())
+	}
+}
+
+// timeoutError passes for the end of a context and for a timeout of the network, as callers ask for either.
+type timeoutError struct{ limit time.Duration }
+
+func (e timeoutError) Error() string {
+	return fmt.Sprintf("the server did not answer in full within %v", e.limit)
+}
+
+func (timeoutError) Timeout() bool { return true }
+
+func (timeoutError) Unwrap() error { return context.DeadlineExceeded }
+
+// explain returns the error of a failed request or read as people should see it.
+func explain(ctx context.Context, err error) error {
+	if timeout, ok := errors.AsType[timeoutError](context.Cause(ctx)); ok {
+		return timeout
+	}
+	if len(err.Error()) > maxErrorLength {
+		return shortError{err}
+	}
+	return err
+}
+
+type shortError struct{ err error }
+
+func (e shortError) Error() string { return fmt.Sprintf("%.*s…", maxErrorLength, e.err) }
+
+func (e shortError) Unwrap() error { return e.err }

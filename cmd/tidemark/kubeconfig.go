@@ -7,6 +7,7 @@ import (
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
 
+	"github.com/tidemark-project/tidemark/internal/httpguard"
 	"github.com/tidemark-project/tidemark/internal/input/textfile"
 )
 
@@ -24,5 +25,6 @@ func loadKubeconfig(path, context string) (*rest.Config, error) {
 	if err != nil {
 		return nil, fmt.Errorf("find the Kubernetes API server: %w", err)
 	}
+	config.Wrap(httpguard.Kubernetes)
 	return config, nil
 }

@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"os/signal"
+	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
@@ -122,6 +123,9 @@ func TestScanNamesWhatIsWrongWithPrometheus(t *testing.T) {
 		"billing is disabled": func(w http.ResponseWriter, _ *http.Request) {
 			http.Error(w, `{"error": {"code": 400, "message": "billing is disabled"}}`, http.StatusBadRequest)
 		},
+		"kube-state-metrics": func(w http.ResponseWriter, _ *http.Request) {
+			fmt.Fprint(w, `{"status": "success", "data": {"resultType": "matrix", "result": [null, {}]}}`)
+		},
 		"no org id": func(w http.ResponseWriter, _ *http.Request) { http.Error(w, "no org id", http.StatusUnauthorized) },
 		"let it scrape kube-state-metrics": func(w http.ResponseWriter, _ *http.Request) {
 			fmt.Fprint(w, `{"status": "success", "data": {"resultType": "vector", "result": []}}`)
@@ -132,5 +136,31 @@ func TestScanNamesWhatIsWrongWithPrometheus(t *testing.T) {
 		status, stdout, stderr := scanning(t, "scan", "--prometheus-url", other.URL)
 		require.Equal(t, []any{1, ""}, []any{status, stdout})
 		require.Contains(t, stderr, want)
+	}
+}
+
+func TestScanKeepsTheTokenOfTheKubeconfigAtTheAPIServer(t *testing.T) {
+	other := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { t.Error("the redirect was followed") }))
+	defer other.Close()
+	// The list of Services is redirected, or the probe, or the queries after it.
+	for _, redirected := range []string{"GET /api/v1/services", "GET /api/v1/namespaces/", "POST /api/v1/namespaces/"} {
+		api := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if strings.HasPrefix(r.Method+" "+r.URL.Path, redirected) {
+				http.Redirect(w, r, other.URL, http.StatusFound)
+				return
+			}
+			w.Header().Set("Content-Type", "application/json")
+			fmt.Fprint(w, `{"data": {"result": [{}]}, "items": [
+				{"metadata": {"namespace": "team", "name": "prom", "labels": {"app": "team-prometheus"}}, "spec": {"ports": [{"port": 80}]}}]}`)
+		}))
+		t.Cleanup(api.Close)
+		kubeconfig := filepath.Join(t.TempDir(), "config")
+		require.NoError(t, os.WriteFile(kubeconfig, fmt.Appendf(nil, `{current-context: c, contexts: [{name: c, context: {cluster: c, user: u}}],
+  users: [{name: u, user: {token: s3cret}}], clusters: [{name: c, cluster: {server: %q, insecure-skip-tls-verify: true}}]}`, api.URL), 0o600))
+
+		status, _, stderr := scanning(t, "scan", "--kubeconfig", kubeconfig)
+		require.Equal(t, 1, status, stderr)
+		require.Contains(t, stderr, other.URL)
+		require.NotContains(t, stderr, "s3cret")
 	}
 }

@@ -13,7 +13,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/util/validation"
-	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/metadata"
 	"k8s.io/client-go/rest"
 
@@ -111,11 +110,7 @@ func (f *scanFlags) connectThroughCluster(ctx context.Context, source *prometheu
 		return "", fmt.Errorf("--prometheus-url is missing, and there is no cluster to look for Prometheus in: %w", err)
 	}
 	config.WarningHandler = rest.NoWarnings{}
-	client, err := kubernetes.NewForConfig(config)
-	if err != nil {
-		return "", err
-	}
-	service, err := promservice.Find(ctx, client, f.Service)
+	service, err := promservice.Find(ctx, config, f.Service)
 	if err != nil {
 		return "", fmt.Errorf("%w\nChoose a Service with --prometheus-service NAMESPACE/NAME, or give an address with --prometheus-url", err)
 	}

@@ -17,6 +17,8 @@ import (
 	"k8s.io/client-go/tools/leaderelection"
 	"k8s.io/client-go/tools/leaderelection/resourcelock"
 	"k8s.io/client-go/util/retry"
+
+	"github.com/tidemark-project/tidemark/internal/httpguard"
 )
 
 // A crash of the leader costs at most 6.2 s, a planned stop 1.1 s.
@@ -52,6 +54,7 @@ func NewElector(kubeconfig, lease, self string) (*Elector, error) {
 		return nil, fmt.Errorf("--kubeconfig: %w", err)
 	}
 	config.Timeout = callTimeout
+	config.Wrap(httpguard.Kubernetes)
 	client, err := kubernetes.NewForConfig(config)
 	if err != nil {
 		return nil, fmt.Errorf("--kubeconfig: %w", err)

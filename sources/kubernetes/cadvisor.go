@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"bytes"
 	"cmp"
+	"fmt"
 	"io"
 	"path"
 	"strings"
@@ -229,6 +230,13 @@ func (m *measurement) cpuSince(before *measurement) (kube.CPULoad, bool) {
 // cAdvisor still lists the previous run of a container and the previous pod of a StatefulSet.
 type scrape map[string]*measurement
 
+// These bound the memory of a scrape, which short lines would make several times its size. A node has a few cgroups for each pod,
+// and the ID of a container has 64 characters.
+const (
+	maxCgroups  = 20_000
+	maxIDLength = 128
+)
+
 // container returns the measurement for an ID in a pod's status, such as containerd://1f3a, or nil.
 func (s scrape) container(id string) *measurement {
 	_, id, _ = strings.Cut(id, "://")
@@ -294,11 +302,14 @@ func (s scrape) add(lines io.Reader, now time.Time) error {
 				}
 			}
 			isValid := value >= 0 && value < float64(size.MaxMemoryBytes) // NaN is not
-			if id == "" || !isValid {
+			if id == "" || len(id) > maxIDLength || !isValid {
 				continue
 			}
 			if s[id] == nil {
-				s[id] = &measurement{time: now}
+				s[strings.Clone(id)] = &measurement{time: now} // The ID is part of a label of any length.
+			}
+			if len(s) > maxCgroups {
+				return fmt.Errorf("the answer has more than the limit of %d cgroups", maxCgroups)
 			}
 			s[id].set(kind, value)
 			isClock := kind == workingSetSeries || kind == cpuSeries && !s[id].has.includes(workingSetSeries)

@@ -18,6 +18,7 @@ import (
 	utilnet "k8s.io/apimachinery/pkg/util/net"
 	"k8s.io/client-go/rest"
 
+	"github.com/tidemark-project/tidemark/internal/httpguard"
 	"github.com/tidemark-project/tidemark/internal/input/textfile"
 )
 
@@ -87,14 +88,14 @@ func (c *Config) newKubeletClient() (*http.Client, error) {
 			config.CAFile, config.CAData = "", authorities
 		}
 	}
+	config.Wrap(func(base http.RoundTripper) http.RoundTripper {
+		return httpguard.New(base, httpguard.Limits{Bytes: maxScrapeBytes, Time: scrapeTimeout, Redirects: httpguard.None})
+	})
 	transport, err := rest.TransportFor(config)
 	if err != nil {
 		return nil, fmt.Errorf("set up TLS for the kubelets: %w", err)
 	}
-	return &http.Client{
-		Transport: transport, Timeout: scrapeTimeout,
-		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }, // the token would follow
-	}, nil
+	return &http.Client{Transport: transport}, nil
 }
 
 // scrapeKubelets scrapes the nodes that run watched pods until the context ends.
@@ -197,7 +198,7 @@ func fetchScrape(ctx context.Context, client *http.Client, address string) (scra
 	default:
 		return nil, fmt.Errorf("%s answers %s", request.URL, response.Status)
 	}
-	result, err := parseScrape(http.MaxBytesReader(nil, response.Body, maxScrapeBytes), time.Now())
+	result, err := parseScrape(response.Body, time.Now())
 	if err != nil {
 		return nil, fmt.Errorf("read %s: %w", request.URL, err)
 	}

@@ -2,6 +2,7 @@ package kubernetes
 
 import (
 	"crypto/tls"
+	"fmt"
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
@@ -52,4 +53,26 @@ func TestRenewedCAOfTheKubeletsIsUsedWithoutARestart(t *testing.T) {
 		time.Sleep(6 * time.Minute)
 		require.NoError(t, get())
 	})
+}
+
+func TestKubeletGetsNeitherTheTokenPassedOnNorMuchMemory(t *testing.T) {
+	other := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { t.Error("the redirect was followed") }))
+	defer other.Close()
+	for want, answer := range map[string]http.HandlerFunc{
+		other.URL:         http.RedirectHandler(other.URL, http.StatusFound).ServeHTTP,
+		"limit of 64 MiB": func(w http.ResponseWriter, _ *http.Request) { w.Header().Set("Content-Length", "734003200") },
+		"limit of 20000 cgroups": func(w http.ResponseWriter, _ *http.Request) {
+			for i := range 30_000 {
+				fmt.Fprintf(w, "container_memory_rss{id=\"%d\"} 1\n", i)
+			}
+		},
+	} {
+		kubelet := httptest.NewTLSServer(answer)
+		t.Cleanup(kubelet.Close)
+		config := Config{Cluster: &rest.Config{BearerToken: "s3cret"}, KubeletInsecureTLS: true}
+		client, err := config.newKubeletClient()
+		require.NoError(t, err)
+		_, err = fetchScrape(t.Context(), client, kubelet.Listener.Addr().String())
+		require.ErrorContains(t, err, want)
+	}
 }

@@ -19,6 +19,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/tidemark-project/tidemark/clients/monitor"
+	"github.com/tidemark-project/tidemark/internal/httpguard"
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/kube/engines"
 	"github.com/tidemark-project/tidemark/internal/model"
@@ -159,6 +160,8 @@ func Run(ctx context.Context, config Config) error {
 }
 
 func newSource(config Config) (*source, error) {
+	config.Cluster = rest.CopyConfig(config.Cluster)
+	config.Cluster.Wrap(httpguard.Kubernetes)
 	config.ScrapeInterval = cmp.Or(config.ScrapeInterval, 15*time.Second)
 	if len(config.KubeletAddressTypes) == 0 {
 		config.KubeletAddressTypes = []corev1.NodeAddressType{corev1.NodeInternalIP, corev1.NodeExternalIP, corev1.NodeHostName}

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"net/url"
 	"slices"
@@ -15,13 +16,26 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/sync/errgroup"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	utilnet "k8s.io/apimachinery/pkg/util/net"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
+	"k8s.io/client-go/transport"
+
+	"github.com/tidemark-project/tidemark/internal/httpguard"
 )
 
-const probeTimeout = 15 * time.Second
+// Any tenant can have Services probed by labelling them, so both each probe and all of them together are bounded.
+const (
+	probeTimeout   = 15 * time.Second
+	searchTimeout  = 2 * probeTimeout
+	probesAtOnce   = 32
+	maxProbeBytes  = 1 << 20 // The answer is one number.
+	maxHeaderBytes = 64 << 10
+	maxListed      = 30 // Services in an error
+)
 
 // store is a kind of server that answers PromQL, and how charts and operators label its Services. An empty label matches any.
 type store struct{ app, component, path string }
@@ -61,13 +75,22 @@ func (s Service) proxyPath() string {
 
 // Find returns the Service with a name, which may lack the port and the path. Without a name, it returns the only one that has the
 // series of kube-state-metrics, and lists them all if there is no such one.
-func Find(ctx context.Context, client kubernetes.Interface, name string) (Service, error) {
+func Find(ctx context.Context, config *rest.Config, name string) (Service, error) {
+	client, err := kubernetes.NewForConfig(config)
+	if err != nil {
+		return Service{}, err
+	}
+	prober, err := newProber(config)
+	if err != nil {
+		return Service{}, err
+	}
+	defer prober.client.CloseIdleConnections()
 	if name != "" {
 		s, err := named(ctx, client, name)
 		if err != nil {
 			return s, err
 		}
-		if err := probe(ctx, client, s); err != nil {
+		if err := prober.probe(ctx, s); err != nil {
 			return s, fmt.Errorf("the Service %s: %w", s, err)
 		}
 		return s, nil
@@ -76,25 +99,41 @@ func Find(ctx context.Context, client kubernetes.Interface, name string) (Servic
 	if err != nil {
 		return Service{}, fmt.Errorf("look for Prometheus: %w", err)
 	}
-	var usable []Service
-	list := ""
-	for _, s := range candidates(all.Items) {
-		if err := probe(ctx, client, s); err != nil {
-			list += fmt.Sprintf("\n  %s: %.300v", s, err)
-		} else {
-			usable, list = append(usable, s), list+"\n  "+s.String()
-		}
+	services := candidates(all.Items)
+	failures, err := prober.probeAll(ctx, services)
+	if err != nil {
+		return Service{}, err
 	}
-	switch {
-	case len(usable) == 1:
-		return usable[0], nil
-	case list == "":
+	return choose(services, failures)
+}
+
+// choose returns the only Service whose probe has not failed.
+func choose(services []Service, failures []error) (Service, error) {
+	if len(services) == 0 {
 		return Service{}, errors.New("no Service of the cluster has the labels of Prometheus, Thanos, VictoriaMetrics or Mimir")
-	case len(usable) == 0:
-		return Service{}, errors.New("none of these Services can be read:" + list)
-	default:
-		return Service{}, errors.New("the cluster has several Prometheus servers:" + list)
 	}
+	var chosen Service
+	var usable, unusable []string
+	for i, s := range services {
+		if failures[i] != nil {
+			unusable = append(unusable, fmt.Sprintf("%s: %.400v", s, failures[i]))
+			continue
+		}
+		chosen = s
+		usable = append(usable, s.String())
+	}
+	if len(usable) == 1 {
+		return chosen, nil
+	}
+	lines := slices.Concat(usable, unusable)
+	if len(lines) > maxListed {
+		lines = append(lines[:maxListed], fmt.Sprintf("and %d more", len(lines)-maxListed))
+	}
+	list := "\n  " + strings.Join(lines, "\n  ")
+	if len(usable) == 0 {
+		return Service{}, errors.New("none of these Services can be read:" + list)
+	}
+	return Service{}, errors.New("the cluster has several Prometheus servers:" + list)
 }
 
 func named(ctx context.Context, client kubernetes.Interface, name string) (Service, error) {
@@ -167,21 +206,77 @@ func queryPort(s *corev1.Service) int32 {
 	return 0
 }
 
-// probe returns an error unless a Service answers with the series of kube-state-metrics.
-func probe(ctx context.Context, client kubernetes.Interface, s Service) error {
-	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+// prober asks Services through the API server. A client of client-go would take their answers for those of the API server: it would
+// decode them as objects, log their warnings and retry when they say so.
+type prober struct {
+	apiServer *url.URL
+	client    *http.Client
+}
+
+func newProber(config *rest.Config) (*prober, error) {
+	apiServer, base, err := connectToProxy(config)
+	if err != nil {
+		return nil, err
+	}
+	guarded := httpguard.New(base, httpguard.Limits{Bytes: maxProbeBytes, Time: probeTimeout})
+	return &prober{apiServer: apiServer, client: &http.Client{Transport: guarded}}, nil
+}
+
+// probeAll returns the result of probe for each Service. It fails if the time ends before all have had their turn, because a tenant
+// could otherwise hide the real Prometheus behind slow Services, and have its own chosen.
+func (p *prober) probeAll(ctx context.Context, services []Service) ([]error, error) {
+	search, cancel := context.WithTimeout(ctx, searchTimeout)
 	defer cancel()
-	result := client.CoreV1().RESTClient().Get().AbsPath(s.proxyPath(), "api/v1/query").Param("query", "count(last_over_time(kube_pod_owner[1h]))").Do(ctx)
-	if err := result.Error(); err != nil {
+	failures := make([]error, len(services))
+	var probes errgroup.Group
+	probes.SetLimit(probesAtOnce)
+	for i, s := range services {
+		probes.Go(func() error {
+			failures[i] = p.probe(search, s)
+			return search.Err()
+		})
+	}
+	err := probes.Wait()
+	if ctx.Err() != nil {
+		return nil, ctx.Err()
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%d Services have the labels of a Prometheus, and not all have answered within %v", len(services), searchTimeout)
+	}
+	return failures, nil
+}
+
+// probe returns an error unless a Service answers with the series of kube-state-metrics.
+func (p *prober) probe(ctx context.Context, s Service) error {
+	address := p.apiServer.JoinPath(s.proxyPath(), "api/v1/query")
+	address.RawQuery = url.Values{"query": {"count(last_over_time(kube_pod_owner[1h]))"}}.Encode()
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, address.String(), nil)
+	if err != nil {
 		return err
 	}
-	body, _ := result.Raw()
+	response, err := p.client.Do(request)
+	if failure, ok := errors.AsType[*url.Error](err); ok {
+		return failure.Err // The URL says no more than the name of the Service.
+	}
+	if err != nil {
+		return err
+	}
+	defer response.Body.Close()
+	body, err := io.ReadAll(response.Body)
+	if err != nil {
+		return err
+	}
 	var answer struct {
-		Data struct {
-			Result []json.RawMessage `json:"result"`
+		Message string `json:"message"` // of the API server
+		Data    struct {
+			Result []struct{} `json:"result"`
 		} `json:"data"`
 	}
-	if json.Unmarshal(body, &answer) != nil {
+	err = json.Unmarshal(body, &answer)
+	if response.StatusCode != http.StatusOK {
+		return fmt.Errorf("it answers %s: %.300q", response.Status, cmp.Or(answer.Message, string(body)))
+	}
+	if err != nil {
 		return errors.New("it does not answer like Prometheus")
 	}
 	if len(answer.Data.Result) == 0 {
@@ -190,14 +285,38 @@ func probe(ctx context.Context, client kubernetes.Interface, s Service) error {
 	return nil
 }
 
-// Connect returns the URL of a Service at the API server, and a transport that logs in there.
+// Connect returns the URL of a Service at the API server, and a transport that logs in there. The caller has to guard the transport,
+// as prometheus.NewAPIWithTransport does.
 func (s Service) Connect(config *rest.Config) (*url.URL, http.RoundTripper, error) {
-	address, _, err := rest.DefaultServerUrlFor(config)
+	apiServer, base, err := connectToProxy(config)
 	if err != nil {
 		return nil, nil, err
 	}
-	transport, err := rest.TransportFor(config)
-	return address.JoinPath(s.proxyPath()), &readOnly{RoundTripper: transport}, err
+	return apiServer.JoinPath(s.proxyPath()), &readOnly{RoundTripper: base}, nil
+}
+
+// connectToProxy returns the URL of the API server, and a transport for the answers of Services. Unlike that of rest.TransportFor it
+// bounds their headers, and lacks the limits for the API server's own answers.
+func connectToProxy(config *rest.Config) (*url.URL, http.RoundTripper, error) {
+	apiServer, _, err := rest.DefaultServerUrlFor(config)
+	if err != nil {
+		return nil, nil, err
+	}
+	config = rest.CopyConfig(config)
+	config.WrapTransport = nil
+	settings, err := config.TransportConfig()
+	if err != nil {
+		return nil, nil, err
+	}
+	tlsConfig, err := transport.TLSConfigFor(settings)
+	if err != nil {
+		return nil, nil, err
+	}
+	base := utilnet.SetTransportDefaults(&http.Transport{
+		Proxy: config.Proxy, TLSClientConfig: tlsConfig, DisableCompression: config.DisableCompression, MaxResponseHeaderBytes: maxHeaderBytes,
+	})
+	withLogin, err := transport.HTTPWrappersForConfig(settings, base)
+	return apiServer, withLogin, err
 }
 
 // readOnly serves users who may only get services/proxy. Prometheus' client posts its queries, which takes the verb create, and

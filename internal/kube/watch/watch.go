@@ -19,9 +19,15 @@ import (
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/klog/v2"
+
+	"github.com/tidemark-project/tidemark/internal/httpguard"
 )
 
-const pageSize = 500
+const (
+	pageSize = 500
+	// smallPageSize keeps a page within the limit of an answer even if all objects have the largest size that etcd stores.
+	smallPageSize = 25
+)
 
 // Client lists and watches one resource.
 type Client struct {
@@ -125,6 +131,11 @@ func (i *Informer) list(ctx context.Context, _ metav1.ListOptions) (runtime.Obje
 	options := metav1.ListOptions{Limit: pageSize}
 	for {
 		page, err := i.config.Client.List(ctx, options)
+		// Any tenant can fill a page with objects of a megabyte, and that must not stop the list.
+		if errors.Is(err, httpguard.ErrTooLarge) && options.Limit > smallPageSize {
+			options.Limit = smallPageSize
+			continue
+		}
 		if err != nil {
 			i.report(ctx, err)
 			return nil, err

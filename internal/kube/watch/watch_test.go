@@ -14,7 +14,9 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
+	"k8s.io/client-go/tools/cache"
 
+	"github.com/tidemark-project/tidemark/internal/httpguard"
 	"github.com/tidemark-project/tidemark/internal/kube/watch"
 )
 
@@ -61,4 +63,27 @@ func TestEveryFailureIsNamedAndListsArePaged(t *testing.T) {
 			require.EventuallyWithT(t, func(t *assert.CollectT) { assert.ErrorContains(t, informer.Err(), want) }, time.Minute, 10*time.Millisecond)
 		})
 	}
+}
+
+func TestPageOfHugeObjectsDoesNotStopTheList(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Content-Type", "application/json")
+		switch {
+		case r.URL.Query().Has("watch"):
+			w.WriteHeader(http.StatusBadRequest)
+		case r.URL.Query().Get("limit") == "500":
+			w.Header().Set("Content-Length", fmt.Sprint(500<<20))
+		default:
+			fmt.Fprint(w, `{"kind": "ConfigMapList", "apiVersion": "v1", "metadata": {"resourceVersion": "1"}, "items": []}`)
+		}
+	}))
+	defer server.Close()
+	client := kubernetes.NewForConfigOrDie(&rest.Config{Host: server.URL, WrapTransport: httpguard.Kubernetes}).CoreV1().RESTClient()
+	informer := watch.New(watch.Config{
+		Client: watch.RESTClient(client, "configmaps", "", ""), Example: &corev1.ConfigMap{},
+		Strip: func(object runtime.Object) runtime.Object { return object }, Handler: cache.ResourceEventHandlerFuncs{},
+		Report: func(error) {}, Logger: slog.New(slog.DiscardHandler),
+	})
+	go informer.Run(t.Context())
+	require.Eventually(t, informer.HasSynced, time.Minute, 10*time.Millisecond)
 }

@@ -13,6 +13,7 @@ import (
 
 	"google.golang.org/protobuf/encoding/protojson"
 
+	"github.com/tidemark-project/tidemark/internal/httpguard"
 	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
@@ -29,7 +30,7 @@ type Webhook struct {
 	Header http.Header
 	// SecretFiles hold what requests are signed with. They are read for every request.
 	SecretFiles []string
-	// Timeout bounds one request.
+	// Timeout bounds one request. By default it is 30 seconds.
 	Timeout time.Duration
 	// Transport sends the requests. By default it is http.DefaultTransport. Redirects are never followed.
 	Transport http.RoundTripper
@@ -56,8 +57,6 @@ func (w *Webhook) Apply(ctx context.Context, r *tidemarkv1.Recommendation) (*tid
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, w.Timeout)
-	defer cancel()
 	request, err := http.NewRequestWithContext(ctx, http.MethodPost, w.URL, bytes.NewReader(body))
 	if err != nil {
 		return nil, err
@@ -74,7 +73,8 @@ func (w *Webhook) Apply(ctx context.Context, r *tidemarkv1.Recommendation) (*tid
 	}
 	sign(request.Header, secrets, body, time.Now())
 
-	client := http.Client{Transport: w.Transport, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
+	limits := httpguard.Limits{Bytes: 4096, Time: w.Timeout, Redirects: httpguard.None}
+	client := http.Client{Transport: httpguard.New(w.Transport, limits)}
 	response, err := client.Do(request)
 	if err != nil {
 		if withURL, ok := errors.AsType[*url.Error](err); ok {
@@ -83,7 +83,7 @@ func (w *Webhook) Apply(ctx context.Context, r *tidemarkv1.Recommendation) (*tid
 		return nil, fmt.Errorf("post: %w", err)
 	}
 	defer response.Body.Close()
-	answer, _ := io.ReadAll(io.LimitReader(response.Body, 4096))
+	answer, _ := io.ReadAll(response.Body) // The status decides, also if the body is too long or breaks off.
 	return nil, checkResponse(response, answer)
 }
 

@@ -6,6 +6,7 @@ package main
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"flag"
 	"log"
 	"log/slog"
@@ -27,6 +28,14 @@ var (
 	server       = flag.String("server", "localhost:8433", "Address of the Tidemark server.")
 )
 
+// web does not wait forever, and follows no redirects, which could take a login to another server.
+var web = &http.Client{
+	Timeout: 30 * time.Second,
+	CheckRedirect: func(*http.Request, []*http.Request) error {
+		return errors.New("it redirects there: give the final address")
+	},
+}
+
 func main() {
 	flag.Parse()
 	client, err := tidemark.NewClient(*server, grpc.WithTransportCredentials(insecure.NewCredentials()))
@@ -38,7 +47,11 @@ func main() {
 
 	// Repeat logs errors and tries again, so the server and Alertmanager may start later.
 	sources.Repeat(ctx, time.Minute, slog.Default(), func(ctx context.Context) error {
-		response, err := http.Get(*alertmanager + "/api/v2/alerts")
+		request, err := http.NewRequestWithContext(ctx, http.MethodGet, *alertmanager+"/api/v2/alerts", nil)
+		if err != nil {
+			return err
+		}
+		response, err := web.Do(request)
 		if err != nil {
 			return err
 		}
@@ -46,7 +59,7 @@ func main() {
 		var alerts []struct {
 			Labels struct{ Namespace, Service string }
 		}
-		if err := json.NewDecoder(response.Body).Decode(&alerts); err != nil {
+		if err := json.NewDecoder(http.MaxBytesReader(nil, response.Body, 32<<20)).Decode(&alerts); err != nil {
 			return err
 		}
 		for _, alert := range alerts {

@@ -14,6 +14,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tidemark-project/tidemark/internal/httpguard"
 	"github.com/tidemark-project/tidemark/internal/input/textfile"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
@@ -26,8 +27,10 @@ const (
 
 // Endpoint is an outside recommender. Either of its methods can be External.Ask.
 type Endpoint struct {
-	URL    *url.URL
-	Client *http.Client // http.DefaultClient if nil
+	URL *url.URL
+	// Client sends the requests. By default it is http.DefaultClient. If it has a Transport, which may add a login, redirects are
+	// followed only on the same server.
+	Client *http.Client
 }
 
 // AskJSON returns Endpoint.AskJSON with the default client.
@@ -115,8 +118,6 @@ func groupAdvice(count json.RawMessage, message string) (recommender.Advice, err
 
 // get adds a query to the URL and decodes the answer. The example says in errors what is expected.
 func (e Endpoint) get(ctx context.Context, query url.Values, example string, answer any) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, askTimeout, fmt.Errorf("the recommender did not answer within %v", askTimeout))
-	defer cancel()
 	values := e.URL.Query()
 	maps.Copy(values, query)
 	target := *e.URL
@@ -125,7 +126,9 @@ func (e Endpoint) get(ctx context.Context, query url.Values, example string, ans
 	if err != nil {
 		return err
 	}
-	response, err := cmp.Or(e.Client, http.DefaultClient).Do(request)
+	client := *cmp.Or(e.Client, http.DefaultClient)
+	client.Transport = httpguard.New(client.Transport, httpguard.Limits{Bytes: maxAnswerBytes, Time: askTimeout, Redirects: httpguard.RedirectsFor(e.URL)})
+	response, err := client.Do(request)
 	if failure, ok := errors.AsType[*url.Error](err); ok {
 		return failure.Err // the URL may hold a key, and every viewer can read the status
 	}
@@ -136,9 +139,9 @@ func (e Endpoint) get(ctx context.Context, query url.Values, example string, ans
 	if response.StatusCode != http.StatusOK {
 		return fmt.Errorf("the recommender returned %s", response.Status)
 	}
-	err = json.NewDecoder(textfile.Decode(http.MaxBytesReader(nil, response.Body, maxAnswerBytes))).Decode(answer)
-	if _, ok := errors.AsType[*http.MaxBytesError](err); ok {
-		return fmt.Errorf("the answer is larger than the limit of %d KiB", maxAnswerBytes>>10)
+	err = json.NewDecoder(textfile.Decode(response.Body)).Decode(answer)
+	if errors.Is(err, httpguard.ErrTooLarge) || errors.Is(err, context.DeadlineExceeded) {
+		return err
 	}
 	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
 		err = fmt.Errorf("%s is a JSON %s", cmp.Or(strings.ToLower(wrong.Field), "it"), wrong.Value)

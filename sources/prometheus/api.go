@@ -19,11 +19,13 @@ import (
 	"github.com/prometheus/common/model"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/tidemark-project/tidemark/internal/httpguard"
 	"github.com/tidemark-project/tidemark/internal/input/httpconfig"
 )
 
 // NewAPI returns a client of a Prometheus, a Thanos or a VictoriaMetrics. The file says how to log in and whom to trust,
-// as for promtool --http.config.file; it may be left out.
+// as for promtool --http.config.file; it may be left out. Redirects to other servers are followed without the login. An answer may
+// have 256 MiB and take two minutes.
 func NewAPI(address *url.URL, configFile string) (promapi.API, error) {
 	web, err := httpconfig.NewClient(configFile, config.WithKeepAlivesDisabled())
 	if err != nil {
@@ -32,13 +34,27 @@ func NewAPI(address *url.URL, configFile string) (promapi.API, error) {
 	return NewAPIWithTransport(address, web.Transport)
 }
 
-// NewAPIWithTransport is like NewAPI, for a transport that logs in by itself.
+// NewAPIWithTransport is like NewAPI, for a transport that logs in by itself. It follows redirects only on the same server.
 func NewAPIWithTransport(address *url.URL, transport http.RoundTripper) (promapi.API, error) {
-	client, err := api.NewClient(api.Config{Address: address.String(), RoundTripper: &complete{RoundTripper: transport}})
+	guarded := httpguard.New(transport, httpguard.Limits{
+		Bytes: maxAnswerBytes, DecodedBytes: maxDecodedBytes, Time: queryTimeout, Redirects: httpguard.RedirectsFor(address),
+	})
+	client, err := api.NewClient(api.Config{Address: address.String(), RoundTripper: &complete{RoundTripper: guarded}})
 	if err != nil {
 		return nil, err
 	}
-	return promapi.NewAPI(client), nil
+	return promapi.NewAPI(redactingClient{client}), nil
+}
+
+// redactingClient leaves the user and the query out of the URL in errors. Either may be a key, and every viewer can read the status.
+type redactingClient struct{ api.Client }
+
+func (c redactingClient) Do(ctx context.Context, request *http.Request) (*http.Response, []byte, error) {
+	response, body, err := c.Client.Do(ctx, request)
+	if failure, ok := errors.AsType[*url.Error](err); ok {
+		failure.URL = request.URL.Scheme + "://" + request.URL.Host + request.URL.Path
+	}
+	return response, body, err
 }
 
 // complete asks Thanos and VictoriaMetrics for all there is, or else an error. Prometheus ignores those parameters, but some managed
@@ -92,6 +108,12 @@ const (
 	// minLookback holds a few scrapes, also if there is one a minute.
 	minLookback  = 5 * time.Minute
 	queryTimeout = 2 * time.Minute // that of Prometheus
+
+	// These hold an answer with two series for each of the 300,000 containers that Kubernetes supports, or with ten values for each.
+	maxAnswerBytes  = 256 << 20
+	maxDecodedBytes = 512 << 20
+	// maxMessageLength bounds what errors repeat of the messages of Prometheus.
+	maxMessageLength = 1000
 )
 
 // errUnreachable is the same for all queries, so that an outage is logged once.
@@ -118,6 +140,10 @@ func (p *Prometheus) ask(ctx context.Context, queries map[string]string, span pr
 				return fmt.Errorf("%w: %w", errUnreachable, failure.Err)
 			}
 			failure, ok := errors.AsType[*promapi.Error](err)
+			if ok {
+				failure.Type = promapi.ErrorType(shorten(string(failure.Type)))
+				failure.Msg = shorten(failure.Msg)
+			}
 			if ok && !isOwnError(failure) {
 				return fmt.Errorf("%w: %s: check --prometheus-url and --prometheus-http-config", errUnreachable, describeForeign(failure))
 			}
@@ -125,7 +151,7 @@ func (p *Prometheus) ask(ctx context.Context, queries map[string]string, span pr
 				return fmt.Errorf("query Prometheus for %s: %w", name, err)
 			}
 			if len(warnings) > 0 { // a part that is missing would look like low usage
-				return fmt.Errorf("the answer of Prometheus for %s may be incomplete: %s", name, strings.Join(warnings, "; "))
+				return fmt.Errorf("the answer of Prometheus for %s may be incomplete: %s", name, shorten(strings.Join(warnings, "; ")))
 			}
 			p.renameClusterLabel(answer)
 			mu.Lock()
@@ -136,6 +162,8 @@ func (p *Prometheus) ask(ctx context.Context, queries map[string]string, span pr
 	}
 	return answers, group.Wait()
 }
+
+func shorten(message string) string { return fmt.Sprintf("%.*s", maxMessageLength, message) }
 
 // namespaceMatcher continues the selectors of cAdvisor's series, whose queries cost the most.
 func (p *Prometheus) namespaceMatcher() string {
@@ -228,19 +256,23 @@ func (p *Prometheus) query(ctx context.Context, query string, span promapi.Range
 	if !span.Start.Equal(span.End) {
 		answer, warnings, _, err := p.API.QueryRange(ctx, query, span)
 		matrix, _ := answer.(model.Matrix)
-		return matrix, warnings, err
+		return slices.DeleteFunc(matrix, hasNoValues), warnings, err
 	}
 	answer, warnings, _, err := p.API.Query(ctx, query, span.End)
 	if raw, ok := answer.(model.Matrix); ok {
-		return raw, warnings, err
+		return slices.DeleteFunc(raw, hasNoValues), warnings, err
 	}
 	vector, _ := answer.(model.Vector)
+	vector = slices.DeleteFunc(vector, func(sample *model.Sample) bool { return sample == nil || sample.Metric == nil })
 	matrix := make(model.Matrix, len(vector))
 	for i, sample := range vector {
 		matrix[i] = &model.SampleStream{Metric: sample.Metric, Values: []model.SamplePair{{Timestamp: sample.Timestamp, Value: sample.Value}}}
 	}
 	return matrix, warnings, err
 }
+
+// hasNoValues reports whether a series is null or empty. Prometheus sends no such series, and its readers expect none.
+func hasNoValues(series *model.SampleStream) bool { return series == nil || len(series.Values) == 0 }
 
 // at is a span of one moment.
 func at(t time.Time) promapi.Range { return promapi.Range{Start: t, End: t} }

@@ -25,10 +25,11 @@ import (
 	"golang.org/x/term"
 
 	"github.com/tidemark-project/tidemark/internal/engine/npmconfig"
+	"github.com/tidemark-project/tidemark/internal/httpguard"
 )
 
 const (
-	maxBytes     = 1 << 30 // of a package, packed or unpacked
+	maxBytes     = 1 << 30 // of an unpacked package
 	maxAttempts  = 3
 	partialFiles = File + ".*.partial"
 )
@@ -128,6 +129,9 @@ func (p Package) attempt(ctx context.Context, tarball *npmconfig.Tarball, path s
 		defer body.endBar()
 	}
 	err = p.save(body, path)
+	if errors.Is(body.err, httpguard.ErrTooLarge) || errors.Is(body.err, context.DeadlineExceeded) {
+		return backoff.Permanent(body.err)
+	}
 	if err != nil && body.err != nil {
 		return cmp.Or(context.Cause(ctx), fmt.Errorf("the connection was lost: %w", body.err))
 	}
@@ -143,7 +147,7 @@ func (p Package) save(tarball io.Reader, path string) error {
 	defer os.Remove(file.Name())
 	defer file.Close()
 	hash := sha512.New()
-	tarball = io.TeeReader(io.LimitReader(tarball, maxBytes), hash)
+	tarball = io.TeeReader(tarball, hash)
 	if err := extract(file, tarball); err != nil {
 		return fmt.Errorf("unpack %s: %w", File, err)
 	}

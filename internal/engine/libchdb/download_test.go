@@ -120,6 +120,7 @@ func TestFailureLeavesNothingAndNamesTheWayOut(t *testing.T) {
 		"wrong checksum":           send(pack(t, File, "another engine")),
 		"not found in the package": send(pack(t, "other.so", "engine")),
 		"not an npm package":       send([]byte("<html>Please log in</html>")),
+		"limit of 1024 MiB":        func(w http.ResponseWriter, _ *http.Request) { w.Header().Set("Content-Length", "2000000000") },
 		"404 Not Found":            http.NotFound,
 		"_authToken":               status(http.StatusUnauthorized),
 	} {

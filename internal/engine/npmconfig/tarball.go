@@ -15,11 +15,17 @@ import (
 	"path"
 	"strings"
 	"time"
+
+	"github.com/tidemark-project/tidemark/internal/httpguard"
 )
 
 const (
 	defaultRegistry = "https://registry.npmjs.org/"
 	connectTimeout  = 10 * time.Second
+
+	// The engine's package has less than 200 MiB, which arrive in this time even at 256 kbit/s.
+	maxTarballBytes = 1 << 30
+	downloadTimeout = 2 * time.Hour
 )
 
 // Tarball is the archive of a package in a registry.
@@ -55,11 +61,19 @@ func (c Config) Tarball(name, version string) (*Tarball, error) {
 	if err != nil {
 		return nil, err
 	}
-	t.client = &http.Client{CheckRedirect: checkRedirect, Transport: &http.Transport{
+	// Registries redirect to a CDN, which gets neither the token nor the client certificate.
+	anonymousTLS := tlsConfig.Clone()
+	anonymousTLS.Certificates = nil
+	limits := httpguard.Limits{Bytes: maxTarballBytes, Time: downloadTimeout}
+	t.client = &http.Client{Transport: httpguard.NewWithAnonymous(c.newTransport(tlsConfig), c.newTransport(anonymousTLS), limits)}
+	return t, nil
+}
+
+func (c Config) newTransport(tlsConfig *tls.Config) *http.Transport {
+	return &http.Transport{
 		Proxy: c.proxy, DialContext: (&net.Dialer{Timeout: connectTimeout}).DialContext, TLSClientConfig: tlsConfig,
 		DisableKeepAlives: true, DisableCompression: true, // the checksum is that of the compressed file
-	}}
-	return t, nil
+	}
 }
 
 // String returns the URL without credentials.
@@ -79,16 +93,6 @@ func (t *Tarball) Get(ctx context.Context) (*http.Response, error) {
 		return nil, errors.New("its certificate is signed by an unknown authority (set cafile in ~/.npmrc)")
 	}
 	return response, errors.Unwrap(err) // without the URL, which may be signed
-}
-
-func checkRedirect(request *http.Request, via []*http.Request) error {
-	if len(via) >= 10 {
-		return errors.New("too many redirects")
-	}
-	if first := via[0].URL; request.URL.Host != first.Host || first.Scheme == "https" && request.URL.Scheme != "https" {
-		request.Header.Del("Authorization")
-	}
-	return nil
 }
 
 // credentialScope returns the longest prefix of a URL that has credentials, in the form "//host/path/:".

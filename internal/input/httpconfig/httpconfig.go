@@ -11,6 +11,7 @@ import (
 	"github.com/prometheus/sigv4"
 	"go.yaml.in/yaml/v2"
 
+	"github.com/tidemark-project/tidemark/internal/httpguard"
 	"github.com/tidemark-project/tidemark/internal/input/textfile"
 )
 
@@ -21,15 +22,16 @@ type settings struct {
 }
 
 // NewClient returns a client with the credentials, TLS and proxy settings in a file. Without a file it has Prometheus' defaults.
+// Its transport has the default limits of httpguard, which httpguard.New replaces.
 func NewClient(path string, options ...config.HTTPClientOption) (*http.Client, error) {
+	s := settings{HTTP: config.DefaultHTTPClientConfig}
 	if path == "" {
-		return config.NewClientFromConfig(config.DefaultHTTPClientConfig, "tidemark", options...)
+		return s.newClient(options)
 	}
 	content, err := textfile.Read(path)
 	if err != nil {
 		return nil, err
 	}
-	s := settings{HTTP: config.DefaultHTTPClientConfig}
 	if err := yaml.UnmarshalStrict(content, &s); err != nil {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
@@ -45,13 +47,53 @@ func (s *settings) newClient(options []config.HTTPClientOption) (*http.Client, e
 	if err := s.HTTP.Validate(); err != nil {
 		return nil, err
 	}
-	client, err := config.NewClientFromConfig(s.HTTP, "tidemark", options...)
-	if err != nil || s.SigV4 == nil {
-		return client, err
+	withLogin, err := s.newLoginTransport(options)
+	if err != nil {
+		return nil, err
 	}
-	if s.HTTP.BasicAuth != nil || s.HTTP.Authorization != nil || s.HTTP.OAuth2 != nil {
-		return nil, errors.New("at most one of basic_auth, authorization, oauth2 and sigv4 must be configured")
+	anonymous, err := newTransport(s.withoutLogin(), options)
+	if err != nil {
+		return nil, err
 	}
-	client.Transport, err = sigv4.NewSigV4RoundTripper(s.SigV4, client.Transport)
-	return client, err
+	var limits httpguard.Limits
+	if !s.HTTP.FollowRedirects {
+		limits.Redirects = httpguard.None
+	}
+	return &http.Client{Transport: httpguard.NewWithAnonymous(withLogin, anonymous, limits)}, nil
+}
+
+func (s *settings) newLoginTransport(options []config.HTTPClientOption) (http.RoundTripper, error) {
+	withoutOAuth2 := s.HTTP
+	withoutOAuth2.OAuth2 = nil
+	transport, err := newTransport(withoutOAuth2, options)
+	if err != nil {
+		return nil, err
+	}
+	if s.SigV4 != nil {
+		if s.HTTP.BasicAuth != nil || s.HTTP.Authorization != nil || s.HTTP.OAuth2 != nil {
+			return nil, errors.New("at most one of basic_auth, authorization, oauth2 and sigv4 must be configured")
+		}
+		return sigv4.NewSigV4RoundTripper(s.SigV4, transport)
+	}
+	if s.HTTP.OAuth2 != nil {
+		return newOAuth2Transport(transport, s.HTTP.OAuth2, options)
+	}
+	return transport, nil
+}
+
+// withoutLogin returns the settings for other servers: how to reach them and whom to trust, but no header and no client certificate.
+func (s *settings) withoutLogin() config.HTTPClientConfig {
+	tls := s.HTTP.TLSConfig
+	return config.HTTPClientConfig{
+		EnableHTTP2: s.HTTP.EnableHTTP2,
+		ProxyConfig: s.HTTP.ProxyConfig,
+		TLSConfig: config.TLSConfig{
+			CA: tls.CA, CAFile: tls.CAFile, ServerName: tls.ServerName, InsecureSkipVerify: tls.InsecureSkipVerify,
+			MinVersion: tls.MinVersion, MaxVersion: tls.MaxVersion,
+		},
+	}
+}
+
+func newTransport(settings config.HTTPClientConfig, options []config.HTTPClientOption) (http.RoundTripper, error) {
+	return config.NewRoundTripperFromConfig(settings, "tidemark", options...)
 }

@@ -294,8 +294,8 @@ func TestOversizedAnswersEndInAShortError(t *testing.T) {
 		server http.HandlerFunc
 		want   string
 	}{
-		"Prometheus announces 700 MiB":  {prometheusWith(""), raw("HTTP/1.1 200 OK\r\nContent-Length: 734003200\r\n\r\n"), "limit of 256 MiB"},
-		"Prometheus sends empty series": {prometheusWithTransport, endless(http.StatusOK, result, "{},"), "once its JSON is decoded"},
+		"Prometheus announces 700 MiB":  {prometheusWith(""), raw("HTTP/1.1 200 OK\r\nContent-Length: 734003200\r\n\r\n"), "limit of 128 MiB"},
+		"Prometheus sends empty series": {prometheusWithTransport, endless(http.StatusOK, result, "{},"), "more memory than the limit"},
 		"Prometheus' error is endless":  {prometheusWith(""), endless(http.StatusBadGateway, "", "x"), "502"},
 		"advice is a gzip bomb":         {adviceWith(nil), endless(http.StatusOK, "", " "), "limit of 64 KiB"},
 		"advice has a long status":      {adviceWith(nil), raw("HTTP/1.1 500 \x1b[2J" + long + "\r\n\r\n"), "500 Internal Server Error"},

@@ -13,6 +13,7 @@ import (
 	"net/http"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 )
 
@@ -30,8 +31,9 @@ const (
 type Limits struct {
 	// Bytes bounds the body of an answer after decompression. By default it is 1 MiB.
 	Bytes int64
-	// DecodedBytes bounds an estimate of the memory that the body takes once it is decoded as JSON. By default there is no bound.
-	DecodedBytes int64
+	// Memory bounds an estimate of what all answers that are being read or kept take once they are decoded as JSON. By default there
+	// is no bound. See Keep.
+	Memory int64
 	// Time bounds a request from its start to the end of the answer, with all its redirects. By default it is 30 seconds.
 	Time time.Duration
 
@@ -46,8 +48,7 @@ type Transport struct {
 	anonymous http.RoundTripper // nil if there is no way to send a request without the login
 	limits    Limits
 
-	// largeAnswer is held while a large answer is read, so that concurrent requests do not multiply the limits.
-	largeAnswer chan struct{}
+	memory atomic.Int64 // see Limits.Memory
 }
 
 // New returns a transport that sends requests with base, or with http.DefaultTransport if that is nil. Any other base may add a login,
@@ -67,7 +68,7 @@ func New(base http.RoundTripper, limits Limits) *Transport {
 func NewWithAnonymous(base, anonymous http.RoundTripper, limits Limits) *Transport {
 	limits.Bytes = cmp.Or(limits.Bytes, defaultBytes)
 	limits.Time = cmp.Or(limits.Time, defaultTime)
-	return &Transport{base: base, anonymous: anonymous, limits: limits, largeAnswer: make(chan struct{}, 1)}
+	return &Transport{base: base, anonymous: anonymous, limits: limits}
 }
 
 // Kubernetes guards the transport to an API server. Pass it to the method Wrap of a rest.Config.

@@ -5,7 +5,6 @@ import (
 	"io"
 	"net/http"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -166,35 +165,22 @@ func TestWatchIsBoundedOnlyByTheSizeOfAnEvent(t *testing.T) {
 	})
 }
 
-func TestConcurrentAnswersDoNotMultiplyTheLimit(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		const requests, size = 4, 200 << 20
-		var sent atomic.Int64
-		end := make(chan struct{})
-		server := transportFunc(func(*http.Request) (*http.Response, error) {
-			content := readerFunc(func(buffer []byte) (int, error) {
-				sent.Add(int64(len(buffer)))
-				return len(buffer), nil
-			})
-			wait := readerFunc(func([]byte) (int, error) {
-				<-end
-				return 0, io.EOF
-			})
-			return &http.Response{StatusCode: http.StatusOK, Body: io.NopCloser(io.MultiReader(io.LimitReader(content, size), wait))}, nil
-		})
-		transport := httpguard.New(server, httpguard.Limits{Bytes: size})
-		results := make(chan error)
-		for range requests {
-			go func() {
-				_, err := get(t.Context(), transport, "https://prom.test/")
-				results <- err
-			}()
-		}
-		synctest.Wait()
-		require.Less(t, sent.Load(), int64(size*3/2))
-		close(end)
-		for range requests {
-			require.NoError(t, <-results)
-		}
+func TestAnswersThatAreKeptShareOneLimitOfMemory(t *testing.T) {
+	server := transportFunc(func(*http.Request) (*http.Response, error) {
+		return &http.Response{StatusCode: http.StatusOK, Body: io.NopCloser(strings.NewReader(strings.Repeat("{},", 3000)))}, nil
 	})
+	transport := httpguard.New(server, httpguard.Limits{Memory: 1 << 20})
+	ask := func(ctx context.Context) error {
+		_, err := get(ctx, transport, "https://prom.test/")
+		return err
+	}
+	for range 10 {
+		require.NoError(t, ask(t.Context()))
+	}
+	kept, release := httpguard.Keep(t.Context())
+	require.NoError(t, ask(kept))
+	require.ErrorContains(t, ask(t.Context()), "more memory than the limit of 1 MiB")
+	require.ErrorIs(t, ask(kept), httpguard.ErrTooMuchMemory)
+	release()
+	require.NoError(t, ask(t.Context()))
 }

@@ -4,9 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"math"
 	"net/http"
 	"net/url"
 	"regexp"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"sync"
@@ -25,7 +28,8 @@ import (
 
 // NewAPI returns a client of a Prometheus, a Thanos or a VictoriaMetrics. The file says how to log in and whom to trust,
 // as for promtool --http.config.file; it may be left out. Redirects to other servers are followed without the login. An answer may
-// have 256 MiB and take two minutes.
+// take two minutes. All that are read at one time may take 1 GiB of memory, or Go's memory limit if that is higher, and each may have an
+// eighth of that in bytes.
 func NewAPI(address *url.URL, configFile string) (promapi.API, error) {
 	web, err := httpconfig.NewClient(configFile, config.WithKeepAlivesDisabled())
 	if err != nil {
@@ -36,23 +40,49 @@ func NewAPI(address *url.URL, configFile string) (promapi.API, error) {
 
 // NewAPIWithTransport is like NewAPI, for a transport that logs in by itself. It follows redirects only on the same server.
 func NewAPIWithTransport(address *url.URL, transport http.RoundTripper) (promapi.API, error) {
+	// A single answer gets an eighth of the memory, since reading and decoding copy its text several times.
+	memory := memoryForAnswers()
 	guarded := httpguard.New(transport, httpguard.Limits{
-		Bytes: maxAnswerBytes, DecodedBytes: maxDecodedBytes, Time: queryTimeout, Redirects: httpguard.RedirectsFor(address),
+		Bytes: memory / 8, Memory: memory, Time: queryTimeout, Redirects: httpguard.RedirectsFor(address),
 	})
-	client, err := api.NewClient(api.Config{Address: address.String(), RoundTripper: &complete{RoundTripper: guarded}})
+	routes, err := api.NewClient(api.Config{Address: address.String()})
 	if err != nil {
 		return nil, err
 	}
-	return promapi.NewAPI(redactingClient{client}), nil
+	return promapi.NewAPI(apiClient{Client: routes, web: &http.Client{Transport: &complete{RoundTripper: guarded}}}), nil
 }
 
-// redactingClient leaves the user and the query out of the URL in errors. Either may be a key, and every viewer can read the status.
-type redactingClient struct{ api.Client }
+// memoryForAnswers returns how much memory all answers may take at one time. No fixed amount both protects a small process and holds
+// the largest fleets, so it grows with the memory that the process was given, by GOMEMLIMIT or by the limit of its container.
+func memoryForAnswers() int64 {
+	given := debug.SetMemoryLimit(-1)
+	if given == math.MaxInt64 {
+		return minMemoryForAnswers
+	}
+	return max(given, minMemoryForAnswers)
+}
 
-func (c redactingClient) Do(ctx context.Context, request *http.Request) (*http.Response, []byte, error) {
-	response, body, err := c.Client.Do(ctx, request)
+// apiClient takes only the URLs from the client of Prometheus' library. That reads an answer into a buffer which doubles, and so
+// takes up to four times its size.
+type apiClient struct {
+	api.Client
+	web *http.Client
+}
+
+func (c apiClient) Do(ctx context.Context, request *http.Request) (*http.Response, []byte, error) {
+	response, err := c.web.Do(request.WithContext(ctx))
 	if failure, ok := errors.AsType[*url.Error](err); ok {
+		// The user or the query may be a key, and every viewer can read the status.
 		failure.URL = request.URL.Scheme + "://" + request.URL.Host + request.URL.Path
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	defer response.Body.Close()
+	body, err := io.ReadAll(response.Body)
+	if errors.Is(err, httpguard.ErrTooLarge) || errors.Is(err, httpguard.ErrTooMuchMemory) {
+		return response, nil, fmt.Errorf("%w: if the fleet is that large, set GOMEMLIMIT above %d MiB, or raise the container's "+
+			"memory limit", err, memoryForAnswers()>>20)
 	}
 	return response, body, err
 }
@@ -109,9 +139,8 @@ const (
 	minLookback  = 5 * time.Minute
 	queryTimeout = 2 * time.Minute // that of Prometheus
 
-	// These hold an answer with two series for each of the 300,000 containers that Kubernetes supports, or with ten values for each.
-	maxAnswerBytes  = 256 << 20
-	maxDecodedBytes = 512 << 20
+	// minMemoryForAnswers holds about 700,000 series.
+	minMemoryForAnswers = 1 << 30
 	// maxMessageLength bounds what errors repeat of the messages of Prometheus.
 	maxMessageLength = 1000
 )
@@ -123,6 +152,8 @@ var errUnreachable = errors.New("Prometheus cannot be reached")
 func (p *Prometheus) ask(ctx context.Context, queries map[string]string, span promapi.Range, window time.Duration) (map[string]model.Matrix, error) {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
+	ctx, release := httpguard.Keep(ctx)
+	defer release()
 	values := strings.NewReplacer(
 		"$container", "cluster, namespace, pod, container", "$real", `pod!="", container!="", container!="POD"`+p.namespaceMatcher(),
 		"$window", promDuration(window), "$age", fmt.Sprint(int64(window.Seconds())),

@@ -1,0 +1,57 @@
+package httpguard
+
+import (
+	"bytes"
+	"context"
+	"sync"
+	"sync/atomic"
+)
+
+// account holds the memory of answers that are dropped together.
+type account struct {
+	mu       sync.Mutex
+	charged  map[*atomic.Int64]int64 // by the total of each transport
+	isClosed bool
+}
+
+type accountKey struct{}
+
+// Keep returns a context for requests whose answers the caller keeps. They count against Limits.Memory until release is called. Other
+// answers count only until their body is closed.
+func Keep(ctx context.Context) (_ context.Context, release func()) {
+	kept := &account{}
+	return context.WithValue(ctx, accountKey{}, kept), kept.release
+}
+
+// charge adds to the total of a transport, and returns the sum.
+func (a *account) charge(total *atomic.Int64, amount int64) int64 {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.isClosed { // A read can end after the body was closed.
+		return 0
+	}
+	if a.charged == nil {
+		a.charged = map[*atomic.Int64]int64{}
+	}
+	a.charged[total] += amount
+	return total.Add(amount)
+}
+
+func (a *account) release() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for total, amount := range a.charged {
+		total.Add(-amount)
+	}
+	a.charged, a.isClosed = nil, true
+}
+
+// estimateMemory returns roughly how much memory it takes to read and decode a piece of JSON. The text is copied on the way. The three
+// bytes "{}," become a struct or a map, so a bound on bytes alone would allow fifty times as much memory.
+func estimateMemory(json []byte) int64 {
+	const copies, objectBytes, keyBytes, elementBytes = 3, 192, 32, 32
+	objects := bytes.Count(json, []byte("{"))
+	keys := bytes.Count(json, []byte(":"))
+	elements := bytes.Count(json, []byte(","))
+	return int64(len(json))*copies + int64(objects)*objectBytes + int64(keys)*keyBytes + int64(elements)*elementBytes
+}

@@ -62,10 +62,10 @@ func Subject(resource, namespace string) string {
 	return resource + " in the namespace " + namespace
 }
 
-// Config says what an Informer watches. Only Indexers is optional.
+// Config says what an Informer watches. Only Indexers and MeasuresLag are optional.
 type Config struct {
 	Client  Client
-	Example runtime.Object // an empty object of the resource
+	Example runtime.Object // an empty object of the resource, or nil if they come in several types
 	Subject string         // see Subject
 	Remedy  string         // what to do if the watch is forbidden
 
@@ -73,6 +73,9 @@ type Config struct {
 	Strip    func(runtime.Object) runtime.Object
 	Handler  cache.ResourceEventHandler
 	Indexers cache.Indexers
+
+	// MeasuresLag enables Informer.Lag, at the price of a request every 30 seconds.
+	MeasuresLag bool
 
 	// Report is called with the error of each failed attempt, and with nil when the watch works.
 	Report func(error)
@@ -90,6 +93,8 @@ type Informer struct {
 	controller cache.Controller
 	synced     cache.DoneChecker
 	failure    atomic.Pointer[error]
+	isDenied   atomic.Bool
+	lag        lag
 }
 
 // New returns an informer.
@@ -98,9 +103,12 @@ func New(config Config) *Informer {
 		config.Indexers = cache.Indexers{}
 	}
 	i := &Informer{config: config}
+	lister := &cache.ListWatch{ListWithContextFunc: i.list, WatchFuncWithContext: i.watch}
+	if config.MeasuresLag {
+		lister.WatchFuncWithContext = i.watchWithLag
+	}
 	store, controller := cache.NewInformerWithOptions(cache.InformerOptions{
-		ListerWatcher: &cache.ListWatch{ListWithContextFunc: i.list, WatchFuncWithContext: i.watch},
-		ObjectType:    config.Example, Handler: config.Handler, Indexers: config.Indexers,
+		ListerWatcher: lister, ObjectType: config.Example, Handler: config.Handler, Indexers: config.Indexers,
 		Transform: func(object any) (any, error) { return config.Strip(object.(runtime.Object)), nil },
 	})
 	i.Indexer, i.controller, i.synced = store.(cache.Indexer), controller, controller.HasSyncedChecker()
@@ -124,20 +132,22 @@ func (i *Informer) Err() error {
 	return nil
 }
 
+// IsDenied reports whether the watch fails because it is forbidden, or because the cluster has no such resource.
+func (i *Informer) IsDenied() bool { return i.isDenied.Load() }
+
 // list strips each page as it arrives. Unless the API server streams lists, client-go would hold all objects in full before it
 // strips the first. The informer's resource version is left out, because "0" turns paging off.
 func (i *Informer) list(ctx context.Context, _ metav1.ListOptions) (runtime.Object, error) {
 	all := &internalversion.List{}
 	options := metav1.ListOptions{Limit: pageSize}
 	for {
-		page, err := i.config.Client.List(ctx, options)
+		page, err := i.listPage(ctx, options)
 		// Any tenant can fill a page with objects of a megabyte, and that must not stop the list.
 		if errors.Is(err, httpguard.ErrTooLarge) && options.Limit > smallPageSize {
 			options.Limit = smallPageSize
 			continue
 		}
 		if err != nil {
-			i.report(ctx, err)
 			return nil, err
 		}
 		err = meta.EachListItemWithAlloc(page, func(object runtime.Object) error {
@@ -155,6 +165,20 @@ func (i *Informer) list(ctx context.Context, _ metav1.ListOptions) (runtime.Obje
 	}
 }
 
+func (i *Informer) listPage(ctx context.Context, options metav1.ListOptions) (runtime.Object, error) {
+	if i.config.MeasuresLag {
+		i.lag.begin()
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, listTimeout)
+		defer cancel()
+	}
+	page, err := i.config.Client.List(ctx, options)
+	if err != nil {
+		i.report(ctx, err)
+	}
+	return page, err
+}
+
 func (i *Informer) watch(ctx context.Context, options metav1.ListOptions) (apiwatch.Interface, error) {
 	events, err := i.config.Client.Watch(ctx, options)
 	// After a timeout, client-go returns an empty watch and no error. The cache would go stale while everything looks healthy.
@@ -170,10 +194,12 @@ func (i *Informer) watch(ctx context.Context, options metav1.ListOptions) (apiwa
 }
 
 func (i *Informer) report(ctx context.Context, err error) {
+	if ctx.Err() != nil {
+		return
+	}
+	i.isDenied.Store(apierrors.IsForbidden(err) || apierrors.IsNotFound(err))
 	network, isNetwork := errors.AsType[*url.Error](err)
 	switch subject := i.config.Subject; {
-	case ctx.Err() != nil:
-		return
 	case apierrors.IsForbidden(err):
 		err = fmt.Errorf("it may not list and watch %s: %s", subject, i.config.Remedy)
 	case apierrors.IsNotFound(err):

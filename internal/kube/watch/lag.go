@@ -1,0 +1,134 @@
+package watch
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"k8s.io/apimachinery/pkg/api/meta"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	apiwatch "k8s.io/apimachinery/pkg/watch"
+)
+
+// A stream that hangs looks like one of a resource that nobody changes. So an informer that measures its lag asks the API server to end
+// each stream after streamLength, and takes one that is silent for longer to be stuck.
+const (
+	streamLength   = 30 * time.Second
+	longestSilence = streamLength + 5*time.Second
+	listTimeout    = time.Minute // of one page; that of the API server
+)
+
+// lag records since when an informer may have missed changes.
+type lag struct {
+	mu       sync.Mutex
+	since    time.Time // zero while the informer is up to date
+	wasStuck bool      // the last stream was, so it proves nothing that another one opens
+}
+
+// Lag returns for how long the informer may have missed changes, because it is starting, fails or gets no answer. It is 0 while the
+// informer is up to date, and always without Config.MeasuresLag. A stream that hangs is noticed after 35 to 70 seconds.
+func (i *Informer) Lag() time.Duration {
+	i.lag.mu.Lock()
+	defer i.lag.mu.Unlock()
+	if i.lag.since.IsZero() {
+		return 0
+	}
+	return time.Since(i.lag.since)
+}
+
+func (l *lag) begin() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.since.IsZero() {
+		l.since = time.Now()
+	}
+}
+
+func (l *lag) end() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.since = time.Time{}
+}
+
+func (l *lag) endUnlessStuck() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if !l.wasStuck {
+		l.since = time.Time{}
+	}
+}
+
+func (l *lag) setStuck(isStuck bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.wasStuck = isStuck
+}
+
+// watchWithLag is like watch, but it gives up on requests and streams that hang, and keeps the lag up to date.
+func (i *Informer) watchWithLag(ctx context.Context, options metav1.ListOptions) (apiwatch.Interface, error) {
+	i.lag.begin()
+	isListing := options.SendInitialEvents != nil
+	if !isListing { // The first objects of a large cluster may take longer.
+		options.TimeoutSeconds = new(int64(streamLength.Seconds()))
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	unanswered := time.AfterFunc(longestSilence, cancel)
+	events, err := i.watch(ctx, options)
+	unanswered.Stop()
+	if err != nil {
+		cancel()
+		return nil, err
+	}
+	if !isListing {
+		i.lag.endUnlessStuck()
+	}
+	forwarded := make(chan apiwatch.Event)
+	proxy := apiwatch.NewProxyWatcher(forwarded)
+	go func() {
+		i.forward(options, events, forwarded, proxy.StopChan())
+		events.Stop()
+		cancel()
+		close(forwarded)
+	}()
+	return proxy, nil
+}
+
+// forward passes on the events of a stream until that ends, is silent for too long, or is stopped.
+func (i *Informer) forward(options metav1.ListOptions, events apiwatch.Interface, to chan<- apiwatch.Event, stopped <-chan struct{}) {
+	isListing := options.SendInitialEvents != nil
+	for {
+		select {
+		case <-stopped:
+			return
+		case <-time.After(longestSilence):
+			if options.SendInitialEvents == nil { // The API server should have ended it by now.
+				i.lag.setStuck(true)
+			}
+			i.lag.begin()
+			return
+		case event, ok := <-events.ResultChan():
+			i.lag.setStuck(false)
+			if !ok {
+				i.lag.begin()
+				return
+			}
+			isListing = isListing && !endsList(event)
+			if event.Type == apiwatch.Error {
+				i.lag.begin()
+			} else if !isListing {
+				i.lag.end()
+			}
+			select {
+			case to <- event:
+			case <-stopped:
+				return
+			}
+		}
+	}
+}
+
+// endsList reports whether an event follows the last of the objects with which a stream begins.
+func endsList(event apiwatch.Event) bool {
+	object, err := meta.Accessor(event.Object)
+	return err == nil && event.Type == apiwatch.Bookmark && object.GetAnnotations()[metav1.InitialEventsAnnotationKey] == "true"
+}

@@ -68,26 +68,35 @@ func (w *Workload) containerLabels(containers []Container, name string, previous
 // reservesLabels name the init container whose request a pod reserves, for CPU and for memory.
 var reservesLabels = [2]string{size.CPU: labelname.InitReservesCPU, size.Memory: labelname.InitReservesMemory}
 
-// initLabels returns what the init containers of the newest pod mean for the size of a container. They follow only the main one, whose
-// previous labels are given.
-func (w *Workload) initLabels(name, main string, previous map[string]string) map[string]string {
+// followingInits returns in which resources each init container of a pod follows the main container, whose previous labels are given.
+func (w *Workload) followingInits(pod *Pod, main string, previous map[string]string) [][2]bool {
+	follows := make([][2]bool, len(pod.Inits))
+	at := slices.IndexFunc(pod.Containers, func(c Container) bool { return c.Name == main })
+	if at < 0 {
+		return follows
+	}
+	for i, init := range pod.Inits {
+		follows[i] = w.follows(init, pod.Containers[at], previous)
+	}
+	return follows
+}
+
+// initLabels returns what the init containers of a pod mean for the size of a container. They follow only the main one, as
+// followingInits has found.
+func initLabels(pod *Pod, name, main string, followsMain [][2]bool) map[string]string {
 	var (
-		pod       = slices.MaxFunc(w.Pods, func(a, b Pod) int { return a.Created.Compare(b.Created) })
-		labels    = map[string]string{}
-		following []string
-		reserved  [2]int64
+		labels           = map[string]string{}
+		following        []string
+		reserved, others [2]int64
 	)
-	for _, init := range pod.Inits {
-		var follows [2]bool
-		beyond := [2]int64{init.CPURequest, init.MemoryRequest}
-		for _, c := range pod.Containers {
-			if c.Name == main {
-				follows = w.follows(init, c, previous)
-			}
-			if c.Name != name {
-				beyond = [2]int64{beyond[size.CPU] - c.CPURequest, beyond[size.Memory] - c.MemoryRequest}
-			}
+	for i := range pod.Containers {
+		if c := &pod.Containers[i]; c.Name != name {
+			others = [2]int64{others[size.CPU] + c.CPURequest, others[size.Memory] + c.MemoryRequest}
 		}
+	}
+	for i, init := range pod.Inits {
+		follows := followsMain[i]
+		beyond := [2]int64{init.CPURequest - others[size.CPU], init.MemoryRequest - others[size.Memory]}
 		if name == main && follows != [2]bool{} {
 			following = append(following, init.Name)
 		}

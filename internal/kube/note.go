@@ -53,6 +53,13 @@ type Failure struct {
 	Nodes []string `json:"nodes,omitempty"`
 }
 
+// checkedNote has all places of a Note that hold quantities. Anybody who owns a workload can write its annotations.
+type checkedNote struct {
+	Size, Template, Origin, Previous CheckedResources
+	Rollback                         struct{ Resources CheckedResources }
+	Failure, TemporaryFailure        struct{ Size CheckedResources }
+}
+
 // IsOn reports whether a node has refused the size.
 func (f *Failure) IsOn(node string) bool { return slices.Contains(f.Nodes, node) }
 
@@ -60,6 +67,9 @@ func (f *Failure) IsOn(node string) bool { return slices.Contains(f.Nodes, node)
 func ReadNote(annotations map[string]string, container string) *Note {
 	text, ok := annotations[NotePrefix+container]
 	if !ok {
+		return nil
+	}
+	if err := json.Unmarshal([]byte(text), &checkedNote{}); err != nil {
 		return nil
 	}
 	var note Note

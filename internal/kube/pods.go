@@ -8,7 +8,6 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/api/resource"
 
 	"github.com/tidemark-project/tidemark/internal/labelname"
 )
@@ -20,11 +19,15 @@ func LongRunning(spec *corev1.PodSpec) []*corev1.Container {
 		containers = append(containers, &spec.Containers[i])
 	}
 	for i := range spec.InitContainers {
-		if policy := spec.InitContainers[i].RestartPolicy; policy != nil && *policy == corev1.ContainerRestartPolicyAlways {
+		if isNativeSidecar(&spec.InitContainers[i]) {
 			containers = append(containers, &spec.InitContainers[i])
 		}
 	}
 	return containers
+}
+
+func isNativeSidecar(init *corev1.Container) bool {
+	return init.RestartPolicy != nil && *init.RestartPolicy == corev1.ContainerRestartPolicyAlways
 }
 
 // ContainersOf returns the names and resources of the LongRunning containers.
@@ -47,7 +50,7 @@ func ContainersOf(spec *corev1.PodSpec) []Container {
 // InitsOf returns the names and resources of the init containers that run once.
 func InitsOf(spec *corev1.PodSpec) (containers []Container) {
 	for i := range spec.InitContainers {
-		if c := &spec.InitContainers[i]; !slices.Contains(LongRunning(spec), c) {
+		if c := &spec.InitContainers[i]; !isNativeSidecar(c) {
 			containers = append(containers, Container{Name: c.Name, Resources: ResourcesOf(&c.Resources)})
 		}
 	}
@@ -135,7 +138,7 @@ var evictedUsage = regexp.MustCompile(`Container (\S+) was using (\w+),`)
 // UsageAtEviction returns the memory that a container of an evicted pod was using, or 0 if that was within its request.
 func UsageAtEviction(o *corev1.Pod, container string) int64 {
 	for _, match := range evictedUsage.FindAllStringSubmatch(o.Status.Message, -1) {
-		if usage, err := resource.ParseQuantity(match[2]); err == nil && match[1] == container {
+		if usage, err := ParseQuantity(match[2]); err == nil && match[1] == container {
 			return usage.Value()
 		}
 	}
@@ -168,11 +171,12 @@ func FactsOf(o *corev1.Pod, controllerKind string) PodFacts {
 	facts.Stateful = facts.Stateful || slices.ContainsFunc(o.Spec.Volumes, func(v corev1.Volume) bool { return v.PersistentVolumeClaim != nil })
 	facts.PodLevelResources = o.Spec.Resources != nil && len(o.Spec.Resources.Limits)+len(o.Spec.Resources.Requests) > 0
 	facts.MemorySetting = o.Annotations[labelname.MemorySetting]
+	longRunning := LongRunning(&o.Spec)
 	for _, status := range o.Status.InitContainerStatuses {
 		end := cmp.Or(status.State.Terminated, status.LastTerminationState.Terminated)
 		_, _, wasKilled := OOMKill(end)
 		switch {
-		case slices.ContainsFunc(LongRunning(&o.Spec), func(c *corev1.Container) bool { return c.Name == status.Name }):
+		case slices.ContainsFunc(longRunning, func(c *corev1.Container) bool { return c.Name == status.Name }):
 		case wasKilled:
 			facts.KilledInit = status.Name
 		case IsCrash(end) && status.RestartCount >= InitCrashes:

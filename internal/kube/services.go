@@ -93,6 +93,8 @@ func (w *Workload) Allocations(name string, previous func(service string) *tidem
 	if conflict != "" {
 		common[labelname.PodsDiffer] = "true"
 	}
+	newest := slices.MaxFunc(w.Pods, func(a, b Pod) int { return a.Created.Compare(b.Created) })
+	followsMain := w.followingInits(&newest, names[0], mainLabels)
 	allocations := make([]*tidemarkv1.Allocation, len(names))
 	for i, container := range names {
 		service := name
@@ -100,7 +102,7 @@ func (w *Workload) Allocations(name string, previous func(service string) *tidem
 			service, main = name+":"+container, nil
 		}
 		before := previous(service)
-		labels := w.withFacts(common, main, w.containerLabels(containers, container, before.GetLabels()), w.initLabels(container, names[0], mainLabels))
+		labels := w.withFacts(common, main, w.containerLabels(containers, container, before.GetLabels()), initLabels(&newest, container, names[0], followsMain))
 		r := w.currentResources(containers, container, before)
 		allocations[i] = &tidemarkv1.Allocation{
 			Service: service, Workload: w.ToAPI(container), Labels: labels, Asleep: w.Replicas == 0, Conflict: conflict,

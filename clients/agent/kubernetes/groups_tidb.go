@@ -14,6 +14,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/labelname"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
@@ -90,6 +91,9 @@ func (t *tidbCopier) spec(g *tidemarkv1.Group, existing *unstructured.Unstructur
 
 // setResources sets the requests and limits, which are fields of the component itself.
 func (t *tidbCopier) setResources(component map[string]any, g *tidemarkv1.Group) error {
+	if err := kube.CheckQuantities(component, &kube.CheckedResources{}); err != nil {
+		return refuse("the resources of its base cannot be read: %w", err)
+	}
 	var resources corev1.ResourceRequirements
 	if err := runtime.DefaultUnstructuredConverter.FromUnstructured(component, &resources); err != nil {
 		return refuse("the resources of its base cannot be read: %w", err)

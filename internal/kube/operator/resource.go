@@ -12,9 +12,10 @@ import (
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+
+	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
 // Resource is a custom resource of a described kind.
@@ -222,7 +223,7 @@ func (f *Field) Resources() (corev1.ResourceRequirements, error) {
 			if amounts[string(name)] == nil {
 				continue
 			}
-			amount, err := resource.ParseQuantity(textOf(amounts[string(name)]))
+			amount, err := kube.ParseQuantity(textOf(amounts[string(name)]))
 			if err != nil {
 				return has, fmt.Errorf("%s has %s.%s that is not a quantity", f, list.name, name)
 			}

@@ -76,6 +76,21 @@ type condition struct {
 	Message            string                 `json:"message,omitempty"`
 }
 
+// checkedSpec and checkedStatus have the places that hold quantities, whose size the API server does not bound.
+type (
+	checkedList = map[string]kube.CheckedQuantity
+	checkedSpec struct {
+		ResourcePolicy struct {
+			ContainerPolicies []struct{ MinAllowed, MaxAllowed checkedList }
+		}
+	}
+	checkedStatus struct {
+		Recommendation struct {
+			ContainerRecommendations []struct{ Target, LowerBound, UpperBound, UncappedTarget checkedList }
+		}
+	}
+)
+
 func stripAutoscaler(o *unstructured.Unstructured) (*autoscaler, relay.Workload) {
 	recommenders, _, _ := unstructured.NestedSlice(o.Object, "spec", "recommenders")
 	if len(recommenders) == 0 {
@@ -88,14 +103,17 @@ func stripAutoscaler(o *unstructured.Unstructured) (*autoscaler, relay.Workload)
 		Namespace: o.GetNamespace(), Name: o.GetName(), ResourceVersion: o.GetResourceVersion(),
 		Generation: o.GetGeneration(), CreationTimestamp: o.GetCreationTimestamp(),
 	}}
-	decode := func(field string, into any) error {
+	decode := func(field string, checked, into any) error {
 		content, _ := o.Object[field].(map[string]any)
+		if err := kube.CheckQuantities(content, checked); err != nil {
+			return err
+		}
 		return runtime.DefaultUnstructuredConverter.FromUnstructured(content, into)
 	}
-	if decode("status", &a.status) != nil {
+	if decode("status", &checkedStatus{}, &a.status) != nil {
 		a.status = status{} // it is replaced
 	}
-	if err := decode("spec", &a.spec); err != nil {
+	if err := decode("spec", &checkedSpec{}, &a.spec); err != nil {
 		a.invalid = fmt.Errorf("its spec cannot be read: %w", err)
 	}
 	a.workload = relay.Workload{Namespace: a.Namespace, Kind: a.spec.TargetRef.Kind, Name: a.spec.TargetRef.Name}

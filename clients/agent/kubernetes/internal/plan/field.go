@@ -46,9 +46,17 @@ func recordAnnotation(field *operator.Field) string {
 
 // recordOf returns nil if there is no well-formed record.
 func (o *Operated) recordOf(field *operator.Field) *record {
-	var last record
 	annotation := recordAnnotation(field)
-	if err := json.Unmarshal([]byte(cmp.Or(o.Remembered[annotation], field.Object.GetAnnotations()[annotation])), &last); err != nil {
+	text := []byte(cmp.Or(o.Remembered[annotation], field.Object.GetAnnotations()[annotation]))
+	var checked struct {
+		From, To kube.CheckedResources
+		Failure  struct{ Size kube.CheckedResources }
+	}
+	if err := json.Unmarshal(text, &checked); err != nil {
+		return nil
+	}
+	var last record
+	if err := json.Unmarshal(text, &last); err != nil {
 		return nil
 	}
 	return &last

@@ -1,0 +1,54 @@
+package kube_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+
+	"github.com/tidemark-project/tidemark/internal/kube"
+)
+
+var hugeQuantities = []string{"1e999999999", "1e-999999999", "0E+999999999", strings.Repeat("9", 250_000)}
+
+func TestNoteWithAHugeQuantityIsIgnored(t *testing.T) {
+	for _, place := range []string{
+		`{"size": %s}`, `{"TEMPLATE": %s}`, `{"origin": %s}`, `{"previous": %s, "previous": null}`,
+		`{"rollback": {"resources": %s}}`, `{"failure": {"size": %s}}`, `{"temporaryFailure": {"size": %s}}`,
+	} {
+		read := func(value string) *kube.Note {
+			text := fmt.Sprintf(place, `{"limits": {"memory": `+value+`}}`)
+			return kube.ReadNote(map[string]string{kube.NotePrefix + "db": text}, "db")
+		}
+		assert.NotNil(t, read(`"2Ei"`), place)
+		assert.NotNil(t, read(`1e9`), place)
+		for _, huge := range hugeQuantities {
+			assert.Nil(t, read(huge), place)
+			assert.Nil(t, read(`" `+huge+`"`), place)
+		}
+	}
+}
+
+func TestHugeUsageAtAnEvictionIsUnknown(t *testing.T) {
+	for _, huge := range hugeQuantities {
+		pod := &corev1.Pod{Status: corev1.PodStatus{Message: "Container db was using " + huge + ", request is 0"}}
+		assert.Zero(t, kube.UsageAtEviction(pod, "db"))
+	}
+}
+
+func FuzzParseQuantity(f *testing.F) {
+	for _, text := range []string{"500m", "2Gi", "1E", "1e99", "1e-999999999"} {
+		f.Add(text)
+	}
+	f.Fuzz(func(t *testing.T, text string) {
+		quantity, err := kube.ParseQuantity(text)
+		if err == nil {
+			require.Zero(t, quantity.Cmp(resource.MustParse(text)))
+			require.Less(t, len(quantity.AsDec().String()), 200)
+		}
+	})
+}

@@ -35,8 +35,10 @@ type cluster struct {
 	replicas    map[string]*replica // by the pod's UID
 	controllers map[kube.Ref]*controller
 	autoscalers map[kube.Ref]*autoscaler
-	kubelets    map[string]*kubelet // by node
-	configs     map[kube.Ref]*engineConfig
+	kubelets    map[string]*kubelet        // by node
+	configs     map[kube.Ref]*engineConfig // by custom resource
+	configMaps  map[kube.Ref]*configMap
+	unread      map[kube.Ref]time.Time // ConfigMaps that containers wait for, and since when
 
 	replicasOf    index[kube.Ref, *replica] // by direct controller
 	replicasOn    index[string, *replica]   // by node
@@ -57,6 +59,7 @@ func newCluster() *cluster {
 		autoscalers: map[kube.Ref]*autoscaler{}, configs: map[kube.Ref]*engineConfig{}, replicasWith: index[kube.Ref, *replica]{},
 		replicasOf: index[kube.Ref, *replica]{}, replicasOn: index[string, *replica]{}, replicaSetsOf: index[kube.Ref, kube.Ref]{},
 		jobsOf: index[kube.Ref, kube.Ref]{}, autoscalersOf: index[kube.Ref, kube.Ref]{},
+		configMaps: map[kube.Ref]*configMap{}, unread: map[kube.Ref]time.Time{},
 		lastRun: map[kube.Ref]time.Time{}, pausing: map[kube.Ref]bool{}, changed: map[kube.Ref]time.Time{},
 	}
 }
@@ -84,6 +87,10 @@ func (s *source) handle(before, after any) {
 		c.autoscalersOf.remove(o.target, o.ref)
 	case *engineConfig:
 		c.setConfig(o.ref, nil)
+	case *listedConfigMap:
+		if after == nil {
+			c.removeConfigMap(o.ref)
+		}
 	case *node:
 		if after == nil {
 			delete(c.kubelets, o.name)
@@ -92,6 +99,7 @@ func (s *source) handle(before, after any) {
 	switch o := after.(type) {
 	case *pod:
 		s.addSignalsLocked(c.setPod(o))
+		s.needConfigMapsLocked(o)
 	case *controller:
 		c.controllers[o.ref] = o
 		if o.ref.Kind == jobKind {
@@ -106,6 +114,8 @@ func (s *source) handle(before, after any) {
 		c.touch(o.target)
 	case *engineConfig:
 		c.setConfig(o.ref, o)
+	case *listedConfigMap:
+		s.setConfigMapLocked(o)
 	case *node:
 		if c.kubelets[o.name] == nil {
 			c.kubelets[o.name] = newKubelet()

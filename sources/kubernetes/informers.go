@@ -1,6 +1,7 @@
 package kubernetes
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -9,20 +10,13 @@ import (
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	clientset "k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 
 	"github.com/tidemark-project/tidemark/internal/kube/watch"
 )
-
-// optional are the resources that the source can do without, and what that costs.
-var optional = map[string]string{
-	"horizontalpodautoscalers": "autoscaled workloads are not recognized",
-	"configmaps":               "memory settings in them are unknown, which keeps the memory limits of those databases; --skip-config-maps ends this warning",
-	"cronjobs":                 "CronJobs are left out",
-	"jobs":                     "workloads that run Jobs are left out",
-}
 
 const grantRemedy = "grant that as in examples/kubernetes/base/source-rbac.yaml"
 
@@ -31,6 +25,10 @@ type informer struct {
 	*watch.Informer
 
 	resource string
+	subject  string         // the resource and the scope
+	cost     cost           // zero unless the source can do without it
+	operator *operatorWatch // nil for a built-in resource
+	state    watchState     // of an optional one; guarded by source.mu
 }
 
 // newInformers fills s.informers, and returns the informer of nodes, which belongs to no scope.
@@ -39,6 +37,10 @@ func (s *source) newInformers() (*informer, error) {
 	config.QPS = -1 // the API server guards itself
 	config.ContentType = runtime.ContentTypeProtobuf
 	client, err := clientset.NewForConfig(config)
+	if err != nil {
+		return nil, err
+	}
+	s.configMapReader, err = newConfigMapReader(config)
 	if err != nil {
 		return nil, err
 	}
@@ -52,36 +54,62 @@ func (s *source) newInformers() (*informer, error) {
 			s.newInformer(apps, "daemonsets", namespace, &appsv1.DaemonSet{}),
 			s.newInformer(batch, "cronjobs", namespace, &batchv1.CronJob{}),
 			s.newInformer(batch, "jobs", namespace, &batchv1.Job{}),
-			s.newInformer(client.AutoscalingV2().RESTClient(), "horizontalpodautoscalers", namespace, &autoscalingv2.HorizontalPodAutoscaler{}),
+			s.newInformer(client.AutoscalingV2().RESTClient(), autoscalersResource, namespace, &autoscalingv2.HorizontalPodAutoscaler{}),
 		}
 		if !s.SkipConfigMaps {
-			s.informers[namespace] = append(s.informers[namespace], s.newInformer(core, "configmaps", namespace, &corev1.ConfigMap{}))
+			s.informers[namespace] = append(s.informers[namespace], s.newConfigMapInformer(namespace))
 		}
 	}
 	return s.newInformer(core, "nodes", corev1.NamespaceAll, &corev1.Node{}), nil
 }
 
 func (s *source) newInformer(client rest.Interface, resource, namespace string, example runtime.Object) *informer {
-	i, subject := &informer{resource: resource}, watch.Subject(resource, namespace)
-	report := s.Monitor.SetProblem
-	if i.isOptional() || resource == "nodes" && s.SkipUsage {
-		report = s.Monitor.SetWarning
-	}
-	i.Informer = watch.New(watch.Config{
-		Client: watch.RESTClient(client, resource, namespace, ""), Example: example, Logger: s.Logger,
-		Subject: subject, Remedy: grantRemedy,
-		Strip: watch.KeepValue(func(object runtime.Object) any { return s.strip(object) }), Handler: watch.OnChange(s.handle),
-		Report: func(err error) {
-			if err != nil && i.isOptional() && !errors.Is(err, watch.ErrUnreachable) {
-				err = fmt.Errorf("%w; meanwhile, %s", err, optional[resource])
-			}
-			report(subject, err)
-		},
+	i := &informer{resource: resource, cost: optional[resource]}
+	s.connect(i, namespace, watch.RESTClient(client, resource, namespace, ""), example, func(object runtime.Object) any { return s.strip(object) })
+	return i
+}
+
+func (s *source) newConfigMapInformer(namespace string) *informer {
+	i := &informer{resource: configMapsResource, cost: optional[configMapsResource]}
+	s.connect(i, namespace, s.configMapReader.metadataClient(namespace), nil, func(object runtime.Object) any {
+		o := object.(metav1.Object)
+		return &listedConfigMap{ref: s.ref(o, configMapKind, o.GetName()), version: o.GetResourceVersion()}
 	})
 	return i
 }
 
-func (i *informer) isOptional() bool { return optional[i.resource] != "" }
+// connect makes an informer hand what strip keeps of each object to the source, and report its failures.
+func (s *source) connect(i *informer, namespace string, client watch.Client, example runtime.Object, strip func(runtime.Object) any) {
+	i.subject = watch.Subject(i.resource, namespace)
+	report := s.Monitor.SetProblem
+	if i.isOptional() || (i.resource == "nodes" && s.SkipUsage) {
+		report = s.Monitor.SetWarning
+	}
+	i.Informer = watch.New(watch.Config{
+		Client: client, Example: example, Logger: s.Logger, Subject: i.subject, Remedy: grantRemedy,
+		Strip: watch.KeepValue(strip), Handler: watch.OnChange(s.handle), MeasuresLag: i.isOptional(),
+		Report: func(err error) {
+			if err != nil && i.isOptional() && !errors.Is(err, watch.ErrUnreachable) {
+				err = fmt.Errorf("%w; meanwhile, %s", err, i.cost.whileFailing)
+			}
+			report(i.subject, err)
+		},
+	})
+}
+
+func (i *informer) isOptional() bool { return i.cost != cost{} }
+
+// run watches until the context ends. For an operator it begins with the first pod.
+func (i *informer) run(ctx context.Context) {
+	if i.operator != nil {
+		select {
+		case <-i.operator.needed:
+		case <-ctx.Done():
+			return
+		}
+	}
+	i.Run(ctx)
+}
 
 // informersOf returns the informers that cover a namespace, if it is watched.
 func (s *source) informersOf(namespace string) []*informer {
@@ -91,11 +119,11 @@ func (s *source) informersOf(namespace string) []*informer {
 	return s.informers[namespace]
 }
 
-// hasSynced reports whether a namespace has been read completely. Until then, a missing object is not a deleted one.
+// hasSynced reports whether all but the optional resources of a namespace have been read. Until then, a missing object is not a deleted one.
 func (s *source) hasSynced(namespace string) bool {
 	informers := s.informersOf(namespace)
 	return len(informers) > 0 && !slices.ContainsFunc(informers, func(i *informer) bool {
-		return !i.HasSynced() && (!i.isOptional() || i.Err() == nil)
+		return !i.isOptional() && !i.HasSynced()
 	})
 }
 

@@ -48,18 +48,18 @@ type pod struct {
 // container is a long-running container of a pod.
 type container struct {
 	kube.Container // from the spec
+	engineSigns
 
 	reported     kube.Resources // from the status, or the spec if that has none
 	memoryLimit  int64          // from the spec, unless the kubelet has deferred or refused it
 	isReported   bool           // the status has resources
 	boost        *kube.Boost    // from the annotations; it may have ended
 	hasStarted   bool
-	isActuating  bool               // the kubelet has allocated the memory in the spec, and applies it in this very sync
-	running      containerRun       // zero while it is down
-	kills        []containerRun     // oldest first
-	crashes      []crash            // oldest first
-	evictedUsage int64              // what the kubelet saw, if that was above the request
-	engineSigns  *engines.Container // nil if its spec says nothing about engines
+	isActuating  bool           // the kubelet has allocated the memory in the spec, and applies it in this very sync
+	running      containerRun   // zero while it is down
+	kills        []containerRun // oldest first
+	crashes      []crash        // oldest first
+	evictedUsage int64          // what the kubelet saw, if that was above the request
 }
 
 // crash is a run that has failed for another reason than an OOM kill.
@@ -112,7 +112,7 @@ type node struct {
 	isOld   bool   // its kubelet is from before Kubernetes resized in place by default
 }
 
-// strip returns a *pod, endedPod, *controller, *autoscaler, *engineConfig or *node, or nil if the object does not matter.
+// strip returns a *pod, endedPod, *controller, *autoscaler or *node, or nil if the object does not matter.
 func (s *source) strip(object any) any {
 	c := &s.Config
 	switch o := object.(type) {
@@ -147,8 +147,6 @@ func (s *source) strip(object any) any {
 		return c.stripJob(o)
 	case *autoscalingv2.HorizontalPodAutoscaler:
 		return c.stripAutoscaler(o)
-	case *corev1.ConfigMap:
-		return s.stripConfigMap(o)
 	case *corev1.Node:
 		release, err := version.ParseGeneric(o.Status.NodeInfo.KubeletVersion)
 		return &node{name: o.Name, address: c.kubeletAddress(o), isOld: err == nil && release.LessThan(version.MajorMinor(1, 33))}
@@ -228,16 +226,15 @@ func (s *source) stripPod(o *corev1.Pod, owner ownerRef) *pod {
 		}
 	}
 	specs := kube.LongRunning(&o.Spec)
+	signs, initKills := s.readEngineSigns(o, specs), killsOf(o, p.inits)
 	for i, spec := range kube.ContainersOf(&o.Spec) {
-		c := container{Container: spec, reported: spec.Resources, memoryLimit: spec.MemoryLimit, engineSigns: s.engines.Read(&o.Spec, specs[i])}
+		c := container{Container: spec, reported: spec.Resources, memoryLimit: spec.MemoryLimit, engineSigns: signs[i]}
 		if status := kube.StatusOf(o, spec.Name); status.Name != "" {
 			c.setStatus(&status, s.engines)
 		}
-		for _, init := range p.inits { // One that has the container's memory gets more only together with it.
-			status := kube.StatusOf(o, init.Name)
-			end := cmp.Or(status.State.Terminated, status.LastTerminationState.Terminated)
-			if started, killed, ok := kube.OOMKill(end); ok && kube.FollowingInit(init.Resources, spec.Resources)[size.Memory] {
-				c.kills = append(c.kills, containerRun{end.ContainerID, started, killed, end.ExitCode})
+		for _, init := range initKills { // One that has the container's memory gets more only together with it.
+			if kube.FollowingInit(init.resources, spec.Resources)[size.Memory] {
+				c.kills = append(c.kills, init.run)
 			}
 		}
 		if kube.IsSizedByVPA(o.Annotations) {
@@ -256,6 +253,23 @@ func (s *source) stripPod(o *corev1.Pod, owner ownerRef) *pod {
 		p.containers = append(p.containers, c)
 	}
 	return p
+}
+
+// initKill is an OOM kill of an init container.
+type initKill struct {
+	resources kube.Resources
+	run       containerRun
+}
+
+func killsOf(o *corev1.Pod, inits []kube.Container) (kills []initKill) {
+	for _, init := range inits {
+		status := kube.StatusOf(o, init.Name)
+		end := cmp.Or(status.State.Terminated, status.LastTerminationState.Terminated)
+		if started, killed, ok := kube.OOMKill(end); ok {
+			kills = append(kills, initKill{init.Resources, containerRun{end.ContainerID, started, killed, end.ExitCode}})
+		}
+	}
+	return kills
 }
 
 // wasStopped reports whether the kubelet has ended a run, for the end of the pod or for a resize. Most programs then exit with an error.
@@ -283,7 +297,7 @@ func (c *container) setStatus(status *corev1.ContainerStatus, described engines.
 		}
 		if kube.IsCrash(end) {
 			run := containerRun{end.ContainerID, end.StartedAt.Time, end.FinishedAt.Time, end.ExitCode}
-			c.crashes = append(c.crashes, crash{run, described.RanOutOfMemory(c.engineSigns, end)})
+			c.crashes = append(c.crashes, crash{run, described.RanOutOfMemory(c.signs, end)})
 		}
 	}
 }

@@ -34,7 +34,8 @@ type containerState struct {
 	childKills string // the last run in which a child process was killed
 	meter      meter
 	coverage   coverage
-	configured *configured // nil unless a ConfigMap has given it a setting
+	configured *configured    // nil unless a ConfigMap has given it a setting
+	engine     *matchedEngine // nil until it is needed
 }
 
 // signal is a sample that calls for an evaluation at once.
@@ -180,6 +181,16 @@ func (s *signal) decide() {
 	s.replica.limits.assume(*s.killed, fastResize)
 	s.value, _ = s.replica.limits.at(s.container, s.time)
 	s.killed = nil
+}
+
+// indexOf returns the position of a container in the pod, or -1.
+func (p *pod) indexOf(name string) int {
+	for i := range p.containers {
+		if p.containers[i].Name == name {
+			return i
+		}
+	}
+	return -1
 }
 
 // toPod returns the sizes that the pod has. A resize counts when the kubelet has applied it.

@@ -244,6 +244,9 @@ func (s *source) isUselessLocked(signal *signal) bool {
 	r := signal.replica
 	known := s.serviceOfLocked(r, signal.container)
 	if known == nil {
+		if r.controller.Kind == jobKind && s.stateLocked(r.controller.Namespace, "jobs") == behind {
+			return false // Only its Job tells which workload the pod belongs to.
+		}
 		ref := s.cluster.workloadOfReplica(r)
 		_, isChanging := s.cluster.changed[ref]
 		return !isChanging && time.Since(signal.seen) > ownerTimeout

@@ -25,6 +25,8 @@ const (
 type serviceSet struct {
 	workloads map[kube.Ref]*kube.Workload
 	services  map[string]*service
+
+	behindSince time.Time // zero unless an optional watch that it depends on is behind
 }
 
 type service struct {
@@ -66,6 +68,7 @@ func (s *source) remember(stored []*tidemarkv1.Allocation) {
 
 // refreshLocked brings the services up to date with the cluster, and queues the sizes that have changed.
 func (s *source) refreshLocked() {
+	s.checkWatchesLocked()
 	// Informers go on syncing meanwhile, but a service set must not be judged before all its workloads are in it.
 	synced, syncedJobs := map[string]bool{}, map[string]bool{}
 	for scope := range s.informers {
@@ -90,13 +93,21 @@ func (s *source) refreshLocked() {
 			delete(s.cluster.changed, ref)
 		}
 	}
+	hasSignal := s.setsWithSignalsLocked()
 	for name := range s.stale {
 		set := s.sets[name]
 		last := set.lastSeen()
-		if (len(set.workloads) > 0 || isSynced(last.GetWorkload().GetNamespace(), s.mayRunJobs(last))) && !s.awaitsUsageLocked(name) {
-			if isFinal := s.updateSetLocked(name); isFinal {
-				delete(s.stale, name)
-			}
+		if len(set.workloads) == 0 && !isSynced(last.GetWorkload().GetNamespace(), s.mayRunJobs(last)) {
+			continue
+		}
+		if s.awaitsUsageLocked(name) {
+			continue
+		}
+		if s.awaitsWatchesLocked(set) && !hasSignal[name] {
+			continue
+		}
+		if isFinal := s.updateSetLocked(name); isFinal {
+			delete(s.stale, name)
 		}
 	}
 }
@@ -180,7 +191,7 @@ func (s *source) nameLocked(ref kube.Ref) {
 func (s *source) updateSetLocked(name string) (isFinal bool) {
 	isFinal = true
 	set := s.sets[name]
-	current := map[string]bool{}
+	exists := map[string]bool{}
 	w, conflict := kube.Resolve(slices.Collect(maps.Values(set.workloads)), set.previous(name))
 	if w != nil {
 		w, isFinal = s.withPodsLocked(*w, set)
@@ -188,13 +199,13 @@ func (s *source) updateSetLocked(name string) (isFinal bool) {
 		for _, a := range w.Allocations(name, set.previous) {
 			a.Conflict, a.Source = cmp.Or(conflict, a.GetConflict()), s.name
 			s.addFactsLocked(a, w.Ref, set.previous(a.GetService()))
-			current[a.GetService()] = true
+			exists[a.GetService()] = true
 			s.setAllocationLocked(set, a, w.Ref)
 			s.noteSettingLocked(set.services[a.GetService()], w.Ref)
 		}
 	}
 	for service, known := range set.services {
-		if a := known.allocation; !current[service] && kube.Exists(a) && s.owns(set, a) {
+		if a := known.allocation; !exists[service] && kube.Exists(a) && s.owns(set, a) {
 			known.allocation = &tidemarkv1.Allocation{Service: service, Size: &tidemarkv1.Size{}, Workload: a.GetWorkload(), Source: s.name}
 			known.isReported = false
 			s.unsent[service] = known.allocation
@@ -224,11 +235,11 @@ func (s *source) labelsLocked(w *kube.Workload, previous *tidemarkv1.Allocation)
 	return model.UsableLabels(labels)
 }
 
-// addFactsLocked adds the labels about missing series, pinned cores and autoscalers that apply to a service.
+// addFactsLocked adds the labels about missing series, pinned cores and optional watches that apply to a service.
 func (s *source) addFactsLocked(a *tidemarkv1.Allocation, ref kube.Ref, previous *tidemarkv1.Allocation) {
 	container := a.GetWorkload().GetContainer()
 	facts := s.cluster.measuredLabels(ref, container, previous.GetLabels())
-	maps.Copy(facts, s.cluster.autoscalerLabels(ref, container))
+	s.addWatchedFactsLocked(facts, ref, container, previous.GetLabels())
 	maps.DeleteFunc(facts, func(_, value string) bool { return value == "" })
 	if len(facts) > 0 {
 		labels := maps.Clone(a.GetLabels()) // the containers share them

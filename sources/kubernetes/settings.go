@@ -14,7 +14,8 @@ import (
 )
 
 // noteSettingLocked queues the setting of a service's engine if the server has to be told. Of several replicas, one whose setting is
-// unknown counts, and otherwise the one that claims the most. Without any, the setting stays as it was.
+// unknown counts, and otherwise the one that claims the most. Without any, or while what may have the setting is behind,
+// the setting stays as it was.
 func (s *source) noteSettingLocked(known *service, ref kube.Ref) {
 	a := known.allocation
 	_, isSidecar := model.MainService(a.GetService(), a.GetWorkload())
@@ -26,15 +27,22 @@ func (s *source) noteSettingLocked(known *service, ref kube.Ref) {
 	}
 	var highest *model.Setting
 	for _, r := range s.cluster.liveReplicas(ref) {
-		i := slices.IndexFunc(r.containers, func(c container) bool { return c.Name == a.GetWorkload().GetContainer() })
+		i := r.indexOf(a.GetWorkload().GetContainer())
 		if i < 0 {
 			continue
+		}
+		_, state := s.engineSourceLocked(r, i)
+		if state == behind {
+			return
 		}
 		spec := s.engineLocked(r, i)
 		if spec == nil {
 			continue
 		}
 		setting := r.setting(i, spec)
+		if state == denied {
+			setting = spec.Unknown(setting.LimitBytes)
+		}
 		if isSidecar && spec.FromConfigMap && setting.Bytes > setting.LimitBytes { // It probably shares the files of the main container.
 			setting = spec.Unknown(setting.LimitBytes)
 		}

@@ -28,7 +28,8 @@ func (s *source) withPodsLocked(w kube.Workload, set *serviceSet) (_ *kube.Workl
 			}
 			for i := range p.Containers {
 				if spec := s.engineLocked(r, i); spec != nil {
-					p.Containers[i].Engine, p.Containers[i].SettingIsDefault = spec.Name(), spec.IsDefault()
+					_, state := s.engineSourceLocked(r, i)
+					p.Containers[i].Engine, p.Containers[i].SettingIsDefault = spec.Name(), spec.IsDefault() && state == current
 				}
 			}
 			w.Pods = append(w.Pods, p)

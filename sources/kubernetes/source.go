@@ -98,6 +98,8 @@ type source struct {
 	metrics     metrics
 	signaled    chan struct{}
 
+	configMapReader *configMapReader
+
 	mu             sync.Mutex             // guards everything below, and is never held during a call
 	informers      map[string][]*informer // by scope
 	cluster        *cluster
@@ -148,12 +150,10 @@ func Run(ctx context.Context, config Config) error {
 	running.Go(func() { nodes.Run(ctx) })
 	for _, informers := range s.informers {
 		for _, informer := range informers {
-			running.Go(func() { informer.Run(ctx) })
+			running.Go(func() { informer.run(ctx) })
 		}
 	}
-	for _, operator := range s.operators {
-		running.Go(func() { operator.run(ctx) })
-	}
+	running.Go(func() { s.readConfigMaps(ctx) })
 	running.Go(func() { s.scrapeKubelets(ctx, kubelets) })
 	s.send(ctx)
 	return nil

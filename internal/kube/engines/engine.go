@@ -34,11 +34,13 @@ type Engine struct {
 
 	setting                     string
 	programs, images, variables []string
+	overridingVariables         []string
 	options                     []*option
 	isRuntime                   bool
 	runsOn                      string
 	runtime                     *Engine // the one that runsOn names
 	unit, overheadBytes         int64
+	defaultMax                  int64
 	decimalUnits                []string
 	defaultShare, overheadShare float64
 	reloads                     reloads
@@ -165,12 +167,15 @@ func Parse(file string, data []byte) (*Engine, error) {
 		return nil, r.Err()
 	}
 	e := &Engine{unit: 1, reloads: onCommand}
-	var options, short, shares words
+	var options, short, shares, maximums words
 	if !top.IsNull() {
-		r.Read(top, e.fields(&options, &short, &shares))
+		r.Read(top, e.fields(&options, &short, &shares, &maximums))
 	}
-	for _, name := range slices.Concat(options, short, shares) {
-		e.options = append(e.options, &option{engine: e, name: name, key: keyOf(name), isShare: slices.Contains(shares, name), identifies: !slices.Contains(short, name)})
+	for _, name := range slices.Concat(options, short, shares, maximums) {
+		o := &option{engine: e, name: name, key: keyOf(name), isShare: slices.Contains(shares, name), isMaximum: slices.Contains(maximums, name)}
+		o.table = o.key[:max(0, strings.LastIndex(o.key, "."))]
+		o.identifies = !o.isMaximum && !slices.Contains(short, name)
+		e.options = append(e.options, o)
 	}
 	switch {
 	case r.Failures() > 0:
@@ -178,6 +183,8 @@ func Parse(file string, data []byte) (*Engine, error) {
 		r.Failf(top, "name or setting is missing: write both, such as `name: Redis` and `setting: maxmemory`")
 	case len(e.programs)+len(e.images)+len(e.variables)+len(options)+len(shares)+len(e.SettingQueries)+len(e.RefusalQueries) == 0:
 		r.Failf(top, "nothing identifies the engine: write programs, images, variables, options or series")
+	case e.defaultMax > 0 && e.defaultShare == 0:
+		r.Failf(top, "default_max bounds nothing: write a default_share, or remove it")
 	}
 	if err := r.Err(); err != nil {
 		return nil, err
@@ -185,7 +192,7 @@ func Parse(file string, data []byte) (*Engine, error) {
 	return e, nil
 }
 
-func (e *Engine) fields(options, short, shares *words) yamlfile.Fields {
+func (e *Engine) fields(options, short, shares, maximums *words) yamlfile.Fields {
 	return yamlfile.Fields{
 		{Name: "name", To: (*line)(&e.Name)},
 		{Name: "programs", To: (*words)(&e.programs)},
@@ -197,9 +204,12 @@ func (e *Engine) fields(options, short, shares *words) yamlfile.Fields {
 		{Name: "options", To: options},
 		{Name: "short_options", To: short},
 		{Name: "share_options", To: shares},
+		{Name: "share_max_options", To: maximums},
+		{Name: "overriding_variables", To: (*words)(&e.overridingVariables)},
 		{Name: "unit", To: (*amount)(&e.unit)},
 		{Name: "decimal_units", To: (*words)(&e.decimalUnits)},
 		{Name: "default_share", To: (*yamlfile.Percent)(&e.defaultShare)},
+		{Name: "default_max", To: (*amount)(&e.defaultMax)},
 		{Name: "reloads", To: &e.reloads},
 		{Name: "overhead", To: yamlfile.Fields{{Name: "share", To: (*yamlfile.Percent)(&e.overheadShare)}, {Name: "plus", To: (*amount)(&e.overheadBytes)}}},
 		{Name: "exit", To: yamlfile.Fields{

@@ -12,7 +12,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"sigs.k8s.io/yaml"
 
+	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/kube/engines"
+	"github.com/tidemark-project/tidemark/recommender"
 )
 
 // pod is the spec of a pod whose first container is read, and the ConfigMaps that exist.
@@ -24,10 +26,18 @@ type pod struct {
 	Forbidden  bool                         `json:"forbidden"`
 }
 
+func (p *pod) read(set engines.Set) *engines.Container {
+	return set.Read(&p.PodSpec, kube.LongRunning(&p.PodSpec))[0]
+}
+
 func (p *pod) match(set engines.Set) *engines.Spec {
-	return set.Match(set.Read(&p.PodSpec, &p.Containers[0]), p.HasData, func(name string) (*engines.ConfigMap, bool) {
-		if data, ok := p.ConfigMaps[name]; ok && !p.Forbidden {
-			return set.ReadConfigMap(data, nil), false
+	configMaps := map[string]*engines.ConfigMap{}
+	for name, data := range p.ConfigMaps {
+		configMaps[name] = set.ReadConfigMap(data, nil)
+	}
+	return set.Match(p.read(set), p.HasData, func(name string) (*engines.ConfigMap, bool) {
+		if m, ok := configMaps[name]; ok && !p.Forbidden {
+			return m, false
 		}
 		return nil, !p.Forbidden
 	}, nil)
@@ -134,6 +144,63 @@ func TestSettingsAreReadFromTheSpec(t *testing.T) {
 	}
 }
 
+func TestAVariableMayWinOverTheCommandLine(t *testing.T) {
+	const (
+		java       = "containers: [{args: [java, -Xmx512m], "
+		configMaps = "configMaps: {c: {_JAVA_OPTIONS: -Xmx900m, other: -Xmx800m}}"
+		fromKey    = "env: [{name: _JAVA_OPTIONS, valueFrom: {configMapKeyRef: {name: c, key: other}}}]}]"
+	)
+	for text, mib := range map[string]int64{
+		java + "env: [{name: _JAVA_OPTIONS, value: -Xmx4g}]}]":                                4096,
+		java + "env: [{name: _JAVA_OPTIONS, value: -Xmx4g -Xmx256m}]}]":                       256,
+		java + "env: [{name: _JAVA_OPTIONS, value: -Da=b}]}]":                                 512,
+		java + "env: [{name: _JAVA_OPTIONS, value: '-XX:MaxRAMPercentage=75'}]}]":             512,
+		java + "env: [{name: _JAVA_OPTIONS, value: -Xmx$(UNSET)}]}]":                          0,
+		java + "env: [{name: _JAVA_OPTIONS, valueFrom: {secretKeyRef: {name: a, key: b}}}]}]": 0,
+		java + "envFrom: [{configMapRef: {name: c}}]}]":                                       900,
+		java + "envFrom: [{prefix: APP, configMapRef: {name: c}}]}]":                          512,
+		java + fromKey:                       800,
+		java + fromKey + ", forbidden: true": 0,
+		java + "volumeMounts: [{name: v}]}], volumes: [{name: v, configMap: {name: c}}]":                                    512,
+		"containers: [{image: kafka, env: [{name: KAFKA_HEAP_OPTS, value: -Xmx2g}, {name: _JAVA_OPTIONS, value: -Xmx1g}]}]": 1024,
+	} {
+		spec := parsePod(t, "{"+text+", "+configMaps+"}").match(engines.BuiltIn())
+		assert.Equal(t, mib, spec.Setting(8<<30).Bytes>>20, text)
+	}
+}
+
+func TestAShareIsFixedAtItsMaximum(t *testing.T) {
+	const (
+		connect = `{image: kafka, env: [{name: STRIMZI_DYNAMIC_HEAP_PERCENTAGE, value: "50"}]}`
+		broker  = `{image: kafka, env: [{name: STRIMZI_DYNAMIC_HEAP_PERCENTAGE, value: "50"}, {name: STRIMZI_DYNAMIC_HEAP_MAX, value: "5368709120"}]}`
+	)
+	for _, test := range []struct {
+		container         string
+		limitGiB, wantGiB int64
+		mode              recommender.SettingMode
+	}{
+		{`{image: node}`, 4, 2, recommender.SettingFollows},
+		{`{image: node}`, 24, 4, recommender.SettingFixed},
+		{`{image: node, args: [--max-old-space-size-percentage=50]}`, 24, 12, recommender.SettingFollows},
+		{`{image: node, args: [--max-old-space-size=8192]}`, 24, 8, recommender.SettingFixed},
+		{`{image: elasticsearch}`, 60, 30, recommender.SettingFollows},
+		{`{image: elasticsearch}`, 128, 31, recommender.SettingFixed},
+		{`{image: opensearch}`, 128, 0, ""},
+		{broker, 8, 4, recommender.SettingFollows},
+		{broker, 10, 5, recommender.SettingFixed},
+		{broker, 32, 5, recommender.SettingFixed},
+		{connect, 32, 16, recommender.SettingFollows},
+	} {
+		spec := match(t, engines.BuiltIn(), test.container)
+		setting := spec.Setting(test.limitGiB << 30)
+		assert.Equal(t, test.wantGiB<<30, setting.Bytes, "%+v", test)
+		assert.Equal(t, test.mode, setting.Mode, "%+v", test)
+		if setting.Mode == recommender.SettingFixed {
+			assert.InEpsilon(t, setting.Bytes, spec.Setting(setting.FloorBytes).Bytes, 0.11, "a limit at the floor keeps the heap: %+v", test)
+		}
+	}
+}
+
 func TestOnlyAnExitForAFullHeapCounts(t *testing.T) {
 	asked, plain := `{args: [java, "-XX:+ExitOnOutOfMemoryError"]}`, `{args: [java]}`
 	for _, test := range []struct {
@@ -153,7 +220,7 @@ func TestOnlyAnExitForAFullHeapCounts(t *testing.T) {
 		{`{image: nginx}`, corev1.ContainerStateTerminated{ExitCode: 3}, false},
 	} {
 		set, p := engines.BuiltIn(), parsePod(t, "containers: ["+test.container+"]")
-		require.Equal(t, test.want, set.RanOutOfMemory(set.Read(&p.PodSpec, &p.Containers[0]), &test.end), "%+v", test)
+		require.Equal(t, test.want, set.RanOutOfMemory(p.read(set), &test.end), "%+v", test)
 	}
 }
 
@@ -184,6 +251,7 @@ func TestMistakesInADescriptionAreNamed(t *testing.T) {
 		valid + "option: [a]":                 "3:1: option: unknown field",
 		valid + "options: a b":                "is not one word",
 		valid + "default_share: 0.5":          "no percentage",
+		valid + "images: a\ndefault_max: 4Gi": "default_max bounds nothing",
 		valid + "unit: page":                  "no amount of memory",
 		valid + "reloads: newer":              "never",
 		valid + "exit: {code: 0}":             "from 1 to 255",

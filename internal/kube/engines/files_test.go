@@ -116,7 +116,7 @@ func TestNoTextButAmountsIsKept(t *testing.T) {
 	set := engines.BuiltIn()
 	m := set.ReadConfigMap(map[string]string{"redis.conf": "requirepass hunter2\nmaxmemory hunter2\nmaxmemory 1gb", "PASSWORD": "hunter2"}, nil)
 	p := parsePod(t, "containers: [{image: redis, args: [--requirepass, hunter2, --maxmemory, $(A)], env: [{name: A, value: hunter2}]}]")
-	kept := fmt.Sprintf("%#v %#v", m, set.Read(&p.PodSpec, &p.Containers[0]))
+	kept := fmt.Sprintf("%#v %#v", m, p.read(set))
 	require.Contains(t, kept, "1gb")
 	require.NotContains(t, kept, "hunter2")
 }

@@ -2,7 +2,6 @@ package engines
 
 import (
 	"cmp"
-	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -10,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
 // Spec is the engine that a container runs, and its setting as far as that can be read with certainty.
@@ -18,6 +18,8 @@ type Spec struct {
 	Changed time.Time
 	// FromConfigMap says that the setting is not in the pod's own spec.
 	FromConfigMap bool
+	// IsFinal says that no ConfigMap of the container could change the setting.
+	IsFinal bool
 
 	engine   *Engine
 	claims   []claim  // any of them may be in force; none if the setting is unknown
@@ -33,38 +35,21 @@ var (
 	undescribedOption = &option{engine: undescribed}
 )
 
-// evidence is all that is known of a container, with its ConfigMaps.
-type evidence struct {
-	Container
-
-	variables, files []mention // from ConfigMaps
-	amounts          map[string]string
-	changed          time.Time
-	fileCount        int
-	hasData          bool
-	isIncomplete     bool // a ConfigMap or a Secret that cannot be read may have the setting
-}
-
 // Match returns the engine that a container runs, or nil if it shows no sign of one. The container may be nil. find returns a
 // ConfigMap, or nil and whether that is because it does not exist. operator is what its custom resource says, or nil.
 func (s Set) Match(c *Container, hasData bool, find func(name string) (m *ConfigMap, isAbsent bool), operator *ConfigMap) *Spec {
 	if c == nil {
 		return nil
 	}
-	all := &evidence{Container: *c, amounts: map[string]string{}, isIncomplete: c.hasSecret, hasData: hasData, files: slices.Clone(c.scripts)}
-	for _, ref := range c.references {
-		m, isAbsent := find(ref.configMap)
-		all.isIncomplete = all.isIncomplete || m == nil && (!isAbsent || !ref.optional)
-		all.addConfigMap(m, ref)
-	}
-	all.addConfigMap(operator, reference{})
+	all := s.gather(c, find, operator)
+	all.hasData = hasData
 	var specs []*Spec
 	for _, e := range s {
 		if spec := all.specOf(e); spec != nil {
 			specs = append(specs, spec)
 		}
 	}
-	if len(specs) == 0 && len(all.hints) > 0 {
+	if len(specs) == 0 && (len(all.hints) > 0 || all.isUnreadable || all.hasUnreadableFile) {
 		return &Spec{engine: undescribed}
 	}
 	if len(specs) == 0 {
@@ -95,30 +80,6 @@ func (s *Spec) rank() int {
 	}
 }
 
-func (all *evidence) addConfigMap(m *ConfigMap, ref reference) {
-	if m == nil {
-		return
-	}
-	if !ref.asVariables {
-		all.fileCount += cmp.Or(len(ref.keys), m.size)
-	}
-	for _, key := range slices.Sorted(maps.Keys(m.entries)) {
-		e := m.entries[key]
-		switch {
-		case ref.keys != nil && !slices.Contains(ref.keys, key):
-			continue
-		case ref.asVariables:
-			all.add(signs{engines: e.engines, hints: e.hints})
-			all.variables, all.amounts[cmp.Or(ref.variable, key)] = append(all.variables, e.mentions...), e.amount
-		default:
-			all.files, all.isIncomplete = append(all.files, e.mentions...), all.isIncomplete || e.isBinary
-		}
-		if m.Changed.After(all.changed) && (len(e.mentions) > 0 || e.amount != "" && ref.asVariables) {
-			all.changed = m.Changed
-		}
-	}
-}
-
 // specOf returns what the evidence says about one engine, or nil if there is no sign of it.
 func (all *evidence) specOf(e *Engine) *Spec {
 	identifies := func(m mention) bool { return m.engine == e && m.identifies && !m.hasPrefix && m.value != "" }
@@ -131,16 +92,8 @@ func (all *evidence) specOf(e *Engine) *Spec {
 		}
 		return nil
 	}
-	own := func(mentions []mention) []mention {
-		return slices.DeleteFunc(slices.Clone(mentions), func(m mention) bool { return m.engine != e && m.engine != e.runtime })
-	}
-	// An amount on the command line wins in every engine. Of all other places, any may be the one that counts.
-	mentions := own(all.arguments)
-	if !slices.ContainsFunc(mentions, func(m mention) bool { return !m.isShare && m.value != "" }) {
-		elsewhere := own(slices.Concat(all.variables, all.files))
-		mentions, spec.FromConfigMap = slices.Concat(own(all.mentions), mentions, elsewhere), len(elsewhere) > 0
-	}
-	isCertain := spec.read(mentions, all) && (!spec.FromConfigMap || !all.isIncomplete)
+	isCertain := spec.read(all.mentionsFor(spec), all) && all.covers(spec)
+	spec.IsFinal = spec.IsFinal && isCertain && !spec.FromConfigMap
 	hasNoMaximum := len(spec.claims) > 0 && !slices.ContainsFunc(spec.claims, func(c claim) bool { return c.bytes > 0 || c.share > 0 })
 	// The image of a database may start its runtime with any setting.
 	mayHaveDefault := !all.isIncomplete && len(all.hints) == 0 && (!e.isRuntime || !all.hasData || slices.Contains(all.programs, e))
@@ -148,7 +101,7 @@ func (all *evidence) specOf(e *Engine) *Spec {
 	case !isCertain, hasNoMaximum && (!isNamed || all.isIncomplete):
 		spec.claims = nil
 	case len(spec.claims) == 0 && e.defaultShare > 0 && mayHaveDefault:
-		spec.claims = []claim{{share: e.defaultShare}}
+		spec.claims = []claim{{share: e.defaultShare, most: e.defaultMax}}
 	}
 	if spec.FromConfigMap {
 		spec.Changed = all.changed
@@ -157,23 +110,73 @@ func (all *evidence) specOf(e *Engine) *Spec {
 		spec.hints = all.hints
 	}
 	// Charts mount the files of all roles into every pod.
-	spec.mayRaise = e.reloads != withLimit && (len(own(all.files)) == 0 || all.fileCount == 1 || !spec.FromConfigMap)
+	spec.mayRaise = e.reloads != withLimit && (len(e.own(all.files)) == 0 || all.fileCount == 1 || !spec.FromConfigMap)
 	return spec
+}
+
+// own returns those of some mentions that are about the engine or its runtime.
+func (e *Engine) own(mentions []mention) (own []mention) {
+	for _, m := range mentions {
+		if m.engine == e || m.engine == e.runtime {
+			own = append(own, m)
+		}
+	}
+	return own
+}
+
+// mentionsFor returns the mentions that may be in force, and notes in the spec where they are from. An amount in an overriding variable
+// wins, and then one on the command line. Of all other places, any may be the one that counts.
+func (all *evidence) mentionsFor(spec *Spec) []mention {
+	e := spec.engine
+	isOutranked := func(m mention) bool { return !m.overrides || !m.isAmount() }
+	inSpec, inConfigMaps := slices.DeleteFunc(e.own(all.mentions), isOutranked), slices.DeleteFunc(e.own(all.variables), isOutranked)
+	if len(inSpec)+len(inConfigMaps) > 0 {
+		spec.FromConfigMap = len(inConfigMaps) > 0
+		spec.IsFinal = len(inSpec) > 0
+		return slices.Concat(inSpec, inConfigMaps)
+	}
+	arguments := e.own(all.arguments)
+	if slices.ContainsFunc(arguments, func(m mention) bool { return m.isAmount() && m.value != "" }) {
+		spec.IsFinal = !e.mayBeOverridden() || !slices.ContainsFunc(all.references, func(ref reference) bool { return ref.asVariables })
+		return arguments
+	}
+	elsewhere := e.own(slices.Concat(all.variables, all.files))
+	spec.FromConfigMap = len(elsewhere) > 0
+	return slices.Concat(e.own(all.mentions), arguments, elsewhere)
+}
+
+// covers reports whether the evidence has all that the setting of a spec depends on.
+func (all *evidence) covers(spec *Spec) bool {
+	if all.isUnreadable {
+		return false
+	}
+	if all.hasUnreadableFile && !spec.IsFinal {
+		return false
+	}
+	return !spec.FromConfigMap || !all.isIncomplete
 }
 
 // read takes the claims from some mentions, and reports whether it could read all.
 func (s *Spec) read(mentions []mention, all *evidence) (isCertain bool) {
+	var most int64
 	for _, m := range mentions {
-		value := expand(m.value, all.amounts)
+		value := expand(m.value, func(name string) string { return all.amounts[name] })
 		c, ok := m.claim(value)
 		if !ok {
 			s.derived = strings.HasPrefix(value, "$") && all.knowsLimit
 			return false
 		}
 		s.FromConfigMap = s.FromConfigMap || value != m.value
+		if m.isMaximum {
+			most = max(most, c.bytes)
+			continue
+		}
 		if c.bytes > 0 || c.share > 0 || s.engine.defaultShare == 0 { // An engine with a default takes 0 for that.
 			s.claims = append(s.claims, c)
 		}
+	}
+	for i := range s.claims {
+		s.claims[i].most = most
 	}
 	return true
 }
@@ -195,7 +198,7 @@ func (s *Spec) Setting(limit int64) recommender.Setting {
 	e, setting := s.engine, s.Unknown(limit)
 	follows := s.derived
 	if len(s.claims) > 0 {
-		bytes := func(c claim) int64 { return c.bytes + int64(c.share*float64(limit)) }
+		bytes := func(c claim) int64 { return c.under(limit) }
 		highest := slices.MaxFunc(s.claims, func(a, b claim) int { return cmp.Compare(bytes(a), bytes(b)) })
 		differ := slices.ContainsFunc(s.claims, func(c claim) bool { return bytes(c) != bytes(highest) })
 		hidesAmount := highest.share > 0 && slices.ContainsFunc(s.claims, func(c claim) bool { return c.bytes > 0 }) // which a lower limit would pass
@@ -210,9 +213,25 @@ func (s *Spec) Setting(limit int64) recommender.Setting {
 		if e.reloads == never || setting.Bytes == 0 {
 			setting.Mode = recommender.SettingFixed
 		}
+		if highest.isCapped(limit) {
+			return capped(setting, highest)
+		}
 	}
 	if follows {
 		setting.Mode, setting.ReadAtStart = recommender.SettingFollows, e.reloads != withLimit
+	}
+	return setting
+}
+
+// capped returns the setting of a share that has reached its maximum. More memory does not raise it, so it is fixed.
+//
+// A much lower limit would shrink it though, perhaps below what it holds. So its floor is just under the limit at which the share reaches
+// the maximum. From there on the setting follows the limit again, and usage decides how far that may fall.
+func capped(setting recommender.Setting, c claim) recommender.Setting {
+	const justUnder = 0.9
+	setting.Mode = recommender.SettingFixed
+	if setting.Bytes > 0 {
+		setting.FloorBytes = max(setting.FloorBytes, int64(min(justUnder*float64(c.most)/c.share, float64(size.MaxMemoryBytes))))
 	}
 	return setting
 }

@@ -2,16 +2,11 @@ package engines
 
 import (
 	"cmp"
-	"fmt"
-	"maps"
 	"math"
-	"path"
 	"regexp"
 	"slices"
 	"strconv"
 	"strings"
-
-	"github.com/BurntSushi/toml"
 )
 
 // A setting may be in a command line, a script, or a file of any format. Nobody knows which file an engine reads in which way, so this
@@ -21,9 +16,13 @@ import (
 type option struct {
 	engine     *Engine
 	name, key  string // the key is how normalize spells the name
+	table      string // what the key has before its last dot
 	isShare    bool
+	isMaximum  bool // its value bounds a share
 	identifies bool // other programs do not have it
 }
+
+func (o *option) isAmount() bool { return !o.isShare && !o.isMaximum }
 
 // mention is an option in a text. It keeps no more of the text than an amount, as that may have secrets.
 type mention struct {
@@ -31,6 +30,7 @@ type mention struct {
 
 	value     string // an amount, a reference to a variable, or "" for anything else
 	hasPrefix bool   // the name is the end of a longer one, as in loose-innodb-buffer-pool-size or REDIS_MAXMEMORY
+	overrides bool   // it is in a variable that wins over the command line
 }
 
 // normalize makes the spellings of an option equal: --innodb-buffer-pool-size and INNODB_BUFFER_POOL_SIZE. It keeps the length.
@@ -48,55 +48,11 @@ func normalize(text string) string {
 
 func keyOf(option string) string { return strings.TrimLeft(normalize(option), "-") }
 
-var (
-	lineEnds = strings.NewReplacer("\r", "\n", "\u00a0", " ", "\ufeff", "")
-	comments = regexp.MustCompile(`(?m)(?:^|[ \t])#.*$|^[ \t]*;.*$|(?s:<!--.*?-->)`)
-	// assignment matches what follows the name of an option: quotes, a sign such as = or the > of a tag, and the value. In a list of
-	// YAML, that is the next item.
-	assignment = regexp.MustCompile(`^[\\"']*\s*(?:[=:>,]|- )?[\s\\"']*((?:\$\(\w+\)|\$\{\w+\}|,\d|[^\s"',;<)}\]\\#&|])*)(?:[ \t]+((?i:[kmgt]i?b?|b|%|\d+))(?:[\s"'<]|$))?`)
-	amountLike = regexp.MustCompile(`^(?:[\d.$].{0,40}|off)$`)
-)
+var lineEnds = strings.NewReplacer("\r", "\n", "\u00a0", " ", "\ufeff", "")
 
-// clean returns a text without its comments. If that may be TOML with an option in a table, it returns each value under its whole name,
-// such as a.b for b in [a].
+// clean returns a text without its comments and tables.
 func (s Set) clean(text string) string {
-	const longestText, longestLine, mostTables = 64 << 10, 300, 1000 // These bound the depth of the tables, and so the parser's memory.
-	text = lineEnds.Replace(strings.ReplaceAll(text, "\r\n", "\n"))
-	plain := comments.ReplaceAllString(text, "")
-	if len(plain) > longestText || strings.Count(plain, "[")+strings.Count(plain, "{") > mostTables || !s.namesTable(normalize(plain)) ||
-		slices.ContainsFunc(strings.Split(plain, "\n"), func(line string) bool { return len(line) > longestLine }) {
-		return plain
-	}
-	var tables map[string]any
-	if toml.Unmarshal([]byte(plain), &tables) != nil {
-		return plain
-	}
-	var flat strings.Builder
-	flatten(&flat, "", tables)
-	return flat.String()
-}
-
-// namesTable reports whether a normalized text has the innermost table of any option.
-func (s Set) namesTable(text string) bool {
-	for _, e := range s {
-		for _, o := range e.options {
-			if names := strings.Split(o.key, "."); len(names) > 1 && strings.Contains(text, names[len(names)-2]) {
-				return true
-			}
-		}
-	}
-	return false
-}
-
-func flatten(out *strings.Builder, prefix string, table map[string]any) {
-	for _, key := range slices.Sorted(maps.Keys(table)) {
-		value := table[key]
-		if inner, ok := value.(map[string]any); ok {
-			flatten(out, prefix+key+".", inner)
-		} else {
-			fmt.Fprintf(out, "%s%s = %v;\n", prefix, key, value)
-		}
-	}
+	return s.withoutTables(withoutComments(lineEnds.Replace(strings.ReplaceAll(text, "\r\n", "\n"))))
 }
 
 // scan returns the mentions of all options in a text without comments, by option and then in the order of the text. Within one
@@ -104,32 +60,46 @@ func flatten(out *strings.Builder, prefix string, table map[string]any) {
 func (s Set) scan(text string) (found []mention) {
 	normal := normalize(text)
 	for _, e := range s {
+		var own []mention
 		for _, o := range e.options {
-			if table := strings.TrimSuffix(o.key, path.Ext(o.key)); table != o.key && strings.Contains(normal, "["+table+"]") {
-				found = append(found, mention{option: o}) // The text is no valid TOML, or clean would have removed its tables.
-			}
-			for at := 0; ; {
-				i := strings.Index(normal[at:], o.key)
-				if i < 0 {
-					break
-				}
-				before := normal[:at+i]
-				at += i + len(o.key)
-				isOther := len(o.key) == 1 && !strings.HasSuffix(text[:at], o.name) // -m is not -M
-				if m, ok := o.read(before, text[at:]); ok && !isOther {
-					found = append(slices.DeleteFunc(found, func(other mention) bool { return other == m }), m)
-				}
-				if len(found) > maxMentions {
-					return append(found[:maxMentions], mention{option: o})
-				}
-			}
+			own = append(own, o.scan(text, normal)...)
+		}
+		if slices.ContainsFunc(own, func(m mention) bool { return m.isAmount() && m.value != "0" }) {
+			own = slices.DeleteFunc(own, func(m mention) bool { return m.isShare })
+		}
+		found = append(found, own...)
+	}
+	return found
+}
+
+// scan returns the different mentions of the option in a text, which is also given in its normalized form.
+func (o *option) scan(text, normal string) (found []mention) {
+	if o.hasUnreadTable(normal) {
+		found = append(found, mention{option: o})
+	}
+	for at := 0; ; {
+		i := strings.Index(normal[at:], o.key)
+		if i < 0 {
+			return found
+		}
+		before := normal[:at+i]
+		at += i + len(o.key)
+		if len(o.key) == 1 && !strings.HasSuffix(text[:at], o.name) { // -m is not -M
+			continue
+		}
+		m, ok := o.read(before, text[at:])
+		if !ok {
+			continue
+		}
+		found = append(slices.DeleteFunc(found, func(other mention) bool { return other == m }), m)
+		if len(found) > maxValues {
+			return []mention{found[0], {option: o}, {option: o, hasPrefix: true}}
 		}
 	}
-	amounts := slices.DeleteFunc(slices.Clone(found), func(m mention) bool { return m.isShare || m.value == "0" })
-	return slices.DeleteFunc(found, func(share mention) bool {
-		return share.isShare && slices.ContainsFunc(amounts, func(m mention) bool { return m.engine == share.engine })
-	})
 }
+
+// maxValues is how many different values a text may give to one option. With more, the option's value is unknown.
+const maxValues = 32
 
 // lastOfEach returns the last mention of each option, which is the one that counts on a command line.
 func lastOfEach(mentions []mention) (last []mention) {
@@ -139,27 +109,83 @@ func lastOfEach(mentions []mention) (last []mention) {
 	return last
 }
 
-// maxMentions bounds what is kept of one text. A text with more is no configuration.
-const maxMentions = 100
+func isLetter(b byte) bool { return 'a' <= b|0x20 && b|0x20 <= 'z' }
+
+func isDigit(b byte) bool { return '0' <= b && b <= '9' }
 
 // read returns the mention between two parts of a text, and false if the option's name is only a part of another word.
 func (o *option) read(before, after string) (mention, bool) {
-	const shortestSuffix = 6
-	isLetter := func(b byte) bool { return 'a' <= b|0x20 && b|0x20 <= 'z' }
+	const shortestSuffix, longestAssignment = 6, 200
 	endsInWord := func(text string) bool {
-		return text != "" && (isLetter(text[len(text)-1]) || '0' <= text[len(text)-1] && text[len(text)-1] <= '9')
+		return text != "" && (isLetter(text[len(text)-1]) || isDigit(text[len(text)-1]))
 	}
 	m := mention{option: o, hasPrefix: endsInWord(strings.TrimSuffix(before, "-"))}
 	continues := after != "" && (isLetter(after[0]) || strings.ContainsRune("-_.", rune(after[0])))
-	isReference := strings.HasSuffix(before, "</") || strings.HasSuffix(strings.TrimRight(before, "({"), "$")
-	if continues || isReference || endsInWord(before) || m.hasPrefix && len(o.key) < shortestSuffix {
+	if continues || endsInWord(before) {
 		return m, false
 	}
-	parts := assignment.FindStringSubmatch(after[:min(len(after), 200)])
-	if value := strings.TrimSpace(parts[1] + " " + parts[2]); amountLike.MatchString(value) {
-		m.value = strings.Clone(value)
+	if m.hasPrefix && len(o.key) < shortestSuffix {
+		return m, false
 	}
+	if strings.HasSuffix(before, "</") || strings.HasSuffix(strings.TrimRight(before, "({"), "$") { // It only refers to the option.
+		return m, false
+	}
+	m.value = strings.Clone(assignedAmount(after[:min(len(after), longestAssignment)]))
 	return m, true
+}
+
+const (
+	spaces        = " \t\n\f\r"
+	quotes        = `\"'`
+	longestAmount = 41
+)
+
+var unitPattern = regexp.MustCompile(`^(?i:[kmgt]i?b?|b|%|\d+)$`)
+
+// assignedAmount returns the value in what follows the name of an option, or "" unless that looks like an amount. Before the value there
+// may be quotes and a sign, such as = or the > of a tag. In a list of YAML, the value is the next item.
+func assignedAmount(text string) string {
+	text = strings.TrimLeft(strings.TrimLeft(text, quotes), spaces)
+	if text != "" && strings.ContainsRune("=:>,", rune(text[0])) {
+		text = text[1:]
+	} else {
+		text = strings.TrimPrefix(text, "- ")
+	}
+	text = strings.TrimLeft(text, spaces+quotes)
+	if text == "" || !strings.ContainsRune("0123456789.$o", rune(text[0])) {
+		return ""
+	}
+	value := text[:valueLength(text)]
+	if unit := strings.TrimLeft(text[len(value):], " \t"); len(value)+len(unit) < len(text) {
+		if end := strings.IndexAny(unit, spaces+`"'<`); end >= 0 {
+			unit = unit[:end]
+		}
+		if unitPattern.MatchString(unit) {
+			value += " " + unit
+		}
+	}
+	if len(value) > longestAmount || (value[0] == 'o' && value != "off") {
+		return ""
+	}
+	return value
+}
+
+// valueLength returns the length of the value with which a text begins. It stops counting beyond longestAmount.
+func valueLength(text string) int {
+	at := 0
+	for at < len(text) && at <= longestAmount {
+		rest := text[at:]
+		if _, length := cutReference(rest); length > 0 {
+			at += length
+			continue
+		}
+		separatesDigits := len(rest) > 1 && rest[0] == ',' && isDigit(rest[1])
+		if !separatesDigits && strings.IndexByte(spaces+quotes+",;<)}]#&|", rest[0]) >= 0 {
+			break
+		}
+		at++
+	}
+	return at
 }
 
 // claim is how much memory an engine is told to use. With neither an amount nor a share, it has no maximum.
@@ -167,6 +193,20 @@ type claim struct {
 	option *option // nil for the default
 	bytes  int64
 	share  float64 // of the limit
+	most   int64   // the maximum of the share in bytes, or 0
+}
+
+// under returns the bytes that the claim comes to under a memory limit.
+func (c claim) under(limit int64) int64 {
+	if c.isCapped(limit) {
+		return c.most
+	}
+	return c.bytes + int64(c.share*float64(limit))
+}
+
+// isCapped reports whether the claim is a share that has reached its maximum under a memory limit.
+func (c claim) isCapped(limit int64) bool {
+	return c.most > 0 && int64(c.share*float64(limit)) >= c.most
 }
 
 // claim reads a value of the option.

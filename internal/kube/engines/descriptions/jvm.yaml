@@ -1,4 +1,5 @@
-# A JVM reads the size of its heap once. Its series are those of Micrometer and of the JMX exporter, old and new.
+# A JVM reads the size of its heap once. It reads _JAVA_OPTIONS after its command line, and all other variables before. Its series are
+# those of Micrometer and of the JMX exporter, old and new.
 name: the JVM
 programs: [java]
 images: [amazoncorretto, eclipse-temurin, ibm-semeru-runtimes, jetty, "openjdk*", sapmachine, tomcat, "zulu-openjdk*"]
@@ -7,6 +8,7 @@ runtime: true
 setting: -Xmx
 options: [-Xmx, "-XX:MaxHeapSize"]
 share_options: ["-XX:MaxRAMPercentage", JAVA_MAX_MEM_RATIO]
+overriding_variables: [_JAVA_OPTIONS]
 default_share: 25%
 reloads: never
 overhead: {share: 25%, plus: 128Mi}

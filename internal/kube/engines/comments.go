@@ -1,0 +1,44 @@
+package engines
+
+import "strings"
+
+// withoutComments returns a text without the comments of shells, INI files and XML. It reads the text once. A regular expression would
+// look for the end of an XML comment again after each line that opens one.
+func withoutComments(text string) string {
+	var plain strings.Builder
+	lastXMLEnd, kept := strings.LastIndex(text, "-->"), 0
+	for at := 0; at < len(text); {
+		rest, length := text[at:], 0
+		switch {
+		case startsLineComment(text, at):
+			line, _, _ := strings.Cut(rest, "\n")
+			length = len(line)
+		case strings.HasPrefix(rest, "<!--") && at+len("<!--") <= lastXMLEnd:
+			inside, _, _ := strings.Cut(rest[len("<!--"):], "-->")
+			length = len("<!--") + len(inside) + len("-->")
+		default:
+			at++
+			continue
+		}
+		plain.WriteString(text[kept:at])
+		at += length
+		kept = at
+	}
+	if kept == 0 {
+		return text
+	}
+	plain.WriteString(text[kept:])
+	return plain.String()
+}
+
+// startsLineComment reports whether the rest of a line is a comment from a position on.
+func startsLineComment(text string, at int) bool {
+	rest := text[at:]
+	if strings.HasPrefix(rest, " #") || strings.HasPrefix(rest, "\t#") {
+		return true
+	}
+	if at > 0 && text[at-1] != '\n' {
+		return false
+	}
+	return rest[0] == '#' || strings.HasPrefix(strings.TrimLeft(rest, " \t"), ";")
+}

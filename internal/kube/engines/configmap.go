@@ -1,0 +1,139 @@
+package engines
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+)
+
+// reference is a use of a ConfigMap.
+type reference struct {
+	configMap   string
+	keys        []string // nil for all
+	asVariables bool
+	variable    string // the name of the only variable, if it is not the key
+	prefix      string // of the names of all variables
+	optional    bool
+}
+
+// ConfigMap is what the entries of a ConfigMap say about engines. It keeps no text but amounts.
+type ConfigMap struct {
+	Changed time.Time // when its data last changed
+
+	entries      map[string]entry // those that say anything
+	keys         []string         // of those, sorted
+	size         int              // the number of all
+	isUnreadable bool             // it says too much to be kept, and has no entries
+}
+
+type entry struct {
+	signs
+
+	amount   string // its whole value, if that looks like one
+	isBinary bool
+}
+
+// ReadConfigMap reads the entries of a ConfigMap, each of which may become a file or a variable.
+func (s Set) ReadConfigMap(data map[string]string, binary map[string][]byte) *ConfigMap {
+	m, count := &ConfigMap{entries: map[string]entry{}, size: len(data)}, 0
+	for key := range binary {
+		if isConfiguration(key) {
+			m.entries[key] = entry{isBinary: true}
+		}
+	}
+	for key, value := range data {
+		e := entry{signs: s.readVariable(key, value)}
+		if len(value) < longestAmount {
+			if _, ok := parseAmount(value, 1, nil); ok {
+				e.amount = value
+			}
+		}
+		if e.amount != "" || e.count() > 0 {
+			m.entries[key] = e
+			count += e.count()
+		}
+		if count+len(m.entries) > maxSigns {
+			break
+		}
+	}
+	if count+len(m.entries) > maxSigns {
+		return &ConfigMap{isUnreadable: true}
+	}
+	m.keys = slices.Sorted(maps.Keys(m.entries))
+	return m
+}
+
+// evidence is all that is known of a container, with its ConfigMaps.
+type evidence struct {
+	Container
+
+	variables, files  []mention // from ConfigMaps
+	amounts           map[string]string
+	changed           time.Time
+	fileCount         int
+	added             int // the number of entries and signs that ConfigMaps have brought
+	hasData           bool
+	isIncomplete      bool // a ConfigMap or a Secret that is out of reach may have the setting
+	hasUnreadableFile bool // its ConfigMaps say too much to be kept
+}
+
+// gather adds to a container what its ConfigMaps and its custom resource say. See Match.
+func (s Set) gather(c *Container, find func(name string) (m *ConfigMap, isAbsent bool), operator *ConfigMap) *evidence {
+	all := &evidence{Container: *c, amounts: map[string]string{}, isIncomplete: c.hasSecret, files: slices.Clone(c.scripts)}
+	all.engines, all.hints = slices.Clone(c.engines), slices.Clone(c.hints)
+	for _, ref := range c.references {
+		m, isAbsent := find(ref.configMap)
+		if m != nil {
+			all.addConfigMap(s, m, ref)
+			continue
+		}
+		if isAbsent && ref.optional {
+			continue
+		}
+		all.isIncomplete = true
+		if ref.asVariables {
+			all.variables = append(all.variables, s.hiddenIn(ref.variable)...)
+		}
+	}
+	if operator != nil {
+		all.addConfigMap(s, operator, reference{})
+	}
+	all.engines, all.hints, all.variables, all.files = distinct(all.engines), distinct(all.hints), distinct(all.variables), distinct(all.files)
+	return all
+}
+
+func (all *evidence) addConfigMap(s Set, m *ConfigMap, ref reference) {
+	all.hasUnreadableFile = all.hasUnreadableFile || m.isUnreadable
+	if !ref.asVariables {
+		all.fileCount += cmp.Or(len(ref.keys), m.size)
+	}
+	keys := m.keys
+	if ref.keys != nil {
+		keys = slices.Sorted(slices.Values(ref.keys))
+	}
+	for _, key := range keys {
+		e, ok := m.entries[key]
+		if !ok {
+			continue
+		}
+		all.added += 1 + e.count()
+		if all.added > maxSigns {
+			all.hasUnreadableFile = true
+			return
+		}
+		if ref.asVariables {
+			name := cmp.Or(ref.variable, key)
+			all.add(signs{engines: e.engines, hints: e.hints})
+			all.variables = append(all.variables, s.inVariable(ref.prefix+name, e.mentions)...)
+			all.amounts[name] = e.amount
+		} else {
+			all.files = append(all.files, e.mentions...)
+			all.isIncomplete = all.isIncomplete || e.isBinary
+		}
+		mayHaveSetting := len(e.mentions) > 0 || (e.amount != "" && ref.asVariables)
+		if mayHaveSetting && m.Changed.After(all.changed) {
+			all.changed = m.Changed
+		}
+	}
+}

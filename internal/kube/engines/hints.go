@@ -1,0 +1,96 @@
+package engines
+
+import (
+	"regexp"
+	"strings"
+)
+
+// A hint is a number that is given to a name like those of memory settings. It protects engines that nobody has described.
+//
+// The names are found without a regular expression, which takes up to a second for a large pod, and all other pods would wait for that.
+
+// hintNames are the beginnings of those names. One of the second words has to follow the first, directly or after one character.
+var hintNames = []struct {
+	first   string
+	seconds []string
+}{
+	{"heap", []string{""}},
+	{"buffer", []string{"pool"}},
+	{"max", []string{"mem"}},
+	{"memory", wordsAfterMemory},
+	{"mem", wordsAfterMemory},
+	{"cache", []string{"size", "mem", "capacity"}},
+}
+
+var (
+	wordsAfterMemory = []string{"limit", "size", "max", "quota", "budget", "ratio", "percent", "mb"}
+	hintValue        = regexp.MustCompile(`^["']?(\$|0?\.?[1-9][\d.]{0,20}(?:%|[kmgt]i?b?)?)`)
+)
+
+// hintsIn returns the values of the first hints in a text.
+func hintsIn(text string) (values []string) {
+	const most, longestText = 10, 64 << 10
+	text = strings.ReplaceAll(normalize(text[:min(len(text), longestText)]), "\n", " ")
+	wordEnd := 0 // A word may have many of the names, and its end is looked for only once.
+	for at := 0; at < len(text) && len(values) < most; at++ {
+		rest := afterHintOption(text, at)
+		if length := hintNameLength(text[at:]); length > 0 && at+length > wordEnd {
+			rest = strings.TrimLeftFunc(text[at+length:], func(r rune) bool { return ('a' <= r && r <= 'z') || r == '.' || r == '-' })
+			wordEnd = len(text) - len(rest)
+			rest = afterSign(rest)
+		}
+		if rest == "" {
+			continue
+		}
+		if match := hintValue.FindStringSubmatch(rest[:min(len(rest), longestAmount)]); match != nil {
+			values = append(values, strings.Clone(match[1]))
+			at = len(text) - len(rest) + len(match[0]) - 1
+		}
+	}
+	return values
+}
+
+// hintNameLength returns the length of the one of hintNames with which a text begins, or 0.
+func hintNameLength(text string) int {
+	for _, name := range hintNames {
+		if text[0] != name.first[0] || !strings.HasPrefix(text, name.first) {
+			continue
+		}
+		for _, second := range name.seconds {
+			for end := len(name.first); end <= min(len(name.first)+1, len(text)); end++ {
+				if strings.HasPrefix(text[end:], second) {
+					return end + len(second)
+				}
+			}
+		}
+	}
+	return 0
+}
+
+// afterHintOption returns the text from the value on if an option such as --memory or -Xms begins at a position, and otherwise "".
+func afterHintOption(text string, at int) string {
+	if text[at] != '-' {
+		return ""
+	}
+	for _, name := range []string{"-memory", "-cache"} {
+		if rest, ok := strings.CutPrefix(text[at:], name); ok {
+			return afterSign(rest)
+		}
+	}
+	if rest, ok := strings.CutPrefix(text[at:], "-xms"); ok {
+		return rest
+	}
+	if rest, ok := strings.CutPrefix(text[at:], "-xmx="); ok && at > 0 && isLetter(text[at-1]) { // as in JAVA_XMX
+		return rest
+	}
+	return ""
+}
+
+// afterSign returns a text without the equals signs and spaces at its start, or "" if it has none.
+func afterSign(text string) string {
+	rest := strings.TrimLeft(text, "= ")
+	if len(rest) == len(text) {
+		return ""
+	}
+	return rest
+}

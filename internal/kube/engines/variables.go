@@ -1,0 +1,148 @@
+package engines
+
+import (
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+)
+
+// readEnvironment adds what the variables of a container say, and returns the values of those that the spec has.
+func (r *podReader) readEnvironment(c *Container, container *corev1.Container) map[string]string {
+	s, values := r.set, map[string]string{}
+	for _, from := range container.EnvFrom {
+		if ref := from.ConfigMapRef; ref != nil {
+			c.references = append(c.references, reference{configMap: ref.Name, asVariables: true, prefix: from.Prefix, optional: isTrue(ref.Optional)})
+		}
+		if from.SecretRef != nil && isConfiguration(from.SecretRef.Name) {
+			c.hasSecret = true
+		}
+	}
+	for _, v := range container.Env {
+		switch from := v.ValueFrom; {
+		case from == nil:
+			values[v.Name] = r.expand(c, v.Value, values)
+			found := s.readVariable(v.Name, values[v.Name])
+			found.mentions = s.inVariable(v.Name, lastOfEach(found.mentions))
+			c.add(found)
+		case from.ConfigMapKeyRef != nil:
+			ref := from.ConfigMapKeyRef
+			c.add(s.readVariable(v.Name, "${"+v.Name+"}"))
+			c.references = append(c.references,
+				reference{configMap: ref.Name, keys: []string{ref.Key}, asVariables: true, variable: v.Name, optional: isTrue(ref.Optional)})
+		case from.ResourceFieldRef != nil && strings.HasSuffix(from.ResourceFieldRef.Resource, ".memory"):
+			c.add(s.readVariable(v.Name, "100%"))
+			c.knowsLimit, c.hints = true, append(c.hints, "$")
+		case from.SecretKeyRef != nil:
+			secret := s.readVariable(v.Name, "$")
+			c.add(secret)
+			c.mentions = append(c.mentions, s.hiddenIn(v.Name)...)
+			c.hasSecret = c.hasSecret || len(secret.engines) > 0
+		}
+	}
+	return values
+}
+
+func isTrue(b *bool) bool { return b != nil && *b }
+
+func (s Set) readVariable(name, value string) signs {
+	text := name + "=" + s.clean(value)
+	found := signs{mentions: s.scan(text), hints: hintsIn(text)}
+	for _, e := range s {
+		if matchesAny(e.variables, name) {
+			found.engines = append(found.engines, e)
+		}
+	}
+	return found
+}
+
+// mayBeOverridden reports whether any variable wins over the engine's command line.
+func (e *Engine) mayBeOverridden() bool {
+	return len(e.overridingVariables) > 0 || (e.runtime != nil && e.runtime.mayBeOverridden())
+}
+
+// inVariable returns mentions as they count in a variable, which may win over the command line.
+func (s Set) inVariable(name string, mentions []mention) []mention {
+	mentions = slices.Clone(mentions)
+	for _, e := range s {
+		if !slices.Contains(e.overridingVariables, name) {
+			continue
+		}
+		for i, m := range mentions {
+			if m.engine == e || m.engine == e.runtime {
+				mentions[i].overrides = true
+			}
+		}
+	}
+	return mentions
+}
+
+// hiddenIn returns a mention without a value for each engine whose command line a variable may override. It is for a variable that
+// cannot be read.
+func (s Set) hiddenIn(name string) (mentions []mention) {
+	for _, e := range s {
+		if slices.Contains(e.overridingVariables, name) {
+			mentions = append(mentions, mention{option: &option{engine: e}, overrides: true})
+		}
+	}
+	return mentions
+}
+
+// expand replaces the references to variables that have a value, as far as the budget allows. Variables that refer to each other could
+// otherwise double with each one.
+func (r *podReader) expand(c *Container, text string, values map[string]string) string {
+	return expand(text, func(name string) string {
+		if !r.spend(c, len(values[name])) {
+			return ""
+		}
+		return values[name]
+	})
+}
+
+// expand replaces the references to those variables for which valueOf returns a value.
+func expand(text string, valueOf func(name string) string) string {
+	if !strings.Contains(text, "$") {
+		return text
+	}
+	var expanded strings.Builder
+	for {
+		at := strings.IndexByte(text, '$')
+		if at < 0 {
+			expanded.WriteString(text)
+			return expanded.String()
+		}
+		name, length := cutReference(text[at:])
+		end := at + max(length, 1)
+		if value := valueOf(name); value != "" && length > 0 {
+			expanded.WriteString(text[:at])
+			expanded.WriteString(value)
+		} else {
+			expanded.WriteString(text[:end])
+		}
+		text = text[end:]
+	}
+}
+
+// cutReference returns the name in $NAME, $(NAME) or ${NAME} at the start of a text, and the length of that reference, or 0 if there is none.
+func cutReference(text string) (name string, length int) {
+	if len(text) < 2 || text[0] != '$' {
+		return "", 0
+	}
+	start, closing := 1, ""
+	switch text[1] {
+	case '(':
+		start, closing = 2, ")"
+	case '{':
+		start, closing = 2, "}"
+	}
+	end := start
+	for end < len(text) && isInName(text[end]) {
+		end++
+	}
+	if end == start || !strings.HasPrefix(text[end:], closing) {
+		return "", 0
+	}
+	return text[start:end], end + len(closing)
+}
+
+func isInName(b byte) bool { return isLetter(b) || isDigit(b) || b == '_' }

@@ -1,0 +1,123 @@
+package kubernetes
+
+import (
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/kube/engines"
+)
+
+// engineSigns are what the spec of a container says about engines.
+type engineSigns struct {
+	image      string
+	signs      *engines.Container  // nil if that is nothing
+	configMaps map[string][]string // the keys that it refers to, which are nil for all
+}
+
+// readEngineSigns returns the signs of some containers of a pod. Of all that they depend on, only images can change, so the text of a pod
+// is not read again for each new status.
+func (s *source) readEngineSigns(o *corev1.Pod, containers []*corev1.Container) []engineSigns {
+	var earlier []container
+	s.mu.Lock()
+	if r := s.cluster.replicas[string(o.UID)]; r != nil {
+		earlier = r.containers
+	}
+	s.mu.Unlock()
+	read := make([]engineSigns, len(containers))
+	if slices.EqualFunc(earlier, containers, func(a container, b *corev1.Container) bool { return a.image == b.Image }) {
+		for i := range earlier {
+			read[i] = earlier[i].engineSigns
+		}
+		return read
+	}
+	for i, signs := range s.engines.Read(&o.Spec, containers) {
+		read[i] = engineSigns{image: containers[i].Image, signs: signs, configMaps: signs.ConfigMaps()}
+	}
+	return read
+}
+
+// configsOf returns the objects that may have the settings of a pod.
+func (p *pod) configsOf() (refs []kube.Ref) {
+	for _, c := range p.containers {
+		for name := range c.configMaps {
+			refs = append(refs, p.configMap(name))
+		}
+	}
+	if p.operator != nil {
+		refs = append(refs, p.controller.Ref)
+	}
+	return refs
+}
+
+// touchUsersOf marks the workloads as changed that may have their settings in an object.
+func (c *cluster) touchUsersOf(ref kube.Ref) {
+	for r := range c.replicasWith[ref] {
+		r.forgetEngines()
+		c.touch(r.controller.Ref)
+	}
+}
+
+// matchedEngine is the engine of a container, until its signs or any of its ConfigMaps change.
+type matchedEngine struct {
+	signs *engines.Container
+	spec  *engines.Spec // nil if it runs none
+}
+
+func (r *replica) forgetEngines() {
+	for i := range r.states {
+		r.states[i].engine = nil
+	}
+}
+
+// engineLocked returns the engine that a container runs, or nil. See engineSourceLocked for whether its setting can be relied on.
+func (s *source) engineLocked(r *replica, container int) *engines.Spec {
+	c, state := &r.containers[container], &r.states[container]
+	if c.signs == nil {
+		return nil
+	}
+	if state.engine != nil && state.engine.signs == c.signs {
+		return state.engine.spec
+	}
+	var inResource *engines.ConfigMap
+	if config := s.cluster.configs[r.controller.Ref]; config != nil && r.operator != nil {
+		inResource = config.byContainer[c.Name]
+	}
+	seesAll := !s.SkipConfigMaps && s.stateLocked(r.controller.Namespace, configMapsResource) == current
+	spec := s.engines.Match(c.signs, r.facts.Stateful, func(name string) (*engines.ConfigMap, bool) {
+		m := s.cluster.configMaps[r.configMap(name)]
+		if m == nil || m.read == nil {
+			return nil, m == nil && seesAll
+		}
+		return m.read.content, false
+	}, inResource)
+	state.engine = &matchedEngine{signs: c.signs, spec: spec}
+	return spec
+}
+
+// engineSourceLocked returns a resource that may have the setting of a container's engine but is not current, and its state. The state is
+// current if there is no such resource.
+func (s *source) engineSourceLocked(r *replica, container int) (resource string, state watchState) {
+	c, namespace := &r.containers[container], r.controller.Namespace
+	if spec := s.engineLocked(r, container); spec != nil && spec.IsFinal {
+		return "", current
+	}
+	if r.operator != nil && c.signs != nil {
+		if state := s.stateLocked(namespace, r.operator.resource); state != current {
+			return r.operator.resource, state
+		}
+	}
+	if len(c.configMaps) == 0 {
+		return "", current
+	}
+	if state := s.stateLocked(namespace, configMapsResource); state != current {
+		return configMapsResource, state
+	}
+	for name := range c.configMaps {
+		if _, isUnread := s.cluster.unread[r.configMap(name)]; isUnread {
+			return configMapsResource, behind
+		}
+	}
+	return "", current
+}

@@ -1,0 +1,217 @@
+package kubernetes
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/labelname"
+)
+
+// No signal waits for an optional watch. While one is behind, a service keeps what was known of it, and has a label that holds the
+// scale-downs which the watch might forbid.
+
+// maxLag is how long an optional watch may miss changes before it counts as behind, and how long a size without a signal waits for one.
+// Without that time, every start of the source and every change of a ConfigMap would add two sizes to the history of a service.
+const maxLag = 5 * time.Second
+
+const (
+	autoscalersResource = "horizontalpodautoscalers"
+	configMapsResource  = "configmaps"
+)
+
+// cost says what the source lacks without an optional watch.
+type cost struct{ whileFailing, whileBehind string }
+
+const settingsBehind = "the memory of the services that may have a setting there is not scaled down"
+
+// optional are the built-in resources that the source can do without.
+var optional = map[string]cost{
+	autoscalersResource: {"autoscaled workloads are not recognized", "nothing is scaled down"},
+	configMapsResource: {
+		"memory settings in them are unknown, which keeps the memory limits of those databases; --skip-config-maps ends this warning", settingsBehind,
+	},
+	"cronjobs": {"CronJobs are left out", "workloads that run Jobs are not scaled down, and new ones are left out"},
+	"jobs":     {"workloads that run Jobs are left out", "workloads that run Jobs are not scaled down, and new ones are left out"},
+}
+
+var operatorCost = cost{"the memory settings in them are unknown, which keeps the memory limits of their pods", settingsBehind}
+
+// watchState says whether the objects of an optional watch can be relied on.
+type watchState int
+
+const (
+	current watchState = iota
+	behind             // it is starting, slow, hanging or failing
+	denied             // the source may not watch the resource, or the cluster does not have it
+)
+
+func (i *informer) findState() watchState {
+	switch {
+	case i.operator != nil && !i.operator.isNeeded():
+		return current
+	case i.IsDenied():
+		return denied
+	case !i.HasSynced() || i.Lag() > maxLag:
+		return behind
+	default:
+		return current
+	}
+}
+
+// checkWatchesLocked finds the states of the optional watches, warns of those that are behind, and marks the services that are affected.
+func (s *source) checkWatchesLocked() {
+	for scope, informers := range s.informers {
+		if s.isOutdated(scope) { // That is reported as a problem, and the sizes are too old to be sent again.
+			continue
+		}
+		hasChanged := false
+		for _, i := range informers {
+			if !i.isOptional() {
+				continue
+			}
+			state := i.findState()
+			hasChanged = hasChanged || state != i.state
+			i.state = state
+			var warning error
+			if state == behind && i.Lag() > maxLag {
+				warning = fmt.Errorf("the watch of %s is behind; meanwhile, %s", i.subject, i.cost.whileBehind)
+			}
+			s.Monitor.SetWarning("lag of "+i.subject, warning)
+		}
+		if hasChanged {
+			s.markScopeLocked(scope)
+		}
+	}
+	s.reportUnreadLocked()
+}
+
+// markScopeLocked has all services of a scope computed again.
+func (s *source) markScopeLocked(scope string) {
+	for ref, name := range s.names {
+		if scope == "" || scope == ref.Namespace {
+			s.stale[name.set] = true
+		}
+	}
+	for _, r := range s.cluster.replicas {
+		if scope == "" || scope == r.controller.Namespace {
+			r.forgetEngines()
+		}
+	}
+}
+
+// stateLocked returns the state of an optional watch in a namespace. One that the source was told to skip is current.
+func (s *source) stateLocked(namespace, resource string) watchState {
+	for _, i := range s.informersOf(namespace) {
+		if i.resource == resource {
+			return i.state
+		}
+	}
+	return current
+}
+
+// behindForWorkloadLocked returns the resource of a watch that is behind and may know more about a workload as a whole, or "".
+func (s *source) behindForWorkloadLocked(ref kube.Ref) string {
+	resources := []string{autoscalersResource}
+	if s.cluster.runsJobs(ref) {
+		resources = append(resources, "cronjobs", "jobs")
+	}
+	for _, resource := range resources {
+		if s.stateLocked(ref.Namespace, resource) == behind {
+			return resource
+		}
+	}
+	return ""
+}
+
+// awaitsWatchesLocked reports whether a service set should wait a little longer for an optional watch.
+func (s *source) awaitsWatchesLocked(set *serviceSet) bool {
+	if !s.isBehindLocked(set) {
+		set.behindSince = time.Time{}
+		return false
+	}
+	if set.behindSince.IsZero() {
+		set.behindSince = time.Now()
+	}
+	return time.Since(set.behindSince) < maxLag
+}
+
+func (s *source) isBehindLocked(set *serviceSet) bool {
+	for ref := range set.workloads {
+		if s.behindForWorkloadLocked(ref) != "" {
+			return true
+		}
+		for _, r := range s.cluster.liveReplicas(ref) {
+			for i := range r.containers {
+				if _, state := s.engineSourceLocked(r, i); state == behind {
+					return true
+				}
+			}
+		}
+	}
+	return false
+}
+
+// setsWithSignalsLocked returns the names of the service sets that have a signal to send.
+func (s *source) setsWithSignalsLocked() map[string]bool {
+	sets := map[string]bool{}
+	for _, signal := range s.signals {
+		sets[s.names[s.cluster.workloadOfReplica(signal.replica)].set] = true
+	}
+	for _, signal := range s.cpuSignals {
+		sets[s.names[s.cluster.workloadOfReplica(signal.replica)].set] = true
+	}
+	return sets
+}
+
+var autoscalerLabels = []string{
+	labelname.Autoscaler, labelname.AutoscaledBy, labelname.AutoscalerFollows, labelname.AutoscalerMin, labelname.AutoscalerMax,
+	labelname.AutoscalerCPUPercent, labelname.AutoscalerMemoryPercent,
+}
+
+// addWatchedFactsLocked adds to the facts about a container what its optional watches say. For those that are not current it keeps the
+// previous labels, and for those that are behind it holds scale-downs.
+func (s *source) addWatchedFactsLocked(facts map[string]string, ref kube.Ref, container string, previous map[string]string) {
+	hold := func(label, resource string) {
+		if facts[label] == "" {
+			facts[label] = resource
+		}
+	}
+	for _, label := range []string{labelname.CPUDataMissing, labelname.MemoryDataMissing} {
+		if s.isWatchedResource(facts[label]) { // The labels of a container that is not measured are taken over, with earlier holds.
+			delete(facts, label)
+		}
+	}
+	if s.stateLocked(ref.Namespace, autoscalersResource) == current {
+		maps.Copy(facts, s.cluster.autoscalerLabels(ref, container))
+	} else {
+		for _, label := range autoscalerLabels {
+			facts[label] = previous[label]
+		}
+	}
+	if resource := s.behindForWorkloadLocked(ref); resource != "" {
+		hold(labelname.CPUDataMissing, resource)
+		hold(labelname.MemoryDataMissing, resource)
+	}
+	for _, r := range s.cluster.liveReplicas(ref) {
+		i := r.indexOf(container)
+		if i < 0 {
+			continue
+		}
+		resource, state := s.engineSourceLocked(r, i)
+		if state != current && previous[labelname.Engine] != "" {
+			facts[labelname.Engine] = previous[labelname.Engine]
+		}
+		if state == behind {
+			facts[labelname.SettingIsDefault] = previous[labelname.SettingIsDefault]
+			hold(labelname.MemoryDataMissing, resource)
+		}
+	}
+}
+
+func (s *source) isWatchedResource(name string) bool {
+	_, ok := optional[name]
+	return ok || slices.ContainsFunc(s.operators, func(w *operatorWatch) bool { return w.resource == name })
+}

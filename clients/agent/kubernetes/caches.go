@@ -109,6 +109,12 @@ func (c *caches) podsOn(nodes map[string]bool) (found []*corev1.Pod) {
 // serve gives the caches to a namespace once they are synced. Its workloads are reconciled then, and once more when ctx ends, which
 // clears their problems.
 func (c *caches) serve(ctx context.Context, n *namespace) {
+	if !cache.WaitForCacheSync(ctx.Done(), c.informers[podKind].HasSynced) {
+		return
+	}
+	// A change needs only the informer of pods, and reads its workload from the API server. So a rescue hardly waits for the others.
+	late := time.AfterFunc(time.Second, n.setStarted)
+	defer late.Stop()
 	for _, informer := range c.informers {
 		if !cache.WaitForCacheSync(ctx.Done(), informer.HasSynced) {
 			return

@@ -23,6 +23,8 @@ const (
 	fieldManager = kube.AgentFieldManager
 	// noteManager writes notes. It differs from fieldManager, whose times say when templates and replicas were changed.
 	noteManager = "tidemark-agent-notes"
+	// eventTimeout is short, as the next step for the workload waits meanwhile, and that may be a rescue.
+	eventTimeout = 2 * time.Second
 )
 
 // countedActions are the values of the label of tidemark_agent_pod_actions_total.
@@ -66,6 +68,8 @@ func (a *Actuator) record(ctx context.Context, w *plan.Workload, reason plan.Eve
 	if reason == plan.Restored || reason == plan.TookBackResize {
 		event.Type = corev1.EventTypeWarning
 	}
+	ctx, cancel := context.WithTimeout(ctx, eventTimeout)
+	defer cancel()
 	if _, err := a.Client.CoreV1().Events(w.Namespace).Create(ctx, event, metav1.CreateOptions{}); err != nil {
 		a.Logger.DebugContext(ctx, "cannot record an Event", "workload", w.String(), "error", err) // A missing permission is a warning already.
 	}

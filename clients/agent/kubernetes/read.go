@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"slices"
+	"sync"
 	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
@@ -23,6 +24,7 @@ import (
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/kube/operator"
+	"github.com/tidemark-project/tidemark/internal/model"
 )
 
 // builtInKind says how to reach the objects of a kind.
@@ -94,29 +96,87 @@ func (s *step) readAgain(ctx context.Context) error {
 	return s.readCluster(ctx)
 }
 
+// How long a step waits for constraints. A rescue then goes on without them. Any other step fails, and frees the workload for a rescue.
+const (
+	constraintsTimeout       = 10 * time.Second
+	rescueConstraintsTimeout = 2 * time.Second
+)
+
 // readCluster completes the snapshot of a workload that is from the API server.
 func (s *step) readCluster(ctx context.Context) error {
-	client, namespace, all := s.actuator.Client, s.Workload.Namespace, metav1.ListOptions{}
-	quotas, quotasErr := client.CoreV1().ResourceQuotas(namespace).List(ctx, all)
-	ranges, rangesErr := client.CoreV1().LimitRanges(namespace).List(ctx, all)
-	budgets, budgetsErr := client.PolicyV1().PodDisruptionBudgets(namespace).List(ctx, all)
-	s.Constraints = &plan.Constraints{Quotas: quotas.Items, LimitRanges: ranges.Items, DisruptionBudgets: budgets.Items, DisruptionBudgetsErr: budgetsErr}
-	var podsErr error
-	s.Pods, podsErr = s.actuator.listPods(ctx, s.Workload)
-	if quotasErr == nil && len(quotas.Items) > 0 { // The share of a pod that has come or gone meanwhile looks free in one of the two lists.
-		quotas, quotasErr = client.CoreV1().ResourceQuotas(namespace).List(ctx, all)
-		s.Constraints.Quotas = append(s.Constraints.Quotas, quotas.Items...)
-	}
-	if err := errors.Join(podsErr, unlessForbidden(quotasErr), unlessForbidden(rangesErr)); err != nil {
+	s.Constraints = &plan.Constraints{}
+	beforePods := s.readConstraints(ctx, s.readQuotas, s.readLimitRanges, s.readBudgets, s.readHorizontalAutoscalers, s.readVerticalAutoscaler)
+	var err error
+	s.Pods, err = s.actuator.listPods(ctx, s.Workload)
+	if err != nil {
 		return err
 	}
 	if s.controller != nil {
 		s.Cgroups = s.controller.cgroups.Stale(s.Pods, time.Now())
 	}
+	afterPods := s.readConstraints(ctx, s.readQuotasAgain, s.readNodes, s.readScaleUps)
+	if err := errors.Join(beforePods, afterPods); err != nil {
+		if !model.IsRescue(s.Recommendation) {
+			return err
+		}
+		s.actuator.Logger.WarnContext(ctx, "a rescue goes on without some constraints", "workload", s.Workload.String(), "error", err)
+		s.Constraints.Err = err
+	}
 	if s.Workload.Resource() != nil {
 		s.Workload.Operated.Err = s.readMembers(ctx) // A rescue does without them.
 	}
-	return errors.Join(s.readHorizontalAutoscalers(ctx), s.readVerticalAutoscaler(ctx), unlessForbidden(s.readNodes(ctx)), unlessForbidden(s.readScaleUps(ctx)))
+	return nil
+}
+
+// readConstraints makes some reads at the same time, so that one which hangs does not use up the time of the others. Each sets other
+// fields of the constraints.
+func (s *step) readConstraints(ctx context.Context, reads ...func(context.Context) error) error {
+	timeout := constraintsTimeout
+	if model.IsRescue(s.Recommendation) {
+		timeout = rescueConstraintsTimeout
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	failures := make([]error, len(reads))
+	var running sync.WaitGroup
+	for i, read := range reads {
+		running.Go(func() { failures[i] = read(ctx) })
+	}
+	running.Wait()
+	return errors.Join(failures...)
+}
+
+func (s *step) readQuotas(ctx context.Context) error {
+	list, err := s.actuator.Client.CoreV1().ResourceQuotas(s.Workload.Namespace).List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return unlessForbidden(err)
+	}
+	s.Constraints.Quotas = append(s.Constraints.Quotas, list.Items...)
+	return nil
+}
+
+// readQuotasAgain is for after the pods. The share of a pod that has come or gone meanwhile looks free in one of the two lists.
+func (s *step) readQuotasAgain(ctx context.Context) error {
+	if len(s.Constraints.Quotas) == 0 {
+		return nil
+	}
+	return s.readQuotas(ctx)
+}
+
+func (s *step) readLimitRanges(ctx context.Context) error {
+	list, err := s.actuator.Client.CoreV1().LimitRanges(s.Workload.Namespace).List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return unlessForbidden(err)
+	}
+	s.Constraints.LimitRanges = list.Items
+	return nil
+}
+
+// readBudgets never fails, as only evictions need the budgets.
+func (s *step) readBudgets(ctx context.Context) error {
+	list, err := s.actuator.Client.PolicyV1().PodDisruptionBudgets(s.Workload.Namespace).List(ctx, metav1.ListOptions{})
+	s.Constraints.DisruptionBudgets, s.Constraints.DisruptionBudgetsErr = list.Items, err
+	return nil
 }
 
 // unlessForbidden drops the error of a check that the agent has no permission for. The namespace warns of that.
@@ -189,7 +249,7 @@ func (s *step) readNodes(ctx context.Context) error {
 	if age := time.Since(nodes.time); age > time.Minute || age > plan.PollInterval && slices.ContainsFunc(s.Pods, isUnknown) {
 		list, err := s.actuator.Client.CoreV1().Nodes().List(ctx, metav1.ListOptions{ResourceVersion: "0"})
 		if err != nil {
-			return err
+			return unlessForbidden(err)
 		}
 		nodes = &nodeList{items: []corev1.Node{}, names: map[string]bool{}, time: time.Now()}
 		for _, node := range list.Items {
@@ -226,7 +286,7 @@ func (s *step) readScaleUps(ctx context.Context) error {
 	for _, reason := range []string{"TriggeredScaleUp", "Nominated"} {
 		list, err := s.actuator.Client.CoreV1().Events(s.Workload.Namespace).List(ctx, metav1.ListOptions{FieldSelector: "reason=" + reason})
 		if err != nil {
-			return err
+			return unlessForbidden(err)
 		}
 		for _, event := range list.Items {
 			if first, ok := scaleUps[event.InvolvedObject.UID]; !ok || event.CreationTimestamp.Time.Before(first) {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/kube/operator"
+	"github.com/tidemark-project/tidemark/internal/model"
 )
 
 // Constraints is what the agent reads only when it may have to write. What it has no permission for is empty.
@@ -31,6 +32,10 @@ type Constraints struct {
 	DisruptionBudgets    []policyv1.PodDisruptionBudget
 	DisruptionBudgetsErr error // why they are unknown
 
+	// Err says which of the above could not be read, except for the budgets. Only a rescue goes on without them, and it then takes
+	// nothing away and leaves the replicas alone.
+	Err error
+
 	Siblings []*Workload // the other workloads of its custom resource
 	Members  []Service   // the other services whose size its field sets; see SharedContainers
 }
@@ -40,6 +45,14 @@ func constrain(name, format string, args ...any) *Action {
 	action := refuse(format, args...)
 	action.Constraint = name
 	return action
+}
+
+// awaitConstraints keeps a rescue that lacks some constraints from taking anything away.
+func (p *planner) awaitConstraints() *Action {
+	if err := p.constraints().Err; err != nil && model.ScalesDown(p.Recommendation) {
+		return wait(PollInterval, "nothing is taken away while its constraints are unknown: %v", err)
+	}
+	return nil
 }
 
 // fit returns as much of a change as a check allows, for each resource on its own, and a constraint that has cut it.

@@ -170,6 +170,7 @@ func Next(s *Snapshot, now time.Time) Action {
 
 		// The rest takes something away or restarts pods, so it waits until nothing else happens to the workload.
 		{known && s.Mode == Watching, p.followRescue},
+		{lasting, p.awaitConstraints},
 		{lasting && !inPlace, func() *Action { return p.changeField(p.field) }},
 		{inPlace && !p.isRescued(), p.checkQuiet},
 		{inPlace, p.addReplicasFirst},

@@ -85,6 +85,8 @@ func (p *planner) scale() *Action {
 	switch {
 	case p.checkQuiet() != nil:
 		return p.checkQuiet()
+	case p.constraints().Err != nil: // An autoscaler may control the replicas.
+		return wait(PollInterval, "its replicas stay while its constraints are unknown: %v", p.constraints().Err)
 	case len(autoscalers) > 0 && independent < 0:
 		return delegate("its replicas are left to `tidemark agent keda` and the HorizontalPodAutoscaler %s", autoscalers[0].Name)
 	case replicas < w.replicas && evaluated != w.replicas:

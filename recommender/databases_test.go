@@ -415,3 +415,14 @@ func TestThrottlingOnProbationBringsTheCPULimitBack(t *testing.T) {
 		require.EqualValues(t, 150, cpu(), "%+v", c.decide())
 	}
 }
+
+func TestReportedHeapKeepsTheFloorOfAShareAtItsMaximum(t *testing.T) {
+	now := time.Now()
+	reported := recommender.Setting{Time: now, LastSeen: now, Bytes: 5120 * mib, FloorBytes: 6528 * mib, LimitBytes: 32768 * mib, FromEngine: true}
+	spec := reported
+	spec.FloorBytes, spec.Mode, spec.FromEngine = 9216*mib, recommender.SettingFixed, false
+	settings := (&recommender.History{Now: now, Settings: []recommender.Setting{spec, reported}}).EffectiveSettings()
+	require.Len(t, settings, 1)
+	require.Equal(t, recommender.SettingFixed, settings[0].Mode)
+	require.Equal(t, spec.FloorBytes, settings[0].FloorBytes)
+}

@@ -72,6 +72,10 @@ func (h *History) EffectiveSettings() []Setting {
 		if slices.ContainsFunc(specs, agrees) {
 			spec := settingAt(specs, s.LastSeen)
 			s.Mode, s.ReadAtStart, s.Name = spec.Mode, spec.ReadAtStart, spec.Name
+			// Only the spec knows of a share that has reached its maximum. Its floor is higher, as it shrinks under a much lower limit.
+			if agrees(spec) && float64(spec.FloorBytes) > (1+settingTolerance)*float64(s.FloorBytes) {
+				s.FloorBytes = spec.FloorBytes
+			}
 		}
 		if h.Pods.SettingFollows {
 			s.Mode = SettingFollows

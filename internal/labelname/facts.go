@@ -85,6 +85,9 @@ var Derived = []string{
 	CPUReadAtStart, InitFollows, InitReservesCPU, InitReservesMemory, CopiedTo, PodsDiffer, Engine, SettingIsDefault, MemorySetting,
 }
 
+// OfAutoscaler are those that tell of a service's autoscaler.
+var OfAutoscaler = []string{Autoscaler, AutoscaledBy, AutoscalerFollows, AutoscalerCPUPercent, AutoscalerMemoryPercent, AutoscalerMin, AutoscalerMax}
+
 // AddFacts adds to a history what those labels say.
 func AddFacts(h *recommender.History, labels map[string]string) {
 	by := strings.ToLower(labels[AutoscaledBy])

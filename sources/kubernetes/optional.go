@@ -64,12 +64,12 @@ func (i *informer) findState() watchState {
 // checkWatchesLocked finds the states of the optional watches, warns of those that are behind, and marks the services that are affected.
 func (s *source) checkWatchesLocked() {
 	for scope, informers := range s.informers {
-		if s.isOutdated(scope) { // That is reported as a problem, and the sizes are too old to be sent again.
-			continue
-		}
-		hasChanged := false
+		isOutdated, hasChanged := s.isOutdated(scope), false
 		for _, i := range informers {
 			if !i.isOptional() {
+				continue
+			}
+			if isOutdated && i.HasSynced() { // An outage is reported as a problem, and the sizes are too old to be sent again.
 				continue
 			}
 			state := i.findState()
@@ -166,11 +166,6 @@ func (s *source) setsWithSignalsLocked() map[string]bool {
 	return sets
 }
 
-var autoscalerLabels = []string{
-	labelname.Autoscaler, labelname.AutoscaledBy, labelname.AutoscalerFollows, labelname.AutoscalerMin, labelname.AutoscalerMax,
-	labelname.AutoscalerCPUPercent, labelname.AutoscalerMemoryPercent,
-}
-
 // addWatchedFactsLocked adds to the facts about a container what its optional watches say. For those that are not current it keeps the
 // previous labels, and for those that are behind it holds scale-downs.
 func (s *source) addWatchedFactsLocked(facts map[string]string, ref kube.Ref, container string, previous map[string]string) {
@@ -187,7 +182,7 @@ func (s *source) addWatchedFactsLocked(facts map[string]string, ref kube.Ref, co
 	if s.stateLocked(ref.Namespace, autoscalersResource) == current {
 		maps.Copy(facts, s.cluster.autoscalerLabels(ref, container))
 	} else {
-		for _, label := range autoscalerLabels {
+		for _, label := range labelname.OfAutoscaler {
 			facts[label] = previous[label]
 		}
 	}

@@ -1,15 +1,21 @@
 package prometheus
 
 import (
+	"cmp"
+	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/prometheus/common/model"
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/labelname"
+	tidemarkmodel "github.com/tidemark-project/tidemark/internal/model"
 )
 
 // autoscaler is a HorizontalPodAutoscaler.
@@ -29,6 +35,50 @@ func autoscalersQuery(scrape scrapeInterval) string {
 	return by + ", scaletargetref_kind, scaletargetref_name) (" + scrape.current("kube_horizontalpodautoscaler_info") + ")" +
 		" or " + by + ", metric_name, metric_target_type) (" + scrape.current("kube_horizontalpodautoscaler_spec_target_metric") + ")" +
 		" or " + bound("min") + " or " + bound("max")
+}
+
+// askForAutoscalers starts the query for autoscalers. A kill must not depend on it, so the function that returns the answer waits only
+// briefly.
+func (p *Prometheus) askForAutoscalers(ctx context.Context, f *fleet) (await func() (model.Matrix, error)) {
+	var (
+		matrix model.Matrix
+		err    error
+	)
+	query, to, window, done := autoscalersQuery(f.scrape), f.to, f.window(), make(chan struct{})
+	go func() {
+		defer close(done)
+		matrix, err = p.askOne(ctx, autoscalers, query, to, window)
+	}()
+	return func() (model.Matrix, error) {
+		select {
+		case <-done:
+			return matrix, err
+		case <-time.After(cadvisorTimeout(to)):
+			return nil, errors.New("the query for autoscalers has not been answered in time")
+		}
+	}
+}
+
+// holdWithoutAutoscalers warns if the autoscalers are unknown. Services then keep those that they had, and are not scaled down.
+func (p *Prometheus) holdWithoutAutoscalers(f *fleet) {
+	if f.autoscalersErr == nil {
+		p.Monitor.SetWarning(autoscalers, nil)
+		return
+	}
+	p.Monitor.SetWarning(autoscalers, fmt.Errorf("%w; meanwhile, nothing is scaled down", f.autoscalersErr))
+	for name, s := range f.services {
+		labels, stored := map[string]string{}, p.catalog.size(name).Labels
+		maps.Copy(labels, s.Labels)
+		for _, label := range labelname.OfAutoscaler {
+			if stored[label] != "" {
+				labels[label] = stored[label]
+			}
+		}
+		for _, label := range []string{labelname.CPUDataMissing, labelname.MemoryDataMissing} {
+			labels[label] = cmp.Or(labels[label], "horizontalpodautoscalers")
+		}
+		s.Labels = tidemarkmodel.UsableLabels(labels)
+	}
 }
 
 // addAutoscalers labels the workloads that have an autoscaler.

@@ -1,8 +1,12 @@
 package prometheus_test
 
 import (
+	"net/http"
+	"net/url"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -71,4 +75,32 @@ func TestServicesKnowTheirAutoscaler(t *testing.T) {
 	for _, test := range tests {
 		await(test.name, [4]string{})
 	}
+}
+
+func TestKillArrivesWhileTheAutoscalersCannotBeRead(t *testing.T) {
+	t.Parallel()
+	cluster := prometheustest.NewCluster(database("web", func(w *workload) {
+		w.Autoscaler = &prometheustest.Autoscaler{Name: "a", Metrics: map[string]string{"cpu": "utilization"}}
+	}))
+	var fails atomic.Bool
+	s := newSite(t)
+	s.start(proxy(t, prometheustest.Start(t, cluster, prometheustest.Config{}).URL, func(response http.ResponseWriter, query url.Values) bool {
+		if !fails.Load() || !strings.Contains(query.Get("query"), "kube_horizontalpodautoscaler_spec_min_replicas") {
+			return false
+		}
+		response.WriteHeader(http.StatusServiceUnavailable)
+		return true
+	}))
+	label := func(name string) string { return s.sizes()["shop/web"].Labels[name] }
+	eventually(t, "the autoscaler", func() bool { return label(labelname.Autoscaler) == "a" })
+
+	fails.Store(true)
+	eventually(t, "the hold", func() bool { return label(labelname.MemoryDataMissing) != "" })
+	cluster.Change(0, oomKill(time.Now()))
+	eventually(t, "the kill", func() bool { return len(s.history("shop/web").Signals) > 0 })
+	require.Equal(t, "a", label(labelname.Autoscaler))
+	eventually(t, "the warning", func() bool { return strings.Contains(strings.Join(s.warnings(), "\n"), "nothing is scaled down") })
+
+	fails.Store(false)
+	eventually(t, "the end of the hold", func() bool { return label(labelname.MemoryDataMissing) == "" })
 }

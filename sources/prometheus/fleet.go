@@ -92,7 +92,6 @@ func (f *fleet) queries() map[string]string {
 		limits:       withInit(latest("$container, resource", `kube_pod_container_resource_limits{resource=~"cpu|memory"}`)),
 		declarations: desiredReplicas(declared) + " or max by ($workload) (" + declared(declaringSeries["CronJob"]) + ")",
 		labels:       strings.Join(workloadLabels, " or "),
-		autoscalers:  autoscalersQuery(f.scrape),
 		duplicates:   duplicatesQuery(f.scrape),
 		startingPods: startingPodsQuery(f.scrape),
 		sizedByVPA:   "max by ($pod) (" + current(`kube_pod_annotations{annotation_vpa_updates=~".*memory request.*"}`) + ")",
@@ -147,6 +146,8 @@ func containerOf(m prommodel.Metric) containerID {
 
 // fleet is the workloads that existed between two times, as they were at the end. It does not change once it is the present one.
 type fleet struct {
+	autoscalersErr error // why the autoscalers are unknown
+
 	from, to    time.Time
 	isHistory   bool
 	scrape      scrapeInterval // of kube-state-metrics
@@ -213,6 +214,9 @@ func (p *Prometheus) readFleet(ctx context.Context, from, to time.Time) (*fleet,
 		queries[anyRequests] = "count by (cluster) (" + f.scrape.current("kube_pod_container_resource_requests") + ")"
 		queries[anyLimits] = "count by (cluster) (" + f.scrape.current("kube_pod_container_resource_limits") + ")"
 	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	awaitAutoscalers := p.askForAutoscalers(ctx, f)
 	answers, err := p.ask(ctx, queries, at(to), f.window())
 	if err != nil {
 		return nil, err
@@ -224,7 +228,12 @@ func (p *Prometheus) readFleet(ctx context.Context, from, to time.Time) (*fleet,
 	f.eachPod(answers[podStarts], func(p *pod, series *prommodel.SampleStream) { p.created = time.Unix(int64(last(series)), 0) })
 	f.eachPod(answers[livePods], func(p *pod, _ *prommodel.SampleStream) { p.live = true })
 	f.addLabels(answers[labels], p.Metadata)
-	f.addAutoscalers(answers[autoscalers])
+	scalers, err := awaitAutoscalers()
+	if err != nil && f.isHistory {
+		return nil, err
+	}
+	f.autoscalersErr = err
+	f.addAutoscalers(scalers)
 	f.addContainers(answers, p.Engines.orBuiltIn())
 	f.findCopies(answers[deploymentOwners])
 

@@ -134,6 +134,7 @@ func (r *stateReader) readSpan(ctx context.Context, from, to time.Time) error {
 	}
 	r.catalog.assign(f)
 	r.series.hold(f)
+	r.holdWithoutAutoscalers(f)
 	kills := r.queueSignals(f, signals)
 	for name, s := range f.services {
 		if s.workload.exists {

@@ -3,8 +3,11 @@ package kube
 import (
 	"encoding/json"
 	"fmt"
+	"maps"
+	"math"
 	"strings"
 
+	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 )
 
@@ -20,6 +23,23 @@ func ParseQuantity(text string) (resource.Quantity, error) {
 		return resource.Quantity{}, fmt.Errorf("%.40q is no usable quantity: write one such as 500m or 2Gi", text)
 	}
 	return resource.ParseQuantity(text)
+}
+
+// DropHugeQuantities removes from a pod the requests and limits that no node can have. The API server accepts one such as 1e3000000, and
+// each sum with it would have millions of digits.
+func DropHugeQuantities(spec *corev1.PodSpec) {
+	lists := []corev1.ResourceList{spec.Overhead}
+	if spec.Resources != nil {
+		lists = append(lists, spec.Resources.Requests, spec.Resources.Limits)
+	}
+	for _, containers := range [][]corev1.Container{spec.Containers, spec.InitContainers} {
+		for i := range containers {
+			lists = append(lists, containers[i].Resources.Requests, containers[i].Resources.Limits)
+		}
+	}
+	for _, list := range lists {
+		maps.DeleteFunc(list, func(_ corev1.ResourceName, amount resource.Quantity) bool { return amount.AsApproximateFloat64() > math.MaxInt64 })
+	}
 }
 
 // CheckedQuantity stands in for a quantity while JSON is checked. Decoding fails unless ParseQuantity takes the value, so the same JSON

@@ -40,6 +40,14 @@ func TestHugeUsageAtAnEvictionIsUnknown(t *testing.T) {
 	}
 }
 
+func TestOnlyHugeLimitsOfAPodAreDropped(t *testing.T) {
+	limits := corev1.ResourceList{"cpu": resource.MustParse("2"), "memory": resource.MustParse("1e999999999")}
+	spec := &corev1.PodSpec{Containers: []corev1.Container{{Resources: corev1.ResourceRequirements{Limits: limits}}}}
+	kube.DropHugeQuantities(spec)
+	require.Len(t, limits, 1)
+	require.EqualValues(t, 2000, kube.ContainersOf(spec)[0].CPULimit)
+}
+
 func FuzzParseQuantity(f *testing.F) {
 	for _, text := range []string{"500m", "2Gi", "1E", "1e99", "1e-999999999"} {
 		f.Add(text)

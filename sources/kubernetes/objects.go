@@ -210,6 +210,7 @@ func (c *Config) kubeletAddress(n *corev1.Node) string {
 }
 
 func (s *source) stripPod(o *corev1.Pod, owner ownerRef) *pod {
+	kube.DropHugeQuantities(&o.Spec)
 	limits := resourcehelper.PodLimits(o, resourcehelper.PodResourcesOptions{})
 	isPending := kube.Condition(o, corev1.PodResizePending) != nil
 	p := &pod{

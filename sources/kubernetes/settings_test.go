@@ -1,11 +1,14 @@
 package kubernetes_test
 
 import (
+	"fmt"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
@@ -81,6 +84,24 @@ func TestSettingInAConfigMapIsWhatTheRunningEngineMayHave(t *testing.T) {
 	l.wantSetting("prod/db", 0) // This source has not seen what the engine started with.
 	l.setStates(running("b", in(1)))
 	l.wantSetting("prod/db", 16)
+}
+
+func TestLargeSpecsHaveTheirOwnSettings(t *testing.T) {
+	t.Parallel()
+	l := newLab(t)
+	l.start()
+	script := strings.Repeat("<!-- #\n", 20_000)
+	for _, mebibytes := range []int64{32, 64} {
+		db := container("db", 128*mib)
+		db.Args = []string{script, fmt.Sprintf("redis-server --maxmemory %dmb", mebibytes)}
+		name := fmt.Sprint("redis", mebibytes)
+		set := &appsv1.StatefulSet{ObjectMeta: metav1.ObjectMeta{Name: name}}
+		set.Spec.Selector, set.Spec.Template = l.template(name, db)
+		_, err := l.Client.AppsV1().StatefulSets(l.namespace).Create(t.Context(), set, metav1.CreateOptions{})
+		require.NoError(t, err)
+		l.pod(name + "-0")
+		l.wantSetting("prod/"+name, mebibytes)
+	}
 }
 
 func TestWithoutConfigMapsTheSettingIsUnknown(t *testing.T) {

@@ -38,7 +38,9 @@ func DropHugeQuantities(spec *corev1.PodSpec) {
 		}
 	}
 	for _, list := range lists {
-		maps.DeleteFunc(list, func(_ corev1.ResourceName, amount resource.Quantity) bool { return amount.AsApproximateFloat64() > math.MaxInt64 })
+		maps.DeleteFunc(list, func(_ corev1.ResourceName, amount resource.Quantity) bool {
+			return amount.AsApproximateFloat64() > math.MaxInt64
+		})
 	}
 }
 

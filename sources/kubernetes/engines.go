@@ -1,9 +1,7 @@
 package kubernetes
 
 import (
-	"crypto/sha256"
 	"slices"
-	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -34,53 +32,11 @@ func (s *source) readEngineSigns(o *corev1.Pod, containers []*corev1.Container) 
 		}
 		return read
 	}
-	key, isLarge := largeSpecKey(&o.Spec)
-	if isLarge {
-		if read, ok := s.largeSpecs.Get(key); ok {
-			return read.([]engineSigns)
-		}
-	}
 	read := make([]engineSigns, len(containers))
 	for i, signs := range s.engines.Read(&o.Spec, containers) {
 		read[i] = engineSigns{image: containers[i].Image, signs: signs, configMaps: signs.ConfigMaps()}
 	}
-	if isLarge {
-		s.largeSpecs.Add(key, read, largeSpecLifetime)
-	}
 	return read
-}
-
-// The signs of a large spec are remembered for the other replicas. The informer of pods reads them, and all kills wait meanwhile.
-const (
-	largeSpecBytes    = 16 << 10
-	largeSpecsKept    = 64
-	largeSpecLifetime = time.Hour
-)
-
-// largeSpecKey returns a hash of a large spec without what differs between replicas, and false for a small one.
-func largeSpecKey(spec *corev1.PodSpec) (key [sha256.Size]byte, isLarge bool) {
-	if spec.Size() < largeSpecBytes {
-		return key, false
-	}
-	isToken := func(p corev1.VolumeProjection) bool { return p.ServiceAccountToken != nil }
-	common := &corev1.PodSpec{Containers: slices.Clone(spec.Containers), InitContainers: slices.Clone(spec.InitContainers)}
-	tokens := map[string]bool{}
-	for _, v := range spec.Volumes {
-		if v.Projected != nil && slices.ContainsFunc(v.Projected.Sources, isToken) { // It has a random name, and configures nothing.
-			tokens[v.Name] = true
-		} else if v.PersistentVolumeClaim == nil {
-			common.Volumes = append(common.Volumes, v)
-		}
-	}
-	for _, containers := range [][]corev1.Container{common.Containers, common.InitContainers} {
-		for i := range containers {
-			c := &containers[i]
-			c.Resources = corev1.ResourceRequirements{}
-			c.VolumeMounts = slices.DeleteFunc(slices.Clone(c.VolumeMounts), func(m corev1.VolumeMount) bool { return tokens[m.Name] })
-		}
-	}
-	data, err := common.Marshal()
-	return sha256.Sum256(data), err == nil
 }
 
 // configsOf returns the objects that may have the settings of a pod.

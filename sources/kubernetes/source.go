@@ -16,7 +16,6 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/util/cache"
 	"k8s.io/client-go/rest"
 
 	"github.com/tidemark-project/tidemark/clients/monitor"
@@ -100,7 +99,6 @@ type source struct {
 	signaled    chan struct{}
 
 	configMapReader *configMapReader
-	largeSpecs      *cache.LRUExpireCache // of []engineSigns, by largeSpecKey
 
 	mu             sync.Mutex             // guards everything below, and is never held during a call
 	informers      map[string][]*informer // by scope
@@ -184,8 +182,7 @@ func newSource(config Config) (*source, error) {
 		Config: config, name: identity.GetName(), publicName: identity.GetPublicName(), client: ingest.Client{Server: config.Server}, serviceName: serviceName,
 		started: time.Now(), metrics: newMetrics(config.Monitor), engines: described, unsentSettings: map[string]model.Setting{},
 		signaled: make(chan struct{}, 1), informers: map[string][]*informer{}, cluster: newCluster(), sets: map[string]*serviceSet{},
-		largeSpecs: cache.NewLRUExpireCache(largeSpecsKept),
-		names:      map[kube.Ref]naming{}, stale: map[string]bool{}, unsent: map[string]*tidemarkv1.Allocation{},
+		names: map[kube.Ref]naming{}, stale: map[string]bool{}, unsent: map[string]*tidemarkv1.Allocation{},
 	}, nil
 }
 

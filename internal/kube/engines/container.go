@@ -69,8 +69,9 @@ func (s Set) ByImage(image string) Set {
 
 // podReader reads the containers of one pod.
 //
-// A spec can use the same part of itself many times: a variable in other variables, a volume in many mounts, an init container for many
-// containers. Each such use is paid from one budget, so that the work stays in proportion to the size of the spec.
+// The source learns of OOM kills from the same watch that brings it pods to read, so all other pods wait for this one. Each text is
+// therefore paid from one budget. So is each further use of a part of the spec: a variable in other variables, a volume in many mounts,
+// an init container for many containers.
 type podReader struct {
 	set        Set
 	volumes    map[string][]corev1.VolumeProjection // those that have ConfigMaps, Secrets or tokens, by name
@@ -80,13 +81,16 @@ type podReader struct {
 	budget     int // roughly in bytes
 }
 
-// itemCost is what it takes of the budget to keep a reference, a key or a mention.
-const itemCost = 16
+const (
+	// podBudget leaves room for the longest argument or variable that Linux passes to a program, which has 128 KiB.
+	podBudget = 192 << 10
+	// itemCost is what it takes of the budget to keep a variable, a reference, a key or a mention.
+	itemCost = 16
+)
 
 // Read returns what a pod's spec says about each of some of its containers, which is nil where that is nothing.
 func (s Set) Read(pod *corev1.PodSpec, containers []*corev1.Container) []*Container {
-	const leastBudget = 64 << 10
-	r := &podReader{set: s, volumes: projectionsOf(pod), initsRead: map[*corev1.Container]*Container{}, budget: leastBudget + 2*pod.Size()}
+	r := &podReader{set: s, volumes: projectionsOf(pod), initsRead: map[*corev1.Container]*Container{}, budget: podBudget}
 	for i := range pod.InitContainers {
 		if init := &pod.InitContainers[i]; init.RestartPolicy == nil && len(init.VolumeMounts) > 0 {
 			r.inits = append(r.inits, init)
@@ -145,7 +149,9 @@ func (r *podReader) read(container *corev1.Container) *Container {
 // readCommand adds what a container's variables say, and returns its command with their values and without comments.
 func (r *podReader) readCommand(c *Container, container *corev1.Container) string {
 	values := r.readEnvironment(c, container)
-	command := strings.Join(slices.Concat(container.Command, container.Args), "\n")
+	// The words that fit may still tell which engine it is.
+	words := slices.DeleteFunc(slices.Concat(container.Command, container.Args), func(word string) bool { return !r.spend(c, len(word)+1) })
+	command := strings.Join(words, "\n")
 	return withoutComments(r.expand(c, command, values))
 }
 

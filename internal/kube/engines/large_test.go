@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/tidemark-project/tidemark/internal/kube/engines"
+	"github.com/tidemark-project/tidemark/internal/testenv"
 )
 
 // largeInput is a pod with Redis and a text as large as Kubernetes allows.
@@ -23,6 +24,7 @@ type largeInput struct {
 const (
 	largestConfigMap = 1 << 20
 	largestPod       = 3 << 19
+	longestArgument  = 128 << 10
 	redisSetting     = "maxmemory 512mb\n"
 )
 
@@ -77,8 +79,12 @@ func largeTexts() (inputs []largeInput) {
 					p.ConfigMaps["c"][fmt.Sprint(i)] = of(60_000)
 				}
 			}},
-			largeInput{text.name + " in a command", 512, func(_ *pod, c *corev1.Container) { c.Args = []string{"redis-server", of(largestPod)} }},
+			largeInput{text.name + " in a command", 512, func(_ *pod, c *corev1.Container) { c.Args = []string{"redis-server", of(longestArgument)} }},
+			largeInput{text.name + " in too long a command", 0, func(_ *pod, c *corev1.Container) { c.Args = []string{"redis-server", of(largestPod)} }},
 			largeInput{text.name + " in variables", 512, func(_ *pod, c *corev1.Container) {
+				c.Env = numbered(12, func(n string) corev1.EnvVar { return corev1.EnvVar{Name: "V" + n, Value: of(15_000)} })
+			}},
+			largeInput{text.name + " in too many variables", 0, func(_ *pod, c *corev1.Container) {
 				c.Env = numbered(100, func(n string) corev1.EnvVar { return corev1.EnvVar{Name: "V" + n, Value: of(15_000)} })
 			}},
 		)
@@ -100,7 +106,7 @@ var largeSpecs = []largeInput{
 			p.ConfigMaps["c"][fmt.Sprint("k", i)] = "1"
 		}
 	}},
-	{"many variables", 512, func(_ *pod, c *corev1.Container) {
+	{"many variables", 0, func(_ *pod, c *corev1.Container) {
 		c.Env = numbered(60_000, func(n string) corev1.EnvVar { return corev1.EnvVar{Name: "V" + n, Value: "1"} })
 	}},
 	{"doubling variables", 0, func(_ *pod, c *corev1.Container) {
@@ -126,7 +132,7 @@ var largeSpecs = []largeInput{
 		p.Volumes = []corev1.Volume{configMapVolume("v", items...)}
 		c.VolumeMounts = numbered(40_000, func(n string) corev1.VolumeMount { return corev1.VolumeMount{Name: "v", MountPath: n} })
 	}},
-	{"containers and init containers", 512, func(p *pod, c *corev1.Container) {
+	{"containers and init containers", 0, func(p *pod, c *corev1.Container) {
 		shared := corev1.Container{VolumeMounts: []corev1.VolumeMount{{Name: "shared"}}}
 		p.Containers = numbered(5000, func(string) corev1.Container { return shared })
 		p.InitContainers = numbered(5000, func(string) corev1.Container { return shared })
@@ -137,6 +143,7 @@ var largeSpecs = []largeInput{
 
 // Allocations stand in for time, which depends on the machine. Any reader that is not linear takes minutes or gigabytes here.
 func TestLargestInputsAreReadOrUnknown(t *testing.T) {
+	testenv.Slow(t)
 	set := engines.BuiltIn()
 	for _, input := range append(largeTexts(), largeSpecs...) {
 		p := input.pod()

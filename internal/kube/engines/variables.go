@@ -19,6 +19,9 @@ func (r *podReader) readEnvironment(c *Container, container *corev1.Container) m
 		}
 	}
 	for _, v := range container.Env {
+		if !r.spend(c, itemCost+len(v.Name)+len(v.Value)) {
+			continue
+		}
 		switch from := v.ValueFrom; {
 		case from == nil:
 			values[v.Name] = r.expand(c, v.Value, values)

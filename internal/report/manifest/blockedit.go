@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"go.yaml.in/yaml/v4"
-	"k8s.io/apimachinery/pkg/api/resource"
 
 	"github.com/tidemark-project/tidemark/internal/input/yamledit"
 	"github.com/tidemark-project/tidemark/internal/kube"
@@ -188,7 +187,7 @@ func (b *blockEdit) planReplicas() error {
 func (b block) resources() (r kube.Resources, err error) {
 	read := func(list string, of size.Resource) int64 {
 		text := yamledit.Text(b.value(), list, model.ResourceKey(of))
-		quantity, parseErr := resource.ParseQuantity(cmp.Or(text, "0"))
+		quantity, parseErr := kube.ParseQuantity(cmp.Or(text, "0"))
 		if parseErr != nil && err == nil {
 			err = fmt.Errorf("line %d has %.40q, which is not an amount", yamledit.Get(b.value(), list, model.ResourceKey(of)).Line, text)
 		}

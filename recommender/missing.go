@@ -61,7 +61,7 @@ func (h *History) missingFor(r size.Resource) string {
 		return fmt.Sprintf("the ClickHouse table %s cannot be used; it waits until that is repaired, as tidemark status describes", table)
 	}
 	if series := h.MissingSeries[r]; series != "" {
-		return fmt.Sprintf("its source lacks the series %.200q; it waits until that arrives", series)
+		return fmt.Sprintf("its source lacks the data of %.200q; it waits until that arrives", series)
 	}
 	if missing := h.missing(r); missing != "" {
 		return missing + untilMeasured

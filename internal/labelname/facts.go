@@ -30,7 +30,7 @@ const (
 	// CPUReadAtStart names a variable that gets the CPU limit when the container starts, and bounds the cores that its program uses.
 	CPUReadAtStart = OwnPrefix + "cpu-read-at-start"
 
-	// CPUDataMissing and MemoryDataMissing name a series without which a scale-down of the resource is not safe.
+	// CPUDataMissing and MemoryDataMissing name a series or a watched resource without which a scale-down is not safe.
 	CPUDataMissing    = OwnPrefix + "cpu-data-missing"
 	MemoryDataMissing = OwnPrefix + "memory-data-missing"
 

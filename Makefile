@@ -120,19 +120,18 @@ lint: $(GOLANGCI_LINT) $(BUF) ## Check the code and the API for style, common mi
 MODULES       = $(patsubst %/go.mod,%,$(shell git ls-files --cached --others --exclude-standard '*/go.mod'))
 LINTED_SINCE := $(COMMIT_$(lastword $(RELEASES)))
 
-# The linter takes minutes to analyze a module's dependencies, so it does not start on a module without new code, where it would
-# report nothing. Such a module can still be broken by a change to the main one, if it uses that. `go list -export` then compiles it
-# without linking.
+# The linter takes minutes to analyze the dependencies of a package, so it gets only those with new code. A module that uses the main one
+# is also loaded, which shows if its go.mod has fallen behind.
 .PHONY: lint-modules
-lint-modules: $(GOLANGCI_LINT) ## Lint the new code of every other Go module, and compile those that use the main one.
+lint-modules: $(GOLANGCI_LINT) ## Lint the new code of every other Go module.
 	@for module in $(MODULES); do \
 	  cd "$(CURDIR)/$$module"; \
-	  new=$$(git diff --name-only $(LINTED_SINCE) -- '*.go' && git ls-files --others --exclude-standard '*.go'); \
-	  if [[ -n $$new ]]; then \
-	    echo "linting $$module"; $(GOLANGCI_LINT) run --new-from-rev $(LINTED_SINCE); \
-	  elif grep -q 'github.com/tidemark-project/tidemark =>' go.mod; then \
-	    echo "compiling $$module"; go list -export -test ./... >/dev/null; \
-	  fi; \
+	  if grep -q 'github.com/tidemark-project/tidemark =>' go.mod; then go list -deps -test ./... >/dev/null; fi; \
+	  new=$$(git diff --relative --name-only --diff-filter=d $(LINTED_SINCE) -- '*.go'; git ls-files --others --exclude-standard '*.go'); \
+	  if [[ -z $$new ]]; then continue; fi; \
+	  packages=$$(for file in $$new; do dirname "./$$file"; done | sort -u); \
+	  echo "$$module:" $$packages; \
+	  $(GOLANGCI_LINT) run --new-from-rev $(LINTED_SINCE) $$packages; \
 	done
 
 .PHONY: lint-scripts

@@ -10,6 +10,10 @@ test-sdks: lint-sdks ## Lint, generate, type-check and run the Go, TypeScript, P
 	@hash protoc grpc_python_plugin protoc-gen-mypy || { echo "install the Debian packages that docs/api/clients.md lists" >&2; exit 1; }
 	@$(MAKE) --no-print-directory e2e SUITE=sdk
 
+.PHONY: test-types
+test-types: ## Run test-sdks without the examples in Go, which take long to compile.
+	@$(MAKE) --no-print-directory test-sdks ARGS="-run 'TestClients|PublicNames' -skip TestClients/Go"
+
 .PHONY: test-typescript
 test-typescript: ## Generate, type-check and run only the TypeScript example.
 	@$(MAKE) --no-print-directory e2e SUITE=sdk ARGS="-run TestClients/TypeScript"

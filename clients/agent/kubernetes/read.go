@@ -137,12 +137,19 @@ func (s *step) readConstraints(ctx context.Context, reads ...func(context.Contex
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	failures := make([]error, len(reads))
+	failures, panics := make([]error, len(reads)), make([]any, len(reads))
 	var running sync.WaitGroup
 	for i, read := range reads {
-		running.Go(func() { failures[i] = read(ctx) })
+		running.Go(func() {
+			defer func() { panics[i] = recover() }()
+			failures[i] = read(ctx)
+		})
 	}
 	running.Wait()
+	// The controller confines a panic to its workload, but it can only recover from one in this goroutine.
+	if cause := cmp.Or(panics...); cause != nil {
+		panic(cause)
+	}
 	return errors.Join(failures...)
 }
 

@@ -66,6 +66,7 @@ func rowsOf(t *testing.T, script string) string {
 }
 
 func TestBackupUnderWritesRestoresEverything(t *testing.T) {
+	testenv.Long(t)
 	testenv.Concurrent(t)
 	shell := shellWithTidemark(t)
 	data := filepath.Join(shell.Dir, "tidemark-data")

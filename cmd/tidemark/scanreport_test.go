@@ -19,6 +19,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/tidemark-project/tidemark/internal/report/savings"
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/prometheustest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
@@ -43,6 +44,7 @@ func requireFitsTerminal(t *testing.T, text string) {
 }
 
 func TestExportKeepsWhatAServerWouldRemember(t *testing.T) {
+	testenv.Long(t)
 	then := time.Now().AddDate(0, 0, -11)
 	resize := func(w *scannedWorkload, mebibytes float64, since time.Time) {
 		w.Memory, w.MemoryLimit, w.Revision, w.Started = mebibytes*(1<<20), mebibytes*(1<<20), int(since.Unix()), since
@@ -143,6 +145,7 @@ func TestExportKeepsWhatAServerWouldRemember(t *testing.T) {
 }
 
 func TestReportHasEveryServiceAndWhatStandsAgainstIt(t *testing.T) {
+	testenv.Long(t)
 	const longName = "a-workload-whose-name-is-as-long-as-kubernetes-allows-it-to-be"
 	gap := time.Now().Add(-2 * time.Hour)
 	cluster := prometheustest.NewCluster(

@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/encoding/protojson"
 
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/prometheustest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
@@ -48,6 +49,7 @@ func strictProxy(t *testing.T, target *url.URL, rejected *atomic.Int64) string {
 }
 
 func TestAllStoresGiveTheSameSizes(t *testing.T) {
+	testenv.Long(t)
 	const gib, history = 1 << 30, 4 * 24 * time.Hour
 	now := time.Now()
 	workload := func(name string, at func(*prometheustest.Workload, time.Time)) prometheustest.Workload {

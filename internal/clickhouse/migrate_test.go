@@ -13,7 +13,7 @@ import (
 )
 
 func TestInterruptedMigrationCompletesAndKeepsSettings(t *testing.T) {
-	testenv.Slow(t)
+	testenv.Long(t)
 	t.Parallel()
 	var defaults clickhouse.Schema
 	for done := len(defaults.Migration(1)); done < len(defaults.Statements()); done++ {
@@ -38,7 +38,7 @@ func TestInterruptedMigrationCompletesAndKeepsSettings(t *testing.T) {
 }
 
 func TestMissingAndRevertedPartsAreRestored(t *testing.T) {
-	testenv.Slow(t)
+	testenv.Long(t)
 	db := newTables(t)
 	schema := clickhouse.Schema{Database: db.address.Database}
 	for _, damage := range [][]string{
@@ -143,7 +143,9 @@ func TestEveryServerOfAClusterHasToSucceed(t *testing.T) {
 func TestViewsRefreshAfterTheyAreLoadedAgain(t *testing.T) {
 	db := newTables(t)
 	for _, view := range []string{"service_usage_view", "service_usage_late_view", "missed_usage_view"} {
-		for _, statement := range []string{"DETACH VIEW ", "ATTACH TABLE ", "SYSTEM REFRESH VIEW ", "SYSTEM WAIT VIEW "} {
+		// A new view starts to refresh at once, and cannot be attached again until that has ended.
+		require.NoError(t, db.sql.Exec(t.Context(), "DETACH VIEW "+view+" SYNC"))
+		for _, statement := range []string{"ATTACH TABLE ", "SYSTEM REFRESH VIEW ", "SYSTEM WAIT VIEW "} {
 			require.NoError(t, db.sql.Exec(t.Context(), statement+view), statement+view)
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/clickhousetest"
 )
 
@@ -29,6 +30,7 @@ func withoutKeeper(t *testing.T, e *clickhousetest.Engine, database string, edit
 }
 
 func TestReplication(t *testing.T) {
+	testenv.Long(t)
 	engines := clickhousetest.StartShards(t)
 	schema := clickhouse.Schema{Cluster: clickhousetest.ShardsCluster}
 	query := func(t *testing.T, e *clickhousetest.Engine, sql string) (result []string) {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/clickhousetest"
 	"github.com/tidemark-project/tidemark/internal/testenv/stacktest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -42,6 +43,7 @@ func fill(t *testing.T, db *clickhouse.DB, now time.Time) (names []string) {
 }
 
 func TestShards(t *testing.T) {
+	testenv.Long(t)
 	engines := clickhousetest.StartShards(t)
 	schema := clickhouse.Schema{Cluster: clickhousetest.ShardsCluster}
 	clickhousetest.RunOnEach(t, engines[1:], clickhouse.Schema{Database: "tidemark", Cluster: schema.Cluster, Sharded: true}.Statements())

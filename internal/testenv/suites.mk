@@ -20,11 +20,16 @@ containing = $(sort $(patsubst %/,%,$(dir $(shell grep -lE '$1' /dev/null $(adds
 # testenv.Concurrent.
 IS_CONCURRENT   := ^[[:space:]]+go [a-z]|\.(Go|AfterFunc)\b|(synctest|stacktest)\.|servertest\.(Start|Listen)|httptest\.New[A-Za-z]*Server
 IS_MARKED       := ^[[:space:]]+testenv\.Concurrent
+IS_LONG         := ^[[:space:]]+testenv\.Long
 KUBE_PACKAGES    = $(call packages,testenv.(kubetest|relaytest))
 OTHER_PACKAGES   = $(filter-out $(KUBE_PACKAGES),$(call packages,.))
 MARKED_PACKAGES  = $(call containing,$(IS_MARKED),$(OTHER_PACKAGES))
 RACE_PACKAGES    = $(filter-out $(MARKED_PACKAGES),$(call containing,$(IS_CONCURRENT),$(OTHER_PACKAGES)))
-MARKED_TESTS     = $(shell awk -F '[^[:alnum:]_]' '/^func / {name = $$2} /$(IS_MARKED)/ {print name}' /dev/null $(addsuffix /*_test.go,$(MARKED_PACKAGES)))
+LONG_PACKAGES    = $(call containing,$(IS_LONG),$(OTHER_PACKAGES))
+
+# $(call only_matching,PATTERN,FOLDERS) is the flag that selects the tests with a line that matches the pattern.
+tests_matching = $(shell awk -F '[^[:alnum:]_]' '/^func / {name = $$2} /$1/ {print name}' /dev/null $(addsuffix /*_test.go,$2))
+only_matching  = -run '^($(subst $() ,|,$(call tests_matching,$1,$2)))$$'
 
 # $(call run_on,FOLDERS,COMMAND) runs tests, unless PKG leaves the suite no folder.
 run_on = $(if $1,$2 $1 $(ARGS),true)
@@ -50,6 +55,10 @@ ONLY_SKIPPED     = $(if $(SKIPPED_TESTS),-run '^($(subst $() ,|,$(SKIPPED_TESTS)
 test-slow: engine ## Run the slow tests too, except those that need Kubernetes. Some need Prometheus on the PATH.
 	@$(call run_on,$(or $(SKIPPED_PACKAGES),$(OTHER_PACKAGES)),$(call go_test,slow) -shuffle=on -timeout 30m -p 3 $(ONLY_SKIPPED))
 
+.PHONY: test-long
+test-long: engine ## Run only the slow tests that the gate leaves out. Some need Prometheus on the PATH.
+	@$(call run_on,$(LONG_PACKAGES),$(call go_test,long) -timeout 30m $(call only_matching,$(IS_LONG),$(LONG_PACKAGES)))
+
 # With one seed, a property always sees the same cases.
 SECOND_SEED := 264132
 
@@ -63,7 +72,7 @@ test-seeds: engine ## Run the property tests with a second seed, and the quick t
 test-race: engine ## Run the quick and slow tests of concurrent code with the race detector. It needs a C compiler and Prometheus.
 	@status=0; \
 	  $(call run_on,$(RACE_PACKAGES),$(call race_test,race)) || status=1; \
-	  $(call run_on,$(MARKED_PACKAGES),$(call race_test,race) -run '^($(subst $() ,|,$(MARKED_TESTS)))$$') || status=1; \
+	  $(call run_on,$(MARKED_PACKAGES),$(call race_test,race) $(call only_matching,$(IS_MARKED),$(MARKED_PACKAGES))) || status=1; \
 	  exit $$status
 
 .PHONY: test-race-core

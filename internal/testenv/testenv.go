@@ -35,6 +35,17 @@ func Slow(tb testing.TB) {
 	}
 }
 
+// Long is Slow, and also keeps a test out of the gate, whose time is limited. It is for tests that compute for more than about 15
+// seconds. Call it in the test function itself, where `make test-long` looks for it.
+func Long(tb testing.TB) {
+	tb.Helper()
+	Slow(tb)
+	if os.Getenv("TIDEMARK_SKIP_LONG") != "" {
+		tb.Attr(SuiteAttr, "long")
+		tb.Skip("it is too long for the gate: make test-long runs it")
+	}
+}
+
 // Concurrent gives a test to `make test-race`, in a package whose other tests mostly compute or run SQL. The race detector would
 // only make those slower, so once a package has such a call, its tests without one never run with the detector. Call it in the test
 // function itself, where make looks for it.

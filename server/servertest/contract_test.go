@@ -415,6 +415,7 @@ func TestTemporaryCPUIsNeitherAScaleDownNorASaving(t *testing.T) {
 
 // The tests above run one after the other on the same two engines, each in a database of its own.
 func TestContractHoldsOnShards(t *testing.T) {
+	testenv.Long(t)
 	if os.Getenv("TIDEMARK_CLICKHOUSE_ADDR") != "" {
 		testenv.Unsupported(t, "it starts its own shards, and the server of TIDEMARK_CLICKHOUSE_ADDR is none")
 	}

@@ -13,11 +13,13 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/reason"
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/prometheustest"
 )
 
 // Each stack watches a cluster of its own. The played kubelets set none of the labels that stacks remove.
 func TestDefaultSeriesOfMonitoringStacksGiveSafeSizesAndRemedies(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	var stacks []struct {
 		Name  string   `json:"name"`

@@ -41,7 +41,7 @@ func leaves(path string, value any) (found []string) {
 }
 
 func TestChartValuesKeepTheirTypesAndDefaults(t *testing.T) {
-	since(t, second, func(t *testing.T, released, current build) {
+	alwaysSince(t, second, func(t *testing.T, released, current build) {
 		for _, file := range []string{"values.yaml", "values.schema.json"} {
 			facts := func(b build) []string {
 				document := readYAML(t, b.sources, chart, file)

@@ -49,7 +49,7 @@ func TestCommandLineIsCompatible(t *testing.T) {
 }
 
 func TestReleasedSchemaIsUnchanged(t *testing.T) {
-	since(t, first, func(t *testing.T, released, current build) {
+	alwaysSince(t, first, func(t *testing.T, released, current build) {
 		s := newSite(t)
 		statements := func(b build) []string { return strings.Split(s.run(b, "schema", "print"), ";\n") }
 		require.Empty(t, missing(statements(released), statements(current)), "add a migration instead")
@@ -58,7 +58,7 @@ func TestReleasedSchemaIsUnchanged(t *testing.T) {
 
 // The released schedules run in TestReleasedClientsWork.
 func TestReleasedPoliciesAreAccepted(t *testing.T) {
-	since(t, first, func(t *testing.T, released, current build) {
+	alwaysSince(t, first, func(t *testing.T, released, current build) {
 		s := newSite(t)
 		files, err := filepath.Glob(filepath.Join(released.sources, "examples/policies/*.yaml"))
 		require.NoError(t, err)

@@ -33,6 +33,11 @@ func (b build) isAfter(release string) bool {
 	return version.MustParse(b.version).GreaterThan(version.MustParse(release))
 }
 
+func (b build) isLast() bool {
+	directories := filepath.SplitList(os.Getenv("TIDEMARK_RELEASES"))
+	return b.version == filepath.Base(directories[len(directories)-1])
+}
+
 // builds returns the releases, oldest first, and the build under test. It makes the test a parallel one of a suite.
 func builds(t *testing.T, suite string) (releases []build, current build) {
 	t.Helper()
@@ -47,8 +52,19 @@ func builds(t *testing.T, suite string) (releases []build, current build) {
 	return releases, build{"current", doctest.Path("."), doctest.Path("build/tidemark")}
 }
 
-// since runs a test against a release and each later one.
+// since runs a test against a release and each later one. The gate takes only that release and the last, so that it does not grow
+// with each new one.
 func since(t *testing.T, version string, test func(t *testing.T, released, current build)) {
+	alwaysSince(t, version, func(t *testing.T, released, current build) {
+		if released.version != version && !released.isLast() {
+			testenv.Long(t)
+		}
+		test(t, released, current)
+	})
+}
+
+// alwaysSince is like since, for a test that the gate runs against all those releases.
+func alwaysSince(t *testing.T, version string, test func(t *testing.T, released, current build)) {
 	releases, current := builds(t, "compat")
 	oldest := slices.IndexFunc(releases, func(b build) bool { return b.version == version })
 	require.GreaterOrEqual(t, oldest, 0, "TIDEMARK_RELEASES lacks %s", version)
@@ -60,12 +76,18 @@ func since(t *testing.T, version string, test func(t *testing.T, released, curre
 	}
 }
 
-// compare reads something from this build once, and checks it against the same of each release.
+// compare reads something from this build once, and checks it against the same of each release. The gate takes only the last,
+// which has passed the same check against the earlier ones.
 func compare[T any](t *testing.T, read func(*testing.T, build) T, check func(t *testing.T, released, current T)) {
 	releases, current := builds(t, "compat")
 	now := read(t, current)
 	for _, released := range releases {
-		t.Run(released.version, func(t *testing.T) { check(t, read(t, released), now) })
+		t.Run(released.version, func(t *testing.T) {
+			if !released.isLast() {
+				testenv.Long(t)
+			}
+			check(t, read(t, released), now)
+		})
 	}
 }
 

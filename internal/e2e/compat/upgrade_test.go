@@ -107,7 +107,7 @@ func (s *site) requireWhole(current build, before map[string][]string, target st
 }
 
 func TestReleasedDataDirectoryAndBackupOpenWhole(t *testing.T) {
-	since(t, first, func(t *testing.T, released, current build) {
+	alwaysSince(t, first, func(t *testing.T, released, current build) {
 		s := newSite(t)
 		up := s.up(released)
 		target := s.fill(released)

@@ -96,7 +96,7 @@ func TestKillIsAnsweredWithoutAllOptionalTables(t *testing.T) {
 }
 
 func TestEachOptionalTableHoldsOnlyItsScaleDownsAndNoRescue(t *testing.T) {
-	testenv.Slow(t)
+	testenv.Long(t)
 	type held struct{ cpu, memory bool }
 	holds := map[string]held{
 		"service_throttling_known": {cpu: true}, "service_cpu_peaks": {cpu: true},

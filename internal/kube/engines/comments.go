@@ -8,7 +8,8 @@ func withoutComments(text string) string {
 	var plain strings.Builder
 	lastXMLEnd, kept := strings.LastIndex(text, "-->"), 0
 	for at := 0; at < len(text); {
-		rest, length := text[at:], 0
+		rest := text[at:]
+		var length int
 		switch {
 		case startsLineComment(text, at):
 			line, _, _ := strings.Cut(rest, "\n")

@@ -6,7 +6,6 @@ import (
 	"log/slog"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -17,6 +16,7 @@ import (
 	apiwatch "k8s.io/apimachinery/pkg/watch"
 
 	"github.com/tidemark-project/tidemark/internal/kube/watch"
+	"github.com/tidemark-project/tidemark/internal/testenv/synctest"
 )
 
 func TestMain(m *testing.M) {

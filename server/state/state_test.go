@@ -15,13 +15,13 @@ import (
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/testenv/synctest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
-	"github.com/tidemark-project/tidemark/server/servertest"
+	"github.com/tidemark-project/tidemark/server/internal/memtables"
 	"github.com/tidemark-project/tidemark/server/state"
 )
 
 func newState(t *testing.T, services ...string) (*state.State, *table) {
 	t.Helper()
-	saved := &table{Tables: servertest.NewTables()}
+	saved := &table{Tables: memtables.New()}
 	s := saved.start(t)
 	for _, service := range services {
 		s.Add([]model.Service{{Name: service}})

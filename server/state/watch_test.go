@@ -19,14 +19,14 @@ import (
 	"github.com/tidemark-project/tidemark/internal/testenv/synctest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
-	"github.com/tidemark-project/tidemark/server/servertest"
+	"github.com/tidemark-project/tidemark/server/internal/memtables"
 	"github.com/tidemark-project/tidemark/server/state"
 )
 
 // table is what a state saves.
 type table struct {
 	fails bool // now and then
-	*servertest.Tables
+	*memtables.Tables
 }
 
 func (t *table) save(ctx context.Context, changes []model.Change) error {
@@ -122,7 +122,7 @@ func TestWatchersEndAtTheTruth(t *testing.T) {
 	}
 	for range 30 {
 		synctest.Test(t, func(t *testing.T) {
-			saved := &table{fails: true, Tables: servertest.NewTables()}
+			saved := &table{fails: true, Tables: memtables.New()}
 			current := saved.start(t)
 			var mu sync.Mutex // guards current
 			get := func() *state.State {

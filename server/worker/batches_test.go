@@ -17,8 +17,8 @@ import (
 	"github.com/tidemark-project/tidemark/internal/testenv/synctest"
 	"github.com/tidemark-project/tidemark/recommender/policy"
 	"github.com/tidemark-project/tidemark/recommender/size"
+	"github.com/tidemark-project/tidemark/server/internal/memtables"
 	"github.com/tidemark-project/tidemark/server/queue"
-	"github.com/tidemark-project/tidemark/server/servertest"
 	"github.com/tidemark-project/tidemark/server/state"
 	"github.com/tidemark-project/tidemark/server/worker"
 )
@@ -26,13 +26,13 @@ import (
 // slowFleet has 500 services, and a ClickHouse that gives up on a query after 12 seconds.
 type slowFleet struct {
 	*worker.Worker
-	tables   *servertest.Tables
+	tables   *memtables.Tables
 	names    []string
 	timeouts atomic.Int32
 }
 
 func newSlowFleet(t *testing.T, timeToRead func(services []string) time.Duration) *slowFleet {
-	f := &slowFleet{tables: servertest.NewTables()}
+	f := &slowFleet{tables: memtables.New()}
 	read := func(ctx context.Context, services []string, now time.Time) (map[string]*model.History, error) {
 		histories, err := f.tables.Histories(ctx, services, now)
 		const limit = 12 * time.Second

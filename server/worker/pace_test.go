@@ -13,8 +13,8 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/testenv/synctest"
 	"github.com/tidemark-project/tidemark/recommender/policy"
+	"github.com/tidemark-project/tidemark/server/internal/memtables"
 	"github.com/tidemark-project/tidemark/server/queue"
-	"github.com/tidemark-project/tidemark/server/servertest"
 	"github.com/tidemark-project/tidemark/server/state"
 	"github.com/tidemark-project/tidemark/server/worker"
 	"github.com/tidemark-project/tidemark/storage"
@@ -28,7 +28,7 @@ func TestRoutineRequestsShareReadsAndSignalsDoNotWait(t *testing.T) {
 			readAt = map[string]time.Time{}
 		)
 		w := &worker.Worker{
-			Queue: queue.New(), State: state.New(servertest.NewTables().SaveRecommendations),
+			Queue: queue.New(), State: state.New(memtables.New().SaveRecommendations),
 			Policies: policy.Default, Metrics: worker.NewMetrics(prometheus.NewRegistry()), Log: slog.New(slog.DiscardHandler),
 			Read: func(_ context.Context, services []string, now time.Time) (map[string]*storage.History, error) {
 				mu.Lock()
@@ -75,7 +75,7 @@ func TestRestOfASweepDoesNotWaitAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var lastRead time.Time
 		w := &worker.Worker{
-			Queue: queue.New(), State: state.New(servertest.NewTables().SaveRecommendations), BatchSize: 10,
+			Queue: queue.New(), State: state.New(memtables.New().SaveRecommendations), BatchSize: 10,
 			Policies: policy.Default, Metrics: worker.NewMetrics(prometheus.NewRegistry()), Log: slog.New(slog.DiscardHandler),
 			Read: func(_ context.Context, _ []string, now time.Time) (map[string]*storage.History, error) {
 				lastRead = now
@@ -110,7 +110,7 @@ func TestFewSurgesDoNotWaitAndManyShareTheReadsOfASweep(t *testing.T) {
 					readAt = map[string]time.Time{}
 				)
 				w := &worker.Worker{
-					Queue: queue.New(), State: state.New(servertest.NewTables().SaveRecommendations), BatchSize: 25,
+					Queue: queue.New(), State: state.New(memtables.New().SaveRecommendations), BatchSize: 25,
 					Policies: policy.Default, Metrics: worker.NewMetrics(prometheus.NewRegistry()), Log: slog.New(slog.DiscardHandler),
 					Read: func(_ context.Context, services []string, now time.Time) (map[string]*storage.History, error) {
 						mu.Lock()

@@ -15,8 +15,8 @@ import (
 	"github.com/tidemark-project/tidemark/internal/testenv/synctest"
 	"github.com/tidemark-project/tidemark/recommender/policy"
 	"github.com/tidemark-project/tidemark/recommender/size"
+	"github.com/tidemark-project/tidemark/server/internal/memtables"
 	"github.com/tidemark-project/tidemark/server/queue"
-	"github.com/tidemark-project/tidemark/server/servertest"
 	"github.com/tidemark-project/tidemark/server/state"
 	"github.com/tidemark-project/tidemark/server/worker"
 )
@@ -70,7 +70,7 @@ func TestAnswersAfterAnOutageAreFresh(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		services := []string{"a/0", "a/1", "a/2", "a/3", "a/4", "a/5", "a/6", "a/7", "a/8", "a/9"} // as many as the brake lets pass
 		before, end := size.Size{CPUMillis: 4000, MemoryBytes: 8 << 30, Replicas: 1}, time.Now().Add(time.Minute)
-		tables := servertest.NewTables()
+		tables := memtables.New()
 		save := func(ctx context.Context, changes []model.Change) error {
 			if time.Now().Before(end) {
 				return clickhouse.ErrAway

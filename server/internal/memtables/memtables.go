@@ -1,4 +1,6 @@
-package servertest
+// Package memtables has the tables of servertest. It does not import the server, so the tests of the state and the workers need not
+// compile all of client-go with the race detector.
+package memtables
 
 import (
 	"cmp"
@@ -19,8 +21,7 @@ import (
 	"github.com/tidemark-project/tidemark/storage"
 )
 
-// Tables hold in memory what a server reads and writes. They outlive a server, as ClickHouse does. One contract suite runs on
-// both. Unlike ClickHouse, they have no retention and do not merge OOM kills of the same minute.
+// Tables hold in memory what a server reads and writes. The contract suite of servertest runs on them and on ClickHouse.
 type Tables struct {
 	mu              sync.Mutex
 	services        map[string]*serviceRows
@@ -54,8 +55,8 @@ type revisionRow struct {
 	written    time.Time
 }
 
-// NewTables returns empty tables.
-func NewTables() *Tables {
+// New returns empty tables.
+func New() *Tables {
 	return &Tables{services: map[string]*serviceRows{}, recommendations: map[string]*recommendationRows{}}
 }
 

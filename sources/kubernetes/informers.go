@@ -2,7 +2,6 @@ package kubernetes
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 
@@ -89,8 +88,8 @@ func (s *source) connect(i *informer, namespace string, client watch.Client, exa
 		Client: client, Example: example, Logger: s.Logger, Subject: i.subject, Remedy: grantRemedy,
 		Strip: watch.KeepValue(strip), Handler: watch.OnChange(s.handle), MeasuresLag: i.isOptional(),
 		Report: func(err error) {
-			if err != nil && i.isOptional() && !errors.Is(err, watch.ErrUnreachable) {
-				err = fmt.Errorf("%w; meanwhile, %s", err, i.cost.whileFailing)
+			if err != nil && i.isOptional() && i.IsDenied() { // Any other failure is reported as being behind.
+				err = fmt.Errorf("%w; meanwhile, %s", err, i.cost.whileDenied)
 			}
 			report(i.subject, err)
 		},

@@ -1,6 +1,7 @@
 package kubernetes
 
 import (
+	"regexp"
 	"slices"
 	"time"
 
@@ -54,6 +55,18 @@ func (c *cluster) addJob(job *controller) {
 		r.job = job
 	}
 	c.endRun(job.owner.Ref, job.finished)
+}
+
+// scheduledName matches the name of a Job that a CronJob has started. Kubernetes appends the minutes from 1970 to the scheduled time.
+var scheduledName = regexp.MustCompile(`^(.+)-[23]\d{7}$`)
+
+// cronJobByName returns the CronJob after which a Job is named, or the Job if it has no such name.
+func cronJobByName(job kube.Ref) kube.Ref {
+	match := scheduledName.FindStringSubmatch(job.Name)
+	if match == nil {
+		return job
+	}
+	return kube.Ref{Cluster: job.Cluster, Namespace: job.Namespace, Kind: cronJobKind, Name: match[1]}
 }
 
 // endRun notes that a run of a workload has ended.

@@ -23,7 +23,7 @@ const (
 )
 
 // cost says what the source lacks without an optional watch.
-type cost struct{ whileFailing, whileBehind string }
+type cost struct{ whileDenied, whileBehind string }
 
 const settingsBehind = "the memory of the services that may have a setting there is not scaled down"
 

@@ -140,6 +140,28 @@ func TestKillIsRescuedWhileOptionalWatchesAreBehind(t *testing.T) {
 	}
 }
 
+func TestKillInANewRunOfACronJobDoesNotWaitForItsJob(t *testing.T) {
+	t.Parallel()
+	l := newLab(t)
+	l.addCronJob()
+	l.start()
+	l.wantStored("prod/export", 0, 128*mib)
+
+	// The Jobs of these pods never appear, as with a watch that hangs.
+	for _, job := range []string{"export-by-hand", "other-29978000", "export-29978000"} {
+		pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: job}, Spec: l.jobSpec().Template.Spec}
+		pod.OwnerReferences = []metav1.OwnerReference{{APIVersion: "batch/v1", Kind: "Job", Name: job, UID: "1", Controller: new(true)}}
+		_, err := l.Client.CoreV1().Pods(l.namespace).Create(t.Context(), pod, metav1.CreateOptions{})
+		require.NoError(t, err)
+		l.setRun(job, corev1.PodFailed, killed(job, in(-2), in(0)))
+	}
+	l.wantSamples("prod/export", kills, 128*mib)
+	require.Eventually(t, func() bool {
+		r, _ := l.stack.Client.GetRecommendation(t.Context(), &tidemarkv1.GetRecommendationRequest{Service: "prod/export"})
+		return r.GetRecommendation().GetRecommended().GetMemoryBytes() > 128*mib
+	}, timeout, tick)
+}
+
 func TestForbiddenWatchesKeepWhatWasKnown(t *testing.T) {
 	t.Parallel()
 	l := newLab(t)

@@ -261,6 +261,9 @@ func (s *source) owns(set *serviceSet, a *tidemarkv1.Allocation) bool {
 // serviceOfLocked returns the service of a container, or nil if it has none, or has lost its name to another workload.
 func (s *source) serviceOfLocked(r *replica, container int) *service {
 	ref := s.cluster.workloadOfReplica(r)
+	if r.controller.Kind == jobKind && r.job == nil { // The watch of Jobs has not shown this one yet, and a kill does not wait for that.
+		ref = cronJobByName(r.controller.Ref)
+	}
 	name, ok := s.names[ref]
 	if !ok {
 		return nil

@@ -160,7 +160,7 @@ func fixedSetting(f *facts) []Floor {
 		return nil
 	}
 	need, capacity := max(s.Bytes, s.FloorBytes), h.capacity(size.Memory)
-	message := fmt.Sprintf("%s, and with its overhead %s may use %s", s.describe(), s.Engine, Amount(size.Memory, need))
+	message := fmt.Sprintf("%s, and %s may need %s to keep that setting with its overhead", s.describe(), s.Engine, Amount(size.Memory, need))
 	floors := []Floor{{Resource: size.Memory, Amount: min(need, h.Current.MemoryBytes), Cause: Reason{reason.EngineSetting, message}}}
 	switch {
 	case s.Bytes <= capacity || h.unlimited(size.Memory):

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	podresource "k8s.io/component-helpers/resource"
@@ -24,6 +25,17 @@ type budget struct {
 	isVacant   bool   // the node waits for its pod of a DaemonSet
 	resource   Resource
 	hard, free int64
+	counted    time.Time // when the usage of a quota last changed; zero if that is unknown
+}
+
+// lastCounted returns when the status of a quota was last written, or zero if it does not say.
+func lastCounted(quota *corev1.ResourceQuota) (last time.Time) {
+	for _, entry := range quota.ManagedFields {
+		if entry.Subresource == "status" && entry.Time != nil && entry.Time.After(last) {
+			last = entry.Time.Time
+		}
+	}
+	return last
 }
 
 func (b *budget) covers(pod *replica) bool { return b.node == "" || b.node == pod.Spec.NodeName }
@@ -70,7 +82,9 @@ func (p *planner) budgetsOf(r Resource) []*budget {
 		for _, key := range []corev1.ResourceName{r.name(), "requests." + r.name(), "limits." + r.name()} {
 			if hard, ok := quota.Spec.Hard[key]; ok && isInScope(&quota.Spec, &p.model().Spec) {
 				free := r.amountOf(hard) - r.amountOf(quota.Status.Used[key])
-				budgets = append(budgets, &budget{name: "ResourceQuota " + quota.Name, key: string(key), resource: r, hard: r.amountOf(hard), free: free})
+				budgets = append(budgets, &budget{
+					name: "ResourceQuota " + quota.Name, key: string(key), resource: r, hard: r.amountOf(hard), free: free, counted: lastCounted(&quota),
+				})
 			}
 		}
 	}

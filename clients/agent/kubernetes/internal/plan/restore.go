@@ -18,6 +18,8 @@ import (
 const (
 	// maxMissing is how long a pod may be missing until it counts as refused.
 	maxMissing = 20 * time.Second
+	// maxQuotaLag is how long a quota may take to count what a pod has given back.
+	maxQuotaLag = 20 * time.Second
 	// maxPending is how long a new pod may wait for a node if no cluster autoscaler says that it adds one. The agent waits twice as
 	// long if it may not read the Events.
 	maxPending = time.Minute
@@ -275,6 +277,26 @@ func (p *planner) findShortage(previous Size) (*budget, string) {
 	return nil, ""
 }
 
+// isCounting reports whether a quota's usage may be wrong because a pod has just returned to its previous size. The shortage would then
+// seem to go on, and cost one healthy pod after another its memory.
+func (p *planner) isCounting(b *budget, previous Size) bool {
+	if b.counted.IsZero() {
+		return false
+	}
+	for _, pod := range p.pods {
+		if pod.size[b.resource].exceeds(previous[b.resource]) || p.since(pod.ownResize) >= maxQuotaLag {
+			continue
+		}
+		if pod.ownResize.After(b.counted) {
+			return true // A controller updates the usage some time after a resize.
+		}
+		if p.since(b.counted) < 2*PollInterval {
+			return true // The missing replica counts from its admission on, which is before it can be listed.
+		}
+	}
+	return false
+}
+
 // giveBack returns the next healthy pod to the last size that ran, in the resource that a replica lacks. A pod that has ever been
 // OOM-killed keeps what it has, and the kubelet lowers no limit below what is in use.
 func (p *planner) giveBack() *Action {
@@ -292,6 +314,9 @@ func (p *planner) giveBack() *Action {
 	b, why := p.findShortage(previous)
 	if b == nil {
 		return nil
+	}
+	if p.isCounting(b, previous) {
+		return wait(PollInterval, "the %s has yet to count what a pod has given back", b.name)
 	}
 	return p.firstAction(func(pod *replica) *Action {
 		r, size := b.resource, pod.size

@@ -108,9 +108,18 @@ fuzz: ## Fuzz each parser for FUZZTIME.
 	  done; \
 	done
 
+# The linter's cache saves minutes in a new clone, but it names files by the path at which it first saw them. In another clone, the
+# linter could not read their nolint comments or tell which lines are new. So all clones copy their sources to one path, one at a time.
+LINTER_DIR := $(TOOLS)/golangci-lint/$(GOLANGCI_LINT_VERSION)-work
+LINTED     := $(LINTER_DIR)/sources
+enter_copy  = $(call lock,lint); rm -rf $(LINTED); mkdir -p $(LINTED); \
+  git ls-files --cached --others --exclude-standard | grep -vxFf <(git ls-files --deleted) | tar -cf - -T - | tar -xf - -C $(LINTED); \
+  echo "gitdir: $$(git rev-parse --absolute-git-dir)" >$(LINTED)/.git; \
+  export GOLANGCI_LINT_CACHE=$(LINTER_DIR)/cache GIT_OPTIONAL_LOCKS=0; cd $(LINTED)
+
 .PHONY: lint
 lint: $(GOLANGCI_LINT) $(BUF) ## Check the code and the API for style, common mistakes and forbidden imports.
-	@$(GOLANGCI_LINT) run $(PKG)
+	@$(enter_copy); $(GOLANGCI_LINT) run $(PKG)
 	@$(BUF) lint
 	@$(BUF) format --diff --exit-code proto
 	@$(BUF) lint $(SCALER_PROTO)
@@ -124,8 +133,8 @@ LINTED_SINCE := $(COMMIT_$(lastword $(RELEASES)))
 # is also loaded, which shows if its go.mod has fallen behind.
 .PHONY: lint-modules
 lint-modules: $(GOLANGCI_LINT) ## Lint the new code of every other Go module.
-	@for module in $(MODULES); do \
-	  cd "$(CURDIR)/$$module"; \
+	@$(enter_copy); for module in $(MODULES); do \
+	  cd $(LINTED)/$$module; \
 	  if grep -q 'github.com/tidemark-project/tidemark =>' go.mod; then go list -deps -test ./... >/dev/null; fi; \
 	  new=$$(git diff --relative --name-only --diff-filter=d $(LINTED_SINCE) -- '*.go'; git ls-files --others --exclude-standard '*.go'); \
 	  if [[ -z $$new ]]; then continue; fi; \

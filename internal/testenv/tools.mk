@@ -62,10 +62,12 @@ export TIDEMARK_RELEASES := $(subst $() ,:,$(RELEASE_DIRS))
 export TIDEMARK_KUBE_APISERVER := $(KUBEDEV)
 ON_RELEASED_KUBERNETES := TIDEMARK_KUBE_APISERVER=$(CURDIR)/build/controlplane TIDEMARK_KUBERNETES_BIN=$(dir $(KUBERNETES))
 
-# $(once) begins the recipe of a tool, on the same line. Another clone may be installing the same tool just now, so it waits for
-# that one, and then ends the recipe if the tool is there. macOS has no flock, and goes without.
-once = mkdir -p $(TOOLS)/.locks; exec 9>$(TOOLS)/.locks/$(subst /,-,$(@:$(TOOLS)/%=%)); \
-  if command -v flock >/dev/null; then flock 9; fi; if test -e $@; then exit 0; fi
+# $(call lock,NAME) waits for a lock that all clones share, and holds it until the shell ends. macOS has no flock, and goes without.
+lock = mkdir -p $(TOOLS)/.locks; exec 9>$(TOOLS)/.locks/$1; if command -v flock >/dev/null; then flock 9; fi
+
+# $(once) begins the recipe of a tool, on the same line. Another suite or clone may be installing the same tool just now, so it waits
+# for that one, and then ends the recipe if the tool is there.
+once = $(call lock,$(subst /,-,$(@:$(TOOLS)/%=%))); if test -e $@; then exit 0; fi
 
 # $(call conda,PACKAGES) installs packages of conda-forge for a target that is one of their programs, PREFIX/bin/NAME.
 conda = command -v micromamba >/dev/null || { echo "install micromamba: it fetches $(@F) from conda-forge" >&2; exit 1; }; \

@@ -111,7 +111,7 @@ fuzz: ## Fuzz each parser for FUZZTIME.
 # The linter's cache saves minutes in a new clone, but it names files by the path at which it first saw them. In another clone, the
 # linter could not read their nolint comments or tell which lines are new. So all clones copy their sources to one path, one at a time.
 LINTER_DIR := $(TOOLS)/golangci-lint/$(GOLANGCI_LINT_VERSION)-work
-LINTED     := $(LINTER_DIR)/sources
+LINTED     := $(LINTER_DIR)/copy
 enter_copy  = $(call lock,lint); rm -rf $(LINTED); mkdir -p $(LINTED); \
   git ls-files --cached --others --exclude-standard | grep -vxFf <(git ls-files --deleted) | tar -cf - -T - | tar -xf - -C $(LINTED); \
   echo "gitdir: $$(git rev-parse --absolute-git-dir)" >$(LINTED)/.git; \

@@ -113,13 +113,15 @@ test-clickhouse: ## Run the storage contract on your ClickHouse: ADDR=HOST:PORT 
 E2E := $(notdir $(wildcard internal/e2e/*))
 NEEDS_access     = controlplane
 ENV_access       = $(ON_RELEASED_KUBERNETES)
-NEEDS_chart      = build released $(HELM) $(KUBEDEV)
+NEEDS_chart      = build released $(HELM) controlplane
+ENV_chart        = $(ON_RELEASED_KUBERNETES)
 BEFORE_chart     = $(HELM) lint --quiet --strict deploy/helm/tidemark --set image.repository=tidemark
 FLAGS_chart      = -parallel=3 -cloudnative-pg "$(call module_dir,$(CLOUDNATIVE_PG))"
 NEEDS_compat     = build released $(BUF) $(HELM) controlplane
 ENV_compat       = $(ON_RELEASED_KUBERNETES)
 FLAGS_compat     = -parallel=4
-NEEDS_docs       = $(KUBEDEV) $(KUBECTL) $(GRPCURL)
+NEEDS_docs       = controlplane $(KUBECTL) $(GRPCURL)
+ENV_docs         = $(ON_RELEASED_KUBERNETES)
 NEEDS_groups     = build $(KUBEDEV)
 FLAGS_groups     = -parallel=8
 NEEDS_neighbours = build $(HELM) $(KUBEDEV)

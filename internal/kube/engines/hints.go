@@ -35,7 +35,7 @@ func hintsIn(text string) (values []string) {
 	for at := 0; at < len(text) && len(values) < most; at++ {
 		rest := afterHintOption(text, at)
 		if length := hintNameLength(text[at:]); length > 0 && at+length > wordEnd {
-			rest = strings.TrimLeftFunc(text[at+length:], func(r rune) bool { return ('a' <= r && r <= 'z') || r == '.' || r == '-' })
+			rest = strings.TrimLeft(text[at+length:], "abcdefghijklmnopqrstuvwxyz.-")
 			wordEnd = len(text) - len(rest)
 			rest = afterSign(rest)
 		}

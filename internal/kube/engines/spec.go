@@ -49,7 +49,8 @@ func (s Set) Match(c *Container, hasData bool, find func(name string) (m *Config
 			specs = append(specs, spec)
 		}
 	}
-	if len(specs) == 0 && (len(all.hints) > 0 || all.isUnreadable || all.hasUnreadableFile) {
+	mayHideSetting := all.isUnreadable || all.hasUnreadableFile
+	if len(specs) == 0 && (len(all.hints) > 0 || mayHideSetting) {
 		return &Spec{engine: undescribed}
 	}
 	if len(specs) == 0 {

@@ -1,8 +1,8 @@
 package yamledit
 
 import (
-	"cmp"
 	"fmt"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -10,7 +10,7 @@ import (
 	"go.yaml.in/yaml/v4"
 )
 
-// Field is a key of a map with either a value or further fields. Keys and values are words that need no escapes.
+// Field is a key of a map with either a value or further fields. Values are words that need no escapes.
 type Field struct {
 	Key    string
 	Value  string
@@ -40,25 +40,34 @@ type splice struct {
 	indent     int // of the lines that it adds
 }
 
-// Plan returns the edit that sets fields of a map, and adds those that are missing. It changes nothing until it is applied.
+// Plan returns the edit that sets fields of a map, and adds those that are missing. It also changes what an alias repeats elsewhere, so
+// see IsShared.
 func (f *File) Plan(mapping *yaml.Node, fields ...Field) (Edit, error) {
 	p := planner{File: f, edit: Edit{mapping: mapping}}
+	p.isJSON = isFlow(mapping) && len(mapping.Content) > 0 && mapping.Content[0].Style == yaml.DoubleQuotedStyle
 	if err := p.setFields(mapping, nil, fields); err != nil {
 		return Edit{}, err
 	}
 	return p.edit, nil
 }
 
+// IsShared reports whether a node is an alias, or is repeated by one.
+func (f *File) IsShared(n *yaml.Node) bool { return n.Kind == yaml.AliasNode || f.shared[n] }
+
 type planner struct {
 	*File
-	edit Edit
+	edit   Edit
+	isJSON bool // keys and words need quotes
 }
 
 func refuse(n *yaml.Node, why string) error { return fmt.Errorf("line %d %s", n.Line, why) }
 
 func (p *planner) checkOwn(n *yaml.Node) error {
-	if n.Kind == yaml.AliasNode || p.shared[n] {
+	if n.Kind == yaml.AliasNode {
 		return refuse(n, "is shared through a YAML anchor, so a change would reach other places too")
+	}
+	if p.misplaced[n] {
+		return refuse(n, "has it inside a string that does not begin with |")
 	}
 	return nil
 }
@@ -115,9 +124,11 @@ func (p *planner) setField(mapping *yaml.Node, index int, keys []string, field F
 		return refuse(key, "has a value that is not one word")
 	}
 	if !isEmpty {
-		text := field.text()
-		if quote := quoteOf(value); quote != "" || value.ShortTag() != "!!str" {
+		text := p.flowValue(field)
+		if quote := quoteOf(value); quote != "" {
 			text = quote + field.Value + quote
+		} else if value.ShortTag() != "!!str" && isNumber(field.Value) {
+			text = field.Value
 		}
 		p.edit.Changes = append(p.edit.Changes, Change{append(slices.Clip(keys), field.Key), value.Value, field.Value})
 		p.replace(begin, end, text)
@@ -126,7 +137,7 @@ func (p *planner) setField(mapping *yaml.Node, index int, keys []string, field F
 	p.noteAdded(keys, []Field{field})
 	begin = len(strings.TrimRight(p.text[:begin], " \t"))
 	if field.Fields == nil || isFlow(mapping) {
-		p.replace(begin, end, " "+field.text())
+		p.replace(begin, end, " "+p.flowValue(field))
 		return nil
 	}
 	p.replace(begin, end, "")
@@ -169,14 +180,14 @@ func (p *planner) insert(mapping *yaml.Node, fields []Field) error {
 			continue
 		}
 		if isFlow(mapping) {
-			p.replace(end, end, ", "+flowText(fields))
+			p.replace(end, end, ", "+p.flowText(fields))
 		} else {
 			p.addLines(key.Line, key.Column-1, fields)
 		}
 		return nil
 	}
 	if at := p.offset(first); isFlow(mapping) {
-		p.replace(at, at, flowText(fields)+", ")
+		p.replace(at, at, p.flowText(fields)+", ")
 		return nil
 	}
 	above := first.Line - 1
@@ -201,7 +212,7 @@ func (p *planner) addLines(below, indent int, fields []Field) {
 		lineBreak = p.text[p.lines[next-1].end:p.lines[next].begin]
 	}
 	at := p.lines[below-1].end
-	p.edit.splices = append(p.edit.splices, splice{at, at, blockText(fields, lineBreak+strings.Repeat(" ", indent)), indent})
+	p.edit.splices = append(p.edit.splices, splice{at, at, p.blockText(fields, lineBreak+strings.Repeat(" ", indent)), indent})
 }
 
 func (p *planner) noteAdded(keys []string, fields []Field) {
@@ -214,32 +225,50 @@ func (p *planner) noteAdded(keys []string, fields []Field) {
 	}
 }
 
-// text returns the value of a field in flow style.
-func (field Field) text() string {
-	if field.Fields != nil {
-		return "{" + flowText(field.Fields) + "}"
-	}
-	if _, err := strconv.ParseFloat(field.Value, 64); err == nil && !field.IsNumber {
-		return `"` + field.Value + `"`
-	}
-	return cmp.Or(field.Value, `""`)
+func isNumber(text string) bool {
+	_, err := strconv.ParseFloat(text, 64)
+	return err == nil
 }
 
-func flowText(fields []Field) string {
+// flowValue returns the value of a field in flow style.
+func (p *planner) flowValue(field Field) string {
+	switch {
+	case field.Fields != nil:
+		return "{" + p.flowText(field.Fields) + "}"
+	case field.IsNumber:
+		return field.Value
+	case p.isJSON, isNumber(field.Value), field.Value == "":
+		return `"` + field.Value + `"`
+	default:
+		return field.Value
+	}
+}
+
+// plainKey matches the keys that YAML reads as they are written.
+var plainKey = regexp.MustCompile(`^[A-Za-z][\w./-]*$`)
+
+func (p *planner) key(field Field) string {
+	if p.isJSON || !plainKey.MatchString(field.Key) {
+		return strconv.Quote(field.Key)
+	}
+	return field.Key
+}
+
+func (p *planner) flowText(fields []Field) string {
 	pairs := make([]string, len(fields))
 	for i, field := range fields {
-		pairs[i] = field.Key + ": " + field.text()
+		pairs[i] = p.key(field) + ": " + p.flowValue(field)
 	}
 	return strings.Join(pairs, ", ")
 }
 
 // blockText returns a line for each field. The prefix is a line break and the indentation.
-func blockText(fields []Field, prefix string) (text string) {
+func (p *planner) blockText(fields []Field, prefix string) (text string) {
 	for _, field := range fields {
 		if field.Fields == nil {
-			text += prefix + field.Key + ": " + field.text()
+			text += prefix + p.key(field) + ": " + p.flowValue(field)
 		} else {
-			text += prefix + field.Key + ":" + blockText(field.Fields, prefix+strings.Repeat(" ", indentStep))
+			text += prefix + p.key(field) + ":" + p.blockText(field.Fields, prefix+strings.Repeat(" ", indentStep))
 		}
 	}
 	return text

@@ -5,12 +5,12 @@ package yamledit
 import (
 	"bytes"
 	"cmp"
+	"crypto/sha256"
 	"errors"
-	"fmt"
 	"io"
 	"maps"
-	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"unicode/utf8"
 
@@ -19,7 +19,7 @@ import (
 	"golang.org/x/text/encoding/unicode"
 )
 
-// File is a YAML file and the edits that have been applied to it. Its nodes stay as they were read.
+// File is a YAML file. It stays as it was read: With returns the text that edits make of it.
 type File struct {
 	Documents []*yaml.Node // the top node of each document
 
@@ -28,14 +28,13 @@ type File struct {
 	text     string // in UTF-8, without the byte-order mark
 	lines    []line
 	shared   map[*yaml.Node]bool // what an alias repeats
-	edits    []Edit
+
+	inner     map[*yaml.Node][]*yaml.Node // the documents in strings, as far as they were asked for
+	misplaced map[*yaml.Node]bool         // the nodes of those whose positions in the file are unknown
 }
 
 // line holds the offsets at which a line begins, and at which its line break does.
 type line struct{ begin, end int }
-
-// lineBreaks are those that the parser counts.
-var lineBreaks = regexp.MustCompile("\r\n|[\n\r\u0085\u2028\u2029]")
 
 var encodings = map[string]encoding.Encoding{
 	"\xef\xbb\xbf": encoding.Nop,
@@ -43,9 +42,10 @@ var encodings = map[string]encoding.Encoding{
 	"\xfe\xff":     unicode.UTF16(unicode.BigEndian, unicode.IgnoreBOM),
 }
 
-// Parse reads a file in UTF-8, in UTF-16 with a byte-order mark, or in an encoding such as Latin-1.
+// Parse reads a file in UTF-8, in UTF-16 with a byte-order mark, or in an encoding such as Latin-1. The error is ErrTooLarge if the
+// file has more nodes than are safe to keep in memory.
 func Parse(content []byte) (*File, error) {
-	f := &File{encoding: encoding.Nop, shared: map[*yaml.Node]bool{}}
+	f := &File{encoding: encoding.Nop, shared: map[*yaml.Node]bool{}, inner: map[*yaml.Node][]*yaml.Node{}, misplaced: map[*yaml.Node]bool{}}
 	for bom, e := range encodings {
 		if bytes.HasPrefix(content, []byte(bom)) {
 			f.bom, f.encoding = bom, e
@@ -62,23 +62,49 @@ func Parse(content []byte) (*File, error) {
 	if f.Documents, err = parseDocuments(f.text); err != nil {
 		return nil, err
 	}
-	begin := 0
-	for _, at := range lineBreaks.FindAllStringIndex(f.text, -1) {
-		f.lines, begin = append(f.lines, line{begin, at[0]}), at[1]
-	}
-	f.lines = append(f.lines, line{begin, len(f.text)})
-	f.findShared()
+	f.lines = splitLines(f.text)
+	f.findShared(f.Documents)
 	return f, nil
 }
 
+// splitLines returns the lines of a text, as the parser counts them.
+func splitLines(text string) (lines []line) {
+	for begin := 0; ; {
+		length := strings.IndexAny(text[begin:], "\n\r\u0085\u2028\u2029")
+		if length < 0 {
+			return append(lines, line{begin, len(text)})
+		}
+		end := begin + length
+		lines = append(lines, line{begin, end})
+		_, width := utf8.DecodeRuneInString(text[end:])
+		if strings.HasPrefix(text[end:], "\r\n") {
+			width = 2
+		}
+		begin = end + width
+	}
+}
+
+// Text returns the file in UTF-8. A byte that is not part of a character becomes U+FFFD.
+func (f *File) Text() string { return validUTF8(f.text) }
+
+// validUTF8 replaces each byte that the parser would refuse by one character, so that columns stay the same.
+func validUTF8(text string) string {
+	if utf8.ValidString(text) {
+		return text
+	}
+	return string([]rune(text))
+}
+
 func parseDocuments(text string) (documents []*yaml.Node, err error) {
-	// The parser takes only UTF-8. Each other byte is replaced by one character, so that columns stay the same.
-	decoder := yaml.NewDecoder(strings.NewReader(string([]rune(text))))
+	if mayBeTooLarge(text) {
+		return nil, ErrTooLarge
+	}
+	decoder := yaml.NewDecoder(strings.NewReader(validUTF8(text)))
 	for {
 		var document yaml.Node
 		err := decoder.Decode(&document)
 		if errors.Is(err, io.EOF) {
-			return documents, nil
+			return documents, checkSize(documents)
 		}
 		if err != nil {
 			return nil, err
@@ -87,8 +113,8 @@ func parseDocuments(text string) (documents []*yaml.Node, err error) {
 	}
 }
 
-func (f *File) findShared() {
-	for _, document := range f.Documents {
+func (f *File) findShared(documents []*yaml.Node) {
+	for _, document := range documents {
 		Walk(document, func(n *yaml.Node) {
 			if n.Kind == yaml.AliasNode && !f.shared[n.Alias] {
 				Walk(n.Alias, func(repeated *yaml.Node) { f.shared[repeated] = true })
@@ -153,13 +179,11 @@ func (f *File) offset(n *yaml.Node) int {
 	return at
 }
 
-// Apply adds edits, which must be of different keys.
-func (f *File) Apply(edits ...Edit) { f.edits = append(f.edits, edits...) }
-
-// Bytes returns the file with its edits. It reads the result again, and fails unless just the intended values differ.
-func (f *File) Bytes() ([]byte, error) {
+// With returns the file with some edits, which must be of different keys. It reads the result again, and fails unless just the intended
+// values differ.
+func (f *File) With(edits ...Edit) ([]byte, error) {
 	var splices []splice
-	for _, edit := range f.edits {
+	for _, edit := range edits {
 		splices = append(splices, edit.splices...)
 	}
 	// Of the lines that are added at one place, those of an inner map come first.
@@ -174,51 +198,68 @@ func (f *File) Bytes() ([]byte, error) {
 		done = s.end
 	}
 	text.WriteString(f.text[done:])
-	if err := f.checkResult(text.String()); err != nil {
-		return nil, err
+	if !f.hasOnly(edits, text.String()) {
+		return nil, errors.New("its layout is so unusual that a change would alter other values")
 	}
 	encoded, err := f.encoding.NewEncoder().String(text.String())
 	return []byte(f.bom + encoded), err
 }
 
-func (f *File) checkResult(text string) error {
-	want, paths := flatten(f.Documents)
-	for _, edit := range f.edits {
+// hasOnly reports whether a text differs from the file by some edits, and by nothing else.
+func (f *File) hasOnly(edits []Edit, text string) bool {
+	opened := map[place]bool{}
+	want, places := flatten(f.Documents, func(n *yaml.Node, at place) []*yaml.Node {
+		opened[at] = f.inner[n] != nil
+		return f.inner[n]
+	})
+	for _, edit := range edits {
 		for _, change := range edit.Changes {
-			path := paths[edit.mapping]
+			at := places[edit.mapping]
 			for _, key := range change.Keys {
-				delete(want, path) // It may have been null or empty.
-				path = childPath(path, key)
+				delete(want, at) // It may have been null or empty.
+				at = at.child("." + key)
 			}
-			want[path] = change.To
+			want[at] = change.To
 		}
 	}
 	documents, err := parseDocuments(text)
-	if got, _ := flatten(documents); err != nil || !maps.Equal(got, want) {
-		return errors.New("its layout is so unusual that a change would alter other values")
-	}
-	return nil
+	got, _ := flatten(documents, func(n *yaml.Node, at place) []*yaml.Node {
+		if !opened[at] {
+			return nil
+		}
+		inner, _ := parseDocuments(n.Value) // Without them, the values differ.
+		return inner
+	})
+	return err == nil && maps.Equal(got, want)
 }
 
-// flatten returns the values of all nodes without children by their paths, and the path of every value.
-func flatten(documents []*yaml.Node) (values map[string]string, paths map[*yaml.Node]string) {
-	values, paths = map[string]string{}, map[*yaml.Node]string{}
-	var add func(n *yaml.Node, path string)
-	add = func(n *yaml.Node, path string) {
-		paths[n] = path
-		if len(n.Content) == 0 {
-			values[path] = n.Value
+// place identifies a node by the keys and indexes that lead to it. It is a hash, as long keys would be repeated for all nodes below them.
+type place [sha256.Size]byte
+
+func (p place) child(step string) place { return sha256.Sum256(append(p[:], step...)) }
+
+// flatten returns the values of all nodes without children by their places, and the place of every value. A string counts as the
+// documents that open returns for it, if there are any.
+func flatten(documents []*yaml.Node, open func(*yaml.Node, place) []*yaml.Node) (values map[place]string, places map[*yaml.Node]place) {
+	values, places = map[place]string{}, map[*yaml.Node]place{}
+	var add func(n *yaml.Node, at place)
+	add = func(n *yaml.Node, at place) {
+		places[n] = at
+		children := n.Content
+		if n.Kind == yaml.ScalarNode {
+			children = open(n, at)
 		}
-		for i, child := range n.Content {
+		if len(children) == 0 {
+			values[at] = n.Value
+		}
+		for i, child := range children {
 			if n.Kind != yaml.MappingNode {
-				add(child, fmt.Sprintf("%s[%d]", path, i))
+				add(child, at.child(strconv.Itoa(i)))
 			} else if i%2 == 1 {
-				add(child, childPath(path, n.Content[i-1].Value))
+				add(child, at.child("."+children[i-1].Value))
 			}
 		}
 	}
-	add(&yaml.Node{Kind: yaml.SequenceNode, Content: documents}, "")
-	return values, paths
+	add(&yaml.Node{Kind: yaml.SequenceNode, Content: documents}, place{})
+	return values, places
 }
-
-func childPath(path, key string) string { return fmt.Sprintf("%s.%q", path, key) }

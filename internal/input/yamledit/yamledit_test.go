@@ -14,19 +14,21 @@ var resources = yamledit.Field{Key: "r", Fields: []yamledit.Field{
 	{Key: "requests", Fields: []yamledit.Field{{Key: "cpu", Value: "2"}, {Key: "memory", Value: "1Gi"}}},
 }}
 
-// edit sets the resources in the last document, or in its first item.
+// edit sets the resources in the last document, in the string under its key values, or in its first item.
 func edit(content string) (string, error) {
 	f, err := yamledit.Parse([]byte(content))
 	if err != nil || len(f.Documents) == 0 {
 		return content, err
 	}
 	top := f.Documents[len(f.Documents)-1]
+	for yamledit.Get(top, "values") != nil && f.Inner(yamledit.Get(top, "values")) != nil {
+		top = f.Inner(yamledit.Get(top, "values"))[0]
+	}
 	planned, err := f.Plan(append(yamledit.Items(top), top)[0], resources)
 	if err != nil {
 		return "", err
 	}
-	f.Apply(planned)
-	result, err := f.Bytes()
+	result, err := f.With(planned)
 	return string(result), err
 }
 
@@ -42,6 +44,9 @@ var layouts = map[string]string{
 	"r: {requests: {cpu: 4}}\n":                                      "r: {requests: {cpu: 2, memory: 1Gi}}\n",
 	"{r: {}}\n":                                                      "{r: {requests: {cpu: \"2\", memory: 1Gi}}}\n",
 	"- name: a\n  args: |\n    x\n":                                  "- name: a\n  r:\n    requests:\n      cpu: \"2\"\n      memory: 1Gi\n  args: |\n    x\n",
+	`{"r": {"requests": {"cpu": 1}}}`:                                `{"r": {"requests": {"cpu": 2, "memory": "1Gi"}}}`,
+	"values: |\n\n    ü: ü\n    r: {} # mine\nz: 1\n":                "values: |\n\n    ü: ü\n    r: # mine\n      requests:\n        cpu: \"2\"\n        memory: 1Gi\nz: 1\n",
+	"values: |-\n  values: |\n    r: {requests: {cpu: 1}}":           "values: |-\n  values: |\n    r: {requests: {cpu: 2, memory: 1Gi}}",
 	"r: &unused\n  requests: {cpu: 1, memory: 2Gi}\n":                "r: &unused\n  requests: {cpu: 2, memory: 1Gi}\n",
 }
 
@@ -69,9 +74,12 @@ func TestOnlyTheValuesChange(t *testing.T) {
 
 func TestWhatAChangeCouldDamageIsRefused(t *testing.T) {
 	for content, want := range map[string]string{
-		"r: &big {requests: {cpu: 1}}\nother: *big":       "line 1 is shared",
 		"big: &big {requests: {cpu: 1}}\nr: *big":         "line 2 is shared",
-		"r: {requests: {cpu: &n 1}, limits: {cpu: *n}}":   "line 1 is shared",
+		"r: {requests: {cpu: &n 1}, limits: {cpu: *n}}":   "line 1 has a value that is not one word",
+		"a: 1\nvalues: >\n  r: {requests: {cpu: 1}}\n":    "line 2 has it inside a string that does not begin with |",
+		"values: 'r: {requests: {cpu: 1}}'":               "line 1 has it inside a string",
+		"a: &a [*a]":                                      "more than 200 levels",
+		"a: [" + strings.Repeat("1,", 300_000) + "]":      "more than 250,000 keys and values",
 		"big: &big {requests: {cpu: 1}}\nr:\n  <<: *big":  "line 3 merges",
 		"r: {{ toYaml .Values.resources }}":               "line 1 is a template",
 		"r:\n  requests: {cpu: 1}\n  requests: {cpu: 3}":  "line 3 repeats a key",
@@ -82,6 +90,13 @@ func TestWhatAChangeCouldDamageIsRefused(t *testing.T) {
 		_, err := edit(content)
 		require.ErrorContains(t, err, want, content)
 	}
+}
+
+func TestWhatAnAliasRepeatsIsShared(t *testing.T) {
+	f, err := yamledit.Parse([]byte("a: &big {requests: {cpu: 1}}\nb: *big\nc: &unused {requests: {cpu: 1}}"))
+	require.NoError(t, err)
+	require.True(t, f.IsShared(yamledit.Get(f.Documents[0], "a", "requests", "cpu")))
+	require.False(t, f.IsShared(yamledit.Get(f.Documents[0], "c", "requests", "cpu")))
 }
 
 func FuzzEdit(f *testing.F) {

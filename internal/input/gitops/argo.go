@@ -1,0 +1,137 @@
+package gitops
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"path"
+	"regexp"
+	"strconv"
+	"strings"
+
+	"sigs.k8s.io/kustomize/api/types"
+)
+
+const argoGroup = "argoproj.io"
+
+// sourcesOf returns the sources of an Application.
+func sourcesOf(application map[string]any) []any {
+	if sources := Items(application, "spec", "sources"); len(sources) > 0 {
+		return sources
+	}
+	return []any{Get(application, "spec", "source")}
+}
+
+// argoRequests returns what an Application deploys. The URL of this repository is unknown, so a path that exists here counts as its own.
+func (r *Rendering) argoRequests(application map[string]any) (requests []request) {
+	name, destination := Text(application, "metadata", "name"), Map(application, "spec", "destination")
+	for i, source := range sourcesOf(application) {
+		q := request{
+			id:      fmt.Sprintf("Application %s %s %d %s", name, asJSON(destination), i, Text(source, "path")),
+			cluster: Text(destination, "name"), defaultNamespace: Text(destination, "namespace"),
+		}
+		if directory, ok := r.repository.directory(Text(source, "path")); ok && Text(source, "path") != "" {
+			q.source = directory
+		}
+		hasKustomization := q.source != "" && r.repository.kustomizationIn(q.source) != ""
+		switch {
+		case Text(source, "chart") == "" && Text(source, "path") == "": // It only lends its files to the other sources.
+			continue
+		case Text(source, "chart") != "", Get(source, "helm") != nil, r.isChart(q.source) && !hasKustomization:
+			q.release = r.chartRequestOf(source, q.source, name)
+		case q.source == "", hasKustomization && Get(source, "directory") == nil:
+			// A plugin may do anything, but those for a kustomization build it, and then add charts or secrets.
+			q.path, q.settings = q.source, argoSettings(Map(source, "kustomize"))
+		default:
+			q.files = r.manifestsIn(q.source, Map(source, "directory"))
+		}
+		requests = append(requests, q)
+	}
+	return requests
+}
+
+func argoSettings(kustomize map[string]any) settings {
+	s := settings{
+		Namespace: Text(kustomize, "namespace"), NamePrefix: Text(kustomize, "namePrefix"), NameSuffix: Text(kustomize, "nameSuffix"),
+		Patches: patchesOf(Items(kustomize, "patches")), Components: texts(kustomize, "components"),
+	}
+	for _, item := range Items(kustomize, "replicas") {
+		if count, err := strconv.ParseInt(Text(item, "count"), 10, 64); err == nil {
+			s.Replicas = append(s.Replicas, types.Replica{Name: Text(item, "name"), Count: count})
+		}
+	}
+	return s
+}
+
+// chartRequestOf returns the release of a source. The directory is that of its chart, or "" if that is not in the repository.
+func (r *Rendering) chartRequestOf(source any, directory, application string) *chartRequest {
+	helm := Map(source, "helm")
+	q := &chartRequest{
+		Name: cmp.Or(Text(helm, "releaseName"), application), Namespace: Text(helm, "namespace"),
+		Chart: cmp.Or(Text(source, "chart"), Text(source, "path")), Application: application,
+	}
+	if r.isChart(directory) {
+		q.Files = []string{path.Join(directory, "values.yaml")}
+		for _, name := range r.repository.filesIn(path.Join(directory, "templates")) {
+			if content, err := r.newReading().read(name); err == nil && !bytes.Contains(content, []byte("{{")) {
+				q.Manifests = append(q.Manifests, name)
+			}
+		}
+	}
+	for _, entry := range texts(helm, "valueFiles") {
+		if name := valuesPath(entry, directory); name != "" {
+			q.Files = append(q.Files, name)
+		}
+	}
+	if values := Map(helm, "valuesObject"); values != nil {
+		q.Values = append(q.Values, values)
+	} else {
+		q.Text = Text(helm, "values")
+	}
+	for _, parameter := range Items(helm, "parameters") {
+		q.Values = append(q.Values, valueAt(Text(parameter, "name"), Text(parameter, "value")))
+	}
+	return q
+}
+
+// valuesPath returns the path of an entry of valueFiles, or "" if the file is part of a chart outside the repository.
+func valuesPath(entry, chart string) string {
+	switch {
+	case strings.HasPrefix(entry, "$"): // It begins at the top of another source.
+		_, name, _ := strings.Cut(entry, "/")
+		return path.Clean(name)
+	case chart == "":
+		return ""
+	case path.IsAbs(entry):
+		return path.Clean(entry[1:])
+	default:
+		return path.Join(chart, entry)
+	}
+}
+
+// manifestsIn returns the files that Argo CD reads from a plain directory. The list is not nil.
+func (r *Rendering) manifestsIn(directory string, options map[string]any) []string {
+	include, exclude := globPattern(cmp.Or(Text(options, "include"), "*")), globPattern(Text(options, "exclude"))
+	names := []string{}
+	for _, name := range r.repository.filesIn(directory) {
+		relative := strings.TrimPrefix(name, directory+"/")
+		if strings.Contains(relative, "/") && options["recurse"] != "true" {
+			continue
+		}
+		if include.MatchString(relative) && !exclude.MatchString(relative) && !IsKustomization(name) {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
+var globSyntax = strings.NewReplacer(`\*`, ".*", `\?`, ".", `\{`, "(?:", `\}`, ")", ",", "|")
+
+// globPattern converts a pattern such as {*.yaml,config/*}, in which a star also matches slashes. A malformed one matches only itself.
+func globPattern(glob string) *regexp.Regexp {
+	quoted := regexp.QuoteMeta(strings.ToValidUTF8(glob[:min(len(glob), 4096)], ""))
+	if pattern, err := regexp.Compile("^(?:" + globSyntax.Replace(quoted) + ")$"); err == nil {
+		return pattern
+	}
+	return regexp.MustCompile("^" + quoted + "$")
+}

@@ -1,0 +1,147 @@
+package gitops
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+
+	"go.yaml.in/yaml/v4"
+	"sigs.k8s.io/kustomize/api/types"
+)
+
+// Many kustomizations have a gap: a remote resource, a chart or a plugin whose objects cannot be rendered. Their other objects still can
+// be, but Kustomize refuses a patch whose object is missing. Such a patch is therefore kept from it, and becomes an object of its own.
+// That shows what the patch sets, and that an edit of it reaches something.
+
+// Patch says which objects outside the repository a patch is for.
+type Patch struct {
+	// IsExact says that it is a strategic merge patch for one object, whose kind and name the Object has. Otherwise those are the patterns
+	// of its target, and the tree has its content under the key "patch".
+	IsExact bool
+}
+
+// MayChange reports whether a patch may be for an object.
+func (o *Object) MayChange(kind, name string) bool {
+	matches := func(pattern, text string) bool {
+		isMatch, err := regexp.MatchString("^(?:"+pattern+")$", text)
+		return pattern == "" || isMatch || err != nil
+	}
+	return o.Patch != nil && matches(o.Kind, kind) && matches(o.Name, name)
+}
+
+type kindAndName struct{ kind, name string }
+
+// scope is what the patches of a kustomization can refer to.
+type scope struct {
+	declared map[kindAndName]bool // by each name that the object has had
+	hasGaps  bool
+}
+
+func newScope() *scope { return &scope{declared: map[kindAndName]bool{}} }
+
+// mayLack reports whether an object is not on the stage, but may be in a gap.
+func (s *scope) mayLack(kind, name string) bool {
+	return s.hasGaps && !s.declared[kindAndName{kind, name}]
+}
+
+func (s *scope) include(inner *scope) {
+	maps.Copy(s.declared, inner.declared)
+	s.hasGaps = s.hasGaps || inner.hasGaps
+}
+
+// rename adds the names that a prefix and a suffix give. The names grow with each level, so this stops where no repository gets.
+func (s *scope) rename(prefix, suffix string) {
+	const mostNames = 100_000
+	if prefix+suffix == "" || len(s.declared) > mostNames {
+		return
+	}
+	for _, o := range slices.Collect(maps.Keys(s.declared)) {
+		s.declared[kindAndName{o.kind, prefix + o.name + suffix}] = true
+	}
+}
+
+// addGap notes that something is missing from the kustomization, and which paths of the repository that may include.
+func (l *level) addGap(what string, paths ...string) {
+	l.scope.hasGaps = true
+	l.problems = append(l.problems, l.newProblem(fmt.Sprintf("%s is rendered without %s", l.file, what), paths...))
+}
+
+// keepOnStage returns the documents of a patch that Kustomize is to apply, and keeps those for the stand-in that may be for a gap.
+func (l *level) keepOnStage(documents []*yaml.Node, target *types.Selector) (kept []*yaml.Node) {
+	for _, document := range documents {
+		o := patchObject(TreeOf(document), target)
+		isOnStage := IsCRD(document) || !l.scope.mayLack(o.Kind, o.Name)
+		if l.scope.hasGaps && !isOnStage {
+			l.standIn.objects = append(l.standIn.objects, o)
+		}
+		if target != nil || !l.scope.hasGaps || isOnStage { // A target need not match anything.
+			kept = append(kept, document)
+		}
+	}
+	return kept
+}
+
+var literalName = regexp.MustCompile(`^[\w.-]+$`)
+
+// patchObject returns the object that stands for a patch. The target may be nil.
+func patchObject(patch any, target *types.Selector) Object {
+	o := newObject(Map(patch))
+	if target != nil {
+		o.Kind, o.Name, o.Namespace = target.Kind, target.Name, target.Namespace
+	}
+	o.Patch = &Patch{IsExact: o.Tree != nil && literalName.MatchString(o.Kind) && literalName.MatchString(o.Name)}
+	if !o.Patch.IsExact {
+		o.Tree = map[string]any{"patch": patch}
+	}
+	return o
+}
+
+// standIn has the objects of a kustomization that are not on the stage: its releases, and its patches for gaps. One object goes through
+// Kustomize in their place, and comes out with the namespace, the prefix and the suffix that they would get.
+type standIn struct {
+	objects []Object
+}
+
+const (
+	standInGroup = "stand-in.tidemark.dev"
+	standInName  = "tidemark-stand-in"
+)
+
+func (l *level) addStandIn(_, to *types.Kustomization) error {
+	if len(l.standIn.objects) == 0 {
+		return nil
+	}
+	kind := fmt.Sprint("StandIn", len(l.standIns))
+	l.standIns[kind] = &l.standIn
+	name, err := l.write(l.file, fmt.Appendf(nil, "apiVersion: %s/v1\nkind: %s\nmetadata:\n  name: %s\n", standInGroup, kind, standInName))
+	to.Resources = append(to.Resources, name)
+	return err
+}
+
+// resolveStandIn returns the objects that one from Kustomize stands for, which is mostly itself.
+func (s *stage) resolveStandIn(built Object) []Object {
+	in := s.standIns[built.Kind]
+	if in == nil || !built.Is(standInGroup, built.Kind) {
+		return []Object{built}
+	}
+	prefix, suffix, _ := strings.Cut(built.Name, standInName)
+	objects := slices.Clone(in.objects)
+	for i := range objects {
+		o := &objects[i]
+		switch {
+		case o.Release != nil:
+			release := *o.Release
+			release.NamePrefix, release.NameSuffix = prefix, suffix
+			o.Release = &release
+		case o.Patch.IsExact:
+			o.Name = prefix + o.Name + suffix
+		case o.Name != "":
+			o.Name = regexp.QuoteMeta(prefix) + "(?:" + o.Name + ")" + regexp.QuoteMeta(suffix)
+		}
+		o.Namespace = cmp.Or(built.Namespace, o.Namespace)
+	}
+	return objects
+}

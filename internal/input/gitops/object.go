@@ -1,0 +1,135 @@
+package gitops
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+)
+
+// Root is one deployment of a directory or a file. A directory that is deployed twice has two roots.
+type Root struct {
+	// Path is the directory or the file. It is empty if the source is another repository or a chart.
+	Path string
+	// Deployer is the object of Flux or Argo CD that deploys it, or nil.
+	Deployer *Object
+	// Cluster is the name that the deployer has for its cluster, or "".
+	Cluster string
+	// Kustomization is the file in Path, or "" if there is none.
+	Kustomization string
+	// NamePrefix and NameSuffix are added to names after the patches of this root.
+	NamePrefix, NameSuffix string
+
+	id    string
+	start string          // the first root on the way from which it was found
+	files map[string]bool // see reading.files
+}
+
+// String names the root for people.
+func (r *Root) String() string {
+	switch {
+	case r.Deployer != nil:
+		return r.Deployer.Kind + " " + r.Deployer.Name + " in " + r.Deployer.Root.start
+	case r.Kustomization != "":
+		return r.Kustomization
+	default:
+		return r.Path
+	}
+}
+
+// Reads reports whether a file was read for this root itself.
+func (r *Root) Reads(file string) bool {
+	_, ok := r.files[file]
+	return ok
+}
+
+// IsOfCluster reports whether Argo CD deploys the root to a cluster of some name, or whether it comes from a directory of that name.
+func (r *Root) IsOfCluster(name string) bool {
+	return name != "" && (r.Cluster == name || slices.Contains(strings.Split(r.start+"/"+r.Path, "/"), name))
+}
+
+// Object is something that is deployed: a Kubernetes object, a Helm release, or a patch for an object that cannot be rendered.
+type Object struct {
+	Root *Root
+
+	APIVersion, Kind string
+	Namespace, Name  string // the namespace is empty if the repository does not tell it
+	// Tree is the object, the values of the release or the patch.
+	Tree map[string]any
+
+	// Release is set if the object is a Helm release.
+	Release *Release
+	// Patch is set if the object stands for what a patch does to objects from a chart or from another repository.
+	Patch *Patch
+	// IsIncluded says that the object is from a kustomization that others include, and that is probably not deployed by itself.
+	IsIncluded bool
+
+	index  int     // among the objects of its root
+	patch  int     // from 1 on, among the patches of the HelmRelease with that index
+	inputs []*Root // others that have some of its values
+}
+
+// ID identifies an object in all renderings of a repository, as long as edits add or remove none.
+type ID struct {
+	root         string
+	index, patch int
+}
+
+// ID returns the identity of the object. Its name is not enough: that of a generated ConfigMap changes with the content.
+func (o *Object) ID() ID { return ID{o.Root.id, o.index, o.patch} }
+
+func newObject(tree map[string]any) Object {
+	return Object{
+		APIVersion: Text(tree, "apiVersion"), Kind: Text(tree, "kind"),
+		Namespace: Text(tree, "metadata", "namespace"), Name: Text(tree, "metadata", "name"), Tree: tree,
+	}
+}
+
+// objectsIn returns the objects in a document, which may be a List.
+func objectsIn(document any) (objects []Object) {
+	for _, tree := range append([]any{document}, Items(document, "items")...) {
+		if o := newObject(Map(tree)); o.Kind != "" && o.Name != "" {
+			objects = append(objects, o)
+		}
+	}
+	return objects
+}
+
+// Is reports whether the object is of a kind in an API group.
+func (o *Object) Is(group, kind string) bool {
+	return o.Kind == kind && strings.HasPrefix(o.APIVersion, group+"/")
+}
+
+// String names the object for people: "Deployment shop/web (prod/kustomization.yaml)".
+func (o *Object) String() string {
+	name := o.Name
+	if o.Namespace != "" {
+		name = o.Namespace + "/" + o.Name
+	}
+	if o.Patch != nil && !o.Patch.IsExact {
+		return fmt.Sprintf("whatever its patch selects outside the repository (%s)", o.Root)
+	}
+	return fmt.Sprintf("%s %s (%s)", o.Kind, name, o.Root)
+}
+
+// Files returns the files from which the object may have its values, sorted. Those of its deployers count, as they may pass patches on.
+func (o *Object) Files() []string {
+	files := map[string]bool{}
+	for _, root := range append([]*Root{o.Root}, o.inputs...) {
+		for ; root != nil; root = root.parent() {
+			for name, isContent := range root.files {
+				if isContent {
+					files[name] = true
+				}
+			}
+		}
+	}
+	return slices.Sorted(maps.Keys(files))
+}
+
+func (r *Root) parent() *Root {
+	if r.Deployer == nil {
+		return nil
+	}
+	return r.Deployer.Root
+}

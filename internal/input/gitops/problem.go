@@ -1,0 +1,147 @@
+package gitops
+
+import (
+	"bytes"
+	"fmt"
+	"io/fs"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// Problem is something that cannot be rendered.
+type Problem struct {
+	// Message is a sentence that names it.
+	Message string
+
+	mayInclude map[string]bool
+}
+
+// MayInclude reports whether what cannot be rendered may use a file. Nobody can tell what an edit of that file would change.
+func (p *Problem) MayInclude(file string) bool { return p.mayInclude[file] }
+
+// newProblem returns a problem that may include some files and directories, with all that their kustomizations name.
+func (r *Rendering) newProblem(message string, paths ...string) Problem {
+	p := Problem{Message: message, mayInclude: map[string]bool{}}
+	for _, name := range paths {
+		resolved, isDirectory, err := r.repository.resolve(name)
+		switch {
+		case err != nil:
+		case !isDirectory:
+			r.addNamed(&p, name)
+		case r.repository.kustomizationIn(resolved) != "":
+			r.addNamed(&p, r.repository.kustomizationIn(resolved))
+		default:
+			for _, file := range r.repository.filesIn(resolved) {
+				r.addNamed(&p, file)
+			}
+		}
+	}
+	return p
+}
+
+var pathWord = regexp.MustCompile(`[^\s"',=:\[\]{}]+`)
+
+// addNamed adds a file to a problem. If that is a kustomization, it may be broken, so each of its words counts as a path.
+func (r *Rendering) addNamed(p *Problem, name string) {
+	resolved, _, err := r.repository.resolve(name)
+	if _, isKnown := p.mayInclude[name]; isKnown || err != nil {
+		return
+	}
+	p.mayInclude[name], p.mayInclude[resolved] = true, true
+	if !IsKustomization(name) {
+		return
+	}
+	content, _ := r.Read(resolved) // What cannot be read names nothing.
+	tried := map[string]bool{}
+	for line := range strings.Lines(string(content)) {
+		line, _, _ = strings.Cut(line, "#")
+		for _, word := range pathWord.FindAllString(line, -1) {
+			if tried[word] {
+				continue
+			}
+			tried[word] = true
+			candidates := []string{path.Join(path.Dir(name), word)}
+			if !r.repository.has(candidates[0]) {
+				candidates = r.repository.ownPaths(word)
+			}
+			for _, other := range candidates {
+				if directory, ok := r.repository.directory(other); ok {
+					other = r.repository.kustomizationIn(directory)
+				}
+				r.addNamed(p, other)
+			}
+		}
+	}
+}
+
+// ownPaths returns the path in this repository that the URL of a remote resource may stand for, if there is one. Overlays use that to pin
+// a version of their base.
+func (r *Repository) ownPaths(url string) []string {
+	url, _, _ = strings.Cut(url, "?")
+	if strings.HasPrefix(url, ".") {
+		return nil
+	}
+	segments := strings.FieldsFunc(url, func(c rune) bool { return c == '/' })
+	for i := 2; i < min(len(segments), 20); i++ { // A host and a repository come first.
+		name := path.Join(segments[i:]...)
+		if !r.has(name) {
+			continue
+		}
+		isNamed := func(segment string) bool { return r.hasRemote(strings.TrimSuffix(segment, ".git")) }
+		if !strings.Contains(r.gitConfig, "[remote ") || slices.ContainsFunc(segments[1:i], isNamed) {
+			return []string{name}
+		}
+	}
+	return nil
+}
+
+// hasRemote reports whether the URL of one of Git's remotes ends in a name.
+func (r *Repository) hasRemote(name string) bool {
+	return strings.Contains(r.gitConfig, "/"+name+".git") || strings.Contains(r.gitConfig, "/"+name+"\n")
+}
+
+var (
+	placeholders = regexp.MustCompile(`\{\{.*?\}\}`)
+	deployerKind = regexp.MustCompile(`(?m)^kind: *(Application|Kustomization)\s*$`)
+	pathField    = regexp.MustCompile(`(?m)^[ -]*path: *(.+)$`)
+)
+
+// matchesOf returns the paths that a path with placeholders of a template may become. One that has nothing else could be anything, in
+// any repository, and so gives none.
+func (r *Repository) matchesOf(template string) []string {
+	pattern := path.Clean(strings.TrimLeft(placeholders.ReplaceAllString(template, "*"), "/"))
+	if strings.Trim(pattern, "*/.") == "" {
+		return nil
+	}
+	matches, _ := fs.Glob(r.root.FS(), pattern) // A malformed pattern matches nothing.
+	return matches
+}
+
+// isTemplateOfDeployer reports whether a file is a template from which Helm or another tool makes objects of Flux or Argo CD.
+func isTemplateOfDeployer(content []byte, objects []Object) bool {
+	if !bytes.Contains(content, []byte("{{")) || !deployerKind.Match(content) {
+		return false
+	}
+	// Values may have placeholders for their chart. Those are in strings, whereas YAML reads any other as a map with an empty key.
+	return len(objects) == 0 || slices.ContainsFunc(objects, func(o Object) bool { return hasEmptyKey(o.Tree) })
+}
+
+func hasEmptyKey(tree any) bool {
+	for key, value := range Map(tree) {
+		if key == "" || hasEmptyKey(value) {
+			return true
+		}
+	}
+	return slices.ContainsFunc(Items(tree), hasEmptyKey)
+}
+
+// templateProblem returns the problem of such a template, which may deploy the paths that it names any number of times.
+func (r *Rendering) templateProblem(name string, content []byte) Problem {
+	var paths []string
+	for _, match := range pathField.FindAllSubmatch(content, 100) {
+		paths = append(paths, r.repository.matchesOf(strings.Trim(string(match[1]), "\"' \r"))...)
+	}
+	return r.newProblem(fmt.Sprintf("%s cannot be rendered: it is a template of objects of Flux or Argo CD", name), paths...)
+}

@@ -1,0 +1,88 @@
+package gitops
+
+import (
+	"bytes"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"os"
+	"path"
+)
+
+// Change is the new content of a file. Like all content in this package, it is without the schemas of CRDs.
+type Change struct {
+	Path          string
+	Before, After []byte
+}
+
+// replacement is a change that is ready to be made, and to be taken back.
+type replacement struct {
+	path          string
+	before, after string // temporary files beside it
+}
+
+// Save makes all changes or none. It fails if a file has changed since it was read.
+func (r *Repository) Save(changes []Change) error { return r.save(changes, r.root.Rename) }
+
+func (r *Repository) save(changes []Change, rename func(from, to string) error) error {
+	var replacements []replacement
+	defer func() {
+		for _, done := range replacements { // Those that were renamed are gone.
+			_, _ = r.root.Remove(done.before), r.root.Remove(done.after)
+		}
+	}()
+	for _, change := range changes {
+		prefix := path.Join(path.Dir(change.Path), ".tidemark-"+rand.Text())
+		next := replacement{change.Path, prefix + "-before", prefix + "-after"}
+		replacements = append(replacements, next)
+		if err := r.prepare(change, next); err != nil {
+			return fmt.Errorf("%s: %w; no file has been changed", change.Path, err)
+		}
+	}
+	for i, next := range replacements {
+		err := rename(next.after, next.path)
+		if err == nil {
+			continue
+		}
+		for _, done := range replacements[:i] {
+			if undoErr := r.root.Rename(done.before, done.path); undoErr != nil {
+				return fmt.Errorf("%s: %w; some files have been changed, and restoring them has failed too: %w", next.path, err, undoErr)
+			}
+		}
+		return fmt.Errorf("%s: %w; no file has been changed", next.path, err)
+	}
+	return nil
+}
+
+// prepare writes the old and the new content of a file beside it. Taking a change back then needs no room on the disk.
+func (r *Repository) prepare(change Change, to replacement) error {
+	if !r.MayWrite(change.Path) {
+		return errors.New("it is outside the directory that may be written to")
+	}
+	info, err := r.root.Stat(change.Path)
+	if err != nil {
+		return err
+	}
+	before, err := r.readAll(change.Path)
+	if err != nil {
+		return err
+	}
+	rest, schemas := cutSchemas(before)
+	if !bytes.Equal(rest, change.Before) {
+		return errors.New("it has changed since it was read")
+	}
+	after, err := restoreSchemas(change.After, schemas)
+	if err != nil {
+		return err
+	}
+	return errors.Join(r.create(to.before, before, info.Mode().Perm()), r.create(to.after, after, info.Mode().Perm()))
+}
+
+func (r *Repository) create(name string, content []byte, mode os.FileMode) error {
+	file, err := r.root.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = file.Write(content)
+	return errors.Join(err, file.Chmod(mode), file.Sync(), file.Close())
+}

@@ -1,0 +1,60 @@
+package yamledit
+
+import (
+	"errors"
+	"strings"
+
+	"go.yaml.in/yaml/v4"
+)
+
+// A node takes about 200 bytes, and whoever renders a file makes several copies. So the size of a text says little: 16 MiB of "1," are
+// 8 million nodes, and ten lines of aliases may stand for a billion.
+const (
+	maxNodes = 250_000
+	maxDepth = 200
+)
+
+// ErrTooLarge says that a text has more nodes, or deeper ones, than any manifest.
+var ErrTooLarge = errors.New("it has more than 250,000 keys and values, or more than 200 levels of them")
+
+// mayBeTooLarge reports whether a text is too large to be parsed for counting its nodes. Each needs one of a few characters. Strings and
+// comments may have those too, so the limit is a multiple of that for nodes.
+func mayBeTooLarge(text string) bool {
+	separators := 0
+	for _, separator := range []string{",", ":", "- ", "-\t", "-\n", "-\r", "[", "{", "?"} {
+		separators += strings.Count(text, separator)
+	}
+	return separators > 3*maxNodes
+}
+
+// checkSize returns ErrTooLarge if documents pass a limit once their aliases are replaced.
+func checkSize(documents []*yaml.Node) error {
+	if Count(documents) > maxNodes {
+		return ErrTooLarge
+	}
+	return nil
+}
+
+// Count returns the number of nodes in some documents, with what their aliases stand for. It stops above the limit for a file.
+func Count(documents []*yaml.Node) (nodes int) {
+	var add func(n *yaml.Node, depth int)
+	add = func(n *yaml.Node, depth int) {
+		nodes++
+		if depth > maxDepth { // An alias inside its own anchor ends here too.
+			nodes += maxNodes
+		}
+		if nodes > maxNodes {
+			return
+		}
+		if n.Alias != nil {
+			add(n.Alias, depth+1)
+		}
+		for _, child := range n.Content {
+			add(child, depth+1)
+		}
+	}
+	for _, document := range documents {
+		add(document, 0)
+	}
+	return nodes
+}

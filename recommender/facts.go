@@ -36,10 +36,11 @@ func newFacts(p *Policy, h History) *facts {
 	f.findPins()
 	f.readSettings()
 	f.checkBursts()
-	f.useFineSteps()
+	f.useFineSteps(f.followsLoad)
 	f.useWholeCores()
 	f.findPlannedResizes()
 	f.rule = p.Rule.Need(&h)
+	f.useFineSteps(f.isTiny)
 	f.findLastingCPU()
 	f.returnFromPlans()
 	return f
@@ -92,13 +93,23 @@ func (f *facts) mayHavePinnedCores() bool {
 	return cpu.RequestMillis%core == 0 && cpu.RequestMillis == cpu.LimitMillis && f.history.Current.MemoryBytes == f.history.Limits.MemoryBytes
 }
 
-// useFineSteps gives the policy its fine step for each request that follows the load.
-func (f *facts) useFineSteps() {
+// useFineSteps gives the policy its fine step for each request that meets a condition.
+func (f *facts) useFineSteps(meets func(size.Resource) bool) {
 	for _, r := range size.Resources {
-		if step := f.policy.FineStep.Get(r); step > 0 && f.followsLoad(r) {
+		if step := f.policy.FineStep.Get(r); step > 0 && meets(r) {
 			fine := *f.policy
 			fine.Step.Set(r, step)
 			f.policy = &fine
 		}
 	}
+}
+
+// isTiny reports whether a request and the need for it are below the first step of the policy. Rounding up to that would multiply the
+// request, for no need.
+func (f *facts) isTiny(r size.Resource) bool {
+	if f.policy.relatesResources() {
+		return false // The steps of CPU and memory belong together.
+	}
+	current := f.history.Current.Get(r)
+	return current > 0 && max(current, f.rule.Size.Get(r)) < f.policy.Step.Get(r)
 }

@@ -184,13 +184,24 @@ func (d *Decision) highestFloor(r size.Resource, meets func(*Floor) bool) *Floor
 // markDeciding marks the floor that sets the request, or else one that sets a limit above the request.
 func (d *draft) markDeciding(r size.Resource) {
 	setsRequest := d.highestFloor(r, func(f *Floor) bool { return f.request >= d.Need.Get(r) })
-	if floor := cmp.Or(setsRequest, d.limitFloor(r)); floor != nil {
+	if floor := cmp.Or(d.troubleAt(r, setsRequest), setsRequest, d.limitFloor(r)); floor != nil {
 		floor.Decides = true
 		// A fifth of a fleet would be due at the end of each slot, for a scale-down that can wait for the sweep.
 		if floor.Temporary || !floor.slides {
 			d.expireAt(floor.End)
 		}
 	}
+}
+
+// troubleAt returns a floor from trouble that gives the same size as the highest one, which may be nil. After a rescue, the page cache
+// and other floors keep whatever the service has. That is the amount for the kill, rounded up, so they would seem to be its cause.
+func (d *draft) troubleAt(r size.Resource, highest *Floor) *Floor {
+	if highest == nil || highest.request != d.Current.Get(r) || r != size.Memory {
+		return nil
+	}
+	return d.highestFloor(r, func(f *Floor) bool {
+		return reason.Risk(f.Cause.Code) != "" && f.request > 0 && d.policy.roundUp(r, f.request) >= highest.request
+	})
 }
 
 // applyNeeds applies the floors that are no holds. Each of the highest gives a reason, and so does each that tells of a shortage.

@@ -41,7 +41,7 @@ func (d *draft) applyGuardrails(guardrails []guardrail) {
 				continue
 			}
 			if why, end := guardrail.ask(d, r); why.Code != "" {
-				d.held = append(d.held, why)
+				d.addHold(r, why)
 				for _, held := range d.policy.movingWith(r) {
 					target.Set(held, d.Current.Get(held))
 					d.holdBack(held, why, end)
@@ -70,6 +70,17 @@ func (d *draft) applyGuardrails(guardrails []guardrail) {
 	d.Reasons = append(d.held, d.Reasons...)
 	if d.State != StateLimited {
 		d.State = StateHeld
+	}
+}
+
+// addHold notes why the change of a resource is held back. What keeps a service from relief weighs most, and so comes first: for an OOM
+// kill, people need to read why memory stays, and not why CPU does.
+func (d *draft) addHold(r size.Resource, why Reason) {
+	isShort := d.highestFloor(r, func(f *Floor) bool { return f.Urgent || reason.Risk(f.Cause.Code) != "" }) != nil
+	if isShort && d.raises(r) && d.heldBy[r].Code == "" {
+		d.held = slices.Insert(d.held, 0, why)
+	} else {
+		d.held = append(d.held, why)
 	}
 }
 

@@ -22,6 +22,7 @@ type Pods struct {
 	SettingFollows   bool   // the owner says that the engine's setting follows the memory limit
 	Engine           string // of which the container shows signs
 	SettingIsDefault bool   // nothing in its spec sets it, so its setting is the engine's default
+	SettingInRequest bool   // its operator refuses a memory request that is below the setting
 	StatedSetting    string // the workload's annotation; see [StatedSetting.Set]
 
 	SlowCPUResize  bool   // a change of CPU takes a restart or a new pod, or is applied by something that sets no limits

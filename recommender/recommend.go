@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/tidemark-project/tidemark/internal/reason"
@@ -44,6 +45,8 @@ func (d *draft) fitNeed() {
 		if step := d.step(r); step != nil {
 			if !d.explained[r] && d.Recommended.Get(r) != d.Current.Get(r) {
 				d.because(r, d.ruleCause(r), step.Text)
+			} else {
+				d.explainByUsage(r, step)
 			}
 			d.conclude(r)
 			unit := [...]string{"cpu_millis", "memory_bytes", "replicas"}[r]
@@ -56,6 +59,23 @@ func (d *draft) fitNeed() {
 	}
 	if len(d.limited) > 0 {
 		d.State, d.Reasons = StateLimited, append(d.limited, d.Reasons...)
+	}
+}
+
+// explainByUsage puts the usage before the floor at which a scale-down ends. The floor alone would say why the service keeps some of a
+// resource, but not why it loses the rest.
+func (d *draft) explainByUsage(r size.Resource, step *Step) {
+	if d.Recommended.Get(r) >= d.lastingSize().Get(r) || d.rule.Size.Get(r) == 0 {
+		return
+	}
+	if d.followsPin(r) {
+		return // A person has asked for the size, whatever the usage.
+	}
+	isFloor := func(why Reason) bool {
+		return d.highestFloor(r, func(f *Floor) bool { return f.Cause == why }) != nil
+	}
+	if i := slices.IndexFunc(d.Reasons, isFloor); i >= 0 && len(step.Lines) > 0 {
+		d.Reasons = slices.Insert(d.Reasons, i, Reason{d.ruleCause(r), step.Lines[0].Text})
 	}
 }
 

@@ -96,7 +96,8 @@ func (f *facts) withStatedSetting(settings []Setting) []Setting {
 	return []Setting{s}
 }
 
-// unknownSetting keeps the memory limit of a container that has data or shows signs of an engine, while its setting is unknown.
+// unknownSetting keeps the memory limit of a container that has data or shows signs of an engine, while its setting is unknown. It also keeps
+// a request below the limit if an operator compares that with the setting.
 func unknownSetting(f *facts) []Floor {
 	h, s := f.history, &f.setting
 	engine := cmp.Or(s.Engine, h.Pods.Engine)
@@ -104,7 +105,13 @@ func unknownSetting(f *facts) []Floor {
 	hasNoMaximum := s.FromEngine || s.Mode == SettingFixed
 	isKnown := s.Bytes > 0 || hasNoMaximum || stated.None || h.Pods.SettingFollows
 	mayHaveOne := engine != "" || h.Pods.Stateful && !f.policy.ForSidecar
-	if !h.Pods.Known || !f.ruleSizes(size.Memory) || !f.memoryLimitMayFall() || err == nil && (isKnown || !mayHaveOne) {
+	if !h.Pods.Known || !f.ruleSizes(size.Memory) {
+		return nil
+	}
+	if !f.memoryLimitMayFall() && !h.Pods.SettingInRequest {
+		return nil // A lower request takes nothing away that the engine may use.
+	}
+	if err == nil && (isKnown || !mayHaveOne) {
 		return nil
 	}
 	message := "it has data, and its cache or heap may be configured to use more than it has so far"

@@ -57,6 +57,9 @@ func (w *Workload) containerLabels(containers []Container, name string, previous
 	if isDefault {
 		labels[labelname.SettingIsDefault] = "true"
 	}
+	if slices.Contains(w.SettingsInRequest, name) {
+		labels[labelname.SettingInRequest] = "true"
+	}
 	if !w.hasRealPods() {
 		for _, label := range []string{labelname.SlowCPUResize, labelname.Engine, labelname.SettingIsDefault} {
 			labels[label] = cmp.Or(labels[label], previous[label])

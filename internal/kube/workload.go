@@ -35,6 +35,8 @@ type Workload struct {
 	Template      []Container // those of its pod template with the init containers, if the source sees that
 	MemorySetting string      // its annotation labelname.MemorySetting
 	CopiedTo      string      // the name of its Ref.Copy, if it has one
+
+	SettingsInRequest []string // the containers whose memory request its operator compares with the setting of their engine
 }
 
 // RunsJobs reports whether the workload's pods end by themselves.

@@ -65,6 +65,8 @@ const (
 	Engine = OwnPrefix + "engine"
 	// SettingIsDefault is "true" if the setting that the source reports is that engine's default.
 	SettingIsDefault = OwnPrefix + "setting-is-default"
+	// SettingInRequest is "true" if the operator refuses a memory request that is below the setting.
+	SettingInRequest = OwnPrefix + "setting-in-request"
 	// MemorySetting is what the owner says about its setting. Sources copy it from the annotation of the same name.
 	MemorySetting = OwnPrefix + "memory-setting"
 	// SettingFollows is "true" if the engine's setting follows the memory limit. The workload's owner sets it, not a source.
@@ -83,6 +85,7 @@ var Derived = []string{
 	Stateful, PodLevelResources, InitKilled, InitCrashing, InitContainer,
 	AutoscalerCPUPercent, AutoscalerMemoryPercent, AutoscalerMin, AutoscalerMax, SlowCPUResize,
 	CPUReadAtStart, InitFollows, InitReservesCPU, InitReservesMemory, CopiedTo, PodsDiffer, Engine, SettingIsDefault, MemorySetting,
+	SettingInRequest,
 }
 
 // OfAutoscaler are those that tell of a service's autoscaler.
@@ -105,7 +108,8 @@ func AddFacts(h *recommender.History, labels map[string]string) {
 		PodLevelResources: labels[PodLevelResources] == "true", SlowCPUResize: h.Pods.SlowCPUResize || labels[SlowCPUResize] != "",
 		FailingInit: cmp.Or(labels[InitKilled], labels[InitCrashing]), InitKilled: labels[InitKilled] != "",
 		Engine: labels[Engine], SettingIsDefault: labels[SettingIsDefault] == "true", StatedSetting: labels[MemorySetting], CopiedTo: labels[CopiedTo],
-		PinnedCores: labels[SlowCPUResize] == PinnedCores, CPUReadAtStart: labels[CPUReadAtStart], FollowingInit: labels[InitFollows],
+		SettingInRequest: labels[SettingInRequest] == "true",
+		PinnedCores:      labels[SlowCPUResize] == PinnedCores, CPUReadAtStart: labels[CPUReadAtStart], FollowingInit: labels[InitFollows],
 		Reserved: [2]recommender.Reservation{reservation(labels[InitReservesCPU]), reservation(labels[InitReservesMemory])},
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/kube/operator"
 	"github.com/tidemark-project/tidemark/internal/model"
 )
 
@@ -223,6 +224,7 @@ func (c *cluster) workload(ref kube.Ref) *kube.Workload {
 	}
 	w := &kube.Workload{Ref: ref, UID: top.uid, Labels: kube.Labels(ref.Kind, top.labels), Replicas: top.replicas, OptedOut: top.optedOut}
 	w.MemorySetting, w.Template = top.memorySetting, slices.Concat(top.template, top.templateInits)
+	w.SettingsInRequest = operator.BuiltInFor(ref.Kind).SettingsInRequest()
 	if _, mayBeCopy := ref.Copy().Original(); mayBeCopy && c.controllers[ref.Copy()] != nil && c.controllers[ref.Copy()].isOwned && !top.isOwned {
 		w.CopiedTo = ref.Copy().Name
 	}

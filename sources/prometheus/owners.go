@@ -6,6 +6,7 @@ import (
 	"github.com/prometheus/common/model"
 
 	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/kube/operator"
 )
 
 // Kubernetes names a ReplicaSet after its Deployment and a hash, and a Job after its CronJob and the minute of its run.
@@ -35,6 +36,7 @@ var declaringSeries = map[string]string{
 func (f *fleet) addWorkload(ref kube.Ref) *workload {
 	if f.workloads[ref] == nil {
 		f.workloads[ref] = &workload{Workload: kube.Workload{Ref: ref, Labels: kube.Labels(ref.Kind, nil)}}
+		f.workloads[ref].SettingsInRequest = operator.BuiltInFor(ref.Kind).SettingsInRequest()
 	}
 	return f.workloads[ref]
 }

@@ -75,6 +75,7 @@ type Kind struct {
 type part struct {
 	labels         map[string]string // of the workload
 	item           Path              // in the workload; its value is $item
+	workloadName   namePattern
 	container      string
 	resources      Path
 	replicas       Path
@@ -90,6 +91,8 @@ type setting struct {
 	share  float64 // 0 if it keeps the share that it has, which takes SettingAnnotation
 	suffix string  // after the number of MiB
 	unset  string  // what the engine takes if the resource has no value
+
+	isWithinRequest bool // the operator refuses a memory request below it
 }
 
 // WorkloadType returns the kind that sources report as the workload, unless that is a StatefulSet or a Deployment.
@@ -225,6 +228,7 @@ func readPart(r *yamlfile.Reader, n yamlfile.Node) part {
 	readFields(r, n, yamlfile.Fields{
 		{Name: "labels", To: &labels},
 		{Name: "item", To: fixedPath{&p.item}},
+		{Name: "workload_name", To: &p.workloadName},
 		{Name: "container", To: &word{&p.container, validation.IsDNS1123Label}},
 		{Name: "resources", To: &p.resources},
 		{Name: "replicas", To: &p.replicas},
@@ -239,6 +243,7 @@ func readPart(r *yamlfile.Reader, n yamlfile.Node) part {
 			{Name: "share", To: (*yamlfile.Percent)(&p.setting.share)},
 			{Name: "suffix", To: &p.setting.suffix},
 			{Name: "default", To: &p.setting.unset},
+			{Name: "within_request", To: (*yamlfile.Bool)(&p.setting.isWithinRequest)},
 		}, "path", "suffix")
 	}
 	p.labels = readLabels(r, labels)

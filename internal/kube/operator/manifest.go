@@ -1,13 +1,20 @@
 package operator
 
 import (
+	"fmt"
 	"iter"
+	"path"
+	"regexp"
 	"slices"
+	"strings"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/tidemark-project/tidemark/internal/labelname"
 )
 
-// This file finds the place of a size in a manifest from what the server knows of a service, without the object.
+// This file finds the place of a size in a manifest from what the server knows of a service.
 
 const managedByLabel = "app.kubernetes.io/managed-by"
 
@@ -17,8 +24,8 @@ type Workload struct {
 	Labels     map[string]string
 }
 
-// label returns a label under its own name, or under the one that kube-state-metrics gives it.
-func (w Workload) label(name string) string {
+// Label returns a label under its own name, or under the one that kube-state-metrics gives it.
+func (w Workload) Label(name string) string {
 	if value, ok := w.Labels[name]; ok {
 		return value
 	}
@@ -28,7 +35,7 @@ func (w Workload) label(name string) string {
 // has reports whether the workload has all of some labels.
 func (w Workload) has(labels map[string]string) bool {
 	for name, value := range labels {
-		if w.label(name) != value {
+		if w.Label(name) != value {
 			return false
 		}
 	}
@@ -36,18 +43,18 @@ func (w Workload) has(labels map[string]string) bool {
 }
 
 // ManagedBy returns the tool that the workload names as its manager, or "".
-func (w Workload) ManagedBy() string { return w.label(managedByLabel) }
+func (w Workload) ManagedBy() string { return w.Label(managedByLabel) }
 
 // Owner returns the first of the kinds, or else of the built-in ones, that a workload is or belongs to. The name is that of the
 // custom resource, and empty if the workload does not tell it.
 func (w Workload) Owner(kinds []*Kind) (kind *Kind, name string) {
 	for _, k := range slices.Concat(kinds, builtInKinds()) {
-		isLabelled := k.nameLabel != "" && w.label(k.nameLabel) != "" && w.has(k.workloadLabels) && (k.managedBy == "" || k.managedBy == w.ManagedBy())
+		isLabelled := k.nameLabel != "" && w.Label(k.nameLabel) != "" && w.has(k.workloadLabels) && (k.managedBy == "" || k.managedBy == w.ManagedBy())
 		switch {
 		case k.Kind == w.Kind:
 			return k, w.Name
 		case k.WorkloadType().Kind == w.Kind, isLabelled:
-			return k, w.label(k.nameLabel)
+			return k, w.Label(k.nameLabel)
 		}
 	}
 	return nil, ""
@@ -61,6 +68,89 @@ func (k *Kind) ResourcesPath(w Workload, container string) Path {
 		}
 	}
 	return nil
+}
+
+// Describes returns the first of the kinds, or else of the built-in ones, that an object is of, or nil.
+func Describes(kinds []*Kind, apiVersion, kind string) *Kind {
+	for _, k := range slices.Concat(kinds, builtInKinds()) {
+		if k.Is(metav1.OwnerReference{APIVersion: apiVersion, Kind: kind}) {
+			return k
+		}
+	}
+	return nil
+}
+
+// ResourcesIn returns where a custom resource may have the requests and limits of a container. It returns nothing unless the resource
+// makes the workload, by the workload's labels or else by its name. There are several paths if neither tells the item of a list.
+func (k *Kind) ResourcesIn(resource map[string]any, w Workload, container string) (paths []Path) {
+	owner, ownerName := w.Owner([]*Kind{k})
+	isOwner := owner == k && ownerName == textAt(resource["metadata"], "name")
+	if owner != nil && ownerName != "" && !isOwner {
+		return nil
+	}
+	for _, p := range k.parts {
+		if p.container != "" && p.container != container {
+			continue
+		}
+		items := []string{""}
+		if p.resources.index(itemVariable) >= 0 {
+			items = p.resources.choices(itemVariable, resource)
+		}
+		for _, item := range items {
+			isLabelled := isOwner && w.has(p.labels) && item == p.itemLabel(w)
+			if isLabelled || (k.mayMake(w.Kind) && p.workloadName.matches(w.Name, resource, item)) {
+				paths = append(paths, p.resources.with(itemVariable, item).with(containerVariable, container))
+			}
+		}
+	}
+	return paths
+}
+
+// itemLabel returns the value of $item for a workload, if one of its labels has that.
+func (p *part) itemLabel(w Workload) string {
+	if keys, _ := p.item.Keys(); len(keys) == 3 && keys[0] == "metadata" && keys[1] == "labels" {
+		return w.Label(keys[2])
+	}
+	return ""
+}
+
+func (k *Kind) mayMake(workloadKind string) bool {
+	if k.Workload != nil {
+		return k.Workload.Kind == workloadKind
+	}
+	return workloadKind == "StatefulSet" || workloadKind == "Deployment"
+}
+
+// namePattern is how an operator names a workload, such as {metadata.name}-$item. A star stands for any text.
+type namePattern struct {
+	text   string
+	fields map[string]Path // by their text, with its braces
+}
+
+var nameField = regexp.MustCompile(`\{[^{}]*\}`)
+
+func (p *namePattern) UnmarshalText(text []byte) error {
+	p.text, p.fields = string(text), map[string]Path{}
+	for _, field := range nameField.FindAllString(p.text, -1) {
+		var fieldPath Path
+		if err := (fixedPath{&fieldPath}).UnmarshalText([]byte(strings.Trim(field, "{}"))); err != nil {
+			return err
+		}
+		p.fields[field] = fieldPath
+	}
+	rest := strings.NewReplacer(itemVariable, "", "*", "").Replace(nameField.ReplaceAllString(p.text, ""))
+	if len(p.fields) == 0 || len(validation.IsDNS1123Subdomain("a"+rest+"a")) > 0 {
+		return fmt.Errorf(`%.80q is no name of a workload: write one with a field of the resource, such as "{metadata.name}-%s"`, text, itemVariable)
+	}
+	return nil
+}
+
+func (p *namePattern) matches(name string, resource map[string]any, item string) bool {
+	pattern := nameField.ReplaceAllStringFunc(strings.ReplaceAll(p.text, itemVariable, item), func(field string) string {
+		return p.fields[field].text(resource)
+	})
+	isMatch, _ := path.Match(pattern, name) // A malformed pattern matches nothing.
+	return isMatch
 }
 
 // Keys returns the keys that lead through nested maps, and false if the path selects an item of a list.

@@ -31,10 +31,15 @@ func (r *Resource) String() string { return r.GetKind() + " " + r.GetName() }
 
 // TemplateRef returns the object that has the resource's pod template. The name is empty if it has its own.
 func (r *Resource) TemplateRef() (kind, name string) {
-	if r.Kind.templateRef == nil {
+	return r.Kind.TemplateRef(r.Object)
+}
+
+// TemplateRef is like that of a Resource, for one that is given as a map.
+func (k *Kind) TemplateRef(resource map[string]any) (kind, name string) {
+	if k.templateRef == nil {
 		return "", ""
 	}
-	ref, _, _ := r.Kind.templateRef.find(r.Object)
+	ref, _, _ := k.templateRef.find(resource)
 	return textAt(ref, "kind"), textAt(ref, "name")
 }
 

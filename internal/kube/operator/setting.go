@@ -22,3 +22,17 @@ func (k *Kind) Settings(resource map[string]any) map[string]map[string]string {
 	}
 	return settings
 }
+
+// SettingsInRequest returns the containers for which the operator refuses a memory request below the setting of their engine. The kind may
+// be nil.
+func (k *Kind) SettingsInRequest() (containers []string) {
+	if k == nil {
+		return nil
+	}
+	for _, p := range k.parts {
+		if p.setting.isWithinRequest {
+			containers = append(containers, p.container)
+		}
+	}
+	return containers
+}

@@ -14,5 +14,6 @@ ready:
   status.status: Completed
 parts:
   - item: spec.template.metadata.name
+    workload_name: chi-{metadata.name}-*
     resources: spec.templates.podTemplates[name=$item].spec.containers[name=$container].resources
     fixed_replicas: each StatefulSet is one host, and the layout sets their number

@@ -20,4 +20,4 @@ parts:
     replicas: spec.instances
     deletes_volumes: true
     min_replicas: 2
-    setting: {path: spec.postgresql.parameters.shared_buffers, suffix: MB, default: 128MB}
+    setting: {path: spec.postgresql.parameters.shared_buffers, suffix: MB, default: 128MB, within_request: true}

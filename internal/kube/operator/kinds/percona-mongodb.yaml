@@ -15,14 +15,17 @@ ready:
 parts:
   - labels: {app.kubernetes.io/component: mongod}
     item: metadata.labels[app.kubernetes.io/replset]
+    workload_name: "{metadata.name}-$item"
     container: mongod
     resources: spec.replsets[name=$item].resources
     fixed_replicas: &quorum the members of a replica set form a quorum
   - labels: {app.kubernetes.io/component: cfg}
+    workload_name: "{metadata.name}-cfg"
     container: mongod
     resources: spec.sharding.configsvrReplSet.resources
     fixed_replicas: *quorum
   - labels: {app.kubernetes.io/component: mongos}
+    workload_name: "{metadata.name}-mongos"
     container: mongos
     resources: spec.sharding.mongos.resources
     replicas: spec.sharding.mongos.size

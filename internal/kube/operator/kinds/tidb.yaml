@@ -14,14 +14,17 @@ rolling:
   status.tidb.phase: *changing
 parts:
   - labels: {app.kubernetes.io/component: tidb}
+    workload_name: "{metadata.name}-tidb"
     container: tidb
     resources: spec.tidb
     replicas: spec.tidb.replicas
   - labels: {app.kubernetes.io/component: tikv}
+    workload_name: "{metadata.name}-tikv"
     container: tikv
     resources: spec.tikv
     fixed_replicas: adding or removing a store moves data
   - labels: {app.kubernetes.io/component: pd}
+    workload_name: "{metadata.name}-pd"
     container: pd
     resources: spec.pd
     fixed_replicas: its members form a quorum

@@ -11,9 +11,11 @@ recreates_workloads: true
 ready:
   status.PostgresClusterStatus: Running
 parts:
-  - container: postgres
+  - workload_name: "{metadata.name}"
+    container: postgres
     resources: spec.resources
     replicas: spec.numberOfInstances
     min_replicas: 2
     setting: {path: spec.postgresql.parameters.shared_buffers, suffix: MB}
-  - resources: spec.sidecars[name=$container].resources
+  - workload_name: "{metadata.name}"
+    resources: spec.sidecars[name=$container].resources

@@ -31,7 +31,8 @@ type exportCmd struct {
 	MinChange percent  `placeholder:"PERCENT" help:"Leave services as they are unless a request or a limit should change by at least this much, such as 20%."`
 	All       bool     `env:"-" help:"Also print the services that stay as they are. Use it for a file that replaces the last export."`
 	Check     bool     `env:"-" help:"Exit with 1 if a change is due. With --write, change no file, and exit with 1 if one would change or a service is left out."`
-	Write     string   `env:"-" config:"-" placeholder:"DIR" help:"Change the amounts in the YAML files below this directory, instead of printing patches."`
+	Write     string   `env:"-" config:"-" placeholder:"DIR" help:"Change the amounts in the YAML files below this directory, and print the text for a pull request."`
+	DryRun    bool     `env:"-" config:"-" help:"With --write, change no file, and print the diff."`
 
 	NoNamespace bool     `env:"-" help:"Leave the namespace out of patches, for manifests that name none."`
 	Operator    []string `placeholder:"FILE" help:"Description of an operator that is not built in."`
@@ -45,8 +46,8 @@ func (*exportCmd) Help() string {
 observe-only or during a cool-down, and leaves out those that the policy forbids or whose data are in doubt. To use the patches, add
 their file to kustomization.yaml: "patches: [{path: tidemark.yaml}]".
 
---write finds manifests by their kind and name. Mark any other resources block, as in Helm values, with a comment such as
-"# tidemark: shop/cart". It changes no file if a match is ambiguous.`
+--write renders the whole Git repository as Kustomize, Flux and Argo CD would, and makes an edit only if that changes nothing but the
+service's container. It names what it leaves out. A comment such as "# tidemark: shop/cart" marks a block that it does not find.`
 }
 
 // Run prints a YAML document for each object or service that should change.
@@ -65,7 +66,11 @@ func (c *exportCmd) Run(ctx context.Context, command *kong.Context, stdout io.Wr
 	if err := c.checkWriteFlags(command); err != nil {
 		return err
 	}
-	recommendations, err := c.read(ctx, notes)
+	return c.withSource(ctx, notes, func(client *tidemark.Client) error { return c.export(ctx, client, kustomize, stdout, notes) })
+}
+
+func (c *exportCmd) export(ctx context.Context, client *tidemark.Client, kustomize manifest.Kustomize, stdout io.Writer, notes notes) error {
+	recommendations, err := c.read(ctx, client)
 	if err != nil {
 		return err
 	}
@@ -76,12 +81,11 @@ func (c *exportCmd) Run(ctx context.Context, command *kong.Context, stdout io.Wr
 	if note := describeUnknownSettings(recommendations); note != "" {
 		notes.printf("%s", note)
 	}
-	all := manifest.NewEntries(recommendations)
-	entries, due := c.choose(all)
+	entries, due := c.choose(manifest.NewEntries(recommendations))
 	noteOutOfScope(entries, notes)
 	withoutRequests := noteWithheld(recommendations, notes)
 	if c.Write != "" {
-		return cmp.Or(c.write(all, entries, kustomize.Operators, stdout, notes), c.checkRequests(withoutRequests))
+		return cmp.Or(c.write(ctx, client, entries, kustomize.Operators, stdout, notes), c.checkRequests(withoutRequests))
 	}
 	noteDeepCuts(entries, notes)
 	documents := manifest.Values(entries)
@@ -144,6 +148,9 @@ func (c *exportCmd) chooseSource(command *kong.Context) error {
 	}
 	c.URL = nil
 	for _, flag := range command.Flags() {
+		if flag.Name == "engine" && c.Write != "" {
+			continue // The descriptions also say how to read a manifest.
+		}
 		if flag.Group != nil && flag.Group.Key == "Prometheus" && isTyped(command, flag.Name) {
 			return fmt.Errorf("--%s is only for a scan: add --prometheus-url, or leave it out to ask the server", flag.Name)
 		}
@@ -151,31 +158,32 @@ func (c *exportCmd) chooseSource(command *kong.Context) error {
 	return nil
 }
 
+// withSource calls use with a client of the server, or of a scan.
+func (c *exportCmd) withSource(ctx context.Context, notes notes, use func(*tidemark.Client) error) error {
+	if c.URL == nil && c.Service == "" {
+		return c.withClient(ctx, use)
+	}
+	input, err := c.prometheusInput(ctx, true, notes) // A hold may be a label.
+	if err != nil {
+		return err
+	}
+	return input.scan(ctx, server.Config{Policy: c.Policy}, notes, use)
+}
+
 // read returns the selected services. That there is none is an error, or a misspelled name would pass every check.
-func (c *exportCmd) read(ctx context.Context, notes notes) (selected []*tidemarkv1.Recommendation, err error) {
-	list := func(client *tidemark.Client) error {
-		for r, err := range client.Recommendations(ctx, &tidemarkv1.Filter{Services: c.Services, LabelSelector: c.Selector, AllContainers: true}) {
-			if err != nil {
-				return err
-			}
-			if c.isInNamespace(r) && (c.Cluster == "" || c.Cluster == r.GetWorkload().GetCluster()) {
-				selected = append(selected, r)
-			}
+func (c *exportCmd) read(ctx context.Context, client *tidemark.Client) (selected []*tidemarkv1.Recommendation, err error) {
+	for r, err := range client.Recommendations(ctx, &tidemarkv1.Filter{Services: c.Services, LabelSelector: c.Selector, AllContainers: true}) {
+		if err != nil {
+			return nil, err
 		}
-		return nil
-	}
-	if c.URL != nil || c.Service != "" {
-		var input *scanInput
-		if input, err = c.prometheusInput(ctx, true, notes); err == nil { // A hold may be a label.
-			err = input.scan(ctx, server.Config{Policy: c.Policy}, notes, list)
+		if c.isInNamespace(r) && (c.Cluster == "" || c.Cluster == r.GetWorkload().GetCluster()) {
+			selected = append(selected, r)
 		}
-	} else {
-		err = c.withClient(ctx, list)
 	}
-	if err == nil && len(selected) == 0 {
-		err = errors.New("no services match: tidemark list or tidemark scan shows which there are")
+	if len(selected) == 0 {
+		return nil, errors.New("no services match: tidemark list or tidemark scan shows which there are")
 	}
-	return selected, err
+	return selected, nil
 }
 
 // usable returns the services whose size can be exported, and names the others. A service without an evaluation is an error under

@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -47,7 +48,10 @@ func TestExportEditsARepository(t *testing.T) {
 				"chart/templates/a.yaml":  "{{- if .Values.web }}\nkind: Deployment\n{{- end }}\n",
 				".git/not-part-of-it.yml": deployment("name: web", main+"KEPT"),
 			},
-			prints: []string{"all.yml:19: shop/web: requests.cpu from 2 to 500m, requests.memory from 4096Mi to 1Gi", "caution: the memory limit falls by more than half"},
+			prints: []string{
+				"is sized in all.yml:19", "CPU: request from 2 to 500m", "Memory: request from 4096Mi to 1Gi", "the memory limit falls by more than half",
+				"The export changed 1 service in 1 file, and left out 0.",
+			},
 		},
 		"init containers of the same size follow, and native sidecars have their own": {
 			services: []string{web, resized("shop/web:proxy", "Deployment", "proxy", "")},
@@ -78,7 +82,7 @@ func TestExportEditsARepository(t *testing.T) {
 				"cart.yaml":     deployment("name: cart", main+"KEPT"),
 				"template.yaml": "{{- if .a }}\nresources: KEPT # tidemark: shop/cart\n{{- end }}\n",
 			},
-			prints: []string{"shop/old is left out: no file has", "shop/mesh is left out: its marker is misplaced", "template.yaml marks it, but is a template"},
+			prints: []string{"deploys no Deployment old", "its marker in values.yaml:7 is at no block", "template.yaml marks it, but is a template"},
 		},
 		"what cannot be placed is named": {
 			services: []string{
@@ -93,25 +97,29 @@ func TestExportEditsARepository(t *testing.T) {
 					"d:\n  resources: # tidemark: shop/flux\n    requests:\n      cpu: ${CPU}\n",
 			},
 			prints: []string{
-				`shop/lost is left out: no file has the Deployment "lost"`, `"# tidemark: shop/lost"`, "line 1 is shared through a YAML anchor",
-				"tabs.yaml has its name", `line 8 has "${CPU}"`, "values.yaml:4 is marked for shop/wbe", "astray.yaml:1: the marker of shop/astray belongs",
+				"deploys no Deployment lost", "`# tidemark: shop/lost`", "line 1 is shared through a YAML anchor",
+				"tabs.yaml has its name", "values.yaml:8 has", "${CPU}", "values.yaml:4 is marked for shop/wbe", "astray.yaml:1: the marker of shop/astray belongs",
 			},
 		},
-		"two blocks for a service stop all changes": {
+		"two blocks for a service stop no other": {
 			services: []string{web, resized("shop/cart", "Deployment", "main", "")},
 			files: map[string]string{
-				"cart.yaml": deployment("name: cart", main+"KEPT"), "a.yaml": deployment("name: web", main+"KEPT"), "b.yaml": deployment("name: web", main+"KEPT"),
+				"cart.yaml": deployment("name: cart", main+"RESIZED"), "a.yaml": deployment("name: web", main+"KEPT"), "b.yaml": deployment("name: web", main+"KEPT"),
 			},
-			status: 1, prints: []string{"ambiguous", "a.yaml:9", "b.yaml:9"},
+			prints: []string{"(a.yaml)", "(b.yaml)", "changed 1 service in 1 file, and left out 1"},
 		},
-		"so does a base of two namespaces, even if one of them stays as it is": {
+		"a manifest of two namespaces stays, also if only one is selected": {
 			services: []string{web, strings.ReplaceAll(resized("lab/web", "Deployment", "main", ""), "500 ", "2000 ") + ` withheld: "memory"`},
 			files:    map[string]string{"base.yaml": deployment("name: web", main+"KEPT")},
-			status:   1, prints: []string{"base.yaml:9 matches [lab/web shop/web]"},
+			flags:    " --namespace shop", prints: []string{"may also be that of lab/web"},
 		},
 		"a check changes nothing": {
 			services: []string{web}, files: map[string]string{"web.yaml": deployment("name: web", main+"KEPT")}, flags: " --check",
 			status: 1, prints: []string{"the files of 1 of the services would change"},
+		},
+		"a check fails for a service that is left out": {
+			services: []string{web}, files: map[string]string{"web.yaml": "# Do not edit.\n" + deployment("name: web", main+"KEPT")}, flags: " --check",
+			status: 1, prints: []string{"1 of the services, which were left out"},
 		},
 		"a directory without the services is an error": {
 			services: []string{web}, files: map[string]string{"a.yaml": "a: b"}, status: 1, prints: []string{"has any of the services"},
@@ -144,6 +152,26 @@ func TestExportEditsARepository(t *testing.T) {
 	}
 }
 
+func TestDryRunPrintsADiffThatGitApplies(t *testing.T) {
+	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
+	t.Chdir(t.TempDir())
+	manifest := func(amounts string) string {
+		return strings.ReplaceAll(deployment("name: web", "containers: [{name: main, resources: "+amounts+"}]"), "\n", "\r\n")
+	}
+	require.NoError(t, os.WriteFile("web.yaml", []byte(manifest(oldAmounts)), 0o600))
+	status, stdout, stderr := command(t, strings.Fields("export --write . --dry-run"+serveFixed(t, resized("shop/web", "Deployment", "main", "")))...)
+	require.Zero(t, status, stderr)
+	require.True(t, strings.HasSuffix(stdout, "The export would change 1 service in 1 file, and left out 0.\n"), stdout)
+
+	apply := exec.CommandContext(t.Context(), "git", "apply") // It would refuse if the export had changed the file.
+	apply.Stdin = strings.NewReader(stdout)
+	output, err := apply.CombinedOutput()
+	require.NoError(t, err, "%s", output)
+	got, err := os.ReadFile("web.yaml")
+	require.NoError(t, err)
+	require.Equal(t, manifest(newAmounts), string(got))
+}
+
 func TestExportWritesOnlyWhatIsDue(t *testing.T) {
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
 	web, held := resized("shop/web", "Deployment", "main", ""), resized("shop/web", "Deployment", "main", `withheld: "memory"`)
@@ -159,7 +187,7 @@ func TestExportWritesOnlyWhatIsDue(t *testing.T) {
 	}
 	for name, test := range map[string]struct{ service, flags, before, after, prints string }{
 		"an empty block gets all amounts, as it may switch a chart's preset off": {
-			held, "", marked(" {}"), marked("\n  requests:\n    cpu: 500m\n    memory: 4Gi\n  limits:\n    memory: 4Gi"), "requests.cpu set to 500m",
+			held, "", marked(" {}"), marked("\n  requests:\n    cpu: 500m\n    memory: 4Gi\n  limits:\n    memory: 4Gi"), "CPU: request set to 500m",
 		},
 		"a patch gets only those that change": {held, "", marked(" {requests: {cpu: 2}}"), marked(" {requests: {cpu: 500m}}"), "from 2 to 500m"},
 		"a request that followed its limit is written out": {
@@ -170,7 +198,7 @@ func TestExportWritesOnlyWhatIsDue(t *testing.T) {
 		},
 		"what an agent has applied is left out": {applied, "", marked(" " + oldAmounts), marked(" " + oldAmounts), "No file has been changed"},
 		"unless all is asked for":               {applied, " --all", marked(" " + oldAmounts), marked(" " + newAmounts), "falls by more than half, from 4Gi"},
-		"replicas are written":                  {scaled, "", pod(oldAmounts, ""), withReplicas("3", pod(newAmounts, "")), "replicas from 2 to 3"},
+		"replicas are written":                  {scaled, "", pod(oldAmounts, ""), withReplicas("3", pod(newAmounts, "")), "Replicas: from 2 to 3"},
 		"but not over a variable": {
 			scaled, "", withReplicas("${N}", pod(oldAmounts, "")), withReplicas("${N}", pod(newAmounts, "")), "should have 3 replicas",
 		},
@@ -188,6 +216,7 @@ func TestExportWritesOnlyWhatIsDue(t *testing.T) {
 	}
 	checkOutputs(t, []outputTest{
 		{command: "export --write . --format values", status: 1, prints: []string{"--format cannot be combined"}},
+		{command: "export --dry-run", status: 1, prints: []string{"add --write DIR"}},
 		{command: "export --write missing", status: 1, prints: []string{"--write: stat missing"}},
 	})
 }

@@ -135,6 +135,23 @@ func OnlyDelays(code string) bool {
 	return slices.Contains([]string{ObserveOnly, CoolDown, OutsideHours, LargestChange, Brake, RescueFirst, TakenBack, LeaseLost}, code)
 }
 
+// Resource returns "cpu", "memory" or "replicas" if every reason with the code is about that resource, and otherwise "".
+func Resource(code string) string {
+	switch code {
+	case NeedsMoreCPU, NeedsLessCPU, PinnedCores, CPUReadAtStart, CPUAtLimit, NearCPULimit, CPUStarved, CPUThrottled, CPUGivenBack, LastingCPU, CPUPeak,
+		FollowsLoad, TooManyRaises, CPUShortage:
+		return "cpu"
+	case NeedsMoreMemory, NeedsLessMemory, KilledForMemory, RefusedForMemory, NearMemoryLimit, NearLimitCap, MemoryUsed, MemoryFollows, EvictedForMemory,
+		Thrashing, PageCache, CacheProbe, EngineSetting, LimitAbovePeak, NotBurstable, SettingUnknown, MemoryNeeded, UnlikelyKills, NeedsRestart, Thrashed,
+		CrashLoop, OOMCap, MemoryCap, ChangeNotApplied, RepeatedCrashes, Evicted, ThrashingCap, SettingTooSmall, DirectReads, UnlikelyLimit:
+		return "memory"
+	case NeedsMoreReplicas, NeedsLessReplicas:
+		return "replicas"
+	default:
+		return ""
+	}
+}
+
 // Risk returns how a service suffers if it has a reason with the code, in a word or two, or else "".
 func Risk(code string) string {
 	switch code {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/tidemark-project/tidemark/internal/reason"
 	"github.com/tidemark-project/tidemark/internal/testenv/doctest"
 )
 
@@ -25,7 +26,7 @@ Codes never change, but new ones may be added. Messages may change in any releas
 func TestManualAndConsoleListEveryCode(t *testing.T) {
 	file, err := parser.ParseFile(token.NewFileSet(), "reason.go", nil, parser.ParseComments)
 	require.NoError(t, err)
-	page, meanings := header, map[string]map[string]string{}
+	page, meanings, resources := header, map[string]map[string]string{}, map[string]string{}
 	for _, declaration := range file.Decls {
 		group, ok := declaration.(*ast.GenDecl)
 		if !ok || group.Tok != token.CONST {
@@ -39,10 +40,16 @@ func TestManualAndConsoleListEveryCode(t *testing.T) {
 			code, meaning := strings.Trim(constant.Values[0].(*ast.BasicLit).Value, `"`), strings.TrimSpace(constant.Comment.Text())
 			page += fmt.Sprintf("| `%s` | %s |\n", code, meaning)
 			meanings[title][code] = strings.ReplaceAll(meaning, "`", "")
+			if resource := reason.Resource(code); resource != "" {
+				resources[code] = resource
+			}
 		}
 	}
 	list, err := json.MarshalIndent(meanings, "", "  ")
 	require.NoError(t, err)
 	doctest.Generated(t, "docs/reference/reasons.md", page)
 	doctest.Generated(t, "console/src/lib/reasons.json", string(list)+"\n")
+	list, err = json.MarshalIndent(resources, "", "  ")
+	require.NoError(t, err)
+	doctest.Generated(t, "console/src/lib/reason-resources.json", string(list)+"\n")
 }

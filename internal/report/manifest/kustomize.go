@@ -71,19 +71,19 @@ func (k Kustomize) newPatch(to target) map[string]any {
 	return map[string]any{"apiVersion": to.apiVersion, "kind": to.kind, "metadata": metadata}
 }
 
-// edit adds the size of a service to a patch, and returns comments about what it could not add.
-type edit func(patch map[string]any) []string
+// addSize adds the size of a service to a patch, and returns comments about what it could not add.
+type addSize func(patch map[string]any) []string
 
 // locate returns the object that has the size of a service, or why no patch can change it.
-func (k Kustomize) locate(e Entry) (target, edit, error) {
+func (k Kustomize) locate(e Entry) (target, addSize, error) {
 	w := e.GetWorkload()
 	if w == nil {
 		return target{}, nil, errors.New("no source has reported its workload; --format values needs none")
 	}
-	if _, isSidecar := model.MainService(e.GetService(), w); isSidecar && kube.IsInjected(w.GetContainer()) {
+	if e.isSidecar() && kube.IsInjected(w.GetContainer()) {
 		return target{}, nil, errors.New("its container is injected, so set its size where the injector reads it")
 	}
-	workload := operator.Workload{Kind: w.GetKind(), Name: w.GetName(), Labels: e.GetLabels()}
+	workload := e.workload()
 	if kind, name := workload.Owner(k.Operators); kind != nil {
 		change, err := editResource(e, kind, workload, name)
 		return target{kind.Group + "/" + kind.Versions[0], kind.Kind, w.GetNamespace(), name}, change, err
@@ -110,8 +110,8 @@ func (k Kustomize) locate(e Entry) (target, edit, error) {
 	}, nil
 }
 
-// editResource returns the edit of an operator's custom resource.
-func editResource(e Entry, kind *operator.Kind, workload operator.Workload, name string) (edit, error) {
+// editResource returns what adds a size to the patch of an operator's custom resource.
+func editResource(e Entry, kind *operator.Kind, workload operator.Workload, name string) (addSize, error) {
 	path := kind.ResourcesPath(workload, e.GetWorkload().GetContainer())
 	if path == nil {
 		return nil, fmt.Errorf("a %s has no field for this container", kind.Kind)

@@ -1,13 +1,11 @@
-// Package manifest turns recommendations into what belongs in Git: Kustomize patches, resources for Helm values, or changes of the
-// files that are there.
 package manifest
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"strings"
 
+	"github.com/tidemark-project/tidemark/internal/kube/operator"
 	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/reason"
@@ -29,6 +27,10 @@ type Entry struct {
 
 	writtenLimits size.Limits // those that are replaced in a file, which may differ from the current ones
 	mainContainer string      // of its pod; empty if that is unknown, or an init container
+
+	setting          string // why a setting in the repository keeps more memory than is recommended
+	keepsMemory      bool   // it keeps all of it
+	isSettingUnknown bool
 }
 
 // NewEntries returns the entry of each service, which may be its current size.
@@ -49,6 +51,16 @@ func NewEntries(recommendations []*tidemarkv1.Recommendation) (entries []Entry) 
 
 func isInitContainer(r *tidemarkv1.Recommendation) bool {
 	return r.GetLabels()[labelname.InitContainer] == "true"
+}
+
+func (e Entry) isSidecar() bool {
+	_, isSidecar := model.MainService(e.GetService(), e.GetWorkload())
+	return isSidecar
+}
+
+// workload returns what the server knows of the controller of its pods.
+func (e Entry) workload() operator.Workload {
+	return operator.Workload{Kind: e.GetWorkload().GetKind(), Name: e.GetWorkload().GetName(), Labels: e.GetLabels()}
 }
 
 // Unchanged returns the entry with the current size.
@@ -94,6 +106,14 @@ func (e Entry) resources() map[string]any {
 
 // comments returns what changes, and why.
 func (e Entry) comments() []string {
+	if e.Change() == 0 {
+		return []string{e.GetService() + ": unchanged"}
+	}
+	return append([]string{e.GetService() + ": " + e.describeChanges()}, e.explanation()...)
+}
+
+// describeChanges says how the requests differ from the current ones, or returns "" if nothing does.
+func (e Entry) describeChanges() string {
 	current, recommended := model.SizeFromAPI(e.GetCurrent()), model.SizeFromAPI(e.GetRecommended())
 	var changes []string
 	for _, r := range size.Resources {
@@ -107,26 +127,61 @@ func (e Entry) comments() []string {
 		}
 		changes = append(changes, change)
 	}
-	if e.Change() == 0 {
-		return []string{e.GetService() + ": unchanged"}
+	if len(changes) == 0 && e.Change() > 0 {
+		return "another limit"
 	}
-	return append([]string{e.GetService() + ": " + cmp.Or(strings.Join(changes, ", "), "another limit")}, e.Explanation()...)
+	return strings.Join(changes, ", ")
 }
 
-// Explanation returns indented lines with what a reviewer should look at, and then the reasons.
-func (e Entry) Explanation() (lines []string) {
-	for _, cut := range e.DeepCuts() {
-		lines = append(lines, "  caution: "+cut)
+// explanation returns indented lines with what a reviewer should look at, and then the reasons for each change.
+func (e Entry) explanation() (lines []string) {
+	for _, caution := range e.cautions() {
+		lines = append(lines, "  caution: "+caution)
 	}
-	for _, why := range e.GetReasons() {
-		if !reason.OnlyDelays(why.GetCode()) {
-			lines = append(lines, "  "+why.GetMessage())
+	var messages []string
+	for _, r := range size.Resources {
+		if e.changes(r) {
+			messages = append(messages, e.reasonsFor(r)...)
 		}
 	}
-	if !e.Limits.Known {
-		lines = append(lines, "  no source has reported its limits: if there are any, scale them with the requests")
+	for _, message := range append(messages, e.otherReasons()...) {
+		lines = append(lines, "  "+message)
 	}
 	return lines
+}
+
+func (e Entry) cautions() []string {
+	if e.Limits.Known {
+		return e.DeepCuts()
+	}
+	return append(e.DeepCuts(), "no source has reported its limits: if there are any, scale them with the requests")
+}
+
+// changes reports whether the request or the limit of a resource differs from the current one.
+func (e Entry) changes(r size.Resource) bool {
+	current := e.Unchanged()
+	return e.Requests.Get(r) != current.Requests.Get(r) || (r != size.Replicas && e.Limits.Get(r) != current.Limits.Get(r))
+}
+
+// reasonsFor returns the messages that are about one resource.
+func (e Entry) reasonsFor(r size.Resource) []string {
+	messages := e.reasonsAbout(model.ResourceKey(r))
+	if r == size.Memory && e.setting != "" {
+		return append(messages, e.setting)
+	}
+	return messages
+}
+
+// otherReasons returns the messages that may be about any resource.
+func (e Entry) otherReasons() []string { return e.reasonsAbout("") }
+
+func (e Entry) reasonsAbout(resource string) (messages []string) {
+	for _, why := range e.GetReasons() {
+		if reason.Resource(why.GetCode()) == resource && !reason.OnlyDelays(why.GetCode()) && why.GetMessage() != "" {
+			messages = append(messages, why.GetMessage())
+		}
+	}
+	return messages
 }
 
 // DeepCuts names the limits that fall by more than half. No agent reverts a size in Git that turns out to be too small, and the

@@ -1,162 +1,326 @@
 package manifest
 
 import (
-	"errors"
+	"context"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
 
-	"go.yaml.in/yaml/v4"
-
+	"github.com/tidemark-project/tidemark/internal/input/gitops"
+	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/kube/engines"
 	"github.com/tidemark-project/tidemark/internal/kube/operator"
+	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/recommender/size"
 )
-
-// This file decides which block of a repository each service has.
 
 // Placer puts sizes into the files of a repository.
 type Placer struct {
 	Operators []*operator.Kind // besides the built-in ones
+	Engines   engines.Set      // nil for the built-in ones
 	// AllAmounts also writes the amounts that stay as they are in the cluster, where a file has others.
 	AllAmounts bool
+	// PastSizes returns the sizes that a service has had. It may be nil. It is called only if the present size is not enough to tell a block.
+	PastSizes func(ctx context.Context, service string) []kube.Resources
 }
 
-// Placement is what Place has done.
+// Placement is what Place has found. Each chosen service is changed, left out, kept or unchanged.
 type Placement struct {
-	Found   int      // how many services have a block
-	LeftOut int      // how many should change, but could not
-	Changed []Change // in the order of the services
-	Notes   []string // one sentence for each thing that could not be placed
+	Changed []Change  // in the order of the services, as the next two are
+	LeftOut []LeftOut // should change, but cannot
+	Kept    []LeftOut // would change, but for a setting in the repository
+	// Unchanged counts the services that should change in the cluster, and whose files have the size already.
+	Unchanged int
+	// IsForeign says that the repository shows no sign of any chosen service.
+	IsForeign bool
+
+	Files []gitops.Change // sorted
+	Notes []string        // sentences about the repository, and about what stays
+
+	missing int // the chosen services of which the repository shows no sign
 }
 
 // Change is what has changed for one service.
 type Change struct {
 	Entry
-	Summary string // where, and which amounts
+	places   []string
+	amounts  [3][]string
+	cautions []string
 }
 
-// Place changes the blocks of the chosen services in memory. A service with a marker is not looked for by its kind and name.
-// It fails if a chosen service has several blocks, or if one of all services might be meant by its block too.
-func (placer Placer) Place(r *Repository, all, chosen []Entry) (Placement, error) {
-	m := findMatches(r, all, placer.Operators)
-	p := Placement{Found: len(m.blocks), Notes: m.notes}
-	if err := m.checkUnambiguous(chosen); err != nil {
-		return p, err
+// LeftOut is a service whose change is not made.
+type LeftOut struct {
+	Entry
+	*obstacle
+}
+
+// Place finds the edits for the chosen services, and changes no file. The fleet has all services that are known, since one that is not
+// chosen may be deployed from the same block.
+func (p *Placer) Place(ctx context.Context, repository *gitops.Repository, fleet, chosen []Entry) (*Placement, error) {
+	original, err := repository.Render(ctx)
+	if err != nil {
+		return nil, err
 	}
-	leaveOut := func(service string, why error) {
-		p.LeftOut++
-		p.Notes = append(p.Notes, fmt.Sprintf("%s is left out: %v", service, why))
+	result := &Placement{}
+	for _, problem := range original.Problems {
+		result.Notes = append(result.Notes, problem.Message)
 	}
-	for _, e := range sorted(chosen) {
-		service := e.GetService()
-		if len(m.blocks[service]) == 0 {
-			if e.Change() > 0 {
-				leaveOut(service, m.missing[service])
+	// When one service gets a patch of its own, the base that it has shared may be free for the other. Without another round, the next
+	// export would change that.
+	rendering, changed, past := original, map[string][]byte{}, map[string][]kube.Resources{}
+	for pending := sorted(chosen); len(pending) > 0; {
+		r := &round{Placement: result, matcher: newMatcher(ctx, p, repository, rendering, past), files: &sources{rendering, map[string]*source{}}}
+		outcome, err := r.run(ctx, fleet, pending)
+		if err != nil {
+			return nil, err
+		}
+		if rendering == original {
+			r.noteUnknownMarkers(fleet)
+		}
+		maps.Copy(changed, outcome.files)
+		rendering, pending = outcome.rendering, nil
+		for _, left := range r.leftOut {
+			if len(outcome.files) > 0 && !left.isMissing {
+				pending = append(pending, left.Entry)
+			} else {
+				result.LeftOut = append(result.LeftOut, left)
 			}
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(changed)) {
+		before, err := original.Read(name)
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", name, err)
+		}
+		result.Files = append(result.Files, gitops.Change{Path: name, Before: before, After: changed[name]})
+	}
+	result.finish(repository, original, len(chosen))
+	return result, nil
+}
+
+// round places some services in one rendering.
+type round struct {
+	*Placement
+	*matcher
+	files   *sources
+	markers markers
+	leftOut []LeftOut
+}
+
+func (r *round) run(ctx context.Context, fleet, chosen []Entry) (outcome, error) {
+	r.markers = findMarkers(r.repository, r.files)
+	marked := slices.DeleteFunc(slices.Clone(chosen), func(e Entry) bool { return !r.markers.has(e.GetService()) })
+	others := slices.DeleteFunc(slices.Clone(chosen), func(e Entry) bool { return r.markers.has(e.GetService()) })
+	matching := r.matchAll(fleet, others)
+	planner, err := r.newPlanner(ctx, matching)
+	if err != nil {
+		return outcome{}, err
+	}
+	prover := &prover{original: r.files.rendering, isDeployed: planner.isDeployed}
+	for _, e := range marked {
+		prover.given = append(prover.given, r.placeMarked(planner, e)...)
+	}
+	files, err := applyEdits(prover.given)
+	if err != nil {
+		return outcome{}, err
+	}
+	before, err := r.files.rendering.With(ctx, files)
+	if err != nil {
+		return outcome{}, err
+	}
+	prover.before = objectsByID(before)
+
+	var candidates []candidate
+	for _, e := range others {
+		if c := r.plan(planner, matching, e); len(c.plans) > 0 {
+			candidates = append(candidates, c)
+		}
+	}
+	result, proven, failed, err := prover.prove(ctx, candidates)
+	if err != nil {
+		return outcome{}, err
+	}
+	for _, plan := range proven {
+		r.addChange(plan)
+	}
+	for _, e := range others {
+		if why := failed[e.GetService()]; why != nil {
+			r.leftOut = append(r.leftOut, LeftOut{e, why})
+		}
+	}
+	return result, nil
+}
+
+// newPlanner traces the files that the matches and the markers are in.
+func (r *round) newPlanner(ctx context.Context, matching matching) (*planner, error) {
+	names, roots := map[string]bool{}, map[*gitops.Root]bool{}
+	for _, c := range matching.matches {
+		if roots[c.object.Root] && c.object.Release == nil { // A release may have values from other roots.
 			continue
 		}
-		edit := &blockEdit{block: m.blocks[service][0], entry: e, allAmounts: placer.AllAmounts}
-		if err := edit.apply(); err != nil {
-			leaveOut(service, fmt.Errorf("in %s, %w", edit.file.path, err))
-			continue
-		}
-		p.Notes = append(p.Notes, edit.notes...)
-		if len(edit.changes) > 0 {
-			p.Changed = append(p.Changed, Change{edit.entry, fmt.Sprintf("%s: %s: %s", edit.block, service, strings.Join(edit.changes, ", "))})
+		roots[c.object.Root] = true
+		for _, name := range c.object.Files() {
+			names[name] = true
 		}
 	}
-	return p, nil
+	for _, m := range r.markers.all {
+		names[m.source.path] = true
+	}
+	traced, err := newTrace(ctx, r.files, slices.Sorted(maps.Keys(names)))
+	return &planner{
+		trace: traced, repository: r.repository, problems: r.files.rendering.Problems, marked: r.markers.maps(),
+		isDeployed: func(o *gitops.Object) bool { return !o.IsIncluded || matching.claimed[o.ID()] },
+	}, err
 }
 
-// matches are the blocks that each service may have.
-type matches struct {
-	blocks  map[string][]block
-	missing map[string]error // why a service has none
-	notes   []string
+// plan returns the plans of a service without a marker. If there are none, it notes why.
+func (r *round) plan(planner *planner, matching matching, e Entry) candidate {
+	c, ok := matching.matches[e.GetService()]
+	if !ok {
+		r.leaveOut(e, matching.obstacles[e.GetService()])
+		return candidate{}
+	}
+	u, plans, why := planner.plansFor(r.withSetting(e, r.evidenceIn(c.object, c.block)), c, r.AllAmounts)
+	switch {
+	case len(plans) > 0:
+	case why != nil && u != nil: // Under AllAmounts, the file may be behind a service that should not change.
+		r.leftOut = append(r.leftOut, LeftOut{e, why})
+	case why != nil:
+		r.leaveOut(e, why)
+	default:
+		r.addUnchanged(e, u)
+	}
+	return candidate{plans, why}
 }
 
-func findMatches(r *Repository, all []Entry, operators []*operator.Kind) matches {
-	m := matches{blocks: map[string][]block{}, missing: map[string]error{}}
-	services, tenants := map[string]bool{}, map[string]bool{}
-	for _, e := range all {
-		services[e.GetService()], tenants[model.Tenant(e.GetService())] = true, true
-	}
-	var marked []block
-	for _, f := range r.files {
-		for _, mark := range f.markers() {
-			switch {
-			case mark.parent == nil:
-				m.notes = append(m.notes, fmt.Sprintf("%s: the marker of %s belongs on or above a key with requests or limits, "+
-					"or an empty one named resources, outside any string", mark.block, mark.service))
-				m.missing[mark.service] = errors.New("its marker is misplaced")
-			case services[mark.service]:
-				if !slices.ContainsFunc(m.blocks[mark.service], mark.isSameAs) {
-					m.blocks[mark.service] = append(m.blocks[mark.service], mark.block)
-				}
-			case tenants[model.Tenant(mark.service)]:
-				m.notes = append(m.notes, fmt.Sprintf("%s is marked for %s, which is not among the selected services", mark.block, mark.service))
-			}
-			marked = append(marked, mark.block)
-		}
-	}
-	for _, f := range r.unreadable {
-		for _, match := range markerPattern.FindAllSubmatch(f.content, -1) {
-			m.missing[string(match[1])] = fmt.Errorf("%s marks it, but is a template or not YAML: %w", f.path, f.err)
-		}
-	}
-	objects := r.objects()
-	for _, e := range all {
-		service := e.GetService()
-		found, err := findInManifests(e, objects, operators)
-		if own := m.blocks[service]; len(own) > 0 {
-			if i := slices.IndexFunc(found, own[0].isSameAs); i >= 0 { // It also knows the replicas and init containers.
-				own[0] = found[i]
-			}
-			continue
-		}
-		found = slices.DeleteFunc(found, func(b block) bool { return slices.ContainsFunc(marked, b.isSameAs) })
-		switch {
-		case m.missing[service] != nil: // The block of its manifest may be just the one that the marker was to keep it from.
-		case err != nil:
-			m.missing[service] = fmt.Errorf(`%w; mark its resources with the comment "# tidemark: %s"`, err, service)
-			if f := r.unreadableWith(e.GetWorkload().GetName()); f != nil {
-				m.missing[service] = fmt.Errorf("%w; %s has its name, but is a template or not YAML: %w", m.missing[service], f.path, f.err)
-			}
-		case len(found) == 0:
-			m.missing[service] = errors.New("its manifest is marked for another service")
-		default:
-			m.blocks[service] = found
-		}
-	}
-	return m
-}
-
-func (m matches) checkUnambiguous(chosen []Entry) error {
-	type place struct {
-		parent *yaml.Node
-		key    string
-	}
-	claims := map[place][]string{}
-	for _, service := range slices.Sorted(maps.Keys(m.blocks)) {
-		for _, b := range m.blocks[service] {
-			claims[place{b.parent, b.key}] = append(claims[place{b.parent, b.key}], service)
-		}
-	}
-	var problems []string
-	for _, e := range sorted(chosen) {
-		blocks := m.blocks[e.GetService()]
-		if len(blocks) > 1 {
-			problems = append(problems, fmt.Sprintf(`%s matches %v: keep one comment "# tidemark: %[1]s", at the right block`, e.GetService(), blocks))
-		} else if len(blocks) == 1 {
-			if services := claims[place{blocks[0].parent, blocks[0].key}]; len(services) > 1 {
-				problems = append(problems, fmt.Sprintf("%s matches %v: select one of them, or mark the block for just one", blocks[0], services))
-			}
-		}
-	}
-	if len(problems) == 0 {
+// placeMarked returns the edits of a service with a marker. They are made whatever the rendering shows, but the reviewer is told that.
+func (r *round) placeMarked(planner *planner, e Entry) []edit {
+	m, why := r.markers.of(e.GetService())
+	if why != nil {
+		r.leaveOut(e, why)
 		return nil
 	}
-	slices.Sort(problems)
-	return fmt.Errorf("no file has been changed, as some matches are ambiguous:\n  %s", strings.Join(slices.Compact(problems), "\n  "))
+	landings, hasSites := planner.landingsOf(m)
+	sized := r.withSetting(e, evidence{tree: gitops.TreeOf(m.document), block: m.block})
+	var names []string
+	for _, l := range landings {
+		sized = r.withSetting(sized, r.evidenceIn(l.object, l.path))
+		names = append(names, "the "+l.object.String())
+	}
+	plan, why := m.planFor(sized, r.AllAmounts)
+	if why != nil {
+		r.leaveOut(e, why)
+		return nil
+	}
+	if len(plan.edits) == 0 {
+		r.addUnchanged(e, plan.update)
+		return nil
+	}
+	isRendered := slices.ContainsFunc(r.files.rendering.Objects, func(o *gitops.Object) bool { return o.Root.Reads(m.source.path) })
+	if len(landings) > 1 {
+		plan.cautions = append(plan.cautions, "the marked block serves "+listSome(names))
+	} else if len(landings) == 0 && hasSites && isRendered {
+		plan.cautions = append(plan.cautions, "nothing that was rendered gets the amounts of the marked block: see that no patch or later file overrides it")
+	}
+	r.addChange(plan)
+	return plan.edits
+}
+
+func (r *round) leaveOut(e Entry, why *obstacle) {
+	if e.Change() > 0 {
+		r.leftOut = append(r.leftOut, LeftOut{e, why})
+	} else if why.isMissing {
+		r.missing++
+	}
+}
+
+func (r *round) addChange(p plan) {
+	change := Change{Entry: p.entry, places: p.places(), amounts: p.amounts, cautions: slices.Concat(p.entry.cautions(), p.cautions)}
+	if p.moved != "" {
+		change.cautions = append(change.cautions, "some amounts are added here and override others, because "+p.moved)
+	}
+	r.Changed = append(r.Changed, change)
+	r.addNotes(p.update)
+}
+
+// addUnchanged notes a service whose block needs no edit.
+func (r *round) addUnchanged(e Entry, u *update) {
+	switch {
+	case u.entry.keepsMemory && e.changes(size.Memory):
+		remedy := "lower that setting first, if it is larger than the service needs"
+		if u.entry.isSettingUnknown {
+			remedy = fmt.Sprintf("state the setting with the annotation %s on the workload: none, an amount such as 2Gi, or a share such as 50%%", labelname.MemorySetting)
+		}
+		r.Kept = append(r.Kept, LeftOut{e, &obstacle{why: u.entry.setting, remedy: remedy}})
+	case len(u.cautions) > 0 && e.changesReplicas():
+		r.leftOut = append(r.leftOut, LeftOut{e, &obstacle{why: u.cautions[0], remedy: "change the replicas by hand"}})
+	case e.Change() > 0:
+		r.Unchanged++
+	}
+	r.addNotes(u)
+}
+
+func (r *round) addNotes(u *update) {
+	for _, note := range u.notes {
+		r.Notes = append(r.Notes, u.entry.GetService()+" "+note)
+	}
+}
+
+// noteUnknownMarkers names the markers that are at no block, and those that are probably misspelled.
+func (r *round) noteUnknownMarkers(fleet []Entry) {
+	services, tenants := map[string]bool{}, map[string]bool{}
+	for _, e := range fleet {
+		services[e.GetService()], tenants[model.Tenant(e.GetService())] = true, true
+	}
+	for _, m := range r.markers.all {
+		if m.document == nil {
+			r.Notes = append(r.Notes, fmt.Sprintf("%s: the marker of %s belongs on or above a key with requests or limits, or an empty one named resources", m, m.service))
+		} else if !services[m.service] && tenants[model.Tenant(m.service)] {
+			r.Notes = append(r.Notes, fmt.Sprintf("%s is marked for %s, which is not among the known services", m, m.service))
+		}
+	}
+}
+
+// finish sorts the services, and says of those that were not found whether a file that cannot be read has their name.
+func (p *Placement) finish(repository *gitops.Repository, rendering *gitops.Rendering, chosen int) {
+	slices.SortFunc(p.Changed, func(a, b Change) int { return strings.Compare(a.GetService(), b.GetService()) })
+	for _, list := range [][]LeftOut{p.LeftOut, p.Kept} {
+		slices.SortFunc(list, func(a, b LeftOut) int { return strings.Compare(a.GetService(), b.GetService()) })
+	}
+	missing := map[string][]*obstacle{}
+	for _, left := range p.LeftOut {
+		if left.isMissing {
+			p.missing++
+			missing[left.GetWorkload().GetName()] = append(missing[left.GetWorkload().GetName()], left.obstacle)
+		}
+	}
+	p.IsForeign = chosen > 0 && p.missing == chosen
+	if len(missing) > 0 {
+		nameUnreadable(repository, &sources{rendering, map[string]*source{}}, missing)
+	}
+}
+
+// nameUnreadable adds to some obstacles, which are given by the name of their workload, a file that has that name but is not YAML.
+func nameUnreadable(repository *gitops.Repository, files *sources, missing map[string][]*obstacle) {
+	for _, name := range repository.WritableFiles() {
+		content, _ := files.rendering.Read(name) // The rendering names a file that is too large.
+		for line := range strings.Lines(string(content)) {
+			value, ok := strings.CutPrefix(strings.TrimSpace(line), "name:")
+			workload := strings.Trim(value, ` "'`)
+			if !ok || workload == "" || missing[workload] == nil {
+				continue
+			}
+			_, err := files.parse(name)
+			delete(files.parsed, name)
+			if err == nil {
+				break
+			}
+			for _, o := range missing[workload] {
+				o.why += fmt.Sprintf("; %s has its name, but is a template or cannot be read as YAML: %v", name, err)
+			}
+			delete(missing, workload)
+		}
+	}
 }

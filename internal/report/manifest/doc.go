@@ -1,0 +1,15 @@
+// Package manifest turns recommendations into what belongs in Git: Kustomize patches, resources for Helm values, or edits of the files
+// that are there.
+//
+// An edit stands only if it changes one container of one workload to the intended amounts, and nothing else that the repository deploys.
+// [Placer.Place] gets there in these steps, on renderings from the package gitops:
+//
+//	match.go     finds the rendered object that is the workload; values.go finds the block in the values of a release
+//	settings.go  keeps the memory that an engine's setting in that object needs
+//	update.go    says which amounts of the object have to change
+//	trace.go     renders with a token in place of each amount, which shows where it is written, and what else it reaches
+//	plan.go      chooses the edits; obstacle.go says why there are none, and what to do about that
+//	proof.go     renders with the edits, and drops those that change too little or too much
+//
+// A marker (markers.go) is the owner's word on where a size belongs, and takes the place of the match and the proof.
+package manifest

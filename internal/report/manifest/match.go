@@ -1,0 +1,342 @@
+package manifest
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/tidemark-project/tidemark/internal/input/gitops"
+	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/kube/operator"
+	"github.com/tidemark-project/tidemark/internal/model"
+)
+
+// match is a rendered object that may be the workload of a service, and the block in it that has the size.
+type match struct {
+	object *gitops.Object
+	block  path // nil if it is in doubt
+
+	// These are set for a release.
+	isLabelled bool   // the workload's labels name it, and not only its name
+	inDoubt    []path // the blocks that fit equally well
+}
+
+// matcher finds the workloads of services among the objects of a rendering.
+type matcher struct {
+	*Placer
+	ctx        context.Context
+	repository *gitops.Repository
+	past       map[string][]kube.Resources // by service
+
+	byName    map[objectName][]*gitops.Object
+	resources map[string][]*gitops.Object // of operators, by namespace
+	releases  map[string][]*gitops.Object // by namespace
+	patches   map[*gitops.Root][]*gitops.Object
+	blocks    map[*gitops.Object][]path // of releases
+}
+
+type objectName struct{ kind, name string }
+
+func newMatcher(ctx context.Context, p *Placer, repository *gitops.Repository, rendering *gitops.Rendering, past map[string][]kube.Resources) *matcher {
+	m := &matcher{
+		Placer: p, ctx: ctx, repository: repository, past: past,
+		byName: map[objectName][]*gitops.Object{}, resources: map[string][]*gitops.Object{}, releases: map[string][]*gitops.Object{},
+		patches: map[*gitops.Root][]*gitops.Object{}, blocks: map[*gitops.Object][]path{},
+	}
+	for _, o := range rendering.Objects {
+		switch {
+		case o.Release != nil:
+			m.releases[o.Namespace] = append(m.releases[o.Namespace], o)
+		case o.Patch != nil && !o.Patch.IsExact:
+			m.patches[o.Root] = append(m.patches[o.Root], o)
+		case m.kindOf(o) != nil:
+			m.resources[o.Namespace] = append(m.resources[o.Namespace], o)
+		default:
+			m.byName[objectName{o.Kind, o.Name}] = append(m.byName[objectName{o.Kind, o.Name}], o)
+		}
+	}
+	return m
+}
+
+func (m *matcher) kindOf(o *gitops.Object) *operator.Kind {
+	return operator.Describes(m.Operators, o.APIVersion, o.Kind)
+}
+
+// candidates returns what has the kind and name of a service's workload, and its namespace or none. The blocks of releases are not set.
+func (m *matcher) candidates(e Entry) (found []match) {
+	w := e.GetWorkload()
+	if w == nil {
+		return nil
+	}
+	for _, o := range m.byName[objectName{w.GetKind(), w.GetName()}] {
+		if o.Namespace == "" || o.Namespace == w.GetNamespace() {
+			found = append(found, match{object: o, block: findContainer(o.Tree, o.Kind, w.GetContainer())})
+		}
+	}
+	for _, o := range inNamespace(m.resources, w.GetNamespace()) {
+		found = append(found, m.inResource(e, o)...)
+	}
+	// A patch without amounts leaves them to the chart that it is for.
+	found = slices.DeleteFunc(found, func(c match) bool {
+		return c.block == nil || (c.object.Patch != nil && !hasAmounts(c.block.in(c.object.Tree)))
+	})
+	return append(found, m.releasesOf(e)...)
+}
+
+func inNamespace(objects map[string][]*gitops.Object, namespace string) []*gitops.Object {
+	if namespace == "" {
+		return objects[""]
+	}
+	return slices.Concat(objects[namespace], objects[""])
+}
+
+// inResource returns the blocks of a service in an operator's resource, or in the Deployment from which that takes its template.
+func (m *matcher) inResource(e Entry, o *gitops.Object) (found []match) {
+	kind, holders := m.kindOf(o), []*gitops.Object{o}
+	if templateKind, name := kind.TemplateRef(o.Tree); name != "" {
+		holders = m.beside(o, templateKind, name)
+	}
+	for _, described := range kind.ResourcesIn(o.Tree, e.workload(), e.GetWorkload().GetContainer()) {
+		for _, holder := range holders {
+			found = append(found, match{object: holder, block: findInResource(holder.Tree, described)})
+		}
+	}
+	return found
+}
+
+// beside returns the objects that an object can refer to by a kind and a name. Those of its own root hide the others.
+func (m *matcher) beside(o *gitops.Object, kind, name string) []*gitops.Object {
+	found := slices.DeleteFunc(slices.Clone(m.byName[objectName{kind, name}]), func(other *gitops.Object) bool {
+		return other.Namespace != o.Namespace || other.Patch != nil || (other.IsIncluded && other.Root != o.Root)
+	})
+	return prefer(found, func(other *gitops.Object) bool { return other.Root == o.Root })
+}
+
+// prefer returns the items that meet a condition, or all if none does.
+func prefer[T any](items []T, meets func(T) bool) []T {
+	if len(items) < 2 {
+		return items
+	}
+	if preferred := slices.DeleteFunc(slices.Clone(items), func(item T) bool { return !meets(item) }); len(preferred) > 0 {
+		return preferred
+	}
+	return items
+}
+
+// narrow returns the candidates for which there is the best evidence, with the blocks of releases.
+func (m *matcher) narrow(e Entry, found []match) []match {
+	for i := range found {
+		if found[i].object.Release != nil {
+			m.findBlock(e, &found[i])
+		}
+	}
+	found = prefer(found, func(c match) bool { return c.block != nil || c.isLabelled || len(c.inDoubt) > 0 })
+	found = prefer(found, func(c match) bool { return c.object.Namespace != "" })
+	found = prefer(found, func(c match) bool { return c.object.Release == nil })
+	found = prefer(found, func(c match) bool { return !c.object.IsIncluded })
+	found = prefer(found, func(c match) bool { return hasLabelsOf(e, c.object) })
+	found = prefer(found, func(c match) bool { return len(c.inDoubt) > 0 || m.hasPresentAmounts(e, c.object, c.block) })
+	found = prefer(found, func(c match) bool { return m.hadAmounts(e, c.object, c.block) })
+	return prefer(found, func(c match) bool { return c.object.Root.IsOfCluster(e.GetWorkload().GetCluster()) })
+}
+
+// hasLabelsOf reports whether no label of an object contradicts the workload's.
+func hasLabelsOf(e Entry, o *gitops.Object) bool {
+	for name, value := range gitops.Map(o.Tree, "metadata", "labels") {
+		if has := e.workload().Label(name); has != "" && has != gitops.Text(value) && !strings.HasSuffix(name, "version") {
+			return false
+		}
+	}
+	return true
+}
+
+// narrowToDirectory returns the candidates that have a file in the directory that the user has named.
+func (m *matcher) narrowToDirectory(found []match) []match {
+	return prefer(found, func(c match) bool { return slices.ContainsFunc(c.object.Files(), m.repository.Covers) })
+}
+
+// hasPresentAmounts reports whether a block has the amounts that the service has, or those that an earlier export has written.
+func (m *matcher) hasPresentAmounts(e Entry, o *gitops.Object, block path) bool {
+	written, err := resourcesAt(o.Tree, block)
+	if block == nil || err != nil {
+		return false
+	}
+	if hasAmountsOf(written, resourcesOf(e.Unchanged())) || hasAmountsOf(written, resourcesOf(e)) {
+		return true
+	}
+	written.MemoryRequest, written.MemoryLimit = 0, 0
+	if written != (kube.Resources{}) && !hasAmountsOf(written, resourcesOf(e)) { // Reading the setting takes time.
+		return false
+	}
+	written, _ = resourcesAt(o.Tree, block)
+	return hasAmountsOf(written, resourcesOf(m.withSetting(e, m.evidenceIn(o, block))))
+}
+
+// hadAmounts reports whether a block has amounts that the service once had. An agent resizes pods without telling the repository.
+func (m *matcher) hadAmounts(e Entry, o *gitops.Object, block path) bool {
+	written, err := resourcesAt(o.Tree, block)
+	if block == nil || err != nil || m.PastSizes == nil {
+		return false
+	}
+	if _, ok := m.past[e.GetService()]; !ok {
+		m.past[e.GetService()] = m.PastSizes(m.ctx, e.GetService())
+	}
+	return slices.ContainsFunc(m.past[e.GetService()], func(past kube.Resources) bool { return hasAmountsOf(written, past) })
+}
+
+// unknownLimit stands for the limits of a service whose source reports none.
+const unknownLimit = -1
+
+func resourcesOf(e Entry) kube.Resources {
+	r := kube.Resources{CPURequest: e.Requests.CPUMillis, MemoryRequest: e.Requests.MemoryBytes, CPULimit: unknownLimit, MemoryLimit: unknownLimit}
+	if e.Limits.Known {
+		r.CPULimit, r.MemoryLimit = e.Limits.CPUMillis, e.Limits.MemoryBytes
+	}
+	return r
+}
+
+// hasAmountsOf reports whether each amount that is written is that of a size. What is not written may come from a chart or a LimitRange,
+// but a block without any amount fits only a size without any.
+func hasAmountsOf(written, of kube.Resources) bool {
+	if written == (kube.Resources{}) {
+		return of.CPURequest == 0 && of.MemoryRequest == 0
+	}
+	fits := func(written, has int64) bool { return written == 0 || has == unknownLimit || written == has }
+	return fits(written.CPURequest, of.CPURequest) && fits(written.CPULimit, of.CPULimit) &&
+		fits(written.MemoryRequest, of.MemoryRequest) && fits(written.MemoryLimit, of.MemoryLimit)
+}
+
+func (m *matcher) evidenceIn(o *gitops.Object, block path) evidence {
+	return evidence{o.Tree, block, func(name string) map[string]any {
+		if found := m.beside(o, "ConfigMap", name); len(found) == 1 {
+			return gitops.Map(found[0].Tree, "data")
+		}
+		return nil
+	}}
+}
+
+// matching is the result for some services.
+type matching struct {
+	matches   map[string]match     // by service
+	obstacles map[string]*obstacle // for the other services
+	// claimed are the objects of included kustomizations that a service is deployed from.
+	claimed map[gitops.ID]bool
+}
+
+// claim is a block that a service may have its size from.
+type claim struct {
+	object gitops.ID
+	block  string
+}
+
+// matchAll finds the block of each chosen service. The fleet has all services, which may be deployed from the same blocks.
+func (m *matcher) matchAll(fleet, chosen []Entry) matching {
+	result := matching{matches: map[string]match{}, obstacles: map[string]*obstacle{}, claimed: map[gitops.ID]bool{}}
+	narrowed, wanted := map[string][]match{}, map[*gitops.Object]bool{}
+	for _, e := range chosen {
+		narrowed[e.GetService()] = m.narrowToDirectory(m.narrow(e, m.candidates(e)))
+		for _, c := range narrowed[e.GetService()] {
+			wanted[c.object] = true
+		}
+	}
+	claims := map[claim][]Entry{}
+	for _, e := range fleet {
+		found, isChosen := narrowed[e.GetService()]
+		if !isChosen {
+			found = m.candidates(e)
+			if !slices.ContainsFunc(found, func(c match) bool { return wanted[c.object] || c.object.IsIncluded }) {
+				continue
+			}
+			found = m.narrow(e, found)
+		}
+		for _, c := range found {
+			if c.object.IsIncluded && m.isEvident(e, c) {
+				result.claimed[c.object.ID()] = true
+			}
+			for _, block := range append(slices.Clip(c.inDoubt), c.block) {
+				// With several candidates, the service is presumably deployed from another one. One object may serve it all the same.
+				if !slices.ContainsFunc(found, func(other match) bool { return other.object != c.object }) {
+					key := claim{c.object.ID(), block.pointer()}
+					claims[key] = append(claims[key], e)
+				}
+			}
+		}
+	}
+	for _, e := range chosen {
+		found := narrowed[e.GetService()]
+		if why := m.checkMatch(e, found, claims); why != nil {
+			result.obstacles[e.GetService()] = why
+			continue
+		}
+		result.matches[e.GetService()] = found[0]
+		result.claimed[found[0].object.ID()] = true
+	}
+	return result
+}
+
+// isEvident reports whether more than its kind and name speak for a candidate.
+func (m *matcher) isEvident(e Entry, c match) bool {
+	return c.object.Namespace != "" || m.hasPresentAmounts(e, c.object, c.block) || m.hadAmounts(e, c.object, c.block)
+}
+
+// checkMatch returns why the candidates of a service do not tell its block, or nil.
+func (m *matcher) checkMatch(e Entry, found []match, claims map[claim][]Entry) *obstacle {
+	if len(found) == 0 {
+		return notFound(e)
+	}
+	c := found[0]
+	if len(found) > 1 {
+		return ambiguous(e, found)
+	}
+	if c.block == nil {
+		return noBlock(e, c)
+	}
+	if _, err := resourcesAt(c.object.Tree, c.block); err == nil && !m.isEvident(e, c) {
+		return &obstacle{
+			why:    fmt.Sprintf("the %s names no namespace and has other amounts than the cluster, so it may be another workload", c.object),
+			remedy: "give it its namespace, or " + markIt(e),
+		}
+	}
+	var rivals []string
+	for _, other := range claims[claim{c.object.ID(), c.block.pointer()}] {
+		if other.GetService() != e.GetService() && !isSameContainer(other, e) {
+			rivals = append(rivals, other.GetService())
+		}
+	}
+	if len(rivals) > 0 {
+		return &obstacle{
+			why:    fmt.Sprintf("its block in the %s may also be that of %s", c.object, listSome(rivals)),
+			remedy: "give each service a block of its own, or " + markIt(e),
+		}
+	}
+	return m.checkPatches(e, c)
+}
+
+func isSameContainer(a, b Entry) bool {
+	return model.SameWorkload(a.GetWorkload(), b.GetWorkload()) && a.GetWorkload().GetContainer() == b.GetWorkload().GetContainer()
+}
+
+// checkPatches returns an obstacle if the workload itself is not rendered, and a patch may change its resources afterwards.
+func (m *matcher) checkPatches(e Entry, c match) *obstacle {
+	if c.object.Release == nil && c.object.Patch == nil {
+		return nil
+	}
+	for _, patch := range m.patches[c.object.Root] {
+		if !patch.MayChange(e.GetWorkload().GetKind(), e.GetWorkload().GetName()) {
+			continue
+		}
+		setsAmounts := false
+		walk(patch.Tree, nil, func(_ path, value any) bool {
+			setsAmounts = setsAmounts || hasAmounts(value) || strings.Contains(gitops.Text(value, "path"), "/resources")
+			return !setsAmounts
+		})
+		if setsAmounts {
+			return &obstacle{
+				why:    fmt.Sprintf("a patch of %s may change its resources, and the workload cannot be rendered to see what that does", c.object.Root),
+				remedy: markIt(e),
+			}
+		}
+	}
+	return nil
+}

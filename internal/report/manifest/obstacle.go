@@ -1,0 +1,198 @@
+package manifest
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	kubeyaml "sigs.k8s.io/yaml"
+
+	"github.com/tidemark-project/tidemark/internal/input/gitops"
+	"github.com/tidemark-project/tidemark/internal/kube"
+)
+
+// obstacle is why a service is left out, and the one thing to do about that.
+type obstacle struct {
+	why, remedy string
+	snippet     string // the YAML that the remedy refers to, if any
+	isMissing   bool   // the repository shows no sign of the service
+}
+
+func (o *obstacle) Error() string { return o.why }
+
+func markIt(e Entry) string {
+	return fmt.Sprintf("put the comment `# tidemark: %s` on the block with its requests and limits", e.GetService())
+}
+
+// listSome names the first few of some things, and counts the others.
+func listSome(names []string) string {
+	const few = 4
+	names = slices.Compact(slices.Sorted(slices.Values(names)))
+	if len(names) > few {
+		names = append(names[:few-1], strconv.Itoa(len(names)-few+1)+" more")
+	}
+	if len(names) == 1 {
+		return names[0]
+	}
+	return strings.Join(names[:len(names)-1], ", ") + " and " + names[len(names)-1]
+}
+
+func notFound(e Entry) *obstacle {
+	w := e.GetWorkload()
+	o := &obstacle{isMissing: true, remedy: markIt(e)}
+	switch {
+	case w == nil:
+		o.why = "no source has reported its workload"
+	case e.isSidecar() && kube.IsInjected(w.GetContainer()):
+		o.why, o.remedy = "its container is injected into the pods", "set its size where the injector reads it"
+	default:
+		o.why = fmt.Sprintf("the repository deploys no %s %s with a container %s to the namespace %s, and no Helm release that is known to make one",
+			w.GetKind(), w.GetName(), w.GetContainer(), w.GetNamespace())
+	}
+	return o
+}
+
+func ambiguous(e Entry, found []match) *obstacle {
+	var names []string
+	for _, c := range found {
+		names = append(names, "the "+c.object.String())
+	}
+	if !slices.ContainsFunc(found, func(c match) bool { return c.object != found[0].object }) {
+		return &obstacle{why: fmt.Sprintf("%s has several blocks that may be its own", names[0]), remedy: markIt(e)}
+	}
+	return &obstacle{
+		why:    fmt.Sprintf("it may be any of %d that the repository deploys: %s", len(found), listSome(names)),
+		remedy: "pass the directory of the right one to --write",
+	}
+}
+
+func noBlock(e Entry, c match) *obstacle {
+	if len(c.inDoubt) == 0 {
+		return &obstacle{
+			why:    fmt.Sprintf("no block in the values of the %s has its amounts or the name of its container", c.object),
+			remedy: fmt.Sprintf("add `resources: {} # tidemark: %s` to the values, where the chart reads it, or put that comment on its block", e.GetService()),
+		}
+	}
+	var names []string
+	for _, block := range c.inDoubt {
+		names = append(names, block.String())
+	}
+	return &obstacle{why: fmt.Sprintf("several blocks in the values of the %s fit it: %s", c.object, listSome(names)), remedy: markIt(e)}
+}
+
+// describe names what a site or a document reaches, other than the block that is to change.
+func (l landing) describe(own *gitops.Object) string {
+	block := l.path.parent(2)
+	switch name := block.parent(1).with("name").text(l.object.Tree); {
+	case l.object != own:
+		return "the " + l.object.String()
+	case name != "" && l.object.Release == nil:
+		return "the container " + name
+	default:
+		return l.path.String()
+	}
+}
+
+// withOwnPatch returns an obstacle whose remedy is a patch that only the root of an object has. The others are what its block serves too.
+func withOwnPatch(why string, u *update, o *gitops.Object, others []landing) *obstacle {
+	root := o.Root
+	isSharedFile := slices.ContainsFunc(others, func(l landing) bool { return l.object.Root != root && l.object.Root.Reads(root.Kustomization) })
+	target, tree, prefix := o, u.tree, path(nil)
+	if o.Release != nil && o.Release.HelmRelease != nil {
+		target, prefix = o.Release.HelmRelease, path{"spec", "values"}
+		tree = map[string]any{"spec": map[string]any{"values": u.tree}}
+	}
+	var place string
+	switch {
+	case slices.ContainsFunc(others, func(l landing) bool { return l.object == o }):
+		return &obstacle{why: why, remedy: "give it a block of its own"}
+	case target.Release != nil:
+		values := encode(partialTree(u.tree, nil, u.allWrites(), nil))
+		return &obstacle{why: why, remedy: "add these values where only its own release reads them", snippet: values}
+	case root.Kustomization != "" && !isSharedFile:
+		place = root.Kustomization
+	case root.Deployer != nil && root.Deployer.Kind == "Kustomization":
+		place = "the spec of the " + root.String()
+	case root.Deployer != nil && root.Kustomization != "":
+		place = "the field kustomize in the source of the " + root.String()
+	default:
+		return &obstacle{why: why, remedy: "give it a file or an overlay of its own"}
+	}
+	var writes []write
+	for _, w := range u.allWrites() {
+		w.path = prefix.with(w.path...)
+		writes = append(writes, w)
+	}
+	name := strings.TrimSuffix(strings.TrimPrefix(target.Name, root.NamePrefix), root.NameSuffix)
+	patch := map[string]any{"target": map[string]any{"kind": target.Kind, "name": name}, "patch": encode(patchFor(target, name, tree, writes))}
+	return &obstacle{why: why, remedy: "add this patch to " + place, snippet: encode(map[string]any{"patches": []any{patch}})}
+}
+
+// patchFor returns a strategic merge patch that makes some writes. Kustomize would replace a whole list in a custom resource, so a
+// write in one gets a JSON patch.
+func patchFor(o *gitops.Object, name string, tree any, writes []write) any {
+	_, mergesLists := workloadKinds[o.Kind]
+	isInList := func(w write) bool {
+		for depth := range w.path {
+			if gitops.Items(w.path[:depth].in(tree)) != nil {
+				return true
+			}
+		}
+		return false
+	}
+	if mergesLists || !slices.ContainsFunc(writes, isInList) {
+		patch := gitops.Map(partialTree(tree, nil, writes, nil))
+		patch["apiVersion"], patch["kind"], patch["metadata"] = o.APIVersion, o.Kind, map[string]any{"name": name}
+		return patch
+	}
+	var operations []any
+	added := map[string]bool{}
+	for _, w := range writes {
+		at := w.path
+		for gitops.Map(at.parent(1).in(tree)) == nil {
+			at = at.parent(1)
+		}
+		if !added[at.pointer()] {
+			added[at.pointer()] = true
+			operations = append(operations, map[string]any{"op": "add", "path": at.pointer(), "value": partialTree(tree, at, writes, nil)})
+		}
+	}
+	return operations
+}
+
+// partialTree returns the part of a tree at a path that has only some writes, and what the seed has.
+func partialTree(tree any, at path, writes []write, seed map[string]any) any {
+	writes = slices.DeleteFunc(slices.Clone(writes), func(w write) bool { return !w.path.hasPrefix(at) })
+	if len(writes) == 1 && len(writes[0].path) == len(at) {
+		if number, err := strconv.Atoi(writes[0].value); err == nil && writes[0].isNumber {
+			return number
+		}
+		return writes[0].value
+	}
+	if items := gitops.Items(at.in(tree)); items != nil {
+		// Kustomize moves the items of a patch to the front of their list, so the patch names those before them too.
+		last := 0
+		for _, w := range writes {
+			index, _ := strconv.Atoi(w.path[len(at)])
+			last = max(last, index)
+		}
+		var list []any
+		for i, item := range items[:last+1] {
+			list = append(list, partialTree(tree, at.with(strconv.Itoa(i)), writes, map[string]any{"name": gitops.Text(item, "name")}))
+		}
+		return list
+	}
+	if seed == nil {
+		seed = map[string]any{}
+	}
+	for _, w := range writes {
+		seed[w.path[len(at)]] = partialTree(tree, w.path[:len(at)+1], writes, nil)
+	}
+	return seed
+}
+
+func encode(tree any) string {
+	encoded, _ := kubeyaml.Marshal(tree) // Maps, lists, texts and numbers cannot fail.
+	return string(encoded)
+}

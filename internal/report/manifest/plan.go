@@ -1,0 +1,227 @@
+package manifest
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"go.yaml.in/yaml/v4"
+
+	"github.com/tidemark-project/tidemark/internal/input/gitops"
+	"github.com/tidemark-project/tidemark/internal/input/yamledit"
+	"github.com/tidemark-project/tidemark/internal/kube"
+)
+
+// plan is one way to make an update.
+type plan struct {
+	*update
+	object *gitops.Object // nil for a marked block
+	edits  []edit
+	// moved says why amounts are written to another place than they have now, if any are.
+	moved string
+}
+
+// planner finds the edits that change a rendered object. It goes by the trace, and the proof has the last word.
+type planner struct {
+	*trace
+	repository *gitops.Repository
+	problems   []gitops.Problem
+	marked     map[*yaml.Node]string // the service of each marked block, by the maps in it
+	isDeployed func(*gitops.Object) bool
+}
+
+// home is a map in a file that becomes a part of a rendered object.
+type home struct {
+	source  *source
+	mapping *yaml.Node
+	at      path
+}
+
+// plans returns the ways to make an update, the best first, or why there is none.
+func (p *planner) plans(u *update, o *gitops.Object) ([]plan, *obstacle) {
+	plans, why := p.plansForAll(u, o)
+	if len(plans) > 0 || u.replicas == nil || len(u.writes) == 0 {
+		return plans, why
+	}
+	without := *u
+	without.skipReplicas()
+	if plans, _ := p.plansForAll(&without, o); len(plans) > 0 {
+		return plans, nil
+	}
+	return nil, why
+}
+
+// plansForAll edits each amount where it is written. Those that are missing, or that cannot be edited there, go into a block or a document
+// that only this object has.
+func (p *planner) plansForAll(u *update, o *gitops.Object) (plans []plan, why *obstacle) {
+	var (
+		inPlace []edit
+		pending []write
+	)
+	for _, w := range u.allWrites() {
+		s := p.siteAt(o, w.path)
+		if s == nil && w.path.text(u.tree) != "" {
+			return nil, p.notWritten(u, o, w.path)
+		}
+		if s == nil {
+			pending = append(pending, w)
+			continue
+		}
+		if _, err := kube.ParseQuantity(s.value().Value); err != nil {
+			return nil, p.notWritten(u, o, w.path)
+		}
+		e := edit{s.source, s.mapping, yamledit.Field{Key: s.key, Value: w.value, IsNumber: w.isNumber && s.value().ShortTag() != "!!str"}}
+		blocked := p.checkEdit(u, o, e, p.others(s.landings, u, o, w.value))
+		if blocked == nil {
+			inPlace = append(inPlace, e)
+			continue
+		}
+		pending = append(pending, w)
+		if why == nil {
+			why = blocked
+		}
+	}
+	if len(pending) == 0 {
+		return []plan{{update: u, object: o, edits: inPlace}}, nil
+	}
+	moved := ""
+	if why != nil {
+		moved = why.why
+	}
+	for _, h := range p.homes(u, o) {
+		edits, blocked := p.editsIn(h.home, h.others, u, o, pending)
+		if edits != nil {
+			plans = append(plans, plan{u, o, slices.Concat(inPlace, edits), moved})
+		}
+		if why == nil {
+			why = blocked
+		}
+	}
+	if why == nil {
+		why = withOwnPatch("no file has a place for its new amounts", u, o, nil)
+	}
+	return plans, why
+}
+
+// others returns the landings of a site that an update does not give a value.
+func (p *planner) others(landings []landing, u *update, o *gitops.Object, value string) []landing {
+	return slices.DeleteFunc(slices.Clone(landings), func(l landing) bool {
+		isIntended := func(w write) bool { return w.value == value && slices.Equal(w.path, l.path) }
+		if l.object == o {
+			return slices.ContainsFunc(u.allWrites(), isIntended)
+		}
+		return !p.isDeployed(l.object)
+	})
+}
+
+// sharedHome is a home, and the other objects that it is a part of.
+type sharedHome struct {
+	home
+	others []landing
+}
+
+// homes returns the blocks from which an object has its present amounts, and then all documents that it is made of.
+func (p *planner) homes(u *update, o *gitops.Object) (homes []sharedHome) {
+	add := func(h home, landings []landing) {
+		isKnown := slices.ContainsFunc(homes, func(known sharedHome) bool { return known.mapping == h.mapping })
+		if h.mapping != nil && !isKnown {
+			others := slices.DeleteFunc(slices.Clone(landings), func(l landing) bool { return l.object == o || !p.isDeployed(l.object) })
+			homes = append(homes, sharedHome{h, others})
+		}
+	}
+	for _, list := range []string{"requests", "limits"} {
+		for _, resource := range []string{"cpu", "memory"} {
+			if s := p.siteAt(o, u.block.with(list, resource)); s != nil {
+				add(home{s.source, s.block, u.block}, s.landings)
+				add(home{s.source, s.list, u.block.with(list)}, s.landings)
+			}
+		}
+	}
+	for _, d := range p.documentsOf(o) {
+		add(home{d.source, d.mapping, nil}, d.landings)
+	}
+	return homes
+}
+
+// editsIn returns the edits that make some writes in a home. Without edits and an obstacle, the home has no place for them.
+func (p *planner) editsIn(h home, others []landing, u *update, o *gitops.Object, writes []write) (edits []edit, why *obstacle) {
+	for _, w := range writes {
+		e, ok := editBelow(h.source, h.mapping, h.at, u.tree, w)
+		if !ok {
+			return nil, nil
+		}
+		if s := p.siteAt(o, w.path); s != nil && s.mapping == e.mapping {
+			return nil, nil // That is the place that cannot be edited.
+		}
+		if why := p.checkEdit(u, o, e, others); why != nil {
+			return nil, why
+		}
+		edits = append(edits, e)
+	}
+	return edits, nil
+}
+
+// checkEdit returns why an edit must not be made, or nil. The others are what it would change besides.
+func (p *planner) checkEdit(u *update, o *gitops.Object, e edit, others []landing) *obstacle {
+	file, at := e.source.path, e.source.at(e.line())
+	if len(others) > 0 {
+		var names []string
+		for _, l := range others {
+			names = append(names, l.describe(o))
+		}
+		return withOwnPatch(fmt.Sprintf("%s also serves %s", at, listSome(names)), u, o, others)
+	}
+	for i := range p.problems {
+		if problem := &p.problems[i]; problem.MayInclude(file) {
+			return &obstacle{why: fmt.Sprintf("%s may serve more than is known, as %s", at, problem.Message), remedy: markIt(u.entry)}
+		}
+	}
+	if e.source.isGenerated() {
+		why := withOwnPatch(file+" says that it is generated", u, o, nil)
+		if why.snippet == "" {
+			why.remedy = "change what the file is generated from"
+		}
+		return why
+	}
+	if !p.repository.MayWrite(file) {
+		return &obstacle{why: at + " is outside the directory that the export may write to", remedy: "pass a directory to --write that has that file"}
+	}
+	if service, ok := p.marked[e.mapping]; ok && service != u.entry.GetService() {
+		return &obstacle{why: fmt.Sprintf("%s is marked for %s", at, service), remedy: "give it a block of its own, or correct that marker"}
+	}
+	if err := e.check(); err != nil {
+		return &obstacle{why: fmt.Sprintf("in %s, %v", file, err), remedy: "write its amounts there as plain values"}
+	}
+	return nil
+}
+
+// notWritten returns the obstacle of a value that is no plain amount in any file.
+func (p *planner) notWritten(u *update, o *gitops.Object, at path) *obstacle {
+	if s := p.siteAt(o, at); s != nil {
+		return notAnAmount(s.String(), s.value().Value)
+	}
+	return &obstacle{
+		why:    fmt.Sprintf("the %s gets %s from a replacement or from something else that cannot be traced", o, at[len(at)-2:]),
+		remedy: "change that by hand, or " + markIt(u.entry),
+	}
+}
+
+func notAnAmount(at, text string) *obstacle {
+	return &obstacle{why: fmt.Sprintf("%s has %.40q, which is not an amount", at, text), remedy: "write an amount there, or change the variable by hand"}
+}
+
+// plansFor returns the ways to give a service its size in a block of an object. It returns no plan and no obstacle if the block has that.
+func (p *planner) plansFor(e Entry, c match, allAmounts bool) (*update, []plan, *obstacle) {
+	u, err := newUpdate(e, c.object.Tree, c.block, allAmounts)
+	if variable, ok := errors.AsType[notAnAmountError](err); ok {
+		return nil, nil, p.notWritten(&update{entry: e}, c.object, variable.path)
+	}
+	if why, ok := errors.AsType[*obstacle](err); ok {
+		return nil, nil, why
+	}
+	if len(u.allWrites()) == 0 {
+		return u, nil, nil
+	}
+	plans, why := p.plans(u, c.object)
+	return u, plans, why
+}

@@ -1,0 +1,248 @@
+package manifest
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	kubejson "sigs.k8s.io/json"
+
+	"github.com/tidemark-project/tidemark/internal/input/gitops"
+	"github.com/tidemark-project/tidemark/internal/kube/engines"
+	"github.com/tidemark-project/tidemark/internal/kube/operator"
+	"github.com/tidemark-project/tidemark/internal/labelname"
+	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/reason"
+	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+// Prometheus does not show a heap or a buffer pool unless the engine has an exporter, and the repository may have a new setting that the
+// cluster has not got yet. So the manifest is read as the Kubernetes source reads a pod, and memory stays above what it finds.
+
+// evidence is a block in a tree, around which an engine may be configured.
+type evidence struct {
+	tree  any
+	block path
+	// configMap returns the data of a ConfigMap beside the workload, or nil. It may be nil itself.
+	configMap func(name string) map[string]any
+}
+
+// withSetting returns the entry with the memory that the setting of its engine needs.
+func (p *Placer) withSetting(e Entry, in evidence) Entry {
+	written, _ := resourcesAt(in.tree, in.block) // What is not an amount is refused later.
+	written, current := withDefaultRequests(written), e.Unchanged()
+	now := amountChange{max(written.MemoryRequest, current.Requests.MemoryBytes), max(written.MemoryLimit, current.Limits.MemoryBytes)}
+	wanted := amountChange{e.Requests.MemoryBytes, cmp.Or(e.Limits.MemoryBytes, now.limit)}
+	if e.keepsMemory || (wanted.request >= now.request && wanted.limit >= now.limit) {
+		return e
+	}
+	kind := operator.Describes(p.Operators, gitops.Text(in.tree, "apiVersion"), gitops.Text(in.tree, "kind"))
+	spec := p.engineOf(e, in, kind)
+	if spec == nil {
+		return e
+	}
+	floor, why := settingFloor(e, in, spec, now, wanted)
+	e.isSettingUnknown = floor == (amountChange{}) && why != ""
+	if e.isSettingUnknown && (wanted.limit < now.limit || slices.Contains(kind.SettingsInRequest(), e.GetWorkload().GetContainer())) {
+		floor = now
+	}
+	return e.withFloor(floor, now, why)
+}
+
+// settingFloor returns the least request and limit that a setting needs, and why. A reason without a floor says that it is unknown.
+func settingFloor(e Entry, in evidence, spec *engines.Spec, now, wanted amountChange) (floor amountChange, why string) {
+	s := spec.Setting(now.limit)
+	if s.Bytes > 0 && s.Mode != recommender.SettingFollows {
+		need := max(s.Bytes, s.FloorBytes)
+		return amountChange{need, need}, fmt.Sprintf("the repository sets `%s` to %s, and %s may need %s with its overhead",
+			s.Name, recommender.Amount(size.Memory, s.Bytes), s.Engine, recommender.Amount(size.Memory, need))
+	}
+	// A source that has seen the engine has told the server, which also knows what people have stated about it.
+	isWeighed := e.GetLabels()[labelname.Engine] != "" || model.HasReason(e.Recommendation, reason.EngineSetting) || e.GetLabels()[labelname.SettingFollows] == "true"
+	if isWeighed || isStated(e, in) {
+		return amountChange{}, ""
+	}
+	switch {
+	case s.Bytes > 0 && now.limit > 0:
+		share := min(1, float64(s.Bytes)/float64(now.limit))
+		floor.limit = int64(float64(cmp.Or(e.GetNeed().GetMemoryBytes(), wanted.request)) / share)
+		if wanted.request == wanted.limit { // The pod stays in its QoS class.
+			floor.request = floor.limit
+		}
+		return floor, fmt.Sprintf("`%s` is %.0f %% of the limit, and has to cover the memory in use", s.Name, 100*share)
+	case s.Bytes > 0, s.Mode != "": // It has no maximum, or follows the limit.
+		return amountChange{}, ""
+	default:
+		return amountChange{}, fmt.Sprintf("the repository shows signs of %s, but not how much memory that is configured to use", s.Engine)
+	}
+}
+
+// isStated reports whether a person has said what the setting is, in the cluster or in the manifest.
+func isStated(e Entry, in evidence) bool {
+	if e.GetLabels()[labelname.MemorySetting] != "" {
+		return true
+	}
+	for depth := range in.block {
+		if gitops.Text(in.block[:depth].in(in.tree), "metadata", "annotations", labelname.MemorySetting) == "none" {
+			return true
+		}
+	}
+	return false
+}
+
+// withFloor returns the entry with at least a floor of memory. A floor only holds a scale-down, so it ends at the present amounts.
+func (e Entry) withFloor(floor, now amountChange, why string) Entry {
+	const (
+		step         = 64 << 20
+		leastWorthIt = 0.1 // A smaller scale-down is not worth a rollout.
+	)
+	atLeast := func(amount, floor, now int64) int64 { return max(amount, min((floor+step-1)/step*step, now)) }
+	request, limit := atLeast(e.Requests.MemoryBytes, floor.request, now.request), e.Limits.MemoryBytes
+	if limit > 0 {
+		limit = max(atLeast(limit, floor.limit, now.limit), request)
+	}
+	if request == e.Requests.MemoryBytes && limit == e.Limits.MemoryBytes {
+		return e
+	}
+	isNear := func(amount, now int64) bool {
+		return amount == 0 || (amount <= now && float64(now-amount) < leastWorthIt*float64(now))
+	}
+	if isNear(request, now.request) && isNear(limit, now.limit) {
+		request, limit, e.keepsMemory = e.Unchanged().Requests.MemoryBytes, e.Unchanged().Limits.MemoryBytes, true
+	}
+	e.Requests.MemoryBytes, e.Limits.MemoryBytes, e.setting = request, limit, why
+	return e
+}
+
+// engineOf returns the engine that is configured around a block, or nil. The kind is that of the tree, and may be nil.
+func (p *Placer) engineOf(e Entry, in evidence, kind *operator.Kind) *engines.Spec {
+	set := p.Engines
+	if set == nil {
+		set = engines.BuiltIn()
+	}
+	var (
+		pod       corev1.PodSpec
+		container corev1.Container
+	)
+	if podSpec, ok := podSpecAround(in.tree, in.block); ok {
+		decode(podSpec.in(in.tree), &pod)
+		decode(in.block.parent(1).in(in.tree), &container)
+	} else {
+		container.Env = variablesAround(set, in, e.isSidecar())
+	}
+	if kind != nil {
+		for name, value := range kind.Settings(gitops.Map(in.tree))[e.GetWorkload().GetContainer()] {
+			container.Env = append(container.Env, corev1.EnvVar{Name: name, Value: value})
+		}
+	}
+	hasData := e.GetWorkload().GetKind() == "StatefulSet" || e.GetLabels()[labelname.Stateful] == "true"
+	return set.Match(set.Read(&pod, []*corev1.Container{&container})[0], hasData, func(name string) (*engines.ConfigMap, bool) {
+		if in.configMap == nil || in.configMap(name) == nil {
+			return nil, false
+		}
+		data := map[string]string{}
+		for key, value := range in.configMap(name) {
+			data[key] = gitops.Text(value)
+		}
+		return set.ReadConfigMap(data, nil), false
+	}, nil)
+}
+
+// decode fills the fields of a pod or a container that say something about engines. The others may have variables in place of amounts,
+// or amounts that take minutes to parse.
+func decode(tree, into any) {
+	encoded, _ := json.Marshal(withoutOthers(tree)) // A tree has only what JSON has.
+	// A tree has no numbers and booleans. Decoding goes on after such a field, and none of those matters here.
+	_ = kubejson.UnmarshalCaseSensitivePreserveInts(encoded, into)
+}
+
+var engineFields = []string{
+	"initContainers", "volumes", "name", "image", "command", "args", "restartPolicy", "env", "envFrom", "value", "valueFrom", "prefix", "key", "path",
+	"configMapRef", "configMapKeyRef", "secretRef", "secretKeyRef", "resourceFieldRef", "resource", "volumeMounts", "mountPath", "subPath",
+	"configMap", "secret", "secretName", "projected", "sources", "serviceAccountToken", "items",
+}
+
+func withoutOthers(tree any) any {
+	if fields := gitops.Map(tree); fields != nil {
+		kept := map[string]any{}
+		for _, key := range engineFields {
+			if value, ok := fields[key]; ok {
+				kept[key] = withoutOthers(value)
+			}
+		}
+		return kept
+	}
+	if items := slices.Clone(gitops.Items(tree)); items != nil {
+		for i, item := range items {
+			items[i] = withoutOthers(item)
+		}
+		return items
+	}
+	return tree
+}
+
+// variablesAround returns the values around a block that show signs of an engine, as if they were variables of its container. That is
+// for Helm values and custom resources, which have no pod. Parts that have a block of their own are about another container.
+func variablesAround(set engines.Set, in evidence, isSidecar bool) (variables []corev1.EnvVar) {
+	const longestValue, mostValues = 64 << 10, 20_000
+	read := 0
+	add := func(name, value string) {
+		read++
+		if len(value) > longestValue || read > mostValues {
+			return
+		}
+		variable := corev1.EnvVar{Name: name, Value: value}
+		if set.Read(&corev1.PodSpec{}, []*corev1.Container{{Env: []corev1.EnvVar{variable}}})[0] != nil {
+			variables = append(variables, variable)
+		}
+	}
+	for depth := len(in.block); depth >= 0; depth-- {
+		level := gitops.Map(in.block[:depth].in(in.tree))
+		if depth < len(in.block)-1 && (isSidecar || hasAmounts(level["resources"])) {
+			break
+		}
+		for _, key := range slices.Sorted(maps.Keys(level)) {
+			isOnPath := depth < len(in.block) && key == in.block[depth]
+			if !isOnPath && !slices.Contains([]string{"requests", "limits", "metadata"}, key) && !hasBlock(level[key]) {
+				eachValue(key, level[key], add)
+			}
+		}
+	}
+	return variables
+}
+
+func hasBlock(tree any) (found bool) {
+	walk(tree, nil, func(_ path, value any) bool {
+		found = found || hasAmounts(value)
+		return !found
+	})
+	return found
+}
+
+// eachValue calls add for each scalar in the value of a key. A list of words is one value, as an option and its amount may be two items.
+func eachValue(key string, tree any, add func(name, value string)) {
+	walk(tree, path{key}, func(at path, value any) bool {
+		var words []string
+		for _, item := range gitops.Items(value) {
+			if word, ok := item.(string); ok {
+				words = append(words, word)
+			}
+		}
+		switch text, isText := value.(string); {
+		case isText:
+			add(at[len(at)-1], text)
+		case len(words) > 0:
+			add(at[len(at)-1], strings.Join(words, " "))
+		case gitops.Text(value, "name") != "" && gitops.Text(value, "value") != "":
+			add(gitops.Text(value, "name"), gitops.Text(value, "value"))
+		default:
+			return true
+		}
+		return false
+	})
+}

@@ -1,0 +1,103 @@
+package manifest_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+)
+
+func TestMemoryStaysAboveASettingInTheRepository(t *testing.T) {
+	const (
+		onlyCPU = "{requests: {cpu: 500m, memory: 4Gi}, limits: {memory: 4Gi}}"
+		forHeap = "{requests: {cpu: 500m, memory: 2688Mi}, limits: {memory: 2688Mi}}" // 2 GiB, a quarter of that, and 128 MiB
+		heap    = "env: [{name: JAVA_TOOL_OPTIONS, value: -Xmx2g}]\n"
+	)
+	web := func(fields string) string { return deployment("name: web, namespace: shop", fields+"resources: SIZE") }
+	release := func(values string) string {
+		return helmRelease("name: web, namespace: shop", "values:\n"+indent(2, values))
+	}
+	cluster := func(buffers string) string {
+		return "{apiVersion: postgresql.cnpg.io/v1, kind: Cluster, metadata: {name: web, namespace: shop},\n" +
+			" spec: {postgresql: {parameters: {shared_buffers: '" + buffers + "'}}, resources: SIZE}}\n"
+	}
+	keepsLimit := func(r *tidemarkv1.Recommendation) { r.RecommendedLimits.MemoryBytes = 4 << 30 }
+	postgres := service("shop/web", workload("Cluster", "postgres"), keepsLimit)
+	for name, test := range map[string]struct {
+		manifest, want, says string
+		service              *tidemarkv1.Recommendation
+		more                 files
+	}{
+		"a variable":             {manifest: web(heap), want: forHeap, says: "The repository sets `-Xmx` to 2 GiB"},
+		"an argument":            {manifest: web("args: [redis-server, --maxmemory, 3500mb]\n"), want: onlyCPU, says: "Memory stays as it is"},
+		"a heap that is smaller": {manifest: web("command: [java, -Xmx512m]\n"), want: newAmounts},
+		"a share of the limit":   {manifest: web("command: [java, '-XX:MaxRAMPercentage=50']\n"), want: "{requests: {cpu: 500m, memory: 2Gi}, limits: {memory: 2Gi}}"},
+		"a generated ConfigMap": {
+			manifest: web("envFrom: [{configMapRef: {name: java}}]\n"), want: forHeap,
+			more: files{"kustomization.yaml": "namespace: shop\nresources: [a.yaml]\nconfigMapGenerator: [{name: java, literals: [JAVA_OPTS=-Xmx2g]}]\n"},
+		},
+		"the base of a marked patch": {
+			manifest: web("# tidemark: shop/web\n"), want: forHeap,
+			more: files{"kustomization.yaml": "resources: [b.yaml]\npatches: [{path: a.yaml}]\n", "b.yaml": deployment("name: web, namespace: shop", heap)},
+		},
+		"a setting that cannot be read": {manifest: web("command: [java, '-Xmx$(HEAP)']\n"), want: onlyCPU, says: "shows signs of the JVM"},
+		"unless a person has stated it": {
+			manifest: web("command: [java, '-Xmx$(HEAP)']\n"), want: newAmounts, service: service("shop/web", label("tidemark.dev/memory-setting", "none")),
+		},
+		"Helm values":                 {manifest: release("esJavaOpts: -Xms2g -Xmx2g\nresources: SIZE"), want: forHeap},
+		"marked values":               {manifest: "server:\n  " + heap + "  resources: SIZE # tidemark: shop/web\n", want: forHeap},
+		"but not those of its worker": {manifest: release("resources: SIZE\nworker: {javaOpts: -Xmx3g, resources: OTHER}"), want: newAmounts},
+		"an operator's resource":      {manifest: cluster("2GB"), service: postgres, want: "{requests: {cpu: 500m, memory: 2304Mi}, limits: {memory: 4Gi}}"},
+		"whose operator compares the request with a setting that cannot be read": {manifest: cluster("${BUFFERS}"), service: postgres, want: onlyCPU},
+	} {
+		l := layout{files: files{"a.yaml": strings.Replace(test.manifest, "SIZE", "KEPT", 1)}, says: []string{test.says}}
+		l.becomes = files{"a.yaml": strings.Replace(test.manifest, "SIZE", test.want, 1)}
+		for path, content := range test.more {
+			l.files[path] = content
+		}
+		if test.service != nil {
+			l.services = all(test.service)
+		}
+		runLayouts(t, map[string]layout{name: l})
+	}
+}
+
+func TestTheTextGivesEachChangeItsOwnReasonAndKeepsNamesAsText(t *testing.T) {
+	reasons := func(r *tidemarkv1.Recommendation) {
+		r.Reasons = []*tidemarkv1.Reason{
+			{Code: "OBSERVE_ONLY", Message: "the policy only observes CPU"},
+			{Code: "NEEDS_LESS_MEMORY", Message: "it used at most 700 MiB"},
+			{Code: "PAGE_CACHE", Message: "kept: 13 MiB of page cache is in use"},
+			{Code: "NEEDS_LESS_CPU", Message: "it used at most 0.4 cores"},
+			{Code: "PINNED", Message: "ask @all, see ![a](https://example.com) <img src=x> and `a`b`"},
+		}
+	}
+	l := layout{
+		files:    files{"web.yaml": deployment("name: web, namespace: shop", "resources: RESIZED")},
+		services: all(service("shop/web", reasons), service("shop/cart")),
+	}
+	_, text, _ := strings.Cut(textOf(l.export(t, newRepository(t, l.files))), "\n\n")
+	require.Equal(t, strings.ReplaceAll(`## Changes
+
+### shop/web
+
+The container app of the Deployment shop/web is sized in web.yaml:9.
+
+- CPU: request from 2 to 500m. It used at most 0.4 cores.
+- Memory: request from 4Gi to 1Gi, limit from 4Gi to 1Gi. It used at most 700 MiB. Kept: 13 MiB of page cache is in use.
+- Ask ´@all,´ see ´![a](https://example.com)´ ´<img´ ´src=x>´ and ´'a'b'.´
+- Note: the memory limit falls by more than half, from 4Gi to 1Gi.
+
+## Left out
+
+### shop/cart
+
+- Due: CPU from 2 to 500m, memory from 4Gi to 1Gi.
+- Why not: the repository deploys no Deployment cart with a container app to the namespace shop, and no Helm release that is known to make one.
+- To do: put the comment ´# tidemark: shop/cart´ on the block with its requests and limits.
+
+The export changed 1 service in 1 file, and left out 1.
+`, "´", "`"), text)
+}

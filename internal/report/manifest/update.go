@@ -1,0 +1,229 @@
+package manifest
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strconv"
+
+	"github.com/tidemark-project/tidemark/internal/input/gitops"
+	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/reason"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+// update is what has to change in an object or a document, so that a service has its size.
+type update struct {
+	entry Entry
+	tree  any
+	block path // of the map with the requests and limits, which may be missing
+
+	writes   []write
+	replicas *write      // nil if they stay
+	amounts  [3][]string // by resource, such as "request from 2 to 500m"
+	cautions []string    // for the reviewer
+	notes    []string    // about what stays
+}
+
+// write is a value that a tree should have.
+type write struct {
+	path     path
+	value    string
+	isNumber bool
+}
+
+// amountChange is the request and limit to write for a resource. What is 0 stays as it is.
+type amountChange struct{ request, limit int64 }
+
+// notAnAmountError says that a request or a limit cannot be read.
+type notAnAmountError struct{ path path }
+
+func (e notAnAmountError) Error() string { return e.path.String() + " is not an amount" }
+
+// newUpdate compares an entry with a block. With allAmounts, it also writes the amounts that stay as they are in the cluster.
+func newUpdate(e Entry, tree any, block path, allAmounts bool) (*update, error) {
+	u := &update{entry: e, tree: tree, block: block}
+	written, err := resourcesAt(tree, block)
+	if err != nil {
+		return nil, err
+	}
+	var changes [2]amountChange
+	for r, amounts := range [2]amountChange{size.CPU: {written.CPURequest, written.CPULimit}, size.Memory: {written.MemoryRequest, written.MemoryLimit}} {
+		if changes[r], err = u.changeOf(size.Resource(r), amounts, written == kube.Resources{}); err != nil {
+			return nil, err
+		}
+		if changes[r] != (amountChange{}) && written != (kube.Resources{}) && !u.isDue(size.Resource(r), allAmounts) {
+			// The file may be ahead of the cluster.
+			u.notes = append(u.notes, fmt.Sprintf("has other amounts of %s in the repository than in the cluster, which stay as no change of them is due", size.Resource(r)))
+			changes[r] = amountChange{}
+		}
+		if changes[r].limit > 0 {
+			u.entry.writtenLimits.Set(size.Resource(r), amounts.limit)
+		}
+	}
+	u.addWrites(block, changes, "")
+	u.addInitContainers(written, changes)
+	u.addReplicas(allAmounts)
+	return u, nil
+}
+
+// isDue reports whether the amounts of a resource may be written.
+func (u *update) isDue(r size.Resource, allAmounts bool) bool {
+	if r == size.Memory && u.entry.keepsMemory {
+		return false
+	}
+	return u.entry.changes(r) || (allAmounts && !slices.Contains(u.entry.GetWithheld(), model.ResourceKey(r)))
+}
+
+// changeOf compares the amounts of a resource with those of the block, which are 0 if it has none.
+//
+// A missing amount comes from elsewhere, such as a chart or a LimitRange, so it is added only if it changes. An empty block gets all amounts,
+// because many charts and operators use their defaults only while it is empty.
+func (u *update) changeOf(r size.Resource, written amountChange, isEmpty bool) (c amountChange, err error) {
+	e, current := u.entry, u.entry.Unchanged()
+	request, limit := e.Requests.Get(r), e.Limits.Get(r)
+	getsAll := isEmpty && e.Change() > 0
+	needsLimit := written.limit > 0 || limit != current.Limits.Get(r) || getsAll
+	if needsLimit && limit != written.limit {
+		c.limit = limit
+	}
+	// Kubernetes takes the limit for a missing request.
+	needsRequest := written.request > 0 || request != current.Requests.Get(r) || c.limit > 0 || getsAll
+	if needsRequest && request != written.request {
+		c.request = request
+	}
+	if limit == 0 && written.limit > 0 && c.request > written.limit && e.changes(r) {
+		return c, &obstacle{
+			why:    fmt.Sprintf("the repository has a %s limit of %s that no source has reported, and that is below the new request of %s", r, r.Format(written.limit), r.Format(request)),
+			remedy: "raise that limit, or remove it",
+		}
+	}
+	return c, nil
+}
+
+// addWrites adds the changes of a block. The init container is "" for the service's own block.
+func (u *update) addWrites(block path, changes [2]amountChange, initContainer string) {
+	for _, list := range []struct {
+		key, name string
+		amounts   [2]int64
+	}{
+		{"requests", "request", [2]int64{changes[size.CPU].request, changes[size.Memory].request}},
+		{"limits", "limit", [2]int64{changes[size.CPU].limit, changes[size.Memory].limit}},
+	} {
+		for i, amount := range list.amounts {
+			r := size.Resource(i)
+			if amount == 0 {
+				continue
+			}
+			w := write{path: block.with(list.key, model.ResourceKey(r)), value: r.Format(amount)}
+			u.writes = append(u.writes, w)
+			if initContainer == "" {
+				u.amounts[r] = append(u.amounts[r], list.name+" "+describeWrite(w, u.tree))
+			}
+		}
+	}
+}
+
+func describeWrite(w write, tree any) string {
+	if from := w.path.text(tree); from != "" {
+		return "from " + from + " to " + w.value
+	}
+	return "set to " + w.value
+}
+
+// addInitContainers changes the init containers that were declared with the size of a main container. A pod reserves the request of
+// its largest init container, so the change would otherwise free nothing.
+func (u *update) addInitContainers(declared kube.Resources, changes [2]amountChange) {
+	if u.entry.isSidecar() || changes == [2]amountChange{} {
+		return
+	}
+	var inits path
+	if podSpec, ok := podSpecAround(u.tree, u.block); ok {
+		inits = podSpec.with("initContainers")
+	}
+	isFollowed := false
+	for i, container := range gitops.Items(inits.in(u.tree)) {
+		block := inits.with(strconv.Itoa(i), "resources")
+		own, err := resourcesAt(u.tree, block)
+		if err != nil || gitops.Text(container, "restartPolicy") == "Always" || slices.Equal(block, u.block) {
+			continue
+		}
+		var followed [2]amountChange
+		for r, follows := range kube.FollowingInit(withDefaultRequests(own), withDefaultRequests(declared)) {
+			if follows {
+				followed[r] = changes[r]
+			}
+		}
+		if followed != [2]amountChange{} {
+			name := gitops.Text(container, "name")
+			isFollowed, u.cautions = true, append(u.cautions, "the init container "+name+" follows, as it has the same size")
+			u.addWrites(block, followed, name)
+		}
+	}
+	if !isFollowed && model.HasReason(u.entry.Recommendation, reason.InitFollows) {
+		u.cautions = append(u.cautions, "it has an init container of the same size: see that it follows, or its pods reserve no less")
+	}
+}
+
+func withDefaultRequests(r kube.Resources) kube.Resources {
+	r.CPURequest, r.MemoryRequest = cmp.Or(r.CPURequest, r.CPULimit), cmp.Or(r.MemoryRequest, r.MemoryLimit)
+	return r
+}
+
+func (u *update) addReplicas(allAmounts bool) {
+	e := u.entry
+	w := write{path: path{"spec", "replicas"}, value: strconv.FormatInt(e.Requests.Replicas, 10), isNumber: true}
+	written := w.path.text(u.tree)
+	mayCatchUp := e.GetSizesReplicas() && written != "" && u.isDue(size.Replicas, allAmounts)
+	if written == w.value || (!e.changesReplicas() && !mayCatchUp) {
+		return
+	}
+	_, err := strconv.Atoi(cmp.Or(written, "1"))
+	if err != nil || !workloadKinds[gitops.Text(u.tree, "kind")].hasReplicas {
+		u.skipReplicas()
+		return
+	}
+	u.replicas, u.amounts[size.Replicas] = &w, []string{describeWrite(w, u.tree)}
+}
+
+func (u *update) skipReplicas() {
+	u.replicas, u.amounts[size.Replicas] = nil, nil
+	u.cautions = append(u.cautions, fmt.Sprintf("it should have %d replicas, which are written only where a plain workload has a number of its own", u.entry.Requests.Replicas))
+}
+
+// allWrites returns the writes together with that of the replicas.
+func (u *update) allWrites() []write {
+	if u.replicas == nil {
+		return u.writes
+	}
+	return append(slices.Clip(u.writes), *u.replicas)
+}
+
+// resourcesAt returns the amounts of a block.
+func resourcesAt(tree any, block path) (r kube.Resources, err error) {
+	read := func(list string, of size.Resource) int64 {
+		at := block.with(list, model.ResourceKey(of))
+		quantity, parseErr := kube.ParseQuantity(cmp.Or(at.text(tree), "0"))
+		if parseErr != nil && err == nil {
+			err = notAnAmountError{at}
+		}
+		if of == size.CPU {
+			return quantity.MilliValue()
+		}
+		return quantity.Value()
+	}
+	r.CPURequest, r.MemoryRequest = read("requests", size.CPU), read("requests", size.Memory)
+	r.CPULimit, r.MemoryLimit = read("limits", size.CPU), read("limits", size.Memory)
+	return r, err
+}
+
+// hasAmounts reports whether a value is a block with a request or a limit of CPU or memory.
+func hasAmounts(value any) bool {
+	for _, list := range []string{"requests", "limits"} {
+		if gitops.Text(value, list, "cpu") != "" || gitops.Text(value, list, "memory") != "" {
+			return true
+		}
+	}
+	return false
+}

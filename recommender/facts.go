@@ -104,12 +104,12 @@ func (f *facts) useFineSteps(meets func(size.Resource) bool) {
 	}
 }
 
-// isTiny reports whether a request and the need for it are below the first step of the policy. Rounding up to that would multiply the
+// isTiny reports whether a request has to grow, but stays below the first step of the policy. Rounding up to that would multiply the
 // request, for no need.
 func (f *facts) isTiny(r size.Resource) bool {
 	if f.policy.relatesResources() {
 		return false // The steps of CPU and memory belong together.
 	}
-	current := f.history.Current.Get(r)
-	return current > 0 && max(current, f.rule.Size.Get(r)) < f.policy.Step.Get(r)
+	current, need := f.history.Current.Get(r), max(f.rule.Size.Get(r), f.policy.Min.Get(r))
+	return current > 0 && current < need && need < f.policy.Step.Get(r)
 }

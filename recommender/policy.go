@@ -44,8 +44,8 @@ type Policy struct {
 
 	// SoftMax is true, by resource, where nobody chose Max. Such a maximum stops growth, but scales no larger service down.
 	SoftMax [3]bool
-	// FineStep takes the place of Step for a request that follows the load, as that is cheap to change, and for one that is smaller than
-	// Step. It is 0 where somebody chose Step.
+	// FineStep takes the place of Step for a request that follows the load, as that is cheap to change, and for one that grows but needs
+	// less than Step. It is 0 where somebody chose Step.
 	FineStep size.Size
 	// ModeMessages explains, by resource, a mode that nobody chose, and says what lifts it.
 	ModeMessages [3]string

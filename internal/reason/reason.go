@@ -135,11 +135,11 @@ func OnlyDelays(code string) bool {
 	return slices.Contains([]string{ObserveOnly, CoolDown, OutsideHours, LargestChange, Brake, RescueFirst, TakenBack, LeaseLost}, code)
 }
 
-// Resource returns "cpu", "memory" or "replicas" if every reason with the code is about that resource, and otherwise "".
+// Resource returns "cpu", "memory" or "replicas" if a reason with the code is about that resource, and "" if it may be about any.
 func Resource(code string) string {
 	switch code {
 	case NeedsMoreCPU, NeedsLessCPU, PinnedCores, CPUReadAtStart, CPUAtLimit, NearCPULimit, CPUStarved, CPUThrottled, CPUGivenBack, LastingCPU, CPUPeak,
-		FollowsLoad, TooManyRaises, CPUShortage:
+		CPUUsed, FollowsLoad, TooManyRaises, CPUShortage:
 		return "cpu"
 	case NeedsMoreMemory, NeedsLessMemory, KilledForMemory, RefusedForMemory, NearMemoryLimit, NearLimitCap, MemoryUsed, MemoryFollows, EvictedForMemory,
 		Thrashing, PageCache, CacheProbe, EngineSetting, LimitAbovePeak, NotBurstable, SettingUnknown, MemoryNeeded, UnlikelyKills, NeedsRestart, Thrashed,

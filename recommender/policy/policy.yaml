@@ -30,7 +30,7 @@ defaults:
   #max: {replicas: 0}
 
   # Sizes are multiples of this. Unless you set it, requests that follow the load (live, burstable) move in steps of 5m and 16Mi, and so
-  # do those that have and need less than one step.
+  # do those that grow but need less than one step.
   #step: {cpu: 50m, memory: 64Mi}
 
   # Smaller changes are skipped, larger ones are made in parts (0% is no maximum). A single value applies to both directions.

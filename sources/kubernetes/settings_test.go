@@ -141,4 +141,5 @@ spec:
 	}
 	l.wantSetting("prod/tuned", 48)
 	l.wantSetting("prod/plain", 128)
+	assert.Equal(t, "true", l.wantMemory("prod/plain", 256*mib).GetLabels()[labelname.SettingInRequest])
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"path"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -19,7 +20,21 @@ func sourcesOf(application map[string]any) []any {
 	if sources := Items(application, "spec", "sources"); len(sources) > 0 {
 		return sources
 	}
+	if dry := Get(application, "spec", "sourceHydrator", "drySource"); dry != nil {
+		return []any{dry}
+	}
 	return []any{Get(application, "spec", "source")}
+}
+
+// withOverrides returns a source with the parameters that files in its directory override, and those files.
+func (r *Rendering) withOverrides(source any, directory, application string) (any, map[string]bool) {
+	reading := r.newReading()
+	for _, base := range []string{".argocd-source.yaml", ".argocd-source-" + application + ".yaml"} {
+		if overrides, err := reading.values(path.Join(directory, base)); err == nil {
+			source = mergeValues(Map(source), overrides)
+		}
+	}
+	return source, reading.files
 }
 
 // argoRequests returns what an Application deploys. The URL of this repository is unknown, so a path that exists here counts as its own.
@@ -32,6 +47,7 @@ func (r *Rendering) argoRequests(application map[string]any) (requests []request
 		}
 		if directory, ok := r.repository.directory(Text(source, "path")); ok && Text(source, "path") != "" {
 			q.source = directory
+			source, q.inputs = r.withOverrides(source, directory, name)
 		}
 		hasKustomization := q.source != "" && r.repository.kustomizationIn(q.source) != ""
 		switch {
@@ -71,7 +87,7 @@ func (r *Rendering) chartRequestOf(source any, directory, application string) *c
 		Chart: cmp.Or(Text(source, "chart"), Text(source, "path")), Application: application,
 	}
 	if r.isChart(directory) {
-		q.Files = []string{path.Join(directory, "values.yaml")}
+		q.Directory = directory
 		for _, name := range r.repository.filesIn(path.Join(directory, "templates")) {
 			if content, err := r.newReading().read(name); err == nil && !bytes.Contains(content, []byte("{{")) {
 				q.Manifests = append(q.Manifests, name)
@@ -79,7 +95,10 @@ func (r *Rendering) chartRequestOf(source any, directory, application string) *c
 		}
 	}
 	for _, entry := range texts(helm, "valueFiles") {
-		if name := valuesPath(entry, directory); name != "" {
+		name := valuesPath(entry, directory)
+		if strings.ContainsAny(name, "*?[") {
+			q.Files = append(q.Files, r.filesMatching(name)...)
+		} else if name != "" {
 			q.Files = append(q.Files, name)
 		}
 	}
@@ -107,6 +126,15 @@ func valuesPath(entry, chart string) string {
 	default:
 		return path.Join(chart, entry)
 	}
+}
+
+// filesMatching returns the files for a pattern in valueFiles, in which only two stars match several directories.
+func (r *Rendering) filesMatching(pattern string) []string {
+	deep := globPattern(strings.ReplaceAll(pattern, "**/", "*"))
+	return slices.DeleteFunc(slices.Clone(r.repository.files), func(name string) bool {
+		isMatch, _ := path.Match(pattern, name) // A malformed pattern matches nothing.
+		return !isMatch && (!strings.Contains(pattern, "**") || !deep.MatchString(name))
+	})
 }
 
 // manifestsIn returns the files that Argo CD reads from a plain directory. The list is not nil.

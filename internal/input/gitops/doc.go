@@ -5,11 +5,12 @@
 // not rendered: a release stands for its chart, and has the values that the chart would get.
 //
 //	repository.go      which files there are, and reading them
-//	render.go          which roots there are, and the objects of each
+//	render.go          the objects of each root; starts.go finds the roots that no object deploys
 //	stage.go           a copy of a kustomization that is safe to build; stagepatches.go adds its patches
 //	gaps.go            patches for objects that are not in the repository
 //	kustomize.go       building that copy
 //	flux.go, argo.go   the objects that deploy a directory; applicationset.go makes Applications
+//	indirect.go        charts and generators that make such objects
 //	helm.go            releases and their values
 //	problem.go         what cannot be rendered, and which files that may include
 //	save.go            replacing files, all or none

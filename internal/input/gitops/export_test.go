@@ -9,3 +9,6 @@ func (r *Repository) SaveFailing(changes []Change, path string, err error) error
 		return r.root.Rename(from, to)
 	})
 }
+
+// CutAndRestoreSchemas does with a text what reading and saving it does.
+func CutAndRestoreSchemas(text []byte) ([]byte, error) { return restoreSchemas(cutSchemas(text)) }

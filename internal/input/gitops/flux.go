@@ -2,8 +2,8 @@ package gitops
 
 import (
 	"cmp"
-	"encoding/base64"
 	"fmt"
+	"path"
 	"regexp"
 	"slices"
 	"strings"
@@ -92,11 +92,11 @@ func (r *Rendering) releaseOf(o *Object, holders valuesHolders) *Object {
 	release.Release.HelmRelease = o
 
 	if Text(spec, "chart", "spec", "sourceRef", "kind") == "GitRepository" && r.isChart(chart) {
-		files := texts(spec, "chart", "spec", "valuesFiles")
-		if files == nil {
-			files = []string{chart + "/values.yaml"}
+		reading, files := r.newReading(), texts(spec, "chart", "spec", "valuesFiles")
+		reading.addChart(&release, path.Clean(chart))
+		if files != nil { // They take the place of the chart's own.
+			release.Tree = map[string]any{}
 		}
-		reading := r.newReading()
 		for _, file := range files {
 			values, _ := reading.values(file) // Flux can be told to ignore a missing one.
 			release.Tree = mergeValues(release.Tree, values)
@@ -110,7 +110,7 @@ func (r *Rendering) releaseOf(o *Object, holders valuesHolders) *Object {
 			continue
 		}
 		holders.used[holder], release.inputs = true, append(release.inputs, holder.Root)
-		text := entryOf(holder, cmp.Or(Text(reference, "valuesKey"), "values.yaml"))
+		text := Text(holder.Data(), cmp.Or(Text(reference, "valuesKey"), "values.yaml"))
 		if target := Text(reference, "targetPath"); target != "" {
 			overrides = append(overrides, valueAt(target, text))
 		} else if file, err := yamledit.Parse([]byte(text)); err == nil {
@@ -144,15 +144,6 @@ func (h valuesHolders) find(release *Object, kind, name string) *Object {
 		}
 	}
 	return nil
-}
-
-// entryOf returns an entry of a ConfigMap or a Secret.
-func entryOf(holder *Object, key string) string {
-	if holder.Kind == "ConfigMap" {
-		return Text(holder.Tree, "data", key)
-	}
-	decoded, _ := base64.StdEncoding.DecodeString(Text(holder.Tree, "data", key)) // An encrypted one says nothing.
-	return cmp.Or(Text(holder.Tree, "stringData", key), string(decoded))
 }
 
 // postRenderers returns an object for each patch that Flux applies to the output of a chart.

@@ -127,7 +127,7 @@ func TestNothingOutsideTheRepositoryIsReadOrWritten(t *testing.T) {
 	require.NoError(t, os.Symlink("../b", filepath.Join(top, "a/b")))
 	objects, problems := render(t, filepath.Join(top, "a"))
 	assert.Empty(t, objects)
-	assert.Contains(t, problems, "link.yaml: it is outside the repository")
+	assert.Contains(t, problems, "without what is not in the repository: ../../outside.yaml, link.yaml")
 
 	repository := open(t, filepath.Join(top, "a"))
 	for _, path := range []string{"a/link.yaml", "../outside.yaml", "b/other.yaml", "a/b/other.yaml", "a/../b/other.yaml", "a/module/other.yaml"} {
@@ -139,7 +139,9 @@ func TestWhatIsPastALimitIsNamedAndTheRestIsRendered(t *testing.T) {
 	testenv.Slow(t)
 	laughs := "kind: Laughs\nmetadata: {name: a}\na0: &a0 [a, a]\n"
 	diamond := files{"web.yaml": web, "d0/kustomization.yaml": "commonAnnotations: {a: b}"}
+	doubling := ""
 	for i := range 40 {
+		doubling += fmt.Sprintf("    - {op: copy, from: /spec, path: /spec/a%d}\n", i)
 		laughs += fmt.Sprintf("a%d: &a%[1]d [*a%d, *a%[2]d]\n", i+1, i)
 		diamond[fmt.Sprintf("d%d/kustomization.yaml", i+1)] = fmt.Sprintf("resources: [../d%d, ../d%[1]d/]", i)
 	}
@@ -153,8 +155,12 @@ func TestWhatIsPastALimitIsNamedAndTheRestIsRendered(t *testing.T) {
 		"many bytes": {beside("kind: " + strings.Repeat("a", 17<<20)), "large.yaml: it is larger than the limit of 16 MiB"},
 		"many nodes": {beside("kind: [" + strings.Repeat("1,", 7<<20) + "]"), "large.yaml: it has more than 250,000 keys and values"},
 		"aliases":    {beside(laughs), "large.yaml: it has more than 250,000 keys and values"},
-		"a cycle":    {files{"web.yaml": web, "a/kustomization.yaml": "resources: [.]"}, "a includes itself"},
-		"a diamond":  {diamond, "it includes more than 20,000 files"},
+		"a patch that doubles an object": {files{
+			"web.yaml": web, "a/b.yaml": web,
+			"a/kustomization.yaml": "resources: [b.yaml]\npatches:\n- target: {kind: Deployment}\n  patch: |\n" + doubling,
+		}, "a/kustomization.yaml cannot be rendered"},
+		"a cycle":   {files{"web.yaml": web, "a/kustomization.yaml": "resources: [.]"}, "a includes itself"},
+		"a diamond": {diamond, "it includes more than 20,000 files"},
 	} {
 		objects, problems := render(t, write(t, test.files))
 		assert.Contains(t, objects, "Deployment web", name)
@@ -166,6 +172,8 @@ func TestAFileWithLargeCRDsIsRenderedAndKeepsThem(t *testing.T) {
 	schema := "      openAPIV3Schema:\r\n        properties:\n" + strings.Repeat("          a: {type: string}\n\n", 200_000)
 	crd := "apiVersion: apiextensions.k8s.io/v1\nkind: CustomResourceDefinition\nmetadata: {name: NAME}\nspec:\n  versions:\n  - schema:\n" + schema
 	content := strings.Replace(crd, "NAME", "a", 1) + "---\n" + web + "---\n" + strings.Replace(crd, "NAME", "b", 1)
+	content += "\n---\n" + `{"apiVersion": "a/v1", "kind": "CustomResourceDefinition", "metadata": {"name": "c"}, "spec": {"openAPIV3Schema": {` +
+		strings.Repeat(`"a": {"description": "}\"}"},`, 200_000) + `"b": {}}}}`
 	top := write(t, files{"kustomization.yaml": "resources: [all.yaml]", "all.yaml": content})
 	objects, problems := render(t, top)
 	require.Contains(t, objects, "Deployment web")
@@ -181,6 +189,15 @@ func TestAFileWithLargeCRDsIsRenderedAndKeepsThem(t *testing.T) {
 	require.NoError(t, err)
 	isIntact := string(saved) == strings.Replace(content, "replicas: 1", "replicas: 2\n  paused: true", 1) // A diff would be too long.
 	require.True(t, isIntact)
+}
+
+func FuzzSchemasAreRestored(f *testing.F) {
+	f.Add("a:\n  openAPIV3Schema:\r\n    b: c\n\n  d: {\"openAPIV3Schema\": {\"e\": \"}\"\n}}\nopenAPIV3Schema:\n f")
+	f.Fuzz(func(t *testing.T, text string) {
+		if whole, err := gitops.CutAndRestoreSchemas([]byte(text)); err == nil {
+			require.Equal(t, text, string(whole))
+		}
+	})
 }
 
 func TestAllFilesChangeOrNone(t *testing.T) {

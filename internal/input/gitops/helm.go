@@ -22,6 +22,8 @@ type Release struct {
 	HelmRelease *Object
 	// NamePrefix and NameSuffix are what Kustomize adds to the names of its objects.
 	NamePrefix, NameSuffix string
+	// Templates has the text of each document among the templates, if the chart is in the repository.
+	Templates []string
 }
 
 func newRelease(name, namespace, chart string) Object {
@@ -64,9 +66,42 @@ func (r *Rendering) isChart(directory string) bool {
 	return directory != "" && r.repository.has(path.Join(directory, "Chart.yaml"))
 }
 
+// addChart gives a release the templates and the default values of a chart in the repository, before any other values.
+func (r *reading) addChart(release *Object, directory string) {
+	const mostTemplateBytes = 4 << 20
+	release.Tree = r.defaultsOf(directory, map[string]bool{})
+	size := 0
+	for _, name := range r.repository.filesIn(path.Join(directory, "templates")) {
+		content, _ := r.newReading().read(name) // What cannot be read says nothing.
+		size += len(content)
+		if size <= mostTemplateBytes {
+			release.Release.Templates = append(release.Release.Templates, strings.Split(string(content), "\n---")...)
+		}
+	}
+}
+
+// defaultsOf returns the values of a chart, on top of those of the charts in the repository that it depends on.
+func (r *reading) defaultsOf(directory string, seen map[string]bool) map[string]any {
+	const mostCharts = 100
+	defaults := map[string]any{}
+	chart, _ := r.newReading().values(path.Join(directory, "Chart.yaml")) // Helm would refuse a chart with these errors.
+	for _, dependency := range Items(chart, "dependencies") {
+		relative, isLocal := strings.CutPrefix(Text(dependency, "repository"), "file://")
+		key := cmp.Or(Text(dependency, "alias"), Text(dependency, "name"))
+		if id := directory + "\n" + key; isLocal && !seen[id] && len(seen) < mostCharts {
+			seen[id] = true
+			defaults[key] = r.defaultsOf(path.Join(directory, relative), seen)
+		}
+	}
+	own, _ := r.values(path.Join(directory, "values.yaml"))
+	return mergeValues(defaults, own)
+}
+
 // chartRequest is a release of Argo CD.
 type chartRequest struct {
 	Name, Namespace, Chart, Application string
+	// Directory is that of the chart, if it is in the repository.
+	Directory string
 	// Files have values, and the later ones win. Those that cannot be read are left out, as they may be in another repository.
 	Files []string
 	// Text has values that win over those, and Values has further ones.
@@ -81,6 +116,9 @@ func (r *Rendering) renderRelease(q *chartRequest) *output {
 	reading := &reading{r, out.files}
 	release := newRelease(q.Name, q.Namespace, q.Chart)
 	release.Release.Application = q.Application
+	if q.Directory != "" {
+		reading.addChart(&release, q.Directory)
+	}
 	var problems []error
 	for _, name := range q.Files {
 		values, err := reading.values(name)
@@ -134,6 +172,13 @@ func (l *level) addCharts(from, _ *types.Kustomization) error {
 			layers = append(layers, values)
 		}
 		release := newRelease(cmp.Or(chart.ReleaseName, "release-name"), chart.Namespace, chart.Name)
+		home := types.HelmDefaultHome
+		if from.HelmGlobals != nil {
+			home = cmp.Or(from.HelmGlobals.ChartHome, home)
+		}
+		if directory := l.path(path.Join(home, chart.Name)); chart.Repo == "" && l.isChart(directory) {
+			l.addChart(&release, directory)
+		}
 		for _, values := range layers {
 			release.Tree = mergeValues(release.Tree, values)
 		}

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	jsonpatch "gopkg.in/evanphx/json-patch.v4"
 	"sigs.k8s.io/kustomize/api/krusty"
 	"sigs.k8s.io/kustomize/api/types"
 	"sigs.k8s.io/kustomize/kyaml/openapi"
@@ -58,7 +59,7 @@ func (r *Rendering) kustomize(ctx context.Context, directory string, added setti
 	}
 	top, err := s.addRoot(directory, added)
 	if err == nil {
-		out.namePrefix, out.nameSuffix = top.NamePrefix, top.NameSuffix
+		out.namePrefix, out.nameSuffix, out.hasPatches = top.NamePrefix, top.NameSuffix, len(top.Patches) > len(added.Patches)
 		done := make(chan error, 1)
 		go func() { done <- s.build(out) }()
 		var limitErr error
@@ -66,7 +67,7 @@ func (r *Rendering) kustomize(ctx context.Context, directory string, added setti
 			return nil, fmt.Errorf("render %s: %w", name, limitErr)
 		}
 	}
-	out.problems = s.problems
+	out.problems, out.hasReplacements = s.problems, s.hasReplacements
 	if err != nil {
 		paths := []string{directory}
 		for file := range s.files {
@@ -88,6 +89,7 @@ var kustomizeMu sync.Mutex
 func (s *stage) build(out *output) (err error) {
 	kustomizeMu.Lock()
 	defer kustomizeMu.Unlock()
+	jsonpatch.AccumulatedCopySizeLimit = maxCopiedBytes
 	if s.hasSchema {
 		openapi.ResetOpenAPI()
 		defer openapi.ResetOpenAPI()
@@ -116,6 +118,9 @@ func (s *stage) build(out *output) (err error) {
 	out.objects = objects
 	return nil
 }
+
+// maxCopiedBytes bounds what one JSON patch may copy within an object. The API server takes no larger object.
+const maxCopiedBytes = 3 << 20
 
 // The stage bounds what Kustomize is given, but patches and replacements can copy a part of an object into itself, and double it each time.
 // A build cannot be stopped, so one that passes these limits ends the program's work.

@@ -1,6 +1,7 @@
 package gitops
 
 import (
+	"encoding/base64"
 	"fmt"
 	"maps"
 	"slices"
@@ -17,6 +18,8 @@ type Root struct {
 	Cluster string
 	// Kustomization is the file in Path, or "" if there is none.
 	Kustomization string
+	// HasPatches says that the kustomization has the field patches, and HasReplacements that it or one that it includes has those.
+	HasPatches, HasReplacements bool
 	// NamePrefix and NameSuffix are added to names after the patches of this root.
 	NamePrefix, NameSuffix string
 
@@ -29,7 +32,7 @@ type Root struct {
 func (r *Root) String() string {
 	switch {
 	case r.Deployer != nil:
-		return r.Deployer.Kind + " " + r.Deployer.Name + " in " + r.Deployer.Root.start
+		return r.Deployer.Kind + " " + r.Deployer.Name + " under " + r.Deployer.Root.start
 	case r.Kustomization != "":
 		return r.Kustomization
 	default:
@@ -110,6 +113,20 @@ func (o *Object) String() string {
 		return fmt.Sprintf("whatever its patch selects outside the repository (%s)", o.Root)
 	}
 	return fmt.Sprintf("%s %s (%s)", o.Kind, name, o.Root)
+}
+
+// Data returns the entries of a ConfigMap or a Secret. The map is not nil.
+func (o *Object) Data() map[string]any {
+	data := map[string]any{}
+	for key, value := range Map(o.Tree, "data") {
+		data[key] = value
+		if o.Kind == "Secret" {
+			decoded, _ := base64.StdEncoding.DecodeString(Text(value)) // An encrypted one says nothing.
+			data[key] = string(decoded)
+		}
+	}
+	maps.Copy(data, Map(o.Tree, "stringData"))
+	return data
 }
 
 // Files returns the files from which the object may have its values, sorted. Those of its deployers count, as they may pass patches on.

@@ -54,8 +54,9 @@ func (r *Rendering) addNamed(p *Problem, name string) {
 		return
 	}
 	content, _ := r.Read(resolved) // What cannot be read names nothing.
+	const longestKustomization = 1 << 20
 	tried := map[string]bool{}
-	for line := range strings.Lines(string(content)) {
+	for line := range strings.Lines(string(content[:min(len(content), longestKustomization)])) {
 		line, _, _ = strings.Cut(line, "#")
 		for _, word := range pathWord.FindAllString(line, -1) {
 			if tried[word] {

@@ -29,6 +29,7 @@ type Rendering struct {
 type start struct {
 	file       string
 	isIncluded bool // it is a kustomization that others include, which may be deployed by itself all the same
+	isOverlay  bool // it is one of those that probably is
 }
 
 // request says what to render for a root. At most one of path, files and release is set.
@@ -43,6 +44,7 @@ type request struct {
 	cluster          string
 	defaultNamespace string
 	variables        map[string]string // for Flux's substitution
+	inputs           map[string]bool   // files from which the request itself was read; see reading.files
 }
 
 // output is what a request has given.
@@ -53,6 +55,7 @@ type output struct {
 	isFailed bool
 
 	kustomization, namePrefix, nameSuffix string // see Root
+	hasPatches, hasReplacements           bool
 }
 
 // closure is a start with all that it deploys, directly or through objects of Flux and Argo CD.
@@ -105,77 +108,6 @@ func (r *Rendering) With(ctx context.Context, changed map[string][]byte) (*Rende
 	}
 	next.collect(closures)
 	return next, nil
-}
-
-// findStarts returns the closure of each start. It tries every kustomization and every file, and drops those that another one reaches.
-func (r *Rendering) findStarts(ctx context.Context) (closures []*closure, err error) {
-	outer, inner := r.sortKustomizations()
-	reached := map[string]bool{}
-	for _, file := range slices.Concat(outer, slices.DeleteFunc(slices.Clone(r.repository.files), IsKustomization)) {
-		if reached[file] {
-			continue
-		}
-		c, err := r.follow(ctx, start{file: file})
-		if err != nil {
-			return nil, err
-		}
-		if len(c.objects)+len(c.problems) == 0 {
-			continue
-		}
-		if len(c.reached) > 1 {
-			closures = slices.DeleteFunc(closures, func(earlier *closure) bool { return c.reached[earlier.start.file] })
-		}
-		closures = append(closures, c)
-		maps.Copy(reached, c.reached)
-	}
-	deployed := map[string]bool{}
-	for _, c := range closures {
-		for _, o := range c.objects {
-			deployed[o.Root.Kustomization] = true
-		}
-	}
-	for _, file := range inner {
-		if deployed[file] || !reached[file] {
-			continue
-		}
-		c, err := r.follow(ctx, start{file: file, isIncluded: true})
-		if err != nil {
-			return nil, err
-		}
-		closures = append(closures, c)
-	}
-	return closures, nil
-}
-
-// sortKustomizations returns the kustomizations that no other includes, and then the rest. Components are in neither list.
-func (r *Rendering) sortKustomizations() (outer, inner []string) {
-	included := map[string]bool{}
-	var all []string
-	for _, name := range r.repository.files {
-		if !IsKustomization(name) {
-			continue
-		}
-		var tree map[string]any
-		if file, err := r.newReading().parse(name); err == nil { // Building it will report the error.
-			tree = firstMap(file)
-		}
-		if Text(tree, "kind") != "Component" {
-			all = append(all, name)
-		}
-		for _, entry := range slices.Concat(texts(tree, "resources"), texts(tree, "bases"), texts(tree, "transformers"), texts(tree, "generators")) {
-			if directory, ok := r.repository.directory(path.Join(path.Dir(name), entry)); ok && directory != path.Dir(name) {
-				included[directory] = true
-			}
-		}
-	}
-	for _, name := range all {
-		if included[path.Dir(name)] {
-			inner = append(inner, name)
-		} else {
-			outer = append(outer, name)
-		}
-	}
-	return outer, inner
 }
 
 // follow renders a start, and what the objects of Flux and Argo CD among its output deploy.
@@ -240,8 +172,12 @@ func (r *Rendering) follow(ctx context.Context, s start) (*closure, error) {
 func place(out *output, q request, s start, deployer *Object) []*Object {
 	root := &Root{
 		Path: q.source, Deployer: deployer, Cluster: q.cluster,
-		Kustomization: out.kustomization, NamePrefix: out.namePrefix, NameSuffix: out.nameSuffix,
+		Kustomization: out.kustomization, HasPatches: out.hasPatches, HasReplacements: out.hasReplacements, NamePrefix: out.namePrefix, NameSuffix: out.nameSuffix,
 		id: s.file + "\n" + q.id, start: s.file, files: out.files,
+	}
+	if len(q.inputs) > 0 {
+		root.files = maps.Clone(out.files)
+		maps.Copy(root.files, q.inputs)
 	}
 	objects := make([]*Object, len(out.objects))
 	for i, o := range out.objects {
@@ -251,7 +187,7 @@ func place(out *output, q request, s start, deployer *Object) []*Object {
 		} else if o.Namespace == "" {
 			o.Namespace = q.defaultNamespace
 		}
-		o.Root, o.index, o.IsIncluded = root, i, s.isIncluded
+		o.Root, o.index, o.IsIncluded = root, i, s.isIncluded && !s.isOverlay
 		objects[i] = &o
 	}
 	return objects
@@ -268,6 +204,10 @@ func (r *Rendering) deployedBy(o *Object) ([]request, []Problem) {
 		return r.argoRequests(o.Tree), nil
 	case o.Is(argoGroup, "ApplicationSet"):
 		return r.applicationSetRequests(o)
+	case o.Release != nil, o.Kind == looseValues, o.Is(fluxHelmGroup, "HelmRelease"):
+		return r.requestsInValues(o), nil
+	case o.Is("fluxcd.controlplane.io", "ResourceSet"), o.Is("source.extensions.fluxcd.io", "ArtifactGenerator"):
+		return nil, []Problem{r.generatorProblem(o)}
 	default:
 		return nil, nil
 	}
@@ -276,7 +216,7 @@ func (r *Rendering) deployedBy(o *Object) ([]request, []Problem) {
 // isDeployer reports whether an object matters only through what it deploys.
 func isDeployer(o *Object) bool {
 	isOfArgo := o.Is(argoGroup, "Application") || o.Is(argoGroup, "ApplicationSet")
-	return o.Patch == nil && (isOfArgo || o.Is(fluxKustomizeGroup, "Kustomization"))
+	return o.Patch == nil && (isOfArgo || o.Kind == looseValues || o.Is(fluxKustomizeGroup, "Kustomization"))
 }
 
 // render returns the output of a request. It fails only if the export cannot go on.
@@ -308,6 +248,10 @@ func (r *Rendering) renderFiles(names []string) *output {
 	out := &output{files: reading.files}
 	for _, name := range names {
 		content, err := reading.read(name)
+		if err == nil && len(names) == 1 && mayListApplications(name, content) {
+			values, _ := reading.values(name) // A template lists none.
+			out.objects = append(out.objects, Object{Kind: looseValues, Name: name, Tree: values})
+		}
 		if err == nil && !mayHaveObjects(content) {
 			continue
 		}
@@ -347,28 +291,4 @@ func (r *Rendering) collect(closures []*closure) {
 	}
 	r.resolveHelmReleases()
 	r.findDeployedBases()
-}
-
-// findDeployedBases finds the included kustomizations that are probably deployed by themselves too. That is so if one names a namespace
-// that all who include it replace, as when staging is an overlay of production.
-func (r *Rendering) findDeployedBases() {
-	roots := map[string]map[*Root]bool{} // that have objects in a namespace
-	for _, o := range r.Objects {
-		if o.IsIncluded {
-			continue
-		}
-		if roots[o.Namespace] == nil {
-			roots[o.Namespace] = map[*Root]bool{}
-		}
-		roots[o.Namespace][o.Root] = true
-	}
-	for _, o := range r.Objects {
-		if !o.IsIncluded || o.Namespace == "" || o.Namespace == "default" { // Tools write "default" where nobody has chosen.
-			continue
-		}
-		o.IsIncluded = false
-		for root := range roots[o.Namespace] {
-			o.IsIncluded = o.IsIncluded || root.Reads(o.Root.Kustomization)
-		}
-	}
 }

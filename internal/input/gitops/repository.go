@@ -96,7 +96,7 @@ func (r *Repository) relative(absolute string) (name string, ok bool) {
 	return filepath.ToSlash(name), err == nil && filepath.IsLocal(name)
 }
 
-// list finds the files that may have objects. Of a hidden directory it takes only the kustomizations, which may include other files.
+// list finds the files that may have objects.
 func (r *Repository) list(listed string) error {
 	entries := 0
 	err := fs.WalkDir(r.root.FS(), listed, func(name string, entry fs.DirEntry, err error) error {
@@ -109,7 +109,7 @@ func (r *Repository) list(listed string) error {
 		case entry.IsDir() && r.isForeign(name):
 			return fs.SkipDir
 		case entry.IsDir():
-		case IsKustomization(name), name == r.writable, isManifest(name) && !r.isHidden(name):
+		case IsKustomization(name), name == r.writable, isManifest(name):
 			r.files = append(r.files, name)
 		}
 		return nil
@@ -168,8 +168,14 @@ func (r *Repository) MayWrite(name string) bool {
 	return err == nil && resolved == name
 }
 
+// Contains reports whether a path is below the directory that the user has named, although it may not be written to.
+func (r *Repository) Contains(name string) bool { return isWithin(name, r.writable) }
+
 // Covers reports whether a path is within the part that may be written to.
 func (r *Repository) Covers(name string) bool { return isWithin(name, r.writable) && !r.isHidden(name) }
+
+// IsNamed reports whether a path is the part that may be written to, and that is less than the whole repository.
+func (r *Repository) IsNamed(name string) bool { return name == r.writable && name != "." }
 
 // WritableFiles returns the files with YAML or JSON that may be written to.
 func (r *Repository) WritableFiles() []string {

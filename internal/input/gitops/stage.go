@@ -41,7 +41,8 @@ type stage struct {
 	originals map[string]string // the path of each staged name in the repository
 	standIns  map[string]*standIn
 	problems  []Problem
-	hasSchema bool
+
+	hasSchema, hasReplacements bool
 
 	open         []string // the directories that are being added, outermost first
 	nodes, bytes int
@@ -242,10 +243,11 @@ func withoutLogin(url string) string { return loginOrQuery.ReplaceAllString(url,
 
 // addResources adds files and directories. One that cannot be read is a gap, as a resource changes no other.
 func (l *level) addResources(from, to *types.Kustomization) error {
+	var missing, mayInclude []string
 	for _, entry := range from.Resources {
 		resolved, isDirectory, err := l.repository.resolve(l.path(entry))
 		if err != nil {
-			l.addGap(withoutLogin(entry)+": "+err.Error(), l.repository.ownPaths(entry)...)
+			missing, mayInclude = append(missing, withoutLogin(entry)), append(mayInclude, l.repository.ownPaths(entry)...)
 			continue
 		}
 		var name string
@@ -262,6 +264,13 @@ func (l *level) addResources(from, to *types.Kustomization) error {
 		if name != "" {
 			to.Resources = append(to.Resources, name)
 		}
+	}
+	const mostNamed = 3
+	if len(missing) > mostNamed {
+		missing = append(missing[:mostNamed-1], fmt.Sprintf("and %d more", len(missing)-mostNamed+1))
+	}
+	if len(missing) > 0 {
+		l.addGap("what is not in the repository: "+strings.Join(missing, ", "), mayInclude...)
 	}
 	return nil
 }
@@ -378,7 +387,7 @@ func (l *level) addConfiguration(from, to *types.Kustomization) (err error) {
 				return err
 			}
 		}
-		to.Replacements = append(to.Replacements, replacement)
+		to.Replacements, l.hasReplacements = append(to.Replacements, replacement), true
 	}
 	for _, entry := range from.Configurations {
 		name, err := l.copyConfiguration(entry)

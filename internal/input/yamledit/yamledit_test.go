@@ -33,21 +33,22 @@ func edit(content string) (string, error) {
 }
 
 var layouts = map[string]string{
-	"r:\n  requests:\n    memory:   64Mi   # ünï\n\n    cpu: 100m\n": "r:\n  requests:\n    memory:   1Gi   # ünï\n\n    cpu: \"2\"\n",
-	"r: {ü: ü, requests: {cpu: 0.5, memory: '64Mi'}}":                "r: {ü: ü, requests: {cpu: 2, memory: '1Gi'}}",
-	"a: 1\n---\nr:\n    requests:\n        cpu: \"1\" # one":         "a: 1\n---\nr:\n    requests:\n        cpu: \"2\" # one\n        memory: 1Gi",
-	"r: {} # mine\n  # limits: {}\nz: 1\n":                           "r: # mine\n  requests:\n    cpu: \"2\"\n    memory: 1Gi\n  # limits: {}\nz: 1\n",
-	"r:\nz: 1\n":                                                     "r:\n  requests:\n    cpu: \"2\"\n    memory: 1Gi\nz: 1\n",
-	"r:\n  requests:\n    cpu:\n    memory: ~\n":                     "r:\n  requests:\n    cpu: \"2\"\n    memory: 1Gi\n",
-	"r:\n  # generous\n  limits:\n    cpu: 4\n":                      "r:\n  requests:\n    cpu: \"2\"\n    memory: 1Gi\n  # generous\n  limits:\n    cpu: 4\n",
-	"r: {limits: {cpu: 4}}\n":                                        "r: {requests: {cpu: \"2\", memory: 1Gi}, limits: {cpu: 4}}\n",
-	"r: {requests: {cpu: 4}}\n":                                      "r: {requests: {cpu: 2, memory: 1Gi}}\n",
-	"{r: {}}\n":                                                      "{r: {requests: {cpu: \"2\", memory: 1Gi}}}\n",
-	"- name: a\n  args: |\n    x\n":                                  "- name: a\n  r:\n    requests:\n      cpu: \"2\"\n      memory: 1Gi\n  args: |\n    x\n",
-	`{"r": {"requests": {"cpu": 1}}}`:                                `{"r": {"requests": {"cpu": 2, "memory": "1Gi"}}}`,
-	"values: |\n\n    ü: ü\n    r: {} # mine\nz: 1\n":                "values: |\n\n    ü: ü\n    r: # mine\n      requests:\n        cpu: \"2\"\n        memory: 1Gi\nz: 1\n",
-	"values: |-\n  values: |\n    r: {requests: {cpu: 1}}":           "values: |-\n  values: |\n    r: {requests: {cpu: 2, memory: 1Gi}}",
-	"r: &unused\n  requests: {cpu: 1, memory: 2Gi}\n":                "r: &unused\n  requests: {cpu: 2, memory: 1Gi}\n",
+	"r:\n  requests:\n    memory:   64Mi   # ünï\n\n    cpu: 100m\n":   "r:\n  requests:\n    memory:   1Gi   # ünï\n\n    cpu: \"2\"\n",
+	"r: {ü: ü, requests: {cpu: 0.5, memory: '64Mi'}}":                  "r: {ü: ü, requests: {cpu: 2, memory: '1Gi'}}",
+	"a: 1\n---\nr:\n    requests:\n        cpu: \"1\" # one":           "a: 1\n---\nr:\n    requests:\n        cpu: \"2\" # one\n        memory: 1Gi",
+	"r: {} # mine\n  # limits: {}\nz: 1\n":                             "r: # mine\n  requests:\n    cpu: \"2\"\n    memory: 1Gi\n  # limits: {}\nz: 1\n",
+	"r:\nz: 1\n":                                                       "r:\n  requests:\n    cpu: \"2\"\n    memory: 1Gi\nz: 1\n",
+	"r:\n  requests:\n    cpu:\n    memory: ~\n":                       "r:\n  requests:\n    cpu: \"2\"\n    memory: 1Gi\n",
+	"r:\n  # generous\n  limits:\n    cpu: 4\n":                        "r:\n  requests:\n    cpu: \"2\"\n    memory: 1Gi\n  # generous\n  limits:\n    cpu: 4\n",
+	"r: {limits: {cpu: 4}}\n":                                          "r: {requests: {cpu: \"2\", memory: 1Gi}, limits: {cpu: 4}}\n",
+	"r: {requests: {cpu: 4}}\n":                                        "r: {requests: {cpu: 2, memory: 1Gi}}\n",
+	"{r: {}}\n":                                                        "{r: {requests: {cpu: \"2\", memory: 1Gi}}}\n",
+	"- name: a\n  args: |\n    x\n":                                    "- name: a\n  r:\n    requests:\n      cpu: \"2\"\n      memory: 1Gi\n  args: |\n    x\n",
+	`{"r": {"requests": {"cpu": 1}}}`:                                  `{"r": {"requests": {"cpu": 2, "memory": "1Gi"}}}`,
+	"values: |\n\n    ü: ü\n    r: {} # mine\nz: 1\n":                  "values: |\n\n    ü: ü\n    r: # mine\n      requests:\n        cpu: \"2\"\n        memory: 1Gi\nz: 1\n",
+	"values: |-\n  values: |\n    r: {requests: {cpu: 1}}":             "values: |-\n  values: |\n    r: {requests: {cpu: 2, memory: 1Gi}}",
+	"r: {requests: {cpu: &n 1, memory: &m 2Gi}, limits: {memory: *m}}": "r: {requests: {cpu: &n 2, memory: &m 1Gi}, limits: {memory: *m}}",
+	"r: &unused\n  requests: {cpu: 1, memory: 2Gi}\n":                  "r: &unused\n  requests: {cpu: 2, memory: 1Gi}\n",
 }
 
 func TestOnlyTheValuesChange(t *testing.T) {
@@ -75,7 +76,7 @@ func TestOnlyTheValuesChange(t *testing.T) {
 func TestWhatAChangeCouldDamageIsRefused(t *testing.T) {
 	for content, want := range map[string]string{
 		"big: &big {requests: {cpu: 1}}\nr: *big":         "line 2 is shared",
-		"r: {requests: {cpu: &n 1}, limits: {cpu: *n}}":   "line 1 has a value that is not one word",
+		"r: {limits: {cpu: &n 1}, requests: {cpu: *n}}":   "line 1 is shared",
 		"a: 1\nvalues: >\n  r: {requests: {cpu: 1}}\n":    "line 2 has it inside a string that does not begin with |",
 		"values: 'r: {requests: {cpu: 1}}'":               "line 1 has it inside a string",
 		"a: &a [*a]":                                      "more than 200 levels",

@@ -30,7 +30,7 @@ func TestFluxIsFollowed(t *testing.T) {
 				"clusters/eu/sync.yaml": sync("eu"), "clusters/eu/apps.yaml": flux("apps", "path: base\ntargetNamespace: shop"),
 				"clusters/us/sync.yaml": sync("us"), "clusters/us/apps.yaml": flux("apps", "path: base\ntargetNamespace: shop"),
 			}),
-			leftOut: 1, says: []string{"also serves the Deployment shop/web (Kustomization apps in clusters/us/"},
+			leftOut: 1, says: []string{"also serves the Deployment shop/web (Kustomization apps under clusters/us/"},
 		},
 		"its own installation, which exists once": {files: files{
 			"clusters/eu/flux-system/kustomization.yaml": "resources: [components.yaml, sync.yaml]\npatches: [{path: size.yaml}]\n",
@@ -123,6 +123,39 @@ func TestArgoCDIsFollowed(t *testing.T) {
 			}),
 			becomes: files{"chart/shop.yaml": "host: shop\nresources:\n  requests:\n    cpu: 500m\n    memory: 1Gi\n  limits:\n    memory: 1Gi\n"},
 		},
+		"a file that overrides the Application": {files: withChart(files{
+			"a.yaml":            application("web", "shop", "source: {path: chart}"),
+			"chart/values.yaml": "resources: KEPT\n", "chart/.argocd-source.yaml": "helm:\n  valuesObject: {resources: RESIZED}\n",
+		})},
+		"a pattern of values files": {files: withChart(files{
+			"a.yaml":            application("web", "shop", "source: {path: chart, helm: {valueFiles: ['../env/*.yaml']}}"),
+			"chart/values.yaml": "resources: KEPT\n", "env/a.yaml": "resources: KEPT\n", "env/b.yaml": "resources: RESIZED\n",
+		})},
+		"a chart that another one depends on": {
+			files: withChart(files{
+				"a.yaml":            application("web", "shop", "source: {path: chart}") + application("all", "prod", "source: {path: umbrella}"),
+				"chart/values.yaml": "resources: KEPT\n", "umbrella/Chart.yaml": "dependencies: [{name: web, repository: 'file://../chart'}]\n",
+			}),
+			leftOut: 1, says: []string{"also serves the Helm release prod/all"},
+		},
+		"a value that two templates use": {
+			files: withChart(files{
+				"a.yaml": application("web", "shop", "source: {path: chart}"), "chart/values.yaml": "resources: KEPT\n",
+				"chart/templates/two.yaml": "a: {{ .Values.resources }}\n---\nb: {{ .Values.resources }}\n",
+			}),
+			leftOut: 1, says: []string{"2 templates"},
+		},
+		"Applications in the values of a chart": {files: files{
+			"apps/values.yaml": "apps:\n- {name: a, path: a, namespace: shop}\n- {name: b, path: b, namespace: prod}\nprobe: {path: /a}\n",
+			"a/web.yaml":       deployment("name: web", "resources: RESIZED"), "b/web.yaml": deployment("name: web", "resources: KEPT"),
+		}},
+		"which may deploy a base": {
+			files: withBase("resources: KEPT", files{
+				"shop/kustomization.yaml": overlay("shop", ""),
+				".apps/a.yaml":            helmRelease("name: apps", "values: {applications: {web: {source: {path: base}, destination: {namespace: prod}}}}"),
+			}),
+			leftOut: 1, says: []string{"also serves the Deployment prod/web"},
+		},
 		"a chart that Kustomize renders": {files: files{
 			"kustomization.yaml": "namespace: shop\nhelmCharts: [{name: app, releaseName: web, valuesFile: values.yaml}]\npatches: [{path: env.yaml}]\n",
 			"values.yaml":        "resources: RESIZED\n", "env.yaml": deployment("name: web", "env: []"),
@@ -150,9 +183,9 @@ func TestABlockOfValuesHasToBeTheOnlyOneThatFits(t *testing.T) {
 		return files{"a.yaml": helmRelease("name: web, namespace: shop", "values:\n"+indent(2, text))}
 	}
 	runLayouts(t, map[string]layout{
-		"by its amounts":                    {files: values("server: {resources: RESIZED}\nmetrics: {resources: OTHER}")},
+		"by its amounts":                    {files: values("server: {resources: RESIZED}\nmetrics: {resources: OTHER}"), says: []string{"by the Helm value server.resources", "only its amounts speak"}},
 		"by amounts that it once had":       {files: values("resources: RESIZED"), services: all(service("shop/web", resizedInPlace)), past: true},
-		"not the only one, with others":     {files: values("resources: OTHER"), leftOut: 1, says: []string{"no block in the values"}},
+		"not the only one, with others":     {files: values("resources: OTHER"), leftOut: 1, says: []string{"no block in those values"}},
 		"not one of two with these amounts": {files: values("a: {resources: KEPT}\nb: {resources: KEPT}"), leftOut: 1, says: []string{"a.resources and b.resources"}},
 		"unless the other is switched off":  {files: values("a: {resources: RESIZED}\nb: {enabled: false, resources: KEPT}")},
 		"by the names of workloads and containers": {
@@ -165,8 +198,10 @@ func TestABlockOfValuesHasToBeTheOnlyOneThatFits(t *testing.T) {
 		"not by the name of another workload's container": {
 			services: all(service("shop/web-worker", resizedInPlace)), files: values("controllers: {web: {containers: {app: {resources: KEPT}}}}"), leftOut: 1,
 		},
-		"not if one has its name and another its amounts": {files: values("app: {resources: OTHER}\nother: {resources: KEPT}"), leftOut: 1},
-		"not if one amount is equal by chance":            {files: values("init: {resources: {requests: {cpu: 2}}}"), leftOut: 1},
+		"not if one has its name and another its amounts":             {files: values("app: {resources: OTHER}\nother: {resources: KEPT}"), leftOut: 1},
+		"not another component's, if its own is ahead of the cluster": {files: values("resources: OTHER\nredis: {resources: KEPT}"), leftOut: 1},
+		"nor if its own part has none":                                {services: all(service("shop/web-front")), files: values("front: {replicas: 2}\nworker: {resources: KEPT}"), leftOut: 1},
+		"not if one amount is equal by chance":                        {files: values("init: {resources: {requests: {cpu: 2}}}"), leftOut: 1},
 		"not if another workload of the release fits it": {
 			others: all(service("shop/web-worker")), files: values("resources: KEPT"), leftOut: 1, says: []string{"may also be that of shop/web-worker"},
 		},

@@ -5,6 +5,7 @@
 // [Placer.Place] gets there in these steps, on renderings from the package gitops:
 //
 //	match.go     finds the rendered object that is the workload; values.go finds the block in the values of a release
+//	amounts.go   says whether a block has the amounts of the service
 //	settings.go  keeps the memory that an engine's setting in that object needs
 //	update.go    says which amounts of the object have to change
 //	trace.go     renders with a token in place of each amount, which shows where it is written, and what else it reaches

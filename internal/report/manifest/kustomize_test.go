@@ -64,13 +64,27 @@ func TestTheBlockWithTheLastWordIsEdited(t *testing.T) {
 		"an anchor that only its init container shares": {
 			files: files{"web.yaml": deployment("name: web", "resources: &size RESIZED") + "      initContainers: [{name: migrate, resources: *size}]\n"},
 		},
+		"an anchor for the request and the limit": {
+			files:   files{"web.yaml": deployment("name: web", "resources: {requests: {cpu: 2, memory: &m 4Gi}, limits: {memory: *m}}")},
+			becomes: files{"web.yaml": deployment("name: web", "resources: {requests: {cpu: 500m, memory: &m 1Gi}, limits: {memory: *m}}")},
+		},
+		"not a patch that nothing includes": {files: withBase("resources: RESIZED", files{
+			"shop/kustomization.yaml": overlay("shop", ""), "shop/unused.yaml": deployment("name: web, namespace: shop", "resources: KEPT"),
+		})},
+		"not a file that SOPS has signed": {
+			files: files{"web.yaml": deployment("name: web", "resources: KEPT") + "sops: {mac: abc}\n"}, leftOut: 1, says: []string{"encrypted with SOPS"},
+		},
+		"not a raise within the resources of a pod": {
+			files:   files{"web.yaml": deployment("name: web, namespace: shop", "resources: OTHER") + "      resources: {limits: {memory: 512Mi}}\n"},
+			leftOut: 1, says: []string{"its pods have resources as a whole"},
+		},
 		"not an amount from a replacement": {
 			files: withBase("resources: KEPT", files{"shop/kustomization.yaml": overlay("shop", `configMapGenerator: [{name: size, literals: [limit=4Gi]}]
 replacements:
 - source: {kind: ConfigMap, name: size, fieldPath: data.limit}
   targets: [{select: {kind: Deployment}, fieldPaths: [spec.template.spec.containers.0.resources.limits.memory]}]
 `)}),
-			leftOut: 1, says: []string{"gets limits.memory from a replacement"},
+			leftOut: 1, says: []string{"does not get limits.memory as a plain value"},
 		},
 		"not an amount that a patch tests for": {
 			files: withBase("resources: KEPT", files{
@@ -82,7 +96,7 @@ replacements:
 			files: withBase("resources: KEPT", files{
 				"shop/kustomization.yaml": overlay("shop", jsonPatch+"    - {op: remove, path: "+resources+"}\n"),
 			}),
-			leftOut: 1, says: []string{"would have no effect", "add this patch to shop/kustomization.yaml"},
+			leftOut: 1, says: []string{"would have no effect", "to the end of the list patches in shop/kustomization.yaml:\n\n```yaml\n- patch:"},
 		},
 	})
 }
@@ -131,6 +145,11 @@ func TestABlockThatServesOthersStays(t *testing.T) {
 			},
 			leftOut: 1, says: []string{"prod/web"},
 		},
+		"an overlay from which a standby is derived": {
+			files:   withBase("resources: KEPT", files{"shop/kustomization.yaml": overlay("shop", ""), "standby/kustomization.yaml": "resources: [../shop]\n"}),
+			write:   "shop",
+			leftOut: 1,
+		},
 		"a base that a known service is deployed from": {
 			others: all(service("shop/web")), services: all(service("shop/web-canary")), leftOut: 1,
 			files: withBase("resources: KEPT", files{"canary/kustomization.yaml": overlay("shop", "nameSuffix: -canary\n")}),
@@ -174,14 +193,17 @@ func TestEvidenceTellsTwinsApart(t *testing.T) {
 		}
 	}
 	runLayouts(t, map[string]layout{
-		"nothing does":      {files: twins("KEPT", "KEPT"), leftOut: 1, says: []string{"any of 2", "pass the directory of the right one"}},
-		"the directory":     {files: twins("RESIZED", "KEPT"), write: "eu"},
-		"the amounts":       {files: twins("OTHER", "RESIZED")},
-		"before that":       {files: twins("OTHER", "KEPT"), write: "eu", leftOut: 1},
-		"earlier amounts":   {files: twins("OTHER", "RESIZED"), services: all(service("shop/web", resizedInPlace)), past: true},
-		"a label":           {files: twins("KEPT", "RESIZED"), services: all(service("shop/web", label("region", "us")))},
-		"the cluster":       {files: twins("KEPT", "RESIZED"), services: all(service("shop/web", inCluster("us")))},
-		"another namespace": {files: files{"web.yaml": deployment("name: web, namespace: billing", "resources: KEPT")}, leftOut: 1},
+		"nothing does":  {files: twins("KEPT", "KEPT"), leftOut: 1, says: []string{"any of 2", "pass the directory of the right one"}},
+		"the directory": {files: twins("RESIZED", "KEPT"), write: "eu"},
+		"also once its amounts are no longer the cluster's": {files: twins("RESIZED", "KEPT"), write: "eu", past: true},
+		"the amounts": {files: twins("OTHER", "RESIZED"), says: []string{"only its amounts tell the Deployment shop/web (us/web.yaml) from"}},
+		"nor if the other is near the recommendation":           {files: twins("{requests: {cpu: 600m, memory: 1280Mi}}", "KEPT"), leftOut: 1},
+		"but not if the other may only be ahead of the cluster": {files: twins("{requests: {cpu: 3, memory: 4Gi}}", "KEPT"), leftOut: 1},
+		"nor against the directory":                             {files: twins("OTHER", "KEPT"), write: "eu", leftOut: 1, says: []string{"is in the directory, but"}},
+		"earlier amounts":                                       {files: twins("OTHER", "RESIZED"), services: all(service("shop/web", resizedInPlace)), past: true},
+		"a label":                                               {files: twins("KEPT", "RESIZED"), services: all(service("shop/web", label("region", "us")))},
+		"the cluster":                                           {files: twins("KEPT", "RESIZED"), services: all(service("shop/web", inCluster("us")))},
+		"another namespace":                                     {files: files{"web.yaml": deployment("name: web, namespace: billing", "resources: KEPT")}, leftOut: 1},
 		"no namespace, and other amounts": {
 			files: files{"web.yaml": deployment("name: web", "resources: OTHER")}, leftOut: 1, says: []string{"names no namespace and has other amounts"},
 		},
@@ -201,6 +223,13 @@ func TestWhatCannotBeRenderedIsNamedAndKeepsItsBlocks(t *testing.T) {
 			files: beside(overlay("prod", "transformers: ['{apiVersion: a/v1, kind: Sed, metadata: {name: a}}']\n")), leftOut: 1, says: []string{"Sed", "is a plugin"},
 		},
 		"a remote base that may be this one": {files: beside("resources: ['https://example.com/team/shop//base?ref=v1']\n"), leftOut: 1},
+		"a ResourceSet": {
+			files: withBase("resources: KEPT", files{
+				"shop/kustomization.yaml": overlay("shop", ""),
+				"set.yaml":                "{apiVersion: fluxcd.controlplane.io/v1, kind: ResourceSet, metadata: {name: a}, spec: {resources: [{spec: {path: ./base}}]}}\n",
+			}),
+			leftOut: 1, says: []string{"Flux makes other objects from it"},
+		},
 		"a template of Applications": {
 			files: withBase("resources: KEPT", files{
 				"shop/kustomization.yaml":  overlay("shop", ""),
@@ -214,7 +243,7 @@ func TestWhatCannotBeRenderedIsNamedAndKeepsItsBlocks(t *testing.T) {
 				"kustomization.yaml": remote + "patches: [{path: web.yaml}]\nreplicas: [{name: web, count: 2}]\nsecretGenerator: [{name: a, envs: [.env]}]\n",
 				"cart.yaml":          deployment("name: cart", "resources: RESIZED"), "web.yaml": deployment("name: web", "resources: RESIZED"),
 			},
-			says: []string{"is rendered without https://example.com/install.yaml"},
+			says: []string{"is rendered without what is not in the repository: https://example.com/install.yaml"},
 		},
 		"unless a patch selects what it has": {
 			services: all(service("shop/cart")),

@@ -172,6 +172,16 @@ func (e Entry) reasonsFor(r size.Resource) []string {
 	return messages
 }
 
+// holdsOf returns the messages that say why a resource stays as it is.
+func (e Entry) holdsOf(r size.Resource) (messages []string) {
+	for _, why := range e.GetReasons() {
+		if reason.Resource(why.GetCode()) == model.ResourceKey(r) && reason.IsWait(why.GetCode()) && why.GetMessage() != "" {
+			messages = append(messages, why.GetMessage())
+		}
+	}
+	return messages
+}
+
 // otherReasons returns the messages that may be about any resource.
 func (e Entry) otherReasons() []string { return e.reasonsAbout("") }
 

@@ -194,9 +194,12 @@ func beginsWithAmounts(n *yaml.Node) bool {
 }
 
 // planFor returns the edits of a marked block. It has none if the block has the size.
-func (m marker) planFor(e Entry, allAmounts bool) (plan, *obstacle) {
+func (m marker) planFor(e Entry, options updateOptions) (plan, *obstacle) {
+	if m.source.isSigned() {
+		return plan{}, signedObstacle(m.source)
+	}
 	tree := gitops.TreeOf(m.document)
-	u, err := newUpdate(e, tree, m.block, allAmounts)
+	u, err := newUpdate(e, tree, m.block, options)
 	if variable, ok := errors.AsType[notAnAmountError](err); ok {
 		value := yamledit.Get(m.value, variable.path[len(m.block):]...)
 		if value == nil { // It comes from a merge key.
@@ -211,12 +214,12 @@ func (m marker) planFor(e Entry, allAmounts bool) (plan, *obstacle) {
 	for _, w := range u.allWrites() {
 		next, ok := m.editFor(tree, w)
 		if err := m.check(next, ok); err != nil {
-			return plan{}, &obstacle{why: fmt.Sprintf("in %s, %v", m.source.path, err), remedy: "write its amounts there as plain values"}
+			return plan{}, &obstacle{why: fmt.Sprintf("in %s, %v", m.source.path, err), remedy: plainValues}
 		}
 		result.edits = append(result.edits, next)
 	}
 	if _, err := applyEdits(result.edits); err != nil {
-		return plan{}, &obstacle{why: err.Error(), remedy: "write its amounts there as plain values"}
+		return plan{}, &obstacle{why: err.Error(), remedy: plainValues}
 	}
 	return result, nil
 }

@@ -15,11 +15,13 @@ import (
 // match is a rendered object that may be the workload of a service, and the block in it that has the size.
 type match struct {
 	object *gitops.Object
-	block  path // nil if it is in doubt
+	block  path     // nil if it is in doubt
+	twins  []string // the objects that only their amounts have ruled out
 
 	// These are set for a release.
 	isLabelled bool   // the workload's labels name it, and not only its name
 	inDoubt    []path // the blocks that fit equally well
+	isUnnamed  bool   // only its amounts speak for the block
 }
 
 // matcher finds the workloads of services among the objects of a rendering.
@@ -30,8 +32,9 @@ type matcher struct {
 	past       map[string][]kube.Resources // by service
 
 	byName    map[objectName][]*gitops.Object
-	resources map[string][]*gitops.Object // of operators, by namespace
-	releases  map[string][]*gitops.Object // by namespace
+	byGroup   map[objectName][]*gitops.Object // the same objects, with their API group in place of their kind
+	resources map[string][]*gitops.Object     // of operators, by namespace
+	releases  map[string][]*gitops.Object     // by namespace
 	patches   map[*gitops.Root][]*gitops.Object
 	blocks    map[*gitops.Object][]path // of releases
 }
@@ -42,7 +45,7 @@ func newMatcher(ctx context.Context, p *Placer, repository *gitops.Repository, r
 	m := &matcher{
 		Placer: p, ctx: ctx, repository: repository, past: past,
 		byName: map[objectName][]*gitops.Object{}, resources: map[string][]*gitops.Object{}, releases: map[string][]*gitops.Object{},
-		patches: map[*gitops.Root][]*gitops.Object{}, blocks: map[*gitops.Object][]path{},
+		patches: map[*gitops.Root][]*gitops.Object{}, blocks: map[*gitops.Object][]path{}, byGroup: map[objectName][]*gitops.Object{},
 	}
 	for _, o := range rendering.Objects {
 		switch {
@@ -53,7 +56,9 @@ func newMatcher(ctx context.Context, p *Placer, repository *gitops.Repository, r
 		case m.kindOf(o) != nil:
 			m.resources[o.Namespace] = append(m.resources[o.Namespace], o)
 		default:
+			group, _, _ := strings.Cut(o.APIVersion, "/")
 			m.byName[objectName{o.Kind, o.Name}] = append(m.byName[objectName{o.Kind, o.Name}], o)
+			m.byGroup[objectName{group, o.Name}] = append(m.byGroup[objectName{group, o.Name}], o)
 		}
 	}
 	return m
@@ -131,14 +136,20 @@ func (m *matcher) narrow(e Entry, found []match) []match {
 			m.findBlock(e, &found[i])
 		}
 	}
-	found = prefer(found, func(c match) bool { return c.block != nil || c.isLabelled || len(c.inDoubt) > 0 })
+	found = prefer(found, func(c match) bool { return c.block != nil || c.isLabelled || len(c.inDoubt) > 0 || m.mayBeAhead(e, c) })
+	found = prefer(found, func(c match) bool { return !isStrayPatch(c) })
 	found = prefer(found, func(c match) bool { return c.object.Namespace != "" })
 	found = prefer(found, func(c match) bool { return c.object.Release == nil })
 	found = prefer(found, func(c match) bool { return !c.object.IsIncluded })
 	found = prefer(found, func(c match) bool { return hasLabelsOf(e, c.object) })
-	found = prefer(found, func(c match) bool { return len(c.inDoubt) > 0 || m.hasPresentAmounts(e, c.object, c.block) })
-	found = prefer(found, func(c match) bool { return m.hadAmounts(e, c.object, c.block) })
 	return prefer(found, func(c match) bool { return c.object.Root.IsOfCluster(e.GetWorkload().GetCluster()) })
+}
+
+// isStrayPatch reports whether a candidate is a file that nothing includes, and whose container has no image.
+func isStrayPatch(c match) bool {
+	_, isInPod := podSpecAround(c.object.Tree, c.block)
+	isLoose := c.object.Root.Kustomization == "" && c.object.Root.Deployer == nil && c.object.Patch == nil
+	return isLoose && isInPod && c.block.parent(1).with("image").text(c.object.Tree) == ""
 }
 
 // hasLabelsOf reports whether no label of an object contradicts the workload's.
@@ -151,69 +162,30 @@ func hasLabelsOf(e Entry, o *gitops.Object) bool {
 	return true
 }
 
-// narrowToDirectory returns the candidates that have a file in the directory that the user has named.
-func (m *matcher) narrowToDirectory(found []match) []match {
-	return prefer(found, func(c match) bool { return slices.ContainsFunc(c.object.Files(), m.repository.Covers) })
-}
-
-// hasPresentAmounts reports whether a block has the amounts that the service has, or those that an earlier export has written.
-func (m *matcher) hasPresentAmounts(e Entry, o *gitops.Object, block path) bool {
-	written, err := resourcesAt(o.Tree, block)
-	if block == nil || err != nil {
-		return false
+// choose returns the candidates of a chosen service. If the amounts speak for another one than the user's directory does, both remain.
+func (m *matcher) choose(e Entry) []match {
+	found := m.narrow(e, m.candidates(e))
+	named, fitting := m.narrowToDirectory(found), m.narrowByAmounts(e, found)
+	both := slices.DeleteFunc(slices.Clone(named), func(c match) bool {
+		return !slices.ContainsFunc(fitting, func(other match) bool { return other.object == c.object && slices.Equal(other.block, c.block) })
+	})
+	if len(both) == 0 {
+		return slices.Concat(named, fitting)
 	}
-	if hasAmountsOf(written, resourcesOf(e.Unchanged())) || hasAmountsOf(written, resourcesOf(e)) {
-		return true
-	}
-	written.MemoryRequest, written.MemoryLimit = 0, 0
-	if written != (kube.Resources{}) && !hasAmountsOf(written, resourcesOf(e)) { // Reading the setting takes time.
-		return false
-	}
-	written, _ = resourcesAt(o.Tree, block)
-	return hasAmountsOf(written, resourcesOf(m.withSetting(e, m.evidenceIn(o, block))))
-}
-
-// hadAmounts reports whether a block has amounts that the service once had. An agent resizes pods without telling the repository.
-func (m *matcher) hadAmounts(e Entry, o *gitops.Object, block path) bool {
-	written, err := resourcesAt(o.Tree, block)
-	if block == nil || err != nil || m.PastSizes == nil {
-		return false
-	}
-	if _, ok := m.past[e.GetService()]; !ok {
-		m.past[e.GetService()] = m.PastSizes(m.ctx, e.GetService())
-	}
-	return slices.ContainsFunc(m.past[e.GetService()], func(past kube.Resources) bool { return hasAmountsOf(written, past) })
-}
-
-// unknownLimit stands for the limits of a service whose source reports none.
-const unknownLimit = -1
-
-func resourcesOf(e Entry) kube.Resources {
-	r := kube.Resources{CPURequest: e.Requests.CPUMillis, MemoryRequest: e.Requests.MemoryBytes, CPULimit: unknownLimit, MemoryLimit: unknownLimit}
-	if e.Limits.Known {
-		r.CPULimit, r.MemoryLimit = e.Limits.CPUMillis, e.Limits.MemoryBytes
-	}
-	return r
-}
-
-// hasAmountsOf reports whether each amount that is written is that of a size. What is not written may come from a chart or a LimitRange,
-// but a block without any amount fits only a size without any.
-func hasAmountsOf(written, of kube.Resources) bool {
-	if written == (kube.Resources{}) {
-		return of.CPURequest == 0 && of.MemoryRequest == 0
-	}
-	fits := func(written, has int64) bool { return written == 0 || has == unknownLimit || written == has }
-	return fits(written.CPURequest, of.CPURequest) && fits(written.CPULimit, of.CPULimit) &&
-		fits(written.MemoryRequest, of.MemoryRequest) && fits(written.MemoryLimit, of.MemoryLimit)
-}
-
-func (m *matcher) evidenceIn(o *gitops.Object, block path) evidence {
-	return evidence{o.Tree, block, func(name string) map[string]any {
-		if found := m.beside(o, "ConfigMap", name); len(found) == 1 {
-			return gitops.Map(found[0].Tree, "data")
+	if len(both) == 1 {
+		for _, c := range named {
+			if c.object != both[0].object {
+				both[0].twins = append(both[0].twins, "the "+c.object.String())
+			}
 		}
-		return nil
-	}}
+	}
+	return both
+}
+
+// narrowToDirectory returns the candidates that have a file in the directory that the user has named. If that is a root, it is meant.
+func (m *matcher) narrowToDirectory(found []match) []match {
+	found = prefer(found, func(c match) bool { return slices.ContainsFunc(c.object.Files(), m.repository.Covers) })
+	return prefer(found, func(c match) bool { return m.repository.IsNamed(c.object.Root.Path) })
 }
 
 // matching is the result for some services.
@@ -235,7 +207,7 @@ func (m *matcher) matchAll(fleet, chosen []Entry) matching {
 	result := matching{matches: map[string]match{}, obstacles: map[string]*obstacle{}, claimed: map[gitops.ID]bool{}}
 	narrowed, wanted := map[string][]match{}, map[*gitops.Object]bool{}
 	for _, e := range chosen {
-		narrowed[e.GetService()] = m.narrowToDirectory(m.narrow(e, m.candidates(e)))
+		narrowed[e.GetService()] = m.choose(e)
 		for _, c := range narrowed[e.GetService()] {
 			wanted[c.object] = true
 		}
@@ -248,7 +220,7 @@ func (m *matcher) matchAll(fleet, chosen []Entry) matching {
 			if !slices.ContainsFunc(found, func(c match) bool { return wanted[c.object] || c.object.IsIncluded }) {
 				continue
 			}
-			found = m.narrow(e, found)
+			found = m.narrowByAmounts(e, m.narrow(e, found))
 		}
 		for _, c := range found {
 			if c.object.IsIncluded && m.isEvident(e, c) {
@@ -287,7 +259,7 @@ func (m *matcher) checkMatch(e Entry, found []match, claims map[claim][]Entry) *
 	}
 	c := found[0]
 	if len(found) > 1 {
-		return ambiguous(e, found)
+		return ambiguous(e, found, len(m.narrowToDirectory(found)) < len(found))
 	}
 	if c.block == nil {
 		return noBlock(e, c)
@@ -307,7 +279,13 @@ func (m *matcher) checkMatch(e Entry, found []match, claims map[claim][]Entry) *
 	if len(rivals) > 0 {
 		return &obstacle{
 			why:    fmt.Sprintf("its block in the %s may also be that of %s", c.object, listSome(rivals)),
-			remedy: "give each service a block of its own, or " + markIt(e),
+			remedy: "give each service a block of its own, and mark it with a comment such as " + markerOf(e),
+		}
+	}
+	if uses := templatesUsing(c); len(uses) > 1 {
+		return &obstacle{
+			why:    fmt.Sprintf("%d templates of the %s use %s", len(uses), c.object, c.block),
+			remedy: "give each workload of the chart a value of its own",
 		}
 	}
 	return m.checkPatches(e, c)

@@ -21,8 +21,10 @@ type obstacle struct {
 
 func (o *obstacle) Error() string { return o.why }
 
+func markerOf(e Entry) string { return "`# tidemark: " + e.GetService() + "`" }
+
 func markIt(e Entry) string {
-	return fmt.Sprintf("put the comment `# tidemark: %s` on the block with its requests and limits", e.GetService())
+	return "put the comment " + markerOf(e) + " on the block with its requests and limits, provided that no other workload gets that block"
 }
 
 // listSome names the first few of some things, and counts the others.
@@ -53,13 +55,23 @@ func notFound(e Entry) *obstacle {
 	return o
 }
 
-func ambiguous(e Entry, found []match) *obstacle {
+// ambiguous returns the obstacle of several candidates. They are in conflict if the user's directory speaks for some, and the amounts for others.
+func ambiguous(e Entry, found []match, isConflict bool) *obstacle {
 	var names []string
 	for _, c := range found {
 		names = append(names, "the "+c.object.String())
 	}
 	if !slices.ContainsFunc(found, func(c match) bool { return c.object != found[0].object }) {
 		return &obstacle{why: fmt.Sprintf("%s has several blocks that may be its own", names[0]), remedy: markIt(e)}
+	}
+	if isConflict {
+		return &obstacle{
+			why:    fmt.Sprintf("%s is in the directory, but %s has the amounts of the cluster", names[0], names[len(names)-1]),
+			remedy: "check that the server sees the cluster of that directory, and wait until the repository is deployed there",
+		}
+	}
+	if !slices.ContainsFunc(names, func(name string) bool { return name != names[0] }) {
+		return &obstacle{why: fmt.Sprintf("%s is there %d times", names[0], len(names)), remedy: markIt(e)}
 	}
 	return &obstacle{
 		why:    fmt.Sprintf("it may be any of %d that the repository deploys: %s", len(found), listSome(names)),
@@ -70,8 +82,8 @@ func ambiguous(e Entry, found []match) *obstacle {
 func noBlock(e Entry, c match) *obstacle {
 	if len(c.inDoubt) == 0 {
 		return &obstacle{
-			why:    fmt.Sprintf("no block in the values of the %s has its amounts or the name of its container", c.object),
-			remedy: fmt.Sprintf("add `resources: {} # tidemark: %s` to the values, where the chart reads it, or put that comment on its block", e.GetService()),
+			why:    fmt.Sprintf("it seems to be from the %s, but no block in those values has its amounts or the name of its container", c.object),
+			remedy: markIt(e) + "; if it has the chart's defaults, first add `resources: {}` where the chart reads that",
 		}
 	}
 	var names []string
@@ -98,24 +110,32 @@ func (l landing) describe(own *gitops.Object) string {
 func withOwnPatch(why string, u *update, o *gitops.Object, others []landing) *obstacle {
 	root := o.Root
 	isSharedFile := slices.ContainsFunc(others, func(l landing) bool { return l.object.Root != root && l.object.Root.Reads(root.Kustomization) })
+	isSharedInRoot := slices.ContainsFunc(others, func(l landing) bool { return l.object.Root == root })
 	target, tree, prefix := o, u.tree, path(nil)
 	if o.Release != nil && o.Release.HelmRelease != nil {
 		target, prefix = o.Release.HelmRelease, path{"spec", "values"}
 		tree = map[string]any{"spec": map[string]any{"values": u.tree}}
 	}
-	var place string
+	place, hasPatches := "", false
 	switch {
 	case slices.ContainsFunc(others, func(l landing) bool { return l.object == o }):
 		return &obstacle{why: why, remedy: "give it a block of its own"}
+	case root.HasReplacements && isSharedInRoot:
+		return &obstacle{why: why, remedy: "give it a block of its own, which no replacement copies"}
 	case target.Release != nil:
 		values := encode(partialTree(u.tree, nil, u.allWrites(), nil))
 		return &obstacle{why: why, remedy: "add these values where only its own release reads them", snippet: values}
 	case root.Kustomization != "" && !isSharedFile:
-		place = root.Kustomization
+		place, hasPatches = root.Kustomization, root.HasPatches
 	case root.Deployer != nil && root.Deployer.Kind == "Kustomization":
-		place = "the spec of the " + root.String()
-	case root.Deployer != nil && root.Kustomization != "":
+		place, hasPatches = "the spec of the "+root.String(), gitops.Get(root.Deployer.Tree, "spec", "patches") != nil
+	case root.Deployer != nil && root.Deployer.Kind == "Application" && root.Kustomization != "":
 		place = "the field kustomize in the source of the " + root.String()
+		hasPatches = gitops.Get(root.Deployer.Tree, "spec", "source", "kustomize", "patches") != nil
+	case slices.ContainsFunc(others, func(l landing) bool {
+		return l.object.Root.Path != root.Path && l.object.Root.Reads(root.Kustomization)
+	}):
+		return &obstacle{why: why, remedy: "give each environment that includes " + root.Path + " a patch with requests and limits of its own"}
 	default:
 		return &obstacle{why: why, remedy: "give it a file or an overlay of its own"}
 	}
@@ -125,7 +145,14 @@ func withOwnPatch(why string, u *update, o *gitops.Object, others []landing) *ob
 		writes = append(writes, w)
 	}
 	name := strings.TrimSuffix(strings.TrimPrefix(target.Name, root.NamePrefix), root.NameSuffix)
-	patch := map[string]any{"target": map[string]any{"kind": target.Kind, "name": name}, "patch": encode(patchFor(target, name, tree, writes))}
+	selector := map[string]any{"kind": target.Kind, "name": name}
+	if slices.ContainsFunc(others, func(l landing) bool { return l.object.Root == root && l.object.Name == o.Name }) {
+		selector["namespace"] = target.Namespace
+	}
+	patch := map[string]any{"target": selector, "patch": encode(patchFor(target, name, tree, writes))}
+	if hasPatches { // Kustomize accepts a second key of that name, and ignores the first.
+		return &obstacle{why: why, remedy: "add this item to the end of the list patches in " + place, snippet: encode([]any{patch})}
+	}
 	return &obstacle{why: why, remedy: "add this patch to " + place, snippet: encode(map[string]any{"patches": []any{patch}})}
 }
 

@@ -46,6 +46,7 @@ type Placement struct {
 type Change struct {
 	Entry
 	places   []string
+	value    string // the path of its block in Helm values, if it is in those
 	amounts  [3][]string
 	cautions []string
 }
@@ -182,7 +183,9 @@ func (r *round) plan(planner *planner, matching matching, e Entry) candidate {
 		r.leaveOut(e, matching.obstacles[e.GetService()])
 		return candidate{}
 	}
-	u, plans, why := planner.plansFor(r.withSetting(e, r.evidenceIn(c.object, c.block)), c, r.AllAmounts)
+	in := r.evidenceIn(c.object, c.block)
+	sized := r.withSetting(e, in)
+	u, plans, why := planner.plansFor(sized, c, r.optionsFor(sized, in))
 	switch {
 	case len(plans) > 0:
 	case why != nil && u != nil: // Under AllAmounts, the file may be behind a service that should not change.
@@ -203,13 +206,14 @@ func (r *round) placeMarked(planner *planner, e Entry) []edit {
 		return nil
 	}
 	landings, hasSites := planner.landingsOf(m)
-	sized := r.withSetting(e, evidence{tree: gitops.TreeOf(m.document), block: m.block})
+	in := evidence{tree: gitops.TreeOf(m.document), block: m.block}
+	sized := r.withSetting(e, in)
 	var names []string
 	for _, l := range landings {
 		sized = r.withSetting(sized, r.evidenceIn(l.object, l.path))
 		names = append(names, "the "+l.object.String())
 	}
-	plan, why := m.planFor(sized, r.AllAmounts)
+	plan, why := m.planFor(sized, r.optionsFor(sized, in))
 	if why != nil {
 		r.leaveOut(e, why)
 		return nil
@@ -228,6 +232,14 @@ func (r *round) placeMarked(planner *planner, e Entry) []edit {
 	return plan.edits
 }
 
+func (r *round) optionsFor(e Entry, in evidence) updateOptions {
+	return updateOptions{allAmounts: r.AllAmounts, needsMemory: func(block path) bool {
+		in.block = block
+		kept := r.withSetting(e, in)
+		return !kept.isSettingUnknown && (kept.Requests != e.Requests || kept.Limits != e.Limits)
+	}}
+}
+
 func (r *round) leaveOut(e Entry, why *obstacle) {
 	if e.Change() > 0 {
 		r.leftOut = append(r.leftOut, LeftOut{e, why})
@@ -238,6 +250,9 @@ func (r *round) leaveOut(e Entry, why *obstacle) {
 
 func (r *round) addChange(p plan) {
 	change := Change{Entry: p.entry, places: p.places(), amounts: p.amounts, cautions: slices.Concat(p.entry.cautions(), p.cautions)}
+	if p.object != nil && p.object.Release != nil {
+		change.value = p.block.String()
+	}
 	if p.moved != "" {
 		change.cautions = append(change.cautions, "some amounts are added here and override others, because "+p.moved)
 	}
@@ -253,6 +268,7 @@ func (r *round) addUnchanged(e Entry, u *update) {
 		if u.entry.isSettingUnknown {
 			remedy = fmt.Sprintf("state the setting with the annotation %s on the workload: none, an amount such as 2Gi, or a share such as 50%%", labelname.MemorySetting)
 		}
+		e.Requests.CPUMillis, e.Limits.CPUMillis = e.Unchanged().Requests.CPUMillis, e.Unchanged().Limits.CPUMillis // The files have its CPU.
 		r.Kept = append(r.Kept, LeftOut{e, &obstacle{why: u.entry.setting, remedy: remedy}})
 	case len(u.cautions) > 0 && e.changesReplicas():
 		r.leftOut = append(r.leftOut, LeftOut{e, &obstacle{why: u.cautions[0], remedy: "change the replicas by hand"}})

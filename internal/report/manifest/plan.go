@@ -183,6 +183,12 @@ func (p *planner) checkEdit(u *update, o *gitops.Object, e edit, others []landin
 		}
 		return why
 	}
+	if e.source.isSigned() {
+		return signedObstacle(e.source)
+	}
+	if !p.repository.MayWrite(file) && p.repository.Contains(file) {
+		return withOwnPatch(file+" is in a submodule or a hidden directory, which the export does not write to", u, o, nil)
+	}
 	if !p.repository.MayWrite(file) {
 		return &obstacle{why: at + " is outside the directory that the export may write to", remedy: "pass a directory to --write that has that file"}
 	}
@@ -190,7 +196,7 @@ func (p *planner) checkEdit(u *update, o *gitops.Object, e edit, others []landin
 		return &obstacle{why: fmt.Sprintf("%s is marked for %s", at, service), remedy: "give it a block of its own, or correct that marker"}
 	}
 	if err := e.check(); err != nil {
-		return &obstacle{why: fmt.Sprintf("in %s, %v", file, err), remedy: "write its amounts there as plain values"}
+		return &obstacle{why: fmt.Sprintf("in %s, %v", file, err), remedy: plainValues}
 	}
 	return nil
 }
@@ -201,18 +207,20 @@ func (p *planner) notWritten(u *update, o *gitops.Object, at path) *obstacle {
 		return notAnAmount(s.String(), s.value().Value)
 	}
 	return &obstacle{
-		why:    fmt.Sprintf("the %s gets %s from a replacement or from something else that cannot be traced", o, at[len(at)-2:]),
-		remedy: "change that by hand, or " + markIt(u.entry),
+		why:    fmt.Sprintf("the %s does not get %s as a plain value from a file: a replacement, a targetPath or base64 may be in between, or a patch tests for it", o, at[len(at)-2:]),
+		remedy: "change it by hand",
 	}
 }
 
+const plainValues = "write its amounts there as plain values, and begin a string around them with |"
+
 func notAnAmount(at, text string) *obstacle {
-	return &obstacle{why: fmt.Sprintf("%s has %.40q, which is not an amount", at, text), remedy: "write an amount there, or change the variable by hand"}
+	return &obstacle{why: fmt.Sprintf("%s has %.40q, which is not an amount", at, text), remedy: "write an amount there, or change the variable by hand where it is set, as in postBuild.substitute"}
 }
 
 // plansFor returns the ways to give a service its size in a block of an object. It returns no plan and no obstacle if the block has that.
-func (p *planner) plansFor(e Entry, c match, allAmounts bool) (*update, []plan, *obstacle) {
-	u, err := newUpdate(e, c.object.Tree, c.block, allAmounts)
+func (p *planner) plansFor(e Entry, c match, options updateOptions) (*update, []plan, *obstacle) {
+	u, err := newUpdate(e, c.object.Tree, c.block, options)
 	if variable, ok := errors.AsType[notAnAmountError](err); ok {
 		return nil, nil, p.notWritten(&update{entry: e}, c.object, variable.path)
 	}
@@ -221,6 +229,12 @@ func (p *planner) plansFor(e Entry, c match, allAmounts bool) (*update, []plan, 
 	}
 	if len(u.allWrites()) == 0 {
 		return u, nil, nil
+	}
+	if len(c.twins) > 0 {
+		u.cautions = append(u.cautions, fmt.Sprintf("only its amounts tell the %s from %s", c.object, listSome(c.twins)))
+	}
+	if c.isUnnamed {
+		u.cautions = append(u.cautions, fmt.Sprintf("only its amounts speak for the value %s: check that the chart gives it to this container", c.block))
 	}
 	plans, why := p.plans(u, c.object)
 	return u, plans, why

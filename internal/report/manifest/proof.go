@@ -172,11 +172,11 @@ func leavesOf(tree any) map[string]string {
 	return leaves
 }
 
-// places returns the first line that the plan changes in each file.
+// places returns one line that the plan changes in each file.
 func (p plan) places() (places []string) {
 	first := map[*source]int{}
 	for _, e := range p.edits {
-		if line, ok := first[e.source]; !ok || e.line() < line {
+		if _, ok := first[e.source]; !ok { // The service's own block comes before those of init containers.
 			first[e.source] = e.line()
 		}
 	}

@@ -19,6 +19,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/tidemark-project/tidemark/internal/report/manifest"
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -71,6 +72,9 @@ func (g *generated) patches(directory string) string {
 		}
 		g.files[fmt.Sprintf("%s/%d.yaml", directory, i)] = patch
 		text += fmt.Sprintf("- target: %s\n  path: %d.yaml\n", target, i)
+	}
+	if text == "" {
+		return ""
 	}
 	return "patches:\n" + text
 }
@@ -130,6 +134,7 @@ func resize(workloads map[string]*appsv1.Deployment, r *tidemarkv1.Recommendatio
 }
 
 func TestAfterAnExportEveryOtherWorkloadRendersAsBefore(t *testing.T) {
+	testenv.Slow(t)
 	changed, leftOut, patched := 0, 0, 0
 	rapid.Check(t, func(t *rapid.T) {
 		g := drawRepository(t)
@@ -157,7 +162,7 @@ func TestAfterAnExportEveryOtherWorkloadRendersAsBefore(t *testing.T) {
 	require.Positive(t, min(changed, leftOut, patched), "the generator has to reach all outcomes")
 }
 
-var printedPatch = regexp.MustCompile("(?s)### (\\S+)\n[^#]*?add this patch to (\\S+):\n\n```yaml\npatches:\n(.*?)```")
+var printedPatch = regexp.MustCompile("(?s)### (\\S+)\n[^#]*?To do: add this [a-z ]+ (\\S+):\n\n```yaml\n(.*?)```")
 
 // addFirstPatch does what the text says for the first service that it has a patch for, and returns that.
 func addFirstPatch(t *rapid.T, top string, placement *manifest.Placement) *tidemarkv1.Recommendation {

@@ -28,8 +28,17 @@ import (
 type evidence struct {
 	tree  any
 	block path
-	// configMap returns the data of a ConfigMap beside the workload, or nil. It may be nil itself.
-	configMap func(name string) map[string]any
+	// data returns the entries of a ConfigMap or a Secret beside the workload, or nil. It may be nil itself.
+	data func(kind, name string) map[string]any
+	// related are further trees or texts that may configure the container.
+	related []any
+}
+
+func (in evidence) dataOf(kind, name string) map[string]any {
+	if in.data == nil || name == "" {
+		return nil
+	}
+	return in.data(kind, name)
 }
 
 // withSetting returns the entry with the memory that the setting of its engine needs.
@@ -77,8 +86,10 @@ func settingFloor(e Entry, in evidence, spec *engines.Spec, now, wanted amountCh
 		return floor, fmt.Sprintf("`%s` is %.0f %% of the limit, and has to cover the memory in use", s.Name, 100*share)
 	case s.Bytes > 0, s.Mode != "": // It has no maximum, or follows the limit.
 		return amountChange{}, ""
+	case s.Name == "":
+		return amountChange{}, "the repository has an option that looks like the size of a cache or a heap, and Tidemark does not know what that needs"
 	default:
-		return amountChange{}, fmt.Sprintf("the repository shows signs of %s, but not how much memory that is configured to use", s.Engine)
+		return amountChange{}, fmt.Sprintf("the repository shows signs of %s, but not what its setting `%s` is", s.Engine, s.Name)
 	}
 }
 
@@ -132,8 +143,14 @@ func (p *Placer) engineOf(e Entry, in evidence, kind *operator.Kind) *engines.Sp
 	if podSpec, ok := podSpecAround(in.tree, in.block); ok {
 		decode(podSpec.in(in.tree), &pod)
 		decode(in.block.parent(1).in(in.tree), &container)
+		for _, from := range container.EnvFrom { // The source may read no Secret, but the repository shows those that are not encrypted.
+			if from.SecretRef != nil {
+				secret := evidence{related: []any{in.dataOf("Secret", from.SecretRef.Name)}}
+				container.Env = append(container.Env, variablesAround(set, secret, e)...)
+			}
+		}
 	} else {
-		container.Env = variablesAround(set, in, e.isSidecar())
+		container.Env = variablesAround(set, in, e)
 	}
 	if kind != nil {
 		for name, value := range kind.Settings(gitops.Map(in.tree))[e.GetWorkload().GetContainer()] {
@@ -142,11 +159,12 @@ func (p *Placer) engineOf(e Entry, in evidence, kind *operator.Kind) *engines.Sp
 	}
 	hasData := e.GetWorkload().GetKind() == "StatefulSet" || e.GetLabels()[labelname.Stateful] == "true"
 	return set.Match(set.Read(&pod, []*corev1.Container{&container})[0], hasData, func(name string) (*engines.ConfigMap, bool) {
-		if in.configMap == nil || in.configMap(name) == nil {
+		entries := in.dataOf("ConfigMap", name)
+		if entries == nil {
 			return nil, false
 		}
 		data := map[string]string{}
-		for key, value := range in.configMap(name) {
+		for key, value := range entries {
 			data[key] = gitops.Text(value)
 		}
 		return set.ReadConfigMap(data, nil), false
@@ -188,7 +206,7 @@ func withoutOthers(tree any) any {
 
 // variablesAround returns the values around a block that show signs of an engine, as if they were variables of its container. That is
 // for Helm values and custom resources, which have no pod. Parts that have a block of their own are about another container.
-func variablesAround(set engines.Set, in evidence, isSidecar bool) (variables []corev1.EnvVar) {
+func variablesAround(set engines.Set, in evidence, e Entry) (variables []corev1.EnvVar) {
 	const longestValue, mostValues = 64 << 10, 20_000
 	read := 0
 	add := func(name, value string) {
@@ -201,17 +219,24 @@ func variablesAround(set engines.Set, in evidence, isSidecar bool) (variables []
 			variables = append(variables, variable)
 		}
 	}
+	addWithConfigMap := func(name, value string) {
+		add(name, value)
+		eachValue(name, in.dataOf("ConfigMap", value), add)
+	}
 	for depth := len(in.block); depth >= 0; depth-- {
 		level := gitops.Map(in.block[:depth].in(in.tree))
-		if depth < len(in.block)-1 && (isSidecar || hasAmounts(level["resources"])) {
+		if depth < len(in.block)-1 && (e.isSidecar() || hasAmounts(level["resources"])) {
 			break
 		}
 		for _, key := range slices.Sorted(maps.Keys(level)) {
 			isOnPath := depth < len(in.block) && key == in.block[depth]
 			if !isOnPath && !slices.Contains([]string{"requests", "limits", "metadata"}, key) && !hasBlock(level[key]) {
-				eachValue(key, level[key], add)
+				eachValue(key, level[key], addWithConfigMap)
 			}
 		}
+	}
+	for _, tree := range in.related {
+		eachValue("related", tree, add)
 	}
 	return variables
 }
@@ -245,4 +270,29 @@ func eachValue(key string, tree any, add func(name, value string)) {
 		}
 		return false
 	})
+}
+
+// evidenceIn returns what the repository says around a block of a rendered object.
+func (m *matcher) evidenceIn(o *gitops.Object, block path) evidence {
+	in := evidence{tree: o.Tree, block: block, data: func(kind, name string) map[string]any {
+		found := m.beside(o, kind, name)
+		if len(found) != 1 {
+			return nil
+		}
+		return found[0].Data()
+	}}
+	for _, template := range templatesUsing(match{object: o, block: block}) {
+		in.related = append(in.related, template)
+	}
+	// A resource may inherit settings from another one of its operator, which one of its labels names. Strimzi's pools do.
+	if kind := m.kindOf(o); kind != nil {
+		for _, name := range slices.Sorted(maps.Keys(gitops.Map(o.Tree, "metadata", "labels"))) {
+			for _, other := range m.byGroup[objectName{kind.Group, gitops.Text(o.Tree, "metadata", "labels", name)}] {
+				if other.Namespace == o.Namespace {
+					in.related = append(in.related, other.Tree["spec"])
+				}
+			}
+		}
+	}
+	return in
 }

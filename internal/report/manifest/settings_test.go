@@ -15,13 +15,15 @@ func TestMemoryStaysAboveASettingInTheRepository(t *testing.T) {
 		forHeap = "{requests: {cpu: 500m, memory: 2688Mi}, limits: {memory: 2688Mi}}" // 2 GiB, a quarter of that, and 128 MiB
 		heap    = "env: [{name: JAVA_TOOL_OPTIONS, value: -Xmx2g}]\n"
 	)
-	web := func(fields string) string { return deployment("name: web, namespace: shop", fields+"resources: SIZE") }
+	web := func(fields string) string {
+		return deployment("name: web, namespace: shop", fields+"resources: AMOUNTS")
+	}
 	release := func(values string) string {
 		return helmRelease("name: web, namespace: shop", "values:\n"+indent(2, values))
 	}
 	cluster := func(buffers string) string {
 		return "{apiVersion: postgresql.cnpg.io/v1, kind: Cluster, metadata: {name: web, namespace: shop},\n" +
-			" spec: {postgresql: {parameters: {shared_buffers: '" + buffers + "'}}, resources: SIZE}}\n"
+			" spec: {postgresql: {parameters: {shared_buffers: '" + buffers + "'}}, resources: AMOUNTS}}\n"
 	}
 	keepsLimit := func(r *tidemarkv1.Recommendation) { r.RecommendedLimits.MemoryBytes = 4 << 30 }
 	postgres := service("shop/web", workload("Cluster", "postgres"), keepsLimit)
@@ -46,14 +48,34 @@ func TestMemoryStaysAboveASettingInTheRepository(t *testing.T) {
 		"unless a person has stated it": {
 			manifest: web("command: [java, '-Xmx$(HEAP)']\n"), want: newAmounts, service: service("shop/web", label("tidemark.dev/memory-setting", "none")),
 		},
-		"Helm values":                 {manifest: release("esJavaOpts: -Xms2g -Xmx2g\nresources: SIZE"), want: forHeap},
-		"marked values":               {manifest: "server:\n  " + heap + "  resources: SIZE # tidemark: shop/web\n", want: forHeap},
-		"but not those of its worker": {manifest: release("resources: SIZE\nworker: {javaOpts: -Xmx3g, resources: OTHER}"), want: newAmounts},
+		"a Secret that is not encrypted": {
+			manifest: web("envFrom: [{secretRef: {name: java}}]\n") + "---\n{kind: Secret, metadata: {name: java, namespace: shop}, stringData: {JAVA_OPTS: -Xmx2g}}\n", want: forHeap,
+		},
+		"a ConfigMap that values name": {
+			manifest: release("envFrom: [{configMapRef: {name: java}}]\nresources: AMOUNTS"), want: forHeap,
+			more: files{"b.yaml": "{kind: ConfigMap, metadata: {name: java, namespace: shop}, data: {JAVA_OPTS: -Xmx2g}}\n"},
+		},
+		"the template of a chart": {
+			manifest: application("web", "shop", "source: {path: chart, helm: {valuesObject: {resources: AMOUNTS}}}"), want: forHeap,
+			more: files{"chart/Chart.yaml": "name: web\n", "chart/templates/web.yaml": heap + "resources: {{ toYaml .Values.resources }}\n"},
+		},
+		"the Kafka from which a pool inherits": {
+			manifest: "{apiVersion: kafka.strimzi.io/v1, kind: KafkaNodePool, metadata: {name: a, namespace: shop, labels: {strimzi.io/cluster: web}}, spec: {resources: AMOUNTS}}\n",
+			more:     files{"b.yaml": "{apiVersion: kafka.strimzi.io/v1, kind: Kafka, metadata: {name: web, namespace: shop}, spec: {kafka: {jvmOptions: {-Xmx: 2g}}}}\n"},
+			service:  service("shop/web-a", workload("StrimziPodSet", "kafka")), want: forHeap,
+		},
+		"an init container of the same size": {
+			manifest: deployment("name: web, namespace: shop", "resources: RESIZED") + "      initContainers: [{name: a, command: [java, -Xmx3g], resources: AMOUNTS}]\n",
+			want:     onlyCPU, says: "the init container a keeps its memory",
+		},
+		"Helm values":                 {manifest: release("esJavaOpts: -Xms2g -Xmx2g\nresources: AMOUNTS"), want: forHeap},
+		"marked values":               {manifest: "server:\n  " + heap + "  resources: AMOUNTS # tidemark: shop/web\n", want: forHeap},
+		"but not those of its worker": {manifest: release("resources: AMOUNTS\nworker: {javaOpts: -Xmx3g, resources: OTHER}"), want: newAmounts},
 		"an operator's resource":      {manifest: cluster("2GB"), service: postgres, want: "{requests: {cpu: 500m, memory: 2304Mi}, limits: {memory: 4Gi}}"},
 		"whose operator compares the request with a setting that cannot be read": {manifest: cluster("${BUFFERS}"), service: postgres, want: onlyCPU},
 	} {
-		l := layout{files: files{"a.yaml": strings.Replace(test.manifest, "SIZE", "KEPT", 1)}, says: []string{test.says}}
-		l.becomes = files{"a.yaml": strings.Replace(test.manifest, "SIZE", test.want, 1)}
+		l := layout{files: files{"a.yaml": strings.Replace(test.manifest, "AMOUNTS", "KEPT", 1)}, says: []string{test.says}}
+		l.becomes = files{"a.yaml": strings.Replace(test.manifest, "AMOUNTS", test.want, 1)}
 		for path, content := range test.more {
 			l.files[path] = content
 		}
@@ -87,7 +109,7 @@ The container app of the Deployment shop/web is sized in web.yaml:9.
 
 - CPU: request from 2 to 500m. It used at most 0.4 cores.
 - Memory: request from 4Gi to 1Gi, limit from 4Gi to 1Gi. It used at most 700 MiB. Kept: 13 MiB of page cache is in use.
-- Ask ´@all,´ see ´![a](https://example.com)´ ´<img´ ´src=x>´ and ´'a'b'.´
+- Ask ´@all´, see ´![a](https://example.com)´ ´<img´ ´src=x>´ and ´'a'b'´.
 - Note: the memory limit falls by more than half, from 4Gi to 1Gi.
 
 ## Left out
@@ -96,7 +118,7 @@ The container app of the Deployment shop/web is sized in web.yaml:9.
 
 - Due: CPU from 2 to 500m, memory from 4Gi to 1Gi.
 - Why not: the repository deploys no Deployment cart with a container app to the namespace shop, and no Helm release that is known to make one.
-- To do: put the comment ´# tidemark: shop/cart´ on the block with its requests and limits.
+- To do: put the comment ´# tidemark: shop/cart´ on the block with its requests and limits, provided that no other workload gets that block.
 
 The export changed 1 service in 1 file, and left out 1.
 `, "´", "`"), text)

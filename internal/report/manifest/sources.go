@@ -43,7 +43,7 @@ func (s *sources) parse(name string) (*source, error) {
 func (s *source) at(line int) string { return fmt.Sprintf("%s:%d", s.path, line) }
 
 var saysGenerated = regexp.MustCompile(`(?i)\b(do not|don't|never) (manually |hand[ -])?(edit|modify)\b|\bauto-?generated\b|@generated\b|` +
-	`\b(automatically|is|was|code|file|manifest) generated\b|^[#\s]*generated (by|from|with|file)\b`)
+	`\b(automatically|is|was|code|file|manifest) generated\b|^[#\s]*generated (by|from|with|file)\b|^# Source: \S+/templates/`)
 
 // isGenerated reports whether the comments at the top of the file say that a tool writes it.
 func (s *source) isGenerated() bool {
@@ -57,6 +57,15 @@ func (s *source) isGenerated() bool {
 		}
 	}
 	return false
+}
+
+// isSigned reports whether SOPS has encrypted the file. Its checksum covers the values that are not encrypted too.
+func (s *source) isSigned() bool {
+	return slices.ContainsFunc(s.Documents, func(document *yaml.Node) bool { return yamledit.Get(document, "sops", "mac") != nil })
+}
+
+func signedObstacle(s *source) *obstacle {
+	return &obstacle{why: s.path + " is encrypted with SOPS, which would refuse it after an edit", remedy: "change it with sops, or move the workload to a file without secrets"}
 }
 
 func isCommentOrBlank(line string) bool {

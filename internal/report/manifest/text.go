@@ -28,7 +28,11 @@ func (p *Placement) Text() (lines []string) {
 	for _, c := range p.Changed {
 		add("### %s", asText(c.GetService()))
 		add("")
-		add("%s", asText(sentence(c.describeContainer()+" is sized in "+listSome(c.places))))
+		where := listSome(c.places)
+		if c.value != "" {
+			where += ", by the Helm value " + c.value
+		}
+		add("%s", asText(sentence(c.describeContainer()+" is sized in "+where)))
 		add("")
 		for _, item := range c.items() {
 			add("- %s", asText(item))
@@ -62,6 +66,9 @@ func (c Change) items() (items []string) {
 		case r == size.Memory && c.keepsMemory:
 			sentences = []string{"memory stays as it is: " + c.setting}
 		default:
+			sentences = c.holdsOf(r)
+		}
+		if len(sentences) == 0 {
 			continue
 		}
 		for i := range sentences {
@@ -148,7 +155,8 @@ func asText(text string) string {
 		if plainSpan.MatchString(word) || !hasMarkup.MatchString(word) {
 			return word
 		}
-		return "`" + strings.ReplaceAll(word, "`", "'") + "`"
+		code := strings.TrimRight(word, ".,;:")
+		return "`" + strings.ReplaceAll(code, "`", "'") + "`" + word[len(code):]
 	})
 }
 

@@ -59,11 +59,12 @@ type trace struct {
 	sites     []*site
 	documents []*document
 	objects   map[gitops.ID]*gitops.Object // with tokens and tags
+	anchors   map[*yaml.Node]bool          // the sites whose token their aliases repeat
 }
 
 // newTrace traces the amounts in some files.
 func newTrace(ctx context.Context, files *sources, names []string) (*trace, error) {
-	t := &trace{objects: map[gitops.ID]*gitops.Object{}}
+	t := &trace{objects: map[gitops.ID]*gitops.Object{}, anchors: map[*yaml.Node]bool{}}
 	changed := map[string][]byte{}
 	for _, name := range names {
 		s, err := files.parse(name)
@@ -238,7 +239,7 @@ func (c *copier) copyValue(mapping *yaml.Node, index int, above string, parent *
 	written, value := mapping.Content[index-1].Value, mapping.Content[index]
 	key := meaningOf(mapping, written)
 	isAmount := key == "cpu" || key == "memory" || key == "replicas" || (key == "count" && above == "replicas")
-	if !isAmount || !mayBeAmount(yamledit.Get(value)) {
+	if !isAmount || !mayBeAmount(yamledit.Get(value)) || c.anchors[value.Alias] {
 		if key != written {
 			return c.copy(value, key, nil) // The map is an operation, and no part of the object.
 		}
@@ -249,7 +250,9 @@ func (c *copier) copyValue(mapping *yaml.Node, index int, above string, parent *
 		s.list, s.block = mapping, parent
 	}
 	token := textNode(strconv.Itoa(firstToken + len(c.sites)))
-	token.Anchor = value.Anchor
+	if value.Anchor != "" {
+		token.Anchor, c.anchors[value] = value.Anchor, true
+	}
 	if yamledit.Get(value).ShortTag() != "!!str" { // It keeps its type, as it may also be a label or a count.
 		token.Tag = "!!int"
 	}

@@ -41,9 +41,15 @@ type notAnAmountError struct{ path path }
 
 func (e notAnAmountError) Error() string { return e.path.String() + " is not an amount" }
 
-// newUpdate compares an entry with a block. With allAmounts, it also writes the amounts that stay as they are in the cluster.
-func newUpdate(e Entry, tree any, block path, allAmounts bool) (*update, error) {
-	u := &update{entry: e, tree: tree, block: block}
+type updateOptions struct {
+	allAmounts bool // see Placer
+	// needsMemory reports whether the container of another block in the tree has a setting that does not fit into the new memory.
+	needsMemory func(block path) bool
+}
+
+// newUpdate compares an entry with a block.
+func newUpdate(e Entry, tree any, block path, options updateOptions) (*update, error) {
+	u, allAmounts := &update{entry: e, tree: tree, block: block}, options.allAmounts
 	written, err := resourcesAt(tree, block)
 	if err != nil {
 		return nil, err
@@ -62,8 +68,11 @@ func newUpdate(e Entry, tree any, block path, allAmounts bool) (*update, error) 
 			u.entry.writtenLimits.Set(size.Resource(r), amounts.limit)
 		}
 	}
+	if err := u.checkPodLevel(withDefaultRequests(written), changes); err != nil {
+		return nil, err
+	}
 	u.addWrites(block, changes, "")
-	u.addInitContainers(written, changes)
+	u.addInitContainers(written, changes, options.needsMemory)
 	u.addReplicas(allAmounts)
 	return u, nil
 }
@@ -102,6 +111,21 @@ func (u *update) changeOf(r size.Resource, written amountChange, isEmpty bool) (
 	return c, nil
 }
 
+// checkPodLevel refuses a raise in a pod that has requests or limits as a whole. Kubernetes rejects a container that does not fit into those.
+func (u *update) checkPodLevel(written kube.Resources, changes [2]amountChange) error {
+	podSpec, ok := podSpecAround(u.tree, u.block)
+	if !ok {
+		return nil
+	}
+	pod, _ := resourcesAt(u.tree, podSpec.with("resources"))
+	raisesCPU := changes[size.CPU].request > written.CPURequest || changes[size.CPU].limit > written.CPULimit
+	raisesMemory := changes[size.Memory].request > written.MemoryRequest || changes[size.Memory].limit > written.MemoryLimit
+	if (raisesCPU && pod.CPURequest+pod.CPULimit > 0) || (raisesMemory && pod.MemoryRequest+pod.MemoryLimit > 0) {
+		return &obstacle{why: "its pods have resources as a whole, into which a larger container may not fit", remedy: "raise both by hand, or move the pod's resources to its containers"}
+	}
+	return nil
+}
+
 // addWrites adds the changes of a block. The init container is "" for the service's own block.
 func (u *update) addWrites(block path, changes [2]amountChange, initContainer string) {
 	for _, list := range []struct {
@@ -134,7 +158,7 @@ func describeWrite(w write, tree any) string {
 
 // addInitContainers changes the init containers that were declared with the size of a main container. A pod reserves the request of
 // its largest init container, so the change would otherwise free nothing.
-func (u *update) addInitContainers(declared kube.Resources, changes [2]amountChange) {
+func (u *update) addInitContainers(declared kube.Resources, changes [2]amountChange, needsMemory func(path) bool) {
 	if u.entry.isSidecar() || changes == [2]amountChange{} {
 		return
 	}
@@ -155,8 +179,12 @@ func (u *update) addInitContainers(declared kube.Resources, changes [2]amountCha
 				followed[r] = changes[r]
 			}
 		}
+		name := gitops.Text(container, "name")
+		if followed[size.Memory] != (amountChange{}) && needsMemory(block) {
+			followed[size.Memory] = amountChange{}
+			u.cautions = append(u.cautions, "the init container "+name+" keeps its memory for a setting of its own, so the pods reserve no less")
+		}
 		if followed != [2]amountChange{} {
-			name := gitops.Text(container, "name")
 			isFollowed, u.cautions = true, append(u.cautions, "the init container "+name+" follows, as it has the same size")
 			u.addWrites(block, followed, name)
 		}

@@ -2,6 +2,7 @@ package manifest
 
 import (
 	"cmp"
+	"maps"
 	"regexp"
 	"slices"
 	"strings"
@@ -114,11 +115,25 @@ func (m *matcher) findBlock(e Entry, c *match) {
 	if len(fitting) == 0 {
 		fitting = names.best(filter(func(block path) bool { return !hasAmounts(block.in(o.Tree)) && names.explains(block) }))
 	}
+	c.isUnnamed = len(fitting) == 1 && names.hasForeignWord(fitting[0]) && names.hits(fitting[0], names.own) == 0
+	if c.isUnnamed { // If the values have a part under the service's name, that block is probably another component's, with equal amounts.
+		fitting = append(fitting, filter(func(block path) bool { return hasAmounts(block.in(o.Tree)) && names.explains(block) })...)
+		fitting = append(fitting, names.ownParts()...)
+	}
 	if len(fitting) == 1 {
 		c.block = fitting[0]
 	} else {
 		c.inDoubt = fitting
 	}
+}
+
+// templatesUsing returns the templates of a chart in the repository that use the block of a release.
+func templatesUsing(c match) []string {
+	if c.object.Release == nil {
+		return nil
+	}
+	use := regexp.MustCompile(`\.Values\.` + regexp.QuoteMeta(strings.ToValidUTF8(c.block.String(), "")) + `\b`)
+	return slices.DeleteFunc(slices.Clone(c.object.Release.Templates), func(template string) bool { return !use.MatchString(template) })
 }
 
 // hasAllAmounts reports whether a block has each kind of amount that the service has.
@@ -225,6 +240,16 @@ func (n naming) explains(block path) bool {
 func (n naming) isContainers(block path) bool {
 	keys := n.keysOf(block)
 	return len(keys) > 1 && slices.Equal(wordsOf(keys[len(keys)-2]), wordsOf(n.container)) && n.explains(block)
+}
+
+// ownParts returns the maps at the top of the values that are named as the service's workload is within its release.
+func (n naming) ownParts() (parts []path) {
+	for _, key := range slices.Sorted(maps.Keys(gitops.Map(n.tree))) {
+		if len(n.workload) > 0 && gitops.Map(n.tree, key) != nil && slices.Equal(wordsOf(key), n.workload) {
+			parts = append(parts, path{key})
+		}
+	}
+	return parts
 }
 
 // best returns the blocks whose keys agree most with the names of the service.

@@ -31,6 +31,7 @@ func demoProcess(t *testing.T, args ...string) *exec.Cmd {
 
 // TestDemo runs the whole product: engine, server, sources and agent.
 func TestDemo(t *testing.T) {
+	testenv.Long(t) // The gate runs make demo itself.
 	testenv.Concurrent(t)
 	process := demoProcess(t, "--once", "--json", "--fleet", "30", "--poll-interval", "1s")
 	var stdout, stderr bytes.Buffer
@@ -49,6 +50,7 @@ func TestDemo(t *testing.T) {
 }
 
 func TestKilledDemoLeavesNothingBehind(t *testing.T) {
+	testenv.Long(t)
 	process := demoProcess(t, "--fleet", "10", "--free-ports")
 	output, err := process.StdoutPipe()
 	require.NoError(t, err)

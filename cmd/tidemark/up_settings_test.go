@@ -106,7 +106,7 @@ func (e *everything) greeting(t *testing.T) (clickhouse string, flags []string) 
 
 func TestUpWithTokensTLSAndPassword(t *testing.T) {
 	testenv.Concurrent(t)
-	testenv.Slow(t)
+	testenv.Long(t)
 	clickhousetest.Require(t)
 	t.Chdir(t.TempDir())
 	write := func(name, content string) { require.NoError(t, os.WriteFile(name, []byte(content), 0o600)) }

@@ -20,7 +20,7 @@ containing = $(sort $(patsubst %/,%,$(dir $(shell grep -lE '$1' /dev/null $(adds
 # testenv.Concurrent.
 IS_CONCURRENT   := ^[[:space:]]+go [a-z]|\.(Go|AfterFunc)\b|(synctest|stacktest)\.|servertest\.(Start|Listen)|httptest\.New[A-Za-z]*Server
 IS_MARKED       := ^[[:space:]]+testenv\.Concurrent
-IS_LONG         := ^[[:space:]]+testenv\.Long
+IS_LONG         := ^[[:space:]]+(testenv\.Long|bothWays)
 KUBE_PACKAGES    = $(call packages,testenv.(kubetest|relaytest))
 OTHER_PACKAGES   = $(filter-out $(KUBE_PACKAGES),$(call packages,.))
 MARKED_PACKAGES  = $(call containing,$(IS_MARKED),$(OTHER_PACKAGES))

@@ -40,11 +40,14 @@ func Slow(tb testing.TB) {
 func Long(tb testing.TB) {
 	tb.Helper()
 	Slow(tb)
-	if os.Getenv("TIDEMARK_SKIP_LONG") != "" {
+	if SkipsLong() {
 		tb.Attr(SuiteAttr, "long")
 		tb.Skip("it is too long for the gate: make test-long runs it")
 	}
 }
+
+// SkipsLong reports whether this is the gate. A test can then take fewer cases, if the suite long runs it with all.
+func SkipsLong() bool { return os.Getenv("TIDEMARK_SKIP_LONG") != "" }
 
 // Concurrent gives a test to `make test-race`, in a package whose other tests mostly compute or run SQL. The race detector would
 // only make those slower, so once a package has such a call, its tests without one never run with the detector. Call it in the test

@@ -23,6 +23,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/clients/monitor"
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/clickhousetest"
 	"github.com/tidemark-project/tidemark/internal/testenv/prometheustest"
 	"github.com/tidemark-project/tidemark/internal/testenv/stacktest"
@@ -64,11 +65,15 @@ func newSite(t *testing.T) *site {
 	return s
 }
 
-// bothWays runs a test with sources that write to ClickHouse, and with sources that write through the server.
+// bothWays runs a test with sources that write to ClickHouse, and with sources that write through the server. The gate takes only the
+// second way, and `make test-long` finds the tests by the name of this function.
 func bothWays(t *testing.T, test func(*testing.T, *site)) {
 	t.Helper()
 	for name, ingest := range map[string]bool{"direct": false, "ingest": true} {
 		t.Run(name, func(t *testing.T) {
+			if !ingest {
+				testenv.Long(t)
+			}
 			t.Parallel()
 			s := newSite(t)
 			s.ingest = ingest

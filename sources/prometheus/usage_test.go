@@ -88,6 +88,7 @@ func TestUsageHasNoGapsAfterOutagesAndRestarts(t *testing.T) {
 }
 
 func TestHistoryIsReadFromPrometheusThatAnswersLittleAtOnce(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	cluster := prometheustest.NewCluster(database("users", func(w *workload) { w.Replicas, w.At = 30, nil }))
 	prom := prometheustest.Start(t, cluster, prometheustest.Config{History: 14 * time.Hour, Flags: []string{"--query.max-samples=20000"}})

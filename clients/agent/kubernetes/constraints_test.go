@@ -68,13 +68,17 @@ func TestKilledPodGetsWhatTheQuotaHasAndADrainedOneComesBack(t *testing.T) {
 
 func TestHealthyPodsGiveBackWhatAMissingReplicaNeeds(t *testing.T) {
 	t.Parallel()
-	s := newLab(t).newSite().withWebhook().start()
+	requireOnePodGivesBack(newLab(t))
+}
+
+func requireOnePodGivesBack(l *lab) {
+	s := l.newSite().withWebhook().start()
 	s.addStatefulSet(3, nil)
 	s.grow()
 	s.setQuota("7360Mi") // for one pod of 3Gi and two of 2Gi
 	s.deletePod()
 	s.awaitPods(3)
-	require.ElementsMatch(t, []int64{2048, 2048, 3072}, s.memory("db"))
+	require.ElementsMatch(l.t, []int64{2048, 2048, 3072}, s.memory("db"))
 }
 
 func TestOnlyOnePodGivesBackWhileTheQuotaIsSlowToCountThat(t *testing.T) {
@@ -114,13 +118,7 @@ func TestOnlyOnePodGivesBackWhileTheQuotaIsSlowToCountThat(t *testing.T) {
 			return &http.Response{StatusCode: lastQuotas.StatusCode, Header: lastQuotas.Header, Body: io.NopCloser(bytes.NewReader(lastBody))}, nil
 		})
 	})
-	s := l.newSite().withWebhook().start()
-	s.addStatefulSet(3, nil)
-	s.grow()
-	s.setQuota("7360Mi") // for one pod of 3Gi and two of 2Gi
-	s.deletePod()
-	s.awaitPods(3)
-	require.ElementsMatch(t, []int64{2048, 2048, 3072}, s.memory("db"))
+	requireOnePodGivesBack(l)
 }
 
 func TestTargetIsCutToALimitRangeForEachResource(t *testing.T) {

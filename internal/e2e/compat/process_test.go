@@ -52,11 +52,10 @@ func builds(t *testing.T, suite string) (releases []build, current build) {
 	return releases, build{"current", doctest.Path("."), doctest.Path("build/tidemark")}
 }
 
-// since runs a test against a release and each later one. The gate takes only that release and the last, so that it does not grow
-// with each new one.
+// since runs a test against a release and each later one. The gate takes only the last, so that it does not grow with each new one.
 func since(t *testing.T, version string, test func(t *testing.T, released, current build)) {
 	alwaysSince(t, version, func(t *testing.T, released, current build) {
-		if released.version != version && !released.isLast() {
+		if !released.isLast() {
 			testenv.Long(t)
 		}
 		test(t, released, current)

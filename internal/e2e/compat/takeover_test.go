@@ -8,11 +8,16 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/tidemark-project/tidemark/internal/testenv"
 )
 
 // Each case has a schedule of its own on one server. All wait the same minute for their runs to be lost.
 func TestRunsOfDeadAndStalledSourcesAreTakenOver(t *testing.T) {
 	releases, current := builds(t, "compat")
+	if testenv.SkipsLong() {
+		releases = releases[len(releases)-1:]
+	}
 	s := newSite(t)
 	s.startClickHouse(current)
 	s.run(current, "schema", "apply")

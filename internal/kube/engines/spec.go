@@ -110,9 +110,15 @@ func (all *evidence) specOf(e *Engine) *Spec {
 	if e.isRuntime || e.runtime != nil {
 		spec.hints = all.hints
 	}
-	// Charts mount the files of all roles into every pod.
-	spec.mayRaise = e.reloads != withLimit && (len(e.own(all.files)) == 0 || all.fileCount == 1 || !spec.FromConfigMap)
+	spec.mayRaise = e.reloads != withLimit && !all.mayBeOfAnotherRole(spec)
 	return spec
+}
+
+// mayBeOfAnotherRole reports whether a setting may be from a file that the container does not read. Charts mount the files of all roles
+// into every pod.
+func (all *evidence) mayBeOfAnotherRole(spec *Spec) bool {
+	isFromFile := spec.FromConfigMap && len(spec.engine.own(all.files)) > 0
+	return isFromFile && all.fileCount != 1
 }
 
 // own returns those of some mentions that are about the engine or its runtime.

@@ -140,7 +140,7 @@ func resizeEvents(history *tidemarkv1.GetHistoryResponse) (events []event) {
 		}
 		var messages []string
 		for _, why := range asked.GetReasons() {
-			if !reason.IsWait(why.GetCode()) && why.GetCode() != reason.NoData {
+			if !reason.IsWait(why.GetCode()) && why.GetCode() != reason.NoData && mayExplain(why, before, after) {
 				messages = append(messages, cmp.Or(why.GetMessage(), why.GetCode()))
 			}
 		}
@@ -150,6 +150,16 @@ func resizeEvents(history *tidemarkv1.GetHistoryResponse) (events []event) {
 		events = append(events, e)
 	}
 	return events
+}
+
+// mayExplain reports whether a reason may be about a resource that a resize has changed.
+func mayExplain(why *tidemarkv1.Reason, before, after *tidemarkv1.SizePoint) bool {
+	about := reason.Resource(why.GetCode())
+	return about == "" || slices.ContainsFunc(size.Resources[:], func(r size.Resource) bool {
+		changesRequest := model.SizeFromAPI(before.GetSize()).Get(r) != model.SizeFromAPI(after.GetSize()).Get(r)
+		changesLimit := model.LimitsFromAPI(before.GetLimits()).Get(r) != model.LimitsFromAPI(after.GetLimits()).Get(r)
+		return model.ResourceKey(r) == about && (changesRequest || changesLimit)
+	})
 }
 
 // findAsker returns the recommendation whose target a resize has followed, or nil. That may have been withdrawn shortly before.

@@ -25,19 +25,19 @@ var version = "unknown"
 
 // cli is the command line.
 type cli struct {
-	Scan     scanCmd     `cmd:"" group:"ask" help:"Read a Prometheus once, and print what to resize. It needs no server."`
-	Export   exportCmd   `cmd:"" group:"ask" help:"Print the recommended sizes as Kustomize patches or Helm values."`
-	Get      getCmd      `cmd:"" group:"ask" help:"Show the recommendations for services."`
-	List     listCmd     `cmd:"" group:"ask" help:"List recommendations."`
-	Watch    watchCmd    `cmd:"" group:"ask" help:"Show recommendations as they change."`
-	Explain  explainCmd  `cmd:"" group:"ask" help:"Explain how the recommendation for a service was computed."`
-	History  historyCmd  `cmd:"" group:"ask" help:"List the changes, signals, holds and pins of a service."`
-	Savings  savingsCmd  `cmd:"" group:"ask" help:"Compare current sizes with peak usage and recommended sizes."`
-	Evaluate evaluateCmd `cmd:"" group:"ask" help:"Evaluate services now and show the new recommendations."`
-	Enqueue  enqueueCmd  `cmd:"" group:"ask" help:"Ask for an evaluation of services, without waiting for it."`
-	Report   reportCmd   `cmd:"" group:"ask" help:"Report whether recommendations were applied."`
-	Delete   deleteCmd   `cmd:"" group:"ask" help:"Delete services that no longer exist."`
-	Discard  discardCmd  `cmd:"" group:"ask" help:"Discard the signals, settings and other input that a faulty source has reported."`
+	Demo    demoCmd    `cmd:"" group:"begin" help:"Run everything on a simulated or recorded fleet."`
+	Scan    scanCmd    `cmd:"" group:"begin" help:"Read a Prometheus once, and print what to resize. It needs no server."`
+	Export  exportCmd  `cmd:"" group:"begin" help:"Write the recommended sizes into a Git repository, or print them as patches."`
+	Status  statusCmd  `cmd:"" group:"begin" help:"Show the status of the server. Exits with 1 if there are problems."`
+	Explain explainCmd `cmd:"" group:"begin" help:"Explain how the recommendation for a service was computed."`
+
+	Get     getCmd     `cmd:"" group:"ask" help:"Show the recommendations for services."`
+	List    listCmd    `cmd:"" group:"ask" help:"List recommendations."`
+	Watch   watchCmd   `cmd:"" group:"ask" help:"Show recommendations as they change."`
+	History historyCmd `cmd:"" group:"ask" help:"List the changes, signals, holds and pins of a service."`
+	Savings savingsCmd `cmd:"" group:"ask" help:"Compare current sizes with peak usage and recommended sizes."`
+	Delete  deleteCmd  `cmd:"" group:"ask" help:"Delete services that no longer exist."`
+	Discard discardCmd `cmd:"" group:"ask" help:"Discard the signals, settings and other input that a faulty source has reported."`
 
 	Hold      holdCmd      `cmd:"" group:"decide" help:"Stop all changes of a service, a pattern or the fleet."`
 	Pin       pinCmd       `cmd:"" group:"decide" help:"Give services a size, or keep the present one."`
@@ -45,9 +45,8 @@ type cli struct {
 	Release   releaseCmd   `cmd:"" group:"decide" help:"End holds and pins."`
 	Overrides overridesCmd `cmd:"" group:"decide" aliases:"holds,pins" help:"List holds and pins."`
 
-	Status statusCmd `cmd:"" group:"operate" help:"Show the status of the server. Exits with 1 if there are problems."`
-	Queue  queueCmd  `cmd:"" group:"operate" help:"List services that are waiting for an evaluation, being evaluated or failing."`
-	Runs   runsCmd   `cmd:"" group:"operate" help:"List the runs of schedules."`
+	Queue queueCmd `cmd:"" group:"operate" help:"List services that are waiting for an evaluation, being evaluated or failing."`
+	Runs  runsCmd  `cmd:"" group:"operate" help:"List the runs of schedules."`
 
 	SQL     sqlCmd     `cmd:"" group:"operate" name:"sql" help:"Run SQL on the tables."`
 	Backup  backupCmd  `cmd:"" group:"operate" help:"Write the data of the embedded ClickHouse to a file."`
@@ -64,7 +63,10 @@ type cli struct {
 	Backtest   backtestCmd   `cmd:"" group:"set-up" help:"Replay recorded usage to see how well services would have been sized."`
 	Token      tokenCmd      `cmd:"" group:"set-up" help:"Create a token for a program or person that calls the server."`
 	Clickhouse clickhouseCmd `cmd:"" group:"set-up" help:"Run an embedded ClickHouse for development."`
-	Demo       demoCmd       `cmd:"" group:"set-up" help:"Run everything on a simulated or recorded fleet."`
+
+	Evaluate evaluateCmd `cmd:"" group:"programs" help:"Evaluate services now and show the new recommendations."`
+	Enqueue  enqueueCmd  `cmd:"" group:"programs" help:"Ask for an evaluation of services, without waiting for it."`
+	Report   reportCmd   `cmd:"" group:"programs" help:"Tell the server, as an agent does, whether a recommendation was applied."`
 
 	Completion completionCmd `cmd:"" group:"rest" help:"Print a shell completion script."`
 	Complete   completeCmd   `cmd:"" group:"rest" hidden:"" name:"__complete"`
@@ -155,11 +157,13 @@ func newParser(flags *cli, options ...kong.Option) (*kong.Kong, error) {
 		kong.ValueFormatter(formatHelp),
 		kong.PostBuild(adaptServerFlagsToUp),
 		kong.ExplicitGroups([]kong.Group{
+			{Key: "begin", Title: "Begin with:"},
 			{Key: "ask", Title: "Recommendations:"},
 			{Key: "decide", Title: "Overruling Tidemark:"},
 			{Key: "operate", Title: "Operations:"},
 			{Key: "run", Title: "Components:"},
 			{Key: "set-up", Title: "Setup and testing:"},
+			{Key: "programs", Title: "For programs and agents:"},
 			{Key: "rest", Title: "Other commands:"},
 		}),
 	)...)

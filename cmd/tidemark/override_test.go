@@ -5,6 +5,9 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"google.golang.org/protobuf/encoding/prototext"
+
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
 func TestPersonOverrulesTidemark(t *testing.T) {
@@ -64,4 +67,16 @@ policies:
 	})
 	_, stdout, _ := command(t, "history", "prod/web")
 	require.Regexp(t, `(?s)resize.*pinned back.*is held.*fixed.*no longer held`, stdout)
+}
+
+func TestHistoryExplainsAResizeOnlyByItsResources(t *testing.T) {
+	history := &tidemarkv1.GetHistoryResponse{}
+	require.NoError(t, prototext.Unmarshal([]byte(`
+		sizes {size {cpu_millis: 4000 memory_bytes: 1073741824 replicas: 1}}
+		sizes {size {cpu_millis: 1000 memory_bytes: 1073741824 replicas: 1} change_time {seconds: 60}}
+		recommendations {
+			current {cpu_millis: 4000} target {cpu_millis: 1000}
+			reasons {code: "PAGE_CACHE" message: "kept: page cache"} reasons {code: "NEEDS_LESS_CPU" message: "it is idle"}
+		}`), history))
+	require.Equal(t, "CPU from 4 cores to 1 core: it is idle", resizeEvents(history)[0].what)
 }

@@ -70,7 +70,7 @@ func TestScanGivesTheSizesOfAServer(t *testing.T) {
 
 	status, table, stderr := scanning(t, "scan", "--prometheus-url", address, "-n", "shop", "--cpu-price", "20")
 	require.Zero(t, status, stderr)
-	require.Regexp(t, `^SERVICE +CPU.*\nshop/orders +4→1200m .* 8Gi→9.63Gi +same .* OOM kills\nshop/cart +4→1200m .*\n\nServices: 2 in all, 1 at risk`, table)
+	require.Regexp(t, `^SERVICE +CPU.*\nshop/orders +4→1200m .* 8Gi→9.63Gi +=request .* OOM kills\nshop/cart +4→1200m .*\n\nServices: 2 in all, 1 at risk`, table)
 	require.Contains(t, table, "That saves 224 USD a month.")
 
 	status, lines, stderr := scanning(t, "scan", "--prometheus-url", address, "-o", "json")
@@ -117,6 +117,7 @@ func TestScanCleansUpWhenItsTerminalCloses(t *testing.T) {
 }
 
 func TestScanNamesWhatIsWrongWithPrometheus(t *testing.T) {
+	testenv.Long(t)
 	for want, answer := range map[string]http.HandlerFunc{
 		"such as a login page":      func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "<html>Sign in</html>") },
 		"there is no /api/v1/query": http.NotFound,

@@ -96,10 +96,10 @@ func (r *scanReport) printServices(out io.Writer, l layout) {
 	fmt.Fprintln(out)
 }
 
-// unlessSame shortens the cell of a limit that is the request.
+// unlessSame shortens the cell of a limit that is the request, and changes with it.
 func unlessSame(limit, request string) string {
 	if limit == request && strings.Contains(limit, "→") {
-		return "same"
+		return "=request"
 	}
 	return limit
 }

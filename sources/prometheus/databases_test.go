@@ -45,6 +45,9 @@ func TestCachesThrashingAndCrashesAreReported(t *testing.T) {
 		database("crashing", ending("Error")), database("rebooted", ending("Unknown")),
 		database("undated", ending("Error"), without("kube_pod_container_status_last_terminated_timestamp")),
 		database("claim", with(`kube_pod_spec_volumes_persistentvolumeclaims_info{volume="data"}`)),
+		database("operated", func(w *workload) {
+			w.Kind, w.Series = "Cluster", map[string]float64{`kube_pod_container_resource_requests{container="postgres",resource="memory",unit="byte"}`: 64 << 30}
+		}),
 		database("restoring", with(`kube_pod_init_container_status_last_terminated_reason{container="restore",reason="OOMKilled"}`)),
 	)
 	prom := prometheustest.Start(t, cluster, prometheustest.Config{History: time.Hour})
@@ -67,6 +70,7 @@ func TestCachesThrashingAndCrashesAreReported(t *testing.T) {
 	require.LessOrEqual(t, len(s.samples("shop/scanning", model.MetricPageCache, time.Time{})), 2, "a cache that stays the same costs a row an hour")
 	require.NotEmpty(t, s.sizes()["shop/broker"].Labels[labelname.SharedDataMissing])
 	require.Equal(t, "true", s.sizes()["shop/claim"].Labels[labelname.Stateful])
+	require.Equal(t, "true", s.sizes()["shop/operated"].Labels[labelname.SettingInRequest])
 	require.Empty(t, s.sizes()["shop/restoring"].Labels[labelname.Stateful])
 	s.evaluate("shop/restoring")
 	require.Contains(t, s.problems(), `shop/restoring: a pod cannot start: the init container "restore" was OOM-killed`)
@@ -136,6 +140,7 @@ func TestClustersAreToldApartByAnyLabel(t *testing.T) {
 }
 
 func TestReleasesOfADeploymentConfigAreOneServiceAndSpansWidenAgain(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	released := time.Now().Add(-3 * time.Hour)
 	cluster := prometheustest.NewCluster(database("web", func(w *workload) {

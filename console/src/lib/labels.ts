@@ -2,6 +2,7 @@
 import { Attention } from "../gen/tidemark/v1/fleet_service_pb";
 import { RecommendationState, type Reason, type Recommendation } from "../gen/tidemark/v1/recommendation_pb";
 import { sentence } from "./format";
+import reasonResources from "./reason-resources.json";
 import reasonGroups from "./reasons.json";
 
 export type Tone = "good" | "bad" | "warn" | "info" | "plain";
@@ -27,7 +28,7 @@ export const attentions = [
   choice(Attention.OUT_OF_MEMORY, "out-of-memory", "Out of memory", "bad"),
   choice(Attention.FAILED, "failed", "Failed", "bad"),
   choice(Attention.NOT_APPLIED, "not-applied", "Not applied", "warn"),
-  choice(Attention.LIMITED, "limited", "Limited", "warn"),
+  choice(Attention.LIMITED, "limited", "Too small", "warn"), // It may be in any state, and "Limited" is one of those.
   choice(Attention.MISCONFIGURED, "misconfigured", "Misconfigured", "warn"),
 ];
 
@@ -75,6 +76,12 @@ export function inOneText(reasons: Reason[]): string {
       return texts[0]?.replace(resource, names.join(" and ").replace(" Memory", " memory"));
     })
     .join(". ");
+}
+
+/** Reports whether a reason may be about one of some resources. */
+export function mayBeAbout(reason: Reason, resources: { key: string }[]): boolean {
+  const about = (reasonResources as Record<string, string>)[reason.code];
+  return about === undefined || resources.some(({ key }) => key === about);
 }
 
 export const isWait = (reason: Reason): boolean => reason.code in reasonGroups["Why a change waits"];

@@ -45,7 +45,7 @@ function search(input: HTMLInputElement, text: string): void {
 
 function onClick(input: HTMLInputElement, control: HTMLElement): void {
   const [table, heading, service] = [control.closest("table"), control.closest("th"), control.closest("#services > tbody")];
-  const linked = control instanceof HTMLAnchorElement && document.querySelector(control.hash);
+  const linked = control instanceof HTMLAnchorElement && document.querySelector(`#services > ${control.hash}`);
   if (linked) {
     search(input, "");
     setOpen(linked, true);

@@ -27,7 +27,7 @@ type Chart struct {
 	Series         []Series
 }
 
-// Series is one path. Its name is usage, cache, request, limit, recommended or kills.
+// Series is one path. Its name is usage, bursts, cache, request, limit, recommended or kills.
 type Series struct{ Name, Label, Path string }
 
 // scale converts times and amounts to coordinates.
@@ -51,7 +51,7 @@ type step struct {
 // New returns the chart of CPU or memory. format prints an amount of it.
 func New(resource size.Resource, h *tidemarkv1.GetHistoryResponse, r *tidemarkv1.Recommendation, format func(int64) string) Chart {
 	s := scale{begin: h.GetStartTime().AsTime(), end: h.GetEndTime().AsTime(), top: 1}
-	usage, cache := usageOf(resource, h)
+	usage, above := usageOf(resource, h)
 	if len(usage) > 0 && usage[0].from.Before(s.end) {
 		s.begin = usage[0].from
 	}
@@ -59,7 +59,7 @@ func New(resource size.Resource, h *tidemarkv1.GetHistoryResponse, r *tidemarkv1
 	current, estimate := savings.Estimate(r)
 	recommended := []step{{s.begin, s.end, estimate.Get(resource)}}
 	// A limit far above everything else would press the usage flat.
-	s.top = 1.08 * float64(max(highest(usage), highest(cache), highest(requests), highest(recommended), 1))
+	s.top = 1.08 * float64(max(highest(usage), highest(above), highest(requests), highest(recommended), 1))
 	if limit := float64(highest(limits)); limit < 2*s.top {
 		s.top = max(s.top, 1.08*limit)
 	}
@@ -71,8 +71,13 @@ func New(resource size.Resource, h *tidemarkv1.GetHistoryResponse, r *tidemarkv1
 			c.Series = append(c.Series, Series{name, label, path})
 		}
 	}
-	add("cache", "with page cache "+format(highest(cache)), s.area(cache))
-	add("usage", "peak "+format(highest(usage)), s.area(usage))
+	if resource == size.CPU && len(above) > 0 {
+		add("bursts", "short peaks "+format(highest(above)), s.area(above))
+		add("usage", "for ten minutes "+format(highest(usage)), s.area(usage))
+	} else {
+		add("cache", "with page cache "+format(highest(above)), s.area(above))
+		add("usage", "peak "+format(highest(usage)), s.area(usage))
+	}
 	add("limit", "limit "+format(model.LimitsFromAPI(r.GetCurrentLimits()).Get(resource)), s.line(limits))
 	add("request", "request "+format(current.Get(resource)), s.line(requests))
 	if _, sure := savings.Sizes(r); sure.Get(resource) != estimate.Get(resource) {
@@ -90,22 +95,25 @@ func New(resource size.Resource, h *tidemarkv1.GetHistoryResponse, r *tidemarkv1
 	return c
 }
 
-// usageOf returns the usage, and for memory also the usage together with the page cache.
-func usageOf(resource size.Resource, h *tidemarkv1.GetHistoryResponse) (usage, cache []step) {
+// usageOf returns the usage, and what lies above it: short peaks of CPU, or memory together with the page cache.
+func usageOf(resource size.Resource, h *tidemarkv1.GetHistoryResponse) (usage, above []step) {
 	for _, point := range h.GetUsage() {
 		from := point.GetStartTime().AsTime()
 		to := from.Add(time.Duration(point.GetSeconds()) * time.Second)
 		switch {
 		case resource == size.CPU && point.CpuMillis != nil:
 			usage = append(usage, step{from, to, int64(point.GetCpuMillis())})
+			if point.CpuPeakMillis != nil {
+				above = append(above, step{from, to, int64(point.GetCpuPeakMillis())})
+			}
 		case resource == size.Memory && point.MemoryBytes != nil:
 			usage = append(usage, step{from, to, point.GetMemoryBytes()})
 			if point.GetPageCacheBytes() > 0 {
-				cache = append(cache, step{from, to, point.GetMemoryBytes() + point.GetPageCacheBytes()})
+				above = append(above, step{from, to, point.GetMemoryBytes() + point.GetPageCacheBytes()})
 			}
 		}
 	}
-	return usage, cache
+	return usage, above
 }
 
 // sizesOf returns the requests and the limits, with one step for as long as each stays the same.

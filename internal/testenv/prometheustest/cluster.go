@@ -282,9 +282,12 @@ func (w *Workload) describe(f output, timestamp string) {
 		f.add("kube_job_owner", fmt.Sprintf("%s,job_name=%q,%s", w.scope(), w.job(), owner), 1, timestamp)
 		owner = fmt.Sprintf(`owner_kind="Job",owner_name=%q`, w.job())
 	}
-	f.add(spec, fmt.Sprintf("%s,%s=%q", w.scope(), kind, w.Name), value, timestamp)
+	isCustom := w.Kind == "Cluster" // It owns its pods, and kube-state-metrics has no series of it.
+	if !isCustom {
+		f.add(spec, fmt.Sprintf("%s,%s=%q", w.scope(), kind, w.Name), value, timestamp)
+	}
 	w.describeAutoscaler(f, timestamp)
-	if !w.NoLabels {
+	if !w.NoLabels && !isCustom {
 		labels := fmt.Sprintf("%s,%s=%q", w.scope(), kind, w.Name)
 		if w.Labels == nil {
 			labels += `,label_tier="gold"`

@@ -231,8 +231,10 @@ type UsagePoint struct {
 	MemoryBytes *int64 `protobuf:"varint,4,opt,name=memory_bytes,json=memoryBytes,proto3,oneof" json:"memory_bytes,omitempty"`
 	// In periods over 6 hours, the highest of the whole hour.
 	PageCacheBytes *int64 `protobuf:"varint,5,opt,name=page_cache_bytes,json=pageCacheBytes,proto3,oneof" json:"page_cache_bytes,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The highest sample of CPU. It is present only if it is above `cpu_millis`, as it is for a surge that a median hides.
+	CpuPeakMillis *int32 `protobuf:"varint,6,opt,name=cpu_peak_millis,json=cpuPeakMillis,proto3,oneof" json:"cpu_peak_millis,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *UsagePoint) Reset() {
@@ -296,6 +298,13 @@ func (x *UsagePoint) GetMemoryBytes() int64 {
 func (x *UsagePoint) GetPageCacheBytes() int64 {
 	if x != nil && x.PageCacheBytes != nil {
 		return *x.PageCacheBytes
+	}
+	return 0
+}
+
+func (x *UsagePoint) GetCpuPeakMillis() int32 {
+	if x != nil && x.CpuPeakMillis != nil {
+		return *x.CpuPeakMillis
 	}
 	return 0
 }
@@ -1042,7 +1051,7 @@ const file_tidemark_v1_history_service_proto_rawDesc = "" +
 	"\athinned\x18\b \x01(\bR\athinned\x125\n" +
 	"\bsettings\x18\t \x03(\v2\x19.tidemark.v1.SettingPointR\bsettings\x123\n" +
 	"\toverrides\x18\n" +
-	" \x03(\v2\x15.tidemark.v1.OverrideR\toverrides\"\x91\x02\n" +
+	" \x03(\v2\x15.tidemark.v1.OverrideR\toverrides\"\xd2\x02\n" +
 	"\n" +
 	"UsagePoint\x129\n" +
 	"\n" +
@@ -1051,10 +1060,12 @@ const file_tidemark_v1_history_service_proto_rawDesc = "" +
 	"\n" +
 	"cpu_millis\x18\x03 \x01(\x05H\x00R\tcpuMillis\x88\x01\x01\x12&\n" +
 	"\fmemory_bytes\x18\x04 \x01(\x03H\x01R\vmemoryBytes\x88\x01\x01\x12-\n" +
-	"\x10page_cache_bytes\x18\x05 \x01(\x03H\x02R\x0epageCacheBytes\x88\x01\x01B\r\n" +
+	"\x10page_cache_bytes\x18\x05 \x01(\x03H\x02R\x0epageCacheBytes\x88\x01\x01\x12+\n" +
+	"\x0fcpu_peak_millis\x18\x06 \x01(\x05H\x03R\rcpuPeakMillis\x88\x01\x01B\r\n" +
 	"\v_cpu_millisB\x0f\n" +
 	"\r_memory_bytesB\x13\n" +
-	"\x11_page_cache_bytes\"u\n" +
+	"\x11_page_cache_bytesB\x12\n" +
+	"\x10_cpu_peak_millis\"u\n" +
 	"\fSettingPoint\x12;\n" +
 	"\vchange_time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"changeTime\x12\x12\n" +

@@ -152,6 +152,24 @@ func TestThinnedUsageKeepsPeaksAndGapsAndDoesNotJitter(t *testing.T) {
 	}
 }
 
+func TestEightDaysStillShowASurgeOfAMinute(t *testing.T) {
+	s := start(t, server.Config{})
+	now := time.Now()
+	old, recent := s.hour.Add(-3*day+5*time.Minute), now.Add(-15*time.Second)
+	s.saveUsage(orders, steady(s.hour.Add(-8*day), s.hour))
+	samples := []model.Sample{sample("a", model.MetricCPU, old, 5), sample("a", model.MetricCPU, recent, 4)}
+	for minute := 1; minute < 20; minute++ {
+		samples = append(samples, sample("a", model.MetricCPU, recent.Add(-time.Duration(minute)*time.Minute), 1))
+	}
+	s.saveSamples(samples...)
+
+	h := s.history(time.Time{}, 8*day, 0)
+	highest := func(at time.Time) int32 { return max(usageAt(h, at).GetCpuMillis(), usageAt(h, at).GetCpuPeakMillis()) }
+	require.EqualValues(t, 5000, highest(old))
+	require.EqualValues(t, 4000, highest(recent))
+	require.Nil(t, usageAt(h, old.Add(day)).CpuPeakMillis)
+}
+
 func TestShortPeriodShowsSamplesAndFallsBackToSlots(t *testing.T) {
 	s := start(t, server.Config{})
 	begin := s.hour.Add(-30 * time.Minute)

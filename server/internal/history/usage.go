@@ -2,6 +2,7 @@ package history
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -73,6 +74,7 @@ type cell struct {
 	amounts  [2]int64 // by resource
 	known    [2]bool
 	cache    *int64
+	cpuPeak  int64
 }
 
 func newGrid(q query) *grid {
@@ -111,6 +113,9 @@ func (g *grid) at(t int64) *cell { return &g.cells[(t-g.start)/g.step] }
 // addSlots adds stored slots, and those that samples will become. The CPU of a slot is the median of its minutes.
 func (g *grid) addSlots(slots []recommender.Slot, minutes []clickhouse.Series) {
 	eachAmount(slots, func(r size.Resource, start, amount int64) { g.add(r, start, start+slotSeconds, amount) })
+	for _, slot := range slots {
+		g.addCPUPeak(slot.Start, slot.CPUPeakMillis)
+	}
 	const upperMedian = 0.501
 	for _, series := range minutes {
 		share := [2]float64{size.CPU: upperMedian, size.Memory: 1}[series.Resource]
@@ -121,7 +126,18 @@ func (g *grid) addSlots(slots []recommender.Slot, minutes []clickhouse.Series) {
 		}
 		for start, amounts := range bySlot {
 			g.add(series.Resource, start, start+slotSeconds, recommender.Percentile(amounts, share))
+			if series.Resource == size.CPU {
+				g.addCPUPeak(start, slices.Max(amounts))
+			}
 		}
+	}
+}
+
+// addCPUPeak records the highest sample of the slot that begins at a time.
+func (g *grid) addCPUPeak(start, amount int64) {
+	if start >= g.start && start <= max(g.end-1, g.horizon) {
+		c := g.at(min(start, g.end-1))
+		c.cpuPeak = max(c.cpuPeak, amount)
 	}
 }
 
@@ -217,6 +233,9 @@ func (g *grid) points() []*tidemarkv1.UsagePoint {
 		point := &tidemarkv1.UsagePoint{StartTime: &timestamppb.Timestamp{Seconds: c.from}, Seconds: int32(c.to - c.from)}
 		if c.known[size.CPU] {
 			point.CpuMillis = new(int32(c.amounts[size.CPU]))
+		}
+		if c.known[size.CPU] && c.cpuPeak > c.amounts[size.CPU] {
+			point.CpuPeakMillis = new(int32(c.cpuPeak))
 		}
 		if c.known[size.Memory] {
 			point.MemoryBytes, point.PageCacheBytes = new(c.amounts[size.Memory]), c.cache

@@ -23,6 +23,7 @@
   const { resource, lines, events, start, end, profile, setting }: Props = $props();
   const names = $derived({
     cache: "Page cache",
+    peak: "Short peaks",
     usage: lines.cache.length > 0 ? "Resident" : "Usage",
     setting,
     request: resource === replicas ? "Current" : "Request",
@@ -44,7 +45,7 @@
 
   /** Returns the value under the pointer, or else the last one. */
   function reading(kind: LineKind): string {
-    const at = hovered ?? (kind === "usage" || kind === "cache" ? lines.usage.at(-2)?.[0] : end) ?? end;
+    const at = hovered ?? (["usage", "cache", "peak"].includes(kind) ? lines.usage.at(-2)?.[0] : end) ?? end;
     const valueOf = (line: LineKind) => lines[line].findLast(([time]) => time <= at)?.[1] ?? null;
     const value = valueOf(kind);
     return value === null ? "–" : resource.format(kind === "cache" ? value - (valueOf("usage") ?? 0) : value);
@@ -125,7 +126,7 @@
       width: 15px;
       border-top: 2px solid var(--color);
     }
-    &:is(.usage, .cache)::before {
+    &:is(.usage, .cache, .peak)::before {
       height: 8px;
       border-width: 1px;
       background: color-mix(in srgb, var(--color) 25%, transparent);

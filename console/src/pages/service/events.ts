@@ -3,7 +3,7 @@ import { SizeOrigin } from "../../gen/tidemark/v1/ingest_service_pb";
 import type { Override, Signature } from "../../gen/tidemark/v1/override_service_pb";
 import { ScalingOutcome } from "../../gen/tidemark/v1/recommendation_pb";
 import { seconds, sentence } from "../../lib/format";
-import { byValue, choice, isWait, reasonText, type Tone } from "../../lib/labels";
+import { byValue, choice, isWait, mayBeAbout, reasonText, type Tone } from "../../lib/labels";
 import { describeKind, describePeriod, isHold, signer, subjectOf } from "../../lib/overrides";
 import {
   amount,
@@ -106,6 +106,7 @@ function ofResize(before: SizePoint, after: SizePoint, recommendations: PastReco
     return { time, title: scaled, tone: "plain", text, reasons: [], marks: [replicas] };
   }
   const changes = resources.flatMap((resource) => describeResize(resource, before, after).map((text) => ({ resource, text })));
+  const marks = changes.map(({ resource }) => resource);
   const asked = recommendations.findLast((r) => seconds(r.changeTime) <= time);
   const wasAskedFor = asked && changed(after.size, asked.target).length === 0;
   const isRevert = wasAskedFor && asked.reasons.some(({ code }) => code === "SCALE_DOWN_REVERTED");
@@ -119,8 +120,8 @@ function ofResize(before: SizePoint, after: SizePoint, recommendations: PastReco
       changes.map(({ text }) => text).join(", ") +
       (returns ? ` (temporary: the ${returns})` : "") +
       (origins.get(after.origin) ?? ""),
-    reasons: wasAskedFor ? asked.reasons.filter((reason) => !isWait(reason)).map(reasonText) : [],
-    marks: changes.map(({ resource }) => resource),
+    reasons: wasAskedFor ? asked.reasons.filter((reason) => !isWait(reason) && mayBeAbout(reason, marks)).map(reasonText) : [],
+    marks,
   };
 }
 

@@ -13,6 +13,7 @@ const color = (name: string) => getComputedStyle(document.documentElement).getPr
 // Request, limit and recommendation are often equal, and each has to stay visible on top of the others.
 const strokes: Record<LineKind, uPlot.Series> = {
   cache: { width: 1, fill: () => `${color("cache")}22` },
+  peak: { width: 1, fill: () => `${color("usage")}18` },
   usage: { width: 1, fill: () => `${color("usage")}33` },
   guide: { width: 1, dash: [2 * devicePixelRatio, 3 * devicePixelRatio], stroke: () => color("recommended") },
   recommended: { width: 7, alpha: 0.45 },

@@ -2,15 +2,16 @@
 import type { GetHistoryResponse, SizePoint, UsagePoint } from "../../gen/tidemark/v1/history_service_pb";
 import type { Recommendation } from "../../gen/tidemark/v1/recommendation_pb";
 import { seconds } from "../../lib/format";
-import { amount, changed, memory, type Amounts, type Resource } from "../../lib/resources";
+import { amount, changed, cpu, memory, type Amounts, type Resource } from "../../lib/resources";
 
 type Step = [time: number, value: number | null];
 
 /**
- * In the order of drawing. The page cache lies on top of the usage, so its values are the sum of both. The guide extends a pending
- * recommendation over the past, to compare it with the usage.
+ * In the order of drawing. The page cache lies on top of the usage, so its values are the sum of both. Peaks are the
+ * highest samples of CPU, where the usage is a median of ten minutes. The guide extends a pending recommendation over the past, to
+ * compare it with the usage.
  */
-export const lineKinds = ["cache", "usage", "guide", "recommended", "request", "limit", "setting", "simulated"] as const;
+export const lineKinds = ["cache", "peak", "usage", "guide", "recommended", "request", "limit", "setting", "simulated"] as const;
 export type LineKind = (typeof lineKinds)[number];
 export type Lines = Record<LineKind, Step[]>;
 
@@ -45,8 +46,10 @@ export function linesOf(
     const most = limit.findLast(([time]) => time < seconds(startTime) + length)?.[1] ?? Infinity;
     return Math.max(Number(memoryBytes), Math.min(Number(memoryBytes + pageCacheBytes), most));
   };
+  const hasPeaks = resource === cpu && history.usage.some((point) => point.cpuPeakMillis !== undefined);
   return {
     cache: ofUsage(withCache),
+    peak: hasPeaks ? ofUsage((point) => point.cpuPeakMillis ?? point.cpuMillis) : [],
     usage: ofUsage((point) => (point as Amounts)[resource.field]),
     guide: changed(latest?.current, latest?.recommended).includes(resource) ? [step(0, latest?.recommended)] : [],
     recommended,

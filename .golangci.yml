@@ -101,6 +101,9 @@ linters:
   exclusions:
     generated: strict
     presets: [common-false-positives, std-error-handling]
+    rules:
+      # Repositories still use the deprecated fields of a kustomization, so they have to be read.
+      - {path: internal/input/gitops/stage, linters: [staticcheck], text: SA1019}
 issues:
   max-issues-per-linter: 0
   max-same-issues: 0

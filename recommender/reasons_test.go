@@ -51,10 +51,10 @@ func TestTinyServiceIsRaisedNoFurtherThanItNeeds(t *testing.T) {
 func TestUnknownSettingKeepsARequestThatAnOperatorComparesWithIt(t *testing.T) {
 	c := newDatabase(4096, 600, 0)
 	c.Limits.MemoryBytes, c.Changes[0].Limits.MemoryBytes, c.Pods.StatedSetting = 8*gib, 8*gib, ""
-	require.Less(t, c.decide().Recommended.MemoryBytes, int64(gib), "the limit protects the engine")
+	require.Less(t, c.decide().Recommended.MemoryBytes, gib, "the limit protects the engine")
 
 	c.Pods.SettingInRequest = true
 	d := c.decide()
-	assert.EqualValues(t, 4*gib, d.Recommended.MemoryBytes)
+	assert.Equal(t, 4*gib, d.Recommended.MemoryBytes)
 	assert.Contains(t, reasonCodes(d), reason.SettingUnknown)
 }

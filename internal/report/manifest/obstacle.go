@@ -116,7 +116,10 @@ func withOwnPatch(why string, u *update, o *gitops.Object, others []landing) *ob
 		target, prefix = o.Release.HelmRelease, path{"spec", "values"}
 		tree = map[string]any{"spec": map[string]any{"values": u.tree}}
 	}
-	place, hasPatches := "", false
+	var (
+		place      string
+		hasPatches bool
+	)
 	switch {
 	case slices.ContainsFunc(others, func(l landing) bool { return l.object == o }):
 		return &obstacle{why: why, remedy: "give it a block of its own"}

@@ -61,14 +61,14 @@ func (p *planner) plansForAll(u *update, o *gitops.Object) (plans []plan, why *o
 	for _, w := range u.allWrites() {
 		s := p.siteAt(o, w.path)
 		if s == nil && w.path.text(u.tree) != "" {
-			return nil, p.notWritten(u, o, w.path)
+			return nil, p.notWritten(o, w.path)
 		}
 		if s == nil {
 			pending = append(pending, w)
 			continue
 		}
 		if _, err := kube.ParseQuantity(s.value().Value); err != nil {
-			return nil, p.notWritten(u, o, w.path)
+			return nil, p.notWritten(o, w.path)
 		}
 		e := edit{s.source, s.mapping, yamledit.Field{Key: s.key, Value: w.value, IsNumber: w.isNumber && s.value().ShortTag() != "!!str"}}
 		blocked := p.checkEdit(u, o, e, p.others(s.landings, u, o, w.value))
@@ -202,7 +202,7 @@ func (p *planner) checkEdit(u *update, o *gitops.Object, e edit, others []landin
 }
 
 // notWritten returns the obstacle of a value that is no plain amount in any file.
-func (p *planner) notWritten(u *update, o *gitops.Object, at path) *obstacle {
+func (p *planner) notWritten(o *gitops.Object, at path) *obstacle {
 	if s := p.siteAt(o, at); s != nil {
 		return notAnAmount(s.String(), s.value().Value)
 	}
@@ -222,7 +222,7 @@ func notAnAmount(at, text string) *obstacle {
 func (p *planner) plansFor(e Entry, c match, options updateOptions) (*update, []plan, *obstacle) {
 	u, err := newUpdate(e, c.object.Tree, c.block, options)
 	if variable, ok := errors.AsType[notAnAmountError](err); ok {
-		return nil, nil, p.notWritten(&update{entry: e}, c.object, variable.path)
+		return nil, nil, p.notWritten(c.object, variable.path)
 	}
 	if why, ok := errors.AsType[*obstacle](err); ok {
 		return nil, nil, why

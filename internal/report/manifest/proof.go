@@ -118,7 +118,7 @@ func (p *prover) try(ctx context.Context, plans []plan) (result outcome, err err
 	}
 	files, editErr := applyEdits(edits)
 	if editErr != nil {
-		return outcome{harm: "fails: " + editErr.Error()}, nil
+		return outcome{harm: "fails: " + editErr.Error()}, nil //nolint:nilerr // It leaves one service out, and the others go on.
 	}
 	if result.rendering, err = p.original.With(ctx, files); err != nil {
 		return outcome{}, err

@@ -126,7 +126,7 @@
       width: 15px;
       border-top: 2px solid var(--color);
     }
-    &:is(.usage, .cache, .peak)::before {
+    &:is(.usage, .cache)::before {
       height: 8px;
       border-width: 1px;
       background: color-mix(in srgb, var(--color) 25%, transparent);

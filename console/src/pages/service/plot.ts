@@ -10,10 +10,17 @@ export const layout = { height: 214, left: 70, right: 16, top: 28, bottom: 28 };
 const font = "11px Inter, system-ui, sans-serif";
 const color = (name: string) => getComputedStyle(document.documentElement).getPropertyValue(`--${name}`).trim();
 
+/** Returns where a peak is far above all usage. A minute in eight days is less than a pixel wide, so such a peak gets a dot. */
+function surges(plot: uPlot, series: number): number[] {
+  const valuesOf = (index: number) => Array.from(plot.data[index] ?? [], (value) => value ?? 0);
+  const least = 1.25 * Math.max(...valuesOf(lineKinds.indexOf("usage") + 1));
+  return valuesOf(series).flatMap((peak, i, peaks) => (peak > least && peak > (peaks[i - 1] ?? 0) ? [i] : []));
+}
+
 // Request, limit and recommendation are often equal, and each has to stay visible on top of the others.
 const strokes: Record<LineKind, uPlot.Series> = {
   cache: { width: 1, fill: () => `${color("cache")}22` },
-  peak: { width: 1, fill: () => `${color("usage")}18` },
+  peak: { width: 1, points: { show: true, filter: surges, size: 9, stroke: () => color("card"), fill: () => color("usage") } },
   usage: { width: 1, fill: () => `${color("usage")}33` },
   guide: { width: 1, dash: [2 * devicePixelRatio, 3 * devicePixelRatio], stroke: () => color("recommended") },
   recommended: { width: 7, alpha: 0.45 },
@@ -67,7 +74,7 @@ export function createPlot(element: HTMLElement, resource: Resource, handlers: H
         values: (_plot, amounts) => amounts.map((amount) => (amount ? resource.format(amount) : "0")),
       },
     ],
-    series: [{}, ...lineKinds.map((kind) => ({ stroke: () => color(kind), ...strokes[kind], paths, points: { show: false } }))],
+    series: [{}, ...lineKinds.map((kind) => ({ stroke: () => color(kind), points: { show: false }, ...strokes[kind], paths }))],
     hooks: {
       setCursor: [
         (plot) => {

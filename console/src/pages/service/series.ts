@@ -11,7 +11,7 @@ type Step = [time: number, value: number | null];
  * highest samples of CPU, where the usage is a median of ten minutes. The guide extends a pending recommendation over the past, to
  * compare it with the usage.
  */
-export const lineKinds = ["cache", "peak", "usage", "guide", "recommended", "request", "limit", "setting", "simulated"] as const;
+export const lineKinds = ["cache", "usage", "guide", "recommended", "request", "limit", "peak", "setting", "simulated"] as const;
 export type LineKind = (typeof lineKinds)[number];
 export type Lines = Record<LineKind, Step[]>;
 

@@ -81,11 +81,13 @@ func (c *exportCmd) export(ctx context.Context, client *tidemark.Client, kustomi
 	if note := describeUnknownSettings(recommendations); note != "" {
 		notes.printf("%s", note)
 	}
-	entries, due := c.choose(manifest.NewEntries(recommendations))
+	selected := manifest.NewEntries(recommendations)
+	entries, due := c.choose(selected)
 	noteOutOfScope(entries, notes)
 	withoutRequests := noteWithheld(recommendations, notes)
 	if c.Write != "" {
-		return cmp.Or(c.write(ctx, client, entries, kustomize.Operators, stdout, notes), c.checkRequests(withoutRequests))
+		services := manifest.Services{Selected: selected, Chosen: entries}
+		return cmp.Or(c.write(ctx, client, services, kustomize.Operators, stdout, notes), c.checkRequests(withoutRequests))
 	}
 	noteDeepCuts(entries, notes)
 	documents := manifest.Values(entries)

@@ -44,13 +44,12 @@ func (c *exportCmd) checkWriteFlags(command *kong.Context) error {
 }
 
 // write changes the files of the chosen services, and prints the text for a pull request.
-func (c *exportCmd) write(ctx context.Context, client *tidemark.Client, chosen []manifest.Entry, operators []*operator.Kind, stdout io.Writer, notes notes) error {
+func (c *exportCmd) write(ctx context.Context, client *tidemark.Client, services manifest.Services, operators []*operator.Kind, stdout io.Writer, notes notes) error {
 	described, err := engines.Load(c.Engine)
 	if err != nil {
 		return fmt.Errorf("--engine: %w", err)
 	}
-	fleet, err := readFleet(ctx, client)
-	if err != nil {
+	if services.Fleet, err = readFleet(ctx, client); err != nil {
 		return err
 	}
 	repository, err := gitops.Open(c.Write)
@@ -64,7 +63,7 @@ func (c *exportCmd) write(ctx context.Context, client *tidemark.Client, chosen [
 		Operators: operators, Engines: described, AllAmounts: c.All,
 		PastSizes: func(ctx context.Context, service string) []kube.Resources { return pastSizes(ctx, client, service) },
 	}
-	placement, err := placer.Place(ctx, repository, fleet, chosen)
+	placement, err := placer.Place(ctx, repository, services)
 	if err != nil {
 		return fmt.Errorf("%w; no file has been changed", err)
 	}

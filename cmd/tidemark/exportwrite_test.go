@@ -121,6 +121,10 @@ func TestExportEditsARepository(t *testing.T) {
 			services: []string{web}, files: map[string]string{"web.yaml": "# Do not edit.\n" + deployment("name: web", main+"KEPT")}, flags: " --check",
 			status: 1, prints: []string{"1 of the services, which were left out"},
 		},
+		"it is no error if only a service from elsewhere is due": {
+			services: []string{web, resized("shop/cart", "Deployment", "main", `withheld: ["cpu", "memory"]`)},
+			files:    map[string]string{"cart.yaml": deployment("name: cart", main+"KEPT")}, prints: []string{"left out 1"},
+		},
 		"a directory without the services is an error": {
 			services: []string{web}, files: map[string]string{"a.yaml": "a: b"}, status: 1, prints: []string{"has any of the services"},
 		},

@@ -160,7 +160,10 @@ func (l layout) export(t testingT, top string) *manifest.Placement {
 			return []kube.Resources{{CPURequest: 2000, MemoryRequest: 4 << 30, MemoryLimit: 4 << 30}}
 		}
 	}
-	placement, err := placer.Place(t.Context(), repository, manifest.NewEntries(append(l.others, l.services...)), manifest.NewEntries(l.services))
+	selected := manifest.NewEntries(l.services)
+	placement, err := placer.Place(t.Context(), repository, manifest.Services{
+		Fleet: manifest.NewEntries(append(l.others, l.services...)), Selected: selected, Chosen: selected,
+	})
 	require.NoError(t, err)
 	require.NoError(t, repository.Save(placement.Files))
 	return placement

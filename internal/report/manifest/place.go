@@ -33,13 +33,11 @@ type Placement struct {
 	Kept    []LeftOut // would change, but for a setting in the repository
 	// Unchanged counts the services that should change in the cluster, and whose files have the size already.
 	Unchanged int
-	// IsForeign says that the repository shows no sign of any chosen service.
+	// IsForeign says that the repository shows no sign of any selected service, although some should be written.
 	IsForeign bool
 
 	Files []gitops.Change // sorted
 	Notes []string        // sentences about the repository, and about what stays
-
-	missing int // the chosen services of which the repository shows no sign
 }
 
 // Change is what has changed for one service.
@@ -57,9 +55,15 @@ type LeftOut struct {
 	*obstacle
 }
 
-// Place finds the edits for the chosen services, and changes no file. The fleet has all services that are known, since one that is not
-// chosen may be deployed from the same block.
-func (p *Placer) Place(ctx context.Context, repository *gitops.Repository, fleet, chosen []Entry) (*Placement, error) {
+// Services are those that an export is about. Each list is a part of the one before.
+type Services struct {
+	Fleet    []Entry // all that are known, since any of them may be deployed from the same block as another
+	Selected []Entry // by the user
+	Chosen   []Entry // to be written
+}
+
+// Place finds the edits for the chosen services, and changes no file.
+func (p *Placer) Place(ctx context.Context, repository *gitops.Repository, services Services) (*Placement, error) {
 	original, err := repository.Render(ctx)
 	if err != nil {
 		return nil, err
@@ -71,14 +75,15 @@ func (p *Placer) Place(ctx context.Context, repository *gitops.Repository, fleet
 	// When one service gets a patch of its own, the base that it has shared may be free for the other. Without another round, the next
 	// export would change that.
 	rendering, changed, past := original, map[string][]byte{}, map[string][]kube.Resources{}
-	for pending := sorted(chosen); len(pending) > 0; {
+	for pending := sorted(services.Chosen); len(pending) > 0; {
 		r := &round{Placement: result, matcher: newMatcher(ctx, p, repository, rendering, past), files: &sources{rendering, map[string]*source{}}}
-		outcome, err := r.run(ctx, fleet, pending)
+		outcome, err := r.run(ctx, services.Fleet, pending)
 		if err != nil {
 			return nil, err
 		}
 		if rendering == original {
-			r.noteUnknownMarkers(fleet)
+			r.noteUnknownMarkers(services.Fleet)
+			result.IsForeign = !slices.ContainsFunc(services.Selected, r.isInRepository)
 		}
 		maps.Copy(changed, outcome.files)
 		rendering, pending = outcome.rendering, nil
@@ -97,7 +102,7 @@ func (p *Placer) Place(ctx context.Context, repository *gitops.Repository, fleet
 		}
 		result.Files = append(result.Files, gitops.Change{Path: name, Before: before, After: changed[name]})
 	}
-	result.finish(repository, original, len(chosen))
+	result.finish(repository, original)
 	return result, nil
 }
 
@@ -240,11 +245,13 @@ func (r *round) optionsFor(e Entry, in evidence) updateOptions {
 	}}
 }
 
+func (r *round) isInRepository(e Entry) bool {
+	return r.markers.has(e.GetService()) || len(r.candidates(e)) > 0
+}
+
 func (r *round) leaveOut(e Entry, why *obstacle) {
 	if e.Change() > 0 {
 		r.leftOut = append(r.leftOut, LeftOut{e, why})
-	} else if why.isMissing {
-		r.missing++
 	}
 }
 
@@ -300,7 +307,7 @@ func (r *round) noteUnknownMarkers(fleet []Entry) {
 }
 
 // finish sorts the services, and says of those that were not found whether a file that cannot be read has their name.
-func (p *Placement) finish(repository *gitops.Repository, rendering *gitops.Rendering, chosen int) {
+func (p *Placement) finish(repository *gitops.Repository, rendering *gitops.Rendering) {
 	slices.SortFunc(p.Changed, func(a, b Change) int { return strings.Compare(a.GetService(), b.GetService()) })
 	for _, list := range [][]LeftOut{p.LeftOut, p.Kept} {
 		slices.SortFunc(list, func(a, b LeftOut) int { return strings.Compare(a.GetService(), b.GetService()) })
@@ -308,11 +315,9 @@ func (p *Placement) finish(repository *gitops.Repository, rendering *gitops.Rend
 	missing := map[string][]*obstacle{}
 	for _, left := range p.LeftOut {
 		if left.isMissing {
-			p.missing++
 			missing[left.GetWorkload().GetName()] = append(missing[left.GetWorkload().GetName()], left.obstacle)
 		}
 	}
-	p.IsForeign = chosen > 0 && p.missing == chosen
 	if len(missing) > 0 {
 		nameUnreadable(repository, &sources{rendering, map[string]*source{}}, missing)
 	}

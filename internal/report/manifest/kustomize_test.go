@@ -4,6 +4,8 @@ import (
 	"maps"
 	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/require"
 )
 
 // withBase returns some files together with a base that has the Deployment web.
@@ -109,6 +111,14 @@ func TestABlockThatServesOthersStays(t *testing.T) {
 			files: withBase("resources: KEPT", two), leftOut: 1,
 			says: []string{"base/web.yaml:10 also serves the Deployment prod/web (prod/kustomization.yaml)", "add this patch to shop/kustomization.yaml"},
 		},
+		"the base of a CronJob": {
+			services: all(service("shop/web", workload("CronJob", "app"))), leftOut: 1, says: []string{"also serves the CronJob prod/web", "jobTemplate:"},
+			files: files{
+				"base/kustomization.yaml": "resources: [job.yaml]\n", "shop/kustomization.yaml": overlay("shop", ""), "prod/kustomization.yaml": overlay("prod", ""),
+				"base/job.yaml": "apiVersion: batch/v1\nkind: CronJob\nmetadata: {name: web}\n" +
+					"spec: {jobTemplate: {spec: {template: {spec: {containers: [{name: app, resources: KEPT}]}}}}}\n",
+			},
+		},
 		"even if both should get the same size": {services: all(service("shop/web"), service("prod/web")), files: withBase("resources: KEPT", two), leftOut: 2},
 		"even if the other is outside the directory": {
 			files: withBase("resources: KEPT", two), write: "base", leftOut: 1, says: []string{"prod/web"},
@@ -183,6 +193,24 @@ func TestABlockThatServesOthersStays(t *testing.T) {
 			leftOut: 1, says: []string{"base/web.yaml:10 is outside the directory"},
 		},
 	})
+}
+
+func TestSharedReplicasStayDueWhileTheAmountsAreWritten(t *testing.T) {
+	l := layout{services: all(service("shop/web", replicas(3))), files: files{
+		"base/kustomization.yaml": "resources: [web.yaml]\n", "base/web.yaml": deployment("name: web", "image: web") + "  replicas: 2\n",
+		"prod/kustomization.yaml": overlay("prod", ""),
+		"shop/kustomization.yaml": overlay("shop", "patches:\n- target: {kind: Deployment}\n  patch: |\n"+
+			"    - {op: add, path: /spec/template/spec/containers/0/resources, value: RESIZED}\n"),
+	}}
+	top := newRepository(t, l.files)
+	require.Contains(t, textOf(l.export(t, top)), "it should have 3 replicas")
+	for path, content := range l.files {
+		require.Equal(t, after.Replace(content), read(t, top, path))
+	}
+
+	again := l.export(t, top)
+	require.Empty(t, again.Files)
+	require.Contains(t, textOf(again), "      replicas: 3\n", "the patch that is still needed")
 }
 
 func TestEvidenceTellsTwinsApart(t *testing.T) {

@@ -29,14 +29,23 @@ func (r *Rendering) fluxRequest(o *Object) request {
 	for name, value := range Map(spec, "postBuild", "substitute") {
 		q.variables[name] = Text(value)
 	}
-	// A source tells its URL, but the URL of this repository is unknown. So a path that exists here counts as this repository's. The top
-	// exists in every repository, and counts only for the source that Flux is installed with, or if it has a kustomization.
-	directory, exists := r.repository.directory(Text(spec, "path"))
-	isInstalledWith := Text(spec, "sourceRef", "name") == "flux-system"
-	if exists && (directory != "." || isInstalledWith || r.repository.kustomizationIn(".") != "") {
-		q.source, q.path = directory, directory
-	}
+	q.path = r.fluxDirectory(spec)
+	q.source = q.path
 	return q
+}
+
+// fluxDirectory returns the directory that a Kustomization deploys, or "" if that is in another repository. A source tells its URL, but the
+// URL of this repository is unknown. So a path that exists here counts as this repository's.
+func (r *Rendering) fluxDirectory(spec map[string]any) string {
+	directory, exists := r.repository.directory(Text(spec, "path"))
+	if !exists {
+		return ""
+	}
+	isInstalledWith := Text(spec, "sourceRef", "name") == "flux-system"
+	if directory == "." && !isInstalledWith && r.repository.kustomizationIn(".") == "" {
+		return "" // Every repository has a top, so that alone is no sign.
+	}
+	return directory
 }
 
 var fluxVariable = regexp.MustCompile(`\$\{(\w+)(?::?[=-]([^${}]*))?\}`)

@@ -80,16 +80,24 @@ var (
 func (r *Rendering) generatorProblem(o *Object) Problem {
 	var paths []string
 	replaceTexts(o.Tree["spec"], func(text string) string {
-		names := []string{text}
-		for _, match := range pathField.FindAllStringSubmatch(text, 100) {
-			names = append(names, strings.Trim(match[1], `"' `))
-		}
-		for _, name := range names {
-			if !strings.Contains(name, "\n") && (strings.Contains(name, "/") || len(names) > 1 || r.repository.kustomizationIn(name) != "") {
-				paths = append(paths, r.repository.matchesOf(fluxPlaceholders.ReplaceAllString(sourceAlias.ReplaceAllString(name, ""), "*"))...)
-			}
+		for _, name := range r.pathsNamedIn(text) {
+			paths = append(paths, r.repository.matchesOf(fluxPlaceholders.ReplaceAllString(sourceAlias.ReplaceAllString(name, ""), "*"))...)
 		}
 		return text
 	})
 	return r.newProblem(fmt.Sprintf("the %s cannot be rendered: Flux makes other objects from it", o), paths...)
+}
+
+// pathsNamedIn returns the fields named path in a text that is a template, or else the text itself if that looks like a path.
+func (r *Rendering) pathsNamedIn(text string) (names []string) {
+	for _, match := range pathField.FindAllStringSubmatch(text, 100) {
+		names = append(names, strings.Trim(match[1], `"' `))
+	}
+	if len(names) > 0 || strings.Contains(text, "\n") {
+		return names
+	}
+	if !strings.Contains(text, "/") && r.repository.kustomizationIn(text) == "" {
+		return nil // One word may be the name of a directory by chance.
+	}
+	return []string{text}
 }

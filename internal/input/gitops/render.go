@@ -215,8 +215,11 @@ func (r *Rendering) deployedBy(o *Object) ([]request, []Problem) {
 
 // isDeployer reports whether an object matters only through what it deploys.
 func isDeployer(o *Object) bool {
+	if o.Patch != nil {
+		return false // What it is for cannot be rendered, so nothing shows what that deploys.
+	}
 	isOfArgo := o.Is(argoGroup, "Application") || o.Is(argoGroup, "ApplicationSet")
-	return o.Patch == nil && (isOfArgo || o.Kind == looseValues || o.Is(fluxKustomizeGroup, "Kustomization"))
+	return isOfArgo || o.Kind == looseValues || o.Is(fluxKustomizeGroup, "Kustomization")
 }
 
 // render returns the output of a request. It fails only if the export cannot go on.

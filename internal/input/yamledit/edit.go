@@ -166,9 +166,12 @@ func (p *planner) extent(key, value *yaml.Node) (begin, end int, ok bool) {
 	begin = p.offset(value)
 	isAfterColon := strings.HasSuffix(strings.TrimRight(p.text[:begin], " \t"), ":")
 	isBare := value.Style&(yaml.TaggedStyle|yaml.LiteralStyle|yaml.FoldedStyle) == 0
-	if value.Anchor != "" { // The anchor stays, so it needs a word to stay with.
+	if value.Anchor != "" {
 		rest, ok := strings.CutPrefix(p.text[begin:], "&"+value.Anchor+" ")
-		begin, isBare = len(p.text)-len(strings.TrimLeft(rest, " ")), isBare && ok && value.ShortTag() != "!!null" && value.Kind == yaml.ScalarNode
+		if !ok || value.Kind != yaml.ScalarNode || value.ShortTag() == "!!null" {
+			return 0, 0, false // The anchor stays, so it needs a word to stay with.
+		}
+		begin = len(p.text) - len(strings.TrimLeft(rest, " "))
 	}
 	return begin, begin + len(token), isAfterColon && isBare && strings.HasPrefix(p.text[begin:], token)
 }

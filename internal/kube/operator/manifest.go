@@ -49,15 +49,25 @@ func (w Workload) ManagedBy() string { return w.Label(managedByLabel) }
 // custom resource, and empty if the workload does not tell it.
 func (w Workload) Owner(kinds []*Kind) (kind *Kind, name string) {
 	for _, k := range slices.Concat(kinds, builtInKinds()) {
-		isLabelled := k.nameLabel != "" && w.Label(k.nameLabel) != "" && w.has(k.workloadLabels) && (k.managedBy == "" || k.managedBy == w.ManagedBy())
 		switch {
 		case k.Kind == w.Kind:
 			return k, w.Name
-		case k.WorkloadType().Kind == w.Kind, isLabelled:
+		case k.WorkloadType().Kind == w.Kind, k.hasLabelled(w):
 			return k, w.Label(k.nameLabel)
 		}
 	}
 	return nil, ""
+}
+
+// hasLabelled reports whether a workload has the labels that the operator gives its own.
+func (k *Kind) hasLabelled(w Workload) bool {
+	if k.nameLabel == "" || w.Label(k.nameLabel) == "" {
+		return false
+	}
+	if k.managedBy != "" && k.managedBy != w.ManagedBy() {
+		return false // Charts and other operators use the same label for their names.
+	}
+	return w.has(k.workloadLabels)
 }
 
 // ResourcesPath returns where the custom resource has the requests and limits of a container, or nil if it has no field for them.

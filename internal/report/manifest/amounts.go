@@ -36,7 +36,10 @@ func (m *matcher) mayBeAhead(e Entry, c match) bool {
 	return slices.ContainsFunc(blocks, func(block path) bool {
 		r, _ := resourcesAt(c.object.Tree, block)
 		cpu, memory := kube.Resources{CPURequest: r.CPURequest, CPULimit: r.CPULimit}, kube.Resources{MemoryRequest: r.MemoryRequest, MemoryLimit: r.MemoryLimit}
-		return isPresent(cpu) || isPresent(memory) || (isNear(r.CPURequest, e.Requests.CPUMillis) && isNear(r.MemoryRequest, e.Requests.MemoryBytes))
+		if isPresent(cpu) || isPresent(memory) {
+			return true
+		}
+		return isNear(r.CPURequest, e.Requests.CPUMillis) && isNear(r.MemoryRequest, e.Requests.MemoryBytes)
 	})
 }
 

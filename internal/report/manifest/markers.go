@@ -185,8 +185,11 @@ func (s *source) addBlocks(blocks map[int][]marker, document, n *yaml.Node, at p
 // mayBeMarked reports whether a key has requests or limits, or is empty and has a name that ends in "resources". Any other block has
 // a layout of its own, in which added requests would have no effect.
 func mayBeMarked(key string, value *yaml.Node) bool {
+	if yamledit.Get(value, "requests") != nil || yamledit.Get(value, "limits") != nil {
+		return true
+	}
 	isEmpty := len(value.Content) == 0 && (value.Kind == yaml.MappingNode || value.ShortTag() == "!!null")
-	return yamledit.Get(value, "requests") != nil || yamledit.Get(value, "limits") != nil || (isEmpty && strings.HasSuffix(strings.ToLower(key), "resources"))
+	return isEmpty && strings.HasSuffix(strings.ToLower(key), "resources")
 }
 
 func beginsWithAmounts(n *yaml.Node) bool {

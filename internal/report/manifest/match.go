@@ -113,7 +113,10 @@ func (m *matcher) inResource(e Entry, o *gitops.Object) (found []match) {
 // beside returns the objects that an object can refer to by a kind and a name. Those of its own root hide the others.
 func (m *matcher) beside(o *gitops.Object, kind, name string) []*gitops.Object {
 	found := slices.DeleteFunc(slices.Clone(m.byName[objectName{kind, name}]), func(other *gitops.Object) bool {
-		return other.Namespace != o.Namespace || other.Patch != nil || (other.IsIncluded && other.Root != o.Root)
+		if other.IsIncluded && other.Root != o.Root {
+			return true // It is a base's copy, which is not deployed.
+		}
+		return other.Namespace != o.Namespace || other.Patch != nil
 	})
 	return prefer(found, func(other *gitops.Object) bool { return other.Root == o.Root })
 }
@@ -136,13 +139,22 @@ func (m *matcher) narrow(e Entry, found []match) []match {
 			m.findBlock(e, &found[i])
 		}
 	}
-	found = prefer(found, func(c match) bool { return c.block != nil || c.isLabelled || len(c.inDoubt) > 0 || m.mayBeAhead(e, c) })
+	found = prefer(found, func(c match) bool { return !m.sharesOnlyItsName(e, c) })
 	found = prefer(found, func(c match) bool { return !isStrayPatch(c) })
 	found = prefer(found, func(c match) bool { return c.object.Namespace != "" })
 	found = prefer(found, func(c match) bool { return c.object.Release == nil })
 	found = prefer(found, func(c match) bool { return !c.object.IsIncluded })
 	found = prefer(found, func(c match) bool { return hasLabelsOf(e, c.object) })
 	return prefer(found, func(c match) bool { return c.object.Root.IsOfCluster(e.GetWorkload().GetCluster()) })
+}
+
+// sharesOnlyItsName reports whether a candidate is a release for which neither a label nor a block speaks.
+func (m *matcher) sharesOnlyItsName(e Entry, c match) bool {
+	hasBlock := c.block != nil || len(c.inDoubt) > 0
+	if hasBlock || c.isLabelled {
+		return false
+	}
+	return !m.mayBeAhead(e, c)
 }
 
 // isStrayPatch reports whether a candidate is a file that nothing includes, and whose container has no image.

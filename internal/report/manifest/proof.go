@@ -104,9 +104,12 @@ func (p plan) hasEffect(objects map[gitops.ID]*gitops.Object) bool {
 
 // isSameValue reports whether two scalars are equal. A number may be written in another way after it has passed through JSON.
 func isSameValue(a, b string) bool {
+	if a == b {
+		return true
+	}
 	first, firstErr := strconv.ParseFloat(a, 64)
 	second, secondErr := strconv.ParseFloat(b, 64)
-	return a == b || (firstErr == nil && secondErr == nil && first == second)
+	return firstErr == nil && secondErr == nil && first == second
 }
 
 // try renders the repository with the edits of some plans.

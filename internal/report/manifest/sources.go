@@ -145,7 +145,12 @@ func itemLike(items []*yaml.Node, at path, tree any) *yaml.Node {
 	name := at.with("name").text(tree)
 	isSameList := len(items) == len(gitops.Items(at.parent(1).in(tree)))
 	for i, item := range items {
-		if yamledit.Text(item, "name") == name && (name != "" || (isSameList && fmt.Sprint(i) == at[len(at)-1])) {
+		if yamledit.Text(item, "name") != name {
+			continue
+		}
+		// An item without a name is known only by its position, which tells nothing if a patch has changed the list.
+		isAtPosition := isSameList && fmt.Sprint(i) == at[len(at)-1]
+		if name != "" || isAtPosition {
 			return yamledit.Get(item)
 		}
 	}

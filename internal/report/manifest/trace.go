@@ -130,10 +130,14 @@ func (t *trace) siteOf(value any) *site {
 // documentOf returns the document that a key stands for, or nil.
 func (t *trace) documentOf(key string) *document {
 	number, ok := strings.CutPrefix(key, tagPrefix)
-	if i, err := strconv.Atoi(number); ok && err == nil && i >= 0 && i < len(t.documents) {
-		return t.documents[i]
+	if !ok {
+		return nil
 	}
-	return nil
+	i, err := strconv.Atoi(number)
+	if err != nil || i < 0 || i >= len(t.documents) {
+		return nil // The repository has a key of its own that looks like a tag.
+	}
+	return t.documents[i]
 }
 
 // siteAt returns where a value of a rendered object is written, or nil.
@@ -238,8 +242,7 @@ func (c *copier) copy(n *yaml.Node, key string, parent *yaml.Node) *yaml.Node {
 func (c *copier) copyValue(mapping *yaml.Node, index int, above string, parent *yaml.Node) *yaml.Node {
 	written, value := mapping.Content[index-1].Value, mapping.Content[index]
 	key := meaningOf(mapping, written)
-	isAmount := key == "cpu" || key == "memory" || key == "replicas" || (key == "count" && above == "replicas")
-	if !isAmount || !mayBeAmount(yamledit.Get(value)) || c.anchors[value.Alias] {
+	if !isKeyOfAmount(key, above) || !mayBeAmount(yamledit.Get(value)) || c.anchors[value.Alias] {
 		if key != written {
 			return c.copy(value, key, nil) // The map is an operation, and no part of the object.
 		}
@@ -258,6 +261,18 @@ func (c *copier) copyValue(mapping *yaml.Node, index int, above string, parent *
 	}
 	c.sites = append(c.sites, s)
 	return token
+}
+
+// isKeyOfAmount reports whether a key, below another one, is for an amount that an export may write.
+func isKeyOfAmount(key, above string) bool {
+	switch key {
+	case "cpu", "memory", "replicas":
+		return true
+	case "count":
+		return above == "replicas" // That is how a kustomization sets them.
+	default:
+		return false
+	}
 }
 
 // meaningOf returns the key that a value is for. In an operation of a JSON patch and in a parameter of Helm, that is the end of a path.

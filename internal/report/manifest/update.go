@@ -97,12 +97,15 @@ func (u *update) changeOf(r size.Resource, written amountChange, isEmpty bool) (
 	if needsLimit && limit != written.limit {
 		c.limit = limit
 	}
-	// Kubernetes takes the limit for a missing request.
-	needsRequest := written.request > 0 || request != current.Requests.Get(r) || c.limit > 0 || getsAll
+	needsRequest := written.request > 0 || request != current.Requests.Get(r) || getsAll
+	if c.limit > 0 {
+		needsRequest = true // Kubernetes takes the limit for a missing request, which would then change with it.
+	}
 	if needsRequest && request != written.request {
 		c.request = request
 	}
-	if limit == 0 && written.limit > 0 && c.request > written.limit && e.changes(r) {
+	hasUnreportedLimit := limit == 0 && written.limit > 0
+	if hasUnreportedLimit && c.request > written.limit && e.changes(r) {
 		return c, &obstacle{
 			why:    fmt.Sprintf("the repository has a %s limit of %s that no source has reported, and that is below the new request of %s", r, r.Format(written.limit), r.Format(request)),
 			remedy: "raise that limit, or remove it",

@@ -157,9 +157,25 @@ func (m *measurement) set(s series, value float64) {
 func (m *measurement) isDead() bool { return m.has.includes(workingSetSeries) && m.workingSet == 0 }
 
 // canBeThrottled reports whether a CPU limit is enforced. It is not if the container has CPUs of its own, or the kubelet sets no
-// quotas. cAdvisor then shows a period without a quota.
+// quotas. cAdvisor then shows a period without a quota, and counts no periods.
 func (m *measurement) canBeThrottled(cpuLimit int64) bool {
-	return cpuLimit > 0 && (m.has.includes(cpuQuotaSeries) || !m.has.includes(cpuPeriodSeries))
+	if cpuLimit <= 0 {
+		return false
+	}
+	if m.has.includes(cpuQuotaSeries) || !m.has.includes(cpuPeriodSeries) {
+		return true
+	}
+	return m.periods > 0 // The runtime's own metrics have no quotas at all.
+}
+
+// hasQuotas reports whether any cgroup of a node has a CPU quota. Only then does it say something that a container has none.
+func (s scrape) hasQuotas() bool {
+	for _, m := range s {
+		if m.has.includes(cpuQuotaSeries) {
+			return true
+		}
+	}
+	return false
 }
 
 // memory returns what the kernel cannot take back: anonymous memory, and what else is in use besides the page cache, such as
@@ -223,7 +239,8 @@ func (m *measurement) cpuSince(before *measurement) (kube.CPULoad, bool) {
 		Throttled: min(1, rate(throttledSeries, period*(m.throttledPeriods-before.throttledPeriods))),
 		Stalled:   min(1, rate(stalledSeries, m.stalledSeconds-before.stalledSeconds)),
 	}
-	return load, m.cpuSeconds >= before.cpuSeconds && m.periods >= before.periods && m.throttledPeriods >= before.throttledPeriods
+	periodsWereReset := m.periods < before.periods || m.throttledPeriods < before.throttledPeriods
+	return load, m.cpuSeconds >= before.cpuSeconds && !periodsWereReset
 }
 
 // scrape holds the measurements of a node, by the ID of a container or the UID of a pod. Names would not do: for a while,
@@ -252,7 +269,9 @@ func parseScrape(body io.Reader, now time.Time) (scrape, error) {
 	lines := bufio.NewScanner(body)
 	for lines.Scan() {
 		name, labels, _ := bytes.Cut(lines.Bytes(), []byte("{"))
-		if kind := seriesByName[string(name)]; kind != 0 && (kind != majorFaultsSeries || bytes.Contains(labels, []byte(`"pgmajfault"`))) {
+		kind := seriesByName[string(name)]
+		isMinorFault := kind == majorFaultsSeries && !bytes.Contains(labels, []byte(`"pgmajfault"`))
+		if kind != 0 && !isMinorFault {
 			chunk.Write(lines.Bytes())
 			chunk.WriteByte('\n')
 		}
@@ -302,7 +321,8 @@ func (s scrape) add(lines io.Reader, now time.Time) error {
 				}
 			}
 			isValid := value >= 0 && value < float64(size.MaxMemoryBytes) // NaN is not
-			if id == "" || len(id) > maxIDLength || !isValid {
+			hasID := id != "" && len(id) <= maxIDLength
+			if !hasID || !isValid {
 				continue
 			}
 			if s[id] == nil {
@@ -312,7 +332,8 @@ func (s scrape) add(lines io.Reader, now time.Time) error {
 				return fmt.Errorf("the answer has more than the limit of %d cgroups", maxCgroups)
 			}
 			s[id].set(kind, value)
-			isClock := kind == workingSetSeries || kind == cpuSeries && !s[id].has.includes(workingSetSeries)
+			standsInForWorkingSet := kind == cpuSeries && !s[id].has.includes(workingSetSeries)
+			isClock := kind == workingSetSeries || standsInForWorkingSet
 			if isClock && metric.GetTimestampMs() > 0 {
 				s[id].time = time.UnixMilli(metric.GetTimestampMs())
 			}

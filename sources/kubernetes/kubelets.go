@@ -50,6 +50,7 @@ type kubelet struct {
 	succeeded time.Time
 	err       error
 	missing   series // for any container in the last scrape
+	hasQuotas bool   // the last scrape showed the CPU quota of some container
 
 	attentiveUntil time.Time
 	attention      *rate.Limiter
@@ -61,7 +62,10 @@ func newKubelet() *kubelet {
 
 // attendToCPU has the node scraped more often for a while, unless that would leave less than a reserve of its budget.
 func (k *kubelet) attendToCPU(reserve float64) {
-	if time.Until(k.attentiveUntil) < cpuAttention/2 && k.attention.Tokens() >= reserve+1 && k.attention.Allow() {
+	if time.Until(k.attentiveUntil) >= cpuAttention/2 {
+		return // It is scraped more often already.
+	}
+	if k.attention.Tokens() >= reserve+1 && k.attention.Allow() {
 		k.attentiveUntil = time.Now().Add(cpuAttention)
 	}
 }
@@ -146,7 +150,8 @@ func (s *source) dueKubeletsLocked() []*kubelet {
 	}
 	var chosen []*kubelet
 	for _, k := range slices.SortedFunc(maps.Keys(due), func(a, b *kubelet) int { return due[a].Compare(due[b]) }) {
-		if free > 0 && (k.err == nil || freeForFailing > 0) {
+		isHeldBack := k.err != nil && freeForFailing <= 0
+		if free > 0 && !isHeldBack {
 			take(k)
 			chosen = append(chosen, k)
 		}
@@ -221,14 +226,15 @@ func (s *source) takeScrape(k *kubelet, result scrape, err error) {
 	if err != nil {
 		return
 	}
-	k.succeeded, k.missing = time.Now(), 0
+	k.succeeded, k.missing, k.hasQuotas = time.Now(), 0, result.hasQuotas()
 	for r := range s.cluster.replicasOn[k.name] {
 		if m := result[r.uid]; m != nil && m.has.includes(memoryLimitSeries) {
 			r.limits.check(int64(m.memoryLimit), k.began)
 		}
 		for i, c := range r.containers {
 			m := result.container(c.running.id)
-			if c.running.id == "" || m != nil && m.isDead() {
+			hasDied := m != nil && m.isDead()
+			if c.running.id == "" || hasDied {
 				continue
 			}
 			k.missing |= s.checkSeriesLocked(r, i, m)

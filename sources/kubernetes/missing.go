@@ -46,9 +46,8 @@ func (s *source) checkSeriesLocked(r *replica, container int, m *measurement) se
 	c, state := &r.containers[container], &r.states[container].coverage
 	missing, isPinned := workingSetSeries|cpuSeries, state.isPinned
 	if m != nil {
-		// Since 1.33, the kubelet sets no quota for pinned cores. Before, nothing shows them.
-		k := s.cluster.kubelets[r.node]
-		isPinned = r.isGuaranteed && c.HasWholeCores() && (!m.canBeThrottled(c.CPULimit) || k != nil && k.isOld)
+		mayBePinned := r.isGuaranteed && c.HasWholeCores()
+		isPinned = mayBePinned && s.cluster.kubelets[r.node].mayPin(m, c.CPULimit)
 		missing, state.absences = ^m.has, 0
 		if !m.canBeThrottled(c.CPULimit) {
 			missing &^= periodsSeries | throttledSeries
@@ -65,11 +64,23 @@ func (s *source) checkSeriesLocked(r *replica, container int, m *measurement) se
 	if s.SkipUsage {
 		missing &= oomEventsSeries | rssSeries | memoryLimitSeries | activeFileSeries | memoryWaitSeries | ioWaitSeries
 	}
-	if !state.isKnown || state.missing != missing || state.isPinned != isPinned {
+	hasChanged := state.missing != missing || state.isPinned != isPinned
+	if !state.isKnown || hasChanged {
 		state.missing, state.isPinned, state.isKnown = missing, isPinned, true
 		s.cluster.touch(r.controller.Ref)
 	}
 	return missing
+}
+
+// mayPin reports whether a kubelet may have given cores of its own to a Guaranteed container with whole cores. The kubelet may be nil.
+func (k *kubelet) mayPin(m *measurement, cpuLimit int64) bool {
+	if k == nil {
+		return false
+	}
+	if k.isOld { // Since 1.33, the kubelet sets no quota for pinned cores. Before, nothing shows them.
+		return true
+	}
+	return k.hasQuotas && !m.canBeThrottled(cpuLimit)
 }
 
 // measuredLabels returns the labels that hold the scale-downs of a container, or keep its cores whole. While none of its replicas is
@@ -84,7 +95,8 @@ func (c *cluster) measuredLabels(ref kube.Ref, container string, previous map[st
 		}
 	}
 	labels := map[string]string{}
-	if all.isPinned || !all.isKnown && previous[labelname.SlowCPUResize] == labelname.PinnedCores {
+	staysPinned := !all.isKnown && previous[labelname.SlowCPUResize] == labelname.PinnedCores
+	if all.isPinned || staysPinned {
 		labels[labelname.SlowCPUResize] = labelname.PinnedCores
 	}
 	for _, needed := range neededSeries {

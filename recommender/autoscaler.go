@@ -25,6 +25,9 @@ func autoscaledSize(f *facts) (floors []Floor) {
 		}
 		if least := h.requestAtMinimum(r); least > 0 && least < f.lastingSize().Get(r) {
 			message := fmt.Sprintf("the autoscaler %.80q is at its minimum, and usage has to stay under its aim of %d %%", h.Autoscaler.Name, h.Autoscaler.aim(r))
+			if len(h.Containers) > 0 {
+				message += " for all containers of a pod together"
+			}
 			floors = append(floors, Floor{Resource: r, Amount: least, Cause: Reason{reason.Autoscaled, message}})
 		} else {
 			floors = append(floors, f.holdLasting(r, Reason{reason.Autoscaled, why}, time.Time{}))
@@ -35,12 +38,40 @@ func autoscaledSize(f *facts) (floors []Floor) {
 
 // requestAtMinimum returns the request with which the autoscaler would have stayed at its minimum for the last 8 days. It returns
 // 0 if that is unknown, or if the autoscaler is not at its minimum now.
+//
+// An autoscaler divides the usage of a whole pod by its requests. So the request also covers what the pod's other containers use above
+// the aim. What they have to spare does not count, because they may be scaled down at the same time.
 func (h *History) requestAtMinimum(r size.Resource) int64 {
 	a := h.Autoscaler
-	if a.aim(r) == 0 || a.MinReplicas == 0 || h.Current.Replicas > a.MinReplicas {
+	if a.aim(r) == 0 || a.MinReplicas == 0 {
 		return 0
 	}
-	peak := h.memoryPeakInWindow
+	if h.Current.Replicas > a.MinReplicas {
+		return 0
+	}
+	request := a.requestFor(h, r, h.memoryPeakInWindow)
+	if request == 0 {
+		return 0
+	}
+	for _, other := range h.Containers {
+		if other.Autoscaler.aim(r) == 0 {
+			continue // The aim is for this container alone.
+		}
+		if len(other.Usage) == 0 {
+			return 0
+		}
+		has := other.Current.Get(r)
+		if changes := other.lastingChanges(); len(changes) > 0 {
+			has = changes[len(changes)-1].Size.Get(r)
+		}
+		request += max(0, a.requestFor(other, r, other.MemoryPeak(h.Now.Add(-Window)))-has)
+	}
+	return request
+}
+
+// requestFor returns the request with which one container stays under the aim, given its peak of memory.
+func (a Autoscaler) requestFor(h *History, r size.Resource, memoryPeak int64) int64 {
+	peak := memoryPeak
 	if r == size.CPU {
 		peak, _ = h.highestIn(Window, func(s *Slot) int64 { return s.perReplica(a.MinReplicas) })
 	}
@@ -50,7 +81,10 @@ func (h *History) requestAtMinimum(r size.Resource) int64 {
 // autoscaler holds the other changes that an autoscaler would answer.
 func autoscaler(d *draft, r size.Resource) Reason {
 	why := d.history.Autoscaler.controls(r)
-	if why == "" || r != size.Replicas && d.isBeyondAutoscaler(r) {
+	if why == "" {
+		return Reason{}
+	}
+	if r != size.Replicas && d.isBeyondAutoscaler(r) {
 		return Reason{}
 	}
 	return Reason{reason.Autoscaled, fmt.Sprintf("no change of %s: %s", r, why)}
@@ -59,13 +93,15 @@ func autoscaler(d *draft, r size.Resource) Reason {
 // isBeyondAutoscaler reports whether the recommended change of a request does something that the autoscaler cannot.
 func (d *draft) isBeyondAutoscaler(r size.Resource) bool {
 	h, least := d.history, d.history.requestAtMinimum(r)
-	switch recommended, current := d.Recommended.Get(r), d.Current.Get(r); {
+	recommended, current := d.Recommended.Get(r), d.Current.Get(r)
+	staysUnderAim := func(request int64) bool { return least > 0 && request >= least }
+	switch {
 	case recommended <= current: // Only the limit moves, temporary CPU is given back, or the usage stays under the aim.
-		return recommended >= d.lastingSize().Get(r) || least > 0 && recommended >= least
+		return recommended >= d.lastingSize().Get(r) || staysUnderAim(recommended)
 	case r == size.Memory, h.Autoscaler.MaxReplicas > 0 && h.Current.Replicas >= h.Autoscaler.MaxReplicas:
 		return true
 	default: // Short bursts are throttled at a usage for which it adds no replica.
-		return least > 0 && least <= current && d.highestFloor(r, func(f *Floor) bool { return !f.Urgent && d.asksForMore(f) }) != nil
+		return staysUnderAim(current) && d.highestFloor(r, func(f *Floor) bool { return !f.Urgent && d.asksForMore(f) }) != nil
 	}
 }
 
@@ -76,8 +112,9 @@ func (a Autoscaler) aim(r size.Resource) int64 {
 
 // controls says how a resource depends on the autoscaler, or nothing.
 func (a Autoscaler) controls(r size.Resource) string {
+	setsReplicas := a != Autoscaler{} && !a.Follows
 	switch {
-	case r == size.Replicas && a != Autoscaler{} && !a.Follows:
+	case r == size.Replicas && setsReplicas:
 		return fmt.Sprintf("the autoscaler %.80q sets them, until it is removed", a.Name)
 	case a.MinReplicas > 0 && a.MinReplicas == a.MaxReplicas:
 		return ""

@@ -61,6 +61,8 @@ type History struct {
 
 	// Groups are the sizes and usage of the service's groups by name, those that were removed included.
 	Groups map[string]*History
+	// Containers are the other containers of the service's pods, if its autoscaler divides the sums of all.
+	Containers []*History
 	// Group is the name of the group that this service is, if it is one.
 	Group string
 
@@ -171,7 +173,8 @@ func (s *Slot) atLimit(had int64) bool {
 	if s.ThrottlingKnown {
 		return s.ThrottledSeconds >= atLimitThrottled
 	}
-	return had > 0 && float64(s.CPUMillis) >= atLimitFrom*float64(had) || s.ThrottledSeconds >= atLimitThrottled
+	usesAll := had > 0 && float64(s.CPUMillis) >= atLimitFrom*float64(had)
+	return usesAll || s.ThrottledSeconds >= atLimitThrottled
 }
 
 // Since returns the slots that begin at the given time or later.
@@ -208,8 +211,10 @@ func slotsFrom(slots []Slot, from int64) []Slot {
 		return nil
 	}
 	// Without gaps, the place follows from the time. A service that is resized all day asks thousands of times.
-	if first := int((from - slots[0].Start + slotSeconds - 1) / slotSeconds); first > 0 && first < len(slots) && slots[first].Start >= from && slots[first-1].Start < from {
-		return slots[first:]
+	if first := int((from - slots[0].Start + slotSeconds - 1) / slotSeconds); first > 0 && first < len(slots) {
+		if slots[first-1].Start < from && from <= slots[first].Start {
+			return slots[first:]
+		}
 	}
 	first, _ := slices.BinarySearchFunc(slots, from, func(slot Slot, start int64) int {
 		return cmp.Compare(slot.Start, start)

@@ -84,17 +84,35 @@ func (h *History) hadTemporaryCPU(begin, end time.Time) bool {
 	return !slices.EqualFunc(h.Changes[first:after], h.lastingChanges()[first:after], func(a, b Change) bool { return a.cpu() == b.cpu() })
 }
 
+// growthTime is how long the rule has to ask for more CPU until that is lasting, although the service has temporary CPU.
+const growthTime = day
+
+// allowsTemporaryCPU reports whether CPU can be added for a while and taken back without harm.
+func (f *facts) allowsTemporaryCPU() bool {
+	h, p := f.history, f.policy
+	switch {
+	case h.Pods.SlowCPUResize: // Each step would restart the container.
+		return false
+	case p.relatesResources(): // Memory would follow, and that cannot be taken back as easily.
+		return false
+	case p.Signals.CPU == ModeObserveOnly, f.exactPin(size.CPU) != nil:
+		return false
+	case !f.ruleSizes(size.CPU), h.Current.CPUMillis <= 0:
+		return false
+	case h.Pods.Known, h.hadTemporaryCPU(h.Now, h.Now):
+		return true
+	default: // A service outside Kubernetes opts in by sending the signals of CPU.
+		return slices.ContainsFunc(h.Trouble, func(t Trouble) bool { return t.Kind.IsCPU() && h.Now.Sub(t.Time) < Window })
+	}
+}
+
 // findLastingCPU decides whether the service can get temporary CPU, and how much of its present CPU is lasting. What it has had
-// throughout the last 8 days is no surge any more.
+// throughout the last 8 days is no surge any more, and neither is what it has grown to need.
 func (f *facts) findLastingCPU() {
 	h, p := f.history, f.policy
 	current := cpuOf(h.Current, h.Limits)
-	isTemporary := h.hadTemporaryCPU(h.Now, h.Now)
-	hasOptedIn := h.Pods.Known || isTemporary || slices.ContainsFunc(h.Trouble, func(t Trouble) bool { return t.Kind.IsCPU() && h.Now.Sub(t.Time) < Window })
-	f.isElastic = hasOptedIn && !h.Pods.SlowCPUResize && !p.relatesResources() && p.Signals.CPU != ModeObserveOnly && f.ruleSizes(size.CPU) && current.RequestMillis > 0 &&
-		f.exactPin(size.CPU) == nil
-	f.lastingCPU, f.lastingRule = current, f.rule
-	if !f.isElastic || !isTemporary {
+	f.isElastic, f.lastingCPU, f.lastingRule = f.allowsTemporaryCPU(), current, f.rule
+	if !f.isElastic || !h.hadTemporaryCPU(h.Now, h.Now) {
 		return
 	}
 	first, after := h.changesDuring(h.Now.Add(-Window), h.Now)
@@ -107,9 +125,43 @@ func (f *facts) findLastingCPU() {
 	}
 	// A rule keeps a size that is just enough, but would choose one with more headroom. That difference would never be given back.
 	f.lastingRule = p.Rule.Need(f.lastingHistory())
+	if grown := f.grownCPU().atMost(current); grown.exceeds(f.lastingCPU) {
+		f.lastingCPU = grown
+		f.lastingRule = p.Rule.Need(f.lastingHistory())
+	}
 	if f.lastingRule.Size.CPUMillis == f.lastingCPU.RequestMillis {
 		f.rule = f.lastingRule
 	}
+}
+
+// grownCPU returns the lasting CPU with what the rule has asked for throughout the last day. While a service has temporary CPU, no
+// lasting raise is made. Without this, one whose load has grown for good would stay in its surge, and its new pods would be scheduled
+// by a size that is too small.
+func (f *facts) grownCPU() CPU {
+	const samples = 4 // A rule looks back for days, so it changes little within six hours.
+	lasting, asked := f.lastingCPU, f.lastingRule.Size.CPUMillis
+	if f.followsLoad(size.CPU) {
+		return lasting // What such a rule asks for is temporary by its nature.
+	}
+	for i := samples; i > 0 && asked > lasting.RequestMillis; i-- {
+		earlier := f.lastingHistory().until(f.history.Now.Add(-growthTime * time.Duration(i) / samples))
+		asked = min(asked, f.policy.Rule.Need(earlier).Size.CPUMillis)
+	}
+	if asked <= lasting.RequestMillis {
+		return lasting
+	}
+	grown := CPU{RequestMillis: f.policy.roundUp(size.CPU, asked), LimitMillis: lasting.LimitMillis}
+	if !f.keepsLimit(size.CPU) || grown.RequestMillis >= lasting.LimitMillis {
+		grown.LimitMillis = ceilDiv(grown.RequestMillis*lasting.LimitMillis, lasting.RequestMillis)
+	}
+	return grown
+}
+
+// until returns the history as far as a rule could see it at an earlier time. It keeps the current size.
+func (h *History) until(end time.Time) *History {
+	earlier := *h
+	earlier.Now, earlier.Usage = end, h.Usage[:len(h.Usage)-len(h.Since(end))]
+	return &earlier
 }
 
 // lastingHistory returns the history as if the service had only its lasting CPU now.
@@ -163,8 +215,12 @@ func (d *draft) isTemporary(r size.Resource) bool {
 		return false
 	case d.requestFollowsLoad():
 		return true
+	case d.Recommended.CPUMillis < d.lastingCPU.RequestMillis:
+		return false
+	case d.isSurging():
+		return true
 	default:
-		return d.Recommended.CPUMillis >= d.lastingCPU.RequestMillis && (d.isSurging() || d.isElastic && d.followsLoad(r))
+		return d.isElastic && d.followsLoad(r)
 	}
 }
 
@@ -221,7 +277,8 @@ func (d *draft) noteLasting(without *Decision) {
 
 // keepInPlace forbids restarts if the target changes nothing but temporary CPU. Agents up to 0.3.0 know no other way to be told.
 func (d *Decision) keepInPlace() {
-	if d.Adjustment(size.CPU).Temporary && d.Lasting.Target == d.Lasting.Current && d.Target.MemoryBytes == d.Current.MemoryBytes {
+	changesNothingLasting := d.Lasting.Target == d.Lasting.Current && d.Target.MemoryBytes == d.Current.MemoryBytes
+	if d.Adjustment(size.CPU).Temporary && changesNothingLasting {
 		d.Disruption = DisruptionNone
 	}
 }

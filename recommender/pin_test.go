@@ -115,6 +115,28 @@ func TestPinTakesBackNoRescueAndNoResizeByHand(t *testing.T) {
 	}
 }
 
+func TestRescueOfAPinnedScaleDownIsNotTakenBack(t *testing.T) {
+	for name, apply := range appliers {
+		for _, isForced := range []bool{false, true} {
+			c := newContainer(512, 512)
+			c.wait(time.Minute)
+			pin := recommender.Pin{Size: memoryOf(160)}
+			if isForced {
+				pin.Forced = c.Now
+			}
+			c.pin(pin, 0)
+			require.EqualValues(t, 160, apply(c), name)
+			c.wait(90 * time.Second)
+			c.kill()
+			require.EqualValues(t, 512, apply(c), name)
+			for _, wait := range []time.Duration{0, time.Hour, 2 * day} {
+				c.wait(wait)
+				require.EqualValues(t, 512, apply(c), "%s: %s", name, reasons(c.decide()))
+			}
+		}
+	}
+}
+
 func TestPinKeepsNoOrdinaryRaise(t *testing.T) {
 	c := newDatabase(4096, 2048, 0)
 	c.pin(recommender.Pin{Size: memoryOf(4096)}, 0)

@@ -36,8 +36,12 @@ func surge(f *facts) (floors []Floor) {
 		return nil
 	}
 	h, window := f.history, f.policy.surgeWindow()
-	for _, signal := range f.cpuSignals(h.Now.Add(-window)) {
-		floors = append(floors, f.floorsFor(signal)...)
+	for _, signal := range f.cpuSignals(h.Now.Add(-signalRepeat - window)) {
+		delay := f.answerDelay(signal)
+		for _, floor := range f.floorsFor(signal) {
+			floor.End = floor.End.Add(delay)
+			floors = append(floors, floor)
+		}
 	}
 	// A slot is a long sample. It shows throttling at low usage, for which there is no signal, and stands in for a lost signal.
 	for _, slot := range h.overlapping(burstLifetime) {
@@ -45,18 +49,52 @@ func surge(f *facts) (floors []Floor) {
 			floors = append(floors, f.floorsForSlot(&slot)...)
 		}
 	}
-	floors = slices.DeleteFunc(floors, func(floor Floor) bool { return !floor.End.After(h.Now) || floor.Limit && h.unlimited(size.CPU) })
+	floors = slices.DeleteFunc(floors, func(floor Floor) bool {
+		isPointless := floor.Limit && h.unlimited(size.CPU)
+		return !floor.End.After(h.Now) || isPointless
+	})
 	for i := range floors {
 		f.makeTemporary(&floors[i])
 	}
 	return withoutCovered(floors)
 }
 
+// signalRepeat is the time within which a source repeats the signal of a shortage that goes on, with the slack by which it may be late.
+const signalRepeat = CPUSignalInterval + 3*time.Minute
+
+// answerDelay returns how much later the floors of a signal end, because the service has had to wait for its CPU. A surge window may be
+// shorter than the time between two signals. A service that gets nothing, as on a full node, would then lose its target although it is
+// still throttled.
+func (f *facts) answerDelay(signal Trouble) time.Duration {
+	h, window := f.history, f.policy.surgeWindow()
+	if window >= signalRepeat {
+		return 0
+	}
+	had := h.changeAt(signal.Time)
+	first, after := h.changesDuring(signal.Time, h.Now)
+	for _, change := range h.Changes[first:after] {
+		if !change.cpu().exceeds(had.cpu()) {
+			continue
+		}
+		if waited := change.Time.Sub(signal.Time); waited > window {
+			return min(waited, signalRepeat)
+		}
+		return 0
+	}
+	if signal.CPUMillis < had.cpu().RequestMillis && signal.Kind != TroubleNearCPULimit {
+		return 0 // It is about a size that had been raised already.
+	}
+	return signalRepeat - window
+}
+
 // cpuSignals returns the shortages of CPU after a time. One that names more than the service can have had is probably in the wrong
 // unit, and is left out.
 func (f *facts) cpuSignals(after time.Time) (signals []Trouble) {
 	for _, t := range f.history.Trouble {
-		if t.Kind.IsCPU() && t.Time.After(after) && t.CPUMillis <= max(maxGrowth*f.ownersCPU().capacity(), f.history.capacity(size.CPU)) {
+		if !t.Kind.IsCPU() || !t.Time.After(after) {
+			continue
+		}
+		if t.CPUMillis <= max(maxGrowth*f.ownersCPU().capacity(), f.history.capacity(size.CPU)) {
 			signals = append(signals, t)
 		}
 	}
@@ -123,8 +161,11 @@ func (f *facts) surgeCap() CPU {
 func beyondSurgeCap(f *facts) []Floor {
 	h := f.history
 	limit := h.capacity(size.CPU)
-	if !f.isElastic || !f.limitHidesCPU() || limit < f.surgeCap().LimitMillis {
+	if !f.isElastic || !f.limitHidesCPU() {
 		return nil
+	}
+	if limit < f.surgeCap().LimitMillis {
+		return nil // Signals still raise it.
 	}
 	slots := complete(h.Since(later(h.lastCPUChange(), h.Now.Truncate(SlotLength).Add(-growthInterval))), h.Now)
 	if len(slots) < int(growthInterval/SlotLength) || slices.ContainsFunc(slots, func(slot Slot) bool { return !slot.atLimit(limit) }) {
@@ -139,7 +180,10 @@ func withoutCovered(floors []Floor) (left []Floor) {
 	slices.SortStableFunc(floors, compareFloors)
 	for _, floor := range floors {
 		covers := func(higher Floor) bool {
-			return higher.Limit == floor.Limit && !higher.End.Before(floor.End) && (higher.Urgent || !floor.Urgent)
+			if higher.Limit != floor.Limit || higher.End.Before(floor.End) {
+				return false
+			}
+			return higher.Urgent || !floor.Urgent
 		}
 		if !slices.ContainsFunc(left, covers) {
 			left = append(left, floor)
@@ -176,14 +220,13 @@ func (d *draft) noteShortage() {
 
 // lastingShortage says how the service has been short at its present CPU for about ten minutes, or returns "".
 func (f *facts) lastingShortage() string {
-	const slack = 3 * time.Minute // by which a source may be late
 	h := f.history
-	since := later(h.lastCPUChange(), h.Now.Add(-2*CPUSignalInterval-slack))
+	since := later(h.lastCPUChange(), h.Now.Add(-CPUSignalInterval-signalRepeat))
 	signals := slices.DeleteFunc(f.cpuSignals(since), func(t Trouble) bool { return t.Kind == TroubleNearCPULimit })
 	if len(signals) > 0 {
 		first, last := signals[0], signals[len(signals)-1]
 		switch {
-		case last.Time.Sub(first.Time) < CPUSignalInterval, h.Now.Sub(last.Time) > CPUSignalInterval+slack:
+		case last.Time.Sub(first.Time) < CPUSignalInterval, h.Now.Sub(last.Time) > signalRepeat:
 		case last.Kind == TroubleStarved:
 			return "waiting for CPU on a busy node"
 		default:

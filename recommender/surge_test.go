@@ -178,12 +178,32 @@ func TestThrottlingAtLowUsageDoublesTheLimitForADay(t *testing.T) {
 	require.Empty(t, p.Trouble)
 }
 
-func TestLoadThatStaysFor8DaysIsLasting(t *testing.T) {
+func TestWhatTheRuleHasAskedForAllDayIsLasting(t *testing.T) {
 	p := newLoadedPod(t, "balanced", 1000, 1000)
-	p.run(7*day, 3200)
-	require.Equal(t, recommender.LastingCPU{Current: cpu(1000, 1000), Recommended: cpu(3850, 3850), Target: cpu(1000, 1000)}, p.decide().Lasting)
-	require.Equal(t, cpu(4000, 4000), p.run(2*day, 3200))
-	require.Zero(t, p.decide().Lasting)
+	p.run(23*time.Hour, 3200)
+	require.Equal(t, cpu(1000, 1000), p.decide().Lasting.Target)
+
+	require.Equal(t, cpu(3850, 3850), p.run(day, 3200))
+	require.Zero(t, p.decide().Lasting, "none of it is temporary, so new pods are scheduled by it")
+	require.Equal(t, cpu(3850, 3850), p.run(8*day, 3200))
+}
+
+func TestSurgeOfSomeHoursLeavesNoLastingCPU(t *testing.T) {
+	p := newLoadedPod(t, "balanced", 1000, 1000)
+	p.run(40*time.Minute, 3200)
+	require.Equal(t, cpu(1000, 1000), p.run(2*day, 800))
+}
+
+func TestSurgeThatIsNotGrantedOutlastsAShortWindow(t *testing.T) {
+	p := newLoadedPod(t, "balanced", 1000, 1000)
+	p.policy.SurgeWindow, p.hasNoAgent = 2*time.Minute, true
+	p.run(time.Minute, 3200)
+	for range 60 {
+		p.run(sampleTime, 3200)
+		require.Greater(t, p.decide().Target.CPUMillis, int64(1000), "it is still throttled at %s", p.Now)
+	}
+	p.run(25*time.Minute, 800)
+	require.EqualValues(t, 1000, p.decide().Target.CPUMillis)
 }
 
 func TestGrowthBeyondTheCapOfSignalsGoesOnSlowly(t *testing.T) {

@@ -39,7 +39,11 @@ func CPUTargetOf(c Change) (CPUTarget, bool) {
 		Current: CPUOf(SizeFromAPI(r.GetCurrent()), LimitsFromAPI(r.GetCurrentLimits())),
 		Target:  CPUOf(SizeFromAPI(r.GetTarget()), LimitsFromAPI(r.GetTargetLimits())),
 	}
-	return t, !c.Deleted && !c.OnlyReport && (t.Cause != "" || c.EndsCPUTarget && r.GetLastingCpu() == nil)
+	if c.Deleted || c.OnlyReport {
+		return t, false
+	}
+	endsLastTarget := c.EndsCPUTarget && r.GetLastingCpu() == nil
+	return t, t.Cause != "" || endsLastTarget
 }
 
 // CPUOf returns the CPU request and limit of a size.
@@ -74,9 +78,12 @@ func (s *CPUCauses) Add(changes []recommender.Change, targets []CPUTarget) {
 		} else if k := step.findTarget(targets, followed); k >= 0 {
 			c.CPUCause, c.LastingCPU, followed = targets[k].Cause, targets[k].lastingPart(step.to), k
 			s.followed = targets[k].Time
-			if isSameCPU(step.to, targets[k].Lasting) && isRaise(step.to, step.from) && isRaise(targets[k].Current, targets[k].Target) {
+			isBack := isSameCPU(step.to, targets[k].Lasting) && isRaise(step.to, step.from)
+			if isBack && isRaise(targets[k].Current, targets[k].Target) {
 				c.CPUCause = reason.CPUGivenBack // A new pod has started without the temporary part.
 			}
+		} else if step.givesWay(s.lasting) {
+			c.CPUCause, c.LastingCPU = reason.CPUGivenBack, (&CPUTarget{Lasting: s.lasting}).lastingPart(step.to)
 		}
 		s.cause, s.lasting = c.CPUCause, c.LastingCPU
 	}
@@ -87,6 +94,15 @@ type cpuStep struct {
 	time     time.Time
 	from, to recommender.CPU
 	byOwner  bool
+}
+
+// givesWay reports whether the step takes away some of what a service had beyond its lasting CPU. The agent does that without a target
+// if another pod needs the room, and what is left is still temporary.
+func (s cpuStep) givesWay(lasting recommender.CPU) bool {
+	if s.byOwner || lasting == (recommender.CPU{}) {
+		return false
+	}
+	return !isRaise(s.from, s.to) && !isRaise(s.to, lasting)
 }
 
 // findTarget returns the index of the target that the step has followed, or -1. Followed is that of an earlier step. Whoever goes
@@ -111,7 +127,8 @@ func (s cpuStep) findTarget(targets []CPUTarget, followed int) int {
 		}
 	}
 	open = slices.DeleteFunc(open, func(k int) bool {
-		return targets[k].Cause == "" || k < followed && targets[k].Lasting == recommender.CPU{}
+		isOvertaken := k < followed && targets[k].Lasting == recommender.CPU{}
+		return targets[k].Cause == "" || isOvertaken
 	})
 	for _, k := range open {
 		if isSameCPU(s.to, targets[k].Target) || isSameCPU(s.to, targets[k].Lasting) {
@@ -138,15 +155,18 @@ func (s cpuStep) approaches(t *CPUTarget) bool {
 		start, from, to, goal = t.Current.LimitMillis, s.from.LimitMillis, s.to.LimitMillis, t.Target.LimitMillis
 	}
 	if to > from {
-		return start-1 <= from && from < goal && to <= (goal+999)/1000*1000+1
+		wasOnTheWay := start-1 <= from && from < goal
+		return wasOnTheWay && to <= (goal+999)/1000*1000+1
 	}
-	return start+1 >= from && from > goal && to >= goal-1
+	wasOnTheWay := start+1 >= from && from > goal
+	return wasOnTheWay && to >= goal-1
 }
 
 // lastingPart returns how much of the CPU that a service got for the target is lasting, or zero if all is.
 func (t *CPUTarget) lastingPart(got recommender.CPU) recommender.CPU {
 	part := recommender.CPU{RequestMillis: min(t.Lasting.RequestMillis, got.RequestMillis), LimitMillis: min(t.Lasting.LimitMillis, got.LimitMillis)}
-	if isSameCPU(part, got) || t.Lasting == t.Target && isRaise(t.Current, t.Target) {
+	isLastingRaise := t.Lasting == t.Target && isRaise(t.Current, t.Target)
+	if isSameCPU(part, got) || isLastingRaise {
 		return recommender.CPU{}
 	}
 	return part
@@ -158,8 +178,10 @@ func isRaise(from, to recommender.CPU) bool {
 
 // isSameCPU reports whether two known requests agree, and their limits if both have one.
 func isSameCPU(a, b recommender.CPU) bool {
-	return min(a.RequestMillis, b.RequestMillis) > 0 && isSameAmount(a.RequestMillis, b.RequestMillis) &&
-		(min(a.LimitMillis, b.LimitMillis) == 0 || isSameAmount(a.LimitMillis, b.LimitMillis))
+	if min(a.RequestMillis, b.RequestMillis) <= 0 || !isSameAmount(a.RequestMillis, b.RequestMillis) {
+		return false
+	}
+	return min(a.LimitMillis, b.LimitMillis) == 0 || isSameAmount(a.LimitMillis, b.LimitMillis)
 }
 
 // isSameAmount allows for a source that converts from cores or from a cgroup's shares.

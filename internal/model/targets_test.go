@@ -47,6 +47,7 @@ func TestChangeOfCPUGetsTheCauseOfItsTarget(t *testing.T) {
 		"only the lasting target":   {targets{mixed}, changes{got(1, both(800), up, 0)}},
 		"less than that":            {targets{mixed}, changes{got(1, both(700), up, 0)}},
 		"a new pod":                 {targets{surge}, changes{raised, got(5, both(500), back, 0), got(6, both(1500), up, 500)}},
+		"it gives way in parts":     {targets{surge}, changes{raised, got(5, both(900), back, 500), got(6, both(500), back, 0)}},
 		"a part like an old target": {targets{target(-900, more, 500, 700, 0), {Time: at(-800)}, surge}, changes{got(1, both(700), up, 500)}},
 		"the owner's own size":      {targets{surge}, changes{owner(got(1, both(1000), "", 0))}},
 		"the owner's late export":   {targets{mixed, {Time: at(60)}}, changes{owner(got(900, both(800), up, 0))}},

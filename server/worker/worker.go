@@ -228,10 +228,14 @@ func (w *Worker) readNow(ctx context.Context, services []string) (map[string]*st
 	return w.Read(ctx, services, time.Now())
 }
 
-// readForPolicies reads the histories of services, each as far back as its policy looks, and with its groups.
+// readForPolicies reads the histories of services, each as far back as its policy looks, with its groups and the other
+// containers of its pods.
 func (w *Worker) readForPolicies(ctx context.Context, services []string) (map[string]*storage.History, error) {
 	histories, err := w.readNow(ctx, services)
 	if err != nil {
+		return nil, err
+	}
+	if err := w.addContainers(ctx, histories); err != nil {
 		return nil, err
 	}
 	if err := w.addGroups(ctx, histories); err != nil || w.MemoryPeaks == nil {
@@ -247,7 +251,10 @@ func isolate(ctx context.Context, services []string, failures map[string]error, 
 		return nil
 	}
 	err := call(services)
-	if err == nil || clickhouse.IsOutage(err) || clickhouse.IsOverload(err) || errors.Is(err, state.ErrOutdated) || ctx.Err() != nil {
+	switch {
+	case err == nil, ctx.Err() != nil:
+		return err
+	case clickhouse.IsOutage(err), clickhouse.IsOverload(err), errors.Is(err, state.ErrOutdated): // No service is to blame.
 		return err
 	}
 	if len(services) == 1 {
@@ -279,7 +286,8 @@ func (w *Worker) RetryOutages(ctx context.Context, call func() error) error {
 		}
 		waits = true
 	}))
-	if waits && w.waiting.Add(-1) == 0 && err == nil {
+	wasLastToWait := waits && w.waiting.Add(-1) == 0
+	if wasLastToWait && err == nil {
 		w.Log.Info("ClickHouse is back")
 	}
 	return cmp.Or(err, result)
@@ -326,7 +334,8 @@ func (w *Worker) Find(ctx context.Context, services ...string) error {
 
 // notFound says why a service counts as gone. Sizes are sometimes written without replicas by mistake.
 func notFound(service string, h *storage.History) error {
-	if h != nil && len(h.Changes) > 0 && !h.Exists() {
+	hasHadSize := h != nil && len(h.Changes) > 0
+	if hasHadSize && !h.Exists() {
 		return fmt.Errorf("%w: %q has no replicas", state.ErrNotFound, service)
 	}
 	return fmt.Errorf("%w: %q", state.ErrNotFound, service)
@@ -366,7 +375,8 @@ func (w *Worker) decide(service string, h *storage.History, overrides Overrides)
 	w.rescueFirst(service, p, &d)
 	w.holdCollision(service, h, &d)
 	observes := p.Modes.Memory == recommender.ModeObserveOnly || p.Modes.Memory == recommender.ModeOff
-	if observes && h.Workload != nil && !d.Changes() { // no pod is replaced to repair an earlier resize
+	staysAsItIs := h.Workload != nil && !d.Changes()
+	if observes && staysAsItIs { // no pod is replaced to repair an earlier resize
 		d.Disruption = recommender.DisruptionNone
 	}
 	return p, d, nil

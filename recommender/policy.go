@@ -36,6 +36,8 @@ type Policy struct {
 	// SurgeWindow is how long a service keeps the CPU that it got for a surge of load. 0 means an hour.
 	SurgeWindow  time.Duration
 	StartupBoost StartupBoost
+	// MoveWhenShort has a replica evicted that still runs, if it stays short for ten minutes on a node without room.
+	MoveWhenShort bool
 
 	Groups Groups // with templates, the service keeps its size and gets more replicas beside it
 

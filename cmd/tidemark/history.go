@@ -137,10 +137,13 @@ func resizeEvents(history *tidemarkv1.GetHistoryResponse) (events []event) {
 			e.who = "its template"
 		case asked != nil:
 			e.who = "Tidemark"
+		case before.GetLastingCpu() != nil && givesWay(before, after):
+			e.who, e.what = "Tidemark", e.what+": it gave back temporary CPU that other pods needed"
 		}
 		var messages []string
 		for _, why := range asked.GetReasons() {
-			if !reason.IsWait(why.GetCode()) && why.GetCode() != reason.NoData && mayExplain(why, before, after) {
+			isCause := !reason.IsWait(why.GetCode()) && why.GetCode() != reason.NoData
+			if isCause && mayExplain(why, before, after) {
 				messages = append(messages, cmp.Or(why.GetMessage(), why.GetCode()))
 			}
 		}
@@ -152,43 +155,88 @@ func resizeEvents(history *tidemarkv1.GetHistoryResponse) (events []event) {
 	return events
 }
 
+// givesWay reports whether a resize has taken nothing but temporary CPU.
+func givesWay(before, after *tidemarkv1.SizePoint) bool {
+	from, to := model.SizeFromAPI(before.GetSize()), model.SizeFromAPI(after.GetSize())
+	from.CPUMillis = max(min(from.CPUMillis, to.CPUMillis), int64(before.GetLastingCpu().GetRequestMillis()))
+	return from == to
+}
+
 // mayExplain reports whether a reason may be about a resource that a resize has changed.
 func mayExplain(why *tidemarkv1.Reason, before, after *tidemarkv1.SizePoint) bool {
 	about := reason.Resource(why.GetCode())
 	return about == "" || slices.ContainsFunc(size.Resources[:], func(r size.Resource) bool {
 		changesRequest := model.SizeFromAPI(before.GetSize()).Get(r) != model.SizeFromAPI(after.GetSize()).Get(r)
 		changesLimit := model.LimitsFromAPI(before.GetLimits()).Get(r) != model.LimitsFromAPI(after.GetLimits()).Get(r)
-		return model.ResourceKey(r) == about && (changesRequest || changesLimit)
+		changes := changesRequest || changesLimit
+		return model.ResourceKey(r) == about && changes
 	})
 }
 
 // findAsker returns the recommendation whose target a resize has followed, or nil. That may have been withdrawn shortly before.
+//
+// The two times come from different clocks, so a resize may be dated before its recommendation. But a later one may as well be about
+// what has happened since, so it counts only if no earlier one explains the resize.
 func findAsker(all []*tidemarkv1.PastRecommendation, before, after *tidemarkv1.SizePoint) *tidemarkv1.PastRecommendation {
 	const clockSkew, lateness = 2 * time.Minute, time.Hour
-	at, from, to := after.GetChangeTime().AsTime(), model.SizeFromAPI(before.GetSize()), model.SizeFromAPI(after.GetSize())
-	for _, r := range slices.Backward(all) {
-		current, target := model.SizeFromAPI(r.GetCurrent()), model.SizeFromAPI(r.GetTarget())
-		follows := slices.ContainsFunc(size.Resources[:], func(r size.Resource) bool {
-			return from.Get(r) != to.Get(r) && current.Get(r) == from.Get(r) && cmp.Compare(to.Get(r), from.Get(r)) == cmp.Compare(target.Get(r), from.Get(r))
-		})
-		movesOnlyLimit := from == to && r.GetLastingCpu() != nil && r.GetRecommendedLimits().GetCpuMillis() == after.GetLimits().GetCpuMillis()
-		switch made := r.GetChangeTime().AsTime(); {
-		case made.After(at.Add(clockSkew)):
-		case follows, movesOnlyLimit && !made.After(at):
+	at := after.GetChangeTime().AsTime()
+	later := slices.IndexFunc(all, func(r *tidemarkv1.PastRecommendation) bool { return r.GetChangeTime().AsTime().After(at) })
+	if later < 0 {
+		later = len(all)
+	}
+	for _, r := range slices.Backward(all[:later]) {
+		if asksForRequest(r, before, after) || asksForCPULimit(r, before, after) {
 			return r
-		case at.Sub(made) > lateness:
-			return nil
+		}
+		if at.Sub(r.GetChangeTime().AsTime()) > lateness {
+			break
+		}
+	}
+	for _, r := range all[later:] {
+		if r.GetChangeTime().AsTime().Sub(at) <= clockSkew && asksForRequest(r, before, after) {
+			return r
 		}
 	}
 	return nil
 }
 
-// reportEvents lists what agents could not do. What they did shows as a resize.
+// asksForRequest reports whether a recommendation moves a request or the replicas as a resize has done.
+func asksForRequest(r *tidemarkv1.PastRecommendation, before, after *tidemarkv1.SizePoint) bool {
+	from, to := model.SizeFromAPI(before.GetSize()), model.SizeFromAPI(after.GetSize())
+	current, target := model.SizeFromAPI(r.GetCurrent()), model.SizeFromAPI(r.GetTarget())
+	if from == to { // A full node has left the request of a rescue behind.
+		raisesLimit := after.GetLimits().GetMemoryBytes() > before.GetLimits().GetMemoryBytes()
+		return raisesLimit && target.MemoryBytes > current.MemoryBytes
+	}
+	return slices.ContainsFunc(size.Resources[:], func(r size.Resource) bool {
+		if from.Get(r) == to.Get(r) || current.Get(r) != from.Get(r) {
+			return false
+		}
+		return cmp.Compare(to.Get(r), from.Get(r)) == cmp.Compare(target.Get(r), from.Get(r))
+	})
+}
+
+// asksForCPULimit reports whether a resize has changed only the CPU limit, as a surge of a recommendation does.
+func asksForCPULimit(r *tidemarkv1.PastRecommendation, before, after *tidemarkv1.SizePoint) bool {
+	if model.SizeFromAPI(before.GetSize()) != model.SizeFromAPI(after.GetSize()) || r.GetLastingCpu() == nil {
+		return false
+	}
+	return r.GetRecommendedLimits().GetCpuMillis() == after.GetLimits().GetCpuMillis()
+}
+
+// reportEvents lists the replicas that agents have moved, and what they could not do. What else they did shows as a resize. A refusal
+// that each new revision repeats is listed once.
 func reportEvents(history *tidemarkv1.GetHistoryResponse) (events []event) {
+	var last string
 	for _, report := range history.GetReports() {
-		if model.IsRejection(report.GetOutcome()) {
-			what := fmt.Sprintf("%s: %s", strings.ToLower(enumName(report.GetOutcome(), "SCALING_OUTCOME_")), report.GetMessage())
-			events = append(events, event{report.GetReportTime().AsTime(), "agent", report.GetAgent(), what})
+		at := report.GetReportTime().AsTime()
+		switch what := fmt.Sprintf("%s: %s", strings.ToLower(enumName(report.GetOutcome(), "SCALING_OUTCOME_")), report.GetMessage()); {
+		case report.GetMovedReplica() != "":
+			events = append(events, event{at, "move", report.GetAgent(), report.GetMessage()})
+		case report.GetOutcome() == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_APPLIED:
+			last = ""
+		case model.IsRejection(report.GetOutcome()) && what != last:
+			events, last = append(events, event{at, "agent", report.GetAgent(), what}), what
 		}
 	}
 	return events

@@ -47,6 +47,7 @@ func policyFields(p *recommender.Policy) yamlfile.Fields {
 		{Name: "disruption", To: choice[recommender.Disruption]{&p.Disruption, []recommender.Disruption{
 			recommender.DisruptionNone, recommender.DisruptionRolling, recommender.DisruptionRestart,
 		}}},
+		{Name: "move_when_short", To: (*yamlfile.Bool)(&p.MoveWhenShort)},
 		{Name: "page_cache", To: choice[recommender.PageCacheMode]{&p.PageCache, []recommender.PageCacheMode{
 			recommender.PageCacheAuto, recommender.PageCacheKeep, recommender.PageCacheIgnore, recommender.PageCacheProbe,
 		}}},

@@ -70,6 +70,10 @@ defaults:
   # What a change may do: none (in place only), rolling (restart one replica at a time), restart (also the only replica).
   #disruption: rolling
 
+  # Whether a replica that still runs is evicted if it stays throttled or near its memory limit for ten minutes on a full node, and another
+  # node has room. That is a restart, so disruption has to allow it. A replica that is OOM-killed again moves in any case.
+  #move_when_short: false
+
   # With templates, the service stays as its owner declared it, and the rule threshold or external adds groups of replicas beside it.
   # min.replicas and max.replicas are then for all replicas together. The intervals count from the last change of any group.
   #groups: {templates: [], scale_out_interval: 5m, scale_in_interval: 8m20s}

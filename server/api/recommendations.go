@@ -285,10 +285,15 @@ func (r *Recommendations) ReportScaling(
 	}
 	err = r.State.Report(ctx, request.GetService(), &tidemarkv1.ScalingReport{
 		Revision: request.GetRevision(), Outcome: request.GetOutcome(), Message: request.GetMessage(), Agent: request.GetAgent(),
-		NotStarted: request.GetNotStarted(), Constraint: request.GetConstraint(), ReportTime: timestamppb.Now(),
+		NotStarted: request.GetNotStarted(), Constraint: request.GetConstraint(), MovedReplica: request.GetMovedReplica(), ReportTime: timestamppb.Now(),
 	})
+	if err != nil {
+		return nil, err
+	}
 	addsMemory := recommendation.GetTarget().GetMemoryBytes() > recommendation.GetCurrent().GetMemoryBytes()
-	if err == nil && (addsMemory || model.IsSurge(recommendation)) && model.ScalesDown(recommendation) && model.IsRejection(request.GetOutcome()) {
+	isUrgent := addsMemory || model.IsSurge(recommendation)
+	failedWithScaleDown := model.ScalesDown(recommendation) && model.IsRejection(request.GetOutcome())
+	if isUrgent && failedWithScaleDown {
 		trigger := queue.Surge
 		if addsMemory {
 			trigger = queue.Manual
@@ -315,7 +320,8 @@ func (r *Recommendations) saveSize(
 			}
 		}
 	}
-	if ingest.FillSize(applied, had) == had && (limits == nil || proto.Equal(limits, recommendation.GetCurrentLimits())) {
+	keepsLimits := limits == nil || proto.Equal(limits, recommendation.GetCurrentLimits())
+	if keepsLimits && ingest.FillSize(applied, had) == had {
 		return nil
 	}
 	reported := storage.Service{Name: request.GetService(), Size: applied, Limits: model.LimitsFromAPI(limits)}
@@ -323,9 +329,12 @@ func (r *Recommendations) saveSize(
 		return r.SaveReport(ctx, reported, request.GetOutcome())
 	}
 	histories, err := r.Worker.Read(ctx, []string{reported.Name}, time.Now())
-	stored := histories[reported.Name]
-	if err != nil || stored == nil || stored.Current.Replicas == 0 {
+	if err != nil {
 		return err
+	}
+	stored := histories[reported.Name]
+	if stored == nil || stored.Current.Replicas == 0 {
+		return nil // The service has gone, and a late report must not bring it back.
 	}
 	reported.Size, reported.Labels = ingest.FillSize(applied, stored.Current), stored.Labels
 	if reported.HasDetails() { // It then inherits none.

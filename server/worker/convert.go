@@ -45,7 +45,7 @@ func toAPI(service string, h *model.History, p *recommender.Policy, d *recommend
 		EvaluateTime: timestamppb.New(h.Now), Reasons: reasonsToAPI(d.Reasons), Groups: groupsToAPI(service, d.Groups),
 		NeedsRestart: d.NeedsRestart, RecommendedLimits: model.LimitsToAPI(d.RecommendedLimits),
 		Withheld: withheldToAPI(d.Withheld), SizesReplicas: new(d.SizesReplicas), Adjustments: adjustmentsToAPI(d),
-		LastingCpu: model.LastingToAPI(d.Lasting), MeanReplicas: savings.MeanReplicas(&h.History),
+		LastingCpu: model.LastingToAPI(d.Lasting), MeanReplicas: savings.MeanReplicas(&h.History), MovesWhenShort: p.MoveWhenShort,
 	}
 	if boost := d.StartupBoost; boost != (recommender.StartupBoost{}) {
 		r.StartupBoost = &tidemarkv1.StartupBoost{Factor: boost.Factor, CpuMillis: int32(boost.CPUMillis), Duration: durationpb.New(boost.Duration)}

@@ -538,9 +538,11 @@ type Recommendation struct {
 	StartupBoost *StartupBoost `protobuf:"bytes,30,opt,name=startup_boost,json=startupBoost,proto3" json:"startup_boost,omitempty"`
 	// How many replicas ran on average in the last week, if they come and go, as those of a job or under an autoscaler do. Savings then
 	// count these in place of the replicas in `current`. It is 0 otherwise, and a change of it alone makes no new revision.
-	MeanReplicas  float64 `protobuf:"fixed64,31,opt,name=mean_replicas,json=meanReplicas,proto3" json:"mean_replicas,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	MeanReplicas float64 `protobuf:"fixed64,31,opt,name=mean_replicas,json=meanReplicas,proto3" json:"mean_replicas,omitempty"`
+	// The policy asks to move a replica that still runs to another node, if it stays short on its own for ten minutes.
+	MovesWhenShort bool `protobuf:"varint,32,opt,name=moves_when_short,json=movesWhenShort,proto3" json:"moves_when_short,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Recommendation) Reset() {
@@ -788,6 +790,13 @@ func (x *Recommendation) GetMeanReplicas() float64 {
 		return x.MeanReplicas
 	}
 	return 0
+}
+
+func (x *Recommendation) GetMovesWhenShort() bool {
+	if x != nil {
+		return x.MovesWhenShort
+	}
+	return false
 }
 
 // The CPU of a recommendation without what the service gets only for a surge of load.
@@ -1318,7 +1327,9 @@ type ScalingReport struct {
 	// See ReportScalingRequest.
 	NotStarted bool `protobuf:"varint,6,opt,name=not_started,json=notStarted,proto3" json:"not_started,omitempty"`
 	// See ReportScalingRequest.
-	Constraint    string `protobuf:"bytes,7,opt,name=constraint,proto3" json:"constraint,omitempty"`
+	Constraint string `protobuf:"bytes,7,opt,name=constraint,proto3" json:"constraint,omitempty"`
+	// See ReportScalingRequest.
+	MovedReplica  string `protobuf:"bytes,8,opt,name=moved_replica,json=movedReplica,proto3" json:"moved_replica,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1398,6 +1409,13 @@ func (x *ScalingReport) GetNotStarted() bool {
 func (x *ScalingReport) GetConstraint() string {
 	if x != nil {
 		return x.Constraint
+	}
+	return ""
+}
+
+func (x *ScalingReport) GetMovedReplica() string {
+	if x != nil {
+		return x.MovedReplica
 	}
 	return ""
 }
@@ -1600,7 +1618,7 @@ const file_tidemark_v1_recommendation_proto_rawDesc = "" +
 	"\x04kind\x18\x03 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04name\x18\x04 \x01(\tR\x04name\x12\x1c\n" +
 	"\tcontainer\x18\x05 \x01(\tR\tcontainer\x12\x10\n" +
-	"\x03uid\x18\x06 \x01(\tR\x03uid\"\xf0\f\n" +
+	"\x03uid\x18\x06 \x01(\tR\x03uid\"\x9a\r\n" +
 	"\x0eRecommendation\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x03R\brevision\x12+\n" +
@@ -1636,7 +1654,8 @@ const file_tidemark_v1_recommendation_proto_rawDesc = "" +
 	"\vlasting_cpu\x18\x1d \x01(\v2\x17.tidemark.v1.LastingCpuR\n" +
 	"lastingCpu\x12>\n" +
 	"\rstartup_boost\x18\x1e \x01(\v2\x19.tidemark.v1.StartupBoostR\fstartupBoost\x12#\n" +
-	"\rmean_replicas\x18\x1f \x01(\x01R\fmeanReplicas\x1a9\n" +
+	"\rmean_replicas\x18\x1f \x01(\x01R\fmeanReplicas\x12(\n" +
+	"\x10moves_when_short\x18  \x01(\bR\x0emovesWhenShort\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x11\n" +
@@ -1680,7 +1699,7 @@ const file_tidemark_v1_recommendation_proto_rawDesc = "" +
 	"changeTime\"6\n" +
 	"\x06Reason\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\tR\x04code\x12\x18\n" +
-	"\amessage\x18\x02 \x01(\tR\amessage\"\x90\x02\n" +
+	"\amessage\x18\x02 \x01(\tR\amessage\"\xb5\x02\n" +
 	"\rScalingReport\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x03R\brevision\x125\n" +
 	"\aoutcome\x18\x02 \x01(\x0e2\x1b.tidemark.v1.ScalingOutcomeR\aoutcome\x12\x18\n" +
@@ -1692,7 +1711,8 @@ const file_tidemark_v1_recommendation_proto_rawDesc = "" +
 	"notStarted\x12\x1e\n" +
 	"\n" +
 	"constraint\x18\a \x01(\tR\n" +
-	"constraint\"\x87\x01\n" +
+	"constraint\x12#\n" +
+	"\rmoved_replica\x18\b \x01(\tR\fmovedReplica\"\x87\x01\n" +
 	"\x04Step\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04text\x18\x02 \x01(\tR\x04text\x12*\n" +

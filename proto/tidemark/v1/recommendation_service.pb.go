@@ -1579,7 +1579,10 @@ type ReportScalingRequest struct {
 	NotStarted bool `protobuf:"varint,9,opt,name=not_started,json=notStarted,proto3" json:"not_started,omitempty"`
 	// What has kept a refused change from all or part of its target, such as "ResourceQuota team". The service has got as much as
 	// that allows, and the message says how much.
-	Constraint    string `protobuf:"bytes,10,opt,name=constraint,proto3" json:"constraint,omitempty"`
+	Constraint string `protobuf:"bytes,10,opt,name=constraint,proto3" json:"constraint,omitempty"`
+	// The replica that the agent has just removed from a node without room, so that its successor starts elsewhere. The message says
+	// why, and the outcome is deferred.
+	MovedReplica  string `protobuf:"bytes,11,opt,name=moved_replica,json=movedReplica,proto3" json:"moved_replica,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1680,6 +1683,13 @@ func (x *ReportScalingRequest) GetNotStarted() bool {
 func (x *ReportScalingRequest) GetConstraint() string {
 	if x != nil {
 		return x.Constraint
+	}
+	return ""
+}
+
+func (x *ReportScalingRequest) GetMovedReplica() string {
+	if x != nil {
+		return x.MovedReplica
 	}
 	return ""
 }
@@ -1908,7 +1918,7 @@ const file_tidemark_v1_recommendation_service_proto_rawDesc = "" +
 	"\tResources\x12\x1b\n" +
 	"\tcpu_cores\x18\x01 \x01(\x01R\bcpuCores\x12\x1d\n" +
 	"\n" +
-	"memory_gib\x18\x02 \x01(\x01R\tmemoryGib\"\xa6\x04\n" +
+	"memory_gib\x18\x02 \x01(\x01R\tmemoryGib\"\xd5\x04\n" +
 	"\x14ReportScalingRequest\x12$\n" +
 	"\aservice\x18\x01 \x01(\tB\n" +
 	"\xbaH\ar\x05\x10\x01\x18\xfd\x01R\aservice\x12#\n" +
@@ -1925,7 +1935,8 @@ const file_tidemark_v1_recommendation_service_proto_rawDesc = "" +
 	"\n" +
 	"constraint\x18\n" +
 	" \x01(\tB\b\xbaH\x05r\x03\x18\xc0\x02R\n" +
-	"constraint\x1aL\n" +
+	"constraint\x12-\n" +
+	"\rmoved_replica\x18\v \x01(\tB\b\xbaH\x05r\x03\x18\xfd\x01R\fmovedReplica\x1aL\n" +
 	"\vGroupsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12'\n" +
 	"\x05value\x18\x02 \x01(\v2\x11.tidemark.v1.SizeR\x05value:\x028\x01\"\x17\n" +

@@ -63,9 +63,12 @@ func thinRecommendations(q query, all []*tidemarkv1.PastRecommendation) []*tidem
 	return thinSteps(q, all, (*tidemarkv1.PastRecommendation).GetChangeTime, (*tidemarkv1.PastRecommendation).GetRecommended)
 }
 
-// thinReports prefers refusals and failures.
+// thinReports prefers moves, and then refusals and failures.
 func thinReports(q query, reports []*tidemarkv1.ScalingReport) []*tidemarkv1.ScalingReport {
 	return thin(q, reports, (*tidemarkv1.ScalingReport).GetReportTime, func(r *tidemarkv1.ScalingReport) int64 {
+		if r.GetMovedReplica() != "" {
+			return 2
+		}
 		if model.IsRejection(r.GetOutcome()) {
 			return 1
 		}

@@ -77,14 +77,16 @@ func New(r *tidemarkv1.Recommendation, encoded []byte, latest Evaluation) *Summa
 			break
 		}
 	}
-	if short := heldShortage(r); short != nil && (s.Alert == nil || s.Alert.GetCode() == reason.CPUShortage) {
+	hasNoWorseAlert := s.Alert == nil || s.Alert.GetCode() == reason.CPUShortage
+	if short := heldShortage(r); short != nil && hasNoWorseAlert {
 		s.Alert = cmp.Or(s.Alert, proto.CloneOf(short))
 		if hold := reasons[0].GetMessage(); !strings.Contains(s.Alert.GetMessage(), hold) {
 			s.Alert.Message += "; " + hold
 		}
 	}
-	if s.Alert != nil && s.Alert.Code != reason.Constrained && model.Constraint(r) != "" { // It may be why the kills go on.
-		s.Alert.Message += "; it is constrained (" + model.Constraint(r) + ")"
+	hasOtherAlert := s.Alert != nil && s.Alert.Code != reason.Constrained
+	if hasOtherAlert && model.Constraint(r) != "" { // It may be why the kills go on.
+		s.Alert.Message += "; it is constrained (" + model.Constraint(r) + "): " + r.GetScalingReport().GetMessage()
 	}
 	if outcomeOf(r) == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_FAILED {
 		s.Failure = cmp.Or(r.GetScalingReport().GetMessage(), "no reason was given")
@@ -95,12 +97,15 @@ func New(r *tidemarkv1.Recommendation, encoded []byte, latest Evaluation) *Summa
 // heldShortage returns the reason which says that a service suffers, if the raise that would end that is held back.
 func heldShortage(r *tidemarkv1.Recommendation) *tidemarkv1.Reason {
 	for _, why := range r.GetReasons() {
-		resource, ok := shortages[why.GetCode()]
+		resource, isShortage := shortages[why.GetCode()]
+		if !isShortage {
+			continue
+		}
 		raises := func(s *tidemarkv1.Size, limits *tidemarkv1.Limits) bool {
 			return model.SizeFromAPI(s).Get(resource) > model.SizeFromAPI(r.GetCurrent()).Get(resource) ||
 				model.LimitsFromAPI(limits).Get(resource) > model.LimitsFromAPI(r.GetCurrentLimits()).Get(resource)
 		}
-		if ok && raises(r.GetRecommended(), r.GetRecommendedLimits()) && !raises(r.GetTarget(), r.GetTargetLimits()) {
+		if raises(r.GetRecommended(), r.GetRecommendedLimits()) && !raises(r.GetTarget(), r.GetTargetLimits()) {
 			return why
 		}
 	}
@@ -165,8 +170,13 @@ func (s *Summary) Policy() string { return s.policy.Value() }
 
 // Attention returns why somebody should look at the service. Once it has the memory that it lacked, any other trouble comes first.
 func (s *Summary) Attention(now time.Time) tidemarkv1.Attention {
-	comesFirst := s.attention == tidemarkv1.Attention_ATTENTION_CRASH_LOOP || s.attention != tidemarkv1.Attention_ATTENTION_UNSPECIFIED && s.hasGotMemory()
-	if !comesFirst && now.UnixMilli()-s.OutOfMemory < outOfMemoryAttention.Milliseconds() {
+	if s.attention == tidemarkv1.Attention_ATTENTION_CRASH_LOOP {
+		return s.attention
+	}
+	if s.attention != tidemarkv1.Attention_ATTENTION_UNSPECIFIED && s.hasGotMemory() {
+		return s.attention
+	}
+	if now.UnixMilli()-s.OutOfMemory < outOfMemoryAttention.Milliseconds() {
 		return tidemarkv1.Attention_ATTENTION_OUT_OF_MEMORY
 	}
 	return s.attention

@@ -47,7 +47,7 @@
 {#if report && report.outcome !== ScalingOutcome.APPLIED}
   <Notice
     tone={report.outcome === ScalingOutcome.DEFERRED ? "info" : "warn"}
-    title="Resize {byValue(outcomes, report.outcome).key}"
+    title={report.movedReplica ? "Replica moved" : `Resize ${byValue(outcomes, report.outcome).key}`}
   >
     {sentence(report.message)} <span class="muted">(agent {report.agent}, <Ago time={seconds(report.reportTime)} />)</span>
   </Notice>

@@ -146,6 +146,8 @@ function ofOverride(override: Override, now: number): Event[] {
   return events;
 }
 
+const moved = { text: "Moved to another node", tone: "warn" } as const;
+
 /** Returns the events within a history's time range, the newest first. */
 export function eventsOf(history: GetHistoryResponse): Event[] {
   const { startTime, endTime, signals, sizes, recommendations, reports, overrides } = history;
@@ -167,8 +169,8 @@ export function eventsOf(history: GetHistoryResponse): Event[] {
     const event = before && ofResize(before, after, recommendations);
     if (event?.marks.length) events.push(event);
   }
-  for (const { outcome, agent, message, reportTime } of reports) {
-    const { text: title, tone } = byValue(outcomes, outcome);
+  for (const { outcome, agent, message, reportTime, movedReplica } of reports) {
+    const { text: title, tone } = movedReplica ? moved : byValue(outcomes, outcome);
     const text = agent ? `Reported by the agent ${agent}` : "Reported by an agent";
     events.push({ time: seconds(reportTime), title, tone, text, reasons: message ? [sentence(message)] : [], marks: [] });
   }

@@ -100,6 +100,7 @@ type service struct {
 	busy           bool                       // an attempt is under way, perhaps with an older recommendation
 	tried          bool                       // with the newest recommendation
 	failing        bool                       // its last attempt failed or was refused
+	isHurried      bool                       // Hurry was called since its last attempt began
 	reported       *tidemarkv1.ReportScalingRequest
 	reportTime     time.Time
 }
@@ -121,6 +122,9 @@ func New(config Config) *Agent {
 	a.relay, _ = config.Actuator.(Relay)
 	if a.relay != nil {
 		a.relay.Connect(a.recheck)
+	}
+	if mediator, ok := config.Actuator.(Mediator); ok {
+		mediator.Attach(a)
 	}
 	a.registerMetrics()
 	sizer, _ := config.Actuator.(Sizer)
@@ -254,13 +258,17 @@ func (a *Agent) confirmsChange(r *tidemarkv1.Recommendation) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	s := a.services[r.GetService()]
-	mayHaveBegun := s != nil && (s.tried || a.relay != nil) // another autoscaler goes on while a new revision waits for the rate limit
-	if a.controller == nil || !mayHaveBegun {
+	if a.controller == nil || s == nil {
+		return false
+	}
+	if !s.tried && a.relay == nil { // Another autoscaler goes on while a new revision waits for the rate limit.
 		return false
 	}
 	begun := s.recommendation
-	lacksLimit := model.CPULimitChange(begun) != 0 && r.GetCurrentLimits().GetCpuMillis() != begun.GetTargetLimits().GetCpuMillis()
-	return !lacksLimit && !model.Differs(r.GetCurrent(), begun.GetTarget()) && model.SameGroupTargets(r, begun)
+	if model.CPULimitChange(begun) != 0 && r.GetCurrentLimits().GetCpuMillis() != begun.GetTargetLimits().GetCpuMillis() {
+		return false
+	}
+	return !model.Differs(r.GetCurrent(), begun.GetTarget()) && model.SameGroupTargets(r, begun)
 }
 
 // wantsChange reports whether a service has to get another size, and has not got it already.
@@ -269,7 +277,12 @@ func (a *Agent) wantsChange(r *tidemarkv1.Recommendation) bool {
 	if report.GetRevision() == r.GetRevision() && report.GetOutcome() == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_APPLIED {
 		return false
 	}
-	return model.HasChange(r) || a.Groups && model.ChangesGroups(r)
+	return model.HasChange(r) || a.changesGroups(r)
+}
+
+// changesGroups reports whether a recommendation has a change of groups that the actuator makes.
+func (a *Agent) changesGroups(r *tidemarkv1.Recommendation) bool {
+	return a.Groups && model.ChangesGroups(r)
 }
 
 // pending returns the recommendation that a service has yet to get, or nil.
@@ -285,9 +298,10 @@ func (a *Agent) pending(name string) *tidemarkv1.Recommendation {
 // grows reports whether a service's target has more CPU, memory or replicas than its current size.
 func (a *Agent) grows(name string) bool {
 	r := a.pending(name)
-	current, target := r.GetCurrent(), r.GetTarget()
-	return target.GetCpuMillis() > current.GetCpuMillis() || target.GetMemoryBytes() > current.GetMemoryBytes() ||
-		target.GetReplicas() > current.GetReplicas() || model.CPULimitChange(r) > 0 || model.ChangesGroups(r) && !model.ScalesDown(r)
+	if model.SizeFromAPI(r.GetTarget()).Exceeds(model.SizeFromAPI(r.GetCurrent())) || model.CPULimitChange(r) > 0 {
+		return true
+	}
+	return model.ChangesGroups(r) && !model.ScalesDown(r)
 }
 
 // work starts the attempts of a queue within a rate limit. It dequeues a service only when an attempt can start, so that it picks
@@ -330,14 +344,14 @@ func (a *Agent) next(ctx context.Context, queue queue, limiter *limiter, freeFor
 			return "", time.Time{}, ctx.Err()
 		}
 		token, hasToken := limiter.take(freeFor)
-		if hasToken && a.isUpToDate(ctx, a.pending(name)) && !a.isPaused(ctx) {
+		switch {
+		case !hasToken:
+			queue.Add(name)
+		case a.isUpToDate(ctx, a.pending(name)) && !a.isPaused(ctx):
 			return name, token, ctx.Err()
-		}
-		if hasToken {
+		default:
 			limiter.giveBack(token)
 			queue.AddAfter(name, recheckDelay)
-		} else {
-			queue.Add(name)
 		}
 		queue.Done(name)
 	}
@@ -349,10 +363,13 @@ func (a *Agent) begin(name string, queue queue) (r, part *tidemarkv1.Recommendat
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	s := a.services[name]
-	if s == nil || s.busy || s.queue != queue {
+	if s == nil {
 		return nil, nil
 	}
-	s.busy, s.tried = true, true
+	if s.busy || s.queue != queue {
+		return nil, nil
+	}
+	s.busy, s.tried, s.isHurried = true, true, false
 	return s.recommendation, cmp.Or(s.surge, s.recommendation)
 }
 
@@ -363,12 +380,14 @@ func (a *Agent) apply(ctx context.Context, r, part *tidemarkv1.Recommendation, f
 		return tidemarkv1.ScalingOutcome_SCALING_OUTCOME_UNSPECIFIED // the next agent tries again
 	}
 	var groups map[string]*tidemarkv1.Size
-	if err == nil && a.Groups && model.ChangesGroups(part) {
+	if err == nil && a.changesGroups(part) {
 		groups = model.GroupTargets(r)
 	} else if err == nil && size == nil {
 		size = part.GetTarget()
 	}
-	if err == nil && a.controller == nil && (r.GetLastingCpu() != nil || model.CPULimitChange(r) != 0) {
+	isTemporary := r.GetLastingCpu() != nil || model.CPULimitChange(r) != 0
+	needsLimits := a.controller == nil && isTemporary
+	if err == nil && needsLimits {
 		limits = part.GetTargetLimits() // The server would assume that they have kept their ratio.
 	}
 	if part != r {
@@ -379,8 +398,8 @@ func (a *Agent) apply(ctx context.Context, r, part *tidemarkv1.Recommendation, f
 	report.Size, report.Limits, report.Groups = size, limits, groups
 	outcome := report.GetOutcome()
 	a.attempts.WithLabelValues(outcomeLabel(outcome)).Inc()
-	final := outcome == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_APPLIED ||
-		outcome == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_REFUSED && retryAfter == 0
+	isRefusedForGood := outcome == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_REFUSED && retryAfter == 0
+	final := outcome == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_APPLIED || isRefusedForGood
 
 	next, isNews, isCurrent := a.finish(r, from, report, final)
 	if isNews {
@@ -395,7 +414,7 @@ func (a *Agent) apply(ctx context.Context, r, part *tidemarkv1.Recommendation, f
 	switch {
 	case next == nil:
 		a.backoff.Forget(r.GetService())
-	case !isCurrent:
+	case !isCurrent, a.isHurried(r.GetService()):
 		a.backoff.Forget(r.GetService())
 		next.Add(r.GetService())
 	case retryAfter > 0:
@@ -425,14 +444,13 @@ func (a *Agent) finish(
 	s := a.services[r.GetService()]
 	newest := s.recommendation
 	isCurrent = newest == r
-	isNews = !isCurrent || s.reported.GetOutcome() != report.GetOutcome() || s.reported.GetMessage() != report.GetMessage()
-	isNews = isNews || report.GetOutcome() == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_DEFERRED && time.Since(s.reportTime) > repeatDeferred
+	isNews = !isCurrent || s.isNews(report)
 	s.busy, s.failing = false, model.IsRejection(report.GetOutcome())
 	if isCurrent && isNews {
 		s.reported, s.reportTime = report, time.Now()
 	}
 	switch {
-	case newest == nil || isCurrent && final:
+	case newest == nil, isCurrent && final:
 		delete(a.services, r.GetService())
 		return nil, isNews, isCurrent
 	case isCurrent:
@@ -441,6 +459,14 @@ func (a *Agent) finish(
 		s.queue = a.firstQueue(s)
 	}
 	return s.queue, isNews, isCurrent
+}
+
+// isNews reports whether the server should get a report about the service's newest recommendation.
+func (s *service) isNews(report *tidemarkv1.ReportScalingRequest) bool {
+	if s.reported.GetOutcome() != report.GetOutcome() || s.reported.GetMessage() != report.GetMessage() {
+		return true
+	}
+	return report.GetOutcome() == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_DEFERRED && time.Since(s.reportTime) > repeatDeferred
 }
 
 func (a *Agent) log(ctx context.Context, r *tidemarkv1.Recommendation, report *tidemarkv1.ReportScalingRequest) {

@@ -2,6 +2,7 @@ package agent
 
 import (
 	"container/list"
+	"slices"
 
 	"k8s.io/client-go/util/workqueue"
 
@@ -48,7 +49,8 @@ func (a *Agent) allowanceOf(s *service) allowance {
 // it is urgent.
 func (a *Agent) firstQueue(s *service) queue {
 	queues := a.allowanceOf(s)
-	if s.failing && queues != a.rescues && queues != a.surges {
+	isUrgent := queues == a.rescues || queues == a.surges
+	if s.failing && !isUrgent {
 		return queues.retries
 	}
 	return queues.first
@@ -57,8 +59,12 @@ func (a *Agent) firstQueue(s *service) queue {
 // nextQueue returns the queue for a service's next attempt, given the queue of its last one. The service stays under the rate limit
 // until its change has begun. Otherwise all services that failed during an outage of the receiver would change at once afterwards.
 func (a *Agent) nextQueue(s *service, from queue) queue {
-	switch queues := a.allowanceOf(s); {
-	case from != queues.first && from != queues.retries && from != queues.steps: // Only its surge has had a turn.
+	queues := a.allowanceOf(s)
+	if from == a.rescues.retries { // It may be a scale-down that was hurried.
+		from = queues.retries
+	}
+	switch {
+	case !slices.Contains([]queue{queues.first, queues.retries, queues.steps}, from): // Only its surge has had a turn.
 		return queues.first
 	case !s.failing || from == queues.steps:
 		return queues.steps

@@ -22,14 +22,14 @@ const (
 )
 
 // reports tells the server what became of recommendations. The newest report of each service is kept until the server has
-// taken it.
+// taken it, and so is each report of a move, as the history should have all of them.
 type reports struct {
 	client tidemarkv1.RecommendationServiceClient
 	logger *slog.Logger
 	queue  workqueue.TypedRateLimitingInterface[string]
 
 	mu      sync.Mutex
-	waiting map[string]*tidemarkv1.ReportScalingRequest // by service
+	waiting map[string]*tidemarkv1.ReportScalingRequest // by service, and for a move also by replica
 }
 
 func newReports(client tidemarkv1.RecommendationServiceClient, logger *slog.Logger) *reports {
@@ -41,14 +41,18 @@ func newReports(client tidemarkv1.RecommendationServiceClient, logger *slog.Logg
 }
 
 func (r *reports) add(report *tidemarkv1.ReportScalingRequest) {
+	key, isMove := report.GetService(), report.GetMovedReplica() != ""
+	if isMove {
+		key += " " + report.GetMovedReplica()
+	}
 	r.mu.Lock()
-	r.waiting[report.GetService()] = report
+	r.waiting[key] = report
 	r.mu.Unlock()
-	if report.GetOutcome() == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_DEFERRED {
-		r.queue.AddAfter(report.GetService(), progressDelay)
+	if report.GetOutcome() == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_DEFERRED && !isMove {
+		r.queue.AddAfter(key, progressDelay)
 		return
 	}
-	r.queue.Add(report.GetService())
+	r.queue.Add(key)
 }
 
 // run sends reports until the queue is shut down and everything has been tried once more, or ctx ends.
@@ -58,26 +62,26 @@ func (r *reports) run(ctx context.Context) {
 		senders.Go(func() { r.sendQueued(ctx) })
 	}
 	senders.Wait()
-	for service := range r.waiting { // those that the server could not take before
-		r.send(ctx, service)
+	for key := range r.waiting { // those that the server could not take before
+		r.send(ctx, key)
 	}
 }
 
 func (r *reports) sendQueued(ctx context.Context) {
 	for {
-		service, stopped := r.queue.Get()
+		key, stopped := r.queue.Get()
 		if stopped {
 			return
 		}
-		r.send(ctx, service)
-		r.queue.Done(service)
+		r.send(ctx, key)
+		r.queue.Done(key)
 	}
 }
 
-// send sends the report of a service. If the server cannot take it now, it is tried again later.
-func (r *reports) send(ctx context.Context, service string) {
+// send sends the report that waits under a key. If the server cannot take it now, it is tried again later.
+func (r *reports) send(ctx context.Context, key string) {
 	r.mu.Lock()
-	report := r.waiting[service]
+	report := r.waiting[key]
 	r.mu.Unlock()
 	if report == nil {
 		return
@@ -89,15 +93,15 @@ func (r *reports) send(ctx context.Context, service string) {
 	switch status.Code(err) {
 	case codes.OK:
 	case codes.InvalidArgument, codes.NotFound, codes.FailedPrecondition, codes.PermissionDenied:
-		r.logger.WarnContext(ctx, "the server refused a report", "service", service, "revision", report.GetRevision(), "error", err)
+		r.logger.WarnContext(ctx, "the server refused a report", "service", report.GetService(), "revision", report.GetRevision(), "error", err)
 	default: // also Unimplemented, which is a proxy's 404
-		r.queue.AddRateLimited(service)
+		r.queue.AddRateLimited(key)
 		return
 	}
-	r.queue.Forget(service)
+	r.queue.Forget(key)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.waiting[service] == report {
-		delete(r.waiting, service)
+	if r.waiting[key] == report {
+		delete(r.waiting, key)
 	}
 }

@@ -36,7 +36,19 @@ type Note struct {
 	Temporary bool `json:"temporary,omitempty"`
 	// TemporaryFailure is a kubelet's refusal to add such CPU, or to take back a Boost.
 	TemporaryFailure *Failure `json:"temporaryFailure,omitempty"`
+	// FixedCPU has the nodes that have refused to take back a Boost, as a kubelet with the static CPU manager does.
+	FixedCPU *Failure `json:"fixedCPU,omitempty"`
+
+	// Ahead says that the node of a running pod has no room for Size. New pods get it all the same, as they may run elsewhere.
+	Ahead bool `json:"ahead,omitempty"`
+	// LimitAlone says that a pod's memory limit has risen above a request that it equalled, as its node had no room for the request.
+	LimitAlone bool `json:"limitAlone,omitempty"`
+	// Refusal is a raise in place that some kubelets had no room for. It holds only for their nodes, and only briefly.
+	Refusal *Failure `json:"refusal,omitempty"`
 }
+
+// IsAhead returns Ahead, or false for nil.
+func (n *Note) IsAhead() bool { return n != nil && n.Ahead }
 
 // Rollback is what the pod template had before a rollout of the agent that has not finished.
 type Rollback struct {
@@ -51,13 +63,17 @@ type Failure struct {
 	Until  metav1.Time                 `json:"until"`
 	// Nodes are those that have refused the size in place. There are none if new pods could not start with it.
 	Nodes []string `json:"nodes,omitempty"`
+	// NoNodeSince is when a new pod with the size found no node, if that was the failure. It ends as soon as a node has room.
+	NoNodeSince *metav1.Time `json:"noNodeSince,omitempty"`
+	// SeemedToFit says that a node seemed to have room even then, so the scheduler knew better. Only a new node ends such a failure.
+	SeemedToFit bool `json:"seemedToFit,omitempty"`
 }
 
 // checkedNote has all places of a Note that hold quantities. Anybody who owns a workload can write its annotations.
 type checkedNote struct {
-	Size, Template, Origin, Previous CheckedResources
-	Rollback                         struct{ Resources CheckedResources }
-	Failure, TemporaryFailure        struct{ Size CheckedResources }
+	Size, Template, Origin, Previous             CheckedResources
+	Rollback                                     struct{ Resources CheckedResources }
+	Failure, TemporaryFailure, FixedCPU, Refusal struct{ Size CheckedResources }
 }
 
 // IsOn reports whether a node has refused the size.

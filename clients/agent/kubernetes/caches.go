@@ -29,6 +29,11 @@ func (k builtInKind) rights() []right {
 	return []right{{"list", k.group, k.resource}, {"watch", k.group, k.resource}}
 }
 
+// isForbidden reports whether one of the rights to watch a kind is missing.
+func (k builtInKind) isForbidden(missing []right) bool {
+	return slices.ContainsFunc(k.rights(), func(r right) bool { return slices.Contains(missing, r) })
+}
+
 // caches are the pods and workloads of a namespace or of the whole cluster. They are a reader once they are synced.
 type caches struct {
 	controller *Controller
@@ -37,9 +42,7 @@ type caches struct {
 
 // startCaches runs informers until ctx ends. It returns nil if the agent lacks rights that it needs for them.
 func (k *Controller) startCaches(ctx context.Context, running *sync.WaitGroup, namespace string, missing []right) *caches {
-	isForbidden := func(kind builtInKind) bool {
-		return slices.ContainsFunc(kind.rights(), func(r right) bool { return slices.Contains(missing, r) })
-	}
+	isForbidden := func(kind builtInKind) bool { return kind.isForbidden(missing) }
 	if slices.ContainsFunc([]builtInKind{podKind, builtInKinds[plan.StatefulSet], builtInKinds[plan.Deployment]}, isForbidden) {
 		return nil
 	}
@@ -53,7 +56,6 @@ func (k *Controller) startCaches(ctx context.Context, running *sync.WaitGroup, n
 			Indexers: cache.Indexers{
 				byWorkload:           func(object any) ([]string, error) { return []string{c.keyOf(object).path()}, nil },
 				cache.NamespaceIndex: cache.MetaNamespaceIndexFunc,
-				byNode:               nodeOf,
 				byBoost:              boostedNamespace,
 			},
 			Subject: subject, Remedy: "apply examples/kubernetes/base/rbac.yaml",
@@ -72,13 +74,6 @@ func (k *Controller) startCaches(ctx context.Context, running *sync.WaitGroup, n
 	return c
 }
 
-func nodeOf(object any) ([]string, error) {
-	if pod, ok := object.(*corev1.Pod); ok && pod.Spec.NodeName != "" {
-		return []string{pod.Spec.NodeName}, nil
-	}
-	return nil, nil
-}
-
 func boostedNamespace(object any) ([]string, error) {
 	if pod, ok := object.(*corev1.Pod); ok && len(boostedContainers(pod)) > 0 {
 		return []string{pod.Namespace}, nil
@@ -89,21 +84,10 @@ func boostedNamespace(object any) ([]string, error) {
 // watches reports whether the workloads of a kind are reconciled. The caches may be nil.
 func (c *caches) watches(kind string) bool {
 	builtIn, ok := builtInKinds[kind]
-	return c != nil && (!ok || c.informers[builtIn] != nil)
-}
-
-// podsOn returns all pods on some nodes. The caches may be nil.
-func (c *caches) podsOn(nodes map[string]bool) (found []*corev1.Pod) {
 	if c == nil {
-		return nil
+		return false
 	}
-	for node := range nodes {
-		objects, _ := c.informers[podKind].ByIndex(byNode, node) // It fails only for an unknown index.
-		for _, object := range objects {
-			found = append(found, object.(*corev1.Pod))
-		}
-	}
-	return found
+	return !ok || c.informers[builtIn] != nil
 }
 
 // serve gives the caches to a namespace once they are synced. Its workloads are reconciled then, and once more when ctx ends, which
@@ -142,7 +126,8 @@ func (c *caches) OnAdd(object any, isInitial bool) {
 		c.controller.admission.checkCalled(pod)
 		c.controller.boosted.Delete(c.keyOf(pod))
 	}
-	if isPod && len(boostedContainers(pod)) > 0 && c.controller.covers(pod.Namespace) {
+	isBoosted := isPod && len(boostedContainers(pod)) > 0
+	if isBoosted && c.controller.covers(pod.Namespace) {
 		c.controller.follow(pod.Namespace) // The boost has to end even if no recommendation arrives.
 	}
 	c.OnUpdate(nil, object)
@@ -161,6 +146,7 @@ func (c *caches) OnUpdate(old, object any) {
 	oldPod, _ := old.(*corev1.Pod)
 	pod, _ := object.(*corev1.Pod)
 	c.controller.cgroups.Observe(oldPod, pod, time.Now())
+	c.controller.room.neighbours.observe(oldPod, pod)
 	if object == nil {
 		object = old
 	}
@@ -235,7 +221,11 @@ func strip(object runtime.Object) runtime.Object {
 		stripWorkload(&object.ObjectMeta, &object.Spec.JobTemplate.Spec.Template)
 	case *corev1.Pod:
 		stripMeta(&object.ObjectMeta)
+		placement := object.Spec
 		stripSpec(&object.Spec)
+		if placement.NodeName == "" { // Lent CPU makes room for it only on a node that it may run on.
+			object.Spec.NodeSelector, object.Spec.Affinity, object.Spec.Tolerations = placement.NodeSelector, placement.Affinity, placement.Tolerations
+		}
 		stripStatus(object)
 		maps.DeleteFunc(object.Annotations, func(key, _ string) bool {
 			return !strings.HasPrefix(key, kube.BoostPrefix) && !strings.HasPrefix(key, kube.InitPrefix)
@@ -261,15 +251,27 @@ func stripMeta(meta *metav1.ObjectMeta) {
 func stripKeys(all map[string]string) map[string]string {
 	kept := map[string]string{}
 	for key, value := range all {
-		if strings.Contains(key, "tidemark.dev/") || key == plan.ContainerAnnotation || strings.HasSuffix(key, operator.HashLabelSuffix) {
+		switch {
+		case strings.Contains(key, "tidemark.dev/"), key == plan.ContainerAnnotation, strings.HasSuffix(key, operator.HashLabelSuffix):
 			kept[key] = value
 		}
 	}
 	return kept
 }
 
+// anyAffinity stands for the affinity of a pod. The scope of a quota depends on whether there is one.
+var anyAffinity = &corev1.Affinity{}
+
 func stripSpec(spec *corev1.PodSpec) {
-	*spec = corev1.PodSpec{NodeName: spec.NodeName, Resources: spec.Resources, Containers: spec.Containers, InitContainers: spec.InitContainers}
+	var affinity *corev1.Affinity
+	if spec.Affinity != nil {
+		affinity = anyAffinity
+	}
+	*spec = corev1.PodSpec{
+		NodeName: spec.NodeName, Resources: spec.Resources, Containers: spec.Containers, InitContainers: spec.InitContainers, Overhead: spec.Overhead,
+		Priority: spec.Priority, PriorityClassName: spec.PriorityClassName, RestartPolicy: spec.RestartPolicy,
+		ActiveDeadlineSeconds: spec.ActiveDeadlineSeconds, Affinity: affinity,
+	}
 	for _, containers := range [][]corev1.Container{spec.Containers, spec.InitContainers} {
 		for i, c := range containers {
 			containers[i] = corev1.Container{Name: c.Name, Resources: c.Resources, ResizePolicy: c.ResizePolicy, RestartPolicy: c.RestartPolicy}
@@ -280,13 +282,15 @@ func stripSpec(spec *corev1.PodSpec) {
 func stripStatus(pod *corev1.Pod) {
 	s := &pod.Status
 	*s = corev1.PodStatus{
-		Phase: s.Phase, ObservedGeneration: s.ObservedGeneration, Conditions: s.Conditions,
+		Phase: s.Phase, ObservedGeneration: s.ObservedGeneration, Conditions: s.Conditions, NominatedNodeName: s.NominatedNodeName,
 		ContainerStatuses: s.ContainerStatuses, InitContainerStatuses: s.InitContainerStatuses,
 	}
 	for _, statuses := range [][]corev1.ContainerStatus{s.ContainerStatuses, s.InitContainerStatuses} {
 		for i, c := range statuses {
 			// Resources are the largest part of what is kept, and nearly always those of the spec.
-			if spec := plan.FindContainer(&pod.Spec, c.Name); spec != nil && c.Resources != nil && plan.SameResources(spec.Resources, *c.Resources) {
+			spec := plan.FindContainer(&pod.Spec, c.Name)
+			hasBoth := spec != nil && c.Resources != nil
+			if hasBoth && plan.SameResources(spec.Resources, *c.Resources) {
 				c.Resources = &spec.Resources
 			}
 			statuses[i] = corev1.ContainerStatus{

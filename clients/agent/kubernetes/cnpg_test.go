@@ -51,6 +51,7 @@ func TestCloudNativePG(t *testing.T) {
 	startCloudNativePG(t)
 	for name, test := range map[string]func(*testing.T){
 		"a rescue deletes no pod":           rescueDeletesNoInstance,
+		"a move costs no healthy instance":  moveCostsNoHealthyInstance,
 		"a surge deletes no pod":            surgeDeletesNoInstance,
 		"nor under the agent of 0.3.0":      releasedAgentRestartsNothingForASurge,
 		"a boost deletes no pod":            boostDeletesNoInstance,
@@ -85,6 +86,22 @@ func rescueDeletesNoInstance(t *testing.T) {
 
 	d.patch(`{"metadata": {"annotations": {"cnpg.io/hibernation": "on"}}}`)
 	d.await(d.recommend(0, 4, 5, allowing(restart)), "is paused")
+}
+
+func moveCostsNoHealthyInstance(t *testing.T) {
+	d := newCluster(t, switchover)
+	before, primary := d.podUIDs(), d.statusOf("currentPrimary")
+	d.killOnFullNode("db-2/postgres", 3<<30)
+	d.recommend(0, 2, 3, afterKill)
+	require.Eventually(t, func() bool { return d.readyPods() == 3 }, patience, 100*time.Millisecond)
+	d.awaitHealthy()
+
+	after := d.podUIDs()
+	require.NotEqual(t, before[1], after[1])
+	require.Equal(t, []types.UID{before[0], before[2]}, []types.UID{after[0], after[2]})
+	require.Equal(t, "1 3Gi 2 3Gi", describe(resourcesOf(d.pods()[1], "postgres")))
+	require.Equal(t, primary, d.statusOf("currentPrimary"))
+	d.requireDeclared("2Gi")
 }
 
 func rescuedSizeSurvivesARevert(t *testing.T) {

@@ -9,7 +9,6 @@ import (
 	"runtime/debug"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -54,8 +53,9 @@ type Options struct {
 }
 
 // Controller applies recommendations with an Actuator, and watches the workloads afterwards: it gives new pods the applied size,
-// repairs resizes that did not take, and restores the last size that ran if new pods cannot start. It implements
-// agent.Controller and agent.Sizer.
+// repairs resizes that did not take, takes back lent CPU that other pods need, moves replicas that cannot get their memory where they
+// are, and restores the last size that ran if new pods cannot start. It implements
+// agent.Mediator and agent.Sizer.
 type Controller struct {
 	actuator *Actuator
 	options  Options
@@ -68,7 +68,8 @@ type Controller struct {
 	cgroups         *plan.Cgroups
 	admission       *admission // nil without a webhook
 	actions         *prometheus.CounterVec
-	nodes           atomic.Pointer[nodeList]
+	nodes           nodeCache
+	room            *room
 	newNamespace    chan struct{}
 
 	mu         sync.Mutex
@@ -112,10 +113,11 @@ func NewController(actuator *Actuator, options Options) *Controller {
 		workloads:    map[string]*workloadState{},
 		actions: options.Monitor.Metrics().NewCounterVec(prometheus.CounterOpts{
 			Name: "tidemark_agent_pod_actions_total",
-			Help: "Actions of the Kubernetes agent to keep pods at the applied size: admit, resize, nudge, replace or restore.",
+			Help: "Actions of the Kubernetes agent to keep pods at the applied size: admit, resize, nudge, replace, restore, give_way or move.",
 		}, []string{"action"}),
 	}
-	for _, action := range []string{"admit", "resize", "nudge", "replace", "restore"} {
+	k.room = newRoom(k)
+	for _, action := range []string{"admit", "resize", "nudge", "replace", "restore", "give_way", "move"} {
 		k.actions.WithLabelValues(action)
 	}
 	if options.Admission != nil && !actuator.DryRun {
@@ -136,6 +138,7 @@ func (k *Controller) Run(ctx context.Context, paused func() agent.Pause) error {
 	context.AfterFunc(ctx, k.queue.ShutDown)
 	group.Go(func() error { return k.runNamespaces(ctx) })
 	group.Go(func() error { return k.keepUpGroups(ctx) })
+	group.Go(func() error { return k.room.run(ctx) })
 	if k.admission != nil {
 		group.Go(func() error { return k.admission.serve(ctx) })
 		group.Go(func() error { return k.admission.register(ctx) })
@@ -174,8 +177,11 @@ func (k *Controller) work(ctx context.Context) error {
 }
 
 func (k *Controller) enqueue(key workloadKey) {
+	if k.actuator.DryRun || key.name == "" {
+		return
+	}
 	for _, kind := range key.kinds() {
-		if !k.actuator.DryRun && key.name != "" && k.actuator.supports(kind) {
+		if k.actuator.supports(kind) {
 			k.queue.Add(workloadKey{key.namespace, kind, key.name})
 		}
 	}
@@ -189,14 +195,18 @@ func (*Controller) AppliesTemporaryCPU() bool { return true }
 
 // hasOtherTarget reports whether a newer recommendation replaces the target of an older one, also if only in the CPU limit.
 func hasOtherTarget(older, newer *tidemarkv1.Recommendation) bool {
+	if model.Differs(older.GetTarget(), newer.GetTarget()) {
+		return true
+	}
 	movesLimit := model.CPULimitChange(older) != 0 || model.CPULimitChange(newer) != 0
-	return model.Differs(older.GetTarget(), newer.GetTarget()) || movesLimit && older.GetTargetLimits().GetCpuMillis() != newer.GetTargetLimits().GetCpuMillis()
+	return movesLimit && older.GetTargetLimits().GetCpuMillis() != newer.GetTargetLimits().GetCpuMillis()
 }
 
 // Observe remembers the latest recommendation of a service, and reports whether it is for this cluster and these namespaces.
 func (k *Controller) Observe(service string, r *tidemarkv1.Recommendation) bool {
 	key := k.actuator.locate(r)
-	if !k.covers(key.namespace) || model.IsHiddenKind(key.kind) || !model.MayApply(r, k.options.Cluster, k.actuator.tenantOf(key.namespace)) {
+	isOurs := k.covers(key.namespace) && model.MayApply(r, k.options.Cluster, k.actuator.tenantOf(key.namespace))
+	if !isOurs || model.IsHiddenKind(key.kind) {
 		if old := k.latest(service); old != nil {
 			k.recommendations.Delete(service)
 			k.retargeted.Delete(service)
@@ -218,7 +228,10 @@ func (k *Controller) Observe(service string, r *tidemarkv1.Recommendation) bool 
 }
 
 func (k *Controller) covers(namespace string) bool {
-	return namespace != "" && (len(k.options.Namespaces) == 0 || slices.Contains(k.options.Namespaces, namespace))
+	if len(k.options.Namespaces) == 0 {
+		return namespace != ""
+	}
+	return slices.Contains(k.options.Namespaces, namespace)
 }
 
 // checkCluster returns an error if a recommendation that Observe has accepted may still be for another cluster.
@@ -251,7 +264,10 @@ func (k *Controller) recommendationsOf(w *plan.Workload) map[string]*tidemarkv1.
 	for _, item := range items {
 		r := item.(*tidemarkv1.Recommendation)
 		container, err := k.actuator.containerFor(w, r)
-		if err == nil && k.checkCluster(r) == nil && slices.Contains(k.actuator.locate(r).kinds(), w.Kind) {
+		if err != nil || k.checkCluster(r) != nil {
+			continue
+		}
+		if slices.Contains(k.actuator.locate(r).kinds(), w.Kind) {
 			found[container] = r
 		}
 	}
@@ -260,7 +276,7 @@ func (k *Controller) recommendationsOf(w *plan.Workload) map[string]*tidemarkv1.
 
 // describe adds what only a Controller knows to a snapshot.
 func (k *Controller) describe(s *plan.Snapshot) {
-	s.Cgroups = k.cgroups.Stale(s.Pods, time.Now())
+	s.Cgroups, s.Shares = k.cgroups.Stale(s.Pods, time.Now()), k.room.shares.Load()
 	s.Agent.Started, s.Agent.Pause = k.status()
 	if k.admission != nil {
 		s.Agent.Webhook = plan.WebhookStarting
@@ -330,6 +346,9 @@ func (k *Controller) apply(ctx context.Context, r *tidemarkv1.Recommendation, st
 	id := serviceID{s.Workload.Kind, s.Container}
 	s.History = state.services[id].history
 	size, limits, err := s.apply(ctx)
+	if !s.History.HasSameHolders(state.services[id].history) { // Only a reconciliation renews the agent's warnings.
+		k.enqueue(keyOf(s.Workload))
+	}
 	next := serviceState{history: s.History}
 	if err != nil && !isRefused(err) {
 		next.pending = r.GetTarget()
@@ -347,6 +366,7 @@ func (k *Controller) reconcile(ctx context.Context, key workloadKey, state *work
 	if len(services) == 0 {
 		maps.DeleteFunc(state.services, func(id serviceID, _ serviceState) bool { return id.kind == key.kind })
 	}
+	k.room.keepStakes(key, services)
 	again := plan.Never
 	var failures, problems, warnings error
 	for _, service := range services {
@@ -388,10 +408,12 @@ func (k *Controller) findServices(ctx context.Context, key workloadKey) (service
 		return nil, nil
 	}
 	w, err := from.getWorkload(ctx, key)
-	if err != nil && !apierrors.IsNotFound(err) && !isRefused(err) {
+	switch {
+	case apierrors.IsNotFound(err), isRefused(err): // Apply reports a refusal.
+		return nil, nil
+	case err != nil:
 		return nil, err
-	}
-	if mayChange := err == nil && !w.IsAsleep() && w.CheckOwnership() == nil; !mayChange { // Apply reports a refusal.
+	case w.IsAsleep(), w.CheckOwnership() != nil:
 		return nil, nil
 	}
 	pods, err := from.listPods(ctx, w)
@@ -414,8 +436,11 @@ func (k *Controller) Size(ctx context.Context, service string) (*tidemarkv1.Size
 	defer cancel()
 	r := k.latest(service)
 	namespace := k.namespace(k.actuator.locate(r).namespace)
-	if err := k.checkCluster(r); err != nil || r == nil || namespace == nil {
+	if err := k.checkCluster(r); err != nil {
 		return nil, err
+	}
+	if r == nil || namespace == nil {
+		return nil, nil
 	}
 	namespace.awaitFirstList(ctx)
 	switch from := namespace.caches.Load(); {
@@ -435,16 +460,23 @@ func (k *Controller) withWorkload(ctx context.Context, key workloadKey, step fun
 	defer cancel()
 	state := k.lock(key)
 	defer k.unlock(key, state)
+	if panicked := k.confinePanic(ctx, "the workload "+key.path(), func() { err = step(ctx, state) }); panicked != nil {
+		return panicked
+	}
+	return err
+}
+
+// confinePanic calls a function. If that panics, it returns an error, which the status shows until the next call for the subject.
+func (k *Controller) confinePanic(ctx context.Context, subject string, call func()) (err error) {
 	defer func() {
-		var problem error
 		if cause := recover(); cause != nil {
-			err = fmt.Errorf("the agent has panicked at the workload %s, which is a bug: %v", key.path(), cause)
-			problem = err
+			err = fmt.Errorf("the agent has panicked at %s, which is a bug: %v", subject, cause)
 			k.actuator.Logger.ErrorContext(ctx, "recovered from a panic", "error", err, "stack", string(debug.Stack()))
 		}
-		k.options.Monitor.SetProblem("panic at "+key.path(), problem)
+		k.options.Monitor.SetProblem("panic at "+subject, err)
 	}()
-	return step(ctx, state)
+	call()
+	return nil
 }
 
 func (k *Controller) lock(key workloadKey) *workloadState {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -28,7 +29,10 @@ const (
 )
 
 // countedActions are the values of the label of tidemark_agent_pod_actions_total.
-var countedActions = map[plan.Event]string{plan.SizedNewPod: "resize", plan.Nudged: "nudge", plan.Replaced: "replace", plan.Restored: "restore"}
+var countedActions = map[plan.Event]string{
+	plan.SizedNewPod: "resize", plan.Nudged: "nudge", plan.Replaced: "replace", plan.Restored: "restore",
+	plan.GaveWay: "give_way", plan.Moved: "move",
+}
 
 // object is a part of a patch.
 type object = map[string]any
@@ -43,13 +47,27 @@ func (s *step) execute(ctx context.Context, action plan.Action) (int, error) {
 			s.controller.cgroups.CountNudge(resize.Pod, time.Now())
 		}
 	}
+	if action.Notice != "" && !s.actuator.DryRun {
+		s.actuator.createEvent(ctx, s.Workload, plan.NodeFull, "container "+s.Container+": "+action.Notice)
+	}
 	if len(action.Writes) > 0 {
 		s.actuator.record(ctx, s.Workload, action.Event, "container "+s.Container+": "+action.Reason)
-		if label := countedActions[action.Event]; label != "" && s.controller != nil && !s.actuator.DryRun {
-			s.controller.actions.WithLabelValues(label).Inc()
-		}
+		s.count(&action)
 	}
 	return len(action.Writes), nil
+}
+
+// count tells the metrics of an action that has been made, and the server if it has moved a pod.
+func (s *step) count(action *plan.Action) {
+	if s.controller == nil || s.actuator.DryRun {
+		return
+	}
+	if label := countedActions[action.Event]; label != "" {
+		s.controller.actions.WithLabelValues(label).Inc()
+	}
+	if host := s.controller.room.host.Load(); host != nil && action.MovedPod != "" {
+		host.ReportMove(s.Recommendation, action.MovedPod, action.Reason)
+	}
 }
 
 // record logs what the agent has done, and tells those who look at the workload by an Event.
@@ -59,13 +77,20 @@ func (a *Actuator) record(ctx context.Context, w *plan.Workload, reason plan.Eve
 		return
 	}
 	a.Logger.InfoContext(ctx, "changed a workload", "workload", w.String(), "change", message)
+	a.createEvent(ctx, w, reason, message)
+}
+
+// warnings are the reasons of the Events whose type is Warning.
+var warnings = []plan.Event{plan.Restored, plan.TookBackResize, plan.Moved, plan.NodeFull}
+
+func (a *Actuator) createEvent(ctx context.Context, w *plan.Workload, reason plan.Event, message string) {
 	event := &corev1.Event{
 		ObjectMeta:     metav1.ObjectMeta{GenerateName: w.Name + "-"},
 		InvolvedObject: corev1.ObjectReference{APIVersion: w.APIVersion, Kind: w.Kind, Namespace: w.Namespace, Name: w.Name, UID: w.UID},
 		Type:           corev1.EventTypeNormal, Reason: string(reason), Message: message, Source: corev1.EventSource{Component: fieldManager},
 		Count: 1, FirstTimestamp: metav1.Now(), LastTimestamp: metav1.Now(),
 	}
-	if reason == plan.Restored || reason == plan.TookBackResize {
+	if slices.Contains(warnings, reason) {
 		event.Type = corev1.EventTypeWarning
 	}
 	ctx, cancel := context.WithTimeout(ctx, eventTimeout)
@@ -77,9 +102,11 @@ func (a *Actuator) record(ctx context.Context, w *plan.Workload, reason plan.Eve
 
 // isRejection reports whether a write has certainly not been made, and would not be if it were simply repeated.
 func isRejection(err error) bool {
-	_, isExplained := errors.AsType[*agent.Error](err)
+	if _, isExplained := errors.AsType[*agent.Error](err); isExplained {
+		return true
+	}
 	answer, ok := errors.AsType[*apierrors.StatusError](err)
-	return isExplained || ok && answer.Status().Code < http.StatusInternalServerError
+	return ok && answer.Status().Code < http.StatusInternalServerError
 }
 
 func (s *step) write(ctx context.Context, write plan.Write) error {
@@ -128,11 +155,15 @@ func (s *step) resizePod(ctx context.Context, write plan.ResizePod) error {
 	switch {
 	case apierrors.IsNotFound(err):
 		return wait(plan.PollInterval, "resize the pod %s: it is gone, or the API server is older than Kubernetes 1.33: %w", pod.Name, err)
-	case err == nil && !plan.SizeOf(plan.FindContainer(&patched.Spec, write.Container).Resources).Has(plan.SizeOf(write.Resources)):
-		return refuse("the pod %s did not get the requested size: a webhook changed it", pod.Name)
-	default:
+	case err != nil:
 		return err
 	}
+	for _, container := range slices.Concat(patched.Spec.Containers, patched.Spec.InitContainers) {
+		if container.Name == write.Container && !plan.SizeOf(container.Resources).Has(plan.SizeOf(write.Resources)) {
+			return refuse("the pod %s did not get the requested size: a webhook changed it", pod.Name)
+		}
+	}
+	return nil
 }
 
 // evictPod tries a dry run first if it has to know that the API server calls the webhook.

@@ -141,10 +141,11 @@ func (a *Actuator) stepFor(k *Controller, service plan.Service) *step {
 func (s *step) run(ctx context.Context) (plan.Action, error) {
 	for {
 		action := plan.Next(&s.Snapshot, time.Now())
-		if s.Constraints == nil && (action.NeedsConstraints || len(action.Writes) > 0) {
-			if err := s.readAgain(ctx); err != nil {
-				return action, err
-			}
+		hasRead, err := s.readWhatIsNeeded(ctx, &action)
+		if err != nil {
+			return action, err
+		}
+		if hasRead {
 			continue
 		}
 		if err := action.Rejection(s.Rejections); err != nil {
@@ -153,6 +154,7 @@ func (s *step) run(ctx context.Context) (plan.Action, error) {
 		written, err := s.execute(ctx, action)
 		if err == nil {
 			s.History = action.History
+			s.shareStake(action.Stake)
 		}
 		if !isRejection(err) {
 			return action, err
@@ -161,6 +163,33 @@ func (s *step) run(ctx context.Context) (plan.Action, error) {
 		if written > 0 {
 			s.Constraints = nil
 		}
+	}
+}
+
+// readWhatIsNeeded adds to the snapshot what an action has lacked, and reports whether that was anything.
+func (s *step) readWhatIsNeeded(ctx context.Context, action *plan.Action) (bool, error) {
+	if s.Constraints == nil {
+		if !action.NeedsConstraints && len(action.Writes) == 0 {
+			return false, nil
+		}
+		return true, s.readAgain(ctx)
+	}
+	if action.NeedsAllPods {
+		s.readAllPods()
+	}
+	if len(action.NeedsVolumes) > 0 {
+		s.readVolumes(ctx, action.NeedsVolumes)
+	}
+	return action.NeedsAllPods || len(action.NeedsVolumes) > 0, nil
+}
+
+// shareStake enters the service into the contests for room. It needs a workload that is watched, or the stake would never be renewed.
+func (s *step) shareStake(stake plan.Stake) {
+	if s.controller == nil || s.actuator.DryRun {
+		return
+	}
+	if s.controller.cachesOf(s.Workload.Namespace).watches(s.Workload.Kind) {
+		s.controller.room.setStake(keyOf(s.Workload), s.Container, stake)
 	}
 }
 

@@ -49,6 +49,7 @@ func (k *Controller) rights() []right {
 		{"list", "", "resourcequotas"},
 		{"create", "", "events"},
 		{"list", "", "events"},
+		{"get", "", "persistentvolumeclaims"},
 		{"get", "batch", "jobs"},
 	}...)
 	for _, kind := range k.actuator.Operators.enabled() {
@@ -150,6 +151,11 @@ func (k *Controller) runNamespaces(ctx context.Context) error {
 	var cluster *caches
 	if len(k.options.Namespaces) != 1 {
 		cluster = k.startCaches(ctx, &running, metav1.NamespaceAll, missing)
+	}
+	if cluster != nil {
+		k.room.neighbours.allPods.Store(cluster.informers[podKind])
+	} else if !podKind.isForbidden(missing) {
+		k.watchAllPods(ctx, &running)
 	}
 	for {
 		k.mu.Lock()

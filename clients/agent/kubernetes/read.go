@@ -231,55 +231,10 @@ func (s *step) readVerticalAutoscaler(ctx context.Context) error {
 	}
 	for _, autoscaler := range list.Items {
 		target, mode, named := autoscaler.Spec.TargetRef, autoscaler.Spec.UpdatePolicy.UpdateMode, autoscaler.Spec.Recommenders
-		if s.Workload.IsTarget(target.Kind, target.Name) && mode != "Off" && mode != "Initial" {
+		resizesPods := mode != "Off" && mode != "Initial"
+		if s.Workload.IsTarget(target.Kind, target.Name) && resizesPods {
 			s.Constraints.Vertical = &kube.Autoscaler{Name: autoscaler.Metadata.Name, Follows: len(named) > 0 && named[0].Name == kube.Recommender}
 		}
-	}
-	return nil
-}
-
-// nodeList is the nodes at a time, with only what the planner reads.
-type nodeList struct {
-	items []corev1.Node
-	names map[string]bool
-	time  time.Time
-}
-
-// readNodes reads the nodes, and the pods beside the workload's that the caches have. Listing thousands of nodes takes a while, so a
-// Controller keeps them for a minute, or for a few seconds if one is missing.
-func (s *step) readNodes(ctx context.Context) error {
-	nodes, k := &nodeList{}, s.controller
-	if k != nil {
-		nodes = cmp.Or(k.nodes.Load(), nodes)
-	}
-	isUnknown := func(pod corev1.Pod) bool { return pod.Spec.NodeName != "" && !nodes.names[pod.Spec.NodeName] }
-	if age := time.Since(nodes.time); age > time.Minute || age > plan.PollInterval && slices.ContainsFunc(s.Pods, isUnknown) {
-		list, err := s.actuator.Client.CoreV1().Nodes().List(ctx, metav1.ListOptions{ResourceVersion: "0"})
-		if err != nil {
-			return unlessForbidden(err)
-		}
-		nodes = &nodeList{items: []corev1.Node{}, names: map[string]bool{}, time: time.Now()}
-		for _, node := range list.Items {
-			nodes.names[node.Name] = true
-			nodes.items = append(nodes.items, corev1.Node{
-				ObjectMeta: metav1.ObjectMeta{Name: node.Name, Labels: node.Labels},
-				Spec:       corev1.NodeSpec{Taints: node.Spec.Taints}, Status: corev1.NodeStatus{Allocatable: node.Status.Allocatable},
-			})
-		}
-		if k != nil {
-			k.nodes.Store(nodes)
-		}
-	}
-	s.Constraints.Nodes = nodes.items
-	used := nodes.names // A DaemonSet also needs room on a node whose pod is being replaced.
-	if s.Workload.Kind != plan.DaemonSet {
-		used = map[string]bool{}
-		for i := range s.Pods {
-			used[s.Pods[i].Spec.NodeName] = true
-		}
-	}
-	if k != nil {
-		s.Constraints.Neighbours = k.cachesOf(s.Workload.Namespace).podsOn(used)
 	}
 	return nil
 }
@@ -344,7 +299,12 @@ func (s *step) readSiblings(ctx context.Context) error {
 	return meta.EachListItem(list, func(item runtime.Object) error {
 		w := plan.NewWorkload(item, resource.Kind)
 		_, owner := w.FindOwner([]*operator.Kind{resource.Kind})
-		if owner == nil || owner.Name != resource.GetName() || owner.UID != "" && owner.UID != resource.GetUID() || w.UID == s.Workload.UID {
+		switch {
+		case owner == nil || owner.Name != resource.GetName():
+			return nil
+		case owner.UID != "" && owner.UID != resource.GetUID(): // It is left from an earlier resource of that name.
+			return nil
+		case w.UID == s.Workload.UID:
 			return nil
 		}
 		s.Constraints.Siblings = append(s.Constraints.Siblings, w)

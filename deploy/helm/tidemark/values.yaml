@@ -131,6 +131,9 @@ agent:
   namespaces: []
   # Only log what would change.
   dryRun: false
+  # Let the agent read the pods of all namespaces, so that it knows what is free on a node and which pods wait for CPU that it has lent
+  # (docs/guides/packed-clusters.md). It can then read their environment variables too.
+  watchAllPods: true
   # The kinds of which the agent may create and delete copies, for policies with groups (docs/guides/replicas.md).
   groups: [] # [deployments, tidbclusters]
   # Operators whose custom resources the agent changes, and gets the rights for (docs/guides/resize.md): altinity-clickhouse,

@@ -28,7 +28,7 @@ rules:
   - apiGroups: [""]
     resources: [pods/resize]
     verbs: [patch]
-  # Replaces a pod that is down because a resize did not take.
+  # Replaces a pod that is down because a resize did not take, or because its node is full.
   - apiGroups: [""]
     resources: [pods/eviction]
     verbs: [create]
@@ -36,6 +36,10 @@ rules:
   - apiGroups: [""]
     resources: [events]
     verbs: [create, list]
+  # Finds the volumes of a pod before it moves that.
+  - apiGroups: [""]
+    resources: [persistentvolumeclaims]
+    verbs: [get]
   # Checks that new pods will be admitted before it replaces any.
   - apiGroups: [""]
     resources: [limitranges, resourcequotas]
@@ -66,15 +70,25 @@ roleRef:
   kind: ClusterRole
   name: tidemark-agent
 ---
-# Nodes are cluster-scoped. The agent gives pods no more than fits on a node.
+# Nodes are shared by all namespaces.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: tidemark-agent-nodes
 rules:
+  # Gives pods no more than fits on a node.
   - apiGroups: [""]
     resources: [nodes]
     verbs: [list]
+  # Moves no pod whose volume is local to its node.
+  - apiGroups: [""]
+    resources: [persistentvolumes]
+    verbs: [get]
+  # Sees what is free on a node, and which pods wait for CPU that it has lent. The agent also works without this rule, as
+  # docs/guides/packed-clusters.md describes.
+  - apiGroups: [""]
+    resources: [pods]
+    verbs: [list, watch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

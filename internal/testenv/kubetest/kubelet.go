@@ -41,6 +41,7 @@ type Kubelet struct {
 	hasIDs  bool
 
 	killsInRuntime bool
+	restartsKilled bool
 }
 
 // addresses counts the addresses of loopback that pods have got.
@@ -145,7 +146,10 @@ func (k *Kubelet) run(ctx context.Context, pod *corev1.Pod) {
 			_, err = pods.UpdateStatus(ctx, pod, metav1.UpdateOptions{})
 		}
 	}
-	if err != nil && ctx.Err() == nil && !apierrors.IsConflict(err) && !apierrors.IsNotFound(err) {
+	if err == nil || ctx.Err() != nil {
+		return
+	}
+	if !apierrors.IsConflict(err) && !apierrors.IsNotFound(err) { // Otherwise another event follows.
 		k.tb.Errorf("play the kubelet of the pod %s: %v", pod.Name, err)
 	}
 }
@@ -173,7 +177,8 @@ func (k *Kubelet) setStatus(pod *corev1.Pod) {
 		pod.Status.ObservedGeneration = pod.Generation
 	}
 	// The real kubelet resizes the running containers of a pod, and with them its cgroup, before it starts those that are down.
-	if len(pod.Status.ContainerStatuses) == 0 || refusal == "" && resizesRunning(pod) {
+	resizesCgroup := refusal == "" && resizesRunning(pod)
+	if len(pod.Status.ContainerStatuses) == 0 || resizesCgroup {
 		k.cgroups[pod.UID] = podLimit(pod)
 	}
 	isPending := false
@@ -195,6 +200,7 @@ func (k *Kubelet) setStatus(pod *corev1.Pod) {
 			default:
 				resize(&container, status)
 			}
+			k.restartIfDueLocked(status)
 			if k.hasIDs {
 				status.ContainerID = fmt.Sprintf("containerd://%x", sha256.Sum256(fmt.Append(nil, pod.UID, status.Name, status.RestartCount)))
 			}
@@ -249,7 +255,8 @@ func restarts(container *corev1.Container, has *corev1.ResourceRequirements) boo
 // setCondition sets a condition that is true, and removes one that is not.
 func setCondition(pod *corev1.Pod, kind corev1.PodConditionType, isTrue bool, reason string) {
 	i := slices.IndexFunc(pod.Status.Conditions, func(c corev1.PodCondition) bool { return c.Type == kind })
-	if isTrue && i >= 0 && pod.Status.Conditions[i].Reason == reason {
+	hasIt := i >= 0 && pod.Status.Conditions[i].Reason == reason
+	if isTrue && hasIt {
 		return
 	}
 	if i >= 0 {

@@ -30,6 +30,28 @@ func (k *Kubelet) KillInRuntime() {
 	k.killsInRuntime = true
 }
 
+// backOff is how long a killed container stays down after RestartKilled.
+const backOff = 2 * time.Second
+
+// RestartKilled has killed containers started again after a moment, so that those without enough memory are in a crash loop.
+func (k *Kubelet) RestartKilled() {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.restartsKilled = true
+}
+
+// restartIfDueLocked starts a killed container again, with the resources that it had. k.mu must be held.
+func (k *Kubelet) restartIfDueLocked(status *corev1.ContainerStatus) {
+	end := status.State.Terminated
+	if !k.restartsKilled || end == nil {
+		return
+	}
+	if time.Since(end.FinishedAt.Time) > backOff {
+		status.LastTerminationState, status.State = status.State, justStarted()
+		status.RestartCount++
+	}
+}
+
 func podLimit(pod *corev1.Pod) int64 {
 	limits := podresource.PodLimits(pod, podresource.PodResourcesOptions{})
 	return limits.Memory().Value()
@@ -40,7 +62,10 @@ func (k *Kubelet) killIfShortLocked(pod *corev1.Pod, status *corev1.ContainerSta
 	need := cmp.Or(k.needs[pod.Name+"/"+status.Name], k.needs[status.Name])
 	running := status.State.Running
 	available := status.Resources.Limits.Memory().Value() - max(0, podLimit(pod)-k.cgroups[pod.UID])
-	if need.bytes == 0 || running == nil || need.bytes <= available || time.Since(running.StartedAt.Time) < need.lifetime {
+	if need.bytes == 0 || need.bytes <= available {
+		return
+	}
+	if running == nil || time.Since(running.StartedAt.Time) < need.lifetime {
 		return
 	}
 	status.State = corev1.ContainerState{Terminated: &corev1.ContainerStateTerminated{

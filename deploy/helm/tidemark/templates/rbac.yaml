@@ -23,10 +23,12 @@
 - {apiGroups: [batch], resources: [jobs], verbs: [get]}
 - {apiGroups: [""], resources: [pods], verbs: [list, watch]}
 - {apiGroups: [""], resources: [pods/resize], verbs: [patch]}
-# Replaces a pod that is down because a resize did not take.
+# Replaces a pod that is down because a resize did not take, or because its node is full.
 - {apiGroups: [""], resources: [pods/eviction], verbs: [create]}
 # Records what it does, and sees when a cluster autoscaler adds a node for a pod.
 - {apiGroups: [""], resources: [events], verbs: [create, list]}
+# Finds the volumes of a pod before it moves that.
+- {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [get]}
 # Checks quotas, other autoscalers and disruption budgets before a change.
 - {apiGroups: [""], resources: [limitranges, resourcequotas], verbs: [list]}
 - {apiGroups: [autoscaling], resources: [horizontalpodautoscalers], verbs: [list]}
@@ -47,6 +49,12 @@
 {{- define "tidemark.rules.nodes" -}}
 # Checks that a larger pod fits on a node.
 - {apiGroups: [""], resources: [nodes], verbs: [list]}
+# Moves no pod whose volume is local to its node.
+- {apiGroups: [""], resources: [persistentvolumes], verbs: [get]}
+{{- if ne (toString .Values.agent.watchAllPods) "false" }}
+# Sees what is free on a node, and which pods wait for CPU that it has lent.
+- {apiGroups: [""], resources: [pods], verbs: [list, watch]}
+{{- end }}
 {{- end }}
 
 {{- define "tidemark.rules.election" -}}

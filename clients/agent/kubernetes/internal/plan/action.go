@@ -41,6 +41,9 @@ const (
 	TookBackResize  Event = "TookBackResize"
 	SizedNewPod     Event = "SizedNewPod"
 	EndedBoost      Event = "EndedBoost"
+	GaveWay         Event = "GaveWay"
+	Moved           Event = "Moved"
+	NodeFull        Event = "NodeFull" // of Action.Notice
 	Nudged          Event = "Nudged"
 	Replaced        Event = "Replaced"
 	Restored        Event = "Restored"
@@ -60,16 +63,26 @@ type Action struct {
 
 	Constraint string  // what has cut the target, such as "LimitRange small"
 	budget     *budget // if that is one
+	cut        *cut    // what it has cut
+	lacksRoom  bool    // it is a node or a quota
+	fullNode   string  // it is this node
 	Remainder  *Action // the refusal with a Constraint in which a change that is under way will end, or nil
 	Cause      error   // of a refusal because something could not be read
 	Delegated  bool    // see agent.Error
 	NotStarted bool    // likewise
 	Size       Size    // what the service has
+	MovedPod   string  // the pod that the writes evict for want of room
 
 	Problem, Warning string // what people should know of the service between changes
+	Notice           string // what they should read as an Event, although nothing is written
+	Stake            Stake
 	History          History
-	// NeedsConstraints says that the snapshot was too little to decide.
+
+	// These say that the snapshot was too little to decide: it needs Constraints at all, those with HasAllNodes, or the volumes of
+	// some claims.
 	NeedsConstraints bool
+	NeedsAllPods     bool
+	NeedsVolumes     []string
 }
 
 func write(event Event, delay time.Duration, reason string, writes ...Write) *Action {
@@ -95,6 +108,8 @@ func delegate(format string, args ...any) *Action {
 func (a *Action) reason() string { return cmp.Or(a, &Action{}).Reason }
 
 func (a *Action) isRefusal() bool { return a != nil && a.Outcome == Refuse }
+
+func (a *Action) isOnFullNode() bool { return a != nil && a.fullNode != "" }
 
 // Rejection returns the error of the first of the action's writes that has been rejected, or nil. The action may be nil.
 func (a *Action) Rejection(rejections map[string]error) error {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"math"
+	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -17,7 +18,7 @@ import (
 func Boost(s *Snapshot, admitted *corev1.Pod, now time.Time) *kube.Boost {
 	p, pod, policy := newPlanner(s, now), newReplica(admitted, s.Container), s.Recommendation.GetStartupBoost()
 	newPods := max(1, p.countMissing())
-	p.pods = []*replica{pod}
+	p.pods, p.isBorrowing = []*replica{pod}, true
 	if !p.mayBoost(pod) {
 		return nil
 	}
@@ -25,7 +26,7 @@ func Boost(s *Snapshot, admitted *corev1.Pod, now time.Time) *kube.Boost {
 		return int64(min(math.Round(float64(millis)*max(1, policy.GetFactor()))+float64(policy.GetCpuMillis()), float64(size.MaxCPUMillis)))
 	}
 	p.target = Size{CPU: pod.cpu.movedTo(Amount{boosted(pod.cpu.Request), boosted(pod.cpu.Limit)})}
-	fitting, _ := p.fit(Size{CPU: pod.cpu}, p.target, func(_ Resource, amount Amount) *Action {
+	fitting, _ := p.fit(nil, Size{CPU: pod.cpu}, p.target, func(_ Resource, amount Amount) *Action {
 		return cmp.Or(p.checkLimitRanges(pod, CPU, amount), p.checkQuotas(nil, newPods, CPU, pod.cpu, amount),
 			p.checkLargestNode(Size{CPU: amount, Memory: pod.size[Memory]}))
 	})
@@ -51,11 +52,31 @@ func (p *planner) mayBoost(pod *replica) bool {
 		return false
 	case restartsFor(pod.container, CPU), p.hasWholeCores(), p.extraFailure() != nil:
 		return false
+	case pod.isGuaranteed() && p.mayRunOnFixedCPU(pod): // It would keep the boost for its whole life.
+		return false
 	case pod.Spec.OS != nil && pod.Spec.OS.Name == corev1.Windows, pod.Spec.NodeSelector[corev1.LabelOSStable] == string(corev1.Windows):
 		return false
+	case w.Operated != nil && w.Resource() == nil: // Nobody knows what its operator does about a resize.
+		return false
 	default:
-		return w.Operated == nil || w.Resource() != nil && !w.Resource().Kind.RestartsStuckResizes
+		return !p.restartsStuckResizes()
 	}
+}
+
+// fixedCPU returns the nodes that have kept a boost of the service, or nil.
+func (p *planner) fixedCPU() *kube.Failure { return p.recent(cmp.Or(p.note, &kube.Note{}).FixedCPU) }
+
+// mayRunOnFixedCPU reports whether a pod may get a node whose kubelet has kept the boost of any service.
+func (p *planner) mayRunOnFixedCPU(pod *replica) bool {
+	own, nodes := cmp.Or(p.fixedCPU(), &kube.Failure{}), p.constraints().Nodes
+	if nodes == nil {
+		return len(own.Nodes) > 0
+	}
+	mayRunOn := nodeFilter(pod.Pod)
+	return slices.ContainsFunc(nodes, func(node corev1.Node) bool {
+		isFixed := own.IsOn(node.Name) || p.Shares.hasFixedCPU(node.Name)
+		return isFixed && mayRunOn(&node)
+	})
 }
 
 // endBoost takes back the boost of the next pod that has started, or that finds no node with it. The pod's annotation has all that

@@ -120,4 +120,8 @@ func TestBoostThatAKubeletKeepsIsNotGivenAgain(t *testing.T) {
 	require.Nil(t, kube.Condition(c.pod("db-0"), corev1.PodResizePending), "it would block a rescue")
 	c.startBoosted(threefold)
 	c.requireCPU(half)
+
+	c.now = c.now.Add(25 * time.Hour) // What the node can do does not change overnight.
+	c.startBoosted(threefold)
+	c.requireCPU(half)
 }

@@ -65,8 +65,9 @@ type cluster struct {
 	fieldOwner     string
 
 	nodes                    []int64 // their memory
-	hidden                   int64   // what pods that the agent cannot see take of each
-	freeCPU, cpuQuota        int64   // in millicores: what each kubelet has for these pods, and a quota of requests
+	nodeFeatures             []string
+	hidden                   int64 // what pods that the agent cannot see take of each
+	freeCPU, cpuQuota        int64 // in millicores: what each kubelet has for these pods, and a quota of requests
 	restartsForCPU, onDelete bool
 	strategy                 appsv1.StatefulSetUpdateStrategyType
 	starting                 bool // new pods do not become ready
@@ -85,6 +86,11 @@ type cluster struct {
 	pods                     []*corev1.Pod
 	generation, uids         int // of the template and of pods
 	history                  plan.History
+	stake                    plan.Stake
+	shares                   *plan.Shares
+	seesAllPods              bool
+	volume                   *plan.Volume // that each pod has
+	changePod                func(*corev1.Pod)
 
 	last        plan.Action  // of the latest step that applied the recommendation
 	writes      []plan.Write // that have succeeded
@@ -152,6 +158,7 @@ func (c *cluster) run(length time.Duration) {
 		if c.recommendation == nil {
 			continue
 		}
+		c.share()
 		if !c.isApplying {
 			c.step(plan.Watching)
 			continue
@@ -159,6 +166,21 @@ func (c *cluster) run(length time.Duration) {
 		c.last = c.step(plan.Applying)
 		c.isApplying = c.last.Outcome != plan.Done
 	}
+}
+
+// share settles the contests of the service, as the agent does between steps.
+func (c *cluster) share() {
+	known := c.snapshot().Constraints
+	shared := &plan.Cluster{
+		Stakes: []plan.Stake{c.stake}, Nodes: known.Nodes, Quotas: known.Quotas, Neighbours: known.Neighbours, SeesAllPods: c.seesAllPods,
+	}
+	for _, pod := range c.pods {
+		shared.Neighbours = append(shared.Neighbours, plan.NeighbourOf(pod))
+	}
+	if c.shares != nil {
+		shared.History = c.shares.History
+	}
+	c.shares = plan.Share(shared, c.now)
 }
 
 // step is the agent's loop.
@@ -181,7 +203,7 @@ func (c *cluster) step(mode plan.Mode) plan.Action {
 			return err != nil
 		})
 		if rejected < 0 {
-			c.history = action.History
+			c.history, c.stake = action.History, action.Stake
 			if len(action.Writes) > 0 {
 				c.t.Logf("%s: %s", c.now.Format(time.TimeOnly), action.Reason)
 			}
@@ -191,15 +213,18 @@ func (c *cluster) step(mode plan.Mode) plan.Action {
 }
 
 func (c *cluster) snapshot() *plan.Snapshot {
-	known := &plan.Constraints{ScaleUps: c.scaleUps, Horizontal: c.autoscalers}
+	known := &plan.Constraints{ScaleUps: c.scaleUps, Horizontal: c.autoscalers, HasAllNodes: true, SeesAllPods: c.seesAllPods}
+	if c.volume != nil {
+		known.Volumes = map[string]plan.Volume{"data": *c.volume}
+	}
 	if c.cpuQuota > 0 {
-		quota := corev1.ResourceQuota{ObjectMeta: metav1.ObjectMeta{Name: "cores"}}
+		quota := corev1.ResourceQuota{ObjectMeta: metav1.ObjectMeta{Namespace: "prod", Name: "cores"}}
 		quota.Spec.Hard, quota.Status.Used = resources(c.cpuQuota, 0, 0, 0).Requests, resources(c.requestedCPU(), 0, 0, 0).Requests
 		known.Quotas = append(known.Quotas, quota)
 	}
 	s := &plan.Snapshot{
 		Service: plan.Service{Workload: c.workload(), Container: c.container(), Recommendation: c.recommendation},
-		Agent:   c.agent, History: c.history, Main: c.container(), IsReported: true, Constraints: known,
+		Agent:   c.agent, History: c.history, Main: c.container(), IsReported: true, Constraints: known, Shares: c.shares,
 	}
 	for _, pod := range c.pods {
 		s.Pods = append(s.Pods, *pod.DeepCopy())
@@ -209,12 +234,16 @@ func (c *cluster) snapshot() *plan.Snapshot {
 	for i, memory := range c.nodes {
 		node := corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: fmt.Sprint(i)}}
 		node.Status.Allocatable = corev1.ResourceList{"cpu": resource.MustParse("64"), "memory": quantity(memory)}
+		node.Status.DeclaredFeatures = c.nodeFeatures
 		known.Nodes = append(known.Nodes, node)
+		if c.seesAllPods && c.hidden > 0 {
+			known.Neighbours = append(known.Neighbours, neighbour("other", node.Name, c.hidden))
+		}
 	}
 	requests, limits := c.used(func(*corev1.Pod) bool { return true })
 	for key, amounts := range map[corev1.ResourceName][2]int64{"requests.memory": {c.quota, requests}, "limits.memory": {c.limitQuota, limits}} {
 		if amounts[0] > 0 {
-			quota := corev1.ResourceQuota{ObjectMeta: metav1.ObjectMeta{Name: "team"}}
+			quota := corev1.ResourceQuota{ObjectMeta: metav1.ObjectMeta{Namespace: "prod", Name: "team"}}
 			quota.Spec.Hard, quota.Spec.ScopeSelector = corev1.ResourceList{key: quantity(amounts[0])}, c.quotaScope
 			quota.Status.Used = corev1.ResourceList{key: *resource.NewQuantity(amounts[1], resource.BinarySI)}
 			known.Quotas = append(known.Quotas, quota)
@@ -224,6 +253,14 @@ func (c *cluster) snapshot() *plan.Snapshot {
 		{Type: corev1.LimitTypeContainer, Min: corev1.ResourceList{"memory": quantity(c.least)}, Max: corev1.ResourceList{"memory": quantity(c.most)}},
 	}}}}
 	return s
+}
+
+// neighbour returns a pod on a node that requests some memory.
+func neighbour(namespace, node string, memory int64) *plan.Neighbour {
+	return plan.NeighbourOf(&corev1.Pod{
+		ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: "idle-" + node},
+		Spec:       corev1.PodSpec{NodeName: node, Containers: []corev1.Container{{Resources: resources(0, 0, memory, 0)}}},
+	})
 }
 
 func (c *cluster) container() string {
@@ -352,7 +389,14 @@ func (c *cluster) write(write plan.Write) error {
 		pod := c.pod(write.Pod.Name)
 		requests, limits := c.used(func(*corev1.Pod) bool { return true })
 		before := pod.DeepCopy()
+		if i := slices.IndexFunc(pod.Spec.InitContainers, func(init corev1.Container) bool { return init.Name == write.Container }); i >= 0 {
+			pod.Spec.InitContainers[i].Resources = write.Resources
+			return nil
+		}
 		pod.Spec.Containers[0].Resources = write.Resources
+		if isGuaranteed(pod) != isGuaranteed(before) {
+			require.Fail(c.t, "the QoS class may not change", "%v", write.Resources)
+		}
 		if err := c.admit(pod, requests, limits); err != nil {
 			*pod = *before
 			return err
@@ -422,6 +466,13 @@ func (c *cluster) replace(pod *corev1.Pod) {
 	c.drain(pod.Name)
 }
 
+func isGuaranteed(pod *corev1.Pod) bool {
+	return !slices.ContainsFunc(slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers), func(container corev1.Container) bool {
+		size := plan.SizeOf(container.Resources)
+		return slices.ContainsFunc(size[:], func(a plan.Amount) bool { return a.Limit == 0 || a.Limit != a.Request })
+	})
+}
+
 func isReady(pod *corev1.Pod) bool { return kube.Condition(pod, corev1.PodReady) != nil }
 
 func (c *cluster) countReady() int {
@@ -474,6 +525,13 @@ func (c *cluster) create(name string) {
 		Namespace: "prod", Name: name, UID: types.UID(fmt.Sprint(c.uids)), CreationTimestamp: metav1.NewTime(c.now), OwnerReferences: []metav1.OwnerReference{owner},
 		Labels: map[string]string{"generation": fmt.Sprint(c.generation)},
 	}}
+	if c.volume != nil {
+		claim := corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "data"}}
+		pod.Spec.Volumes = []corev1.Volume{{Name: "data", VolumeSource: claim}}
+	}
+	if c.changePod != nil {
+		c.changePod(pod)
+	}
 	if c.agent.Webhook == plan.WebhookRegistered {
 		c.workload().AdmitPod(pod)
 		c.boost(pod)
@@ -498,16 +556,16 @@ func (c *cluster) room(pod *corev1.Pod, node string) (requested, used int64) {
 	return requested, used + c.hidden*mi
 }
 
-// schedule prefers the node with the pod's number, which is the only one for a DaemonSet.
+// schedule prefers the node with the pod's number, which is the only one for a DaemonSet or with a local volume.
 func (c *cluster) schedule(pod *corev1.Pod, ordinal int) {
-	message := "Insufficient memory"
+	message, isBound := "Insufficient memory", c.kind == plan.DaemonSet || c.volume != nil && c.volume.IsLocal
 	for i := range c.nodes {
 		node := (ordinal + i) % len(c.nodes)
 		if c.lackOfCPU(pod, fmt.Sprint(node)) != "" {
 			message = "Insufficient cpu"
 			continue
 		}
-		if requested, used := c.room(pod, fmt.Sprint(node)); requested+used <= c.nodes[node]*mi && (i == 0 || c.kind != plan.DaemonSet) {
+		if requested, used := c.room(pod, fmt.Sprint(node)); requested+used <= c.nodes[node]*mi && (i == 0 || !isBound) {
 			pod.Spec.NodeName, pod.Status.Conditions = fmt.Sprint(node), nil
 			pod.Status.ContainerStatuses = []corev1.ContainerStatus{{Name: c.container(), Resources: pod.Spec.Containers[0].Resources.DeepCopy()}}
 			c.playKubelet(pod)

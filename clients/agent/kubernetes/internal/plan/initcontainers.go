@@ -2,6 +2,7 @@ package plan
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -15,7 +16,7 @@ import (
 )
 
 // An init container that was declared with the size of the main container follows it: in new pods, in the template and in an operator's
-// fields. It cannot be resized in a pod that exists, so such a pod may reserve more than its successor will.
+// fields. Before Kubernetes 1.36 it cannot be resized in a pod that exists, so such a pod may reserve more than its successor will.
 
 // followers says in which resources each init container follows the main container.
 type followers map[string][2]bool
@@ -48,15 +49,18 @@ func (w *Workload) followersOf(container string, pod *corev1.Pod) followers {
 	note := cmp.Or(w.NoteOf(container), &kube.Note{})
 	for _, init := range w.declaredInit(pod) {
 		has, wanted := SizeOf(init.Resources), SizeOf(declared.Resources)
-		for _, r := range resources {
-			if actual := FindContainer(&pod.Spec, container); w.IsCustom() && actual != nil && SizeOf(actual.Resources)[r].Limit > 0 {
-				wanted[r].Limit = cmp.Or(wanted[r].Limit, has[r].Limit) // A LimitRange has given a limit to both.
+		if actual := FindContainer(&pod.Spec, container); w.IsCustom() && actual != nil {
+			for _, r := range resources {
+				if SizeOf(actual.Resources)[r].Limit > 0 {
+					wanted[r].Limit = cmp.Or(wanted[r].Limit, has[r].Limit) // A LimitRange has given a limit to both.
+				}
 			}
 		}
 		follows := followsIn(init.Resources, wanted.requirements())
 		for _, r := range resources {
 			hasFollowed := strings.Contains(pod.Annotations[kube.InitPrefix+init.Name], r.String())
-			follows[r] = hasFollowed || follows[r] && !note.OwnInit[init.Name][r]
+			isDeclaredAlike := follows[r] && !note.OwnInit[init.Name][r]
+			follows[r] = hasFollowed || isDeclaredAlike
 		}
 		found[init.Name] = follows
 	}
@@ -89,7 +93,8 @@ func (w *Workload) admitInit(pod *corev1.Pod, main *corev1.Container, gets corev
 		follows := followsIn(init.Resources, main.Resources) // Another webhook may have changed either.
 		var changed []string
 		for _, r := range []Resource{CPU, Memory} {
-			follows[r] = follows[r] && declared[init.Name][r] && SizeOf(gets)[r] != SizeOf(main.Resources)[r]
+			isFollower := follows[r] && declared[init.Name][r]
+			follows[r] = isFollower && SizeOf(gets)[r] != SizeOf(main.Resources)[r]
 			if follows[r] {
 				changed = append(changed, r.String())
 			}
@@ -160,27 +165,64 @@ func (p *planner) setFields(f *field, size Size) []operator.Operation {
 	patch, following := f.SetResources(size.requirements()), p.ownFollowers()
 	for _, init := range p.Workload.declaredInit(p.model().Pod) {
 		other, gets := p.Workload.Operated.sizes[init.Name], follow(init.Resources, size.requirements(), following[init.Name])
-		if other != nil && !slices.Equal(other.Path, f.Path) && !SameResources(gets, init.Resources) {
+		hasOwnField := other != nil && !slices.Equal(other.Path, f.Path)
+		if hasOwnField && !SameResources(gets, init.Resources) {
 			patch = append(patch, other.SetResources(gets)[1:]...)
 		}
 	}
 	return patch
 }
 
-// replaceKilledInit evicts a pod that does not start because a follower is OOM-killed, once its successor would give that more. The pod
-// has never served, and no resize reaches an init container.
-func (p *planner) replaceKilledInit() *Action {
-	if p.note == nil || p.Agent.Webhook != WebhookRegistered && SizeOf(p.note.Template) != SizeOf(p.note.Size) {
+// resizesInitContainers is the feature that a node declares from Kubernetes 1.36 on, if it resizes init containers in place.
+const resizesInitContainers = "InPlacePodVerticalScalingInitContainers"
+
+// shrinkFollowers lowers the followers of the next pod to the size of its main container, where its node can do that. Until then the
+// pod reserves their requests, so its scale-down has freed nothing. If the API server refuses, they stay until the pod is replaced.
+func (p *planner) shrinkFollowers() *Action {
+	if !p.isMain() || p.Workload.IsCustom() { // Only their size in the pod tells which init containers of an operator follow.
 		return nil
 	}
 	return p.firstAction(func(pod *replica) *Action {
-		eviction := EvictPod{Pod: pod.Pod, NeedsWebhook: SizeOf(p.note.Template) != SizeOf(p.note.Size)}
-		if pod.hasStarted() || pod.CreationTimestamp.After(p.note.Time.Time) || p.Rejections[eviction.ID()] != nil {
+		if !pod.isReady() || !slices.Contains(p.nodeOf(pod).Status.DeclaredFeatures, resizesInitContainers) {
+			return nil
+		}
+		following := p.followersIn(pod)
+		for _, init := range pod.Spec.InitContainers {
+			has := SizeOf(init.Resources)
+			gets := has
+			for _, r := range resources {
+				if following[init.Name][r] && pod.size[r].Request < has[r].Request {
+					gets[r] = has[r].atMost(pod.size[r])
+				}
+			}
+			if gets != has {
+				change := fmt.Sprintf("resized the init container %s of the pod %s in place: %s", init.Name, pod.Name, has.describeChange(gets))
+				return write(ResizedPod, NextStepDelay, change, ResizePod{pod.Pod, init.Name, gets.ApplyTo(init.Resources)})
+			}
+		}
+		return nil
+	})
+}
+
+// replaceKilledInit evicts a pod that does not start because a follower is OOM-killed, once its successor would give that more. The pod
+// has never served, so it has nothing to lose.
+func (p *planner) replaceKilledInit() *Action {
+	if p.note == nil {
+		return nil
+	}
+	return p.firstAction(func(pod *replica) *Action {
+		eviction := p.evictionOf(pod)
+		if eviction.NeedsWebhook && p.Agent.Webhook != WebhookRegistered {
+			return nil
+		}
+		if pod.hasStarted() || pod.CreationTimestamp.After(p.note.Time.Time) {
 			return nil
 		}
 		for _, init := range pod.Spec.InitContainers {
-			wasKilled := !killTime(kube.StatusOf(pod.Pod, init.Name)).IsZero()
-			if wasKilled && p.ownFollowers()[init.Name][Memory] && SizeOf(init.Resources)[Memory].Limit < SizeOf(p.note.Size)[Memory].Limit {
+			if killTime(kube.StatusOf(pod.Pod, init.Name)).IsZero() || !p.ownFollowers()[init.Name][Memory] {
+				continue
+			}
+			if SizeOf(init.Resources)[Memory].Limit < SizeOf(p.note.Size)[Memory].Limit {
 				return write(Replaced, PollInterval, "replaced the pod "+pod.Name+", whose init container "+init.Name+" was OOM-killed", eviction)
 			}
 		}
@@ -192,7 +234,10 @@ func (p *planner) replaceKilledInit() *Action {
 func (p *planner) refuseForInit(pod *replica, r Resource) *Action {
 	name, largest, following := "", int64(0), p.followersIn(pod)
 	for _, init := range pod.Spec.InitContainers {
-		if request := SizeOf(init.Resources)[r].Request; request > largest && !following[init.Name][r] && FindContainer(&pod.Spec, init.Name) == nil {
+		if following[init.Name][r] || FindContainer(&pod.Spec, init.Name) != nil {
+			continue
+		}
+		if request := SizeOf(init.Resources)[r].Request; request > largest {
 			name, largest = init.Name, request
 		}
 	}

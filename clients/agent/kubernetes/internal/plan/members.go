@@ -16,7 +16,10 @@ import (
 func (s *Service) SharedContainers(w *Workload) []string {
 	own := s.Workload.Operated.sizes[s.Container]
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(w.Operated.sizes)), func(container string) bool {
-		return own == nil || !slices.Equal(w.Operated.sizes[container].Path, own.Path) || w == s.Workload && container == s.Container
+		if own == nil || !slices.Equal(w.Operated.sizes[container].Path, own.Path) {
+			return true
+		}
+		return w == s.Workload && container == s.Container
 	})
 }
 
@@ -36,14 +39,22 @@ func (p *planner) checkReplaced(m *planner) *Action {
 	labels := p.Workload.Resource().Kind.ShardLabels
 	for _, w := range append([]*Workload{p.Workload}, p.constraints().Siblings...) {
 		differs := func(label string) bool { return w.Labels[label] == "" || w.Labels[label] != m.Workload.Labels[label] }
-		if w == m.Workload || len(labels) > 0 && !slices.ContainsFunc(labels, differs) {
+		servesSameShard := len(labels) > 0 && !slices.ContainsFunc(labels, differs)
+		if w == m.Workload || servesSameShard {
 			peers += w.replicas
 		}
 	}
-	if why := p.Workload.Resource().Downtime(); why != "" && m.allows(rolling) && !m.allows(restart) {
+	if why := p.Workload.Resource().Downtime(); why != "" && m.Recommendation.GetDisruption() == rolling {
 		return refuse("the operator would replace its pods with an outage (%s), which takes `disruption: restart`", why)
 	}
-	return m.checkRestartOf(peers, "the operator would replace its pods")
+	const why = "the operator would replace its pods"
+	if obstacle := m.checkRestartOf(peers, why); obstacle != nil {
+		return obstacle
+	}
+	if protected := m.checkUnprotected(why, m.pods...); protected != nil { // An operator knows nothing of these annotations.
+		return refuse("%s", protected.Reason)
+	}
+	return nil
 }
 
 // checkMembers returns an obstacle unless all other members allow that the operator replaces their pods.
@@ -93,7 +104,8 @@ func (p *planner) checkMembersQuiet(f *field, has, gets Size) *Action {
 // checkFieldEvaluated waits if the field would be lowered, and has been raised since the member was evaluated.
 func (p *planner) checkFieldEvaluated(has, gets Size) *Action {
 	for _, r := range resources {
-		if gets[r].Request < has[r].Request && has[r].Request > p.current[r].Request && p.givenInPlace(r) == 0 {
+		wasRaised := has[r].Request > p.current[r].Request && p.givenInPlace(r) == 0
+		if gets[r].Request < has[r].Request && wasRaised {
 			return wait(BlockedInterval, "it is not scaled down, as the custom resource has more %s than was evaluated", r)
 		}
 	}
@@ -169,7 +181,8 @@ func (p *planner) explainNeed(f *field, r Resource) (need *Action) {
 			continue
 		}
 		other := m.Recommendation
-		if !HasReason(other, reason.Brake) || SizeFromAPI(other.GetRecommended(), nil)[r].Request >= amount || p.checkMember(f, m) != nil {
+		waitsForBrake := HasReason(other, reason.Brake) && SizeFromAPI(other.GetRecommended(), nil)[r].Request < amount
+		if !waitsForBrake || p.checkMember(f, m) != nil {
 			return cmp.Or(p.checkMember(f, m), refuse("%s also sets the size of %s, which keeps its %s: the busiest of them decides", f, other.GetService(), r))
 		}
 		need = wait(BlockedInterval, "%s also sets the size of %s, which waits for the brake", f, other.GetService())

@@ -2,7 +2,6 @@ package plan
 
 import (
 	"cmp"
-	"fmt"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
@@ -15,7 +14,9 @@ import (
 // that only goes back to what it had before the agent raised it, as by a sync from Git, leaves the note in force.
 func (w *Workload) NoteOf(container string) *kube.Note {
 	switch note, declared := kube.ReadNote(w.Annotations, container), FindContainer(&w.Template.Spec, container); {
-	case note == nil || declared == nil || SizeOf(note.Template) == SizeOf(declared.Resources):
+	case note == nil, declared == nil:
+		return note
+	case SizeOf(note.Template) == SizeOf(declared.Resources):
 		return note
 	case note.Origin != nil && SizeOf(*note.Origin) == SizeOf(declared.Resources):
 		note.Template = *note.Origin
@@ -63,7 +64,7 @@ func (w *Workload) AdmitPod(pod *corev1.Pod) {
 func (p *planner) setNote(note *kube.Note) Write {
 	note.Time, note.Main, note.OwnInit = metav1.NewTime(p.now), p.isMain(), p.findOwnInit(note.Template)
 	if p.note != nil {
-		note.Temporary, note.TemporaryFailure = p.note.Temporary, p.extraFailure()
+		note.Temporary, note.TemporaryFailure, note.FixedCPU = p.note.Temporary, p.extraFailure(), p.fixedCPU()
 	}
 	return SetNote{note}
 }
@@ -80,10 +81,26 @@ func (p *planner) draftNote(had Size) *kube.Note {
 	return note
 }
 
+// draftRaise is draftNote for a note whose size is about to rise.
+func (p *planner) draftRaise(had Size) *kube.Note {
+	note := p.draftNote(had)
+	note.Failure = p.failure()
+	if p.note == nil && p.hasOutdatedPods() { // A person may just have given the template more.
+		note.Size = had.overlaid(SizeOf(note.Template)).requirements()
+	}
+	return note
+}
+
 // hasOutdatedPods reports whether some pods may be from an earlier template.
 func (p *planner) hasOutdatedPods() bool {
-	return !p.Workload.seen || p.Workload.rollingOut || int(p.Workload.updated) < len(p.pods)
+	if !p.Workload.seen || p.Workload.rollingOut {
+		return true
+	}
+	return int(p.Workload.updated) < len(p.pods)
 }
+
+// isRollingOutNote reports whether the agent has given the noted size to the template, and not all pods run with it yet.
+func (p *planner) isRollingOutNote() bool { return p.note != nil && p.note.Rollback != nil }
 
 // noteRaise notes what rises in the target when the first pod gets more of it.
 func (p *planner) noteRaise(pod *replica, gets Size) []Write {
@@ -93,16 +110,15 @@ func (p *planner) noteRaise(pod *replica, gets Size) []Write {
 			target[r] = Amount{}
 		}
 	}
-	note := p.draftNote(pod.size)
-	before := SizeOf(note.Size)
-	if p.note == nil && p.hasOutdatedPods() { // A person may just have given the template more.
-		before = before.overlaid(SizeOf(note.Template))
-	}
+	note := p.draftRaise(pod.size)
+	before, isMarked := SizeOf(note.Size), markLimitAlone(note, pod.size, gets)
 	size, _ := p.fitNote(before, before.grownTo(p.resized(before, target)))
-	if size == before {
+	if size == before && !isMarked {
 		return nil
 	}
-	if note.Previous == nil || !pod.granted.Has(SizeOf(*note.Previous)) { // A size that no node has granted yet has not run.
+	isUntried := note.Previous != nil && pod.granted.Has(SizeOf(*note.Previous)) // A size that no node has granted has not run.
+	hasRun := !isUntried && !note.Ahead
+	if size != before && hasRun {
 		note.Previous = new(before.requirements())
 	}
 	note.Size = size.requirements()
@@ -113,45 +129,47 @@ func (p *planner) noteRaise(pod *replica, gets Size) []Write {
 func (p *planner) noteTarget() *Action {
 	pod := p.findPod((*replica).isOwnResize)
 	lacksTarget := func(pod *replica) bool { return !pod.size.Has(p.target) && pod.constraint == nil }
-	if pod == nil || p.findPod(lacksTarget) != nil || p.note == nil && p.hasOutdatedPods() || p.note != nil && SizeOf(p.note.Size).Has(p.target) {
+	switch {
+	case pod == nil, p.findPod(lacksTarget) != nil:
+		return nil
+	case p.note == nil && p.hasOutdatedPods(): // A person may just have given the template another size.
+		return nil
+	case p.note != nil && SizeOf(p.note.Size).Has(p.target):
 		return nil
 	}
 	note := p.draftNote(pod.size.resized(p.current))
-	before := SizeOf(note.Size)
-	size, _ := p.fitNote(before, pod.size)
+	before, want := SizeOf(note.Size), pod.size
+	for _, r := range resources {
+		if note.Ahead && !p.lowers(r) { // New pods keep what this one's node has no room for.
+			want[r] = want[r].atLeast(before[r])
+		}
+	}
+	size, _ := p.fitNote(before, want)
 	if size == before {
 		return nil
 	}
-	note.Size, note.Previous = size.requirements(), new(note.Size)
+	if note.Ahead { // The size before has not run.
+		lowerNote(note, size)
+	} else {
+		note.Size, note.Previous = size.requirements(), new(note.Size)
+	}
 	return write(Noted, NextStepDelay, "noted "+size.String()+" for new pods", p.setNote(note))
-}
-
-// unnoteRefusedSize keeps new pods from a raise that a kubelet has not granted to a running one. They could find no node.
-func (p *planner) unnoteRefusedSize() *Action {
-	return p.firstAction(func(pod *replica) *Action {
-		if p.note == nil || p.note.Rollback != nil || !pod.isBlocked() {
-			return nil
-		}
-		note, size := *p.note, SizeOf(p.note.Size)
-		for _, r := range resources {
-			if pod.size[r].exceeds(pod.granted[r]) && size[r].exceeds(pod.granted[r]) {
-				size[r] = pod.granted[r]
-			}
-		}
-		if size == SizeOf(note.Size) {
-			return nil
-		}
-		takeBackNote(&note, size)
-		return write(Noted, NextStepDelay, fmt.Sprintf("noted %s for new pods, as the node of the pod %s has granted no more", size, pod.Name), p.setNote(&note))
-	})
 }
 
 // awaitsNote reports whether a pod was created without the noted size, and nobody has resized it since.
 func (p *planner) awaitsNote(pod *replica) bool {
-	if p.note == nil || p.note.Rollback != nil || !pod.ownResize.IsZero() || !pod.otherResize.IsZero() || pod.size.Has(SizeOf(p.note.Size)) {
+	switch {
+	case p.note == nil, p.isRollingOutNote(), pod.wasResized():
 		return false
+	case pod.size.Has(SizeOf(p.note.Size)):
+		return false
+	case p.note.Ahead && !pod.CreationTimestamp.After(p.note.Time.Time):
+		return false // It is no new pod, and its change waits for room.
+	case p.note.FromTemplate(pod.size.ApplyTo(pod.container.Resources)):
+		return true
+	default:
+		return p.note.Previous != nil && pod.size == SizeOf(*p.note.Previous)
 	}
-	return p.note.FromTemplate(pod.size.ApplyTo(pod.container.Resources)) || p.note.Previous != nil && pod.size == SizeOf(*p.note.Previous)
 }
 
 // sizeNewPod gives a new pod the noted size. Before it has started, a resize would not reach its cgroup. Pods that shrink or restart
@@ -161,35 +179,50 @@ func (p *planner) sizeNewPod() *Action {
 		if !p.awaitsNote(pod) || !pod.hasStarted() {
 			return nil
 		}
-		size, obstacle := p.fitPod(pod, pod.size.overlaid(SizeOf(p.note.Size)))
+		want := pod.size.overlaid(SizeOf(p.note.Size))
+		size, obstacle := p.fitPod(pod, want)
 		if pod.boost != nil && !size[CPU].exceeds(pod.cpu) {
 			size[CPU] = pod.size[CPU]
 		}
 		if why := pod.restartReason(size); why != "" {
-			if p.since(p.note.Time.Time) < rescueDelay || p.checkRestart(why) != nil || p.checkSteady() != nil {
+			if p.since(p.note.Time.Time) < rescueDelay || cmp.Or(p.checkRestart(why), p.checkSteady()) != nil {
 				return nil
 			}
-			if blocked := p.checkDisruptionBudgets(why); blocked != nil {
+			if blocked := p.checkDisruptionBudgets(why, pod); blocked != nil {
 				size, obstacle = pod.size, blocked
 			}
 		}
 		p.history.obstacle = cmp.Or(obstacle.reason(), p.history.obstacle)
-		if size == pod.size || !pod.size.isBelow(size) && p.checkSteady() != nil {
+		if size == pod.size {
 			return nil
 		}
-		return write(SizedNewPod, NextStepDelay, "gave the new pod "+pod.Name+" the noted size of "+size.String(), pod.resize(size))
+		if !pod.size.isBelow(size) && p.checkSteady() != nil {
+			return nil
+		}
+		writes := []Write{pod.resize(size)}
+		if note := new(*p.note); want[Memory].isGuaranteed() && markLimitAlone(note, pod.size, size) {
+			writes = append(writes, SetNote{note})
+		}
+		return write(SizedNewPod, NextStepDelay, "gave the new pod "+pod.Name+" the noted size of "+size.String(), writes...)
 	})
 }
 
-// adoptSize notes a size that the pods have got without the note. A note that somebody has removed is not written again, unlike one
-// that the agent has had only in memory.
+// adoptSize notes a size that the pods have got without the note.
 func (p *planner) adoptSize() *Action {
-	pod, isInMemory := p.unnotedPod(), p.Workload.StrictOperator != "" && p.Workload.Resource() == nil
-	if pod == nil || p.note == nil && p.history.wasNoted && !isInMemory {
+	pod := p.unnotedPod()
+	if pod == nil {
 		return nil
 	}
+	wasRemoved := p.note == nil && p.history.wasNoted
+	wasInMemory := p.Workload.StrictOperator != "" && p.Workload.Resource() == nil
+	if wasRemoved && !wasInMemory {
+		return nil // Somebody wants new pods to have the size of the template.
+	}
 	note := p.draftNote(pod.size)
-	note.Size, note.Previous, note.Failure = pod.size.requirements(), new(note.Size), nil
+	if !note.Ahead {
+		note.Previous = new(note.Size)
+	}
+	note.Size, note.Failure, note.Ahead, note.LimitAlone = pod.size.requirements(), nil, false, false
 	return p.unlessRejected(write(Noted, NextStepDelay, "noted "+pod.size.String()+" for new pods, as the pod "+pod.Name+" has that", p.setNote(note)))
 }
 
@@ -203,7 +236,10 @@ func (p *planner) unnotedPod() *replica {
 	case p.note != nil:
 		size := p.pods[0].size
 		differs := func(pod *replica) bool {
-			return pod.otherResize.Before(p.note.Time.Time) || pod.status.Resources == nil || pod.granted != size
+			if pod.otherResize.Before(p.note.Time.Time) {
+				return true
+			}
+			return pod.status.Resources == nil || pod.granted != size
 		}
 		if size == SizeOf(p.note.Size) || p.findPod(differs) != nil {
 			return nil
@@ -213,9 +249,14 @@ func (p *planner) unnotedPod() *replica {
 		return nil
 	}
 	return p.findPod(func(pod *replica) bool {
+		if !pod.isOwnResize() || pod.isResizing() {
+			return false
+		}
+		if !pod.size.Has(p.current) || SizeOf(declared.Resources).Has(pod.size) {
+			return false
+		}
 		// A scale-down that was withdrawn halfway must not reach the other pods through the note.
-		hasMore := func(other *replica) bool { return other.size.isAbove(pod.size) }
-		return pod.isOwnResize() && !pod.isResizing() && pod.size.Has(p.current) && !SizeOf(declared.Resources).Has(pod.size) && p.findPod(hasMore) == nil
+		return p.findPod(func(other *replica) bool { return other.size.isAbove(pod.size) }) == nil
 	})
 }
 
@@ -270,7 +311,9 @@ func (p *planner) checkNoteReachesPods() *Action {
 		return refuse("%s: %s", state, outlook)
 	case p.templateContainer() == nil:
 		return refuse("%s, and the container %s is not in its template: %s", state, p.Container, outlook)
-	case p.Agent.Webhook == WebhookRegistered || p.Agent.watches() && p.Agent.DryRun:
+	case p.Agent.Webhook == WebhookRegistered:
+		return nil
+	case p.Agent.watches() && p.Agent.DryRun: // A dry run serves no webhook, and shows what an agent with one would do.
 		return nil
 	case p.Agent.Webhook == WebhookStarting && p.isStarting():
 		return wait(PollInterval, "%s, and the admission webhook is not registered yet", state)

@@ -1,5 +1,6 @@
 // Package plan decides what the Kubernetes agent does next. It reads neither the cluster nor a clock, and writes nothing: Next turns
-// a Snapshot into one Action, and the agent executes that. Next has the order of priorities.
+// a Snapshot into one Action, and the agent executes that. Next has the order of priorities within a service, and Share settles what
+// services take from each other.
 package plan
 
 import (
@@ -27,7 +28,17 @@ type Service struct {
 // HasContainer reports whether the template or a pod has the container. One that is injected cannot be seen while there are no pods.
 func (s *Service) HasContainer() bool {
 	hasIt := func(pod corev1.Pod) bool { return FindContainer(&pod.Spec, s.Container) != nil }
-	return s.Workload.IsAsleep() || hasIt(corev1.Pod{Spec: s.Workload.Template.Spec}) || slices.ContainsFunc(s.Pods, hasIt)
+	if s.Workload.IsAsleep() {
+		return true
+	}
+	return hasIt(corev1.Pod{Spec: s.Workload.Template.Spec}) || slices.ContainsFunc(s.Pods, hasIt)
+}
+
+// HasKilledPod reports whether a pod is not ready after an OOM kill of the container.
+func (s *Service) HasKilledPod() bool {
+	return slices.ContainsFunc(s.Pods, func(pod corev1.Pod) bool {
+		return !killTime(kube.StatusOf(&pod, s.Container)).IsZero() && kube.Condition(&pod, corev1.PodReady) == nil
+	})
 }
 
 // Snapshot is everything that a decision depends on.
@@ -40,6 +51,7 @@ type Snapshot struct {
 	Main       string               // the workload's main container, if it is known
 	IsReported bool                 // a source reports the service's size, so the agent does not
 	Cgroups    map[types.UID]Cgroup // of the pods whose memory limit may not be in force
+	Shares     *Shares              // the latest result of Share, or nil
 	// Constraints is nil in a snapshot from the agent's caches. See Action.NeedsConstraints.
 	Constraints *Constraints
 	// Rejections are the API server's answers to the writes that it has rejected in this step, by Write.ID. The agent calls Next
@@ -80,6 +92,9 @@ const (
 
 func (a Agent) watches() bool { return !a.Started.IsZero() }
 
+// looksAfterPods reports whether the agent does more than apply recommendations.
+func (a Agent) looksAfterPods() bool { return a.watches() && !a.DryRun }
+
 // IsStopped reports whether a person has paused the agent.
 func IsStopped(pause agent.Pause) bool {
 	return pause == agent.PausedByToggle || pause == agent.PausedByStopFile
@@ -92,7 +107,20 @@ type History struct {
 	replaced     int32     // how many pods were replaced
 	replacedFor  time.Time // for the note of this time
 	obstacle     string    // what last kept the agent from giving a pod its size
+
+	// These are from the last step that applied a recommendation.
+	allowed           map[types.UID]Size // see rememberClaims
+	lacksTemporaryCPU bool               // for want of room
+	holders           string             // who holds the room on a full node, with the names of all namespaces
+
+	shortSince time.Time // since when a pod suffers on a full node
+	moves      []move
+	notice     string // the last Action.Notice
+	noticed    time.Time
 }
+
+// HasSameHolders reports whether two histories name the same pods as holding a full node.
+func (h History) HasSameHolders(other History) bool { return h.holders == other.holders }
 
 // planner is one call of Next.
 type planner struct {
@@ -110,13 +138,18 @@ type planner struct {
 	field           *field       // nil unless the change goes through a custom resource
 	whyInPlace      string       // why it does not
 
-	temporary          temporaryCPU // what the snapshot's recommendation, current and target leave out
-	temporaryRemainder *Action      // why pods get less of that
-	seesExtraCPU       bool         // see withExtraCPU
+	temporary    temporaryCPU // what the snapshot's recommendation, current and target leave out
+	seesExtraCPU bool         // see withExtraCPU
+	isBorrowing  bool         // it asks only for temporary CPU or a boost
 
-	history          History
-	revisit          time.Duration // when to look again without an event
-	needsConstraints bool
+	failureIsOver *bool  // see failure
+	holders       string // see History
+
+	history History
+	revisit time.Duration // when to look again without an event
+
+	needsConstraints, needsAllPods bool
+	needsVolumes                   []string
 }
 
 // Next returns what to do for a service now. The first rule that has an action decides. These hold for every kind of workload:
@@ -127,6 +160,8 @@ type planner struct {
 //  4. A resize in place is no way around the owner or the kubelet (checkInPlace, checkGranted).
 //  5. No volume is deleted unless the user has opted in (chooseReplicas).
 //  6. Temporary CPU and startup boosts stay in running pods, and restart nothing (temporary.go, boost.go).
+//  7. They are only lent, and give way to the lasting needs of any pod (contest.go).
+//  8. A replica that is down for lack of memory gets it wherever there is some (fullnode.go, move.go).
 func Next(s *Snapshot, now time.Time) Action {
 	p := newPlanner(s, now)
 	p.observeMissingPod()
@@ -138,9 +173,11 @@ func Next(s *Snapshot, now time.Time) Action {
 		applying = s.Mode == Applying && awake
 		lasting  = applying && !p.temporary.isAlone
 		inPlace  = lasting && p.field == nil
-		watching = s.Mode != Applying && awake && !IsHeld(s.Recommendation)
+		between  = s.Mode != Applying && awake
+		watching = between && !IsHeld(s.Recommendation)
 		known    = watching && s.Recommendation != nil
-		upkeep   = known || applying && s.Agent.watches() && !s.Agent.DryRun
+		keepsUp  = applying && s.Agent.looksAfterPods()
+		upkeep   = known || keepsUp
 	)
 	for _, rule := range []struct {
 		applies bool
@@ -151,6 +188,7 @@ func Next(s *Snapshot, now time.Time) Action {
 		{s.Mode == Applying && !awake, p.noteNextPods},
 
 		// A replica that cannot start is worse than any wrong size, and a resize that is stuck blocks all others of its pod.
+		{applying || watching, p.giveWay},
 		{applying || watching, p.restoreReplica},
 		{applying || known, p.takeBackResize},
 
@@ -158,25 +196,31 @@ func Next(s *Snapshot, now time.Time) Action {
 		{inPlace, p.grow},
 
 		// The note follows what kubelets and people do, and the pods follow the note. Temporary CPU comes on top.
-		{applying || known, p.unnoteRefusedSize},
+		{inPlace, p.noteFullSize},
+		{applying || known, p.noteRefusedSize},
+		{applying || known, p.reviewFullSize},
+		{upkeep, p.moveKilledPod},
 		{upkeep, p.adoptSize},
 		{upkeep, p.sizeNewPod},
 		{applying || known, p.applyTemporaryCPU},
 		{upkeep && p.temporary.isActive, p.noteLastingCPU},
 		{upkeep, p.replaceKilledInit},
 		{upkeep, p.repairCgroup},
+		{upkeep, p.completeRequest},
 		{upkeep, p.removeVoidNote},
 		{applying || known, p.endRollout},
 
 		// The rest takes something away or restarts pods, so it waits until nothing else happens to the workload.
 		{known && s.Mode == Watching, p.followRescue},
 		{lasting, p.awaitConstraints},
+		{keepsUp, p.moveShortPod},
 		{lasting && !inPlace, func() *Action { return p.changeField(p.field) }},
 		{inPlace && !p.isRescued(), p.checkQuiet},
 		{inPlace, p.addReplicasFirst},
 		{inPlace, p.awaitResizes},
 		{inPlace, p.shrink},
 		{inPlace, p.noteTarget},
+		{inPlace, p.shrinkFollowers},
 		{lasting, p.awaitCgroups},
 		{inPlace, p.moveToLargerNodes},
 		{inPlace, p.updateTemplate},
@@ -215,17 +259,14 @@ func newPlanner(s *Snapshot, now time.Time) *planner {
 	slices.SortStableFunc(p.pods, func(a, b *replica) int { return cmp.Or(b.killTime().Compare(a.killTime()), leaderLast(a, b)) })
 	p.hideExtraCPU(s.Recommendation)
 	p.roundCPU()
+	p.keepLimitAndRequestEqual()
 	return p
 }
 
 // conclude adds what the agent has to report and to remember.
 func (p *planner) conclude(action Action) Action {
 	if p.Mode == Applying {
-		action.NotStarted = action.Outcome == Wait && model.ScalesDown(p.Recommendation) && !p.hasBegunScaleDown()
-		action.Size = p.resultingSize()
-		if remainder := p.explainRemainder(); action.Outcome != Refuse && remainder != nil && remainder.Constraint != "" {
-			action.Remainder = remainder
-		}
+		p.concludeChange(&action)
 	} else {
 		if len(action.Writes) > 0 && !p.mayWrite(&action) {
 			action = *wait(PollInterval, "the agent is paused")
@@ -234,20 +275,44 @@ func (p *planner) conclude(action Action) Action {
 		action.Delay = min(action.Delay, p.revisit)
 	}
 	p.remember(&action)
-	action.History, action.NeedsConstraints = p.history, p.needsConstraints
+	action.Stake, action.History = p.stake(), p.history
+	action.NeedsConstraints, action.NeedsAllPods, action.NeedsVolumes = p.needsConstraints, p.needsAllPods, p.needsVolumes
 	return action
 }
 
-// mayWrite reports whether a pause allows an action that no recommendation has asked for. An outage of the server does not stop a
-// restore or the end of a boost, and repairs go on for as long as rescues do.
+// concludeChange completes a step that applies a recommendation.
+func (p *planner) concludeChange(action *Action) {
+	if action.Outcome == Wait && model.ScalesDown(p.Recommendation) {
+		action.NotStarted = !p.hasBegunScaleDown()
+	}
+	action.Size, action.Notice = p.resultingSize(), p.notice(action)
+	if remainder := p.explainRemainder(); remainder != nil && action.Outcome != Refuse {
+		if remainder.Constraint != "" {
+			action.Remainder = remainder
+		}
+	}
+	p.history.holders = p.holders
+	if !p.temporary.isAlone {
+		p.rememberClaims()
+	}
+}
+
+// mayWrite reports whether a pause allows an action that no recommendation has asked for.
 func (p *planner) mayWrite(action *Action) bool {
-	if action.Event == EndedBoost {
-		return !IsStopped(p.Agent.Pause)
+	if IsStopped(p.Agent.Pause) {
+		return false
 	}
-	if action.Event == Restored { // A new agent first waits to hear of holds.
-		return !IsStopped(p.Agent.Pause) && (p.Recommendation != nil || !p.isStarting())
+	switch action.Event {
+	case EndedBoost: // It needs no server.
+		return true
+	case Restored, GaveWay: // Nor do these, but a new agent first waits to hear of holds.
+		return p.Recommendation != nil || !p.isStarting()
+	default:
 	}
-	return p.Agent.Pause == agent.NotPaused || p.Agent.Pause == agent.PausedByReconnect && p.findPod(p.needsRepair) != nil
+	if p.Agent.Pause == agent.PausedByReconnect { // Repairs go on for as long as rescues do.
+		return action.Event == Moved || p.findPod(p.needsRepair) != nil
+	}
+	return p.Agent.Pause == agent.NotPaused
 }
 
 // isStarting reports whether the agent may not have all recommendations yet.
@@ -261,6 +326,9 @@ func (p *planner) remember(action *Action) {
 			p.history.wasNoted = true
 		}
 	}
+	if action.Event == Moved {
+		p.history.moves = append(p.movesWithin(retryLeftNode), move{p.now, action.fullNode})
+	}
 	if action.Event == Replaced {
 		if !p.history.replacedFor.Equal(p.note.Time.Time) {
 			p.history.replacedFor, p.history.replaced = p.note.Time.Time, 0
@@ -271,8 +339,13 @@ func (p *planner) remember(action *Action) {
 
 // hasBegunScaleDown reports whether the workload may have lost any CPU, memory or replica.
 func (p *planner) hasBegunScaleDown() bool {
-	return p.findPod(func(pod *replica) bool { return pod.size.isBelow(p.current) }) != nil || p.hasLoweredField() ||
-		p.Workload.replicas < p.Recommendation.GetCurrent().GetReplicas() || p.note != nil && p.note.Rollback != nil
+	if p.findPod(func(pod *replica) bool { return pod.size.isBelow(p.current) }) != nil {
+		return true
+	}
+	if p.hasLoweredField() || p.isRollingOutNote() {
+		return true // Its pods are being replaced by smaller ones.
+	}
+	return p.Workload.replicas < p.Recommendation.GetCurrent().GetReplicas()
 }
 
 // resultingSize returns what the service has when a change is over. That is not the target if somebody else's size was left alone.
@@ -291,8 +364,13 @@ func (p *planner) resultingSize() Size {
 // are about to get the noted size or temporary CPU do not count.
 func SmallestSize(s *Snapshot) (smallest *tidemarkv1.Size) {
 	p := newPlanner(s, time.Time{})
+	if s.Workload.IsAsleep() {
+		return nil
+	}
 	for _, pod := range p.pods {
-		if s.Workload.IsAsleep() || s.Agent.watches() && (p.awaitsNote(pod) || p.temporary.isWanted && pod.ownResize.IsZero() && pod.otherResize.IsZero()) {
+		awaitsCPU := p.temporary.isWanted && !pod.wasResized()
+		isAboutToGrow := awaitsCPU || p.awaitsNote(pod)
+		if s.Agent.watches() && isAboutToGrow {
 			continue
 		}
 		size, _ := pod.reportedSize().ToAPI(s.Workload)

@@ -40,8 +40,8 @@ func TestDecisions(t *testing.T) {
 		"a killed pod comes first":           {func(c *cluster) { c.quota = 3428 }, rescue, []int64{1074, 1280, 1074}, 1074, "ResourceQuota team", 0},
 		"a LimitRange's maximum":             {func(c *cluster) { c.most = 1200 }, rescue, []int64{1200, 1200, 1200}, 1200, "has a maximum of 1200Mi", 0},
 		"a LimitRange's minimum":             {func(c *cluster) { c.least = 700 }, lower, []int64{700, 700, 700}, 700, "has a minimum of 700Mi", 0},
-		"a node is shared too":               {func(c *cluster) { c.nodes = []int64{3328} }, rescue, []int64{1024, 1280, 1024}, 1024, "the node 0 has 3328Mi", 0},
-		"the kubelet says what is free":      {func(c *cluster) { c.nodes, c.hidden = []int64{2048, 2048, 2048}, 900 }, rescue, []int64{1148, 1148, 1148}, 1148, "had no room", 0},
+		"a node is shared too":               {func(c *cluster) { c.nodes = []int64{3328} }, rescue, []int64{1024, 1280, 1024}, 1280, "the node 0 has 3328Mi", 0},
+		"the kubelet says what is free":      {func(c *cluster) { c.nodes, c.hidden = []int64{2048, 2048, 2048}, 900 }, rescue, []int64{1148, 1148, 1148}, 1280, "has no room", 0},
 		"a DaemonSet fits its smallest node": {func(c *cluster) { c.kind, c.nodes = plan.DaemonSet, []int64{4096, 1500, 4096} }, raise, []int64{1500, 1500, 1500}, 1500, "node 1", 0},
 		"a quota of other pods": {func(c *cluster) {
 			c.quota, c.quotaScope = 3072, &corev1.ScopeSelector{MatchExpressions: []corev1.ScopedResourceSelectorRequirement{
@@ -62,7 +62,7 @@ func TestDecisions(t *testing.T) {
 		},
 
 		"pods move to a larger node":     {func(c *cluster) { c.nodes = []int64{1500, 1500, 1500, 9000} }, raise, []int64{2048, 2048, 2048}, 2048, "", 3},
-		"a deferred resize moves no pod": {func(c *cluster) { c.kubeletRefuses = refusing(corev1.PodReasonDeferred) }, raise, []int64{1024, 1024, 1024}, 1024, "has no room", 0},
+		"a deferred resize moves no pod": {func(c *cluster) { c.kubeletRefuses = refusing(corev1.PodReasonDeferred) }, raise, []int64{1024, 1024, 1024}, 2048, "has no room", 0},
 		"memory goes alone where CPU cannot change": {func(c *cluster) {
 			c.kubeletRefuses = func(pod *corev1.Pod) string {
 				return map[bool]string{true: corev1.PodReasonInfeasible}[pod.Spec.Containers[0].Resources.Requests.Cpu().MilliValue() != 500]
@@ -233,20 +233,6 @@ func TestPodThatIsKilledAgainGetsWhatHealthyOnesWereGiven(t *testing.T) {
 	c.rescue("db-1", 1500, 1600, none)
 	c.run(time.Minute)
 	require.Equal(t, []int64{1024, 1536, 1024}, c.memory())
-}
-
-func TestKilledPodWhoseResizeIsDeferredIsNotEvicted(t *testing.T) {
-	c := newCluster(t, func(c *cluster) { c.kubeletRefuses = refusing(corev1.PodReasonDeferred) })
-	c.rescue("db-1", 1100, 1280, restart)
-	c.run(time.Minute)
-	c.cgroups.Observe(nil, c.pod("db-1"), c.now)
-	c.run(30 * time.Minute)
-	require.False(t, slices.ContainsFunc(c.writes, func(write plan.Write) bool {
-		_, isResize := write.(plan.ResizePod)
-		_, isNote := write.(plan.SetNote)
-		return !isResize && !isNote
-	}))
-	require.Contains(t, c.step(plan.Pending).Problem, "did not take")
 }
 
 func TestGuaranteedPodWithWholeCoresGetsAFractionOnlyAsItsTarget(t *testing.T) {
@@ -437,7 +423,7 @@ func TestDaemonSetStaysWithinANodeWhosePodIsBeingReplaced(t *testing.T) {
 		"its successor is not scheduled yet": {func(s *plan.Snapshot) { s.Pods[1].Spec.NodeName, s.Pods[1].Status = "", corev1.PodStatus{} }, 1500},
 		"another pod is on the node": {func(s *plan.Snapshot) {
 			gone(s)
-			s.Constraints.Neighbours = []*corev1.Pod{{Spec: corev1.PodSpec{NodeName: "1", Containers: []corev1.Container{{Resources: resources(0, 0, 300, 0)}}}}}
+			s.Constraints.Neighbours = []*plan.Neighbour{neighbour("other", "1", 300)}
 		}, 1200},
 		"a smaller node is not for it": {func(s *plan.Snapshot) {
 			gone(s)

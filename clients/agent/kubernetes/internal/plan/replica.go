@@ -24,6 +24,7 @@ type replica struct {
 	granted    Size    // by the kubelet; that of the spec until it has reported one
 	wanted     Size    // by the change that is being applied
 	constraint *Action // what has cut that, or nil
+	allowed    Size    // what it would get if nodes and quotas had room
 	totals     []Size  // see total
 	nextTotals []Size  // see successor
 	leaderRank int     // see leaderLabels
@@ -32,13 +33,15 @@ type replica struct {
 	hasExtra bool        // a part of that is temporary or a boost, and is left out of the sizes above
 	boost    *kube.Boost // nil unless it still has one
 
+	temporaryConstraint *Action // what has cut its temporary CPU, or nil
+
 	ownResize, otherResize time.Time // see lastResizes
 }
 
 func newReplica(pod *corev1.Pod, container string) *replica {
 	r := &replica{Pod: pod, container: FindContainer(&pod.Spec, container), status: kube.StatusOf(pod, container)}
 	r.size, r.granted = SizeOf(r.container.Resources), SizeOf(*cmp.Or(r.status.Resources, &r.container.Resources))
-	r.wanted, r.cpu, r.boost = r.size, r.size[CPU], kube.ActiveBoost(pod, r.container)
+	r.wanted, r.allowed, r.cpu, r.boost = r.size, r.size, r.size[CPU], kube.ActiveBoost(pod, r.container)
 	r.ownResize, r.otherResize = lastResizes(pod, container)
 	r.leaderRank = r.leaderLabels()
 	return r
@@ -83,12 +86,26 @@ func (r *replica) reportedSize() Size {
 	return Size{CPU: r.cpu, Memory: r.size[Memory]}
 }
 
-func (r *replica) isGuaranteed() bool {
+func (a Amount) isGuaranteed() bool { return a.Limit > 0 && a.Request == a.Limit }
+
+func (r *replica) isGuaranteed() bool { return r.isGuaranteedBut(CPU) && r.cpu.isGuaranteed() }
+
+// isGuaranteedBut reports whether the pod's QoS class depends on one resource of the container: all other requests equal their limits.
+func (r *replica) isGuaranteedBut(resource Resource) bool {
 	return !slices.ContainsFunc(slices.Concat(r.Spec.InitContainers, r.Spec.Containers), func(container corev1.Container) bool {
 		size := SizeOf(container.Resources)
-		return slices.ContainsFunc(size[:], func(a Amount) bool { return a.Limit == 0 || a.Request != a.Limit })
+		if container.Name == r.container.Name {
+			return !size[1-resource].isGuaranteed()
+		}
+		return !size[CPU].isGuaranteed() || !size[Memory].isGuaranteed()
 	})
 }
+
+// criticalPriority is that of the class system-cluster-critical.
+const criticalPriority = 2_000_000_000
+
+// isCritical reports whether the kubelet evicts other pods to make room for a resize of this one.
+func (r *replica) isCritical() bool { return classOf(r.Pod).priority >= criticalPriority }
 
 func (r *replica) resizeCPU(amount Amount) ResizePod {
 	return ResizePod{r.Pod, r.container.Name, Size{CPU: amount}.ApplyTo(r.container.Resources)}
@@ -96,7 +113,9 @@ func (r *replica) resizeCPU(amount Amount) ResizePod {
 
 // resize gives the pod a lasting size. It keeps temporary CPU unless the lasting CPU falls, and a boost unless that changes.
 func (r *replica) resize(size Size) ResizePod {
-	if r.hasExtra && (size[CPU] == r.size[CPU] || r.boost == nil && size[CPU].exceeds(r.cpu)) {
+	keepsTemporaryCPU := r.boost == nil && size[CPU].exceeds(r.cpu)
+	keepsExtra := size[CPU] == r.size[CPU] || keepsTemporaryCPU
+	if r.hasExtra && keepsExtra {
 		size[CPU] = size[CPU].atLeast(r.cpu)
 	}
 	return ResizePod{r.Pod, r.container.Name, size.ApplyTo(r.container.Resources)}
@@ -113,7 +132,9 @@ var (
 // leaderLabels counts the labels that call the pod a leader. The leader has the most: the template may give such a label to all pods.
 func (r *replica) leaderLabels() (count int) {
 	for name, value := range r.Labels {
-		if leaderRole.MatchString(value) && roleName.MatchString(name) || strings.EqualFold(value, "true") && leaderFlag.MatchString(name) {
+		isRole := leaderRole.MatchString(value) && roleName.MatchString(name)
+		isFlag := strings.EqualFold(value, "true") && leaderFlag.MatchString(name)
+		if isRole || isFlag {
 			count++
 		}
 	}
@@ -124,6 +145,16 @@ func (r *replica) leaderLabels() (count int) {
 func leaderLast(a, b *replica) int { return cmp.Compare(a.leaderRank, b.leaderRank) }
 
 func (r *replica) isReady() bool { return kube.Condition(r.Pod, corev1.PodReady) != nil }
+
+// unreadyFor returns for how long the pod has not been ready.
+func (r *replica) unreadyFor(now time.Time) time.Duration {
+	for _, c := range r.Status.Conditions {
+		if c.Type == corev1.PodReady && c.Status != corev1.ConditionTrue {
+			return now.Sub(c.LastTransitionTime.Time)
+		}
+	}
+	return 0
+}
 
 func (r *replica) isRunning() bool { return r.status.State.Running != nil }
 
@@ -149,7 +180,8 @@ func killTime(status corev1.ContainerStatus) time.Time {
 func lastResizes(pod *corev1.Pod, container string) (own, others time.Time) {
 	for _, entry := range pod.ManagedFields {
 		switch {
-		case entry.Subresource != "resize" || entry.Time == nil || !managesContainer(entry, container):
+		case entry.Subresource != "resize" || entry.Time == nil:
+		case !managesContainer(entry, container):
 		case entry.Manager == kube.AgentFieldManager:
 			own = entry.Time.Time
 		case entry.Time.After(others):
@@ -168,6 +200,9 @@ func managesContainer(entry metav1.ManagedFieldsEntry, container string) bool {
 	return entry.FieldsV1 != nil && bytes.Contains(entry.FieldsV1.GetRawBytes(), []byte(`"k:{\"name\":\"`+container+`\"}"`))
 }
 
+// wasResized reports whether anybody has resized the container in place.
+func (r *replica) wasResized() bool { return !r.ownResize.IsZero() || !r.otherResize.IsZero() }
+
 // isOwnResize reports whether the agent was the last to resize the container.
 func (r *replica) isOwnResize() bool { return r.ownResize.After(r.otherResize) }
 
@@ -178,7 +213,10 @@ func (r *replica) isSeen() bool {
 
 // isGranted reports whether the kubelet says that the container has what it asks for.
 func (r *replica) isGranted() bool {
-	return r.isSeen() && r.status.Resources != nil && SameResources(*r.status.Resources, r.container.Resources)
+	if !r.isSeen() || r.status.Resources == nil {
+		return false
+	}
+	return SameResources(*r.status.Resources, r.container.Resources)
 }
 
 // isResizing reports whether the kubelet has yet to apply a resize to any container of the pod.
@@ -186,7 +224,10 @@ func (r *replica) isResizing() bool {
 	return !r.isSeen() || slices.ContainsFunc(kube.LongRunning(&r.Spec), func(container *corev1.Container) bool {
 		actual := kube.StatusOf(r.Pod, container.Name).Resources
 		own, _ := lastResizes(r.Pod, container.Name)
-		return actual != nil && !own.IsZero() && !SameResources(*actual, container.Resources)
+		if actual == nil || own.IsZero() {
+			return false
+		}
+		return !SameResources(*actual, container.Resources)
 	})
 }
 
@@ -200,26 +241,24 @@ func (r *replica) obstacle() *corev1.PodCondition {
 
 // awaitsOwnResize reports whether the kubelet has not made the agent's last resize of the container.
 func (r *replica) awaitsOwnResize() bool {
-	return r.isOwnResize() && r.status.Resources != nil && !SameResources(*r.status.Resources, r.container.Resources)
+	if !r.isOwnResize() || r.status.Resources == nil {
+		return false
+	}
+	return !SameResources(*r.status.Resources, r.container.Resources)
 }
 
 // isBlocked reports whether the kubelet says that it cannot make that resize.
 func (r *replica) isBlocked() bool { return r.awaitsOwnResize() && r.obstacle() != nil }
 
-// unschedulable returns the condition that says why no node takes the pod, or nil.
-func (r *replica) unschedulable() *corev1.PodCondition {
-	for i := range r.Status.Conditions {
-		if c := &r.Status.Conditions[i]; c.Type == corev1.PodScheduled && c.Status == corev1.ConditionFalse {
-			return c
-		}
-	}
-	return nil
-}
+func (r *replica) unschedulable() *corev1.PodCondition { return unschedulable(r.Pod) }
 
 // restartReason says why the container would restart when it gets a size, or nothing if it would not.
 func (r *replica) restartReason(size Size) string {
+	if !r.isRunning() {
+		return ""
+	}
 	for _, resource := range resources {
-		if r.isRunning() && size[resource] != r.size[resource] && restartsFor(r.container, resource) {
+		if size[resource] != r.size[resource] && restartsFor(r.container, resource) {
 			return "its container restarts when its " + resource.String() + " is resized"
 		}
 	}
@@ -228,17 +267,4 @@ func (r *replica) restartReason(size Size) string {
 
 func restartsFor(container *corev1.Container, r Resource) bool {
 	return slices.Contains(container.ResizePolicy, corev1.ContainerResizePolicy{ResourceName: r.name(), RestartPolicy: corev1.RestartContainer})
-}
-
-// mountsEmptyDir reports whether the pod may hold data that is deleted with it.
-func (r *replica) mountsEmptyDir() bool {
-	for _, container := range slices.Concat(r.Spec.InitContainers, r.Spec.Containers) {
-		for _, mount := range container.VolumeMounts {
-			isMounted := func(v corev1.Volume) bool { return v.Name == mount.Name && (v.EmptyDir != nil || v.Ephemeral != nil) }
-			if slices.ContainsFunc(r.Spec.Volumes, isMounted) {
-				return true
-			}
-		}
-	}
-	return false
 }

@@ -12,26 +12,16 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
-// grow gives the next pod its increases in place. A pod that is not ready has nothing to lose, so it gets its decreases too.
+// grow gives the next pod its increases in place.
 func (p *planner) grow() *Action {
-	isQuiet := p.checkQuiet() == nil
-	mayShrink := isQuiet && p.checkScaleDown() == nil && !p.Recommendation.GetNeedsRestart()
 	var rejected *Action
 	for _, pod := range p.pods {
-		size := pod.wanted
-		if pod.isDown() && pod.size[CPU].Limit > 0 && p.Recommendation.GetWorkload() != nil {
-			size[CPU] = pod.size[CPU] // The pod's cgroup would keep its CPU limit, and a nudge repairs only memory.
-		}
-		if pod.isReady() || !mayShrink {
-			size = pod.size.grownTo(size)
-		}
-		for _, r := range resources {
-			if pod.isRunning() && restartsFor(pod.container, r) && (pod.isReady() || p.checkRestart("") != nil) {
-				size[r] = pod.size[r]
-			}
-		}
-		if size == pod.size || pod.Spec.NodeName == "" && pod.size.isBelow(size) { // With more it would fit on fewer nodes.
+		size := p.sizeAtOnce(pod)
+		if size == pod.size {
 			continue
+		}
+		if pod.Spec.NodeName == "" && pod.size.isBelow(size) {
+			continue // With more it would fit on fewer nodes.
 		}
 		action := p.resizePod(pod, size, NextStepDelay)
 		if action.Rejection(p.Rejections) == nil {
@@ -52,20 +42,58 @@ func (p *planner) grow() *Action {
 	switch err := rejected.Rejection(p.Rejections); {
 	case !isImpossibleInPlace(err):
 		return rejected
-	case isQuiet:
+	case p.checkQuiet() == nil:
 		return p.rollOut(err.Error())
 	default:
 		return nil
 	}
 }
 
-// shrink resizes the next pod that loses something or restarts, when all others are well. The leader goes last.
+// sizeAtOnce returns the part of its change that a pod can get without waiting for the others.
+func (p *planner) sizeAtOnce(pod *replica) Size {
+	size := pod.wanted
+	isDownUnderLimit := pod.isDown() && pod.size[CPU].Limit > 0
+	if isDownUnderLimit && p.Recommendation.GetWorkload() != nil {
+		size[CPU] = pod.size[CPU] // The pod's cgroup would keep its CPU limit, and a nudge repairs only memory.
+	}
+	if !p.mayShrinkAtOnce(pod) {
+		size = pod.size.grownTo(size)
+	}
+	for _, r := range resources {
+		if !pod.isRunning() || !restartsFor(pod.container, r) {
+			continue
+		}
+		if p.mayRestartAtOnce(pod) {
+			continue
+		}
+		size[r] = pod.size[r]
+	}
+	return size
+}
+
+// mayShrinkAtOnce reports whether a pod also gets its decreases now. One that is not ready has nothing to lose by them.
+func (p *planner) mayShrinkAtOnce(pod *replica) bool {
+	if pod.isReady() || p.Recommendation.GetNeedsRestart() {
+		return false
+	}
+	return p.checkQuiet() == nil && p.checkScaleDown() == nil
+}
+
+// mayRestartAtOnce reports whether a container that runs may be restarted without regard to the other replicas.
+func (p *planner) mayRestartAtOnce(pod *replica) bool {
+	if pod.isReady() {
+		return false
+	}
+	return p.checkRestart("") == nil && p.checkUnprotected("", pod) == nil
+}
+
+// shrink resizes the next pod that loses something or restarts, when all others are well.
 func (p *planner) shrink() *Action {
 	remaining := slices.DeleteFunc(slices.Clone(p.pods), func(pod *replica) bool { return pod.size == pod.wanted })
 	if len(remaining) == 0 {
 		return nil
 	}
-	pod := slices.MinFunc(remaining, leaderLast)
+	pod := slices.MinFunc(remaining, p.shrinkOrder)
 	if obstacle := cmp.Or(p.checkScaleDown(), p.checkSteady()); obstacle != nil {
 		return obstacle
 	}
@@ -73,7 +101,7 @@ func (p *planner) shrink() *Action {
 		return p.rollOut("the recommendation lowers their memory only with a restart")
 	}
 	if why := pod.restartReason(pod.wanted); why != "" {
-		if obstacle := cmp.Or(p.checkRestart(why), p.checkRescueOver(why), p.checkDisruptionBudgets(why)); obstacle != nil {
+		if obstacle := cmp.Or(p.checkRestart(why), p.checkRescueOver(why), p.checkDisruptionBudgets(why, pod)); obstacle != nil {
 			return obstacle
 		}
 	}
@@ -84,6 +112,22 @@ func (p *planner) shrink() *Action {
 	return action
 }
 
+// shrinkOrder puts the leader last. Of the others, a pod that asks not to be disrupted does not hold up the rest, and one on a node
+// where a rescue lacks room goes first.
+func (p *planner) shrinkOrder(a, b *replica) int {
+	place := func(pod *replica) int {
+		switch {
+		case pod.protection(p.now) != "" && pod.restartReason(pod.wanted) != "":
+			return 1
+		case p.Shares.isCrowded(pod.Spec.NodeName):
+			return -1
+		default:
+			return 0
+		}
+	}
+	return cmp.Or(leaderLast(a, b), cmp.Compare(place(a), place(b)))
+}
+
 // resizePod asks for another size of a pod in place, and notes a raise for new pods.
 func (p *planner) resizePod(pod *replica, size Size, delay time.Duration) *Action {
 	writes := slices.Concat(p.probes(pod.size, size), []Write{pod.resize(size)}, p.noteRaise(pod, size))
@@ -92,7 +136,8 @@ func (p *planner) resizePod(pod *replica, size Size, delay time.Duration) *Actio
 
 // isImpossibleInPlace reports whether the API server refuses a resize that a new pod could have.
 func isImpossibleInPlace(err error) bool {
-	return apierrors.IsInvalid(err) || apierrors.HasStatusCause(err, "NodeCapacity") || apierrors.HasStatusCause(err, "UnsupportedPlatform")
+	isForTheNode := apierrors.HasStatusCause(err, "NodeCapacity") || apierrors.HasStatusCause(err, "UnsupportedPlatform")
+	return apierrors.IsInvalid(err) || isForTheNode
 }
 
 // checkQuiet waits while somebody else is changing the workload.
@@ -113,11 +158,18 @@ func (p *planner) checkQuiet() *Action {
 
 // checkSteady waits until all replicas are ready and no container of theirs is being resized.
 func (p *planner) checkSteady() *Action {
-	if ready := p.countReady(); ready < p.Workload.replicas {
-		return wait(PollInterval, "only %d of its %d replicas are ready: pods are not resized until all are", ready, p.Workload.replicas)
+	if obstacle := p.checkAllReady(); obstacle != nil {
+		return wait(obstacle.Delay, "%s: pods are not resized until all are", obstacle.Reason)
 	}
 	if pod := p.findPod((*replica).isResizing); pod != nil {
 		return wait(PollInterval, "the pod %s is being resized", pod.Name)
+	}
+	return nil
+}
+
+func (p *planner) checkAllReady() *Action {
+	if ready := p.countReady(); ready < p.Workload.replicas {
+		return wait(PollInterval, "only %d of its %d replicas are ready", ready, p.Workload.replicas)
 	}
 	return nil
 }
@@ -148,7 +200,9 @@ func (p *planner) awaitResizes() *Action {
 			return wait(BlockedInterval, "the node of the pod %s could not resize it yet: %s", pod.Name, obstacle.Message)
 		case obstacle.Reason == corev1.PodReasonInfeasible:
 			return p.replaceOrRevert("the node of the pod " + pod.Name + " cannot do it: " + obstacle.Message)
-		default: // Replacing pods could leave them without any node.
+		case pod.isDeferred() && pod.constraint != nil: // The kubelet makes the resize when there is room.
+			return p.explainRemainder()
+		default: // It is the resize of another container.
 			return wait(BlockedInterval, "the node of the pod %s has no room at the moment: %s", pod.Name, obstacle.Message)
 		}
 	}
@@ -183,14 +237,19 @@ func (p *planner) moveToLargerNodes() *Action {
 			return false
 		}
 		b, want := pod.constraint.budget, pod.size.resized(p.target)
-		return b.node != "" && b.usage(pod, want[b.resource]) > b.hard && p.checkLargestNode(want) == nil
+		hasOutgrown := !b.isQuota() && b.usage(pod, want[b.resource]) > b.hard
+		return hasOutgrown && p.checkLargestNode(want) == nil
 	})
 	if pod == nil {
 		return nil
 	}
+	if why := p.whyBound(pod); why != "" {
+		pod.constraint.cut.cause += "; no larger node helps, as " + why
+		return nil
+	}
 	action := p.rollOut("the pod " + pod.Name + " has outgrown its node")
 	if action.isRefusal() {
-		pod.constraint.Reason += "; " + action.Reason
+		pod.constraint.cut.cause += "; " + action.Reason
 		return nil
 	}
 	return action

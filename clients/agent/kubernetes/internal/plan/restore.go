@@ -18,8 +18,6 @@ import (
 const (
 	// maxMissing is how long a pod may be missing until it counts as refused.
 	maxMissing = 20 * time.Second
-	// maxQuotaLag is how long a quota may take to count what a pod has given back.
-	maxQuotaLag = 20 * time.Second
 	// maxPending is how long a new pod may wait for a node if no cluster autoscaler says that it adds one. The agent waits twice as
 	// long if it may not read the Events.
 	maxPending = time.Minute
@@ -44,16 +42,49 @@ func (p *planner) recent(failure *kube.Failure) *kube.Failure {
 	return failure
 }
 
-// failure returns the size that was taken back recently, or nil.
-func (p *planner) failure() *kube.Failure { return p.recent(cmp.Or(p.note, &kube.Note{}).Failure) }
-
-func describeFailure(restored corev1.ResourceRequirements, failure *kube.Failure) string {
-	return fmt.Sprintf("restored %s, as %s; %s is not tried again until %s", SizeOf(restored), failure.Reason, SizeOf(failure.Size),
-		failure.Until.UTC().Format(time.RFC3339))
+// failure returns the size that was taken back recently, or nil. A failure for want of a node is over as soon as one has room. The
+// caches cannot tell that, so a snapshot from them still has it.
+func (p *planner) failure() *kube.Failure {
+	failure := p.recent(cmp.Or(p.note, &kube.Note{}).Failure)
+	if failure == nil || failure.NoNodeSince == nil {
+		return failure
+	}
+	if p.failureIsOver == nil {
+		p.failureIsOver = new(p.Constraints != nil && p.hasFoundRoom(failure))
+	}
+	if *p.failureIsOver {
+		return nil
+	}
+	return failure
 }
 
-// checkNotFailed refuses an amount that goes at least as far as one that was taken back. The pod is nil for new pods. One that is
-// short of memory may try in place, unless its own node has refused.
+// hasFoundRoom reports whether there is room by now for a size with which a pod found no node.
+func (p *planner) hasFoundRoom(failure *kube.Failure) bool {
+	failed, since := SizeOf(failure.Size), failure.NoNodeSince.Time
+	if p.findPod(func(pod *replica) bool { return pod.size.Has(failed) && pod.findsNoRoom() }) != nil {
+		return false // The scheduler says that there is none.
+	}
+	hasGotIt := func(pod *replica) bool { return pod.ownResize.After(since) && !pod.granted.isBelow(failed) }
+	if p.findPod(hasGotIt) != nil {
+		return true
+	}
+	pod := p.findPod(func(pod *replica) bool { return pod.granted.isBelow(failed) })
+	if pod == nil {
+		return false
+	}
+	canTell := p.constraints().SeesAllPods && !failure.SeemedToFit
+	return p.findNodeWithRoom(pod, failed, func(node *corev1.Node) bool { return canTell || !node.CreationTimestamp.Time.Before(since) }) != nil
+}
+
+func describeFailure(restored corev1.ResourceRequirements, failure *kube.Failure) string {
+	until := failure.Until.UTC().Format(time.RFC3339)
+	if failure.NoNodeSince != nil {
+		until = "a node has room, or " + until
+	}
+	return fmt.Sprintf("restored %s, as %s; %s is not tried again until %s", SizeOf(restored), failure.Reason, SizeOf(failure.Size), until)
+}
+
+// checkNotFailed refuses an amount that goes at least as far as one that was taken back. The pod is nil for new pods.
 func (p *planner) checkNotFailed(pod *replica, r Resource, want Amount) *Action {
 	failure := p.failure()
 	if failure == nil {
@@ -61,11 +92,25 @@ func (p *planner) checkNotFailed(pod *replica, r Resource, want Amount) *Action 
 	}
 	failed := SizeOf(failure.Size)[r].Request
 	direction := cmp.Compare(failed, SizeOf(p.note.Size)[r].Request)
-	mayTry := pod != nil && r == Memory && direction > 0 && p.isShort(pod) && !failure.IsOn(pod.Spec.NodeName)
-	if failed == 0 || direction == 0 || cmp.Compare(want.Request, failed) == -direction || mayTry {
+	if failed == 0 || direction == 0 {
+		return nil
+	}
+	if cmp.Compare(want.Request, failed) == -direction {
+		return nil // It stops short of what has failed.
+	}
+	raisesMemory := r == Memory && direction > 0
+	if raisesMemory && p.mayTryInPlace(pod, failure) {
 		return nil
 	}
 	return constrain("earlier failure", "%s", describeFailure(p.note.Size, failure))
+}
+
+// mayTryInPlace reports whether a pod is so short of memory that it tries a raise which has failed elsewhere. The pod may be nil.
+func (p *planner) mayTryInPlace(pod *replica, failure *kube.Failure) bool {
+	if pod == nil {
+		return false
+	}
+	return p.isShort(pod) && !failure.IsOn(pod.Spec.NodeName)
 }
 
 // fallback returns the last size that ran before the noted one, and whether there is one that new pods can be given.
@@ -87,7 +132,10 @@ func (p *planner) lacksPod() bool {
 	if p.Workload.Kind == Deployment {
 		return p.Workload.createError != ""
 	}
-	return p.otherPods == 0 && len(p.pods) < int(p.Workload.replicas) && (!p.Workload.ordered || p.firstUnready() == nil)
+	if p.otherPods > 0 || len(p.pods) >= int(p.Workload.replicas) {
+		return false
+	}
+	return !p.Workload.ordered || p.firstUnready() == nil
 }
 
 // observeMissingPod keeps track of how long a pod has been missing. No event says that it still is, or that it is still Pending.
@@ -98,8 +146,9 @@ func (p *planner) observeMissingPod() {
 	case p.history.missingSince.IsZero() && p.Agent.watches():
 		p.history.missingSince = p.now
 	}
-	hasExtra := p.findPod(func(pod *replica) bool { return pod.hasExtra }) != nil
-	if (p.note != nil || p.Workload.Operated != nil || hasExtra) && (p.lacksPod() || p.findPod((*replica).findsNoRoom) != nil) {
+	mayBeOurFault := p.note != nil || p.Workload.Operated != nil
+	cannotStart := p.lacksPod() || p.findPod((*replica).findsNoRoom) != nil
+	if mayBeOurFault && cannotStart {
 		p.revisitAfter(2 * PollInterval)
 	}
 }
@@ -138,48 +187,82 @@ func (p *planner) isStranded(pod *replica, from time.Time) bool {
 		return false
 	}
 	scaleUps := p.constraints().ScaleUps
-	return (scaleUps != nil || waited >= 2*maxPending) && p.since(scaleUps[pod.UID]) > maxNodeStart
+	if scaleUps == nil {
+		return waited >= 2*maxPending
+	}
+	return p.since(scaleUps[pod.UID]) > maxNodeStart
 }
 
-// restoreReplica helps a replica that cannot start. Extra CPU goes first, and then new pods get the last size that ran. If that is
-// not enough, running pods give back what the agent has added to that size, and only then do new pods fall back to the template.
+// restoreReplica helps a replica that cannot start. Lent CPU has given way before (giveway.go). New pods get the last size that ran. If
+// that is not enough, running pods give back what the agent has added to that size, and only then do new pods fall back to the template.
 func (p *planner) restoreReplica() *Action {
-	return cmp.Or(p.yieldExtraCPU(), p.unlessRejected(p.restoreField()), p.giveBack(), p.unlessRejected(p.restoreNote()))
+	return cmp.Or(p.unlessRejected(p.restoreField()), p.giveBack(), p.unlessRejected(p.restoreNote()))
 }
 
 var namesSize = regexp.MustCompile(`(?i)cpu|memory|resources`)
 
 // restoreReason says why new pods have to get the last size that ran, or nothing. The pod is one that finds no room, or nil.
 func (p *planner) restoreReason() (string, *replica) {
+	if why := p.whyNewPodsAreRefused(); why != "" {
+		return "new pods were refused (" + why + ")", nil
+	}
+	if pod := p.findPod(p.isStrandedByNote); pod != nil {
+		return pod.describeNoRoom(), pod
+	}
+	return "", nil
+}
+
+// whyNewPodsAreRefused says why the API server refuses pods, if the noted size may be the cause.
+func (p *planner) whyNewPodsAreRefused() string {
 	fallback, ok := p.fallback()
-	if ok && p.isPodOverdue(p.note.Time.Time) && (p.note.Rollback != nil || p.Agent.Webhook == WebhookRegistered) {
-		obstacle := p.checkNewPod(p.nextSize())
-		why := cmp.Or(p.Workload.createError, obstacle.reason(), "see the events of the "+p.Workload.Kind)
-		switch {
-		case obstacle == nil && p.Workload.IsCustom(): // An operator may take minutes to make a pod.
-		case obstacle == nil && p.Workload.createError != "" && !namesSize.MatchString(why): // such as Pod Security
-		case strings.Contains(strings.ToLower(why), "quota") && !fallback.isBelow(p.nextSize()): // A larger pod would not get in either.
-		default:
-			return "new pods were refused (" + why + ")", nil
-		}
+	if !ok || !p.isPodOverdue(p.note.Time.Time) {
+		return ""
 	}
-	failure := p.failure()
-	pod := p.findPod(func(pod *replica) bool {
-		switch {
-		case failure != nil && pod.size.Has(SizeOf(failure.Size)) && SizeOf(p.note.Size).isBelow(pod.size):
-			return p.isStranded(pod, time.Time{})
-		case !ok || !pod.size.Has(SizeOf(p.note.Size)) || !fallback.isBelow(pod.size):
-			return false
-		case failure != nil: // The restored size gets its own chance.
-			return p.isStranded(pod, p.note.Time.Time)
-		default:
-			return p.isStranded(pod, time.Time{})
-		}
-	})
-	if pod == nil {
-		return "", nil
+	if p.note.Rollback == nil && p.Agent.Webhook != WebhookRegistered {
+		return "" // New pods do not start with the noted size.
 	}
-	return pod.describeNoRoom(), pod
+	obstacle := p.checkNewPod(p.nextSize())
+	why := cmp.Or(p.Workload.createError, obstacle.reason(), "see the events of the "+p.Workload.Kind)
+	hasOtherCause := p.Workload.createError != "" && !namesSize.MatchString(why) // such as Pod Security
+	switch {
+	case obstacle == nil && p.Workload.IsCustom(): // An operator may take minutes to make a pod.
+		return ""
+	case obstacle == nil && hasOtherCause:
+		return ""
+	case strings.Contains(strings.ToLower(why), "quota") && !fallback.isBelow(p.nextSize()): // A larger pod would not get in either.
+		return ""
+	case obstacle == nil && p.Shares.keepsQuotaFor(p.workloadID()): // Lent CPU has given way, and the controller has yet to try again.
+		return ""
+	default:
+		return why
+	}
+}
+
+// isStrandedByNote reports whether a pod finds no node with a size from the agent, and there is a smaller one that has run.
+func (p *planner) isStrandedByNote(pod *replica) bool {
+	if p.note == nil || !pod.findsNoRoom() {
+		return false
+	}
+	failure, noted := p.failure(), SizeOf(p.note.Size)
+	hasFailedSize := failure != nil && pod.size.Has(SizeOf(failure.Size))
+	if hasFailedSize && noted.isBelow(pod.size) {
+		return p.isStranded(pod, time.Time{})
+	}
+	if fallback, ok := p.fallback(); !ok || !fallback.isBelow(pod.size) {
+		return false
+	}
+	if !pod.size.Has(noted) {
+		return p.hasEarlierFullSize(pod) && p.isStranded(pod, time.Time{})
+	}
+	if failure != nil { // The restored size gets its own chance.
+		return p.isStranded(pod, p.note.Time.Time)
+	}
+	return p.isStranded(pod, time.Time{})
+}
+
+// hasEarlierFullSize reports whether a pod was created with a noted size that no node had room for, and that has changed since.
+func (p *planner) hasEarlierFullSize(pod *replica) bool {
+	return p.note.Ahead && SizeOf(p.note.Template).isBelow(pod.size)
 }
 
 // restoreNote gives that size to new and Pending pods.
@@ -190,24 +273,43 @@ func (p *planner) restoreNote() *Action {
 	}
 	var writes []Write
 	note := p.note
-	if stranded == nil || stranded.size.Has(SizeOf(note.Size)) {
-		size, _ := p.fallback()
-		note = &kube.Note{Size: size.requirements(), Template: note.Template, Failure: p.newFailure(SizeOf(note.Size), why, retryNote)}
-		if p.note.Previous != nil && SizeOf(*p.note.Previous) == size { // Running pods give back no more than down to that.
-			note.Previous = p.note.Previous
-		}
-		if rollback := p.note.Rollback; rollback != nil {
-			note.Template, note.Failure = cpuAndMemory(rollback.Resources), p.newFailure(SizeOf(p.note.Size), why, retryRollout)
-			writes = append(writes, p.setTemplate(rollback.Resources, rollback.Revision))
-		}
-		writes = append(writes, p.setNote(note))
+	if failure := p.failure(); failure == nil || !stranded.hasFailedSize(failure) {
+		note, writes = p.fallBack(why, stranded)
 	}
 	for _, pod := range p.pods {
-		if pod.findsNoRoom() && pod.size.Has(SizeOf(note.Failure.Size)) && SizeOf(note.Size).isBelow(pod.size) {
+		if !pod.findsNoRoom() || !pod.hasFailedSize(note.Failure) {
+			continue
+		}
+		if SizeOf(note.Size).isBelow(pod.size) {
 			writes = append(writes, p.shrinkPending(pod, SizeOf(note.Size)))
 		}
 	}
 	return write(Restored, PollInterval, describeFailure(note.Size, note.Failure), append(writes, p.revertResizes(note)...)...)
+}
+
+// hasFailedSize reports whether the pod, which may be nil, has the size of a failure.
+func (r *replica) hasFailedSize(failure *kube.Failure) bool {
+	return r != nil && r.size.Has(SizeOf(failure.Size))
+}
+
+// fallBack returns a note with the last size that ran, and the writes that put it in force. The pod is one that finds no node, or nil.
+func (p *planner) fallBack(why string, stranded *replica) (note *kube.Note, writes []Write) {
+	size, _ := p.fallback()
+	failed := SizeOf(p.note.Size)
+	if stranded != nil && !stranded.size.Has(failed) {
+		failed = stranded.size
+	}
+	note = &kube.Note{Size: size.requirements(), Template: p.note.Template, Failure: p.newFailure(failed, why, retryNote), LimitAlone: p.note.LimitAlone}
+	if p.note.Previous != nil && SizeOf(*p.note.Previous) == size { // Running pods give back no more than down to that.
+		note.Previous = p.note.Previous
+	}
+	if rollback := p.note.Rollback; rollback != nil {
+		note.Template, note.Failure = cpuAndMemory(rollback.Resources), p.newFailure(failed, why, retryRollout)
+		writes = append(writes, p.setTemplate(rollback.Resources, rollback.Revision))
+	} else if stranded != nil {
+		note.Failure.NoNodeSince, note.Failure.SeemedToFit = new(metav1.NewTime(p.now)), p.hasRoomElsewhere(stranded, failed)
+	}
+	return note, append(writes, p.setNote(note))
 }
 
 // shrinkPending gives less to a pod that has no node. Requests cannot be removed in place, nor those of init containers changed.
@@ -217,7 +319,10 @@ func (p *planner) shrinkPending(pod *replica, size Size) Write {
 	keepsMore := func(r Resource) bool {
 		return pod.total(r, size[r]).Request > p.successor(pod).total(r, size[r]).Request
 	}
-	if resize := pod.resize(size); size != pod.size && !slices.ContainsFunc(resources, keepsMore) && !isImpossibleInPlace(p.Rejections[resize.ID()]) {
+	if size == pod.size || slices.ContainsFunc(resources, keepsMore) {
+		return EvictPod{Pod: pod.Pod}
+	}
+	if resize := pod.resize(size); !isImpossibleInPlace(p.Rejections[resize.ID()]) {
 		return resize
 	}
 	return EvictPod{Pod: pod.Pod}
@@ -226,8 +331,11 @@ func (p *planner) shrinkPending(pod *replica, size Size) Write {
 // restoreField takes back a recent raise of the field with which a new pod is refused or finds no node.
 func (p *planner) restoreField() *Action {
 	f, _ := p.findField()
-	if f == nil || !f.isAsRecorded() || p.since(f.last.Time.Time) > retryRollout {
+	if f == nil || !f.isAsRecorded() {
 		return nil
+	}
+	if p.since(f.last.Time.Time) > retryRollout {
+		return nil // The size has run for a day, so something else is wrong.
 	}
 	good, bad, failure := SizeOf(f.last.From), SizeOf(f.last.To), p.recent(f.last.Failure)
 	if failure != nil {
@@ -235,12 +343,13 @@ func (p *planner) restoreField() *Action {
 	}
 	var why string
 	var writes []Write
+	isOverdue := failure == nil && p.isPodOverdue(f.last.Time.Time)
 	switch pod := p.findPod(func(pod *replica) bool { return pod.size.Has(bad) && p.isStranded(pod, time.Time{}) }); {
 	case !bad.isAbove(good):
 		return nil
 	case pod != nil: // Operators wait for a Pending pod rather than replace it.
 		why, writes = pod.describeNoRoom(), []Write{p.shrinkPending(pod, good)}
-	case failure == nil && p.isPodOverdue(f.last.Time.Time) && p.checkNewPod(bad) != nil:
+	case isOverdue && p.checkNewPod(bad) != nil:
 		why = "new pods were refused (" + p.checkNewPod(bad).Reason + ")"
 	default:
 		return nil
@@ -251,88 +360,4 @@ func (p *planner) restoreField() *Action {
 		writes = append([]Write{p.patchField(f.Field, p.setFields(f, good), restored)}, writes...)
 	}
 	return write(Restored, PollInterval, fmt.Sprintf("%s: %s", f, describeFailure(good.requirements(), failure)), writes...)
-}
-
-// findShortage returns the budget that keeps a replica from running although it has the last size that ran, and says which replica.
-// For one that finds no node, the budget stands for all nodes.
-func (p *planner) findShortage(previous Size) (*budget, string) {
-	if p.countMissing() > 0 && p.isPodOverdue(time.Time{}) && (!previous.isBelow(p.nextSize()) || p.Agent.Webhook != WebhookRegistered) {
-		if obstacle := p.checkNewPod(previous); obstacle != nil && obstacle.budget != nil {
-			return obstacle.budget, "the " + obstacle.Constraint + " has no room for a missing replica"
-		}
-	}
-	for _, pod := range p.pods {
-		if !previous.isBelow(pod.size) && p.isStranded(pod, time.Time{}) {
-			r := CPU
-			if strings.Contains(pod.unschedulable().Message, "Insufficient memory") {
-				r = Memory
-			}
-			return &budget{resource: r}, pod.describeNoRoom()
-		}
-		isKilledAgain := !pod.isReady() && p.isShort(pod) && pod.killTime().After(pod.ownResize) && pod.wanted[Memory] == pod.size[Memory]
-		if c := pod.constraint; isKilledAgain && c != nil && c.budget != nil && c.budget.resource == Memory {
-			return c.budget, "the " + c.Constraint + " has no room for the pod " + pod.Name + ", which is out of memory"
-		}
-	}
-	return nil, ""
-}
-
-// isCounting reports whether a quota's usage may be wrong because a pod has just returned to its previous size. The shortage would then
-// seem to go on, and cost one healthy pod after another its memory.
-func (p *planner) isCounting(b *budget, previous Size) bool {
-	if b.counted.IsZero() {
-		return false
-	}
-	for _, pod := range p.pods {
-		if pod.size[b.resource].exceeds(previous[b.resource]) || p.since(pod.ownResize) >= maxQuotaLag {
-			continue
-		}
-		if pod.ownResize.After(b.counted) {
-			return true // A controller updates the usage some time after a resize.
-		}
-		if p.since(b.counted) < 2*PollInterval {
-			return true // The missing replica counts from its admission on, which is before it can be listed.
-		}
-	}
-	return false
-}
-
-// giveBack returns the next healthy pod to the last size that ran, in the resource that a replica lacks. A pod that has ever been
-// OOM-killed keeps what it has, and the kubelet lowers no limit below what is in use.
-func (p *planner) giveBack() *Action {
-	var previous Size
-	switch f, _ := p.findField(); {
-	case p.findPod(func(pod *replica) bool { return pod.awaitsOwnResize() && !pod.isBlocked() }) != nil:
-		return nil
-	case p.note != nil && p.note.Previous != nil && p.note.Rollback == nil:
-		previous = SizeOf(*p.note.Previous)
-	case f != nil && f.isAsRecorded() && p.recent(f.last.Failure) != nil:
-		previous = SizeOf(f.declared)
-	default:
-		return nil
-	}
-	b, why := p.findShortage(previous)
-	if b == nil {
-		return nil
-	}
-	if p.isCounting(b, previous) {
-		return wait(PollInterval, "the %s has yet to count what a pod has given back", b.name)
-	}
-	return p.firstAction(func(pod *replica) *Action {
-		r, size := b.resource, pod.size
-		size[r] = pod.size.overlaid(previous)[r]
-		helps := b.covers(pod) && b.usage(pod, size[r]) < b.usage(pod, pod.size[r])
-		if !helps || !pod.isReady() || !pod.killTime().IsZero() || !pod.otherResize.IsZero() ||
-			pod.restartReason(size) != "" || p.checkInPlace(pod, r, pod.size[r], size[r]) != nil {
-			return nil
-		}
-		writes := []Write{pod.resize(size)}
-		if noted := p.nextSize(); p.note != nil && noted[r].exceeds(size[r]) {
-			note := *p.note
-			noted[r] = size[r]
-			note.Size = noted.requirements()
-			writes = append(writes, p.setNote(&note))
-		}
-		return write(Restored, PollInterval, fmt.Sprintf("took back %s of the pod %s, as %s", pod.size.describeChange(size), pod.Name, why), writes...)
-	})
 }

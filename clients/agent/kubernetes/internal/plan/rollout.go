@@ -26,8 +26,10 @@ const (
 func (p *planner) rollOut(why string) *Action {
 	w, declared := p.Workload, p.templateContainer()
 	need := "its pods have to be replaced (" + why + ")"
-	if f, _ := p.findField(); f != nil && p.isRescue() && p.checkFieldRoute(f) == nil {
-		return cmp.Or(p.checkRescueOver(need), p.changeField(f), refuse("%s, but %s needs no change", need, f))
+	if f, _ := p.findField(); f != nil && p.isRescue() {
+		if p.checkFieldRoute(f) == nil {
+			return cmp.Or(p.checkRescueOver(need), p.changeField(f), refuse("%s, but %s needs no change", need, f))
+		}
 	}
 	switch {
 	case w.Operated != nil:
@@ -39,20 +41,24 @@ func (p *planner) rollOut(why string) *Action {
 	}
 	has := SizeOf(declared.Resources)
 	from := p.model().size // It has the limits of the pods, which may come from a LimitRange.
-	if p.note != nil && p.note.Rollback != nil {
+	if p.isRollingOutNote() {
 		from = has
 	}
 	gets, constraint := p.fitSuccessors(p.pods, from, from.resized(p.target))
-	if w.rollingOut && w.Template.Annotations[revisionAnnotation] == p.revision() && p.isOwnRollout() {
+	isForThisRevision := w.Template.Annotations[revisionAnnotation] == p.revision() && p.isOwnRollout()
+	if w.rollingOut && isForThisRevision {
 		gets = has // What was cut is not added halfway, while the usage of quotas is in flux.
 	}
-	if constraint != nil && gets == from && !w.rollingOut {
+	getsNothing := constraint != nil && gets == from
+	if getsNothing && !w.rollingOut {
 		return constraint
 	}
 	if has == gets {
-		if w.rollingOut || len(p.pods) < int(w.replicas) || p.checkScheduled() != nil {
-			return cmp.Or(p.checkScheduled(),
-				wait(BlockedInterval, "its pods are being replaced: %d of %d are new, and %d are ready", w.updated, w.replicas, p.countReady()))
+		if obstacle := p.checkScheduled(); obstacle != nil {
+			return obstacle
+		}
+		if w.rollingOut || len(p.pods) < int(w.replicas) {
+			return wait(BlockedInterval, "its pods are being replaced: %d of %d are new, and %d are ready", w.updated, w.replicas, p.countReady())
 		}
 		// Not again for every recommendation: each time, replicas would be missing for minutes.
 		if own, _, _ := w.lastChanges("template", sizeAnnotation); p.since(own) < retryRollout {
@@ -60,9 +66,10 @@ func (p *planner) rollOut(why string) *Action {
 		}
 	}
 	obstacle := cmp.Or(p.checkTemplateKept(), p.checkScaleDown(), p.checkController(), w.checkStrategy(why), p.checkRestart(need), p.checkRescueOver(need))
-	if obstacle == nil && !w.rollingOut && p.countReady() > 0 { // Otherwise there is nothing to lose.
-		obstacle = p.checkDisruptionBudgets(need)
+	if !w.rollingOut && p.countReady() > 0 { // Otherwise the budgets have nothing to protect.
+		obstacle = cmp.Or(obstacle, p.checkDisruptionBudgets(need))
 	}
+	obstacle = cmp.Or(obstacle, p.checkUnprotected(need, p.pods...))
 	change := "changed the template, which replaces its pods: " + has.describeChange(gets)
 	return cmp.Or(obstacle, write(ChangedTemplate, BlockedInterval, change, p.changeTemplate(gets)...))
 }
@@ -93,7 +100,12 @@ func (w *Workload) checkStrategy(why string) *Action {
 // revision each time, so it stays in the note.
 func (p *planner) updateTemplate() *Action {
 	declared := p.templateContainer()
-	if !p.Workload.onDelete || p.followsLoad() || p.checkController() != nil || p.Workload.Operated != nil || declared == nil {
+	switch {
+	case !p.Workload.onDelete, declared == nil, p.followsLoad():
+		return nil
+	case p.checkController() != nil, p.Workload.Operated != nil: // They would change the template back.
+		return nil
+	case p.note.IsAhead(): // No pod has run with that size, and it may be withdrawn.
 		return nil
 	}
 	has, gets := SizeOf(declared.Resources), p.nextSize()
@@ -125,7 +137,7 @@ func (p *planner) changeTemplate(gets Size) []Write {
 	if len(p.pods) > 0 {
 		note.Previous = new(p.pods[0].granted.requirements())
 	}
-	if p.note != nil && p.note.Rollback != nil { // The last rollout has not finished.
+	if p.isRollingOutNote() { // The last rollout has not finished.
 		note.Previous, note.Rollback = p.note.Previous, p.note.Rollback
 	}
 	template := p.setTemplate(gets.ApplyTo(had), p.revision())
@@ -162,12 +174,18 @@ func (p *planner) setTemplate(gets corev1.ResourceRequirements, revision string)
 func (p *planner) isOwnRollout() bool {
 	own, _, others := p.Workload.lastChanges("template", sizeAnnotation)
 	declared := p.templateContainer()
-	return !own.Before(others) && declared != nil && sizeText(SizeOf(declared.Resources)) == p.Workload.Annotations[sizeAnnotation]
+	if own.Before(others) || declared == nil {
+		return false
+	}
+	return sizeText(SizeOf(declared.Resources)) == p.Workload.Annotations[sizeAnnotation]
 }
 
 // endRollout forgets how to take back a change of the template once all replicas run with it.
 func (p *planner) endRollout() *Action {
-	if p.Mode == Pending || p.note == nil || p.note.Rollback == nil || p.hasOutdatedPods() || p.countReady() < p.Workload.replicas {
+	if p.Mode == Pending || !p.isRollingOutNote() {
+		return nil
+	}
+	if p.hasOutdatedPods() || p.checkAllReady() != nil {
 		return nil
 	}
 	note := *p.note
@@ -204,8 +222,11 @@ func (p *planner) checkRestartOf(replicas int32, why string) *Action {
 	}
 }
 
-// checkDisruptionBudgets waits while a replica that serves must not be restarted.
-func (p *planner) checkDisruptionBudgets(why string) *Action {
+// checkDisruptionBudgets waits while a replica that serves must not be restarted. The pods are those that would restart.
+func (p *planner) checkDisruptionBudgets(why string, pods ...*replica) *Action {
+	if obstacle := p.checkUnprotected(why, pods...); obstacle != nil {
+		return obstacle
+	}
 	if ready := p.countReady(); ready < p.Workload.replicas && !p.allows(restart) {
 		return wait(PollInterval, "%s, but only %d of %d are ready", why, ready, p.Workload.replicas)
 	}
@@ -218,7 +239,8 @@ func (p *planner) checkDisruptionBudgets(why string) *Action {
 	}
 	for _, budget := range p.constraints().DisruptionBudgets {
 		selector, err := metav1.LabelSelectorAsSelector(budget.Spec.Selector)
-		if err == nil && selector.Matches(labels.Set(podLabels)) && budget.Status.DisruptionsAllowed < 1 {
+		applies := err == nil && selector.Matches(labels.Set(podLabels))
+		if applies && budget.Status.DisruptionsAllowed < 1 {
 			return wait(BlockedInterval, "%s, but the PodDisruptionBudget %s allows no disruption now", why, budget.Name)
 		}
 	}

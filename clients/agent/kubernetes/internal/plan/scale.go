@@ -18,7 +18,12 @@ func (p *planner) chooseReplicas() {
 	r, w := p.Recommendation, p.Workload
 	_, isSidecar := model.MainService(r.GetService(), r.GetWorkload())
 	target := r.GetTarget().GetReplicas()
-	if target == 0 || target == r.GetCurrent().GetReplicas() || isSidecar || w.Kind == DaemonSet || w.IsAsleep() {
+	switch {
+	case target == 0, target == r.GetCurrent().GetReplicas():
+		return
+	case isSidecar: // The main container's service decides.
+		return
+	case w.Kind == DaemonSet, w.IsAsleep():
 		return
 	}
 	p.replicas = target
@@ -32,8 +37,9 @@ func (p *planner) chooseReplicas() {
 		}
 		isAllowed = isAllowed || kube.MayDeleteVolumes(resource.GetAnnotations())
 	}
+	keepsVolumes := deletesVolumes && !isAllowed
 	switch {
-	case target < w.replicas && deletesVolumes && !isAllowed:
+	case target < w.replicas && keepsVolumes:
 		p.replicas, p.remainder = w.replicas, constrain("volumes", "%s", kube.DescribeKeptVolumes(w.replicas, target))
 	case target < min(least, w.replicas):
 		p.replicas = min(least, w.replicas)
@@ -49,7 +55,7 @@ func (p *planner) fitReplicas(target int32) {
 	for _, r := range resources {
 		for _, b := range p.budgetsOf(r) {
 			one := b.usage(p.model(), size[r])
-			if b.node != "" || one == 0 {
+			if !b.isQuota() || one == 0 {
 				continue
 			}
 			most := max(int64(p.Workload.replicas), int64(len(p.pods))+(b.free-b.growth(p.pods, size[r], anyPod))/one)
@@ -67,7 +73,8 @@ func (p *planner) fitReplicas(target int32) {
 // addReplicasFirst scales out before the pods change, if those get smaller or a single one may have to restart.
 func (p *planner) addReplicasFirst() *Action {
 	isAlone := p.Workload.replicas == 1 && p.Recommendation.GetDisruption() == rolling
-	if p.replicas > p.Workload.replicas && (isAlone || p.findPod(func(pod *replica) bool { return pod.size.isAbove(pod.wanted) }) != nil) {
+	countsOnThem := isAlone || p.findPod(func(pod *replica) bool { return pod.size.isAbove(pod.wanted) }) != nil
+	if p.replicas > p.Workload.replicas && countsOnThem {
 		return p.scale()
 	}
 	return nil
@@ -82,6 +89,7 @@ func (p *planner) scale() *Action {
 	autoscalers := p.constraints().Horizontal
 	independent := slices.IndexFunc(autoscalers, func(a kube.Autoscaler) bool { return !a.Follows })
 	change, evaluated := fmt.Sprintf("from %d to %d", w.replicas, replicas), p.Recommendation.GetCurrent().GetReplicas()
+	isCut := p.explainRemainder() != nil && p.findPod(func(pod *replica) bool { return pod.size.isBelow(p.target) }) != nil
 	switch {
 	case p.checkQuiet() != nil:
 		return p.checkQuiet()
@@ -91,7 +99,7 @@ func (p *planner) scale() *Action {
 		return delegate("its replicas are left to `tidemark agent keda` and the HorizontalPodAutoscaler %s", autoscalers[0].Name)
 	case replicas < w.replicas && evaluated != w.replicas:
 		return wait(BlockedInterval, "it has %d replicas, but was evaluated with %d: none is removed until it has been evaluated again", w.replicas, evaluated)
-	case replicas < w.replicas && p.explainRemainder() != nil && p.findPod(func(pod *replica) bool { return pod.size.isBelow(p.target) }) != nil:
+	case replicas < w.replicas && isCut:
 		return p.explainRemainder() // Fewer replicas count on being larger.
 	case w.Operated == nil && p.checkController() != nil:
 		return p.checkController()

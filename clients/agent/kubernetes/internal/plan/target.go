@@ -19,12 +19,18 @@ func (p *planner) chooseTarget() {
 		p.chooseRoute()
 	}
 	p.chooseReplicas()
+	if p.field != nil {
+		return
+	}
 	for _, pod := range p.pods {
-		if p.field == nil {
-			want := p.resized(pod.size, p.targetOf(pod))
-			want[CPU] = p.chooseCPU(pod, want[CPU])
-			pod.wanted, pod.constraint = p.fitPod(pod, want)
+		want := p.resized(pod.size, p.targetOf(pod))
+		want[CPU] = p.chooseCPU(pod, want[CPU])
+		pod.wanted, pod.constraint = p.fitPod(pod, want)
+		pod.allowed = pod.wanted
+		if pod.constraint != nil {
+			pod.allowed = p.fitAllowed(pod, want)
 		}
+		pod.constraint = cmp.Or(pod.constraint, deferral(pod))
 	}
 }
 
@@ -32,23 +38,12 @@ func (p *planner) chooseTarget() {
 func (p *planner) resized(has, target Size) Size {
 	gets := has.resized(target)
 	for _, r := range resources {
-		if p.raises(r) && gets[r].Request == target[r].Request && gets[r].Limit > gets[r].Request {
+		hasRequest := p.raises(r) && gets[r].Request == target[r].Request
+		if hasRequest && gets[r].Limit > gets[r].Request {
 			gets[r].Limit = max(gets[r].Limit, target[r].Limit)
 		}
 	}
 	return gets
-}
-
-// explainRemainder ends a change that has got all that is allowed with what stands in the way of the rest.
-func (p *planner) explainRemainder() *Action {
-	remainder := p.remainder
-	if pod := p.findPod(func(pod *replica) bool { return pod.constraint != nil }); pod != nil {
-		remainder = pod.constraint
-	}
-	if remainder != nil && remainder.Constraint != "" && p.isRescue() { // Another pod may be the next to be killed.
-		remainder.Delay = BlockedInterval
-	}
-	return remainder
 }
 
 // IsHeld reports whether the server holds back all changes of a service.
@@ -73,29 +68,44 @@ func (p *planner) isRescue() bool { return model.IsRescue(p.Recommendation) }
 // isRescued reports whether all that is left of a rescue is for the kubelets to do. It need not wait for a rollout to end, which may
 // take until a person promotes it: new pods get the size from the note.
 func (p *planner) isRescued() bool {
-	return p.isRescue() && p.note != nil && p.countMissing() == 0 && p.replicas == p.Workload.replicas && !p.isOwnRollout() &&
-		p.findPod(func(pod *replica) bool { return pod.size != pod.wanted || pod.constraint != nil }) == nil
+	switch {
+	case !p.isRescue(), p.note == nil:
+		return false
+	case p.countMissing() > 0, p.replicas != p.Workload.replicas, p.isOwnRollout():
+		return false
+	default:
+		return p.findPod(func(pod *replica) bool { return pod.size != pod.wanted || pod.constraint != nil }) == nil
+	}
 }
 
 // checkRescueOver waits while restarting healthy pods would be part of a rescue.
 func (p *planner) checkRescueOver(why string) *Action {
 	remaining := rescueDelay - p.since(p.Recommendation.GetEvaluateTime().AsTime())
-	if !p.isRescue() || remaining <= 0 || p.countReady() == 0 {
+	if !p.isRescue() || remaining <= 0 {
 		return nil
+	}
+	if p.countReady() == 0 {
+		return nil // No pod is healthy.
 	}
 	return wait(BlockedInterval, "%s, and a rescue restarts no healthy pod: that follows after %s", why, rescueDelay)
 }
 
 // isShort reports whether a pod is down after an OOM kill, or has had one recently.
 func (p *planner) isShort(pod *replica) bool {
-	return !pod.killTime().IsZero() && (pod.isDown() || p.since(pod.killTime()) < shortTime)
+	if pod.killTime().IsZero() {
+		return false
+	}
+	return pod.isDown() || p.since(pod.killTime()) < shortTime
 }
 
 // followsLoad reports whether the recommendation changes only the CPU, to follow the load. Such changes come so often that one may
 // replace another halfway.
 func (p *planner) followsLoad() bool {
 	r := p.Recommendation
-	return r.GetTarget().GetMemoryBytes() == r.GetCurrent().GetMemoryBytes() && (model.IsTemporary(r, size.CPU) || p.temporary.keepInPlace)
+	if r.GetTarget().GetMemoryBytes() != r.GetCurrent().GetMemoryBytes() {
+		return false
+	}
+	return model.IsTemporary(r, size.CPU) || p.temporary.keepInPlace
 }
 
 func (p *planner) raises(r Resource) bool { return p.target[r].Request > p.current[r].Request }
@@ -107,7 +117,10 @@ func (p *planner) lowers(r Resource) bool {
 // roundCPU allows for sources that read requests as floating-point numbers, and turn 8050m into 8051m.
 func (p *planner) roundCPU() {
 	reported, target := p.current[CPU].Request, &p.target[CPU].Request
-	if reported <= 1 || *target == reported-1 || p.findPod(func(pod *replica) bool { return pod.size[CPU].Request == reported-1 }) == nil {
+	if reported <= 1 || *target == reported-1 {
+		return
+	}
+	if p.findPod(func(pod *replica) bool { return pod.size[CPU].Request == reported-1 }) == nil {
 		return
 	}
 	p.current[CPU].Request--
@@ -137,8 +150,12 @@ func (p *planner) findAutoscaler(r Resource, from, to int64) *kube.Autoscaler {
 		return nil
 	}
 	for _, a := range p.constraints().Horizontal {
-		isAtBound := (to < from || p.temporary.isForBursts) && p.Workload.replicas <= a.MinReplicas || to > from && p.Workload.replicas >= a.MaxReplicas
-		if a.ScalesBy(r.name(), p.Container) && !isAtBound {
+		isUnseen := to < from || p.temporary.isForBursts
+		switch {
+		case !a.ScalesBy(r.name(), p.Container):
+		case isUnseen && p.Workload.replicas <= a.MinReplicas:
+		case to > from && p.Workload.replicas >= a.MaxReplicas:
+		default:
 			return &a
 		}
 	}
@@ -149,12 +166,16 @@ func (p *planner) findAutoscaler(r Resource, from, to int64) *kube.Autoscaler {
 func (p *planner) keepAutoscaled() {
 	for _, r := range resources {
 		autoscaler := p.findAutoscaler(r, p.current[r].Request, p.target[r].Request)
-		if autoscaler == nil || r == Memory && !p.lowers(r) {
+		if autoscaler == nil {
+			continue
+		}
+		if r == Memory && !p.lowers(r) {
 			continue
 		}
 		var kept Size
 		kept[r], p.target[r] = p.target[r], Amount{}
-		if p.findPod(func(pod *replica) bool { return !pod.size.Has(kept) }) != nil || p.Workload.IsAsleep() && !p.nextSize().Has(kept) {
+		nextPodDiffers := p.Workload.IsAsleep() && !p.nextSize().Has(kept)
+		if nextPodDiffers || p.findPod(func(pod *replica) bool { return !pod.size.Has(kept) }) != nil {
 			p.remainder = cmp.Or(p.remainder, refuse("the HorizontalPodAutoscaler %s scales by the utilization of %s, which is therefore not changed: "+
 				"use averageValue instead of averageUtilization", autoscaler.Name, r))
 		}
@@ -163,14 +184,17 @@ func (p *planner) keepAutoscaled() {
 
 // targetOf returns the target without the resources that a pod keeps.
 func (p *planner) targetOf(pod *replica) Size {
-	if evaluated := p.Recommendation.GetEvaluateTime(); evaluated != nil && pod.otherResize.After(evaluated.AsTime().Add(-time.Second)) && !p.hasEvaluatedSize(pod) {
+	evaluated := p.Recommendation.GetEvaluateTime()
+	isNewer := evaluated != nil && pod.otherResize.After(evaluated.AsTime().Add(-time.Second))
+	if isNewer && !p.hasEvaluatedSize(pod) {
 		return Size{} // A person's resize is newer than the recommendation.
 	}
 	target := p.target
 	for _, r := range resources {
 		isPersons := target[r].Request == p.current[r].Request && !pod.otherResize.IsZero()
-		hasMore := p.IsReported && !p.lowers(r) && pod.size[r].Request > target[r].Request // Only a scale-down takes anything away.
-		if isPersons || hasMore {
+		mayKeepMore := p.IsReported && !p.lowers(r) // Only a scale-down takes anything away.
+		keepsMore := mayKeepMore && pod.size[r].Request > target[r].Request
+		if isPersons || keepsMore {
 			target[r] = Amount{}
 		}
 	}
@@ -184,15 +208,27 @@ func (p *planner) hasEvaluatedSize(pod *replica) bool {
 	}
 	if pod.size.Has(p.current) {
 		hasLimits := pod.size[CPU].Limit == p.current[CPU].Limit && pod.size[Memory].Limit == p.current[Memory].Limit
-		return p.Recommendation.GetCurrentLimits() == nil || hasLimits || pod.isOwnResize()
+		if p.Recommendation.GetCurrentLimits() == nil {
+			return true
+		}
+		return hasLimits || pod.isOwnResize()
 	}
 	matches := func(r Resource) bool {
 		has := pod.size[r].Request
-		isOnTheWay := has < p.current[r].Request && pod.isOwnResize() // to an earlier target
-		return has == p.current[r].Request || has == p.target[r].Request || isOnTheWay
+		if has == p.current[r].Request || has == p.target[r].Request {
+			return true
+		}
+		return has < p.current[r].Request && pod.isOwnResize() // It is on the way to an earlier target.
 	}
-	hasOwnCPU := pod.isOwnResize() || p.note != nil && SizeOf(p.note.Size)[CPU].Request == pod.size[CPU].Request
-	return (matches(CPU) || p.followsLoad() && hasOwnCPU) && matches(Memory)
+	if !matches(Memory) {
+		return false
+	}
+	if matches(CPU) {
+		return true
+	}
+	hasNotedCPU := p.note != nil && SizeOf(p.note.Size)[CPU].Request == pod.size[CPU].Request
+	hasOwnCPU := pod.isOwnResize() || hasNotedCPU
+	return p.followsLoad() && hasOwnCPU
 }
 
 // checkEvaluated waits while a pod has changed since the recommendation was computed.

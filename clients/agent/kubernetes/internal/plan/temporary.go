@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -20,10 +19,13 @@ import (
 // others see the recommendation and the pods without it, so they can neither write it down nor restart a pod for it.
 
 const (
-	// retryFullNode is how long a node that had no room is not asked for temporary CPU.
+	// retryFullNode is how long a node that had no room is not asked again, and retrySeenNode the same for an agent that sees all pods.
 	retryFullNode = 2 * time.Minute
-	// maxDisplaced is how long extra CPU may keep a replica from starting. It is shorter than maxMissing, so that it goes first.
-	maxDisplaced = 10 * time.Second
+	retrySeenNode = 15 * time.Second
+	// retryFixedCPU is how long a node that has kept a boost counts as one that resizes no CPU. It may get another configuration.
+	retryFixedCPU = 30 * 24 * time.Hour
+	// maxFixedCPUNodes bounds the note of a workload whose pods have been on many such nodes.
+	maxFixedCPUNodes = 20
 )
 
 // temporaryCPU is the CPU of a recommendation with its temporary part.
@@ -40,42 +42,78 @@ type temporaryCPU struct {
 
 // hideExtraCPU takes the extra CPU out of the sizes of the pods. The recommendation is the whole one.
 func (p *planner) hideExtraCPU(r *tidemarkv1.Recommendation) {
+	p.readTemporaryCPU(r)
+	t := &p.temporary
+	t.lasting = p.findLastingCPU(r)
+	for _, pod := range p.pods {
+		if pod.boost != nil {
+			pod.hide(Amount{pod.boost.Request, pod.boost.Limit})
+			continue
+		}
+		if lasting := pod.cpu.movedTo(t.lasting); p.hasTemporaryCPU(pod, lasting) {
+			pod.hide(pod.cpu.atMost(lasting))
+		}
+	}
+}
+
+func (p *planner) readTemporaryCPU(r *tidemarkv1.Recommendation) {
 	t := &p.temporary
 	t.current, t.target = SizeFromAPI(r.GetCurrent(), r.GetCurrentLimits())[CPU], SizeFromAPI(r.GetTarget(), r.GetTargetLimits())[CPU]
 	movesOnlyLimit := model.CPULimitChange(r) != 0 && t.target.Request == t.current.Request
-	isStated := r.GetLastingCpu() != nil || movesOnlyLimit
-	t.isActive = isStated || p.note != nil && p.note.Temporary
-	t.isWanted = t.target != p.target[CPU] || movesOnlyLimit && t.target.exceeds(t.current)
+	raisesOnlyLimit := movesOnlyLimit && t.target.exceeds(t.current)
+	isStated, isNoted := r.GetLastingCpu() != nil || movesOnlyLimit, p.note != nil && p.note.Temporary
+	t.isActive = isStated || isNoted
+	t.isWanted = t.target != p.target[CPU] || raisesOnlyLimit
 	t.isAlone = isStated && !model.Differs(p.Recommendation.GetCurrent(), p.Recommendation.GetTarget())
-	t.keepInPlace = model.IsSurge(r) || model.IsTemporary(r, size.CPU) && HasReason(r, reason.FollowsLoad)
+	followsLoad := model.IsTemporary(r, size.CPU) && HasReason(r, reason.FollowsLoad)
+	t.keepInPlace = model.IsSurge(r) || followsLoad
 	cause := model.Adjustment(r, size.CPU).GetCause()
-	t.isForBursts = (cause == reason.CPUAtLimit || reason.IsPlanned(cause)) && !model.IsSurge(r)
+	isUnseen := cause == reason.CPUAtLimit || reason.IsPlanned(cause)
+	t.isForBursts = isUnseen && !model.IsSurge(r)
+}
 
-	var declared Amount
+// declaredCPU returns the CPU in the template. It is empty for a container that is injected.
+func (p *planner) declaredCPU() Amount {
 	if container := p.templateContainer(); container != nil {
-		declared = SizeOf(container.Resources)[CPU]
+		return SizeOf(container.Resources)[CPU]
 	}
-	switch next := p.nextSize()[CPU]; {
-	case r == nil:
-		t.lasting = next
-	case p.note != nil && next == declared && p.current[CPU].Request < next.Request && next.Request < t.current.atLeast(t.target).Request:
-		t.lasting = next // The template was raised during the surge, which has hidden that from the source.
-	case p.lowers(CPU) && p.target[CPU].Request <= next.Request && next.Request < p.current[CPU].Request && !p.hasOutdatedPods():
-		t.lasting = next // A lasting scale-down has been made, which is hidden likewise.
-	case p.target[CPU].Request == p.current[CPU].Request && r.GetTargetLimits() != nil:
-		t.lasting = p.target[CPU]
+	return Amount{}
+}
+
+// findLastingCPU returns what the pods return to. Temporary CPU hides lasting changes from the source, so the agent may know better
+// than the recommendation.
+func (p *planner) findLastingCPU(r *tidemarkv1.Recommendation) Amount {
+	t, next, current, target := &p.temporary, p.nextSize()[CPU], p.current[CPU], p.target[CPU]
+	if r == nil {
+		return next
+	}
+	isFromTemplate := p.note != nil && next == p.declaredCPU()
+	isWithinSurge := current.Request < next.Request && next.Request < t.current.atLeast(t.target).Request
+	if isFromTemplate && isWithinSurge {
+		return next // The template was raised during the surge.
+	}
+	isLowering := p.lowers(CPU) && !p.hasOutdatedPods()
+	isOnTheWay := target.Request <= next.Request && next.Request < current.Request
+	if isLowering && isOnTheWay {
+		return next // A lasting scale-down has been made.
+	}
+	if target.Request == current.Request && r.GetTargetLimits() != nil {
+		return target
+	}
+	return current
+}
+
+// hasTemporaryCPU reports whether what a pod has beyond a lasting amount is from a surge.
+func (p *planner) hasTemporaryCPU(pod *replica, lasting Amount) bool {
+	switch {
+	case !p.temporary.isActive, !pod.cpu.exceeds(lasting):
+		return false
+	case pod.cpu == p.target[CPU]: // It has got a lasting raise.
+		return false
+	case p.Recommendation != nil && pod.cpu == pod.cpu.movedTo(p.temporary.current): // The server says so.
+		return true
 	default:
-		t.lasting = p.current[CPU]
-	}
-	for _, pod := range p.pods {
-		lasting := pod.cpu.movedTo(t.lasting)
-		isOurs := pod.cpu == pod.cpu.movedTo(t.current) && r != nil || pod.isOwnResize() && pod.cpu != declared
-		switch {
-		case pod.boost != nil:
-			pod.hide(Amount{pod.boost.Request, pod.boost.Limit})
-		case t.isActive && isOurs && pod.cpu.exceeds(lasting) && pod.cpu != p.target[CPU]:
-			pod.hide(pod.cpu.atMost(lasting))
-		}
+		return pod.isOwnResize() && pod.cpu != p.declaredCPU()
 	}
 }
 
@@ -101,7 +139,7 @@ func (p *planner) awaitStart(pod *replica) *Action {
 // withExtraCPU returns a planner that sees the pods as they are, to check what fits.
 func (p *planner) withExtraCPU() *planner {
 	p.constraints()
-	actual := &planner{Snapshot: p.Snapshot, now: p.now, note: p.note, seesExtraCPU: true, target: Size{CPU: p.temporary.target}}
+	actual := &planner{Snapshot: p.Snapshot, now: p.now, note: p.note, target: Size{CPU: p.temporary.target}, seesExtraCPU: true, isBorrowing: true}
 	for _, pod := range p.pods {
 		actual.pods = append(actual.pods, newReplica(pod.Pod, p.Container))
 	}
@@ -117,8 +155,12 @@ func (p *planner) wantedCPU(pod *replica) Amount {
 	if p.Mode != Applying {
 		least, most = target.atMost(current), target.atLeast(current)
 	}
+	if !t.isActive {
+		return want
+	}
 	isNewer := p.Mode != Applying || pod.otherResize.After(p.Recommendation.GetEvaluateTime().AsTime().Add(-time.Second))
-	if !t.isActive || pod.otherResize.After(pod.ownResize) && isNewer && want != current {
+	isPersons := pod.otherResize.After(pod.ownResize) && want != current
+	if isPersons && isNewer {
 		return want
 	}
 	if pod.hasExtra && pod.boost == nil {
@@ -135,18 +177,20 @@ func (p *planner) applyTemporaryCPU() *Action {
 	var actual *planner
 	for i, pod := range p.pods {
 		want := p.wantedCPU(pod)
-		// The cgroup of a pod that is down would keep its limit.
-		if want == pod.cpu || want.exceeds(pod.cpu) && !pod.isRunning() {
+		if want == pod.cpu {
 			continue
+		}
+		if want.exceeds(pod.cpu) && !pod.isRunning() {
+			continue // The cgroup of a pod that is down would keep its limit.
 		}
 		if actual == nil {
 			actual = p.withExtraCPU()
 		}
 		has := Size{CPU: pod.cpu}
-		gets, constraint := actual.fit(has, Size{CPU: want}, func(_ Resource, amount Amount) *Action {
+		gets, constraint := actual.fit(actual.pods[i], has, Size{CPU: want}, func(_ Resource, amount Amount) *Action {
 			return p.checkTemporaryCPU(actual, actual.pods[i], amount)
 		})
-		p.temporaryRemainder = cmp.Or(p.temporaryRemainder, constraint)
+		pod.temporaryConstraint = constraint
 		p.revisitAfter(BlockedInterval) // No event says that there is room again.
 		if gets == has {
 			continue
@@ -154,14 +198,19 @@ func (p *planner) applyTemporaryCPU() *Action {
 		change := fmt.Sprintf("resized the pod %s in place: temporary %s", pod.Name, has.describeChange(gets))
 		action := write(ResizedPod, NextStepDelay, change, pod.resizeCPU(gets[CPU]))
 		if err := action.Rejection(p.Rejections); err != nil {
-			p.temporaryRemainder = constrain("API server", "the pod %s cannot be resized in place: %v", pod.Name, err)
+			pod.temporaryConstraint = constrain("API server", "the pod %s cannot be resized in place: %v", pod.Name, err)
 			continue
 		}
-		if note := p.draftLastingNote(pod); want.exceeds(pod.cpu) && !note.Temporary && p.Rejections[SetNote{}.ID()] == nil {
+		note := p.draftLastingNote(pod)
+		needsMark := want.exceeds(pod.cpu) && !note.Temporary
+		if needsMark && p.Rejections[SetNote{}.ID()] == nil {
 			note.Temporary = true
 			action.Writes = slices.Insert(action.Writes, 0, Write(SetNote{note}))
 		}
 		return action
+	}
+	if p.Mode == Applying {
+		p.history.lacksTemporaryCPU = p.findPod(func(pod *replica) bool { return pod.temporaryConstraint != nil && pod.temporaryConstraint.lacksRoom }) != nil
 	}
 	return nil
 }
@@ -182,47 +231,68 @@ func (p *planner) draftLastingNote(pod *replica) *kube.Note {
 
 // checkTemporaryCPU returns what keeps a pod from an amount. The pod is one of actual, which is from withExtraCPU.
 func (p *planner) checkTemporaryCPU(actual *planner, pod *replica, amount Amount) *Action {
-	raisesRequest, failure, resource := amount.Request > pod.cpu.Request, p.extraFailure(), p.Workload.Resource()
-	autoscaler := p.findAutoscaler(CPU, p.temporary.current.Request, amount.Request)
-	switch {
-	case restartsFor(pod.container, CPU):
+	if restartsFor(pod.container, CPU) {
 		return constrain("resizePolicy", "its container restarts when its cpu is resized, and temporary CPU allows no restart")
-	case !amount.exceeds(pod.cpu):
-		return p.checkLimitRanges(pod, CPU, amount)
-	case failure != nil && failure.IsOn(pod.Spec.NodeName):
-		return constrain("node "+pod.Spec.NodeName, "%s", failure.Reason)
-	case raisesRequest && resource != nil && resource.Kind.RestartsStuckResizes:
-		return constrain(resource.String(), "the operator would restart the pod if its node had no room")
-	case raisesRequest && amount.Request > p.temporary.current.Request && autoscaler != nil:
-		return constrain("HorizontalPodAutoscaler "+autoscaler.Name, "the HorizontalPodAutoscaler %s can still add replicas", autoscaler.Name)
-	case raisesRequest && p.findDisplaced(pod) != nil:
-		return constrain("node "+pod.Spec.NodeName, "%s", p.findDisplaced(pod).describeNoRoom())
 	}
-	newPods := p.countMissing()
-	if p.lacksPod() || p.Workload.needsSurge && p.Workload.rollingOut {
-		newPods = max(newPods, 1)
+	if !amount.exceeds(pod.cpu) {
+		return p.checkLimitRanges(pod, CPU, amount)
+	}
+	if failure := p.extraFailure(); failure != nil && failure.IsOn(pod.Spec.NodeName) {
+		return lackRoom(pod, "%s", failure.Reason)
+	}
+	if amount.Request > pod.cpu.Request {
+		if obstacle := p.checkTemporaryRequest(pod, amount.Request); obstacle != nil {
+			return obstacle
+		}
+	}
+	if obstacle := cmp.Or(p.checkLimitRanges(pod, CPU, amount), p.checkCeiling(pod, amount)); obstacle != nil {
+		return obstacle
 	}
 	for _, b := range actual.budgetsOf(CPU) {
-		if b.node == pod.Spec.NodeName && b.usage(pod, amount) > b.usage(pod, pod.cpu) && b.growth(actual.pods, amount, anyPod) > b.free {
+		if b.id.node != pod.Spec.NodeName || b.usage(pod, amount) <= b.usage(pod, pod.cpu) {
+			continue
+		}
+		if b.growth(actual.pods, amount, anyPod) > b.free {
 			return b.refuse()
 		}
 	}
-	return cmp.Or(p.checkLimitRanges(pod, CPU, amount), actual.checkQuotas(actual.pods, newPods, CPU, pod.cpu, amount))
+	return actual.checkQuotas(actual.pods, p.countMissing(), CPU, pod.cpu, amount)
+}
+
+// checkTemporaryRequest returns what keeps a pod from a higher request, while its limit may still rise.
+func (p *planner) checkTemporaryRequest(pod *replica, request int64) *Action {
+	if p.restartsStuckResizes() {
+		return constrain(p.Workload.Resource().String(), "the operator would restart the pod if its node had no room")
+	}
+	current := p.temporary.current.Request
+	if autoscaler := p.findAutoscaler(CPU, current, request); autoscaler != nil && request > current {
+		return constrain("HorizontalPodAutoscaler "+autoscaler.Name, "the HorizontalPodAutoscaler %s can still add replicas", autoscaler.Name)
+	}
+	if pod.isCritical() && !p.constraints().SeesAllPods {
+		return lackRoom(pod, "the kubelet would evict other pods to make room for this critical one, and the agent cannot tell what is free")
+	}
+	return nil
 }
 
 // awaitTemporaryCPU waits until the kubelets have applied what they were asked for, and then names what has cut that.
 func (p *planner) awaitTemporaryCPU() *Action {
 	for _, pod := range p.pods {
-		if pod.isRunning() && pod.awaitsOwnResize() && pod.grantedCPU() != pod.cpu {
+		isResizing := pod.awaitsOwnResize() && pod.grantedCPU() != pod.cpu
+		if pod.isRunning() && isResizing {
 			return wait(p.pollSince(pod.ownResize), "the pod %s is being resized", pod.Name)
 		}
 	}
-	if p.temporaryRemainder != nil {
-		p.temporaryRemainder.Delay = BlockedInterval
-		return p.temporaryRemainder
+	if pod := p.findConstrained(func(pod *replica) *Action { return pod.temporaryConstraint }); pod != nil {
+		if pod.temporaryConstraint.lacksRoom && p.Shares.isIdle(pod) { // That is nothing for a person to look into.
+			return wait(RefusedInterval, "it gets no temporary CPU that it would not use, as others need the room of the %s", pod.temporaryConstraint.Constraint)
+		}
+		remainder := p.explain(pod, pod.temporaryConstraint)
+		remainder.Delay = BlockedInterval
+		return remainder
 	}
 	if pod := p.findPod(func(pod *replica) bool {
-		return pod.boost != nil && p.temporary.isWanted || p.wantedCPU(pod) != pod.cpu
+		awaitsEndOfBoost := pod.boost != nil && p.temporary.isWanted
+		return awaitsEndOfBoost || p.wantedCPU(pod) != pod.cpu
 	}); pod != nil {
 		return p.awaitStart(pod)
 	}
@@ -232,22 +302,43 @@ func (p *planner) awaitTemporaryCPU() *Action {
 // noteLastingCPU gives the note CPU that has become lasting without a resize, and removes its mark when none is temporary.
 func (p *planner) noteLastingCPU() *Action {
 	t := &p.temporary
-	differs := func(pod *replica) bool { return pod.size[CPU] != pod.size[CPU].movedTo(t.lasting) || pod.isResizing() }
-	if p.note == nil || p.note.Rollback != nil || p.raises(CPU) || p.lowers(CPU) || t.current != t.target {
+	switch {
+	case p.note == nil, p.isRollingOutNote():
+		return nil
+	case p.raises(CPU), p.lowers(CPU): // The rules for a lasting change note it.
 		return nil
 	}
 	note, noted := *p.note, SizeOf(p.note.Size)
-	if want := (Size{CPU: noted[CPU].movedTo(t.lasting), Memory: noted[Memory]}); want != noted && len(p.pods) > 0 && p.findPod(differs) == nil {
-		if gets, _ := p.fitNote(noted, want); gets != noted {
-			note.Size, note.Previous = gets.requirements(), new(note.Size)
-			return p.unlessRejected(write(Noted, NextStepDelay, "noted "+gets.String()+" for new pods", p.setNote(&note)))
-		}
+	if gets := p.withLastingCPU(noted); gets != noted {
+		note.Size, note.Previous = gets.requirements(), new(note.Size)
+		return p.unlessRejected(write(Noted, NextStepDelay, "noted "+gets.String()+" for new pods", p.setNote(&note)))
 	}
-	if !note.Temporary || t.isWanted || p.findPod(func(pod *replica) bool { return pod.hasExtra || pod.isResizing() }) != nil {
+	switch {
+	case !note.Temporary, t.isWanted, t.current != t.target:
+		return nil
+	case p.findPod(func(pod *replica) bool { return pod.hasExtra || pod.isResizing() }) != nil:
 		return nil
 	}
 	note.Temporary = false
 	return p.unlessRejected(write(Noted, NextStepDelay, "none of its pods has temporary CPU any more", SetNote{&note}))
+}
+
+// withLastingCPU returns a noted size with the lasting CPU, if all pods have that and new ones can have it.
+func (p *planner) withLastingCPU(noted Size) Size {
+	t := &p.temporary
+	want := Size{CPU: noted[CPU].movedTo(t.lasting), Memory: noted[Memory]}
+	if want == noted || len(p.pods) == 0 {
+		return noted
+	}
+	mayFall := t.current == t.target && !p.note.Ahead
+	if !mayFall && noted[CPU].exceeds(want[CPU]) {
+		return noted
+	}
+	if p.findPod(func(pod *replica) bool { return pod.size[CPU] != pod.size[CPU].movedTo(t.lasting) || pod.isResizing() }) != nil {
+		return noted
+	}
+	gets, _ := p.fitNote(noted, want)
+	return gets
 }
 
 // extraFailure returns the recent refusal of a kubelet to add or remove extra CPU, or nil.
@@ -255,68 +346,44 @@ func (p *planner) extraFailure() *kube.Failure {
 	return p.recent(cmp.Or(p.note, &kube.Note{}).TemporaryFailure)
 }
 
+// keepsBoost reports whether the kubelet of a blocked pod has refused for good to take back its boost.
+func (p *planner) keepsBoost(pod *replica) bool {
+	if pod.obstacle().Reason != corev1.PodReasonInfeasible || pod.grantedCPU() == pod.cpu {
+		return false
+	}
+	return kube.ReadBoost(pod.Annotations, p.Container).IsIn(kube.ResourcesOf(pod.status.Resources))
+}
+
 // settleExtraCPU is takeBackResize for a blocked pod that asks for extra CPU, or to lose its boost.
 func (p *planner) settleExtraCPU(pod *replica) *Action {
-	obstacle, has := pod.obstacle(), pod.grantedCPU()
-	why := fmt.Sprintf("the node of the pod %s has refused the resize (%s)", pod.Name, obstacle.Message)
-	isBoostStuck := obstacle.Reason == corev1.PodReasonInfeasible && has != pod.cpu &&
-		kube.ReadBoost(pod.Annotations, p.Container).IsIn(kube.ResourcesOf(pod.status.Resources))
-	if !isBoostStuck && !pod.awaitsExtraCPU() || obstacle.Reason == corev1.PodReasonError {
+	obstacle, has, keepsBoost := pod.obstacle(), pod.grantedCPU(), p.keepsBoost(pod)
+	if !keepsBoost && !pod.awaitsExtraCPU() {
 		return nil
 	}
-	gets, retryAfter := has, retryFullNode
-	switch missing, isFull := pod.shortage(CPU); {
+	if obstacle.Reason == corev1.PodReasonError {
+		return nil
+	}
+	why := fmt.Sprintf("the node of the pod %s has refused the resize (%s)", pod.Name, obstacle.Message)
+	note, gets, retryAfter := p.draftLastingNote(pod), has, retryFullNode
+	switch _, isFull := pod.room(CPU); {
 	case !pod.isSeen(): // The condition is about an earlier resize.
 		return wait(PollInterval, "the pod %s is being resized", pod.Name)
 	case isFull:
-		gets = p.withExtraCPU().fitBelow(Size{CPU: has}, Size{CPU: pod.cpu}, CPU, missing)[CPU]
+		gets = p.withExtraCPU().fitKubelet(pod, Size{CPU: has}, Size{CPU: pod.cpu})[CPU]
+		if p.constraints().SeesAllPods {
+			retryAfter = retrySeenNode
+		}
 	case pod.size[Memory].exceeds(pod.granted[Memory]) && !p.isShort(pod): // Memory that can wait is in the way.
 		return p.settleFor(pod, pod.granted, why, retryNote)
-	case isBoostStuck:
+	case keepsBoost:
 		retryAfter = retryLimit
+		note.FixedCPU = p.joinFailure(p.fixedCPU(), pod, p.newFailure(Size{CPU: pod.cpu}, why, retryFixedCPU))
+		if len(note.FixedCPU.Nodes) > maxFixedCPUNodes {
+			note.FixedCPU.Nodes = []string{pod.Spec.NodeName}
+		}
 	case obstacle.Reason == corev1.PodReasonInfeasible:
 		retryAfter = retryNote
 	}
-	note, nodes := p.draftLastingNote(pod), []string{pod.Spec.NodeName}
-	if earlier := p.extraFailure(); earlier != nil {
-		nodes = slices.Compact(slices.Sorted(slices.Values(append(nodes, earlier.Nodes...))))
-	}
-	note.TemporaryFailure = p.newFailure(Size{CPU: pod.cpu}, why, retryAfter)
-	note.TemporaryFailure.Nodes = nodes
+	note.TemporaryFailure = p.joinFailure(p.extraFailure(), pod, p.newFailure(Size{CPU: pod.cpu}, why, retryAfter))
 	return write(TookBackResize, NextStepDelay, fmt.Sprintf("settled for %s of cpu, as %s", CPU.describe(gets), why), pod.resizeCPU(gets), SetNote{note})
-}
-
-// findDisplaced returns a replica that finds no CPU, but may fit beside a pod if there is no extra CPU. It returns nil if there is
-// none, or if a node is on its way.
-func (p *planner) findDisplaced(beside *replica) *replica {
-	return p.findPod(func(pod *replica) bool {
-		isFull := func(b *budget) bool { return b.node == beside.Spec.NodeName && b.free < b.usage(pod, pod.size[CPU]) }
-		return pod.findsNoRoom() && strings.Contains(pod.unschedulable().Message, "Insufficient cpu") && p.Workload.Kind != DaemonSet &&
-			!slices.ContainsFunc(p.budgetsOf(CPU), isFull) && p.since(p.constraints().ScaleUps[pod.UID]) > maxNodeStart
-	})
-}
-
-// yieldExtraCPU takes extra CPU from the next pod if that keeps a replica from starting. A surge then gets what still fits.
-func (p *planner) yieldExtraCPU() *Action {
-	return p.firstAction(func(pod *replica) *Action {
-		if !pod.hasExtra || restartsFor(pod.container, CPU) {
-			return nil
-		}
-		gets, why := pod.size[CPU], ""
-		if displaced := p.findDisplaced(pod); displaced != nil && p.since(displaced.unschedulable().LastTransitionTime.Time) > maxDisplaced {
-			why = displaced.describeNoRoom()
-			if pod.boost == nil && gets.Limit > gets.Request { // A limit takes no room on a node.
-				gets.Limit = pod.cpu.Limit
-			}
-		} else if p.lacksPod() && p.since(p.history.missingSince) > maxDisplaced {
-			if obstacle := p.checkQuotas(nil, 1, CPU, Amount{}, p.nextSize()[CPU]); obstacle != nil && obstacle.budget.usage(pod, gets) < obstacle.budget.usage(pod, pod.cpu) {
-				why = obstacle.Reason
-				p.history.missingSince = p.now.Add(-maxDisplaced) // The controller gets time to try again, before a lasting size is restored.
-			}
-		}
-		if why == "" || gets == pod.cpu {
-			return nil
-		}
-		return write(Restored, NextStepDelay, fmt.Sprintf("took back the extra CPU of the pod %s, as %s", pod.Name, why), pod.resizeCPU(gets))
-	})
 }

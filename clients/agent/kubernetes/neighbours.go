@@ -1,0 +1,94 @@
+package kubernetes
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/client-go/tools/cache"
+
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/internal/kube/watch"
+)
+
+// neighbours holds every pod that the agent can see, for the room that it takes. They come from the caches of the agent's namespaces,
+// unless the agent has a watch of its own on the pods of the whole cluster.
+type neighbours struct {
+	store       cache.ThreadSafeStore // by UID
+	hasOwnWatch atomic.Bool
+	allPods     atomic.Pointer[watch.Informer] // nil unless the agent may watch the pods of all namespaces
+}
+
+func newNeighbours() *neighbours {
+	byNodeName := func(object any) ([]string, error) { return []string{object.(*plan.Neighbour).Node}, nil }
+	return &neighbours{store: cache.NewThreadSafeStore(cache.Indexers{byNode: byNodeName}, cache.Indices{})}
+}
+
+// seesAll reports whether the pods of all namespaces are known.
+func (n *neighbours) seesAll() bool {
+	informer := n.allPods.Load()
+	return informer != nil && informer.HasSynced()
+}
+
+// watchAllPods runs a watch on the pods of the whole cluster until ctx ends. It must be called before any caches start.
+func (k *Controller) watchAllPods(ctx context.Context, running *sync.WaitGroup) {
+	const subject = "the pods of all namespaces"
+	n := k.room.neighbours
+	informer := watch.New(watch.Config{
+		Client:  watch.RESTClient(podKind.client(k.actuator.Client), podKind.resource, metav1.NamespaceAll, "status.phase!=Succeeded,status.phase!=Failed"),
+		Strip:   watch.KeepValue(func(pod runtime.Object) *plan.Neighbour { return plan.NeighbourOf(pod.(*corev1.Pod)) }),
+		Example: podKind.example, Handler: watch.OnChange(n.replace), Subject: subject, Remedy: howToSeeAllPods,
+		Report: func(err error) { k.options.Monitor.SetWarning(subject, err) }, Logger: k.actuator.Logger,
+	})
+	n.hasOwnWatch.Store(true)
+	n.allPods.Store(informer)
+	running.Go(func() { informer.Run(ctx) })
+}
+
+const howToSeeAllPods = "set the chart's agent.watchAllPods, or apply examples/kubernetes/base/rbac.yaml"
+
+// observe takes a change of a pod from the caches. One of the two may be nil.
+func (n *neighbours) observe(old, pod *corev1.Pod) {
+	if n.hasOwnWatch.Load() {
+		return
+	}
+	var before, after *plan.Neighbour
+	if old != nil {
+		before = &plan.Neighbour{UID: old.UID}
+	}
+	if pod != nil {
+		after = plan.NeighbourOf(pod)
+	}
+	n.replace(before, after)
+}
+
+// replace takes a change of a neighbour. Either may be nil.
+func (n *neighbours) replace(before, after *plan.Neighbour) {
+	if after != nil {
+		n.store.Add(string(after.UID), after)
+	}
+	if before == nil {
+		return
+	}
+	if after == nil || after.UID != before.UID {
+		n.store.Delete(string(before.UID))
+	}
+}
+
+func (n *neighbours) all() []*plan.Neighbour { return asNeighbours(n.store.List()) }
+
+func (n *neighbours) on(node string) []*plan.Neighbour {
+	objects, _ := n.store.ByIndex(byNode, node) // It fails only for an unknown index.
+	return asNeighbours(objects)
+}
+
+func asNeighbours(objects []any) []*plan.Neighbour {
+	found := make([]*plan.Neighbour, len(objects))
+	for i, object := range objects {
+		found[i] = object.(*plan.Neighbour)
+	}
+	return found
+}

@@ -63,7 +63,7 @@ func (s *site) useLRU(t *testing.T, enabled string) {
 // scenario that judges by them measures first what its database can serve.
 func TestDatabases(t *testing.T) {
 	testenv.Only(t, "databases")
-	site := startSite(t, append(slices.Repeat([]string{limitedDrive}, 15), cloudDrive, cloudDrive, cloudDrive, remoteDrive)...)
+	site := startSite(t, append(slices.Repeat([]string{limitedDrive}, 16), cloudDrive, cloudDrive, cloudDrive, remoteDrive)...)
 
 	var shared errgroup.Group
 	shared.SetLimit(*together)
@@ -79,6 +79,7 @@ func TestDatabases(t *testing.T) {
 	share("cpu-idle", rareQueriesRaiseNothing)
 	run("cpu-boost", boostedJVMStartsFaster)
 	run("cpu-starved", starvedDatabaseRecovers)
+	run("cpu-lent", lentCPUGoesToTheDatabaseThatNeedsIt)
 	run("cpu-prometheus", prometheusAloneAnswersSurge)
 	var givingBack sync.WaitGroup // That takes up to a quarter of an hour, and leaves the core to the other scenarios.
 	defer givingBack.Wait()

@@ -72,6 +72,8 @@ func TestNode(t *testing.T) {
 	share("no-requests", missingRequestsAreExplained)
 	require.NoError(t, shared.Wait())
 
+	run("packed-burstable", burstableIsRescuedOnAFullNode)
+	run("packed-down", replicaThatIsDownRunsOnceThereIsRoom)
 	run("both-sources", killCountsOnceWithBothSources) // alone, because it watches all namespaces
 	run("child-killed", killOfChildProcessCounts)      // last, because it reconfigures the kubelet
 }

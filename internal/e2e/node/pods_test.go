@@ -96,7 +96,9 @@ type podHistory struct {
 func watchPods(t *testing.T, client kubernetes.Interface, namespace, logPath string) *podHistory {
 	log, err := os.Create(logPath)
 	require.NoError(t, err)
-	watch, err := client.CoreV1().Pods(namespace).Watch(t.Context(), metav1.ListOptions{ResourceVersion: "0", TimeoutSeconds: new(int64(3600))})
+	watch, err := client.CoreV1().Pods(namespace).Watch(t.Context(), metav1.ListOptions{
+		LabelSelector: "app!=" + neighbourName, ResourceVersion: "0", TimeoutSeconds: new(int64(3600)),
+	})
 	require.NoError(t, err)
 	h := &podHistory{}
 	go func() {

@@ -33,15 +33,22 @@ func (s *scenario) need(file string, amount int) {
 
 // create creates the workload.
 func (s *scenario) create(kind string, replicas int, containers ...string) {
+	s.createNamed("db", kind, replicas, containers...)
+}
+
+// neighbourName is the name of a second workload in a scenario's namespace. Its pods are not in the scenario's history.
+const neighbourName = "neighbour"
+
+func (s *scenario) createNamed(name, kind string, replicas int, containers ...string) {
 	s.apply(fmt.Sprintf(`
 apiVersion: apps/v1
-kind: %s
-metadata: {name: db, namespace: %s}
+kind: %[1]s
+metadata: {name: %[6]s, namespace: %[2]s}
 spec:
-  replicas: %d
-  selector: {matchLabels: {app: db}}
+  replicas: %[3]d
+  selector: {matchLabels: {app: %[6]s}}
   template:
-    metadata: {labels: {app: db}}
+    metadata: {labels: {app: %[6]s}}
     spec:
       hostNetwork: true
       dnsPolicy: Default
@@ -49,7 +56,7 @@ spec:
       terminationGracePeriodSeconds: 2
       volumes: [{name: need, hostPath: {path: /need/%[2]s, type: DirectoryOrCreate}}%[5]s]
       containers: [%[4]s]
-`, kind, s.namespace, replicas, strings.Join(containers, ", "), s.volumes))
+`, kind, s.namespace, replicas, strings.Join(containers, ", "), s.volumes, name))
 }
 
 // run creates the workload with one replica, and waits until that runs and Tidemark knows it.

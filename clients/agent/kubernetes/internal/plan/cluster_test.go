@@ -91,6 +91,7 @@ type cluster struct {
 	seesAllPods              bool
 	volume                   *plan.Volume // that each pod has
 	changePod                func(*corev1.Pod)
+	changeConstraints        func(*plan.Constraints)
 
 	last        plan.Action  // of the latest step that applied the recommendation
 	writes      []plan.Write // that have succeeded
@@ -252,6 +253,9 @@ func (c *cluster) snapshot() *plan.Snapshot {
 	known.LimitRanges = []corev1.LimitRange{{ObjectMeta: metav1.ObjectMeta{Name: "range"}, Spec: corev1.LimitRangeSpec{Limits: []corev1.LimitRangeItem{
 		{Type: corev1.LimitTypeContainer, Min: corev1.ResourceList{"memory": quantity(c.least)}, Max: corev1.ResourceList{"memory": quantity(c.most)}},
 	}}}}
+	if c.changeConstraints != nil {
+		c.changeConstraints(known)
+	}
 	return s
 }
 

@@ -109,8 +109,8 @@ func (d *division) take(holders []*holder, part func(*holder) int64, amount int6
 	return taken
 }
 
-// isNearlyFull reports whether so little is left that the next pod may not fit.
+// isNearlyFull reports whether so little is left that the next pod may not fit: less than a fifth, or less than is lent and unused.
 func (c *contest) isNearlyFull(free int64) bool {
-	const spareShare = 5 // a fifth
-	return free < c.hard/spareShare
+	const spareShare = 5
+	return free < c.hard/spareShare || free < c.sum(func(h *holder) int64 { return h.unused })
 }

@@ -89,7 +89,7 @@ func (s *sharing) findContests() {
 		}
 	}
 	if !s.SeesAllPods {
-		s.allowForHiddenPods()
+		s.allowForHiddenPods(borrowers)
 	}
 }
 
@@ -179,13 +179,17 @@ func (s *sharing) addLoan(c *contest, l *loan) {
 
 // allowForHiddenPods takes a node for full if a kubelet or the scheduler says that it is, although the pods that the agent sees would
 // leave room. The first estimate stays for as long as they say so. A new one would hide the room that loans have made meanwhile.
-func (s *sharing) allowForHiddenPods() {
+func (s *sharing) allowForHiddenPods(borrowers map[types.UID]*loan) {
 	isFull := map[string]bool{}
+	refused := map[string]int64{} // by node: CPU that counts as lent, although the kubelet has had no room for it
 	isAnyWaiting := false
 	for _, pod := range s.Neighbours {
-		isAnyWaiting = isAnyWaiting || pod.waiting != nil
+		isAnyWaiting = isAnyWaiting || pod.waitsForCPU()
 		if pod.deferred[CPU].Request > 0 {
 			isFull[pod.Node] = true
+		}
+		if borrowers[pod.UID] != nil {
+			refused[pod.Node] += pod.deferred[CPU].Request
 		}
 	}
 	for name, contests := range s.onNodes {
@@ -199,7 +203,7 @@ func (s *sharing) allowForHiddenPods() {
 		}
 		hidden, ok := s.History.hidden[name]
 		if !ok {
-			hidden = max(0, c.free)
+			hidden = max(0, c.free+refused[name])
 		}
 		s.result.History.hidden[name] = hidden
 		c.free = max(0, c.free-hidden)

@@ -141,25 +141,30 @@ func (p *planner) findEphemeralData(pod *replica) string {
 	if slices.ContainsFunc(pod.Spec.Volumes, func(v corev1.Volume) bool { return v.PersistentVolumeClaim != nil }) {
 		return "" // The data are there.
 	}
-	isStateful := p.Workload.Kind == StatefulSet || p.Workload.IsCustom()
 	return pod.findMounted(func(v *corev1.Volume, mount *corev1.VolumeMount) bool {
 		if v.EmptyDir == nil && v.Ephemeral == nil {
 			return false
 		}
-		if isScratch(v, mount) {
-			return false
-		}
-		return isStateful || dataPath.MatchString(v.Name+" "+mount.MountPath)
+		return !isScratch(v, mount)
 	})
 }
 
 var (
-	scratchPath = regexp.MustCompile(`^/(tmp|run|var/tmp|var/run|var/log|var/cache|dev/shm|etc)(/|$)`)
-	dataPath    = regexp.MustCompile(`(?i)\bdata\b|\bstorage\b|/var/lib/`)
+	dataName    = regexp.MustCompile(`(?i)\b(data|datadir|storage|db)\b`)
+	scratchName = regexp.MustCompile(`(?i)\b(tmp|temp|scratch|run|shm|sockets?|cache|logs?|conf|config|certs?|tls|secrets?|plugins?|bin|empty-dir)\b`)
+	scratchPath = regexp.MustCompile(`^/(var/run|dev|etc)(/|$)`)
 )
 
+// isScratch reports whether the name or the path of a volume says that it holds nothing of value. In doubt, it holds data.
 func isScratch(v *corev1.Volume, mount *corev1.VolumeMount) bool {
-	return scratchPath.MatchString(mount.MountPath) || strings.HasPrefix(v.Name, "istio-")
+	switch {
+	case strings.HasPrefix(v.Name, "istio-"), scratchPath.MatchString(mount.MountPath):
+		return true
+	case dataName.MatchString(v.Name): // Kafka keeps its data below /tmp by default.
+		return false
+	default:
+		return scratchName.MatchString(v.Name + " " + mount.MountPath)
+	}
 }
 
 // The annotations by which people keep Karpenter and the Cluster Autoscaler from evicting a pod.
@@ -244,12 +249,32 @@ func (p *planner) whyNotEvictedNow(pod *replica) string {
 	if err := p.Rejections[p.evictionOf(pod).ID()]; err != nil {
 		return describeRefusedEviction(err)
 	}
+	if name := p.findExceededQuota(pod); name != "" {
+		return "the ResourceQuota " + name + " is exceeded already, and would admit no successor"
+	}
 	size := pod.size.overlaid(p.nextSize())
 	var obstacle *Action
 	for _, r := range resources {
 		obstacle = cmp.Or(obstacle, p.checkLimitRanges(pod, r, size[r]), p.checkQuotas([]*replica{pod}, 0, r, pod.size[r], size[r]))
 	}
 	return obstacle.reason()
+}
+
+// podQuotaKeys are the entries of a quota that a new pod is checked against.
+var podQuotaKeys = []corev1.ResourceName{"pods", "count/pods", "cpu", "memory", "requests.cpu", "requests.memory", "limits.cpu", "limits.memory"}
+
+// findExceededQuota returns the name of a quota that has been lowered below what the pods use, or "".
+func (p *planner) findExceededQuota(pod *replica) string {
+	for _, quota := range p.constraints().Quotas {
+		isExceeded := slices.ContainsFunc(podQuotaKeys, func(key corev1.ResourceName) bool {
+			hard, ok := quota.Spec.Hard[key]
+			return ok && hard.Cmp(quota.Status.Used[key]) < 0
+		})
+		if isExceeded && isInScope(&quota.Spec, classOf(pod.Pod)) {
+			return quota.Name
+		}
+	}
+	return ""
 }
 
 // waitsForEarlierPod reports whether an ordered StatefulSet would not replace a pod, as one before it is missing or not ready.

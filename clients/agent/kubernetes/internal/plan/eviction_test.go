@@ -7,9 +7,11 @@ import (
 
 	"github.com/stretchr/testify/require"
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -69,6 +71,9 @@ func TestKilledPodMovesOnlyIfItsDataFollow(t *testing.T) {
 		"the socket of an agent":                    {mounting("statsd", "/var/run/statsd", hostPath("/var/run/datadog")), rolling, ""},
 		"scratch space":                             {mounting("tmp", "/tmp", emptyDir), rolling, ""},
 		"data in an emptyDir":                       {mounting("data", "/bitnami/redis", emptyDir), rolling, "would lose the data in its emptyDir data"},
+		"data below /tmp":                           {mounting("data", "/tmp/kraft-combined-logs", emptyDir), rolling, "would lose the data in its emptyDir data"},
+		"a volume of any other name":                {mounting("export", "/export", emptyDir), rolling, "would lose the data in its emptyDir export"},
+		"the directory of a chart":                  {mounting("empty-dir", "/opt/bitnami/redis/etc", emptyDir), rolling, ""},
 		"data that may be lost":                     {mounting("data", "/bitnami/redis", emptyDir), restart, ""},
 		"a policy without disruption":               {nil, none, "`disruption: none`"},
 		"a pod that is down has no work to protect": {annotated("karpenter.sh/do-not-disrupt", "true"), rolling, ""},
@@ -169,4 +174,77 @@ func TestPodOnFargateGetsNoMoreThanItsMachineAndMovesIfItIsKilled(t *testing.T) 
 	c.rescue("db-0", 900, 1024, rolling)
 	c.run(time.Minute)
 	require.Equal(t, []int64{1024}, c.memory(), c.last.Reason)
+}
+
+func TestPodThatCouldNotComeBackOrWouldPreemptWaitsForANodeWithRoom(t *testing.T) {
+	withPriority := func(policy corev1.PreemptionPolicy, neighbours int32) func(*cluster) {
+		return func(c *cluster) {
+			c.changePod = func(pod *corev1.Pod) { pod.Spec.Priority, pod.Spec.PreemptionPolicy = new(int32(1000)), &policy }
+			c.changeConstraints = func(known *plan.Constraints) {
+				spec := corev1.PodSpec{NodeName: "0", Priority: &neighbours, Containers: []corev1.Container{{Resources: resources(0, 0, 1024, 0)}}}
+				known.Neighbours = []*plan.Neighbour{plan.NeighbourOf(&corev1.Pod{Spec: spec})}
+			}
+		}
+	}
+	withPending := func(memory int64) func(*cluster) {
+		pod := &corev1.Pod{Spec: corev1.PodSpec{Containers: []corev1.Container{{Resources: resources(0, 0, memory, 0)}}}}
+		pod.Status.Conditions = []corev1.PodCondition{{Type: corev1.PodScheduled, Status: corev1.ConditionFalse, Message: "Insufficient memory"}}
+		return func(c *cluster) {
+			c.changeConstraints = func(known *plan.Constraints) { known.Neighbours = append(known.Neighbours, plan.NeighbourOf(pod)) }
+		}
+	}
+	for name, test := range map[string]struct {
+		cluster func(*cluster)
+		stays   string
+	}{
+		"a cordoned node": {func(c *cluster) {
+			c.changeConstraints = func(known *plan.Constraints) { known.Nodes[0].Spec.Unschedulable = true }
+		}, "its own takes no new pods"},
+		"a pod that would take its place": {withPending(1024), "another pod waits for the room"},
+		"a pod that is too large for it":  {withPending(4096), ""},
+		"a high priority":                 {withPriority(corev1.PreemptLowerPriority, 0), "would preempt pods of lower priority"},
+		"one that never preempts":         {withPriority(corev1.PreemptNever, 0), ""},
+		"only placeholders are lower":     {withPriority(corev1.PreemptLowerPriority, -10), ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := onFullNode(t, func(c *cluster) {
+				c.nodes, c.hidden = []int64{2048}, 1024
+				test.cluster(c)
+			})
+			c.agent.LargestNode = plan.SizeOf(resources(64_000, 0, 65536, 0))
+			first := c.pod("db-0").UID
+			c.rescue("db-0", 1100, 1280, rolling)
+			c.run(30 * time.Second)
+			require.Equal(t, test.stays != "", c.pod("db-0").UID == first, c.last.Reason)
+			require.Contains(t, c.last.Reason, test.stays)
+
+			c.nodes = append(c.nodes, 8192)
+			c.run(30 * time.Second)
+			require.Equal(t, 1, c.countReady(), c.last.Reason)
+		})
+	}
+}
+
+func TestPodIsNotEvictedUnderAQuotaThatIsExceeded(t *testing.T) {
+	quota := corev1.ResourceQuota{ObjectMeta: metav1.ObjectMeta{Name: "team"}}
+	quota.Spec.Hard, quota.Status.Used = corev1.ResourceList{"pods": resource.MustParse("1")}, corev1.ResourceList{"pods": resource.MustParse("2")}
+	c := onFullNode(t, func(c *cluster) {
+		c.changeConstraints = func(known *plan.Constraints) { known.Quotas = append(known.Quotas, quota) }
+	})
+	c.rescue("db-0", 1100, 1280, rolling)
+	c.run(time.Minute)
+	require.Contains(t, c.last.Reason, "the ResourceQuota team is exceeded already")
+	require.NotContains(t, c.last.Reason, "delete the pod")
+}
+
+func TestHoldLeavesNoSuccessorWithoutANode(t *testing.T) {
+	c := onFullNode(t, func(c *cluster) { c.nodes, c.hidden = []int64{2048}, 1024 })
+	c.rescue("db-0", 1100, 1280, rolling)
+	c.run(30 * time.Second)
+	require.Equal(t, []int64{0}, c.memory())
+
+	c.confirm()
+	c.recommendation.Reasons = []*tidemarkv1.Reason{{Code: reason.Hold}}
+	c.run(2 * time.Minute)
+	require.Equal(t, []int64{1024}, c.memory())
 }

@@ -210,6 +210,9 @@ func (p *planner) replaceKilledInit() *Action {
 	if p.note == nil {
 		return nil
 	}
+	if p.note.Ahead && !p.allows(rolling) {
+		return nil // Its successor would not fit where it is, so that would be a move.
+	}
 	return p.firstAction(func(pod *replica) *Action {
 		eviction := p.evictionOf(pod)
 		if eviction.NeedsWebhook && p.Agent.Webhook != WebhookRegistered {

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
+
 	"github.com/tidemark-project/tidemark/internal/reason"
 )
 
@@ -19,7 +21,7 @@ const (
 	// restartTime is how long after an OOM kill a container that runs again has nothing to lose yet.
 	restartTime = 30 * time.Second
 	// sidecarOutage is how long a sidecar may keep a pod from being ready before the pod moves although its main container runs.
-	sidecarOutage = time.Minute
+	sidecarOutage = 30 * time.Second
 	// shortageTime is how long a replica that runs has to stay short until it moves, and also the time between two such moves.
 	shortageTime = 10 * time.Minute
 
@@ -116,7 +118,7 @@ func (p *planner) whyNotMoved(pod *replica) string {
 			return obstacle.Reason
 		}
 		if !p.isMain() && pod.unreadyFor(p.now) < sidecarOutage {
-			return "its main container runs"
+			return "its main container runs, and the pod has been unready for less than 30 seconds"
 		}
 	}
 	if len(p.movesWithin(moveWindow)) >= movesPerReplica*int(p.Workload.replicas) {
@@ -125,7 +127,62 @@ func (p *planner) whyNotMoved(pod *replica) string {
 	if p.lacksNotedMemory(pod) && pod.CreationTimestamp.After(p.note.Time.Time) {
 		return "it is a new pod, and has not got the noted size, so its successor would not either"
 	}
-	return p.whyNotEvictedNow(pod)
+	if why := p.whyNotEvictedNow(pod); why != "" {
+		return why
+	}
+	return p.whyNotLeftPending(pod)
+}
+
+// whyNotLeftPending says why the successor of a pod must not wait for a node, unless one is known to have room. The pod has to be able
+// to come back if none arrives, and must not take the place of a healthy one.
+func (p *planner) whyNotLeftPending(pod *replica) string {
+	size := pod.size.overlaid(p.nextSize())
+	if p.hasRoomElsewhere(pod, size) {
+		return ""
+	}
+	const noRoom = "no other node is known to have room, and "
+	node := p.nodeOf(pod)
+	switch {
+	case !schedulingFilter(pod.Pod)(node):
+		return noRoom + "its own takes no new pods"
+	case p.hasRivalFor(pod, node):
+		return noRoom + "another pod waits for the room that it would leave"
+	case p.mayPreempt(pod):
+		return noRoom + "its successor would preempt pods of lower priority"
+	default:
+		return ""
+	}
+}
+
+// hasRivalFor reports whether a pod without a node could take the room that another pod has on one. A cluster autoscaler is then
+// adding a node already, if there is one.
+func (p *planner) hasRivalFor(pod *replica, node *corev1.Node) bool {
+	room := allocatable(node)
+	for _, r := range resources {
+		room[r].Request += pod.total(r, pod.granted[r]).Request - p.takenByNode(r)[node.Name]
+	}
+	return slices.ContainsFunc(p.otherNeighbours(), func(other *Neighbour) bool {
+		if other.waiting == nil || room.isBelow(other.size.requests()) {
+			return false
+		}
+		return schedulingFilter(other.waiting.placement)(node)
+	})
+}
+
+// mayPreempt reports whether the scheduler could remove other pods for a successor of a pod. It does so even against their
+// PodDisruptionBudgets. Pods with a negative priority do not count, as they are there to be preempted.
+func (p *planner) mayPreempt(pod *replica) bool {
+	priority, policy := classOf(pod.Pod).priority, pod.Spec.PreemptionPolicy
+	if policy != nil && *policy == corev1.PreemptNever {
+		return false
+	}
+	if !p.constraints().SeesAllPods {
+		return priority > 0
+	}
+	return slices.ContainsFunc(p.otherNeighbours(), func(other *Neighbour) bool {
+		isLower := other.priority >= 0 && other.priority < priority
+		return isLower && other.Node != ""
+	})
 }
 
 // move evicts a pod. If its successor finds no node, it falls back to the size that the pod has now, as that fits where the pod was.
@@ -141,6 +198,15 @@ func (p *planner) move(pod *replica, why string) *Action {
 	action.MovedPod = pod.Name
 	action.fullNode = pod.Spec.NodeName
 	return action
+}
+
+// finishMove gives the earlier size to a successor that finds no node, although the service has been put on hold since. The move is
+// not over until its replica runs again, and whoever holds a service does not want it left without one.
+func (p *planner) finishMove() *Action {
+	if len(p.movesWithin(moveWindow)) == 0 {
+		return nil
+	}
+	return p.unlessRejected(p.restoreNote())
 }
 
 // moveShortPod evicts a pod that runs but has stayed short on its node, if the policy asks for that. The pod serves, so it goes only

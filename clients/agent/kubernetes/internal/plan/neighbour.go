@@ -24,12 +24,13 @@ type Neighbour struct {
 	deferred   Size // the part of that which its kubelet has no room for
 	controller types.UID
 	created    time.Time
-	waiting    *waitingPod // nil unless the scheduler has found no node with enough CPU
+	waiting    *waitingPod // nil unless the scheduler has found no node with enough room
 }
 
 // waitingPod is what it takes to find a node for a pod.
 type waitingPod struct {
 	since     time.Time
+	lacksCPU  bool
 	placement *corev1.Pod // with only its node selector, affinity and tolerations
 }
 
@@ -70,12 +71,16 @@ func NeighbourOf(pod *corev1.Pod) *Neighbour {
 	if podresource.IsPodResizeDeferred(pod) {
 		n.deferred = deferredPart(pod)
 	}
-	if condition := unschedulable(pod); waitsForCPU(pod, condition) {
+	if condition := unschedulable(pod); waitsForRoom(pod, condition) {
 		spec := corev1.PodSpec{NodeSelector: pod.Spec.NodeSelector, Affinity: pod.Spec.Affinity, Tolerations: pod.Spec.Tolerations}
-		n.waiting = &waitingPod{since: condition.LastTransitionTime.Time, placement: &corev1.Pod{Spec: spec}}
+		n.waiting = &waitingPod{
+			since: condition.LastTransitionTime.Time, lacksCPU: strings.Contains(condition.Message, "Insufficient cpu"), placement: &corev1.Pod{Spec: spec},
+		}
 	}
 	return n
 }
+
+func (n *Neighbour) waitsForCPU() bool { return n.waiting != nil && n.waiting.lacksCPU }
 
 func podSize(pod *corev1.Pod, options podresource.PodResourcesOptions) Size {
 	requests, limits := podresource.PodRequests(pod, options), podresource.PodLimits(pod, options)
@@ -106,15 +111,15 @@ func unschedulable(pod *corev1.Pod) *corev1.PodCondition {
 	return nil
 }
 
-// waitsForCPU reports whether more free CPU could get a pod a node. Only the message of the scheduler's condition says so.
-func waitsForCPU(pod *corev1.Pod, condition *corev1.PodCondition) bool {
+// waitsForRoom reports whether more free room could get a pod a node. Only the message of the scheduler's condition says so.
+func waitsForRoom(pod *corev1.Pod, condition *corev1.PodCondition) bool {
 	if condition == nil || pod.DeletionTimestamp != nil {
 		return false
 	}
 	if pod.Status.NominatedNodeName != "" {
 		return false // The scheduler is making room for it by preemption.
 	}
-	return strings.Contains(condition.Message, "Insufficient cpu")
+	return strings.Contains(condition.Message, "Insufficient")
 }
 
 func (a Amount) plus(other Amount) Amount {

@@ -190,6 +190,7 @@ func Next(s *Snapshot, now time.Time) Action {
 		// A replica that cannot start is worse than any wrong size, and a resize that is stuck blocks all others of its pod.
 		{applying || watching, p.giveWay},
 		{applying || watching, p.restoreReplica},
+		{between && !watching, p.finishMove},
 		{applying || known, p.takeBackResize},
 
 		// More is safe at any time, and may be what a rollout or a pod that is down waits for.

@@ -172,7 +172,7 @@ func (p *planner) describeRescueMove(pod *replica) string {
 		why = p.whyNotMoved(pod)
 	}
 	if why == "" {
-		return fmt.Sprintf("the pod %s moves to another node if it is OOM-killed again", pod.Name)
+		return fmt.Sprintf("the pod %s is evicted if it is OOM-killed again, as far as its PodDisruptionBudgets allow", pod.Name)
 	}
 	return fmt.Sprintf("the pod %s is not moved, as %s", pod.Name, why)
 }
@@ -183,10 +183,19 @@ func (p *planner) describeRemedy(pod *replica, r Resource) string {
 		return "on Fargate only a new pod gets a larger machine, so delete the pod"
 	}
 	remedy := fmt.Sprintf("to make room, move another pod off the node or lower its %s request", r)
-	if p.note.IsAhead() && SizeOf(p.note.Size)[r].exceeds(pod.granted[r]) {
+	successorGetsMore := p.note.IsAhead() && SizeOf(p.note.Size)[r].exceeds(pod.granted[r])
+	if successorGetsMore && p.isSafeToDelete(pod) {
 		remedy += ", or delete the pod " + pod.Name
 	}
 	return remedy
+}
+
+// isSafeToDelete reports whether a pod would get a successor, and lose no data.
+func (p *planner) isSafeToDelete(pod *replica) bool {
+	if p.Workload.ordered && p.waitsForEarlierPod(pod) {
+		return false
+	}
+	return p.findEphemeralData(pod) == "" && p.findExceededQuota(pod) == ""
 }
 
 // notice returns the text of an Event for a change that a full node has cut, unless that has been said already.

@@ -239,9 +239,11 @@ func (s *sharing) settle(c *contest) {
 // limit gives a holder its ceiling in one contest, if it needs one.
 func (s *sharing) limit(c *contest, d *division, h *holder) {
 	has, isWatchful := c.in(h.has), c.hidesClaims && c.isNearlyFull(d.free)
+	hasLentMuch := c.hidesClaims && d.free < c.lent() // It is nearly full if that turns out to be unused.
+	needsUsage := isWatchful || hasLentMuch
 	resting, isResting := s.result.History.resting[h.id]
 	isResting = isResting && resting.budget == c.id
-	if isWatchful || isResting {
+	if needsUsage || isResting {
 		s.askForUsage(c)
 	}
 	if isResting && h.isShort {

@@ -66,7 +66,7 @@ func (s *sharing) findWaitingPods(lenders []*corev1.Node) (pods []*Neighbour) {
 		most = max(most, c.free+c.lent())
 	}
 	for _, pod := range s.Neighbours {
-		if pod.waiting == nil || s.now.Sub(pod.waiting.since) < minWaiting {
+		if !pod.waitsForCPU() || s.now.Sub(pod.waiting.since) < minWaiting {
 			continue
 		}
 		if pod.size[CPU].Request <= most || !s.SeesAllPods {

@@ -57,7 +57,7 @@ func TestKilledPodGetsWhatTheQuotaHasAndADrainedOneComesBack(t *testing.T) {
 	afterKill(r)
 	report := s.awaitReport(r)
 	require.Equal(t, "ResourceQuota team", report.GetConstraint())
-	require.Contains(t, report.GetMessage(), "it gets 2560Mi of memory instead of 3Gi")
+	require.Contains(t, report.GetMessage(), "its pods get 2Gi to 2560Mi of memory instead of 3Gi")
 	require.Equal(t, []int64{2048, 2560, 2048}, s.memory("db"))
 
 	s.kubelet.Need("db-1/db", 2400<<20, 0) // The limit is in force, though the quota had no room for a nudge upwards.
@@ -139,7 +139,7 @@ func TestTargetBeyondEveryNodeGetsWhatItsNodeHas(t *testing.T) {
 	l := newLab(t)
 	l.addStatefulSet(2, nil)
 	before := l.podUIDs()
-	require.ErrorContains(t, l.apply(l.advice(restart, 96_000, 8, 2, 2), force), "the node node-1 has 64 of allocatable cpu")
+	require.ErrorContains(t, l.apply(l.advice(restart, 96_000, 8, 2, 2), force), "the node "+l.namespace+" has 64 of allocatable cpu")
 	l.requireSize(2, resources("31900m", "8Gi", "63800m", "8Gi"))
 	require.Equal(t, before, l.podUIDs())
 }
@@ -152,9 +152,10 @@ func TestDaemonSetIsResizedInPlace(t *testing.T) {
 	testenv.Only(t, "kubedev") // which runs the controller of DaemonSets
 	t.Parallel()
 	s := newLab(t).newSite().withWebhook().start()
+	onOwnNode := strings.Replace(podSpec, "kubernetes.io/os: linux", "kubernetes.io/hostname: "+s.namespace, 1)
 	s.post("/apis/apps/v1", "daemonsets", fmt.Sprintf(`
 metadata: {name: db, labels: {kubedev: run}}
-spec: {selector: {matchLabels: {app: db}}, template: {metadata: {labels: {app: db}}, spec: `+podSpec+`}}`, "Always"))
+spec: {selector: {matchLabels: {app: db}}, template: {metadata: {labels: {app: db}}, spec: `+onOwnNode+`}}`, "Always"))
 	s.awaitPods(1)
 	before := s.podUIDs()
 	r := s.memoryAdvice("db", 2048, 3072)

@@ -408,7 +408,7 @@ func TestWaits(t *testing.T) {
 	require.NoError(t, l.apply(smaller, nil))
 
 	l.kubelet.RefuseResizes(corev1.PodReasonDeferred)
-	waits(larger, "has no room at the moment")
+	require.ErrorContains(t, l.apply(larger, force), "has no room, as the kubelet says")
 	l.kubelet.RefuseResizes(corev1.PodReasonError)
 	waits(larger, "could not resize it yet")
 
@@ -458,13 +458,13 @@ func TestGrowthDoesNotWaitForRollouts(t *testing.T) {
 	}
 }
 
-// One replica is missing, and the node of another has no room: all that can have more memory get it.
+// One replica is not ready, and no kubelet has finished its resize: all pods are asked for more memory.
 func TestGrowthDoesNotWaitForOtherPods(t *testing.T) {
 	l := newLab(t)
 	l.addStatefulSet(3, nil)
 	l.kubelet.SetReady("db-0", false)
 	l.awaitPods(2)
-	l.kubelet.RefuseResizes(corev1.PodReasonDeferred)
+	l.kubelet.RefuseResizes(corev1.PodReasonError)
 	advice := l.advice(none, 500, 4, 3, 3)
 	for range 3 {
 		require.ErrorContains(t, l.step(advice, nil), "resized the pod")

@@ -58,7 +58,7 @@ func newLabWith(t *testing.T, rights string) *lab {
 	t.Helper()
 	cluster := kubetest.Start(t)
 	l := &lab{Cluster: cluster, t: t, namespace: cluster.Namespace(t), agent: rest.CopyConfig(cluster.Config)}
-	l.kubelet = cluster.RunPods(t, l.namespace)
+	l.kubelet = cluster.RunPodsAlone(t, l.namespace)
 	l.agent.Impersonate.UserName = "system:serviceaccount:tidemark:" + l.namespace
 	l.install(rights)
 	return l

@@ -169,7 +169,7 @@ func TestPodThatMustNotBeReplacedIsNamed(t *testing.T) {
 				[]byte(`[{"op": "add", "path": "/webhooks/0/namespaceSelector/matchLabels/sized", "value": "true"}]`), metav1.PatchOptions{})
 			require.NoError(t, err)
 		},
-		"disruption budget": func(s *site) {
+		"a PodDisruptionBudget forbids it": func(s *site) {
 			s.withWebhook().crash(1, nil)
 			_, err := s.Client.PolicyV1().PodDisruptionBudgets(s.namespace).Create(t.Context(), &policyv1.PodDisruptionBudget{
 				ObjectMeta: metav1.ObjectMeta{Name: "all"},

@@ -9,12 +9,15 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
 // killOnFullNode puts a container into a crash loop until it has some memory. Its node defers all resizes, but takes new pods.
 func (l *lab) killOnFullNode(container string, needs int64) {
+	_, err := l.Client.CoreV1().Nodes().Patch(l.t.Context(), l.namespace, types.MergePatchType, []byte(`{"spec": {"taints": null}}`), metav1.PatchOptions{})
+	require.NoError(l.t, err, "a new node is tainted as not ready")
 	ready := l.readyPods()
 	l.kubelet.RefuseResizes(corev1.PodReasonDeferred)
 	l.kubelet.RestartKilled()
@@ -48,7 +51,7 @@ func TestKilledReplicaLeavesAFullNodeAndItsMoveIsReported(t *testing.T) {
 	}, patience, 50*time.Millisecond)
 	require.Len(t, moves, 1)
 	require.Equal(t, "db-1", moves[0].GetMovedReplica())
-	require.Contains(t, moves[0].GetMessage(), "it was OOM-killed again at 2Gi, and its node node-1 has no room")
+	require.Contains(t, moves[0].GetMessage(), "it was OOM-killed again at 2Gi, and its node "+s.namespace+" has no room")
 }
 
 func TestKilledReplicaWithALocalVolumeStaysAndIsExplained(t *testing.T) {
@@ -69,7 +72,7 @@ func TestKilledReplicaWithALocalVolumeStaysAndIsExplained(t *testing.T) {
 	afterKill(r)
 
 	report := s.awaitReport(r)
-	require.Equal(t, "node node-1", report.GetConstraint())
+	require.Equal(t, "node "+s.namespace, report.GetConstraint())
 	require.Contains(t, report.GetMessage(), "the pod db-0 is not moved, as its volume data is local to its node")
 	require.Eventually(t, func() bool { return len(s.eventsFor("NodeFull")) > 0 }, patience, 50*time.Millisecond)
 

@@ -29,6 +29,7 @@ type Kubelet struct {
 	tb        testing.TB
 	client    kubernetes.Interface
 	namespace string
+	node      string
 	delay     atomic.Int64 // see SetDelay
 
 	mu      sync.Mutex
@@ -50,8 +51,20 @@ var addresses atomic.Uint32
 // RunPods starts a kubelet that runs until the test ends.
 func (c *Cluster) RunPods(tb testing.TB, namespace string) *Kubelet {
 	tb.Helper()
+	return c.runPodsOn(tb, namespace, sharedNode)
+}
+
+// RunPodsAlone is like RunPods, on a node with the name of the namespace. An agent that sees all pods would find the shared node full.
+func (c *Cluster) RunPodsAlone(tb testing.TB, namespace string) *Kubelet {
+	tb.Helper()
+	require.NoError(tb, addNode(c.Client, namespace))
+	return c.runPodsOn(tb, namespace, namespace)
+}
+
+func (c *Cluster) runPodsOn(tb testing.TB, namespace, node string) *Kubelet {
+	tb.Helper()
 	k := &Kubelet{
-		tb: tb, client: c.Client, namespace: namespace,
+		tb: tb, client: c.Client, namespace: namespace, node: node,
 		unready: map[string]bool{}, needs: map[string]need{}, cgroups: map[types.UID]int64{},
 	}
 	ctx, cancel := context.WithCancel(context.Background())
@@ -138,7 +151,7 @@ func (k *Kubelet) run(ctx context.Context, pod *corev1.Pod) {
 		}}
 		_, err = pods.UpdateStatus(ctx, pod, metav1.UpdateOptions{})
 	case pod.Spec.NodeName == "":
-		err = pods.Bind(ctx, &corev1.Binding{ObjectMeta: metav1.ObjectMeta{Name: pod.Name}, Target: corev1.ObjectReference{Kind: "Node", Name: nodeName}}, metav1.CreateOptions{})
+		err = pods.Bind(ctx, &corev1.Binding{ObjectMeta: metav1.ObjectMeta{Name: pod.Name}, Target: corev1.ObjectReference{Kind: "Node", Name: k.node}}, metav1.CreateOptions{})
 	default:
 		before := pod.DeepCopy()
 		k.setStatus(pod)

@@ -39,8 +39,8 @@ import (
 const (
 	programEnv = "TIDEMARK_KUBE_APISERVER"
 
-	// nodeName is the node of all pods. It has 64 CPUs and 256 GiB, and nobody counts what is used.
-	nodeName = "node-1"
+	// sharedNode is the node of all pods that have none of their own. Each node has 64 CPUs and 256 GiB, and no scheduler counts what is used.
+	sharedNode = "node-1"
 )
 
 // Cluster is a running API server.
@@ -125,15 +125,14 @@ func connect(kubeconfig string) (*Cluster, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Cluster{Kubeconfig: kubeconfig, Config: config, Client: client}, addNode(client)
+	return &Cluster{Kubeconfig: kubeconfig, Config: config, Client: client}, addNode(client, sharedNode)
 }
 
-// addNode adds the node that all pods run on.
-func addNode(client kubernetes.Interface) error {
+func addNode(client kubernetes.Interface, name string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	node, err := client.CoreV1().Nodes().Create(ctx, &corev1.Node{ObjectMeta: metav1.ObjectMeta{
-		Name: nodeName, Labels: map[string]string{corev1.LabelOSStable: "linux"},
+		Name: name, Labels: map[string]string{corev1.LabelOSStable: "linux", corev1.LabelHostname: name},
 	}}, metav1.CreateOptions{})
 	if err != nil {
 		return err

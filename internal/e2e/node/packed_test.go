@@ -61,7 +61,7 @@ func burstableIsRescuedOnAFullNode(t *testing.T, s *scenario) {
 	measured(t, fmt.Sprintf("need to running with a limit of %dMi", limit), since.Sub(begin), time.Minute)
 	rescued := s.pods.live()[0]
 	require.Equal(t, before.UID, rescued.UID, "it is resized in place")
-	require.Equal(t, 128, rescued.request())
+	require.InDelta(t, 128, rescued.request(), 1, "the request stays, apart from the nudge that brings a limit into force")
 
 	left := filler.leave()
 	followed := s.awaitPod("the request has followed the limit", func(p pod) bool { return p.request() == p.limit() })
@@ -72,7 +72,7 @@ func burstableIsRescuedOnAFullNode(t *testing.T, s *scenario) {
 func replicaThatIsDownRunsOnceThereIsRoom(t *testing.T, s *scenario) {
 	s.upKubernetes()
 	s.startAgent()
-	before := s.run("StatefulSet", hog("db", 60, "{limits: {cpu: 500m, memory: 128Mi}}"))
+	s.run("StatefulSet", hog("db", 60, "{limits: {cpu: 500m, memory: 128Mi}}"))
 	filler := s.pack(corev1.ResourceMemory, "100Mi")
 
 	s.need("db", 260)
@@ -85,12 +85,12 @@ func replicaThatIsDownRunsOnceThereIsRoom(t *testing.T, s *scenario) {
 	})
 	t.Log(said)
 	require.Contains(t, said, "to make room")
-	s.awaitPod("the kubelet backs off", func(p pod) bool { return !p.isRunning() && p.container("db").RestartCount >= 4 })
+	down := s.awaitPod("the kubelet backs off", func(p pod) bool { return !p.isRunning() && p.container("db").RestartCount >= 4 })
 
 	left := filler.leave()
 	since, limit := s.awaitHolds("db", 260)
 	measured(t, fmt.Sprintf("room to running with %dMi", limit), since.Sub(left), 30*time.Second)
-	require.Equal(t, before.UID, s.pods.live()[0].UID)
+	require.Equal(t, down.UID, s.pods.live()[0].UID, "it is resized in place")
 }
 
 func lentCPUGoesToTheDatabaseThatNeedsIt(t *testing.T, d *database) {

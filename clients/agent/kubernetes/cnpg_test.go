@@ -91,9 +91,14 @@ func rescueDeletesNoInstance(t *testing.T) {
 func moveCostsNoHealthyInstance(t *testing.T) {
 	d := newCluster(t, switchover)
 	before, primary := d.podUIDs(), d.statusOf("currentPrimary")
+	d.bindToNetworkDisk("db-2")
 	d.killOnFullNode("db-2/postgres", 3<<30)
-	d.recommend(0, 2, 3, afterKill)
-	require.Eventually(t, func() bool { return d.readyPods() == 3 }, patience, 100*time.Millisecond)
+	d.countHealthyReplicas(1)
+	r := d.recommend(0, 2, 3, afterKill)
+	require.EventuallyWithT(t, func(t *assert.CollectT) {
+		_, err := d.controller.Apply(d.t.Context(), r)
+		require.Equal(t, 3, d.readyPods(), "%v", err)
+	}, patience, 100*time.Millisecond)
 	d.awaitHealthy()
 
 	after := d.podUIDs()
@@ -102,6 +107,29 @@ func moveCostsNoHealthyInstance(t *testing.T) {
 	require.Equal(t, "1 3Gi 2 3Gi", describe(resourcesOf(d.pods()[1], "postgres")))
 	require.Equal(t, primary, d.statusOf("currentPrimary"))
 	d.requireDeclared("2Gi")
+}
+
+// countHealthyReplicas gives the operator's budget for the replicas its status. The test cluster has no controller for that.
+func (d *database) countHealthyReplicas(healthy int32) {
+	budgets := d.Client.PolicyV1().PodDisruptionBudgets(d.namespace)
+	budget, err := budgets.Get(d.t.Context(), "db", metav1.GetOptions{})
+	require.NoError(d.t, err)
+	desired := budget.Spec.MinAvailable.IntVal
+	budget.Status.ObservedGeneration, budget.Status.ExpectedPods = budget.Generation, 2
+	budget.Status.CurrentHealthy, budget.Status.DesiredHealthy, budget.Status.DisruptionsAllowed = healthy, desired, max(0, healthy-desired)
+	_, err = budgets.UpdateStatus(d.t.Context(), budget, metav1.UpdateOptions{})
+	require.NoError(d.t, err)
+}
+
+// bindToNetworkDisk gives a claim a volume that every node can reach.
+func (d *database) bindToNetworkDisk(claim string) {
+	volume := `{apiVersion: v1, kind: PersistentVolume, metadata: {name: ` + d.namespace + `},
+  spec: {accessModes: [ReadWriteOnce], capacity: {storage: 1Gi}, csi: {driver: disk.example.com, volumeHandle: disk}}}`
+	require.NoError(d.t, d.Client.CoreV1().RESTClient().Post().AbsPath("/api/v1/persistentvolumes").SetHeader("Content-Type", "application/yaml").
+		Body([]byte(volume)).Do(d.t.Context()).Error())
+	_, err := d.Client.CoreV1().PersistentVolumeClaims(d.namespace).Patch(d.t.Context(), claim, types.MergePatchType,
+		[]byte(`{"spec": {"volumeName": "`+d.namespace+`"}}`), metav1.PatchOptions{})
+	require.NoError(d.t, err)
 }
 
 func rescuedSizeSurvivesARevert(t *testing.T) {

@@ -413,7 +413,8 @@ func (k *Controller) findServices(ctx context.Context, key workloadKey) (service
 		return nil, nil
 	case err != nil:
 		return nil, err
-	case w.IsAsleep(), w.CheckOwnership() != nil:
+	}
+	if isOurs := w.CheckOwnership() == nil; !isOurs || w.IsAsleep() {
 		return nil, nil
 	}
 	pods, err := from.listPods(ctx, w)

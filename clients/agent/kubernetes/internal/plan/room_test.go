@@ -261,9 +261,9 @@ func TestRequestFollowsALimitThatRoseAlone(t *testing.T) {
 }
 
 // lendingFleet returns a service that has borrowed all the 1500m that its node had free.
-func lendingFleet(t *testing.T, change func(*app)) (*fleet, *app) {
+func lendingFleet(t *testing.T) (*fleet, *app) {
 	f := newFleet(t, 1)
-	web := f.addApp("shop", "web", change)
+	web := f.addApp("shop", "web", nil)
 	f.addApp("search", "db", nil)
 	f.pack(1500, 2048)
 	web.demand = 4000
@@ -294,7 +294,7 @@ func TestLentCPUGivesWayToAPodThatWaits(t *testing.T) {
 		"not on a node that it may not run on": {100, 1000, 0, func(pod *corev1.Pod) { pod.Spec.NodeSelector = map[string]string{"gpu": "yes"} }, false, 2000},
 	} {
 		t.Run(name, func(t *testing.T) {
-			f, web := lendingFleet(t, nil)
+			f, web := lendingFleet(t)
 			web.demand = test.demand
 			pod := f.addPod("", test.request, test.memory, test.change)
 			f.run(25 * time.Second)
@@ -306,7 +306,7 @@ func TestLentCPUGivesWayToAPodThatWaits(t *testing.T) {
 }
 
 func TestUnusedCPUAnswersAShortageOnItsNodeAndUsedCPUDoesNot(t *testing.T) {
-	f, web := lendingFleet(t, nil)
+	f, web := lendingFleet(t)
 	db := f.apps[1]
 	db.demand = 900
 	f.run(time.Minute)
@@ -324,7 +324,7 @@ func TestUnusedCPUAnswersAShortageOnItsNodeAndUsedCPUDoesNot(t *testing.T) {
 }
 
 func TestServiceThatGaveWayIsNamedOnlyWhileItIsShort(t *testing.T) {
-	f, web := lendingFleet(t, nil)
+	f, web := lendingFleet(t)
 	f.addPod("", 1000, 0, nil)
 	f.run(2 * time.Minute)
 	require.Equal(t, "node node-0", web.last.Constraint)
@@ -417,7 +417,7 @@ func FuzzEventOfARefusedPod(fuzz *testing.F) {
 }
 
 func TestWithoutSightUnusedCPUGoesBackEarlyOnAFullNode(t *testing.T) {
-	f, web := lendingFleet(t, nil)
+	f, web := lendingFleet(t)
 	f.seesAllPods = false
 	f.run(time.Minute)
 	require.EqualValues(t, 2000, f.cpuOf(web))

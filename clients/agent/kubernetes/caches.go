@@ -283,7 +283,7 @@ func stripStatus(pod *corev1.Pod) {
 	s := &pod.Status
 	*s = corev1.PodStatus{
 		Phase: s.Phase, ObservedGeneration: s.ObservedGeneration, Conditions: s.Conditions, NominatedNodeName: s.NominatedNodeName,
-		ContainerStatuses: s.ContainerStatuses, InitContainerStatuses: s.InitContainerStatuses,
+		ContainerStatuses: s.ContainerStatuses, InitContainerStatuses: s.InitContainerStatuses, StartTime: s.StartTime,
 	}
 	for _, statuses := range [][]corev1.ContainerStatus{s.ContainerStatuses, s.InitContainerStatuses} {
 		for i, c := range statuses {

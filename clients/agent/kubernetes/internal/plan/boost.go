@@ -46,6 +46,8 @@ func Boost(s *Snapshot, admitted *corev1.Pod, now time.Time) *kube.Boost {
 func (p *planner) mayBoost(pod *replica) bool {
 	w := p.Workload
 	switch {
+	case IsHeld(p.Recommendation): // The end of a boost is a resize, and a hold stops those.
+		return false
 	case pod.cpu.Request == 0, w.Kind == CronJob, w.CheckOwnership() != nil, pod.Spec.Resources != nil, p.constraints().Vertical != nil:
 		return false
 	case pod.Spec.NodeName != "": // Without the scheduler, a pod that does not fit fails instead of waiting.
@@ -79,23 +81,37 @@ func (p *planner) mayRunOnFixedCPU(pod *replica) bool {
 	})
 }
 
-// endBoost takes back the boost of the next pod that has started, or that finds no node with it. The pod's annotation has all that
-// it takes, so this needs no recommendation.
+// longestStart is how long a pod that does not become ready counts as starting. A standby may never be ready, by design.
+const longestStart = 10 * time.Minute
+
+// boostEnd returns when the boost of a pod ends, and why. The time is zero while the pod has not begun to start.
+func (r *replica) boostEnd() (end time.Time, why string) {
+	duration := time.Duration(r.boost.Seconds) * time.Second
+	if ready := kube.Condition(r.Pod, corev1.PodReady); ready != nil {
+		return ready.LastTransitionTime.Add(duration), "it has started"
+	}
+	if r.Status.StartTime == nil {
+		return time.Time{}, ""
+	}
+	return r.Status.StartTime.Add(longestStart + duration), "it has not become ready in ten minutes"
+}
+
+// endBoost takes back the boost of the next pod that has started, takes too long for that, or finds no node with it. The pod's
+// annotation has all that it takes, so this needs no recommendation.
 func (p *planner) endBoost() *Action {
 	return p.firstAction(func(pod *replica) *Action {
-		why := "it has started"
-		switch ready := kube.Condition(pod.Pod, corev1.PodReady); {
-		case pod.boost == nil:
+		if pod.boost == nil {
 			return nil
+		}
+		end, why := pod.boostEnd()
+		switch {
 		case pod.findsNoRoom():
 			why = pod.describeNoRoom()
-		case ready == nil:
+		case end.IsZero():
 			return nil
-		default:
-			if remaining := time.Duration(pod.boost.Seconds)*time.Second - p.since(ready.LastTransitionTime.Time); remaining > 0 {
-				p.revisitAfter(remaining)
-				return nil
-			}
+		case end.After(p.now):
+			p.revisitAfter(end.Sub(p.now))
+			return nil
 		}
 		p.revisitAfter(BlockedInterval) // in case the API server rejects it
 		change := Size{CPU: pod.cpu}.describeChange(Size{CPU: pod.size[CPU]})

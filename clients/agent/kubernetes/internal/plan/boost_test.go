@@ -87,6 +87,25 @@ func TestBoostEndsOnTimeWhateverTheServerSays(t *testing.T) {
 	}
 }
 
+func TestBoostOfAPodThatIsNeverReadyEnds(t *testing.T) {
+	c := clusterWith(t, half, nil)
+	c.startBoosted(threefold)
+	c.pod("db-0").Status.StartTime = new(metav1.NewTime(c.now))
+	c.run(9 * time.Minute)
+	require.Equal(t, cpu{1500, 1500}, cpuOf(c.pod("db-0")))
+	c.run(2 * time.Minute)
+	c.requireCPU(half)
+}
+
+func TestHeldServiceGetsNoBoost(t *testing.T) {
+	c := clusterWith(t, half, nil)
+	r := c.surge(half, half)
+	r.StartupBoost, r.Reasons, c.starting = threefold, []*tidemarkv1.Reason{{Code: reason.Hold}}, true
+	c.drain("db-0")
+	c.run(15 * time.Second)
+	c.requireCPU(half)
+}
+
 func TestBoostIsNoPartOfAnotherChange(t *testing.T) {
 	for name, test := range map[string]struct {
 		change     func(*cluster)

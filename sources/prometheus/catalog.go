@@ -75,7 +75,8 @@ func (c *catalog) refresh(ctx context.Context, from store) error {
 	if err != nil {
 		maps.Copy(c.others, known)
 		for _, s := range c.sizes {
-			if s.Source != "" && s.Source != c.source && c.others[s.Source] == nil {
+			isOfAnother := s.Source != "" && s.Source != c.source
+			if isOfAnother && c.others[s.Source] == nil {
 				c.others[s.Source] = &tidemarkv1.Component{Name: s.Source}
 			}
 		}
@@ -130,7 +131,10 @@ func (c *catalog) missingFrom(f *fleet) []model.Service {
 	defer c.mu.Unlock()
 	var missing []model.Service
 	for name, s := range c.sizes {
-		if owner := c.others[s.Source]; s.Exists() && f.services[name] == nil && (owner == nil || owner.GetStopped()) {
+		owner := c.others[s.Source]
+		isUnclaimed := owner == nil || owner.GetStopped()
+		isGone := s.Exists() && f.services[name] == nil
+		if isGone && isUnclaimed {
 			missing = append(missing, s)
 		}
 	}
@@ -153,8 +157,10 @@ func (c *catalog) isForeignLocked(s model.Service) bool {
 		return false
 	case !s.Exists():
 		return time.Since(s.Time) < deletionDelay
+	case !owner.GetStopped():
+		return true
 	default: // a Prometheus source that has stopped is probably this one, under its earlier URL
-		return !owner.GetStopped() || s.Workload.GetUid() != "" || s.Conflict != ""
+		return s.Workload.GetUid() != "" || s.Conflict != ""
 	}
 }
 
@@ -214,7 +220,11 @@ func (c *catalog) assign(f *fleet) {
 func (c *catalog) recallPodsLocked(f *fleet) {
 	stored := map[*workload][]model.Service{}
 	for _, s := range c.sizes {
-		if w := f.find(s.Workload); w != nil && w.exists && !w.hasLivePods && s.Exists() {
+		w := f.find(s.Workload)
+		if w == nil || !s.Exists() {
+			continue
+		}
+		if w.exists && !w.hasLivePods {
 			stored[w] = append(stored[w], s)
 		}
 	}
@@ -254,11 +264,14 @@ func (c *catalog) resolveLocked(f *fleet, name string, candidates []*kube.Worklo
 		candidates = existing
 	}
 	stored := c.sizes[name]
-	if matching := same(stored.Workload); c.isForeignLocked(stored) && stored.Workload.GetUid() != "" && len(matching) == 1 {
+	isOfKubernetesSource := c.isForeignLocked(stored) && stored.Workload.GetUid() != ""
+	if matching := same(stored.Workload); isOfKubernetesSource && len(matching) == 1 {
 		return matching[0], stored.Conflict // the Kubernetes source knows better, as it sees which workloads opt out
 	}
 	cluster := stored.Workload.GetCluster()
-	if _, seen := c.clusterSeen[cluster]; seen && stored.Conflict != "" && !f.clusters[cluster] {
+	_, wasSeen := c.clusterSeen[cluster]
+	isAway := wasSeen && !f.clusters[cluster]
+	if isAway && stored.Conflict != "" {
 		return nil, "" // an outage does not end the conflict
 	}
 	return kube.Resolve(candidates, c.previousLocked(name))
@@ -275,7 +288,8 @@ func (c *catalog) previousLocked(name string) *tidemarkv1.Allocation {
 
 func (c *catalog) addServicesLocked(f *fleet, name string, w *workload, conflict string) {
 	stored := c.sizes[name]
-	yielded := c.isForeignLocked(stored) && (stored.Exists() || isShared(stored, w))
+	isTaken := stored.Exists() || isShared(stored, w)
+	yielded := c.isForeignLocked(stored) && isTaken
 	reporter := ""
 	if yielded && !isShared(stored, w) {
 		conflict, reporter = model.DescribeConflict(c.source, stored.Workload, stored.Source, w.ToAPI(""), c.source), c.source
@@ -309,35 +323,49 @@ func (c *catalog) addServicesLocked(f *fleet, name string, w *workload, conflict
 
 // isPredecessor reports whether a workload with the same service name as another one is that one, or an earlier release of it.
 func isPredecessor(earlier, now kube.Ref) bool {
-	return earlier.Cluster == now.Cluster && earlier.Namespace == now.Namespace && earlier.Kind == now.Kind
+	isNeighbour := earlier.Cluster == now.Cluster && earlier.Namespace == now.Namespace
+	return isNeighbour && earlier.Kind == now.Kind
 }
 
 // addPredecessors gives a service the history of all pods that had its name within the span, although their workload or their main
 // container was called otherwise.
 func (f *fleet) addPredecessors(name string, candidates []*kube.Workload) {
 	main := f.services[name]
-	if !f.isHistory || main == nil || main.Conflict != "" {
+	if !f.isHistory || main == nil {
 		return
 	}
+	if main.Conflict != "" {
+		return // Nobody can tell whose history it is.
+	}
 	for _, w := range candidates {
+		if !isPredecessor(w.Ref, main.workload.Ref) {
+			continue
+		}
 		for _, id := range f.workloads[w.Ref].pods {
-			containers := f.pods[id].containerList()
-			if !isPredecessor(w.Ref, main.workload.Ref) || len(containers) == 0 {
-				continue
-			}
-			own := main.Workload.GetContainer()
-			if f.pods[id].containers[own] == nil {
-				own = kube.MainContainer(containers)
-			}
-			for _, c := range containers {
-				if sidecar := f.services[name+":"+c.Name]; sidecar != nil {
-					f.byContainer[containerID{id, c.Name}] = sidecar
-				}
-			}
-			if f.byContainer[containerID{id, own}] == nil {
-				f.byContainer[containerID{id, own}] = main
+			f.attribute(id, f.pods[id].containerList(), main)
+			for _, containers := range f.pods[id].earlier {
+				f.attribute(id, containers, main)
 			}
 		}
+	}
+}
+
+// attribute gives the containers that a pod had to a service and its sidecars.
+func (f *fleet) attribute(id podID, containers []kube.Container, main *service) {
+	if len(containers) == 0 {
+		return
+	}
+	own := main.Workload.GetContainer()
+	if !slices.ContainsFunc(containers, func(c kube.Container) bool { return c.Name == own }) {
+		own = kube.MainContainer(containers)
+	}
+	for _, c := range containers {
+		if sidecar := f.services[main.Name+":"+c.Name]; sidecar != nil {
+			f.byContainer[containerID{id, c.Name}] = sidecar
+		}
+	}
+	if f.byContainer[containerID{id, own}] == nil {
+		f.byContainer[containerID{id, own}] = main
 	}
 }
 
@@ -345,5 +373,11 @@ func (f *fleet) addPredecessors(name string, candidates []*kube.Workload) {
 // agree on its name.
 func isShared(stored model.Service, w *workload) bool {
 	sameCluster := w.Cluster != "" && w.Cluster == stored.Workload.GetCluster()
-	return stored.Workload == nil || model.SameWorkload(stored.Workload, w.ToAPI("")) && (sameCluster || stored.Workload.GetUid() != "")
+	if stored.Workload == nil {
+		return true
+	}
+	if !model.SameWorkload(stored.Workload, w.ToAPI("")) {
+		return false
+	}
+	return sameCluster || stored.Workload.GetUid() != ""
 }

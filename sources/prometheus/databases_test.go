@@ -139,6 +139,22 @@ func TestClustersAreToldApartByAnyLabel(t *testing.T) {
 	require.NotContains(t, s.problems(), "cluster")
 }
 
+func TestPeakOfAnEarlierPodWithTheSameNameIsKept(t *testing.T) {
+	t.Parallel()
+	replaced := time.Now().Add(-time.Hour)
+	cluster := prometheustest.NewCluster(database("db", func(w *workload) {
+		w.Container, w.UID, w.UsedMemory, w.MemoryLimit = "postgresql", "first", 100*mib, 0
+		w.At = events{{replaced, func(w *workload) { w.Container, w.UID, w.UsedMemory, w.Started = "db", "second", 64*mib, replaced }}}.apply
+	}))
+	prom := prometheustest.Start(t, cluster, prometheustest.Config{History: 3 * time.Hour})
+	s := newSite(t)
+	s.start(prom.URL)
+	s.awaitServices("shop/db")
+	usage := s.history("shop/db").Usage
+	require.EqualValues(t, 100*mib, usage[1].MemoryBytes)
+	require.EqualValues(t, 64*mib, usage[len(usage)-1].MemoryBytes)
+}
+
 func TestReleasesOfADeploymentConfigAreOneServiceAndSpansWidenAgain(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()

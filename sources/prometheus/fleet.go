@@ -32,6 +32,7 @@ const (
 	podStarts        = "starts of pods"
 	phases           = "phases of pods"
 	containers       = "containers"
+	earlierPods      = "containers of earlier pods"
 	inits            = "init containers"
 	requests         = "requests"
 	limits           = "limits"
@@ -115,6 +116,14 @@ func livePodsQuery(scrape scrapeInterval) string {
 		scrape.current(`kube_pod_status_phase{phase=~"Failed|Succeeded"}`), scrape.current("kube_pod_deletion_timestamp"))
 }
 
+// earlierPodsQuery returns the memory request of each container of the pods whose name another pod has taken since, as in a
+// StatefulSet. Such a pod may have had other containers than its successor.
+func earlierPodsQuery(scrape scrapeInterval) string {
+	const containers = `max by ($container, uid) (last_over_time(kube_pod_container_resource_requests{resource="memory"}[$window]))
+		or 0 * max by ($container, uid) (last_over_time(kube_pod_container_info[$window]))`
+	return fmt.Sprintf("((%s) unless on ($pod, uid) %[2]s) and on ($pod) %[2]s", containers, scrape.current("kube_pod_owner"))
+}
+
 const (
 	podStartsQuery = `max by ($pod) (last_over_time(kube_pod_created[$window]))`
 	anyPodsQuery   = `count(last_over_time(kube_pod_owner[$window]))`
@@ -194,6 +203,7 @@ type pod struct {
 	containers          map[string]*kube.Container
 	inits               []kube.Container // those that run once
 	facts               kube.PodFacts
+	earlier             map[string][]kube.Container // of the pods that had its name before, by their UID; known only in history
 }
 
 // readFleet returns the workloads that existed between two times.
@@ -210,6 +220,9 @@ func (p *Prometheus) readFleet(ctx context.Context, from, to time.Time) (*fleet,
 		f.scrape = scrape.inHistory()
 	}
 	queries := f.queries()
+	if f.isHistory {
+		queries[earlierPods] = earlierPodsQuery(f.scrape)
+	}
 	if len(p.Namespaces) > 0 { // That these have no requests or limits does not mean that the series are missing.
 		queries[anyRequests] = "count by (cluster) (" + f.scrape.current("kube_pod_container_resource_requests") + ")"
 		queries[anyLimits] = "count by (cluster) (" + f.scrape.current("kube_pod_container_resource_limits") + ")"
@@ -322,6 +335,14 @@ func (f *fleet) addContainers(answers map[string]prommodel.Matrix, described eng
 			c.Engine = named[0].Name
 		}
 	})
+	f.eachPod(answers[earlierPods], func(p *pod, series *prommodel.SampleStream) {
+		if p.earlier == nil {
+			p.earlier = map[string][]kube.Container{}
+		}
+		c, uid := kube.Container{Name: string(series.Metric["container"])}, string(series.Metric["uid"])
+		c.MemoryRequest = int64(last(series))
+		p.earlier[uid] = append(p.earlier[uid], c)
+	})
 	requestsKnown := map[string]bool{}
 	f.eachPod(answers[requests], func(p *pod, series *prommodel.SampleStream) {
 		c := p.container(series)
@@ -354,8 +375,12 @@ func (f *fleet) addUsage(memory prommodel.Matrix) {
 	for _, series := range memory {
 		id := containerOf(series.Metric)
 		f.measured[id] = true
+		p := f.pods[id.pod]
+		if p == nil {
+			continue
+		}
 		// cAdvisor also measures debug containers, so the pod's own list is better.
-		if p := f.pods[id.pod]; p != nil && (!p.listed || p.containers[id.name] != nil) {
+		if !p.listed || p.containers[id.name] != nil {
 			p.container(series).MemoryUsage = int64(last(series))
 		}
 	}
@@ -427,7 +452,10 @@ func (f *fleet) addPods(w *workload) {
 	if len(live) == 0 && len(ended) > 0 {
 		w.Pods = []kube.Pod{slices.MaxFunc(ended, byCreation)}
 	}
-	w.exists = w.declared || w.ownsControllers || w.hasLivePods || f.isHistory && w.HasJobs
+	isDescribed := w.declared || w.ownsControllers
+	hasRun := f.isHistory && w.HasJobs
+	hasPods := w.hasLivePods || hasRun
+	w.exists = isDescribed || hasPods
 }
 
 func byCreation(a, b kube.Pod) int { return a.Created.Compare(b.Created) }
@@ -468,5 +496,6 @@ func (f *fleet) find(id *tidemarkv1.Workload) *workload {
 // lacks reports whether a service is missing although the kube-state-metrics of its cluster answers.
 func (f *fleet) lacks(name, cluster string) bool {
 	s := f.services[name]
-	return f.clusters[cluster] && (s == nil || !s.workload.exists)
+	isMissing := s == nil || !s.workload.exists
+	return f.clusters[cluster] && isMissing
 }

@@ -56,6 +56,7 @@ type Workload struct {
 	Reads, ReadBytes float64
 	NoPSI            bool               // the series of pressure stay at 0
 	Series           map[string]float64 // further ones of each pod, by their name and labels, such as up{container="exporter"}
+	Container, UID   string             // the name of its main container, if it is not db, and the label uid of its pods, if any
 	ClusterLabel     string             // the name of the label for Cluster, if it is not cluster
 }
 
@@ -210,13 +211,16 @@ func (w *Workload) measure(f output, now time.Time, timestamp string) {
 			isOther             bool
 			cpu, memory, inFile float64
 		}{
-			{"db", false, w.UsedCPU, w.UsedMemory, cache},
+			{cmp.Or(w.Container, "db"), false, w.UsedCPU, w.UsedMemory, cache},
 			{"istio-proxy", true, 0.05, 10 << 30, 0},
 			{"migrate", true, 0.05, 20 << 30, 0},
 			{"POD", true, 0, 1 << 20, 0},
 			{"", true, w.UsedCPU + 0.1, w.UsedMemory + 30<<30, cache},
 		} {
-			if container.isOther && !w.SideCar || !container.isOther && w.Down {
+			if container.isOther && !w.SideCar {
+				continue
+			}
+			if !container.isOther && w.Down {
 				continue
 			}
 			labels := fmt.Sprintf(`%s,pod=%q,container=%q`, w.scope(), pod, container.name)
@@ -299,6 +303,9 @@ func (w *Workload) describe(f output, timestamp string) {
 	}
 	for _, pod := range w.pods() {
 		labels := fmt.Sprintf("%s,pod=%q", w.scope(), pod)
+		if w.UID != "" {
+			labels += fmt.Sprintf(",uid=%q", w.UID)
+		}
 		f.add("kube_pod_owner", labels+","+owner, 1, timestamp)
 		f.add("kube_pod_created", labels, float64(w.Started.Unix()), timestamp)
 		if w.SideCar {
@@ -309,7 +316,7 @@ func (w *Workload) describe(f output, timestamp string) {
 		for _, container := range []struct {
 			name        string
 			cpu, memory float64
-		}{{"db", w.CPU, w.Memory}, {"istio-proxy", 0.1, 128 << 20}} {
+		}{{cmp.Or(w.Container, "db"), w.CPU, w.Memory}, {"istio-proxy", 0.1, 128 << 20}} {
 			if container.name == "istio-proxy" && !w.SideCar {
 				continue
 			}

@@ -23,3 +23,16 @@ func TestGapsInHoursAreNamed(t *testing.T) {
 		require.Regexp(t, want, strings.Join(set.Warnings(), "\n"), hours)
 	}
 }
+
+func TestMinimumsAndMovesThatDoNothingAreNamed(t *testing.T) {
+	for fields, want := range map[string]string{
+		`min_hours: [{days: [mon-fri], from: "18:00", to: "08:00", cpu: 2}, {days: [sat, sun], cpu: 2}]`: `^line 1: defaults.min_hours: Monday morning`,
+		`min_hours: [{days: [sun-fri], from: "18:00", to: "08:00", cpu: 2}, {days: [sat, sun], cpu: 2}]`: `^$`,
+		`move_when_short: true, disruption: none`:                                                        `^line 1: defaults.move_when_short: no replica is moved`,
+		`move_when_short: true`: `^$`,
+	} {
+		set, err := policy.Parse("policy.yaml", []byte("defaults: {"+fields+"}"))
+		require.NoError(t, err)
+		require.Regexp(t, want, strings.Join(set.Warnings(), "\n"), fields)
+	}
+}

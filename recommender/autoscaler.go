@@ -73,7 +73,7 @@ func (h *History) requestAtMinimum(r size.Resource) int64 {
 func (a Autoscaler) requestFor(h *History, r size.Resource, memoryPeak int64) int64 {
 	peak := memoryPeak
 	if r == size.CPU {
-		peak, _ = h.highestIn(Window, func(s *Slot) int64 { return s.perReplica(a.MinReplicas) })
+		peak, _ = h.highestIn(Window, func(s *Slot) int64 { return h.perReplica(s, a.MinReplicas) })
 	}
 	return times(aimHeadroom*100/float64(a.aim(r)), peak)
 }

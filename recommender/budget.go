@@ -149,7 +149,9 @@ func (b *budget) addKill(signal Signal) {
 	b.renewed = signal.Time
 	b.floor = max(b.floor, had, min(times(clearance, had), b.seriesCap()))
 	restarts := signal.Kill || b.history.exitsWhenFull // and waits longer each time, so small raises would take very long
-	if restarts && had > b.killedAt && !nearly(had, b.killedAt) && !signal.Time.After(b.loopUntil) {
+	isHigher := had > b.killedAt && !nearly(had, b.killedAt)
+	isInLoop := restarts && !signal.Time.After(b.loopUntil)
+	if isHigher && isInLoop {
 		b.doubled = min(2*had, b.seriesCap())
 	}
 	b.killedAt, b.loopUntil = max(b.killedAt, had), signal.Time.Add(crashLoopWindow)
@@ -164,9 +166,11 @@ func (b *budget) addChange(change Change) {
 	switch b.causeOf(&change) {
 	case byPerson:
 		b.anchor, b.series = to, series{}
-		if change.Origin == OriginOwner || to > b.owners {
+		if change.authors[size.Memory] == AuthorPerson || to > b.owners {
 			b.owners = to
 		}
+	case byPlan: // The caps count from it for as long as it lasts.
+		b.anchor, b.series = to, series{}
 	case byScaleDown:
 		b.anchor = min(b.anchor, to)
 	case byRevert:

@@ -23,14 +23,6 @@ func (c *Change) cpuLimit() int64 {
 	return c.Size.CPUMillis
 }
 
-func (h *History) capacity(r size.Resource) int64 { return cmp.Or(h.Limits.Get(r), h.Current.Get(r)) }
-
-// bursts reports whether the limit of a resource is above its request.
-func (h *History) bursts(r size.Resource) bool { return h.Limits.Get(r) > h.Current.Get(r) }
-
-// unlimited reports whether a resource is known to have no limit.
-func (h *History) unlimited(r size.Resource) bool { return h.Limits.Known && h.Limits.Get(r) == 0 }
-
 // keepsLimit reports whether the limit of a resource stays where it is when the request moves.
 func (f *facts) keepsLimit(r size.Resource) bool {
 	return f.history.bursts(r) && f.policy.Limits != LimitsRatio
@@ -68,9 +60,16 @@ func (f *facts) allowedLimit(r size.Resource, needed int64) int64 {
 
 // limitFloor returns the highest floor that raises a limit which does not move with its request, or nil.
 func (d *draft) limitFloor(r size.Resource) (highest *Floor) {
+	if !d.keepsLimit(r) {
+		return nil
+	}
 	for i := range d.Floors {
 		floor := &d.Floors[i]
-		if floor.Resource == r && floor.Limit && d.keepsLimit(r) && d.asksForMore(floor) && (highest == nil || floor.Amount > highest.Amount) {
+		isForLimit := floor.Resource == r && floor.Limit
+		if !isForLimit || !d.asksForMore(floor) {
+			continue
+		}
+		if highest == nil || floor.Amount > highest.Amount {
 			highest = floor
 		}
 	}
@@ -126,7 +125,8 @@ func (f *facts) largestRequest(capacity int64) int64 {
 // keeps its ratio moves in larger steps than its request.
 func (f *facts) reachable(most int64) int64 {
 	h := f.history
-	if h.bursts(size.Memory) && !f.keepsLimit(size.Memory) && h.Current.MemoryBytes > 0 {
+	keepsRatio := h.bursts(size.Memory) && !f.keepsLimit(size.Memory)
+	if keepsRatio && h.Current.MemoryBytes > 0 {
 		return int64(float64(f.largestRequest(most)) / float64(h.Current.MemoryBytes) * float64(h.Limits.MemoryBytes))
 	}
 	return max(most, h.capacity(size.Memory))
@@ -143,7 +143,8 @@ func (d *draft) limitsFor(requests size.Size) size.Limits {
 			continue
 		}
 		limit := max(d.CurrentLimits.Get(r), min(d.neededLimits.Get(r), limits.Get(r)))
-		if r == size.CPU && d.temporaryLimit > 0 && d.heldBy[r].Code == "" {
+		getsTemporaryLimit := r == size.CPU && d.temporaryLimit > 0
+		if getsTemporaryLimit && !d.isLimitHeld[r] {
 			limit = d.temporaryLimit
 		}
 		if request := requests.Get(r); limit <= request {

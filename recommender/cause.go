@@ -9,11 +9,12 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// changeCause says who or what has changed the memory capacity, as far as the caps care.
+// changeCause says what a change of the memory capacity means for the caps. It follows from the author, and for ours from the cause.
 type changeCause int
 
 const (
 	byPerson     changeCause = iota // or by their policy or their outside recommender
+	byPlan                          // a raise for a pin or a minimum for certain hours
 	byScaleDown                     // of ours, or one that may be
 	byRevert                        // of a scale-down
 	byKill                          // or a refusal
@@ -24,15 +25,15 @@ const (
 // causeOf returns the cause of the next change. A stored cause that it does not know counts against the caps, so a new kind of floor
 // cannot pass for a person.
 func (b *budget) causeOf(change *Change) changeCause {
-	switch to := change.capacity(size.Memory); {
-	case to < b.capacity && change.MemoryCause != "": // Whoever has applied it, it follows our recommendation.
-		return byScaleDown
-	case change.Origin == OriginOwner, to < b.capacity && to < b.floor:
+	switch to, author := change.capacity(size.Memory), change.authors[size.Memory]; {
+	case author == AuthorPerson:
+		return byPerson
+	case author == AuthorPlan && to > b.capacity:
+		return byPlan
+	case author == AuthorUnknown && to < min(b.capacity, b.floor): // Tidemark would not have gone below a kill.
 		return byPerson
 	case to < b.capacity:
 		return byScaleDown
-	case b.history.isPlanned(size.Memory, change.Time), reason.IsPlanned(change.MemoryCause):
-		return byPerson
 	case !b.isWithin(change, b.grownFrom(cmp.Or(b.base, b.capacity))): // Something without a cap asked for more than the stored cause.
 		return b.guessCause(change)
 	}
@@ -44,7 +45,8 @@ func (b *budget) causeOf(change *Change) changeCause {
 	case reason.ScaleDownReverted, reason.MemoryFollows:
 		return byRevert
 	case reason.NeedsMoreMemory, reason.MemoryUsed, reason.LimitAbovePeak:
-		if b.advised || change.Limits.MemoryBytes == 0 || b.isWithin(change, b.lowered.from) { // No cap applies to these.
+		hasNoCap := b.advised || change.Limits.MemoryBytes == 0
+		if hasNoCap || b.isWithin(change, b.lowered.from) { // Nor has the way back from a scale-down.
 			return b.guessCause(change)
 		}
 		return byUsage
@@ -62,18 +64,27 @@ func (b *budget) guessCause(change *Change) changeCause {
 	// answers reports whether the raise is what a need of at least one amount and at most another would have led to.
 	answers := func(least, most int64) bool {
 		reaches := b.roundUp(change, change.capacity(size.Memory)+1) > min(least, b.cap())
-		return most > 0 && reaches && isUpTo(most) && b.isWithin(change, b.cap())
+		if most <= 0 || !reaches {
+			return false
+		}
+		return isUpTo(most) && b.isWithin(change, b.cap())
 	}
 	isForgotten := b.history.Now.Sub(change.Time) > week // The usage of that time is no longer known.
-	isForUsage := isUpTo(times(mostHeadroom, from)) && (peak > times(busyMemory, from) || nearly(b.nearAt, from) || isForgotten)
+	wasBusy := peak > times(busyMemory, from) || nearly(b.nearAt, from)
+	mayHaveBeenBusy := wasBusy || isForgotten
+	isForUsage := mayHaveBeenBusy && isUpTo(times(mostHeadroom, from))
 	// In a crash loop, kills and sizes may be reported out of order, so the kill behind a raise need not have come yet.
-	isForKill := change.Time.Before(b.loopUntil) && !isForUsage || from < b.floor && isUpTo(2*b.floor)
-	switch used := times(b.limitRatio(change), peak); {
-	case from >= b.floor && nearly(b.thrashAt, from) && isUpTo(times(thrashingBumpRatio, from)):
+	isInCrashLoop := change.Time.Before(b.loopUntil) && !isForUsage
+	answersKill := from < b.floor && isUpTo(2*b.floor)
+	hasOnlyThrashed := from >= b.floor && nearly(b.thrashAt, from)
+	used := times(b.limitRatio(change), peak)
+	hasFilledLimit := change.Limits.MemoryBytes > 0 && used > times(fullMemory, from)
+	switch {
+	case hasOnlyThrashed && isUpTo(times(thrashingBumpRatio, from)):
 		return byOtherFloor
 	case !b.isWithin(change, b.seriesCap()):
 		return byPerson
-	case isForKill:
+	case isInCrashLoop, answersKill:
 		return byKill
 	case slices.ContainsFunc(b.reportedNeeds(change), func(need int64) bool { return answers(need, need) }):
 		return byOtherFloor
@@ -81,7 +92,7 @@ func (b *budget) guessCause(change *Change) changeCause {
 		return byUsage
 	case b.isWithin(change, b.lowered.from):
 		return byRevert
-	case change.Limits.MemoryBytes > 0 && used > times(fullMemory, from) && answers(from, times(mostHeadroom, used)):
+	case hasFilledLimit && answers(from, times(mostHeadroom, used)):
 		return byUsage
 	default:
 		return byPerson
@@ -105,7 +116,10 @@ func (b *budget) roundUp(change *Change, need int64) int64 {
 // isWithin reports whether a change goes no further than a capacity, apart from the gap that keeps a limit above its request.
 func (b *budget) isWithin(change *Change, most int64) bool {
 	capacity, request := change.capacity(size.Memory), change.Size.MemoryBytes
-	return capacity <= most || capacity == request+b.policy.limitGap(size.Memory) && request <= most
+	if capacity == request+b.policy.limitGap(size.Memory) {
+		return request <= most
+	}
+	return capacity <= most
 }
 
 // highestUsageUntil returns the highest memory usage that was reported up to a time, however unlikely it is.
@@ -121,7 +135,8 @@ func (b *budget) reportedNeeds(change *Change) (needs []int64) {
 	h, latest := b.history, change.Time.Add(resizeTime)
 	for i := range h.Settings {
 		s := &h.Settings[i]
-		if s.Bytes > max(b.capacity, s.LimitBytes) && s.Time.Before(latest) && change.Time.Sub(s.LastSeen) < SettingLifetime {
+		wasInForce := s.Time.Before(latest) && change.Time.Sub(s.LastSeen) < SettingLifetime
+		if wasInForce && s.Bytes > max(b.capacity, s.LimitBytes) {
 			needs = append(needs, max(s.Bytes, s.FloorBytes))
 		}
 	}

@@ -1,6 +1,7 @@
 package recommender
 
 import (
+	"slices"
 	"sort"
 	"time"
 
@@ -45,7 +46,12 @@ func (h *History) changeAt(t time.Time) Change {
 	if len(h.Changes) == 0 {
 		return Change{Size: h.Current, Limits: h.Limits}
 	}
-	return h.Changes[max(0, sort.Search(len(h.Changes), func(i int) bool { return h.Changes[i].Time.After(t) })-1)]
+	return h.Changes[max(0, h.indexAt(t))]
+}
+
+// indexAt returns the index of the last change up to a time, or -1.
+func (h *History) indexAt(t time.Time) int {
+	return sort.Search(len(h.Changes), func(i int) bool { return h.Changes[i].Time.After(t) }) - 1
 }
 
 // ResizedSince reports whether CPU or memory has changed since the given time.
@@ -80,42 +86,27 @@ func lastOf(resizes []resize) time.Time {
 	return resizes[len(resizes)-1].time
 }
 
-// chosenChanges returns the memory sizes that somebody chose. A resize in place leaves the pod template as it is, so a new pod may
-// fall back to an old size; that is left out. If the source does not say so, it shows as the return to an earlier size that
-// lasted less than an hour or had already caused an OOM kill.
-func (h *History) chosenChanges() []Change {
-	var chosen []Change
-	seen := map[int64]bool{}
-	signals, killedAt := h.Signals, int64(0)
+// chosenChanges returns the changes of the memory capacity, apart from those in which new pods fell back to an old size.
+func (h *History) chosenChanges() (chosen []Change) {
 	for i, change := range h.Changes {
-		for ; len(signals) > 0 && signals[0].Time.Before(change.Time); signals = signals[1:] {
-			killedAt = max(killedAt, h.MemoryAt(signals[0]))
-		}
 		capacity := change.capacity(size.Memory)
-		fellBack := change.Origin == OriginTemplate
-		if change.Origin == "" && seen[capacity] {
-			before := chosen[len(chosen)-1].capacity(size.Memory)
-			fellBack = h.isUndone(i, before) || capacity < before && capacity <= killedAt
-		}
 		isRepeat := i > 0 && capacity == h.Changes[i-1].capacity(size.Memory)
-		if capacity > 0 && (len(chosen) == 0 || !fellBack && !isRepeat) {
+		isChoice := !isRepeat && change.authors[size.Memory] != AuthorTemplate
+		switch {
+		case capacity == 0:
+		case len(chosen) == 0, isChoice:
 			chosen = append(chosen, change)
-			seen[capacity] = true
 		}
 	}
 	return chosen
 }
 
-// isUndone reports whether the next change of memory after the i-th change went back to a capacity within an hour.
-func (h *History) isUndone(i int, capacity int64) bool {
-	change := &h.Changes[i]
-	for _, next := range h.Changes[i+1:] {
-		if next.Time.Sub(change.Time) >= time.Hour {
-			break
-		}
-		if to := next.capacity(size.Memory); to != change.capacity(size.Memory) {
-			return to == capacity
-		}
-	}
-	return false
+// isPlanned reports whether the change of a resource at a time has followed a plan.
+func (h *History) isPlanned(r size.Resource, at time.Time) bool {
+	return h.authorAt(r, at) == AuthorPlan
+}
+
+// unplannedResizes is like resizes, without those that have followed a plan.
+func (h *History) unplannedResizes(r size.Resource) []resize {
+	return slices.DeleteFunc(h.resizes(r), func(change resize) bool { return h.isPlanned(r, change.time) })
 }

@@ -2,9 +2,11 @@ package recommender
 
 import (
 	"cmp"
+	"slices"
 	"time"
 
 	"github.com/tidemark-project/tidemark/internal/reason"
+	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
 // CPU that follows the load, the replicas of an autoscaler and the runs of a job change all day. Once such a change is older than
@@ -36,9 +38,10 @@ func Condense(changes []Change) []Change {
 			change.CPUCause, change.LastingCPU = "", CPU{}
 		}
 		if !keepsReplicas[i] {
-			change.Size.Replicas = last.Size.Replicas
+			change.Size.Replicas, change.ReplicasCause = last.Size.Replicas, ""
 		}
-		if change.Size != last.Size || change.Limits != last.Limits || i == len(changes)-1 {
+		differs := change.Size != last.Size || change.Limits != last.Limits
+		if differs || i == len(changes)-1 {
 			kept = append(kept, change)
 		}
 	}
@@ -53,29 +56,52 @@ func notableCPU(changes []Change) []bool {
 		markCalm(keep, list, func(c *Change) int64 { return c.Size.CPUMillis })
 		markCalm(keep, list, func(c *Change) int64 { return c.Limits.CPUMillis })
 	}
+	authored := slices.Clone(changes)
 	owners, highestLimit, hasCauses := lasting[0].cpu(), lasting[0].Limits.CPUMillis, false
+	// Another tool may resize a service all day, and each of its raises counts as a person's. Only the last one is the owner's size.
+	steps, lastByPerson := map[int]step{}, 0
+	for step := range authoredSteps(authored, size.CPU) {
+		steps[step.index] = step
+		if step.author() == AuthorPerson {
+			lastByPerson = step.index
+		}
+	}
 	previous, awaitsFall := 0, true // the index of the last change of CPU
 	for i := 1; i < len(changes); i++ {
 		if changes[i].cpu() == changes[i-1].cpu() {
 			continue
 		}
-		change, cpu, before := &lasting[i], lasting[i].cpu(), lasting[i-1].cpu()
-		hasCause := change.CPUCause != ""
-		isNotable := change.Origin != "" || change.CPUCause == reason.ScaleDownReverted || reason.IsPlanned(change.CPUCause) ||
-			hasCause && !hasCauses || !hasCause && cpu.exceeds(owners) || cpu.LimitMillis > highestLimit
-		// A change counts by what it has changed from. And without the next fall, a raise would look like the repair of a failed scale-down.
-		if keep[i] || isNotable || awaitsFall && cpu.capacity() != before.capacity() {
+		change, cpu, before := &authored[i], lasting[i].cpu(), lasting[i-1].cpu()
+		nextOwners := owners
+		if step, ok := steps[i]; ok {
+			nextOwners = nextOwnersCPU(owners, step)
+		}
+		isFirstCause := change.CPUCause != "" && !hasCauses // From then on, a raise without one is a person's.
+		isNotable := change.tellsOfMore() || isFirstCause
+		setsOwners := i == lastByPerson || nextOwners != owners
+		setsLastOwners := setsOwners && i >= lastByPerson
+		setsRecord := setsLastOwners || cpu.LimitMillis > highestLimit
+		// Without the next fall, a raise would look like the repair of a failed scale-down.
+		isAwaited := awaitsFall && cpu.capacity() != before.capacity()
+		switch {
+		case keep[i], isNotable, setsRecord, isAwaited: // A change counts by what it has changed from, so that is kept too.
 			keep[previous], keep[i], awaitsFall = true, true, cpu.capacity() >= before.capacity()
 		}
-		switch {
-		case !hasCause && change.Origin == OriginOwner:
-			owners = cpu
-		case !hasCause && cpu.exceeds(before):
-			owners = cpu.atLeast(owners)
-		}
-		previous, highestLimit, hasCauses = i, max(highestLimit, cpu.LimitMillis), hasCauses || hasCause
+		previous, owners, highestLimit, hasCauses = i, nextOwners, max(highestLimit, cpu.LimitMillis), hasCauses || isFirstCause
 	}
 	return keep
+}
+
+// tellsOfMore reports whether a change of CPU tells of more than the load: of its owner, a plan, a fallback or a failed scale-down.
+func (c *Change) tellsOfMore() bool {
+	switch c.authors[size.CPU] {
+	case AuthorPlan, AuthorTemplate:
+		return true
+	case AuthorPerson:
+		return c.Origin != "" || c.CPUCause != ""
+	default:
+		return c.Origin != "" || c.CPUCause == reason.ScaleDownReverted
+	}
 }
 
 // notableReplicas marks the changes of replicas that are kept: the last ones before a calm, and each new low.
@@ -105,7 +131,9 @@ func markCalm(keep []bool, changes []Change, amountOf func(*Change) int64) {
 	var falls []time.Time // the later ones, newest first
 	for i := len(changes) - 1; i > 0; i-- {
 		isRestless := len(falls) >= restlessFalls && falls[len(falls)-restlessFalls].Sub(changes[i].Time) < restlessTime
-		keep[i] = keep[i] || amounts[i] != amounts[i-1] && !isRestless
+		if amounts[i] != amounts[i-1] && !isRestless {
+			keep[i] = true
+		}
 		if amounts[i] < amounts[i-1] {
 			falls = append(falls, changes[i].Time)
 		}
@@ -118,7 +146,10 @@ func CondenseSignals(signals []Signal) (kept []Signal) {
 	const interval = 6 * time.Hour
 	lastKept := map[bool]time.Time{} // by Kill
 	continues := func(i int) bool {
-		return i > 0 && i < len(signals) && signals[i].MemoryBytes == signals[i-1].MemoryBytes && signals[i].Time.Sub(signals[i-1].Time) < time.Hour
+		if i == 0 || i == len(signals) {
+			return false
+		}
+		return signals[i].MemoryBytes == signals[i-1].MemoryBytes && signals[i].Time.Sub(signals[i-1].Time) < time.Hour
 	}
 	for i, signal := range signals {
 		if !continues(i) {

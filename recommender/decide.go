@@ -48,6 +48,8 @@ type Decision struct {
 	Adjustments [3]Adjustment
 	// Lasting is zero unless a part of the CPU in Current, Recommended or Target is temporary. Provisional and Partial have no such part.
 	Lasting LastingCPU
+	// Plans is zero unless the service has a minimum for certain hours, or a pin that ends.
+	Plans PlannedSizes
 	// StartupBoost is that of the policy, if the policy enforces CPU.
 	StartupBoost StartupBoost
 	// Expires is when a deciding floor or a guardrail's wait ends, or a plan begins, so that the service should be evaluated again. It
@@ -113,6 +115,7 @@ var guardrails = []guardrail{
 	{delays: revertBackoff, passesSurge: true},
 	{delays: coolDown, passesRescue: true, passesSurge: true, passesPlan: true},
 	{delays: hours, passesRescue: true, passesSurge: true, passesPlan: true},
+	{delays: planAhead, passesRescue: true},
 }
 
 // Decide says how big the service should be. The package's documentation describes the stages.
@@ -125,6 +128,7 @@ func Decide(p *Policy, h *History) Decision {
 		return decideGroups(p, enforced)
 	}
 	d := decide(p, enforced, &allStages)
+	d.notePlans(p, enforced)
 	if len(observed) > 0 {
 		enforcing := *p
 		enforcing.Signals = SignalModes{}
@@ -135,19 +139,38 @@ func Decide(p *Policy, h *History) Decision {
 
 func decide(p *Policy, h *History, s *stages) Decision {
 	f := newFacts(p, *h)
+	f.findWayBack(h, func(without *History) Decision { return s.conclude(newFacts(p.withoutMinimums(), *without)) })
+	return s.conclude(f)
+}
+
+// conclude goes through the stages.
+func (s *stages) conclude(f *facts) Decision {
 	floors := f.findFloors(s.floors)
 	d := s.findTarget(f, floors)
-	if d.isSurging() || d.isElastic && d.followsLoad(size.CPU) && d.raisesCPULimit() {
+	followsLoadInPlace := d.isElastic && d.followsLoad(size.CPU)
+	lendsLimit := followsLoadInPlace && d.raisesCPULimit()
+	if d.isSurging() || lendsLimit {
 		d.noteLasting(&s.findTarget(f.withoutSurge(floors)).Decision)
 	}
 	d.nameRaisedLimits()
 	d.noteShortage()
 	d.noteSideEffects()
-	d.expireAtNextPlan(p, h)
+	d.expireAtNextPlan(f.policy, f.history)
 	d.SizesReplicas, d.StartupBoost = f.sizesReplicas(), f.startupBoost()
-	d.NeedsRestart = d.Target.MemoryBytes < d.Current.MemoryBytes && (f.settingNeedsRestart() || d.probes() && f.probeNeedsRestart())
+	d.NeedsRestart = d.needsRestart()
 	d.Reasons = append(d.Reasons, d.remarks...)
 	return d.Decision
+}
+
+// needsRestart reports whether the target has less memory than running replicas may count on.
+func (d *draft) needsRestart() bool {
+	if d.Target.MemoryBytes >= d.Current.MemoryBytes || d.endsPlan(size.Memory) {
+		return false
+	}
+	if d.settingNeedsRestart() {
+		return true
+	}
+	return d.probes() && d.probeNeedsRestart()
 }
 
 // findTarget returns a draft with all sizes and limits.
@@ -168,7 +191,7 @@ func (s *stages) findTarget(f *facts, floors []Floor) *draft {
 
 // isProvisional reports whether reports show the size that a hold keeps a service from.
 func isProvisional(hold Reason) bool {
-	return isGap(hold) || hold.Code == reason.NewService || hold.Code == reason.SettingUnknown
+	return isGap(hold) || slices.Contains([]string{reason.NewService, reason.SettingUnknown}, hold.Code)
 }
 
 // recommend returns a draft with the size that the rule and the floors ask for.
@@ -201,6 +224,7 @@ type draft struct {
 
 	neededLimits   size.Limits // of resources whose limit is above the request and has to rise
 	temporaryLimit int64       // of CPU, while that moves without its request
+	isLimitHeld    [3]bool     // by resource: what holds its change back is against a new limit too
 	heldBy         [3]Reason   // by resource: the first guardrail that holds its change back
 }
 
@@ -238,20 +262,26 @@ func (d *Decision) changes(r size.Resource) bool {
 
 // direction compares the amount of a resource in a size with the current one. Where the CPU request is the same, its limit counts.
 func (d *Decision) direction(r size.Resource, to size.Size, limits size.Limits) int {
-	if r == size.CPU && to.CPUMillis == d.Current.CPUMillis && limits.Known {
+	keepsCPURequest := r == size.CPU && to.CPUMillis == d.Current.CPUMillis
+	if keepsCPURequest && limits.Known {
 		return cmp.Compare(limits.CPUMillis, d.CurrentLimits.CPUMillis)
 	}
 	return cmp.Compare(to.Get(r), d.Current.Get(r))
 }
 
 func (d *draft) raisesCPULimit() bool {
-	return d.RecommendedLimits.CPUMillis > d.CurrentLimits.CPUMillis || d.raises(size.CPU) && d.cpuLimitMayFall()
+	if d.RecommendedLimits.CPUMillis > d.CurrentLimits.CPUMillis {
+		return true
+	}
+	return d.raises(size.CPU) && d.cpuLimitMayFall() // A limit that is unknown moves with the request.
 }
 
 // isRescue is like isUrgent, but leaves out temporary floors.
 func (d *draft) isRescue(r size.Resource) bool {
-	isSurge := r == size.CPU && d.isElastic && d.highestFloor(r, func(f *Floor) bool { return f.Urgent && !f.Temporary }) == nil
-	return d.isUrgent(r) && !isSurge
+	if r == size.CPU && d.isElastic {
+		return d.isUrgent(r) && d.highestFloor(r, func(f *Floor) bool { return f.Urgent && !f.Temporary }) != nil
+	}
+	return d.isUrgent(r)
 }
 
 // isSurge reports whether the recommended change of a resource answers a surge of load, or gives back what that has added. A rule
@@ -261,5 +291,8 @@ func (d *draft) isSurge(r size.Resource) bool { return d.Adjustments[r].Temporar
 // isUrgent reports whether the recommended change of the resource brings something that the service cannot wait for.
 func (d *draft) isUrgent(r size.Resource) bool {
 	moving := d.policy.movingWith(r)
-	return slices.ContainsFunc(d.Floors, func(f Floor) bool { return f.Urgent && d.raises(f.Resource) && slices.Contains(moving, f.Resource) })
+	return slices.ContainsFunc(d.Floors, func(f Floor) bool {
+		isUrgentRaise := f.Urgent && d.raises(f.Resource)
+		return isUrgentRaise && slices.Contains(moving, f.Resource)
+	})
 }

@@ -28,7 +28,7 @@
 //	present.go    scale-downs that would go against the last minutes
 //	owner.go      the size that a person chose
 //	pin.go        a size that a person has pinned, which also overrules other floors; undo.go finds one
-//	planned.go    minimums for certain hours, and what follows a plan
+//	planned.go    minimums for certain hours, and what follows a plan; wayback.go ends one
 //	autoscaler.go what is left to an autoscaler
 //	feedback.go   usage that depends on the size
 //	missing.go    usage that is missing, too short, or in the wrong unit

@@ -51,7 +51,9 @@ func DecideShuffled(seed uint64, p *Policy, h *History) Decision {
 	s := allStages
 	s.floors = slices.Clone(s.floors)
 	rand.New(rand.NewPCG(seed, 0)).Shuffle(len(s.floors), reflect.Swapper(s.floors))
-	return decide(p, h, &s)
+	d := decide(p, h, &s)
+	d.notePlans(p, h)
+	return d
 }
 
 // FloorsByFunction returns the floors that each function finds, before the caps.

@@ -11,7 +11,8 @@ type facts struct {
 	history *History
 	rule    Need // what the policy's rule asks for
 
-	pins [3]*Pin // by resource
+	pins      [3]*Pin     // by resource
+	underPlan [3]*episode // by resource: the changes for plans since the service last had a size of its own, or nil
 
 	settings        []Setting // those that count, oldest first
 	setting         Setting   // in force; the zero value if there is none
@@ -27,22 +28,33 @@ type facts struct {
 	cachedOwnersCPU CPU
 }
 
+// newFacts works on a copy of the history. Each of its steps needs those above it.
 func newFacts(p *Policy, h History) *facts {
 	f := &facts{policy: p.withRoomFor(h.Current), history: &h}
-	h.traits, h.lasting = p.Traits(), withoutTemporaryCPU(h.Changes)
+
+	// First the past is settled, as everything else reads it. Authors need all signals, of which later steps drop some.
+	h.traits = p.Traits()
+	h.noteGaps()
+	h.Changes = withAuthors(p, &h)
+	h.lasting = withoutTemporaryCPU(h.Changes)
+	f.findEpisodes()
 	h.memoryPeakInWindow = h.MemoryPeak(h.Now.Add(-h.traits.MemoryWindow))
 	f.showsCPULimit = !h.Limits.Known && h.showsCPULimit()
-	h.noteGaps()
+
+	// A forced pin and a fixed setting take signals out of the history. What is left decides whether a limit protects the service.
 	f.findPins()
 	f.readSettings()
 	f.checkBursts()
+
+	// The steps of the policy depend on that, and then on what the rule asks for.
 	f.useFineSteps(f.followsLoad)
 	f.useWholeCores()
-	f.findPlannedResizes()
 	f.rule = p.Rule.Need(&h)
 	f.useFineSteps(f.isTiny)
+
+	// These two may replace what the rule has asked for.
 	f.findLastingCPU()
-	f.returnFromPlans()
+	f.returnUnsized()
 	return f
 }
 
@@ -55,8 +67,14 @@ func (f *facts) ruleSizes(r size.Resource) bool {
 // gap in the data would then hand them back to their owner.
 func (f *facts) sizesReplicas() bool {
 	p, h := f.policy, f.history
-	decides := h.traits.SizesReplicas || p.Min.Replicas > 0 || p.Max.Replicas > 0 || f.plansReplicas()
-	return decides && p.Modes.Replicas != ModeOff && h.Autoscaler == Autoscaler{} && h.Current.Replicas > 0
+	switch {
+	case p.Modes.Replicas == ModeOff, h.Autoscaler != Autoscaler{}, h.Current.Replicas == 0:
+		return false
+	case h.traits.SizesReplicas, p.Min.Replicas > 0, p.Max.Replicas > 0:
+		return true
+	default:
+		return f.plansReplicas()
+	}
 }
 
 // allowedDisruption returns what the policy and its rule allow a change to do.
@@ -70,7 +88,10 @@ func (f *facts) allowedDisruption() Disruption {
 // followsLoad reports whether a resource is resized often and in place. That is never a memory limit, nor CPU that is coupled
 // with memory.
 func (f *facts) followsLoad(r size.Resource) bool {
-	return r == size.CPU && f.history.traits.FollowsLoad && !f.policy.relatesResources() || r == size.Memory && f.history.limitProtects
+	if r == size.CPU {
+		return f.history.traits.FollowsLoad && !f.policy.relatesResources()
+	}
+	return r == size.Memory && f.history.limitProtects
 }
 
 // requestFollowsLoad reports whether the CPU request follows the load without taking a limit with it. A lower request then costs
@@ -80,17 +101,22 @@ func (f *facts) requestFollowsLoad() bool { return f.followsLoad(size.CPU) && !f
 // startupBoost returns the policy's boost, if it allows more CPU and pods can give that back.
 func (f *facts) startupBoost() StartupBoost {
 	boost, mode := f.policy.StartupBoost, f.policy.Modes.CPU
-	if boost.Factor <= 1 && boost.CPUMillis == 0 || mode == ModeOff || mode == ModeObserveOnly || f.history.Pods.SlowCPUResize {
+	switch {
+	case boost.Factor <= 1 && boost.CPUMillis == 0:
 		return StartupBoost{}
+	case mode == ModeOff, mode == ModeObserveOnly, f.history.Pods.SlowCPUResize:
+		return StartupBoost{}
+	default:
+		return boost
 	}
-	return boost
 }
 
 // mayHavePinnedCores reports whether a pod may be Guaranteed with whole cores. The agent gives it no startup boost, because a kubelet
 // that has pinned them would not take that back.
 func (f *facts) mayHavePinnedCores() bool {
 	cpu := f.lastingCPU
-	return cpu.RequestMillis%core == 0 && cpu.RequestMillis == cpu.LimitMillis && f.history.Current.MemoryBytes == f.history.Limits.MemoryBytes
+	isGuaranteed := cpu.RequestMillis == cpu.LimitMillis && f.history.Current.MemoryBytes == f.history.Limits.MemoryBytes
+	return isGuaranteed && cpu.RequestMillis%core == 0
 }
 
 // useFineSteps gives the policy its fine step for each request that meets a condition.
@@ -111,5 +137,6 @@ func (f *facts) isTiny(r size.Resource) bool {
 		return false // The steps of CPU and memory belong together.
 	}
 	current, need := f.history.Current.Get(r), max(f.rule.Size.Get(r), f.policy.Min.Get(r))
-	return current > 0 && current < need && need < f.policy.Step.Get(r)
+	hasToGrow := current > 0 && current < need
+	return hasToGrow && need < f.policy.Step.Get(r)
 }

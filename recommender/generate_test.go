@@ -164,13 +164,85 @@ func drawSurge(t *rapid.T, h *recommender.History) {
 	}
 }
 
+// drawRareFacts adds what few services have: direct reads, an init container of its own size, a canary, and throttling at the cap.
+func drawRareFacts(t *rapid.T, h *recommender.History) {
+	switch rapid.SampledFrom([]string{"", "", "", "direct reads", "init", "canary", "at the cap"}).Draw(t, "rare fact") {
+	case "direct reads":
+		h.Trouble = append(h.Trouble, recommender.Trouble{Kind: recommender.TroubleDirectReads, Time: h.Now.Add(-time.Second), LostPercent: 40})
+	case "init":
+		h.Pods.Reserved = [2]recommender.Reservation{{InitContainer: "init", Amount: 1500}, {InitContainer: "init", Amount: 6 * gib}}
+	case "canary":
+		h.Pods.CopiedTo = "primary"
+	case "at the cap":
+		if len(h.Changes) == 1 || h.Limits.CPUMillis == 0 {
+			return
+		}
+		first, last := &h.Changes[0], &h.Changes[len(h.Changes)-1]
+		first.Size.CPUMillis, first.Limits.CPUMillis = last.Size.CPUMillis/8, last.Limits.CPUMillis/8
+		for i := 1; i < len(h.Changes); i++ {
+			h.Changes[i].CPUCause = "CPU_AT_LIMIT"
+		}
+		h.Pods.Known = true
+		for i := max(0, len(h.Usage)-12); i < len(h.Usage); i++ {
+			h.Usage[i].ThrottlingKnown, h.Usage[i].ThrottledSeconds = true, 400
+		}
+	}
+}
+
+// drawPlans adds minimums for certain hours, and pins that are in force, have ended or are to come.
+func drawPlans(t *rapid.T, p *recommender.Policy, h *recommender.History) {
+	drawAmounts := func(name string) (amounts size.Size) {
+		all := drawSize(t, name)
+		for _, r := range rapid.SliceOfN(rapid.SampledFrom(size.Resources[:]), 1, 3).Draw(t, name+" resources") {
+			amounts.Set(r, all.Get(r))
+		}
+		return amounts
+	}
+	if hours := rapid.SampledFrom([][2]int{{}, {}, {}, {8, 18}, {13, 15}, {20, 22}}).Draw(t, "min_hours"); hours != [2]int{} {
+		minimum := recommender.Minimum{Hours: daily(hours[0], hours[1]), Size: drawAmounts("minimum")}
+		if p.Max == (size.Size{}) || !minimum.Size.Exceeds(p.Max) { // A policy file with more is refused.
+			p.MinHours = []recommender.Minimum{minimum}
+		}
+	}
+	if start := rapid.SampledFrom([]time.Duration{0, 0, 0, -3 * day, -time.Hour, 30 * time.Minute}).Draw(t, "pin from"); start != 0 {
+		pin := recommender.Pin{Size: drawAmounts("pin"), AtLeast: rapid.Bool().Draw(t, "at least"), Start: h.Now.Add(start)}
+		if rapid.Bool().Draw(t, "pin ends") {
+			pin.End = pin.Start.Add(day)
+		}
+		h.Pins = []recommender.Pin{pin}
+	}
+}
+
+// drawAuthors says of each change who has made it, as the tables do.
+func drawAuthors(t *rapid.T, h *recommender.History) {
+	if !rapid.Bool().Draw(t, "targets are known") {
+		return
+	}
+	for i := 1; i < len(h.Changes); i++ {
+		before, c := h.Changes[i-1].Size, &h.Changes[i]
+		c.TargetsKnown = true
+		switch rapid.SampledFrom([]string{"nobody", "rule", "rule", "pin", "template"}).Draw(t, "author") {
+		case "rule":
+			c.CPUCause = map[bool]string{true: "NEEDS_MORE_CPU", false: "NEEDS_LESS_CPU"}[c.Size.CPUMillis > before.CPUMillis]
+			c.MemoryCause = map[bool]string{true: "NEEDS_MORE_MEMORY", false: "NEEDS_LESS_MEMORY"}[c.Size.MemoryBytes > before.MemoryBytes]
+		case "pin":
+			c.CPUCause, c.MemoryCause, c.ReplicasCause = "PINNED", "PINNED", "PINNED"
+		case "template":
+			c.Origin = recommender.OriginTemplate
+		}
+	}
+}
+
 // drawService draws a policy and a history with every kind of fact.
 func drawService(t *rapid.T) (*recommender.Policy, *recommender.History) {
 	p, h := drawPolicy(t), drawHistory(t)
 	if rapid.IntRange(0, 3).Draw(t, "limits are known") < 3 {
 		drawLimits(t, h)
 	}
+	drawAuthors(t, h)
 	drawSurge(t, h)
+	drawRareFacts(t, h)
+	drawPlans(t, p, h)
 	p.Limits = rapid.SampledFrom([]recommender.LimitsMode{"", "", recommender.LimitsRatio}).Draw(t, "limits")
 	p.PageCache = rapid.SampledFrom([]recommender.PageCacheMode{"", "keep", "ignore", "probe"}).Draw(t, "page_cache")
 	p.Disruption = rapid.SampledFrom([]recommender.Disruption{"rolling", "restart", "none"}).Draw(t, "disruption")

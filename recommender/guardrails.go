@@ -22,7 +22,14 @@ type guardrail struct {
 
 // passes reports whether the guardrail is not asked about the recommended change of a resource.
 func (g guardrail) passes(d *draft, r size.Resource) bool {
-	return g.passesRescue && d.isRescue(r) || g.passesSurge && d.isSurge(r) || g.passesPlan && d.isPlanned(r)
+	switch {
+	case g.passesRescue && d.isRescue(r):
+		return true
+	case g.passesSurge && d.isSurge(r):
+		return true
+	default:
+		return g.passesPlan && d.isPlanned(r)
+	}
 }
 
 func (g guardrail) ask(d *draft, r size.Resource) (why Reason, end time.Time) {
@@ -46,6 +53,9 @@ func (d *draft) applyGuardrails(guardrails []guardrail) {
 					target.Set(held, d.Current.Get(held))
 					d.holdBack(held, why, end)
 					d.heldBy[held] = cmp.Or(d.heldBy[held], why)
+					// An autoscaler goes by the request, and must not keep a throttled service from a higher limit.
+					leavesLimit := why.Code == reason.Autoscaled && d.temporaryLimit > d.CurrentLimits.CPUMillis
+					d.isLimitHeld[held] = d.isLimitHeld[held] || !leavesLimit
 				}
 			}
 		}
@@ -77,7 +87,9 @@ func (d *draft) applyGuardrails(guardrails []guardrail) {
 // kill, people need to read why memory stays, and not why CPU does.
 func (d *draft) addHold(r size.Resource, why Reason) {
 	isShort := d.highestFloor(r, func(f *Floor) bool { return f.Urgent || reason.Risk(f.Cause.Code) != "" }) != nil
-	if isShort && d.raises(r) && d.heldBy[r].Code == "" {
+	isFirstHold := d.heldBy[r].Code == ""
+	lacksRelief := isShort && d.raises(r)
+	if lacksRelief && isFirstHold {
 		d.held = slices.Insert(d.held, 0, why)
 	} else {
 		d.held = append(d.held, why)
@@ -101,7 +113,10 @@ func unknownSize(d *draft, r size.Resource) Reason {
 
 // neededMemory lets no maximum take away what a service needs.
 func neededMemory(d *draft, r size.Resource) Reason {
-	if r != size.Memory || d.raises(r) || d.Recommended.MemoryBytes >= d.Need.MemoryBytes {
+	if r != size.Memory || d.raises(r) {
+		return Reason{}
+	}
+	if d.Recommended.MemoryBytes >= d.Need.MemoryBytes {
 		return Reason{}
 	}
 	return Reason{reason.MemoryNeeded, fmt.Sprintf("it has more memory than the policy allows, and needs %s: it is not scaled down until it needs no more than the maximum",
@@ -114,7 +129,7 @@ func mode(d *draft, r size.Resource) (why Reason) {
 		why = Reason{reason.Off, fmt.Sprintf("the policy does not size %s, until its mode is set to enforce", r)}
 	case mode == ModeObserveOnly:
 		why = Reason{reason.ObserveOnly, fmt.Sprintf("the policy only observes %s, until its mode is set to enforce", r)}
-	case mode == ModeUpOnly && d.policy.ModeMessages[r] != "" && d.isSurge(r): // Nobody chose the mode, and each surge would stay for good.
+	case mode == ModeUpOnly && d.onlyGivesBack(r):
 		return Reason{}
 	case mode == ModeUpOnly && !d.raises(r):
 		why = Reason{reason.UpOnly, fmt.Sprintf("the policy does not scale %s down until its mode is set to enforce", r)}
@@ -123,6 +138,15 @@ func mode(d *draft, r size.Resource) (why Reason) {
 	}
 	why.Message = cmp.Or(d.policy.ModeMessages[r], why.Message)
 	return why
+}
+
+// onlyGivesBack reports whether the change of a resource is temporary or ends a plan, under a mode that nobody chose. Each surge and each
+// pin would otherwise stay for good.
+func (d *draft) onlyGivesBack(r size.Resource) bool {
+	if d.policy.ModeMessages[r] == "" {
+		return false
+	}
+	return d.isSurge(r) || d.endsPlan(r)
 }
 
 func coolDown(d *draft, r size.Resource) (Reason, time.Time) {
@@ -148,7 +172,8 @@ func (f *facts) coolDownEnd(r size.Resource, length time.Duration) time.Time {
 
 func hours(d *draft, r size.Resource) (Reason, time.Time) {
 	allowed := slices.ContainsFunc(d.policy.LowerHours, func(h Hours) bool { return h.Contain(d.history.Now) })
-	if allowed || len(d.policy.LowerHours) == 0 || d.raises(r) {
+	isRestricted := len(d.policy.LowerHours) > 0 && !allowed
+	if !isRestricted || d.raises(r) {
 		return Reason{}, time.Time{}
 	}
 	end := d.earliest(r, d.history.Now)
@@ -217,7 +242,7 @@ func (d *draft) largestChange(target size.Size) size.Size {
 		current, wanted := d.Current.Get(r), target.Get(r)
 		lower, higher := d.policy.neighbours(r, current)
 		switch share := byDirection(d, r, d.policy.MaxChange); {
-		case share == 0 || current == 0 || d.isUrgent(r) || d.isSurge(r) || d.isPlanned(r):
+		case share == 0, current == 0, d.isUrgent(r), d.isSurge(r), d.isPlanned(r):
 		case wanted > current:
 			goal.Set(r, min(wanted, max(higher, int64(float64(current)*(1+share)))))
 		case wanted < current:

@@ -212,6 +212,9 @@ func TestEveryGuardIsNeeded(t *testing.T) {
 			policy: policy{Rule: fixed(has(2, 8, 2)), CoolDown: recommender.Directions[time.Duration]{Down: day}}, target: usual,
 			happens: func(h history) { resized(h, has(5, 8, 2), sizes{5 * hour: usual}) },
 		},
+		"planAhead": {
+			policy: policy{Rule: fixed(has(2, 8, 2)), MinHours: []recommender.Minimum{{Hours: daily(13, 18), Size: has(4, 0, 0)}}}, target: usual,
+		},
 		"hours": {policy: policy{Rule: fixed(has(2, 8, 2)), LowerHours: []recommender.Hours{{Days: [7]bool{true}, To: hour, Zone: time.UTC}}}, target: usual},
 	}
 	require.ElementsMatch(t, recommender.Guards(), slices.Collect(maps.Keys(cases)))

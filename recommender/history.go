@@ -56,7 +56,7 @@ type History struct {
 	Settings []Setting // of the engine that the service runs, oldest first
 	Pods     Pods
 	// Starts are slots in which a replica was starting, oldest first and as far back as the signals go. The last of each hour is enough,
-	// and they matter only after a scale-down of memory.
+	// and they matter only after a scale-down of memory, or a raise for a plan.
 	Starts []time.Time
 
 	// Groups are the sizes and usage of the service's groups by name, those that were removed included.
@@ -68,9 +68,8 @@ type History struct {
 
 	// Set by Decide.
 	traits             Traits
-	memoryPeakInWindow int64          // what MemoryPeak returns for the memory window
-	lasting            []Change       // see lastingChanges
-	planned            [3][]time.Time // by resource: the changes that have followed a plan, oldest first
+	memoryPeakInWindow int64    // what MemoryPeak returns for the memory window
+	lasting            []Change // see lastingChanges
 	limitProtects      bool
 	exitsWhenFull      bool // a refusal is the exit of a runtime whose heap is full
 }
@@ -98,11 +97,23 @@ type Change struct {
 	// LastingCPU is the Decision.Lasting.Target of that target. It is zero if no part of the CPU is temporary, and it is read only
 	// where the CPU differs from that of the change before.
 	LastingCPU CPU
+	// ReplicasCause is the same as MemoryCause for a change of the replicas.
+	ReplicasCause string
+	// TargetsKnown says that the change was compared with all targets of its time, so none explains a resource without a cause.
+	TargetsKnown bool
+	// Revision is that of the latest recommendation that the change has followed, or 0.
+	Revision int64
+
+	authors [3]Author // by resource; set by Decide
 }
 
 // cause returns the stored cause of the change of a resource, or "".
-func (c Change) cause(r size.Resource) string {
-	return [...]string{size.CPU: c.CPUCause, size.Memory: c.MemoryCause, size.Replicas: ""}[r]
+func (c *Change) cause(r size.Resource) string {
+	return [...]string{size.CPU: c.CPUCause, size.Memory: c.MemoryCause, size.Replicas: c.ReplicasCause}[r]
+}
+
+func (c *Change) setCause(r size.Resource, cause string) {
+	*[...]*string{size.CPU: &c.CPUCause, size.Memory: &c.MemoryCause, size.Replicas: &c.ReplicasCause}[r] = cause
 }
 
 // Offer is a memory limit in a target, and when it first was there.
@@ -259,4 +270,23 @@ func (h *History) CPU(since time.Time) []int64 {
 // WithHeadroom returns the amount and a share of it more, rounded up.
 func WithHeadroom(amount int64, share float64) int64 {
 	return int64(math.Ceil(float64(amount) * (1 + share)))
+}
+
+func (h *History) capacity(r size.Resource) int64 { return cmp.Or(h.Limits.Get(r), h.Current.Get(r)) }
+
+// bursts reports whether the limit of a resource is above its request.
+func (h *History) bursts(r size.Resource) bool { return h.Limits.Get(r) > h.Current.Get(r) }
+
+// unlimited reports whether a resource is known to have no limit.
+func (h *History) unlimited(r size.Resource) bool { return h.Limits.Known && h.Limits.Get(r) == 0 }
+
+// troubleOf returns the trouble of a kind after one time and up to another, oldest first.
+func (h *History) troubleOf(kind TroubleKind, after, until time.Time) (found []Trouble) {
+	for _, t := range h.Trouble {
+		isInPeriod := t.Time.After(after) && !t.Time.After(until)
+		if t.Kind == kind && isInPeriod {
+			found = append(found, t)
+		}
+	}
+	return found
 }

@@ -37,7 +37,8 @@ func (d *Decision) HoldScaleDown(p *Policy, why Reason) {
 		}
 	}
 	lowersLimit := d.TargetLimits.CPUMillis < d.CurrentLimits.CPUMillis
-	if !d.Current.Exceeds(d.Target) && !lowersLimit && !slices.ContainsFunc(d.Groups, func(g Group) bool { return g.Current.Exceeds(g.Target) }) {
+	lowersOwn := d.Current.Exceeds(d.Target) || lowersLimit
+	if !lowersOwn && !slices.ContainsFunc(d.Groups, func(g Group) bool { return g.Current.Exceeds(g.Target) }) {
 		return
 	}
 	for i, g := range d.Groups {
@@ -77,18 +78,21 @@ func (d *Decision) holdBack(r size.Resource, why Reason, end time.Time) {
 	d.expireAt(end)
 	isListed := d.highestFloor(r, func(f *Floor) bool { return f.Cause.Code == why.Code }) != nil
 	isExempt := why.Code == reason.Brake && d.skipsBrake(r)
-	if d.Recommended.Get(r) < d.Current.Get(r) && !isListed && !isExempt {
+	if isListed || isExempt {
+		return
+	}
+	if d.Recommended.Get(r) < d.Current.Get(r) {
 		d.listFloor(r, d.Current.Get(r), why, end)
 	}
 }
 
 // skipsBrake reports whether the target's change of a resource does not count against the server's brake.
 func (d *Decision) skipsBrake(r size.Resource) bool {
-	return d.Adjustment(r).Temporary || d.Adjustment(r).Cause == reason.Pinned
+	return d.Adjustment(r).Temporary || reason.IsPlanned(d.Adjustment(r).Cause)
 }
 
-// NeedsBrake reports whether the target takes something away that counts against the server's brake. A temporary change and one
-// for a pin do not.
+// NeedsBrake reports whether the target takes something away that counts against the server's brake. A temporary change does not,
+// nor does one for a pin or for the end of a plan.
 func (d *Decision) NeedsBrake() bool {
 	target := d.Target
 	for _, r := range size.Resources {
@@ -154,6 +158,6 @@ func (d *Decision) Changes() bool {
 func (d *Decision) Applied() Change {
 	return Change{
 		Size: d.Target, Limits: d.TargetLimits, LastingCPU: d.Lasting.Target,
-		CPUCause: d.Adjustment(size.CPU).Cause, MemoryCause: d.Adjustment(size.Memory).Cause,
+		CPUCause: d.Adjustment(size.CPU).Cause, MemoryCause: d.Adjustment(size.Memory).Cause, ReplicasCause: d.Adjustment(size.Replicas).Cause,
 	}
 }

@@ -2,18 +2,15 @@ package recommender
 
 import (
 	"fmt"
-	"slices"
-	"time"
 
 	"github.com/tidemark-project/tidemark/internal/reason"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// The owner's size is the last one that a person chose. The caps count from it, so the way back to it has none. The budget finds
-// the owner's memory.
+// The owner's size is the last one that a person chose. The caps count from it, so the way back to it has none. A raise whose author is
+// unknown may have been a person's, so it lifts the owner's size too. The budget does the same for memory.
 
-// ownersCPU returns the CPU of the owner's size. A scale-down changes it only if a person is known to have made it of their own
-// accord.
+// ownersCPU returns the CPU of the owner's size.
 func (f *facts) ownersCPU() CPU {
 	if f.cachedOwnersCPU != (CPU{}) {
 		return f.cachedOwnersCPU
@@ -26,25 +23,30 @@ func (f *facts) ownersCPU() CPU {
 	if len(changes) > 0 && changes[0].Origin != OriginOwner {
 		owners = owners.atLeast(h.Original.cpu())
 	}
-	for i := 1; i < len(changes); i++ {
-		change, before := &changes[i], changes[i-1].cpu()
-		switch cpu := change.cpu(); {
-		case cpu == before || cpu.RequestMillis == 0:
-		case owners.RequestMillis == 0, change.Origin == OriginOwner && change.CPUCause == "":
-			owners = cpu
-		case change.CPUCause == "" && cpu.exceeds(before) && !h.hasCPUSignalBefore(change.Time):
-			owners = cpu.atLeast(owners)
+	for _, change := range changes {
+		if owners.RequestMillis == 0 { // Its first sizes had no CPU.
+			owners = change.cpu()
 		}
+	}
+	for step := range stepsOf(changes, size.CPU) {
+		owners = nextOwnersCPU(owners, step)
 	}
 	f.cachedOwnersCPU = owners
 	return owners
 }
 
-// hasCPUSignalBefore reports whether a raise at a time may have answered a signal, although its cause is not stored.
-func (h *History) hasCPUSignalBefore(raise time.Time) bool {
-	return slices.ContainsFunc(h.Trouble, func(t Trouble) bool {
-		return t.Kind.IsCPU() && t.Time.Before(raise.Add(resizeTime)) && raise.Sub(t.Time) < CPUSignalInterval
-	})
+// nextOwnersCPU returns the owner's CPU after a step.
+func nextOwnersCPU(owners CPU, s step) CPU {
+	switch {
+	case s.to.Request == 0:
+		return owners
+	case s.author() == AuthorPerson:
+		return cpuFrom(s.to)
+	case s.author() == AuthorUnknown && s.raises():
+		return cpuFrom(s.to).atLeast(owners)
+	default:
+		return owners
+	}
 }
 
 // raisedByOwner keeps what a person has added for 8 days. They may know of load that the usage does not show yet.
@@ -60,21 +62,13 @@ func raisedByOwner(f *facts) (floors []Floor) {
 	return floors
 }
 
-// lastOwnersRaise returns the latest raise of a request that a person has made, or the zero value. Not every source knows who made
-// a change. But once causes are stored for a service, a raise without one is not ours.
+// lastOwnersRaise returns the latest raise of a request that a person has made, or the zero value.
 func (h *History) lastOwnersRaise(r size.Resource) (last resize) {
-	changes, areCausesStored := h.lastingChanges(), false
-	for i := 1; i < len(changes); i++ {
-		before, change := &changes[i-1], &changes[i]
-		cause, wouldHaveCause := change.CPUCause, areCausesStored
-		if r == size.Memory {
-			cause, wouldHaveCause = change.MemoryCause, areCausesStored && change.capacity(r) > before.capacity(r)
+	for step := range stepsOf(h.lastingChanges(), r) {
+		raisesRequest := step.from.Request > 0 && step.to.Request > step.from.Request
+		if raisesRequest && step.author() == AuthorPerson {
+			last = step.resize()
 		}
-		from, to := before.Size.Get(r), change.Size.Get(r)
-		if from > 0 && to > from && cause == "" && (change.Origin == OriginOwner || change.Origin == "" && wouldHaveCause && !h.isPlanned(r, change.Time)) {
-			last = resize{change.Time, from, to}
-		}
-		areCausesStored = areCausesStored || change.CPUCause != "" || change.MemoryCause != ""
 	}
 	return last
 }

@@ -22,10 +22,20 @@ type Pin struct {
 	Forced time.Time
 
 	Author, Reason string
+	// Restores says that the pin takes back a change of Tidemark's for good. What it adds counts as added by hand, also after its release.
+	Restores bool
+	// KeepsRaisesFrom is from when on the pin leaves a person's raise in place. Zero stands for Start.
+	KeepsRaisesFrom time.Time
+
+	endsPlan bool // nobody has made it: it is the way back from a plan
+	beside   *Pin // of a way back: the pin with AtLeast that is in force too, if any
 }
 
 func (p *Pin) isInForce(at time.Time) bool {
-	return !at.Before(p.Start) && (p.End.IsZero() || at.Before(p.End))
+	if at.Before(p.Start) {
+		return false
+	}
+	return p.End.IsZero() || at.Before(p.End)
 }
 
 // findPins notes the pin that decides each resource.
@@ -33,7 +43,9 @@ func (f *facts) findPins() {
 	h := f.history
 	for i := range h.Pins {
 		for _, r := range size.Resources {
-			if pin := &h.Pins[i]; pin.Size.Get(r) > 0 && pin.isInForce(h.Now) && f.mayPlan(r) {
+			pin := &h.Pins[i]
+			applies := pin.Size.Get(r) > 0 && pin.isInForce(h.Now)
+			if applies && f.mayPlan(r) {
 				f.pins[r] = pin
 			}
 		}
@@ -59,7 +71,14 @@ func pinned(f *facts) (floors []Floor) {
 	for _, r := range size.Resources {
 		if pin := f.pins[r]; pin != nil {
 			cause := Reason{reason.Pinned, f.describePin(pin)}
+			if pin.endsPlan {
+				cause = Reason{reason.PlanEnded, pin.Reason}
+			}
 			floors = append(floors, Floor{Resource: r, Amount: f.pinnedAmount(r), Cause: cause, End: pin.End, notable: true, cap: uncapped})
+			if least := pin.beside; least != nil {
+				cause = Reason{reason.Pinned, f.describePin(least)}
+				floors = append(floors, Floor{Resource: r, Amount: least.Size.Get(r), Cause: cause, End: least.End, notable: true, cap: uncapped})
+			}
 		}
 	}
 	return floors
@@ -76,16 +95,14 @@ func (f *facts) pinnedAmount(r size.Resource) int64 {
 	var raised int64
 	most := f.policy.roundUp(r, amount)
 	isReached := h.changeAt(pin.Start).Size.Get(r) <= most
-	for _, change := range h.resizes(r) {
-		origin, cause := h.changeAt(change.time).Origin, h.changeAt(change.time).cause(r)
-		wasReplaced := slices.ContainsFunc(h.Pins, func(p Pin) bool { return p.Size.Get(r) > 0 && p.Start.After(pin.Start) && p.isInForce(change.time) })
-		isUnexplained := cause == "" && origin != OriginTemplate && !wasReplaced && !h.isPlanned(r, change.time)
+	for step := range stepsOf(h.lastingChanges(), r) {
+		change := step.resize()
 		switch {
-		case !change.time.After(pin.Start):
+		case !change.time.After(cmp.Or(pin.KeepsRaisesFrom, pin.Start)), change.to == change.from:
 			continue
 		case change.to < change.from:
 			raised = min(raised, change.to)
-		case origin == OriginOwner, isReached && (isUnexplained || reason.IsOutOfMemory(cause)):
+		case step.author() == AuthorPerson, isReached && h.mayBeRescue(step, pin):
 			raised = change.to
 		}
 		isReached = isReached || change.to <= most
@@ -93,14 +110,27 @@ func (f *facts) pinnedAmount(r size.Resource) int64 {
 	return max(amount, raised)
 }
 
+// mayBeRescue reports whether a raise under a pin was a rescue, or may have been one for all that is known. Other raises were pending
+// when the pin began.
+func (h *History) mayBeRescue(raise step, pin *Pin) bool {
+	if raise.author() != AuthorUnknown {
+		return reason.IsOutOfMemory(raise.cause())
+	}
+	return !slices.ContainsFunc(h.Pins, func(other Pin) bool { // A later pin may have asked for it.
+		isLater := other.Size.Get(raise.resource) > 0 && other.Start.After(pin.Start)
+		return isLater && other.isInForce(raise.change.Time)
+	})
+}
+
 func (f *facts) describePin(pin *Pin) string {
 	var amounts, raised []string
 	for _, r := range size.Resources {
-		if f.pins[r] != pin {
+		isBesideWayBack := f.endsPlan(r) && f.pins[r].beside == pin
+		if f.pins[r] != pin && !isBesideWayBack {
 			continue
 		}
 		amounts = append(amounts, Amount(r, pin.Size.Get(r)))
-		if amount := f.pinnedAmount(r); amount > pin.Size.Get(r) {
+		if amount := f.pinnedAmount(r); amount > pin.Size.Get(r) && !pin.AtLeast {
 			raised = append(raised, Amount(r, amount))
 		}
 	}
@@ -140,7 +170,11 @@ func capToPins(d *draft) {
 		}
 		d.explained[r] = true
 		if amount := d.pinnedAmount(r); d.Need.Get(r) > amount {
-			d.setNeed(r, amount, "a pin overrules that with "+Amount(r, amount))
+			text := "a pin overrules that with "
+			if d.endsPlan(r) {
+				text = "a pin or the policy's hours have ended, which leaves "
+			}
+			d.setNeed(r, amount, text+Amount(r, amount))
 		}
 	}
 }
@@ -149,10 +183,16 @@ func capToPins(d *draft) {
 func (f *facts) withoutOverruled(floors []Floor) []Floor {
 	kept := floors[:0]
 	for _, floor := range floors {
-		code := floor.Cause.Code
-		isRescue := floor.Resource == size.Memory && floor.Urgent && reason.IsOutOfMemory(code)
+		code, pin := floor.Cause.Code, f.exactPin(floor.Resource)
+		isRescue := floor.Resource == size.Memory && floor.Urgent
 		switch {
-		case f.exactPin(floor.Resource) == nil, isRescue, reason.IsPlanned(code), code == reason.NeedsRestart:
+		case pin == nil, reason.IsPlanned(code):
+		case pin.endsPlan: // The way back was checked against the floors of the size before.
+			continue
+		case isRescue && reason.IsOutOfMemory(code):
+		case code == reason.NeedsRestart:
+		case pin.Forced.IsZero() && f.objects(pin, floor):
+			floor = f.againstPin(floor)
 		case floor.kind == kindLimited: // It names a shortage that needs a person.
 			floor.Amount = min(floor.Amount, f.pinnedAmount(floor.Resource))
 		default:
@@ -163,10 +203,51 @@ func (f *facts) withoutOverruled(floors []Floor) []Floor {
 	return kept
 }
 
+// objects reports whether a floor says that the service needs more than a pin would leave it.
+func (f *facts) objects(pin *Pin, floor Floor) bool {
+	h, r := f.history, floor.Resource
+	if floor.kind == kindHold || reason.IsChoice(floor.Cause.Code) {
+		return false
+	}
+	if pin.AtLeast || pin.Size.Get(r) == 0 {
+		return false
+	}
+	if !floor.Limit {
+		return pin.Size.Get(r) < f.resolve(floor).Amount
+	}
+	if r == size.CPU && h.unlimited(r) {
+		return false
+	}
+	return f.pinnedCapacity(pin, r) < f.resolve(floor).Amount
+}
+
+// pinnedCapacity returns the limit that a service gets with a pin, or else the request.
+func (f *facts) pinnedCapacity(pin *Pin, r size.Resource) int64 {
+	pinned := &facts{policy: f.policy, history: f.history, pins: [3]*Pin{pin, pin}}
+	return cmp.Or(newDraft(pinned).limitsFor(withAmounts(f.history.Current, pin.Size)).Get(r), pin.Size.Get(r))
+}
+
+// againstPin returns a floor that objects to a pin which nobody has forced. The pin may have been fine when it was made. The floor keeps
+// what the service has, but raises nothing, since the person has asked for no more.
+func (f *facts) againstPin(floor Floor) Floor {
+	h, r := f.history, floor.Resource
+	has := h.Current.Get(r)
+	if floor.Limit {
+		has = h.capacity(r)
+	}
+	floor.Amount, floor.Urgent, floor.Temporary = min(floor.Amount, has), false, false
+	if h.Current.Get(r) > f.pinnedAmount(r) {
+		floor.Cause.Message += ", which only a pin with --force overrules"
+	}
+	return floor
+}
+
 // withPinnedAmounts returns a size in which the pinned resources have their amounts, so that those are not rounded to a step.
 func (f *facts) withPinnedAmounts(s size.Size) size.Size {
 	for _, r := range size.Resources {
-		if f.exactPin(r) != nil && !f.policy.coupled() && (r != size.CPU || !f.history.Pods.PinnedCores) {
+		needsWholeCores := r == size.CPU && f.history.Pods.PinnedCores
+		needsRounding := f.policy.coupled() || needsWholeCores
+		if f.exactPin(r) != nil && !needsRounding {
 			s.Set(r, f.pinnedAmount(r))
 		}
 	}
@@ -176,10 +257,15 @@ func (f *facts) withPinnedAmounts(s size.Size) size.Size {
 // pinnedLimit returns the limit that a pin has for a new request, or 0. It never changes a pod's QoS class.
 func (d *draft) pinnedLimit(r size.Resource, request int64) int64 {
 	pin := d.exactPin(r)
-	if pin == nil || request != pin.Size.Get(r) || request == d.Current.Get(r) || d.CurrentLimits.Get(r) == 0 {
+	if pin == nil || request != pin.Size.Get(r) {
 		return 0
 	}
-	if limit := pin.Limits.Get(r); limit >= request && limit > request == d.history.bursts(r) {
+	if request == d.Current.Get(r) || d.CurrentLimits.Get(r) == 0 {
+		return 0 // A limit changes only with its request, and none is added.
+	}
+	limit := pin.Limits.Get(r)
+	wouldBurst := limit > request
+	if limit >= request && wouldBurst == d.history.bursts(r) {
 		return limit
 	}
 	return 0
@@ -196,21 +282,18 @@ func (p Pin) Objections(policy *Policy, h *History) (needs, doubts []string) {
 	free := *enforced
 	free.Pins = nil
 	f := newFacts(policy, free)
-	limits := newDraft(&facts{policy: f.policy, history: f.history, pins: [3]*Pin{&p, &p}}).limitsFor(withAmounts(h.Current, p.Size))
 	for _, floor := range slices.SortedFunc(slices.Values(f.findFloors(floorFuncs)), compareFloors) {
-		r, gets := floor.Resource, p.Size.Get(floor.Resource)
-		if floor.Limit {
-			gets = cmp.Or(limits.Get(r), gets)
-		}
-		isChoice := slices.Contains([]string{reason.OwnersSize, reason.MinHours, reason.InitReserves, reason.LastingCPU, reason.Autoscaled}, floor.Cause.Code)
-		switch amount := f.resolve(floor).Amount; {
-		case floor.kind == kindHold && floor.End.IsZero() && p.Size.Get(r) > h.Current.Get(r):
-			doubts = append(doubts, fmt.Sprintf("after the pin, Tidemark would not scale %s down again: %s", r, floor.Cause.Message))
-		case p.AtLeast || p.Size.Get(r) == 0 || gets >= amount || isChoice || floor.Limit && h.unlimited(r) && r == size.CPU:
-		case floor.kind == kindHold:
+		r, amount := floor.Resource, p.Size.Get(floor.Resource)
+		holdsForGood := floor.kind == kindHold && floor.End.IsZero()
+		switch {
+		case f.objects(&p, floor):
+			needs = append(needs, fmt.Sprintf("%s, so it needs %s", floor.Cause.Message, Amount(r, f.resolve(floor).Amount)))
+		case floor.kind != kindHold, amount == 0:
+		case holdsForGood && amount > h.Current.Get(r):
+			doubts = append(doubts, fmt.Sprintf("after the pin, Tidemark would not scale %s down again if it has used the extra: %s", r, floor.Cause.Message))
+		case p.AtLeast, reason.IsChoice(floor.Cause.Code):
+		case amount < floor.Amount:
 			doubts = append(doubts, fmt.Sprintf("Tidemark itself would not scale %s down: %s", r, floor.Cause.Message))
-		default:
-			needs = append(needs, fmt.Sprintf("%s, so it needs %s", floor.Cause.Message, Amount(r, amount)))
 		}
 	}
 	return needs, doubts

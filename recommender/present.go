@@ -1,6 +1,7 @@
 package recommender
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 
@@ -33,11 +34,27 @@ func (h *History) highestIn(length time.Duration, value func(*Slot) int64) (high
 }
 
 // perReplica returns what the busiest replica would have used of a slot's CPU if there had been only so many.
-func (s *Slot) perReplica(replicas int64) int64 {
-	if replicas <= 0 || int64(s.CPUReplicas) <= replicas {
+func (h *History) perReplica(s *Slot, replicas int64) int64 {
+	measured := int64(s.CPUReplicas)
+	if replicas <= 0 || measured <= replicas {
 		return s.CPUMillis
 	}
-	return max(s.CPUMillis, s.CPUTotalMillis/replicas)
+	// In a rollout, each replica and its successor are measured in the same slot, but they did not have their load at the same time.
+	together := min(measured, cmp.Or(h.mostReplicasIn(s), measured))
+	return max(s.CPUMillis, s.CPUTotalMillis*together/measured/replicas)
+}
+
+// mostReplicasIn returns how many replicas the service had at most during a slot, or 0 if its sizes do not reach back so far.
+func (h *History) mostReplicasIn(s *Slot) (most int64) {
+	start := time.Unix(s.Start, 0)
+	first := h.indexAt(start)
+	if first < 0 {
+		return 0
+	}
+	for _, change := range h.Changes[first : h.indexAt(start.Add(SlotLength))+1] {
+		most = max(most, change.Size.Replicas)
+	}
+	return most
 }
 
 // cpuUsed keeps the request at the usage of the last minutes, and a limit above the highest sample of the surge window.
@@ -46,7 +63,7 @@ func cpuUsed(f *facts) []Floor {
 	if !f.ruleSizes(size.CPU) {
 		return nil
 	}
-	used, end := h.highestIn(min(presentTime, window), func(s *Slot) int64 { return s.perReplica(h.Current.Replicas) })
+	used, end := h.highestIn(min(presentTime, window), func(s *Slot) int64 { return h.perReplica(s, h.Current.Replicas) })
 	floors := []Floor{{
 		Resource: size.CPU, Amount: min(used, h.Current.CPUMillis), End: end, Temporary: f.hasTemporaryCPU(), slides: true,
 		Cause: Reason{reason.CPUUsed, "a replica needs " + Cores(used) + " for the load of the last minutes"},

@@ -13,6 +13,13 @@ import (
 
 func TestNoScaleDownOfCPUGoesAgainstThePresent(t *testing.T) {
 	last := func(p *loadedPod) *recommender.Slot { return &p.Usage[len(p.Usage)-1] }
+	measureThree := func(p *loadedPod) { last(p).CPUReplicas, last(p).CPUTotalMillis = 3, 2400 }
+	scaleIn := func(p *loadedPod) {
+		three, one := p.Changes[0], p.Changes[0]
+		three.Time, three.Size.Replicas = time.Unix(last(p).Start, 0), 3
+		one.Time = p.Now
+		p.Changes = append(p.Changes, three, one)
+	}
 	for name, test := range map[string]struct {
 		limit, want int64
 		happens     func(*loadedPod)
@@ -20,7 +27,8 @@ func TestNoScaleDownOfCPUGoesAgainstThePresent(t *testing.T) {
 		"nothing is amiss":      {8000, 1000, func(*loadedPod) {}},
 		"busy for a slot":       {8000, 3000, func(p *loadedPod) { last(p).CPUMillis = 2400 }},
 		"busy, without a limit": {0, 2400, func(p *loadedPod) { last(p).CPUMillis = 2400 }},
-		"scaled in just now":    {8000, 3000, func(p *loadedPod) { last(p).CPUReplicas, last(p).CPUTotalMillis = 3, 2400 }},
+		"scaled in just now":    {8000, 3000, func(p *loadedPod) { measureThree(p); scaleIn(p) }},
+		"rolled out just now":   {8000, 1000, measureThree},
 		"throttled often":       {8000, 8000, func(p *loadedPod) { throttle(&p.History, 6, 30) }},
 		"throttled rarely":      {8000, 1000, func(p *loadedPod) { throttle(&p.History, 6, 21) }},
 		"crashing":              {0, 8000, func(p *loadedPod) { signs["crash"](&p.container); signs["crash"](&p.container) }},

@@ -15,23 +15,54 @@ import (
 
 // These are the seven things that always hold, whatever the rule, the policy and the data. The third is in loop_test.go.
 
+func TestServicesAreDrawnWithEveryKindOfFloor(t *testing.T) {
+	missing := map[string]bool{}
+	for name := range recommender.FloorsByFunction(&recommender.Policy{Rule: fixed{}}, &recommender.History{}) {
+		missing[name] = true
+	}
+	floors := rapid.Custom(func(t *rapid.T) map[string][]recommender.Floor { return recommender.FloorsByFunction(drawService(t)) })
+	for seed := 0; seed < 3000 && len(missing) > 0; seed++ {
+		for name, found := range floors.Example(seed) {
+			if len(found) > 0 {
+				delete(missing, name)
+			}
+		}
+	}
+	require.Empty(t, missing)
+}
+
+// capacityIn returns the memory limit, or else the request.
+func capacityIn(s size.Size, limits size.Limits) int64 { return max(s.MemoryBytes, limits.MemoryBytes) }
+
+// followsPlan reports whether the target changes a resource for a pin, or takes back what a plan has added. A person has asked for that.
+func followsPlan(d recommender.Decision, r size.Resource) bool {
+	return d.Adjustment(r).Cause == "PINNED" || d.Adjustment(r).Cause == "PLAN_ENDED"
+}
+
+// requireNotLowered checks that a target takes nothing away, apart from what a plan asks for.
+func requireNotLowered(t *rapid.T, d recommender.Decision, r size.Resource) {
+	if !followsPlan(d, r) {
+		require.GreaterOrEqual(t, d.Target.Get(r), d.Current.Get(r), "%s: %+v", r, d)
+	}
+}
+
 func TestKilledServiceGetsMoreMemoryAtOnce(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		h, p := drawHistory(t), drawPolicy(t)
+		p, h := drawService(t)
 		p.Modes = recommender.Modes{} // who only looks on rescues nobody
-		had := h.Current.MemoryBytes
+		had := capacityIn(h.Current, h.Limits)
 		isKill := rapid.Bool().Draw(t, "killed") || len(h.Settings) > 0 // More memory does not end the refusals of a fixed setting.
 		h.Signals = append(h.Signals, recommender.Signal{Time: h.Now.Add(-time.Second), Kill: isKill, MemoryBytes: had})
 
 		d := recommender.Decide(p, h)
 
-		require.GreaterOrEqual(t, d.Target.MemoryBytes, min(had+had/5, largest(p).MemoryBytes), "%+v", d)
+		require.GreaterOrEqual(t, capacityIn(d.Target, d.TargetLimits), min(had+had/5, max(had, largest(p).MemoryBytes)), "%+v", d)
 	})
 }
 
 func TestUsedMemoryIsNotTakenAway(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		h, p := drawHistory(t), drawPolicy(t)
+		p, h := drawService(t)
 
 		d := recommender.Decide(p, h)
 
@@ -46,13 +77,17 @@ func TestUsedMemoryIsNotTakenAway(t *testing.T) {
 		}
 		slices.Sort(above)
 		peak = max(peak, above[len(above)-2]) // usage above the size counts from the second row on
-		require.GreaterOrEqual(t, d.Target.MemoryBytes, min(peak, h.Current.MemoryBytes), "%+v", d)
+		keeps := d.Target.MemoryBytes
+		if p.Traits().RequestWindow > 0 { // Its request follows the last day, under a limit that stays.
+			keeps = capacityIn(d.Target, d.TargetLimits)
+		}
+		require.GreaterOrEqual(t, keeps, min(peak, h.Current.MemoryBytes), "%+v", d)
 	})
 }
 
 func TestMissingDataLowersNothing(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		h, p := drawHistory(t), drawPolicy(t)
+		p, h := drawService(t)
 		if len(h.Usage) < 18 {
 			return // in one slot a replica may just have come
 		}
@@ -77,13 +112,13 @@ func TestMissingDataLowersNothing(t *testing.T) {
 
 		isTraded := d.IsRescue() && (p.MemoryPerCore > 0 || len(p.Catalogue) > 0) // the only sizes with enough memory may have less CPU
 		if cpu && !isTraded {
-			require.GreaterOrEqual(t, d.Target.CPUMillis, h.Current.CPUMillis, "%+v", d)
+			requireNotLowered(t, d, size.CPU)
 		}
 		if memory {
-			require.GreaterOrEqual(t, d.Target.MemoryBytes, h.Current.MemoryBytes, "%+v", d)
+			requireNotLowered(t, d, size.Memory)
 		}
 		if cpu || memory {
-			require.GreaterOrEqual(t, d.Target.Replicas, h.Current.Replicas, "%+v", d)
+			requireNotLowered(t, d, size.Replicas)
 		}
 	})
 }
@@ -104,7 +139,7 @@ func TestMemoryInAnotherUnitLowersNothing(t *testing.T) {
 
 func TestNewServiceIsNotLowered(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		h, p := drawHistory(t), drawPolicy(t)
+		p, h := drawService(t)
 		p.Max = size.Size{}
 		if len(h.Usage) > 400 {
 			h.Usage = h.Usage[len(h.Usage)-400:]
@@ -112,16 +147,16 @@ func TestNewServiceIsNotLowered(t *testing.T) {
 
 		d := recommender.Decide(p, h)
 
-		require.GreaterOrEqual(t, d.Target.MemoryBytes, h.Current.MemoryBytes, "%+v", d)
-		if len(h.Usage) < 144 {
-			require.GreaterOrEqual(t, d.Target.CPUMillis, h.Current.CPUMillis, "%+v", d)
+		requireNotLowered(t, d, size.Memory)
+		if len(h.Usage) < 144 && !d.Adjustment(size.CPU).Temporary {
+			requireNotLowered(t, d, size.CPU)
 		}
 	})
 }
 
 func TestOneOddRowChangesNothing(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		h, p := drawHistory(t), drawPolicy(t)
+		p, h := drawService(t)
 		for i := range h.Usage { // a second row above the size would confirm the first
 			slot := &h.Usage[i]
 			had := sizeAt(h, time.Unix(slot.Start, 0))
@@ -138,20 +173,27 @@ func TestOneOddRowChangesNothing(t *testing.T) {
 
 		d, want := recommender.Decide(p, h), recommender.Decide(p, &without)
 
-		if i >= len(h.Usage)-7 && d.Target != want.Target { // It may be the present load, so it delays a scale-down of CPU.
-			require.Less(t, want.Target.CPUMillis, h.Current.CPUMillis, "%+v\n%+v", want, d)
-			return
+		delaysCPU := i >= len(h.Usage)-7 && d.Target.CPUMillis != want.Target.CPUMillis // It may be the present load.
+		if delaysCPU {
+			require.Less(t, want.Target.CPUMillis, d.Target.CPUMillis, "%+v\n%+v", want, d)
+			require.LessOrEqual(t, d.Need.CPUMillis, max(want.Need.CPUMillis, h.Current.CPUMillis), "%+v\n%+v", want, d)
+		} else {
+			require.Equal(t, want.Target.CPUMillis, d.Target.CPUMillis, "%+v\n%+v", want, d)
 		}
-		require.Equal(t, want.Target.CPUMillis, d.Target.CPUMillis, "%+v\n%+v", want, d)
-		require.Equal(t, want.Target.MemoryBytes, d.Target.MemoryBytes, "%+v\n%+v", want, d)
+		require.Equal(t, want.Need.MemoryBytes, d.Need.MemoryBytes, "%+v\n%+v", want, d)
+		if !delaysCPU || !isCoupled(p) {
+			require.Equal(t, want.Target.MemoryBytes, d.Target.MemoryBytes, "%+v\n%+v", want, d)
+		}
 	})
 }
+
+func isCoupled(p *recommender.Policy) bool { return p.MemoryPerCore > 0 || len(p.Catalogue) > 0 }
 
 // Whatever anybody may write into the tables, the answer is a size that there can be.
 func TestNonsenseHasAnAnswer(t *testing.T) {
 	amount := rapid.SampledFrom([]int64{0, 0, 1, 250, 4000, 16_000, gib, 8 * gib, size.MaxCPUMillis, size.MaxMemoryBytes})
 	rapid.Check(t, func(t *rapid.T) {
-		h, p := drawHistory(t), drawPolicy(t)
+		p, h := drawService(t)
 		draw := func(name string) size.Size {
 			return size.Size{
 				CPUMillis: min(amount.Draw(t, name+" CPU"), size.MaxCPUMillis), MemoryBytes: amount.Draw(t, name+" memory"),
@@ -186,10 +228,16 @@ func TestNonsenseHasAnAnswer(t *testing.T) {
 
 func TestRecommendedSizeIsOneThatThereIs(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		h, p := drawHistory(t), drawPolicy(t)
+		p, h := drawService(t)
 
 		d := recommender.Decide(p, h)
 
+		if slices.Contains(reasonCodes(d), "PINNED") || slices.Contains(reasonCodes(d), "PLAN_ENDED") {
+			p.Step.MemoryBytes = 0 // Their amounts are not rounded.
+			if !isCoupled(p) {
+				p.Step.CPUMillis = 0
+			}
+		}
 		requireExists(t, p, h.Current, d.Recommended)
 		requireExists(t, p, h.Current, d.Target)
 		for _, r := range size.Resources {
@@ -280,25 +328,34 @@ func idle(has size.Size) *recommender.History {
 
 func TestAskedAgainTheAnswerStays(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		h, p := drawHistory(t), drawPolicy(t)
+		p, h := drawService(t)
 		p.MaxChange = recommender.Directions[float64]{} // this changes a service step by step
 		d := recommender.Decide(p, h)
 		require.Equal(t, d, recommender.Decide(p, h))
 
-		if d.Target != h.Current {
-			h.Changes = append(h.Changes, recommender.Change{Time: h.Now, Size: d.Target, CPUCause: d.Applied().CPUCause, LastingCPU: d.Lasting.Target})
-			h.Current = d.Target
-		}
-		h.Now = h.Now.Add(time.Minute)
+		applyTarget(h, d)
 
 		again := recommender.Decide(p, h)
-		if len(h.Trouble)+len(h.NearLimit)+len(h.Settings) > 0 && d.Target.MemoryBytes != d.Current.MemoryBytes {
-			// These are judged by the present size. Back at a size at which it has just thrashed, for example, it gets more.
-			require.GreaterOrEqual(t, again.Target.MemoryBytes, d.Target.MemoryBytes, "%+v\n%+v", d, again)
-			return
+		// Trouble, and usage above the request, are judged by the present size. Back at a size at which it has just thrashed, for example, a service gets more. And the
+		// way back from a plan is a step of its own. Either takes one more change, and no further one.
+		isJudgedAnew := len(h.Trouble)+len(h.NearLimit)+len(h.Settings) > 0 || h.Limits.MemoryBytes > h.Current.MemoryBytes
+		getsMore := d.Target.MemoryBytes != d.Current.MemoryBytes && again.Target.MemoryBytes > d.Target.MemoryBytes
+		if isJudgedAnew && getsMore || slices.Contains(reasonCodes(d), "PLAN_ENDED") {
+			applyTarget(h, again)
+			d, again = again, recommender.Decide(p, h)
 		}
 		require.Equal(t, d.Target, again.Target, "%+v\n%+v", d, again)
 	})
+}
+
+// applyTarget gives a service its target, and lets a minute pass.
+func applyTarget(h *recommender.History, d recommender.Decision) {
+	if d.Changes() {
+		change := d.Applied()
+		change.Time, change.TargetsKnown = h.Now, true
+		h.Changes, h.Current, h.Limits = append(h.Changes, change), d.Target, d.TargetLimits
+	}
+	h.Now = h.Now.Add(time.Minute)
 }
 
 // requireExists checks that a policy has a size, apart from what the service has already.
@@ -341,7 +398,7 @@ func (f fixed) Need(*recommender.History) recommender.Need {
 
 func TestSoftMaximumTakesNothingThatIsNeeded(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		h, p := drawHistory(t), drawPolicy(t)
+		p, h := drawService(t)
 		p.Max = size.Size{}
 		unbounded := recommender.Decide(p, h)
 		p.Max, p.SoftMax = pair(2, 8), [3]bool{size.CPU: true, size.Memory: true}
@@ -356,8 +413,7 @@ func TestSoftMaximumTakesNothingThatIsNeeded(t *testing.T) {
 
 func TestHeldScaleDownTakesNothingAndKeepsTheRescue(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		h, p := drawHistory(t), drawPolicy(t)
-		drawLimits(t, h)
+		p, h := drawService(t)
 		free := recommender.Decide(p, h)
 		held := free
 

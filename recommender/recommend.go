@@ -54,7 +54,8 @@ func (d *draft) fitNeed() {
 				Value{"needed_" + unit, float64(d.Need.Get(r))}, Value{"recommended_" + unit, float64(d.Recommended.Get(r))})
 		}
 	}
-	if d.State == StateNoData && (d.Recommended != d.Current || d.changes(size.CPU)) {
+	hasChange := d.Recommended != d.Current || d.changes(size.CPU)
+	if d.State == StateNoData && hasChange {
 		d.State = StateOK
 	}
 	if len(d.limited) > 0 {
@@ -106,14 +107,27 @@ func (d *draft) smallChanges(allowed span) (small [3]bool) {
 	for _, r := range []size.Resource{size.CPU, size.Memory} {
 		current, change := d.Current.Get(r), d.Recommended.Get(r)-d.Current.Get(r)
 		share := math.Abs(float64(change)) / float64(current)
-		isBack := d.Recommended.Get(r) == d.lastingSize().Get(r)
-		isExempt := isBack || d.isUrgent(r) || d.isPlanned(r) || r == size.Memory && d.probes() || d.followsLoad(r) || !allowed.contains(r, current)
-		small[r] = change == 0 || share < byDirection(d, r, d.policy.MinChange) && !isExempt
+		isSmall := share < byDirection(d, r, d.policy.MinChange) && !d.isMadeHoweverSmall(r, allowed)
+		small[r] = change == 0 || isSmall
 	}
 	if d.policy.coupled() && small[size.CPU] != small[size.Memory] {
 		return [3]bool{}
 	}
 	return small
+}
+
+// isMadeHoweverSmall reports whether the policy's smallest change does not apply to the recommended change of a resource.
+func (d *draft) isMadeHoweverSmall(r size.Resource, allowed span) bool {
+	switch {
+	case d.Recommended.Get(r) == d.lastingSize().Get(r): // It gives temporary CPU back.
+		return true
+	case d.isUrgent(r), d.isPlanned(r), d.followsLoad(r):
+		return true
+	case r == size.Memory && d.probes(): // A probe has a step of its own.
+		return true
+	default:
+		return !allowed.contains(r, d.Current.Get(r))
+	}
 }
 
 // adjustment describes the recommended change of a resource.
@@ -127,13 +141,46 @@ func (d *draft) adjustment(r size.Resource) Adjustment {
 	if floor := cmp.Or(urgent, deciding, d.limitFloor(r)); floor != nil && d.raises(r) {
 		a.Cause, a.Urgent = floor.Cause.Code, floor.Urgent
 	}
-	if a.Temporary && d.hasTemporaryCPU() && !d.raises(r) && (!d.requestFollowsLoad() || d.RecommendedLimits.CPUMillis < d.CurrentLimits.CPUMillis) {
+	if a.Temporary && d.givesCPUBack() {
 		a.Cause = reason.CPUGivenBack
 	}
-	if !d.raises(r) && d.followsPin(r) {
-		a.Cause = reason.Pinned
-	}
+	a.Cause = cmp.Or(d.planCause(r), a.Cause)
 	return a
+}
+
+// givesCPUBack reports whether the recommended CPU is less by what was lent, and not only because its request follows the load.
+func (d *draft) givesCPUBack() bool {
+	if !d.hasTemporaryCPU() || d.raises(size.CPU) {
+		return false
+	}
+	return !d.requestFollowsLoad() || d.RecommendedLimits.CPUMillis < d.CurrentLimits.CPUMillis
+}
+
+// planCause returns the cause of a change that a pin or a minimum decides, or "". It is stored with the target, and so says later who
+// has made the change.
+func (d *draft) planCause(r size.Resource) string {
+	moving := d.policy.movingWith(r)
+	if slices.ContainsFunc(moving, d.endsPlan) && !d.isUrgent(r) {
+		return reason.PlanEnded
+	}
+	if !d.raises(r) {
+		if d.followsPin(r) {
+			return reason.Pinned
+		}
+		return ""
+	}
+	for _, other := range moving {
+		floor := d.highestFloor(other, func(f *Floor) bool { return f.Decides && d.asksForMore(f) })
+		switch {
+		case floor == nil, !reason.IsPlanned(floor.Cause.Code):
+		case other != r && d.isUrgent(r): // The rescue may be what has moved both.
+		case floor.Cause.Code == reason.Pinned && d.pins[other].Restores:
+			return reason.OwnersSize
+		default:
+			return floor.Cause.Code
+		}
+	}
+	return ""
 }
 
 // ruleCause returns the code for a change that no floor asks for.

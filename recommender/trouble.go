@@ -56,16 +56,6 @@ func (k TroubleKind) IsCPU() bool { return k >= TroubleNearCPULimit && k <= Trou
 
 func (t Trouble) signal() Signal { return Signal{Time: t.Time, MemoryBytes: t.MemoryBytes} }
 
-// troubleOf returns the trouble of a kind after one time and up to another, oldest first.
-func (h *History) troubleOf(kind TroubleKind, after, until time.Time) (found []Trouble) {
-	for _, t := range h.Trouble {
-		if t.Kind == kind && t.Time.After(after) && !t.Time.After(until) {
-			found = append(found, t)
-		}
-	}
-	return found
-}
-
 // recentTrouble returns the trouble of a kind within the memory window.
 func (h *History) recentTrouble(kind TroubleKind) []Trouble {
 	return h.troubleOf(kind, h.Now.Add(-h.traits.MemoryWindow), h.Now)
@@ -78,7 +68,11 @@ func evicted(f *facts) []Floor {
 	var worst Trouble
 	var most int64
 	for _, eviction := range h.recentTrouble(TroubleEviction) {
-		if need := min(h.evictedAt(eviction), cmp.Or(h.Limits.MemoryBytes, uncapped)); need >= most {
+		need := h.evictedAt(eviction)
+		if limit := h.Limits.MemoryBytes; limit > 0 && need > limit {
+			need = f.largestRequest(limit) // A request at the limit would push that up, and then follow it, one step after the other.
+		}
+		if need >= most {
 			worst, most = eviction, need
 		}
 	}
@@ -124,7 +118,8 @@ func pastTrouble(f *facts) (floors []Floor) {
 func repeatedAt(crashes []Trouble) time.Time {
 	seen := map[string]bool{}
 	for i, crash := range crashes {
-		if seen[crash.Replica] || i >= 2 && crash.Time.Sub(crashes[0].Time) > time.Hour {
+		goesOn := i >= 2 && crash.Time.Sub(crashes[0].Time) > time.Hour
+		if seen[crash.Replica] || goesOn {
 			return crash.Time
 		}
 		seen[crash.Replica] = true
@@ -138,7 +133,8 @@ func crashing(d *draft) {
 	counts := map[string]int{}
 	for _, crash := range h.troubleOf(TroubleCrash, h.Now.Add(-crashLoopWindow), h.Now) {
 		counts[crash.Replica]++
-		if counts[crash.Replica] >= crashLoopKills && h.Now.Sub(crash.Time) < restartTime && crash.Time.After(h.lastCapacityChange()) {
+		isPresent := h.Now.Sub(crash.Time) < restartTime && crash.Time.After(h.lastCapacityChange())
+		if counts[crash.Replica] >= crashLoopKills && isPresent {
 			d.remarks = append(d.remarks, Reason{reason.Crashing, fmt.Sprintf(
 				"the replica %.253q crashed at least %d times in the 30 minutes before %s, without an OOM kill: see its logs",
 				crash.Replica, crashLoopKills, Date(crash.Time))})

@@ -1,9 +1,12 @@
 package recommender
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
+	"github.com/tidemark-project/tidemark/internal/follow"
+	"github.com/tidemark-project/tidemark/internal/reason"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
@@ -13,68 +16,134 @@ type PastTarget struct {
 	Current, Target size.Size
 }
 
-// Undo returns a pin with the size from before the last lasting change that has followed one of the targets, and the time of that
-// change. Changes for a pin or for the policy's hours do not count, so undoing twice gives the same size. A resource that somebody
-// else has changed since is left out. The pin has no size if nothing is left.
+// Undo returns a pin with the size from before Tidemark's last lasting change, and the time of that change. Changes for a pin or for
+// the policy's hours do not count, so undoing twice gives the same size. A resource that somebody else has changed since is left out.
+// The pin has no size if nothing is left.
+//
+// The targets are oldest first. They say which steps belong to one change, and they explain changes that have no stored cause.
 func Undo(p *Policy, h *History, targets []PastTarget) (pin Pin, changed time.Time) {
-	f := newFacts(p, *h)
-	var times [3]time.Time
-	var befores [3]*Change
+	return UndoSince(p, h, targets, time.Time{})
+}
+
+// UndoSince is like Undo, but goes back before all of Tidemark's changes since a time. With the zero time, it is Undo.
+func UndoSince(p *Policy, h *History, targets []PastTarget, since time.Time) (pin Pin, changed time.Time) {
+	explained := *h
+	explained.Changes = withPastTargets(p, h, targets)
+	f := newFacts(p, explained)
+	var found [3]undone
 	for _, r := range size.Resources {
 		if r != size.CPU || !f.followsLoad(r) {
-			befores[r], times[r] = f.lastChangeFor(r, targets)
-			changed = later(changed, times[r])
+			found[r] = f.findUndone(r, targets, since)
+			changed = later(changed, found[r].last)
 		}
 	}
-	for r, before := range befores {
+	for _, r := range size.Resources {
 		// The resources of one target may arrive one after the other.
-		if r := size.Resource(r); before != nil && changed.Sub(times[r]) < rolloutTime {
-			pin.Size.Set(r, before.Size.Get(r))
-			pin.Limits.Set(r, before.Limits.Get(r))
+		isOfLastChange := changed.Sub(found[r].last) < rolloutTime
+		if since.IsZero() && !isOfLastChange {
+			continue
 		}
+		if f.isPinnedAbove(r, found[r].before.Request) {
+			continue // The undo would take the place of that pin.
+		}
+		restored := Change{Size: pin.Size, Limits: pin.Limits}
+		restored.setAmount(r, found[r].before)
+		pin.Size, pin.Limits = restored.Size, restored.Limits
 	}
 	return pin, changed
 }
 
-// lastChangeFor returns when a resource last changed for one of the targets, and the size from before the first step towards that
-// target. The size is nil if somebody else has changed the resource since.
-func (f *facts) lastChangeFor(r size.Resource, targets []PastTarget) (before *Change, changed time.Time) {
-	changes := f.history.lastingChanges()
-	var goal int64
-	isReplaced := false
-	for i := len(changes) - 1; i > 0; i-- {
-		change := resize{changes[i].Time, changes[i-1].Size.Get(r), changes[i].Size.Get(r)}
-		if change.from == change.to || min(change.from, change.to) == 0 || changes[i].Origin == OriginTemplate || f.history.isPlanned(r, change.time) {
-			continue
-		}
-		target, isOurs := lastExplaining(targets, r, change)
-		switch {
-		case before != nil && (!isOurs || target != goal || change.to == goal):
-			return before, changed
-		case !isOurs:
-			isReplaced = true
-		case isReplaced:
-			return nil, change.time
-		default:
-			before, changed, goal = &changes[i-1], later(changed, change.time), target
-		}
-	}
-	return before, changed
+func (f *facts) isPinnedAbove(r size.Resource, amount int64) bool {
+	return f.pins[r] != nil && f.pins[r].Size.Get(r) > amount
 }
 
-// lastExplaining returns the amount of the last target that a change went to, or a part of the way. A target that reaches the
-// change's amount comes first.
-func lastExplaining(targets []PastTarget, r size.Resource, change resize) (amount int64, found bool) {
-	for _, t := range slices.Backward(targets) {
-		current, target, age := t.Current.Get(r), t.Target.Get(r), change.time.Sub(t.Time)
-		isWhole := current == change.from && target == change.to // A target that stays the same keeps its time, however long it waits.
+// undone is what an undo finds of one resource.
+type undone struct {
+	last   time.Time     // of Tidemark's last step
+	before follow.Amount // what it goes back to; zero if somebody else has changed the resource since
+}
+
+// findUndone goes back through Tidemark's steps: all since a time, or else those towards its last target.
+func (f *facts) findUndone(r size.Resource, targets []PastTarget, since time.Time) (found undone) {
+	steps := slices.Collect(stepsOf(f.history.lastingChanges(), r))
+	goals := goalsOf(steps, targets)
+	var goal int64
+	isReplaced := false
+	for i, step := range slices.Backward(steps) {
+		author := step.author()
 		switch {
-		case target == 0 || target == current || age <= -resizeTime || age >= Window && !isWhole:
-		case target == change.to:
-			return target, true
-		case !found && current == change.from && min(current, target) < change.to && change.to < max(current, target):
-			amount, found = target, true
+		case author == AuthorPlan, author == AuthorTemplate, step.cause() == reason.OwnersSize:
+			continue
+		case step.change.Time.Before(since):
+			return found
+		case author != AuthorTidemark && found.last.IsZero():
+			isReplaced = true
+		case author != AuthorTidemark:
+			return found
+		case isReplaced:
+			return undone{last: step.change.Time}
+		case found.last.IsZero():
+			found, goal = undone{step.change.Time, step.from}, goals[i]
+		case !since.IsZero(), isPartOfTheWay(step, goals[i], goal):
+			found.before = step.from
+		default:
+			return found
 		}
 	}
-	return amount, found
+	return found
+}
+
+// isPartOfTheWay reports whether a step was towards the same target as a later one, and has not reached it.
+func isPartOfTheWay(s step, ownGoal, laterGoal int64) bool {
+	return ownGoal == laterGoal && s.to.Request != laterGoal
+}
+
+// goalsOf returns the request that each step was on its way to. That is its own if no target is known.
+func goalsOf(steps []step, targets []PastTarget) []int64 {
+	goals := make([]int64, len(steps))
+	for i, match := range matchPast(steps, targets) {
+		goals[i] = cmp.Or(match.Goal.Request, steps[i].to.Request)
+	}
+	return goals
+}
+
+// matchPast returns the target of each step of one resource. Past targets have neither limits nor causes.
+func matchPast(steps []step, past []PastTarget) []follow.Match {
+	if len(steps) == 0 {
+		return nil
+	}
+	r := steps[0].resource
+	var targets follow.Targets
+	for _, t := range past {
+		if goal := t.Target.Get(r); goal > 0 && goal != t.Current.Get(r) {
+			targets.Offered = append(targets.Offered, follow.Target{
+				Time: t.Time, Cause: reason.PolicySize, Current: follow.Amount{Request: t.Current.Get(r)}, Goal: follow.Amount{Request: goal},
+			})
+		}
+	}
+	matcher, matches := follow.Matcher{Resource: r}, make([]follow.Match, len(steps))
+	for i, s := range steps {
+		if s.from.Request == s.to.Request {
+			matcher.Skip()
+			continue
+		}
+		matches[i] = matcher.Next(follow.Step{Time: s.change.Time, From: s.from, To: s.to, ByOwner: s.change.Origin == OriginOwner}, targets)
+	}
+	return matches
+}
+
+// withPastTargets returns the changes with a cause for each step that only the past targets explain, as of a release up to 0.3.0.
+func withPastTargets(p *Policy, h *History, targets []PastTarget) []Change {
+	changes := withAuthors(p, h)
+	for _, r := range size.Resources {
+		steps := slices.Collect(stepsOf(changes, r))
+		for i, match := range matchPast(steps, targets) {
+			step := steps[i]
+			lacksCause := !step.change.TargetsKnown && step.cause() == ""
+			if lacksCause && step.author() != AuthorPlan {
+				step.change.setCause(r, match.Cause)
+			}
+		}
+	}
+	return changes
 }

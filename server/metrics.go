@@ -7,6 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
 
+	"github.com/tidemark-project/tidemark/internal/reason"
 	"github.com/tidemark-project/tidemark/server/internal/summary"
 	"github.com/tidemark-project/tidemark/server/queue"
 	"github.com/tidemark-project/tidemark/server/state"
@@ -35,7 +36,10 @@ func (s *Server) registerMetrics() {
 		return float64(s.queue.Stats().Failed)
 	})
 	gauge("tidemark_problems", "Problems that the status names.", nil, func() float64 { return float64(len(s.status().Problems)) })
-	for code := range problemTitles {
+	for _, code := range reason.Alerts {
+		if reason.ProblemTitle(code) == "" {
+			continue
+		}
 		gauge("tidemark_service_problems", "Services whose problem the status names, by reason.", prometheus.Labels{"reason": code}, func() float64 {
 			return float64(len(slices.DeleteFunc(s.state.Alerts(), func(alert state.Alert) bool { return alert.Code != code })))
 		})

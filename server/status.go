@@ -30,10 +30,7 @@ const (
 	sweepWait = time.Hour
 	// firstUsageWait is how long a source may take until its first samples have become usage.
 	firstUsageWait = 5 * time.Minute
-	// maxAlerts is how many services the status names for each kind of problem.
-	maxAlerts = 10
 
-	raiseHeld     = "its raise is held"
 	detailsHidden = "the details need a token for all tenants"
 )
 
@@ -158,9 +155,8 @@ func (s *Server) readComponents(ctx context.Context) {
 // recheckAlerts evaluates the services that are being killed, crash, thrash or lack CPU, and those that wait for another service
 // to go. No signal says when that is over.
 func (s *Server) recheckAlerts(context.Context) {
-	codes := []string{reason.CrashLoop, reason.ChangeNotApplied, reason.Crashing, reason.ThrashingCap, reason.DirectReads, reason.CPUShortage, reason.NameCollision}
 	for _, alert := range s.state.Alerts() {
-		if slices.Contains(codes, alert.Code) {
+		if reason.EndsUnnoticed(alert.Code) {
 			s.enqueue(queue.Periodic, alert.Service)
 		}
 	}
@@ -179,7 +175,8 @@ func (s *Server) checkInput(ctx context.Context) {
 	}
 	warnings = append(warnings, s.checkOptionalTables(ctx)...)
 	for _, name := range s.policies.Load().LabelNames() {
-		if s.state.Len() > 0 && !s.state.HasLabel(name) && !s.state.HasLabel(labelname.ViaPrometheus(name)) {
+		isUsed := s.state.HasLabel(name) || s.state.HasLabel(labelname.ViaPrometheus(name))
+		if s.state.Len() > 0 && !isUsed {
 			warnings = append(warnings, fmt.Sprintf(
 				"a policy selects by the label %q, which no service has: check its spelling, and kube-state-metrics' --metric-labels-allowlist", name))
 		}
@@ -187,56 +184,6 @@ func (s *Server) checkInput(ctx context.Context) {
 	s.problems.mu.Lock()
 	defer s.problems.mu.Unlock()
 	s.problems.input = warnings
-}
-
-// The titles of the alerts that are problems, and of those that are warnings.
-var (
-	problemTitles = map[string]string{
-		reason.NameCollision:      "name collision",
-		reason.OOMCap:             "OOM kills despite eight times the memory",
-		reason.MemoryCap:          "asks for more than eight times the memory",
-		reason.ChangeNotApplied:   "resize did not take",
-		reason.CrashLoop:          "crash loop",
-		reason.Crashing:           "crash loop",
-		reason.InitContainerFails: "a pod cannot start",
-		reason.SettingTooSmall:    "out of memory within its setting",
-		reason.DirectReads:        "waits for direct reads",
-		reason.ThrashingCap:       "thrashing",
-		reason.CPUShortage:        "short of CPU",
-		reason.RowsMissing:        "missing from the tables",
-	}
-	warningTitles = map[string]string{
-		reason.HoldInvalid:     "held by an invalid label",
-		reason.PolicyUncertain: "held, as its policy is uncertain",
-		reason.LabelsDropped:   "labels dropped",
-		reason.RepeatedCrashes: "repeated crashes",
-		reason.Evicted:         "evicted",
-		reason.Constrained:     "constrained",
-		reason.UnlikelyLimit:   "unlikely signal",
-
-		reason.CPUAtLimit: raiseHeld, reason.CPUStarved: raiseHeld, reason.Thrashing: raiseHeld,
-		reason.KilledForMemory: raiseHeld, reason.RefusedForMemory: raiseHeld, reason.EvictedForMemory: raiseHeld,
-	}
-)
-
-// describeAlerts returns a line for each of the first alerts of each kind that has a title, and one for the rest.
-func describeAlerts(alerts []state.Alert, titles map[string]string) (lines []string) {
-	counts := map[string]int{}
-	for _, alert := range alerts {
-		if titles[alert.Code] == "" {
-			continue
-		}
-		counts[alert.Code]++
-		if counts[alert.Code] <= maxAlerts {
-			lines = append(lines, fmt.Sprintf("%s: %s: %s", alert.Service, titles[alert.Code], alert.Message))
-		}
-	}
-	for _, code := range slices.Sorted(maps.Keys(counts)) {
-		if more := counts[code] - maxAlerts; more > 0 {
-			lines = append(lines, fmt.Sprintf("%s: %d more, with the reason %s in `tidemark list`", titles[code], more, code))
-		}
-	}
-	return lines
 }
 
 // status returns what `tidemark status` says of this server.
@@ -305,8 +252,8 @@ func (s *Server) statusOf(texts []string, services *state.State, stats queue.Sta
 	reported, warnings := components.Status()
 	alerts := services.Alerts()
 	return api.Status{
-		Problems: slices.Concat(texts, describeAlerts(alerts, problemTitles), reported),
-		Warnings: slices.Concat(describeAlerts(alerts, warningTitles), warnings),
+		Problems: slices.Concat(texts, describeAlerts(alerts, reason.ProblemTitle), reported),
+		Warnings: slices.Concat(describeAlerts(alerts, reason.WarningTitle), describeHeldRaises(alerts), warnings),
 		Version:  s.config.Version, Leader: s.leader(), Start: s.start, UsageTime: usage, Components: components.List(),
 	}
 }

@@ -113,7 +113,8 @@ func TestShortageOfCPUNeedsAttentionUnlessItIsAnswered(t *testing.T) {
 			return names
 		}
 		require.ElementsMatch(t, []string{"prod/held", "prod/held-limit", "prod/hpa"}, needAttention())
-		require.Regexp(t, "prod/held-limit: its raise is held: [^/]*on hold until 2099", complaints(t, s))
+		require.Regexp(t, "prod/hpa: its raise is held: [^/]*the autoscaler", complaints(t, s))
+		require.Regexp(t, `2 services lack CPU or memory, .* such as prod/held, prod/held-limit: [^/]*on hold until 2099`, complaints(t, s))
 
 		time.Sleep(11 * time.Minute)
 		s.Surge("prod/held", recommender.TroubleThrottled, 1000)

@@ -60,6 +60,17 @@ var wideRecommendationColumns = []column[*tidemarkv1.Recommendation]{
 	{"RECOMMENDED-LIMITS", func(r *tidemarkv1.Recommendation) string {
 		return formatLimitChanges(r.GetRecommendedLimits(), r.GetRecommendedLimits())
 	}},
+	{"AGENT-SAYS", agentsObjection},
+}
+
+// agentsObjection returns the message with which an agent has turned down the present target, or a part of it.
+func agentsObjection(r *tidemarkv1.Recommendation) string {
+	report := r.GetScalingReport()
+	hasObjected := model.IsRejection(report.GetOutcome()) || model.Refusal(r) != nil
+	if !hasObjected || report.GetRevision() != r.GetRevision() {
+		return "-"
+	}
+	return orDash(report.GetMessage())
 }
 
 func reasonCodes(r *tidemarkv1.Recommendation) string {
@@ -79,7 +90,8 @@ func reasonCodes(r *tidemarkv1.Recommendation) string {
 // formatChange formats the current amount of a resource, and the target if that differs: "2→4".
 func formatChange(r *tidemarkv1.Recommendation, resource size.Resource) string {
 	current, target := sizeOf(r.GetCurrent()).Get(resource), sizeOf(r.GetTarget()).Get(resource)
-	if resource == size.Replicas && current == 0 && r.GetCurrent() != nil { // it is asleep
+	isAsleep := r.GetCurrent() != nil && r.GetCurrent().GetReplicas() == 0
+	if resource == size.Replicas && isAsleep {
 		return "0"
 	}
 	if target == 0 || target == current {
@@ -103,7 +115,9 @@ func formatCPU(r *tidemarkv1.Recommendation) string {
 	text, lasting := formatChangeOrHeld(r, size.CPU), model.Lasting(r)
 	request, limit := r.GetTarget().GetCpuMillis(), r.GetTargetLimits().GetCpuMillis()
 	extraRequest, extraLimit := request > lasting.GetTarget().GetCpuMillis(), limit > lasting.GetTargetLimits().GetCpuMillis()
-	if model.CPULimitChange(r) != 0 && request == r.GetCurrent().GetCpuMillis() || extraLimit && !extraRequest {
+	movesOnlyLimit := model.CPULimitChange(r) != 0 && request == r.GetCurrent().GetCpuMillis()
+	lendsOnlyLimit := extraLimit && !extraRequest
+	if movesOnlyLimit || lendsOnlyLimit {
 		change, _, _ := strings.Cut(formatLimitChanges(r.GetCurrentLimits(), r.GetTargetLimits()), "/")
 		text += ",limit:" + change
 	}

@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -13,18 +14,30 @@ import (
 
 	"github.com/tidemark-project/tidemark/clients/tidemark"
 	"github.com/tidemark-project/tidemark/internal/model"
-	"github.com/tidemark-project/tidemark/internal/reason"
+	"github.com/tidemark-project/tidemark/internal/nameglob"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// historyCmd lists what has happened to a service.
+// historyCmd lists what has happened to a service, or how the services of a pattern have changed.
 type historyCmd struct {
-	Service string        `arg:"" placeholder:"TENANT/NAME" help:"A service, such as prod/orders-db."`
-	Period  time.Duration `default:"8d" env:"-" config:"-" placeholder:"DURATION" help:"How far to look back, up to 90d."`
+	Service string        `arg:"" placeholder:"TENANT/NAME" help:"A service, such as prod/orders-db, a pattern such as 'shop/*', or '*' for all."`
+	Since   moment        `env:"-" config:"-" xor:"start" placeholder:"TIME" help:"Where to begin: a time, or a duration before now such as 1h."`
+	Period  time.Duration `env:"-" config:"-" xor:"start" placeholder:"DURATION" help:"How far to look back, up to 90d. By default 8d, which is the most for a pattern."`
 	Output  string        `short:"o" default:"text" enum:"text,json,yaml" help:"Output format: ${enum}."`
 	clientFlags
+}
+
+// Help says what a pattern lists.
+func (*historyCmd) Help() string {
+	return `For one service, it lists resizes, signals, refusals, holds and pins, the oldest first. For a pattern, it lists the resizes
+of all its services, the newest first.
+
+Examples:
+
+  tidemark history shop/db
+  tidemark history 'shop/*' --since 1h`
 }
 
 // event is one line of a history.
@@ -33,34 +46,107 @@ type event struct {
 	kind, who, what string
 }
 
-// Run prints changes, signals and people's decisions, oldest first.
+// Run prints the history.
 func (c *historyCmd) Run(ctx context.Context, stdout io.Writer, notes notes) error {
+	period, err := c.period()
+	if err != nil {
+		return err
+	}
 	return c.forEach(ctx, []string{c.Service}, func(client *tidemark.Client, service string) error {
-		history, err := client.GetHistory(ctx, &tidemarkv1.GetHistoryRequest{Service: service, Period: durationpb.New(c.Period), MaxPoints: 2000})
-		if err != nil {
-			return err
+		if isPattern(ctx, client, service) {
+			return c.printResizes(ctx, client, period, stdout, notes)
 		}
-		if c.Output != "text" {
-			history.Usage = nil
-			return printEncoded(stdout, c.Output, history)
-		}
-		events := slices.Concat(overrideEvents(history), signalEvents(history), resizeEvents(history), reportEvents(history))
-		events = slices.DeleteFunc(events, func(e event) bool { return e.time.Before(history.GetStartTime().AsTime()) && e.kind != "decision" })
-		slices.SortStableFunc(events, func(a, b event) int { return a.time.Compare(b.time) })
-		if len(events) == 0 {
-			notes.printf("%s has had no change, signal or decision since %s. --period looks further back.", service, recommender.Date(history.GetStartTime().AsTime()))
-			return nil
-		}
-		if history.GetThinned() {
-			notes.printf("Some events are left out. A shorter --period shows more of them.")
-		}
-		var rows table
-		rows.add("TIME (UTC)", "EVENT", "WHO", "WHAT")
-		for _, e := range events {
-			rows.add(e.time.UTC().Format(time.DateTime), e.kind, orDash(e.who), e.what)
-		}
-		return rows.flush(stdout)
+		return c.printEvents(ctx, client, period, stdout, notes)
 	})
+}
+
+// period returns how far to look back.
+func (c *historyCmd) period() (time.Duration, error) {
+	if c.Since.time == nil {
+		return cmp.Or(c.Period, recommender.Window), nil
+	}
+	period := time.Since(c.Since.time.AsTime()).Truncate(time.Second)
+	switch {
+	case period < 0:
+		return 0, errors.New("--since is in the future: write an earlier time, or a duration before now such as 1h")
+	case period > recommender.SignalLifetime:
+		return 0, errors.New("--since is more than 90 days ago, and no history is kept for longer")
+	default:
+		return max(period, time.Minute), nil
+	}
+}
+
+// isPattern reports whether a text selects services by wildcards. A name such as db[0] has some too, but does not match itself.
+func isPattern(ctx context.Context, client *tidemark.Client, text string) bool {
+	if !strings.ContainsAny(text, nameglob.Wildcards) {
+		return false
+	}
+	if nameglob.Match(text, text) {
+		return true
+	}
+	_, err := client.GetRecommendation(ctx, &tidemarkv1.GetRecommendationRequest{Service: text})
+	return err != nil
+}
+
+// printEvents prints the changes, signals and people's decisions of one service, oldest first.
+func (c *historyCmd) printEvents(ctx context.Context, client *tidemark.Client, period time.Duration, stdout io.Writer, notes notes) error {
+	history, err := client.GetHistory(ctx, &tidemarkv1.GetHistoryRequest{Service: c.Service, Period: durationpb.New(period), MaxPoints: 2000})
+	if err != nil {
+		return err
+	}
+	if c.Output != "text" {
+		history.Usage = nil
+		return printEncoded(stdout, c.Output, history)
+	}
+	events := slices.Concat(overrideEvents(history), signalEvents(history), resizeEvents(history), reportEvents(history))
+	events = slices.DeleteFunc(events, func(e event) bool { return e.time.Before(history.GetStartTime().AsTime()) && e.kind != "decision" })
+	slices.SortStableFunc(events, func(a, b event) int { return a.time.Compare(b.time) })
+	if len(events) == 0 {
+		notes.printf("%s has had no change, signal or decision since %s. An earlier --since looks further back.", c.Service, recommender.Date(history.GetStartTime().AsTime()))
+		return nil
+	}
+	if history.GetThinned() {
+		notes.printf("Some events are left out. A later --since shows more of them.")
+	}
+	var rows table
+	rows.add("TIME (UTC)", "EVENT", "WHO", "WHAT")
+	for _, e := range events {
+		rows.add(e.time.UTC().Format(time.DateTime), e.kind, orDash(e.who), e.what)
+	}
+	return rows.flush(stdout)
+}
+
+// printResizes prints the changes of all services of the pattern, newest first.
+func (c *historyCmd) printResizes(ctx context.Context, client *tidemark.Client, period time.Duration, stdout io.Writer, notes notes) error {
+	if period > recommender.Window {
+		return errors.New("the history of a pattern reaches back 8 days at most: ask for less, or name one service")
+	}
+	listed, err := client.ListResizes(ctx, &tidemarkv1.ListResizesRequest{Services: c.Service, Period: durationpb.New(period), MaxResizes: 1000})
+	if err != nil {
+		return err
+	}
+	if c.Output != "text" {
+		return printEncoded(stdout, c.Output, listed)
+	}
+	since := recommender.Date(listed.GetStartTime().AsTime())
+	if listed.GetTotalResizes() == 0 {
+		notes.printf("No service of %s has changed since %s.", c.Service, since)
+		return nil
+	}
+	var rows table
+	rows.add("TIME (UTC)", "SERVICE", "WHO", "WHAT")
+	for _, resize := range listed.GetResizes() {
+		e := describeResize(resize)
+		rows.add(e.time.UTC().Format(time.DateTime), resize.GetService(), e.who, e.what)
+	}
+	if err := rows.flush(stdout); err != nil {
+		return err
+	}
+	notes.printf("%s of %s since %s.", countOf(listed.GetTotalResizes(), "change"), countOf(listed.GetTotalServices(), "service"), since)
+	if int(listed.GetTotalResizes()) > len(listed.GetResizes()) {
+		notes.printf("Only the newest %d are listed. A narrower pattern shows the others.", len(listed.GetResizes()))
+	}
+	return nil
 }
 
 func overrideEvents(history *tidemarkv1.GetHistoryResponse) (events []event) {
@@ -109,119 +195,6 @@ func signalEvents(history *tidemarkv1.GetHistoryResponse) (events []event) {
 		events = append(events, event{signal.GetSignalTime().AsTime(), "signal", signal.GetReplica(), text})
 	}
 	return events
-}
-
-func resizeEvents(history *tidemarkv1.GetHistoryResponse) (events []event) {
-	for i, after := range history.GetSizes() {
-		if i == 0 {
-			continue
-		}
-		before := history.GetSizes()[i-1]
-		text := model.DescribeChange(model.SizeFromAPI(before.GetSize()), model.SizeFromAPI(after.GetSize()),
-			model.LimitsFromAPI(before.GetLimits()), model.LimitsFromAPI(after.GetLimits()))
-		if after.GetSize().GetReplicas() == 0 {
-			text = "it lost all its replicas"
-		}
-		if text == "" {
-			continue
-		}
-		if after.GetLastingCpu() != nil {
-			text += " (a part of the CPU is temporary)"
-		}
-		e := event{time: after.GetChangeTime().AsTime(), kind: "resize", who: "somebody else", what: text}
-		asked := findAsker(history.GetRecommendations(), before, after)
-		switch {
-		case after.GetOrigin() == tidemarkv1.SizeOrigin_SIZE_ORIGIN_OWNER:
-			e.who = "its owner"
-		case after.GetOrigin() == tidemarkv1.SizeOrigin_SIZE_ORIGIN_TEMPLATE:
-			e.who = "its template"
-		case asked != nil:
-			e.who = "Tidemark"
-		case before.GetLastingCpu() != nil && givesWay(before, after):
-			e.who, e.what = "Tidemark", e.what+": it gave back temporary CPU that other pods needed"
-		}
-		var messages []string
-		for _, why := range asked.GetReasons() {
-			isCause := !reason.IsWait(why.GetCode()) && why.GetCode() != reason.NoData
-			if isCause && mayExplain(why, before, after) {
-				messages = append(messages, cmp.Or(why.GetMessage(), why.GetCode()))
-			}
-		}
-		if len(messages) > 0 {
-			e.what += ": " + strings.Join(messages, "; ")
-		}
-		events = append(events, e)
-	}
-	return events
-}
-
-// givesWay reports whether a resize has taken nothing but temporary CPU.
-func givesWay(before, after *tidemarkv1.SizePoint) bool {
-	from, to := model.SizeFromAPI(before.GetSize()), model.SizeFromAPI(after.GetSize())
-	from.CPUMillis = max(min(from.CPUMillis, to.CPUMillis), int64(before.GetLastingCpu().GetRequestMillis()))
-	return from == to
-}
-
-// mayExplain reports whether a reason may be about a resource that a resize has changed.
-func mayExplain(why *tidemarkv1.Reason, before, after *tidemarkv1.SizePoint) bool {
-	about := reason.Resource(why.GetCode())
-	return about == "" || slices.ContainsFunc(size.Resources[:], func(r size.Resource) bool {
-		changesRequest := model.SizeFromAPI(before.GetSize()).Get(r) != model.SizeFromAPI(after.GetSize()).Get(r)
-		changesLimit := model.LimitsFromAPI(before.GetLimits()).Get(r) != model.LimitsFromAPI(after.GetLimits()).Get(r)
-		changes := changesRequest || changesLimit
-		return model.ResourceKey(r) == about && changes
-	})
-}
-
-// findAsker returns the recommendation whose target a resize has followed, or nil. That may have been withdrawn shortly before.
-//
-// The two times come from different clocks, so a resize may be dated before its recommendation. But a later one may as well be about
-// what has happened since, so it counts only if no earlier one explains the resize.
-func findAsker(all []*tidemarkv1.PastRecommendation, before, after *tidemarkv1.SizePoint) *tidemarkv1.PastRecommendation {
-	const clockSkew, lateness = 2 * time.Minute, time.Hour
-	at := after.GetChangeTime().AsTime()
-	later := slices.IndexFunc(all, func(r *tidemarkv1.PastRecommendation) bool { return r.GetChangeTime().AsTime().After(at) })
-	if later < 0 {
-		later = len(all)
-	}
-	for _, r := range slices.Backward(all[:later]) {
-		if asksForRequest(r, before, after) || asksForCPULimit(r, before, after) {
-			return r
-		}
-		if at.Sub(r.GetChangeTime().AsTime()) > lateness {
-			break
-		}
-	}
-	for _, r := range all[later:] {
-		if r.GetChangeTime().AsTime().Sub(at) <= clockSkew && asksForRequest(r, before, after) {
-			return r
-		}
-	}
-	return nil
-}
-
-// asksForRequest reports whether a recommendation moves a request or the replicas as a resize has done.
-func asksForRequest(r *tidemarkv1.PastRecommendation, before, after *tidemarkv1.SizePoint) bool {
-	from, to := model.SizeFromAPI(before.GetSize()), model.SizeFromAPI(after.GetSize())
-	current, target := model.SizeFromAPI(r.GetCurrent()), model.SizeFromAPI(r.GetTarget())
-	if from == to { // A full node has left the request of a rescue behind.
-		raisesLimit := after.GetLimits().GetMemoryBytes() > before.GetLimits().GetMemoryBytes()
-		return raisesLimit && target.MemoryBytes > current.MemoryBytes
-	}
-	return slices.ContainsFunc(size.Resources[:], func(r size.Resource) bool {
-		if from.Get(r) == to.Get(r) || current.Get(r) != from.Get(r) {
-			return false
-		}
-		return cmp.Compare(to.Get(r), from.Get(r)) == cmp.Compare(target.Get(r), from.Get(r))
-	})
-}
-
-// asksForCPULimit reports whether a resize has changed only the CPU limit, as a surge of a recommendation does.
-func asksForCPULimit(r *tidemarkv1.PastRecommendation, before, after *tidemarkv1.SizePoint) bool {
-	if model.SizeFromAPI(before.GetSize()) != model.SizeFromAPI(after.GetSize()) || r.GetLastingCpu() == nil {
-		return false
-	}
-	return r.GetRecommendedLimits().GetCpuMillis() == after.GetLimits().GetCpuMillis()
 }
 
 // reportEvents lists the replicas that agents have moved, and what they could not do. What else they did shows as a resize. A refusal

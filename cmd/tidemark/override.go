@@ -176,24 +176,6 @@ func parsePinned(r size.Resource, text string) (amount int64, err error) {
 	return amount, err
 }
 
-type undoCmd struct {
-	Force bool `env:"-" config:"-" help:"Also go back to less than a service is known to need."`
-	termFlags
-}
-
-// Help says which change is undone.
-func (*undoCmd) Help() string {
-	return `It pins the resources of Tidemark's last lasting change to their earlier requests and limits. Temporary CPU and changes for
-a pin do not count, so a second undo gives the same size. The token needs the role operator.`
-}
-
-// Run prints what the services get back.
-func (c *undoCmd) Run(ctx context.Context, stdout io.Writer) error {
-	return c.decide(ctx, stdout, func(client *tidemark.Client) (resultCarrier, error) {
-		return client.Undo(ctx, &tidemarkv1.UndoRequest{Terms: c.terms(), Force: c.Force})
-	})
-}
-
 type releaseCmd struct {
 	All bool   `env:"-" config:"-" help:"Also end the holds and pins of each service that the pattern matches."`
 	ID  string `name:"id" env:"-" config:"-" placeholder:"ID" help:"End only this one. tidemark overrides lists the IDs."`
@@ -203,8 +185,8 @@ type releaseCmd struct {
 // Help says what a pattern releases.
 func (*releaseCmd) Help() string {
 	return `It ends the holds and pins of a service, or those that were made with a pattern, also if they begin later. So release '*'
-ends a hold of the fleet, and leaves the pins of single services. Where there is a hold, the pins stay until you release again.
-The token needs the role operator.`
+ends a hold of the fleet, and leaves the pins of single services. Where there is a hold, the pins stay. For five minutes they then
+end only with --all or --id, so that it is safe to repeat a release. The token needs the role operator.`
 }
 
 // Run prints what has ended, and what follows.

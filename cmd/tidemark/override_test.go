@@ -5,9 +5,6 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
-	"google.golang.org/protobuf/encoding/prototext"
-
-	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
 func TestPersonOverrulesTidemark(t *testing.T) {
@@ -69,14 +66,27 @@ policies:
 	require.Regexp(t, `(?s)resize.*pinned back.*is held.*fixed.*no longer held`, stdout)
 }
 
-func TestHistoryExplainsAResizeOnlyByItsResources(t *testing.T) {
-	history := &tidemarkv1.GetHistoryResponse{}
-	require.NoError(t, prototext.Unmarshal([]byte(`
-		sizes {size {cpu_millis: 4000 memory_bytes: 1073741824 replicas: 1}}
-		sizes {size {cpu_millis: 1000 memory_bytes: 1073741824 replicas: 1} change_time {seconds: 60}}
-		recommendations {
-			current {cpu_millis: 4000} target {cpu_millis: 1000}
-			reasons {code: "PAGE_CACHE" message: "kept: page cache"} reasons {code: "NEEDS_LESS_CPU" message: "it is idle"}
-		}`), history))
-	require.Equal(t, "CPU from 4 cores to 1 core: it is idle", resizeEvents(history)[0].what)
+func TestOneBadHourIsListedAndTakenBack(t *testing.T) {
+	startFleet(t, "defaults: {page_cache: ignore}")
+	t.Setenv("TIDEMARK_AUTHOR", "ann")
+	checkOutputs(t, []outputTest{
+		{command: "history prod/* --since 1h", prints: []string{"No service of prod/* has changed since"}},
+		{command: "history prod/x*", status: 1, prints: []string{"matches no service"}},
+		{command: "history prod/* --since 9d", status: 1, prints: []string{"8 days at most"}},
+		{command: "history prod/* --since soon", status: 1, prints: []string{"is not a time"}},
+		{command: "report prod/web --outcome APPLIED"},
+		{command: "report prod/cache --outcome APPLIED"},
+		{command: "report prod/careful --outcome REFUSED --message no-such-size"},
+		{command: "history * --since 1h", prints: []string{"prod/cache  Tidemark  CPU from 4 cores", "prod/web    Tidemark", "2 changes of 2 services"}},
+		{command: "explain prod/careful", prints: []string{"no-such-size"}},
+		{command: "get prod/careful -o wide", prints: []string{"CHANGE_REFUSED", "no-such-size"}},
+		{command: "status", prints: []string{"no-such-size"}},
+
+		{command: "hold * --dry-run", prints: []string{"prod/careful: this change is withdrawn", "the target changes for"}, not: []string{"no change was pending"}},
+		{command: "undo prod/* --since 1h --dry-run", prints: []string{"prod/web: the target changes", "nothing has changed"}},
+		{command: "overrides", prints: []string{"There are no holds or pins"}},
+		{command: "undo prod/* --since 1h", prints: []string{"This will pin 2 services back", "prod/cache is pinned back"}, not: []string{"prod/careful"}},
+		{command: "get prod/web", prints: []string{"2.31Gi→8Gi"}},
+		{command: "pin prod/* --for 1h", prints: []string{"4 services are pinned by ann until"}},
+	})
 }

@@ -119,36 +119,94 @@ func printOverrides(out io.Writer, overrides []*tidemarkv1.Override, total int) 
 	}
 }
 
-// printResult prints each override with its effect, and then the effects of patterns.
+// printResult prints what has been decided, and what follows from it.
 func printResult(out io.Writer, result *tidemarkv1.OverrideResult) {
-	effects := slices.Clone(result.GetEffects())
-	printEffect := func(effect *tidemarkv1.OverrideEffect) {
+	overrides := result.GetOverrides()
+	if len(overrides) > maxDescribed {
+		printCounts(out, result)
+		overrides = nil
+	}
+	for _, o := range overrides {
+		if o.GetReleased() != nil {
+			printLine(out, "%s is no longer %s.", overrideSubject(o), describeOwn(o))
+		} else {
+			printLine(out, "%s is %s.", overrideSubject(o), describeOwn(o))
+		}
+	}
+	if len(result.GetEffects()) > 0 {
+		if slices.ContainsFunc(result.GetOverrides(), beginsLater) {
+			printLine(out, "If it began now:")
+		}
+		printEffects(out, result)
+	}
+	for _, warning := range result.GetWarnings() {
+		printLine(out, "%s", warning)
+	}
+}
+
+// maxDescribed is how many overrides of a result get a line of their own. More are counted.
+const maxDescribed = 3
+
+func beginsLater(o *tidemarkv1.Override) bool {
+	return o.GetReleased() == nil && o.GetStartTime().AsTime().After(o.GetCreated().GetSignTime().AsTime())
+}
+
+// printCounts prints one line for many overrides. Those that one call makes differ only in their sizes.
+func printCounts(out io.Writer, result *tidemarkv1.OverrideResult) {
+	first := result.GetOverrides()[0]
+	if first.GetReleased() != nil {
+		printLine(out, "%d holds and pins have ended.", result.GetTotalOverrides())
+		return
+	}
+	what := "pinned"
+	if first.GetKind() == tidemarkv1.OverrideKind_OVERRIDE_KIND_UNDO {
+		what = "pinned back"
+	}
+	printLine(out, "%d services are %s%s.", result.GetTotalOverrides(), what, strings.TrimPrefix(describeOwn(first), describeKind(first)))
+}
+
+// printEffects prints what happens to each service. Of many, it names only those that change or that something stands against.
+func printEffects(out io.Writer, result *tidemarkv1.OverrideResult) {
+	// Releases up to 0.4.0 do not say which services change.
+	isCounted := result.GetChangedServices()+result.GetUnchangedServices() > 0
+	isBrief := isCounted && result.GetTotalServices() > maxDescribed
+	// What stands against a pin matters to whoever makes it. After a release, something holds nearly every service.
+	isRelease := slices.ContainsFunc(result.GetOverrides(), func(o *tidemarkv1.Override) bool { return o.GetReleased() != nil })
+	printed := 0
+	for _, effect := range result.GetEffects() {
+		hasObstacles := len(effect.GetObstacles()) > 0 && !isRelease
+		isOfNote := effect.GetChanges() || hasObstacles
+		if isBrief && !isOfNote {
+			continue
+		}
+		printed++
 		printLine(out, "  %s: %s", effect.GetService(), effect.GetSummary())
 		for _, obstacle := range effect.GetObstacles() {
 			printLine(out, "    note: %s", obstacle)
 		}
 	}
-	for _, o := range result.GetOverrides() {
-		if o.GetReleased() != nil {
-			printLine(out, "%s is no longer %s.", overrideSubject(o), describeOwn(o))
-			continue
+	total := int(result.GetTotalServices())
+	if !isBrief {
+		if total > printed {
+			printLine(out, "  and %d more services", total-printed)
 		}
-		printLine(out, "%s is %s.", overrideSubject(o), describeOwn(o))
-		if o.GetStartTime().AsTime().After(o.GetCreated().GetSignTime().AsTime()) && len(result.GetOverrides()) == 1 {
-			printLine(out, "If it began now:")
-		}
-		if i := slices.IndexFunc(effects, func(e *tidemarkv1.OverrideEffect) bool { return e.GetService() == o.GetService() }); i >= 0 {
-			printEffect(effects[i])
-			effects = slices.Delete(effects, i, i+1)
-		}
+		return
 	}
-	for _, effect := range effects {
-		printEffect(effect)
+	changed, unchanged := int(result.GetChangedServices()), int(result.GetUnchangedServices())
+	counts := fmt.Sprintf("Of %d services, the target changes for %d and stays for %d.", total, changed, unchanged)
+	if changed > printed {
+		counts += fmt.Sprintf(" The first %d are listed.", printed)
 	}
-	if more := int(result.GetTotalServices()) - len(result.GetEffects()); more > 0 {
-		printLine(out, "  and %d more services", more)
+	if rest := total - changed - unchanged; rest > 0 {
+		counts += fmt.Sprintf(" The other %d were not examined.", rest)
 	}
-	for _, warning := range result.GetWarnings() {
-		printLine(out, "%s", warning)
+	printLine(out, "%s", counts)
+}
+
+// countOf returns a number with its noun: "1 service", "2 services".
+func countOf(count int32, noun string) string {
+	if count == 1 {
+		return "1 " + noun
 	}
+	return fmt.Sprintf("%d %ss", count, noun)
 }

@@ -1,15 +1,14 @@
 package clickhouse
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
-	"sort"
 	"time"
 
 	"github.com/ClickHouse/ch-go/proto"
 
+	"github.com/tidemark-project/tidemark/internal/follow"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
@@ -18,86 +17,34 @@ import (
 // The cause of each change is stored with its target. Sources report only the size that a service got, and a raise of ours that
 // passed for a person's would lift the caps.
 
-const (
-	adjustmentsTable = "service_recommendation_adjustments"
-	// clockTolerance is how much earlier than its target a size may be dated, as the two come from different clocks.
-	clockTolerance = 2 * time.Minute
-)
+const adjustmentsTable = "service_recommendation_adjustments"
 
-// saveAdjustments stores a row for each adjustment. CPU also has one, without a cause, while a part of it is temporary and when its
-// target has ended.
+// saveAdjustments stores a row for each adjustment. A resource also has one, without a cause, when its target has ended, and CPU while
+// a part of it is temporary.
 func (db *DB) saveAdjustments(ctx context.Context, changes []model.Change) error {
 	var rows [][]any
 	for _, change := range changes {
 		r := change.Recommendation
 		for _, resource := range size.Resources {
-			a := model.Adjustment(r, resource)
-			var lasting recommender.LastingCPU
-			hasRow := a != nil
-			if resource == size.CPU {
-				lasting, hasRow = model.LastingFromAPI(r.GetLastingCpu()), hasRow || r.GetLastingCpu() != nil || change.EndsCPUTarget
-			}
-			if !hasRow || change.Deleted || change.OnlyReport {
+			t, hasRow := model.TargetOf(change, resource)
+			if !hasRow {
 				continue
 			}
+			a := model.Adjustment(r, resource)
+			var lasting recommender.LastingCPU
+			if resource == size.CPU {
+				lasting = model.LastingFromAPI(r.GetLastingCpu())
+			}
 			rows = append(rows, []any{
-				r.GetService(), r.GetRevision(), model.ResourceKey(resource), a.GetCause(), a.GetUrgent(), a.GetTemporary(),
-				uint64(model.SizeFromAPI(r.GetCurrent()).Get(resource)), uint64(model.SizeFromAPI(r.GetTarget()).Get(resource)),
-				uint64(model.LimitsFromAPI(r.GetCurrentLimits()).Get(resource)), uint64(model.LimitsFromAPI(r.GetTargetLimits()).Get(resource)),
-				uint64(lasting.Current.RequestMillis), uint64(lasting.Recommended.RequestMillis), uint64(lasting.Target.RequestMillis), uint64(lasting.Target.LimitMillis),
+				r.GetService(), r.GetRevision(), model.ResourceKey(resource), t.Cause, a.GetUrgent(), a.GetTemporary(),
+				uint64(t.Current.Request), uint64(t.Goal.Request), uint64(t.Current.Limit), uint64(t.Goal.Limit),
+				uint64(lasting.Current.RequestMillis), uint64(lasting.Recommended.RequestMillis), uint64(t.Lasting.Request), uint64(t.Lasting.Limit),
 			})
 		}
 	}
 	const columns = "service, revision, resource, cause, urgent, is_temporary, current_request, target_request, current_limit, target_limit, " +
 		"lasting_current_request, lasting_recommended_request, lasting_target_request, lasting_target_limit"
 	return db.insertOptional(ctx, adjustmentsTable, columns, rows)
-}
-
-// raisesMemory reports whether the i-th change has raised the memory limit, or else the request.
-func raisesMemory(changes []recommender.Change, i int) bool {
-	capacity := func(c *recommender.Change) int64 { return cmp.Or(c.Limits.MemoryBytes, c.Size.MemoryBytes) }
-	return i > 0 && capacity(&changes[i]) > capacity(&changes[i-1])
-}
-
-func (l *changeList) raisesMemory() bool {
-	for i := l.known + 1; i < len(l.changes); i++ {
-		if raisesMemory(l.changes, i) {
-			return true
-		}
-	}
-	return false
-}
-
-// readCauses gives each raise of memory the cause of the latest target that it has followed: one of the last 8 days with the same
-// request or limit. Without the table, the recommender guesses the causes.
-func (db *DB) readCauses(ctx context.Context, h *histories, lists []*changeList, from time.Time) error {
-	if len(lists) == 0 {
-		return nil
-	}
-	var (
-		place                    uint32
-		cause                    string
-		revision, request, limit int64
-	)
-	sql := fmt.Sprintf(`%s, revision, cause, toInt64(target_request), toInt64(target_limit) FROM %s
-		WHERE resource = 'memory' AND service IN names AND written_at >= toDateTime(%d)
-			AND if(target_limit > 0, target_limit > current_limit, target_request > current_request)
-		ORDER BY service, revision`, selectPlace(namesOf(lists)), db.table(adjustmentsTable), max(0, from.Unix()))
-	return db.tolerateRead(h, adjustmentsTable, db.scan(ctx, sql, func() {
-		changes, offered := lists[place].changes, time.UnixMicro(revision)
-		first := sort.Search(len(changes), func(i int) bool { return offered.Sub(changes[i].Time) < clockTolerance })
-		for i := first; i < len(changes) && changes[i].Time.Sub(offered) < recommender.Window; i++ {
-			if raisesMemory(changes, i) && (changes[i].Size.MemoryBytes == request || limit > 0 && changes[i].Limits.MemoryBytes == limit) {
-				changes[i].MemoryCause = cause
-				return
-			}
-		}
-	}, &place, &revision, &cause, &request, &limit))
-}
-
-func (l *changeList) changesCPU() bool {
-	first := model.CPUOf(l.changes[l.known].Size, l.changes[l.known].Limits)
-	return slices.ContainsFunc(l.changes[l.known:], func(c recommender.Change) bool { return model.CPUOf(c.Size, c.Limits) != first })
 }
 
 // checkCPUCauses finds out whether the causes of CPU could be read, for services whose CPU is about to change for the first time.
@@ -108,37 +55,79 @@ func (db *DB) checkCPUCauses(ctx context.Context, h *histories, services []strin
 	return db.tolerateRead(h, adjustmentsTable, db.scan(ctx, "SELECT lasting_target_limit FROM "+db.table(adjustmentsTable)+" LIMIT 0", func() {}))
 }
 
-// readCPUCauses gives each change of CPU the cause and the lasting part of the target that it has followed.
-func (db *DB) readCPUCauses(ctx context.Context, h *histories, lists []*changeList, from time.Time) error {
+func (l *changeList) hasNewChanges() bool { return len(l.changes) > l.known+1 }
+
+// readTargets reads what was offered to agents from a time on. Without the table, the recommender guesses the causes.
+func (db *DB) readTargets(ctx context.Context, h *histories, lists []*changeList, from time.Time) error {
 	if len(lists) == 0 {
 		return nil
 	}
 	var (
 		place            proto.ColUInt32
 		revision         proto.ColInt64
+		resource         proto.ColUInt8
 		cause            = new(proto.ColStr).LowCardinality()
 		requests, limits [3]proto.ColUInt64
 	)
-	targets := make([][]model.CPUTarget, len(lists))
-	sql := fmt.Sprintf(`%s, revision, cause, current_request, current_limit, target_request, target_limit, lasting_target_request, lasting_target_limit
-		FROM %s WHERE resource = 'cpu' AND service IN names AND written_at >= toDateTime(%d) AND (cause != '' OR lasting_target_request = 0)`,
+	sql := fmt.Sprintf(`%s, revision, CAST(indexOf(['cpu', 'memory', 'replicas'], resource), 'UInt8') AS place_of_resource, cause,
+			current_request, current_limit, target_request, target_limit, lasting_target_request, lasting_target_limit
+		FROM %s WHERE service IN names AND written_at >= toDateTime(%d) AND place_of_resource > 0 AND (cause != '' OR lasting_target_request = 0)`,
 		selectPlace(namesOf(lists)), db.table(adjustmentsTable), max(0, from.Unix()))
 	err := db.query(ctx, sql, func(row int) {
-		cpu := func(i int) recommender.CPU {
-			return recommender.CPU{RequestMillis: int64(requests[i][row]), LimitMillis: int64(limits[i][row])}
+		amount := func(i int) follow.Amount {
+			return follow.Amount{Request: int64(requests[i][row]), Limit: int64(limits[i][row])}
 		}
-		target := model.CPUTarget{Time: time.UnixMicro(revision[row]), Cause: cause.Row(row), Current: cpu(0), Target: cpu(1), Lasting: cpu(2)}
-		if targets[place[row]] == nil {
-			targets[place[row]] = make([]model.CPUTarget, 0, len(lists[place[row]].changes))
-		}
-		targets[place[row]] = append(targets[place[row]], target)
-	}, &place, &revision, cause, &requests[0], &limits[0], &requests[1], &limits[1], &requests[2], &limits[2])
-	for i, list := range lists {
-		slices.SortFunc(targets[i], func(a, b model.CPUTarget) int { return a.Time.Compare(b.Time) })
-		last := max(list.known, list.settledCount()-1)
-		list.cpuCauses.Add(list.changes[list.known:last+1], targets[i])
-		later := list.cpuCauses
-		later.Add(list.changes[last:], targets[i])
+		lists[place[row]].targets.Add(size.Resources[resource[row]-1], follow.Target{
+			Time: time.UnixMicro(revision[row]), Cause: cause.Row(row), Current: amount(0), Goal: amount(1), Lasting: amount(2),
+		})
+	}, &place, &revision, &resource, cause, &requests[0], &limits[0], &requests[1], &limits[1], &requests[2], &limits[2])
+	if err != nil {
+		return db.tolerateRead(h, adjustmentsTable, err)
 	}
-	return db.tolerateRead(h, adjustmentsTable, err)
+	if _, isFailing := db.failing.Load(adjustmentsTable); isFailing {
+		return nil // The latest targets may not have been stored.
+	}
+	complete := db.targetsCompleteAfter(ctx)
+	if !complete.IsZero() && complete.Before(from) {
+		complete = from
+	}
+	for _, list := range lists {
+		list.targets.CompleteAfter = complete
+	}
+	return nil
+}
+
+// targetsMigration is the version from which on the targets of all resources are stored.
+const targetsMigration = 17
+
+// targetsCompleteAfter returns the time after which each target is in the table: the upgrade from a release up to 0.3.0, or else the
+// beginning of time. It returns zero if that is unknown for now.
+func (db *DB) targetsCompleteAfter(ctx context.Context) time.Time {
+	if known := db.targetsComplete.Load(); known != nil {
+		return *known
+	}
+	var seconds uint32
+	sql := fmt.Sprintf(`WITH (SELECT min(applied_at) FROM %s WHERE version = %d) AS upgrade
+		SELECT toUInt32(if(count() > 0, assumeNotNull(upgrade), toDateTime(1))) FROM (SELECT 1 FROM %s WHERE written_at < upgrade LIMIT 1)`,
+		db.table("schema_migrations"), targetsMigration, db.table("service_recommendation_history"))
+	if err := db.scanOne(ctx, sql, &seconds); err != nil {
+		return time.Time{}
+	}
+	complete := time.Unix(int64(seconds), 0)
+	db.targetsComplete.Store(&complete)
+	return complete
+}
+
+// addCauses gives the new changes the causes of the targets that have been read. It keeps how far that had come at the last settled one.
+func (l *changeList) addCauses() {
+	byTime := func(a, b follow.Target) int { return a.Time.Compare(b.Time) }
+	for _, targets := range l.targets.ByResource {
+		slices.SortFunc(targets.Offered, byTime)
+		slices.SortFunc(targets.Recommended, byTime)
+	}
+	last := max(l.known, l.settledCount()-1)
+	l.causes.Add(l.changes[l.known:last+1], &l.targets)
+	later := l.causes
+	later.Add(l.changes[last:], &l.targets)
+	l.targets = model.Targets{}
 }

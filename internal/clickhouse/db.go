@@ -64,6 +64,8 @@ type DB struct {
 	settledSizes   settledCache[settledSizes]
 	settledSignals settledCache[settledSignals]
 
+	targetsComplete atomic.Pointer[time.Time] // see targetsCompleteAfter
+
 	unsuperseded atomic.Pointer[error] // why supersedeFuture has failed in the latest poll, if it has
 
 	failing  sync.Map // by the name of a table; see tolerate
@@ -89,7 +91,8 @@ func Open(config Config) (*DB, error) {
 	if _, err := db.password(); err != nil {
 		return nil, err
 	}
-	if db.tls == nil && (config.TLS || config.CA != "") {
+	wantsTLS := config.TLS || config.CA != ""
+	if wantsTLS && db.tls == nil {
 		db.tls = &tls.Config{MinVersion: tls.VersionTLS12}
 	}
 	if config.CA != "" {
@@ -164,7 +167,9 @@ func (db *DB) call(ctx context.Context, query func(context.Context, *layout) err
 			break
 		}
 	}
-	if deadline, _ := ctx.Deadline(); err != nil && (ctx.Err() != nil || time.Now().After(deadline)) {
+	deadline, _ := ctx.Deadline()
+	isOver := ctx.Err() != nil || time.Now().After(deadline)
+	if err != nil && isOver {
 		err = cmp.Or(ctx.Err(), context.DeadlineExceeded) // the connection may notice it first
 	}
 	if used != nil && db.isUnfit(err, time.Since(began)) {

@@ -51,7 +51,7 @@ func TestLimitsFollowTheirSizes(t *testing.T) {
 	require.Equal(t, []string{"source x", "two"}, []string{s.Source, s.Conflict})
 	require.Equal(t, first, h.Changes[0].Time, "limits that become known are no change")
 	for i := range h.Changes {
-		h.Changes[i].Time = time.Time{}
+		h.Changes[i].Time, h.Changes[i].TargetsKnown = time.Time{}, false
 	}
 	require.Equal(t, []recommender.Change{
 		{Size: gib(100, 1, 1), Limits: memoryLimit(2)},

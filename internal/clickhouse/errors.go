@@ -87,8 +87,13 @@ func (e memoryError) Error() string { return string(e) }
 
 // IsOverload reports whether a query has taken too much time or memory, so that a smaller one may succeed.
 func IsOverload(err error) bool {
-	return errors.Is(err, ErrSlow) || errors.Is(err, ErrTooLarge) || errors.Is(err, context.DeadlineExceeded) || errors.As(err, new(memoryError))
+	tookTooLong := errors.Is(err, ErrSlow) || errors.Is(err, context.DeadlineExceeded)
+	tookTooMuch := errors.Is(err, ErrTooLarge) || IsShortOfMemory(err)
+	return tookTooLong || tookTooMuch
 }
+
+// IsShortOfMemory reports whether a query has failed because the server as a whole lacked memory.
+func IsShortOfMemory(err error) bool { return errors.As(err, new(memoryError)) }
 
 // explain says what an error means and what to do.
 func (db *DB) explain(err error) error {
@@ -130,7 +135,8 @@ func (db *DB) explain(err error) error {
 	if exception.Code == proto.ErrMemoryLimitExceeded && !queryTooLarge.MatchString(message) {
 		return fmt.Errorf("%w: %w", ErrAway, memoryError(message))
 	}
-	if errors.As(err, new(loginError)) || slices.Contains(transientCodes, exception.Code) && !queryTooLarge.MatchString(message) {
+	isTransient := slices.Contains(transientCodes, exception.Code) && !queryTooLarge.MatchString(message)
+	if isTransient || errors.As(err, new(loginError)) {
 		return fmt.Errorf("%w: %s", ErrAway, message)
 	}
 	return fmt.Errorf("%w with code %d: %s", ErrQuery, int(exception.Code), message)

@@ -85,7 +85,8 @@ func (db *DB) readHistories(ctx context.Context, h *histories, services []string
 	if err := db.readOffers(ctx, h, h.selectServices(services, needsOffers)); err != nil {
 		return err
 	}
-	limited, tried, surging := h.selectServices(services, hasCPULimit), h.selectServices(services, needsStarts), h.selectServices(services, hasCPUTrouble)
+	limited := h.selectServices(services, func(h *model.History) bool { return hasCPULimit(h) || hasPlannedMemory(h) })
+	tried, surging := h.selectServices(services, needsStarts), h.selectServices(services, hasCPUTrouble)
 	reads.Go(func() error { return db.readStarts(ctx, h, tried) })
 	reads.Go(func() error { return db.checkCPUCauses(ctx, h, surging) })
 	reads.Go(func() error { return db.readCPUPeaks(ctx, h, limited) })

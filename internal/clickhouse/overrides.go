@@ -48,18 +48,37 @@ func (db *DB) OverridesVersion(ctx context.Context) (version string, err error) 
 	return version, err
 }
 
-// Overrides returns the valid overrides that had not ended at a time.
-func (db *DB) Overrides(ctx context.Context, since time.Time) ([]*model.Override, error) {
+// OverrideFilter selects overrides.
+type OverrideFilter struct {
+	NotEndedAt time.Time
+	Services   []string // if there are any, only their overrides and those of patterns
+	ID         string   // if it is set, only that one
+}
+
+// prewhere returns the conditions on what a release leaves as it is. They hold for both rows of an override or for none, so
+// ClickHouse may check them before it looks for the later row, and reads little of a table that is full of ended pins.
+func (f OverrideFilter) prewhere() string {
+	conditions := fmt.Sprintf("ifNull(end_time >= toDateTime(%d), true)", f.NotEndedAt.Unix())
+	if len(f.Services) > 0 {
+		conditions += " AND (service = '' OR " + oneOf(f.Services) + ")"
+	}
+	if f.ID != "" {
+		conditions += " AND id = " + quoteText(f.ID)
+	}
+	return conditions
+}
+
+// Overrides yields the valid overrides that a filter selects, in any order.
+func (db *DB) Overrides(ctx context.Context, filter OverrideFilter, yield func(*model.Override)) error {
 	var (
-		overrides               []*model.Override
 		row                     model.Override
 		cpu, replicas, cpuLimit uint32
 		memory, memoryLimit     uint64
 		end, released           *time.Time
 	)
-	sql := fmt.Sprintf("SELECT %s FROM %s FINAL WHERE ifNull(end_time >= toDateTime(%[3]d), true) AND ifNull(released_at >= toDateTime(%[3]d), true)",
-		overrideColumns, db.table(overridesTable), since.Unix())
-	err := db.scan(ctx, sql, func() {
+	sql := fmt.Sprintf("SELECT %s FROM %s FINAL PREWHERE %s WHERE ifNull(released_at >= toDateTime(%d), true)",
+		overrideColumns, db.table(overridesTable), filter.prewhere(), filter.NotEndedAt.Unix())
+	return db.scan(ctx, sql, func() {
 		o := row
 		o.Size = model.AllocatedSize(cpu, memory, replicas)
 		if limits := model.AllocatedSize(cpuLimit, memoryLimit, 0); limits != (size.Size{}) {
@@ -81,13 +100,12 @@ func (db *DB) Overrides(ctx context.Context, since time.Time) ([]*model.Override
 			o.Tenants[i] = model.ValidText(tenant, model.MaxNameLength)
 		}
 		if o.IsValid() {
-			overrides = append(overrides, &o)
+			yield(&o)
 		}
 		row.Tenants, end, released = nil, nil, nil
 	}, &row.ID, &row.Kind, &row.Service, &row.Pattern, &row.Tenants, &cpu, &memory, &replicas, &cpuLimit, &memoryLimit, &row.AtLeast, &row.Forced,
 		&row.Start, &end, &row.Created.Time, &row.Created.Author, &row.Created.Token, &row.Created.Reason,
 		&released, &row.Released.Author, &row.Released.Token, &row.Released.Reason)
-	return overrides, err
 }
 
 // PastTargets returns the changes that agents were told to make, by service.

@@ -10,6 +10,7 @@ import (
 	"github.com/ClickHouse/ch-go/proto"
 
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/reason"
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
@@ -53,8 +54,21 @@ func (db *DB) readCPUPeaks(ctx context.Context, h *histories, services []string)
 	}, &place, &start, &peak, &starting))
 }
 
-// needsStarts reports whether a service has had both trouble and a scale-down of memory.
+// hasPlannedMemory reports whether the last change of memory has followed a plan. The way back depends on whether a replica has started since.
+func hasPlannedMemory(h *model.History) bool {
+	for _, change := range slices.Backward(h.Changes) {
+		if change.MemoryCause != "" {
+			return reason.IsPlanned(change.MemoryCause)
+		}
+	}
+	return false
+}
+
+// needsStarts reports whether a service has had both trouble and a scale-down of memory, or has its memory from a plan.
 func needsStarts(h *model.History) bool {
+	if hasPlannedMemory(h) {
+		return true
+	}
 	hasTrouble := len(h.Signals) > 0 || slices.ContainsFunc(h.Trouble, func(t recommender.Trouble) bool {
 		return t.Kind == recommender.TroubleCrash || t.Kind == recommender.TroubleThrashing
 	})

@@ -128,10 +128,11 @@ func TestEveryFieldOfAHistoryIsStored(t *testing.T) {
 		Time: now.Add(-time.Hour), Size: gib(1000, 2, 3), Origin: recommender.OriginOwner, MemoryCause: "THRASHING",
 		Limits:   size.Limits{Known: true, CPUMillis: 4000, MemoryBytes: 5 << 30},
 		CPUCause: "CPU_AT_LIMIT", LastingCPU: recommender.CPU{RequestMillis: 500, LimitMillis: 2000},
+		ReplicasCause: "MIN_HOURS", TargetsKnown: true, Revision: now.Add(-time.Hour).UnixMicro(),
 	}
 	original := recommender.Change{Time: now.Add(-200 * 24 * time.Hour), Size: gib(8000, 1, 3)}
-	first := recommender.Change{Time: now.Add(-100 * 24 * time.Hour), Size: gib(500, 1, 3)}
-	asleep := recommender.Change{Time: now, Size: gib(1000, 2, 0), Limits: size.Limits{Known: true, CPUMillis: 4000, MemoryBytes: 4 << 30}}
+	first := recommender.Change{Time: now.Add(-100 * 24 * time.Hour), Size: gib(500, 1, 2)}
+	asleep := recommender.Change{Time: now, Size: gib(1000, 2, 0), Limits: size.Limits{Known: true, CPUMillis: 4000, MemoryBytes: 4 << 30}, TargetsKnown: true}
 	labels := map[string]string{
 		labelname.Autoscaler: "hpa", labelname.AutoscaledBy: "cpu,memory", labelname.CPUDataMissing: "a", labelname.MemoryDataMissing: "b",
 		labelname.Group:             "small",
@@ -176,7 +177,7 @@ func TestEveryFieldOfAHistoryIsStored(t *testing.T) {
 	forGroup := recommender.Advice{Time: now, Size: size.Size{Replicas: 2}, Message: "busy", ForGroup: true}
 	for _, part := range []any{want, change, change.Size, change.Limits, want.Usage[0], want.Signals[0], forGroup, want.Autoscaler, want.Settings[0], want.Pods} {
 		for field, value := range reflect.ValueOf(part).Fields() {
-			isStored := field.IsExported() && field.Name != "MissingTables" && field.Name != "Pins" // The server adds those.
+			isStored := field.IsExported() && !slices.Contains([]string{"MissingTables", "Pins", "Containers"}, field.Name) // The server adds those.
 			require.False(t, isStored && value.IsZero(), "%T.%s is not set", part, field.Name)
 		}
 	}
@@ -200,7 +201,7 @@ func TestEveryFieldOfAHistoryIsStored(t *testing.T) {
 		Service: "a/b", Revision: 1, CurrentLimits: &tidemarkv1.Limits{MemoryBytes: 5 << 30}, TargetLimits: &tidemarkv1.Limits{MemoryBytes: 6 << 30},
 	}}, {Recommendation: &tidemarkv1.Recommendation{
 		Service: "a/b", Revision: change.Time.UnixMicro(), Current: model.SizeToAPI(first.Size), Target: model.SizeToAPI(change.Size),
-		Adjustments: []*tidemarkv1.Adjustment{{Resource: "memory", Cause: change.MemoryCause}, {Resource: "cpu", Cause: change.CPUCause}},
+		Adjustments: []*tidemarkv1.Adjustment{{Resource: "memory", Cause: change.MemoryCause}, {Resource: "cpu", Cause: change.CPUCause}, {Resource: "replicas", Cause: change.ReplicasCause}},
 		LastingCpu:  model.LastingToAPI(recommender.LastingCPU{Target: change.LastingCPU}),
 	}}}))
 	for range 2 { // a repeat adds nothing

@@ -184,7 +184,9 @@ func TestHistory(t *testing.T) {
 	require.Equal(t, gib(4000, 1, 1), h.Current)
 	require.Equal(t, map[string]string{"age": "24h0m0s"}, h.Labels)
 	require.Equal(t, []recommender.Change{
-		{Time: now.Add(-100 * day), Size: gib(2000, 1, 1)}, {Time: now.Add(-10 * day), Size: gib(3000, 1, 1)}, {Time: now.Add(-5 * day), Size: gib(4000, 1, 1)},
+		{Time: now.Add(-100 * day), Size: gib(2000, 1, 1)},
+		{Time: now.Add(-10 * day), Size: gib(3000, 1, 1), TargetsKnown: true},
+		{Time: now.Add(-5 * day), Size: gib(4000, 1, 1), TargetsKnown: true},
 	}, h.Changes, "those of 90 days and the one before; the same size again is no change")
 	require.Equal(t, []recommender.Signal{
 		{Time: refusal.Time, MemoryBytes: 2 << 30}, {Time: kill.Time, Kill: true, MemoryBytes: 4 << 30},

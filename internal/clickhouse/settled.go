@@ -75,11 +75,11 @@ func (c *settledCache[T]) put(service string, until time.Time, value *T) {
 
 // settledSizes is what a changeList needs to go on after the settled rows.
 type settledSizes struct {
-	checksum  uint64 // of the rows of service_allocations
-	changes   []recommender.Change
-	original  recommender.Change
-	cpuCauses model.CPUCauses
-	details   []details // the last one, which later sizes may inherit
+	checksum uint64 // of the rows of service_allocations
+	changes  []recommender.Change
+	original recommender.Change
+	causes   model.Causes
+	details  []details // the last one, which later sizes may inherit
 }
 
 // maxSettledChanges bounds an entry. Only memory that changes all day leaves more, and such a service is read whole.
@@ -93,12 +93,15 @@ func (l *changeList) settle(rows sizeRows) *settledSizes {
 	}
 	condensed := slices.Clip(recommender.Condense(l.changes[:count]))
 	l.changes = slices.Concat(condensed, l.changes[count:])
-	if len(condensed) > maxSettledChanges || len(recent.allocations) == 0 || recent.areAhead() {
+	if len(condensed) > maxSettledChanges {
+		return nil
+	}
+	if len(recent.allocations) == 0 || recent.areAhead() {
 		return nil
 	}
 	earlier := rows.details[:len(rows.details)-len(recent.details)]
 	return &settledSizes{
-		checksum: l.checksumBefore(recent), changes: slices.Clone(condensed), original: l.original, cpuCauses: l.cpuCauses,
+		checksum: l.checksumBefore(recent), changes: slices.Clone(condensed), original: l.original, causes: l.causes,
 		details: slices.Clone(earlier[max(0, len(earlier)-1):]),
 	}
 }
@@ -112,6 +115,6 @@ func (r sizeRows) areAhead() bool {
 // resume returns a list with the settled changes.
 func (s *settledSizes) resume(index sizeIndex, now time.Time) *changeList {
 	return &changeList{
-		sizeIndex: index, now: now, changes: slices.Clone(s.changes), original: s.original, known: len(s.changes) - 1, cpuCauses: s.cpuCauses,
+		sizeIndex: index, now: now, changes: slices.Clone(s.changes), original: s.original, known: len(s.changes) - 1, causes: s.causes,
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/follow"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/reason"
 	"github.com/tidemark-project/tidemark/internal/testenv"
@@ -23,7 +24,7 @@ const oneDay = 24 * time.Hour
 // restless is the whole past of a service whose CPU, replicas or sleep change all day.
 type restless struct {
 	sizes   []model.Service
-	targets []model.CPUTarget
+	targets []follow.Target
 	samples []model.Sample
 }
 
@@ -35,7 +36,7 @@ func newRestless(random *rand.Rand, name string, now time.Time) (r restless) {
 	kind, hasCauses, isGuaranteed := random.IntN(3), random.IntN(2) == 0, random.IntN(2) == 0
 	begin := now.Add(-time.Duration(20+random.IntN(69)) * oneDay)
 	for at := begin; at.Before(now); at = at.Add(time.Duration(20+random.IntN(200)) * time.Minute) {
-		before := model.CPUOf(current.Size, current.Limits)
+		before := follow.AmountOf(size.CPU, current.Size, current.Limits)
 		current.Time, current.Origin = at, ""
 		switch {
 		case random.IntN(150) == 0:
@@ -51,8 +52,8 @@ func newRestless(random *rand.Rand, name string, now time.Time) (r restless) {
 			}
 		}
 		current.Asleep = current.Size.Replicas == 0
-		if cpu := model.CPUOf(current.Size, current.Limits); hasCauses && cpu != before {
-			r.targets = append(r.targets, model.CPUTarget{Time: at.Add(-time.Second), Cause: reason.NeedsMoreCPU, Current: before, Target: cpu})
+		if cpu := follow.AmountOf(size.CPU, current.Size, current.Limits); hasCauses && cpu != before {
+			r.targets = append(r.targets, follow.Target{Time: at.Add(-time.Second), Cause: reason.NeedsMoreCPU, Current: before, Goal: cpu})
 		}
 		r.sizes = append(r.sizes, current)
 	}
@@ -71,8 +72,8 @@ func (t *tables) saveRestless(tb testing.TB, r restless, now time.Time) {
 		"INSERT INTO service_recommendation_adjustments (service, revision, resource, cause, current_request, current_limit, target_request, target_limit, written_at)")
 	require.NoError(tb, err)
 	for _, target := range r.targets {
-		require.NoError(tb, batch.Append(name, target.Time.UnixMicro(), "cpu", target.Cause, uint64(target.Current.RequestMillis),
-			uint64(target.Current.LimitMillis), uint64(target.Target.RequestMillis), uint64(target.Target.LimitMillis), target.Time))
+		require.NoError(tb, batch.Append(name, target.Time.UnixMicro(), "cpu", target.Cause, uint64(target.Current.Request),
+			uint64(target.Current.Limit), uint64(target.Goal.Request), uint64(target.Goal.Limit), target.Time))
 	}
 	require.NoError(tb, batch.Send())
 	var usage []recommender.Slot
@@ -108,7 +109,7 @@ func TestBoundedReadGivesTheAnswerOfTheWholeHistory(t *testing.T) {
 			for _, s := range past.sizes {
 				whole.AddChange(recommender.Change{Time: s.Time, Size: s.Size, Limits: s.Limits, Origin: s.Origin})
 			}
-			model.AddCPUCauses(whole.Changes, past.targets)
+			new(model.Causes).Add(whole.Changes, &model.Targets{ByResource: [3]follow.Targets{size.CPU: {Offered: past.targets}}, CompleteAfter: time.Unix(1, 0)})
 			model.AddFacts(h)
 			model.AddFacts(&whole)
 			for _, profile := range []string{"balanced", "burstable", "stable"} {

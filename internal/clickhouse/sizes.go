@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/tidemark-project/tidemark/internal/follow"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/recommender"
 )
@@ -77,7 +78,8 @@ func splitByRows(indexes []sizeIndex, share, most float64) (parts [][]sizeIndex)
 	first, rows, bytes := 0, 0.0, 0
 	for i, index := range indexes {
 		rows, bytes = rows+share*float64(index.rows-index.earlier), bytes+len(quoteText(index.service))
-		if rows >= most || bytes >= maxListBytes/3 || i == len(indexes)-1 {
+		isFull := rows >= most || bytes >= maxListBytes/3
+		if isFull || i == len(indexes)-1 {
 			parts, first, rows, bytes = append(parts, indexes[first:i+1]), i+1, 0, 0
 		}
 	}
@@ -104,10 +106,12 @@ func (db *DB) readAllSizes(ctx context.Context, h *histories, indexes []sizeInde
 // readFewSizes is readAllSizes without the index, for which an OOM kill would have to wait. It gives up on a service with many rows.
 func (db *DB) readFewSizes(ctx context.Context, h *histories, service string, begin time.Time) (isDone bool, err error) {
 	q, found := sizeQuery{services: []sizeIndex{{service: service}}, limit: 2 * fewRows}, make([]sizeRows, 1)
-	err = db.readAllocations(ctx, q, found)
+	if err := db.readAllocations(ctx, q, found); err != nil {
+		return false, err
+	}
 	rows := found[0].allocations
-	if err != nil || len(rows) == 0 || len(rows) >= q.limit {
-		return len(rows) == 0, err
+	if len(rows) == 0 || len(rows) >= q.limit {
+		return len(rows) == 0, nil
 	}
 	q.services[0].rows, q.services[0].newest, q.limit = len(rows), rows[len(rows)-1].since, 0
 	for i := range rows {
@@ -151,7 +155,8 @@ func (db *DB) readRecentSizes(ctx context.Context, h *histories, indexes []sizeI
 		settled, recent := db.settledSizes.get(index.service, until), found[i].from(until)
 		// Only a copy by supersedeFuture can have arrived before its time, and so lack its labels.
 		hasNewest := len(recent.allocations) > 0 && recent.allocations[len(recent.allocations)-1].arrived >= calmest.newest
-		if settled == nil || !hasNewest || index.checksumBefore(recent) != settled.checksum {
+		isCached := settled != nil && index.checksumBefore(recent) == settled.checksum
+		if !isCached || !hasNewest {
 			outdated = append(outdated, index)
 			continue
 		}
@@ -160,7 +165,7 @@ func (db *DB) readRecentSizes(ctx context.Context, h *histories, indexes []sizeI
 		list.add(recent, time.Time{})
 		lists = append(lists, list)
 	}
-	if err := db.completeSizes(ctx, h, lists, from.Add(-model.CPUTargetLifetime)); err != nil {
+	if err := db.completeSizes(ctx, h, lists, from.Add(-follow.Lifetime)); err != nil {
 		return nil, err
 	}
 	for _, list := range lists {
@@ -171,15 +176,18 @@ func (db *DB) readRecentSizes(ctx context.Context, h *histories, indexes []sizeI
 
 // completeSizes adds what other rows say about the changes that have just been read. Their targets are from a time on.
 func (db *DB) completeSizes(ctx context.Context, h *histories, lists []*changeList, targetsFrom time.Time) error {
-	resized, raised := selectLists(lists, (*changeList).changesCPU), selectLists(lists, (*changeList).raisesMemory)
+	resized, lowered := selectLists(lists, (*changeList).hasNewChanges), selectLists(lists, (*changeList).hasOwnersScaleDown)
 	var reads errgroup.Group // Each of these writes other fields.
 	reads.Go(func() error { return db.describeNewest(ctx, lists) })
-	reads.Go(func() error { return db.readCPUCauses(ctx, h, resized, targetsFrom) })
-	reads.Go(func() error { return db.readCauses(ctx, h, raised, targetsFrom) })
+	reads.Go(func() error { return db.readTargets(ctx, h, resized, targetsFrom) })
+	reads.Go(func() error { return db.readRecommended(ctx, h, lowered) })
 	if err := reads.Wait(); err != nil {
 		return err
 	}
-	return db.readFollowed(ctx, h, selectLists(lists, (*changeList).hasOwnersScaleDown))
+	for _, list := range resized {
+		list.addCauses()
+	}
+	return nil
 }
 
 func selectLists(lists []*changeList, meets func(*changeList) bool) []*changeList {
@@ -261,8 +269,9 @@ type changeList struct {
 	original recommender.Change
 	// known is the index of the last change from the cache. Those after it still need their causes.
 	known int
-	// cpuCauses is how far the causes of CPU had come at the last settled change.
-	cpuCauses model.CPUCauses
+	// causes is how far those had come at the last settled change.
+	causes  model.Causes
+	targets model.Targets // until the causes have been added
 
 	last        allocation
 	lastDetails details

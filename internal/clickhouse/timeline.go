@@ -20,7 +20,7 @@ const (
 	maxSeries = 50
 )
 
-// Sizes returns a History with the sizes, labels, workload, settings and trouble of a service, but without its usage and signals.
+// Sizes returns a History with the sizes, labels, workload, settings, signals and trouble of a service, but without its usage.
 // It has no Changes if the service is unknown.
 func (db *DB) Sizes(ctx context.Context, service string, now time.Time) (*model.History, error) {
 	h := histories{now: now, found: map[string]*model.History{}}
@@ -43,8 +43,8 @@ func (db *DB) Sizes(ctx context.Context, service string, now time.Time) (*model.
 	if err == nil && len(present.settings) > 0 {
 		err = db.readSettings(ctx, &h, nameList(services))
 	}
-	if err == nil && len(present.trouble) > 0 {
-		err = db.readTrouble(ctx, &h, services, now.Add(-signalWindow))
+	if err == nil {
+		err = db.readAllSignals(ctx, &h, &present) // They tell who has made a change that has no stored cause.
 	}
 	if err == nil {
 		err = db.checkCPUCauses(ctx, &h, h.selectServices(services, hasCPUTrouble))

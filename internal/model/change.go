@@ -24,7 +24,7 @@ func LargestChange(from, to size.Size) (largest float64) {
 }
 
 // ManifestSize returns the requests and limits that belong in the manifest of a service: the recommended ones, as far as they are
-// not withheld and max_change allows, and without temporary CPU.
+// not withheld and max_change allows, and without temporary CPU. A manifest has the highest minimum of any hour, and no pin that ends.
 func ManifestSize(r *tidemarkv1.Recommendation) (size.Size, size.Limits) {
 	r = Lasting(r)
 	requests, limits := SizeFromAPI(r.GetCurrent()), LimitsFromAPI(r.GetCurrentLimits())
@@ -35,11 +35,20 @@ func ManifestSize(r *tidemarkv1.Recommendation) (size.Size, size.Limits) {
 	if r.GetPartial() != nil {
 		recommended, recommendedLimits = SizeFromAPI(r.GetPartial()), LimitsFromAPI(r.GetPartialLimits())
 	}
+	isPlanned := r.GetPlanned() != nil && !isHeld(r)
+	if isPlanned {
+		recommended, recommendedLimits = SizeFromAPI(r.GetPlanned().GetManifest()), LimitsFromAPI(r.GetPlanned().GetManifestLimits())
+	}
 	if !r.GetSizesReplicas() { // An autoscaler that follows Tidemark would fight with the manifest.
 		recommended.Replicas = 0
 	}
 	for _, resource := range size.Resources {
-		if recommended.Get(resource) == 0 || slices.Contains(r.GetWithheld(), ResourceKey(resource)) {
+		if recommended.Get(resource) == 0 {
+			continue
+		}
+		// What speaks against a scale-down at night does not speak against the minimum of the day.
+		keepsMinimum := isPlanned && recommended.Get(resource) > requests.Get(resource)
+		if slices.Contains(r.GetWithheld(), ResourceKey(resource)) && !keepsMinimum {
 			continue
 		}
 		requests.Set(resource, recommended.Get(resource))
@@ -48,6 +57,10 @@ func ManifestSize(r *tidemarkv1.Recommendation) (size.Size, size.Limits) {
 		}
 	}
 	return requests, limits
+}
+
+func isHeld(r *tidemarkv1.Recommendation) bool {
+	return slices.ContainsFunc(r.GetReasons(), func(why *tidemarkv1.Reason) bool { return reason.IsHold(why.GetCode()) })
 }
 
 // Risks returns how a service suffers, by the reasons of its recommendation.
@@ -73,10 +86,12 @@ func RisksOfSize(s *tidemarkv1.ServiceSummary) []string {
 	if s.GetOutOfMemoryTime() != nil && len(risks) == 0 {
 		risks = append(risks, reason.Risk(reason.KilledForMemory))
 	}
-	if HasReason(r, reason.NoRequest) || r.GetCurrentLimits() != nil && request == 0 && r.GetTarget().GetMemoryBytes() > 0 {
+	getsFirstRequest := request == 0 && r.GetTarget().GetMemoryBytes() > 0
+	lacksRequest := getsFirstRequest && r.GetCurrentLimits() != nil
+	if HasReason(r, reason.NoRequest) || lacksRequest {
 		risks = append(risks, "no request")
 	}
-	if request > 0 && s.GetPeak().GetMemoryBytes() > request && r.GetNeed().GetMemoryBytes() > request {
+	if request > 0 && min(s.GetPeak().GetMemoryBytes(), r.GetNeed().GetMemoryBytes()) > request {
 		risks = append(risks, "above its request")
 	}
 	return risks

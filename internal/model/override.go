@@ -49,8 +49,11 @@ type Signature struct {
 
 // Signer returns the name of a person and of their token, for a sentence. It is empty if neither is known.
 func Signer(author, token string) string {
-	if author == "" || token == "" || author == token {
+	if author == "" || token == "" {
 		return cmp.Or(author, token)
+	}
+	if author == token {
+		return author
 	}
 	return author + " as " + token
 }
@@ -60,12 +63,19 @@ func (o *Override) IsValid() bool {
 	if o.Kind == KindHold {
 		return o.Service != "" || o.Pattern != ""
 	}
-	return overrideKinds[o.Kind] != 0 && o.Service != "" && o.Size != size.Size{}
+	if overrideKinds[o.Kind] == 0 {
+		return false
+	}
+	return o.Service != "" && o.Size != size.Size{}
 }
 
 // Until returns when the override ends or has ended, or the zero time.
 func (o *Override) Until() time.Time {
-	if released := o.Released.Time; !released.IsZero() && (o.End.IsZero() || released.Before(o.End)) {
+	released := o.Released.Time
+	if released.IsZero() {
+		return o.End
+	}
+	if o.End.IsZero() || released.Before(o.End) {
 		return released
 	}
 	return o.End
@@ -73,19 +83,30 @@ func (o *Override) Until() time.Time {
 
 // HasEnded reports whether the override is over, or was cancelled. A release counts at once, whatever the clock of its server said.
 func (o *Override) HasEnded(now time.Time) bool {
-	return !o.Released.Time.IsZero() || !o.End.IsZero() && !now.Before(o.End)
+	if !o.Released.Time.IsZero() {
+		return true
+	}
+	return !o.End.IsZero() && !now.Before(o.End)
+}
+
+// HasBegun reports whether the start has come. What was made for now counts at once, whatever the clock of its server said.
+func (o *Override) HasBegun(now time.Time) bool {
+	return !now.Before(o.Start) || o.Start.Equal(o.Created.Time)
 }
 
 // IsInForce reports whether the override applies.
-func (o *Override) IsInForce(now time.Time) bool { return !now.Before(o.Start) && !o.HasEnded(now) }
+func (o *Override) IsInForce(now time.Time) bool { return o.HasBegun(now) && !o.HasEnded(now) }
 
 // Covers reports whether the override is for a service. A hold is also for the sidecars of its services, whose main is another name.
 func (o *Override) Covers(service, main string) bool {
 	if o.Service != "" {
-		return o.Service == service || o.Kind == KindHold && o.Service == main
+		holdsItsPod := o.Kind == KindHold && o.Service == main
+		return o.Service == service || holdsItsPod
 	}
-	isAllowed := len(o.Tenants) == 0 || slices.Contains(o.Tenants, Tenant(service))
-	return isAllowed && (nameglob.Match(o.Pattern, service) || nameglob.Match(o.Pattern, main))
+	if len(o.Tenants) > 0 && !slices.Contains(o.Tenants, Tenant(service)) {
+		return false
+	}
+	return nameglob.Match(o.Pattern, service) || nameglob.Match(o.Pattern, main)
 }
 
 // Describe returns the end of a sentence about the override: by whom, until when and why.
@@ -97,7 +118,10 @@ func (o *Override) Describe() string {
 func (o *Override) Pin() recommender.Pin {
 	pin := recommender.Pin{
 		Size: o.Size, Limits: o.Limits, AtLeast: o.AtLeast, Start: o.Start, End: o.Until(),
-		Author: Signer(o.Created.Author, o.Created.Token), Reason: o.Created.Reason,
+		Author: Signer(o.Created.Author, o.Created.Token), Reason: o.Created.Reason, Restores: o.Kind == KindUndo && o.End.IsZero(),
+	}
+	if o.Kind == KindUndo { // It may begin later, and must not take what a person has added until then.
+		pin.KeepsRaisesFrom = o.Created.Time
 	}
 	if o.Forced {
 		pin.Forced = o.Created.Time

@@ -1,6 +1,7 @@
 package model
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/tidemark-project/tidemark/internal/reason"
@@ -10,10 +11,10 @@ import (
 
 // ScalesDown reports whether a recommendation's target has less CPU, memory or replicas than its current size, or a group fewer replicas.
 func ScalesDown(r *tidemarkv1.Recommendation) bool {
-	current, target := r.GetCurrent(), r.GetTarget()
-	return lostGroupReplicas(r) > 0 || target.GetCpuMillis() > 0 && target.GetCpuMillis() < current.GetCpuMillis() ||
-		target.GetMemoryBytes() > 0 && target.GetMemoryBytes() < current.GetMemoryBytes() ||
-		target.GetReplicas() > 0 && target.GetReplicas() < current.GetReplicas()
+	current, target := SizeFromAPI(r.GetCurrent()), SizeFromAPI(r.GetTarget())
+	return lostGroupReplicas(r) > 0 || slices.ContainsFunc(size.Resources[:], func(resource size.Resource) bool {
+		return target.Get(resource) > 0 && target.Get(resource) < current.Get(resource)
+	})
 }
 
 // HasReason reports whether one of a recommendation's reasons has a code.
@@ -79,19 +80,21 @@ func Adjustment(r *tidemarkv1.Recommendation, resource size.Resource) *tidemarkv
 	return nil
 }
 
-// BrakedSizes returns the current size and the target as the brake sees them: without a temporary change of CPU or one for a pin,
+// BrakedSizes returns the current size and the target as the brake sees them: without a temporary change of CPU or one for a plan,
 // and with the replicas of groups. What one group gains does not make up for what another loses.
 func BrakedSizes(r *tidemarkv1.Recommendation) (current, target size.Size) {
-	followsLoad := IsTemporary(r, size.CPU) && (r.GetLastingCpu() == nil || HasReason(r, reason.FollowsLoad))
-	var isPinned [3]bool
+	isSurge := r.GetLastingCpu() != nil && !HasReason(r, reason.FollowsLoad)
+	followsLoad := IsTemporary(r, size.CPU) && !isSurge
+	var isExempt [3]bool
 	for _, resource := range size.Resources {
-		isPinned[resource] = Adjustment(r, resource).GetCause() == reason.Pinned
+		isExempt[resource] = reason.IsPlanned(Adjustment(r, resource).GetCause())
 	}
+	isExempt[size.CPU] = isExempt[size.CPU] || followsLoad
 	r = Lasting(r)
 	current, target = SizeWithGroups(r), SizeFromAPI(r.GetTarget())
 	target.Replicas += current.Replicas - int64(r.GetCurrent().GetReplicas()) - lostGroupReplicas(r)
 	for _, resource := range size.Resources {
-		if resource == size.CPU && followsLoad || isPinned[resource] {
+		if isExempt[resource] {
 			current.Set(resource, 0)
 			target.Set(resource, 0)
 		}
@@ -101,9 +104,8 @@ func BrakedSizes(r *tidemarkv1.Recommendation) (current, target size.Size) {
 
 // Differs reports whether the second size changes anything. Its amounts of 0 are unknown, and change nothing.
 func Differs(from, to *tidemarkv1.Size) bool {
-	return to.GetCpuMillis() != 0 && to.GetCpuMillis() != from.GetCpuMillis() ||
-		to.GetMemoryBytes() != 0 && to.GetMemoryBytes() != from.GetMemoryBytes() ||
-		to.GetReplicas() != 0 && to.GetReplicas() != from.GetReplicas()
+	before, after := SizeFromAPI(from), SizeFromAPI(to)
+	return slices.ContainsFunc(size.Resources[:], func(r size.Resource) bool { return after.Get(r) != 0 && after.Get(r) != before.Get(r) })
 }
 
 // Constraint returns what keeps a service from the target of a recommendation, if an agent has reported that.
@@ -114,10 +116,22 @@ func Constraint(r *tidemarkv1.Recommendation) string {
 	return r.GetScalingReport().GetConstraint()
 }
 
-// Reasons returns the reasons of a recommendation, and one more if it has a Constraint.
-func Reasons(r *tidemarkv1.Recommendation) []*tidemarkv1.Reason {
-	if Constraint(r) == "" {
-		return r.GetReasons()
+// Refusal returns the reason for which an agent has applied only a part of a recommendation, or none of it. It is nil otherwise.
+func Refusal(r *tidemarkv1.Recommendation) *tidemarkv1.Reason {
+	switch report := r.GetScalingReport(); {
+	case Constraint(r) != "":
+		return &tidemarkv1.Reason{Code: reason.Constrained, Message: report.GetMessage()}
+	case report.GetRevision() == r.GetRevision() && report.GetOutcome() == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_REFUSED:
+		return &tidemarkv1.Reason{Code: reason.ChangeRefused, Message: cmp.Or(report.GetMessage(), "the agent gave no reason")}
+	default:
+		return nil
 	}
-	return append(slices.Clip(r.GetReasons()), &tidemarkv1.Reason{Code: reason.Constrained, Message: r.GetScalingReport().GetMessage()})
+}
+
+// Reasons returns the reasons of a recommendation, and its Refusal if it has one.
+func Reasons(r *tidemarkv1.Recommendation) []*tidemarkv1.Reason {
+	if refusal := Refusal(r); refusal != nil {
+		return append(slices.Clip(r.GetReasons()), refusal)
+	}
+	return r.GetReasons()
 }

@@ -48,7 +48,9 @@ func (h *History) Exists() bool { return h.Current.Replicas > 0 || h.Asleep }
 
 // AddChange adds the next size. If it only says more about the last one, it completes that instead.
 func (h *History) AddChange(next recommender.Change) {
-	if len(h.Changes) == 0 || next.Size != h.Current || h.Limits.Known && next.Limits != h.Limits {
+	changesLimits := h.Limits.Known && next.Limits != h.Limits
+	isNews := next.Size != h.Current || changesLimits
+	if len(h.Changes) == 0 || isNews {
 		h.Changes = append(h.Changes, next)
 	} else {
 		last := &h.Changes[len(h.Changes)-1]
@@ -83,6 +85,8 @@ type Change struct {
 	Deleted        bool
 	OnlyReport     bool // the revision is stored already, and only its scaling report is new
 	EndsCPUTarget  bool // the revision before may have had temporary CPU, or a change of CPU that was not made
+	// EndsTargets says, by resource, that the revision before may have had a change that was not made.
+	EndsTargets [3]bool
 }
 
 // Record is the latest recommendation of a service, as it was stored.

@@ -6,25 +6,26 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/tidemark-project/tidemark/internal/follow"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
 func TestChangeOfCPUGetsTheCauseOfItsTarget(t *testing.T) {
-	type cpu = recommender.CPU
-	type targets = []model.CPUTarget
+	type cpu = follow.Amount
+	type targets = []follow.Target
 	type changes = []recommender.Change
 	at := func(minutes int) time.Time { return time.Unix(1e9+60*int64(minutes), 0) }
-	both := func(millis int64) cpu { return cpu{RequestMillis: millis, LimitMillis: millis} }
-	limit := func(millis int64) cpu { return cpu{RequestMillis: 500, LimitMillis: millis} }
-	target := func(minute int, cause string, from, to, lasting int64) model.CPUTarget {
-		return model.CPUTarget{Time: at(minute), Cause: cause, Current: both(from), Target: both(to), Lasting: both(lasting)}
+	both := func(millis int64) cpu { return cpu{Request: millis, Limit: millis} }
+	limit := func(millis int64) cpu { return cpu{Request: 500, Limit: millis} }
+	target := func(minute int, cause string, from, to, lasting int64) follow.Target {
+		return follow.Target{Time: at(minute), Cause: cause, Current: both(from), Goal: both(to), Lasting: both(lasting)}
 	}
 	got := func(minute int, c cpu, cause string, lasting int64) recommender.Change {
 		return recommender.Change{
-			Time: at(minute), Size: size.Size{CPUMillis: c.RequestMillis}, Limits: size.Limits{Known: true, CPUMillis: c.LimitMillis},
-			CPUCause: cause, LastingCPU: both(lasting),
+			Time: at(minute), Size: size.Size{CPUMillis: c.Request}, Limits: size.Limits{Known: true, CPUMillis: c.Limit},
+			CPUCause: cause, LastingCPU: recommender.CPU{RequestMillis: lasting, LimitMillis: lasting},
 		}
 	}
 	owner := func(c recommender.Change) recommender.Change { c.Origin = recommender.OriginOwner; return c }
@@ -57,16 +58,59 @@ func TestChangeOfCPUGetsTheCauseOfItsTarget(t *testing.T) {
 			changes{got(1, both(900), more, 0), got(901, both(300), less, 0), got(910, both(900), "", 0)},
 		},
 		"only the limit": {
-			targets{{Time: at(0), Cause: up, Current: limit(500), Target: limit(2000), Lasting: limit(500)}},
+			targets{{Time: at(0), Cause: up, Current: limit(500), Goal: limit(2000), Lasting: limit(500)}},
 			changes{got(1, limit(1200), up, 500), got(2, limit(2000), up, 500)},
 		},
 	} {
 		reported := changes{got(-9000, both(500), "", 0)}
 		for _, c := range test.want {
-			c.CPUCause, c.LastingCPU = "", cpu{}
+			c.CPUCause, c.LastingCPU = "", recommender.CPU{}
 			reported = append(reported, c)
 		}
-		model.AddCPUCauses(reported, test.targets)
+		new(model.Causes).Add(reported, &model.Targets{ByResource: [3]follow.Targets{size.CPU: {Offered: test.targets}}})
+		for i := range reported {
+			reported[i].Revision = 0
+		}
 		require.Equal(t, test.want, reported[1:], name)
+	}
+}
+
+func TestChangeOfMemoryGetsTheCauseOfItsTarget(t *testing.T) {
+	type step struct {
+		minute         int
+		request, limit int64 // in MiB
+		cause          string
+	}
+	at := func(minutes int) time.Time { return time.Unix(1e9+60*int64(minutes), 0) }
+	both := func(mebibytes int64) follow.Amount {
+		return follow.Amount{Request: mebibytes << 20, Limit: mebibytes << 20}
+	}
+	const kill = "KILLED_FOR_MEMORY"
+	rescue := follow.Target{Time: at(0), Cause: kill, Current: both(1024), Goal: both(1280)}
+	for name, test := range map[string]struct {
+		targets []follow.Target
+		steps   []step // after 1 GiB
+	}{
+		"a part, and then the rest":      {[]follow.Target{rescue}, []step{{1, 1100, 1100, kill}, {90, 1280, 1280, kill}}},
+		"the limit, and days later both": {[]follow.Target{rescue, {Time: at(2)}}, []step{{1, 1024, 1280, kill}, {3000, 1280, 1280, kill}}},
+		"again after a fallback":         {[]follow.Target{rescue}, []step{{1, 1280, 1280, kill}, {2, 1024, 1024, ""}, {3, 1280, 1280, kill}}},
+		"rounded up by a platform":       {[]follow.Target{rescue}, []step{{1, 1536, 1536, kill}}},
+		"far beyond the target":          {[]follow.Target{rescue}, []step{{1, 4096, 4096, ""}}},
+		"with a limit of a person's":     {[]follow.Target{rescue}, []step{{1, 1280, 8192, ""}}},
+		"without its limit":              {[]follow.Target{rescue}, []step{{1, 1280, 0, ""}}},
+		"a part, long after its end":     {[]follow.Target{rescue, {Time: at(2)}}, []step{{300, 1100, 1100, ""}}},
+		"after waiting for weeks":        {[]follow.Target{rescue}, []step{{30_000, 1280, 1280, kill}}},
+	} {
+		var changes []recommender.Change
+		for _, s := range append([]step{{-9000, 1024, 1024, ""}}, test.steps...) {
+			changes = append(changes, recommender.Change{
+				Time: at(s.minute), Size: size.Size{MemoryBytes: s.request << 20}, Limits: size.Limits{Known: true, MemoryBytes: s.limit << 20},
+			})
+		}
+		new(model.Causes).Add(changes, &model.Targets{ByResource: [3]follow.Targets{size.Memory: {Offered: test.targets}}, CompleteAfter: at(-1)})
+		for i, s := range test.steps {
+			require.Equal(t, s.cause, changes[i+1].MemoryCause, "%s: step %d", name, i)
+			require.True(t, changes[i+1].TargetsKnown, name)
+		}
 	}
 }

@@ -24,24 +24,15 @@ Codes never change, but new ones may be added. Messages may change in any releas
 `
 
 func TestManualAndConsoleListEveryCode(t *testing.T) {
-	file, err := parser.ParseFile(token.NewFileSet(), "reason.go", nil, parser.ParseComments)
-	require.NoError(t, err)
 	page, meanings, resources := header, map[string]map[string]string{}, map[string]string{}
-	for _, declaration := range file.Decls {
-		group, ok := declaration.(*ast.GenDecl)
-		if !ok || group.Tok != token.CONST {
-			continue
-		}
-		title := strings.TrimSuffix(group.Doc.Text(), ".\n")
-		page += fmt.Sprintf("\n## %s\n\n| code | meaning |\n|---|---|\n", title)
-		meanings[title] = map[string]string{}
-		for _, spec := range group.Specs {
-			constant := spec.(*ast.ValueSpec)
-			code, meaning := strings.Trim(constant.Values[0].(*ast.BasicLit).Value, `"`), strings.TrimSpace(constant.Comment.Text())
-			page += fmt.Sprintf("| `%s` | %s |\n", code, meaning)
-			meanings[title][code] = strings.ReplaceAll(meaning, "`", "")
-			if resource := reason.Resource(code); resource != "" {
-				resources[code] = resource
+	for _, group := range reason.Groups {
+		page += fmt.Sprintf("\n## %s\n\n| code | meaning |\n|---|---|\n", group.Title)
+		meanings[group.Title] = map[string]string{}
+		for _, code := range group.Codes {
+			page += fmt.Sprintf("| `%s` | %s |\n", code.Name, code.Meaning)
+			meanings[group.Title][code.Name] = strings.ReplaceAll(code.Meaning, "`", "")
+			if resource := reason.Resource(code.Name); resource != "" {
+				resources[code.Name] = resource
 			}
 		}
 	}
@@ -52,4 +43,31 @@ func TestManualAndConsoleListEveryCode(t *testing.T) {
 	list, err = json.MarshalIndent(resources, "", "  ")
 	require.NoError(t, err)
 	doctest.Generated(t, "console/src/lib/reason-resources.json", string(list)+"\n")
+}
+
+func TestEachCodeIsDescribedOnce(t *testing.T) {
+	file, err := parser.ParseFile(token.NewFileSet(), "reason.go", nil, 0)
+	require.NoError(t, err)
+	var declared, described []string
+	for node := range ast.Preorder(file) {
+		if literal, ok := node.(*ast.BasicLit); ok {
+			declared = append(declared, strings.Trim(literal.Value, `"`))
+		}
+	}
+	for _, group := range reason.Groups {
+		for _, code := range group.Codes {
+			described = append(described, code.Name)
+		}
+	}
+	require.Equal(t, declared, described)
+}
+
+func TestWhatHoldsAChangeBackIsNotItsCause(t *testing.T) {
+	for _, group := range reason.Groups {
+		for _, code := range group.Codes {
+			if group.Title == "Why a change waits" || strings.Contains(code.Meaning, "holds ") {
+				require.False(t, reason.MayCause(code.Name), code.Name)
+			}
+		}
+	}
 }

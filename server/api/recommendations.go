@@ -150,8 +150,8 @@ func (r *Recommendations) Evaluate(ctx context.Context, request *tidemarkv1.Eval
 			return nil, err
 		}
 		published, _ := r.State.Get(service) // nil if there is none yet
-		if model.Constraint(published) != "" && proto.Equal(published.GetTarget(), response.GetRecommendation().GetTarget()) {
-			response.Steps = append(response.Steps, &tidemarkv1.Step{Name: "constraint", Text: published.GetScalingReport().GetMessage()})
+		if step := agentStep(published); step != nil && proto.Equal(published.GetTarget(), response.GetRecommendation().GetTarget()) {
+			response.Steps = append(response.Steps, step)
 		}
 		if r.ListOverrides != nil {
 			listed, _ := r.ListOverrides(ctx, &tidemarkv1.ListOverridesRequest{Services: service}) // It fails only for a service that is unknown.
@@ -177,6 +177,23 @@ func (r *Recommendations) Evaluate(ctx context.Context, request *tidemarkv1.Eval
 	}
 	recommendation, err := r.State.Get(service)
 	return &tidemarkv1.EvaluateResponse{Recommendation: recommendation}, err
+}
+
+// agentStep says why an agent has not applied a recommendation, or only a part of it. It returns nil if no agent has objected.
+func agentStep(r *tidemarkv1.Recommendation) *tidemarkv1.Step {
+	report := r.GetScalingReport()
+	switch {
+	case report.GetRevision() != r.GetRevision():
+		return nil
+	case model.Constraint(r) != "":
+		return &tidemarkv1.Step{Name: "constraint", Text: report.GetMessage()}
+	case model.Refusal(r) != nil:
+		return &tidemarkv1.Step{Name: "agent", Text: "the agent refuses this change: " + model.Refusal(r).GetMessage()}
+	case model.IsRejection(report.GetOutcome()):
+		return &tidemarkv1.Step{Name: "agent", Text: "the agent could not make this change: " + report.GetMessage()}
+	default:
+		return nil
+	}
 }
 
 // await waits for an evaluation, but not for the end of an outage. The evaluation stays queued.

@@ -5,6 +5,7 @@
 package queue
 
 import (
+	"cmp"
 	"errors"
 	"slices"
 	"sync"
@@ -118,7 +119,7 @@ func (q *Queue) Enqueue(service string, trigger Trigger) (evaluation *Evaluation
 		q.tally.remove(i)
 	}
 	merged = i.next != nil
-	backsOff := merged && i.attempts > 0 && (trigger == Periodic || trigger != Manual && slices.Contains(i.next.Triggers, trigger))
+	backsOff := i.keepsBackingOff(trigger)
 	if !merged && i.running == nil {
 		i.attempts = 0 // it had been given up
 	}
@@ -136,10 +137,27 @@ func (q *Queue) Enqueue(service string, trigger Trigger) (evaluation *Evaluation
 	return evaluation, merged, nil
 }
 
+// keepsBackingOff reports whether a service that waits for a retry goes on waiting after a trigger.
+func (i *item) keepsBackingOff(trigger Trigger) bool {
+	switch {
+	case i.next == nil, i.attempts == 0:
+		return false
+	case trigger == Periodic:
+		return true
+	case trigger == Manual: // A person is waiting.
+		return false
+	default: // A signal is news only once.
+		return slices.Contains(i.next.Triggers, trigger)
+	}
+}
+
 // overtake takes a service out of the batch that it is lent to if a more urgent request waits, and reports whether it has. The caller
 // must then tell the workqueue that the service is done.
 func (i *item) overtake() bool {
-	if !i.isLent || i.next == nil || i.next.priority() >= i.running.priority() {
+	if !i.isLent || i.next == nil {
+		return false
+	}
+	if i.next.priority() >= i.running.priority() {
 		return false
 	}
 	go i.running.follow(i.request(i.next.Since, i.running.Triggers...))
@@ -230,7 +248,8 @@ func (q *Queue) TakeUrgent(limit int) map[string]*Evaluation {
 // takeLocked returns the next batch, which ends with the last service of a priority up to the given one. q.taking must be held.
 func (q *Queue) takeLocked(limit int, endsWith priority) map[string]*Evaluation {
 	batch := map[string]*Evaluation{}
-	for len(batch) == 0 || len(batch) < limit && q.work.Len() > 0 {
+	canGrow := func() bool { return len(batch) < limit && q.work.Len() > 0 }
+	for len(batch) == 0 || canGrow() {
 		service, shutDown := q.work.Get()
 		if shutDown {
 			break
@@ -251,7 +270,10 @@ func (q *Queue) takeLocked(limit int, endsWith priority) map[string]*Evaluation 
 // IsReady reports whether waiting for more requests is pointless: a whole batch waits or an urgent service for more than a
 // Surge, or the queue is shut down.
 func (q *Queue) IsReady(limit int) bool {
-	return q.work.Len() >= limit || q.order.waits(urgent) || q.work.ShuttingDown()
+	if q.work.ShuttingDown() {
+		return true
+	}
+	return q.work.Len() >= limit || q.order.waits(urgent)
 }
 
 // HasSurge reports whether a service waits because of a Surge.
@@ -277,7 +299,8 @@ func (q *Queue) start(service string) *Evaluation {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	i := q.items[service]
-	if i == nil || i.next == nil || q.isShutDown() {
+	isWaiting := i != nil && i.next != nil
+	if !isWaiting || q.isShutDown() {
 		return nil
 	}
 	q.tally.remove(i)
@@ -298,7 +321,7 @@ func (q *Queue) Finish(service string, err error) (gaveUp bool) {
 	} else {
 		i.attempts++
 	}
-	gaveUp = i.attempts >= q.maxAttempts
+	gaveUp = i.attempts >= q.attemptsFor(err)
 	retry := err != nil && !gaveUp
 	if retry {
 		i.request(evaluation.Since, evaluation.Triggers...)
@@ -325,7 +348,7 @@ func (q *Queue) Finish(service string, err error) (gaveUp bool) {
 func (q *Queue) Forget(service string) {
 	q.EnqueueAt(service, time.Time{})
 	q.mu.Lock()
-	if i := q.items[service]; i != nil && i.next == nil && i.running == nil {
+	if i := q.items[service]; i != nil && cmp.Or(i.next, i.running) == nil {
 		q.tally.remove(i)
 		delete(q.items, service)
 	}
@@ -422,4 +445,16 @@ func (i *item) state() State {
 	default:
 		return Waiting
 	}
+}
+
+// ErrTransient marks an error of an evaluation that is probably not the fault of its service, and will pass.
+var ErrTransient = errors.New("the cause will pass")
+
+// attemptsFor returns after how many failures in a row a service is given up. With the default backoff, twice as many attempts take
+// eight minutes in place of 15 seconds.
+func (q *Queue) attemptsFor(err error) int {
+	if errors.Is(err, ErrTransient) {
+		return 2 * q.maxAttempts
+	}
+	return q.maxAttempts
 }

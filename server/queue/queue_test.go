@@ -160,6 +160,20 @@ func TestFailingServiceBacksOffAndIsGivenUp(t *testing.T) {
 	})
 }
 
+func TestTransientFailureIsRetriedForMinutes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		q := queue.New()
+		defer q.ShutDown()
+		start := time.Now()
+		enqueue(t, q, "a", queue.Periodic)
+		for gaveUp := false; !gaveUp; {
+			require.Equal(t, []string{"a"}, take(q, 10))
+			gaveUp = q.Finish("a", queue.ErrTransient)
+		}
+		require.Equal(t, 511*time.Second, time.Since(start))
+	})
+}
+
 func TestOnlyUrgentRequestsOvertakeABackoff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q := queue.New()

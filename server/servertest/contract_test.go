@@ -158,8 +158,8 @@ func TestSizesBecomeAHistory(t *testing.T) {
 		h := history(t, s, "a/b")
 		require.Equal(t, []recommender.Change{
 			{Time: hoursAgo(5), Size: cores(1)},
-			{Time: hoursAgo(4), Size: cores(2), Limits: limit(4), Origin: recommender.OriginOwner},
-			{Time: hoursAgo(3), Size: cores(3), Limits: limit(6)},
+			{Time: hoursAgo(4), Size: cores(2), Limits: limit(4), Origin: recommender.OriginOwner, TargetsKnown: true},
+			{Time: hoursAgo(3), Size: cores(3), Limits: limit(6), TargetsKnown: true},
 		}, h.Changes)
 		want := []any{cores(3), limit(6), map[string]string{"tier": "gold"}, workload.String(), "c"}
 		require.Equal(t, want, []any{h.Current, h.Limits, h.Labels, h.Workload.String(), h.Conflict})

@@ -31,15 +31,23 @@ func fieldsExcept(names ...protoreflect.Name) (fields []protoreflect.FieldDescri
 func sameAnswer(a, b *tidemarkv1.Recommendation) bool {
 	x, y := a.ProtoReflect(), b.ProtoReflect()
 	for _, field := range comparedFields {
-		if has := x.Has(field); has != y.Has(field) || has && !x.Get(field).Equal(y.Get(field)) {
+		if x.Has(field) != y.Has(field) {
+			return false
+		}
+		if x.Has(field) && !x.Get(field).Equal(y.Get(field)) {
 			return false
 		}
 	}
 	return slices.EqualFunc(a.GetReasons(), b.GetReasons(), func(a, b *tidemarkv1.Reason) bool { return a.GetCode() == b.GetCode() })
 }
 
-// endsCPUTarget reports whether an answer replaces one with temporary CPU, or with a change of CPU that was not made. If that were
-// not stored, a person's later change could pass for the old target.
-func endsCPUTarget(before, next *tidemarkv1.Recommendation) bool {
-	return before.GetLastingCpu() != nil || model.Adjustment(before, size.CPU) != nil && before.GetTarget().GetCpuMillis() != next.GetCurrent().GetCpuMillis()
+// endedTargets reports, by resource, whether an answer replaces one with temporary CPU, or with a change that was not made. If that
+// were not stored, a person's later change could pass for the old target.
+func endedTargets(before, next *tidemarkv1.Recommendation) (ended [3]bool) {
+	for _, r := range size.Resources {
+		isMade := model.SizeFromAPI(before.GetTarget()).Get(r) == model.SizeFromAPI(next.GetCurrent()).Get(r)
+		ended[r] = model.Adjustment(before, r) != nil && !isMade
+	}
+	ended[size.CPU] = ended[size.CPU] || before.GetLastingCpu() != nil
+	return ended
 }

@@ -17,6 +17,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender/size"
 	"github.com/tidemark-project/tidemark/server/internal/summary"
 	"github.com/tidemark-project/tidemark/storage"
 )
@@ -168,14 +169,18 @@ func (s *State) Put(ctx context.Context, answers []Answer) error {
 			if answer.Epoch < old.amended {
 				return nil, ErrOutdated
 			}
-			if !old.pending && sameAnswer(before, answer.Recommendation) && !s.isUnsaved(answer.GetService()) {
+			isStored := !old.pending && !s.isUnsaved(answer.GetService())
+			if isStored && sameAnswer(before, answer.Recommendation) {
 				continue
 			}
 			old.scaleDown.follow(answer.Recommendation)
 			answer.Revision = 0                              // watchers may be past that of a failed attempt
 			answer.ScalingReport = before.GetScalingReport() // one may have come while the service was evaluated
-			ends := endsCPUTarget(before, answer.Recommendation) || s.isUnsaved(answer.GetService())
-			changes = append(changes, storage.Change{Recommendation: answer.Recommendation, EndsCPUTarget: ends})
+			ends := endedTargets(before, answer.Recommendation)
+			if s.isUnsaved(answer.GetService()) { // Nobody knows what the failed attempt has stored.
+				ends = [3]bool{true, true, true}
+			}
+			changes = append(changes, storage.Change{Recommendation: answer.Recommendation, EndsCPUTarget: ends[size.CPU], EndsTargets: ends})
 		}
 		return changes, nil
 	}, func() {
@@ -331,7 +336,7 @@ func (s *State) show(c storage.Change) {
 	old := s.records[service]
 	r := s.replace(c)
 	delete(s.unsaved, service)
-	if old == nil || old.pending || old.deleted {
+	if !old.exists() || old.pending {
 		return
 	}
 	if before, err := decode(old.encoded); err == nil && maps.Equal(before.GetLabels(), c.Recommendation.GetLabels()) {
@@ -412,7 +417,9 @@ func (s *State) compact() {
 	oldest := s.compacted.Add(-deletionMemory).UnixMicro()
 	s.log = slices.DeleteFunc(s.log, func(c change) bool {
 		r := s.records[c.service]
-		if r != nil && r.deleted && r.revision == c.revision && r.revision < oldest {
+		isLatest := r != nil && r.revision == c.revision
+		isDeletion := isLatest && r.deleted
+		if isDeletion && r.revision < oldest {
 			s.forgotten = max(s.forgotten, r.revision)
 			delete(s.records, c.service)
 			return true
@@ -494,8 +501,10 @@ func (s *State) HasReason(service, code string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	r := s.records[service]
-	return r != nil && !r.deleted && r.summary.HasReason(code)
+	return r.exists() && r.summary.HasReason(code)
 }
+
+func (r *record) exists() bool { return r != nil && !r.deleted }
 
 // HasSeen reports whether the latest evaluation of a service took into account what had arrived by then.
 func (s *State) HasSeen(service string, arrival time.Time) bool {

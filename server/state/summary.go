@@ -131,6 +131,8 @@ func (s *State) HasLabel(name string) bool {
 // Alert is a reason of a service's latest recommendation that needs a person.
 type Alert struct {
 	Service, Code, Message string
+	// HoldCode and HoldMessage are the reason that keeps a raise from the service, if the alert is about that.
+	HoldCode, HoldMessage string
 }
 
 // Alerts returns at most one alert for each service, ordered by service.
@@ -138,7 +140,10 @@ func (s *State) Alerts() []Alert {
 	var alerts []Alert
 	for _, one := range s.Summaries() {
 		if one.Alert != nil {
-			alerts = append(alerts, Alert{one.Service, one.Alert.GetCode(), one.Alert.GetMessage()})
+			alerts = append(alerts, Alert{
+				Service: one.Service, Code: one.Alert.GetCode(), Message: one.Alert.GetMessage(),
+				HoldCode: one.Hold.GetCode(), HoldMessage: one.Hold.GetMessage(),
+			})
 		}
 	}
 	slices.SortFunc(alerts, func(a, b Alert) int { return cmp.Compare(a.Service, b.Service) })

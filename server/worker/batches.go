@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/server/queue"
 )
 
 const (
@@ -61,7 +62,8 @@ func (l *batchLimit) noteRead(size, most int, took time.Duration) {
 		return
 	}
 	twice := took * time.Duration(2*l.size) / time.Duration(max(1, size))
-	if time.Since(l.changed) >= growAfter && size >= l.size/2 && twice <= slowRead/2 {
+	couldDouble := size >= l.size/2 && twice <= slowRead/2 // A small batch says nothing about a large one.
+	if couldDouble && time.Since(l.changed) >= growAfter {
 		l.size, l.changed = 2*l.size, time.Now()
 	}
 	if l.size >= most || time.Since(l.changed) >= limitLifetime {
@@ -92,6 +94,11 @@ type overload struct{ cause error }
 
 func (o overload) Error() string {
 	return "ClickHouse answers other queries, but not this one: " + o.cause.Error()
+}
+
+// Is makes an overload transient if ClickHouse as a whole was short of memory. Which queries fail then is a matter of chance.
+func (o overload) Is(target error) bool {
+	return target == queue.ErrTransient && clickhouse.IsShortOfMemory(o.cause)
 }
 
 // blame returns an overload if a query has run out of time or memory while a small one succeeds. Otherwise it returns the error.

@@ -56,6 +56,12 @@ func toAPI(service string, h *model.History, p *recommender.Policy, d *recommend
 	if d.Partial != (size.Size{}) {
 		r.Partial, r.PartialLimits = model.SizeToAPI(d.Partial), model.LimitsToAPI(d.PartialLimits)
 	}
+	if plans := d.Plans; plans != (recommender.PlannedSizes{}) {
+		r.Planned = &tidemarkv1.PlannedSizes{
+			Manifest: model.SizeToAPI(plans.Manifest), ManifestLimits: model.LimitsToAPI(plans.ManifestLimits),
+			MeanCurrent: model.SizeToAPI(plans.MeanCurrent), MeanRecommended: model.SizeToAPI(plans.MeanRecommended),
+		}
+	}
 	if !d.DataTime.IsZero() {
 		r.DataTime = timestamppb.New(d.DataTime)
 	}

@@ -203,6 +203,7 @@ func (w *Worker) holdCollision(service string, h *storage.History, d *recommende
 	d.Target, d.TargetLimits = d.Current, d.CurrentLimits
 	d.Lasting.Recommended, d.Lasting.Target, d.StartupBoost = d.Lasting.Current, d.Lasting.Current, recommender.StartupBoost{}
 	d.State, d.Groups, d.Floors, d.Partial = recommender.StateHeld, nil, nil, size.Size{}
+	d.Plans = recommender.PlannedSizes{}
 }
 
 func addReason(d *recommender.Decision, why recommender.Reason) {

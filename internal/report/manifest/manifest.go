@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/tidemark-project/tidemark/internal/kube/operator"
 	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
@@ -44,7 +46,12 @@ func NewEntries(recommendations []*tidemarkv1.Recommendation) (entries []Entry) 
 	for _, r := range recommendations {
 		main, _ := model.MainService(r.GetService(), r.GetWorkload())
 		requests, limits := model.ManifestSize(r)
-		entries = append(entries, Entry{Recommendation: model.Lasting(r), Requests: requests, Limits: limits, mainContainer: containers[main]})
+		lasting := model.Lasting(r)
+		if r.GetPlanned() != nil { // What is recommended for this minute is no goal for a manifest.
+			lasting = proto.CloneOf(lasting)
+			lasting.Recommended, lasting.RecommendedLimits, lasting.Partial = model.SizeToAPI(requests), model.LimitsToAPI(limits), nil
+		}
+		entries = append(entries, Entry{Recommendation: lasting, Requests: requests, Limits: limits, mainContainer: containers[main]})
 	}
 	return entries
 }
@@ -160,7 +167,8 @@ func (e Entry) cautions() []string {
 // changes reports whether the request or the limit of a resource differs from the current one.
 func (e Entry) changes(r size.Resource) bool {
 	current := e.Unchanged()
-	return e.Requests.Get(r) != current.Requests.Get(r) || (r != size.Replicas && e.Limits.Get(r) != current.Limits.Get(r))
+	changesLimit := r != size.Replicas && e.Limits.Get(r) != current.Limits.Get(r)
+	return e.Requests.Get(r) != current.Requests.Get(r) || changesLimit
 }
 
 // reasonsFor returns the messages that are about one resource.
@@ -175,7 +183,8 @@ func (e Entry) reasonsFor(r size.Resource) []string {
 // holdsOf returns the messages that say why a resource stays as it is.
 func (e Entry) holdsOf(r size.Resource) (messages []string) {
 	for _, why := range e.GetReasons() {
-		if reason.Resource(why.GetCode()) == model.ResourceKey(r) && reason.IsWait(why.GetCode()) && why.GetMessage() != "" {
+		holdsIt := reason.Resource(why.GetCode()) == model.ResourceKey(r) && reason.IsWait(why.GetCode())
+		if holdsIt && why.GetMessage() != "" {
 			messages = append(messages, why.GetMessage())
 		}
 	}
@@ -187,7 +196,8 @@ func (e Entry) otherReasons() []string { return e.reasonsAbout("") }
 
 func (e Entry) reasonsAbout(resource string) (messages []string) {
 	for _, why := range e.GetReasons() {
-		if reason.Resource(why.GetCode()) == resource && !reason.OnlyDelays(why.GetCode()) && why.GetMessage() != "" {
+		explainsIt := reason.Resource(why.GetCode()) == resource && !reason.OnlyDelays(why.GetCode())
+		if explainsIt && why.GetMessage() != "" {
 			messages = append(messages, why.GetMessage())
 		}
 	}

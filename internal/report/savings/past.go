@@ -54,7 +54,7 @@ func Read(
 		}
 	}
 	for _, recommendation := range recommendations {
-		recommendation = withNeededMemory(model.ForSavings(recommendation))
+		recommendation = withNeededMemory(withMeans(model.ForSavings(recommendation)))
 		service := recommendation.GetService()
 		peak, earlier := peaks[service], past[service]
 		if len(earlier) == 0 { // it has been the same for longer than the history is kept

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -63,11 +65,12 @@ type Sized interface {
 }
 
 // Sizes returns the sizes of a message. Where nothing is recommended, the current amount stays: it is no saving. Nor is memory
-// that the service needs above its policy's maximum, as that is never taken. Temporary CPU is left out.
+// that the service needs above its policy's maximum, as that is never taken. Temporary CPU and pins that end are left out, and
+// minimums for certain hours count with their mean.
 func Sizes(s Sized) (current, recommended size.Size) {
 	r, ok := s.(*tidemarkv1.Recommendation)
 	if ok {
-		s = model.ForSavings(r)
+		s = withMeans(model.ForSavings(r))
 	}
 	current = model.SizeFromAPI(s.GetCurrent())
 	recommended = fill(model.SizeFromAPI(s.GetRecommended()), current)
@@ -75,6 +78,17 @@ func Sizes(s Sized) (current, recommended size.Size) {
 		recommended.MemoryBytes = current.MemoryBytes
 	}
 	return current, recommended
+}
+
+// withMeans returns a recommendation that has the means over a week as its sizes, if plans make those come and go.
+func withMeans(r *tidemarkv1.Recommendation) *tidemarkv1.Recommendation {
+	planned := r.GetPlanned()
+	if planned == nil {
+		return r
+	}
+	r = proto.CloneOf(r)
+	r.Current, r.Recommended, r.Planned = planned.GetMeanCurrent(), planned.GetMeanRecommended(), nil
+	return r
 }
 
 // Estimate is like Sizes, but it returns the provisional size of a new service in place of the recommended one.

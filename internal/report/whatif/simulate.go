@@ -38,6 +38,7 @@ type Tables interface {
 // ReadFork adds usage and signals to the sizes of a service. It forks them at the start of the period, or after the first day of usage.
 // The window is how far the policies look back.
 func ReadFork(ctx context.Context, tables Tables, service string, h recommender.History, period, window time.Duration) (fork backtest.Fork, err error) {
+	h.Signals, h.NearLimit = nil, nil // Those of a decision are thinned out, and a score counts each one.
 	at := h.Now.Add(-period).Truncate(recommender.SlotLength)
 	if h.Usage, err = tables.Slots(ctx, service, at.Add(-window), h.Now); err != nil {
 		return fork, err

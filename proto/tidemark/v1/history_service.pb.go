@@ -24,6 +24,67 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// Author says who has made a change.
+type Author int32
+
+const (
+	// Nothing tells, as for a scale-down that no target explains, or for the replicas of an autoscaler.
+	Author_AUTHOR_UNSPECIFIED Author = 0
+	// A person or their tools chose the size, or took it back with an undo.
+	Author_AUTHOR_PERSON Author = 1
+	// The change follows a recommendation, whoever has applied that.
+	Author_AUTHOR_TIDEMARK Author = 2
+	// A pin or a minimum for certain hours has begun or ended.
+	Author_AUTHOR_PLAN Author = 3
+	// New pods fell back to an earlier size, which nobody chose.
+	Author_AUTHOR_TEMPLATE Author = 4
+)
+
+// Enum value maps for Author.
+var (
+	Author_name = map[int32]string{
+		0: "AUTHOR_UNSPECIFIED",
+		1: "AUTHOR_PERSON",
+		2: "AUTHOR_TIDEMARK",
+		3: "AUTHOR_PLAN",
+		4: "AUTHOR_TEMPLATE",
+	}
+	Author_value = map[string]int32{
+		"AUTHOR_UNSPECIFIED": 0,
+		"AUTHOR_PERSON":      1,
+		"AUTHOR_TIDEMARK":    2,
+		"AUTHOR_PLAN":        3,
+		"AUTHOR_TEMPLATE":    4,
+	}
+)
+
+func (x Author) Enum() *Author {
+	p := new(Author)
+	*p = x
+	return p
+}
+
+func (x Author) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Author) Descriptor() protoreflect.EnumDescriptor {
+	return file_tidemark_v1_history_service_proto_enumTypes[0].Descriptor()
+}
+
+func (Author) Type() protoreflect.EnumType {
+	return &file_tidemark_v1_history_service_proto_enumTypes[0]
+}
+
+func (x Author) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Author.Descriptor instead.
+func (Author) EnumDescriptor() ([]byte, []int) {
+	return file_tidemark_v1_history_service_proto_rawDescGZIP(), []int{0}
+}
+
 // GetHistoryRequest asks for the history of a service.
 type GetHistoryRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
@@ -382,7 +443,11 @@ type SizePoint struct {
 	// Present if a part of the CPU was temporary: what the service would have had without it.
 	LastingCpu *Cpu `protobuf:"bytes,4,opt,name=lasting_cpu,json=lastingCpu,proto3" json:"lasting_cpu,omitempty"`
 	// Where the size came from, if its source could tell.
-	Origin        SizeOrigin `protobuf:"varint,5,opt,name=origin,proto3,enum=tidemark.v1.SizeOrigin" json:"origin,omitempty"`
+	Origin SizeOrigin `protobuf:"varint,5,opt,name=origin,proto3,enum=tidemark.v1.SizeOrigin" json:"origin,omitempty"`
+	// One entry for each resource that has changed with this size. Releases up to 0.4.0 leave it empty.
+	Changes []*ResourceChange `protobuf:"bytes,6,rep,name=changes,proto3" json:"changes,omitempty"`
+	// The revision of the recommendation that the change has followed, or 0.
+	Revision      int64 `protobuf:"varint,7,opt,name=revision,proto3" json:"revision,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -452,6 +517,83 @@ func (x *SizePoint) GetOrigin() SizeOrigin {
 	return SizeOrigin_SIZE_ORIGIN_UNSPECIFIED
 }
 
+func (x *SizePoint) GetChanges() []*ResourceChange {
+	if x != nil {
+		return x.Changes
+	}
+	return nil
+}
+
+func (x *SizePoint) GetRevision() int64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
+// ResourceChange says who has changed one resource, and why. Decisions and Undo go by the same author.
+type ResourceChange struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// "cpu", "memory" or "replicas".
+	Resource string `protobuf:"bytes,1,opt,name=resource,proto3" json:"resource,omitempty"`
+	Author   Author `protobuf:"varint,2,opt,name=author,proto3,enum=tidemark.v1.Author" json:"author,omitempty"`
+	// The code of the reason that was stored with the target. Empty if the change has followed none.
+	Cause         string `protobuf:"bytes,3,opt,name=cause,proto3" json:"cause,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ResourceChange) Reset() {
+	*x = ResourceChange{}
+	mi := &file_tidemark_v1_history_service_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ResourceChange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ResourceChange) ProtoMessage() {}
+
+func (x *ResourceChange) ProtoReflect() protoreflect.Message {
+	mi := &file_tidemark_v1_history_service_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ResourceChange.ProtoReflect.Descriptor instead.
+func (*ResourceChange) Descriptor() ([]byte, []int) {
+	return file_tidemark_v1_history_service_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *ResourceChange) GetResource() string {
+	if x != nil {
+		return x.Resource
+	}
+	return ""
+}
+
+func (x *ResourceChange) GetAuthor() Author {
+	if x != nil {
+		return x.Author
+	}
+	return Author_AUTHOR_UNSPECIFIED
+}
+
+func (x *ResourceChange) GetCause() string {
+	if x != nil {
+		return x.Cause
+	}
+	return ""
+}
+
 // PastRecommendation is a revision of a Recommendation.
 type PastRecommendation struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
@@ -473,7 +615,7 @@ type PastRecommendation struct {
 
 func (x *PastRecommendation) Reset() {
 	*x = PastRecommendation{}
-	mi := &file_tidemark_v1_history_service_proto_msgTypes[5]
+	mi := &file_tidemark_v1_history_service_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -485,7 +627,7 @@ func (x *PastRecommendation) String() string {
 func (*PastRecommendation) ProtoMessage() {}
 
 func (x *PastRecommendation) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_history_service_proto_msgTypes[5]
+	mi := &file_tidemark_v1_history_service_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -498,7 +640,7 @@ func (x *PastRecommendation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PastRecommendation.ProtoReflect.Descriptor instead.
 func (*PastRecommendation) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_history_service_proto_rawDescGZIP(), []int{5}
+	return file_tidemark_v1_history_service_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *PastRecommendation) GetService() string {
@@ -581,7 +723,7 @@ type Signal struct {
 
 func (x *Signal) Reset() {
 	*x = Signal{}
-	mi := &file_tidemark_v1_history_service_proto_msgTypes[6]
+	mi := &file_tidemark_v1_history_service_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -593,7 +735,7 @@ func (x *Signal) String() string {
 func (*Signal) ProtoMessage() {}
 
 func (x *Signal) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_history_service_proto_msgTypes[6]
+	mi := &file_tidemark_v1_history_service_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -606,7 +748,7 @@ func (x *Signal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Signal.ProtoReflect.Descriptor instead.
 func (*Signal) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_history_service_proto_rawDescGZIP(), []int{6}
+	return file_tidemark_v1_history_service_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Signal) GetSignalTime() *timestamppb.Timestamp {
@@ -655,7 +797,7 @@ type ListChangesRequest struct {
 
 func (x *ListChangesRequest) Reset() {
 	*x = ListChangesRequest{}
-	mi := &file_tidemark_v1_history_service_proto_msgTypes[7]
+	mi := &file_tidemark_v1_history_service_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -667,7 +809,7 @@ func (x *ListChangesRequest) String() string {
 func (*ListChangesRequest) ProtoMessage() {}
 
 func (x *ListChangesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_history_service_proto_msgTypes[7]
+	mi := &file_tidemark_v1_history_service_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -680,7 +822,7 @@ func (x *ListChangesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListChangesRequest.ProtoReflect.Descriptor instead.
 func (*ListChangesRequest) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_history_service_proto_rawDescGZIP(), []int{7}
+	return file_tidemark_v1_history_service_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ListChangesRequest) GetPageSize() int32 {
@@ -703,7 +845,7 @@ type ListChangesResponse struct {
 
 func (x *ListChangesResponse) Reset() {
 	*x = ListChangesResponse{}
-	mi := &file_tidemark_v1_history_service_proto_msgTypes[8]
+	mi := &file_tidemark_v1_history_service_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -715,7 +857,7 @@ func (x *ListChangesResponse) String() string {
 func (*ListChangesResponse) ProtoMessage() {}
 
 func (x *ListChangesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_history_service_proto_msgTypes[8]
+	mi := &file_tidemark_v1_history_service_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -728,7 +870,7 @@ func (x *ListChangesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListChangesResponse.ProtoReflect.Descriptor instead.
 func (*ListChangesResponse) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_history_service_proto_rawDescGZIP(), []int{8}
+	return file_tidemark_v1_history_service_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ListChangesResponse) GetChanges() []*PastRecommendation {
@@ -741,6 +883,211 @@ func (x *ListChangesResponse) GetChanges() []*PastRecommendation {
 func (x *ListChangesResponse) GetApplied() []*PastRecommendation {
 	if x != nil {
 		return x.Applied
+	}
+	return nil
+}
+
+// ListResizesRequest selects changes of size.
+type ListResizesRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// A pattern such as "shop/*", or a service. Default: all services of the token. Services that have been deleted are left out.
+	Services string `protobuf:"bytes,1,opt,name=services,proto3" json:"services,omitempty"`
+	// How far to look back from now: from a minute to 8 days. Default: an hour.
+	Period *durationpb.Duration `protobuf:"bytes,2,opt,name=period,proto3" json:"period,omitempty"`
+	// The most changes to return. Default: 200. Maximum: 1,000.
+	MaxResizes    int32 `protobuf:"varint,3,opt,name=max_resizes,json=maxResizes,proto3" json:"max_resizes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListResizesRequest) Reset() {
+	*x = ListResizesRequest{}
+	mi := &file_tidemark_v1_history_service_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListResizesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListResizesRequest) ProtoMessage() {}
+
+func (x *ListResizesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_tidemark_v1_history_service_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListResizesRequest.ProtoReflect.Descriptor instead.
+func (*ListResizesRequest) Descriptor() ([]byte, []int) {
+	return file_tidemark_v1_history_service_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *ListResizesRequest) GetServices() string {
+	if x != nil {
+		return x.Services
+	}
+	return ""
+}
+
+func (x *ListResizesRequest) GetPeriod() *durationpb.Duration {
+	if x != nil {
+		return x.Period
+	}
+	return nil
+}
+
+func (x *ListResizesRequest) GetMaxResizes() int32 {
+	if x != nil {
+		return x.MaxResizes
+	}
+	return 0
+}
+
+// ListResizesResponse lists the newest changes of size.
+type ListResizesResponse struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Resizes []*Resize              `protobuf:"bytes,1,rep,name=resizes,proto3" json:"resizes,omitempty"`
+	// All changes in the period, and the services that have had one.
+	TotalResizes  int32                  `protobuf:"varint,2,opt,name=total_resizes,json=totalResizes,proto3" json:"total_resizes,omitempty"`
+	TotalServices int32                  `protobuf:"varint,3,opt,name=total_services,json=totalServices,proto3" json:"total_services,omitempty"`
+	StartTime     *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=start_time,json=startTime,proto3" json:"start_time,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListResizesResponse) Reset() {
+	*x = ListResizesResponse{}
+	mi := &file_tidemark_v1_history_service_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListResizesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListResizesResponse) ProtoMessage() {}
+
+func (x *ListResizesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_tidemark_v1_history_service_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListResizesResponse.ProtoReflect.Descriptor instead.
+func (*ListResizesResponse) Descriptor() ([]byte, []int) {
+	return file_tidemark_v1_history_service_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *ListResizesResponse) GetResizes() []*Resize {
+	if x != nil {
+		return x.Resizes
+	}
+	return nil
+}
+
+func (x *ListResizesResponse) GetTotalResizes() int32 {
+	if x != nil {
+		return x.TotalResizes
+	}
+	return 0
+}
+
+func (x *ListResizesResponse) GetTotalServices() int32 {
+	if x != nil {
+		return x.TotalServices
+	}
+	return 0
+}
+
+func (x *ListResizesResponse) GetStartTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.StartTime
+	}
+	return nil
+}
+
+// Resize is one change of size.
+type Resize struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Service string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
+	Before  *SizePoint             `protobuf:"bytes,2,opt,name=before,proto3" json:"before,omitempty"`
+	// It has the time and the authors of the change.
+	After *SizePoint `protobuf:"bytes,3,opt,name=after,proto3" json:"after,omitempty"`
+	// Those of the recommendation that the change has followed, if any.
+	Reasons       []*Reason `protobuf:"bytes,4,rep,name=reasons,proto3" json:"reasons,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Resize) Reset() {
+	*x = Resize{}
+	mi := &file_tidemark_v1_history_service_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Resize) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Resize) ProtoMessage() {}
+
+func (x *Resize) ProtoReflect() protoreflect.Message {
+	mi := &file_tidemark_v1_history_service_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Resize.ProtoReflect.Descriptor instead.
+func (*Resize) Descriptor() ([]byte, []int) {
+	return file_tidemark_v1_history_service_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *Resize) GetService() string {
+	if x != nil {
+		return x.Service
+	}
+	return ""
+}
+
+func (x *Resize) GetBefore() *SizePoint {
+	if x != nil {
+		return x.Before
+	}
+	return nil
+}
+
+func (x *Resize) GetAfter() *SizePoint {
+	if x != nil {
+		return x.After
+	}
+	return nil
+}
+
+func (x *Resize) GetReasons() []*Reason {
+	if x != nil {
+		return x.Reasons
 	}
 	return nil
 }
@@ -764,7 +1111,7 @@ type SimulateRequest struct {
 
 func (x *SimulateRequest) Reset() {
 	*x = SimulateRequest{}
-	mi := &file_tidemark_v1_history_service_proto_msgTypes[9]
+	mi := &file_tidemark_v1_history_service_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -776,7 +1123,7 @@ func (x *SimulateRequest) String() string {
 func (*SimulateRequest) ProtoMessage() {}
 
 func (x *SimulateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_history_service_proto_msgTypes[9]
+	mi := &file_tidemark_v1_history_service_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -789,7 +1136,7 @@ func (x *SimulateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SimulateRequest.ProtoReflect.Descriptor instead.
 func (*SimulateRequest) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_history_service_proto_rawDescGZIP(), []int{9}
+	return file_tidemark_v1_history_service_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *SimulateRequest) GetService() string {
@@ -869,7 +1216,7 @@ type SimulateResponse struct {
 
 func (x *SimulateResponse) Reset() {
 	*x = SimulateResponse{}
-	mi := &file_tidemark_v1_history_service_proto_msgTypes[10]
+	mi := &file_tidemark_v1_history_service_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -881,7 +1228,7 @@ func (x *SimulateResponse) String() string {
 func (*SimulateResponse) ProtoMessage() {}
 
 func (x *SimulateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_history_service_proto_msgTypes[10]
+	mi := &file_tidemark_v1_history_service_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -894,7 +1241,7 @@ func (x *SimulateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SimulateResponse.ProtoReflect.Descriptor instead.
 func (*SimulateResponse) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_history_service_proto_rawDescGZIP(), []int{10}
+	return file_tidemark_v1_history_service_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *SimulateResponse) GetSizes() []*SizePoint {
@@ -957,7 +1304,7 @@ type Score struct {
 
 func (x *Score) Reset() {
 	*x = Score{}
-	mi := &file_tidemark_v1_history_service_proto_msgTypes[11]
+	mi := &file_tidemark_v1_history_service_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -969,7 +1316,7 @@ func (x *Score) String() string {
 func (*Score) ProtoMessage() {}
 
 func (x *Score) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_history_service_proto_msgTypes[11]
+	mi := &file_tidemark_v1_history_service_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -982,7 +1329,7 @@ func (x *Score) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Score.ProtoReflect.Descriptor instead.
 func (*Score) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_history_service_proto_rawDescGZIP(), []int{11}
+	return file_tidemark_v1_history_service_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Score) GetCpuIdleShare() float64 {
@@ -1070,7 +1417,7 @@ const file_tidemark_v1_history_service_proto_rawDesc = "" +
 	"\vchange_time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"changeTime\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
-	"\x05bytes\x18\x03 \x01(\x03R\x05bytes\"\x80\x02\n" +
+	"\x05bytes\x18\x03 \x01(\x03R\x05bytes\"\xd3\x02\n" +
 	"\tSizePoint\x12;\n" +
 	"\vchange_time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"changeTime\x12%\n" +
@@ -1078,7 +1425,13 @@ const file_tidemark_v1_history_service_proto_rawDesc = "" +
 	"\x06limits\x18\x03 \x01(\v2\x13.tidemark.v1.LimitsR\x06limits\x121\n" +
 	"\vlasting_cpu\x18\x04 \x01(\v2\x10.tidemark.v1.CpuR\n" +
 	"lastingCpu\x12/\n" +
-	"\x06origin\x18\x05 \x01(\x0e2\x17.tidemark.v1.SizeOriginR\x06origin\"\xc1\x03\n" +
+	"\x06origin\x18\x05 \x01(\x0e2\x17.tidemark.v1.SizeOriginR\x06origin\x125\n" +
+	"\achanges\x18\x06 \x03(\v2\x1b.tidemark.v1.ResourceChangeR\achanges\x12\x1a\n" +
+	"\brevision\x18\a \x01(\x03R\brevision\"o\n" +
+	"\x0eResourceChange\x12\x1a\n" +
+	"\bresource\x18\x01 \x01(\tR\bresource\x12+\n" +
+	"\x06author\x18\x02 \x01(\x0e2\x13.tidemark.v1.AuthorR\x06author\x12\x14\n" +
+	"\x05cause\x18\x03 \x01(\tR\x05cause\"\xc1\x03\n" +
 	"\x12PastRecommendation\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x03R\brevision\x12;\n" +
@@ -1103,7 +1456,24 @@ const file_tidemark_v1_history_service_proto_rawDesc = "" +
 	"\tpage_size\x18\x01 \x01(\x05B\a\xbaH\x04\x1a\x02(\x00R\bpageSize\"\x8b\x01\n" +
 	"\x13ListChangesResponse\x129\n" +
 	"\achanges\x18\x01 \x03(\v2\x1f.tidemark.v1.PastRecommendationR\achanges\x129\n" +
-	"\aapplied\x18\x02 \x03(\v2\x1f.tidemark.v1.PastRecommendationR\aapplied\"\xdc\x01\n" +
+	"\aapplied\x18\x02 \x03(\v2\x1f.tidemark.v1.PastRecommendationR\aapplied\"\xa9\x01\n" +
+	"\x12ListResizesRequest\x12$\n" +
+	"\bservices\x18\x01 \x01(\tB\b\xbaH\x05r\x03\x18\xfd\x01R\bservices\x12C\n" +
+	"\x06period\x18\x02 \x01(\v2\x19.google.protobuf.DurationB\x10\xbaH\r\xaa\x01\n" +
+	"\"\x04\b\x80\x98*2\x02\b<R\x06period\x12(\n" +
+	"\vmax_resizes\x18\x03 \x01(\x05B\a\xbaH\x04\x1a\x02(\x00R\n" +
+	"maxResizes\"\xcb\x01\n" +
+	"\x13ListResizesResponse\x12-\n" +
+	"\aresizes\x18\x01 \x03(\v2\x13.tidemark.v1.ResizeR\aresizes\x12#\n" +
+	"\rtotal_resizes\x18\x02 \x01(\x05R\ftotalResizes\x12%\n" +
+	"\x0etotal_services\x18\x03 \x01(\x05R\rtotalServices\x129\n" +
+	"\n" +
+	"start_time\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\tstartTime\"\xaf\x01\n" +
+	"\x06Resize\x12\x18\n" +
+	"\aservice\x18\x01 \x01(\tR\aservice\x12.\n" +
+	"\x06before\x18\x02 \x01(\v2\x16.tidemark.v1.SizePointR\x06before\x12,\n" +
+	"\x05after\x18\x03 \x01(\v2\x16.tidemark.v1.SizePointR\x05after\x12-\n" +
+	"\areasons\x18\x04 \x03(\v2\x13.tidemark.v1.ReasonR\areasons\"\xdc\x01\n" +
 	"\x0fSimulateRequest\x12$\n" +
 	"\aservice\x18\x01 \x01(\tB\n" +
 	"\xbaH\ar\x05\x10\x01\x18\xfd\x01R\aservice\x12#\n" +
@@ -1131,11 +1501,18 @@ const file_tidemark_v1_history_service_proto_rawDesc = "" +
 	"\x0f_cpu_idle_shareB\x14\n" +
 	"\x12_memory_idle_shareB\x1c\n" +
 	"\x1a_cpu_short_minutes_per_dayB\x1f\n" +
-	"\x1d_memory_short_minutes_per_day2\x89\x02\n" +
+	"\x1d_memory_short_minutes_per_day*n\n" +
+	"\x06Author\x12\x16\n" +
+	"\x12AUTHOR_UNSPECIFIED\x10\x00\x12\x11\n" +
+	"\rAUTHOR_PERSON\x10\x01\x12\x13\n" +
+	"\x0fAUTHOR_TIDEMARK\x10\x02\x12\x0f\n" +
+	"\vAUTHOR_PLAN\x10\x03\x12\x13\n" +
+	"\x0fAUTHOR_TEMPLATE\x10\x042\xe0\x02\n" +
 	"\x0eHistoryService\x12R\n" +
 	"\n" +
 	"GetHistory\x12\x1e.tidemark.v1.GetHistoryRequest\x1a\x1f.tidemark.v1.GetHistoryResponse\"\x03\x90\x02\x01\x12U\n" +
-	"\vListChanges\x12\x1f.tidemark.v1.ListChangesRequest\x1a .tidemark.v1.ListChangesResponse\"\x03\x90\x02\x01\x12L\n" +
+	"\vListChanges\x12\x1f.tidemark.v1.ListChangesRequest\x1a .tidemark.v1.ListChangesResponse\"\x03\x90\x02\x01\x12U\n" +
+	"\vListResizes\x12\x1f.tidemark.v1.ListResizesRequest\x1a .tidemark.v1.ListResizesResponse\"\x03\x90\x02\x01\x12L\n" +
 	"\bSimulate\x12\x1c.tidemark.v1.SimulateRequest\x1a\x1d.tidemark.v1.SimulateResponse\"\x03\x90\x02\x01B\xb6\x01\n" +
 	"\x0fcom.tidemark.v1B\x13HistoryServiceProtoP\x01ZAgithub.com/tidemark-project/tidemark/proto/tidemark/v1;tidemarkv1\xa2\x02\x03TXX\xaa\x02\vTidemark.V1\xca\x02\vTidemark\\V1\xe2\x02\x17Tidemark\\V1\\GPBMetadata\xea\x02\fTidemark::V1b\x06proto3"
 
@@ -1151,78 +1528,94 @@ func file_tidemark_v1_history_service_proto_rawDescGZIP() []byte {
 	return file_tidemark_v1_history_service_proto_rawDescData
 }
 
-var file_tidemark_v1_history_service_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
+var file_tidemark_v1_history_service_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_tidemark_v1_history_service_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
 var file_tidemark_v1_history_service_proto_goTypes = []any{
-	(*GetHistoryRequest)(nil),     // 0: tidemark.v1.GetHistoryRequest
-	(*GetHistoryResponse)(nil),    // 1: tidemark.v1.GetHistoryResponse
-	(*UsagePoint)(nil),            // 2: tidemark.v1.UsagePoint
-	(*SettingPoint)(nil),          // 3: tidemark.v1.SettingPoint
-	(*SizePoint)(nil),             // 4: tidemark.v1.SizePoint
-	(*PastRecommendation)(nil),    // 5: tidemark.v1.PastRecommendation
-	(*Signal)(nil),                // 6: tidemark.v1.Signal
-	(*ListChangesRequest)(nil),    // 7: tidemark.v1.ListChangesRequest
-	(*ListChangesResponse)(nil),   // 8: tidemark.v1.ListChangesResponse
-	(*SimulateRequest)(nil),       // 9: tidemark.v1.SimulateRequest
-	(*SimulateResponse)(nil),      // 10: tidemark.v1.SimulateResponse
-	(*Score)(nil),                 // 11: tidemark.v1.Score
-	(*durationpb.Duration)(nil),   // 12: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil), // 13: google.protobuf.Timestamp
-	(*ScalingReport)(nil),         // 14: tidemark.v1.ScalingReport
-	(*Override)(nil),              // 15: tidemark.v1.Override
-	(*Size)(nil),                  // 16: tidemark.v1.Size
-	(*Limits)(nil),                // 17: tidemark.v1.Limits
-	(*Cpu)(nil),                   // 18: tidemark.v1.Cpu
-	(SizeOrigin)(0),               // 19: tidemark.v1.SizeOrigin
-	(*Reason)(nil),                // 20: tidemark.v1.Reason
-	(*LastingCpu)(nil),            // 21: tidemark.v1.LastingCpu
+	(Author)(0),                   // 0: tidemark.v1.Author
+	(*GetHistoryRequest)(nil),     // 1: tidemark.v1.GetHistoryRequest
+	(*GetHistoryResponse)(nil),    // 2: tidemark.v1.GetHistoryResponse
+	(*UsagePoint)(nil),            // 3: tidemark.v1.UsagePoint
+	(*SettingPoint)(nil),          // 4: tidemark.v1.SettingPoint
+	(*SizePoint)(nil),             // 5: tidemark.v1.SizePoint
+	(*ResourceChange)(nil),        // 6: tidemark.v1.ResourceChange
+	(*PastRecommendation)(nil),    // 7: tidemark.v1.PastRecommendation
+	(*Signal)(nil),                // 8: tidemark.v1.Signal
+	(*ListChangesRequest)(nil),    // 9: tidemark.v1.ListChangesRequest
+	(*ListChangesResponse)(nil),   // 10: tidemark.v1.ListChangesResponse
+	(*ListResizesRequest)(nil),    // 11: tidemark.v1.ListResizesRequest
+	(*ListResizesResponse)(nil),   // 12: tidemark.v1.ListResizesResponse
+	(*Resize)(nil),                // 13: tidemark.v1.Resize
+	(*SimulateRequest)(nil),       // 14: tidemark.v1.SimulateRequest
+	(*SimulateResponse)(nil),      // 15: tidemark.v1.SimulateResponse
+	(*Score)(nil),                 // 16: tidemark.v1.Score
+	(*durationpb.Duration)(nil),   // 17: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil), // 18: google.protobuf.Timestamp
+	(*ScalingReport)(nil),         // 19: tidemark.v1.ScalingReport
+	(*Override)(nil),              // 20: tidemark.v1.Override
+	(*Size)(nil),                  // 21: tidemark.v1.Size
+	(*Limits)(nil),                // 22: tidemark.v1.Limits
+	(*Cpu)(nil),                   // 23: tidemark.v1.Cpu
+	(SizeOrigin)(0),               // 24: tidemark.v1.SizeOrigin
+	(*Reason)(nil),                // 25: tidemark.v1.Reason
+	(*LastingCpu)(nil),            // 26: tidemark.v1.LastingCpu
 }
 var file_tidemark_v1_history_service_proto_depIdxs = []int32{
-	12, // 0: tidemark.v1.GetHistoryRequest.period:type_name -> google.protobuf.Duration
-	13, // 1: tidemark.v1.GetHistoryRequest.end_time:type_name -> google.protobuf.Timestamp
-	13, // 2: tidemark.v1.GetHistoryResponse.start_time:type_name -> google.protobuf.Timestamp
-	13, // 3: tidemark.v1.GetHistoryResponse.end_time:type_name -> google.protobuf.Timestamp
-	2,  // 4: tidemark.v1.GetHistoryResponse.usage:type_name -> tidemark.v1.UsagePoint
-	4,  // 5: tidemark.v1.GetHistoryResponse.sizes:type_name -> tidemark.v1.SizePoint
-	5,  // 6: tidemark.v1.GetHistoryResponse.recommendations:type_name -> tidemark.v1.PastRecommendation
-	6,  // 7: tidemark.v1.GetHistoryResponse.signals:type_name -> tidemark.v1.Signal
-	14, // 8: tidemark.v1.GetHistoryResponse.reports:type_name -> tidemark.v1.ScalingReport
-	3,  // 9: tidemark.v1.GetHistoryResponse.settings:type_name -> tidemark.v1.SettingPoint
-	15, // 10: tidemark.v1.GetHistoryResponse.overrides:type_name -> tidemark.v1.Override
-	13, // 11: tidemark.v1.UsagePoint.start_time:type_name -> google.protobuf.Timestamp
-	13, // 12: tidemark.v1.SettingPoint.change_time:type_name -> google.protobuf.Timestamp
-	13, // 13: tidemark.v1.SizePoint.change_time:type_name -> google.protobuf.Timestamp
-	16, // 14: tidemark.v1.SizePoint.size:type_name -> tidemark.v1.Size
-	17, // 15: tidemark.v1.SizePoint.limits:type_name -> tidemark.v1.Limits
-	18, // 16: tidemark.v1.SizePoint.lasting_cpu:type_name -> tidemark.v1.Cpu
-	19, // 17: tidemark.v1.SizePoint.origin:type_name -> tidemark.v1.SizeOrigin
-	13, // 18: tidemark.v1.PastRecommendation.change_time:type_name -> google.protobuf.Timestamp
-	16, // 19: tidemark.v1.PastRecommendation.current:type_name -> tidemark.v1.Size
-	16, // 20: tidemark.v1.PastRecommendation.recommended:type_name -> tidemark.v1.Size
-	16, // 21: tidemark.v1.PastRecommendation.target:type_name -> tidemark.v1.Size
-	20, // 22: tidemark.v1.PastRecommendation.reasons:type_name -> tidemark.v1.Reason
-	17, // 23: tidemark.v1.PastRecommendation.recommended_limits:type_name -> tidemark.v1.Limits
-	21, // 24: tidemark.v1.PastRecommendation.lasting_cpu:type_name -> tidemark.v1.LastingCpu
-	13, // 25: tidemark.v1.Signal.signal_time:type_name -> google.protobuf.Timestamp
-	5,  // 26: tidemark.v1.ListChangesResponse.changes:type_name -> tidemark.v1.PastRecommendation
-	5,  // 27: tidemark.v1.ListChangesResponse.applied:type_name -> tidemark.v1.PastRecommendation
-	12, // 28: tidemark.v1.SimulateRequest.period:type_name -> google.protobuf.Duration
-	4,  // 29: tidemark.v1.SimulateResponse.sizes:type_name -> tidemark.v1.SizePoint
-	13, // 30: tidemark.v1.SimulateResponse.start_time:type_name -> google.protobuf.Timestamp
-	13, // 31: tidemark.v1.SimulateResponse.end_time:type_name -> google.protobuf.Timestamp
-	11, // 32: tidemark.v1.SimulateResponse.simulated:type_name -> tidemark.v1.Score
-	11, // 33: tidemark.v1.SimulateResponse.baseline:type_name -> tidemark.v1.Score
-	11, // 34: tidemark.v1.SimulateResponse.actual:type_name -> tidemark.v1.Score
-	0,  // 35: tidemark.v1.HistoryService.GetHistory:input_type -> tidemark.v1.GetHistoryRequest
-	7,  // 36: tidemark.v1.HistoryService.ListChanges:input_type -> tidemark.v1.ListChangesRequest
-	9,  // 37: tidemark.v1.HistoryService.Simulate:input_type -> tidemark.v1.SimulateRequest
-	1,  // 38: tidemark.v1.HistoryService.GetHistory:output_type -> tidemark.v1.GetHistoryResponse
-	8,  // 39: tidemark.v1.HistoryService.ListChanges:output_type -> tidemark.v1.ListChangesResponse
-	10, // 40: tidemark.v1.HistoryService.Simulate:output_type -> tidemark.v1.SimulateResponse
-	38, // [38:41] is the sub-list for method output_type
-	35, // [35:38] is the sub-list for method input_type
-	35, // [35:35] is the sub-list for extension type_name
-	35, // [35:35] is the sub-list for extension extendee
-	0,  // [0:35] is the sub-list for field type_name
+	17, // 0: tidemark.v1.GetHistoryRequest.period:type_name -> google.protobuf.Duration
+	18, // 1: tidemark.v1.GetHistoryRequest.end_time:type_name -> google.protobuf.Timestamp
+	18, // 2: tidemark.v1.GetHistoryResponse.start_time:type_name -> google.protobuf.Timestamp
+	18, // 3: tidemark.v1.GetHistoryResponse.end_time:type_name -> google.protobuf.Timestamp
+	3,  // 4: tidemark.v1.GetHistoryResponse.usage:type_name -> tidemark.v1.UsagePoint
+	5,  // 5: tidemark.v1.GetHistoryResponse.sizes:type_name -> tidemark.v1.SizePoint
+	7,  // 6: tidemark.v1.GetHistoryResponse.recommendations:type_name -> tidemark.v1.PastRecommendation
+	8,  // 7: tidemark.v1.GetHistoryResponse.signals:type_name -> tidemark.v1.Signal
+	19, // 8: tidemark.v1.GetHistoryResponse.reports:type_name -> tidemark.v1.ScalingReport
+	4,  // 9: tidemark.v1.GetHistoryResponse.settings:type_name -> tidemark.v1.SettingPoint
+	20, // 10: tidemark.v1.GetHistoryResponse.overrides:type_name -> tidemark.v1.Override
+	18, // 11: tidemark.v1.UsagePoint.start_time:type_name -> google.protobuf.Timestamp
+	18, // 12: tidemark.v1.SettingPoint.change_time:type_name -> google.protobuf.Timestamp
+	18, // 13: tidemark.v1.SizePoint.change_time:type_name -> google.protobuf.Timestamp
+	21, // 14: tidemark.v1.SizePoint.size:type_name -> tidemark.v1.Size
+	22, // 15: tidemark.v1.SizePoint.limits:type_name -> tidemark.v1.Limits
+	23, // 16: tidemark.v1.SizePoint.lasting_cpu:type_name -> tidemark.v1.Cpu
+	24, // 17: tidemark.v1.SizePoint.origin:type_name -> tidemark.v1.SizeOrigin
+	6,  // 18: tidemark.v1.SizePoint.changes:type_name -> tidemark.v1.ResourceChange
+	0,  // 19: tidemark.v1.ResourceChange.author:type_name -> tidemark.v1.Author
+	18, // 20: tidemark.v1.PastRecommendation.change_time:type_name -> google.protobuf.Timestamp
+	21, // 21: tidemark.v1.PastRecommendation.current:type_name -> tidemark.v1.Size
+	21, // 22: tidemark.v1.PastRecommendation.recommended:type_name -> tidemark.v1.Size
+	21, // 23: tidemark.v1.PastRecommendation.target:type_name -> tidemark.v1.Size
+	25, // 24: tidemark.v1.PastRecommendation.reasons:type_name -> tidemark.v1.Reason
+	22, // 25: tidemark.v1.PastRecommendation.recommended_limits:type_name -> tidemark.v1.Limits
+	26, // 26: tidemark.v1.PastRecommendation.lasting_cpu:type_name -> tidemark.v1.LastingCpu
+	18, // 27: tidemark.v1.Signal.signal_time:type_name -> google.protobuf.Timestamp
+	7,  // 28: tidemark.v1.ListChangesResponse.changes:type_name -> tidemark.v1.PastRecommendation
+	7,  // 29: tidemark.v1.ListChangesResponse.applied:type_name -> tidemark.v1.PastRecommendation
+	17, // 30: tidemark.v1.ListResizesRequest.period:type_name -> google.protobuf.Duration
+	13, // 31: tidemark.v1.ListResizesResponse.resizes:type_name -> tidemark.v1.Resize
+	18, // 32: tidemark.v1.ListResizesResponse.start_time:type_name -> google.protobuf.Timestamp
+	5,  // 33: tidemark.v1.Resize.before:type_name -> tidemark.v1.SizePoint
+	5,  // 34: tidemark.v1.Resize.after:type_name -> tidemark.v1.SizePoint
+	25, // 35: tidemark.v1.Resize.reasons:type_name -> tidemark.v1.Reason
+	17, // 36: tidemark.v1.SimulateRequest.period:type_name -> google.protobuf.Duration
+	5,  // 37: tidemark.v1.SimulateResponse.sizes:type_name -> tidemark.v1.SizePoint
+	18, // 38: tidemark.v1.SimulateResponse.start_time:type_name -> google.protobuf.Timestamp
+	18, // 39: tidemark.v1.SimulateResponse.end_time:type_name -> google.protobuf.Timestamp
+	16, // 40: tidemark.v1.SimulateResponse.simulated:type_name -> tidemark.v1.Score
+	16, // 41: tidemark.v1.SimulateResponse.baseline:type_name -> tidemark.v1.Score
+	16, // 42: tidemark.v1.SimulateResponse.actual:type_name -> tidemark.v1.Score
+	1,  // 43: tidemark.v1.HistoryService.GetHistory:input_type -> tidemark.v1.GetHistoryRequest
+	9,  // 44: tidemark.v1.HistoryService.ListChanges:input_type -> tidemark.v1.ListChangesRequest
+	11, // 45: tidemark.v1.HistoryService.ListResizes:input_type -> tidemark.v1.ListResizesRequest
+	14, // 46: tidemark.v1.HistoryService.Simulate:input_type -> tidemark.v1.SimulateRequest
+	2,  // 47: tidemark.v1.HistoryService.GetHistory:output_type -> tidemark.v1.GetHistoryResponse
+	10, // 48: tidemark.v1.HistoryService.ListChanges:output_type -> tidemark.v1.ListChangesResponse
+	12, // 49: tidemark.v1.HistoryService.ListResizes:output_type -> tidemark.v1.ListResizesResponse
+	15, // 50: tidemark.v1.HistoryService.Simulate:output_type -> tidemark.v1.SimulateResponse
+	47, // [47:51] is the sub-list for method output_type
+	43, // [43:47] is the sub-list for method input_type
+	43, // [43:43] is the sub-list for extension type_name
+	43, // [43:43] is the sub-list for extension extendee
+	0,  // [0:43] is the sub-list for field type_name
 }
 
 func init() { file_tidemark_v1_history_service_proto_init() }
@@ -1234,23 +1627,24 @@ func file_tidemark_v1_history_service_proto_init() {
 	file_tidemark_v1_override_service_proto_init()
 	file_tidemark_v1_recommendation_proto_init()
 	file_tidemark_v1_history_service_proto_msgTypes[2].OneofWrappers = []any{}
-	file_tidemark_v1_history_service_proto_msgTypes[9].OneofWrappers = []any{
+	file_tidemark_v1_history_service_proto_msgTypes[13].OneofWrappers = []any{
 		(*SimulateRequest_Profile)(nil),
 		(*SimulateRequest_PolicyFile)(nil),
 	}
-	file_tidemark_v1_history_service_proto_msgTypes[11].OneofWrappers = []any{}
+	file_tidemark_v1_history_service_proto_msgTypes[15].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tidemark_v1_history_service_proto_rawDesc), len(file_tidemark_v1_history_service_proto_rawDesc)),
-			NumEnums:      0,
-			NumMessages:   12,
+			NumEnums:      1,
+			NumMessages:   16,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
 		GoTypes:           file_tidemark_v1_history_service_proto_goTypes,
 		DependencyIndexes: file_tidemark_v1_history_service_proto_depIdxs,
+		EnumInfos:         file_tidemark_v1_history_service_proto_enumTypes,
 		MessageInfos:      file_tidemark_v1_history_service_proto_msgTypes,
 	}.Build()
 	File_tidemark_v1_history_service_proto = out.File

@@ -430,7 +430,10 @@ type UndoRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Terms *OverrideTerms         `protobuf:"bytes,1,opt,name=terms,proto3" json:"terms,omitempty"`
 	// See PinRequest.
-	Force         bool `protobuf:"varint,2,opt,name=force,proto3" json:"force,omitempty"`
+	Force bool `protobuf:"varint,2,opt,name=force,proto3" json:"force,omitempty"`
+	// Take back all of Tidemark's changes since this time, which may be up to 8 days ago. Default: only its last change. With it, a service
+	// that needs more than it would get is left out and named in the warnings.
+	SinceTime     *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=since_time,json=sinceTime,proto3" json:"since_time,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -479,10 +482,19 @@ func (x *UndoRequest) GetForce() bool {
 	return false
 }
 
+func (x *UndoRequest) GetSinceTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.SinceTime
+	}
+	return nil
+}
+
 // UndoResponse says what the pins do.
 type UndoResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Result        *OverrideResult        `protobuf:"bytes,1,opt,name=result,proto3" json:"result,omitempty"`
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Result *OverrideResult        `protobuf:"bytes,1,opt,name=result,proto3" json:"result,omitempty"`
+	// As in the request. Releases up to 0.4.0 ignore that field, so check this one in a dry run first.
+	SinceTime     *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=since_time,json=sinceTime,proto3" json:"since_time,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -524,11 +536,19 @@ func (x *UndoResponse) GetResult() *OverrideResult {
 	return nil
 }
 
+func (x *UndoResponse) GetSinceTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.SinceTime
+	}
+	return nil
+}
+
 // ReleaseRequest selects the overrides to end.
 type ReleaseRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Selects the overrides of this service, or those that were made with this pattern. So "*" ends a hold of the fleet, and no pin of a
-	// single service. If that selects a hold, the pins stay until the next call.
+	// single service. If that selects a hold, the pins stay. For five minutes, they then end only with `all` or `id`, so that a call
+	// which is repeated does no harm.
 	Services string `protobuf:"bytes,1,opt,name=services,proto3" json:"services,omitempty"`
 	// Also selects the overrides of each service that the pattern matches.
 	All bool `protobuf:"varint,2,opt,name=all,proto3" json:"all,omitempty"`
@@ -666,13 +686,17 @@ type OverrideResult struct {
 	// The first 50 of those that were made or ended.
 	Overrides      []*Override `protobuf:"bytes,1,rep,name=overrides,proto3" json:"overrides,omitempty"`
 	TotalOverrides int32       `protobuf:"varint,2,opt,name=total_overrides,json=totalOverrides,proto3" json:"total_overrides,omitempty"`
-	// What happens to up to 50 of the services. For an override that begins later, this is what would happen if it began now.
+	// What happens to up to 50 of the services, first of all to those whose target changes. For an override that begins later, this is
+	// what would happen if it began now.
 	Effects       []*OverrideEffect `protobuf:"bytes,3,rep,name=effects,proto3" json:"effects,omitempty"`
 	TotalServices int32             `protobuf:"varint,4,opt,name=total_services,json=totalServices,proto3" json:"total_services,omitempty"`
 	// What stands against it for all services, such as a missing agent.
-	Warnings      []string `protobuf:"bytes,5,rep,name=warnings,proto3" json:"warnings,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Warnings []string `protobuf:"bytes,5,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	// For how many services the target changes, and for how many it does not. Release looks at no more than 1,000.
+	ChangedServices   int32 `protobuf:"varint,6,opt,name=changed_services,json=changedServices,proto3" json:"changed_services,omitempty"`
+	UnchangedServices int32 `protobuf:"varint,7,opt,name=unchanged_services,json=unchangedServices,proto3" json:"unchanged_services,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *OverrideResult) Reset() {
@@ -740,6 +764,20 @@ func (x *OverrideResult) GetWarnings() []string {
 	return nil
 }
 
+func (x *OverrideResult) GetChangedServices() int32 {
+	if x != nil {
+		return x.ChangedServices
+	}
+	return 0
+}
+
+func (x *OverrideResult) GetUnchangedServices() int32 {
+	if x != nil {
+		return x.UnchangedServices
+	}
+	return 0
+}
+
 // OverrideEffect is what happens to one service.
 type OverrideEffect struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
@@ -749,7 +787,9 @@ type OverrideEffect struct {
 	// Such as "memory goes from 2 GiB to 16 GiB".
 	Summary string `protobuf:"bytes,4,opt,name=summary,proto3" json:"summary,omitempty"`
 	// What stands against it, in sentences.
-	Obstacles     []string `protobuf:"bytes,5,rep,name=obstacles,proto3" json:"obstacles,omitempty"`
+	Obstacles []string `protobuf:"bytes,5,rep,name=obstacles,proto3" json:"obstacles,omitempty"`
+	// The service gets another size. Under a hold, a change is withdrawn.
+	Changes       bool `protobuf:"varint,6,opt,name=changes,proto3" json:"changes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -817,6 +857,13 @@ func (x *OverrideEffect) GetObstacles() []string {
 		return x.Obstacles
 	}
 	return nil
+}
+
+func (x *OverrideEffect) GetChanges() bool {
+	if x != nil {
+		return x.Changes
+	}
+	return false
 }
 
 // Override is a hold or a pin.
@@ -1202,12 +1249,16 @@ const file_tidemark_v1_override_service_proto_rawDesc = "" +
 	"\bat_least\x18\x04 \x01(\bR\aatLeast\x12\x14\n" +
 	"\x05force\x18\x05 \x01(\bR\x05force\"B\n" +
 	"\vPinResponse\x123\n" +
-	"\x06result\x18\x01 \x01(\v2\x1b.tidemark.v1.OverrideResultR\x06result\"]\n" +
+	"\x06result\x18\x01 \x01(\v2\x1b.tidemark.v1.OverrideResultR\x06result\"\x98\x01\n" +
 	"\vUndoRequest\x128\n" +
 	"\x05terms\x18\x01 \x01(\v2\x1a.tidemark.v1.OverrideTermsB\x06\xbaH\x03\xc8\x01\x01R\x05terms\x12\x14\n" +
-	"\x05force\x18\x02 \x01(\bR\x05force\"C\n" +
+	"\x05force\x18\x02 \x01(\bR\x05force\x129\n" +
+	"\n" +
+	"since_time\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\tsinceTime\"~\n" +
 	"\fUndoResponse\x123\n" +
-	"\x06result\x18\x01 \x01(\v2\x1b.tidemark.v1.OverrideResultR\x06result\"\xbf\x01\n" +
+	"\x06result\x18\x01 \x01(\v2\x1b.tidemark.v1.OverrideResultR\x06result\x129\n" +
+	"\n" +
+	"since_time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\tsinceTime\"\xbf\x01\n" +
 	"\x0eReleaseRequest\x12&\n" +
 	"\bservices\x18\x01 \x01(\tB\n" +
 	"\xbaH\ar\x05\x10\x01\x18\xfd\x01R\bservices\x12\x10\n" +
@@ -1217,19 +1268,22 @@ const file_tidemark_v1_override_service_proto_rawDesc = "" +
 	"\x06author\x18\x05 \x01(\tB\a\xbaH\x04r\x02\x18dR\x06author\x12\x17\n" +
 	"\adry_run\x18\x06 \x01(\bR\x06dryRun\"F\n" +
 	"\x0fReleaseResponse\x123\n" +
-	"\x06result\x18\x01 \x01(\v2\x1b.tidemark.v1.OverrideResultR\x06result\"\xe8\x01\n" +
+	"\x06result\x18\x01 \x01(\v2\x1b.tidemark.v1.OverrideResultR\x06result\"\xc2\x02\n" +
 	"\x0eOverrideResult\x123\n" +
 	"\toverrides\x18\x01 \x03(\v2\x15.tidemark.v1.OverrideR\toverrides\x12'\n" +
 	"\x0ftotal_overrides\x18\x02 \x01(\x05R\x0etotalOverrides\x125\n" +
 	"\aeffects\x18\x03 \x03(\v2\x1b.tidemark.v1.OverrideEffectR\aeffects\x12%\n" +
 	"\x0etotal_services\x18\x04 \x01(\x05R\rtotalServices\x12\x1a\n" +
-	"\bwarnings\x18\x05 \x03(\tR\bwarnings\"\xba\x01\n" +
+	"\bwarnings\x18\x05 \x03(\tR\bwarnings\x12)\n" +
+	"\x10changed_services\x18\x06 \x01(\x05R\x0fchangedServices\x12-\n" +
+	"\x12unchanged_services\x18\a \x01(\x05R\x11unchangedServices\"\xd4\x01\n" +
 	"\x0eOverrideEffect\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12+\n" +
 	"\acurrent\x18\x02 \x01(\v2\x11.tidemark.v1.SizeR\acurrent\x12)\n" +
 	"\x06target\x18\x03 \x01(\v2\x11.tidemark.v1.SizeR\x06target\x12\x18\n" +
 	"\asummary\x18\x04 \x01(\tR\asummary\x12\x1c\n" +
-	"\tobstacles\x18\x05 \x03(\tR\tobstacles\"\xf6\x03\n" +
+	"\tobstacles\x18\x05 \x03(\tR\tobstacles\x12\x18\n" +
+	"\achanges\x18\x06 \x01(\bR\achanges\"\xf6\x03\n" +
 	"\bOverride\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12-\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x19.tidemark.v1.OverrideKindR\x04kind\x12\x18\n" +
@@ -1320,36 +1374,38 @@ var file_tidemark_v1_override_service_proto_depIdxs = []int32{
 	18, // 6: tidemark.v1.PinRequest.size:type_name -> tidemark.v1.Size
 	10, // 7: tidemark.v1.PinResponse.result:type_name -> tidemark.v1.OverrideResult
 	1,  // 8: tidemark.v1.UndoRequest.terms:type_name -> tidemark.v1.OverrideTerms
-	10, // 9: tidemark.v1.UndoResponse.result:type_name -> tidemark.v1.OverrideResult
-	10, // 10: tidemark.v1.ReleaseResponse.result:type_name -> tidemark.v1.OverrideResult
-	12, // 11: tidemark.v1.OverrideResult.overrides:type_name -> tidemark.v1.Override
-	11, // 12: tidemark.v1.OverrideResult.effects:type_name -> tidemark.v1.OverrideEffect
-	18, // 13: tidemark.v1.OverrideEffect.current:type_name -> tidemark.v1.Size
-	18, // 14: tidemark.v1.OverrideEffect.target:type_name -> tidemark.v1.Size
-	0,  // 15: tidemark.v1.Override.kind:type_name -> tidemark.v1.OverrideKind
-	18, // 16: tidemark.v1.Override.size:type_name -> tidemark.v1.Size
-	19, // 17: tidemark.v1.Override.limits:type_name -> tidemark.v1.Limits
-	16, // 18: tidemark.v1.Override.start_time:type_name -> google.protobuf.Timestamp
-	16, // 19: tidemark.v1.Override.end_time:type_name -> google.protobuf.Timestamp
-	13, // 20: tidemark.v1.Override.created:type_name -> tidemark.v1.Signature
-	13, // 21: tidemark.v1.Override.released:type_name -> tidemark.v1.Signature
-	16, // 22: tidemark.v1.Signature.sign_time:type_name -> google.protobuf.Timestamp
-	12, // 23: tidemark.v1.ListOverridesResponse.overrides:type_name -> tidemark.v1.Override
-	2,  // 24: tidemark.v1.OverrideService.Hold:input_type -> tidemark.v1.HoldRequest
-	4,  // 25: tidemark.v1.OverrideService.Pin:input_type -> tidemark.v1.PinRequest
-	6,  // 26: tidemark.v1.OverrideService.Undo:input_type -> tidemark.v1.UndoRequest
-	8,  // 27: tidemark.v1.OverrideService.Release:input_type -> tidemark.v1.ReleaseRequest
-	14, // 28: tidemark.v1.OverrideService.ListOverrides:input_type -> tidemark.v1.ListOverridesRequest
-	3,  // 29: tidemark.v1.OverrideService.Hold:output_type -> tidemark.v1.HoldResponse
-	5,  // 30: tidemark.v1.OverrideService.Pin:output_type -> tidemark.v1.PinResponse
-	7,  // 31: tidemark.v1.OverrideService.Undo:output_type -> tidemark.v1.UndoResponse
-	9,  // 32: tidemark.v1.OverrideService.Release:output_type -> tidemark.v1.ReleaseResponse
-	15, // 33: tidemark.v1.OverrideService.ListOverrides:output_type -> tidemark.v1.ListOverridesResponse
-	29, // [29:34] is the sub-list for method output_type
-	24, // [24:29] is the sub-list for method input_type
-	24, // [24:24] is the sub-list for extension type_name
-	24, // [24:24] is the sub-list for extension extendee
-	0,  // [0:24] is the sub-list for field type_name
+	16, // 9: tidemark.v1.UndoRequest.since_time:type_name -> google.protobuf.Timestamp
+	10, // 10: tidemark.v1.UndoResponse.result:type_name -> tidemark.v1.OverrideResult
+	16, // 11: tidemark.v1.UndoResponse.since_time:type_name -> google.protobuf.Timestamp
+	10, // 12: tidemark.v1.ReleaseResponse.result:type_name -> tidemark.v1.OverrideResult
+	12, // 13: tidemark.v1.OverrideResult.overrides:type_name -> tidemark.v1.Override
+	11, // 14: tidemark.v1.OverrideResult.effects:type_name -> tidemark.v1.OverrideEffect
+	18, // 15: tidemark.v1.OverrideEffect.current:type_name -> tidemark.v1.Size
+	18, // 16: tidemark.v1.OverrideEffect.target:type_name -> tidemark.v1.Size
+	0,  // 17: tidemark.v1.Override.kind:type_name -> tidemark.v1.OverrideKind
+	18, // 18: tidemark.v1.Override.size:type_name -> tidemark.v1.Size
+	19, // 19: tidemark.v1.Override.limits:type_name -> tidemark.v1.Limits
+	16, // 20: tidemark.v1.Override.start_time:type_name -> google.protobuf.Timestamp
+	16, // 21: tidemark.v1.Override.end_time:type_name -> google.protobuf.Timestamp
+	13, // 22: tidemark.v1.Override.created:type_name -> tidemark.v1.Signature
+	13, // 23: tidemark.v1.Override.released:type_name -> tidemark.v1.Signature
+	16, // 24: tidemark.v1.Signature.sign_time:type_name -> google.protobuf.Timestamp
+	12, // 25: tidemark.v1.ListOverridesResponse.overrides:type_name -> tidemark.v1.Override
+	2,  // 26: tidemark.v1.OverrideService.Hold:input_type -> tidemark.v1.HoldRequest
+	4,  // 27: tidemark.v1.OverrideService.Pin:input_type -> tidemark.v1.PinRequest
+	6,  // 28: tidemark.v1.OverrideService.Undo:input_type -> tidemark.v1.UndoRequest
+	8,  // 29: tidemark.v1.OverrideService.Release:input_type -> tidemark.v1.ReleaseRequest
+	14, // 30: tidemark.v1.OverrideService.ListOverrides:input_type -> tidemark.v1.ListOverridesRequest
+	3,  // 31: tidemark.v1.OverrideService.Hold:output_type -> tidemark.v1.HoldResponse
+	5,  // 32: tidemark.v1.OverrideService.Pin:output_type -> tidemark.v1.PinResponse
+	7,  // 33: tidemark.v1.OverrideService.Undo:output_type -> tidemark.v1.UndoResponse
+	9,  // 34: tidemark.v1.OverrideService.Release:output_type -> tidemark.v1.ReleaseResponse
+	15, // 35: tidemark.v1.OverrideService.ListOverrides:output_type -> tidemark.v1.ListOverridesResponse
+	31, // [31:36] is the sub-list for method output_type
+	26, // [26:31] is the sub-list for method input_type
+	26, // [26:26] is the sub-list for extension type_name
+	26, // [26:26] is the sub-list for extension extendee
+	0,  // [0:26] is the sub-list for field type_name
 }
 
 func init() { file_tidemark_v1_override_service_proto_init() }

@@ -42,7 +42,8 @@ type OverrideServiceClient interface {
 	Undo(ctx context.Context, in *UndoRequest, opts ...grpc.CallOption) (*UndoResponse, error)
 	// Release ends holds and pins, and cancels those that begin later.
 	Release(ctx context.Context, in *ReleaseRequest, opts ...grpc.CallOption) (*ReleaseResponse, error)
-	// ListOverrides lists the holds and pins that are in force or begin later, the newest first. It answers from memory.
+	// ListOverrides lists the holds and pins that are in force or begin later, the newest first. Only those that have ended are read
+	// from ClickHouse.
 	ListOverrides(ctx context.Context, in *ListOverridesRequest, opts ...grpc.CallOption) (*ListOverridesResponse, error)
 }
 
@@ -120,7 +121,8 @@ type OverrideServiceServer interface {
 	Undo(context.Context, *UndoRequest) (*UndoResponse, error)
 	// Release ends holds and pins, and cancels those that begin later.
 	Release(context.Context, *ReleaseRequest) (*ReleaseResponse, error)
-	// ListOverrides lists the holds and pins that are in force or begin later, the newest first. It answers from memory.
+	// ListOverrides lists the holds and pins that are in force or begin later, the newest first. Only those that have ended are read
+	// from ClickHouse.
 	ListOverrides(context.Context, *ListOverridesRequest) (*ListOverridesResponse, error)
 	mustEmbedUnimplementedOverrideServiceServer()
 }

@@ -541,8 +541,10 @@ type Recommendation struct {
 	MeanReplicas float64 `protobuf:"fixed64,31,opt,name=mean_replicas,json=meanReplicas,proto3" json:"mean_replicas,omitempty"`
 	// The policy asks to move a replica that still runs to another node, if it stays short on its own for ten minutes.
 	MovesWhenShort bool `protobuf:"varint,32,opt,name=moves_when_short,json=movesWhenShort,proto3" json:"moves_when_short,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Present if the policy has minimums for certain hours, or a pin with an end is in force.
+	Planned       *PlannedSizes `protobuf:"bytes,33,opt,name=planned,proto3" json:"planned,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Recommendation) Reset() {
@@ -799,6 +801,85 @@ func (x *Recommendation) GetMovesWhenShort() bool {
 	return false
 }
 
+func (x *Recommendation) GetPlanned() *PlannedSizes {
+	if x != nil {
+		return x.Planned
+	}
+	return nil
+}
+
+// PlannedSizes are the sizes of a service for what outlasts this minute. They do not depend on the time of day, and they have neither
+// temporary CPU nor a pin that ends.
+type PlannedSizes struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// What belongs in a manifest, in place of `recommended` or `partial`. It has the highest minimum of any hour.
+	Manifest       *Size   `protobuf:"bytes,1,opt,name=manifest,proto3" json:"manifest,omitempty"`
+	ManifestLimits *Limits `protobuf:"bytes,2,opt,name=manifest_limits,json=manifestLimits,proto3" json:"manifest_limits,omitempty"`
+	// The means over a week, which savings count.
+	MeanCurrent     *Size `protobuf:"bytes,3,opt,name=mean_current,json=meanCurrent,proto3" json:"mean_current,omitempty"`
+	MeanRecommended *Size `protobuf:"bytes,4,opt,name=mean_recommended,json=meanRecommended,proto3" json:"mean_recommended,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *PlannedSizes) Reset() {
+	*x = PlannedSizes{}
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PlannedSizes) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PlannedSizes) ProtoMessage() {}
+
+func (x *PlannedSizes) ProtoReflect() protoreflect.Message {
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PlannedSizes.ProtoReflect.Descriptor instead.
+func (*PlannedSizes) Descriptor() ([]byte, []int) {
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *PlannedSizes) GetManifest() *Size {
+	if x != nil {
+		return x.Manifest
+	}
+	return nil
+}
+
+func (x *PlannedSizes) GetManifestLimits() *Limits {
+	if x != nil {
+		return x.ManifestLimits
+	}
+	return nil
+}
+
+func (x *PlannedSizes) GetMeanCurrent() *Size {
+	if x != nil {
+		return x.MeanCurrent
+	}
+	return nil
+}
+
+func (x *PlannedSizes) GetMeanRecommended() *Size {
+	if x != nil {
+		return x.MeanRecommended
+	}
+	return nil
+}
+
 // The CPU of a recommendation without what the service gets only for a surge of load.
 type LastingCpu struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -812,7 +893,7 @@ type LastingCpu struct {
 
 func (x *LastingCpu) Reset() {
 	*x = LastingCpu{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[4]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -824,7 +905,7 @@ func (x *LastingCpu) String() string {
 func (*LastingCpu) ProtoMessage() {}
 
 func (x *LastingCpu) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[4]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -837,7 +918,7 @@ func (x *LastingCpu) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LastingCpu.ProtoReflect.Descriptor instead.
 func (*LastingCpu) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{4}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *LastingCpu) GetCurrent() *Cpu {
@@ -873,7 +954,7 @@ type Cpu struct {
 
 func (x *Cpu) Reset() {
 	*x = Cpu{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[5]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -885,7 +966,7 @@ func (x *Cpu) String() string {
 func (*Cpu) ProtoMessage() {}
 
 func (x *Cpu) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[5]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -898,7 +979,7 @@ func (x *Cpu) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cpu.ProtoReflect.Descriptor instead.
 func (*Cpu) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{5}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Cpu) GetRequestMillis() int32 {
@@ -930,7 +1011,7 @@ type StartupBoost struct {
 
 func (x *StartupBoost) Reset() {
 	*x = StartupBoost{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[6]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -942,7 +1023,7 @@ func (x *StartupBoost) String() string {
 func (*StartupBoost) ProtoMessage() {}
 
 func (x *StartupBoost) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[6]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -955,7 +1036,7 @@ func (x *StartupBoost) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartupBoost.ProtoReflect.Descriptor instead.
 func (*StartupBoost) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{6}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *StartupBoost) GetFactor() float64 {
@@ -996,7 +1077,7 @@ type Adjustment struct {
 
 func (x *Adjustment) Reset() {
 	*x = Adjustment{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[7]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1008,7 +1089,7 @@ func (x *Adjustment) String() string {
 func (*Adjustment) ProtoMessage() {}
 
 func (x *Adjustment) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[7]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1021,7 +1102,7 @@ func (x *Adjustment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Adjustment.ProtoReflect.Descriptor instead.
 func (*Adjustment) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{7}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Adjustment) GetResource() string {
@@ -1078,7 +1159,7 @@ type Floor struct {
 
 func (x *Floor) Reset() {
 	*x = Floor{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[8]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1090,7 +1171,7 @@ func (x *Floor) String() string {
 func (*Floor) ProtoMessage() {}
 
 func (x *Floor) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[8]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1103,7 +1184,7 @@ func (x *Floor) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Floor.ProtoReflect.Descriptor instead.
 func (*Floor) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{8}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Floor) GetResource() string {
@@ -1184,7 +1265,7 @@ type Group struct {
 
 func (x *Group) Reset() {
 	*x = Group{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[9]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1196,7 +1277,7 @@ func (x *Group) String() string {
 func (*Group) ProtoMessage() {}
 
 func (x *Group) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[9]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1209,7 +1290,7 @@ func (x *Group) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Group.ProtoReflect.Descriptor instead.
 func (*Group) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{9}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Group) GetName() string {
@@ -1274,7 +1355,7 @@ type Reason struct {
 
 func (x *Reason) Reset() {
 	*x = Reason{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[10]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1286,7 +1367,7 @@ func (x *Reason) String() string {
 func (*Reason) ProtoMessage() {}
 
 func (x *Reason) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[10]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1299,7 +1380,7 @@ func (x *Reason) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reason.ProtoReflect.Descriptor instead.
 func (*Reason) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{10}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Reason) GetCode() string {
@@ -1336,7 +1417,7 @@ type ScalingReport struct {
 
 func (x *ScalingReport) Reset() {
 	*x = ScalingReport{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[11]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1348,7 +1429,7 @@ func (x *ScalingReport) String() string {
 func (*ScalingReport) ProtoMessage() {}
 
 func (x *ScalingReport) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[11]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1361,7 +1442,7 @@ func (x *ScalingReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScalingReport.ProtoReflect.Descriptor instead.
 func (*ScalingReport) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{11}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ScalingReport) GetRevision() int64 {
@@ -1435,7 +1516,7 @@ type Step struct {
 
 func (x *Step) Reset() {
 	*x = Step{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[12]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1447,7 +1528,7 @@ func (x *Step) String() string {
 func (*Step) ProtoMessage() {}
 
 func (x *Step) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[12]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1460,7 +1541,7 @@ func (x *Step) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Step.ProtoReflect.Descriptor instead.
 func (*Step) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{12}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Step) GetName() string {
@@ -1503,7 +1584,7 @@ type StepLine struct {
 
 func (x *StepLine) Reset() {
 	*x = StepLine{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[13]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1515,7 +1596,7 @@ func (x *StepLine) String() string {
 func (*StepLine) ProtoMessage() {}
 
 func (x *StepLine) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[13]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1528,7 +1609,7 @@ func (x *StepLine) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepLine.ProtoReflect.Descriptor instead.
 func (*StepLine) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{13}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *StepLine) GetText() string {
@@ -1556,7 +1637,7 @@ type Value struct {
 
 func (x *Value) Reset() {
 	*x = Value{}
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[14]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1568,7 +1649,7 @@ func (x *Value) String() string {
 func (*Value) ProtoMessage() {}
 
 func (x *Value) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_recommendation_proto_msgTypes[14]
+	mi := &file_tidemark_v1_recommendation_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1581,7 +1662,7 @@ func (x *Value) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Value.ProtoReflect.Descriptor instead.
 func (*Value) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{14}
+	return file_tidemark_v1_recommendation_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Value) GetName() string {
@@ -1618,7 +1699,7 @@ const file_tidemark_v1_recommendation_proto_rawDesc = "" +
 	"\x04kind\x18\x03 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04name\x18\x04 \x01(\tR\x04name\x12\x1c\n" +
 	"\tcontainer\x18\x05 \x01(\tR\tcontainer\x12\x10\n" +
-	"\x03uid\x18\x06 \x01(\tR\x03uid\"\x9a\r\n" +
+	"\x03uid\x18\x06 \x01(\tR\x03uid\"\xcf\r\n" +
 	"\x0eRecommendation\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x03R\brevision\x12+\n" +
@@ -1655,11 +1736,17 @@ const file_tidemark_v1_recommendation_proto_rawDesc = "" +
 	"lastingCpu\x12>\n" +
 	"\rstartup_boost\x18\x1e \x01(\v2\x19.tidemark.v1.StartupBoostR\fstartupBoost\x12#\n" +
 	"\rmean_replicas\x18\x1f \x01(\x01R\fmeanReplicas\x12(\n" +
-	"\x10moves_when_short\x18  \x01(\bR\x0emovesWhenShort\x1a9\n" +
+	"\x10moves_when_short\x18  \x01(\bR\x0emovesWhenShort\x123\n" +
+	"\aplanned\x18! \x01(\v2\x19.tidemark.v1.PlannedSizesR\aplanned\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x11\n" +
-	"\x0f_sizes_replicas\"\x96\x01\n" +
+	"\x0f_sizes_replicas\"\xef\x01\n" +
+	"\fPlannedSizes\x12-\n" +
+	"\bmanifest\x18\x01 \x01(\v2\x11.tidemark.v1.SizeR\bmanifest\x12<\n" +
+	"\x0fmanifest_limits\x18\x02 \x01(\v2\x13.tidemark.v1.LimitsR\x0emanifestLimits\x124\n" +
+	"\fmean_current\x18\x03 \x01(\v2\x11.tidemark.v1.SizeR\vmeanCurrent\x12<\n" +
+	"\x10mean_recommended\x18\x04 \x01(\v2\x11.tidemark.v1.SizeR\x0fmeanRecommended\"\x96\x01\n" +
 	"\n" +
 	"LastingCpu\x12*\n" +
 	"\acurrent\x18\x01 \x01(\v2\x10.tidemark.v1.CpuR\acurrent\x122\n" +
@@ -1764,7 +1851,7 @@ func file_tidemark_v1_recommendation_proto_rawDescGZIP() []byte {
 }
 
 var file_tidemark_v1_recommendation_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_tidemark_v1_recommendation_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
+var file_tidemark_v1_recommendation_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
 var file_tidemark_v1_recommendation_proto_goTypes = []any{
 	(RecommendationState)(0),      // 0: tidemark.v1.RecommendationState
 	(Disruption)(0),               // 1: tidemark.v1.Disruption
@@ -1774,20 +1861,21 @@ var file_tidemark_v1_recommendation_proto_goTypes = []any{
 	(*Limits)(nil),                // 5: tidemark.v1.Limits
 	(*Workload)(nil),              // 6: tidemark.v1.Workload
 	(*Recommendation)(nil),        // 7: tidemark.v1.Recommendation
-	(*LastingCpu)(nil),            // 8: tidemark.v1.LastingCpu
-	(*Cpu)(nil),                   // 9: tidemark.v1.Cpu
-	(*StartupBoost)(nil),          // 10: tidemark.v1.StartupBoost
-	(*Adjustment)(nil),            // 11: tidemark.v1.Adjustment
-	(*Floor)(nil),                 // 12: tidemark.v1.Floor
-	(*Group)(nil),                 // 13: tidemark.v1.Group
-	(*Reason)(nil),                // 14: tidemark.v1.Reason
-	(*ScalingReport)(nil),         // 15: tidemark.v1.ScalingReport
-	(*Step)(nil),                  // 16: tidemark.v1.Step
-	(*StepLine)(nil),              // 17: tidemark.v1.StepLine
-	(*Value)(nil),                 // 18: tidemark.v1.Value
-	nil,                           // 19: tidemark.v1.Recommendation.LabelsEntry
-	(*timestamppb.Timestamp)(nil), // 20: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 21: google.protobuf.Duration
+	(*PlannedSizes)(nil),          // 8: tidemark.v1.PlannedSizes
+	(*LastingCpu)(nil),            // 9: tidemark.v1.LastingCpu
+	(*Cpu)(nil),                   // 10: tidemark.v1.Cpu
+	(*StartupBoost)(nil),          // 11: tidemark.v1.StartupBoost
+	(*Adjustment)(nil),            // 12: tidemark.v1.Adjustment
+	(*Floor)(nil),                 // 13: tidemark.v1.Floor
+	(*Group)(nil),                 // 14: tidemark.v1.Group
+	(*Reason)(nil),                // 15: tidemark.v1.Reason
+	(*ScalingReport)(nil),         // 16: tidemark.v1.ScalingReport
+	(*Step)(nil),                  // 17: tidemark.v1.Step
+	(*StepLine)(nil),              // 18: tidemark.v1.StepLine
+	(*Value)(nil),                 // 19: tidemark.v1.Value
+	nil,                           // 20: tidemark.v1.Recommendation.LabelsEntry
+	(*timestamppb.Timestamp)(nil), // 21: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 22: google.protobuf.Duration
 }
 var file_tidemark_v1_recommendation_proto_depIdxs = []int32{
 	4,  // 0: tidemark.v1.Recommendation.current:type_name -> tidemark.v1.Size
@@ -1795,44 +1883,49 @@ var file_tidemark_v1_recommendation_proto_depIdxs = []int32{
 	4,  // 2: tidemark.v1.Recommendation.recommended:type_name -> tidemark.v1.Size
 	4,  // 3: tidemark.v1.Recommendation.target:type_name -> tidemark.v1.Size
 	0,  // 4: tidemark.v1.Recommendation.state:type_name -> tidemark.v1.RecommendationState
-	14, // 5: tidemark.v1.Recommendation.reasons:type_name -> tidemark.v1.Reason
+	15, // 5: tidemark.v1.Recommendation.reasons:type_name -> tidemark.v1.Reason
 	1,  // 6: tidemark.v1.Recommendation.disruption:type_name -> tidemark.v1.Disruption
-	19, // 7: tidemark.v1.Recommendation.labels:type_name -> tidemark.v1.Recommendation.LabelsEntry
+	20, // 7: tidemark.v1.Recommendation.labels:type_name -> tidemark.v1.Recommendation.LabelsEntry
 	2,  // 8: tidemark.v1.Recommendation.triggers:type_name -> tidemark.v1.Trigger
-	20, // 9: tidemark.v1.Recommendation.evaluate_time:type_name -> google.protobuf.Timestamp
-	20, // 10: tidemark.v1.Recommendation.data_time:type_name -> google.protobuf.Timestamp
-	15, // 11: tidemark.v1.Recommendation.scaling_report:type_name -> tidemark.v1.ScalingReport
+	21, // 9: tidemark.v1.Recommendation.evaluate_time:type_name -> google.protobuf.Timestamp
+	21, // 10: tidemark.v1.Recommendation.data_time:type_name -> google.protobuf.Timestamp
+	16, // 11: tidemark.v1.Recommendation.scaling_report:type_name -> tidemark.v1.ScalingReport
 	6,  // 12: tidemark.v1.Recommendation.workload:type_name -> tidemark.v1.Workload
 	5,  // 13: tidemark.v1.Recommendation.current_limits:type_name -> tidemark.v1.Limits
 	5,  // 14: tidemark.v1.Recommendation.target_limits:type_name -> tidemark.v1.Limits
-	20, // 15: tidemark.v1.Recommendation.brake_end_time:type_name -> google.protobuf.Timestamp
+	21, // 15: tidemark.v1.Recommendation.brake_end_time:type_name -> google.protobuf.Timestamp
 	5,  // 16: tidemark.v1.Recommendation.recommended_limits:type_name -> tidemark.v1.Limits
-	13, // 17: tidemark.v1.Recommendation.groups:type_name -> tidemark.v1.Group
+	14, // 17: tidemark.v1.Recommendation.groups:type_name -> tidemark.v1.Group
 	4,  // 18: tidemark.v1.Recommendation.provisional:type_name -> tidemark.v1.Size
 	4,  // 19: tidemark.v1.Recommendation.partial:type_name -> tidemark.v1.Size
 	5,  // 20: tidemark.v1.Recommendation.partial_limits:type_name -> tidemark.v1.Limits
-	11, // 21: tidemark.v1.Recommendation.adjustments:type_name -> tidemark.v1.Adjustment
-	8,  // 22: tidemark.v1.Recommendation.lasting_cpu:type_name -> tidemark.v1.LastingCpu
-	10, // 23: tidemark.v1.Recommendation.startup_boost:type_name -> tidemark.v1.StartupBoost
-	9,  // 24: tidemark.v1.LastingCpu.current:type_name -> tidemark.v1.Cpu
-	9,  // 25: tidemark.v1.LastingCpu.recommended:type_name -> tidemark.v1.Cpu
-	9,  // 26: tidemark.v1.LastingCpu.target:type_name -> tidemark.v1.Cpu
-	21, // 27: tidemark.v1.StartupBoost.duration:type_name -> google.protobuf.Duration
-	14, // 28: tidemark.v1.Floor.cause:type_name -> tidemark.v1.Reason
-	20, // 29: tidemark.v1.Floor.end_time:type_name -> google.protobuf.Timestamp
-	4,  // 30: tidemark.v1.Group.current:type_name -> tidemark.v1.Size
-	4,  // 31: tidemark.v1.Group.recommended:type_name -> tidemark.v1.Size
-	4,  // 32: tidemark.v1.Group.target:type_name -> tidemark.v1.Size
-	20, // 33: tidemark.v1.Group.change_time:type_name -> google.protobuf.Timestamp
-	3,  // 34: tidemark.v1.ScalingReport.outcome:type_name -> tidemark.v1.ScalingOutcome
-	20, // 35: tidemark.v1.ScalingReport.report_time:type_name -> google.protobuf.Timestamp
-	18, // 36: tidemark.v1.Step.values:type_name -> tidemark.v1.Value
-	17, // 37: tidemark.v1.Step.lines:type_name -> tidemark.v1.StepLine
-	38, // [38:38] is the sub-list for method output_type
-	38, // [38:38] is the sub-list for method input_type
-	38, // [38:38] is the sub-list for extension type_name
-	38, // [38:38] is the sub-list for extension extendee
-	0,  // [0:38] is the sub-list for field type_name
+	12, // 21: tidemark.v1.Recommendation.adjustments:type_name -> tidemark.v1.Adjustment
+	9,  // 22: tidemark.v1.Recommendation.lasting_cpu:type_name -> tidemark.v1.LastingCpu
+	11, // 23: tidemark.v1.Recommendation.startup_boost:type_name -> tidemark.v1.StartupBoost
+	8,  // 24: tidemark.v1.Recommendation.planned:type_name -> tidemark.v1.PlannedSizes
+	4,  // 25: tidemark.v1.PlannedSizes.manifest:type_name -> tidemark.v1.Size
+	5,  // 26: tidemark.v1.PlannedSizes.manifest_limits:type_name -> tidemark.v1.Limits
+	4,  // 27: tidemark.v1.PlannedSizes.mean_current:type_name -> tidemark.v1.Size
+	4,  // 28: tidemark.v1.PlannedSizes.mean_recommended:type_name -> tidemark.v1.Size
+	10, // 29: tidemark.v1.LastingCpu.current:type_name -> tidemark.v1.Cpu
+	10, // 30: tidemark.v1.LastingCpu.recommended:type_name -> tidemark.v1.Cpu
+	10, // 31: tidemark.v1.LastingCpu.target:type_name -> tidemark.v1.Cpu
+	22, // 32: tidemark.v1.StartupBoost.duration:type_name -> google.protobuf.Duration
+	15, // 33: tidemark.v1.Floor.cause:type_name -> tidemark.v1.Reason
+	21, // 34: tidemark.v1.Floor.end_time:type_name -> google.protobuf.Timestamp
+	4,  // 35: tidemark.v1.Group.current:type_name -> tidemark.v1.Size
+	4,  // 36: tidemark.v1.Group.recommended:type_name -> tidemark.v1.Size
+	4,  // 37: tidemark.v1.Group.target:type_name -> tidemark.v1.Size
+	21, // 38: tidemark.v1.Group.change_time:type_name -> google.protobuf.Timestamp
+	3,  // 39: tidemark.v1.ScalingReport.outcome:type_name -> tidemark.v1.ScalingOutcome
+	21, // 40: tidemark.v1.ScalingReport.report_time:type_name -> google.protobuf.Timestamp
+	19, // 41: tidemark.v1.Step.values:type_name -> tidemark.v1.Value
+	18, // 42: tidemark.v1.Step.lines:type_name -> tidemark.v1.StepLine
+	43, // [43:43] is the sub-list for method output_type
+	43, // [43:43] is the sub-list for method input_type
+	43, // [43:43] is the sub-list for extension type_name
+	43, // [43:43] is the sub-list for extension extendee
+	0,  // [0:43] is the sub-list for field type_name
 }
 
 func init() { file_tidemark_v1_recommendation_proto_init() }
@@ -1847,7 +1940,7 @@ func file_tidemark_v1_recommendation_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tidemark_v1_recommendation_proto_rawDesc), len(file_tidemark_v1_recommendation_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   16,
+			NumMessages:   17,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

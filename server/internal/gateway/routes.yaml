@@ -35,6 +35,8 @@ http:
       get: /v1/history/{service=**}
     - selector: tidemark.v1.HistoryService.ListChanges
       get: /v1/changes
+    - selector: tidemark.v1.HistoryService.ListResizes
+      get: /v1/resizes
     - selector: tidemark.v1.HistoryService.Simulate
       get: /v1/simulations/{service=**}
       additional_bindings:

@@ -22,6 +22,7 @@ import (
 	"github.com/tidemark-project/tidemark/server/api"
 	"github.com/tidemark-project/tidemark/server/internal/scope"
 	"github.com/tidemark-project/tidemark/server/state"
+	"github.com/tidemark-project/tidemark/server/worker"
 )
 
 const (
@@ -42,6 +43,8 @@ type Tables interface {
 	Series(ctx context.Context, service string, start, end time.Time, step int64) ([]clickhouse.Series, error)
 	Revisions(ctx context.Context, service string, start, end time.Time) ([]*tidemarkv1.Recommendation, bool, error)
 	RevisionsAfter(ctx context.Context, after int64, yield func(clickhouse.Revision)) error
+	ResizedSince(ctx context.Context, since time.Time) ([]string, error)
+	ReasonsOf(ctx context.Context, ids []clickhouse.RevisionID) (map[clickhouse.RevisionID][]*tidemarkv1.Reason, error)
 }
 
 // Service implements HistoryService.
@@ -50,6 +53,8 @@ type Service struct {
 
 	// ListOverrides, if set, adds the decisions of people to a history.
 	ListOverrides api.ListOverrides
+	// Inspect reads the histories for ListResizes.
+	Inspect Inspect
 
 	tables              Tables
 	state               *state.State
@@ -141,10 +146,13 @@ func (s *Service) readOverrides(ctx context.Context, q query) []*tidemarkv1.Over
 	if s.ListOverrides == nil {
 		return nil
 	}
-	listed, _ := s.ListOverrides(ctx, &tidemarkv1.ListOverridesRequest{Services: q.service, Ended: true}) // It fails only for a service that is unknown.
+	listed, _ := s.ListOverrides(ctx, &tidemarkv1.ListOverridesRequest{Services: q.service, Ended: true}) // The other reads report an outage.
 	overrides := slices.DeleteFunc(listed.GetOverrides(), func(o *tidemarkv1.Override) bool {
 		end := cmp.Or(o.GetReleased().GetSignTime(), o.GetEndTime())
-		return o.GetCreated().GetSignTime().AsTime().After(q.horizon) || end != nil && end.AsTime().Before(q.start)
+		if end != nil && end.AsTime().Before(q.start) {
+			return true
+		}
+		return o.GetCreated().GetSignTime().AsTime().After(q.horizon)
 	})
 	slices.Reverse(overrides)
 	return overrides
@@ -163,9 +171,10 @@ func (s *Service) addSizesAndSignals(ctx context.Context, q query, now time.Time
 	if err != nil {
 		return false, err
 	}
-	sizes := sizePoints(q, h.Changes)
-	response.Sizes = thinSizes(q, sizes)
 	model.AddFacts(h)
+	p := worker.PolicyFor(s.policies(), q.service, h.Workload, h.Labels)
+	sizes := sizePoints(q, h.Changes, recommender.Authors(p, &h.History))
+	response.Sizes = thinSizes(q, sizes)
 	response.Settings = settingPoints(q, h.EffectiveSettings())
 
 	stored, cut, err := s.tables.SignalsOf(ctx, q.service, q.start, q.horizon)
@@ -188,11 +197,13 @@ func (s *Service) addSizesAndSignals(ctx context.Context, q query, now time.Time
 			signal.MemoryBytes = 0
 		}
 	}
-	return cut || len(response.GetSizes()) < len(sizes) || len(response.GetSignals()) < len(signals), nil
+	isThinned := len(response.GetSizes()) < len(sizes) || len(response.GetSignals()) < len(signals)
+	return cut || isThinned, nil
 }
 
-// sizePoints returns the size in force at the start of a query, and the changes until its end.
-func sizePoints(q query, changes []recommender.Change) []*tidemarkv1.SizePoint {
+// sizePoints returns the size in force at the start of a query, and the changes until its end. The authors are those of the
+// changes, or nil.
+func sizePoints(q query, changes []recommender.Change, authors [][3]recommender.Author) []*tidemarkv1.SizePoint {
 	var points []*tidemarkv1.SizePoint
 	var cpu recommender.CPU
 	var lasting *tidemarkv1.Cpu
@@ -203,13 +214,18 @@ func sizePoints(q query, changes []recommender.Change) []*tidemarkv1.SizePoint {
 				lasting = model.LastingToAPI(recommender.LastingCPU{Current: change.LastingCPU}).GetCurrent()
 			}
 		}
-		if change.Time.After(q.end) || i+1 < len(changes) && !changes[i+1].Time.After(q.start) {
+		isReplacedBeforeStart := i+1 < len(changes) && !changes[i+1].Time.After(q.start)
+		if change.Time.After(q.end) || isReplacedBeforeStart {
 			continue
 		}
-		points = append(points, &tidemarkv1.SizePoint{
+		point := &tidemarkv1.SizePoint{
 			ChangeTime: timestamppb.New(change.Time), Size: model.SizeToAPI(change.Size), Limits: model.LimitsToAPI(change.Limits), LastingCpu: lasting,
-			Origin: model.OriginToAPI(change.Origin),
-		})
+			Origin: model.OriginToAPI(change.Origin), Revision: change.Revision,
+		}
+		if authors != nil {
+			point.Changes = model.ResourceChanges(change, authors[i])
+		}
+		points = append(points, point)
 	}
 	return points
 }
@@ -219,7 +235,8 @@ func settingPoints(q query, settings []recommender.Setting) []*tidemarkv1.Settin
 	settings = slices.CompactFunc(settings, func(a, b recommender.Setting) bool { return a.Bytes == b.Bytes && a.Name == b.Name })
 	var points []*tidemarkv1.SettingPoint
 	for i, s := range settings {
-		if !s.Time.After(q.end) && (i+1 == len(settings) || settings[i+1].Time.After(q.start)) {
+		lastsIntoPeriod := i+1 == len(settings) || settings[i+1].Time.After(q.start)
+		if lastsIntoPeriod && !s.Time.After(q.end) {
 			points = append(points, &tidemarkv1.SettingPoint{ChangeTime: timestamppb.New(s.Time), Name: s.Name, Bytes: s.Bytes})
 		}
 	}
@@ -252,7 +269,8 @@ func (s *Service) addRecommendationsAndReports(ctx context.Context, q query, res
 	})
 	reports = slices.CompactFunc(reports, func(a, b *tidemarkv1.ScalingReport) bool { return proto.Equal(a, b) }) // later revisions repeat a report
 	response.Recommendations, response.Reports = thinRecommendations(q, all), thinReports(q, reports)
-	return cut || len(response.GetRecommendations()) < len(all) || len(response.GetReports()) < len(reports), nil
+	isThinned := len(response.GetRecommendations()) < len(all) || len(response.GetReports()) < len(reports)
+	return cut || isThinned, nil
 }
 
 func toPast(r *tidemarkv1.Recommendation, now time.Time) *tidemarkv1.PastRecommendation {

@@ -34,10 +34,11 @@ func (s *Service) Simulate(ctx context.Context, request *tidemarkv1.SimulateRequ
 	limited, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	response, err := s.simulate(limited, request)
+	tookTooLong := errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil
 	switch {
 	case errors.Is(err, whatif.ErrCannotSimulate):
 		return nil, api.Error(codes.FailedPrecondition, tidemarkv1.ErrorReason_ERROR_REASON_INVALID_ARGUMENT, err.Error())
-	case errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil && !clickhouse.IsOutage(err):
+	case tookTooLong && !clickhouse.IsOutage(err):
 		return nil, api.Error(codes.ResourceExhausted, tidemarkv1.ErrorReason_ERROR_REASON_LIMIT_EXCEEDED,
 			fmt.Sprintf("the simulation did not finish within %s: try again later, or with a shorter period", callTimeout))
 	}
@@ -71,7 +72,7 @@ func (s *Service) simulate(ctx context.Context, request *tidemarkv1.SimulateRequ
 	}
 	q := query{start: fork.At, end: h.Now, points: maxPoints}
 	response := &tidemarkv1.SimulateResponse{
-		Sizes: thinSizes(q, sizePoints(q, simulated.Track.Changes)), StartTime: timestamppb.New(q.start), EndTime: timestamppb.New(q.end),
+		Sizes: thinSizes(q, sizePoints(q, simulated.Track.Changes, nil)), StartTime: timestamppb.New(q.start), EndTime: timestamppb.New(q.end),
 		Simulated: scoreToAPI(simulated), Actual: scoreToAPI(fork.Actual()),
 	}
 	response.Sizes[0].ChangeTime = response.GetStartTime()

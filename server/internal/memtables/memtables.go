@@ -46,7 +46,7 @@ type sizeRow struct {
 type recommendationRows struct {
 	latest    storage.Record
 	revisions []revisionRow // oldest first
-	targets   []model.CPUTarget
+	targets   model.Targets
 }
 
 type revisionRow struct {
@@ -162,9 +162,9 @@ func (t *Tables) Histories(ctx context.Context, services []string, now time.Time
 		for _, service := range services {
 			if rows := t.services[service]; rows != nil && model.ValidName(service) {
 				found[service] = rows.history(now)
-				if past := t.recommendations[service]; past != nil {
-					model.AddCPUCauses(found[service].Changes, past.targets)
-				}
+				targets := cmp.Or(t.recommendations[service], &recommendationRows{}).targets
+				targets.CompleteAfter = time.Unix(1, 0)
+				new(model.Causes).Add(found[service].Changes, &targets)
 			}
 		}
 	})
@@ -221,10 +221,13 @@ func (t *Tables) Signals(ctx context.Context, lookback time.Duration) (arrivals 
 	var surges []storage.Arrival
 	err = t.call(ctx, func() {
 		for name, rows := range t.services {
-			if n := len(rows.kills); n > 0 && time.Since(rows.kills[n-1].Time) <= lookback && model.ValidName(name) {
+			if !model.ValidName(name) {
+				continue
+			}
+			if n := len(rows.kills); n > 0 && time.Since(rows.kills[n-1].Time) <= lookback {
 				arrivals = append(arrivals, storage.Arrival{Service: name, Time: rows.kills[n-1].Time})
 			}
-			if n := len(rows.surges); n > 0 && time.Since(rows.surges[n-1].Time) <= lookback && model.ValidName(name) {
+			if n := len(rows.surges); n > 0 && time.Since(rows.surges[n-1].Time) <= lookback {
 				surges = append(surges, storage.Arrival{Service: name, Time: rows.surges[n-1].Time, Surge: true})
 			}
 		}
@@ -289,8 +292,10 @@ func (rows *recommendationRows) add(change storage.Change) {
 	if r.GetRevision() >= rows.latest.Revision {
 		rows.latest = storage.Record{Service: r.GetService(), Revision: r.GetRevision(), Deleted: change.Deleted, Encoded: slices.Clone(change.Encoded)}
 	}
-	if target, ok := model.CPUTargetOf(change); ok {
-		rows.targets = append(rows.targets, target)
+	for _, resource := range size.Resources {
+		if target, ok := model.TargetOf(change, resource); ok {
+			rows.targets.Add(resource, target)
+		}
 	}
 	lasting := model.ForSavings(r)
 	row := revisionRow{written: time.Now(), Past: storage.Past{

@@ -62,8 +62,10 @@ func (s *Set) IsIncomplete() bool { return s != nil && s.unreadable }
 func (s *Set) Hold(service, main string, now time.Time) (why recommender.Reason, end time.Time) {
 	var longest *model.Override
 	for _, o := range s.Of(service, main) {
-		isLonger := longest == nil || !longest.End.IsZero() && (o.End.IsZero() || o.End.After(longest.End))
-		if o.Kind == model.KindHold && o.IsInForce(now) && isLonger {
+		if o.Kind != model.KindHold || !o.IsInForce(now) {
+			continue
+		}
+		if longest == nil || outlasts(o, longest) {
 			longest = o
 		}
 	}
@@ -74,7 +76,14 @@ func (s *Set) Hold(service, main string, now time.Time) (why recommender.Reason,
 	return recommender.Reason{Code: reason.Hold, Message: "all changes are put on hold" + longest.Describe()}, longest.End
 }
 
-// Of returns the overrides for a service, also those that have ended. Main differs from service for a sidecar.
+func outlasts(a, b *model.Override) bool {
+	if b.End.IsZero() {
+		return false
+	}
+	return a.End.IsZero() || a.End.After(b.End)
+}
+
+// Of returns the overrides for a service, also those that have just ended. Main differs from service for a sidecar.
 func (s *Set) Of(service, main string) (found []*model.Override) {
 	if s == nil {
 		return nil
@@ -103,6 +112,9 @@ func (s *Set) Pins(service string, now time.Time) (pins []recommender.Pin) {
 			continue
 		}
 		pin := o.Pin()
+		if o.HasBegun(now) && pin.Start.After(now) {
+			pin.Start = now
+		}
 		if o.HasEnded(now) && pin.End.After(now) {
 			pin.End = now
 		}

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -11,14 +13,24 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/model"
-	"github.com/tidemark-project/tidemark/recommender"
 )
+
+const (
+	// keptAfterEnd is how long an override stays in memory after its end. A resize that comes late may still follow it. Afterwards
+	// only the stored causes of changes count, so memory does not grow with the age of the table.
+	keptAfterEnd = 2 * time.Hour
+	// recheckTimeout is how long Save looks for its rows after an insert that got no answer.
+	recheckTimeout = 3 * time.Second
+)
+
+// ErrOutcomeUnknown says that an insert got no answer, so its rows may have been stored.
+var ErrOutcomeUnknown = errors.New("ClickHouse has not confirmed the insert")
 
 // Table stores overrides. *clickhouse.DB implements it.
 type Table interface {
 	SaveOverrides(ctx context.Context, overrides []*model.Override) error
 	OverridesVersion(ctx context.Context) (string, error)
-	Overrides(ctx context.Context, since time.Time) ([]*model.Override, error)
+	Overrides(ctx context.Context, filter clickhouse.OverrideFilter, yield func(*model.Override)) error
 }
 
 // Store has the latest Set. It is safe for concurrent use.
@@ -35,7 +47,7 @@ type Store struct {
 // NewStore returns a store that has not read its table yet.
 func NewStore(table Table) *Store { return &Store{table: table, lock: semaphore.NewWeighted(1)} }
 
-// Set returns the overrides that have not ended for 90 days.
+// Set returns the overrides that have not ended, or only just.
 func (s *Store) Set() *Set { return s.set.Load() }
 
 // Save stores the overrides that choose returns for the present set, and then adds them to it.
@@ -48,11 +60,35 @@ func (s *Store) Save(ctx context.Context, choose func(*Set) ([]*model.Override, 
 	if err != nil {
 		return err
 	}
-	if err := s.table.SaveOverrides(ctx, overrides); err != nil {
-		return err
+	err = s.table.SaveOverrides(ctx, overrides)
+	if err == nil {
+		s.set.Store(s.Set().With(overrides))
+		return nil
 	}
-	s.set.Store(s.Set().With(overrides))
-	return nil
+	if !errors.Is(err, clickhouse.ErrAway) && !clickhouse.IsOverload(err) {
+		return err // ClickHouse has refused the rows.
+	}
+	if s.wereStored(ctx, overrides) {
+		return nil
+	}
+	return fmt.Errorf("%w: %w", ErrOutcomeUnknown, err)
+}
+
+// wereStored reads the table again, and reports whether it has some overrides as they are.
+func (s *Store) wereStored(ctx context.Context, overrides []*model.Override) bool {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), recheckTimeout) // The insert may have used up all the time.
+	defer cancel()
+	if s.read(ctx) != nil {
+		return false
+	}
+	isReleased := map[string]bool{}
+	for _, o := range s.Set().All() {
+		isReleased[o.ID] = !o.Released.Time.IsZero()
+	}
+	return !slices.ContainsFunc(overrides, func(o *model.Override) bool {
+		released, isStored := isReleased[o.ID]
+		return !isStored || released == o.Released.Time.IsZero()
+	})
 }
 
 // Refresh reads the table if it has changed, as after a restore or a write of another server. If the table cannot be read although
@@ -69,7 +105,7 @@ func (s *Store) Refresh(ctx context.Context, wasUsed func() bool) error {
 	known := s.Set()
 	switch {
 	case err == nil, errors.Is(err, clickhouse.ErrAway), ctx.Err() != nil, known.IsIncomplete():
-	case clickhouse.IsForbidden(err) && s.version == "" && (known != nil || !wasUsed()):
+	case clickhouse.IsForbidden(err) && s.hasNeverHadRows(wasUsed):
 		s.set.Store(cmp.Or(known, NewSet(nil)))
 		return nil
 	default:
@@ -80,14 +116,26 @@ func (s *Store) Refresh(ctx context.Context, wasUsed func() bool) error {
 	return err
 }
 
+func (s *Store) hasNeverHadRows(wasUsed func() bool) bool {
+	if s.version != "" {
+		return false
+	}
+	return s.Set() != nil || !wasUsed()
+}
+
 func (s *Store) read(ctx context.Context) error {
 	const maxAge = 24 * time.Hour // after which a read drops what has ended long ago
 	version, err := s.table.OverridesVersion(ctx)
-	if err != nil || version == s.version && time.Since(s.readTime) < maxAge && !s.Set().IsIncomplete() {
+	if err != nil {
 		return err
 	}
-	overrides, err := s.table.Overrides(ctx, time.Now().Add(-recommender.SignalLifetime))
-	if err != nil {
+	isCurrent := version == s.version && time.Since(s.readTime) < maxAge
+	if isCurrent && !s.Set().IsIncomplete() {
+		return nil
+	}
+	var overrides []*model.Override
+	filter := clickhouse.OverrideFilter{NotEndedAt: time.Now().Add(-keptAfterEnd)}
+	if err := s.table.Overrides(ctx, filter, func(o *model.Override) { overrides = append(overrides, o) }); err != nil {
 		return err
 	}
 	s.set.Store(NewSet(overrides))

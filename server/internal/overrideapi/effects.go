@@ -17,22 +17,34 @@ import (
 
 // This file says in words what a call does, and what stands against it.
 
-// holdEffects names the changes that a hold withdraws. Services that have one come first.
-func holdEffects(services []*state.Summary) (effects []*tidemarkv1.OverrideEffect) {
+// addEffect counts an effect. It lists it if there is room, or in place of one that changes nothing. Those that change come first.
+func addEffect(result *tidemarkv1.OverrideResult, effect *tidemarkv1.OverrideEffect) {
+	place := len(result.GetEffects())
+	if effect.GetChanges() {
+		place = min(place, int(result.GetChangedServices()))
+		result.ChangedServices++
+	} else {
+		result.UnchangedServices++
+	}
+	effects := slices.Insert(result.GetEffects(), place, effect)
+	result.Effects = effects[:min(len(effects), maxListed)]
+}
+
+// addHoldEffects names the changes that a hold withdraws, the largest first.
+func addHoldEffects(result *tidemarkv1.OverrideResult, services []*state.Summary) {
 	services = slices.Clone(services)
 	slices.SortStableFunc(services, func(a, b *state.Summary) int { return cmp.Compare(b.Change, a.Change) })
-	for _, one := range services[:min(len(services), maxListed)] {
+	for _, one := range services {
 		r, err := one.Recommendation()
 		if err != nil {
 			continue
 		}
 		effect := &tidemarkv1.OverrideEffect{Service: one.Service, Current: r.GetCurrent(), Target: r.GetCurrent(), Summary: "no change was pending"}
 		if change := describeChange(r); change != "" {
-			effect.Summary = "this change is withdrawn: " + change
+			effect.Summary, effect.Changes = "this change is withdrawn: "+change, true
 		}
-		effects = append(effects, effect)
+		addEffect(result, effect)
 	}
-	return effects
 }
 
 // sizesOf returns the current size and the target, each with the replicas of groups.
@@ -53,7 +65,7 @@ func describeChange(r *tidemarkv1.Recommendation) string {
 func newEffect(r *tidemarkv1.Recommendation) *tidemarkv1.OverrideEffect {
 	effect := &tidemarkv1.OverrideEffect{Service: r.GetService(), Current: r.GetCurrent(), Target: r.GetTarget(), Summary: "its size stays"}
 	if change := describeChange(r); change != "" {
-		effect.Summary = "the target changes " + change
+		effect.Summary, effect.Changes = "the target changes "+change, true
 	}
 	return effect
 }
@@ -70,7 +82,10 @@ func (s *Service) pinEffect(pin model.Override, h *model.History) (*tidemarkv1.O
 	current, target := sizesOf(r)
 	var missed size.Size
 	for _, resource := range size.Resources {
-		if amount, gets := pin.Size.Get(resource), target.Get(resource); amount > gets || amount > 0 && amount < gets && !pin.AtLeast {
+		amount, gets := pin.Size.Get(resource), target.Get(resource)
+		isExact := amount > 0 && !pin.AtLeast
+		getsTooMuch := isExact && gets > amount
+		if gets < amount || getsTooMuch {
 			missed.Set(resource, amount)
 		}
 	}
@@ -92,11 +107,21 @@ func (s *Service) pinEffect(pin model.Override, h *model.History) (*tidemarkv1.O
 	return effect, nil
 }
 
+// mayOverrulePin reports whether a reason can keep a service from a pin.
+func mayOverrulePin(why *tidemarkv1.Reason) bool {
+	switch code := why.GetCode(); code {
+	case reason.PolicyMaximum, reason.MinHours, reason.IsGroup:
+		return true
+	default:
+		return reason.IsWait(code) || reason.IsOutOfMemory(code)
+	}
+}
+
 // whyNotPinned returns the reasons that keep a service from its pin.
 func whyNotPinned(r *tidemarkv1.Recommendation) string {
 	var messages []string
 	for _, why := range r.GetReasons() {
-		if code := why.GetCode(); reason.IsWait(code) || reason.IsOutOfMemory(code) || code == reason.PolicyMaximum || code == reason.MinHours || code == reason.IsGroup {
+		if mayOverrulePin(why) {
 			messages = append(messages, why.GetMessage())
 		}
 	}
@@ -133,7 +158,11 @@ func (s *Service) agentWarnings(tenants *scope.Scope) (warnings []string) {
 	isRunning := false
 	for _, c := range s.components.List() {
 		name, isVisible := tenants.Reveal(c.GetName())
-		if _, owner := scope.Split(c.GetName()); model.IsSource(c) || !model.IsAlive(c) || c.GetStopped() || !isVisible && owner != "" {
+		_, owner := scope.Split(c.GetName())
+		switch {
+		case model.IsSource(c), !model.IsAlive(c), c.GetStopped():
+			continue
+		case !isVisible && owner != "": // It works for another tenant.
 			continue
 		}
 		isRunning = true

@@ -5,11 +5,14 @@ import (
 	"context"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
+	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/nameglob"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/server/internal/page"
 	"github.com/tidemark-project/tidemark/server/internal/scope"
 	"github.com/tidemark-project/tidemark/server/state"
@@ -25,56 +28,143 @@ func (s *Service) ListOverrides(ctx context.Context, request *tidemarkv1.ListOve
 			return nil, err
 		}
 	}
-	// The last one of the page before may have ended since.
-	found := s.visible(tenants, request.GetServices(), func(o *model.Override) bool {
-		return request.GetEnded() || !o.HasEnded(now) || o.ID == request.GetPageToken()
-	})
-	response := &tidemarkv1.ListOverridesResponse{Total: int32(len(found))}
-	found = found[1+slices.IndexFunc(found, func(o *model.Override) bool { return o.ID == request.GetPageToken() }):]
-	for _, o := range found[:min(len(found), int(cmp.Or(request.GetPageSize(), maxPageSize)), maxPageSize)] {
+	listed := listing{size: min(int(cmp.Or(request.GetPageSize(), maxPageSize)), maxPageSize)}
+	selected := s.newSelection(tenants, request.GetServices())
+	if request.GetEnded() {
+		if err := s.listFromTable(ctx, &listed, selected, request.GetPageToken()); err != nil {
+			return nil, err
+		}
+	} else {
+		all := s.store.Set().All()
+		if i := slices.IndexFunc(all, func(o *model.Override) bool { return o.ID == request.GetPageToken() }); i >= 0 {
+			listed.after = all[i] // It may have ended since.
+		}
+		for _, o := range all {
+			if !o.HasEnded(now) && selected.includes(o) {
+				listed.add(o)
+			}
+		}
+	}
+	listed.trim()
+
+	response := &tidemarkv1.ListOverridesResponse{Total: int32(listed.total)}
+	for _, o := range listed.page {
 		response.Overrides = append(response.Overrides, toAPI(tenants, o))
 	}
 	response.Overrides = page.Fit(response.GetOverrides(), page.MaxBytes)
-	if count := len(response.GetOverrides()); count < len(found) {
-		response.NextPageToken = found[count-1].ID
+	if count := len(response.GetOverrides()); count < listed.remaining {
+		response.NextPageToken = listed.page[count-1].ID
 	}
 	return response, nil
 }
 
-// visible returns the overrides that meet a condition and apply to a service that the caller may see, the newest first. A name or a
-// pattern, if there is one, selects the services.
-func (s *Service) visible(tenants *scope.Scope, pattern string, meets func(*model.Override) bool) (found []*model.Override) {
-	isSelected := func(service string) bool {
-		isGlob := strings.ContainsAny(pattern, nameglob.Wildcards)
-		return tenants.Contains(service) && (pattern == "" || pattern == service || isGlob && nameglob.Match(pattern, service))
+// listFromTable lists the overrides of the last 90 days. There may be a million, so they are not kept in memory.
+func (s *Service) listFromTable(ctx context.Context, listed *listing, selected *selection, pageToken string) error {
+	filter := clickhouse.OverrideFilter{NotEndedAt: time.Now().Add(-recommender.SignalLifetime)}
+	var err error
+	if pageToken != "" {
+		last := clickhouse.OverrideFilter{NotEndedAt: filter.NotEndedAt.Add(-24 * time.Hour), ID: pageToken}
+		err = s.tables.Overrides(ctx, last, func(o *model.Override) { listed.after = o })
 	}
-	var services []*state.Summary // Most calls do not need them.
-	covers := func(o *model.Override) bool {
-		if services == nil {
-			services = slices.DeleteFunc(s.worker.State.Summaries(), func(one *state.Summary) bool { return !isSelected(one.Service) })
+	if name := selected.pattern; name != "" && !selected.isGlob {
+		filter.Services = []string{name}
+		if i := strings.LastIndexByte(name, ':'); i > 0 { // The hold of its main container applies too.
+			filter.Services = append(filter.Services, name[:i])
 		}
-		return slices.ContainsFunc(services, func(one *state.Summary) bool {
-			main, _ := one.Main()
-			return o.Covers(one.Service, main)
+	}
+	if err == nil {
+		err = s.tables.Overrides(ctx, filter, func(o *model.Override) {
+			if selected.includes(o) {
+				listed.add(o)
+			}
 		})
 	}
-	for _, o := range s.store.Set().All() {
-		switch {
-		case !meets(o):
-			continue
-		case o.Service != "" && isSelected(o.Service):
-		case o.Service != "" && (o.Kind != model.KindHold || !strings.HasPrefix(pattern, o.Service+":")): // It is not for a sidecar either.
-			continue
-		case o.Service == "" && (pattern == "" || pattern == o.Pattern) && mayRelease(tenants, o):
-		case !covers(o):
-			continue
-		}
-		found = append(found, o)
+	if clickhouse.IsForbidden(err) && !s.store.Set().IsIncomplete() {
+		return nil // These are the grants of release 0.3.0, with which nobody can have made an override.
 	}
-	slices.SortFunc(found, func(a, b *model.Override) int {
-		return cmp.Or(b.Created.Time.Compare(a.Created.Time), cmp.Compare(a.Service, b.Service), cmp.Compare(a.ID, b.ID))
+	return err
+}
+
+// listing collects one page from overrides that come in any order.
+type listing struct {
+	size  int
+	after *model.Override // the last one of the page before, or nil
+
+	page      []*model.Override
+	total     int // of all pages
+	remaining int // of this page and the later ones
+}
+
+func (l *listing) add(o *model.Override) {
+	l.total++
+	if l.after != nil && newestFirst(o, l.after) <= 0 {
+		return
+	}
+	l.remaining++
+	l.page = append(l.page, o)
+	if len(l.page) >= l.size+maxPageSize {
+		l.trim()
+	}
+}
+
+// trim sorts the page, and drops what belongs on later ones.
+func (l *listing) trim() {
+	slices.SortFunc(l.page, newestFirst)
+	l.page = l.page[:min(len(l.page), l.size)]
+}
+
+func newestFirst(a, b *model.Override) int {
+	return cmp.Or(b.Created.Time.Compare(a.Created.Time), cmp.Compare(a.Service, b.Service), cmp.Compare(a.ID, b.ID))
+}
+
+// selection is the services that a name or a pattern selects among those that the caller may see. An empty pattern selects them all.
+type selection struct {
+	tenants   *scope.Scope
+	pattern   string
+	isGlob    bool
+	summaries func() []*state.Summary // Most calls do not need them.
+}
+
+func (s *Service) newSelection(tenants *scope.Scope, pattern string) *selection {
+	selected := &selection{tenants: tenants, pattern: pattern, isGlob: strings.ContainsAny(pattern, nameglob.Wildcards)}
+	selected.summaries = sync.OnceValue(func() []*state.Summary {
+		return slices.DeleteFunc(s.worker.State.Summaries(), func(one *state.Summary) bool { return !selected.has(one.Service) })
 	})
-	return found
+	return selected
+}
+
+func (s *selection) has(service string) bool {
+	switch {
+	case !s.tenants.Contains(service):
+		return false
+	case s.pattern == "", s.pattern == service:
+		return true
+	default:
+		return s.isGlob && nameglob.Match(s.pattern, service)
+	}
+}
+
+// includes reports whether an override applies to one of the services.
+func (s *selection) includes(o *model.Override) bool {
+	if o.Service == "" {
+		isAskedFor := s.pattern == "" || s.pattern == o.Pattern
+		if isAskedFor && mayRelease(s.tenants, o) {
+			return true // It is listed also while it matches no service.
+		}
+		return s.isCoveredBy(o)
+	}
+	if s.has(o.Service) {
+		return true
+	}
+	mayHoldSidecar := o.Kind == model.KindHold && strings.HasPrefix(s.pattern, o.Service+":")
+	return mayHoldSidecar && s.isCoveredBy(o)
+}
+
+func (s *selection) isCoveredBy(o *model.Override) bool {
+	return slices.ContainsFunc(s.summaries(), func(one *state.Summary) bool {
+		main, _ := one.Main()
+		return o.Covers(one.Service, main)
+	})
 }
 
 // toAPI returns an override without the tenants that the caller may not see.

@@ -127,11 +127,15 @@ func TestReleaseEndsOnlyTheCallersHoldFirst(t *testing.T) {
 	release := &tidemarkv1.ReleaseRequest{Services: "*"}
 	released, err := s.Client.Release(t.Context(), release)
 	require.NoError(t, err)
-	require.Contains(t, released.GetResult().GetWarnings()[0], "release again")
+	require.Contains(t, released.GetResult().GetWarnings()[0], "--all or --id")
 	s.await("shop/db", reason.Hold, false)
 	s.await("shop/db", reason.Pinned, true)
 	_, err = s.Client.Release(t.Context(), release)
-	require.NoError(t, err)
+	require.ErrorContains(t, err, "has just been released, and its pins stay", "the answer to the first call may have been lost")
+	for _, service := range []string{"shop/db", "lab/db"} {
+		_, err = s.Client.Release(t.Context(), &tidemarkv1.ReleaseRequest{Services: service})
+		require.NoError(t, err)
+	}
 	s.await("shop/db", reason.Pinned, false)
 	_, err = s.Client.Release(t.Context(), release)
 	require.ErrorContains(t, err, "--id lab")
@@ -155,6 +159,63 @@ func TestStoredDecisionCountsBeforeAnyEvaluation(t *testing.T) {
 
 	require.NoError(t, s.ClickHouse.Open(t).Exec(t.Context(), "TRUNCATE TABLE service_overrides")) // as a restore may
 	s.await("shop/db", reason.Hold, false)
+}
+
+func TestHoldThatWasMadeForNowCountsWhateverTheClockSaid(t *testing.T) {
+	s := overruled{stacktest.Start(t, server.Config{}), t}
+	s.add("shop/db")
+	ahead := time.Now().Add(time.Hour)
+	require.NoError(t, s.DB.SaveOverrides(t.Context(), []*model.Override{
+		{ID: "a", Kind: model.KindHold, Service: "shop/db", Start: ahead, Created: model.Signature{Time: ahead}},
+	}))
+	s.await("shop/db", reason.Hold, true)
+}
+
+func TestPatternWinsOverAServiceOfItsName(t *testing.T) {
+	s := overruled{stacktest.Start(t, server.Config{}), t}
+	s.add("red/*", "red/db", "blue/db[0]")
+	for text, services := range map[string]int32{"red/*": 2, "blue/db[0]": 1} {
+		held, err := s.Client.Hold(t.Context(), &tidemarkv1.HoldRequest{Terms: &tidemarkv1.OverrideTerms{Services: text}})
+		require.NoError(t, err)
+		require.Equal(t, services, held.GetResult().GetChangedServices(), text)
+	}
+}
+
+func TestEndedOverridesAreListedFromTheTableInPages(t *testing.T) {
+	s := overruled{stacktest.Start(t, server.Config{}), t}
+	s.add("shop/db", "shop/db:log", "shop/web")
+	var nights []*model.Override
+	var ofDatabase []string
+	for night := 1; night < 100; night++ {
+		start := time.Now().Add(time.Duration(-24*night) * time.Hour)
+		for _, service := range []string{"shop/db", "shop/web"} {
+			id := fmt.Sprint(service, night)
+			nights = append(nights, &model.Override{
+				ID: id, Kind: model.KindHold, Service: service, Start: start, End: start.Add(time.Hour), Created: model.Signature{Time: start},
+			})
+		}
+		if night <= 90 {
+			ofDatabase = append(ofDatabase, fmt.Sprint("shop/db", night))
+		}
+	}
+	require.NoError(t, s.DB.SaveOverrides(t.Context(), nights))
+
+	for _, services := range []string{"shop/db", "shop/db:log", "shop/d?"} {
+		var listed []string
+		request := &tidemarkv1.ListOverridesRequest{Services: services, Ended: true, PageSize: 40}
+		for {
+			page, err := s.Client.ListOverrides(t.Context(), request)
+			require.NoError(t, err)
+			require.EqualValues(t, len(ofDatabase), page.GetTotal())
+			for _, o := range page.GetOverrides() {
+				listed = append(listed, o.GetId())
+			}
+			if request.PageToken = page.GetNextPageToken(); request.PageToken == "" {
+				break
+			}
+		}
+		require.Equal(t, ofDatabase, listed, services)
+	}
 }
 
 func TestWithoutTheirTableDecisionsFailAndNothingIsScaledDown(t *testing.T) {

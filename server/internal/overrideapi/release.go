@@ -1,6 +1,7 @@
 package overrideapi
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -16,6 +17,14 @@ import (
 	"github.com/tidemark-project/tidemark/server/api"
 	"github.com/tidemark-project/tidemark/server/internal/override"
 	"github.com/tidemark-project/tidemark/server/internal/scope"
+	"github.com/tidemark-project/tidemark/server/state"
+)
+
+const (
+	// repeatTime is for how long a release that has ended a hold may be repeated without ending the pins.
+	repeatTime = 5 * time.Minute
+	// maxExamined is for how many services a release says what follows. Each is read for that, and the hold should end soon.
+	maxExamined = 1000
 )
 
 // Release ends holds and pins.
@@ -25,49 +34,78 @@ func (s *Service) Release(ctx context.Context, request *tidemarkv1.ReleaseReques
 		return nil, err
 	}
 	signature := sign(ctx, request.GetAuthor(), request.GetReason())
-	isGeneral := !request.GetAll() && request.GetId() == ""
-	staying := 0
-	choose := func(set *override.Set) (released []*model.Override, err error) {
-		for _, o := range set.All() {
-			if !o.HasEnded(signature.Time) && selects(request, o) && mayRelease(tenants, o) && (!isGeneral || !isOthersHold(tenants, o)) {
-				ended := *o
-				ended.Released = signature
-				released = append(released, &ended)
-			}
-		}
-		if len(released) == 0 {
-			return nil, s.nothingToRelease(ctx, request)
-		}
-		// A pin does nothing under a hold, so whoever ends the hold is waiting for the pin.
-		if holds := slices.DeleteFunc(slices.Clone(released), func(o *model.Override) bool { return o.Kind != model.KindHold }); isGeneral && len(holds) > 0 {
-			staying = len(released) - len(holds)
-			return holds, nil
-		}
-		return released, nil
-	}
-	released, err := choose(s.store.Set())
+	released, staying, err := s.chooseReleased(tenants, request, signature, s.store.Set())
 	if err != nil {
 		return nil, err
 	}
-	services := names(s.covered(override.NewSet(released), tenants))
+	services := s.covered(override.NewSet(released), tenants)
 	result := &tidemarkv1.OverrideResult{TotalServices: int32(len(services))}
 	if staying > 0 {
-		result.Warnings = []string{"Only the hold ends. To end the pins as well, release again."}
+		result.Warnings = []string{"Only the hold ends. To end the pins as well, release with --all or --id."}
 	}
+	slices.SortStableFunc(services, func(a, b *state.Summary) int { return cmp.Compare(b.RecommendedChange, a.RecommendedChange) })
 	// A service whose rows cannot be read must not keep a hold from ending.
 	_ = s.withClickHouse(ctx, func() error {
 		ctx, cancel := context.WithTimeout(ctx, saveTimeout)
 		defer cancel()
 		after := s.store.Set().With(released)
-		return s.worker.Inspect(ctx, services[:min(len(services), maxListed)], func(service string, _ *recommender.Policy, h *model.History) error {
-			effect, err := s.releaseEffect(service, h, after)
-			if err == nil {
-				result.Effects = append(result.Effects, effect)
+		return s.worker.Inspect(ctx, names(services[:min(len(services), maxExamined)]), func(service string, _ *recommender.Policy, h *model.History) error {
+			if effect, err := s.releaseEffect(service, h, after); err == nil {
+				addEffect(result, effect)
 			}
 			return nil
 		})
 	})
-	return &tidemarkv1.ReleaseResponse{Result: result}, s.commit(ctx, request.GetDryRun(), result, choose)
+	err = s.commit(ctx, request.GetDryRun(), result, func(set *override.Set) ([]*model.Override, error) {
+		released, _, err := s.chooseReleased(tenants, request, signature, set)
+		return released, err
+	})
+	return &tidemarkv1.ReleaseResponse{Result: result}, err
+}
+
+// chooseReleased returns the overrides that a request ends, as they are afterwards, and how many pins it leaves for now.
+func (s *Service) chooseReleased(
+	tenants *scope.Scope, request *tidemarkv1.ReleaseRequest, signature model.Signature, set *override.Set,
+) (released []*model.Override, staying int, err error) {
+	var holds, pins []*model.Override
+	var lastRelease time.Time // of a hold
+	for _, o := range set.All() {
+		if !selects(request, o) || !mayRelease(tenants, o) {
+			continue
+		}
+		if isGeneral(request) && isOthersHold(tenants, o) {
+			continue
+		}
+		ended := *o
+		ended.Released = signature
+		switch {
+		case o.Kind == model.KindHold && o.Released.Time.After(lastRelease):
+			lastRelease = o.Released.Time
+		case o.HasEnded(signature.Time):
+		case o.Kind == model.KindHold:
+			holds = append(holds, &ended)
+		default:
+			pins = append(pins, &ended)
+		}
+	}
+	switch {
+	case len(holds)+len(pins) == 0:
+		return nil, 0, s.nothingToRelease(tenants, request)
+	case !isGeneral(request):
+		return slices.Concat(holds, pins), 0, nil
+	case len(holds) > 0: // A pin does nothing under a hold, so whoever ends the hold is waiting for the pin.
+		return holds, len(pins), nil
+	case signature.Time.Sub(lastRelease) < repeatTime: // The answer to the first call may have been lost.
+		return nil, 0, api.Error(codes.FailedPrecondition, tidemarkv1.ErrorReason_ERROR_REASON_NOTHING_TO_DO, fmt.Sprintf(
+			"the hold of %q has just been released, and its pins stay: to end those too, add --all or --id", request.GetServices()))
+	default:
+		return pins, 0, nil
+	}
+}
+
+// isGeneral reports whether a request leaves it to the server which of the overrides end.
+func isGeneral(request *tidemarkv1.ReleaseRequest) bool {
+	return !request.GetAll() && request.GetId() == ""
 }
 
 // selects reports whether a request is about an override.
@@ -78,7 +116,7 @@ func selects(request *tidemarkv1.ReleaseRequest, o *model.Override) bool {
 		return false
 	case asked == o.Service, asked == o.Pattern:
 		return true
-	case !request.GetAll() && request.GetId() == "":
+	case isGeneral(request):
 		return false
 	case o.Service != "":
 		return nameglob.Match(asked, o.Service)
@@ -89,7 +127,10 @@ func selects(request *tidemarkv1.ReleaseRequest, o *model.Override) bool {
 
 // isOthersHold reports whether the pattern of a hold meant other tenants than it does in a scope.
 func isOthersHold(tenants *scope.Scope, o *model.Override) bool {
-	return o.Service == "" && !hasOneTenant(o.Pattern) && !slices.Equal(o.Tenants, tenants.Tenants())
+	if o.Service != "" || hasOneTenant(o.Pattern) {
+		return false
+	}
+	return !slices.Equal(o.Tenants, tenants.Tenants())
 }
 
 // mayRelease reports whether all that an override can apply to lies within a scope.
@@ -107,13 +148,14 @@ func mayRelease(tenants *scope.Scope, o *model.Override) bool {
 }
 
 // nothingToRelease names what the caller may have meant.
-func (s *Service) nothingToRelease(ctx context.Context, request *tidemarkv1.ReleaseRequest) error {
+func (s *Service) nothingToRelease(tenants *scope.Scope, request *tidemarkv1.ReleaseRequest) error {
 	message := fmt.Sprintf("%q has no hold or pin of its own", request.GetServices())
 	if request.GetId() != "" {
 		message = fmt.Sprintf("%q has no hold or pin with the id %q that this token may release", request.GetServices(), request.GetId())
 	}
-	tenants := scope.FromContext(ctx)
-	others := s.visible(tenants, request.GetServices(), func(o *model.Override) bool { return !o.HasEnded(time.Now()) })
+	selected := s.newSelection(tenants, request.GetServices())
+	others := slices.DeleteFunc(slices.Clone(s.store.Set().All()), func(o *model.Override) bool { return o.HasEnded(time.Now()) || !selected.includes(o) })
+	slices.SortFunc(others, newestFirst)
 	switch {
 	case len(others) == 0 || request.GetId() != "":
 	case others[0].Service != "" && selects(&tidemarkv1.ReleaseRequest{Services: request.GetServices(), All: true}, others[0]):

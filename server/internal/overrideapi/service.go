@@ -79,7 +79,8 @@ func (s *Service) Hold(ctx context.Context, request *tidemarkv1.HoldRequest) (*t
 	if hold.Service == "" {
 		hold.Tenants = scope.FromContext(ctx).Tenants()
 	}
-	result := &tidemarkv1.OverrideResult{TotalServices: int32(len(services)), Effects: holdEffects(services)}
+	result := &tidemarkv1.OverrideResult{TotalServices: int32(len(services))}
+	addHoldEffects(result, services)
 	result.Warnings = []string{"A hold also stops rescues after an OOM kill; a pin does not. An agent finishes the step that it is in."}
 	err = s.commit(ctx, request.GetTerms().GetDryRun(), result, func(set *override.Set) ([]*model.Override, error) {
 		return []*model.Override{&hold}, checkRoom(set, &hold)
@@ -133,7 +134,7 @@ func (s *Service) readTerms(ctx context.Context, terms *tidemarkv1.OverrideTerms
 
 // isName reports whether a text is the name of a service, and not a pattern. It fails if the text reaches beyond the caller's tenants.
 func (s *Service) isName(tenants *scope.Scope, text string) (bool, error) {
-	if !strings.ContainsAny(text, nameglob.Wildcards) || tenants.Contains(text) && s.worker.State.Has(text) {
+	if !strings.ContainsAny(text, nameglob.Wildcards) || s.isOnlyName(tenants, text) {
 		return true, tenants.Check(text)
 	}
 	if err := nameglob.Check(text); err != nil {
@@ -143,6 +144,17 @@ func (s *Service) isName(tenants *scope.Scope, text string) (bool, error) {
 		return false, tenants.Check(text)
 	}
 	return false, nil
+}
+
+// isOnlyName reports whether a text with wildcards is the name of a service, and selects nothing as a pattern. Otherwise the pattern
+// wins, or a service that is called shop/* would keep the hold of that pattern from all the others.
+func (s *Service) isOnlyName(tenants *scope.Scope, text string) bool {
+	if !tenants.Contains(text) || !s.worker.State.Has(text) {
+		return false
+	}
+	return !slices.ContainsFunc(s.worker.State.Summaries(), func(one *state.Summary) bool {
+		return tenants.Contains(one.Service) && nameglob.Match(text, one.Service)
+	})
 }
 
 func hasOneTenant(pattern string) bool {
@@ -196,7 +208,8 @@ func checkRoom(set *override.Set, o *model.Override) error {
 	}
 	count := 0
 	for _, other := range others {
-		if other.Service == o.Service && slices.Equal(other.Tenants, o.Tenants) && !other.HasEnded(o.Created.Time) {
+		hasSameSubject := other.Service == o.Service && slices.Equal(other.Tenants, o.Tenants)
+		if hasSameSubject && !other.HasEnded(o.Created.Time) {
 			count++
 		}
 	}
@@ -251,6 +264,10 @@ func (s *Service) withClickHouse(ctx context.Context, call func() error) error {
 	if scope.FromContext(ctx) != nil { // ClickHouse's message may quote any service.
 		cause = "ClickHouse cannot be used"
 	}
-	return api.Error(codes.Unavailable, tidemarkv1.ErrorReason_ERROR_REASON_DATABASE_UNAVAILABLE,
-		fmt.Sprintf("the decision could not be stored (%.500s): %s", cause, OutageHint))
+	message := fmt.Sprintf("the decision could not be stored (%.500s): %s", cause, OutageHint)
+	if errors.Is(err, override.ErrOutcomeUnknown) {
+		message = fmt.Sprintf("it is unknown whether the decision was stored (%.500s), so it may come into force: check `tidemark overrides` when ClickHouse answers again; %s",
+			cause, OutageHint)
+	}
+	return api.Error(codes.Unavailable, tidemarkv1.ErrorReason_ERROR_REASON_DATABASE_UNAVAILABLE, message)
 }

@@ -22,20 +22,6 @@ import (
 // outOfMemoryAttention is how long a service needs attention after it has run out of memory.
 const outOfMemoryAttention = 24 * time.Hour
 
-// alertCodes are the reasons that need a person. Of several, the first one is the cause of the others.
-var alertCodes = []string{
-	reason.RowsMissing, reason.NameCollision, reason.OOMCap, reason.ChangeNotApplied, reason.CrashLoop,
-	reason.SettingTooSmall, reason.ThrashingCap, reason.DirectReads, reason.MemoryCap, reason.InitContainerFails, reason.Crashing, reason.CPUShortage,
-	reason.HoldInvalid, reason.PolicyUncertain, reason.LabelsDropped, reason.UnlikelyLimit, reason.RepeatedCrashes, reason.Evicted, reason.Constrained,
-}
-
-// shortages are the reasons which say that a service suffers, each with the resource that it lacks. They need a person while the raise
-// is held back.
-var shortages = map[string]size.Resource{
-	reason.CPUShortage: size.CPU, reason.CPUAtLimit: size.CPU, reason.CPUStarved: size.CPU,
-	reason.KilledForMemory: size.Memory, reason.RefusedForMemory: size.Memory, reason.Thrashing: size.Memory, reason.EvictedForMemory: size.Memory,
-}
-
 // Summary describes one service. Once shared it never changes, so readers need no lock.
 type Summary struct {
 	Service              string
@@ -44,6 +30,7 @@ type Summary struct {
 	attention            tidemarkv1.Attention  // apart from OUT_OF_MEMORY, which depends on the time
 	codes                unique.Handle[string] // of the reasons, separated by spaces
 	Alert                *tidemarkv1.Reason    // the reason that needs a person, if any
+	Hold                 *tidemarkv1.Reason    // what holds back the raise that would end the alert, if anything does
 	Failure              string                // why an agent could not apply this revision, if it has tried
 	mainLength           int                   // of the main container's name, which begins that of a sidecar
 	Revision             int64
@@ -71,7 +58,7 @@ func New(r *tidemarkv1.Recommendation, encoded []byte, latest Evaluation) *Summa
 	s.Current, s.Recommended = savings.Sizes(r)
 	s.RecommendedChange, s.policy, s.isAtRisk = LargestRecommendedChange(r), unique.Make(r.GetPolicy()), len(model.Risks(r)) > 0
 	s.HasGroups, s.meanReplicas = len(r.GetGroups()) > 0, r.GetMeanReplicas()
-	for _, code := range alertCodes {
+	for _, code := range reason.Alerts {
 		if i := slices.Index(codes, code); i >= 0 {
 			s.Alert = proto.CloneOf(reasons[i])
 			break
@@ -79,27 +66,40 @@ func New(r *tidemarkv1.Recommendation, encoded []byte, latest Evaluation) *Summa
 	}
 	hasNoWorseAlert := s.Alert == nil || s.Alert.GetCode() == reason.CPUShortage
 	if short := heldShortage(r); short != nil && hasNoWorseAlert {
-		s.Alert = cmp.Or(s.Alert, proto.CloneOf(short))
-		if hold := reasons[0].GetMessage(); !strings.Contains(s.Alert.GetMessage(), hold) {
+		s.Alert, s.Hold = cmp.Or(s.Alert, proto.CloneOf(short)), proto.CloneOf(reasons[0])
+		if hold := s.Hold.GetMessage(); !strings.Contains(s.Alert.GetMessage(), hold) {
 			s.Alert.Message += "; " + hold
 		}
 	}
-	hasOtherAlert := s.Alert != nil && s.Alert.Code != reason.Constrained
-	if hasOtherAlert && model.Constraint(r) != "" { // It may be why the kills go on.
-		s.Alert.Message += "; it is constrained (" + model.Constraint(r) + "): " + r.GetScalingReport().GetMessage()
-	}
+	s.addRefusal(r)
 	if outcomeOf(r) == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_FAILED {
 		s.Failure = cmp.Or(r.GetScalingReport().GetMessage(), "no reason was given")
 	}
 	return s
 }
 
+// addRefusal adds an agent's refusal to another alert. It may be why the kills go on.
+func (s *Summary) addRefusal(r *tidemarkv1.Recommendation) {
+	refusal := model.Refusal(r)
+	switch {
+	case s.Alert == nil, refusal == nil:
+	case s.Alert.GetCode() == refusal.GetCode():
+	case refusal.GetCode() == reason.Constrained:
+		s.Alert.Message += "; it is constrained (" + model.Constraint(r) + "): " + refusal.GetMessage()
+	default:
+		s.Alert.Message += "; an agent refuses the change: " + refusal.GetMessage()
+	}
+}
+
 // heldShortage returns the reason which says that a service suffers, if the raise that would end that is held back.
 func heldShortage(r *tidemarkv1.Recommendation) *tidemarkv1.Reason {
 	for _, why := range r.GetReasons() {
-		resource, isShortage := shortages[why.GetCode()]
-		if !isShortage {
+		if !reason.IsShortage(why.GetCode()) {
 			continue
+		}
+		resource := size.Memory
+		if reason.Resource(why.GetCode()) == model.ResourceKey(size.CPU) {
+			resource = size.CPU
 		}
 		raises := func(s *tidemarkv1.Size, limits *tidemarkv1.Limits) bool {
 			return model.SizeFromAPI(s).Get(resource) > model.SizeFromAPI(r.GetCurrent()).Get(resource) ||
@@ -123,7 +123,7 @@ func outcomeOf(r *tidemarkv1.Recommendation) tidemarkv1.ScalingOutcome {
 func attentionOf(r *tidemarkv1.Recommendation, codes []string) tidemarkv1.Attention {
 	has := func(code string) bool { return slices.Contains(codes, code) }
 	switch {
-	case has(reason.CrashLoop), has(reason.OOMCap), has(reason.Crashing), has(reason.InitContainerFails):
+	case slices.ContainsFunc(codes, reason.IsCrashLoop):
 		return tidemarkv1.Attention_ATTENTION_CRASH_LOOP
 	case r.GetState() == tidemarkv1.RecommendationState_RECOMMENDATION_STATE_FAILED:
 		return tidemarkv1.Attention_ATTENTION_FAILED
@@ -131,7 +131,7 @@ func attentionOf(r *tidemarkv1.Recommendation, codes []string) tidemarkv1.Attent
 		return tidemarkv1.Attention_ATTENTION_NOT_APPLIED
 	case r.GetState() == tidemarkv1.RecommendationState_RECOMMENDATION_STATE_LIMITED:
 		return tidemarkv1.Attention_ATTENTION_LIMITED
-	case has(reason.NameCollision), has(reason.HoldInvalid), has(reason.PolicyUncertain), has(reason.LabelsDropped):
+	case slices.ContainsFunc(codes, reason.IsMisconfigured):
 		return tidemarkv1.Attention_ATTENTION_MISCONFIGURED
 	case has(reason.CPUShortage), heldShortage(r) != nil:
 		return tidemarkv1.Attention_ATTENTION_LIMITED

@@ -1,0 +1,85 @@
+package main
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"io"
+	"os"
+	"strings"
+
+	"github.com/tidemark-project/tidemark/clients/tidemark"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+)
+
+type undoCmd struct {
+	Since moment `env:"-" config:"-" placeholder:"TIME" help:"Take back all changes since a time, or since a duration before now such as 1h, up to 8d."`
+	Force bool   `env:"-" config:"-" help:"Also go back to less than a service is known to need."`
+	Yes   bool   `short:"y" env:"-" config:"-" help:"With --since, do not ask on a terminal."`
+	termFlags
+}
+
+// Help says which change is undone.
+func (*undoCmd) Help() string {
+	return `It pins the resources of Tidemark's last lasting change to their earlier requests and limits. Temporary CPU and changes for
+a pin do not count, so a second undo gives the same size. What somebody else has changed since is left as it is. With --since,
+it first says what it will do, and on a terminal it asks. The token needs the role operator.
+
+Examples:
+
+  tidemark undo shop/db
+  tidemark undo 'shop/*' --since 1h --reason 'wrong policy'`
+}
+
+// Run prints what the services get back.
+func (c *undoCmd) Run(ctx context.Context, stdout io.Writer) error {
+	request := &tidemarkv1.UndoRequest{Terms: c.terms(), Force: c.Force, SinceTime: c.Since.time}
+	return c.decide(ctx, stdout, func(client *tidemark.Client) (resultCarrier, error) {
+		if c.Since.time == nil {
+			return client.Undo(ctx, request)
+		}
+		request.Terms.DryRun = true
+		preview, err := client.Undo(ctx, request)
+		switch {
+		case err != nil:
+			return nil, err
+		case preview.GetSinceTime() == nil: // It would take back the last change of each service, however old that is.
+			return nil, errors.New("the server is too old for --since: upgrade it, or undo the services one by one")
+		case c.DryRun:
+			return preview, nil
+		}
+		if err := c.confirm(ctx, stdout, preview.GetResult()); err != nil {
+			return nil, err
+		}
+		request.Terms.DryRun = false
+		done, err := client.Undo(ctx, request)
+		if err == nil && c.Output == "text" {
+			done.Result.Effects, done.Result.Warnings = nil, nil // They have just been printed.
+		}
+		return done, err
+	})
+}
+
+// confirm says what an undo will do. It fails if a person at a terminal does not agree.
+func (c *undoCmd) confirm(ctx context.Context, stdout io.Writer, preview *tidemarkv1.OverrideResult) error {
+	if c.Output != "text" {
+		return nil
+	}
+	printLine(stdout, "This will pin %s back:", countOf(preview.GetTotalServices(), "service"))
+	printEffects(stdout, preview)
+	for _, warning := range preview.GetWarnings() {
+		printLine(stdout, "%s", warning)
+	}
+	isAttended := isTerminal(os.Stdin) && isTerminal(stdout)
+	if c.Yes || !isAttended {
+		return nil
+	}
+	_, _ = io.WriteString(stdout, "Go on? [y/N] ")
+	answer, _ := bufio.NewReader(interruptible(ctx, os.Stdin)).ReadString('\n')
+	switch strings.ToLower(strings.TrimSpace(answer)) {
+	case "y", "yes":
+		return nil
+	default:
+		return errors.New("nothing has changed")
+	}
+}

@@ -1,0 +1,118 @@
+package reason
+
+// Group is a section of the manual's list of codes.
+type Group struct {
+	Title string
+	Codes []Code
+}
+
+// Code is all that is known of the reasons with one code.
+type Code struct {
+	Name    string
+	Meaning string
+
+	resource string // that it is about; empty if it may be about any
+	traits   traits
+	risk     string // how the service suffers, in a word or two
+
+	// A code that needs a person has one of these titles in the status.
+	problem, warning string
+}
+
+const cpu, memory, replicas = "cpu", "memory", "replicas"
+
+type traits uint
+
+const (
+	stopsAll      traits = 1 << iota // it forbids every change, including the repair of an earlier resize
+	onlyDelays                       // it only says when or by whom a change may be made
+	objects                          // it holds a change back, and objects to the change itself
+	remark                           // it neither asks for a change nor holds one back
+	planned                          // a person has asked for a size at a time
+	choice                           // its floor is somebody's choice, and not what the service needs
+	outOfMemory                      // the service has run out of memory, or is about to
+	shortage                         // the service suffers, and needs a person while the raise is held back
+	endsUnnoticed                    // no signal says when it is over
+	crashes                          // replicas do not stay up
+	misconfigured                    // a name or a label is wrong
+)
+
+var byName = func() map[string]*Code {
+	codes := map[string]*Code{}
+	for _, group := range Groups {
+		for i := range group.Codes {
+			codes[group.Codes[i].Name] = &group.Codes[i]
+		}
+	}
+	return codes
+}()
+
+// unknown stands for a code of a later release.
+var unknown Code
+
+func find(code string) *Code {
+	if found := byName[code]; found != nil {
+		return found
+	}
+	return &unknown
+}
+
+func has(code string, anyOf traits) bool { return find(code).traits&anyOf != 0 }
+
+// IsHold reports whether a code forbids every change, including the repair of an earlier resize.
+func IsHold(code string) bool { return has(code, stopsAll) }
+
+// IsWait reports whether a code says that a change waits.
+func IsWait(code string) bool { return has(code, stopsAll|onlyDelays|objects) }
+
+// OnlyDelays reports whether a code only says when or by whom a change may be made. Other holds object to the change itself.
+func OnlyDelays(code string) bool { return has(code, onlyDelays) }
+
+// MayCause reports whether a reason with the code can be why a size has changed.
+func MayCause(code string) bool { return !IsWait(code) && !has(code, remark) }
+
+// IsPlanned reports whether a code says that a change is for a pin or a minimum for certain hours, or for its end.
+func IsPlanned(code string) bool { return has(code, planned) }
+
+// IsChoice reports whether a floor with the code is somebody's choice, and says nothing about what the service needs.
+func IsChoice(code string) bool { return has(code, choice) }
+
+// IsOutOfMemory reports whether a code says that a service has run out of memory, or is about to. Releases up to 0.3.0 have no
+// other way to say or to see that a raise of memory is urgent.
+func IsOutOfMemory(code string) bool { return has(code, outOfMemory) }
+
+// IsShortage reports whether a code says that a service suffers for lack of its Resource.
+func IsShortage(code string) bool { return has(code, shortage) }
+
+// EndsUnnoticed reports whether only another evaluation can tell that a reason with the code is over.
+func EndsUnnoticed(code string) bool { return has(code, endsUnnoticed) }
+
+// IsCrashLoop reports whether a code says that replicas do not stay up.
+func IsCrashLoop(code string) bool { return has(code, crashes) }
+
+// IsMisconfigured reports whether a code says that a name or a label is wrong.
+func IsMisconfigured(code string) bool { return has(code, misconfigured) }
+
+// Resource returns "cpu", "memory" or "replicas" if a reason with the code is about that resource, and "" if it may be about any.
+func Resource(code string) string { return find(code).resource }
+
+// Risk returns how a service suffers if it has a reason with the code, in a word or two, or else "".
+func Risk(code string) string { return find(code).risk }
+
+// ProblemTitle returns the title of a code that the status lists among its problems, or "".
+func ProblemTitle(code string) string { return find(code).problem }
+
+// WarningTitle returns the title of a code that the status lists among its warnings, or "".
+func WarningTitle(code string) string { return find(code).warning }
+
+// Alerts are the codes that need a person. Of several, the first one is the cause of the others.
+var Alerts = func() (codes []string) {
+	for _, group := range Groups {
+		for _, code := range group.Codes {
+			if code.problem != "" || code.warning != "" {
+				codes = append(codes, code.Name)
+			}
+		}
+	}
+	return codes
+}()

@@ -1,0 +1,155 @@
+package recommender
+
+import (
+	"slices"
+	"time"
+
+	"github.com/tidemark-project/tidemark/internal/follow"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+// guesser finds the authors of the steps that have neither a cause nor an origin. Those are the changes of sources that cannot tell,
+// of releases up to 0.3.0, and of programs that call Decide with sizes alone.
+type guesser struct {
+	policy  *Policy
+	history *History
+
+	chosen     []int64       // the capacities of memory that somebody chose, oldest first
+	beforePlan follow.Amount // what the service had before the plan that is under way; zero if none is
+	owners     CPU
+}
+
+func (g *guesser) guess(s step) Author {
+	switch {
+	case !s.change.TargetsKnown && g.followsPlan(s):
+		return AuthorPlan
+	case s.resource == size.Memory && g.isFallback(s):
+		return AuthorTemplate
+	case s.author() == AuthorPerson:
+		return AuthorPerson
+	case s.resource == size.CPU && s.raises():
+		return g.guessCPURaise(s)
+	default:
+		return AuthorUnknown
+	}
+}
+
+// note remembers what later guesses depend on.
+func (g *guesser) note(s step) {
+	switch {
+	case s.author() == AuthorTemplate:
+	case s.author() != AuthorPlan, s.to == g.beforePlan:
+		g.beforePlan = follow.Amount{}
+	case g.beforePlan == follow.Amount{}:
+		g.beforePlan = s.from
+	}
+	if len(g.chosen) == 0 {
+		g.chosen, g.owners = append(g.chosen, capacityOf(s.from)), cpuFrom(s.from).atLeast(g.history.Original.cpu())
+	}
+	if s.resource == size.Memory && s.author() != AuthorTemplate {
+		g.chosen = append(g.chosen, capacityOf(s.to))
+	}
+	if s.resource == size.CPU {
+		g.owners = nextOwnersCPU(g.owners, s)
+	}
+}
+
+func capacityOf(a follow.Amount) int64 { return max(a.Request, a.Limit) }
+
+func cpuFrom(a follow.Amount) CPU { return CPU{a.Request, a.Limit} }
+
+// isFallback reports whether a step returns to an earlier capacity of memory that nobody can have wanted. A resize in place leaves the
+// template as it is, so a new pod may get an old size. That is soon changed again, or has already caused an OOM kill.
+func (g *guesser) isFallback(s step) bool {
+	h, capacity := g.history, capacityOf(s.to)
+	if !slices.Contains(g.chosen, capacity) || capacity == capacityOf(s.from) {
+		return false
+	}
+	before := g.chosen[len(g.chosen)-1]
+	if h.isUndone(s.index, before) {
+		return true
+	}
+	return capacity < before && slices.ContainsFunc(h.Signals, func(kill Signal) bool {
+		return kill.Time.Before(s.change.Time) && capacity <= h.MemoryAt(kill)
+	})
+}
+
+// isUndone reports whether the next change of memory after the i-th change went back to a capacity within an hour.
+func (h *History) isUndone(i int, capacity int64) bool {
+	change := &h.Changes[i]
+	for _, next := range h.Changes[i+1:] {
+		if next.Time.Sub(change.Time) >= time.Hour {
+			break
+		}
+		if to := next.capacity(size.Memory); to != change.capacity(size.Memory) {
+			return to == capacity
+		}
+	}
+	return false
+}
+
+// guessCPURaise tells a raise that has answered a signal from one that has gone beyond any answer to it.
+func (g *guesser) guessCPURaise(s step) Author {
+	at := s.change.Time
+	followsSignal := slices.ContainsFunc(g.history.Trouble, func(t Trouble) bool {
+		isJustBefore := t.Time.Before(at.Add(resizeTime)) && at.Sub(t.Time) < CPUSignalInterval
+		return t.Kind.IsCPU() && isJustBefore
+	})
+	if !followsSignal {
+		return AuthorUnknown
+	}
+	most := maxGrowth * max(capacityOf(s.from), g.owners.capacity())
+	if capacityOf(s.to) > g.policy.roundUp(size.CPU, most) {
+		return AuthorPerson
+	}
+	return AuthorTidemark
+}
+
+const (
+	// lateResize is how long after the end of a plan a change may still follow it.
+	lateResize = time.Hour
+	// clockSkew is how long before the start of a pin a change that follows it may be dated.
+	clockSkew = 10 * time.Second
+)
+
+// followsPlan reports whether a step went towards the amount of a pin or a minimum of its time and no further, or back from there.
+func (g *guesser) followsPlan(s step) bool {
+	change := s.resize()
+	if s.to == g.beforePlan && !g.isPinnedAt(s.resource, change.time) { // Under a pin, that is a rescue or a person's doing.
+		return true
+	}
+	raisesTo := func(amount int64) bool {
+		return change.from < min(amount, change.to) && change.to <= g.policy.roundUp(s.resource, amount)
+	}
+	for _, pin := range g.history.Pins {
+		amount := pin.Size.Get(s.resource)
+		reachesDownTo := amount > 0 && amount <= change.to
+		lowersTo := reachesDownTo && change.to < change.from
+		if pin.AtLeast {
+			lowersTo = false
+		}
+		goesThere := raisesTo(amount) || lowersTo
+		if goesThere && pin.mayExplain(change, amount) {
+			return true
+		}
+	}
+	times := []time.Time{change.time.Add(-lateResize), change.time, change.time.Add(resizeTime)} // Sizes are dated by another clock.
+	return slices.ContainsFunc(g.policy.MinHours, func(m Minimum) bool {
+		return raisesTo(m.Size.Get(s.resource)) && slices.ContainsFunc(times, m.Hours.Contain)
+	})
+}
+
+func (g *guesser) isPinnedAt(r size.Resource, at time.Time) bool {
+	return slices.ContainsFunc(g.history.Pins, func(pin Pin) bool { return pin.Size.Get(r) > 0 && pin.isInForce(at) })
+}
+
+// mayExplain reports whether a change was made in the time of a pin, or reached its amount soon after.
+func (p *Pin) mayExplain(change resize, amount int64) bool {
+	if p.isInForce(change.time) {
+		return true
+	}
+	if early := p.Start.Sub(change.time); early > 0 {
+		return early < clockSkew && p.isInForce(p.Start)
+	}
+	return change.time.Sub(p.End) < lateResize && change.to == amount
+}

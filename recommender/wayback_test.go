@@ -1,0 +1,235 @@
+package recommender_test
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"pgregory.net/rapid"
+
+	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+// follow applies the target as the tables record that, and returns the decision.
+func (c *container) follow() recommender.Decision {
+	d := c.decide()
+	if d.Changes() {
+		c.resize(d.Target, d.TargetLimits, "")
+		last := &c.Changes[len(c.Changes)-1]
+		at := last.Time
+		*last = d.Applied()
+		last.Time, last.TargetsKnown = at, true
+	}
+	return d
+}
+
+// pinnedDatabase returns a database of 4 GiB with an unknown setting, that has had 16 GiB for half of a pin of two hours.
+func pinnedDatabase(t *testing.T) *container {
+	c := newDatabase(4096, 2048, 0)
+	c.Pods.StatedSetting = ""
+	c.pin(recommender.Pin{Size: memoryOf(16384), AtLeast: true}, 2*time.Hour)
+	require.Equal(t, 16*gib, c.follow().Target.MemoryBytes)
+	c.idle(time.Hour)
+	return c
+}
+
+func TestLimitThatAPersonRaisesDuringAPlanStaysAndTheRequestComesBack(t *testing.T) {
+	c := newDatabase(4096, 2048, 0)
+	c.Pods.StatedSetting = ""
+	c.Limits.MemoryBytes, c.Changes[0].Limits.MemoryBytes = 6*gib, 6*gib
+	c.pin(recommender.Pin{Size: memoryOf(16384), AtLeast: true}, time.Hour)
+	c.follow()
+	c.resizeByHand(c.Current, size.Limits{Known: true, MemoryBytes: 40 * gib})
+	c.idle(time.Hour)
+	d := c.follow()
+	require.Equal(t, []int64{4 * gib, 40 * gib}, []int64{d.Target.MemoryBytes, d.TargetLimits.MemoryBytes})
+}
+
+func TestSizeFromBeforeComesBackUnlessTheExtraIsInUse(t *testing.T) {
+	newest := func(c *container) *recommender.Slot { return &c.Usage[len(c.Usage)-1] }
+	for name, test := range map[string]struct {
+		happens   func(*container)
+		comesBack bool
+	}{
+		"nothing": {func(*container) {}, true},
+		"a strict policy": {func(c *container) {
+			c.policy.LowerHours, c.policy.MaxChange.Down = []recommender.Hours{daily(1, 2)}, 0.1
+		}, true},
+		"a heap in a spec": {func(c *container) { c.report(recommender.Setting{Mode: "follows", ReadAtStart: true, Bytes: 8 * gib}) }, true},
+		"resident memory":  {func(c *container) { newest(c).MemoryBytes = 5 * gib }, false},
+		"page cache":       {func(c *container) { newest(c).CacheBytes = 9 * gib }, false},
+		"a start":          {func(c *container) { c.Starts = []time.Time{c.Now} }, false},
+		"a starting slot":  {func(c *container) { newest(c).Starting = true }, false},
+		"no samples":       {func(c *container) { c.Usage = c.Usage[:len(c.Usage)-6]; c.Usage[len(c.Usage)-1].MemoryReplicas = 0 }, false},
+		"a crash":          {func(c *container) { c.addTrouble(recommender.TroubleCrash, "db-0", 0) }, false},
+		"a larger setting": {func(c *container) { c.report(recommender.Setting{Mode: "fixed", FromEngine: true, Bytes: 12 * gib}) }, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := pinnedDatabase(t)
+			test.happens(c)
+			c.idle(time.Hour)
+			d := c.follow()
+			if !test.comesBack {
+				require.GreaterOrEqual(t, d.Target.MemoryBytes, 15*gib, reasons(d))
+				return
+			}
+			require.Equal(t, 4*gib, d.TargetLimits.MemoryBytes, reasons(d))
+			require.Equal(t, "PLAN_ENDED", d.Adjustment(size.Memory).Cause)
+			require.False(t, d.NeedsBrake())
+			require.False(t, d.NeedsRestart)
+		})
+	}
+}
+
+func TestKillAfterTheWayBackIsNoFailedScaleDown(t *testing.T) {
+	c := pinnedDatabase(t)
+	c.idle(time.Hour)
+	c.follow()
+	c.idle(time.Hour)
+	c.kill()
+	require.Equal(t, 4928*mib, c.follow().Target.MemoryBytes)
+}
+
+func TestPlanThatHasEndedUnusedLeavesNoTrace(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		p, h := drawService(t)
+		p.MinHours, p.Modes, p.Max = nil, recommender.Modes{}, size.Size{}
+		h.Pins, h.Autoscaler = nil, recommender.Autoscaler{}
+		if slices.ContainsFunc(recommender.Authors(p, h), func(authors [3]recommender.Author) bool { return slices.Contains(authors[:], recommender.AuthorPlan) }) {
+			t.Skip("an earlier plan may still be under way")
+		}
+		if slices.ContainsFunc(h.Changes, func(c recommender.Change) bool { return c.LastingCPU != recommender.CPU{} }) {
+			t.Skip("temporary CPU counts as a use of the extra")
+		}
+		settle := func(c *container) {
+			for range 4 {
+				c.follow()
+			}
+		}
+		without := &container{History: *h, policy: *p}
+		settle(without)
+		if d := without.decide(); d.Changes() || p.Traits().FollowsLoad {
+			t.Skip("it has no size to come back to")
+		}
+		if isCoupled(p) && !slices.Contains(pairs(p), size.Size{CPUMillis: without.Current.CPUMillis, MemoryBytes: without.Current.MemoryBytes}) {
+			t.Skip("the policy does not have its size")
+		}
+		without.idle(time.Hour)
+		with := &container{History: without.History, policy: *p}
+		with.Changes, with.Usage = slices.Clone(with.Changes), slices.Clone(with.Usage)
+
+		r := rapid.SampledFrom(size.Resources[:]).Draw(t, "resource")
+		var amounts size.Size
+		amounts.Set(r, without.Current.Get(r)*rapid.Int64Range(2, 4).Draw(t, "factor"))
+		if rapid.Bool().Draw(t, "pin") {
+			with.pin(recommender.Pin{Size: amounts, AtLeast: true}, time.Hour)
+		} else {
+			hours := daily(0, 0)
+			hours.From = with.Now.Truncate(time.Minute).Sub(with.Now.Truncate(day))
+			hours.To = hours.From + time.Hour
+			with.policy.MinHours = []recommender.Minimum{{Hours: hours, Size: amounts}}
+		}
+		if without.isDue() || !isCalm(without) {
+			t.Skip("it would change or use the extra anyway")
+		}
+		with.follow()
+		for _, c := range []*container{with, without} {
+			c.idle(noon.Add(4 * time.Hour).Sub(c.Now))
+		}
+		if without.isDue() {
+			t.Skip("a change has become due")
+		}
+		settle(with)
+		require.Equal(t, without.Current, with.Current, "%+v", with.decide())
+		require.Equal(t, without.Limits, with.Limits)
+	})
+}
+
+// isCalm reports whether the usage that idle repeats stays within the size.
+func isCalm(c *container) bool {
+	last := c.Usage[len(c.Usage)-1]
+	fitsCPU := last.CPUMillis <= c.Current.CPUMillis && last.CPUTotalMillis <= c.Current.CPUMillis*c.Current.Replicas && last.ThrottledSeconds == 0
+	return fitsCPU && last.MemoryBytes <= c.Current.MemoryBytes && c.decide().Lasting == recommender.LastingCPU{}
+}
+
+func TestNoScaleDownIsMadeThatAPlanWouldSoonUndo(t *testing.T) {
+	c := newDatabase(2368, 2048, 0)
+	evening := daily(14, 20)
+	evening.From += 2 * time.Minute
+	c.policy.MinHours = []recommender.Minimum{{Hours: daily(12, 14), Size: memoryOf(8192)}, {Hours: evening, Size: memoryOf(6144)}}
+	require.Equal(t, 8*gib, c.follow().Target.MemoryBytes)
+	c.idle(2 * time.Hour)
+	d := c.follow()
+	require.Equal(t, 8*gib, d.Target.MemoryBytes)
+	require.Contains(t, reasonCodes(d), "PLAN_AHEAD")
+	c.idle(2 * time.Minute)
+	require.Equal(t, 6*gib, c.follow().Target.MemoryBytes)
+	c.idle(6 * time.Hour)
+	require.Equal(t, 2368*mib, c.follow().Target.MemoryBytes)
+}
+
+func TestManifestHasTheHighestMinimumAndNoPinThatEnds(t *testing.T) {
+	c := newDatabase(8192, 2048, 0)
+	require.Zero(t, c.decide().Plans)
+	c.policy.MinHours = []recommender.Minimum{{Hours: daily(14, 20), Size: memoryOf(6144)}}
+	d := c.decide()
+	require.Equal(t, 2368*mib, d.Target.MemoryBytes)
+	require.Equal(t, 6*gib, d.Plans.Manifest.MemoryBytes)
+	require.Equal(t, 6*gib, d.Plans.ManifestLimits.MemoryBytes)
+	require.Contains(t, reasonCodes(d), "MANIFEST_SIZE")
+	require.Equal(t, 8*gib, d.Plans.MeanCurrent.MemoryBytes)
+	require.Equal(t, (3*2368+6144)*mib/4, d.Plans.MeanRecommended.MemoryBytes)
+
+	c.follow()
+	c.idle(2 * time.Hour)
+	c.follow()
+	d = c.decide()
+	require.Equal(t, d.Plans.MeanRecommended, d.Plans.MeanCurrent, "an agent leaves nothing to save")
+
+	c = pinnedDatabase(t)
+	require.Equal(t, 4*gib, c.decide().Plans.Manifest.MemoryBytes)
+	c.Pins[0].End = time.Time{}
+	require.Zero(t, c.decide().Plans, "a pin for good is in the recommended size")
+}
+
+func TestUnforcedPinNeverGoesBelowAFloorThatWouldHaveRefusedIt(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		p, h := drawService(t)
+		p.Max, h.Pins = size.Size{}, nil
+		r := rapid.SampledFrom(size.Resources[:]).Draw(t, "resource")
+		pin := recommender.Pin{Start: h.Now}
+		pin.Size.Set(r, drawSize(t, "pin").Get(r))
+		h.Pins = []recommender.Pin{pin}
+		d := recommender.Decide(p, h)
+		if d.Target.Get(r) >= h.Current.Get(r) {
+			return
+		}
+		var gets recommender.Pin
+		gets.Size.Set(r, d.Target.Get(r))
+		needs, _ := gets.Objections(p, h)
+		if limit := h.Limits.Get(r); limit > 0 && d.TargetLimits.Get(r) >= limit { // What asks for a higher limit has lost nothing.
+			gets.Size.Set(r, h.Current.Get(r))
+			unmet, _ := gets.Objections(p, h)
+			needs = slices.DeleteFunc(needs, func(need string) bool { return slices.Contains(unmet, need) })
+		}
+		require.Empty(t, needs, "%+v", d)
+	})
+}
+
+func TestPinThatBeginsLaterIsCheckedAgain(t *testing.T) {
+	c := newDatabase(4096, 1024, 0)
+	c.Pins = []recommender.Pin{{Size: memoryOf(4096), Start: c.Now.Add(time.Minute)}}
+	c.resize(has(0.1, 16, 3), size.Limits{Known: true, MemoryBytes: 16 * gib}, recommender.OriginOwner)
+	c.report(recommender.Setting{Mode: "fixed", Bytes: 12 * gib})
+	c.wait(time.Minute)
+	d := c.decide()
+	require.Equal(t, 15*gib, d.Target.MemoryBytes)
+	require.Regexp(t, "`maxmemory` is 12 GiB.*only a pin with --force overrules", reasons(d))
+}
+
+func (c *container) isDue() bool {
+	d := c.decide()
+	return d.Changes()
+}

@@ -1,0 +1,67 @@
+package server
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/tidemark-project/tidemark/internal/reason"
+	"github.com/tidemark-project/tidemark/server/state"
+)
+
+// This file turns the alerts of services into lines of the status.
+
+const (
+	// maxAlerts is how many services the status describes for each kind of alert.
+	maxAlerts = 10
+	// maxExamples is how many services a line names that is about many.
+	maxExamples = 3
+)
+
+// describeAlerts returns a line for each of the first alerts of each kind that has a title, and one for the rest.
+func describeAlerts(alerts []state.Alert, titleOf func(code string) string) (lines []string) {
+	counts := map[string]int{}
+	for _, alert := range alerts {
+		title := titleOf(alert.Code)
+		if title == "" {
+			continue
+		}
+		counts[alert.Code]++
+		if counts[alert.Code] <= maxAlerts {
+			lines = append(lines, fmt.Sprintf("%s: %s: %s", alert.Service, title, alert.Message))
+		}
+	}
+	for _, code := range slices.Sorted(maps.Keys(counts)) {
+		if more := counts[code] - maxAlerts; more > 0 {
+			lines = append(lines, fmt.Sprintf("%s: %d more, with the reason %s in `tidemark list`", titleOf(code), more, code))
+		}
+	}
+	return lines
+}
+
+// describeHeldRaises returns one line for each cause that keeps raises from services which suffer. A fleet that is only observed has
+// many of those, and a person has to do the same thing for all of them.
+func describeHeldRaises(alerts []state.Alert) (lines []string) {
+	byCause := map[string][]state.Alert{}
+	for _, alert := range alerts {
+		isListedAsProblem := reason.ProblemTitle(alert.Code) != ""
+		if alert.HoldCode != "" && !isListedAsProblem {
+			byCause[alert.HoldCode] = append(byCause[alert.HoldCode], alert)
+		}
+	}
+	for _, code := range slices.Sorted(maps.Keys(byCause)) {
+		held := byCause[code]
+		if len(held) == 1 {
+			lines = append(lines, fmt.Sprintf("%s: its raise is held: %s", held[0].Service, held[0].Message))
+			continue
+		}
+		var examples []string
+		for _, alert := range held[:min(len(held), maxExamples)] {
+			examples = append(examples, alert.Service)
+		}
+		lines = append(lines, fmt.Sprintf("%d services lack CPU or memory, but their raises are held (%s), such as %s: %s",
+			len(held), code, strings.Join(examples, ", "), held[0].HoldMessage))
+	}
+	return lines
+}

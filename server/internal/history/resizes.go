@@ -1,0 +1,140 @@
+package history
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/nameglob"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/server/api"
+	"github.com/tidemark-project/tidemark/server/internal/page"
+	"github.com/tidemark-project/tidemark/server/internal/scope"
+)
+
+const (
+	defaultResizes, maxResizes = 200, 1000
+	defaultResizePeriod        = time.Hour
+	// maxResizedServices is how many services one call of ListResizes may read.
+	maxResizedServices = 10_000
+)
+
+// Inspect calls a function with the policy and the history of each service that exists, as an evaluation reads them.
+type Inspect func(ctx context.Context, services []string, call func(service string, p *recommender.Policy, h *model.History) error) error
+
+// ListResizes returns the newest changes of size of the services that a pattern matches.
+func (s *Service) ListResizes(ctx context.Context, request *tidemarkv1.ListResizesRequest) (*tidemarkv1.ListResizesResponse, error) {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	if err := s.reading.Acquire(ctx, 1); err != nil {
+		return nil, err
+	}
+	defer s.reading.Release(1)
+
+	now := time.Now()
+	q := query{start: now.Add(-cmp.Or(request.GetPeriod().AsDuration(), defaultResizePeriod)), end: now.Add(maxClockSkew)}
+	services, err := s.findResized(ctx, cmp.Or(request.GetServices(), "*"), q.start)
+	if err != nil {
+		return nil, err
+	}
+	most := min(cmp.Or(int(request.GetMaxResizes()), defaultResizes), maxResizes)
+	response := &tidemarkv1.ListResizesResponse{StartTime: timestamppb.New(q.start)}
+	err = s.Inspect(ctx, services, func(service string, p *recommender.Policy, h *model.History) error {
+		resizes := resizesOf(service, sizePoints(q, h.Changes, recommender.Authors(p, &h.History)))
+		if len(resizes) == 0 {
+			return nil
+		}
+		response.TotalServices++
+		response.TotalResizes += int32(len(resizes))
+		response.Resizes = append(response.Resizes, resizes...)
+		if len(response.GetResizes()) > 2*most {
+			response.Resizes = newest(response.GetResizes(), most)
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	response.Resizes = newest(response.GetResizes(), most)
+	if err := s.addReasons(ctx, response.GetResizes()); err != nil {
+		return nil, err
+	}
+	response.Resizes = page.Fit(response.GetResizes(), page.MaxBytes)
+	return response, nil
+}
+
+// findResized returns the services of the caller that match a pattern and may have changed since a time.
+func (s *Service) findResized(ctx context.Context, pattern string, since time.Time) ([]string, error) {
+	if err := nameglob.Check(pattern); err != nil {
+		return nil, api.FieldError("services", err.Error())
+	}
+	tenants := scope.FromContext(ctx)
+	if tenant := model.Tenant(pattern); tenant != "" && !strings.ContainsAny(tenant, nameglob.Wildcards) {
+		if err := tenants.Check(pattern); err != nil {
+			return nil, err
+		}
+	}
+	matching := map[string]bool{}
+	for _, one := range s.state.Summaries() {
+		if tenants.Contains(one.Service) && nameglob.Match(pattern, one.Service) {
+			matching[one.Service] = true
+		}
+	}
+	if len(matching) == 0 && pattern != "*" {
+		return nil, api.FieldError("services", fmt.Sprintf("%q matches no service: `tidemark list` shows all", pattern))
+	}
+	services, err := s.tables.ResizedSince(ctx, since)
+	if err != nil {
+		return nil, err
+	}
+	services = slices.DeleteFunc(services, func(service string) bool { return !matching[service] })
+	if len(services) > maxResizedServices {
+		return nil, api.FieldError("services", fmt.Sprintf("%d services of %q have changed in that time, and one call reads at most %d: use a narrower pattern or a shorter period",
+			len(services), pattern, maxResizedServices))
+	}
+	return services, nil
+}
+
+// resizesOf pairs each point that changes something with the one before it.
+func resizesOf(service string, points []*tidemarkv1.SizePoint) (resizes []*tidemarkv1.Resize) {
+	for i := 1; i < len(points); i++ {
+		if len(points[i].GetChanges()) > 0 {
+			resizes = append(resizes, &tidemarkv1.Resize{Service: service, Before: points[i-1], After: points[i]})
+		}
+	}
+	return resizes
+}
+
+// newest returns at most so many resizes, the newest first.
+func newest(resizes []*tidemarkv1.Resize, most int) []*tidemarkv1.Resize {
+	slices.SortStableFunc(resizes, func(a, b *tidemarkv1.Resize) int {
+		return b.GetAfter().GetChangeTime().AsTime().Compare(a.GetAfter().GetChangeTime().AsTime())
+	})
+	return resizes[:min(len(resizes), most)]
+}
+
+// addReasons gives each resize the reasons of the recommendation that it has followed.
+func (s *Service) addReasons(ctx context.Context, resizes []*tidemarkv1.Resize) error {
+	idOf := func(r *tidemarkv1.Resize) clickhouse.RevisionID {
+		return clickhouse.RevisionID{Service: r.GetService(), Number: r.GetAfter().GetRevision()}
+	}
+	var ids []clickhouse.RevisionID
+	for _, resize := range resizes {
+		if id := idOf(resize); id.Number != 0 {
+			ids = append(ids, id)
+		}
+	}
+	reasons, err := s.tables.ReasonsOf(ctx, ids)
+	for _, resize := range resizes {
+		resize.Reasons = reasons[idOf(resize)]
+	}
+	return err
+}

@@ -1,0 +1,165 @@
+package overrideapi_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/reason"
+	"github.com/tidemark-project/tidemark/internal/testenv/stacktest"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender/size"
+	"github.com/tidemark-project/tidemark/server"
+)
+
+// resize reports a size as the Prometheus source does, which cannot tell who has made it.
+func (s overruled) resize(service string, to size.Size, limits size.Limits) {
+	time.Sleep(2 * time.Millisecond) // Sizes are dated in milliseconds.
+	require.NoError(s.t, s.DB.SaveSizes(s.t.Context(), []model.Service{{Name: service, Time: time.Now(), Size: to, Limits: limits}}))
+	_, err := s.Client.Evaluate(s.t.Context(), &tidemarkv1.EvaluateRequest{Service: service})
+	require.NoError(s.t, err)
+}
+
+func (s overruled) follow(service string) {
+	r := s.get(service)
+	s.resize(service, model.SizeFromAPI(r.GetTarget()), model.LimitsFromAPI(r.GetTargetLimits()))
+}
+
+func TestHistoryUndoAndDecisionsNameTheSameAuthor(t *testing.T) {
+	s := overruled{stacktest.Start(t, server.Config{}), t}
+	s.add("shop/earlier", "shop/ours", "shop/raised", "shop/both", "shop/pinned", "lab/ours")
+	s.follow("shop/earlier")
+	since := time.Now()
+	for _, service := range []string{"shop/ours", "shop/both", "lab/ours"} {
+		s.follow(service)
+	}
+	byHand := size.Size{CPUMillis: 6000, MemoryBytes: 32 << 30, Replicas: 1}
+	s.resize("shop/raised", byHand, size.Limits{})
+	s.resize("shop/both", byHand, size.Limits{})
+	_, err := s.Client.Pin(t.Context(), &tidemarkv1.PinRequest{
+		Terms: &tidemarkv1.OverrideTerms{Services: "shop/pinned"}, Size: &tidemarkv1.Size{CpuMillis: 4000, MemoryBytes: 16 << 30},
+	})
+	require.NoError(t, err)
+	s.follow("shop/pinned")
+
+	listed, err := s.Client.ListResizes(t.Context(), &tidemarkv1.ListResizesRequest{Services: "shop/*"})
+	require.NoError(t, err)
+	var lines []string
+	for _, resize := range listed.GetResizes() {
+		memory := resize.GetAfter().GetChanges()[len(resize.GetAfter().GetChanges())-1]
+		lines = append(lines, resize.GetService()+" "+memory.GetAuthor().String())
+		require.Equal(t, memory.GetCause() != "", len(resize.GetReasons()) > 0, "%v", resize)
+	}
+	require.Equal(t, []string{
+		"shop/pinned AUTHOR_PLAN", "shop/both AUTHOR_PERSON", "shop/raised AUTHOR_PERSON",
+		"shop/both AUTHOR_TIDEMARK", "shop/ours AUTHOR_TIDEMARK", "shop/earlier AUTHOR_TIDEMARK",
+	}, lines)
+	require.EqualValues(t, 5, listed.GetTotalServices())
+
+	history, err := s.Client.GetHistory(t.Context(), &tidemarkv1.GetHistoryRequest{Service: "shop/both"})
+	require.NoError(t, err)
+	require.Equal(t, listed.GetResizes()[3].GetAfter().String(), history.GetSizes()[1].String())
+	require.Equal(t, listed.GetResizes()[1].GetAfter().String(), history.GetSizes()[2].String())
+	require.True(t, model.HasReason(s.get("shop/raised"), reason.OwnersSize))
+
+	undone, err := s.Client.Undo(t.Context(), &tidemarkv1.UndoRequest{Terms: &tidemarkv1.OverrideTerms{Services: "shop/*"}, SinceTime: timestamppb.New(since)})
+	require.NoError(t, err)
+	require.Len(t, undone.GetResult().GetOverrides(), 1)
+	require.EqualValues(t, 8<<30, s.get("shop/ours").GetTarget().GetMemoryBytes())
+}
+
+func TestUndoIsKeptAfterItsRelease(t *testing.T) {
+	s := overruled{stacktest.Start(t, server.Config{}), t}
+	s.add("shop/db")
+	s.follow("shop/db")
+	_, err := s.Client.Undo(t.Context(), &tidemarkv1.UndoRequest{Terms: &tidemarkv1.OverrideTerms{Services: "shop/db"}})
+	require.NoError(t, err)
+	s.follow("shop/db")
+	_, err = s.Client.Release(t.Context(), &tidemarkv1.ReleaseRequest{Services: "shop/db"})
+	require.NoError(t, err)
+	s.await("shop/db", reason.Pinned, false)
+	require.EqualValues(t, 8<<30, s.get("shop/db").GetRecommended().GetMemoryBytes())
+}
+
+func TestUndoReachesBackEightDays(t *testing.T) {
+	s := overruled{stacktest.Start(t, server.Config{}), t}
+	s.add("shop/db")
+	for problem, ago := range map[string]time.Duration{"in the future": -time.Hour, "more than 8 days ago": 9 * 24 * time.Hour, "no lasting change": time.Hour} {
+		_, err := s.Client.Undo(t.Context(), &tidemarkv1.UndoRequest{
+			Terms: &tidemarkv1.OverrideTerms{Services: "*"}, SinceTime: timestamppb.New(time.Now().Add(-ago)),
+		})
+		require.ErrorContains(t, err, problem)
+	}
+}
+
+func TestManifestHasNoPinThatEnds(t *testing.T) {
+	s := overruled{stacktest.Start(t, server.Config{}), t}
+	s.add("shop/db")
+	usual, _ := model.ManifestSize(s.get("shop/db"))
+	_, err := s.Client.Pin(t.Context(), &tidemarkv1.PinRequest{
+		Terms: &tidemarkv1.OverrideTerms{Services: "shop/db", End: &tidemarkv1.OverrideTerms_EndTime{EndTime: timestamppb.New(time.Now().Add(time.Hour))}},
+		Size:  &tidemarkv1.Size{MemoryBytes: 16 << 30}, AtLeast: true,
+	})
+	require.NoError(t, err)
+	s.await("shop/db", reason.Pinned, true)
+	underPin, _ := model.ManifestSize(s.get("shop/db"))
+	require.Equal(t, usual, underPin)
+}
+
+func TestWayBackToAnOldTargetIsAPersons(t *testing.T) {
+	s := overruled{stacktest.Start(t, server.Config{}), t}
+	s.add("shop/db")
+	s.follow("shop/db")
+	ours := model.SizeFromAPI(s.get("shop/db").GetCurrent())
+	s.resize("shop/db", size.Size{CPUMillis: ours.CPUMillis - 50, MemoryBytes: ours.MemoryBytes - 64<<20, Replicas: 1}, size.Limits{})
+	s.resize("shop/db", ours, size.Limits{})
+	_, err := s.Client.Undo(t.Context(), &tidemarkv1.UndoRequest{Terms: &tidemarkv1.OverrideTerms{Services: "shop/db"}})
+	require.ErrorContains(t, err, "was resized or pinned since")
+
+	// A later target that goes the same way as an earlier change does not explain it.
+	_, err = s.Client.Pin(t.Context(), &tidemarkv1.PinRequest{
+		Terms: &tidemarkv1.OverrideTerms{Services: "shop/db"}, Size: &tidemarkv1.Size{CpuMillis: int32(ours.CPUMillis - 50)}, Force: true,
+	})
+	require.NoError(t, err)
+	history, err := s.Client.GetHistory(t.Context(), &tidemarkv1.GetHistoryRequest{Service: "shop/db"})
+	require.NoError(t, err)
+	var authors []string
+	for _, point := range history.GetSizes()[1:] {
+		authors = append(authors, point.GetChanges()[0].GetAuthor().String())
+	}
+	require.Equal(t, []string{"AUTHOR_TIDEMARK", "AUTHOR_UNSPECIFIED", "AUTHOR_PERSON"}, authors)
+}
+
+func TestUndoOfAnHourLeavesOutARaiseThatWasNeeded(t *testing.T) {
+	s := overruled{stacktest.Start(t, server.Config{}), t}
+	s.add("shop/lowered", "shop/killed")
+	s.follow("shop/lowered")
+	require.NoError(t, s.DB.SaveSamples(t.Context(), []model.Sample{{Service: "shop/killed", Metric: model.MetricMemoryKill, Time: time.Now(), Value: 8 << 30}}))
+	_, err := s.Client.Evaluate(t.Context(), &tidemarkv1.EvaluateRequest{Service: "shop/killed"})
+	require.NoError(t, err)
+	s.follow("shop/killed")
+
+	undone, err := s.Client.Undo(t.Context(), &tidemarkv1.UndoRequest{
+		Terms: &tidemarkv1.OverrideTerms{Services: "shop/*"}, SinceTime: timestamppb.New(time.Now().Add(-time.Hour)),
+	})
+	require.NoError(t, err)
+	require.EqualValues(t, 1, undone.GetResult().GetTotalServices())
+	require.Contains(t, undone.GetResult().GetWarnings()[0], "shop/killed is not pinned")
+}
+
+func TestUndoThatBeginsLaterKeepsARaiseByHand(t *testing.T) {
+	s := overruled{stacktest.Start(t, server.Config{}), t}
+	s.add("shop/db")
+	s.follow("shop/db")
+	_, err := s.Client.Undo(t.Context(), &tidemarkv1.UndoRequest{
+		Terms: &tidemarkv1.OverrideTerms{Services: "shop/db", StartTime: timestamppb.New(time.Now().Add(3 * time.Second))},
+	})
+	require.NoError(t, err)
+	byHand := size.Size{CPUMillis: 6000, MemoryBytes: 40 << 30, Replicas: 1}
+	s.resize("shop/db", byHand, size.Limits{})
+	s.await("shop/db", reason.Pinned, true)
+	require.Equal(t, byHand, model.SizeFromAPI(s.get("shop/db").GetTarget()))
+}

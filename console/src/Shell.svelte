@@ -9,6 +9,7 @@
   import { follow } from "./lib/live";
   import { Query } from "./lib/query.svelte";
   import { route } from "./lib/router.svelte";
+  import Changes from "./pages/Changes.svelte";
   import Overview from "./pages/overview/Overview.svelte";
   import Policies from "./pages/Policies.svelte";
   import Queue from "./pages/Queue.svelte";
@@ -55,6 +56,8 @@
     <Overview status={status.data} />
   {:else if path === "/services" || path === "/services/"}
     <Services />
+  {:else if path === "/changes"}
+    <Changes role={caller.data?.role} />
   {:else if path === "/policies"}
     <Policies />
   {:else if path === "/queue"}

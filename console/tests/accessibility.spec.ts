@@ -10,6 +10,7 @@ const pages = {
   "/services/shop/orders?profile=lean": "shop/orders",
   [`/services/${longName}`]: longName,
   "/policies": "Policies",
+  "/changes?since=8h": "Changes",
   "/queue": "Queue",
   "/schedules": "Schedules",
 };

@@ -78,3 +78,35 @@ test("an operator holds the fleet, and a viewer sees that but has no buttons", a
     await expect(page.locator("img[onerror]")).toHaveCount(0);
   }
 });
+
+test("an operator sees who has changed what in the last hour, and takes back Tidemark's part", async ({ page, server }) => {
+  const token = server.addToken("olga", "operator");
+  await server.start();
+  const [search, ledger] = [
+    { ...fitting, name: "shop/search" },
+    { ...orders, name: "bank/ledger" },
+  ];
+  await addServices(server, orders, search, ledger);
+  for (const { name } of [orders, ledger]) {
+    const { recommendation } = await server.call(`recommendations/${name}`);
+    await server.call("reports", { service: name, revision: recommendation.revision, outcome: "SCALING_OUTCOME_APPLIED" });
+  }
+  const raised = { service: search.name, size: { cpuMillis: 2000, memoryBytes: 16 * 2 ** 30, replicas: 2 } };
+  await server.call("sizes", { allocations: [raised] });
+  await page.goto(`${server.url}#/changes`);
+  await signIn(page, token);
+  await loaded(page, "Changes");
+  await expect(card(page, "Resizes")).toContainText("3 changes of 3 services");
+
+  await page.getByLabel("Services").fill("shop/*");
+  await page.keyboard.press("Enter");
+  await expect(card(page, "Resizes")).toContainText("2 changes of 2 services");
+  await expect(page.getByRole("row", { name: orders.name })).toContainText("Tidemark");
+  await expect(page.getByRole("row", { name: search.name })).toContainText("A person");
+
+  await button(page, "Undo these changes").click();
+  await expect(dialog(page).getByRole("status")).toContainText("shop/orders: the target changes");
+  await confirm(page, "Undo", "shop/orders: the target changes");
+  const { overrides } = await server.call("overrides");
+  expect(overrides.map(({ service }: { service: string }) => service)).toEqual([orders.name]);
+});

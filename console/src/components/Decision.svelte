@@ -2,7 +2,7 @@
 <script lang="ts">
   import type { Override, OverrideResult } from "../gen/tidemark/v1/override_service_pb";
   import { api, ApiError } from "../lib/api";
-  import { count, sentence } from "../lib/format";
+  import { count, dateTime, number, sentence } from "../lib/format";
   import { noteChange } from "../lib/live";
   import { exampleOf, parseAmount, subjectOf, type Verb } from "../lib/overrides";
   import { resources } from "../lib/resources";
@@ -13,11 +13,15 @@
     verb: Verb;
     /** Without it, the person types a pattern. */
     service?: string;
+    /** What the pattern is at first. */
+    pattern?: string;
+    /** An undo takes back all changes since then, and not only the last one. */
+    since?: Date;
     /** The one to release. */
     override?: Override;
     onclose: () => void;
   }
-  const { verb, service, override, onclose }: Props = $props();
+  const { verb, service, pattern: proposed = "*", since, override, onclose }: Props = $props();
 
   const texts = {
     hold: "A hold stops every change, even after an OOM kill.",
@@ -25,9 +29,23 @@
     undo: "The size from before Tidemark's last lasting change comes back, and is pinned.",
     release: "The policy decides again.",
   };
+  const explanation = $derived(
+    since
+      ? `The sizes from before ${dateTime(since.getTime() / 1000)} come back, and are pinned. Only Tidemark's lasting changes are taken back.`
+      : texts[verb],
+  );
   const lengths = { "1 hour": 1, "8 hours": 8, "1 day": 24, "3 days": 72, "7 days": 168, "30 days": 720 };
 
-  const form = $state({ pattern: "*", hours: "", start: "", reason: "", author: recall("author"), atLeast: false, force: false });
+  // svelte-ignore state_referenced_locally
+  const form = $state({
+    pattern: proposed,
+    hours: "",
+    start: "",
+    reason: "",
+    author: recall("author"),
+    atLeast: false,
+    force: false,
+  });
   const amounts: Record<string, string> = $state({});
   const typed = $derived(resources.filter(({ key }) => amounts[key]?.trim()));
   const mistyped = $derived(typed.find((resource) => isNaN(parseAmount(resource, amounts[resource.key] ?? ""))));
@@ -38,7 +56,7 @@
     const startTime = start ? new Date(start).toISOString() : undefined;
     const duration = hours ? `${Number(hours) * 3600}s` : undefined;
     const terms = { services: service ?? pattern, startTime, duration, reason, author, dryRun };
-    if (verb !== "pin") return verb === "undo" ? { terms, force } : { terms };
+    if (verb !== "pin") return verb === "undo" ? { terms, force, sinceTime: since?.toISOString() } : { terms };
     const size = Object.fromEntries(typed.map((r) => [r.field, parseAmount(r, amounts[r.key] ?? "")]));
     return { terms, size, atLeast, force };
   }
@@ -98,7 +116,7 @@
   <form class="stack" {onsubmit}>
     <div>
       <h2>{title}</h2>
-      <p class="small muted">{texts[verb]}</p>
+      <p class="small muted">{explanation}</p>
     </div>
     <div class="fields small">
       {#if !service && !override}
@@ -137,7 +155,13 @@
               {#each effect.obstacles as obstacle, i (i)}<p class="obstacle">{sentence(obstacle)}.</p>{/each}
             </li>
           {/each}
-          {#if outlook.totalServices > 5}<li class="muted">And {count(outlook.totalServices - 5, "more service")}.</li>{/if}
+          {#if outlook.totalServices > 5}
+            <li class="muted">
+              And {count(outlook.totalServices - 5, "more service")}. In all, the target changes for {number(
+                outlook.changedServices,
+              )}.
+            </li>
+          {/if}
         </ul>
         {#each outlook.warnings as warning, i (i)}<p class="obstacle">{warning}</p>{/each}
       {/if}

@@ -16,6 +16,7 @@
   const pages = {
     "/": "Overview",
     "/services": "Services",
+    "/changes": "Changes",
     "/policies": "Policies",
     "/queue": "Queue",
     "/schedules": "Schedules",
@@ -112,7 +113,8 @@
       order: 1;
       width: 100%;
       min-height: 42px;
-      gap: 0;
+      flex-wrap: wrap;
+      gap: 0 6px;
       justify-content: space-between;
     }
   }

@@ -4,6 +4,7 @@ import { ListTenantsResponseSchema, SearchServicesResponseSchema } from "../gen/
 import {
   GetHistoryResponseSchema,
   ListChangesResponseSchema,
+  ListResizesResponseSchema,
   SimulateResponseSchema,
 } from "../gen/tidemark/v1/history_service_pb";
 import { HoldResponseSchema, ListOverridesResponseSchema } from "../gen/tidemark/v1/override_service_pb";
@@ -94,6 +95,7 @@ export const api = {
   services: list(SearchServicesResponseSchema, "services"),
   tenants: list(ListTenantsResponseSchema, "tenants"),
   changes: list(ListChangesResponseSchema, "changes"),
+  resizes: list(ListResizesResponseSchema, "resizes"),
   totals: list(ListTotalsResponseSchema, "totals"),
   policies: list(ListPoliciesResponseSchema, "policy:list"),
   queue: list(ListQueueItemsResponseSchema, "queue"),

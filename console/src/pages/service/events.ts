@@ -1,22 +1,11 @@
 import type { GetHistoryResponse, PastRecommendation, Signal, SizePoint } from "../../gen/tidemark/v1/history_service_pb";
-import { SizeOrigin } from "../../gen/tidemark/v1/ingest_service_pb";
 import type { Override, Signature } from "../../gen/tidemark/v1/override_service_pb";
 import { ScalingOutcome } from "../../gen/tidemark/v1/recommendation_pb";
 import { seconds, sentence } from "../../lib/format";
-import { byValue, choice, isWait, mayBeAbout, reasonText, type Tone } from "../../lib/labels";
+import { byValue, choice, reasonText, type Tone } from "../../lib/labels";
 import { describeKind, describePeriod, isHold, signer, subjectOf } from "../../lib/overrides";
-import {
-  amount,
-  changed,
-  cpu,
-  describeChange,
-  describeReturn,
-  memory,
-  replicas,
-  resources,
-  show,
-  type Resource,
-} from "../../lib/resources";
+import { authorsOf, causesOf, changesOf } from "../../lib/resizes";
+import { cpu, describeChange, describeReturn, memory, replicas, show, type Resource } from "../../lib/resources";
 
 /** Something that happened to a service. */
 export interface Event {
@@ -81,23 +70,6 @@ function ofSignal(signal: Signal): Event {
   };
 }
 
-function describeResize(resource: Resource, before: SizePoint, after: SizePoint): string[] {
-  const [request, limit] = (["size", "limits"] as const).map((field) => {
-    const [from, to] = [before[field], after[field]];
-    return from && to && amount(resource, from) !== amount(resource, to)
-      ? `${show(resource, from, "none")} → ${show(resource, to, "none")}`
-      : "";
-  });
-  if (request && resource === replicas) return [`Replicas ${request}`];
-  if (request && request === limit) return [`${resource.name} request and limit ${request}`];
-  return Object.entries({ request, limit }).flatMap(([name, change]) => (change ? [`${resource.name} ${name} ${change}`] : []));
-}
-
-const origins = new Map([
-  [SizeOrigin.OWNER, ", by its owner"],
-  [SizeOrigin.TEMPLATE, ", as new pods have the size of their template"],
-]);
-
 function ofResize(before: SizePoint, after: SizePoint, recommendations: PastRecommendation[]): Event {
   const time = seconds(after.changeTime);
   // Without replicas a service is asleep or deleted, and a deleted one may have no requests.
@@ -105,13 +77,13 @@ function ofResize(before: SizePoint, after: SizePoint, recommendations: PastReco
     const text = `Replicas ${show(replicas, before.size, "0")} → ${show(replicas, after.size, "0")}`;
     return { time, title: scaled, tone: "plain", text, reasons: [], marks: [replicas] };
   }
-  const changes = resources.flatMap((resource) => describeResize(resource, before, after).map((text) => ({ resource, text })));
+  const changes = changesOf(before, after);
   const marks = changes.map(({ resource }) => resource);
-  const asked = recommendations.findLast((r) => seconds(r.changeTime) <= time);
-  const wasAskedFor = asked && changed(after.size, asked.target).length === 0;
-  const isRevert = wasAskedFor && asked.reasons.some(({ code }) => code === "SCALE_DOWN_REVERTED");
+  const followed = recommendations.find(({ revision }) => revision === after.revision);
+  const isRevert = after.changes.some(({ cause }) => cause === "SCALE_DOWN_REVERTED");
   const title = changes.every(({ resource }) => resource === replicas) ? scaled : "Resized";
   const returns = changes.some(({ resource }) => resource === cpu) && describeReturn(after.size, after.limits, after.lastingCpu);
+  const authors = authorsOf(after);
   return {
     time,
     title: isRevert ? "Reverted" : title,
@@ -119,8 +91,8 @@ function ofResize(before: SizePoint, after: SizePoint, recommendations: PastReco
     text:
       changes.map(({ text }) => text).join(", ") +
       (returns ? ` (temporary: the ${returns})` : "") +
-      (origins.get(after.origin) ?? ""),
-    reasons: wasAskedFor ? asked.reasons.filter((reason) => !isWait(reason) && mayBeAbout(reason, marks)).map(reasonText) : [],
+      (authors && `, by ${authors}`),
+    reasons: causesOf(after, followed?.reasons ?? []),
     marks,
   };
 }

@@ -1,0 +1,101 @@
+<!-- @component The resizes of many services, and the way to take back those of one bad hour. -->
+<script lang="ts">
+  import Card from "../components/Card.svelte";
+  import Decision from "../components/Decision.svelte";
+  import Empty from "../components/Empty.svelte";
+  import Loaded from "../components/Loaded.svelte";
+  import Table from "../components/Table.svelte";
+  import Tabs from "../components/Tabs.svelte";
+  import Title from "../components/Title.svelte";
+  import { api } from "../lib/api";
+  import { count, dateTime, seconds, sentence } from "../lib/format";
+  import { Query } from "../lib/query.svelte";
+  import { authorsOf, causesOf, changesOf } from "../lib/resizes";
+  import { route, serviceLink } from "../lib/router.svelte";
+
+  const { role }: { role?: string } = $props();
+
+  const hour = { key: "1h", text: "1 hour", hours: 1 };
+  const periods = [
+    hour,
+    { key: "8h", text: "8 hours", hours: 8 },
+    { key: "1d", text: "1 day", hours: 24 },
+    { key: "8d", text: "8 days", hours: 192 },
+  ];
+  const period = $derived(periods.find(({ key }) => key === route.params.since) ?? hour);
+  const tabs = $derived(periods.map((p) => ({ text: p.text, href: route.with({ since: p.key }), current: p === period })));
+  const pattern = $derived(route.params.services || "*");
+
+  // Each call reads the history of every service that has changed, so it does not follow each new recommendation.
+  const listed = new Query((signal) => api.resizes(signal, { services: pattern, period: `${period.hours * 3600}s` }), {
+    seconds: 15,
+    onChange: false,
+  });
+  let undoingSince = $state<Date>();
+</script>
+
+<Title text="Changes" />
+
+<search class="row">
+  <label class="row small">
+    Services
+    <input
+      placeholder="shop/*"
+      maxlength="253"
+      spellcheck="false"
+      value={route.params.services ?? ""}
+      onchange={(e) => route.push({ services: e.currentTarget.value.trim() || undefined })}
+    />
+  </label>
+  {#if role === "operator"}
+    <button class="button" onclick={() => (undoingSince = new Date(Date.now() - period.hours * 3600_000))}>
+      Undo these changes
+    </button>
+  {/if}
+</search>
+
+<Card title="Resizes">
+  {#snippet actions()}<Tabs label="Period" {tabs} />{/snippet}
+  <Loaded query={listed}>
+    {#snippet children({ resizes, totalResizes, totalServices })}
+      {#if totalResizes === 0}
+        <Empty title="No change in {period.text}">Resizes appear here whoever has made them.</Empty>
+      {:else}
+        <Table label="Resizes">
+          <thead><tr><th>Time</th><th>Service</th><th>Who</th><th>What</th></tr></thead>
+          <tbody>
+            {#each resizes as { service, before, after, reasons }, i (i)}
+              {#if before && after}
+                <tr>
+                  <td>{dateTime(seconds(after.changeTime))}</td>
+                  <th scope="row" class="prose"><a class="name" href={serviceLink(service)}>{service}</a></th>
+                  <td>{sentence(authorsOf(after) || "somebody else")}</td>
+                  <td class="prose">
+                    {changesOf(before, after)
+                      .map(({ text }) => text)
+                      .join(", ")}
+                    {#each causesOf(after, reasons) as cause, j (j)}<p class="small muted">{cause}</p>{/each}
+                  </td>
+                </tr>
+              {/if}
+            {/each}
+          </tbody>
+        </Table>
+        <p class="padded divided small muted">
+          {count(totalResizes, "change")} of {count(totalServices, "service")}.
+          {#if totalResizes > resizes.length}Only the newest {resizes.length} are listed.{/if}
+        </p>
+      {/if}
+    {/snippet}
+  </Loaded>
+</Card>
+
+{#if undoingSince}
+  <Decision verb="undo" {pattern} since={undoingSince} onclose={() => (undoingSince = undefined)} />
+{/if}
+
+<style>
+  search {
+    justify-content: space-between;
+  }
+</style>

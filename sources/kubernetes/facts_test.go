@@ -24,6 +24,8 @@ func TestOnlyCoresWithoutAQuotaArePinned(t *testing.T) {
 	pinned := allSeries(nil)
 	delete(pinned, "spec_cpu_quota")
 	l.measure(in(-10), pinned)
+	l.wantLabel("prod/db", labelname.SlowCPUResize, "") // The metrics of this node may have no quotas at all.
+	l.metrics.Store(l.metrics.Load().(string) + `container_spec_cpu_quota{id="/kubepods/pod2/neighbour"} 50000` + "\n")
 	l.wantLabel("prod/db", labelname.SlowCPUResize, labelname.PinnedCores)
 	l.measure(in(0), allSeries(nil))
 	l.wantLabel("prod/db", labelname.SlowCPUResize, "")

@@ -113,9 +113,11 @@
       order: 1;
       width: 100%;
       min-height: 42px;
-      flex-wrap: wrap;
-      gap: 0 6px;
+      gap: 0;
       justify-content: space-between;
+    }
+    @media (width < 420px) {
+      font-size: 0.72rem;
     }
   }
   nav a {

@@ -70,7 +70,7 @@
                   <td>{dateTime(seconds(after.changeTime))}</td>
                   <th scope="row" class="prose"><a class="name" href={serviceLink(service)}>{service}</a></th>
                   <td>{sentence(authorsOf(after) || "somebody else")}</td>
-                  <td class="prose">
+                  <td class="prose what">
                     {changesOf(before, after)
                       .map(({ text }) => text)
                       .join(", ")}
@@ -97,5 +97,8 @@
 <style>
   search {
     justify-content: space-between;
+  }
+  .what {
+    min-width: 22em;
   }
 </style>

@@ -169,8 +169,9 @@ func (s *Server) register(servers ...*grpc.Server) {
 		ingest, signals = s.ingest, s.ingest
 	}
 	var history tidemarkv1.HistoryServiceServer = tidemarkv1.UnimplementedHistoryServiceServer{}
+	var resizes tidemarkv1.ResizeServiceServer = tidemarkv1.UnimplementedResizeServiceServer{}
 	if s.history != nil {
-		history = s.history
+		history, resizes = s.history, s.history
 	}
 	var overview tidemarkv1.OverviewServiceServer = tidemarkv1.UnimplementedOverviewServiceServer{}
 	if s.overview != nil {
@@ -190,6 +191,7 @@ func (s *Server) register(servers ...*grpc.Server) {
 		tidemarkv1.RegisterRunServiceServer(server, runs)
 		tidemarkv1.RegisterPolicyServiceServer(server, &api.Policy{File: s.policyFile.Load, Policies: s.policies.Load, State: s.state})
 		tidemarkv1.RegisterHistoryServiceServer(server, history)
+		tidemarkv1.RegisterResizeServiceServer(server, resizes)
 		tidemarkv1.RegisterOverviewServiceServer(server, overview)
 		tidemarkv1.RegisterOverrideServiceServer(server, overrides)
 		tidemarkv1.RegisterIngestServiceServer(server, ingest)

@@ -26,7 +26,7 @@ const retries = `{"methodConfig": [{
 		{"service": "tidemark.v1.RecommendationService"}, {"service": "tidemark.v1.QueueService"},
 		{"service": "tidemark.v1.RunService"}, {"service": "tidemark.v1.IngestService"}, {"service": "tidemark.v1.PolicyService"},
 		{"service": "tidemark.v1.FleetService"}, {"service": "tidemark.v1.HistoryService"}, {"service": "tidemark.v1.CallerService"},
-		{"service": "tidemark.v1.SignalService"}, {"service": "tidemark.v1.OverviewService"},
+		{"service": "tidemark.v1.SignalService"}, {"service": "tidemark.v1.OverviewService"}, {"service": "tidemark.v1.ResizeService"},
 		{"service": "tidemark.v1.OverrideService", "method": "ListOverrides"}, {"service": "tidemark.v1.AlertService"}
 	],
 	"retryPolicy": {
@@ -44,6 +44,7 @@ type Client struct {
 	tidemarkv1.PolicyServiceClient
 	tidemarkv1.FleetServiceClient
 	tidemarkv1.HistoryServiceClient
+	tidemarkv1.ResizeServiceClient
 	tidemarkv1.CallerServiceClient
 	tidemarkv1.SignalServiceClient
 	tidemarkv1.OverviewServiceClient
@@ -83,6 +84,7 @@ func FromConn(conn *grpc.ClientConn) *Client {
 		PolicyServiceClient:         tidemarkv1.NewPolicyServiceClient(conn),
 		FleetServiceClient:          tidemarkv1.NewFleetServiceClient(conn),
 		HistoryServiceClient:        tidemarkv1.NewHistoryServiceClient(conn),
+		ResizeServiceClient:         tidemarkv1.NewResizeServiceClient(conn),
 		CallerServiceClient:         tidemarkv1.NewCallerServiceClient(conn),
 		SignalServiceClient:         tidemarkv1.NewSignalServiceClient(conn),
 		OverviewServiceClient:       tidemarkv1.NewOverviewServiceClient(conn),

@@ -23,8 +23,8 @@ import (
 // historyCmd lists what has happened to a service, or how the services of a pattern have changed.
 type historyCmd struct {
 	Service string        `arg:"" placeholder:"TENANT/NAME" help:"A service, such as prod/orders-db, a pattern such as 'shop/*', or '*' for all."`
-	Since   moment        `env:"-" config:"-" xor:"start" placeholder:"TIME" help:"Where to begin: a time, or a duration before now such as 1h."`
-	Period  time.Duration `env:"-" config:"-" xor:"start" placeholder:"DURATION" help:"How far to look back, up to 90d. By default 8d, which is the most for a pattern."`
+	Since   moment        `env:"-" config:"-" placeholder:"TIME" help:"Where to begin, in place of --period: a time, or a duration before now such as 1h."`
+	Period  time.Duration `default:"8d" env:"-" config:"-" placeholder:"DURATION" help:"How far to look back: up to 90d, or 8d for a pattern."`
 	Output  string        `short:"o" default:"text" enum:"text,json,yaml" help:"Output format: ${enum}."`
 	clientFlags
 }
@@ -63,7 +63,7 @@ func (c *historyCmd) Run(ctx context.Context, stdout io.Writer, notes notes) err
 // period returns how far to look back.
 func (c *historyCmd) period() (time.Duration, error) {
 	if c.Since.time == nil {
-		return cmp.Or(c.Period, recommender.Window), nil
+		return c.Period, nil
 	}
 	period := time.Since(c.Since.time.AsTime()).Truncate(time.Second)
 	switch {

@@ -82,7 +82,7 @@ var rights = map[string]right{
 	tidemarkv1.AlertService_ListAlerts_FullMethodName:                    {Roles, anyScope},
 	tidemarkv1.HistoryService_GetHistory_FullMethodName:                  {Roles, anyScope},
 	tidemarkv1.HistoryService_ListChanges_FullMethodName:                 {Roles, anyScope},
-	tidemarkv1.HistoryService_ListResizes_FullMethodName:                 {Roles, anyScope},
+	tidemarkv1.ResizeService_ListResizes_FullMethodName:                  {Roles, anyScope},
 	tidemarkv1.HistoryService_Simulate_FullMethodName:                    {Roles, anyScope},
 	tidemarkv1.OverviewService_ListTotals_FullMethodName:                 {Roles, anyScope},
 	tidemarkv1.OverviewService_ListPolicies_FullMethodName:               {Roles, anyScope},

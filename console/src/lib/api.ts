@@ -4,7 +4,6 @@ import { ListTenantsResponseSchema, SearchServicesResponseSchema } from "../gen/
 import {
   GetHistoryResponseSchema,
   ListChangesResponseSchema,
-  ListResizesResponseSchema,
   SimulateResponseSchema,
 } from "../gen/tidemark/v1/history_service_pb";
 import { HoldResponseSchema, ListOverridesResponseSchema } from "../gen/tidemark/v1/override_service_pb";
@@ -16,6 +15,7 @@ import {
   EvaluateResponseSchema,
   GetRecommendationResponseSchema,
 } from "../gen/tidemark/v1/recommendation_service_pb";
+import { ListResizesResponseSchema } from "../gen/tidemark/v1/resize_service_pb";
 import { ListRunsResponseSchema } from "../gen/tidemark/v1/run_service_pb";
 import { session } from "./session.svelte";
 

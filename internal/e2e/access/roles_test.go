@@ -65,6 +65,7 @@ func TestWhoMayCallWhat(t *testing.T) {
 		"FleetService/ListTenants":                   all,
 		"HistoryService/GetHistory":                  all,
 		"HistoryService/ListChanges":                 all,
+		"ResizeService/ListResizes":                  all,
 		"HistoryService/Simulate":                    all,
 		"PolicyService/GetServicePolicy":             all,
 		"QueueService/GetStatus":                     all,

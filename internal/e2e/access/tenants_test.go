@@ -61,6 +61,7 @@ func TestEveryCallStaysWithinItsTenants(t *testing.T) {
 		{"RunService/ListRuns", `{"schedules": ["nightly", "nightly (tenants shopping)"]}`, `"schedule":"nightly",`, ""},
 		{"HistoryService/GetHistory", `{"service": "NAME"}`, "memory_kill_bytes", denied},
 		{"HistoryService/ListChanges", `{}`, "shop/db", ""},
+		{"ResizeService/ListResizes", `{}`, "startTime", ""},
 		{"HistoryService/Simulate", `{"service": "NAME"}`, "too little history", denied},
 		{"PolicyService/GetServicePolicy", `{"service": "NAME"}`, "balanced", denied},
 		{"PolicyService/GetPolicy", `{}`, denied, ""},

@@ -887,211 +887,6 @@ func (x *ListChangesResponse) GetApplied() []*PastRecommendation {
 	return nil
 }
 
-// ListResizesRequest selects changes of size.
-type ListResizesRequest struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// A pattern such as "shop/*", or a service. Default: all services of the token. Services that have been deleted are left out.
-	Services string `protobuf:"bytes,1,opt,name=services,proto3" json:"services,omitempty"`
-	// How far to look back from now: from a minute to 8 days. Default: an hour.
-	Period *durationpb.Duration `protobuf:"bytes,2,opt,name=period,proto3" json:"period,omitempty"`
-	// The most changes to return. Default: 200. Maximum: 1,000.
-	MaxResizes    int32 `protobuf:"varint,3,opt,name=max_resizes,json=maxResizes,proto3" json:"max_resizes,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *ListResizesRequest) Reset() {
-	*x = ListResizesRequest{}
-	mi := &file_tidemark_v1_history_service_proto_msgTypes[10]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *ListResizesRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*ListResizesRequest) ProtoMessage() {}
-
-func (x *ListResizesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_history_service_proto_msgTypes[10]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use ListResizesRequest.ProtoReflect.Descriptor instead.
-func (*ListResizesRequest) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_history_service_proto_rawDescGZIP(), []int{10}
-}
-
-func (x *ListResizesRequest) GetServices() string {
-	if x != nil {
-		return x.Services
-	}
-	return ""
-}
-
-func (x *ListResizesRequest) GetPeriod() *durationpb.Duration {
-	if x != nil {
-		return x.Period
-	}
-	return nil
-}
-
-func (x *ListResizesRequest) GetMaxResizes() int32 {
-	if x != nil {
-		return x.MaxResizes
-	}
-	return 0
-}
-
-// ListResizesResponse lists the newest changes of size.
-type ListResizesResponse struct {
-	state   protoimpl.MessageState `protogen:"open.v1"`
-	Resizes []*Resize              `protobuf:"bytes,1,rep,name=resizes,proto3" json:"resizes,omitempty"`
-	// All changes in the period, and the services that have had one.
-	TotalResizes  int32                  `protobuf:"varint,2,opt,name=total_resizes,json=totalResizes,proto3" json:"total_resizes,omitempty"`
-	TotalServices int32                  `protobuf:"varint,3,opt,name=total_services,json=totalServices,proto3" json:"total_services,omitempty"`
-	StartTime     *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=start_time,json=startTime,proto3" json:"start_time,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *ListResizesResponse) Reset() {
-	*x = ListResizesResponse{}
-	mi := &file_tidemark_v1_history_service_proto_msgTypes[11]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *ListResizesResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*ListResizesResponse) ProtoMessage() {}
-
-func (x *ListResizesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_history_service_proto_msgTypes[11]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use ListResizesResponse.ProtoReflect.Descriptor instead.
-func (*ListResizesResponse) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_history_service_proto_rawDescGZIP(), []int{11}
-}
-
-func (x *ListResizesResponse) GetResizes() []*Resize {
-	if x != nil {
-		return x.Resizes
-	}
-	return nil
-}
-
-func (x *ListResizesResponse) GetTotalResizes() int32 {
-	if x != nil {
-		return x.TotalResizes
-	}
-	return 0
-}
-
-func (x *ListResizesResponse) GetTotalServices() int32 {
-	if x != nil {
-		return x.TotalServices
-	}
-	return 0
-}
-
-func (x *ListResizesResponse) GetStartTime() *timestamppb.Timestamp {
-	if x != nil {
-		return x.StartTime
-	}
-	return nil
-}
-
-// Resize is one change of size.
-type Resize struct {
-	state   protoimpl.MessageState `protogen:"open.v1"`
-	Service string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
-	Before  *SizePoint             `protobuf:"bytes,2,opt,name=before,proto3" json:"before,omitempty"`
-	// It has the time and the authors of the change.
-	After *SizePoint `protobuf:"bytes,3,opt,name=after,proto3" json:"after,omitempty"`
-	// Those of the recommendation that the change has followed, if any.
-	Reasons       []*Reason `protobuf:"bytes,4,rep,name=reasons,proto3" json:"reasons,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *Resize) Reset() {
-	*x = Resize{}
-	mi := &file_tidemark_v1_history_service_proto_msgTypes[12]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *Resize) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*Resize) ProtoMessage() {}
-
-func (x *Resize) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_history_service_proto_msgTypes[12]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use Resize.ProtoReflect.Descriptor instead.
-func (*Resize) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_history_service_proto_rawDescGZIP(), []int{12}
-}
-
-func (x *Resize) GetService() string {
-	if x != nil {
-		return x.Service
-	}
-	return ""
-}
-
-func (x *Resize) GetBefore() *SizePoint {
-	if x != nil {
-		return x.Before
-	}
-	return nil
-}
-
-func (x *Resize) GetAfter() *SizePoint {
-	if x != nil {
-		return x.After
-	}
-	return nil
-}
-
-func (x *Resize) GetReasons() []*Reason {
-	if x != nil {
-		return x.Reasons
-	}
-	return nil
-}
-
 // SimulateRequest asks what a policy would have done. Modes and holds are ignored: every change is applied at once.
 type SimulateRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
@@ -1111,7 +906,7 @@ type SimulateRequest struct {
 
 func (x *SimulateRequest) Reset() {
 	*x = SimulateRequest{}
-	mi := &file_tidemark_v1_history_service_proto_msgTypes[13]
+	mi := &file_tidemark_v1_history_service_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1123,7 +918,7 @@ func (x *SimulateRequest) String() string {
 func (*SimulateRequest) ProtoMessage() {}
 
 func (x *SimulateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_history_service_proto_msgTypes[13]
+	mi := &file_tidemark_v1_history_service_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1136,7 +931,7 @@ func (x *SimulateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SimulateRequest.ProtoReflect.Descriptor instead.
 func (*SimulateRequest) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_history_service_proto_rawDescGZIP(), []int{13}
+	return file_tidemark_v1_history_service_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *SimulateRequest) GetService() string {
@@ -1216,7 +1011,7 @@ type SimulateResponse struct {
 
 func (x *SimulateResponse) Reset() {
 	*x = SimulateResponse{}
-	mi := &file_tidemark_v1_history_service_proto_msgTypes[14]
+	mi := &file_tidemark_v1_history_service_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1228,7 +1023,7 @@ func (x *SimulateResponse) String() string {
 func (*SimulateResponse) ProtoMessage() {}
 
 func (x *SimulateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_history_service_proto_msgTypes[14]
+	mi := &file_tidemark_v1_history_service_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1241,7 +1036,7 @@ func (x *SimulateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SimulateResponse.ProtoReflect.Descriptor instead.
 func (*SimulateResponse) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_history_service_proto_rawDescGZIP(), []int{14}
+	return file_tidemark_v1_history_service_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *SimulateResponse) GetSizes() []*SizePoint {
@@ -1304,7 +1099,7 @@ type Score struct {
 
 func (x *Score) Reset() {
 	*x = Score{}
-	mi := &file_tidemark_v1_history_service_proto_msgTypes[15]
+	mi := &file_tidemark_v1_history_service_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1316,7 +1111,7 @@ func (x *Score) String() string {
 func (*Score) ProtoMessage() {}
 
 func (x *Score) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_history_service_proto_msgTypes[15]
+	mi := &file_tidemark_v1_history_service_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1329,7 +1124,7 @@ func (x *Score) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Score.ProtoReflect.Descriptor instead.
 func (*Score) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_history_service_proto_rawDescGZIP(), []int{15}
+	return file_tidemark_v1_history_service_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Score) GetCpuIdleShare() float64 {
@@ -1456,24 +1251,7 @@ const file_tidemark_v1_history_service_proto_rawDesc = "" +
 	"\tpage_size\x18\x01 \x01(\x05B\a\xbaH\x04\x1a\x02(\x00R\bpageSize\"\x8b\x01\n" +
 	"\x13ListChangesResponse\x129\n" +
 	"\achanges\x18\x01 \x03(\v2\x1f.tidemark.v1.PastRecommendationR\achanges\x129\n" +
-	"\aapplied\x18\x02 \x03(\v2\x1f.tidemark.v1.PastRecommendationR\aapplied\"\xa9\x01\n" +
-	"\x12ListResizesRequest\x12$\n" +
-	"\bservices\x18\x01 \x01(\tB\b\xbaH\x05r\x03\x18\xfd\x01R\bservices\x12C\n" +
-	"\x06period\x18\x02 \x01(\v2\x19.google.protobuf.DurationB\x10\xbaH\r\xaa\x01\n" +
-	"\"\x04\b\x80\x98*2\x02\b<R\x06period\x12(\n" +
-	"\vmax_resizes\x18\x03 \x01(\x05B\a\xbaH\x04\x1a\x02(\x00R\n" +
-	"maxResizes\"\xcb\x01\n" +
-	"\x13ListResizesResponse\x12-\n" +
-	"\aresizes\x18\x01 \x03(\v2\x13.tidemark.v1.ResizeR\aresizes\x12#\n" +
-	"\rtotal_resizes\x18\x02 \x01(\x05R\ftotalResizes\x12%\n" +
-	"\x0etotal_services\x18\x03 \x01(\x05R\rtotalServices\x129\n" +
-	"\n" +
-	"start_time\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\tstartTime\"\xaf\x01\n" +
-	"\x06Resize\x12\x18\n" +
-	"\aservice\x18\x01 \x01(\tR\aservice\x12.\n" +
-	"\x06before\x18\x02 \x01(\v2\x16.tidemark.v1.SizePointR\x06before\x12,\n" +
-	"\x05after\x18\x03 \x01(\v2\x16.tidemark.v1.SizePointR\x05after\x12-\n" +
-	"\areasons\x18\x04 \x03(\v2\x13.tidemark.v1.ReasonR\areasons\"\xdc\x01\n" +
+	"\aapplied\x18\x02 \x03(\v2\x1f.tidemark.v1.PastRecommendationR\aapplied\"\xdc\x01\n" +
 	"\x0fSimulateRequest\x12$\n" +
 	"\aservice\x18\x01 \x01(\tB\n" +
 	"\xbaH\ar\x05\x10\x01\x18\xfd\x01R\aservice\x12#\n" +
@@ -1507,12 +1285,11 @@ const file_tidemark_v1_history_service_proto_rawDesc = "" +
 	"\rAUTHOR_PERSON\x10\x01\x12\x13\n" +
 	"\x0fAUTHOR_TIDEMARK\x10\x02\x12\x0f\n" +
 	"\vAUTHOR_PLAN\x10\x03\x12\x13\n" +
-	"\x0fAUTHOR_TEMPLATE\x10\x042\xe0\x02\n" +
+	"\x0fAUTHOR_TEMPLATE\x10\x042\x89\x02\n" +
 	"\x0eHistoryService\x12R\n" +
 	"\n" +
 	"GetHistory\x12\x1e.tidemark.v1.GetHistoryRequest\x1a\x1f.tidemark.v1.GetHistoryResponse\"\x03\x90\x02\x01\x12U\n" +
-	"\vListChanges\x12\x1f.tidemark.v1.ListChangesRequest\x1a .tidemark.v1.ListChangesResponse\"\x03\x90\x02\x01\x12U\n" +
-	"\vListResizes\x12\x1f.tidemark.v1.ListResizesRequest\x1a .tidemark.v1.ListResizesResponse\"\x03\x90\x02\x01\x12L\n" +
+	"\vListChanges\x12\x1f.tidemark.v1.ListChangesRequest\x1a .tidemark.v1.ListChangesResponse\"\x03\x90\x02\x01\x12L\n" +
 	"\bSimulate\x12\x1c.tidemark.v1.SimulateRequest\x1a\x1d.tidemark.v1.SimulateResponse\"\x03\x90\x02\x01B\xb6\x01\n" +
 	"\x0fcom.tidemark.v1B\x13HistoryServiceProtoP\x01ZAgithub.com/tidemark-project/tidemark/proto/tidemark/v1;tidemarkv1\xa2\x02\x03TXX\xaa\x02\vTidemark.V1\xca\x02\vTidemark\\V1\xe2\x02\x17Tidemark\\V1\\GPBMetadata\xea\x02\fTidemark::V1b\x06proto3"
 
@@ -1529,7 +1306,7 @@ func file_tidemark_v1_history_service_proto_rawDescGZIP() []byte {
 }
 
 var file_tidemark_v1_history_service_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_tidemark_v1_history_service_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
+var file_tidemark_v1_history_service_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
 var file_tidemark_v1_history_service_proto_goTypes = []any{
 	(Author)(0),                   // 0: tidemark.v1.Author
 	(*GetHistoryRequest)(nil),     // 1: tidemark.v1.GetHistoryRequest
@@ -1542,80 +1319,69 @@ var file_tidemark_v1_history_service_proto_goTypes = []any{
 	(*Signal)(nil),                // 8: tidemark.v1.Signal
 	(*ListChangesRequest)(nil),    // 9: tidemark.v1.ListChangesRequest
 	(*ListChangesResponse)(nil),   // 10: tidemark.v1.ListChangesResponse
-	(*ListResizesRequest)(nil),    // 11: tidemark.v1.ListResizesRequest
-	(*ListResizesResponse)(nil),   // 12: tidemark.v1.ListResizesResponse
-	(*Resize)(nil),                // 13: tidemark.v1.Resize
-	(*SimulateRequest)(nil),       // 14: tidemark.v1.SimulateRequest
-	(*SimulateResponse)(nil),      // 15: tidemark.v1.SimulateResponse
-	(*Score)(nil),                 // 16: tidemark.v1.Score
-	(*durationpb.Duration)(nil),   // 17: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil), // 18: google.protobuf.Timestamp
-	(*ScalingReport)(nil),         // 19: tidemark.v1.ScalingReport
-	(*Override)(nil),              // 20: tidemark.v1.Override
-	(*Size)(nil),                  // 21: tidemark.v1.Size
-	(*Limits)(nil),                // 22: tidemark.v1.Limits
-	(*Cpu)(nil),                   // 23: tidemark.v1.Cpu
-	(SizeOrigin)(0),               // 24: tidemark.v1.SizeOrigin
-	(*Reason)(nil),                // 25: tidemark.v1.Reason
-	(*LastingCpu)(nil),            // 26: tidemark.v1.LastingCpu
+	(*SimulateRequest)(nil),       // 11: tidemark.v1.SimulateRequest
+	(*SimulateResponse)(nil),      // 12: tidemark.v1.SimulateResponse
+	(*Score)(nil),                 // 13: tidemark.v1.Score
+	(*durationpb.Duration)(nil),   // 14: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil), // 15: google.protobuf.Timestamp
+	(*ScalingReport)(nil),         // 16: tidemark.v1.ScalingReport
+	(*Override)(nil),              // 17: tidemark.v1.Override
+	(*Size)(nil),                  // 18: tidemark.v1.Size
+	(*Limits)(nil),                // 19: tidemark.v1.Limits
+	(*Cpu)(nil),                   // 20: tidemark.v1.Cpu
+	(SizeOrigin)(0),               // 21: tidemark.v1.SizeOrigin
+	(*Reason)(nil),                // 22: tidemark.v1.Reason
+	(*LastingCpu)(nil),            // 23: tidemark.v1.LastingCpu
 }
 var file_tidemark_v1_history_service_proto_depIdxs = []int32{
-	17, // 0: tidemark.v1.GetHistoryRequest.period:type_name -> google.protobuf.Duration
-	18, // 1: tidemark.v1.GetHistoryRequest.end_time:type_name -> google.protobuf.Timestamp
-	18, // 2: tidemark.v1.GetHistoryResponse.start_time:type_name -> google.protobuf.Timestamp
-	18, // 3: tidemark.v1.GetHistoryResponse.end_time:type_name -> google.protobuf.Timestamp
+	14, // 0: tidemark.v1.GetHistoryRequest.period:type_name -> google.protobuf.Duration
+	15, // 1: tidemark.v1.GetHistoryRequest.end_time:type_name -> google.protobuf.Timestamp
+	15, // 2: tidemark.v1.GetHistoryResponse.start_time:type_name -> google.protobuf.Timestamp
+	15, // 3: tidemark.v1.GetHistoryResponse.end_time:type_name -> google.protobuf.Timestamp
 	3,  // 4: tidemark.v1.GetHistoryResponse.usage:type_name -> tidemark.v1.UsagePoint
 	5,  // 5: tidemark.v1.GetHistoryResponse.sizes:type_name -> tidemark.v1.SizePoint
 	7,  // 6: tidemark.v1.GetHistoryResponse.recommendations:type_name -> tidemark.v1.PastRecommendation
 	8,  // 7: tidemark.v1.GetHistoryResponse.signals:type_name -> tidemark.v1.Signal
-	19, // 8: tidemark.v1.GetHistoryResponse.reports:type_name -> tidemark.v1.ScalingReport
+	16, // 8: tidemark.v1.GetHistoryResponse.reports:type_name -> tidemark.v1.ScalingReport
 	4,  // 9: tidemark.v1.GetHistoryResponse.settings:type_name -> tidemark.v1.SettingPoint
-	20, // 10: tidemark.v1.GetHistoryResponse.overrides:type_name -> tidemark.v1.Override
-	18, // 11: tidemark.v1.UsagePoint.start_time:type_name -> google.protobuf.Timestamp
-	18, // 12: tidemark.v1.SettingPoint.change_time:type_name -> google.protobuf.Timestamp
-	18, // 13: tidemark.v1.SizePoint.change_time:type_name -> google.protobuf.Timestamp
-	21, // 14: tidemark.v1.SizePoint.size:type_name -> tidemark.v1.Size
-	22, // 15: tidemark.v1.SizePoint.limits:type_name -> tidemark.v1.Limits
-	23, // 16: tidemark.v1.SizePoint.lasting_cpu:type_name -> tidemark.v1.Cpu
-	24, // 17: tidemark.v1.SizePoint.origin:type_name -> tidemark.v1.SizeOrigin
+	17, // 10: tidemark.v1.GetHistoryResponse.overrides:type_name -> tidemark.v1.Override
+	15, // 11: tidemark.v1.UsagePoint.start_time:type_name -> google.protobuf.Timestamp
+	15, // 12: tidemark.v1.SettingPoint.change_time:type_name -> google.protobuf.Timestamp
+	15, // 13: tidemark.v1.SizePoint.change_time:type_name -> google.protobuf.Timestamp
+	18, // 14: tidemark.v1.SizePoint.size:type_name -> tidemark.v1.Size
+	19, // 15: tidemark.v1.SizePoint.limits:type_name -> tidemark.v1.Limits
+	20, // 16: tidemark.v1.SizePoint.lasting_cpu:type_name -> tidemark.v1.Cpu
+	21, // 17: tidemark.v1.SizePoint.origin:type_name -> tidemark.v1.SizeOrigin
 	6,  // 18: tidemark.v1.SizePoint.changes:type_name -> tidemark.v1.ResourceChange
 	0,  // 19: tidemark.v1.ResourceChange.author:type_name -> tidemark.v1.Author
-	18, // 20: tidemark.v1.PastRecommendation.change_time:type_name -> google.protobuf.Timestamp
-	21, // 21: tidemark.v1.PastRecommendation.current:type_name -> tidemark.v1.Size
-	21, // 22: tidemark.v1.PastRecommendation.recommended:type_name -> tidemark.v1.Size
-	21, // 23: tidemark.v1.PastRecommendation.target:type_name -> tidemark.v1.Size
-	25, // 24: tidemark.v1.PastRecommendation.reasons:type_name -> tidemark.v1.Reason
-	22, // 25: tidemark.v1.PastRecommendation.recommended_limits:type_name -> tidemark.v1.Limits
-	26, // 26: tidemark.v1.PastRecommendation.lasting_cpu:type_name -> tidemark.v1.LastingCpu
-	18, // 27: tidemark.v1.Signal.signal_time:type_name -> google.protobuf.Timestamp
+	15, // 20: tidemark.v1.PastRecommendation.change_time:type_name -> google.protobuf.Timestamp
+	18, // 21: tidemark.v1.PastRecommendation.current:type_name -> tidemark.v1.Size
+	18, // 22: tidemark.v1.PastRecommendation.recommended:type_name -> tidemark.v1.Size
+	18, // 23: tidemark.v1.PastRecommendation.target:type_name -> tidemark.v1.Size
+	22, // 24: tidemark.v1.PastRecommendation.reasons:type_name -> tidemark.v1.Reason
+	19, // 25: tidemark.v1.PastRecommendation.recommended_limits:type_name -> tidemark.v1.Limits
+	23, // 26: tidemark.v1.PastRecommendation.lasting_cpu:type_name -> tidemark.v1.LastingCpu
+	15, // 27: tidemark.v1.Signal.signal_time:type_name -> google.protobuf.Timestamp
 	7,  // 28: tidemark.v1.ListChangesResponse.changes:type_name -> tidemark.v1.PastRecommendation
 	7,  // 29: tidemark.v1.ListChangesResponse.applied:type_name -> tidemark.v1.PastRecommendation
-	17, // 30: tidemark.v1.ListResizesRequest.period:type_name -> google.protobuf.Duration
-	13, // 31: tidemark.v1.ListResizesResponse.resizes:type_name -> tidemark.v1.Resize
-	18, // 32: tidemark.v1.ListResizesResponse.start_time:type_name -> google.protobuf.Timestamp
-	5,  // 33: tidemark.v1.Resize.before:type_name -> tidemark.v1.SizePoint
-	5,  // 34: tidemark.v1.Resize.after:type_name -> tidemark.v1.SizePoint
-	25, // 35: tidemark.v1.Resize.reasons:type_name -> tidemark.v1.Reason
-	17, // 36: tidemark.v1.SimulateRequest.period:type_name -> google.protobuf.Duration
-	5,  // 37: tidemark.v1.SimulateResponse.sizes:type_name -> tidemark.v1.SizePoint
-	18, // 38: tidemark.v1.SimulateResponse.start_time:type_name -> google.protobuf.Timestamp
-	18, // 39: tidemark.v1.SimulateResponse.end_time:type_name -> google.protobuf.Timestamp
-	16, // 40: tidemark.v1.SimulateResponse.simulated:type_name -> tidemark.v1.Score
-	16, // 41: tidemark.v1.SimulateResponse.baseline:type_name -> tidemark.v1.Score
-	16, // 42: tidemark.v1.SimulateResponse.actual:type_name -> tidemark.v1.Score
-	1,  // 43: tidemark.v1.HistoryService.GetHistory:input_type -> tidemark.v1.GetHistoryRequest
-	9,  // 44: tidemark.v1.HistoryService.ListChanges:input_type -> tidemark.v1.ListChangesRequest
-	11, // 45: tidemark.v1.HistoryService.ListResizes:input_type -> tidemark.v1.ListResizesRequest
-	14, // 46: tidemark.v1.HistoryService.Simulate:input_type -> tidemark.v1.SimulateRequest
-	2,  // 47: tidemark.v1.HistoryService.GetHistory:output_type -> tidemark.v1.GetHistoryResponse
-	10, // 48: tidemark.v1.HistoryService.ListChanges:output_type -> tidemark.v1.ListChangesResponse
-	12, // 49: tidemark.v1.HistoryService.ListResizes:output_type -> tidemark.v1.ListResizesResponse
-	15, // 50: tidemark.v1.HistoryService.Simulate:output_type -> tidemark.v1.SimulateResponse
-	47, // [47:51] is the sub-list for method output_type
-	43, // [43:47] is the sub-list for method input_type
-	43, // [43:43] is the sub-list for extension type_name
-	43, // [43:43] is the sub-list for extension extendee
-	0,  // [0:43] is the sub-list for field type_name
+	14, // 30: tidemark.v1.SimulateRequest.period:type_name -> google.protobuf.Duration
+	5,  // 31: tidemark.v1.SimulateResponse.sizes:type_name -> tidemark.v1.SizePoint
+	15, // 32: tidemark.v1.SimulateResponse.start_time:type_name -> google.protobuf.Timestamp
+	15, // 33: tidemark.v1.SimulateResponse.end_time:type_name -> google.protobuf.Timestamp
+	13, // 34: tidemark.v1.SimulateResponse.simulated:type_name -> tidemark.v1.Score
+	13, // 35: tidemark.v1.SimulateResponse.baseline:type_name -> tidemark.v1.Score
+	13, // 36: tidemark.v1.SimulateResponse.actual:type_name -> tidemark.v1.Score
+	1,  // 37: tidemark.v1.HistoryService.GetHistory:input_type -> tidemark.v1.GetHistoryRequest
+	9,  // 38: tidemark.v1.HistoryService.ListChanges:input_type -> tidemark.v1.ListChangesRequest
+	11, // 39: tidemark.v1.HistoryService.Simulate:input_type -> tidemark.v1.SimulateRequest
+	2,  // 40: tidemark.v1.HistoryService.GetHistory:output_type -> tidemark.v1.GetHistoryResponse
+	10, // 41: tidemark.v1.HistoryService.ListChanges:output_type -> tidemark.v1.ListChangesResponse
+	12, // 42: tidemark.v1.HistoryService.Simulate:output_type -> tidemark.v1.SimulateResponse
+	40, // [40:43] is the sub-list for method output_type
+	37, // [37:40] is the sub-list for method input_type
+	37, // [37:37] is the sub-list for extension type_name
+	37, // [37:37] is the sub-list for extension extendee
+	0,  // [0:37] is the sub-list for field type_name
 }
 
 func init() { file_tidemark_v1_history_service_proto_init() }
@@ -1627,18 +1393,18 @@ func file_tidemark_v1_history_service_proto_init() {
 	file_tidemark_v1_override_service_proto_init()
 	file_tidemark_v1_recommendation_proto_init()
 	file_tidemark_v1_history_service_proto_msgTypes[2].OneofWrappers = []any{}
-	file_tidemark_v1_history_service_proto_msgTypes[13].OneofWrappers = []any{
+	file_tidemark_v1_history_service_proto_msgTypes[10].OneofWrappers = []any{
 		(*SimulateRequest_Profile)(nil),
 		(*SimulateRequest_PolicyFile)(nil),
 	}
-	file_tidemark_v1_history_service_proto_msgTypes[15].OneofWrappers = []any{}
+	file_tidemark_v1_history_service_proto_msgTypes[12].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tidemark_v1_history_service_proto_rawDesc), len(file_tidemark_v1_history_service_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   16,
+			NumMessages:   13,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -21,7 +21,6 @@ const _ = grpc.SupportPackageIsVersion9
 const (
 	HistoryService_GetHistory_FullMethodName  = "/tidemark.v1.HistoryService/GetHistory"
 	HistoryService_ListChanges_FullMethodName = "/tidemark.v1.HistoryService/ListChanges"
-	HistoryService_ListResizes_FullMethodName = "/tidemark.v1.HistoryService/ListResizes"
 	HistoryService_Simulate_FullMethodName    = "/tidemark.v1.HistoryService/Simulate"
 )
 
@@ -36,8 +35,6 @@ type HistoryServiceClient interface {
 	// ListChanges returns the recommendations of the last 24 hours that asked for another size, the newest first. One that
 	// repeats a pending change is left out.
 	ListChanges(ctx context.Context, in *ListChangesRequest, opts ...grpc.CallOption) (*ListChangesResponse, error)
-	// ListResizes returns the changes of size that some services have had, whoever made them, the newest first.
-	ListResizes(ctx context.Context, in *ListResizesRequest, opts ...grpc.CallOption) (*ListResizesResponse, error)
 	// Simulate replays the usage of one service under another policy, as a backtest does. It changes nothing.
 	Simulate(ctx context.Context, in *SimulateRequest, opts ...grpc.CallOption) (*SimulateResponse, error)
 }
@@ -70,16 +67,6 @@ func (c *historyServiceClient) ListChanges(ctx context.Context, in *ListChangesR
 	return out, nil
 }
 
-func (c *historyServiceClient) ListResizes(ctx context.Context, in *ListResizesRequest, opts ...grpc.CallOption) (*ListResizesResponse, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(ListResizesResponse)
-	err := c.cc.Invoke(ctx, HistoryService_ListResizes_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
-}
-
 func (c *historyServiceClient) Simulate(ctx context.Context, in *SimulateRequest, opts ...grpc.CallOption) (*SimulateResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(SimulateResponse)
@@ -101,8 +88,6 @@ type HistoryServiceServer interface {
 	// ListChanges returns the recommendations of the last 24 hours that asked for another size, the newest first. One that
 	// repeats a pending change is left out.
 	ListChanges(context.Context, *ListChangesRequest) (*ListChangesResponse, error)
-	// ListResizes returns the changes of size that some services have had, whoever made them, the newest first.
-	ListResizes(context.Context, *ListResizesRequest) (*ListResizesResponse, error)
 	// Simulate replays the usage of one service under another policy, as a backtest does. It changes nothing.
 	Simulate(context.Context, *SimulateRequest) (*SimulateResponse, error)
 	mustEmbedUnimplementedHistoryServiceServer()
@@ -120,9 +105,6 @@ func (UnimplementedHistoryServiceServer) GetHistory(context.Context, *GetHistory
 }
 func (UnimplementedHistoryServiceServer) ListChanges(context.Context, *ListChangesRequest) (*ListChangesResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListChanges not implemented")
-}
-func (UnimplementedHistoryServiceServer) ListResizes(context.Context, *ListResizesRequest) (*ListResizesResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method ListResizes not implemented")
 }
 func (UnimplementedHistoryServiceServer) Simulate(context.Context, *SimulateRequest) (*SimulateResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Simulate not implemented")
@@ -184,24 +166,6 @@ func _HistoryService_ListChanges_Handler(srv interface{}, ctx context.Context, d
 	return interceptor(ctx, in, info, handler)
 }
 
-func _HistoryService_ListResizes_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(ListResizesRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(HistoryServiceServer).ListResizes(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: HistoryService_ListResizes_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(HistoryServiceServer).ListResizes(ctx, req.(*ListResizesRequest))
-	}
-	return interceptor(ctx, in, info, handler)
-}
-
 func _HistoryService_Simulate_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(SimulateRequest)
 	if err := dec(in); err != nil {
@@ -234,10 +198,6 @@ var HistoryService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ListChanges",
 			Handler:    _HistoryService_ListChanges_Handler,
-		},
-		{
-			MethodName: "ListResizes",
-			Handler:    _HistoryService_ListResizes_Handler,
 		},
 		{
 			MethodName: "Simulate",

@@ -61,6 +61,7 @@ func newAPI(ctx context.Context, conn grpc.ClientConnInterface) (*jsonAPI, error
 		generated.RegisterFleetServiceHandlerClient(ctx, a.mux, tidemarkv1.NewFleetServiceClient(conn)),
 		generated.RegisterAlertServiceHandlerClient(ctx, a.mux, tidemarkv1.NewAlertServiceClient(conn)),
 		generated.RegisterHistoryServiceHandlerClient(ctx, a.mux, tidemarkv1.NewHistoryServiceClient(conn)),
+		generated.RegisterResizeServiceHandlerClient(ctx, a.mux, tidemarkv1.NewResizeServiceClient(conn)),
 		generated.RegisterIngestServiceHandlerClient(ctx, a.mux, tidemarkv1.NewIngestServiceClient(conn)),
 		generated.RegisterPolicyServiceHandlerClient(ctx, a.mux, tidemarkv1.NewPolicyServiceClient(conn)),
 		generated.RegisterQueueServiceHandlerClient(ctx, a.mux, tidemarkv1.NewQueueServiceClient(conn)),

@@ -35,7 +35,7 @@ http:
       get: /v1/history/{service=**}
     - selector: tidemark.v1.HistoryService.ListChanges
       get: /v1/changes
-    - selector: tidemark.v1.HistoryService.ListResizes
+    - selector: tidemark.v1.ResizeService.ListResizes
       get: /v1/resizes
     - selector: tidemark.v1.HistoryService.Simulate
       get: /v1/simulations/{service=**}

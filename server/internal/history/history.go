@@ -1,4 +1,4 @@
-// Package history implements HistoryService: the past of a service, the fleet's latest changes, and simulations.
+// Package history implements HistoryService and ResizeService: the past of a service, the fleet's latest changes, and simulations.
 package history
 
 import (
@@ -47,9 +47,10 @@ type Tables interface {
 	ReasonsOf(ctx context.Context, ids []clickhouse.RevisionID) (map[clickhouse.RevisionID][]*tidemarkv1.Reason, error)
 }
 
-// Service implements HistoryService.
+// Service implements HistoryService and ResizeService.
 type Service struct {
 	tidemarkv1.UnsafeHistoryServiceServer
+	tidemarkv1.UnsafeResizeServiceServer
 
 	// ListOverrides, if set, adds the decisions of people to a history.
 	ListOverrides api.ListOverrides

@@ -82,6 +82,7 @@ func TestOwnersSizeOutlastsTheOtherSizes(t *testing.T) {
 	require.NoError(t, db.SaveSizes(t.Context(), rows))
 	for service, original := range want {
 		h := db.historyAt(t, service, now)
+		h.Original.TargetsKnown = false // It says nothing about a size without the one before.
 		require.Equal(t, original, h.Original, service)
 		require.Len(t, h.Changes, max(1, map[string]int{"a/restless": 10_000}[service]), service)
 	}

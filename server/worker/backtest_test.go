@@ -117,7 +117,14 @@ func TestBacktestAndServerGiveTheSameSizesForTheSameSamples(t *testing.T) {
 	w := worker.Worker{
 		State: state.New(db.SaveRecommendations), Policies: func() *policy.Set { return policies }, MemoryPeaks: db,
 		Read: func(ctx context.Context, services []string, _ time.Time) (map[string]*model.History, error) {
-			return db.Histories(ctx, services, now)
+			histories, err := db.Histories(ctx, services, now)
+			// This replay keeps no targets, so none are stored. The server must not conclude from that that a person has made the raises.
+			for _, h := range histories {
+				for i := range h.Changes {
+					h.Changes[i].TargetsKnown = false
+				}
+			}
+			return histories, err
 		},
 	}
 	for service, want := range wanted {

@@ -106,7 +106,7 @@ func TestEveryRPCHasARouteThatAnswersAsGRPCDoes(t *testing.T) {
 			routes[operation.OperationID] = strings.ToUpper(method) + " " + path
 		}
 	}
-	changing := []string{"GetStatus", "ListQueueItems", "GetHistory", "GetSavings", "Simulate", "WatchRecommendations"} // with the time
+	changing := []string{"GetStatus", "ListQueueItems", "GetHistory", "ListResizes", "GetSavings", "Simulate", "WatchRecommendations"} // with the time
 
 	for _, caller := range []string{"unknown", "viewer", "source", "agent", "shop", "bank", "admin"} {
 		conn, client := l.Dial(t, tidemark.WithToken(caller)), l.web(caller)

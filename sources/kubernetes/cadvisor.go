@@ -1,20 +1,10 @@
 package kubernetes
 
 import (
-	"bufio"
-	"bytes"
 	"cmp"
-	"fmt"
-	"io"
-	"path"
-	"strings"
 	"time"
 
-	"github.com/prometheus/common/expfmt"
-	"github.com/prometheus/common/model"
-
 	"github.com/tidemark-project/tidemark/internal/kube"
-	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
 // series is a series of cAdvisor, or a set of them.
@@ -168,16 +158,6 @@ func (m *measurement) canBeThrottled(cpuLimit int64) bool {
 	return m.periods > 0 // The runtime's own metrics have no quotas at all.
 }
 
-// hasQuotas reports whether any cgroup of a node has a CPU quota. Only then does it say something that a container has none.
-func (s scrape) hasQuotas() bool {
-	for _, m := range s {
-		if m.has.includes(cpuQuotaSeries) {
-			return true
-		}
-	}
-	return false
-}
-
 // memory returns what the kernel cannot take back: anonymous memory, and what else is in use besides the page cache, such as
 // shared memory. Without the series of active files, the latter cannot be told from the page cache, and counts as that.
 func (m *measurement) memory() int64 {
@@ -241,117 +221,4 @@ func (m *measurement) cpuSince(before *measurement) (kube.CPULoad, bool) {
 	}
 	periodsWereReset := m.periods < before.periods || m.throttledPeriods < before.throttledPeriods
 	return load, m.cpuSeconds >= before.cpuSeconds && !periodsWereReset
-}
-
-// scrape holds the measurements of a node, by the ID of a container or the UID of a pod. Names would not do: for a while,
-// cAdvisor still lists the previous run of a container and the previous pod of a StatefulSet.
-type scrape map[string]*measurement
-
-// These bound the memory of a scrape, which short lines would make several times its size. A node has a few cgroups for each pod,
-// and the ID of a container has 64 characters.
-const (
-	maxCgroups  = 20_000
-	maxIDLength = 128
-)
-
-// container returns the measurement for an ID in a pod's status, such as containerd://1f3a, or nil.
-func (s scrape) container(id string) *measurement {
-	_, id, _ = strings.Cut(id, "://")
-	return s[id]
-}
-
-// parseScrape reads the response of /metrics/cadvisor. A measurement without a timestamp is from now.
-func parseScrape(body io.Reader, now time.Time) (scrape, error) {
-	// The parser keeps all its input in memory, several times as large, so it gets only the wanted lines, a few at a time.
-	const chunkBytes = 32 << 10
-	result := scrape{}
-	var chunk bytes.Buffer
-	lines := bufio.NewScanner(body)
-	for lines.Scan() {
-		name, labels, _ := bytes.Cut(lines.Bytes(), []byte("{"))
-		kind := seriesByName[string(name)]
-		isMinorFault := kind == majorFaultsSeries && !bytes.Contains(labels, []byte(`"pgmajfault"`))
-		if kind != 0 && !isMinorFault {
-			chunk.Write(lines.Bytes())
-			chunk.WriteByte('\n')
-		}
-		if chunk.Len() >= chunkBytes {
-			if err := result.add(&chunk, now); err != nil {
-				return nil, err
-			}
-		}
-	}
-	if err := lines.Err(); err != nil {
-		return nil, err
-	}
-	err := result.add(&chunk, now)
-	result.dropConstantPressure()
-	return result, err
-}
-
-// dropConstantPressure takes the series of pressure for missing if nothing on the node has ever waited, not even for CPU.
-func (s scrape) dropConstantPressure() {
-	for _, m := range s {
-		if m.waitingSeconds+m.memoryWaitSeconds+m.ioWaitSeconds > 0 {
-			return
-		}
-	}
-	for _, m := range s {
-		m.has &^= memoryWaitSeries | ioWaitSeries
-	}
-}
-
-// add reads lines of series to their end.
-func (s scrape) add(lines io.Reader, now time.Time) error {
-	parser := expfmt.NewTextParser(model.UTF8Validation)
-	families, err := parser.TextToMetricFamilies(lines)
-	if err != nil {
-		return err
-	}
-	for name, kind := range seriesByName {
-		for _, metric := range families[name].GetMetric() {
-			id, value := "", metric.GetUntyped().GetValue()
-			for _, label := range metric.GetLabel() {
-				if label.GetName() == "id" {
-					cgroup := label.GetValue()
-					if kind == oomEventsSeries { // crun keeps a container's processes in a cgroup below its own, and kills count there.
-						cgroup = strings.TrimSuffix(cgroup, "/container")
-					}
-					id = cgroupOwner(cgroup)
-				}
-			}
-			isValid := value >= 0 && value < float64(size.MaxMemoryBytes) // NaN is not
-			hasID := id != "" && len(id) <= maxIDLength
-			if !hasID || !isValid {
-				continue
-			}
-			if s[id] == nil {
-				s[strings.Clone(id)] = &measurement{time: now} // The ID is part of a label of any length.
-			}
-			if len(s) > maxCgroups {
-				return fmt.Errorf("the answer has more than the limit of %d cgroups", maxCgroups)
-			}
-			s[id].set(kind, value)
-			standsInForWorkingSet := kind == cpuSeries && !s[id].has.includes(workingSetSeries)
-			isClock := kind == workingSetSeries || standsInForWorkingSet
-			if isClock && metric.GetTimestampMs() > 0 {
-				s[id].time = time.UnixMilli(metric.GetTimestampMs())
-			}
-		}
-	}
-	return nil
-}
-
-// cgroupOwner returns the ID of the container or the UID of the pod that a cgroup belongs to. With the cgroupfs driver, their
-// paths end in ID and podUID; with systemd, in cri-containerd-ID.scope and kubepods-burstable-podUID.slice.
-func cgroupOwner(cgroup string) string {
-	name := path.Base(cgroup)
-	if strings.Contains(name, "conmon") { // CRI-O's monitor has the ID of its container
-		return ""
-	}
-	if !strings.HasPrefix(name, "pod") {
-		name = strings.TrimSuffix(strings.TrimSuffix(name, ".scope"), ".slice")
-		name = name[strings.LastIndexAny(name, "-:")+1:]
-	}
-	return strings.ReplaceAll(strings.TrimPrefix(name, "pod"), "_", "-")
 }

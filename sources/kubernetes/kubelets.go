@@ -8,12 +8,14 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"net/http"
 	"os"
 	"slices"
 	"sync"
 	"time"
 
+	"github.com/klauspost/compress/gzhttp"
 	"golang.org/x/time/rate"
 	utilnet "k8s.io/apimachinery/pkg/util/net"
 	"k8s.io/client-go/rest"
@@ -24,6 +26,7 @@ import (
 
 const (
 	// maxScrapes bounds the scrapes at once. Failing kubelets get half of them at most, so that their timeouts delay no others.
+	// As many again are reserved for OOM kills.
 	maxScrapes     = 16
 	maxScrapeBytes = 64 << 20
 	scrapeTimeout  = 40 * time.Second
@@ -46,6 +49,7 @@ type kubelet struct {
 	busy      bool
 	urgent    bool // an OOM kill waits for the next scrape
 	began     time.Time
+	phase     time.Time // regular scrapes are whole intervals after this
 	took      time.Duration
 	succeeded time.Time
 	err       error
@@ -93,7 +97,7 @@ func (c *Config) newKubeletClient() (*http.Client, error) {
 		}
 	}
 	config.Wrap(func(base http.RoundTripper) http.RoundTripper {
-		return httpguard.New(base, httpguard.Limits{Bytes: maxScrapeBytes, Time: scrapeTimeout, Redirects: httpguard.None})
+		return httpguard.New(newGzipTransport(base), httpguard.Limits{Bytes: maxScrapeBytes, Time: scrapeTimeout, Redirects: httpguard.None})
 	})
 	transport, err := rest.TransportFor(config)
 	if err != nil {
@@ -102,18 +106,36 @@ func (c *Config) newKubeletClient() (*http.Client, error) {
 	return &http.Client{Transport: transport}, nil
 }
 
+// gzipTransport asks for compressed answers. Unpacking them is most of the cost of a scrape, and net/http is slower at it.
+type gzipTransport struct {
+	http.RoundTripper
+	base http.RoundTripper
+}
+
+func newGzipTransport(base http.RoundTripper) gzipTransport {
+	return gzipTransport{gzhttp.Transport(base, gzhttp.TransportEnableZstd(false)), base}
+}
+
+// WrappedRoundTripper lets idle connections be closed.
+func (t gzipTransport) WrappedRoundTripper() http.RoundTripper { return t.base }
+
 // scrapeKubelets scrapes the nodes that run watched pods until the context ends.
 func (s *source) scrapeKubelets(ctx context.Context, client *http.Client) {
 	defer utilnet.CloseIdleConnectionsFor(client.Transport)
 	var scrapes sync.WaitGroup
 	defer scrapes.Wait()
 	ticks := time.Tick(200 * time.Millisecond)
+	nodes := 0
 	for {
 		s.mu.Lock()
 		s.reportKubeletsLocked()
 		s.reportMissingSeriesLocked()
 		for _, k := range s.dueKubeletsLocked() {
 			k.busy, k.urgent, k.began = true, false, time.Now()
+			if k.phase.IsZero() {
+				k.phase = k.began.Add(-spread(nodes, s.ScrapeInterval))
+				nodes++
+			}
 			address := k.address
 			scrapes.Go(func() {
 				result, err := fetchScrape(ctx, client, address)
@@ -125,10 +147,18 @@ func (s *source) scrapeKubelets(ctx context.Context, client *http.Client) {
 		s.mu.Unlock()
 		select {
 		case <-ticks:
+		case <-s.scrapeWanted:
 		case <-ctx.Done():
 			return
 		}
 	}
+}
+
+// spread returns the place of the n-th node in an interval. All nodes are first scraped together, and would otherwise fill a core at
+// the start of each interval. Multiples of the golden ratio lie evenly apart, however many there are.
+func spread(n int, interval time.Duration) time.Duration {
+	_, share := math.Modf(float64(n) * math.Phi)
+	return time.Duration(share * float64(interval))
 }
 
 // dueKubeletsLocked returns the kubelets to scrape now, the most overdue first.
@@ -151,7 +181,8 @@ func (s *source) dueKubeletsLocked() []*kubelet {
 	var chosen []*kubelet
 	for _, k := range slices.SortedFunc(maps.Keys(due), func(a, b *kubelet) int { return due[a].Compare(due[b]) }) {
 		isHeldBack := k.err != nil && freeForFailing <= 0
-		if free > 0 && !isHeldBack {
+		hasPlace := free > 0 || (k.urgent && free > -maxScrapes)
+		if hasPlace && !isHeldBack {
 			take(k)
 			chosen = append(chosen, k)
 		}
@@ -161,12 +192,12 @@ func (s *source) dueKubeletsLocked() []*kubelet {
 
 func (s *source) nextScrape(k *kubelet) time.Time {
 	switch {
-	case k.urgent:
+	case k.urgent, k.began.IsZero():
 		return k.began
 	case k.began.Before(k.attentiveUntil): // a slow kubelet gets time for its resizes
 		return k.began.Add(min(s.ScrapeInterval, max(attentiveInterval, 2*k.took)))
 	default:
-		return k.began.Add(s.ScrapeInterval)
+		return k.phase.Add(k.began.Sub(k.phase).Truncate(s.ScrapeInterval) + s.ScrapeInterval)
 	}
 }
 
@@ -217,7 +248,7 @@ func fetchScrape(ctx context.Context, client *http.Client, address string) (scra
 func (s *source) takeScrape(k *kubelet, result scrape, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	defer s.wakeSignals() // OOM kills may have waited for it
+	defer wake(s.signaled) // OOM kills may have waited for it
 	if err != nil && k.err == nil {
 		s.Logger.Warn("cannot scrape a kubelet, retrying", "node", k.name, "error", err)
 	}

@@ -152,9 +152,10 @@ func (s *source) addSignalsLocked(signals []*signal) {
 		signal.seen = time.Now()
 		if k := s.cluster.kubelets[signal.replica.node]; k != nil && signal.killed != nil {
 			k.urgent = true
+			wake(s.scrapeWanted)
 		}
 		s.signals = append(s.signals, signal)
-		s.wakeSignals()
+		wake(s.signaled)
 	}
 	if excess := len(s.signals) - maxSignals; excess > 0 {
 		s.signals = s.signals[excess:]
@@ -162,9 +163,10 @@ func (s *source) addSignalsLocked(signals []*signal) {
 	}
 }
 
-func (s *source) wakeSignals() {
+// wake has a loop run again soon.
+func wake(loop chan<- struct{}) {
 	select {
-	case s.signaled <- struct{}{}:
+	case loop <- struct{}{}:
 	default:
 	}
 }
@@ -231,7 +233,7 @@ func (s *source) nextSignals() (map[*signal]model.Sample, map[string]*tidemarkv1
 			sizes[name] = a
 		}
 		if len(samples) == sizesPerCall {
-			s.wakeSignals()
+			wake(s.signaled)
 			break
 		}
 	}

@@ -88,15 +88,16 @@ func (c *Config) scopes() []string {
 type source struct {
 	Config
 
-	name        string
-	publicName  string // the same for all sources of this cluster
-	client      ingest.Client
-	serviceName *template.Template
-	engines     engines.Set
-	operators   []*operatorWatch
-	started     time.Time
-	metrics     metrics
-	signaled    chan struct{}
+	name         string
+	publicName   string // the same for all sources of this cluster
+	client       ingest.Client
+	serviceName  *template.Template
+	engines      engines.Set
+	operators    []*operatorWatch
+	started      time.Time
+	metrics      metrics
+	signaled     chan struct{}
+	scrapeWanted chan struct{}
 
 	configMapReader *configMapReader
 
@@ -181,7 +182,8 @@ func newSource(config Config) (*source, error) {
 	return &source{
 		Config: config, name: identity.GetName(), publicName: identity.GetPublicName(), client: ingest.Client{Server: config.Server}, serviceName: serviceName,
 		started: time.Now(), metrics: newMetrics(config.Monitor), engines: described, unsentSettings: map[string]model.Setting{},
-		signaled: make(chan struct{}, 1), informers: map[string][]*informer{}, cluster: newCluster(), sets: map[string]*serviceSet{},
+		signaled: make(chan struct{}, 1), scrapeWanted: make(chan struct{}, 1),
+		informers: map[string][]*informer{}, cluster: newCluster(), sets: map[string]*serviceSet{},
 		names: map[kube.Ref]naming{}, stale: map[string]bool{}, unsent: map[string]*tidemarkv1.Allocation{},
 	}, nil
 }

@@ -59,7 +59,7 @@ func (b *budget) causeOf(change *Change) changeCause {
 
 // guessCause returns the cause of a raise for which none is stored. It was a person if Decide would not have asked for it.
 func (b *budget) guessCause(change *Change) changeCause {
-	from, peak := b.capacity, b.history.highestUsageUntil(change.Time)
+	from, peak := b.capacity, b.history.memoryPeakUntil(change.Time)
 	isUpTo := func(need int64) bool { return b.isWithin(change, b.roundUp(change, need)) }
 	// answers reports whether the raise is what a need of at least one amount and at most another would have led to.
 	answers := func(least, most int64) bool {
@@ -122,12 +122,15 @@ func (b *budget) isWithin(change *Change, most int64) bool {
 	return capacity <= most
 }
 
-// highestUsageUntil returns the highest memory usage that was reported up to a time, however unlikely it is.
-func (h *History) highestUsageUntil(end time.Time) (highest int64) {
-	for i := 0; i < len(h.Usage) && h.Usage[i].Start <= end.Unix(); i++ {
-		highest = max(highest, h.Usage[i].MemoryBytes)
+// memoryPeakUntil returns the highest peak that a decision at some time may have gone by. A lone impossible row has caused no raise,
+// unless its slot was still open then, and so may have had any lower value.
+func (h *History) memoryPeakUntil(end time.Time) int64 {
+	slots := h.until(end.Add(time.Second)).Usage
+	peak := h.memoryPeak(slots)
+	for _, open := range slotsFrom(slots, end.Add(-resizeTime).Truncate(SlotLength).Unix()) {
+		peak = max(peak, open.MemoryBytes)
 	}
-	return highest
+	return peak
 }
 
 // reportedNeeds returns the capacities that settings and evictions may have asked for at the time of a change.

@@ -85,10 +85,12 @@ func fitStep(need, current, step, low, high int64) int64 {
 		return current
 	case up <= high:
 		return up
-	case down >= low:
-		return down
-	default:
+	case down < low:
 		return need
+	case down < current && current <= high: // The last step would take something from a service that needs more.
+		return current
+	default:
+		return down
 	}
 }
 

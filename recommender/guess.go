@@ -112,7 +112,7 @@ const (
 	clockSkew = 10 * time.Second
 )
 
-// followsPlan reports whether a step went towards the amount of a pin or a minimum of its time and no further, or back from there.
+// followsPlan reports whether a step went towards the amount of a pin of its time and no further, to that of a minimum, or back from there.
 func (g *guesser) followsPlan(s step) bool {
 	change := s.resize()
 	if s.to == g.beforePlan && !g.isPinnedAt(s.resource, change.time) { // Under a pin, that is a rescue or a person's doing.
@@ -135,7 +135,10 @@ func (g *guesser) followsPlan(s step) bool {
 	}
 	times := []time.Time{change.time.Add(-lateResize), change.time, change.time.Add(resizeTime)} // Sizes are dated by another clock.
 	return slices.ContainsFunc(g.policy.MinHours, func(m Minimum) bool {
-		return raisesTo(m.Size.Get(s.resource)) && slices.ContainsFunc(times, m.Hours.Contain)
+		// The minimum may be newer than the change. If any raise at its hours passed for its own, its end would take that back too.
+		amount := m.Size.Get(s.resource)
+		isReached := change.to >= min(amount, g.policy.bounds().high.Get(s.resource))
+		return isReached && raisesTo(amount) && slices.ContainsFunc(times, m.Hours.Contain)
 	})
 }
 

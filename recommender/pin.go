@@ -247,8 +247,11 @@ func (f *facts) withPinnedAmounts(s size.Size) size.Size {
 	for _, r := range size.Resources {
 		needsWholeCores := r == size.CPU && f.history.Pods.PinnedCores
 		needsRounding := f.policy.coupled() || needsWholeCores
-		if f.exactPin(r) != nil && !needsRounding {
-			s.Set(r, f.pinnedAmount(r))
+		if f.exactPin(r) == nil || needsRounding {
+			continue
+		}
+		if amount := f.pinnedAmount(r); amount <= f.policy.bounds().high.Get(r) {
+			s.Set(r, amount)
 		}
 	}
 	return s

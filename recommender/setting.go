@@ -140,12 +140,25 @@ func mayHelp(settings []Setting, refused time.Time, limit int64) bool {
 func (h *History) hasFollowed(settings []Setting) bool {
 	now := settings[len(settings)-1]
 	return slices.ContainsFunc(settings, func(then Setting) bool {
-		if then.LimitBytes == 0 || nearly(then.LimitBytes, now.LimitBytes) {
-			return false
-		}
-		return nearly(now.Bytes, times(float64(now.LimitBytes)/float64(then.LimitBytes), then.Bytes)) &&
-			slices.ContainsFunc(h.Signals, func(s Signal) bool { return !s.Kill && nearly(s.MemoryBytes, then.LimitBytes) })
+		return now.hasKeptShareOf(then) && slices.ContainsFunc(h.Signals, func(s Signal) bool { return !s.Kill && nearly(s.MemoryBytes, then.LimitBytes) })
 	})
+}
+
+// hasKeptShareOf reports whether an earlier setting was the same share of another limit.
+func (s *Setting) hasKeptShareOf(then Setting) bool {
+	if then.LimitBytes == 0 || nearly(then.LimitBytes, s.LimitBytes) {
+		return false
+	}
+	return nearly(s.Bytes, times(float64(s.LimitBytes)/float64(then.LimitBytes), then.Bytes))
+}
+
+// settingMayFollow reports whether the setting follows the limit, or has done so once while nothing says that it is fixed. Such a
+// setting gets the floors of both modes. Otherwise each scale-down would shrink it, and so allow the next.
+func (f *facts) settingMayFollow() bool {
+	if f.setting.Mode != "" {
+		return f.setting.Mode == SettingFollows
+	}
+	return slices.ContainsFunc(f.settings, f.setting.hasKeptShareOf)
 }
 
 func (s *Setting) describe() string {
@@ -176,7 +189,10 @@ func fixedSetting(f *facts) []Floor {
 // otherwise shrink to a quarter of what it holds.
 func followingSetting(f *facts) []Floor {
 	h, s := f.history, &f.setting
-	if s.Mode != SettingFollows || !f.memoryLimitMayFall() || s.Bytes == 0 || s.LimitBytes == 0 {
+	if s.Bytes == 0 || s.LimitBytes == 0 {
+		return nil // Its share is unknown.
+	}
+	if !f.settingMayFollow() || !f.memoryLimitMayFall() {
 		return nil
 	}
 	share, peak := min(1, float64(s.Bytes)/float64(s.LimitBytes)), h.memoryPeakInWindow

@@ -1,0 +1,40 @@
+// Package gather lets work that nobody waits for share statements.
+//
+// A statement costs ClickHouse nearly the same for one row as for a thousand, and each insert leaves a dozen files to sync and to
+// merge. So rare work runs at once, and work that keeps coming runs on a fixed tick.
+package gather
+
+import (
+	"sync"
+	"time"
+)
+
+// Tick says when the next run of some work may begin. It is safe for concurrent use.
+type Tick struct {
+	interval time.Duration
+	burst    int
+
+	mu   sync.Mutex
+	next time.Time
+}
+
+// NewTick returns a tick that allows one run in each interval. A quiet time is saved up, for a burst of runs without a wait.
+func NewTick(interval time.Duration, burst int) *Tick {
+	return &Tick{interval: interval, burst: burst}
+}
+
+// Delay returns how long the next run has to wait.
+func (t *Tick) Delay() time.Duration {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return max(0, time.Until(t.next))
+}
+
+// Ran notes that a run has begun. One that could not wait leaves no debt, as it would with a rate.Limiter, so no delay is ever
+// longer than the interval.
+func (t *Tick) Ran() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	saved := min(max(0, time.Since(t.next)), time.Duration(t.burst-1)*t.interval)
+	t.next = time.Now().Add(t.interval - saved)
+}

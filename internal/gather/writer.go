@@ -1,0 +1,197 @@
+package gather
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+)
+
+const (
+	// storeTime is what a call's deadline must leave for the insert after the longest wait. Otherwise the call does not wait.
+	storeTime = 3 * time.Second
+	// seriesGap is how soon after the return of a caller's only call its next one counts as part of a series.
+	seriesGap = 500 * time.Millisecond
+	// pauseTime is how long small calls do not wait after a wait was in vain.
+	pauseTime = 5 * time.Minute
+)
+
+// Writer stores the items of concurrent calls together. Every call returns only after its items are stored. Set the exported fields
+// before the first call.
+type Writer[Item any] struct {
+	Tick  *Tick
+	Store func(context.Context, []Item) error
+	// Full is the weight at which a batch is stored without waiting for the tick.
+	Full int
+	// Enough is the number of items for which a wait was worth it. A caller that makes each call when the last has returned cannot
+	// reach it, and would otherwise be slowed down to one call in each tick.
+	Enough int
+	// IsOutage tells the errors for which no item is to blame. After any other, each call of a batch is stored alone.
+	IsOutage func(error) bool
+
+	mu          sync.Mutex
+	open        *batch[Item]
+	pausedUntil time.Time
+	returned    map[string]time.Time // when a caller's only call ended
+}
+
+// Call is what one caller wants stored.
+type Call[Item any] struct {
+	Items  []Item
+	Weight int // see Writer.Full
+	// Hurry ends the wait when it is closed. It is optional.
+	Hurry <-chan struct{}
+	// Callers are optional guesses at who is calling. A series of calls from one of them waits only once, also while others keep
+	// the batches worthwhile.
+	Callers []string
+}
+
+type batch[Item any] struct {
+	calls   []*Call[Item]
+	weight  int
+	callsBy map[string]int
+	closed  chan struct{} // closed when it takes no more calls
+	stored  chan struct{} // closed when err is set
+	err     error
+}
+
+// Write stores the items of a call, alone or together with those of others.
+func (w *Writer[Item]) Write(ctx context.Context, call Call[Item]) error {
+	if call.Weight >= w.Full || !w.hasTime(ctx) {
+		return w.Store(ctx, call.Items)
+	}
+	if caller, ok := w.continueSeries(call.Callers); ok {
+		defer w.noteReturn(map[string]int{caller: 1})
+		return w.Store(ctx, call.Items)
+	}
+	b := w.join(ctx, &call)
+	if b == nil {
+		return w.Store(ctx, call.Items)
+	}
+	if err := w.await(ctx, b, &call); err != nil {
+		return err
+	}
+	if b.err == nil || w.IsOutage(b.err) {
+		return b.err
+	}
+	return w.Store(ctx, call.Items)
+}
+
+func (w *Writer[Item]) hasTime(ctx context.Context) bool {
+	deadline, ok := ctx.Deadline()
+	return !ok || time.Until(deadline) >= w.Tick.interval+storeTime
+}
+
+// join adds a call to the open batch, or opens one. It returns nil if the call need not wait.
+func (w *Writer[Item]) join(ctx context.Context, call *Call[Item]) *batch[Item] {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.open == nil {
+		delay := w.Tick.Delay()
+		isInVain := time.Now().Before(w.pausedUntil) && len(call.Items) < w.Enough
+		if delay == 0 || isInVain {
+			w.Tick.Ran()
+			return nil
+		}
+		w.open = &batch[Item]{callsBy: map[string]int{}, closed: make(chan struct{}), stored: make(chan struct{})}
+		go w.storeAfter(context.WithoutCancel(ctx), w.open, delay) // The first caller may give up, and the others not.
+	}
+	b := w.open
+	b.calls, b.weight = append(b.calls, call), b.weight+call.Weight
+	for _, caller := range call.Callers {
+		b.callsBy[caller]++
+	}
+	if b.weight >= w.Full {
+		w.closeLocked(b)
+	}
+	return b
+}
+
+// await returns when the batch has its result, or with the error of the context.
+func (w *Writer[Item]) await(ctx context.Context, b *batch[Item], call *Call[Item]) error {
+	select {
+	case <-b.closed:
+	case <-call.Hurry:
+		w.mu.Lock()
+		w.closeLocked(b)
+		w.mu.Unlock()
+	case <-ctx.Done():
+		// A caller that gives up may write newer items next, which these must not overwrite seconds later.
+		w.mu.Lock()
+		if w.open == b {
+			b.calls = slices.DeleteFunc(b.calls, func(other *Call[Item]) bool { return other == call })
+		}
+		w.mu.Unlock()
+		return ctx.Err()
+	}
+	select {
+	case <-b.stored:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// storeAfter stores a batch after a delay, or as soon as it is closed.
+func (w *Writer[Item]) storeAfter(ctx context.Context, b *batch[Item], delay time.Duration) {
+	select {
+	case <-b.closed:
+	case <-time.After(delay):
+	}
+	w.mu.Lock()
+	var items []Item
+	for _, call := range b.calls {
+		items = append(items, call.Items...)
+	}
+	hasWaitedLong := w.open == b && delay >= w.Tick.interval/2
+	if len(items) >= w.Enough {
+		w.pausedUntil = time.Time{}
+	} else if hasWaitedLong {
+		w.pausedUntil = time.Now().Add(pauseTime)
+	}
+	w.closeLocked(b)
+	w.mu.Unlock()
+
+	b.err = w.Store(ctx, items)
+	w.noteReturn(b.callsBy)
+	close(b.stored)
+}
+
+// closeLocked lets no more calls join a batch. w.mu must be held.
+func (w *Writer[Item]) closeLocked(b *batch[Item]) {
+	if w.open == b {
+		w.open = nil
+		w.Tick.Ran()
+		close(b.closed)
+	}
+}
+
+// continueSeries returns the caller whose only call has just returned, if there is one. Each return counts for one further call.
+func (w *Writer[Item]) continueSeries(callers []string) (string, bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, caller := range callers {
+		isWaiting := w.open != nil && w.open.callsBy[caller] > 0
+		if !isWaiting && time.Since(w.returned[caller]) < seriesGap {
+			delete(w.returned, caller)
+			return caller, true
+		}
+	}
+	return "", false
+}
+
+// noteReturn records that calls return now. A caller with several calls at once does not wait for each answer, so it has no series.
+func (w *Writer[Item]) noteReturn(callsBy map[string]int) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.returned == nil {
+		w.returned = map[string]time.Time{}
+	}
+	maps.DeleteFunc(w.returned, func(_ string, at time.Time) bool { return time.Since(at) >= seriesGap })
+	for caller, calls := range callsBy {
+		if calls == 1 {
+			w.returned[caller] = time.Now()
+		}
+	}
+}

@@ -8,6 +8,8 @@
 // Last, both start on a tenth of the large fleet that is 8 and then 90 days old, and make two sweeps; see past.go. The old fleet should
 // cost at most twice the CPU and 1.3 times the memory of the young one, and stay within the chart's memory limit.
 //
+// An idle `tidemark up` should run at most 45 statements a minute; see idle.go.
+//
 // The goals for 100,000 services on two cores are 1.5 cores, 3 GB, 120 s from a sample to its usage, and 500 ms (p99) from an OOM
 // kill to the watcher. A service should cost at most 1.2 times as much CPU as in the small fleet.
 package main
@@ -41,6 +43,8 @@ type result struct {
 	SmallCoresOverRelease   float64 `json:"small_cores_over_release"`
 	SourcesCoresOverRelease float64 `json:"sources_cores_over_release"`
 	KillMedianOverRelease   float64 `json:"kill_median_over_release"`
+	WrittenOverRelease      float64 `json:"written_over_release"`
+	SmallWrittenOverRelease float64 `json:"small_written_over_release"`
 
 	OldSweepOverYoung float64 `json:"old_sweep_over_young"`
 	OldBytesOverYoung float64 `json:"old_bytes_over_young"`
@@ -54,6 +58,8 @@ type fleets struct {
 
 	Young agedMeasurement `json:"young"`
 	Old   agedMeasurement `json:"old"`
+
+	Idle idleMeasurement `json:"idle"`
 }
 
 // setup is one run: a program and a fleet.
@@ -70,17 +76,18 @@ const smallSources = 100
 type measurement struct {
 	Services int `json:"services"`
 	cost
-	KillMedian  float64         `json:"kill_median_ms"` // from the call to the watcher
-	KillP99     float64         `json:"kill_p99_ms"`
-	UsageLag    float64         `json:"usage_lag_s"` // the longest time from a sample to its usage
-	DiskBytes   int64           `json:"disk_bytes"`  // when the tables have reached their retention
-	Components  map[string]cost `json:"components"`
-	Samples     int64           `json:"samples"`
-	Evaluations int64           `json:"evaluations"`
-	Kills       int             `json:"kills"`
-	Resizes     int64           `json:"resizes"`
-	VPA         cost            `json:"vpa_model"`
-	Undone      string          `json:"undone,omitempty"` // work that it did not keep up with
+	KillMedian   float64         `json:"kill_median_ms"` // from the call to the watcher
+	KillP99      float64         `json:"kill_p99_ms"`
+	UsageLag     float64         `json:"usage_lag_s"` // the longest time from a sample to its usage
+	DiskBytes    int64           `json:"disk_bytes"`  // when the tables have reached their retention
+	WrittenBytes int64           `json:"written_bytes_per_day"`
+	Components   map[string]cost `json:"components"`
+	Samples      int64           `json:"samples"`
+	Evaluations  int64           `json:"evaluations"`
+	Kills        int             `json:"kills"`
+	Resizes      int64           `json:"resizes"`
+	VPA          cost            `json:"vpa_model"`
+	Undone       string          `json:"undone,omitempty"` // work that it did not keep up with
 }
 
 type cost struct {
@@ -91,7 +98,7 @@ type cost struct {
 func main() {
 	program := flag.String("tidemark", "tidemark", "the program to measure")
 	release := flag.String("release", "", "an earlier release to measure in turn, on the same fleets")
-	only := flag.String("only", "", "measure only this fleet: large, small, sources or old")
+	only := flag.String("only", "", "measure only this fleet: large, small, sources, old or idle")
 	days := flag.Int("days", 90, "the age of the old fleet")
 	services := flag.Int("services", 100_000, "how many services the large fleet has")
 	duration := flag.Duration("duration", period, "how long each fleet is measured")
@@ -138,9 +145,17 @@ func main() {
 	if *only == "" || *only == "old" {
 		r.measureAges(*program, *release, *services/10, *days)
 	}
+	if *only == "" || *only == "idle" {
+		if *release != "" {
+			r.Release.Idle = mustMeasureIdle(*release, *duration)
+		}
+		r.Idle = mustMeasureIdle(*program, *duration)
+	}
 	r.CostGrowth = ratio(r.Cores*float64(r.Small.Services), r.Small.Cores*float64(r.Services))
 	r.CoresOverRelease, r.KillMedianOverRelease = ratio(r.Cores, r.Release.Cores), ratio(r.KillMedian, r.Release.KillMedian)
 	r.SmallCoresOverRelease, r.SourcesCoresOverRelease = ratio(r.Small.Cores, r.Release.Small.Cores), ratio(r.Sources.Cores, r.Release.Sources.Cores)
+	r.WrittenOverRelease = ratio(float64(r.WrittenBytes), float64(r.Release.WrittenBytes))
+	r.SmallWrittenOverRelease = ratio(float64(r.Small.WrittenBytes), float64(r.Release.Small.WrittenBytes))
 	for _, figure := range []struct {
 		name  string
 		ratio float64
@@ -150,6 +165,8 @@ func main() {
 		{"Cores of the small fleet over the release", r.SmallCoresOverRelease},
 		{"Cores with small sources over the release", r.SourcesCoresOverRelease},
 		{"Median answer to a kill over the release", r.KillMedianOverRelease},
+		{"Bytes written for the large fleet over the release", r.WrittenOverRelease},
+		{"Bytes written for the small fleet over the release", r.SmallWrittenOverRelease},
 	} {
 		if figure.ratio > 0 {
 			fmt.Printf("%s: %.2f\n", figure.name, figure.ratio)
@@ -210,7 +227,7 @@ func (m measurement) print() {
 	row("VPA's model", m.VPA)
 	_ = table.Flush()
 	fmt.Printf("%d samples, %d evaluations, %d resizes. Usage lags by at most %.0f s.\n", m.Samples, m.Evaluations, m.Resizes, m.UsageLag)
-	fmt.Printf("At this rate, the tables grow to %.1f GB.\n", float64(m.DiskBytes)/1e9)
+	fmt.Printf("At this rate, the tables grow to %.1f GB, and %.1f GB are written a day.\n", float64(m.DiskBytes)/1e9, float64(m.WrittenBytes)/1e9)
 	fmt.Printf("%d OOM kills reached the watcher in %.0f ms (median) and %.0f ms (p99).\n\n", m.Kills, m.KillMedian, m.KillP99)
 	if m.Undone != "" {
 		fmt.Printf("It left work undone, so its cost is too low: %s\n\n", m.Undone)

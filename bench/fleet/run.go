@@ -175,6 +175,7 @@ func (r *run) measure(ctx context.Context, duration time.Duration) (measurement,
 	for name, usage := range after.usage {
 		c := cost{Cores: (usage.CPUSeconds - before.usage[name].CPUSeconds) / elapsed.Seconds(), PeakBytes: usage.PeakBytes}
 		m.Components[name], m.Cores, m.PeakBytes = c, m.Cores+c.Cores, m.PeakBytes+c.PeakBytes
+		m.WrittenBytes += int64(float64(usage.WrittenBytes-before.usage[name].WrittenBytes) * 24 / elapsed.Hours())
 	}
 	m.Samples, m.Resizes, m.Evaluations = after.samples-before.samples, after.resizes-before.resizes, after.evaluations-before.evaluations
 	m.UsageLag = r.feeder.lag.takeLongest().Seconds()

@@ -17,6 +17,7 @@ type Usage struct {
 	PeakBytes     int64 // the highest ResidentBytes since its start
 	// AnonymousBytes is ResidentBytes without the pages of files, which the kernel can take back.
 	AnonymousBytes int64
+	WrittenBytes   int64 // to disks, since its start
 }
 
 // UsageOf returns the usage of a running process.
@@ -33,7 +34,14 @@ func UsageOf(pid int) (Usage, error) {
 		return Usage{}, fmt.Errorf("the process %d has ended", pid)
 	}
 	status, err := process.NewStatus()
-	return Usage{CPUSeconds: stat.CPUTime(), ResidentBytes: int64(status.VmRSS), PeakBytes: int64(status.VmHWM), AnonymousBytes: int64(status.RssAnon)}, err
+	if err != nil {
+		return Usage{}, err
+	}
+	disk, err := process.IO()
+	return Usage{
+		CPUSeconds: stat.CPUTime(), ResidentBytes: int64(status.VmRSS), PeakBytes: int64(status.VmHWM), AnonymousBytes: int64(status.RssAnon),
+		WrittenBytes: int64(disk.WriteBytes),
+	}, err
 }
 
 // Metrics returns the counters and gauges that a process serves at an address, each summed over its labels.

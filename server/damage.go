@@ -64,8 +64,9 @@ func (s *Server) checkDamage(ctx context.Context) error {
 	return nil
 }
 
-func (s *Server) recheckDamage(ctx context.Context) {
-	_ = s.checkDamage(ctx) // checkHealth reports outages
+// recheckDamage reports whether all is in order. No table shows when somebody deletes the broken parts.
+func (s *Server) recheckDamage(ctx context.Context) bool {
+	return s.checkDamage(ctx) == nil && !s.hasProblem("broken parts") // checkHealth reports outages
 }
 
 // blockScaleDowns is the worker's BlockScaleDowns, except that an empty reason does not end the wait after a loss of data.

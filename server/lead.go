@@ -61,19 +61,23 @@ func (s *Server) lead(ctx context.Context) error {
 		return nil
 	})
 	group.Go(func() error { s.followServices(ctx, newest); return nil })
-	group.Go(func() error { every(ctx, healthInterval, s.checkHealth); return nil })
-	group.Go(func() error { every(ctx, damageInterval, s.recheckDamage); return nil })
+	group.Go(func() error { s.followHealth(ctx); return nil })
+	group.Go(func() error { s.poll(ctx, clickhouse.SubjectDamage, damageInterval, s.recheckDamage); return nil })
 	group.Go(func() error { every(ctx, alertsInterval, s.recheckAlerts); return nil })
 	group.Go(func() error { every(ctx, groupsInterval, s.replanGroups); return nil })
-	group.Go(func() error { wait.UntilWithContext(ctx, s.checkInput, inputInterval); return nil })
+	group.Go(func() error { s.followInput(ctx); return nil })
 	group.Go(func() error { wait.Until(s.worker.ReviewBrake, brakeInterval, ctx.Done()); return nil })
 	if s.ingest != nil {
-		group.Go(func() error { every(ctx, componentsInterval, s.readComponents); return nil })
+		group.Go(func() error {
+			s.poll(ctx, clickhouse.SubjectComponents, componentsInterval, s.readComponents)
+			return nil
+		})
+		group.Go(func() error { wait.Until(s.ingest.Expire, componentsInterval, ctx.Done()); return nil })
 	}
 	if s.overrides != nil {
 		group.Go(func() error { wait.Until(s.overrides.Enforce, enforceInterval, ctx.Done()); return nil })
 		group.Go(func() error {
-			every(ctx, overridesInterval, func(ctx context.Context) { _ = s.refreshOverrides(ctx) }) // checkHealth reports outages
+			s.poll(ctx, clickhouse.SubjectOverrides, overridesInterval, s.recheckOverrides)
 			return nil
 		})
 	}
@@ -134,6 +138,9 @@ func (s *Server) load(ctx context.Context) (newest time.Time, err error) {
 	if damaged := s.state.Load(saved); len(damaged) > 0 {
 		s.log.Error("saved recommendations are damaged; the services are evaluated anew", "services", damaged)
 	}
+	if err := s.worker.RetryOutages(ctx, func() error { return s.completeRescues(ctx) }); err != nil && ctx.Err() == nil {
+		s.log.Warn("it is unknown whether the causes of the latest rescues are stored", "error", err)
+	}
 	s.worker.Brake = worker.NewBrake(float64(s.config.Brake), lowered)
 	if s.ingest != nil {
 		s.ingest.RememberSizes(services)
@@ -157,49 +164,87 @@ func (s *Server) load(ctx context.Context) (newest time.Time, err error) {
 	return newest, nil
 }
 
+// completeRescues has the tables add what the last leader had not stored yet of the rescues that it showed.
+func (s *Server) completeRescues(ctx context.Context) error {
+	tables, ok := s.tables.(interface {
+		CompleteRescues(context.Context, []*tidemarkv1.Recommendation) error
+	})
+	if !ok {
+		return nil
+	}
+	var rescues []*tidemarkv1.Recommendation
+	for _, service := range s.state.Names() {
+		if r, err := s.state.Get(service); err == nil && model.IsRescue(r) {
+			rescues = append(rescues, r)
+		}
+	}
+	return tables.CompleteRescues(ctx, rescues)
+}
+
 // followServices notices new services, new sizes and services that are gone.
 func (s *Server) followServices(ctx context.Context, newest time.Time) {
-	reconciled, reread := time.Now(), time.Now()
-	every(ctx, servicesInterval, func(ctx context.Context) {
-		since := newest
-		if time.Since(reread) > rereadInterval {
-			since, reread = time.Now().Add(-lateRows), time.Now()
-			if newest.Before(since) {
-				since = newest
-			}
-		}
-		if time.Since(reconciled) > reconcileAfter {
-			since = time.Time{}
-		}
-		epoch := s.state.Epoch()
-		services, err := s.tables.Services(ctx, since)
-		if err != nil {
-			if !clickhouse.IsOutage(err) && ctx.Err() == nil { // the workers report outages
-				s.SetProblem("sizes", fmt.Errorf("new sizes cannot be read: %w", err))
-			}
+	newRows, oldRows := s.newPoll(clickhouse.SubjectSizes), s.newPoll(clickhouse.SubjectSizes)
+	read, reread, reconciled := time.Now(), time.Now(), time.Now()
+	every(ctx, dueInterval, func(ctx context.Context) {
+		if time.Since(read).Round(dueInterval) < servicesInterval {
 			return
 		}
-		s.SetProblem("sizes", nil)
-		if s.ingest != nil {
-			s.ingest.NoticeSizes(services)
+		hasChanged := newRows.IsDue(ctx)
+		since := newest
+		switch {
+		case time.Since(reconciled) > reconcileAfter:
+			since = time.Time{}
+		case time.Since(reread) > rereadInterval && oldRows.IsDue(ctx):
+			reread = time.Now()
+			if late := reread.Add(-lateRows); late.Before(since) {
+				since = late
+			}
+		case !hasChanged:
+			return
+		}
+		read = time.Now()
+		latest, err := s.readServices(ctx, since, newest)
+		if err != nil {
+			newRows.Retry()
+			oldRows.Retry()
+			return
 		}
 		if since.IsZero() {
 			reconciled = time.Now()
-		} else {
-			services = slices.DeleteFunc(services, func(service model.Service) bool { return !service.Time.After(newest) && s.knows(service) })
 		}
-		if latest := s.noteServices(ctx, epoch, services); latest.After(newest) {
+		if latest.After(newest) {
 			newest = latest
 		}
-		for _, service := range services {
-			if s.isNews(service) {
-				s.enqueue(queue.Periodic, service.Name)
-			}
-			if base, _, ok := model.CutGroup(service.Name); ok && s.hasGroups(base) {
-				s.enqueue(queue.Periodic, base)
-			}
-		}
 	})
+}
+
+// readServices enqueues the services with a new size since a time, given the newest that is known. It returns the time of the latest.
+func (s *Server) readServices(ctx context.Context, since, newest time.Time) (latest time.Time, err error) {
+	epoch := s.state.Epoch()
+	services, err := s.tables.Services(ctx, since)
+	if err != nil {
+		if !clickhouse.IsOutage(err) && ctx.Err() == nil { // the workers report outages
+			s.SetProblem("sizes", fmt.Errorf("new sizes cannot be read: %w", err))
+		}
+		return latest, err
+	}
+	s.SetProblem("sizes", nil)
+	if s.ingest != nil {
+		s.ingest.NoticeSizes(services)
+	}
+	if !since.IsZero() {
+		services = slices.DeleteFunc(services, func(service model.Service) bool { return !service.Time.After(newest) && s.knows(service) })
+	}
+	latest = s.noteServices(ctx, epoch, services)
+	for _, service := range services {
+		if s.isNews(service) {
+			s.enqueue(queue.Periodic, service.Name)
+		}
+		if base, _, ok := model.CutGroup(service.Name); ok && s.hasGroups(base) {
+			s.enqueue(queue.Periodic, base)
+		}
+	}
+	return latest, nil
 }
 
 func (s *Server) hasGroups(service string) bool {

@@ -40,3 +40,8 @@ func (s *Server) refreshOverrides(ctx context.Context) error {
 	s.SetProblem("overrides", err)
 	return nil
 }
+
+// recheckOverrides reports whether the holds and pins could be read.
+func (s *Server) recheckOverrides(ctx context.Context) bool {
+	return s.refreshOverrides(ctx) == nil && !s.hasProblem("overrides") // checkHealth reports outages
+}

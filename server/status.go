@@ -10,6 +10,8 @@ import (
 	"sync"
 	"time"
 
+	"k8s.io/apimachinery/pkg/util/wait"
+
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
@@ -62,6 +64,12 @@ func (s *Server) SetProblem(subject string, err error) {
 	}
 }
 
+func (s *Server) hasProblem(subject string) bool {
+	s.problems.mu.Lock()
+	defer s.problems.mu.Unlock()
+	return s.problems.texts[subject] != ""
+}
+
 // SetWarning is like SetProblem, for what needs a person soon. Tokens with tenants do not see it.
 func (s *Server) SetWarning(subject string, err error) {
 	p := &s.problems
@@ -80,12 +88,30 @@ func (s *Server) SetWarning(subject string, err error) {
 	}
 }
 
+// followHealth checks the health until the context ends. Usage also goes stale while no table changes.
+func (s *Server) followHealth(ctx context.Context) {
+	poll := s.newPoll(clickhouse.SubjectUsage)
+	var latest model.Health
+	read := func(ctx context.Context) (model.Health, error) {
+		if !poll.IsDue(ctx) {
+			return latest, nil
+		}
+		health, err := s.tables.Health(ctx)
+		if err != nil || health.ViewError != "" {
+			poll.Retry()
+		}
+		latest = health
+		return health, err
+	}
+	every(ctx, healthInterval, func(ctx context.Context) { s.checkHealth(ctx, read) })
+}
+
 // checkHealth asks ClickHouse how fresh its usage is. It notices an outage also while no service is evaluated.
-func (s *Server) checkHealth(ctx context.Context) {
+func (s *Server) checkHealth(ctx context.Context, read func(context.Context) (model.Health, error)) {
 	var health model.Health
 	var denied error // evaluations may go on although this query fails
 	err := s.worker.RetryOutages(ctx, func() (err error) {
-		health, err = s.tables.Health(ctx)
+		health, err = read(ctx)
 		if !errors.Is(err, clickhouse.ErrAway) && ctx.Err() == nil {
 			denied, err = err, nil
 		}
@@ -146,10 +172,12 @@ func (s *Server) awaitsFirstUsage() bool {
 	})
 }
 
-func (s *Server) readComponents(ctx context.Context) {
-	if err := s.ingest.Refresh(ctx); err != nil {
+func (s *Server) readComponents(ctx context.Context) bool {
+	err := s.ingest.Refresh(ctx)
+	if err != nil {
 		s.log.Debug("the reports of sources could not be read", "error", err) // checkHealth reports outages
 	}
+	return err == nil
 }
 
 // recheckAlerts evaluates the services that are being killed, crash, thrash or lack CPU, and those that wait for another service
@@ -162,18 +190,30 @@ func (s *Server) recheckAlerts(context.Context) {
 	}
 }
 
-// checkInput looks for input that is skipped, for tables that cannot be used, and for policies that select by a label which no service has.
-func (s *Server) checkInput(ctx context.Context) {
-	var warnings []string
-	if tables, ok := s.tables.(interface {
+// followInput checks the input until the context ends.
+func (s *Server) followInput(ctx context.Context) {
+	tables, listsSkipped := s.tables.(interface {
 		Skipped(context.Context) ([]string, error)
-	}); ok {
-		var err error
-		if warnings, err = tables.Skipped(ctx); err != nil && !clickhouse.IsOutage(err) {
-			warnings = []string{"skipped services cannot be listed: " + err.Error()}
+	})
+	poll := s.newPoll(clickhouse.SubjectSizes)
+	var skipped []string
+	wait.UntilWithContext(ctx, func(ctx context.Context) {
+		if listsSkipped && poll.IsDue(ctx) {
+			var err error
+			if skipped, err = tables.Skipped(ctx); err != nil {
+				poll.Retry()
+			}
+			if err != nil && !clickhouse.IsOutage(err) {
+				skipped = []string{"skipped services cannot be listed: " + err.Error()}
+			}
 		}
-	}
-	warnings = append(warnings, s.checkOptionalTables(ctx)...)
+		s.checkInput(ctx, skipped)
+	}, inputInterval)
+}
+
+// checkInput warns of input that is skipped, of tables that cannot be used, and of policies that select by a label which no service has.
+func (s *Server) checkInput(ctx context.Context, skipped []string) {
+	warnings := slices.Concat(skipped, s.checkOptionalTables(ctx))
 	for _, name := range s.policies.Load().LabelNames() {
 		isUsed := s.state.HasLabel(name) || s.state.HasLabel(labelname.ViaPrometheus(name))
 		if s.state.Len() > 0 && !isUsed {

@@ -90,6 +90,10 @@ func (c *sourceClickhouseCmd) Run(ctx context.Context, logger *slog.Logger) erro
 		return err
 	}
 	defer tables.Close()
+	return c.run(ctx, tables, logger)
+}
+
+func (c *sourceClickhouseCmd) run(ctx context.Context, tables *clickhouse.DB, logger *slog.Logger) error {
 	name := "source clickhouse"
 	if c.ObserveOnly {
 		name += " observe-only"
@@ -97,7 +101,7 @@ func (c *sourceClickhouseCmd) Run(ctx context.Context, logger *slog.Logger) erro
 	return c.runSource(ctx, name, &c.clientFlags, logger, func(client *tidemark.Client, m *monitor.Monitor) error {
 		logger.InfoContext(ctx, "source is running", "source", "clickhouse", "server", c.Server, "poll_interval", c.PollInterval)
 		source := clickhousesource.ClickHouse{
-			Server: client, Tables: tables, Interval: c.PollInterval, ObserveOnly: c.ObserveOnly, Logger: logger, Monitor: m,
+			Server: client, Tables: tables.RecentSignals(), Interval: c.PollInterval, ObserveOnly: c.ObserveOnly, Logger: logger, Monitor: m,
 		}
 		source.Run(ctx)
 		return nil

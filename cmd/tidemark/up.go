@@ -42,7 +42,8 @@ type upCmd struct {
 	prometheusFlags
 	clickhouse.Config
 
-	shownAddr string // of ClickHouse, without the password that a DSN may have
+	tables    *clickhouse.DB // the server's; the source of signals shares its poll
+	shownAddr string         // of ClickHouse, without the password that a DSN may have
 }
 
 // Help implements kong.HelpProvider.
@@ -106,7 +107,7 @@ func (c *upCmd) Run(ctx context.Context, stdout io.Writer, logger *slog.Logger) 
 			return err
 		}
 		defer tables.Close()
-		c.shownAddr = tables.Addresses()[0]
+		c.tables, c.shownAddr = tables.DB, tables.Addresses()[0]
 		if err := tables.Create(ctx, clickhouse.Schema{}); err != nil {
 			return err
 		}
@@ -206,13 +207,13 @@ func (c *upCmd) loadSources(client clientFlags, monitoring monitorFlags, stdout 
 			return nil, err
 		}
 	}
-	// The functions read c.Config when they run, because the embedded ClickHouse has no address yet.
+	// The functions read c.Config and c.tables when they run, because the embedded ClickHouse has no address yet.
 	sources := []sourceFunc{
 		func(ctx context.Context) error {
 			return (&sourceCronCmd{Period: c.Period, Schedules: c.Schedules, clientFlags: client, monitorFlags: monitoring}).Run(ctx, logger)
 		},
 		func(ctx context.Context) error {
-			return (&sourceClickhouseCmd{PollInterval: c.PollInterval, clientFlags: client, monitorFlags: monitoring, Config: c.Config}).Run(ctx, logger)
+			return (&sourceClickhouseCmd{PollInterval: c.PollInterval, clientFlags: client, monitorFlags: monitoring}).run(ctx, c.tables, logger)
 		},
 	}
 	if c.URL != nil {

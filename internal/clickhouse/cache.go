@@ -31,14 +31,14 @@ func (db *DB) savePageCache(ctx context.Context, usage map[string][]recommender.
 }
 
 // readPageCache sets CacheBytes and CacheKnown in the usage that has been read.
-func (db *DB) readPageCache(ctx context.Context, h *histories, names string) error {
+func (db *DB) readPageCache(ctx context.Context, h *histories, services []string) error {
 	var (
 		service proto.ColStr
 		hour    proto.ColUInt32
 		bytes   proto.ColUInt64
 	)
 	sql := fmt.Sprintf("SELECT service, toUnixTimestamp(hour), CAST(bytes, 'UInt64') FROM %s WHERE service IN (%s) AND hour > toDateTime(%d)",
-		db.table("service_page_cache"), names, h.now.Add(-recommender.Window).Unix()-hourSeconds)
+		db.table("service_page_cache"), nameList(services), h.now.Add(-recommender.Window).Unix()-hourSeconds)
 	return db.tolerateRead(h, "service_page_cache", db.query(ctx, sql, func(i int) {
 		h.mu.Lock()
 		defer h.mu.Unlock()

@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/tidemark-project/tidemark/internal/gather"
 	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
@@ -62,7 +63,7 @@ func (db *DB) SaveComponent(ctx context.Context, c *tidemarkv1.Component) error 
 	if c.GetStopped() { // its process waits to exit
 		return db.insertReports(ctx, rows)
 	}
-	return db.components.write(ctx, rows, db.insertReports)
+	return db.components.Write(ctx, gather.Call[[]any]{Items: rows, Weight: 1})
 }
 
 func (db *DB) insertReports(ctx context.Context, rows [][]any) error {

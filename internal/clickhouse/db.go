@@ -20,6 +20,7 @@ import (
 	"github.com/ClickHouse/clickhouse-go/v2/lib/driver"
 	"golang.org/x/sync/semaphore"
 
+	"github.com/tidemark-project/tidemark/internal/gather"
 	"github.com/tidemark-project/tidemark/internal/input/textfile"
 	"github.com/tidemark-project/tidemark/internal/model"
 )
@@ -58,8 +59,11 @@ type DB struct {
 	killLock   *semaphore.Weighted // held from looking up an OOM kill until it is stored
 	identities savedIdentities
 	reports    *semaphore.Weighted // see maxReports
-	usage      gatherer[model.Sample]
-	components gatherer[[]any]
+	usage      *gather.Writer[[]model.Sample]
+	components *gather.Writer[[]any]
+	states     sharedStates
+	ahead      atomic.Pointer[usageAhead]
+	owed       owedRows
 
 	settledSizes   settledCache[settledSizes]
 	settledSignals settledCache[settledSignals]
@@ -75,7 +79,8 @@ type DB struct {
 // Open prepares connections. It makes none, so ClickHouse may start later.
 func Open(config Config) (*DB, error) {
 	db := &DB{config: config, idle: make(chan connection, maxConnections), killLock: semaphore.NewWeighted(1), reports: semaphore.NewWeighted(maxReports)}
-	db.usage.serviceOf = func(s model.Sample) string { return s.Service }
+	db.usage, db.components = newSharedWriter(db.insertUsage), newSharedWriter(db.insertReports)
+	db.states.lock, db.owed.rescues = semaphore.NewWeighted(1), map[string]model.Change{}
 	if err := db.readDSN(); err != nil {
 		return nil, err
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/x509"
 	"maps"
+	"slices"
 
 	"github.com/ClickHouse/ch-go"
 	"github.com/ClickHouse/clickhouse-go/v2/lib/driver"
@@ -68,9 +69,9 @@ func (db *DB) Exec(ctx context.Context, sql string) error { return db.exec(ctx, 
 // Migration returns the statements of one migration.
 func (s Schema) Migration(version int) []string { return s.migration(version) }
 
-// GatherUsage is SaveSamples for usage with another insert, so that a test can run without a network in synctest.
-func (db *DB) GatherUsage(ctx context.Context, samples []model.Sample, insert func(context.Context, []model.Sample) error) error {
-	return db.usage.write(ctx, samples, insert)
+// InsertUsageWith replaces the insert of usage, so that a test can run without a network in synctest.
+func (db *DB) InsertUsageWith(insert func(context.Context, []model.Sample) error) {
+	db.usage.Store = func(ctx context.Context, calls [][]model.Sample) error { return insert(ctx, slices.Concat(calls...)) }
 }
 
 // RootCAs returns what the next connection trusts.
@@ -93,4 +94,10 @@ func (t Table) ExpiresBy() string { return t.expiresBy }
 // ShareSettled copies the settled sizes that another connection has read.
 func (db *DB) ShareSettled(other *DB) {
 	db.settledSizes.entries = maps.Clone(other.settledSizes.entries)
+}
+
+// Unshared has a poll ask ClickHouse each time.
+func (p *Poll) Unshared() *Poll {
+	p.maxAge = 0
+	return p
 }

@@ -80,10 +80,11 @@ func TestWriterBesideBusyOnesNeitherFailsNorKeepsWaiting(t *testing.T) {
 					}
 					return ctx.Err()
 				}
+				db.InsertUsageWith(insert)
 				write := func(port int, service string, timeout time.Duration) {
 					ctx, cancel := context.WithTimeout(peer.NewContext(t.Context(), &peer.Peer{Addr: &net.TCPAddr{Port: port}}), timeout)
 					defer cancel()
-					assert.NoError(t, db.GatherUsage(ctx, []model.Sample{{Service: service}}, insert))
+					assert.NoError(t, db.SaveSamples(ctx, []model.Sample{{Service: service, Metric: model.MetricCPU}}))
 				}
 				var others sync.WaitGroup
 				for i := range otherCalls {

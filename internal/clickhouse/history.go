@@ -39,6 +39,9 @@ func (db *DB) Histories(ctx context.Context, services []string, now time.Time) (
 	if len(services) == 0 {
 		return nil, nil
 	}
+	if err := db.saveOwedRows(ctx, services); err != nil {
+		return nil, err
+	}
 	h := histories{now: now, found: make(map[string]*model.History, len(services)), isBounded: ctx.Value(boundedKey{}) != nil && len(services) > 1}
 	for _, batch := range nameBatches(services) {
 		if err := db.readHistories(ctx, &h, batch); err != nil {
@@ -57,9 +60,11 @@ func Bounded(ctx context.Context) context.Context { return context.WithValue(ctx
 
 // readHistories reads one batch in two rounds of concurrent queries. The second adds to what the first has found.
 func (db *DB) readHistories(ctx context.Context, h *histories, services []string) error {
-	names := nameList(services)
+	ahead := db.takeAhead(services, h.now)
 	var reads errgroup.Group // a failure cancels no other read, as that would close its connection
-	reads.Go(func() error { return db.readUsage(ctx, h, services) })
+	if ahead == nil {
+		reads.Go(func() error { return db.readUsage(ctx, h, services) })
+	}
 	reads.Go(func() error { return db.readSizes(ctx, h, services) })
 	reads.Go(func() error {
 		present, err := db.readPresence(ctx, services, h.now)
@@ -81,17 +86,25 @@ func (db *DB) readHistories(ctx context.Context, h *histories, services []string
 	if err := reads.Wait(); err != nil {
 		return err
 	}
+	hasWholeUsage := ahead != nil && ahead.addTo(h)
+	if ahead != nil && !hasWholeUsage {
+		if err := db.readUsage(ctx, h, services); err != nil {
+			return err
+		}
+	}
 	h.dropDiscardedUsage()
 	if err := db.readOffers(ctx, h, h.selectServices(services, needsOffers)); err != nil {
 		return err
 	}
-	limited := h.selectServices(services, func(h *model.History) bool { return hasCPULimit(h) || hasPlannedMemory(h) })
+	limited := h.selectServices(services, needsCPUPeaks)
 	tried, surging := h.selectServices(services, needsStarts), h.selectServices(services, hasCPUTrouble)
 	reads.Go(func() error { return db.readStarts(ctx, h, tried) })
 	reads.Go(func() error { return db.checkCPUCauses(ctx, h, surging) })
-	reads.Go(func() error { return db.readCPUPeaks(ctx, h, limited) })
-	reads.Go(func() error { return db.readThrottlingKnown(ctx, h, names) })
-	reads.Go(func() error { return db.readPageCache(ctx, h, names) })
+	if !hasWholeUsage {
+		reads.Go(func() error { return db.readCPUPeaks(ctx, h, limited) })
+		reads.Go(func() error { return db.readThrottlingKnown(ctx, h, services) })
+		reads.Go(func() error { return db.readPageCache(ctx, h, services) })
+	}
 	return reads.Wait()
 }
 

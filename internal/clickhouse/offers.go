@@ -31,7 +31,9 @@ func (db *DB) readOffers(ctx context.Context, h *histories, services []string) e
 		service string
 		offer   recommender.Offer
 	)
-	sql := fmt.Sprintf(`SELECT service, min(written_at), toInt64(assumeNotNull(target_memory_limit_bytes)) AS bytes FROM %s
+	// A row that the next server has added is later than its revision.
+	sql := fmt.Sprintf(`SELECT service, min(least(written_at, toDateTime(intDiv(revision, 1000000), 'UTC'))),
+			toInt64(assumeNotNull(target_memory_limit_bytes)) AS bytes FROM %s
 		WHERE %s AND written_at >= toDateTime(%d) AND target_memory_limit_bytes > current_memory_limit_bytes GROUP BY service, bytes`,
 		db.table("service_recommendation_limits"), oneOf(services), h.now.Add(-signalWindow).Unix())
 	err := db.scan(ctx, sql, func() {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/tidemark-project/tidemark/internal/model"
@@ -83,17 +82,19 @@ func (db *DB) insertThroughViews(ctx context.Context, insert func(context.Contex
 	return nil
 }
 
-// CheckOptional returns a sentence for each optional table that is missing, and for each to which the server lacks a right. It costs
-// one query while all are in order, as it only tries the tables that the user cannot see or whose queries have failed.
+// CheckOptional returns a sentence for each optional table that is missing, and for each to which the server lacks a right. It needs
+// no query of its own while all are in order, as it only tries the tables that the user cannot see or whose queries have failed.
 func (db *DB) CheckOptional(ctx context.Context) (missing, forbidden []string, err error) {
-	var visible []string
-	if err := db.scanOne(ctx, "SELECT groupArray(name) FROM system.tables WHERE database = "+quoteText(db.config.Database), &visible); err != nil {
+	states, err := db.readTableStates(ctx, sharedFor)
+	if err != nil {
 		return nil, nil, err
 	}
 	for _, table := range Tables {
 		_, isFailing := db.failing.Load(table.Name)
 		_, isSuspect := db.suspects.Load(table.Name)
-		if !table.IsOptional() || slices.Contains(visible, table.Name) && !isFailing && !isSuspect {
+		_, isVisible := states.byTable[table.Name]
+		isInOrder := isVisible && !isFailing && !isSuspect
+		if isInOrder || !table.IsOptional() {
 			continue
 		}
 		err := db.checkTable(ctx, table.Name)

@@ -54,6 +54,8 @@ func (db *DB) readCPUPeaks(ctx context.Context, h *histories, services []string)
 	}, &place, &start, &peak, &starting))
 }
 
+func needsCPUPeaks(h *model.History) bool { return hasCPULimit(h) || hasPlannedMemory(h) }
+
 // hasPlannedMemory reports whether the last change of memory has followed a plan. The way back depends on whether a replica has started since.
 func hasPlannedMemory(h *model.History) bool {
 	for _, change := range slices.Backward(h.Changes) {

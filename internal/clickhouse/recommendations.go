@@ -59,12 +59,10 @@ const stateDeleted = "DELETED"
 
 // SaveRecommendations stores changes, all or none.
 func (db *DB) SaveRecommendations(ctx context.Context, changes []model.Change) error {
-	var sideTables errgroup.Group // Each insert waits for the disk, and a rescue waits for all of them.
-	sideTables.Go(func() error { return db.saveLimits(ctx, changes) })
-	sideTables.Go(func() error { return db.saveGroups(ctx, changes) })
-	sideTables.Go(func() error { return db.saveAdjustments(ctx, changes) })
-	if err := sideTables.Wait(); err != nil {
-		return err
+	if !db.deferSideRows(ctx, changes) {
+		if err := db.saveSideRows(ctx, changes); err != nil {
+			return err
+		}
 	}
 	rows := make([][]any, len(changes))
 	for i, change := range changes {
@@ -87,6 +85,14 @@ func (db *DB) SaveRecommendations(ctx context.Context, changes []model.Change) e
 		columns += fmt.Sprintf(", %s_cpu_millis, %[1]s_memory_bytes, %[1]s_replicas", name)
 	}
 	return db.insertThroughViews(ctx, func(ctx context.Context) error { return db.insertRows(ctx, "service_recommendations", columns, rows) })
+}
+
+func (db *DB) saveSideRows(ctx context.Context, changes []model.Change) error {
+	var inserts errgroup.Group // Each waits for the disk.
+	inserts.Go(func() error { return db.saveLimits(ctx, changes) })
+	inserts.Go(func() error { return db.saveGroups(ctx, changes) })
+	inserts.Go(func() error { return db.saveAdjustments(ctx, changes) })
+	return inserts.Wait()
 }
 
 // saveLimits stores the known limits of recommendations for queries in SQL. The server reads them from the encoded record.

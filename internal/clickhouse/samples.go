@@ -19,7 +19,7 @@ func (db *DB) SaveSamples(ctx context.Context, samples []model.Sample) error {
 		return metric.Signal || !ok
 	}
 	if !slices.ContainsFunc(samples, maySignal) {
-		return db.usage.write(ctx, samples, db.insertSamples)
+		return db.shareUsage(ctx, samples)
 	}
 	if !slices.ContainsFunc(samples, isKill) {
 		return db.insertSamples(ctx, samples)

@@ -43,14 +43,14 @@ func (db *DB) saveThrottlingKnown(ctx context.Context, usage map[string][]recomm
 }
 
 // readThrottlingKnown sets ThrottlingKnown in the usage that has been read.
-func (db *DB) readThrottlingKnown(ctx context.Context, h *histories, names string) error {
+func (db *DB) readThrottlingKnown(ctx context.Context, h *histories, services []string) error {
 	var (
 		service proto.ColStr
 		period  proto.ColUInt32
 		bits    proto.ColUInt64
 	)
 	sql := fmt.Sprintf("SELECT service, toUnixTimestamp(period), CAST(slots, 'UInt64') FROM %s WHERE service IN (%s) AND period > toDateTime(%d)",
-		db.table("service_throttling_known"), names, h.now.Add(-recommender.Window).Unix()-periodSeconds)
+		db.table("service_throttling_known"), nameList(services), h.now.Add(-recommender.Window).Unix()-periodSeconds)
 	return db.tolerateRead(h, "service_throttling_known", db.query(ctx, sql, func(i int) {
 		h.mu.Lock()
 		defer h.mu.Unlock()

@@ -60,14 +60,13 @@ func (db *DB) Slots(ctx context.Context, service string, start, end time.Time) (
 		return nil, nil
 	}
 	h := histories{now: start.Add(recommender.Window), found: map[string]*model.History{}}
-	name := quoteText(service)
 	err := cmp.Or(db.readDiscards(ctx, &h, []string{service}), db.readUsage(ctx, &h, []string{service}))
 	h.dropDiscardedUsage()
 	if err == nil {
-		err = db.readThrottlingKnown(ctx, &h, name)
+		err = db.readThrottlingKnown(ctx, &h, []string{service})
 	}
 	if err == nil {
-		err = db.readPageCache(ctx, &h, name)
+		err = db.readPageCache(ctx, &h, []string{service})
 	}
 	if err == nil {
 		err = db.readCPUPeaks(ctx, &h, []string{service})

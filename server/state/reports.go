@@ -3,14 +3,17 @@ package state
 import (
 	"context"
 	"slices"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/gather"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/storage"
 )
 
-// pendingReport waits for the next write. Its other fields are guarded by State.writing.
+// pendingReport waits for the next write. Its other fields are guarded by State.writing until it is saved.
 type pendingReport struct {
 	service string
 	report  *tidemarkv1.ScalingReport
@@ -22,44 +25,60 @@ type pendingReport struct {
 // Report keeps what an agent says it did with a recommendation. That changes no answer, so watchers are not told.
 //
 // Reports that arrive during a write share the next one. Otherwise the answer to an OOM kill would wait for an insert for each.
-// While changes are applied all the time, their reports wait up to four seconds for each other, as nothing is waiting for them.
+// While changes are applied all the time, their reports wait up to six seconds for each other, as nothing is waiting for them.
 func (s *State) Report(ctx context.Context, service string, report *tidemarkv1.ScalingReport) error {
 	own := &pendingReport{service: service, report: report}
 	s.mu.Lock()
-	s.reports = append(s.reports, own)
+	s.reports = append(s.reports, own) // A later report that does not wait saves this one too, so they stay in order.
 	s.mu.Unlock()
+	var err error
 	if report.GetOutcome() == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_APPLIED {
-		s.rounds.wait(ctx)
+		err = s.applied.Write(ctx, gather.Call[*pendingReport]{Items: []*pendingReport{own}, Weight: 1})
+	} else {
+		err = s.saveReports(ctx, []*pendingReport{own})
 	}
-
-	var batch []*pendingReport
-	var result error
-	err := s.write(ctx, func() ([]storage.Change, error) {
-		if own.saved {
-			result = own.err
-			return nil, nil
-		}
-		s.mu.Lock()
-		batch, s.reports = append(batch, s.reports...), nil
-		s.mu.Unlock()
-		if !slices.Contains(batch, own) { // the write that took it has failed
-			batch = append(batch, own)
-		}
-		changes := s.reportChanges(batch)
-		result = own.err
-		return changes, nil
-	}, func() {
-		for _, pending := range batch {
-			pending.saved = true
-		}
-	})
 	if err != nil {
 		s.mu.Lock()
 		s.reports = slices.DeleteFunc(s.reports, func(pending *pendingReport) bool { return pending == own })
 		s.mu.Unlock()
 		return err
 	}
-	return result
+	return own.err
+}
+
+func (s *State) newReportWriter() *gather.Writer[*pendingReport] {
+	const (
+		interval      = 6 * time.Second // Released agents give up after ten.
+		promptReports = 20
+		fullReports   = 8 // Agents send twice as many at once.
+	)
+	return &gather.Writer[*pendingReport]{
+		Tick: gather.NewTick(interval, promptReports), Store: s.saveReports, Full: fullReports, Enough: 2, IsOutage: clickhouse.IsOutage,
+	}
+}
+
+// saveReports saves some reports, and with them all others that wait.
+func (s *State) saveReports(ctx context.Context, own []*pendingReport) error {
+	var batch []*pendingReport
+	return s.write(ctx, func() ([]storage.Change, error) {
+		unsaved := slices.DeleteFunc(slices.Clone(own), func(pending *pendingReport) bool { return pending.saved })
+		if len(unsaved) == 0 {
+			return nil, nil
+		}
+		s.mu.Lock()
+		batch, s.reports = append(batch, s.reports...), nil
+		s.mu.Unlock()
+		for _, pending := range unsaved {
+			if !slices.Contains(batch, pending) { // The write that took it has failed.
+				batch = append(batch, pending)
+			}
+		}
+		return s.reportChanges(batch), nil
+	}, func() {
+		for _, pending := range batch {
+			pending.saved = true
+		}
+	})
 }
 
 // reportChanges returns a change for each report. Several about one service build on each other.

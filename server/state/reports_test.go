@@ -91,10 +91,10 @@ func TestOnlyASteadyFlowOfAppliedChangesWaitsToShareInserts(t *testing.T) {
 		outcome                       tidemarkv1.ScalingOutcome
 		longest                       time.Duration
 	}{
-		"a steady flow":            {16, 600, 200, applied, 4 * time.Second},
+		"a steady flow":            {16, 600, 125, applied, 6 * time.Second},
 		"a few changes":            {16, 20, 20, applied, 0},
 		"failures":                 {16, 600, 600, failed, 0},
-		"an agent with one sender": {1, 600, 600, applied, 4 * time.Second},
+		"an agent with one sender": {1, 600, 600, applied, 8 * time.Second},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			inserts, longest := steadyReports(t, c.senders, c.changes, c.outcome)

@@ -15,6 +15,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/tidemark-project/tidemark/internal/gather"
 	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
@@ -34,7 +35,7 @@ type State struct {
 	writing  chan struct{} // held from the choice of a revision until it is shown, so that no watcher misses one
 	id       string        // tells this process from others in resume tokens
 	reissued sync.Once
-	rounds   *rounds
+	applied  *gather.Writer[*pendingReport] // the reports of applied changes
 
 	mu        sync.Mutex // guards all below
 	records   map[string]*record
@@ -88,10 +89,12 @@ type Answer struct {
 
 // New returns an empty state that saves changes with save.
 func New(save func(context.Context, []storage.Change) error) *State {
-	return &State{
-		save: save, writing: make(chan struct{}, 1), id: rand.Text()[:8], rounds: newRounds(),
+	s := &State{
+		save: save, writing: make(chan struct{}, 1), id: rand.Text()[:8],
 		records: map[string]*record{}, claims: map[string][]*claim{}, changed: make(chan struct{}), unsaved: map[string]bool{},
 	}
+	s.applied = s.newReportWriter()
+	return s
 }
 
 // Load restores what was saved before. It is called once, before anything else. It leaves out damaged records and returns

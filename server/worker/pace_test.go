@@ -20,6 +20,14 @@ import (
 	"github.com/tidemark-project/tidemark/storage"
 )
 
+func largeFleet() *state.State {
+	s := state.New(memtables.New().SaveRecommendations)
+	for i := range 200 {
+		s.Add([]storage.Service{{Name: fmt.Sprint("other/", i)}})
+	}
+	return s
+}
+
 func TestRoutineRequestsShareReadsAndSignalsDoNotWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var (
@@ -28,7 +36,7 @@ func TestRoutineRequestsShareReadsAndSignalsDoNotWait(t *testing.T) {
 			readAt = map[string]time.Time{}
 		)
 		w := &worker.Worker{
-			Queue: queue.New(), State: state.New(memtables.New().SaveRecommendations),
+			Queue: queue.New(), State: largeFleet(),
 			Policies: policy.Default, Metrics: worker.NewMetrics(prometheus.NewRegistry()), Log: slog.New(slog.DiscardHandler),
 			Read: func(_ context.Context, services []string, now time.Time) (map[string]*storage.History, error) {
 				mu.Lock()
@@ -75,7 +83,7 @@ func TestRestOfASweepDoesNotWaitAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var lastRead time.Time
 		w := &worker.Worker{
-			Queue: queue.New(), State: state.New(memtables.New().SaveRecommendations), BatchSize: 10,
+			Queue: queue.New(), State: largeFleet(), BatchSize: 10,
 			Policies: policy.Default, Metrics: worker.NewMetrics(prometheus.NewRegistry()), Log: slog.New(slog.DiscardHandler),
 			Read: func(_ context.Context, _ []string, now time.Time) (map[string]*storage.History, error) {
 				lastRead = now
@@ -110,7 +118,7 @@ func TestFewSurgesDoNotWaitAndManyShareTheReadsOfASweep(t *testing.T) {
 					readAt = map[string]time.Time{}
 				)
 				w := &worker.Worker{
-					Queue: queue.New(), State: state.New(memtables.New().SaveRecommendations), BatchSize: 25,
+					Queue: queue.New(), State: largeFleet(), BatchSize: 25,
 					Policies: policy.Default, Metrics: worker.NewMetrics(prometheus.NewRegistry()), Log: slog.New(slog.DiscardHandler),
 					Read: func(_ context.Context, services []string, now time.Time) (map[string]*storage.History, error) {
 						mu.Lock()

@@ -72,13 +72,11 @@ type Worker struct {
 // Run evaluates until the queue is shut down. When the context ends, it gives up what is under way.
 func (w *Worker) Run(ctx context.Context) {
 	for {
-		batch := w.pacer.take(w.Queue, w.batchSize())
+		batch := w.takeBatch()
 		if len(batch) == 0 {
 			return
 		}
-		began := time.Now()
 		w.evaluate(ctx, batch)
-		w.pacer.finished(time.Since(began))
 	}
 }
 
@@ -193,7 +191,7 @@ func (w *Worker) tryBatch(ctx context.Context, batch map[string]*queue.Evaluatio
 		for _, service := range services {
 			part = append(part, answers[service])
 		}
-		return w.State.Put(ctx, part)
+		return clickhouse.RescuesFirst(ctx, func(ctx context.Context) error { return w.State.Put(ctx, part) })
 	})
 	if err != nil {
 		return err

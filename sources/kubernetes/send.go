@@ -132,6 +132,17 @@ func (s *source) writeSizes(ctx context.Context, batch []*tidemarkv1.Allocation)
 	return nil
 }
 
+// writeSizesAtOnce is for sizes that a signal waits for. A busy server lets routine sizes wait for each other, unless the deadline of
+// their call is near. If it is too slow for that deadline, it gets the usual one.
+func (s *source) writeSizesAtOnce(ctx context.Context, batch []*tidemarkv1.Allocation) error {
+	hurried, cancel := context.WithTimeout(ctx, 8*time.Second)
+	defer cancel()
+	if s.writeSizes(hurried, batch) == nil {
+		return nil
+	}
+	return s.writeSizes(ctx, batch)
+}
+
 // acknowledgeLocked takes a size off the queue. It queues the current one again if the server may take another for the newest:
 // this one was dated by another clock, or a signal has overtaken it.
 func (s *source) acknowledgeLocked(sent *tidemarkv1.Allocation) {
@@ -179,7 +190,7 @@ func (s *source) sendSignals(ctx context.Context) error {
 		services = append(services, sample.Service)
 	}
 	s.trySettings(ctx, services)
-	if err := s.writeSizes(ctx, slices.Collect(maps.Values(sizes))); err != nil {
+	if err := s.writeSizesAtOnce(ctx, slices.Collect(maps.Values(sizes))); err != nil {
 		return err
 	}
 	var batch []model.Sample

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
+	"github.com/tidemark-project/tidemark/internal/gather"
 	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
@@ -52,6 +53,7 @@ type Service struct {
 	components  *Components
 	claims      *claims
 	locks       serviceLocks
+	sizeWriter  *gather.Writer[model.Service]
 	repeats     repeats
 	mistakes    mistakes
 	refusals    refusals
@@ -60,7 +62,9 @@ type Service struct {
 
 // New returns a service that has the worker evaluate what changes, and keeps the components up to date.
 func New(tables Tables, w *worker.Worker, components *Components) *Service {
-	return &Service{tables: tables, worker: w, components: components, claims: newClaims(components), repeats: repeats{newest: map[string]known{}}}
+	s := &Service{tables: tables, worker: w, components: components, claims: newClaims(components), repeats: repeats{newest: map[string]known{}}}
+	s.sizeWriter = s.newSizeWriter()
+	return s
 }
 
 // Load checks that the tables are those of this release, and reads which components there are.
@@ -82,10 +86,14 @@ func (s *Service) Refresh(ctx context.Context) error {
 		return err
 	}
 	s.components.update(reports...)
+	return nil
+}
+
+// Expire forgets the claims, warnings and refusals whose time is over. Call it every few seconds.
+func (s *Service) Expire() {
 	s.claims.expire()
 	s.mistakes.expire()
 	s.refusals.expire()
-	return nil
 }
 
 // WriteSamples stores settings and samples, and enqueues the services that have a signal among them. If the settings cannot be
@@ -105,9 +113,13 @@ func (s *Service) WriteSamples(ctx context.Context, request *tidemarkv1.WriteSam
 			urgent = append(urgent, sample.GetService())
 		}
 	}
+	if len(urgent) == len(samples) { // Other samples might change the usage.
+		s.readAhead(ctx, urgent)
+	}
 	if err := s.tables.SaveSamples(ctx, samples); err != nil {
 		return nil, err
 	}
+	s.hurrySizes(ctx, slices.Concat(urgent, surging))
 	// A service without a size is evaluated when it gets one.
 	if err := s.worker.Find(ctx, slices.Concat(urgent, surging)...); err != nil && !errors.Is(err, state.ErrNotFound) {
 		return nil, err
@@ -121,6 +133,17 @@ func (s *Service) WriteSamples(ctx context.Context, request *tidemarkv1.WriteSam
 	warner := &warner{service: s}
 	warner.checkSamples(ctx, samples)
 	return &tidemarkv1.WriteSamplesResponse{Rejections: rejections, SettingRejections: settingRejections, Warnings: warner.warnings}, settingsErr
+}
+
+// readAhead begins the evaluation of a service while its signals are stored. Those of several services are evaluated as a batch.
+func (s *Service) readAhead(ctx context.Context, services []string) {
+	tables, ok := s.tables.(interface{ ReadAhead(context.Context, string) })
+	if !ok || len(slices.Compact(slices.Clone(services))) != 1 {
+		return
+	}
+	if s.worker.State.Has(services[0]) {
+		tables.ReadAhead(ctx, services[0])
+	}
 }
 
 // saveSettings stores the valid settings, and enqueues their services.

@@ -9,26 +9,35 @@ import (
 // labels again just after a source has added a hold.
 type serviceLocks struct {
 	mu   sync.Mutex
-	held map[string]chan struct{} // closed on release
+	held map[string]*serviceLock
+}
+
+// serviceLock is what one call holds.
+type serviceLock struct {
+	unlock   func()
+	released chan struct{}
+	want     func()
+	wanted   chan struct{} // closed when another call waits for it
 }
 
 // lock waits until it has locked all the services.
-func (l *serviceLocks) lock(ctx context.Context, services ...string) (unlock func(), err error) {
+func (l *serviceLocks) lock(ctx context.Context, services ...string) (*serviceLock, error) {
 	for {
-		unlock, released := l.tryLock(services)
-		if unlock != nil {
-			return unlock, nil
+		own, other := l.tryLock(services)
+		if own != nil {
+			return own, nil
 		}
+		other.want()
 		select {
-		case <-released:
+		case <-other.released:
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		}
 	}
 }
 
-// tryLock locks all the services, or none and returns what to wait for.
-func (l *serviceLocks) tryLock(services []string) (unlock func(), released <-chan struct{}) {
+// tryLock locks all the services, or none and returns a lock that is in the way.
+func (l *serviceLocks) tryLock(services []string) (own, other *serviceLock) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, service := range services {
@@ -37,18 +46,20 @@ func (l *serviceLocks) tryLock(services []string) (unlock func(), released <-cha
 		}
 	}
 	if l.held == nil {
-		l.held = map[string]chan struct{}{}
+		l.held = map[string]*serviceLock{}
 	}
-	own := make(chan struct{})
-	for _, service := range services {
-		l.held[service] = own
-	}
-	return func() {
+	own = &serviceLock{released: make(chan struct{}), wanted: make(chan struct{})}
+	own.want = sync.OnceFunc(func() { close(own.wanted) })
+	own.unlock = func() {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		for _, service := range services {
 			delete(l.held, service)
 		}
-		close(own)
-	}, nil
+		close(own.released)
+	}
+	for _, service := range services {
+		l.held[service] = own
+	}
+	return own, nil
 }

@@ -55,7 +55,7 @@ func (s *Service) WriteSizes(ctx context.Context, request *tidemarkv1.WriteSizes
 	}
 	warner := &warner{service: s}
 	if len(reports) > 0 {
-		err = s.saveReported(ctx, slices.Collect(maps.Keys(isNews)), reports, warner)
+		err = s.saveReported(ctx, slices.Collect(maps.Keys(isNews)), reports, len(request.GetAllocations()), warner)
 	}
 	slices.SortFunc(response.GetRejections(), func(a, b *tidemarkv1.Rejection) int { return cmp.Compare(a.GetIndex(), b.GetIndex()) })
 	for i, allocation := range request.GetAllocations() {
@@ -102,12 +102,12 @@ func (s *Service) findNothingToDelete(ctx context.Context, allocations []*tidema
 }
 
 // saveReported stores those of the reported sizes that differ from what their services had at their time.
-func (s *Service) saveReported(ctx context.Context, names []string, reported []sizeReport, warner *warner) error {
-	unlock, err := s.locks.lock(ctx, names...)
+func (s *Service) saveReported(ctx context.Context, names []string, reported []sizeReport, requestSize int, warner *warner) error {
+	lock, err := s.locks.lock(ctx, names...)
 	if err != nil {
 		return err
 	}
-	defer unlock()
+	defer lock.unlock()
 	newest, err := s.readNewest(ctx, names, reported)
 	if err != nil {
 		return err
@@ -139,7 +139,7 @@ func (s *Service) saveReported(ctx context.Context, names []string, reported []s
 			deleted[row.Name] = !row.Asleep && lacksReplicas(row.Size)
 		}
 	}
-	if err := s.saveSizes(ctx, changes); err != nil {
+	if err := s.saveShared(ctx, changes, requestSize, lock); err != nil {
 		return err
 	}
 	for _, name := range names {
@@ -216,11 +216,11 @@ func (s *Service) SaveReport(ctx context.Context, reported model.Service, outcom
 	if isApplied && s.isRunning(s.repeats.watcher(reported.Name)) {
 		return nil
 	}
-	unlock, err := s.locks.lock(ctx, reported.Name)
+	lock, err := s.locks.lock(ctx, reported.Name)
 	if err != nil {
 		return err
 	}
-	defer unlock()
+	defer lock.unlock()
 	newest, err := s.tables.NewestSizes(ctx, []string{reported.Name})
 	if err != nil {
 		return err
@@ -244,11 +244,11 @@ func (s *Service) SaveReport(ctx context.Context, reported model.Service, outcom
 
 // SaveGroup stores the size that an agent has given to a group, unless a source watches the group's pods.
 func (s *Service) SaveGroup(ctx context.Context, reported model.Service) error {
-	unlock, err := s.locks.lock(ctx, reported.Name)
+	lock, err := s.locks.lock(ctx, reported.Name)
 	if err != nil {
 		return err
 	}
-	defer unlock()
+	defer lock.unlock()
 	newest, err := s.tables.NewestSizes(ctx, []string{reported.Name})
 	if err != nil {
 		return err

@@ -34,7 +34,7 @@ func (s *Server) followFiles(ctx context.Context) {
 		if readable := s.reloadSecurity(); !readable || policyErr != nil {
 			why = recommender.Reason{Code: reason.ConfigInvalid, Message: "scale-down blocked: the server cannot read one of its files; see tidemark status"}
 		}
-		if changed := s.blockScaleDowns(why); changed || s.policies.Load() != before {
+		if changed := s.updateBlock(why); changed || s.policies.Load() != before {
 			s.worker.EnforceHolds()
 			s.enqueue(queue.Periodic, s.state.Names()...)
 		}

@@ -66,6 +66,7 @@ func (s *Server) Run(ctx context.Context) error {
 		group.Go(func() error { return s.serveHTTP(stopping, httpListener, serving, web) })
 	}
 	group.Go(func() error { s.followFiles(ctx); return nil })
+	group.Go(func() error { every(ctx, replicaInterval, s.checkReplica); return nil })
 	group.Go(func() error { every(ctx, 10*time.Second, s.prefetchChanges); return nil })
 	group.Go(func() error {
 		defer func() {

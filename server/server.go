@@ -55,6 +55,7 @@ type Server struct {
 	start      time.Time
 	problems   problems
 	damage     damage
+	replica    replicaHold
 
 	externalURL *url.URL     // nil without --external-url
 	consoleURL  atomic.Value // string
@@ -128,6 +129,7 @@ func New(config Config, tables Tables, log *slog.Logger) (*Server, error) {
 		s.overview = overview.New(tables, s.state, s.policies.Load)
 	}
 	s.registerMetrics()
+	s.watchReplica()
 	return s, nil
 }
 

@@ -74,6 +74,11 @@ type DB struct {
 
 	failing  sync.Map // by the name of a table; see tolerate
 	suspects sync.Map // likewise; see tolerateRead
+
+	onLag           atomic.Pointer[func()]
+	skippedReplicas atomic.Int64    // see skipIfUnfit
+	lifetime        context.Context // ends with Close
+	endLifetime     context.CancelFunc
 }
 
 // Open prepares connections. It makes none, so ClickHouse may start later.
@@ -110,6 +115,7 @@ func Open(config Config) (*DB, error) {
 	for range maxConnections {
 		db.idle <- connection{}
 	}
+	db.lifetime, db.endLifetime = context.WithCancel(context.Background())
 	var err error
 	db.pool, err = db.openPool()
 	return db, err
@@ -144,13 +150,14 @@ func (db *DB) Addresses() []string { return db.config.Addr }
 
 // Close closes all connections. Queries under way run to their end.
 func (db *DB) Close() error {
+	db.endLifetime()
 	if !db.closeBulk() {
 		return nil
 	}
 	return db.pool.Close()
 }
 
-// call runs a query on a replica that has caught up. It gives it a deadline if it has none, and explains its error.
+// call runs a query on the current replica. It gives it a deadline if it has none, and explains its error.
 func (db *DB) call(ctx context.Context, query func(context.Context, *layout) error) (err error) {
 	if err := ctx.Err(); err != nil {
 		return db.explain(err)
@@ -166,7 +173,7 @@ func (db *DB) call(ctx context.Context, query func(context.Context, *layout) err
 		var l *layout
 		l, err = db.prepare(ctx)
 		if used = db.replica.Load(); err == nil {
-			err = query(ctx, l.forContext(ctx))
+			err = query(ctx, db.forContext(ctx, l))
 		}
 		if !errors.Is(err, errNewReplica) {
 			break
@@ -179,6 +186,9 @@ func (db *DB) call(ctx context.Context, query func(context.Context, *layout) err
 	}
 	if used != nil && db.isUnfit(err, time.Since(began)) {
 		used.leave()
+	}
+	if used != nil && isStaleShard(err) {
+		db.tolerateStaleShard(ctx, used)
 	}
 	return db.explain(err)
 }

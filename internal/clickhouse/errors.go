@@ -150,6 +150,12 @@ func asException(err error) (*ch.Exception, bool) {
 	return ch.AsException(err)
 }
 
+// hasCode reports whether the server has answered with one of the codes.
+func hasCode(err error, codes ...proto.Error) bool {
+	exception, ok := asException(err)
+	return ok && slices.Contains(codes, exception.Code)
+}
+
 // noise is what a message has before and after its first sentence, such as the whole query.
 var noise = regexp.MustCompile(`(?is)^(code: \d+\. )?DB::Exception: |[:.,]? (while processing query|in scope|stack trace) .*`)
 

@@ -6,18 +6,20 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/ClickHouse/ch-go/proto"
 	chgo "github.com/ClickHouse/clickhouse-go/v2"
 )
 
 // layout is how the tables are kept, and what queries therefore need.
 type layout struct {
 	sharded  bool
+	readOnly bool // the user may change no setting
 	settings chgo.Settings
 }
 
 // forContext returns the layout with the settings that a context asks for.
-func (l *layout) forContext(ctx context.Context) *layout {
+func (db *DB) forContext(ctx context.Context, l *layout) *layout {
+	overrides, _ := ctx.Value(overridesKey{}).(chgo.Settings)
+	l = db.withOverrides(l, overrides)
 	var setting string
 	switch {
 	case ctx.Value(skipViewsKey{}) != nil:
@@ -32,14 +34,32 @@ func (l *layout) forContext(ctx context.Context) *layout {
 	return &layout{sharded: l.sharded, settings: settings}
 }
 
+type overridesKey struct{}
+
+// overrideSettings adds settings to the queries of a context, as far as withOverrides allows.
+func overrideSettings(ctx context.Context, settings chgo.Settings) context.Context {
+	return context.WithValue(ctx, overridesKey{}, settings)
+}
+
+// withOverrides returns a layout with further settings. Those of the DSN win, and a user who may change no setting gets none.
+func (db *DB) withOverrides(l *layout, overrides chgo.Settings) *layout {
+	if len(overrides) == 0 || l.readOnly {
+		return l
+	}
+	settings := maps.Clone(l.settings)
+	maps.Copy(settings, overrides)
+	maps.Copy(settings, db.settings)
+	return &layout{sharded: l.sharded, settings: settings}
+}
+
 type unsyncedKey struct{}
 
-// unsynced marks the queries that must also work on a replica that cannot catch up, to find out why or to repair it.
+// unsynced marks the queries that check or repair the tables, for which a replica need not catch up.
 func unsynced(ctx context.Context) context.Context {
 	return context.WithValue(ctx, unsyncedKey{}, true)
 }
 
-// prepare returns the layout. Before the first query on a replica, it has that fetch the rows that others have written.
+// prepare returns the layout. Before the first query on a replica, it gives that some time to catch up.
 func (db *DB) prepare(ctx context.Context) (*layout, error) {
 	if r := db.replica.Load(); r != nil && r.ctx.Err() == nil && r.layout.Load() != nil {
 		return r.layout.Load(), nil
@@ -59,8 +79,8 @@ func (db *DB) prepare(ctx context.Context) (*layout, error) {
 			strings.HasPrefix(engines["prometheus_metrics"], prefix)
 	}
 	// While sharded tables are being created, the one for refreshes may be the only one.
-	found := &layout{sharded: has("Distributed") || engines[refreshesTable] == "Distributed", settings: chgo.Settings{}}
-	if readonly != 1 && len(engines) > 0 { // such users may change no setting
+	found := &layout{sharded: has("Distributed") || engines[refreshesTable] == "Distributed", readOnly: readonly == 1, settings: chgo.Settings{}}
+	if !found.readOnly && len(engines) > 0 {
 		found.settings["async_insert"] = 0 // since 26.2 each insert would wait up to a second for others
 		if has("Replicated") || found.sharded {
 			found.settings["insert_keeper_max_retries"] = 3 // a read-only replica would keep an insert for minutes
@@ -76,14 +96,13 @@ func (db *DB) prepare(ctx context.Context) (*layout, error) {
 	if len(engines) == 0 || has("Replicated") && ctx.Value(unsyncedKey{}) != nil {
 		return found, nil
 	}
-	for _, table := range tableNames(synced) {
-		if readonly == 0 && strings.HasPrefix(engines[table], "Replicated") {
-			if err := db.sync(ctx, table); err != nil {
-				return nil, err
-			}
+	replicated := slices.DeleteFunc(tableNames(synced), func(table string) bool { return !strings.HasPrefix(engines[table], "Replicated") })
+	if readonly == 0 && len(replicated) > 0 {
+		if err := db.awaitSync(ctx, r, replicated); err != nil {
+			return nil, err
 		}
 	}
-	r.layout.Store(found)
+	r.layout.CompareAndSwap(nil, found) // tolerateStaleShard may have replaced the layout of a quicker query.
 	return found, nil
 }
 
@@ -94,18 +113,9 @@ var shardSettings = chgo.Settings{
 	"load_balancing":                "in_order", // keep to one replica of each shard
 
 	// By default a replica that returns is read while it is up to five minutes behind, or more if no other answers. Recent OOM kills
-	// and sizes would vanish.
+	// and sizes would vanish unnoticed; see tolerateStaleShard.
 	"max_replica_delay_for_distributed_queries":          5,
 	"fallback_to_stale_replicas_for_distributed_queries": 0,
-}
-
-// sync waits until the replica has the parts that others have written. Users without the right to ask for that read what is there.
-func (db *DB) sync(ctx context.Context, table string) error {
-	err := db.pool.Exec(hiddenDeadline{ctx}, "SYSTEM SYNC REPLICA "+db.table(table)+" LIGHTWEIGHT")
-	if exception, ok := asException(err); ok && exception.Code == proto.ErrAccessDenied {
-		return nil
-	}
-	return err
 }
 
 func (db *DB) isSharded(ctx context.Context) (sharded bool, err error) {

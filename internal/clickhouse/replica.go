@@ -31,6 +31,7 @@ type replica struct {
 	address int    // an index
 	name    string // tells the servers behind one address apart
 	layout  atomic.Pointer[layout]
+	lag     lag
 
 	ctx   context.Context // ends when another server is to be used, and closes the connections
 	leave context.CancelFunc

@@ -1,0 +1,185 @@
+package clickhouse
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/ClickHouse/ch-go/proto"
+	chgo "github.com/ClickHouse/clickhouse-go/v2"
+	"github.com/cenkalti/backoff/v5"
+)
+
+// A server that crashes may be the only one with its newest parts, and the other replicas then cannot catch up until it returns.
+// OOM kills cannot wait for that. So queries read the rows that are there, and Lag tells Tidemark's server to hold scale-downs.
+
+const (
+	// catchUpWait is how long the first queries on a replica wait for it to catch up.
+	catchUpWait = 3 * time.Second
+	// syncTimeout is how long ClickHouse may wait in one SYSTEM SYNC REPLICA.
+	syncTimeout = 8 * time.Second
+	// catchUpInterval is the pause before a table that is behind is tried again.
+	catchUpInterval = time.Second
+)
+
+// staleReads are the settings with which a shard answers however far its replicas are behind.
+var staleReads = chgo.Settings{"fallback_to_stale_replicas_for_distributed_queries": 1, "max_replica_delay_for_distributed_queries": 0}
+
+// lag says whether queries on a replica may miss rows that other servers have.
+type lag struct {
+	syncOnce sync.Once
+	readable chan struct{} // closed when queries no longer wait for the replica
+	isBehind atomic.Bool
+	problem  atomic.Pointer[error] // about the table that is being waited for
+}
+
+// Lag returns an error that names the table, the replica and the remedy while queries may miss rows. It runs no statement.
+func (db *DB) Lag() error {
+	r := db.replica.Load()
+	if r == nil || !r.lag.isBehind.Load() {
+		return nil
+	}
+	if problem := r.lag.problem.Load(); problem != nil {
+		return *problem
+	}
+	return errors.New("a ClickHouse replica is catching up")
+}
+
+// OnLag sets the function that is called when Lag begins to return an error. No query reads the incomplete tables before it has
+// returned, so it must not run one.
+func (db *DB) OnLag(notify func()) { db.onLag.Store(&notify) }
+
+func (db *DB) notifyLag() {
+	if notify := db.onLag.Load(); notify != nil {
+		(*notify)()
+	}
+}
+
+// awaitSync has the replica fetch the parts that others have written. All callers together wait for at most catchUpWait.
+func (db *DB) awaitSync(ctx context.Context, r *replica, tables []string) error {
+	r.lag.syncOnce.Do(func() {
+		r.lag.readable = make(chan struct{})
+		go db.syncReplica(r, tables)
+	})
+	select {
+	case <-ctx.Done():
+		return ctx.Err()
+	case <-r.lag.readable:
+	}
+	if r.ctx.Err() != nil {
+		return errNewReplica
+	}
+	return nil
+}
+
+func (db *DB) syncReplica(r *replica, tables []string) {
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		who := fmt.Sprintf("the ClickHouse replica %s at %s", plain(r.name), db.config.Addr[r.address])
+		db.catchUp(r, who, db.config.Database, tables, db.syncTable)
+	}()
+	select {
+	case <-done:
+	case <-time.After(catchUpWait):
+		r.lag.isBehind.Store(true)
+		db.notifyLag()
+	}
+	close(r.lag.readable)
+	<-done
+	r.lag.isBehind.Store(false)
+}
+
+func (db *DB) syncTable(ctx context.Context, table string) error {
+	// ClickHouse goes on waiting when the client has left, by default for five minutes. Without the setting, the attempts would pile up.
+	sql := "SYSTEM SYNC REPLICA " + db.table(table) + " LIGHTWEIGHT"
+	err := db.pool.Exec(withSettings(ctx, chgo.Settings{"receive_timeout": int(syncTimeout.Seconds())}), sql)
+	if hasCode(err, proto.ErrSettingConstraintViolation) {
+		return db.pool.Exec(hiddenDeadline{ctx}, sql)
+	}
+	return err
+}
+
+func isStaleShard(err error) bool { return hasCode(err, proto.ErrAllReplicasAreStale) }
+
+// tolerateStaleShard is called when a query has failed because all replicas of a shard are behind. It lets the next queries read
+// those replicas, until each table can be read without them.
+func (db *DB) tolerateStaleShard(ctx context.Context, r *replica) {
+	strict := r.layout.Load()
+	if strict == nil || !strict.sharded || strict.readOnly {
+		return
+	}
+	lenient := db.withOverrides(strict, staleReads)
+	if err := db.probeShards(ctx, lenient, "recommendation_signals"); err != nil && !hasCode(err, proto.ErrAccessDenied) {
+		return // A shard that is down gives the same code, and is an outage.
+	}
+	if !r.lag.isBehind.CompareAndSwap(false, true) {
+		return // Another query has noticed it.
+	}
+	db.notifyLag()
+	r.layout.Store(lenient)
+	go func() {
+		database := Schema{Database: db.config.Database, Sharded: true}.localDatabase()
+		db.catchUp(r, "a shard of ClickHouse", database, tableNames(), func(ctx context.Context, table string) error {
+			return db.probeShards(ctx, strict, table)
+		})
+		r.layout.CompareAndSwap(lenient, strict)
+		r.lag.isBehind.Store(false)
+	}()
+}
+
+// probeShards runs a cheap query that every shard has to answer.
+func (db *DB) probeShards(ctx context.Context, l *layout, table string) error {
+	return db.scanRows(ctx, l.settings, "SELECT count() FROM "+db.table(table), func() {}, new(uint64))
+}
+
+// catchUp repeats an attempt for one table after the other until it succeeds. It gives up when the replica is no longer used.
+func (db *DB) catchUp(r *replica, who, database string, tables []string, attempt func(context.Context, string) error) {
+	ctx, cancel := context.WithCancel(r.ctx)
+	defer cancel()
+	stop := context.AfterFunc(db.lifetime, cancel)
+	defer stop()
+	for _, table := range tables {
+		r.lag.problem.Store(new(describeLag(who, database, table, nil)))
+		_, err := backoff.Retry(ctx, func() (any, error) {
+			limited, cancel := context.WithTimeout(ctx, syncTimeout+time.Second)
+			defer cancel()
+			err := attempt(limited, table)
+			if err == nil || hasCode(err, proto.ErrAccessDenied, proto.ErrUnknownTable) {
+				return nil, nil // Users without the right read what is there, and a dropped table is reported by its readers.
+			}
+			r.lag.problem.Store(new(describeLag(who, database, table, err)))
+			db.skipIfUnfit(r, err)
+			return nil, err
+		}, backoff.WithBackOff(backoff.NewConstantBackOff(catchUpInterval)), backoff.WithMaxElapsedTime(0))
+		if err != nil {
+			return
+		}
+	}
+	r.lag.problem.Store(nil)
+	db.skippedReplicas.Store(0)
+}
+
+// skipIfUnfit leaves a replica that has lost Keeper, as another may work. Leaving ends all running queries, so it stays once each
+// address has been tried.
+func (db *DB) skipIfUnfit(r *replica, err error) {
+	if !db.isUnfit(err, 0) {
+		return
+	}
+	if skipped := db.skippedReplicas.Add(1); skipped <= int64(len(db.config.Addr)) {
+		r.leave()
+	}
+}
+
+func describeLag(who, database, table string, cause error) error {
+	detail := "no answer yet"
+	if exception, ok := asException(cause); ok {
+		detail = plain(exception.Message)
+	}
+	return fmt.Errorf("%s has not caught up on the table %s (%s): see system.replication_queue there, and start the server that has "+
+		"the missing parts; if that server is lost for good, run `SYSTEM DROP REPLICA 'NAME' FROM DATABASE %s` with its name",
+		who, table, detail, quoteName(database))
+}

@@ -1,0 +1,131 @@
+package server
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/tidemark-project/tidemark/internal/reason"
+	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/server/queue"
+)
+
+// replicaInterval is how soon the server notices that a replica has caught up. Asking costs no statement.
+const replicaInterval = time.Second
+
+var replicaBehind = recommender.Reason{
+	Code: reason.MissingData, Message: "scale-down blocked: a ClickHouse replica has not caught up, and may lack sizes, signals or holds; see tidemark status",
+}
+
+// replicatedTables are tables that may be read from a replica which lacks rows.
+type replicatedTables interface {
+	Lag() error
+	OnLag(notify func())
+}
+
+// replicaHold blocks scale-downs from the moment that a replica is behind until the rows that it lacked have been read.
+type replicaHold struct {
+	mu   sync.Mutex // also held while the worker's block is changed
+	lags int        // how often a lag has been noticed; 0 without a hold
+}
+
+// watchReplica makes sure that scale-downs are blocked before anything is read from a replica that is behind.
+func (s *Server) watchReplica() {
+	tables, ok := s.tables.(replicatedTables)
+	if !ok {
+		return
+	}
+	tables.OnLag(func() { s.holdForReplica(tables.Lag()) })
+	s.holdForReplica(tables.Lag())
+}
+
+// holdForReplica shows a lag in the status, and withdraws the scale-downs that are on offer. It does nothing without a lag.
+func (s *Server) holdForReplica(lag error) {
+	if lag == nil {
+		return
+	}
+	s.SetProblem("replica", fmt.Errorf("nothing is scaled down, as %w", lag))
+	s.replica.mu.Lock()
+	defer s.replica.mu.Unlock()
+	s.replica.lags++
+	if s.replica.lags > 1 {
+		return
+	}
+	s.blockScaleDowns(replicaBehind)
+	s.worker.EnforceHolds()
+	if s.ingest != nil {
+		s.ingest.ForgetSizes() // The next reports of the sources then supply the sizes that the replica lacks.
+	}
+}
+
+// updateBlock is blockScaleDowns, except that it keeps the hold for a replica.
+func (s *Server) updateBlock(why recommender.Reason) (changed bool) {
+	s.replica.mu.Lock()
+	defer s.replica.mu.Unlock()
+	if s.replica.lags > 0 {
+		why = replicaBehind
+	}
+	return s.blockScaleDowns(why)
+}
+
+// checkReplica ends the hold when the replica has caught up. followFiles then lifts the block, and has every service evaluated.
+func (s *Server) checkReplica(ctx context.Context) {
+	tables, ok := s.tables.(replicatedTables)
+	if !ok {
+		return
+	}
+	s.replica.mu.Lock()
+	lags := s.replica.lags
+	s.replica.mu.Unlock()
+	if lag := tables.Lag(); lag != nil {
+		s.holdForReplica(lag)
+		return
+	}
+	if lags == 0 {
+		return
+	}
+	if !s.ready.Load() { // The hold stays, because the state may be loading from what was read before.
+		s.SetProblem("replica", nil)
+		return
+	}
+	if err := s.readLateRows(ctx); err != nil {
+		s.SetProblem("replica", fmt.Errorf("nothing is scaled down until the rows that a ClickHouse replica lacked have been read: %w", err))
+		return
+	}
+	s.replica.mu.Lock()
+	defer s.replica.mu.Unlock()
+	if s.replica.lags == lags {
+		s.replica.lags = 0
+		s.SetProblem("replica", nil)
+	}
+}
+
+// readLateRows reads the holds, pins, sizes and signals again. Late rows keep the time of their insert, so the polls may be past them.
+func (s *Server) readLateRows(ctx context.Context) error {
+	if s.overrides != nil {
+		if err := s.refreshOverrides(ctx); err != nil {
+			return err
+		}
+	}
+	epoch := s.state.Epoch()
+	services, err := s.tables.Services(ctx, time.Time{})
+	if err != nil {
+		return err
+	}
+	signals, err := s.tables.Signals(ctx, time.Hour)
+	if err != nil {
+		return err
+	}
+	if s.ingest != nil {
+		s.ingest.NoticeSizes(services)
+	}
+	s.noteServices(ctx, epoch, services)
+	s.worker.EnforceHolds() // This also restarts the running evaluations, which may have read too early.
+	for _, signal := range signals {
+		if !signal.Surge && !s.state.HasSeen(signal.Service, signal.Time) {
+			s.enqueue(queue.Signal, signal.Service)
+		}
+	}
+	return nil
+}

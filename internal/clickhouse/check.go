@@ -67,6 +67,9 @@ func (db *DB) Check(ctx context.Context, schema Schema) (problems []string, err 
 	if found.hasRevertedSignals() {
 		note("recommendation_signals_view ignores %s: run `tidemark schema apply`", model.MetricMemoryNearLimit)
 	}
+	if _, ok := found.interruptedFrom(); ok {
+		note("a migration has not finished: run `tidemark schema apply`")
+	}
 	for _, change := range found.changes(schema) {
 		note("%s: run `tidemark schema apply` with the same flags", change.problem)
 	}

@@ -8,6 +8,7 @@ import (
 	"reflect"
 	"time"
 
+	"github.com/ClickHouse/ch-go/proto"
 	chgo "github.com/ClickHouse/clickhouse-go/v2"
 	"github.com/ClickHouse/clickhouse-go/v2/lib/driver"
 )
@@ -150,6 +151,8 @@ func checkHosts(rows driver.Rows) error {
 			return err
 		case status == nil:
 			return fmt.Errorf("the server %s did not finish in time", host)
+		case *status == int64(proto.ErrCannotAssignAlter):
+			return fmt.Errorf("the server %s failed: %w", host, errAlterPending)
 		case *status != 0:
 			return fmt.Errorf("the server %s failed: %s", host, plain(message.String))
 		}

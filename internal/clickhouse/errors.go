@@ -119,6 +119,8 @@ func (db *DB) explain(err error) error {
 	case proto.ErrAttemptToReadAfterEOF, proto.ErrCannotReadAllData, proto.ErrChecksumDoesntMatch, proto.ErrCorruptedData,
 		proto.ErrCannotDecompress:
 		return fmt.Errorf("%w: damaged data: %s", ErrQuery, message)
+	case proto.ErrCannotAssignAlter:
+		return fmt.Errorf("%w: %w: %s", ErrAway, errAlterPending, message)
 	case proto.ErrTimeoutExceeded, proto.ErrTooSlow:
 		return fmt.Errorf("%w: %s", ErrSlow, message)
 	case proto.ErrUnknownTable, proto.ErrUnknownDatabase:

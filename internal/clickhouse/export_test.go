@@ -63,7 +63,12 @@ func (p preparedPool) PrepareBatch(ctx context.Context, sql string, options ...d
 	return batch, err
 }
 
-// Exec runs a statement as a migration does.
+// ChangeSchema runs statements as a migration does.
+func (db *DB) ChangeSchema(ctx context.Context, statements ...string) error {
+	return db.changeSchema(ctx, statements...)
+}
+
+// Exec runs a statement once.
 func (db *DB) Exec(ctx context.Context, sql string) error { return db.exec(ctx, sql) }
 
 // Migration returns the statements of one migration.

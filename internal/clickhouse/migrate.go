@@ -10,15 +10,13 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-
-	"github.com/tidemark-project/tidemark/internal/model"
 )
 
 // Create creates the tables, or migrates them to this build's version. Existing tables keep their retention and signals. Tables
 // that are up to date need no right to change them, and those of a newer version are left alone.
 func (db *DB) Create(ctx context.Context, schema Schema) error {
 	ctx = unsynced(ctx)
-	found, err := db.inspect(ctx)
+	found, err := db.inspectAvailable(ctx, schema)
 	if err != nil {
 		return err
 	}
@@ -33,9 +31,9 @@ func (db *DB) Create(ctx context.Context, schema Schema) error {
 	if inspectErr != nil { // only now, as an unknown cluster has a better message
 		return inspectErr
 	}
-	first := found.firstPending(schema)
-	if first > len(migrations) {
-		return nil
+	first, err := db.firstPending(ctx, schema, found)
+	if err != nil || first > len(migrations) {
+		return err
 	}
 	if schema.Cluster == "" && !schema.replicatedDatabase && (found.sharded || found.isReplicated()) {
 		return fmt.Errorf("%w: the tables are on a cluster and need a migration: run `tidemark schema apply --cluster NAME`", ErrSetup)
@@ -46,25 +44,36 @@ func (db *DB) Create(ctx context.Context, schema Schema) error {
 	if err := db.joinReplicas(ctx, schema, found); err != nil {
 		return err
 	}
-	for version := first; version <= len(migrations); version++ {
-		for _, statement := range schema.migration(version) {
-			if err := db.exec(ctx, statement); err != nil {
-				return fmt.Errorf("migration %d: %w", version, err)
-			}
-		}
-	}
-	if err := db.widenMerges(ctx, schema); err != nil {
+	if err := db.migrate(ctx, schema, found, first); err != nil {
 		return err
-	}
-	for _, statement := range schema.distributedTables() {
-		if err := db.exec(ctx, statement); err != nil {
-			return err
-		}
 	}
 	if r := db.replica.Load(); r != nil {
 		r.layout.Store(nil) // it may have been read while the tables were incomplete
 	}
 	return nil
+}
+
+// migrate runs the migrations from a version on, and the statements that follow them.
+func (db *DB) migrate(ctx context.Context, schema Schema, found storedSchema, first int) error {
+	closing := schema.distributedTables()
+	// The version does not show an interruption if migrations are repeated, or if Distributed tables follow the last one.
+	needsComment := first <= found.version || schema.Sharded
+	if needsComment && found.definitions["schema_migrations"] != "" {
+		if err := db.changeSchema(ctx, schema.commentOnMigrations(unfinishedComment+strconv.Itoa(first))); err != nil {
+			return err
+		}
+		// The last Distributed table is that of schema_migrations, and would copy the comment.
+		closing = slices.Insert(closing, max(0, len(closing)-1), schema.commentOnMigrations(finishedComment))
+	}
+	for version := first; version <= len(migrations); version++ {
+		if err := db.changeSchema(ctx, schema.migration(version)...); err != nil {
+			return fmt.Errorf("migration %d: %w", version, err)
+		}
+	}
+	if err := db.widenMerges(ctx, schema); err != nil {
+		return err
+	}
+	return db.changeSchema(ctx, closing...)
 }
 
 // wideMerges are the settings of busy tables. By default, ClickHouse writes a part of under a megabyte again for every few rows that
@@ -78,7 +87,7 @@ func (db *DB) widenMerges(ctx context.Context, schema Schema) error {
 	}
 	for _, table := range tableNames(busy) {
 		sql := fmt.Sprintf("ALTER TABLE %s.%s%s MODIFY SETTING %s", quoteName(schema.localDatabase()), table, schema.onCluster(), wideMerges)
-		if err := db.exec(ctx, sql); err != nil {
+		if err := db.changeSchema(ctx, sql); err != nil {
 			return err
 		}
 	}
@@ -92,7 +101,7 @@ func (db *DB) Apply(ctx context.Context, schema Schema) error {
 	if err := db.Create(ctx, schema); err != nil {
 		return err
 	}
-	found, err := db.inspect(ctx)
+	found, err := db.inspectAvailable(ctx, schema)
 	if err != nil {
 		return err
 	}
@@ -112,12 +121,13 @@ func (db *DB) Apply(ctx context.Context, schema Schema) error {
 		return errors.New("the tables are on several shards: add --cluster NAME")
 	}
 	for _, change := range changes {
-		if err := db.exec(ctx, change.sql); err != nil {
+		if err := db.changeSchema(ctx, change.sql); err != nil {
 			return err
 		}
 	}
-	if found.version == len(migrations) && !strings.Contains(found.definitions["service_recommendation_history"], "merge_selector_base") {
-		return db.widenMerges(ctx, schema) // ClickHouse may have been upgraded
+	isNarrow := func(table string) bool { return !strings.Contains(found.definitions[table], "merge_selector_base") }
+	if found.version == len(migrations) && slices.ContainsFunc(tableNames(busy), isNarrow) {
+		return db.widenMerges(ctx, schema) // ClickHouse may have been upgraded, or the last run interrupted.
 	}
 	return nil
 }
@@ -191,35 +201,6 @@ func (db *DB) definitions(ctx context.Context, catalog, database string) (map[st
 	var name, definition string
 	sql := "SELECT name, create_table_query FROM " + catalog + " WHERE database = " + quoteText(database)
 	return definitions, db.scan(ctx, sql, func() { definitions[name] = definition }, &name, &definition)
-}
-
-// firstPending returns the version from which migrations have to run. Completed ones are repeated to restore what is missing.
-func (s storedSchema) firstPending(schema Schema) int {
-	if s.version > len(migrations) {
-		return s.version + 1
-	}
-	if schema.Cluster != "" { // another server may be new
-		return 1
-	}
-	isMissing := func(statement string) bool {
-		table := createdTable(statement)
-		_, exists := s.definitions[table]
-		return table != "" && !exists
-	}
-	for version := 1; version <= s.version; version++ {
-		if slices.ContainsFunc(schema.migration(version), isMissing) {
-			return version
-		}
-	}
-	if s.hasRevertedSignals() {
-		return 2
-	}
-	return s.version + 1
-}
-
-// hasRevertedSignals reports whether `schema apply` of the first release has put its own view back.
-func (s storedSchema) hasRevertedSignals() bool {
-	return s.version >= 2 && !strings.Contains(s.definitions["recommendation_signals_view"], model.MetricMemoryNearLimit)
 }
 
 // Retention and signals are stored nowhere but in the definitions of the tables.

@@ -97,6 +97,9 @@ func TestReplication(t *testing.T) {
 		}
 	})
 
+	// Servers join only if one that answers lacks something.
+	clickhousetest.RunOnEach(t, engines[1:], []string{"DROP TABLE tidemark_shard.missed_usage_view"})
+
 	t.Run("a rebuilt server that Keeper still knows gets a remedy", func(t *testing.T) {
 		db, _ := withoutKeeper(t, engines[0], "tidemark", map[string]string{
 			"system.clusters": "default.servers", "CREATE TABLE IF NOT EXISTS": "CREATE TABLE", // fails as a known replica does

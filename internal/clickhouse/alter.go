@@ -1,0 +1,67 @@
+package clickhouse
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"time"
+
+	chgo "github.com/ClickHouse/clickhouse-go/v2"
+	"github.com/cenkalti/backoff/v5"
+)
+
+// Replicas apply an ALTER in the background, and refuse the table's next one with code 517 until they have. ClickHouse Cloud by
+// default waits for no replica, and other servers only for their own.
+
+// alterRetryTime is how long a refused ALTER is repeated.
+const alterRetryTime = time.Minute
+
+// errAlterPending stands for code 517, CANNOT_ASSIGN_ALTER.
+var errAlterPending = errors.New("a replica has not applied an earlier ALTER")
+
+// changeSchema runs statements in order. It waits until all replicas have applied each, and repeats one that comes too early.
+func (db *DB) changeSchema(ctx context.Context, statements ...string) error {
+	ctx = overrideSettings(ctx, chgo.Settings{"alter_sync": 2})
+	delays := backoff.NewExponentialBackOff()
+	delays.InitialInterval, delays.MaxInterval = 100*time.Millisecond, 5*time.Second
+	for _, statement := range combineAdditions(statements) {
+		_, err := backoff.Retry(ctx, func() (any, error) {
+			err := db.exec(ctx, statement)
+			if errors.Is(err, errAlterPending) {
+				return nil, fmt.Errorf("%w: see system.replication_queue, and apply again", err)
+			}
+			return nil, backoff.Permanent(err)
+		}, backoff.WithBackOff(delays), backoff.WithMaxElapsedTime(alterRetryTime))
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// addition splits a statement that adds a column or a projection into its table and its command.
+var addition = regexp.MustCompile(`^(?:--.*\n)*ALTER TABLE (.+) (ADD (?:COLUMN|PROJECTION) IF NOT EXISTS(?s:.+))$`)
+
+// combineAdditions turns adjacent statements that add columns or projections into one for each table. Settings and mutations keep
+// their own statements, because a Replicated database refuses an ALTER that mixes these kinds. The migrations themselves stay as they
+// were released.
+func combineAdditions(statements []string) (combined []string) {
+	places := map[string]int{} // in combined, by table
+	for _, statement := range statements {
+		match := addition.FindStringSubmatch(statement)
+		if match == nil {
+			clear(places)
+			combined = append(combined, statement)
+			continue
+		}
+		table, command := match[1], match[2]
+		if place, ok := places[table]; ok {
+			combined[place] += "\n, " + command // The line before may end in a comment.
+			continue
+		}
+		places[table] = len(combined)
+		combined = append(combined, statement)
+	}
+	return combined
+}

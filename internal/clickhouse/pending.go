@@ -1,0 +1,125 @@
+package clickhouse
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/tidemark-project/tidemark/internal/model"
+)
+
+// This file finds out which migrations have to run, so that an upgrade with nothing to migrate changes nothing.
+
+// skipUnavailable makes the queries of a context leave out the servers that are down, and read those that are behind.
+func skipUnavailable(ctx context.Context) context.Context {
+	settings := maps.Clone(staleReads)
+	settings["skip_unavailable_shards"] = 1
+	return overrideSettings(ctx, settings)
+}
+
+// inspectAvailable is inspect for a cluster in which a shard may be down, or may have lost its tables.
+func (db *DB) inspectAvailable(ctx context.Context, schema Schema) (storedSchema, error) {
+	if schema.Cluster == "" {
+		return db.inspect(ctx)
+	}
+	found, err := db.inspect(skipUnavailable(ctx))
+	if !found.sharded || !errors.Is(err, ErrSetup) {
+		return found, err
+	}
+	// The version cannot be read from all shards, so that of this one has to do.
+	var version uint32
+	err = db.scanOne(ctx, "SELECT max(version) FROM "+quoteName(db.fit(schema, found).localDatabase())+".schema_migrations", &version)
+	found.version = max(found.version, int(version))
+	return found, err
+}
+
+// firstPending returns the version from which migrations have to run for any server that answers.
+func (db *DB) firstPending(ctx context.Context, schema Schema, found storedSchema) (int, error) {
+	if found.version > len(migrations) {
+		return found.version + 1, nil
+	}
+	first := found.firstPending(schema)
+	if schema.Cluster == "" || first == 1 {
+		return first, nil
+	}
+	// Each server answers with one row, also if it has no tables.
+	sql := fmt.Sprintf(`SELECT definitions, front FROM clusterAllReplicas(%s, view(
+		SELECT CAST(groupArrayIf((name, create_table_query), database = %s), 'Map(String, String)') AS definitions, groupArrayIf(name, database = %s) AS front
+		FROM system.tables WHERE database IN (%[2]s, %[3]s)))`, quoteText(schema.Cluster), quoteText(schema.localDatabase()), quoteText(schema.Database))
+	server := storedSchema{version: found.version}
+	var front []string
+	err := db.scan(skipUnavailable(ctx), sql, func() {
+		first = min(first, server.firstPending(schema))
+		if schema.Sharded && lacksDistributedTable(front) {
+			first = min(first, len(migrations)) // These tables are created after the last migration.
+		}
+	}, &server.definitions, &front)
+	if errors.Is(err, ErrSetup) || errors.Is(err, ErrQuery) {
+		return 1, nil // The user cannot ask the other servers, and one of them may be new.
+	}
+	return first, err
+}
+
+func lacksDistributedTable(existing []string) bool {
+	return slices.ContainsFunc(append(tableNames(), refreshesTable), func(table string) bool { return !slices.Contains(existing, table) })
+}
+
+// firstPending returns the version from which migrations have to run. Completed ones are repeated to restore what is missing.
+func (s storedSchema) firstPending(schema Schema) int {
+	first := s.version + 1
+	if version, ok := s.interruptedFrom(); ok {
+		first = min(first, version)
+	}
+	if s.hasRevertedSignals() {
+		first = min(first, 2)
+	}
+	isMissing := func(statement string) bool {
+		table := createdTable(statement)
+		_, exists := s.definitions[table]
+		return table != "" && !exists
+	}
+	for version := 1; version < first; version++ {
+		if slices.ContainsFunc(schema.migration(version), isMissing) {
+			return version
+		}
+	}
+	return first
+}
+
+// hasRevertedSignals reports whether `schema apply` of the first release has put its own view back.
+func (s storedSchema) hasRevertedSignals() bool {
+	return s.version >= 2 && !strings.Contains(s.definitions["recommendation_signals_view"], model.MetricMemoryNearLimit)
+}
+
+// While migrations are repeated, tables and views pass through their earlier definitions, although the version is the newest. The
+// comment of schema_migrations says so meanwhile, so that the next run finishes an interrupted one.
+const (
+	finishedComment   = "The migrations that have completed. Without a row, the tables have version 1."
+	unfinishedComment = "tidemark schema apply has not finished the migrations from version "
+)
+
+var storedUnfinished = regexp.MustCompile(unfinishedComment + `([1-9]\d*)`)
+
+func (s Schema) commentOnMigrations(comment string) string {
+	return fmt.Sprintf("ALTER TABLE %s.schema_migrations%s MODIFY COMMENT %s", quoteName(s.localDatabase()), s.onCluster(), quoteText(comment))
+}
+
+// interruptedFrom returns the version from which an interrupted run has to be repeated, if there was one.
+func (s storedSchema) interruptedFrom() (version int, ok bool) {
+	if match := storedUnfinished.FindStringSubmatch(s.definitions["schema_migrations"]); match != nil {
+		version, _ = strconv.Atoi(match[1]) // Only digits match.
+		return version, true
+	}
+	// Release 0.4.0 and the output of `schema print` leave no comment. But migrations 8 and 14 write views that 20 replaces.
+	if s.version < 20 || s.version > len(migrations) {
+		return 0, false
+	}
+	late := s.definitions["service_usage_late_view"]
+	isLateViewOld := late != "" && !strings.Contains(late, "toIntervalMinute(11)")
+	return 8, isLateViewOld || strings.Contains(s.definitions["service_usage_view"], " UNION ALL ")
+}

@@ -34,6 +34,7 @@ const maxMessageBytes = 16 << 20
 
 // Run serves until the context ends, or until another server leads.
 func (s *Server) Run(ctx context.Context) error {
+	s.watchReplica() // The tables need not be open before this.
 	defer s.queue.ShutDown()
 	stopping, stopStreams := context.WithCancel(context.Background())
 	defer stopStreams()

@@ -129,7 +129,6 @@ func New(config Config, tables Tables, log *slog.Logger) (*Server, error) {
 		s.overview = overview.New(tables, s.state, s.policies.Load)
 	}
 	s.registerMetrics()
-	s.watchReplica()
 	return s, nil
 }
 

@@ -83,6 +83,22 @@ bench-fleet: build engine released ## Measure 10,000 and 100,000 services in ope
 	@cd bench && go run ./fleet --tidemark "$(CURDIR)/build/tidemark" --release "$(lastword $(RELEASE_DIRS))/tidemark" \
 	  --out "$(CURDIR)/build/bench/fleet.json" $(ARGS)
 
+VPA_MODULE := k8s.io/autoscaler/vertical-pod-autoscaler
+
+# VPA's recommender is built with the dependencies of the benchmarks, so that the packages of Kubernetes are compiled only once. It does
+# not compile with our newer client of Prometheus, so a copy of go.mod gives it the version that it asks for.
+.PHONY: vpa-recommender
+vpa-recommender:
+	@mkdir -p build; cp bench/go.mod build/vpa.mod; cp bench/go.sum build/vpa.sum
+	@go mod edit -replace github.com/prometheus/client_golang=github.com/prometheus/client_golang@v1.24.1 build/vpa.mod
+	@go build -C bench -mod=mod -modfile ../build/vpa.mod -o ../build/vpa-recommender $(VPA_MODULE)/pkg/recommender
+
+.PHONY: bench-peer
+bench-peer: build engine controlplane vpa-recommender $(lastword $(RELEASE_DIRS))/tidemark ## Measure the whole system on 3,000 workloads, in turn with the last release and VPA (25 minutes).
+	@cd bench && $(ON_RELEASED_KUBERNETES) go run ./peer --tidemark "$(CURDIR)/build/tidemark" --release "$(lastword $(RELEASE_DIRS))/tidemark" \
+	  --vpa "$(CURDIR)/build/vpa-recommender" --vpa-crds "$$(go list -m -f '{{.Dir}}' $(VPA_MODULE))/deploy/vpa-v1-crd-gen.yaml" \
+	  --out "$(CURDIR)/build/bench/peer.json" $(ARGS)
+
 .PHONY: bench-scan
 bench-scan: build engine released ## Measure what a scan of 300 workloads costs Prometheus, in turn with the last release. ARGS="--workloads 24" is quicker.
 	@cd bench && go run ./scan --tidemark "$(CURDIR)/build/tidemark" --release "$(lastword $(RELEASE_DIRS))/tidemark" \

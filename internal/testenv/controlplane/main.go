@@ -8,12 +8,14 @@
 // to be in the directory that TIDEMARK_KUBERNETES_BIN names.
 //
 // The controllers of StatefulSets, Deployments, ReplicaSets and ResourceQuotas run. Those of DaemonSets and
-// HorizontalPodAutoscalers do not, because only kubedev can confine them to the objects of one test.
+// HorizontalPodAutoscalers do not, because only kubedev can confine them to the objects of one test. With --no-controllers
+// none runs, for a caller that creates the pods itself.
 package main
 
 import (
 	"context"
 	"errors"
+	"flag"
 	"fmt"
 	"io"
 	"net/http"
@@ -30,7 +32,10 @@ import (
 
 const binVariable = "TIDEMARK_KUBERNETES_BIN"
 
+var noControllers = flag.Bool("no-controllers", false, "run only etcd and kube-apiserver")
+
 func main() {
+	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	go func() {
 		_, _ = io.Copy(io.Discard, os.Stdin)
@@ -77,7 +82,9 @@ func run(ctx context.Context) error {
 			return err
 		}
 	}
-	p.start("kube-controller-manager", controllerFlags...)
+	if !*noControllers {
+		p.start("kube-controller-manager", controllerFlags...)
+	}
 	fmt.Println("ready", filepath.Join(dir, kubeconfigFile))
 	<-p.ctx.Done()
 	return context.Cause(p.ctx)

@@ -1,0 +1,120 @@
+package main
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"math"
+	"math/rand/v2"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/tidemark-project/tidemark/bench/internal/testbed"
+	"github.com/tidemark-project/tidemark/recommender"
+)
+
+const (
+	replicas      = 3
+	containerName = "main"
+	image         = "registry.example/shop/service:1.24.3"
+	// These are the requests and the limits of every container.
+	cpuCores    = 2
+	memoryBytes = 2 << 30
+
+	day = 24 * time.Hour
+)
+
+// fleetStart is when all containers have started.
+var fleetStart = time.Now().Add(-recommender.Window - day).Truncate(time.Second)
+
+// fleet is the StatefulSets that the contenders size.
+type fleet struct {
+	workloads []*workload
+	pods      []*pod
+	nodes     [][]*pod
+}
+
+type workload struct {
+	number          int
+	namespace, name string
+	uid             string // It is empty without an API server.
+	pods            []*pod
+}
+
+type pod struct {
+	*workload
+
+	podName, podUID, node string
+	sandboxID             string
+	containerIDs          [2]string    // The second one runs after the OOM kill.
+	phase                 float64      // It lies between 0 and 1, and sets the pod's numbers apart from those of others.
+	killed                atomic.Int64 // It is the Unix time of the OOM kill, or 0.
+}
+
+func newFleet(workloads, podsPerNode int) *fleet {
+	f, random := &fleet{}, rand.New(rand.NewPCG(1, 1))
+	for n := range workloads {
+		w := &workload{number: n, namespace: fmt.Sprint("tenant-", n%100), name: fmt.Sprint("service-", n)}
+		for ordinal := range replicas {
+			name := fmt.Sprint(w.name, "-", ordinal)
+			id := func(of string) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(name+of))) }
+			uid := id("pod")
+			w.pods = append(w.pods, &pod{
+				workload: w, podName: name, podUID: fmt.Sprintf("%s-%s-%s-%s-%s", uid[:8], uid[8:12], uid[12:16], uid[16:20], uid[20:32]),
+				sandboxID: id("sandbox"), containerIDs: [2]string{id("first"), id("second")}, phase: random.Float64(),
+			})
+		}
+		f.workloads, f.pods = append(f.workloads, w), append(f.pods, w.pods...)
+	}
+	random.Shuffle(len(f.pods), func(i, j int) { f.pods[i], f.pods[j] = f.pods[j], f.pods[i] })
+	f.nodes = slices.Collect(slices.Chunk(f.pods, podsPerNode))
+	for i, p := range f.pods {
+		p.node = fmt.Sprint("node-", i/podsPerNode)
+	}
+	return f
+}
+
+// victims returns the pods that get an OOM kill. Each is of another workload.
+func (f *fleet) victims(count int) []*pod {
+	var pods []*pod
+	for _, n := range rand.New(rand.NewPCG(2, 2)).Perm(len(f.workloads))[:count] {
+		pods = append(pods, f.workloads[n].pods[0])
+	}
+	return pods
+}
+
+func (w *workload) service() string { return testbed.ServiceName(w.number) }
+
+func (p *pod) restarts() int { return int(min(1, p.killed.Load())) }
+
+func (p *pod) containerID() string { return p.containerIDs[p.restarts()] }
+
+// started returns when the running container has started.
+func (p *pod) started() time.Time { return time.Unix(max(fleetStart.Unix(), p.killed.Load()), 0) }
+
+// cpuSeconds returns a counter of CPU time with an arbitrary origin. Each workload uses its own share of its request, which varies
+// by 30 % over the day and by 10 % over some minutes.
+func (p *pod) cpuSeconds(at time.Time) float64 {
+	const daily, quick = 2 * math.Pi / 86400, 2 * math.Pi / 217
+	t := float64(at.UnixMilli()) / 1000
+	waves := 0.3*math.Cos(daily*t)/daily + 0.1*math.Cos(quick*t+2*math.Pi*p.phase)/quick
+	return cpuCores * (0.1 + float64(p.number%7)/15) * (t - waves)
+}
+
+// cores returns the usage of CPU in the 15 seconds before a time.
+func (p *pod) cores(at time.Time) float64 {
+	return (p.cpuSeconds(at) - p.cpuSeconds(at.Add(-15*time.Second))) / 15
+}
+
+// memory returns the anonymous memory. It is so far below the limit that only an OOM kill makes a contender recommend more than that.
+func (p *pod) memory(at time.Time) float64 {
+	const page = 4096
+	wave := math.Sin(2 * math.Pi * (float64(at.Unix())/1300 + p.phase))
+	return page * math.Floor(memoryBytes/page*(0.3+float64(p.number%5)/15)*(0.975+wave/40))
+}
+
+// These compute the same usage from the workload's number n and the time at. Noise between 0 and 1 replaces the short waves.
+var (
+	coresSQL  = fmt.Sprintf("(%d * (0.1 + n %% 7 / 15) * (0.9 + 0.3 * sin(2 * pi() * toUnixTimestamp(at) / 86400) + noise / 5))", cpuCores)
+	memorySQL = fmt.Sprintf("(4096 * floor(%d * (0.3 + n %% 5 / 15) * (0.95 + noise / 20)))", memoryBytes/4096)
+)

@@ -98,7 +98,7 @@ type tableStates struct {
 	err     error
 
 	epoch   int // rises whenever ClickHouse may have been restarted or replaced
-	started time.Time
+	uptime  uint32
 	replica *replica
 }
 
@@ -128,7 +128,6 @@ func (db *DB) readTableStates(ctx context.Context, maxAge time.Duration) (tableS
 	var (
 		name        string
 		rows, bytes *uint64
-		uptime      uint32
 	)
 	// The rows alone would miss one that has replaced another.
 	sql := "SELECT name, total_rows, total_bytes, uptime() FROM system.tables WHERE database = " + quoteText(db.config.Database)
@@ -138,9 +137,9 @@ func (db *DB) readTableStates(ctx context.Context, maxAge time.Duration) (tableS
 			now.byTable[name] = fmt.Sprint(*rows, "/", *bytes)
 		}
 		rows, bytes = nil, nil
-	}, &name, &rows, &bytes, &uptime)
-	now.started, now.replica = time.Now().Add(-time.Duration(uptime)*time.Second), db.replica.Load()
-	isSameServer := now.replica == before.replica && now.started.Sub(before.started).Abs() < 2*time.Second
+	}, &name, &rows, &bytes, &now.uptime)
+	now.replica = db.replica.Load()
+	isSameServer := now.replica == before.replica && now.uptime >= before.uptime
 	if before.err != nil || !isSameServer {
 		now.epoch++
 	}

@@ -60,17 +60,8 @@ func (r *usageReader) askForSlots(ctx context.Context, from, to time.Time) (map[
 	for _, name := range []string{model.MetricMemory, totalMemory, activeMemory} {
 		fallbacks[name] = complete[name]
 	}
-	var memory map[string]prommodel.Matrix
-	if len(use[model.MetricMemory]) == 0 {
-		memory, err = r.ask(ctx, fallbacks, span, window)
-	} else {
-		memory, err = r.askAboutPods(ctx, podsWithoutMemory(use), fallbacks, span, window)
-	}
-	if err != nil {
+	if err := r.completeMemory(ctx, use, fallbacks, span, window); err != nil {
 		return nil, err
-	}
-	for name, answer := range memory {
-		use[name] = withSeries(use[name], answer)
 	}
 	if len(use[model.MetricCPU])+len(use[model.MetricMemory]) == 0 {
 		return nil, nil
@@ -90,7 +81,26 @@ var startedPodsQuery = fmt.Sprintf("count by ($pod) (time() - max_over_time(kube
 	` or count by ($pod) (last_over_time(kube_pod_owner{owner_kind="Job"}[$window]))`,
 	withInit("max_over_time(kube_pod_container_state_started[$window])"), restartsWithin("$window"))
 
-// podsWithoutMemory returns the pods that were measured in a slot for which one of the two answers about memory has no value.
+// completeMemory asks the queries with fallbacks about the pods for which the usual series have left something open.
+func (r *usageReader) completeMemory(
+	ctx context.Context, use map[string]prommodel.Matrix, fallbacks map[string]string, span promapi.Range, window time.Duration,
+) (err error) {
+	var memory map[string]prommodel.Matrix
+	if len(use[model.MetricMemory]) == 0 {
+		memory, err = r.ask(ctx, fallbacks, span, window)
+	} else {
+		memory, err = r.askAboutPods(ctx, podsWithoutMemory(use), fallbacks, span, window)
+	}
+	if err != nil {
+		return err
+	}
+	for name, answer := range memory {
+		use[name] = withSeries(use[name], answer)
+	}
+	return nil
+}
+
+// podsWithoutMemory returns the pods that were measured in a step for which one of the two answers about memory has no value.
 func podsWithoutMemory(use map[string]prommodel.Matrix) (pods []string) {
 	resident, total := valuesOf(use[model.MetricMemory]), valuesOf(use[totalMemory])
 	for _, series := range slices.Concat(use[model.MetricCPU], use[model.MetricMemory], use[totalMemory]) {

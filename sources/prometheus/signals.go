@@ -19,6 +19,8 @@ const (
 	evictions    = "evictions"
 )
 
+const suspects = "pods that may have an eviction, or an OOM kill without a time"
+
 const (
 	// maxKillAge is how late a kill may first appear, such as after an outage of kube-state-metrics.
 	maxKillAge = 24 * time.Hour
@@ -28,7 +30,10 @@ const (
 
 // stateSignalQueries find the containers that may have a signal. Each value is a Unix time that rises whenever there may be a new
 // one.
-func stateSignalQueries(scrape scrapeInterval) map[string]string {
+//
+// They run every few seconds, and those for rare signals would read eleven series of each pod. So the usual queries include one for the
+// suspects, and the rare ones need to be asked only about those.
+func stateSignalQueries(scrape scrapeInterval) (usual, rare map[string]string) {
 	inWindow := func(selector string) string {
 		return "max by ($container) (" + withInit("last_over_time("+selector+"[$window])") + ")"
 	}
@@ -36,10 +41,11 @@ func stateSignalQueries(scrape scrapeInterval) map[string]string {
 		return withInit("last_over_time(" + selector + "[" + promDuration(scrape.lookback()) + "] offset $window)")
 	}
 	const (
-		lastKill = `kube_pod_container_status_last_terminated_reason{reason="OOMKilled"}`
-		restarts = "kube_pod_container_status_restarts_total"
-		failed   = `kube_pod_status_phase{phase="Failed"}`
-		evicted  = `kube_pod_status_reason{reason="Evicted"}`
+		lastKill  = `kube_pod_container_status_last_terminated_reason{reason="OOMKilled"}`
+		finalKill = `kube_pod_container_status_terminated_reason{reason="OOMKilled"}`
+		restarts  = "kube_pod_container_status_restarts_total"
+		failed    = `kube_pod_status_phase{phase="Failed"}`
+		evicted   = `kube_pod_status_reason{reason="Evicted"}`
 	)
 	terminated := inWindow("kube_pod_container_status_last_terminated_timestamp")
 	// The series of a replaced pod has another uid, so they are compared before they are aggregated.
@@ -49,9 +55,13 @@ func stateSignalQueries(scrape scrapeInterval) map[string]string {
 	killedFirst := fmt.Sprintf("%s == 1 unless on ($container) %s unless %s unless %s",
 		inWindow(lastKill), before(lastKill), inWindow(restarts), terminated)
 	killedForGood := fmt.Sprintf("%s == 1 and on ($pod) (last_over_time(%s[$window]) == 1 unless %s == 1)",
-		inWindow(`kube_pod_container_status_terminated_reason{reason="OOMKilled"}`), failed, before(failed))
-	return map[string]string{
-		datedKills:   terminated + " and " + inWindow(lastKill) + " == 1",
+		inWindow(finalKill), failed, before(failed))
+	usual = map[string]string{
+		datedKills: terminated + " and " + inWindow(lastKill) + " == 1",
+		suspects: fmt.Sprintf("count by ($pod) ((%s == 1 unless %s) or %s == 1 or max by ($pod) (%s == 1))",
+			inWindow(lastKill), terminated, inWindow(finalKill), evicted),
+	}
+	return usual, map[string]string{
 		undatedKills: fmt.Sprintf("time() * ((%s) or (%s) or (%s))", killedAgain, killedFirst, killedForGood),
 		evictions: fmt.Sprintf("max by ($pod) (timestamp(%[1]s) and %[1]s == 1) unless max by ($pod) (%[2]s) == 1",
 			evicted, before(evicted)),
@@ -101,7 +111,7 @@ func (r *signalReader) read(ctx context.Context, from, to time.Time) (signals []
 	for kind, matrix := range answers {
 		for _, series := range matrix {
 			c, newest := candidate{kind, containerOf(series.Metric)}, time.UnixMilli(int64(math.Round(1000*last(series))))
-			if !newest.After(later(oldest, r.handled[c])) {
+			if _, isRepeat := found[c]; isRepeat || !newest.After(later(oldest, r.handled[c])) {
 				continue
 			}
 			if kind == undatedKills && newest.Sub(r.handled[c]) < time.Duration(scrape) { // there is no new scrape yet
@@ -176,9 +186,18 @@ func (r *signalReader) askForCandidates(
 	ctx context.Context, scrape scrapeInterval, from, to time.Time, lookback time.Duration,
 ) (map[string]model.Matrix, error) {
 	window := to.Sub(from) + lookback
-	answers, err := r.ask(ctx, stateSignalQueries(scrape), at(to), window)
-	if err != nil || to.Sub(from) < r.Interval {
-		return answers, err
+	usual, rare := stateSignalQueries(scrape)
+	found, err := r.ask(ctx, usual, at(to), window)
+	if err != nil {
+		return nil, err
+	}
+	answers, err := r.askAboutPods(ctx, podNames(found[suspects]), rare, at(to), window)
+	if err != nil {
+		return nil, err
+	}
+	answers[datedKills] = found[datedKills]
+	if to.Sub(from) < r.Interval {
+		return answers, nil
 	}
 	// This query reads a series of every container, so it runs less often.
 	answers[childKills], err = r.askCadvisor(ctx, childKills, fmt.Sprintf(childKillsQuery, promDuration(lookback)), to, window)

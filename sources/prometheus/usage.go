@@ -177,7 +177,7 @@ func (r *usageReader) readSamples(ctx context.Context, now time.Time) error {
 		return err
 	}
 	span := promapi.Range{Start: r.read.Add(r.Interval), End: to, Step: r.Interval}
-	use, err := r.ask(ctx, usageQueries(scrape, r.Interval), span, scrape.lookback())
+	use, err := r.askForSamples(ctx, span, scrape)
 	if err != nil {
 		return err
 	}
@@ -212,6 +212,24 @@ func (r *usageReader) readSamples(ctx context.Context, now time.Time) error {
 	r.unclaimed = slices.DeleteFunc(unclaimed, func(s containerSample) bool { return to.Sub(s.Timestamp.Time()) > f.scrape.lastScrape()+r.Interval })
 	r.advance(to)
 	return nil
+}
+
+// askForSamples returns the answers to usageQueries. Like askForSlots, it asks for the fallbacks of memory only where they are needed.
+func (r *usageReader) askForSamples(ctx context.Context, span promapi.Range, scrape scrapeInterval) (map[string]prommodel.Matrix, error) {
+	queries, fallbacks := usageQueries(scrape, span.Step), map[string]string{}
+	for _, name := range []string{model.MetricMemory, totalMemory, activeMemory, memoryWithoutCache} {
+		fallbacks[name] = queries[name]
+		delete(queries, name)
+	}
+	maps.Copy(queries, usualMemoryQueries(cmp.Or(scrape, scrapeInterval(time.Minute)), span.Step))
+	if !r.catalog.anyStored(r.catalog.isForeign) { // Only the services of another source need it.
+		delete(queries, unknownThrottling)
+	}
+	use, err := r.ask(ctx, queries, span, scrape.lookback())
+	if err != nil {
+		return nil, err
+	}
+	return use, r.completeMemory(ctx, use, fallbacks, span, scrape.lookback())
 }
 
 // checkUsage returns an error if the labels of cAdvisor do not fit those of kube-state-metrics.

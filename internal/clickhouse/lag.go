@@ -30,10 +30,11 @@ var staleReads = chgo.Settings{"fallback_to_stale_replicas_for_distributed_queri
 
 // lag says whether queries on a replica may miss rows that other servers have.
 type lag struct {
-	syncOnce sync.Once
-	readable chan struct{} // closed when queries no longer wait for the replica
-	isBehind atomic.Bool
-	problem  atomic.Pointer[error] // about the table that is being waited for
+	syncOnce     sync.Once
+	readable     chan struct{} // closed when queries no longer wait for the replica
+	isReplicated atomic.Bool
+	isBehind     atomic.Bool
+	problem      atomic.Pointer[error] // about the table that is being waited for
 }
 
 // Lag returns an error that names the table, the replica and the remedy while queries may miss rows. It runs no statement.
@@ -61,6 +62,7 @@ func (db *DB) notifyLag() {
 // awaitSync has the replica fetch the parts that others have written. All callers together wait for at most catchUpWait.
 func (db *DB) awaitSync(ctx context.Context, r *replica, tables []string) error {
 	r.lag.syncOnce.Do(func() {
+		r.lag.isReplicated.Store(true)
 		r.lag.readable = make(chan struct{})
 		go db.syncReplica(r, tables)
 	})

@@ -201,3 +201,25 @@ func TestQueriesOutliveAnyFailureToSync(t *testing.T) {
 		})
 	}
 }
+
+func TestReplicaThatWasAwayHasToCatchUpAgain(t *testing.T) {
+	testenv.Long(t)
+	engine := clickhousetest.NewEngine(t)
+	engine.Start(t)
+	require.NoError(t, engine.Connect(t).Create(t.Context(), clickhouse.Schema{}))
+	only, address := startReplica(t, engine.Address, "ch-0"), engine.Address
+	address.Addr = only.addr
+	db := address.Connect(t)
+	read := func() error { return second(db.Signals(t.Context(), time.Hour)) }
+	require.NoError(t, read())
+	require.NoError(t, db.Lag())
+
+	engine.Stop()
+	only.setFault(fault{text: syncAny})
+	for range 3 { // The first attempts may use up the old connections.
+		require.Error(t, read())
+	}
+	engine.Start(t)
+	require.NoError(t, read())
+	require.ErrorContains(t, db.Lag(), "ch-0")
+}

@@ -54,6 +54,7 @@ func (db *DB) connect(ctx context.Context, login loginFunc) error {
 		}
 		if failures = err; err != nil {
 			count--
+			current.noteAbsence(err)
 		}
 	}
 	for i := range count {
@@ -68,6 +69,14 @@ func (db *DB) connect(ctx context.Context, login loginFunc) error {
 		failures = err
 	}
 	return failures
+}
+
+// noteAbsence is called when no connection could be made. A server with replicated tables may miss rows while it is away, so it has to
+// catch up again like any other, even if it is the only one with an address.
+func (r *replica) noteAbsence(err error) {
+	if _, hasAnswered := asException(err); !hasAnswered && r.lag.isReplicated.Load() {
+		r.leave()
+	}
 }
 
 // reconnect dials the replica's address until the same server answers.

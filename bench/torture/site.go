@@ -42,7 +42,7 @@ func newSite(program, apiserver string) (*site, error) {
 	}
 	s := &site{directory: directory, addresses: []string{"127.0.0.1:19481", "127.0.0.1:19482"}}
 	ready := make(chan string, 1)
-	s.kubernetes = s.run("kubernetes", ready, apiserver, "--dir", filepath.Join(directory, "kubernetes"))
+	s.kubernetes = s.run(kubernetesName, ready, apiserver, "--dir", filepath.Join(directory, "kubernetes"))
 	s.engine = s.run("engine", nil, program, "clickhouse", "--listen", engineAddress, "--data", filepath.Join(directory, "data"))
 	s.tables, err = clickhouse.Open(clickhouse.Config{Addr: []string{engineAddress}, Database: "tidemark", User: "default"})
 	if err != nil {
@@ -95,6 +95,8 @@ func (s *site) run(name string, firstLine chan<- string, program string, args ..
 	return p
 }
 
+const kubernetesName = "kubernetes"
+
 func (s *site) runOnce(p *process, firstLine chan<- string, program string, args []string) error {
 	output, err := os.OpenFile(filepath.Join(s.directory, strings.ReplaceAll(p.name, " ", "-")+".log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
@@ -103,6 +105,7 @@ func (s *site) runOnce(p *process, firstLine chan<- string, program string, args
 	defer output.Close()
 	command := exec.Command(program, args...)
 	command.Stderr = output
+	command.SysProcAttr = &syscall.SysProcAttr{Setpgid: p.name == kubernetesName}
 	if _, err := command.StdinPipe(); err != nil { // the Kubernetes API ends with it
 		return err
 	}
@@ -127,7 +130,11 @@ func (s *site) runOnce(p *process, firstLine chan<- string, program string, args
 }
 
 func (s *site) signal(p *process, signal syscall.Signal) {
-	_ = syscall.Kill(int(p.pid.Load()), signal)
+	pid := int(p.pid.Load())
+	if p.name == kubernetesName { // It is a group of processes.
+		pid = -pid
+	}
+	_ = syscall.Kill(pid, signal)
 }
 
 func (s *site) kill(what string, p *process) {
@@ -139,7 +146,11 @@ func (s *site) close() {
 	s.tables.Close()
 	for _, p := range append(s.servers, s.engine, s.kubernetes) {
 		p.stop.Store(true)
-		s.signal(p, syscall.SIGKILL)
+		if p == s.kubernetes { // It has files of its own to remove.
+			_ = syscall.Kill(int(p.pid.Load()), syscall.SIGTERM)
+		} else {
+			s.signal(p, syscall.SIGKILL)
+		}
 		<-p.done
 	}
 	_ = os.RemoveAll(s.directory)

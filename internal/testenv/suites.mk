@@ -179,8 +179,8 @@ test-sequences: engine ## Check the brake and holds under 200 sequences of resta
 	@$(call go_test,safety) -count=1 -timeout 60m ./internal/e2e/safety -run AbsentAgents -seeds 200
 
 .PHONY: test-source-scale
-test-source-scale: build engine $(KUBEDEV) ## Measure the memory of the Kubernetes source and agent with 10,000 pods (minutes).
-	@$(call go_test,source-scale) -v -count=1 -timeout 30m -run TenThousandPods ./sources/kubernetes
+test-source-scale: build engine controlplane ## Measure the memory of the Kubernetes source and agent with 10,000 pods (minutes).
+	@$(ON_RELEASED_KUBERNETES) $(call go_test,source-scale) -v -count=1 -timeout 30m -run TenThousandPods ./sources/kubernetes
 
 .PHONY: test-bench
 test-bench: ## Test the benchmarks, which are a separate module.

@@ -17,6 +17,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/server/internal/ingest"
 	"github.com/tidemark-project/tidemark/server/queue"
 	"github.com/tidemark-project/tidemark/server/worker"
 )
@@ -33,6 +34,7 @@ const (
 	componentsInterval = 5 * time.Second  // how soon the status shows what a source has reported to ClickHouse
 	totalsInterval     = 5 * time.Minute  // how soon the overview's chart shows the present hour
 	alertsInterval     = time.Minute      // how soon it shows that a crash loop is over
+	feedInterval       = 10 * time.Second // how far the feed of changes falls behind while no console is open
 	inputInterval      = 30 * time.Second // how soon it shows input that is skipped
 )
 
@@ -80,6 +82,9 @@ func (s *Server) lead(ctx context.Context) error {
 			s.poll(ctx, clickhouse.SubjectOverrides, overridesInterval, s.recheckOverrides)
 			return nil
 		})
+	}
+	if s.history != nil {
+		group.Go(func() error { s.poll(ctx, clickhouse.SubjectRevisions, feedInterval, s.history.Prefetch); return nil })
 	}
 	if s.overview != nil {
 		group.Go(func() error { every(ctx, totalsInterval, s.saveTotals); return nil })
@@ -238,7 +243,8 @@ func (s *Server) readServices(ctx context.Context, since, newest time.Time) (lat
 	latest = s.noteServices(ctx, epoch, services)
 	for _, service := range services {
 		if s.isNews(service) {
-			s.enqueue(queue.Periodic, service.Name)
+			known, _ := s.state.Get(service.Name)
+			s.enqueue(ingest.TriggerFor(service, known), service.Name)
 		}
 		if base, _, ok := model.CutGroup(service.Name); ok && s.hasGroups(base) {
 			s.enqueue(queue.Periodic, base)

@@ -68,7 +68,6 @@ func (s *Server) Run(ctx context.Context) error {
 	}
 	group.Go(func() error { s.followFiles(ctx); return nil })
 	group.Go(func() error { every(ctx, replicaInterval, s.checkReplica); return nil })
-	group.Go(func() error { every(ctx, 10*time.Second, s.prefetchChanges); return nil })
 	group.Go(func() error {
 		defer func() {
 			s.health.Shutdown()
@@ -95,13 +94,6 @@ func serve(ctx context.Context, server *grpc.Server, listener net.Listener) erro
 		return err
 	}
 	return nil
-}
-
-// prefetchChanges keeps the leader's feed of changes up to date while no console is open.
-func (s *Server) prefetchChanges(ctx context.Context) {
-	if s.history != nil && s.ready.Load() {
-		s.history.Prefetch(ctx)
-	}
 }
 
 // leader returns the address of the server that evaluates.

@@ -24,6 +24,7 @@ type Subject struct {
 // The subjects. All of them count as changed after an outage or a restart of ClickHouse.
 var (
 	SubjectSizes      = Subject{[]string{"service_allocations"}, 5 * time.Minute}
+	SubjectRevisions  = Subject{[]string{"service_recommendation_history"}, 5 * time.Minute}
 	SubjectOverrides  = Subject{[]string{overridesTable}, 5 * time.Minute}
 	SubjectComponents = Subject{[]string{"component_reports", "component_identities"}, time.Minute}
 	SubjectUsage      = Subject{[]string{"service_usage"}, time.Minute} // A view that fails changes no table.

@@ -65,9 +65,10 @@ func (s *Service) ListChanges(ctx context.Context, request *tidemarkv1.ListChang
 	return &tidemarkv1.ListChangesResponse{Changes: f.news.latest(visible, most), Applied: f.applied.latest(visible, most)}, nil
 }
 
-// Prefetch reads the latest revisions, so that the next call of ListChanges has few to read.
-func (s *Service) Prefetch(ctx context.Context) {
-	_, _ = s.ListChanges(ctx, nil) // that call reports the error
+// Prefetch reads the latest revisions, so that the next call of ListChanges has few to read. It reports whether it could.
+func (s *Service) Prefetch(ctx context.Context) bool {
+	_, err := s.ListChanges(ctx, nil) // that call reports the error
+	return err == nil
 }
 
 func (f *feed) refresh(ctx context.Context, tables Tables) error {

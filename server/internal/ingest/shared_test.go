@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/tidemark-project/tidemark/internal/model"
@@ -40,9 +41,22 @@ func TestKillJustAfterAScaleDownIsAnsweredWithTheSizeThatWaits(t *testing.T) {
 		require.Empty(t, s.send(&tidemarkv1.Sample{Service: a.GetService(), Metric: model.MetricMemoryKill, Value: float64(limit)}))
 		r := s.evaluate(a.GetService())
 		require.Equal(t, limit, r.GetCurrentLimits().GetMemoryBytes())
-		require.True(t, model.IsRescue(r), r)
+		require.Equal(t, int64(4096*mib), r.GetTargetLimits().GetMemoryBytes(), "the scale-down is undone: %v", r)
 		require.NoError(t, <-stored)
 		return
 	}
 	t.Fatal("no size has waited for others")
+}
+
+func TestRaiseByHandWithdrawsAScaleDownWithoutWaitingForABatch(t *testing.T) {
+	s := start(t)
+	s.addIdle("prod/db")
+	require.True(t, model.ScalesDown(s.evaluate("prod/db")))
+	s.write(&tidemarkv1.Allocation{Service: "prod/db", Size: &tidemarkv1.Size{CpuMillis: 2000, MemoryBytes: 9216 * mib, Replicas: 1}})
+	require.EventuallyWithT(t, func(c *assert.CollectT) {
+		response, err := s.Client.GetRecommendation(t.Context(), &tidemarkv1.GetRecommendationRequest{Service: "prod/db"})
+		require.NoError(c, err)
+		require.Equal(c, int64(9216*mib), response.GetRecommendation().GetTarget().GetMemoryBytes())
+		require.Contains(c, response.GetRecommendation().GetTriggers(), tidemarkv1.Trigger_TRIGGER_MANUAL)
+	}, patience, tick)
 }

@@ -297,7 +297,23 @@ func (s *Service) saveSizes(ctx context.Context, rows []model.Service) error {
 	}
 	s.worker.State.Add(slices.DeleteFunc(slices.Clone(rows), func(row model.Service) bool { return !row.Exists() }))
 	for _, row := range rows {
-		s.enqueue(row.Name, queue.Periodic)
+		latest, _ := s.worker.State.Get(row.Name) // nil if it is unknown
+		s.enqueue(row.Name, TriggerFor(row, latest))
 	}
 	return nil
+}
+
+// TriggerFor says how soon a new size has to be evaluated. Usually that can wait for a batch. But a scale-down that is still on offer
+// after somebody has raised the service could take that raise back. The brake keeps such services few.
+func TriggerFor(row model.Service, latest *tidemarkv1.Recommendation) queue.Trigger {
+	if !model.ScalesDown(latest) {
+		return queue.Periodic
+	}
+	current, target := model.SizeFromAPI(latest.GetCurrent()), model.SizeFromAPI(latest.GetTarget())
+	for _, r := range []size.Resource{size.CPU, size.Memory} { // Autoscalers change the replicas all day.
+		if row.Size.Get(r) > max(current.Get(r), target.Get(r)) {
+			return queue.Manual
+		}
+	}
+	return queue.Periodic
 }

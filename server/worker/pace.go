@@ -12,9 +12,11 @@ const (
 	// After promptBatches in quick succession, routine batches are batchInterval apart.
 	batchInterval = 10 * time.Second
 	promptBatches = 12
-	// smallFleet is the number of services below which no batch waits. Their sweep asks for less than one in each batchInterval,
-	// so there would be nothing to share.
-	smallFleet = 60
+	// The sweep of a small fleet asks for less than one service in each batchInterval, so there is little to share. Its shorter tick
+	// only bounds the cost of services that change all the time.
+	smallFleet         = 60
+	smallInterval      = 2 * time.Second
+	promptSmallBatches = 60
 	// fullPoll is how soon a worker notices that a batch has become full.
 	fullPoll = 100 * time.Millisecond
 	// A surge has a batch of its own, unless more than promptSurges come in quick succession or more than one in each surgeInterval.
@@ -27,9 +29,9 @@ const (
 // pacer lets routine requests gather in the queue when they keep coming, as reading one service costs ClickHouse as much as reading
 // a hundred more. A full batch never waits, and urgent requests have a worker of their own.
 type pacer struct {
-	once            sync.Once
-	taking          chan struct{} // a lock; a mutex would stop the clock of testing/synctest
-	routine, surges *gather.Tick
+	once                   sync.Once
+	taking                 chan struct{} // a lock; a mutex would stop the clock of testing/synctest
+	routine, small, surges *gather.Tick
 }
 
 // takeBatch returns the next batch, when it is full or due.
@@ -38,11 +40,13 @@ func (w *Worker) takeBatch() map[string]*queue.Evaluation {
 	p.once.Do(func() {
 		p.taking = make(chan struct{}, 1)
 		p.routine, p.surges = gather.NewTick(batchInterval, promptBatches), gather.NewTick(surgeInterval, promptSurges)
+		p.small = gather.NewTick(smallInterval, promptSmallBatches)
 	})
 	p.taking <- struct{}{}
 	defer func() { <-p.taking }()
+	tick := p.routine
 	if w.State.Len() < smallFleet {
-		return w.Queue.Take(size)
+		tick = p.small
 	}
 
 	var surgeSeen time.Time
@@ -54,7 +58,7 @@ func (w *Worker) takeBatch() map[string]*queue.Evaluation {
 			}
 			surgeSeen = time.Now()
 		}
-		delay := p.routineDelay(w.Queue)
+		delay := routineDelay(w.Queue, tick)
 		if !surgeSeen.IsZero() {
 			delay = min(delay, maxSurgeWait-time.Since(surgeSeen))
 		}
@@ -64,15 +68,15 @@ func (w *Worker) takeBatch() map[string]*queue.Evaluation {
 		time.Sleep(min(delay, fullPoll))
 	}
 	batch := w.Queue.TakeWithSurges(size)
-	p.routine.Ran()
+	tick.Ran()
 	return batch
 }
 
 // routineDelay returns how long the next batch may still gather. The time that a request has spent behind full batches counts, or the
 // last services of each sweep would wait once more.
-func (p *pacer) routineDelay(q *queue.Queue) time.Duration {
+func routineDelay(q *queue.Queue, tick *gather.Tick) time.Duration {
 	if routine := q.Stats().Routine; routine.Waiting > 0 && time.Since(routine.Oldest) >= batchInterval {
 		return 0
 	}
-	return p.routine.Delay()
+	return tick.Delay()
 }

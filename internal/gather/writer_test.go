@@ -59,9 +59,10 @@ func TestSteadyCallsShareInsertsAndWaitOneTickAtMost(t *testing.T) {
 			for i := range 120 {
 				calls.Go(func() {
 					began := time.Now()
-					assert.NoError(t, table.Write(t.Context(), callOf(i)))
+					err := table.Write(t.Context(), callOf(i))
 					assert.True(t, table.has(i), "a call returns after its insert")
 					assert.LessOrEqual(t, time.Since(began), interval)
+					assert.NoError(t, err)
 				})
 				time.Sleep(gap)
 			}

@@ -105,6 +105,7 @@ func (l *lab) checkIdleAgent(t *testing.T, binary string) {
 	time.Sleep(time.Minute)
 	t.Logf("peak RSS: %d MB; %d calls at the start, %d watches", peakKibibytes(t, agent)*1024/1e6, atStart, watches.Load())
 	assert.Zero(t, calls.Load())
+	assert.LessOrEqual(t, peakKibibytes(t, agent)*1024, 300_000_000)
 }
 
 func peakKibibytes(t *testing.T, program *exec.Cmd) int {

@@ -131,6 +131,8 @@ func isLost(run *tidemarkv1.Run) bool {
 	return isRunning(run) && (run.GetSource() == "" || time.Since(run.GetReportTime().AsTime()) > lostAfter)
 }
 
+const lastReportTimeout = 10 * time.Second
+
 // ReportRun claims a slot, records the progress of its run, or passes the run to another source.
 func (r *Runs) ReportRun(ctx context.Context, request *tidemarkv1.ReportRunRequest) (*tidemarkv1.ReportRunResponse, error) {
 	report := request.GetRun()
@@ -142,6 +144,13 @@ func (r *Runs) ReportRun(ctx context.Context, request *tidemarkv1.ReportRunReque
 		return nil, err
 	}
 	report.Schedule = tenants.Qualify(name)
+	if report.GetState() == tidemarkv1.RunState_RUN_STATE_FAILED {
+		// A source that is being stopped waits only a moment. If its report ended with its call, a busy server would keep the run
+		// from the next source for a minute.
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), lastReportTimeout)
+		defer cancel()
+	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	answer, err := r.recordLocked(ctx, request)

@@ -31,11 +31,12 @@ func (db *DB) readOffers(ctx context.Context, h *histories, services []string) e
 		service string
 		offer   recommender.Offer
 	)
-	// A row that the next server has added is later than its revision.
-	sql := fmt.Sprintf(`SELECT service, min(least(written_at, toDateTime(intDiv(revision, 1000000), 'UTC'))),
-			toInt64(assumeNotNull(target_memory_limit_bytes)) AS bytes FROM %s
+	// A row that the next server has added is later than its offer. The revision has that time, if a server of ours has chosen it.
+	begin := h.now.Add(-signalWindow)
+	offered := fmt.Sprintf("if(revision >= %d, least(written_at, toDateTime(intDiv(revision, 1000000), 'UTC')), written_at)", begin.UnixMicro())
+	sql := fmt.Sprintf(`SELECT service, min(%s), toInt64(assumeNotNull(target_memory_limit_bytes)) AS bytes FROM %s
 		WHERE %s AND written_at >= toDateTime(%d) AND target_memory_limit_bytes > current_memory_limit_bytes GROUP BY service, bytes`,
-		db.table("service_recommendation_limits"), oneOf(services), h.now.Add(-signalWindow).Unix())
+		offered, db.table("service_recommendation_limits"), oneOf(services), begin.Unix())
 	err := db.scan(ctx, sql, func() {
 		history := h.history([]byte(service))
 		history.Offers = append(history.Offers, offer)

@@ -175,11 +175,13 @@ func TestCronAsksForEveryServiceOncePerPeriod(t *testing.T) {
 
 		counts := map[string]int{}
 		for minute := range 30 {
+			end := time.Now().Add(time.Minute)
 			if minute%7 == 3 { // a source that starts again leaves nothing out and repeats nothing
 				stop()
+				wait(11 * time.Second) // Until their batch, the last services still look due.
 				stop = run(t, cron())
 			}
-			wait(time.Minute)
+			wait(time.Until(end))
 			asked := h.takeAsked()
 			require.Less(t, len(asked), 25, "the load is even")
 			for service := range asked {

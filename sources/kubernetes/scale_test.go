@@ -101,7 +101,12 @@ func (l *lab) checkIdleAgent(t *testing.T, binary string) {
 	require.NoError(t, agent.Start())
 	t.Cleanup(func() { _ = agent.Wait() })
 	require.Eventually(t, func() bool { return watches.Load() >= 3 }, time.Minute, time.Second)
-	atStart := calls.Swap(0)
+	var atStart int64
+	require.Eventually(t, func() bool { // An API server that cannot stream lists is still sending pages.
+		latest := calls.Swap(0)
+		atStart += latest
+		return latest == 0
+	}, 2*time.Minute, 10*time.Second)
 	time.Sleep(time.Minute)
 	t.Logf("peak RSS: %d MB; %d calls at the start, %d watches", peakKibibytes(t, agent)*1024/1e6, atStart, watches.Load())
 	assert.Zero(t, calls.Load())

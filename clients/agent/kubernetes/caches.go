@@ -15,6 +15,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/tools/cache"
+	"k8s.io/utils/lru"
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
 	"github.com/tidemark-project/tidemark/internal/kube"
@@ -274,9 +275,31 @@ func stripSpec(spec *corev1.PodSpec) {
 	}
 	for _, containers := range [][]corev1.Container{spec.Containers, spec.InitContainers} {
 		for i, c := range containers {
+			c.Resources.Requests, c.Resources.Limits = shareAmounts(c.Resources.Requests), shareAmounts(c.Resources.Limits)
 			containers[i] = corev1.Container{Name: c.Name, Resources: c.Resources, ResizePolicy: c.ResizePolicy, RestartPolicy: c.RestartPolicy}
 		}
 	}
+}
+
+// recentAmounts holds the requests and limits that were seen last, by their text.
+var recentAmounts = lru.New(1000)
+
+// shareAmounts returns an equal list that other cached objects may have too, so nobody may change it. Each list takes over 600 bytes,
+// and the replicas of a workload nearly always have the same.
+func shareAmounts(list corev1.ResourceList) corev1.ResourceList {
+	if len(list) == 0 {
+		return list
+	}
+	var key strings.Builder
+	for _, name := range slices.Sorted(maps.Keys(list)) {
+		amount := list[name]
+		key.WriteString(string(name) + "=" + amount.String() + " ")
+	}
+	if shared, ok := recentAmounts.Get(key.String()); ok {
+		return shared.(corev1.ResourceList)
+	}
+	recentAmounts.Add(key.String(), list)
+	return list
 }
 
 func stripStatus(pod *corev1.Pod) {

@@ -24,7 +24,8 @@ import (
 )
 
 const (
-	pageSize = 500
+	// pageSize is small, because the whole objects of a page take as much memory as thousands of stripped ones.
+	pageSize = 200
 	// smallPageSize keeps a page within the limit of an answer even if all objects have the largest size that etcd stores.
 	smallPageSize = 25
 )

@@ -71,7 +71,7 @@ func TestPageOfHugeObjectsDoesNotStopTheList(t *testing.T) {
 		switch {
 		case r.URL.Query().Has("watch"):
 			w.WriteHeader(http.StatusBadRequest)
-		case r.URL.Query().Get("limit") == "500":
+		case r.URL.Query().Get("limit") == "200":
 			w.Header().Set("Content-Length", fmt.Sprint(500<<20))
 		default:
 			fmt.Fprint(w, `{"kind": "ConfigMapList", "apiVersion": "v1", "metadata": {"resourceVersion": "1"}, "items": []}`)

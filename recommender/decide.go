@@ -107,6 +107,7 @@ var guardrails = []guardrail{
 	{holds: unknownSize},
 	{holds: neededMemory},
 	{holds: unknownUsage, passesRescue: true},
+	{holds: doubtfulPolicy, passesRescue: true, passesSurge: true, passesPlan: true},
 	{holds: mode},
 	{holds: autoscaler, passesRescue: true},
 	{holds: unlikelyUse, passesRescue: true},
@@ -125,7 +126,9 @@ func Decide(p *Policy, h *History) Decision {
 	}
 	enforced, observed := p.Signals.split(h)
 	if len(p.Groups.Templates) > 0 {
-		return decideGroups(p, enforced)
+		d := decideGroups(p, enforced)
+		d.addRemarks(p)
+		return d
 	}
 	d := decide(p, enforced, &allStages)
 	d.notePlans(p, enforced)
@@ -134,6 +137,7 @@ func Decide(p *Policy, h *History) Decision {
 		enforcing.Signals = SignalModes{}
 		d.noteObserved(observed, decide(&enforcing, h, &allStages))
 	}
+	d.addRemarks(p)
 	return d
 }
 

@@ -314,13 +314,14 @@ func (p *plan) applyGuardrails() {
 			continue
 		}
 		d := &draft{facts: &facts{
-			policy: &Policy{Modes: p.policy.Modes, LowerHours: p.policy.LowerHours}, history: &History{Now: p.history.Now, Autoscaler: p.history.Autoscaler},
+			policy:  &Policy{Modes: p.policy.Modes, LowerHours: p.policy.LowerHours, Remarks: p.policy.Remarks},
+			history: &History{Now: p.history.Now, Autoscaler: p.history.Autoscaler},
 		}}
 		d.Current.Replicas, d.Recommended.Replicas = 1, 2
 		if g.Current.Exceeds(g.Recommended) {
 			d.Recommended.Replicas = 0
 		}
-		guardrails := []guardrail{{holds: mode}, {holds: autoscaler}}
+		guardrails := []guardrail{{holds: doubtfulPolicy}, {holds: mode}, {holds: autoscaler}}
 		if !p.isPlanned {
 			guardrails = append(guardrails, guardrail{delays: p.interval}, guardrail{delays: hours})
 		}

@@ -86,6 +86,9 @@ func (d *draft) applyGuardrails(guardrails []guardrail) {
 // addHold notes why the change of a resource is held back. What keeps a service from relief weighs most, and so comes first: for an OOM
 // kill, people need to read why memory stays, and not why CPU does.
 func (d *draft) addHold(r size.Resource, why Reason) {
+	if why == d.policy.objection() && slices.Contains(d.held, why) {
+		return // It is the same for all resources.
+	}
 	isShort := d.highestFloor(r, func(f *Floor) bool { return f.Urgent || reason.Risk(f.Cause.Code) != "" }) != nil
 	isFirstHold := d.heldBy[r].Code == ""
 	lacksRelief := isShort && d.raises(r)

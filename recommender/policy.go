@@ -51,6 +51,9 @@ type Policy struct {
 	FineStep size.Size
 	// ModeMessages explains, by resource, a mode that nobody chose, and says what lifts it.
 	ModeMessages [3]string
+	// Remarks say how the policy has come about, and are added to the reasons of each decision. One that reports a mistake, such as
+	// TEAM_SETTING_INVALID, holds scale-downs.
+	Remarks []Reason
 }
 
 // StartupBoost is the CPU that a container gets for its start. It has either a factor or an amount. The zero value is no boost.

@@ -2,6 +2,7 @@ package kube
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"strings"
 
@@ -89,6 +90,7 @@ func (w *Workload) Allocations(name string, previous func(service string) *tidem
 	}
 	mainLabels := previous(name).GetLabels()
 	common, main := w.podLabels(mainLabels)
+	maps.Copy(common, w.teamLabels(previous(name)))
 	conflict := w.differingPods(names[0], previous(name))
 	if conflict != "" {
 		common[labelname.PodsDiffer] = "true"

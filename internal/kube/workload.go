@@ -37,6 +37,9 @@ type Workload struct {
 	CopiedTo      string      // the name of its Ref.Copy, if it has one
 
 	SettingsInRequest []string // the containers whose memory request its operator compares with the setting of their engine
+
+	Team, NamespaceTeam TeamSettings // from its own annotations, and from those of its namespace
+	AnnotationsMissing  string       // the value of labelname.AnnotationsMissing
 }
 
 // RunsJobs reports whether the workload's pods end by themselves.
@@ -59,6 +62,7 @@ type PodFacts struct {
 	PodLevelResources        bool
 	MemorySetting            string // its annotation labelname.MemorySetting
 	KilledInit, CrashingInit string // an init container that keeps it from starting
+	Team                     TeamSettings
 }
 
 // DeploymentConfig is OpenShift's kind of workload that has a ReplicationController for each release.

@@ -79,13 +79,13 @@ const (
 // PinnedCores is the value of SlowCPUResize for a container that has cores of its own.
 const PinnedCores = "pinned-cores"
 
-// Derived are the labels that sources compute anew for each container.
-var Derived = []string{
+// derived are the labels with fixed names for which IsDerived holds.
+var derived = []string{
 	Autoscaler, AutoscaledBy, AutoscalerFollows, CPUDataMissing, MemoryDataMissing, SharedDataMissing, PressureDataMissing,
 	Stateful, PodLevelResources, InitKilled, InitCrashing, InitContainer,
 	AutoscalerCPUPercent, AutoscalerMemoryPercent, AutoscalerMin, AutoscalerMax, SlowCPUResize,
 	CPUReadAtStart, InitFollows, InitReservesCPU, InitReservesMemory, CopiedTo, PodsDiffer, Engine, SettingIsDefault, MemorySetting,
-	SettingInRequest,
+	SettingInRequest, HasTeamSettings, AnnotationsMissing,
 }
 
 // OfAutoscaler are those that tell of a service's autoscaler.

@@ -56,6 +56,7 @@ var Groups = []Group{
 		{Name: ManifestSize, traits: remark, Meaning: "Exports get another size, as they keep the minimums of all hours and leave out pins that end."},
 		{Name: PolicySize, Meaning: "The policy's minimum, catalogue or ratio asks for the change."},
 		{Name: PolicyMaximum, Meaning: "The service needs more than the policy allows."},
+		{Name: TeamSettingLimited, traits: remark, Meaning: "The central policy cuts or ignores an annotation or a label of the service's team."},
 		{Name: CPUPeak, resource: cpu, Meaning: "The CPU limit stays at half of a recurring one-minute peak."},
 		{Name: FollowsLoad, resource: cpu, Meaning: "The CPU request follows the load in place, and does not count against the brake."},
 		{Name: LimitAbovePeak, resource: memory, Meaning: "The rule `burstable` keeps the memory limit well above the peak of 8 days."},
@@ -157,8 +158,12 @@ var Groups = []Group{
 			Meaning: "The label `tidemark.dev/hold-until` is not a date, and holds until it is corrected.",
 		},
 		{
+			Name: TeamSettingInvalid, traits: objects | misconfigured, warning: "held by a wrong setting of its team",
+			Meaning: "An annotation or a label of the service's team is wrong. That holds scale-downs, and only a rescue may restart a replica.",
+		},
+		{
 			Name: PolicyUncertain, traits: objects | misconfigured, warning: "held, as its policy is uncertain",
-			Meaning: "Labels are missing or the name fits no pattern, so the policy may be the wrong one.",
+			Meaning: "Labels or annotations are missing, or the name fits no pattern, so the policy may be the wrong one.",
 		},
 		{Name: LabelsDropped, traits: misconfigured, warning: "labels dropped", Meaning: "Some labels are ignored, as they are too large or not UTF-8."},
 		{

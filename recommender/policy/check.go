@@ -23,23 +23,27 @@ type checker struct {
 
 	path   string // of the policy, such as policies[0]
 	policy *recommender.Policy
+	failed *bool // if it is not nil, a problem only sets it
+}
+
+// fitsTogether reports whether a policy that a team has changed still passes some checks.
+func fitsTogether(policy *recommender.Policy, checks ...func(checker)) bool {
+	c := checker{Reader: &yamlfile.Reader{}, policy: policy, failed: new(bool)}
+	for _, check := range checks {
+		check(c)
+	}
+	return !*c.failed
 }
 
 // check finds what is wrong with a policy, and puts its catalogue in order.
 func check(r *yamlfile.Reader, path string, policy *recommender.Policy) {
-	c := checker{r, path, policy}
+	c := checker{Reader: r, path: path, policy: policy}
 	for field, text := range unused(policy) {
 		c.require(false, text, field)
 	}
-	crossed := c.checkBounds()
-	switch {
-	case crossed: // no size lies between the bounds
-	case len(policy.Catalogue) > 0:
-		c.checkCatalogue()
-	case policy.MemoryPerCore > 0:
-		c.checkRatio()
-	default:
-		c.checkSteps()
+	if crossed := c.checkBounds(); !crossed {
+		c.checkCatalogueEntries()
+		c.checkSizes()
 	}
 	slices.SortFunc(policy.Catalogue, func(a, b size.Size) int {
 		return cmp.Or(cmp.Compare(a.CPUMillis, b.CPUMillis), cmp.Compare(a.MemoryBytes, b.MemoryBytes))
@@ -51,7 +55,23 @@ func check(r *yamlfile.Reader, path string, policy *recommender.Policy) {
 	c.require(policy.StartupBoost.Factor == 0 || policy.StartupBoost.CPUMillis == 0,
 		"a boost has either a factor or an amount: write factor: 1 or cpu: 0", "startup_boost.cpu", "startup_boost.factor")
 	c.require(policy.StartupBoost.Duration <= recommender.StartTime, "must be at most 30m, after which usage counts as load", "startup_boost.duration")
-	switch rule := policy.Rule.(type) {
+	c.checkRule()
+}
+
+// checkSizes checks that some size lies between the bounds.
+func (c checker) checkSizes() {
+	switch {
+	case len(c.policy.Catalogue) > 0:
+		c.checkCatalogue()
+	case c.policy.MemoryPerCore > 0:
+		c.checkRatio()
+	default:
+		c.checkSteps()
+	}
+}
+
+func (c checker) checkRule() {
+	switch rule := c.policy.Rule.(type) {
 	case usagerule.Rule:
 		c.require(rule.CPUPercentile >= 0.5 && rule.CPUPercentile <= 1, "must be from 50% to 100%", "rule.usage.cpu_percentile")
 		c.checkWindow(rule.CPUWindow, "rule.usage.cpu_window")
@@ -59,7 +79,7 @@ func check(r *yamlfile.Reader, path string, policy *recommender.Policy) {
 		c.checkLive(rule, "live")
 	case usagerule.Burstable:
 		c.checkLive(rule.Live, "burstable")
-		c.require(rule.RequestWindow >= recommender.MinMemoryWindow && rule.RequestWindow <= min(recommender.Window, policy.Traits().MemoryWindow),
+		c.require(rule.RequestWindow >= recommender.MinMemoryWindow && rule.RequestWindow <= min(recommender.Window, c.policy.Traits().MemoryWindow),
 			"must be from 3h to 8d, and at most the memory_window", "rule.burstable.request_window", "rule.burstable.memory_window")
 		c.require(rule.LimitHeadroom >= 0.1 && rule.LimitHeadroom <= 0.5,
 			"must be from 10% to 50%: for more room, set a higher limit, which stays", "rule.burstable.limit_headroom")
@@ -82,6 +102,10 @@ func (c checker) checkLive(rule usagerule.Live, name string) {
 // been noted where it comes from.
 func (c checker) require(ok bool, text string, fields ...string) {
 	if ok {
+		return
+	}
+	if c.failed != nil {
+		*c.failed = true
 		return
 	}
 	var found []string
@@ -149,13 +173,18 @@ func (c checker) between() string {
 	return fmt.Sprintf("lies between the minimum %s and the maximum %s", c.policy.Min, c.policy.Max)
 }
 
-func (c checker) checkCatalogue() {
-	low, high := c.policy.Min, c.policy.Max
-	inside := false
+func (c checker) checkCatalogueEntries() {
 	for i, entry := range c.policy.Catalogue {
 		field := fmt.Sprintf("catalogue[%d]", i)
 		c.require(entry.CPUMillis > 0 && entry.MemoryBytes > 0, "must have cpu and memory above 0", field)
 		c.require(!slices.Contains(c.policy.Catalogue[:i], entry), "is a duplicate: list each size once", field)
+	}
+}
+
+func (c checker) checkCatalogue() {
+	low, high := c.policy.Min, c.policy.Max
+	inside := false
+	for _, entry := range c.policy.Catalogue {
 		inside = inside || low.CPUMillis <= entry.CPUMillis && (entry.CPUMillis <= high.CPUMillis || high.CPUMillis == 0) &&
 			low.MemoryBytes <= entry.MemoryBytes && (entry.MemoryBytes <= high.MemoryBytes || high.MemoryBytes == 0)
 	}
@@ -226,10 +255,8 @@ func checkMatch(r *yamlfile.Reader, n yamlfile.Node, e *entry, earlier []*entry)
 		r.Failf(n, "has no name: write name: gold, or any other that says what it is for")
 	}
 	wrongMatch := r.Places[n.Path+".services"].Wrong || r.Places[n.Path+".labels"].Wrong || r.Places[n.Path+".containers"].Wrong
-	if e.selectors() == 0 && !wrongMatch {
-		r.Failf(n, `selects no service: write services: ["prod/orders-*"], labels: {tier: gold}, or both; settings for all services belong in defaults`)
-	}
-	c := checker{r, e.path, &e.policy}
+	e.isOnlyByName = e.selectors() == 0 && !wrongMatch
+	c := checker{Reader: r, path: e.path, policy: &e.policy}
 	c.require(e.policy.Name != builtIn.Name, "is reserved for the defaults: choose another one", "name")
 	c.require(!e.includesMain || len(e.containers) > 0 || wrongMatch, "needs containers: without those, a policy is for main containers anyway", "include_main")
 	c.require(!e.includesMain || len(e.policy.Groups.Templates) == 0, "cannot be combined with groups, which belong to a whole workload", "include_main")

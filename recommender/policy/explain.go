@@ -6,10 +6,11 @@ import (
 	"strings"
 
 	"github.com/tidemark-project/tidemark/internal/input/yamlfile"
+	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
-// Value is a value of a policy, as the file spells it, and who gives it: the policy, the defaults, or nothing in the file.
+// Value is a value of a policy, as the file spells it, and who gives it: a team, the policy, the defaults, or nothing in the file.
 type Value struct {
 	Field  string `json:"field"`
 	Value  string `json:"value"`
@@ -26,14 +27,14 @@ func (s *Set) Explain(service string, labels map[string]string) []Value {
 
 // ExplainMain is like Explain, for the policy that ForMain returns.
 func (s *Set) ExplainMain(service, container string, labels map[string]string) []Value {
-	entry := s.find(service, container, labels)
-	return explain(&entry.policy, func(field string) string { return source(s.places, entry.path, field) })
+	a := s.adapt(service, container, labels)
+	return explain(a.policy, &a.central.teams, a.source)
 }
 
 // Listed is a policy of a file.
 type Listed struct {
 	Policy    *recommender.Policy // shared; it must not be changed
-	Selectors []Value             // those of the fields services, labels, containers and include_main that it has
+	Selectors []Value             // those of the fields services, labels, containers and include_main that it has, or else annotation
 	Values    []Value             // as from Explain
 }
 
@@ -41,7 +42,8 @@ type Listed struct {
 func (s *Set) List() []Listed {
 	all := make([]Listed, len(s.entries))
 	for i, entry := range s.entries {
-		all[i] = Listed{&entry.policy, entry.selectorValues(), explain(&entry.policy, func(field string) string { return source(s.places, entry.path, field) })}
+		values := explain(&entry.policy, &entry.teams, func(field string) string { return source(s.places, entry.path, field) })
+		all[i] = Listed{&entry.policy, entry.selectorValues(), values}
 	}
 	return all
 }
@@ -62,13 +64,16 @@ func (e *entry) selectorValues() (values []Value) {
 			values = append(values, Value{Field: [...]string{"services", "labels", "containers"}[i], Value: strings.Join(globs, ", "), Source: "policy"})
 		}
 	}
+	if e.isOnlyByName {
+		values = append(values, Value{Field: "annotation", Value: labelname.OwnPrefix + "policy=" + e.policy.Name, Source: "policy"})
+	}
 	if e.includesMain {
 		values = append(values, Value{Field: "include_main", Value: "true", Source: "policy"})
 	}
 	return values
 }
 
-func explain(policy *recommender.Policy, sourceOf func(field string) string) []Value {
+func explain(policy *recommender.Policy, teams *teamRules, sourceOf func(field string) string) []Value {
 	var values []Value
 	unused, traits, effective := unused(policy), policy.Traits(), *policy
 	if traits.FollowsLoad {
@@ -77,7 +82,11 @@ func explain(policy *recommender.Policy, sourceOf func(field string) string) []V
 	if traits.RequestWindow > 0 {
 		effective.Step.MemoryBytes = cmp.Or(policy.FineStep.MemoryBytes, policy.Step.MemoryBytes)
 	}
-	for _, field := range leaves("", policyFields(&effective)) {
+	fields := policyFields(&effective)
+	if teams.allowAnything() {
+		fields = append(fields, teams.field())
+	}
+	for _, field := range leaves("", fields) {
 		if field.Name == "disruption" && traits.FollowsLoad {
 			name, _, _ := parameters(policy.Rule)
 			values = append(values, Value{field.Name, string(recommender.DisruptionNone), sourceOf("rule." + name)})

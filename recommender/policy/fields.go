@@ -12,7 +12,10 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// policyFields are the fields of a policy and of the defaults.
+// fields are the fields of a policy and of the defaults, without name and selectors.
+func (e *entry) fields() yamlfile.Fields { return append(policyFields(&e.policy), e.teams.field()) }
+
+// policyFields are those of them that say how a service is sized.
 func policyFields(p *recommender.Policy) yamlfile.Fields {
 	return yamlfile.Fields{
 		{Name: "rule", To: rule{&p.Rule}},
@@ -26,11 +29,7 @@ func policyFields(p *recommender.Policy) yamlfile.Fields {
 		{Name: "max_change", To: directions((*share)(&p.MaxChange.Up), (*share)(&p.MaxChange.Down))},
 		{Name: "cool_down", To: directions((*duration)(&p.CoolDown.Up), (*duration)(&p.CoolDown.Down))},
 		{Name: "lower_hours", To: list[recommender.Hours]{to: &p.LowerHours, empty: always, value: func(h *recommender.Hours) any { return hourFields(h) }}},
-		{Name: "mode", To: alike{yamlfile.Fields{
-			{Name: "cpu", To: mode(&p.Modes.CPU)},
-			{Name: "memory", To: mode(&p.Modes.Memory)},
-			{Name: "replicas", To: mode(&p.Modes.Replicas)},
-		}}},
+		{Name: "mode", To: modeFields(&p.Modes)},
 		{Name: "signals", To: alike{yamlfile.Fields{
 			{Name: "kill", To: signalMode(&p.Signals.Kill)},
 			{Name: "refusal", To: signalMode(&p.Signals.Refusal)},
@@ -44,9 +43,7 @@ func policyFields(p *recommender.Policy) yamlfile.Fields {
 			{Name: "cpu", To: (*cpu)(&p.StartupBoost.CPUMillis)},
 			{Name: "duration", To: (*duration)(&p.StartupBoost.Duration)},
 		}},
-		{Name: "disruption", To: choice[recommender.Disruption]{&p.Disruption, []recommender.Disruption{
-			recommender.DisruptionNone, recommender.DisruptionRolling, recommender.DisruptionRestart,
-		}}},
+		{Name: "disruption", To: disruption(&p.Disruption)},
 		{Name: "move_when_short", To: (*yamlfile.Bool)(&p.MoveWhenShort)},
 		{Name: "page_cache", To: choice[recommender.PageCacheMode]{&p.PageCache, []recommender.PageCacheMode{
 			recommender.PageCacheAuto, recommender.PageCacheKeep, recommender.PageCacheIgnore, recommender.PageCacheProbe,
@@ -68,6 +65,14 @@ func shapeFields(s *size.Size) yamlfile.Fields {
 
 func directions(up, down any) alike {
 	return alike{yamlfile.Fields{{Name: "up", To: up}, {Name: "down", To: down}}}
+}
+
+func modeFields(m *recommender.Modes) alike {
+	return alike{yamlfile.Fields{{Name: "cpu", To: mode(&m.CPU)}, {Name: "memory", To: mode(&m.Memory)}, {Name: "replicas", To: mode(&m.Replicas)}}}
+}
+
+func disruption(d *recommender.Disruption) choice[recommender.Disruption] {
+	return choice[recommender.Disruption]{d, disruptionsByBoldness}
 }
 
 func mode(m *recommender.Mode) choice[recommender.Mode] {

@@ -92,6 +92,9 @@ func (e *entry) matchContainer(container string) bool {
 }
 
 func (e *entry) matchMain(container string) bool {
+	if e.isOnlyByName {
+		return false
+	}
 	return len(e.containers) == 0 || e.includesMain && e.matchContainer(container)
 }
 
@@ -111,6 +114,9 @@ func (e *entry) selectors() int { return len(e.services) + len(e.labels) + len(e
 
 // covers reports whether the policy matches every service that the other one matches. Rare cases are missed.
 func (e *entry) covers(other *entry) bool {
+	if e.isOnlyByName || other.isOnlyByName {
+		return false
+	}
 	if !e.coversContainers(other) {
 		return false
 	}
@@ -138,8 +144,10 @@ func (e *entry) covers(other *entry) bool {
 func (s *Set) LabelNames() []string { return s.labelNames }
 
 // Uncertain returns an error if a policy ahead of the one that a service gets may be meant for it: either labelsMissing is set and the
-// policy selects by a label that is absent, or the name is not of the form tenant/name and resembles one of its patterns. Such a
-// service should not be scaled down. For a sidecar the arguments are those of ForSidecar; otherwise container is empty.
+// policy selects by a label that is absent, or the name is not of the form tenant/name and resembles one of its patterns. It also
+// fails if the service's team may have settings that could not be read. Such a service should not be scaled down.
+//
+// For a sidecar the arguments are those of ForSidecar; otherwise container is empty.
 func (s *Set) Uncertain(service, container string, labels map[string]string, labelsMissing bool) error {
 	if container != "" {
 		if err := s.uncertain(service, labels, labelsMissing, func(e *entry) bool { return e.matchContainer(container) }); err != nil {
@@ -147,6 +155,9 @@ func (s *Set) Uncertain(service, container string, labels map[string]string, lab
 		}
 	}
 	// A sidecar follows its workload's policy in part.
+	if err := s.checkAnnotations(service, "", labels); err != nil {
+		return err
+	}
 	return s.uncertain(service, labels, labelsMissing, func(e *entry) bool { return e.matchMain("") })
 }
 
@@ -158,6 +169,9 @@ func (s *Set) UncertainMain(service, container string, labels map[string]string,
 			return fmt.Errorf("it has another policy if its main container is %s, but that name is unknown: let the source report the "+
 				"workload, or pass --container to policy explain", strings.Join(names, " or "))
 		}
+	}
+	if err := s.checkAnnotations(service, container, labels); err != nil {
+		return err
 	}
 	return s.uncertain(service, labels, labelsMissing, func(e *entry) bool { return e.matchMain(container) })
 }

@@ -4,7 +4,6 @@ import (
 	"slices"
 
 	"github.com/tidemark-project/tidemark/internal/input/yamlfile"
-	"github.com/tidemark-project/tidemark/recommender"
 )
 
 // Parse reads the content of a policy file. The name stands in front of each problem. An empty file and a field without a value are
@@ -12,7 +11,7 @@ import (
 func Parse(name string, data []byte) (*Set, error) {
 	r := yamlfile.NewReader(name)
 	r.MaxItems = 1000 // each policy is compared with all earlier ones
-	set := &Set{places: r.Places}
+	set := &Set{places: r.Places, byName: map[string]*entry{}}
 	if top, ok := r.Document(data); ok {
 		readSet(r, top, set)
 	}
@@ -34,20 +33,22 @@ func readSet(r *yamlfile.Reader, top yamlfile.Node, set *Set) {
 		r.Failf(top, "the file is empty: write defaults, policies or both")
 		return
 	}
-	defaults := &entry{path: "defaults", policy: builtIn}
+	defaults := &entry{path: "defaults", policy: builtIn, teams: builtInTeamRules}
 	var policies yamlfile.Node
 	r.Read(top, yamlfile.Fields{
 		{Name: "hold", To: (*yamlfile.Bool)(&set.Hold)},
-		{Name: "defaults", To: policyFields(&defaults.policy)},
+		{Name: "defaults", To: defaults.fields()},
 		{Name: "policies", To: &policies},
 	})
 	setBuiltInMax(r.Places, defaults.path, &defaults.policy)
 	dropFineSteps(r.Places, defaults.path, &defaults.policy)
 	check(r, defaults.path, &defaults.policy)
+	all := []*entry{defaults} // also those with mistakes
 	if policies.Node != nil {
 		for _, item := range r.Items(policies) {
 			before := r.Failures()
-			entry := readEntry(r, item, defaults.policy)
+			entry := readEntry(r, item, defaults)
+			all, set.byName[entry.policy.Name] = append(all, entry), entry
 			checkMatch(r, item, entry, set.entries)
 			if r.Failures() == before {
 				set.entries = append(set.entries, entry)
@@ -55,11 +56,13 @@ func readSet(r *yamlfile.Reader, top yamlfile.Node, set *Set) {
 		}
 	}
 	set.entries = append(set.entries, defaults)
+	set.byName[builtIn.Name] = defaults
+	checkTeamRules(r, all, set.byName)
 }
 
 // readEntry reads a policy. What it does not give comes from the defaults.
-func readEntry(r *yamlfile.Reader, n yamlfile.Node, defaults recommender.Policy) *entry {
-	e := &entry{path: n.Path, policy: defaults}
+func readEntry(r *yamlfile.Reader, n yamlfile.Node, defaults *entry) *entry {
+	e := &entry{path: n.Path, policy: defaults.policy, teams: defaults.teams}
 	e.policy.Name = ""
 	r.Read(n, append(yamlfile.Fields{
 		{Name: "name", To: (*name)(&e.policy.Name)},
@@ -67,7 +70,7 @@ func readEntry(r *yamlfile.Reader, n yamlfile.Node, defaults recommender.Policy)
 		{Name: "labels", To: &e.labels},
 		{Name: "containers", To: list[containerGlob]{to: &e.containers, value: func(g *containerGlob) any { return g }}},
 		{Name: "include_main", To: (*yamlfile.Bool)(&e.includesMain)},
-	}, policyFields(&e.policy)...))
+	}, e.fields()...))
 	setBuiltInMax(r.Places, e.path, &e.policy)
 	dropFineSteps(r.Places, e.path, &e.policy)
 	check(r, e.path, &e.policy)

@@ -14,6 +14,7 @@ type Set struct {
 	entries    []*entry                  // in the order of the file; the last one has the defaults and matches every service
 	places     map[string]yamlfile.Place // of the values in the file, for Explain
 	labelNames []string
+	byName     map[string]*entry
 }
 
 // entry is a policy and the services that it is for.
@@ -24,7 +25,10 @@ type entry struct {
 	containers []containerGlob // if there are any, the policy is only for those sidecars of the services
 	// includesMain says that a container that is named need not be a sidecar.
 	includesMain bool
+	// isOnlyByName says that it has no selectors, and is for the services whose teams name it.
+	isOnlyByName bool
 	policy       recommender.Policy
+	teams        teamRules
 }
 
 // Load reads a policy file. Its error lists every problem as "file:line:column: field: what is wrong: remedy".
@@ -41,15 +45,15 @@ func Default() *Set {
 	return &Set{entries: []*entry{{policy: builtIn}}}
 }
 
-// For returns the policy of a service: the first that matches its name and labels, or else the defaults. It is shared and
-// must not be changed.
+// For returns the policy of a service: the first that matches its name and labels, or else the defaults, with what its team has set in
+// those labels. It is shared and must not be changed.
 func (s *Set) For(service string, labels map[string]string) *recommender.Policy {
 	return s.ForMain(service, "", labels)
 }
 
 // ForMain is like For, for a service whose main container has a known name. Policies with include_main select by that name.
 func (s *Set) ForMain(service, container string, labels map[string]string) *recommender.Policy {
-	return &s.find(service, container, labels).policy
+	return s.adapt(service, container, labels).policy
 }
 
 func (s *Set) find(service, container string, labels map[string]string) *entry {

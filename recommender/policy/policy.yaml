@@ -85,6 +85,14 @@ defaults:
   # Whether a container without a request gets one. That may change the QoS class, which takes new pods.
   #set_missing_requests: false
 
+  # What teams may set for their own services, by annotations such as tidemark.dev/mode on a workload or a namespace. A team's min and
+  # max stay within those of the policy.
+  #teams:
+    #may_set: [] # any of policy, profile, mode, disruption, min and max
+    #policies: [] # those that a team may name; they need no services or labels
+    #profiles: [balanced, lean, stable, live, burstable]
+    #up_to: {mode: enforce, disruption: restart, min: {cpu: 0, memory: 0, replicas: 0}} # a min of 0 leaves it to max
+
 # A service gets the first policy that matches it.
 #policies:
   #- name: shop # unique; shown with each recommendation

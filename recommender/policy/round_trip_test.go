@@ -38,6 +38,9 @@ func FuzzParse(f *testing.F) {
 		labels := map[string]string{label: value}
 		require.NotNil(t, set.For(service, labels).Rule)
 		want := set.Explain(service, labels)
+		if slices.ContainsFunc(want, func(v policy.Value) bool { return v.Field == "teams.policies" && v.Value != "[]" }) {
+			return // The defaults alone would name policies that are not there.
+		}
 		text := fileOf(want)
 		again, err := policy.Parse("again.yaml", []byte(text))
 		require.NoError(t, err, text)

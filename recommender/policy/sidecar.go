@@ -39,7 +39,7 @@ func (s *Set) ForSidecar(service, container string, labels map[string]string) *r
 			p.ModeMessages[r] = fmt.Sprintf("no policy names this sidecar, so its %s is not scaled down until one has containers: [%.63s]", r, container)
 		}
 	}
-	p.ForSidecar = true
+	p.ForSidecar, p.Remarks = true, main.Remarks
 	p.Modes.Replicas, p.Min.Replicas, p.Max.Replicas, p.Groups.Templates = recommender.ModeOff, 0, 0, nil
 	p.ModeMessages[size.Replicas] = "a sidecar has the replicas of its workload"
 	return &p
@@ -61,11 +61,11 @@ var inherited = map[string]func(sidecar, main *recommender.Policy){
 
 // ExplainSidecar is like Explain, for the policy that ForSidecar returns.
 func (s *Set) ExplainSidecar(service, container string, labels map[string]string) []Value {
-	named := s.findSidecar(service, container, labels)
-	return explain(s.ForSidecar(service, container, labels), func(field string) string {
+	main, named := s.adapt(service, "", labels), s.findSidecar(service, container, labels)
+	return explain(s.ForSidecar(service, container, labels), &teamRules{}, func(field string) string {
 		switch {
 		case inherited[field] != nil && !s.gives(named, field):
-			return "workload: " + source(s.places, s.find(service, "", labels).path, field)
+			return "workload: " + main.source(field)
 		case named == nil || strings.HasSuffix(field, ".replicas"):
 			return "built in"
 		default:

@@ -40,6 +40,7 @@ type cluster struct {
 	configs     map[kube.Ref]*engineConfig // by custom resource
 	configMaps  map[kube.Ref]*configMap
 	unread      map[kube.Ref]time.Time // ConfigMaps that containers wait for, and since when
+	namespaces  map[string]kube.TeamSettings
 
 	replicasOf    index[kube.Ref, *replica] // by direct controller
 	replicasOn    index[string, *replica]   // by node
@@ -51,7 +52,8 @@ type cluster struct {
 	lastRun map[kube.Ref]time.Time // when a job of a workload last ended
 	pausing map[kube.Ref]bool      // that was less than minSleep ago
 
-	changed map[kube.Ref]time.Time // workloads whose services are not up to date, and their last change
+	changed           map[kube.Ref]time.Time // workloads whose services are not up to date, and their last change
+	changedNamespaces map[string]bool
 }
 
 func newCluster() *cluster {
@@ -62,6 +64,7 @@ func newCluster() *cluster {
 		jobsOf: index[kube.Ref, kube.Ref]{}, autoscalersOf: index[kube.Ref, kube.Ref]{},
 		configMaps: map[kube.Ref]*configMap{}, unread: map[kube.Ref]time.Time{},
 		lastRun: map[kube.Ref]time.Time{}, pausing: map[kube.Ref]bool{}, changed: map[kube.Ref]time.Time{},
+		namespaces: map[string]kube.TeamSettings{}, changedNamespaces: map[string]bool{},
 	}
 }
 
@@ -92,6 +95,8 @@ func (s *source) handle(before, after any) {
 		if after == nil {
 			c.removeConfigMap(o.ref)
 		}
+	case *namespace:
+		delete(c.namespaces, o.name)
 	case *node:
 		if after == nil {
 			delete(c.kubelets, o.name)
@@ -117,6 +122,8 @@ func (s *source) handle(before, after any) {
 		c.setConfig(o.ref, o)
 	case *listedConfigMap:
 		s.setConfigMapLocked(o)
+	case *namespace:
+		c.namespaces[o.name], c.changedNamespaces[o.name] = o.team, true
 	case *node:
 		if c.kubelets[o.name] == nil {
 			c.kubelets[o.name] = newKubelet()
@@ -223,7 +230,7 @@ func (c *cluster) workload(ref kube.Ref) *kube.Workload {
 		return nil
 	}
 	w := &kube.Workload{Ref: ref, UID: top.uid, Labels: kube.Labels(ref.Kind, top.labels), Replicas: top.replicas, OptedOut: top.optedOut}
-	w.MemorySetting, w.Template = top.memorySetting, slices.Concat(top.template, top.templateInits)
+	w.MemorySetting, w.Team, w.Template = top.memorySetting, top.team, slices.Concat(top.template, top.templateInits)
 	w.SettingsInRequest = operator.BuiltInFor(ref.Kind).SettingsInRequest()
 	if _, mayBeCopy := ref.Copy().Original(); mayBeCopy && c.controllers[ref.Copy()] != nil && c.controllers[ref.Copy()].isOwned && !top.isOwned {
 		w.CopiedTo = ref.Copy().Name

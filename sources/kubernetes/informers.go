@@ -54,6 +54,7 @@ func (s *source) newInformers() (*informer, error) {
 			s.newInformer(batch, "cronjobs", namespace, &batchv1.CronJob{}),
 			s.newInformer(batch, "jobs", namespace, &batchv1.Job{}),
 			s.newInformer(client.AutoscalingV2().RESTClient(), autoscalersResource, namespace, &autoscalingv2.HorizontalPodAutoscaler{}),
+			s.newNamespaceInformer(core, namespace),
 		}
 		if !s.SkipConfigMaps {
 			s.informers[namespace] = append(s.informers[namespace], s.newConfigMapInformer(namespace))

@@ -89,6 +89,7 @@ type controller struct {
 	finished        time.Time // only a Job
 	isOwned         bool      // it has a controller
 	memorySetting   string
+	team            kube.TeamSettings
 	template        []kube.Container
 	templateInits   []kube.Container
 	templateByAgent bool
@@ -112,7 +113,7 @@ type node struct {
 	isOld   bool   // its kubelet is from before Kubernetes resized in place by default
 }
 
-// strip returns a *pod, endedPod, *controller, *autoscaler or *node, or nil if the object does not matter.
+// strip returns a *pod, endedPod, *controller, *autoscaler, *namespace or *node, or nil if the object does not matter.
 func (s *source) strip(object any) any {
 	c := &s.Config
 	switch o := object.(type) {
@@ -147,6 +148,8 @@ func (s *source) strip(object any) any {
 		return c.stripJob(o)
 	case *autoscalingv2.HorizontalPodAutoscaler:
 		return c.stripAutoscaler(o)
+	case *corev1.Namespace:
+		return &namespace{name: o.Name, team: kube.TeamSettingsIn(o.Annotations)}
 	case *corev1.Node:
 		release, err := version.ParseGeneric(o.Status.NodeInfo.KubeletVersion)
 		return &node{name: o.Name, address: c.kubeletAddress(o), isOld: err == nil && release.LessThan(version.MajorMinor(1, 33))}
@@ -175,6 +178,7 @@ func (c *Config) stripController(object metav1.Object, kind string, replicas int
 		optedOut: kube.OptsOut(object.GetAnnotations()), template: kube.ContainersOf(template), templateByAgent: manager == kube.AgentFieldManager,
 		notes: map[string]note{}, deleted: object.GetDeletionTimestamp() != nil, isOwned: metav1.GetControllerOfNoCopy(object) != nil,
 		memorySetting: object.GetAnnotations()[labelname.MemorySetting], templateInits: kube.InitsOf(template),
+		team: kube.TeamSettingsIn(object.GetAnnotations()),
 	}
 	for _, container := range stripped.template {
 		if n := kube.ReadNote(object.GetAnnotations(), container.Name); n != nil {

@@ -17,10 +17,11 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube/watch"
 )
 
-// engineConfig is what a custom resource says about the settings of engines.
+// engineConfig is what a custom resource says about the settings of engines, and those of its team.
 type engineConfig struct {
 	ref         kube.Ref
 	byContainer map[string]*engines.ConfigMap
+	team        kube.TeamSettings
 }
 
 // setConfig stores a configuration, or removes it if that is nil, and marks the workloads that use it as changed.
@@ -69,7 +70,7 @@ func (s *source) stripResource(kind *operator.Kind, object runtime.Object) any {
 	if !ok {
 		return nil
 	}
-	config := &engineConfig{s.ref(o, kind.Kind, o.GetName()), map[string]*engines.ConfigMap{}}
+	config := &engineConfig{s.ref(o, kind.Kind, o.GetName()), map[string]*engines.ConfigMap{}, kube.TeamSettingsIn(o.GetAnnotations())}
 	for container, settings := range kind.Settings(o.Object) {
 		config.byContainer[container] = s.engines.ReadConfigMap(settings, nil)
 	}

@@ -27,14 +27,17 @@ type cost struct{ whileDenied, whileBehind string }
 
 const settingsBehind = "the memory of the services that may have a setting there is not scaled down"
 
+const teamsUnknown = "the annotations of namespaces are unknown, so services whose policy has teams.may_set get only rescues"
+
 // optional are the built-in resources that the source can do without.
 var optional = map[string]cost{
 	autoscalersResource: {"autoscaled workloads are not recognized", "nothing is scaled down"},
 	configMapsResource: {
 		"memory settings in them are unknown, which keeps the memory limits of those databases; --skip-config-maps ends this warning", settingsBehind,
 	},
-	"cronjobs": {"CronJobs are left out", "workloads that run Jobs are not scaled down, and new ones are left out"},
-	"jobs":     {"workloads that run Jobs are left out", "workloads that run Jobs are not scaled down, and new ones are left out"},
+	namespacesResource: {teamsUnknown, teamsUnknown},
+	"cronjobs":         {"CronJobs are left out", "workloads that run Jobs are not scaled down, and new ones are left out"},
+	"jobs":             {"workloads that run Jobs are left out", "workloads that run Jobs are not scaled down, and new ones are left out"},
 }
 
 var operatorCost = cost{"the memory settings in them are unknown, which keeps the memory limits of their pods", settingsBehind}
@@ -140,7 +143,7 @@ func (s *source) awaitsWatchesLocked(set *serviceSet) bool {
 
 func (s *source) isBehindLocked(set *serviceSet) bool {
 	for ref := range set.workloads {
-		if s.behindForWorkloadLocked(ref) != "" {
+		if s.behindForWorkloadLocked(ref) != "" || s.stateLocked(ref.Namespace, namespacesResource) == behind {
 			return true
 		}
 		for _, r := range s.cluster.liveReplicas(ref) {

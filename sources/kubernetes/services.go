@@ -69,6 +69,7 @@ func (s *source) remember(stored []*tidemarkv1.Allocation) {
 // refreshLocked brings the services up to date with the cluster, and queues the sizes that have changed.
 func (s *source) refreshLocked() {
 	s.checkWatchesLocked()
+	s.markChangedNamespacesLocked()
 	// Informers go on syncing meanwhile, but a service set must not be judged before all its workloads are in it.
 	synced, syncedJobs := map[string]bool{}, map[string]bool{}
 	for scope := range s.informers {
@@ -196,6 +197,7 @@ func (s *source) updateSetLocked(name string) (isFinal bool) {
 	if w != nil {
 		w, isFinal = s.withPodsLocked(*w, set)
 		w.Labels = s.labelsLocked(w, set.previous(name))
+		s.addTeamSettingsLocked(w)
 		for _, a := range w.Allocations(name, set.previous) {
 			a.Conflict, a.Source = cmp.Or(conflict, a.GetConflict()), s.name
 			s.addFactsLocked(a, w.Ref, set.previous(a.GetService()))
@@ -227,7 +229,7 @@ func (s *source) labelsLocked(w *kube.Workload, previous *tidemarkv1.Allocation)
 	labels := map[string]string{}
 	hasPods := len(s.cluster.liveReplicas(w.Ref)) > 0
 	for name, value := range previous.GetLabels() {
-		if (!hasPods || !strings.HasPrefix(name, labelname.OwnPrefix)) && !slices.Contains(labelname.Derived, name) {
+		if (!hasPods || !strings.HasPrefix(name, labelname.OwnPrefix)) && !labelname.IsDerived(name) {
 			labels[name] = value
 		}
 	}

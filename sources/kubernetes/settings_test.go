@@ -132,7 +132,8 @@ spec:
 	l.start()
 	for name, parameters := range map[string]string{"tuned": "{shared_buffers: 48MB}", "plain": "{}"} {
 		l.create(schema.GroupVersionResource{Group: "postgresql.cnpg.io", Version: "v1", Resource: "clusters"}, l.namespace,
-			"{apiVersion: postgresql.cnpg.io/v1, kind: Cluster, metadata: {name: "+name+"}, spec: {postgresql: {parameters: "+parameters+"}}}")
+			"{apiVersion: postgresql.cnpg.io/v1, kind: Cluster, metadata: {name: "+name+", annotations: {tidemark.dev/policy: "+name+"}}, "+
+				"spec: {postgresql: {parameters: "+parameters+"}}}")
 		_, template := l.template(name, container("postgres", 256*mib))
 		pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: name + "-1"}, Spec: template.Spec}
 		pod.OwnerReferences = []metav1.OwnerReference{{APIVersion: "postgresql.cnpg.io/v1", Kind: "Cluster", Name: name, UID: "1", Controller: new(true)}}
@@ -141,5 +142,6 @@ spec:
 	}
 	l.wantSetting("prod/tuned", 48)
 	l.wantSetting("prod/plain", 128)
+	l.wantLabel("prod/tuned", "tidemark.dev/workload.policy", "tuned")
 	assert.Equal(t, "true", l.wantMemory("prod/plain", 256*mib).GetLabels()[labelname.SettingInRequest])
 }

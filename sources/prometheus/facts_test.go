@@ -32,6 +32,11 @@ func TestFactsAboutPodsBecomeLabels(t *testing.T) {
 		database("image", deployment, withSeries(map[string]float64{`kube_pod_container_info{container="db",image_spec="pingcap/tidb:v8.5.2",image="sha256:1f"}`: 1})),
 		database("stated", withSeries(map[string]float64{`kube_statefulset_annotations{statefulset="stated",annotation_tidemark_dev_memory_setting="50%"}`: 1})),
 		database("pod", withSeries(map[string]float64{`kube_pod_annotations{annotation_tidemark_dev_memory_setting="none"}`: 1})),
+		database("team", withSeries(map[string]float64{
+			`kube_statefulset_annotations{statefulset="team",annotation_tidemark_dev_min_memory="2Gi"}`: 1,
+			`kube_pod_annotations{annotation_tidemark_dev_profile="lean"}`:                              1,
+			`kube_namespace_annotations{annotation_tidemark_dev_mode="up-only"}`:                        1,
+		})),
 		database("pinned", func(w *workload) { w.CPULimit, w.Without = 1, []string{"container_cpu_cfs_throttled_periods_total"} },
 			withSeries(map[string]float64{`kube_pod_info{node="a"}`: 1, `kubelet_cpu_manager_pinning_requests_total{node="a"}`: 2})),
 		database("shared", func(w *workload) { w.CPULimit = 1 }, withSeries(map[string]float64{`kube_pod_info{node="b"}`: 1})),
@@ -58,6 +63,13 @@ func TestFactsAboutPodsBecomeLabels(t *testing.T) {
 	sizes := s.sizes()
 	for _, want := range [][3]string{
 		{"image", labelname.Engine, "TiDB"},
+		{"team", "tidemark.dev/workload.min-memory", "2Gi"},
+		{"team", "tidemark.dev/pod.profile", "lean"},
+		{"team", labelname.AnnotationsMissing, ""},
+		{"web", "tidemark.dev/namespace.mode", "up-only"},
+		{"web", "tidemark.dev/workload.min-memory", ""},
+		{"web", labelname.AnnotationsMissing, "kube_deployment_annotations"},
+		{"graph", labelname.AnnotationsMissing, "kube_pod_annotations"},
 		{"stated", labelname.MemorySetting, "50%"},
 		{"pod", labelname.MemorySetting, "none"},
 		{"pinned", labelname.SlowCPUResize, labelname.PinnedCores},

@@ -44,15 +44,12 @@ const (
 	failingInits     = "failures of init containers"
 	startingPods     = "starting pods"
 	sizedByVPA       = "pods that VPA has sized"
-	statedSettings   = "annotations with memory settings"
+	annotatedObjects = "annotations"
 	pinningNodes     = "pods on nodes that pin cores"
 	deploymentOwners = "owners of Deployments"
 	anyRequests      = "clusters with requests"
 	anyLimits        = "clusters with limits"
 )
-
-// settingAnnotation is labelname.MemorySetting as kube-state-metrics exports it, if it is in --metric-annotations-allowlist.
-const settingAnnotation = "annotation_tidemark_dev_memory_setting"
 
 // queries returns the queries that read kube-state-metrics.
 func (f *fleet) queries() map[string]string {
@@ -68,11 +65,10 @@ func (f *fleet) queries() map[string]string {
 	if f.isHistory { // a workload that was deleted within the span has a history too
 		declared = inWindow
 	}
-	var workloadLabels, annotations []string
+	var workloadLabels []string
 	for _, kind := range slices.Sorted(maps.Keys(declaringSeries)) {
 		series := "kube_" + strings.ToLower(kind) + "_labels"
 		workloadLabels = append(workloadLabels, "("+current(series)+" or on ($workload) "+inWindow(series)+")")
-		annotations = append(annotations, current("kube_"+strings.ToLower(kind)+"_annotations{"+settingAnnotation+`!=""}`))
 	}
 	return map[string]string{
 		clusters: fmt.Sprintf("count by (cluster) (%s) or (count by (cluster) (%s) unless count by (cluster) (%s))",
@@ -89,15 +85,14 @@ func (f *fleet) queries() map[string]string {
 		// Without the series of its kind, the value of an init container is 0.
 		inits: latest("$container, restart_policy", "kube_pod_init_container_info") +
 			" or on ($container) 0 * max by ($container) (last_over_time(kube_pod_init_container_resource_requests[$window]))",
-		requests:     withInit(latest("$container, resource", `kube_pod_container_resource_requests{resource=~"cpu|memory"}`)),
-		limits:       withInit(latest("$container, resource", `kube_pod_container_resource_limits{resource=~"cpu|memory"}`)),
-		declarations: desiredReplicas(declared) + " or max by ($workload) (" + declared(declaringSeries["CronJob"]) + ")",
-		labels:       strings.Join(workloadLabels, " or "),
-		duplicates:   duplicatesQuery(f.scrape),
-		startingPods: startingPodsQuery(f.scrape),
-		sizedByVPA:   "max by ($pod) (" + current(`kube_pod_annotations{annotation_vpa_updates=~".*memory request.*"}`) + ")",
-		statedSettings: fmt.Sprintf("max by ($workload, %[1]s) (%[2]s) or max by ($pod, %[1]s) (%[3]s)",
-			settingAnnotation, strings.Join(annotations, " or "), current("kube_pod_annotations{"+settingAnnotation+`!=""}`)),
+		requests:         withInit(latest("$container, resource", `kube_pod_container_resource_requests{resource=~"cpu|memory"}`)),
+		limits:           withInit(latest("$container, resource", `kube_pod_container_resource_limits{resource=~"cpu|memory"}`)),
+		declarations:     desiredReplicas(declared) + " or max by ($workload) (" + declared(declaringSeries["CronJob"]) + ")",
+		labels:           strings.Join(workloadLabels, " or "),
+		duplicates:       duplicatesQuery(f.scrape),
+		startingPods:     startingPodsQuery(f.scrape),
+		sizedByVPA:       "max by ($pod) (" + current(`kube_pod_annotations{annotation_vpa_updates=~".*memory request.*"}`) + ")",
+		annotatedObjects: annotationsQuery(f.scrape),
 		pinningNodes:     fmt.Sprintf("max by ($pod) (%s and on (cluster, node) %s > 0)", current("kube_pod_info"), inWindow("kubelet_cpu_manager_pinning_requests_total")),
 		deploymentOwners: "max by (cluster, namespace, deployment, owner_name) (" + declared("kube_deployment_owner") + ")",
 		claims:           `max by ($pod) (last_over_time(kube_pod_spec_volumes_persistentvolumeclaims_info[$window]))`,
@@ -256,6 +251,7 @@ func (p *Prometheus) readFleet(ctx context.Context, from, to time.Time) (*fleet,
 	}
 	f.markInitContainers(answers[inits])
 	f.addFacts(answers)
+	f.addAnnotations(answers[annotatedObjects], p.Metadata)
 	f.markBoosts(answers[startingPods], p.catalog.getPresent())
 	f.merged = f.findMergedClusters(answers[duplicates])
 	if err := p.countPods(ctx, f); err != nil {
@@ -264,6 +260,7 @@ func (p *Prometheus) readFleet(ctx context.Context, from, to time.Time) (*fleet,
 	f.findMissing(answers)
 	for _, w := range f.workloads {
 		f.addPods(w)
+		w.AnnotationsMissing = w.findMissingAnnotations()
 	}
 	return f, nil
 }
@@ -398,8 +395,7 @@ func (f *fleet) markInitContainers(matrix prommodel.Matrix) {
 	})
 }
 
-// addFacts notes which pods have a persistent volume, a stated setting, sizes from VPA, pinned cores, or an init container that keeps them
-// from starting.
+// addFacts notes which pods have a persistent volume, sizes from VPA, pinned cores, or an init container that keeps them from starting.
 func (f *fleet) addFacts(answers map[string]prommodel.Matrix) {
 	f.eachPod(answers[claims], func(p *pod, _ *prommodel.SampleStream) { p.facts.Stateful = true })
 	f.eachPod(answers[sizedByVPA], func(p *pod, _ *prommodel.SampleStream) {
@@ -414,13 +410,6 @@ func (f *fleet) addFacts(answers map[string]prommodel.Matrix) {
 			}
 		}
 	})
-	for _, series := range answers[statedSettings] {
-		if p := f.pods[podOf(series.Metric)]; p != nil {
-			p.facts.MemorySetting = string(series.Metric[settingAnnotation])
-		} else if w := f.workloads[f.subjectOf(series.Metric)]; w != nil {
-			w.MemorySetting = string(series.Metric[settingAnnotation])
-		}
-	}
 	f.eachPod(answers[failingInits], func(p *pod, series *prommodel.SampleStream) {
 		switch name := string(series.Metric["container"]); {
 		case p.containers[name] != nil || !p.live: // a native sidecar is a service of its own

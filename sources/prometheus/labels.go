@@ -15,26 +15,29 @@ import (
 // notExported is this source's value of model.LabelsMissing.
 const notExported = "not-in-kube-state-metrics-allowlist"
 
-// sourceLabels are set by sources, not by the workload.
-var sourceLabels = append([]string{model.LabelsMissing}, labelname.Derived...)
-
 // exportedLabel is a label that is in the allowlist of kube-state-metrics, as some workload has shown.
 type exportedLabel struct{ cluster, kind, name string }
 
-// Metadata is what Kubernetes itself says of a workload.
+// Metadata is what Kubernetes itself says of a workload, a Pod or a Namespace.
 type Metadata struct {
 	Namespace, Kind, Name string
 	Labels, Annotations   map[string]string
 }
 
+// onlyCluster returns the cluster that Metadata is about. Of several in one Prometheus, nothing tells which one that is.
+func (f *fleet) onlyCluster() (string, bool) {
+	if names := slices.Collect(maps.Keys(f.clusters)); len(names) == 1 {
+		return names[0], true
+	}
+	return "", false
+}
+
 func (f *fleet) addLabels(matrix prommodel.Matrix, known []Metadata) {
 	f.exported, f.hasLabels = map[exportedLabel]bool{}, map[string]bool{}
-	for cluster := range f.clusters {
+	if cluster, ok := f.onlyCluster(); ok {
 		for _, m := range known {
-			// Of several clusters in one Prometheus, nothing tells which is the one whose metadata these are.
-			if w := f.workloads[kube.Ref{Cluster: cluster, Namespace: m.Namespace, Kind: m.Kind, Name: m.Name}]; w != nil && len(f.clusters) == 1 {
-				w.Labels, w.MemorySetting = kube.Labels(w.Kind, m.Labels), m.Annotations[labelname.MemorySetting]
-				w.labeled, f.hasLabels[cluster] = true, true
+			if w := f.workloads[kube.Ref{Cluster: cluster, Namespace: m.Namespace, Kind: m.Kind, Name: m.Name}]; w != nil {
+				w.Labels, w.labeled, f.hasLabels[cluster] = kube.Labels(w.Kind, m.Labels), true, true
 			}
 		}
 	}
@@ -72,7 +75,8 @@ func (c *catalog) labelsLocked(f *fleet, w *workload, stored model.Service) map[
 	}
 	wereAllExported := c.isOwn(stored) && stored.Labels[model.LabelsMissing] == ""
 	for name, value := range stored.Labels {
-		if _, ok := labels[name]; ok || slices.Contains(sourceLabels, name) {
+		isOfSource := name == model.LabelsMissing || labelname.IsDerived(name)
+		if _, ok := labels[name]; ok || isOfSource {
 			continue
 		}
 		isVisible := w.labeled && (wereAllExported || c.exported[exportedLabel{w.Cluster, w.Kind, labelname.ViaPrometheus(name)}])

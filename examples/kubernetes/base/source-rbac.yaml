@@ -1,4 +1,4 @@
-# The permissions of `tidemark source kubernetes`. It only reads.
+# The permissions of `tidemark source kubernetes`. It writes nothing but Events.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -31,6 +31,10 @@ rules:
   - apiGroups: [autoscaling]
     resources: [horizontalpodautoscalers]
     verbs: [list, watch]
+  # Optional: to tell a team that one of its annotations is wrong or was cut.
+  - apiGroups: [""]
+    resources: [events]
+    verbs: [create]
 ---
 # With --namespace, a RoleBinding in each of those namespaces is enough.
 apiVersion: rbac.authorization.k8s.io/v1
@@ -46,12 +50,17 @@ subjects:
     name: tidemark-source
     namespace: tidemark
 ---
-# To find the kubelets and scrape them.
+# What a RoleBinding cannot grant.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: tidemark-source-kubelets
 rules:
+  # To read the settings that teams write on their namespaces. With --namespace, you can list those in resourceNames.
+  - apiGroups: [""]
+    resources: [namespaces]
+    verbs: [list, watch]
+  # To find the kubelets and scrape them.
   - apiGroups: [""]
     resources: [nodes]
     verbs: [list, watch]

@@ -11,6 +11,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/policy"
@@ -153,12 +154,13 @@ func lastingSize(set *policy.Set, service string, history *model.History) (size.
 	if cpu := decision.Lasting; cpu != (recommender.LastingCPU{}) {
 		has.CPUMillis, lasting.CPUMillis = cpu.Current.RequestMillis, cpu.Recommended.RequestMillis
 	}
+	hasInvalidSetting := slices.ContainsFunc(p.Remarks, func(r recommender.Reason) bool { return r.Code == reason.TeamSettingInvalid })
 	for _, r := range size.Resources {
 		current := has.Get(r)
 		switch mode := p.Modes.Of(r); {
 		case set.Hold || mode == recommender.ModeOff || mode == recommender.ModeObserveOnly:
 			lasting.Set(r, current)
-		case mode == recommender.ModeUpOnly:
+		case mode == recommender.ModeUpOnly || hasInvalidSetting:
 			lasting.Set(r, max(current, lasting.Get(r)))
 		}
 	}

@@ -1,0 +1,106 @@
+package kube
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/tidemark-project/tidemark/internal/labelname"
+	"github.com/tidemark-project/tidemark/internal/model"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+)
+
+// TeamSettings are what a team has written into the annotations of one object. The zero value says that the source cannot see those.
+type TeamSettings struct {
+	IsKnown bool
+	Values  map[string]string // by their names without labelname.OwnPrefix
+}
+
+// otherAnnotations have labelname.OwnPrefix, but say nothing about the policy. Any further one is taken for a misspelled setting.
+var otherAnnotations = []string{
+	"opt-out", "memory-setting", "follow-memory", "delete-volumes", "workload", "service", // People write these.
+	"copy", "replicas", "revision", "template-size", // The agent writes these.
+}
+
+// maxUnknownSettings is how many misspelled settings of an object are passed on. One is enough to hold scale-downs.
+const maxUnknownSettings = 4
+
+// TeamSettingsIn returns the settings among the annotations of an object. It does not check their values, as only the server knows
+// what the policy allows. An empty annotation counts as absent, which is also how Prometheus shows it.
+func TeamSettingsIn(annotations map[string]string) TeamSettings {
+	var known, unknown []string
+	for key, value := range annotations {
+		name, isOwn := strings.CutPrefix(key, labelname.OwnPrefix)
+		switch {
+		case !isOwn, value == "", slices.Contains(otherAnnotations, name):
+		case slices.Contains(labelname.TeamSettings, name):
+			known = append(known, name)
+		default:
+			unknown = append(unknown, name)
+		}
+	}
+	settings := TeamSettings{IsKnown: true}
+	if len(known)+len(unknown) == 0 {
+		return settings
+	}
+	slices.Sort(unknown)
+	settings.Values = map[string]string{}
+	for _, name := range slices.Concat(known, unknown[:min(len(unknown), maxUnknownSettings)]) {
+		settings.Values[name] = model.ValidText(annotations[labelname.OwnPrefix+name], model.MaxNameLength)
+	}
+	return settings
+}
+
+// AddTo adds the settings to the labels of a service.
+func (s TeamSettings) AddTo(labels map[string]string, origin labelname.Origin) {
+	for name, value := range s.Values {
+		labels[string(origin)+name] = value
+	}
+}
+
+// teamLabels returns the labels with the settings of the workload's team. Those that the source cannot see stay as they were in the
+// previous allocation, which may be nil.
+func (w *Workload) teamLabels(previous *tidemarkv1.Allocation) map[string]string {
+	if !model.SameWorkload(previous.GetWorkload(), w.ToAPI("")) {
+		previous = nil
+	}
+	labels := map[string]string{}
+	add := func(origin labelname.Origin, settings TeamSettings) {
+		if settings.IsKnown {
+			settings.AddTo(labels, origin)
+			return
+		}
+		for name, value := range previous.GetLabels() {
+			if strings.HasPrefix(name, string(origin)) {
+				labels[name] = value
+			}
+		}
+	}
+	add(labelname.OnWorkload, w.Team)
+	add(labelname.OnPods, w.PodsTeam())
+	add(labelname.OnNamespace, w.NamespaceTeam)
+	if len(labels) > 0 || hasTeamLabel(w.Labels) {
+		labels[labelname.HasTeamSettings] = "true"
+	}
+	labels[labelname.AnnotationsMissing] = w.AnnotationsMissing
+	return labels
+}
+
+// PodsTeam returns the settings of the newest pod whose annotations are known. During a rollout, that has the latest template.
+func (w *Workload) PodsTeam() TeamSettings {
+	newest := &Pod{}
+	for i := range w.Pods {
+		if p := &w.Pods[i]; p.Team.IsKnown && !p.Created.Before(newest.Created) {
+			newest = p
+		}
+	}
+	return newest.Team
+}
+
+func hasTeamLabel(labels map[string]string) bool {
+	for name := range labels {
+		if _, _, ok := labelname.CutTeamSetting(name); ok {
+			return true
+		}
+	}
+	return false
+}

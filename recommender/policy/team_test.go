@@ -1,0 +1,178 @@
+package policy_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"unicode/utf8"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+	"pgregory.net/rapid"
+
+	"github.com/tidemark-project/tidemark/internal/labelname"
+	"github.com/tidemark-project/tidemark/internal/reason"
+	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/policy"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+const fileWithTeams = `
+defaults:
+  mode: observe-only
+  min: {cpu: 100m, memory: 128Mi}
+  max: {cpu: 16, memory: 64Gi}
+  teams:
+    may_set: [policy, profile, mode, disruption, min, max]
+    policies: [large]
+    up_to: {disruption: rolling, min: {memory: 32Gi}}
+policies:
+  - {name: large, mode: enforce, max: {memory: 128Gi}}
+  - {name: bank, services: bank/*, teams: {may_set: [policy, mode], up_to: {mode: up-only}}}
+  - {name: closed, services: closed/*, teams: {may_set: []}}
+  - {name: machines, services: machines/*, catalogue: [{cpu: 2, memory: 8Gi}, {cpu: 4, memory: 16Gi}]}
+  - {name: office, services: office/*, min_hours: [{from: "08:00", to: "18:00", cpu: 4}]}
+  - {name: proxies, containers: proxy}
+`
+
+func parseTeams(t require.TestingT) *policy.Set {
+	set, err := policy.Parse("policy.yaml", []byte(fileWithTeams))
+	require.NoError(t, err)
+	return set
+}
+
+// teamLabels turns "namespace.mode=off min-cpu=2" into labels.
+func teamLabels(text string) map[string]string {
+	labels := map[string]string{}
+	for pair := range strings.FieldsSeq(text) {
+		name, value, _ := strings.Cut(pair, "=")
+		labels[labelname.OwnPrefix+name] = value
+	}
+	return labels
+}
+
+func TestTeamAdaptsItsPolicyWithinTheCentralBounds(t *testing.T) {
+	set := parseTeams(t)
+	for name, test := range map[string]struct{ tenant, settings, values, outcomes, says string }{
+		"nothing":                  {"shop", "tier=gold", "mode.cpu=observe-only max.memory=64Gi", "", ""},
+		"a namespace turns it on":  {"shop", "namespace.mode=enforce", "mode.cpu=enforce mode.memory=enforce", "applied", ""},
+		"outside Kubernetes":       {"shop", "min-memory=8Gi", "min.memory=8Gi", "applied", ""},
+		"the workload wins":        {"shop", "namespace.mode-cpu=enforce workload.mode=off", "mode.cpu=off", "applied overridden", "the workload's"},
+		"also over a wrong value":  {"shop", "namespace.min-cpu=x pod.min-cpu=2", "min.cpu=2", "applied overridden", ""},
+		"one resource differs":     {"shop", "mode=enforce mode-memory=up-only", "mode.cpu=enforce mode.memory=up-only", "applied applied", ""},
+		"0 undoes a bound":         {"shop", "namespace.max-cpu=2 workload.max-cpu=0", "max.cpu=16", "applied overridden", ""},
+		"a profile":                {"shop", "profile=lean", "rule.usage.cpu_percentile=90%", "applied", ""},
+		"a policy":                 {"shop", "policy=large max-memory=100Gi", "mode.cpu=enforce max.memory=100Gi", "applied applied", ""},
+		"back to the central one":  {"shop", "namespace.policy=large policy=default", "max.memory=64Gi", "applied overridden", ""},
+		"min above a further max":  {"shop", "namespace.max-cpu=2 workload.min-cpu=4", "min.cpu=4 max.cpu=16", "applied overridden", ""},
+		"max below a further min":  {"shop", "namespace.min-cpu=4 workload.max-cpu=2", "min.cpu=100m max.cpu=2", "applied overridden", ""},
+		"a high minimum":           {"shop", "min-memory=1Ti min-cpu=20", "min.memory=32Gi min.cpu=16", "cut cut", "min.memory is 32Gi"},
+		"a wider range":            {"shop", "min-cpu=1m max-cpu=99", "min.cpu=100m max.cpu=16", "cut cut", ""},
+		"below a planned minimum":  {"office", "max-cpu=2", "max.cpu=4", "cut", ""},
+		"too much disruption":      {"shop", "disruption=restart", "disruption=rolling", "cut", ""},
+		"too bold a mode":          {"bank", "mode=enforce", "mode.memory=up-only", "cut", ""},
+		"a policy adds no rights":  {"bank", "policy=large min-cpu=2", "mode.cpu=up-only min.cpu=100m", "cut ignored", "only policy or mode"},
+		"no rights":                {"closed", "mode=enforce min=x", "mode.cpu=observe-only", "ignored ignored", "teams.may_set"},
+		"another tenant's policy":  {"shop", "policy=bank", "max.memory=64Gi", "invalid", `cannot choose "bank": write large`},
+		"a profile not on offer":   {"shop", "profile=external", "rule.usage.cpu_percentile=98%", "invalid", ""},
+		"a typo in the value":      {"shop", "workload.mode=up_only namespace.mode=enforce", "mode.cpu=enforce", "invalid applied", "did you mean up-only?"},
+		"a typo in the name":       {"shop", "workload.mim-memory=8Gi", "min.memory=128Mi", "invalid", "did you mean min-memory?"},
+		"no unit":                  {"shop", "min-memory=8", "min.memory=128Mi", "invalid", ""},
+		"crossed bounds":           {"shop", "min-memory=20Gi max-memory=4Gi", "min.memory=128Mi max.memory=64Gi", "invalid invalid", "above the maximum"},
+		"no size is left":          {"machines", "min-memory=20Gi", "min.memory=128Mi", "invalid", "none of the sizes"},
+		"a profile that won't fit": {"machines", "profile=live", "rule.usage.cpu_percentile=98%", "invalid", "fixed sizes"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			service, labels := test.tenant+"/db", teamLabels(test.settings)
+			var values, outcomes, messages []string
+			for _, value := range set.Explain(service, labels) {
+				values = append(values, value.Field+"="+value.Value)
+			}
+			for _, setting := range set.TeamSettings(service, "", labels) {
+				outcomes, messages = append(outcomes, string(setting.Outcome)), append(messages, setting.Message)
+			}
+			assert.Subset(t, values, strings.Fields(test.values))
+			assert.Equal(t, test.outcomes, strings.Join(outcomes, " "), messages)
+			assert.Contains(t, strings.Join(messages, "\n"), test.says)
+			holds := strings.Contains(fmt.Sprint(set.For(service, labels).Remarks), reason.TeamSettingInvalid)
+			assert.Equal(t, strings.Contains(test.outcomes, "invalid"), holds)
+		})
+	}
+}
+
+func TestSidecarGetsItsTeamsModeButNotItsBounds(t *testing.T) {
+	set, labels := parseTeams(t), teamLabels("mode=enforce min-memory=8Gi disruption=none")
+	p := set.ForSidecar("shop/db", "proxy", labels)
+	assert.Equal(t, recommender.ModeEnforce, p.Modes.Memory)
+	assert.Equal(t, recommender.DisruptionNone, p.Disruption)
+	assert.EqualValues(t, 128<<20, p.Min.MemoryBytes)
+	assert.Len(t, set.SidecarTeamSettings("shop/db", "proxy", labels), 2)
+}
+
+func TestUnreadAnnotationsMatterOnlyWhereTeamsMaySetSomething(t *testing.T) {
+	set, labels := parseTeams(t), map[string]string{labelname.AnnotationsMissing: "kube_namespace_annotations"}
+	require.ErrorContains(t, set.UncertainMain("shop/db", "db", labels, false), "--metric-annotations-allowlist")
+	require.Error(t, set.Uncertain("shop/db", "proxy", labels, false))
+	require.NoError(t, set.UncertainMain("closed/db", "db", labels, false))
+	require.NoError(t, policy.Default().UncertainMain("shop/db", "db", labels, false))
+}
+
+func drawAnnotations(t *rapid.T) map[string]string {
+	values := strings.Fields("enforce off up-only restart none large bank live lean 0 1 3 40 10m 1Mi 8Gi 12Gi 100Gi 1Ti x")
+	labels := map[string]string{}
+	for range rapid.IntRange(1, 20).Draw(t, "count") {
+		origin := rapid.SampledFrom([]labelname.Origin{labelname.OnWorkload, labelname.OnPods, labelname.OnNamespace}).Draw(t, "origin")
+		labels[string(origin)+rapid.SampledFrom(labelname.TeamSettings).Draw(t, "name")] = rapid.SampledFrom(values).Draw(t, "value")
+	}
+	return labels
+}
+
+func TestFileWithoutTeamsIgnoresAllAnnotations(t *testing.T) {
+	set, err := policy.Parse("policy.yaml", []byte(`policies: [{name: large, labels: {tidemark.dev/policy: large}, min: {cpu: 8}}]`))
+	require.NoError(t, err)
+	require.Empty(t, set.For("shop/db", teamLabels("policy=large")).Remarks, "the label is the file's own selector")
+	rapid.Check(t, func(t *rapid.T) {
+		p := *set.For("shop/db", drawAnnotations(t))
+		require.Len(t, p.Remarks, 1)
+		require.False(t, reason.IsWait(p.Remarks[0].Code))
+		p.Remarks = nil
+		require.Equal(t, *set.For("shop/db", nil), p)
+	})
+}
+
+func TestNoAnnotationsPassTheBoundsOrReachAnotherService(t *testing.T) {
+	set, untouched := parseTeams(t), parseTeams(t)
+	rapid.Check(t, func(t *rapid.T) {
+		service := rapid.SampledFrom([]string{"shop/db", "bank/db", "machines/db", "office/db"}).Draw(t, "service")
+		requireWithinBounds(t, set, service, drawAnnotations(t))
+		require.Equal(t, untouched.For(service, nil), set.For(service, nil))
+	})
+}
+
+func FuzzTeamSettings(f *testing.F) {
+	f.Add("workload.min-memory", "8Gi\n", "namespace.max-memory", "1e99")
+	f.Add("policy", "large", "Mode", strings.Repeat("é", 1000))
+	set := parseTeams(f)
+	f.Fuzz(func(t *testing.T, name, value, otherName, otherValue string) {
+		requireWithinBounds(t, set, "shop/db", map[string]string{labelname.OwnPrefix + name: value, labelname.OwnPrefix + otherName: otherValue})
+	})
+}
+
+func requireWithinBounds(t require.TestingT, set *policy.Set, service string, labels map[string]string) {
+	p := set.For(service, labels)
+	require.False(t, size.Size{CPUMillis: 100, MemoryBytes: 128 << 20}.Exceeds(p.Min))
+	require.LessOrEqual(t, p.Min.MemoryBytes, min(p.Max.MemoryBytes, 32<<30))
+	require.LessOrEqual(t, p.Min.CPUMillis, p.Max.CPUMillis)
+	require.LessOrEqual(t, p.Max.CPUMillis, int64(16_000))
+	require.LessOrEqual(t, p.Max.MemoryBytes, int64(128<<30))
+	require.NotEqual(t, recommender.DisruptionRestart, p.Disruption)
+	if service == "bank/db" {
+		require.NotContains(t, fmt.Sprint(p.Modes), "enforce")
+	}
+	for _, setting := range set.TeamSettings(service, "", labels) {
+		require.NotEmpty(t, setting.Outcome)
+		require.NotContains(t, setting.Message, "gives way to <nil>")
+		require.Less(t, len(setting.Message), 1000)
+		require.True(t, utf8.ValidString(setting.Name+setting.Value+setting.Message))
+	}
+}

@@ -1,0 +1,104 @@
+package prometheus
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	prommodel "github.com/prometheus/common/model"
+
+	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/labelname"
+)
+
+// This file reads Tidemark's annotations. kube-state-metrics exports those that are in its --metric-annotations-allowlist, and has no
+// series of annotations at all for a resource that is not in that list.
+
+const (
+	podKind       = "Pod"
+	namespaceKind = "Namespace"
+)
+
+func annotationSeries(kind string) string { return "kube_" + strings.ToLower(kind) + "_annotations" }
+
+// annotationsQuery returns a series for each workload, pod and namespace whose annotations are exported. It leaves out those of
+// others, which can be whole manifests.
+func annotationsQuery(scrape scrapeInterval) string {
+	wanted := "annotation_tidemark_dev_memory_setting"
+	for _, name := range labelname.TeamSettings {
+		wanted += ", annotation_tidemark_dev_" + strings.ReplaceAll(name, "-", "_")
+	}
+	var workloads []string
+	for _, kind := range slices.Sorted(maps.Keys(declaringSeries)) {
+		workloads = append(workloads, scrape.current(annotationSeries(kind)))
+	}
+	return fmt.Sprintf("max by ($workload, %[1]s) (%[2]s) or max by ($pod, %[1]s) (%[3]s) or max by (cluster, namespace, %[1]s) (%[4]s)",
+		wanted, strings.Join(workloads, " or "), scrape.current(annotationSeries(podKind)), scrape.current(annotationSeries(namespaceKind)))
+}
+
+// addAnnotations gives workloads and pods what their annotations and those of their namespaces say. What Kubernetes itself has said
+// wins, as it is complete.
+func (f *fleet) addAnnotations(matrix prommodel.Matrix, known []Metadata) {
+	byObject := map[kube.Ref]map[string]string{}
+	for _, series := range matrix {
+		byObject[f.annotatedBy(series.Metric)] = annotationsIn(series.Metric)
+	}
+	if cluster, ok := f.onlyCluster(); ok {
+		for _, m := range known {
+			byObject[kube.Ref{Cluster: cluster, Namespace: m.Namespace, Kind: m.Kind, Name: m.Name}] = m.Annotations
+		}
+	}
+	for _, w := range f.workloads {
+		if annotations, ok := byObject[w.Ref]; ok {
+			w.MemorySetting, w.Team = annotations[labelname.MemorySetting], kube.TeamSettingsIn(annotations)
+		}
+		if annotations, ok := byObject[kube.Ref{Cluster: w.Cluster, Kind: namespaceKind, Name: w.Namespace}]; ok {
+			w.NamespaceTeam = kube.TeamSettingsIn(annotations)
+		}
+		for _, id := range w.pods {
+			if annotations, ok := byObject[kube.Ref{Cluster: w.Cluster, Namespace: w.Namespace, Kind: podKind, Name: id.name}]; ok {
+				facts := &f.pods[id].facts
+				facts.MemorySetting, facts.Team = annotations[labelname.MemorySetting], kube.TeamSettingsIn(annotations)
+			}
+		}
+	}
+}
+
+// annotatedBy returns the object that a series of annotationsQuery describes.
+func (f *fleet) annotatedBy(m prommodel.Metric) kube.Ref {
+	if m["pod"] != "" {
+		return f.ref(m, podKind, "pod")
+	}
+	if workload := f.subjectOf(m); workload.Name != "" {
+		return workload
+	}
+	return kube.Ref{Cluster: f.clusterOf(m), Kind: namespaceKind, Name: string(m["namespace"])}
+}
+
+func annotationsIn(m prommodel.Metric) map[string]string {
+	annotations := map[string]string{}
+	for name, value := range m {
+		if name, ok := strings.CutPrefix(string(name), "annotation_"); ok {
+			annotations[labelname.Restore(name)] = string(value)
+		}
+	}
+	return annotations
+}
+
+// findMissingAnnotations returns a series without which the settings of a workload's team are unknown, or "".
+func (w *workload) findMissingAnnotations() string {
+	_, hasOwnSeries := declaringSeries[w.Kind]
+	switch {
+	case !w.NamespaceTeam.IsKnown:
+		return annotationSeries(namespaceKind)
+	case w.Team.IsKnown:
+		return ""
+	case hasOwnSeries:
+		return annotationSeries(w.Kind)
+	case w.hasLivePods && !w.PodsTeam().IsKnown: // The pods are all that Prometheus knows of a custom resource.
+		return annotationSeries(podKind)
+	default:
+		return ""
+	}
+}

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/recommender/backtest"
 	"github.com/tidemark-project/tidemark/recommender/policy"
 	"github.com/tidemark-project/tidemark/recommender/size"
@@ -142,6 +143,9 @@ func (c *inputChecks) print(notes notes) {
 	unused := map[string]bool{}
 	for _, service := range c.services {
 		for label := range service.Labels {
+			if _, _, isSetting := labelname.CutTeamSetting(label); isSetting && c.policies.HasTeams() {
+				continue
+			}
 			if !slices.Contains(c.policies.LabelNames(), label) {
 				unused[label] = true
 			}

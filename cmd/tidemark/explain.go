@@ -11,6 +11,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/policy"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
@@ -76,6 +77,14 @@ func printExplanation(out io.Writer, response *tidemarkv1.EvaluateResponse) erro
 	if err := printGroups(out, r.GetGroups()); err != nil {
 		return err
 	}
+	var settings []policy.TeamSetting
+	for _, s := range response.GetTeamSettings() {
+		outcome := policy.TeamOutcome(strings.ToLower(enumName(s.GetOutcome(), "TEAM_SETTING_OUTCOME_")))
+		settings = append(settings, policy.TeamSetting{Name: s.GetName(), Origin: s.GetOrigin(), Value: s.GetValue(), Outcome: outcome, Message: s.GetMessage()})
+	}
+	if err := printTeamSettings(out, settings); err != nil {
+		return err
+	}
 	var steps table
 	var others []*tidemarkv1.Step
 	for _, step := range response.GetSteps() {
@@ -98,6 +107,23 @@ func printExplanation(out io.Writer, response *tidemarkv1.EvaluateResponse) erro
 		}
 	}
 	return printFloors(out, response.GetFloors())
+}
+
+// printTeamSettings lists what a team has set, and why any of it does not apply as it was written.
+func printTeamSettings(out io.Writer, settings []policy.TeamSetting) error {
+	if len(settings) == 0 {
+		return nil
+	}
+	var rows table
+	rows.add("  SET BY ITS TEAM", "ON", "VALUE", "OUTCOME")
+	for _, s := range settings {
+		outcome := string(s.Outcome)
+		if s.Message != "" {
+			outcome += ": " + s.Message
+		}
+		rows.add("  "+s.Name, s.Origin, fmt.Sprintf("%.40s", s.Value), outcome)
+	}
+	return rows.flush(out)
 }
 
 // printTemporaryCPU says what a service has without a surge, and what it gets for a start.

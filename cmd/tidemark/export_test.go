@@ -38,6 +38,11 @@ policies:
 // startFleet runs a server with a policy file. Each service has 4 cores and 8Gi, and uses 1 core and 2Gi.
 func startFleet(t *testing.T, policies string) {
 	t.Helper()
+	startFleetWithLabels(t, policies, nil)
+}
+
+func startFleetWithLabels(t *testing.T, policies string, labels map[string]map[string]string) {
+	t.Helper()
 	stack := stacktest.Start(t, server.Config{Policy: writePolicy(t, policies)})
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
 	t.Setenv("TIDEMARK_SERVER", stack.Addr)
@@ -56,6 +61,9 @@ func startFleet(t *testing.T, policies string) {
 		"prod/careful": {kind: "Deployment", container: "main", age: recommender.Window},
 		"lab/young":    {kind: "Deployment", container: "main", age: 12 * time.Hour},
 	} {
+		if labels[name] != nil {
+			s.labels = labels[name]
+		}
 		var slots []recommender.Slot
 		for at := now.Add(-s.age); !at.After(now); at = at.Add(recommender.SlotLength) {
 			slots = append(slots, recommender.Slot{Start: at.Unix(), CPUMillis: 1000, CPUTotalMillis: 1000, CPUReplicas: 1, MemoryBytes: 2 << 30, MemoryReplicas: 1})

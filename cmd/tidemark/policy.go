@@ -3,9 +3,12 @@ package main
 import (
 	"fmt"
 	"io"
+	"maps"
 	"strings"
 
 	"github.com/tidemark-project/tidemark/internal/input/yamlfile"
+	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/policyimport"
 	"github.com/tidemark-project/tidemark/recommender/policy"
 )
@@ -76,7 +79,19 @@ type policyExplainCmd struct {
 	Service   string            `arg:"" placeholder:"TENANT/NAME" help:"The service, or SERVICE:CONTAINER for a sidecar."`
 	Label     map[string]string `placeholder:"NAME=VALUE" help:"Label of the service."`
 	Container string            `env:"-" config:"-" placeholder:"NAME" help:"Name of its main container, by which a policy with include_main selects."`
+
+	Annotation          map[string]string `env:"-" config:"-" placeholder:"NAME=VALUE" help:"Annotation of its workload, such as tidemark.dev/min-memory=8Gi."`
+	NamespaceAnnotation map[string]string `env:"-" config:"-" placeholder:"NAME=VALUE" help:"Annotation of its namespace."`
 	policyFlag
+}
+
+// labels returns the labels that a source would give the service.
+func (c *policyExplainCmd) labels() map[string]string {
+	labels := map[string]string{}
+	maps.Copy(labels, c.Label)
+	kube.TeamSettingsIn(c.Annotation).AddTo(labels, labelname.OnWorkload)
+	kube.TeamSettingsIn(c.NamespaceAnnotation).AddTo(labels, labelname.OnNamespace)
+	return labels
 }
 
 // Run prints a row for each value.
@@ -88,23 +103,29 @@ func (c *policyExplainCmd) Run(stdout io.Writer) error {
 	if set.Hold {
 		fmt.Fprintln(stdout, "No service is changed while the file has hold: true.")
 	}
-	found, values := set.ForMain(c.Service, c.Container, c.Label), set.ExplainMain(c.Service, c.Container, c.Label)
+	labels := c.labels()
+	found, values := set.ForMain(c.Service, c.Container, labels), set.ExplainMain(c.Service, c.Container, labels)
+	settings := set.TeamSettings(c.Service, c.Container, labels)
 	main, container, isSidecar := strings.Cut(c.Service, ":")
 	if isSidecar {
 		printLine(stdout, "This assumes that %s is a sidecar of %s. Any other service of that name has the policy %s.", container, main, found.Name)
-		found, values = set.ForSidecar(main, container, c.Label), set.ExplainSidecar(main, container, c.Label)
+		found, values = set.ForSidecar(main, container, labels), set.ExplainSidecar(main, container, labels)
+		settings = set.SidecarTeamSettings(main, container, labels)
 	}
 	without := ""
-	if len(c.Label) == 0 {
+	if len(labels) == 0 {
 		without = ", without any --label,"
 	}
 	printLine(stdout, "%s%s has the policy %s.", c.Service, without, found.Name)
-	err = set.UncertainMain(main, c.Container, c.Label, false)
+	err = set.UncertainMain(main, c.Container, labels, false)
 	if isSidecar {
-		err = set.Uncertain(main, container, c.Label, false)
+		err = set.Uncertain(main, container, labels, false)
 	}
 	if err != nil {
 		printLine(stdout, "It is not scaled down: %v.", err)
+	}
+	if err := printTeamSettings(stdout, settings); err != nil {
+		return err
 	}
 	fmt.Fprintln(stdout)
 	var rows table

@@ -10,10 +10,7 @@ import (
 	"time"
 
 	"github.com/alecthomas/kong"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/util/validation"
-	"k8s.io/client-go/metadata"
 	"k8s.io/client-go/rest"
 
 	"github.com/tidemark-project/tidemark/clients/monitor"
@@ -119,38 +116,13 @@ func (f *scanFlags) connectThroughCluster(ctx context.Context, source *prometheu
 	if err != nil {
 		return "", err
 	}
-	source.Metadata = listWorkloads(ctx, config, f.Namespace)
+	policies, err := loadPolicies(f.Policy)
+	if err != nil {
+		return "", err
+	}
+	source.Metadata = listMetadata(ctx, config, f.Namespace, policies)
 	source.API, err = prometheus.NewAPIWithTransport(address, transport)
 	return service.String(), err
-}
-
-// listWorkloads returns the labels and annotations of workloads, which kube-state-metrics does not export by default. It leaves out
-// those that the user may not list, for which the source then warns that it has no labels.
-func listWorkloads(ctx context.Context, config *rest.Config, namespaces []string) (all []prometheus.Metadata) {
-	client, err := metadata.NewForConfig(config)
-	if err != nil {
-		return nil
-	}
-	if len(namespaces) == 0 {
-		namespaces = []string{metav1.NamespaceAll}
-	}
-	for kind, resource := range map[string]schema.GroupVersionResource{
-		"Deployment":  {Group: "apps", Version: "v1", Resource: "deployments"},
-		"StatefulSet": {Group: "apps", Version: "v1", Resource: "statefulsets"},
-		"DaemonSet":   {Group: "apps", Version: "v1", Resource: "daemonsets"},
-		"CronJob":     {Group: "batch", Version: "v1", Resource: "cronjobs"},
-	} {
-		for _, namespace := range namespaces {
-			list, err := client.Resource(resource).Namespace(namespace).List(ctx, metav1.ListOptions{})
-			if err != nil {
-				continue
-			}
-			for _, w := range list.Items {
-				all = append(all, prometheus.Metadata{Namespace: w.Namespace, Kind: kind, Name: w.Name, Labels: w.Labels, Annotations: w.Annotations})
-			}
-		}
-	}
-	return all
 }
 
 // namespaceOf returns the namespace of a service's workload, or else its tenant.

@@ -9,9 +9,11 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
+	corev1client "k8s.io/client-go/kubernetes/typed/core/v1"
 
 	"github.com/tidemark-project/tidemark/clients/monitor"
 	"github.com/tidemark-project/tidemark/clients/tidemark"
+	"github.com/tidemark-project/tidemark/internal/relay/teamevents"
 	"github.com/tidemark-project/tidemark/sources/kubernetes"
 )
 
@@ -87,10 +89,19 @@ func (c *sourceKubernetesCmd) run(ctx context.Context, config *kubernetes.Config
 	if err != nil {
 		return err
 	}
+	events, err := corev1client.NewForConfig(config.Cluster)
+	if err != nil {
+		return err
+	}
 	return c.withClient(ctx, func(client *tidemark.Client) error {
 		return c.withMonitor(ctx, identity, monitor.ToServer(client), config.Logger, func(m *monitor.Monitor) error {
 			config.Logger.InfoContext(ctx, "source is running", "source", "kubernetes", "server", c.Server, "cluster", config.Cluster.Host)
 			config.Server, config.Monitor = client, m
+			reporter := &teamevents.Reporter{
+				Server: client, Events: events, Cluster: config.ClusterName, Namespaces: config.Namespaces, Monitor: m, Logger: config.Logger,
+			}
+			stop := reporter.Start(ctx)
+			defer stop()
 			return kubernetes.Run(ctx, *config)
 		})
 	})

@@ -51,6 +51,7 @@ const policies = `policies:
   - {name: evaluating, services: ["lab/*"], mode: observe-only}
   - {name: trial-plan, services: ["trial/*"], max: {cpu: 1}}
   - {name: too-small, services: ["small/*"], max: {memory: 2Gi}}
+  - {name: self-service, services: ["team/*"], teams: {may_set: [min], up_to: {min: {cpu: 2}}}}
   - name: with-groups
     services: ["grouped/*"]
     rule: threshold

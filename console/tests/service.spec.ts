@@ -24,6 +24,18 @@ test("a service's page shows its sizes, the explanation and the policy", async (
   await expect(page.getByText("The recommendation is unchanged")).toBeVisible();
 });
 
+test("it shows what the team has set, and what was cut", async ({ page, server }) => {
+  await server.start();
+  const labels = { "tidemark.dev/workload.min-cpu": "3", "tidemark.dev/min-memory": "<b>lots</b>", "tidemark.dev/namespace.min-replicas": "1" };
+  await addServices(server, { name: "team/db", requests: [4, 8], usage: [1, 2], labels });
+  await page.goto(`${server.url}#/services/team/db`);
+  await expect(card(page, "Set by its team").getByRole("listitem")).toHaveText([
+    /min-cpu: 3\s+Cut.*min.cpu is 2/s,
+    /min-memory: <b>lots<\/b>\s+Invalid/,
+    /min-replicas: 1\s+Applied\s+An annotation of the namespace/,
+  ]);
+});
+
 test("it lists the floors, and marks the one that decides", async ({ page, fleet }) => {
   const floor = (text: string | RegExp) => table(page, "Floors").getByRole("row").filter({ hasText: text });
   await page.goto(`${fleet.url}#/services/lab/warehouse`);

@@ -46,6 +46,7 @@ func (p *Policy) GetServicePolicy(ctx context.Context, request *tidemarkv1.GetSe
 		values = set.ExplainSidecar(main, r.GetWorkload().GetContainer(), r.GetLabels())
 	}
 	response := &tidemarkv1.GetServicePolicyResponse{Name: found.Name, Profile: policy.ProfileOf(found.Rule), Profiles: whatif.Profiles()}
+	response.TeamSettings = teamSettings(set, r)
 	if set.Hold {
 		response.Settings = append(response.Settings, &tidemarkv1.PolicySetting{Name: "hold", Value: "true"})
 	}
@@ -53,4 +54,25 @@ func (p *Policy) GetServicePolicy(ctx context.Context, request *tidemarkv1.GetSe
 		response.Settings = append(response.Settings, &tidemarkv1.PolicySetting{Name: value.Field, Value: value.Value, IsDefault: value.IsBuiltIn()})
 	}
 	return response, nil
+}
+
+var teamOutcomes = map[policy.TeamOutcome]tidemarkv1.TeamSettingOutcome{
+	policy.TeamApplied:    tidemarkv1.TeamSettingOutcome_TEAM_SETTING_OUTCOME_APPLIED,
+	policy.TeamCut:        tidemarkv1.TeamSettingOutcome_TEAM_SETTING_OUTCOME_CUT,
+	policy.TeamOverridden: tidemarkv1.TeamSettingOutcome_TEAM_SETTING_OUTCOME_OVERRIDDEN,
+	policy.TeamIgnored:    tidemarkv1.TeamSettingOutcome_TEAM_SETTING_OUTCOME_IGNORED,
+	policy.TeamInvalid:    tidemarkv1.TeamSettingOutcome_TEAM_SETTING_OUTCOME_INVALID,
+}
+
+// teamSettings returns what the team of a service has set.
+func teamSettings(set *policy.Set, r *tidemarkv1.Recommendation) (all []*tidemarkv1.TeamSetting) {
+	find := set.TeamSettings
+	main, isSidecar := model.MainService(r.GetService(), r.GetWorkload())
+	if isSidecar {
+		find = set.SidecarTeamSettings
+	}
+	for _, s := range find(main, r.GetWorkload().GetContainer(), r.GetLabels()) {
+		all = append(all, &tidemarkv1.TeamSetting{Name: s.Name, Origin: s.Origin, Value: s.Value, Outcome: teamOutcomes[s.Outcome], Message: s.Message})
+	}
+	return all
 }

@@ -149,6 +149,7 @@ func (r *Recommendations) Evaluate(ctx context.Context, request *tidemarkv1.Eval
 		if err != nil {
 			return nil, err
 		}
+		response.TeamSettings = teamSettings(r.Worker.Policies(), response.GetRecommendation())
 		published, _ := r.State.Get(service) // nil if there is none yet
 		if step := agentStep(published); step != nil && proto.Equal(published.GetTarget(), response.GetRecommendation().GetTarget()) {
 			response.Steps = append(response.Steps, step)

@@ -22,6 +22,69 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// TeamSettingOutcome says what has become of a team's setting.
+type TeamSettingOutcome int32
+
+const (
+	TeamSettingOutcome_TEAM_SETTING_OUTCOME_UNSPECIFIED TeamSettingOutcome = 0
+	TeamSettingOutcome_TEAM_SETTING_OUTCOME_APPLIED     TeamSettingOutcome = 1
+	// It applies as far as the central policy allows.
+	TeamSettingOutcome_TEAM_SETTING_OUTCOME_CUT TeamSettingOutcome = 2
+	// Another setting of the team wins.
+	TeamSettingOutcome_TEAM_SETTING_OUTCOME_OVERRIDDEN TeamSettingOutcome = 3
+	// The central policy does not let teams set it.
+	TeamSettingOutcome_TEAM_SETTING_OUTCOME_IGNORED TeamSettingOutcome = 4
+	// It holds scale-downs until it is corrected.
+	TeamSettingOutcome_TEAM_SETTING_OUTCOME_INVALID TeamSettingOutcome = 5
+)
+
+// Enum value maps for TeamSettingOutcome.
+var (
+	TeamSettingOutcome_name = map[int32]string{
+		0: "TEAM_SETTING_OUTCOME_UNSPECIFIED",
+		1: "TEAM_SETTING_OUTCOME_APPLIED",
+		2: "TEAM_SETTING_OUTCOME_CUT",
+		3: "TEAM_SETTING_OUTCOME_OVERRIDDEN",
+		4: "TEAM_SETTING_OUTCOME_IGNORED",
+		5: "TEAM_SETTING_OUTCOME_INVALID",
+	}
+	TeamSettingOutcome_value = map[string]int32{
+		"TEAM_SETTING_OUTCOME_UNSPECIFIED": 0,
+		"TEAM_SETTING_OUTCOME_APPLIED":     1,
+		"TEAM_SETTING_OUTCOME_CUT":         2,
+		"TEAM_SETTING_OUTCOME_OVERRIDDEN":  3,
+		"TEAM_SETTING_OUTCOME_IGNORED":     4,
+		"TEAM_SETTING_OUTCOME_INVALID":     5,
+	}
+)
+
+func (x TeamSettingOutcome) Enum() *TeamSettingOutcome {
+	p := new(TeamSettingOutcome)
+	*p = x
+	return p
+}
+
+func (x TeamSettingOutcome) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (TeamSettingOutcome) Descriptor() protoreflect.EnumDescriptor {
+	return file_tidemark_v1_policy_service_proto_enumTypes[0].Descriptor()
+}
+
+func (TeamSettingOutcome) Type() protoreflect.EnumType {
+	return &file_tidemark_v1_policy_service_proto_enumTypes[0]
+}
+
+func (x TeamSettingOutcome) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use TeamSettingOutcome.Descriptor instead.
+func (TeamSettingOutcome) EnumDescriptor() ([]byte, []int) {
+	return file_tidemark_v1_policy_service_proto_rawDescGZIP(), []int{0}
+}
+
 // GetPolicyRequest asks for the policy file.
 type GetPolicyRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -158,7 +221,9 @@ type GetServicePolicyResponse struct {
 	Profile  string           `protobuf:"bytes,2,opt,name=profile,proto3" json:"profile,omitempty"`
 	Settings []*PolicySetting `protobuf:"bytes,3,rep,name=settings,proto3" json:"settings,omitempty"`
 	// The profiles that Simulate takes.
-	Profiles      []string `protobuf:"bytes,4,rep,name=profiles,proto3" json:"profiles,omitempty"`
+	Profiles []string `protobuf:"bytes,4,rep,name=profiles,proto3" json:"profiles,omitempty"`
+	// What the service's team has set. `settings` has the result.
+	TeamSettings  []*TeamSetting `protobuf:"bytes,5,rep,name=team_settings,json=teamSettings,proto3" json:"team_settings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -217,6 +282,13 @@ func (x *GetServicePolicyResponse) GetSettings() []*PolicySetting {
 func (x *GetServicePolicyResponse) GetProfiles() []string {
 	if x != nil {
 		return x.Profiles
+	}
+	return nil
+}
+
+func (x *GetServicePolicyResponse) GetTeamSettings() []*TeamSetting {
+	if x != nil {
+		return x.TeamSettings
 	}
 	return nil
 }
@@ -285,6 +357,87 @@ func (x *PolicySetting) GetIsDefault() bool {
 	return false
 }
 
+// TeamSetting is an annotation or a label by which a team adapts the policy of its service.
+type TeamSetting struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Such as "tidemark.dev/min-memory".
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// "workload", "pod" or "namespace" for an annotation, or "label".
+	Origin string `protobuf:"bytes,2,opt,name=origin,proto3" json:"origin,omitempty"`
+	// As the team wrote it.
+	Value   string             `protobuf:"bytes,3,opt,name=value,proto3" json:"value,omitempty"`
+	Outcome TeamSettingOutcome `protobuf:"varint,4,opt,name=outcome,proto3,enum=tidemark.v1.TeamSettingOutcome" json:"outcome,omitempty"`
+	// A sentence about the setting. Empty if it is applied.
+	Message       string `protobuf:"bytes,5,opt,name=message,proto3" json:"message,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TeamSetting) Reset() {
+	*x = TeamSetting{}
+	mi := &file_tidemark_v1_policy_service_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TeamSetting) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TeamSetting) ProtoMessage() {}
+
+func (x *TeamSetting) ProtoReflect() protoreflect.Message {
+	mi := &file_tidemark_v1_policy_service_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TeamSetting.ProtoReflect.Descriptor instead.
+func (*TeamSetting) Descriptor() ([]byte, []int) {
+	return file_tidemark_v1_policy_service_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *TeamSetting) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *TeamSetting) GetOrigin() string {
+	if x != nil {
+		return x.Origin
+	}
+	return ""
+}
+
+func (x *TeamSetting) GetValue() string {
+	if x != nil {
+		return x.Value
+	}
+	return ""
+}
+
+func (x *TeamSetting) GetOutcome() TeamSettingOutcome {
+	if x != nil {
+		return x.Outcome
+	}
+	return TeamSettingOutcome_TEAM_SETTING_OUTCOME_UNSPECIFIED
+}
+
+func (x *TeamSetting) GetMessage() string {
+	if x != nil {
+		return x.Message
+	}
+	return ""
+}
+
 var File_tidemark_v1_policy_service_proto protoreflect.FileDescriptor
 
 const file_tidemark_v1_policy_service_proto_rawDesc = "" +
@@ -295,17 +448,31 @@ const file_tidemark_v1_policy_service_proto_rawDesc = "" +
 	"\acontent\x18\x01 \x01(\fR\acontent\"?\n" +
 	"\x17GetServicePolicyRequest\x12$\n" +
 	"\aservice\x18\x01 \x01(\tB\n" +
-	"\xbaH\ar\x05\x10\x01\x18\xfd\x01R\aservice\"\x9c\x01\n" +
+	"\xbaH\ar\x05\x10\x01\x18\xfd\x01R\aservice\"\xdb\x01\n" +
 	"\x18GetServicePolicyResponse\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aprofile\x18\x02 \x01(\tR\aprofile\x126\n" +
 	"\bsettings\x18\x03 \x03(\v2\x1a.tidemark.v1.PolicySettingR\bsettings\x12\x1a\n" +
-	"\bprofiles\x18\x04 \x03(\tR\bprofiles\"X\n" +
+	"\bprofiles\x18\x04 \x03(\tR\bprofiles\x12=\n" +
+	"\rteam_settings\x18\x05 \x03(\v2\x18.tidemark.v1.TeamSettingR\fteamSettings\"X\n" +
 	"\rPolicySetting\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value\x12\x1d\n" +
 	"\n" +
-	"is_default\x18\x03 \x01(\bR\tisDefault2\xc6\x01\n" +
+	"is_default\x18\x03 \x01(\bR\tisDefault\"\xa4\x01\n" +
+	"\vTeamSetting\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
+	"\x06origin\x18\x02 \x01(\tR\x06origin\x12\x14\n" +
+	"\x05value\x18\x03 \x01(\tR\x05value\x129\n" +
+	"\aoutcome\x18\x04 \x01(\x0e2\x1f.tidemark.v1.TeamSettingOutcomeR\aoutcome\x12\x18\n" +
+	"\amessage\x18\x05 \x01(\tR\amessage*\xe3\x01\n" +
+	"\x12TeamSettingOutcome\x12$\n" +
+	" TEAM_SETTING_OUTCOME_UNSPECIFIED\x10\x00\x12 \n" +
+	"\x1cTEAM_SETTING_OUTCOME_APPLIED\x10\x01\x12\x1c\n" +
+	"\x18TEAM_SETTING_OUTCOME_CUT\x10\x02\x12#\n" +
+	"\x1fTEAM_SETTING_OUTCOME_OVERRIDDEN\x10\x03\x12 \n" +
+	"\x1cTEAM_SETTING_OUTCOME_IGNORED\x10\x04\x12 \n" +
+	"\x1cTEAM_SETTING_OUTCOME_INVALID\x10\x052\xc6\x01\n" +
 	"\rPolicyService\x12O\n" +
 	"\tGetPolicy\x12\x1d.tidemark.v1.GetPolicyRequest\x1a\x1e.tidemark.v1.GetPolicyResponse\"\x03\x90\x02\x01\x12d\n" +
 	"\x10GetServicePolicy\x12$.tidemark.v1.GetServicePolicyRequest\x1a%.tidemark.v1.GetServicePolicyResponse\"\x03\x90\x02\x01B\xb5\x01\n" +
@@ -323,25 +490,30 @@ func file_tidemark_v1_policy_service_proto_rawDescGZIP() []byte {
 	return file_tidemark_v1_policy_service_proto_rawDescData
 }
 
-var file_tidemark_v1_policy_service_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
+var file_tidemark_v1_policy_service_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_tidemark_v1_policy_service_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
 var file_tidemark_v1_policy_service_proto_goTypes = []any{
-	(*GetPolicyRequest)(nil),         // 0: tidemark.v1.GetPolicyRequest
-	(*GetPolicyResponse)(nil),        // 1: tidemark.v1.GetPolicyResponse
-	(*GetServicePolicyRequest)(nil),  // 2: tidemark.v1.GetServicePolicyRequest
-	(*GetServicePolicyResponse)(nil), // 3: tidemark.v1.GetServicePolicyResponse
-	(*PolicySetting)(nil),            // 4: tidemark.v1.PolicySetting
+	(TeamSettingOutcome)(0),          // 0: tidemark.v1.TeamSettingOutcome
+	(*GetPolicyRequest)(nil),         // 1: tidemark.v1.GetPolicyRequest
+	(*GetPolicyResponse)(nil),        // 2: tidemark.v1.GetPolicyResponse
+	(*GetServicePolicyRequest)(nil),  // 3: tidemark.v1.GetServicePolicyRequest
+	(*GetServicePolicyResponse)(nil), // 4: tidemark.v1.GetServicePolicyResponse
+	(*PolicySetting)(nil),            // 5: tidemark.v1.PolicySetting
+	(*TeamSetting)(nil),              // 6: tidemark.v1.TeamSetting
 }
 var file_tidemark_v1_policy_service_proto_depIdxs = []int32{
-	4, // 0: tidemark.v1.GetServicePolicyResponse.settings:type_name -> tidemark.v1.PolicySetting
-	0, // 1: tidemark.v1.PolicyService.GetPolicy:input_type -> tidemark.v1.GetPolicyRequest
-	2, // 2: tidemark.v1.PolicyService.GetServicePolicy:input_type -> tidemark.v1.GetServicePolicyRequest
-	1, // 3: tidemark.v1.PolicyService.GetPolicy:output_type -> tidemark.v1.GetPolicyResponse
-	3, // 4: tidemark.v1.PolicyService.GetServicePolicy:output_type -> tidemark.v1.GetServicePolicyResponse
-	3, // [3:5] is the sub-list for method output_type
-	1, // [1:3] is the sub-list for method input_type
-	1, // [1:1] is the sub-list for extension type_name
-	1, // [1:1] is the sub-list for extension extendee
-	0, // [0:1] is the sub-list for field type_name
+	5, // 0: tidemark.v1.GetServicePolicyResponse.settings:type_name -> tidemark.v1.PolicySetting
+	6, // 1: tidemark.v1.GetServicePolicyResponse.team_settings:type_name -> tidemark.v1.TeamSetting
+	0, // 2: tidemark.v1.TeamSetting.outcome:type_name -> tidemark.v1.TeamSettingOutcome
+	1, // 3: tidemark.v1.PolicyService.GetPolicy:input_type -> tidemark.v1.GetPolicyRequest
+	3, // 4: tidemark.v1.PolicyService.GetServicePolicy:input_type -> tidemark.v1.GetServicePolicyRequest
+	2, // 5: tidemark.v1.PolicyService.GetPolicy:output_type -> tidemark.v1.GetPolicyResponse
+	4, // 6: tidemark.v1.PolicyService.GetServicePolicy:output_type -> tidemark.v1.GetServicePolicyResponse
+	5, // [5:7] is the sub-list for method output_type
+	3, // [3:5] is the sub-list for method input_type
+	3, // [3:3] is the sub-list for extension type_name
+	3, // [3:3] is the sub-list for extension extendee
+	0, // [0:3] is the sub-list for field type_name
 }
 
 func init() { file_tidemark_v1_policy_service_proto_init() }
@@ -354,13 +526,14 @@ func file_tidemark_v1_policy_service_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tidemark_v1_policy_service_proto_rawDesc), len(file_tidemark_v1_policy_service_proto_rawDesc)),
-			NumEnums:      0,
-			NumMessages:   5,
+			NumEnums:      1,
+			NumMessages:   6,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
 		GoTypes:           file_tidemark_v1_policy_service_proto_goTypes,
 		DependencyIndexes: file_tidemark_v1_policy_service_proto_depIdxs,
+		EnumInfos:         file_tidemark_v1_policy_service_proto_enumTypes,
 		MessageInfos:      file_tidemark_v1_policy_service_proto_msgTypes,
 	}.Build()
 	File_tidemark_v1_policy_service_proto = out.File

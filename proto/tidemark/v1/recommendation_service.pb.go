@@ -444,7 +444,9 @@ type EvaluateResponse struct {
 	// The floors in force, by resource and the highest first. Only with `preview`.
 	Floors []*Floor `protobuf:"bytes,3,rep,name=floors,proto3" json:"floors,omitempty"`
 	// The holds and pins that are in force or begin later. Only with `preview`.
-	Overrides     []*Override `protobuf:"bytes,4,rep,name=overrides,proto3" json:"overrides,omitempty"`
+	Overrides []*Override `protobuf:"bytes,4,rep,name=overrides,proto3" json:"overrides,omitempty"`
+	// What the service's team has set. Only with `preview`.
+	TeamSettings  []*TeamSetting `protobuf:"bytes,5,rep,name=team_settings,json=teamSettings,proto3" json:"team_settings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -503,6 +505,13 @@ func (x *EvaluateResponse) GetFloors() []*Floor {
 func (x *EvaluateResponse) GetOverrides() []*Override {
 	if x != nil {
 		return x.Overrides
+	}
+	return nil
+}
+
+func (x *EvaluateResponse) GetTeamSettings() []*TeamSetting {
+	if x != nil {
+		return x.TeamSettings
 	}
 	return nil
 }
@@ -1817,7 +1826,7 @@ var File_tidemark_v1_recommendation_service_proto protoreflect.FileDescriptor
 
 const file_tidemark_v1_recommendation_service_proto_rawDesc = "" +
 	"\n" +
-	"(tidemark/v1/recommendation_service.proto\x12\vtidemark.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x17google/rpc/status.proto\x1a\"tidemark/v1/override_service.proto\x1a tidemark/v1/recommendation.proto\"\xc3\x01\n" +
+	"(tidemark/v1/recommendation_service.proto\x12\vtidemark.v1\x1a\x1bbuf/validate/validate.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x17google/rpc/status.proto\x1a\"tidemark/v1/override_service.proto\x1a tidemark/v1/policy_service.proto\x1a tidemark/v1/recommendation.proto\"\xc3\x01\n" +
 	"\x0eEnqueueRequest\x12$\n" +
 	"\aservice\x18\x01 \x01(\tB\n" +
 	"\xbaH\ar\x05\x10\x01\x18\xfd\x01R\aservice\x128\n" +
@@ -1840,12 +1849,13 @@ const file_tidemark_v1_recommendation_service_proto_rawDesc = "" +
 	"\aservice\x18\x01 \x01(\tB\n" +
 	"\xbaH\ar\x05\x10\x01\x18\xfd\x01R\aservice\x128\n" +
 	"\atrigger\x18\x02 \x01(\x0e2\x14.tidemark.v1.TriggerB\b\xbaH\x05\x82\x01\x02\x10\x01R\atrigger\x12\x18\n" +
-	"\apreview\x18\x03 \x01(\bR\apreview\"\xe1\x01\n" +
+	"\apreview\x18\x03 \x01(\bR\apreview\"\xa0\x02\n" +
 	"\x10EvaluateResponse\x12C\n" +
 	"\x0erecommendation\x18\x01 \x01(\v2\x1b.tidemark.v1.RecommendationR\x0erecommendation\x12'\n" +
 	"\x05steps\x18\x02 \x03(\v2\x11.tidemark.v1.StepR\x05steps\x12*\n" +
 	"\x06floors\x18\x03 \x03(\v2\x12.tidemark.v1.FloorR\x06floors\x123\n" +
-	"\toverrides\x18\x04 \x03(\v2\x15.tidemark.v1.OverrideR\toverrides\"@\n" +
+	"\toverrides\x18\x04 \x03(\v2\x15.tidemark.v1.OverrideR\toverrides\x12=\n" +
+	"\rteam_settings\x18\x05 \x03(\v2\x18.tidemark.v1.TeamSettingR\fteamSettings\"@\n" +
 	"\x18GetRecommendationRequest\x12$\n" +
 	"\aservice\x18\x01 \x01(\tB\n" +
 	"\xbaH\ar\x05\x10\x01\x18\xfd\x01R\aservice\"`\n" +
@@ -2013,11 +2023,12 @@ var file_tidemark_v1_recommendation_service_proto_goTypes = []any{
 	(*Step)(nil),                         // 32: tidemark.v1.Step
 	(*Floor)(nil),                        // 33: tidemark.v1.Floor
 	(*Override)(nil),                     // 34: tidemark.v1.Override
-	(RecommendationState)(0),             // 35: tidemark.v1.RecommendationState
-	(*durationpb.Duration)(nil),          // 36: google.protobuf.Duration
-	(*Size)(nil),                         // 37: tidemark.v1.Size
-	(*Limits)(nil),                       // 38: tidemark.v1.Limits
-	(ScalingOutcome)(0),                  // 39: tidemark.v1.ScalingOutcome
+	(*TeamSetting)(nil),                  // 35: tidemark.v1.TeamSetting
+	(RecommendationState)(0),             // 36: tidemark.v1.RecommendationState
+	(*durationpb.Duration)(nil),          // 37: google.protobuf.Duration
+	(*Size)(nil),                         // 38: tidemark.v1.Size
+	(*Limits)(nil),                       // 39: tidemark.v1.Limits
+	(ScalingOutcome)(0),                  // 40: tidemark.v1.ScalingOutcome
 }
 var file_tidemark_v1_recommendation_service_proto_depIdxs = []int32{
 	28, // 0: tidemark.v1.EnqueueRequest.trigger:type_name -> tidemark.v1.Trigger
@@ -2032,63 +2043,64 @@ var file_tidemark_v1_recommendation_service_proto_depIdxs = []int32{
 	32, // 9: tidemark.v1.EvaluateResponse.steps:type_name -> tidemark.v1.Step
 	33, // 10: tidemark.v1.EvaluateResponse.floors:type_name -> tidemark.v1.Floor
 	34, // 11: tidemark.v1.EvaluateResponse.overrides:type_name -> tidemark.v1.Override
-	31, // 12: tidemark.v1.GetRecommendationResponse.recommendation:type_name -> tidemark.v1.Recommendation
-	35, // 13: tidemark.v1.Filter.states:type_name -> tidemark.v1.RecommendationState
-	10, // 14: tidemark.v1.ListRecommendationsRequest.filter:type_name -> tidemark.v1.Filter
-	31, // 15: tidemark.v1.ListRecommendationsResponse.recommendations:type_name -> tidemark.v1.Recommendation
-	10, // 16: tidemark.v1.WatchRecommendationsRequest.filter:type_name -> tidemark.v1.Filter
-	31, // 17: tidemark.v1.WatchRecommendationsResponse.recommendation:type_name -> tidemark.v1.Recommendation
-	15, // 18: tidemark.v1.WatchRecommendationsResponse.snapshot_begin:type_name -> tidemark.v1.SnapshotBegin
-	16, // 19: tidemark.v1.WatchRecommendationsResponse.synced:type_name -> tidemark.v1.Synced
-	10, // 20: tidemark.v1.GetSavingsRequest.filter:type_name -> tidemark.v1.Filter
-	36, // 21: tidemark.v1.GetSavingsRequest.period:type_name -> google.protobuf.Duration
-	19, // 22: tidemark.v1.GetSavingsResponse.services:type_name -> tidemark.v1.ServiceSavings
-	20, // 23: tidemark.v1.GetSavingsResponse.total:type_name -> tidemark.v1.TotalSavings
-	36, // 24: tidemark.v1.GetSavingsResponse.past_period:type_name -> google.protobuf.Duration
-	37, // 25: tidemark.v1.ServiceSavings.current:type_name -> tidemark.v1.Size
-	37, // 26: tidemark.v1.ServiceSavings.peak:type_name -> tidemark.v1.Size
-	37, // 27: tidemark.v1.ServiceSavings.recommended:type_name -> tidemark.v1.Size
-	21, // 28: tidemark.v1.ServiceSavings.past:type_name -> tidemark.v1.PastSavings
-	38, // 29: tidemark.v1.ServiceSavings.current_limits:type_name -> tidemark.v1.Limits
-	38, // 30: tidemark.v1.ServiceSavings.recommended_limits:type_name -> tidemark.v1.Limits
-	37, // 31: tidemark.v1.ServiceSavings.provisional:type_name -> tidemark.v1.Size
-	35, // 32: tidemark.v1.ServiceSavings.state:type_name -> tidemark.v1.RecommendationState
-	22, // 33: tidemark.v1.TotalSavings.current:type_name -> tidemark.v1.Resources
-	22, // 34: tidemark.v1.TotalSavings.peak:type_name -> tidemark.v1.Resources
-	22, // 35: tidemark.v1.TotalSavings.recommended:type_name -> tidemark.v1.Resources
-	21, // 36: tidemark.v1.TotalSavings.past:type_name -> tidemark.v1.PastSavings
-	22, // 37: tidemark.v1.TotalSavings.provisional:type_name -> tidemark.v1.Resources
-	22, // 38: tidemark.v1.PastSavings.saved:type_name -> tidemark.v1.Resources
-	22, // 39: tidemark.v1.PastSavings.added:type_name -> tidemark.v1.Resources
-	36, // 40: tidemark.v1.PastSavings.delay:type_name -> google.protobuf.Duration
-	39, // 41: tidemark.v1.ReportScalingRequest.outcome:type_name -> tidemark.v1.ScalingOutcome
-	37, // 42: tidemark.v1.ReportScalingRequest.size:type_name -> tidemark.v1.Size
-	38, // 43: tidemark.v1.ReportScalingRequest.limits:type_name -> tidemark.v1.Limits
-	27, // 44: tidemark.v1.ReportScalingRequest.groups:type_name -> tidemark.v1.ReportScalingRequest.GroupsEntry
-	37, // 45: tidemark.v1.ReportScalingRequest.GroupsEntry.value:type_name -> tidemark.v1.Size
-	1,  // 46: tidemark.v1.RecommendationService.Enqueue:input_type -> tidemark.v1.EnqueueRequest
-	3,  // 47: tidemark.v1.RecommendationService.BatchEnqueue:input_type -> tidemark.v1.BatchEnqueueRequest
-	6,  // 48: tidemark.v1.RecommendationService.Evaluate:input_type -> tidemark.v1.EvaluateRequest
-	8,  // 49: tidemark.v1.RecommendationService.GetRecommendation:input_type -> tidemark.v1.GetRecommendationRequest
-	11, // 50: tidemark.v1.RecommendationService.ListRecommendations:input_type -> tidemark.v1.ListRecommendationsRequest
-	13, // 51: tidemark.v1.RecommendationService.WatchRecommendations:input_type -> tidemark.v1.WatchRecommendationsRequest
-	17, // 52: tidemark.v1.RecommendationService.GetSavings:input_type -> tidemark.v1.GetSavingsRequest
-	23, // 53: tidemark.v1.RecommendationService.ReportScaling:input_type -> tidemark.v1.ReportScalingRequest
-	25, // 54: tidemark.v1.RecommendationService.DeleteService:input_type -> tidemark.v1.DeleteServiceRequest
-	2,  // 55: tidemark.v1.RecommendationService.Enqueue:output_type -> tidemark.v1.EnqueueResponse
-	4,  // 56: tidemark.v1.RecommendationService.BatchEnqueue:output_type -> tidemark.v1.BatchEnqueueResponse
-	7,  // 57: tidemark.v1.RecommendationService.Evaluate:output_type -> tidemark.v1.EvaluateResponse
-	9,  // 58: tidemark.v1.RecommendationService.GetRecommendation:output_type -> tidemark.v1.GetRecommendationResponse
-	12, // 59: tidemark.v1.RecommendationService.ListRecommendations:output_type -> tidemark.v1.ListRecommendationsResponse
-	14, // 60: tidemark.v1.RecommendationService.WatchRecommendations:output_type -> tidemark.v1.WatchRecommendationsResponse
-	18, // 61: tidemark.v1.RecommendationService.GetSavings:output_type -> tidemark.v1.GetSavingsResponse
-	24, // 62: tidemark.v1.RecommendationService.ReportScaling:output_type -> tidemark.v1.ReportScalingResponse
-	26, // 63: tidemark.v1.RecommendationService.DeleteService:output_type -> tidemark.v1.DeleteServiceResponse
-	55, // [55:64] is the sub-list for method output_type
-	46, // [46:55] is the sub-list for method input_type
-	46, // [46:46] is the sub-list for extension type_name
-	46, // [46:46] is the sub-list for extension extendee
-	0,  // [0:46] is the sub-list for field type_name
+	35, // 12: tidemark.v1.EvaluateResponse.team_settings:type_name -> tidemark.v1.TeamSetting
+	31, // 13: tidemark.v1.GetRecommendationResponse.recommendation:type_name -> tidemark.v1.Recommendation
+	36, // 14: tidemark.v1.Filter.states:type_name -> tidemark.v1.RecommendationState
+	10, // 15: tidemark.v1.ListRecommendationsRequest.filter:type_name -> tidemark.v1.Filter
+	31, // 16: tidemark.v1.ListRecommendationsResponse.recommendations:type_name -> tidemark.v1.Recommendation
+	10, // 17: tidemark.v1.WatchRecommendationsRequest.filter:type_name -> tidemark.v1.Filter
+	31, // 18: tidemark.v1.WatchRecommendationsResponse.recommendation:type_name -> tidemark.v1.Recommendation
+	15, // 19: tidemark.v1.WatchRecommendationsResponse.snapshot_begin:type_name -> tidemark.v1.SnapshotBegin
+	16, // 20: tidemark.v1.WatchRecommendationsResponse.synced:type_name -> tidemark.v1.Synced
+	10, // 21: tidemark.v1.GetSavingsRequest.filter:type_name -> tidemark.v1.Filter
+	37, // 22: tidemark.v1.GetSavingsRequest.period:type_name -> google.protobuf.Duration
+	19, // 23: tidemark.v1.GetSavingsResponse.services:type_name -> tidemark.v1.ServiceSavings
+	20, // 24: tidemark.v1.GetSavingsResponse.total:type_name -> tidemark.v1.TotalSavings
+	37, // 25: tidemark.v1.GetSavingsResponse.past_period:type_name -> google.protobuf.Duration
+	38, // 26: tidemark.v1.ServiceSavings.current:type_name -> tidemark.v1.Size
+	38, // 27: tidemark.v1.ServiceSavings.peak:type_name -> tidemark.v1.Size
+	38, // 28: tidemark.v1.ServiceSavings.recommended:type_name -> tidemark.v1.Size
+	21, // 29: tidemark.v1.ServiceSavings.past:type_name -> tidemark.v1.PastSavings
+	39, // 30: tidemark.v1.ServiceSavings.current_limits:type_name -> tidemark.v1.Limits
+	39, // 31: tidemark.v1.ServiceSavings.recommended_limits:type_name -> tidemark.v1.Limits
+	38, // 32: tidemark.v1.ServiceSavings.provisional:type_name -> tidemark.v1.Size
+	36, // 33: tidemark.v1.ServiceSavings.state:type_name -> tidemark.v1.RecommendationState
+	22, // 34: tidemark.v1.TotalSavings.current:type_name -> tidemark.v1.Resources
+	22, // 35: tidemark.v1.TotalSavings.peak:type_name -> tidemark.v1.Resources
+	22, // 36: tidemark.v1.TotalSavings.recommended:type_name -> tidemark.v1.Resources
+	21, // 37: tidemark.v1.TotalSavings.past:type_name -> tidemark.v1.PastSavings
+	22, // 38: tidemark.v1.TotalSavings.provisional:type_name -> tidemark.v1.Resources
+	22, // 39: tidemark.v1.PastSavings.saved:type_name -> tidemark.v1.Resources
+	22, // 40: tidemark.v1.PastSavings.added:type_name -> tidemark.v1.Resources
+	37, // 41: tidemark.v1.PastSavings.delay:type_name -> google.protobuf.Duration
+	40, // 42: tidemark.v1.ReportScalingRequest.outcome:type_name -> tidemark.v1.ScalingOutcome
+	38, // 43: tidemark.v1.ReportScalingRequest.size:type_name -> tidemark.v1.Size
+	39, // 44: tidemark.v1.ReportScalingRequest.limits:type_name -> tidemark.v1.Limits
+	27, // 45: tidemark.v1.ReportScalingRequest.groups:type_name -> tidemark.v1.ReportScalingRequest.GroupsEntry
+	38, // 46: tidemark.v1.ReportScalingRequest.GroupsEntry.value:type_name -> tidemark.v1.Size
+	1,  // 47: tidemark.v1.RecommendationService.Enqueue:input_type -> tidemark.v1.EnqueueRequest
+	3,  // 48: tidemark.v1.RecommendationService.BatchEnqueue:input_type -> tidemark.v1.BatchEnqueueRequest
+	6,  // 49: tidemark.v1.RecommendationService.Evaluate:input_type -> tidemark.v1.EvaluateRequest
+	8,  // 50: tidemark.v1.RecommendationService.GetRecommendation:input_type -> tidemark.v1.GetRecommendationRequest
+	11, // 51: tidemark.v1.RecommendationService.ListRecommendations:input_type -> tidemark.v1.ListRecommendationsRequest
+	13, // 52: tidemark.v1.RecommendationService.WatchRecommendations:input_type -> tidemark.v1.WatchRecommendationsRequest
+	17, // 53: tidemark.v1.RecommendationService.GetSavings:input_type -> tidemark.v1.GetSavingsRequest
+	23, // 54: tidemark.v1.RecommendationService.ReportScaling:input_type -> tidemark.v1.ReportScalingRequest
+	25, // 55: tidemark.v1.RecommendationService.DeleteService:input_type -> tidemark.v1.DeleteServiceRequest
+	2,  // 56: tidemark.v1.RecommendationService.Enqueue:output_type -> tidemark.v1.EnqueueResponse
+	4,  // 57: tidemark.v1.RecommendationService.BatchEnqueue:output_type -> tidemark.v1.BatchEnqueueResponse
+	7,  // 58: tidemark.v1.RecommendationService.Evaluate:output_type -> tidemark.v1.EvaluateResponse
+	9,  // 59: tidemark.v1.RecommendationService.GetRecommendation:output_type -> tidemark.v1.GetRecommendationResponse
+	12, // 60: tidemark.v1.RecommendationService.ListRecommendations:output_type -> tidemark.v1.ListRecommendationsResponse
+	14, // 61: tidemark.v1.RecommendationService.WatchRecommendations:output_type -> tidemark.v1.WatchRecommendationsResponse
+	18, // 62: tidemark.v1.RecommendationService.GetSavings:output_type -> tidemark.v1.GetSavingsResponse
+	24, // 63: tidemark.v1.RecommendationService.ReportScaling:output_type -> tidemark.v1.ReportScalingResponse
+	26, // 64: tidemark.v1.RecommendationService.DeleteService:output_type -> tidemark.v1.DeleteServiceResponse
+	56, // [56:65] is the sub-list for method output_type
+	47, // [47:56] is the sub-list for method input_type
+	47, // [47:47] is the sub-list for extension type_name
+	47, // [47:47] is the sub-list for extension extendee
+	0,  // [0:47] is the sub-list for field type_name
 }
 
 func init() { file_tidemark_v1_recommendation_service_proto_init() }
@@ -2097,6 +2109,7 @@ func file_tidemark_v1_recommendation_service_proto_init() {
 		return
 	}
 	file_tidemark_v1_override_service_proto_init()
+	file_tidemark_v1_policy_service_proto_init()
 	file_tidemark_v1_recommendation_proto_init()
 	file_tidemark_v1_recommendation_service_proto_msgTypes[4].OneofWrappers = []any{
 		(*EnqueueResult_Outcome)(nil),

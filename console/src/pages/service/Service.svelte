@@ -30,6 +30,7 @@
   import { defaultRange, fittingRange, historyFields, parseTime, ranges } from "./range";
   import Sizes from "./Sizes.svelte";
   import Snippet from "./Snippet.svelte";
+  import TeamSettings from "./TeamSettings.svelte";
 
   const { service }: { service: string } = $props();
 
@@ -150,6 +151,9 @@
         </Loaded>
       </Card>
       {#if fresh}<Snippet recommendation={fresh} />{/if}
+      {#if policy.data?.teamSettings.length}
+        <Card title="Set by its team"><TeamSettings settings={policy.data.teamSettings} /></Card>
+      {/if}
       <Card title="Policy"><Loaded query={policy}>{#snippet children(policy)}<Policy {policy} />{/snippet}</Loaded></Card>
       {#if latest && Object.keys(latest.labels).length}
         <Card title="Labels">

@@ -1,0 +1,23 @@
+package main
+
+import (
+	"testing"
+)
+
+func TestExplanationsAndExportsHeedWhatATeamHasSet(t *testing.T) {
+	const file = "defaults: {mode: observe-only, page_cache: ignore, teams: {may_set: [min, mode], up_to: {min: {memory: 6Gi}}}}"
+	startFleetWithLabels(t, file, map[string]map[string]string{
+		"prod/cache":   {"tidemark.dev/workload.min-memory": "7Gi", "tidemark.dev/namespace.min-cpu": "2"},
+		"prod/careful": {"tidemark.dev/workload.min-memory": "7GB\x1b[2J"},
+	})
+	checkOutputs(t, []outputTest{
+		{command: "explain prod/cache", prints: []string{"SET BY ITS TEAM", "cut: the workload's annotation tidemark.dev/min-memory asks for 7Gi", "applied"}},
+		{command: "explain prod/careful", prints: []string{"invalid: ", "TEAM_SETTING_INVALID"}, not: []string{"\x1b"}},
+		{command: "export prod/cache", prints: []string{"memory: 6Gi"}},
+		{command: "export prod/careful", prints: []string{"is left out"}, not: []string{"memory:"}},
+		{
+			command: "policy explain prod/db --annotation tidemark.dev/mode=up-only --namespace-annotation tidemark.dev/mode=enforce --policy " + writePolicy(t, file),
+			prints:  []string{"overridden: the namespace's annotation", "team, workload", "teams.may_set"},
+		},
+	})
+}

@@ -1,0 +1,63 @@
+package teamevents_test
+
+import (
+	"fmt"
+	"log/slog"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/reason"
+	"github.com/tidemark-project/tidemark/internal/relay/teamevents"
+	"github.com/tidemark-project/tidemark/internal/testenv/relaytest"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+func TestMain(m *testing.M) { relaytest.Main(m) }
+
+func TestEachMistakeGetsOneEventOnItsObject(t *testing.T) {
+	l := relaytest.New(t, "StatefulSet")
+	l.SetPolicy("", "mode: observe-only, teams: {may_set: [mode, min], up_to: {min: {memory: 2Gi}}}")
+	l.Advise(relaytest.Service, size.Size{CPUMillis: 500, MemoryBytes: 1 << 30})
+	l.Await(func(t *assert.CollectT, r *tidemarkv1.Recommendation) {
+		assert.True(t, model.HasReason(r, reason.ObserveOnly))
+	})
+	for range 2 { // The source and the agent each have one.
+		reporter := &teamevents.Reporter{Server: l.Stack.Client, Events: l.Client.CoreV1(), Logger: slog.New(slog.DiscardHandler)}
+		t.Cleanup(reporter.Start(t.Context()))
+	}
+	namespace, workload := "/api/v1/namespaces/"+l.Namespace, "/apis/apps/v1/namespaces/"+l.Namespace+"/statefulsets/db"
+	annotate := func(path, name, value string) {
+		l.Patch(path, fmt.Sprintf(`{"metadata": {"annotations": {"tidemark.dev/%s": %q}}}`, name, value))
+	}
+	awaitTarget := func(millis int32, bytes int64) {
+		l.Await(func(t *assert.CollectT, r *tidemarkv1.Recommendation) {
+			assert.Equal(t, millis, r.GetTarget().GetCpuMillis(), "%v", r)
+			assert.Equal(t, bytes, r.GetTarget().GetMemoryBytes())
+		})
+	}
+
+	annotate(namespace, "mode", "enforce")
+	awaitTarget(500, 1<<30)
+	annotate(namespace, "min-cpu", "one")
+	awaitTarget(1000, 1<<30)
+	annotate(workload, "min-memory", "8Gi")
+	annotate(workload, "profile", "lean")
+	awaitTarget(1000, 2<<30)
+
+	l.Eventually(func(c *assert.CollectT) {
+		list, err := l.Client.CoreV1().Events(l.Namespace).List(t.Context(), metav1.ListOptions{FieldSelector: "source=tidemark,type=Warning"})
+		require.NoError(c, err)
+		var events []string
+		for _, event := range list.Items {
+			events = append(events, event.Reason+" "+event.InvolvedObject.Kind)
+		}
+		assert.ElementsMatch(c, []string{"InvalidSetting Namespace", "SettingCut StatefulSet", "SettingIgnored StatefulSet"}, events)
+	})
+	annotate(namespace, "min-cpu", "700m")
+	awaitTarget(700, 2<<30)
+}

@@ -67,6 +67,7 @@ func (s *Server) lead(ctx context.Context) error {
 	group.Go(func() error { s.poll(ctx, clickhouse.SubjectDamage, damageInterval, s.recheckDamage); return nil })
 	group.Go(func() error { every(ctx, alertsInterval, s.recheckAlerts); return nil })
 	group.Go(func() error { every(ctx, groupsInterval, s.replanGroups); return nil })
+	group.Go(func() error { every(ctx, time.Second, s.burst.freeIfOver); return nil })
 	group.Go(func() error { s.followInput(ctx); return nil })
 	group.Go(func() error { wait.Until(s.worker.ReviewBrake, brakeInterval, ctx.Done()); return nil })
 	if s.ingest != nil {

@@ -56,6 +56,7 @@ type Server struct {
 	problems   problems
 	damage     damage
 	replica    replicaHold
+	burst      burst
 
 	externalURL *url.URL     // nil without --external-url
 	consoleURL  atomic.Value // string
@@ -107,7 +108,10 @@ func New(config Config, tables Tables, log *slog.Logger) (*Server, error) {
 	}
 	s.worker.MemoryPeaks, _ = tables.(worker.MemoryPeaks)
 	if tables, ok := tables.(recycler); ok {
-		s.worker.Recycle = tables.Recycle
+		s.worker.Recycle = func(histories map[string]*storage.History) {
+			tables.Recycle(histories)
+			s.burst.noteBatch(len(histories))
+		}
 	}
 	s.calls = &api.Recommendations{
 		Queue: s.queue, State: s.state, Worker: s.worker, History: tables, SaveSizes: tables.SaveSizes, Log: log,

@@ -109,6 +109,9 @@ func (s scrape) addLine(line []byte, now time.Time) error {
 
 // findLabel returns the value of a label, or nil. Escapes stay as they are, since the IDs of containers and pods have none.
 func findLabel(labels []byte, wanted string) []byte {
+	if value := findPlainLabel(labels, wanted); value != nil {
+		return value
+	}
 	for len(labels) > 0 {
 		before, value, rest := cutQuoted(labels)
 		name, isValue := bytes.CutSuffix(trimSeparators(before), []byte("="))
@@ -122,6 +125,20 @@ func findLabel(labels []byte, wanted string) []byte {
 		labels = rest
 	}
 	return nil
+}
+
+// findPlainLabel is the quick way to a label that is written as kubelets do. It returns nil if the text that it finds may be a part of
+// another label's value.
+func findPlainLabel(labels []byte, wanted string) []byte {
+	start := bytes.Index(labels, []byte(","+wanted+`="`))
+	if start < 0 {
+		return nil
+	}
+	if before := labels[:start]; bytes.IndexByte(before, '\\') >= 0 || bytes.Count(before, []byte(`"`))%2 != 0 {
+		return nil
+	}
+	_, value, _ := cutQuoted(labels[start:])
+	return value
 }
 
 // cutQuoted returns the first text in double quotes, and what stands before and after it. All are nil if there is none.

@@ -50,6 +50,8 @@ func Metrics(ctx context.Context, address string) (map[string]float64, error) {
 	if err != nil {
 		return nil, err
 	}
+	// Each compressor that the program keeps in a pool would add 0.8 MB to the heap that is being measured.
+	request.Header.Set("Accept-Encoding", "identity")
 	response, err := http.DefaultClient.Do(request)
 	if err != nil {
 		return nil, err

@@ -26,7 +26,11 @@ test("a service's page shows its sizes, the explanation and the policy", async (
 
 test("it shows what the team has set, and what was cut", async ({ page, server }) => {
   await server.start();
-  const labels = { "tidemark.dev/workload.min-cpu": "3", "tidemark.dev/min-memory": "<b>lots</b>", "tidemark.dev/namespace.min-replicas": "1" };
+  const labels = {
+    "tidemark.dev/workload.min-cpu": "3",
+    "tidemark.dev/min-memory": "<b>lots</b>",
+    "tidemark.dev/namespace.min-replicas": "1",
+  };
   await addServices(server, { name: "team/db", requests: [4, 8], usage: [1, 2], labels });
   await page.goto(`${server.url}#/services/team/db`);
   await expect(card(page, "Set by its team").getByRole("listitem")).toHaveText([

@@ -30,7 +30,7 @@ type facts struct {
 
 // newFacts works on a copy of the history. Each of its steps needs those above it.
 func newFacts(p *Policy, h History) *facts {
-	f := &facts{policy: p.withRoomFor(h.Current), history: &h}
+	f := &facts{policy: p.withRoomForPins(&h).withRoomFor(h.Current), history: &h}
 
 	// First the past is settled, as everything else reads it. Authors need all signals, of which later steps drop some.
 	h.traits = p.Traits()

@@ -52,7 +52,7 @@ func TestEveryGuardIsNeeded(t *testing.T) {
 		code                string
 	}{
 		"killed":         {policy: policy{Rule: fixed(usual)}, happens: func(h history) { kills(h, 8*gib, 1) }, target: has(4, 10, 2)},
-		"doubtfulPolicy": {policy: policy{Remarks: wrongSetting}, happens: func(history) {}, target: usual, code: "TEAM_SETTING_INVALID"},
+		"doubtfulPolicy": {policy: policy{Remarks: teamsTypo}, happens: func(history) {}, target: usual, code: "TEAM_SETTING_INVALID"},
 		"nearLimit": {policy: policy{Rule: fixed(usual)}, target: has(4, 10, 2), happens: func(h history) {
 			guaranteed(h).NearLimit = []recommender.Signal{{Time: noon, MemoryBytes: 8 * gib}}
 		}},

@@ -40,7 +40,7 @@ func (d *draft) fitNeed() {
 			d.because(r, reason.CPUGivenBack, "it gives back temporary CPU that it no longer needs")
 		}
 		if least := allowed.low.Get(r); least > d.Need.Get(r) && d.Recommended.Get(r) >= least {
-			d.listFloor(r, least, Reason{reason.PolicySize, "the policy gives at least " + Amount(r, least)}, time.Time{})
+			d.listFloor(r, least, Reason{reason.PolicySize, d.policy.describeMin(r, least)}, time.Time{})
 		}
 		if step := d.step(r); step != nil {
 			if !d.explained[r] && d.Recommended.Get(r) != d.Current.Get(r) {
@@ -90,11 +90,11 @@ func (d *draft) explainFit(r size.Resource, allowed span) {
 	switch need, fitted := d.Need.Get(r), d.Recommended.Get(r); {
 	case fitted < need:
 		d.State = StateLimited
-		d.because(r, reason.PolicyMaximum, fmt.Sprintf("it needs %s, and the policy allows at most %s", Amount(r, need), Amount(r, fitted)))
-		d.noteFit(r, "the policy allows at most "+Amount(r, fitted))
+		d.because(r, reason.PolicyMaximum, fmt.Sprintf("it needs %s, and %s", Amount(r, need), d.policy.describeMax(r, fitted)))
+		d.noteFit(r, d.policy.describeMax(r, fitted))
 	case fitted == need:
 	case fitted == allowed.low.Get(r):
-		d.noteFit(r, "the policy gives at least "+Amount(r, fitted))
+		d.noteFit(r, d.policy.describeMin(r, fitted))
 	case d.policy.coupled() && r != size.Replicas:
 		d.noteFit(r, "as CPU and memory go together, "+Amount(r, fitted))
 	case Amount(r, fitted) != Amount(r, need):

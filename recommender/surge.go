@@ -209,7 +209,7 @@ func (d *draft) noteShortage() {
 	case !d.ruleSizes(size.CPU):
 		why = "its rule does not size CPU"
 	case d.policy.roundUp(size.CPU, d.history.capacity(size.CPU)+1) > most:
-		why = "the policy allows at most " + Amount(size.CPU, most)
+		why = d.policy.describeMax(size.CPU, most)
 	case d.Current.CPUMillis >= d.surgeCap().RequestMillis || d.history.capacity(size.CPU) >= d.surgeCap().LimitMillis:
 		why = "beyond eight times the size that its owner gave it, its CPU grows only slowly: look for a busy loop, or set a larger size yourself"
 	default: // It is starting, or its raise is about to come.

@@ -110,7 +110,7 @@ func (c *policyExplainCmd) Run(stdout io.Writer) error {
 	if isSidecar {
 		printLine(stdout, "This assumes that %s is a sidecar of %s. Any other service of that name has the policy %s.", container, main, found.Name)
 		found, values = set.ForSidecar(main, container, labels), set.ExplainSidecar(main, container, labels)
-		settings = set.SidecarTeamSettings(main, container, labels)
+		settings = set.SidecarTeamSettings(main, labels)
 	}
 	without := ""
 	if len(labels) == 0 {

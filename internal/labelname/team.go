@@ -57,9 +57,10 @@ func CutTeamSetting(label string) (origin Origin, name string, ok bool) {
 			return origin, name, true
 		}
 	}
-	// Sources and people have other labels with our prefix, so only those count that begin like a setting.
+	// Sources and people have other labels with our prefix, so only those count that begin or end like a setting.
 	lower := strings.ToLower(own)
-	return InLabel, own, slices.ContainsFunc(TeamSettingKinds, func(kind string) bool { return strings.HasPrefix(lower, kind) })
+	resembles := func(kind string) bool { return strings.HasPrefix(lower, kind) || strings.HasSuffix(lower, "-"+kind) }
+	return InLabel, own, slices.ContainsFunc(TeamSettingKinds, resembles) && !slices.Contains(derived, label)
 }
 
 // IsDerived reports whether sources compute a label anew for each container, so that it is none of the workload's own.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/tidemark-project/tidemark/internal/input/yamlfile"
 	"github.com/tidemark-project/tidemark/internal/labelname"
@@ -37,11 +38,15 @@ func (s *Set) adapt(service, container string, labels map[string]string) adaptat
 	a.apply(a.setProfile, "profile")
 	a.apply(a.setMode, "mode")
 	a.apply(a.setDisruption, "disruption")
+	a.policy.Central = new(*a.policy)
 	a.rejectCrossedBounds()
 	a.apply(a.setBound, "min", "max")
 	a.policy.Remarks = teamReasons(a.settings)
 	return a
 }
+
+// onlyLabels are easily taken for annotations.
+var onlyLabels = []string{"hold-until", "stateful", "setting-follows-limit"}
 
 // checkRights sets aside what teams may not set, and what is no setting at all.
 func (a *adaptation) checkRights() {
@@ -50,6 +55,8 @@ func (a *adaptation) checkRights() {
 		switch {
 		case !rules.allowAnything():
 			s.conclude(TeamIgnored, "is ignored, as the policy %s has no teams.may_set", a.central.policy.Name)
+		case slices.Contains(onlyLabels, s.shortName):
+			s.conclude(TeamInvalid, "has no effect: write it as a label of the workload")
 		case !s.isKnown():
 			s.conclude(TeamInvalid, "is unknown: %s", yamlfile.Suggest(s.shortName, labelname.TeamSettings))
 		case !slices.Contains(rules.maySet, s.kind()):
@@ -58,15 +65,15 @@ func (a *adaptation) checkRights() {
 	}
 }
 
-// apply gives the settings of some kinds their turn. A setting that fails changes nothing, and leaves its field to the next origin.
+// apply gives the settings of some kinds their turn. A setting that fails changes nothing.
 func (a *adaptation) apply(set func(*setting) error, kinds ...string) {
 	for _, s := range a.settings {
 		if s.Outcome != "" || !slices.Contains(kinds, s.kind()) {
 			continue
 		}
-		free := slices.DeleteFunc(s.fields(), func(field string) bool { return a.setBy[field] != nil })
+		free := slices.DeleteFunc(s.fields(), func(field string) bool { return a.winnerOver(s, field) != nil })
 		if len(free) == 0 {
-			s.conclude(TeamOverridden, "gives way to %s", a.setBy[s.fields()[0]])
+			s.conclude(TeamOverridden, "gives way to %s", a.winnerOver(s, s.fields()[0]))
 			continue
 		}
 		before := *a.policy
@@ -83,6 +90,37 @@ func (a *adaptation) apply(set func(*setting) error, kinds ...string) {
 	}
 }
 
+// winnerOver returns the setting that keeps another one from giving a field, or nil.
+func (a *adaptation) winnerOver(s *setting, field string) *setting {
+	if winner := a.setBy[field]; winner != nil {
+		return winner
+	}
+	// A workload that names a policy with `disruption: none` has chosen that, whatever its namespace says.
+	if naming := a.setBy["policy"]; naming != nil && naming.rank() < s.rank() {
+		if a.base != a.central && a.set.writes(a.base, field) {
+			return naming
+		}
+	}
+	if s.kind() != "max" {
+		return nil
+	}
+	// The workload's wrong maximum may have been meant to lift that of the namespace, which would now block a rescue.
+	for _, other := range a.settings[:slices.Index(a.settings, s)] {
+		if other.Name == s.Name && other.Outcome == TeamInvalid {
+			return other
+		}
+	}
+	return nil
+}
+
+// writes is like gives, and also takes the field rule, which has a place only for each of its parameters.
+func (s *Set) writes(e *entry, field string) bool {
+	if field != "rule" {
+		return s.gives(e, field)
+	}
+	return slices.ContainsFunc(leaves("rule.", rule{&e.policy.Rule}.parts()), func(f yamlfile.Field) bool { return s.gives(e, f.Name) })
+}
+
 func (a *adaptation) setPolicy(s *setting) error {
 	if s.text() == a.central.policy.Name {
 		return nil // So a workload can leave the policy that its namespace names.
@@ -90,8 +128,12 @@ func (a *adaptation) setPolicy(s *setting) error {
 	if err := checkOffered(s.text(), a.central.teams.policies); err != nil {
 		return err
 	}
-	a.base = a.set.byName[s.text()]
-	*a.policy = a.base.policy
+	named := a.set.byName[s.text()]
+	*a.policy = named.policy
+	if err := a.keepOwnBounds(); err != nil {
+		return err
+	}
+	a.base = named
 	for _, r := range size.Resources {
 		a.setModeOf(r, a.policy.Modes.Of(r), s)
 	}
@@ -103,11 +145,23 @@ func (a *adaptation) setProfile(s *setting) error {
 	if err := checkOffered(s.text(), a.central.teams.profiles); err != nil {
 		return err
 	}
-	a.policy.Rule = Profile(s.text())
+	a.policy.Rule = withMemoryWindow(Profile(s.text()), a.policy.Traits().MemoryWindow)
 	if !fitsTogether(a.policy, checker.checkGroups, checker.checkRule) {
 		return fmt.Errorf("%s does not work with the fixed sizes or the groups of the policy %s: choose another profile", s.text(), a.policy.Name)
 	}
 	return nil
+}
+
+// withMemoryWindow returns a profile that looks for the peak of memory at least so far back. A longer window is there for a rare job,
+// which another profile does not make go away.
+func withMemoryWindow(profile recommender.Rule, length time.Duration) recommender.Rule {
+	_, fields, changed := parameters(profile)
+	for _, field := range fields {
+		if window, ok := field.To.(*memoryWindow); ok && length > recommender.Window {
+			*window = memoryWindow(length)
+		}
+	}
+	return changed()
 }
 
 // checkOffered checks a choice from a list. It does not tell whether the name exists elsewhere, as that may be another tenant's.
@@ -125,7 +179,7 @@ func (a *adaptation) setMode(s *setting) error {
 		return err
 	}
 	for _, r := range size.Resources {
-		if field := fieldOf("mode", r); a.setBy[field] == nil && slices.Contains(s.fields(), field) {
+		if field := fieldOf("mode", r); a.winnerOver(s, field) == nil && slices.Contains(s.fields(), field) {
 			a.setModeOf(r, wanted, s)
 		}
 	}
@@ -171,90 +225,34 @@ func noteCut(s *setting, field, granted string) {
 	s.conclude(TeamCut, "asks for %s, which is beyond the bounds for teams: %s is %s", s.text(), field, granted)
 }
 
-// rejectCrossedBounds finds the objects with a minimum above their maximum. Either may have the typo, so neither applies.
-func (a *adaptation) rejectCrossedBounds() {
-	find := func(origin labelname.Origin, field string) (*setting, int64) {
-		for _, s := range a.settings {
-			if s.origin != origin || s.Outcome != "" {
-				continue
-			}
-			if slices.Contains(s.fields(), field) {
-				_, amount, _ := parseBound(s) // It is 0 after an error, which setBound reports.
-				return s, amount
-			}
-		}
-		return nil, 0
+// restrain keeps the policy of a sidecar from allowing more than the team has chosen. Its restart would be that of the team's pod.
+func (a *adaptation) restrain(sidecar *recommender.Policy) {
+	isChosen := func(field string) bool {
+		return a.setBy[field] != nil || (a.base != a.central && a.set.gives(a.base, field))
 	}
-	for _, origin := range labelname.Origins {
-		for _, r := range size.Resources {
-			minimum, low := find(origin, fieldOf("min", r))
-			maximum, high := find(origin, fieldOf("max", r))
-			if high > 0 && low > high {
-				minimum.reject(fmt.Errorf("%s is above the maximum of %s: change one of them", r.Format(low), r.Format(high)))
-				maximum.reject(fmt.Errorf("%s is below the minimum of %s: change one of them", r.Format(high), r.Format(low)))
-			}
-		}
+	if isChosen("mode.cpu") {
+		sidecar.Modes.CPU = lesser(modesByBoldness, sidecar.Modes.CPU, a.policy.Modes.CPU)
+	}
+	if isChosen("mode.memory") {
+		sidecar.Modes.Memory = lesser(modesByBoldness, sidecar.Modes.Memory, a.policy.Modes.Memory)
+	}
+	if isChosen("disruption") {
+		sidecar.Disruption = lesser(disruptionsByBoldness, sidecar.Disruption, a.policy.Disruption)
 	}
 }
 
-// setBound narrows the range of the policy by a minimum or a maximum.
-func (a *adaptation) setBound(s *setting) error {
-	r, wanted, err := parseBound(s)
-	if err != nil {
-		return err
-	}
-	if wanted == 0 {
-		return nil // So a workload can go back from its namespace's bound to that of the policy.
-	}
-	granted := a.grant(s.kind(), r, wanted)
-	low, high, opposite := granted, a.policy.Max.Get(r), a.setBy[fieldOf("max", r)]
-	if s.kind() == "max" {
-		low, high, opposite = a.policy.Min.Get(r), granted, a.setBy[fieldOf("min", r)]
-	}
-	if high > 0 && low > high {
-		s.conclude(TeamOverridden, "gives way to %s", opposite)
-		return nil
-	}
-	if high != a.policy.Max.Get(r) {
-		a.policy.SoftMax[r] = false
-	}
-	a.policy.Min.Set(r, low)
-	a.policy.Max.Set(r, high)
-	if !fitsTogether(a.policy, checker.checkSizes) {
-		return fmt.Errorf("%s leaves none of the sizes that the policy %s has: widen the range", r.Format(wanted), a.policy.Name)
-	}
-	if granted != wanted {
-		noteCut(s, fieldOf(s.kind(), r), r.Format(granted))
-	}
-	return nil
+func lesser[T comparable](order []T, a, b T) T {
+	return order[min(slices.Index(order, a), slices.Index(order, b))]
 }
 
-// grant returns the amount within the central bounds that is nearest to the minimum or maximum that a team wants.
-func (a *adaptation) grant(kind string, r size.Resource, wanted int64) int64 {
-	base := &a.base.policy
-	granted := min(wanted, cmp.Or(base.Max.Get(r), wanted))
-	if kind == "min" {
-		granted = min(granted, cmp.Or(a.central.teams.highestMin.Get(r), granted))
-	} else {
-		for _, planned := range base.MinHours {
-			granted = max(granted, planned.Size.Get(r))
+// sidecarSettings leaves out the settings that are only for the main container.
+func (a *adaptation) sidecarSettings() (all []*setting) {
+	for _, s := range a.settings {
+		if s.Outcome == TeamInvalid || !slices.Contains([]string{"profile", "min", "max"}, s.kind()) {
+			all = append(all, s)
 		}
 	}
-	return max(granted, base.Min.Get(r))
-}
-
-func parseBound(s *setting) (r size.Resource, amount int64, err error) {
-	switch _, resource, _ := strings.Cut(s.shortName, "-"); resource {
-	case "cpu":
-		amount, err = size.ParseCPU(s.text())
-		return size.CPU, amount, err
-	case "memory":
-		amount, err = size.ParseMemory(s.text())
-		return size.Memory, amount, err
-	default:
-		amount, err = parseCount(s.text())
-		return size.Replicas, amount, err
-	}
+	return all
 }
 
 // fieldOf returns the name of a field such as min.cpu.

@@ -91,7 +91,7 @@ defaults:
     #may_set: [] # any of policy, profile, mode, disruption, min and max
     #policies: [] # those that a team may name; they need no services or labels
     #profiles: [balanced, lean, stable, live, burstable]
-    #up_to: {mode: enforce, disruption: restart, min: {cpu: 0, memory: 0, replicas: 0}} # a min of 0 leaves it to max
+    #up_to: {mode: enforce, disruption: restart, min: {cpu: 0, memory: 0, replicas: 10}} # a min of 0 leaves it to max
 
 # A service gets the first policy that matches it.
 #policies:

@@ -15,7 +15,8 @@ import (
 // program: they come from the first policy that names the container, or else they are built in and the sidecar is only scaled up.
 // A sidecar never changes the number of replicas.
 func (s *Set) ForSidecar(service, container string, labels map[string]string) *recommender.Policy {
-	main, named := s.For(service, labels), s.findSidecar(service, container, labels)
+	adapted := s.adapt(service, "", labels)
+	main, named := adapted.policy, s.findSidecar(service, container, labels)
 	p := builtIn
 	p.Name = main.Name
 	if named != nil {
@@ -26,6 +27,7 @@ func (s *Set) ForSidecar(service, container string, labels map[string]string) *r
 			inherit(&p, main)
 		}
 	}
+	adapted.restrain(&p)
 	if main.Traits().FollowsLoad { // a restart for the sidecar would restart the main container too
 		p.Disruption = recommender.DisruptionNone
 	}
@@ -39,7 +41,7 @@ func (s *Set) ForSidecar(service, container string, labels map[string]string) *r
 			p.ModeMessages[r] = fmt.Sprintf("no policy names this sidecar, so its %s is not scaled down until one has containers: [%.63s]", r, container)
 		}
 	}
-	p.ForSidecar, p.Remarks = true, main.Remarks
+	p.ForSidecar, p.Remarks = true, teamReasons(adapted.sidecarSettings())
 	p.Modes.Replicas, p.Min.Replicas, p.Max.Replicas, p.Groups.Templates = recommender.ModeOff, 0, 0, nil
 	p.ModeMessages[size.Replicas] = "a sidecar has the replicas of its workload"
 	return &p

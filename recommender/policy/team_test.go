@@ -24,7 +24,7 @@ defaults:
   max: {cpu: 16, memory: 64Gi}
   teams:
     may_set: [policy, profile, mode, disruption, min, max]
-    policies: [large]
+    policies: [large, careful]
     up_to: {disruption: rolling, min: {memory: 32Gi}}
 policies:
   - {name: large, mode: enforce, max: {memory: 128Gi}}
@@ -32,6 +32,10 @@ policies:
   - {name: closed, services: closed/*, teams: {may_set: []}}
   - {name: machines, services: machines/*, catalogue: [{cpu: 2, memory: 8Gi}, {cpu: 4, memory: 16Gi}]}
   - {name: office, services: office/*, min_hours: [{from: "08:00", to: "18:00", cpu: 4}]}
+  - {name: careful, disruption: none, rule: stable, min: {memory: 12Gi}}
+  - {name: tight, services: tight/*, max: {memory: 10Gi}, rule: {usage: {memory_window: 35d}}}
+  - {name: ratio, services: ratio/*, memory_per_core: 8Gi}
+  - {name: logs, containers: log, mode: enforce, disruption: restart}
   - {name: proxies, containers: proxy}
 `
 
@@ -54,7 +58,7 @@ func teamLabels(text string) map[string]string {
 func TestTeamAdaptsItsPolicyWithinTheCentralBounds(t *testing.T) {
 	set := parseTeams(t)
 	for name, test := range map[string]struct{ tenant, settings, values, outcomes, says string }{
-		"nothing":                  {"shop", "tier=gold", "mode.cpu=observe-only max.memory=64Gi", "", ""},
+		"nothing":                  {"shop", "tier=gold autoscaler-max=5", "mode.cpu=observe-only max.memory=64Gi", "", ""},
 		"a namespace turns it on":  {"shop", "namespace.mode=enforce", "mode.cpu=enforce mode.memory=enforce", "applied", ""},
 		"outside Kubernetes":       {"shop", "min-memory=8Gi", "min.memory=8Gi", "applied", ""},
 		"the workload wins":        {"shop", "namespace.mode-cpu=enforce workload.mode=off", "mode.cpu=off", "applied overridden", "the workload's"},
@@ -81,6 +85,19 @@ func TestTeamAdaptsItsPolicyWithinTheCentralBounds(t *testing.T) {
 		"crossed bounds":           {"shop", "min-memory=20Gi max-memory=4Gi", "min.memory=128Mi max.memory=64Gi", "invalid invalid", "above the maximum"},
 		"no size is left":          {"machines", "min-memory=20Gi", "min.memory=128Mi", "invalid", "none of the sizes"},
 		"a profile that won't fit": {"machines", "profile=live", "rule.usage.cpu_percentile=98%", "invalid", "fixed sizes"},
+
+		"its policy wins over its namespace": {
+			"shop", "workload.policy=careful namespace.disruption=rolling namespace.mode=enforce namespace.profile=lean",
+			"disruption=none mode.cpu=enforce rule.two_window.small_window=3h", "applied overridden applied overridden", "",
+		},
+		"its own bounds stay":          {"tight", "policy=large min-memory=20Gi", "mode.cpu=enforce min.memory=10Gi max.memory=10Gi", "applied cut", ""},
+		"a policy beyond those":        {"tight", "policy=careful", "disruption=rolling min.memory=128Mi", "invalid", "outside the bounds"},
+		"a monthly peak stays covered": {"tight", "profile=live", "rule.live.memory_window=35d", "applied", ""},
+		"a wrong max blocks no rescue": {"shop", "workload.max-memory=32GB namespace.max-memory=2Gi", "max.memory=64Gi", "invalid overridden", ""},
+		"memory comes with the cores":  {"ratio", "min-cpu=8", "min.cpu=100m", "invalid", "more than teams may reserve"},
+		"thousands of replicas":        {"shop", "min-replicas=5000", "min.replicas=10", "cut", ""},
+		"words in the wrong order":     {"shop", "memory-min=8Gi", "min.memory=128Mi", "invalid", ""},
+		"an annotation for a label":    {"shop", "workload.hold-until=2030-01-01", "min.memory=128Mi", "invalid", "as a label"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			service, labels := test.tenant+"/db", teamLabels(test.settings)
@@ -106,7 +123,12 @@ func TestSidecarGetsItsTeamsModeButNotItsBounds(t *testing.T) {
 	assert.Equal(t, recommender.ModeEnforce, p.Modes.Memory)
 	assert.Equal(t, recommender.DisruptionNone, p.Disruption)
 	assert.EqualValues(t, 128<<20, p.Min.MemoryBytes)
-	assert.Len(t, set.SidecarTeamSettings("shop/db", "proxy", labels), 2)
+	assert.Len(t, set.SidecarTeamSettings("shop/db", labels), 2)
+
+	p = set.ForSidecar("shop/db", "log", teamLabels("mode=off policy=careful min-cpu=99"))
+	assert.Equal(t, recommender.ModeOff, p.Modes.CPU, "the sidecar's own policy does no more than the team allows")
+	assert.Equal(t, recommender.DisruptionNone, p.Disruption)
+	assert.Empty(t, p.Remarks)
 }
 
 func TestUnreadAnnotationsMatterOnlyWhereTeamsMaySetSomething(t *testing.T) {
@@ -118,7 +140,7 @@ func TestUnreadAnnotationsMatterOnlyWhereTeamsMaySetSomething(t *testing.T) {
 }
 
 func drawAnnotations(t *rapid.T) map[string]string {
-	values := strings.Fields("enforce off up-only restart none large bank live lean 0 1 3 40 10m 1Mi 8Gi 12Gi 100Gi 1Ti x")
+	values := strings.Fields("enforce off up-only restart none large careful bank live lean 0 1 3 40 10m 1Mi 8Gi 12Gi 100Gi 1Ti x")
 	labels := map[string]string{}
 	for range rapid.IntRange(1, 20).Draw(t, "count") {
 		origin := rapid.SampledFrom([]labelname.Origin{labelname.OnWorkload, labelname.OnPods, labelname.OnNamespace}).Draw(t, "origin")
@@ -135,7 +157,7 @@ func TestFileWithoutTeamsIgnoresAllAnnotations(t *testing.T) {
 		p := *set.For("shop/db", drawAnnotations(t))
 		require.Len(t, p.Remarks, 1)
 		require.False(t, reason.IsWait(p.Remarks[0].Code))
-		p.Remarks = nil
+		p.Remarks, p.Central = nil, nil
 		require.Equal(t, *set.For("shop/db", nil), p)
 	})
 }
@@ -143,7 +165,7 @@ func TestFileWithoutTeamsIgnoresAllAnnotations(t *testing.T) {
 func TestNoAnnotationsPassTheBoundsOrReachAnotherService(t *testing.T) {
 	set, untouched := parseTeams(t), parseTeams(t)
 	rapid.Check(t, func(t *rapid.T) {
-		service := rapid.SampledFrom([]string{"shop/db", "bank/db", "machines/db", "office/db"}).Draw(t, "service")
+		service := rapid.SampledFrom([]string{"shop/db", "bank/db", "machines/db", "office/db", "tight/db", "ratio/db"}).Draw(t, "service")
 		requireWithinBounds(t, set, service, drawAnnotations(t))
 		require.Equal(t, untouched.For(service, nil), set.For(service, nil))
 	})

@@ -26,6 +26,7 @@ var builtInTeamRules = teamRules{
 	profiles:          []string{"balanced", "lean", "stable", "live", "burstable"},
 	boldestModes:      builtIn.Modes,
 	boldestDisruption: recommender.DisruptionRestart,
+	highestMin:        size.Size{Replicas: 10}, // Most policies have no maximum of replicas that would catch a typo.
 }
 
 // These are in the order of how much they let Tidemark do.

@@ -40,16 +40,11 @@ func (s *Set) TeamSettings(service, container string, labels map[string]string) 
 	return all
 }
 
-// SidecarTeamSettings is like TeamSettings, for the arguments of ForSidecar. It leaves out what is only for the main container.
-func (s *Set) SidecarTeamSettings(service, container string, labels map[string]string) (all []TeamSetting) {
-	named := s.findSidecar(service, container, labels)
-	isInherited := func(field string) bool {
-		return field == "policy" || (inherited[field] != nil && !s.gives(named, field))
-	}
-	for _, setting := range s.adapt(service, "", labels).settings {
-		if setting.Outcome == TeamInvalid || slices.ContainsFunc(setting.fields(), isInherited) {
-			all = append(all, setting.TeamSetting)
-		}
+// SidecarTeamSettings is like TeamSettings, for the sidecars of a service. It leaves out what is only for the main container.
+func (s *Set) SidecarTeamSettings(service string, labels map[string]string) (all []TeamSetting) {
+	main := s.adapt(service, "", labels)
+	for _, setting := range main.sidecarSettings() {
+		all = append(all, setting.TeamSetting)
 	}
 	return all
 }

@@ -66,12 +66,11 @@ var teamOutcomes = map[policy.TeamOutcome]tidemarkv1.TeamSettingOutcome{
 
 // teamSettings returns what the team of a service has set.
 func teamSettings(set *policy.Set, r *tidemarkv1.Recommendation) (all []*tidemarkv1.TeamSetting) {
-	find := set.TeamSettings
-	main, isSidecar := model.MainService(r.GetService(), r.GetWorkload())
-	if isSidecar {
-		find = set.SidecarTeamSettings
+	settings := set.TeamSettings(r.GetService(), r.GetWorkload().GetContainer(), r.GetLabels())
+	if main, isSidecar := model.MainService(r.GetService(), r.GetWorkload()); isSidecar {
+		settings = set.SidecarTeamSettings(main, r.GetLabels())
 	}
-	for _, s := range find(main, r.GetWorkload().GetContainer(), r.GetLabels()) {
+	for _, s := range settings {
 		all = append(all, &tidemarkv1.TeamSetting{Name: s.Name, Origin: s.Origin, Value: s.Value, Outcome: teamOutcomes[s.Outcome], Message: s.Message})
 	}
 	return all

@@ -141,7 +141,7 @@ func (d *Diff) sort() {
 // sameRules reports whether two policies differ in their name at most.
 func sameRules(a, b *recommender.Policy) bool {
 	renamed := *a
-	renamed.Name = b.Name
+	renamed.Name, renamed.Central = b.Name, b.Central
 	return reflect.DeepEqual(&renamed, b)
 }
 

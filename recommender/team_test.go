@@ -10,7 +10,7 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-var wrongSetting = []recommender.Reason{{Code: reason.TeamSettingInvalid, Message: "a typo"}}
+var teamsTypo = []recommender.Reason{{Code: reason.TeamSettingInvalid, Message: "a typo"}}
 
 func TestWrongSettingHoldsScaleDownsButNoRescue(t *testing.T) {
 	c := newDatabase(8192, 1024, 0)
@@ -19,7 +19,7 @@ func TestWrongSettingHoldsScaleDownsButNoRescue(t *testing.T) {
 	require.Less(t, c.decide().Target.MemoryBytes, c.Current.MemoryBytes, "a value that is only cut holds nothing")
 	require.Contains(t, reasons(c.decide()), "it is cut")
 
-	c.policy.Remarks = wrongSetting
+	c.policy.Remarks = teamsTypo
 	d := c.decide()
 	require.False(t, d.Current.Exceeds(d.Target))
 	require.True(t, d.Withheld[size.Memory], "an export leaves it out too")
@@ -33,4 +33,16 @@ func TestWrongSettingHoldsScaleDownsButNoRescue(t *testing.T) {
 	d = c.decide()
 	require.Greater(t, d.Target.MemoryBytes, c.Current.MemoryBytes)
 	require.Equal(t, recommender.DisruptionRolling, d.Disruption, "the replica may move off a full node")
+}
+
+func TestOnlyTheCentralMaximumBoundsAPin(t *testing.T) {
+	c := newDatabase(8192, 1024, 0)
+	c.policy.Max.CPUMillis, c.policy.SoftMax[size.CPU] = 50, false
+	c.policy.Central = &recommender.Policy{Max: size.Size{CPUMillis: 4000}}
+	require.Contains(t, reasons(c.decide()), "its team allows at most")
+
+	for pinned, want := range map[int64]int64{2000: 2000, 8000: 4000} {
+		c.Pins = []recommender.Pin{{Size: size.Size{CPUMillis: pinned}, Start: c.Now}}
+		require.Equal(t, want, c.decide().Target.CPUMillis)
+	}
 }

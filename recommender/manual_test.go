@@ -54,7 +54,7 @@ func manualCases() map[string]manualCase {
 	return map[string]manualCase{
 		"A replica is OOM-killed":         {8 * gib, 0, (*container).kill},
 		"A replica is killed again":       {8 * gib, 0, func(c *container) { killedAt4(c); c.wait(time.Minute); c.kill() }},
-		"A kill has had":                  {8 * gib, 0, killedAt4},
+		"The raise for an OOM kill":       {8 * gib, 0, killedAt4},
 		"A replica refuses":               {8 * gib, 0, (*container).refuse},
 		"Usage is rising":                 {8 * gib, 0, (*container).approachLimit},
 		"A replica [thrashes]":            {8 * gib, 0, signs["thrashing"]},
@@ -109,9 +109,9 @@ func manualCases() map[string]manualCase {
 			c.Original.Size.CPUMillis, c.Original.Limits.CPUMillis = 16_000, 16_000
 			c.signalCPU(recommender.TroubleSaturated, 4000)
 		}},
-		"A slot is throttled at lower": {4000, 0, func(c *container) { throttled(1)(c); c.Pods.Known = true }},
+		"A slot is throttled although": {4000, 0, func(c *container) { throttled(1)(c); c.Pods.Known = true }},
 		"A replica mostly waits":       {4000, 0, short(recommender.TroubleStarved, 4000)},
-		"A replica waits like that":    {4000, 0, func(c *container) { c.signalCPU(recommender.TroubleStarved, 4000); c.Pods.SlowCPUResize = true }},
+		"A replica is starved":         {4000, 0, func(c *container) { c.signalCPU(recommender.TroubleStarved, 4000); c.Pods.SlowCPUResize = true }},
 		"A service has temporary":      {2000, 0, func(c *container) { hadCores(c, 2, time.Hour); c.Changes[1].LastingCPU = cpu(2000, 2000) }},
 		"A limit is throttled for an hour": {4000, 0, func(c *container) {
 			hadCores(c, 0.5, 2*time.Hour)
@@ -156,7 +156,7 @@ func effectOf(floor recommender.Floor, current size.Size) string {
 }
 
 func TestManualHasTheAmountAndDurationOfEveryFloor(t *testing.T) {
-	page, err := os.ReadFile("../docs/concepts/sizing.md")
+	page, err := os.ReadFile("../docs/reference/floors.md")
 	require.NoError(t, err)
 	rows := regexp.MustCompile("(?m)^[|] (.+) [|] `([A-Z_]+)` [|] (.+) [|] (.+) [|] (.+) [|]$").FindAllStringSubmatch(string(page), -1)
 	cases, isDescribed := manualCases(), map[string]bool{}

@@ -60,13 +60,13 @@ func Generated(tb testing.TB, name, content string) {
 	require.Equal(tb, content, Read(tb, name), "%s is out of date: run make docs", name)
 }
 
-// Block is a ```sh block of a page. A ```yaml block that begins with the name of a file as a comment is the command that writes it.
+// Block is a ```sh block of a page. A ```yaml block that begins with the path of a file as a comment is the command that writes it.
 type Block struct {
 	Script string
 	Output string // of the ```text block after it, if there is one
 }
 
-var fileComment = regexp.MustCompile(`^# (\w+\.yaml)\n`)
+var fileComment = regexp.MustCompile(`^# (\w[\w/]*\.yaml)\n`)
 
 // Blocks returns the blocks under a second-level heading, or those of the whole page if the heading is empty.
 func Blocks(tb testing.TB, page, heading string) []Block {
@@ -82,13 +82,21 @@ func Blocks(tb testing.TB, page, heading string) []Block {
 		case language == "sh":
 			blocks = append(blocks, Block{Script: content})
 		case language == "yaml" && fileComment.MatchString(content):
-			blocks = append(blocks, Block{Script: "cat > " + fileComment.FindStringSubmatch(content)[1] + " <<'EOF'\n" + content + "\nEOF"})
+			blocks = append(blocks, writeFile(fileComment.FindStringSubmatch(content)[1], content))
 		case language == "text" && len(blocks) > 0:
 			blocks[len(blocks)-1].Output = content
 		}
 	}
 	require.NotEmpty(tb, blocks, "%s has no commands under %q", page, heading)
 	return blocks
+}
+
+func writeFile(name, content string) Block {
+	script := "cat > " + name + " <<'EOF'\n" + content + "\nEOF"
+	if directory := filepath.Dir(name); directory != "." {
+		script = "mkdir -p " + directory + "\n" + script
+	}
+	return Block{Script: script}
 }
 
 // KeepsRunning reports whether the block is a command that runs until it is stopped, which its comment says.

@@ -75,6 +75,25 @@ func (r *reader) follow(t *testing.T, page string) {
 	}
 }
 
+// followSections is like follow, for the sections with the given headings.
+func (r *reader) followSections(t *testing.T, page string, headings ...string) {
+	t.Helper()
+	for _, heading := range headings {
+		for _, block := range doctest.Blocks(t, page, heading) {
+			r.run(t, block)
+		}
+	}
+}
+
+// inNewRepository returns a reader who works in an empty Git repository.
+func (r *reader) inNewRepository(t *testing.T) *reader {
+	t.Helper()
+	moved := *r
+	moved.Dir = t.TempDir()
+	moved.run(t, doctest.Block{Script: "git init -q"})
+	return &moved
+}
+
 func (r *reader) write(t *testing.T, name, content string) {
 	t.Helper()
 	require.NoError(t, os.WriteFile(filepath.Join(r.Dir, name), []byte(content), 0o600))
@@ -137,25 +156,29 @@ func TestGuides(t *testing.T) {
 	prometheus := prometheustest.Start(t, shop(), prometheustest.Config{History: 9 * 24 * time.Hour}).URL.String()
 	r.replacements = append(r.replacements, "http://localhost:9090", prometheus)
 	r.write(t, "server.yaml", "policies: [{name: careful, services: shop/cart, mode: up-only}]")
-	r.write(t, "vpa.yaml", `
-apiVersion: autoscaling.k8s.io/v1
-kind: VerticalPodAutoscaler
-metadata: {name: orders, namespace: shop}
-spec:
-  targetRef: {apiVersion: apps/v1, kind: StatefulSet, name: orders}
-  updatePolicy: {updateMode: InPlaceOrRecreate}
-  resourcePolicy:
-    containerPolicies: [{containerName: "*", minAllowed: {memory: 1Gi}, maxAllowed: {cpu: 8, memory: 32Gi}}]`)
 	r.run(t, doctest.Block{Script: "tidemark up --policy server.yaml --prometheus-url " + prometheus + " # keeps running"})
 	awaitReady(t, r.httpAddr)
 
-	// The first page waits for all recommendations, and the last two change the fleet.
+	// The first page waits for all recommendations, and the last one adds a service.
 	for _, page := range []string{
-		"guides/collect", "start/first-report", "concepts/sizing", "guides/policies", "guides/databases", "guides/gitops", "guides/vpa",
-		"guides/replicas", "guides/schedules", "guides/console", "operate/troubleshooting", "api/grpc", "api/own-data", "guides/on-call",
+		"guides/collect", "start/first-report", "concepts/sizing", "guides/policies", "guides/databases", "guides/cpu", "guides/vpa",
+		"guides/replicas", "guides/schedules", "guides/console", "operate/troubleshooting", "api/grpc", "api/own-data",
 	} {
 		t.Run(page, func(t *testing.T) { r.follow(t, "docs/"+page+".md") })
 	}
+	t.Run("guides/gitops", func(t *testing.T) {
+		for _, recipe := range []string{"Flux", "Argo CD", "Several environments", "A weekly pull request", "Print patches"} {
+			r.inNewRepository(t).followSections(t, "docs/guides/gitops.md", recipe)
+		}
+	})
+	t.Run("guides/on-call", func(t *testing.T) {
+		const page = "docs/guides/on-call.md"
+		r.followSections(t, page, "Stop all changes")
+		// No agent runs, so the test reports the resize that the guide undoes.
+		r.run(t, doctest.Block{Script: "tidemark get shop/orders-postgres", Output: "4→1200m 16Gi→8.06Gi"})
+		r.run(t, doctest.Block{Script: "tidemark report shop/orders-postgres --outcome APPLIED"})
+		r.followSections(t, page, "See what has changed", "Undo a change", "Take back one bad hour", "Pin a size")
+	})
 	t.Run("README", func(t *testing.T) {
 		blocks := doctest.Blocks(t, "README.md", "")
 		require.Len(t, blocks, 3)

@@ -162,7 +162,7 @@ func TestGuides(t *testing.T) {
 	// The first page waits for all recommendations, and the last one adds a service.
 	for _, page := range []string{
 		"guides/collect", "start/first-report", "concepts/sizing", "guides/policies", "guides/databases", "guides/cpu", "guides/vpa",
-		"guides/replicas", "guides/schedules", "guides/console", "operate/troubleshooting", "api/grpc", "api/own-data",
+		"guides/teams", "guides/replicas", "guides/schedules", "guides/console", "operate/troubleshooting", "api/grpc", "api/own-data",
 	} {
 		t.Run(page, func(t *testing.T) { r.follow(t, "docs/"+page+".md") })
 	}

@@ -121,7 +121,7 @@ func New(config Config) *Agent {
 	a.controller, _ = config.Actuator.(Controller)
 	a.relay, _ = config.Actuator.(Relay)
 	if a.relay != nil {
-		a.relay.Connect(a.recheck)
+		a.relay.Connect(func(service string) { a.Recheck(service, a.relay.Latest) })
 	}
 	if mediator, ok := config.Actuator.(Mediator); ok {
 		mediator.Attach(a)

@@ -19,10 +19,12 @@ type Relay interface {
 	Synced()
 }
 
-func (a *Agent) recheck(service string) {
+// Recheck has a Controller observe a service again, because its answer may have changed. The function returns the recommendation that
+// Observe got last, or nil; no newer one arrives in between. Recheck must not be called from Observe.
+func (a *Agent) Recheck(service string, latest func(service string) *tidemarkv1.Recommendation) {
 	a.updating.Lock()
 	defer a.updating.Unlock()
-	if r := a.relay.Latest(service); r != nil {
+	if r := latest(service); r != nil {
 		a.updateLocked(service, r)
 	}
 }

@@ -2,11 +2,13 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net"
 	"strings"
 
+	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/client-go/dynamic"
 	kubernetesclient "k8s.io/client-go/kubernetes"
@@ -19,21 +21,38 @@ import (
 
 // agentKubernetesCmd resizes workloads.
 type agentKubernetesCmd struct {
-	Workload        string   `default:"{tenant}/{name}" placeholder:"NAMESPACE/NAME" help:"StatefulSet or Deployment of a service, if it is not the one that the source reports. {tenant} and {name} are the parts of the service's name."`
-	Container       string   `placeholder:"NAME" help:"Container to resize in pods that have several and no annotation kubectl.kubernetes.io/default-container, unless the source reports one."`
-	ForceConflicts  bool     `help:"Also change templates and replicas that are managed by something else, such as Helm or an operator."`
-	Operator        []string `placeholder:"NAME|FILE" help:"Resize the pods of an operator through its custom resource: altinity-clickhouse, argo-rollouts, cloudnative-pg, percona-mongodb, strimzi, tidb, zalando-postgres, or a YAML file that describes another kind."`
-	LargestNode     nodeSize `placeholder:"CPU,MEMORY" help:"Allocatable CPU and memory of the largest node that a cluster autoscaler can add, such as 16,60Gi. By default the present nodes count as the largest."`
-	DryRun          bool     `help:"Only log changes, after the API server has validated them."`
-	Kubeconfig      string   `type:"path" placeholder:"FILE" help:"Kubeconfig file. By default the same as kubectl's, or the pod's service account."`
-	Context         string   `placeholder:"NAME" help:"Context in the kubeconfig."`
-	Namespace       []string `placeholder:"NAME" help:"Only workloads in these namespaces. By default those that the recommendations name."`
-	ClusterName     string   `placeholder:"NAME" help:"Name of this cluster, as its source reports it. Services of other clusters are ignored."`
-	AdmissionListen string   `placeholder:"HOST:PORT" help:"Address to listen on for the admission webhook, which gives new pods their size. Off by default."`
-	AdmissionConfig string   `default:"tidemark-agent" placeholder:"NAME" help:"MutatingWebhookConfiguration that calls the webhook. The agent fills in its caBundle."`
-	AdmissionCert   string   `type:"path" and:"admission-tls" placeholder:"FILE" help:"Certificate of the webhook, reloaded when it changes. With it, the agent needs no access to --admission-config."`
-	AdmissionKey    string   `type:"path" and:"admission-tls" placeholder:"FILE" help:"Private key of that certificate."`
+	Workload          string            `default:"{tenant}/{name}" placeholder:"NAMESPACE/NAME" help:"StatefulSet or Deployment of a service, if it is not the one that the source reports. {tenant} and {name} are the parts of the service's name."`
+	Container         string            `placeholder:"NAME" help:"Container to resize in pods that have several and no annotation kubectl.kubernetes.io/default-container, unless the source reports one."`
+	ForceConflicts    bool              `help:"Also change templates and replicas that are managed by something else, such as Helm or an operator."`
+	Operator          []string          `placeholder:"NAME|FILE" help:"Resize the pods of an operator through its custom resource: altinity-clickhouse, argo-rollouts, cloudnative-pg, percona-mongodb, strimzi, tidb, zalando-postgres, or a YAML file that describes another kind."`
+	LargestNode       nodeSize          `placeholder:"CPU,MEMORY" help:"Allocatable CPU and memory of the largest node that a cluster autoscaler can add, such as 16,60Gi. By default the present nodes count as the largest."`
+	DryRun            bool              `help:"Only log changes, after the API server has validated them."`
+	Kubeconfig        string            `type:"path" placeholder:"FILE" help:"Kubeconfig file. By default the same as kubectl's, or the pod's service account."`
+	Context           string            `placeholder:"NAME" help:"Context in the kubeconfig."`
+	Namespace         []string          `placeholder:"NAME" help:"Only workloads in these namespaces. By default those that the recommendations name."`
+	NamespaceSelector namespaceSelector `placeholder:"LABELS" help:"Only workloads in namespaces with matching labels: sizing=tidemark, 'kubernetes.io/metadata.name notin (kube-system)'. A changed label takes effect without a restart. With --namespace, a namespace has to meet both."`
+	ClusterName       string            `placeholder:"NAME" help:"Name of this cluster, as its source reports it. Services of other clusters are ignored."`
+	AdmissionListen   string            `placeholder:"HOST:PORT" help:"Address to listen on for the admission webhook, which gives new pods their size. Off by default."`
+	AdmissionConfig   string            `default:"tidemark-agent" placeholder:"NAME" help:"MutatingWebhookConfiguration that calls the webhook. The agent fills in its caBundle."`
+	AdmissionCert     string            `type:"path" and:"admission-tls" placeholder:"FILE" help:"Certificate of the webhook, reloaded when it changes. With it, the agent needs no access to --admission-config."`
+	AdmissionKey      string            `type:"path" and:"admission-tls" placeholder:"FILE" help:"Private key of that certificate."`
 	agentFlags
+}
+
+// namespaceSelector is the value of --namespace-selector.
+type namespaceSelector struct{ selector labels.Selector }
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (n *namespaceSelector) UnmarshalText(text []byte) error {
+	selector, err := labels.Parse(string(text))
+	if err != nil {
+		return fmt.Errorf("%.80q is not a label selector: write one as for kubectl, such as sizing=tidemark: %w", text, err)
+	}
+	if selector.Empty() { // An unset variable in a script must not select the whole cluster.
+		return errors.New("the selector is empty: write one such as sizing=tidemark, or leave the flag out to allow all namespaces")
+	}
+	n.selector = selector
+	return nil
 }
 
 // nodeSize is the value of --largest-node.
@@ -95,7 +114,7 @@ func (c *agentKubernetesCmd) Run(ctx context.Context, logger *slog.Logger) error
 		return fmt.Errorf("--operator: %w", err)
 	}
 	options := kubernetes.Options{
-		Namespaces: c.Namespace, Cluster: c.ClusterName,
+		Namespaces: c.Namespace, NamespaceSelector: c.NamespaceSelector.selector, Cluster: c.ClusterName,
 		AdmissionConfig: c.AdmissionConfig, AdmissionCert: c.AdmissionCert, AdmissionKey: c.AdmissionKey,
 	}
 	if c.AdmissionListen != "" && !c.DryRun {

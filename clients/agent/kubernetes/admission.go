@@ -223,6 +223,9 @@ func (a *admission) checkCalled(pod *corev1.Pod) {
 	if !a.isRegistered() || a.cachesOf(pod.Namespace) == nil || a.namespace(pod.Namespace).reachesWebhook() || time.Since(pod.CreationTimestamp.Time) > time.Minute {
 		return
 	}
+	if !a.covers(pod.Namespace) {
+		return // It has just stopped matching the selector, and the webhook's too.
+	}
 	if key := a.actuator.Operators.ownerOf(pod); key.kind != "" && (a.mayHaveNotes(key) || a.wantsBoost(key)) {
 		a.options.Monitor.SetWarning(webhookSubject(pod.Namespace), fmt.Errorf("the API server has created the pod %s/%s without calling the admission webhook, "+
 			"so new pods start with the size of their template: check the webhook's namespaceSelector, and that the control plane may reach its port; "+

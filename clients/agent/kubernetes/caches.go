@@ -105,19 +105,21 @@ func (c *caches) serve(ctx context.Context, n *namespace) {
 			return
 		}
 	}
-	enqueueAll := func() {
-		for _, informer := range c.informers {
-			objects, _ := informer.ByIndex(cache.NamespaceIndex, n.name) // It fails only for an unknown index.
-			for _, object := range objects {
-				c.controller.enqueue(c.keyOf(object))
-			}
-		}
-	}
 	n.caches.Store(c)
 	n.setStarted()
-	enqueueAll()
+	c.enqueueAll(n.name)
 	<-ctx.Done()
-	enqueueAll()
+	c.enqueueAll(n.name)
+}
+
+// enqueueAll has every workload of a namespace reconciled.
+func (c *caches) enqueueAll(namespace string) {
+	for _, informer := range c.informers {
+		objects, _ := informer.ByIndex(cache.NamespaceIndex, namespace) // It fails only for an unknown index.
+		for _, object := range objects {
+			c.controller.enqueue(c.keyOf(object))
+		}
+	}
 }
 
 // OnAdd implements cache.ResourceEventHandler.

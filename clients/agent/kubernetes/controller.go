@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/protobuf/proto"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/labels"
 	utilwait "k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/client-go/util/workqueue"
@@ -39,6 +40,9 @@ const (
 type Options struct {
 	// Namespaces are the only ones in which anything is changed. If there are none, those of the recommendations are followed.
 	Namespaces []string
+	// NamespaceSelector further limits changes to the namespaces whose labels match it at the time. It needs the permission to list
+	// and watch namespaces. It may be nil.
+	NamespaceSelector labels.Selector
 	// Cluster is the name that sources give this cluster. If it is set, services of other clusters are ignored.
 	Cluster string
 	// Admission is where the admission webhook is served. There is none if it is nil, or in a dry run.
@@ -67,6 +71,7 @@ type Controller struct {
 	groups          workqueue.TypedDelayingInterface[string] // services that have any
 	cgroups         *plan.Cgroups
 	admission       *admission // nil without a webhook
+	selection       *selection // nil without Options.NamespaceSelector
 	actions         *prometheus.CounterVec
 	nodes           nodeCache
 	room            *room
@@ -123,6 +128,9 @@ func NewController(actuator *Actuator, options Options) *Controller {
 	if options.Admission != nil && !actuator.DryRun {
 		k.admission = &admission{Controller: k}
 	}
+	if options.NamespaceSelector != nil {
+		k.selection = newSelection(k)
+	}
 	for _, name := range options.Namespaces {
 		k.follow(name)
 	}
@@ -139,6 +147,9 @@ func (k *Controller) Run(ctx context.Context, paused func() agent.Pause) error {
 	group.Go(func() error { return k.runNamespaces(ctx) })
 	group.Go(func() error { return k.keepUpGroups(ctx) })
 	group.Go(func() error { return k.room.run(ctx) })
+	if k.selection != nil {
+		group.Go(func() error { return k.selection.run(ctx) })
+	}
 	if k.admission != nil {
 		group.Go(func() error { return k.admission.serve(ctx) })
 		group.Go(func() error { return k.admission.register(ctx) })
@@ -204,6 +215,9 @@ func hasOtherTarget(older, newer *tidemarkv1.Recommendation) bool {
 
 // Observe remembers the latest recommendation of a service, and reports whether it is for this cluster and these namespaces.
 func (k *Controller) Observe(service string, r *tidemarkv1.Recommendation) bool {
+	if k.selection != nil {
+		k.selection.remember(service, r) // This comes first, or a namespace that begins to match just now would miss it.
+	}
 	key := k.actuator.locate(r)
 	isOurs := k.covers(key.namespace) && model.MayApply(r, k.options.Cluster, k.actuator.tenantOf(key.namespace))
 	if !isOurs || model.IsHiddenKind(key.kind) {
@@ -227,7 +241,11 @@ func (k *Controller) Observe(service string, r *tidemarkv1.Recommendation) bool 
 	return true
 }
 
+// covers reports whether the agent may change anything in a namespace.
 func (k *Controller) covers(namespace string) bool {
+	if k.selection.excludes(namespace) {
+		return false
+	}
 	if len(k.options.Namespaces) == 0 {
 		return namespace != ""
 	}
@@ -319,6 +337,9 @@ func (k *Controller) ApplyWithLimits(ctx context.Context, r *tidemarkv1.Recommen
 }
 
 func (k *Controller) apply(ctx context.Context, r *tidemarkv1.Recommendation, state *workloadState) (*tidemarkv1.Size, *tidemarkv1.Limits, error) {
+	if err := k.selection.check(k.actuator.locate(r).namespace); err != nil {
+		return nil, nil, err
+	}
 	if len(r.GetGroups()) > 0 {
 		if latest := k.latest(r.GetService()); plan.IsHeld(latest) || !model.SameGroupTargets(latest, r) {
 			return nil, nil, wait(plan.BlockedInterval, "a newer recommendation holds its groups, or has other targets for them")
@@ -404,7 +425,7 @@ func (s *step) join(others error, text string) error {
 // findServices returns the containers of a workload that have a recommendation, a note or a boost, from the caches.
 func (k *Controller) findServices(ctx context.Context, key workloadKey) (services []plan.Service, err error) {
 	from := k.cachesOf(key.namespace)
-	if !from.watches(key.kind) {
+	if !from.watches(key.kind) || !k.covers(key.namespace) {
 		return nil, nil
 	}
 	w, err := from.getWorkload(ctx, key)

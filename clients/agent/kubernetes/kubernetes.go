@@ -148,6 +148,11 @@ func (s *step) run(ctx context.Context) (plan.Action, error) {
 		if hasRead {
 			continue
 		}
+		if s.controller != nil { // The reads may have taken a while.
+			if err := s.controller.selection.check(s.Workload.Namespace); err != nil {
+				return action, err
+			}
+		}
 		if err := action.Rejection(s.Rejections); err != nil {
 			return action, err
 		}

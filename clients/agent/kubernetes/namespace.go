@@ -168,7 +168,10 @@ func (k *Controller) runNamespaces(ctx context.Context) error {
 				ctx, cancel := context.WithCancel(ctx)
 				n.stop = cancel
 				running.Go(func() { k.runNamespace(ctx, n, cluster, missing) })
-			} else if !slices.Contains(wanted, name) && !n.reachesWebhook() {
+				continue
+			}
+			isWanted := k.selection.includes(name) || slices.Contains(wanted, name)
+			if !isWanted && !n.reachesWebhook() {
 				n.stop()
 				delete(k.namespaces, name)
 			}

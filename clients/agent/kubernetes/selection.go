@@ -1,0 +1,127 @@
+package kubernetes
+
+import (
+	"context"
+	"fmt"
+	"sync"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/client-go/tools/cache"
+
+	"github.com/tidemark-project/tidemark/clients/agent"
+	"github.com/tidemark-project/tidemark/internal/kube/watch"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+)
+
+// selection follows which namespaces match Options.NamespaceSelector. None matches until the API server has listed it, so an agent
+// that may not read namespaces changes nothing.
+//
+// A namespace that stops matching is left as it is, even where its pods have temporary CPU or a boost. Whoever has removed the label
+// expects the changes to stop, and another agent may be in charge of those pods by now.
+type selection struct {
+	controller *Controller
+	matching   sync.Map // its keys are the names of namespaces
+
+	// recommendations has the latest of every service, also in namespaces that do not match. The server sends a recommendation only
+	// once, and a rescue may already be pending when its namespace begins to match.
+	recommendations cache.ThreadSafeStore
+}
+
+func newSelection(k *Controller) *selection {
+	byNamespace := func(r any) ([]string, error) {
+		return []string{k.actuator.locate(r.(*tidemarkv1.Recommendation)).namespace}, nil
+	}
+	return &selection{controller: k, recommendations: cache.NewThreadSafeStore(cache.Indexers{cache.NamespaceIndex: byNamespace}, cache.Indices{})}
+}
+
+// run watches the namespaces until ctx ends.
+func (s *selection) run(ctx context.Context) error {
+	const resource = "namespaces"
+	k := s.controller
+	nameIfMatching := func(object runtime.Object) string {
+		if n := object.(*corev1.Namespace); k.options.NamespaceSelector.Matches(labels.Set(n.Labels)) {
+			return n.Name
+		}
+		return ""
+	}
+	watch.New(watch.Config{
+		Client:  watch.RESTClient(k.actuator.Client.CoreV1().RESTClient(), resource, metav1.NamespaceAll, ""),
+		Example: &corev1.Namespace{}, Strip: watch.KeepValue(nameIfMatching), Handler: watch.OnChange(s.update),
+		Subject: resource, Remedy: "--namespace-selector needs that, so grant it in a ClusterRole, as the chart's agent.clusterWide does",
+		Report: func(err error) { k.options.Monitor.SetProblem(resource, err) }, Logger: k.actuator.Logger,
+	}).Run(ctx)
+	return ctx.Err()
+}
+
+// update takes a change of a namespace. Each argument is the namespace's name if it matches at that time, and else empty.
+func (s *selection) update(before, after string) {
+	if before == after {
+		return
+	}
+	logger := s.controller.actuator.Logger
+	if after == "" {
+		s.matching.Delete(before)
+		s.recheck(before)
+		logger.Info("a namespace no longer matches the selector, so nothing more is changed in it", "namespace", before)
+		return
+	}
+	s.matching.Store(after, nil)
+	s.recheck(after)
+	logger.Info("a namespace matches the selector", "namespace", after)
+}
+
+// recheck has the services and workloads of a namespace taken up or dropped.
+func (s *selection) recheck(namespace string) {
+	k := s.controller
+	if k.covers(namespace) {
+		k.follow(namespace) // Repairs and the end of a boost need no recommendation.
+	}
+	if host := k.room.host.Load(); host != nil {
+		services, _ := s.recommendations.IndexKeys(cache.NamespaceIndex, namespace) // It fails only for an unknown index.
+		for _, service := range services {
+			host.Recheck(service, s.latest)
+		}
+	}
+	if c := k.cachesOf(namespace); c != nil {
+		c.enqueueAll(namespace)
+	}
+}
+
+// remember keeps the latest recommendation of a service, which is nil if the service is gone.
+func (s *selection) remember(service string, r *tidemarkv1.Recommendation) {
+	if r == nil {
+		s.recommendations.Delete(service)
+		return
+	}
+	s.recommendations.Add(service, r)
+}
+
+func (s *selection) latest(service string) *tidemarkv1.Recommendation {
+	item, _ := s.recommendations.Get(service)
+	r, _ := item.(*tidemarkv1.Recommendation)
+	return r
+}
+
+// includes reports whether a namespace matches. A nil selection includes none.
+func (s *selection) includes(namespace string) bool {
+	if s == nil {
+		return false
+	}
+	_, ok := s.matching.Load(namespace)
+	return ok
+}
+
+// excludes reports whether a namespace fails to match. A nil selection excludes none.
+func (s *selection) excludes(namespace string) bool { return s != nil && !s.includes(namespace) }
+
+// check returns an error for a step whose namespace has stopped matching since the step was queued. The server is not told, as the
+// service may be another agent's now.
+func (s *selection) check(namespace string) error {
+	if !s.excludes(namespace) {
+		return nil
+	}
+	return &agent.Error{Err: fmt.Errorf("the namespace %s does not match the agent's selector", namespace), Outcome: deferred, Delegated: true}
+}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/clients/agent"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes"
+	"github.com/tidemark-project/tidemark/internal/relay/teamevents"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
@@ -125,8 +126,19 @@ func (c *agentKubernetesCmd) Run(ctx context.Context, logger *slog.Logger) error
 		defer options.Admission.Close()
 	}
 	kind := strings.TrimSpace("kubernetes " + c.ClusterName)
+	stopReporter := func() {}
+	defer func() { stopReporter() }()
 	return c.run(ctx, kind, logger, func(config *agent.Config) {
 		options.Monitor, config.Groups = config.Monitor, true
-		config.Actuator, config.DryRun, config.Filter.AllContainers = kubernetes.NewController(actuator, options), c.DryRun, true
+		controller := kubernetes.NewController(actuator, options)
+		config.Actuator, config.DryRun, config.Filter.AllContainers = controller, c.DryRun, true
+		if c.DryRun {
+			return
+		}
+		reporter := &teamevents.Reporter{
+			Server: config.Client, Events: client.CoreV1(), Cluster: c.ClusterName, Namespaces: c.Namespace, Covers: controller.Covers,
+			Monitor: config.Monitor, Logger: logger,
+		}
+		stopReporter = reporter.Start(ctx)
 	})
 }

@@ -88,7 +88,7 @@ func (a *admission) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // mutate returns the patch for a new pod, or nil. It gives up on a boost at a deadline, so that the pod still gets its noted size.
 func (a *admission) mutate(ctx context.Context, request *admissionv1.AdmissionRequest, deadline time.Time) ([]byte, error) {
 	_, pause := a.status()
-	if request.Kind.Kind != "Pod" || request.Operation != admissionv1.Create || !a.covers(request.Namespace) || plan.IsStopped(pause) {
+	if request.Kind.Kind != "Pod" || request.Operation != admissionv1.Create || !a.Covers(request.Namespace) || plan.IsStopped(pause) {
 		return nil, nil
 	}
 	var pod corev1.Pod
@@ -223,7 +223,7 @@ func (a *admission) checkCalled(pod *corev1.Pod) {
 	if !a.isRegistered() || a.cachesOf(pod.Namespace) == nil || a.namespace(pod.Namespace).reachesWebhook() || time.Since(pod.CreationTimestamp.Time) > time.Minute {
 		return
 	}
-	if !a.covers(pod.Namespace) {
+	if !a.Covers(pod.Namespace) {
 		return // It has just stopped matching the selector, and the webhook's too.
 	}
 	if key := a.actuator.Operators.ownerOf(pod); key.kind != "" && (a.mayHaveNotes(key) || a.wantsBoost(key)) {

@@ -130,7 +130,7 @@ func (c *caches) OnAdd(object any, isInitial bool) {
 		c.controller.boosted.Delete(c.keyOf(pod))
 	}
 	isBoosted := isPod && len(boostedContainers(pod)) > 0
-	if isBoosted && c.controller.covers(pod.Namespace) {
+	if isBoosted && c.controller.Covers(pod.Namespace) {
 		c.controller.follow(pod.Namespace) // The boost has to end even if no recommendation arrives.
 	}
 	c.OnUpdate(nil, object)

@@ -219,7 +219,7 @@ func (k *Controller) Observe(service string, r *tidemarkv1.Recommendation) bool 
 		k.selection.remember(service, r) // This comes first, or a namespace that begins to match just now would miss it.
 	}
 	key := k.actuator.locate(r)
-	isOurs := k.covers(key.namespace) && model.MayApply(r, k.options.Cluster, k.actuator.tenantOf(key.namespace))
+	isOurs := k.Covers(key.namespace) && model.MayApply(r, k.options.Cluster, k.actuator.tenantOf(key.namespace))
 	if !isOurs || model.IsHiddenKind(key.kind) {
 		if old := k.latest(service); old != nil {
 			k.recommendations.Delete(service)
@@ -241,8 +241,8 @@ func (k *Controller) Observe(service string, r *tidemarkv1.Recommendation) bool 
 	return true
 }
 
-// covers reports whether the agent may change anything in a namespace.
-func (k *Controller) covers(namespace string) bool {
+// Covers reports whether the agent may change anything in a namespace at the moment.
+func (k *Controller) Covers(namespace string) bool {
 	if k.selection.excludes(namespace) {
 		return false
 	}
@@ -425,7 +425,7 @@ func (s *step) join(others error, text string) error {
 // findServices returns the containers of a workload that have a recommendation, a note or a boost, from the caches.
 func (k *Controller) findServices(ctx context.Context, key workloadKey) (services []plan.Service, err error) {
 	from := k.cachesOf(key.namespace)
-	if !from.watches(key.kind) || !k.covers(key.namespace) {
+	if !from.watches(key.kind) || !k.Covers(key.namespace) {
 		return nil, nil
 	}
 	w, err := from.getWorkload(ctx, key)

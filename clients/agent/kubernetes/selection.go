@@ -76,7 +76,7 @@ func (s *selection) update(before, after string) {
 // recheck has the services and workloads of a namespace taken up or dropped.
 func (s *selection) recheck(namespace string) {
 	k := s.controller
-	if k.covers(namespace) {
+	if k.Covers(namespace) {
 		k.follow(namespace) // Repairs and the end of a boost need no recommendation.
 	}
 	if host := k.room.host.Load(); host != nil {

@@ -55,6 +55,8 @@ type Reporter struct {
 	Namespaces []string // by default all
 	Monitor    *monitor.Monitor
 	Logger     *slog.Logger
+	// Covers further limits the namespaces, for an agent that selects them by labels. Its answer may change at any time.
+	Covers func(namespace string) bool
 
 	queue   workqueue.TypedRateLimitingInterface[string]
 	written *cache.Expiring // the names of recent Events, as all services of a namespace ask for the same ones
@@ -126,6 +128,9 @@ func (r *Reporter) report(ctx context.Context, service string) error {
 	latest, err := r.Server.GetRecommendation(ctx, &tidemarkv1.GetRecommendationRequest{Service: service})
 	if err != nil || !r.needsEvents(latest.GetRecommendation()) {
 		return err
+	}
+	if namespace := latest.GetRecommendation().GetWorkload().GetNamespace(); r.Covers != nil && !r.Covers(namespace) {
+		return fmt.Errorf("the namespace %s is not selected", namespace) // It may be at the next attempt.
 	}
 	policy, err := r.Server.GetServicePolicy(ctx, &tidemarkv1.GetServicePolicyRequest{Service: service})
 	if err != nil {

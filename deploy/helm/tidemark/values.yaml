@@ -1,4 +1,5 @@
-# With only the image set, this installs one pod that recommends sizes and changes nothing. docs/start/kubernetes.md has the common setups.
+# With only the image set, this installs one pod that recommends sizes and changes nothing. docs/start/kubernetes.md goes on from there,
+# and docs/operate/chart.md has other setups.
 
 image:
   registry: ""
@@ -18,10 +19,16 @@ commonLabels: {}
 clusterName: ""
 
 # The policy file (docs/guides/policies.md), as YAML or as text: --set-file policy=policy.yaml. Reloaded without a restart.
+# Without one, a release that `helm install` has created without an agent only observes. With an agent from the start, or under Argo CD,
+# the built-in policy applies, which allows scale-downs and restarts: see "Without a policy" in docs/operate/chart.md.
 policy: {}
 #  defaults: {mode: up-only}
 #  policies:
 #    - {name: staging, services: "staging/*", mode: enforce}
+
+# Before an upgrade changes the policy, a hook Job runs `tidemark policy check` on the server's nodes. If that fails, nothing changes.
+policyCheck:
+  enabled: true
 
 # Schedules (docs/guides/schedules.md), as a list or as the text of a file. They replace sources.period. Reloaded without a restart,
 # except when you add the first or remove the last.
@@ -127,8 +134,13 @@ sources:
     limits: {memory: 512Mi}
 
 agent:
-  # Existing namespaces whose workloads the agent resizes. Without any there is no agent. Needs Kubernetes 1.33.
+  # Existing namespaces whose workloads the agent resizes. Without these or clusterWide there is no agent. Needs Kubernetes 1.33.
   namespaces: []
+  # In place of that list, give the agent its rights in the whole cluster (docs/operate/security.md). It then works in every namespace,
+  # present or future, except kube-system, kube-public, kube-node-lease and the release's own.
+  clusterWide: false
+  # With clusterWide, work only in those of them whose labels match. It takes matchLabels and matchExpressions.
+  namespaceSelector: {} # {matchLabels: {sizing: tidemark}}
   # Only log what would change.
   dryRun: false
   # Let the agent read the pods of all namespaces, so that it knows what is free on a node and which pods wait for CPU that it has lent

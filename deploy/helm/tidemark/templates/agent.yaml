@@ -1,10 +1,45 @@
+{{/* Not empty if the release runs the Kubernetes agent. */}}
+{{- define "tidemark.hasAgent" -}}
+{{ if or .Values.agent.namespaces .Values.agent.clusterWide }}true{{ end }}
+{{- end }}
+
+{{/* The agent's namespaces as matchExpressions. The webhook and the agent's flag both come from these, so that they agree. */}}
+{{- define "tidemark.agentNamespaces" -}}
+{{- if .Values.agent.clusterWide -}}
+{{- $selector := .Values.agent.namespaceSelector | default dict -}}
+- {key: kubernetes.io/metadata.name, operator: NotIn, values: [kube-system, kube-public, kube-node-lease, {{ quote .Release.Namespace }}]}
+{{- range $key, $value := $selector.matchLabels }}
+- {key: {{ quote $key }}, operator: In, values: [{{ quote $value }}]}
+{{- end }}
+{{- range $selector.matchExpressions }}
+- {{ toJson . }}
+{{- end }}
+{{- else -}}
+- {key: kubernetes.io/metadata.name, operator: In, values: {{ toJson .Values.agent.namespaces }}}
+{{- end }}
+{{- end }}
+
+{{/* The same in the syntax of kubectl's --selector. */}}
+{{- define "tidemark.agentSelector" -}}
+{{- range $i, $term := include "tidemark.agentNamespaces" . | fromYamlArray }}
+  {{- if $i }},{{ end }}
+  {{- if eq $term.operator "DoesNotExist" }}!{{ end }}
+  {{- $term.key }}
+  {{- with $term.values }} {{ lower $term.operator }} ({{ join "," . }}){{ end }}
+{{- end }}
+{{- end }}
+
 {{- define "tidemark.process.agent" -}}
 {{- with .Values.agent }}
 command: [agent, kubernetes]
 api: true
 flags:
   name: {{ include "tidemark.fullname" $ }}.{{ $.Release.Namespace }}
+  {{- if .clusterWide }}
+  namespace-selector: {{ include "tidemark.agentSelector" $ | quote }}
+  {{- else }}
   namespace: {{ join "," .namespaces | quote }}
+  {{- end }}
   cluster-name: {{ quote $.Values.clusterName }}
   dry-run: {{ .dryRun }}
 {{- end }}
@@ -23,7 +58,7 @@ secrets:
 {{- end }}
 
 {{- $agent := .Values.agent }}
-{{- if $agent.namespaces }}
+{{- if include "tidemark.hasAgent" . }}
 {{- $hasWebhook := and $agent.webhook.enabled (not $agent.dryRun) }}
 {{- $process := list (include "tidemark.process.agent" .) }}
 {{- if $hasWebhook }}
@@ -76,8 +111,7 @@ webhooks:
       service: {name: {{ $name }}, namespace: {{ quote .Release.Namespace }}, port: 443}
       {{- end }}
     namespaceSelector:
-      matchExpressions:
-        - {key: kubernetes.io/metadata.name, operator: In, values: {{ toJson $agent.namespaces }}}
+      matchExpressions: {{- include "tidemark.agentNamespaces" . | nindent 8 }}
     objectSelector:
       matchExpressions:
         - {key: app.kubernetes.io/name, operator: NotIn, values: [tidemark]}

@@ -40,7 +40,7 @@ files:
 {{- end }}
 {{- end }}
 
-{{- if and .Values.agent.namespaces .Values.agent.customOperators }}
+{{- if and (include "tidemark.hasAgent" .) .Values.agent.customOperators }}
 apiVersion: v1
 kind: ConfigMap
 metadata:

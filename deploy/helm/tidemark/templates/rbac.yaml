@@ -3,11 +3,23 @@
 - {apiGroups: [apps], resources: [deployments, replicasets, statefulsets, daemonsets], verbs: [list, watch]}
 - {apiGroups: [batch], resources: [cronjobs, jobs], verbs: [list, watch]}
 - {apiGroups: [autoscaling], resources: [horizontalpodautoscalers], verbs: [list, watch]}
+# Tells a team that one of its annotations is wrong or was cut.
+- {apiGroups: [""], resources: [events], verbs: [create]}
 # Reads the memory settings of databases.
 - {apiGroups: [postgresql.cnpg.io], resources: [clusters], verbs: [list, watch]}
 {{- if .Values.sources.kubernetes.readConfigMaps }}
 - {apiGroups: [""], resources: [configmaps], verbs: [list, watch]}
 {{- end }}
+{{- end }}
+
+{{- define "tidemark.rules.namespaces" -}}
+# Reads the settings that teams write on their namespaces.
+- apiGroups: [""]
+  resources: [namespaces]
+  verbs: [list, watch]
+  {{- with .Values.sources.kubernetes.namespaces }}
+  resourceNames: {{ toJson . }}
+  {{- end }}
 {{- end }}
 
 {{- define "tidemark.rules.kubelets" -}}
@@ -34,6 +46,10 @@
 - {apiGroups: [autoscaling], resources: [horizontalpodautoscalers], verbs: [list]}
 - {apiGroups: [autoscaling.k8s.io], resources: [verticalpodautoscalers], verbs: [list]}
 - {apiGroups: [policy], resources: [poddisruptionbudgets], verbs: [list]}
+{{- if .Values.agent.clusterWide }}
+# Sees which namespaces match its selector.
+- {apiGroups: [""], resources: [namespaces], verbs: [list, watch]}
+{{- end }}
 {{- if has "deployments" .Values.agent.groups }}
 # Keeps groups, which are copies of a Deployment.
 - {apiGroups: [apps], resources: [deployments], verbs: [create, update, delete]}
@@ -67,9 +83,10 @@
 {{- $component := include "tidemark.embedded" . | empty | ternary "source-kubernetes" "server" }}
 {{- include "tidemark.grant" (dict "root" . "component" $component "rules" "source" "namespaces" .Values.sources.kubernetes.namespaces) }}
 {{- include "tidemark.grant" (dict "root" . "component" $component "rules" "kubelets") }}
+{{- include "tidemark.grant" (dict "root" . "component" $component "rules" "namespaces") }}
 {{- end }}
 
-{{- if .Values.agent.namespaces }}
+{{- if include "tidemark.hasAgent" . }}
 {{- include "tidemark.grant" (dict "root" . "component" "agent" "rules" "agent" "namespaces" .Values.agent.namespaces) }}
 {{- include "tidemark.grant" (dict "root" . "component" "agent" "rules" "nodes") }}
 {{- end }}

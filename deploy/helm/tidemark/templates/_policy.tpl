@@ -1,0 +1,77 @@
+{{/* The text of the policy file. */}}
+{{- define "tidemark.policy" -}}
+{{- if not .Values.policy }}
+  {{- include "tidemark.observesByDefault" . | empty | ternary "defaults: {}" "defaults: {mode: observe-only}" }}
+{{- else if kindIs "string" .Values.policy }}
+  {{- .Values.policy }}
+{{- else }}
+  {{- /* Helm reads the mode `off` as false. */}}
+  {{- regexReplaceAll "(?m)^([ -]*(mode|cpu|memory|replicas)): false$" (toYaml .Values.policy) "${1}: off" }}
+{{- end }}
+{{- end }}
+
+{{/* The policy's `defaults` as YAML. */}}
+{{- define "tidemark.policyDefaults" -}}
+{{ (include "tidemark.policy" . | fromYaml).defaults | default dict | toYaml }}
+{{- end }}
+
+{{/* The text of the policy file that is in the cluster. It is empty under `helm template`. */}}
+{{- define "tidemark.livePolicy" -}}
+{{ lookup "v1" "ConfigMap" .Release.Namespace (include "tidemark.fullname" .) | dig "data" "policy.yaml" "" }}
+{{- end }}
+
+{{/*
+Not empty if the release only observes while it has no policy.
+
+Up to 0.4.0, no policy meant the built-in one, which enforces. An agent outside the chart may rely on that, and the values need not show
+it. So a release observes only if it is certainly new, and its ConfigMap remembers that for the upgrades. `helm template` calls
+everything an install, but there a lookup returns nothing, where a cluster returns at least an empty list.
+
+Values that bring an agent, or tokens that one may hold already, keep their meaning when they are installed again, as in a rebuilt cluster.
+*/}}
+{{- define "tidemark.observesByDefault" -}}
+{{- $live := lookup "v1" "ConfigMap" .Release.Namespace (include "tidemark.fullname" .) }}
+{{- $hasAgent := or .Values.agent.namespaces .Values.vpa.enabled .Values.keda.enabled }}
+{{- $hasTokens := or .Values.auth.existingSecret .Values.auth.extraTokens }}
+{{- if or .Values.agent.clusterWide (dig "metadata" "annotations" "tidemark.dev/default-mode" "" $live) -}}
+true
+{{- else if and .Release.IsInstall (not (or $hasAgent $hasTokens)) }}
+  {{- if lookup "v1" "ConfigMap" .Release.Namespace "" }}true{{ end }}
+{{- end }}
+{{- end }}
+
+{{/*
+Fails unless a value fits a schema of files/policy.schema.json. Takes (list DEFINITIONS SCHEMA PATH VALUE).
+Helm checks a policy that is given as YAML against the same definitions, but to Helm one from --set-file is only a string.
+*/}}
+{{- define "tidemark.checkSchema" -}}
+{{- $definitions := index . 0 }}
+{{- $schema := index . 1 }}
+{{- $path := index . 2 }}
+{{- $value := index . 3 }}
+{{- with get $schema "$ref" }}{{ $schema = get $definitions (base .) }}{{ end }}
+{{- $types := dict "map" "object" "slice" "array" "string" "string" "bool" "boolean" "invalid" "null" }}
+{{- $type := get $types (kindOf $value) | default "number" }}
+{{- $fits := has $type $schema.type }}
+{{- if and (eq $type "string") $schema.pattern }}
+  {{- $fits = regexMatch $schema.pattern $value }}
+{{- else if and (eq $type "boolean") $schema.not }}
+  {{- $fits = ne $value $schema.not.const }}
+{{- end }}
+{{- if not $fits }}
+  {{- fail (printf "%s cannot be %s: write %s" $path (toJson $value) ($schema.description | default "a map of fields")) }}
+{{- end }}
+{{- if eq $type "array" }}
+  {{- range $i, $item := $value }}
+    {{- include "tidemark.checkSchema" (list $definitions $schema.items (printf "%s[%d]" $path $i) $item) }}
+  {{- end }}
+{{- else if and (eq $type "object") $schema.properties }}
+  {{- range $key, $field := $value }}
+    {{- if hasKey $schema.properties $key }}
+      {{- include "tidemark.checkSchema" (list $definitions (get $schema.properties $key) (printf "%s.%s" $path $key) $field) }}
+    {{- else if not (and $schema.patternProperties (hasPrefix "x-" $key)) }}
+      {{- fail (printf "%s has the unknown field %s: write one of %s" $path $key (keys $schema.properties | sortAlpha | join ", ")) }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+{{- end }}

@@ -15,10 +15,9 @@ func TestHoldInTheManualNeedsNoClickHouse(t *testing.T) {
 	r := newRelease(t)
 	r.install("--no-hooks", "clickhouse.addresses={"+loopback(freePort())+"},server.replicas=2,agent.namespaces={"+r.Namespace(t)+"}")
 	before, hold := r.deployments(), r.file("hold: true\n")
-	policy := func() string { return r.kubectl("get", "configmap", "tidemark", `-o=jsonpath={.data.policy\.yaml}`) }
 
-	require.ErrorContains(t, r.tryInstall("--reuse-values", "--set-file=policy="+hold, "--timeout=2s"), "pre-upgrade")
-	require.NotContains(t, policy(), "hold: true")
+	require.ErrorContains(t, r.tryInstall("--reuse-values", "--set-file=policy="+hold, "policyCheck.enabled=false", "--timeout=2s"), "pre-upgrade")
+	require.NotContains(t, r.policy(), "hold: true")
 
 	page, err := os.ReadFile("../../../docs/start/kubernetes.md")
 	require.NoError(t, err)
@@ -26,7 +25,7 @@ func TestHoldInTheManualNeedsNoClickHouse(t *testing.T) {
 	require.NotNil(t, command)
 	local := strings.NewReplacer("deploy/helm/tidemark", chart, "-n tidemark", "", "policy.yaml", hold)
 	r.run("helm", strings.Fields(local.Replace(command[1]))...)
-	assert.Contains(t, policy(), "hold: true")
+	assert.Contains(t, r.policy(), "hold: true")
 	for name, deployment := range r.deployments() {
 		assert.Equal(t, before[name].Spec.Template, deployment.Spec.Template, "%s is restarted, and may not start without ClickHouse", name)
 	}

@@ -157,15 +157,15 @@ func TestPolicyMeansTheSameInValues(t *testing.T) {
 	}
 	text, err := os.ReadFile(file)
 	require.NoError(t, err)
-	for _, flag := range []string{"--set-file=policy=" + file, "--values=" + r.file(strings.ReplaceAll("policy:\n"+string(text), "\n", "\n  "))} {
+	for _, flag := range r.policyFlags(string(text)) {
 		r.install(flag)
-		assert.Equal(t, explain(file), explain(r.file(r.kubectl("get", "configmap", "tidemark", `-o=jsonpath={.data.policy\.yaml}`))))
+		assert.Equal(t, explain(file), explain(r.file(r.policy())))
 	}
 }
 
 func TestValuesInTheManualRender(t *testing.T) {
 	r := newRelease(t)
-	page, err := os.ReadFile("../../../docs/start/kubernetes.md")
+	page, err := os.ReadFile("../../../docs/operate/chart.md")
 	require.NoError(t, err)
 	blocks := regexp.MustCompile("(?s)```yaml\n([^#].*?)```").FindAllStringSubmatch(string(page), -1)
 	require.NotEmpty(t, blocks)
@@ -182,6 +182,11 @@ func TestMistakesAreRefused(t *testing.T) {
 		{"agent.namespace=prod", "namespace"},
 		{"agent.namespaces=prod", "array"},
 		{"agent.namespaces={*}", "namespaces"},
+		{"agent.namespaceSelector.matchLabels.a=b", "set agent.clusterWide=true"},
+		{"agent.clusterWide=true,agent.namespaceSelector.sizing=tidemark", "sizing"},
+		{"agent.clusterWide=true,agent.namespaceSelector.matchExpressions[0].key=a,agent.namespaceSelector.matchExpressions[0].operator=In", "values"},
+		{"agent.clusterWide=true,agent.namespaces={a}", "empty that list"},
+		{"agent.clusterWide=true,agent.watchAllPods=false", "read all pods"},
 		{"policy.default.mode=off", "default"},
 		{"policy.policies[0].name=a,policy.policies[0].labels.gold=true", "string"},
 		{"auth.extraTokens={ann viewer secret}", "extraTokens"},

@@ -164,8 +164,11 @@ func (p *pod) command(container corev1.Container, args ...string) *exec.Cmd {
 	return command
 }
 
-// localize replaces a mounted path or one of the pod's own addresses in NAME=VALUE, or in each value of a list.
+// localize replaces a mounted path or one of the pod's own addresses in NAME=VALUE, in each value of a list, or a path by itself.
 func (p *pod) localize(container corev1.Container, setting string) string {
+	if filepath.IsAbs(setting) {
+		return strings.TrimPrefix(p.localize(container, "="+setting), "=")
+	}
 	name, value, _ := strings.Cut(setting, "=")
 	if first, rest, isList := strings.Cut(value, ","); isList {
 		return p.localize(container, name+"="+first) + "," + strings.TrimPrefix(p.localize(container, "="+rest), "=")

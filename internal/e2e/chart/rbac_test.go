@@ -2,6 +2,7 @@ package chart
 
 import (
 	"cmp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -22,13 +23,15 @@ func TestComponentsHaveOnlyTheRightsTheyNeed(t *testing.T) {
 	kubelets := []string{"nodes: list watch", "nodes/metrics: get"}
 	source := append([]string{
 		"pods: list watch", "deployments replicasets statefulsets daemonsets: list watch", "horizontalpodautoscalers: list watch",
-		"cronjobs jobs: list watch", "clusters: list watch", "configmaps: list watch",
+		"cronjobs jobs: list watch", "clusters: list watch", "configmaps: list watch", "events: create",
 	}, kubelets...)
+	nodes := []string{"nodes: list", "persistentvolumes: get", "pods: list watch"}
+	allNamespaces, onlyProd := []string{"namespaces: list watch"}, []string{"namespaces/" + prod + ": list watch"}
 
 	r.install()
 	r.awaitRBAC()
-	assert.ElementsMatch(t, source, r.rights("tidemark", prod))
-	assert.ElementsMatch(t, source, r.rights("tidemark", r.namespace))
+	assert.ElementsMatch(t, slices.Concat(source, allNamespaces), r.rights("tidemark", prod))
+	assert.ElementsMatch(t, slices.Concat(source, allNamespaces), r.rights("tidemark", r.namespace))
 	assert.Empty(t, r.rights("tidemark-agent", prod))
 
 	r.install("--no-hooks", "clickhouse.addresses={db:9000}", "agent.namespaces={"+prod+"}", "sources.kubernetes.namespaces={"+prod+"}")
@@ -40,12 +43,12 @@ func TestComponentsHaveOnlyTheRightsTheyNeed(t *testing.T) {
 		{"tidemark", prod, nil},
 		{"tidemark", r.namespace, []string{"leases: create", "leases/tidemark: get update"}},
 		{"tidemark-source-cron", r.namespace, nil},
-		{"tidemark-source-kubernetes", prod, source},
-		{"tidemark-source-kubernetes", other, kubelets},
-		{"tidemark-agent", other, []string{"nodes: list"}},
-		{"tidemark-agent", r.namespace, []string{"nodes: list"}},
+		{"tidemark-source-kubernetes", prod, slices.Concat(source, onlyProd)},
+		{"tidemark-source-kubernetes", other, slices.Concat(kubelets, onlyProd)},
+		{"tidemark-agent", other, nodes},
+		{"tidemark-agent", r.namespace, nodes},
 		{"tidemark-agent", prod, []string{
-			"cronjobs: get list watch patch", "jobs: get", "events: create list",
+			"cronjobs: get list watch patch", "jobs: get", "events: create list", "persistentvolumeclaims: get", "persistentvolumes: get",
 			"statefulsets deployments daemonsets: get list watch patch", "pods: list watch", "pods/resize: patch", "pods/eviction: create", "nodes: list",
 			"limitranges resourcequotas: list", "horizontalpodautoscalers: list", "verticalpodautoscalers: list", "poddisruptionbudgets: list",
 		}},
@@ -62,6 +65,10 @@ func TestComponentsHaveOnlyTheRightsTheyNeed(t *testing.T) {
 	r.awaitRBAC()
 	assert.ElementsMatch(t, append(without, "deployments: create update delete", "tidbclusters: get create update delete", "persistentvolumeclaims: list"),
 		r.rights("tidemark-agent", prod))
+
+	r.install("agent.clusterWide=true,agent.dryRun=true")
+	r.awaitRBAC()
+	assert.ElementsMatch(t, slices.Concat(without, allNamespaces), r.rights("tidemark-agent", other))
 }
 
 // rights returns what the API server lets a service account do in a namespace, beyond what every account may.

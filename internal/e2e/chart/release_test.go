@@ -115,8 +115,27 @@ func (r *release) tryInstall(flags ...string) error {
 		}
 		args = append(args, flag)
 	}
-	_, err := r.try("helm", args...)
-	return err
+	return r.tryWithPolicyCheck("helm", args...)
+}
+
+// tryWithPolicyCheck runs a tool, and meanwhile the Job that checks the policy, if the tool creates that.
+func (r *release) tryWithPolicyCheck(tool string, args ...string) error {
+	done := make(chan error, 1)
+	go func() {
+		_, err := r.try(tool, args...)
+		done <- err
+	}()
+	for {
+		select {
+		case err := <-done:
+			return err
+		case <-time.After(tick):
+		}
+		job, err := r.Client.BatchV1().Jobs(r.namespace).Get(r.t.Context(), "tidemark-policy-check", metav1.GetOptions{})
+		if err == nil && job.Status.StartTime == nil {
+			r.t.Log("the check of the policy has ended with the error", r.finishJob(job))
+		}
+	}
 }
 
 func (r *release) install(flags ...string) {

@@ -42,7 +42,7 @@ func TestDataFlows(t *testing.T) {
 	for name, test := range map[string]func(*testing.T, *release, *workload){
 		"one pod": testOnePod, "several servers": testSeveralServers, "report only": testReportOnly,
 		"prometheus": testPrometheus, "examples": testExamples, "own secrets": testOwnSecrets,
-		"vpa and keda": testVPAAndKEDA,
+		"vpa and keda": testVPAAndKEDA, "selector": testSelector,
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newRelease(t)
@@ -191,9 +191,14 @@ func (r *release) newWorkload() *workload {
 	w := &workload{release: r.inNewNamespace("baseline")}
 	w.kubelet, w.service = r.RunPods(r.t, w.namespace), w.namespace+"/db"
 	w.sourceValues = "sources.kubernetes.kubeletCASecret=kubelet,sources.kubernetes.namespaces={" + w.namespace + "}"
-	w.agentValues = fmt.Sprintf("agent.namespaces={%s},agent.webhook.port=%d,agent.webhook.url=https://127.0.0.1:%[2]d", w.namespace, freePort())
+	w.agentValues = "agent.namespaces={" + w.namespace + "}," + webhookValues()
 	w.kubectl("apply", "-f", "testdata/workload.yaml")
 	return w
+}
+
+// webhookValues let the API server call the webhook, as it cannot reach Services.
+func webhookValues() string {
+	return fmt.Sprintf("agent.webhook.port=%d,agent.webhook.url=https://127.0.0.1:%[1]d", freePort())
 }
 
 func (w *workload) pod(t require.TestingT) *corev1.Pod {
@@ -255,11 +260,23 @@ func (r *release) runJob(name string) {
 		job, err = jobs.Get(r.t.Context(), name, metav1.GetOptions{})
 		require.NoError(t, err)
 	})
-	r.newPod(job.Spec.Template).exec(r.t, job.Spec.Template.Spec.Containers[0].Args...)
-	status := strings.ReplaceAll(`{"status": {"startTime": "NOW", "completionTime": "NOW", "succeeded": 1, "conditions": [
-		{"type": "SuccessCriteriaMet", "status": "True"}, {"type": "Complete", "status": "True"}]}}`, "NOW", time.Now().Format(time.RFC3339))
-	_, err := jobs.Patch(r.t.Context(), name, types.MergePatchType, []byte(status), metav1.PatchOptions{}, "status")
+	require.NoError(r.t, r.finishJob(job))
+}
+
+// finishJob runs the pod of a Job, marks the Job as complete or failed, and returns the pod's error.
+func (r *release) finishJob(job *batchv1.Job) error {
+	container := job.Spec.Template.Spec.Containers[0]
+	_, failure := output(r.newPod(job.Spec.Template).command(container, container.Args...))
+	status := `{"status": {"startTime": "NOW", "completionTime": "NOW", "succeeded": 1, "conditions": [
+		{"type": "SuccessCriteriaMet", "status": "True"}, {"type": "Complete", "status": "True"}]}}`
+	if failure != nil {
+		status = `{"status": {"startTime": "NOW", "failed": 1, "conditions": [
+			{"type": "FailureTarget", "status": "True"}, {"type": "Failed", "status": "True"}]}}`
+	}
+	status = strings.ReplaceAll(status, "NOW", time.Now().Format(time.RFC3339))
+	_, err := r.Client.BatchV1().Jobs(r.namespace).Patch(r.t.Context(), job.Name, types.MergePatchType, []byte(status), metav1.PatchOptions{}, "status")
 	require.NoError(r.t, err)
+	return failure
 }
 
 func TestKubeletsCAComesFromAConfigMap(t *testing.T) {

@@ -66,11 +66,13 @@ func TestInstall(t *testing.T) {
 	}
 	step("install", chartListsWorkloadsWithUsage)
 	step("console", consoleNeedsTheToken)
+	step("command-line", ownCommandLineConnects)
 	step("read-only", defaultsChangeNothing)
 	step("dry-run", dryRunOnlyLogs)
 	step("upgrade", upgradeKeepsDataAndRescuesRedis)
 	step("webhook", webhookSizesNewPod)
 	step("backup", restoreBringsBackTheBackup)
+	step("teams", annotationSetsTheMinimum)
 	step("uninstall", uninstallLeavesWorkloadsAlone)
 	step("example", exampleGetsData)
 }
@@ -125,6 +127,14 @@ func consoleNeedsTheToken(t *testing.T, s *installation) {
 	}
 }
 
+func ownCommandLineConnects(t *testing.T, s *installation) {
+	port, forward, list := freePort(), s.guide("service/tidemark 8433"), s.guide("TIDEMARK_SERVER")
+	forward.Script = strings.Replace(forward.Script, " 8433", " "+port+":8433", 1)
+	list.Script = strings.Replace(list.Script, ":8433", ":"+port, 1)
+	s.shell.Run(t, forward)
+	s.shell.Run(t, list)
+}
+
 func defaultsChangeNothing(t *testing.T, s *installation) {
 	s.db.connect()
 	require.Error(t, s.db.fill(0, redisLimit+8), "more data than the limit kill Redis")
@@ -169,7 +179,7 @@ func upgradeKeepsDataAndRescuesRedis(t *testing.T, s *installation) {
 		kubectl -n tidemark rollout status deployment`)
 	require.Equal(t, tokens, secrets())
 	require.Subset(t, s.rows(), rows)
-	await(t, "the agent watches the new server", func() bool { return s.status().Watchers > 0 })
+	await(t, "the agent watches the new server", func() bool { return s.status().Watchers > 1 }) // The source has a watch too.
 }
 
 func webhookSizesNewPod(t *testing.T, s *installation) {
@@ -199,6 +209,15 @@ func restoreBringsBackTheBackup(t *testing.T, s *installation) {
 	s.awaitHealthy()
 }
 
+func annotationSetsTheMinimum(t *testing.T, s *installation) {
+	for _, heading := range []string{"4. Scale down too", "5. Let teams turn it on"} {
+		for _, block := range doctest.Blocks(t, "docs/start/kubernetes.md", heading) {
+			s.shell.Run(t, block)
+		}
+	}
+	s.awaitLimitAbove(255)
+}
+
 func uninstallLeavesWorkloadsAlone(t *testing.T, s *installation) {
 	before, _ := s.awaitLimitAbove(redisLimit)
 	s.bash("helm uninstall tidemark -n tidemark --wait")
@@ -221,13 +240,13 @@ func exampleGetsData(t *testing.T, s *installation) {
 	}
 	s.awaitUsage(32)
 	await(t, "the service is listed", func() bool { return strings.Contains(s.read("list"), s.service) })
-	await(t, "the agent watches", func() bool { return s.status().Watchers > 0 })
+	await(t, "the agent watches", func() bool { return s.status().Watchers > 1 }) // The source has a watch too.
 }
 
 // guide returns the first block of the guide to Kubernetes that has a text.
 func (s *installation) guide(command string) doctest.Block {
 	blocks := doctest.Blocks(s.t, "docs/start/kubernetes.md", "")
-	require.Len(s.t, blocks, 8, "each block of the page needs a step that runs it")
+	require.Len(s.t, blocks, 16, "each block of the page needs a step that runs it")
 	i := slices.IndexFunc(blocks, func(block doctest.Block) bool { return strings.Contains(block.Script, command) })
 	require.NotEqual(s.t, -1, i, "the page does not show %s", command)
 	return blocks[i]

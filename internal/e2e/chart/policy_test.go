@@ -1,0 +1,127 @@
+package chart
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/tidemark-project/tidemark/internal/testenv/doctest"
+	"github.com/tidemark-project/tidemark/recommender/policy"
+)
+
+const (
+	observing = "defaults: {mode: observe-only}"
+	builtIn   = "defaults: {}"
+)
+
+// policy returns the policy file that a new server pod would get.
+func (r *release) policy() string {
+	return r.kubectl("get", "configmap", "tidemark", `-o=jsonpath={.data.policy\.yaml}`)
+}
+
+// policyFlags returns a flag that gives a policy as text, and one that gives it as values.
+func (r *release) policyFlags(text string) []string {
+	return []string{"--set-file=policy=" + r.file(text), "--values=" + r.file(strings.ReplaceAll("policy:\n"+text, "\n", "\n  "))}
+}
+
+func (r *release) installLastRelease() {
+	releases := filepath.SplitList(os.Getenv("TIDEMARK_RELEASES"))
+	r.run("helm", "install", r.name, filepath.Join(releases[len(releases)-1], "deploy/helm/tidemark"), "--set=image.repository=tidemark")
+}
+
+func TestOnlyNewReleasesObserveWithoutAPolicy(t *testing.T) {
+	r := newRelease(t)
+	agent := "agent.namespaces={" + r.Namespace(t) + "}"
+	r.namespace += "-new"
+	for _, flags := range [][]string{{"--create-namespace"}, {"--reuse-values", agent}, {agent}} {
+		r.install(flags...)
+		assert.Equal(t, observing, r.policy(), flags)
+	}
+
+	r = r.inNewNamespace("restricted")
+	r.installLastRelease() // An agent outside the chart may rely on it.
+	for _, flags := range [][]string{{"--reuse-values"}, {"--reset-then-reuse-values"}, {agent}} {
+		r.install(flags...)
+		assert.Equal(t, builtIn, r.policy(), flags)
+	}
+	require.ErrorContains(t, r.tryInstall("agent.clusterWide=true,policy.defaults.mode=observe-only"), "first upgrade only the policy")
+
+	for _, values := range []string{agent, "vpa.enabled=true", "keda.enabled=true,keda.insecure=true", "auth.existingSecret=a"} {
+		rendered := r.run("helm", "install", "again", chart, "--dry-run=server", "--set=image.repository=tidemark,"+values)
+		assert.Contains(t, rendered, builtIn, values)
+		assert.Contains(t, rendered, "WARNING: the policy has no defaults.mode", values)
+	}
+	assert.Contains(t, r.run("helm", "template", chart, "--set=image.repository=tidemark"), builtIn)
+	assert.Contains(t, r.run("helm", "template", chart, "--set=image.repository=tidemark,agent.clusterWide=true"), observing)
+}
+
+func TestSchemaRefusesWrongPolicies(t *testing.T) {
+	r := newRelease(t)
+	for text, want := range map[string]string{
+		"hodl: true":                                            "hodl",
+		"hold: ture":                                            "hold",
+		"defaults: {mode: observe}":                             "observe-only",
+		"defaults: {mode: {cpu: on}}":                           "cpu",
+		"defaults: {max_change: 25}":                            "max_change",
+		"defaults: {cool_down: 2 days}":                         "cool_down",
+		"defaults: {rule: {usage: {headroom: 20%}}}":            "headroom",
+		"defaults: {teams: {may_set: [hold]}}":                  "may_set",
+		"policies: [{name: a, service: a/b}]":                   "service",
+		"policies: [{name: a, services: a/b, min: {cpu: 2GB}}]": "2GB",
+	} {
+		_, err := policy.Parse("file", []byte(text))
+		require.Error(t, err, text)
+		for _, flag := range r.policyFlags(text) {
+			_, err := r.try("helm", "template", chart, "--set=image.repository=tidemark", flag)
+			assert.ErrorContains(t, err, want, "%s with %s", text, flag)
+		}
+	}
+}
+
+func TestSchemaAcceptsValidPolicies(t *testing.T) {
+	r := newRelease(t)
+	texts := []string{
+		regexp.MustCompile(`(?m)^( *)#([^ \n])`).ReplaceAllString(policy.Example, "$1$2"), // every field
+		`defaults: {mode: off, cool_down: {up: 0, down: 1d1.5h}, min: {cpu: .5, memory: "1e9"}, lower_hours: {days: sat}, move_when_short: "Yes"}`,
+		"x-a: &a {rule: lean}\npolicies: [{<<: *a, name: 7, services: [a/b]}]",
+	}
+	files, err := filepath.Glob(doctest.Path("examples/policies/*.yaml"))
+	require.NoError(t, err)
+	for _, file := range files {
+		texts = append(texts, doctest.Read(t, "examples/policies/"+filepath.Base(file)))
+	}
+	for _, text := range texts {
+		_, err := policy.Parse("file", []byte(text))
+		require.NoError(t, err)
+		for _, flag := range r.policyFlags(text) {
+			r.run("helm", "template", chart, "--set=image.repository=tidemark", flag)
+		}
+	}
+}
+
+func TestWrongPolicyLeavesTheServerAbleToStart(t *testing.T) {
+	r := newRelease(t)
+	r.install("sources.kubernetes.enabled=false,policy.defaults.mode=up-only")
+	before, deployment := r.policy(), r.deployments()["tidemark"]
+	for _, text := range []string{"defaults: {min: {cpu: 4}, max: {cpu: 2}}", "defaults: {mode: enforce"} {
+		require.ErrorContains(t, r.tryInstall("--reuse-values", "image.tag=next", "--set-file=policy="+r.file(text)), "policy-check")
+		assert.Equal(t, before, r.policy())
+		assert.Equal(t, deployment.Spec, r.deployments()["tidemark"].Spec)
+	}
+	r.start("tidemark").stop()
+
+	// Nobody runs the Job for these.
+	r.run("helm", "upgrade", r.name, chart, "--reuse-values")
+	assert.Equal(t, before, r.policy(), "the wrong policy is not among the reused values")
+	r.run("helm", "upgrade", r.name, chart, "--reuse-values", "--set=policy.hold=true,policyCheck.enabled=false")
+	assert.Contains(t, r.policy(), "hold: true")
+
+	r.install("--reuse-values", "policyCheck.enabled=true", "--set-file=policy="+r.file(observing))
+	assert.Equal(t, observing, r.policy())
+	assert.NotContains(t, r.kubectl("get", "jobs,configmaps"), "policy-check")
+}

@@ -85,6 +85,10 @@ func replicaThatIsDownRunsOnceThereIsRoom(t *testing.T, s *scenario) {
 	})
 	t.Log(said)
 	require.Contains(t, said, "to make room")
+	await(t, "the service's own report says it too", func() bool {
+		explanation, _ := s.tidemark("explain", s.service)
+		return strings.Contains(explanation, "to make room")
+	})
 	down := s.awaitPod("the kubelet backs off", func(p pod) bool { return !p.isRunning() && p.container("db").RestartCount >= 4 })
 
 	left := filler.leave()

@@ -131,8 +131,8 @@ func (p *planner) describeHolders(pod *replica, r Resource) string {
 	}
 	if foreign > 0 {
 		named = append(named, fmt.Sprintf("pods of other namespaces (%s)", r.quantity(foreign)))
-		p.holders = fmt.Sprintf("the node %s has no %s left for the pod %s; the largest requests there are those of %s",
-			pod.Spec.NodeName, r, pod.Name, strings.Join(all, ", "))
+		p.holders = fmt.Sprintf("the node %s has no %s left for the pod %s; the largest requests there are those of %s; %s",
+			pod.Spec.NodeName, r, pod.Name, strings.Join(all, ", "), p.describeRemedy(pod, r))
 	}
 	if len(named) == 0 {
 		return ""

@@ -42,7 +42,8 @@ func TestAgentGetsRightsOnlyForTheOperatorsThatAreEnabled(t *testing.T) {
 func TestAgentReadsTheDescriptionOfACustomOperator(t *testing.T) {
 	r := newRelease(t)
 	prod := r.Namespace(t)
-	r.install("agent.namespaces={"+prod+"}", "agent.operators={tidb}", "agent.webhook.enabled=false", "--values="+r.file(`
+	onlyOwnPods := "sources.kubernetes.namespaces={" + prod + "}" // It would fail to scrape the kubelet of the other tests.
+	r.install(onlyOwnPods, "agent.namespaces={"+prod+"}", "agent.operators={tidb}", "agent.webhook.enabled=false", "--values="+r.file(`
 agent:
   customOperators:
     cache:

@@ -166,7 +166,7 @@ func (p *pod) command(container corev1.Container, args ...string) *exec.Cmd {
 
 // localize replaces a mounted path or one of the pod's own addresses in NAME=VALUE, in each value of a list, or a path by itself.
 func (p *pod) localize(container corev1.Container, setting string) string {
-	if filepath.IsAbs(setting) {
+	if isTestsOwn := strings.HasPrefix(setting, filepath.Dir(p.root)); filepath.IsAbs(setting) && !isTestsOwn {
 		return strings.TrimPrefix(p.localize(container, "="+setting), "=")
 	}
 	name, value, _ := strings.Cut(setting, "=")

@@ -83,9 +83,9 @@ func (db *DB) insertThroughViews(ctx context.Context, insert func(context.Contex
 }
 
 // CheckOptional returns a sentence for each optional table that is missing, and for each to which the server lacks a right. It needs
-// no query of its own while all are in order, as it only tries the tables that the user cannot see or whose queries have failed.
+// only one query while all are in order, as it only tries the tables that the user cannot see or whose queries have failed.
 func (db *DB) CheckOptional(ctx context.Context) (missing, forbidden []string, err error) {
-	states, err := db.readTableStates(ctx, sharedFor)
+	states, err := db.readTableStates(ctx, 0) // Checks are far apart, so what an older reading misses would long go unnamed.
 	if err != nil {
 		return nil, nil, err
 	}

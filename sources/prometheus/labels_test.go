@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/testenv/prometheustest"
 	"github.com/tidemark-project/tidemark/internal/testenv/stacktest"
@@ -39,6 +40,7 @@ func TestLabelIsRemovedOnlyIfPrometheusWouldShowIt(t *testing.T) {
 		require.EventuallyWithT(t, func(t *assert.CollectT) {
 			stored := s.sizes()[service].Labels
 			delete(stored, "kind")
+			delete(stored, labelname.AnnotationsMissing)
 			assert.Equal(t, want, stored)
 		}, patience, tick)
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/tidemark-project/tidemark/clients/monitor"
+	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/prometheustest"
@@ -37,7 +38,7 @@ func TestEachContainerIsAService(t *testing.T) {
 	orders := sizes["shop/orders"]
 	require.Equal(t, size.Size{CPUMillis: 8050, MemoryBytes: 128 * mib, Replicas: 2}, orders.Size)
 	require.Equal(t, size.Limits{Known: true, MemoryBytes: gib}, orders.Limits)
-	require.Equal(t, map[string]string{"kind": "deployment", "tier": "gold"}, orders.Labels)
+	require.Equal(t, map[string]string{"kind": "deployment", "tier": "gold", labelname.AnnotationsMissing: "kube_namespace_annotations"}, orders.Labels)
 	require.Equal(t, "Deployment shop/orders in cluster eu", model.DescribeWorkload(orders.Workload))
 	require.Equal(t, "db", orders.Workload.GetContainer())
 	require.Equal(t, size.Limits{Known: true}, sizes["shop/orders:istio-proxy"].Limits)

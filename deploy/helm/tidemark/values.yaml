@@ -61,7 +61,7 @@ server:
   # Of the container and the Service. http serves the console, the HTTP API, metrics and probes.
   ports: {grpc: 8433, http: 8434}
   extraArgs: []
-  # Includes the embedded ClickHouse, which sizes itself by the memory limit. The memory is for up to 10,000 services, which need 350m:
+  # Includes the embedded ClickHouse, which sizes itself by the memory limit. These values are for about 4,000 pods. For more,
   # see Capacity in docs/operate/production.md.
   resources:
     requests: {cpu: 250m, memory: 1Gi}

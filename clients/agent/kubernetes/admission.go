@@ -87,9 +87,14 @@ func (a *admission) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // mutate returns the patch for a new pod, or nil. It gives up on a boost at a deadline, so that the pod still gets its noted size.
 func (a *admission) mutate(ctx context.Context, request *admissionv1.AdmissionRequest, deadline time.Time) ([]byte, error) {
-	_, pause := a.status()
-	if request.Kind.Kind != "Pod" || request.Operation != admissionv1.Create || !a.Covers(request.Namespace) || plan.IsStopped(pause) {
-		return nil, nil
+	if request.Kind.Kind != "Pod" || request.Operation != admissionv1.Create {
+		return nil, nil // Evictions come here only to prove that the webhook is reachable.
+	}
+	if !a.Covers(request.Namespace) {
+		return nil, nil // The webhook's selector may be wider than the agent's.
+	}
+	if _, pause := a.status(); plan.IsStopped(pause) {
+		return nil, nil // A person has stopped the agent.
 	}
 	var pod corev1.Pod
 	if err := json.Unmarshal(request.Object.Raw, &pod); err != nil {

@@ -6,8 +6,8 @@ import (
 	"sync/atomic"
 )
 
-// routineShare is how often a routine evaluation goes first although urgent ones wait: every so many times.
-const routineShare = 4
+// maxOvertakings is how many services in a row go ahead of a routine one, so that a flood of signals does not stop the sweep.
+const maxOvertakings = 3
 
 // priority names a lane. Lower ones go first.
 type priority int
@@ -36,7 +36,7 @@ type urgentFirst struct {
 	lanes      [routine + 1]list.List
 	waiting    [routine + 1]atomic.Int64 // their lengths, for those who do not hold the lock
 	places     map[string]place
-	pops       int
+	overtaken  int           // how often the first routine service has been passed over
 	urgentCame chan struct{} // has a value after the urgent lane has grown
 }
 
@@ -74,13 +74,17 @@ func (o *urgentFirst) Touch(service string) {
 
 // Pop takes the next service out.
 func (o *urgentFirst) Pop() string {
-	o.pops++
 	lane := urgent
-	if o.pops%routineShare == 0 && o.waits(routine) {
+	if o.overtaken >= maxOvertakings && o.waits(routine) {
 		lane = routine
 	}
 	for !o.waits(lane) {
 		lane++
+	}
+	if lane == routine {
+		o.overtaken = 0
+	} else if o.waits(routine) {
+		o.overtaken++
 	}
 	return o.remove(place{lane, o.lanes[lane].Front()})
 }

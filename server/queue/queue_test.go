@@ -307,3 +307,18 @@ func TestSurgesWaitBehindKillsAndBeforeTheSweep(t *testing.T) {
 	enqueue(t, q, "9998", queue.Signal)
 	require.Equal(t, []string{"9998"}, take(q, 500))
 }
+
+// One service alone is read much faster than two, and its usage is read while its signal is still being stored.
+func TestOccasionalSignalIsEvaluatedAloneWhileTheSweepGoesOn(t *testing.T) {
+	q := queue.New()
+	defer q.ShutDown()
+	for i := range 100 {
+		enqueue(t, q, fmt.Sprint(i), queue.Periodic)
+	}
+	for i := range 10 {
+		killed := fmt.Sprint("killed-", i)
+		enqueue(t, q, killed, queue.Signal)
+		require.Equal(t, []string{killed}, take(q, 500))
+		require.Len(t, take(q, 2), 2)
+	}
+}

@@ -37,7 +37,7 @@ func (db *DB) ReadAhead(ctx context.Context, service string) {
 		defer close(ahead.done)
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 3*aheadLifetime) // The evaluation outlives the caller.
 		defer cancel()
-		ahead.usage = db.readWholeUsage(ctx, service)
+		ahead.usage = db.readWholeUsage(withoutPrewhere(ctx), service)
 	}()
 }
 

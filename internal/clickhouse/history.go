@@ -44,13 +44,19 @@ func (db *DB) Histories(ctx context.Context, services []string, now time.Time) (
 	}
 	h := histories{now: now, found: make(map[string]*model.History, len(services)), isBounded: ctx.Value(boundedKey{}) != nil && len(services) > 1}
 	for _, batch := range nameBatches(services) {
-		if err := db.readHistories(ctx, &h, batch); err != nil {
+		if err := db.readHistories(withoutPrewhere(ctx), &h, batch); err != nil {
 			return nil, err
 		}
 	}
 	h.finish()
 	db.holdForTables(&h)
 	return h.found, nil
+}
+
+// withoutPrewhere is for reads that select their rows by the primary key. ClickHouse would prepare a separate step of filtering for
+// each part of the table, which skips nothing and takes up to a fifth of the time of such a read.
+func withoutPrewhere(ctx context.Context) context.Context {
+	return overrideSettings(ctx, map[string]any{"optimize_move_to_prewhere": 0})
 }
 
 type boundedKey struct{}

@@ -32,6 +32,7 @@ type Writer[Item any] struct {
 
 	mu          sync.Mutex
 	open        *batch[Item]
+	wasWorthIt  bool // the last batch had enough items
 	pausedUntil time.Time
 	returned    map[string]time.Time // when a caller's only call ended
 }
@@ -145,9 +146,13 @@ func (w *Writer[Item]) storeAfter(ctx context.Context, b *batch[Item], delay tim
 		items = append(items, call.Items...)
 	}
 	hasWaitedLong := w.open == b && delay >= w.Tick.interval/2
-	if len(items) >= w.Enough {
-		w.pausedUntil = time.Time{}
-	} else if hasWaitedLong {
+	switch {
+	case len(items) >= w.Enough:
+		w.wasWorthIt, w.pausedUntil = true, time.Time{}
+	case hasWaitedLong && w.wasWorthIt:
+		// Calls come at random, so even a busy fleet has a small batch now and then. A pause after each would leave little sharing.
+		w.wasWorthIt = false
+	case hasWaitedLong:
 		w.pausedUntil = time.Now().Add(pauseTime)
 	}
 	w.closeLocked(b)

@@ -73,6 +73,21 @@ func TestSteadyCallsShareInsertsAndWaitOneTickAtMost(t *testing.T) {
 	}
 }
 
+func TestShortLullDoesNotEndTheSharing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		table := newTable()
+		callsByTick := []int{5, 1, 5, 5, 2, 5}
+		for _, count := range callsByTick {
+			var calls sync.WaitGroup
+			for i := range count {
+				calls.Go(func() { assert.NoError(t, table.Write(t.Context(), callOf(i))) })
+			}
+			calls.Wait()
+		}
+		require.Len(t, table.inserts, len(callsByTick))
+	})
+}
+
 func TestLoneCallerWaitsOnceUnlessItGathersMeanwhile(t *testing.T) {
 	for want, items := range map[time.Duration][]int{interval: {1}, 11 * interval: {1, 2, 3, 4}} {
 		synctest.Test(t, func(t *testing.T) {

@@ -52,8 +52,9 @@ func (w *Worker) takeBatch() map[string]*queue.Evaluation {
 	var surgeSeen time.Time
 	for {
 		if surgeSeen.IsZero() && w.Queue.HasSurge() {
-			if p.surges.Delay() == 0 {
-				p.surges.Ran()
+			isRare := p.surges.Delay() == 0
+			p.surges.Ran() // Those that wait count too, or a steady flow would still get extra batches.
+			if isRare {
 				return w.Queue.Take(size)
 			}
 			surgeSeen = time.Now()

@@ -8,7 +8,6 @@ import (
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/gather"
 	"github.com/tidemark-project/tidemark/internal/model"
-	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
 // An agent makes a change every second by default, and a source then reports the new size. Nobody waits for that news, so such sizes
@@ -44,7 +43,7 @@ func (s *Service) saveShared(ctx context.Context, rows []model.Service, requestS
 	return s.sizeWriter.Write(ctx, gather.Call[model.Service]{Items: rows, Weight: 1, Hurry: lock.wanted})
 }
 
-// confirmsRoutineTarget reports whether a row says nothing but that a service has got a target which was not urgent.
+// confirmsRoutineTarget reports whether a row says nothing but that a service has got a target which was no rescue.
 func (s *Service) confirmsRoutineTarget(row model.Service) bool {
 	if _, isOnlyResized := s.repeats.recall(row); !isOnlyResized {
 		return false // It may bring a hold.
@@ -53,8 +52,8 @@ func (s *Service) confirmsRoutineTarget(row model.Service) bool {
 	if err != nil {
 		return false
 	}
-	if slices.ContainsFunc(latest.GetAdjustments(), (*tidemarkv1.Adjustment).GetUrgent) {
-		return false // The next raise may have to follow within seconds.
+	if model.IsRescue(latest) {
+		return false // The next kill may follow within seconds, whereas it takes further scrapes to see that CPU is still short.
 	}
 	return model.SizeFromAPI(latest.GetTarget()) == row.Size && model.LimitsFromAPI(latest.GetTargetLimits()) == row.Limits
 }

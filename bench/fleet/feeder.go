@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"net/http"
 	"slices"
 	"sync/atomic"
@@ -196,6 +197,9 @@ func (f *feeder) report(ctx context.Context) error {
 }
 
 // sendKills reports OOM kills for some time, each of another service.
+//
+// Each kill comes at a random time within its interval. All other calls are periodic, so evenly spaced kills would either all meet a
+// large insert or all miss it, depending on when the run began.
 func (f *feeder) sendKills(ctx context.Context, duration time.Duration, kills *killDelays) error {
 	services := len(f.fleet.names)
 	order := make([]int, services)
@@ -205,7 +209,13 @@ func (f *feeder) sendKills(ctx context.Context, duration time.Duration, kills *k
 	shuffle(order)
 	pacing, stop := context.WithTimeout(ctx, duration) // a call that is under way then goes on
 	defer stop()
-	return pace(pacing, time.Now(), killInterval, order, func(_ time.Time, n int) error {
+	random, gap := rand.New(rand.NewPCG(1, 1)), min(duration, killInterval/time.Duration(services))
+	return pace(pacing, time.Now(), killInterval, order, func(due time.Time, n int) error {
+		select {
+		case <-time.After(time.Until(due) + time.Duration(random.Int64N(int64(gap)))):
+		case <-pacing.Done():
+			return nil
+		}
 		size := f.fleet.sizesOf(f.fleet.names[n])[0]
 		limit := size.GetLimits().GetMemoryBytes()
 		kills.send(size.GetService(), limit)

@@ -121,7 +121,8 @@ func (r *run) awaitStatus(ctx context.Context, isAwaited func(*tidemarkv1.GetSta
 // isSteady returns whether the first sweep is over, and the feeder has made up for the time that the start took.
 func (r *run) isSteady(firstScrape time.Time) func(*tidemarkv1.GetStatusResponse) bool {
 	return func(status *tidemarkv1.GetStatusResponse) bool {
-		return status.GetRoutine().GetWaiting() < worker.MaxBatchSize && r.feeder.samples.Load() >= r.samplesIn(time.Since(firstScrape)-sendInterval)
+		unfinished := status.GetRoutine().GetWaiting() + status.GetRunning()
+		return unfinished < worker.MaxBatchSize && r.feeder.samples.Load() >= r.samplesIn(time.Since(firstScrape)-sendInterval)
 	}
 }
 

@@ -60,6 +60,39 @@ func TestOnlyNewReleasesObserveWithoutAPolicy(t *testing.T) {
 	assert.Contains(t, r.run("helm", "template", chart, "--set=image.repository=tidemark,agent.clusterWide=true"), observing)
 }
 
+func TestNoUpgradeBeginsToEnforceByAccident(t *testing.T) {
+	r := newRelease(t)
+	r.install("policyCheck.enabled=false")
+	r.install("--reuse-values", "agent.namespaces={"+r.Namespace(t)+"}")
+	for _, hold := range []string{"true", "false"} {
+		r.install("--reuse-values", "policy.hold="+hold)
+		assert.Contains(t, r.policy(), "hold: "+hold)
+		assert.Equal(t, "live observe-only rolling", r.powers("prod/db"))
+	}
+	require.ErrorContains(t, r.tryInstall("--reuse-values", "policy.defaults.max.cpu=8"), "no defaults.mode")
+
+	r.install("--reuse-values", "--set-file=policy="+r.file("defaults: {mode: up-only}"))
+	for flag, want := range map[string]string{
+		"policy.defaults.disruption=none": "replaces all of it",
+		"policy=policy.yaml":              "use --set-file",
+		"--set-file=policy=" + r.file(""): "is empty",
+	} {
+		require.ErrorContains(t, r.tryInstall("--reuse-values", flag), want)
+	}
+	assert.Equal(t, "live up-only rolling", r.powers("prod/db"))
+}
+
+func TestAgentDoesNotReachFurtherWhileAStricterPolicyIsOnItsWay(t *testing.T) {
+	const stricter = "policy.defaults.mode=observe-only"
+	r := newRelease(t)
+	r.install("policyCheck.enabled=false,policy.defaults.mode=enforce", "agent.clusterWide=true,agent.dryRun=true,agent.namespaceSelector.matchLabels.a=b")
+	require.ErrorContains(t, r.tryInstall("--reuse-values", stricter, "agent.dryRun=false"), "first upgrade only the policy")
+	r.install("--reuse-values", "agent.dryRun=false")
+	require.ErrorContains(t, r.tryInstall("--reuse-values", stricter, "agent.namespaceSelector.matchLabels.a=c"), "first upgrade only the policy")
+	r.install("--reuse-values", stricter)
+	assert.Equal(t, "live observe-only rolling", r.powers("prod/db"))
+}
+
 func TestSchemaRefusesWrongPolicies(t *testing.T) {
 	r := newRelease(t)
 	for text, want := range map[string]string{

@@ -4,6 +4,9 @@
   {{- include "tidemark.observesByDefault" . | empty | ternary "defaults: {}" "defaults: {mode: observe-only}" }}
 {{- else if kindIs "string" .Values.policy }}
   {{- .Values.policy }}
+{{- else if and (not (omit .Values.policy "hold")) (include "tidemark.observesByDefault" .) }}
+  {{- /* An emergency stop is no policy. Otherwise its end would allow every change. */}}
+  {{- dict "hold" .Values.policy.hold "defaults" (dict "mode" "observe-only") | toYaml }}
 {{- else }}
   {{- /* Helm reads the mode `off` as false. */}}
   {{- regexReplaceAll "(?m)^([ -]*(mode|cpu|memory|replicas)): false$" (toYaml .Values.policy) "${1}: off" }}

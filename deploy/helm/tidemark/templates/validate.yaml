@@ -84,7 +84,7 @@
 {{- end }}
 
 {{- if and .agent.namespaceSelector (not .agent.clusterWide) }}
-  {{- fail "agent.namespaceSelector needs the right to change workloads in every namespace, because RBAC cannot select by labels: set agent.clusterWide=true to grant that, or list agent.namespaces instead" }}
+  {{- fail "agent.namespaceSelector needs the right to change workloads in every namespace, because RBAC cannot select by labels: set agent.clusterWide=true to grant that, or list agent.namespaces and remove the selector with --set agent.namespaceSelector=null" }}
 {{- end }}
 {{- if .agent.clusterWide }}
   {{- if .agent.namespaces }}
@@ -92,24 +92,6 @@
   {{- end }}
   {{- if eq (toString .agent.watchAllPods) "false" }}
     {{- fail "agent.clusterWide lets the agent read all pods: remove agent.watchAllPods=false, or list agent.namespaces instead" }}
-  {{- end }}
-  {{- /* A new agent starts sooner than a new policy reaches the server, and would apply the old one to the whole cluster meanwhile. */}}
-  {{- $live := include "tidemark.livePolicy" $ }}
-  {{- $observes := has ((fromYaml $live).defaults | default dict | dig "mode" "enforce") (list "observe-only" "off" false) }}
-  {{- if and $live (not $observes) (ne $live (include "tidemark.policy" $)) }}
-    {{- $agent := lookup "apps/v1" "Deployment" $.Release.Namespace (include "tidemark.name" (list $ "agent")) }}
-    {{- if not (toJson $agent | contains "--namespace-selector") }}
-      {{- fail "the server's present policy lets every workload change, and the agent would apply it to the whole cluster until the new one arrives: first upgrade only the policy, and set agent.clusterWide once the server has logged `the policy file has changed`" }}
-    {{- end }}
-  {{- end }}
-{{- end }}
-
-{{- /* Text that Helm cannot parse is left to the hook of policy-check.yaml, because the server reads more encodings than Helm. */}}
-{{- if kindIs "string" .policy }}
-  {{- $policy := fromYaml .policy }}
-  {{- if not $policy.Error }}
-    {{- $definitions := ($.Files.Get "files/policy.schema.json" | fromJson).definitions }}
-    {{- include "tidemark.checkSchema" (list $definitions $definitions.policy "policy" $policy) }}
   {{- end }}
 {{- end }}
 

@@ -10,6 +10,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -489,11 +490,20 @@ func (a *Agent) log(ctx context.Context, r *tidemarkv1.Recommendation, report *t
 	if len(r.GetGroups()) > 0 {
 		from, to = groupReplicas(r, (*tidemarkv1.Group).GetCurrent), groupReplicas(r, (*tidemarkv1.Group).GetTarget)
 	}
-	why := report.GetMessage()
-	if reasons := r.GetReasons(); why == "" && len(reasons) > 0 {
-		why = reasons[0].GetMessage()
-	}
+	why := cmp.Or(report.GetMessage(), describeCause(r))
 	a.Logger.Log(ctx, level, text, "service", r.GetService(), "revision", r.GetRevision(), "from", from, "to", to, "reason", why)
+}
+
+// describeCause returns the reason that asks for a change. The first reason of a recommendation may be about what does not change.
+func describeCause(r *tidemarkv1.Recommendation) string {
+	reasons := r.GetReasons()
+	if len(reasons) == 0 {
+		return ""
+	}
+	isCause := func(why *tidemarkv1.Reason) bool {
+		return slices.ContainsFunc(r.GetAdjustments(), func(a *tidemarkv1.Adjustment) bool { return a.GetCause() == why.GetCode() })
+	}
+	return reasons[max(0, slices.IndexFunc(reasons, isCause))].GetMessage()
 }
 
 func describe(size *tidemarkv1.Size) string {

@@ -122,6 +122,8 @@ func (p *planner) chooseRoute() {
 		p.raiseInPlace(p.checkMembers(f))
 	case p.checkSuccessorNodes(Memory, has, gets) != nil:
 		p.whyInPlace = "its new pods would find no node"
+	case gets != has && !has.isAbove(gets) && p.isRecovering():
+		p.whyInPlace = "a pod is recovering from an OOM kill" // followRescue changes the field later.
 	case gets != has:
 		p.field = f
 	default:
@@ -200,7 +202,7 @@ func (p *planner) changeField(f *field) *Action {
 		p.remainder = cmp.Or(constraint, p.remainder)
 		return p.awaitOperator(f, has)
 	}
-	if obstacle := cmp.Or(p.checkMembers(f), p.checkField(f, has, gets)); obstacle != nil {
+	if obstacle := cmp.Or(p.checkMembers(f), p.checkField(f, has, gets), p.checkRescueOver("the operator would replace its pods")); obstacle != nil {
 		return obstacle
 	}
 	if has.isAbove(gets) && p.replicas > p.Workload.replicas {

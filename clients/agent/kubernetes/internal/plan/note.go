@@ -203,6 +203,9 @@ func (p *planner) sizeNewPod() *Action {
 		if note := new(*p.note); want[Memory].isGuaranteed() && markLimitAlone(note, pod.size, size) {
 			writes = append(writes, SetNote{note})
 		}
+		if pod.CreationTimestamp.Before(&p.note.Time) { // It is another replica of a change that is under way.
+			return write(ResizedPod, NextStepDelay, "resized the pod "+pod.Name+" in place: "+pod.size.describeChange(size), writes...)
+		}
 		return write(SizedNewPod, NextStepDelay, "gave the new pod "+pod.Name+" the noted size of "+size.String(), writes...)
 	})
 }

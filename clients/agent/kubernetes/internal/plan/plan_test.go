@@ -186,6 +186,36 @@ func TestFieldFollowsARescueOnlyWhereAnOrdinaryChangeWouldChangeIt(t *testing.T)
 	}
 }
 
+func TestChangeRightAfterARescueRestartsNoHealthyPod(t *testing.T) {
+	operated := func(c *cluster) { c.kind, c.switchover = postgres, true }
+	for name, test := range map[string]struct {
+		cluster      func(*cluster)
+		cpu          int32
+		memory, soon int64
+	}{
+		"a raise under an operator is made in place": {operated, 2000, 2048, 2048},
+		"less CPU under an operator waits":           {operated, 300, 1280, 1280},
+		"a raise that needs a restart waits":         {func(c *cluster) { c.restarts = true }, 500, 2048, 1024},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := newCluster(t, test.cluster)
+			c.rescue("db-1", 1100, 1280, rolling)
+			c.run(time.Minute)
+			c.confirm()
+			c.recommend(test.cpu, test.memory, rolling)
+			c.run(8 * time.Minute)
+			require.Zero(t, c.disruptions, c.last.Reason)
+			require.Equal(t, test.soon, c.memory()[0], c.last.Reason)
+			if c.last.Outcome == plan.Done {
+				c.confirm()
+			}
+			c.run(90 * time.Minute)
+			require.Positive(t, c.disruptions, c.last.Reason)
+			require.Equal(t, []int64{test.memory, test.memory, test.memory}, c.memory())
+		})
+	}
+}
+
 func TestUrgentCPUComesInPlaceAndThenReachesTheField(t *testing.T) {
 	c := newCluster(t, func(c *cluster) { c.kind, c.switchover = postgres, true })
 	c.recommend(2000, 1024, rolling).Adjustments = []*tidemarkv1.Adjustment{{Resource: "cpu", Cause: reason.ScaleDownReverted, Urgent: true}}

@@ -26,7 +26,7 @@ const (
 func (p *planner) rollOut(why string) *Action {
 	w, declared := p.Workload, p.templateContainer()
 	need := "its pods have to be replaced (" + why + ")"
-	if f, _ := p.findField(); f != nil && p.isRescue() {
+	if f, _ := p.findField(); f != nil && (p.isRescue() || p.isRecovering()) {
 		if p.checkFieldRoute(f) == nil {
 			return cmp.Or(p.checkRescueOver(need), p.changeField(f), refuse("%s, but %s needs no change", need, f))
 		}

@@ -78,10 +78,19 @@ func (p *planner) isRescued() bool {
 	}
 }
 
-// checkRescueOver waits while restarting healthy pods would be part of a rescue.
+// isRecovering reports whether an ordinary change comes right after the raise for an OOM kill. The age of the note counts too, or a
+// workload that keeps being killed could never be given a larger size by a restart.
+func (p *planner) isRecovering() bool {
+	if p.isRescue() || p.note == nil || p.since(p.note.Time.Time) >= rescueDelay {
+		return false
+	}
+	return p.findPod(func(pod *replica) bool { return p.since(pod.killTime()) < rescueDelay }) != nil
+}
+
+// checkRescueOver waits while restarting healthy pods would be part of a rescue, or come right after one.
 func (p *planner) checkRescueOver(why string) *Action {
-	remaining := rescueDelay - p.since(p.Recommendation.GetEvaluateTime().AsTime())
-	if !p.isRescue() || remaining <= 0 {
+	isNewRescue := p.isRescue() && p.since(p.Recommendation.GetEvaluateTime().AsTime()) < rescueDelay
+	if !isNewRescue && !p.isRecovering() {
 		return nil
 	}
 	if p.countReady() == 0 {

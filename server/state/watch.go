@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tidemark-project/tidemark/internal/labelname"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -25,7 +26,8 @@ func (s *State) Watch(
 	ctx context.Context, filter *Filter, token string, send func(*tidemarkv1.WatchRecommendationsResponse) error,
 ) error {
 	known, resumed := s.enter(token)
-	defer s.leave()
+	s.countWatcher(filter, 1)
+	defer s.countWatcher(filter, -1)
 	if resumed {
 		return s.follow(ctx, filter, known, known, send)
 	}
@@ -43,7 +45,8 @@ func (s *State) WatchChanges(
 	ctx context.Context, filter *Filter, token string, send func(*tidemarkv1.WatchRecommendationsResponse) error,
 ) error {
 	known, _ := s.enter(token)
-	defer s.leave()
+	s.countWatcher(filter, 1)
+	defer s.countWatcher(filter, -1)
 	return s.follow(ctx, filter, known, known, send)
 }
 
@@ -138,7 +141,7 @@ func (s *State) after(cursor int64) (records []namedRecord, head int64, changed 
 	return records, s.revision, s.changed
 }
 
-// enter counts a watcher and returns the revision up to which it knows everything. It has to start anew if its token is too
+// enter returns the revision up to which a new watcher knows everything. It has to start anew if its token is too
 // old, or comes from a server that went on after another one had taken over.
 func (s *State) enter(token string) (known int64, resumed bool) {
 	if s.isAhead(token) {
@@ -146,7 +149,6 @@ func (s *State) enter(token string) (known int64, resumed bool) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.watchers++
 	var began, revision int64
 	if _, err := fmt.Sscanf(token, "%d.%d", &began, &revision); err != nil {
 		return s.revision, false
@@ -168,10 +170,15 @@ func (s *State) isAhead(token string) bool {
 	return err == nil && began != s.began && revision > s.began
 }
 
-func (s *State) leave() {
+// countWatcher leaves out the watches that only write the Events of teams. The Kubernetes source has one, and people alert on a
+// count of 0 to find out that their agent is gone.
+func (s *State) countWatcher(filter *Filter, change int) {
+	if len(filter.selector) == 1 && filter.selector[0].Key() == labelname.HasTeamSettings {
+		return
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.watchers--
+	s.watchers += change
 }
 
 // Watchers returns how many streams there are.

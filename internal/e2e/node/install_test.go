@@ -179,7 +179,7 @@ func upgradeKeepsDataAndRescuesRedis(t *testing.T, s *installation) {
 		kubectl -n tidemark rollout status deployment`)
 	require.Equal(t, tokens, secrets())
 	require.Subset(t, s.rows(), rows)
-	await(t, "the agent watches the new server", func() bool { return s.status().Watchers > 1 }) // The source has a watch too.
+	await(t, "the agent watches the new server", func() bool { return s.status().Watchers > 0 })
 }
 
 func webhookSizesNewPod(t *testing.T, s *installation) {
@@ -240,7 +240,7 @@ func exampleGetsData(t *testing.T, s *installation) {
 	}
 	s.awaitUsage(32)
 	await(t, "the service is listed", func() bool { return strings.Contains(s.read("list"), s.service) })
-	await(t, "the agent watches", func() bool { return s.status().Watchers > 1 }) // The source has a watch too.
+	await(t, "the agent watches", func() bool { return s.status().Watchers > 0 })
 }
 
 // guide returns the first block of the guide to Kubernetes that has a text.

@@ -30,8 +30,6 @@ type scenario struct {
 	server    string // Tidemark's address
 	pods      *podHistory
 	volumes   string // of its pods beside "need", each after a comma
-
-	sourceWatches int // the Kubernetes source has one, for the settings of teams
 }
 
 func newScenario(t *testing.T, c *cluster, name string) *scenario {
@@ -83,9 +81,6 @@ func (s *scenario) sourceFlags() []string {
 
 // up starts `tidemark up`.
 func (s *scenario) up(flags ...string) {
-	if slices.Contains(flags, "--kubernetes") {
-		s.sourceWatches = 1
-	}
 	probes := loopback(freePort())
 	start(s.t, s.dir, "up", append([]string{
 		*binary, "up", "--listen", s.server, "--http-listen", probes, "--clickhouse-listen", loopback(freePort()),
@@ -111,7 +106,6 @@ func (s *scenario) upKubernetes(flags ...string) {
 
 // startSource starts the Kubernetes source by itself, as after history has been written, and waits until it has found the workload.
 func (s *scenario) startSource() {
-	s.sourceWatches = 1
 	start(s.t, s.dir, "source", slices.Concat([]string{*binary, "source", "kubernetes", "--server", s.server}, s.sourceFlags())...)
 	s.awaitWorkload()
 }
@@ -158,7 +152,7 @@ func (s *scenario) startAgentOf(binary, root string, flags ...string) (stop func
 	stop = start(s.t, s.dir, "agent", append([]string{
 		binary, "agent", "kubernetes", "--name=kubernetes", "--server", s.server, "--service", s.namespace + "/*", s.kubeconfigFlag("agent"),
 	}, flags...)...)
-	await(s.t, "the agent watches", func() bool { return s.status().Watchers > s.sourceWatches })
+	await(s.t, "the agent watches", func() bool { return s.status().Watchers > 0 })
 	return stop
 }
 

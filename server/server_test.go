@@ -359,6 +359,9 @@ func TestLabelAndPolicyFileHoldChangesBack(t *testing.T) {
 		r, err := recommendations(s).GetRecommendation(t.Context(), &tidemarkv1.GetRecommendationRequest{Service: "prod/orders"})
 		require.NoError(t, err)
 		require.Equal(t, "HOLD", r.GetRecommendation().GetReasons()[0].GetCode(), "a changed file counts at once")
+		status, err := tidemarkv1.NewQueueServiceClient(s.Conn).GetStatus(t.Context(), &tidemarkv1.GetStatusRequest{})
+		require.NoError(t, err)
+		require.Contains(t, strings.Join(status.GetWarnings(), "\n"), "`hold: true`")
 	})
 }
 

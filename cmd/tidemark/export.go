@@ -154,7 +154,7 @@ func (c *exportCmd) chooseSource(command *kong.Context) error {
 			continue // The descriptions also say how to read a manifest.
 		}
 		if flag.Group != nil && flag.Group.Key == "Prometheus" && isTyped(command, flag.Name) {
-			return fmt.Errorf("--%s is only for a scan: add --prometheus-url, or leave it out to ask the server", flag.Name)
+			return fmt.Errorf("--%s is only for a scan: add --prometheus-url or --prometheus-service, or leave it out to ask the server", flag.Name)
 		}
 	}
 	return nil

@@ -60,7 +60,7 @@ func (c *overridesCmd) Run(ctx context.Context, stdout io.Writer, notes notes) e
 			}
 		}
 		if out.isEmptyTable() {
-			notes.printf("There are no holds or pins.")
+			notes.printf("There are no holds or pins. A hold in the policy file or by a label shows in tidemark list instead.")
 		}
 		return out.flush()
 	})
@@ -128,7 +128,7 @@ func printResult(out io.Writer, result *tidemarkv1.OverrideResult) {
 	}
 	for _, o := range overrides {
 		if o.GetReleased() != nil {
-			printLine(out, "%s is no longer %s.", overrideSubject(o), describeOwn(o))
+			printLine(out, "%s is no longer %s.", overrideSubject(o), describeKind(o))
 		} else {
 			printLine(out, "%s is %s.", overrideSubject(o), describeOwn(o))
 		}

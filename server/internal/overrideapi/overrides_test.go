@@ -140,6 +140,13 @@ func TestReleaseEndsOnlyTheCallersHoldFirst(t *testing.T) {
 	_, err = s.Client.Release(t.Context(), release)
 	require.ErrorContains(t, err, "--id lab")
 	require.True(t, model.HasReason(s.get("lab/db"), reason.Hold))
+
+	_, err = s.Client.Pin(t.Context(), &tidemarkv1.PinRequest{Terms: terms, Size: &tidemarkv1.Size{MemoryBytes: 16 << 30}})
+	require.NoError(t, err)
+	s.await("shop/db", reason.Pinned, true)
+	_, err = s.Client.Release(t.Context(), release)
+	require.NoError(t, err, "these pins were made after the hold had ended")
+	s.await("shop/db", reason.Pinned, false)
 }
 
 func TestStoredDecisionCountsBeforeAnyEvaluation(t *testing.T) {

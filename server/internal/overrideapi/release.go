@@ -88,6 +88,8 @@ func (s *Service) chooseReleased(
 			pins = append(pins, &ended)
 		}
 	}
+	hasStayed := func(pin *model.Override) bool { return !pin.Created.Time.After(lastRelease) }
+	mayBeRepeat := signature.Time.Sub(lastRelease) < repeatTime && slices.ContainsFunc(pins, hasStayed)
 	switch {
 	case len(holds)+len(pins) == 0:
 		return nil, 0, s.nothingToRelease(tenants, request)
@@ -95,7 +97,7 @@ func (s *Service) chooseReleased(
 		return slices.Concat(holds, pins), 0, nil
 	case len(holds) > 0: // A pin does nothing under a hold, so whoever ends the hold is waiting for the pin.
 		return holds, len(pins), nil
-	case signature.Time.Sub(lastRelease) < repeatTime: // The answer to the first call may have been lost.
+	case mayBeRepeat: // The answer to the first call may have been lost.
 		return nil, 0, api.Error(codes.FailedPrecondition, tidemarkv1.ErrorReason_ERROR_REASON_NOTHING_TO_DO, fmt.Sprintf(
 			"the hold of %q has just been released, and its pins stay: to end those too, add --all or --id", request.GetServices()))
 	default:
@@ -166,6 +168,9 @@ func (s *Service) nothingToRelease(tenants *scope.Scope, request *tidemarkv1.Rel
 		message += fmt.Sprintf(", but the %s of %q applies: release that", others[0].Kind, others[0].Pattern)
 	default:
 		message += fmt.Sprintf(", but the hold of %q applies, which only a token for all its tenants may release", others[0].Pattern)
+	}
+	if s.worker.Policies().Hold {
+		message += "; the policy file has `hold: true`, which ends only when you remove that line"
 	}
 	return api.Error(codes.FailedPrecondition, tidemarkv1.ErrorReason_ERROR_REASON_NOTHING_TO_DO, message)
 }

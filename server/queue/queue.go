@@ -71,7 +71,7 @@ type item struct {
 // Evaluation is one evaluation of a service. Everybody who asks for it before it begins gets the same one.
 type Evaluation struct {
 	Triggers []Trigger
-	Since    time.Time // of the oldest request
+	Since    time.Time // of the oldest request, or of the first urgent one
 	Signal   time.Time // of the oldest one because of a signal; zero without any
 	done     chan struct{}
 	err      error
@@ -84,7 +84,7 @@ func (e *Evaluation) Done() <-chan struct{} { return e.done }
 func (e *Evaluation) Err() error { return e.err }
 
 // Urgent reports whether somebody waits for the evaluation.
-func (e *Evaluation) Urgent() bool { return slices.Max(e.Triggers) > Periodic }
+func (e *Evaluation) Urgent() bool { return e.priority() != routine }
 
 // New returns an empty queue with the default retries.
 func New() *Queue { return NewWithRetries(DefaultRetries()) }
@@ -209,6 +209,7 @@ func (i *item) request(since time.Time, triggers ...Trigger) *Evaluation {
 	if i.next == nil {
 		i.next = &Evaluation{Since: since, done: make(chan struct{})}
 	}
+	wasUrgent := i.next.Urgent()
 	for _, trigger := range triggers {
 		if !slices.Contains(i.next.Triggers, trigger) {
 			i.next.Triggers = append(i.next.Triggers, trigger)
@@ -216,6 +217,9 @@ func (i *item) request(since time.Time, triggers ...Trigger) *Evaluation {
 				i.next.Signal = time.Now()
 			}
 		}
+	}
+	if !wasUrgent && i.next.Urgent() {
+		i.next.Since = since // The time that the service has spent in a long sweep would pass for the delay of its signal.
 	}
 	return i.next
 }

@@ -322,3 +322,18 @@ func TestOccasionalSignalIsEvaluatedAloneWhileTheSweepGoesOn(t *testing.T) {
 		require.Len(t, take(q, 2), 2)
 	}
 }
+
+func TestSignalDoesNotInheritTheWaitOfASweep(t *testing.T) {
+	for _, trigger := range []queue.Trigger{queue.Signal, queue.Surge, queue.Manual} {
+		synctest.Test(t, func(t *testing.T) {
+			q := queue.New()
+			defer q.ShutDown()
+			enqueue(t, q, "prod/db", queue.Periodic)
+			time.Sleep(2 * time.Minute)
+			enqueue(t, q, "prod/db", trigger)
+			time.Sleep(time.Second)
+			enqueue(t, q, "prod/db", queue.Signal)
+			require.Equal(t, time.Second, time.Since(q.Stats().Urgent.Oldest))
+		})
+	}
+}

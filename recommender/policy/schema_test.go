@@ -22,6 +22,10 @@ type schema struct {
 	Description          string            `json:"description,omitempty"` // follows "write" in an error
 	Type                 []string          `json:"type,omitempty"`
 	Pattern              string            `json:"pattern,omitempty"`
+	Minimum              *int              `json:"minimum,omitempty"`
+	Maximum              *int              `json:"maximum,omitempty"`
+	MultipleOf           int               `json:"multipleOf,omitempty"` // only 1
+	Required             []string          `json:"required,omitempty"`
 	Not                  map[string]bool   `json:"not,omitempty"`
 	Items                *schema           `json:"items,omitempty"`
 	AdditionalProperties *bool             `json:"additionalProperties,omitempty"`
@@ -49,14 +53,17 @@ func (d definitions) resolve(s schema) schema {
 
 // describe returns the schema of what yamlfile.Reader reads into a value.
 func (d definitions) describe(path string, to any) schema {
-	amount := func(name, description, pattern string) schema {
-		return d.define("policy-"+name, schema{Description: description, Type: []string{"string", "number"}, Pattern: pattern})
+	amount := func(description, pattern string) schema {
+		return schema{Description: description, Type: []string{"string", "number"}, Pattern: pattern, Minimum: new(0)}
 	}
 	switch to := to.(type) {
 	case yamlfile.Fields:
 		s := schema{Type: []string{"object"}, AdditionalProperties: new(false), Properties: map[string]schema{}}
 		for _, field := range to {
 			s.Properties[field.Name] = d.describe(path+"."+field.Name, field.To)
+			if path == "policy.policies.item" && field.Name == "name" {
+				s.Required = []string{field.Name}
+			}
 		}
 		return d.define(path, s)
 	case alike:
@@ -80,13 +87,18 @@ func (d definitions) describe(path string, to any) schema {
 	case *labelGlobs:
 		return schema{Type: []string{"object"}}
 	case *cpu, *memory:
-		return amount("quantity", "a quantity such as 500m or 2Gi", `^[-+]?[0-9.]*([numkMGTPE]|[KMGTPE]i|[eE][-+]?[0-9]+)?$`)
+		const number, unit = `(\+?[0-9.]+|-[0.]+)`, `([numkMGTPE]|[KMGTPE]i|[eE][-+]?[0-9]+)?`
+		return d.define("policy-quantity", amount("a quantity such as 500m or 2Gi", "^"+number+unit+"$"))
 	case *count:
-		return amount("count", "a whole number", `^[-+]?[0-9]+$`)
+		s := amount("a whole number such as 3", `^(\+?[0-9]+|-0+)$`)
+		s.MultipleOf = 1
+		return d.define("policy-count", s)
 	case *duration, *memoryWindow:
-		return amount("duration", "a duration such as 90s, 1h30m or 7d", `^([-+]?([0-9.]+([nuµμm]?s|[mhdwy])|0))+$`)
+		s := amount("a duration such as 90s, 1h30m or 7d", `^([-+]?([0-9.]+([nuµμm]?s|[mhdwy])|0))+$`)
+		s.Maximum = new(0) // Only 0 needs no unit.
+		return d.define("policy-duration", s)
 	case *share:
-		return d.define("policy-share", schema{Description: "a percentage such as 80%", Type: []string{"string"}, Pattern: "%$"})
+		return d.define("policy-share", schema{Description: "a percentage such as 80%", Type: []string{"string"}, Pattern: "^[^A-Za-z,]+%$"})
 	case *yamlfile.Bool:
 		const words = `^([Tt][Rr][Uu][Ee]|[Ff][Aa][Ll][Ss][Ee]|[Yy]([Ee][Ss])?|[Nn][Oo]?|[Oo]([Nn]|[Ff][Ff]))$`
 		return d.define("policy-boolean", schema{Description: "true or false", Type: []string{"boolean", "string"}, Pattern: words})

@@ -60,6 +60,11 @@ Helm checks a policy that is given as YAML against the same definitions, but to 
   {{- $fits = regexMatch $schema.pattern $value }}
 {{- else if and (eq $type "boolean") $schema.not }}
   {{- $fits = ne $value $schema.not.const }}
+{{- else if eq $type "number" }}
+  {{- $isTooSmall := lt $value (dig "minimum" $value $schema) }}
+  {{- $isTooLarge := gt $value (dig "maximum" $value $schema) }}
+  {{- $isFraction := and $schema.multipleOf (ne $value (floor $value)) }}
+  {{- $fits = and $fits (not (or $isTooSmall $isTooLarge $isFraction)) }}
 {{- end }}
 {{- if not $fits }}
   {{- fail (printf "%s cannot be %s: write %s" $path (toJson $value) ($schema.description | default "a map of fields")) }}
@@ -75,6 +80,9 @@ Helm checks a policy that is given as YAML against the same definitions, but to 
     {{- else if not (and $schema.patternProperties (hasPrefix "x-" $key)) }}
       {{- fail (printf "%s has the unknown field %s: write one of %s" $path $key (keys $schema.properties | sortAlpha | join ", ")) }}
     {{- end }}
+  {{- end }}
+  {{- range $schema.required }}
+    {{- if not (hasKey $value .) }}{{ fail (printf "%s needs the field %s" $path .) }}{{ end }}
   {{- end }}
 {{- end }}
 {{- end }}

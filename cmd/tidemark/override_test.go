@@ -87,6 +87,6 @@ func TestOneBadHourIsListedAndTakenBack(t *testing.T) {
 		{command: "overrides", prints: []string{"There are no holds or pins"}},
 		{command: "undo prod/* --since 1h", prints: []string{"This will pin 2 services back", "prod/cache is pinned back"}, not: []string{"prod/careful"}},
 		{command: "get prod/web", prints: []string{"2.31Gi→8Gi"}},
-		{command: "pin prod/* --for 1h", prints: []string{"4 services are pinned by ann until"}},
+		{command: "pin prod/* --for 1h", prints: []string{"Each of 4 services is pinned by ann until"}},
 	})
 }

@@ -162,7 +162,7 @@ func printCounts(out io.Writer, result *tidemarkv1.OverrideResult) {
 	if first.GetKind() == tidemarkv1.OverrideKind_OVERRIDE_KIND_UNDO {
 		what = "pinned back"
 	}
-	printLine(out, "%d services are %s%s.", result.GetTotalOverrides(), what, strings.TrimPrefix(describeOwn(first), describeKind(first)))
+	printLine(out, "Each of %d services is %s%s.", result.GetTotalOverrides(), what, strings.TrimPrefix(describeOwn(first), describeKind(first)))
 }
 
 // printEffects prints what happens to each service. Of many, it names only those that change or that something stands against.

@@ -140,7 +140,7 @@ func (c *policyDiffCmd) serverPolicy(ctx context.Context) (content []byte, err e
 }
 
 func printDiff(stdout io.Writer, d *whatif.Diff) error {
-	fmt.Fprintf(stdout, "The policy of %s of %s services differs: %s get smaller, %s get larger, %s keep their size.\n",
+	fmt.Fprintf(stdout, "The policy of %s of %s services differs: %s would get smaller, %s would get larger, and %s would keep the same size.\n",
 		grouped(d.Affected), grouped(d.Services), grouped(d.Smaller), grouped(d.Larger), grouped(d.Affected-d.Smaller-d.Larger))
 	if d.Short > 0 {
 		fmt.Fprintf(stdout, "%s of them would get less than they need.\n", grouped(d.Short))

@@ -36,19 +36,19 @@ func TestPolicyDiffSaysWhatItComparesWith(t *testing.T) {
 	require.NoError(t, os.WriteFile(hostile, []byte("defaults: {}"), 0o600))
 	require.Contains(t, diff(stack.Addr, "-o", "json", "--policy", hostile), `a\u009b.yaml"`)
 	other := writePolicy(t, "defaults: {min: {cpu: 8}}")
-	require.Contains(t, diff(stack.Addr, "--policy", other), other+".\nThe policy of 1 of 1 services differs: 1 get smaller")
+	require.Contains(t, diff(stack.Addr, "--policy", other), other+".\nThe policy of 1 of 1 services differs: 1 would get smaller")
 
 	bare := stacktest.Start(t, server.Config{})
 	require.NoError(t, bare.DB.SaveSizes(t.Context(), []model.Service{{Name: "prod/db", Size: size.Size{CPUMillis: 1000, MemoryBytes: 1 << 30, Replicas: 1}}}))
 	stdoutOf(t, "evaluate", "prod/db", "--server", bare.Addr)
-	require.Regexp(t, `(?s)which the server at .* uses.* 1 get larger`, stdoutOf(t, "policy", "diff", file, "--server", bare.Addr), "it needs no ClickHouse")
+	require.Regexp(t, `(?s)which the server at .* uses.* 1 would get larger`, stdoutOf(t, "policy", "diff", file, "--server", bare.Addr), "it needs no ClickHouse")
 
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	older := grpc.NewServer() // it has no PolicyService
 	go func() { _ = older.Serve(listener) }()
 	defer older.Stop()
-	require.Regexp(t, `(?s)too old.*with the built-in policy.* 1 get larger`, diff(listener.Addr().String()))
+	require.Regexp(t, `(?s)too old.*with the built-in policy.* 1 would get larger`, diff(listener.Addr().String()))
 	older.Stop()
-	require.Regexp(t, `(?s)cannot read the server's policy.*with the built-in policy.* 1 get larger`, diff(listener.Addr().String()))
+	require.Regexp(t, `(?s)cannot read the server's policy.*with the built-in policy.* 1 would get larger`, diff(listener.Addr().String()))
 }

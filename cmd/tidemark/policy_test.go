@@ -79,7 +79,7 @@ func TestPolicyDiffShowsWhatWouldChange(t *testing.T) {
 	}
 	status, out, stderr := command(t, args...)
 	require.Equal(t, 0, status, stderr)
-	require.True(t, strings.HasPrefix(out, "The policy of 4 of 5 services differs: 1 get smaller, 2 get larger, 1 keep their size.\n"), out)
+	require.True(t, strings.HasPrefix(out, "The policy of 4 of 5 services differs: 1 would get smaller, 2 would get larger, and 1 would keep the same size.\n"), out)
 	require.Regexp(t, `CPU \(cores\) +30 +30 +\+0\.0 %\n`, out)
 	require.Equal(t, "0.8", inUnit(800, 1000))
 	require.Regexp(t, `prod/a +prod +2→3 +8Gi +3\n`, out)
@@ -92,5 +92,5 @@ func TestPolicyDiffShowsWhatWouldChange(t *testing.T) {
 	require.Equal(t, "test/a", diff.Changes[0].Service, "the largest change comes first")
 
 	_, out, _ = command(t, append(args, "--policy", next)...)
-	require.Equal(t, "The policy of 0 of 5 services differs: 0 get smaller, 0 get larger, 0 keep their size.\n", out)
+	require.Equal(t, "The policy of 0 of 5 services differs: 0 would get smaller, 0 would get larger, and 0 would keep the same size.\n", out)
 }

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"net"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -206,6 +207,18 @@ func TestOnlyTargetsThatDifferAreApplied(t *testing.T) {
 		require.Equal(t, "test", s.reports[0].GetAgent())
 		require.True(t, proto.Equal(changed.GetTarget(), s.reports[0].GetSize()))
 	})
+}
+
+func TestLogGivesTheReasonThatAsksForTheChange(t *testing.T) {
+	var log strings.Builder
+	withLog := func(c *agent.Config) { c.Logger = slog.New(slog.NewTextHandler(&log, nil)) }
+	run(t, &recorder{}, withLog, func(_ *testing.T, s *server, _ *agent.Agent) {
+		r := advice("prod/db", 1, 1000, 2000)
+		r.Reasons = []*tidemarkv1.Reason{{Code: "SETTING_UNKNOWN", Message: "memory stays"}, {Code: "CPU_THROTTLED", Message: "it is throttled"}}
+		r.Adjustments = []*tidemarkv1.Adjustment{{Cause: "CPU_THROTTLED"}}
+		s.recommend(r)
+	})
+	require.Contains(t, log.String(), `reason="it is throttled"`)
 }
 
 func TestAttemptsAreRepeatedWhileTheRecommendationIsCurrent(t *testing.T) {

@@ -53,7 +53,14 @@ func newSite(program, apiserver string) (*site, error) {
 		s.close()
 		return nil, err
 	}
-	kubeconfig := strings.TrimPrefix(<-ready, "ready ")
+	var kubeconfig string
+	select {
+	case line := <-ready:
+		kubeconfig = strings.TrimPrefix(line, "ready ")
+	case <-time.After(2 * time.Minute):
+		s.close()
+		return nil, fmt.Errorf("the API server %q has not started: TIDEMARK_KUBE_APISERVER must name kubedev, as in make torture", apiserver)
+	}
 	for _, address := range s.addresses {
 		s.servers = append(s.servers, s.run("server "+address, nil, program, "server", "--listen", address, "--http-listen", "",
 			"--clickhouse-addr", engineAddress, "--leader-elect", "--lease", "default/tidemark", "--advertise", address,
@@ -131,6 +138,9 @@ func (s *site) runOnce(p *process, firstLine chan<- string, program string, args
 
 func (s *site) signal(p *process, signal syscall.Signal) {
 	pid := int(p.pid.Load())
+	if pid == 0 {
+		return // It has never started, and 0 would mean our own group.
+	}
 	if p.name == kubernetesName { // It is a group of processes.
 		pid = -pid
 	}
@@ -146,8 +156,8 @@ func (s *site) close() {
 	s.tables.Close()
 	for _, p := range append(s.servers, s.engine, s.kubernetes) {
 		p.stop.Store(true)
-		if p == s.kubernetes { // It has files of its own to remove.
-			_ = syscall.Kill(int(p.pid.Load()), syscall.SIGTERM)
+		if pid := int(p.pid.Load()); p == s.kubernetes && pid != 0 { // It has files of its own to remove.
+			_ = syscall.Kill(pid, syscall.SIGTERM)
 		} else {
 			s.signal(p, syscall.SIGKILL)
 		}

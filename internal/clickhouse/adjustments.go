@@ -106,14 +106,22 @@ func (db *DB) targetsCompleteAfter(ctx context.Context) time.Time {
 	if known := db.targetsComplete.Load(); known != nil {
 		return *known
 	}
-	var seconds uint32
-	sql := fmt.Sprintf(`WITH (SELECT min(applied_at) FROM %s WHERE version = %d) AS upgrade
-		SELECT toUInt32(if(count() > 0, assumeNotNull(upgrade), toDateTime(1))) FROM (SELECT 1 FROM %s WHERE written_at < upgrade LIMIT 1)`,
-		db.table("schema_migrations"), targetsMigration, db.table("service_recommendation_history"))
-	if err := db.scanOne(ctx, sql, &seconds); err != nil {
+	// These are two queries because each shard runs a subquery on its own rows; see shardSettings.
+	var upgrade uint32
+	sql := fmt.Sprintf("SELECT toUInt32(min(applied_at)) FROM %s WHERE version = %d", db.table("schema_migrations"), targetsMigration)
+	if err := db.scanOne(ctx, sql, &upgrade); err != nil {
 		return time.Time{}
 	}
-	complete := time.Unix(int64(seconds), 0)
+	var hasOlderHistory bool
+	sql = fmt.Sprintf("SELECT toBool(count()) FROM (SELECT service FROM %s WHERE written_at < toDateTime(%d) LIMIT 1)",
+		db.table("service_recommendation_history"), upgrade)
+	if err := db.scanOne(ctx, sql, &hasOlderHistory); err != nil {
+		return time.Time{}
+	}
+	complete := time.Unix(1, 0)
+	if hasOlderHistory {
+		complete = time.Unix(int64(upgrade), 0)
+	}
 	db.targetsComplete.Store(&complete)
 	return complete
 }

@@ -108,6 +108,25 @@ func TestShards(t *testing.T) {
 		}
 	})
 
+	t.Run("targets are known from the upgrade on, if any shard has older history", func(t *testing.T) {
+		const name = "upgraded/db"
+		require.NoError(t, sharded.DB.SaveSizes(t.Context(), []model.Service{
+			{Name: name, Time: now.Add(-3 * time.Hour), Size: gib(1000, 1, 1)},
+			{Name: name, Time: now.Add(-2 * time.Hour), Size: gib(2000, 1, 1)},
+			{Name: name, Time: time.Now(), Size: gib(3000, 1, 1)},
+		}))
+		knownTargets := func() []bool {
+			histories, err := openAt(t, "tidemark", engines[0].Addr).Histories(t.Context(), []string{name}, time.Now())
+			require.NoError(t, err)
+			changes := histories[name].Changes
+			return []bool{changes[1].TargetsKnown, changes[2].TargetsKnown}
+		}
+		require.Equal(t, []bool{true, true}, knownTargets())
+		require.NoError(t, second.Exec(t.Context(),
+			"INSERT INTO tidemark_shard.service_recommendation_history (service, written_at) SELECT 'new/d', now() - INTERVAL 1 DAY"))
+		require.Equal(t, []bool{false, true}, knownTargets())
+	})
+
 	t.Run("tables that do not fit the cluster are refused", func(t *testing.T) {
 		plain := openAt(t, "plain", engines[0].Addr)
 		require.NoError(t, plain.Apply(t.Context(), clickhouse.Schema{}))

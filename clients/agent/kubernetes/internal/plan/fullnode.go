@@ -45,7 +45,7 @@ func (p *planner) staysDown(pod *replica) bool {
 		return true
 	}
 	isAboutToGrow := pod.wanted[Memory].capacity() > pod.size[Memory].capacity()
-	return !isAboutToGrow && pod.killTime().After(pod.ownResize)
+	return !isAboutToGrow && pod.wasKilledSinceResize()
 }
 
 // mayTakeSiblingsRoom reports whether a larger new pod could keep another replica from starting for good. If two are replaced at once on

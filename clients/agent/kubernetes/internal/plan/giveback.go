@@ -104,7 +104,7 @@ func (p *planner) findMemoryShortage(pod *replica) *budget {
 		return nil
 	case pod.isReady(), !p.isShort(pod):
 		return nil
-	case !pod.killTime().After(pod.ownResize):
+	case !pod.wasKilledSinceResize():
 		return nil
 	default:
 		return c.budget

@@ -83,7 +83,7 @@ func (p *planner) isKilledAgain(pod *replica) bool {
 		return false
 	case pod.isRunning() && p.since(killed) > restartTime:
 		return false // It has got past what killed it.
-	case pod.ownResize.After(killed) && !pod.isDeferred():
+	case !pod.wasKilledSinceResize() && !pod.isDeferred():
 		return false // It has got more since, which may be enough.
 	case killed.After(p.note.Time.Time):
 		return true

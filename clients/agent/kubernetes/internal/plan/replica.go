@@ -165,6 +165,10 @@ func (r *replica) hasStarted() bool { return r.isRunning() || r.isDown() }
 
 func (r *replica) killTime() time.Time { return killTime(r.status) }
 
+// wasKilledSinceResize reports whether the container was OOM-killed after the agent last resized it. The API has both times in whole
+// seconds. If they are equal, the resize is taken to be the answer to the kill, because that usually comes within the same second.
+func (r *replica) wasKilledSinceResize() bool { return r.killTime().After(r.ownResize) }
+
 func lastTermination(status corev1.ContainerStatus) *corev1.ContainerStateTerminated {
 	return cmp.Or(status.State.Terminated, status.LastTerminationState.Terminated)
 }

@@ -182,6 +182,27 @@ func TestKilledReplicaOnAFullNodeRunsAgain(t *testing.T) {
 	}
 }
 
+// The agent usually answers within the second of the kill, so the API gives both the same time.
+func TestReplicaThatIsRescuedInTheSecondOfItsKillStays(t *testing.T) {
+	for name, test := range map[string]struct {
+		free, need int64
+		restarts   int32
+	}{
+		"it has restarted before":    {free: 100, need: 1100, restarts: 3},
+		"its second raise is enough": {free: 500, need: 1500},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f, db, _ := packedFleet(t, test.free, nil)
+			f.addNode()
+			f.podsOf(db)[0].Status.ContainerStatuses[0].RestartCount = test.restarts
+			db.need = test.need
+			f.run(2 * time.Minute)
+			require.Equal(t, 1, f.countReady(db))
+			require.Zero(t, f.evictions[db])
+		})
+	}
+}
+
 func TestReplicasMoveOneAtATime(t *testing.T) {
 	f, db, _ := packedFleet(t, 0, func(a *app) { a.replicas = 3 })
 	f.starve(db)

@@ -40,6 +40,7 @@ type fleet struct {
 	usage     map[string]plan.Usage
 	writes    int
 	evictions map[*app]int
+	kills     map[types.UID]oomKill // the last one of each pod
 }
 
 // app is a StatefulSet, and what the server and the agent know of it.
@@ -72,8 +73,16 @@ const (
 	foreign             = "foreign" // a namespace that the agent does not follow
 )
 
+type oomKill struct {
+	time  time.Time
+	limit int64
+}
+
 func newFleet(t testingT, nodes int) *fleet {
-	f := &fleet{t: t, now: time.Date(2026, 1, 5, 12, 0, 0, 0, time.UTC), seesAllPods: true, quotas: map[string]int64{}, evictions: map[*app]int{}}
+	f := &fleet{
+		t: t, now: time.Date(2026, 1, 5, 12, 0, 0, 0, time.UTC), seesAllPods: true,
+		quotas: map[string]int64{}, evictions: map[*app]int{}, kills: map[types.UID]oomKill{},
+	}
 	for range nodes {
 		f.addNode()
 	}
@@ -326,6 +335,7 @@ func (f *fleet) playKubelet(pod *corev1.Pod) {
 	case running != nil && lacksMemory:
 		killed := &corev1.ContainerStateTerminated{Reason: kube.OOMKilled, StartedAt: running.StartedAt, FinishedAt: metav1.NewTime(f.now)}
 		status.State = corev1.ContainerState{Terminated: killed}
+		f.kills[pod.UID] = oomKill{f.now, granted(pod)[plan.Memory].Limit}
 		a.memoryFloor = max(a.memoryFloor, granted(pod)[plan.Memory].Limit/mi*5/4)
 	case running == nil:
 		if status.State.Terminated != nil {
@@ -518,7 +528,10 @@ func (f *fleet) write(a *app, write plan.Write) error {
 func (f *fleet) evict(a *app, pod *corev1.Pod) error {
 	require.NotEqual(f.t, none, a.disruption, "its policy allows no eviction")
 	require.Nil(f.t, a.localNodes, "its successor cannot run elsewhere")
-	require.True(f.t, a.movesWhenShort || !isReady(pod), "a healthy pod is evicted")
+	// A pod that has just been killed at its present limit is ready if its need has fallen since, which no agent can know.
+	kill := f.kills[pod.UID]
+	isBetweenKills := kill.limit == granted(pod)[plan.Memory].Limit && f.now.Sub(kill.time) <= 30*time.Second
+	require.True(f.t, a.movesWhenShort || !isReady(pod) || isBetweenKills, "a healthy pod is evicted")
 	if !f.budgetAllows(a, pod) {
 		return errors.New("cannot evict pod as it would violate the pod's disruption budget")
 	}

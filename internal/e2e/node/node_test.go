@@ -74,6 +74,7 @@ func TestNode(t *testing.T) {
 
 	run("packed-burstable", burstableIsRescuedOnAFullNode)
 	run("packed-down", replicaThatIsDownRunsOnceThereIsRoom)
+	run("packed-down-in-place", replicaThatMayNotRestartIsRescuedInPlace)
 	run("both-sources", killCountsOnceWithBothSources) // alone, because it watches all namespaces
 	run("child-killed", killOfChildProcessCounts)      // last, because it reconfigures the kubelet
 }

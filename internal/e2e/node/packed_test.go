@@ -68,9 +68,22 @@ func burstableIsRescuedOnAFullNode(t *testing.T, s *scenario) {
 	measured(t, "room to the full request", followed.seen.Sub(left), time.Minute)
 }
 
-// The pod has a directory of the node, so it cannot move.
+// This kubelet brings a limit into force only while the container runs, which is for about a second here. If the agent misses that
+// twice, the default policy lets it replace the pod.
 func replicaThatIsDownRunsOnceThereIsRoom(t *testing.T, s *scenario) {
 	s.upKubernetes()
+	requireRescueOnceThereIsRoom(t, s)
+	require.NotContains(t, s.kubectl("get", "events", "--output=jsonpath={.items[*].reason}"), "Moved")
+}
+
+func replicaThatMayNotRestartIsRescuedInPlace(t *testing.T, s *scenario) {
+	s.upKubernetes("--policy", writeFile(t, s.dir, "policy.yaml", "defaults: {disruption: none}"))
+	down := requireRescueOnceThereIsRoom(t, s)
+	require.Equal(t, down.UID, s.pods.live()[0].UID, "it is resized in place")
+}
+
+// requireRescueOnceThereIsRoom returns the pod that was down for lack of room. It has a directory of the node, so it cannot move.
+func requireRescueOnceThereIsRoom(t *testing.T, s *scenario) pod {
 	s.startAgent()
 	s.run("StatefulSet", hog("db", 60, "{limits: {cpu: 500m, memory: 128Mi}}"))
 	filler := s.pack(corev1.ResourceMemory, "100Mi")
@@ -94,7 +107,7 @@ func replicaThatIsDownRunsOnceThereIsRoom(t *testing.T, s *scenario) {
 	left := filler.leave()
 	since, limit := s.awaitHolds("db", 260)
 	measured(t, fmt.Sprintf("room to running with %dMi", limit), since.Sub(left), 30*time.Second)
-	require.Equal(t, down.UID, s.pods.live()[0].UID, "it is resized in place")
+	return down
 }
 
 func lentCPUGoesToTheDatabaseThatNeedsIt(t *testing.T, d *database) {

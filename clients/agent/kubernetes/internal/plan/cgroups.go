@@ -94,6 +94,9 @@ func (g *Cgroups) updateLocked(old, pod *corev1.Pod, now time.Time) {
 		state = Cgroup{limits: memoryLimits(old), since: now, restarts: countRestarts(pod)}
 	}
 	state.version = pod.ResourceVersion
+	if !maps.Equal(memoryLimits(old), memoryLimits(pod)) {
+		state.nudges = 0 // The new limit may be the one that helps, so it must not wait because an earlier one has used up the nudges.
+	}
 	if resizedWhileRunning(old, pod) {
 		state.limits = maps.Clone(state.limits) // Snapshots share the map.
 		for name := range state.limits {

@@ -38,6 +38,7 @@ type fleet struct {
 
 	shares    *plan.Shares
 	usage     map[string]plan.Usage
+	cgroups   *plan.Cgroups // if a test tracks them
 	writes    int
 	evictions map[*app]int
 	kills     map[types.UID]oomKill // the last one of each pod
@@ -468,6 +469,9 @@ func (f *fleet) step(a *app, mode plan.Mode) plan.Action {
 		}
 		for _, pod := range f.podsOf(a) {
 			s.Pods = append(s.Pods, *pod)
+		}
+		if f.cgroups != nil {
+			s.Cgroups = f.cgroups.Stale(s.Pods, f.now)
 		}
 		action := plan.Next(s, f.now)
 		if mode == plan.Applying || action.NeedsConstraints || len(action.Writes) > 0 {

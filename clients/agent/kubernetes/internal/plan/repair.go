@@ -145,9 +145,17 @@ func (p *planner) isLargerThanItsRoom(pod *replica) bool {
 // awaitCgroups waits until the memory limits of all pods are in force.
 func (p *planner) awaitCgroups() *Action {
 	for _, pod := range p.pods {
-		if cgroup, isStale := p.staleCgroup(pod); isStale {
-			return wait(p.pollSince(cgroup.since), "the pod %s was resized while it was down, and the new memory limit is not in force yet", pod.Name)
+		cgroup, isStale := p.staleCgroup(pod)
+		if !isStale {
+			continue
 		}
+		action := wait(p.pollSince(cgroup.since), "the pod %s was resized while it was down, and the new memory limit is not in force yet", pod.Name)
+		// A container that dies at once with a part of its target may never prove that limit. What it needs then is the rest.
+		if pod.constraint != nil {
+			action.Reason += "; " + p.explain(pod, pod.constraint).Reason
+			action.Delay = min(action.Delay, DownInterval)
+		}
+		return action
 	}
 	return nil
 }

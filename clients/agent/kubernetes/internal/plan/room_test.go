@@ -267,6 +267,27 @@ func TestReplicaThatMayNotMoveIsExplainedAndRunsOnceThereIsRoom(t *testing.T) {
 	}
 }
 
+func TestLimitThatCannotBeProvenKeepsNoReplicaFromTheRestOfItsTarget(t *testing.T) {
+	f, db, filler := packedFleet(t, 50, func(a *app) { a.disruption = none })
+	pod := f.podsOf(db)[0]
+	before := pod.DeepCopy()
+	f.starve(db)
+	f.cgroups = plan.NewCgroups()
+	f.cgroups.Observe(before, pod, f.now)
+	for range 100 {
+		f.cgroups.CountNudge(pod, f.now)
+	}
+	f.run(time.Minute)
+	require.Contains(t, db.last.Reason, "not in force yet")
+	require.Contains(t, db.last.Reason, "to make room")
+
+	before = pod.DeepCopy()
+	f.remove(filler)
+	f.within(tick, func() bool { return asked(pod) != asked(before) })
+	f.cgroups.Observe(before, pod, f.now)
+	f.within(3*tick, func() bool { return pod.Spec.Containers[0].Resources.Limits.Memory().Value()%mi != 0 }) // It is nudged.
+}
+
 func TestRequestFollowsALimitThatRoseAlone(t *testing.T) {
 	for _, seesAllPods := range []bool{true, false} {
 		f, db, filler := packedFleet(t, 0, func(a *app) { a.template = resources(250, 500, 1024, 1024) })

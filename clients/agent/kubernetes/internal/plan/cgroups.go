@@ -94,7 +94,9 @@ func (g *Cgroups) updateLocked(old, pod *corev1.Pod, now time.Time) {
 		state = Cgroup{limits: memoryLimits(old), since: now, restarts: countRestarts(pod)}
 	}
 	state.version = pod.ResourceVersion
-	if !maps.Equal(memoryLimits(old), memoryLimits(pod)) {
+	// An amount that is no whole number of mebibytes or megabytes keeps its nudges, and those must not count as new limits.
+	isSameLimit := func(a, b int64) bool { return max(a-b, b-a) <= kube.MaxNudges*kube.NudgeBytes }
+	if !maps.EqualFunc(memoryLimits(old), memoryLimits(pod), isSameLimit) {
 		state.nudges = 0 // The new limit may be the one that helps, so it must not wait because an earlier one has used up the nudges.
 	}
 	if resizedWhileRunning(old, pod) {

@@ -37,6 +37,8 @@ func (db *DB) ReadAhead(ctx context.Context, service string) {
 		defer close(ahead.done)
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 3*aheadLifetime) // The evaluation outlives the caller.
 		defer cancel()
+		stop := context.AfterFunc(db.lifetime, cancel)
+		defer stop()
 		ahead.usage = db.readWholeUsage(withoutPrewhere(ctx), service)
 	}()
 }

@@ -49,11 +49,12 @@ type Call[Item any] struct {
 }
 
 type batch[Item any] struct {
-	calls   []*Call[Item]
+	calls   []*Call[Item] // without those that have given up
 	weight  int
 	callsBy map[string]int
-	closed  chan struct{} // closed when it takes no more calls
-	stored  chan struct{} // closed when err is set
+	cancel  context.CancelFunc // ends the wait for the tick, or the insert
+	closed  chan struct{}      // closed when it takes no more calls
+	stored  chan struct{}      // closed when err is set
 	err     error
 }
 
@@ -71,6 +72,7 @@ func (w *Writer[Item]) Write(ctx context.Context, call Call[Item]) error {
 		return w.Store(ctx, call.Items)
 	}
 	if err := w.await(ctx, b, &call); err != nil {
+		w.leave(b, &call)
 		return err
 	}
 	if b.err == nil || w.IsOutage(b.err) {
@@ -95,8 +97,9 @@ func (w *Writer[Item]) join(ctx context.Context, call *Call[Item]) *batch[Item] 
 			w.Tick.Ran()
 			return nil
 		}
-		w.open = &batch[Item]{callsBy: map[string]int{}, closed: make(chan struct{}), stored: make(chan struct{})}
-		go w.storeAfter(context.WithoutCancel(ctx), w.open, delay) // The first caller may give up, and the others not.
+		shared, cancel := context.WithCancel(context.WithoutCancel(ctx)) // The first caller may give up, and the others not.
+		w.open = &batch[Item]{callsBy: map[string]int{}, cancel: cancel, closed: make(chan struct{}), stored: make(chan struct{})}
+		go w.storeAfter(shared, w.open, delay)
 	}
 	b := w.open
 	b.calls, b.weight = append(b.calls, call), b.weight+call.Weight
@@ -118,12 +121,6 @@ func (w *Writer[Item]) await(ctx context.Context, b *batch[Item], call *Call[Ite
 		w.closeLocked(b)
 		w.mu.Unlock()
 	case <-ctx.Done():
-		// A caller that gives up may write newer items next, which these must not overwrite seconds later.
-		w.mu.Lock()
-		if w.open == b {
-			b.calls = slices.DeleteFunc(b.calls, func(other *Call[Item]) bool { return other == call })
-		}
-		w.mu.Unlock()
 		return ctx.Err()
 	}
 	select {
@@ -134,13 +131,35 @@ func (w *Writer[Item]) await(ctx context.Context, b *batch[Item], call *Call[Ite
 	}
 }
 
+// leave notes that a call has given up. A batch ends with its last call, so that nothing writes after a server has stopped.
+func (w *Writer[Item]) leave(b *batch[Item], call *Call[Item]) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	// The caller may write newer items next, which these must not overwrite seconds later.
+	b.calls = slices.DeleteFunc(b.calls, func(other *Call[Item]) bool { return other == call })
+	b.weight -= call.Weight
+	if len(b.calls) > 0 {
+		return
+	}
+	b.cancel()
+	if w.open == b {
+		w.open = nil
+	}
+}
+
 // storeAfter stores a batch after a delay, or as soon as it is closed.
 func (w *Writer[Item]) storeAfter(ctx context.Context, b *batch[Item], delay time.Duration) {
+	defer b.cancel()
 	select {
 	case <-b.closed:
+	case <-ctx.Done():
 	case <-time.After(delay):
 	}
 	w.mu.Lock()
+	if len(b.calls) == 0 {
+		w.mu.Unlock()
+		return
+	}
 	var items []Item
 	for _, call := range b.calls {
 		items = append(items, call.Items...)

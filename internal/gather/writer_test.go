@@ -119,3 +119,61 @@ func TestNoCallHarmsAnother(t *testing.T) {
 		require.Equal(t, time.Second, time.Since(began))
 	})
 }
+
+func TestBatchThatAllHaveLeftIsNotStored(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		table := newTable()
+		ctx, giveUp := context.WithCancel(t.Context())
+		time.AfterFunc(time.Second, giveUp)
+		require.ErrorIs(t, table.Write(ctx, callOf(1)), context.Canceled)
+		time.Sleep(interval)
+		synctest.Wait()
+		require.Empty(t, table.inserts)
+	})
+}
+
+// synctest fails a test that leaves a goroutine behind.
+func TestNothingWaitsForTheTickAfterTheLastCallerHasLeft(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, giveUp := context.WithCancel(t.Context())
+		time.AfterFunc(time.Second, giveUp)
+		require.ErrorIs(t, newTable().Write(ctx, callOf(1)), context.Canceled)
+	})
+}
+
+func TestNextCallAfterAllHaveLeftIsStoredOnTheSameTick(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		table, began := newTable(), time.Now()
+		ctx, giveUp := context.WithCancel(t.Context())
+		time.AfterFunc(time.Second, giveUp)
+		require.ErrorIs(t, table.Write(ctx, callOf(1)), context.Canceled)
+		require.NoError(t, table.Write(t.Context(), callOf(2)))
+		require.Equal(t, [][]int{{2}}, table.inserts)
+		require.Equal(t, interval, time.Since(began))
+	})
+}
+
+func TestStalledInsertEndsWhenItsLastCallerLeaves(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		table, began, ended := newTable(), time.Now(), make(chan time.Duration, 1)
+		table.Store = func(ctx context.Context, _ []int) error {
+			select {
+			case <-ctx.Done():
+			case <-time.After(time.Hour):
+			}
+			ended <- time.Since(began)
+			return ctx.Err()
+		}
+		var calls sync.WaitGroup
+		for _, patience := range []time.Duration{time.Minute, 2 * time.Minute} {
+			calls.Go(func() {
+				ctx, cancel := context.WithTimeout(t.Context(), patience)
+				defer cancel()
+				assert.ErrorIs(t, table.Write(ctx, callOf(1)), context.DeadlineExceeded)
+			})
+			synctest.Wait()
+		}
+		calls.Wait()
+		require.Equal(t, 2*time.Minute, <-ended)
+	})
+}

@@ -118,8 +118,8 @@ soak: build engine controlplane ## Create and delete workloads for 30 minutes, a
 
 .PHONY: fuzz
 fuzz: ## Fuzz each parser for FUZZTIME.
-	@for package in $$(go list $(PKG)); do \
-	  for target in $$(go test -list '^Fuzz' $$package | grep '^Fuzz' || true); do \
+	@for package in $$(go list $(PKG) | sed "s|^$$(go list -m)|.|"); do \
+	  for target in $$(grep -hos '^func Fuzz[[:alnum:]_]*' $$package/*_test.go | cut -c6-); do \
 	    echo "$$package $$target"; go test -run '^$$' -fuzz "^$$target$$" -fuzztime $(FUZZTIME) $$package; \
 	  done; \
 	done

@@ -1,0 +1,39 @@
+package plan
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/tidemark-project/tidemark/internal/kube"
+)
+
+// The count slows the nudges down. If they reset it themselves, the agent would patch a pod every second for as long as it is down.
+func TestOnlyANewLimitResetsTheCountOfNudges(t *testing.T) {
+	limitedTo := func(bytes int64) *corev1.Pod {
+		resources := corev1.ResourceRequirements{Limits: corev1.ResourceList{corev1.ResourceMemory: *Memory.quantity(bytes)}}
+		return &corev1.Pod{Spec: corev1.PodSpec{NodeName: "node", Containers: []corev1.Container{{Name: "db", Resources: resources}}}}
+	}
+	for name, limit := range map[string]int64{"mebibytes": 1 << 30, "megabytes": 1e9, "uneven": 1_288_490_189} {
+		t.Run(name, func(t *testing.T) {
+			cgroups, pod, now := NewCgroups(), limitedTo(limit/2), time.Now()
+			resize := func(bytes int64) (nudges int) {
+				old := pod
+				pod = limitedTo(bytes)
+				cgroups.Observe(old, pod, now)
+				stale := cgroups.Stale([]corev1.Pod{*pod}, now)
+				require.Len(t, stale, 1)
+				return stale[pod.UID].nudges
+			}
+			require.Zero(t, resize(limit))
+			for count := 1; count <= nudgeBurst; count++ {
+				cgroups.CountNudge(pod, now)
+				limit = kube.Nudge(limit)
+				require.Equal(t, count, resize(limit))
+			}
+			require.Zero(t, resize(limit+16<<20))
+		})
+	}
+}

@@ -59,7 +59,10 @@ func (f *scanFlags) prometheusInput(ctx context.Context, needsLabels bool, notes
 		err := source.ReadOnce(ctx)
 		state := source.Monitor.State()
 		input.warnings = slices.Concat(shortHistory(source), state.GetProblems(), state.GetWarnings())
-		return err
+		if err != nil || f.Policy != "" {
+			return err
+		}
+		return input.warnOfIgnoredSettings(ctx, db)
 	}
 	return input, nil
 }
@@ -120,7 +123,7 @@ func (f *scanFlags) connectThroughCluster(ctx context.Context, source *prometheu
 	if err != nil {
 		return "", err
 	}
-	source.Metadata = listMetadata(ctx, config, f.Namespace, policies)
+	source.Metadata = listMetadata(ctx, config, f.Namespace, policies, notes)
 	source.API, err = prometheus.NewAPIWithTransport(address, transport)
 	return service.String(), err
 }

@@ -2,20 +2,28 @@ package main
 
 import (
 	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
 
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/client-go/metadata"
 	"k8s.io/client-go/rest"
 
+	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/kube/operator"
+	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/recommender/policy"
 	"github.com/tidemark-project/tidemark/sources/prometheus"
 )
 
 // listMetadata returns the labels and annotations that the policies may depend on, as kube-state-metrics does not export them by default.
 // It leaves out what the user may not read, which the source then reports as missing.
-func listMetadata(ctx context.Context, config *rest.Config, namespaces []string, policies *policy.Set) []prometheus.Metadata {
+func listMetadata(ctx context.Context, config *rest.Config, namespaces []string, policies *policy.Set, notes notes) []prometheus.Metadata {
 	client, err := metadata.NewForConfig(config)
 	if err != nil {
 		return nil
@@ -23,15 +31,20 @@ func listMetadata(ctx context.Context, config *rest.Config, namespaces []string,
 	if len(namespaces) == 0 {
 		namespaces = []string{metav1.NamespaceAll}
 	}
-	l := metadataLister{client: client}
+	l := metadataLister{client: client, unread: map[string]string{}}
 	for _, namespace := range namespaces {
 		l.list(ctx, namespace, "Deployment", schema.GroupVersionResource{Group: "apps", Version: "v1", Resource: "deployments"})
 		l.list(ctx, namespace, "StatefulSet", schema.GroupVersionResource{Group: "apps", Version: "v1", Resource: "statefulsets"})
 		l.list(ctx, namespace, "DaemonSet", schema.GroupVersionResource{Group: "apps", Version: "v1", Resource: "daemonsets"})
 		l.list(ctx, namespace, "CronJob", schema.GroupVersionResource{Group: "batch", Version: "v1", Resource: "cronjobs"})
+		l.listNamespaces(ctx, namespace)
 		if policies.HasTeams() {
 			l.listForTeams(ctx, namespace)
 		}
+	}
+	if policies.HasTeams() && len(l.unread) > 0 {
+		unread := strings.Join(slices.Sorted(maps.Values(l.unread)), ", ")
+		notes.printf("warning: settings of teams may be missing, because these could not be read with your kubeconfig: %s", unread)
 	}
 	return l.found
 }
@@ -39,6 +52,7 @@ func listMetadata(ctx context.Context, config *rest.Config, namespaces []string,
 type metadataLister struct {
 	client metadata.Interface
 	found  []prometheus.Metadata
+	unread map[string]string // the name and the failure of each resource, by its name
 }
 
 // listForTeams reads the other objects on which the Kubernetes source finds the settings of teams.
@@ -47,20 +61,28 @@ func (l *metadataLister) listForTeams(ctx context.Context, namespace string) {
 	for _, kind := range operator.WithSettings() {
 		l.list(ctx, namespace, kind.Kind, schema.GroupVersionResource{Group: kind.Group, Version: kind.Versions[0], Resource: kind.Plural})
 	}
+}
+
+// listNamespaces reads one namespace, or all.
+func (l *metadataLister) listNamespaces(ctx context.Context, namespace string) {
 	namespaces := schema.GroupVersionResource{Version: "v1", Resource: "namespaces"}
 	if namespace == metav1.NamespaceAll {
 		l.list(ctx, namespace, "Namespace", namespaces)
 		return
 	}
 	// The members of a namespace may get it, but usually not list it.
-	if object, err := l.client.Resource(namespaces).Get(ctx, namespace, metav1.GetOptions{}); err == nil {
-		l.add("Namespace", object)
+	object, err := l.client.Resource(namespaces).Get(ctx, namespace, metav1.GetOptions{})
+	if err != nil {
+		l.noteFailure(namespaces, err)
+		return
 	}
+	l.add("Namespace", object)
 }
 
 func (l *metadataLister) list(ctx context.Context, namespace, kind string, resource schema.GroupVersionResource) {
 	list, err := l.client.Resource(resource).Namespace(namespace).List(ctx, metav1.ListOptions{})
 	if err != nil {
+		l.noteFailure(resource, err)
 		return
 	}
 	for i := range list.Items {
@@ -70,4 +92,39 @@ func (l *metadataLister) list(ctx context.Context, namespace, kind string, resou
 
 func (l *metadataLister) add(kind string, o *metav1.PartialObjectMetadata) {
 	l.found = append(l.found, prometheus.Metadata{Namespace: o.Namespace, Kind: kind, Name: o.Name, Labels: o.Labels, Annotations: o.Annotations})
+}
+
+func (l *metadataLister) noteFailure(resource schema.GroupVersionResource, err error) {
+	name := resource.GroupResource().String()
+	switch {
+	case apierrors.IsNotFound(err): // The operator is not installed.
+	case apierrors.IsForbidden(err):
+		l.unread[name] = name + " (forbidden)"
+	default:
+		l.unread[name] = fmt.Sprintf("%s (%.200s)", name, err)
+	}
+}
+
+// warnOfIgnoredSettings is for a scan under the built-in policy, which lets teams set nothing. Without the warning, an export could go
+// below a minimum that the server heeds, and nobody would know why.
+func (in *scanInput) warnOfIgnoredSettings(ctx context.Context, db *clickhouse.DB) error {
+	services, err := db.Services(ctx, time.Time{})
+	if err != nil {
+		return err
+	}
+	var names []string
+	for _, service := range services {
+		if service.Exists() && service.Labels[labelname.HasTeamSettings] != "" {
+			names = append(names, service.Name)
+		}
+	}
+	if len(names) == 0 {
+		return nil
+	}
+	which := slices.Min(names)
+	if len(names) > 1 {
+		which += fmt.Sprintf(" and %d more", len(names)-1)
+	}
+	in.warnings = append(in.warnings, "the built-in policy ignores what teams have set for "+which+": pass your server's policy file with --policy")
+	return nil
 }

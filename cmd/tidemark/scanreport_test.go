@@ -175,6 +175,7 @@ func TestReportHasEveryServiceAndWhatStandsAgainstIt(t *testing.T) {
 		assert.Regexp(t, want, table)
 	}
 	require.NotContains(t, stderr, "allowlist", "no policy selects by labels")
+	require.NotContains(t, stderr, "teams")
 
 	status, _, stderr = scanning(t, "export", "--prometheus-url", address, "-n", "lab", "--check")
 	require.Equal(t, 1, status, stderr)
@@ -190,7 +191,10 @@ func TestReportHasEveryServiceAndWhatStandsAgainstIt(t *testing.T) {
 			"/api/v1/services": `{"items": [{"metadata": {"namespace": "monitoring", "name": "stack", "labels": {"app": "kube-prometheus-stack-prometheus"}},
 				"spec": {"ports": [{"name": "reloader-web", "port": 8080}, {"name": "http-web", "port": 9090}]}}]}`,
 			"/apis/apps/v1/namespaces/shop/deployments": `{"kind": "PartialObjectMetadataList", "apiVersion": "meta.k8s.io/v1", "items": [
+				{"metadata": {"namespace": "shop", "name": "gap", "annotations": {"tidemark.dev/min-memory": "1Gi"}}},
 				{"metadata": {"namespace": "shop", "name": "right", "labels": {"app.kubernetes.io/part-of": "checkout"}}}]}`,
+			"/api/v1/namespaces/lab": `{"kind": "PartialObjectMetadata", "apiVersion": "meta.k8s.io/v1",
+				"metadata": {"name": "lab", "annotations": {"tidemark.dev/min-cpu": "2"}}}`,
 		} {
 			api.HandleFunc("GET "+path, func(w http.ResponseWriter, _ *http.Request) {
 				w.Header().Set("Content-Type", "application/json")
@@ -208,6 +212,17 @@ func TestReportHasEveryServiceAndWhatStandsAgainstIt(t *testing.T) {
 		require.Contains(t, stderr, "Reading the Service monitoring/stack:9090")
 		require.Regexp(t, `^shop/right +OK(.*\n)+.*with 20 % headroom`, text)
 		require.NotContains(t, text, "shop/greedy")
+		require.Contains(t, stderr, "ignores what teams have set for shop/gap: pass")
+		require.NotContains(t, stderr, "forbidden", "the built-in policy needs no annotations")
+
+		_, _, stderr = scanning(t, "export", "-n", "lab", "--kubeconfig", kubeconfig, "--prometheus-service", "monitoring/stack:9090")
+		require.Contains(t, stderr, "ignores what teams have set for lab/bare: pass")
+
+		status, _, stderr = scanning(t, "scan", "shop/*", "--kubeconfig", kubeconfig, "--policy", writePolicy(t, "defaults: {teams: {may_set: [min]}}"))
+		require.Zero(t, status, stderr)
+		require.Regexp(t, `may be missing.*clusters.postgresql.cnpg.io \(forbidden\).*namespaces \(forbidden\)`, stderr)
+		require.NotContains(t, stderr, "deployments.apps")
+		require.NotContains(t, stderr, "ignores")
 	})
 }
 

@@ -116,13 +116,14 @@ torture: build engine $(KUBEDEV) ## Cut the power, kill servers and ClickHouse a
 soak: build engine controlplane ## Create and delete workloads for 30 minutes, and check that nothing grows.
 	@cd bench && $(ON_RELEASED_KUBERNETES) $(call go_test,soak) -v -count=1 -timeout 0 ./soak -tidemark "$(CURDIR)/build/tidemark" $(ARGS)
 
+# By default, Go shrinks each input that reaches new code for up to a minute, which would leave no time to try others.
 .PHONY: fuzz
 fuzz: ## Fuzz each parser for FUZZTIME.
-	@for package in $$(go list $(PKG) | sed "s|^$$(go list -m)|.|"); do \
+	@status=0; for package in $$(go list $(PKG) | sed "s|^$$(go list -m)|.|"); do \
 	  for target in $$(grep -hos '^func Fuzz[[:alnum:]_]*' $$package/*_test.go | cut -c6-); do \
-	    echo "$$package $$target"; go test -run '^$$' -fuzz "^$$target$$" -fuzztime $(FUZZTIME) $$package; \
+	    echo "$$package $$target"; go test -run '^$$' -fuzz "^$$target$$" -fuzztime $(FUZZTIME) -fuzzminimizetime 20x $$package || status=1; \
 	  done; \
-	done
+	done; exit $$status
 
 # The linter's cache saves minutes in a new clone, but it names files by the path at which it first saw them. In another clone, the
 # linter could not read their nolint comments or tell which lines are new. So all clones copy their sources to one path, one at a time.

@@ -126,3 +126,28 @@ func TestConstraintIsNamedUntilTheRecommendationChanges(t *testing.T) {
 		assert.NotContains(t, stdout+stderr, want)
 	}
 }
+
+func TestEveryReasonOfAnAgentForAnUnappliedTargetIsShown(t *testing.T) {
+	testenv.Concurrent(t)
+	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
+	stack := stacktest.Start(t, server.Config{})
+	t.Setenv("TIDEMARK_SERVER", stack.Addr)
+	for name, outcome := range map[string]tidemarkv1.ScalingOutcome{
+		"prod/waits":   tidemarkv1.ScalingOutcome_SCALING_OUTCOME_DEFERRED,
+		"prod/refuses": tidemarkv1.ScalingOutcome_SCALING_OUTCOME_REFUSED,
+		"prod/fails":   tidemarkv1.ScalingOutcome_SCALING_OUTCOME_FAILED,
+	} {
+		require.NoError(t, stack.DB.SaveSizes(t.Context(), []model.Service{{Name: name, Size: size.Size{CPUMillis: 1000, MemoryBytes: 1 << 30, Replicas: 1}}}))
+		response, err := stack.Client.Evaluate(t.Context(), &tidemarkv1.EvaluateRequest{Service: name})
+		require.NoError(t, err)
+		const message = "only 2 of its 3 replicas are ready"
+		_, err = stack.Client.ReportScaling(t.Context(), &tidemarkv1.ReportScalingRequest{
+			Service: name, Revision: response.GetRecommendation().GetRevision(), Outcome: outcome, Message: message,
+		})
+		require.NoError(t, err)
+		for _, args := range [][]string{{"explain", name}, {"get", name, "-o", "wide"}} {
+			_, stdout, _ := command(t, args...)
+			assert.Contains(t, stdout, message, args)
+		}
+	}
+}

@@ -63,10 +63,11 @@ var wideRecommendationColumns = []column[*tidemarkv1.Recommendation]{
 	{"AGENT-SAYS", agentsObjection},
 }
 
-// agentsObjection returns the message with which an agent has turned down the present target, or a part of it.
+// agentsObjection returns the message with which an agent has turned down or deferred the present target, or a part of it.
 func agentsObjection(r *tidemarkv1.Recommendation) string {
 	report := r.GetScalingReport()
-	hasObjected := model.IsRejection(report.GetOutcome()) || model.Refusal(r) != nil
+	isDeferred := report.GetOutcome() == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_DEFERRED
+	hasObjected := isDeferred || model.IsRejection(report.GetOutcome()) || model.Refusal(r) != nil
 	if !hasObjected || report.GetRevision() != r.GetRevision() {
 		return "-"
 	}

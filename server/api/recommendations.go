@@ -180,7 +180,7 @@ func (r *Recommendations) Evaluate(ctx context.Context, request *tidemarkv1.Eval
 	return &tidemarkv1.EvaluateResponse{Recommendation: recommendation}, err
 }
 
-// agentStep says why an agent has not applied a recommendation, or only a part of it. It returns nil if no agent has objected.
+// agentStep says why an agent has not applied a recommendation, or only a part of it. It returns nil if no agent objects or waits.
 func agentStep(r *tidemarkv1.Recommendation) *tidemarkv1.Step {
 	report := r.GetScalingReport()
 	switch {
@@ -192,6 +192,8 @@ func agentStep(r *tidemarkv1.Recommendation) *tidemarkv1.Step {
 		return &tidemarkv1.Step{Name: "agent", Text: "the agent refuses this change: " + model.Refusal(r).GetMessage()}
 	case model.IsRejection(report.GetOutcome()):
 		return &tidemarkv1.Step{Name: "agent", Text: "the agent could not make this change: " + report.GetMessage()}
+	case report.GetOutcome() == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_DEFERRED:
+		return &tidemarkv1.Step{Name: "agent", Text: "the agent has not finished this change: " + cmp.Or(report.GetMessage(), "it gave no reason")}
 	default:
 		return nil
 	}

@@ -70,7 +70,7 @@ func (c *Cluster) CheckPod(pod *corev1.Pod) error {
 
 // CheckResize returns why the API server would refuse to resize a stored pod to the spec of another, or nil.
 func (c *Cluster) CheckResize(resized *corev1.Pod) error {
-	return c.admitResize(latest(c, resized), resized)
+	return c.admitResize(Latest(c, resized), resized)
 }
 
 func (c *Cluster) setDefaults(pod *corev1.Pod) {

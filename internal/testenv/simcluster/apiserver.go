@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	authorizationv1 "k8s.io/api/authorization/v1"
 	corev1 "k8s.io/api/core/v1"
@@ -33,7 +34,7 @@ const apiHost = "kubernetes.invalid"
 
 // APIServer serves a Cluster to client-go, without a network. It also answers for the kubelets. Everybody has all rights.
 //
-// Requests and the test take turns. The test has the cluster to itself, except while it is inside Serve.
+// The cluster has to follow the clock of a bubble. Requests and the test take turns. The test has the cluster to itself, except while it is inside Serve.
 type APIServer struct {
 	cluster *Cluster
 	// turn is full while somebody uses the cluster. Unlike a mutex, a channel lets the clock of a bubble go on while others wait.
@@ -87,6 +88,7 @@ func (c *connection) RoundTrip(r *http.Request) (*http.Response, error) {
 	if err := r.Context().Err(); err != nil {
 		return nil, err
 	}
+	c.server.cluster.now = time.Now().Truncate(time.Second) // It may be past the last step.
 	if node := r.URL.Hostname(); node != apiHost {
 		return respond(r, http.StatusOK, "text/plain", c.server.cluster.Metrics(node)), nil
 	}

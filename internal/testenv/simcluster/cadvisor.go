@@ -12,7 +12,7 @@ const cpuPeriodsPerSecond = 10
 func (c *Cluster) Metrics(node string) []byte {
 	var text bytes.Buffer
 	write := func(series, cgroup string, value any) {
-		fmt.Fprintf(&text, "container_%s{container=\"\",id=%q} %v %d\n", series, cgroup, value, c.now.UnixMilli())
+		fmt.Fprintf(&text, "container_%s{container=\"\",id=%q} %v %d\n", series, cgroup, value, c.stepTime.UnixMilli())
 	}
 	write("pressure_cpu_waiting_seconds_total", "/", 1) // This shows that the kernel measures pressure.
 	for _, pod := range c.Pods() {
@@ -40,7 +40,7 @@ func (c *Cluster) Metrics(node string) []byte {
 			write("spec_cpu_period", cgroup, 1_000_000/cpuPeriodsPerSecond)
 			if r.size.CPULimit > 0 {
 				write("spec_cpu_quota", cgroup, r.size.CPULimit*1000/cpuPeriodsPerSecond)
-				write("cpu_cfs_periods_total", cgroup, c.now.Sub(r.started).Seconds()*cpuPeriodsPerSecond)
+				write("cpu_cfs_periods_total", cgroup, c.stepTime.Sub(r.started).Seconds()*cpuPeriodsPerSecond)
 				write("cpu_cfs_throttled_periods_total", cgroup, r.throttledSeconds*cpuPeriodsPerSecond)
 			}
 		}

@@ -35,6 +35,7 @@ type Cluster struct {
 	AdmissionPolicies []AdmissionPolicy
 
 	now      time.Time
+	stepTime time.Time // of the last Step; an APIServer moves now on between two
 	store    store
 	journal  []Record
 	programs []programRule
@@ -56,13 +57,14 @@ func New(now time.Time) *Cluster {
 	}
 }
 
-// Now returns the time of the last Step. Like all times of the API, it has whole seconds.
+// Now returns the cluster's time. Like all times of the API, it has whole seconds.
 func (c *Cluster) Now() time.Time { return c.now }
 
 // Step moves the clock on, and lets everybody act once. The kubelets come first, so a deferred resize gets the room that a pod has left
 // before a new pod does. Steps of a second give the timing of a real cluster. Longer ones are quicker, and slow everybody down.
 func (c *Cluster) Step(now time.Time) {
 	c.now = now.Truncate(time.Second)
+	c.stepTime = c.now
 	c.syncKubelets()
 	if c.store.version == c.syncedVersion && c.now.Sub(c.syncTime) < resyncInterval {
 		return

@@ -140,7 +140,7 @@ func anyPod(*corev1.Pod) bool { return true }
 
 // setStatus stores the status of an object if it has changed.
 func setStatus[T Object, S any](c *Cluster, object T, status S, field func(T) *S) {
-	if !equality.Semantic.DeepEqual(*field(latest(c, object)), status) {
+	if !equality.Semantic.DeepEqual(*field(Latest(c, object)), status) {
 		modify(c, object, func(object T) { *field(object) = status })
 	}
 }

@@ -99,7 +99,7 @@ func (c *Cluster) rollOut(d *appsv1.Deployment, newest *appsv1.ReplicaSet) {
 		c.scale(set, *set.Spec.Replicas-idle)
 	}
 	for _, set := range older {
-		set = latest(c, set)
+		set = Latest(c, set)
 		going := max(0, min(mayGo, spare, *set.Spec.Replicas))
 		mayGo, spare = mayGo-going, spare-going
 		c.scale(set, *set.Spec.Replicas-going)
@@ -163,7 +163,7 @@ func worthOf(pod *corev1.Pod) int {
 // UndoRollout is `kubectl rollout undo` for a Deployment. That gets the template of its previous ReplicaSet, and in place of its own
 // annotations those that the ReplicaSet has.
 func (c *Cluster) UndoRollout(w Writer, d *appsv1.Deployment) error {
-	sets := c.replicaSetsOf(latest(c, d))
+	sets := c.replicaSetsOf(Latest(c, d))
 	if len(sets) < 2 {
 		return errors.New("no rollout history found for deployment " + d.Name)
 	}

@@ -24,7 +24,7 @@ func (c *Cluster) Evict(w Writer, pod *corev1.Pod) error {
 			webhook.SeeEviction(pod)
 		}
 	}
-	stored := latest(c, pod)
+	stored := Latest(c, pod)
 	if stored == nil {
 		return apierrors.NewNotFound(corev1.Resource("pods"), pod.Name)
 	}

@@ -72,7 +72,7 @@ func (c *Cluster) report(object Object, reason, message string) {
 		InvolvedObject: corev1.ObjectReference{Kind: kindOf(object), Namespace: object.GetNamespace(), Name: object.GetName(), UID: object.GetUID()},
 		Reason:         reason, Message: message, Count: 1, FirstTimestamp: now, LastTimestamp: now,
 	}
-	if latest(c, event) == nil {
+	if Latest(c, event) == nil {
 		c.addEvent("", event)
 		return
 	}

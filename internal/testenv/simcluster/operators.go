@@ -128,7 +128,7 @@ func (c *Cluster) ensurePodSet(pool *unstructured.Unstructured) *unstructured.Un
 }
 
 func (c *Cluster) setCustomStatus(object *unstructured.Unstructured, status map[string]any) {
-	if !reflect.DeepEqual(latest(c, object).Object["status"], status) {
+	if !reflect.DeepEqual(Latest(c, object).Object["status"], status) {
 		modify(c, object, func(object *unstructured.Unstructured) { object.Object["status"] = status })
 	}
 }

@@ -28,7 +28,7 @@ func (c *Cluster) schedule() {
 	for _, pod := range waiting {
 		p := c.placement()
 		for _, other := range waiting { // The room that a preemption has made is kept from pods that are not more important.
-			other = latest(c, other)
+			other = Latest(c, other)
 			isNominated := other.UID != pod.UID && other.Status.NominatedNodeName != ""
 			if isNominated && priorityOf(other) >= priorityOf(pod) {
 				p.add(other, other.Status.NominatedNodeName)
@@ -83,7 +83,7 @@ func (c *Cluster) NodeFor(pod *corev1.Pod) *corev1.Node {
 
 // Free returns the millicores and bytes that the scheduler would still give out on a node.
 func (c *Cluster) Free(node *corev1.Node) (cpu, memory int64) {
-	free := c.placement().free(latest(c, node))
+	free := c.placement().free(Latest(c, node))
 	return free.Cpu().MilliValue(), free.Memory().Value()
 }
 

@@ -78,7 +78,7 @@ func (c *Cluster) syncNumberedSet(s *numberedSet) {
 	}
 	for _, pod := range slices.Backward(members) {
 		if pod != nil && !s.isUpdated(pod) {
-			c.replace(latest(c, pod))
+			c.replace(Latest(c, pod))
 			return
 		}
 		if pod == nil || !IsServing(pod) {
@@ -93,7 +93,7 @@ func (c *Cluster) newMember(s *numberedSet, ordinal int32) *corev1.Pod {
 	pod.Name = s.nameOf(ordinal)
 	for _, template := range s.claims {
 		claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Namespace: pod.Namespace, Name: template.Name + "-" + pod.Name}, Spec: template.Spec}
-		if latest(c, claim) == nil {
+		if Latest(c, claim) == nil {
 			c.insert(claim)
 		}
 		source := corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: claim.Name}}

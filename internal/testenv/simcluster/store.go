@@ -137,15 +137,15 @@ func listKind[T Object](c *Cluster, kind, namespace string) []T {
 	return found
 }
 
-// latest returns the stored version of an object, or nil if it is gone.
-func latest[T Object](c *Cluster, object T) T {
+// Latest returns the stored version of an object, or nil if it is gone.
+func Latest[T Object](c *Cluster, object T) T {
 	stored, _ := c.Find(kindOf(object), object.GetNamespace(), object.GetName()).(T)
 	return stored
 }
 
 // modify changes the stored version of an object without any check, as controllers and kubelets write a status.
 func modify[T Object](c *Cluster, object T, change func(T)) T {
-	changed := clone(latest(c, object))
+	changed := clone(Latest(c, object))
 	change(changed)
 	c.store.put(changed)
 	return changed

@@ -1,0 +1,193 @@
+package plan
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/kube/operator"
+)
+
+// These are the delays before the next step.
+const (
+	NextStepDelay   = 50 * time.Millisecond // a step is done, and another follows
+	PollInterval    = 2 * time.Second       // Kubernetes is at work, such as on a resize
+	BlockedInterval = 30 * time.Second      // the change waits for a rollout, a node or the server
+	RefusedInterval = 10 * time.Minute      // a person has to change the workload or the cluster
+	Never           = time.Duration(math.MaxInt64)
+)
+
+// Outcome is the kind of an Action.
+type Outcome int
+
+// The outcomes of a step.
+const (
+	Done   Outcome = iota // nothing is left to do
+	Change                // the writes are a step, and the next follows after the delay
+	Wait                  // the next step has to wait for something that ends by itself
+	Refuse                // a person has to act; the writes take back what cannot be finished
+)
+
+// Event says what the writes of an Action do. It is the reason of the Kubernetes Event.
+type Event string
+
+// The events.
+const (
+	ResizedPod      Event = "Resized"
+	TookBackResize  Event = "TookBackResize"
+	SizedNewPod     Event = "SizedNewPod"
+	EndedBoost      Event = "EndedBoost"
+	GaveWay         Event = "GaveWay"
+	Moved           Event = "Moved"
+	NodeFull        Event = "NodeFull" // of Action.Notice
+	Nudged          Event = "Nudged"
+	Replaced        Event = "Replaced"
+	Restored        Event = "Restored"
+	Noted           Event = "Noted"
+	ChangedTemplate Event = "ChangedTemplate"
+	ChangedField    Event = "ChangedField"
+	Scaled          Event = "Scaled"
+)
+
+// Action is one step. Checks return a nil *Action if nothing stands in the way, so cmp.Or picks the first obstacle.
+type Action struct {
+	Outcome Outcome
+	Reason  string // for people
+	Delay   time.Duration
+	Writes  []Write // in order; the first that fails ends the step
+	Event   Event
+
+	Constraint string  // what has cut the target, such as "LimitRange small"
+	budget     *budget // if that is one
+	cut        *cut    // what it has cut
+	lacksRoom  bool    // it is a node or a quota
+	fullNode   string  // it is this node
+	Remainder  *Action // the refusal with a Constraint in which a change that is under way will end, or nil
+	Cause      error   // of a refusal because something could not be read
+	Delegated  bool    // see agent.Error
+	NotStarted bool    // likewise
+	Size       Size    // what the service has
+	MovedPod   string  // the pod that the writes evict for want of room
+
+	Problem, Warning string // what people should know of the service between changes
+	Notice           string // what they should read as an Event, although nothing is written
+	Stake            Stake
+	History          History
+
+	// These say that the snapshot was too little to decide: it needs Constraints at all, those with HasAllNodes, or the volumes of
+	// some claims.
+	NeedsConstraints bool
+	NeedsAllPods     bool
+	NeedsVolumes     []string
+}
+
+func write(event Event, delay time.Duration, reason string, writes ...Write) *Action {
+	return &Action{Outcome: Change, Event: event, Delay: delay, Reason: reason, Writes: writes}
+}
+
+func wait(delay time.Duration, format string, args ...any) *Action {
+	return &Action{Outcome: Wait, Delay: delay, Reason: fmt.Sprintf(format, args...)}
+}
+
+func refuse(format string, args ...any) *Action {
+	return &Action{Outcome: Refuse, Delay: RefusedInterval, Reason: fmt.Sprintf(format, args...)}
+}
+
+// delegate refuses a change that another agent of Tidemark applies.
+func delegate(format string, args ...any) *Action {
+	action := refuse(format, args...)
+	action.Delegated = true
+	return action
+}
+
+// reason returns "" for a nil action.
+func (a *Action) reason() string { return cmp.Or(a, &Action{}).Reason }
+
+func (a *Action) isRefusal() bool { return a != nil && a.Outcome == Refuse }
+
+func (a *Action) isOnFullNode() bool { return a != nil && a.fullNode != "" }
+
+// Rejection returns the error of the first of the action's writes that has been rejected, or nil. The action may be nil.
+func (a *Action) Rejection(rejections map[string]error) error {
+	if a == nil {
+		return nil
+	}
+	for _, write := range a.Writes {
+		if err := rejections[write.ID()]; err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Write is a change of one object. Writes with the same ID would get the same answer.
+type Write interface{ ID() string }
+
+// ResizePod resizes a container in place.
+type ResizePod struct {
+	Pod       *corev1.Pod
+	Container string
+	Resources corev1.ResourceRequirements
+}
+
+// EvictPod removes a pod, unless it has changed since it was read or a PodDisruptionBudget forbids it.
+type EvictPod struct {
+	Pod          *corev1.Pod
+	NeedsWebhook bool // the API server must be known to call the webhook, or the successor would have the wrong size
+}
+
+// SetNote replaces the note of the container. A nil note removes it.
+type SetNote struct{ Note *kube.Note }
+
+// SetTemplate applies the agent's part of the pod template, and its annotations of the workload.
+type SetTemplate struct {
+	Template    map[string]any
+	Annotations map[string]string
+}
+
+// SetReplicas scales the workload and annotates it, unless it has changed since it was read.
+type SetReplicas struct {
+	Replicas    int32
+	Annotations map[string]string
+}
+
+// PatchField changes a custom resource, and records that in an annotation.
+type PatchField struct {
+	Field              *operator.Field
+	Patch              []operator.Operation
+	Annotation, Record string
+}
+
+// ProbeField is a dry run of a patch that lowers one resource in a custom resource.
+type ProbeField struct {
+	Field    *operator.Field
+	Patch    []operator.Operation
+	Resource Resource
+}
+
+// ID implements Write.
+func (w ProbeField) ID() string { return "probe " + w.Resource.String() }
+
+// ID implements Write.
+func (w ResizePod) ID() string {
+	return fmt.Sprint("resize ", w.Pod.Name, " ", w.Container, kube.ResourcesOf(&w.Resources))
+}
+
+// ID implements Write.
+func (w EvictPod) ID() string { return "evict " + w.Pod.Name }
+
+// ID implements Write.
+func (SetNote) ID() string { return "note" }
+
+// ID implements Write.
+func (SetTemplate) ID() string { return "template" }
+
+// ID implements Write.
+func (SetReplicas) ID() string { return "replicas" }
+
+// ID implements Write.
+func (w PatchField) ID() string { return "patch " + w.Annotation }

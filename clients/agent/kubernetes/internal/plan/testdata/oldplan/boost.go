@@ -1,0 +1,120 @@
+package plan
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+// Boost returns as much of the recommendation's startup boost as the container can have in a pod that is being admitted. It returns
+// nil if that is nothing, or if the boost could not be taken back in place.
+func Boost(s *Snapshot, admitted *corev1.Pod, now time.Time) *kube.Boost {
+	p, pod, policy := newPlanner(s, now), newReplica(admitted, s.Container), s.Recommendation.GetStartupBoost()
+	newPods := max(1, p.countMissing())
+	p.pods, p.isBorrowing = []*replica{pod}, true
+	if !p.mayBoost(pod) {
+		return nil
+	}
+	boosted := func(millis int64) int64 {
+		return int64(min(math.Round(float64(millis)*max(1, policy.GetFactor()))+float64(policy.GetCpuMillis()), float64(size.MaxCPUMillis)))
+	}
+	p.target = Size{CPU: pod.cpu.movedTo(Amount{boosted(pod.cpu.Request), boosted(pod.cpu.Limit)})}
+	fitting, _ := p.fit(nil, Size{CPU: pod.cpu}, p.target, func(_ Resource, amount Amount) *Action {
+		return cmp.Or(p.checkLimitRanges(pod, CPU, amount), p.checkQuotas(nil, newPods, CPU, pod.cpu, amount),
+			p.checkLargestNode(Size{CPU: amount, Memory: pod.size[Memory]}))
+	})
+	gets := fitting[CPU]
+	if pod.isGuaranteed() && gets.Request%core == 0 { // The kubelet might pin whole cores, and would not give them back.
+		gets = Amount{gets.Request - 1, gets.Limit - 1}
+	}
+	if !gets.exceeds(pod.cpu) {
+		return nil
+	}
+	return &kube.Boost{
+		Request: pod.cpu.Request, Limit: pod.cpu.Limit, BoostedRequest: gets.Request, BoostedLimit: gets.Limit,
+		Seconds: int64(policy.GetDuration().AsDuration().Seconds()),
+	}
+}
+
+func (p *planner) mayBoost(pod *replica) bool {
+	w := p.Workload
+	switch {
+	case IsHeld(p.Recommendation): // The end of a boost is a resize, and a hold stops those.
+		return false
+	case pod.cpu.Request == 0, w.Kind == CronJob, w.CheckOwnership() != nil, pod.Spec.Resources != nil, p.constraints().Vertical != nil:
+		return false
+	case pod.Spec.NodeName != "": // Without the scheduler, a pod that does not fit fails instead of waiting.
+		return false
+	case restartsFor(pod.container, CPU), p.hasWholeCores(), p.extraFailure() != nil:
+		return false
+	case pod.isGuaranteed() && p.mayRunOnFixedCPU(pod): // It would keep the boost for its whole life.
+		return false
+	case pod.Spec.OS != nil && pod.Spec.OS.Name == corev1.Windows, pod.Spec.NodeSelector[corev1.LabelOSStable] == string(corev1.Windows):
+		return false
+	case w.Operated != nil && w.Resource() == nil: // Nobody knows what its operator does about a resize.
+		return false
+	default:
+		return !p.restartsStuckResizes()
+	}
+}
+
+// fixedCPU returns the nodes that have kept a boost of the service, or nil.
+func (p *planner) fixedCPU() *kube.Failure { return p.recent(cmp.Or(p.note, &kube.Note{}).FixedCPU) }
+
+// mayRunOnFixedCPU reports whether a pod may get a node whose kubelet has kept the boost of any service.
+func (p *planner) mayRunOnFixedCPU(pod *replica) bool {
+	own, nodes := cmp.Or(p.fixedCPU(), &kube.Failure{}), p.constraints().Nodes
+	if nodes == nil {
+		return len(own.Nodes) > 0
+	}
+	mayRunOn := nodeFilter(pod.Pod)
+	return slices.ContainsFunc(nodes, func(node corev1.Node) bool {
+		isFixed := own.IsOn(node.Name) || p.Shares.hasFixedCPU(node.Name)
+		return isFixed && mayRunOn(&node)
+	})
+}
+
+// longestStart is how long a pod that does not become ready counts as starting. A standby may never be ready, by design.
+const longestStart = 10 * time.Minute
+
+// boostEnd returns when the boost of a pod ends, and why. The time is zero while the pod has not begun to start.
+func (r *replica) boostEnd() (end time.Time, why string) {
+	duration := time.Duration(r.boost.Seconds) * time.Second
+	if ready := kube.Condition(r.Pod, corev1.PodReady); ready != nil {
+		return ready.LastTransitionTime.Add(duration), "it has started"
+	}
+	if r.Status.StartTime == nil {
+		return time.Time{}, ""
+	}
+	return r.Status.StartTime.Add(longestStart + duration), "it has not become ready in ten minutes"
+}
+
+// endBoost takes back the boost of the next pod that has started, takes too long for that, or finds no node with it. The pod's
+// annotation has all that it takes, so this needs no recommendation.
+func (p *planner) endBoost() *Action {
+	return p.firstAction(func(pod *replica) *Action {
+		if pod.boost == nil {
+			return nil
+		}
+		end, why := pod.boostEnd()
+		switch {
+		case pod.findsNoRoom():
+			why = pod.describeNoRoom()
+		case end.IsZero():
+			return nil
+		case end.After(p.now):
+			p.revisitAfter(end.Sub(p.now))
+			return nil
+		}
+		p.revisitAfter(BlockedInterval) // in case the API server rejects it
+		change := Size{CPU: pod.cpu}.describeChange(Size{CPU: pod.size[CPU]})
+		return write(EndedBoost, NextStepDelay, fmt.Sprintf("ended the startup boost of the pod %s, as %s: %s", pod.Name, why, change), pod.resizeCPU(pod.size[CPU]))
+	})
+}

@@ -1,0 +1,200 @@
+package plan
+
+import (
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/tidemark-project/tidemark/internal/kube"
+)
+
+// Cgroups tracks pods whose cgroup may have a lower memory limit than their spec. An informer calls its methods.
+//
+// Some kubelets update a pod's cgroup only when they resize a running container, and report success either way
+// (kubernetes/kubernetes#138760). A status of "running" at the time of the patch proves nothing, as it lags the node by seconds.
+// The proof is that the memory limit in the status changes within one run of a container.
+type Cgroups struct {
+	mu          sync.Mutex
+	stale       map[types.UID]Cgroup
+	generations map[types.UID]int64 // of each pod when it was last observed
+}
+
+// Cgroup is what is known of one such pod.
+type Cgroup struct {
+	version  string           // of the pod when it was last observed
+	limits   map[string]int64 // in force, by container
+	since    time.Time
+	restarts int32 // of all containers; only the kill of a later run shows that the resize did not take
+	extraRun bool  // restarts has been moved on by a run
+	nudges   int
+	nudged   time.Time
+}
+
+// NewCgroups returns an empty tracker.
+func NewCgroups() *Cgroups {
+	return &Cgroups{stale: map[types.UID]Cgroup{}, generations: map[types.UID]int64{}}
+}
+
+// Observe takes a change of a pod. The first is nil for a new pod, and the second for one that is gone.
+func (g *Cgroups) Observe(old, pod *corev1.Pod, now time.Time) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if pod != nil {
+		g.generations[pod.UID] = pod.Generation
+	}
+	if old != nil && pod != nil && old.UID == pod.UID {
+		g.updateLocked(old, pod, now)
+		return
+	}
+	if old != nil {
+		delete(g.stale, old.UID)
+		delete(g.generations, old.UID)
+	}
+	if pod != nil {
+		g.addLocked(pod, now)
+	}
+}
+
+// addLocked judges a pod whose history is unknown, as after a restart of the agent. g.mu must be held.
+func (g *Cgroups) addLocked(pod *corev1.Pod, now time.Time) {
+	hasOwnMemory := slices.ContainsFunc(pod.ManagedFields, func(entry metav1.ManagedFieldsEntry) bool {
+		return entry.Subresource == "resize" && entry.Manager == kube.AgentFieldManager && manages(entry, "memory")
+	})
+	if !hasOwnMemory || pod.Spec.NodeName == "" {
+		return
+	}
+	limits, isStale := memoryLimits(pod), false
+	for name := range limits {
+		own, _ := lastResizes(pod, name)
+		if own.IsZero() {
+			continue
+		}
+		if running := kube.StatusOf(pod, name).State.Running; running != nil && running.StartedAt.Add(time.Second).Before(own) {
+			return
+		}
+		limits[name], isStale = 0, true
+	}
+	if isStale {
+		g.stale[pod.UID] = Cgroup{version: pod.ResourceVersion, limits: limits, since: now, restarts: -1}
+	}
+}
+
+// updateLocked follows a pod. g.mu must be held.
+func (g *Cgroups) updateLocked(old, pod *corev1.Pod, now time.Time) {
+	state, ok := g.stale[pod.UID]
+	if !ok && old.Spec.NodeName == "" {
+		return
+	}
+	if !ok {
+		state = Cgroup{limits: memoryLimits(old), since: now, restarts: countRestarts(pod)}
+	}
+	state.version = pod.ResourceVersion
+	// An amount that is no whole number of mebibytes or megabytes keeps its nudges, and those must not count as new limits.
+	isSameLimit := func(a, b int64) bool { return max(a-b, b-a) <= kube.MaxNudges*kube.NudgeBytes }
+	if !maps.EqualFunc(memoryLimits(old), memoryLimits(pod), isSameLimit) {
+		state.nudges = 0 // The new limit may be the one that helps, so it must not wait because an earlier one has used up the nudges.
+	}
+	if resizedWhileRunning(old, pod) {
+		state.limits = maps.Clone(state.limits) // Snapshots share the map.
+		for name := range state.limits {
+			state.limits[name] = kube.WithoutNudges(grantedLimit(kube.StatusOf(pod, name)))
+		}
+	}
+	if !state.extraRun && diedDuringResize(old, pod) { // It may have taken, and one more run is cheaper than a new pod.
+		state.extraRun = countRestarts(pod) > state.restarts
+		state.restarts = countRestarts(pod)
+	}
+	delete(g.stale, pod.UID)
+	for name, limit := range memoryLimits(pod) {
+		if inForce, ok := state.limits[name]; ok && limit > inForce {
+			g.stale[pod.UID] = state
+		}
+	}
+}
+
+// CountNudge records that the agent has nudged a container of a pod.
+func (g *Cgroups) CountNudge(pod *corev1.Pod, now time.Time) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if state, ok := g.stale[pod.UID]; ok {
+		state.nudges++
+		state.nudged = now
+		g.stale[pod.UID] = state
+	}
+}
+
+// Stale returns the cgroups of those pods whose limit may not be in force.
+//
+// Pods from the API server may be ahead of the informer. One that is down then counts as stale until its resize has been observed.
+// Otherwise its rescue would be reported as made only because the watch lags.
+func (g *Cgroups) Stale(pods []corev1.Pod, now time.Time) map[types.UID]Cgroup {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	found := map[types.UID]Cgroup{}
+	for i := range pods {
+		pod := &pods[i]
+		observed, isWatched := g.generations[pod.UID]
+		if state, ok := g.stale[pod.UID]; ok {
+			found[pod.UID] = state
+		} else if isWatched && observed < pod.Generation && kube.Condition(pod, corev1.PodReady) == nil {
+			found[pod.UID] = Cgroup{since: now}
+		}
+	}
+	return found
+}
+
+// memoryLimits returns the limit of each container, or nil if one has none: then the pod's cgroup has none either.
+func memoryLimits(pod *corev1.Pod) map[string]int64 {
+	limits := map[string]int64{}
+	for _, container := range kube.LongRunning(&pod.Spec) {
+		limit := SizeOf(container.Resources)[Memory].Limit
+		if limit == 0 {
+			return nil
+		}
+		limits[container.Name] = limit
+	}
+	return limits
+}
+
+func resizedWhileRunning(old, pod *corev1.Pod) bool {
+	for _, container := range kube.LongRunning(&pod.Spec) {
+		before, after := kube.StatusOf(old, container.Name), kube.StatusOf(pod, container.Name)
+		if before.State.Running == nil || grantedLimit(before) == 0 || grantedLimit(before) == grantedLimit(after) {
+			continue
+		}
+		isSameRun := after.State.Running != nil && after.RestartCount == before.RestartCount
+		if isSameRun || restartsFor(container, Memory) && killTime(after).IsZero() {
+			return true
+		}
+	}
+	return false
+}
+
+// diedDuringResize reports whether one update of a pod shows both the end of a run and another limit.
+func diedDuringResize(old, pod *corev1.Pod) bool {
+	return slices.ContainsFunc(kube.LongRunning(&pod.Spec), func(container *corev1.Container) bool {
+		before, after := kube.StatusOf(old, container.Name), kube.StatusOf(pod, container.Name)
+		return before.State.Running != nil && after.State.Running == nil && after.RestartCount == before.RestartCount &&
+			grantedLimit(before) != grantedLimit(after)
+	})
+}
+
+func grantedLimit(status corev1.ContainerStatus) int64 {
+	if status.Resources == nil {
+		return 0
+	}
+	return status.Resources.Limits.Memory().Value()
+}
+
+func countRestarts(pod *corev1.Pod) int32 {
+	var restarts int32
+	for _, container := range kube.LongRunning(&pod.Spec) {
+		restarts += kube.StatusOf(pod, container.Name).RestartCount
+	}
+	return restarts
+}

@@ -1,0 +1,175 @@
+package plan
+
+import (
+	"cmp"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	policyv1 "k8s.io/api/policy/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/kube/operator"
+	"github.com/tidemark-project/tidemark/internal/model"
+)
+
+// Constraints is what the agent reads only when it may have to write. What it has no permission for is empty.
+type Constraints struct {
+	Horizontal []kube.Autoscaler // of the workload
+	Vertical   *kube.Autoscaler  // one that resizes its pods, or nil
+
+	LimitRanges []corev1.LimitRange
+	Quotas      []corev1.ResourceQuota
+	Nodes       []corev1.Node // nil if they are unknown
+	// Neighbours are the pods that the agent knows of on the nodes of the workload's pods or, with HasAllNodes, on all nodes. It knows
+	// of those in other namespaces than its own only with SeesAllPods.
+	Neighbours               []*Neighbour
+	HasAllNodes, SeesAllPods bool
+	Volumes                  map[string]Volume // by the name of their claim; see Action.NeedsVolumes
+	// ScaleUps says when a cluster autoscaler began to add a node, by the pod that waits for it. It is nil if that is unknown.
+	ScaleUps map[types.UID]time.Time
+
+	DisruptionBudgets    []policyv1.PodDisruptionBudget
+	DisruptionBudgetsErr error // why they are unknown
+
+	// Err says which of the above could not be read, except for the budgets. Only a rescue goes on without them, and it then takes
+	// nothing away and leaves the replicas alone.
+	Err error
+
+	Siblings []*Workload // the other workloads of its custom resource
+	Members  []Service   // the other services whose size its field sets; see SharedContainers
+}
+
+// constrain refuses because of something that status and list name, such as "LimitRange small".
+func constrain(name, format string, args ...any) *Action {
+	action := refuse(format, args...)
+	action.Constraint = name
+	return action
+}
+
+// awaitConstraints keeps a rescue that lacks some constraints from taking anything away.
+func (p *planner) awaitConstraints() *Action {
+	if err := p.constraints().Err; err != nil && model.ScalesDown(p.Recommendation) {
+		return wait(PollInterval, "nothing is taken away while its constraints are unknown: %v", err)
+	}
+	return nil
+}
+
+// model returns a pod like the next one, with any sidecars that are injected.
+func (p *planner) model() *replica {
+	if len(p.pods) > 0 {
+		return p.successor(p.pods[0])
+	}
+	if p.templateContainer() == nil {
+		return newReplica(&corev1.Pod{Spec: corev1.PodSpec{Containers: []corev1.Container{{Name: p.Container}}}}, p.Container)
+	}
+	return p.successor(newReplica(&corev1.Pod{Spec: p.Workload.Template.Spec}, p.Container))
+}
+
+func (p *planner) checkLimitRanges(pod *replica, r Resource, amount Amount) *Action {
+	for _, limitRange := range p.constraints().LimitRanges {
+		for _, item := range limitRange.Spec.Limits {
+			gets := Amount{cmp.Or(amount.Request, r.in(item.DefaultRequest)), cmp.Or(amount.Limit, r.in(item.Default))}
+			if item.Type == corev1.LimitTypePod {
+				gets = pod.total(r, amount)
+			}
+			var violation string
+			exceedsLimit := gets.Limit > 0 && gets.Request > gets.Limit
+			switch least, most, ratio := r.in(item.Min), r.in(item.Max), item.MaxLimitRequestRatio[r.name()]; {
+			case gets.Request < least:
+				violation = "has a minimum of " + r.quantity(least).String()
+			case most > 0 && max(gets.Request, gets.Limit) > most:
+				violation = "has a maximum of " + r.quantity(most).String()
+			case item.Type == corev1.LimitTypeContainer && exceedsLimit:
+				violation = "has a default limit of " + r.quantity(gets.Limit).String()
+			case !ratio.IsZero() && float64(gets.Limit) > float64(gets.Request)*ratio.AsApproximateFloat64():
+				violation = "allows a limit of at most " + ratio.String() + " times the request"
+			default:
+				continue
+			}
+			return constrain("LimitRange "+limitRange.Name, "the LimitRange %s %s for each %s", limitRange.Name, violation, item.Type)
+		}
+	}
+	return nil
+}
+
+// checkInPlace stops a decrease without a new template or field that would free nothing even in the next pod, or get around the
+// workload's owner.
+func (p *planner) checkInPlace(pod *replica, r Resource, has, amount Amount) *Action {
+	if !has.exceeds(amount) {
+		return nil
+	}
+	resource, declared := p.Workload.Resource(), p.model().size[r]
+	if container := p.templateContainer(); container != nil {
+		declared = SizeOf(container.Resources)[r]
+	}
+	switch next := p.successor(pod); {
+	case amount.Request < has.Request && next.total(r, amount).Request == next.total(r, Amount{Request: amount.Request + 1}).Request:
+		return p.refuseForInit(pod, r)
+	case amount.Limit < has.Limit && p.restartsStuckResizes():
+		return constrain(resource.String(), "the operator restarts a pod whose limit the kubelet cannot lower at once")
+	case !declared.exceeds(amount):
+		return nil
+	case p.Workload.Operated != nil && p.Workload.Operated.Err != nil:
+		return constrain("custom resource", "it is not known what the operator allows: %v", p.Workload.Operated.Err)
+	case r == Memory && p.derivedSetting() != "":
+		return constrain(p.derivedSetting(), "the operator derives %s from the memory in its custom resource, so that falls only through the resource "+
+			"(docs/guides/resize.md)", p.derivedSetting())
+	default:
+		return p.checkProbe(r)
+	}
+}
+
+// derivedSetting returns a setting of the engine that follows the memory in the custom resource, or "". Built-in descriptions know
+// that also of operators that are not enabled.
+func (p *planner) derivedSetting() string {
+	if o := p.Workload.Operated; o != nil && o.sizes[p.Container] != nil {
+		return cmp.Or(o.sizes[p.Container].Setting(), o.Kind.DerivedSetting)
+	}
+	if owner := metav1.GetControllerOfNoCopy(p.Workload); owner != nil && p.Workload.Operated == nil {
+		if kind := operator.BuiltInFor(owner.Kind); kind != nil {
+			return kind.DerivedSetting
+		}
+	}
+	return ""
+}
+
+// restartsStuckResizes reports whether the workload's operator restarts a pod whose resize the kubelet does not make at once.
+func (p *planner) restartsStuckResizes() bool {
+	resource := p.Workload.Resource()
+	return resource != nil && resource.Kind.RestartsStuckResizes
+}
+
+// probes returns dry runs that ask the operator whether its field may have a size, for each resource that falls below it.
+func (p *planner) probes(has, gets Size) (probes []Write) {
+	f, _ := p.findField()
+	if f == nil {
+		return nil
+	}
+	for _, r := range resources {
+		lowered := p.fieldSize(f)
+		if gets[r].Request < min(has[r].Request, lowered[r].Request) {
+			lowered[r] = gets[r]
+			probes = append(probes, ProbeField{f.Field, f.SetResources(lowered.requirements())[1:], r})
+		}
+	}
+	return probes
+}
+
+// checkProbe stops a decrease that the operator's webhook or schema has refused for its field.
+func (p *planner) checkProbe(r Resource) *Action {
+	if err := p.Rejections[ProbeField{Resource: r}.ID()]; err != nil {
+		return constrain(p.Workload.Resource().String(), "the operator does not accept that: %v", err)
+	}
+	return nil
+}
+
+const core = 1000
+
+// hasWholeCores reports whether the kubelet's static CPU manager may have given the container cores of its own, which it would lose
+// with a fraction. The server knows whether it has, and rounds its targets. The agent does not, so the amounts that it chooses itself,
+// by a cut or a boost, keep the cores whole.
+func (p *planner) hasWholeCores() bool {
+	return p.model().size[CPU].Request%core == 0 && p.model().isGuaranteed()
+}

@@ -1,0 +1,75 @@
+package plan
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+	"time"
+)
+
+// maxRepair is how long a resize may fail to take effect until it is a problem.
+const maxRepair = 30 * time.Second
+
+// diagnose returns what people should know. Too little for a container is a problem; a scale-down that fails is a warning.
+func (p *planner) diagnose() (problem, warning string) {
+	report := func(has, lacks Size, text string) {
+		if has.isBelow(lacks) {
+			problem = text
+		} else {
+			warning = text
+		}
+	}
+	isSettled := true
+	isOverdue := func(since time.Time) bool {
+		isSettled = false
+		p.revisitAfter(5 * PollInterval)
+		return p.since(since) > maxRepair
+	}
+	cause := strings.TrimSuffix(": "+p.history.obstacle, ": ")
+	for _, pod := range p.pods {
+		switch cgroup, isStale := p.staleCgroup(pod); {
+		case pod.isDeferred() && pod.granted[Memory].Limit >= pod.size[Memory].Limit: // It suffers no OOM kill for that.
+			if p.since(pod.obstacle().LastTransitionTime.Time) > maxRepair {
+				warning = fmt.Sprintf("the resize of the pod %s waits for room on its node: %s", pod.Name, pod.obstacle().Message)
+			}
+			isSettled = false
+			p.revisitAfter(BlockedInterval)
+		case pod.isBlocked():
+			if isOverdue(pod.obstacle().LastTransitionTime.Time) {
+				report(pod.granted, pod.size, fmt.Sprintf("the resize of the pod %s did not take: %s%s", pod.Name, pod.obstacle().Message, cause))
+			}
+		case isStale && !pod.killTime().IsZero():
+			if isOverdue(cgroup.since) {
+				problem = fmt.Sprintf("the resize of the pod %s did not take, so it still has its earlier memory limit%s", pod.Name, cause)
+			}
+		case p.awaitsNote(pod) && pod.hasStarted():
+			if isOverdue(pod.CreationTimestamp.Time) {
+				warning = fmt.Sprintf("the pod %s does not have the noted size of %s yet%s", pod.Name, SizeOf(p.note.Size), cause)
+			}
+		}
+	}
+	if why, _ := p.restoreReason(); why != "" && IsHeld(p.Recommendation) {
+		problem = why + ", but a hold prevents restoring the last size that ran"
+	}
+	if isSettled {
+		p.history.obstacle = ""
+	}
+	if failure := p.failure(); failure != nil {
+		p.revisitAfter(failure.Until.Sub(p.now))
+		report(SizeOf(p.note.Size), SizeOf(failure.Size), describeFailure(p.note.Size, failure))
+	}
+	return problem, cmp.Or(warning, p.describeLastHolders())
+}
+
+// describeLastHolders returns who held the room on a full node at the last attempt, for as long as a pod still lacks that room.
+func (p *planner) describeLastHolders() string {
+	isLacking := func(pod *replica) bool {
+		_, hasClaim := p.claimOf(pod)
+		loan, _ := p.loanOf(pod)
+		return hasClaim || loan.wants != loan.has
+	}
+	if p.history.holders == "" || p.findPod(isLacking) == nil {
+		return ""
+	}
+	return p.history.holders
+}

@@ -1,0 +1,334 @@
+package plan
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+
+	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/kube/operator"
+	"github.com/tidemark-project/tidemark/internal/reason"
+)
+
+// maxOperatorDelay is how long an operator that shows no rollout has to replace pods, until the agent resizes them in place.
+const maxOperatorDelay = 10 * time.Minute
+
+// field is the place in a custom resource that sets the size of a service. When it changes, the operator replaces the pods.
+type field struct {
+	*operator.Field
+
+	declared corev1.ResourceRequirements
+	last     *record // nil if the agent has not changed the field
+}
+
+// record is the agent's last change of a field. It is an annotation beside the field.
+type record struct {
+	Field    string                      `json:"field"`
+	From     corev1.ResourceRequirements `json:"from,omitzero"`
+	To       corev1.ResourceRequirements `json:"to,omitzero"`
+	Replicas string                      `json:"replicas,omitempty"`
+	Time     metav1.Time                 `json:"time"`
+	Failure  *kube.Failure               `json:"failure,omitempty"`
+}
+
+// recordAnnotation returns the annotation of a field's record. A path is too long for a name.
+func recordAnnotation(field *operator.Field) string {
+	hash := sha256.Sum256([]byte(field.Path.String()))
+	return fmt.Sprintf("field.tidemark.dev/%x", hash[:4])
+}
+
+// recordOf returns nil if there is no well-formed record.
+func (o *Operated) recordOf(field *operator.Field) *record {
+	annotation := recordAnnotation(field)
+	text := []byte(cmp.Or(o.Remembered[annotation], field.Object.GetAnnotations()[annotation]))
+	var checked struct {
+		From, To kube.CheckedResources
+		Failure  struct{ Size kube.CheckedResources }
+	}
+	if err := json.Unmarshal(text, &checked); err != nil {
+		return nil
+	}
+	var last record
+	if err := json.Unmarshal(text, &last); err != nil {
+		return nil
+	}
+	return &last
+}
+
+func (p *planner) patchField(field *operator.Field, patch []operator.Operation, change record) Write {
+	change.Field, change.Time = field.Path.String(), metav1.NewTime(p.now)
+	text, _ := json.Marshal(change) // It has only strings, times and quantities.
+	return PatchField{Field: field, Patch: patch, Annotation: recordAnnotation(field), Record: string(text)}
+}
+
+// isAsRecorded reports whether the field still has what the agent gave it.
+func (f *field) isAsRecorded() bool { return f.last != nil && SizeOf(f.last.To) == SizeOf(f.declared) }
+
+func unreadable(err error) *Action {
+	return &Action{Outcome: Refuse, Reason: err.Error(), Cause: err}
+}
+
+// findField returns the field that sets the service's size, or why that cannot be read. Both are nil if there is none.
+func (p *planner) findField() (*field, *Action) {
+	o := p.Workload.Operated
+	switch {
+	case o != nil && o.Err != nil:
+		return nil, unreadable(o.Err)
+	case o == nil || o.sizes[p.Container] == nil:
+		return nil, nil
+	}
+	declared, err := o.sizes[p.Container].Resources()
+	if err != nil {
+		return nil, refuse("%v", err)
+	}
+	return &field{Field: o.sizes[p.Container], declared: declared, last: o.recordOf(o.sizes[p.Container])}, nil
+}
+
+// chooseRoute decides whether the target goes into the field, or to the pods in place.
+func (p *planner) chooseRoute() {
+	f, obstacle := p.findField()
+	switch {
+	case obstacle != nil:
+		p.raiseInPlace(obstacle)
+		if !p.isRescue() {
+			p.target, p.remainder = Size{}, obstacle
+		}
+		return
+	case f == nil:
+		p.whyInPlace = fmt.Sprintf("the %s has no field for the container %s", p.Workload.Resource(), p.Container)
+		return
+	case p.current.Has(p.target): // Only the replicas change.
+		p.target = Size{}
+		return
+	}
+	if obstacle := p.checkFieldRoute(f); obstacle != nil || p.isRescue() || p.followsLoad() {
+		p.whyInPlace = cmp.Or(obstacle.reason(), "the change is meant to be made in place")
+		return
+	}
+	has := p.fieldSize(f)
+	shared := p.sharedTarget(has)
+	gets, kept := has.resized(shared), p.explainKept(f, shared)
+	switch {
+	case kept != nil && !p.current.isBelow(p.target):
+		p.raiseInPlace(kept)
+	case gets != has && p.checkMembers(f).isRefusal():
+		p.raiseInPlace(p.checkMembers(f))
+	case p.checkSuccessorNodes(Memory, has, gets) != nil:
+		p.whyInPlace = "its new pods would find no node"
+	case gets != has && !has.isAbove(gets) && p.isRecovering():
+		p.whyInPlace = "a pod is recovering from an OOM kill" // followRescue changes the field later.
+	case gets != has:
+		p.field = f
+	default:
+		p.followField(f, shared)
+		p.remainder = cmp.Or(kept, p.remainder)
+	}
+}
+
+// gitOpsManagers are the field managers of Argo CD and Flux.
+var gitOpsManagers = []string{"argocd-controller", "argocd-application-controller", "kustomize-controller", "helm-controller"}
+
+// checkFieldRoute refuses if the operator must not replace the pods, or if a GitOps tool owns the field. Its next sync would have
+// them replaced once more.
+func (p *planner) checkFieldRoute(f *field) *Action {
+	for _, entry := range f.Object.GetManagedFields() {
+		if slices.Contains(gitOpsManagers, entry.Manager) && !p.Agent.ForceConflicts && f.IsManagedBy(entry) {
+			return refuse("%s owns %s: set the size in Git, or have it ignore the field and start the agent with --force-conflicts", entry.Manager, f)
+		}
+	}
+	return p.checkReplaced(p)
+}
+
+// raiseInPlace applies what rises without the field. If anything should fall, the change ends with the obstacle.
+func (p *planner) raiseInPlace(obstacle *Action) {
+	p.whyInPlace = obstacle.Reason
+	if p.lowers(CPU) || p.lowers(Memory) {
+		p.remainder = obstacle
+	}
+	p.keepOnlyRaises()
+}
+
+func (p *planner) keepOnlyRaises() {
+	for _, r := range resources {
+		if !p.raises(r) {
+			p.target[r] = Amount{}
+		}
+	}
+}
+
+// followField narrows the target to what a field that needs no change gives. The pods are resized in place if the operator has no
+// reason to replace them, as after earlier resizes in place.
+func (p *planner) followField(f *field, shared Size) {
+	for _, r := range resources {
+		switch {
+		case p.lowers(r) && shared[r].Request < p.current[r].Request:
+			p.target[r].Request = shared[r].Request
+		case !p.raises(r):
+			p.target[r] = Amount{}
+		}
+	}
+	p.whyInPlace = f.String() + " needs no change"
+	isRolling := p.Workload.checkOperatorIdle() != nil || p.Workload.rollingOut
+	if f.isAsRecorded() && (isRolling || p.since(f.last.Time.Time) < maxOperatorDelay) {
+		p.field = f
+	}
+}
+
+// fieldSize returns the size in a field. What it leaves out comes from the pods, which got it from a default.
+func (p *planner) fieldSize(f *field) Size {
+	var defaults Size
+	if len(p.pods) > 0 {
+		defaults = p.pods[0].size.resized(p.current)
+	}
+	return defaults.overlaid(SizeOf(f.declared))
+}
+
+// changeField gives the field as much of the target as its new pods can have, and then waits for the operator.
+func (p *planner) changeField(f *field) *Action {
+	var pods []*replica
+	for _, m := range p.members() {
+		pods = append(pods, m.pods...)
+	}
+	has := p.fieldSize(f)
+	gets, constraint := p.fitSuccessors(pods, has, has.resized(p.sharedTarget(has)))
+	if gets == has {
+		p.remainder = cmp.Or(constraint, p.remainder)
+		return p.awaitOperator(f, has)
+	}
+	if obstacle := cmp.Or(p.checkMembers(f), p.checkField(f, has, gets), p.checkRescueOver("the operator would replace its pods")); obstacle != nil {
+		return obstacle
+	}
+	if has.isAbove(gets) && p.replicas > p.Workload.replicas {
+		return p.scale() // Smaller pods count on them.
+	}
+	patch := p.patchField(f.Field, p.setFields(f, gets), record{From: has.requirements(), To: gets.requirements()})
+	return write(ChangedField, PollInterval, fmt.Sprintf("changed %s, so that the operator replaces the pods: %s", f, has.describeChange(gets)),
+		slices.Concat(p.probes(has, gets), []Write{patch}, p.carryNote(has, gets))...)
+}
+
+// carryNote keeps memory that was added in place in the note when the field gets it too. If the field is ever reverted, new pods
+// would otherwise have the size that was killed.
+func (p *planner) carryNote(has, gets Size) []Write {
+	note := cmp.Or(p.note, &kube.Note{})
+	origin, size := cmp.Or(note.Origin, &note.Template), SizeOf(note.Size)
+	switch {
+	case p.note != nil && gets[Memory].exceeds(SizeOf(*origin)[Memory]):
+	case len(p.findOwnInit(gets.requirements())) > 0: // Only a note can say that they do not follow.
+		return []Write{p.setNote(&kube.Note{Size: gets.requirements(), Template: gets.requirements()})}
+	case p.note != nil:
+		return []Write{SetNote{}}
+	default:
+		return nil
+	}
+	for _, r := range resources {
+		if gets[r] != has[r] {
+			size[r] = gets[r]
+		}
+	}
+	return []Write{p.setNote(&kube.Note{Size: size.requirements(), Template: gets.requirements(), Origin: origin})}
+}
+
+// followRescue gives the field the raise that the pods have got in place, once that is an ordinary change and allowed. It does
+// not repeat that after a revert.
+func (p *planner) followRescue() *Action {
+	f, _ := p.findField()
+	if f == nil || p.note == nil || !p.allows(rolling) || HasReason(p.Recommendation, reason.Off, reason.ObserveOnly) {
+		return nil
+	}
+	noted, declared := SizeOf(p.note.Size), SizeOf(f.declared)
+	isReverted := p.note.Origin != nil && SizeOf(*p.note.Origin) == declared
+	isRaised := noted[Memory].Request > declared[Memory].Request || noted[CPU].Request > declared[CPU].Request && !p.followsLoad()
+	if !isRaised || isReverted || !noted.Has(p.current) || !noted.Has(p.target) {
+		return nil
+	}
+	if remaining := rescueDelay - p.since(p.note.Time.Time); remaining > 0 {
+		p.revisitAfter(remaining)
+		return nil
+	}
+	action := cmp.Or(p.checkFieldRoute(f), p.changeField(f))
+	if action != nil && action.Outcome != Change {
+		p.revisitAfter(max(action.Delay, BlockedInterval))
+		return nil
+	}
+	return p.unlessRejected(action)
+}
+
+// awaitOperator waits until all pods run with the size of the field, or at least as close to the target.
+func (p *planner) awaitOperator(f *field, size Size) *Action {
+	done, all := 0, max(len(p.pods), int(p.Workload.replicas))
+	for _, pod := range p.pods {
+		lacks := func(r Resource) bool {
+			has, target := pod.size[r].Request, p.target[r].Request
+			return p.raises(r) && has < min(target, size[r].Request) || p.lowers(r) && has > max(target, size[r].Request)
+		}
+		if !lacks(CPU) && !lacks(Memory) && pod.isGranted() {
+			done++
+		}
+	}
+	if done == all || f.last == nil {
+		return nil
+	}
+	state := cmp.Or(p.Workload.Resource().Paused(), p.Workload.Resource().Rolling(), "its status is ready")
+	return wait(p.pollSince(f.last.Time.Time), "%d of %d pods have the size in %s, and the operator has to replace the others (%s)", done, all, f, state)
+}
+
+// checkField returns what keeps the field from getting another size now.
+func (p *planner) checkField(f *field, has, gets Size) *Action {
+	obstacle := p.checkResourceOwner(f.Field)
+	if f.last != nil && !f.isAsRecorded() {
+		obstacle = cmp.Or(obstacle, p.Workload.Operated.checkNotUndone(f.Field, f.last))
+	}
+	if f.last != nil && p.recent(f.last.Failure) != nil && !SizeOf(f.last.Failure.Size).isAbove(gets) {
+		obstacle = cmp.Or(obstacle, refuse("%s: %s", f, describeFailure(f.last.To, f.last.Failure)))
+	}
+	return cmp.Or(obstacle, p.checkMembersQuiet(f, has, gets))
+}
+
+// checkResourceOwner refuses if the object with a field is not the agent's to change.
+func (p *planner) checkResourceOwner(field *operator.Field) *Action {
+	object := field.Object
+	if owner := metav1.GetControllerOfNoCopy(object); owner != nil && !p.Agent.ForceConflicts {
+		return refuse("the %s %s is managed by the %s %s, which would undo the change: set the size there, or start the agent with --force-conflicts",
+			object.GetKind(), object.GetName(), owner.Kind, owner.Name)
+	}
+	if replicas, _, _ := unstructured.NestedInt64(object.Object, "spec", "replicas"); object == p.Workload.Resource().Template && replicas > 0 {
+		return refuse("its template is that of the Deployment %s, whose own pods would restart too: scale that to zero", object.GetName())
+	}
+	return nil
+}
+
+// checkNotUndone is like Workload.checkNotUndone, for a field that no longer has what was recorded.
+func (o *Operated) checkNotUndone(field *operator.Field, last *record) *Action {
+	other := ""
+	for _, entry := range field.Object.GetManagedFields() {
+		if entry.Manager == kube.AgentFieldManager || entry.Time == nil {
+			continue
+		}
+		since := entry.Time.Sub(last.Time.Time)
+		// Without a status subresource, the operator shows up here each time it writes the status.
+		if manages(entry, "spec") && since >= 0 && since <= soonestRelease && (other == "" || !manages(entry, "status")) {
+			other = entry.Manager
+		}
+	}
+	if other == "" {
+		return nil
+	}
+	remedy := "restart the agent, or wait a day"
+	if o.Kind.Annotate {
+		remedy = "remove the annotation " + recordAnnotation(field)
+	}
+	return refuse("%s has undone a change of %s: configure it to ignore that field, and then %s", other, field, remedy)
+}
+
+// hasLoweredField reports whether the agent has given the field less than was evaluated.
+func (p *planner) hasLoweredField() bool {
+	f, _ := p.findField()
+	return f != nil && f.isAsRecorded() && SizeOf(f.last.From).isAbove(SizeOf(f.last.To)) && p.current.isAbove(SizeOf(f.declared))
+}

@@ -1,0 +1,276 @@
+package plan
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/tidemark-project/tidemark/internal/reason"
+)
+
+// A replica that cannot get its memory where it is moves: the agent evicts it, and its successor has the full size. If no node has
+// room, that pod is Pending, which is what makes an autoscaler add one. If none comes, restore.go gives it the size that it had.
+
+const (
+	// DownInterval is how often the agent looks for room while a replica is down for lack of it.
+	DownInterval = 5 * time.Second
+	// makeRoomTime is how long others have to make room on a node before a pod leaves it.
+	makeRoomTime = 5 * time.Second
+	// restartTime is how long after an OOM kill a container that runs again has nothing to lose yet.
+	restartTime = 30 * time.Second
+	// sidecarOutage is how long a sidecar may keep a pod from being ready before the pod moves although its main container runs.
+	sidecarOutage = 30 * time.Second
+	// shortageTime is how long a replica that runs has to stay short until it moves, and also the time between two such moves.
+	shortageTime = 10 * time.Minute
+
+	// A workload has movesPerReplica moves for each replica within moveWindow, so that no fault of the cluster makes a pod move for ever.
+	movesPerReplica = 3
+	moveWindow      = time.Hour
+	// retryLeftNode is how long no healthy pod leaves a node again. The scheduler may have put the successor back there.
+	retryLeftNode = 24 * time.Hour
+)
+
+// move is an eviction for want of room.
+type move struct {
+	time time.Time
+	node string
+}
+
+func (p *planner) movesWithin(window time.Duration) []move {
+	return slices.DeleteFunc(slices.Clone(p.history.moves), func(m move) bool { return p.since(m.time) > window })
+}
+
+// moveKilledPod evicts the next pod that was OOM-killed again because its node has no room for more memory.
+func (p *planner) moveKilledPod() *Action {
+	return p.firstAction(func(pod *replica) *Action {
+		if !p.lacksNotedMemory(pod) || !p.isKilledAgain(pod) {
+			return nil
+		}
+		if p.whyNeverEvicted(pod) != "" {
+			return nil
+		}
+		p.revisitAfter(DownInterval)
+		if p.since(p.note.Time.Time) < makeRoomTime || p.hasRoomInPlace(pod) {
+			return nil
+		}
+		if why := p.whyNotMoved(pod); why != "" {
+			p.history.obstacle = "it is not moved: " + why
+			return nil
+		}
+		if pod.isReady() && !p.hasRoomElsewhere(pod, SizeOf(p.note.Size)) {
+			return nil // It serves between its kills, which is better than to wait for a node that may never come.
+		}
+		has := Memory.quantity(pod.granted[Memory].capacity())
+		return p.move(pod, fmt.Sprintf("it was OOM-killed again at %s, and its node %s has no room for more", has, pod.Spec.NodeName))
+	})
+}
+
+// lacksNotedMemory reports whether a successor of a pod would have more memory, because its node could not grant that.
+func (p *planner) lacksNotedMemory(pod *replica) bool {
+	if !p.note.IsAhead() {
+		return false
+	}
+	return SizeOf(p.note.Size)[Memory].capacity() > pod.granted[Memory].capacity()
+}
+
+// isKilledAgain reports whether a pod has just been OOM-killed although it had got all that there was for it.
+func (p *planner) isKilledAgain(pod *replica) bool {
+	killed := pod.killTime()
+	switch {
+	case killed.IsZero():
+		return false
+	case pod.isRunning() && p.since(killed) > restartTime:
+		return false // It has got past what killed it.
+	case !pod.wasKilledSinceResize() && !pod.isDeferred():
+		return false // It has got more since, which may be enough.
+	case killed.After(p.note.Time.Time):
+		return true
+	}
+	// The agent may have come late. It does not wait for one more kill then, as the kubelet backs off for up to five minutes.
+	runs := pod.status.RestartCount
+	if pod.isDown() {
+		runs++
+	}
+	return runs > 1 && killed.Sub(lastTermination(pod.status).StartedAt.Time) < shortTime
+}
+
+// hasRoomInPlace reports whether a pod can get more memory on its node by now. The next step of its change gives it that.
+func (p *planner) hasRoomInPlace(pod *replica) bool {
+	if pod.isDeferred() {
+		return false
+	}
+	gets, _ := p.fitPod(pod, pod.size.grownTo(SizeOf(p.note.Size)))
+	return gets[Memory].capacity() > pod.size[Memory].capacity()
+}
+
+// whyNotMoved says what keeps a pod that lacks the noted size on its node, or nothing.
+func (p *planner) whyNotMoved(pod *replica) string {
+	if why := p.whyNeverEvicted(pod); why != "" {
+		return why
+	}
+	if why := p.whyBound(pod); why != "" {
+		return why
+	}
+	if p.hasWorkToLose(pod) {
+		if obstacle := p.checkUnprotected("it runs", pod); obstacle != nil {
+			return obstacle.Reason
+		}
+		if !p.isMain() && pod.unreadyFor(p.now) < sidecarOutage {
+			return "its main container runs, and the pod has been unready for less than 30 seconds"
+		}
+	}
+	if len(p.movesWithin(moveWindow)) >= movesPerReplica*int(p.Workload.replicas) {
+		return "its earlier moves have not helped"
+	}
+	if p.lacksNotedMemory(pod) && pod.CreationTimestamp.After(p.note.Time.Time) {
+		return "it is a new pod, and has not got the noted size, so its successor would not either"
+	}
+	if why := p.whyNotEvictedNow(pod); why != "" {
+		return why
+	}
+	return p.whyNotLeftPending(pod)
+}
+
+// whyNotLeftPending says why the successor of a pod must not wait for a node, unless one is known to have room. The pod has to be able
+// to come back if none arrives, and must not take the place of a healthy one.
+func (p *planner) whyNotLeftPending(pod *replica) string {
+	size := pod.size.overlaid(p.nextSize())
+	if p.hasRoomElsewhere(pod, size) {
+		return ""
+	}
+	const noRoom = "no other node is known to have room, and "
+	node := p.nodeOf(pod)
+	switch {
+	case !schedulingFilter(pod.Pod)(node):
+		return noRoom + "its own takes no new pods"
+	case p.hasRivalFor(pod, node):
+		return noRoom + "another pod waits for the room that it would leave"
+	case p.mayPreempt(pod):
+		return noRoom + "its successor would preempt pods of lower priority"
+	default:
+		return ""
+	}
+}
+
+// hasRivalFor reports whether a pod without a node could take the room that another pod has on one. A cluster autoscaler is then
+// adding a node already, if there is one.
+func (p *planner) hasRivalFor(pod *replica, node *corev1.Node) bool {
+	room := allocatable(node)
+	for _, r := range resources {
+		room[r].Request += pod.total(r, pod.granted[r]).Request - p.takenByNode(r)[node.Name]
+	}
+	return slices.ContainsFunc(p.otherNeighbours(), func(other *Neighbour) bool {
+		if other.waiting == nil || room.isBelow(other.size.requests()) {
+			return false
+		}
+		return schedulingFilter(other.waiting.placement)(node)
+	})
+}
+
+// mayPreempt reports whether the scheduler could remove other pods for a successor of a pod. It does so even against their
+// PodDisruptionBudgets. Pods with a negative priority do not count, as they are there to be preempted.
+func (p *planner) mayPreempt(pod *replica) bool {
+	priority, policy := classOf(pod.Pod).priority, pod.Spec.PreemptionPolicy
+	if policy != nil && *policy == corev1.PreemptNever {
+		return false
+	}
+	if !p.constraints().SeesAllPods {
+		return priority > 0
+	}
+	return slices.ContainsFunc(p.otherNeighbours(), func(other *Neighbour) bool {
+		isLower := other.priority >= 0 && other.priority < priority
+		return isLower && other.Node != ""
+	})
+}
+
+// move evicts a pod. If its successor finds no node, it falls back to the size that the pod has now, as that fits where the pod was.
+func (p *planner) move(pod *replica, why string) *Action {
+	var writes []Write
+	if previous, _ := p.fallback(); p.note.IsAhead() && previous != pod.granted {
+		note := *p.note
+		note.Previous = new(pod.granted.requirements())
+		writes = append(writes, SetNote{&note})
+	}
+	reason := fmt.Sprintf("evicted the pod %s, as %s; its successor gets %s", pod.Name, why, p.nextSize())
+	action := write(Moved, PollInterval, reason, append(writes, p.evictionOf(pod))...)
+	action.MovedPod = pod.Name
+	action.fullNode = pod.Spec.NodeName
+	return action
+}
+
+// finishMove gives the earlier size to a successor that finds no node, although the service has been put on hold since. The move is
+// not over until its replica runs again, and whoever holds a service does not want it left without one.
+func (p *planner) finishMove() *Action {
+	if len(p.movesWithin(moveWindow)) == 0 {
+		return nil
+	}
+	return p.unlessRejected(p.restoreNote())
+}
+
+// moveShortPod evicts a pod that runs but has stayed short on its node, if the policy asks for that. The pod serves, so it goes only
+// if another node is known to have room, and only as far as a restart is allowed.
+func (p *planner) moveShortPod() *Action {
+	short := slices.DeleteFunc(slices.Clone(p.pods), func(pod *replica) bool { return !p.suffersOnItsNode(pod) })
+	if len(short) == 0 {
+		p.history.shortSince = time.Time{}
+		return nil
+	}
+	if p.history.shortSince.IsZero() {
+		p.history.shortSince = p.now
+	}
+	hasLasted := p.since(p.history.shortSince) >= shortageTime || HasReason(p.Recommendation, reason.CPUShortage)
+	if !p.Recommendation.GetMovesWhenShort() || !hasLasted {
+		return nil
+	}
+	slices.SortStableFunc(short, leaderLast)
+	for _, pod := range short {
+		if p.whyStaysShort(pod) == "" {
+			return p.unlessRejected(p.move(pod, fmt.Sprintf("it has stayed short for ten minutes, and its node %s has no room for more", pod.Spec.NodeName)))
+		}
+	}
+	return nil
+}
+
+// suffersOnItsNode reports whether a pod is throttled or running out of memory, and its node has no room for the raise that would end that.
+func (p *planner) suffersOnItsNode(pod *replica) bool {
+	isThrottled := HasReason(p.Recommendation, reason.CPUShortage)
+	if pod.temporaryConstraint.isOnFullNode() {
+		return isThrottled
+	}
+	if !pod.constraint.isOnFullNode() || !p.note.IsAhead() {
+		return false
+	}
+	if isThrottled {
+		return SizeOf(p.note.Size)[CPU].capacity() > pod.granted[CPU].capacity()
+	}
+	return p.rankOf(pod) <= rankRescue && p.lacksNotedMemory(pod)
+}
+
+// whyStaysShort says what keeps a pod that serves on its node, although the policy would have it moved. It says nothing if it may move.
+func (p *planner) whyStaysShort(pod *replica) string {
+	const why = "it would restart"
+	for _, obstacle := range []*Action{p.checkRestart(why), p.checkQuiet(), p.checkAllReady(), p.checkDisruptionBudgets(why, pod)} {
+		if obstacle != nil {
+			return obstacle.Reason
+		}
+	}
+	if len(p.movesWithin(shortageTime)) > 0 {
+		return "another pod has moved within ten minutes"
+	}
+	if slices.ContainsFunc(p.movesWithin(retryLeftNode), func(m move) bool { return m.node == pod.Spec.NodeName }) {
+		return "a pod has left that node today already"
+	}
+	if why := p.whyNotMoved(pod); why != "" {
+		return why
+	}
+	needs := pod.size.overlaid(p.nextSize())
+	if p.temporary.isWanted {
+		needs[CPU] = needs[CPU].atLeast(p.temporary.target)
+	}
+	if !p.hasRoomElsewhere(pod, needs) {
+		return "no other node is known to have room for it"
+	}
+	return ""
+}

@@ -1,0 +1,420 @@
+// Package plan decides what the Kubernetes agent does next. It reads neither the cluster nor a clock, and writes nothing: Next turns
+// a Snapshot into one Action, and the agent executes that. Next has the order of priorities within a service, and Share settles what
+// services take from each other.
+package plan
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/tidemark-project/tidemark/clients/agent"
+	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/model"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+)
+
+// Service is a container of a workload, and its recommendation.
+type Service struct {
+	Workload       *Workload
+	Container      string
+	Pods           []corev1.Pod               // those of other workloads are ignored
+	Recommendation *tidemarkv1.Recommendation // nil if none is known
+}
+
+// HasContainer reports whether the template or a pod has the container. One that is injected cannot be seen while there are no pods.
+func (s *Service) HasContainer() bool {
+	hasIt := func(pod corev1.Pod) bool { return FindContainer(&pod.Spec, s.Container) != nil }
+	if s.Workload.IsAsleep() {
+		return true
+	}
+	return hasIt(corev1.Pod{Spec: s.Workload.Template.Spec}) || slices.ContainsFunc(s.Pods, hasIt)
+}
+
+// HasKilledPod reports whether a pod is not ready after an OOM kill of the container.
+func (s *Service) HasKilledPod() bool {
+	return slices.ContainsFunc(s.Pods, func(pod corev1.Pod) bool {
+		return !killTime(kube.StatusOf(&pod, s.Container)).IsZero() && kube.Condition(&pod, corev1.PodReady) == nil
+	})
+}
+
+// Snapshot is everything that a decision depends on.
+type Snapshot struct {
+	Service
+
+	Mode       Mode
+	Agent      Agent
+	History    History              // from the last Action
+	Main       string               // the workload's main container, if it is known
+	IsReported bool                 // a source reports the service's size, so the agent does not
+	Cgroups    map[types.UID]Cgroup // of the pods whose memory limit may not be in force
+	Shares     *Shares              // the latest result of Share, or nil
+	// Constraints is nil in a snapshot from the agent's caches. See Action.NeedsConstraints.
+	Constraints *Constraints
+	// Rejections are the API server's answers to the writes that it has rejected in this step, by Write.ID. The agent calls Next
+	// again after each, so that the plan can go another way.
+	Rejections map[string]error
+}
+
+// Mode says why Next is called.
+type Mode int
+
+// Only Applying moves a service towards its target, as the agent limits the rate of changes and reports each step.
+const (
+	Watching Mode = iota // something has happened in the cluster
+	Pending              // likewise, between two steps of a change
+	Applying             // it is the turn of the recommendation
+)
+
+// Agent is the configuration and the state of the agent.
+type Agent struct {
+	// Started is when it began to watch the cluster. It is zero for an agent that is only called to apply recommendations.
+	Started        time.Time
+	Pause          agent.Pause
+	Webhook        Webhook
+	ForceConflicts bool
+	DryRun         bool
+	LargestNode    Size // what a cluster autoscaler can add, as requests; empty if it is not stated
+}
+
+// Webhook is the state of the admission webhook, which gives new pods the noted size.
+type Webhook int
+
+// The states of the webhook.
+const (
+	NoWebhook Webhook = iota
+	WebhookStarting
+	WebhookRegistered
+)
+
+func (a Agent) watches() bool { return !a.Started.IsZero() }
+
+// looksAfterPods reports whether the agent does more than apply recommendations.
+func (a Agent) looksAfterPods() bool { return a.watches() && !a.DryRun }
+
+// IsStopped reports whether a person has paused the agent.
+func IsStopped(pause agent.Pause) bool {
+	return pause == agent.PausedByToggle || pause == agent.PausedByStopFile
+}
+
+// History is what the agent remembers of a service between steps. Losing it only repeats a wait or an attempt.
+type History struct {
+	missingSince time.Time // since when a pod is missing
+	wasNoted     bool
+	replaced     int32     // how many pods were replaced
+	replacedFor  time.Time // for the note of this time
+	obstacle     string    // what last kept the agent from giving a pod its size
+
+	// These are from the last step that applied a recommendation.
+	allowed           map[types.UID]Size // see rememberClaims
+	lacksTemporaryCPU bool               // for want of room
+	holders           string             // who holds the room on a full node, with the names of all namespaces
+
+	shortSince time.Time // since when a pod suffers on a full node
+	moves      []move
+	notice     string // the last Action.Notice
+	noticed    time.Time
+}
+
+// HasSameHolders reports whether two histories name the same pods as holding a full node.
+func (h History) HasSameHolders(other History) bool { return h.holders == other.holders }
+
+// planner is one call of Next.
+type planner struct {
+	*Snapshot
+
+	now       time.Time
+	note      *kube.Note // nil if there is none, or it is void
+	pods      []*replica // the one that was OOM-killed last is first, and otherwise the leader is last
+	otherPods int        // those that are terminating or lack the container
+
+	current, target Size         // of the recommendation; the target leaves out what must stay
+	remainder       *Action      // why the target is less than was recommended
+	replicas        int32        // what the workload should have
+	budgets         [2][]*budget // see budgetsOf
+	field           *field       // nil unless the change goes through a custom resource
+	whyInPlace      string       // why it does not
+
+	temporary    temporaryCPU // what the snapshot's recommendation, current and target leave out
+	seesExtraCPU bool         // see withExtraCPU
+	isBorrowing  bool         // it asks only for temporary CPU or a boost
+
+	failureIsOver *bool  // see failure
+	holders       string // see History
+
+	history History
+	revisit time.Duration // when to look again without an event
+
+	needsConstraints, needsAllPods bool
+	needsVolumes                   []string
+}
+
+// Next returns what to do for a service now. The first rule that has an action decides. These hold for every kind of workload:
+//
+//  1. No step costs a replica. Quotas and nodes are shared out among all pods, the missing ones first (budget.go, restore.go).
+//  2. A rescue restarts no healthy pod. It is made in place; what needs a restart follows later, as an ordinary change.
+//  3. A target gets as much as is allowed, each resource on its own, and the rest is named (constraints.go).
+//  4. A resize in place is no way around the owner or the kubelet (checkInPlace, checkGranted).
+//  5. No volume is deleted unless the user has opted in (chooseReplicas).
+//  6. Temporary CPU and startup boosts stay in running pods, and restart nothing (temporary.go, boost.go).
+//  7. They are only lent, and give way to the lasting needs of any pod (contest.go).
+//  8. A replica that is down for lack of memory gets it wherever there is some (fullnode.go, move.go).
+func Next(s *Snapshot, now time.Time) Action {
+	p := newPlanner(s, now)
+	p.observeMissingPod()
+	if s.Mode == Applying && !p.temporary.isAlone {
+		p.chooseTarget()
+	}
+	var (
+		awake    = !s.Workload.IsAsleep()
+		applying = s.Mode == Applying && awake
+		lasting  = applying && !p.temporary.isAlone
+		inPlace  = lasting && p.field == nil
+		between  = s.Mode != Applying && awake
+		watching = between && !IsHeld(s.Recommendation)
+		known    = watching && s.Recommendation != nil
+		keepsUp  = applying && s.Agent.looksAfterPods()
+		upkeep   = known || keepsUp
+	)
+	for _, rule := range []struct {
+		applies bool
+		decide  func() *Action
+	}{
+		{awake && !s.Agent.DryRun, p.endBoost},
+		{s.Mode == Applying, p.checkVerticalAutoscaler},
+		{s.Mode == Applying && !awake, p.noteNextPods},
+
+		// A replica that cannot start is worse than any wrong size, and a resize that is stuck blocks all others of its pod.
+		{applying || watching, p.giveWay},
+		{applying || watching, p.restoreReplica},
+		{between && !watching, p.finishMove},
+		{applying || known, p.takeBackResize},
+
+		// More is safe at any time, and may be what a rollout or a pod that is down waits for.
+		{inPlace, p.grow},
+
+		// The note follows what kubelets and people do, and the pods follow the note. Temporary CPU comes on top.
+		{inPlace, p.noteFullSize},
+		{applying || known, p.noteRefusedSize},
+		{applying || known, p.reviewFullSize},
+		{upkeep, p.moveKilledPod},
+		{upkeep, p.adoptSize},
+		{upkeep, p.sizeNewPod},
+		{applying || known, p.applyTemporaryCPU},
+		{upkeep && p.temporary.isActive, p.noteLastingCPU},
+		{upkeep, p.replaceKilledInit},
+		{upkeep, p.repairCgroup},
+		{upkeep, p.completeRequest},
+		{upkeep, p.removeVoidNote},
+		{applying || known, p.endRollout},
+
+		// The rest takes something away or restarts pods, so it waits until nothing else happens to the workload.
+		{known && s.Mode == Watching, p.followRescue},
+		{lasting, p.awaitConstraints},
+		{keepsUp, p.moveShortPod},
+		{lasting && !inPlace, func() *Action { return p.changeField(p.field) }},
+		{inPlace && !p.isRescued(), p.checkQuiet},
+		{inPlace, p.addReplicasFirst},
+		{inPlace, p.awaitResizes},
+		{inPlace, p.shrink},
+		{inPlace, p.noteTarget},
+		{inPlace, p.shrinkFollowers},
+		{lasting, p.awaitCgroups},
+		{inPlace, p.moveToLargerNodes},
+		{inPlace, p.updateTemplate},
+		{lasting, p.scale},
+		{inPlace && !p.isRescued(), p.awaitPods},
+		{applying && p.temporary.isActive, p.awaitTemporaryCPU},
+		{s.Mode == Applying, p.explainRemainder},
+	} {
+		if !rule.applies {
+			continue
+		}
+		if action := rule.decide(); action != nil {
+			return p.conclude(*action)
+		}
+	}
+	return p.conclude(Action{Outcome: Done, Delay: Never})
+}
+
+func newPlanner(s *Snapshot, now time.Time) *planner {
+	lasting, r := *s, model.Lasting(s.Recommendation)
+	lasting.Recommendation = r
+	p := &planner{
+		Snapshot: &lasting, now: now, note: s.Workload.NoteOf(s.Container), history: s.History, revisit: Never, replicas: s.Workload.replicas,
+		current: SizeFromAPI(r.GetCurrent(), r.GetCurrentLimits()), target: SizeFromAPI(r.GetTarget(), r.GetTargetLimits()),
+	}
+	p.history.wasNoted = p.history.wasNoted || p.note != nil
+	for i := range s.Pods {
+		switch pod := &s.Pods[i]; {
+		case !s.Workload.Owns(pod) || kube.HasFinished(pod):
+		case pod.DeletionTimestamp != nil || FindContainer(&pod.Spec, s.Container) == nil:
+			p.otherPods++
+		default:
+			p.pods = append(p.pods, newReplica(pod, s.Container))
+		}
+	}
+	slices.SortStableFunc(p.pods, func(a, b *replica) int { return cmp.Or(b.killTime().Compare(a.killTime()), leaderLast(a, b)) })
+	p.hideExtraCPU(s.Recommendation)
+	p.roundCPU()
+	p.keepLimitAndRequestEqual()
+	return p
+}
+
+// conclude adds what the agent has to report and to remember.
+func (p *planner) conclude(action Action) Action {
+	if p.Mode == Applying {
+		p.concludeChange(&action)
+	} else {
+		if len(action.Writes) > 0 && !p.mayWrite(&action) {
+			action = *wait(PollInterval, "the agent is paused")
+		}
+		action.Problem, action.Warning = p.diagnose()
+		action.Delay = min(action.Delay, p.revisit)
+	}
+	p.remember(&action)
+	action.Stake, action.History = p.stake(), p.history
+	action.NeedsConstraints, action.NeedsAllPods, action.NeedsVolumes = p.needsConstraints, p.needsAllPods, p.needsVolumes
+	return action
+}
+
+// concludeChange completes a step that applies a recommendation.
+func (p *planner) concludeChange(action *Action) {
+	if action.Outcome == Wait && model.ScalesDown(p.Recommendation) {
+		action.NotStarted = !p.hasBegunScaleDown()
+	}
+	action.Size, action.Notice = p.resultingSize(), p.notice(action)
+	if remainder := p.explainRemainder(); remainder != nil && action.Outcome != Refuse {
+		if remainder.Constraint != "" {
+			action.Remainder = remainder
+		}
+	}
+	p.history.holders = p.holders
+	if !p.temporary.isAlone {
+		p.rememberClaims()
+	}
+}
+
+// mayWrite reports whether a pause allows an action that no recommendation has asked for.
+func (p *planner) mayWrite(action *Action) bool {
+	if IsStopped(p.Agent.Pause) {
+		return false
+	}
+	switch action.Event {
+	case EndedBoost: // It needs no server.
+		return true
+	case Restored, GaveWay: // Nor do these, but a new agent first waits to hear of holds.
+		return p.Recommendation != nil || !p.isStarting()
+	default:
+	}
+	if p.Agent.Pause == agent.PausedByReconnect { // Repairs go on for as long as rescues do.
+		return action.Event == Moved || p.findPod(p.needsRepair) != nil
+	}
+	return p.Agent.Pause == agent.NotPaused
+}
+
+// isStarting reports whether the agent may not have all recommendations yet.
+func (p *planner) isStarting() bool {
+	return p.Agent.watches() && p.since(p.Agent.Started) < BlockedInterval
+}
+
+func (p *planner) remember(action *Action) {
+	for _, write := range action.Writes {
+		if set, ok := write.(SetNote); ok && set.Note != nil { // A person may remove it before the informer shows it.
+			p.history.wasNoted = true
+		}
+	}
+	if action.Event == Moved {
+		p.history.moves = append(p.movesWithin(retryLeftNode), move{p.now, action.fullNode})
+	}
+	if action.Event == Replaced {
+		if !p.history.replacedFor.Equal(p.note.Time.Time) {
+			p.history.replacedFor, p.history.replaced = p.note.Time.Time, 0
+		}
+		p.history.replaced++
+	}
+}
+
+// hasBegunScaleDown reports whether the workload may have lost any CPU, memory or replica.
+func (p *planner) hasBegunScaleDown() bool {
+	if p.findPod(func(pod *replica) bool { return pod.size.isBelow(p.current) }) != nil {
+		return true
+	}
+	if p.hasLoweredField() || p.isRollingOutNote() {
+		return true // Its pods are being replaced by smaller ones.
+	}
+	return p.Workload.replicas < p.Recommendation.GetCurrent().GetReplicas()
+}
+
+// resultingSize returns what the service has when a change is over. That is not the target if somebody else's size was left alone.
+func (p *planner) resultingSize() Size {
+	switch {
+	case p.Workload.IsAsleep() && p.templateContainer() != nil:
+		return p.nextSize().requests()
+	case len(p.pods) == 0:
+		return p.target.requests()
+	default:
+		return cmp.Or(p.findPod(func(pod *replica) bool { return pod.size.Has(p.target) }), p.pods[0]).reportedSize()
+	}
+}
+
+// SmallestSize returns the lowest requests among the pods of a service, or nil if it has none. If the agent watches, new pods that
+// are about to get the noted size or temporary CPU do not count.
+func SmallestSize(s *Snapshot) (smallest *tidemarkv1.Size) {
+	p := newPlanner(s, time.Time{})
+	if s.Workload.IsAsleep() {
+		return nil
+	}
+	for _, pod := range p.pods {
+		awaitsCPU := p.temporary.isWanted && !pod.wasResized()
+		isAboutToGrow := awaitsCPU || p.awaitsNote(pod)
+		if s.Agent.watches() && isAboutToGrow {
+			continue
+		}
+		size, _ := pod.reportedSize().ToAPI(s.Workload)
+		smallest = cmp.Or(smallest, size)
+		smallest.CpuMillis, smallest.MemoryBytes = min(smallest.CpuMillis, size.CpuMillis), min(smallest.MemoryBytes, size.MemoryBytes)
+	}
+	return smallest
+}
+
+// constraints returns what only the API server knows. In a snapshot from the caches it is empty, and Next has to be called again.
+func (p *planner) constraints() *Constraints {
+	p.needsConstraints = p.Constraints == nil
+	return cmp.Or(p.Constraints, &Constraints{})
+}
+
+func (p *planner) since(t time.Time) time.Duration { return p.now.Sub(t) }
+
+func (p *planner) revisitAfter(delay time.Duration) { p.revisit = min(p.revisit, delay) }
+
+// findPod returns the first pod that matches, or nil.
+func (p *planner) findPod(matches func(*replica) bool) *replica {
+	if i := slices.IndexFunc(p.pods, matches); i >= 0 {
+		return p.pods[i]
+	}
+	return nil
+}
+
+// firstAction returns the action of the first pod that has one. It passes over those that the API server has rejected, so that one
+// pod does not hold up the others.
+func (p *planner) firstAction(decide func(*replica) *Action) *Action {
+	for _, pod := range p.pods {
+		if action := p.unlessRejected(decide(pod)); action != nil {
+			return action
+		}
+	}
+	return nil
+}
+
+// unlessRejected returns nil in place of an action that the API server has rejected, and remembers the reason.
+func (p *planner) unlessRejected(action *Action) *Action {
+	if err := action.Rejection(p.Rejections); err != nil {
+		p.history.obstacle = err.Error()
+		return nil
+	}
+	return action
+}

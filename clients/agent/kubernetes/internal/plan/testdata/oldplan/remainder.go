@@ -1,0 +1,214 @@
+package plan
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+)
+
+// This file says what a service has not got of its target, why, and what would help.
+
+const (
+	// maxHolders is how many pods are named as holding a node.
+	maxHolders = 3
+	// noticeInterval is the least time between two Events about a full node.
+	noticeInterval = time.Minute
+)
+
+// cut says how much of a resource a constraint has kept from a pod.
+type cut struct {
+	resource Resource
+	wanted   Amount
+	cause    string
+}
+
+// cutTo returns the constraint of a change that an obstacle has cut.
+func cutTo(obstacle *Action, r Resource, gets, wanted Amount) *Action {
+	constraint := *obstacle
+	constraint.cut = &cut{r, wanted, obstacle.Reason}
+	constraint.Reason = fmt.Sprintf("it gets %s of %s instead of %s: %s", r.describe(gets), r, r.describe(wanted), obstacle.Reason)
+	return &constraint
+}
+
+// explainRemainder ends a change that has got all that is allowed with what stands in the way of the rest.
+func (p *planner) explainRemainder() *Action {
+	remainder := p.remainder
+	if pod := p.findConstrained(func(pod *replica) *Action { return pod.constraint }); pod != nil {
+		remainder = p.explain(pod, pod.constraint)
+	}
+	if remainder == nil || remainder.Constraint == "" {
+		return remainder
+	}
+	if p.isRescue() { // Another pod may be the next to be killed.
+		remainder.Delay = BlockedInterval
+	}
+	if p.rank() == rankDown {
+		remainder.Delay = DownInterval
+	}
+	return remainder
+}
+
+// findConstrained returns the pod whose constraint people should read of, or nil. Pods are ordered by their last OOM kill, which would
+// give the replicas of a crash loop turns, and each new text is another report.
+func (p *planner) findConstrained(constraintOf func(*replica) *Action) (found *replica) {
+	for _, pod := range p.pods {
+		switch {
+		case constraintOf(pod) == nil:
+		case found == nil:
+			found = pod
+		case p.isShort(pod) == p.isShort(found) && pod.Name < found.Name:
+			found = pod
+		}
+	}
+	return found
+}
+
+// explain returns a pod's constraint with what all pods get, and with the remedy if a node is full.
+func (p *planner) explain(pod *replica, constraint *Action) *Action {
+	explained, c := *constraint, constraint.cut
+	if c == nil {
+		return &explained
+	}
+	explained.Reason = fmt.Sprintf("%s of %s instead of %s: %s", p.describeAmounts(c.resource), c.resource, c.resource.describe(c.wanted), c.cause)
+	if constraint.fullNode != pod.Spec.NodeName || constraint.fullNode == "" {
+		return &explained
+	}
+	parts := []string{explained.Reason, p.describeHolders(pod, c.resource), p.describeMove(pod, c.resource), p.describeRemedy(pod, c.resource)}
+	explained.Reason = strings.Join(slices.DeleteFunc(parts, func(part string) bool { return part == "" }), "; ")
+	return &explained
+}
+
+// describeAmounts says how much of a resource the pods have once they have got what is allowed, temporary CPU included.
+func (p *planner) describeAmounts(r Resource) string {
+	var amounts []Amount
+	for _, pod := range p.pods {
+		amount := pod.wanted[r]
+		if r == CPU && pod.hasExtra {
+			amount = amount.atLeast(pod.reportedSize()[CPU])
+		}
+		if pod.isDeferred() {
+			amount = Size{CPU: pod.grantedCPU(), Memory: pod.granted[Memory]}[r]
+		}
+		amounts = append(amounts, amount)
+	}
+	compare := func(a, b Amount) int { return cmp.Or(cmp.Compare(a.Request, b.Request), cmp.Compare(a.Limit, b.Limit)) }
+	least, most := slices.MinFunc(amounts, compare), slices.MaxFunc(amounts, compare)
+	if least == most {
+		return "it gets " + r.describe(least)
+	}
+	return fmt.Sprintf("its pods get %s to %s", r.describe(least), r.describe(most))
+}
+
+// holdersOf returns the other pods on a node that request a resource, the largest first.
+func (p *planner) holdersOf(node string, r Resource) []*Neighbour {
+	holders := slices.DeleteFunc(p.otherNeighbours(), func(n *Neighbour) bool { return n.Node != node || n.size[r].Request == 0 })
+	slices.SortFunc(holders, func(a, b *Neighbour) int {
+		return cmp.Or(cmp.Compare(b.size[r].Request, a.size[r].Request), cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
+	})
+	return holders
+}
+
+// describeHolders says who holds the room on a pod's node. The text reaches everybody who may read the service, so it names only pods
+// of its namespace. The agent's own warning names the others, as only tokens for all tenants see that.
+func (p *planner) describeHolders(pod *replica, r Resource) string {
+	if !p.constraints().SeesAllPods {
+		return "the agent may not see the pods of other namespaces there"
+	}
+	var named, all []string
+	var foreign int64
+	for i, holder := range p.holdersOf(pod.Spec.NodeName, r) {
+		amount := r.quantity(holder.size[r].Request)
+		if i < maxHolders {
+			all = append(all, fmt.Sprintf("%s/%s (%s)", holder.Namespace, holder.Name, amount))
+		}
+		if holder.Namespace != pod.Namespace {
+			foreign += holder.size[r].Request
+		} else if len(named) < maxHolders {
+			named = append(named, fmt.Sprintf("the pod %s (%s)", holder.Name, amount))
+		}
+	}
+	if foreign > 0 {
+		named = append(named, fmt.Sprintf("pods of other namespaces (%s)", r.quantity(foreign)))
+		p.holders = fmt.Sprintf("the node %s has no %s left for the pod %s; the largest requests there are those of %s; %s",
+			pod.Spec.NodeName, r, pod.Name, strings.Join(all, ", "), p.describeRemedy(pod, r))
+	}
+	if len(named) == 0 {
+		return ""
+	}
+	return "the room is held by " + strings.Join(named, ", ")
+}
+
+// describeMove says whether a pod will leave its full node, and what new pods get.
+func (p *planner) describeMove(pod *replica, r Resource) string {
+	if r == Memory && p.isShort(pod) {
+		return p.describeRescueMove(pod)
+	}
+	if p.Recommendation.GetMovesWhenShort() && p.suffersOnItsNode(pod) {
+		if why := p.whyStaysShort(pod); why != "" {
+			return fmt.Sprintf("the pod %s is not moved, as %s", pod.Name, why)
+		}
+		return fmt.Sprintf("the pod %s moves if it stays short for ten minutes", pod.Name)
+	}
+	if p.note.IsAhead() {
+		return "new pods get " + p.nextSize().String()
+	}
+	return ""
+}
+
+func (p *planner) describeRescueMove(pod *replica) string {
+	if pod.granted[Memory].Limit >= pod.allowed[Memory].capacity() {
+		return "its limit has risen alone, and its request follows when there is room"
+	}
+	why := cmp.Or(p.whyNeverEvicted(pod), p.whyBound(pod))
+	switch failure := p.failure(); {
+	case why != "":
+	case failure != nil:
+		why = "its last successor could not start with that size; it tries again when a node has room, or else at " + failure.Until.UTC().Format(time.RFC3339)
+	case !p.lacksNotedMemory(pod):
+		why = "a new pod could not have more either"
+	case p.isKilledAgain(pod):
+		why = p.whyNotMoved(pod)
+	}
+	if why == "" {
+		return fmt.Sprintf("the pod %s is evicted if it is OOM-killed again, as far as its PodDisruptionBudgets allow", pod.Name)
+	}
+	return fmt.Sprintf("the pod %s is not moved, as %s", pod.Name, why)
+}
+
+// describeRemedy says what a person can do about a full node.
+func (p *planner) describeRemedy(pod *replica, r Resource) string {
+	if pod.isOnFargate() {
+		return "on Fargate only a new pod gets a larger machine, so delete the pod"
+	}
+	remedy := fmt.Sprintf("to make room, move another pod off the node or lower its %s request", r)
+	successorGetsMore := p.note.IsAhead() && SizeOf(p.note.Size)[r].exceeds(pod.granted[r])
+	if successorGetsMore && p.isSafeToDelete(pod) {
+		remedy += ", or delete the pod " + pod.Name
+	}
+	return remedy
+}
+
+// isSafeToDelete reports whether a pod would get a successor, and lose no data.
+func (p *planner) isSafeToDelete(pod *replica) bool {
+	if p.Workload.ordered && p.waitsForEarlierPod(pod) {
+		return false
+	}
+	return p.findEphemeralData(pod) == "" && p.findExceededQuota(pod) == ""
+}
+
+// notice returns the text of an Event for a change that a full node has cut, unless that has been said already.
+func (p *planner) notice(action *Action) string {
+	if !action.isRefusal() || action.fullNode == "" {
+		return ""
+	}
+	if !p.Agent.watches() {
+		return "" // It has no history, and would repeat the Event with each attempt.
+	}
+	if action.Reason == p.history.notice || p.since(p.history.noticed) < noticeInterval {
+		return ""
+	}
+	p.history.notice, p.history.noticed = action.Reason, p.now
+	return action.Reason
+}

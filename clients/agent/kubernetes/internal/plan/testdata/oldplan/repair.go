@@ -1,0 +1,161 @@
+package plan
+
+import (
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/tidemark-project/tidemark/internal/kube"
+)
+
+const (
+	// Every nudge ends the kubelet's restart backoff. So after a burst of them, they slow down to its longest backoff.
+	nudgeBurst    = 32
+	nudgeInterval = 5 * time.Minute
+)
+
+// staleCgroup reports whether the agent has raised the container's memory limit in a pod, and that is not known to be in force.
+func (p *planner) staleCgroup(pod *replica) (Cgroup, bool) {
+	cgroup, ok := p.Cgroups[pod.UID]
+	if !ok || !pod.isOwnResize() {
+		return cgroup, false
+	}
+	return cgroup, pod.size[Memory].Limit > cgroup.limits[p.Container]
+}
+
+// needsRepair reports whether a pod's memory limit may not be in force, and the container runs or dies for lack of memory.
+func (p *planner) needsRepair(pod *replica) bool {
+	if _, isStale := p.staleCgroup(pod); !isStale {
+		return false
+	}
+	if !pod.isRunning() {
+		return !pod.killTime().IsZero()
+	}
+	wouldRestart := pod.isReady() && restartsFor(pod.container, Memory)
+	return !pod.isResizing() && !wouldRestart
+}
+
+func (p *planner) repairCgroup() *Action { return p.firstAction(p.repair) }
+
+// repair takes the next step to bring a memory limit into force. In order of preference, it nudges the container while it runs,
+// nudges a running container beside it, replaces the pod, or nudges the container as it starts.
+func (p *planner) repair(pod *replica) *Action {
+	cgroup, _ := p.staleCgroup(pod)
+	if !p.needsRepair(pod) {
+		return nil
+	}
+	isUnderWay := pod.isResizing() && pod.obstacle() == nil
+	if cgroup.version != pod.ResourceVersion || isUnderWay {
+		return nil // The next event of the pod tells more.
+	}
+	isDue := cgroup.nudges < nudgeBurst || p.since(cgroup.nudged) > nudgeInterval
+	mayNudge := !pod.isResizing() && isDue
+	if running := pod.status.State.Running; running != nil {
+		if hasSurvived := min(p.since(running.StartedAt.Time), p.since(cgroup.nudged)) > BlockedInterval; mayNudge || hasSurvived {
+			return p.nudge(pod, pod.container)
+		}
+		return nil
+	}
+	if countRestarts(pod.Pod) <= cgroup.restarts {
+		return nil // The resize makes the kubelet start it again at once.
+	}
+	for _, other := range kube.LongRunning(&pod.Spec) {
+		canBeNudged := kube.StatusOf(pod.Pod, other.Name).State.Running != nil && !restartsFor(other, Memory)
+		if mayNudge && canBeNudged {
+			return p.nudge(pod, other, pod.container) // The second ends its backoff.
+		}
+	}
+	why := p.whyNotReplaced(pod)
+	if why == "" {
+		return write(Replaced, PollInterval, "replaced the pod "+pod.Name+", which was down, as its resize did not take", p.evictionOf(pod))
+	}
+	p.history.obstacle = "it is not replaced: " + why
+	if !mayNudge {
+		return nil
+	}
+	// Nudges come in pairs: the first starts the container, and the second is waiting when the kubelet next looks at it. The kubelet
+	// looks once a second, so it is important that the agent adds jitter to the delay between pairs.
+	if pause := 2*PollInterval - p.since(cgroup.nudged); cgroup.nudges%2 == 0 && pause > 0 {
+		p.revisitAfter(pause)
+		return nil
+	}
+	return p.nudge(pod, pod.container)
+}
+
+// nudge changes the memory of some containers by a page: upwards, or downwards if a quota or a LimitRange allows no more.
+func (p *planner) nudge(pod *replica, containers ...*corev1.Container) *Action {
+	action := write(Nudged, PollInterval, "resized the pod "+pod.Name+" again to bring its memory limit into force")
+	for _, container := range containers {
+		by := func(nudge func(int64) int64) ResizePod {
+			gets := *container.Resources.DeepCopy()
+			for _, list := range []corev1.ResourceList{gets.Requests, gets.Limits} {
+				if bytes := Memory.in(list); bytes > 0 {
+					list[corev1.ResourceMemory] = *Memory.quantity(nudge(bytes))
+				}
+			}
+			return ResizePod{pod.Pod, container.Name, gets}
+		}
+		resize := by(kube.Nudge)
+		if p.Rejections[resize.ID()] != nil || p.fillsNode(pod) {
+			resize = by(kube.NudgeDown)
+		}
+		action.Writes = append(action.Writes, resize)
+	}
+	return action
+}
+
+// fillsNode reports whether the kubelet would defer even a nudge of a pod.
+func (p *planner) fillsNode(pod *replica) bool {
+	if p.refusal(pod) != nil {
+		return true
+	}
+	return slices.ContainsFunc(p.budgetsOf(Memory), func(b *budget) bool { return b.id.node == pod.Spec.NodeName && b.free < p.unit(Memory) })
+}
+
+// whyNotReplaced says what forbids evicting a pod that is down, or nothing if its successor will start with the new size.
+func (p *planner) whyNotReplaced(pod *replica) string {
+	switch {
+	case pod.obstacle() != nil && pod.obstacle().Reason == corev1.PodReasonDeferred:
+		return "its resize only waits for room on its node"
+	case p.whyNeverEvicted(pod) != "":
+		return p.whyNeverEvicted(pod)
+	case p.Main == "" || kube.StatusOf(pod.Pod, p.Main).State.Running != nil:
+		return "its main container is not down"
+	case p.note == nil || SizeOf(p.note.Size)[Memory].capacity() < pod.size[Memory].capacity():
+		return "a new pod would not get its size"
+	case p.isLargerThanItsRoom(pod):
+		return "its successor would request more than its node has room for, and no other node is known to have that"
+	case p.history.replacedFor.Equal(p.note.Time.Time) && p.history.replaced >= p.Workload.replicas:
+		return "replacing its predecessor did not help"
+	default:
+		return p.whyNotEvictedNow(pod)
+	}
+}
+
+// isLargerThanItsRoom reports whether the successor of a pod might find no node, although the pod has all that it needs where it is.
+func (p *planner) isLargerThanItsRoom(pod *replica) bool {
+	noted := SizeOf(p.note.Size)
+	if !p.note.Ahead || !pod.size.isBelow(noted) {
+		return false
+	}
+	return !p.hasRoomElsewhere(pod, noted)
+}
+
+// awaitCgroups waits until the memory limits of all pods are in force.
+func (p *planner) awaitCgroups() *Action {
+	for _, pod := range p.pods {
+		cgroup, isStale := p.staleCgroup(pod)
+		if !isStale {
+			continue
+		}
+		action := wait(p.pollSince(cgroup.since), "the pod %s was resized while it was down, and the new memory limit is not in force yet", pod.Name)
+		// A container that dies at once with a part of its target may never prove that limit. What it needs then is the rest.
+		if pod.constraint != nil {
+			action.Reason += "; " + p.explain(pod, pod.constraint).Reason
+			action.Delay = min(action.Delay, DownInterval)
+		}
+		return action
+	}
+	return nil
+}

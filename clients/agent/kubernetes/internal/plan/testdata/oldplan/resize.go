@@ -1,0 +1,256 @@
+package plan
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+
+	"github.com/tidemark-project/tidemark/internal/kube"
+)
+
+// grow gives the next pod its increases in place.
+func (p *planner) grow() *Action {
+	var rejected *Action
+	for _, pod := range p.pods {
+		size := p.sizeAtOnce(pod)
+		if size == pod.size {
+			continue
+		}
+		if pod.Spec.NodeName == "" && pod.size.isBelow(size) {
+			continue // With more it would fit on fewer nodes.
+		}
+		action := p.resizePod(pod, size, NextStepDelay)
+		if action.Rejection(p.Rejections) == nil {
+			return action
+		}
+		rejected = cmp.Or(rejected, action)
+		alone := p.resizePod(pod, Size{CPU: pod.size[CPU], Memory: size[Memory]}, NextStepDelay)
+		if size[Memory].exceeds(pod.size[Memory]) && alone.Rejection(p.Rejections) == nil {
+			return alone
+		}
+	}
+	if rejected == nil {
+		return nil
+	}
+	if action := p.applyTemporaryCPU(); action != nil { // It does not wait for what follows.
+		return action
+	}
+	switch err := rejected.Rejection(p.Rejections); {
+	case !isImpossibleInPlace(err):
+		return rejected
+	case p.checkQuiet() == nil:
+		return p.rollOut(err.Error())
+	default:
+		return nil
+	}
+}
+
+// sizeAtOnce returns the part of its change that a pod can get without waiting for the others.
+func (p *planner) sizeAtOnce(pod *replica) Size {
+	size := pod.wanted
+	isDownUnderLimit := pod.isDown() && pod.size[CPU].Limit > 0
+	if isDownUnderLimit && p.Recommendation.GetWorkload() != nil {
+		size[CPU] = pod.size[CPU] // The pod's cgroup would keep its CPU limit, and a nudge repairs only memory.
+	}
+	if !p.mayShrinkAtOnce(pod) {
+		size = pod.size.grownTo(size)
+	}
+	for _, r := range resources {
+		if !pod.isRunning() || !restartsFor(pod.container, r) {
+			continue
+		}
+		if p.mayRestartAtOnce(pod) {
+			continue
+		}
+		size[r] = pod.size[r]
+	}
+	return size
+}
+
+// mayShrinkAtOnce reports whether a pod also gets its decreases now. One that is not ready has nothing to lose by them.
+func (p *planner) mayShrinkAtOnce(pod *replica) bool {
+	if pod.isReady() || p.Recommendation.GetNeedsRestart() {
+		return false
+	}
+	return p.checkQuiet() == nil && p.checkScaleDown() == nil
+}
+
+// mayRestartAtOnce reports whether a container that runs may be restarted without regard to the other replicas.
+func (p *planner) mayRestartAtOnce(pod *replica) bool {
+	if pod.isReady() {
+		return false
+	}
+	return p.checkRestart("") == nil && p.checkUnprotected("", pod) == nil
+}
+
+// shrink resizes the next pod that loses something or restarts, when all others are well.
+func (p *planner) shrink() *Action {
+	remaining := slices.DeleteFunc(slices.Clone(p.pods), func(pod *replica) bool { return pod.size == pod.wanted })
+	if len(remaining) == 0 {
+		return nil
+	}
+	pod := slices.MinFunc(remaining, p.shrinkOrder)
+	if obstacle := cmp.Or(p.checkScaleDown(), p.checkSteady()); obstacle != nil {
+		return obstacle
+	}
+	if p.Recommendation.GetNeedsRestart() && pod.wanted[Memory].Request < pod.size[Memory].Request {
+		return p.rollOut("the recommendation lowers their memory only with a restart")
+	}
+	if why := pod.restartReason(pod.wanted); why != "" {
+		if obstacle := cmp.Or(p.checkRestart(why), p.checkRescueOver(why), p.checkDisruptionBudgets(why, pod)); obstacle != nil {
+			return obstacle
+		}
+	}
+	action := p.resizePod(pod, pod.wanted, PollInterval)
+	if err := action.Rejection(p.Rejections); isImpossibleInPlace(err) {
+		return p.rollOut(err.Error())
+	}
+	return action
+}
+
+// shrinkOrder puts the leader last. Of the others, a pod that asks not to be disrupted does not hold up the rest, and one on a node
+// where a rescue lacks room goes first.
+func (p *planner) shrinkOrder(a, b *replica) int {
+	place := func(pod *replica) int {
+		switch {
+		case pod.protection(p.now) != "" && pod.restartReason(pod.wanted) != "":
+			return 1
+		case p.Shares.isCrowded(pod.Spec.NodeName):
+			return -1
+		default:
+			return 0
+		}
+	}
+	return cmp.Or(leaderLast(a, b), cmp.Compare(place(a), place(b)))
+}
+
+// resizePod asks for another size of a pod in place, and notes a raise for new pods.
+func (p *planner) resizePod(pod *replica, size Size, delay time.Duration) *Action {
+	writes := slices.Concat(p.probes(pod.size, size), []Write{pod.resize(size)}, p.noteRaise(pod, size))
+	return write(ResizedPod, delay, fmt.Sprintf("resized the pod %s in place: %s", pod.Name, pod.size.describeChange(size)), writes...)
+}
+
+// isImpossibleInPlace reports whether the API server refuses a resize that a new pod could have.
+func isImpossibleInPlace(err error) bool {
+	isForTheNode := apierrors.HasStatusCause(err, "NodeCapacity") || apierrors.HasStatusCause(err, "UnsupportedPlatform")
+	return apierrors.IsInvalid(err) || isForTheNode
+}
+
+// checkQuiet waits while somebody else is changing the workload.
+func (p *planner) checkQuiet() *Action {
+	switch w := p.Workload; {
+	case w.checkOperatorIdle() != nil:
+		return w.checkOperatorIdle()
+	case w.paused:
+		return wait(BlockedInterval, "it is paused")
+	case !w.seen:
+		return wait(PollInterval, "its controller has not seen its latest change")
+	case w.rollingOut && !p.isOwnRollout():
+		return wait(BlockedInterval, "another rollout is in progress")
+	default:
+		return nil
+	}
+}
+
+// checkSteady waits until all replicas are ready and no container of theirs is being resized.
+func (p *planner) checkSteady() *Action {
+	if obstacle := p.checkAllReady(); obstacle != nil {
+		return wait(obstacle.Delay, "%s: pods are not resized until all are", obstacle.Reason)
+	}
+	if pod := p.findPod((*replica).isResizing); pod != nil {
+		return wait(PollInterval, "the pod %s is being resized", pod.Name)
+	}
+	return nil
+}
+
+func (p *planner) checkAllReady() *Action {
+	if ready := p.countReady(); ready < p.Workload.replicas {
+		return wait(PollInterval, "only %d of its %d replicas are ready", ready, p.Workload.replicas)
+	}
+	return nil
+}
+
+func (p *planner) countReady() (ready int32) {
+	for _, pod := range p.pods {
+		if pod.isReady() {
+			ready++
+		}
+	}
+	return ready
+}
+
+// awaitResizes waits until the kubelets have given all pods what they ask for, and the agent's own rollout is over.
+func (p *planner) awaitResizes() *Action {
+	if p.Workload.rollingOut && p.isOwnRollout() {
+		return p.rollOut("its template was changed before")
+	}
+	for _, pod := range p.pods {
+		switch obstacle := pod.obstacle(); {
+		case pod.unschedulable() != nil:
+			return p.checkScheduled()
+		case obstacle == nil:
+			if !pod.isGranted() || kube.Condition(pod.Pod, corev1.PodResizeInProgress) != nil {
+				return wait(PollInterval, "the pod %s is being resized", pod.Name)
+			}
+		case obstacle.Reason == corev1.PodReasonError: // such as memory that is in use
+			return wait(BlockedInterval, "the node of the pod %s could not resize it yet: %s", pod.Name, obstacle.Message)
+		case obstacle.Reason == corev1.PodReasonInfeasible:
+			return p.replaceOrRevert("the node of the pod " + pod.Name + " cannot do it: " + obstacle.Message)
+		case pod.isDeferred() && pod.constraint != nil: // The kubelet makes the resize when there is room.
+			return p.explainRemainder()
+		default: // It is the resize of another container.
+			return wait(BlockedInterval, "the node of the pod %s has no room at the moment: %s", pod.Name, obstacle.Message)
+		}
+	}
+	return nil
+}
+
+// checkScheduled waits while no node takes a pod.
+func (p *planner) checkScheduled() *Action {
+	if pod := p.findPod(func(pod *replica) bool { return pod.unschedulable() != nil }); pod != nil {
+		return wait(BlockedInterval, "there is no node for the pod %s: %s", pod.Name, pod.unschedulable().Message)
+	}
+	return nil
+}
+
+// replaceOrRevert has the pods replaced, since a node cannot resize one. If that is refused, no pod asks any longer for what it has
+// not got.
+func (p *planner) replaceOrRevert(why string) *Action {
+	action := p.rollOut(why)
+	if err := action.Rejection(p.Rejections); err != nil {
+		action = &Action{Outcome: Refuse, Reason: err.Error(), Cause: err}
+	}
+	if action.isRefusal() {
+		action.Event, action.Writes = TookBackResize, p.revertResizes(p.note)
+	}
+	return action
+}
+
+// moveToLargerNodes has the pods replaced if one has outgrown its node, and there is or can be a larger one.
+func (p *planner) moveToLargerNodes() *Action {
+	pod := p.findPod(func(pod *replica) bool {
+		if pod.constraint == nil || pod.constraint.budget == nil {
+			return false
+		}
+		b, want := pod.constraint.budget, pod.size.resized(p.target)
+		hasOutgrown := !b.isQuota() && b.usage(pod, want[b.resource]) > b.hard
+		return hasOutgrown && p.checkLargestNode(want) == nil
+	})
+	if pod == nil {
+		return nil
+	}
+	if why := p.whyBound(pod); why != "" {
+		pod.constraint.cut.cause += "; no larger node helps, as " + why
+		return nil
+	}
+	action := p.rollOut("the pod " + pod.Name + " has outgrown its node")
+	if action.isRefusal() {
+		pod.constraint.cut.cause += "; " + action.Reason
+		return nil
+	}
+	return action
+}

@@ -1,0 +1,256 @@
+package plan
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/tidemark-project/tidemark/internal/kube"
+)
+
+const (
+	// maxLimitError is how long the kubelet may fail to lower a memory limit until the agent gives up.
+	maxLimitError = 5 * time.Minute
+	// retryShortPod is how long a pod that was OOM-killed keeps to what its node had room for, until it asks for the rest again.
+	retryShortPod = 15 * time.Second
+)
+
+// takeBackResize replaces a resize that the kubelet does not make by as much of it as it will. The kubelet accepts all of a pod's
+// resizes or none, so until then the pod gets nothing, not even after an OOM kill.
+func (p *planner) takeBackResize() *Action { return p.firstAction(p.takeBack) }
+
+func (p *planner) takeBack(pod *replica) *Action {
+	if !pod.isBlocked() {
+		return nil
+	}
+	if action := p.settleExtraCPU(pod); action != nil {
+		return action
+	}
+	if p.cannotLowerLimit(pod) {
+		return p.keepLimit(pod)
+	}
+	obstacle := pod.obstacle()
+	noRoom := fmt.Sprintf("the node of the pod %s had no room (%s)", pod.Name, obstacle.Message)
+	raisesBoth := pod.size[CPU].exceeds(pod.granted[CPU]) && pod.size[Memory].exceeds(pod.granted[Memory])
+	switch {
+	case raisesBoth && obstacle.Reason != corev1.PodReasonError: // Memory cannot wait for CPU.
+		return p.settleFor(pod, Size{CPU: pod.granted[CPU], Memory: pod.size[Memory]}, noRoom, retryNote)
+	case p.restartsStuckResizes() && pod.size != pod.granted:
+		return p.settleFor(pod, pod.granted, noRoom+", and the operator restarts such a pod", retryNote)
+	case obstacle.Reason == corev1.PodReasonError:
+		return nil
+	case p.shouldWithdraw(pod):
+		return write(TookBackResize, NextStepDelay, "took back a resize, as "+noRoom, p.revertResizes(p.note)...)
+	case !pod.isDeferred() && !p.isShort(pod): // The next change may replace the pods.
+		return nil
+	}
+	if free := p.fitFreeRoom(pod); free != pod.granted {
+		return p.settleFor(pod, free, noRoom, retryNote)
+	}
+	if p.Mode == Watching && !pod.isDeferred() {
+		return write(TookBackResize, NextStepDelay, "took back a resize, as "+noRoom, p.revertResizes(p.note)...)
+	}
+	return nil
+}
+
+// shouldWithdraw reports whether a pod should stop asking for a raise that its kubelet has refused.
+func (p *planner) shouldWithdraw(pod *replica) bool {
+	if p.Mode != Pending && p.isUnwanted(pod) {
+		return true
+	}
+	if p.isShort(pod) {
+		return false
+	}
+	if p.Mode == Watching && pod.obstacle().Reason == corev1.PodReasonInfeasible {
+		return true // No change is under way that could replace the pod.
+	}
+	return p.findPod((*replica).findsNoRoom) != nil // The scheduler keeps the room for the resize, and another replica needs it more.
+}
+
+// isUnwanted reports whether a pod asks for more than both its target and what it has.
+func (p *planner) isUnwanted(pod *replica) bool {
+	wanted := p.target
+	if recommended := p.Recommendation.GetRecommended().GetMemoryBytes(); wanted[Memory].Request > 0 { // A cool-down may only delay it.
+		wanted[Memory].Request = max(wanted[Memory].Request, recommended)
+	}
+	if p.note != nil && p.note.LimitAlone {
+		wanted[Memory].Request = max(wanted[Memory].Request, pod.granted[Memory].Limit)
+	}
+	if p.note != nil && !p.note.Ahead { // A new pod may be getting the size that the others have.
+		wanted[Memory] = wanted[Memory].atLeast(SizeOf(p.note.Size)[Memory])
+	}
+	return slices.ContainsFunc(resources, func(r Resource) bool {
+		return p.target[r].Request > 0 && pod.size[r].Request > max(wanted[r].Request, pod.granted[r].Request)
+	})
+}
+
+// settleFor has a pod ask for less of a change. The rest is not tried again on its node for a while.
+func (p *planner) settleFor(pod *replica, size Size, why string, retryAfter time.Duration) *Action {
+	note := p.draftNote(pod.granted)
+	markLimitAlone(note, pod.granted, size)
+	noted, failed := SizeOf(note.Size), Size{}
+	for _, r := range resources {
+		if size[r] == pod.size[r] {
+			continue
+		}
+		failed[r] = pod.size[r]
+		if noted[r].exceeds(size[r]) == pod.size[r].exceeds(size[r]) { // The note goes further than what is left.
+			noted[r] = size[r]
+		}
+	}
+	resize := pod.resize(size)
+	if size == pod.granted { // with its nudges
+		resize.Resources = *pod.status.Resources
+	}
+	if !pod.isDeferred() {
+		takeBackNote(note, noted)
+		note.Failure = p.joinFailure(p.failure(), pod, p.newFailure(failed, why, retryAfter))
+		return write(TookBackResize, NextStepDelay, describeFailure(note.Size, note.Failure), resize, p.setNote(note))
+	}
+	if p.mayRunElsewhere() {
+		note.Ahead = true
+	} else {
+		takeBackNote(note, noted)
+	}
+	refusal := p.newFailure(failed, pod.describeDeferral(), p.retryRefusal(pod))
+	if p.restartsStuckResizes() {
+		refusal.Reason += ", and the operator restarts such a pod"
+	}
+	note.Refusal = p.joinFailure(p.recent(note.Refusal), pod, refusal)
+	return write(TookBackResize, NextStepDelay, fmt.Sprintf("settled for %s, as %s", size, why), resize, p.setNote(note))
+}
+
+// retryRefusal returns how long a pod does not ask again for what its kubelet had no room for. The next resize waits in the kubelet, which
+// makes it as soon as there is room.
+func (p *planner) retryRefusal(pod *replica) time.Duration {
+	switch {
+	case p.constraints().SeesAllPods: // The agent has only been late, and will not ask for more than is free.
+		return retrySeenNode
+	case p.restartsStuckResizes(): // Each attempt may cost a restart.
+		return retryNote
+	case p.isShort(pod):
+		return retryShortPod
+	default:
+		return retryFullNode
+	}
+}
+
+// joinFailure gives a failure the node of a pod, and what other nodes have refused before. Otherwise two failures would take turns.
+func (p *planner) joinFailure(earlier *kube.Failure, pod *replica, failure *kube.Failure) *kube.Failure {
+	failure.Nodes = []string{pod.Spec.NodeName}
+	if earlier == nil || len(earlier.Nodes) == 0 {
+		return failure
+	}
+	failure.Size = SizeOf(earlier.Size).overlaid(SizeOf(failure.Size)).requirements()
+	failure.Nodes = slices.Compact(slices.Sorted(slices.Values(append(failure.Nodes, earlier.Nodes...))))
+	return failure
+}
+
+// takeBackNote gives a note a size that the kubelets have granted.
+func takeBackNote(note *kube.Note, size Size) {
+	lowerNote(note, size)
+	note.Ahead = false
+}
+
+// lowerNote keeps the last size that ran, so that pods can give back what they got beyond that.
+func lowerNote(note *kube.Note, size Size) {
+	note.Size = size.requirements()
+	if note.Previous != nil && size.isBelow(SizeOf(*note.Previous)) {
+		note.Previous = new(note.Size)
+	}
+}
+
+// shortageMessage matches what the kubelet says of a resize that does not fit. Nothing else tells an agent that sees only some
+// namespaces how much of a node is free.
+var shortageMessage = regexp.MustCompile(`(cpu|memory), requested: \d+, used: (\d+), capacity: (\d+)`)
+
+// room returns the most that a blocked pod can request of a resource on its node, if the kubelet says so.
+func (r *replica) room(resource Resource) (most int64, ok bool) {
+	match := shortageMessage.FindStringSubmatch(r.obstacle().Message)
+	if match == nil || match[1] != resource.String() {
+		return 0, false
+	}
+	number := func(i int) int64 {
+		n, _ := strconv.ParseInt(match[i], 10, 64) // It is the largest possible if there are too many digits.
+		return n
+	}
+	return number(3) - number(2), true
+}
+
+// fitFreeRoom returns as much of a blocked resize as the kubelet will make, or else what the pod has.
+func (p *planner) fitFreeRoom(pod *replica) Size { return p.fitKubelet(pod, pod.granted, pod.size) }
+
+// fitKubelet cuts a blocked resize to the requests that the kubelet says it has room for. If it names no amount, only limits are sure
+// to be granted. If that cuts nothing, the result is the size before.
+func (p *planner) fitKubelet(pod *replica, has, asked Size) Size {
+	size, _ := p.fit(pod, has, asked, func(r Resource, amount Amount) *Action {
+		if amount.Request <= has[r].Request {
+			return nil
+		}
+		if most, ok := pod.room(r); ok && pod.total(r, amount).Request <= most {
+			return nil
+		}
+		return lackRoom(pod, "the node has no room")
+	})
+	if size == asked {
+		return has
+	}
+	return size
+}
+
+// revertResizes makes pods ask for what they have, where their nodes have not granted more, and takes that size out of a note.
+func (p *planner) revertResizes(note *kube.Note) (writes []Write) {
+	for _, pod := range p.pods {
+		if !pod.awaitsOwnResize() {
+			continue
+		}
+		isInPlace := note != nil && note.Rollback == nil
+		if isInPlace && pod.size.Has(SizeOf(note.Size)) {
+			note = new(*note)
+			takeBackNote(note, pod.granted)
+			writes = append(writes, p.setNote(note))
+		}
+		writes = append(writes, ResizePod{pod.Pod, p.Container, *pod.status.Resources})
+	}
+	return writes
+}
+
+// cannotLowerLimit reports whether to give up on a lower memory limit of a blocked pod. The kubelet refuses one below the usage
+// including page cache, which may never fall.
+func (p *planner) cannotLowerLimit(pod *replica) bool {
+	if pod.obstacle().Reason != corev1.PodReasonError || Memory.in(pod.container.Resources.Limits) >= grantedLimit(pod.status) {
+		return false
+	}
+	since := pod.obstacle().LastTransitionTime.Time
+	if p.since(since) > maxLimitError {
+		return true
+	}
+	// The error holds up all other resizes of the pod.
+	needsMore := func(other *corev1.Container) bool {
+		status := kube.StatusOf(pod.Pod, other.Name)
+		awaitsRaise := status.Resources != nil && Memory.in(other.Resources.Limits) > grantedLimit(status)
+		return awaitsRaise || !killTime(status).Before(since)
+	}
+	return pod.awaitsExtraCPU() || slices.ContainsFunc(kube.LongRunning(&pod.Spec), needsMore)
+}
+
+// keepLimit takes back a lower memory limit. The request stays lower unless it has to equal the limit.
+func (p *planner) keepLimit(pod *replica) *Action {
+	why := fmt.Sprintf("the node of the pod %s could not lower the memory limit (%s)", pod.Name, pod.obstacle().Message)
+	size := pod.size
+	size[Memory].Limit = pod.granted[Memory].Limit
+	if pod.size[Memory].Request == pod.size[Memory].Limit && size != pod.size {
+		size[Memory] = pod.granted[Memory]
+		return p.settleFor(pod, size, why, retryLimit)
+	}
+	resize := ResizePod{pod.Pod, p.Container, *pod.container.Resources.DeepCopy()}
+	resize.Resources.Limits[corev1.ResourceMemory] = *pod.status.Resources.Limits.Memory()
+	if size == pod.size { // It was a nudge.
+		resize.Resources = *pod.status.Resources
+	}
+	return write(TookBackResize, PollInterval, "kept the limit, as "+why, resize)
+}

@@ -1,0 +1,257 @@
+package plan
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/reason"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+// chooseTarget decides which part of the recommendation is applied, by which route, and what each pod should get.
+func (p *planner) chooseTarget() {
+	p.keepAutoscaled()
+	if p.Workload.Operated != nil && !p.Workload.IsAsleep() {
+		p.chooseRoute()
+	}
+	p.chooseReplicas()
+	if p.field != nil {
+		return
+	}
+	for _, pod := range p.pods {
+		want := p.resized(pod.size, p.targetOf(pod))
+		want[CPU] = p.chooseCPU(pod, want[CPU])
+		pod.wanted, pod.constraint = p.fitPod(pod, want)
+		pod.allowed = pod.wanted
+		if pod.constraint != nil {
+			pod.allowed = p.fitAllowed(pod, want)
+		}
+		pod.constraint = cmp.Or(pod.constraint, deferral(pod))
+	}
+}
+
+// resized is Size.resized, and also completes a limit that was cut when its request rose.
+func (p *planner) resized(has, target Size) Size {
+	gets := has.resized(target)
+	for _, r := range resources {
+		hasRequest := p.raises(r) && gets[r].Request == target[r].Request
+		if hasRequest && gets[r].Limit > gets[r].Request {
+			gets[r].Limit = max(gets[r].Limit, target[r].Limit)
+		}
+	}
+	return gets
+}
+
+// IsHeld reports whether the server holds back all changes of a service.
+func IsHeld(r *tidemarkv1.Recommendation) bool {
+	return slices.ContainsFunc(r.GetReasons(), func(why *tidemarkv1.Reason) bool { return reason.IsHold(why.GetCode()) })
+}
+
+// HasReason reports whether a recommendation has a reason with one of some codes.
+func HasReason(r *tidemarkv1.Recommendation, codes ...string) bool {
+	return slices.ContainsFunc(r.GetReasons(), func(why *tidemarkv1.Reason) bool { return slices.Contains(codes, why.GetCode()) })
+}
+
+const (
+	// rescueDelay is how long a rescue restarts no healthy pod. Meanwhile the pod that was killed recovers.
+	rescueDelay = 10 * time.Minute
+	// shortTime is how long after an OOM kill a pod gets memory before the others.
+	shortTime = time.Hour
+)
+
+func (p *planner) isRescue() bool { return model.IsRescue(p.Recommendation) }
+
+// isRescued reports whether all that is left of a rescue is for the kubelets to do. It need not wait for a rollout to end, which may
+// take until a person promotes it: new pods get the size from the note.
+func (p *planner) isRescued() bool {
+	switch {
+	case !p.isRescue(), p.note == nil:
+		return false
+	case p.countMissing() > 0, p.replicas != p.Workload.replicas, p.isOwnRollout():
+		return false
+	default:
+		return p.findPod(func(pod *replica) bool { return pod.size != pod.wanted || pod.constraint != nil }) == nil
+	}
+}
+
+// isRecovering reports whether an ordinary change comes right after the raise for an OOM kill. The age of the note counts too, or a
+// workload that keeps being killed could never be given a larger size by a restart.
+func (p *planner) isRecovering() bool {
+	if p.isRescue() || p.note == nil || p.since(p.note.Time.Time) >= rescueDelay {
+		return false
+	}
+	return p.findPod(func(pod *replica) bool { return p.since(pod.killTime()) < rescueDelay }) != nil
+}
+
+// checkRescueOver waits while restarting healthy pods would be part of a rescue, or come right after one.
+func (p *planner) checkRescueOver(why string) *Action {
+	isNewRescue := p.isRescue() && p.since(p.Recommendation.GetEvaluateTime().AsTime()) < rescueDelay
+	if !isNewRescue && !p.isRecovering() {
+		return nil
+	}
+	if p.countReady() == 0 {
+		return nil // No pod is healthy.
+	}
+	return wait(BlockedInterval, "%s, and a rescue restarts no healthy pod: that follows after %s", why, rescueDelay)
+}
+
+// isShort reports whether a pod is down after an OOM kill, or has had one recently.
+func (p *planner) isShort(pod *replica) bool {
+	if pod.killTime().IsZero() {
+		return false
+	}
+	return pod.isDown() || p.since(pod.killTime()) < shortTime
+}
+
+// followsLoad reports whether the recommendation changes only the CPU, to follow the load. Such changes come so often that one may
+// replace another halfway.
+func (p *planner) followsLoad() bool {
+	r := p.Recommendation
+	if r.GetTarget().GetMemoryBytes() != r.GetCurrent().GetMemoryBytes() {
+		return false
+	}
+	return model.IsTemporary(r, size.CPU) || p.temporary.keepInPlace
+}
+
+func (p *planner) raises(r Resource) bool { return p.target[r].Request > p.current[r].Request }
+
+func (p *planner) lowers(r Resource) bool {
+	return p.target[r].Request > 0 && p.target[r].Request < p.current[r].Request
+}
+
+// roundCPU allows for sources that read requests as floating-point numbers, and turn 8050m into 8051m.
+func (p *planner) roundCPU() {
+	reported, target := p.current[CPU].Request, &p.target[CPU].Request
+	if reported <= 1 || *target == reported-1 {
+		return
+	}
+	if p.findPod(func(pod *replica) bool { return pod.size[CPU].Request == reported-1 }) == nil {
+		return
+	}
+	p.current[CPU].Request--
+	if *target == reported {
+		*target--
+	}
+}
+
+// checkVerticalAutoscaler refuses if a VerticalPodAutoscaler resizes the pods. It would replace them whenever the agent has resized
+// them.
+func (p *planner) checkVerticalAutoscaler() *Action {
+	switch vertical := p.constraints().Vertical; {
+	case vertical == nil:
+		return nil
+	case vertical.Follows:
+		return delegate("its size is left to `tidemark agent vpa` and the VerticalPodAutoscaler %s", vertical.Name)
+	default:
+		return refuse("the VerticalPodAutoscaler %s also resizes its pods: set its updateMode to Off", vertical.Name)
+	}
+}
+
+// findAutoscaler returns a HorizontalPodAutoscaler that forbids a change of a request, or nil. One that scales by its utilization
+// would respond to smaller pods with more replicas, which then need even less, and so on. So the request falls only at the minimum
+// of replicas, and CPU rises only at the maximum, or to undo the harm of such a fall.
+func (p *planner) findAutoscaler(r Resource, from, to int64) *kube.Autoscaler {
+	if to > from && model.IsUrgent(p.Recommendation, size.CPU) {
+		return nil
+	}
+	for _, a := range p.constraints().Horizontal {
+		isUnseen := to < from || p.temporary.isForBursts
+		switch {
+		case !a.ScalesBy(r.name(), p.Container):
+		case isUnseen && p.Workload.replicas <= a.MinReplicas:
+		case to > from && p.Workload.replicas >= a.MaxReplicas:
+		default:
+			return &a
+		}
+	}
+	return nil
+}
+
+// keepAutoscaled removes from the target what an autoscaler forbids. Memory may always rise.
+func (p *planner) keepAutoscaled() {
+	for _, r := range resources {
+		autoscaler := p.findAutoscaler(r, p.current[r].Request, p.target[r].Request)
+		if autoscaler == nil {
+			continue
+		}
+		if r == Memory && !p.lowers(r) {
+			continue
+		}
+		var kept Size
+		kept[r], p.target[r] = p.target[r], Amount{}
+		nextPodDiffers := p.Workload.IsAsleep() && !p.nextSize().Has(kept)
+		if nextPodDiffers || p.findPod(func(pod *replica) bool { return !pod.size.Has(kept) }) != nil {
+			p.remainder = cmp.Or(p.remainder, refuse("the HorizontalPodAutoscaler %s scales by the utilization of %s, which is therefore not changed: "+
+				"use averageValue instead of averageUtilization", autoscaler.Name, r))
+		}
+	}
+}
+
+// targetOf returns the target without the resources that a pod keeps.
+func (p *planner) targetOf(pod *replica) Size {
+	evaluated := p.Recommendation.GetEvaluateTime()
+	isNewer := evaluated != nil && pod.otherResize.After(evaluated.AsTime().Add(-time.Second))
+	if isNewer && !p.hasEvaluatedSize(pod) {
+		return Size{} // A person's resize is newer than the recommendation.
+	}
+	target := p.target
+	for _, r := range resources {
+		isPersons := target[r].Request == p.current[r].Request && !pod.otherResize.IsZero()
+		mayKeepMore := p.IsReported && !p.lowers(r) // Only a scale-down takes anything away.
+		keepsMore := mayKeepMore && pod.size[r].Request > target[r].Request
+		if isPersons || keepsMore {
+			target[r] = Amount{}
+		}
+	}
+	return target
+}
+
+// hasEvaluatedSize reports whether each request of a pod is the recommendation's current one, or already its target.
+func (p *planner) hasEvaluatedSize(pod *replica) bool {
+	if p.awaitsNote(pod) && SizeOf(p.note.Size).Has(p.current) {
+		return true
+	}
+	if pod.size.Has(p.current) {
+		hasLimits := pod.size[CPU].Limit == p.current[CPU].Limit && pod.size[Memory].Limit == p.current[Memory].Limit
+		if p.Recommendation.GetCurrentLimits() == nil {
+			return true
+		}
+		return hasLimits || pod.isOwnResize()
+	}
+	matches := func(r Resource) bool {
+		has := pod.size[r].Request
+		if has == p.current[r].Request || has == p.target[r].Request {
+			return true
+		}
+		return has < p.current[r].Request && pod.isOwnResize() // It is on the way to an earlier target.
+	}
+	if !matches(Memory) {
+		return false
+	}
+	if matches(CPU) {
+		return true
+	}
+	hasNotedCPU := p.note != nil && SizeOf(p.note.Size)[CPU].Request == pod.size[CPU].Request
+	hasOwnCPU := pod.isOwnResize() || hasNotedCPU
+	return p.followsLoad() && hasOwnCPU
+}
+
+// checkEvaluated waits while a pod has changed since the recommendation was computed.
+func (p *planner) checkEvaluated() *Action {
+	if pod := p.findPod(func(pod *replica) bool { return !p.hasEvaluatedSize(pod) }); pod != nil {
+		return wait(BlockedInterval, "it is not scaled down, as the pod %s (%s) does not have the requests and limits that were evaluated", pod.Name, pod.size)
+	}
+	return nil
+}
+
+// checkScaleDown waits if the target takes something away, and was computed for another size.
+func (p *planner) checkScaleDown() *Action {
+	if p.IsReported && p.findPod(func(pod *replica) bool { return pod.size.isAbove(p.targetOf(pod)) }) != nil {
+		return p.checkEvaluated()
+	}
+	return nil
+}

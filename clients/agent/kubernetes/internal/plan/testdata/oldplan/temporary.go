@@ -1,0 +1,389 @@
+package plan
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/reason"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
+
+// A pod may have extra CPU: temporary CPU for a surge, or its startup boost. Only the rules of this file and of boost.go see it. All
+// others see the recommendation and the pods without it, so they can neither write it down nor restart a pod for it.
+
+const (
+	// retryFullNode is how long a node that had no room is not asked again, and retrySeenNode the same for an agent that sees all pods.
+	retryFullNode = 2 * time.Minute
+	retrySeenNode = 15 * time.Second
+	// retryFixedCPU is how long a node that has kept a boost counts as one that resizes no CPU. It may get another configuration.
+	retryFixedCPU = 30 * 24 * time.Hour
+	// maxFixedCPUNodes bounds the note of a workload whose pods have been on many such nodes.
+	maxFixedCPUNodes = 20
+)
+
+// temporaryCPU is the CPU of a recommendation with its temporary part.
+type temporaryCPU struct {
+	current, target Amount
+	lasting         Amount // what pods return to
+
+	isActive    bool // pods may have temporary CPU, or are to get some
+	isWanted    bool // the target has some
+	isAlone     bool // the target changes nothing else
+	keepInPlace bool // a lasting change of CPU beside it must not replace pods now
+	isForBursts bool // the raise answers throttling at low usage or a plan, which no autoscaler sees
+}
+
+// hideExtraCPU takes the extra CPU out of the sizes of the pods. The recommendation is the whole one.
+func (p *planner) hideExtraCPU(r *tidemarkv1.Recommendation) {
+	p.readTemporaryCPU(r)
+	t := &p.temporary
+	t.lasting = p.findLastingCPU(r)
+	for _, pod := range p.pods {
+		if pod.boost != nil {
+			pod.hide(Amount{pod.boost.Request, pod.boost.Limit})
+			continue
+		}
+		if lasting := pod.cpu.movedTo(t.lasting); p.hasTemporaryCPU(pod, lasting) {
+			pod.hide(pod.cpu.atMost(lasting))
+		}
+	}
+}
+
+func (p *planner) readTemporaryCPU(r *tidemarkv1.Recommendation) {
+	t := &p.temporary
+	t.current, t.target = SizeFromAPI(r.GetCurrent(), r.GetCurrentLimits())[CPU], SizeFromAPI(r.GetTarget(), r.GetTargetLimits())[CPU]
+	movesOnlyLimit := model.CPULimitChange(r) != 0 && t.target.Request == t.current.Request
+	raisesOnlyLimit := movesOnlyLimit && t.target.exceeds(t.current)
+	isStated, isNoted := r.GetLastingCpu() != nil || movesOnlyLimit, p.note != nil && p.note.Temporary
+	t.isActive = isStated || isNoted
+	t.isWanted = t.target != p.target[CPU] || raisesOnlyLimit
+	t.isAlone = isStated && !model.Differs(p.Recommendation.GetCurrent(), p.Recommendation.GetTarget())
+	followsLoad := model.IsTemporary(r, size.CPU) && HasReason(r, reason.FollowsLoad)
+	t.keepInPlace = model.IsSurge(r) || followsLoad
+	cause := model.Adjustment(r, size.CPU).GetCause()
+	isUnseen := cause == reason.CPUAtLimit || reason.IsPlanned(cause)
+	t.isForBursts = isUnseen && !model.IsSurge(r)
+}
+
+// declaredCPU returns the CPU in the template. It is empty for a container that is injected.
+func (p *planner) declaredCPU() Amount {
+	if container := p.templateContainer(); container != nil {
+		return SizeOf(container.Resources)[CPU]
+	}
+	return Amount{}
+}
+
+// findLastingCPU returns what the pods return to. Temporary CPU hides lasting changes from the source, so the agent may know better
+// than the recommendation.
+func (p *planner) findLastingCPU(r *tidemarkv1.Recommendation) Amount {
+	t, next, current, target := &p.temporary, p.nextSize()[CPU], p.current[CPU], p.target[CPU]
+	if r == nil {
+		return next
+	}
+	isFromTemplate := p.note != nil && next == p.declaredCPU()
+	isWithinSurge := current.Request < next.Request && next.Request < t.current.atLeast(t.target).Request
+	if isFromTemplate && isWithinSurge {
+		return next // The template was raised during the surge.
+	}
+	isLowering := p.lowers(CPU) && !p.hasOutdatedPods()
+	isOnTheWay := target.Request <= next.Request && next.Request < current.Request
+	if isLowering && isOnTheWay {
+		return next // A lasting scale-down has been made.
+	}
+	if target.Request == current.Request && r.GetTargetLimits() != nil {
+		return target
+	}
+	return current
+}
+
+// hasTemporaryCPU reports whether what a pod has beyond a lasting amount is from a surge.
+func (p *planner) hasTemporaryCPU(pod *replica, lasting Amount) bool {
+	switch {
+	case !p.temporary.isActive, !pod.cpu.exceeds(lasting):
+		return false
+	case pod.cpu == p.target[CPU]: // It has got a lasting raise.
+		return false
+	case p.Recommendation != nil && pod.cpu == pod.cpu.movedTo(p.temporary.current): // The server says so.
+		return true
+	default:
+		return pod.isOwnResize() && pod.cpu != p.declaredCPU()
+	}
+}
+
+// chooseCPU returns the lasting CPU that a pod should get now, given what it would get without any extra CPU.
+func (p *planner) chooseCPU(pod *replica, want Amount) Amount {
+	switch {
+	case !pod.hasExtra && p.temporary.isWanted: // A scale-down stops at what the surge needs.
+		return want.atLeast(pod.cpu.atMost(p.temporary.target))
+	case !pod.hasExtra || want.exceeds(pod.cpu):
+	case pod.boost == nil: // The change is covered by what the pod has, and only has to be noted.
+		pod.hide(want)
+	case want != pod.size[CPU]:
+		p.remainder = cmp.Or(p.remainder, p.awaitStart(pod))
+		return pod.size[CPU]
+	}
+	return want
+}
+
+func (p *planner) awaitStart(pod *replica) *Action {
+	return wait(p.pollSince(p.Recommendation.GetEvaluateTime().AsTime()), "the pod %s gets its CPU once it has started", pod.Name)
+}
+
+// withExtraCPU returns a planner that sees the pods as they are, to check what fits.
+func (p *planner) withExtraCPU() *planner {
+	p.constraints()
+	actual := &planner{Snapshot: p.Snapshot, now: p.now, note: p.note, target: Size{CPU: p.temporary.target}, seesExtraCPU: true, isBorrowing: true}
+	for _, pod := range p.pods {
+		actual.pods = append(actual.pods, newReplica(pod.Pod, p.Container))
+	}
+	return actual
+}
+
+// wantedCPU returns the CPU that a pod should have, with the temporary part. Between changes, it only keeps the pod between the
+// current size and the target: a new pod catches up, and a raise that has reached only some pods ends when it is withdrawn.
+func (p *planner) wantedCPU(pod *replica) Amount {
+	t, want := &p.temporary, pod.cpu
+	current, target := want.movedTo(t.current), want.movedTo(t.target)
+	least, most := target, target
+	if p.Mode != Applying {
+		least, most = target.atMost(current), target.atLeast(current)
+	}
+	if !t.isActive {
+		return want
+	}
+	isNewer := p.Mode != Applying || pod.otherResize.After(p.Recommendation.GetEvaluateTime().AsTime().Add(-time.Second))
+	isPersons := pod.otherResize.After(pod.ownResize) && want != current
+	if isPersons && isNewer {
+		return want
+	}
+	if pod.hasExtra && pod.boost == nil {
+		want = want.atMost(most.atLeast(want.movedTo(t.lasting)).atLeast(pod.size[CPU]))
+	}
+	if t.isWanted {
+		want = want.atLeast(least)
+	}
+	return want
+}
+
+// applyTemporaryCPU gives the next pod its temporary CPU, or takes that back. It waits for neither rollouts nor other pods.
+func (p *planner) applyTemporaryCPU() *Action {
+	var actual *planner
+	for i, pod := range p.pods {
+		want := p.wantedCPU(pod)
+		if want == pod.cpu {
+			continue
+		}
+		if want.exceeds(pod.cpu) && !pod.isRunning() {
+			continue // The cgroup of a pod that is down would keep its limit.
+		}
+		if actual == nil {
+			actual = p.withExtraCPU()
+		}
+		has := Size{CPU: pod.cpu}
+		gets, constraint := actual.fit(actual.pods[i], has, Size{CPU: want}, func(_ Resource, amount Amount) *Action {
+			return p.checkTemporaryCPU(actual, actual.pods[i], amount)
+		})
+		pod.temporaryConstraint = constraint
+		p.revisitAfter(BlockedInterval) // No event says that there is room again.
+		if gets == has {
+			continue
+		}
+		change := fmt.Sprintf("resized the pod %s in place: temporary %s", pod.Name, has.describeChange(gets))
+		action := write(ResizedPod, NextStepDelay, change, pod.resizeCPU(gets[CPU]))
+		if err := action.Rejection(p.Rejections); err != nil {
+			pod.temporaryConstraint = constrain("API server", "the pod %s cannot be resized in place: %v", pod.Name, err)
+			continue
+		}
+		note := p.draftLastingNote(pod)
+		needsMark := want.exceeds(pod.cpu) && !note.Temporary
+		if needsMark && p.Rejections[SetNote{}.ID()] == nil {
+			note.Temporary = true
+			action.Writes = slices.Insert(action.Writes, 0, Write(SetNote{note}))
+		}
+		return action
+	}
+	if p.Mode == Applying {
+		p.history.lacksTemporaryCPU = p.findPod(func(pod *replica) bool { return pod.temporaryConstraint != nil && pod.temporaryConstraint.lacksRoom }) != nil
+	}
+	return nil
+}
+
+// draftLastingNote returns a note that changes nothing for new pods. It keeps its time, which is that of the last lasting change.
+func (p *planner) draftLastingNote(pod *replica) *kube.Note {
+	had := pod.size
+	if pod.hasExtra {
+		had[CPU] = had[CPU].movedTo(p.temporary.lasting)
+	}
+	if p.hasOutdatedPods() {
+		had = had.overlaid(p.nextSize())
+	}
+	note := p.draftNote(had)
+	note.Time.Time = cmp.Or(note.Time.Time, p.now)
+	return note
+}
+
+// checkTemporaryCPU returns what keeps a pod from an amount. The pod is one of actual, which is from withExtraCPU.
+func (p *planner) checkTemporaryCPU(actual *planner, pod *replica, amount Amount) *Action {
+	if restartsFor(pod.container, CPU) {
+		return constrain("resizePolicy", "its container restarts when its cpu is resized, and temporary CPU allows no restart")
+	}
+	if !amount.exceeds(pod.cpu) {
+		return p.checkLimitRanges(pod, CPU, amount)
+	}
+	if failure := p.extraFailure(); failure != nil && failure.IsOn(pod.Spec.NodeName) {
+		return lackRoom(pod, "%s", failure.Reason)
+	}
+	if amount.Request > pod.cpu.Request {
+		if obstacle := p.checkTemporaryRequest(pod, amount.Request); obstacle != nil {
+			return obstacle
+		}
+	}
+	if obstacle := cmp.Or(p.checkLimitRanges(pod, CPU, amount), p.checkCeiling(pod, amount)); obstacle != nil {
+		return obstacle
+	}
+	for _, b := range actual.budgetsOf(CPU) {
+		if b.id.node != pod.Spec.NodeName || b.usage(pod, amount) <= b.usage(pod, pod.cpu) {
+			continue
+		}
+		if b.growth(actual.pods, amount, anyPod) > b.free {
+			return b.refuse()
+		}
+	}
+	return actual.checkQuotas(actual.pods, p.countMissing(), CPU, pod.cpu, amount)
+}
+
+// checkTemporaryRequest returns what keeps a pod from a higher request, while its limit may still rise.
+func (p *planner) checkTemporaryRequest(pod *replica, request int64) *Action {
+	if p.restartsStuckResizes() {
+		return constrain(p.Workload.Resource().String(), "the operator would restart the pod if its node had no room")
+	}
+	current := p.temporary.current.Request
+	if autoscaler := p.findAutoscaler(CPU, current, request); autoscaler != nil && request > current {
+		return constrain("HorizontalPodAutoscaler "+autoscaler.Name, "the HorizontalPodAutoscaler %s can still add replicas", autoscaler.Name)
+	}
+	if pod.isCritical() && !p.constraints().SeesAllPods {
+		return lackRoom(pod, "the kubelet would evict other pods to make room for this critical one, and the agent cannot tell what is free")
+	}
+	return nil
+}
+
+// awaitTemporaryCPU waits until the kubelets have applied what they were asked for, and then names what has cut that.
+func (p *planner) awaitTemporaryCPU() *Action {
+	for _, pod := range p.pods {
+		isResizing := pod.awaitsOwnResize() && pod.grantedCPU() != pod.cpu
+		if pod.isRunning() && isResizing {
+			return wait(p.pollSince(pod.ownResize), "the pod %s is being resized", pod.Name)
+		}
+	}
+	if pod := p.findConstrained(func(pod *replica) *Action { return pod.temporaryConstraint }); pod != nil {
+		if pod.temporaryConstraint.lacksRoom && p.Shares.isIdle(pod) { // That is nothing for a person to look into.
+			return wait(RefusedInterval, "it gets no temporary CPU that it would not use, as others need the room of the %s", pod.temporaryConstraint.Constraint)
+		}
+		remainder := p.explain(pod, pod.temporaryConstraint)
+		remainder.Delay = BlockedInterval
+		return remainder
+	}
+	if pod := p.findPod(func(pod *replica) bool {
+		awaitsEndOfBoost := pod.boost != nil && p.temporary.isWanted
+		return awaitsEndOfBoost || p.wantedCPU(pod) != pod.cpu
+	}); pod != nil {
+		return p.awaitStart(pod)
+	}
+	return nil
+}
+
+// noteLastingCPU gives the note CPU that has become lasting without a resize, and removes its mark when none is temporary.
+func (p *planner) noteLastingCPU() *Action {
+	t := &p.temporary
+	switch {
+	case p.note == nil, p.isRollingOutNote():
+		return nil
+	case p.raises(CPU), p.lowers(CPU): // The rules for a lasting change note it.
+		return nil
+	}
+	note, noted := *p.note, SizeOf(p.note.Size)
+	if gets := p.withLastingCPU(noted); gets != noted {
+		note.Size, note.Previous = gets.requirements(), new(note.Size)
+		return p.unlessRejected(write(Noted, NextStepDelay, "noted "+gets.String()+" for new pods", p.setNote(&note)))
+	}
+	switch {
+	case !note.Temporary, t.isWanted, t.current != t.target:
+		return nil
+	case p.findPod(func(pod *replica) bool { return pod.hasExtra || pod.isResizing() }) != nil:
+		return nil
+	}
+	note.Temporary = false
+	return p.unlessRejected(write(Noted, NextStepDelay, "none of its pods has temporary CPU any more", SetNote{&note}))
+}
+
+// withLastingCPU returns a noted size with the lasting CPU, if all pods have that and new ones can have it.
+func (p *planner) withLastingCPU(noted Size) Size {
+	t := &p.temporary
+	want := Size{CPU: noted[CPU].movedTo(t.lasting), Memory: noted[Memory]}
+	if want == noted || len(p.pods) == 0 {
+		return noted
+	}
+	mayFall := t.current == t.target && !p.note.Ahead
+	if !mayFall && noted[CPU].exceeds(want[CPU]) {
+		return noted
+	}
+	if p.findPod(func(pod *replica) bool { return pod.size[CPU] != pod.size[CPU].movedTo(t.lasting) || pod.isResizing() }) != nil {
+		return noted
+	}
+	gets, _ := p.fitNote(noted, want)
+	return gets
+}
+
+// extraFailure returns the recent refusal of a kubelet to add or remove extra CPU, or nil.
+func (p *planner) extraFailure() *kube.Failure {
+	return p.recent(cmp.Or(p.note, &kube.Note{}).TemporaryFailure)
+}
+
+// keepsBoost reports whether the kubelet of a blocked pod has refused for good to take back its boost.
+func (p *planner) keepsBoost(pod *replica) bool {
+	if pod.obstacle().Reason != corev1.PodReasonInfeasible || pod.grantedCPU() == pod.cpu {
+		return false
+	}
+	return kube.ReadBoost(pod.Annotations, p.Container).IsIn(kube.ResourcesOf(pod.status.Resources))
+}
+
+// settleExtraCPU is takeBackResize for a blocked pod that asks for extra CPU, or to lose its boost.
+func (p *planner) settleExtraCPU(pod *replica) *Action {
+	obstacle, has, keepsBoost := pod.obstacle(), pod.grantedCPU(), p.keepsBoost(pod)
+	if !keepsBoost && !pod.awaitsExtraCPU() {
+		return nil
+	}
+	if obstacle.Reason == corev1.PodReasonError {
+		return nil
+	}
+	why := fmt.Sprintf("the node of the pod %s has refused the resize (%s)", pod.Name, obstacle.Message)
+	note, gets, retryAfter := p.draftLastingNote(pod), has, retryFullNode
+	switch _, isFull := pod.room(CPU); {
+	case !pod.isSeen(): // The condition is about an earlier resize.
+		return wait(PollInterval, "the pod %s is being resized", pod.Name)
+	case isFull:
+		gets = p.withExtraCPU().fitKubelet(pod, Size{CPU: has}, Size{CPU: pod.cpu})[CPU]
+		if p.constraints().SeesAllPods {
+			retryAfter = retrySeenNode
+		}
+	case pod.size[Memory].exceeds(pod.granted[Memory]) && !p.isShort(pod): // Memory that can wait is in the way.
+		return p.settleFor(pod, pod.granted, why, retryNote)
+	case keepsBoost:
+		retryAfter = retryLimit
+		note.FixedCPU = p.joinFailure(p.fixedCPU(), pod, p.newFailure(Size{CPU: pod.cpu}, why, retryFixedCPU))
+		if len(note.FixedCPU.Nodes) > maxFixedCPUNodes {
+			note.FixedCPU.Nodes = []string{pod.Spec.NodeName}
+		}
+	case obstacle.Reason == corev1.PodReasonInfeasible:
+		retryAfter = retryNote
+	}
+	note.TemporaryFailure = p.joinFailure(p.extraFailure(), pod, p.newFailure(Size{CPU: pod.cpu}, why, retryAfter))
+	return write(TookBackResize, NextStepDelay, fmt.Sprintf("settled for %s of cpu, as %s", CPU.describe(gets), why), pod.resizeCPU(gets), SetNote{note})
+}

@@ -1,0 +1,156 @@
+package plan
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+)
+
+// A pod without a node could be helped on any node that has lent enough CPU, and one of them is enough. The agent does not know all
+// that the scheduler goes by, such as anti-affinities and the zones of volumes. So it tries a node, and goes on to others if the pod
+// does not come.
+
+const (
+	// minWaiting is how long a pod waits for a node until anybody gives way to it. In a rollout, another pod often leaves by then.
+	minWaiting = 5 * time.Second
+	// trialTime is how long a node keeps room for such a pod. The kubelet has to apply the resize, and the scheduler backs off for
+	// up to ten seconds.
+	trialTime = 30 * time.Second
+	// retryTrial is how long a node that the pod has not taken is left alone.
+	retryTrial = time.Hour
+	// maxWaitingPods bounds the work of one call, as a batch system may have thousands of pods that wait.
+	maxWaitingPods = 200
+)
+
+// trial is the search for a node for one pod.
+type trial struct {
+	nodes  []string // that keep room for it now
+	since  time.Time
+	failed map[string]time.Time // by node: when a trial there ended
+}
+
+// offer is a node that could make room for a pod.
+type offer struct {
+	node    string
+	usedCPU int64 // that pods would have to give up
+}
+
+// findNodesForWaitingPods adds the claim of each pod that waits for CPU to the nodes that should make room for it.
+func (s *sharing) findNodesForWaitingPods() {
+	var lenders []*corev1.Node
+	for i := range s.Nodes {
+		if contests := s.onNodes[s.Nodes[i].Name]; contests != nil && len(contests[CPU].holders) > 0 {
+			lenders = append(lenders, &s.Nodes[i])
+		}
+	}
+	for _, pod := range s.findWaitingPods(lenders) {
+		c := &claim{class: pod.class, id: string(pod.UID), namespace: pod.Namespace, who: "the pod " + pod.Name, rank: rankDown, needs: pod.size}
+		t := s.nextTrial(pod, c, lenders)
+		s.result.History.trials[pod.UID] = t
+		for _, node := range t.nodes {
+			if contests := s.onNodes[node]; contests != nil {
+				contests[CPU].claims = append(contests[CPU].claims, s.claimOn(contests[CPU], c, pod))
+			}
+		}
+	}
+}
+
+// findWaitingPods returns the pods that lent CPU might help: first those for which a node keeps room, and then the most important.
+func (s *sharing) findWaitingPods(lenders []*corev1.Node) (pods []*Neighbour) {
+	var most int64
+	for _, node := range lenders {
+		c := s.onNodes[node.Name][CPU]
+		most = max(most, c.free+c.lent())
+	}
+	for _, pod := range s.Neighbours {
+		if !pod.waitsForCPU() || s.now.Sub(pod.waiting.since) < minWaiting {
+			continue
+		}
+		if pod.size[CPU].Request <= most || !s.SeesAllPods {
+			pods = append(pods, pod)
+		}
+	}
+	last := func(isLast bool) int {
+		if isLast {
+			return 1
+		}
+		return 0
+	}
+	slices.SortFunc(pods, func(a, b *Neighbour) int {
+		return cmp.Or(
+			cmp.Compare(last(len(s.History.trials[a.UID].nodes) == 0), last(len(s.History.trials[b.UID].nodes) == 0)),
+			cmp.Compare(b.priority, a.priority), cmp.Compare(last(a.isJob), last(b.isJob)),
+			b.waiting.since.Compare(a.waiting.since), // Those that have waited long have had their turn.
+			cmp.Compare(a.UID, b.UID))
+	})
+	return pods[:min(len(pods), maxWaitingPods)]
+}
+
+func (c *contest) lent() int64 { return c.sum(func(h *holder) int64 { return h.unused + h.used }) }
+
+// claimOn returns a waiting pod's claim on one node. Where the free room is unknown, all that is lent may be just enough.
+func (s *sharing) claimOn(c *contest, whole *claim, pod *Neighbour) *claim {
+	own := *whole
+	if !s.SeesAllPods {
+		own.needs[CPU].Request = min(pod.size[CPU].Request, c.free+c.lent())
+	}
+	return &own
+}
+
+// nextTrial returns the nodes that keep room for a pod now. The first trial is on the node where that does the least harm. After
+// that, all nodes try at once on which unused CPU is enough. Nodes on which a pod would be throttled only ever try one at a time.
+func (s *sharing) nextTrial(pod *Neighbour, c *claim, lenders []*corev1.Node) trial {
+	last := s.History.trials[pod.UID]
+	if len(last.nodes) > 0 && s.now.Sub(last.since) < trialTime {
+		return last
+	}
+	next := trial{since: s.now, failed: map[string]time.Time{}}
+	maps.Copy(next.failed, last.failed)
+	maps.DeleteFunc(next.failed, func(_ string, ended time.Time) bool { return s.now.Sub(ended) > retryTrial })
+	for _, node := range last.nodes {
+		next.failed[node] = s.now
+	}
+
+	var offers []offer
+	takesPod := schedulingFilter(pod.waiting.placement)
+	for _, node := range lenders {
+		if _, hasFailed := next.failed[node.Name]; hasFailed || !takesPod(node) {
+			continue
+		}
+		if o, ok := s.offerOf(node.Name, c, pod); ok {
+			offers = append(offers, o)
+		}
+	}
+	slices.SortFunc(offers, func(a, b offer) int { return cmp.Or(cmp.Compare(a.usedCPU, b.usedCPU), cmp.Compare(a.node, b.node)) })
+	for i, o := range offers {
+		mayJoin := len(next.failed) > 0 && o.usedCPU == 0
+		if i == 0 || mayJoin {
+			next.nodes = append(next.nodes, o.node)
+		}
+	}
+	return next
+}
+
+// offerOf returns what it would cost a node to make room for a pod, and whether it can.
+func (s *sharing) offerOf(node string, whole *claim, pod *Neighbour) (offer, bool) {
+	c, request := *s.onNodes[node][CPU], pod.size[CPU].Request
+	if pod.size[Memory].Request > s.onNodes[node][Memory].free || request > c.hard {
+		return offer{}, false
+	}
+	own := s.claimOn(&c, whole, pod)
+	if c.of(own.needs) > c.free+c.lent() {
+		return offer{}, false
+	}
+	s.askForUsage(&c)
+	before := c.divide()
+	c.claims = append(slices.Clip(c.claims), own)
+	after := c.divide()
+	if !slices.Contains(after.lacking, own) {
+		return offer{}, false // There is room already, so something else keeps the pod away.
+	}
+	_, isMet := after.granted[own]
+	return offer{node, after.usedCPU - before.usedCPU}, isMet
+}

@@ -1,0 +1,314 @@
+package plan
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	appsv1 "k8s.io/api/apps/v1"
+	batchv1 "k8s.io/api/batch/v1"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/util/intstr"
+
+	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/kube/operator"
+)
+
+// The kinds of workload that Kubernetes itself has.
+const (
+	StatefulSet = "StatefulSet"
+	Deployment  = "Deployment"
+	DaemonSet   = "DaemonSet"
+	CronJob     = "CronJob" // It has no replicas, so only its next pods get a size.
+	Job         = "Job"     // It is a service only as part of a CronJob.
+)
+
+// ContainerAnnotation on a pod template names the container that is the service.
+const ContainerAnnotation = "kubectl.kubernetes.io/default-container"
+
+// Workload is what the built-in kinds and the custom resources that make pods have in common.
+type Workload struct {
+	metav1.TypeMeta
+	metav1.ObjectMeta
+
+	Selector *metav1.LabelSelector // nil if it is unknown
+	Template corev1.PodTemplateSpec
+	Operated *Operated // nil unless it belongs to a custom resource of an enabled kind
+	// StrictOperator names an operator that may delete the StatefulSet, or replace its pods, when it finds a change. The agent then
+	// writes nothing to it, and keeps its notes elsewhere.
+	StrictOperator string
+
+	replicas        int32
+	deletesVolumes  bool // of the replicas that are removed
+	paused          bool
+	seen            bool // its controller has seen its latest change
+	rollingOut      bool // pods of an older template have yet to be replaced
+	updated         int32
+	onDelete        bool  // a change of the template reaches only pods that somebody deletes
+	partition       int32 // pods below are not updated
+	allAtOnce       bool  // a rollout may take away all pods before it has made new ones
+	needsSurge      bool  // a rollout takes away no pod before it has made one more
+	ordered         bool  // a pod is created only when those with lower ordinals are ready
+	firstOrdinal    int32
+	minReadySeconds int32  // how long they must have been ready
+	createError     string // why its controller cannot create pods; StatefulSets do not say
+}
+
+// Operated is the custom resource that a workload is or belongs to.
+type Operated struct {
+	*operator.Resource // nil if it cannot be read
+
+	Err      error // why it cannot
+	IsCustom bool  // the workload is of no built-in kind, so its notes are on the resource
+	// Remembered are the annotations that the agent keeps in memory, because annotating the resource would restart its pods.
+	Remembered map[string]string
+
+	workload *unstructured.Unstructured
+	sizes    map[string]*operator.Field // by container
+}
+
+// NewWorkload describes an object of a built-in kind. It returns nil for any other.
+func NewWorkload(object runtime.Object, enabled ...*operator.Kind) *Workload {
+	switch o := object.(type) {
+	case *appsv1.StatefulSet:
+		w := newWorkload(StatefulSet, o.ObjectMeta, o.Spec.Selector, o.Spec.Template)
+		w.replicas, w.updated, w.seen = *o.Spec.Replicas, o.Status.UpdatedReplicas, o.Status.ObservedGeneration >= o.Generation
+		w.onDelete = o.Spec.UpdateStrategy.Type == appsv1.OnDeleteStatefulSetStrategyType
+		if rolling := o.Spec.UpdateStrategy.RollingUpdate; rolling != nil {
+			if rolling.Partition != nil {
+				w.partition = *rolling.Partition
+			}
+			w.allAtOnce = isAll(rolling.MaxUnavailable, w.replicas)
+		}
+		w.allAtOnce = w.allAtOnce || !w.onDelete && !isRollingUpdate(string(o.Spec.UpdateStrategy.Type))
+		w.ordered, w.minReadySeconds = o.Spec.PodManagementPolicy != appsv1.ParallelPodManagement, o.Spec.MinReadySeconds
+		if o.Spec.Ordinals != nil {
+			w.firstOrdinal = o.Spec.Ordinals.Start
+		}
+		w.deletesVolumes, w.StrictOperator = kube.DeletesVolumes(o), w.findStrictOperator(enabled)
+		w.rollingOut = !w.onDelete && o.Status.CurrentRevision != o.Status.UpdateRevision && w.updated < w.replicas-w.partition
+		return w
+	case *appsv1.Deployment:
+		w := newWorkload(Deployment, o.ObjectMeta, o.Spec.Selector, o.Spec.Template)
+		w.replicas, w.updated, w.seen = *o.Spec.Replicas, o.Status.UpdatedReplicas, o.Status.ObservedGeneration >= o.Generation
+		w.paused, w.rollingOut, w.createError = o.Spec.Paused, o.Status.Replicas > w.updated, CreateError(o)
+		rolling := o.Spec.Strategy.RollingUpdate
+		w.allAtOnce = !isRollingUpdate(string(o.Spec.Strategy.Type)) || rolling != nil && isAll(rolling.MaxUnavailable, w.replicas)
+		if rolling != nil {
+			unavailable, _ := intstr.GetScaledValueFromIntOrPercent(rolling.MaxUnavailable, int(w.replicas), false) // The API server has checked it.
+			w.needsSurge = unavailable == 0
+		}
+		return w
+	case *appsv1.DaemonSet:
+		w := newWorkload(DaemonSet, o.ObjectMeta, o.Spec.Selector, o.Spec.Template)
+		w.replicas, w.updated, w.seen = o.Status.DesiredNumberScheduled, o.Status.UpdatedNumberScheduled, o.Status.ObservedGeneration >= o.Generation
+		w.rollingOut = w.updated < o.Status.CurrentNumberScheduled && o.Spec.UpdateStrategy.Type != appsv1.OnDeleteDaemonSetStrategyType
+		return w
+	case *batchv1.CronJob:
+		w := newWorkload(CronJob, o.ObjectMeta, nil, o.Spec.JobTemplate.Spec.Template)
+		w.APIVersion = "batch/v1"
+		return w
+	default:
+		return nil
+	}
+}
+
+func newWorkload(kind string, meta metav1.ObjectMeta, selector *metav1.LabelSelector, template corev1.PodTemplateSpec) *Workload {
+	return &Workload{TypeMeta: metav1.TypeMeta{APIVersion: "apps/v1", Kind: kind}, ObjectMeta: meta, Selector: selector, Template: template}
+}
+
+// CreateError says why the pods of a Deployment cannot be created, or returns "".
+func CreateError(d *appsv1.Deployment) string {
+	for _, condition := range d.Status.Conditions {
+		if condition.Type == appsv1.DeploymentReplicaFailure && condition.Reason == "FailedCreate" {
+			return condition.Message
+		}
+	}
+	return ""
+}
+
+// isRollingUpdate reports whether an update strategy is known to replace a few pods at a time. Kubernetes adds strategies, such as
+// Recreate for StatefulSets, so any other has to count as replacing all at once.
+func isRollingUpdate(strategy string) bool { return strategy == "" || strategy == "RollingUpdate" }
+
+// isAll reports whether a number or a share of replicas is all of them, where there are several.
+func isAll(most *intstr.IntOrString, replicas int32) bool {
+	if most == nil || replicas <= 1 {
+		return false
+	}
+	count, err := intstr.GetScaledValueFromIntOrPercent(most, int(replicas), false)
+	return err != nil || count >= int(replicas)
+}
+
+// NewCustomWorkload describes a workload of a custom kind. Its template has the containers for which the resource has a field.
+func NewCustomWorkload(object *unstructured.Unstructured, resource *operator.Resource, remembered map[string]string) (*Workload, error) {
+	w := &Workload{
+		TypeMeta: metav1.TypeMeta{APIVersion: object.GetAPIVersion(), Kind: object.GetKind()},
+		ObjectMeta: metav1.ObjectMeta{
+			Namespace: object.GetNamespace(), Name: object.GetName(), UID: object.GetUID(), DeletionTimestamp: object.GetDeletionTimestamp(),
+			Annotations: map[string]string{},
+		},
+		seen: true,
+	}
+	maps.Copy(w.Annotations, resource.GetAnnotations())
+	maps.Copy(w.Annotations, remembered)
+	w.SetResource(object, resource, remembered)
+	w.Operated.IsCustom = true
+	kind := resource.Kind
+	if kind.PodLabel != "" {
+		w.Selector = &metav1.LabelSelector{MatchLabels: map[string]string{kind.PodLabel: w.Name}}
+	} else if labels, _, _ := unstructured.NestedStringMap(object.Object, "spec", "selector", "matchLabels"); kind.HashLabel != "" && len(labels) > 0 {
+		w.Selector = &metav1.LabelSelector{MatchLabels: labels}
+	}
+	replicas, _ := resource.Replicas(object)
+	if replicas == nil {
+		return nil, fmt.Errorf("%s: the description %s has no path to its replicas: add `replicas`", w, kind.Name)
+	}
+	var err error
+	if w.replicas, err = replicas.Count(); err != nil {
+		return nil, err
+	}
+	w.updated = resource.Updated(object, w.replicas)
+	w.rollingOut = w.updated < w.replicas || resource.Rolling() != ""
+	for _, container := range slices.Sorted(maps.Keys(w.Operated.sizes)) {
+		declared, err := w.Operated.sizes[container].Resources()
+		if err != nil {
+			return nil, err
+		}
+		w.Template.Spec.Containers = append(w.Template.Spec.Containers, corev1.Container{Name: container, Resources: declared})
+	}
+	return w, nil
+}
+
+// SetResource says which custom resource the workload belongs to. The object is the workload itself.
+func (w *Workload) SetResource(object *unstructured.Unstructured, resource *operator.Resource, remembered map[string]string) {
+	w.Operated = &Operated{Resource: resource, Remembered: remembered, workload: object, sizes: resource.Sizes(object)}
+}
+
+func (w *Workload) String() string { return fmt.Sprintf("%s %s/%s", w.Kind, w.Namespace, w.Name) }
+
+// IsAsleep reports whether the workload is scaled to zero.
+func (w *Workload) IsAsleep() bool { return w.replicas == 0 }
+
+// IsCustom reports whether the workload is of a custom kind.
+func (w *Workload) IsCustom() bool { return w.Operated != nil && w.Operated.IsCustom }
+
+// Resource returns nil unless the workload has a custom resource of an enabled kind, and that could be read.
+func (w *Workload) Resource() *operator.Resource {
+	if w.Operated == nil {
+		return nil
+	}
+	return w.Operated.Resource
+}
+
+// IsTarget reports whether an autoscaler's reference means the workload or its custom resource.
+func (w *Workload) IsTarget(kind, name string) bool {
+	r := w.Resource()
+	return kind == w.Kind && name == w.Name || r != nil && kind == r.GetKind() && name == r.GetName()
+}
+
+// OwnerOf returns the workload that makes a pod, which is of a built-in kind or one of the custom kinds. The kind is empty if there
+// is none. A Deployment makes its pods by way of a ReplicaSet, and so do some custom kinds.
+func OwnerOf(pod *corev1.Pod, custom ...*operator.Kind) (kind, name string) {
+	owner := metav1.GetControllerOfNoCopy(pod)
+	if owner == nil {
+		return "", ""
+	}
+	makesReplicaSet := func(hashLabel string) bool {
+		name = strings.TrimSuffix(owner.Name, "-"+pod.Labels[hashLabel])
+		return owner.Kind == "ReplicaSet" && name != owner.Name
+	}
+	for _, k := range custom {
+		if k.HashLabel != "" && makesReplicaSet(k.HashLabel) {
+			return k.WorkloadType().Kind, name
+		}
+		if k.WorkloadType().Is(*owner) {
+			return owner.Kind, owner.Name
+		}
+	}
+	switch {
+	case owner.APIVersion != "apps/v1" && owner.APIVersion != "batch/v1":
+	case makesReplicaSet(appsv1.DefaultDeploymentUniqueLabelKey):
+		return Deployment, name
+	case owner.Kind == StatefulSet, owner.Kind == DaemonSet, owner.Kind == Job:
+		return owner.Kind, owner.Name
+	}
+	return "", ""
+}
+
+// Owns reports whether the workload has made a pod. One that it owns directly may be left from an earlier workload of its name.
+func (w *Workload) Owns(pod *corev1.Pod) bool {
+	var custom []*operator.Kind
+	if w.IsCustom() {
+		custom = append(custom, w.Operated.Kind)
+	}
+	kind, name := OwnerOf(pod, custom...)
+	return pod.Namespace == w.Namespace && kind == w.Kind && name == w.Name && (metav1.GetControllerOfNoCopy(pod).Kind != kind || metav1.IsControlledBy(pod, w))
+}
+
+// OptedOut reports whether the workload or its custom resource has the annotation.
+func (w *Workload) OptedOut() bool {
+	r := w.Resource()
+	return kube.OptsOut(w.Annotations) || r != nil && (kube.OptsOut(r.GetAnnotations()) || r.Template != nil && kube.OptsOut(r.Template.GetAnnotations()))
+}
+
+// CheckOwnership returns an error if the workload is not the agent's to change.
+func (w *Workload) CheckOwnership() error {
+	switch {
+	case w.OptedOut():
+		return fmt.Errorf("its annotation %s forbids changes", kube.OptOutAnnotation)
+	case w.DeletionTimestamp != nil || w.Resource() != nil && w.Resource().GetDeletionTimestamp() != nil:
+		return errors.New("it is being deleted")
+	case w.Template.Spec.Resources != nil:
+		return errors.New("its template sets resources for the whole pod, which do not follow those of the container: remove them")
+	default:
+		return nil
+	}
+}
+
+// checkOperatorIdle waits while the workload's operator is paused or changes pods.
+func (w *Workload) checkOperatorIdle() *Action {
+	switch r := w.Resource(); {
+	case r == nil:
+		return nil
+	case r.Paused() != "":
+		return wait(BlockedInterval, "the %s is paused: %s", r, r.Paused())
+	case r.Rolling() != "":
+		return wait(5*PollInterval, "the %s is rolling or not ready: %s", r, r.Rolling())
+	default:
+		return nil
+	}
+}
+
+// lastChanges returns when the agent last changed a field of the spec, which it notes in an annotation, and who else did, and when.
+func (w *Workload) lastChanges(field, annotation string) (own time.Time, other string, others time.Time) {
+	for _, entry := range w.ManagedFields {
+		switch {
+		case entry.Time == nil || entry.Subresource == "status": // which has replicas, too
+		case entry.Manager == kube.AgentFieldManager && manages(entry, annotation):
+			own = entry.Time.Time
+		case entry.Manager != kube.AgentFieldManager && manages(entry, field) && entry.Time.After(others):
+			other, others = entry.Manager, entry.Time.Time
+		}
+	}
+	return own, other, others
+}
+
+// soonestRelease tells a program that undoes a change from a release by a person, which comes later.
+const soonestRelease = time.Hour
+
+// checkNotUndone refuses if a program, such as Argo CD or an operator, has soon undone the agent's change of a field. It would do
+// that again, and pods would be replaced, or made and removed, each time.
+func (w *Workload) checkNotUndone(field, annotation string) *Action {
+	own, other, others := w.lastChanges(field, annotation)
+	if others.Sub(own) > soonestRelease {
+		return nil
+	}
+	return refuse("%s has undone a change of its %s: configure it to ignore that field, and then remove the annotation %s", other, field, annotation)
+}

@@ -73,6 +73,15 @@ linters:
           files: ["**/sources/**", "**/clients/**", "**/internal/relay/**", "!$test"]
           deny:
             - {pkg: github.com/tidemark-project/tidemark/server, desc: sources and clients know only the API}
+        pods:
+          files: ["**/clients/agent/kubernetes/internal/pods/**"]
+          deny:
+            - {pkg: github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan, desc: plan builds on room and room on pods}
+            - {pkg: github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/room, desc: plan builds on room and room on pods}
+        room:
+          files: ["**/clients/agent/kubernetes/internal/room/**"]
+          deny:
+            - {pkg: github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan, desc: plan builds on room and room on pods}
         server:
           files: ["**/server/**"]
           deny:

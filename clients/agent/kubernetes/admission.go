@@ -21,6 +21,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/kube/operator"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -105,11 +106,11 @@ func (a *admission) mutate(ctx context.Context, request *admissionv1.AdmissionRe
 	if key.kind == "" || pod.Spec.Resources != nil || !a.mayHaveNotes(key) && !a.wantsBoost(key) {
 		return nil, nil
 	}
-	isJob := key.kind == plan.Job
+	isJob := key.kind == pods.Job
 	if isJob {
 		job, err := a.actuator.Client.BatchV1().Jobs(key.namespace).Get(ctx, key.name, metav1.GetOptions{})
 		owner := metav1.GetControllerOfNoCopy(job)
-		if err != nil || owner == nil || owner.Kind != plan.CronJob {
+		if err != nil || owner == nil || owner.Kind != pods.CronJob {
 			return nil, err
 		}
 		key.kind, key.name = owner.Kind, owner.Name
@@ -122,7 +123,7 @@ func (a *admission) mutate(ctx context.Context, request *admissionv1.AdmissionRe
 	before := pod.DeepCopy()
 	for _, container := range kube.LongRunning(&pod.Spec) {
 		if boost := kube.ActiveBoost(&pod, container); boost != nil { // The webhook is called again after another has changed the pod.
-			container.Resources = plan.Size{plan.CPU: {Request: boost.Request, Limit: boost.Limit}}.ApplyTo(container.Resources)
+			container.Resources = pods.Size{pods.CPU: {Request: boost.Request, Limit: boost.Limit}}.ApplyTo(container.Resources)
 			delete(pod.Annotations, kube.BoostPrefix+container.Name)
 		}
 	}
@@ -145,7 +146,7 @@ func (a *admission) wantsBoost(key workloadKey) bool {
 }
 
 // boost adds the startup boosts to a new pod, if the agent watches its workload and so can take them back.
-func (a *admission) boost(ctx context.Context, w *plan.Workload, pod *corev1.Pod) error {
+func (a *admission) boost(ctx context.Context, w *pods.Workload, pod *corev1.Pod) error {
 	if since, ok := a.boosted.Load(keyOf(w)); ok && time.Since(since.(time.Time)) > maxBoostRefusal {
 		return errors.New("the API server has not created the last pods that had one")
 	}
@@ -162,7 +163,7 @@ func (a *admission) boost(ctx context.Context, w *plan.Workload, pod *corev1.Pod
 		if boost := plan.Boost(&s.Snapshot, pod, time.Now()); boost != nil {
 			text, _ := json.Marshal(boost) // It has only numbers.
 			metav1.SetMetaDataAnnotation(&pod.ObjectMeta, kube.BoostPrefix+container.Name, string(text))
-			container.Resources = plan.Size{plan.CPU: {Request: boost.BoostedRequest, Limit: boost.BoostedLimit}}.ApplyTo(container.Resources)
+			container.Resources = pods.Size{pods.CPU: {Request: boost.BoostedRequest, Limit: boost.BoostedLimit}}.ApplyTo(container.Resources)
 		}
 	}
 	return nil
@@ -182,8 +183,8 @@ func patchBetween(before, pod *corev1.Pod) ([]byte, error) {
 	var patch []operator.Operation
 	had := slices.Concat(before.Spec.InitContainers, before.Spec.Containers)
 	for i, container := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
-		if !plan.SameResources(container.Resources, had[i].Resources) {
-			list, index := plan.ContainerPath(&pod.Spec, container.Name)
+		if !pods.SameResources(container.Resources, had[i].Resources) {
+			list, index := pods.ContainerPath(&pod.Spec, container.Name)
 			patch = append(patch, operator.Operation{Op: "add", Path: fmt.Sprintf("/spec/%s/%d/resources", list, index), Value: container.Resources})
 		}
 	}
@@ -199,8 +200,8 @@ func patchBetween(before, pod *corev1.Pod) ([]byte, error) {
 // mayHaveNotes returns false if the caches show that a workload has no notes. For a Job, they cannot tell which CronJob counts.
 func (k *Controller) mayHaveNotes(key workloadKey) bool {
 	kind, index, value := key.kind, byWorkload, key.path()
-	if kind == plan.Job {
-		kind, index, value = plan.CronJob, cache.NamespaceIndex, key.namespace
+	if kind == pods.Job {
+		kind, index, value = pods.CronJob, cache.NamespaceIndex, key.namespace
 	}
 	c := k.cachesOf(key.namespace)
 	if _, isBuiltIn := builtInKinds[kind]; c == nil || !isBuiltIn {
@@ -213,7 +214,7 @@ func (k *Controller) mayHaveNotes(key workloadKey) bool {
 	objects, _ := informer.ByIndex(index, value) // It fails only for an unknown index.
 	return slices.ContainsFunc(objects, func(object any) bool {
 		enabled := k.actuator.Operators.enabled()
-		w := plan.NewWorkload(object.(runtime.Object), enabled...)
+		w := pods.NewWorkload(object.(runtime.Object), enabled...)
 		k.actuator.addNotes(w)
 		owner, _ := w.FindOwner(enabled)
 		return len(w.NotedContainers()) > 0 || owner != nil && w.StrictOperator != "" // The caches lack custom resources.

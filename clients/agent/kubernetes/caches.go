@@ -17,7 +17,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/utils/lru"
 
-	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/kube/operator"
 	"github.com/tidemark-project/tidemark/internal/kube/watch"
@@ -44,7 +44,7 @@ type caches struct {
 // startCaches runs informers until ctx ends. It returns nil if the agent lacks rights that it needs for them.
 func (k *Controller) startCaches(ctx context.Context, running *sync.WaitGroup, namespace string, missing []right) *caches {
 	isForbidden := func(kind builtInKind) bool { return kind.isForbidden(missing) }
-	if slices.ContainsFunc([]builtInKind{podKind, builtInKinds[plan.StatefulSet], builtInKinds[plan.Deployment]}, isForbidden) {
+	if slices.ContainsFunc([]builtInKind{podKind, builtInKinds[pods.StatefulSet], builtInKinds[pods.Deployment]}, isForbidden) {
 		return nil
 	}
 	// The permissions of earlier releases lack the other kinds.
@@ -149,7 +149,7 @@ func (c *caches) OnUpdate(old, object any) {
 	oldPod, _ := old.(*corev1.Pod)
 	pod, _ := object.(*corev1.Pod)
 	c.controller.cgroups.Observe(oldPod, pod, time.Now())
-	c.controller.room.neighbours.observe(oldPod, pod)
+	c.controller.sharer.neighbours.observe(oldPod, pod)
 	if object == nil {
 		object = old
 	}
@@ -164,14 +164,14 @@ func (c *caches) keyOf(object any) workloadKey {
 	case *corev1.Pod:
 		return c.controller.actuator.Operators.ownerOf(object)
 	case runtime.Object:
-		return keyOf(plan.NewWorkload(object))
+		return keyOf(pods.NewWorkload(object))
 	default:
 		return workloadKey{}
 	}
 }
 
 // getWorkload asks the API server for the workloads of operators, as custom resources are not watched.
-func (c *caches) getWorkload(ctx context.Context, key workloadKey) (*plan.Workload, error) {
+func (c *caches) getWorkload(ctx context.Context, key workloadKey) (*pods.Workload, error) {
 	actuator, informer := c.controller.actuator, c.informers[builtInKinds[key.kind]]
 	if informer == nil {
 		return actuator.getWorkload(ctx, key)
@@ -180,7 +180,7 @@ func (c *caches) getWorkload(ctx context.Context, key workloadKey) (*plan.Worklo
 	if !ok {
 		return nil, apierrors.NewNotFound(appsv1.Resource(key.kind), key.name)
 	}
-	w := plan.NewWorkload(object.(runtime.Object))
+	w := pods.NewWorkload(object.(runtime.Object))
 	if kind, _ := w.FindOwner(actuator.Operators.enabled()); kind != nil {
 		return actuator.getWorkload(ctx, key)
 	}
@@ -188,14 +188,14 @@ func (c *caches) getWorkload(ctx context.Context, key workloadKey) (*plan.Worklo
 	return w, nil
 }
 
-func (c *caches) listPods(_ context.Context, w *plan.Workload) ([]corev1.Pod, error) {
+func (c *caches) listPods(_ context.Context, w *pods.Workload) ([]corev1.Pod, error) {
 	objects, err := c.informers[podKind].ByIndex(byWorkload, keyOf(w).path())
-	pods := make([]corev1.Pod, len(objects))
+	found := make([]corev1.Pod, len(objects))
 	for i, object := range objects {
-		pods[i] = *object.(*corev1.Pod)
+		found[i] = *object.(*corev1.Pod)
 	}
-	slices.SortFunc(pods, func(a, b corev1.Pod) int { return strings.Compare(a.Name, b.Name) })
-	return pods, err
+	slices.SortFunc(found, func(a, b corev1.Pod) int { return strings.Compare(a.Name, b.Name) })
+	return found, err
 }
 
 var ownsSelector = metav1.NewFieldsV1(`{"f:spec":{"f:selector":{}}}`)
@@ -212,7 +212,7 @@ func strip(object runtime.Object) runtime.Object {
 		labels, entries := object.Labels, object.ManagedFields
 		stripWorkload(&object.ObjectMeta, &object.Spec.Template)
 		object.Labels = labels
-		if i := slices.IndexFunc(entries, plan.IsCreator); i >= 0 {
+		if i := slices.IndexFunc(entries, pods.IsCreator); i >= 0 {
 			object.ManagedFields = []metav1.ManagedFieldsEntry{{Manager: entries[i].Manager, FieldsV1: ownsSelector}}
 		}
 		object.Spec.VolumeClaimTemplates = nil
@@ -255,7 +255,7 @@ func stripKeys(all map[string]string) map[string]string {
 	kept := map[string]string{}
 	for key, value := range all {
 		switch {
-		case strings.Contains(key, "tidemark.dev/"), key == plan.ContainerAnnotation, strings.HasSuffix(key, operator.HashLabelSuffix):
+		case strings.Contains(key, "tidemark.dev/"), key == pods.ContainerAnnotation, strings.HasSuffix(key, operator.HashLabelSuffix):
 			kept[key] = value
 		}
 	}
@@ -313,9 +313,9 @@ func stripStatus(pod *corev1.Pod) {
 	for _, statuses := range [][]corev1.ContainerStatus{s.ContainerStatuses, s.InitContainerStatuses} {
 		for i, c := range statuses {
 			// Resources are the largest part of what is kept, and nearly always those of the spec.
-			spec := plan.FindContainer(&pod.Spec, c.Name)
+			spec := pods.FindContainer(&pod.Spec, c.Name)
 			hasBoth := spec != nil && c.Resources != nil
-			if hasBoth && plan.SameResources(spec.Resources, *c.Resources) {
+			if hasBoth && pods.SameResources(spec.Resources, *c.Resources) {
 				c.Resources = &spec.Resources
 			}
 			statuses[i] = corev1.ContainerStatus{

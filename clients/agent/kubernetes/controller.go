@@ -22,6 +22,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/clients/agent"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/clients/monitor"
 	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -69,12 +70,12 @@ type Controller struct {
 	boosted         sync.Map              // by workloadKey, since when the webhook has boosted pods of which none was created
 	queue           workqueue.TypedDelayingInterface[workloadKey]
 	groups          workqueue.TypedDelayingInterface[string] // services that have any
-	cgroups         *plan.Cgroups
+	cgroups         *pods.Cgroups
 	admission       *admission // nil without a webhook
 	selection       *selection // nil without Options.NamespaceSelector
 	actions         *prometheus.CounterVec
 	nodes           nodeCache
-	room            *room
+	sharer          *sharer
 	newNamespace    chan struct{}
 
 	mu         sync.Mutex
@@ -110,7 +111,7 @@ func NewController(actuator *Actuator, options Options) *Controller {
 		}, cache.Indices{}),
 		queue:        workqueue.NewTypedDelayingQueue[workloadKey](),
 		groups:       workqueue.NewTypedDelayingQueue[string](),
-		cgroups:      plan.NewCgroups(),
+		cgroups:      pods.NewCgroups(),
 		started:      time.Now(),
 		paused:       func() agent.Pause { return agent.NotPaused },
 		newNamespace: make(chan struct{}, 1),
@@ -121,7 +122,7 @@ func NewController(actuator *Actuator, options Options) *Controller {
 			Help: "Actions of the Kubernetes agent to keep pods at the applied size: admit, resize, nudge, replace, restore, give_way or move.",
 		}, []string{"action"}),
 	}
-	k.room = newRoom(k)
+	k.sharer = newSharer(k)
 	for _, action := range []string{"admit", "resize", "nudge", "replace", "restore", "give_way", "move"} {
 		k.actions.WithLabelValues(action)
 	}
@@ -146,7 +147,7 @@ func (k *Controller) Run(ctx context.Context, paused func() agent.Pause) error {
 	context.AfterFunc(ctx, k.queue.ShutDown)
 	group.Go(func() error { return k.runNamespaces(ctx) })
 	group.Go(func() error { return k.keepUpGroups(ctx) })
-	group.Go(func() error { return k.room.run(ctx) })
+	group.Go(func() error { return k.sharer.run(ctx) })
 	if k.selection != nil {
 		group.Go(func() error { return k.selection.run(ctx) })
 	}
@@ -276,7 +277,7 @@ func (k *Controller) latest(service string) *tidemarkv1.Recommendation {
 }
 
 // recommendationsOf returns the latest recommendations that may be applied to a workload, by container.
-func (k *Controller) recommendationsOf(w *plan.Workload) map[string]*tidemarkv1.Recommendation {
+func (k *Controller) recommendationsOf(w *pods.Workload) map[string]*tidemarkv1.Recommendation {
 	items, _ := k.recommendations.ByIndex(byWorkload, keyOf(w).path()) // It fails only for an unknown index.
 	found := map[string]*tidemarkv1.Recommendation{}
 	for _, item := range items {
@@ -294,7 +295,7 @@ func (k *Controller) recommendationsOf(w *plan.Workload) map[string]*tidemarkv1.
 
 // describe adds what only a Controller knows to a snapshot.
 func (k *Controller) describe(s *plan.Snapshot) {
-	s.Cgroups, s.Shares = k.cgroups.Stale(s.Pods, time.Now()), k.room.shares.Load()
+	s.Cgroups, s.Shares = k.cgroups.Stale(s.Pods, time.Now()), k.sharer.shares.Load()
 	s.Agent.Started, s.Agent.Pause = k.status()
 	if k.admission != nil {
 		s.Agent.Webhook = plan.WebhookStarting
@@ -387,7 +388,7 @@ func (k *Controller) reconcile(ctx context.Context, key workloadKey, state *work
 	if len(services) == 0 {
 		maps.DeleteFunc(state.services, func(id serviceID, _ serviceState) bool { return id.kind == key.kind })
 	}
-	k.room.keepStakes(key, services)
+	k.sharer.keepStakes(key, services)
 	again := plan.Never
 	var failures, problems, warnings error
 	for _, service := range services {
@@ -438,15 +439,15 @@ func (k *Controller) findServices(ctx context.Context, key workloadKey) (service
 	if isOurs := w.CheckOwnership() == nil; !isOurs || w.IsAsleep() {
 		return nil, nil
 	}
-	pods, err := from.listPods(ctx, w)
+	found, err := from.listPods(ctx, w)
 	recommendations := k.recommendationsOf(w)
 	containers := slices.AppendSeq(w.NotedContainers(), maps.Keys(recommendations))
-	for i := range pods {
-		containers = append(containers, boostedContainers(&pods[i])...)
+	for i := range found {
+		containers = append(containers, boostedContainers(&found[i])...)
 	}
 	slices.Sort(containers)
 	for _, container := range slices.Compact(containers) {
-		services = append(services, plan.Service{Workload: w, Container: container, Pods: pods, Recommendation: recommendations[container]})
+		services = append(services, plan.Service{Workload: w, Container: container, Pods: found, Recommendation: recommendations[container]})
 	}
 	return services, err
 }

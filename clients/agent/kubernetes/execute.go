@@ -17,6 +17,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/clients/agent"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
@@ -65,13 +66,13 @@ func (s *step) count(action *plan.Action) {
 	if label := countedActions[action.Event]; label != "" {
 		s.controller.actions.WithLabelValues(label).Inc()
 	}
-	if host := s.controller.room.host.Load(); host != nil && action.MovedPod != "" {
+	if host := s.controller.sharer.host.Load(); host != nil && action.MovedPod != "" {
 		host.ReportMove(s.Recommendation, action.MovedPod, action.Reason)
 	}
 }
 
 // record logs what the agent has done, and tells those who look at the workload by an Event.
-func (a *Actuator) record(ctx context.Context, w *plan.Workload, reason plan.Event, message string) {
+func (a *Actuator) record(ctx context.Context, w *pods.Workload, reason plan.Event, message string) {
 	if a.DryRun {
 		a.Logger.InfoContext(ctx, "dry run: would have changed a workload", "workload", w.String(), "change", message)
 		return
@@ -83,7 +84,7 @@ func (a *Actuator) record(ctx context.Context, w *plan.Workload, reason plan.Eve
 // warnings are the reasons of the Events whose type is Warning.
 var warnings = []plan.Event{plan.Restored, plan.TookBackResize, plan.Moved, plan.NodeFull}
 
-func (a *Actuator) createEvent(ctx context.Context, w *plan.Workload, reason plan.Event, message string) {
+func (a *Actuator) createEvent(ctx context.Context, w *pods.Workload, reason plan.Event, message string) {
 	event := &corev1.Event{
 		ObjectMeta:     metav1.ObjectMeta{GenerateName: w.Name + "-"},
 		InvolvedObject: corev1.ObjectReference{APIVersion: w.APIVersion, Kind: w.Kind, Namespace: w.Namespace, Name: w.Name, UID: w.UID},
@@ -144,7 +145,7 @@ func (s *step) options(manager string) metav1.PatchOptions {
 
 func (s *step) resizePod(ctx context.Context, write plan.ResizePod) error {
 	pod := write.Pod
-	list, _ := plan.ContainerPath(&pod.Spec, write.Container)
+	list, _ := pods.ContainerPath(&pod.Spec, write.Container)
 	patch, err := json.Marshal(object{
 		"metadata": object{"uid": pod.UID}, "spec": object{list: []object{{"name": write.Container, "resources": write.Resources}}},
 	})
@@ -159,7 +160,7 @@ func (s *step) resizePod(ctx context.Context, write plan.ResizePod) error {
 		return err
 	}
 	for _, container := range slices.Concat(patched.Spec.Containers, patched.Spec.InitContainers) {
-		if container.Name == write.Container && !plan.SizeOf(container.Resources).Has(plan.SizeOf(write.Resources)) {
+		if container.Name == write.Container && !pods.SizeOf(container.Resources).Has(pods.SizeOf(write.Resources)) {
 			return refuse("the pod %s did not get the requested size: a webhook changed it", pod.Name)
 		}
 	}

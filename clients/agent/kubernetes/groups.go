@@ -18,6 +18,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/clients/agent"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
@@ -85,7 +86,7 @@ func (a *Actuator) inspectGroups(ctx context.Context, r *tidemarkv1.Recommendati
 	switch {
 	case owner != nil && owner.APIVersion == tidbClusters.GroupVersion().String() && owner.Kind == "TidbCluster":
 		err = c.findTidbCluster(ctx, owner)
-	case w.Kind == plan.Deployment:
+	case w.Kind == pods.Deployment:
 		err = c.findDeployment(ctx)
 	default:
 		err = refuse("groups are copies of a Deployment, or of the TiKV or TiDB of a TidbCluster: remove them from its policy")
@@ -139,7 +140,7 @@ func (c *groupChange) findCopy(ctx context.Context, g *tidemarkv1.Group) (*unstr
 
 // checkOwnership returns an error if an object is not the agent's to change.
 func checkOwnership(object metav1.Object) error {
-	w := plan.Workload{ObjectMeta: metav1.ObjectMeta{Annotations: object.GetAnnotations(), DeletionTimestamp: object.GetDeletionTimestamp()}}
+	w := pods.Workload{ObjectMeta: metav1.ObjectMeta{Annotations: object.GetAnnotations(), DeletionTimestamp: object.GetDeletionTimestamp()}}
 	if err := w.CheckOwnership(); err != nil {
 		return refuse("%w", err)
 	}

@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/labelname"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
@@ -43,7 +44,7 @@ func (d *deploymentCopier) spec(g *tidemarkv1.Group, _ *unstructured.Unstructure
 	if i < 0 {
 		return nil, refuse("the template of its base has no container %q", d.container)
 	}
-	containers[i].Resources = plan.Resized(containers[i].Resources, g.GetTarget())
+	containers[i].Resources = pods.Resized(containers[i].Resources, g.GetTarget())
 	return runtime.DefaultUnstructuredConverter.ToUnstructured(spec)
 }
 
@@ -65,8 +66,8 @@ func (*deploymentCopier) checkSettled(_ context.Context, object *unstructured.Un
 	switch status := d.Status; {
 	case status.ObservedGeneration < d.Generation:
 		return wait(plan.PollInterval, "its controller has not seen its latest change")
-	case plan.CreateError(&d) != "":
-		return wait(plan.BlockedInterval, "its pods cannot be created: %s", plan.CreateError(&d))
+	case pods.CreateError(&d) != "":
+		return wait(plan.BlockedInterval, "its pods cannot be created: %s", pods.CreateError(&d))
 	case status.Replicas != replicas || status.UpdatedReplicas != replicas || status.ReadyReplicas != replicas:
 		return wait(plan.PollInterval, "it has %d pods, of which %d are ready, and should have %d", status.Replicas, status.ReadyReplicas, replicas)
 	default:

@@ -14,6 +14,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/labelname"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -98,7 +99,7 @@ func (t *tidbCopier) setResources(component map[string]any, g *tidemarkv1.Group)
 	if err := runtime.DefaultUnstructuredConverter.FromUnstructured(component, &resources); err != nil {
 		return refuse("the resources of its base cannot be read: %w", err)
 	}
-	resources = plan.Resized(resources, g.GetTarget())
+	resources = pods.Resized(resources, g.GetTarget())
 	if t.component == tikv && g.GetStorageBytes() > 0 {
 		if resources.Requests == nil {
 			resources.Requests = corev1.ResourceList{}

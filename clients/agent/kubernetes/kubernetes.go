@@ -26,6 +26,8 @@ import (
 
 	"github.com/tidemark-project/tidemark/clients/agent"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/room"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -128,7 +130,7 @@ func (a *Actuator) newStep(ctx context.Context, k *Controller, r *tidemarkv1.Rec
 func (a *Actuator) stepFor(k *Controller, service plan.Service) *step {
 	s := &step{actuator: a, controller: k, Snapshot: plan.Snapshot{
 		Service: service, IsReported: a.reportedWorkload(service.Recommendation) != nil, Rejections: map[string]error{},
-		Agent: plan.Agent{ForceConflicts: a.ForceConflicts, DryRun: a.DryRun, LargestNode: plan.SizeFromAPI(a.LargestNode, nil)},
+		Agent: plan.Agent{ForceConflicts: a.ForceConflicts, DryRun: a.DryRun, LargestNode: pods.SizeFromAPI(a.LargestNode, nil)},
 	}}
 	if k != nil {
 		k.describe(&s.Snapshot)
@@ -189,12 +191,12 @@ func (s *step) readWhatIsNeeded(ctx context.Context, action *plan.Action) (bool,
 }
 
 // shareStake enters the service into the contests for room. It needs a workload that is watched, or the stake would never be renewed.
-func (s *step) shareStake(stake plan.Stake) {
+func (s *step) shareStake(stake room.Stake) {
 	if s.controller == nil || s.actuator.DryRun {
 		return
 	}
 	if s.controller.cachesOf(s.Workload.Namespace).watches(s.Workload.Kind) {
-		s.controller.room.setStake(keyOf(s.Workload), s.Container, stake)
+		s.controller.sharer.setStake(keyOf(s.Workload), s.Container, stake)
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -25,14 +26,14 @@ const (
 // workloadKey identifies a workload. The kind is empty if no source has reported it.
 type workloadKey struct{ namespace, kind, name string }
 
-func keyOf(w *plan.Workload) workloadKey { return workloadKey{w.Namespace, w.Kind, w.Name} }
+func keyOf(w *pods.Workload) workloadKey { return workloadKey{w.Namespace, w.Kind, w.Name} }
 
 func (k workloadKey) path() string { return k.namespace + "/" + k.name }
 
 // kinds returns the kinds that the workload may have.
 func (k workloadKey) kinds() []string {
 	if k.kind == "" {
-		return []string{plan.StatefulSet, plan.Deployment}
+		return []string{pods.StatefulSet, pods.Deployment}
 	}
 	return []string{k.kind}
 }
@@ -103,8 +104,8 @@ func (a *Actuator) supports(kind string) bool {
 }
 
 // findWorkload returns the workload with a key, of whichever kind if the key has none.
-func (a *Actuator) findWorkload(ctx context.Context, from reader, key workloadKey) (*plan.Workload, error) {
-	var found []*plan.Workload
+func (a *Actuator) findWorkload(ctx context.Context, from reader, key workloadKey) (*pods.Workload, error) {
+	var found []*pods.Workload
 	for _, kind := range key.kinds() {
 		if !a.supports(kind) {
 			return nil, refuse("%s is a %s, which the agent does not resize unless you %s", key.path(), kind, plan.HowToEnable(kind))
@@ -130,10 +131,10 @@ func (a *Actuator) findWorkload(ctx context.Context, from reader, key workloadKe
 }
 
 // containerFor returns the container that a recommendation is for, or an error if the workload must not be changed for it.
-func (a *Actuator) containerFor(w *plan.Workload, r *tidemarkv1.Recommendation) (string, error) {
+func (a *Actuator) containerFor(w *pods.Workload, r *tidemarkv1.Recommendation) (string, error) {
 	reported, containers := a.reportedWorkload(r), w.Template.Spec.Containers
 	service, isSidecar := model.MainService(r.GetService(), r.GetWorkload())
-	owner, chosen := w.Annotations[serviceAnnotation], cmp.Or(w.Template.Annotations[plan.ContainerAnnotation], a.Container)
+	owner, chosen := w.Annotations[serviceAnnotation], cmp.Or(w.Template.Annotations[pods.ContainerAnnotation], a.Container)
 	switch uid := reported.GetUid(); {
 	case uid != "" && uid != string(w.UID):
 		return "", fmt.Errorf("its UID is %s, not %s: the recommendation is for another cluster, or for a deleted workload", w.UID, uid)
@@ -147,7 +148,7 @@ func (a *Actuator) containerFor(w *plan.Workload, r *tidemarkv1.Recommendation) 
 		return containers[0].Name, nil
 	case chosen == "":
 		return "", fmt.Errorf("it has %d containers, and nothing says which is the service: annotate its pod template with %s, or start the agent with --container",
-			len(containers), plan.ContainerAnnotation)
+			len(containers), pods.ContainerAnnotation)
 	case !slices.ContainsFunc(containers, func(c corev1.Container) bool { return c.Name == chosen }):
 		return "", fmt.Errorf("it has no container %q", chosen)
 	default:

@@ -15,6 +15,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 )
 
 const (
@@ -39,7 +40,7 @@ func (r right) String() string {
 // rights returns the permissions that the agent checks.
 func (k *Controller) rights() []right {
 	rights := podKind.rights()
-	for _, kind := range []string{plan.StatefulSet, plan.Deployment, plan.DaemonSet, plan.CronJob} {
+	for _, kind := range []string{pods.StatefulSet, pods.Deployment, pods.DaemonSet, pods.CronJob} {
 		rights = append(rights, builtInKinds[kind].rights()...)
 	}
 	rights = append(rights, []right{
@@ -153,7 +154,7 @@ func (k *Controller) runNamespaces(ctx context.Context) error {
 		cluster = k.startCaches(ctx, &running, metav1.NamespaceAll, missing)
 	}
 	if cluster != nil {
-		k.room.neighbours.allPods.Store(cluster.informers[podKind])
+		k.sharer.neighbours.allPods.Store(cluster.informers[podKind])
 	} else if !podKind.isForbidden(missing) {
 		k.watchAllPods(ctx, &running)
 	}

@@ -10,7 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/tools/cache"
 
-	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/room"
 	"github.com/tidemark-project/tidemark/internal/kube/watch"
 )
 
@@ -23,7 +23,7 @@ type neighbours struct {
 }
 
 func newNeighbours() *neighbours {
-	byNodeName := func(object any) ([]string, error) { return []string{object.(*plan.Neighbour).Node}, nil }
+	byNodeName := func(object any) ([]string, error) { return []string{object.(*room.Neighbour).Node}, nil }
 	return &neighbours{store: cache.NewThreadSafeStore(cache.Indexers{byNode: byNodeName}, cache.Indices{})}
 }
 
@@ -36,10 +36,10 @@ func (n *neighbours) seesAll() bool {
 // watchAllPods runs a watch on the pods of the whole cluster until ctx ends. It must be called before any caches start.
 func (k *Controller) watchAllPods(ctx context.Context, running *sync.WaitGroup) {
 	const subject = "the pods of all namespaces"
-	n := k.room.neighbours
+	n := k.sharer.neighbours
 	informer := watch.New(watch.Config{
 		Client:  watch.RESTClient(podKind.client(k.actuator.Client), podKind.resource, metav1.NamespaceAll, "status.phase!=Succeeded,status.phase!=Failed"),
-		Strip:   watch.KeepValue(func(pod runtime.Object) *plan.Neighbour { return plan.NeighbourOf(pod.(*corev1.Pod)) }),
+		Strip:   watch.KeepValue(func(pod runtime.Object) *room.Neighbour { return room.NeighbourOf(pod.(*corev1.Pod)) }),
 		Example: podKind.example, Handler: watch.OnChange(n.replace), Subject: subject, Remedy: howToSeeAllPods,
 		Report: func(err error) { k.options.Monitor.SetWarning(subject, err) }, Logger: k.actuator.Logger,
 	})
@@ -55,18 +55,18 @@ func (n *neighbours) observe(old, pod *corev1.Pod) {
 	if n.hasOwnWatch.Load() {
 		return
 	}
-	var before, after *plan.Neighbour
+	var before, after *room.Neighbour
 	if old != nil {
-		before = &plan.Neighbour{UID: old.UID}
+		before = &room.Neighbour{UID: old.UID}
 	}
 	if pod != nil {
-		after = plan.NeighbourOf(pod)
+		after = room.NeighbourOf(pod)
 	}
 	n.replace(before, after)
 }
 
 // replace takes a change of a neighbour. Either may be nil.
-func (n *neighbours) replace(before, after *plan.Neighbour) {
+func (n *neighbours) replace(before, after *room.Neighbour) {
 	if after != nil {
 		n.store.Add(string(after.UID), after)
 	}
@@ -78,17 +78,17 @@ func (n *neighbours) replace(before, after *plan.Neighbour) {
 	}
 }
 
-func (n *neighbours) all() []*plan.Neighbour { return asNeighbours(n.store.List()) }
+func (n *neighbours) all() []*room.Neighbour { return asNeighbours(n.store.List()) }
 
-func (n *neighbours) on(node string) []*plan.Neighbour {
+func (n *neighbours) on(node string) []*room.Neighbour {
 	objects, _ := n.store.ByIndex(byNode, node) // It fails only for an unknown index.
 	return asNeighbours(objects)
 }
 
-func asNeighbours(objects []any) []*plan.Neighbour {
-	found := make([]*plan.Neighbour, len(objects))
+func asNeighbours(objects []any) []*room.Neighbour {
+	found := make([]*room.Neighbour, len(objects))
 	for i, object := range objects {
-		found[i] = object.(*plan.Neighbour)
+		found[i] = object.(*room.Neighbour)
 	}
 	return found
 }

@@ -13,6 +13,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 )
 
 // nodeListLifetime is how long a list of the nodes counts. Listing thousands of nodes takes a while.
@@ -80,14 +81,14 @@ func (s *step) readNodes(ctx context.Context) (err error) {
 	if k == nil {
 		return err
 	}
-	s.Constraints.SeesAllPods = k.room.neighbours.seesAll()
-	if s.Workload.Kind == plan.DaemonSet { // It also needs room on a node whose pod is being replaced.
+	s.Constraints.SeesAllPods = k.sharer.neighbours.seesAll()
+	if s.Workload.Kind == pods.DaemonSet { // It also needs room on a node whose pod is being replaced.
 		s.readAllPods()
 		return err
 	}
 	for _, node := range slices.Compact(slices.Sorted(slices.Values(own))) {
 		if node != "" {
-			s.Constraints.Neighbours = append(s.Constraints.Neighbours, k.room.neighbours.on(node)...)
+			s.Constraints.Neighbours = append(s.Constraints.Neighbours, k.sharer.neighbours.on(node)...)
 		}
 	}
 	return err
@@ -97,7 +98,7 @@ func (s *step) readNodes(ctx context.Context) (err error) {
 func (s *step) readAllPods() {
 	s.Constraints.HasAllNodes = true
 	if s.controller != nil {
-		s.Constraints.Neighbours = s.controller.room.neighbours.all()
+		s.Constraints.Neighbours = s.controller.sharer.neighbours.all()
 	}
 }
 

@@ -11,7 +11,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/kube/operator"
 )
@@ -62,10 +62,10 @@ func (a *Actuator) rememberedNotes() *memory {
 }
 
 // scopeOf returns what precedes the annotation of a note on a custom resource, which may have several StatefulSets.
-func scopeOf(w *plan.Workload) string { return w.Name + "." }
+func scopeOf(w *pods.Workload) string { return w.Name + "." }
 
 // addNotes gives a StatefulSet with a strict operator the notes that are kept elsewhere.
-func (a *Actuator) addNotes(w *plan.Workload) {
+func (a *Actuator) addNotes(w *pods.Workload) {
 	if w.StrictOperator == "" {
 		return
 	}

@@ -18,6 +18,7 @@ import (
 	"k8s.io/client-go/dynamic"
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/kube/operator"
 )
 
@@ -70,14 +71,14 @@ func (o *Operators) remembered(resource *operator.Resource) map[string]string {
 
 // ownerOf returns the workload that makes a pod. It is empty unless that is of a built-in or an enabled kind.
 func (o *Operators) ownerOf(pod *corev1.Pod) workloadKey {
-	if kind, name := plan.OwnerOf(pod, o.enabled()...); kind != "" {
+	if kind, name := pods.OwnerOf(pod, o.enabled()...); kind != "" {
 		return workloadKey{pod.Namespace, kind, name}
 	}
 	return workloadKey{}
 }
 
 // addResource reads the custom resource that owns a workload of a built-in kind, if its kind is enabled.
-func (o *Operators) addResource(ctx context.Context, w *plan.Workload, object runtime.Object) error {
+func (o *Operators) addResource(ctx context.Context, w *pods.Workload, object runtime.Object) error {
 	kind, owner := w.FindOwner(o.enabled())
 	if kind == nil {
 		return nil
@@ -86,11 +87,11 @@ func (o *Operators) addResource(ctx context.Context, w *plan.Workload, object ru
 	if err == nil {
 		return o.setResource(w, object, resource)
 	}
-	w.Operated = &plan.Operated{Err: err} // A rescue does without the resource.
+	w.Operated = &pods.Operated{Err: err} // A rescue does without the resource.
 	return nil
 }
 
-func (o *Operators) setResource(w *plan.Workload, object runtime.Object, resource *operator.Resource) error {
+func (o *Operators) setResource(w *pods.Workload, object runtime.Object, resource *operator.Resource) error {
 	fields, err := runtime.DefaultUnstructuredConverter.ToUnstructured(object)
 	if err == nil {
 		w.SetResource(&unstructured.Unstructured{Object: fields}, resource, o.remembered(resource))
@@ -109,7 +110,7 @@ func (o *Operators) readOwner(ctx context.Context, kind *operator.Kind, namespac
 	return o.newResource(ctx, kind, object)
 }
 
-var deploymentType = operator.Type{Group: "apps", Versions: []string{"v1"}, Kind: plan.Deployment, Plural: "deployments"}
+var deploymentType = operator.Type{Group: "apps", Versions: []string{"v1"}, Kind: pods.Deployment, Plural: "deployments"}
 
 func (o *Operators) newResource(ctx context.Context, kind *operator.Kind, object *unstructured.Unstructured) (*operator.Resource, error) {
 	resource := &operator.Resource{Unstructured: object, Kind: kind}
@@ -117,7 +118,7 @@ func (o *Operators) newResource(ctx context.Context, kind *operator.Kind, object
 	if name == "" {
 		return resource, nil
 	}
-	if templateKind != plan.Deployment {
+	if templateKind != pods.Deployment {
 		return nil, refuse("the %s takes its template from the %s %s: only a Deployment is supported there", resource, templateKind, name)
 	}
 	var err error
@@ -129,7 +130,7 @@ func (o *Operators) newResource(ctx context.Context, kind *operator.Kind, object
 }
 
 // getWorkload reads a workload of a custom kind. Kinds of several groups may have its name.
-func (o *Operators) getWorkload(ctx context.Context, key workloadKey) (*plan.Workload, error) {
+func (o *Operators) getWorkload(ctx context.Context, key workloadKey) (*pods.Workload, error) {
 	var err error = apierrors.NewNotFound(schema.GroupResource{Resource: key.kind}, key.name)
 	for _, kind := range o.enabled() {
 		if kind.WorkloadType().Kind != key.kind {
@@ -146,12 +147,12 @@ func (o *Operators) getWorkload(ctx context.Context, key workloadKey) (*plan.Wor
 	return nil, err
 }
 
-func (o *Operators) newWorkload(ctx context.Context, kind *operator.Kind, object *unstructured.Unstructured) (*plan.Workload, error) {
+func (o *Operators) newWorkload(ctx context.Context, kind *operator.Kind, object *unstructured.Unstructured) (*pods.Workload, error) {
 	resource, err := o.resourceOf(ctx, kind, object)
 	if err != nil {
 		return nil, err
 	}
-	w, err := plan.NewCustomWorkload(object, resource, o.remembered(resource))
+	w, err := pods.NewCustomWorkload(object, resource, o.remembered(resource))
 	if err != nil {
 		return nil, refuse("%w", err)
 	}

@@ -22,6 +22,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/kube/operator"
 	"github.com/tidemark-project/tidemark/internal/model"
@@ -34,10 +35,10 @@ type builtInKind struct {
 }
 
 var builtInKinds = map[string]builtInKind{
-	plan.StatefulSet: {"apps", "statefulsets", &appsv1.StatefulSet{}},
-	plan.Deployment:  {"apps", "deployments", &appsv1.Deployment{}},
-	plan.DaemonSet:   {"apps", "daemonsets", &appsv1.DaemonSet{}},
-	plan.CronJob:     {"batch", "cronjobs", &batchv1.CronJob{}},
+	pods.StatefulSet: {"apps", "statefulsets", &appsv1.StatefulSet{}},
+	pods.Deployment:  {"apps", "deployments", &appsv1.Deployment{}},
+	pods.DaemonSet:   {"apps", "daemonsets", &appsv1.DaemonSet{}},
+	pods.CronJob:     {"batch", "cronjobs", &batchv1.CronJob{}},
 }
 
 func (k builtInKind) client(all kubernetes.Interface) rest.Interface {
@@ -46,11 +47,11 @@ func (k builtInKind) client(all kubernetes.Interface) rest.Interface {
 
 // reader reads the cluster, from the API server or from the caches of informers.
 type reader interface {
-	getWorkload(ctx context.Context, key workloadKey) (*plan.Workload, error)
-	listPods(ctx context.Context, w *plan.Workload) ([]corev1.Pod, error)
+	getWorkload(ctx context.Context, key workloadKey) (*pods.Workload, error)
+	listPods(ctx context.Context, w *pods.Workload) ([]corev1.Pod, error)
 }
 
-func (a *Actuator) getWorkload(ctx context.Context, key workloadKey) (*plan.Workload, error) {
+func (a *Actuator) getWorkload(ctx context.Context, key workloadKey) (*pods.Workload, error) {
 	kind, ok := builtInKinds[key.kind]
 	if !ok {
 		return a.Operators.getWorkload(ctx, key)
@@ -62,14 +63,14 @@ func (a *Actuator) getWorkload(ctx context.Context, key workloadKey) (*plan.Work
 	if err != nil {
 		return nil, err
 	}
-	w := plan.NewWorkload(found, a.Operators.enabled()...)
+	w := pods.NewWorkload(found, a.Operators.enabled()...)
 	err = a.Operators.addResource(ctx, w, found)
 	a.addNotes(w)
 	return w, err
 }
 
-func (a *Actuator) listPods(ctx context.Context, w *plan.Workload) ([]corev1.Pod, error) {
-	if w.Kind == plan.CronJob {
+func (a *Actuator) listPods(ctx context.Context, w *pods.Workload) ([]corev1.Pod, error) {
+	if w.Kind == pods.CronJob {
 		return nil, nil
 	}
 	var options metav1.ListOptions
@@ -269,13 +270,13 @@ func (s *step) readMembers(ctx context.Context) error {
 	if s.controller != nil && s.controller.cachesOf(s.Workload.Namespace) != nil {
 		from = s.controller.cachesOf(s.Workload.Namespace)
 	}
-	for _, w := range append([]*plan.Workload{s.Workload}, s.Constraints.Siblings...) {
+	for _, w := range append([]*pods.Workload{s.Workload}, s.Constraints.Siblings...) {
 		for _, container := range s.SharedContainers(w) {
-			pods, err := from.listPods(ctx, w)
+			found, err := from.listPods(ctx, w)
 			if err != nil {
 				return err
 			}
-			member := plan.Service{Workload: w, Container: container, Pods: pods}
+			member := plan.Service{Workload: w, Container: container, Pods: found}
 			if s.controller != nil && s.controller.recommendationsOf(w)[container].GetTarget() != nil {
 				member.Recommendation = s.controller.recommendationsOf(w)[container]
 			}
@@ -297,7 +298,7 @@ func (s *step) readSiblings(ctx context.Context) error {
 	}
 	resource := s.Workload.Resource()
 	return meta.EachListItem(list, func(item runtime.Object) error {
-		w := plan.NewWorkload(item, resource.Kind)
+		w := pods.NewWorkload(item, resource.Kind)
 		_, owner := w.FindOwner([]*operator.Kind{resource.Kind})
 		switch {
 		case owner == nil || owner.Name != resource.GetName():

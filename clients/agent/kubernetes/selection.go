@@ -79,7 +79,7 @@ func (s *selection) recheck(namespace string) {
 	if k.Covers(namespace) {
 		k.follow(namespace) // Repairs and the end of a boost need no recommendation.
 	}
-	if host := k.room.host.Load(); host != nil {
+	if host := k.sharer.host.Load(); host != nil {
 		services, _ := s.recommendations.IndexKeys(cache.NamespaceIndex, namespace) // It fails only for an unknown index.
 		for _, service := range services {
 			host.Recheck(service, s.latest)

@@ -10,7 +10,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/tidemark-project/tidemark/clients/agent"
-	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/room"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -36,7 +36,7 @@ const (
 type usageCache map[string]readUsage
 
 type readUsage struct {
-	plan.Usage
+	room.Usage
 
 	isKnown  bool
 	revision int64 // of the service's recommendation at the time; a newer one may be the answer to a surge
@@ -44,11 +44,11 @@ type readUsage struct {
 }
 
 // current returns the usage that still counts, and forgets the rest.
-func (c usageCache) current(latest func(string) *tidemarkv1.Recommendation) map[string]plan.Usage {
+func (c usageCache) current(latest func(string) *tidemarkv1.Recommendation) map[string]room.Usage {
 	maps.DeleteFunc(c, func(service string, read readUsage) bool {
 		return time.Since(read.time) > usageLifetime || latest(service).GetRevision() != read.revision
 	})
-	known := map[string]plan.Usage{}
+	known := map[string]room.Usage{}
 	for service, read := range c {
 		if read.isKnown {
 			known[service] = read.Usage
@@ -78,7 +78,7 @@ func (c usageCache) refresh(ctx context.Context, host *agent.Agent, services []s
 
 // usageIn returns the newest usage of CPU in a history, and whether there is any. A signal of a shortage that is newer than the last
 // sample counts too, as sources send signals at once and samples later.
-func usageIn(history *tidemarkv1.GetHistoryResponse) (usage plan.Usage, isKnown bool) {
+func usageIn(history *tidemarkv1.GetHistoryResponse) (usage room.Usage, isKnown bool) {
 	var measured time.Time
 	points := history.GetUsage()
 	for i, point := range slices.Backward(points) {
@@ -93,7 +93,7 @@ func usageIn(history *tidemarkv1.GetHistoryResponse) (usage plan.Usage, isKnown 
 	measured = slices.MaxFunc([]time.Time{measured, history.GetEndTime().AsTime().Add(-2 * sampleLength)}, time.Time.Compare)
 	for _, signal := range history.GetSignals() {
 		if signal.GetCpuMillis() > 0 && !signal.GetSignalTime().AsTime().Before(measured) {
-			return plan.Usage{Millis: max(usage.Millis, int64(signal.GetCpuMillis())), IsAtLimit: true}, true
+			return room.Usage{Millis: max(usage.Millis, int64(signal.GetCpuMillis())), IsAtLimit: true}, true
 		}
 	}
 	limit := lowestCPULimit(history.GetSizes(), measured.Add(-sampleLength))

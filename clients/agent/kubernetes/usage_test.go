@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/room"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -29,14 +29,14 @@ func TestUsageIsTheNewestThatTheServerKnows(t *testing.T) {
 	idleAgain := []*tidemarkv1.UsagePoint{used(90, 1900), used(30, 40), {StartTime: ago(0)}}
 	for name, test := range map[string]struct {
 		history *history
-		want    *plan.Usage
+		want    *room.Usage
 	}{
 		"no samples":       {&history{}, nil},
-		"idle again":       {&history{Usage: idleAgain, Sizes: []*tidemarkv1.SizePoint{limited(600, 2000)}}, &plan.Usage{Millis: 40}},
-		"an old signal":    {&history{Usage: idleAgain, Signals: signal(120)}, &plan.Usage{Millis: 40}},
-		"a newer signal":   {&history{Usage: idleAgain, Signals: signal(5)}, &plan.Usage{Millis: 500, IsAtLimit: true}},
-		"only a signal":    {&history{Signals: signal(5)}, &plan.Usage{Millis: 500, IsAtLimit: true}},
-		"before the raise": {&history{Usage: []*tidemarkv1.UsagePoint{used(30, 490)}, Sizes: []*tidemarkv1.SizePoint{limited(600, 500), limited(10, 2000)}}, &plan.Usage{Millis: 490, IsAtLimit: true}},
+		"idle again":       {&history{Usage: idleAgain, Sizes: []*tidemarkv1.SizePoint{limited(600, 2000)}}, &room.Usage{Millis: 40}},
+		"an old signal":    {&history{Usage: idleAgain, Signals: signal(120)}, &room.Usage{Millis: 40}},
+		"a newer signal":   {&history{Usage: idleAgain, Signals: signal(5)}, &room.Usage{Millis: 500, IsAtLimit: true}},
+		"only a signal":    {&history{Signals: signal(5)}, &room.Usage{Millis: 500, IsAtLimit: true}},
+		"before the raise": {&history{Usage: []*tidemarkv1.UsagePoint{used(30, 490)}, Sizes: []*tidemarkv1.SizePoint{limited(600, 500), limited(10, 2000)}}, &room.Usage{Millis: 490, IsAtLimit: true}},
 	} {
 		test.history.EndTime = ago(0)
 		usage, isKnown := usageIn(test.history)

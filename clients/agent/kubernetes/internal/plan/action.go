@@ -8,6 +8,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/room"
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/kube/operator"
 )
@@ -61,21 +63,21 @@ type Action struct {
 	Writes  []Write // in order; the first that fails ends the step
 	Event   Event
 
-	Constraint string  // what has cut the target, such as "LimitRange small"
-	budget     *budget // if that is one
-	cut        *cut    // what it has cut
-	lacksRoom  bool    // it is a node or a quota
-	fullNode   string  // it is this node
-	Remainder  *Action // the refusal with a Constraint in which a change that is under way will end, or nil
-	Cause      error   // of a refusal because something could not be read
-	Delegated  bool    // see agent.Error
-	NotStarted bool    // likewise
-	Size       Size    // what the service has
-	MovedPod   string  // the pod that the writes evict for want of room
+	Constraint string       // what has cut the target, such as "LimitRange small"
+	budget     *room.Budget // if that is one
+	cut        *cut         // what it has cut
+	lacksRoom  bool         // it is a node or a quota
+	fullNode   string       // it is this node
+	Remainder  *Action      // the refusal with a Constraint in which a change that is under way will end, or nil
+	Cause      error        // of a refusal because something could not be read
+	Delegated  bool         // see agent.Error
+	NotStarted bool         // likewise
+	Size       pods.Size    // what the service has
+	MovedPod   string       // the pod that the writes evict for want of room
 
 	Problem, Warning string // what people should know of the service between changes
 	Notice           string // what they should read as an Event, although nothing is written
-	Stake            Stake
+	Stake            room.Stake
 	History          History
 
 	// These say that the snapshot was too little to decide: it needs Constraints at all, those with HasAllNodes, or the volumes of
@@ -166,7 +168,7 @@ type PatchField struct {
 type ProbeField struct {
 	Field    *operator.Field
 	Patch    []operator.Operation
-	Resource Resource
+	Resource pods.Resource
 }
 
 // ID implements Write.

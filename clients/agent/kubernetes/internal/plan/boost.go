@@ -9,6 +9,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/room"
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
@@ -25,20 +27,20 @@ func Boost(s *Snapshot, admitted *corev1.Pod, now time.Time) *kube.Boost {
 	boosted := func(millis int64) int64 {
 		return int64(min(math.Round(float64(millis)*max(1, policy.GetFactor()))+float64(policy.GetCpuMillis()), float64(size.MaxCPUMillis)))
 	}
-	p.target = Size{CPU: pod.cpu.movedTo(Amount{boosted(pod.cpu.Request), boosted(pod.cpu.Limit)})}
-	fitting, _ := p.fit(nil, Size{CPU: pod.cpu}, p.target, func(_ Resource, amount Amount) *Action {
-		return cmp.Or(p.checkLimitRanges(pod, CPU, amount), p.checkQuotas(nil, newPods, CPU, pod.cpu, amount),
-			p.checkLargestNode(Size{CPU: amount, Memory: pod.size[Memory]}))
+	p.target = pods.Size{pods.CPU: pod.CPU.MovedTo(pods.Amount{Request: boosted(pod.CPU.Request), Limit: boosted(pod.CPU.Limit)})}
+	fitting, _ := p.fit(nil, pods.Size{pods.CPU: pod.CPU}, p.target, func(_ pods.Resource, amount pods.Amount) *Action {
+		return cmp.Or(p.checkLimitRanges(pod, pods.CPU, amount), p.checkQuotas(nil, newPods, pods.CPU, pod.CPU, amount),
+			p.checkLargestNode(pods.Size{pods.CPU: amount, pods.Memory: pod.Size[pods.Memory]}))
 	})
-	gets := fitting[CPU]
-	if pod.isGuaranteed() && gets.Request%core == 0 { // The kubelet might pin whole cores, and would not give them back.
-		gets = Amount{gets.Request - 1, gets.Limit - 1}
+	gets := fitting[pods.CPU]
+	if pod.IsGuaranteed() && gets.Request%pods.Core == 0 { // The kubelet might pin whole cores, and would not give them back.
+		gets = pods.Amount{Request: gets.Request - 1, Limit: gets.Limit - 1}
 	}
-	if !gets.exceeds(pod.cpu) {
+	if !gets.Exceeds(pod.CPU) {
 		return nil
 	}
 	return &kube.Boost{
-		Request: pod.cpu.Request, Limit: pod.cpu.Limit, BoostedRequest: gets.Request, BoostedLimit: gets.Limit,
+		Request: pod.CPU.Request, Limit: pod.CPU.Limit, BoostedRequest: gets.Request, BoostedLimit: gets.Limit,
 		Seconds: int64(policy.GetDuration().AsDuration().Seconds()),
 	}
 }
@@ -48,13 +50,13 @@ func (p *planner) mayBoost(pod *replica) bool {
 	switch {
 	case IsHeld(p.Recommendation): // The end of a boost is a resize, and a hold stops those.
 		return false
-	case pod.cpu.Request == 0, w.Kind == CronJob, w.CheckOwnership() != nil, pod.Spec.Resources != nil, p.constraints().Vertical != nil:
+	case pod.CPU.Request == 0, w.Kind == pods.CronJob, w.CheckOwnership() != nil, pod.Spec.Resources != nil, p.constraints().Vertical != nil:
 		return false
 	case pod.Spec.NodeName != "": // Without the scheduler, a pod that does not fit fails instead of waiting.
 		return false
-	case restartsFor(pod.container, CPU), p.hasWholeCores(), p.extraFailure() != nil:
+	case pods.RestartsFor(pod.Container, pods.CPU), p.hasWholeCores(), p.extraFailure() != nil:
 		return false
-	case pod.isGuaranteed() && p.mayRunOnFixedCPU(pod): // It would keep the boost for its whole life.
+	case pod.IsGuaranteed() && p.mayRunOnFixedCPU(pod): // It would keep the boost for its whole life.
 		return false
 	case pod.Spec.OS != nil && pod.Spec.OS.Name == corev1.Windows, pod.Spec.NodeSelector[corev1.LabelOSStable] == string(corev1.Windows):
 		return false
@@ -74,9 +76,9 @@ func (p *planner) mayRunOnFixedCPU(pod *replica) bool {
 	if nodes == nil {
 		return len(own.Nodes) > 0
 	}
-	mayRunOn := nodeFilter(pod.Pod)
+	mayRunOn := room.NodeFilter(pod.Pod)
 	return slices.ContainsFunc(nodes, func(node corev1.Node) bool {
-		isFixed := own.IsOn(node.Name) || p.Shares.hasFixedCPU(node.Name)
+		isFixed := own.IsOn(node.Name) || p.Shares.HasFixedCPU(node.Name)
 		return isFixed && mayRunOn(&node)
 	})
 }
@@ -86,7 +88,7 @@ const longestStart = 10 * time.Minute
 
 // boostEnd returns when the boost of a pod ends, and why. The time is zero while the pod has not begun to start.
 func (r *replica) boostEnd() (end time.Time, why string) {
-	duration := time.Duration(r.boost.Seconds) * time.Second
+	duration := time.Duration(r.Boost.Seconds) * time.Second
 	if ready := kube.Condition(r.Pod, corev1.PodReady); ready != nil {
 		return ready.LastTransitionTime.Add(duration), "it has started"
 	}
@@ -100,13 +102,13 @@ func (r *replica) boostEnd() (end time.Time, why string) {
 // annotation has all that it takes, so this needs no recommendation.
 func (p *planner) endBoost() *Action {
 	return p.firstAction(func(pod *replica) *Action {
-		if pod.boost == nil {
+		if pod.Boost == nil {
 			return nil
 		}
 		end, why := pod.boostEnd()
 		switch {
-		case pod.findsNoRoom():
-			why = pod.describeNoRoom()
+		case pod.FindsNoRoom():
+			why = pod.DescribeNoRoom()
 		case end.IsZero():
 			return nil
 		case end.After(p.now):
@@ -114,7 +116,7 @@ func (p *planner) endBoost() *Action {
 			return nil
 		}
 		p.revisitAfter(BlockedInterval) // in case the API server rejects it
-		change := Size{CPU: pod.cpu}.describeChange(Size{CPU: pod.size[CPU]})
-		return write(EndedBoost, NextStepDelay, fmt.Sprintf("ended the startup boost of the pod %s, as %s: %s", pod.Name, why, change), pod.resizeCPU(pod.size[CPU]))
+		change := pods.Size{pods.CPU: pod.CPU}.DescribeChange(pods.Size{pods.CPU: pod.Size[pods.CPU]})
+		return write(EndedBoost, NextStepDelay, fmt.Sprintf("ended the startup boost of the pod %s, as %s: %s", pod.Name, why, change), pod.resizeCPU(pod.Size[pods.CPU]))
 	})
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/clients/agent"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -24,7 +25,7 @@ func (c *cluster) boost(pod *corev1.Pod) {
 	if boost := plan.Boost(c.snapshot(), pod, c.now); boost != nil {
 		metav1.SetMetaDataAnnotation(&pod.ObjectMeta, kube.BoostPrefix+c.container(), string(c.convert(boost, new(any))))
 		has := &pod.Spec.Containers[0].Resources
-		*has = plan.Size{plan.CPU: {Request: boost.BoostedRequest, Limit: boost.BoostedLimit}}.ApplyTo(*has)
+		*has = pods.Size{pods.CPU: {Request: boost.BoostedRequest, Limit: boost.BoostedLimit}}.ApplyTo(*has)
 	}
 }
 

@@ -21,6 +21,8 @@ import (
 	podresource "k8s.io/component-helpers/resource"
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/room"
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/kube/operator"
 	"github.com/tidemark-project/tidemark/internal/reason"
@@ -80,14 +82,14 @@ type cluster struct {
 	need                     map[string]int64             // by pod; with less it is OOM-killed
 	agent                    plan.Agent
 	scaleUps                 map[types.UID]time.Time
-	cgroups                  *plan.Cgroups
+	cgroups                  *pods.Cgroups
 	recommendation           *tidemarkv1.Recommendation
 	isApplying               bool
 	pods                     []*corev1.Pod
 	generation, uids         int // of the template and of pods
 	history                  plan.History
-	stake                    plan.Stake
-	shares                   *plan.Shares
+	stake                    room.Stake
+	shares                   *room.Shares
 	seesAllPods              bool
 	volume                   *plan.Volume // that each pod has
 	changePod                func(*corev1.Pod)
@@ -99,17 +101,17 @@ type cluster struct {
 }
 
 func resources(cpuMillis, cpuLimit, memory, limit int64) corev1.ResourceRequirements {
-	return plan.Size{plan.CPU: {Request: cpuMillis, Limit: cpuLimit}, plan.Memory: {Request: memory * mi, Limit: limit * mi}}.ApplyTo(corev1.ResourceRequirements{})
+	return pods.Size{pods.CPU: {Request: cpuMillis, Limit: cpuLimit}, pods.Memory: {Request: memory * mi, Limit: limit * mi}}.ApplyTo(corev1.ResourceRequirements{})
 }
 
-func memoryOf(r corev1.ResourceRequirements) int64 { return plan.SizeOf(r)[plan.Memory].Request / mi }
+func memoryOf(r corev1.ResourceRequirements) int64 { return pods.SizeOf(r)[pods.Memory].Request / mi }
 
 // newCluster returns three ready replicas of 500m and 1 GiB on one large node, after some changes to that.
 func newCluster(t testingT, change func(*cluster)) *cluster {
 	now := time.Date(2026, 1, 5, 12, 0, 0, 0, time.UTC)
 	c := &cluster{
-		t: t, now: now, kind: plan.StatefulSet, replicas: 3, template: resources(500, 0, 1024, 1024), nodes: []int64{65536},
-		annotations: map[string]string{}, need: map[string]int64{}, scaleUps: map[types.UID]time.Time{}, cgroups: plan.NewCgroups(),
+		t: t, now: now, kind: pods.StatefulSet, replicas: 3, template: resources(500, 0, 1024, 1024), nodes: []int64{65536},
+		annotations: map[string]string{}, need: map[string]int64{}, scaleUps: map[types.UID]time.Time{}, cgroups: pods.NewCgroups(),
 		agent: plan.Agent{Started: now.Add(-time.Hour), Webhook: plan.WebhookRegistered}, kubeletRefuses: func(*corev1.Pod) string { return "" },
 	}
 	if change != nil {
@@ -121,11 +123,11 @@ func newCluster(t testingT, change func(*cluster)) *cluster {
 
 // recommend starts a change from the size of the template. The limits keep their ratio.
 func (c *cluster) recommend(cpuMillis int32, memory int64, disruption tidemarkv1.Disruption) *tidemarkv1.Recommendation {
-	has := plan.SizeOf(c.template)
+	has := pods.SizeOf(c.template)
 	r := &tidemarkv1.Recommendation{Service: "prod/db", Disruption: disruption, EvaluateTime: timestamppb.New(c.now), Workload: &tidemarkv1.Workload{Name: "db"}}
 	r.Current, r.CurrentLimits = has.ToAPI(c.workload())
 	r.Target = &tidemarkv1.Size{CpuMillis: cpuMillis, MemoryBytes: memory * mi, Replicas: int32(c.replicas)}
-	_, r.TargetLimits = plan.SizeOf(plan.Resized(c.template, r.Target)).ToAPI(c.workload())
+	_, r.TargetLimits = pods.SizeOf(pods.Resized(c.template, r.Target)).ToAPI(c.workload())
 	c.recommendation, c.isApplying = r, true
 	return r
 }
@@ -172,16 +174,16 @@ func (c *cluster) run(length time.Duration) {
 // share settles the contests of the service, as the agent does between steps.
 func (c *cluster) share() {
 	known := c.snapshot().Constraints
-	shared := &plan.Cluster{
-		Stakes: []plan.Stake{c.stake}, Nodes: known.Nodes, Quotas: known.Quotas, Neighbours: known.Neighbours, SeesAllPods: c.seesAllPods,
+	shared := &room.Cluster{
+		Stakes: []room.Stake{c.stake}, Nodes: known.Nodes, Quotas: known.Quotas, Neighbours: known.Neighbours, SeesAllPods: c.seesAllPods,
 	}
 	for _, pod := range c.pods {
-		shared.Neighbours = append(shared.Neighbours, plan.NeighbourOf(pod))
+		shared.Neighbours = append(shared.Neighbours, room.NeighbourOf(pod))
 	}
 	if c.shares != nil {
 		shared.History = c.shares.History
 	}
-	c.shares = plan.Share(shared, c.now)
+	c.shares = room.Share(shared, c.now)
 }
 
 // step is the agent's loop.
@@ -260,8 +262,8 @@ func (c *cluster) snapshot() *plan.Snapshot {
 }
 
 // neighbour returns a pod on a node that requests some memory.
-func neighbour(namespace, node string, memory int64) *plan.Neighbour {
-	return plan.NeighbourOf(&corev1.Pod{
+func neighbour(namespace, node string, memory int64) *room.Neighbour {
+	return room.NeighbourOf(&corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: "idle-" + node},
 		Spec:       corev1.PodSpec{NodeName: node, Containers: []corev1.Container{{Resources: resources(0, 0, memory, 0)}}},
 	})
@@ -299,12 +301,12 @@ func (c *cluster) isOutdated(pod *corev1.Pod) bool {
 	return pod.Labels["generation"] != fmt.Sprint(c.generation)
 }
 
-func (c *cluster) workload() *plan.Workload {
+func (c *cluster) workload() *pods.Workload {
 	meta := metav1.ObjectMeta{Namespace: "prod", Name: "db", UID: "db", Annotations: maps.Clone(c.annotations)}
 	updated := int32(len(slices.DeleteFunc(slices.Clone(c.pods), c.isOutdated)))
 	isRolling, template := slices.ContainsFunc(c.pods, c.isOutdated), corev1.PodTemplateSpec{Spec: c.podSpec()}
-	if c.kind == plan.DaemonSet {
-		return plan.NewWorkload(&appsv1.DaemonSet{
+	if c.kind == pods.DaemonSet {
+		return pods.NewWorkload(&appsv1.DaemonSet{
 			ObjectMeta: meta, Spec: appsv1.DaemonSetSpec{Template: template},
 			Status: appsv1.DaemonSetStatus{DesiredNumberScheduled: int32(c.replicas), UpdatedNumberScheduled: updated},
 		})
@@ -325,10 +327,10 @@ func (c *cluster) workload() *plan.Workload {
 	if c.kind == mongo {
 		set.OwnerReferences = []metav1.OwnerReference{{Kind: mongo, Controller: new(true)}}
 	}
-	return plan.NewWorkload(set)
+	return pods.NewWorkload(set)
 }
 
-func (c *cluster) customWorkload(meta metav1.ObjectMeta, isRolling bool) *plan.Workload {
+func (c *cluster) customWorkload(meta metav1.ObjectMeta, isRolling bool) *pods.Workload {
 	field, err := runtime.DefaultUnstructuredConverter.ToUnstructured(&c.template)
 	require.NoError(c.t, err)
 	kind, count := operator.BuiltInFor(c.kind), int64(c.replicas)
@@ -348,7 +350,7 @@ func (c *cluster) customWorkload(meta metav1.ObjectMeta, isRolling bool) *plan.W
 	object.SetUID(meta.UID)
 	object.SetAnnotations(meta.Annotations)
 	object.SetManagedFields([]metav1.ManagedFieldsEntry{{Manager: c.fieldOwner, FieldsV1: metav1.NewFieldsV1(`{"f:spec": {"f:resources": {}}}`)}})
-	w, err := plan.NewCustomWorkload(object, &operator.Resource{Unstructured: object, Kind: kind}, nil)
+	w, err := pods.NewCustomWorkload(object, &operator.Resource{Unstructured: object, Kind: kind}, nil)
 	require.NoError(c.t, err)
 	return w
 }
@@ -472,8 +474,8 @@ func (c *cluster) replace(pod *corev1.Pod) {
 
 func isGuaranteed(pod *corev1.Pod) bool {
 	return !slices.ContainsFunc(slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers), func(container corev1.Container) bool {
-		size := plan.SizeOf(container.Resources)
-		return slices.ContainsFunc(size[:], func(a plan.Amount) bool { return a.Limit == 0 || a.Limit != a.Request })
+		size := pods.SizeOf(container.Resources)
+		return slices.ContainsFunc(size[:], func(a pods.Amount) bool { return a.Limit == 0 || a.Limit != a.Request })
 	})
 }
 
@@ -562,7 +564,7 @@ func (c *cluster) room(pod *corev1.Pod, node string) (requested, used int64) {
 
 // schedule prefers the node with the pod's number, which is the only one for a DaemonSet or with a local volume.
 func (c *cluster) schedule(pod *corev1.Pod, ordinal int) {
-	message, isBound := "Insufficient memory", c.kind == plan.DaemonSet || c.volume != nil && c.volume.IsLocal
+	message, isBound := "Insufficient memory", c.kind == pods.DaemonSet || c.volume != nil && c.volume.IsLocal
 	for i := range c.nodes {
 		node := (ordinal + i) % len(c.nodes)
 		if c.lackOfCPU(pod, fmt.Sprint(node)) != "" {
@@ -588,7 +590,7 @@ func (c *cluster) playKubelet(pod *corev1.Pod) {
 	}
 	status, asked, before := &pod.Status.ContainerStatuses[0], pod.Spec.Containers[0].Resources, pod.Status.Conditions
 	pod.Status.Conditions = nil
-	if !plan.SameResources(asked, *status.Resources) {
+	if !pods.SameResources(asked, *status.Resources) {
 		obstacle := corev1.PodCondition{Type: corev1.PodResizePending, Status: corev1.ConditionTrue, Reason: c.kubeletRefuses(pod), LastTransitionTime: metav1.NewTime(c.now)}
 		if requested, used := c.room(pod, pod.Spec.NodeName); requested+used > c.nodes[node]*mi {
 			obstacle.Reason = map[bool]string{true: corev1.PodReasonInfeasible, false: corev1.PodReasonDeferred}[requested > c.nodes[node]*mi]

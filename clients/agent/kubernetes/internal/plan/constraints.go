@@ -9,6 +9,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/room"
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/kube/operator"
 	"github.com/tidemark-project/tidemark/internal/model"
@@ -24,7 +26,7 @@ type Constraints struct {
 	Nodes       []corev1.Node // nil if they are unknown
 	// Neighbours are the pods that the agent knows of on the nodes of the workload's pods or, with HasAllNodes, on all nodes. It knows
 	// of those in other namespaces than its own only with SeesAllPods.
-	Neighbours               []*Neighbour
+	Neighbours               []*room.Neighbour
 	HasAllNodes, SeesAllPods bool
 	Volumes                  map[string]Volume // by the name of their claim; see Action.NeedsVolumes
 	// ScaleUps says when a cluster autoscaler began to add a node, by the pod that waits for it. It is nil if that is unknown.
@@ -37,8 +39,8 @@ type Constraints struct {
 	// nothing away and leaves the replicas alone.
 	Err error
 
-	Siblings []*Workload // the other workloads of its custom resource
-	Members  []Service   // the other services whose size its field sets; see SharedContainers
+	Siblings []*pods.Workload // the other workloads of its custom resource
+	Members  []Service        // the other services whose size its field sets; see SharedContainers
 }
 
 // constrain refuses because of something that status and list name, such as "LimitRange small".
@@ -67,22 +69,22 @@ func (p *planner) model() *replica {
 	return p.successor(newReplica(&corev1.Pod{Spec: p.Workload.Template.Spec}, p.Container))
 }
 
-func (p *planner) checkLimitRanges(pod *replica, r Resource, amount Amount) *Action {
+func (p *planner) checkLimitRanges(pod *replica, r pods.Resource, amount pods.Amount) *Action {
 	for _, limitRange := range p.constraints().LimitRanges {
 		for _, item := range limitRange.Spec.Limits {
-			gets := Amount{cmp.Or(amount.Request, r.in(item.DefaultRequest)), cmp.Or(amount.Limit, r.in(item.Default))}
+			gets := pods.Amount{Request: cmp.Or(amount.Request, r.In(item.DefaultRequest)), Limit: cmp.Or(amount.Limit, r.In(item.Default))}
 			if item.Type == corev1.LimitTypePod {
-				gets = pod.total(r, amount)
+				gets = pod.Total(r, amount)
 			}
 			var violation string
 			exceedsLimit := gets.Limit > 0 && gets.Request > gets.Limit
-			switch least, most, ratio := r.in(item.Min), r.in(item.Max), item.MaxLimitRequestRatio[r.name()]; {
+			switch least, most, ratio := r.In(item.Min), r.In(item.Max), item.MaxLimitRequestRatio[r.Name()]; {
 			case gets.Request < least:
-				violation = "has a minimum of " + r.quantity(least).String()
+				violation = "has a minimum of " + r.Quantity(least).String()
 			case most > 0 && max(gets.Request, gets.Limit) > most:
-				violation = "has a maximum of " + r.quantity(most).String()
+				violation = "has a maximum of " + r.Quantity(most).String()
 			case item.Type == corev1.LimitTypeContainer && exceedsLimit:
-				violation = "has a default limit of " + r.quantity(gets.Limit).String()
+				violation = "has a default limit of " + r.Quantity(gets.Limit).String()
 			case !ratio.IsZero() && float64(gets.Limit) > float64(gets.Request)*ratio.AsApproximateFloat64():
 				violation = "allows a limit of at most " + ratio.String() + " times the request"
 			default:
@@ -96,24 +98,24 @@ func (p *planner) checkLimitRanges(pod *replica, r Resource, amount Amount) *Act
 
 // checkInPlace stops a decrease without a new template or field that would free nothing even in the next pod, or get around the
 // workload's owner.
-func (p *planner) checkInPlace(pod *replica, r Resource, has, amount Amount) *Action {
-	if !has.exceeds(amount) {
+func (p *planner) checkInPlace(pod *replica, r pods.Resource, has, amount pods.Amount) *Action {
+	if !has.Exceeds(amount) {
 		return nil
 	}
-	resource, declared := p.Workload.Resource(), p.model().size[r]
+	resource, declared := p.Workload.Resource(), p.model().Size[r]
 	if container := p.templateContainer(); container != nil {
-		declared = SizeOf(container.Resources)[r]
+		declared = pods.SizeOf(container.Resources)[r]
 	}
 	switch next := p.successor(pod); {
-	case amount.Request < has.Request && next.total(r, amount).Request == next.total(r, Amount{Request: amount.Request + 1}).Request:
+	case amount.Request < has.Request && next.Total(r, amount).Request == next.Total(r, pods.Amount{Request: amount.Request + 1}).Request:
 		return p.refuseForInit(pod, r)
 	case amount.Limit < has.Limit && p.restartsStuckResizes():
 		return constrain(resource.String(), "the operator restarts a pod whose limit the kubelet cannot lower at once")
-	case !declared.exceeds(amount):
+	case !declared.Exceeds(amount):
 		return nil
 	case p.Workload.Operated != nil && p.Workload.Operated.Err != nil:
 		return constrain("custom resource", "it is not known what the operator allows: %v", p.Workload.Operated.Err)
-	case r == Memory && p.derivedSetting() != "":
+	case r == pods.Memory && p.derivedSetting() != "":
 		return constrain(p.derivedSetting(), "the operator derives %s from the memory in its custom resource, so that falls only through the resource "+
 			"(docs/guides/resize.md)", p.derivedSetting())
 	default:
@@ -124,8 +126,8 @@ func (p *planner) checkInPlace(pod *replica, r Resource, has, amount Amount) *Ac
 // derivedSetting returns a setting of the engine that follows the memory in the custom resource, or "". Built-in descriptions know
 // that also of operators that are not enabled.
 func (p *planner) derivedSetting() string {
-	if o := p.Workload.Operated; o != nil && o.sizes[p.Container] != nil {
-		return cmp.Or(o.sizes[p.Container].Setting(), o.Kind.DerivedSetting)
+	if o := p.Workload.Operated; o != nil && o.SizeFields[p.Container] != nil {
+		return cmp.Or(o.SizeFields[p.Container].Setting(), o.Kind.DerivedSetting)
 	}
 	if owner := metav1.GetControllerOfNoCopy(p.Workload); owner != nil && p.Workload.Operated == nil {
 		if kind := operator.BuiltInFor(owner.Kind); kind != nil {
@@ -142,34 +144,32 @@ func (p *planner) restartsStuckResizes() bool {
 }
 
 // probes returns dry runs that ask the operator whether its field may have a size, for each resource that falls below it.
-func (p *planner) probes(has, gets Size) (probes []Write) {
+func (p *planner) probes(has, gets pods.Size) (probes []Write) {
 	f, _ := p.findField()
 	if f == nil {
 		return nil
 	}
-	for _, r := range resources {
+	for _, r := range pods.Resources {
 		lowered := p.fieldSize(f)
 		if gets[r].Request < min(has[r].Request, lowered[r].Request) {
 			lowered[r] = gets[r]
-			probes = append(probes, ProbeField{f.Field, f.SetResources(lowered.requirements())[1:], r})
+			probes = append(probes, ProbeField{f.Field, f.SetResources(lowered.Requirements())[1:], r})
 		}
 	}
 	return probes
 }
 
 // checkProbe stops a decrease that the operator's webhook or schema has refused for its field.
-func (p *planner) checkProbe(r Resource) *Action {
+func (p *planner) checkProbe(r pods.Resource) *Action {
 	if err := p.Rejections[ProbeField{Resource: r}.ID()]; err != nil {
 		return constrain(p.Workload.Resource().String(), "the operator does not accept that: %v", err)
 	}
 	return nil
 }
 
-const core = 1000
-
 // hasWholeCores reports whether the kubelet's static CPU manager may have given the container cores of its own, which it would lose
 // with a fraction. The server knows whether it has, and rounds its targets. The agent does not, so the amounts that it chooses itself,
 // by a cut or a boost, keep the cores whole.
 func (p *planner) hasWholeCores() bool {
-	return p.model().size[CPU].Request%core == 0 && p.model().isGuaranteed()
+	return p.model().Size[pods.CPU].Request%pods.Core == 0 && p.model().IsGuaranteed()
 }

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"strings"
 	"time"
+
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 )
 
 // maxRepair is how long a resize may fail to take effect until it is a problem.
@@ -12,8 +14,8 @@ const maxRepair = 30 * time.Second
 
 // diagnose returns what people should know. Too little for a container is a problem; a scale-down that fails is a warning.
 func (p *planner) diagnose() (problem, warning string) {
-	report := func(has, lacks Size, text string) {
-		if has.isBelow(lacks) {
+	report := func(has, lacks pods.Size, text string) {
+		if has.IsBelow(lacks) {
 			problem = text
 		} else {
 			warning = text
@@ -28,23 +30,23 @@ func (p *planner) diagnose() (problem, warning string) {
 	cause := strings.TrimSuffix(": "+p.history.obstacle, ": ")
 	for _, pod := range p.pods {
 		switch cgroup, isStale := p.staleCgroup(pod); {
-		case pod.isDeferred() && pod.granted[Memory].Limit >= pod.size[Memory].Limit: // It suffers no OOM kill for that.
-			if p.since(pod.obstacle().LastTransitionTime.Time) > maxRepair {
-				warning = fmt.Sprintf("the resize of the pod %s waits for room on its node: %s", pod.Name, pod.obstacle().Message)
+		case pod.IsDeferred() && pod.Granted[pods.Memory].Limit >= pod.Size[pods.Memory].Limit: // It suffers no OOM kill for that.
+			if p.since(pod.Obstacle().LastTransitionTime.Time) > maxRepair {
+				warning = fmt.Sprintf("the resize of the pod %s waits for room on its node: %s", pod.Name, pod.Obstacle().Message)
 			}
 			isSettled = false
 			p.revisitAfter(BlockedInterval)
-		case pod.isBlocked():
-			if isOverdue(pod.obstacle().LastTransitionTime.Time) {
-				report(pod.granted, pod.size, fmt.Sprintf("the resize of the pod %s did not take: %s%s", pod.Name, pod.obstacle().Message, cause))
+		case pod.IsBlocked():
+			if isOverdue(pod.Obstacle().LastTransitionTime.Time) {
+				report(pod.Granted, pod.Size, fmt.Sprintf("the resize of the pod %s did not take: %s%s", pod.Name, pod.Obstacle().Message, cause))
 			}
-		case isStale && !pod.killTime().IsZero():
-			if isOverdue(cgroup.since) {
+		case isStale && !pod.KillTime().IsZero():
+			if isOverdue(cgroup.Since) {
 				problem = fmt.Sprintf("the resize of the pod %s did not take, so it still has its earlier memory limit%s", pod.Name, cause)
 			}
-		case p.awaitsNote(pod) && pod.hasStarted():
+		case p.awaitsNote(pod) && pod.HasStarted():
 			if isOverdue(pod.CreationTimestamp.Time) {
-				warning = fmt.Sprintf("the pod %s does not have the noted size of %s yet%s", pod.Name, SizeOf(p.note.Size), cause)
+				warning = fmt.Sprintf("the pod %s does not have the noted size of %s yet%s", pod.Name, pods.SizeOf(p.note.Size), cause)
 			}
 		}
 	}
@@ -56,7 +58,7 @@ func (p *planner) diagnose() (problem, warning string) {
 	}
 	if failure := p.failure(); failure != nil {
 		p.revisitAfter(failure.Until.Sub(p.now))
-		report(SizeOf(p.note.Size), SizeOf(failure.Size), describeFailure(p.note.Size, failure))
+		report(pods.SizeOf(p.note.Size), pods.SizeOf(failure.Size), describeFailure(p.note.Size, failure))
 	}
 	return problem, cmp.Or(warning, p.describeLastHolders())
 }
@@ -66,7 +68,7 @@ func (p *planner) describeLastHolders() string {
 	isLacking := func(pod *replica) bool {
 		_, hasClaim := p.claimOf(pod)
 		loan, _ := p.loanOf(pod)
-		return hasClaim || loan.wants != loan.has
+		return hasClaim || loan.Wants != loan.Has
 	}
 	if p.history.holders == "" || p.findPod(isLacking) == nil {
 		return ""

@@ -11,6 +11,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	scheduling "k8s.io/component-helpers/scheduling/corev1"
 
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/room"
 	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
@@ -58,7 +60,7 @@ func (p *planner) reachesVolumes(pod *replica, node *corev1.Node) bool {
 func (p *planner) whyBound(pod *replica) string {
 	node := p.nodeOf(pod)
 	switch {
-	case p.Workload.Kind == DaemonSet:
+	case p.Workload.Kind == pods.DaemonSet:
 		return "it belongs to a DaemonSet"
 	case p.Workload.Template.Spec.NodeName != "", pod.asksForNode(node):
 		return "its spec names its node"
@@ -194,8 +196,8 @@ func (r *replica) protection(now time.Time) string {
 
 // checkUnprotected waits while one of some pods runs and asks not to be disrupted. That counts like a PodDisruptionBudget that allows
 // nothing. The argument says why the pods would restart.
-func (p *planner) checkUnprotected(why string, pods ...*replica) *Action {
-	for _, pod := range pods {
+func (p *planner) checkUnprotected(why string, replicas ...*replica) *Action {
+	for _, pod := range replicas {
 		if annotation := pod.protection(p.now); annotation != "" && p.hasWorkToLose(pod) {
 			return wait(BlockedInterval, "%s, but the pod %s asks not to be disrupted (%s)", why, pod.Name, annotation)
 		}
@@ -205,16 +207,16 @@ func (p *planner) checkUnprotected(why string, pods ...*replica) *Action {
 
 // hasWorkToLose reports whether a pod is ready, or its main container runs and has not just been OOM-killed.
 func (p *planner) hasWorkToLose(pod *replica) bool {
-	if pod.isReady() {
+	if pod.IsReady() {
 		return true
 	}
 	main := kube.StatusOf(pod.Pod, cmp.Or(p.Main, p.Container))
-	return main.State.Running != nil && p.since(killTime(main)) > restartTime
+	return main.State.Running != nil && p.since(pods.KillTime(main)) > restartTime
 }
 
 // evictionOf returns the write that has a pod replaced by one with the noted size.
 func (p *planner) evictionOf(pod *replica) EvictPod {
-	return EvictPod{Pod: pod.Pod, NeedsWebhook: p.note != nil && SizeOf(p.note.Template) != SizeOf(p.note.Size)}
+	return EvictPod{Pod: pod.Pod, NeedsWebhook: p.note != nil && pods.SizeOf(p.note.Template) != pods.SizeOf(p.note.Size)}
 }
 
 // whyNeverEvicted says what forbids evicting a pod whenever it is down, or nothing.
@@ -237,10 +239,10 @@ func (p *planner) whyNotEvictedNow(pod *replica) string {
 	if resource := w.Resource(); resource != nil && resource.Paused() != "" {
 		return "its operator is paused, and would make no successor"
 	}
-	if w.onDelete && p.hasOutdatedPods() {
+	if w.OnDelete && p.hasOutdatedPods() {
 		return "a new pod would also get changes of the template that the update strategy OnDelete holds back"
 	}
-	if w.ordered && p.waitsForEarlierPod(pod) {
+	if w.Ordered && p.waitsForEarlierPod(pod) {
 		return "its StatefulSet creates no successor until the pods before it are ready"
 	}
 	if p.isReplacingPod() {
@@ -252,10 +254,10 @@ func (p *planner) whyNotEvictedNow(pod *replica) string {
 	if name := p.findExceededQuota(pod); name != "" {
 		return "the ResourceQuota " + name + " is exceeded already, and would admit no successor"
 	}
-	size := pod.size.overlaid(p.nextSize())
+	size := pod.Size.Overlaid(p.nextSize())
 	var obstacle *Action
-	for _, r := range resources {
-		obstacle = cmp.Or(obstacle, p.checkLimitRanges(pod, r, size[r]), p.checkQuotas([]*replica{pod}, 0, r, pod.size[r], size[r]))
+	for _, r := range pods.Resources {
+		obstacle = cmp.Or(obstacle, p.checkLimitRanges(pod, r, size[r]), p.checkQuotas([]*replica{pod}, 0, r, pod.Size[r], size[r]))
 	}
 	return obstacle.reason()
 }
@@ -270,7 +272,7 @@ func (p *planner) findExceededQuota(pod *replica) string {
 			hard, ok := quota.Spec.Hard[key]
 			return ok && hard.Cmp(quota.Status.Used[key]) < 0
 		})
-		if isExceeded && isInScope(&quota.Spec, classOf(pod.Pod)) {
+		if isExceeded && room.IsInScope(&quota.Spec, room.ClassOf(pod.Pod)) {
 			return quota.Name
 		}
 	}
@@ -279,22 +281,22 @@ func (p *planner) findExceededQuota(pod *replica) string {
 
 // waitsForEarlierPod reports whether an ordered StatefulSet would not replace a pod, as one before it is missing or not ready.
 func (p *planner) waitsForEarlierPod(pod *replica) bool {
-	if pod.isReady() {
-		return p.countReady() < p.Workload.replicas
+	if pod.IsReady() {
+		return p.countReady() < p.Workload.Replicas
 	}
 	return p.firstUnready() != pod
 }
 
 // isReplacingPod reports whether a replica is missing or has yet to start. Pods are evicted one at a time.
 func (p *planner) isReplacingPod() bool {
-	if !p.Workload.ordered && len(p.pods) < int(p.Workload.replicas) {
+	if !p.Workload.Ordered && len(p.pods) < int(p.Workload.Replicas) {
 		return true
 	}
-	if p.otherPods > 0 && p.Workload.Kind != Deployment { // That makes the successor at once.
+	if p.otherPods > 0 && p.Workload.Kind != pods.Deployment { // That makes the successor at once.
 		return true
 	}
 	return p.findPod(func(pod *replica) bool {
-		return !pod.hasStarted() && p.since(pod.CreationTimestamp.Time) < maxNodeStart
+		return !pod.HasStarted() && p.since(pod.CreationTimestamp.Time) < maxNodeStart
 	}) != nil
 }
 

@@ -11,6 +11,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/room"
 	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
@@ -182,7 +184,7 @@ func TestPodThatCouldNotComeBackOrWouldPreemptWaitsForANodeWithRoom(t *testing.T
 			c.changePod = func(pod *corev1.Pod) { pod.Spec.Priority, pod.Spec.PreemptionPolicy = new(int32(1000)), &policy }
 			c.changeConstraints = func(known *plan.Constraints) {
 				spec := corev1.PodSpec{NodeName: "0", Priority: &neighbours, Containers: []corev1.Container{{Resources: resources(0, 0, 1024, 0)}}}
-				known.Neighbours = []*plan.Neighbour{plan.NeighbourOf(&corev1.Pod{Spec: spec})}
+				known.Neighbours = []*room.Neighbour{room.NeighbourOf(&corev1.Pod{Spec: spec})}
 			}
 		}
 	}
@@ -190,7 +192,7 @@ func TestPodThatCouldNotComeBackOrWouldPreemptWaitsForANodeWithRoom(t *testing.T
 		pod := &corev1.Pod{Spec: corev1.PodSpec{Containers: []corev1.Container{{Resources: resources(0, 0, memory, 0)}}}}
 		pod.Status.Conditions = []corev1.PodCondition{{Type: corev1.PodScheduled, Status: corev1.ConditionFalse, Message: "Insufficient memory"}}
 		return func(c *cluster) {
-			c.changeConstraints = func(known *plan.Constraints) { known.Neighbours = append(known.Neighbours, plan.NeighbourOf(pod)) }
+			c.changeConstraints = func(known *plan.Constraints) { known.Neighbours = append(known.Neighbours, room.NeighbourOf(pod)) }
 		}
 	}
 	for name, test := range map[string]struct {
@@ -211,7 +213,7 @@ func TestPodThatCouldNotComeBackOrWouldPreemptWaitsForANodeWithRoom(t *testing.T
 				c.nodes, c.hidden = []int64{2048}, 1024
 				test.cluster(c)
 			})
-			c.agent.LargestNode = plan.SizeOf(resources(64_000, 0, 65536, 0))
+			c.agent.LargestNode = pods.SizeOf(resources(64_000, 0, 65536, 0))
 			first := c.pod("db-0").UID
 			c.rescue("db-0", 1100, 1280, rolling)
 			c.run(30 * time.Second)

@@ -12,6 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/kube/operator"
 	"github.com/tidemark-project/tidemark/internal/reason"
@@ -45,7 +46,7 @@ func recordAnnotation(field *operator.Field) string {
 }
 
 // recordOf returns nil if there is no well-formed record.
-func (o *Operated) recordOf(field *operator.Field) *record {
+func recordOf(o *pods.Operated, field *operator.Field) *record {
 	annotation := recordAnnotation(field)
 	text := []byte(cmp.Or(o.Remembered[annotation], field.Object.GetAnnotations()[annotation]))
 	var checked struct {
@@ -69,7 +70,9 @@ func (p *planner) patchField(field *operator.Field, patch []operator.Operation, 
 }
 
 // isAsRecorded reports whether the field still has what the agent gave it.
-func (f *field) isAsRecorded() bool { return f.last != nil && SizeOf(f.last.To) == SizeOf(f.declared) }
+func (f *field) isAsRecorded() bool {
+	return f.last != nil && pods.SizeOf(f.last.To) == pods.SizeOf(f.declared)
+}
 
 func unreadable(err error) *Action {
 	return &Action{Outcome: Refuse, Reason: err.Error(), Cause: err}
@@ -81,14 +84,14 @@ func (p *planner) findField() (*field, *Action) {
 	switch {
 	case o != nil && o.Err != nil:
 		return nil, unreadable(o.Err)
-	case o == nil || o.sizes[p.Container] == nil:
+	case o == nil || o.SizeFields[p.Container] == nil:
 		return nil, nil
 	}
-	declared, err := o.sizes[p.Container].Resources()
+	declared, err := o.SizeFields[p.Container].Resources()
 	if err != nil {
 		return nil, refuse("%v", err)
 	}
-	return &field{Field: o.sizes[p.Container], declared: declared, last: o.recordOf(o.sizes[p.Container])}, nil
+	return &field{Field: o.SizeFields[p.Container], declared: declared, last: recordOf(o, o.SizeFields[p.Container])}, nil
 }
 
 // chooseRoute decides whether the target goes into the field, or to the pods in place.
@@ -98,14 +101,14 @@ func (p *planner) chooseRoute() {
 	case obstacle != nil:
 		p.raiseInPlace(obstacle)
 		if !p.isRescue() {
-			p.target, p.remainder = Size{}, obstacle
+			p.target, p.remainder = pods.Size{}, obstacle
 		}
 		return
 	case f == nil:
 		p.whyInPlace = fmt.Sprintf("the %s has no field for the container %s", p.Workload.Resource(), p.Container)
 		return
 	case p.current.Has(p.target): // Only the replicas change.
-		p.target = Size{}
+		p.target = pods.Size{}
 		return
 	}
 	if obstacle := p.checkFieldRoute(f); obstacle != nil || p.isRescue() || p.followsLoad() {
@@ -114,15 +117,15 @@ func (p *planner) chooseRoute() {
 	}
 	has := p.fieldSize(f)
 	shared := p.sharedTarget(has)
-	gets, kept := has.resized(shared), p.explainKept(f, shared)
+	gets, kept := has.Resized(shared), p.explainKept(f, shared)
 	switch {
-	case kept != nil && !p.current.isBelow(p.target):
+	case kept != nil && !p.current.IsBelow(p.target):
 		p.raiseInPlace(kept)
 	case gets != has && p.checkMembers(f).isRefusal():
 		p.raiseInPlace(p.checkMembers(f))
-	case p.checkSuccessorNodes(Memory, has, gets) != nil:
+	case p.checkSuccessorNodes(pods.Memory, has, gets) != nil:
 		p.whyInPlace = "its new pods would find no node"
-	case gets != has && !has.isAbove(gets) && p.isRecovering():
+	case gets != has && !has.IsAbove(gets) && p.isRecovering():
 		p.whyInPlace = "a pod is recovering from an OOM kill" // followRescue changes the field later.
 	case gets != has:
 		p.field = f
@@ -149,55 +152,55 @@ func (p *planner) checkFieldRoute(f *field) *Action {
 // raiseInPlace applies what rises without the field. If anything should fall, the change ends with the obstacle.
 func (p *planner) raiseInPlace(obstacle *Action) {
 	p.whyInPlace = obstacle.Reason
-	if p.lowers(CPU) || p.lowers(Memory) {
+	if p.lowers(pods.CPU) || p.lowers(pods.Memory) {
 		p.remainder = obstacle
 	}
 	p.keepOnlyRaises()
 }
 
 func (p *planner) keepOnlyRaises() {
-	for _, r := range resources {
+	for _, r := range pods.Resources {
 		if !p.raises(r) {
-			p.target[r] = Amount{}
+			p.target[r] = pods.Amount{}
 		}
 	}
 }
 
 // followField narrows the target to what a field that needs no change gives. The pods are resized in place if the operator has no
 // reason to replace them, as after earlier resizes in place.
-func (p *planner) followField(f *field, shared Size) {
-	for _, r := range resources {
+func (p *planner) followField(f *field, shared pods.Size) {
+	for _, r := range pods.Resources {
 		switch {
 		case p.lowers(r) && shared[r].Request < p.current[r].Request:
 			p.target[r].Request = shared[r].Request
 		case !p.raises(r):
-			p.target[r] = Amount{}
+			p.target[r] = pods.Amount{}
 		}
 	}
 	p.whyInPlace = f.String() + " needs no change"
-	isRolling := p.Workload.checkOperatorIdle() != nil || p.Workload.rollingOut
+	isRolling := checkOperatorIdle(p.Workload) != nil || p.Workload.RollingOut
 	if f.isAsRecorded() && (isRolling || p.since(f.last.Time.Time) < maxOperatorDelay) {
 		p.field = f
 	}
 }
 
 // fieldSize returns the size in a field. What it leaves out comes from the pods, which got it from a default.
-func (p *planner) fieldSize(f *field) Size {
-	var defaults Size
+func (p *planner) fieldSize(f *field) pods.Size {
+	var defaults pods.Size
 	if len(p.pods) > 0 {
-		defaults = p.pods[0].size.resized(p.current)
+		defaults = p.pods[0].Size.Resized(p.current)
 	}
-	return defaults.overlaid(SizeOf(f.declared))
+	return defaults.Overlaid(pods.SizeOf(f.declared))
 }
 
 // changeField gives the field as much of the target as its new pods can have, and then waits for the operator.
 func (p *planner) changeField(f *field) *Action {
-	var pods []*replica
+	var replicas []*replica
 	for _, m := range p.members() {
-		pods = append(pods, m.pods...)
+		replicas = append(replicas, m.pods...)
 	}
 	has := p.fieldSize(f)
-	gets, constraint := p.fitSuccessors(pods, has, has.resized(p.sharedTarget(has)))
+	gets, constraint := p.fitSuccessors(replicas, has, has.Resized(p.sharedTarget(has)))
 	if gets == has {
 		p.remainder = cmp.Or(constraint, p.remainder)
 		return p.awaitOperator(f, has)
@@ -205,34 +208,34 @@ func (p *planner) changeField(f *field) *Action {
 	if obstacle := cmp.Or(p.checkMembers(f), p.checkField(f, has, gets), p.checkRescueOver("the operator would replace its pods")); obstacle != nil {
 		return obstacle
 	}
-	if has.isAbove(gets) && p.replicas > p.Workload.replicas {
+	if has.IsAbove(gets) && p.replicas > p.Workload.Replicas {
 		return p.scale() // Smaller pods count on them.
 	}
-	patch := p.patchField(f.Field, p.setFields(f, gets), record{From: has.requirements(), To: gets.requirements()})
-	return write(ChangedField, PollInterval, fmt.Sprintf("changed %s, so that the operator replaces the pods: %s", f, has.describeChange(gets)),
+	patch := p.patchField(f.Field, p.setFields(f, gets), record{From: has.Requirements(), To: gets.Requirements()})
+	return write(ChangedField, PollInterval, fmt.Sprintf("changed %s, so that the operator replaces the pods: %s", f, has.DescribeChange(gets)),
 		slices.Concat(p.probes(has, gets), []Write{patch}, p.carryNote(has, gets))...)
 }
 
 // carryNote keeps memory that was added in place in the note when the field gets it too. If the field is ever reverted, new pods
 // would otherwise have the size that was killed.
-func (p *planner) carryNote(has, gets Size) []Write {
+func (p *planner) carryNote(has, gets pods.Size) []Write {
 	note := cmp.Or(p.note, &kube.Note{})
-	origin, size := cmp.Or(note.Origin, &note.Template), SizeOf(note.Size)
+	origin, size := cmp.Or(note.Origin, &note.Template), pods.SizeOf(note.Size)
 	switch {
-	case p.note != nil && gets[Memory].exceeds(SizeOf(*origin)[Memory]):
-	case len(p.findOwnInit(gets.requirements())) > 0: // Only a note can say that they do not follow.
-		return []Write{p.setNote(&kube.Note{Size: gets.requirements(), Template: gets.requirements()})}
+	case p.note != nil && gets[pods.Memory].Exceeds(pods.SizeOf(*origin)[pods.Memory]):
+	case len(p.findOwnInit(gets.Requirements())) > 0: // Only a note can say that they do not follow.
+		return []Write{p.setNote(&kube.Note{Size: gets.Requirements(), Template: gets.Requirements()})}
 	case p.note != nil:
 		return []Write{SetNote{}}
 	default:
 		return nil
 	}
-	for _, r := range resources {
+	for _, r := range pods.Resources {
 		if gets[r] != has[r] {
 			size[r] = gets[r]
 		}
 	}
-	return []Write{p.setNote(&kube.Note{Size: size.requirements(), Template: gets.requirements(), Origin: origin})}
+	return []Write{p.setNote(&kube.Note{Size: size.Requirements(), Template: gets.Requirements(), Origin: origin})}
 }
 
 // followRescue gives the field the raise that the pods have got in place, once that is an ordinary change and allowed. It does
@@ -242,9 +245,9 @@ func (p *planner) followRescue() *Action {
 	if f == nil || p.note == nil || !p.allows(rolling) || HasReason(p.Recommendation, reason.Off, reason.ObserveOnly) {
 		return nil
 	}
-	noted, declared := SizeOf(p.note.Size), SizeOf(f.declared)
-	isReverted := p.note.Origin != nil && SizeOf(*p.note.Origin) == declared
-	isRaised := noted[Memory].Request > declared[Memory].Request || noted[CPU].Request > declared[CPU].Request && !p.followsLoad()
+	noted, declared := pods.SizeOf(p.note.Size), pods.SizeOf(f.declared)
+	isReverted := p.note.Origin != nil && pods.SizeOf(*p.note.Origin) == declared
+	isRaised := noted[pods.Memory].Request > declared[pods.Memory].Request || noted[pods.CPU].Request > declared[pods.CPU].Request && !p.followsLoad()
 	if !isRaised || isReverted || !noted.Has(p.current) || !noted.Has(p.target) {
 		return nil
 	}
@@ -261,14 +264,14 @@ func (p *planner) followRescue() *Action {
 }
 
 // awaitOperator waits until all pods run with the size of the field, or at least as close to the target.
-func (p *planner) awaitOperator(f *field, size Size) *Action {
-	done, all := 0, max(len(p.pods), int(p.Workload.replicas))
+func (p *planner) awaitOperator(f *field, size pods.Size) *Action {
+	done, all := 0, max(len(p.pods), int(p.Workload.Replicas))
 	for _, pod := range p.pods {
-		lacks := func(r Resource) bool {
-			has, target := pod.size[r].Request, p.target[r].Request
+		lacks := func(r pods.Resource) bool {
+			has, target := pod.Size[r].Request, p.target[r].Request
 			return p.raises(r) && has < min(target, size[r].Request) || p.lowers(r) && has > max(target, size[r].Request)
 		}
-		if !lacks(CPU) && !lacks(Memory) && pod.isGranted() {
+		if !lacks(pods.CPU) && !lacks(pods.Memory) && pod.IsGranted() {
 			done++
 		}
 	}
@@ -280,12 +283,12 @@ func (p *planner) awaitOperator(f *field, size Size) *Action {
 }
 
 // checkField returns what keeps the field from getting another size now.
-func (p *planner) checkField(f *field, has, gets Size) *Action {
+func (p *planner) checkField(f *field, has, gets pods.Size) *Action {
 	obstacle := p.checkResourceOwner(f.Field)
 	if f.last != nil && !f.isAsRecorded() {
-		obstacle = cmp.Or(obstacle, p.Workload.Operated.checkNotUndone(f.Field, f.last))
+		obstacle = cmp.Or(obstacle, checkFieldNotUndone(p.Workload.Operated, f.Field, f.last))
 	}
-	if f.last != nil && p.recent(f.last.Failure) != nil && !SizeOf(f.last.Failure.Size).isAbove(gets) {
+	if f.last != nil && p.recent(f.last.Failure) != nil && !pods.SizeOf(f.last.Failure.Size).IsAbove(gets) {
 		obstacle = cmp.Or(obstacle, refuse("%s: %s", f, describeFailure(f.last.To, f.last.Failure)))
 	}
 	return cmp.Or(obstacle, p.checkMembersQuiet(f, has, gets))
@@ -304,8 +307,8 @@ func (p *planner) checkResourceOwner(field *operator.Field) *Action {
 	return nil
 }
 
-// checkNotUndone is like Workload.checkNotUndone, for a field that no longer has what was recorded.
-func (o *Operated) checkNotUndone(field *operator.Field, last *record) *Action {
+// checkFieldNotUndone is like checkNotUndone, for a field that no longer has what was recorded.
+func checkFieldNotUndone(o *pods.Operated, field *operator.Field, last *record) *Action {
 	other := ""
 	for _, entry := range field.Object.GetManagedFields() {
 		if entry.Manager == kube.AgentFieldManager || entry.Time == nil {
@@ -313,7 +316,7 @@ func (o *Operated) checkNotUndone(field *operator.Field, last *record) *Action {
 		}
 		since := entry.Time.Sub(last.Time.Time)
 		// Without a status subresource, the operator shows up here each time it writes the status.
-		if manages(entry, "spec") && since >= 0 && since <= soonestRelease && (other == "" || !manages(entry, "status")) {
+		if pods.Manages(entry, "spec") && since >= 0 && since <= soonestRelease && (other == "" || !pods.Manages(entry, "status")) {
 			other = entry.Manager
 		}
 	}
@@ -330,5 +333,5 @@ func (o *Operated) checkNotUndone(field *operator.Field, last *record) *Action {
 // hasLoweredField reports whether the agent has given the field less than was evaluated.
 func (p *planner) hasLoweredField() bool {
 	f, _ := p.findField()
-	return f != nil && f.isAsRecorded() && SizeOf(f.last.From).isAbove(SizeOf(f.last.To)) && p.current.isAbove(SizeOf(f.declared))
+	return f != nil && f.isAsRecorded() && pods.SizeOf(f.last.From).IsAbove(pods.SizeOf(f.last.To)) && p.current.IsAbove(pods.SizeOf(f.declared))
 }

@@ -4,14 +4,16 @@ import (
 	"cmp"
 	"math"
 	"sort"
+
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 )
 
 // fit returns as much of a change as a check allows, for each resource on its own, and a constraint that has cut it. The pod is the one
 // that is resized in place, or nil for the size of new pods.
-func (p *planner) fit(pod *replica, has, want Size, check func(Resource, Amount) *Action) (gets Size, constraint *Action) {
-	for _, r := range resources {
+func (p *planner) fit(pod *replica, has, want pods.Size, check func(pods.Resource, pods.Amount) *Action) (gets pods.Size, constraint *Action) {
+	for _, r := range pods.Resources {
 		var obstacle *Action
-		gets[r], obstacle = p.fitAmount(pod, r, has[r], want[r], func(a Amount) *Action { return check(r, a) })
+		gets[r], obstacle = p.fitAmount(pod, r, has[r], want[r], func(a pods.Amount) *Action { return check(r, a) })
 		if obstacle != nil && constraint == nil {
 			constraint = cutTo(obstacle, r, gets[r], want[r])
 		}
@@ -23,7 +25,7 @@ func (p *planner) fit(pod *replica, has, want Size, check func(Resource, Amount)
 //
 // Request and limit move together as far as they can. Unless they have to be equal, each then goes on alone: a quota of requests
 // is no reason to keep the limit of a container that is being killed.
-func (p *planner) fitAmount(pod *replica, r Resource, has, want Amount, check func(Amount) *Action) (Amount, *Action) {
+func (p *planner) fitAmount(pod *replica, r pods.Resource, has, want pods.Amount, check func(pods.Amount) *Action) (pods.Amount, *Action) {
 	if want == has {
 		return want, nil
 	}
@@ -37,7 +39,7 @@ func (p *planner) fitAmount(pod *replica, r Resource, has, want Amount, check fu
 		}
 		return obstacle.isOnFullNode() || has.Limit > has.Request
 	}
-	fits := func(a Amount) bool {
+	fits := func(a pods.Amount) bool {
 		if a.Limit > 0 && a.Request > a.Limit {
 			return false
 		}
@@ -53,21 +55,21 @@ func (p *planner) fitAmount(pod *replica, r Resource, has, want Amount, check fu
 		return nearer == nil
 	}
 	gets := approach(has, want, p.unit(r), fits)
-	gets = approach(gets, Amount{want.Request, gets.Limit}, p.unit(r), fits)
+	gets = approach(gets, pods.Amount{Request: want.Request, Limit: gets.Limit}, p.unit(r), fits)
 	if want.Limit > has.Limit && p.target[r].Limit > 0 { // A limit that only keeps its ratio would rise with every step.
-		gets = approach(gets, Amount{gets.Request, want.Limit}, p.unit(r), fits)
+		gets = approach(gets, pods.Amount{Request: gets.Request, Limit: want.Limit}, p.unit(r), fits)
 	}
 	return gets, obstacle
 }
 
 // approach returns the furthest amount on the way from one to another that fits. The request moves in whole units and the limit with
 // it, so that a second call gets no further.
-func approach(from, to Amount, unit int64, fits func(Amount) bool) Amount {
+func approach(from, to pods.Amount, unit int64, fits func(pods.Amount) bool) pods.Amount {
 	if from == to || fits(to) {
 		return to
 	}
 	distance := math.Abs(float64(cmp.Or(to.Request-from.Request, to.Limit-from.Limit)))
-	at := func(units int) Amount {
+	at := func(units int) pods.Amount {
 		move := func(from, to int64) int64 {
 			amount := (float64(from) + float64(to-from)*float64(int64(units)*unit)/distance) / float64(unit)
 			if to > from {
@@ -75,48 +77,48 @@ func approach(from, to Amount, unit int64, fits func(Amount) bool) Amount {
 			}
 			return min(from, int64(math.Ceil(amount))*unit)
 		}
-		return Amount{move(from.Request, to.Request), move(from.Limit, to.Limit)}
+		return pods.Amount{Request: move(from.Request, to.Request), Limit: move(from.Limit, to.Limit)}
 	}
 	return at(sort.Search(int(distance)/int(unit), func(units int) bool { return !fits(at(units + 1)) }))
 }
 
 // unit returns the step of an amount that is cut.
-func (p *planner) unit(r Resource) int64 {
+func (p *planner) unit(r pods.Resource) int64 {
 	switch {
-	case r == Memory:
+	case r == pods.Memory:
 		return 1 << 20
 	case p.hasWholeCores() && !p.seesExtraCPU: // A kubelet that has pinned the cores grants no extra CPU at all.
-		return core
+		return pods.Core
 	default:
 		return 1
 	}
 }
 
 // fitPod cuts a resize of a pod in place. Pods that were OOM-killed come first in p.pods, and get their share before the others.
-func (p *planner) fitPod(pod *replica, want Size) (Size, *Action) {
-	return p.fit(pod, pod.size, want, func(r Resource, amount Amount) *Action {
-		return cmp.Or(p.checkAllowed(pod, r, want[r], amount), p.checkNotRefused(pod, r, amount), p.checkRoom(pod, r, pod.size[r], amount))
+func (p *planner) fitPod(pod *replica, want pods.Size) (pods.Size, *Action) {
+	return p.fit(pod, pod.Size, want, func(r pods.Resource, amount pods.Amount) *Action {
+		return cmp.Or(p.checkAllowed(pod, r, want[r], amount), p.checkNotRefused(pod, r, amount), p.checkRoom(pod, r, pod.Size[r], amount))
 	})
 }
 
 // fitAllowed returns what fitPod would if nodes and quotas had room.
-func (p *planner) fitAllowed(pod *replica, want Size) Size {
-	allowed, _ := p.fit(pod, pod.size, want, func(r Resource, amount Amount) *Action { return p.checkAllowed(pod, r, want[r], amount) })
+func (p *planner) fitAllowed(pod *replica, want pods.Size) pods.Size {
+	allowed, _ := p.fit(pod, pod.Size, want, func(r pods.Resource, amount pods.Amount) *Action { return p.checkAllowed(pod, r, want[r], amount) })
 	return allowed
 }
 
 // checkAllowed returns what keeps a pod from an amount, apart from room.
-func (p *planner) checkAllowed(pod *replica, r Resource, want, amount Amount) *Action {
+func (p *planner) checkAllowed(pod *replica, r pods.Resource, want, amount pods.Amount) *Action {
 	return cmp.Or(p.checkNotFailed(pod, r, want), p.checkLimitRanges(pod, r, amount), p.checkLimitRanges(p.successor(pod), r, amount),
-		p.checkInPlace(pod, r, pod.size[r], amount))
+		p.checkInPlace(pod, r, pod.Size[r], amount))
 }
 
 // fitNote cuts the size that new pods get from the note to what any pod could be replaced with.
-func (p *planner) fitNote(has, want Size) (Size, *Action) {
+func (p *planner) fitNote(has, want pods.Size) (pods.Size, *Action) {
 	pod := p.model()
-	return p.fit(nil, has, want, func(r Resource, amount Amount) *Action {
+	return p.fit(nil, has, want, func(r pods.Resource, amount pods.Amount) *Action {
 		tried := want[r]
-		if r == Memory && p.findPod(p.isShort) != nil {
+		if r == pods.Memory && p.findPod(p.isShort) != nil {
 			tried = amount // A pod that is short gets what its node has, whatever has failed, and its successor must not have less.
 		}
 		return cmp.Or(p.checkNotFailed(nil, r, tried), p.checkLimitRanges(pod, r, amount), p.checkInPlace(pod, r, has[r], amount),
@@ -126,11 +128,11 @@ func (p *planner) fitNote(has, want Size) (Size, *Action) {
 
 // fitSuccessors cuts the size of a template or a field. LimitRanges and ResourceQuotas judge only pods, so the API server would
 // refuse a successor only after its predecessor is gone. The pods are all that would be replaced.
-func (p *planner) fitSuccessors(pods []*replica, has, want Size) (Size, *Action) {
-	return p.fit(nil, has, want, func(r Resource, amount Amount) *Action {
-		obstacle := cmp.Or(p.checkLimitRanges(p.model(), r, amount), p.checkRoomForAll(pods, r, has[r], amount), p.checkSuccessorNodes(r, has, want))
-		if p.Workload.needsSurge && amount.exceeds(has[r]) {
-			obstacle = cmp.Or(obstacle, p.checkQuotas(pods, p.countMissing()+1, r, has[r], amount))
+func (p *planner) fitSuccessors(replicas []*replica, has, want pods.Size) (pods.Size, *Action) {
+	return p.fit(nil, has, want, func(r pods.Resource, amount pods.Amount) *Action {
+		obstacle := cmp.Or(p.checkLimitRanges(p.model(), r, amount), p.checkRoomForAll(replicas, r, has[r], amount), p.checkSuccessorNodes(r, has, want))
+		if p.Workload.NeedsSurge && amount.Exceeds(has[r]) {
+			obstacle = cmp.Or(obstacle, p.checkQuotas(replicas, p.countMissing()+1, r, has[r], amount))
 		}
 		if failure := p.failure(); failure != nil && len(failure.Nodes) == 0 {
 			obstacle = cmp.Or(p.checkNotFailed(nil, r, want[r]), obstacle)

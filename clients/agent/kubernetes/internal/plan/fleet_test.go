@@ -16,6 +16,8 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/room"
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -36,9 +38,9 @@ type fleet struct {
 	pods        []*corev1.Pod
 	uids        int
 
-	shares    *plan.Shares
-	usage     map[string]plan.Usage
-	cgroups   *plan.Cgroups // if a test tracks them
+	shares    *room.Shares
+	usage     map[string]room.Usage
+	cgroups   *pods.Cgroups // if a test tracks them
 	writes    int
 	evictions map[*app]int
 	kills     map[types.UID]oomKill // the last one of each pod
@@ -63,7 +65,7 @@ type app struct {
 	isApplied               bool
 	recommendation          *tidemarkv1.Recommendation
 	history                 plan.History
-	stake                   plan.Stake
+	stake                   room.Stake
 	last                    plan.Action
 	due                     time.Time // of its next attempt
 }
@@ -131,7 +133,7 @@ func asJob(pod *corev1.Pod) {
 func (f *fleet) pack(cpu, memory int64) (fillers []*corev1.Pod) {
 	for _, node := range f.nodes {
 		free := f.free(node.Name, nil)
-		fillers = append(fillers, f.addPod(node.Name, max(1, free[plan.CPU].Request-cpu), max(0, free[plan.Memory].Request/mi-memory), nil))
+		fillers = append(fillers, f.addPod(node.Name, max(1, free[pods.CPU].Request-cpu), max(0, free[pods.Memory].Request/mi-memory), nil))
 	}
 	return fillers
 }
@@ -167,22 +169,22 @@ func (f *fleet) countReady(a *app) int {
 	return len(slices.DeleteFunc(f.podsOf(a), func(pod *corev1.Pod) bool { return !isReady(pod) }))
 }
 
-func asked(pod *corev1.Pod) plan.Size { return plan.SizeOf(pod.Spec.Containers[0].Resources) }
+func asked(pod *corev1.Pod) pods.Size { return pods.SizeOf(pod.Spec.Containers[0].Resources) }
 
-func granted(pod *corev1.Pod) plan.Size {
+func granted(pod *corev1.Pod) pods.Size {
 	if len(pod.Status.ContainerStatuses) == 0 {
 		return asked(pod)
 	}
-	return plan.SizeOf(*pod.Status.ContainerStatuses[0].Resources)
+	return pods.SizeOf(*pod.Status.ContainerStatuses[0].Resources)
 }
 
 // free returns what the kubelet of a node has not granted to any pod but one.
-func (f *fleet) free(node string, but *corev1.Pod) plan.Size {
-	free := plan.Size{plan.CPU: {Request: nodeCPU}, plan.Memory: {Request: nodeMemory * mi}}
+func (f *fleet) free(node string, but *corev1.Pod) pods.Size {
+	free := pods.Size{pods.CPU: {Request: nodeCPU}, pods.Memory: {Request: nodeMemory * mi}}
 	for _, pod := range f.pods {
 		if pod != but && pod.Spec.NodeName == node {
-			free[plan.CPU].Request -= granted(pod)[plan.CPU].Request
-			free[plan.Memory].Request -= granted(pod)[plan.Memory].Request
+			free[pods.CPU].Request -= granted(pod)[pods.CPU].Request
+			free[pods.Memory].Request -= granted(pod)[pods.Memory].Request
 		}
 	}
 	return free
@@ -191,7 +193,7 @@ func (f *fleet) free(node string, but *corev1.Pod) plan.Size {
 func (f *fleet) requestedCPU(namespace string) (sum int64) {
 	for _, pod := range f.pods {
 		if pod.Namespace == namespace {
-			sum += max(asked(pod)[plan.CPU].Request, granted(pod)[plan.CPU].Request)
+			sum += max(asked(pod)[pods.CPU].Request, granted(pod)[pods.CPU].Request)
 		}
 	}
 	return sum
@@ -251,11 +253,11 @@ func (f *fleet) play() {
 func (f *fleet) create(a *app, name string) {
 	pod := f.newPod(a.namespace, name, a.template)
 	pod.Spec.Priority = &a.priority
-	pod.OwnerReferences = []metav1.OwnerReference{{APIVersion: "apps/v1", Kind: plan.StatefulSet, Name: a.name, UID: types.UID(a.service()), Controller: new(true)}}
+	pod.OwnerReferences = []metav1.OwnerReference{{APIVersion: "apps/v1", Kind: pods.StatefulSet, Name: a.name, UID: types.UID(a.service()), Controller: new(true)}}
 	claim := corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "data"}}
 	pod.Spec.Volumes = []corev1.Volume{{Name: "data", VolumeSource: claim}}
 	f.workload(a).AdmitPod(pod)
-	if quota := f.quotas[a.namespace]; quota == 0 || f.requestedCPU(a.namespace)+asked(pod)[plan.CPU].Request <= quota {
+	if quota := f.quotas[a.namespace]; quota == 0 || f.requestedCPU(a.namespace)+asked(pod)[pods.CPU].Request <= quota {
 		f.pods = append(f.pods, pod)
 	}
 }
@@ -281,12 +283,12 @@ func (f *fleet) schedule(pod *corev1.Pod) {
 			}
 		}
 		switch {
-		case free[plan.CPU].Request < asked(pod)[plan.CPU].Request:
+		case free[pods.CPU].Request < asked(pod)[pods.CPU].Request:
 			message += "Insufficient cpu, "
-		case free[plan.Memory].Request < asked(pod)[plan.Memory].Request:
+		case free[pods.Memory].Request < asked(pod)[pods.Memory].Request:
 			message += "Insufficient memory, "
 		case !f.mayRunOn(pod, node.Name):
-		case best == "" || free[plan.Memory].Request < f.free(best, nil)[plan.Memory].Request:
+		case best == "" || free[pods.Memory].Request < f.free(best, nil)[pods.Memory].Request:
 			best = node.Name
 		}
 	}
@@ -321,23 +323,23 @@ func (f *fleet) playKubelet(pod *corev1.Pod) {
 		pod.Status.Conditions = append(pod.Status.Conditions, condition)
 	}
 	free := f.free(pod.Spec.NodeName, pod)
-	for r, capacity := range []int64{plan.CPU: nodeCPU, plan.Memory: nodeMemory * mi} {
+	for r, capacity := range []int64{pods.CPU: nodeCPU, pods.Memory: nodeMemory * mi} {
 		if request := asked(pod)[r].Request; request > max(free[r].Request, granted(pod)[r].Request) && len(pod.Status.Conditions) == 0 {
 			setCondition(corev1.PodResizePending, corev1.PodReasonDeferred,
-				fmt.Sprintf("Node didn't have enough resource: %s, requested: %d, used: %d, capacity: %d", plan.Resource(r), request, capacity-free[r].Request, capacity))
+				fmt.Sprintf("Node didn't have enough resource: %s, requested: %d, used: %d, capacity: %d", pods.Resource(r), request, capacity-free[r].Request, capacity))
 		}
 	}
 	if len(pod.Status.Conditions) == 0 {
 		status.Resources = pod.Spec.Containers[0].Resources.DeepCopy()
 	}
 	a := f.appOf(pod)
-	lacksMemory := a != nil && granted(pod)[plan.Memory].Limit < a.need*mi
+	lacksMemory := a != nil && granted(pod)[pods.Memory].Limit < a.need*mi
 	switch running := status.State.Running; {
 	case running != nil && lacksMemory:
 		killed := &corev1.ContainerStateTerminated{Reason: kube.OOMKilled, StartedAt: running.StartedAt, FinishedAt: metav1.NewTime(f.now)}
 		status.State = corev1.ContainerState{Terminated: killed}
-		f.kills[pod.UID] = oomKill{f.now, granted(pod)[plan.Memory].Limit}
-		a.memoryFloor = max(a.memoryFloor, granted(pod)[plan.Memory].Limit/mi*5/4)
+		f.kills[pod.UID] = oomKill{f.now, granted(pod)[pods.Memory].Limit}
+		a.memoryFloor = max(a.memoryFloor, granted(pod)[pods.Memory].Limit/mi*5/4)
 	case running == nil:
 		if status.State.Terminated != nil {
 			status.LastTerminationState = status.State
@@ -352,8 +354,8 @@ func (f *fleet) playKubelet(pod *corev1.Pod) {
 
 // evaluate is the server. It answers a kill with a quarter more memory, and throttling with twice the CPU, which stays.
 func (f *fleet) evaluate(a *app) {
-	lasting := plan.SizeOf(a.template)
-	var current plan.Size
+	lasting := pods.SizeOf(a.template)
+	var current pods.Size
 	for _, pod := range f.podsOf(a) {
 		for r, has := range granted(pod) {
 			if pod.Spec.NodeName != "" && (current[r].Request == 0 || has.Request+has.Limit < current[r].Request+current[r].Limit) {
@@ -361,31 +363,31 @@ func (f *fleet) evaluate(a *app) {
 			}
 		}
 	}
-	if current == (plan.Size{}) {
+	if current == (pods.Size{}) {
 		return
 	}
-	isThrottled := a.demand > current[plan.CPU].Limit
+	isThrottled := a.demand > current[pods.CPU].Limit
 	if isThrottled {
-		a.surgeFloor = max(a.surgeFloor, min(2*current[plan.CPU].Limit, nodeCPU))
+		a.surgeFloor = max(a.surgeFloor, min(2*current[pods.CPU].Limit, nodeCPU))
 	}
 	if !isThrottled || a.shortSince.IsZero() {
 		a.shortSince = f.now
 	}
 	r := &tidemarkv1.Recommendation{Service: a.service(), Disruption: a.disruption, Workload: &tidemarkv1.Workload{Name: a.name}, MovesWhenShort: a.movesWhenShort}
 	target := current
-	if floor := a.memoryFloor * mi; floor > current[plan.Memory].Limit {
-		target[plan.Memory] = plan.Amount{Request: floor, Limit: floor}
+	if floor := a.memoryFloor * mi; floor > current[pods.Memory].Limit {
+		target[pods.Memory] = pods.Amount{Request: floor, Limit: floor}
 		r.Adjustments = append(r.Adjustments, &tidemarkv1.Adjustment{Resource: "memory", Cause: reason.KilledForMemory, Urgent: true})
 	}
-	if a.surgeFloor > current[plan.CPU].Limit {
-		target[plan.CPU].Limit = a.surgeFloor
-		if lasting[plan.CPU].Request == lasting[plan.CPU].Limit {
-			target[plan.CPU].Request = a.surgeFloor
+	if a.surgeFloor > current[pods.CPU].Limit {
+		target[pods.CPU].Limit = a.surgeFloor
+		if lasting[pods.CPU].Request == lasting[pods.CPU].Limit {
+			target[pods.CPU].Request = a.surgeFloor
 		}
 		r.Adjustments = append(r.Adjustments, &tidemarkv1.Adjustment{Resource: "cpu", Urgent: true, Temporary: true})
 	}
 	if a.surgeFloor > 0 {
-		before := cpu{lasting[plan.CPU].Request, lasting[plan.CPU].Limit}.toAPI()
+		before := cpu{lasting[pods.CPU].Request, lasting[pods.CPU].Limit}.toAPI()
 		r.LastingCpu = &tidemarkv1.LastingCpu{Current: before, Recommended: before, Target: before}
 	}
 	if f.now.Sub(a.shortSince) >= 10*time.Minute {
@@ -400,7 +402,7 @@ func (f *fleet) evaluate(a *app) {
 	}
 }
 
-func (f *fleet) workload(a *app) *plan.Workload {
+func (f *fleet) workload(a *app) *pods.Workload {
 	set := &appsv1.StatefulSet{
 		ObjectMeta: metav1.ObjectMeta{Namespace: a.namespace, Name: a.name, UID: types.UID(a.service()), Annotations: maps.Clone(a.annotations)},
 		Spec:       appsv1.StatefulSetSpec{Replicas: new(int32(a.replicas)), PodManagementPolicy: appsv1.ParallelPodManagement},
@@ -408,13 +410,13 @@ func (f *fleet) workload(a *app) *plan.Workload {
 	}
 	set.Spec.Template.Spec.Containers = []corev1.Container{{Name: container, Resources: a.template}}
 	set.OwnerReferences = []metav1.OwnerReference{{Kind: "Release", Controller: new(true)}} // So its template stays as it is.
-	return plan.NewWorkload(set)
+	return pods.NewWorkload(set)
 }
 
-func (f *fleet) neighbours() (all []*plan.Neighbour) {
+func (f *fleet) neighbours() (all []*room.Neighbour) {
 	for _, pod := range f.pods {
 		if f.seesAllPods || pod.Namespace != foreign {
-			all = append(all, plan.NeighbourOf(pod))
+			all = append(all, room.NeighbourOf(pod))
 		}
 	}
 	return all
@@ -433,7 +435,7 @@ func (f *fleet) quotasIn(namespaces ...string) (quotas []corev1.ResourceQuota) {
 
 // share is the agent's loop between services. Like that, it knows only the usage that Share has asked for.
 func (f *fleet) share() {
-	cluster := &plan.Cluster{
+	cluster := &room.Cluster{
 		Nodes: f.nodes, Neighbours: f.neighbours(), SeesAllPods: f.seesAllPods, Quotas: f.quotasIn(slices.Sorted(maps.Keys(f.quotas))...), Usage: f.usage,
 	}
 	if f.shares != nil {
@@ -442,15 +444,15 @@ func (f *fleet) share() {
 	for _, a := range f.apps {
 		cluster.Stakes = append(cluster.Stakes, a.stake)
 	}
-	contested := plan.Share(cluster, f.now).Contested
-	f.usage = map[string]plan.Usage{}
+	contested := room.Share(cluster, f.now).Contested
+	f.usage = map[string]room.Usage{}
 	for _, a := range f.apps {
 		if limit := int64(a.recommendation.GetCurrentLimits().GetCpuMillis()); slices.Contains(contested, a.service()) {
-			f.usage[a.service()] = plan.Usage{Millis: a.demand, IsAtLimit: a.demand > limit}
+			f.usage[a.service()] = room.Usage{Millis: a.demand, IsAtLimit: a.demand > limit}
 		}
 	}
 	cluster.Usage = f.usage
-	f.shares = plan.Share(cluster, f.now)
+	f.shares = room.Share(cluster, f.now)
 	for _, a := range f.apps {
 		if slices.Contains(f.shares.Relieved, a.service()) {
 			a.due = f.now
@@ -506,7 +508,7 @@ func (f *fleet) write(a *app, write plan.Write) error {
 	switch write := write.(type) {
 	case plan.ResizePod:
 		pod := find(write.Pod)
-		more := plan.SizeOf(write.Resources)[plan.CPU].Request - asked(pod)[plan.CPU].Request
+		more := pods.SizeOf(write.Resources)[pods.CPU].Request - asked(pod)[pods.CPU].Request
 		if quota := f.quotas[a.namespace]; quota > 0 && more > 0 && f.requestedCPU(a.namespace)+more > quota {
 			return errors.New("exceeded quota")
 		}
@@ -534,7 +536,7 @@ func (f *fleet) evict(a *app, pod *corev1.Pod) error {
 	require.Nil(f.t, a.localNodes, "its successor cannot run elsewhere")
 	// A pod that has just been killed at its present limit is ready if its need has fallen since, which no agent can know.
 	kill := f.kills[pod.UID]
-	isBetweenKills := kill.limit == granted(pod)[plan.Memory].Limit && f.now.Sub(kill.time) <= 30*time.Second
+	isBetweenKills := kill.limit == granted(pod)[pods.Memory].Limit && f.now.Sub(kill.time) <= 30*time.Second
 	require.True(f.t, a.movesWhenShort || !isReady(pod) || isBetweenKills, "a healthy pod is evicted")
 	if !f.budgetAllows(a, pod) {
 		return errors.New("cannot evict pod as it would violate the pod's disruption budget")

@@ -5,8 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	corev1 "k8s.io/api/core/v1"
-
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
@@ -22,7 +21,7 @@ func (p *planner) mayRunElsewhere() bool {
 	if len(p.ownNodes()) == 0 || p.failure() != nil { // They have recently found no node with such a size.
 		return false
 	}
-	if p.findPod((*replica).isRefusedForGood) != nil {
+	if p.findPod((*replica).IsRefusedForGood) != nil {
 		return false // Another node may refuse the size for the same reason.
 	}
 	if p.mayTakeSiblingsRoom() && p.findPod(p.staysDown) == nil {
@@ -38,38 +37,38 @@ func (p *planner) mayRunElsewhere() bool {
 
 // staysDown reports whether a pod is out of memory although it has got all that its node had for it.
 func (p *planner) staysDown(pod *replica) bool {
-	if pod.isReady() || !p.isShort(pod) {
+	if pod.IsReady() || !p.isShort(pod) {
 		return false
 	}
-	if pod.isDeferred() {
+	if pod.IsDeferred() {
 		return true
 	}
-	isAboutToGrow := pod.wanted[Memory].capacity() > pod.size[Memory].capacity()
-	return !isAboutToGrow && pod.wasKilledSinceResize()
+	isAboutToGrow := pod.Wanted[pods.Memory].Capacity() > pod.Size[pods.Memory].Capacity()
+	return !isAboutToGrow && pod.WasKilledSinceResize()
 }
 
 // mayTakeSiblingsRoom reports whether a larger new pod could keep another replica from starting for good. If two are replaced at once on
 // nodes that are full, the first takes the room of both. Usually it then gives that back in place (giveback.go), but not every pod can.
 func (p *planner) mayTakeSiblingsRoom() bool {
-	if p.Workload.replicas == 1 {
+	if p.Workload.Replicas == 1 {
 		return false
 	}
 	if p.restartsStuckResizes() {
 		return true
 	}
-	return slices.ContainsFunc(resources, func(r Resource) bool {
+	return slices.ContainsFunc(pods.Resources, func(r pods.Resource) bool {
 		for _, follows := range p.followersIn(p.pods[0]) {
 			if follows[r] {
 				return true // The pod would go on reserving the size of its init container.
 			}
 		}
-		return restartsFor(p.pods[0].container, r)
+		return pods.RestartsFor(p.pods[0].Container, r)
 	})
 }
 
 // checkNextNodes stops a raise of the note with which new pods would find no node. A size that is larger than every node is cut to
 // what the present nodes can grant, or to the room that another is known to have.
-func (p *planner) checkNextNodes(r Resource, has, amount Amount, want Size) *Action {
+func (p *planner) checkNextNodes(r pods.Resource, has, amount pods.Amount, want pods.Size) *Action {
 	obstacle := cmp.Or(p.checkGranted(r, has, amount), p.checkNodes(r, has, amount, want))
 	if obstacle == nil || !p.mayRunElsewhere() {
 		return obstacle
@@ -77,7 +76,7 @@ func (p *planner) checkNextNodes(r Resource, has, amount Amount, want Size) *Act
 	if p.checkLargestNodeBut(nil, want) == nil {
 		return nil // An autoscaler can add a node like one that exists.
 	}
-	size := p.pods[0].size
+	size := p.pods[0].Size
 	size[r] = amount
 	if p.hasRoomElsewhere(p.pods[0], size) {
 		return nil
@@ -86,13 +85,13 @@ func (p *planner) checkNextNodes(r Resource, has, amount Amount, want Size) *Act
 }
 
 // checkGranted keeps new pods from a raise that a kubelet has refused for a running one.
-func (p *planner) checkGranted(r Resource, has, amount Amount) *Action {
-	if !amount.exceeds(has) {
+func (p *planner) checkGranted(r pods.Resource, has, amount pods.Amount) *Action {
+	if !amount.Exceeds(has) {
 		return nil
 	}
 	pod := p.findPod(func(pod *replica) bool {
-		isRefused := pod.isBlocked() && pod.size[r] != pod.granted[r]
-		return isRefused && amount.exceeds(pod.granted[r])
+		isRefused := pod.IsBlocked() && pod.Size[r] != pod.Granted[r]
+		return isRefused && amount.Exceeds(pod.Granted[r])
 	})
 	if pod == nil {
 		return nil
@@ -112,26 +111,26 @@ func (p *planner) noteFullSize() *Action {
 
 // noteAhead notes as much of a size as new pods can have, because the node of a pod has no room for it. It returns nil if the note
 // has that already.
-func (p *planner) noteAhead(pod *replica, want Size) *Action {
+func (p *planner) noteAhead(pod *replica, want pods.Size) *Action {
 	if p.isRollingOutNote() {
 		return nil // The template has the size.
 	}
-	note := p.draftRaise(pod.granted)
-	before := SizeOf(note.Size)
-	if note.Ahead && !before.isBelow(want) {
+	note := p.draftRaise(pod.Granted)
+	before := pods.SizeOf(note.Size)
+	if note.Ahead && !before.IsBelow(want) {
 		return nil
 	}
-	size, _ := p.fitNote(before, before.grownTo(want))
+	size, _ := p.fitNote(before, before.GrownTo(want))
 	if size == before && note.Ahead {
 		return nil
 	}
-	if !pod.granted.isBelow(size) || !p.mayRunElsewhere() {
+	if !pod.Granted.IsBelow(size) || !p.mayRunElsewhere() {
 		return nil
 	}
 	if size != before && !note.Ahead {
-		note.Previous = new(before.requirements())
+		note.Previous = new(before.Requirements())
 	}
-	note.Size, note.Ahead = size.requirements(), true
+	note.Size, note.Ahead = size.Requirements(), true
 	return write(Noted, NextStepDelay, "noted "+size.String()+" for new pods, although the node "+pod.Spec.NodeName+" has no room for that", p.setNote(note))
 }
 
@@ -142,24 +141,24 @@ func (p *planner) noteRefusedSize() *Action {
 		return nil
 	}
 	return p.firstAction(func(pod *replica) *Action {
-		if !pod.isBlocked() {
+		if !pod.IsBlocked() {
 			return nil
 		}
-		noted := SizeOf(p.note.Size)
+		noted := pods.SizeOf(p.note.Size)
 		granted := noted
-		for _, r := range resources {
-			if pod.size[r].exceeds(pod.granted[r]) && noted[r].exceeds(pod.granted[r]) {
-				granted[r] = pod.granted[r]
+		for _, r := range pods.Resources {
+			if pod.Size[r].Exceeds(pod.Granted[r]) && noted[r].Exceeds(pod.Granted[r]) {
+				granted[r] = pod.Granted[r]
 			}
 		}
 		switch {
-		case !pod.isDeferred():
-		case p.note.Ahead && !noted.isBelow(pod.size):
+		case !pod.IsDeferred():
+		case p.note.Ahead && !noted.IsBelow(pod.Size):
 			return nil
 		case granted == noted && !p.isShort(pod):
 			return nil // That saves reading the cluster for as long as the resize waits.
 		case p.mayRunElsewhere():
-			return p.noteAhead(pod, pod.size)
+			return p.noteAhead(pod, pod.Size)
 		}
 		if granted == noted {
 			return nil
@@ -176,28 +175,28 @@ func (p *planner) reviewFullSize() *Action {
 	if !p.note.IsAhead() || len(p.pods) == 0 {
 		return nil
 	}
-	r, note, noted := p.Recommendation, *p.note, SizeOf(p.note.Size)
-	var wanted Size
+	r, note, noted := p.Recommendation, *p.note, pods.SizeOf(p.note.Size)
+	var wanted pods.Size
 	for _, pod := range p.pods {
-		for _, size := range []Size{pod.granted, p.resized(pod.granted, p.target), pod.granted.resized(SizeFromAPI(r.GetRecommended(), r.GetRecommendedLimits()))} {
-			wanted = Size{CPU: wanted[CPU].atLeast(size[CPU]), Memory: wanted[Memory].atLeast(size[Memory])}
+		for _, size := range []pods.Size{pod.Granted, p.resized(pod.Granted, p.target), pod.Granted.Resized(pods.SizeFromAPI(r.GetRecommended(), r.GetRecommendedLimits()))} {
+			wanted = pods.Size{pods.CPU: wanted[pods.CPU].AtLeast(size[pods.CPU]), pods.Memory: wanted[pods.Memory].AtLeast(size[pods.Memory])}
 		}
 	}
 	size := noted
-	for _, r := range resources {
+	for _, r := range pods.Resources {
 		isWithdrawn := wanted[r].Request < noted[r].Request
-		if r == Memory && note.LimitAlone { // The server knows nothing of a request that has yet to follow its limit.
+		if r == pods.Memory && note.LimitAlone { // The server knows nothing of a request that has yet to follow its limit.
 			wanted[r].Request, isWithdrawn = wanted[r].Limit, wanted[r].Limit < noted[r].Limit
 		}
 		if isWithdrawn {
-			size[r] = wanted[r].atMost(noted[r])
+			size[r] = wanted[r].AtMost(noted[r])
 		}
 	}
 	if size != noted {
 		lowerNote(&note, size)
 		return p.unlessRejected(write(Noted, NextStepDelay, "noted "+size.String()+" for new pods, as more is no longer recommended", p.setNote(&note)))
 	}
-	if p.countMissing() > 0 || p.findPod(func(pod *replica) bool { return pod.Spec.NodeName == "" || pod.granted.isBelow(noted) }) != nil {
+	if p.countMissing() > 0 || p.findPod(func(pod *replica) bool { return pod.Spec.NodeName == "" || pod.Granted.IsBelow(noted) }) != nil {
 		return nil
 	}
 	note.Ahead = false
@@ -206,22 +205,22 @@ func (p *planner) reviewFullSize() *Action {
 
 // mayRaiseLimitAlone reports whether a pod's limit may rise above a request that it equals, where the node has no room for that. No
 // kubelet defers it. It overcommits the node, so it is only for a pod that suffers.
-func (p *planner) mayRaiseLimitAlone(pod *replica, r Resource) bool {
-	if pod.isGuaranteedBut(r) {
+func (p *planner) mayRaiseLimitAlone(pod *replica, r pods.Resource) bool {
+	if pod.IsGuaranteedBut(r) {
 		return false // The API server refuses a resize that changes the QoS class.
 	}
-	if pod.isOnFargate() {
+	if pod.IsOnFargate() {
 		return false // The machine has no more.
 	}
-	if r == CPU {
+	if r == pods.CPU {
 		return p.isBorrowing
 	}
 	return p.isShort(pod) || p.isRescue()
 }
 
 // markLimitAlone records in a note that a pod's memory limit leaves its request. It reports whether that is news.
-func markLimitAlone(note *kube.Note, has, gets Size) bool {
-	leavesRequest := has[Memory].Limit == has[Memory].Request && gets[Memory].Limit > gets[Memory].Request
+func markLimitAlone(note *kube.Note, has, gets pods.Size) bool {
+	leavesRequest := has[pods.Memory].Limit == has[pods.Memory].Request && gets[pods.Memory].Limit > gets[pods.Memory].Request
 	if note.LimitAlone || !leavesRequest {
 		return false
 	}
@@ -235,8 +234,8 @@ func (p *planner) keepLimitAndRequestEqual() {
 	if p.note == nil || !p.note.LimitAlone {
 		return
 	}
-	if target := &p.target[Memory]; p.raises(Memory) {
-		target.Request = target.capacity()
+	if target := &p.target[pods.Memory]; p.raises(pods.Memory) {
+		target.Request = target.Capacity()
 	}
 }
 
@@ -245,28 +244,28 @@ func (p *planner) completeRequest() *Action {
 	if p.note == nil || !p.note.LimitAlone {
 		return nil
 	}
-	isApart := func(pod *replica) bool { return pod.granted[Memory].Limit > pod.granted[Memory].Request }
-	if p.findPod(func(pod *replica) bool { return isApart(pod) || pod.isResizing() }) == nil {
-		note, size := *p.note, SizeOf(p.note.Size)
-		size[Memory].Request = size[Memory].capacity()
-		note.Size, note.LimitAlone = size.requirements(), false
+	isApart := func(pod *replica) bool { return pod.Granted[pods.Memory].Limit > pod.Granted[pods.Memory].Request }
+	if p.findPod(func(pod *replica) bool { return isApart(pod) || pod.IsResizing() }) == nil {
+		note, size := *p.note, pods.SizeOf(p.note.Size)
+		size[pods.Memory].Request = size[pods.Memory].Capacity()
+		note.Size, note.LimitAlone = size.Requirements(), false
 		return p.unlessRejected(write(Noted, NextStepDelay, "the memory requests of its pods have followed their limits", SetNote{&note}))
 	}
 	p.revisitAfter(BlockedInterval) // No event of the workload says that there is room.
 	return p.firstAction(func(pod *replica) *Action {
-		if !isApart(pod) || pod.isResizing() {
+		if !isApart(pod) || pod.IsResizing() {
 			return nil
 		}
-		if _, isStale := p.staleCgroup(pod); isStale || !pod.isRunning() {
+		if _, isStale := p.staleCgroup(pod); isStale || !pod.IsRunning() {
 			return nil // Its limit has to come into force first.
 		}
-		want := pod.size
-		want[Memory].Request = want[Memory].Limit
+		want := pod.Size
+		want[pods.Memory].Request = want[pods.Memory].Limit
 		size, _ := p.fitPod(pod, want)
-		if size == pod.size || pod.restartReason(size) != "" {
+		if size == pod.Size || pod.RestartReason(size) != "" {
 			return nil
 		}
-		return write(ResizedPod, NextStepDelay, "resized the pod "+pod.Name+" in place: "+pod.size.describeChange(size), pod.resize(size))
+		return write(ResizedPod, NextStepDelay, "resized the pod "+pod.Name+" in place: "+pod.Size.DescribeChange(size), pod.resize(size))
 	})
 }
 
@@ -285,16 +284,16 @@ func (p *planner) refusal(pod *replica) *kube.Failure {
 }
 
 // checkNotRefused keeps a pod from asking its kubelet again at once for a request that it had no room for.
-func (p *planner) checkNotRefused(pod *replica, r Resource, amount Amount) *Action {
+func (p *planner) checkNotRefused(pod *replica, r pods.Resource, amount pods.Amount) *Action {
 	refusal := p.refusal(pod)
-	if refusal == nil || SizeOf(refusal.Size)[r].Request == 0 {
+	if refusal == nil || pods.SizeOf(refusal.Size)[r].Request == 0 {
 		return nil
 	}
-	has := pod.size[r].Request
-	if amount.Request <= has && SizeOf(refusal.Size)[r].Request > has {
+	has := pod.Size[r].Request
+	if amount.Request <= has && pods.SizeOf(refusal.Size)[r].Request > has {
 		return nil // The limit alone has not been refused.
 	}
-	if !amount.exceeds(pod.size[r]) {
+	if !amount.Exceeds(pod.Size[r]) {
 		return nil
 	}
 	return lackRoom(pod, "%s", refusal.Reason)
@@ -309,12 +308,12 @@ func lackRoom(pod *replica, format string, args ...any) *Action {
 
 // deferral returns the constraint of a pod whose resize waits for room, or nil.
 func deferral(pod *replica) *Action {
-	if !pod.isDeferred() {
+	if !pod.IsDeferred() {
 		return nil
 	}
-	for _, r := range resources {
-		if pod.size[r].Request > pod.granted[r].Request {
-			return cutTo(lackRoom(pod, "%s", pod.describeDeferral()), r, pod.granted[r], pod.wanted[r])
+	for _, r := range pods.Resources {
+		if pod.Size[r].Request > pod.Granted[r].Request {
+			return cutTo(lackRoom(pod, "%s", pod.describeDeferral()), r, pod.Granted[r], pod.Wanted[r])
 		}
 	}
 	return nil
@@ -323,17 +322,4 @@ func deferral(pod *replica) *Action {
 // describeDeferral leaves out the kubelet's numbers. They change with each pod on the node, and each new text is another report.
 func (r *replica) describeDeferral() string {
 	return "the node " + r.Spec.NodeName + " has no room, as the kubelet says"
-}
-
-// isRefusedForGood reports whether the kubelet refuses a raise for another reason than a lack of room.
-func (r *replica) isRefusedForGood() bool {
-	if !r.isBlocked() || r.isDeferred() {
-		return false
-	}
-	return slices.ContainsFunc(resources, func(resource Resource) bool { return r.size[resource].exceeds(r.granted[resource]) })
-}
-
-// isDeferred reports whether the kubelet waits for room to make the agent's last resize of the container.
-func (r *replica) isDeferred() bool {
-	return r.isBlocked() && r.obstacle().Reason == corev1.PodReasonDeferred
 }

@@ -10,6 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -20,18 +21,18 @@ func withFollower(c *cluster) { c.init = new(c.template) }
 // change recommends a size to pods that may have been resized before, and confirms what they get.
 func (c *cluster) change(cpuMillis int32, memory int64) {
 	r := c.recommend(cpuMillis, memory, none)
-	r.Current, r.CurrentLimits = plan.SizeOf(c.pods[0].Spec.Containers[0].Resources).ToAPI(c.workload())
+	r.Current, r.CurrentLimits = pods.SizeOf(c.pods[0].Spec.Containers[0].Resources).ToAPI(c.workload())
 	c.run(time.Minute)
-	r.Target, r.TargetLimits = plan.SizeOf(c.pods[0].Spec.Containers[0].Resources).ToAPI(c.workload())
+	r.Target, r.TargetLimits = pods.SizeOf(c.pods[0].Spec.Containers[0].Resources).ToAPI(c.workload())
 	c.confirm()
 }
 
 // nextInit replaces db-0, and returns the size of its last init container.
-func (c *cluster) nextInit() plan.Size {
+func (c *cluster) nextInit() pods.Size {
 	c.drain("db-0")
 	c.play()
 	all := c.pod("db-0").Spec.InitContainers
-	return plan.SizeOf(all[len(all)-1].Resources)
+	return pods.SizeOf(all[len(all)-1].Resources)
 }
 
 func TestInitContainerFollowsInTheResourcesThatWereDeclaredAlike(t *testing.T) {
@@ -47,14 +48,14 @@ func TestInitContainerFollowsInTheResourcesThatWereDeclaredAlike(t *testing.T) {
 		"only CPU":          {declared(resources(500, 0, 64, 64)), 512, resources(300, 0, 64, 64)},
 		"another limit":     {declared(resources(100, 0, 1024, 4096)), 2048, resources(100, 0, 1024, 4096)},
 		"an operator's pod": {underPostgres, 512, resources(300, 0, 512, 512)},
-		"a DaemonSet":       {func(c *cluster) { c.kind, c.nodes, c.init = plan.DaemonSet, []int64{2048, 2048, 2048}, new(c.template) }, 512, resources(300, 0, 512, 512)},
+		"a DaemonSet":       {func(c *cluster) { c.kind, c.nodes, c.init = pods.DaemonSet, []int64{2048, 2048, 2048}, new(c.template) }, 512, resources(300, 0, 512, 512)},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := newCluster(t, test.cluster)
 			c.change(300, test.memory)
 			require.Equal(t, plan.Done, c.last.Outcome, c.last.Reason)
 			require.Equal(t, []int64{test.memory, test.memory, test.memory}, c.memory())
-			require.Equal(t, plan.SizeOf(test.gets), c.nextInit())
+			require.Equal(t, pods.SizeOf(test.gets), c.nextInit())
 			require.Zero(t, c.disruptions)
 		})
 	}
@@ -69,7 +70,7 @@ func TestInitContainerKeepsFollowingAfterFurtherResizes(t *testing.T) {
 			c.change(500, memory)
 			require.Equal(t, []int64{memory, memory, memory}, c.memory(), c.last.Reason)
 		}
-		require.Equal(t, plan.SizeOf(resources(500, 0, 600, 600)), c.nextInit())
+		require.Equal(t, pods.SizeOf(resources(500, 0, 600, 600)), c.nextInit())
 	}
 }
 
@@ -82,7 +83,7 @@ func TestInitContainerWithItsOwnSizeDoesNotFollowOnceTheServiceHasThatSize(t *te
 		c.change(500, 512)
 		require.Equal(t, []int64{800, 800, 800}, c.memory())
 		require.Contains(t, c.last.Reason, "reserve 800Mi for the init container prepare")
-		require.Equal(t, plan.SizeOf(resources(0, 0, 800, 800)), c.nextInit())
+		require.Equal(t, pods.SizeOf(resources(0, 0, 800, 800)), c.nextInit())
 	}
 }
 
@@ -92,23 +93,23 @@ func TestInitContainerFollowsNeitherASidecarNorTheNoteOfAReleasedAgent(t *testin
 	r.Service, r.Workload.Container = r.GetService()+":"+container, container
 	c.run(time.Minute)
 	require.EqualValues(t, 2048, c.nextMemory())
-	require.Equal(t, plan.SizeOf(c.template), c.nextInit())
+	require.Equal(t, pods.SizeOf(c.template), c.nextInit())
 
 	c = newCluster(t, withFollower)
 	c.change(500, 2048)
 	c.annotations[kube.NotePrefix+container] = strings.Replace(c.annotations[kube.NotePrefix+container], `,"main":true`, "", 1)
 	require.EqualValues(t, 2048, c.nextMemory())
-	require.Equal(t, plan.SizeOf(c.template), c.nextInit())
+	require.Equal(t, pods.SizeOf(c.template), c.nextInit())
 }
 
 func TestInitContainerFollowsTheTemplateAndItsRollback(t *testing.T) {
 	c := newCluster(t, withFollower)
 	c.recommend(500, 512, rolling).NeedsRestart = true
 	c.run(5 * time.Second)
-	require.Equal(t, plan.SizeOf(resources(500, 0, 512, 512)), plan.SizeOf(*c.init))
+	require.Equal(t, pods.SizeOf(resources(500, 0, 512, 512)), pods.SizeOf(*c.init))
 	c.least = 700 // New pods are refused.
 	c.run(2 * time.Minute)
-	require.Equal(t, plan.SizeOf(resources(500, 0, 1024, 1024)), plan.SizeOf(*c.init))
+	require.Equal(t, pods.SizeOf(resources(500, 0, 1024, 1024)), pods.SizeOf(*c.init))
 	require.Equal(t, []int64{1024, 1024, 1024}, c.memory())
 }
 
@@ -125,7 +126,7 @@ func TestPodWhoseFollowerIsKilledIsReplacedAfterTheRaise(t *testing.T) {
 	require.NotNil(t, c.pod("db-0"), "its successor would be killed too")
 
 	r := c.recommend(500, 1024, none)
-	r.Current, r.CurrentLimits = plan.SizeOf(stuck.Spec.Containers[0].Resources).ToAPI(c.workload())
+	r.Current, r.CurrentLimits = pods.SizeOf(stuck.Spec.Containers[0].Resources).ToAPI(c.workload())
 	r.Reasons = []*tidemarkv1.Reason{{Code: reason.ScaleDownReverted}}
 	for range 6 {
 		c.step(plan.Applying)
@@ -140,7 +141,7 @@ func TestInitContainerGetsNoBoost(t *testing.T) {
 	c := clusterWith(t, half, withFollower)
 	c.change(300, 512)
 	c.recommendation.StartupBoost, c.starting = threefold, true
-	require.Equal(t, plan.SizeOf(resources(300, 300, 512, 512)), c.nextInit())
+	require.Equal(t, pods.SizeOf(resources(300, 300, 512, 512)), c.nextInit())
 	require.Equal(t, cpu{900, 900}, cpuOf(c.pod("db-0")))
 }
 

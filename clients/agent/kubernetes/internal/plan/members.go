@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/reason"
 )
 
@@ -13,10 +14,10 @@ import (
 
 // SharedContainers returns the containers of a workload that are other members of the service's field. The workload is the
 // service's own, or one of its siblings.
-func (s *Service) SharedContainers(w *Workload) []string {
-	own := s.Workload.Operated.sizes[s.Container]
-	return slices.DeleteFunc(slices.Sorted(maps.Keys(w.Operated.sizes)), func(container string) bool {
-		if own == nil || !slices.Equal(w.Operated.sizes[container].Path, own.Path) {
+func (s *Service) SharedContainers(w *pods.Workload) []string {
+	own := s.Workload.Operated.SizeFields[s.Container]
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(w.Operated.SizeFields)), func(container string) bool {
+		if own == nil || !slices.Equal(w.Operated.SizeFields[container].Path, own.Path) {
 			return true
 		}
 		return w == s.Workload && container == s.Container
@@ -37,11 +38,11 @@ func (p *planner) members() []*planner {
 func (p *planner) checkReplaced(m *planner) *Action {
 	var peers int32
 	labels := p.Workload.Resource().Kind.ShardLabels
-	for _, w := range append([]*Workload{p.Workload}, p.constraints().Siblings...) {
+	for _, w := range append([]*pods.Workload{p.Workload}, p.constraints().Siblings...) {
 		differs := func(label string) bool { return w.Labels[label] == "" || w.Labels[label] != m.Workload.Labels[label] }
 		servesSameShard := len(labels) > 0 && !slices.ContainsFunc(labels, differs)
 		if w == m.Workload || servesSameShard {
-			peers += w.replicas
+			peers += w.Replicas
 		}
 	}
 	if why := p.Workload.Resource().Downtime(); why != "" && m.Recommendation.GetDisruption() == rolling {
@@ -83,10 +84,10 @@ func (p *planner) checkMember(f *field, m *planner) *Action {
 }
 
 // checkMembersQuiet waits while anything else happens to the pods of the field, or if it would take away what was not evaluated.
-func (p *planner) checkMembersQuiet(f *field, has, gets Size) *Action {
+func (p *planner) checkMembersQuiet(f *field, has, gets pods.Size) *Action {
 	for _, m := range p.members() {
 		obstacle := m.checkQuiet()
-		if has.isAbove(gets) {
+		if has.IsAbove(gets) {
 			obstacle = cmp.Or(obstacle, m.checkSteady(), m.checkEvaluated(), m.checkFieldEvaluated(has, gets))
 		} else if !m.allows(restart) {
 			obstacle = cmp.Or(obstacle, m.checkSteady())
@@ -102,8 +103,8 @@ func (p *planner) checkMembersQuiet(f *field, has, gets Size) *Action {
 }
 
 // checkFieldEvaluated waits if the field would be lowered, and has been raised since the member was evaluated.
-func (p *planner) checkFieldEvaluated(has, gets Size) *Action {
-	for _, r := range resources {
+func (p *planner) checkFieldEvaluated(has, gets pods.Size) *Action {
+	for _, r := range pods.Resources {
 		wasRaised := has[r].Request > p.current[r].Request && p.givenInPlace(r) == 0
 		if gets[r].Request < has[r].Request && wasRaised {
 			return wait(BlockedInterval, "it is not scaled down, as the custom resource has more %s than was evaluated", r)
@@ -113,13 +114,13 @@ func (p *planner) checkFieldEvaluated(has, gets Size) *Action {
 }
 
 // givenInPlace returns the highest request that the agent has given the member without the field, or 0.
-func (p *planner) givenInPlace(r Resource) (request int64) {
+func (p *planner) givenInPlace(r pods.Resource) (request int64) {
 	if p.note != nil {
-		request = SizeOf(p.note.Size)[r].Request
+		request = pods.SizeOf(p.note.Size)[r].Request
 	}
 	for _, pod := range p.pods {
-		if pod.isOwnResize() {
-			request = max(request, pod.size[r].Request)
+		if pod.IsOwnResize() {
+			request = max(request, pod.Size[r].Request)
 		}
 	}
 	return request
@@ -127,7 +128,7 @@ func (p *planner) givenInPlace(r Resource) (request int64) {
 
 // needs returns the request that the field must have for the member. A target that is no raise may be older than the field, so it
 // exceeds that only by what the member has got in place.
-func (p *planner) needs(r Resource, declared int64) int64 {
+func (p *planner) needs(r pods.Resource, declared int64) int64 {
 	switch target := p.target[r].Request; {
 	case target == 0:
 		return declared
@@ -140,9 +141,9 @@ func (p *planner) needs(r Resource, declared int64) int64 {
 
 // sharedTarget returns the largest requests and limits that the members need. A request falls only if this service's target asks
 // for that.
-func (p *planner) sharedTarget(has Size) (shared Size) {
+func (p *planner) sharedTarget(has pods.Size) (shared pods.Size) {
 	members := p.members()
-	for _, r := range resources {
+	for _, r := range pods.Resources {
 		if p.target[r].Request == 0 {
 			continue
 		}
@@ -150,7 +151,7 @@ func (p *planner) sharedTarget(has Size) (shared Size) {
 			shared[r].Request = has[r].Request
 		}
 		for _, m := range members {
-			shared[r] = Amount{max(shared[r].Request, m.needs(r, has[r].Request)), max(shared[r].Limit, m.target[r].Limit)}
+			shared[r] = pods.Amount{Request: max(shared[r].Request, m.needs(r, has[r].Request)), Limit: max(shared[r].Limit, m.target[r].Limit)}
 		}
 	}
 	return shared
@@ -160,8 +161,8 @@ func (p *planner) sharedTarget(has Size) (shared Size) {
 //
 // It refuses, which gives the service's share of the brake's budget to another; the member that is last to fall changes the field
 // for all. Only for a member that waits for the brake does it keep the share, as they need theirs at the same time.
-func (p *planner) explainKept(f *field, shared Size) (kept *Action) {
-	for _, r := range resources {
+func (p *planner) explainKept(f *field, shared pods.Size) (kept *Action) {
+	for _, r := range pods.Resources {
 		switch {
 		case !p.lowers(r):
 		case shared[r].Request < p.current[r].Request:
@@ -174,14 +175,14 @@ func (p *planner) explainKept(f *field, shared Size) (kept *Action) {
 }
 
 // explainNeed names a member that needs as much of a resource as the service has.
-func (p *planner) explainNeed(f *field, r Resource) (need *Action) {
+func (p *planner) explainNeed(f *field, r pods.Resource) (need *Action) {
 	amount := p.current[r].Request
 	for _, m := range p.members()[1:] {
 		if target := m.target[r].Request; target > 0 && target < amount {
 			continue
 		}
 		other := m.Recommendation
-		waitsForBrake := HasReason(other, reason.Brake) && SizeFromAPI(other.GetRecommended(), nil)[r].Request < amount
+		waitsForBrake := HasReason(other, reason.Brake) && pods.SizeFromAPI(other.GetRecommended(), nil)[r].Request < amount
 		if !waitsForBrake || p.checkMember(f, m) != nil {
 			return cmp.Or(p.checkMember(f, m), refuse("%s also sets the size of %s, which keeps its %s: the busiest of them decides", f, other.GetService(), r))
 		}

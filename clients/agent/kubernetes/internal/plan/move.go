@@ -7,6 +7,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/room"
 	"github.com/tidemark-project/tidemark/internal/reason"
 )
 
@@ -59,10 +61,10 @@ func (p *planner) moveKilledPod() *Action {
 			p.history.obstacle = "it is not moved: " + why
 			return nil
 		}
-		if pod.isReady() && !p.hasRoomElsewhere(pod, SizeOf(p.note.Size)) {
+		if pod.IsReady() && !p.hasRoomElsewhere(pod, pods.SizeOf(p.note.Size)) {
 			return nil // It serves between its kills, which is better than to wait for a node that may never come.
 		}
-		has := Memory.quantity(pod.granted[Memory].capacity())
+		has := pods.Memory.Quantity(pod.Granted[pods.Memory].Capacity())
 		return p.move(pod, fmt.Sprintf("it was OOM-killed again at %s, and its node %s has no room for more", has, pod.Spec.NodeName))
 	})
 }
@@ -72,37 +74,37 @@ func (p *planner) lacksNotedMemory(pod *replica) bool {
 	if !p.note.IsAhead() {
 		return false
 	}
-	return SizeOf(p.note.Size)[Memory].capacity() > pod.granted[Memory].capacity()
+	return pods.SizeOf(p.note.Size)[pods.Memory].Capacity() > pod.Granted[pods.Memory].Capacity()
 }
 
 // isKilledAgain reports whether a pod has just been OOM-killed although it had got all that there was for it.
 func (p *planner) isKilledAgain(pod *replica) bool {
-	killed := pod.killTime()
+	killed := pod.KillTime()
 	switch {
 	case killed.IsZero():
 		return false
-	case pod.isRunning() && p.since(killed) > restartTime:
+	case pod.IsRunning() && p.since(killed) > restartTime:
 		return false // It has got past what killed it.
-	case !pod.wasKilledSinceResize() && !pod.isDeferred():
+	case !pod.WasKilledSinceResize() && !pod.IsDeferred():
 		return false // It has got more since, which may be enough.
 	case killed.After(p.note.Time.Time):
 		return true
 	}
 	// The agent may have come late. It does not wait for one more kill then, as the kubelet backs off for up to five minutes.
-	runs := pod.status.RestartCount
-	if pod.isDown() {
+	runs := pod.ContainerStatus.RestartCount
+	if pod.IsDown() {
 		runs++
 	}
-	return runs > 1 && killed.Sub(lastTermination(pod.status).StartedAt.Time) < shortTime
+	return runs > 1 && killed.Sub(pods.LastTermination(pod.ContainerStatus).StartedAt.Time) < shortTime
 }
 
 // hasRoomInPlace reports whether a pod can get more memory on its node by now. The next step of its change gives it that.
 func (p *planner) hasRoomInPlace(pod *replica) bool {
-	if pod.isDeferred() {
+	if pod.IsDeferred() {
 		return false
 	}
-	gets, _ := p.fitPod(pod, pod.size.grownTo(SizeOf(p.note.Size)))
-	return gets[Memory].capacity() > pod.size[Memory].capacity()
+	gets, _ := p.fitPod(pod, pod.Size.GrownTo(pods.SizeOf(p.note.Size)))
+	return gets[pods.Memory].Capacity() > pod.Size[pods.Memory].Capacity()
 }
 
 // whyNotMoved says what keeps a pod that lacks the noted size on its node, or nothing.
@@ -117,11 +119,11 @@ func (p *planner) whyNotMoved(pod *replica) string {
 		if obstacle := p.checkUnprotected("it runs", pod); obstacle != nil {
 			return obstacle.Reason
 		}
-		if !p.isMain() && pod.unreadyFor(p.now) < sidecarOutage {
+		if !p.isMain() && pod.UnreadyFor(p.now) < sidecarOutage {
 			return "its main container runs, and the pod has been unready for less than 30 seconds"
 		}
 	}
-	if len(p.movesWithin(moveWindow)) >= movesPerReplica*int(p.Workload.replicas) {
+	if len(p.movesWithin(moveWindow)) >= movesPerReplica*int(p.Workload.Replicas) {
 		return "its earlier moves have not helped"
 	}
 	if p.lacksNotedMemory(pod) && pod.CreationTimestamp.After(p.note.Time.Time) {
@@ -136,14 +138,14 @@ func (p *planner) whyNotMoved(pod *replica) string {
 // whyNotLeftPending says why the successor of a pod must not wait for a node, unless one is known to have room. The pod has to be able
 // to come back if none arrives, and must not take the place of a healthy one.
 func (p *planner) whyNotLeftPending(pod *replica) string {
-	size := pod.size.overlaid(p.nextSize())
+	size := pod.Size.Overlaid(p.nextSize())
 	if p.hasRoomElsewhere(pod, size) {
 		return ""
 	}
 	const noRoom = "no other node is known to have room, and "
 	node := p.nodeOf(pod)
 	switch {
-	case !schedulingFilter(pod.Pod)(node):
+	case !room.SchedulingFilter(pod.Pod)(node):
 		return noRoom + "its own takes no new pods"
 	case p.hasRivalFor(pod, node):
 		return noRoom + "another pod waits for the room that it would leave"
@@ -157,30 +159,30 @@ func (p *planner) whyNotLeftPending(pod *replica) string {
 // hasRivalFor reports whether a pod without a node could take the room that another pod has on one. A cluster autoscaler is then
 // adding a node already, if there is one.
 func (p *planner) hasRivalFor(pod *replica, node *corev1.Node) bool {
-	room := allocatable(node)
-	for _, r := range resources {
-		room[r].Request += pod.total(r, pod.granted[r]).Request - p.takenByNode(r)[node.Name]
+	free := allocatable(node)
+	for _, r := range pods.Resources {
+		free[r].Request += pod.Total(r, pod.Granted[r]).Request - p.takenByNode(r)[node.Name]
 	}
-	return slices.ContainsFunc(p.otherNeighbours(), func(other *Neighbour) bool {
-		if other.waiting == nil || room.isBelow(other.size.requests()) {
+	return slices.ContainsFunc(p.otherNeighbours(), func(other *room.Neighbour) bool {
+		if other.Waiting == nil || free.IsBelow(other.Size.Requests()) {
 			return false
 		}
-		return schedulingFilter(other.waiting.placement)(node)
+		return room.SchedulingFilter(other.Waiting.Placement)(node)
 	})
 }
 
 // mayPreempt reports whether the scheduler could remove other pods for a successor of a pod. It does so even against their
 // PodDisruptionBudgets. Pods with a negative priority do not count, as they are there to be preempted.
 func (p *planner) mayPreempt(pod *replica) bool {
-	priority, policy := classOf(pod.Pod).priority, pod.Spec.PreemptionPolicy
+	priority, policy := room.ClassOf(pod.Pod).Priority, pod.Spec.PreemptionPolicy
 	if policy != nil && *policy == corev1.PreemptNever {
 		return false
 	}
 	if !p.constraints().SeesAllPods {
 		return priority > 0
 	}
-	return slices.ContainsFunc(p.otherNeighbours(), func(other *Neighbour) bool {
-		isLower := other.priority >= 0 && other.priority < priority
+	return slices.ContainsFunc(p.otherNeighbours(), func(other *room.Neighbour) bool {
+		isLower := other.Priority >= 0 && other.Priority < priority
 		return isLower && other.Node != ""
 	})
 }
@@ -188,9 +190,9 @@ func (p *planner) mayPreempt(pod *replica) bool {
 // move evicts a pod. If its successor finds no node, it falls back to the size that the pod has now, as that fits where the pod was.
 func (p *planner) move(pod *replica, why string) *Action {
 	var writes []Write
-	if previous, _ := p.fallback(); p.note.IsAhead() && previous != pod.granted {
+	if previous, _ := p.fallback(); p.note.IsAhead() && previous != pod.Granted {
 		note := *p.note
-		note.Previous = new(pod.granted.requirements())
+		note.Previous = new(pod.Granted.Requirements())
 		writes = append(writes, SetNote{&note})
 	}
 	reason := fmt.Sprintf("evicted the pod %s, as %s; its successor gets %s", pod.Name, why, p.nextSize())
@@ -224,7 +226,7 @@ func (p *planner) moveShortPod() *Action {
 	if !p.Recommendation.GetMovesWhenShort() || !hasLasted {
 		return nil
 	}
-	slices.SortStableFunc(short, leaderLast)
+	slices.SortStableFunc(short, func(a, b *replica) int { return pods.LeaderLast(a.Replica, b.Replica) })
 	for _, pod := range short {
 		if p.whyStaysShort(pod) == "" {
 			return p.unlessRejected(p.move(pod, fmt.Sprintf("it has stayed short for ten minutes, and its node %s has no room for more", pod.Spec.NodeName)))
@@ -243,9 +245,9 @@ func (p *planner) suffersOnItsNode(pod *replica) bool {
 		return false
 	}
 	if isThrottled {
-		return SizeOf(p.note.Size)[CPU].capacity() > pod.granted[CPU].capacity()
+		return pods.SizeOf(p.note.Size)[pods.CPU].Capacity() > pod.Granted[pods.CPU].Capacity()
 	}
-	return p.rankOf(pod) <= rankRescue && p.lacksNotedMemory(pod)
+	return p.rankOf(pod) <= room.RankRescue && p.lacksNotedMemory(pod)
 }
 
 // whyStaysShort says what keeps a pod that serves on its node, although the policy would have it moved. It says nothing if it may move.
@@ -265,9 +267,9 @@ func (p *planner) whyStaysShort(pod *replica) string {
 	if why := p.whyNotMoved(pod); why != "" {
 		return why
 	}
-	needs := pod.size.overlaid(p.nextSize())
+	needs := pod.Size.Overlaid(p.nextSize())
 	if p.temporary.isWanted {
-		needs[CPU] = needs[CPU].atLeast(p.temporary.target)
+		needs[pods.CPU] = needs[pods.CPU].AtLeast(p.temporary.target)
 	}
 	if !p.hasRoomElsewhere(pod, needs) {
 		return "no other node is known to have room for it"

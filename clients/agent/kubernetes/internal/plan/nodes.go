@@ -2,45 +2,36 @@ package plan
 
 import (
 	"fmt"
-	"regexp"
-	"strconv"
-	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
-	scheduling "k8s.io/component-helpers/scheduling/corev1"
-	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
-	"k8s.io/klog/v2"
+
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/room"
 )
 
-// budgetOfNode returns the budget of a node that has no pods.
-func budgetOfNode(node *corev1.Node, r Resource) *budget {
-	hard := r.in(node.Status.Allocatable)
-	return &budget{id: budgetID{node: node.Name, key: "allocatable " + r.String()}, name: "node " + node.Name, resource: r, hard: hard, free: hard}
-}
-
-func allocatable(node *corev1.Node) Size {
-	return SizeOf(corev1.ResourceRequirements{Requests: node.Status.Allocatable})
+func allocatable(node *corev1.Node) pods.Size {
+	return pods.SizeOf(corev1.ResourceRequirements{Requests: node.Status.Allocatable})
 }
 
 // nodeBudgets returns the budgets of the nodes that the workload's pods run on or, for a DaemonSet, are about to.
-func (p *planner) nodeBudgets(r Resource) (budgets []*budget) {
+func (p *planner) nodeBudgets(r pods.Resource) (budgets []*room.Budget) {
 	isOwn, taken, nodes := p.ownNodes(), p.takenByNode(r), p.constraints().Nodes
 	awaitsPod := func(*corev1.Node) bool { return false }
-	if p.Workload.Kind == DaemonSet && len(isOwn) < int(p.Workload.replicas) {
-		awaitsPod = nodeFilter(&corev1.Pod{Spec: p.Workload.Template.Spec}) // A pod of a DaemonSet has an affinity to its own node.
+	if p.Workload.Kind == pods.DaemonSet && len(isOwn) < int(p.Workload.Replicas) {
+		awaitsPod = room.NodeFilter(&corev1.Pod{Spec: p.Workload.Template.Spec}) // A pod of a DaemonSet has an affinity to its own node.
 	}
 	for i := range nodes {
 		node := &nodes[i]
 		if !isOwn[node.Name] && !awaitsPod(node) {
 			continue
 		}
-		b := budgetOfNode(node, r)
-		if pod := p.findPod(func(pod *replica) bool { return pod.Spec.NodeName == node.Name }); pod != nil && pod.isOnFargate() {
-			b.hard, b.id.key = pod.provisioned()[r].Request, "provisioned "+r.String()
+		b := room.BudgetOfNode(node, r)
+		if pod := p.findPod(func(pod *replica) bool { return pod.Spec.NodeName == node.Name }); pod != nil && pod.IsOnFargate() {
+			b.Hard, b.ID.Key = pod.Provisioned()[r].Request, "provisioned "+r.String()
 		}
-		b.free, b.isVacant = b.hard-taken[node.Name], !isOwn[node.Name]
-		if b.hard > 0 {
+		b.Free, b.IsVacant = b.Hard-taken[node.Name], !isOwn[node.Name]
+		if b.Hard > 0 {
 			budgets = append(budgets, b)
 		}
 	}
@@ -48,19 +39,19 @@ func (p *planner) nodeBudgets(r Resource) (budgets []*budget) {
 }
 
 // takenByNode returns what the pods that the agent knows of request on each node.
-func (p *planner) takenByNode(r Resource) map[string]int64 {
+func (p *planner) takenByNode(r pods.Resource) map[string]int64 {
 	taken := map[string]int64{}
 	for _, pod := range p.pods {
-		taken[pod.Spec.NodeName] += pod.total(r, pod.size[r]).Request
+		taken[pod.Spec.NodeName] += pod.Total(r, pod.Size[r]).Request
 	}
 	for _, pod := range p.otherNeighbours() {
-		taken[pod.Node] += pod.size[r].Request
+		taken[pod.Node] += pod.Size[r].Request
 	}
 	return taken
 }
 
 // otherNeighbours returns the neighbours that are not the workload's. Of its own pods, the snapshot has a newer state.
-func (p *planner) otherNeighbours() (others []*Neighbour) {
+func (p *planner) otherNeighbours() (others []*room.Neighbour) {
 	isOwn := map[types.UID]bool{p.Workload.UID: true}
 	for i := range p.Pods {
 		if p.Workload.Owns(&p.Pods[i]) {
@@ -69,7 +60,7 @@ func (p *planner) otherNeighbours() (others []*Neighbour) {
 	}
 	delete(isOwn, "")
 	for _, pod := range p.constraints().Neighbours {
-		if !isOwn[pod.UID] && !isOwn[pod.controller] {
+		if !isOwn[pod.UID] && !isOwn[pod.Controller] {
 			others = append(others, pod)
 		}
 	}
@@ -102,7 +93,7 @@ func (p *planner) nodeOf(pod *replica) *corev1.Node {
 
 // checkNodes stops a raise unless all pods can have it where they run. Without any pod, a node has to be large enough for the whole
 // target: one that is cut to the size of a node would find no room beside that node's other pods.
-func (p *planner) checkNodes(r Resource, has, amount Amount, want Size) *Action {
+func (p *planner) checkNodes(r pods.Resource, has, amount pods.Amount, want pods.Size) *Action {
 	if amount.Request <= has.Request {
 		return nil
 	}
@@ -110,15 +101,15 @@ func (p *planner) checkNodes(r Resource, has, amount Amount, want Size) *Action 
 		return p.checkLargestNode(want)
 	}
 	for _, b := range p.budgetsOf(r) {
-		if b.isQuota() {
+		if b.IsQuota() {
 			continue
 		}
-		more := b.growth(p.pods, amount, anyPod)
-		if b.isVacant {
-			more = b.usage(p.model(), amount)
+		more := growth(b, p.pods, amount, anyPod)
+		if b.IsVacant {
+			more = b.Usage(p.model().Replica, amount)
 		}
-		if more > max(0, b.free) {
-			return b.refuse()
+		if more > max(0, b.Free) {
+			return refuseForBudget(b)
 		}
 	}
 	return nil
@@ -126,7 +117,7 @@ func (p *planner) checkNodes(r Resource, has, amount Amount, want Size) *Action 
 
 // checkSuccessorNodes stops a raise for which pods are replaced, unless there is another node for them or their own have room for all
 // of it. It is never cut to fill a node: the agent may not know all pods there, and a successor that does not fit is a lost replica.
-func (p *planner) checkSuccessorNodes(r Resource, has, want Size) *Action {
+func (p *planner) checkSuccessorNodes(r pods.Resource, has, want pods.Size) *Action {
 	if p.checkLargestNode(want) == nil {
 		return nil
 	}
@@ -134,32 +125,32 @@ func (p *planner) checkSuccessorNodes(r Resource, has, want Size) *Action {
 }
 
 // checkLargestNode refuses unless the workload's pods could move to another node that is large enough for a size, or to a new such one.
-func (p *planner) checkLargestNode(size Size) *Action {
+func (p *planner) checkLargestNode(size pods.Size) *Action {
 	return p.checkLargestNodeBut(p.ownNodes(), size)
 }
 
 // checkLargestNodeBut is checkLargestNode for all nodes but some.
-func (p *planner) checkLargestNodeBut(leftOut map[string]bool, size Size) *Action {
+func (p *planner) checkLargestNodeBut(leftOut map[string]bool, size pods.Size) *Action {
 	pod, nodes := p.model(), p.constraints().Nodes
-	needs := pod.totalSize(size)
-	if nodes == nil || !p.Agent.LargestNode.isBelow(needs) {
+	needs := pod.TotalSize(size)
+	if nodes == nil || !p.Agent.LargestNode.IsBelow(needs) {
 		return nil
 	}
-	if pod.isOnFargate() {
+	if pod.IsOnFargate() {
 		return nil // Each pod gets a node of its size.
 	}
-	mayRunOn := nodeFilter(pod.Pod)
-	largest, description := Size{}, "there is no node for it"
+	mayRunOn := room.NodeFilter(pod.Pod)
+	largest, description := pods.Size{}, "there is no node for it"
 	for i := range nodes {
 		node := &nodes[i]
 		if leftOut[node.Name] || !mayRunOn(node) {
 			continue
 		}
 		has := allocatable(node)
-		if !has.isBelow(needs) {
+		if !has.IsBelow(needs) {
 			return nil
 		}
-		if has[Memory].Request > largest[Memory].Request {
+		if has[pods.Memory].Request > largest[pods.Memory].Request {
 			largest, description = has, fmt.Sprintf("no suitable node has that much: the largest, %s, has %s", node.Name, has)
 		}
 	}
@@ -168,21 +159,21 @@ func (p *planner) checkLargestNodeBut(leftOut map[string]bool, size Size) *Actio
 
 // findNodeWithRoom returns a node that meets a condition and would take a successor of a pod with a size, or nil. Only an agent that
 // sees all pods can tell, so any other takes a node for empty.
-func (p *planner) findNodeWithRoom(pod *replica, size Size, meets func(*corev1.Node) bool) *corev1.Node {
+func (p *planner) findNodeWithRoom(pod *replica, size pods.Size, meets func(*corev1.Node) bool) *corev1.Node {
 	p.needsAllPods = p.needsAllPods || !p.constraints().HasAllNodes
-	taken := [2]map[string]int64{CPU: p.takenByNode(CPU), Memory: p.takenByNode(Memory)}
-	needs, nodes := p.successor(pod).totalSize(size), p.constraints().Nodes
-	takesPod := schedulingFilter(pod.Pod)
+	taken := [2]map[string]int64{pods.CPU: p.takenByNode(pods.CPU), pods.Memory: p.takenByNode(pods.Memory)}
+	needs, nodes := p.successor(pod).TotalSize(size), p.constraints().Nodes
+	takesPod := room.SchedulingFilter(pod.Pod)
 	for i := range nodes {
 		node := &nodes[i]
 		free := allocatable(node)
-		for _, r := range resources {
+		for _, r := range pods.Resources {
 			free[r].Request -= taken[r][node.Name]
 			if node.Name == pod.Spec.NodeName {
-				free[r].Request += pod.total(r, pod.size[r]).Request
+				free[r].Request += pod.Total(r, pod.Size[r]).Request
 			}
 		}
-		if free.isBelow(needs) || !meets(node) {
+		if free.IsBelow(needs) || !meets(node) {
 			continue
 		}
 		if takesPod(node) && p.reachesVolumes(pod, node) {
@@ -193,58 +184,10 @@ func (p *planner) findNodeWithRoom(pod *replica, size Size, meets func(*corev1.N
 }
 
 // hasRoomElsewhere reports whether another node is known to have room for a successor of a pod with a size.
-func (p *planner) hasRoomElsewhere(pod *replica, size Size) bool {
-	if pod.isOnFargate() {
+func (p *planner) hasRoomElsewhere(pod *replica, size pods.Size) bool {
+	if pod.IsOnFargate() {
 		return true
 	}
 	isOther := func(node *corev1.Node) bool { return node.Name != pod.Spec.NodeName }
 	return p.constraints().SeesAllPods && p.findNodeWithRoom(pod, size, isOther) != nil
-}
-
-// nodeFilter returns a function that reports whether the affinity and the tolerations of a pod allow a node, now or once it is ready
-// and no longer cordoned.
-func nodeFilter(pod *corev1.Pod) func(*corev1.Node) bool {
-	return filterNodes(pod, func(taint *corev1.Taint) bool { return !strings.HasPrefix(taint.Key, "node.kubernetes.io/") })
-}
-
-// schedulingFilter is like nodeFilter, for the nodes that would take the pod now.
-func schedulingFilter(pod *corev1.Pod) func(*corev1.Node) bool {
-	allows := filterNodes(pod, func(*corev1.Taint) bool { return true })
-	return func(node *corev1.Node) bool { return !node.Spec.Unschedulable && allows(node) }
-}
-
-func filterNodes(pod *corev1.Pod, counts func(*corev1.Taint) bool) func(*corev1.Node) bool {
-	affinity := nodeaffinity.GetRequiredNodeAffinity(pod)
-	repels := func(taint *corev1.Taint) bool {
-		return taint.Effect != corev1.TaintEffectPreferNoSchedule && counts(taint)
-	}
-	return func(node *corev1.Node) bool {
-		if _, isTainted := scheduling.FindMatchingUntoleratedTaint(klog.Background(), node.Spec.Taints, pod.Spec.Tolerations, repels, true); isTainted {
-			return false
-		}
-		isWanted, err := affinity.Match(node)
-		return isWanted || err != nil
-	}
-}
-
-// On AWS Fargate, a pod gets a machine for its requests. That machine is what is enforced and billed, although the node often claims
-// to be larger, and no resize in place changes it.
-
-// fargateCapacity matches the annotation CapacityProvisioned of such a pod.
-var fargateCapacity = regexp.MustCompile(`^(\d{1,3}(?:\.\d{1,3})?)vCPU (\d{1,4}(?:\.\d{1,3})?)GB$`)
-
-// fargateOverhead is the memory that Fargate keeps for the kubelet and the container runtime.
-const fargateOverhead = 256 << 20
-
-func (r *replica) isOnFargate() bool { return r.provisioned() != Size{} }
-
-// provisioned returns the most that a pod on Fargate can request. It is empty for any other pod.
-func (r *replica) provisioned() Size {
-	match := fargateCapacity.FindStringSubmatch(r.Annotations["CapacityProvisioned"])
-	if match == nil {
-		return Size{}
-	}
-	cores, _ := strconv.ParseFloat(match[1], 64) // The pattern admits only numbers.
-	gibibytes, _ := strconv.ParseFloat(match[2], 64)
-	return Size{CPU: {Request: int64(cores * core)}, Memory: {Request: int64(gibibytes*(1<<30)) - fargateOverhead}}
 }

@@ -2,64 +2,12 @@ package plan
 
 import (
 	"cmp"
-	"strings"
 
-	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/kube"
 )
-
-// NoteOf returns the note of a container, or nil if there is none or somebody has changed the template's resources since. A template
-// that only goes back to what it had before the agent raised it, as by a sync from Git, leaves the note in force.
-func (w *Workload) NoteOf(container string) *kube.Note {
-	switch note, declared := kube.ReadNote(w.Annotations, container), FindContainer(&w.Template.Spec, container); {
-	case note == nil, declared == nil:
-		return note
-	case SizeOf(note.Template) == SizeOf(declared.Resources):
-		return note
-	case note.Origin != nil && SizeOf(*note.Origin) == SizeOf(declared.Resources):
-		note.Template = *note.Origin
-		return note
-	default:
-		return nil
-	}
-}
-
-// NotedContainers returns the containers that have a note, void or not.
-func (w *Workload) NotedContainers() (containers []string) {
-	for annotation := range w.Annotations {
-		if container, ok := strings.CutPrefix(annotation, kube.NotePrefix); ok {
-			containers = append(containers, container)
-		}
-	}
-	return containers
-}
-
-// Admit returns the resources that a container of a new pod gets from its note.
-func (w *Workload) Admit(container *corev1.Container) corev1.ResourceRequirements {
-	note, has := w.NoteOf(container.Name), SizeOf(container.Resources)
-	gets := has
-	switch {
-	case note == nil:
-	case note.FromTemplate(container.Resources):
-		gets = has.overlaid(SizeOf(note.Size))
-	case w.IsCustom() && w.rollingOut: // While a canary waits for promotion, the stable pods come from an earlier template.
-		gets[Memory] = has.grownTo(has.overlaid(SizeOf(note.Size)))[Memory]
-	}
-	return gets.ApplyTo(container.Resources)
-}
-
-// AdmitPod gives a new pod the noted sizes, in its containers and in the init containers that follow the main one.
-func (w *Workload) AdmitPod(pod *corev1.Pod) {
-	for _, container := range kube.LongRunning(&pod.Spec) {
-		gets := w.Admit(container)
-		if note := w.NoteOf(container.Name); note != nil && note.Main {
-			w.admitInit(pod, container, gets)
-		}
-		container.Resources = gets
-	}
-}
 
 func (p *planner) setNote(note *kube.Note) Write {
 	note.Time, note.Main, note.OwnInit = metav1.NewTime(p.now), p.isMain(), p.findOwnInit(note.Template)
@@ -70,78 +18,78 @@ func (p *planner) setNote(note *kube.Note) Write {
 }
 
 // draftNote returns a copy of the note, or a new one for a container that has had a size so far.
-func (p *planner) draftNote(had Size) *kube.Note {
+func (p *planner) draftNote(had pods.Size) *kube.Note {
 	if p.note != nil {
 		return new(*p.note)
 	}
-	note := &kube.Note{Size: had.requirements(), Template: had.requirements()}
+	note := &kube.Note{Size: had.Requirements(), Template: had.Requirements()}
 	if declared := p.templateContainer(); declared != nil {
-		note.Template = cpuAndMemory(declared.Resources)
+		note.Template = pods.CpuAndMemory(declared.Resources)
 	}
 	return note
 }
 
 // draftRaise is draftNote for a note whose size is about to rise.
-func (p *planner) draftRaise(had Size) *kube.Note {
+func (p *planner) draftRaise(had pods.Size) *kube.Note {
 	note := p.draftNote(had)
 	note.Failure = p.failure()
 	if p.note == nil && p.hasOutdatedPods() { // A person may just have given the template more.
-		note.Size = had.overlaid(SizeOf(note.Template)).requirements()
+		note.Size = had.Overlaid(pods.SizeOf(note.Template)).Requirements()
 	}
 	return note
 }
 
 // hasOutdatedPods reports whether some pods may be from an earlier template.
 func (p *planner) hasOutdatedPods() bool {
-	if !p.Workload.seen || p.Workload.rollingOut {
+	if !p.Workload.Seen || p.Workload.RollingOut {
 		return true
 	}
-	return int(p.Workload.updated) < len(p.pods)
+	return int(p.Workload.Updated) < len(p.pods)
 }
 
 // isRollingOutNote reports whether the agent has given the noted size to the template, and not all pods run with it yet.
 func (p *planner) isRollingOutNote() bool { return p.note != nil && p.note.Rollback != nil }
 
 // noteRaise notes what rises in the target when the first pod gets more of it.
-func (p *planner) noteRaise(pod *replica, gets Size) []Write {
+func (p *planner) noteRaise(pod *replica, gets pods.Size) []Write {
 	target := p.target
-	for _, r := range resources {
-		if gets[r] == pod.size[r] {
-			target[r] = Amount{}
+	for _, r := range pods.Resources {
+		if gets[r] == pod.Size[r] {
+			target[r] = pods.Amount{}
 		}
 	}
-	note := p.draftRaise(pod.size)
-	before, isMarked := SizeOf(note.Size), markLimitAlone(note, pod.size, gets)
-	size, _ := p.fitNote(before, before.grownTo(p.resized(before, target)))
+	note := p.draftRaise(pod.Size)
+	before, isMarked := pods.SizeOf(note.Size), markLimitAlone(note, pod.Size, gets)
+	size, _ := p.fitNote(before, before.GrownTo(p.resized(before, target)))
 	if size == before && !isMarked {
 		return nil
 	}
-	isUntried := note.Previous != nil && pod.granted.Has(SizeOf(*note.Previous)) // A size that no node has granted has not run.
+	isUntried := note.Previous != nil && pod.Granted.Has(pods.SizeOf(*note.Previous)) // A size that no node has granted has not run.
 	hasRun := !isUntried && !note.Ahead
 	if size != before && hasRun {
-		note.Previous = new(before.requirements())
+		note.Previous = new(before.Requirements())
 	}
-	note.Size = size.requirements()
+	note.Size = size.Requirements()
 	return []Write{p.setNote(note)}
 }
 
 // noteTarget notes the size of the pods when the kubelets have granted it to all, so a scale-down counts from the last.
 func (p *planner) noteTarget() *Action {
-	pod := p.findPod((*replica).isOwnResize)
-	lacksTarget := func(pod *replica) bool { return !pod.size.Has(p.target) && pod.constraint == nil }
+	pod := p.findPod((*replica).IsOwnResize)
+	lacksTarget := func(pod *replica) bool { return !pod.Size.Has(p.target) && pod.constraint == nil }
 	switch {
 	case pod == nil, p.findPod(lacksTarget) != nil:
 		return nil
 	case p.note == nil && p.hasOutdatedPods(): // A person may just have given the template another size.
 		return nil
-	case p.note != nil && SizeOf(p.note.Size).Has(p.target):
+	case p.note != nil && pods.SizeOf(p.note.Size).Has(p.target):
 		return nil
 	}
-	note := p.draftNote(pod.size.resized(p.current))
-	before, want := SizeOf(note.Size), pod.size
-	for _, r := range resources {
+	note := p.draftNote(pod.Size.Resized(p.current))
+	before, want := pods.SizeOf(note.Size), pod.Size
+	for _, r := range pods.Resources {
 		if note.Ahead && !p.lowers(r) { // New pods keep what this one's node has no room for.
-			want[r] = want[r].atLeast(before[r])
+			want[r] = want[r].AtLeast(before[r])
 		}
 	}
 	size, _ := p.fitNote(before, want)
@@ -151,7 +99,7 @@ func (p *planner) noteTarget() *Action {
 	if note.Ahead { // The size before has not run.
 		lowerNote(note, size)
 	} else {
-		note.Size, note.Previous = size.requirements(), new(note.Size)
+		note.Size, note.Previous = size.Requirements(), new(note.Size)
 	}
 	return write(Noted, NextStepDelay, "noted "+size.String()+" for new pods", p.setNote(note))
 }
@@ -159,16 +107,16 @@ func (p *planner) noteTarget() *Action {
 // awaitsNote reports whether a pod was created without the noted size, and nobody has resized it since.
 func (p *planner) awaitsNote(pod *replica) bool {
 	switch {
-	case p.note == nil, p.isRollingOutNote(), pod.wasResized():
+	case p.note == nil, p.isRollingOutNote(), pod.WasResized():
 		return false
-	case pod.size.Has(SizeOf(p.note.Size)):
+	case pod.Size.Has(pods.SizeOf(p.note.Size)):
 		return false
 	case p.note.Ahead && !pod.CreationTimestamp.After(p.note.Time.Time):
 		return false // It is no new pod, and its change waits for room.
-	case p.note.FromTemplate(pod.size.ApplyTo(pod.container.Resources)):
+	case p.note.FromTemplate(pod.Size.ApplyTo(pod.Container.Resources)):
 		return true
 	default:
-		return p.note.Previous != nil && pod.size == SizeOf(*p.note.Previous)
+		return p.note.Previous != nil && pod.Size == pods.SizeOf(*p.note.Previous)
 	}
 }
 
@@ -176,35 +124,35 @@ func (p *planner) awaitsNote(pod *replica) bool {
 // go one at a time.
 func (p *planner) sizeNewPod() *Action {
 	return p.firstAction(func(pod *replica) *Action {
-		if !p.awaitsNote(pod) || !pod.hasStarted() {
+		if !p.awaitsNote(pod) || !pod.HasStarted() {
 			return nil
 		}
-		want := pod.size.overlaid(SizeOf(p.note.Size))
+		want := pod.Size.Overlaid(pods.SizeOf(p.note.Size))
 		size, obstacle := p.fitPod(pod, want)
-		if pod.boost != nil && !size[CPU].exceeds(pod.cpu) {
-			size[CPU] = pod.size[CPU]
+		if pod.Boost != nil && !size[pods.CPU].Exceeds(pod.CPU) {
+			size[pods.CPU] = pod.Size[pods.CPU]
 		}
-		if why := pod.restartReason(size); why != "" {
+		if why := pod.RestartReason(size); why != "" {
 			if p.since(p.note.Time.Time) < rescueDelay || cmp.Or(p.checkRestart(why), p.checkSteady()) != nil {
 				return nil
 			}
 			if blocked := p.checkDisruptionBudgets(why, pod); blocked != nil {
-				size, obstacle = pod.size, blocked
+				size, obstacle = pod.Size, blocked
 			}
 		}
 		p.history.obstacle = cmp.Or(obstacle.reason(), p.history.obstacle)
-		if size == pod.size {
+		if size == pod.Size {
 			return nil
 		}
-		if !pod.size.isBelow(size) && p.checkSteady() != nil {
+		if !pod.Size.IsBelow(size) && p.checkSteady() != nil {
 			return nil
 		}
 		writes := []Write{pod.resize(size)}
-		if note := new(*p.note); want[Memory].isGuaranteed() && markLimitAlone(note, pod.size, size) {
+		if note := new(*p.note); want[pods.Memory].IsGuaranteed() && markLimitAlone(note, pod.Size, size) {
 			writes = append(writes, SetNote{note})
 		}
 		if pod.CreationTimestamp.Before(&p.note.Time) { // It is another replica of a change that is under way.
-			return write(ResizedPod, NextStepDelay, "resized the pod "+pod.Name+" in place: "+pod.size.describeChange(size), writes...)
+			return write(ResizedPod, NextStepDelay, "resized the pod "+pod.Name+" in place: "+pod.Size.DescribeChange(size), writes...)
 		}
 		return write(SizedNewPod, NextStepDelay, "gave the new pod "+pod.Name+" the noted size of "+size.String(), writes...)
 	})
@@ -221,12 +169,12 @@ func (p *planner) adoptSize() *Action {
 	if wasRemoved && !wasInMemory {
 		return nil // Somebody wants new pods to have the size of the template.
 	}
-	note := p.draftNote(pod.size)
+	note := p.draftNote(pod.Size)
 	if !note.Ahead {
 		note.Previous = new(note.Size)
 	}
-	note.Size, note.Failure, note.Ahead, note.LimitAlone = pod.size.requirements(), nil, false, false
-	return p.unlessRejected(write(Noted, NextStepDelay, "noted "+pod.size.String()+" for new pods, as the pod "+pod.Name+" has that", p.setNote(note)))
+	note.Size, note.Failure, note.Ahead, note.LimitAlone = pod.Size.Requirements(), nil, false, false
+	return p.unlessRejected(write(Noted, NextStepDelay, "noted "+pod.Size.String()+" for new pods, as the pod "+pod.Name+" has that", p.setNote(note)))
 }
 
 // unnotedPod returns a pod whose size the note should have, or nil: a person has resized all pods alike since the note, or an
@@ -237,14 +185,14 @@ func (p *planner) unnotedPod() *replica {
 	case len(p.pods) == 0 || p.hasOutdatedPods():
 		return nil
 	case p.note != nil:
-		size := p.pods[0].size
+		size := p.pods[0].Size
 		differs := func(pod *replica) bool {
-			if pod.otherResize.Before(p.note.Time.Time) {
+			if pod.OtherResize.Before(p.note.Time.Time) {
 				return true
 			}
-			return pod.status.Resources == nil || pod.granted != size
+			return pod.ContainerStatus.Resources == nil || pod.Granted != size
 		}
-		if size == SizeOf(p.note.Size) || p.findPod(differs) != nil {
+		if size == pods.SizeOf(p.note.Size) || p.findPod(differs) != nil {
 			return nil
 		}
 		return p.pods[0]
@@ -252,14 +200,14 @@ func (p *planner) unnotedPod() *replica {
 		return nil
 	}
 	return p.findPod(func(pod *replica) bool {
-		if !pod.isOwnResize() || pod.isResizing() {
+		if !pod.IsOwnResize() || pod.IsResizing() {
 			return false
 		}
-		if !pod.size.Has(p.current) || SizeOf(declared.Resources).Has(pod.size) {
+		if !pod.Size.Has(p.current) || pods.SizeOf(declared.Resources).Has(pod.Size) {
 			return false
 		}
 		// A scale-down that was withdrawn halfway must not reach the other pods through the note.
-		return p.findPod(func(other *replica) bool { return other.size.isAbove(pod.size) }) == nil
+		return p.findPod(func(other *replica) bool { return other.Size.IsAbove(pod.Size) }) == nil
 	})
 }
 
@@ -271,44 +219,44 @@ func (p *planner) removeVoidNote() *Action {
 }
 
 // nextSize returns what the container gets in a new pod.
-func (p *planner) nextSize() (size Size) {
+func (p *planner) nextSize() (size pods.Size) {
 	if declared := p.templateContainer(); declared != nil {
-		size = SizeOf(declared.Resources)
+		size = pods.SizeOf(declared.Resources)
 	}
 	if p.note == nil {
 		return size
 	}
-	return size.overlaid(SizeOf(p.note.Size))
+	return size.Overlaid(pods.SizeOf(p.note.Size))
 }
 
 // noteNextPods notes the target for the next pods of a workload that has none. It changes neither the template nor the replicas.
 func (p *planner) noteNextPods() *Action {
-	if obstacle := cmp.Or(p.Workload.checkOperatorIdle(), p.checkNoteReachesPods()); obstacle != nil { // Some operators restart a pod by scaling to zero.
+	if obstacle := cmp.Or(checkOperatorIdle(p.Workload), p.checkNoteReachesPods()); obstacle != nil { // Some operators restart a pod by scaling to zero.
 		return obstacle
 	}
 	has := p.nextSize()
-	gets, constraint := p.fitNote(has, has.resized(p.target))
+	gets, constraint := p.fitNote(has, has.Resized(p.target))
 	switch {
 	case gets == has:
 		return constraint
-	case has.isAbove(gets) && !has.Has(p.current):
+	case has.IsAbove(gets) && !has.Has(p.current):
 		return cmp.Or(constraint, refuse("it is not scaled down, as its next pods (%s) do not get the requests that were evaluated", has))
 	}
 	note := p.draftNote(has)
-	note.Size = gets.requirements()
+	note.Size = gets.Requirements()
 	if note.Rollback == nil {
-		note.Previous = new(has.requirements())
+		note.Previous = new(has.Requirements())
 	}
-	return write(Noted, NextStepDelay, "noted the size of its next pods: "+has.describeChange(gets), append(p.probes(has, gets), p.setNote(note))...)
+	return write(Noted, NextStepDelay, "noted the size of its next pods: "+has.DescribeChange(gets), append(p.probes(has, gets), p.setNote(note))...)
 }
 
 func (p *planner) checkNoteReachesPods() *Action {
 	state, outlook := "it is scaled to zero", "it is resized once it has pods"
-	if p.Workload.Kind == CronJob {
+	if p.Workload.Kind == pods.CronJob {
 		state, outlook = "it is a CronJob", "set the size in its jobTemplate"
 	}
 	switch {
-	case p.Recommendation.GetCurrent().GetReplicas() > 0 && p.Workload.Kind != CronJob:
+	case p.Recommendation.GetCurrent().GetReplicas() > 0 && p.Workload.Kind != pods.CronJob:
 		return refuse("it has been scaled to zero since it was evaluated")
 	case p.Workload.IsCustom():
 		return refuse("%s: %s", state, outlook)

@@ -1,59 +1,13 @@
 package plan
 
 import (
-	"regexp"
-	"slices"
+	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/kube/operator"
 )
-
-// FindOwner returns the custom resource of one of some kinds that the workload belongs to, or nil. Not every operator marks itself as
-// the controller, and some set no owner reference at all. The reference then has no UID.
-func (w *Workload) FindOwner(kinds []*operator.Kind) (*operator.Kind, *metav1.OwnerReference) {
-	for _, kind := range kinds {
-		if i := slices.IndexFunc(w.OwnerReferences, kind.Is); i >= 0 {
-			return kind, &w.OwnerReferences[i]
-		}
-		if name := kind.NameIn(w.Labels); name != "" && w.Kind == StatefulSet {
-			return kind, &metav1.OwnerReference{Kind: kind.Kind, Name: name}
-		}
-	}
-	return nil, nil
-}
-
-// IsCreator reports whether a field manager has created a workload. Nobody can change the selector afterwards.
-func IsCreator(entry metav1.ManagedFieldsEntry) bool {
-	return entry.Subresource == "" && manages(entry, "selector")
-}
-
-var (
-	operatorName = regexp.MustCompile(`(?i)operator`)
-	// deployerName matches the tools that apply what a person has written. Some of them call themselves operators.
-	deployerName = regexp.MustCompile(`(?i)helm|kubectl|kustomize|argocd|flux|gitops|pulumi|terraform`)
-)
-
-// findStrictOperator returns the value of Workload.StrictOperator for a StatefulSet. An operator that nobody has described counts if it
-// sets no owner reference, as nothing else then keeps the agent from changing its template.
-func (w *Workload) findStrictOperator(enabled []*operator.Kind) string {
-	if kind, owner := w.FindOwner(slices.Concat(enabled, operator.BuiltIn())); kind != nil && (kind.RecreatesWorkloads || owner.UID == "") {
-		return kind.Kind
-	}
-	creator := ""
-	if i := slices.IndexFunc(w.ManagedFields, IsCreator); i >= 0 {
-		creator = w.ManagedFields[i].Manager
-	}
-	if len(w.OwnerReferences) > 0 || deployerName.MatchString(creator) {
-		return ""
-	}
-	for _, name := range []string{operator.Workload{Labels: w.Labels}.ManagedBy(), creator} {
-		if operatorName.MatchString(name) && !deployerName.MatchString(name) {
-			return name
-		}
-	}
-	return ""
-}
 
 // checkController refuses if something else makes the workload, and would change back its template or replicas.
 func (p *planner) checkController() *Action {
@@ -74,4 +28,31 @@ func HowToEnable(kind string) string {
 		return "start the agent with --operator " + builtIn.Name
 	}
 	return "describe the kind for --operator (docs/reference/formats.md)"
+}
+
+// checkOperatorIdle waits while the workload's operator is paused or changes pods.
+func checkOperatorIdle(w *pods.Workload) *Action {
+	switch r := w.Resource(); {
+	case r == nil:
+		return nil
+	case r.Paused() != "":
+		return wait(BlockedInterval, "the %s is paused: %s", r, r.Paused())
+	case r.Rolling() != "":
+		return wait(5*PollInterval, "the %s is rolling or not ready: %s", r, r.Rolling())
+	default:
+		return nil
+	}
+}
+
+// soonestRelease tells a program that undoes a change from a release by a person, which comes later.
+const soonestRelease = time.Hour
+
+// checkNotUndone refuses if a program, such as Argo CD or an operator, has soon undone the agent's change of a field. It would do
+// that again, and pods would be replaced, or made and removed, each time.
+func checkNotUndone(w *pods.Workload, field, annotation string) *Action {
+	own, other, others := w.LastChanges(field, annotation)
+	if others.Sub(own) > soonestRelease {
+		return nil
+	}
+	return refuse("%s has undone a change of its %s: configure it to ignore that field, and then remove the annotation %s", other, field, annotation)
 }

@@ -12,6 +12,8 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/tidemark-project/tidemark/clients/agent"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/room"
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -19,7 +21,7 @@ import (
 
 // Service is a container of a workload, and its recommendation.
 type Service struct {
-	Workload       *Workload
+	Workload       *pods.Workload
 	Container      string
 	Pods           []corev1.Pod               // those of other workloads are ignored
 	Recommendation *tidemarkv1.Recommendation // nil if none is known
@@ -27,7 +29,7 @@ type Service struct {
 
 // HasContainer reports whether the template or a pod has the container. One that is injected cannot be seen while there are no pods.
 func (s *Service) HasContainer() bool {
-	hasIt := func(pod corev1.Pod) bool { return FindContainer(&pod.Spec, s.Container) != nil }
+	hasIt := func(pod corev1.Pod) bool { return pods.FindContainer(&pod.Spec, s.Container) != nil }
 	if s.Workload.IsAsleep() {
 		return true
 	}
@@ -37,7 +39,7 @@ func (s *Service) HasContainer() bool {
 // HasKilledPod reports whether a pod is not ready after an OOM kill of the container.
 func (s *Service) HasKilledPod() bool {
 	return slices.ContainsFunc(s.Pods, func(pod corev1.Pod) bool {
-		return !killTime(kube.StatusOf(&pod, s.Container)).IsZero() && kube.Condition(&pod, corev1.PodReady) == nil
+		return !pods.KillTime(kube.StatusOf(&pod, s.Container)).IsZero() && kube.Condition(&pod, corev1.PodReady) == nil
 	})
 }
 
@@ -47,11 +49,11 @@ type Snapshot struct {
 
 	Mode       Mode
 	Agent      Agent
-	History    History              // from the last Action
-	Main       string               // the workload's main container, if it is known
-	IsReported bool                 // a source reports the service's size, so the agent does not
-	Cgroups    map[types.UID]Cgroup // of the pods whose memory limit may not be in force
-	Shares     *Shares              // the latest result of Share, or nil
+	History    History                   // from the last Action
+	Main       string                    // the workload's main container, if it is known
+	IsReported bool                      // a source reports the service's size, so the agent does not
+	Cgroups    map[types.UID]pods.Cgroup // of the pods whose memory limit may not be in force
+	Shares     *room.Shares              // the latest result of Share, or nil
 	// Constraints is nil in a snapshot from the agent's caches. See Action.NeedsConstraints.
 	Constraints *Constraints
 	// Rejections are the API server's answers to the writes that it has rejected in this step, by Write.ID. The agent calls Next
@@ -77,7 +79,7 @@ type Agent struct {
 	Webhook        Webhook
 	ForceConflicts bool
 	DryRun         bool
-	LargestNode    Size // what a cluster autoscaler can add, as requests; empty if it is not stated
+	LargestNode    pods.Size // what a cluster autoscaler can add, as requests; empty if it is not stated
 }
 
 // Webhook is the state of the admission webhook, which gives new pods the noted size.
@@ -109,9 +111,9 @@ type History struct {
 	obstacle     string    // what last kept the agent from giving a pod its size
 
 	// These are from the last step that applied a recommendation.
-	allowed           map[types.UID]Size // see rememberClaims
-	lacksTemporaryCPU bool               // for want of room
-	holders           string             // who holds the room on a full node, with the names of all namespaces
+	allowed           map[types.UID]pods.Size // see rememberClaims
+	lacksTemporaryCPU bool                    // for want of room
+	holders           string                  // who holds the room on a full node, with the names of all namespaces
 
 	shortSince time.Time // since when a pod suffers on a full node
 	moves      []move
@@ -131,12 +133,12 @@ type planner struct {
 	pods      []*replica // the one that was OOM-killed last is first, and otherwise the leader is last
 	otherPods int        // those that are terminating or lack the container
 
-	current, target Size         // of the recommendation; the target leaves out what must stay
-	remainder       *Action      // why the target is less than was recommended
-	replicas        int32        // what the workload should have
-	budgets         [2][]*budget // see budgetsOf
-	field           *field       // nil unless the change goes through a custom resource
-	whyInPlace      string       // why it does not
+	current, target pods.Size         // of the recommendation; the target leaves out what must stay
+	remainder       *Action           // why the target is less than was recommended
+	replicas        int32             // what the workload should have
+	budgets         [2][]*room.Budget // see budgetsOf
+	field           *field            // nil unless the change goes through a custom resource
+	whyInPlace      string            // why it does not
 
 	temporary    temporaryCPU // what the snapshot's recommendation, current and target leave out
 	seesExtraCPU bool         // see withExtraCPU
@@ -244,20 +246,22 @@ func newPlanner(s *Snapshot, now time.Time) *planner {
 	lasting, r := *s, model.Lasting(s.Recommendation)
 	lasting.Recommendation = r
 	p := &planner{
-		Snapshot: &lasting, now: now, note: s.Workload.NoteOf(s.Container), history: s.History, revisit: Never, replicas: s.Workload.replicas,
-		current: SizeFromAPI(r.GetCurrent(), r.GetCurrentLimits()), target: SizeFromAPI(r.GetTarget(), r.GetTargetLimits()),
+		Snapshot: &lasting, now: now, note: s.Workload.NoteOf(s.Container), history: s.History, revisit: Never, replicas: s.Workload.Replicas,
+		current: pods.SizeFromAPI(r.GetCurrent(), r.GetCurrentLimits()), target: pods.SizeFromAPI(r.GetTarget(), r.GetTargetLimits()),
 	}
 	p.history.wasNoted = p.history.wasNoted || p.note != nil
 	for i := range s.Pods {
 		switch pod := &s.Pods[i]; {
 		case !s.Workload.Owns(pod) || kube.HasFinished(pod):
-		case pod.DeletionTimestamp != nil || FindContainer(&pod.Spec, s.Container) == nil:
+		case pod.DeletionTimestamp != nil || pods.FindContainer(&pod.Spec, s.Container) == nil:
 			p.otherPods++
 		default:
 			p.pods = append(p.pods, newReplica(pod, s.Container))
 		}
 	}
-	slices.SortStableFunc(p.pods, func(a, b *replica) int { return cmp.Or(b.killTime().Compare(a.killTime()), leaderLast(a, b)) })
+	slices.SortStableFunc(p.pods, func(a, b *replica) int {
+		return cmp.Or(b.KillTime().Compare(a.KillTime()), pods.LeaderLast(a.Replica, b.Replica))
+	})
 	p.hideExtraCPU(s.Recommendation)
 	p.roundCPU()
 	p.keepLimitAndRequestEqual()
@@ -340,24 +344,24 @@ func (p *planner) remember(action *Action) {
 
 // hasBegunScaleDown reports whether the workload may have lost any CPU, memory or replica.
 func (p *planner) hasBegunScaleDown() bool {
-	if p.findPod(func(pod *replica) bool { return pod.size.isBelow(p.current) }) != nil {
+	if p.findPod(func(pod *replica) bool { return pod.Size.IsBelow(p.current) }) != nil {
 		return true
 	}
 	if p.hasLoweredField() || p.isRollingOutNote() {
 		return true // Its pods are being replaced by smaller ones.
 	}
-	return p.Workload.replicas < p.Recommendation.GetCurrent().GetReplicas()
+	return p.Workload.Replicas < p.Recommendation.GetCurrent().GetReplicas()
 }
 
 // resultingSize returns what the service has when a change is over. That is not the target if somebody else's size was left alone.
-func (p *planner) resultingSize() Size {
+func (p *planner) resultingSize() pods.Size {
 	switch {
 	case p.Workload.IsAsleep() && p.templateContainer() != nil:
-		return p.nextSize().requests()
+		return p.nextSize().Requests()
 	case len(p.pods) == 0:
-		return p.target.requests()
+		return p.target.Requests()
 	default:
-		return cmp.Or(p.findPod(func(pod *replica) bool { return pod.size.Has(p.target) }), p.pods[0]).reportedSize()
+		return cmp.Or(p.findPod(func(pod *replica) bool { return pod.Size.Has(p.target) }), p.pods[0]).ReportedSize()
 	}
 }
 
@@ -369,12 +373,12 @@ func SmallestSize(s *Snapshot) (smallest *tidemarkv1.Size) {
 		return nil
 	}
 	for _, pod := range p.pods {
-		awaitsCPU := p.temporary.isWanted && !pod.wasResized()
+		awaitsCPU := p.temporary.isWanted && !pod.WasResized()
 		isAboutToGrow := awaitsCPU || p.awaitsNote(pod)
 		if s.Agent.watches() && isAboutToGrow {
 			continue
 		}
-		size, _ := pod.reportedSize().ToAPI(s.Workload)
+		size, _ := pod.ReportedSize().ToAPI(s.Workload)
 		smallest = cmp.Or(smallest, size)
 		smallest.CpuMillis, smallest.MemoryBytes = min(smallest.CpuMillis, size.CpuMillis), min(smallest.MemoryBytes, size.MemoryBytes)
 	}

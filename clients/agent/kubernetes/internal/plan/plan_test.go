@@ -14,6 +14,8 @@ import (
 
 	"github.com/tidemark-project/tidemark/clients/agent"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/room"
 	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
@@ -42,7 +44,7 @@ func TestDecisions(t *testing.T) {
 		"a LimitRange's minimum":             {func(c *cluster) { c.least = 700 }, lower, []int64{700, 700, 700}, 700, "has a minimum of 700Mi", 0},
 		"a node is shared too":               {func(c *cluster) { c.nodes = []int64{3328} }, rescue, []int64{1024, 1280, 1024}, 1280, "the node 0 has 3328Mi", 0},
 		"the kubelet says what is free":      {func(c *cluster) { c.nodes, c.hidden = []int64{2048, 2048, 2048}, 900 }, rescue, []int64{1148, 1148, 1148}, 1280, "has no room", 0},
-		"a DaemonSet fits its smallest node": {func(c *cluster) { c.kind, c.nodes = plan.DaemonSet, []int64{4096, 1500, 4096} }, raise, []int64{1500, 1500, 1500}, 1500, "node 1", 0},
+		"a DaemonSet fits its smallest node": {func(c *cluster) { c.kind, c.nodes = pods.DaemonSet, []int64{4096, 1500, 4096} }, raise, []int64{1500, 1500, 1500}, 1500, "node 1", 0},
 		"a quota of other pods": {func(c *cluster) {
 			c.quota, c.quotaScope = 3072, &corev1.ScopeSelector{MatchExpressions: []corev1.ScopedResourceSelectorRequirement{
 				{ScopeName: corev1.ResourceQuotaScopePriorityClass, Operator: corev1.ScopeSelectorOpIn, Values: []string{"batch"}},
@@ -252,7 +254,7 @@ func TestStablePodOfACanaryGetsTheRescuedMemory(t *testing.T) {
 	c.run(time.Minute)
 	c.generation++ // Pods of two templates run.
 	gets := c.workload().Admit(&corev1.Container{Name: container, Resources: resources(200, 0, 900, 900)})
-	require.Equal(t, plan.SizeOf(resources(200, 0, 1280, 1280)), plan.SizeOf(gets))
+	require.Equal(t, pods.SizeOf(resources(200, 0, 1280, 1280)), pods.SizeOf(gets))
 }
 
 func TestPodThatIsKilledAgainGetsWhatHealthyOnesWereGiven(t *testing.T) {
@@ -294,7 +296,7 @@ func TestGuaranteedPodWithWholeCoresGetsAFractionOnlyAsItsTarget(t *testing.T) {
 func TestStatedLargestNodeLetsAnAutoscalerAddOne(t *testing.T) {
 	for largest, want := range map[int64]int64{0: 1024, 8 << 30: 2048} {
 		c := newCluster(t, func(c *cluster) { c.nodes = []int64{1500, 1500, 1500} })
-		c.agent.LargestNode = plan.SizeFromAPI(&tidemarkv1.Size{CpuMillis: 4000, MemoryBytes: largest}, nil)
+		c.agent.LargestNode = pods.SizeFromAPI(&tidemarkv1.Size{CpuMillis: 4000, MemoryBytes: largest}, nil)
 		c.recommend(500, 2048, rolling)
 		c.run(time.Minute)
 		require.Equal(t, want, memoryOf(c.template), c.last.Reason)
@@ -344,7 +346,7 @@ func TestDecreaseThatTheOperatorRefusesDoesNotHoldUpARaise(t *testing.T) {
 	c.run(time.Minute)
 	c.recommend(900, 512, none).Current.MemoryBytes = 900 * mi
 	c.run(time.Minute)
-	require.Equal(t, plan.SizeOf(resources(900, 0, 900, 2048)), plan.SizeOf(c.pods[2].Spec.Containers[0].Resources))
+	require.Equal(t, pods.SizeOf(resources(900, 0, 900, 2048)), pods.SizeOf(c.pods[2].Spec.Containers[0].Resources))
 	require.Contains(t, c.last.Reason, "the operator does not accept that")
 }
 
@@ -453,7 +455,7 @@ func TestDaemonSetStaysWithinANodeWhosePodIsBeingReplaced(t *testing.T) {
 		"its successor is not scheduled yet": {func(s *plan.Snapshot) { s.Pods[1].Spec.NodeName, s.Pods[1].Status = "", corev1.PodStatus{} }, 1500},
 		"another pod is on the node": {func(s *plan.Snapshot) {
 			gone(s)
-			s.Constraints.Neighbours = []*plan.Neighbour{neighbour("other", "1", 300)}
+			s.Constraints.Neighbours = []*room.Neighbour{neighbour("other", "1", 300)}
 		}, 1200},
 		"a smaller node is not for it": {func(s *plan.Snapshot) {
 			gone(s)
@@ -461,7 +463,7 @@ func TestDaemonSetStaysWithinANodeWhosePodIsBeingReplaced(t *testing.T) {
 		}, 2048},
 	} {
 		t.Run(name, func(t *testing.T) {
-			c := newCluster(t, func(c *cluster) { c.kind, c.nodes = plan.DaemonSet, []int64{4096, 1500, 4096} })
+			c := newCluster(t, func(c *cluster) { c.kind, c.nodes = pods.DaemonSet, []int64{4096, 1500, 4096} })
 			c.recommend(500, 2048, rolling)
 			s := c.snapshot()
 			s.Mode = plan.Applying
@@ -501,6 +503,6 @@ func TestStrictOperatorIsToldFromToolsThatDeploy(t *testing.T) {
 			{Manager: "backup-operator", FieldsV1: metav1.NewFieldsV1(`{"f:metadata": {"f:annotations": {}}}`)},
 			{Manager: test.creator, FieldsV1: metav1.NewFieldsV1(`{"f:spec": {"f:selector": {}}}`)},
 		}
-		require.Equal(t, test.want, plan.NewWorkload(set).StrictOperator, "%+v", test)
+		require.Equal(t, test.want, pods.NewWorkload(set).StrictOperator, "%+v", test)
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/testenv"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
@@ -27,7 +28,7 @@ func drawCluster(t *rapid.T) *cluster {
 		return 0
 	}
 	c := newCluster(t, func(c *cluster) {
-		c.kind = rapid.SampledFrom([]string{plan.StatefulSet, plan.StatefulSet, plan.DaemonSet, postgres, mongo}).Draw(t, "kind")
+		c.kind = rapid.SampledFrom([]string{pods.StatefulSet, pods.StatefulSet, pods.DaemonSet, postgres, mongo}).Draw(t, "kind")
 		c.replicas = rapid.IntRange(1, 4).Draw(t, "replicas")
 		limit := rapid.SampledFrom([]int64{1024, 1536}).Draw(t, "limit")
 		c.template = resources(500, 0, 1024, limit)
@@ -45,7 +46,7 @@ func drawCluster(t *rapid.T) *cluster {
 			c.hidden = rapid.SampledFrom([]int64{0, 0, 300}).Draw(t, "hidden")
 		}
 		nodes, each := c.replicas, int64(1024)
-		if c.kind != plan.DaemonSet && rapid.Bool().Draw(t, "one node") {
+		if c.kind != pods.DaemonSet && rapid.Bool().Draw(t, "one node") {
 			nodes, each = 1, int64(c.replicas)*1024
 		}
 		c.nodes = nil
@@ -66,7 +67,7 @@ func drawPod(t *rapid.T, c *cluster) string {
 }
 
 func drawRescue(t *rapid.T, c *cluster) {
-	need := plan.SizeOf(c.template)[plan.Memory].Limit/mi + rapid.Int64Range(1, 250).Draw(t, "need")
+	need := pods.SizeOf(c.template)[pods.Memory].Limit/mi + rapid.Int64Range(1, 250).Draw(t, "need")
 	c.rescue(drawPod(t, c), need, rapid.SampledFrom([]int64{1280, 2048, 9000}).Draw(t, "target"), drawDisruption(t))
 }
 
@@ -138,7 +139,7 @@ func TestKilledPodGetsWhatItNeedsIfThatIsAllowed(t *testing.T) {
 		killed.Spec.Containers[0].Resources = resources(500, 0, request, need)
 		requested, used := c.room(killed, killed.Spec.NodeName)
 		isAllowed := c.admit(killed, 0, 0) == nil && requested+used <= c.nodes[killed.Spec.NodeName[0]-'0']*mi &&
-			(c.kind != plan.DaemonSet || requested <= slices.Min(c.nodes)*mi)
+			(c.kind != pods.DaemonSet || requested <= slices.Min(c.nodes)*mi)
 		killed.Spec.Containers[0].Resources = has
 
 		c.run(2 * time.Minute)
@@ -170,7 +171,7 @@ func TestTargetIsCutOnlyByANamedConstraint(t *testing.T) {
 		more, fits := slices.Min(c.memory())+2, true
 		for _, pod := range c.pods {
 			if has := pod.Spec.Containers[0].Resources; memoryOf(has) < more {
-				pod.Spec.Containers[0].Resources = plan.Resized(has, &tidemarkv1.Size{MemoryBytes: more * mi})
+				pod.Spec.Containers[0].Resources = pods.Resized(has, &tidemarkv1.Size{MemoryBytes: more * mi})
 				pod.Status.ContainerStatuses[0].Resources = &pod.Spec.Containers[0].Resources
 			}
 		}
@@ -202,7 +203,7 @@ func TestInPlaceIsNoWayAroundTheOwnerOrTheKubelet(t *testing.T) {
 				}
 				// New pods get what is only deferred, unless they are bound to their nodes.
 				isRefused := func(r corev1.PodCondition) bool {
-					return r.Reason != "" && (r.Reason != corev1.PodReasonDeferred || c.kind == plan.DaemonSet) && c.now.Sub(r.LastTransitionTime.Time) > 30*time.Second
+					return r.Reason != "" && (r.Reason != corev1.PodReasonDeferred || c.kind == pods.DaemonSet) && c.now.Sub(r.LastTransitionTime.Time) > 30*time.Second
 				}
 				if slices.ContainsFunc(pod.Status.Conditions, isRefused) && c.generation == 0 {
 					granted := memoryOf(*pod.Status.ContainerStatuses[0].Resources)
@@ -224,7 +225,7 @@ func TestNoVolumeIsDeletedWithoutAnOptIn(t *testing.T) {
 		c.run(2 * time.Minute)
 		want := 1
 		switch {
-		case c.kind == plan.DaemonSet, c.kind == mongo, !isAllowed && (c.deletesVolumes || c.kind == postgres):
+		case c.kind == pods.DaemonSet, c.kind == mongo, !isAllowed && (c.deletesVolumes || c.kind == postgres):
 			want = before
 		case c.kind == postgres:
 			want = min(before, 2)

@@ -6,6 +6,9 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/room"
 )
 
 // This file says what a service has not got of its target, why, and what would help.
@@ -19,16 +22,16 @@ const (
 
 // cut says how much of a resource a constraint has kept from a pod.
 type cut struct {
-	resource Resource
-	wanted   Amount
+	resource pods.Resource
+	wanted   pods.Amount
 	cause    string
 }
 
 // cutTo returns the constraint of a change that an obstacle has cut.
-func cutTo(obstacle *Action, r Resource, gets, wanted Amount) *Action {
+func cutTo(obstacle *Action, r pods.Resource, gets, wanted pods.Amount) *Action {
 	constraint := *obstacle
 	constraint.cut = &cut{r, wanted, obstacle.Reason}
-	constraint.Reason = fmt.Sprintf("it gets %s of %s instead of %s: %s", r.describe(gets), r, r.describe(wanted), obstacle.Reason)
+	constraint.Reason = fmt.Sprintf("it gets %s of %s instead of %s: %s", r.Describe(gets), r, r.Describe(wanted), obstacle.Reason)
 	return &constraint
 }
 
@@ -44,7 +47,7 @@ func (p *planner) explainRemainder() *Action {
 	if p.isRescue() { // Another pod may be the next to be killed.
 		remainder.Delay = BlockedInterval
 	}
-	if p.rank() == rankDown {
+	if p.rank() == room.RankDown {
 		remainder.Delay = DownInterval
 	}
 	return remainder
@@ -71,7 +74,7 @@ func (p *planner) explain(pod *replica, constraint *Action) *Action {
 	if c == nil {
 		return &explained
 	}
-	explained.Reason = fmt.Sprintf("%s of %s instead of %s: %s", p.describeAmounts(c.resource), c.resource, c.resource.describe(c.wanted), c.cause)
+	explained.Reason = fmt.Sprintf("%s of %s instead of %s: %s", p.describeAmounts(c.resource), c.resource, c.resource.Describe(c.wanted), c.cause)
 	if constraint.fullNode != pod.Spec.NodeName || constraint.fullNode == "" {
 		return &explained
 	}
@@ -81,56 +84,58 @@ func (p *planner) explain(pod *replica, constraint *Action) *Action {
 }
 
 // describeAmounts says how much of a resource the pods have once they have got what is allowed, temporary CPU included.
-func (p *planner) describeAmounts(r Resource) string {
-	var amounts []Amount
+func (p *planner) describeAmounts(r pods.Resource) string {
+	var amounts []pods.Amount
 	for _, pod := range p.pods {
-		amount := pod.wanted[r]
-		if r == CPU && pod.hasExtra {
-			amount = amount.atLeast(pod.reportedSize()[CPU])
+		amount := pod.Wanted[r]
+		if r == pods.CPU && pod.HasExtraCPU {
+			amount = amount.AtLeast(pod.ReportedSize()[pods.CPU])
 		}
-		if pod.isDeferred() {
-			amount = Size{CPU: pod.grantedCPU(), Memory: pod.granted[Memory]}[r]
+		if pod.IsDeferred() {
+			amount = pods.Size{pods.CPU: pod.GrantedCPU(), pods.Memory: pod.Granted[pods.Memory]}[r]
 		}
 		amounts = append(amounts, amount)
 	}
-	compare := func(a, b Amount) int { return cmp.Or(cmp.Compare(a.Request, b.Request), cmp.Compare(a.Limit, b.Limit)) }
+	compare := func(a, b pods.Amount) int {
+		return cmp.Or(cmp.Compare(a.Request, b.Request), cmp.Compare(a.Limit, b.Limit))
+	}
 	least, most := slices.MinFunc(amounts, compare), slices.MaxFunc(amounts, compare)
 	if least == most {
-		return "it gets " + r.describe(least)
+		return "it gets " + r.Describe(least)
 	}
-	return fmt.Sprintf("its pods get %s to %s", r.describe(least), r.describe(most))
+	return fmt.Sprintf("its pods get %s to %s", r.Describe(least), r.Describe(most))
 }
 
 // holdersOf returns the other pods on a node that request a resource, the largest first.
-func (p *planner) holdersOf(node string, r Resource) []*Neighbour {
-	holders := slices.DeleteFunc(p.otherNeighbours(), func(n *Neighbour) bool { return n.Node != node || n.size[r].Request == 0 })
-	slices.SortFunc(holders, func(a, b *Neighbour) int {
-		return cmp.Or(cmp.Compare(b.size[r].Request, a.size[r].Request), cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
+func (p *planner) holdersOf(node string, r pods.Resource) []*room.Neighbour {
+	holders := slices.DeleteFunc(p.otherNeighbours(), func(n *room.Neighbour) bool { return n.Node != node || n.Size[r].Request == 0 })
+	slices.SortFunc(holders, func(a, b *room.Neighbour) int {
+		return cmp.Or(cmp.Compare(b.Size[r].Request, a.Size[r].Request), cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
 	})
 	return holders
 }
 
 // describeHolders says who holds the room on a pod's node. The text reaches everybody who may read the service, so it names only pods
 // of its namespace. The agent's own warning names the others, as only tokens for all tenants see that.
-func (p *planner) describeHolders(pod *replica, r Resource) string {
+func (p *planner) describeHolders(pod *replica, r pods.Resource) string {
 	if !p.constraints().SeesAllPods {
 		return "the agent may not see the pods of other namespaces there"
 	}
 	var named, all []string
 	var foreign int64
 	for i, holder := range p.holdersOf(pod.Spec.NodeName, r) {
-		amount := r.quantity(holder.size[r].Request)
+		amount := r.Quantity(holder.Size[r].Request)
 		if i < maxHolders {
 			all = append(all, fmt.Sprintf("%s/%s (%s)", holder.Namespace, holder.Name, amount))
 		}
 		if holder.Namespace != pod.Namespace {
-			foreign += holder.size[r].Request
+			foreign += holder.Size[r].Request
 		} else if len(named) < maxHolders {
 			named = append(named, fmt.Sprintf("the pod %s (%s)", holder.Name, amount))
 		}
 	}
 	if foreign > 0 {
-		named = append(named, fmt.Sprintf("pods of other namespaces (%s)", r.quantity(foreign)))
+		named = append(named, fmt.Sprintf("pods of other namespaces (%s)", r.Quantity(foreign)))
 		p.holders = fmt.Sprintf("the node %s has no %s left for the pod %s; the largest requests there are those of %s; %s",
 			pod.Spec.NodeName, r, pod.Name, strings.Join(all, ", "), p.describeRemedy(pod, r))
 	}
@@ -141,8 +146,8 @@ func (p *planner) describeHolders(pod *replica, r Resource) string {
 }
 
 // describeMove says whether a pod will leave its full node, and what new pods get.
-func (p *planner) describeMove(pod *replica, r Resource) string {
-	if r == Memory && p.isShort(pod) {
+func (p *planner) describeMove(pod *replica, r pods.Resource) string {
+	if r == pods.Memory && p.isShort(pod) {
 		return p.describeRescueMove(pod)
 	}
 	if p.Recommendation.GetMovesWhenShort() && p.suffersOnItsNode(pod) {
@@ -158,7 +163,7 @@ func (p *planner) describeMove(pod *replica, r Resource) string {
 }
 
 func (p *planner) describeRescueMove(pod *replica) string {
-	if pod.granted[Memory].Limit >= pod.allowed[Memory].capacity() {
+	if pod.Granted[pods.Memory].Limit >= pod.allowed[pods.Memory].Capacity() {
 		return "its limit has risen alone, and its request follows when there is room"
 	}
 	why := cmp.Or(p.whyNeverEvicted(pod), p.whyBound(pod))
@@ -178,12 +183,12 @@ func (p *planner) describeRescueMove(pod *replica) string {
 }
 
 // describeRemedy says what a person can do about a full node.
-func (p *planner) describeRemedy(pod *replica, r Resource) string {
-	if pod.isOnFargate() {
+func (p *planner) describeRemedy(pod *replica, r pods.Resource) string {
+	if pod.IsOnFargate() {
 		return "on Fargate only a new pod gets a larger machine, so delete the pod"
 	}
 	remedy := fmt.Sprintf("to make room, move another pod off the node or lower its %s request", r)
-	successorGetsMore := p.note.IsAhead() && SizeOf(p.note.Size)[r].exceeds(pod.granted[r])
+	successorGetsMore := p.note.IsAhead() && pods.SizeOf(p.note.Size)[r].Exceeds(pod.Granted[r])
 	if successorGetsMore && p.isSafeToDelete(pod) {
 		remedy += ", or delete the pod " + pod.Name
 	}
@@ -192,7 +197,7 @@ func (p *planner) describeRemedy(pod *replica, r Resource) string {
 
 // isSafeToDelete reports whether a pod would get a successor, and lose no data.
 func (p *planner) isSafeToDelete(pod *replica) bool {
-	if p.Workload.ordered && p.waitsForEarlierPod(pod) {
+	if p.Workload.Ordered && p.waitsForEarlierPod(pod) {
 		return false
 	}
 	return p.findEphemeralData(pod) == "" && p.findExceededQuota(pod) == ""

@@ -6,6 +6,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/room"
 	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
@@ -16,12 +18,12 @@ const (
 )
 
 // staleCgroup reports whether the agent has raised the container's memory limit in a pod, and that is not known to be in force.
-func (p *planner) staleCgroup(pod *replica) (Cgroup, bool) {
+func (p *planner) staleCgroup(pod *replica) (pods.Cgroup, bool) {
 	cgroup, ok := p.Cgroups[pod.UID]
-	if !ok || !pod.isOwnResize() {
+	if !ok || !pod.IsOwnResize() {
 		return cgroup, false
 	}
-	return cgroup, pod.size[Memory].Limit > cgroup.limits[p.Container]
+	return cgroup, pod.Size[pods.Memory].Limit > cgroup.Limits[p.Container]
 }
 
 // needsRepair reports whether a pod's memory limit may not be in force, and the container runs or dies for lack of memory.
@@ -29,11 +31,11 @@ func (p *planner) needsRepair(pod *replica) bool {
 	if _, isStale := p.staleCgroup(pod); !isStale {
 		return false
 	}
-	if !pod.isRunning() {
-		return !pod.killTime().IsZero()
+	if !pod.IsRunning() {
+		return !pod.KillTime().IsZero()
 	}
-	wouldRestart := pod.isReady() && restartsFor(pod.container, Memory)
-	return !pod.isResizing() && !wouldRestart
+	wouldRestart := pod.IsReady() && pods.RestartsFor(pod.Container, pods.Memory)
+	return !pod.IsResizing() && !wouldRestart
 }
 
 func (p *planner) repairCgroup() *Action { return p.firstAction(p.repair) }
@@ -45,25 +47,25 @@ func (p *planner) repair(pod *replica) *Action {
 	if !p.needsRepair(pod) {
 		return nil
 	}
-	isUnderWay := pod.isResizing() && pod.obstacle() == nil
-	if cgroup.version != pod.ResourceVersion || isUnderWay {
+	isUnderWay := pod.IsResizing() && pod.Obstacle() == nil
+	if cgroup.Version != pod.ResourceVersion || isUnderWay {
 		return nil // The next event of the pod tells more.
 	}
-	isDue := cgroup.nudges < nudgeBurst || p.since(cgroup.nudged) > nudgeInterval
-	mayNudge := !pod.isResizing() && isDue
-	if running := pod.status.State.Running; running != nil {
-		if hasSurvived := min(p.since(running.StartedAt.Time), p.since(cgroup.nudged)) > BlockedInterval; mayNudge || hasSurvived {
-			return p.nudge(pod, pod.container)
+	isDue := cgroup.Nudges < nudgeBurst || p.since(cgroup.Nudged) > nudgeInterval
+	mayNudge := !pod.IsResizing() && isDue
+	if running := pod.ContainerStatus.State.Running; running != nil {
+		if hasSurvived := min(p.since(running.StartedAt.Time), p.since(cgroup.Nudged)) > BlockedInterval; mayNudge || hasSurvived {
+			return p.nudge(pod, pod.Container)
 		}
 		return nil
 	}
-	if countRestarts(pod.Pod) <= cgroup.restarts {
+	if pods.CountRestarts(pod.Pod) <= cgroup.Restarts {
 		return nil // The resize makes the kubelet start it again at once.
 	}
 	for _, other := range kube.LongRunning(&pod.Spec) {
-		canBeNudged := kube.StatusOf(pod.Pod, other.Name).State.Running != nil && !restartsFor(other, Memory)
+		canBeNudged := kube.StatusOf(pod.Pod, other.Name).State.Running != nil && !pods.RestartsFor(other, pods.Memory)
 		if mayNudge && canBeNudged {
-			return p.nudge(pod, other, pod.container) // The second ends its backoff.
+			return p.nudge(pod, other, pod.Container) // The second ends its backoff.
 		}
 	}
 	why := p.whyNotReplaced(pod)
@@ -76,11 +78,11 @@ func (p *planner) repair(pod *replica) *Action {
 	}
 	// Nudges come in pairs: the first starts the container, and the second is waiting when the kubelet next looks at it. The kubelet
 	// looks once a second, so it is important that the agent adds jitter to the delay between pairs.
-	if pause := 2*PollInterval - p.since(cgroup.nudged); cgroup.nudges%2 == 0 && pause > 0 {
+	if pause := 2*PollInterval - p.since(cgroup.Nudged); cgroup.Nudges%2 == 0 && pause > 0 {
 		p.revisitAfter(pause)
 		return nil
 	}
-	return p.nudge(pod, pod.container)
+	return p.nudge(pod, pod.Container)
 }
 
 // nudge changes the memory of some containers by a page: upwards, or downwards if a quota or a LimitRange allows no more.
@@ -90,8 +92,8 @@ func (p *planner) nudge(pod *replica, containers ...*corev1.Container) *Action {
 		by := func(nudge func(int64) int64) ResizePod {
 			gets := *container.Resources.DeepCopy()
 			for _, list := range []corev1.ResourceList{gets.Requests, gets.Limits} {
-				if bytes := Memory.in(list); bytes > 0 {
-					list[corev1.ResourceMemory] = *Memory.quantity(nudge(bytes))
+				if bytes := pods.Memory.In(list); bytes > 0 {
+					list[corev1.ResourceMemory] = *pods.Memory.Quantity(nudge(bytes))
 				}
 			}
 			return ResizePod{pod.Pod, container.Name, gets}
@@ -110,23 +112,23 @@ func (p *planner) fillsNode(pod *replica) bool {
 	if p.refusal(pod) != nil {
 		return true
 	}
-	return slices.ContainsFunc(p.budgetsOf(Memory), func(b *budget) bool { return b.id.node == pod.Spec.NodeName && b.free < p.unit(Memory) })
+	return slices.ContainsFunc(p.budgetsOf(pods.Memory), func(b *room.Budget) bool { return b.ID.Node == pod.Spec.NodeName && b.Free < p.unit(pods.Memory) })
 }
 
 // whyNotReplaced says what forbids evicting a pod that is down, or nothing if its successor will start with the new size.
 func (p *planner) whyNotReplaced(pod *replica) string {
 	switch {
-	case pod.obstacle() != nil && pod.obstacle().Reason == corev1.PodReasonDeferred:
+	case pod.Obstacle() != nil && pod.Obstacle().Reason == corev1.PodReasonDeferred:
 		return "its resize only waits for room on its node"
 	case p.whyNeverEvicted(pod) != "":
 		return p.whyNeverEvicted(pod)
 	case p.Main == "" || kube.StatusOf(pod.Pod, p.Main).State.Running != nil:
 		return "its main container is not down"
-	case p.note == nil || SizeOf(p.note.Size)[Memory].capacity() < pod.size[Memory].capacity():
+	case p.note == nil || pods.SizeOf(p.note.Size)[pods.Memory].Capacity() < pod.Size[pods.Memory].Capacity():
 		return "a new pod would not get its size"
 	case p.isLargerThanItsRoom(pod):
 		return "its successor would request more than its node has room for, and no other node is known to have that"
-	case p.history.replacedFor.Equal(p.note.Time.Time) && p.history.replaced >= p.Workload.replicas:
+	case p.history.replacedFor.Equal(p.note.Time.Time) && p.history.replaced >= p.Workload.Replicas:
 		return "replacing its predecessor did not help"
 	default:
 		return p.whyNotEvictedNow(pod)
@@ -135,8 +137,8 @@ func (p *planner) whyNotReplaced(pod *replica) string {
 
 // isLargerThanItsRoom reports whether the successor of a pod might find no node, although the pod has all that it needs where it is.
 func (p *planner) isLargerThanItsRoom(pod *replica) bool {
-	noted := SizeOf(p.note.Size)
-	if !p.note.Ahead || !pod.size.isBelow(noted) {
+	noted := pods.SizeOf(p.note.Size)
+	if !p.note.Ahead || !pod.Size.IsBelow(noted) {
 		return false
 	}
 	return !p.hasRoomElsewhere(pod, noted)
@@ -149,7 +151,7 @@ func (p *planner) awaitCgroups() *Action {
 		if !isStale {
 			continue
 		}
-		action := wait(p.pollSince(cgroup.since), "the pod %s was resized while it was down, and the new memory limit is not in force yet", pod.Name)
+		action := wait(p.pollSince(cgroup.Since), "the pod %s was resized while it was down, and the new memory limit is not in force yet", pod.Name)
 		// A container that dies at once with a part of its target may never prove that limit. What it needs then is the rest.
 		if pod.constraint != nil {
 			action.Reason += "; " + p.explain(pod, pod.constraint).Reason

@@ -9,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
@@ -17,10 +18,10 @@ func (p *planner) grow() *Action {
 	var rejected *Action
 	for _, pod := range p.pods {
 		size := p.sizeAtOnce(pod)
-		if size == pod.size {
+		if size == pod.Size {
 			continue
 		}
-		if pod.Spec.NodeName == "" && pod.size.isBelow(size) {
+		if pod.Spec.NodeName == "" && pod.Size.IsBelow(size) {
 			continue // With more it would fit on fewer nodes.
 		}
 		action := p.resizePod(pod, size, NextStepDelay)
@@ -28,8 +29,8 @@ func (p *planner) grow() *Action {
 			return action
 		}
 		rejected = cmp.Or(rejected, action)
-		alone := p.resizePod(pod, Size{CPU: pod.size[CPU], Memory: size[Memory]}, NextStepDelay)
-		if size[Memory].exceeds(pod.size[Memory]) && alone.Rejection(p.Rejections) == nil {
+		alone := p.resizePod(pod, pods.Size{pods.CPU: pod.Size[pods.CPU], pods.Memory: size[pods.Memory]}, NextStepDelay)
+		if size[pods.Memory].Exceeds(pod.Size[pods.Memory]) && alone.Rejection(p.Rejections) == nil {
 			return alone
 		}
 	}
@@ -50,30 +51,30 @@ func (p *planner) grow() *Action {
 }
 
 // sizeAtOnce returns the part of its change that a pod can get without waiting for the others.
-func (p *planner) sizeAtOnce(pod *replica) Size {
-	size := pod.wanted
-	isDownUnderLimit := pod.isDown() && pod.size[CPU].Limit > 0
+func (p *planner) sizeAtOnce(pod *replica) pods.Size {
+	size := pod.Wanted
+	isDownUnderLimit := pod.IsDown() && pod.Size[pods.CPU].Limit > 0
 	if isDownUnderLimit && p.Recommendation.GetWorkload() != nil {
-		size[CPU] = pod.size[CPU] // The pod's cgroup would keep its CPU limit, and a nudge repairs only memory.
+		size[pods.CPU] = pod.Size[pods.CPU] // The pod's cgroup would keep its CPU limit, and a nudge repairs only memory.
 	}
 	if !p.mayShrinkAtOnce(pod) {
-		size = pod.size.grownTo(size)
+		size = pod.Size.GrownTo(size)
 	}
-	for _, r := range resources {
-		if !pod.isRunning() || !restartsFor(pod.container, r) {
+	for _, r := range pods.Resources {
+		if !pod.IsRunning() || !pods.RestartsFor(pod.Container, r) {
 			continue
 		}
 		if p.mayRestartAtOnce(pod) {
 			continue
 		}
-		size[r] = pod.size[r]
+		size[r] = pod.Size[r]
 	}
 	return size
 }
 
 // mayShrinkAtOnce reports whether a pod also gets its decreases now. One that is not ready has nothing to lose by them.
 func (p *planner) mayShrinkAtOnce(pod *replica) bool {
-	if pod.isReady() || p.Recommendation.GetNeedsRestart() {
+	if pod.IsReady() || p.Recommendation.GetNeedsRestart() {
 		return false
 	}
 	return p.checkQuiet() == nil && p.checkScaleDown() == nil
@@ -81,7 +82,7 @@ func (p *planner) mayShrinkAtOnce(pod *replica) bool {
 
 // mayRestartAtOnce reports whether a container that runs may be restarted without regard to the other replicas.
 func (p *planner) mayRestartAtOnce(pod *replica) bool {
-	if pod.isReady() {
+	if pod.IsReady() {
 		return false
 	}
 	return p.checkRestart("") == nil && p.checkUnprotected("", pod) == nil
@@ -89,7 +90,7 @@ func (p *planner) mayRestartAtOnce(pod *replica) bool {
 
 // shrink resizes the next pod that loses something or restarts, when all others are well.
 func (p *planner) shrink() *Action {
-	remaining := slices.DeleteFunc(slices.Clone(p.pods), func(pod *replica) bool { return pod.size == pod.wanted })
+	remaining := slices.DeleteFunc(slices.Clone(p.pods), func(pod *replica) bool { return pod.Size == pod.Wanted })
 	if len(remaining) == 0 {
 		return nil
 	}
@@ -97,15 +98,15 @@ func (p *planner) shrink() *Action {
 	if obstacle := cmp.Or(p.checkScaleDown(), p.checkSteady()); obstacle != nil {
 		return obstacle
 	}
-	if p.Recommendation.GetNeedsRestart() && pod.wanted[Memory].Request < pod.size[Memory].Request {
+	if p.Recommendation.GetNeedsRestart() && pod.Wanted[pods.Memory].Request < pod.Size[pods.Memory].Request {
 		return p.rollOut("the recommendation lowers their memory only with a restart")
 	}
-	if why := pod.restartReason(pod.wanted); why != "" {
+	if why := pod.RestartReason(pod.Wanted); why != "" {
 		if obstacle := cmp.Or(p.checkRestart(why), p.checkRescueOver(why), p.checkDisruptionBudgets(why, pod)); obstacle != nil {
 			return obstacle
 		}
 	}
-	action := p.resizePod(pod, pod.wanted, PollInterval)
+	action := p.resizePod(pod, pod.Wanted, PollInterval)
 	if err := action.Rejection(p.Rejections); isImpossibleInPlace(err) {
 		return p.rollOut(err.Error())
 	}
@@ -117,21 +118,21 @@ func (p *planner) shrink() *Action {
 func (p *planner) shrinkOrder(a, b *replica) int {
 	place := func(pod *replica) int {
 		switch {
-		case pod.protection(p.now) != "" && pod.restartReason(pod.wanted) != "":
+		case pod.protection(p.now) != "" && pod.RestartReason(pod.Wanted) != "":
 			return 1
-		case p.Shares.isCrowded(pod.Spec.NodeName):
+		case p.Shares.IsCrowded(pod.Spec.NodeName):
 			return -1
 		default:
 			return 0
 		}
 	}
-	return cmp.Or(leaderLast(a, b), cmp.Compare(place(a), place(b)))
+	return cmp.Or(pods.LeaderLast(a.Replica, b.Replica), cmp.Compare(place(a), place(b)))
 }
 
 // resizePod asks for another size of a pod in place, and notes a raise for new pods.
-func (p *planner) resizePod(pod *replica, size Size, delay time.Duration) *Action {
-	writes := slices.Concat(p.probes(pod.size, size), []Write{pod.resize(size)}, p.noteRaise(pod, size))
-	return write(ResizedPod, delay, fmt.Sprintf("resized the pod %s in place: %s", pod.Name, pod.size.describeChange(size)), writes...)
+func (p *planner) resizePod(pod *replica, size pods.Size, delay time.Duration) *Action {
+	writes := slices.Concat(p.probes(pod.Size, size), []Write{pod.resize(size)}, p.noteRaise(pod, size))
+	return write(ResizedPod, delay, fmt.Sprintf("resized the pod %s in place: %s", pod.Name, pod.Size.DescribeChange(size)), writes...)
 }
 
 // isImpossibleInPlace reports whether the API server refuses a resize that a new pod could have.
@@ -143,13 +144,13 @@ func isImpossibleInPlace(err error) bool {
 // checkQuiet waits while somebody else is changing the workload.
 func (p *planner) checkQuiet() *Action {
 	switch w := p.Workload; {
-	case w.checkOperatorIdle() != nil:
-		return w.checkOperatorIdle()
-	case w.paused:
+	case checkOperatorIdle(w) != nil:
+		return checkOperatorIdle(w)
+	case w.Paused:
 		return wait(BlockedInterval, "it is paused")
-	case !w.seen:
+	case !w.Seen:
 		return wait(PollInterval, "its controller has not seen its latest change")
-	case w.rollingOut && !p.isOwnRollout():
+	case w.RollingOut && !p.isOwnRollout():
 		return wait(BlockedInterval, "another rollout is in progress")
 	default:
 		return nil
@@ -161,22 +162,22 @@ func (p *planner) checkSteady() *Action {
 	if obstacle := p.checkAllReady(); obstacle != nil {
 		return wait(obstacle.Delay, "%s: pods are not resized until all are", obstacle.Reason)
 	}
-	if pod := p.findPod((*replica).isResizing); pod != nil {
+	if pod := p.findPod((*replica).IsResizing); pod != nil {
 		return wait(PollInterval, "the pod %s is being resized", pod.Name)
 	}
 	return nil
 }
 
 func (p *planner) checkAllReady() *Action {
-	if ready := p.countReady(); ready < p.Workload.replicas {
-		return wait(PollInterval, "only %d of its %d replicas are ready", ready, p.Workload.replicas)
+	if ready := p.countReady(); ready < p.Workload.Replicas {
+		return wait(PollInterval, "only %d of its %d replicas are ready", ready, p.Workload.Replicas)
 	}
 	return nil
 }
 
 func (p *planner) countReady() (ready int32) {
 	for _, pod := range p.pods {
-		if pod.isReady() {
+		if pod.IsReady() {
 			ready++
 		}
 	}
@@ -185,22 +186,22 @@ func (p *planner) countReady() (ready int32) {
 
 // awaitResizes waits until the kubelets have given all pods what they ask for, and the agent's own rollout is over.
 func (p *planner) awaitResizes() *Action {
-	if p.Workload.rollingOut && p.isOwnRollout() {
+	if p.Workload.RollingOut && p.isOwnRollout() {
 		return p.rollOut("its template was changed before")
 	}
 	for _, pod := range p.pods {
-		switch obstacle := pod.obstacle(); {
-		case pod.unschedulable() != nil:
+		switch obstacle := pod.Obstacle(); {
+		case pod.Unschedulable() != nil:
 			return p.checkScheduled()
 		case obstacle == nil:
-			if !pod.isGranted() || kube.Condition(pod.Pod, corev1.PodResizeInProgress) != nil {
+			if !pod.IsGranted() || kube.Condition(pod.Pod, corev1.PodResizeInProgress) != nil {
 				return wait(PollInterval, "the pod %s is being resized", pod.Name)
 			}
 		case obstacle.Reason == corev1.PodReasonError: // such as memory that is in use
 			return wait(BlockedInterval, "the node of the pod %s could not resize it yet: %s", pod.Name, obstacle.Message)
 		case obstacle.Reason == corev1.PodReasonInfeasible:
 			return p.replaceOrRevert("the node of the pod " + pod.Name + " cannot do it: " + obstacle.Message)
-		case pod.isDeferred() && pod.constraint != nil: // The kubelet makes the resize when there is room.
+		case pod.IsDeferred() && pod.constraint != nil: // The kubelet makes the resize when there is room.
 			return p.explainRemainder()
 		default: // It is the resize of another container.
 			return wait(BlockedInterval, "the node of the pod %s has no room at the moment: %s", pod.Name, obstacle.Message)
@@ -211,8 +212,8 @@ func (p *planner) awaitResizes() *Action {
 
 // checkScheduled waits while no node takes a pod.
 func (p *planner) checkScheduled() *Action {
-	if pod := p.findPod(func(pod *replica) bool { return pod.unschedulable() != nil }); pod != nil {
-		return wait(BlockedInterval, "there is no node for the pod %s: %s", pod.Name, pod.unschedulable().Message)
+	if pod := p.findPod(func(pod *replica) bool { return pod.Unschedulable() != nil }); pod != nil {
+		return wait(BlockedInterval, "there is no node for the pod %s: %s", pod.Name, pod.Unschedulable().Message)
 	}
 	return nil
 }
@@ -236,8 +237,8 @@ func (p *planner) moveToLargerNodes() *Action {
 		if pod.constraint == nil || pod.constraint.budget == nil {
 			return false
 		}
-		b, want := pod.constraint.budget, pod.size.resized(p.target)
-		hasOutgrown := !b.isQuota() && b.usage(pod, want[b.resource]) > b.hard
+		b, want := pod.constraint.budget, pod.Size.Resized(p.target)
+		hasOutgrown := !b.IsQuota() && b.Usage(pod.Replica, want[b.Resource]) > b.Hard
 		return hasOutgrown && p.checkLargestNode(want) == nil
 	})
 	if pod == nil {

@@ -12,6 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
@@ -30,8 +31,8 @@ const (
 	retryLimit   = 24 * time.Hour
 )
 
-func (p *planner) newFailure(size Size, why string, retryAfter time.Duration) *kube.Failure {
-	return &kube.Failure{Size: size.requirements(), Reason: why, Until: metav1.NewTime(p.now.Add(retryAfter))}
+func (p *planner) newFailure(size pods.Size, why string, retryAfter time.Duration) *kube.Failure {
+	return &kube.Failure{Size: size.Requirements(), Reason: why, Until: metav1.NewTime(p.now.Add(retryAfter))}
 }
 
 // recent returns nil in place of a failure that is over.
@@ -60,15 +61,15 @@ func (p *planner) failure() *kube.Failure {
 
 // hasFoundRoom reports whether there is room by now for a size with which a pod found no node.
 func (p *planner) hasFoundRoom(failure *kube.Failure) bool {
-	failed, since := SizeOf(failure.Size), failure.NoNodeSince.Time
-	if p.findPod(func(pod *replica) bool { return pod.size.Has(failed) && pod.findsNoRoom() }) != nil {
+	failed, since := pods.SizeOf(failure.Size), failure.NoNodeSince.Time
+	if p.findPod(func(pod *replica) bool { return pod.Size.Has(failed) && pod.FindsNoRoom() }) != nil {
 		return false // The scheduler says that there is none.
 	}
-	hasGotIt := func(pod *replica) bool { return pod.ownResize.After(since) && !pod.granted.isBelow(failed) }
+	hasGotIt := func(pod *replica) bool { return pod.OwnResize.After(since) && !pod.Granted.IsBelow(failed) }
 	if p.findPod(hasGotIt) != nil {
 		return true
 	}
-	pod := p.findPod(func(pod *replica) bool { return pod.granted.isBelow(failed) })
+	pod := p.findPod(func(pod *replica) bool { return pod.Granted.IsBelow(failed) })
 	if pod == nil {
 		return false
 	}
@@ -81,24 +82,24 @@ func describeFailure(restored corev1.ResourceRequirements, failure *kube.Failure
 	if failure.NoNodeSince != nil {
 		until = "a node has room, or " + until
 	}
-	return fmt.Sprintf("restored %s, as %s; %s is not tried again until %s", SizeOf(restored), failure.Reason, SizeOf(failure.Size), until)
+	return fmt.Sprintf("restored %s, as %s; %s is not tried again until %s", pods.SizeOf(restored), failure.Reason, pods.SizeOf(failure.Size), until)
 }
 
 // checkNotFailed refuses an amount that goes at least as far as one that was taken back. The pod is nil for new pods.
-func (p *planner) checkNotFailed(pod *replica, r Resource, want Amount) *Action {
+func (p *planner) checkNotFailed(pod *replica, r pods.Resource, want pods.Amount) *Action {
 	failure := p.failure()
 	if failure == nil {
 		return nil
 	}
-	failed := SizeOf(failure.Size)[r].Request
-	direction := cmp.Compare(failed, SizeOf(p.note.Size)[r].Request)
+	failed := pods.SizeOf(failure.Size)[r].Request
+	direction := cmp.Compare(failed, pods.SizeOf(p.note.Size)[r].Request)
 	if failed == 0 || direction == 0 {
 		return nil
 	}
 	if cmp.Compare(want.Request, failed) == -direction {
 		return nil // It stops short of what has failed.
 	}
-	raisesMemory := r == Memory && direction > 0
+	raisesMemory := r == pods.Memory && direction > 0
 	if raisesMemory && p.mayTryInPlace(pod, failure) {
 		return nil
 	}
@@ -114,28 +115,28 @@ func (p *planner) mayTryInPlace(pod *replica, failure *kube.Failure) bool {
 }
 
 // fallback returns the last size that ran before the noted one, and whether there is one that new pods can be given.
-func (p *planner) fallback() (Size, bool) {
+func (p *planner) fallback() (pods.Size, bool) {
 	switch note := p.note; {
 	case note == nil:
-		return Size{}, false
+		return pods.Size{}, false
 	case note.Rollback != nil:
-		return SizeOf(*cmp.Or(note.Previous, &note.Rollback.Resources)), true
-	case note.Previous != nil && SizeOf(*note.Previous) != SizeOf(note.Size):
-		return SizeOf(*note.Previous), SizeOf(note.Template) != SizeOf(note.Size)
+		return pods.SizeOf(*cmp.Or(note.Previous, &note.Rollback.Resources)), true
+	case note.Previous != nil && pods.SizeOf(*note.Previous) != pods.SizeOf(note.Size):
+		return pods.SizeOf(*note.Previous), pods.SizeOf(note.Template) != pods.SizeOf(note.Size)
 	default:
-		return SizeOf(note.Template), SizeOf(note.Template) != SizeOf(note.Size)
+		return pods.SizeOf(note.Template), pods.SizeOf(note.Template) != pods.SizeOf(note.Size)
 	}
 }
 
 // lacksPod reports whether the workload's controller should have created another pod.
 func (p *planner) lacksPod() bool {
-	if p.Workload.Kind == Deployment {
-		return p.Workload.createError != ""
+	if p.Workload.Kind == pods.Deployment {
+		return p.Workload.CreateError != ""
 	}
-	if p.otherPods > 0 || len(p.pods) >= int(p.Workload.replicas) {
+	if p.otherPods > 0 || len(p.pods) >= int(p.Workload.Replicas) {
 		return false
 	}
-	return !p.Workload.ordered || p.firstUnready() == nil
+	return !p.Workload.Ordered || p.firstUnready() == nil
 }
 
 // observeMissingPod keeps track of how long a pod has been missing. No event says that it still is, or that it is still Pending.
@@ -147,7 +148,7 @@ func (p *planner) observeMissingPod() {
 		p.history.missingSince = p.now
 	}
 	mayBeOurFault := p.note != nil || p.Workload.Operated != nil
-	cannotStart := p.lacksPod() || p.findPod((*replica).findsNoRoom) != nil
+	cannotStart := p.lacksPod() || p.findPod((*replica).FindsNoRoom) != nil
 	if mayBeOurFault && cannotStart {
 		p.revisitAfter(2 * PollInterval)
 	}
@@ -155,34 +156,25 @@ func (p *planner) observeMissingPod() {
 
 // isPodOverdue reports whether a pod has been missing for too long, counted from a change of its size at the earliest.
 func (p *planner) isPodOverdue(changed time.Time) bool {
-	return p.lacksPod() && min(p.since(p.history.missingSince), p.since(changed)) > maxMissing+time.Duration(p.Workload.minReadySeconds)*time.Second
+	return p.lacksPod() && min(p.since(p.history.missingSince), p.since(changed)) > maxMissing+time.Duration(p.Workload.MinReadySeconds)*time.Second
 }
 
 // firstUnready returns the pod that an ordered StatefulSet waits for before it creates another, or nil.
 func (p *planner) firstUnready() *replica {
-	for ordinal := int(p.Workload.firstOrdinal); ; ordinal++ {
+	for ordinal := int(p.Workload.FirstOrdinal); ; ordinal++ {
 		name := p.Workload.Name + "-" + strconv.Itoa(ordinal)
-		if pod := p.findPod(func(pod *replica) bool { return pod.Name == name }); pod == nil || !pod.isReady() {
+		if pod := p.findPod(func(pod *replica) bool { return pod.Name == name }); pod == nil || !pod.IsReady() {
 			return pod
 		}
 	}
 }
 
-// findsNoRoom reports whether the scheduler finds no node with enough of a resource for the pod. Only the message says so.
-func (r *replica) findsNoRoom() bool {
-	return r.unschedulable() != nil && strings.Contains(r.unschedulable().Message, "Insufficient")
-}
-
-func (r *replica) describeNoRoom() string {
-	return fmt.Sprintf("no node had room for the pod %s (%s)", r.Name, r.unschedulable().Message)
-}
-
 // isStranded reports whether a pod has found no room for too long, counted from a time at the earliest, and no node is on its way.
 func (p *planner) isStranded(pod *replica, from time.Time) bool {
-	if !pod.findsNoRoom() {
+	if !pod.FindsNoRoom() {
 		return false
 	}
-	waited := min(p.since(pod.unschedulable().LastTransitionTime.Time), p.since(from))
+	waited := min(p.since(pod.Unschedulable().LastTransitionTime.Time), p.since(from))
 	if waited < maxPending {
 		return false
 	}
@@ -207,7 +199,7 @@ func (p *planner) restoreReason() (string, *replica) {
 		return "new pods were refused (" + why + ")", nil
 	}
 	if pod := p.findPod(p.isStrandedByNote); pod != nil {
-		return pod.describeNoRoom(), pod
+		return pod.DescribeNoRoom(), pod
 	}
 	return "", nil
 }
@@ -222,16 +214,16 @@ func (p *planner) whyNewPodsAreRefused() string {
 		return "" // New pods do not start with the noted size.
 	}
 	obstacle := p.checkNewPod(p.nextSize())
-	why := cmp.Or(p.Workload.createError, obstacle.reason(), "see the events of the "+p.Workload.Kind)
-	hasOtherCause := p.Workload.createError != "" && !namesSize.MatchString(why) // such as Pod Security
+	why := cmp.Or(p.Workload.CreateError, obstacle.reason(), "see the events of the "+p.Workload.Kind)
+	hasOtherCause := p.Workload.CreateError != "" && !namesSize.MatchString(why) // such as Pod Security
 	switch {
 	case obstacle == nil && p.Workload.IsCustom(): // An operator may take minutes to make a pod.
 		return ""
 	case obstacle == nil && hasOtherCause:
 		return ""
-	case strings.Contains(strings.ToLower(why), "quota") && !fallback.isBelow(p.nextSize()): // A larger pod would not get in either.
+	case strings.Contains(strings.ToLower(why), "quota") && !fallback.IsBelow(p.nextSize()): // A larger pod would not get in either.
 		return ""
-	case obstacle == nil && p.Shares.keepsQuotaFor(p.workloadID()): // Lent CPU has given way, and the controller has yet to try again.
+	case obstacle == nil && p.Shares.KeepsQuotaFor(p.workloadID()): // Lent CPU has given way, and the controller has yet to try again.
 		return ""
 	default:
 		return why
@@ -240,18 +232,18 @@ func (p *planner) whyNewPodsAreRefused() string {
 
 // isStrandedByNote reports whether a pod finds no node with a size from the agent, and there is a smaller one that has run.
 func (p *planner) isStrandedByNote(pod *replica) bool {
-	if p.note == nil || !pod.findsNoRoom() {
+	if p.note == nil || !pod.FindsNoRoom() {
 		return false
 	}
-	failure, noted := p.failure(), SizeOf(p.note.Size)
-	hasFailedSize := failure != nil && pod.size.Has(SizeOf(failure.Size))
-	if hasFailedSize && noted.isBelow(pod.size) {
+	failure, noted := p.failure(), pods.SizeOf(p.note.Size)
+	hasFailedSize := failure != nil && pod.Size.Has(pods.SizeOf(failure.Size))
+	if hasFailedSize && noted.IsBelow(pod.Size) {
 		return p.isStranded(pod, time.Time{})
 	}
-	if fallback, ok := p.fallback(); !ok || !fallback.isBelow(pod.size) {
+	if fallback, ok := p.fallback(); !ok || !fallback.IsBelow(pod.Size) {
 		return false
 	}
-	if !pod.size.Has(noted) {
+	if !pod.Size.Has(noted) {
 		return p.hasEarlierFullSize(pod) && p.isStranded(pod, time.Time{})
 	}
 	if failure != nil { // The restored size gets its own chance.
@@ -262,7 +254,7 @@ func (p *planner) isStrandedByNote(pod *replica) bool {
 
 // hasEarlierFullSize reports whether a pod was created with a noted size that no node had room for, and that has changed since.
 func (p *planner) hasEarlierFullSize(pod *replica) bool {
-	return p.note.Ahead && SizeOf(p.note.Template).isBelow(pod.size)
+	return p.note.Ahead && pods.SizeOf(p.note.Template).IsBelow(pod.Size)
 }
 
 // restoreNote gives that size to new and Pending pods.
@@ -277,11 +269,11 @@ func (p *planner) restoreNote() *Action {
 		note, writes = p.fallBack(why, stranded)
 	}
 	for _, pod := range p.pods {
-		if !pod.findsNoRoom() || !pod.hasFailedSize(note.Failure) {
+		if !pod.FindsNoRoom() || !pod.hasFailedSize(note.Failure) {
 			continue
 		}
-		if SizeOf(note.Size).isBelow(pod.size) {
-			writes = append(writes, p.shrinkPending(pod, SizeOf(note.Size)))
+		if pods.SizeOf(note.Size).IsBelow(pod.Size) {
+			writes = append(writes, p.shrinkPending(pod, pods.SizeOf(note.Size)))
 		}
 	}
 	return write(Restored, PollInterval, describeFailure(note.Size, note.Failure), append(writes, p.revertResizes(note)...)...)
@@ -289,22 +281,22 @@ func (p *planner) restoreNote() *Action {
 
 // hasFailedSize reports whether the pod, which may be nil, has the size of a failure.
 func (r *replica) hasFailedSize(failure *kube.Failure) bool {
-	return r != nil && r.size.Has(SizeOf(failure.Size))
+	return r != nil && r.Size.Has(pods.SizeOf(failure.Size))
 }
 
 // fallBack returns a note with the last size that ran, and the writes that put it in force. The pod is one that finds no node, or nil.
 func (p *planner) fallBack(why string, stranded *replica) (note *kube.Note, writes []Write) {
 	size, _ := p.fallback()
-	failed := SizeOf(p.note.Size)
-	if stranded != nil && !stranded.size.Has(failed) {
-		failed = stranded.size
+	failed := pods.SizeOf(p.note.Size)
+	if stranded != nil && !stranded.Size.Has(failed) {
+		failed = stranded.Size
 	}
-	note = &kube.Note{Size: size.requirements(), Template: p.note.Template, Failure: p.newFailure(failed, why, retryNote), LimitAlone: p.note.LimitAlone}
-	if p.note.Previous != nil && SizeOf(*p.note.Previous) == size { // Running pods give back no more than down to that.
+	note = &kube.Note{Size: size.Requirements(), Template: p.note.Template, Failure: p.newFailure(failed, why, retryNote), LimitAlone: p.note.LimitAlone}
+	if p.note.Previous != nil && pods.SizeOf(*p.note.Previous) == size { // Running pods give back no more than down to that.
 		note.Previous = p.note.Previous
 	}
 	if rollback := p.note.Rollback; rollback != nil {
-		note.Template, note.Failure = cpuAndMemory(rollback.Resources), p.newFailure(failed, why, retryRollout)
+		note.Template, note.Failure = pods.CpuAndMemory(rollback.Resources), p.newFailure(failed, why, retryRollout)
 		writes = append(writes, p.setTemplate(rollback.Resources, rollback.Revision))
 	} else if stranded != nil {
 		note.Failure.NoNodeSince, note.Failure.SeemedToFit = new(metav1.NewTime(p.now)), p.hasRoomElsewhere(stranded, failed)
@@ -314,12 +306,12 @@ func (p *planner) fallBack(why string, stranded *replica) (note *kube.Note, writ
 
 // shrinkPending gives less to a pod that has no node. Requests cannot be removed in place, nor those of init containers changed.
 // Such a pod has never run, so it may also be evicted.
-func (p *planner) shrinkPending(pod *replica, size Size) Write {
-	size = pod.size.overlaid(size)
-	keepsMore := func(r Resource) bool {
-		return pod.total(r, size[r]).Request > p.successor(pod).total(r, size[r]).Request
+func (p *planner) shrinkPending(pod *replica, size pods.Size) Write {
+	size = pod.Size.Overlaid(size)
+	keepsMore := func(r pods.Resource) bool {
+		return pod.Total(r, size[r]).Request > p.successor(pod).Total(r, size[r]).Request
 	}
-	if size == pod.size || slices.ContainsFunc(resources, keepsMore) {
+	if size == pod.Size || slices.ContainsFunc(pods.Resources, keepsMore) {
 		return EvictPod{Pod: pod.Pod}
 	}
 	if resize := pod.resize(size); !isImpossibleInPlace(p.Rejections[resize.ID()]) {
@@ -337,18 +329,18 @@ func (p *planner) restoreField() *Action {
 	if p.since(f.last.Time.Time) > retryRollout {
 		return nil // The size has run for a day, so something else is wrong.
 	}
-	good, bad, failure := SizeOf(f.last.From), SizeOf(f.last.To), p.recent(f.last.Failure)
+	good, bad, failure := pods.SizeOf(f.last.From), pods.SizeOf(f.last.To), p.recent(f.last.Failure)
 	if failure != nil {
-		good, bad = bad, SizeOf(failure.Size)
+		good, bad = bad, pods.SizeOf(failure.Size)
 	}
 	var why string
 	var writes []Write
 	isOverdue := failure == nil && p.isPodOverdue(f.last.Time.Time)
-	switch pod := p.findPod(func(pod *replica) bool { return pod.size.Has(bad) && p.isStranded(pod, time.Time{}) }); {
-	case !bad.isAbove(good):
+	switch pod := p.findPod(func(pod *replica) bool { return pod.Size.Has(bad) && p.isStranded(pod, time.Time{}) }); {
+	case !bad.IsAbove(good):
 		return nil
 	case pod != nil: // Operators wait for a Pending pod rather than replace it.
-		why, writes = pod.describeNoRoom(), []Write{p.shrinkPending(pod, good)}
+		why, writes = pod.DescribeNoRoom(), []Write{p.shrinkPending(pod, good)}
 	case isOverdue && p.checkNewPod(bad) != nil:
 		why = "new pods were refused (" + p.checkNewPod(bad).Reason + ")"
 	default:
@@ -356,8 +348,8 @@ func (p *planner) restoreField() *Action {
 	}
 	if failure == nil {
 		failure = p.newFailure(bad, why, retryRollout)
-		restored := record{From: bad.requirements(), To: good.requirements(), Failure: failure}
+		restored := record{From: bad.Requirements(), To: good.Requirements(), Failure: failure}
 		writes = append([]Write{p.patchField(f.Field, p.setFields(f, good), restored)}, writes...)
 	}
-	return write(Restored, PollInterval, fmt.Sprintf("%s: %s", f, describeFailure(good.requirements(), failure)), writes...)
+	return write(Restored, PollInterval, fmt.Sprintf("%s: %s", f, describeFailure(good.Requirements(), failure)), writes...)
 }

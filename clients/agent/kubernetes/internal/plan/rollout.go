@@ -11,6 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/kube"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
@@ -34,63 +35,63 @@ func (p *planner) rollOut(why string) *Action {
 	switch {
 	case w.Operated != nil:
 		return refuse("its pods cannot be resized in place (%s), and its custom resource is not changed: %s", why, p.whyInPlace)
-	case w.Kind == DaemonSet:
+	case w.Kind == pods.DaemonSet:
 		return refuse("its pods cannot be resized in place (%s), and the agent replaces no pods of a DaemonSet: set the size in its template", why)
 	case declared == nil:
 		return refuse("its pods cannot be resized in place (%s), and the container %s is not in its template", why, p.Container)
 	}
-	has := SizeOf(declared.Resources)
-	from := p.model().size // It has the limits of the pods, which may come from a LimitRange.
+	has := pods.SizeOf(declared.Resources)
+	from := p.model().Size // It has the limits of the pods, which may come from a LimitRange.
 	if p.isRollingOutNote() {
 		from = has
 	}
-	gets, constraint := p.fitSuccessors(p.pods, from, from.resized(p.target))
+	gets, constraint := p.fitSuccessors(p.pods, from, from.Resized(p.target))
 	isForThisRevision := w.Template.Annotations[revisionAnnotation] == p.revision() && p.isOwnRollout()
-	if w.rollingOut && isForThisRevision {
+	if w.RollingOut && isForThisRevision {
 		gets = has // What was cut is not added halfway, while the usage of quotas is in flux.
 	}
 	getsNothing := constraint != nil && gets == from
-	if getsNothing && !w.rollingOut {
+	if getsNothing && !w.RollingOut {
 		return constraint
 	}
 	if has == gets {
 		if obstacle := p.checkScheduled(); obstacle != nil {
 			return obstacle
 		}
-		if w.rollingOut || len(p.pods) < int(w.replicas) {
-			return wait(BlockedInterval, "its pods are being replaced: %d of %d are new, and %d are ready", w.updated, w.replicas, p.countReady())
+		if w.RollingOut || len(p.pods) < int(w.Replicas) {
+			return wait(BlockedInterval, "its pods are being replaced: %d of %d are new, and %d are ready", w.Updated, w.Replicas, p.countReady())
 		}
 		// Not again for every recommendation: each time, replicas would be missing for minutes.
-		if own, _, _ := w.lastChanges("template", sizeAnnotation); p.since(own) < retryRollout {
+		if own, _, _ := w.LastChanges("template", sizeAnnotation); p.since(own) < retryRollout {
 			return refuse("its pods were replaced, but do not have the size of the template: no node had room, or a webhook changes them")
 		}
 	}
-	obstacle := cmp.Or(p.checkTemplateKept(), p.checkScaleDown(), p.checkController(), w.checkStrategy(why), p.checkRestart(need), p.checkRescueOver(need))
-	if !w.rollingOut && p.countReady() > 0 { // Otherwise the budgets have nothing to protect.
+	obstacle := cmp.Or(p.checkTemplateKept(), p.checkScaleDown(), p.checkController(), checkStrategy(w, why), p.checkRestart(need), p.checkRescueOver(need))
+	if !w.RollingOut && p.countReady() > 0 { // Otherwise the budgets have nothing to protect.
 		obstacle = cmp.Or(obstacle, p.checkDisruptionBudgets(need))
 	}
 	obstacle = cmp.Or(obstacle, p.checkUnprotected(need, p.pods...))
-	change := "changed the template, which replaces its pods: " + has.describeChange(gets)
+	change := "changed the template, which replaces its pods: " + has.DescribeChange(gets)
 	return cmp.Or(obstacle, write(ChangedTemplate, BlockedInterval, change, p.changeTemplate(gets)...))
 }
 
 // checkTemplateKept refuses if the template has lost the size that the agent gave it.
 func (p *planner) checkTemplateKept() *Action {
 	gave := p.Workload.Annotations[sizeAnnotation]
-	hasIt := func(container *corev1.Container) bool { return sizeText(SizeOf(container.Resources)) == gave }
+	hasIt := func(container *corev1.Container) bool { return sizeText(pods.SizeOf(container.Resources)) == gave }
 	if gave == "" || slices.ContainsFunc(kube.LongRunning(&p.Workload.Template.Spec), hasIt) {
 		return nil
 	}
-	return p.Workload.checkNotUndone("template", sizeAnnotation)
+	return checkNotUndone(p.Workload, "template", sizeAnnotation)
 }
 
 // checkStrategy refuses unless a change of the template reaches all pods.
-func (w *Workload) checkStrategy(why string) *Action {
+func checkStrategy(w *pods.Workload, why string) *Action {
 	switch {
-	case w.onDelete:
+	case w.OnDelete:
 		return refuse("its pods cannot be resized in place (%s), but its update strategy OnDelete replaces none", why)
-	case w.partition > 0:
-		return refuse("its pods cannot be resized in place (%s), but its update strategy replaces only some (partition %d)", why, w.partition)
+	case w.Partition > 0:
+		return refuse("its pods cannot be resized in place (%s), but its update strategy replaces only some (partition %d)", why, w.Partition)
 	default:
 		return nil
 	}
@@ -101,41 +102,41 @@ func (w *Workload) checkStrategy(why string) *Action {
 func (p *planner) updateTemplate() *Action {
 	declared := p.templateContainer()
 	switch {
-	case !p.Workload.onDelete, declared == nil, p.followsLoad():
+	case !p.Workload.OnDelete, declared == nil, p.followsLoad():
 		return nil
 	case p.checkController() != nil, p.Workload.Operated != nil: // They would change the template back.
 		return nil
 	case p.note.IsAhead(): // No pod has run with that size, and it may be withdrawn.
 		return nil
 	}
-	has, gets := SizeOf(declared.Resources), p.nextSize()
+	has, gets := pods.SizeOf(declared.Resources), p.nextSize()
 	if has == gets {
 		return nil
 	}
-	return p.unlessRejected(write(ChangedTemplate, NextStepDelay, "gave the template the size of its pods: "+has.describeChange(gets), p.changeTemplate(gets)...))
+	return p.unlessRejected(write(ChangedTemplate, NextStepDelay, "gave the template the size of its pods: "+has.DescribeChange(gets), p.changeTemplate(gets)...))
 }
 
 // templateContainer returns nil for a container that a webhook injects.
 func (p *planner) templateContainer() *corev1.Container {
-	return FindContainer(&p.Workload.Template.Spec, p.Container)
+	return pods.FindContainer(&p.Workload.Template.Spec, p.Container)
 }
 
 func (p *planner) revision() string { return strconv.FormatInt(p.Recommendation.GetRevision(), 10) }
 
 // sizeText returns the value of sizeAnnotation.
-func sizeText(size Size) string {
-	return fmt.Sprintf("%dm CPU, %d bytes", size[CPU].Request, size[Memory].Request)
+func sizeText(size pods.Size) string {
+	return fmt.Sprintf("%dm CPU, %d bytes", size[pods.CPU].Request, size[pods.Memory].Request)
 }
 
 // changeTemplate gives the template's container a size, and notes how to take that back.
-func (p *planner) changeTemplate(gets Size) []Write {
+func (p *planner) changeTemplate(gets pods.Size) []Write {
 	had := p.templateContainer().Resources
 	note := &kube.Note{
-		Size: gets.requirements(), Template: gets.requirements(),
+		Size: gets.Requirements(), Template: gets.Requirements(),
 		Rollback: &kube.Rollback{Resources: had, Revision: p.Workload.Template.Annotations[revisionAnnotation]},
 	}
 	if len(p.pods) > 0 {
-		note.Previous = new(p.pods[0].granted.requirements())
+		note.Previous = new(p.pods[0].Granted.Requirements())
 	}
 	if p.isRollingOutNote() { // The last rollout has not finished.
 		note.Previous, note.Rollback = p.note.Previous, p.note.Rollback
@@ -151,16 +152,16 @@ func (p *planner) setTemplate(gets corev1.ResourceRequirements, revision string)
 	lists, spec, following := map[string][]any{}, &p.Workload.Template.Spec, p.ownFollowers()
 	for _, container := range slices.Concat(spec.InitContainers, spec.Containers) {
 		isOwn := func(entry metav1.ManagedFieldsEntry) bool {
-			return entry.Manager == kube.AgentFieldManager && managesContainer(entry, container.Name)
+			return entry.Manager == kube.AgentFieldManager && pods.ManagesContainer(entry, container.Name)
 		}
-		has := follow(container.Resources, gets, following[container.Name])
+		has := pods.Follow(container.Resources, gets, following[container.Name])
 		if container.Name == p.Container {
 			has = gets
-		} else if SameResources(has, container.Resources) && !slices.ContainsFunc(p.Workload.ManagedFields, isOwn) {
+		} else if pods.SameResources(has, container.Resources) && !slices.ContainsFunc(p.Workload.ManagedFields, isOwn) {
 			continue
 		}
 		has.Claims = nil
-		list, _ := ContainerPath(spec, container.Name)
+		list, _ := pods.ContainerPath(spec, container.Name)
 		lists[list] = append(lists[list], map[string]any{"name": container.Name, "resources": has})
 	}
 	template := map[string]any{"spec": lists}
@@ -172,12 +173,12 @@ func (p *planner) setTemplate(gets corev1.ResourceRequirements, revision string)
 
 // isOwnRollout reports whether the last change of the template was the agent's, for this container.
 func (p *planner) isOwnRollout() bool {
-	own, _, others := p.Workload.lastChanges("template", sizeAnnotation)
+	own, _, others := p.Workload.LastChanges("template", sizeAnnotation)
 	declared := p.templateContainer()
 	if own.Before(others) || declared == nil {
 		return false
 	}
-	return sizeText(SizeOf(declared.Resources)) == p.Workload.Annotations[sizeAnnotation]
+	return sizeText(pods.SizeOf(declared.Resources)) == p.Workload.Annotations[sizeAnnotation]
 }
 
 // endRollout forgets how to take back a change of the template once all replicas run with it.
@@ -204,7 +205,7 @@ const (
 )
 
 // checkRestart refuses if the recommendation does not allow to restart the service. The argument says why it would restart.
-func (p *planner) checkRestart(why string) *Action { return p.checkRestartOf(p.Workload.replicas, why) }
+func (p *planner) checkRestart(why string) *Action { return p.checkRestartOf(p.Workload.Replicas, why) }
 
 // checkRestartOf is checkRestart for a service whose work a number of replicas share.
 func (p *planner) checkRestartOf(replicas int32, why string) *Action {
@@ -215,7 +216,7 @@ func (p *planner) checkRestartOf(replicas int32, why string) *Action {
 		return refuse("%s, but its policy allows no restart", why)
 	case replicas <= 1:
 		return refuse("%s, but its policy does not allow restarting a single replica", why)
-	case p.Workload.allAtOnce:
+	case p.Workload.AllAtOnce:
 		return refuse("%s, but its strategy may replace all of them at once, which its policy does not allow", why)
 	default:
 		return nil
@@ -223,12 +224,12 @@ func (p *planner) checkRestartOf(replicas int32, why string) *Action {
 }
 
 // checkDisruptionBudgets waits while a replica that serves must not be restarted. The pods are those that would restart.
-func (p *planner) checkDisruptionBudgets(why string, pods ...*replica) *Action {
-	if obstacle := p.checkUnprotected(why, pods...); obstacle != nil {
+func (p *planner) checkDisruptionBudgets(why string, replicas ...*replica) *Action {
+	if obstacle := p.checkUnprotected(why, replicas...); obstacle != nil {
 		return obstacle
 	}
-	if ready := p.countReady(); ready < p.Workload.replicas && !p.allows(restart) {
-		return wait(PollInterval, "%s, but only %d of %d are ready", why, ready, p.Workload.replicas)
+	if ready := p.countReady(); ready < p.Workload.Replicas && !p.allows(restart) {
+		return wait(PollInterval, "%s, but only %d of %d are ready", why, ready, p.Workload.Replicas)
 	}
 	if err := p.constraints().DisruptionBudgetsErr; err != nil {
 		return wait(BlockedInterval, "%s, but %v", why, err)

@@ -12,6 +12,8 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/room"
 	"github.com/tidemark-project/tidemark/internal/testenv"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
@@ -68,8 +70,8 @@ func drawEvent(t *rapid.T, f *fleet) {
 // unusedCPU returns the lent CPU that some pods could give back without being throttled.
 func (f *fleet) unusedCPU(counts func(*corev1.Pod) bool) (unused int64) {
 	for _, pod := range f.pods {
-		if a := f.appOf(pod); a != nil && counts(pod) && a.demand <= granted(pod)[plan.CPU].Limit && a.demand <= int64(a.recommendation.GetCurrentLimits().GetCpuMillis()) {
-			unused += max(0, granted(pod)[plan.CPU].Request-max(plan.SizeOf(a.template)[plan.CPU].Request, a.demand*5/4))
+		if a := f.appOf(pod); a != nil && counts(pod) && a.demand <= granted(pod)[pods.CPU].Limit && a.demand <= int64(a.recommendation.GetCurrentLimits().GetCpuMillis()) {
+			unused += max(0, granted(pod)[pods.CPU].Request-max(pods.SizeOf(a.template)[pods.CPU].Request, a.demand*5/4))
 		}
 	}
 	return unused
@@ -82,7 +84,7 @@ func (f *fleet) requireNoRoomFor(a *app, pod *corev1.Pod) {
 	mayMove := a.disruption != none && a.localNodes == nil && f.budgetAllows(a, pod) && isWhole && f.seesAllPods
 	for _, node := range f.nodes {
 		free := f.free(node.Name, pod)
-		hasRoom := free[plan.Memory].Request >= a.memoryFloor*mi && free[plan.CPU].Request >= 500
+		hasRoom := free[pods.Memory].Request >= a.memoryFloor*mi && free[pods.CPU].Request >= 500
 		if node.Name == pod.Spec.NodeName || mayMove {
 			require.False(f.t, hasRoom, "%s is down although %s has room: %s", pod.Name, node.Name, a.last.Reason)
 		}
@@ -92,8 +94,8 @@ func (f *fleet) requireNoRoomFor(a *app, pod *corev1.Pod) {
 func (f *fleet) requireNoUnusedCPUFor(pod *corev1.Pod) {
 	for _, node := range f.nodes {
 		free := f.free(node.Name, nil)
-		free[plan.CPU].Request += f.unusedCPU(func(other *corev1.Pod) bool { return other.Spec.NodeName == node.Name })
-		fits := free[plan.CPU].Request >= asked(pod)[plan.CPU].Request && free[plan.Memory].Request >= asked(pod)[plan.Memory].Request
+		free[pods.CPU].Request += f.unusedCPU(func(other *corev1.Pod) bool { return other.Spec.NodeName == node.Name })
+		fits := free[pods.CPU].Request >= asked(pod)[pods.CPU].Request && free[pods.Memory].Request >= asked(pod)[pods.Memory].Request
 		hasDeferred := slices.ContainsFunc(f.pods, func(other *corev1.Pod) bool {
 			return other.Spec.NodeName == node.Name && asked(other) != granted(other)
 		})
@@ -125,7 +127,7 @@ func TestRoomIsSharedInAPackedCluster(t *testing.T) {
 			evictions += f.evictions[a]
 			if len(f.podsOf(a)) < a.replicas {
 				free := f.quotas[a.namespace] - f.requestedCPU(a.namespace) + f.unusedCPU(func(pod *corev1.Pod) bool { return pod.Namespace == a.namespace })
-				require.Less(t, free, plan.SizeOf(a.template)[plan.CPU].Request, "%s lacks a replica although the quota has unused CPU", a.name)
+				require.Less(t, free, pods.SizeOf(a.template)[pods.CPU].Request, "%s lacks a replica although the quota has unused CPU", a.name)
 			}
 		}
 
@@ -220,7 +222,7 @@ func TestReplicaThatFoundNoNodeComesBackAndMovesWhenOneArrives(t *testing.T) {
 		f.run(20 * time.Minute)
 		require.Equal(t, 1, f.evictions[db])
 		require.Equal(t, "node-0", f.podsOf(db)[0].Spec.NodeName)
-		require.EqualValues(t, 1074*mi, granted(f.podsOf(db)[0])[plan.Memory].Limit, "it has what it had before the move")
+		require.EqualValues(t, 1074*mi, granted(f.podsOf(db)[0])[pods.Memory].Limit, "it has what it had before the move")
 		require.Contains(t, db.last.Reason, "it tries again when a node has room")
 
 		f.addNode()
@@ -272,7 +274,7 @@ func TestLimitThatCannotBeProvenKeepsNoReplicaFromTheRestOfItsTarget(t *testing.
 	pod := f.podsOf(db)[0]
 	before := pod.DeepCopy()
 	f.starve(db)
-	f.cgroups = plan.NewCgroups()
+	f.cgroups = pods.NewCgroups()
 	f.cgroups.Observe(before, pod, f.now)
 	for range 100 {
 		f.cgroups.CountNudge(pod, f.now)
@@ -294,10 +296,10 @@ func TestRequestFollowsALimitThatRoseAlone(t *testing.T) {
 		f.seesAllPods = seesAllPods
 		f.starve(db)
 		f.run(10 * time.Minute)
-		require.Equal(t, plan.Amount{Request: 1024 * mi, Limit: 1280 * mi}, granted(f.podsOf(db)[0])[plan.Memory])
+		require.Equal(t, pods.Amount{Request: 1024 * mi, Limit: 1280 * mi}, granted(f.podsOf(db)[0])[pods.Memory])
 		f.remove(filler)
 		f.run(time.Minute)
-		require.Equal(t, plan.Amount{Request: 1280 * mi, Limit: 1280 * mi}, granted(f.podsOf(db)[0])[plan.Memory])
+		require.Equal(t, pods.Amount{Request: 1280 * mi, Limit: 1280 * mi}, granted(f.podsOf(db)[0])[pods.Memory])
 		require.NotContains(t, db.annotations["size.tidemark.dev/"+container], "limitAlone")
 	}
 }
@@ -314,7 +316,7 @@ func lendingFleet(t *testing.T) (*fleet, *app) {
 	return f, web
 }
 
-func (f *fleet) cpuOf(a *app) int64 { return granted(f.podsOf(a)[0])[plan.CPU].Request }
+func (f *fleet) cpuOf(a *app) int64 { return granted(f.podsOf(a)[0])[pods.CPU].Request }
 
 func TestLentCPUGivesWayToAPodThatWaits(t *testing.T) {
 	lowPriority := func(pod *corev1.Pod) { pod.Spec.Priority = new(int32(-1)) }
@@ -439,9 +441,9 @@ func TestEventOfARefusedPodIsAClaim(t *testing.T) {
 				ObjectMeta: metav1.ObjectMeta{Namespace: "shop"}, InvolvedObject: corev1.ObjectReference{Kind: test.kind, Name: "import-1", UID: "import"},
 				Message: fmt.Sprintf(message, test.requested), LastTimestamp: metav1.NewTime(f.now.Add(-test.age)),
 			}
-			shares := plan.Share(&plan.Cluster{
-				Stakes: []plan.Stake{web.stake}, Nodes: f.nodes, Neighbours: f.neighbours(), SeesAllPods: true, Quotas: f.quotasIn("shop"),
-				FailedCreates: []corev1.Event{event}, Usage: map[string]plan.Usage{web.service(): {Millis: test.demand}},
+			shares := room.Share(&room.Cluster{
+				Stakes: []room.Stake{web.stake}, Nodes: f.nodes, Neighbours: f.neighbours(), SeesAllPods: true, Quotas: f.quotasIn("shop"),
+				FailedCreates: []corev1.Event{event}, Usage: map[string]room.Usage{web.service(): {Millis: test.demand}},
 			}, f.now)
 			require.Equal(t, test.givesWay, shares.TakesFrom(&web.stake))
 		})
@@ -454,7 +456,7 @@ func FuzzEventOfARefusedPod(fuzz *testing.F) {
 	fuzz.Fuzz(func(t *testing.T, message string) {
 		now := time.Now()
 		event := corev1.Event{Message: message, LastTimestamp: metav1.NewTime(now)}
-		require.Empty(t, plan.Share(&plan.Cluster{FailedCreates: []corev1.Event{event}}, now).Relieved)
+		require.Empty(t, room.Share(&room.Cluster{FailedCreates: []corev1.Event{event}}, now).Relieved)
 	})
 }
 

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/model"
 )
@@ -23,44 +24,44 @@ func (p *planner) chooseReplicas() {
 		return
 	case isSidecar: // The main container's service decides.
 		return
-	case w.Kind == DaemonSet, w.IsAsleep():
+	case w.Kind == pods.DaemonSet, w.IsAsleep():
 		return
 	}
 	p.replicas = target
 	if len(p.constraints().Horizontal) > 0 { // It is scale that says why the agent leaves them alone.
 		return
 	}
-	deletesVolumes, least, isAllowed := w.deletesVolumes, int32(1), kube.MayDeleteVolumes(w.Annotations)
+	deletesVolumes, least, isAllowed := w.DeletesVolumes, int32(1), kube.MayDeleteVolumes(w.Annotations)
 	if resource := w.Resource(); resource != nil {
-		if field, _ := resource.Replicas(w.Operated.workload); field != nil {
+		if field, _ := resource.Replicas(w.Operated.WorkloadObject); field != nil {
 			deletesVolumes, least = deletesVolumes || field.DeletesVolumes, field.MinReplicas
 		}
 		isAllowed = isAllowed || kube.MayDeleteVolumes(resource.GetAnnotations())
 	}
 	keepsVolumes := deletesVolumes && !isAllowed
 	switch {
-	case target < w.replicas && keepsVolumes:
-		p.replicas, p.remainder = w.replicas, constrain("volumes", "%s", kube.DescribeKeptVolumes(w.replicas, target))
-	case target < min(least, w.replicas):
-		p.replicas = min(least, w.replicas)
+	case target < w.Replicas && keepsVolumes:
+		p.replicas, p.remainder = w.Replicas, constrain("volumes", "%s", kube.DescribeKeptVolumes(w.Replicas, target))
+	case target < min(least, w.Replicas):
+		p.replicas = min(least, w.Replicas)
 		p.remainder = constrain(w.Resource().String(), "it keeps %d replicas instead of %d, so that one can take over", p.replicas, target)
-	case target > w.replicas:
+	case target > w.Replicas:
 		p.fitReplicas(target)
 	}
 }
 
 // fitReplicas adds only replicas that the quotas admit. Smaller pods count on all of them, so without those nothing is lowered.
 func (p *planner) fitReplicas(target int32) {
-	size := p.nextSize().grownTo(p.model().size.resized(p.target))
-	for _, r := range resources {
+	size := p.nextSize().GrownTo(p.model().Size.Resized(p.target))
+	for _, r := range pods.Resources {
 		for _, b := range p.budgetsOf(r) {
-			one := b.usage(p.model(), size[r])
-			if !b.isQuota() || one == 0 {
+			one := b.Usage(p.model().Replica, size[r])
+			if !b.IsQuota() || one == 0 {
 				continue
 			}
-			most := max(int64(p.Workload.replicas), int64(len(p.pods))+(b.free-b.growth(p.pods, size[r], anyPod))/one)
+			most := max(int64(p.Workload.Replicas), int64(len(p.pods))+(b.Free-growth(b, p.pods, size[r], anyPod))/one)
 			if most < int64(p.replicas) {
-				p.replicas, p.remainder = int32(most), b.refuse()
+				p.replicas, p.remainder = int32(most), refuseForBudget(b)
 				p.remainder.Reason = fmt.Sprintf("it gets %d replicas instead of %d: %s", most, target, p.remainder.Reason)
 			}
 		}
@@ -72,9 +73,9 @@ func (p *planner) fitReplicas(target int32) {
 
 // addReplicasFirst scales out before the pods change, if those get smaller or a single one may have to restart.
 func (p *planner) addReplicasFirst() *Action {
-	isAlone := p.Workload.replicas == 1 && p.Recommendation.GetDisruption() == rolling
-	countsOnThem := isAlone || p.findPod(func(pod *replica) bool { return pod.size.isAbove(pod.wanted) }) != nil
-	if p.replicas > p.Workload.replicas && countsOnThem {
+	isAlone := p.Workload.Replicas == 1 && p.Recommendation.GetDisruption() == rolling
+	countsOnThem := isAlone || p.findPod(func(pod *replica) bool { return pod.Size.IsAbove(pod.Wanted) }) != nil
+	if p.replicas > p.Workload.Replicas && countsOnThem {
 		return p.scale()
 	}
 	return nil
@@ -83,13 +84,13 @@ func (p *planner) addReplicasFirst() *Action {
 // scale changes the number of replicas.
 func (p *planner) scale() *Action {
 	w, replicas := p.Workload, p.replicas
-	if replicas == w.replicas {
+	if replicas == w.Replicas {
 		return nil
 	}
 	autoscalers := p.constraints().Horizontal
 	independent := slices.IndexFunc(autoscalers, func(a kube.Autoscaler) bool { return !a.Follows })
-	change, evaluated := fmt.Sprintf("from %d to %d", w.replicas, replicas), p.Recommendation.GetCurrent().GetReplicas()
-	isCut := p.explainRemainder() != nil && p.findPod(func(pod *replica) bool { return pod.size.isBelow(p.target) }) != nil
+	change, evaluated := fmt.Sprintf("from %d to %d", w.Replicas, replicas), p.Recommendation.GetCurrent().GetReplicas()
+	isCut := p.explainRemainder() != nil && p.findPod(func(pod *replica) bool { return pod.Size.IsBelow(p.target) }) != nil
 	switch {
 	case p.checkQuiet() != nil:
 		return p.checkQuiet()
@@ -97,9 +98,9 @@ func (p *planner) scale() *Action {
 		return wait(PollInterval, "its replicas stay while its constraints are unknown: %v", p.constraints().Err)
 	case len(autoscalers) > 0 && independent < 0:
 		return delegate("its replicas are left to `tidemark agent keda` and the HorizontalPodAutoscaler %s", autoscalers[0].Name)
-	case replicas < w.replicas && evaluated != w.replicas:
-		return wait(BlockedInterval, "it has %d replicas, but was evaluated with %d: none is removed until it has been evaluated again", w.replicas, evaluated)
-	case replicas < w.replicas && isCut:
+	case replicas < w.Replicas && evaluated != w.Replicas:
+		return wait(BlockedInterval, "it has %d replicas, but was evaluated with %d: none is removed until it has been evaluated again", w.Replicas, evaluated)
+	case replicas < w.Replicas && isCut:
 		return p.explainRemainder() // Fewer replicas count on being larger.
 	case w.Operated == nil && p.checkController() != nil:
 		return p.checkController()
@@ -111,7 +112,7 @@ func (p *planner) scale() *Action {
 	}
 	action := write(Scaled, PollInterval, "scaled "+change+" replicas", SetReplicas{replicas, map[string]string{replicasAnnotation: change}})
 	if w.Annotations[replicasAnnotation] == change {
-		return cmp.Or(w.checkNotUndone("replicas", replicasAnnotation), action)
+		return cmp.Or(checkNotUndone(w, "replicas", replicasAnnotation), action)
 	}
 	return action
 }
@@ -122,7 +123,7 @@ func (p *planner) scaleWithOperator(replicas int32, change string) *Action {
 	if o.Err != nil {
 		return unreadable(o.Err)
 	}
-	field, fixed := o.Replicas(o.workload)
+	field, fixed := o.Replicas(o.WorkloadObject)
 	if fixed != "" {
 		return refuse("the agent does not change its replicas %s, as %s: leave replicas out of its policy", change, fixed)
 	}
@@ -130,17 +131,17 @@ func (p *planner) scaleWithOperator(replicas int32, change string) *Action {
 	switch {
 	case err != nil:
 		return refuse("%v", err)
-	case count != p.Workload.replicas:
-		return wait(PollInterval, "%s is %d, and the operator has made %d so far", field, count, p.Workload.replicas)
+	case count != p.Workload.Replicas:
+		return wait(PollInterval, "%s is %d, and the operator has made %d so far", field, count, p.Workload.Replicas)
 	}
 	obstacle := p.checkResourceOwner(field)
 	for _, w := range p.constraints().Siblings { // Their recommendations may differ.
-		if other, _ := w.Operated.Replicas(w.Operated.workload); other != nil && slices.Equal(other.Path, field.Path) {
+		if other, _ := w.Operated.Replicas(w.Operated.WorkloadObject); other != nil && slices.Equal(other.Path, field.Path) {
 			obstacle = cmp.Or(obstacle, refuse("%s also sets the replicas of the %s: leave replicas out of its policy", field, w))
 		}
 	}
-	if last := o.recordOf(field); last != nil && last.Replicas == change {
-		obstacle = cmp.Or(obstacle, o.checkNotUndone(field, last))
+	if last := recordOf(o, field); last != nil && last.Replicas == change {
+		obstacle = cmp.Or(obstacle, checkFieldNotUndone(o, field, last))
 	}
 	patch := p.patchField(field, field.SetCount(replicas), record{Replicas: change})
 	return cmp.Or(obstacle, write(Scaled, PollInterval, fmt.Sprintf("changed %s %s", field, change), patch))
@@ -148,8 +149,8 @@ func (p *planner) scaleWithOperator(replicas int32, change string) *Action {
 
 // awaitPods waits until the workload has as many pods as replicas.
 func (p *planner) awaitPods() *Action {
-	if len(p.pods) == int(p.Workload.replicas) || p.Agent.DryRun {
+	if len(p.pods) == int(p.Workload.Replicas) || p.Agent.DryRun {
 		return nil
 	}
-	return wait(PollInterval, "it has %d pods, and should have %d", len(p.pods), p.Workload.replicas)
+	return wait(PollInterval, "it has %d pods, and should have %d", len(p.pods), p.Workload.Replicas)
 }

@@ -9,6 +9,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
@@ -24,7 +25,7 @@ const (
 func (p *planner) takeBackResize() *Action { return p.firstAction(p.takeBack) }
 
 func (p *planner) takeBack(pod *replica) *Action {
-	if !pod.isBlocked() {
+	if !pod.IsBlocked() {
 		return nil
 	}
 	if action := p.settleExtraCPU(pod); action != nil {
@@ -33,25 +34,25 @@ func (p *planner) takeBack(pod *replica) *Action {
 	if p.cannotLowerLimit(pod) {
 		return p.keepLimit(pod)
 	}
-	obstacle := pod.obstacle()
+	obstacle := pod.Obstacle()
 	noRoom := fmt.Sprintf("the node of the pod %s had no room (%s)", pod.Name, obstacle.Message)
-	raisesBoth := pod.size[CPU].exceeds(pod.granted[CPU]) && pod.size[Memory].exceeds(pod.granted[Memory])
+	raisesBoth := pod.Size[pods.CPU].Exceeds(pod.Granted[pods.CPU]) && pod.Size[pods.Memory].Exceeds(pod.Granted[pods.Memory])
 	switch {
 	case raisesBoth && obstacle.Reason != corev1.PodReasonError: // Memory cannot wait for CPU.
-		return p.settleFor(pod, Size{CPU: pod.granted[CPU], Memory: pod.size[Memory]}, noRoom, retryNote)
-	case p.restartsStuckResizes() && pod.size != pod.granted:
-		return p.settleFor(pod, pod.granted, noRoom+", and the operator restarts such a pod", retryNote)
+		return p.settleFor(pod, pods.Size{pods.CPU: pod.Granted[pods.CPU], pods.Memory: pod.Size[pods.Memory]}, noRoom, retryNote)
+	case p.restartsStuckResizes() && pod.Size != pod.Granted:
+		return p.settleFor(pod, pod.Granted, noRoom+", and the operator restarts such a pod", retryNote)
 	case obstacle.Reason == corev1.PodReasonError:
 		return nil
 	case p.shouldWithdraw(pod):
 		return write(TookBackResize, NextStepDelay, "took back a resize, as "+noRoom, p.revertResizes(p.note)...)
-	case !pod.isDeferred() && !p.isShort(pod): // The next change may replace the pods.
+	case !pod.IsDeferred() && !p.isShort(pod): // The next change may replace the pods.
 		return nil
 	}
-	if free := p.fitFreeRoom(pod); free != pod.granted {
+	if free := p.fitFreeRoom(pod); free != pod.Granted {
 		return p.settleFor(pod, free, noRoom, retryNote)
 	}
-	if p.Mode == Watching && !pod.isDeferred() {
+	if p.Mode == Watching && !pod.IsDeferred() {
 		return write(TookBackResize, NextStepDelay, "took back a resize, as "+noRoom, p.revertResizes(p.note)...)
 	}
 	return nil
@@ -65,48 +66,48 @@ func (p *planner) shouldWithdraw(pod *replica) bool {
 	if p.isShort(pod) {
 		return false
 	}
-	if p.Mode == Watching && pod.obstacle().Reason == corev1.PodReasonInfeasible {
+	if p.Mode == Watching && pod.Obstacle().Reason == corev1.PodReasonInfeasible {
 		return true // No change is under way that could replace the pod.
 	}
-	return p.findPod((*replica).findsNoRoom) != nil // The scheduler keeps the room for the resize, and another replica needs it more.
+	return p.findPod((*replica).FindsNoRoom) != nil // The scheduler keeps the room for the resize, and another replica needs it more.
 }
 
 // isUnwanted reports whether a pod asks for more than both its target and what it has.
 func (p *planner) isUnwanted(pod *replica) bool {
 	wanted := p.target
-	if recommended := p.Recommendation.GetRecommended().GetMemoryBytes(); wanted[Memory].Request > 0 { // A cool-down may only delay it.
-		wanted[Memory].Request = max(wanted[Memory].Request, recommended)
+	if recommended := p.Recommendation.GetRecommended().GetMemoryBytes(); wanted[pods.Memory].Request > 0 { // A cool-down may only delay it.
+		wanted[pods.Memory].Request = max(wanted[pods.Memory].Request, recommended)
 	}
 	if p.note != nil && p.note.LimitAlone {
-		wanted[Memory].Request = max(wanted[Memory].Request, pod.granted[Memory].Limit)
+		wanted[pods.Memory].Request = max(wanted[pods.Memory].Request, pod.Granted[pods.Memory].Limit)
 	}
 	if p.note != nil && !p.note.Ahead { // A new pod may be getting the size that the others have.
-		wanted[Memory] = wanted[Memory].atLeast(SizeOf(p.note.Size)[Memory])
+		wanted[pods.Memory] = wanted[pods.Memory].AtLeast(pods.SizeOf(p.note.Size)[pods.Memory])
 	}
-	return slices.ContainsFunc(resources, func(r Resource) bool {
-		return p.target[r].Request > 0 && pod.size[r].Request > max(wanted[r].Request, pod.granted[r].Request)
+	return slices.ContainsFunc(pods.Resources, func(r pods.Resource) bool {
+		return p.target[r].Request > 0 && pod.Size[r].Request > max(wanted[r].Request, pod.Granted[r].Request)
 	})
 }
 
 // settleFor has a pod ask for less of a change. The rest is not tried again on its node for a while.
-func (p *planner) settleFor(pod *replica, size Size, why string, retryAfter time.Duration) *Action {
-	note := p.draftNote(pod.granted)
-	markLimitAlone(note, pod.granted, size)
-	noted, failed := SizeOf(note.Size), Size{}
-	for _, r := range resources {
-		if size[r] == pod.size[r] {
+func (p *planner) settleFor(pod *replica, size pods.Size, why string, retryAfter time.Duration) *Action {
+	note := p.draftNote(pod.Granted)
+	markLimitAlone(note, pod.Granted, size)
+	noted, failed := pods.SizeOf(note.Size), pods.Size{}
+	for _, r := range pods.Resources {
+		if size[r] == pod.Size[r] {
 			continue
 		}
-		failed[r] = pod.size[r]
-		if noted[r].exceeds(size[r]) == pod.size[r].exceeds(size[r]) { // The note goes further than what is left.
+		failed[r] = pod.Size[r]
+		if noted[r].Exceeds(size[r]) == pod.Size[r].Exceeds(size[r]) { // The note goes further than what is left.
 			noted[r] = size[r]
 		}
 	}
 	resize := pod.resize(size)
-	if size == pod.granted { // with its nudges
-		resize.Resources = *pod.status.Resources
+	if size == pod.Granted { // with its nudges
+		resize.Resources = *pod.ContainerStatus.Resources
 	}
-	if !pod.isDeferred() {
+	if !pod.IsDeferred() {
 		takeBackNote(note, noted)
 		note.Failure = p.joinFailure(p.failure(), pod, p.newFailure(failed, why, retryAfter))
 		return write(TookBackResize, NextStepDelay, describeFailure(note.Size, note.Failure), resize, p.setNote(note))
@@ -145,21 +146,21 @@ func (p *planner) joinFailure(earlier *kube.Failure, pod *replica, failure *kube
 	if earlier == nil || len(earlier.Nodes) == 0 {
 		return failure
 	}
-	failure.Size = SizeOf(earlier.Size).overlaid(SizeOf(failure.Size)).requirements()
+	failure.Size = pods.SizeOf(earlier.Size).Overlaid(pods.SizeOf(failure.Size)).Requirements()
 	failure.Nodes = slices.Compact(slices.Sorted(slices.Values(append(failure.Nodes, earlier.Nodes...))))
 	return failure
 }
 
 // takeBackNote gives a note a size that the kubelets have granted.
-func takeBackNote(note *kube.Note, size Size) {
+func takeBackNote(note *kube.Note, size pods.Size) {
 	lowerNote(note, size)
 	note.Ahead = false
 }
 
 // lowerNote keeps the last size that ran, so that pods can give back what they got beyond that.
-func lowerNote(note *kube.Note, size Size) {
-	note.Size = size.requirements()
-	if note.Previous != nil && size.isBelow(SizeOf(*note.Previous)) {
+func lowerNote(note *kube.Note, size pods.Size) {
+	note.Size = size.Requirements()
+	if note.Previous != nil && size.IsBelow(pods.SizeOf(*note.Previous)) {
 		note.Previous = new(note.Size)
 	}
 }
@@ -169,8 +170,8 @@ func lowerNote(note *kube.Note, size Size) {
 var shortageMessage = regexp.MustCompile(`(cpu|memory), requested: \d+, used: (\d+), capacity: (\d+)`)
 
 // room returns the most that a blocked pod can request of a resource on its node, if the kubelet says so.
-func (r *replica) room(resource Resource) (most int64, ok bool) {
-	match := shortageMessage.FindStringSubmatch(r.obstacle().Message)
+func (r *replica) room(resource pods.Resource) (most int64, ok bool) {
+	match := shortageMessage.FindStringSubmatch(r.Obstacle().Message)
 	if match == nil || match[1] != resource.String() {
 		return 0, false
 	}
@@ -182,16 +183,18 @@ func (r *replica) room(resource Resource) (most int64, ok bool) {
 }
 
 // fitFreeRoom returns as much of a blocked resize as the kubelet will make, or else what the pod has.
-func (p *planner) fitFreeRoom(pod *replica) Size { return p.fitKubelet(pod, pod.granted, pod.size) }
+func (p *planner) fitFreeRoom(pod *replica) pods.Size {
+	return p.fitKubelet(pod, pod.Granted, pod.Size)
+}
 
 // fitKubelet cuts a blocked resize to the requests that the kubelet says it has room for. If it names no amount, only limits are sure
 // to be granted. If that cuts nothing, the result is the size before.
-func (p *planner) fitKubelet(pod *replica, has, asked Size) Size {
-	size, _ := p.fit(pod, has, asked, func(r Resource, amount Amount) *Action {
+func (p *planner) fitKubelet(pod *replica, has, asked pods.Size) pods.Size {
+	size, _ := p.fit(pod, has, asked, func(r pods.Resource, amount pods.Amount) *Action {
 		if amount.Request <= has[r].Request {
 			return nil
 		}
-		if most, ok := pod.room(r); ok && pod.total(r, amount).Request <= most {
+		if most, ok := pod.room(r); ok && pod.Total(r, amount).Request <= most {
 			return nil
 		}
 		return lackRoom(pod, "the node has no room")
@@ -205,16 +208,16 @@ func (p *planner) fitKubelet(pod *replica, has, asked Size) Size {
 // revertResizes makes pods ask for what they have, where their nodes have not granted more, and takes that size out of a note.
 func (p *planner) revertResizes(note *kube.Note) (writes []Write) {
 	for _, pod := range p.pods {
-		if !pod.awaitsOwnResize() {
+		if !pod.AwaitsOwnResize() {
 			continue
 		}
 		isInPlace := note != nil && note.Rollback == nil
-		if isInPlace && pod.size.Has(SizeOf(note.Size)) {
+		if isInPlace && pod.Size.Has(pods.SizeOf(note.Size)) {
 			note = new(*note)
-			takeBackNote(note, pod.granted)
+			takeBackNote(note, pod.Granted)
 			writes = append(writes, p.setNote(note))
 		}
-		writes = append(writes, ResizePod{pod.Pod, p.Container, *pod.status.Resources})
+		writes = append(writes, ResizePod{pod.Pod, p.Container, *pod.ContainerStatus.Resources})
 	}
 	return writes
 }
@@ -222,35 +225,35 @@ func (p *planner) revertResizes(note *kube.Note) (writes []Write) {
 // cannotLowerLimit reports whether to give up on a lower memory limit of a blocked pod. The kubelet refuses one below the usage
 // including page cache, which may never fall.
 func (p *planner) cannotLowerLimit(pod *replica) bool {
-	if pod.obstacle().Reason != corev1.PodReasonError || Memory.in(pod.container.Resources.Limits) >= grantedLimit(pod.status) {
+	if pod.Obstacle().Reason != corev1.PodReasonError || pods.Memory.In(pod.Container.Resources.Limits) >= pods.GrantedLimit(pod.ContainerStatus) {
 		return false
 	}
-	since := pod.obstacle().LastTransitionTime.Time
+	since := pod.Obstacle().LastTransitionTime.Time
 	if p.since(since) > maxLimitError {
 		return true
 	}
 	// The error holds up all other resizes of the pod.
 	needsMore := func(other *corev1.Container) bool {
 		status := kube.StatusOf(pod.Pod, other.Name)
-		awaitsRaise := status.Resources != nil && Memory.in(other.Resources.Limits) > grantedLimit(status)
-		return awaitsRaise || !killTime(status).Before(since)
+		awaitsRaise := status.Resources != nil && pods.Memory.In(other.Resources.Limits) > pods.GrantedLimit(status)
+		return awaitsRaise || !pods.KillTime(status).Before(since)
 	}
-	return pod.awaitsExtraCPU() || slices.ContainsFunc(kube.LongRunning(&pod.Spec), needsMore)
+	return pod.AwaitsExtraCPU() || slices.ContainsFunc(kube.LongRunning(&pod.Spec), needsMore)
 }
 
 // keepLimit takes back a lower memory limit. The request stays lower unless it has to equal the limit.
 func (p *planner) keepLimit(pod *replica) *Action {
-	why := fmt.Sprintf("the node of the pod %s could not lower the memory limit (%s)", pod.Name, pod.obstacle().Message)
-	size := pod.size
-	size[Memory].Limit = pod.granted[Memory].Limit
-	if pod.size[Memory].Request == pod.size[Memory].Limit && size != pod.size {
-		size[Memory] = pod.granted[Memory]
+	why := fmt.Sprintf("the node of the pod %s could not lower the memory limit (%s)", pod.Name, pod.Obstacle().Message)
+	size := pod.Size
+	size[pods.Memory].Limit = pod.Granted[pods.Memory].Limit
+	if pod.Size[pods.Memory].Request == pod.Size[pods.Memory].Limit && size != pod.Size {
+		size[pods.Memory] = pod.Granted[pods.Memory]
 		return p.settleFor(pod, size, why, retryLimit)
 	}
-	resize := ResizePod{pod.Pod, p.Container, *pod.container.Resources.DeepCopy()}
-	resize.Resources.Limits[corev1.ResourceMemory] = *pod.status.Resources.Limits.Memory()
-	if size == pod.size { // It was a nudge.
-		resize.Resources = *pod.status.Resources
+	resize := ResizePod{pod.Pod, p.Container, *pod.Container.Resources.DeepCopy()}
+	resize.Resources.Limits[corev1.ResourceMemory] = *pod.ContainerStatus.Resources.Limits.Memory()
+	if size == pod.Size { // It was a nudge.
+		resize.Resources = *pod.ContainerStatus.Resources
 	}
 	return write(TookBackResize, PollInterval, "kept the limit, as "+why, resize)
 }

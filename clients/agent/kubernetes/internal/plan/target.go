@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/reason"
@@ -23,10 +24,10 @@ func (p *planner) chooseTarget() {
 		return
 	}
 	for _, pod := range p.pods {
-		want := p.resized(pod.size, p.targetOf(pod))
-		want[CPU] = p.chooseCPU(pod, want[CPU])
-		pod.wanted, pod.constraint = p.fitPod(pod, want)
-		pod.allowed = pod.wanted
+		want := p.resized(pod.Size, p.targetOf(pod))
+		want[pods.CPU] = p.chooseCPU(pod, want[pods.CPU])
+		pod.Wanted, pod.constraint = p.fitPod(pod, want)
+		pod.allowed = pod.Wanted
 		if pod.constraint != nil {
 			pod.allowed = p.fitAllowed(pod, want)
 		}
@@ -34,10 +35,10 @@ func (p *planner) chooseTarget() {
 	}
 }
 
-// resized is Size.resized, and also completes a limit that was cut when its request rose.
-func (p *planner) resized(has, target Size) Size {
-	gets := has.resized(target)
-	for _, r := range resources {
+// resized is Size.Resized, and also completes a limit that was cut when its request rose.
+func (p *planner) resized(has, target pods.Size) pods.Size {
+	gets := has.Resized(target)
+	for _, r := range pods.Resources {
 		hasRequest := p.raises(r) && gets[r].Request == target[r].Request
 		if hasRequest && gets[r].Limit > gets[r].Request {
 			gets[r].Limit = max(gets[r].Limit, target[r].Limit)
@@ -71,10 +72,10 @@ func (p *planner) isRescued() bool {
 	switch {
 	case !p.isRescue(), p.note == nil:
 		return false
-	case p.countMissing() > 0, p.replicas != p.Workload.replicas, p.isOwnRollout():
+	case p.countMissing() > 0, p.replicas != p.Workload.Replicas, p.isOwnRollout():
 		return false
 	default:
-		return p.findPod(func(pod *replica) bool { return pod.size != pod.wanted || pod.constraint != nil }) == nil
+		return p.findPod(func(pod *replica) bool { return pod.Size != pod.Wanted || pod.constraint != nil }) == nil
 	}
 }
 
@@ -84,7 +85,7 @@ func (p *planner) isRecovering() bool {
 	if p.isRescue() || p.note == nil || p.since(p.note.Time.Time) >= rescueDelay {
 		return false
 	}
-	return p.findPod(func(pod *replica) bool { return p.since(pod.killTime()) < rescueDelay }) != nil
+	return p.findPod(func(pod *replica) bool { return p.since(pod.KillTime()) < rescueDelay }) != nil
 }
 
 // checkRescueOver waits while restarting healthy pods would be part of a rescue, or come right after one.
@@ -101,10 +102,10 @@ func (p *planner) checkRescueOver(why string) *Action {
 
 // isShort reports whether a pod is down after an OOM kill, or has had one recently.
 func (p *planner) isShort(pod *replica) bool {
-	if pod.killTime().IsZero() {
+	if pod.KillTime().IsZero() {
 		return false
 	}
-	return pod.isDown() || p.since(pod.killTime()) < shortTime
+	return pod.IsDown() || p.since(pod.KillTime()) < shortTime
 }
 
 // followsLoad reports whether the recommendation changes only the CPU, to follow the load. Such changes come so often that one may
@@ -117,22 +118,22 @@ func (p *planner) followsLoad() bool {
 	return model.IsTemporary(r, size.CPU) || p.temporary.keepInPlace
 }
 
-func (p *planner) raises(r Resource) bool { return p.target[r].Request > p.current[r].Request }
+func (p *planner) raises(r pods.Resource) bool { return p.target[r].Request > p.current[r].Request }
 
-func (p *planner) lowers(r Resource) bool {
+func (p *planner) lowers(r pods.Resource) bool {
 	return p.target[r].Request > 0 && p.target[r].Request < p.current[r].Request
 }
 
 // roundCPU allows for sources that read requests as floating-point numbers, and turn 8050m into 8051m.
 func (p *planner) roundCPU() {
-	reported, target := p.current[CPU].Request, &p.target[CPU].Request
+	reported, target := p.current[pods.CPU].Request, &p.target[pods.CPU].Request
 	if reported <= 1 || *target == reported-1 {
 		return
 	}
-	if p.findPod(func(pod *replica) bool { return pod.size[CPU].Request == reported-1 }) == nil {
+	if p.findPod(func(pod *replica) bool { return pod.Size[pods.CPU].Request == reported-1 }) == nil {
 		return
 	}
-	p.current[CPU].Request--
+	p.current[pods.CPU].Request--
 	if *target == reported {
 		*target--
 	}
@@ -154,16 +155,16 @@ func (p *planner) checkVerticalAutoscaler() *Action {
 // findAutoscaler returns a HorizontalPodAutoscaler that forbids a change of a request, or nil. One that scales by its utilization
 // would respond to smaller pods with more replicas, which then need even less, and so on. So the request falls only at the minimum
 // of replicas, and CPU rises only at the maximum, or to undo the harm of such a fall.
-func (p *planner) findAutoscaler(r Resource, from, to int64) *kube.Autoscaler {
+func (p *planner) findAutoscaler(r pods.Resource, from, to int64) *kube.Autoscaler {
 	if to > from && model.IsUrgent(p.Recommendation, size.CPU) {
 		return nil
 	}
 	for _, a := range p.constraints().Horizontal {
 		isUnseen := to < from || p.temporary.isForBursts
 		switch {
-		case !a.ScalesBy(r.name(), p.Container):
-		case isUnseen && p.Workload.replicas <= a.MinReplicas:
-		case to > from && p.Workload.replicas >= a.MaxReplicas:
+		case !a.ScalesBy(r.Name(), p.Container):
+		case isUnseen && p.Workload.Replicas <= a.MinReplicas:
+		case to > from && p.Workload.Replicas >= a.MaxReplicas:
 		default:
 			return &a
 		}
@@ -173,18 +174,18 @@ func (p *planner) findAutoscaler(r Resource, from, to int64) *kube.Autoscaler {
 
 // keepAutoscaled removes from the target what an autoscaler forbids. Memory may always rise.
 func (p *planner) keepAutoscaled() {
-	for _, r := range resources {
+	for _, r := range pods.Resources {
 		autoscaler := p.findAutoscaler(r, p.current[r].Request, p.target[r].Request)
 		if autoscaler == nil {
 			continue
 		}
-		if r == Memory && !p.lowers(r) {
+		if r == pods.Memory && !p.lowers(r) {
 			continue
 		}
-		var kept Size
-		kept[r], p.target[r] = p.target[r], Amount{}
+		var kept pods.Size
+		kept[r], p.target[r] = p.target[r], pods.Amount{}
 		nextPodDiffers := p.Workload.IsAsleep() && !p.nextSize().Has(kept)
-		if nextPodDiffers || p.findPod(func(pod *replica) bool { return !pod.size.Has(kept) }) != nil {
+		if nextPodDiffers || p.findPod(func(pod *replica) bool { return !pod.Size.Has(kept) }) != nil {
 			p.remainder = cmp.Or(p.remainder, refuse("the HorizontalPodAutoscaler %s scales by the utilization of %s, which is therefore not changed: "+
 				"use averageValue instead of averageUtilization", autoscaler.Name, r))
 		}
@@ -192,19 +193,19 @@ func (p *planner) keepAutoscaled() {
 }
 
 // targetOf returns the target without the resources that a pod keeps.
-func (p *planner) targetOf(pod *replica) Size {
+func (p *planner) targetOf(pod *replica) pods.Size {
 	evaluated := p.Recommendation.GetEvaluateTime()
-	isNewer := evaluated != nil && pod.otherResize.After(evaluated.AsTime().Add(-time.Second))
+	isNewer := evaluated != nil && pod.OtherResize.After(evaluated.AsTime().Add(-time.Second))
 	if isNewer && !p.hasEvaluatedSize(pod) {
-		return Size{} // A person's resize is newer than the recommendation.
+		return pods.Size{} // A person's resize is newer than the recommendation.
 	}
 	target := p.target
-	for _, r := range resources {
-		isPersons := target[r].Request == p.current[r].Request && !pod.otherResize.IsZero()
+	for _, r := range pods.Resources {
+		isPersons := target[r].Request == p.current[r].Request && !pod.OtherResize.IsZero()
 		mayKeepMore := p.IsReported && !p.lowers(r) // Only a scale-down takes anything away.
-		keepsMore := mayKeepMore && pod.size[r].Request > target[r].Request
+		keepsMore := mayKeepMore && pod.Size[r].Request > target[r].Request
 		if isPersons || keepsMore {
-			target[r] = Amount{}
+			target[r] = pods.Amount{}
 		}
 	}
 	return target
@@ -212,45 +213,45 @@ func (p *planner) targetOf(pod *replica) Size {
 
 // hasEvaluatedSize reports whether each request of a pod is the recommendation's current one, or already its target.
 func (p *planner) hasEvaluatedSize(pod *replica) bool {
-	if p.awaitsNote(pod) && SizeOf(p.note.Size).Has(p.current) {
+	if p.awaitsNote(pod) && pods.SizeOf(p.note.Size).Has(p.current) {
 		return true
 	}
-	if pod.size.Has(p.current) {
-		hasLimits := pod.size[CPU].Limit == p.current[CPU].Limit && pod.size[Memory].Limit == p.current[Memory].Limit
+	if pod.Size.Has(p.current) {
+		hasLimits := pod.Size[pods.CPU].Limit == p.current[pods.CPU].Limit && pod.Size[pods.Memory].Limit == p.current[pods.Memory].Limit
 		if p.Recommendation.GetCurrentLimits() == nil {
 			return true
 		}
-		return hasLimits || pod.isOwnResize()
+		return hasLimits || pod.IsOwnResize()
 	}
-	matches := func(r Resource) bool {
-		has := pod.size[r].Request
+	matches := func(r pods.Resource) bool {
+		has := pod.Size[r].Request
 		if has == p.current[r].Request || has == p.target[r].Request {
 			return true
 		}
-		return has < p.current[r].Request && pod.isOwnResize() // It is on the way to an earlier target.
+		return has < p.current[r].Request && pod.IsOwnResize() // It is on the way to an earlier target.
 	}
-	if !matches(Memory) {
+	if !matches(pods.Memory) {
 		return false
 	}
-	if matches(CPU) {
+	if matches(pods.CPU) {
 		return true
 	}
-	hasNotedCPU := p.note != nil && SizeOf(p.note.Size)[CPU].Request == pod.size[CPU].Request
-	hasOwnCPU := pod.isOwnResize() || hasNotedCPU
+	hasNotedCPU := p.note != nil && pods.SizeOf(p.note.Size)[pods.CPU].Request == pod.Size[pods.CPU].Request
+	hasOwnCPU := pod.IsOwnResize() || hasNotedCPU
 	return p.followsLoad() && hasOwnCPU
 }
 
 // checkEvaluated waits while a pod has changed since the recommendation was computed.
 func (p *planner) checkEvaluated() *Action {
 	if pod := p.findPod(func(pod *replica) bool { return !p.hasEvaluatedSize(pod) }); pod != nil {
-		return wait(BlockedInterval, "it is not scaled down, as the pod %s (%s) does not have the requests and limits that were evaluated", pod.Name, pod.size)
+		return wait(BlockedInterval, "it is not scaled down, as the pod %s (%s) does not have the requests and limits that were evaluated", pod.Name, pod.Size)
 	}
 	return nil
 }
 
 // checkScaleDown waits if the target takes something away, and was computed for another size.
 func (p *planner) checkScaleDown() *Action {
-	if p.IsReported && p.findPod(func(pod *replica) bool { return pod.size.isAbove(p.targetOf(pod)) }) != nil {
+	if p.IsReported && p.findPod(func(pod *replica) bool { return pod.Size.IsAbove(p.targetOf(pod)) }) != nil {
 		return p.checkEvaluated()
 	}
 	return nil

@@ -8,6 +8,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/reason"
@@ -30,8 +31,8 @@ const (
 
 // temporaryCPU is the CPU of a recommendation with its temporary part.
 type temporaryCPU struct {
-	current, target Amount
-	lasting         Amount // what pods return to
+	current, target pods.Amount
+	lasting         pods.Amount // what pods return to
 
 	isActive    bool // pods may have temporary CPU, or are to get some
 	isWanted    bool // the target has some
@@ -46,24 +47,24 @@ func (p *planner) hideExtraCPU(r *tidemarkv1.Recommendation) {
 	t := &p.temporary
 	t.lasting = p.findLastingCPU(r)
 	for _, pod := range p.pods {
-		if pod.boost != nil {
-			pod.hide(Amount{pod.boost.Request, pod.boost.Limit})
+		if pod.Boost != nil {
+			pod.SetLastingCPU(pods.Amount{Request: pod.Boost.Request, Limit: pod.Boost.Limit})
 			continue
 		}
-		if lasting := pod.cpu.movedTo(t.lasting); p.hasTemporaryCPU(pod, lasting) {
-			pod.hide(pod.cpu.atMost(lasting))
+		if lasting := pod.CPU.MovedTo(t.lasting); p.hasTemporaryCPU(pod, lasting) {
+			pod.SetLastingCPU(pod.CPU.AtMost(lasting))
 		}
 	}
 }
 
 func (p *planner) readTemporaryCPU(r *tidemarkv1.Recommendation) {
 	t := &p.temporary
-	t.current, t.target = SizeFromAPI(r.GetCurrent(), r.GetCurrentLimits())[CPU], SizeFromAPI(r.GetTarget(), r.GetTargetLimits())[CPU]
+	t.current, t.target = pods.SizeFromAPI(r.GetCurrent(), r.GetCurrentLimits())[pods.CPU], pods.SizeFromAPI(r.GetTarget(), r.GetTargetLimits())[pods.CPU]
 	movesOnlyLimit := model.CPULimitChange(r) != 0 && t.target.Request == t.current.Request
-	raisesOnlyLimit := movesOnlyLimit && t.target.exceeds(t.current)
+	raisesOnlyLimit := movesOnlyLimit && t.target.Exceeds(t.current)
 	isStated, isNoted := r.GetLastingCpu() != nil || movesOnlyLimit, p.note != nil && p.note.Temporary
 	t.isActive = isStated || isNoted
-	t.isWanted = t.target != p.target[CPU] || raisesOnlyLimit
+	t.isWanted = t.target != p.target[pods.CPU] || raisesOnlyLimit
 	t.isAlone = isStated && !model.Differs(p.Recommendation.GetCurrent(), p.Recommendation.GetTarget())
 	followsLoad := model.IsTemporary(r, size.CPU) && HasReason(r, reason.FollowsLoad)
 	t.keepInPlace = model.IsSurge(r) || followsLoad
@@ -73,26 +74,26 @@ func (p *planner) readTemporaryCPU(r *tidemarkv1.Recommendation) {
 }
 
 // declaredCPU returns the CPU in the template. It is empty for a container that is injected.
-func (p *planner) declaredCPU() Amount {
+func (p *planner) declaredCPU() pods.Amount {
 	if container := p.templateContainer(); container != nil {
-		return SizeOf(container.Resources)[CPU]
+		return pods.SizeOf(container.Resources)[pods.CPU]
 	}
-	return Amount{}
+	return pods.Amount{}
 }
 
 // findLastingCPU returns what the pods return to. Temporary CPU hides lasting changes from the source, so the agent may know better
 // than the recommendation.
-func (p *planner) findLastingCPU(r *tidemarkv1.Recommendation) Amount {
-	t, next, current, target := &p.temporary, p.nextSize()[CPU], p.current[CPU], p.target[CPU]
+func (p *planner) findLastingCPU(r *tidemarkv1.Recommendation) pods.Amount {
+	t, next, current, target := &p.temporary, p.nextSize()[pods.CPU], p.current[pods.CPU], p.target[pods.CPU]
 	if r == nil {
 		return next
 	}
 	isFromTemplate := p.note != nil && next == p.declaredCPU()
-	isWithinSurge := current.Request < next.Request && next.Request < t.current.atLeast(t.target).Request
+	isWithinSurge := current.Request < next.Request && next.Request < t.current.AtLeast(t.target).Request
 	if isFromTemplate && isWithinSurge {
 		return next // The template was raised during the surge.
 	}
-	isLowering := p.lowers(CPU) && !p.hasOutdatedPods()
+	isLowering := p.lowers(pods.CPU) && !p.hasOutdatedPods()
 	isOnTheWay := target.Request <= next.Request && next.Request < current.Request
 	if isLowering && isOnTheWay {
 		return next // A lasting scale-down has been made.
@@ -104,30 +105,30 @@ func (p *planner) findLastingCPU(r *tidemarkv1.Recommendation) Amount {
 }
 
 // hasTemporaryCPU reports whether what a pod has beyond a lasting amount is from a surge.
-func (p *planner) hasTemporaryCPU(pod *replica, lasting Amount) bool {
+func (p *planner) hasTemporaryCPU(pod *replica, lasting pods.Amount) bool {
 	switch {
-	case !p.temporary.isActive, !pod.cpu.exceeds(lasting):
+	case !p.temporary.isActive, !pod.CPU.Exceeds(lasting):
 		return false
-	case pod.cpu == p.target[CPU]: // It has got a lasting raise.
+	case pod.CPU == p.target[pods.CPU]: // It has got a lasting raise.
 		return false
-	case p.Recommendation != nil && pod.cpu == pod.cpu.movedTo(p.temporary.current): // The server says so.
+	case p.Recommendation != nil && pod.CPU == pod.CPU.MovedTo(p.temporary.current): // The server says so.
 		return true
 	default:
-		return pod.isOwnResize() && pod.cpu != p.declaredCPU()
+		return pod.IsOwnResize() && pod.CPU != p.declaredCPU()
 	}
 }
 
 // chooseCPU returns the lasting CPU that a pod should get now, given what it would get without any extra CPU.
-func (p *planner) chooseCPU(pod *replica, want Amount) Amount {
+func (p *planner) chooseCPU(pod *replica, want pods.Amount) pods.Amount {
 	switch {
-	case !pod.hasExtra && p.temporary.isWanted: // A scale-down stops at what the surge needs.
-		return want.atLeast(pod.cpu.atMost(p.temporary.target))
-	case !pod.hasExtra || want.exceeds(pod.cpu):
-	case pod.boost == nil: // The change is covered by what the pod has, and only has to be noted.
-		pod.hide(want)
-	case want != pod.size[CPU]:
+	case !pod.HasExtraCPU && p.temporary.isWanted: // A scale-down stops at what the surge needs.
+		return want.AtLeast(pod.CPU.AtMost(p.temporary.target))
+	case !pod.HasExtraCPU || want.Exceeds(pod.CPU):
+	case pod.Boost == nil: // The change is covered by what the pod has, and only has to be noted.
+		pod.SetLastingCPU(want)
+	case want != pod.Size[pods.CPU]:
 		p.remainder = cmp.Or(p.remainder, p.awaitStart(pod))
-		return pod.size[CPU]
+		return pod.Size[pods.CPU]
 	}
 	return want
 }
@@ -139,7 +140,7 @@ func (p *planner) awaitStart(pod *replica) *Action {
 // withExtraCPU returns a planner that sees the pods as they are, to check what fits.
 func (p *planner) withExtraCPU() *planner {
 	p.constraints()
-	actual := &planner{Snapshot: p.Snapshot, now: p.now, note: p.note, target: Size{CPU: p.temporary.target}, seesExtraCPU: true, isBorrowing: true}
+	actual := &planner{Snapshot: p.Snapshot, now: p.now, note: p.note, target: pods.Size{pods.CPU: p.temporary.target}, seesExtraCPU: true, isBorrowing: true}
 	for _, pod := range p.pods {
 		actual.pods = append(actual.pods, newReplica(pod.Pod, p.Container))
 	}
@@ -148,26 +149,26 @@ func (p *planner) withExtraCPU() *planner {
 
 // wantedCPU returns the CPU that a pod should have, with the temporary part. Between changes, it only keeps the pod between the
 // current size and the target: a new pod catches up, and a raise that has reached only some pods ends when it is withdrawn.
-func (p *planner) wantedCPU(pod *replica) Amount {
-	t, want := &p.temporary, pod.cpu
-	current, target := want.movedTo(t.current), want.movedTo(t.target)
+func (p *planner) wantedCPU(pod *replica) pods.Amount {
+	t, want := &p.temporary, pod.CPU
+	current, target := want.MovedTo(t.current), want.MovedTo(t.target)
 	least, most := target, target
 	if p.Mode != Applying {
-		least, most = target.atMost(current), target.atLeast(current)
+		least, most = target.AtMost(current), target.AtLeast(current)
 	}
 	if !t.isActive {
 		return want
 	}
-	isNewer := p.Mode != Applying || pod.otherResize.After(p.Recommendation.GetEvaluateTime().AsTime().Add(-time.Second))
-	isPersons := pod.otherResize.After(pod.ownResize) && want != current
+	isNewer := p.Mode != Applying || pod.OtherResize.After(p.Recommendation.GetEvaluateTime().AsTime().Add(-time.Second))
+	isPersons := pod.OtherResize.After(pod.OwnResize) && want != current
 	if isPersons && isNewer {
 		return want
 	}
-	if pod.hasExtra && pod.boost == nil {
-		want = want.atMost(most.atLeast(want.movedTo(t.lasting)).atLeast(pod.size[CPU]))
+	if pod.HasExtraCPU && pod.Boost == nil {
+		want = want.AtMost(most.AtLeast(want.MovedTo(t.lasting)).AtLeast(pod.Size[pods.CPU]))
 	}
 	if t.isWanted {
-		want = want.atLeast(least)
+		want = want.AtLeast(least)
 	}
 	return want
 }
@@ -177,17 +178,17 @@ func (p *planner) applyTemporaryCPU() *Action {
 	var actual *planner
 	for i, pod := range p.pods {
 		want := p.wantedCPU(pod)
-		if want == pod.cpu {
+		if want == pod.CPU {
 			continue
 		}
-		if want.exceeds(pod.cpu) && !pod.isRunning() {
+		if want.Exceeds(pod.CPU) && !pod.IsRunning() {
 			continue // The cgroup of a pod that is down would keep its limit.
 		}
 		if actual == nil {
 			actual = p.withExtraCPU()
 		}
-		has := Size{CPU: pod.cpu}
-		gets, constraint := actual.fit(actual.pods[i], has, Size{CPU: want}, func(_ Resource, amount Amount) *Action {
+		has := pods.Size{pods.CPU: pod.CPU}
+		gets, constraint := actual.fit(actual.pods[i], has, pods.Size{pods.CPU: want}, func(_ pods.Resource, amount pods.Amount) *Action {
 			return p.checkTemporaryCPU(actual, actual.pods[i], amount)
 		})
 		pod.temporaryConstraint = constraint
@@ -195,14 +196,14 @@ func (p *planner) applyTemporaryCPU() *Action {
 		if gets == has {
 			continue
 		}
-		change := fmt.Sprintf("resized the pod %s in place: temporary %s", pod.Name, has.describeChange(gets))
-		action := write(ResizedPod, NextStepDelay, change, pod.resizeCPU(gets[CPU]))
+		change := fmt.Sprintf("resized the pod %s in place: temporary %s", pod.Name, has.DescribeChange(gets))
+		action := write(ResizedPod, NextStepDelay, change, pod.resizeCPU(gets[pods.CPU]))
 		if err := action.Rejection(p.Rejections); err != nil {
 			pod.temporaryConstraint = constrain("API server", "the pod %s cannot be resized in place: %v", pod.Name, err)
 			continue
 		}
 		note := p.draftLastingNote(pod)
-		needsMark := want.exceeds(pod.cpu) && !note.Temporary
+		needsMark := want.Exceeds(pod.CPU) && !note.Temporary
 		if needsMark && p.Rejections[SetNote{}.ID()] == nil {
 			note.Temporary = true
 			action.Writes = slices.Insert(action.Writes, 0, Write(SetNote{note}))
@@ -217,12 +218,12 @@ func (p *planner) applyTemporaryCPU() *Action {
 
 // draftLastingNote returns a note that changes nothing for new pods. It keeps its time, which is that of the last lasting change.
 func (p *planner) draftLastingNote(pod *replica) *kube.Note {
-	had := pod.size
-	if pod.hasExtra {
-		had[CPU] = had[CPU].movedTo(p.temporary.lasting)
+	had := pod.Size
+	if pod.HasExtraCPU {
+		had[pods.CPU] = had[pods.CPU].MovedTo(p.temporary.lasting)
 	}
 	if p.hasOutdatedPods() {
-		had = had.overlaid(p.nextSize())
+		had = had.Overlaid(p.nextSize())
 	}
 	note := p.draftNote(had)
 	note.Time.Time = cmp.Or(note.Time.Time, p.now)
@@ -230,33 +231,33 @@ func (p *planner) draftLastingNote(pod *replica) *kube.Note {
 }
 
 // checkTemporaryCPU returns what keeps a pod from an amount. The pod is one of actual, which is from withExtraCPU.
-func (p *planner) checkTemporaryCPU(actual *planner, pod *replica, amount Amount) *Action {
-	if restartsFor(pod.container, CPU) {
+func (p *planner) checkTemporaryCPU(actual *planner, pod *replica, amount pods.Amount) *Action {
+	if pods.RestartsFor(pod.Container, pods.CPU) {
 		return constrain("resizePolicy", "its container restarts when its cpu is resized, and temporary CPU allows no restart")
 	}
-	if !amount.exceeds(pod.cpu) {
-		return p.checkLimitRanges(pod, CPU, amount)
+	if !amount.Exceeds(pod.CPU) {
+		return p.checkLimitRanges(pod, pods.CPU, amount)
 	}
 	if failure := p.extraFailure(); failure != nil && failure.IsOn(pod.Spec.NodeName) {
 		return lackRoom(pod, "%s", failure.Reason)
 	}
-	if amount.Request > pod.cpu.Request {
+	if amount.Request > pod.CPU.Request {
 		if obstacle := p.checkTemporaryRequest(pod, amount.Request); obstacle != nil {
 			return obstacle
 		}
 	}
-	if obstacle := cmp.Or(p.checkLimitRanges(pod, CPU, amount), p.checkCeiling(pod, amount)); obstacle != nil {
+	if obstacle := cmp.Or(p.checkLimitRanges(pod, pods.CPU, amount), p.checkCeiling(pod, amount)); obstacle != nil {
 		return obstacle
 	}
-	for _, b := range actual.budgetsOf(CPU) {
-		if b.id.node != pod.Spec.NodeName || b.usage(pod, amount) <= b.usage(pod, pod.cpu) {
+	for _, b := range actual.budgetsOf(pods.CPU) {
+		if b.ID.Node != pod.Spec.NodeName || b.Usage(pod.Replica, amount) <= b.Usage(pod.Replica, pod.CPU) {
 			continue
 		}
-		if b.growth(actual.pods, amount, anyPod) > b.free {
-			return b.refuse()
+		if growth(b, actual.pods, amount, anyPod) > b.Free {
+			return refuseForBudget(b)
 		}
 	}
-	return actual.checkQuotas(actual.pods, p.countMissing(), CPU, pod.cpu, amount)
+	return actual.checkQuotas(actual.pods, p.countMissing(), pods.CPU, pod.CPU, amount)
 }
 
 // checkTemporaryRequest returns what keeps a pod from a higher request, while its limit may still rise.
@@ -265,10 +266,10 @@ func (p *planner) checkTemporaryRequest(pod *replica, request int64) *Action {
 		return constrain(p.Workload.Resource().String(), "the operator would restart the pod if its node had no room")
 	}
 	current := p.temporary.current.Request
-	if autoscaler := p.findAutoscaler(CPU, current, request); autoscaler != nil && request > current {
+	if autoscaler := p.findAutoscaler(pods.CPU, current, request); autoscaler != nil && request > current {
 		return constrain("HorizontalPodAutoscaler "+autoscaler.Name, "the HorizontalPodAutoscaler %s can still add replicas", autoscaler.Name)
 	}
-	if pod.isCritical() && !p.constraints().SeesAllPods {
+	if pod.IsCritical() && !p.constraints().SeesAllPods {
 		return lackRoom(pod, "the kubelet would evict other pods to make room for this critical one, and the agent cannot tell what is free")
 	}
 	return nil
@@ -277,13 +278,13 @@ func (p *planner) checkTemporaryRequest(pod *replica, request int64) *Action {
 // awaitTemporaryCPU waits until the kubelets have applied what they were asked for, and then names what has cut that.
 func (p *planner) awaitTemporaryCPU() *Action {
 	for _, pod := range p.pods {
-		isResizing := pod.awaitsOwnResize() && pod.grantedCPU() != pod.cpu
-		if pod.isRunning() && isResizing {
-			return wait(p.pollSince(pod.ownResize), "the pod %s is being resized", pod.Name)
+		isResizing := pod.AwaitsOwnResize() && pod.GrantedCPU() != pod.CPU
+		if pod.IsRunning() && isResizing {
+			return wait(p.pollSince(pod.OwnResize), "the pod %s is being resized", pod.Name)
 		}
 	}
 	if pod := p.findConstrained(func(pod *replica) *Action { return pod.temporaryConstraint }); pod != nil {
-		if pod.temporaryConstraint.lacksRoom && p.Shares.isIdle(pod) { // That is nothing for a person to look into.
+		if pod.temporaryConstraint.lacksRoom && p.Shares.IsIdle(pod.Replica) { // That is nothing for a person to look into.
 			return wait(RefusedInterval, "it gets no temporary CPU that it would not use, as others need the room of the %s", pod.temporaryConstraint.Constraint)
 		}
 		remainder := p.explain(pod, pod.temporaryConstraint)
@@ -291,8 +292,8 @@ func (p *planner) awaitTemporaryCPU() *Action {
 		return remainder
 	}
 	if pod := p.findPod(func(pod *replica) bool {
-		awaitsEndOfBoost := pod.boost != nil && p.temporary.isWanted
-		return awaitsEndOfBoost || p.wantedCPU(pod) != pod.cpu
+		awaitsEndOfBoost := pod.Boost != nil && p.temporary.isWanted
+		return awaitsEndOfBoost || p.wantedCPU(pod) != pod.CPU
 	}); pod != nil {
 		return p.awaitStart(pod)
 	}
@@ -305,18 +306,18 @@ func (p *planner) noteLastingCPU() *Action {
 	switch {
 	case p.note == nil, p.isRollingOutNote():
 		return nil
-	case p.raises(CPU), p.lowers(CPU): // The rules for a lasting change note it.
+	case p.raises(pods.CPU), p.lowers(pods.CPU): // The rules for a lasting change note it.
 		return nil
 	}
-	note, noted := *p.note, SizeOf(p.note.Size)
+	note, noted := *p.note, pods.SizeOf(p.note.Size)
 	if gets := p.withLastingCPU(noted); gets != noted {
-		note.Size, note.Previous = gets.requirements(), new(note.Size)
+		note.Size, note.Previous = gets.Requirements(), new(note.Size)
 		return p.unlessRejected(write(Noted, NextStepDelay, "noted "+gets.String()+" for new pods", p.setNote(&note)))
 	}
 	switch {
 	case !note.Temporary, t.isWanted, t.current != t.target:
 		return nil
-	case p.findPod(func(pod *replica) bool { return pod.hasExtra || pod.isResizing() }) != nil:
+	case p.findPod(func(pod *replica) bool { return pod.HasExtraCPU || pod.IsResizing() }) != nil:
 		return nil
 	}
 	note.Temporary = false
@@ -324,17 +325,19 @@ func (p *planner) noteLastingCPU() *Action {
 }
 
 // withLastingCPU returns a noted size with the lasting CPU, if all pods have that and new ones can have it.
-func (p *planner) withLastingCPU(noted Size) Size {
+func (p *planner) withLastingCPU(noted pods.Size) pods.Size {
 	t := &p.temporary
-	want := Size{CPU: noted[CPU].movedTo(t.lasting), Memory: noted[Memory]}
+	want := pods.Size{pods.CPU: noted[pods.CPU].MovedTo(t.lasting), pods.Memory: noted[pods.Memory]}
 	if want == noted || len(p.pods) == 0 {
 		return noted
 	}
 	mayFall := t.current == t.target && !p.note.Ahead
-	if !mayFall && noted[CPU].exceeds(want[CPU]) {
+	if !mayFall && noted[pods.CPU].Exceeds(want[pods.CPU]) {
 		return noted
 	}
-	if p.findPod(func(pod *replica) bool { return pod.size[CPU] != pod.size[CPU].movedTo(t.lasting) || pod.isResizing() }) != nil {
+	if p.findPod(func(pod *replica) bool {
+		return pod.Size[pods.CPU] != pod.Size[pods.CPU].MovedTo(t.lasting) || pod.IsResizing()
+	}) != nil {
 		return noted
 	}
 	gets, _ := p.fitNote(noted, want)
@@ -348,16 +351,16 @@ func (p *planner) extraFailure() *kube.Failure {
 
 // keepsBoost reports whether the kubelet of a blocked pod has refused for good to take back its boost.
 func (p *planner) keepsBoost(pod *replica) bool {
-	if pod.obstacle().Reason != corev1.PodReasonInfeasible || pod.grantedCPU() == pod.cpu {
+	if pod.Obstacle().Reason != corev1.PodReasonInfeasible || pod.GrantedCPU() == pod.CPU {
 		return false
 	}
-	return kube.ReadBoost(pod.Annotations, p.Container).IsIn(kube.ResourcesOf(pod.status.Resources))
+	return kube.ReadBoost(pod.Annotations, p.Container).IsIn(kube.ResourcesOf(pod.ContainerStatus.Resources))
 }
 
 // settleExtraCPU is takeBackResize for a blocked pod that asks for extra CPU, or to lose its boost.
 func (p *planner) settleExtraCPU(pod *replica) *Action {
-	obstacle, has, keepsBoost := pod.obstacle(), pod.grantedCPU(), p.keepsBoost(pod)
-	if !keepsBoost && !pod.awaitsExtraCPU() {
+	obstacle, has, keepsBoost := pod.Obstacle(), pod.GrantedCPU(), p.keepsBoost(pod)
+	if !keepsBoost && !pod.AwaitsExtraCPU() {
 		return nil
 	}
 	if obstacle.Reason == corev1.PodReasonError {
@@ -365,25 +368,25 @@ func (p *planner) settleExtraCPU(pod *replica) *Action {
 	}
 	why := fmt.Sprintf("the node of the pod %s has refused the resize (%s)", pod.Name, obstacle.Message)
 	note, gets, retryAfter := p.draftLastingNote(pod), has, retryFullNode
-	switch _, isFull := pod.room(CPU); {
-	case !pod.isSeen(): // The condition is about an earlier resize.
+	switch _, isFull := pod.room(pods.CPU); {
+	case !pod.IsSeen(): // The condition is about an earlier resize.
 		return wait(PollInterval, "the pod %s is being resized", pod.Name)
 	case isFull:
-		gets = p.withExtraCPU().fitKubelet(pod, Size{CPU: has}, Size{CPU: pod.cpu})[CPU]
+		gets = p.withExtraCPU().fitKubelet(pod, pods.Size{pods.CPU: has}, pods.Size{pods.CPU: pod.CPU})[pods.CPU]
 		if p.constraints().SeesAllPods {
 			retryAfter = retrySeenNode
 		}
-	case pod.size[Memory].exceeds(pod.granted[Memory]) && !p.isShort(pod): // Memory that can wait is in the way.
-		return p.settleFor(pod, pod.granted, why, retryNote)
+	case pod.Size[pods.Memory].Exceeds(pod.Granted[pods.Memory]) && !p.isShort(pod): // Memory that can wait is in the way.
+		return p.settleFor(pod, pod.Granted, why, retryNote)
 	case keepsBoost:
 		retryAfter = retryLimit
-		note.FixedCPU = p.joinFailure(p.fixedCPU(), pod, p.newFailure(Size{CPU: pod.cpu}, why, retryFixedCPU))
+		note.FixedCPU = p.joinFailure(p.fixedCPU(), pod, p.newFailure(pods.Size{pods.CPU: pod.CPU}, why, retryFixedCPU))
 		if len(note.FixedCPU.Nodes) > maxFixedCPUNodes {
 			note.FixedCPU.Nodes = []string{pod.Spec.NodeName}
 		}
 	case obstacle.Reason == corev1.PodReasonInfeasible:
 		retryAfter = retryNote
 	}
-	note.TemporaryFailure = p.joinFailure(p.extraFailure(), pod, p.newFailure(Size{CPU: pod.cpu}, why, retryAfter))
-	return write(TookBackResize, NextStepDelay, fmt.Sprintf("settled for %s of cpu, as %s", CPU.describe(gets), why), pod.resizeCPU(gets), SetNote{note})
+	note.TemporaryFailure = p.joinFailure(p.extraFailure(), pod, p.newFailure(pods.Size{pods.CPU: pod.CPU}, why, retryAfter))
+	return write(TookBackResize, NextStepDelay, fmt.Sprintf("settled for %s of cpu, as %s", pods.CPU.Describe(gets), why), pod.resizeCPU(gets), SetNote{note})
 }

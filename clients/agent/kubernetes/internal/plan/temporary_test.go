@@ -12,6 +12,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/reason"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
@@ -127,7 +128,7 @@ func TestTemporaryCPUComesAndGoesInPlace(t *testing.T) {
 			c.requireCPU(test.gets)
 			require.Equal(t, test.constraint, c.last.Constraint, c.last.Reason)
 			require.Equal(t, test.constraint == "", c.last.Outcome == plan.Done, c.last.Reason)
-			require.Equal(t, plan.Amount{Request: test.gets[0], Limit: test.gets[1]}, c.last.Size[plan.CPU])
+			require.Equal(t, pods.Amount{Request: test.gets[0], Limit: test.gets[1]}, c.last.Size[pods.CPU])
 
 			c.surge(test.gets, test.gets)
 			c.drain("db-1")
@@ -149,7 +150,7 @@ func TestNoSequenceOfSurgesLeavesATrace(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		sizes := rapid.SampledFrom([][]cpu{{half, one, {1250, 1250}, two}, {{500, 1000}, {500, 2000}, {900, 1000}, {1000, 4000}}}).Draw(t, "sizes")
 		c := clusterWith(t, sizes[0], func(c *cluster) {
-			c.kind, c.switchover = rapid.SampledFrom([]string{plan.StatefulSet, postgres, kafka}).Draw(t, "kind"), true
+			c.kind, c.switchover = rapid.SampledFrom([]string{pods.StatefulSet, postgres, kafka}).Draw(t, "kind"), true
 			c.freeCPU, c.cpuQuota = rapid.SampledFrom([]int64{0, 1500, 2600}).Draw(t, "free"), rapid.SampledFrom([]int64{0, 2500}).Draw(t, "quota")
 			c.nodes = c.nodes[:rapid.IntRange(1, 3).Draw(t, "nodes")]
 		})

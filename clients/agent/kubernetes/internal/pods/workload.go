@@ -1,4 +1,4 @@
-package plan
+package pods
 
 import (
 	"errors"
@@ -44,20 +44,20 @@ type Workload struct {
 	// writes nothing to it, and keeps its notes elsewhere.
 	StrictOperator string
 
-	replicas        int32
-	deletesVolumes  bool // of the replicas that are removed
-	paused          bool
-	seen            bool // its controller has seen its latest change
-	rollingOut      bool // pods of an older template have yet to be replaced
-	updated         int32
-	onDelete        bool  // a change of the template reaches only pods that somebody deletes
-	partition       int32 // pods below are not updated
-	allAtOnce       bool  // a rollout may take away all pods before it has made new ones
-	needsSurge      bool  // a rollout takes away no pod before it has made one more
-	ordered         bool  // a pod is created only when those with lower ordinals are ready
-	firstOrdinal    int32
-	minReadySeconds int32  // how long they must have been ready
-	createError     string // why its controller cannot create pods; StatefulSets do not say
+	Replicas        int32
+	DeletesVolumes  bool // of the replicas that are removed
+	Paused          bool
+	Seen            bool // its controller has seen its latest change
+	RollingOut      bool // pods of an older template have yet to be replaced
+	Updated         int32
+	OnDelete        bool  // a change of the template reaches only pods that somebody deletes
+	Partition       int32 // pods below are not updated
+	AllAtOnce       bool  // a rollout may take away all pods before it has made new ones
+	NeedsSurge      bool  // a rollout takes away no pod before it has made one more
+	Ordered         bool  // a pod is created only when those with lower ordinals are ready
+	FirstOrdinal    int32
+	MinReadySeconds int32  // how long they must have been ready
+	CreateError     string // why its controller cannot create pods; StatefulSets do not say
 }
 
 // Operated is the custom resource that a workload is or belongs to.
@@ -69,8 +69,8 @@ type Operated struct {
 	// Remembered are the annotations that the agent keeps in memory, because annotating the resource would restart its pods.
 	Remembered map[string]string
 
-	workload *unstructured.Unstructured
-	sizes    map[string]*operator.Field // by container
+	WorkloadObject *unstructured.Unstructured
+	SizeFields     map[string]*operator.Field // by container
 }
 
 // NewWorkload describes an object of a built-in kind. It returns nil for any other.
@@ -78,37 +78,37 @@ func NewWorkload(object runtime.Object, enabled ...*operator.Kind) *Workload {
 	switch o := object.(type) {
 	case *appsv1.StatefulSet:
 		w := newWorkload(StatefulSet, o.ObjectMeta, o.Spec.Selector, o.Spec.Template)
-		w.replicas, w.updated, w.seen = *o.Spec.Replicas, o.Status.UpdatedReplicas, o.Status.ObservedGeneration >= o.Generation
-		w.onDelete = o.Spec.UpdateStrategy.Type == appsv1.OnDeleteStatefulSetStrategyType
+		w.Replicas, w.Updated, w.Seen = *o.Spec.Replicas, o.Status.UpdatedReplicas, o.Status.ObservedGeneration >= o.Generation
+		w.OnDelete = o.Spec.UpdateStrategy.Type == appsv1.OnDeleteStatefulSetStrategyType
 		if rolling := o.Spec.UpdateStrategy.RollingUpdate; rolling != nil {
 			if rolling.Partition != nil {
-				w.partition = *rolling.Partition
+				w.Partition = *rolling.Partition
 			}
-			w.allAtOnce = isAll(rolling.MaxUnavailable, w.replicas)
+			w.AllAtOnce = isAll(rolling.MaxUnavailable, w.Replicas)
 		}
-		w.allAtOnce = w.allAtOnce || !w.onDelete && !isRollingUpdate(string(o.Spec.UpdateStrategy.Type))
-		w.ordered, w.minReadySeconds = o.Spec.PodManagementPolicy != appsv1.ParallelPodManagement, o.Spec.MinReadySeconds
+		w.AllAtOnce = w.AllAtOnce || !w.OnDelete && !isRollingUpdate(string(o.Spec.UpdateStrategy.Type))
+		w.Ordered, w.MinReadySeconds = o.Spec.PodManagementPolicy != appsv1.ParallelPodManagement, o.Spec.MinReadySeconds
 		if o.Spec.Ordinals != nil {
-			w.firstOrdinal = o.Spec.Ordinals.Start
+			w.FirstOrdinal = o.Spec.Ordinals.Start
 		}
-		w.deletesVolumes, w.StrictOperator = kube.DeletesVolumes(o), w.findStrictOperator(enabled)
-		w.rollingOut = !w.onDelete && o.Status.CurrentRevision != o.Status.UpdateRevision && w.updated < w.replicas-w.partition
+		w.DeletesVolumes, w.StrictOperator = kube.DeletesVolumes(o), w.findStrictOperator(enabled)
+		w.RollingOut = !w.OnDelete && o.Status.CurrentRevision != o.Status.UpdateRevision && w.Updated < w.Replicas-w.Partition
 		return w
 	case *appsv1.Deployment:
 		w := newWorkload(Deployment, o.ObjectMeta, o.Spec.Selector, o.Spec.Template)
-		w.replicas, w.updated, w.seen = *o.Spec.Replicas, o.Status.UpdatedReplicas, o.Status.ObservedGeneration >= o.Generation
-		w.paused, w.rollingOut, w.createError = o.Spec.Paused, o.Status.Replicas > w.updated, CreateError(o)
+		w.Replicas, w.Updated, w.Seen = *o.Spec.Replicas, o.Status.UpdatedReplicas, o.Status.ObservedGeneration >= o.Generation
+		w.Paused, w.RollingOut, w.CreateError = o.Spec.Paused, o.Status.Replicas > w.Updated, CreateError(o)
 		rolling := o.Spec.Strategy.RollingUpdate
-		w.allAtOnce = !isRollingUpdate(string(o.Spec.Strategy.Type)) || rolling != nil && isAll(rolling.MaxUnavailable, w.replicas)
+		w.AllAtOnce = !isRollingUpdate(string(o.Spec.Strategy.Type)) || rolling != nil && isAll(rolling.MaxUnavailable, w.Replicas)
 		if rolling != nil {
-			unavailable, _ := intstr.GetScaledValueFromIntOrPercent(rolling.MaxUnavailable, int(w.replicas), false) // The API server has checked it.
-			w.needsSurge = unavailable == 0
+			unavailable, _ := intstr.GetScaledValueFromIntOrPercent(rolling.MaxUnavailable, int(w.Replicas), false) // The API server has checked it.
+			w.NeedsSurge = unavailable == 0
 		}
 		return w
 	case *appsv1.DaemonSet:
 		w := newWorkload(DaemonSet, o.ObjectMeta, o.Spec.Selector, o.Spec.Template)
-		w.replicas, w.updated, w.seen = o.Status.DesiredNumberScheduled, o.Status.UpdatedNumberScheduled, o.Status.ObservedGeneration >= o.Generation
-		w.rollingOut = w.updated < o.Status.CurrentNumberScheduled && o.Spec.UpdateStrategy.Type != appsv1.OnDeleteDaemonSetStrategyType
+		w.Replicas, w.Updated, w.Seen = o.Status.DesiredNumberScheduled, o.Status.UpdatedNumberScheduled, o.Status.ObservedGeneration >= o.Generation
+		w.RollingOut = w.Updated < o.Status.CurrentNumberScheduled && o.Spec.UpdateStrategy.Type != appsv1.OnDeleteDaemonSetStrategyType
 		return w
 	case *batchv1.CronJob:
 		w := newWorkload(CronJob, o.ObjectMeta, nil, o.Spec.JobTemplate.Spec.Template)
@@ -154,7 +154,7 @@ func NewCustomWorkload(object *unstructured.Unstructured, resource *operator.Res
 			Namespace: object.GetNamespace(), Name: object.GetName(), UID: object.GetUID(), DeletionTimestamp: object.GetDeletionTimestamp(),
 			Annotations: map[string]string{},
 		},
-		seen: true,
+		Seen: true,
 	}
 	maps.Copy(w.Annotations, resource.GetAnnotations())
 	maps.Copy(w.Annotations, remembered)
@@ -171,13 +171,13 @@ func NewCustomWorkload(object *unstructured.Unstructured, resource *operator.Res
 		return nil, fmt.Errorf("%s: the description %s has no path to its replicas: add `replicas`", w, kind.Name)
 	}
 	var err error
-	if w.replicas, err = replicas.Count(); err != nil {
+	if w.Replicas, err = replicas.Count(); err != nil {
 		return nil, err
 	}
-	w.updated = resource.Updated(object, w.replicas)
-	w.rollingOut = w.updated < w.replicas || resource.Rolling() != ""
-	for _, container := range slices.Sorted(maps.Keys(w.Operated.sizes)) {
-		declared, err := w.Operated.sizes[container].Resources()
+	w.Updated = resource.Updated(object, w.Replicas)
+	w.RollingOut = w.Updated < w.Replicas || resource.Rolling() != ""
+	for _, container := range slices.Sorted(maps.Keys(w.Operated.SizeFields)) {
+		declared, err := w.Operated.SizeFields[container].Resources()
 		if err != nil {
 			return nil, err
 		}
@@ -188,13 +188,13 @@ func NewCustomWorkload(object *unstructured.Unstructured, resource *operator.Res
 
 // SetResource says which custom resource the workload belongs to. The object is the workload itself.
 func (w *Workload) SetResource(object *unstructured.Unstructured, resource *operator.Resource, remembered map[string]string) {
-	w.Operated = &Operated{Resource: resource, Remembered: remembered, workload: object, sizes: resource.Sizes(object)}
+	w.Operated = &Operated{Resource: resource, Remembered: remembered, WorkloadObject: object, SizeFields: resource.Sizes(object)}
 }
 
 func (w *Workload) String() string { return fmt.Sprintf("%s %s/%s", w.Kind, w.Namespace, w.Name) }
 
 // IsAsleep reports whether the workload is scaled to zero.
-func (w *Workload) IsAsleep() bool { return w.replicas == 0 }
+func (w *Workload) IsAsleep() bool { return w.Replicas == 0 }
 
 // IsCustom reports whether the workload is of a custom kind.
 func (w *Workload) IsCustom() bool { return w.Operated != nil && w.Operated.IsCustom }
@@ -272,43 +272,16 @@ func (w *Workload) CheckOwnership() error {
 	}
 }
 
-// checkOperatorIdle waits while the workload's operator is paused or changes pods.
-func (w *Workload) checkOperatorIdle() *Action {
-	switch r := w.Resource(); {
-	case r == nil:
-		return nil
-	case r.Paused() != "":
-		return wait(BlockedInterval, "the %s is paused: %s", r, r.Paused())
-	case r.Rolling() != "":
-		return wait(5*PollInterval, "the %s is rolling or not ready: %s", r, r.Rolling())
-	default:
-		return nil
-	}
-}
-
-// lastChanges returns when the agent last changed a field of the spec, which it notes in an annotation, and who else did, and when.
-func (w *Workload) lastChanges(field, annotation string) (own time.Time, other string, others time.Time) {
+// LastChanges returns when the agent last changed a field of the spec, which it notes in an annotation, and who else did, and when.
+func (w *Workload) LastChanges(field, annotation string) (own time.Time, other string, others time.Time) {
 	for _, entry := range w.ManagedFields {
 		switch {
 		case entry.Time == nil || entry.Subresource == "status": // which has replicas, too
-		case entry.Manager == kube.AgentFieldManager && manages(entry, annotation):
+		case entry.Manager == kube.AgentFieldManager && Manages(entry, annotation):
 			own = entry.Time.Time
-		case entry.Manager != kube.AgentFieldManager && manages(entry, field) && entry.Time.After(others):
+		case entry.Manager != kube.AgentFieldManager && Manages(entry, field) && entry.Time.After(others):
 			other, others = entry.Manager, entry.Time.Time
 		}
 	}
 	return own, other, others
-}
-
-// soonestRelease tells a program that undoes a change from a release by a person, which comes later.
-const soonestRelease = time.Hour
-
-// checkNotUndone refuses if a program, such as Argo CD or an operator, has soon undone the agent's change of a field. It would do
-// that again, and pods would be replaced, or made and removed, each time.
-func (w *Workload) checkNotUndone(field, annotation string) *Action {
-	own, other, others := w.lastChanges(field, annotation)
-	if others.Sub(own) > soonestRelease {
-		return nil
-	}
-	return refuse("%s has undone a change of its %s: configure it to ignore that field, and then remove the annotation %s", other, field, annotation)
 }

@@ -15,12 +15,14 @@ import (
 
 	"github.com/tidemark-project/tidemark/clients/agent"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/plan"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/room"
 	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
 const (
-	// shareInterval is the time between two calls of plan.Share, and shareTimeout bounds the reads of one.
+	// shareInterval is the time between two calls of room.Share, and shareTimeout bounds the reads of one.
 	shareInterval = 2 * time.Second
 	shareTimeout  = 5 * time.Second
 	// How long what was read of a namespace counts. Quotas rarely change, and are read sooner only while a pod lacks room.
@@ -29,16 +31,16 @@ const (
 	failedCreateInterval = 10 * time.Second
 )
 
-// room settles what the services of a Controller take from each other and from other pods. It collects their stakes, calls plan.Share
+// sharer settles what the services of a Controller take from each other and from other pods. It collects their stakes, calls room.Share
 // every few seconds, and has those services take a step for which the outcome has changed.
-type room struct {
+type sharer struct {
 	controller *Controller
 	neighbours *neighbours
-	shares     atomic.Pointer[plan.Shares]
+	shares     atomic.Pointer[room.Shares]
 	host       atomic.Pointer[agent.Agent] // nil unless an agent runs the Controller
 
 	mu     sync.Mutex
-	stakes map[workloadKey]map[string]plan.Stake // by container; none is empty
+	stakes map[workloadKey]map[string]room.Stake // by container; none is empty
 
 	// These belong to run.
 	namespaces map[string]*contestedNamespace
@@ -54,104 +56,104 @@ type contestedNamespace struct {
 	failedCreatesRead time.Time
 }
 
-func newRoom(k *Controller) *room {
-	return &room{
-		controller: k, neighbours: newNeighbours(), stakes: map[workloadKey]map[string]plan.Stake{},
+func newSharer(k *Controller) *sharer {
+	return &sharer{
+		controller: k, neighbours: newNeighbours(), stakes: map[workloadKey]map[string]room.Stake{},
 		namespaces: map[string]*contestedNamespace{}, usage: usageCache{}, hurried: map[string]int64{},
 	}
 }
 
 // Attach implements agent.Mediator.
-func (k *Controller) Attach(a *agent.Agent) { k.room.host.Store(a) }
+func (k *Controller) Attach(a *agent.Agent) { k.sharer.host.Store(a) }
 
 // setStake replaces the stake of a workload's container.
-func (r *room) setStake(key workloadKey, container string, stake plan.Stake) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
+func (s *sharer) setStake(key workloadKey, container string, stake room.Stake) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	if stake.IsEmpty() {
-		r.dropLocked(key, func(name string) bool { return name == container })
+		s.dropLocked(key, func(name string) bool { return name == container })
 		return
 	}
-	if r.stakes[key] == nil {
-		r.stakes[key] = map[string]plan.Stake{}
+	if s.stakes[key] == nil {
+		s.stakes[key] = map[string]room.Stake{}
 	}
-	r.stakes[key][container] = stake
+	s.stakes[key][container] = stake
 }
 
 // keepStakes forgets the stakes of a workload, apart from those of some services.
-func (r *room) keepStakes(key workloadKey, services []plan.Service) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.dropLocked(key, func(container string) bool {
-		return !slices.ContainsFunc(services, func(s plan.Service) bool { return s.Container == container })
+func (s *sharer) keepStakes(key workloadKey, services []plan.Service) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.dropLocked(key, func(container string) bool {
+		return !slices.ContainsFunc(services, func(service plan.Service) bool { return service.Container == container })
 	})
 }
 
-// dropLocked forgets the stakes of some containers of a workload. r.mu must be held.
-func (r *room) dropLocked(key workloadKey, isDropped func(container string) bool) {
-	maps.DeleteFunc(r.stakes[key], func(container string, _ plan.Stake) bool { return isDropped(container) })
-	if len(r.stakes[key]) == 0 {
-		delete(r.stakes, key)
+// dropLocked forgets the stakes of some containers of a workload. s.mu must be held.
+func (s *sharer) dropLocked(key workloadKey, isDropped func(container string) bool) {
+	maps.DeleteFunc(s.stakes[key], func(container string, _ room.Stake) bool { return isDropped(container) })
+	if len(s.stakes[key]) == 0 {
+		delete(s.stakes, key)
 	}
 }
 
 // listStakes returns all stakes in a fixed order, and the workload of each.
-func (r *room) listStakes() (stakes []plan.Stake, workloads []workloadKey) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
+func (s *sharer) listStakes() (stakes []room.Stake, workloads []workloadKey) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	byPath := func(a, b workloadKey) int {
 		return cmp.Or(cmp.Compare(a.namespace, b.namespace), cmp.Compare(a.name, b.name), cmp.Compare(a.kind, b.kind))
 	}
-	for _, key := range slices.SortedFunc(maps.Keys(r.stakes), byPath) {
-		for _, container := range slices.Sorted(maps.Keys(r.stakes[key])) {
-			stakes, workloads = append(stakes, r.stakes[key][container]), append(workloads, key)
+	for _, key := range slices.SortedFunc(maps.Keys(s.stakes), byPath) {
+		for _, container := range slices.Sorted(maps.Keys(s.stakes[key])) {
+			stakes, workloads = append(stakes, s.stakes[key][container]), append(workloads, key)
 		}
 	}
 	return stakes, workloads
 }
 
 // run shares the room until ctx ends.
-func (r *room) run(ctx context.Context) error {
+func (s *sharer) run(ctx context.Context) error {
 	for {
 		sleep(ctx, shareInterval)
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		_ = r.controller.confinePanic(ctx, "the sharing of nodes and quotas", func() { r.share(ctx) }) // The status shows it.
+		_ = s.controller.confinePanic(ctx, "the sharing of nodes and quotas", func() { s.share(ctx) }) // The status shows it.
 	}
 }
 
 // share settles all contests once.
-func (r *room) share(ctx context.Context) {
-	stakes, workloads := r.listStakes()
-	cluster := &plan.Cluster{Stakes: stakes, SeesAllPods: r.neighbours.seesAll()}
-	if last := r.shares.Load(); last != nil {
+func (s *sharer) share(ctx context.Context) {
+	stakes, workloads := s.listStakes()
+	cluster := &room.Cluster{Stakes: stakes, SeesAllPods: s.neighbours.seesAll()}
+	if last := s.shares.Load(); last != nil {
 		cluster.History = last.History
 	}
-	r.readCluster(ctx, cluster)
+	s.readCluster(ctx, cluster)
 
-	cluster.Usage = r.usage.current(r.controller.latest)
-	shares := plan.Share(cluster, time.Now())
-	if host := r.host.Load(); host != nil && r.usage.refresh(ctx, host, shares.Contested, r.controller.latest) {
-		cluster.Usage = r.usage.current(r.controller.latest)
-		shares = plan.Share(cluster, time.Now())
+	cluster.Usage = s.usage.current(s.controller.latest)
+	shares := room.Share(cluster, time.Now())
+	if host := s.host.Load(); host != nil && s.usage.refresh(ctx, host, shares.Contested, s.controller.latest) {
+		cluster.Usage = s.usage.current(s.controller.latest)
+		shares = room.Share(cluster, time.Now())
 	}
-	r.shares.Store(shares)
+	s.shares.Store(shares)
 
 	for i := range stakes {
 		if shares.TakesFrom(&stakes[i]) {
-			r.controller.enqueue(workloads[i])
+			s.controller.enqueue(workloads[i])
 		}
 	}
-	if host := r.host.Load(); host != nil {
-		for _, service := range slices.Concat(shares.Relieved, r.findScaleDowns(shares.Crowded)) {
+	if host := s.host.Load(); host != nil {
+		for _, service := range slices.Concat(shares.Relieved, s.findScaleDowns(shares.Crowded)) {
 			host.Hurry(service)
 		}
 	}
 }
 
 // readCluster adds the nodes, pods and quotas that the stakes are about. Where a read fails, the result of the last one stays.
-func (r *room) readCluster(ctx context.Context, cluster *plan.Cluster) {
+func (s *sharer) readCluster(ctx context.Context, cluster *room.Cluster) {
 	ctx, cancel := context.WithTimeout(ctx, shareTimeout)
 	defer cancel()
 	hasLoans, hasClaims := map[string]bool{}, map[string]bool{}
@@ -162,29 +164,29 @@ func (r *room) readCluster(ctx context.Context, cluster *plan.Cluster) {
 		hasClaims[stake.Namespace] = hasClaims[stake.Namespace] || stake.HasClaims()
 		nodeNames = append(nodeNames, stake.Nodes()...)
 	}
-	maps.DeleteFunc(r.namespaces, func(name string, _ *contestedNamespace) bool { return !hasLoans[name] && !hasClaims[name] })
+	maps.DeleteFunc(s.namespaces, func(name string, _ *contestedNamespace) bool { return !hasLoans[name] && !hasClaims[name] })
 	if len(cluster.Stakes) == 0 {
 		return
 	}
-	nodes, err := r.controller.nodes.get(ctx, r.controller.actuator.Client, nodeListLifetime, nodeNames)
-	r.logFailure(ctx, "nodes", err)
-	cluster.Nodes, cluster.Neighbours = nodes, r.neighbours.all()
+	nodes, err := s.controller.nodes.get(ctx, s.controller.actuator.Client, nodeListLifetime, nodeNames)
+	s.logFailure(ctx, "nodes", err)
+	cluster.Nodes, cluster.Neighbours = nodes, s.neighbours.all()
 	for name := range hasLoans {
 		if !hasLoans[name] && !hasClaims[name] {
 			continue
 		}
-		n := cmp.Or(r.namespaces[name], &contestedNamespace{})
-		r.namespaces[name] = n
-		r.readQuotas(ctx, name, n, hasClaims[name])
+		n := cmp.Or(s.namespaces[name], &contestedNamespace{})
+		s.namespaces[name] = n
+		s.readQuotas(ctx, name, n, hasClaims[name])
 		cluster.Quotas = append(cluster.Quotas, n.quotas...)
-		if hasLoans[name] && slices.ContainsFunc(n.quotas, plan.LimitsCPU) {
-			r.readFailedCreates(ctx, name, n)
+		if hasLoans[name] && slices.ContainsFunc(n.quotas, room.LimitsCPU) {
+			s.readFailedCreates(ctx, name, n)
 			cluster.FailedCreates = append(cluster.FailedCreates, n.failedCreates...)
 		}
 	}
 }
 
-func (r *room) readQuotas(ctx context.Context, namespace string, n *contestedNamespace, hasClaims bool) {
+func (s *sharer) readQuotas(ctx context.Context, namespace string, n *contestedNamespace, hasClaims bool) {
 	lifetime := quotaLifetime
 	if hasClaims || len(n.failedCreates) > 0 {
 		lifetime = claimedQuotaLifetime
@@ -192,40 +194,40 @@ func (r *room) readQuotas(ctx context.Context, namespace string, n *contestedNam
 	if time.Since(n.quotasRead) < lifetime {
 		return
 	}
-	list, err := r.controller.actuator.Client.CoreV1().ResourceQuotas(namespace).List(ctx, metav1.ListOptions{})
+	list, err := s.controller.actuator.Client.CoreV1().ResourceQuotas(namespace).List(ctx, metav1.ListOptions{})
 	if unlessForbidden(err) != nil {
-		r.logFailure(ctx, "quotas", err)
+		s.logFailure(ctx, "quotas", err)
 		return
 	}
 	n.quotas, n.quotasRead = list.Items, time.Now()
 }
 
-func (r *room) readFailedCreates(ctx context.Context, namespace string, n *contestedNamespace) {
+func (s *sharer) readFailedCreates(ctx context.Context, namespace string, n *contestedNamespace) {
 	if time.Since(n.failedCreatesRead) < failedCreateInterval {
 		return
 	}
-	list, err := r.controller.actuator.Client.CoreV1().Events(namespace).List(ctx, metav1.ListOptions{FieldSelector: "reason=FailedCreate"})
+	list, err := s.controller.actuator.Client.CoreV1().Events(namespace).List(ctx, metav1.ListOptions{FieldSelector: "reason=FailedCreate"})
 	if unlessForbidden(err) != nil {
-		r.logFailure(ctx, "Events", err)
+		s.logFailure(ctx, "Events", err)
 		return
 	}
 	n.failedCreates, n.failedCreatesRead = list.Items, time.Now()
 }
 
 // logFailure is quiet, as the steps of the services report an API server that is away.
-func (r *room) logFailure(ctx context.Context, what string, err error) {
+func (s *sharer) logFailure(ctx context.Context, what string, err error) {
 	if err != nil {
-		r.controller.actuator.Logger.DebugContext(ctx, "room is shared without a fresh list", "of", what, "error", err)
+		s.controller.actuator.Logger.DebugContext(ctx, "room is shared without a fresh list", "of", what, "error", err)
 	}
 }
 
 // findScaleDowns returns the services whose target would free a resource in one of some places, each once for a recommendation.
-func (r *room) findScaleDowns(places []plan.Place) (services []string) {
-	k, hurried := r.controller, map[string]int64{}
+func (s *sharer) findScaleDowns(places []room.Place) (services []string) {
+	k, hurried := s.controller, map[string]int64{}
 	for _, place := range places {
 		index, values := cache.NamespaceIndex, []string{place.Namespace}
 		if place.Node != "" {
-			index, values = byWorkload, r.workloadsOn(place.Node)
+			index, values = byWorkload, s.workloadsOn(place.Node)
 		}
 		for _, value := range values {
 			items, _ := k.recommendations.ByIndex(index, value) // It fails only for an unknown index.
@@ -237,25 +239,25 @@ func (r *room) findScaleDowns(places []plan.Place) (services []string) {
 		}
 	}
 	for service, revision := range hurried {
-		if r.hurried[service] != revision {
+		if s.hurried[service] != revision {
 			services = append(services, service)
 		}
 	}
-	r.hurried = hurried
+	s.hurried = hurried
 	return services
 }
 
 // frees reports whether the lasting target of a recommendation requests less of a resource than the service has.
-func frees(r *tidemarkv1.Recommendation, resource plan.Resource) bool {
+func frees(r *tidemarkv1.Recommendation, resource pods.Resource) bool {
 	r = model.Lasting(r)
-	target := plan.SizeFromAPI(r.GetTarget(), nil)[resource].Request
-	return target > 0 && target < plan.SizeFromAPI(r.GetCurrent(), nil)[resource].Request
+	target := pods.SizeFromAPI(r.GetTarget(), nil)[resource].Request
+	return target > 0 && target < pods.SizeFromAPI(r.GetCurrent(), nil)[resource].Request
 }
 
 // workloadsOn returns the paths of the workloads that the agent follows and that have a pod on a node.
-func (r *room) workloadsOn(node string) (paths []string) {
-	for _, neighbour := range r.neighbours.on(node) {
-		if c := r.controller.cachesOf(neighbour.Namespace); c != nil {
+func (s *sharer) workloadsOn(node string) (paths []string) {
+	for _, neighbour := range s.neighbours.on(node) {
+		if c := s.controller.cachesOf(neighbour.Namespace); c != nil {
 			if pod, ok, _ := c.informers[podKind].GetByKey(neighbour.Namespace + "/" + neighbour.Name); ok {
 				paths = append(paths, c.keyOf(pod).path())
 			}

@@ -1,4 +1,4 @@
-package plan
+package room
 
 import (
 	"cmp"
@@ -7,6 +7,8 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 )
 
 // A pod without a node could be helped on any node that has lent enough CPU, and one of them is enough. The agent does not know all
@@ -42,35 +44,35 @@ type offer struct {
 func (s *sharing) findNodesForWaitingPods() {
 	var lenders []*corev1.Node
 	for i := range s.Nodes {
-		if contests := s.onNodes[s.Nodes[i].Name]; contests != nil && len(contests[CPU].holders) > 0 {
+		if contests := s.onNodes[s.Nodes[i].Name]; contests != nil && len(contests[pods.CPU].holders) > 0 {
 			lenders = append(lenders, &s.Nodes[i])
 		}
 	}
 	for _, pod := range s.findWaitingPods(lenders) {
-		c := &claim{class: pod.class, id: string(pod.UID), namespace: pod.Namespace, who: "the pod " + pod.Name, rank: rankDown, needs: pod.size}
+		c := &Claim{Class: pod.Class, ID: string(pod.UID), Namespace: pod.Namespace, Who: "the pod " + pod.Name, Rank: RankDown, Needs: pod.Size}
 		t := s.nextTrial(pod, c, lenders)
 		s.result.History.trials[pod.UID] = t
 		for _, node := range t.nodes {
 			if contests := s.onNodes[node]; contests != nil {
-				contests[CPU].claims = append(contests[CPU].claims, s.claimOn(contests[CPU], c, pod))
+				contests[pods.CPU].claims = append(contests[pods.CPU].claims, s.claimOn(contests[pods.CPU], c, pod))
 			}
 		}
 	}
 }
 
 // findWaitingPods returns the pods that lent CPU might help: first those for which a node keeps room, and then the most important.
-func (s *sharing) findWaitingPods(lenders []*corev1.Node) (pods []*Neighbour) {
+func (s *sharing) findWaitingPods(lenders []*corev1.Node) (replicas []*Neighbour) {
 	var most int64
 	for _, node := range lenders {
-		c := s.onNodes[node.Name][CPU]
-		most = max(most, c.free+c.lent())
+		c := s.onNodes[node.Name][pods.CPU]
+		most = max(most, c.Free+c.lent())
 	}
 	for _, pod := range s.Neighbours {
-		if !pod.waitsForCPU() || s.now.Sub(pod.waiting.since) < minWaiting {
+		if !pod.waitsForCPU() || s.now.Sub(pod.Waiting.since) < minWaiting {
 			continue
 		}
-		if pod.size[CPU].Request <= most || !s.SeesAllPods {
-			pods = append(pods, pod)
+		if pod.Size[pods.CPU].Request <= most || !s.SeesAllPods {
+			replicas = append(replicas, pod)
 		}
 	}
 	last := func(isLast bool) int {
@@ -79,30 +81,30 @@ func (s *sharing) findWaitingPods(lenders []*corev1.Node) (pods []*Neighbour) {
 		}
 		return 0
 	}
-	slices.SortFunc(pods, func(a, b *Neighbour) int {
+	slices.SortFunc(replicas, func(a, b *Neighbour) int {
 		return cmp.Or(
 			cmp.Compare(last(len(s.History.trials[a.UID].nodes) == 0), last(len(s.History.trials[b.UID].nodes) == 0)),
-			cmp.Compare(b.priority, a.priority), cmp.Compare(last(a.isJob), last(b.isJob)),
-			b.waiting.since.Compare(a.waiting.since), // Those that have waited long have had their turn.
+			cmp.Compare(b.Priority, a.Priority), cmp.Compare(last(a.isJob), last(b.isJob)),
+			b.Waiting.since.Compare(a.Waiting.since), // Those that have waited long have had their turn.
 			cmp.Compare(a.UID, b.UID))
 	})
-	return pods[:min(len(pods), maxWaitingPods)]
+	return replicas[:min(len(replicas), maxWaitingPods)]
 }
 
 func (c *contest) lent() int64 { return c.sum(func(h *holder) int64 { return h.unused + h.used }) }
 
 // claimOn returns a waiting pod's claim on one node. Where the free room is unknown, all that is lent may be just enough.
-func (s *sharing) claimOn(c *contest, whole *claim, pod *Neighbour) *claim {
+func (s *sharing) claimOn(c *contest, whole *Claim, pod *Neighbour) *Claim {
 	own := *whole
 	if !s.SeesAllPods {
-		own.needs[CPU].Request = min(pod.size[CPU].Request, c.free+c.lent())
+		own.Needs[pods.CPU].Request = min(pod.Size[pods.CPU].Request, c.Free+c.lent())
 	}
 	return &own
 }
 
 // nextTrial returns the nodes that keep room for a pod now. The first trial is on the node where that does the least harm. After
 // that, all nodes try at once on which unused CPU is enough. Nodes on which a pod would be throttled only ever try one at a time.
-func (s *sharing) nextTrial(pod *Neighbour, c *claim, lenders []*corev1.Node) trial {
+func (s *sharing) nextTrial(pod *Neighbour, c *Claim, lenders []*corev1.Node) trial {
 	last := s.History.trials[pod.UID]
 	if len(last.nodes) > 0 && s.now.Sub(last.since) < trialTime {
 		return last
@@ -115,7 +117,7 @@ func (s *sharing) nextTrial(pod *Neighbour, c *claim, lenders []*corev1.Node) tr
 	}
 
 	var offers []offer
-	takesPod := schedulingFilter(pod.waiting.placement)
+	takesPod := SchedulingFilter(pod.Waiting.Placement)
 	for _, node := range lenders {
 		if _, hasFailed := next.failed[node.Name]; hasFailed || !takesPod(node) {
 			continue
@@ -135,13 +137,13 @@ func (s *sharing) nextTrial(pod *Neighbour, c *claim, lenders []*corev1.Node) tr
 }
 
 // offerOf returns what it would cost a node to make room for a pod, and whether it can.
-func (s *sharing) offerOf(node string, whole *claim, pod *Neighbour) (offer, bool) {
-	c, request := *s.onNodes[node][CPU], pod.size[CPU].Request
-	if pod.size[Memory].Request > s.onNodes[node][Memory].free || request > c.hard {
+func (s *sharing) offerOf(node string, whole *Claim, pod *Neighbour) (offer, bool) {
+	c, request := *s.onNodes[node][pods.CPU], pod.Size[pods.CPU].Request
+	if pod.Size[pods.Memory].Request > s.onNodes[node][pods.Memory].Free || request > c.Hard {
 		return offer{}, false
 	}
 	own := s.claimOn(&c, whole, pod)
-	if c.of(own.needs) > c.free+c.lent() {
+	if c.of(own.Needs) > c.Free+c.lent() {
 		return offer{}, false
 	}
 	s.askForUsage(&c)

@@ -1,4 +1,4 @@
-package plan
+package pods
 
 import (
 	"testing"
@@ -13,7 +13,7 @@ import (
 // The count slows the nudges down. If they reset it themselves, the agent would patch a pod every second for as long as it is down.
 func TestOnlyANewLimitResetsTheCountOfNudges(t *testing.T) {
 	limitedTo := func(bytes int64) *corev1.Pod {
-		resources := corev1.ResourceRequirements{Limits: corev1.ResourceList{corev1.ResourceMemory: *Memory.quantity(bytes)}}
+		resources := corev1.ResourceRequirements{Limits: corev1.ResourceList{corev1.ResourceMemory: *Memory.Quantity(bytes)}}
 		return &corev1.Pod{Spec: corev1.PodSpec{NodeName: "node", Containers: []corev1.Container{{Name: "db", Resources: resources}}}}
 	}
 	for name, limit := range map[string]int64{"mebibytes": 1 << 30, "megabytes": 1e9, "uneven": 1_288_490_189} {
@@ -25,10 +25,10 @@ func TestOnlyANewLimitResetsTheCountOfNudges(t *testing.T) {
 				cgroups.Observe(old, pod, now)
 				stale := cgroups.Stale([]corev1.Pod{*pod}, now)
 				require.Len(t, stale, 1)
-				return stale[pod.UID].nudges
+				return stale[pod.UID].Nudges
 			}
 			require.Zero(t, resize(limit))
-			for count := 1; count <= nudgeBurst; count++ {
+			for count := 1; count <= 32; count++ {
 				cgroups.CountNudge(pod, now)
 				limit = kube.Nudge(limit)
 				require.Equal(t, count, resize(limit))

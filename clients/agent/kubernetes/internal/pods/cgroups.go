@@ -1,4 +1,4 @@
-package plan
+package pods
 
 import (
 	"maps"
@@ -26,13 +26,13 @@ type Cgroups struct {
 
 // Cgroup is what is known of one such pod.
 type Cgroup struct {
-	version  string           // of the pod when it was last observed
-	limits   map[string]int64 // in force, by container
-	since    time.Time
-	restarts int32 // of all containers; only the kill of a later run shows that the resize did not take
+	Version  string           // of the pod when it was last observed
+	Limits   map[string]int64 // in force, by container
+	Since    time.Time
+	Restarts int32 // of all containers; only the kill of a later run shows that the resize did not take
 	extraRun bool  // restarts has been moved on by a run
-	nudges   int
-	nudged   time.Time
+	Nudges   int
+	Nudged   time.Time
 }
 
 // NewCgroups returns an empty tracker.
@@ -63,7 +63,7 @@ func (g *Cgroups) Observe(old, pod *corev1.Pod, now time.Time) {
 // addLocked judges a pod whose history is unknown, as after a restart of the agent. g.mu must be held.
 func (g *Cgroups) addLocked(pod *corev1.Pod, now time.Time) {
 	hasOwnMemory := slices.ContainsFunc(pod.ManagedFields, func(entry metav1.ManagedFieldsEntry) bool {
-		return entry.Subresource == "resize" && entry.Manager == kube.AgentFieldManager && manages(entry, "memory")
+		return entry.Subresource == "resize" && entry.Manager == kube.AgentFieldManager && Manages(entry, "memory")
 	})
 	if !hasOwnMemory || pod.Spec.NodeName == "" {
 		return
@@ -80,7 +80,7 @@ func (g *Cgroups) addLocked(pod *corev1.Pod, now time.Time) {
 		limits[name], isStale = 0, true
 	}
 	if isStale {
-		g.stale[pod.UID] = Cgroup{version: pod.ResourceVersion, limits: limits, since: now, restarts: -1}
+		g.stale[pod.UID] = Cgroup{Version: pod.ResourceVersion, Limits: limits, Since: now, Restarts: -1}
 	}
 }
 
@@ -91,27 +91,27 @@ func (g *Cgroups) updateLocked(old, pod *corev1.Pod, now time.Time) {
 		return
 	}
 	if !ok {
-		state = Cgroup{limits: memoryLimits(old), since: now, restarts: countRestarts(pod)}
+		state = Cgroup{Limits: memoryLimits(old), Since: now, Restarts: CountRestarts(pod)}
 	}
-	state.version = pod.ResourceVersion
+	state.Version = pod.ResourceVersion
 	// An amount that is no whole number of mebibytes or megabytes keeps its nudges, and those must not count as new limits.
 	isSameLimit := func(a, b int64) bool { return max(a-b, b-a) <= kube.MaxNudges*kube.NudgeBytes }
 	if !maps.EqualFunc(memoryLimits(old), memoryLimits(pod), isSameLimit) {
-		state.nudges = 0 // The new limit may be the one that helps, so it must not wait because an earlier one has used up the nudges.
+		state.Nudges = 0 // The new limit may be the one that helps, so it must not wait because an earlier one has used up the nudges.
 	}
 	if resizedWhileRunning(old, pod) {
-		state.limits = maps.Clone(state.limits) // Snapshots share the map.
-		for name := range state.limits {
-			state.limits[name] = kube.WithoutNudges(grantedLimit(kube.StatusOf(pod, name)))
+		state.Limits = maps.Clone(state.Limits) // Snapshots share the map.
+		for name := range state.Limits {
+			state.Limits[name] = kube.WithoutNudges(GrantedLimit(kube.StatusOf(pod, name)))
 		}
 	}
 	if !state.extraRun && diedDuringResize(old, pod) { // It may have taken, and one more run is cheaper than a new pod.
-		state.extraRun = countRestarts(pod) > state.restarts
-		state.restarts = countRestarts(pod)
+		state.extraRun = CountRestarts(pod) > state.Restarts
+		state.Restarts = CountRestarts(pod)
 	}
 	delete(g.stale, pod.UID)
 	for name, limit := range memoryLimits(pod) {
-		if inForce, ok := state.limits[name]; ok && limit > inForce {
+		if inForce, ok := state.Limits[name]; ok && limit > inForce {
 			g.stale[pod.UID] = state
 		}
 	}
@@ -122,8 +122,8 @@ func (g *Cgroups) CountNudge(pod *corev1.Pod, now time.Time) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if state, ok := g.stale[pod.UID]; ok {
-		state.nudges++
-		state.nudged = now
+		state.Nudges++
+		state.Nudged = now
 		g.stale[pod.UID] = state
 	}
 }
@@ -142,7 +142,7 @@ func (g *Cgroups) Stale(pods []corev1.Pod, now time.Time) map[types.UID]Cgroup {
 		if state, ok := g.stale[pod.UID]; ok {
 			found[pod.UID] = state
 		} else if isWatched && observed < pod.Generation && kube.Condition(pod, corev1.PodReady) == nil {
-			found[pod.UID] = Cgroup{since: now}
+			found[pod.UID] = Cgroup{Since: now}
 		}
 	}
 	return found
@@ -164,11 +164,11 @@ func memoryLimits(pod *corev1.Pod) map[string]int64 {
 func resizedWhileRunning(old, pod *corev1.Pod) bool {
 	for _, container := range kube.LongRunning(&pod.Spec) {
 		before, after := kube.StatusOf(old, container.Name), kube.StatusOf(pod, container.Name)
-		if before.State.Running == nil || grantedLimit(before) == 0 || grantedLimit(before) == grantedLimit(after) {
+		if before.State.Running == nil || GrantedLimit(before) == 0 || GrantedLimit(before) == GrantedLimit(after) {
 			continue
 		}
 		isSameRun := after.State.Running != nil && after.RestartCount == before.RestartCount
-		if isSameRun || restartsFor(container, Memory) && killTime(after).IsZero() {
+		if isSameRun || RestartsFor(container, Memory) && KillTime(after).IsZero() {
 			return true
 		}
 	}
@@ -180,21 +180,6 @@ func diedDuringResize(old, pod *corev1.Pod) bool {
 	return slices.ContainsFunc(kube.LongRunning(&pod.Spec), func(container *corev1.Container) bool {
 		before, after := kube.StatusOf(old, container.Name), kube.StatusOf(pod, container.Name)
 		return before.State.Running != nil && after.State.Running == nil && after.RestartCount == before.RestartCount &&
-			grantedLimit(before) != grantedLimit(after)
+			GrantedLimit(before) != GrantedLimit(after)
 	})
-}
-
-func grantedLimit(status corev1.ContainerStatus) int64 {
-	if status.Resources == nil {
-		return 0
-	}
-	return status.Resources.Limits.Memory().Value()
-}
-
-func countRestarts(pod *corev1.Pod) int32 {
-	var restarts int32
-	for _, container := range kube.LongRunning(&pod.Spec) {
-		restarts += kube.StatusOf(pod, container.Name).RestartCount
-	}
-	return restarts
 }

@@ -1,4 +1,4 @@
-package plan
+package room
 
 import (
 	"cmp"
@@ -9,6 +9,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 )
 
 const (
@@ -18,6 +20,9 @@ const (
 	// way of each pod of a rollout again. A surge is over by then, under the default policy.
 	restAfterGivingWay = time.Hour
 )
+
+// unbounded is an amount that no node and no quota has.
+const unbounded = 1 << 48
 
 // Cluster is everything that the sharing of room depends on.
 type Cluster struct {
@@ -78,44 +83,44 @@ type Shares struct {
 // Place is a resource of a node, or of the quotas of a namespace.
 type Place struct {
 	Node, Namespace string // one of them is empty
-	Resource        Resource
+	Resource        pods.Resource
 }
 
 // ceiling is the most CPU that a container may have, because others need the rest.
 type ceiling struct {
-	most   Amount
-	budget budgetID
-	name   string // of the budget, such as "node a"
-	why    string
+	Most   pods.Amount
+	Budget budgetID
+	Name   string // of the budget, such as "node a"
+	Why    string
 }
 
 // reservation is room that is kept for a claim.
 type reservation struct {
 	owner  string
-	rank   rank
+	rank   Rank
 	amount int64
 }
 
 // TakesFrom reports whether a service has to give CPU back.
 func (s *Shares) TakesFrom(stake *Stake) bool {
-	return slices.ContainsFunc(stake.loans, func(l loan) bool {
-		c, ok := s.ceilings[l.id]
-		return ok && l.has.exceeds(c.most.atLeast(l.lasting))
+	return slices.ContainsFunc(stake.Loans, func(l Loan) bool {
+		c, ok := s.ceilings[l.ID]
+		return ok && l.Has.Exceeds(c.Most.AtLeast(l.Lasting))
 	})
 }
 
-func (s *Shares) isIdle(pod *replica) bool { return s != nil && s.idle[pod.loanID()] }
+func (s *Shares) IsIdle(pod *pods.Replica) bool { return s != nil && s.idle[LoanIDOf(pod)] }
 
-func (s *Shares) ceilingOf(pod *replica) (ceiling, bool) {
+func (s *Shares) CeilingOf(pod *pods.Replica) (ceiling, bool) {
 	if s == nil {
 		return ceiling{}, false
 	}
-	c, ok := s.ceilings[pod.loanID()]
+	c, ok := s.ceilings[LoanIDOf(pod)]
 	return c, ok
 }
 
-// reservedBefore returns how much of a budget is kept for claims of a better rank, apart from those of some owners.
-func (s *Shares) reservedBefore(id budgetID, own rank, owners ...string) (amount int64) {
+// ReservedBefore returns how much of a budget is kept for claims of a better rank, apart from those of some owners.
+func (s *Shares) ReservedBefore(id budgetID, own Rank, owners ...string) (amount int64) {
 	if s == nil {
 		return 0
 	}
@@ -127,24 +132,24 @@ func (s *Shares) reservedBefore(id budgetID, own rank, owners ...string) (amount
 	return amount
 }
 
-// keepsQuotaFor reports whether room under a quota is kept for the missing pods of a workload, and a loan has given way there.
-func (s *Shares) keepsQuotaFor(workload string) bool {
+// KeepsQuotaFor reports whether room under a quota is kept for the missing pods of a workload, and a loan has given way there.
+func (s *Shares) KeepsQuotaFor(workload string) bool {
 	if s == nil {
 		return false
 	}
 	for _, c := range s.ceilings {
-		if slices.ContainsFunc(s.reserved[c.budget], func(r reservation) bool { return r.owner == workload }) {
+		if slices.ContainsFunc(s.reserved[c.Budget], func(r reservation) bool { return r.owner == workload }) {
 			return true
 		}
 	}
 	return false
 }
 
-func (s *Shares) isCrowded(node string) bool {
+func (s *Shares) IsCrowded(node string) bool {
 	return s != nil && slices.ContainsFunc(s.Crowded, func(place Place) bool { return place.Node == node })
 }
 
-func (s *Shares) hasFixedCPU(node string) bool { return s != nil && s.fixedCPUNodes[node] }
+func (s *Shares) HasFixedCPU(node string) bool { return s != nil && s.fixedCPUNodes[node] }
 
 // sharing is one call of Share.
 type sharing struct {
@@ -180,7 +185,7 @@ func Share(cluster *Cluster, now time.Time) *Shares {
 	}
 	s.applyRests()
 	for _, stake := range cluster.Stakes {
-		for _, node := range stake.fixedCPUNodes {
+		for _, node := range stake.FixedCPUNodes {
 			s.result.fixedCPUNodes[node] = true
 		}
 	}
@@ -192,7 +197,7 @@ func Share(cluster *Cluster, now time.Time) *Shares {
 // dropHopelessClaims removes each indivisible claim that one of its budgets cannot meet. A pod that also lacks memory does not start,
 // whoever gives up CPU for it.
 func (s *sharing) dropHopelessClaims() {
-	hopeless := map[*claim]bool{}
+	hopeless := map[*Claim]bool{}
 	for _, c := range s.contests {
 		d := c.divide()
 		if len(d.lacking) > 0 {
@@ -205,14 +210,14 @@ func (s *sharing) dropHopelessClaims() {
 		}
 	}
 	for _, c := range s.contests {
-		c.claims = slices.DeleteFunc(c.claims, func(claim *claim) bool { return hopeless[claim] })
+		c.claims = slices.DeleteFunc(c.claims, func(claim *Claim) bool { return hopeless[claim] })
 	}
 }
 
 func (s *sharing) askForUsage(c *contest) {
 	for _, h := range c.holders {
-		if h.service != "" && !h.isBoost {
-			s.result.Contested = append(s.result.Contested, h.service)
+		if h.Service != "" && !h.IsBoost {
+			s.result.Contested = append(s.result.Contested, h.Service)
 		}
 	}
 }
@@ -221,14 +226,14 @@ func (s *sharing) askForUsage(c *contest) {
 func (s *sharing) settle(c *contest) {
 	d := c.divide()
 	for claim, amount := range d.granted {
-		s.result.reserved[c.id] = append(s.result.reserved[c.id], reservation{claim.owner, claim.rank, amount})
+		s.result.reserved[c.ID] = append(s.result.reserved[c.ID], reservation{claim.Owner, claim.Rank, amount})
 	}
-	if slices.ContainsFunc(d.lacking, func(claim *claim) bool { return claim.rank <= rankRescue }) {
-		s.result.Crowded = append(s.result.Crowded, Place{Node: c.id.node, Namespace: c.id.namespace, Resource: c.resource})
+	if slices.ContainsFunc(d.lacking, func(claim *Claim) bool { return claim.Rank <= RankRescue }) {
+		s.result.Crowded = append(s.result.Crowded, Place{Node: c.ID.Node, Namespace: c.ID.namespace, Resource: c.Resource})
 	}
 	for _, claim := range c.claims {
-		if claim.service != "" {
-			s.result.History.room[0][waitKey{claim.service, c.id}] = s.raw[c.id] - s.result.reservedBefore(c.id, claim.rank, claim.owner)
+		if claim.Service != "" {
+			s.result.History.room[0][waitKey{claim.Service, c.ID}] = s.raw[c.ID] - s.result.ReservedBefore(c.ID, claim.Rank, claim.Owner)
 		}
 	}
 	for _, h := range c.holders {
@@ -238,59 +243,59 @@ func (s *sharing) settle(c *contest) {
 
 // limit gives a holder its ceiling in one contest, if it needs one.
 func (s *sharing) limit(c *contest, d *division, h *holder) {
-	has, isWatchful := c.in(h.has), c.hidesClaims && c.isNearlyFull(d.free)
+	has, isWatchful := c.in(h.Has), c.hidesClaims && c.isNearlyFull(d.free)
 	hasLentMuch := c.hidesClaims && d.free < c.lent() // It is nearly full if that turns out to be unused.
 	needsUsage := isWatchful || hasLentMuch
-	resting, isResting := s.result.History.resting[h.id]
-	isResting = isResting && resting.budget == c.id
+	resting, isResting := s.result.History.resting[h.ID]
+	isResting = isResting && resting.Budget == c.ID
 	if needsUsage || isResting {
 		s.askForUsage(c)
 	}
 	if isResting && h.isShort {
-		delete(s.result.History.resting, h.id)
+		delete(s.result.History.resting, h.ID)
 	}
 	switch rival, forOthers := d.rivalOf(h); {
 	case isWatchful && h.isMostlyUnused():
-		s.giveWay(c, h, has-max(h.unused, d.given[h]), fmt.Sprintf("the %s is nearly full", c.name))
+		s.giveWay(c, h, has-max(h.unused, d.given[h]), fmt.Sprintf("the %s is nearly full", c.Name))
 	case d.given[h] > 0:
 		s.giveWay(c, h, has-d.given[h], c.describeNeed(d.givenTo[h], h))
 	case rival != nil:
-		s.setCeiling(c, h, has+max(0, c.free-forOthers), c.describeNeed(rival, h))
+		s.setCeiling(c, h, has+max(0, c.Free-forOthers), c.describeNeed(rival, h))
 	}
 }
 
 // isMostlyUnused reports whether it is worth a resize to take back the unused part although nobody has asked for it. A boost ends soon
 // by itself.
-func (h *holder) isMostlyUnused() bool { return !h.isBoost && h.unused > h.used }
+func (h *holder) isMostlyUnused() bool { return !h.IsBoost && h.unused > h.used }
 
 // rivalOf returns a claim that a holder has to leave room for, or nil, and the room for all such claims. Those that are short of
 // temporary CPU do not go before each other.
-func (d *division) rivalOf(h *holder) (rival *claim, room int64) {
+func (d *division) rivalOf(h *holder) (rival *Claim, free int64) {
 	for _, claim := range slices.SortedFunc(maps.Keys(d.granted), compareClaims) {
-		if claim.rank == rankLent && h.isShort {
+		if claim.Rank == RankLent && h.isShort {
 			continue
 		}
 		if d.granted[claim] > 0 {
-			rival, room = cmp.Or(rival, claim), room+d.granted[claim]
+			rival, free = cmp.Or(rival, claim), free+d.granted[claim]
 		}
 	}
-	return rival, room
+	return rival, free
 }
 
 // describeNeed says who needs a budget. The text reaches those who may read the holder's service, so it names no pod of another namespace.
-func (c *contest) describeNeed(claim *claim, h *holder) string {
-	who := claim.who
-	if claim.namespace != h.namespace {
+func (c *contest) describeNeed(claim *Claim, h *holder) string {
+	who := claim.Who
+	if claim.Namespace != h.Namespace {
 		who = "a pod of another namespace"
 	}
-	return fmt.Sprintf("%s needs the room of the %s", who, c.name)
+	return fmt.Sprintf("%s needs the room of the %s", who, c.Name)
 }
 
 func (s *sharing) giveWay(c *contest, h *holder, most int64, why string) {
 	s.setCeiling(c, h, most, why)
 	if !h.isShort {
-		resting := ceiling{most: s.result.ceilings[h.id].most, budget: c.id, name: c.name, why: why}
-		s.result.History.resting[h.id] = rest{resting, s.now.Add(restAfterGivingWay)}
+		resting := ceiling{Most: s.result.ceilings[h.ID].Most, Budget: c.ID, Name: c.Name, Why: why}
+		s.result.History.resting[h.ID] = rest{resting, s.now.Add(restAfterGivingWay)}
 	}
 }
 
@@ -299,7 +304,7 @@ func (s *sharing) applyRests() {
 	for id, resting := range s.result.History.resting {
 		lowest := resting.ceiling
 		if other, ok := s.result.ceilings[id]; ok {
-			lowest.most = lowest.most.atMost(other.most)
+			lowest.Most = lowest.Most.AtMost(other.Most)
 		}
 		s.result.ceilings[id] = lowest
 	}
@@ -307,28 +312,28 @@ func (s *sharing) applyRests() {
 
 // setCeiling lowers the ceiling of a holder in the amount that a contest counts.
 func (s *sharing) setCeiling(c *contest, h *holder, most int64, why string) {
-	old, ok := s.result.ceilings[h.id]
+	old, ok := s.result.ceilings[h.ID]
 	if !ok {
-		old.most = Amount{huge, huge}
+		old.Most = pods.Amount{Request: unbounded, Limit: unbounded}
 	}
-	if most >= c.in(old.most) {
+	if most >= c.in(old.Most) {
 		return
 	}
-	lowered := ceiling{most: old.most, budget: c.id, name: c.name, why: why}
-	if c.id.countsLimits() {
-		lowered.most.Limit = most
+	lowered := ceiling{Most: old.Most, Budget: c.ID, Name: c.Name, Why: why}
+	if c.ID.countsLimits() {
+		lowered.Most.Limit = most
 	} else {
-		lowered.most.Request = most
+		lowered.Most.Request = most
 	}
-	s.result.ceilings[h.id] = lowered
+	s.result.ceilings[h.ID] = lowered
 }
 
 // findRelieved names the services for which there is more room than before. It does so in two calls, because the usage in the status
 // of a quota, which the planner goes by, follows the pods with a delay.
 func (s *sharing) findRelieved() {
 	relieved := map[string]bool{}
-	for key, room := range s.result.History.room[0] {
-		if room > max(0, s.History.room[1][key]) {
+	for key, free := range s.result.History.room[0] {
+		if free > max(0, s.History.room[1][key]) {
 			relieved[key.service] = true
 		}
 	}

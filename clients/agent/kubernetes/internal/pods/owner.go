@@ -1,0 +1,56 @@
+package pods
+
+import (
+	"regexp"
+	"slices"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/tidemark-project/tidemark/internal/kube/operator"
+)
+
+// FindOwner returns the custom resource of one of some kinds that the workload belongs to, or nil. Not every operator marks itself as
+// the controller, and some set no owner reference at all. The reference then has no UID.
+func (w *Workload) FindOwner(kinds []*operator.Kind) (*operator.Kind, *metav1.OwnerReference) {
+	for _, kind := range kinds {
+		if i := slices.IndexFunc(w.OwnerReferences, kind.Is); i >= 0 {
+			return kind, &w.OwnerReferences[i]
+		}
+		if name := kind.NameIn(w.Labels); name != "" && w.Kind == StatefulSet {
+			return kind, &metav1.OwnerReference{Kind: kind.Kind, Name: name}
+		}
+	}
+	return nil, nil
+}
+
+// IsCreator reports whether a field manager has created a workload. Nobody can change the selector afterwards.
+func IsCreator(entry metav1.ManagedFieldsEntry) bool {
+	return entry.Subresource == "" && Manages(entry, "selector")
+}
+
+var (
+	operatorName = regexp.MustCompile(`(?i)operator`)
+	// deployerName matches the tools that apply what a person has written. Some of them call themselves operators.
+	deployerName = regexp.MustCompile(`(?i)helm|kubectl|kustomize|argocd|flux|gitops|pulumi|terraform`)
+)
+
+// findStrictOperator returns the value of Workload.StrictOperator for a StatefulSet. An operator that nobody has described counts if it
+// sets no owner reference, as nothing else then keeps the agent from changing its template.
+func (w *Workload) findStrictOperator(enabled []*operator.Kind) string {
+	if kind, owner := w.FindOwner(slices.Concat(enabled, operator.BuiltIn())); kind != nil && (kind.RecreatesWorkloads || owner.UID == "") {
+		return kind.Kind
+	}
+	creator := ""
+	if i := slices.IndexFunc(w.ManagedFields, IsCreator); i >= 0 {
+		creator = w.ManagedFields[i].Manager
+	}
+	if len(w.OwnerReferences) > 0 || deployerName.MatchString(creator) {
+		return ""
+	}
+	for _, name := range []string{operator.Workload{Labels: w.Labels}.ManagedBy(), creator} {
+		if operatorName.MatchString(name) && !deployerName.MatchString(name) {
+			return name
+		}
+	}
+	return ""
+}

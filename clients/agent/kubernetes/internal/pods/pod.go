@@ -1,0 +1,98 @@
+package pods
+
+import (
+	"bytes"
+	"cmp"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	podresource "k8s.io/component-helpers/resource"
+
+	"github.com/tidemark-project/tidemark/internal/kube"
+)
+
+// FindContainer returns a long-running container of a pod, or nil.
+func FindContainer(spec *corev1.PodSpec, name string) *corev1.Container {
+	for _, container := range kube.LongRunning(spec) {
+		if container.Name == name {
+			return container
+		}
+	}
+	return nil
+}
+
+// ContainerPath returns where a container is in the JSON of a pod's spec.
+func ContainerPath(spec *corev1.PodSpec, name string) (list string, index int) {
+	hasName := func(container corev1.Container) bool { return container.Name == name }
+	if i := slices.IndexFunc(spec.InitContainers, hasName); i >= 0 {
+		return "initContainers", i
+	}
+	return "containers", slices.IndexFunc(spec.Containers, hasName)
+}
+
+// RestartsFor reports whether the resize policy of a container restarts it when a resource changes.
+func RestartsFor(container *corev1.Container, r Resource) bool {
+	return slices.Contains(container.ResizePolicy, corev1.ContainerResizePolicy{ResourceName: r.Name(), RestartPolicy: corev1.RestartContainer})
+}
+
+// LastTermination returns how the last run of a container ended, or nil if none has.
+func LastTermination(status corev1.ContainerStatus) *corev1.ContainerStateTerminated {
+	return cmp.Or(status.State.Terminated, status.LastTerminationState.Terminated)
+}
+
+// KillTime returns when the last run of a container ended if it was an OOM kill, and otherwise the zero time.
+func KillTime(status corev1.ContainerStatus) time.Time {
+	_, killed, _ := kube.OOMKill(LastTermination(status))
+	return killed
+}
+
+// GrantedLimit returns the memory limit that the kubelet reports for a container, with its nudges, or 0.
+func GrantedLimit(status corev1.ContainerStatus) int64 {
+	if status.Resources == nil {
+		return 0
+	}
+	return status.Resources.Limits.Memory().Value()
+}
+
+// CountRestarts returns the restarts of all long-running containers of a pod together.
+func CountRestarts(pod *corev1.Pod) int32 {
+	var restarts int32
+	for _, container := range kube.LongRunning(&pod.Spec) {
+		restarts += kube.StatusOf(pod, container.Name).RestartCount
+	}
+	return restarts
+}
+
+// TotalOf returns the requests and limits of a whole pod, as the scheduler and quotas count them.
+func TotalOf(pod *corev1.Pod, options podresource.PodResourcesOptions) Size {
+	requests, limits := podresource.PodRequests(pod, options), podresource.PodLimits(pod, options)
+	return Size{CPU: {Request: CPU.In(requests), Limit: CPU.In(limits)}, Memory: {Request: Memory.In(requests), Limit: Memory.In(limits)}}
+}
+
+// lastResizes returns when the agent, and when anybody else, last resized a container in place. A time is zero if nothing of such
+// a resize is left.
+func lastResizes(pod *corev1.Pod, container string) (own, others time.Time) {
+	for _, entry := range pod.ManagedFields {
+		switch {
+		case entry.Subresource != "resize" || entry.Time == nil:
+		case !ManagesContainer(entry, container):
+		case entry.Manager == kube.AgentFieldManager:
+			own = entry.Time.Time
+		case entry.Time.After(others):
+			others = entry.Time.Time
+		}
+	}
+	return own, others
+}
+
+// Manages reports whether a manager owns any field of a name.
+func Manages(entry metav1.ManagedFieldsEntry, field string) bool {
+	return entry.FieldsV1 != nil && bytes.Contains(entry.FieldsV1.GetRawBytes(), []byte(`"f:`+field+`"`))
+}
+
+// ManagesContainer reports whether a manager owns any field of a container.
+func ManagesContainer(entry metav1.ManagedFieldsEntry, container string) bool {
+	return entry.FieldsV1 != nil && bytes.Contains(entry.FieldsV1.GetRawBytes(), []byte(`"k:{\"name\":\"`+container+`\"}"`))
+}

@@ -1,0 +1,308 @@
+package pods
+
+import (
+	"cmp"
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	podresource "k8s.io/component-helpers/resource"
+
+	"github.com/tidemark-project/tidemark/internal/kube"
+)
+
+// Replica is a pod, seen from the container that is the service.
+type Replica struct {
+	*corev1.Pod
+
+	Container       *corev1.Container
+	ContainerStatus corev1.ContainerStatus
+	Size            Size   // in its spec
+	Granted         Size   // by the kubelet; that of the spec until it has reported one
+	Wanted          Size   // by the change that is being applied
+	totals          []Size // see Total
+	nextTotals      []Size // see Successor
+	leaderRank      int    // see leaderLabels
+
+	CPU         Amount      // in its spec
+	HasExtraCPU bool        // a part of that is temporary or a boost, and is left out of the sizes above
+	Boost       *kube.Boost // nil unless it still has one
+
+	// These say when the agent, and when anybody else, last resized the container in place. A time is zero if nothing of such a resize
+	// is left.
+	OwnResize, OtherResize time.Time
+}
+
+// NewReplica describes a pod, which must have the container.
+func NewReplica(pod *corev1.Pod, container string) *Replica {
+	r := &Replica{Pod: pod, Container: FindContainer(&pod.Spec, container), ContainerStatus: kube.StatusOf(pod, container)}
+	r.Size, r.Granted = SizeOf(r.Container.Resources), SizeOf(*cmp.Or(r.ContainerStatus.Resources, &r.Container.Resources))
+	r.Wanted, r.CPU, r.Boost = r.Size, r.Size[CPU], kube.ActiveBoost(pod, r.Container)
+	r.OwnResize, r.OtherResize = lastResizes(pod, container)
+	r.leaderRank = r.leaderLabels()
+	return r
+}
+
+// SetLastingCPU says which part of the container's CPU is lasting. The rest is extra CPU, which Size, Granted and Wanted then leave out.
+func (r *Replica) SetLastingCPU(lasting Amount) {
+	r.HasExtraCPU, r.Size[CPU], r.Wanted[CPU], r.Granted[CPU] = true, lasting, lasting, r.GrantedCPU().AtMost(lasting)
+}
+
+// GrantedCPU returns the CPU that the kubelet has granted, extra CPU included.
+func (r *Replica) GrantedCPU() Amount {
+	return SizeOf(*cmp.Or(r.ContainerStatus.Resources, &r.Container.Resources))[CPU]
+}
+
+// AwaitsExtraCPU reports whether the container asks for extra CPU that the kubelet has not granted.
+func (r *Replica) AwaitsExtraCPU() bool { return r.HasExtraCPU && r.CPU.Exceeds(r.GrantedCPU()) }
+
+// ReportedSize is the size that the server should know: with temporary CPU, and without a boost.
+func (r *Replica) ReportedSize() Size {
+	if r.Boost != nil {
+		return r.Size
+	}
+	return Size{CPU: r.CPU, Memory: r.Size[Memory]}
+}
+
+// IsGuaranteed reports whether the pod has the QoS class Guaranteed.
+func (r *Replica) IsGuaranteed() bool { return r.IsGuaranteedBut(CPU) && r.CPU.IsGuaranteed() }
+
+// IsGuaranteedBut reports whether the pod's QoS class depends on one resource of the container: all other requests equal their limits.
+func (r *Replica) IsGuaranteedBut(resource Resource) bool {
+	return !slices.ContainsFunc(slices.Concat(r.Spec.InitContainers, r.Spec.Containers), func(container corev1.Container) bool {
+		size := SizeOf(container.Resources)
+		if container.Name == r.Container.Name {
+			return !size[1-resource].IsGuaranteed()
+		}
+		return !size[CPU].IsGuaranteed() || !size[Memory].IsGuaranteed()
+	})
+}
+
+// criticalPriority is that of the class system-cluster-critical.
+const criticalPriority = 2_000_000_000
+
+// IsCritical reports whether the kubelet evicts other pods to make room for a resize of this one.
+func (r *Replica) IsCritical() bool {
+	return r.Spec.Priority != nil && *r.Spec.Priority >= criticalPriority
+}
+
+// Operators and charts label the leader in one of two ways: with a role, as in spilo-role=master and cnpg.io/instanceRole=primary, or
+// with a flag, as in isMaster=true, vault-active=true and mysql.percona.com/primary=true.
+var (
+	roleName   = regexp.MustCompile(`(?i)(role|state|status|mode|type)$`)
+	leaderRole = regexp.MustCompile(`(?i)^(standby[-_])?(primary|master|leader|active)$`)
+	leaderFlag = regexp.MustCompile(`(?i)(^|[-_./])(is)?(primary|master|leader|active)$`)
+)
+
+// leaderLabels counts the labels that call the pod a leader. The leader has the most: the template may give such a label to all pods.
+func (r *Replica) leaderLabels() (count int) {
+	for name, value := range r.Labels {
+		isRole := leaderRole.MatchString(value) && roleName.MatchString(name)
+		isFlag := strings.EqualFold(value, "true") && leaderFlag.MatchString(name)
+		if isRole || isFlag {
+			count++
+		}
+	}
+	return count
+}
+
+// LeaderLast orders pods so that restarting one after the other moves the role only once.
+func LeaderLast(a, b *Replica) int { return cmp.Compare(a.leaderRank, b.leaderRank) }
+
+// IsReady reports whether the whole pod is ready.
+func (r *Replica) IsReady() bool { return kube.Condition(r.Pod, corev1.PodReady) != nil }
+
+// UnreadyFor returns for how long the pod has not been ready.
+func (r *Replica) UnreadyFor(now time.Time) time.Duration {
+	for _, c := range r.Status.Conditions {
+		if c.Type == corev1.PodReady && c.Status != corev1.ConditionTrue {
+			return now.Sub(c.LastTransitionTime.Time)
+		}
+	}
+	return 0
+}
+
+// IsRunning reports whether the container runs.
+func (r *Replica) IsRunning() bool { return r.ContainerStatus.State.Running != nil }
+
+// IsDown reports whether the container has ended and has not been started again.
+func (r *Replica) IsDown() bool { return !r.IsRunning() && LastTermination(r.ContainerStatus) != nil }
+
+// HasStarted reports whether the container runs or has run.
+func (r *Replica) HasStarted() bool { return r.IsRunning() || r.IsDown() }
+
+// KillTime returns when the last run of the container ended if it was an OOM kill, and otherwise the zero time.
+func (r *Replica) KillTime() time.Time { return KillTime(r.ContainerStatus) }
+
+// WasKilledSinceResize reports whether the container was OOM-killed after the agent last resized it. The API has both times in whole
+// seconds. If they are equal, the resize is taken to be the answer to the kill, because that usually comes within the same second.
+func (r *Replica) WasKilledSinceResize() bool { return r.KillTime().After(r.OwnResize) }
+
+// WasResized reports whether anybody has resized the container in place.
+func (r *Replica) WasResized() bool { return !r.OwnResize.IsZero() || !r.OtherResize.IsZero() }
+
+// IsOwnResize reports whether the agent was the last to resize the container.
+func (r *Replica) IsOwnResize() bool { return r.OwnResize.After(r.OtherResize) }
+
+// IsSeen reports whether the kubelet has seen the pod's spec. Before Kubernetes 1.34 it does not say.
+func (r *Replica) IsSeen() bool {
+	return r.Status.ObservedGeneration == 0 || r.Status.ObservedGeneration >= r.Generation
+}
+
+// IsGranted reports whether the kubelet says that the container has what it asks for.
+func (r *Replica) IsGranted() bool {
+	if !r.IsSeen() || r.ContainerStatus.Resources == nil {
+		return false
+	}
+	return SameResources(*r.ContainerStatus.Resources, r.Container.Resources)
+}
+
+// IsResizing reports whether the kubelet has yet to apply a resize to any container of the pod.
+func (r *Replica) IsResizing() bool {
+	return !r.IsSeen() || slices.ContainsFunc(kube.LongRunning(&r.Spec), func(container *corev1.Container) bool {
+		actual := kube.StatusOf(r.Pod, container.Name).Resources
+		own, _ := lastResizes(r.Pod, container.Name)
+		if actual == nil || own.IsZero() {
+			return false
+		}
+		return !SameResources(*actual, container.Resources)
+	})
+}
+
+// Obstacle returns the condition that says why the kubelet does not resize the pod, or nil.
+func (r *Replica) Obstacle() *corev1.PodCondition {
+	if progress := kube.Condition(r.Pod, corev1.PodResizeInProgress); progress != nil && progress.Reason == corev1.PodReasonError {
+		return progress
+	}
+	return kube.Condition(r.Pod, corev1.PodResizePending)
+}
+
+// AwaitsOwnResize reports whether the kubelet has not made the agent's last resize of the container.
+func (r *Replica) AwaitsOwnResize() bool {
+	if !r.IsOwnResize() || r.ContainerStatus.Resources == nil {
+		return false
+	}
+	return !SameResources(*r.ContainerStatus.Resources, r.Container.Resources)
+}
+
+// IsBlocked reports whether the kubelet says that it cannot make that resize.
+func (r *Replica) IsBlocked() bool { return r.AwaitsOwnResize() && r.Obstacle() != nil }
+
+// Unschedulable returns the condition that says why no node takes the pod, or nil.
+func (r *Replica) Unschedulable() *corev1.PodCondition { return Unschedulable(r.Pod) }
+
+// RestartReason says why the container would restart when it gets a size, or nothing if it would not.
+func (r *Replica) RestartReason(size Size) string {
+	if !r.IsRunning() {
+		return ""
+	}
+	for _, resource := range Resources {
+		if size[resource] != r.Size[resource] && RestartsFor(r.Container, resource) {
+			return "its container restarts when its " + resource.String() + " is resized"
+		}
+	}
+	return ""
+}
+
+// IsDeferred reports whether the kubelet waits for room to make the agent's last resize of the container.
+func (r *Replica) IsDeferred() bool {
+	return r.IsBlocked() && r.Obstacle().Reason == corev1.PodReasonDeferred
+}
+
+// IsRefusedForGood reports whether the kubelet refuses a raise for another reason than a lack of room.
+func (r *Replica) IsRefusedForGood() bool {
+	if !r.IsBlocked() || r.IsDeferred() {
+		return false
+	}
+	return slices.ContainsFunc(Resources, func(resource Resource) bool { return r.Size[resource].Exceeds(r.Granted[resource]) })
+}
+
+// Unschedulable returns the condition that says why no node takes a pod, or nil.
+func Unschedulable(pod *corev1.Pod) *corev1.PodCondition {
+	for i := range pod.Status.Conditions {
+		if c := &pod.Status.Conditions[i]; c.Type == corev1.PodScheduled && c.Status == corev1.ConditionFalse {
+			return c
+		}
+	}
+	return nil
+}
+
+// FindsNoRoom reports whether the scheduler finds no node with enough of a resource for the pod. Only the message says so.
+func (r *Replica) FindsNoRoom() bool {
+	return r.Unschedulable() != nil && strings.Contains(r.Unschedulable().Message, "Insufficient")
+}
+
+// DescribeNoRoom quotes the scheduler. It may be called only if FindsNoRoom is true.
+func (r *Replica) DescribeNoRoom() string {
+	return fmt.Sprintf("no node had room for the pod %s (%s)", r.Name, r.Unschedulable().Message)
+}
+
+// Total returns the request and the limit of the whole pod if the container has an amount. A pod reserves the sum of its containers,
+// or its largest init container if that is more.
+func (r *Replica) Total(resource Resource, amount Amount) Amount {
+	if r.totals == nil {
+		r.totals = r.totalsWithout(nil)
+	}
+	least, most := r.totals[0][resource], r.totals[1][resource]
+	return Amount{Request: max(least.Request, most.Request-huge+amount.Request), Limit: max(least.Limit, most.Limit-huge+amount.Limit)}
+}
+
+// TotalSize is Total for both resources.
+func (r *Replica) TotalSize(size Size) Size {
+	return Size{CPU: r.Total(CPU, size[CPU]), Memory: r.Total(Memory, size[Memory])}
+}
+
+// huge is an amount beside which the other containers of a pod do not decide its total.
+const huge = 1 << 48
+
+// totalsWithout returns the size of the whole pod if the container has nothing, and if it has a huge amount. Followers do not count.
+func (r *Replica) totalsWithout(following Followers) (totals []Size) {
+	pod := &corev1.Pod{Spec: r.Spec}
+	pod.Spec.Containers, pod.Spec.InitContainers = slices.Clone(r.Spec.Containers), slices.Clone(r.Spec.InitContainers)
+	for i, init := range pod.Spec.InitContainers {
+		pod.Spec.InitContainers[i].Resources = Follow(init.Resources, corev1.ResourceRequirements{}, following[init.Name])
+	}
+	for _, amount := range []int64{0, huge} {
+		FindContainer(&pod.Spec, r.Container.Name).Resources = Size{{Request: amount, Limit: amount}, {Request: amount, Limit: amount}}.Requirements()
+		totals = append(totals, TotalOf(pod, podresource.PodResourcesOptions{}))
+	}
+	return totals
+}
+
+// Successor returns the pod as its workload would make it again. An init container that follows the main container then never
+// requests more than the containers do together. All calls for a replica must have the same arguments.
+func (r *Replica) Successor(w *Workload, mainContainer string) *Replica {
+	if r.nextTotals == nil {
+		r.nextTotals = r.totalsWithout(w.FollowersOf(mainContainer, r.Pod))
+	}
+	next := *r
+	next.totals = r.nextTotals
+	return &next
+}
+
+// On AWS Fargate, a pod gets a machine for its requests. That machine is what is enforced and billed, although the node often claims
+// to be larger, and no resize in place changes it.
+
+// fargateCapacity matches the annotation CapacityProvisioned of such a pod.
+var fargateCapacity = regexp.MustCompile(`^(\d{1,3}(?:\.\d{1,3})?)vCPU (\d{1,4}(?:\.\d{1,3})?)GB$`)
+
+// fargateOverhead is the memory that Fargate keeps for the kubelet and the container runtime.
+const fargateOverhead = 256 << 20
+
+// IsOnFargate reports whether the pod runs on AWS Fargate.
+func (r *Replica) IsOnFargate() bool { return r.Provisioned() != Size{} }
+
+// Provisioned returns the most that a pod on Fargate can request. It is empty for any other pod.
+func (r *Replica) Provisioned() Size {
+	match := fargateCapacity.FindStringSubmatch(r.Annotations["CapacityProvisioned"])
+	if match == nil {
+		return Size{}
+	}
+	cores, _ := strconv.ParseFloat(match[1], 64) // The pattern admits only numbers.
+	gibibytes, _ := strconv.ParseFloat(match[2], 64)
+	return Size{CPU: {Request: int64(cores * Core)}, Memory: {Request: int64(gibibytes*(1<<30)) - fargateOverhead}}
+}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"math"
-	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -18,9 +17,9 @@ import (
 // Boost returns as much of the recommendation's startup boost as the container can have in a pod that is being admitted. It returns
 // nil if that is nothing, or if the boost could not be taken back in place.
 func Boost(s *Snapshot, admitted *corev1.Pod, now time.Time) *kube.Boost {
-	p, pod, policy := newPlanner(s, now), newReplica(admitted, s.Container), s.Recommendation.GetStartupBoost()
-	newPods := max(1, p.countMissing())
-	p.pods, p.isBorrowing = []*replica{pod}, true
+	p, pod, policy := newPlanner(s, now), newReplica(pods.NewReplica(admitted, s.Container)), s.Recommendation.GetStartupBoost()
+	newPods := max(1, p.set.CountMissing())
+	p.set, p.pods, p.isBorrowing = p.set.With(pod.Replica), []*replica{pod}, true
 	if !p.mayBoost(pod) {
 		return nil
 	}
@@ -29,8 +28,8 @@ func Boost(s *Snapshot, admitted *corev1.Pod, now time.Time) *kube.Boost {
 	}
 	p.target = pods.Size{pods.CPU: pod.CPU.MovedTo(pods.Amount{Request: boosted(pod.CPU.Request), Limit: boosted(pod.CPU.Limit)})}
 	fitting, _ := p.fit(nil, pods.Size{pods.CPU: pod.CPU}, p.target, func(_ pods.Resource, amount pods.Amount) *Action {
-		return cmp.Or(p.checkLimitRanges(pod, pods.CPU, amount), p.checkQuotas(nil, newPods, pods.CPU, pod.CPU, amount),
-			p.checkLargestNode(pods.Size{pods.CPU: amount, pods.Memory: pod.Size[pods.Memory]}))
+		return cmp.Or(p.checkLimitRanges(pod, pods.CPU, amount), p.checkQuotas(nil, newPods, room.Raise{Resource: pods.CPU, From: pod.CPU, To: amount}),
+			p.checkLargestNode(pods.Size{pods.CPU: amount, pods.Memory: pod.Size[pods.Memory]}, nil))
 	})
 	gets := fitting[pods.CPU]
 	if pod.IsGuaranteed() && gets.Request%pods.Core == 0 { // The kubelet might pin whole cores, and would not give them back.
@@ -63,7 +62,7 @@ func (p *planner) mayBoost(pod *replica) bool {
 	case w.Operated != nil && w.Resource() == nil: // Nobody knows what its operator does about a resize.
 		return false
 	default:
-		return !p.restartsStuckResizes()
+		return !p.Workload.RestartsStuckResizes()
 	}
 }
 
@@ -72,15 +71,11 @@ func (p *planner) fixedCPU() *kube.Failure { return p.recent(cmp.Or(p.note, &kub
 
 // mayRunOnFixedCPU reports whether a pod may get a node whose kubelet has kept the boost of any service.
 func (p *planner) mayRunOnFixedCPU(pod *replica) bool {
-	own, nodes := cmp.Or(p.fixedCPU(), &kube.Failure{}), p.constraints().Nodes
-	if nodes == nil {
+	own := cmp.Or(p.fixedCPU(), &kube.Failure{})
+	if p.constraints().Nodes == nil {
 		return len(own.Nodes) > 0
 	}
-	mayRunOn := room.NodeFilter(pod.Pod)
-	return slices.ContainsFunc(nodes, func(node corev1.Node) bool {
-		isFixed := own.IsOn(node.Name) || p.Shares.HasFixedCPU(node.Name)
-		return isFixed && mayRunOn(&node)
-	})
+	return p.ledger().MayRunOnAny(pod.Replica, func(node string) bool { return own.IsOn(node) || p.Shares.HasFixedCPU(node) })
 }
 
 // longestStart is how long a pod that does not become ready counts as starting. A standby may never be ready, by design.

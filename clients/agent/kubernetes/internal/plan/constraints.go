@@ -6,13 +6,11 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	policyv1 "k8s.io/api/policy/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/room"
 	"github.com/tidemark-project/tidemark/internal/kube"
-	"github.com/tidemark-project/tidemark/internal/kube/operator"
 	"github.com/tidemark-project/tidemark/internal/model"
 )
 
@@ -63,10 +61,10 @@ func (p *planner) model() *replica {
 	if len(p.pods) > 0 {
 		return p.successor(p.pods[0])
 	}
-	if p.templateContainer() == nil {
-		return newReplica(&corev1.Pod{Spec: corev1.PodSpec{Containers: []corev1.Container{{Name: p.Container}}}}, p.Container)
+	if p.set.Declared() == nil {
+		return newReplica(pods.NewReplica(&corev1.Pod{Spec: corev1.PodSpec{Containers: []corev1.Container{{Name: p.Container}}}}, p.Container))
 	}
-	return p.successor(newReplica(&corev1.Pod{Spec: p.Workload.Template.Spec}, p.Container))
+	return p.successor(newReplica(pods.NewReplica(&corev1.Pod{Spec: p.Workload.Template.Spec}, p.Container)))
 }
 
 func (p *planner) checkLimitRanges(pod *replica, r pods.Resource, amount pods.Amount) *Action {
@@ -103,44 +101,24 @@ func (p *planner) checkInPlace(pod *replica, r pods.Resource, has, amount pods.A
 		return nil
 	}
 	resource, declared := p.Workload.Resource(), p.model().Size[r]
-	if container := p.templateContainer(); container != nil {
+	if container := p.set.Declared(); container != nil {
 		declared = pods.SizeOf(container.Resources)[r]
 	}
 	switch next := p.successor(pod); {
 	case amount.Request < has.Request && next.Total(r, amount).Request == next.Total(r, pods.Amount{Request: amount.Request + 1}).Request:
 		return p.refuseForInit(pod, r)
-	case amount.Limit < has.Limit && p.restartsStuckResizes():
+	case amount.Limit < has.Limit && p.Workload.RestartsStuckResizes():
 		return constrain(resource.String(), "the operator restarts a pod whose limit the kubelet cannot lower at once")
 	case !declared.Exceeds(amount):
 		return nil
 	case p.Workload.Operated != nil && p.Workload.Operated.Err != nil:
 		return constrain("custom resource", "it is not known what the operator allows: %v", p.Workload.Operated.Err)
-	case r == pods.Memory && p.derivedSetting() != "":
-		return constrain(p.derivedSetting(), "the operator derives %s from the memory in its custom resource, so that falls only through the resource "+
-			"(docs/guides/resize.md)", p.derivedSetting())
+	case r == pods.Memory && p.Workload.DerivedSetting(p.Container) != "":
+		return constrain(p.Workload.DerivedSetting(p.Container), "the operator derives %s from the memory in its custom resource, so that falls only through the resource "+
+			"(docs/guides/resize.md)", p.Workload.DerivedSetting(p.Container))
 	default:
 		return p.checkProbe(r)
 	}
-}
-
-// derivedSetting returns a setting of the engine that follows the memory in the custom resource, or "". Built-in descriptions know
-// that also of operators that are not enabled.
-func (p *planner) derivedSetting() string {
-	if o := p.Workload.Operated; o != nil && o.SizeFields[p.Container] != nil {
-		return cmp.Or(o.SizeFields[p.Container].Setting(), o.Kind.DerivedSetting)
-	}
-	if owner := metav1.GetControllerOfNoCopy(p.Workload); owner != nil && p.Workload.Operated == nil {
-		if kind := operator.BuiltInFor(owner.Kind); kind != nil {
-			return kind.DerivedSetting
-		}
-	}
-	return ""
-}
-
-// restartsStuckResizes reports whether the workload's operator restarts a pod whose resize the kubelet does not make at once.
-func (p *planner) restartsStuckResizes() bool {
-	resource := p.Workload.Resource()
-	return resource != nil && resource.Kind.RestartsStuckResizes
 }
 
 // probes returns dry runs that ask the operator whether its field may have a size, for each resource that falls below it.

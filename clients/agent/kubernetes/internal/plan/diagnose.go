@@ -67,8 +67,8 @@ func (p *planner) diagnose() (problem, warning string) {
 func (p *planner) describeLastHolders() string {
 	isLacking := func(pod *replica) bool {
 		_, hasClaim := p.claimOf(pod)
-		loan, _ := p.loanOf(pod)
-		return hasClaim || loan.Wants != loan.Has
+		wants, hasLoan := p.loanOf(pod)
+		return hasClaim || (hasLoan && wants != pod.CPU)
 	}
 	if p.history.holders == "" || p.findPod(isLacking) == nil {
 		return ""

@@ -58,7 +58,7 @@ func (p *planner) reachesVolumes(pod *replica, node *corev1.Node) bool {
 
 // whyBound says why the successor of a pod could not run on another node, or nothing if it could.
 func (p *planner) whyBound(pod *replica) string {
-	node := p.nodeOf(pod)
+	node := p.ledger().NodeOf(pod.Replica)
 	switch {
 	case p.Workload.Kind == pods.DaemonSet:
 		return "it belongs to a DaemonSet"
@@ -136,7 +136,7 @@ func isWritableHostPath(v *corev1.Volume, mount *corev1.VolumeMount) bool {
 
 // findEphemeralData returns the name of a volume that may hold the only copy of a pod's data and is deleted with it, or "". Nearly
 // every chart mounts an emptyDir for sockets, caches or /tmp, so the mere presence of one says nothing.
-func (p *planner) findEphemeralData(pod *replica) string {
+func findEphemeralData(pod *replica) string {
 	if pod.Annotations[safeToEvictAnnotation] == "true" {
 		return "" // That is how its owner tells the Cluster Autoscaler the same.
 	}
@@ -221,7 +221,7 @@ func (p *planner) evictionOf(pod *replica) EvictPod {
 
 // whyNeverEvicted says what forbids evicting a pod whenever it is down, or nothing.
 func (p *planner) whyNeverEvicted(pod *replica) string {
-	switch data := p.findEphemeralData(pod); {
+	switch data := findEphemeralData(pod); {
 	case !p.allows(rolling):
 		return "its policy says `disruption: none`"
 	case data != "" && !p.allows(restart):
@@ -239,10 +239,10 @@ func (p *planner) whyNotEvictedNow(pod *replica) string {
 	if resource := w.Resource(); resource != nil && resource.Paused() != "" {
 		return "its operator is paused, and would make no successor"
 	}
-	if w.OnDelete && p.hasOutdatedPods() {
+	if w.OnDelete && p.set.HasOutdatedPods() {
 		return "a new pod would also get changes of the template that the update strategy OnDelete holds back"
 	}
-	if w.Ordered && p.waitsForEarlierPod(pod) {
+	if p.set.WaitsForEarlierPod(pod.Replica) {
 		return "its StatefulSet creates no successor until the pods before it are ready"
 	}
 	if p.isReplacingPod() {
@@ -251,40 +251,16 @@ func (p *planner) whyNotEvictedNow(pod *replica) string {
 	if err := p.Rejections[p.evictionOf(pod).ID()]; err != nil {
 		return describeRefusedEviction(err)
 	}
-	if name := p.findExceededQuota(pod); name != "" {
+	if name := p.ledger().FindExceededQuota(pod.Replica); name != "" {
 		return "the ResourceQuota " + name + " is exceeded already, and would admit no successor"
 	}
 	size := pod.Size.Overlaid(p.nextSize())
 	var obstacle *Action
 	for _, r := range pods.Resources {
-		obstacle = cmp.Or(obstacle, p.checkLimitRanges(pod, r, size[r]), p.checkQuotas([]*replica{pod}, 0, r, pod.Size[r], size[r]))
+		raise := room.Raise{Resource: r, From: pod.Size[r], To: size[r]}
+		obstacle = cmp.Or(obstacle, p.checkLimitRanges(pod, r, size[r]), p.checkQuotas([]*pods.Replica{pod.Replica}, 0, raise))
 	}
 	return obstacle.reason()
-}
-
-// podQuotaKeys are the entries of a quota that a new pod is checked against.
-var podQuotaKeys = []corev1.ResourceName{"pods", "count/pods", "cpu", "memory", "requests.cpu", "requests.memory", "limits.cpu", "limits.memory"}
-
-// findExceededQuota returns the name of a quota that has been lowered below what the pods use, or "".
-func (p *planner) findExceededQuota(pod *replica) string {
-	for _, quota := range p.constraints().Quotas {
-		isExceeded := slices.ContainsFunc(podQuotaKeys, func(key corev1.ResourceName) bool {
-			hard, ok := quota.Spec.Hard[key]
-			return ok && hard.Cmp(quota.Status.Used[key]) < 0
-		})
-		if isExceeded && room.IsInScope(&quota.Spec, room.ClassOf(pod.Pod)) {
-			return quota.Name
-		}
-	}
-	return ""
-}
-
-// waitsForEarlierPod reports whether an ordered StatefulSet would not replace a pod, as one before it is missing or not ready.
-func (p *planner) waitsForEarlierPod(pod *replica) bool {
-	if pod.IsReady() {
-		return p.countReady() < p.Workload.Replicas
-	}
-	return p.firstUnready() != pod
 }
 
 // isReplacingPod reports whether a replica is missing or has yet to start. Pods are evicted one at a time.
@@ -292,7 +268,7 @@ func (p *planner) isReplacingPod() bool {
 	if !p.Workload.Ordered && len(p.pods) < int(p.Workload.Replicas) {
 		return true
 	}
-	if p.otherPods > 0 && p.Workload.Kind != pods.Deployment { // That makes the successor at once.
+	if p.set.Others > 0 && p.Workload.Kind != pods.Deployment { // That makes the successor at once.
 		return true
 	}
 	return p.findPod(func(pod *replica) bool {

@@ -195,9 +195,9 @@ func (p *planner) fieldSize(f *field) pods.Size {
 
 // changeField gives the field as much of the target as its new pods can have, and then waits for the operator.
 func (p *planner) changeField(f *field) *Action {
-	var replicas []*replica
+	var replicas []*pods.Replica
 	for _, m := range p.members() {
-		replicas = append(replicas, m.pods...)
+		replicas = append(replicas, m.set.Replicas...)
 	}
 	has := p.fieldSize(f)
 	gets, constraint := p.fitSuccessors(replicas, has, has.Resized(p.sharedTarget(has)))

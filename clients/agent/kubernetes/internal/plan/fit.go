@@ -6,6 +6,7 @@ import (
 	"sort"
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/room"
 )
 
 // fit returns as much of a change as a check allows, for each resource on its own, and a constraint that has cut it. The pod is the one
@@ -97,7 +98,8 @@ func (p *planner) unit(r pods.Resource) int64 {
 // fitPod cuts a resize of a pod in place. Pods that were OOM-killed come first in p.pods, and get their share before the others.
 func (p *planner) fitPod(pod *replica, want pods.Size) (pods.Size, *Action) {
 	return p.fit(pod, pod.Size, want, func(r pods.Resource, amount pods.Amount) *Action {
-		return cmp.Or(p.checkAllowed(pod, r, want[r], amount), p.checkNotRefused(pod, r, amount), p.checkRoom(pod, r, pod.Size[r], amount))
+		raise := room.Raise{Resource: r, From: pod.Size[r], To: amount}
+		return cmp.Or(p.checkAllowed(pod, r, want[r], amount), p.checkNotRefused(pod, r, amount), p.checkRoom(pod, raise))
 	})
 }
 
@@ -122,17 +124,18 @@ func (p *planner) fitNote(has, want pods.Size) (pods.Size, *Action) {
 			tried = amount // A pod that is short gets what its node has, whatever has failed, and its successor must not have less.
 		}
 		return cmp.Or(p.checkNotFailed(nil, r, tried), p.checkLimitRanges(pod, r, amount), p.checkInPlace(pod, r, has[r], amount),
-			p.checkRoomForAll(p.pods, r, has[r], amount), p.checkNextNodes(r, has[r], amount, want))
+			p.checkRoomForAll(p.set.Replicas, room.Raise{Resource: r, From: has[r], To: amount}), p.checkNextNodes(r, has[r], amount, want))
 	})
 }
 
 // fitSuccessors cuts the size of a template or a field. LimitRanges and ResourceQuotas judge only pods, so the API server would
 // refuse a successor only after its predecessor is gone. The pods are all that would be replaced.
-func (p *planner) fitSuccessors(replicas []*replica, has, want pods.Size) (pods.Size, *Action) {
+func (p *planner) fitSuccessors(replicas []*pods.Replica, has, want pods.Size) (pods.Size, *Action) {
 	return p.fit(nil, has, want, func(r pods.Resource, amount pods.Amount) *Action {
-		obstacle := cmp.Or(p.checkLimitRanges(p.model(), r, amount), p.checkRoomForAll(replicas, r, has[r], amount), p.checkSuccessorNodes(r, has, want))
+		raise := room.Raise{Resource: r, From: has[r], To: amount}
+		obstacle := cmp.Or(p.checkLimitRanges(p.model(), r, amount), p.checkRoomForAll(replicas, raise), p.checkSuccessorNodes(r, has, want))
 		if p.Workload.NeedsSurge && amount.Exceeds(has[r]) {
-			obstacle = cmp.Or(obstacle, p.checkQuotas(replicas, p.countMissing()+1, r, has[r], amount))
+			obstacle = cmp.Or(obstacle, p.checkQuotas(replicas, p.set.CountMissing()+1, raise))
 		}
 		if failure := p.failure(); failure != nil && len(failure.Nodes) == 0 {
 			obstacle = cmp.Or(p.checkNotFailed(nil, r, want[r]), obstacle)

@@ -18,7 +18,7 @@ const maxVolumeSamples = 5
 
 // mayRunElsewhere reports whether new pods may get a size that the nodes of the present ones cannot grant.
 func (p *planner) mayRunElsewhere() bool {
-	if len(p.ownNodes()) == 0 || p.failure() != nil { // They have recently found no node with such a size.
+	if len(p.set.Nodes()) == 0 || p.failure() != nil { // They have recently found no node with such a size.
 		return false
 	}
 	if p.findPod((*replica).IsRefusedForGood) != nil {
@@ -53,7 +53,7 @@ func (p *planner) mayTakeSiblingsRoom() bool {
 	if p.Workload.Replicas == 1 {
 		return false
 	}
-	if p.restartsStuckResizes() {
+	if p.Workload.RestartsStuckResizes() {
 		return true
 	}
 	return slices.ContainsFunc(pods.Resources, func(r pods.Resource) bool {
@@ -73,7 +73,7 @@ func (p *planner) checkNextNodes(r pods.Resource, has, amount pods.Amount, want 
 	if obstacle == nil || !p.mayRunElsewhere() {
 		return obstacle
 	}
-	if p.checkLargestNodeBut(nil, want) == nil {
+	if p.checkLargestNode(want, nil) == nil {
 		return nil // An autoscaler can add a node like one that exists.
 	}
 	size := p.pods[0].Size
@@ -196,7 +196,7 @@ func (p *planner) reviewFullSize() *Action {
 		lowerNote(&note, size)
 		return p.unlessRejected(write(Noted, NextStepDelay, "noted "+size.String()+" for new pods, as more is no longer recommended", p.setNote(&note)))
 	}
-	if p.countMissing() > 0 || p.findPod(func(pod *replica) bool { return pod.Spec.NodeName == "" || pod.Granted.IsBelow(noted) }) != nil {
+	if p.set.CountMissing() > 0 || p.findPod(func(pod *replica) bool { return pod.Spec.NodeName == "" || pod.Granted.IsBelow(noted) }) != nil {
 		return nil
 	}
 	note.Ahead = false

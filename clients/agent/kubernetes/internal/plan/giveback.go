@@ -9,9 +9,6 @@ import (
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/room"
 )
 
-// maxQuotaLag is how long a quota may take to count what a pod has given back.
-const maxQuotaLag = 20 * time.Second
-
 // giveBack returns the next healthy pod to the last size that ran, in the resource that a replica lacks.
 func (p *planner) giveBack() *Action {
 	previous, ok := p.previousSize()
@@ -25,14 +22,13 @@ func (p *planner) giveBack() *Action {
 	if b == nil {
 		return nil
 	}
-	if p.isCounting(b, previous) {
+	if b.IsCounting(p.set.Replicas, previous, p.now) {
 		return wait(PollInterval, "the %s has yet to count what a pod has given back", b.Name)
 	}
 	return p.firstAction(func(pod *replica) *Action {
 		r, size := b.Resource, pod.Size
 		size[r] = pod.Size.Overlaid(previous)[r]
-		helps := b.Covers(pod.Replica) && b.Usage(pod.Replica, size[r]) < b.Usage(pod.Replica, pod.Size[r])
-		if !helps || !p.mayGiveBack(pod, r, size) {
+		if !b.GainsFrom(pod.Replica, size[r]) || !p.mayGiveBack(pod, r, size) {
 			return nil
 		}
 		writes := []Write{pod.resize(size)}
@@ -40,7 +36,7 @@ func (p *planner) giveBack() *Action {
 			note := *p.note
 			noted[r] = size[r]
 			note.Size = noted.Requirements()
-			if !p.note.Ahead || b.IsQuota() { // A node that is full is no reason to give new pods less.
+			if !p.note.Ahead || b.Node() == "" { // A node that is full is no reason to give new pods less.
 				writes = append(writes, p.setNote(&note))
 			}
 		}
@@ -76,7 +72,7 @@ func (p *planner) mayGiveBack(pod *replica, r pods.Resource, size pods.Size) boo
 // findShortage returns the budget that keeps a replica from running although it has the last size that ran, and says which replica.
 // For one that finds no node, the budget stands for all nodes.
 func (p *planner) findShortage(previous pods.Size) (*room.Budget, string) {
-	isMissing := p.countMissing() > 0 && p.isPodOverdue(time.Time{})
+	isMissing := p.set.CountMissing() > 0 && p.isPodOverdue(time.Time{})
 	getsPrevious := !previous.IsBelow(p.nextSize()) || p.Agent.Webhook != WebhookRegistered
 	if isMissing && getsPrevious {
 		if obstacle := p.checkNewPod(previous); obstacle != nil && obstacle.budget != nil {
@@ -89,7 +85,7 @@ func (p *planner) findShortage(previous pods.Size) (*room.Budget, string) {
 			if strings.Contains(pod.Unschedulable().Message, "Insufficient memory") {
 				r = pods.Memory
 			}
-			return &room.Budget{Resource: r}, pod.DescribeNoRoom()
+			return room.AllNodes(r), pod.DescribeNoRoom()
 		}
 		if b := p.findMemoryShortage(pod); b != nil {
 			return b, "the " + b.Name + " has no room for the pod " + pod.Name + ", which is out of memory"
@@ -112,24 +108,4 @@ func (p *planner) findMemoryShortage(pod *replica) *room.Budget {
 	default:
 		return c.budget
 	}
-}
-
-// isCounting reports whether a quota's usage may be wrong because a pod has just returned to its previous size. The shortage would then
-// seem to go on, and cost one healthy pod after another its memory.
-func (p *planner) isCounting(b *room.Budget, previous pods.Size) bool {
-	if b.Counted.IsZero() {
-		return false
-	}
-	for _, pod := range p.pods {
-		if pod.Size[b.Resource].Exceeds(previous[b.Resource]) || p.since(pod.OwnResize) >= maxQuotaLag {
-			continue
-		}
-		if pod.OwnResize.After(b.Counted) {
-			return true // A controller updates the usage some time after a resize.
-		}
-		if p.since(b.Counted) < 2*PollInterval {
-			return true // The missing replica counts from its admission on, which is before it can be listed.
-		}
-	}
-	return false
 }

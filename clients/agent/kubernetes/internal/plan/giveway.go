@@ -24,7 +24,7 @@ func (p *planner) giveWay() *Action {
 
 // fitUnder returns the CPU that a pod keeps under a ceiling. That is never less than its lasting CPU.
 func (p *planner) fitUnder(pod *replica, most pods.Amount) pods.Amount {
-	lasting := pod.Size[pods.CPU].AtMost(pod.CPU)
+	lasting := pod.LastingCPU()
 	keeps := pod.CPU.AtMost(most).AtLeast(lasting)
 	switch {
 	case keeps == pod.CPU:
@@ -54,6 +54,6 @@ func (p *planner) checkCeiling(pod *replica, amount pods.Amount) *Action {
 		return nil
 	}
 	action := constrain(ceiling.Name, "%s", ceiling.Why)
-	action.lacksRoom, action.fullNode = true, ceiling.Budget.Node
+	action.lacksRoom, action.fullNode = true, ceiling.Node()
 	return action
 }

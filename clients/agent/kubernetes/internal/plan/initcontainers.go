@@ -89,7 +89,7 @@ func (p *planner) shrinkFollowers() *Action {
 		return nil
 	}
 	return p.firstAction(func(pod *replica) *Action {
-		if !pod.IsReady() || !slices.Contains(p.nodeOf(pod).Status.DeclaredFeatures, resizesInitContainers) {
+		if !pod.IsReady() || !slices.Contains(p.ledger().NodeOf(pod.Replica).Status.DeclaredFeatures, resizesInitContainers) {
 			return nil
 		}
 		following := p.followersIn(pod)

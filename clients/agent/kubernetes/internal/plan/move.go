@@ -5,8 +5,6 @@ import (
 	"slices"
 	"time"
 
-	corev1 "k8s.io/api/core/v1"
-
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/room"
 	"github.com/tidemark-project/tidemark/internal/reason"
@@ -143,48 +141,16 @@ func (p *planner) whyNotLeftPending(pod *replica) string {
 		return ""
 	}
 	const noRoom = "no other node is known to have room, and "
-	node := p.nodeOf(pod)
 	switch {
-	case !room.SchedulingFilter(pod.Pod)(node):
+	case !p.ledger().MayReturn(pod.Replica):
 		return noRoom + "its own takes no new pods"
-	case p.hasRivalFor(pod, node):
+	case p.ledger().HasRivalFor(pod.Replica):
 		return noRoom + "another pod waits for the room that it would leave"
-	case p.mayPreempt(pod):
+	case p.ledger().MayPreempt(pod.Replica):
 		return noRoom + "its successor would preempt pods of lower priority"
 	default:
 		return ""
 	}
-}
-
-// hasRivalFor reports whether a pod without a node could take the room that another pod has on one. A cluster autoscaler is then
-// adding a node already, if there is one.
-func (p *planner) hasRivalFor(pod *replica, node *corev1.Node) bool {
-	free := allocatable(node)
-	for _, r := range pods.Resources {
-		free[r].Request += pod.Total(r, pod.Granted[r]).Request - p.takenByNode(r)[node.Name]
-	}
-	return slices.ContainsFunc(p.otherNeighbours(), func(other *room.Neighbour) bool {
-		if other.Waiting == nil || free.IsBelow(other.Size.Requests()) {
-			return false
-		}
-		return room.SchedulingFilter(other.Waiting.Placement)(node)
-	})
-}
-
-// mayPreempt reports whether the scheduler could remove other pods for a successor of a pod. It does so even against their
-// PodDisruptionBudgets. Pods with a negative priority do not count, as they are there to be preempted.
-func (p *planner) mayPreempt(pod *replica) bool {
-	priority, policy := room.ClassOf(pod.Pod).Priority, pod.Spec.PreemptionPolicy
-	if policy != nil && *policy == corev1.PreemptNever {
-		return false
-	}
-	if !p.constraints().SeesAllPods {
-		return priority > 0
-	}
-	return slices.ContainsFunc(p.otherNeighbours(), func(other *room.Neighbour) bool {
-		isLower := other.Priority >= 0 && other.Priority < priority
-		return isLower && other.Node != ""
-	})
 }
 
 // move evicts a pod. If its successor finds no node, it falls back to the size that the pod has now, as that fits where the pod was.

@@ -23,7 +23,7 @@ func (p *planner) draftNote(had pods.Size) *kube.Note {
 		return new(*p.note)
 	}
 	note := &kube.Note{Size: had.Requirements(), Template: had.Requirements()}
-	if declared := p.templateContainer(); declared != nil {
+	if declared := p.set.Declared(); declared != nil {
 		note.Template = pods.CpuAndMemory(declared.Resources)
 	}
 	return note
@@ -33,18 +33,10 @@ func (p *planner) draftNote(had pods.Size) *kube.Note {
 func (p *planner) draftRaise(had pods.Size) *kube.Note {
 	note := p.draftNote(had)
 	note.Failure = p.failure()
-	if p.note == nil && p.hasOutdatedPods() { // A person may just have given the template more.
+	if p.note == nil && p.set.HasOutdatedPods() { // A person may just have given the template more.
 		note.Size = had.Overlaid(pods.SizeOf(note.Template)).Requirements()
 	}
 	return note
-}
-
-// hasOutdatedPods reports whether some pods may be from an earlier template.
-func (p *planner) hasOutdatedPods() bool {
-	if !p.Workload.Seen || p.Workload.RollingOut {
-		return true
-	}
-	return int(p.Workload.Updated) < len(p.pods)
 }
 
 // isRollingOutNote reports whether the agent has given the noted size to the template, and not all pods run with it yet.
@@ -80,7 +72,7 @@ func (p *planner) noteTarget() *Action {
 	switch {
 	case pod == nil, p.findPod(lacksTarget) != nil:
 		return nil
-	case p.note == nil && p.hasOutdatedPods(): // A person may just have given the template another size.
+	case p.note == nil && p.set.HasOutdatedPods(): // A person may just have given the template another size.
 		return nil
 	case p.note != nil && pods.SizeOf(p.note.Size).Has(p.target):
 		return nil
@@ -180,9 +172,9 @@ func (p *planner) adoptSize() *Action {
 // unnotedPod returns a pod whose size the note should have, or nil: a person has resized all pods alike since the note, or an
 // agent that wrote no note has resized this one.
 func (p *planner) unnotedPod() *replica {
-	declared := p.templateContainer()
+	declared := p.set.Declared()
 	switch {
-	case len(p.pods) == 0 || p.hasOutdatedPods():
+	case len(p.pods) == 0 || p.set.HasOutdatedPods():
 		return nil
 	case p.note != nil:
 		size := p.pods[0].Size
@@ -220,7 +212,7 @@ func (p *planner) removeVoidNote() *Action {
 
 // nextSize returns what the container gets in a new pod.
 func (p *planner) nextSize() (size pods.Size) {
-	if declared := p.templateContainer(); declared != nil {
+	if declared := p.set.Declared(); declared != nil {
 		size = pods.SizeOf(declared.Resources)
 	}
 	if p.note == nil {
@@ -260,7 +252,7 @@ func (p *planner) checkNoteReachesPods() *Action {
 		return refuse("it has been scaled to zero since it was evaluated")
 	case p.Workload.IsCustom():
 		return refuse("%s: %s", state, outlook)
-	case p.templateContainer() == nil:
+	case p.set.Declared() == nil:
 		return refuse("%s, and the container %s is not in its template: %s", state, p.Container, outlook)
 	case p.Agent.Webhook == WebhookRegistered:
 		return nil

@@ -128,24 +128,25 @@ func (h History) HasSameHolders(other History) bool { return h.holders == other.
 type planner struct {
 	*Snapshot
 
-	now       time.Time
-	note      *kube.Note // nil if there is none, or it is void
-	pods      []*replica // the one that was OOM-killed last is first, and otherwise the leader is last
-	otherPods int        // those that are terminating or lack the container
+	now  time.Time
+	note *kube.Note // nil if there is none, or it is void
+	set  *pods.Set
+	pods []*replica // those of the set, in its order
 
-	current, target pods.Size         // of the recommendation; the target leaves out what must stay
-	remainder       *Action           // why the target is less than was recommended
-	replicas        int32             // what the workload should have
-	budgets         [2][]*room.Budget // see budgetsOf
-	field           *field            // nil unless the change goes through a custom resource
-	whyInPlace      string            // why it does not
+	current, target pods.Size // of the recommendation; the target leaves out what must stay
+	remainder       *Action   // why the target is less than was recommended
+	replicas        int32     // what the workload should have
+	field           *field    // nil unless the change goes through a custom resource
+	whyInPlace      string    // why it does not
 
 	temporary    temporaryCPU // what the snapshot's recommendation, current and target leave out
 	seesExtraCPU bool         // see withExtraCPU
 	isBorrowing  bool         // it asks only for temporary CPU or a boost
 
-	failureIsOver *bool  // see failure
-	holders       string // see History
+	cachedLedger  *room.Ledger  // see ledger
+	cachedAccount *room.Account // see account
+	failureIsOver *bool         // see failure
+	holders       string        // see History
 
 	history History
 	revisit time.Duration // when to look again without an event
@@ -156,7 +157,7 @@ type planner struct {
 
 // Next returns what to do for a service now. The first rule that has an action decides. These hold for every kind of workload:
 //
-//  1. No step costs a replica. Quotas and nodes are shared out among all pods, the missing ones first (budget.go, restore.go).
+//  1. No step costs a replica. Quotas and nodes are shared out among all pods, the missing ones first (room.go, restore.go).
 //  2. A rescue restarts no healthy pod. It is made in place; what needs a restart follows later, as an ordinary change.
 //  3. A target gets as much as is allowed, each resource on its own, and the rest is named (constraints.go).
 //  4. A resize in place is no way around the owner or the kubelet (checkInPlace, checkGranted).
@@ -250,18 +251,10 @@ func newPlanner(s *Snapshot, now time.Time) *planner {
 		current: pods.SizeFromAPI(r.GetCurrent(), r.GetCurrentLimits()), target: pods.SizeFromAPI(r.GetTarget(), r.GetTargetLimits()),
 	}
 	p.history.wasNoted = p.history.wasNoted || p.note != nil
-	for i := range s.Pods {
-		switch pod := &s.Pods[i]; {
-		case !s.Workload.Owns(pod) || kube.HasFinished(pod):
-		case pod.DeletionTimestamp != nil || pods.FindContainer(&pod.Spec, s.Container) == nil:
-			p.otherPods++
-		default:
-			p.pods = append(p.pods, newReplica(pod, s.Container))
-		}
+	p.set = pods.NewSet(s.Workload, s.Container, s.Pods)
+	for _, pod := range p.set.Replicas {
+		p.pods = append(p.pods, newReplica(pod))
 	}
-	slices.SortStableFunc(p.pods, func(a, b *replica) int {
-		return cmp.Or(b.KillTime().Compare(a.KillTime()), pods.LeaderLast(a.Replica, b.Replica))
-	})
 	p.hideExtraCPU(s.Recommendation)
 	p.roundCPU()
 	p.keepLimitAndRequestEqual()
@@ -356,7 +349,7 @@ func (p *planner) hasBegunScaleDown() bool {
 // resultingSize returns what the service has when a change is over. That is not the target if somebody else's size was left alone.
 func (p *planner) resultingSize() pods.Size {
 	switch {
-	case p.Workload.IsAsleep() && p.templateContainer() != nil:
+	case p.Workload.IsAsleep() && p.set.Declared() != nil:
 		return p.nextSize().Requests()
 	case len(p.pods) == 0:
 		return p.target.Requests()

@@ -106,15 +106,6 @@ func (p *planner) describeAmounts(r pods.Resource) string {
 	return fmt.Sprintf("its pods get %s to %s", r.Describe(least), r.Describe(most))
 }
 
-// holdersOf returns the other pods on a node that request a resource, the largest first.
-func (p *planner) holdersOf(node string, r pods.Resource) []*room.Neighbour {
-	holders := slices.DeleteFunc(p.otherNeighbours(), func(n *room.Neighbour) bool { return n.Node != node || n.Size[r].Request == 0 })
-	slices.SortFunc(holders, func(a, b *room.Neighbour) int {
-		return cmp.Or(cmp.Compare(b.Size[r].Request, a.Size[r].Request), cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
-	})
-	return holders
-}
-
 // describeHolders says who holds the room on a pod's node. The text reaches everybody who may read the service, so it names only pods
 // of its namespace. The agent's own warning names the others, as only tokens for all tenants see that.
 func (p *planner) describeHolders(pod *replica, r pods.Resource) string {
@@ -122,15 +113,13 @@ func (p *planner) describeHolders(pod *replica, r pods.Resource) string {
 		return "the agent may not see the pods of other namespaces there"
 	}
 	var named, all []string
-	var foreign int64
-	for i, holder := range p.holdersOf(pod.Spec.NodeName, r) {
-		amount := r.Quantity(holder.Size[r].Request)
+	holders, foreign := p.ledger().OccupantsBeside(pod.Replica, r)
+	for i, holder := range holders {
+		amount := r.Quantity(holder.Request)
 		if i < maxHolders {
 			all = append(all, fmt.Sprintf("%s/%s (%s)", holder.Namespace, holder.Name, amount))
 		}
-		if holder.Namespace != pod.Namespace {
-			foreign += holder.Size[r].Request
-		} else if len(named) < maxHolders {
+		if holder.Namespace == pod.Namespace && len(named) < maxHolders {
 			named = append(named, fmt.Sprintf("the pod %s (%s)", holder.Name, amount))
 		}
 	}
@@ -197,10 +186,10 @@ func (p *planner) describeRemedy(pod *replica, r pods.Resource) string {
 
 // isSafeToDelete reports whether a pod would get a successor, and lose no data.
 func (p *planner) isSafeToDelete(pod *replica) bool {
-	if p.Workload.Ordered && p.waitsForEarlierPod(pod) {
+	if p.set.WaitsForEarlierPod(pod.Replica) {
 		return false
 	}
-	return p.findEphemeralData(pod) == "" && p.findExceededQuota(pod) == ""
+	return findEphemeralData(pod) == "" && p.ledger().FindExceededQuota(pod.Replica) == ""
 }
 
 // notice returns the text of an Event for a change that a full node has cut, unless that has been said already.

@@ -1,13 +1,11 @@
 package plan
 
 import (
-	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
-	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/room"
 	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
@@ -109,10 +107,7 @@ func (p *planner) nudge(pod *replica, containers ...*corev1.Container) *Action {
 
 // fillsNode reports whether the kubelet would defer even a nudge of a pod.
 func (p *planner) fillsNode(pod *replica) bool {
-	if p.refusal(pod) != nil {
-		return true
-	}
-	return slices.ContainsFunc(p.budgetsOf(pods.Memory), func(b *room.Budget) bool { return b.ID.Node == pod.Spec.NodeName && b.Free < p.unit(pods.Memory) })
+	return p.refusal(pod) != nil || p.account().HasLessThan(pod.Replica, pods.Memory, p.unit(pods.Memory))
 }
 
 // whyNotReplaced says what forbids evicting a pod that is down, or nothing if its successor will start with the new size.

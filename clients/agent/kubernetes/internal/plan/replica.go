@@ -1,8 +1,6 @@
 package plan
 
 import (
-	corev1 "k8s.io/api/core/v1"
-
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 )
 
@@ -15,10 +13,7 @@ type replica struct {
 	temporaryConstraint *Action   // what has cut its temporary CPU, or nil
 }
 
-func newReplica(pod *corev1.Pod, container string) *replica {
-	r := pods.NewReplica(pod, container)
-	return &replica{Replica: r, allowed: r.Size}
-}
+func newReplica(pod *pods.Replica) *replica { return &replica{Replica: pod, allowed: pod.Size} }
 
 func (r *replica) resizeCPU(amount pods.Amount) ResizePod {
 	return ResizePod{r.Pod, r.Container.Name, pods.Size{pods.CPU: amount}.ApplyTo(r.Container.Resources)}

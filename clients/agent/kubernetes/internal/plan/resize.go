@@ -169,19 +169,10 @@ func (p *planner) checkSteady() *Action {
 }
 
 func (p *planner) checkAllReady() *Action {
-	if ready := p.countReady(); ready < p.Workload.Replicas {
+	if ready := p.set.CountReady(); ready < p.Workload.Replicas {
 		return wait(PollInterval, "only %d of its %d replicas are ready", ready, p.Workload.Replicas)
 	}
 	return nil
-}
-
-func (p *planner) countReady() (ready int32) {
-	for _, pod := range p.pods {
-		if pod.IsReady() {
-			ready++
-		}
-	}
-	return ready
 }
 
 // awaitResizes waits until the kubelets have given all pods what they ask for, and the agent's own rollout is over.
@@ -238,8 +229,8 @@ func (p *planner) moveToLargerNodes() *Action {
 			return false
 		}
 		b, want := pod.constraint.budget, pod.Size.Resized(p.target)
-		hasOutgrown := !b.IsQuota() && b.Usage(pod.Replica, want[b.Resource]) > b.Hard
-		return hasOutgrown && p.checkLargestNode(want) == nil
+		hasOutgrown := b.Node() != "" && b.IsTooSmallFor(pod.Replica, want[b.Resource])
+		return hasOutgrown && p.checkLargestNode(want, p.set.Nodes()) == nil
 	})
 	if pod == nil {
 		return nil

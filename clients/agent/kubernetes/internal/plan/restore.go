@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -128,27 +127,16 @@ func (p *planner) fallback() (pods.Size, bool) {
 	}
 }
 
-// lacksPod reports whether the workload's controller should have created another pod.
-func (p *planner) lacksPod() bool {
-	if p.Workload.Kind == pods.Deployment {
-		return p.Workload.CreateError != ""
-	}
-	if p.otherPods > 0 || len(p.pods) >= int(p.Workload.Replicas) {
-		return false
-	}
-	return !p.Workload.Ordered || p.firstUnready() == nil
-}
-
 // observeMissingPod keeps track of how long a pod has been missing. No event says that it still is, or that it is still Pending.
 func (p *planner) observeMissingPod() {
 	switch {
-	case !p.lacksPod():
+	case !p.set.LacksPod():
 		p.history.missingSince = time.Time{}
 	case p.history.missingSince.IsZero() && p.Agent.watches():
 		p.history.missingSince = p.now
 	}
 	mayBeOurFault := p.note != nil || p.Workload.Operated != nil
-	cannotStart := p.lacksPod() || p.findPod((*replica).FindsNoRoom) != nil
+	cannotStart := p.set.LacksPod() || p.findPod((*replica).FindsNoRoom) != nil
 	if mayBeOurFault && cannotStart {
 		p.revisitAfter(2 * PollInterval)
 	}
@@ -156,17 +144,7 @@ func (p *planner) observeMissingPod() {
 
 // isPodOverdue reports whether a pod has been missing for too long, counted from a change of its size at the earliest.
 func (p *planner) isPodOverdue(changed time.Time) bool {
-	return p.lacksPod() && min(p.since(p.history.missingSince), p.since(changed)) > maxMissing+time.Duration(p.Workload.MinReadySeconds)*time.Second
-}
-
-// firstUnready returns the pod that an ordered StatefulSet waits for before it creates another, or nil.
-func (p *planner) firstUnready() *replica {
-	for ordinal := int(p.Workload.FirstOrdinal); ; ordinal++ {
-		name := p.Workload.Name + "-" + strconv.Itoa(ordinal)
-		if pod := p.findPod(func(pod *replica) bool { return pod.Name == name }); pod == nil || !pod.IsReady() {
-			return pod
-		}
-	}
+	return p.set.LacksPod() && min(p.since(p.history.missingSince), p.since(changed)) > maxMissing+time.Duration(p.Workload.MinReadySeconds)*time.Second
 }
 
 // isStranded reports whether a pod has found no room for too long, counted from a time at the earliest, and no node is on its way.
@@ -223,7 +201,7 @@ func (p *planner) whyNewPodsAreRefused() string {
 		return ""
 	case strings.Contains(strings.ToLower(why), "quota") && !fallback.IsBelow(p.nextSize()): // A larger pod would not get in either.
 		return ""
-	case obstacle == nil && p.Shares.KeepsQuotaFor(p.workloadID()): // Lent CPU has given way, and the controller has yet to try again.
+	case obstacle == nil && p.Shares.KeepsQuotaFor(p.Workload): // Lent CPU has given way, and the controller has yet to try again.
 		return ""
 	default:
 		return why

@@ -25,7 +25,7 @@ const (
 
 // rollOut gives the target to the template, whose controller replaces all pods. The argument says why that is necessary.
 func (p *planner) rollOut(why string) *Action {
-	w, declared := p.Workload, p.templateContainer()
+	w, declared := p.Workload, p.set.Declared()
 	need := "its pods have to be replaced (" + why + ")"
 	if f, _ := p.findField(); f != nil && (p.isRescue() || p.isRecovering()) {
 		if p.checkFieldRoute(f) == nil {
@@ -45,7 +45,7 @@ func (p *planner) rollOut(why string) *Action {
 	if p.isRollingOutNote() {
 		from = has
 	}
-	gets, constraint := p.fitSuccessors(p.pods, from, from.Resized(p.target))
+	gets, constraint := p.fitSuccessors(p.set.Replicas, from, from.Resized(p.target))
 	isForThisRevision := w.Template.Annotations[revisionAnnotation] == p.revision() && p.isOwnRollout()
 	if w.RollingOut && isForThisRevision {
 		gets = has // What was cut is not added halfway, while the usage of quotas is in flux.
@@ -59,7 +59,7 @@ func (p *planner) rollOut(why string) *Action {
 			return obstacle
 		}
 		if w.RollingOut || len(p.pods) < int(w.Replicas) {
-			return wait(BlockedInterval, "its pods are being replaced: %d of %d are new, and %d are ready", w.Updated, w.Replicas, p.countReady())
+			return wait(BlockedInterval, "its pods are being replaced: %d of %d are new, and %d are ready", w.Updated, w.Replicas, p.set.CountReady())
 		}
 		// Not again for every recommendation: each time, replicas would be missing for minutes.
 		if own, _, _ := w.LastChanges("template", sizeAnnotation); p.since(own) < retryRollout {
@@ -67,7 +67,7 @@ func (p *planner) rollOut(why string) *Action {
 		}
 	}
 	obstacle := cmp.Or(p.checkTemplateKept(), p.checkScaleDown(), p.checkController(), checkStrategy(w, why), p.checkRestart(need), p.checkRescueOver(need))
-	if !w.RollingOut && p.countReady() > 0 { // Otherwise the budgets have nothing to protect.
+	if !w.RollingOut && p.set.CountReady() > 0 { // Otherwise the budgets have nothing to protect.
 		obstacle = cmp.Or(obstacle, p.checkDisruptionBudgets(need))
 	}
 	obstacle = cmp.Or(obstacle, p.checkUnprotected(need, p.pods...))
@@ -100,7 +100,7 @@ func checkStrategy(w *pods.Workload, why string) *Action {
 // updateTemplate gives the size of the pods to the template if that restarts nothing. A request that follows the load would add a
 // revision each time, so it stays in the note.
 func (p *planner) updateTemplate() *Action {
-	declared := p.templateContainer()
+	declared := p.set.Declared()
 	switch {
 	case !p.Workload.OnDelete, declared == nil, p.followsLoad():
 		return nil
@@ -116,11 +116,6 @@ func (p *planner) updateTemplate() *Action {
 	return p.unlessRejected(write(ChangedTemplate, NextStepDelay, "gave the template the size of its pods: "+has.DescribeChange(gets), p.changeTemplate(gets)...))
 }
 
-// templateContainer returns nil for a container that a webhook injects.
-func (p *planner) templateContainer() *corev1.Container {
-	return pods.FindContainer(&p.Workload.Template.Spec, p.Container)
-}
-
 func (p *planner) revision() string { return strconv.FormatInt(p.Recommendation.GetRevision(), 10) }
 
 // sizeText returns the value of sizeAnnotation.
@@ -130,7 +125,7 @@ func sizeText(size pods.Size) string {
 
 // changeTemplate gives the template's container a size, and notes how to take that back.
 func (p *planner) changeTemplate(gets pods.Size) []Write {
-	had := p.templateContainer().Resources
+	had := p.set.Declared().Resources
 	note := &kube.Note{
 		Size: gets.Requirements(), Template: gets.Requirements(),
 		Rollback: &kube.Rollback{Resources: had, Revision: p.Workload.Template.Annotations[revisionAnnotation]},
@@ -174,7 +169,7 @@ func (p *planner) setTemplate(gets corev1.ResourceRequirements, revision string)
 // isOwnRollout reports whether the last change of the template was the agent's, for this container.
 func (p *planner) isOwnRollout() bool {
 	own, _, others := p.Workload.LastChanges("template", sizeAnnotation)
-	declared := p.templateContainer()
+	declared := p.set.Declared()
 	if own.Before(others) || declared == nil {
 		return false
 	}
@@ -186,7 +181,7 @@ func (p *planner) endRollout() *Action {
 	if p.Mode == Pending || !p.isRollingOutNote() {
 		return nil
 	}
-	if p.hasOutdatedPods() || p.checkAllReady() != nil {
+	if p.set.HasOutdatedPods() || p.checkAllReady() != nil {
 		return nil
 	}
 	note := *p.note
@@ -228,7 +223,7 @@ func (p *planner) checkDisruptionBudgets(why string, replicas ...*replica) *Acti
 	if obstacle := p.checkUnprotected(why, replicas...); obstacle != nil {
 		return obstacle
 	}
-	if ready := p.countReady(); ready < p.Workload.Replicas && !p.allows(restart) {
+	if ready := p.set.CountReady(); ready < p.Workload.Replicas && !p.allows(restart) {
 		return wait(PollInterval, "%s, but only %d of %d are ready", why, ready, p.Workload.Replicas)
 	}
 	if err := p.constraints().DisruptionBudgetsErr; err != nil {

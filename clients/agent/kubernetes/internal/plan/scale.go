@@ -53,22 +53,13 @@ func (p *planner) chooseReplicas() {
 // fitReplicas adds only replicas that the quotas admit. Smaller pods count on all of them, so without those nothing is lowered.
 func (p *planner) fitReplicas(target int32) {
 	size := p.nextSize().GrownTo(p.model().Size.Resized(p.target))
-	for _, r := range pods.Resources {
-		for _, b := range p.budgetsOf(r) {
-			one := b.Usage(p.model().Replica, size[r])
-			if !b.IsQuota() || one == 0 {
-				continue
-			}
-			most := max(int64(p.Workload.Replicas), int64(len(p.pods))+(b.Free-growth(b, p.pods, size[r], anyPod))/one)
-			if most < int64(p.replicas) {
-				p.replicas, p.remainder = int32(most), refuseForBudget(b)
-				p.remainder.Reason = fmt.Sprintf("it gets %d replicas instead of %d: %s", most, target, p.remainder.Reason)
-			}
-		}
+	fitting, quota := p.account().FitReplicas(target, size)
+	if quota == nil {
+		return
 	}
-	if p.replicas < target {
-		p.keepOnlyRaises()
-	}
+	p.replicas, p.remainder = fitting, refuseForBudget(quota)
+	p.remainder.Reason = fmt.Sprintf("it gets %d replicas instead of %d: %s", fitting, target, p.remainder.Reason)
+	p.keepOnlyRaises()
 }
 
 // addReplicasFirst scales out before the pods change, if those get smaller or a single one may have to restart.

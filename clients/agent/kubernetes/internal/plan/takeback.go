@@ -2,14 +2,13 @@ package plan
 
 import (
 	"fmt"
-	"regexp"
 	"slices"
-	"strconv"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/room"
 	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
@@ -40,7 +39,7 @@ func (p *planner) takeBack(pod *replica) *Action {
 	switch {
 	case raisesBoth && obstacle.Reason != corev1.PodReasonError: // Memory cannot wait for CPU.
 		return p.settleFor(pod, pods.Size{pods.CPU: pod.Granted[pods.CPU], pods.Memory: pod.Size[pods.Memory]}, noRoom, retryNote)
-	case p.restartsStuckResizes() && pod.Size != pod.Granted:
+	case p.Workload.RestartsStuckResizes() && pod.Size != pod.Granted:
 		return p.settleFor(pod, pod.Granted, noRoom+", and the operator restarts such a pod", retryNote)
 	case obstacle.Reason == corev1.PodReasonError:
 		return nil
@@ -49,7 +48,7 @@ func (p *planner) takeBack(pod *replica) *Action {
 	case !pod.IsDeferred() && !p.isShort(pod): // The next change may replace the pods.
 		return nil
 	}
-	if free := p.fitFreeRoom(pod); free != pod.Granted {
+	if free := p.fitKubelet(pod, pod.Granted, pod.Size); free != pod.Granted {
 		return p.settleFor(pod, free, noRoom, retryNote)
 	}
 	if p.Mode == Watching && !pod.IsDeferred() {
@@ -118,7 +117,7 @@ func (p *planner) settleFor(pod *replica, size pods.Size, why string, retryAfter
 		takeBackNote(note, noted)
 	}
 	refusal := p.newFailure(failed, pod.describeDeferral(), p.retryRefusal(pod))
-	if p.restartsStuckResizes() {
+	if p.Workload.RestartsStuckResizes() {
 		refusal.Reason += ", and the operator restarts such a pod"
 	}
 	note.Refusal = p.joinFailure(p.recent(note.Refusal), pod, refusal)
@@ -131,7 +130,7 @@ func (p *planner) retryRefusal(pod *replica) time.Duration {
 	switch {
 	case p.constraints().SeesAllPods: // The agent has only been late, and will not ask for more than is free.
 		return retrySeenNode
-	case p.restartsStuckResizes(): // Each attempt may cost a restart.
+	case p.Workload.RestartsStuckResizes(): // Each attempt may cost a restart.
 		return retryNote
 	case p.isShort(pod):
 		return retryShortPod
@@ -165,36 +164,15 @@ func lowerNote(note *kube.Note, size pods.Size) {
 	}
 }
 
-// shortageMessage matches what the kubelet says of a resize that does not fit. Nothing else tells an agent that sees only some
-// namespaces how much of a node is free.
-var shortageMessage = regexp.MustCompile(`(cpu|memory), requested: \d+, used: (\d+), capacity: (\d+)`)
-
-// room returns the most that a blocked pod can request of a resource on its node, if the kubelet says so.
-func (r *replica) room(resource pods.Resource) (most int64, ok bool) {
-	match := shortageMessage.FindStringSubmatch(r.Obstacle().Message)
-	if match == nil || match[1] != resource.String() {
-		return 0, false
-	}
-	number := func(i int) int64 {
-		n, _ := strconv.ParseInt(match[i], 10, 64) // It is the largest possible if there are too many digits.
-		return n
-	}
-	return number(3) - number(2), true
-}
-
-// fitFreeRoom returns as much of a blocked resize as the kubelet will make, or else what the pod has.
-func (p *planner) fitFreeRoom(pod *replica) pods.Size {
-	return p.fitKubelet(pod, pod.Granted, pod.Size)
-}
-
 // fitKubelet cuts a blocked resize to the requests that the kubelet says it has room for. If it names no amount, only limits are sure
 // to be granted. If that cuts nothing, the result is the size before.
 func (p *planner) fitKubelet(pod *replica, has, asked pods.Size) pods.Size {
+	shortage := room.ShortageOf(pod.Replica)
 	size, _ := p.fit(pod, has, asked, func(r pods.Resource, amount pods.Amount) *Action {
 		if amount.Request <= has[r].Request {
 			return nil
 		}
-		if most, ok := pod.room(r); ok && pod.Total(r, amount).Request <= most {
+		if shortage.Allows(r, amount) {
 			return nil
 		}
 		return lackRoom(pod, "the node has no room")

@@ -72,7 +72,7 @@ func (p *planner) isRescued() bool {
 	switch {
 	case !p.isRescue(), p.note == nil:
 		return false
-	case p.countMissing() > 0, p.replicas != p.Workload.Replicas, p.isOwnRollout():
+	case p.set.CountMissing() > 0, p.replicas != p.Workload.Replicas, p.isOwnRollout():
 		return false
 	default:
 		return p.findPod(func(pod *replica) bool { return pod.Size != pod.Wanted || pod.constraint != nil }) == nil
@@ -94,18 +94,20 @@ func (p *planner) checkRescueOver(why string) *Action {
 	if !isNewRescue && !p.isRecovering() {
 		return nil
 	}
-	if p.countReady() == 0 {
+	if p.set.CountReady() == 0 {
 		return nil // No pod is healthy.
 	}
 	return wait(BlockedInterval, "%s, and a rescue restarts no healthy pod: that follows after %s", why, rescueDelay)
 }
 
+func (p *planner) isShort(pod *replica) bool { return isShort(pod.Replica, p.now) }
+
 // isShort reports whether a pod is down after an OOM kill, or has had one recently.
-func (p *planner) isShort(pod *replica) bool {
+func isShort(pod *pods.Replica, now time.Time) bool {
 	if pod.KillTime().IsZero() {
 		return false
 	}
-	return pod.IsDown() || p.since(pod.KillTime()) < shortTime
+	return pod.IsDown() || now.Sub(pod.KillTime()) < shortTime
 }
 
 // followsLoad reports whether the recommendation changes only the CPU, to follow the load. Such changes come so often that one may

@@ -9,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
+	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/room"
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/reason"
@@ -75,7 +76,7 @@ func (p *planner) readTemporaryCPU(r *tidemarkv1.Recommendation) {
 
 // declaredCPU returns the CPU in the template. It is empty for a container that is injected.
 func (p *planner) declaredCPU() pods.Amount {
-	if container := p.templateContainer(); container != nil {
+	if container := p.set.Declared(); container != nil {
 		return pods.SizeOf(container.Resources)[pods.CPU]
 	}
 	return pods.Amount{}
@@ -93,7 +94,7 @@ func (p *planner) findLastingCPU(r *tidemarkv1.Recommendation) pods.Amount {
 	if isFromTemplate && isWithinSurge {
 		return next // The template was raised during the surge.
 	}
-	isLowering := p.lowers(pods.CPU) && !p.hasOutdatedPods()
+	isLowering := p.lowers(pods.CPU) && !p.set.HasOutdatedPods()
 	isOnTheWay := target.Request <= next.Request && next.Request < current.Request
 	if isLowering && isOnTheWay {
 		return next // A lasting scale-down has been made.
@@ -141,9 +142,13 @@ func (p *planner) awaitStart(pod *replica) *Action {
 func (p *planner) withExtraCPU() *planner {
 	p.constraints()
 	actual := &planner{Snapshot: p.Snapshot, now: p.now, note: p.note, target: pods.Size{pods.CPU: p.temporary.target}, seesExtraCPU: true, isBorrowing: true}
+	var replicas []*pods.Replica
 	for _, pod := range p.pods {
-		actual.pods = append(actual.pods, newReplica(pod.Pod, p.Container))
+		whole := pods.NewReplica(pod.Pod, p.Container)
+		replicas = append(replicas, whole)
+		actual.pods = append(actual.pods, newReplica(whole))
 	}
+	actual.set = p.set.With(replicas...)
 	return actual
 }
 
@@ -222,7 +227,7 @@ func (p *planner) draftLastingNote(pod *replica) *kube.Note {
 	if pod.HasExtraCPU {
 		had[pods.CPU] = had[pods.CPU].MovedTo(p.temporary.lasting)
 	}
-	if p.hasOutdatedPods() {
+	if p.set.HasOutdatedPods() {
 		had = had.Overlaid(p.nextSize())
 	}
 	note := p.draftNote(had)
@@ -249,20 +254,16 @@ func (p *planner) checkTemporaryCPU(actual *planner, pod *replica, amount pods.A
 	if obstacle := cmp.Or(p.checkLimitRanges(pod, pods.CPU, amount), p.checkCeiling(pod, amount)); obstacle != nil {
 		return obstacle
 	}
-	for _, b := range actual.budgetsOf(pods.CPU) {
-		if b.ID.Node != pod.Spec.NodeName || b.Usage(pod.Replica, amount) <= b.Usage(pod.Replica, pod.CPU) {
-			continue
-		}
-		if growth(b, actual.pods, amount, anyPod) > b.Free {
-			return refuseForBudget(b)
-		}
+	raise := room.Raise{Resource: pods.CPU, From: pod.CPU, To: amount}
+	if node := actual.account().FindFullNodeOf(pod.Replica, raise); node != nil {
+		return refuseForBudget(node)
 	}
-	return actual.checkQuotas(actual.pods, p.countMissing(), pods.CPU, pod.CPU, amount)
+	return actual.checkQuotas(actual.set.Replicas, p.set.CountMissing(), raise)
 }
 
 // checkTemporaryRequest returns what keeps a pod from a higher request, while its limit may still rise.
 func (p *planner) checkTemporaryRequest(pod *replica, request int64) *Action {
-	if p.restartsStuckResizes() {
+	if p.Workload.RestartsStuckResizes() {
 		return constrain(p.Workload.Resource().String(), "the operator would restart the pod if its node had no room")
 	}
 	current := p.temporary.current.Request
@@ -368,10 +369,10 @@ func (p *planner) settleExtraCPU(pod *replica) *Action {
 	}
 	why := fmt.Sprintf("the node of the pod %s has refused the resize (%s)", pod.Name, obstacle.Message)
 	note, gets, retryAfter := p.draftLastingNote(pod), has, retryFullNode
-	switch _, isFull := pod.room(pods.CPU); {
+	switch {
 	case !pod.IsSeen(): // The condition is about an earlier resize.
 		return wait(PollInterval, "the pod %s is being resized", pod.Name)
-	case isFull:
+	case room.ShortageOf(pod.Replica).IsOf(pods.CPU):
 		gets = p.withExtraCPU().fitKubelet(pod, pods.Size{pods.CPU: has}, pods.Size{pods.CPU: pod.CPU})[pods.CPU]
 		if p.constraints().SeesAllPods {
 			retryAfter = retrySeenNode

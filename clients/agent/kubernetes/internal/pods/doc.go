@@ -5,6 +5,7 @@
 //     Workload.AdmitPod gives a new pod the size that is noted on its workload.
 //   - A Replica is a pod of a workload, seen from the one container that is the service: what it asks for, what the kubelet has granted,
 //     and who resized it last. Replica.Total converts from that container to the whole pod, which is what nodes and quotas count.
+//   - A Set is all replicas of a workload. It knows how many are ready or missing.
 //   - Followers are the init containers that get the size of the main container.
 //   - Cgroups tracks the pods whose memory limit may not be in force although the kubelet says so. Only this type has a memory.
 //

@@ -52,6 +52,9 @@ func (r *Replica) SetLastingCPU(lasting Amount) {
 	r.HasExtraCPU, r.Size[CPU], r.Wanted[CPU], r.Granted[CPU] = true, lasting, lasting, r.GrantedCPU().AtMost(lasting)
 }
 
+// LastingCPU returns the part of the CPU in the spec that is neither temporary nor a boost.
+func (r *Replica) LastingCPU() Amount { return r.Size[CPU].AtMost(r.CPU) }
+
 // GrantedCPU returns the CPU that the kubelet has granted, extra CPU included.
 func (r *Replica) GrantedCPU() Amount {
 	return SizeOf(*cmp.Or(r.ContainerStatus.Resources, &r.Container.Resources))[CPU]

@@ -1,6 +1,7 @@
 package pods
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -205,6 +206,26 @@ func (w *Workload) Resource() *operator.Resource {
 		return nil
 	}
 	return w.Operated.Resource
+}
+
+// RestartsStuckResizes reports whether the workload's operator restarts a pod whose resize the kubelet does not make at once.
+func (w *Workload) RestartsStuckResizes() bool {
+	resource := w.Resource()
+	return resource != nil && resource.Kind.RestartsStuckResizes
+}
+
+// DerivedSetting returns a setting of the engine that follows the memory of a container in the custom resource, or "". Built-in
+// descriptions know that also of operators that are not enabled.
+func (w *Workload) DerivedSetting(container string) string {
+	if o := w.Operated; o != nil && o.SizeFields[container] != nil {
+		return cmp.Or(o.SizeFields[container].Setting(), o.Kind.DerivedSetting)
+	}
+	if owner := metav1.GetControllerOfNoCopy(w); owner != nil && w.Operated == nil {
+		if kind := operator.BuiltInFor(owner.Kind); kind != nil {
+			return kind.DerivedSetting
+		}
+	}
+	return ""
 }
 
 // IsTarget reports whether an autoscaler's reference means the workload or its custom resource.

@@ -2,6 +2,7 @@ package room
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -11,49 +12,61 @@ import (
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 )
 
+const (
+	// maxQuotaLag is how long the status of a quota may take to count what a pod has returned.
+	maxQuotaLag = 20 * time.Second
+	// maxListLag is how long after its admission a pod may be missing from a list.
+	maxListLag = 4 * time.Second
+)
+
 // budgetID identifies a budget in the whole cluster.
 type budgetID struct {
-	Node             string // empty for a quota
+	node             string // empty for a quota
 	namespace, quota string // empty for a node
-	Key              string // such as "limits.memory"
+	key              string // such as "limits.memory"
 }
 
-func (id budgetID) countsLimits() bool { return strings.HasPrefix(id.Key, "limits.") }
+func (id budgetID) countsLimits() bool { return strings.HasPrefix(id.key, "limits.") }
 
 // Budget is an amount of a resource that the pods of a workload share with each other and with others: an entry of a ResourceQuota,
-// or a node.
+// or a node. Only the Ledger knows how much of it is free.
 type Budget struct {
-	ID         budgetID
-	Name       string // such as "ResourceQuota team"
-	Resource   pods.Resource
-	Hard, Free int64
+	Name     string // such as "ResourceQuota team"
+	Resource pods.Resource
 
-	IsVacant bool                      // the node waits for its pod of a DaemonSet
-	scope    *corev1.ResourceQuotaSpec // of a quota
-	Counted  time.Time                 // when the usage of a quota last changed; zero if that is unknown
+	id   budgetID
+	hard int64
+
+	// These are for a quota.
+	scope     *corev1.ResourceQuotaSpec
+	counted   int64     // the usage in its status
+	countedAt time.Time // when that last changed; zero if it is unknown
 }
 
-// BudgetOfNode returns the budget of a node that has no pods.
-func BudgetOfNode(node *corev1.Node, r pods.Resource) *Budget {
-	hard := r.In(node.Status.Allocatable)
-	return &Budget{ID: budgetID{Node: node.Name, Key: "allocatable " + r.String()}, Name: "node " + node.Name, Resource: r, Hard: hard, Free: hard}
+func budgetOfNode(node *corev1.Node, r pods.Resource) *Budget {
+	return &Budget{
+		Name: "node " + node.Name, Resource: r, id: budgetID{node: node.Name, key: "allocatable " + r.String()}, hard: r.In(node.Status.Allocatable),
+	}
 }
 
-// BudgetsOfQuota returns a budget for each entry of a quota that is about a resource.
-func BudgetsOfQuota(quota *corev1.ResourceQuota, r pods.Resource) (budgets []*Budget) {
+// budgetsOfQuota returns a budget for each entry of a quota that is about a resource.
+func budgetsOfQuota(quota *corev1.ResourceQuota, r pods.Resource) (budgets []*Budget) {
 	for _, key := range []corev1.ResourceName{r.Name(), "requests." + r.Name(), "limits." + r.Name()} {
 		if hard, ok := quota.Spec.Hard[key]; ok {
 			budgets = append(budgets, &Budget{
-				ID: budgetID{namespace: quota.Namespace, quota: quota.Name, Key: string(key)}, Name: "ResourceQuota " + quota.Name, Resource: r,
-				Hard: r.AmountOf(hard), Free: r.AmountOf(hard) - r.AmountOf(quota.Status.Used[key]), scope: &quota.Spec, Counted: lastCounted(quota),
+				Name: "ResourceQuota " + quota.Name, Resource: r, id: budgetID{namespace: quota.Namespace, quota: quota.Name, key: string(key)},
+				hard: r.AmountOf(hard), scope: &quota.Spec, counted: r.AmountOf(quota.Status.Used[key]), countedAt: lastCounted(quota),
 			})
 		}
 	}
 	return budgets
 }
 
+// AllNodes returns a budget that stands for the requests on all nodes together, which is what a pod without a node lacks.
+func AllNodes(r pods.Resource) *Budget { return &Budget{Resource: r} }
+
 // LimitsCPU reports whether a quota has an entry for CPU.
-func LimitsCPU(quota corev1.ResourceQuota) bool { return len(BudgetsOfQuota(&quota, pods.CPU)) > 0 }
+func LimitsCPU(quota corev1.ResourceQuota) bool { return len(budgetsOfQuota(&quota, pods.CPU)) > 0 }
 
 // lastCounted returns when the status of a quota was last written, or zero if it does not say.
 func lastCounted(quota *corev1.ResourceQuota) (last time.Time) {
@@ -68,13 +81,53 @@ func lastCounted(quota *corev1.ResourceQuota) (last time.Time) {
 	return last
 }
 
-func (b *Budget) IsQuota() bool { return b.ID.Node == "" }
+// Node returns the name of the budget's node. It is empty for a quota, and for AllNodes.
+func (b *Budget) Node() string { return b.id.node }
 
-func (b *Budget) Covers(pod *pods.Replica) bool { return b.IsQuota() || b.ID.Node == pod.Spec.NodeName }
+// Capacity describes the whole budget, such as "4Gi of limits.memory".
+func (b *Budget) Capacity() string {
+	return fmt.Sprintf("%s of %s", b.Resource.Quantity(b.hard), b.id.key)
+}
+
+// IsTooSmallFor reports whether a pod alone would exceed the budget if its container had an amount.
+func (b *Budget) IsTooSmallFor(pod *pods.Replica, amount pods.Amount) bool {
+	return b.usage(pod, amount) > b.hard
+}
+
+// GainsFrom reports whether a pod would take less of the budget if its container had an amount.
+func (b *Budget) GainsFrom(pod *pods.Replica, amount pods.Amount) bool {
+	return b.covers(pod) && b.usage(pod, amount) < b.usage(pod, pod.Size[b.Resource])
+}
+
+// IsCounting reports whether the status of a quota may be wrong because a replica has just returned to an earlier size. A shortage
+// would then seem to go on, and cost one healthy pod after another its memory.
+func (b *Budget) IsCounting(replicas []*pods.Replica, earlier pods.Size, now time.Time) bool {
+	if b.countedAt.IsZero() {
+		return false
+	}
+	for _, pod := range replicas {
+		if pod.Size[b.Resource].Exceeds(earlier[b.Resource]) || now.Sub(pod.OwnResize) >= maxQuotaLag {
+			continue
+		}
+		if pod.OwnResize.After(b.countedAt) {
+			return true // A controller updates the usage some time after a resize.
+		}
+		if now.Sub(b.countedAt) < maxListLag {
+			return true // The missing replica counts from its admission on, which is before it can be listed.
+		}
+	}
+	return false
+}
+
+func (b *Budget) isQuota() bool { return b.scope != nil }
+
+func (b *Budget) covers(pod *pods.Replica) bool {
+	return b.id.node == "" || b.id.node == pod.Spec.NodeName
+}
 
 // in returns what the budget counts of an amount: its request or its limit.
 func (b *Budget) in(amount pods.Amount) int64 {
-	if b.ID.countsLimits() {
+	if b.id.countsLimits() {
 		return amount.Limit
 	}
 	return amount.Request
@@ -83,13 +136,29 @@ func (b *Budget) in(amount pods.Amount) int64 {
 // of returns what the budget counts of a size.
 func (b *Budget) of(size pods.Size) int64 { return b.in(size[b.Resource]) }
 
-// Usage returns what a pod takes of the budget if its container has an amount.
-func (b *Budget) Usage(pod *pods.Replica, amount pods.Amount) int64 {
+// usage returns what a pod takes of the budget if its container has an amount.
+func (b *Budget) usage(pod *pods.Replica, amount pods.Amount) int64 {
 	return b.in(pod.Total(b.Resource, amount))
 }
 
-// IsInScope reports whether a quota counts a pod that has requests. A scope that is not known counts it.
-func IsInScope(quota *corev1.ResourceQuotaSpec, pod Class) bool {
+// growth returns how much more of the budget some replicas take if they have what they want, and those that gets selects at least an
+// amount. If gets is nil, it selects all.
+func (b *Budget) growth(replicas []*pods.Replica, amount pods.Amount, gets func(*pods.Replica) bool) (more int64) {
+	for _, pod := range replicas {
+		if !b.covers(pod) {
+			continue
+		}
+		planned := b.usage(pod, pod.Wanted[b.Resource])
+		if gets == nil || gets(pod) {
+			planned = max(planned, b.usage(pod, amount))
+		}
+		more += max(0, planned-b.usage(pod, pod.Size[b.Resource]))
+	}
+	return more
+}
+
+// isInScope reports whether a quota counts a pod that has requests. A scope that is not known counts it.
+func isInScope(quota *corev1.ResourceQuotaSpec, pod class) bool {
 	selectors := slices.Clone(cmp.Or(quota.ScopeSelector, &corev1.ScopeSelector{}).MatchExpressions)
 	for _, scope := range quota.Scopes {
 		selectors = append(selectors, corev1.ScopedResourceSelectorRequirement{ScopeName: scope, Operator: corev1.ScopeSelectorOpExists})

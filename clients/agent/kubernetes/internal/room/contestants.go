@@ -21,103 +21,98 @@ const failedCreateLifetime = 2 * time.Minute
 
 // findContests makes a contest of each node and quota in which a service has a stake.
 func (s *sharing) findContests() {
-	var loans []*Loan
-	claims := map[string]*Claim{}
+	var loans []*loan
+	claims := map[string]*claim{}
 	nodes, namespaces := map[string]bool{}, map[string]bool{}
 	for i := range s.Stakes {
 		stake := &s.Stakes[i]
-		for j := range stake.Loans {
-			loans = append(loans, &stake.Loans[j])
-			nodes[stake.Loans[j].Node], namespaces[stake.Namespace] = true, true
+		for j := range stake.loans {
+			loans = append(loans, &stake.loans[j])
+			nodes[stake.loans[j].node], namespaces[stake.Namespace] = true, true
 		}
-		for _, c := range stake.Claims {
+		for _, c := range stake.claims {
 			addClaim(claims, c)
-			nodes[c.Node], namespaces[stake.Namespace] = true, true
+			nodes[c.node], namespaces[stake.Namespace] = true, true
 		}
 	}
+	borrowers := map[types.UID]*loan{}
+	for _, l := range loans {
+		borrowers[l.id.pod] = l
+	}
+	s.ledger = newLedger(Inventory{Nodes: s.Nodes, Quotas: s.Quotas, Neighbours: s.Neighbours, SeesAllPods: s.SeesAllPods}, &pods.Set{}, borrowers)
 	inNamespace := s.addQuotas(namespaces)
 	s.addNodes(nodes)
-	contestsOf := func(namespace, node string, c Class) (found []*contest) {
+	contestsOf := func(namespace, node string, c class) (found []*contest) {
 		if onNode := s.onNodes[node]; onNode != nil {
 			found = append(found, onNode[:]...)
 		}
 		for _, quota := range inNamespace[namespace] {
-			if IsInScope(quota.scope, c) {
+			if isInScope(quota.scope, c) {
 				found = append(found, quota)
 			}
 		}
 		return found
 	}
 
-	borrowers := map[types.UID]*Loan{}
-	for _, l := range loans {
-		borrowers[l.ID.pod] = l
-	}
-	for _, pod := range s.Neighbours {
-		contests := contestsOf(pod.Namespace, pod.Node, pod.Class)
-		if len(contests) == 0 {
-			continue
-		}
-		deferred := pod.deferred
-		has := pods.Size{pods.CPU: pod.Size[pods.CPU].Beyond(deferred[pods.CPU]), pods.Memory: pod.Size[pods.Memory].Beyond(deferred[pods.Memory])}
-		if l := borrowers[pod.UID]; l != nil { // Its loan counts from the spec. The kubelet follows that within seconds.
-			has[pods.CPU], deferred[pods.CPU] = l.Total, pods.Amount{}
-		}
-		for _, c := range contests {
-			c.Free -= c.of(has)
-			s.raw[c.ID] -= c.of(pod.Size)
-		}
-		if deferred != (pods.Size{}) {
-			addClaim(claims, Claim{
-				Class: pod.Class, ID: string(pod.UID), Namespace: pod.Namespace, Node: pod.Node, Who: "the pod " + pod.Name, Rank: RankRaise, Needs: deferred,
-			})
-		}
-	}
+	s.addDeferredResizes(claims, borrowers)
 	s.addRefusedPods(claims)
 
 	for _, id := range slices.Sorted(maps.Keys(claims)) {
 		claim := claims[id]
-		for _, c := range contestsOf(claim.Namespace, claim.Node, claim.Class) {
-			if c.of(claim.Needs) > 0 {
+		for _, c := range contestsOf(claim.namespace, claim.node, claim.class) {
+			if c.of(claim.needs) > 0 {
 				c.claims = append(c.claims, claim)
 			}
 		}
 	}
 	for _, l := range loans {
-		for _, c := range contestsOf(l.Namespace, l.Node, l.Class) {
+		for _, c := range contestsOf(l.namespace, l.node, l.class) {
 			if c.Resource == pods.CPU {
 				s.addLoan(c, l)
 			}
 		}
 	}
 	if !s.SeesAllPods {
-		s.allowForHiddenPods(borrowers)
+		s.allowForHiddenPods()
+	}
+}
+
+// addDeferredResizes adds a claim for each pod whose resize waits in its kubelet, whoever has asked for it.
+func (s *sharing) addDeferredResizes(claims map[string]*claim, borrowers map[types.UID]*loan) {
+	for _, pod := range s.Neighbours {
+		needs := pod.deferred
+		if borrowers[pod.UID] != nil {
+			needs[pods.CPU] = pods.Amount{} // The ledger counts its loan as held.
+		}
+		if needs != (pods.Size{}) {
+			addClaim(claims, claim{
+				class: pod.class, id: string(pod.UID), namespace: pod.Namespace, node: pod.Node, who: "the pod " + pod.Name, rank: RankRaise, needs: needs,
+			})
+		}
 	}
 }
 
 // addClaim adds a claim, or merges it with another one for the same pod. Each container of a pod is a service, and Events and the
 // kubelet may tell of the same need.
-func addClaim(claims map[string]*Claim, c Claim) {
-	known := claims[c.ID]
+func addClaim(claims map[string]*claim, c claim) {
+	known := claims[c.id]
 	if known == nil {
-		claims[c.ID] = &c
+		claims[c.id] = &c
 		return
 	}
-	known.Rank = min(known.Rank, c.Rank)
+	known.rank = min(known.rank, c.rank)
 	for _, r := range pods.Resources {
-		known.Needs[r] = known.Needs[r].AtLeast(c.Needs[r])
+		known.needs[r] = known.needs[r].AtLeast(c.needs[r])
 	}
 }
 
 func (s *sharing) addContest(b *Budget) *contest {
-	c := &contest{Budget: *b}
-	c.Free, s.raw[c.ID] = c.Hard, c.Hard
+	c := &contest{Budget: b, free: s.ledger.freeForClaims(b)}
 	s.contests = append(s.contests, c)
 	return c
 }
 
-// addQuotas adds the contests for the quotas of some namespaces, and returns them by namespace. Their usage is counted from the pods,
-// because the status of a quota still includes what a pod has just given back.
+// addQuotas adds the contests for the quotas of some namespaces, and returns them by namespace.
 func (s *sharing) addQuotas(namespaces map[string]bool) map[string][]*contest {
 	added := map[string][]*contest{}
 	for i := range s.Quotas {
@@ -126,7 +121,7 @@ func (s *sharing) addQuotas(namespaces map[string]bool) map[string][]*contest {
 			continue
 		}
 		for _, r := range pods.Resources {
-			for _, b := range BudgetsOfQuota(quota, r) {
+			for _, b := range budgetsOfQuota(quota, r) {
 				c := s.addContest(b)
 				c.hidesClaims = true // A refused pod leaves no trace, unless its controller says so.
 				added[quota.Namespace] = append(added[quota.Namespace], c)
@@ -142,73 +137,63 @@ func (s *sharing) addNodes(names map[string]bool) {
 		if !names[node.Name] || len(node.Status.Allocatable) == 0 {
 			continue
 		}
-		s.onNodes[node.Name] = &[2]*contest{pods.CPU: s.addContest(BudgetOfNode(node, pods.CPU)), pods.Memory: s.addContest(BudgetOfNode(node, pods.Memory))}
+		s.onNodes[node.Name] = &[2]*contest{pods.CPU: s.addContest(budgetOfNode(node, pods.CPU)), pods.Memory: s.addContest(budgetOfNode(node, pods.Memory))}
 		s.onNodes[node.Name][pods.CPU].hidesClaims = !s.SeesAllPods
 	}
 }
 
 // addLoan adds a holder to a contest, and also its claim if it is short of CPU and may have more.
-func (s *sharing) addLoan(c *contest, l *Loan) {
-	lent := max(0, c.in(l.Has)-c.in(l.Lasting))
-	h := &holder{Loan: l}
-	switch usage, isKnown := s.Usage[l.Service]; {
-	case l.IsBoost && !l.IsStarting:
+func (s *sharing) addLoan(c *contest, l *loan) {
+	lent := max(0, c.in(l.has)-c.in(l.lasting))
+	h := &holder{loan: l}
+	switch usage, isKnown := s.Usage[l.service]; {
+	case l.isBoost && !l.isStarting:
 		h.unused = lent
-	case l.IsBoost:
+	case l.isBoost:
 		h.used = lent
 	case !isKnown || usage.IsAtLimit:
 		h.used, h.isShort = lent, true
 	default:
 		needed := int64(usageHeadroom * float64(usage.Millis))
-		h.used = min(lent, max(0, needed-c.in(l.Lasting)))
-		h.unused, h.isShort = lent-h.used, usage.Millis >= c.in(l.Has) // A request does not cap the usage.
+		h.used = min(lent, max(0, needed-c.in(l.lasting)))
+		h.unused, h.isShort = lent-h.used, usage.Millis >= c.in(l.has) // A request does not cap the usage.
 	}
 	c.holders = append(c.holders, h)
-	more := l.Wants.Beyond(l.Has)
+	more := l.wants.Beyond(l.has)
 	if c.in(more) == 0 {
 		return
 	}
 	if !h.isShort {
-		s.result.idle[l.ID] = true
-		s.result.Contested = append(s.result.Contested, l.Service) // Its load may come back.
+		s.result.idle[l.id] = true
+		s.result.Contested = append(s.result.Contested, l.service) // Its load may come back.
 		return
 	}
-	c.claims = append(c.claims, &Claim{
-		Class: l.Class, ID: fmt.Sprint(l.ID), Service: l.Service, Namespace: l.Namespace, Node: l.Node, Who: "the pod " + l.PodName,
-		Rank: RankLent, Needs: pods.Size{pods.CPU: more}, IsDivisible: true,
+	c.claims = append(c.claims, &claim{
+		class: l.class, id: fmt.Sprint(l.id), service: l.service, namespace: l.namespace, node: l.node, who: "the pod " + l.podName,
+		rank: RankLent, needs: pods.Size{pods.CPU: more}, isDivisible: true,
 	})
 }
 
 // allowForHiddenPods takes a node for full if a kubelet or the scheduler says that it is, although the pods that the agent sees would
 // leave room. The first estimate stays for as long as they say so. A new one would hide the room that loans have made meanwhile.
-func (s *sharing) allowForHiddenPods(borrowers map[types.UID]*Loan) {
-	isFull := map[string]bool{}
-	refused := map[string]int64{} // by node: CPU that counts as lent, although the kubelet has had no room for it
-	isAnyWaiting := false
-	for _, pod := range s.Neighbours {
-		isAnyWaiting = isAnyWaiting || pod.waitsForCPU()
-		if pod.deferred[pods.CPU].Request > 0 {
-			isFull[pod.Node] = true
-		}
-		if borrowers[pod.UID] != nil {
-			refused[pod.Node] += pod.deferred[pods.CPU].Request
-		}
-	}
+func (s *sharing) allowForHiddenPods() {
+	isAnyWaiting := slices.ContainsFunc(s.Neighbours, (*Neighbour).waitsForCPU)
 	for name, contests := range s.onNodes {
 		c := contests[pods.CPU]
-		wasRefused := slices.ContainsFunc(c.holders, func(h *holder) bool { return h.WasRefused })
+		wasRefused := slices.ContainsFunc(c.holders, func(h *holder) bool { return h.wasRefused })
 		switch {
-		case isFull[name], wasRefused: // by its kubelet
+		case s.ledger.hasDeferredCPU(name), wasRefused: // by its kubelet
 		case isAnyWaiting: // The scheduler has found no node with enough.
 		default:
 			continue
 		}
 		hidden, ok := s.History.hidden[name]
 		if !ok {
-			hidden = max(0, c.Free+refused[name])
+			hidden = s.ledger.estimateHiddenCPU(c.Budget)
 		}
 		s.result.History.hidden[name] = hidden
-		c.Free = max(0, c.Free-hidden)
+		s.ledger.bookHiddenCPU(name, hidden)
+		c.free = s.ledger.freeForClaims(c.Budget)
 	}
 }
 
@@ -217,14 +202,14 @@ func (s *sharing) allowForHiddenPods(borrowers map[types.UID]*Loan) {
 var quotaRefusal = regexp.MustCompile(`exceeded quota: [^,]+, requested: (\S+), used:`)
 
 // addRefusedPods adds a claim for each controller whose last pod was refused by a quota.
-func (s *sharing) addRefusedPods(claims map[string]*Claim) {
+func (s *sharing) addRefusedPods(claims map[string]*claim) {
 	if len(s.FailedCreates) == 0 {
 		return
 	}
 	newest := map[types.UID]*Neighbour{} // by controller
 	for _, pod := range s.Neighbours {
-		if other := newest[pod.Controller]; other == nil || pod.created.After(other.created) {
-			newest[pod.Controller] = pod
+		if other := newest[pod.controller]; other == nil || pod.created.After(other.created) {
+			newest[pod.controller] = pod
 		}
 	}
 	for i := range s.FailedCreates {
@@ -233,19 +218,19 @@ func (s *sharing) addRefusedPods(claims map[string]*Claim) {
 		if match == nil || s.now.Sub(last) > failedCreateLifetime {
 			continue
 		}
-		c := Claim{Namespace: event.Namespace, Who: "a new pod of the " + object.Kind + " " + object.Name, Rank: RankDown, Needs: parseRequested(match[1])}
+		c := claim{namespace: event.Namespace, who: "a new pod of the " + object.Kind + " " + object.Name, rank: RankDown, needs: parseRequested(match[1])}
 		if sibling := newest[object.UID]; sibling != nil {
 			if !sibling.created.Before(last) {
 				continue // The pod has been created since.
 			}
-			c.Class = sibling.Class
+			c.class = sibling.class
 		}
 		c.isJob = c.isJob || object.Kind == pods.Job
 		workload := object.Name
 		if i := strings.LastIndex(workload, "-"); object.Kind == "ReplicaSet" && i > 0 {
 			workload = workload[:i] // Its Deployment may have made the same claim.
 		}
-		c.ID, c.Owner = MissingPodID(event.Namespace, workload, 0), event.Namespace+"/"+workload
+		c.id, c.owner = missingPodID(event.Namespace, workload, 0), event.Namespace+"/"+workload
 		addClaim(claims, c)
 	}
 }

@@ -19,35 +19,35 @@ type Neighbour struct {
 	UID                   types.UID
 	Namespace, Name, Node string
 
-	Class
+	class
 
-	Size       pods.Size // of the whole pod; during a resize, the larger of the two sizes
+	size       pods.Size // of the whole pod; during a resize, the larger of the two sizes
 	deferred   pods.Size // the part of that which its kubelet has no room for
-	Controller types.UID
+	controller types.UID
 	created    time.Time
-	Waiting    *waitingPod // nil unless the scheduler has found no node with enough room
+	waiting    *waitingPod // nil unless the scheduler has found no node with enough room
 }
 
 // waitingPod is what it takes to find a node for a pod.
 type waitingPod struct {
 	since     time.Time
 	lacksCPU  bool
-	Placement *corev1.Pod // with only its node selector, affinity and tolerations
+	placement *corev1.Pod // with only its node selector, affinity and tolerations
 }
 
-// Class is what decides the standing of a pod in a contest for room, and which quotas count it.
-type Class struct {
-	Priority      int32
+// class is what decides the standing of a pod in a contest for room, and which quotas count it.
+type class struct {
+	priority      int32
 	priorityClass string
 	isJob         bool
 	hasDeadline   bool
 	hasAffinity   bool
 }
 
-func ClassOf(pod *corev1.Pod) Class {
-	c := Class{priorityClass: pod.Spec.PriorityClassName, hasDeadline: pod.Spec.ActiveDeadlineSeconds != nil, hasAffinity: pod.Spec.Affinity != nil}
+func classOf(pod *corev1.Pod) class {
+	c := class{priorityClass: pod.Spec.PriorityClassName, hasDeadline: pod.Spec.ActiveDeadlineSeconds != nil, hasAffinity: pod.Spec.Affinity != nil}
 	if pod.Spec.Priority != nil {
-		c.Priority = *pod.Spec.Priority
+		c.priority = *pod.Spec.Priority
 	}
 	if owner := metav1.GetControllerOfNoCopy(pod); owner != nil {
 		c.isJob = owner.Kind == pods.Job
@@ -63,25 +63,25 @@ func NeighbourOf(pod *corev1.Pod) *Neighbour {
 		return nil
 	}
 	n := &Neighbour{
-		UID: pod.UID, Namespace: pod.Namespace, Name: pod.Name, Node: pod.Spec.NodeName, Class: ClassOf(pod),
-		Size: pods.TotalOf(pod, podresource.PodResourcesOptions{UseStatusResources: true}), created: pod.CreationTimestamp.Time,
+		UID: pod.UID, Namespace: pod.Namespace, Name: pod.Name, Node: pod.Spec.NodeName, class: classOf(pod),
+		size: pods.TotalOf(pod, podresource.PodResourcesOptions{UseStatusResources: true}), created: pod.CreationTimestamp.Time,
 	}
 	if owner := metav1.GetControllerOfNoCopy(pod); owner != nil {
-		n.Controller = owner.UID
+		n.controller = owner.UID
 	}
 	if podresource.IsPodResizeDeferred(pod) {
 		n.deferred = deferredPart(pod)
 	}
 	if condition := pods.Unschedulable(pod); waitsForRoom(pod, condition) {
 		spec := corev1.PodSpec{NodeSelector: pod.Spec.NodeSelector, Affinity: pod.Spec.Affinity, Tolerations: pod.Spec.Tolerations}
-		n.Waiting = &waitingPod{
-			since: condition.LastTransitionTime.Time, lacksCPU: strings.Contains(condition.Message, "Insufficient cpu"), Placement: &corev1.Pod{Spec: spec},
+		n.waiting = &waitingPod{
+			since: condition.LastTransitionTime.Time, lacksCPU: strings.Contains(condition.Message, "Insufficient cpu"), placement: &corev1.Pod{Spec: spec},
 		}
 	}
 	return n
 }
 
-func (n *Neighbour) waitsForCPU() bool { return n.Waiting != nil && n.Waiting.lacksCPU }
+func (n *Neighbour) waitsForCPU() bool { return n.waiting != nil && n.waiting.lacksCPU }
 
 // deferredPart returns how much more the containers of a pod ask for than the kubelet has given them.
 func deferredPart(pod *corev1.Pod) (part pods.Size) {

@@ -9,14 +9,14 @@ import (
 	"k8s.io/klog/v2"
 )
 
-// NodeFilter returns a function that reports whether the affinity and the tolerations of a pod allow a node, now or once it is ready
+// nodeFilter returns a function that reports whether the affinity and the tolerations of a pod allow a node, now or once it is ready
 // and no longer cordoned.
-func NodeFilter(pod *corev1.Pod) func(*corev1.Node) bool {
+func nodeFilter(pod *corev1.Pod) func(*corev1.Node) bool {
 	return filterNodes(pod, func(taint *corev1.Taint) bool { return !strings.HasPrefix(taint.Key, "node.kubernetes.io/") })
 }
 
-// SchedulingFilter is like nodeFilter, for the nodes that would take the pod now.
-func SchedulingFilter(pod *corev1.Pod) func(*corev1.Node) bool {
+// schedulingFilter is like nodeFilter, for the nodes that would take the pod now.
+func schedulingFilter(pod *corev1.Pod) func(*corev1.Node) bool {
 	allows := filterNodes(pod, func(*corev1.Taint) bool { return true })
 	return func(node *corev1.Node) bool { return !node.Spec.Unschedulable && allows(node) }
 }

@@ -16,9 +16,9 @@ import (
 const (
 	// usageHeadroom is how much CPU a container counts as using, as a factor of its measured usage.
 	usageHeadroom = 1.25
-	// restAfterGivingWay is how long a container that has given way gets no CPU that it would not use. Otherwise it would be in the
+	// restAfterReclaim is how long a container that has given way gets no CPU that it would not use. Otherwise it would be in the
 	// way of each pod of a rollout again. A surge is over by then, under the default policy.
-	restAfterGivingWay = time.Hour
+	restAfterReclaim = time.Hour
 )
 
 // unbounded is an amount that no node and no quota has.
@@ -54,7 +54,7 @@ type ShareHistory struct {
 
 // rest keeps a container from taking back CPU that it does not use.
 type rest struct {
-	ceiling
+	Ceiling
 	until time.Time
 }
 
@@ -74,7 +74,7 @@ type Shares struct {
 	Crowded []Place
 	History ShareHistory
 
-	ceilings      map[loanID]ceiling
+	ceilings      map[loanID]Ceiling
 	idle          map[loanID]bool // the containers that lack temporary CPU, but would not use it
 	reserved      map[budgetID][]reservation
 	fixedCPUNodes map[string]bool
@@ -86,13 +86,17 @@ type Place struct {
 	Resource        pods.Resource
 }
 
-// ceiling is the most CPU that a container may have, because others need the rest.
-type ceiling struct {
-	Most   pods.Amount
-	Budget budgetID
-	Name   string // of the budget, such as "node a"
-	Why    string
+// Ceiling is the most CPU that a container may have, because others need the rest.
+type Ceiling struct {
+	Most pods.Amount
+	Name string // of the budget, such as "node a"
+	Why  string // for people
+
+	budget budgetID
 }
+
+// Node returns the name of the node whose room others need. It is empty if they need that of a quota.
+func (c Ceiling) Node() string { return c.budget.node }
 
 // reservation is room that is kept for a claim.
 type reservation struct {
@@ -103,24 +107,26 @@ type reservation struct {
 
 // TakesFrom reports whether a service has to give CPU back.
 func (s *Shares) TakesFrom(stake *Stake) bool {
-	return slices.ContainsFunc(stake.Loans, func(l Loan) bool {
-		c, ok := s.ceilings[l.ID]
-		return ok && l.Has.Exceeds(c.Most.AtLeast(l.Lasting))
+	return slices.ContainsFunc(stake.loans, func(l loan) bool {
+		c, ok := s.ceilings[l.id]
+		return ok && l.has.Exceeds(c.Most.AtLeast(l.lasting))
 	})
 }
 
-func (s *Shares) IsIdle(pod *pods.Replica) bool { return s != nil && s.idle[LoanIDOf(pod)] }
+// IsIdle reports whether a replica lacks temporary CPU, but would not use it.
+func (s *Shares) IsIdle(pod *pods.Replica) bool { return s != nil && s.idle[loanIDOf(pod)] }
 
-func (s *Shares) CeilingOf(pod *pods.Replica) (ceiling, bool) {
+// CeilingOf returns the most CPU that a replica may have, and whether there is such a bound.
+func (s *Shares) CeilingOf(pod *pods.Replica) (Ceiling, bool) {
 	if s == nil {
-		return ceiling{}, false
+		return Ceiling{}, false
 	}
-	c, ok := s.ceilings[LoanIDOf(pod)]
+	c, ok := s.ceilings[loanIDOf(pod)]
 	return c, ok
 }
 
-// ReservedBefore returns how much of a budget is kept for claims of a better rank, apart from those of some owners.
-func (s *Shares) ReservedBefore(id budgetID, own Rank, owners ...string) (amount int64) {
+// reservedBefore returns how much of a budget is kept for claims of a better rank, apart from those of some owners.
+func (s *Shares) reservedBefore(id budgetID, own Rank, owners ...string) (amount int64) {
 	if s == nil {
 		return 0
 	}
@@ -133,22 +139,24 @@ func (s *Shares) ReservedBefore(id budgetID, own Rank, owners ...string) (amount
 }
 
 // KeepsQuotaFor reports whether room under a quota is kept for the missing pods of a workload, and a loan has given way there.
-func (s *Shares) KeepsQuotaFor(workload string) bool {
+func (s *Shares) KeepsQuotaFor(w *pods.Workload) bool {
 	if s == nil {
 		return false
 	}
 	for _, c := range s.ceilings {
-		if slices.ContainsFunc(s.reserved[c.Budget], func(r reservation) bool { return r.owner == workload }) {
+		if slices.ContainsFunc(s.reserved[c.budget], func(r reservation) bool { return r.owner == workloadOwner(w) }) {
 			return true
 		}
 	}
 	return false
 }
 
+// IsCrowded reports whether a rescue lacks room on a node.
 func (s *Shares) IsCrowded(node string) bool {
 	return s != nil && slices.ContainsFunc(s.Crowded, func(place Place) bool { return place.Node == node })
 }
 
+// HasFixedCPU reports whether the kubelet of a node has kept the boost of any service.
 func (s *Shares) HasFixedCPU(node string) bool { return s != nil && s.fixedCPUNodes[node] }
 
 // sharing is one call of Share.
@@ -156,17 +164,17 @@ type sharing struct {
 	*Cluster
 
 	now      time.Time
+	ledger   *Ledger
 	contests []*contest
 	onNodes  map[string]*[2]*contest // by node and resource
-	raw      map[budgetID]int64      // what is free now, before anybody has given way
 	result   *Shares
 }
 
 // Share settles all contests for nodes and quotas. Like Next, it reads neither the cluster nor a clock. Its outcome follows from what
 // pods have and lack now, so it may be called at any time, and the agent does so every few seconds.
 func Share(cluster *Cluster, now time.Time) *Shares {
-	s := &sharing{Cluster: cluster, now: now, onNodes: map[string]*[2]*contest{}, raw: map[budgetID]int64{}, result: &Shares{
-		ceilings: map[loanID]ceiling{}, idle: map[loanID]bool{}, reserved: map[budgetID][]reservation{}, fixedCPUNodes: map[string]bool{},
+	s := &sharing{Cluster: cluster, now: now, onNodes: map[string]*[2]*contest{}, result: &Shares{
+		ceilings: map[loanID]Ceiling{}, idle: map[loanID]bool{}, reserved: map[budgetID][]reservation{}, fixedCPUNodes: map[string]bool{},
 		History: ShareHistory{
 			resting: map[loanID]rest{}, trials: map[types.UID]trial{}, hidden: map[string]int64{},
 			room: [2]map[waitKey]int64{{}, cluster.History.room[0]},
@@ -197,7 +205,7 @@ func Share(cluster *Cluster, now time.Time) *Shares {
 // dropHopelessClaims removes each indivisible claim that one of its budgets cannot meet. A pod that also lacks memory does not start,
 // whoever gives up CPU for it.
 func (s *sharing) dropHopelessClaims() {
-	hopeless := map[*Claim]bool{}
+	hopeless := map[*claim]bool{}
 	for _, c := range s.contests {
 		d := c.divide()
 		if len(d.lacking) > 0 {
@@ -210,14 +218,14 @@ func (s *sharing) dropHopelessClaims() {
 		}
 	}
 	for _, c := range s.contests {
-		c.claims = slices.DeleteFunc(c.claims, func(claim *Claim) bool { return hopeless[claim] })
+		c.claims = slices.DeleteFunc(c.claims, func(claim *claim) bool { return hopeless[claim] })
 	}
 }
 
 func (s *sharing) askForUsage(c *contest) {
 	for _, h := range c.holders {
-		if h.Service != "" && !h.IsBoost {
-			s.result.Contested = append(s.result.Contested, h.Service)
+		if h.service != "" && !h.isBoost {
+			s.result.Contested = append(s.result.Contested, h.service)
 		}
 	}
 }
@@ -226,14 +234,14 @@ func (s *sharing) askForUsage(c *contest) {
 func (s *sharing) settle(c *contest) {
 	d := c.divide()
 	for claim, amount := range d.granted {
-		s.result.reserved[c.ID] = append(s.result.reserved[c.ID], reservation{claim.Owner, claim.Rank, amount})
+		s.result.reserved[c.id] = append(s.result.reserved[c.id], reservation{claim.owner, claim.rank, amount})
 	}
-	if slices.ContainsFunc(d.lacking, func(claim *Claim) bool { return claim.Rank <= RankRescue }) {
-		s.result.Crowded = append(s.result.Crowded, Place{Node: c.ID.Node, Namespace: c.ID.namespace, Resource: c.Resource})
+	if slices.ContainsFunc(d.lacking, func(claim *claim) bool { return claim.rank <= RankRescue }) {
+		s.result.Crowded = append(s.result.Crowded, Place{Node: c.id.node, Namespace: c.id.namespace, Resource: c.Resource})
 	}
 	for _, claim := range c.claims {
-		if claim.Service != "" {
-			s.result.History.room[0][waitKey{claim.Service, c.ID}] = s.raw[c.ID] - s.result.ReservedBefore(c.ID, claim.Rank, claim.Owner)
+		if claim.service != "" {
+			s.result.History.room[0][waitKey{claim.service, c.id}] = s.ledger.freeOnceCounted(c.Budget) - s.result.reservedBefore(c.id, claim.rank, claim.owner)
 		}
 	}
 	for _, h := range c.holders {
@@ -243,36 +251,36 @@ func (s *sharing) settle(c *contest) {
 
 // limit gives a holder its ceiling in one contest, if it needs one.
 func (s *sharing) limit(c *contest, d *division, h *holder) {
-	has, isWatchful := c.in(h.Has), c.hidesClaims && c.isNearlyFull(d.free)
+	has, isWatchful := c.in(h.has), c.hidesClaims && c.isNearlyFull(d.free)
 	hasLentMuch := c.hidesClaims && d.free < c.lent() // It is nearly full if that turns out to be unused.
 	needsUsage := isWatchful || hasLentMuch
-	resting, isResting := s.result.History.resting[h.ID]
-	isResting = isResting && resting.Budget == c.ID
+	resting, isResting := s.result.History.resting[h.id]
+	isResting = isResting && resting.budget == c.id
 	if needsUsage || isResting {
 		s.askForUsage(c)
 	}
 	if isResting && h.isShort {
-		delete(s.result.History.resting, h.ID)
+		delete(s.result.History.resting, h.id)
 	}
 	switch rival, forOthers := d.rivalOf(h); {
 	case isWatchful && h.isMostlyUnused():
-		s.giveWay(c, h, has-max(h.unused, d.given[h]), fmt.Sprintf("the %s is nearly full", c.Name))
+		s.reclaim(c, h, has-max(h.unused, d.given[h]), fmt.Sprintf("the %s is nearly full", c.Name))
 	case d.given[h] > 0:
-		s.giveWay(c, h, has-d.given[h], c.describeNeed(d.givenTo[h], h))
+		s.reclaim(c, h, has-d.given[h], c.describeNeed(d.givenTo[h], h))
 	case rival != nil:
-		s.setCeiling(c, h, has+max(0, c.Free-forOthers), c.describeNeed(rival, h))
+		s.setCeiling(c, h, has+max(0, c.free-forOthers), c.describeNeed(rival, h))
 	}
 }
 
 // isMostlyUnused reports whether it is worth a resize to take back the unused part although nobody has asked for it. A boost ends soon
 // by itself.
-func (h *holder) isMostlyUnused() bool { return !h.IsBoost && h.unused > h.used }
+func (h *holder) isMostlyUnused() bool { return !h.isBoost && h.unused > h.used }
 
 // rivalOf returns a claim that a holder has to leave room for, or nil, and the room for all such claims. Those that are short of
 // temporary CPU do not go before each other.
-func (d *division) rivalOf(h *holder) (rival *Claim, free int64) {
+func (d *division) rivalOf(h *holder) (rival *claim, free int64) {
 	for _, claim := range slices.SortedFunc(maps.Keys(d.granted), compareClaims) {
-		if claim.Rank == RankLent && h.isShort {
+		if claim.rank == RankLent && h.isShort {
 			continue
 		}
 		if d.granted[claim] > 0 {
@@ -283,26 +291,27 @@ func (d *division) rivalOf(h *holder) (rival *Claim, free int64) {
 }
 
 // describeNeed says who needs a budget. The text reaches those who may read the holder's service, so it names no pod of another namespace.
-func (c *contest) describeNeed(claim *Claim, h *holder) string {
-	who := claim.Who
-	if claim.Namespace != h.Namespace {
+func (c *contest) describeNeed(claim *claim, h *holder) string {
+	who := claim.who
+	if claim.namespace != h.namespace {
 		who = "a pod of another namespace"
 	}
 	return fmt.Sprintf("%s needs the room of the %s", who, c.Name)
 }
 
-func (s *sharing) giveWay(c *contest, h *holder, most int64, why string) {
+// reclaim sets a ceiling below what a holder has. One that did not use the CPU then rests.
+func (s *sharing) reclaim(c *contest, h *holder, most int64, why string) {
 	s.setCeiling(c, h, most, why)
 	if !h.isShort {
-		resting := ceiling{Most: s.result.ceilings[h.ID].Most, Budget: c.ID, Name: c.Name, Why: why}
-		s.result.History.resting[h.ID] = rest{resting, s.now.Add(restAfterGivingWay)}
+		resting := Ceiling{Most: s.result.ceilings[h.id].Most, budget: c.id, Name: c.Name, Why: why}
+		s.result.History.resting[h.id] = rest{resting, s.now.Add(restAfterReclaim)}
 	}
 }
 
 // applyRests keeps each container that has given way at what it kept then. It may have no loan left, and so be in no contest.
 func (s *sharing) applyRests() {
 	for id, resting := range s.result.History.resting {
-		lowest := resting.ceiling
+		lowest := resting.Ceiling
 		if other, ok := s.result.ceilings[id]; ok {
 			lowest.Most = lowest.Most.AtMost(other.Most)
 		}
@@ -312,20 +321,20 @@ func (s *sharing) applyRests() {
 
 // setCeiling lowers the ceiling of a holder in the amount that a contest counts.
 func (s *sharing) setCeiling(c *contest, h *holder, most int64, why string) {
-	old, ok := s.result.ceilings[h.ID]
+	old, ok := s.result.ceilings[h.id]
 	if !ok {
 		old.Most = pods.Amount{Request: unbounded, Limit: unbounded}
 	}
 	if most >= c.in(old.Most) {
 		return
 	}
-	lowered := ceiling{Most: old.Most, Budget: c.ID, Name: c.Name, Why: why}
-	if c.ID.countsLimits() {
+	lowered := Ceiling{Most: old.Most, budget: c.id, Name: c.Name, Why: why}
+	if c.id.countsLimits() {
 		lowered.Most.Limit = most
 	} else {
 		lowered.Most.Request = most
 	}
-	s.result.ceilings[h.ID] = lowered
+	s.result.ceilings[h.id] = lowered
 }
 
 // findRelieved names the services for which there is more room than before. It does so in two calls, because the usage in the status

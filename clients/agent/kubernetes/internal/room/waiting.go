@@ -49,7 +49,7 @@ func (s *sharing) findNodesForWaitingPods() {
 		}
 	}
 	for _, pod := range s.findWaitingPods(lenders) {
-		c := &Claim{Class: pod.Class, ID: string(pod.UID), Namespace: pod.Namespace, Who: "the pod " + pod.Name, Rank: RankDown, Needs: pod.Size}
+		c := &claim{class: pod.class, id: string(pod.UID), namespace: pod.Namespace, who: "the pod " + pod.Name, rank: RankDown, needs: pod.size}
 		t := s.nextTrial(pod, c, lenders)
 		s.result.History.trials[pod.UID] = t
 		for _, node := range t.nodes {
@@ -65,13 +65,13 @@ func (s *sharing) findWaitingPods(lenders []*corev1.Node) (replicas []*Neighbour
 	var most int64
 	for _, node := range lenders {
 		c := s.onNodes[node.Name][pods.CPU]
-		most = max(most, c.Free+c.lent())
+		most = max(most, c.free+c.lent())
 	}
 	for _, pod := range s.Neighbours {
-		if !pod.waitsForCPU() || s.now.Sub(pod.Waiting.since) < minWaiting {
+		if !pod.waitsForCPU() || s.now.Sub(pod.waiting.since) < minWaiting {
 			continue
 		}
-		if pod.Size[pods.CPU].Request <= most || !s.SeesAllPods {
+		if pod.size[pods.CPU].Request <= most || !s.SeesAllPods {
 			replicas = append(replicas, pod)
 		}
 	}
@@ -84,8 +84,8 @@ func (s *sharing) findWaitingPods(lenders []*corev1.Node) (replicas []*Neighbour
 	slices.SortFunc(replicas, func(a, b *Neighbour) int {
 		return cmp.Or(
 			cmp.Compare(last(len(s.History.trials[a.UID].nodes) == 0), last(len(s.History.trials[b.UID].nodes) == 0)),
-			cmp.Compare(b.Priority, a.Priority), cmp.Compare(last(a.isJob), last(b.isJob)),
-			b.Waiting.since.Compare(a.Waiting.since), // Those that have waited long have had their turn.
+			cmp.Compare(b.priority, a.priority), cmp.Compare(last(a.isJob), last(b.isJob)),
+			b.waiting.since.Compare(a.waiting.since), // Those that have waited long have had their turn.
 			cmp.Compare(a.UID, b.UID))
 	})
 	return replicas[:min(len(replicas), maxWaitingPods)]
@@ -94,17 +94,17 @@ func (s *sharing) findWaitingPods(lenders []*corev1.Node) (replicas []*Neighbour
 func (c *contest) lent() int64 { return c.sum(func(h *holder) int64 { return h.unused + h.used }) }
 
 // claimOn returns a waiting pod's claim on one node. Where the free room is unknown, all that is lent may be just enough.
-func (s *sharing) claimOn(c *contest, whole *Claim, pod *Neighbour) *Claim {
+func (s *sharing) claimOn(c *contest, whole *claim, pod *Neighbour) *claim {
 	own := *whole
 	if !s.SeesAllPods {
-		own.Needs[pods.CPU].Request = min(pod.Size[pods.CPU].Request, c.Free+c.lent())
+		own.needs[pods.CPU].Request = min(pod.size[pods.CPU].Request, c.free+c.lent())
 	}
 	return &own
 }
 
 // nextTrial returns the nodes that keep room for a pod now. The first trial is on the node where that does the least harm. After
 // that, all nodes try at once on which unused CPU is enough. Nodes on which a pod would be throttled only ever try one at a time.
-func (s *sharing) nextTrial(pod *Neighbour, c *Claim, lenders []*corev1.Node) trial {
+func (s *sharing) nextTrial(pod *Neighbour, c *claim, lenders []*corev1.Node) trial {
 	last := s.History.trials[pod.UID]
 	if len(last.nodes) > 0 && s.now.Sub(last.since) < trialTime {
 		return last
@@ -117,7 +117,7 @@ func (s *sharing) nextTrial(pod *Neighbour, c *Claim, lenders []*corev1.Node) tr
 	}
 
 	var offers []offer
-	takesPod := SchedulingFilter(pod.Waiting.Placement)
+	takesPod := schedulingFilter(pod.waiting.placement)
 	for _, node := range lenders {
 		if _, hasFailed := next.failed[node.Name]; hasFailed || !takesPod(node) {
 			continue
@@ -137,13 +137,13 @@ func (s *sharing) nextTrial(pod *Neighbour, c *Claim, lenders []*corev1.Node) tr
 }
 
 // offerOf returns what it would cost a node to make room for a pod, and whether it can.
-func (s *sharing) offerOf(node string, whole *Claim, pod *Neighbour) (offer, bool) {
-	c, request := *s.onNodes[node][pods.CPU], pod.Size[pods.CPU].Request
-	if pod.Size[pods.Memory].Request > s.onNodes[node][pods.Memory].Free || request > c.Hard {
+func (s *sharing) offerOf(node string, whole *claim, pod *Neighbour) (offer, bool) {
+	c, request := *s.onNodes[node][pods.CPU], pod.size[pods.CPU].Request
+	if pod.size[pods.Memory].Request > s.onNodes[node][pods.Memory].free || request > c.hard {
 		return offer{}, false
 	}
 	own := s.claimOn(&c, whole, pod)
-	if c.of(own.Needs) > c.Free+c.lent() {
+	if c.of(own.needs) > c.free+c.lent() {
 		return offer{}, false
 	}
 	s.askForUsage(&c)

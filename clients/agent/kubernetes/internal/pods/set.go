@@ -1,0 +1,127 @@
+package pods
+
+import (
+	"cmp"
+	"slices"
+	"strconv"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/tidemark-project/tidemark/internal/kube"
+)
+
+// Set is the pods that a workload has, seen from the container that is the service.
+type Set struct {
+	Workload  *Workload
+	Container string
+	// Replicas are the pods that have the container and are not terminating. The one that was OOM-killed last is first, and otherwise
+	// the leader is last.
+	Replicas []*Replica
+	// Others counts the pods that are terminating or lack the container.
+	Others int
+	// All has the pods of the workload in any state, also those that have finished.
+	All []*corev1.Pod
+}
+
+// NewSet describes those of some pods that a workload owns.
+func NewSet(w *Workload, container string, candidates []corev1.Pod) *Set {
+	s := &Set{Workload: w, Container: container}
+	for i := range candidates {
+		pod := &candidates[i]
+		if !w.Owns(pod) {
+			continue
+		}
+		s.All = append(s.All, pod)
+		switch {
+		case kube.HasFinished(pod):
+		case pod.DeletionTimestamp != nil || FindContainer(&pod.Spec, container) == nil:
+			s.Others++
+		default:
+			s.Replicas = append(s.Replicas, NewReplica(pod, container))
+		}
+	}
+	slices.SortStableFunc(s.Replicas, func(a, b *Replica) int { return cmp.Or(b.KillTime().Compare(a.KillTime()), LeaderLast(a, b)) })
+	return s
+}
+
+// With returns a copy of the set that has other replicas.
+func (s *Set) With(replicas ...*Replica) *Set {
+	other := *s
+	other.Replicas = replicas
+	return &other
+}
+
+// CountReady returns how many replicas are ready.
+func (s *Set) CountReady() (ready int32) {
+	for _, pod := range s.Replicas {
+		if pod.IsReady() {
+			ready++
+		}
+	}
+	return ready
+}
+
+// CountMissing returns how many pods the workload's controller has yet to create. A workload that is asleep needs one to wake.
+func (s *Set) CountMissing() int64 {
+	return int64(max(0, max(1, int(s.Workload.Replicas))-len(s.Replicas)))
+}
+
+// LacksPod reports whether the workload's controller should have created another pod.
+func (s *Set) LacksPod() bool {
+	if s.Workload.Kind == Deployment {
+		return s.Workload.CreateError != ""
+	}
+	if s.Others > 0 || len(s.Replicas) >= int(s.Workload.Replicas) {
+		return false
+	}
+	return !s.Workload.Ordered || s.firstUnready() == nil
+}
+
+// WaitsForEarlierPod reports whether an ordered StatefulSet would not replace a pod, as one before it is missing or not ready.
+func (s *Set) WaitsForEarlierPod(pod *Replica) bool {
+	if !s.Workload.Ordered {
+		return false
+	}
+	if pod.IsReady() {
+		return s.CountReady() < s.Workload.Replicas
+	}
+	return s.firstUnready() != pod
+}
+
+// firstUnready returns the pod that an ordered StatefulSet waits for before it creates another, or nil.
+func (s *Set) firstUnready() *Replica {
+	for ordinal := int(s.Workload.FirstOrdinal); ; ordinal++ {
+		name := s.Workload.Name + "-" + strconv.Itoa(ordinal)
+		i := slices.IndexFunc(s.Replicas, func(pod *Replica) bool { return pod.Name == name })
+		if i < 0 {
+			return nil
+		}
+		if !s.Replicas[i].IsReady() {
+			return s.Replicas[i]
+		}
+	}
+}
+
+// HasOutdatedPods reports whether some pods may be from an earlier template.
+func (s *Set) HasOutdatedPods() bool {
+	if !s.Workload.Seen || s.Workload.RollingOut {
+		return true
+	}
+	return int(s.Workload.Updated) < len(s.Replicas)
+}
+
+// Nodes returns the names of the nodes that have a replica.
+func (s *Set) Nodes() map[string]bool {
+	nodes := map[string]bool{}
+	for _, pod := range s.Replicas {
+		if pod.Spec.NodeName != "" {
+			nodes[pod.Spec.NodeName] = true
+		}
+	}
+	return nodes
+}
+
+// Declared returns the container in the template, or nil for one that a webhook injects.
+func (s *Set) Declared() *corev1.Container {
+	return FindContainer(&s.Workload.Template.Spec, s.Container)
+}

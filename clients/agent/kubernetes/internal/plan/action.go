@@ -37,7 +37,8 @@ const (
 // Event says what the writes of an Action do. It is the reason of the Kubernetes Event.
 type Event string
 
-// The events.
+// The events. Their values are released, so some keep an older word for the rule that has them: GaveWay is from reclaimLentCPU,
+// TookBackResize from withdrawResize, and Restored from shrinkForSibling, unblockNewPods and revertFieldRaise.
 const (
 	ResizedPod      Event = "Resized"
 	TookBackResize  Event = "TookBackResize"

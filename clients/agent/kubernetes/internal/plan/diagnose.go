@@ -50,7 +50,7 @@ func (p *planner) diagnose() (problem, warning string) {
 			}
 		}
 	}
-	if why, _ := p.restoreReason(); why != "" && IsHeld(p.Recommendation) {
+	if why, _ := p.whyNewPodsCannotStart(); why != "" && IsHeld(p.Recommendation) {
 		problem = why + ", but a hold prevents restoring the last size that ran"
 	}
 	if isSettled {

@@ -48,7 +48,7 @@ func (p *planner) staysDown(pod *replica) bool {
 }
 
 // mayTakeSiblingsRoom reports whether a larger new pod could keep another replica from starting for good. If two are replaced at once on
-// nodes that are full, the first takes the room of both. Usually it then gives that back in place (giveback.go), but not every pod can.
+// nodes that are full, the first takes the room of both. Usually it then shrinks in place (sibling.go), but not every pod can.
 func (p *planner) mayTakeSiblingsRoom() bool {
 	if p.Workload.Replicas == 1 {
 		return false
@@ -164,7 +164,7 @@ func (p *planner) noteRefusedSize() *Action {
 			return nil
 		}
 		note := *p.note
-		takeBackNote(&note, granted)
+		lowerNoteToGranted(&note, granted)
 		return write(Noted, NextStepDelay, "noted "+granted.String()+" for new pods, as the node of the pod "+pod.Name+" has granted no more", p.setNote(&note))
 	})
 }

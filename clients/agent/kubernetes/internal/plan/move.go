@@ -11,7 +11,7 @@ import (
 )
 
 // A replica that cannot get its memory where it is moves: the agent evicts it, and its successor has the full size. If no node has
-// room, that pod is Pending, which is what makes an autoscaler add one. If none comes, restore.go gives it the size that it had.
+// room, that pod is Pending, which is what makes an autoscaler add one. If none comes, cannotstart.go gives it the size that it had.
 
 const (
 	// DownInterval is how often the agent looks for room while a replica is down for lack of it.
@@ -156,7 +156,7 @@ func (p *planner) whyNotLeftPending(pod *replica) string {
 // move evicts a pod. If its successor finds no node, it falls back to the size that the pod has now, as that fits where the pod was.
 func (p *planner) move(pod *replica, why string) *Action {
 	var writes []Write
-	if previous, _ := p.fallback(); p.note.IsAhead() && previous != pod.Granted {
+	if previous, _ := p.lastSize(); p.note.IsAhead() && previous != pod.Granted {
 		note := *p.note
 		note.Previous = new(pod.Granted.Requirements())
 		writes = append(writes, SetNote{&note})
@@ -174,7 +174,7 @@ func (p *planner) finishMove() *Action {
 	if len(p.movesWithin(moveWindow)) == 0 {
 		return nil
 	}
-	return p.unlessRejected(p.restoreNote())
+	return p.unlessRejected(p.unblockNewPods())
 }
 
 // moveShortPod evicts a pod that runs but has stayed short on its node, if the policy asks for that. The pod serves, so it goes only

@@ -1,6 +1,6 @@
 // Package plan decides what the Kubernetes agent does next. It reads neither the cluster nor a clock, and writes nothing: Next turns
-// a Snapshot into one Action, and the agent executes that. Next has the order of priorities within a service, and Share settles what
-// services take from each other.
+// a Snapshot into one Action, and the agent executes that. Next has the order of priorities within a service, and room.Share settles what
+// services take from each other. The package pods has the facts about a workload, and the package room those about nodes and quotas.
 package plan
 
 import (
@@ -53,7 +53,7 @@ type Snapshot struct {
 	Main       string                    // the workload's main container, if it is known
 	IsReported bool                      // a source reports the service's size, so the agent does not
 	Cgroups    map[types.UID]pods.Cgroup // of the pods whose memory limit may not be in force
-	Shares     *room.Shares              // the latest result of Share, or nil
+	Shares     *room.Shares              // the latest result of room.Share, or nil
 	// Constraints is nil in a snapshot from the agent's caches. See Action.NeedsConstraints.
 	Constraints *Constraints
 	// Rejections are the API server's answers to the writes that it has rejected in this step, by Write.ID. The agent calls Next
@@ -157,13 +157,13 @@ type planner struct {
 
 // Next returns what to do for a service now. The first rule that has an action decides. These hold for every kind of workload:
 //
-//  1. No step costs a replica. Quotas and nodes are shared out among all pods, the missing ones first (room.go, restore.go).
+//  1. No step costs a replica. Quotas and nodes are shared out among all pods, the missing ones first (room.go, cannotstart.go).
 //  2. A rescue restarts no healthy pod. It is made in place; what needs a restart follows later, as an ordinary change.
 //  3. A target gets as much as is allowed, each resource on its own, and the rest is named (constraints.go).
 //  4. A resize in place is no way around the owner or the kubelet (checkInPlace, checkGranted).
 //  5. No volume is deleted unless the user has opted in (chooseReplicas).
 //  6. Temporary CPU and startup boosts stay in running pods, and restart nothing (temporary.go, boost.go).
-//  7. They are only lent, and give way to the lasting needs of any pod (contest.go).
+//  7. They are only lent, and are reclaimed for the lasting needs of any pod (reclaim.go, room.Share).
 //  8. A replica that is down for lack of memory gets it wherever there is some (fullnode.go, move.go).
 func Next(s *Snapshot, now time.Time) Action {
 	p := newPlanner(s, now)
@@ -191,10 +191,10 @@ func Next(s *Snapshot, now time.Time) Action {
 		{s.Mode == Applying && !awake, p.noteNextPods},
 
 		// A replica that cannot start is worse than any wrong size, and a resize that is stuck blocks all others of its pod.
-		{applying || watching, p.giveWay},
-		{applying || watching, p.restoreReplica},
+		{applying || watching, p.reclaimLentCPU},
+		{applying || watching, p.helpReplicaStart},
 		{between && !watching, p.finishMove},
-		{applying || known, p.takeBackResize},
+		{applying || known, p.withdrawBlockedResizes},
 
 		// More is safe at any time, and may be what a rollout or a pod that is down waits for.
 		{inPlace, p.grow},

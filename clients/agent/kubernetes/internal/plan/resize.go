@@ -191,7 +191,7 @@ func (p *planner) awaitResizes() *Action {
 		case obstacle.Reason == corev1.PodReasonError: // such as memory that is in use
 			return wait(BlockedInterval, "the node of the pod %s could not resize it yet: %s", pod.Name, obstacle.Message)
 		case obstacle.Reason == corev1.PodReasonInfeasible:
-			return p.replaceOrRevert("the node of the pod " + pod.Name + " cannot do it: " + obstacle.Message)
+			return p.replaceOrWithdraw("the node of the pod " + pod.Name + " cannot do it: " + obstacle.Message)
 		case pod.IsDeferred() && pod.constraint != nil: // The kubelet makes the resize when there is room.
 			return p.explainRemainder()
 		default: // It is the resize of another container.
@@ -209,15 +209,15 @@ func (p *planner) checkScheduled() *Action {
 	return nil
 }
 
-// replaceOrRevert has the pods replaced, since a node cannot resize one. If that is refused, no pod asks any longer for what it has
+// replaceOrWithdraw has the pods replaced, since a node cannot resize one. If that is refused, no pod asks any longer for what it has
 // not got.
-func (p *planner) replaceOrRevert(why string) *Action {
+func (p *planner) replaceOrWithdraw(why string) *Action {
 	action := p.rollOut(why)
 	if err := action.Rejection(p.Rejections); err != nil {
 		action = &Action{Outcome: Refuse, Reason: err.Error(), Cause: err}
 	}
 	if action.isRefusal() {
-		action.Event, action.Writes = TookBackResize, p.revertResizes(p.note)
+		action.Event, action.Writes = TookBackResize, p.withdrawAllResizes(p.note)
 	}
 	return action
 }

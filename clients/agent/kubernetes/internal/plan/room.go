@@ -59,7 +59,7 @@ func (p *planner) checkRoom(pod *replica, raise room.Raise) *Action {
 // returningPods returns the replicas for which a pod leaves room on its node. A full size keeps them from that node, and they come back
 // with the size from before if no other takes them.
 func (p *planner) returningPods(beside *replica) room.Absent {
-	fallback, ok := p.fallback()
+	fallback, ok := p.lastSize()
 	if !ok {
 		return room.Absent{}
 	}

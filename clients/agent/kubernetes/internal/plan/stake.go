@@ -56,7 +56,7 @@ func (p *planner) loanOf(pod *replica) (wants pods.Amount, ok bool) {
 }
 
 // rememberClaims records what each pod would get if there were room. Only a step that applies a recommendation knows the other
-// constraints, and nobody should give way to a raise that those forbid anyway.
+// constraints, and no CPU should be reclaimed for a raise that those forbid anyway.
 func (p *planner) rememberClaims() {
 	p.history.allowed = map[types.UID]pods.Size{}
 	for _, pod := range p.pods {

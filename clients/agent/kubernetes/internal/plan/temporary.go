@@ -358,7 +358,7 @@ func (p *planner) keepsBoost(pod *replica) bool {
 	return kube.ReadBoost(pod.Annotations, p.Container).IsIn(kube.ResourcesOf(pod.ContainerStatus.Resources))
 }
 
-// settleExtraCPU is takeBackResize for a blocked pod that asks for extra CPU, or to lose its boost.
+// settleExtraCPU is withdrawResize for a blocked pod that asks for extra CPU, or to lose its boost.
 func (p *planner) settleExtraCPU(pod *replica) *Action {
 	obstacle, has, keepsBoost := pod.Obstacle(), pod.GrantedCPU(), p.keepsBoost(pod)
 	if !keepsBoost && !pod.AwaitsExtraCPU() {

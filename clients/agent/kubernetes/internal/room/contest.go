@@ -65,7 +65,7 @@ func (c *contest) divide() division {
 	return d
 }
 
-// yieldsUsedCPUTo reports whether a loan gives way to a claim even though its pod will then be throttled.
+// yieldsUsedCPUTo reports whether a loan is reclaimed for a claim even though its pod will then be throttled.
 func (l *loan) yieldsUsedCPUTo(c *claim) bool {
 	if c.rank == RankLent {
 		return false // Two surges would take the CPU from each other in turns.

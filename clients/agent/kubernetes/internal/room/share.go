@@ -16,8 +16,8 @@ import (
 const (
 	// usageHeadroom is how much CPU a container counts as using, as a factor of its measured usage.
 	usageHeadroom = 1.25
-	// restAfterReclaim is how long a container that has given way gets no CPU that it would not use. Otherwise it would be in the
-	// way of each pod of a rollout again. A surge is over by then, under the default policy.
+	// restAfterReclaim is how long a container whose loan was reclaimed gets no CPU that it would not use. Otherwise it would be in
+	// the way of each pod of a rollout again. A surge is over by then, under the default policy.
 	restAfterReclaim = time.Hour
 )
 
@@ -52,7 +52,7 @@ type ShareHistory struct {
 	room    [2]map[waitKey]int64 // of the last two calls, the newer first
 }
 
-// rest keeps a container from taking back CPU that it does not use.
+// rest keeps a container from borrowing CPU again that it does not use.
 type rest struct {
 	Ceiling
 	until time.Time
@@ -105,7 +105,7 @@ type reservation struct {
 	amount int64
 }
 
-// TakesFrom reports whether a service has to give CPU back.
+// TakesFrom reports whether CPU is reclaimed from a service.
 func (s *Shares) TakesFrom(stake *Stake) bool {
 	return slices.ContainsFunc(stake.loans, func(l loan) bool {
 		c, ok := s.ceilings[l.id]
@@ -138,7 +138,7 @@ func (s *Shares) reservedBefore(id budgetID, own Rank, owners ...string) (amount
 	return amount
 }
 
-// KeepsQuotaFor reports whether room under a quota is kept for the missing pods of a workload, and a loan has given way there.
+// KeepsQuotaFor reports whether room under a quota is kept for the missing pods of a workload, and a loan was reclaimed there.
 func (s *Shares) KeepsQuotaFor(w *pods.Workload) bool {
 	if s == nil {
 		return false
@@ -170,8 +170,8 @@ type sharing struct {
 	result   *Shares
 }
 
-// Share settles all contests for nodes and quotas. Like Next, it reads neither the cluster nor a clock. Its outcome follows from what
-// pods have and lack now, so it may be called at any time, and the agent does so every few seconds.
+// Share settles all contests for nodes and quotas. Its outcome follows from what pods have and lack now, so it may
+// be called at any time, and the agent does so every few seconds.
 func Share(cluster *Cluster, now time.Time) *Shares {
 	s := &sharing{Cluster: cluster, now: now, onNodes: map[string]*[2]*contest{}, result: &Shares{
 		ceilings: map[loanID]Ceiling{}, idle: map[loanID]bool{}, reserved: map[budgetID][]reservation{}, fixedCPUNodes: map[string]bool{},
@@ -272,7 +272,7 @@ func (s *sharing) limit(c *contest, d *division, h *holder) {
 	}
 }
 
-// isMostlyUnused reports whether it is worth a resize to take back the unused part although nobody has asked for it. A boost ends soon
+// isMostlyUnused reports whether it is worth a resize to reclaim the unused part although nobody has asked for it. A boost ends soon
 // by itself.
 func (h *holder) isMostlyUnused() bool { return !h.isBoost && h.unused > h.used }
 
@@ -308,7 +308,7 @@ func (s *sharing) reclaim(c *contest, h *holder, most int64, why string) {
 	}
 }
 
-// applyRests keeps each container that has given way at what it kept then. It may have no loan left, and so be in no contest.
+// applyRests keeps each container whose loan was reclaimed at what it kept then. It may have no loan left, and so be in no contest.
 func (s *sharing) applyRests() {
 	for id, resting := range s.result.History.resting {
 		lowest := resting.Ceiling

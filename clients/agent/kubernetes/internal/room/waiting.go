@@ -16,7 +16,7 @@ import (
 // does not come.
 
 const (
-	// minWaiting is how long a pod waits for a node until anybody gives way to it. In a rollout, another pod often leaves by then.
+	// minWaiting is how long a pod waits for a node until CPU is reclaimed for it. In a rollout, another pod often leaves by then.
 	minWaiting = 5 * time.Second
 	// trialTime is how long a node keeps room for such a pod. The kubelet has to apply the resize, and the scheduler backs off for
 	// up to ten seconds.

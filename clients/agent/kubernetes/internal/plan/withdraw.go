@@ -19,11 +19,11 @@ const (
 	retryShortPod = 15 * time.Second
 )
 
-// takeBackResize replaces a resize that the kubelet does not make by as much of it as it will. The kubelet accepts all of a pod's
-// resizes or none, so until then the pod gets nothing, not even after an OOM kill.
-func (p *planner) takeBackResize() *Action { return p.firstAction(p.takeBack) }
+func (p *planner) withdrawBlockedResizes() *Action { return p.firstAction(p.withdrawResize) }
 
-func (p *planner) takeBack(pod *replica) *Action {
+// withdrawResize replaces a resize that the kubelet does not make by as much of it as it will. The kubelet accepts all of a pod's
+// resizes or none, so until then the pod gets nothing, not even after an OOM kill.
+func (p *planner) withdrawResize(pod *replica) *Action {
 	if !pod.IsBlocked() {
 		return nil
 	}
@@ -43,8 +43,8 @@ func (p *planner) takeBack(pod *replica) *Action {
 		return p.settleFor(pod, pod.Granted, noRoom+", and the operator restarts such a pod", retryNote)
 	case obstacle.Reason == corev1.PodReasonError:
 		return nil
-	case p.shouldWithdraw(pod):
-		return write(TookBackResize, NextStepDelay, "took back a resize, as "+noRoom, p.revertResizes(p.note)...)
+	case p.shouldStopAsking(pod):
+		return write(TookBackResize, NextStepDelay, "took back a resize, as "+noRoom, p.withdrawAllResizes(p.note)...)
 	case !pod.IsDeferred() && !p.isShort(pod): // The next change may replace the pods.
 		return nil
 	}
@@ -52,13 +52,13 @@ func (p *planner) takeBack(pod *replica) *Action {
 		return p.settleFor(pod, free, noRoom, retryNote)
 	}
 	if p.Mode == Watching && !pod.IsDeferred() {
-		return write(TookBackResize, NextStepDelay, "took back a resize, as "+noRoom, p.revertResizes(p.note)...)
+		return write(TookBackResize, NextStepDelay, "took back a resize, as "+noRoom, p.withdrawAllResizes(p.note)...)
 	}
 	return nil
 }
 
-// shouldWithdraw reports whether a pod should stop asking for a raise that its kubelet has refused.
-func (p *planner) shouldWithdraw(pod *replica) bool {
+// shouldStopAsking reports whether a pod should stop asking for a raise that its kubelet has refused.
+func (p *planner) shouldStopAsking(pod *replica) bool {
 	if p.Mode != Pending && p.isUnwanted(pod) {
 		return true
 	}
@@ -107,14 +107,14 @@ func (p *planner) settleFor(pod *replica, size pods.Size, why string, retryAfter
 		resize.Resources = *pod.ContainerStatus.Resources
 	}
 	if !pod.IsDeferred() {
-		takeBackNote(note, noted)
+		lowerNoteToGranted(note, noted)
 		note.Failure = p.joinFailure(p.failure(), pod, p.newFailure(failed, why, retryAfter))
 		return write(TookBackResize, NextStepDelay, describeFailure(note.Size, note.Failure), resize, p.setNote(note))
 	}
 	if p.mayRunElsewhere() {
 		note.Ahead = true
 	} else {
-		takeBackNote(note, noted)
+		lowerNoteToGranted(note, noted)
 	}
 	refusal := p.newFailure(failed, pod.describeDeferral(), p.retryRefusal(pod))
 	if p.Workload.RestartsStuckResizes() {
@@ -150,13 +150,13 @@ func (p *planner) joinFailure(earlier *kube.Failure, pod *replica, failure *kube
 	return failure
 }
 
-// takeBackNote gives a note a size that the kubelets have granted.
-func takeBackNote(note *kube.Note, size pods.Size) {
+// lowerNoteToGranted gives a note a size that the kubelets have granted.
+func lowerNoteToGranted(note *kube.Note, size pods.Size) {
 	lowerNote(note, size)
 	note.Ahead = false
 }
 
-// lowerNote keeps the last size that ran, so that pods can give back what they got beyond that.
+// lowerNote keeps the last size that ran, so that pods can shrink to that for a sibling.
 func lowerNote(note *kube.Note, size pods.Size) {
 	note.Size = size.Requirements()
 	if note.Previous != nil && size.IsBelow(pods.SizeOf(*note.Previous)) {
@@ -183,8 +183,8 @@ func (p *planner) fitKubelet(pod *replica, has, asked pods.Size) pods.Size {
 	return size
 }
 
-// revertResizes makes pods ask for what they have, where their nodes have not granted more, and takes that size out of a note.
-func (p *planner) revertResizes(note *kube.Note) (writes []Write) {
+// withdrawAllResizes makes pods ask for what they have, where their nodes have not granted more, and takes that size out of a note.
+func (p *planner) withdrawAllResizes(note *kube.Note) (writes []Write) {
 	for _, pod := range p.pods {
 		if !pod.AwaitsOwnResize() {
 			continue
@@ -192,7 +192,7 @@ func (p *planner) revertResizes(note *kube.Note) (writes []Write) {
 		isInPlace := note != nil && note.Rollback == nil
 		if isInPlace && pod.Size.Has(pods.SizeOf(note.Size)) {
 			note = new(*note)
-			takeBackNote(note, pod.Granted)
+			lowerNoteToGranted(note, pod.Granted)
 			writes = append(writes, p.setNote(note))
 		}
 		writes = append(writes, ResizePod{pod.Pod, p.Container, *pod.ContainerStatus.Resources})
@@ -219,7 +219,7 @@ func (p *planner) cannotLowerLimit(pod *replica) bool {
 	return pod.AwaitsExtraCPU() || slices.ContainsFunc(kube.LongRunning(&pod.Spec), needsMore)
 }
 
-// keepLimit takes back a lower memory limit. The request stays lower unless it has to equal the limit.
+// keepLimit withdraws a lower memory limit. The request stays lower unless it has to equal the limit.
 func (p *planner) keepLimit(pod *replica) *Action {
 	why := fmt.Sprintf("the node of the pod %s could not lower the memory limit (%s)", pod.Name, pod.Obstacle().Message)
 	size := pod.Size

@@ -6,8 +6,8 @@ import (
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/pods"
 )
 
-// giveWay takes extra CPU from the next pod whose ceiling says that others need it.
-func (p *planner) giveWay() *Action {
+// reclaimLentCPU takes extra CPU from the next pod whose ceiling says that others need it.
+func (p *planner) reclaimLentCPU() *Action {
 	return p.firstAction(func(pod *replica) *Action {
 		ceiling, ok := p.Shares.CeilingOf(pod.Replica)
 		if !ok || !pod.HasExtraCPU {

@@ -113,8 +113,8 @@ func (p *planner) mayTryInPlace(pod *replica, failure *kube.Failure) bool {
 	return p.isShort(pod) && !failure.IsOn(pod.Spec.NodeName)
 }
 
-// fallback returns the last size that ran before the noted one, and whether there is one that new pods can be given.
-func (p *planner) fallback() (pods.Size, bool) {
+// lastSize returns the last size that ran before the noted one, and whether there is one that new pods can be given.
+func (p *planner) lastSize() (pods.Size, bool) {
 	switch note := p.note; {
 	case note == nil:
 		return pods.Size{}, false
@@ -163,16 +163,16 @@ func (p *planner) isStranded(pod *replica, from time.Time) bool {
 	return p.since(scaleUps[pod.UID]) > maxNodeStart
 }
 
-// restoreReplica helps a replica that cannot start. Lent CPU has given way before (giveway.go). New pods get the last size that ran. If
-// that is not enough, running pods give back what the agent has added to that size, and only then do new pods fall back to the template.
-func (p *planner) restoreReplica() *Action {
-	return cmp.Or(p.unlessRejected(p.restoreField()), p.giveBack(), p.unlessRejected(p.restoreNote()))
+// helpReplicaStart helps a replica that cannot start. Lent CPU has been reclaimed before (reclaim.go). New pods get the last size that
+// ran. If that is not enough, running pods shrink to that size (sibling.go), and only then do new pods get the size of the template.
+func (p *planner) helpReplicaStart() *Action {
+	return cmp.Or(p.unlessRejected(p.revertFieldRaise()), p.shrinkForSibling(), p.unlessRejected(p.unblockNewPods()))
 }
 
 var namesSize = regexp.MustCompile(`(?i)cpu|memory|resources`)
 
-// restoreReason says why new pods have to get the last size that ran, or nothing. The pod is one that finds no room, or nil.
-func (p *planner) restoreReason() (string, *replica) {
+// whyNewPodsCannotStart says why new pods have to get the last size that ran, or nothing. The pod is one that finds no room, or nil.
+func (p *planner) whyNewPodsCannotStart() (string, *replica) {
 	if why := p.whyNewPodsAreRefused(); why != "" {
 		return "new pods were refused (" + why + ")", nil
 	}
@@ -184,7 +184,7 @@ func (p *planner) restoreReason() (string, *replica) {
 
 // whyNewPodsAreRefused says why the API server refuses pods, if the noted size may be the cause.
 func (p *planner) whyNewPodsAreRefused() string {
-	fallback, ok := p.fallback()
+	fallback, ok := p.lastSize()
 	if !ok || !p.isPodOverdue(p.note.Time.Time) {
 		return ""
 	}
@@ -201,7 +201,7 @@ func (p *planner) whyNewPodsAreRefused() string {
 		return ""
 	case strings.Contains(strings.ToLower(why), "quota") && !fallback.IsBelow(p.nextSize()): // A larger pod would not get in either.
 		return ""
-	case obstacle == nil && p.Shares.KeepsQuotaFor(p.Workload): // Lent CPU has given way, and the controller has yet to try again.
+	case obstacle == nil && p.Shares.KeepsQuotaFor(p.Workload): // Lent CPU has been reclaimed, and the controller has yet to try again.
 		return ""
 	default:
 		return why
@@ -218,7 +218,7 @@ func (p *planner) isStrandedByNote(pod *replica) bool {
 	if hasFailedSize && noted.IsBelow(pod.Size) {
 		return p.isStranded(pod, time.Time{})
 	}
-	if fallback, ok := p.fallback(); !ok || !fallback.IsBelow(pod.Size) {
+	if fallback, ok := p.lastSize(); !ok || !fallback.IsBelow(pod.Size) {
 		return false
 	}
 	if !pod.Size.Has(noted) {
@@ -235,16 +235,16 @@ func (p *planner) hasEarlierFullSize(pod *replica) bool {
 	return p.note.Ahead && pods.SizeOf(p.note.Template).IsBelow(pod.Size)
 }
 
-// restoreNote gives that size to new and Pending pods.
-func (p *planner) restoreNote() *Action {
-	why, stranded := p.restoreReason()
+// unblockNewPods gives the last size that ran to new and Pending pods, if they cannot start with the noted one.
+func (p *planner) unblockNewPods() *Action {
+	why, stranded := p.whyNewPodsCannotStart()
 	if why == "" {
 		return nil
 	}
 	var writes []Write
 	note := p.note
 	if failure := p.failure(); failure == nil || !stranded.hasFailedSize(failure) {
-		note, writes = p.fallBack(why, stranded)
+		note, writes = p.restoreLastSize(why, stranded)
 	}
 	for _, pod := range p.pods {
 		if !pod.FindsNoRoom() || !pod.hasFailedSize(note.Failure) {
@@ -254,7 +254,7 @@ func (p *planner) restoreNote() *Action {
 			writes = append(writes, p.shrinkPending(pod, pods.SizeOf(note.Size)))
 		}
 	}
-	return write(Restored, PollInterval, describeFailure(note.Size, note.Failure), append(writes, p.revertResizes(note)...)...)
+	return write(Restored, PollInterval, describeFailure(note.Size, note.Failure), append(writes, p.withdrawAllResizes(note)...)...)
 }
 
 // hasFailedSize reports whether the pod, which may be nil, has the size of a failure.
@@ -262,15 +262,16 @@ func (r *replica) hasFailedSize(failure *kube.Failure) bool {
 	return r != nil && r.Size.Has(pods.SizeOf(failure.Size))
 }
 
-// fallBack returns a note with the last size that ran, and the writes that put it in force. The pod is one that finds no node, or nil.
-func (p *planner) fallBack(why string, stranded *replica) (note *kube.Note, writes []Write) {
-	size, _ := p.fallback()
+// restoreLastSize returns a note with the last size that ran, and the writes that put it in force. The pod is one that finds no node,
+// or nil.
+func (p *planner) restoreLastSize(why string, stranded *replica) (note *kube.Note, writes []Write) {
+	size, _ := p.lastSize()
 	failed := pods.SizeOf(p.note.Size)
 	if stranded != nil && !stranded.Size.Has(failed) {
 		failed = stranded.Size
 	}
 	note = &kube.Note{Size: size.Requirements(), Template: p.note.Template, Failure: p.newFailure(failed, why, retryNote), LimitAlone: p.note.LimitAlone}
-	if p.note.Previous != nil && pods.SizeOf(*p.note.Previous) == size { // Running pods give back no more than down to that.
+	if p.note.Previous != nil && pods.SizeOf(*p.note.Previous) == size { // Running pods shrink no further for a sibling.
 		note.Previous = p.note.Previous
 	}
 	if rollback := p.note.Rollback; rollback != nil {
@@ -298,8 +299,8 @@ func (p *planner) shrinkPending(pod *replica, size pods.Size) Write {
 	return EvictPod{Pod: pod.Pod}
 }
 
-// restoreField takes back a recent raise of the field with which a new pod is refused or finds no node.
-func (p *planner) restoreField() *Action {
+// revertFieldRaise reverts a recent raise of the field with which a new pod is refused or finds no node.
+func (p *planner) revertFieldRaise() *Action {
 	f, _ := p.findField()
 	if f == nil || !f.isAsRecorded() {
 		return nil

@@ -9,8 +9,8 @@ import (
 	"github.com/tidemark-project/tidemark/clients/agent/kubernetes/internal/room"
 )
 
-// giveBack returns the next healthy pod to the last size that ran, in the resource that a replica lacks.
-func (p *planner) giveBack() *Action {
+// shrinkForSibling returns the next healthy pod to the last size that ran, in the resource that a replica lacks.
+func (p *planner) shrinkForSibling() *Action {
 	previous, ok := p.previousSize()
 	if !ok {
 		return nil
@@ -28,7 +28,7 @@ func (p *planner) giveBack() *Action {
 	return p.firstAction(func(pod *replica) *Action {
 		r, size := b.Resource, pod.Size
 		size[r] = pod.Size.Overlaid(previous)[r]
-		if !b.GainsFrom(pod.Replica, size[r]) || !p.mayGiveBack(pod, r, size) {
+		if !b.GainsFrom(pod.Replica, size[r]) || !p.mayShrinkForSibling(pod, r, size) {
 			return nil
 		}
 		writes := []Write{pod.resize(size)}
@@ -57,8 +57,8 @@ func (p *planner) previousSize() (pods.Size, bool) {
 	return pods.SizeOf(f.declared), p.recent(f.last.Failure) != nil
 }
 
-// mayGiveBack reports whether a pod can return to a size without harm. The kubelet lowers no limit below what is in use.
-func (p *planner) mayGiveBack(pod *replica, r pods.Resource, size pods.Size) bool {
+// mayShrinkForSibling reports whether a pod can return to a size without harm. The kubelet lowers no limit below what is in use.
+func (p *planner) mayShrinkForSibling(pod *replica, r pods.Resource, size pods.Size) bool {
 	switch {
 	case !pod.IsReady(), !pod.KillTime().IsZero(): // It needs what it has.
 		return false

@@ -67,7 +67,7 @@ func TestNotesLeadToEnforcingOneDecisionAtATime(t *testing.T) {
 	assert.NotContains(t, r.run("helm", "get", "notes", r.name), "--set policy", "that would replace the file")
 
 	r = r.inNewNamespace("restricted")
-	r.installLastRelease()
+	r.installEnforcingRelease()
 	r.install("--reuse-values")
 	follow("absent enforce rolling", safePath[0])
 	assert.Equal(t, safePath[1], r.powers("default/db"))

@@ -4,6 +4,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -29,9 +30,12 @@ func (r *release) policyFlags(text string) []string {
 	return []string{"--set-file=policy=" + r.file(text), "--values=" + r.file(strings.ReplaceAll("policy:\n"+text, "\n", "\n  "))}
 }
 
-func (r *release) installLastRelease() {
+// installEnforcingRelease installs the chart of 0.4.0, the last one that enforces when it is given no policy.
+func (r *release) installEnforcingRelease() {
 	releases := filepath.SplitList(os.Getenv("TIDEMARK_RELEASES"))
-	r.run("helm", "install", r.name, filepath.Join(releases[len(releases)-1], "deploy/helm/tidemark"), "--set=image.repository=tidemark")
+	i := slices.IndexFunc(releases, func(directory string) bool { return filepath.Base(directory) == "0.4.0" })
+	require.GreaterOrEqual(r.t, i, 0, "TIDEMARK_RELEASES lacks 0.4.0")
+	r.run("helm", "install", r.name, filepath.Join(releases[i], "deploy/helm/tidemark"), "--set=image.repository=tidemark")
 }
 
 func TestOnlyNewReleasesObserveWithoutAPolicy(t *testing.T) {
@@ -44,7 +48,7 @@ func TestOnlyNewReleasesObserveWithoutAPolicy(t *testing.T) {
 	}
 
 	r = r.inNewNamespace("restricted")
-	r.installLastRelease() // An agent outside the chart may rely on it.
+	r.installEnforcingRelease() // An agent outside the chart may rely on it.
 	for _, flags := range [][]string{{"--reuse-values"}, {"--reset-then-reuse-values"}, {agent}} {
 		r.install(flags...)
 		assert.Equal(t, builtIn, r.policy(), flags)

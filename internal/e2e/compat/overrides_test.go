@@ -17,14 +17,13 @@ import (
 
 func TestMain(m *testing.M) { kubetest.Main(m) }
 
-func TestAgentsOfThisBuildAndOfTheLastReleaseObeyAPerson(t *testing.T) {
-	releases, current := builds(t, "compat")
-	for _, agent := range []build{releases[len(releases)-1], current} {
-		t.Run(agent.version, func(t *testing.T) {
-			t.Parallel()
-			obeyAPerson(t, agent, current)
-		})
-	}
+func TestAgentOfThisBuildObeysAPerson(t *testing.T) {
+	_, current := builds(t, "compat")
+	obeyAPerson(t, current, current)
+}
+
+func TestReleasedAgentsObeyAPerson(t *testing.T) {
+	since(t, fourth, obeyAPerson)
 }
 
 func obeyAPerson(t *testing.T, agent, current build) {

@@ -22,8 +22,8 @@ import (
 	"github.com/tidemark-project/tidemark/internal/testenv/porttest"
 )
 
-// The releases that tests name because they lack something.
-const first, second, third = "0.1.0", "0.2.0", "0.3.0"
+// The releases that tests name because they lack something, or are the first to have it.
+const first, second, third, fourth = "0.1.0", "0.2.0", "0.3.0", "0.4.0"
 
 // build is one version of Tidemark.
 type build struct{ version, sources, binary string }

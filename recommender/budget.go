@@ -165,9 +165,13 @@ func (b *budget) addChange(change Change) {
 	}
 	switch b.causeOf(&change) {
 	case byPerson:
+		b.owners, b.anchor, b.series = to, to, series{}
+	case byUncapped:
 		b.anchor, b.series = to, series{}
-		if change.authors[size.Memory] == AuthorPerson || to > b.owners {
-			b.owners = to
+		// Without a record of its targets, as from releases up to 0.3.0, a raise may have been a person's. One that is known to be ours
+		// must not become the owner's size, or the caps would still count from it when it has long been taken back.
+		if change.authors[size.Memory] != AuthorTidemark {
+			b.owners = max(b.owners, to)
 		}
 	case byPlan: // The caps count from it for as long as it lasts.
 		b.anchor, b.series = to, series{}

@@ -13,8 +13,9 @@ import (
 type changeCause int
 
 const (
-	byPerson     changeCause = iota // or by their policy or their outside recommender
+	byPerson     changeCause = iota // only if the author is one
 	byPlan                          // a raise for a pin or a minimum for certain hours
+	byUncapped                      // nothing with a cap explains it, so it may be for the policy's minimum or an outside recommender
 	byScaleDown                     // of ours, or one that may be
 	byRevert                        // of a scale-down
 	byKill                          // or a refusal
@@ -23,7 +24,7 @@ const (
 )
 
 // causeOf returns the cause of the next change. A stored cause that it does not know counts against the caps, so a new kind of floor
-// cannot pass for a person.
+// cannot escape them.
 func (b *budget) causeOf(change *Change) changeCause {
 	switch to, author := change.capacity(size.Memory), change.authors[size.Memory]; {
 	case author == AuthorPerson:
@@ -31,7 +32,7 @@ func (b *budget) causeOf(change *Change) changeCause {
 	case author == AuthorPlan && to > b.capacity:
 		return byPlan
 	case author == AuthorUnknown && to < min(b.capacity, b.floor): // Tidemark would not have gone below a kill.
-		return byPerson
+		return byUncapped
 	case to < b.capacity:
 		return byScaleDown
 	case !b.isWithin(change, b.grownFrom(cmp.Or(b.base, b.capacity))): // Something without a cap asked for more than the stored cause.
@@ -57,7 +58,8 @@ func (b *budget) causeOf(change *Change) changeCause {
 	return byOtherFloor
 }
 
-// guessCause returns the cause of a raise for which none is stored. It was a person if Decide would not have asked for it.
+// guessCause returns which of our own causes explains a raise whose stored cause is missing, or does not tell whether it has a cap.
+// It says nothing about the author, which author.go has decided.
 func (b *budget) guessCause(change *Change) changeCause {
 	from, peak := b.capacity, b.history.memoryPeakUntil(change.Time)
 	isUpTo := func(need int64) bool { return b.isWithin(change, b.roundUp(change, need)) }
@@ -83,7 +85,7 @@ func (b *budget) guessCause(change *Change) changeCause {
 	case hasOnlyThrashed && isUpTo(times(thrashingBumpRatio, from)):
 		return byOtherFloor
 	case !b.isWithin(change, b.seriesCap()):
-		return byPerson
+		return byUncapped
 	case isInCrashLoop, answersKill:
 		return byKill
 	case slices.ContainsFunc(b.reportedNeeds(change), func(need int64) bool { return answers(need, need) }):
@@ -95,7 +97,7 @@ func (b *budget) guessCause(change *Change) changeCause {
 	case hasFilledLimit && answers(from, times(mostHeadroom, used)):
 		return byUsage
 	default:
-		return byPerson
+		return byUncapped
 	}
 }
 

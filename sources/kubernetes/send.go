@@ -31,6 +31,8 @@ const (
 	cgroupTimeout = 20 * time.Second
 	// ownerTimeout is how long a signal waits for its pod's owners to appear in their informers.
 	ownerTimeout = time.Minute
+	// oldServerTimeout is a deadline that is too near for a server of 0.5.0 to let sizes wait. Later servers need none.
+	oldServerTimeout = 8 * time.Second
 )
 
 // sample is usage or a signal of CPU that waits to be sent.
@@ -113,6 +115,30 @@ func (s *source) writeSizes(ctx context.Context, batch []*tidemarkv1.Allocation)
 	if err != nil {
 		return err
 	}
+	s.acknowledge(batch, rejected)
+	return nil
+}
+
+// writeUrgentSizes is writeSizes for sizes that a signal waits for.
+//
+// A server of 0.5.0 ignores that they are urgent, and lets them wait for seconds unless the deadline of their call is near. So the first
+// attempt has such a deadline. A server that is too slow for it gets the usual one.
+func (s *source) writeUrgentSizes(ctx context.Context, batch []*tidemarkv1.Allocation) error {
+	firstAttempt, cancel := context.WithTimeout(ctx, oldServerTimeout)
+	defer cancel()
+	rejected, err := s.client.WriteUrgentSizes(firstAttempt, batch)
+	if err != nil {
+		rejected, err = s.client.WriteUrgentSizes(ctx, batch)
+	}
+	if err != nil {
+		return err
+	}
+	s.acknowledge(batch, rejected)
+	return nil
+}
+
+// acknowledge takes the sizes that the server has answered off the queue, and reports those that it has rejected.
+func (s *source) acknowledge(batch []*tidemarkv1.Allocation, rejected ingest.Rejections) {
 	rejections := map[int]string{}
 	for _, rejection := range rejected {
 		rejections[rejection.Index] = rejection.Message
@@ -129,18 +155,6 @@ func (s *source) writeSizes(ctx context.Context, batch []*tidemarkv1.Allocation)
 		s.Monitor.SetProblem("service "+name, problem)
 		s.acknowledgeLocked(a)
 	}
-	return nil
-}
-
-// writeSizesAtOnce is for sizes that a signal waits for. A busy server lets routine sizes wait for each other, unless the deadline of
-// their call is near. If it is too slow for that deadline, it gets the usual one.
-func (s *source) writeSizesAtOnce(ctx context.Context, batch []*tidemarkv1.Allocation) error {
-	hurried, cancel := context.WithTimeout(ctx, 8*time.Second)
-	defer cancel()
-	if s.writeSizes(hurried, batch) == nil {
-		return nil
-	}
-	return s.writeSizes(ctx, batch)
 }
 
 // acknowledgeLocked takes a size off the queue. It queues the current one again if the server may take another for the newest:
@@ -190,7 +204,7 @@ func (s *source) sendSignals(ctx context.Context) error {
 		services = append(services, sample.Service)
 	}
 	s.trySettings(ctx, services)
-	if err := s.writeSizesAtOnce(ctx, slices.Collect(maps.Values(sizes))); err != nil {
+	if err := s.writeUrgentSizes(ctx, slices.Collect(maps.Values(sizes))); err != nil {
 		return err
 	}
 	var batch []model.Sample

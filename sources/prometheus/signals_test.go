@@ -3,6 +3,7 @@ package prometheus_test
 import (
 	"bytes"
 	"compress/gzip"
+	"context"
 	"fmt"
 	"io"
 	"net/http"
@@ -11,17 +12,20 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	"google.golang.org/grpc"
 
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/testenv"
 	"github.com/tidemark-project/tidemark/internal/testenv/prometheustest"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender/size"
 	"github.com/tidemark-project/tidemark/sources/prometheus"
 )
@@ -185,6 +189,39 @@ func TestKillRightAfterAResizeCountsByTheAgentsReport(t *testing.T) {
 	s.awaitRounds("shop/redis")
 	require.Equal(t, []float64{192 * mib}, s.kills("shop/redis"))
 	require.Equal(t, []float64{128 * mib}, s.kills("shop/forks"), "a child's kill counts once")
+}
+
+// urgencyRecorder notes for each service whether its last size came in an urgent request.
+type urgencyRecorder struct {
+	prometheus.Server
+	isUrgent sync.Map
+}
+
+func (r *urgencyRecorder) WriteSizes(
+	ctx context.Context, request *tidemarkv1.WriteSizesRequest, options ...grpc.CallOption,
+) (*tidemarkv1.WriteSizesResponse, error) {
+	for _, a := range request.GetAllocations() {
+		r.isUrgent.Store(a.GetService(), request.GetUrgent())
+	}
+	return r.Server.WriteSizes(ctx, request, options...)
+}
+
+func TestOnlySizesThatAKillWaitsForAreUrgent(t *testing.T) {
+	t.Parallel()
+	killed := time.Now().Add(-5 * time.Minute)
+	cluster := prometheustest.NewCluster(database("calm"), database("killed", func(w *workload) {
+		w.Namespace, w.At = "bank", events{{killed, oomKill(killed)}}.apply
+	}))
+	prom := prometheustest.Start(t, cluster, prometheustest.Config{History: 15 * time.Minute})
+	s := newSite(t)
+	for service, want := range map[string]bool{"shop/calm": false, "bank/killed": true} {
+		namespace, _, _ := strings.Cut(service, "/")
+		source, server := newSource(t, prom.URL, &s.log), &urgencyRecorder{Server: s.Client}
+		source.Server, source.Namespaces, source.Backfill = server, []string{namespace}, 10*time.Minute
+		require.NoError(t, source.ReadOnce(t.Context()))
+		isUrgent, _ := server.isUrgent.Load(service)
+		require.Equal(t, want, isUrgent, service)
+	}
 }
 
 // recording repeats one scrape of a real node: Kubernetes 1.34 and kube-state-metrics 2.20. Its lines have no timestamps.

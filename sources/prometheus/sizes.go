@@ -368,7 +368,11 @@ func (r *stateReader) flush(ctx context.Context) error {
 		}
 		r.pendingStarts = nil
 	}
-	if err := r.store.SaveSizes(saving, rows); err != nil {
+	saveSizes := r.store.SaveSizes
+	if len(r.pendingSignals) > 0 {
+		saveSizes = r.store.saveUrgentSizes
+	}
+	if err := saveSizes(saving, rows); err != nil {
 		return err
 	}
 	r.pendingSizes = nil

@@ -20,6 +20,8 @@ type store interface {
 	check(ctx context.Context) error
 	components(ctx context.Context) ([]*tidemarkv1.Component, error)
 	saveSettings(ctx context.Context, settings []model.Setting) error
+	// saveUrgentSizes is SaveSizes for sizes that a signal waits for.
+	saveUrgentSizes(ctx context.Context, services []model.Service) error
 	// usageSlots returns the starts of the slots in which any of the services has usage, at least from the given time on.
 	usageSlots(ctx context.Context, services []string, since time.Time) (map[int64]bool, error)
 }
@@ -66,6 +68,10 @@ func (s directStore) saveSettings(ctx context.Context, settings []model.Setting)
 		return db.SaveSettings(ctx, settings)
 	}
 	return nil
+}
+
+func (s directStore) saveUrgentSizes(ctx context.Context, services []model.Service) error {
+	return s.SaveSizes(ctx, services)
 }
 
 func (s directStore) usageSlots(ctx context.Context, services []string, since time.Time) (map[int64]bool, error) {
@@ -131,12 +137,21 @@ func (s *ingestStore) Services(ctx context.Context, since time.Time) ([]model.Se
 }
 
 func (s *ingestStore) SaveSizes(ctx context.Context, services []model.Service) error {
+	rejections, err := s.client.WriteSizes(ctx, allocationsOf(services))
+	return s.finishWrite("sizes", len(services), rejections, err)
+}
+
+func (s *ingestStore) saveUrgentSizes(ctx context.Context, services []model.Service) error {
+	rejections, err := s.client.WriteUrgentSizes(ctx, allocationsOf(services))
+	return s.finishWrite("sizes", len(services), rejections, err)
+}
+
+func allocationsOf(services []model.Service) []*tidemarkv1.Allocation {
 	allocations := make([]*tidemarkv1.Allocation, len(services))
 	for i, service := range services {
 		allocations[i] = model.ServiceToAPI(service)
 	}
-	rejections, err := s.client.WriteSizes(ctx, allocations)
-	return s.finishWrite("sizes", len(services), rejections, err)
+	return allocations
 }
 
 func (s *ingestStore) SaveSamples(ctx context.Context, samples []model.Sample) error {

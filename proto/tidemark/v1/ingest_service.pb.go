@@ -981,8 +981,12 @@ func (x *Allocation) GetConflictReporter() string {
 
 // WriteSizesRequest holds sizes. Several of one service are ordered oldest first.
 type WriteSizesRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Allocations   []*Allocation          `protobuf:"bytes,1,rep,name=allocations,proto3" json:"allocations,omitempty"`
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Allocations []*Allocation          `protobuf:"bytes,1,rep,name=allocations,proto3" json:"allocations,omitempty"`
+	// A signal, such as an OOM kill, waits for these sizes, so they are stored at once. Otherwise a busy server lets a size that only
+	// confirms a routine target wait up to six seconds to share an insert. Nor does a call wait whose deadline is at most eight
+	// seconds away. Servers up to 0.5.0 know only that rule: they ignore this field over gRPC, and refuse it over HTTP.
+	Urgent        bool `protobuf:"varint,2,opt,name=urgent,proto3" json:"urgent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1022,6 +1026,13 @@ func (x *WriteSizesRequest) GetAllocations() []*Allocation {
 		return x.Allocations
 	}
 	return nil
+}
+
+func (x *WriteSizesRequest) GetUrgent() bool {
+	if x != nil {
+		return x.Urgent
+	}
+	return false
 }
 
 // WriteSizesResponse says that all sizes were taken, except the rejected ones.
@@ -1453,9 +1464,10 @@ const file_tidemark_v1_ingest_service_proto_rawDesc = "" +
 	"\x11conflict_reporter\x18\v \x01(\tR\x10conflictReporter\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"Y\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"q\n" +
 	"\x11WriteSizesRequest\x12D\n" +
-	"\vallocations\x18\x01 \x03(\v2\x17.tidemark.v1.AllocationB\t\xbaH\x06\x92\x01\x03\x10\xe8\aR\vallocations\"~\n" +
+	"\vallocations\x18\x01 \x03(\v2\x17.tidemark.v1.AllocationB\t\xbaH\x06\x92\x01\x03\x10\xe8\aR\vallocations\x12\x16\n" +
+	"\x06urgent\x18\x02 \x01(\bR\x06urgent\"~\n" +
 	"\x12WriteSizesResponse\x126\n" +
 	"\n" +
 	"rejections\x18\x01 \x03(\v2\x16.tidemark.v1.RejectionR\n" +

@@ -8,13 +8,15 @@ import (
 	"github.com/tidemark-project/tidemark/internal/clickhouse"
 	"github.com/tidemark-project/tidemark/internal/gather"
 	"github.com/tidemark-project/tidemark/internal/model"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
 // An agent makes a change every second by default, and a source then reports the new size. Nobody waits for that news, so such sizes
-// share their inserts. All other sizes are stored at once.
+// share their inserts. All other sizes are stored at once, and so are those of a request that says it is urgent.
 
 const (
-	// sizesInterval leaves time for the insert within the ten seconds after which released agents give up.
+	// sizesInterval leaves time for the insert within the ten seconds after which released agents give up. It must not get shorter:
+	// the Kubernetes source of 0.5.0 marks urgent sizes only by a deadline of eight seconds, which has to be too near for a wait.
 	sizesInterval = 6 * time.Second
 	promptSizes   = 5
 	// callsPerInsert is the number of changes that an agent can have under way, each of which may wait for its own call.
@@ -31,13 +33,13 @@ func (s *Service) newSizeWriter() *gather.Writer[model.Service] {
 	}
 }
 
-// saveShared is saveSizes for a request of so many sizes. It may wait for others until somebody wants the lock of its services.
-func (s *Service) saveShared(ctx context.Context, rows []model.Service, requestSize int, lock *serviceLock) error {
+// saveShared is saveSizes for the rows of a request. It may wait for others until somebody wants the lock of its services.
+func (s *Service) saveShared(ctx context.Context, rows []model.Service, request *tidemarkv1.WriteSizesRequest, lock *serviceLock) error {
 	if len(rows) == 0 {
 		return nil
 	}
 	hasNews := slices.ContainsFunc(rows, func(row model.Service) bool { return !s.confirmsRoutineTarget(row) })
-	if hasNews || requestSize >= maxSharedSizes {
+	if request.GetUrgent() || hasNews || len(request.GetAllocations()) >= maxSharedSizes {
 		return s.saveSizes(ctx, rows)
 	}
 	return s.sizeWriter.Write(ctx, gather.Call[model.Service]{Items: rows, Weight: 1, Hurry: lock.wanted})

@@ -55,7 +55,7 @@ func (s *Service) WriteSizes(ctx context.Context, request *tidemarkv1.WriteSizes
 	}
 	warner := &warner{service: s}
 	if len(reports) > 0 {
-		err = s.saveReported(ctx, slices.Collect(maps.Keys(isNews)), reports, len(request.GetAllocations()), warner)
+		err = s.saveReported(ctx, slices.Collect(maps.Keys(isNews)), reports, request, warner)
 	}
 	slices.SortFunc(response.GetRejections(), func(a, b *tidemarkv1.Rejection) int { return cmp.Compare(a.GetIndex(), b.GetIndex()) })
 	for i, allocation := range request.GetAllocations() {
@@ -102,7 +102,9 @@ func (s *Service) findNothingToDelete(ctx context.Context, allocations []*tidema
 }
 
 // saveReported stores those of the reported sizes that differ from what their services had at their time.
-func (s *Service) saveReported(ctx context.Context, names []string, reported []sizeReport, requestSize int, warner *warner) error {
+func (s *Service) saveReported(
+	ctx context.Context, names []string, reported []sizeReport, request *tidemarkv1.WriteSizesRequest, warner *warner,
+) error {
 	lock, err := s.locks.lock(ctx, names...)
 	if err != nil {
 		return err
@@ -139,7 +141,7 @@ func (s *Service) saveReported(ctx context.Context, names []string, reported []s
 			deleted[row.Name] = !row.Asleep && lacksReplicas(row.Size)
 		}
 	}
-	if err := s.saveShared(ctx, changes, requestSize, lock); err != nil {
+	if err := s.saveShared(ctx, changes, request, lock); err != nil {
 		return err
 	}
 	for _, name := range names {

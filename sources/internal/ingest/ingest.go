@@ -94,6 +94,13 @@ func (c Client) WriteSizes(ctx context.Context, sizes []*tidemarkv1.Allocation) 
 	})
 }
 
+// WriteUrgentSizes is WriteSizes for sizes that a signal waits for. A busy server does not let them wait to share an insert.
+func (c Client) WriteUrgentSizes(ctx context.Context, sizes []*tidemarkv1.Allocation) (Rejections, error) {
+	return write(ctx, "sizes", sizes, sizeLimit, func(ctx context.Context, batch []*tidemarkv1.Allocation) (response, error) {
+		return c.Server.WriteSizes(ctx, &tidemarkv1.WriteSizesRequest{Allocations: batch, Urgent: true})
+	})
+}
+
 // Check returns an error if the server takes no writes from this client, as when its token has another role.
 func (c Client) Check(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, poll.CallTimeout)

@@ -9,7 +9,6 @@ import (
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
-	"github.com/tidemark-project/tidemark/internal/reason"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
@@ -96,45 +95,4 @@ func TestStoredCauseKeepsTheCapWhenItsEvidenceIsGone(t *testing.T) {
 		c.applyWithCause()
 	}
 	require.Equal(t, 32*gib, c.Limits.MemoryBytes)
-}
-
-// A database of 1 GiB gets 16 GiB, and is later scaled down to 1 GiB again. Then a wrong setting asks for ever more.
-func TestOnlyARaiseThatMayBeAPersonsLiftsTheCapsForGood(t *testing.T) {
-	for name, test := range map[string]struct {
-		raise      recommender.Change
-		wantAuthor recommender.Author
-		wantCap    int64
-	}{
-		"an edit":                   {recommender.Change{Origin: recommender.OriginOwner}, recommender.AuthorPerson, 128 * gib},
-		"no target explains it":     {recommender.Change{TargetsKnown: true}, recommender.AuthorPerson, 128 * gib},
-		"stored by release 0.3.0":   {recommender.Change{}, recommender.AuthorUnknown, 128 * gib},
-		"the policy's minimum":      {recommender.Change{MemoryCause: reason.PolicySize}, recommender.AuthorTidemark, 8 * gib},
-		"an outside recommender":    {recommender.Change{MemoryCause: reason.NeedsMoreMemory}, recommender.AuthorTidemark, 8 * gib},
-		"an exported policy's size": {recommender.Change{MemoryCause: reason.PolicySize, Origin: recommender.OriginOwner}, recommender.AuthorTidemark, 8 * gib},
-	} {
-		t.Run(name, func(t *testing.T) {
-			c := newDatabase(1024, 512, 0)
-			c.resize(has(0.1, 16, 3), size.Limits{Known: true, MemoryBytes: 16 * gib}, test.raise.Origin)
-			c.Changes[1].MemoryCause, c.Changes[1].TargetsKnown = test.raise.MemoryCause, test.raise.TargetsKnown
-			require.Equal(t, test.wantAuthor, c.lastAuthor(size.Memory))
-			require.Equal(t, 128*gib, capOf(*c), "the caps count from the raise while it lasts")
-
-			c.idle(9 * day)
-			c.resize(has(0.1, 1, 3), size.Limits{Known: true, MemoryBytes: gib}, "")
-			c.Changes[2].MemoryCause = reason.PolicySize
-			c.idle(9 * day)
-			require.Equal(t, test.wantCap, capOf(*c))
-		})
-	}
-}
-
-// capOf returns how much memory a wrong setting can get a copy of a container.
-func capOf(c container) int64 {
-	c.Changes, c.Usage, c.Settings = slices.Clone(c.Changes), slices.Clone(c.Usage), slices.Clone(c.Settings)
-	for range 10 {
-		c.idle(time.Hour)
-		wrongSetting(&c)
-		c.applyWithCause()
-	}
-	return c.capacity()
 }

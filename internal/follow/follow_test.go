@@ -81,22 +81,23 @@ func TestStepTowardsATargetIsOurs(t *testing.T) {
 	higherLimit := offer(0, "limit", both(2000), amount(2000, 5000))
 	onlyRequest := offer(0, "request", amount(2000, 0), amount(3500, 0))
 	check(t, map[string]scenario{
-		"no target":               {steps: []step{{to: both(3500)}}},
-		"in parts":                {offered: targets{up}, steps: []step{{to: both(2500), cause: "up"}, {to: both(3500), cause: "up"}}},
-		"rounded to a whole core": {offered: targets{up}, steps: []step{{to: both(4000), cause: "up"}}},
-		"beyond that":             {offered: targets{up}, steps: []step{{to: both(4100)}}},
-		"on from the goal":        {offered: targets{up}, steps: []step{{to: both(3500), cause: "up"}, {to: both(3900)}}},
-		"from below its start":    {offered: targets{up}, steps: []step{{to: both(1000)}, {to: both(1500)}}},
-		"down in parts":           {offered: targets{down}, steps: []step{{to: both(1500), cause: "down"}, {to: both(1000), cause: "down"}}},
-		"below the goal":          {offered: targets{down}, steps: []step{{to: both(900)}}},
-		"from above its start":    {offered: targets{down}, steps: []step{{to: both(3000)}, {to: both(2500)}}},
-		"a part of the limit":     {offered: targets{higherLimit}, steps: []step{{to: amount(2000, 3000), cause: "limit"}}},
-		"with a limit of its own": {offered: targets{up}, steps: []step{{to: amount(3500, 9000)}}},
-		"with the limit's ratio":  {offered: targets{onlyRequest}, steps: []step{{to: both(3000), cause: "request"}}},
-		"limits are unknown":      {offered: targets{up}, steps: []step{{to: amount(3500, 0), cause: "up", byOwner: true}}},
-		"limits become known":     {offered: targets{up}, steps: []step{{to: amount(2000, 0)}, {to: amount(3000, 9000), cause: "up"}}},
-		"a part by the owner":     {offered: targets{up}, steps: []step{{to: both(2500), byOwner: true}}},
-		"all of it by the owner":  {offered: targets{up}, steps: []step{{to: both(3500), cause: "up", byOwner: true}}},
+		"no target":                {steps: []step{{to: both(3500)}}},
+		"in parts":                 {offered: targets{up}, steps: []step{{to: both(2500), cause: "up"}, {to: both(3500), cause: "up"}}},
+		"rounded to a whole core":  {offered: targets{up}, steps: []step{{to: both(4000), cause: "up"}}},
+		"beyond that":              {offered: targets{up}, steps: []step{{to: both(4100)}}},
+		"on from the goal":         {offered: targets{up}, steps: []step{{to: both(3500), cause: "up"}, {to: both(3900)}}},
+		"from below its start":     {offered: targets{up}, steps: []step{{to: both(1000)}, {to: both(1500)}}},
+		"down in parts":            {offered: targets{down}, steps: []step{{to: both(1500), cause: "down"}, {to: both(1000), cause: "down"}}},
+		"below the goal":           {offered: targets{down}, steps: []step{{to: both(900)}}},
+		"from above its start":     {offered: targets{down}, steps: []step{{to: both(3000)}, {to: both(2500)}}},
+		"a part of the limit":      {offered: targets{higherLimit}, steps: []step{{to: amount(2000, 3000), cause: "limit"}}},
+		"with a limit of its own":  {offered: targets{up}, steps: []step{{to: amount(3500, 9000)}}},
+		"with the limit's ratio":   {offered: targets{onlyRequest}, steps: []step{{to: both(3000), cause: "request"}}},
+		"limits are unknown":       {offered: targets{up}, steps: []step{{to: amount(3500, 0), cause: "up", byOwner: true}}},
+		"a target without a limit": {offered: targets{onlyRequest}, steps: []step{{to: both(3500), cause: "request", byOwner: true}}},
+		"limits become known":      {offered: targets{up}, steps: []step{{to: amount(2000, 0)}, {to: amount(3000, 9000), cause: "up"}}},
+		"a part by the owner":      {offered: targets{up}, steps: []step{{to: both(2500), byOwner: true}}},
+		"all of it by the owner":   {offered: targets{up}, steps: []step{{to: both(3500), cause: "up", byOwner: true}}},
 		"the same size again": {
 			offered: targets{up, withdrawal(1)}, steps: []step{{to: both(2500), cause: "up"}, {minute: day, to: both(2501), cause: "up"}},
 		},
@@ -172,6 +173,9 @@ func TestTemporaryCPUKeepsItsLastingPart(t *testing.T) {
 		"the owner's lasting one": {offered: targets{mixed}, steps: []step{{to: both(8000)}, {to: both(3000), cause: back, byOwner: true}}},
 		"a lasting scale-down":    {offered: targets{withLasting(down, 1000)}, steps: []step{{to: both(1000), cause: "down"}}},
 		"a part of a scale-down":  {offered: targets{withLasting(down, 1000)}, steps: []step{{to: both(1500), cause: "down", lasting: 1000}}},
+		"the lasting part of a target that comes a little later": {
+			offered: targets{mixed}, steps: []step{{minute: -1, to: both(3000), cause: "mixed", byOwner: true}},
+		},
 		"a lasting raise, rounded": {
 			offered: targets{withLasting(up, 3500)}, steps: []step{{to: both(4000), cause: "up"}},
 		},
@@ -227,6 +231,12 @@ func TestEachResourceHasItsOwnTolerance(t *testing.T) {
 			follow.Targets{Offered: targets{offer(0, "up", amountOf(test.from), amountOf(test.goal))}})
 		require.Equal(t, test.want, match.Cause != "", name)
 	}
+}
+
+func TestAmountExceedsAnotherByItsRequestOrItsLimit(t *testing.T) {
+	require.True(t, amount(1500, 2000).Exceeds(amount(1000, 3000)))
+	require.True(t, amount(1000, 3000).Exceeds(amount(1500, 2000)))
+	require.False(t, both(2000).Exceeds(both(2000)))
 }
 
 func TestSkippedStepEndsTemporaryCPU(t *testing.T) {

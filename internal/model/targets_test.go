@@ -8,6 +8,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/follow"
 	"github.com/tidemark-project/tidemark/internal/model"
+	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
@@ -113,4 +114,105 @@ func TestChangeOfMemoryGetsTheCauseOfItsTarget(t *testing.T) {
 			require.True(t, changes[i+1].TargetsKnown, name)
 		}
 	}
+}
+
+func TestTargetIsStoredOnlyIfItAsksForSomethingOrEndsAnother(t *testing.T) {
+	raises := &tidemarkv1.Recommendation{Adjustments: []*tidemarkv1.Adjustment{{Resource: "memory", Cause: "KILLED_FOR_MEMORY"}}}
+	surges := &tidemarkv1.Recommendation{LastingCpu: &tidemarkv1.LastingCpu{}}
+	for name, test := range map[string]struct {
+		change      model.Change
+		cpu, memory bool
+	}{
+		"no change":            {},
+		"a raise":              {change: model.Change{Recommendation: raises}, memory: true},
+		"a deletion":           {change: model.Change{Recommendation: raises, Deleted: true}},
+		"only a report":        {change: model.Change{Recommendation: raises, OnlyReport: true}},
+		"temporary CPU":        {change: model.Change{Recommendation: surges}, cpu: true},
+		"the end of that":      {change: model.Change{EndsCPUTarget: true}, cpu: true},
+		"the end of all other": {change: model.Change{EndsTargets: [3]bool{true, true, true}}, cpu: true, memory: true},
+	} {
+		_, cpu := model.TargetOf(test.change, size.CPU)
+		_, memory := model.TargetOf(test.change, size.Memory)
+		require.Equal(t, []bool{test.cpu, test.memory}, []bool{cpu, memory}, name)
+	}
+}
+
+func TestTargetThatOnlyKeepsTemporaryCPUEndsNoOther(t *testing.T) {
+	lasting := follow.Amount{Request: 500}
+	surge, keeps, withdrawal := follow.Target{Cause: "CPU_AT_LIMIT", Lasting: lasting}, follow.Target{Lasting: lasting}, follow.Target{}
+	var targets model.Targets
+	for _, target := range []follow.Target{surge, keeps, withdrawal} {
+		targets.Add(size.CPU, target)
+	}
+	require.Equal(t, []follow.Target{surge, withdrawal}, targets.ByResource[size.CPU].Offered)
+}
+
+func TestChangeIsMatchedWithTheSizeThatItReallyLeaves(t *testing.T) {
+	type changes = []recommender.Change
+	at := func(minutes int) time.Time { return time.Unix(1e9+60*int64(minutes), 0) }
+	memory := func(minute int, gibibytes int64) recommender.Change {
+		bytes := gibibytes << 30
+		return recommender.Change{Time: at(minute), Size: size.Size{MemoryBytes: bytes}, Limits: size.Limits{Known: true, MemoryBytes: bytes}}
+	}
+	withoutLimits := func(c recommender.Change) recommender.Change {
+		c.Limits = size.Limits{}
+		return c
+	}
+	const less = "NEEDS_LESS_MEMORY"
+	scaleDown := follow.Target{Time: at(0), Cause: less, Current: follow.Amount{Request: 4 << 30}, Goal: follow.Amount{Request: 2 << 30}}
+	targets := &model.Targets{ByResource: [3]follow.Targets{size.Memory: {Offered: []follow.Target{scaleDown}}}}
+	for name, test := range map[string]struct {
+		changes changes
+		want    []string // for the changes after the first
+	}{
+		"deleted in between":     {changes{memory(-99, 4), memory(1, 0), memory(2, 3)}, []string{"", less}},
+		"the same size again":    {changes{memory(-99, 4), memory(1, 2), memory(2, 2)}, []string{less, ""}},
+		"limits become known":    {changes{withoutLimits(memory(-99, 4)), memory(1, 2)}, []string{less}},
+		"limits become unknown":  {changes{memory(-99, 4), withoutLimits(memory(1, 2))}, []string{less}},
+		"ahead of its target":    {changes{memory(-99, 4), memory(-5, 2)}, []string{less}},
+		"and undone before that": {changes{memory(-99, 4), memory(-5, 2), memory(-3, 4)}, []string{"", ""}},
+	} {
+		new(model.Causes).Add(test.changes, targets)
+		var causes []string
+		for _, c := range test.changes[1:] {
+			causes = append(causes, c.MemoryCause)
+			var revision int64
+			if c.MemoryCause != "" {
+				revision = scaleDown.Time.UnixMicro()
+			}
+			require.Equal(t, revision, c.Revision, name)
+		}
+		require.Equal(t, test.want, causes, name)
+	}
+}
+
+func TestChangeHasTheRevisionOfItsLatestTarget(t *testing.T) {
+	early, late := time.Unix(1e9, 0), time.Unix(1e9+60, 0)
+	offer := func(at time.Time, goal int64) follow.Targets {
+		return follow.Targets{Offered: []follow.Target{{Time: at, Cause: "POLICY_SIZE", Goal: follow.Amount{Request: goal}}}}
+	}
+	changes := []recommender.Change{
+		{Time: early, Size: size.Size{CPUMillis: 500, Replicas: 1}}, {Time: late, Size: size.Size{CPUMillis: 900, Replicas: 2}},
+	}
+	new(model.Causes).Add(changes, &model.Targets{ByResource: [3]follow.Targets{size.CPU: offer(late, 900), size.Replicas: offer(early, 2)}})
+	require.Equal(t, late.UnixMicro(), changes[1].Revision)
+}
+
+func TestTargetsAreKnownOnlyFromWhenAllAreStored(t *testing.T) {
+	begin := time.Unix(1e9, 0)
+	changes := []recommender.Change{{Time: begin}, {Time: begin.Add(time.Hour)}, {Time: begin.Add(3 * time.Hour)}}
+	new(model.Causes).Add(changes, &model.Targets{CompleteAfter: begin.Add(2 * time.Hour)})
+	require.False(t, changes[1].TargetsKnown)
+	require.True(t, changes[2].TargetsKnown)
+
+	new(model.Causes).Add(changes[2:], &model.Targets{})
+	require.True(t, changes[2].TargetsKnown, "the first change belongs to the call before")
+}
+
+func TestHistoryNamesOnlyTheResourcesThatHaveChanged(t *testing.T) {
+	changes := model.ResourceChanges(recommender.Change{MemoryCause: "PINNED"}, [3]recommender.Author{size.Memory: recommender.AuthorPlan})
+	require.Len(t, changes, 1)
+	require.Equal(t, "memory", changes[0].GetResource())
+	require.Equal(t, tidemarkv1.Author_AUTHOR_PLAN, changes[0].GetAuthor())
+	require.Equal(t, "PINNED", changes[0].GetCause())
 }

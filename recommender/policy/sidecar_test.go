@@ -50,6 +50,20 @@ policies:
 	}
 }
 
+func TestSidecarDoesNoHarmToItsWorkload(t *testing.T) {
+	set, err := policy.Parse("policy.yaml", []byte(`
+policies:
+  - {name: proxies, services: prod/*, containers: proxy, disruption: restart}
+  - {name: live, services: prod/live, rule: live}
+  - {name: groups, services: prod/groups, rule: threshold, groups: {templates: [{name: small, cpu: 2}]}}
+`))
+	require.NoError(t, err)
+	require.Equal(t, recommender.DisruptionRestart, set.ForSidecar("prod/db", "proxy", nil).Disruption)
+	require.Equal(t, recommender.DisruptionNone, set.ForSidecar("prod/live", "proxy", nil).Disruption)
+	require.Equal(t, recommender.ModeObserveOnly, set.ForSidecar("prod/groups", "proxy", nil).Modes.Memory)
+	require.Equal(t, "default", set.ForSidecar("test/db", "proxy", nil).Name, "the policy is for other services")
+}
+
 func TestContainersThatMatchNothingAreAnError(t *testing.T) {
 	for policies, want := range map[string]string{
 		`{name: a, containers: "prod/db:proxy"}`:                   "matches no container",

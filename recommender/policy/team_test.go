@@ -35,8 +35,14 @@ policies:
   - {name: careful, disruption: none, rule: stable, min: {memory: 12Gi}}
   - {name: tight, services: tight/*, max: {memory: 10Gi}, rule: {usage: {memory_window: 35d}}}
   - {name: ratio, services: ratio/*, memory_per_core: 8Gi}
+  - {name: floor, services: floor/*, min: {memory: 4Gi}, max: {cpu: 32}}
+  - {name: wide, services: wide/*, max: {memory: 256Gi}}
+  - {name: running, services: running/*, mode: enforce, disruption: restart, teams: {up_to: {mode: up-only}}}
+  - {name: offers, services: offers/*, teams: {policies: [small]}}
+  - {name: small, min: {memory: 64Mi}}
   - {name: logs, containers: log, mode: enforce, disruption: restart}
   - {name: proxies, containers: proxy}
+  - {name: backups, containers: backup, mode: off}
 `
 
 func parseTeams(t require.TestingT) *policy.Set {
@@ -90,6 +96,24 @@ func TestTeamAdaptsItsPolicyWithinTheCentralBounds(t *testing.T) {
 			"shop", "workload.policy=careful namespace.disruption=rolling namespace.mode=enforce namespace.profile=lean",
 			"disruption=none mode.cpu=enforce rule.two_window.small_window=3h", "applied overridden applied overridden", "",
 		},
+		"the central one wins over nothing": {
+			"running", "workload.policy=running namespace.mode=off", "mode.cpu=off", "applied applied", "",
+		},
+		"its own minimum stays":        {"floor", "policy=large", "min.memory=4Gi mode.cpu=enforce", "applied", ""},
+		"or the higher one":            {"floor", "policy=careful", "min.memory=12Gi", "applied", ""},
+		"the lower maximum counts":     {"wide", "policy=large", "max.memory=128Gi", "applied", ""},
+		"an inherited maximum is none": {"office", "policy=large", "max.memory=128Gi", "applied", ""},
+		"nor is an inherited minimum":  {"offers", "policy=small", "min.memory=64Mi", "applied", ""},
+		"a cut value wins too":         {"shop", "workload.min-memory=1Ti namespace.min-memory=1Gi", "min.memory=32Gi", "cut overridden", ""},
+		"another wrong value":          {"shop", "workload.min-cpu=x namespace.max-cpu=2", "max.cpu=2", "invalid applied", ""},
+		"a max that has given way":     {"shop", "workload.min-cpu=4 pod.max-cpu=2 namespace.max-cpu=8", "max.cpu=8", "applied overridden applied", ""},
+		"only one resource":            {"shop", "mode-cpu=enforce", "mode.cpu=enforce mode.memory=observe-only", "applied", ""},
+		"what it would have anyway":    {"running", "mode=enforce disruption=restart", "mode.cpu=enforce disruption=restart", "applied applied", ""},
+		"each cut is named":            {"bank", "mode=enforce", "", "cut", "mode.cpu is up-only, mode.memory is up-only"},
+		"above a planned minimum":      {"office", "max-cpu=8", "max.cpu=8", "applied", ""},
+		"bounds without rights":        {"bank", "min-cpu=4 max-cpu=2", "min.cpu=100m", "ignored ignored", ""},
+		"an empty value":               {"shop", "workload.mode= namespace.mode=enforce", "mode.cpu=enforce", "applied", ""},
+		"the label is named":           {"shop", "mode=x", "", "invalid", "the label tidemark.dev/mode is wrong"},
 		"its own bounds stay":          {"tight", "policy=large min-memory=20Gi", "mode.cpu=enforce min.memory=10Gi max.memory=10Gi", "applied cut", ""},
 		"a policy beyond those":        {"tight", "policy=careful", "disruption=rolling min.memory=128Mi", "invalid", "outside the bounds"},
 		"a monthly peak stays covered": {"tight", "profile=live", "rule.live.memory_window=35d", "applied", ""},
@@ -117,6 +141,78 @@ func TestTeamAdaptsItsPolicyWithinTheCentralBounds(t *testing.T) {
 	}
 }
 
+func TestTeamsMaximumIsChosenButItsMinimumLeavesTheBuiltInOneSoft(t *testing.T) {
+	set, err := policy.Parse("policy.yaml", []byte(`
+defaults: {teams: {may_set: [min, max, policy], policies: [other]}}
+policies: [{name: own, services: own/*, max: {cpu: 8}}, {name: other, mode: enforce}]`))
+	require.NoError(t, err)
+	assert.False(t, set.For("shop/db", teamLabels("max-cpu=8")).SoftMax[size.CPU])
+	assert.True(t, set.For("shop/db", teamLabels("min-cpu=2")).SoftMax[size.CPU])
+	named := set.For("own/db", teamLabels("policy=other"))
+	assert.False(t, named.SoftMax[size.CPU])
+	assert.True(t, named.SoftMax[size.Memory])
+}
+
+func TestProfileKeepsItsOwnWindowOverAShorterOne(t *testing.T) {
+	set, err := policy.Parse("policy.yaml", []byte(`defaults: {rule: {usage: {memory_window: 1d}}, teams: {may_set: [profile]}}`))
+	require.NoError(t, err)
+	assert.Equal(t, policy.Profile("lean"), set.For("shop/db", teamLabels("profile=lean")).Rule)
+}
+
+func TestFloodOfMisspelledSettingsHidesNoRealOne(t *testing.T) {
+	set, labels := parseTeams(t), teamLabels("namespace.mode=off")
+	for i := range 200 {
+		labels[fmt.Sprint(string(labelname.OnWorkload), "typo-", i, strings.Repeat("x", 1000))] = "x"
+	}
+	p := set.For("shop/db", labels)
+	assert.Equal(t, recommender.ModeOff, p.Modes.CPU)
+	assert.Len(t, set.TeamSettings("shop/db", "", labels), 64)
+	assert.Less(t, len(p.Remarks[0].Message), 1000)
+}
+
+func TestExplanationSaysWhoHasGivenAField(t *testing.T) {
+	sources := map[string]string{}
+	for _, value := range parseTeams(t).Explain("bank/db", teamLabels("workload.policy=careful mode-cpu=off")) {
+		sources[value.Field] = value.Source
+	}
+	assert.Equal(t, "team, label", sources["mode.cpu"])
+	assert.Equal(t, "policy, line 16", sources["min.memory"], "the policy that the team has named")
+	assert.Equal(t, "policy, line 12", sources["teams.may_set"], "the central policy")
+}
+
+func TestRulesForTeamsAreRefusedOnlyWhereTheyCannotWork(t *testing.T) {
+	for fields, want := range map[string]string{
+		`containers: proxy, teams: {may_set: [mode]}`:                  "has no effect here",
+		`containers: db, include_main: true, teams: {may_set: [mode]}`: "",
+		`services: a/*, teams: {may_set: [profile], profiles: []}`:     "offers no profile",
+		`services: a/*, teams: {may_set: [mode], profiles: []}`:        "",
+	} {
+		_, err := policy.Parse("policy.yaml", []byte("policies: [{name: a, "+fields+"}]"))
+		if want == "" {
+			assert.NoError(t, err, fields)
+		} else {
+			assert.ErrorContains(t, err, want, fields)
+		}
+	}
+}
+
+// The policy of the sidecar log enforces and restarts, and that of its workload only observes.
+func TestSidecarWithAPolicyIsRestrainedOnlyByWhatItsTeamHasChosen(t *testing.T) {
+	set := parseTeams(t)
+	for settings, want := range map[string]string{
+		"":                    "enforce enforce restart",
+		"mode-memory=up-only": "enforce up-only restart",
+		"mode-cpu=off":        "off enforce restart",
+		"disruption=rolling":  "enforce enforce rolling",
+		"policy=careful":      "enforce enforce none",
+	} {
+		p := set.ForSidecar("shop/db", "log", teamLabels(settings))
+		assert.Equal(t, want, fmt.Sprintf("%s %s %s", p.Modes.CPU, p.Modes.Memory, p.Disruption), settings)
+	}
+	assert.Equal(t, recommender.ModeOff, set.ForSidecar("shop/db", "backup", teamLabels("mode=enforce")).Modes.CPU, "a team only restrains it")
+	assert.Contains(t, fmt.Sprint(set.ForSidecar("shop/db", "log", teamLabels("min-cpu=x")).Remarks), reason.TeamSettingInvalid)
+}
+
 func TestSidecarGetsItsTeamsModeButNotItsBounds(t *testing.T) {
 	set, labels := parseTeams(t), teamLabels("mode=enforce min-memory=8Gi disruption=none")
 	p := set.ForSidecar("shop/db", "proxy", labels)
@@ -135,6 +231,8 @@ func TestUnreadAnnotationsMatterOnlyWhereTeamsMaySetSomething(t *testing.T) {
 	set, labels := parseTeams(t), map[string]string{labelname.AnnotationsMissing: "kube_namespace_annotations"}
 	require.ErrorContains(t, set.UncertainMain("shop/db", "db", labels, false), "--metric-annotations-allowlist")
 	require.Error(t, set.Uncertain("shop/db", "proxy", labels, false))
+	require.ErrorContains(t, set.UncertainMain("shop/db", "db", map[string]string{labelname.AnnotationsMissing: "namespaces"}, false), "list and watch")
+	require.NoError(t, set.UncertainMain("shop/db", "db", nil, false))
 	require.NoError(t, set.UncertainMain("closed/db", "db", labels, false))
 	require.NoError(t, policy.Default().UncertainMain("shop/db", "db", labels, false))
 }

@@ -45,4 +45,22 @@ jobs:
           path: /cache/tidemark/tools
           key: tools-${{ inputs.all && 'all' || 'gate' }}-${{ hashFiles('Makefile', '**/*.mk', 'internal/engine/libchdb/packages.txt', 'internal/testenv/kubedev/*', 'internal/e2e/node/testdata/*') }}
       - run: git config --system --add safe.directory "$GITHUB_WORKSPACE"
-      - run: ${{ inputs.all && 'make test-all' || 'bash .ci/run' }}
+      - if: ${{ !inputs.all }}
+        run: bash .ci/run
+      # All attempts of a run share their results, so "Re-run failed jobs" repeats only the suites that have not passed.
+      - if: inputs.all
+        uses: actions/cache/restore@v4
+        with:
+          path: /cache/tidemark/results
+          key: results-${{ github.run_id }}-${{ github.run_attempt }}
+          restore-keys: results-${{ github.run_id }}-
+      - if: inputs.all
+        run: make test-all
+        timeout-minutes: 345 # leaves the job time to save the results
+      - if: always() && inputs.all
+        run: make test-status
+      - if: always() && inputs.all
+        uses: actions/cache/save@v4
+        with:
+          path: /cache/tidemark/results
+          key: results-${{ github.run_id }}-${{ github.run_attempt }}

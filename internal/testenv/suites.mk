@@ -186,9 +186,15 @@ test-source-scale: build engine controlplane ## Measure the memory of the Kubern
 test-bench: ## Test the benchmarks, which are a separate module.
 	@cd bench && $(call go_test,bench) ./...
 
-.PHONY: test-all
-test-all: ## Run every suite, also those outside the gate. It takes hours, and comes before each release.
+.PHONY: test-all test-status test-forget
+test-all: ## Run every suite that has not passed on this commit yet. It takes hours, and continues where it has stopped.
 	@.ci/run --all
+
+test-status: ## Show which suites have passed on this commit, and which are left.
+	@.ci/run --status || test $$? = 1
+
+test-forget: ## Delete the results of this commit, so that test-all starts afresh.
+	@.ci/run --forget
 
 # record-loads is always left out, because it writes the input of other tests.
 .PHONY: audit

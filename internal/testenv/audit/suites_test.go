@@ -9,16 +9,27 @@ import (
 	"github.com/tidemark-project/tidemark/internal/testenv/doctest"
 )
 
-func TestContributingListsEachSuiteAndWhetherItIsInTheGate(t *testing.T) {
-	// read returns for each suite in a file whether it is in the gate.
-	read := func(file, pattern string) map[string]bool {
-		suites := map[string]bool{}
-		for _, match := range regexp.MustCompile(pattern).FindAllStringSubmatch(doctest.Read(t, file), -1) {
-			suites[match[1]] = match[2] == "gate"
-		}
-		return suites
+// declaredSuites returns the group of each suite of .ci/run.
+func declaredSuites(t *testing.T) map[string]string {
+	groups := map[string]string{}
+	for _, match := range regexp.MustCompile(`(?m)^suite (\S+) +(\S+)`).FindAllStringSubmatch(doctest.Read(t, ".ci/run"), -1) {
+		groups[match[1]] = match[2]
 	}
-	declared := read(".ci/run", `(?m)^suite (\S+) +(\S+)`)
-	require.True(t, declared["test"])
-	require.Equal(t, declared, read("CONTRIBUTING.md", "(?m)^\\| `(\\S+)` \\|[^|\n]+\\| ([^|\n]+) \\|[^|\n]+\\|$"))
+	require.Contains(t, groups, "test")
+	return groups
+}
+
+func TestContributingListsEachSuiteWithItsGroupAndWhetherItIsInTheGate(t *testing.T) {
+	row := regexp.MustCompile("(?m)^\\| `(\\S+)` \\| `(\\S+)` \\|[^|\n]+\\| ([^|\n]+) \\|[^|\n]+\\|$")
+	groups := map[string]string{}
+	var gate []string
+	for _, match := range row.FindAllStringSubmatch(doctest.Read(t, "CONTRIBUTING.md"), -1) {
+		group, suite, when := match[1], match[2], match[3]
+		groups[suite] = group
+		if when == "gate" {
+			gate = append(gate, suite)
+		}
+	}
+	require.Equal(t, declaredSuites(t), groups)
+	require.ElementsMatch(t, newClone(t).pass().suites, gate)
 }

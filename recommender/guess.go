@@ -44,25 +44,23 @@ func (g *guesser) note(s step) {
 		g.beforePlan = s.from
 	}
 	if len(g.chosen) == 0 {
-		g.chosen, g.owners = append(g.chosen, capacityOf(s.from)), cpuFrom(s.from).atLeast(g.history.Original.cpu())
+		g.chosen, g.owners = append(g.chosen, s.from.Capacity()), cpuFrom(s.from).atLeast(g.history.Original.cpu())
 	}
 	if s.resource == size.Memory && s.author() != AuthorTemplate {
-		g.chosen = append(g.chosen, capacityOf(s.to))
+		g.chosen = append(g.chosen, s.to.Capacity())
 	}
 	if s.resource == size.CPU {
 		g.owners = nextOwnersCPU(g.owners, s)
 	}
 }
 
-func capacityOf(a follow.Amount) int64 { return max(a.Request, a.Limit) }
-
 func cpuFrom(a follow.Amount) CPU { return CPU{a.Request, a.Limit} }
 
 // isFallback reports whether a step returns to an earlier capacity of memory that nobody can have wanted. A resize in place leaves the
 // template as it is, so a new pod may get an old size. That is soon changed again, or has already caused an OOM kill.
 func (g *guesser) isFallback(s step) bool {
-	h, capacity := g.history, capacityOf(s.to)
-	if !slices.Contains(g.chosen, capacity) || capacity == capacityOf(s.from) {
+	h, capacity := g.history, s.to.Capacity()
+	if !slices.Contains(g.chosen, capacity) || capacity == s.from.Capacity() {
 		return false
 	}
 	before := g.chosen[len(g.chosen)-1]
@@ -98,8 +96,8 @@ func (g *guesser) guessCPURaise(s step) Author {
 	if !followsSignal {
 		return AuthorUnknown
 	}
-	most := maxGrowth * max(capacityOf(s.from), g.owners.capacity())
-	if capacityOf(s.to) > g.policy.roundUp(size.CPU, most) {
+	most := maxGrowth * max(s.from.Capacity(), g.owners.capacity())
+	if s.to.Capacity() > g.policy.roundUp(size.CPU, most) {
 		return AuthorPerson
 	}
 	return AuthorTidemark

@@ -45,7 +45,7 @@ func (f *facts) findEpisodes() {
 				ended, open = append(ended, open), nil
 			}
 			if open != nil {
-				open.most = max(open.most, capacityOf(step.from), capacityOf(step.to))
+				open.most = max(open.most, step.from.Capacity(), step.to.Capacity())
 			}
 		}
 		f.underPlan[r] = open
@@ -114,7 +114,7 @@ func (e *episode) exceeds(slots []Slot, usage func(*Slot) int64) bool {
 	hasOddRow := false
 	for i := range slots {
 		switch used := usage(&slots[i]); {
-		case used <= capacityOf(e.before):
+		case used <= e.before.Capacity():
 		case used > e.most && !hasOddRow:
 			hasOddRow = true
 		default:
@@ -144,7 +144,7 @@ func (h *History) hadMemoryTrouble(e *episode) bool {
 }
 
 func (f *facts) hasUsedMemory(e *episode, slots []Slot) bool {
-	h, had := f.history, capacityOf(e.before)
+	h, had := f.history, e.before.Capacity()
 	hasGrown := func(s Setting) bool {
 		isNew := s.FromEngine && e.contains(s.Time)
 		return isNew && s.Bytes > had
@@ -249,7 +249,7 @@ func (f *facts) mayUndo(e *episode) bool {
 	if e.hasTakenAway(h) {
 		return true // Whatever has happened since, it does no harm to get that back.
 	}
-	hasMoreMemory := e.resource == size.Memory && h.capacity(size.Memory) > capacityOf(e.before)
+	hasMoreMemory := e.resource == size.Memory && h.capacity(size.Memory) > e.before.Capacity()
 	if hasMoreMemory && h.hasStartedSince(e.begin) {
 		return false // A heap or a cache may have been sized for the extra.
 	}

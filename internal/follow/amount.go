@@ -1,20 +1,20 @@
 package follow
 
-import "github.com/tidemark-project/tidemark/recommender/size"
+import (
+	"github.com/tidemark-project/tidemark/internal/sizing"
+	"github.com/tidemark-project/tidemark/recommender/size"
+)
 
 // Amount is the request and the limit of one resource. A limit of 0 is none, or unknown.
-type Amount struct{ Request, Limit int64 }
+type Amount = sizing.Amount
 
 // AmountOf returns the amount of a resource in a size.
 func AmountOf(r size.Resource, s size.Size, limits size.Limits) Amount {
 	if r == size.Replicas {
 		return Amount{Request: s.Replicas}
 	}
-	return Amount{s.Get(r), limits.Get(r)}
+	return Amount{Request: s.Get(r), Limit: limits.Get(r)}
 }
-
-// Exceeds reports whether the request or the limit is higher than in another amount.
-func (a Amount) Exceeds(other Amount) bool { return a.Request > other.Request || a.Limit > other.Limit }
 
 // same reports whether two known requests agree, and their limits if both have one.
 func (m *Matcher) same(a, b Amount) bool {

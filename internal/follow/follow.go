@@ -233,7 +233,7 @@ func (m *Matcher) addsOwnLimit(step Step, t *Target) bool {
 
 // lastingPart returns how much of what a service got for a target is lasting, or zero if all is.
 func (m *Matcher) lastingPart(t *Target, got Amount) Amount {
-	part := Amount{min(t.Lasting.Request, got.Request), min(t.Lasting.Limit, got.Limit)}
+	part := t.Lasting.AtMost(got)
 	isLastingRaise := t.Lasting == t.Goal && t.Goal.Exceeds(t.Current)
 	if m.same(part, got) || isLastingRaise {
 		return Amount{}

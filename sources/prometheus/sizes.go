@@ -11,6 +11,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/sizing"
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
@@ -159,8 +160,8 @@ func (r *stateReader) readSpan(ctx context.Context, from, to time.Time) error {
 
 // kill is an OOM kill, and the memory that the container had.
 type kill struct {
-	time time.Time
-	memory
+	time   time.Time
+	memory sizing.Amount
 }
 
 // queueSignals queues the signals of services, and returns the kills whose limit is known, by service and oldest first.
@@ -178,8 +179,8 @@ func (r *stateReader) queueSignals(f *fleet, signals []signal) map[string][]kill
 				if used := signal.usage[containerID{signal.container.pod, s.Workload.GetContainer()}]; used > s.Size.MemoryBytes {
 					sample.Value = float64(used)
 				}
-			} else if had := signal.timeline.memoryAt(signal.earliest, r.catalog.size(s.Name)); had.limit > 0 {
-				sample.Value = float64(had.limit)
+			} else if had := signal.timeline.memoryAt(signal.earliest, r.catalog.size(s.Name)); had.Limit > 0 {
+				sample.Value = float64(had.Limit)
 				kills[s.Name] = append(kills[s.Name], kill{signal.time, had})
 			}
 			r.pendingSignals = append(r.pendingSignals, sample)
@@ -221,11 +222,11 @@ func (r *stateReader) queueSize(f *fleet, s *service, kills []kill) {
 	// The server counts a kill only at a limit that the service had by then. In history, sizes come and go between two reads.
 	for _, kill := range kills {
 		then := s.Service
-		then.Size.MemoryBytes, then.Limits.MemoryBytes = kill.request, kill.limit
+		then.Size.MemoryBytes, then.Limits.MemoryBytes = kill.memory.Request, kill.memory.Limit
 		switch {
-		case kill.limit == s.Limits.MemoryBytes:
+		case kill.memory.Limit == s.Limits.MemoryBytes:
 			r.queueWithReplicas(replicas, s.Service, earlier(since, kill.time))
-		case (f.isHistory || !stored.Exists()) && kill.request > 0 && kill.time.After(stored.Time):
+		case (f.isHistory || !stored.Exists()) && kill.memory.Request > 0 && kill.time.After(stored.Time):
 			r.queueWithReplicas(replicas, then, earlier(since, kill.time))
 		}
 		since = later(since, kill.time.Add(time.Second))

@@ -12,6 +12,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/model"
+	"github.com/tidemark-project/tidemark/internal/sizing"
 )
 
 const (
@@ -51,13 +52,11 @@ type timeline struct {
 	alone             bool // the pod has no other container
 }
 
-type memory struct{ request, limit int64 }
-
 // scrape is the state of a container at one time.
 type scrape struct {
 	time       time.Time
 	podCreated time.Time
-	memory     // in the pod's spec, with nudges
+	memory     sizing.Amount // in the pod's spec, with nudges
 	down       bool
 	restarts   int
 	terminated time.Time // the last time
@@ -175,9 +174,9 @@ func (s *scrape) set(metric string, value int64) {
 	case "kube_pod_created":
 		s.podCreated = time.Unix(value, 0)
 	case "kube_pod_container_resource_requests":
-		s.request = value
+		s.memory.Request = value
 	case "kube_pod_container_resource_limits":
-		s.limit = value
+		s.memory.Limit = value
 	case "kube_pod_container_status_running":
 		s.down = value == 0
 	case "kube_pod_container_status_restarts_total":
@@ -286,29 +285,29 @@ func (t *timeline) startedBetween(from, to time.Time) bool {
 // memoryAt returns the memory that was in force at a kill, given the newest stored size of the service. The limit is 0 if there
 // was none or it is unknown. In doubt it is the earlier one: the next kill corrects that, while a later limit would double the
 // container's memory for nothing.
-func (t *timeline) memoryAt(killed time.Time, stored model.Service) memory {
+func (t *timeline) memoryAt(killed time.Time, stored model.Service) sizing.Amount {
 	scrapes := t.scrapesOfPod(killed)
 	if len(scrapes) == 0 {
-		return memory{}
+		return sizing.Amount{}
 	}
 	inForce := scrapes[0].memory
 	// Before the first scrape, only a new pod of a service that no agent knew is sure to have had the same size.
 	if first := scrapes[0]; first.time.After(killed) && (stored.Size.Replicas > 0 || first.time.Sub(first.podCreated) > maxScrapeDelay) {
-		return memory{}
+		return sizing.Amount{}
 	}
 	for i, s := range scrapes[1:] {
 		before := scrapes[i]
 		if before.time.After(killed) {
 			break
 		}
-		if s.limit != before.limit && t.resizeTook(before, s, killed, stored) {
+		if s.memory.Limit != before.memory.Limit && t.resizeTook(before, s, killed, stored) {
 			inForce = s.memory
 		}
 	}
-	if limit := t.cgroupLimit(scrapes, killed); t.alone && limit > 0 && float64(limit) < 0.99*float64(inForce.limit) {
-		inForce = memory{min(inForce.request, limit), limit}
+	if limit := t.cgroupLimit(scrapes, killed); t.alone && limit > 0 && float64(limit) < 0.99*float64(inForce.Limit) {
+		inForce = sizing.Amount{Request: min(inForce.Request, limit), Limit: limit}
 	}
-	return memory{kube.WithoutNudges(inForce.request), kube.WithoutNudges(inForce.limit)}
+	return sizing.Amount{Request: kube.WithoutNudges(inForce.Request), Limit: kube.WithoutNudges(inForce.Limit)}
 }
 
 // scrapesOfPod returns the recent scrapes that show the limit of the killed pod, and not of another with the same name.
@@ -320,7 +319,7 @@ func (t *timeline) scrapesOfPod(killed time.Time) []*scrape {
 		}
 	}
 	return slices.DeleteFunc(slices.Clone(t.scrapes), func(s *scrape) bool {
-		return s.limit == 0 || !s.podCreated.Equal(created) || killed.Sub(s.time) > resizeTimeout
+		return s.memory.Limit == 0 || !s.podCreated.Equal(created) || killed.Sub(s.time) > resizeTimeout
 	})
 }
 
@@ -331,9 +330,9 @@ func (t *timeline) resizeTook(before, after *scrape, killed time.Time, stored mo
 	case t.exceededOldLimit(before, after, killed):
 		return true
 	case after.time.After(killed): // the scrapes cannot tell which came first, but the agent's report can
-		reported := stored.Limits.MemoryBytes == kube.WithoutNudges(after.limit) && stored.Time.After(before.time) && stored.Time.Before(killed.Add(-killDelay))
+		reported := stored.Limits.MemoryBytes == kube.WithoutNudges(after.memory.Limit) && stored.Time.After(before.time) && stored.Time.Before(killed.Add(-killDelay))
 		return reported && !before.down && after.exits() <= before.exits()+1
-	case after.limit < before.limit, after.limit != kube.WithoutNudges(after.limit):
+	case after.memory.Limit < before.memory.Limit, after.memory.Limit != kube.WithoutNudges(after.memory.Limit):
 		return true
 	default: // without a nudge, the container must have been running
 		return !before.down && after.exits() == before.exits() && after.terminated.Equal(before.terminated)
@@ -352,11 +351,11 @@ func (t *timeline) exceededOldLimit(before, after *scrape, killed time.Time) boo
 	if t.alone {
 		own = slices.Concat(t.usage, t.podPeak, t.podLimit)
 	}
-	if anyBetween(own, before.time, before.limit+before.limit/100, after.limit+after.limit/100) {
-		return after.limit > before.limit
+	if anyBetween(own, before.time, before.memory.Limit+before.memory.Limit/100, after.memory.Limit+after.memory.Limit/100) {
+		return after.memory.Limit > before.memory.Limit
 	}
 	// Beside other containers, the pod's peak must have risen by most of the raise since the last kill at the old limit.
-	raise := after.limit - before.limit
+	raise := after.memory.Limit - before.memory.Limit
 	return raise > 0 && before.oomKilled && anyBetween(t.podPeak, before.terminated.Add(time.Second), 0, newestBetween(t.podPeak, before.time, killed)-raise*3/4)
 }
 
@@ -364,7 +363,7 @@ func (t *timeline) exceededOldLimit(before, after *scrape, killed time.Time) boo
 func (t *timeline) cgroupLimit(scrapes []*scrape, killed time.Time) int64 {
 	var resized, firstKill time.Time
 	for i, s := range scrapes {
-		if i > 0 && s.limit != scrapes[i-1].limit && scrapes[i-1].time.Before(killed) {
+		if i > 0 && s.memory.Limit != scrapes[i-1].memory.Limit && scrapes[i-1].time.Before(killed) {
 			resized, firstKill = s.time, time.Time{}
 		}
 		if firstKill.IsZero() && s.oomKilled && s.terminated.After(later(resized, scrapes[0].time)) {

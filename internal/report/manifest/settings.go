@@ -17,6 +17,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/labelname"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/reason"
+	"github.com/tidemark-project/tidemark/internal/sizing"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
@@ -45,9 +46,9 @@ func (in evidence) dataOf(kind, name string) map[string]any {
 func (p *Placer) withSetting(e Entry, in evidence) Entry {
 	written, _ := resourcesAt(in.tree, in.block) // What is not an amount is refused later.
 	written, current := withDefaultRequests(written), e.Unchanged()
-	now := amountChange{max(written.MemoryRequest, current.Requests.MemoryBytes), max(written.MemoryLimit, current.Limits.MemoryBytes)}
-	wanted := amountChange{e.Requests.MemoryBytes, cmp.Or(e.Limits.MemoryBytes, now.limit)}
-	if e.keepsMemory || (wanted.request >= now.request && wanted.limit >= now.limit) {
+	now := sizing.Amount{Request: max(written.MemoryRequest, current.Requests.MemoryBytes), Limit: max(written.MemoryLimit, current.Limits.MemoryBytes)}
+	wanted := sizing.Amount{Request: e.Requests.MemoryBytes, Limit: cmp.Or(e.Limits.MemoryBytes, now.Limit)}
+	if e.keepsMemory || (wanted.Request >= now.Request && wanted.Limit >= now.Limit) {
 		return e
 	}
 	kind := operator.Describes(p.Operators, gitops.Text(in.tree, "apiVersion"), gitops.Text(in.tree, "kind"))
@@ -56,40 +57,40 @@ func (p *Placer) withSetting(e Entry, in evidence) Entry {
 		return e
 	}
 	floor, why := settingFloor(e, in, spec, now, wanted)
-	e.isSettingUnknown = floor == (amountChange{}) && why != ""
-	if e.isSettingUnknown && (wanted.limit < now.limit || slices.Contains(kind.SettingsInRequest(), e.GetWorkload().GetContainer())) {
+	e.isSettingUnknown = floor == (sizing.Amount{}) && why != ""
+	if e.isSettingUnknown && (wanted.Limit < now.Limit || slices.Contains(kind.SettingsInRequest(), e.GetWorkload().GetContainer())) {
 		floor = now
 	}
 	return e.withFloor(floor, now, why)
 }
 
 // settingFloor returns the least request and limit that a setting needs, and why. A reason without a floor says that it is unknown.
-func settingFloor(e Entry, in evidence, spec *engines.Spec, now, wanted amountChange) (floor amountChange, why string) {
-	s := spec.Setting(now.limit)
+func settingFloor(e Entry, in evidence, spec *engines.Spec, now, wanted sizing.Amount) (floor sizing.Amount, why string) {
+	s := spec.Setting(now.Limit)
 	if s.Bytes > 0 && s.Mode != recommender.SettingFollows {
 		need := max(s.Bytes, s.FloorBytes)
-		return amountChange{need, need}, fmt.Sprintf("the repository sets `%s` to %s, and %s may need %s with its overhead",
+		return sizing.Amount{Request: need, Limit: need}, fmt.Sprintf("the repository sets `%s` to %s, and %s may need %s with its overhead",
 			s.Name, recommender.Amount(size.Memory, s.Bytes), s.Engine, recommender.Amount(size.Memory, need))
 	}
 	// A source that has seen the engine has told the server, which also knows what people have stated about it.
 	isWeighed := e.GetLabels()[labelname.Engine] != "" || model.HasReason(e.Recommendation, reason.EngineSetting) || e.GetLabels()[labelname.SettingFollows] == "true"
 	if isWeighed || isStated(e, in) {
-		return amountChange{}, ""
+		return sizing.Amount{}, ""
 	}
 	switch {
-	case s.Bytes > 0 && now.limit > 0:
-		share := min(1, float64(s.Bytes)/float64(now.limit))
-		floor.limit = int64(float64(cmp.Or(e.GetNeed().GetMemoryBytes(), wanted.request)) / share)
-		if wanted.request == wanted.limit { // The pod stays in its QoS class.
-			floor.request = floor.limit
+	case s.Bytes > 0 && now.Limit > 0:
+		share := min(1, float64(s.Bytes)/float64(now.Limit))
+		floor.Limit = int64(float64(cmp.Or(e.GetNeed().GetMemoryBytes(), wanted.Request)) / share)
+		if wanted.Request == wanted.Limit { // The pod stays in its QoS class.
+			floor.Request = floor.Limit
 		}
 		return floor, fmt.Sprintf("`%s` is %.0f %% of the limit, and has to cover the memory in use", s.Name, 100*share)
 	case s.Bytes > 0, s.Mode != "": // It has no maximum, or follows the limit.
-		return amountChange{}, ""
+		return sizing.Amount{}, ""
 	case s.Name == "":
-		return amountChange{}, "the repository has an option that looks like the size of a cache or a heap, and Tidemark does not know what that needs"
+		return sizing.Amount{}, "the repository has an option that looks like the size of a cache or a heap, and Tidemark does not know what that needs"
 	default:
-		return amountChange{}, fmt.Sprintf("the repository shows signs of %s, but not what its setting `%s` is", s.Engine, s.Name)
+		return sizing.Amount{}, fmt.Sprintf("the repository shows signs of %s, but not what its setting `%s` is", s.Engine, s.Name)
 	}
 }
 
@@ -107,15 +108,15 @@ func isStated(e Entry, in evidence) bool {
 }
 
 // withFloor returns the entry with at least a floor of memory. A floor only holds a scale-down, so it ends at the present amounts.
-func (e Entry) withFloor(floor, now amountChange, why string) Entry {
+func (e Entry) withFloor(floor, now sizing.Amount, why string) Entry {
 	const (
 		step         = 64 << 20
 		leastWorthIt = 0.1 // A smaller scale-down is not worth a rollout.
 	)
 	atLeast := func(amount, floor, now int64) int64 { return max(amount, min((floor+step-1)/step*step, now)) }
-	request, limit := atLeast(e.Requests.MemoryBytes, floor.request, now.request), e.Limits.MemoryBytes
+	request, limit := atLeast(e.Requests.MemoryBytes, floor.Request, now.Request), e.Limits.MemoryBytes
 	if limit > 0 {
-		limit = max(atLeast(limit, floor.limit, now.limit), request)
+		limit = max(atLeast(limit, floor.Limit, now.Limit), request)
 	}
 	if request == e.Requests.MemoryBytes && limit == e.Limits.MemoryBytes {
 		return e
@@ -123,7 +124,7 @@ func (e Entry) withFloor(floor, now amountChange, why string) Entry {
 	isNear := func(amount, now int64) bool {
 		return amount == 0 || (amount <= now && float64(now-amount) < leastWorthIt*float64(now))
 	}
-	if isNear(request, now.request) && isNear(limit, now.limit) {
+	if isNear(request, now.Request) && isNear(limit, now.Limit) {
 		request, limit, e.keepsMemory = e.Unchanged().Requests.MemoryBytes, e.Unchanged().Limits.MemoryBytes, true
 	}
 	e.Requests.MemoryBytes, e.Limits.MemoryBytes, e.setting = request, limit, why

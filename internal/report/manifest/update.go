@@ -10,6 +10,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/reason"
+	"github.com/tidemark-project/tidemark/internal/sizing"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
@@ -33,9 +34,6 @@ type write struct {
 	isNumber bool
 }
 
-// amountChange is the request and limit to write for a resource. What is 0 stays as it is.
-type amountChange struct{ request, limit int64 }
-
 // notAnAmountError says that a request or a limit cannot be read.
 type notAnAmountError struct{ path path }
 
@@ -54,18 +52,22 @@ func newUpdate(e Entry, tree any, block path, options updateOptions) (*update, e
 	if err != nil {
 		return nil, err
 	}
-	var changes [2]amountChange
-	for r, amounts := range [2]amountChange{size.CPU: {written.CPURequest, written.CPULimit}, size.Memory: {written.MemoryRequest, written.MemoryLimit}} {
+	var changes [2]sizing.Amount
+	writtenAmounts := [2]sizing.Amount{
+		size.CPU:    {Request: written.CPURequest, Limit: written.CPULimit},
+		size.Memory: {Request: written.MemoryRequest, Limit: written.MemoryLimit},
+	}
+	for r, amounts := range writtenAmounts {
 		if changes[r], err = u.changeOf(size.Resource(r), amounts, written == kube.Resources{}); err != nil {
 			return nil, err
 		}
-		if changes[r] != (amountChange{}) && written != (kube.Resources{}) && !u.isDue(size.Resource(r), allAmounts) {
+		if changes[r] != (sizing.Amount{}) && written != (kube.Resources{}) && !u.isDue(size.Resource(r), allAmounts) {
 			// The file may be ahead of the cluster.
 			u.notes = append(u.notes, fmt.Sprintf("has other amounts of %s in the repository than in the cluster, which stay as no change of them is due", size.Resource(r)))
-			changes[r] = amountChange{}
+			changes[r] = sizing.Amount{}
 		}
-		if changes[r].limit > 0 {
-			u.entry.writtenLimits.Set(size.Resource(r), amounts.limit)
+		if changes[r].Limit > 0 {
+			u.entry.writtenLimits.Set(size.Resource(r), amounts.Limit)
 		}
 	}
 	if err := u.checkPodLevel(withDefaultRequests(written), changes); err != nil {
@@ -89,25 +91,25 @@ func (u *update) isDue(r size.Resource, allAmounts bool) bool {
 //
 // A missing amount comes from elsewhere, such as a chart or a LimitRange, so it is added only if it changes. An empty block gets all amounts,
 // because many charts and operators use their defaults only while it is empty.
-func (u *update) changeOf(r size.Resource, written amountChange, isEmpty bool) (c amountChange, err error) {
+func (u *update) changeOf(r size.Resource, written sizing.Amount, isEmpty bool) (c sizing.Amount, err error) {
 	e, current := u.entry, u.entry.Unchanged()
 	request, limit := e.Requests.Get(r), e.Limits.Get(r)
 	getsAll := isEmpty && e.Change() > 0
-	needsLimit := written.limit > 0 || limit != current.Limits.Get(r) || getsAll
-	if needsLimit && limit != written.limit {
-		c.limit = limit
+	needsLimit := written.Limit > 0 || limit != current.Limits.Get(r) || getsAll
+	if needsLimit && limit != written.Limit {
+		c.Limit = limit
 	}
-	needsRequest := written.request > 0 || request != current.Requests.Get(r) || getsAll
-	if c.limit > 0 {
+	needsRequest := written.Request > 0 || request != current.Requests.Get(r) || getsAll
+	if c.Limit > 0 {
 		needsRequest = true // Kubernetes takes the limit for a missing request, which would then change with it.
 	}
-	if needsRequest && request != written.request {
-		c.request = request
+	if needsRequest && request != written.Request {
+		c.Request = request
 	}
-	hasUnreportedLimit := limit == 0 && written.limit > 0
-	if hasUnreportedLimit && c.request > written.limit && e.changes(r) {
+	hasUnreportedLimit := limit == 0 && written.Limit > 0
+	if hasUnreportedLimit && c.Request > written.Limit && e.changes(r) {
 		return c, &obstacle{
-			why:    fmt.Sprintf("the repository has a %s limit of %s that no source has reported, and that is below the new request of %s", r, r.Format(written.limit), r.Format(request)),
+			why:    fmt.Sprintf("the repository has a %s limit of %s that no source has reported, and that is below the new request of %s", r, r.Format(written.Limit), r.Format(request)),
 			remedy: "raise that limit, or remove it",
 		}
 	}
@@ -115,14 +117,14 @@ func (u *update) changeOf(r size.Resource, written amountChange, isEmpty bool) (
 }
 
 // checkPodLevel refuses a raise in a pod that has requests or limits as a whole. Kubernetes rejects a container that does not fit into those.
-func (u *update) checkPodLevel(written kube.Resources, changes [2]amountChange) error {
+func (u *update) checkPodLevel(written kube.Resources, changes [2]sizing.Amount) error {
 	podSpec, ok := podSpecAround(u.tree, u.block)
 	if !ok {
 		return nil
 	}
 	pod, _ := resourcesAt(u.tree, podSpec.with("resources"))
-	raisesCPU := changes[size.CPU].request > written.CPURequest || changes[size.CPU].limit > written.CPULimit
-	raisesMemory := changes[size.Memory].request > written.MemoryRequest || changes[size.Memory].limit > written.MemoryLimit
+	raisesCPU := changes[size.CPU].Request > written.CPURequest || changes[size.CPU].Limit > written.CPULimit
+	raisesMemory := changes[size.Memory].Request > written.MemoryRequest || changes[size.Memory].Limit > written.MemoryLimit
 	if (raisesCPU && pod.CPURequest+pod.CPULimit > 0) || (raisesMemory && pod.MemoryRequest+pod.MemoryLimit > 0) {
 		return &obstacle{why: "its pods have resources as a whole, into which a larger container may not fit", remedy: "raise both by hand, or move the pod's resources to its containers"}
 	}
@@ -130,13 +132,13 @@ func (u *update) checkPodLevel(written kube.Resources, changes [2]amountChange) 
 }
 
 // addWrites adds the changes of a block. The init container is "" for the service's own block.
-func (u *update) addWrites(block path, changes [2]amountChange, initContainer string) {
+func (u *update) addWrites(block path, changes [2]sizing.Amount, initContainer string) {
 	for _, list := range []struct {
 		key, name string
 		amounts   [2]int64
 	}{
-		{"requests", "request", [2]int64{changes[size.CPU].request, changes[size.Memory].request}},
-		{"limits", "limit", [2]int64{changes[size.CPU].limit, changes[size.Memory].limit}},
+		{"requests", "request", [2]int64{changes[size.CPU].Request, changes[size.Memory].Request}},
+		{"limits", "limit", [2]int64{changes[size.CPU].Limit, changes[size.Memory].Limit}},
 	} {
 		for i, amount := range list.amounts {
 			r := size.Resource(i)
@@ -161,8 +163,8 @@ func describeWrite(w write, tree any) string {
 
 // addInitContainers changes the init containers that were declared with the size of a main container. A pod reserves the request of
 // its largest init container, so the change would otherwise free nothing.
-func (u *update) addInitContainers(declared kube.Resources, changes [2]amountChange, needsMemory func(path) bool) {
-	if u.entry.isSidecar() || changes == [2]amountChange{} {
+func (u *update) addInitContainers(declared kube.Resources, changes [2]sizing.Amount, needsMemory func(path) bool) {
+	if u.entry.isSidecar() || changes == [2]sizing.Amount{} {
 		return
 	}
 	var inits path
@@ -176,18 +178,18 @@ func (u *update) addInitContainers(declared kube.Resources, changes [2]amountCha
 		if err != nil || gitops.Text(container, "restartPolicy") == "Always" || slices.Equal(block, u.block) {
 			continue
 		}
-		var followed [2]amountChange
+		var followed [2]sizing.Amount
 		for r, follows := range kube.FollowingInit(withDefaultRequests(own), withDefaultRequests(declared)) {
 			if follows {
 				followed[r] = changes[r]
 			}
 		}
 		name := gitops.Text(container, "name")
-		if followed[size.Memory] != (amountChange{}) && needsMemory(block) {
-			followed[size.Memory] = amountChange{}
+		if followed[size.Memory] != (sizing.Amount{}) && needsMemory(block) {
+			followed[size.Memory] = sizing.Amount{}
 			u.cautions = append(u.cautions, "the init container "+name+" keeps its memory for a setting of its own, so the pods reserve no less")
 		}
-		if followed != [2]amountChange{} {
+		if followed != [2]sizing.Amount{} {
 			isFollowed, u.cautions = true, append(u.cautions, "the init container "+name+" follows, as it has the same size")
 			u.addWrites(block, followed, name)
 		}

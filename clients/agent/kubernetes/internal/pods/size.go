@@ -4,15 +4,18 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
-	"math"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 
 	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/sizing"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
+
+// Amount is the request and the limit of one Resource.
+type Amount = sizing.Amount
 
 // Size is the amount of each Resource, without nudges.
 type Size [2]Amount
@@ -91,28 +94,9 @@ func (s Size) Requests() Size {
 	return Size{CPU: {Request: s[CPU].Request}, Memory: {Request: s[Memory].Request}}
 }
 
-// Resized returns the size of a container when it has got a target. A limit changes only with its request, and falls only if that
-// falls. Limits that are not given keep their ratio to the requests. None is added or removed.
+// Resized returns the size of a container when it has got a target. See Amount.Resized for the limits.
 func (s Size) Resized(target Size) Size {
-	for _, r := range Resources {
-		has, to := s[r], target[r]
-		if to.Request == 0 || to.Request == has.Request {
-			continue
-		}
-		s[r].Request = to.Request
-		switch {
-		case has.Limit == 0:
-		case to.Limit >= to.Request:
-			if to.Limit > has.Limit || to.Request < has.Request {
-				s[r].Limit = to.Limit
-			}
-		case has.Request == 0:
-			s[r].Limit = max(has.Limit, to.Request)
-		default:
-			s[r].Limit = int64(math.Ceil(float64(to.Request) * (float64(has.Limit) / float64(has.Request))))
-		}
-	}
-	return s
+	return Size{CPU: s[CPU].Resized(target[CPU]), Memory: s[Memory].Resized(target[Memory])}
 }
 
 // Resized returns the resources of a container with other requests, and with limits that keep their ratio to those.

@@ -101,6 +101,18 @@ func TestResizeOfAContainerThatIsDownReachesThePodsCgroupOnlyWithTheFix(t *testi
 	}
 }
 
+func TestLimitThatCannotFallLeavesThePodsCgroupAlone(t *testing.T) {
+	for _, hasFix := range []bool{false, true} {
+		c := newCluster(t, 4)
+		c.Kubelet.HasCgroupFix = hasFix
+		c.SetProgram("*/*/*", sim.Program{Memory: 800 * sim.Mi})
+		c.create(database(1))
+		require.NoError(t, c.Resize(person, c.pod("db-0"), "app", sim.Guaranteed(500, 512*sim.Mi).Resources()))
+		c.run(time.Minute)
+		require.Empty(t, c.records(sim.Killed))
+	}
+}
+
 func TestKubeletNamesWhyItDoesNotResize(t *testing.T) {
 	burstable := sim.Size{CPURequest: 500, MemoryRequest: sim.Gi, MemoryLimit: sim.Gi}
 	for message, test := range map[string]struct {

@@ -172,9 +172,6 @@ func (s *sandbox) allocate() {
 	}
 	s.allocateSpec()
 	s.hasNews = true
-	if s.cluster.Kubelet.HasCgroupFix {
-		s.cgroup = s.allocated
-	}
 }
 
 func (s *sandbox) allocateSpec() {
@@ -256,6 +253,9 @@ func (s *sandbox) resizeRunningContainers() {
 	s.failure = failure
 	if failure != (obstacle{}) {
 		return
+	}
+	if s.cluster.Kubelet.HasCgroupFix {
+		s.cgroup = s.allocated
 	}
 	for _, c := range s.containers {
 		if !c.isResizing() {
